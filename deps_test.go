@@ -39,7 +39,7 @@ var boundaries = []boundary{
 	},
 	{
 		of:   testHarnesses,
-		only: []string{"broker/...", "keyfunc", "fingerprint", "internal/jsontext", "inbox/...", "migrations"},
+		only: []string{"broker/...", "keyfunc", "fingerprint", "internal/jsontext", "inbox/...", "internal/tableversion", "migrations"},
 		why:  "what only tests import still knows no broker's client",
 	},
 	{
@@ -51,11 +51,11 @@ var boundaries = []boundary{
 		why: "who tests a store or a handler chooses the database",
 	},
 	{
-		of: []string{"inbox/inboxpgx/..."}, only: []string{"broker", "keyfunc", "fingerprint", "internal/jsontext", "inbox", "inbox/internal/...", "migrations"},
+		of: []string{"inbox/inboxpgx/..."}, only: []string{"broker", "keyfunc", "fingerprint", "internal/jsontext", "inbox", "inbox/internal/...", "internal/tableversion", "migrations"},
 		why: "one store does not bring another one, nor a broker",
 	},
 	{
-		of: []string{"inbox/inboxsql/..."}, only: []string{"broker", "keyfunc", "fingerprint", "internal/jsontext", "inbox", "inbox/internal/...", "migrations"},
+		of: []string{"inbox/inboxsql/..."}, only: []string{"broker", "keyfunc", "fingerprint", "internal/jsontext", "inbox", "inbox/internal/...", "internal/tableversion", "migrations"},
 		why: "one store does not bring another one, nor a broker",
 	},
 	{
@@ -77,6 +77,10 @@ var boundaries = []boundary{
 	{
 		of: []string{"migrations/..."}, only: nil,
 		why: "plain SQL for any tool",
+	},
+	{
+		of: []string{"internal/tableversion"}, only: []string{"broker", "keyfunc", "fingerprint", "internal/jsontext", "inbox", "inbox/internal/...", "migrations"},
+		why: "both stores use it, so it must link neither",
 	},
 	{
 		of: []string{"internal/..."}, only: nil,
@@ -151,7 +155,7 @@ var unbound = []string{"cmd/...", "examples/..."}
 var testKits = append([]string{"broker/brokertest/...", "inbox/inboxtest/..."}, testHarnesses...)
 
 // testHarnesses are packages that only tests of this module import.
-var testHarnesses = []string{"inbox/internal/cutproxy", "inbox/internal/parkrace", "internal/pgtest", "inbox/internal/pgxharness", "inbox/internal/windowcases"}
+var testHarnesses = []string{"inbox/internal/cutproxy", "inbox/internal/parkrace", "internal/pgtest", "internal/testenv", "inbox/internal/pgxharness", "inbox/internal/windowcases"}
 
 // mustExist are packages without which the boundaries above guard nothing.
 var mustExist = []string{"broker", "broker/memory", "broker/brokertest", "keyfunc", "inbox", "inbox/inboxpgx", "inbox/inboxsql", "inbox/inboxtest", "inbox/inboxotel", "pipeline", "idempotency", "kafka", "rabbitmq", "sqs", "internal/retry", "internal/lanename", "internal/twins", "webhook", "migrations"}

@@ -31,9 +31,14 @@ import (
 	"strings"
 )
 
-// Version is the version of the tables that this release works with: the number
-// of the last file.
+// Version is the newest version of the tables that this release knows: the
+// number of the last file.
 const Version = 7
+
+// MinVersion is the oldest version of the tables that this release runs on.
+// Migrations after it are additive: only a feature that uses one requires it,
+// and older releases still start after it has run.
+const MinVersion = 7
 
 // GooseTable is where the command line "ackafter migrate" has goose keep its
 // versions. It is not goose's default, which may be in use for your own

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/migrations"
 )
 
@@ -40,9 +41,9 @@ func (p *program) migrateUpCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "up",
 		Short: "Make the tables, or bring them to the version of this release",
-		Long: `Make the tables, or bring them to the version that this release needs.
+		Long: `Make the tables, or bring them to the newest version that this release knows.
 
-It changes nothing when they have that version already. Each version is one
+It changes nothing when they have that version or a later one. Each version is one
 transaction. Several of these commands may run at once, for instance one in every
 instance of a service that starts: one does the work, the others wait for it. A
 missing schema (--schema) or SQLite file is made, too.`,
@@ -63,7 +64,7 @@ missing schema (--schema) or SQLite file is made, too.`,
 				if err != nil {
 					return err
 				}
-				return p.show(&migratedView{Database: db.label, From: from, To: migrations.Version})
+				return p.show(&migratedView{Database: db.label, From: from, To: max(from, migrations.Version)})
 			})
 		},
 	}
@@ -73,10 +74,11 @@ func (p *program) migrateStatusCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "status",
 		Short: "Tell which version the tables have and which one is needed",
-		Long: `Tell which version the tables have and which one this release needs.
+		Long: `Tell which version the tables have, the oldest one that this release runs on
+(need) and the one that "migrate up" brings them to (latest).
 
-The exit code is 0 when they are the same, else 1. It changes nothing in the
-database.`,
+The exit code is 0 when this release can use the tables, else 1; with --json,
+"current" says the same. It changes nothing in the database.`,
 		Example: `  ackafter migrate status
   ackafter migrate status --json && start-the-service`,
 		Args: arguments(),
@@ -86,8 +88,10 @@ database.`,
 				if err != nil {
 					return err
 				}
-				shown := p.show(&statusView{Database: db.label, Have: have, Need: migrations.Version, Current: have == migrations.Version})
-				return errors.Join(shown, checkVersion(have))
+				unusable := checkVersion(have)
+				return errors.Join(p.show(&statusView{
+					Database: db.label, Have: have.Applied, Need: migrations.MinVersion, Latest: migrations.Version, Current: unusable == nil,
+				}), unusable)
 			})
 		},
 	}
@@ -122,11 +126,13 @@ func (p *program) migrateDown(ctx context.Context, yes bool) error {
 	dropped := &droppedView{}
 	err = p.with(ctx, address, func(ctx context.Context, db *database) (err error) {
 		dropped.Database = db.label
-		if dropped.From, err = db.tablesVersion(ctx, db.sql); err != nil || dropped.From == 0 {
+		have, err := db.tablesVersion(ctx, db.sql)
+		if err != nil || have.Applied == 0 {
 			return err
 		}
-		if dropped.From > migrations.Version {
-			return checkVersion(dropped.From)
+		if dropped.From = have.Applied; dropped.From > migrations.Version {
+			// This release lacks the down files of a newer one.
+			return &inbox.SchemaVersionError{Have: dropped.From, Need: migrations.Version}
 		}
 		dropped.rowCounts, err = db.countRows(ctx)
 		return err
@@ -199,6 +205,7 @@ type statusView struct {
 	Database string `json:"database"`
 	Have     int    `json:"have"`
 	Need     int    `json:"need"`
+	Latest   int    `json:"latest"`
 	Current  bool   `json:"current"`
 }
 
@@ -213,6 +220,9 @@ func (v *statusView) text(w io.Writer) {
 	}
 	t.row("have version", have)
 	t.row("need version", fmt.Sprint(v.Need))
+	if v.Latest > v.Need {
+		t.row("latest version", fmt.Sprint(v.Latest))
+	}
 	t.flush()
 }
 

@@ -11,6 +11,7 @@ import (
 	goosedb "github.com/pressly/goose/v3/database"
 
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/tableversion"
 	"github.com/ackafter/ackafter/migrations"
 )
 
@@ -19,36 +20,32 @@ type queryer interface {
 	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
 }
 
-// tablesVersion returns the version of the inbox tables; 0 when there are none.
+// tablesVersion returns the version of the inbox tables; zero when there are none.
 // Table inbox_schema decides, whichever tool made the tables.
-func (db *database) tablesVersion(ctx context.Context, q queryer) (int, error) {
+func (db *database) tablesVersion(ctx context.Context, q queryer) (have tableversion.State, err error) {
 	exists, name := "select count(*) from sqlite_master where type = 'table' and name = $1", db.table("inbox_schema")
 	if db.pool != nil {
 		exists = "select count(to_regclass($1)::text)"
 	}
 	var n int
 	if err := q.QueryRowContext(ctx, exists, name).Scan(&n); err != nil {
-		return 0, fmt.Errorf("look for table inbox_schema: %w", err)
+		return have, fmt.Errorf("look for table inbox_schema: %w", err)
 	}
 	if n == 0 {
-		return 0, nil
+		return have, nil
 	}
-	var version int
-	if err := q.QueryRowContext(ctx, "select version from "+name).Scan(&version); err != nil {
-		return 0, fmt.Errorf("read table inbox_schema: %w", err)
+	if err := q.QueryRowContext(ctx, tableversion.Query(name)).Scan(&have.Breaking, &have.Applied); err != nil {
+		return have, fmt.Errorf("read table inbox_schema: %w", err)
 	}
-	return version, nil
+	return have, nil
 }
 
 // checkVersion returns the error that an inbox with tables of version have gives.
-func checkVersion(have int) error {
-	switch {
-	case have == 0:
+func checkVersion(have tableversion.State) error {
+	if have.Applied == 0 {
 		return inbox.ErrNoSchema
-	case have != migrations.Version:
-		return &inbox.SchemaVersionError{Have: have, Need: migrations.Version}
 	}
-	return nil
+	return have.Require(migrations.MinVersion)
 }
 
 // makeTables brings the tables to the version of this release and returns the
@@ -62,11 +59,12 @@ func (db *database) makeTables(ctx context.Context) (from int, err error) {
 		if err := db.checkSearchPath(ctx); err != nil {
 			return err
 		}
-		if from, err = db.tablesVersion(ctx, db.sql); err != nil {
+		have, err := db.tablesVersion(ctx, db.sql)
+		if err != nil {
 			return err
 		}
-		if from > migrations.Version {
-			return &inbox.SchemaVersionError{Have: from, Need: migrations.Version}
+		if from = have.Applied; from > migrations.Version {
+			return checkVersion(have) // A newer release has migrated: nothing is left to run.
 		}
 		return db.up(ctx, from)
 	})
@@ -87,10 +85,10 @@ func (db *database) up(ctx context.Context, have int) error {
 		// made the tables meanwhile, this one's transaction has failed as a
 		// whole and there is nothing to complain about.
 		now, lookErr := db.tablesVersion(ctx, db.sql)
-		if lookErr != nil || now <= have {
+		if lookErr != nil || now.Applied <= have {
 			return fmt.Errorf("migrate from version %d: %w", have, err)
 		}
-		have = now
+		have = now.Applied
 	}
 	return nil
 }
@@ -152,7 +150,7 @@ func (db *database) agree(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	want := int64(version)
+	want := int64(version.Applied)
 	recorded, err := store.GetLatestVersion(ctx, tx)
 	if err != nil {
 		return err

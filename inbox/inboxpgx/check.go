@@ -8,21 +8,22 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/tableversion"
 	"github.com/ackafter/ackafter/migrations"
 )
 
 // Check implements inbox.Store.
 func (s *Store) Check(ctx context.Context) error {
-	var have int
-	err := s.pool.QueryRow(ctx, s.sql.version).Scan(&have)
+	var have tableversion.State
+	err := s.pool.QueryRow(ctx, s.sql.version).Scan(&have.Breaking, &have.Applied)
 	switch {
 	case errors.Is(err, pgx.ErrNoRows):
 		// The table is there and empty: version 0.
 	case err != nil:
 		return fmt.Errorf("inboxpgx: check: %w", withoutSchema(markedByPool(err)))
 	}
-	if have != migrations.Version {
-		return fmt.Errorf("inboxpgx: check: %w", &inbox.SchemaVersionError{Have: have, Need: migrations.Version})
+	if err := have.Require(migrations.MinVersion); err != nil {
+		return fmt.Errorf("inboxpgx: check: %w", err)
 	}
 	return nil
 }

@@ -4,6 +4,8 @@ import (
 	"strings"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/ackafter/ackafter/internal/tableversion"
 )
 
 // runSavepoint is the savepoint that every run of a handler is under. One name
@@ -204,7 +206,7 @@ returning t.n, x.source, x.position, x.event_time, to_jsonb(x)::text`,
 		drop:        `delete from {inbox} x using ` + keys + ` where ` + sameKey,
 		saveResults: `update {inbox} x set result = t.value from ` + keysAndBytes + ` where ` + sameKey,
 
-		version: `select version from {inbox_schema}`,
+		version: tableversion.Query("{inbox_schema}"),
 		register: `insert into {inbox_consumers} as c (consumer, key_definition, retention_us) values ($1::text, $2::text, $3::bigint)
 on conflict (consumer) do update set key_definition = excluded.key_definition, retention_us = excluded.retention_us,
   last_seen_at = clock_timestamp()

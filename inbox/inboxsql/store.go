@@ -15,6 +15,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/column"
 	"github.com/ackafter/ackafter/inbox/internal/partitions"
 	"github.com/ackafter/ackafter/inbox/internal/turns"
+	"github.com/ackafter/ackafter/internal/tableversion"
 	"github.com/ackafter/ackafter/migrations"
 )
 
@@ -145,7 +146,7 @@ func (s *Store) PoolSize() int {
 }
 
 // Check tells whether the store can be used: the tables are there
-// (inbox.ErrNoSchema) and of the right version (inbox.ErrSchemaVersion), and
+// (inbox.ErrNoSchema) and of a supported version (inbox.ErrSchemaVersion), and
 // SQLite has the settings that durability and the guard need. The error says
 // what to do.
 func (s *Store) Check(ctx context.Context) error {
@@ -166,17 +167,14 @@ func (s *Store) check(ctx context.Context) (err error) {
 	if err := s.d.check(ctx, conn); err != nil {
 		return err
 	}
-	var have int
-	if err := conn.QueryRowContext(ctx, s.d.sql(`select version from @inbox_schema`)).Scan(&have); err != nil {
+	var have tableversion.State
+	if err := conn.QueryRowContext(ctx, s.d.sql(tableversion.Query("@inbox_schema"))).Scan(&have.Breaking, &have.Applied); err != nil {
 		if errors.Is(err, sql.ErrNoRows) {
 			return inbox.ErrNoSchema
 		}
 		return err
 	}
-	if have != migrations.Version {
-		return &inbox.SchemaVersionError{Have: have, Need: migrations.Version}
-	}
-	return nil
+	return have.Require(migrations.MinVersion)
 }
 
 // Register records that a consumer is running, see inbox.Store.
