@@ -17,6 +17,8 @@ import (
 	_ "modernc.org/sqlite"
 
 	"github.com/ackafter/ackafter/internal/pgtest"
+	"github.com/ackafter/ackafter/internal/tableversion"
+	"github.com/ackafter/ackafter/internal/testenv"
 	"github.com/ackafter/ackafter/migrations"
 )
 
@@ -53,24 +55,10 @@ func TestSQLitePlainAndGooseMakeTheSame(t *testing.T) {
 	}
 }
 
-// lookPath finds a program; where nothing may be skipped it has to be there.
-func lookPath(t *testing.T, program string) string {
-	t.Helper()
-	path, err := exec.LookPath(program)
-	switch {
-	case err == nil:
-	case os.Getenv("ACKAFTER_TEST_REQUIRE") == "1":
-		t.Fatal(err)
-	default:
-		t.Skip(err)
-	}
-	return path
-}
-
 // The files run in the shell of SQLite as they are.
 func TestSQLiteShell(t *testing.T) {
 	t.Parallel()
-	shell := lookPath(t, "sqlite3")
+	shell := testenv.Program(t, "sqlite3")
 	path := filepath.Join(t.TempDir(), "inbox.db")
 	run := func(script []byte) {
 		cmd := exec.CommandContext(t.Context(), shell, "-bail", path)
@@ -125,7 +113,7 @@ func TestPostgresPlainAndGooseMakeTheSame(t *testing.T) {
 func TestPsql(t *testing.T) {
 	t.Parallel()
 	db, address := openPostgres(t)
-	psql := lookPath(t, "psql")
+	psql := testenv.Program(t, "psql")
 	u, err := url.Parse(address)
 	if err != nil {
 		t.Fatal(err)
@@ -176,8 +164,14 @@ func checkUp(t *testing.T, db *sql.DB, got []string) {
 	if !slices.Equal(got, tables) {
 		t.Errorf("tables: %v, want %v", got, tables)
 	}
-	if got := column(t, db, "select version from inbox_schema"); !slices.Equal(got, []string{fmt.Sprint(migrations.Version)}) {
-		t.Errorf("inbox_schema has %v, want one row with version %d", got, migrations.Version)
+	// The first release starts only on version 7, so no later migration may change that column.
+	if got := column(t, db, "select version from inbox_schema"); !slices.Equal(got, []string{"7"}) {
+		t.Errorf("inbox_schema has %v, want one row with version 7", got)
+	}
+	var have tableversion.State
+	err := db.QueryRowContext(t.Context(), tableversion.Query("inbox_schema")).Scan(&have.Breaking, &have.Applied)
+	if err != nil || have.Applied != migrations.Version {
+		t.Errorf("the last applied migration is %d (%v), want %d", have.Applied, err, migrations.Version)
 	}
 }
 

@@ -48,7 +48,7 @@ func TestMigrateJSON(t *testing.T) {
 		}
 		var status statusView
 		decode(term.run("migrate", "status", "--json"), &status)
-		if status.Have != migrations.Version || status.Need != migrations.Version || !status.Current {
+		if status.Have != migrations.Version || status.Need != migrations.MinVersion || status.Latest != migrations.Version || !status.Current {
 			t.Errorf("status: %+v", status)
 		}
 		for i := range 3 {
@@ -198,6 +198,22 @@ func TestMigrateNewerTables(t *testing.T) {
 		for _, args := range [][]string{{"migrate", "up"}, {"migrate", "down", "--yes"}, {"migrate", "status"}, {"show", "K"}, {"dead", "list"}} {
 			term.run(args...).expect(t, exitFailure, both)
 		}
+	})
+}
+
+// After an additive migration of a newer release, only "migrate down" refuses the tables.
+func TestMigrateAdditiveTables(t *testing.T) {
+	t.Parallel()
+	onBoth(t, func(t *testing.T, term *terminal) {
+		term.must("migrate", "up")
+		if migrations.Version == migrations.MinVersion {
+			term.exec("alter table inbox_schema add column applied integer")
+		}
+		term.exec("update inbox_schema set applied = 99")
+		term.run("migrate", "up").expect(t, exitOK, "have version 99 already")
+		term.run("migrate", "status", "--json").expect(t, exitOK, `"have": 99`, `"current": true`)
+		term.run("dead", "list").expect(t, exitOK)
+		term.run("migrate", "down", "--yes").expect(t, exitFailure, "have version 99", "use a newer release")
 	})
 }
 

@@ -17,12 +17,15 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+
+	"github.com/ackafter/ackafter/internal/testenv"
 )
 
 // asProgram, set to 1, makes the test binary be the program itself.
 const asProgram = "ACKAFTER_TEST_AS_PROGRAM"
 
 func TestMain(m *testing.M) {
+	testenv.SetParallel(6)
 	if os.Getenv(asProgram) == "1" {
 		main()
 	}
@@ -132,7 +135,7 @@ func onSQLite(t *testing.T) *terminal {
 // database of ACKAFTER_TEST_POSTGRES.
 func onPostgres(t *testing.T) *terminal {
 	t.Helper()
-	address := serverURL(t, "ACKAFTER_TEST_POSTGRES")
+	address := testenv.Server(t, "ACKAFTER_TEST_POSTGRES")
 	// The name has to be quoted.
 	term := &terminal{t: t, url: address, schema: fmt.Sprintf("Cli-%x", rand.Uint64()), stdin: strings.NewReader("")}
 	ctx := context.WithoutCancel(t.Context()) // A cleanup comes after the test's own context.
@@ -152,7 +155,7 @@ func onPostgres(t *testing.T) *terminal {
 // ACKAFTER_TEST_PGBOUNCER.
 func onPooler(t *testing.T) *terminal {
 	t.Helper()
-	server := serverURL(t, "ACKAFTER_TEST_PGBOUNCER")
+	server := testenv.Server(t, "ACKAFTER_TEST_PGBOUNCER")
 	u, err := url.Parse(server)
 	if err != nil {
 		t.Fatal("ACKAFTER_TEST_PGBOUNCER is not a URL")
@@ -172,20 +175,6 @@ func onPooler(t *testing.T) *terminal {
 		}
 	})
 	return &terminal{t: t, url: u.String(), stdin: strings.NewReader("")}
-}
-
-// serverURL returns the value of the environment variable, which names a server.
-func serverURL(t *testing.T, variable string) string {
-	t.Helper()
-	value := os.Getenv(variable)
-	switch {
-	case value != "":
-	case os.Getenv("ACKAFTER_TEST_REQUIRE") == "1":
-		t.Fatalf("%s is not set", variable)
-	default:
-		t.Skipf("%s is not set", variable)
-	}
-	return value
 }
 
 // onBoth runs test on both databases.

@@ -21,6 +21,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
+	"github.com/ackafter/ackafter/internal/testenv"
 	"github.com/ackafter/ackafter/kafka"
 	"github.com/ackafter/ackafter/keyfunc"
 	"github.com/ackafter/ackafter/rabbitmq"
@@ -32,7 +33,7 @@ func quiet() *slog.Logger { return slog.New(slog.DiscardHandler) }
 // realTopic makes a topic of its own on the cluster of ACKAFTER_TEST_KAFKA.
 func realTopic(t *testing.T, partitions int32) (topic, flag string, client *kgo.Client) {
 	t.Helper()
-	addresses := serverURL(t, "ACKAFTER_TEST_KAFKA")
+	addresses := testenv.Server(t, "ACKAFTER_TEST_KAFKA")
 	client, err := kgo.NewClient(kgo.SeedBrokers(strings.Split(addresses, ",")...), kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	if err != nil {
 		t.Fatal(err)
@@ -124,7 +125,7 @@ func ackAll(t *testing.T, source broker.Source, n int) (all []*broker.Message) {
 // either. Copies go into the queue.
 func TestRealReplayOfRabbitMQ(t *testing.T) {
 	t.Parallel()
-	address := serverURL(t, "ACKAFTER_TEST_RABBITMQ")
+	address := testenv.Server(t, "ACKAFTER_TEST_RABBITMQ")
 	term := replayTerminal(t)
 	conn, err := amqp.Dial(address)
 	if err != nil {
@@ -189,9 +190,10 @@ func TestRealReplayOfRabbitMQ(t *testing.T) {
 // A dead-letter queue is looked at and has all of its messages afterwards. Copies of
 // them reach a queue with their ids and times.
 func TestRealReplayOfSQS(t *testing.T) {
+	t.Setenv("AWS_EC2_METADATA_DISABLED", "true")
 	t.Setenv("AWS_ACCESS_KEY_ID", "x")
 	t.Setenv("AWS_SECRET_ACCESS_KEY", "x")
-	address := serverURL(t, "ACKAFTER_TEST_SQS")
+	address := testenv.Server(t, "ACKAFTER_TEST_SQS")
 	term := replayTerminal(t)
 	transport := http.DefaultTransport.(*http.Transport).Clone()
 	t.Cleanup(transport.CloseIdleConnections)
@@ -294,7 +296,7 @@ func handleAll(t *testing.T, store *inboxsql.Store, source broker.Source, n int)
 // case P4
 func TestRealReplayAcrossBrokers(t *testing.T) {
 	t.Parallel()
-	address := serverURL(t, "ACKAFTER_TEST_RABBITMQ")
+	address := testenv.Server(t, "ACKAFTER_TEST_RABBITMQ")
 	topic, brokers, client := realTopic(t, 2)
 	term := onSQLite(t)
 	term.must("migrate", "up")

@@ -8,13 +8,13 @@ import (
 	"encoding/hex"
 	"io/fs"
 	"net/url"
-	"os"
 	"testing"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/ackafter/ackafter/internal/testenv"
 	"github.com/ackafter/ackafter/migrations"
 )
 
@@ -24,21 +24,16 @@ const (
 	Postgres18 = "ACKAFTER_TEST_POSTGRES18"
 	// PgBouncer is in transaction mode, in front of the server of Postgres.
 	PgBouncer = "ACKAFTER_TEST_PGBOUNCER"
-	require   = "ACKAFTER_TEST_REQUIRE"
 )
 
 // URL returns the server that variable names. Without one the test is skipped,
-// or fails when ACKAFTER_TEST_REQUIRE is 1.
+// or fails when ACKAFTER_TEST_REQUIRE is 1. Only "make test-full" has Postgres18.
 func URL(tb testing.TB, variable string) string {
 	tb.Helper()
-	if u := os.Getenv(variable); u != "" {
-		return u
+	if variable == Postgres18 {
+		testenv.FullOnly(tb)
 	}
-	if os.Getenv(require) == "1" {
-		tb.Fatalf("%s is not set and %s=1", variable, require)
-	}
-	tb.Skipf("%s is not set", variable)
-	return ""
+	return testenv.Server(tb, variable)
 }
 
 // DB is a place for one test's tables.
@@ -72,11 +67,23 @@ func Empty(tb testing.TB, url string) DB {
 // schema.
 func Database(tb testing.TB, direct, through string) DB {
 	tb.Helper()
-	name := unique()
-	admin(tb, direct, "create database "+name+" template template0")
-	tb.Cleanup(func() { admin(tb, direct, "drop database if exists "+name+" with (force)") })
+	name := createDatabase(tb, direct)
 	DB{URL: withPath(tb, direct, name)}.Migrate(tb)
 	return DB{URL: withPath(tb, through, name)}
+}
+
+// EmptyDatabase returns a new database without tables that is dropped after the test.
+func EmptyDatabase(tb testing.TB, url string) DB {
+	tb.Helper()
+	return DB{URL: withPath(tb, url, createDatabase(tb, url))}
+}
+
+func createDatabase(tb testing.TB, url string) string {
+	tb.Helper()
+	name := unique()
+	admin(tb, url, "create database "+name+" template template0")
+	tb.Cleanup(func() { admin(tb, url, "drop database if exists "+name+" with (force)") })
+	return name
 }
 
 // Migrate makes the inbox tables.
