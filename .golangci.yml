@@ -3,6 +3,7 @@
 version: "2"
 
 run:
+  tests: true
   timeout: 10m
   # Paths and globs below count from this file, in every module.
   relative-path-mode: cfg

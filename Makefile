@@ -1,15 +1,18 @@
-# make test      everything, with servers: starts them, runs the tests of all modules, stops them
-# make unit      the tests that need no server
-# make soak      make test at full size and length. The ten minutes of chaos alone:
-#                make soak TESTFLAGS='-v -run TestChaos'; with ACKAFTER_TEST_SEED they
-#                are those of an earlier run
-# make lint      the linters, over all modules
-# make bench     the benchmarks, with servers: those of the packages, then the
-#                comparison of bench/ (BENCHFLAGS='-events 200000 -reps 9')
-# make services  starts the servers and leaves them running; make services-down stops them
+# make test       the tests of all modules, on servers that it starts and stops
+# make test-full  make test, plus matrices, mutants, storms, clusters and rolling upgrades
+# make unit       the tests that need no server
+# make soak       make test-full at full size and length. The ten minutes of chaos alone:
+#                 make soak TESTFLAGS='-run TestChaos'; ACKAFTER_TEST_SEED repeats a run
+# make lint       golangci-lint over all modules, tests included, and actionlint
+# make vet        go vet over all modules
+# make compat     checks that nothing released has changed incompatibly
+# make bench      the benchmarks, with servers: those of the packages, then the
+#                 comparison of bench/ (BENCHFLAGS='-events 200000 -reps 9')
+# make services   starts the servers and leaves them running; make services-down stops them
 #
-# TESTFLAGS is handed to go test: make test TESTFLAGS='-v -run Kafka', and
+# TESTFLAGS is handed to go test: make test TESTFLAGS='-run Kafka', and
 # BENCHFLAGS to the comparison in bench: make bench BENCHFLAGS='-only loop,batch'.
+# FORMAT=standard-verbose shows the output of passing tests too.
 
 SHELL := bash
 .SHELLFLAGS := -eu -o pipefail -c
@@ -26,37 +29,51 @@ TRANSLATED := modernc.org/sqlite/lib modernc.org/libc/... modernc.org/memory
 # The race detector needs a C compiler. Looked up when used: `with` may have
 # installed it.
 RACE = $(if $(shell command -v $$(go env CC)),-race $(foreach package,$(TRANSLATED),-gcflags='$(package)=-race=false -d=checkptr=0'))
-TIMEOUT ?= 30m
-# How many tests of integration_test run at once: they wait for servers most of the time.
-PARALLEL ?= 4
+TIMEOUT ?= 15m
+FORMAT ?= pkgname
+# The events of the last run, with the output and duration of every test.
+EVENTS := $(CURDIR)/bin/test-events.json
 TESTFLAGS ?=
 BENCHFLAGS ?=
 
-.PHONY: test unit soak linter lint bench services services-down test-modules bench-modules \
-	download tidy tidy-check fmt fmt-check
+.PHONY: test test-full unit soak linter lint vet compat bench services services-down test-modules bench-modules \
+	test-events download tidy tidy-check fmt fmt-check
 
 test:
 	@$(SERVICES)/with $(MAKE) test-modules
 
+test-full:
+	@ACKAFTER_TEST_FULL=1 $(SERVICES)/with $(MAKE) test-modules TIMEOUT=1h
+
 soak:
 	@ACKAFTER_TEST_SOAK=1 $(SERVICES)/with $(MAKE) test-modules TIMEOUT=3h
 
-# The tests of all modules on the servers that the environment names. -count=1:
-# a cached result says nothing about a server.
+unit:
+	@unset $${!ACKAFTER_TEST_@}; $(MAKE) test-modules MODULES=.
+
+# The tests of all modules on the servers that the environment names, and one report.
 test-modules:
-	@status=0; \
+	@mkdir -p bin; status=0; gotestsum=$$(go -C tools tool -n gotestsum); \
+	"$$gotestsum" --format $(FORMAT) --format-hide-empty-pkg --hide-summary skipped --jsonfile "$(EVENTS)" \
+	  --raw-command -- $(MAKE) test-events || status=1; \
+	go -C tools tool testreport <"$(EVENTS)" || status=1; \
+	exit $$status
+
+# -count=1: a cached result says nothing about a server. -p 3: all packages share the
+# servers and their connection limits. GORACE: by default every process sleeps for a
+# second when it exits.
+test-events:
+	@status=0; export GORACE="atexit_sleep_ms=0 $${GORACE:-}"; \
 	for module in $(MODULES); do \
-	  start=$$SECONDS; parallel=; \
-	  [ "$$module" != integration_test ] || parallel="-parallel $(PARALLEL)"; \
-	  echo "=== test $$module"; \
-	  (cd "$$module" && go vet ./...) || status=1; \
-	  (cd "$$module" && go test $(RACE) -count=1 $$parallel -timeout $(TIMEOUT) $(TESTFLAGS) ./...) || status=1; \
-	  echo "=== test $$module: $$((SECONDS - start)) s"; \
+	  go -C "$$module" test -json $(RACE) -vet=off -count=1 -p 3 -timeout $(TIMEOUT) $(TESTFLAGS) ./... || status=1; \
 	done; \
 	exit $$status
 
-unit:
-	@unset $${!ACKAFTER_TEST_@}; go vet ./... && go test $(RACE) -timeout $(TIMEOUT) $(TESTFLAGS) ./...
+vet:
+	@status=0; for module in $(MODULES); do go -C "$$module" vet ./... || status=1; done; exit $$status
+
+compat:
+	@tools/check-compat
 
 # The linter of the pinned version: the one on the PATH, else one built here.
 LINTER = $(or $(shell linter=$$(command -v golangci-lint) && \
@@ -77,6 +94,7 @@ lint: $(LINTER)
 	  echo "=== lint $$module"; \
 	  (cd "$$module" && $< run --allow-parallel-runners --config "$(CURDIR)/.golangci.yml" ./...) || status=1; \
 	done; \
+	go -C tools tool actionlint || status=1; \
 	exit $$status
 
 bench:
