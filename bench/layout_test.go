@@ -6,12 +6,14 @@ import (
 	"testing"
 
 	"github.com/ackafter/ackafter/integration_test/servers"
+	"github.com/ackafter/ackafter/internal/testenv"
 )
 
 // Every layout takes new keys and knows those that are there: measureLayouts
 // fails where one does not.
 func TestLayouts(t *testing.T) {
 	t.Parallel()
+	testenv.FullOnly(t)
 	r, err := measureLayouts(t.Context(), servers.PostgresDurable(t), layoutOptions{rows: []int64{minLayoutRows}, reps: 1, only: []string{"hash", "brin", "parts16"}}, t.Output())
 	if err != nil {
 		t.Fatal(err)

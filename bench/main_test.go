@@ -15,6 +15,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/ackafter/ackafter/integration_test/servers"
+	"github.com/ackafter/ackafter/internal/testenv"
 )
 
 // TestMain is a consumer in a process of its own when it is started as one.
@@ -44,6 +45,7 @@ func testServers(t *testing.T) addresses {
 // JSON, with figures.
 func TestAllContestants(t *testing.T) {
 	t.Parallel()
+	testenv.FullOnly(t)
 	var messages bytes.Buffer
 	r, err := measure(t.Context(), testServers(t), tiny(), chains(), &messages)
 	if err != nil {

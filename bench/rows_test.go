@@ -3,12 +3,15 @@ package main
 import (
 	"strings"
 	"testing"
+
+	"github.com/ackafter/ackafter/internal/testenv"
 )
 
 // Passes are measured with rows in the inbox, which stay, and their effects are
 // checked all the same.
 func TestRows(t *testing.T) {
 	t.Parallel()
+	testenv.FullOnly(t)
 	o := options{events: minEvents, reps: 2, only: []string{"single"}, rows: []int64{fewRows + 1}}
 	r, err := measure(t.Context(), testServers(t), o, chains(), t.Output())
 	if err != nil {

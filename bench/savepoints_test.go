@@ -7,10 +7,12 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/integration_test/servers"
+	"github.com/ackafter/ackafter/internal/testenv"
 )
 
 func TestSavepoints(t *testing.T) {
 	t.Parallel()
+	testenv.FullOnly(t)
 	r, err := measureSavepoints(t.Context(), servers.PostgresDurable(t), timedOptions{time: 50 * time.Millisecond, reps: 1})
 	if err != nil {
 		t.Fatal(err)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/integration_test/servers"
+	"github.com/ackafter/ackafter/internal/testenv"
 	"github.com/ackafter/ackafter/kafka"
 	"github.com/ackafter/ackafter/keyfunc"
 )
@@ -19,6 +20,7 @@ import (
 // hang, no hot loop, a Close in time, and it goes on by itself.
 func TestFrozenBroker(t *testing.T) {
 	t.Parallel()
+	testenv.FullOnly(t)
 	own := servers.OwnKafka(t)
 	p := newPipelineOn(t, []string{own.Address})
 	patient := func(n *network) *kafka.Config {

@@ -23,6 +23,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/integration_test/servers"
+	"github.com/ackafter/ackafter/internal/testenv"
 )
 
 // chaosPatience is how long a process in a broken network may take to stop.
@@ -39,6 +40,7 @@ const chaosPatience = 5 * time.Second
 // ACKAFTER_TEST_CHAOS_SABOTAGE breaks a rule in the processes: the test must fail.
 func TestChaos(t *testing.T) {
 	t.Parallel()
+	testenv.FullOnly(t)
 	seed := chaosSeed(t)
 	t.Logf("ACKAFTER_TEST_SEED=%d", seed)
 	c := newChaos(t, seed)
@@ -54,7 +56,7 @@ func TestChaos(t *testing.T) {
 		eventually(t, 2*time.Minute, p.name+": messages are handled", func() bool { return len(p.events()) > 10 })
 	}
 	lasts := 50 * time.Second
-	if soak() {
+	if testenv.Soak() {
 		lasts = 10 * time.Minute
 	}
 	f := &chaosFaults{t: t, seed: seed, began: time.Now(), until: time.Now().Add(lasts)}
@@ -186,31 +188,24 @@ func hostOf(database *servers.Own) string {
 }
 
 // signal sends a signal to the process that runs.
-func (k *chaosConsumer) signal(s syscall.Signal) {
-	k.process.mu.Lock()
-	defer k.process.mu.Unlock()
-	_ = k.process.cmd.Process.Signal(s)
-}
+func (k *chaosConsumer) signal(s syscall.Signal) { k.process.signal(s) }
 
 // kill ends the process at once.
 func (k *chaosConsumer) kill() { k.note(k.process.end(syscall.SIGKILL)) }
 
 // stop stops the process in order, and kills it when that takes too long.
 func (k *chaosConsumer) stop(limit time.Duration) (took time.Duration, killed bool) {
-	k.process.mu.Lock()
-	running := k.process.cmd.Process
-	k.process.mu.Unlock()
+	running := k.process.current.Load()
 	began := time.Now()
-	timer := time.AfterFunc(limit, func() { _ = running.Kill() })
+	timer := time.AfterFunc(limit, running.kill)
 	k.note(k.process.end(syscall.SIGTERM))
 	return time.Since(began), !timer.Stop()
 }
 
-// note keeps how a process ended, if it was not by a signal. (One that has just
-// started does not know SIGTERM yet.)
+// note keeps how a process ended, unless it exited cleanly or was killed.
 func (k *chaosConsumer) note(err error) {
 	var exit *exec.ExitError
-	if err == nil || (errors.As(err, &exit) && exit.Sys().(syscall.WaitStatus).Signaled()) {
+	if err == nil || (errors.As(err, &exit) && exit.Sys().(syscall.WaitStatus).Signal() == syscall.SIGKILL) {
 		return
 	}
 	k.mu.Lock()

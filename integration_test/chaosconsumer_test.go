@@ -133,6 +133,7 @@ func chaosChild(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	announceReady()
 	for ctx.Err() == nil {
 		opening, opened := context.WithTimeout(ctx, 10*time.Second)
 		src, err := s.open(opening, log)

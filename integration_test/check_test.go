@@ -10,12 +10,14 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/integration_test/servers"
+	"github.com/ackafter/ackafter/internal/testenv"
 )
 
 // What Advise says of synchronous standbys: none are wanted, one is there, it is
 // gone; and of the standby itself.
 func TestAdviseStandby(t *testing.T) {
 	t.Parallel()
+	testenv.FullOnly(t)
 	primary := servers.OwnPostgres(t)
 	standby := servers.OwnStandby(t, primary)
 	find := func(address, durability, code string) inbox.Severity {

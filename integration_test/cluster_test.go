@@ -14,6 +14,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/integration_test/servers"
+	"github.com/ackafter/ackafter/internal/testenv"
 	"github.com/ackafter/ackafter/kafka"
 	"github.com/ackafter/ackafter/keyfunc"
 )
@@ -26,6 +27,7 @@ const faultPartitions = 6
 // fault consuming goes on by itself, nothing is lost, nothing is doubled,
 // committed offsets never go back, and in the end nothing is left to do.
 func TestBrokerFaults(t *testing.T) { //nolint:paralleltest // It measures times, and the machine is small.
+	testenv.FullOnly(t)
 	f := newFaults(t)
 	for range sized(1, 3) {
 		f.inject("the leader is stopped", func(t *testing.T) {
@@ -44,7 +46,7 @@ func TestBrokerFaults(t *testing.T) { //nolint:paralleltest // It measures times
 			f.cluster.Kill(t, id)
 			f.resumed(t, time.Now())
 		})
-		if leads == 0 || soak() { // As a rule the coordinator was a leader too.
+		if leads == 0 || testenv.Soak() { // As a rule the coordinator was a leader too.
 			f.inject("the leader is killed", func(t *testing.T) {
 				id := f.leader(t)
 				defer f.restart(t, id)
@@ -65,7 +67,7 @@ func TestBrokerFaults(t *testing.T) { //nolint:paralleltest // It measures times
 			f.cluster.Start(t, 1, 2, 3)
 			f.resumed(t, time.Now())
 		})
-		if !soak() {
+		if !testenv.Soak() {
 			continue
 		}
 		f.inject("two of three brokers are killed", func(t *testing.T) {

@@ -55,7 +55,6 @@ func TestDeadLettersAreCopied(t *testing.T) {
 		"ACKAFTER_CHILD=deadcopies", "CHILD_URL=" + url, "CHILD_BROKERS=" + strings.Join(p.topic.brokers, ","), "CHILD_TOPIC=" + p.topic.name,
 		"CHILD_LETTERS=" + letters.name, "CHILD_RABBITMQ=" + server.URL, "CHILD_QUEUE=" + line.queue,
 	}}
-	t.Cleanup(func() { _ = child.end(syscall.SIGKILL) })
 	written := 0
 	// produce writes some more messages, of which every third one dies.
 	produce := func() {
@@ -215,25 +214,22 @@ func deadcopiesChild(ctx context.Context) error {
 		name string
 		copy broker.Publisher
 	}{{toQueue, rabbit}, {toTopic, letters}} {
-		running.Go(func() {
-			consumer, err := inbox.New(store, to.name, keyfunc.JSON("id"), handler, &inbox.Config{
-				Workers: 1, BatchSize: 5, AckTimeout: time.Second, Retry: inbox.Retry{MaxCrashes: -1},
-				Parking: inbox.Parking{CopyDead: to.copy, Poll: 200 * time.Millisecond},
-				Logger:  slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})),
-			})
-			if err != nil {
-				errs[i] = err
-				return
-			}
-			topic := os.Getenv("CHILD_TOPIC")
-			src, err := kafka.Open(ctx, brokers, to.name+"-"+topic, []string{topic}, &kafka.Config{SessionTimeout: killedSession})
-			if err != nil {
-				errs[i] = err
-				return
-			}
-			errs[i] = consumer.Run(ctx, src)
+		consumer, err := inbox.New(store, to.name, keyfunc.JSON("id"), handler, &inbox.Config{
+			Workers: 1, BatchSize: 5, AckTimeout: time.Second, Retry: inbox.Retry{MaxCrashes: -1},
+			Parking: inbox.Parking{CopyDead: to.copy, Poll: 200 * time.Millisecond},
+			Logger:  slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})),
 		})
+		if err != nil {
+			return err
+		}
+		topic := os.Getenv("CHILD_TOPIC")
+		src, err := kafka.Open(ctx, brokers, to.name+"-"+topic, []string{topic}, &kafka.Config{SessionTimeout: killedSession})
+		if err != nil {
+			return err
+		}
+		running.Go(func() { errs[i] = consumer.Run(ctx, src) })
 	}
+	announceReady()
 	running.Wait()
 	closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 	defer cancel()

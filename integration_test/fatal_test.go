@@ -18,6 +18,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/integration_test/servers"
+	"github.com/ackafter/ackafter/internal/testenv"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
@@ -54,6 +55,7 @@ func TestMessageKillsProcess(t *testing.T) {
 // each could not be told from one that kills.
 func TestKillsBlameNobody(t *testing.T) {
 	t.Parallel()
+	testenv.FullOnly(t)
 	onEach(t, func(t *testing.T, s supply) {
 		const kills = 8
 		seed := uint64(time.Now().UnixNano())
@@ -107,18 +109,10 @@ func killAgain(t *testing.T, s supply, life func(n int) string) (*pgxpool.Pool, 
 			"ACKAFTER_CHILD=fatal", "CHILD_URL=" + url, place.environment(), life(deaths),
 		}}
 		p.start()
-		over := make(chan *os.ProcessState, 1)
-		cmd := p.cmd
-		go func() {
-			_ = cmd.Wait()
-			over <- cmd.ProcessState
-		}()
 		var state *os.ProcessState
 		eventually(t, 3*time.Minute, "it dies, or nothing is left", func() bool {
-			select {
-			case state = <-over:
+			if state = p.state(); state != nil {
 				return true
-			default:
 			}
 			return s.drained(subscriber) && count(t, pool, "select (select count(*) from effects) + (select count(*) from inbox_parked)") >= fatalMessages
 		})
@@ -128,9 +122,8 @@ func killAgain(t *testing.T, s supply, life func(n int) string) (*pgxpool.Pool, 
 			}
 			continue
 		}
-		_ = cmd.Process.Signal(syscall.SIGTERM)
-		if state = <-over; !state.Success() {
-			t.Errorf("the last child ended with %v: %s", state, p.tail())
+		if err := p.end(syscall.SIGTERM); err != nil {
+			t.Errorf("the last child ended with %v: %s", err, p.tail())
 		}
 		t.Logf("%d deaths in %v", deaths, time.Since(start))
 		return pool, deaths

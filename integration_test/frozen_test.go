@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/integration_test/orders"
+	"github.com/ackafter/ackafter/internal/testenv"
 )
 
 // A member is frozen in the middle of its transactions, for longer than the
@@ -16,6 +17,7 @@ import (
 // joins again. Every key has one effect, in order.
 func TestFrozenMember(t *testing.T) {
 	t.Parallel()
+	testenv.FullOnly(t)
 	seed := uint64(time.Now().UnixNano())
 	stream, err := orders.Generate(orders.Config{Events: sized(6_000, 20_000), Repeats: 0.2, Seed: seed})
 	if err != nil {

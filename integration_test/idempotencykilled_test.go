@@ -20,6 +20,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/integration_test/servers"
+	"github.com/ackafter/ackafter/internal/testenv"
 )
 
 // answering is a point that only requests have: the work is committed, the answer begun.
@@ -94,11 +95,10 @@ func newPayments(t *testing.T, mode idempotency.Mode, point string) *payments {
 	p.process = &process{t: t, path: self, log: filepath.Join(dir, "child.log"), env: []string{
 		"ACKAFTER_CHILD=payments", "CHILD_URL=" + url, "CHILD_POINT=" + point, "CHILD_ADDRESS=" + p.address, "CHILD_MODE=" + mode.String(),
 	}}
-	t.Cleanup(func() { _ = p.end(syscall.SIGKILL) })
 	own := &http.Transport{}
 	t.Cleanup(own.CloseIdleConnections)
 	p.client = &http.Client{Transport: &idempotency.Transport{
-		MaxAttempts: -1, Budget: -1, MaxBackoff: 200 * time.Millisecond,
+		Logger: testenv.Logger(t), MaxAttempts: -1, Budget: -1, MaxBackoff: 200 * time.Millisecond,
 		Base: roundTrip(func(r *http.Request) (*http.Response, error) {
 			address, err := os.ReadFile(p.address)
 			if err != nil {
@@ -198,6 +198,7 @@ func paymentsChild(ctx context.Context) error {
 	server := &http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		pay.ServeHTTP(mortalWriter{w, r.Header.Get("Idempotency-Key")}, r)
 	})}
+	announceReady()
 	return serveUntil(ctx, server, os.Getenv("CHILD_ADDRESS"))
 }
 

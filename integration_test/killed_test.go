@@ -12,6 +12,7 @@ import (
 
 	"github.com/ackafter/ackafter/integration_test/orders"
 	"github.com/ackafter/ackafter/integration_test/servers"
+	"github.com/ackafter/ackafter/internal/testenv"
 )
 
 // killedSession is after how long Kafka's group gives up a process that was killed.
@@ -24,7 +25,7 @@ func TestKafkaOrdersKilled(t *testing.T) {
 	t.Parallel()
 	seed := uint64(time.Now().UnixNano())
 	r := rand.New(rand.NewPCG(seed, 0))
-	stream, err := orders.Generate(orders.Config{Events: sized(10_000, 100_000), Repeats: 0.2, Seed: seed})
+	stream, err := orders.Generate(orders.Config{Events: sized(testenv.Size(3_000, 10_000), 100_000), Repeats: 0.2, Seed: seed})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -73,9 +74,12 @@ func newBookers(t *testing.T, pool *pgxpool.Pool, distinct int, example string, 
 		p := &process{
 			t: t, path: program, log: filepath.Join(t.TempDir(), fmt.Sprintf("%d.log", i)),
 			env: []string{"LOG_LEVEL=WARN"}, args: args,
+			// A consumer registers as host:pid when Run has started.
+			ready: func(pid int) bool {
+				return count(t, pool, "select count(*) from inbox_runs where worker like $1", fmt.Sprintf("%%:%d", pid)) > 0
+			},
 		}
 		b.procs[i] = p
-		t.Cleanup(func() { _ = p.end(syscall.SIGKILL) })
 	}
 	return b
 }

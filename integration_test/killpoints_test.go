@@ -16,6 +16,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/integration_test/servers"
+	"github.com/ackafter/ackafter/internal/testenv"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
@@ -34,7 +35,7 @@ const (
 func TestKillPoints(t *testing.T) {
 	t.Parallel()
 	for batch, without := range map[string]string{"1": "sqs", "50": "sqs-fifo"} {
-		if soak() {
+		if testenv.Soak() {
 			without = "" // All pairs take long: the leases of the dead have to end.
 		}
 		for _, point := range []string{afterClaim, inHandler, beforeCommit, afterCommit} {
@@ -138,6 +139,7 @@ func runAtPlace(ctx context.Context, consumer *inbox.Consumer[pgx.Tx]) error {
 	if err != nil {
 		return err
 	}
+	announceReady()
 	return consumer.Run(ctx, src)
 }
 

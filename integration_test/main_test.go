@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/ackafter/ackafter/integration_test/servers"
+	"github.com/ackafter/ackafter/internal/testenv"
 )
 
 // children are the main functions of this binary when a test starts it again as
@@ -16,6 +17,7 @@ import (
 var children = map[string]func(context.Context) error{
 	"chaos":      chaosChild,
 	"deadcopies": deadcopiesChild,
+	"idle":       idleChild,
 	"k1":         k1Child,
 	"fatal":      fatalChild,
 	"killpoint":  killpointChild,
@@ -28,6 +30,7 @@ var children = map[string]func(context.Context) error{
 }
 
 func TestMain(m *testing.M) {
+	testenv.SetParallel(testenv.Size(8, 4)) // The tests of the full tier need more of the machine.
 	for name, value := range sqsEnvironment {
 		if err := os.Setenv(name, value); err != nil { // no test runs yet
 			fmt.Fprintln(os.Stderr, err)

@@ -20,6 +20,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/integration_test/servers"
+	"github.com/ackafter/ackafter/internal/testenv"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
@@ -37,8 +38,11 @@ func TestDatabaseOutage(t *testing.T) {
 		} {
 			t.Run(kind+"/"+row.name, func(t *testing.T) {
 				t.Parallel()
-				if !soak() && (t.Name() == "TestDatabaseOutage/sqs/crashed" || t.Name() == "TestDatabaseOutage/sqs-fifo/frozen") {
-					t.Skip("each kind of queue has one row of the two unless ACKAFTER_TEST_SOAK is 1")
+				if t.Name() == "TestDatabaseOutage/sqs/crashed" || t.Name() == "TestDatabaseOutage/sqs-fifo/frozen" {
+					testenv.SoakOnly(t) // Each kind of queue has the other row.
+				}
+				if t.Name() != "TestDatabaseOutage/kafka/crashed" {
+					testenv.FullOnly(t)
 				}
 				o := newOutage(t)
 				o.broker = outageBrokers[kind](o)

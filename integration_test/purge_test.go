@@ -16,6 +16,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/integration_test/servers"
+	"github.com/ackafter/ackafter/internal/testenv"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
@@ -27,10 +28,11 @@ const purgeGrace = 2 * time.Second
 // (make soak: 10 million rows, 3 consumers) the live path's p99 stays below twice what
 // it is without the purge.
 func TestPurgeUnderLoad(t *testing.T) { //nolint:paralleltest // It measures.
+	testenv.FullOnly(t)
 	p := newPurgeRig(t)
 	rows, expired, cycles := sized(30_000, 10_000_000), sized(6_000, 500_000), sized(2, 5)
 	spell := 2 * time.Second
-	if soak() {
+	if testenv.Soak() {
 		spell = 30 * time.Second
 	}
 	began := time.Now()
@@ -61,7 +63,7 @@ func TestPurgeUnderLoad(t *testing.T) { //nolint:paralleltest // It measures.
 			cycle, expired, took.Round(10*time.Millisecond), float64(expired)/took.Seconds(), alone.rate, beside.rate, alone.p50, beside.p50, alone.p99, beside.p99, ratio, size>>20)
 	}
 	p.checkLive(t)
-	if soak() && worst >= 2 {
+	if testenv.Soak() && worst >= 2 {
 		t.Errorf("p99 beside the purge is up to %.2f times what it is alone", worst)
 	}
 	// What live traffic adds is within its window and stays.

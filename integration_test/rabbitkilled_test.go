@@ -13,6 +13,7 @@ import (
 
 	"github.com/ackafter/ackafter/integration_test/orders"
 	"github.com/ackafter/ackafter/integration_test/servers"
+	"github.com/ackafter/ackafter/internal/testenv"
 )
 
 // The main job: two processes of examples/rabbitmq-orders, each killed with -9 five
@@ -21,7 +22,7 @@ import (
 func TestRabbitOrdersKilled(t *testing.T) {
 	t.Parallel()
 	own, server := servers.OwnRabbitMQ(t)
-	k := newRabbitKilled(t, server, "quorum", sized(6_000, 100_000))
+	k := newRabbitKilled(t, server, "quorum", sized(testenv.Size(3_000, 6_000), 100_000))
 	k.run(5, func(kills int) {
 		switch kills {
 		case 3, 8:
@@ -131,10 +132,7 @@ func (r *rabbitLine) closeConnectionsOf(user string) {
 // broker to have them: the client does not ask for confirms.
 func (r *rabbitLine) amqpPublish(s orders.Stream) {
 	r.Helper()
-	path, err := exec.LookPath("amqp-publish")
-	if err != nil {
-		missing(r.T, "amqp-publish is not installed")
-	}
+	path := testenv.Program(r.T, "amqp-publish")
 	var in bytes.Buffer
 	for _, l := range s.Lines {
 		in.Write(l.Body)

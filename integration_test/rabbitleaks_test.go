@@ -7,12 +7,14 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/integration_test/servers"
+	"github.com/ackafter/ackafter/internal/testenv"
 	"github.com/ackafter/ackafter/rabbitmq"
 )
 
 // Opening, consuming and closing many times leaves no goroutine behind, and neither
 // does a source whose connection the broker closes again and again.
 func TestRabbitLeaks(t *testing.T) { //nolint:paralleltest // It counts goroutines.
+	testenv.FullOnly(t)
 	const rounds, closes, each = 50, 20, 3
 	pool := newSubscribers(t)
 	r := newRabbitQueue(t, servers.RabbitMQ(t), "quorum", nil, pool)

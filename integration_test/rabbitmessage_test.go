@@ -20,6 +20,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
+	"github.com/ackafter/ackafter/internal/testenv"
 	"github.com/ackafter/ackafter/rabbitmq"
 )
 
@@ -202,10 +203,7 @@ func (r *rabbitLine) publishBinary(exchange string) foreignMessage {
 // publishInC sends one by the client in C.
 func (r *rabbitLine) publishInC(exchange string) foreignMessage {
 	r.Helper()
-	path, err := exec.LookPath("amqp-publish")
-	if err != nil {
-		missing(r.T, "amqp-publish is not installed")
-	}
+	path := testenv.Program(r.T, "amqp-publish")
 	const body = `{"id":"in C"}`
 	cmd := exec.CommandContext(r.Context(), path, "--url="+strings.TrimSuffix(r.server.URL, "/"), "-e", exchange, "-r", "orders.C", "-p", "-C", "text/json", "-E", "utf-8",
 		"-H", "traceparent: 00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01", "-H", "empty:", "-b", body)

@@ -14,6 +14,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/integration_test/servers"
+	"github.com/ackafter/ackafter/internal/testenv"
 	"github.com/ackafter/ackafter/rabbitmq"
 )
 
@@ -21,6 +22,7 @@ import (
 // themselves, one after the other.
 func TestRabbitServer(t *testing.T) {
 	t.Parallel()
+	testenv.FullOnly(t)
 	own, server := servers.OwnRabbitMQ(t)
 	faults := []struct {
 		name  string
@@ -257,7 +259,7 @@ func frozenShortly(t *testing.T, own *servers.Own, _ *rabbitLine) rabbitFault {
 // again.
 func frozenForLong(t *testing.T, own *servers.Own, r *rabbitLine) rabbitFault {
 	cfg := rabbitmq.Config{Heartbeat: 2 * time.Second, DialTimeout: 2 * time.Second}
-	if soak() {
+	if testenv.Soak() {
 		cfg = rabbitmq.Config{}
 	}
 	return rabbitFault{cfg: cfg, strike: func(c *rabbitRun) {

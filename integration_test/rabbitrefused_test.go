@@ -13,6 +13,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/integration_test/servers"
+	"github.com/ackafter/ackafter/internal/testenv"
 	"github.com/ackafter/ackafter/rabbitmq"
 )
 
@@ -69,9 +70,7 @@ func TestRabbitAtAnotherServer(t *testing.T) {
 // under way, then Run ends and says why. What it had not done is done by others.
 func TestRabbitUserDeleted(t *testing.T) {
 	t.Parallel()
-	if !soak() {
-		t.Skip("takes 30 s; ACKAFTER_TEST_SOAK=1 runs it")
-	}
+	testenv.FullOnly(t)
 	r := newRabbitLine(t, "quorum")
 	u, err := url.Parse(r.server.URL)
 	if err != nil {

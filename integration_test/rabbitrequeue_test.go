@@ -14,6 +14,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/integration_test/servers"
+	"github.com/ackafter/ackafter/internal/testenv"
 	"github.com/ackafter/ackafter/rabbitmq"
 )
 
@@ -34,13 +35,20 @@ func TestRabbitPoison(t *testing.T) {
 			var runs []time.Time // of the one that fails
 			r.publishBodies(`{"id":"bad"}`)
 			r.publish(0, good)
-			began := time.Now()
+			goodDone := make(chan struct{})
 			c := r.start(func(ctx context.Context, tx pgx.Tx, m *inbox.Message) error {
 				if err := effect(ctx, tx, m); err != nil {
 					return err
 				}
 				if m.MessageKey != "bad" {
 					return nil
+				}
+				if m.Attempt == attempts { // The good ones must not need the bad one to be dead first.
+					select {
+					case <-goodDone:
+					case <-ctx.Done():
+						t.Error("the good messages wait for the bad one")
+					}
 				}
 				mu.Lock()
 				defer mu.Unlock()
@@ -51,9 +59,7 @@ func TestRabbitPoison(t *testing.T) {
 				return errors.New("always")
 			}, &inbox.Config{BatchSize: row.batch, Retry: inbox.Retry{MaxAttempts: attempts, Backoff: backoff}}, nil)
 			eventually(t, time.Minute, "the good ones are done", func() bool { return r.effects() == good })
-			if took := time.Since(began); took > 5*time.Second {
-				t.Errorf("the good ones were done after %v", took)
-			}
+			close(goodDone)
 			eventually(t, time.Minute, "the bad one is dead", func() bool { return c.count(inbox.Dead) == 1 })
 			counts := r.settledCounts(good + 1).Stats
 			c.stop(t)
@@ -94,6 +100,7 @@ func TestRabbitPoison(t *testing.T) {
 // keeps the messages meanwhile or has to give them back.
 func TestRabbitDeliveryLimitOutlastsOutage(t *testing.T) {
 	t.Parallel()
+	testenv.FullOnly(t)
 	own := servers.OwnPostgres(t)
 	server := servers.RabbitMQ(t)
 	const messages, limit = 50, 3

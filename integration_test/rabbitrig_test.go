@@ -21,6 +21,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/integration_test/servers"
+	"github.com/ackafter/ackafter/internal/testenv"
 	"github.com/ackafter/ackafter/keyfunc"
 	"github.com/ackafter/ackafter/rabbitmq"
 )
@@ -186,7 +187,7 @@ func (r *rabbitLine) api(method, path string, body, answer any) {
 func (r *rabbitLine) tryAPI(method, path string, body, answer any) error {
 	r.Helper()
 	if r.server.Management == "" {
-		missing(r.T, servers.EnvRabbitMQManagement+" is not set")
+		testenv.Missing(r.T, "a server in "+servers.EnvRabbitMQManagement)
 	}
 	text, err := json.Marshal(body)
 	if err != nil {

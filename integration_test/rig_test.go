@@ -7,12 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
-	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -20,15 +16,13 @@ import (
 	"github.com/segmentio/kafka-go"
 
 	"github.com/ackafter/ackafter/integration_test/orders"
+	"github.com/ackafter/ackafter/internal/testenv"
 	"github.com/ackafter/ackafter/migrations"
 )
 
-// soak tells that tests run at full size.
-func soak() bool { return os.Getenv("ACKAFTER_TEST_SOAK") == "1" }
-
 // sized returns small, or full in a soak run.
 func sized(small, full int) int {
-	if soak() {
+	if testenv.Soak() {
 		return full
 	}
 	return small
@@ -149,16 +143,6 @@ func newTopicOf(t *testing.T, brokers []string, config kafka.TopicConfig) *topic
 	return tp
 }
 
-// kcatPath returns the path of a client that is not ours.
-func kcatPath(t *testing.T) string {
-	t.Helper()
-	path, err := exec.LookPath("kcat")
-	if err != nil {
-		missing(t, "kcat is not installed")
-	}
-	return path
-}
-
 // kcat produces the lines with a client that is not ours.
 func (tp *topic) kcat(s orders.Stream) {
 	tp.t.Helper()
@@ -166,7 +150,7 @@ func (tp *topic) kcat(s orders.Stream) {
 	if _, err := s.WriteTo(&in); err != nil {
 		tp.t.Fatal(err)
 	}
-	cmd := exec.CommandContext(tp.t.Context(), kcatPath(tp.t), "-P", "-b", strings.Join(tp.brokers, ","), "-t", tp.name, "-K", "\t", "-X", "acks=all")
+	cmd := exec.CommandContext(tp.t.Context(), testenv.Program(tp.t, "kcat"), "-P", "-b", strings.Join(tp.brokers, ","), "-t", tp.name, "-K", "\t", "-X", "acks=all")
 	cmd.Stdin = &in
 	if out, err := cmd.CombinedOutput(); err != nil {
 		tp.t.Fatalf("kcat: %v\n%s", err, out)
@@ -311,97 +295,4 @@ func (tp *topic) rewind(group string) {
 	if err != nil || r.Errors[group] != nil {
 		tp.t.Fatalf("reset offsets: %v, %+v", err, r)
 	}
-}
-
-// missing skips, or fails where nothing may be skipped.
-func missing(t *testing.T, what string) {
-	t.Helper()
-	if os.Getenv("ACKAFTER_TEST_REQUIRE") == "1" {
-		t.Fatal(what)
-	}
-	t.Skip(what)
-}
-
-// process is a program that a test starts and kills.
-type process struct {
-	t    *testing.T
-	path string
-	args []string
-	env  []string
-	log  string
-
-	mu  sync.Mutex
-	cmd *exec.Cmd
-}
-
-func (p *process) start() {
-	p.t.Helper()
-	log, err := os.OpenFile(p.log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	if err != nil {
-		p.t.Fatal(err)
-	}
-	defer log.Close()
-	cmd := exec.Command(p.path, p.args...) //nolint:noctx // The test kills it on purpose, with a signal of its choice.
-	cmd.Env = append(append(os.Environ(), "PGAPPNAME="+childSessions), p.env...)
-	cmd.Stdout, cmd.Stderr = log, log
-	if err := cmd.Start(); err != nil {
-		p.t.Fatal(err)
-	}
-	p.mu.Lock()
-	p.cmd = cmd
-	p.mu.Unlock()
-}
-
-// end sends a signal and returns how the process ended.
-func (p *process) end(sig syscall.Signal) error {
-	p.mu.Lock()
-	cmd := p.cmd
-	p.cmd = nil
-	p.mu.Unlock()
-	if cmd == nil {
-		return nil
-	}
-	_ = cmd.Process.Signal(sig)
-	done := make(chan error, 1)
-	go func() { done <- cmd.Wait() }()
-	select {
-	case err := <-done:
-		return err
-	case <-time.After(time.Minute):
-		_ = cmd.Process.Kill()
-		<-done
-		return fmt.Errorf("did not end within a minute of %v", sig)
-	}
-}
-
-// wait waits for the process to end by itself; nil when it does not in time.
-func (p *process) wait(limit time.Duration) *os.ProcessState {
-	p.mu.Lock()
-	cmd := p.cmd
-	p.cmd = nil
-	p.mu.Unlock()
-	kill := time.AfterFunc(limit, func() { _ = cmd.Process.Signal(syscall.SIGTERM) })
-	defer kill.Stop()
-	_ = cmd.Wait()
-	return cmd.ProcessState
-}
-
-// tail returns the end of the log.
-func (p *process) tail() string {
-	b, err := os.ReadFile(p.log)
-	if err != nil {
-		return err.Error()
-	}
-	return string(b[max(0, len(b)-4000):])
-}
-
-// build compiles a command of the module.
-func build(t *testing.T, pkg string) string {
-	t.Helper()
-	out := filepath.Join(t.TempDir(), filepath.Base(pkg))
-	cmd := exec.CommandContext(t.Context(), "go", "build", "-o", out, pkg)
-	if b, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("build %s: %v\n%s", pkg, err, b)
-	}
-	return out
 }

@@ -24,6 +24,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/integration_test/servers"
+	"github.com/ackafter/ackafter/internal/testenv"
 	"github.com/ackafter/ackafter/kafka"
 	"github.com/ackafter/ackafter/keyfunc"
 )
@@ -94,10 +95,11 @@ const shortForecast = 7
 // goes on by itself; every message has one effect; a consumer that has ended leaves
 // no goroutine behind, and memory does not grow.
 func TestSoak(t *testing.T) { //nolint:paralleltest // It counts goroutines and memory.
+	testenv.FullOnly(t)
 	s := newSoak(t)
 	began := time.Now()
 	goOn := func(i int) bool { return i < shortForecast }
-	if soak() {
+	if testenv.Soak() {
 		goOn = func(int) bool { return time.Since(began) < 10*time.Minute }
 	}
 	var heaps []uint64
@@ -187,7 +189,7 @@ func (s *soaked) cycle(w weather) {
 		hit = append(hit, s.database)
 	}
 	lasts := 3 * time.Second
-	if soak() {
+	if testenv.Soak() {
 		lasts = 3*time.Second + rand.N(12*time.Second)
 	}
 

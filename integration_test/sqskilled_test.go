@@ -13,6 +13,7 @@ import (
 
 	"github.com/ackafter/ackafter/integration_test/orders"
 	"github.com/ackafter/ackafter/integration_test/servers"
+	"github.com/ackafter/ackafter/internal/testenv"
 )
 
 // The main job: two processes of examples/sqs-orders, each killed with -9 five times
@@ -24,7 +25,7 @@ func TestSQSOrdersKilled(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			seed := uint64(time.Now().UnixNano())
-			stream, err := orders.Generate(orders.Config{Events: sized(3_000, 50_000), Repeats: 0.2, Seed: seed})
+			stream, err := orders.Generate(orders.Config{Events: sized(testenv.Size(1_500, 3_000), 50_000), Repeats: 0.2, Seed: seed})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -73,7 +74,7 @@ func (q *sqsQueue) boto3(s orders.Stream) <-chan error {
 	q.Helper()
 	const python = "/usr/bin/python3" // for which the service's script installs it
 	if err := exec.CommandContext(q.Context(), python, "-c", "import boto3").Run(); err != nil {
-		missing(q.T, "boto3 is not installed for "+python)
+		testenv.Missing(q.T, "the package boto3 for "+python)
 	}
 	var in, said bytes.Buffer
 	for _, l := range s.Lines {

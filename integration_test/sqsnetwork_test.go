@@ -13,6 +13,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/integration_test/servers"
+	"github.com/ackafter/ackafter/internal/testenv"
 	"github.com/ackafter/ackafter/sqs"
 )
 
@@ -22,6 +23,7 @@ import (
 // group.
 func TestSQSBlackHole(t *testing.T) {
 	t.Parallel()
+	testenv.FullOnly(t)
 	const lasts = 20 * time.Second
 	address := strings.TrimPrefix(servers.SQS(t), "http://")
 	network := newProxies(t, address)

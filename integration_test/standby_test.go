@@ -16,6 +16,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/integration_test/servers"
+	"github.com/ackafter/ackafter/internal/testenv"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
@@ -25,6 +26,7 @@ import (
 // row.
 func TestSynchronousStandby(t *testing.T) {
 	t.Parallel()
+	testenv.FullOnly(t)
 	for name, messages := range map[string]int{"alone": 1, "batch": 3} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

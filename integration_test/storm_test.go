@@ -24,6 +24,7 @@ import (
 
 	"github.com/ackafter/ackafter/integration_test/orders"
 	"github.com/ackafter/ackafter/integration_test/servers"
+	"github.com/ackafter/ackafter/internal/testenv"
 )
 
 const (
@@ -65,6 +66,7 @@ func stormPlan(r *rand.Rand, n int) []change {
 // order have theirs in order, committed offsets never go back, nothing is left.
 func TestRebalanceStorm(t *testing.T) {
 	t.Parallel()
+	testenv.FullOnly(t)
 	seed := uint64(time.Now().UnixNano())
 	r := rand.New(rand.NewPCG(seed, 0))
 	stream, err := orders.Generate(orders.Config{Events: sized(20_000, 200_000), Repeats: 0.2, Seed: seed})
@@ -129,13 +131,6 @@ type storm struct {
 type stormMember struct {
 	process
 	name string
-}
-
-// signal sends a signal that does not end the member.
-func (m *stormMember) signal(sig syscall.Signal) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	_ = m.cmd.Process.Signal(sig)
 }
 
 func newStorm(t *testing.T, stream orders.Stream) *storm {
@@ -219,14 +214,8 @@ func (s *storm) remove(m *stormMember) {
 func (s *storm) stop(m *stormMember) {
 	s.remove(m)
 	s.leaving.Go(func() {
-		err := m.end(syscall.SIGTERM)
-		log := m.tail()
-		var exit *exec.ExitError
-		if errors.As(err, &exit) && exit.Sys().(syscall.WaitStatus).Signal() == syscall.SIGTERM && log == "" {
-			return // It had not come as far as to take the signal.
-		}
-		if err != nil {
-			s.t.Errorf("%s stopped with %v: %s", m.name, err, log)
+		if err := m.end(syscall.SIGTERM); err != nil {
+			s.t.Errorf("%s stopped with %v: %s", m.name, err, m.tail())
 		}
 	})
 }
@@ -277,10 +266,7 @@ func (s *storm) lag() int64 {
 // produce writes the lines at an even pace with one kcat.
 func (s *storm) produce(lines []orders.Line, over time.Duration) <-chan error {
 	s.t.Helper()
-	path, err := exec.LookPath("kcat")
-	if err != nil {
-		missing(s.t, "kcat is not installed")
-	}
+	path := testenv.Program(s.t, "kcat")
 	ctx := s.t.Context()
 	// Without idempotence a resent request could change the order.
 	cmd := exec.CommandContext(ctx, path, "-P", "-b", strings.Join(s.tp.brokers, ","), "-t", s.tp.name, "-K", "\t", "-X", "enable.idempotence=true")

@@ -84,6 +84,7 @@ func stormChild(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	announceReady()
 	src, err := kafka.Open(ctx, strings.Split(os.Getenv("CHILD_BROKERS"), ","), topic, []string{topic}, &kafka.Config{
 		SessionTimeout: stormSession, CommitInterval: 100 * time.Millisecond, Logger: quiet,
 		Hooks: []kafka.Hook{stormHook{slog.New(slog.NewJSONHandler(os.Stdout, nil))}},

@@ -97,7 +97,7 @@ func (p place) open(ctx context.Context, log *slog.Logger) (broker.Source, error
 	case "rabbitmq":
 		return rabbitmq.Open(ctx, p.Addresses, p.Name, &rabbitmq.Config{Logger: log})
 	case "sqs":
-		return sqs.Open(ctx, p.Name, &sqs.Config{Endpoint: p.Addresses[0], VisibilityTimeout: p.Lease, Logger: log})
+		return sqs.Open(ctx, p.Name, &sqs.Config{WaitTime: time.Second, Endpoint: p.Addresses[0], VisibilityTimeout: p.Lease, Logger: log})
 	}
 	return nil, fmt.Errorf("there is no broker %q", p.Broker)
 }

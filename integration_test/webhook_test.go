@@ -191,6 +191,7 @@ func webhookChild(ctx context.Context) error {
 	server := &http.Server{Handler: handler, ReadTimeout: time.Minute}
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(listener) }()
+	announceReady()
 	err = consumer.RunParked(ctx)
 	err = errors.Join(err, server.Shutdown(context.WithoutCancel(ctx)))
 	if s := <-served; !errors.Is(s, http.ErrServerClosed) {

@@ -14,6 +14,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/ackafter/ackafter/internal/testenv"
 )
 
 const (
@@ -45,6 +47,7 @@ type Cluster struct {
 // started again at the end.
 func Kafka3(t testing.TB) *Cluster {
 	t.Helper()
+	testenv.FullOnly(t)
 	addresses := find(t, kafka3)
 	folder, err := scriptFolder()
 	if err != nil {

@@ -14,6 +14,8 @@ import (
 	"github.com/testcontainers/testcontainers-go"
 	"github.com/testcontainers/testcontainers-go/modules/postgres"
 	"github.com/testcontainers/testcontainers-go/wait"
+
+	"github.com/ackafter/ackafter/internal/testenv"
 )
 
 // containerTimeout bounds the start of a container, the pull of its image
@@ -163,7 +165,7 @@ func keep(started testcontainers.Container) {
 func Containers() ([]string, error) {
 	var environment []string
 	for _, s := range all {
-		if s.container == nil || os.Getenv(s.variable) != "" {
+		if s.container == nil || os.Getenv(s.variable) != "" || s == postgres18 && !testenv.Full() {
 			continue
 		}
 		address, err := s.container()

@@ -60,18 +60,19 @@ func find(t tb, s *server) string {
 		}
 		reasons = append(reasons, way.name+": "+err.Error())
 	}
-	skip(t, s.name, reasons)
+	skip(t, "a server in "+s.variable, reasons)
 	return ""
 }
 
-// skip ends a test that cannot have its server.
-func skip(t tb, name string, reasons []string) {
+// skip ends a test that cannot have its server. The first line of the message
+// has the form of testenv.Missing.
+func skip(t tb, need string, reasons []string) {
 	t.Helper()
 	if os.Getenv(EnvRequire) == "1" {
-		t.Fatalf("servers: no %s, and %s=1 allows no skipping: %s", name, EnvRequire, strings.Join(reasons, "; "))
+		t.Fatalf("needs %s, and %s=1 allows no skipping: %s", need, EnvRequire, strings.Join(reasons, "; "))
 		return
 	}
-	t.Skipf("servers: no %s: %s", name, strings.Join(reasons, "; "))
+	t.Skipf("needs %s\n%s", need, strings.Join(reasons, "; "))
 }
 
 // checkReachable fails the test when nobody listens at address.

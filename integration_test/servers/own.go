@@ -17,6 +17,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/ackafter/ackafter/internal/testenv"
 )
 
 // Own is a server that belongs to one test alone, which may freeze it, crash it
@@ -49,6 +51,7 @@ func OwnPostgres(t testing.TB) *Own {
 // OwnStandby starts a standby of primary, which [OwnPostgres] started.
 func OwnStandby(t testing.TB, primary *Own) *Own {
 	t.Helper()
+	testenv.FullOnly(t)
 	return startOwn(t, &Own{
 		server: postgresStandby, pidFile: "pgstandby/data/postmaster.pid", signal: syscall.SIGQUIT,
 		env: []string{"ACKAFTER_STANDBY_OF=" + primary.Address},
@@ -89,7 +92,7 @@ func startOwn(t testing.TB, o *Own, ports ...string) *Own {
 	t.Helper()
 	folder, err := scriptFolder()
 	if err != nil {
-		skip(t, o.server.name, []string{err.Error()})
+		skip(t, "the server "+o.server.name+" installed on this machine", []string{err.Error()})
 	}
 	o.script = filepath.Join(folder, o.server.name)
 	ownMu.Lock()
@@ -105,7 +108,7 @@ func startOwn(t testing.TB, o *Own, ports ...string) *Own {
 		_ = os.RemoveAll(o.state)
 	})
 	if _, err := o.run(t.Context(), "up"); errors.Is(err, ErrUnavailable) {
-		skip(t, o.server.name, []string{err.Error()})
+		skip(t, "the server "+o.server.name+" installed on this machine", []string{err.Error()})
 	} else if err != nil {
 		t.Fatalf("servers: a %s of its own: %v", o.server.name, err)
 	}

@@ -11,10 +11,12 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/ackafter/ackafter/integration_test/servers"
+	"github.com/ackafter/ackafter/internal/testenv"
 )
 
 func TestOwnPostgres(t *testing.T) {
 	t.Parallel()
+	testenv.FullOnly(t)
 	own := servers.OwnPostgres(t)
 	answers := func(limit time.Duration) error {
 		ctx, cancel := context.WithTimeout(t.Context(), limit)

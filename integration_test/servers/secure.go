@@ -7,6 +7,8 @@ import (
 	"net/url"
 	"os"
 	"testing"
+
+	"github.com/ackafter/ackafter/internal/testenv"
 )
 
 // SecureKafka is a Kafka broker that asks for TLS, a login and permissions.
@@ -27,6 +29,7 @@ type SecureKafka struct {
 // allows it. Topics are not made on first use.
 func KafkaSecure(t testing.TB) *SecureKafka {
 	t.Helper()
+	testenv.FullOnly(t)
 	s, err := parseSecureKafka(find(t, kafkaSecure))
 	if err != nil {
 		t.Fatalf("servers: %s: %v", EnvKafkaSecure, err)

@@ -3,6 +3,8 @@ package servers
 import (
 	"strings"
 	"testing"
+
+	"github.com/ackafter/ackafter/internal/testenv"
 )
 
 // The environment variables that name a server.
@@ -73,6 +75,7 @@ func Postgres(t testing.TB) string {
 // Postgres18 is [Postgres] on PostgreSQL 18.
 func Postgres18(t testing.TB) string {
 	t.Helper()
+	testenv.FullOnly(t)
 	return freshDatabase(t, postgres18)
 }
 

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Apache Kafka in KRaft mode, from Maven, with kcat as a client that is not ours.
+# Apache Kafka in KRaft mode, from Maven.
 # What the scripts of its services share; they source it and set name.
 # shellcheck source=lib.sh
 . "$(dirname -- "${BASH_SOURCE[0]}")/lib.sh"
@@ -14,7 +14,6 @@ install() { install_kafka; }
 
 install_kafka() {
   need_java
-  need kcat kcat
   mkdir -p "$state/dist"
   # Kafka brings no log backend; without one nothing says when it has started.
   maven_fetch "$libs" "org.apache.kafka:kafka_2.13:$version" org.slf4j:slf4j-simple:1.7.36
