@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/idempotency"
+	"github.com/ackafter/ackafter/internal/testenv"
 )
 
 // flaky is a server that notes what it gets, and answers with the next of its answers; the
@@ -71,6 +72,7 @@ func (f *flaky) seen() (keys, bodies []string) {
 // newClient returns one that does not wait between attempts.
 func newClient(t *testing.T, transport *idempotency.Transport) *http.Client {
 	t.Helper()
+	transport.Logger = testenv.Logger(t)
 	own := &http.Transport{}
 	t.Cleanup(own.CloseIdleConnections)
 	transport.Base, transport.Backoff = own, -1
@@ -358,7 +360,7 @@ func TestTimes(t *testing.T) {
 		var at []time.Duration
 		start := time.Now()
 		header := func() []string { return nil }
-		client := &http.Client{Transport: &idempotency.Transport{Budget: -1, MaxAttempts: 9, Base: trip(func(*http.Request) (*http.Response, error) {
+		client := &http.Client{Transport: &idempotency.Transport{Logger: testenv.Logger(t), Budget: -1, MaxAttempts: 9, Base: trip(func(*http.Request) (*http.Response, error) {
 			at = append(at, time.Since(start))
 			return answer(503, header()...), nil
 		})}}
@@ -401,7 +403,7 @@ func TestTimes(t *testing.T) {
 func TestBudget(t *testing.T) {
 	t.Parallel()
 	sent := 0
-	client := &http.Client{Transport: &idempotency.Transport{Backoff: -1, Base: trip(func(*http.Request) (*http.Response, error) {
+	client := &http.Client{Transport: &idempotency.Transport{Logger: testenv.Logger(t), Backoff: -1, Base: trip(func(*http.Request) (*http.Response, error) {
 		sent++
 		return answer(503), nil
 	})}}

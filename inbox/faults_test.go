@@ -15,6 +15,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/broker/memory"
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/testenv"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
@@ -57,7 +58,7 @@ func TestFaultMaxInFlightBytes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
-		for i := range 100 {
+		for i := range testenv.Size(20, 100) {
 			r.queue.Publish(message(fmt.Sprintf("%d-1", i), `,"pad":"`+strings.Repeat("x", 1<<20)+`"`))
 		}
 		release := make(chan struct{})
@@ -408,7 +409,7 @@ func TestFaultProcessCommitUnknown(t *testing.T) {
 			}
 			return nil
 		}
-		c, err := inbox.New(s, "billing", keyfunc.JSON("id"), write, nil)
+		c, err := inbox.New(s, "billing", keyfunc.JSON("id"), write, &inbox.Config{Logger: testenv.Logger(t)})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -456,7 +457,7 @@ func TestFaultProcessObeysContext(t *testing.T) {
 			return ctx.Err()
 		}
 	}}
-	c, err := inbox.New(s, "billing", keyfunc.JSON("id"), write, nil)
+	c, err := inbox.New(s, "billing", keyfunc.JSON("id"), write, &inbox.Config{Logger: testenv.Logger(t)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -544,7 +545,7 @@ func TestFaultStopWithBrokerDown(t *testing.T) {
 					}
 					return tx.Write(m.MessageKey)
 				}
-				c, err := inbox.New(r.store, "billing", keyfunc.JSON("id"), h, &inbox.Config{ShutdownTimeout: 5 * time.Second})
+				c, err := inbox.New(r.store, "billing", keyfunc.JSON("id"), h, &inbox.Config{ShutdownTimeout: 5 * time.Second, Logger: testenv.Logger(t)})
 				if err != nil {
 					t.Fatal(err)
 				}

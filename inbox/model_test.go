@@ -15,6 +15,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/broker/memory"
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/testenv"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
@@ -26,7 +27,7 @@ func TestModel(t *testing.T) {
 	t.Parallel()
 	for _, v := range []int{0, 1, 2, 3} {
 		bulk, unlaned := v&1 == 1, v&2 == 2
-		for seed := range uint64(150) {
+		for seed := range uint64(testenv.Size(15, 150)) {
 			synctest.Test(t, func(t *testing.T) { modelRun(t, seed, bulk, unlaned) })
 			if t.Failed() {
 				t.Fatalf("seed %d bulk %v", seed, bulk)

@@ -16,6 +16,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/broker/memory"
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/testenv"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
@@ -26,7 +27,7 @@ func TestParkingModel(t *testing.T) {
 	t.Parallel()
 	for _, v := range []int{0, 1, 2, 3} {
 		unordered, bulk := v&1 == 1, v&2 == 2
-		for seed := range uint64(40) {
+		for seed := range uint64(testenv.Size(5, 40)) {
 			synctest.Test(t, func(t *testing.T) {
 				m := &parkingModel{T: t, rnd: rand.New(rand.NewPCG(seed, 7)), unordered: unordered, bulk: bulk}
 				m.run()

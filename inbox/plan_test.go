@@ -14,6 +14,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/broker/memory"
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/testenv"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
@@ -67,7 +68,7 @@ func newPlanner(t *testing.T) (*peeker, *inbox.Consumer[*fakeTx]) {
 	c, err := inbox.New(s, "billing", keyfunc.JSON("id"), func(context.Context, *fakeTx, *inbox.Message) error {
 		t.Error("a plan has run the handler")
 		return nil
-	}, nil)
+	}, &inbox.Config{Logger: testenv.Logger(t)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -77,7 +78,7 @@ func newPlanner(t *testing.T) (*peeker, *inbox.Consumer[*fakeTx]) {
 // handle puts rows into the store, by the fingerprint of the message.
 func (s *peeker) handle(t *testing.T, ms ...*broker.Message) {
 	t.Helper()
-	c, err := inbox.New(s, "billing", keyfunc.JSON("id"), write, nil)
+	c, err := inbox.New(s, "billing", keyfunc.JSON("id"), write, &inbox.Config{Logger: testenv.Logger(t)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -283,7 +284,7 @@ func TestPlanErrors(t *testing.T) {
 	})
 	t.Run("store", func(t *testing.T) {
 		t.Parallel()
-		c, err := inbox.New(newFakeStore(), "billing", keyfunc.JSON("id"), write, nil)
+		c, err := inbox.New(newFakeStore(), "billing", keyfunc.JSON("id"), write, &inbox.Config{Logger: testenv.Logger(t)})
 		if err != nil {
 			t.Fatal(err)
 		}

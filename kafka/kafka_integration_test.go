@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -21,6 +20,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/broker/brokertest"
+	"github.com/ackafter/ackafter/internal/testenv"
 	"github.com/ackafter/ackafter/kafka"
 )
 
@@ -29,14 +29,7 @@ import (
 // ACKAFTER_TEST_REQUIRE is 1.
 func realBrokers(t *testing.T) []string {
 	t.Helper()
-	env := os.Getenv("ACKAFTER_TEST_KAFKA")
-	if env == "" {
-		if os.Getenv("ACKAFTER_TEST_REQUIRE") == "1" {
-			t.Fatal("ACKAFTER_TEST_KAFKA is not set")
-		}
-		t.Skip("ACKAFTER_TEST_KAFKA is not set")
-	}
-	return strings.Split(env, ",")
+	return strings.Split(testenv.Server(t, "ACKAFTER_TEST_KAFKA"), ",")
 }
 
 var names atomic.Int64

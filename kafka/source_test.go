@@ -17,9 +17,11 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/testenv"
 )
 
 func TestMain(m *testing.M) {
+	testenv.SetParallel(12)
 	// A fake cluster that is closed while a control function of it sleeps can leave its own
 	// loop behind, which waits for a lock that nobody gives back.
 	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/twmb/franz-go/pkg/kfake.(*Cluster).continueSleptControl"))

@@ -23,17 +23,9 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/testenv"
 	"github.com/ackafter/ackafter/rabbitmq"
 )
-
-// unavailable ends a test that cannot have what it needs.
-func unavailable(t testing.TB, why string) {
-	t.Helper()
-	if os.Getenv("ACKAFTER_TEST_REQUIRE") == "1" {
-		t.Fatal(why)
-	}
-	t.Skip(why)
-}
 
 // lab is a queue of its own on a real server, with a client to arrange things that
 // is not ours.
@@ -49,10 +41,7 @@ var labs atomic.Int64
 
 func newLab(t testing.TB) *lab {
 	t.Helper()
-	address := os.Getenv("ACKAFTER_TEST_RABBITMQ")
-	if address == "" {
-		unavailable(t, "ACKAFTER_TEST_RABBITMQ is not set")
-	}
+	address := testenv.Server(t, "ACKAFTER_TEST_RABBITMQ")
 	l := &lab{TB: t, url: address, management: os.Getenv("ACKAFTER_TEST_RABBITMQ_MANAGEMENT")}
 	l.queue = fmt.Sprintf("ackafter-lab-%d-%d", time.Now().UnixNano(), labs.Add(1))
 	l.ch = l.channel()
@@ -214,7 +203,7 @@ func bodies(ds []*broker.Delivery) []string {
 func (l *lab) api(method, path string, body, answer any) {
 	l.Helper()
 	if l.management == "" {
-		unavailable(l, "ACKAFTER_TEST_RABBITMQ_MANAGEMENT is not set")
+		testenv.Missing(l, "a server in ACKAFTER_TEST_RABBITMQ_MANAGEMENT")
 	}
 	text, err := json.Marshal(body)
 	if err != nil {
@@ -292,12 +281,12 @@ func (l *lab) ctl(arguments ...string) {
 		defer cancel()
 		out, err := exec.CommandContext(ctx, script, arguments...).Output()
 		if err != nil {
-			unavailable(l, fmt.Sprintf("rabbitmqctl cannot be used: %v", err))
+			testenv.Missing(l, fmt.Sprintf("a working rabbitmqctl (%v)", err))
 		}
 		return string(out)
 	}
 	if !strings.Contains(run("env"), "'"+l.url+"'") {
-		unavailable(l, "the server is not the one of integration_test/services: rabbitmqctl cannot be used")
+		testenv.Missing(l, "the RabbitMQ server of integration_test/services, for rabbitmqctl")
 	}
 	run(append([]string{"ctl"}, arguments...)...)
 }

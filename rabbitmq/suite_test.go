@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"os"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -16,20 +15,14 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/broker/brokertest"
+	"github.com/ackafter/ackafter/internal/testenv"
 )
 
 // serverURL returns the address of a real server, from ACKAFTER_TEST_RABBITMQ;
 // without it the test is skipped, or fails if ACKAFTER_TEST_REQUIRE is 1.
 func serverURL(t testing.TB) string {
 	t.Helper()
-	address := os.Getenv("ACKAFTER_TEST_RABBITMQ")
-	if address == "" {
-		if os.Getenv("ACKAFTER_TEST_REQUIRE") == "1" {
-			t.Fatal("ACKAFTER_TEST_RABBITMQ is not set")
-		}
-		t.Skip("ACKAFTER_TEST_RABBITMQ is not set")
-	}
-	return address
+	return testenv.Server(t, "ACKAFTER_TEST_RABBITMQ")
 }
 
 // The rules that no queue of RabbitMQ can keep: a routing key has at most 255 bytes
@@ -58,6 +51,9 @@ func TestConformance(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
+			if row.cfg.Lanes == LaneQueue || row.name == "classic" {
+				testenv.FullOnly(t) // The other rows cover each type of queue, with and without lanes.
+			}
 			q := &conformance{url: serverURL(t), declare: row.declare, cfg: row.cfg}
 			without := append(row.without, withoutInGeneral...)
 			if row.cfg.Lanes == LaneQueue {

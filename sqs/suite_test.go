@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
-	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -21,20 +20,14 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/broker/brokertest"
+	"github.com/ackafter/ackafter/internal/testenv"
 )
 
 // serverURL returns the address of a real server, from ACKAFTER_TEST_SQS; without it
 // the test is skipped, or fails if ACKAFTER_TEST_REQUIRE is 1.
 func serverURL(t testing.TB) string {
 	t.Helper()
-	address := os.Getenv("ACKAFTER_TEST_SQS")
-	if address == "" {
-		if os.Getenv("ACKAFTER_TEST_REQUIRE") == "1" {
-			t.Fatal("ACKAFTER_TEST_SQS is not set")
-		}
-		t.Skip("ACKAFTER_TEST_SQS is not set")
-	}
-	return address
+	return testenv.Server(t, "ACKAFTER_TEST_SQS")
 }
 
 func quiet() *slog.Logger { return slog.New(slog.DiscardHandler) }

@@ -47,7 +47,7 @@ func TestCommandLine(t *testing.T) {
 		t.Skip("builds the command line")
 	}
 	program, dir := filepath.Join(t.TempDir(), "ackafter"), t.TempDir()
-	if out, err := exec.CommandContext(t.Context(), "go", "build", "-o", program, "../../cmd/ackafter").CombinedOutput(); err != nil {
+	if out, err := exec.CommandContext(t.Context(), "go", "build", "-ldflags=-s -w", "-o", program, "../../cmd/ackafter").CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	plan := func(want ...string) {

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io/fs"
 	"net/url"
-	"os"
 	"strings"
 	"testing"
 	"time"
@@ -16,22 +15,9 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/ackafter/ackafter/internal/testenv"
 	"github.com/ackafter/ackafter/migrations"
 )
-
-// server returns the address of a server from the environment; without it the test is
-// skipped, or fails if ACKAFTER_TEST_REQUIRE is 1.
-func server(t testing.TB, variable string) string {
-	t.Helper()
-	address := os.Getenv(variable)
-	if address == "" {
-		if os.Getenv("ACKAFTER_TEST_REQUIRE") == "1" {
-			t.Fatalf("%s is not set", variable)
-		}
-		t.Skipf("%s is not set", variable)
-	}
-	return address
-}
 
 // shop is a database of its own for one test, and two queues: orders, and where SQS
 // moves what was received twice and not acked.
@@ -47,9 +33,10 @@ type shop struct {
 
 func open(t *testing.T) *shop {
 	t.Helper()
-	s := &shop{T: t, endpoint: server(t, "ACKAFTER_TEST_SQS")}
-	s.database = newDatabase(t, server(t, "ACKAFTER_TEST_POSTGRES"))
+	s := &shop{T: t, endpoint: testenv.Server(t, "ACKAFTER_TEST_SQS")}
+	s.database = newDatabase(t, testenv.Server(t, "ACKAFTER_TEST_POSTGRES"))
 	s.db = connect(t, s.database)
+	t.Setenv("AWS_EC2_METADATA_DISABLED", "true")
 	t.Setenv("AWS_ACCESS_KEY_ID", "key")
 	t.Setenv("AWS_SECRET_ACCESS_KEY", "secret")
 	t.Setenv("AWS_REGION", "us-east-1")
@@ -152,6 +139,7 @@ func (s *shop) toTheDeadLetters(n int) {
 //nolint:paralleltest // it sets the environment
 func TestRedrivenMessages(t *testing.T) {
 	s := open(t)
+	testenv.DefaultLogger(t)
 	s.send("A1")
 	s.consume(func() {
 		s.until("A1 is booked and acked", func() bool { return s.left(s.orders) == "0 0" && s.booked() == "A1" })

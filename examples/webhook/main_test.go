@@ -2,13 +2,13 @@ package main
 
 import (
 	"context"
-	"log/slog"
 	"net"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"testing"
 	"time"
+
+	"github.com/ackafter/ackafter/internal/testenv"
 )
 
 const want = `a charge, three times:
@@ -26,16 +26,9 @@ HTTP/1.1 200 OK Ackafter-Outcome: parked
 // The curl lines of send.sh do what they say.
 func TestSend(t *testing.T) { //nolint:paralleltest // It sets the default logger.
 	for _, tool := range []string{"bash", "curl", "openssl"} {
-		if _, err := exec.LookPath(tool); err != nil {
-			if os.Getenv("ACKAFTER_TEST_REQUIRE") == "1" {
-				t.Fatal(err)
-			}
-			t.Skip(err)
-		}
+		testenv.Program(t, tool)
 	}
-	before := slog.Default()
-	slog.SetDefault(slog.New(slog.DiscardHandler))
-	defer slog.SetDefault(before)
+	testenv.DefaultLogger(t)
 	db, err := open(t.Context(), filepath.Join(t.TempDir(), "shop.db"))
 	if err != nil {
 		t.Fatal(err)

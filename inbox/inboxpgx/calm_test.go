@@ -17,6 +17,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/inboxtest"
 	"github.com/ackafter/ackafter/inbox/internal/pgxharness"
 	"github.com/ackafter/ackafter/internal/pgtest"
+	"github.com/ackafter/ackafter/internal/testenv"
 )
 
 // calm counts how often a message alone was claimed without a look.
@@ -36,6 +37,7 @@ func (s *calm) Begin(ctx context.Context, claims []inbox.Claim, o inbox.BeginOpt
 // A store that knows that there is nothing to look for must not differ in anything.
 func TestPostgresCalm(t *testing.T) {
 	t.Parallel()
+	testenv.FullOnly(t)
 	runPlain(t, func(f *inboxtest.StoreFixture[pgx.Tx], claims *atomic.Int64) {
 		s := f.Store.(*inboxpgx.Store)
 		inboxpgx.ReadCalm(s, 20*time.Millisecond) // Between, things change.

@@ -16,6 +16,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/inboxtest"
 	"github.com/ackafter/ackafter/inbox/internal/pgxharness"
 	"github.com/ackafter/ackafter/internal/pgtest"
+	"github.com/ackafter/ackafter/internal/testenv"
 )
 
 // plainly makes sessions that are plain from the start.
@@ -71,6 +72,7 @@ func (s *chained) Begin(ctx context.Context, claims []inbox.Claim, o inbox.Begin
 // A transaction that begins with the COMMIT of another one does not differ in anything.
 func TestPostgresChained(t *testing.T) {
 	t.Parallel()
+	testenv.FullOnly(t)
 	runPlain(t, func(f *inboxtest.StoreFixture[pgx.Tx], chains *atomic.Int64) {
 		f.Store = &chained{f.Store.(*inboxpgx.Store), f.Outside, chains}
 	})

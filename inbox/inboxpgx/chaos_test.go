@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"regexp"
 	"strconv"
 	"strings"
@@ -18,6 +17,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/inboxtest"
 	"github.com/ackafter/ackafter/inbox/internal/pgxharness"
 	"github.com/ackafter/ackafter/internal/pgtest"
+	"github.com/ackafter/ackafter/internal/testenv"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
@@ -105,10 +105,10 @@ const (
 )
 
 func chaosSeeds(n int) int {
-	if os.Getenv("ACKAFTER_TEST_SOAK") == "1" {
+	if testenv.Soak() {
 		return 20 * n
 	}
-	return n
+	return testenv.Size(n/5, n)
 }
 
 // Handlers that are safe under the isolation level stand all faults, in the modes
@@ -156,6 +156,7 @@ func (r *reports) Errorf(format string, args ...any) {
 // What only a database with several writers shows is found, and found again.
 func TestChaosFinds(t *testing.T) {
 	t.Parallel()
+	testenv.FullOnly(t)
 	for name, handler := range map[string]func(b *bank) inbox.Handler[pgx.Tx]{
 		"lost update": func(*bank) inbox.Handler[pgx.Tx] { return readAndWrite(readBalance) },
 		"another connection": func(b *bank) inbox.Handler[pgx.Tx] {

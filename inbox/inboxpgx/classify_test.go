@@ -122,10 +122,14 @@ func TestBlackHole(t *testing.T) {
 	store := pgxharness.NewStore(t, pool, "")
 	o := inbox.BeginOptions{LockTimeout: time.Second}
 	for _, stage := range []string{"never", "commit", "begin", "start", "finish", "abort"} {
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		dark := func(at string) {
 			if at == stage {
 				proxy.BlackHole(true)
+				// The short deadline starts only now: the steps before may be slow.
+				var stop context.CancelFunc
+				ctx, stop = context.WithTimeout(ctx, 200*time.Millisecond)
+				t.Cleanup(stop)
 			}
 		}
 		err := func() error {

@@ -10,6 +10,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/inboxtest"
 	"github.com/ackafter/ackafter/inbox/internal/pgxharness"
 	"github.com/ackafter/ackafter/internal/pgtest"
+	"github.com/ackafter/ackafter/internal/testenv"
 )
 
 func TestPostgres(t *testing.T) {
@@ -21,6 +22,7 @@ func TestPostgres(t *testing.T) {
 // A store that reads rows before it claims them must not differ in anything else.
 func TestPostgresReadFirst(t *testing.T) {
 	t.Parallel()
+	testenv.FullOnly(t)
 	url := pgtest.URL(t, pgtest.Postgres)
 	h := pgxharness.Harness(func(tb testing.TB) (pgtest.DB, func(*pgxpool.Config)) { return pgtest.Schema(tb, url), nil })
 	h.Isolations = nil // The reads are outside of transactions.
@@ -43,6 +45,7 @@ func TestPostgres18(t *testing.T) {
 // poolers need.
 func TestPostgresCacheDescribe(t *testing.T) {
 	t.Parallel()
+	testenv.FullOnly(t)
 	url := pgtest.URL(t, pgtest.Postgres)
 	h := pgxharness.Harness(func(tb testing.TB) (pgtest.DB, func(*pgxpool.Config)) {
 		return pgtest.Schema(tb, url), func(c *pgxpool.Config) { c.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe }
@@ -53,6 +56,7 @@ func TestPostgresCacheDescribe(t *testing.T) {
 
 func TestPgBouncer(t *testing.T) {
 	t.Parallel()
+	testenv.FullOnly(t)
 	direct, pooler := pgtest.URL(t, pgtest.Postgres), pgtest.URL(t, pgtest.PgBouncer)
 	for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeExec, pgx.QueryExecModeSimpleProtocol} {
 		t.Run(mode.String(), func(t *testing.T) {

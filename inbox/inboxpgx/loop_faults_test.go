@@ -116,11 +116,20 @@ func TestLoopLargeFingerprint(t *testing.T) {
 
 func TestLoopDiskFull(t *testing.T) {
 	t.Parallel()
-	r := newLoopRig(t, &inbox.Config{}, nil, func(ctx context.Context, tx pgx.Tx, _ *inbox.Message) error {
+	runs := make(chan struct{}, 1000)
+	// With one attempt, a single failure that is blamed on the message makes a dead letter.
+	r := newLoopRig(t, &inbox.Config{Retry: inbox.Retry{MaxAttempts: 1}}, nil, func(ctx context.Context, tx pgx.Tx, _ *inbox.Message) error {
+		runs <- struct{}{}
 		_, err := tx.Exec(ctx, `do $$ begin raise exception 'could not extend file: No space left on device' using errcode = '53100'; end $$`)
 		return err
 	}, nil, `{"id":"a"}`, `{"id":"b"}`)
-	_ = r.wait(t, 20*time.Second)
+	for range 7 { // One run in a batch, the five after which a poison message is blamed, and one more.
+		select {
+		case <-runs:
+		case <-time.After(time.Minute):
+			t.Fatalf("the message is not tried again:\n%s", r.logs)
+		}
+	}
 	if n := r.count(t, `select count(*) from inbox_parked where state = 'dead'`); n != 0 {
 		t.Errorf("%d dead letters while the disk is full", n)
 	}
@@ -167,11 +176,13 @@ func TestLoopTwinRollback(t *testing.T) {
 // The user's code leaked the pool's connections: who is told?
 func TestLoopPoolExhausted(t *testing.T) {
 	t.Parallel()
-	pauses := &pauseCounter{}
+	pauses := make(pauseSignal, 1)
 	var r *loopRig
 	hold := make(chan struct{})
-	r = newLoopRig(t, &inbox.Config{Hooks: []inbox.Hook{pauses}}, nil, effectOf, nil, `{"id":"a"}`)
-	_ = r.wait(t, 5*time.Second)
+	r = newLoopRig(t, &inbox.Config{LockTimeout: 100 * time.Millisecond, Hooks: []inbox.Hook{pauses}}, nil, effectOf, nil, `{"id":"a"}`)
+	if err := r.wait(t, time.Minute); err != nil {
+		t.Fatal(err)
+	}
 	for range int(r.pool.Config().MaxConns) {
 		c, err := r.pool.Acquire(t.Context())
 		if err != nil {
@@ -180,16 +191,34 @@ func TestLoopPoolExhausted(t *testing.T) {
 		go func() { <-hold; c.Release() }()
 	}
 	r.queue.Publish(&broker.Message{Key: []byte("k"), Body: []byte(`{"id":"b"}`)})
-	_ = r.wait(t, 30*time.Second)
-	if pauses.n.Load() == 0 {
-		t.Errorf("no connection for 30s, and no pause and no line:\n%s", r.logs)
-	}
+	pauses.await(t, r)
 	close(hold)
+	if err := r.wait(t, time.Minute); err != nil {
+		t.Errorf("the consumer did not resume: %v", err)
+	}
 }
 
-type pauseCounter struct{ n atomic.Int64 }
+// pauseSignal is a hook that signals when the consumer pauses.
+type pauseSignal chan struct{}
 
-func (p *pauseCounter) OnPause(context.Context, inbox.PauseEvent) { p.n.Add(1) }
+func (p pauseSignal) OnPause(_ context.Context, e inbox.PauseEvent) {
+	if !e.Paused {
+		return
+	}
+	select {
+	case p <- struct{}{}:
+	default:
+	}
+}
+
+func (p pauseSignal) await(t *testing.T, r *loopRig) {
+	t.Helper()
+	select {
+	case <-p:
+	case <-time.After(30 * time.Second):
+		t.Errorf("the consumer did not pause:\n%s", r.logs)
+	}
+}
 
 // Settings that one handler makes for the transaction must not reach the handler
 // of the next message.

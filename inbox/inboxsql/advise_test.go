@@ -2,7 +2,6 @@ package inboxsql_test
 
 import (
 	"database/sql"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -164,13 +163,7 @@ func TestAdvisePostgres(t *testing.T) {
 func TestAdvisePooler(t *testing.T) {
 	t.Parallel()
 	pgtest.URL(t, pgtest.Postgres)
-	url := os.Getenv("ACKAFTER_TEST_PGBOUNCER")
-	if url == "" {
-		if os.Getenv("ACKAFTER_TEST_REQUIRE") == "1" {
-			t.Fatal("ACKAFTER_TEST_PGBOUNCER is not set, but ACKAFTER_TEST_REQUIRE=1")
-		}
-		t.Skip("ACKAFTER_TEST_PGBOUNCER is not set")
-	}
+	url := pgtest.URL(t, pgtest.PgBouncer)
 	for mode, want := range map[pgx.QueryExecMode]string{
 		pgx.QueryExecModeCacheStatement: "pooler_prepared",
 		pgx.QueryExecModeExec:           "pooler_transaction",

@@ -21,10 +21,12 @@ import (
 	"github.com/ackafter/ackafter/inbox/inboxsql"
 	"github.com/ackafter/ackafter/inbox/inboxtest"
 	"github.com/ackafter/ackafter/internal/pgtest"
+	"github.com/ackafter/ackafter/internal/testenv"
 	"github.com/ackafter/ackafter/migrations"
 )
 
 func TestMain(m *testing.M) {
+	testenv.SetParallel(4)
 	if os.Getenv(crashEnv) != "" {
 		crashChild()
 		return
@@ -74,6 +76,7 @@ func TestPostgreSQL(t *testing.T) {
 // Poolers in transaction mode know no prepared statements.
 func TestPostgreSQLWithoutPreparedStatements(t *testing.T) {
 	t.Parallel()
+	testenv.FullOnly(t)
 	url := pgtest.URL(t, pgtest.Postgres)
 	for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeExec, pgx.QueryExecModeSimpleProtocol} {
 		t.Run(mode.String(), func(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
 	"github.com/ackafter/ackafter/internal/pgtest"
+	"github.com/ackafter/ackafter/internal/testenv"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
@@ -24,7 +25,7 @@ func TestNothingRunsWithoutPrimaryKey(t *testing.T) {
 		c, err := inbox.New(store, "billing", keyfunc.JSON("id"), func(context.Context, *sql.Tx, *inbox.Message) error {
 			ran++
 			return nil
-		}, nil)
+		}, &inbox.Config{Logger: testenv.Logger(t)})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -21,6 +21,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
 	"github.com/ackafter/ackafter/inbox/inboxtest"
+	"github.com/ackafter/ackafter/internal/testenv"
 	"github.com/ackafter/ackafter/keyfunc"
 	"github.com/ackafter/ackafter/migrations"
 )
@@ -175,10 +176,10 @@ func tryChaos(t *testing.T, key keyfunc.Func, cfg *inboxtest.ChaosConfig, open f
 
 // seeds is how many schedules good handlers have to stand.
 func seeds(n int) int {
-	if os.Getenv("ACKAFTER_TEST_SOAK") == "1" {
+	if testenv.Soak() {
 		return 100 * n
 	}
-	return n
+	return testenv.Size(n/4, n)
 }
 
 // A good handler stands everything, one message at a time and in bulk, and one
@@ -390,9 +391,12 @@ var seedIn = regexp.MustCompile(`chaos: seed (\d+): `)
 // report.
 func TestChaosFinds(t *testing.T) {
 	t.Parallel()
-	for _, s := range sabotages() {
+	for i, s := range sabotages() {
 		t.Run(s.name, func(t *testing.T) {
 			t.Parallel()
+			if i > 0 && !s.loud {
+				testenv.FullOnly(t) // Shrinking a schedule takes seconds.
+			}
 			if s.key == nil {
 				s.key = keyfunc.JSON("id")
 			}

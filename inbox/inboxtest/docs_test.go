@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -69,7 +70,8 @@ func charged(ctx context.Context, db *sql.DB) (any, error) {
 func TestChargeOrder(t *testing.T) {
 	t.Parallel()
 	db, store := openBilling(t)
-	consumer, err := inbox.New(store, "billing", orderKey, chargeOrder, nil)
+	logger := slog.New(slog.NewTextHandler(t.Output(), nil))
+	consumer, err := inbox.New(store, "billing", orderKey, chargeOrder, &inbox.Config{Logger: logger})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -107,7 +109,7 @@ func TestChargeOrderUnderChaos(t *testing.T) {
 			Handler: chargeOrder,
 			State:   func(ctx context.Context) (any, error) { return charged(ctx, db) },
 		}
-	}, orderKey, messages, nil)
+	}, orderKey, messages, &inboxtest.ChaosConfig{Rounds: 25})
 }
 
 // Every block of Go in docs/testing.md stands in this file, word for word.

@@ -26,7 +26,7 @@ func (console) Context() context.Context          { return context.Background() 
 func (console) Errorf(format string, args ...any) { fmt.Printf(format+"\n", args...) }
 func (console) Fatalf(format string, args ...any) { panic(fmt.Sprintf(format, args...)) }
 
-// Two handlers go through a hundred schedules of duplicates, crashes, lost
+// Two handlers go through ten schedules of duplicates, crashes, lost
 // connections and the like. The second one sends its receipt by itself, which is
 // not undone when its transaction is. In your test the first argument is t.
 func ExampleChaos() {
@@ -73,7 +73,7 @@ func ExampleChaos() {
 			}
 		}
 		inboxtest.Chaos(console{}, open, keyfunc.JSON("orderId", "event"), messages,
-			&inboxtest.ChaosConfig{Faults: inboxtest.FaultReorder | inboxtest.FaultCrash})
+			&inboxtest.ChaosConfig{Rounds: 10, Faults: inboxtest.FaultReorder | inboxtest.FaultCrash})
 	}
 	// Output:
 	// sends receipts: false

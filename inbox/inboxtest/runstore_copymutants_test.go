@@ -11,6 +11,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/inboxtest"
 	"github.com/ackafter/ackafter/inbox/internal/pgxharness"
 	"github.com/ackafter/ackafter/internal/pgtest"
+	"github.com/ackafter/ackafter/internal/testenv"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -128,6 +129,7 @@ func TestEveryCopyRuleHasMutants(t *testing.T) {
 // A store that says that it keeps track of copies and does not is no success.
 func TestCopyingIsNotSkipped(t *testing.T) {
 	t.Parallel()
+	testenv.FullOnly(t)
 	url := pgtest.URL(t, pgtest.Postgres)
 	for _, rule := range inboxtest.CopyRules[pgx.Tx]() {
 		h := pgxharness.Harness(func(tb testing.TB) (pgtest.DB, func(*pgxpool.Config)) { return pgtest.Schema(tb, url), nil })

@@ -12,6 +12,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/inboxtest"
 	"github.com/ackafter/ackafter/inbox/internal/pgxharness"
 	"github.com/ackafter/ackafter/internal/pgtest"
+	"github.com/ackafter/ackafter/internal/testenv"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -308,6 +309,7 @@ func TestEveryFeedRuleHasMutants(t *testing.T) {
 // A store that says that it feeds messages back and does not is no success.
 func TestParkingIsNotSkipped(t *testing.T) {
 	t.Parallel()
+	testenv.FullOnly(t)
 	url := pgtest.URL(t, pgtest.Postgres)
 	for _, rule := range inboxtest.FeedRules[pgx.Tx]() {
 		h := pgxharness.Harness(func(tb testing.TB) (pgtest.DB, func(*pgxpool.Config)) { return pgtest.Schema(tb, url), nil })

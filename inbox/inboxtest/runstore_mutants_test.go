@@ -18,6 +18,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/inboxtest"
 	"github.com/ackafter/ackafter/inbox/internal/pgxharness"
 	"github.com/ackafter/ackafter/internal/pgtest"
+	"github.com/ackafter/ackafter/internal/testenv"
 )
 
 // recorder takes the failures of a rule instead of the test.
@@ -399,6 +400,7 @@ func mutants() map[string]mutant {
 // what the stores' own tests show.)
 func TestRunStoreNoticesMutants(t *testing.T) {
 	t.Parallel()
+	testenv.FullOnly(t)
 	url := pgtest.URL(t, pgtest.Postgres)
 	all := mutants()
 	maps.Copy(all, feedMutants())

@@ -13,6 +13,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/inboxtest"
 	"github.com/ackafter/ackafter/inbox/internal/pgxharness"
 	"github.com/ackafter/ackafter/internal/pgtest"
+	"github.com/ackafter/ackafter/internal/testenv"
 )
 
 // purgeMutant is what a mutantStore does wrongly with expired keys.
@@ -141,6 +142,7 @@ func TestEveryPurgeRuleHasMutants(t *testing.T) {
 // A store that says that it purges and does not is no success.
 func TestPurgingIsNotSkipped(t *testing.T) {
 	t.Parallel()
+	testenv.FullOnly(t)
 	url := pgtest.URL(t, pgtest.Postgres)
 	for _, rule := range inboxtest.PurgeRules[pgx.Tx]() {
 		h := pgxharness.Harness(func(tb testing.TB) (pgtest.DB, func(*pgxpool.Config)) { return pgtest.Schema(tb, url), nil })

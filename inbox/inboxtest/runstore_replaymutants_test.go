@@ -13,6 +13,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/inboxtest"
 	"github.com/ackafter/ackafter/inbox/internal/pgxharness"
 	"github.com/ackafter/ackafter/internal/pgtest"
+	"github.com/ackafter/ackafter/internal/testenv"
 )
 
 // replayMutant is what a mutantStore does wrongly with replays that it is told of.
@@ -102,6 +103,7 @@ func TestEveryReplayRuleHasMutants(t *testing.T) {
 // A store that says that it records replays and does not is no success.
 func TestRecordingIsNotSkipped(t *testing.T) {
 	t.Parallel()
+	testenv.FullOnly(t)
 	url := pgtest.URL(t, pgtest.Postgres)
 	for _, rule := range inboxtest.ReplayRules[pgx.Tx]() {
 		h := pgxharness.Harness(func(tb testing.TB) (pgtest.DB, func(*pgxpool.Config)) { return pgtest.Schema(tb, url), nil })

@@ -40,6 +40,8 @@ const (
 	grace  = 50 * time.Millisecond
 )
 
+const batchSize = 20
+
 // start is when the events begin. It is long ago: nothing depends on the clock.
 var start = time.Date(2024, 5, 6, 7, 8, 9, 0, time.UTC)
 
@@ -92,7 +94,7 @@ func (c *Cases[Tx]) consumer(t *testing.T, name string, seen *outcomes, policy i
 		}
 		return c.Write(ctx, tx, name+" "+m.MessageKey)
 	}, &inbox.Config{
-		Workers: 1, BatchSize: 20, Retention: window, Purge: p, OnOutsideWindow: policy, Hooks: []inbox.Hook{seen}, Logger: slog.New(slog.DiscardHandler),
+		Workers: 1, BatchSize: batchSize, Retention: window, Purge: p, OnOutsideWindow: policy, Hooks: []inbox.Hook{seen}, Logger: slog.New(slog.DiscardHandler),
 		Parking: inbox.Parking{Poll: 20 * time.Millisecond},
 		EventTime: func(m *broker.Message) (time.Time, error) {
 			text, err := keyfunc.Derive(at, m)
@@ -203,7 +205,7 @@ func (c *Cases[Tx]) DownForThreeWindows(t *testing.T) {
 // that was purged is published elsewhere and refused; a person tries it again, and it
 // runs.
 func (c *Cases[Tx]) LagAndCatchUp(t *testing.T) {
-	const partitions, each = 4, 75
+	const partitions, each, pace = 4, 75, 15 * time.Millisecond
 	ages := [partitions]time.Duration{0, time.Hour, 24 * time.Hour, 240 * time.Hour} // The first ones are far ahead.
 	var ms []*broker.Message
 	for i := range each {
@@ -217,26 +219,26 @@ func (c *Cases[Tx]) LagAndCatchUp(t *testing.T) {
 	met := c.consumer(t, "billing", seen, inbox.OutsideWindowDeadLetter, inbox.Purge{Every: -1}, 0)
 	run(t, met, nil, ms[:partitions]...)
 	seen.want(t, "the first ones", map[inbox.Outcome]int{inbox.FirstAttempt: partitions})
-	consumer := c.consumer(t, "billing", seen, inbox.OutsideWindowDeadLetter, inbox.Purge{Every: 10 * time.Millisecond, Grace: grace, Limit: 50}, 15*time.Millisecond)
-	purged, in := 0, 0 // rows that were purged before the last message was handled
+	consumer := c.consumer(t, "billing", seen, inbox.OutsideWindowDeadLetter, inbox.Purge{Every: 10 * time.Millisecond, Grace: grace, Limit: 50}, pace)
 	done := func() bool {
 		all, err := c.Store.Horizons(t.Context(), "billing")
 		if err != nil {
 			t.Error(err)
 		}
-		purged = 0
+		purged := 0
 		for _, h := range all {
 			if h.Position == broker.At(each-1) {
 				purged++
 			}
 		}
-		in++
 		return purged == partitions
 	}
+	began := time.Now()
 	run(t, consumer, done, ms[partitions:]...)
 	seen.want(t, "catch-up", map[inbox.Outcome]int{inbox.FirstAttempt: partitions * (each - 1)})
-	if in < 10 {
-		t.Errorf("everything was purged after %d looks: the last rows should take a window longer", in)
+	// The window of the last batch starts at its claim, before its handlers run.
+	if took, least := time.Since(began), (partitions*(each-1)-batchSize)*pace+window; took < least {
+		t.Errorf("everything was purged after %v: handling and one window take at least %v", took, least)
 	}
 	c.purgeAll(t)
 	copied := message("rabbitmq:copies", 0, "2-7", start.Add(7*time.Second-24*time.Hour))
