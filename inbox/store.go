@@ -15,8 +15,8 @@ import (
 // the driver's error, so that Classify and errors.As see it.
 type Store[Tx any] interface {
 	// Check tells whether the store can be used: the tables are there
-	// (ErrNoSchema, which names the command that makes them) and of the version
-	// that this release needs (ErrSchemaVersion, which says both versions).
+	// (ErrNoSchema, which names the command that makes them) and of a version
+	// that this release runs on (ErrSchemaVersion, which says both versions).
 	Check(ctx context.Context) error
 
 	// Register records that a consumer with this definition of its key is
