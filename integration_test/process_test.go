@@ -175,7 +175,7 @@ func TestChildStopsCleanlyRightAfterItsStart(t *testing.T) {
 	}
 }
 
-func idleChild(ctx context.Context) error {
+func idleChild(ctx context.Context) error { //nolint:unparam // All children have this signature.
 	announceReady()
 	<-ctx.Done()
 	return nil

@@ -129,7 +129,8 @@ func ExampleOpen_missingTopic() {
 		return
 	}
 	defer cluster.Close()
-	_, err = kafka.Open(context.Background(), cluster.ListenAddrs(), "billing", []string{"orders", "refunds"}, nil)
+	_, err = kafka.Open(context.Background(), cluster.ListenAddrs(), "billing", []string{"orders", "refunds"},
+		&kafka.Config{MaxBackoff: 200 * time.Millisecond, Logger: slog.New(slog.DiscardHandler)})
 	fmt.Println(err)
 	fmt.Println(errors.Is(err, kafka.ErrNoTopic))
 	// Output:

@@ -21,7 +21,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	testenv.SetParallel(12)
+	testenv.SetParallel(16)
 	// A fake cluster that is closed while a control function of it sleeps can leave its own
 	// loop behind, which waits for a lock that nobody gives back.
 	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/twmb/franz-go/pkg/kfake.(*Cluster).continueSleptControl"))

@@ -53,8 +53,11 @@ func (s *shelf) ReceiveMessage(ctx context.Context, in *awssqs.ReceiveMessageInp
 	s.messages = s.messages[n:]
 	s.mu.Unlock()
 	if n == 0 {
-		<-ctx.Done() // a long poll
-		return nil, ctx.Err()
+		select { // A long poll that finds nothing; Close waits for its end.
+		case <-time.After(100 * time.Millisecond):
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
 	}
 	return &awssqs.ReceiveMessageOutput{Messages: got}, nil
 }

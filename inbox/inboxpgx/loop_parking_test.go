@@ -14,6 +14,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/parkrace"
 	"github.com/ackafter/ackafter/inbox/internal/pgxharness"
 	"github.com/ackafter/ackafter/internal/pgtest"
+	"github.com/ackafter/ackafter/internal/testenv"
 )
 
 // case D13: twins, conflicts, parking, feeding, crashes and stops at once.
@@ -22,6 +23,9 @@ func TestParkingRace(t *testing.T) {
 	for _, isolation := range []pgx.TxIsoLevel{pgx.ReadCommitted, pgx.RepeatableRead, pgx.Serializable} {
 		t.Run(string(isolation), func(t *testing.T) {
 			t.Parallel()
+			if isolation != pgx.ReadCommitted {
+				testenv.FullOnly(t)
+			}
 			pool := pgtest.Schema(t, pgtest.URL(t, pgtest.Postgres)).Pool(t, nil)
 			raceParking(t, pool, pgxharness.NewStore(t, pool, isolation))
 		})

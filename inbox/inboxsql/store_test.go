@@ -55,11 +55,15 @@ func TestSQLite(t *testing.T) {
 func TestPostgreSQL(t *testing.T) {
 	t.Parallel()
 	url := pgtest.URL(t, pgtest.Postgres)
+	isolations := []string{"read committed"}
+	if testenv.Full() {
+		isolations = append(isolations, "repeatable read", "serializable")
+	}
 	inboxtest.RunStore(t, inboxtest.StoreHarness[*sql.Tx]{
 		Open: func(tb testing.TB, isolation string) *inboxtest.StoreFixture[*sql.Tx] {
 			return openPostgres(tb, url, isolation, pgx.QueryExecModeCacheStatement).StoreFixture
 		},
-		Isolations:     []string{"read committed", "repeatable read", "serializable"},
+		Isolations:     isolations,
 		AbortsOnError:  true,
 		NamesStatement: true,
 		DeadTx:         true,
