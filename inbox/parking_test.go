@@ -147,6 +147,9 @@ func TestLaneWaitsBehindParked(t *testing.T) {
 			r := newRig(t)
 			r.store.mates = mates
 			h := failing("a-00", func(attempt int) error {
+				if attempt == 7 { // The jittered delays before it can add up to almost nothing.
+					return inbox.RetryAfter(errors.New("no"), 10*time.Second)
+				}
 				if attempt < 8 {
 					return errors.New("no")
 				}

@@ -2,6 +2,7 @@ package integration_test
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net/http"
@@ -140,9 +141,20 @@ func (r *rabbitLine) amqpPublish(s orders.Stream) {
 	}
 	// The client takes no slash for the virtual host of that name.
 	cmd := exec.CommandContext(r.Context(), path, "--url="+strings.TrimSuffix(r.server.URL, "/"), "-r", r.queue, "-p", "-l")
-	cmd.Stdin = &in
-	if out, err := cmd.CombinedOutput(); err != nil {
-		r.Fatalf("amqp-publish: %v\n%s", err, out)
+	cmd.Stderr = r.Output()
+	stdin, err := cmd.StdinPipe()
+	if err := errors.Join(err, cmd.Start()); err != nil {
+		r.Fatalf("amqp-publish: %v", err)
+	}
+	// The client stays connected until the queue has everything: RabbitMQ may drop
+	// unconfirmed messages when their channel closes.
+	defer func() {
+		if err := errors.Join(stdin.Close(), cmd.Wait()); err != nil {
+			r.Errorf("amqp-publish: %v", err)
+		}
+	}()
+	if _, err := in.WriteTo(stdin); err != nil {
+		r.Fatalf("amqp-publish: %v", err)
 	}
 	eventually(r.T, time.Minute, fmt.Sprintf("the queue has %d messages", len(s.Lines)), func() bool {
 		messages, _ := r.depth()
