@@ -18,6 +18,7 @@ import (
 	"github.com/ackafter/ackafter/idempotency"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/integration_test/servers"
+	"github.com/ackafter/ackafter/internal/testenv"
 )
 
 // newKeys returns a middleware on a pool of 10 connections, and as many as are wanted that
@@ -52,6 +53,7 @@ func newKeys(t *testing.T, cfg *idempotency.Config, processes int) (*pgxpool.Poo
 		if err != nil {
 			t.Fatal(err)
 		}
+		cfg.Logger = testenv.Logger(t)
 		keys, err := idempotency.New(store, "payments", cfg)
 		if err != nil {
 			t.Fatal(err)

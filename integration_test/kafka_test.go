@@ -1,12 +1,14 @@
 package integration_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -19,6 +21,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/integration_test/servers"
+	"github.com/ackafter/ackafter/internal/testenv"
 	"github.com/ackafter/ackafter/kafka"
 	"github.com/ackafter/ackafter/keyfunc"
 )
@@ -69,15 +72,19 @@ func effect(ctx context.Context, tx pgx.Tx, m *inbox.Message) error {
 // run starts a consumer; the returned function stops it and waits.
 func (p *pipeline) run(h inbox.Handler[pgx.Tx], cfg *inbox.Config) (stop func() error) {
 	p.t.Helper()
+	cfg = cmp.Or(cfg, &inbox.Config{})
+	cfg.Logger = testenv.Logger(p.t)
 	ctx, cancel := context.WithCancel(p.t.Context())
 	done := make(chan error, 1)
 	go func() {
 		done <- consume(ctx, p.pool, p.topic.brokers, p.topic.name, h, cfg)
 	}()
-	return func() error {
+	stop = sync.OnceValue(func() error {
 		cancel()
 		return <-done
-	}
+	})
+	p.t.Cleanup(func() { _ = stop() })
+	return stop
 }
 
 // consume reads a topic, in the group of the topic's name, until ctx ends.
@@ -91,7 +98,7 @@ func consume(ctx context.Context, pool *pgxpool.Pool, brokers []string, topic st
 		return err
 	}
 	src, err := kafka.Open(ctx, brokers, topic, []string{topic}, &kafka.Config{
-		SessionTimeout: 6 * time.Second, CommitInterval: 20 * time.Millisecond,
+		SessionTimeout: 6 * time.Second, CommitInterval: 20 * time.Millisecond, Logger: cfg.Logger,
 	})
 	if err != nil {
 		return err

@@ -17,6 +17,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/integration_test/servers"
+	"github.com/ackafter/ackafter/internal/testenv"
 	"github.com/ackafter/ackafter/kafka"
 	"github.com/ackafter/ackafter/keyfunc"
 )
@@ -126,6 +127,7 @@ func (r *rebalance) join(name string, h func(ctx context.Context, tx pgx.Tx, m *
 	if err != nil {
 		r.t.Fatal(err)
 	}
+	ic.Logger, kc.Logger = testenv.Logger(r.t), testenv.Logger(r.t)
 	ic.Worker, ic.Hooks = name, []inbox.Hook{m}
 	kc.Hooks, kc.HeartbeatInterval, kc.CommitInterval = []kafka.Hook{m}, 200*time.Millisecond, 50*time.Millisecond
 	c, err := inbox.New(store, "rebalance", keyfunc.JSON("id"), h, &ic)

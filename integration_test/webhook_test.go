@@ -24,6 +24,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/integration_test/servers"
+	"github.com/ackafter/ackafter/internal/testenv"
 	"github.com/ackafter/ackafter/webhook"
 )
 
@@ -105,7 +106,7 @@ func TestWebhookTwins(t *testing.T) {
 			<-end
 		}
 		return effect(ctx, tx, m)
-	}, &inbox.Config{LockTimeout: time.Minute, HandlerTimeout: -1}, false)
+	}, &inbox.Config{LockTimeout: time.Minute, HandlerTimeout: -1, Logger: testenv.Logger(t)}, false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -214,6 +215,6 @@ func webhookEndpoint(pool *pgxpool.Pool, work inbox.Handler[pgx.Tx], cfg *inbox.
 	if err != nil {
 		return nil, nil, err
 	}
-	handler, err := webhook.Handler(consumer, verifier, &webhook.Config{Endpoint: "github", StoreFirst: storeFirst})
+	handler, err := webhook.Handler(consumer, verifier, &webhook.Config{Endpoint: "github", StoreFirst: storeFirst, Logger: cfg.Logger})
 	return handler, consumer, err
 }

@@ -6,6 +6,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"io"
+	"log/slog"
 	"net"
 	"net/http/httptest"
 	"net/url"
@@ -17,6 +18,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/testenv"
 	"github.com/ackafter/ackafter/rabbitmq"
 )
 
@@ -230,7 +232,7 @@ func TestTLS(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	web := httptest.NewTLSServer(nil) // for its certificate
+	web := tlsServer(t) // for its certificate
 	defer web.Close()
 	listener, err := tls.Listen("tcp", "127.0.0.1:0", &tls.Config{Certificates: web.TLS.Certificates})
 	if err != nil {
@@ -428,7 +430,7 @@ func TestVirtualHostWithASlash(t *testing.T) {
 func TestOneOfSeveralAddressesIsWrong(t *testing.T) {
 	t.Parallel()
 	l := newLab(t).declare("classic", nil)
-	other := httptest.NewTLSServer(nil)
+	other := tlsServer(t)
 	t.Cleanup(other.Close)
 	wrong := "amqps://guest:guest@" + other.Listener.Addr().String()
 	gone, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
@@ -458,4 +460,12 @@ func TestOneOfSeveralAddressesIsWrong(t *testing.T) {
 	if err := open(time.Minute, wrong, l.url, down); err != nil {
 		t.Errorf("one is right: %v", err)
 	}
+}
+
+// tlsServer starts an HTTPS server that logs failed handshakes to the test's output.
+func tlsServer(t *testing.T) *httptest.Server {
+	server := httptest.NewUnstartedServer(nil)
+	server.Config.ErrorLog = slog.NewLogLogger(testenv.Logger(t).Handler(), slog.LevelWarn)
+	server.StartTLS()
+	return server
 }
