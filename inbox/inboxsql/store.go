@@ -3,6 +3,7 @@ package inboxsql
 import (
 	"context"
 	"database/sql"
+	"database/sql/driver"
 	"errors"
 	"fmt"
 	"math"
@@ -153,6 +154,10 @@ func (s *Store) Check(ctx context.Context) error {
 	ctx, cancel := s.bound(ctx, 0)
 	defer cancel()
 	if err := s.check(ctx); err != nil {
+		if ctx.Err() != nil && errors.Is(err, driver.ErrBadConn) {
+			// pgx reports a context that ended before the query was sent as a bad connection.
+			err = ctx.Err()
+		}
 		return fmt.Errorf("inboxsql: check: %w", s.failed(ctx, err))
 	}
 	return nil
