@@ -66,6 +66,7 @@ type entry struct {
 	until   time.Time
 	beatAt  time.Time
 	beating bool
+	refused bool      // its ack or nack came too late
 	beatErr error     // of the last heartbeat
 	settled time.Time // acked
 	due     time.Time // given back: not before
@@ -212,6 +213,7 @@ func (l *ledger) nack(e *entry, delay time.Duration, now time.Time) error {
 // settle takes an entry off those that are out.
 func (l *ledger) settle(e *entry, now time.Time) error {
 	if e.state != out || !now.Before(e.until) {
+		e.refused = true
 		return broker.ErrLost
 	}
 	l.takeOff(e)

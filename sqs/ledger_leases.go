@@ -116,6 +116,7 @@ func (l *ledger) beaten(b lease, from time.Time, err error, stale bool) (lost []
 	b.beating = false
 	switch {
 	case b.handle != b.entry.handle:
+	case b.refused && b.state == out: // Nobody will settle it again, so its lease must expire.
 	case err == nil:
 		b.until, b.beatAt, b.beatErr = from.Add(b.lasts), from.Add(l.beat), nil
 	case stale:

@@ -1,6 +1,7 @@
 package sqs
 
 import (
+	"errors"
 	"testing"
 	"time"
 
@@ -33,5 +34,32 @@ func TestNothingIsWantedAfterTaking(t *testing.T) {
 	}
 	if l.take(3); l.demand() != 0 {
 		t.Error("taking nothing changes what is wanted")
+	}
+}
+
+// The consumer forgets a delivery whose ack or nack was refused. If a late heartbeat
+// response renewed its lease, the message would stay hidden and never be redelivered.
+func TestLateHeartbeatDoesNotRenewARefusedDelivery(t *testing.T) {
+	t.Parallel()
+	for name, settle := range map[string]func(*ledger, *entry, time.Time) error{
+		"ack":  (*ledger).ack,
+		"nack": func(l *ledger, e *entry, now time.Time) error { return l.nack(e, 0, now) },
+	} {
+		l := newLedger(nil, (&Config{}).withDefaults(), func() {})
+		e := &entry{message: &broker.Message{}, id: "1", received: time.Now()}
+		l.add([]*entry{e}, e.received)
+		delivery := l.take(1)[0]
+		sent, over := e.received.Add(l.lease-time.Second), e.received.Add(l.lease)
+		heartbeat := l.dueBeats(sent)[0]
+		if err := settle(l, e, over); !errors.Is(err, broker.ErrLost) {
+			t.Fatalf("%s after the lease: got %v, want ErrLost", name, err)
+		}
+		l.beaten(heartbeat, sent, nil, false)
+		if lost := l.expire(over); len(lost) != 1 || delivery.Context().Err() == nil {
+			t.Errorf("%s: the delivery is not reported as lost", name)
+		}
+		if due := l.dueBeats(over.Add(l.beat)); len(due) != 0 {
+			t.Errorf("%s: the lease is still renewed", name)
+		}
 	}
 }
