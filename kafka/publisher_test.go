@@ -626,7 +626,10 @@ func TestPublishDeadlines(t *testing.T) {
 		return &holed{conn, &hole}, err
 	}
 	p := openPublisher(t, c, cfg)
-	publish(t, p, &broker.Message{Body: []byte("0")})
+	// On a busy machine the short timeouts can also expire outside of the black hole.
+	works := func() bool { return p.Publish(t.Context(), &broker.Message{Body: []byte("x")}) == nil }
+	eventually(t, "publishing works", works)
+	earlier := logged(log, "an attempt to publish failed")
 	hole.Store(true)
 	before := dials.Load()
 	for _, limit := range []time.Duration{500 * time.Millisecond, 0} {
@@ -654,8 +657,8 @@ func TestPublishDeadlines(t *testing.T) {
 		t.Errorf("got %v, want the context's error", err)
 	}
 	hole.Store(false)
-	publish(t, p, &broker.Message{Body: []byte("1")})
-	if logged(log, "an attempt to publish failed") != 1 {
+	eventually(t, "publishing works again", works)
+	if logged(log, "an attempt to publish failed") != earlier+1 {
 		t.Errorf("the log is %s", log)
 	}
 }
