@@ -214,6 +214,11 @@ func TestMigrateAdditiveTables(t *testing.T) {
 		term.run("migrate", "status", "--json").expect(t, exitOK, `"have": 99`, `"current": true`)
 		term.run("dead", "list").expect(t, exitOK)
 		term.run("migrate", "down", "--yes").expect(t, exitFailure, "have version 99", "use a newer release")
+
+		// A breaking migration is refused whatever the column "applied" says.
+		term.exec("update inbox_schema set applied = version, version = 99")
+		term.run("migrate", "up").expect(t, exitFailure, "use a newer release")
+		term.run("migrate", "down", "--yes").expect(t, exitFailure, "use a newer release")
 	})
 }
 

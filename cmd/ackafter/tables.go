@@ -37,6 +37,7 @@ func (db *database) tablesVersion(ctx context.Context, q queryer) (have tablever
 	if err := q.QueryRowContext(ctx, tableversion.Query(name)).Scan(&have.Breaking, &have.Applied); err != nil {
 		return have, fmt.Errorf("read table inbox_schema: %w", err)
 	}
+	have.Applied = max(have.Applied, have.Breaking) // A breaking migration may have set only its own column.
 	return have, nil
 }
 
