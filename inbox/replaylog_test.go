@@ -183,6 +183,7 @@ func TestReplaysAfterAPause(t *testing.T) {
 			s.play("orders/0", 16, 19)
 			<-time.After(time.Minute)
 			s.play("orders/0", 15, 15)
+			synctest.Wait() // Otherwise another worker may settle 50 first.
 			s.play("orders/0", 50, 51)
 		})
 		r.want("orders/0 10-19: 9", "orders/0 50-51: 2")
