@@ -438,8 +438,8 @@ func TestCommitAfterOutage(t *testing.T) {
 	s := openSource(t, c, []string{"orders"}, cfg)
 	await(t, events.assigned)
 	ds := receive(t, s, 1)
+	ack(t, ds...) // Before the cut, which loses the delivery. With this Config it is not committed yet.
 	network.cut()
-	ack(t, ds...)
 	if e := await(t, events.revoked); e.Err == nil {
 		t.Errorf("event is %+v, want that the commit failed", e)
 	}

@@ -195,6 +195,12 @@ func TestTimeout(t *testing.T) {
 		t.Fatal(err)
 	}
 	mustExec(t, lock, "lock table inbox, inbox_consumers, inbox_schema")
+	// Each timeout discards its connection, and the short deadlines leave no time to open another.
+	connect := func() {
+		if err := f.DB.PingContext(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+	}
 	for name, call := range map[string]func(ctx context.Context) error{
 		"Check": store.Check,
 		"Register": func(ctx context.Context) error {
@@ -203,9 +209,11 @@ func TestTimeout(t *testing.T) {
 		"Lookup": func(ctx context.Context) error { _, err := store.Lookup(ctx, claimOf("k").Key); return err },
 		"Find":   func(ctx context.Context) error { _, err := store.Find(ctx, "k"); return err },
 	} {
+		connect()
 		if err := call(t.Context()); !errors.Is(err, context.DeadlineExceeded) || store.Classify(err) != inbox.ClassUnavailable {
 			t.Errorf("%s: %v: class %d, want ClassUnavailable", name, err, store.Classify(err))
 		}
+		connect()
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
 		if err := call(ctx); !errors.Is(err, context.DeadlineExceeded) || store.Classify(err) != inbox.ClassMessage {
 			t.Errorf("%s with a context that ends: %v: class %d, want ClassMessage", name, err, store.Classify(err))
