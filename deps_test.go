@@ -112,8 +112,13 @@ type license struct {
 var licenses = []license{
 	{
 		foreign: []string{"github.com/segmentio/kafka-go", "github.com/klauspost/compress", "github.com/pierrec/lz4", "github.com/xdg-go"},
-		to:      []string{"kafka/..."},
+		to:      []string{"kafka/...", "internal/kafkatest"},
 		why:     "the Kafka client and what it needs",
+	},
+	{
+		foreign: []string{"github.com/twmb/franz-go"},
+		to:      []string{"internal/kafkatest"},
+		why:     "tests set up Kafka with a second, independent client",
 	},
 	{
 		foreign: []string{"github.com/rabbitmq/amqp091-go"},
@@ -152,7 +157,7 @@ var unbound = []string{"cmd/...", "examples/..."}
 
 // testKits are made for tests and may link package testing; a program that
 // links it carries its flags.
-var testKits = append([]string{"broker/brokertest/...", "inbox/inboxtest/..."}, testHarnesses...)
+var testKits = append([]string{"broker/brokertest/...", "inbox/inboxtest/...", "internal/kafkatest"}, testHarnesses...)
 
 // testHarnesses are packages that only tests of this module import.
 var testHarnesses = []string{"inbox/internal/cutproxy", "inbox/internal/parkrace", "internal/pgtest", "internal/testenv", "inbox/internal/pgxharness", "inbox/internal/windowcases"}

@@ -20,6 +20,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/broker/brokertest"
+	"github.com/ackafter/ackafter/internal/kafkatest"
 	"github.com/ackafter/ackafter/internal/testenv"
 	"github.com/ackafter/ackafter/kafka"
 )
@@ -48,7 +49,7 @@ func newLab(t testing.TB, brokers []string, partitions int32, configs map[string
 	name := fmt.Sprintf("ackafter-%d-%d", time.Now().UnixNano(), names.Add(1))
 	l := &lab{TB: t, brokers: brokers, topic: name, group: name + "-group"}
 	l.client = l.newClient()
-	l.createTopic(partitions, configs)
+	kafkatest.CreateTopic(t, l.client, l.topic, partitions, configs)
 	t.Cleanup(func() {
 		req := kmsg.NewPtrDeleteTopicsRequest()
 		topic := kmsg.NewDeleteTopicsRequestTopic()
@@ -67,26 +68,6 @@ func (l *lab) newClient(opts ...kgo.Opt) *kgo.Client {
 		l.Fatal(err)
 	}
 	return cl
-}
-
-func (l *lab) createTopic(partitions int32, configs map[string]string) {
-	l.Helper()
-	topic := kmsg.NewCreateTopicsRequestTopic()
-	topic.Topic, topic.NumPartitions, topic.ReplicationFactor = l.topic, partitions, -1
-	for k, v := range configs {
-		c := kmsg.NewCreateTopicsRequestTopicConfig()
-		c.Name, c.Value = k, &v
-		topic.Configs = append(topic.Configs, c)
-	}
-	req := kmsg.NewPtrCreateTopicsRequest()
-	req.Topics = append(req.Topics, topic)
-	res, err := req.RequestWith(l.Context(), l.client)
-	if err == nil {
-		err = kerr.ErrorForCode(res.Topics[0].ErrorCode)
-	}
-	if err != nil {
-		l.Fatal(err)
-	}
 }
 
 func (l *lab) deleteTopic() {
@@ -561,14 +542,7 @@ func TestRealTopicCreatedAnew(t *testing.T) {
 			l.ack(l.receive(s, 3)...)
 			l.awaitCommitted(3)
 			l.deleteTopic()
-			l.eventually("the topic is created anew", func() bool {
-				topic := kmsg.NewCreateTopicsRequestTopic()
-				topic.Topic, topic.NumPartitions, topic.ReplicationFactor = l.topic, 1, -1
-				req := kmsg.NewPtrCreateTopicsRequest()
-				req.Topics = append(req.Topics, topic)
-				res, err := req.RequestWith(t.Context(), l.client)
-				return err == nil && res.Topics[0].ErrorCode == 0
-			})
+			kafkatest.CreateTopic(t, l.client, l.topic, 1, nil)
 			began := time.Now()
 			cl := l.newClient()
 			defer cl.Close()

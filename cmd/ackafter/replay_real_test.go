@@ -21,6 +21,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
+	"github.com/ackafter/ackafter/internal/kafkatest"
 	"github.com/ackafter/ackafter/internal/testenv"
 	"github.com/ackafter/ackafter/kafka"
 	"github.com/ackafter/ackafter/keyfunc"
@@ -40,13 +41,7 @@ func realTopic(t *testing.T, partitions int32) (topic, flag string, client *kgo.
 	}
 	t.Cleanup(client.Close)
 	topic = fmt.Sprintf("ackafter-replay-%d", time.Now().UnixNano())
-	request := kmsg.NewPtrCreateTopicsRequest()
-	one := kmsg.NewCreateTopicsRequestTopic()
-	one.Topic, one.NumPartitions, one.ReplicationFactor = topic, partitions, -1
-	request.Topics = append(request.Topics, one)
-	if _, err := request.RequestWith(t.Context(), client); err != nil {
-		t.Fatal(err)
-	}
+	kafkatest.CreateTopic(t, client, topic, partitions, nil)
 	t.Cleanup(func() {
 		remove := kmsg.NewPtrDeleteTopicsRequest()
 		gone := kmsg.NewDeleteTopicsRequestTopic()
