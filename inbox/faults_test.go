@@ -702,17 +702,15 @@ func TestFaultLostInTheMiddle(t *testing.T) {
 		r.publish("a-1", "a-2", "a-3", "a-4")
 		lost := 0
 		var once sync.Once
-		var src *memory.Source
 		r.start(func(ctx context.Context, tx *fakeTx, m *inbox.Message) error {
 			revoked := false
-			once.Do(func() { src.Revoke(); revoked = true; <-ctx.Done() })
+			once.Do(func() { r.src.Revoke(); revoked = true; <-ctx.Done() })
 			synctest.Wait()
 			if ctx.Err() != nil && !revoked {
 				lost++
 			}
 			return tx.Write(m.MessageKey)
 		}, &inbox.Config{Workers: 1})
-		src = r.src
 		r.drain()
 		_ = r.end()
 		if lost != 0 {

@@ -2,6 +2,7 @@ package inbox_test
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -131,6 +132,9 @@ func (r *rig) startBulk(construct func(*inbox.Config) (*inbox.Consumer[*fakeTx],
 	}
 	cfg.Hooks = append(cfg.Hooks, r.seen)
 	cfg.Logger = slog.New(slog.NewTextHandler(r.logs, nil))
+	// With a limit of bytes Run first receives a single message, to learn its size, and the
+	// workers race with the arrival of the rest.
+	cfg.MaxInFlightBytes = cmp.Or(cfg.MaxInFlightBytes, -1)
 	c, err := construct(cfg)
 	if err != nil {
 		r.t.Fatal(err)
