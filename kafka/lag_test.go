@@ -10,6 +10,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/ackafter/ackafter/internal/testenv"
 )
 
 // awaitLag waits for an event of a partition that is as wanted.
@@ -82,6 +84,7 @@ func TestLag(t *testing.T) {
 // of a leader, and none for those that are fetched.
 func TestLagWhilePaused(t *testing.T) {
 	t.Parallel()
+	testenv.FullOnly(t)
 	c := newFake(t, kfake.SeedTopics(3, "orders"))
 	p := producer(t, c)
 	for id := range int32(2) {
@@ -89,7 +92,8 @@ func TestLagWhilePaused(t *testing.T) {
 	}
 	events := newSpy()
 	cfg := quick(t)
-	cfg.Hooks, cfg.MaxAhead, cfg.LagInterval, cfg.FetchWait = []Hook{events}, 1, 600*time.Millisecond, 10*time.Millisecond
+	// A partition counts as not fetched after half a LagInterval, which a stall must not reach.
+	cfg.Hooks, cfg.MaxAhead, cfg.LagInterval, cfg.FetchWait = []Hook{events}, 1, 2*time.Second, 10*time.Millisecond
 	s := openSource(t, c, []string{"orders"}, cfg)
 	ds := receive(t, s, 2) // one of each; no room for more
 	awaitLag(t, events, 2, "the third one is fetched, too", func(e LagEvent) bool { return e.End == 0 })

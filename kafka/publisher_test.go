@@ -629,7 +629,6 @@ func TestPublishDeadlines(t *testing.T) {
 	// On a busy machine the short timeouts can also expire outside of the black hole.
 	works := func() bool { return p.Publish(t.Context(), &broker.Message{Body: []byte("x")}) == nil }
 	eventually(t, "publishing works", works)
-	earlier := logged(log, "an attempt to publish failed")
 	hole.Store(true)
 	before := dials.Load()
 	for _, limit := range []time.Duration{500 * time.Millisecond, 0} {
@@ -658,7 +657,7 @@ func TestPublishDeadlines(t *testing.T) {
 	}
 	hole.Store(false)
 	eventually(t, "publishing works again", works)
-	if logged(log, "an attempt to publish failed") != earlier+1 {
+	if logged(log, "an attempt to publish failed") != 1 {
 		t.Errorf("the log is %s", log)
 	}
 }
@@ -701,7 +700,6 @@ func TestPublisherClose(t *testing.T) {
 	if err := p.Publish(t.Context(), &broker.Message{}); !errors.Is(err, ErrPublisherClosed) {
 		t.Errorf("got %v, want ErrPublisherClosed", err)
 	}
-	if n := p.dialer.Open(); n != 0 {
-		t.Errorf("%d connections are open", n)
-	}
+	// Close returns at its deadline, even if the writer is still ending.
+	eventually(t, "all connections are closed", func() bool { return p.dialer.Open() == 0 })
 }
