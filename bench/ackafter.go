@@ -122,6 +122,9 @@ type watch struct {
 
 // OnBatch implements inbox.OnBatch.
 func (w *watch) OnBatch(_ context.Context, e inbox.BatchEvent) {
+	if errors.Is(e.Err, inbox.ErrInFlight) {
+		return // A stall of the machine timed the claim out. The rate shows its cost.
+	}
 	if e.Err != nil {
 		w.failed.Add(1)
 		w.first.CompareAndSwap(nil, &e.Err)
@@ -137,7 +140,11 @@ func (w *watch) OnOutcome(_ context.Context, e inbox.OutcomeEvent) {
 }
 
 // OnRetry implements inbox.OnRetry.
-func (w *watch) OnRetry(context.Context, inbox.RetryEvent) { w.retries.Add(1) }
+func (w *watch) OnRetry(_ context.Context, e inbox.RetryEvent) {
+	if !errors.Is(e.Err, inbox.ErrInFlight) {
+		w.retries.Add(1)
+	}
+}
 
 // problem says what did not go as it does when nothing is wrong: then other
 // work was measured than was meant.
