@@ -39,10 +39,10 @@ func refusalOf(f *types.BatchResultErrorEntry) *refusal {
 
 // send tells SQS what was settled, until the ledger is closed and empty.
 func (s *Source) send() {
-	for {
+	for s.ctx.Err() == nil { // Not after pick: Close would not count what it has taken as unsent.
 		w, look, signal, over := s.ledger.pick(time.Now())
 		switch {
-		case over || s.ctx.Err() != nil:
+		case over:
 			return
 		case w.give != nil:
 			s.giveBack(w.give)

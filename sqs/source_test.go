@@ -399,6 +399,23 @@ func TestCloseSaysWhatIsUnsent(t *testing.T) {
 	}
 }
 
+// The same when the time runs out just as a sender picks the delete up.
+func TestCloseOutOfTimeSaysWhatIsUnsent(t *testing.T) {
+	t.Parallel()
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	for range 200 {
+		f := newFake()
+		f.failAlone = func(string, int) error { return errors.New("connection refused") }
+		s := openFake(t, f, "orders", Config{})
+		f.send(message("a", ""))
+		ack(t, receive(t, s, 1)...)
+		if err := s.Close(ended); err == nil || !strings.Contains(err.Error(), "1 deletes") {
+			t.Fatalf("got the error %v", err)
+		}
+	}
+}
+
 // A refusal that lasts ends the source; one that passes does not.
 func TestReceiveErrors(t *testing.T) {
 	t.Parallel()
