@@ -85,6 +85,7 @@ func (k *rabbitKilled) run(times int, after func(kills int)) {
 	k.bookers.start()
 	start = time.Now()
 	k.bookers.kill(k.random, times, after)
+	defer k.logFailure()
 	eventually(k.T, 3*time.Minute, "the queue is empty after the kills", func() bool {
 		messages, unacked := k.line.depth()
 		return k.bookers.booked() >= k.stream.Distinct && messages == 0 && unacked == 0
@@ -96,6 +97,19 @@ func (k *rabbitKilled) run(times int, after func(kills int)) {
 	q, err := k.line.channel().QueueDeclarePassive(k.line.queue, true, false, false, false, nil)
 	if err != nil || q.Messages != 0 || q.Consumers != 0 {
 		k.Errorf("the queue at the end: %+v, %v", q, err)
+	}
+}
+
+// logFailure shows where the messages are when the test has failed.
+func (k *rabbitKilled) logFailure() {
+	if !k.Failed() {
+		return
+	}
+	messages, unacked := k.line.depth()
+	k.Logf("%d of %d booked, %d parked; the broker reports %d messages, %d of them unacked",
+		k.bookers.booked(), k.stream.Distinct, count(k.T, k.line.pool, "select count(*) from inbox_parked"), messages, unacked)
+	for i, p := range k.bookers.procs {
+		k.Logf("process %d (exit: %v):\n%s", i, p.state(), p.tail())
 	}
 }
 
