@@ -1,0 +1,81 @@
+// Package batchsize adapts the number of messages per transaction to the handler.
+//
+// A batch saves commits, but holds each message's row locks until its last message is
+// done. The size falls quickly when that costs more than it saves, and rises slowly.
+package batchsize
+
+import (
+	"sync"
+	"time"
+)
+
+const (
+	// growAfter is how many messages must succeed before the size rises by one. Each
+	// yield lowers the size by one or more, so in the long run at most one handler run
+	// in growAfter is repeated.
+	growAfter = 40
+	// probeAfter replaces growAfter once batches have proved useless.
+	probeAfter = 2000
+	// slowFactor: a handler is slow when it takes this many times as long as the claim
+	// and the commit. Sharing those would save at most a quarter of the time.
+	slowFactor = 3
+	// minSlow keeps scheduling noise from passing for a slow handler.
+	minSlow = time.Millisecond
+)
+
+// Controller holds the current size. All methods may be called concurrently.
+type Controller struct {
+	ceiling int
+
+	mu   sync.Mutex
+	size int
+	wait int // messages until the size rises
+}
+
+// New returns a Controller that starts at ceiling and never exceeds it.
+func New(ceiling int) *Controller { return &Controller{ceiling: ceiling, size: ceiling} }
+
+// Size returns how many messages the next transaction may take; at least 1.
+func (c *Controller) Size() int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.size
+}
+
+// Sample describes a committed transaction.
+type Sample struct {
+	Messages int           // that the handler ran for
+	Yielded  bool          // it ended early because a message had to wait for a lock
+	Handlers time.Duration // for all messages
+	Overhead time.Duration // claim and commit
+}
+
+// Committed adjusts the size after a commit.
+func (c *Controller) Committed(s Sample) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	slow := s.Handlers > time.Duration(s.Messages)*max(slowFactor*s.Overhead, minSlow)
+	switch {
+	case slow && s.Messages > 1:
+		c.shrink(c.size / 2)
+	case s.Yielded:
+		c.shrink(c.size * 7 / 8)
+	case !slow:
+		for c.wait -= s.Messages; c.wait < 0; c.wait += growAfter {
+			c.size = min(c.size+1, c.ceiling)
+		}
+	}
+}
+
+// Failed halves the size after a batch was rolled back as a whole.
+func (c *Controller) Failed() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.size, c.wait = max(c.size/2, 1), growAfter
+}
+
+func (c *Controller) shrink(size int) {
+	if c.size = max(size, 1); c.size == 1 {
+		c.wait = probeAfter
+	}
+}
