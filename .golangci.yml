@@ -142,6 +142,7 @@ linters:
             - "!$test"
           allow: # the product knows no broker's client and no database's driver
             - $gostd
+            - golang.org/x/sync/semaphore
             - github.com/ackafter/ackafter/fingerprint$
             - github.com/ackafter/ackafter/broker
             - github.com/ackafter/ackafter/keyfunc

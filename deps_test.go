@@ -146,6 +146,11 @@ var licenses = []license{
 		why:     "the API of OpenTelemetry and what it needs; who does not use it links none of it",
 	},
 	{
+		foreign: []string{"golang.org/x/sync/semaphore"},
+		to:      append([]string{"inbox/...", "idempotency/...", "pipeline/...", "webhook/...", "internal/tableversion"}, testHarnesses...),
+		why:     "the loop's crash guard; it needs only the standard library",
+	},
+	{
 		foreign: []string{"golang.org/x/text", "golang.org/x/sync"},
 		to:      append([]string{"kafka/...", "inbox/inboxpgx/..."}, testHarnesses...),
 		why:     "needed by both clients",

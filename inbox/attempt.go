@@ -5,6 +5,8 @@ import (
 	"errors"
 	"sync"
 	"time"
+
+	"github.com/ackafter/ackafter/inbox/internal/batchsize"
 )
 
 // The deadlines of the loop's own calls of the database.
@@ -16,6 +18,8 @@ const (
 	beginMargin = 10 * time.Second
 	// patience is the wait for a key that was waited for before, and of a batch.
 	patience = 200 * time.Millisecond
+	// yieldAfter is how long a later message of a batch waits for a lock.
+	yieldAfter = 2 * time.Millisecond
 	// statementTimeout bounds every other call.
 	statementTimeout = 30 * time.Second
 )
@@ -30,27 +34,18 @@ type attempt[Tx any] struct {
 
 	// handlers counts running handlers.
 	handlers *sync.WaitGroup
-	// hands run them; may be nil.
-	hands *hands[Tx]
 	// park is set in Run: dead letters are parked in the transaction.
 	park bool
-	// stopping tells that no further handler shall be started.
-	stopping func() bool
+	// lookupOnly: no handler runs. New messages wait for the next transaction.
+	lookupOnly bool
 
-	// leave is called in another goroutine when the handler was left behind by the one
-	// that called run, and may be: it has to do what was to be done after run. Nil: handlers
-	// run in goroutines of their own.
-	leave func(*batchError)
-	// gone: leave was called; only for the goroutine that called run.
-	gone bool
+	// These are nil in Process.
+	items     []*item         // of works
+	stopping  <-chan struct{} // closed when no further handler may start
+	batchSize *batchsize.Controller
+	worker    *worker[Tx] // may begin its next transaction with this COMMIT
 
-	// successor returns an attempt over the message that is next, if its transaction
-	// may begin with the COMMIT of this one. Nil: none does.
-	successor func() *attempt[Tx]
-	// begun returns the transaction that has begun already; nil when none has.
-	begun func(context.Context) Batch[Tx]
-
-	batch  Batch[Tx]
+	batch  Batch[Tx] // set before run if it began with the previous COMMIT
 	losses untilLost
 	twins  map[*work]*work // follower -> leader: same key and fingerprint
 	held   map[string]bool // lanes of which nothing more may run now
@@ -84,27 +79,27 @@ func (e *batchError) Unwrap() error { return e.err }
 // ends it only after the grace.
 func (a *attempt[Tx]) run(ctx context.Context) error {
 	a.event = BatchEvent{Consumer: a.c.name, Size: len(a.works)}
-	err := a.transact(ctx)
-	if a.gone {
-		return errGone
+	if a.batchSize != nil {
+		a.event.Limit = a.batchSize.Size()
 	}
-	a.tell(ctx, err)
-	return err
+	a.event.Err = a.transact(ctx)
+	a.c.onBatch(ctx, a.event)
+	return a.event.Err
 }
 
-// errGone is the error of an attempt that another goroutine goes on with.
-var errGone = &batchError{err: errors.New("left to another goroutine")}
-
-func (a *attempt[Tx]) tell(ctx context.Context, err error) {
-	if err != nil {
-		a.event.Err = err
+// sample describes the committed transaction for the batch size controller.
+func (a *attempt[Tx]) sample() batchsize.Sample {
+	e := &a.event
+	// However slow a bulk handler is, one call beats many.
+	if a.c.bulk || a.c.cfg.BatchTime <= 0 {
+		return batchsize.Sample{Messages: e.Claimed, Yielded: e.Yielded}
 	}
-	a.c.onBatch(ctx, a.event)
+	return batchsize.Sample{Messages: e.Claimed, Yielded: e.Yielded, Handlers: e.Handlers, Overhead: e.Claim + e.Commit}
 }
 
 func (a *attempt[Tx]) transact(ctx context.Context) error {
 	now := time.Now()
-	if a.begun == nil {
+	if a.batch == nil {
 		a.prepare()
 	}
 	for _, w := range a.works {
@@ -121,9 +116,7 @@ func (a *attempt[Tx]) transact(ctx context.Context) error {
 	a.event.Claim = a.opened.Sub(now)
 	defer batch.Abort()
 	defer a.losses.stop()
-	if err := a.work(ctx); a.gone {
-		return err
-	} else if err != nil {
+	if err := a.work(ctx); err != nil {
 		a.event.Handlers = time.Since(a.opened)
 		return err
 	}
@@ -153,6 +146,9 @@ func (a *attempt[Tx]) prepare() {
 }
 
 func (a *attempt[Tx]) begin(ctx context.Context) (Batch[Tx], error) {
+	if a.batch != nil {
+		return a.batch, nil
+	}
 	wait := a.c.cfg.LockTimeout
 	if len(a.works) > 1 || a.works[0].waits > 0 {
 		// A batch runs one by one if a key is held, so that the others need not
@@ -162,11 +158,6 @@ func (a *attempt[Tx]) begin(ctx context.Context) (Batch[Tx], error) {
 	}
 	bctx, cancel := context.WithTimeout(ctx, wait+beginMargin)
 	defer cancel()
-	if a.begun != nil {
-		if batch := a.begun(bctx); batch != nil {
-			return batch, nil
-		}
-	}
 	batch, err := a.c.store.Begin(bctx, a.claims, a.options(wait))
 	if err != nil {
 		return nil, &batchError{stage: stageBegin, err: err, down: bctx.Err() != nil && ctx.Err() == nil}
@@ -175,7 +166,7 @@ func (a *attempt[Tx]) begin(ctx context.Context) (Batch[Tx], error) {
 }
 
 func (a *attempt[Tx]) options(wait time.Duration) BeginOptions {
-	o := BeginOptions{LockTimeout: wait, IdleTimeout: a.c.idleTimeout(), IgnoreParked: !a.park, Brief: a.park}
+	o := BeginOptions{LockTimeout: wait, IdleTimeout: a.c.idleTimeout(), IgnoreParked: !a.park, Brief: a.park, YieldAfter: yieldAfter}
 	if a.park {
 		o.Order = a.c.order()
 	}
@@ -186,31 +177,17 @@ func (a *attempt[Tx]) options(wait time.Duration) BeginOptions {
 // transaction begins in the same round trip.
 func (a *attempt[Tx]) commit(ctx context.Context) error {
 	chainer, ok := a.batch.(Chainer[Tx])
-	if !ok || a.successor == nil || len(a.works) != 1 || !a.works[0].fate.ran {
+	if !ok || a.worker == nil || len(a.works) != 1 || !a.works[0].fate.ran {
 		return a.batch.Commit(ctx)
 	}
-	var next *attempt[Tx]
-	begun, err := chainer.CommitAndBegin(ctx, a.options(min(a.c.cfg.LockTimeout, patience)), func() []Claim {
-		if next = a.successor(); next == nil {
-			return nil
-		}
-		return next.claims
-	})
-	if begun == nil {
-		return err
-	}
-	if next.begun = begun; err != nil {
-		next.abandon(ctx) // What is done about the failure may need the connection.
-	}
-	return err
+	return a.worker.commitAndBegin(ctx, chainer, a.options(min(a.c.cfg.LockTimeout, patience)))
 }
 
-// abandon gives up a transaction that has begun already.
-func (a *attempt[Tx]) abandon(ctx context.Context) {
-	if batch := a.begun(ctx); batch != nil {
-		batch.Abort()
+// abort rolls the transaction back if it is open.
+func (a *attempt[Tx]) abort() {
+	if a.batch != nil {
+		a.batch.Abort()
 	}
-	a.begun = nil
 }
 
 // work goes through the messages in their order, so that lanes are kept.
@@ -264,17 +241,23 @@ func (a *attempt[Tx]) work(ctx context.Context) error {
 	return nil
 }
 
-// mayNotStart tells that no further handler shall be started: because of a stop,
-// because a handler changed the transaction's settings, or because the transaction
-// has been open for BatchTime; at least one has run by then.
+// mayNotStart reports whether the transaction has to end before another handler runs.
 func (a *attempt[Tx]) mayNotStart(ctx context.Context) bool {
-	if ctx.Err() != nil || (a.stopping != nil && a.stopping()) {
+	select {
+	case <-a.stopping:
+		return true
+	default:
+	}
+	if ctx.Err() != nil || a.lookupOnly || a.event.Yielded {
 		return true
 	}
 	if s, ok := a.batch.(Sealer); ok && s.Sealed() {
 		return true
 	}
-	return a.c.cfg.BatchTime > 0 && a.event.Claimed > 0 && time.Since(a.opened) > a.c.cfg.BatchTime
+	if a.event.Claimed == 0 {
+		return false
+	}
+	return a.event.Claimed >= a.batchSize.Size() || a.c.cfg.BatchTime > 0 && time.Since(a.opened) > a.c.cfg.BatchTime
 }
 
 // handle runs the handler for a group: one message, or all of a bulk batch.
@@ -289,15 +272,8 @@ func (a *attempt[Tx]) handle(ctx context.Context, group []*work) error {
 	ms := newMessages(group)
 	hctx, ended := a.c.onHandle(a.losses.context(ctx, group), ms)
 	var verdict error // why the run's work is rolled back, for the hooks
-	defer func() {
-		if !a.gone {
-			ended(verdict)
-		}
-	}()
-	ran := a.invoke(ctx, hctx, group, tx, ms, ended)
-	if a.gone {
-		return errGone
-	}
+	defer func() { ended(verdict) }()
+	ran := a.c.invoke(hctx, a.handlers, tx, ms)
 	if ran.abandoned {
 		verdict = ran.err
 		a.batch.Abort()
@@ -313,12 +289,18 @@ func (a *attempt[Tx]) handle(ctx context.Context, group []*work) error {
 	if !ok {
 		verdict = withCause(ran)
 	}
+	err = a.finish(ctx, first, ok, ms[0].result)
+	if errors.Is(err, ErrYielded) { // The store knows, whatever the handler made of the lock timeout.
+		verdict, a.event.Yielded = err, true
+		a.postpone(group[0])
+		return nil
+	}
 	if !ok && a.c.infrastructure(ran.err) {
 		// The transaction cannot go on, or only with other rows than it has
 		// seen.
 		return &batchError{stage: stageHandler, err: ran.err}
 	}
-	if err := a.finish(ctx, first, ok, ms[0].result); err != nil {
+	if err != nil {
 		if ok {
 			verdict = err
 		}
@@ -341,23 +323,6 @@ func (a *attempt[Tx]) handle(ctx context.Context, group []*work) error {
 		w.fate = fate{kind: fateDone, outcome: FirstAttempt, ran: true, value: ms[i].result, skipped: skipped}
 	}
 	return nil
-}
-
-// invoke runs the handler: in this goroutine if another one may take its place.
-func (a *attempt[Tx]) invoke(ctx, hctx context.Context, group []*work, tx Tx, ms []*Message, ended func(error)) (ran call) {
-	if a.leave == nil {
-		return a.c.invoke(hctx, a.handlers, a.hands, tx, ms)
-	}
-	a.gone = true // As long as it does not return.
-	ran, a.gone = a.c.invokeHere(hctx, a.handlers, tx, ms, func(ran call) {
-		a.batch.Abort()
-		err := a.broken(group, ran, ran.err)
-		ended(ran.err)
-		a.event.Handlers = time.Since(a.opened)
-		a.tell(ctx, err)
-		a.leave(asBatchError(err))
-	})
-	return ran
 }
 
 func (a *attempt[Tx]) finish(ctx context.Context, i int, ok bool, result []byte) error {

@@ -49,12 +49,12 @@ func (b *chainBatch) CommitAndBegin(ctx context.Context, o inbox.BeginOptions, n
 }
 
 // chain runs a consumer whose messages are handled one by one.
-func (r *rig) chain(s *chainStore, workers int, h handler, hooks ...inbox.Hook) {
+func (r *rig) chain(s *chainStore, h handler, hooks ...inbox.Hook) {
 	r.t.Helper()
 	s.fakeStore = r.store
 	r.startBulk(func(c *inbox.Config) (*inbox.Consumer[*fakeTx], error) {
 		return inbox.New(s, "billing", keyfunc.JSON("id"), h, c)
-	}, &inbox.Config{Workers: workers, BatchSize: 1, Hooks: hooks})
+	}, &inbox.Config{Workers: 1, BatchSize: 1, Hooks: hooks})
 }
 
 // A message that was taken to begin with the COMMIT of another one, and could not, stays
@@ -68,7 +68,7 @@ func TestChainKeepsTurns(t *testing.T) {
 				r, s := newRig(t), &chainStore{fails: fails}
 				want := []string{"a", "b", "c", "d", "e", "f", "g", "h"}
 				r.publish(want...)
-				r.chain(s, 1, write)
+				r.chain(s, write)
 				r.drain()
 				if err := r.end(); err != nil {
 					t.Error(err)
@@ -93,67 +93,28 @@ func (h slowOutcome) OnOutcome(_ context.Context, e inbox.OutcomeEvent) {
 	}
 }
 
-// A message whose transaction has begun does not wait for long for acks and hooks of the
-// one before: another worker takes it, or it is given back at the stop.
-func TestChainLeavesSlowAcks(t *testing.T) {
+// A message whose transaction has begun, but not its handler, is given back at a stop.
+func TestChainStops(t *testing.T) {
 	t.Parallel()
-	t.Run("a worker is idle", func(t *testing.T) {
-		t.Parallel()
-		synctest.Test(t, func(t *testing.T) {
-			r, s := newRig(t), &chainStore{}
-			busy, acking, handled := make(chan struct{}), make(chan struct{}), make(chan struct{})
-			r.publish("slow", "busy", "next")
-			r.chain(s, 2, func(ctx context.Context, tx *fakeTx, m *inbox.Message) error {
-				switch m.MessageKey {
-				case "slow":
-					<-busy
-				case "busy":
-					close(busy)
-					<-acking
-				case "next":
-					close(handled)
-				}
-				return write(ctx, tx, m)
-			}, slowOutcome(func() {
-				close(acking)
-				select {
-				case <-handled:
-				case <-time.After(5 * time.Second):
-					t.Error("a message waits for another one's ack beside an idle worker")
-				}
-			}))
-			r.drain()
-			if err := r.end(); err != nil {
-				t.Error(err)
-			}
-			r.wantEffects("slow", "busy", "next")
-			if s.chains.Load() == 0 {
-				t.Error("no transaction began with the COMMIT of another one")
-			}
-		})
-	})
-	t.Run("a stop", func(t *testing.T) {
-		t.Parallel()
-		synctest.Test(t, func(t *testing.T) {
-			r, s := newRig(t), &chainStore{}
-			r.publish("slow", "next")
-			r.chain(s, 1, write, slowOutcome(func() {
-				r.stop()
-				<-time.After(time.Second)
-			}))
-			if err := <-r.done; err != nil {
-				t.Error(err)
-			}
-			r.wantEffects("slow")
-			r.chain(&chainStore{}, 1, write)
-			r.drain()
-			if err := r.end(); err != nil {
-				t.Error(err)
-			}
-			r.wantEffects("slow", "next")
-			if s.chains.Load() == 0 {
-				t.Error("no transaction began with the COMMIT of another one")
-			}
-		})
+	synctest.Test(t, func(t *testing.T) {
+		r, s := newRig(t), &chainStore{}
+		r.publish("slow", "next")
+		r.chain(s, write, slowOutcome(func() {
+			r.stop()
+			<-time.After(time.Second)
+		}))
+		if err := <-r.done; err != nil {
+			t.Error(err)
+		}
+		r.wantEffects("slow")
+		r.chain(&chainStore{}, write)
+		r.drain()
+		if err := r.end(); err != nil {
+			t.Error(err)
+		}
+		r.wantEffects("slow", "next")
+		if s.chains.Load() == 0 {
+			t.Error("no transaction began with the COMMIT of another one")
+		}
 	})
 }

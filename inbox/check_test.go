@@ -61,7 +61,7 @@ func TestCheckConfig(t *testing.T) {
 		severity inbox.Severity
 	}{
 		"handler_timeout": {inbox.Config{HandlerTimeout: -1}, inbox.SeverityWarning},
-		"max_in_flight":   {inbox.Config{MaxInFlight: 199}, inbox.SeverityInfo},
+		"max_in_flight":   {inbox.Config{BatchSize: 50, MaxInFlight: 199}, inbox.SeverityInfo},
 		"max_attempts":    {inbox.Config{Retry: inbox.Retry{MaxAttempts: -1}}, inbox.SeverityInfo},
 		"parking_poll":    {inbox.Config{Parking: inbox.Parking{Poll: -1}}, inbox.SeverityInfo},
 		"retention":       {inbox.Config{Retention: -1}, inbox.SeverityInfo},

@@ -163,8 +163,10 @@ func (a *attempt[Tx]) claimed(ctx context.Context, w *work, i int, e Entry) (boo
 		return false, a.parkNow(ctx, w, i, w.verdict)
 	case w.lost():
 		w.fate.kind = fateLost
-	case w.recalled(), a.mayNotStart(ctx), a.waits[w.lane()] && !e.Held:
+	case w.recalled(), a.waits[w.lane()] && !e.Held:
 		a.hold(w)
+	case a.mayNotStart(ctx):
+		a.postpone(w)
 	case outside:
 		// Also one that would be held: from the parked table it would run.
 		return false, a.outside(ctx, w, i)
@@ -236,4 +238,10 @@ func (a *attempt[Tx]) conflict(ctx context.Context, w *work, i int, e Entry) err
 		w.fate = conflict
 	}
 	return err
+}
+
+// postpone leaves w, and the rest of its lane, for the next transaction.
+func (a *attempt[Tx]) postpone(w *work) {
+	w.fate.postponed = true
+	a.hold(w)
 }

@@ -66,16 +66,26 @@ type Config struct {
 	// an error of New.
 	Workers int
 
-	// BatchSize is the highest number of messages in one transaction. The loop
-	// never waits for a batch to fill. A batch is never visible in the outcome:
-	// a failing message does not harm its neighbours. Default 50; above about 60
-	// PostgreSQL slows down every other reader. Negative or 1: single messages.
-	// At most 1000.
+	// BatchSize is the highest number of messages in one transaction. By default each
+	// run of the handler has a transaction of its own, and only replays, which run no
+	// handler, are looked up together. For NewBulk, and on SQLite, the default is 50.
+	// Negative: 1. At most 1000; above about 60, savepoints slow down PostgreSQL's readers.
+	//
+	// Messages of a batch share all that belongs to a transaction: now(), its id and
+	// snapshot, local settings, temporary tables, locks, deferred constraints and
+	// notifications. Turn batches on when commits limit the rate and the handler is quick
+	// and depends on none of these; inboxtest.CompareBatched tests that. A message that
+	// fails is rolled back alone.
+	//
+	// Only the first message of a batch waits for locks. A later one that would wait for
+	// more than 2 ms is rolled back and starts the next transaction, without using an
+	// attempt. Run lowers the size, down to 1, while that happens often or the handler is
+	// slow. It never waits for a batch to fill.
 	BatchSize int
 
 	// BatchTime bounds how long a batch's transaction stays open: no further
 	// handler is started after it. It does not interrupt a handler. Default
-	// 200 ms. Negative: no bound.
+	// 200 ms. Negative: no bound, and a slow handler does not lower the batch size.
 	BatchTime time.Duration
 
 	// HandlerTimeout bounds one run of the handler. A handler that does not
@@ -96,8 +106,7 @@ type Config struct {
 	// COMMIT under way (up to 30 s), the last acks, the nacks, giving back parked
 	// messages and closing the source (up to AckTimeout each), and recording the last
 	// replays and the stop (up to 5 s each) may take; with servers that answer, these are milliseconds. A
-	// process that is killed before loses nothing; the next one begins with care
-	// (see Retry.MaxCrashes).
+	// process that is killed before loses nothing.
 	ShutdownTimeout time.Duration
 
 	// AckTimeout bounds the acks of one batch together, giving back what is left
@@ -279,11 +288,9 @@ type Retry struct {
 
 	// MaxCrashes is how many times the process may die while it runs a message alone;
 	// then the message becomes a dead letter (ReasonProcessDied) and is not run again.
-	// It is looked for after a Run has ended without a stop: what that may have had in
-	// work is then run one message at a time, each after a mark was committed. The first
-	// death is not counted, as nobody knows which message it was. Ending a process in
-	// any other way while a message runs alone (kill -9, no memory) counts as well, so
-	// 1 is for those who do neither. Default 3. Negative: it is not looked for. It needs
+	// A message runs alone only after the process has died twice with it in progress, so
+	// one that always kills the process does so at least MaxCrashes + 2 times. Any death
+	// counts, kill -9 and running out of memory too. Default 3. Negative: no limit. It needs
 	// a store that is a Marker, as all of this module are.
 	MaxCrashes int
 
@@ -323,7 +330,7 @@ const (
 )
 
 // withDefaults returns a copy of c with every default filled in.
-func (c *Config) withDefaults(poolSize int) *Config {
+func (c *Config) withDefaults(poolSize, batchSize int) *Config {
 	var d Config
 	if c != nil {
 		d = *c
@@ -335,7 +342,7 @@ func (c *Config) withDefaults(poolSize int) *Config {
 			d.Workers = max(min(d.Workers, poolSize-1), 1)
 		}
 	}
-	d.BatchSize = number(d.BatchSize, defaultBatchSize, 1)
+	d.BatchSize = number(d.BatchSize, batchSize, 1)
 	d.BatchTime = number(d.BatchTime, defaultBatchTime, 0)
 	d.HandlerTimeout = number(d.HandlerTimeout, defaultHandlerTimeout, 0)
 	d.ShutdownTimeout = number(d.ShutdownTimeout, defaultShutdownTimeout, 0)

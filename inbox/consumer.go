@@ -26,6 +26,8 @@ type Consumer[Tx any] struct {
 	run    BulkHandler[Tx]
 	bulk   bool
 	cfg    *Config
+	// lookupSize is how many replays may share a transaction.
+	lookupSize int
 
 	// preparing holds a token while somebody prepares; ready is guarded by it.
 	preparing chan struct{}
@@ -83,7 +85,15 @@ func newConsumer[Tx any](store Store[Tx], name string, key keyfunc.Func, run Bul
 	if p, ok := store.(PoolSizer); ok {
 		poolSize = p.PoolSize()
 	}
-	c := cfg.withDefaults(poolSize)
+	batchSize := 1
+	if s, ok := store.(SingleWriter); bulk || ok && s.SingleWriter() {
+		batchSize = defaultBatchSize
+	}
+	c := cfg.withDefaults(poolSize, batchSize)
+	lookupSize := c.BatchSize
+	if cfg == nil || cfg.BatchSize == 0 {
+		lookupSize = defaultLookupSize
+	}
 	if err := c.validate(poolSize); err != nil {
 		return nil, err
 	}
@@ -96,7 +106,8 @@ func newConsumer[Tx any](store Store[Tx], name string, key keyfunc.Func, run Bul
 		}
 	}
 	return &Consumer[Tx]{
-		store: store, parker: parker, copier: copier, purger: purger, name: name, key: key, run: run, bulk: bulk, cfg: c, preparing: make(chan struct{}, 1),
+		store: store, parker: parker, copier: copier, purger: purger, name: name, key: key, run: run, bulk: bulk, cfg: c,
+		lookupSize: lookupSize, preparing: make(chan struct{}, 1),
 	}, nil
 }
 

@@ -113,7 +113,7 @@ var loopModes = []struct {
 // runLoop handles n messages and returns how often memory was allocated for one.
 func runLoop(tb testing.TB, n, size int, open func(*inbox.Config) (*inbox.Consumer[int], error)) float64 {
 	tb.Helper()
-	c, err := open(&inbox.Config{BatchSize: size, MaxInFlight: 16 * size, Workers: 8, Logger: slog.New(slog.DiscardHandler)})
+	c, err := open(&inbox.Config{BatchSize: size, BatchTime: -1, MaxInFlight: 16 * size, Workers: 8, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		tb.Fatal(err)
 	}

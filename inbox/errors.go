@@ -44,6 +44,11 @@ var (
 	// ErrSwallowed: a statement of the handler failed, the handler ignored it.
 	ErrSwallowed = errors.New("the handler reported success although one of its statements failed")
 
+	// ErrYielded: a message in a batch had to wait for a lock. Its work was rolled back,
+	// and it runs again in the next transaction without using an attempt. Batch.Finish
+	// returns it, and OnHandle hooks see it.
+	ErrYielded = errors.New("the message had to wait for a lock and runs again in the next transaction")
+
 	// ErrTxEnded: the handler committed or rolled back the transaction that
 	// belongs to the inbox.
 	ErrTxEnded = errors.New("the handler ended the transaction, which belongs to the inbox")

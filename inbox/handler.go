@@ -27,6 +27,11 @@ type Handler[Tx any] func(ctx context.Context, tx Tx, m *Message) error
 // order. The rules of Handler hold. An error fails the whole set; its messages
 // are then run one by one, so that the others do not suffer from the one that
 // cannot be handled. A Skip is about the whole set.
+//
+// The handler holds the row locks of all its messages at once. To avoid deadlocks, lock
+// shared rows first, in the order that the rest of the application uses:
+//
+//	select from stock where id = any($1) order by id for update
 type BulkHandler[Tx any] func(ctx context.Context, tx Tx, ms []*Message) error
 
 // JSON makes a Handler of a function that takes the decoded body. A body that

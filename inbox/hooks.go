@@ -171,6 +171,11 @@ type BatchEvent struct {
 	Consumer string
 	// Size is the number of messages, Claimed how many of them were new.
 	Size, Claimed int
+	// Limit is the batch size that Run had settled on, from 1 to Config.BatchSize; 0 for
+	// Process. A look-up of replays may be larger.
+	Limit int
+	// Yielded: the batch ended early because a message had to wait for a lock.
+	Yielded bool
 	// Claim, Handlers and Commit are how long each part took.
 	Claim, Handlers, Commit time.Duration
 	// Err is why the transaction was not committed; nil when it was.

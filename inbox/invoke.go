@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"runtime/debug"
 	"sync"
-	"sync/atomic"
 	"time"
 )
 
@@ -101,64 +100,32 @@ func (u *untilLost) stop() {
 	}
 }
 
-// invokeHere runs the handler for ms in this goroutine. When the handler ignores the end
-// of its context, or ends its goroutine, left is called in another one, to go on in its
-// place, and invokeHere returns, if ever, with gone: nothing of the attempt may then be
-// touched any more. handlers counts the running ones.
-func (c *Consumer[Tx]) invokeHere(ctx context.Context, handlers *sync.WaitGroup, tx Tx, ms []*Message, left func(call)) (ran call, gone bool) {
-	hctx, stop := c.handlerContext(ctx)
-	defer stop()
-	handlers.Add(1)
-	running := c.vitals.handle(ms)
-	var over atomic.Bool // whoever sets it goes on
-	unwatch := context.AfterFunc(hctx, func() {
-		time.AfterFunc(abandonGrace, func() {
-			if over.CompareAndSwap(false, true) {
-				c.vitals.leaveBehind(running)
-				left(call{err: context.Cause(hctx), cause: context.Cause(hctx), abandoned: true})
-			}
-		})
-	})
-	ended := true // by runtime.Goexit, as t.FailNow does
-	defer func() {
-		unwatch()
-		c.vitals.handled(running)
-		handlers.Done()
-		if ended && over.CompareAndSwap(false, true) {
-			go left(call{err: &PanicError{Value: goexit}})
-		}
-	}()
-	err := protect(func() error { return c.run(hctx, tx, ms) })
-	ended = false
-	return call{err: err, cause: context.Cause(hctx)}, !over.CompareAndSwap(false, true)
-}
-
 const goexit = "the handler called runtime.Goexit"
 
-// invoke runs the handler for ms in another goroutine, one of idle if there is one, so
-// that a handler that ignores its context can be left behind. handlers counts the running
-// ones.
-func (c *Consumer[Tx]) invoke(ctx context.Context, handlers *sync.WaitGroup, idle *hands[Tx], tx Tx, ms []*Message) call {
+// invoke runs the handler for ms in a goroutine of its own, so that the caller can go on
+// without a handler that ignores its context. handlers counts these goroutines.
+func (c *Consumer[Tx]) invoke(ctx context.Context, handlers *sync.WaitGroup, tx Tx, ms []*Message) call {
 	hctx, stop := c.handlerContext(ctx)
 	defer stop()
-	handlers.Add(1)
 	running := c.vitals.handle(ms)
-	h := idle.take()
-	h.jobs <- job[Tx]{ctx: hctx, c: c, handlers: handlers, tx: tx, ms: ms, running: running}
+	done := make(chan error, 1)
+	handlers.Go(func() {
+		var err error = &PanicError{Value: goexit} // unless the handler returns
+		defer func() {
+			c.vitals.handled(running)
+			done <- err
+		}()
+		err = protect(func() error { return c.run(hctx, tx, ms) })
+	})
 	select {
-	case err := <-h.done:
-		idle.give(h)
+	case err := <-done:
 		return call{err: err, cause: context.Cause(hctx)}
 	case <-hctx.Done():
 	}
-	grace := time.NewTimer(abandonGrace)
-	defer grace.Stop()
 	select {
-	case err := <-h.done:
-		idle.give(h)
+	case err := <-done:
 		return call{err: err, cause: context.Cause(hctx)}
-	case <-grace.C:
-		close(h.jobs) // It ends when the handler has returned.
+	case <-time.After(abandonGrace):
 		c.vitals.leaveBehind(running)
 		return call{err: context.Cause(hctx), cause: context.Cause(hctx), abandoned: true}
 	}

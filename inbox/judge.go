@@ -181,7 +181,7 @@ func (r *runner[Tx]) condemn(it *item, f fate) {
 	// Neither a stop nor the loss of the delivery may come in between.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.hard), r.c.cfg.AckTimeout)
 	defer cancel()
-	if err := r.attempt(ctx, []*item{it}); err != nil {
+	if err := r.transact(ctx, r.newAttempt([]*item{it})); err != nil {
 		r.single(it, err)
 		return
 	}

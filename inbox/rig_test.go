@@ -130,6 +130,7 @@ func (r *rig) startBulk(construct func(*inbox.Config) (*inbox.Consumer[*fakeTx],
 	if cfg == nil {
 		cfg = &inbox.Config{}
 	}
+	cfg.BatchSize = cmp.Or(cfg.BatchSize, 50) // Batches have more ways to fail.
 	cfg.Hooks = append(cfg.Hooks, r.seen)
 	cfg.Logger = slog.New(slog.NewTextHandler(r.logs, nil))
 	// With a limit of bytes Run first receives a single message, to learn its size, and the

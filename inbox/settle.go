@@ -31,7 +31,7 @@ func (r *runner[Tx]) settle(items []*item) {
 			it.Delay = backoff.Delay(w.full, fullBackoff, fullMaxBackoff)
 			r.tellFull(w)
 		case fateOpen:
-			it.Keep, it.Alone = true, w.alone
+			it.Keep, it.Alone, it.Front = true, w.alone, w.fate.postponed
 		}
 	}
 	r.replays.note(items)

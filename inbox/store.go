@@ -95,7 +95,8 @@ type Batch[Tx any] interface {
 	//
 	// An error that wraps ErrSwallowed says that a statement of the handler
 	// failed although the handler reported success: the run was rolled back,
-	// the batch stays usable. An error that wraps ErrTxEnded says that the
+	// the batch stays usable. So it does after ErrYielded, see
+	// BeginOptions.YieldAfter. An error that wraps ErrTxEnded says that the
 	// handler ended the transaction by itself: the batch is unusable, the run's
 	// effects are unknown. Any other error: the batch is unusable, nothing of
 	// it was committed.
@@ -141,6 +142,12 @@ type BeginOptions struct {
 	// ends it, so that a client that is gone does not hold claims. Zero: no
 	// bound.
 	IdleTimeout time.Duration
+
+	// YieldAfter bounds each lock wait of a handler once the batch holds the work of an
+	// earlier one. If a wait times out, Finish rolls that run back and returns ErrYielded,
+	// whatever the handler reported; the caller should then commit. Zero: no bound. A
+	// database with a single writer ignores it.
+	YieldAfter time.Duration
 
 	// IgnoreParked runs messages that are in the parked table instead of
 	// reporting them; their success removes the parked row.
@@ -414,6 +421,13 @@ type PoolSizer interface {
 	PoolSize() int
 }
 
+// SingleWriter is implemented by stores whose database may allow only one writing
+// transaction at a time, as SQLite does. Consumers on such a database batch by default.
+type SingleWriter interface {
+	// SingleWriter reports whether it does. It may be called concurrently.
+	SingleWriter() bool
+}
+
 // Sealer is implemented by batches whose transaction can become unfit for the
 // next message's handler, because a handler changed settings of the transaction
 // (set local, set_config: a search path, a tenant for row-level security).
@@ -433,7 +447,7 @@ type Chainer[Tx any] interface {
 	// A nil begun: nothing was begun. Otherwise it has to be called once, soon, and
 	// whatever err is. It returns what Store.Begin would have, or nil when that has to
 	// be called after all: the wait for a key was too long, its context has ended, or
-	// there was an error. The wait counts from the call of begun.
+	// there was an error. CommitAndBegin itself may wait for the key, up to o.LockTimeout.
 	CommitAndBegin(ctx context.Context, o BeginOptions, next func() []Claim) (begun func(context.Context) Batch[Tx], err error)
 }
 
@@ -451,7 +465,7 @@ type Inspector interface {
 }
 
 // Marker is implemented by stores that keep track of the Runs of a consumer, and of
-// the messages that are run with care after one of them has died: that way a
+// the messages that may have been running when one of them died: that way a
 // message that kills its process is found out. Without it such a message kills one
 // process after the other.
 type Marker interface {

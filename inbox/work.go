@@ -32,8 +32,7 @@ type work struct {
 
 	unsure bool // a COMMIT of its work had no good answer: it may be there
 
-	deaths   int // of processes that ran it with care, see caution
-	unmarked int // marks that could not be taken back
+	marks marks // see crashGuard
 
 	// behind is the horizon that says that it may have been handled before.
 	behind *Horizon
@@ -80,12 +79,14 @@ type fate struct {
 	kind    fateKind
 	outcome Outcome // for fateDone
 	ran     bool    // the handler ran
-	first   *Record
-	value   []byte
-	skipped string
-	reason  Reason        // why it was parked
-	after   time.Duration // until the next attempt of one that was parked for it
-	err     error
+	// postponed is for fateOpen: the transaction ended before the message had its turn.
+	postponed bool
+	first     *Record
+	value     []byte
+	skipped   string
+	reason    Reason        // why it was parked
+	after     time.Duration // until the next attempt of one that was parked for it
+	err       error
 }
 
 type fateKind int

@@ -76,6 +76,13 @@ func (t *Telemetry) OnDeadCopy(ctx context.Context, e inbox.DeadCopyEvent) {
 func (t *Telemetry) OnBatch(ctx context.Context, e inbox.BatchEvent) {
 	failed := errorType(e.Err)
 	t.events.transactionMessages.Record(ctx, int64(e.Size), t.labels.of(set{consumer: e.Consumer, kind: ofTransaction, b: failed}))
+	consumer := t.labels.of(set{consumer: e.Consumer, kind: ofTransaction})
+	if e.Limit > 0 {
+		t.events.batchSize.Record(ctx, int64(e.Limit), consumer)
+	}
+	if e.Yielded {
+		t.events.yields.Add(ctx, 1, consumer)
+	}
 	for _, part := range [...]struct {
 		phase string
 		took  time.Duration

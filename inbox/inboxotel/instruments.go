@@ -30,6 +30,8 @@ type instruments struct {
 	pauseTime           metric.Float64Counter
 	transactionDuration metric.Float64Histogram
 	transactionMessages metric.Int64Histogram
+	batchSize           metric.Int64Gauge
+	yields              metric.Int64Counter
 }
 
 func (i *instruments) create(m metric.Meter) error {
@@ -56,6 +58,7 @@ func (i *instruments) create(m metric.Meter) error {
 	i.staleAcks = counter("ackafter.inbox.stale_acks", "{ack}", "Acks that were dropped because the delivery was lost.")
 	i.pauses = counter("ackafter.inbox.pauses", "{pause}", "Times that receiving stopped because the database could not be used.")
 	i.transactionDuration = seconds("ackafter.inbox.transaction.duration", "Time of each part of a transaction.", phases)
+	i.yields = counter("ackafter.inbox.batch.yields", "{transaction}", "Batches that ended early because a message had to wait for a lock.")
 	var err error
 	const pauseTime, messages = "ackafter.inbox.pause.time", "ackafter.inbox.transaction.messages"
 	i.pauseTime, err = m.Float64Counter(pauseTime, metric.WithUnit("s"), metric.WithDescription("Time that receiving was stopped, counted when it goes on."))
@@ -63,6 +66,9 @@ func (i *instruments) create(m metric.Meter) error {
 	i.transactionMessages, err = m.Int64Histogram(messages, metric.WithUnit("{message}"), metric.WithDescription("Messages in one transaction."),
 		metric.WithExplicitBucketBoundaries(transaction...))
 	errs = append(errs, named(messages, err))
+	const batchSize = "ackafter.inbox.batch.size"
+	i.batchSize, err = m.Int64Gauge(batchSize, metric.WithUnit("{message}"), metric.WithDescription("Current limit of messages per transaction, up to Config.BatchSize."))
+	errs = append(errs, named(batchSize, err))
 	return errors.Join(errs...)
 }
 

@@ -175,6 +175,8 @@ func errorType(err error) string {
 		return ""
 	case errors.Is(err, inbox.ErrHandlerTimeout):
 		return "timeout"
+	case errors.Is(err, inbox.ErrYielded):
+		return "yielded"
 	case errors.Is(err, inbox.ErrPanic):
 		return "panic"
 	case errors.Is(err, inbox.ErrInFlight):

@@ -74,7 +74,7 @@ func TestOtherEvents(t *testing.T) {
 	r.OnStaleAck(ctx, inbox.StaleAckEvent{Consumer: "billing", Message: m})
 	r.OnPause(ctx, inbox.PauseEvent{Consumer: "billing", Paused: true, Err: sqlState("57P01")})
 	r.OnPause(ctx, inbox.PauseEvent{Consumer: "billing", For: 90 * time.Second})
-	r.OnBatch(ctx, inbox.BatchEvent{Consumer: "billing", Size: 7, Claimed: 3, Claim: time.Millisecond, Handlers: time.Second, Commit: time.Millisecond})
+	r.OnBatch(ctx, inbox.BatchEvent{Consumer: "billing", Size: 7, Claimed: 3, Limit: 9, Yielded: true, Claim: time.Millisecond, Handlers: time.Second, Commit: time.Millisecond})
 	r.OnBatch(ctx, inbox.BatchEvent{Consumer: "billing", Size: 1, Claim: time.Millisecond, Err: sqlState("40001")})
 	r.want(t, "ackafter.inbox.retries", map[string]float64{
 		"consumer=billing,counted=true,destination.name=orders,error.type=_OTHER,system=memory":     1,
@@ -91,6 +91,8 @@ func TestOtherEvents(t *testing.T) {
 	r.want(t, "ackafter.inbox.purge.keys", map[string]float64{"consumer=billing": 1005})
 	r.want(t, "ackafter.inbox.purge.duration", map[string]float64{"consumer=billing": 2, "consumer=billing,error.type=53100": 1})
 	r.want(t, "ackafter.inbox.pause.time", map[string]float64{"consumer=billing": 90})
+	r.want(t, "ackafter.inbox.batch.size", map[string]float64{"consumer=billing": 9})
+	r.want(t, "ackafter.inbox.batch.yields", map[string]float64{"consumer=billing": 1})
 	r.want(t, "ackafter.inbox.transaction.messages", map[string]float64{"consumer=billing": 1, "consumer=billing,error.type=40001": 1})
 	r.want(t, "ackafter.inbox.transaction.duration", map[string]float64{
 		"consumer=billing,phase=claim": 1, "consumer=billing,phase=handlers": 1, "consumer=billing,phase=commit": 1,
@@ -127,6 +129,7 @@ func TestErrorTypes(t *testing.T) {
 		{inbox.ErrConflict, "conflict"},
 		{inbox.ErrInFlight, "in_flight"},
 		{inbox.ErrCommitUnknown, "commit_unknown"},
+		{inbox.ErrYielded, "yielded"},
 		{inbox.ErrNotCommitted, "not_committed"},
 		{context.Canceled, "canceled"},
 		{context.DeadlineExceeded, "deadline_exceeded"},
@@ -376,7 +379,7 @@ func everything(t *testing.T, r *rig) {
 	r.OnPause(ctx, inbox.PauseEvent{Consumer: "c", For: time.Second})
 	r.OnDeadCopy(ctx, inbox.DeadCopyEvent{Consumer: "c", Copied: 1})
 	r.OnPurge(ctx, inbox.PurgeEvent{Consumer: "c", Deleted: 1})
-	r.OnBatch(ctx, inbox.BatchEvent{Consumer: "c", Size: 1, Claim: 1, Handlers: 1, Commit: 1})
+	r.OnBatch(ctx, inbox.BatchEvent{Consumer: "c", Size: 1, Limit: 1, Yielded: true, Claim: 1, Handlers: 1, Commit: 1})
 	one := &inbox.Message{Message: *m, MessageKey: "k", Tenant: "t"}
 	for _, ms := range [][]*inbox.Message{{one}, {one, one}} {
 		_, end := r.OnHandle(ctx, inbox.HandleEvent{Consumer: "c", Messages: ms})

@@ -128,7 +128,7 @@ func TestChaosPasses(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			b := newBank(t)
-			inboxtest.Chaos(t, b.open(row.isolation, row.handler), keyfunc.JSON("id"), payments(), &inboxtest.ChaosConfig{Rounds: chaosSeeds(40)})
+			inboxtest.Chaos(t, b.open(row.isolation, row.handler), keyfunc.JSON("id"), payments(), &inboxtest.ChaosConfig{Rounds: chaosSeeds(40), Consumer: &inbox.Config{BatchSize: 50}})
 		})
 	}
 }

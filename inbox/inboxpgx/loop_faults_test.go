@@ -2,6 +2,7 @@ package inboxpgx_test
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/base64"
@@ -52,6 +53,7 @@ func (l *logBuffer) String() string {
 func newLoopRig(t *testing.T, cfg *inbox.Config, lane func(*broker.Message) string, h inbox.Handler[pgx.Tx], bulk inbox.BulkHandler[pgx.Tx], bodies ...string) *loopRig {
 	t.Helper()
 	db := pgtest.Schema(t, pgtest.URL(t, pgtest.Postgres))
+	cfg.BatchSize = cmp.Or(cfg.BatchSize, 50) // These faults must not harm neighbours.
 	r := &loopRig{pool: db.Pool(t, nil), queue: memory.New("q", &memory.Config{Lane: lane}), logs: &logBuffer{}}
 	if _, err := r.pool.Exec(t.Context(), `create table effects (key text)`); err != nil {
 		t.Fatal(err)

@@ -64,6 +64,8 @@ type Item[T any] struct {
 	Delay time.Duration
 	// Alone hands a kept item out by itself the next time.
 	Alone bool
+	// Front puts the lane of a kept item ahead of the other ready lanes.
+	Front bool
 
 	lane *lane[T]
 	size int64
@@ -233,19 +235,6 @@ func (q *Queue[T]) TakeNext() []*Item[T] {
 	return q.take(1)
 }
 
-// PutBack is Finish for what TakeNext returned and nobody has worked on: it is the next
-// one again.
-func (q *Queue[T]) PutBack(items []*Item[T]) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	items[0].Keep = true
-	q.finishLane(items[0].lane, items)
-	if last := len(q.ready) - 1; !q.closed {
-		q.ready = slices.Insert(q.ready[:last], 0, q.ready[last])
-	}
-	q.tell()
-}
-
 // take takes items of ready lanes, of which there are some.
 func (q *Queue[T]) take(limit int) []*Item[T] {
 	sharers := min(q.workers, len(q.ready)) // A lane is never worked on by two.
@@ -284,15 +273,22 @@ func (q *Queue[T]) take(limit int) []*Item[T] {
 func (q *Queue[T]) Finish(items []*Item[T]) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	var front []*lane[T]
 	for len(items) > 0 {
 		l := items[0].lane
 		n := 1
 		for n < len(items) && items[n].lane == l {
 			n++
 		}
+		first := slices.ContainsFunc(items[:n], func(it *Item[T]) bool { return it.Front })
+		ready := len(q.ready)
 		q.finishLane(l, items[:n])
+		if first && len(q.ready) > ready {
+			front, q.ready = append(front, l), q.ready[:ready]
+		}
 		items = items[n:]
 	}
+	q.ready = slices.Insert(q.ready, 0, front...)
 	q.tell()
 }
 
@@ -317,7 +313,7 @@ func (q *Queue[T]) finishLane(l *lane[T], items []*Item[T]) {
 		if i == 0 {
 			delay = it.Delay
 		}
-		it.Keep, it.Delay = false, 0
+		it.Keep, it.Front, it.Delay = false, false, 0
 	}
 	if delay <= 0 {
 		q.setReady(l)

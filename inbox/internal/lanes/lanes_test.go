@@ -147,7 +147,7 @@ func TestAloneIsNotMixed(t *testing.T) {
 }
 
 // What was taken in vain is the next one again, and is lost once the queue is closed.
-func TestPutBack(t *testing.T) {
+func TestFront(t *testing.T) {
 	t.Parallel()
 	q := lanes.New(1, lanes.Limits{}, never)
 	for _, v := range []string{"a1", "a2", "b1", "c1"} {
@@ -155,7 +155,8 @@ func TestPutBack(t *testing.T) {
 	}
 	next := q.TakeNext()
 	q.Put("a", "a3", 1)
-	q.PutBack(next)
+	next[0].Keep, next[0].Front = true, true
+	q.Finish(next)
 	if n, _ := q.Held(); n != 5 {
 		t.Errorf("holds %d items, want 5", n)
 	}
@@ -164,7 +165,8 @@ func TestPutBack(t *testing.T) {
 		t.Errorf("took %q, want a1 b1 c1", got)
 	}
 	rest := q.Close()
-	if q.PutBack(next); !slices.Equal(rest, []string{"a2", "a3"}) || q.TakeNext() != nil {
+	next[0].Keep, next[0].Front = true, true
+	if q.Finish(next); !slices.Equal(rest, []string{"a2", "a3"}) || q.TakeNext() != nil {
 		t.Errorf("%q were left", rest)
 	}
 	if n, _ := q.Held(); n != 2 {

@@ -242,7 +242,7 @@ func (d *dying) wantEffects(ids []string) {
 
 // case D11: a message that kills its process ends as a dead letter after MaxCrashes
 // marks, wherever it waits; all others are done once, and nobody else is blamed.
-func TestPoisonKillsProcess(t *testing.T) { //nolint:paralleltest,tparallel // One message of the process runs with care at a time, and the bubbles have clocks of their own.
+func TestPoisonKillsProcess(t *testing.T) { //nolint:paralleltest,tparallel // An isolated message stops all others in the process, and the bubbles have clocks of their own.
 	for _, c := range []struct { //nolint:paralleltest // See above.
 		name    string
 		counted bool
@@ -250,10 +250,11 @@ func TestPoisonKillsProcess(t *testing.T) { //nolint:paralleltest,tparallel // O
 		change  func(*inbox.Config)
 		deaths  int
 	}{
-		{name: "not counted by the broker", deaths: 4},
-		{name: "counted by the broker", counted: true, deaths: 4},
-		{name: "parked", parked: true, deaths: 4},
-		{name: "one crash", deaths: 2, change: func(c *inbox.Config) { c.Retry.MaxCrashes = 1 }},
+		{name: "not counted by the broker", deaths: 5},
+		{name: "counted by the broker", counted: true, deaths: 5},
+		{name: "parked", parked: true, deaths: 5},
+		{name: "no batches", deaths: 5, change: func(c *inbox.Config) { c.BatchSize = 0 }},
+		{name: "one crash", deaths: 3, change: func(c *inbox.Config) { c.Retry.MaxCrashes = 1 }},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -280,13 +281,14 @@ func TestPoisonKillsProcess(t *testing.T) { //nolint:paralleltest,tparallel // O
 				ids := d.publish(20)
 				d.queue.Publish(message("poison-1", ""))
 				ids = append(ids, d.publish(60)[20:]...)
-				if deaths := d.restart(); deaths != c.deaths {
+				// Where the broker does not count, the first marks may not reach the message.
+				if deaths := d.restart(); deaths != c.deaths && (c.counted || c.parked || deaths != c.deaths+1) {
 					t.Errorf("%d deaths, want %d", deaths, c.deaths)
 				}
 				d.wantEffects(ids)
 				rows := d.store.all()
 				if len(rows) != 1 || rows[0].State != inbox.ParkedDead || rows[0].Reason != inbox.ReasonProcessDied || rows[0].MessageKey != "poison-1" ||
-					!strings.Contains(rows[0].Error, fmt.Sprintf("%d times", c.deaths-1)) {
+					!strings.Contains(rows[0].Error, fmt.Sprintf("%d times", c.deaths-2)) {
 					t.Errorf("parked: %+v", rows)
 				}
 				if marks, _, _ := d.tables.left(); marks != 0 {
@@ -305,7 +307,7 @@ func TestPoisonOfAnotherConsumer(t *testing.T) { //nolint:paralleltest // See Te
 		var both sync.Map
 		var running, most, deaths atomic.Int32
 		a.handler = func(ctx context.Context, p *marked, tx *fakeTx, m *inbox.Message) error {
-			if n := running.Add(1); deaths.Load() > 0 && n > 1 {
+			if n := running.Add(1); deaths.Load() > 1 && n > 1 {
 				most.Store(n)
 			}
 			defer running.Add(-1)
@@ -328,7 +330,7 @@ func TestPoisonOfAnotherConsumer(t *testing.T) { //nolint:paralleltest // See Te
 		b.handler = a.handler
 		a.queue.Publish(message("poison-1", ""))
 		ids := b.publish(3)
-		for deaths.Load() < 4 {
+		for deaths.Load() < 5 {
 			one, other := a.start(), b.start()
 			both.Clear()
 			both.Store(one, nil)
@@ -374,6 +376,31 @@ func TestKillsAreNotBlamed(t *testing.T) { //nolint:paralleltest // See TestPois
 		d.wantEffects(ids)
 		if rows := d.store.all(); len(rows) != 0 {
 			t.Errorf("parked: %+v", rows)
+		}
+	})
+}
+
+// One crash isolates nothing, and only the first messages get a mark.
+func TestOneCrashKeepsThePace(t *testing.T) { //nolint:paralleltest // See TestPoisonKillsProcess.
+	synctest.Test(t, func(t *testing.T) {
+		const messages, each = 400, 10 * time.Millisecond
+		d := newDying(t)
+		d.cfg.BatchSize = 0
+		d.handler = func(ctx context.Context, p *marked, _ *fakeTx, _ *inbox.Message) error { return p.die(ctx) }
+		ids := d.publish(messages)
+		<-d.start().done
+		d.handler = func(_ context.Context, _ *marked, tx *fakeTx, m *inbox.Message) error {
+			<-time.After(each)
+			return tx.Write(m.MessageKey)
+		}
+		began := time.Now()
+		d.restart()
+		d.wantEffects(ids)
+		if took, ideal := time.Since(began), messages*each/time.Duration(d.cfg.Workers); took > ideal+5*each {
+			t.Errorf("took %v of simulated time, want about %v", took, ideal)
+		}
+		if _, all, _ := d.tables.left(); all < d.cfg.Workers || all > 3*d.cfg.Workers {
+			t.Errorf("%d messages were marked, with %d workers", all, d.cfg.Workers)
 		}
 	})
 }
@@ -454,8 +481,8 @@ func TestOnlyDeathsCount(t *testing.T) { //nolint:paralleltest // See TestPoison
 		if rows := d.store.all(); len(rows) != 0 {
 			t.Errorf("parked: %+v", rows)
 		}
-		if marks, all, _ := d.tables.left(); marks != 0 || all != 5 {
-			t.Errorf("%d marks are left, of %d; want none of 5", marks, all)
+		if marks, all, _ := d.tables.left(); marks != 0 || all != 6 {
+			t.Errorf("%d marks are left, of %d; want none of 6", marks, all)
 		}
 	})
 }
@@ -473,8 +500,8 @@ func TestDeathsStayCounted(t *testing.T) { //nolint:paralleltest // See TestPois
 			return p.die(ctx)
 		}
 		d.publish(1)
-		if deaths := d.restart(); deaths != 3 {
-			t.Errorf("%d deaths, want 3", deaths)
+		if deaths := d.restart(); deaths != 4 {
+			t.Errorf("%d deaths, want 4", deaths)
 		}
 		if rows := d.store.all(); len(rows) != 1 || rows[0].Reason != inbox.ReasonProcessDied {
 			t.Errorf("parked: %+v", rows)
@@ -519,7 +546,7 @@ func TestDeathElsewhere(t *testing.T) { //nolint:paralleltest // See TestPoisonK
 			t.Errorf("%d marks after a death, want 2", all)
 		}
 		<-time.After(2 * time.Minute)
-		for i := range 14 { // 2 x Workers x BatchSize in all
+		for i := range 6 { // 2 x Workers in all
 			d.queue.Publish(message(fmt.Sprint("y-", i), ""))
 		}
 		if err := d.queue.Drained(t.Context()); err != nil {
@@ -530,8 +557,8 @@ func TestDeathElsewhere(t *testing.T) { //nolint:paralleltest // See TestPoisonK
 		if err := d.queue.Drained(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if _, all, runs := d.tables.left(); all != 16 || runs != 1 {
-			t.Errorf("%d marks after a while, want 16; %d runs are recorded, want 1", all, runs)
+		if _, all, runs := d.tables.left(); all != 8 || runs != 1 {
+			t.Errorf("%d marks after a while, want 8; %d runs are recorded, want 1", all, runs)
 		}
 		d.end(p)
 	})
