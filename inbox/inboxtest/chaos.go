@@ -63,8 +63,8 @@ type ChaosConfig struct {
 
 	// Consumer is your configuration: Tenant, Fingerprint, EventTime, OnConflict,
 	// Retention, HandlerTimeout, Hooks, Logger and the like are used; Workers,
-	// batches, retries and parking are chosen by Chaos. Nil: all defaults, and no
-	// log.
+	// retries and parking are chosen by Chaos, and so are batch sizes if a consumer with
+	// this configuration would batch. Nil: all defaults, and no log.
 	Consumer *inbox.Config
 
 	// Timeout bounds a round. One that takes longer is a failure: something is

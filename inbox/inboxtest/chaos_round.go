@@ -165,6 +165,9 @@ func (r *round[Tx]) run() error {
 		}
 		p := &process[Tx]{r: r, name: fmt.Sprintf("process %d", n), faults: true}
 		size := r.s.batches[(n-1)%len(r.s.batches)]
+		if !r.world.batches(r.c.cfg.Consumer) {
+			size = 1
+		}
 		consumer, err := p.consumer(size, p)
 		if err != nil {
 			return err

@@ -112,6 +112,23 @@ func TestChargeOrderUnderChaos(t *testing.T) {
 	}, orderKey, messages, &inboxtest.ChaosConfig{Rounds: 25})
 }
 
+func TestChargeOrderInBatches(t *testing.T) {
+	t.Parallel()
+	messages := []*broker.Message{
+		{Body: []byte(`{"orderId":"A1","event":"paid","cents":995}`)},
+		{Body: []byte(`{"orderId":"A2","event":"paid","cents":0}`)},
+		{Body: []byte(`{"orderId":"A1","event":"paid again","cents":5}`)},
+	}
+	inboxtest.CompareBatched(t, func(t testing.TB) *inboxtest.World[*sql.Tx] {
+		db, store := openBilling(t)
+		return &inboxtest.World[*sql.Tx]{
+			Store:   store,
+			Handler: chargeOrder,
+			State:   func(ctx context.Context) (any, error) { return charged(ctx, db) },
+		}
+	}, orderKey, messages, nil)
+}
+
 // Every block of Go in docs/testing.md stands in this file, word for word.
 func TestDocsCompile(t *testing.T) {
 	t.Parallel()

@@ -70,6 +70,11 @@ type StoreHarness[Tx any] struct {
 	// without it the rules about that are skipped.
 	Leasing bool
 
+	// PostgreSQL says that the database is PostgreSQL and the store's user a superuser.
+	// Without it the rules about inbox.BeginOptions.YieldAfter and about settings that a
+	// handler changes are skipped.
+	PostgreSQL bool
+
 	// Serial runs the rules one after the other instead of in parallel.
 	Serial bool
 }
@@ -180,6 +185,7 @@ func storeRules[Tx any]() []storeRule[Tx] {
 	all = append(all, peekRules[Tx]()...)
 	all = append(all, leaseRules[Tx]()...)
 	all = append(all, stepRules[Tx]()...)
+	all = append(all, postgresRules[Tx]()...)
 	return append(all, ownerRules[Tx]()...)
 }
 

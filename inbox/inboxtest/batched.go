@@ -1,0 +1,126 @@
+package inboxtest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+	"testing"
+
+	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/broker/memory"
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/keyfunc"
+)
+
+// CompareBatched checks whether a handler may be used with inbox.Config.BatchSize above 1.
+// It runs the messages in their order twice, each time on a new World from open: with a
+// transaction per message, and in batches. It reports by t.Errorf if World.State or the
+// outcome of a message differs. Choose messages that could affect each other: of one
+// order, and of different tenants.
+//
+// cfg is the consumer's configuration; nil means the defaults and no log. The batched run
+// uses its BatchSize if that is above 1, else 50. Both runs have one worker, give a message
+// one attempt, and must end within a minute. CompareBatched ends the test by t.Fatalf if an
+// argument is invalid, a run does not end, or fewer than two messages succeed on their own.
+func CompareBatched[Tx any](t testing.TB, open func(t testing.TB) *World[Tx], key keyfunc.Func, messages []*broker.Message, cfg *inbox.Config) {
+	t.Helper()
+	c, err := newChaos(t, open, key, messages, &ChaosConfig{Consumer: cfg})
+	if err != nil {
+		t.Fatalf("inboxtest: compare batched: %v", err)
+		return
+	}
+	size := c.cfg.Consumer.BatchSize
+	if size <= 1 {
+		size = 50
+	}
+	single, err := c.runInOrder(1)
+	if err == nil && single.handled < 2 {
+		err = fmt.Errorf("%d messages succeeded, and a batch needs 2; the outcomes are %q", single.handled, single.outcomes)
+	}
+	if err != nil {
+		t.Fatalf("inboxtest: compare batched: with a transaction per message: %v", err)
+		return
+	}
+	batched, err := c.runInOrder(size)
+	if err != nil {
+		t.Fatalf("inboxtest: compare batched: in batches: %v", err)
+		return
+	}
+	for i, outcome := range single.outcomes {
+		if outcome != batched.outcomes[i] {
+			t.Errorf("inboxtest: %s ends as %q in a transaction of its own, and as %q in a batch", c.names[i], outcome, batched.outcomes[i])
+		}
+	}
+	if !reflect.DeepEqual(single.state, batched.state) {
+		t.Errorf("inboxtest: batches change the handler's work, or World.State differs from run to run\n  a transaction per message: %s\n  batches of up to %d: %s",
+			show(single.state), size, show(batched.state))
+	}
+}
+
+// orderedRun is the result of runInOrder. It is also the hook that collects it.
+type orderedRun struct {
+	indexes  map[string]int // by broker id
+	outcomes []string
+	handled  int
+	state    any
+}
+
+// OnOutcome implements inbox.OnOutcome.
+func (r *orderedRun) OnOutcome(_ context.Context, e inbox.OutcomeEvent) {
+	outcome := string(e.Outcome)
+	if e.Err != nil {
+		outcome += ": " + e.Err.Error()
+	}
+	r.outcomes[r.indexes[e.Message.ID]] = outcome
+	if e.Outcome == inbox.FirstAttempt {
+		r.handled++
+	}
+}
+
+// runInOrder handles all messages on a new World, without faults.
+func (c *chaos[Tx]) runInOrder(batchSize int) (*orderedRun, error) {
+	world := c.open(c.t)
+	if world == nil || world.State == nil || (world.Handler == nil) == (world.Bulk == nil) {
+		return nil, errors.New("open must return a World with a Store, a State, and either Handler or Bulk")
+	}
+	run := &orderedRun{indexes: c.indexes, outcomes: make([]string, len(c.messages))}
+	cfg := c.consumerConfig(batchSize, run)
+	cfg.Retry.MaxAttempts = 1
+	consumer, err := world.consumer(c.key, cfg)
+	if err != nil {
+		return nil, err
+	}
+	queue := memory.New("batched", &memory.Config{Lane: memory.OneLane})
+	queue.Publish(c.messages...)
+	ctx, stop := context.WithTimeout(c.t.Context(), c.cfg.Timeout)
+	defer stop()
+	ended := make(chan error, 1)
+	go func() {
+		defer stop()
+		ended <- consumer.Run(ctx, queue.Source())
+	}()
+	err = queue.Drained(ctx)
+	stop()
+	if err = errors.Join(<-ended, err); err != nil {
+		return nil, err
+	}
+	run.state, err = world.State(c.t.Context())
+	return run, err
+}
+
+func (w *World[Tx]) consumer(key keyfunc.Func, cfg *inbox.Config) (*inbox.Consumer[Tx], error) {
+	if w.Bulk != nil {
+		return inbox.NewBulk(w.Store, chaosConsumer, key, w.Bulk, cfg)
+	}
+	return inbox.New(w.Store, chaosConsumer, key, w.Handler, cfg)
+}
+
+// batches reports whether a consumer with cfg would run several messages in a transaction.
+func (w *World[Tx]) batches(cfg *inbox.Config) bool {
+	if cfg.BatchSize != 0 {
+		return cfg.BatchSize > 1
+	}
+	s, ok := w.Store.(inbox.SingleWriter)
+	return w.Bulk != nil || ok && s.SingleWriter()
+}

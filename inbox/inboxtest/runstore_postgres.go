@@ -1,0 +1,164 @@
+package inboxtest
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/inbox"
+)
+
+func postgresRules[Tx any]() []storeRule[Tx] {
+	return []storeRule[Tx]{
+		{name: "a later message yields", run: laterMessageYields[Tx]},
+		{name: "the first message waits", run: firstMessageWaits[Tx]},
+		{name: "settings of the handler", run: handlerSettings[Tx]},
+		{name: "settings at commit", run: settingsAtCommit[Tx]},
+		{name: "several statements in a savepoint", run: severalInSavepoint[Tx]},
+	}
+}
+
+func (s *storeSuite[Tx]) needPostgres() {
+	if !s.h.PostgreSQL {
+		s.Skip("the database is not PostgreSQL")
+	}
+}
+
+const updateShared = "update shared set n = n + 1"
+
+// holdSharedRow returns an open batch that has locked the row of updateShared.
+func (s *storeSuite[Tx]) holdSharedRow() inbox.Batch[Tx] {
+	s.needPostgres()
+	s.outside("create table shared as select 0 as n")
+	holder := s.begin(claim("holder"))
+	s.succeed(holder, 0, updateShared)
+	return holder
+}
+
+// succeed runs statements as the handler of entry i, which stores a result.
+func (s *storeSuite[Tx]) succeed(b inbox.Batch[Tx], i int, statements ...string) {
+	s.Helper()
+	s.start(b, i, statements...)
+	if err := b.Finish(s.ctx, i, true, []byte("result")); err != nil {
+		s.Fatalf("Finish after %q: %v", statements, err)
+	}
+}
+
+func yielding() inbox.BeginOptions {
+	o := options()
+	o.YieldAfter = 2 * time.Millisecond
+	return o
+}
+
+// A message that meets a lock after another one's work is rolled back with ErrYielded,
+// whatever its handler does with the error. The earlier work commits.
+func laterMessageYields[Tx any](s *storeSuite[Tx]) {
+	s.holdSharedRow()
+	for n, reaction := range []struct{ ok, recovers bool }{{false, false}, {true, false}, {false, true}, {true, true}} {
+		first, failed, later := fmt.Sprint("first", n), fmt.Sprint("failed", n), fmt.Sprint("later", n)
+		b := s.beginWith(yielding(), claims(first, failed, later)...)
+		s.work(b, 0, first, nil)
+		s.start(b, 1, "select 1")
+		if err := b.Finish(s.ctx, 1, false, nil); err != nil { // The bound has to outlive this rollback.
+			s.Fatalf("Finish of a failed run: %v", err)
+		}
+		tx := s.start(b, 2, insertEffect(later), "savepoint own")
+		if err := s.Exec(s.ctx, tx, updateShared); err == nil {
+			s.Fatal("the handler updated a locked row")
+		}
+		if reaction.recovers {
+			if err := s.Exec(s.ctx, tx, "rollback to savepoint own"); err != nil {
+				s.Fatal(err)
+			}
+		}
+		if err := b.Finish(s.ctx, 2, reaction.ok, nil); !errors.Is(err, inbox.ErrYielded) {
+			s.Errorf("%+v: Finish: %v, want ErrYielded", reaction, err)
+		}
+		s.commit(b)
+		s.wantEffects(first, 1)
+		s.wantEffects(later, 0)
+		s.wantRow(claim(later).Key, false)
+	}
+}
+
+// The first message of a batch waits for locks as it would alone.
+func firstMessageWaits[Tx any](s *storeSuite[Tx]) {
+	holder := s.holdSharedRow()
+	b := s.beginWith(yielding(), claims("first", "later")...)
+	tx := s.start(b, 0)
+	updated := async(func() error { return s.Exec(s.ctx, tx, updateShared) })
+	s.pause(20 * yielding().YieldAfter)
+	s.commit(holder)
+	if err := errors.Join(<-updated, b.Finish(s.ctx, 0, true, nil)); err != nil {
+		s.Fatal(err)
+	}
+	s.commit(b)
+	if n := s.count("select n from shared"); n != 2 {
+		s.Errorf("the row was updated %d times, want 2", n)
+	}
+}
+
+// The store's own statements work whatever a handler has set, and so does the next
+// transaction on the connection.
+func handlerSettings[Tx any](s *storeSuite[Tx]) {
+	s.needPostgres()
+	s.outside(`create function switch(name text, value text) returns text language sql as 'select set_config(name, value, true)'`)
+	for n, set := range []string{
+		"select switch('search_path', 'nowhere')", "set local search_path = nowhere", "set search_path = nowhere",
+		"select switch('role', 'pg_monitor')", "set local role pg_monitor", "set role pg_monitor",
+		"set local session authorization pg_monitor", "set local transaction_read_only = on",
+		"set local datestyle = 'German, DMY'", "set local timezone = 'Asia/Kathmandu'",
+	} {
+		alone, first, parked, left := fmt.Sprint("alone", n), fmt.Sprint("first", n), fmt.Sprint("parked", n), fmt.Sprint("left", n)
+		b := s.begin(claim(alone))
+		s.succeed(b, 0, set)
+		err := b.Commit(s.ctx)
+
+		b = s.begin(claims(first, parked, left)...)
+		s.succeed(b, 0, set)
+		dead := inbox.Parked{Key: claim(parked).Key, Fingerprint: claim(parked).Fingerprint, Message: &broker.Message{}, State: inbox.ParkedDead, Reason: inbox.ReasonPermanent}
+		if err := errors.Join(err, b.Park(s.ctx, 1, dead), b.Commit(s.ctx)); err != nil {
+			s.Fatalf("after %q: %v", set, err)
+		}
+		for _, key := range []string{alone, first} {
+			if got := s.lookup(claim(key).Key).Result; string(got) != "result" {
+				s.Errorf("after %q: the result of %s is %q", set, key, got)
+			}
+		}
+		s.wantClaim(claim(parked), inbox.Dead)
+		s.wantRow(claim(left).Key, false)
+	}
+}
+
+// Deferred triggers run under the handler's search_path, and the commit is synchronous even
+// if a function of the handler turned that off.
+func settingsAtCommit[Tx any](s *storeSuite[Tx]) {
+	s.needPostgres()
+	s.outside(`create function switch(name text, value text) returns text language sql as 'select set_config(name, value, true)'`)
+	s.outside(`create function verify() returns trigger language plpgsql as $$ begin
+		assert current_setting('search_path') = 'tenant_a', 'search_path';
+		assert current_setting('synchronous_commit') <> 'off', 'synchronous_commit';
+		return null; end $$`)
+	s.outside(`create constraint trigger verify after insert on effects initially deferred for each row execute function verify()`)
+	for n, result := range [][]byte{nil, []byte("first"), []byte("prepared")} {
+		key := fmt.Sprint("k", n)
+		b := s.begin(claim(key))
+		s.start(b, 0, insertEffect(key), "select switch('synchronous_commit', 'off'), switch('search_path', 'tenant_a')")
+		if err := b.Finish(s.ctx, 0, true, result); err != nil {
+			s.Fatal(err)
+		}
+		s.commit(b)
+		s.wantEffects(key, 1)
+	}
+}
+
+// A text of several statements inside a handler's own savepoint is not taken for the end
+// of the transaction.
+func severalInSavepoint[Tx any](s *storeSuite[Tx]) {
+	s.needPostgres()
+	b := s.begin(claim("k"))
+	s.succeed(b, 0, "savepoint own", insertEffect("k")+"; select 1", "release savepoint own")
+	s.commit(b)
+	s.wantEffects("k", 1)
+}
