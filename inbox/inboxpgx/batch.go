@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/internal/pgsql"
 )
 
 // batch implements inbox.Batch.
@@ -51,6 +52,10 @@ type batch struct {
 
 	replicated bool // COMMIT waits for a standby
 
+	holdsWork   bool // a run was kept, with its locks
+	limited     bool // lock_timeout is options.YieldAfter
+	deallocated bool // a handler may have dropped prepared statements
+
 	sealed bool                   // a handler changed settings; see Sealed
 	before func(sql string) error // see inbox.BeginOptions; may be nil
 
@@ -89,8 +94,8 @@ const (
 // errEnded is the answer to any use after Commit or Abort.
 var errEnded = errors.New("the batch has ended")
 
-// cancelTimeout bounds a request to the server to give up a statement: that of a handler
-// that was left behind, or a claim.
+// cancelTimeout bounds a request to the server to give up a statement of a handler that
+// was left behind.
 const cancelTimeout = time.Second
 
 func newBatch(s *Store, pooled *pgxpool.Conn, g *begin) *batch {
@@ -180,14 +185,26 @@ func (b *batch) start(ctx context.Context, i int) (pgx.Tx, error) {
 	}
 	run := newRun(ctx, b, i)
 	run.bare = b.alone && !b.kept[i]
-	switch b.sp {
-	case spNone:
-		run.prelude = []string{sqlSavepoint}
-	case spWritten:
-		run.prelude = []string{sqlRelease, sqlSavepoint}
-	}
+	run.yields = b.holdsWork && b.options.YieldAfter > 0
+	run.prelude = b.prelude(run.yields && !b.limited)
 	b.leave(running, run)
 	return run, nil
+}
+
+// prelude returns the statements that precede a run. The lock timeout is set outside the
+// savepoint, so that it outlives a run that fails.
+func (b *batch) prelude(limit bool) []string {
+	if b.sp == spClean && !limit {
+		return nil
+	}
+	prelude := make([]string, 0, 3)
+	if b.sp != spNone {
+		prelude = append(prelude, sqlRelease)
+	}
+	if limit {
+		prelude = append(prelude, pgsql.LimitLockWaits(b.options.YieldAfter))
+	}
+	return append(prelude, sqlSavepoint)
 }
 
 // control sends statements of ours that take no parameters.
@@ -250,6 +267,8 @@ func (b *batch) finish(ctx context.Context, i int, ok bool, result []byte) error
 	if ok && (run.resets.Load() || run.exposed.Load()) {
 		b.sealed = true
 	}
+	b.holdsWork = b.holdsWork || ok && run.touched()
+	b.deallocated = b.deallocated || run.deallocates.Load()
 	b.keep(i, ok, result)
 	return nil
 }
@@ -280,6 +299,9 @@ func (b *batch) endRun(ctx context.Context, run *run, ok bool) error {
 	}
 	aborted := pg.TxStatus() == 'E'
 	failure := run.failure(aborted)
+	// Statements on the connection itself are not seen: any failure may be a lock timeout.
+	yielded := run.yields && (run.lockTimedOut || run.exposed.Load() && (aborted || !ok))
+	ok = ok && !yielded
 	switch {
 	case run.bare:
 		if err := b.endBare(ctx, run, ok && failure == nil); err != nil {
@@ -303,6 +325,9 @@ func (b *batch) endRun(ctx context.Context, run *run, ok bool) error {
 		b.sp = spNone
 	default:
 		b.sp = spWritten
+	}
+	if yielded {
+		return inbox.ErrYielded
 	}
 	if ok && failure != nil {
 		return fmt.Errorf("%w: %w", inbox.ErrSwallowed, failure)

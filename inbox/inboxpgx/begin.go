@@ -1,7 +1,6 @@
 package inboxpgx
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/internal/partitions"
+	"github.com/ackafter/ackafter/inbox/internal/pgsql"
 )
 
 const (
@@ -51,13 +51,6 @@ func (s *Store) begin(ctx context.Context, set *claimSet, o inbox.BeginOptions) 
 		giveBack(ctx, conn)
 		return nil, err
 	}
-	if m := memoryOf(conn.Conn()); len(m.wanted) > 0 {
-		m.prepareWanted(ctx, conn.Conn())
-	}
-	if err := s.calm(ctx, conn.Conn(), set.claims, o); err != nil {
-		giveBack(ctx, conn)
-		return nil, err
-	}
 	since := time.Now()
 	deadline := since.Add(o.LockTimeout)
 	if g := s.replayed(ctx, conn.Conn(), set, o, deadline); g != nil {
@@ -78,8 +71,14 @@ func (s *Store) begin(ctx context.Context, set *claimSet, o inbox.BeginOptions) 
 func (s *Store) open(ctx context.Context, conn *pgx.Conn, set *claimSet, o inbox.BeginOptions, deadline time.Time) (*begin, error) {
 	thorough := false
 	for try := 1; ; try++ {
-		g := &begin{store: s, conn: conn, set: set, o: o, deadline: deadline, thorough: thorough}
-		err := g.run(ctx)
+		g := s.newBegin(conn, set, o, deadline)
+		g.thorough = thorough
+		err := g.first(ctx)
+		if err == nil {
+			err = g.resolveAll(ctx)
+		} else {
+			delete(conn.PgConn().CustomData(), preparedKey)
+		}
 		if err == nil {
 			return g, nil
 		}
@@ -98,12 +97,12 @@ type begin struct {
 	set      *claimSet
 	o        inbox.BeginOptions
 	deadline time.Time
-	since    time.Time // that the connection is borrowed
-	// ahead reads the answer to what was sent already, see CommitAndBegin; else nil.
-	ahead    func(context.Context, *aloneAnswer) error
-	thorough bool  // do not expect that a batch of duplicates needs nothing more
-	alone    bool  // see firstAlone; there is no savepoint
-	calm     *calm // what a message alone was claimed by, without a look; mostly nil
+	since    time.Time     // that the connection is borrowed
+	thorough bool          // do not expect that a batch of duplicates needs nothing more
+	alone    bool          // one message and no savepoint, see single.go
+	checked  pgsql.Checked // if alone
+	frozen   bool          // the claims are made for a transaction that keeps one snapshot
+	level    string        // of isolation, as the server reports it
 
 	tx      pgx.Tx // for large objects only
 	entries []inbox.Entry
@@ -151,7 +150,7 @@ func (g *begin) again(err error) bool {
 	if g.conn.IsClosed() {
 		return false
 	}
-	if errors.Is(err, errFrozen) || errors.Is(err, errNotDone) || errors.Is(err, errNotPlain) || errors.Is(err, errNotCalm) {
+	if errors.Is(err, errFrozen) || errors.Is(err, errNotDone) {
 		return true
 	}
 	switch state(err) {
@@ -177,22 +176,30 @@ func beginError(ctx context.Context, err error) error {
 	return withoutSchema(err)
 }
 
-// run does the one round trip that is the rule, and more where something was
-// in the way.
-func (g *begin) run(ctx context.Context) error {
+func (s *Store) newBegin(conn *pgx.Conn, set *claimSet, o inbox.BeginOptions, deadline time.Time) *begin {
+	g := &begin{store: s, conn: conn, set: set, o: o, deadline: deadline, frozen: s.frozen.Load()}
 	if g.entries, g.ours = g.one.entries[:], g.one.ours[:]; len(g.set.claims) != 1 {
 		g.entries, g.ours = make([]inbox.Entry, len(g.set.claims)), make([]bool, len(g.set.claims))
 	}
 	g.guarded = len(g.set.claims) > 1
-	g.lanes = nil
 	if len(g.set.fed) > 0 {
 		g.locked = make([]bool, len(g.set.claims))
 	}
-	if g.alone = g.isAlone(); !g.alone {
-		g.parked = map[int]parkedRow{}
+	// A parked message needs its row locked until the end, also when its handler fails.
+	g.alone = len(set.claims) == 1 && len(set.fed) == 0 && !g.frozen
+	return g
+}
+
+// resolveAll completes the entries after the first round trip. New keys need no other.
+func (g *begin) resolveAll(ctx context.Context) error {
+	if (g.level == "repeatable read" || g.level == "serializable") && !g.frozen && !g.o.IgnoreParked {
+		g.store.frozen.Store(true)
+		return errFrozen
 	}
-	if err := g.first(ctx); err != nil {
-		return err
+	if g.alone {
+		if err := g.resolveSingle(ctx); err != nil {
+			return err
+		}
 	}
 	var open []int
 	for i := range g.entries {
@@ -218,14 +225,10 @@ func (g *begin) run(ctx context.Context) error {
 
 // bound queues the time limits of what waits for others.
 func (g *begin) bound(q *pgx.Batch) {
-	q.Queue(g.store.sql.bound, milliseconds(g.limit()), milliseconds(max(g.o.IdleTimeout, 0)))
+	q.Queue(g.store.sql.bound, milliseconds(max(time.Until(g.deadline), time.Millisecond)), milliseconds(max(g.o.IdleTimeout, 0)))
 }
 
-// readBound reads its answer and returns the isolation level.
-func (g *begin) readBound(r *reader) (level string) {
-	r.row(nil, nil, nil, nil, nil, nil, &level, &g.replicated)
-	return level
-}
+func (g *begin) readBound(r *reader) { r.row(nil, &g.level, &g.replicated) }
 
 func milliseconds(d time.Duration) string { return strconv.FormatInt(inMilliseconds(d), 10) }
 
@@ -234,10 +237,13 @@ func inMilliseconds(d time.Duration) int64 { return (d + time.Millisecond - 1).M
 
 // first begins the transaction and claims everything.
 func (g *begin) first(ctx context.Context) error {
-	if g.alone {
-		return g.firstAlone(ctx)
-	}
 	q := &pgx.Batch{}
+	if g.alone {
+		g.queueSingle(q)
+		r := newReader(g.conn.SendBatch(ctx, q))
+		g.readSingle(r)
+		return r.close()
+	}
 	q.BeginTx(pgx.TxOptions{IsoLevel: g.store.isolation})
 	g.bound(q)
 	if g.guarded {
@@ -250,20 +256,14 @@ func (g *begin) first(ctx context.Context) error {
 	defer r.skip()
 	g.tx = r.results.Tx()
 	r.exec()
-	level := g.readBound(r)
+	g.readBound(r)
 	if g.guarded {
 		r.exec()
 	}
 	g.readClaims(r, sent)
 	r.exec()
 	r.exec()
-	if err := r.close(); err != nil {
-		return err
-	}
-	if !sent.frozen && len(g.set.claims) > 0 && g.keepsSnapshot(level) {
-		return errFrozen
-	}
-	return nil
+	return r.close()
 }
 
 // sentClaims are claims whose answers are still to be read.
@@ -286,7 +286,7 @@ func (g *begin) queueClaims(q *pgx.Batch, of, fed []int) sentClaims {
 	if len(of) == 0 {
 		return sent
 	}
-	sent.frozen = g.store.frozen.Load() && !g.o.IgnoreParked
+	sent.frozen = g.frozen && !g.o.IgnoreParked
 	args := g.set.claimArgs(of)
 	if sent.frozen {
 		q.Queue(g.store.sql.claimFrozen, args...)
@@ -298,23 +298,29 @@ func (g *begin) queueClaims(q *pgx.Batch, of, fed []int) sentClaims {
 		ids, tokens := g.set.leases()
 		q.Queue(g.store.sql.lockFed, ids, tokens)
 	}
+	g.queueLook(q, &sent)
+	return sent
+}
+
+// queueLook queues the reads of parked rows, lanes and horizons.
+func (g *begin) queueLook(q *pgx.Batch, sent *sentClaims) {
+	of := sent.of
 	sent.lanes = g.lanesOf(of)
 	one := len(of) == 1 && len(g.entries) == 1
 	switch {
 	case len(sent.lanes) > 0 && one:
 		q.Queue(g.store.sql.lookLaneOne, append(g.set.oneArgs(0), g.oneLaneArgs(sent.lanes[0])...)...)
 	case len(sent.lanes) > 0:
-		q.Queue(g.store.sql.lookLanes, append(args[:4:4], g.laneArgs(sent.lanes)...)...)
+		q.Queue(g.store.sql.lookLanes, append(g.set.fingerprintArgs(of), g.laneArgs(sent.lanes)...)...)
 	case g.o.IgnoreParked:
 	case one:
 		q.Queue(g.store.sql.lookOne, g.set.oneArgs(0)...)
 	default:
-		q.Queue(g.store.sql.look, args[:4]...)
+		q.Queue(g.store.sql.look, g.set.fingerprintArgs(of)...)
 	}
 	if sent.partitions = g.partitionsOf(of); len(sent.partitions) > 0 {
 		q.Queue(g.store.sql.horizons, partitionArgs(sent.partitions)...)
 	}
-	return sent
 }
 
 func (g *begin) readClaims(r *reader, sent sentClaims) {
@@ -332,6 +338,11 @@ func (g *begin) readClaims(r *reader, sent sentClaims) {
 		r.exec()
 	}
 	g.readLocks(r, sent.fed)
+	g.readLook(r, sent)
+}
+
+func (g *begin) readLook(r *reader, sent sentClaims) {
+	of := sent.of
 	var n int
 	var p parkedRow
 	found := func() {
@@ -350,227 +361,4 @@ func (g *begin) readClaims(r *reader, sent sentClaims) {
 		r.rows(found, &n, &p.id, &p.state)
 	}
 	g.readHorizons(r, sent)
-}
-
-// duplicates reads the rows of a batch in which nothing was claimed and ends the
-// transaction in the same round trip: mostly, all are done, and there is nothing
-// to commit.
-func (g *begin) duplicates(ctx context.Context, open []int) error {
-	q := &pgx.Batch{}
-	g.queueStored(q, open)
-	q.Queue(sqlRollback)
-	r := newReader(g.conn.SendBatch(ctx, q))
-	defer r.skip()
-	found := g.readStored(r, open)
-	r.exec()
-	if err := r.close(); err != nil {
-		return err
-	}
-	for _, i := range open {
-		if row := found[i]; row == nil || row.expired || row.record.Status != inbox.StatusDone {
-			return errNotDone
-		}
-		if err := g.decide(i, found[i], nil); err != nil {
-			return err
-		}
-		if g.calm != nil && g.entries[i].Outcome != inbox.Replay {
-			return errNotDone // It may be parked, too.
-		}
-	}
-	g.over = true
-	return nil
-}
-
-// queueStored queues the look for the rows of some keys.
-func (g *begin) queueStored(q *pgx.Batch, of []int) {
-	if len(of) == 1 {
-		q.Queue(g.store.sql.storedOne, g.set.oneArgs(of[0])[:3]...)
-		return
-	}
-	q.Queue(g.store.sql.stored, g.set.keyArgs(of)...)
-}
-
-// readStored reads the rows of some keys, by index.
-func (g *begin) readStored(r *reader, of []int) map[int]*storedRow {
-	found := make(map[int]*storedRow, len(of))
-	row := new(storedRow)
-	r.rows(func() {
-		copied := *row
-		found[of[row.n-1]] = &copied
-		*row = storedRow{}
-	}, row.dest()...)
-	return found
-}
-
-// resolve finds out about the keys that were not claimed (open) and about those
-// with a parked row. It returns the keys that are still open.
-func (g *begin) resolve(ctx context.Context, open []int) ([]int, error) {
-	claimedParked := map[int64]int{}
-	for i, p := range g.parked {
-		if g.entries[i].Claimed() {
-			claimedParked[p.id] = i
-		}
-	}
-	var found map[int]*storedRow
-	err := g.send(ctx, func(q *pgx.Batch) {
-		if len(open) > 0 {
-			g.queueStored(q, open)
-		}
-		g.queueAttach(q, claimedParked)
-	}, func(r *reader) {
-		if len(open) > 0 {
-			found = g.readStored(r, open)
-		}
-		g.readAttach(r, claimedParked)
-	})
-	if err != nil {
-		return nil, err
-	}
-	var again, expired []int
-	conflicts := map[int64]int{}
-	for _, i := range open {
-		row := found[i]
-		switch {
-		case row == nil:
-			again = append(again, i)
-		case row.expired:
-			again, expired = append(again, i), append(expired, i)
-		case g.isLeft(i, row):
-			taken, err := g.takeOver(ctx, i)
-			if err != nil {
-				return nil, err
-			}
-			if !taken {
-				again = append(again, i)
-			}
-		default:
-			if err := g.decide(i, row, conflicts); err != nil {
-				return nil, err
-			}
-		}
-	}
-	return g.claimAgain(ctx, again, expired, conflicts)
-}
-
-// storedRow is a row that was in the way of the n-th key asked for.
-type storedRow struct {
-	recordScan
-	n       int
-	expired bool
-	left    int64 // microseconds of its lease
-}
-
-func (r *storedRow) dest() []any {
-	return append([]any{&r.n, &r.expired, &r.left}, r.recordScan.dest()...)
-}
-
-// leased is the error of a claim that met the row, which is not done.
-func (r *storedRow) leased(key string) error {
-	return &inbox.LeasedError{Stored: r.done(key), Left: time.Duration(r.left) * time.Microsecond}
-}
-
-// decide gives an entry the outcome of a stored row.
-func (g *begin) decide(i int, row *storedRow, conflicts map[int64]int) error {
-	if row.record.Status != inbox.StatusDone && (!g.set.forLease || row.left > 0) {
-		return row.leased(g.set.claims[i].MessageKey)
-	}
-	e := inbox.Entry{Outcome: inbox.Replay, Stored: row.done(g.set.claims[i].MessageKey)}
-	if other(g.set.claims[i].Fingerprint, row.record.Fingerprint) {
-		e.Outcome = inbox.Conflict
-		if p, ok := g.parked[i]; ok {
-			conflicts[p.id] = i
-		}
-	}
-	g.entries[i] = e
-	if e.Outcome == inbox.Replay {
-		delete(g.parked, i)
-	}
-	return nil
-}
-
-// other tells whether two fingerprints differ; they are compared only when
-// there are two.
-func other(a, b []byte) bool { return a != nil && b != nil && !bytes.Equal(a, b) }
-
-// claimAgain deletes expired rows, claims again, and attaches conflicts that are
-// parked. It returns the keys that were not claimed.
-func (g *begin) claimAgain(ctx context.Context, again, expired []int, conflicts map[int64]int) ([]int, error) {
-	if len(again) == 0 && len(conflicts) == 0 {
-		return nil, nil
-	}
-	g.set.sort(again)
-	g.set.sort(expired)
-	for _, i := range again {
-		delete(g.parked, i) // To be looked for again.
-	}
-	var sent sentClaims
-	err := g.send(ctx, func(q *pgx.Batch) {
-		g.queueAttach(q, conflicts)
-		if len(expired) > 0 {
-			q.Queue(g.store.sql.forget, g.set.keyArgs(expired)...)
-		}
-		sent = g.queueClaims(q, again, nil)
-	}, func(r *reader) {
-		g.readAttach(r, conflicts)
-		g.readForgotten(r, expired)
-		g.readClaims(r, sent)
-	})
-	if err != nil {
-		return nil, err
-	}
-	var open []int
-	for _, i := range again {
-		if !g.entries[i].Claimed() {
-			open = append(open, i)
-		}
-	}
-	return open, nil
-}
-
-// queueAttach queues the attachment of duplicates to parked rows, by row id.
-func (g *begin) queueAttach(q *pgx.Batch, rows map[int64]int) {
-	if len(rows) == 0 {
-		return
-	}
-	ids := make([]int64, 0, len(rows))
-	for id := range rows {
-		ids = append(ids, id)
-	}
-	q.Queue(g.store.sql.attach, ids)
-}
-
-// readAttach gives entries whose duplicate was attached their outcome. A row
-// that is no longer there leaves the entry as it is.
-func (g *begin) readAttach(r *reader, rows map[int64]int) {
-	if len(rows) == 0 {
-		return
-	}
-	var p parkedRow
-	r.rows(func() { g.entries[rows[p.id]] = inbox.Entry{Outcome: p.outcome()} }, &p.id, &p.state)
-	for _, i := range rows {
-		delete(g.parked, i)
-	}
-}
-
-// send sends further statements of the begin in one round trip, outside the
-// run's savepoint and with time limits of their own.
-func (g *begin) send(ctx context.Context, queue func(q *pgx.Batch), read func(r *reader)) error {
-	q := &pgx.Batch{}
-	if !g.alone {
-		q.Queue(sqlRelease)
-	}
-	g.bound(q)
-	queue(q)
-	q.Queue(g.store.sql.unbound)
-	if !g.alone {
-		q.Queue(sqlSavepoint)
-	}
-	r := newReader(g.conn.SendBatch(ctx, q))
-	defer r.skip()
-	if !g.alone {
-		r.exec()
-	}
-	r.exec()
-	read(r)
-	return r.close()
 }

@@ -19,12 +19,6 @@ import (
 	"github.com/ackafter/ackafter/internal/testenv"
 )
 
-// plainly makes sessions that are plain from the start.
-func plainly(c *pgxpool.Config) {
-	c.ConnConfig.RuntimeParams["synchronous_commit"] = "on"
-	c.AfterConnect = inboxpgx.ExpectPlain
-}
-
 // chained begins each transaction over one claim with the COMMIT of another one, where
 // that can be done.
 type chained struct {
@@ -78,12 +72,12 @@ func TestPostgresChained(t *testing.T) {
 	})
 }
 
-// runPlain runs the conformance suite on plain sessions. change puts something in front of
+// runPlain runs the conformance suite. change puts something in front of
 // each store, or changes it, to have transactions begin in a way that is to be tested; it counts them.
 func runPlain(t *testing.T, change func(f *inboxtest.StoreFixture[pgx.Tx], begun *atomic.Int64)) {
 	t.Helper()
 	url := pgtest.URL(t, pgtest.Postgres)
-	h := pgxharness.Harness(func(tb testing.TB) (pgtest.DB, func(*pgxpool.Config)) { return pgtest.Schema(tb, url), plainly })
+	h := pgxharness.Harness(func(tb testing.TB) (pgtest.DB, func(*pgxpool.Config)) { return pgtest.Schema(tb, url), nil })
 	h.Isolations = nil
 	var begun atomic.Int64
 	open := h.Open
@@ -130,16 +124,11 @@ func (r *rig) pair() inbox.Batch[pgx.Tx] {
 	return nil
 }
 
-// newPlain is a rig whose sessions are plain.
+// newPlain is a rig with a pool that change has configured.
 func newPlain(t *testing.T, change func(*pgxpool.Config)) *rig {
 	t.Helper()
 	db := pgtest.Schema(t, pgtest.URL(t, pgtest.Postgres))
-	pool := db.Pool(t, func(c *pgxpool.Config) {
-		plainly(c)
-		if change != nil {
-			change(c)
-		}
-	})
+	pool := db.Pool(t, change)
 	return &rig{t, db, pool, pgxharness.NewStore(t, pool, "")}
 }
 
@@ -157,15 +146,11 @@ func TestChainPartsAreApart(t *testing.T) {
 			t.Fatal(err)
 		}
 		begun, err := commitAndBegin(t.Context(), first, "second", wait)
-		if err != nil || begun == nil {
+		if err != nil || begun != nil {
 			t.Fatalf("CommitAndBegin: begun %t, %v", begun != nil, err)
 		}
 		if n := r.count("select count(*) from inbox where message_key = 'first'"); n != 1 {
-			t.Errorf("%d rows of what was committed, before anybody has asked for the claim", n)
-		}
-		if b := begun(t.Context()); b != nil {
-			t.Errorf("claimed a key that is held: %+v", b.Entries())
-			b.Abort()
+			t.Errorf("%d rows of what was committed", n)
 		}
 		again := r.begin("third") // The connection is fit for use.
 		again.Abort()
@@ -183,13 +168,10 @@ func TestChainPartsAreApart(t *testing.T) {
 			t.Fatal(err)
 		}
 		begun, err := commitAndBegin(t.Context(), first, "second", wait)
-		if !errors.Is(err, inbox.ErrNotCommitted) || begun == nil {
+		if !errors.Is(err, inbox.ErrNotCommitted) || begun != nil {
 			t.Fatalf("CommitAndBegin: begun %t, %v; want ErrNotCommitted", begun != nil, err)
 		}
-		next := begun(t.Context())
-		if next == nil || !next.Entries()[0].Claimed() {
-			t.Fatal("the claim went with the commit")
-		}
+		next := r.begin("second")
 		if err := errors.Join(next.Finish(t.Context(), 0, true, nil), next.Commit(t.Context())); err != nil {
 			t.Fatal(err)
 		}
@@ -197,7 +179,7 @@ func TestChainPartsAreApart(t *testing.T) {
 			t.Errorf("%d rows of the refused one and %d of the next, want 0 and 1", first, second)
 		}
 	})
-	t.Run("only the commit is answered", func(t *testing.T) { // As by a pooler that does not expect more.
+	t.Run("the session ends while the claim waits", func(t *testing.T) {
 		t.Parallel()
 		r := newPlain(t, nil)
 		first := r.pair()
@@ -209,14 +191,17 @@ func TestChainPartsAreApart(t *testing.T) {
 			t.Fatal(err)
 		}
 		holder := r.begin("second")
-		begun, err := commitAndBegin(t.Context(), first, "second", time.Minute)
-		if err != nil || begun == nil {
-			t.Fatalf("CommitAndBegin: begun %t, %v", begun != nil, err)
+		done := make(chan struct{})
+		go func() {
+			defer close(done)
+			if begun, err := commitAndBegin(t.Context(), first, "second", time.Minute); err != nil || begun != nil {
+				t.Errorf("CommitAndBegin: begun %t, %v", begun != nil, err)
+			}
+		}()
+		for r.count("select count(pg_terminate_backend(pid)) from pg_locks where pid = $1 and not granted", pid) == 0 {
+			<-time.After(time.Millisecond)
 		}
-		r.count("select pg_terminate_backend($1, 5000)::int", pid)
-		if b := begun(t.Context()); b != nil {
-			t.Error("claimed on a connection that is gone")
-		}
+		<-done
 		holder.Abort()
 		if got := r.begin("second").Entries()[0].Outcome; got != inbox.FirstAttempt {
 			t.Errorf("then the outcome is %q", got)
@@ -307,52 +292,4 @@ func TestChainLeavesConnections(t *testing.T) {
 			}
 		})
 	}
-}
-
-// The wait for the next key counts from when somebody waits for it, and ends with its
-// context.
-func TestChainWait(t *testing.T) {
-	t.Parallel()
-	t.Run("begins late", func(t *testing.T) {
-		t.Parallel()
-		wire := &cancels{sent: make(chan struct{}, 1)}
-		r := newPlain(t, wire.through)
-		first := r.pair()
-		if err := first.Finish(t.Context(), 0, true, nil); err != nil {
-			t.Fatal(err)
-		}
-		begun, err := commitAndBegin(t.Context(), first, "second", 5*time.Millisecond)
-		if err != nil || begun == nil {
-			t.Fatalf("CommitAndBegin: begun %t, %v", begun != nil, err)
-		}
-		select {
-		case <-wire.sent:
-			t.Error("the claim is canceled before anybody waits for it")
-		case <-time.After(30 * time.Millisecond): // The ack.
-		}
-		if b := begun(t.Context()); b != nil {
-			b.Abort()
-		}
-	})
-	t.Run("ends early", func(t *testing.T) {
-		t.Parallel()
-		r := newPlain(t, nil)
-		first := r.pair()
-		holder := r.begin("second")
-		defer holder.Abort()
-		if err := first.Finish(t.Context(), 0, true, nil); err != nil {
-			t.Fatal(err)
-		}
-		commit, cancel := context.WithTimeout(t.Context(), 5*time.Second)
-		defer cancel()
-		begun, err := commitAndBegin(commit, first, "second", time.Minute)
-		if err != nil || begun == nil {
-			t.Fatalf("CommitAndBegin: begun %t, %v", begun != nil, err)
-		}
-		ctx, stop := context.WithTimeout(t.Context(), 20*time.Millisecond)
-		defer stop()
-		if b := begun(ctx); b != nil || commit.Err() != nil {
-			t.Errorf("claimed %t; ended with the time for COMMIT: %v", b != nil, commit.Err())
-		}
-	})
 }

@@ -4,107 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/internal/column"
+	"github.com/ackafter/ackafter/inbox/internal/pgsql"
 )
-
-// maxError is how much of an error's text is kept with a parked message.
-const maxError = 8 << 10
-
-// Park implements inbox.Batch.
-func (b *batch) Park(ctx context.Context, i int, p inbox.Parked) error {
-	if err := b.park(ctx, i, p); err != nil {
-		return fmt.Errorf("inboxpgx: park: %w", err)
-	}
-	return nil
-}
-
-func (b *batch) park(ctx context.Context, i int, p inbox.Parked) error {
-	switch {
-	case i >= len(b.entries):
-		return fmt.Errorf("entry %d: there are %d", i, len(b.entries))
-	case p.Message == nil:
-		return errors.New("field Message must not be nil")
-	}
-	if err := b.enter(idle); err != nil {
-		return err
-	}
-	defer b.leave(idle, nil)
-	if i >= 0 {
-		if err := b.reclaim(ctx); err != nil {
-			return err
-		}
-	}
-	q := &pgx.Batch{}
-	if b.over {
-		q.BeginTx(pgx.TxOptions{IsoLevel: b.store.isolation})
-	}
-	if b.sp != spNone {
-		// Outside of any run's savepoint, or a later failure would take it along.
-		q.Queue(sqlRelease)
-	}
-	if p.Lease.ID != 0 {
-		q.Queue(b.store.sql.parkFed, parkFedArgs(&p)...)
-	} else {
-		q.Queue(b.store.sql.park, parkArgs(&p)...)
-	}
-	r := newReader(b.conn.SendBatch(ctx, q))
-	for range q.Len() - 1 {
-		r.exec()
-	}
-	tag := r.exec()
-	if err := r.close(); err != nil {
-		return savepointError(marked(b.conn, err))
-	}
-	b.sp, b.over, b.alone = spNone, false, false // What is parked has to outlive runs that fail.
-	if p.State == inbox.ParkedWaiting && p.Lease.ID == 0 {
-		b.waiting = append(b.waiting, laneKey{p.Consumer, p.Lane})
-	}
-	if i >= 0 {
-		b.keep(i, false, nil)
-		if b.resumed != nil {
-			b.resumed.parked = true
-		}
-	}
-	switch {
-	case p.Lease.ID == 0:
-	case tag.RowsAffected() == 0:
-		return fmt.Errorf("the lease of parked row %d is over: %w", p.Lease.ID, inbox.ErrNotFound)
-	case i >= 0:
-		b.reparked[i] = true
-	}
-	return nil
-}
-
-// parkFedArgs are the parameters of parkFed.
-func parkFedArgs(p *inbox.Parked) []any {
-	return []any{
-		p.Lease.ID, p.Lease.Token, string(p.State), string(p.Reason), column.Text(p.Error, maxError), column.Text(p.Failure, maxText),
-		toInt32(p.Attempts), column.Text(p.Worker, maxText), max(p.After, 0).Microseconds(), p.Copy,
-	}
-}
-
-func parkArgs(p *inbox.Parked) []any {
-	m := p.Message
-	return []any{
-		p.Tenant, p.Consumer, column.Key(p.MessageKey), orEmpty(p.Fingerprint), column.Lane(p.Lane), string(p.State), string(p.Reason),
-		column.Text(p.Error, maxError), column.Text(p.Failure, maxText), toInt32(p.Attempts),
-		column.Text(m.ID, maxText), column.Text(m.Source, maxText), toPosition(m.Position), m.Key, column.EncodeHeaders(m.Headers), m.Body,
-		toTime(m.Time), toTime(p.EventTime), column.Text(p.Worker, maxText), max(p.After, 0).Microseconds(), p.Copy,
-	}
-}
-
-// orEmpty is for columns that hold no null.
-func orEmpty(b []byte) []byte {
-	if b == nil {
-		return []byte{}
-	}
-	return b
-}
 
 // Commit implements inbox.Batch.
 func (b *batch) Commit(ctx context.Context) error {
@@ -132,7 +41,6 @@ func (b *batch) commit(ctx context.Context) error {
 		return nil
 	}
 	tag, err := b.sendEnd(ctx)
-	err = marked(b.conn, err)
 	if b.end() {
 		giveBack(ctx, b.pooled)
 	}
@@ -152,31 +60,42 @@ func commitError(tag pgconn.CommandTag, err error) error {
 	return fmt.Errorf("%w: %w", inbox.ErrCommitUnknown, err)
 }
 
-// sendEnd sends what precedes COMMIT, and COMMIT.
-func (b *batch) sendEnd(ctx context.Context) (tag pgconn.CommandTag, err error) {
-	q := &pgx.Batch{}
-	b.queueEnd(q)
-	if q.Len() == 0 && b.store.direct {
-		r := b.conn.PgConn().Exec(ctx, sqlCommit)
-		for r.NextResult() {
-			tag, _ = r.ResultReader().Close()
-		}
-		return tag, r.Close()
+// sendEnd sends commitStatements. Without arguments they go as one simple query, which
+// does not depend on prepared statements.
+func (b *batch) sendEnd(ctx context.Context) (pgconn.CommandTag, error) {
+	q := b.commitStatements()
+	if !slices.ContainsFunc(q.QueuedQueries, func(q *pgx.QueuedQuery) bool { return len(q.Arguments) > 0 }) {
+		tag, err := b.conn.Exec(ctx, strings.Join(texts(q), ";\n"))
+		return tag, marked(b.conn, err)
 	}
-	q.Queue(sqlCommit)
-	r := newReader(b.conn.SendBatch(ctx, q))
-	for range q.Len() - 1 {
-		r.exec()
-	}
-	tag = r.exec()
-	return tag, r.close()
+	n := q.Len()
+	r := b.send(ctx, q)
+	tag := r.execs(n)
+	return tag, b.closeReader(r)
 }
 
-// queueEnd queues what precedes COMMIT.
-func (b *batch) queueEnd(q *pgx.Batch) {
+// commitStatements returns COMMIT and what precedes it.
+func (b *batch) commitStatements() *pgx.Batch {
+	q, own := &pgx.Batch{QueuedQueries: make([]*pgx.QueuedQuery, 0, 8)}, &pgx.Batch{}
 	if b.sp != spNone {
 		q.Queue(sqlRelease)
 	}
+	if b.limited {
+		q.Queue(pgsql.LimitLockWaits(pgsql.CommitLockTimeout))
+	}
+	if b.queueEnd(own); own.Len() > 0 || b.sealed {
+		q.Queue(pgsql.UseSession)
+		q.QueuedQueries = append(q.QueuedQueries, own.QueuedQueries...)
+		q.Queue(pgsql.UseHandler)
+	} else {
+		q.Queue("select " + pgsql.Durable)
+	}
+	q.Queue(sqlCommit)
+	return q
+}
+
+// queueEnd queues the inbox's writes that precede COMMIT.
+func (b *batch) queueEnd(q *pgx.Batch) {
 	switch {
 	case b.leasing != nil:
 		b.queueLease(q)
@@ -184,9 +103,6 @@ func (b *batch) queueEnd(q *pgx.Batch) {
 		b.queueResumed(q)
 	default:
 		b.queueClaims(q)
-	}
-	if b.sealed {
-		q.Queue("select " + durable) // A handler may have changed that, too.
 	}
 	if b.guarded {
 		q.Queue(b.store.sql.unguard)
@@ -259,5 +175,6 @@ func notCommitted(err error) bool {
 		return severity == severityOfLiveErrors
 	}
 	var early pgx.ErrPreprocessingBatch
-	return errors.As(err, &early) || pgconn.SafeToRetry(err)
+	var unsent *unsentError
+	return errors.As(err, &early) || errors.As(err, &unsent) || pgconn.SafeToRetry(err)
 }

@@ -55,8 +55,9 @@ type judged struct {
 }
 
 type judgement struct {
-	word     string // see controlIn
-	settings bool   // see settingsIn
+	word        string // see controlIn
+	settings    bool   // see settingsIn
+	deallocates bool   // it may drop prepared statements
 }
 
 func (j *judged) judge(sql string) judgement {
@@ -66,7 +67,7 @@ func (j *judged) judge(sql string) judgement {
 	if ok {
 		return found
 	}
-	found = judgement{controlIn(sql), settingsIn(sql)}
+	found = judgement{controlIn(sql), settingsIn(sql), strings.Contains(strings.ToLower(sql), "deallocate")}
 	if len(sql) > maxSeenText {
 		return found
 	}

@@ -14,7 +14,6 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/inbox/internal/cutproxy"
 	"github.com/ackafter/ackafter/inbox/internal/pgxharness"
 	"github.com/ackafter/ackafter/internal/pgtest"
@@ -42,32 +41,18 @@ func statements(t *testing.T, sent []byte) (n int) {
 	return n
 }
 
-// A message alone has three statements before its handler's, and COMMIT; two where it is
-// known that there is nothing to look for.
+// A single message has four statements before its handler's, and two after.
 func TestStatements(t *testing.T) {
 	t.Parallel()
-	t.Run("looks", func(t *testing.T) {
-		t.Parallel()
-		testStatements(t, 3+1+1, func(*inboxpgx.Store) {})
-	})
-	t.Run("is calm", func(t *testing.T) {
-		t.Parallel()
-		testStatements(t, 2+1+1, func(s *inboxpgx.Store) { inboxpgx.ReadCalm(s, time.Hour) })
-	})
-}
-
-func testStatements(t *testing.T, want int, change func(*inboxpgx.Store)) {
-	t.Helper()
+	const want = 4 + 1 + 1 // The last two are one simple query.
 	db := pgtest.Schema(t, pgtest.URL(t, pgtest.Postgres))
 	var proxy *cutproxy.Proxy
 	pool := db.Pool(t, func(c *pgxpool.Config) {
 		proxy = cutproxy.New(t, net.JoinHostPort(c.ConnConfig.Host, pgxharness.Port(c)))
 		pgxharness.Through(c, proxy)
 		c.MaxConns = 1
-		plainly(c)
 	})
 	r := &rig{t, db, pool, pgxharness.NewStore(t, pool, "")}
-	change(r.store)
 	r.sql("create table effects (k text not null, note text not null)")
 	for _, lane := range []string{"", "orders/3/A1"} {
 		for round := range 8 {
@@ -96,7 +81,7 @@ func testStatements(t *testing.T, want int, change func(*inboxpgx.Store)) {
 
 // What a message alone costs the process, from its arrival to its COMMIT.
 func TestAllocations(t *testing.T) { //nolint:paralleltest // AllocsPerRun counts what others allocate
-	const most = 185 // It takes some 150; pgx's batches alone took 70 more.
+	const most = 260 // It takes some 215.
 	db := pgtest.Schema(t, pgtest.URL(t, pgtest.Postgres))
 	pool := db.Pool(t, func(c *pgxpool.Config) { c.MaxConns = 1 })
 	r := &rig{t, db, pool, pgxharness.NewStore(t, pool, "")}

@@ -36,29 +36,25 @@
 // counts. The Tx is dead from then on; values got from Conn and LargeObjects
 // must not be used any more either.
 //
-// Settings that a handler makes for the transaction (SET LOCAL, set_config) last
-// until its end. They do not reach the handler of another message: a batch in
-// which a run with such a statement, or one that used Conn, was kept starts no
-// further handler, and the rest goes into the next batch. The inbox's own
-// statements at the end do run under them: handlers that change search_path or the
-// role need Config.Schema and a role that may write the inbox tables.
+// A handler may change search_path, the role and timeouts: the inbox's own
+// statements do not depend on them. A batch starts no further handler after one
+// that sent SET or set_config, or used Conn. Settings that a function makes do
+// reach the later messages of a batch.
 //
 // # Round trips
 //
-// A batch begins in one round trip: BEGIN, the time limits, the claims, the look
-// for parked duplicates, the first handler's savepoint. It ends in one: results,
-// claims given up, COMMIT. The savepoints of later messages travel in front of the
-// handlers' first statements when these are an Exec with arguments or a Query whose
-// text has succeeded on the connection before; otherwise one costs a round trip.
-// (A tracer of pgx sees such a statement as a batch.) A message alone has no savepoint, unless its handler uses
-// Conn, large objects or a text of several statements; when it fails, everything is rolled back. It costs two and the handler's own, and so does a bulk handler. With
-// inbox.Config.BatchSize 1 the next message's begin mostly travels behind COMMIT, which saves one; not in
-// a pool that is used up, or has hooks that are called between the users of a connection. A
-// batch of duplicates costs two: the claims, and the rows that are there. Duplicates
-// beside new messages, an expired key or a parked duplicate cost one or two more;
-// so does the failure of a handler. On a new
-// connection pgx prepares the statements first, which costs one more each time
-// a text is seen for the first time.
+// A transaction costs two round trips beside the handler's: one for BEGIN and the
+// claims, one for results and COMMIT. A single message's claim goes with the
+// previous COMMIT, which saves one, if the pool has a spare connection and no
+// acquire or release hooks.
+//
+// In a batch, each savepoint goes with the handler's first statement if that is
+// a Query, or an Exec with arguments, that has succeeded on the connection before.
+// A pgx tracer sees the two as a batch.
+//
+// Duplicates cost two round trips, and one while nothing else arrives. An expired
+// key, a parked duplicate or a failed handler costs one or two more. On a new
+// connection pgx prepares each statement first.
 //
 // # Parked messages
 //

@@ -5,8 +5,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -21,41 +19,6 @@ import (
 func horizonOf(consumer, source string) string {
 	return `(select h.source, h.position, h.event_time from {inbox_horizons} h
   where h.consumer = ` + consumer + ` and h.source in (` + source + `, '') order by h.source desc limit 1)`
-}
-
-// horizonText is the horizon of a partition as one value: its position and its event time
-// in microseconds, each empty when unknown, and its source; "" when it has neither, and
-// null when the partition was not met.
-func horizonText(consumer, source string) string {
-	return `(select case when h.position is not null or h.event_time is not null
-    then concat(h.position, ' ', (extract(epoch from h.event_time) * 1000000)::bigint, ' ', h.source) else '' end
-  from {inbox_horizons} h where h.consumer = ` + consumer + ` and h.source = ` + source + `)`
-}
-
-// readHorizonText reads it; "" is none.
-func readHorizonText(s, consumer string) (*inbox.Horizon, error) {
-	if s == "" {
-		return nil, nil //nolint:nilnil // There is none.
-	}
-	h := &inbox.Horizon{Consumer: consumer}
-	position, rest, _ := strings.Cut(s, " ")
-	at, source, _ := strings.Cut(rest, " ")
-	h.Source = source
-	if position != "" {
-		n, err := strconv.ParseInt(position, 10, 64)
-		if err != nil {
-			return nil, fmt.Errorf("position of a horizon: %w", err)
-		}
-		h.Position = fromPosition(&n)
-	}
-	if at != "" {
-		n, err := strconv.ParseInt(at, 10, 64)
-		if err != nil {
-			return nil, fmt.Errorf("event time of a horizon: %w", err)
-		}
-		h.EventTime = time.UnixMicro(n).UTC()
-	}
-	return h, nil
 }
 
 // meet records the partition t of a consumer, unless it is recorded already. It begins
@@ -75,7 +38,8 @@ cross join lateral ` + horizonOf("t.consumer", "t.source") + ` h`
 	s.meetOne = `with met as (` + meet + `)
 select h.source, h.position, h.event_time from ` + horizonOf("($1::text[])[1]", "($2::text[])[1]") + ` h`
 	// What a row said that is replaced by another partition's message.
-	// The mark is of no row. It draws a number, see calm.
+	// The mark belongs to no row. Processes of the first release cache horizons until the
+	// sequence of inbox_marks moves, and may share the tables during an upgrade.
 	s.raise = `with m as (insert into {inbox_marks} (expires_at, upto) values ('9999-01-01', '9999-01-01'))
 insert into {inbox_horizons} as x (consumer, source, position, event_time)
 values ($1::text, $2::text, $3::bigint, $4::timestamptz)

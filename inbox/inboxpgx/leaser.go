@@ -50,8 +50,7 @@ func (g *begin) isLeft(i int, row *storedRow) bool {
 }
 
 // takeOver locks the row of a claim whose lease has run out; not taken when somebody was
-// quicker. What is parked was looked for before, but not what is in the way of a lane of
-// a message alone.
+// quicker.
 func (g *begin) takeOver(ctx context.Context, i int) (taken bool, err error) {
 	k := g.set.keys[i]
 	err = g.send(ctx, func(q *pgx.Batch) { q.Queue(g.store.sql.takeOver, k.tenant, k.consumer, k.key) }, func(r *reader) {
@@ -61,10 +60,7 @@ func (g *begin) takeOver(ctx context.Context, i int) (taken bool, err error) {
 		return false, err
 	}
 	g.entries[i] = inbox.Entry{Outcome: inbox.FirstAttempt}
-	if g.alone && len(g.lanesOf(g.set.order)) > 0 {
-		err = g.lookIntoLane(ctx)
-	}
-	return true, err
+	return true, nil
 }
 
 // leasing is a lease that Commit is to make.

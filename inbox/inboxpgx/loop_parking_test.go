@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"testing"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -30,13 +29,6 @@ func TestParkingRace(t *testing.T) {
 			raceParking(t, pool, pgxharness.NewStore(t, pool, isolation))
 		})
 	}
-	t.Run("mostly without a look", func(t *testing.T) {
-		t.Parallel()
-		pool := pgtest.Schema(t, pgtest.URL(t, pgtest.Postgres)).Pool(t, plainly)
-		store := pgxharness.NewStore(t, pool, "")
-		inboxpgx.ReadCalm(store, 5*time.Millisecond)
-		raceParking(t, pool, store)
-	})
 }
 
 func raceParking(t *testing.T, pool *pgxpool.Pool, store *inboxpgx.Store) {

@@ -38,7 +38,6 @@ func TestUnderTheLoop(t *testing.T) {
 		t.Parallel()
 		db := pgtest.Schema(t, pgtest.URL(t, pgtest.Postgres))
 		pool := db.Pool(t, func(c *pgxpool.Config) {
-			plainly(c)
 			c.ConnConfig.RuntimeParams["deadlock_timeout"] = "20ms"
 			c.MaxConns = 12 // Connections are kept only while others are free.
 		})

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/internal/column"
+	"github.com/ackafter/ackafter/inbox/internal/pgsql"
 	"github.com/ackafter/ackafter/inbox/internal/turns"
 )
 
@@ -252,7 +253,7 @@ func (s *Store) inOwn(ctx context.Context, queue func(q *pgx.Batch), read func(r
 func (s *Store) oneOwn(ctx context.Context, conn *pgx.Conn, queue func(q *pgx.Batch), read func(r *reader) error) error {
 	q := &pgx.Batch{}
 	q.BeginTx(pgx.TxOptions{IsoLevel: pgx.ReadCommitted})
-	q.Queue("select " + durable)
+	q.Queue("select " + pgsql.Durable)
 	queue(q)
 	q.Queue(sqlCommit)
 	r := newReader(conn.SendBatch(ctx, q))

@@ -10,6 +10,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/internal/column"
+	"github.com/ackafter/ackafter/inbox/internal/pgsql"
 )
 
 // purgeTurn is how long others leave the purge to the one who is at it, in
@@ -124,7 +125,7 @@ func (s *Store) purgeStep(ctx context.Context, conn *pgx.Conn, r inbox.PurgeRequ
 		return step, err
 	}
 	worker, grace := column.Text(r.Worker, maxText), r.Grace.Microseconds()
-	if _, err := tx.Exec(ctx, purgeSettings+durable); err != nil {
+	if _, err := tx.Exec(ctx, purgeSettings+pgsql.Durable); err != nil {
 		return step, err
 	}
 	var markedTo, upto *time.Time

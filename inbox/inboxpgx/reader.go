@@ -24,6 +24,14 @@ func (r *reader) exec() pgconn.CommandTag {
 	return tag
 }
 
+// execs reads n answers and returns the tag of the last.
+func (r *reader) execs(n int) (tag pgconn.CommandTag) {
+	for range n {
+		tag = r.exec()
+	}
+	return tag
+}
+
 // row reads the one row of an answer.
 func (r *reader) row(dest ...any) {
 	if r.err == nil {

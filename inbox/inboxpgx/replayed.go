@@ -20,20 +20,8 @@ const replayAfter = 2
 // replays remembers which consumers get nothing but replays: a topic that is read
 // again. Their rows are read first, in one round trip and without a transaction.
 type replays struct {
-	after   int32                    // replayAfter
-	streaks byConsumer[atomic.Int32] // batches of replays in a row, up to after
-}
-
-// byConsumer keeps a T for each consumer, at first the zero value. It may be used
-// concurrently.
-type byConsumer[T any] struct{ all sync.Map }
-
-func (m *byConsumer[T]) of(consumer string) *T {
-	if v, ok := m.all.Load(consumer); ok {
-		return v.(*T)
-	}
-	v, _ := m.all.LoadOrStore(consumer, new(T))
-	return v.(*T)
+	after   int32    // replayAfter
+	streaks sync.Map // consumer -> *atomic.Int32: batches of replays in a row, up to after
 }
 
 // streak is that of the consumer of claims.
@@ -41,7 +29,8 @@ func (r *replays) streak(claims []inbox.Claim) *atomic.Int32 {
 	if len(claims) == 0 {
 		return new(atomic.Int32)
 	}
-	return r.streaks.of(claims[0].Consumer)
+	n, _ := r.streaks.LoadOrStore(claims[0].Consumer, new(atomic.Int32))
+	return n.(*atomic.Int32)
 }
 
 // note takes in how a batch turned out.

@@ -22,9 +22,10 @@ type run struct {
 	index int
 	ctx   context.Context // of Start, for methods that take none
 
-	dead    atomic.Bool
-	exposed atomic.Bool // the handler had the connection itself
-	resets  atomic.Bool // settings of the transaction may have been changed
+	dead        atomic.Bool
+	exposed     atomic.Bool // the handler had the connection itself
+	resets      atomic.Bool // settings of the transaction may have been changed
+	deallocates atomic.Bool // prepared statements may have been dropped
 
 	// mu is held while something uses the connection. It is only ever tried:
 	// concurrent use is an error, as with pgx itself, and not a wait.
@@ -37,6 +38,9 @@ type run struct {
 	failed  *inbox.StatementError // that the transaction is in error for
 	refused *inbox.StatementError // the first statement that was not let through
 	nested  int
+
+	yields       bool // its lock waits are bounded, see inbox.BeginOptions.YieldAfter
+	lockTimedOut bool
 }
 
 var _ pgx.Tx = (*run)(nil)
@@ -94,6 +98,7 @@ func (r *run) leave(sql string, err error) error {
 
 func (r *run) note(sql string, err error) error {
 	r.used = true
+	r.lockTimedOut = r.lockTimedOut || err != nil && state(err) == stateLockTimeout
 	pg := r.conn.PgConn()
 	switch {
 	case r.conn.IsClosed() || pg.IsBusy():
@@ -144,6 +149,9 @@ func (r *run) allow(sql string) error {
 	}
 	if text.settings {
 		r.resets.Store(true)
+	}
+	if text.deallocates {
+		r.deallocates.Store(true)
 	}
 	return r.ask(sql)
 }
@@ -372,7 +380,7 @@ func (r *run) Begin(ctx context.Context) (pgx.Tx, error) {
 	r.nested++
 	name := "ackafter_nested_" + strconv.Itoa(r.nested)
 	sql := "savepoint " + name
-	err := r.ready(ctx)
+	err := r.ready(ctx, sql)
 	if err == nil {
 		_, err = r.conn.Exec(ctx, sql)
 	}

@@ -166,7 +166,7 @@ func (r *rig) parkBesideTwin(other *inboxpgx.Store, level string) {
 	got.b.Abort()
 }
 
-// What somebody changes in a session that was known to be plain counts for the next
+// What somebody changes in a session counts for the next
 // message: a handler, or another part of the program that shares the pool.
 func TestSessionChanges(t *testing.T) {
 	t.Parallel()

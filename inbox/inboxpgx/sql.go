@@ -5,6 +5,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/ackafter/ackafter/inbox/internal/pgsql"
 	"github.com/ackafter/ackafter/internal/tableversion"
 )
 
@@ -29,12 +30,8 @@ type statements struct {
 	claim, claimFrozen string
 	unprobe            string
 
-	begin      string
-	claimAlone string
-	lookAlone  [aloneLooks][2]string // without and with the horizon
-	lookPlain  [aloneLooks][2]string // likewise, see addPlain
-
-	claimCalm, calmNumbers, calmLocks, calmParked, calmHorizons string
+	begin  string
+	single pgsql.Single
 
 	meet, meetOne, horizons string
 	raise, putBack          string
@@ -87,22 +84,13 @@ const isExpired = `(i.expires_at is not null and i.expires_at <= clock_timestamp
 // leaseLeft are the microseconds until the lease of a row ends; not negative.
 const leaseLeft = `greatest(coalesce((extract(epoch from i.lease_until - clock_timestamp()) * 1000000)::bigint, 0), 0)`
 
-// durable overrules synchronous_commit = off: an acked message must not be lost
-// with the server's last moments. All other values wait for the disk at least.
-// (The name is in two pieces so that what watches the wire for a COMMIT does not
-// find one here.)
-const durable = `case current_setting('synchronous_comm' || 'it') when 'off' then set_config('synchronous_comm' || 'it', 'on', true) end`
-
-// replicated tells that COMMIT waits for a standby.
-const replicated = `current_setting('synchronous_standby_names') <> '' and current_setting('synchronous_comm' || 'it') <> 'local'`
-
 // aloneRead goes before a read of keys without a transaction of its own, up to the
 // end of its round trip: it bounds the wait for others, and lets the server keep the
 // plan, which takes it longer to make than to follow. A plan that is kept must not be
 // one that is good for a small table only: every key is looked up in the index.
 const aloneRead = `select set_config('lock_timeout', $1::text, true), set_config('statement_timeout', $1::text, true),
   set_config('plan_cache_mode', 'force_generic_plan', true), set_config('enable_seqscan', 'off', true),
-  set_config('enable_hashjoin', 'off', true), set_config('enable_mergejoin', 'off', true), ` + replicated
+  set_config('enable_hashjoin', 'off', true), set_config('enable_mergejoin', 'off', true), ` + pgsql.Replicated
 
 // waitForStandby makes COMMIT wait for a standby although the transaction has written
 // nothing: a row that was found may not have reached it yet. And no limit of the
@@ -160,17 +148,13 @@ func newStatements(schema string, isolation pgx.TxIsoLevel) statements {
 	}
 	fill := strings.NewReplacer(pairs...).Replace
 	s := statements{
-		// The settings of the session are kept in variables of the transaction, so
-		// that unbound can put them back without a round trip.
-		bound: `with kept as materialized (
-  select set_config('ackafter.lock_timeout', current_setting('lock_timeout'), true) as a,
-    set_config('ackafter.statement_timeout', current_setting('statement_timeout'), true) as b)
-select set_config('lock_timeout', $1::text, true), set_config('statement_timeout', $1::text, true),
-  set_config('idle_in_transaction_session_timeout', $2::text, true), a, b,
-  ` + durable + `, current_setting('transaction_isolation'), ` + replicated + `
-from kept`,
-		unbound: `select set_config('lock_timeout', current_setting('ackafter.lock_timeout'), true),
-  set_config('statement_timeout', current_setting('ackafter.statement_timeout'), true)`,
+		begin:  "begin",
+		single: pgsql.NewSingle(prefix),
+		bound: `select num_nulls(` + pgsql.SaveSession + `,
+  set_config('lock_timeout', $1::text, true), set_config('statement_timeout', $1::text, true),
+  set_config('idle_in_transaction_session_timeout', $2::text, true), ` + pgsql.Durable + `),
+  current_setting('transaction_isolation'), ` + pgsql.Replicated,
+		unbound: `select ` + pgsql.RestoreTimeouts,
 		guard:   `insert into {inbox_guard} (id) values (pg_current_xact_id()::text::bigint)`,
 		unguard: `delete from {inbox_guard} where id = pg_current_xact_id()::text::bigint`,
 		claim:   insertClaims,
@@ -222,8 +206,9 @@ where tenant = $1::text and consumer = $2::text and message_key = $3::text`,
 	s.beat, s.endRuns, s.purgeMarks, s.markStart, s.unmarkStart = beat, endRuns, purgeMarks, markStart, unmarkStart
 	s.leaseCopies, s.endCopies, s.postponeCopies = leaseCopies, endCopies, postponeCopies
 	addParking(&s)
-	addAlone(&s, isolation)
-	addCalm(&s, prefix)
+	if isolation != "" {
+		s.begin += " isolation level " + string(isolation)
+	}
 	addLeasing(&s)
 	addHorizons(&s)
 	addPurge(&s)
@@ -237,8 +222,8 @@ where tenant = $1::text and consumer = $2::text and message_key = $3::text`,
 
 // texts are those that name tables.
 func (s *statements) texts() []*string {
-	texts := []*string{
-		&s.claimAlone, &s.guard, &s.unguard, &s.claim, &s.claimFrozen, &s.unprobe, &s.look, &s.attach, &s.stored, &s.storedOne, &s.forget, &s.drop,
+	return []*string{
+		&s.guard, &s.unguard, &s.claim, &s.claimFrozen, &s.unprobe, &s.look, &s.attach, &s.stored, &s.storedOne, &s.forget, &s.drop,
 		&s.saveResults, &s.unpark, &s.park, &s.version, &s.register, &s.definition, &s.lookup, &s.find, &s.saveResult,
 		&s.replayed, &s.replayedOne, &s.listParked, &s.getParked, &s.lookLanes, &s.lookOne, &s.lookLaneOne, &s.lockFed, &s.unparkFed, &s.parkFed, &s.leasable, &s.leasableUnordered,
 		&s.lease, &s.release, &s.purgeDead, &s.retryParked, &s.discardParked, &s.groupParked,
@@ -248,10 +233,5 @@ func (s *statements) texts() []*string {
 		&s.leaseCopies, &s.endCopies, &s.postponeCopies, &s.beat, &s.endRuns, &s.purgeMarks, &s.markStart, &s.unmarkStart,
 		&s.takeOver, &s.hold, &s.lockLeased, &s.finishLeased, &s.extend, &s.letGo, &s.endLease, &s.forgetSteps, &s.saveStep, &s.steps, &s.eraseSteps, &s.dropSteps,
 		&s.saveRereads, &s.saveReplays, &s.findReplays, &s.dropReplays,
-		&s.claimCalm, &s.calmParked, &s.calmHorizons,
 	}
-	for i := range s.lookAlone {
-		texts = append(texts, &s.lookAlone[i][0], &s.lookAlone[i][1], &s.lookPlain[i][0], &s.lookPlain[i][1])
-	}
-	return texts
 }

@@ -29,7 +29,6 @@ type Store struct {
 	isolation pgx.TxIsoLevel
 	sql       statements
 	describes bool // pgx asks for a description of each statement before it sends any
-	direct    bool // see sendDirect
 	hooked    bool // the pool calls something between the users of a connection
 
 	// frozen is set when transactions keep one snapshot (REPEATABLE READ and
@@ -37,10 +36,6 @@ type Store struct {
 	frozen atomic.Bool
 
 	replays replays // who gets nothing else
-
-	calms calms // what need not be looked at
-
-	unheard atomic.Int64 // until when requests to cancel are not relied on, in Unix time; see await
 
 	turns turns.Turns // of those who lease
 
@@ -110,10 +105,7 @@ func NewWithConfig(pool *pgxpool.Pool, config *Config) (*Store, error) {
 	}
 	pc := pool.Config()
 	s.hooked = pc.PrepareConn != nil || pc.BeforeAcquire != nil || pc.AfterRelease != nil //nolint:staticcheck // BeforeAcquire is still called.
-	cc := pc.ConnConfig
-	s.direct = cc.DefaultQueryExecMode == pgx.QueryExecModeCacheStatement && cc.StatementCacheCapacity > 0 && cc.Tracer == nil
 	s.replays.after = replayAfter
-	s.calms.every, s.calms.after = calmEvery, calmAfter
 	s.frozen.Store(c.Isolation == pgx.RepeatableRead || c.Isolation == pgx.Serializable)
 	return s, nil
 }

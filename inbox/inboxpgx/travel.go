@@ -1,15 +1,15 @@
 package inboxpgx
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"reflect"
 	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/ackafter/ackafter/inbox/internal/pgsql"
 )
 
 // The savepoint of a run costs no round trip when it travels in front of the
@@ -51,10 +51,6 @@ func (r *run) saw(sql string, args []any) {
 	}
 	if !sameTypes(s[sql], args) || s[sql] == nil {
 		s[sql] = typesOf(args)
-		return
-	}
-	if r.batch.store.direct {
-		memoryOf(r.conn).want(sql)
 	}
 }
 
@@ -90,17 +86,10 @@ func (r *run) travels(sql string, args []any) bool {
 // ready prepares for statements that do not take the savepoint along. The caller has
 // the connection.
 func (r *run) ready(ctx context.Context, sql ...string) error {
-	if r.bare && !slices.ContainsFunc(sql, several) {
+	if r.bare && !slices.ContainsFunc(sql, pgsql.NeedsSavepoint) {
 		return r.broken
 	}
 	return r.prove(ctx)
-}
-
-// several tells that a text may hold more than one statement: one of them could
-// end the transaction, if it is misread.
-func several(sql string) bool {
-	i := strings.IndexByte(sql, ';')
-	return i >= 0 && strings.TrimSpace(sql[i+1:]) != ""
 }
 
 // texts are those of a pgx.Batch.
@@ -125,8 +114,11 @@ func (r *run) prove(ctx context.Context) error {
 	return nil
 }
 
-// set notes that the savepoint is there.
-func (r *run) set() { r.prelude, r.batch.sp = nil, spClean }
+// set notes that the prelude has run.
+func (r *run) set() {
+	r.prelude, r.batch.sp = nil, spClean
+	r.batch.limited = r.batch.limited || r.yields
+}
 
 // notSet notes that the savepoint could not be set. When nothing has failed on
 // the server, nothing was sent, and it can still be.
@@ -158,9 +150,6 @@ func (r *run) sendBehind(ctx context.Context, sql string, args []any) (pgx.Batch
 }
 
 func (r *run) execBehind(ctx context.Context, sql string, args []any) (pgconn.CommandTag, error) {
-	if m := memoryOf(r.conn); r.batch.store.direct && m.has(sql) {
-		return r.execDirect(ctx, m, sql, args)
-	}
 	results, err := r.sendBehind(ctx, sql, args)
 	if err != nil {
 		return pgconn.CommandTag{}, err
@@ -171,40 +160,6 @@ func (r *run) execBehind(ctx context.Context, sql string, args []any) (pgconn.Co
 	}
 	return tag, err
 }
-
-// execDirect is execBehind without pgx, of which as many statements as there are
-// messages in a batch take the most time.
-func (r *run) execDirect(ctx context.Context, m *memory, sql string, args []any) (tag pgconn.CommandTag, err error) {
-	d := m.prepared[sql]
-	if err := m.encoder.Build(r.conn.TypeMap(), d, args); err != nil {
-		return tag, err // As pgx has it; nothing was sent.
-	}
-	q := &pgconn.Batch{}
-	for _, text := range r.prelude {
-		q.ExecStatement(m.prepared[text], nil, nil, nil)
-	}
-	q.ExecStatement(d, m.encoder.ParamValues, m.encoder.ParamFormats, nil)
-	results := r.conn.PgConn().ExecBatch(ctx, q)
-	done := 0
-	for ; results.NextResult(); done++ {
-		if tag, err = results.ResultReader().Close(); err != nil {
-			break
-		}
-	}
-	if closing := results.Close(); err == nil {
-		err = closing
-	}
-	if err != nil {
-		m.failed(err)
-	}
-	if done < len(r.prelude) {
-		return pgconn.CommandTag{}, r.notSet(cmp.Or(err, errNoAnswer))
-	}
-	r.set()
-	return tag, err
-}
-
-var errNoAnswer = errors.New("the server has not answered")
 
 func (r *run) queryBehind(ctx context.Context, sql string, args []any) (pgx.Rows, pgx.BatchResults, error) {
 	results, err := r.sendBehind(ctx, sql, args)

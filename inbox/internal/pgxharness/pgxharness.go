@@ -32,6 +32,7 @@ func Harness(at Place) inboxtest.StoreHarness[pgx.Tx] {
 		Open:           func(tb testing.TB, isolation string) *inboxtest.StoreFixture[pgx.Tx] { return open(tb, at, isolation) },
 		Isolations:     []string{string(pgx.ReadCommitted), string(pgx.RepeatableRead), string(pgx.Serializable)},
 		AbortsOnError:  true,
+		PostgreSQL:     true,
 		NamesStatement: true,
 		DeadTx:         true,
 		Parking:        true,
@@ -120,12 +121,10 @@ func cutPool(tb testing.TB, db pgtest.DB, mode func(*pgxpool.Config), reached bo
 		c.MaxConns = 1
 	})
 	// Statements are prepared by a first round; COMMIT goes by its name then.
-	store := NewStore(tb, pool, "")
-	b, err := store.Begin(tb.Context(), nil, inbox.BeginOptions{LockTimeout: 1e9})
-	if err == nil {
-		err = b.Commit(tb.Context())
-	}
-	if err != nil {
+	first := &pgx.Batch{}
+	first.Queue("begin")
+	first.Queue("commit")
+	if err := pool.SendBatch(tb.Context(), first).Close(); err != nil {
 		tb.Fatal(err)
 	}
 	pattern := []byte("commit")

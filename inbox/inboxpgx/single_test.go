@@ -2,16 +2,12 @@ package inboxpgx_test
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"io"
-	"net"
 	"testing"
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/ackafter/ackafter/broker"
@@ -189,86 +185,4 @@ func TestAloneOtherLimits(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-}
-
-// cancels is a network that tells of requests to cancel, and may lose them.
-type cancels struct {
-	loses bool
-	mute  bool // nobody answers those that were lost
-	sent  chan struct{}
-}
-
-func (c *cancels) through(p *pgxpool.Config) {
-	p.ConnConfig.DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error) {
-		conn, err := new(net.Dialer).DialContext(ctx, network, addr)
-		return &cancelConn{Conn: conn, c: c}, err
-	}
-}
-
-type cancelConn struct {
-	net.Conn
-	c    *cancels
-	lost bool
-}
-
-func (c *cancelConn) Write(b []byte) (int, error) {
-	const request = 80877102
-	if len(b) >= 8 && binary.BigEndian.Uint32(b[4:]) == request {
-		select {
-		case c.c.sent <- struct{}{}:
-		default:
-		}
-		if c.lost = c.c.loses; c.lost {
-			return len(b), nil
-		}
-	}
-	return c.Conn.Write(b)
-}
-
-func (c *cancelConn) Read(b []byte) (int, error) {
-	if c.lost && !c.c.mute {
-		return 0, io.EOF
-	}
-	return c.Conn.Read(b)
-}
-
-// Behind a pooler or a balancer that loses requests to cancel, a key that is held costs a
-// moment the first time; then the server bounds the wait.
-func TestCancelLost(t *testing.T) {
-	t.Parallel()
-	r := newPlain(t, (&cancels{loses: true}).through)
-	holder := r.begin("k")
-	defer holder.Abort()
-	ctx, cancel := context.WithTimeout(t.Context(), 8*time.Second)
-	defer cancel()
-	for try, byServer := range []bool{false, true} {
-		_, err := r.store.Begin(ctx, claims("k"), inbox.BeginOptions{LockTimeout: 20 * time.Millisecond})
-		var answer *pgconn.PgError
-		if !errors.Is(err, inbox.ErrInFlight) || errors.As(err, &answer) != byServer {
-			t.Errorf("try %d: %v, want ErrInFlight, by the server %t", try, err, byServer)
-		}
-	}
-}
-
-// A claim that succeeded while a request to cancel is on its way does not count: the
-// request would meet a handler's statement.
-func TestCancelLate(t *testing.T) {
-	t.Parallel()
-	wire := &cancels{loses: true, mute: true, sent: make(chan struct{}, 1)}
-	r := newPlain(t, wire.through)
-	holder := r.begin("k")
-	go func() {
-		<-wire.sent
-		holder.Abort()
-	}()
-	ctx, cancel := context.WithTimeout(t.Context(), 8*time.Second)
-	defer cancel()
-	b, err := r.store.Begin(ctx, claims("k"), inbox.BeginOptions{LockTimeout: 20 * time.Millisecond})
-	if err == nil {
-		b.Abort()
-	}
-	if !errors.Is(err, inbox.ErrInFlight) {
-		t.Errorf("Begin: %v, want ErrInFlight", err)
-	}
-	r.begin("k").Abort()
 }

@@ -1,0 +1,116 @@
+package inboxpgx
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/internal/column"
+	"github.com/ackafter/ackafter/inbox/internal/pgsql"
+)
+
+// maxError is how much of an error's text is kept with a parked message.
+const maxError = 8 << 10
+
+// Park implements inbox.Batch.
+func (b *batch) Park(ctx context.Context, i int, p inbox.Parked) error {
+	if err := b.park(ctx, i, p); err != nil {
+		return fmt.Errorf("inboxpgx: park: %w", err)
+	}
+	return nil
+}
+
+func (b *batch) park(ctx context.Context, i int, p inbox.Parked) error {
+	switch {
+	case i >= len(b.entries):
+		return fmt.Errorf("entry %d: there are %d", i, len(b.entries))
+	case p.Message == nil:
+		return errors.New("field Message must not be nil")
+	}
+	if err := b.enter(idle); err != nil {
+		return err
+	}
+	defer b.leave(idle, nil)
+	if i >= 0 {
+		if err := b.reclaim(ctx); err != nil {
+			return err
+		}
+	}
+	tag, err := b.sendPark(ctx, &p)
+	if err != nil {
+		return savepointError(err)
+	}
+	b.sp, b.over, b.alone = spNone, false, false // What is parked has to outlive runs that fail.
+	if p.State == inbox.ParkedWaiting && p.Lease.ID == 0 {
+		b.waiting = append(b.waiting, laneKey{p.Consumer, p.Lane})
+	}
+	if i >= 0 {
+		b.keep(i, false, nil)
+		if b.resumed != nil {
+			b.resumed.parked = true
+		}
+	}
+	switch {
+	case p.Lease.ID == 0:
+	case tag.RowsAffected() == 0:
+		return fmt.Errorf("the lease of parked row %d is over: %w", p.Lease.ID, inbox.ErrNotFound)
+	case i >= 0:
+		b.reparked[i] = true
+	}
+	return nil
+}
+
+// sendPark writes the parked row, in a new transaction if the batch has none open.
+func (b *batch) sendPark(ctx context.Context, p *inbox.Parked) (pgconn.CommandTag, error) {
+	if b.over {
+		if err := b.control(ctx, b.store.sql.begin+"; select "+pgsql.SaveSession); err != nil {
+			return pgconn.CommandTag{}, err
+		}
+	}
+	q := &pgx.Batch{}
+	if b.sp != spNone {
+		// Outside of any run's savepoint, or a later failure would take it along.
+		q.Queue(sqlRelease)
+	}
+	q.Queue(pgsql.UseSession)
+	if p.Lease.ID != 0 {
+		q.Queue(b.store.sql.parkFed, parkFedArgs(p)...)
+	} else {
+		q.Queue(b.store.sql.park, parkArgs(p)...)
+	}
+	n := q.Len()
+	q.Queue(pgsql.UseHandler)
+	r := b.send(ctx, q)
+	tag := r.execs(n)
+	return tag, b.closeReader(r)
+}
+
+// parkFedArgs are the parameters of parkFed.
+func parkFedArgs(p *inbox.Parked) []any {
+	return []any{
+		p.Lease.ID, p.Lease.Token, string(p.State), string(p.Reason), column.Text(p.Error, maxError), column.Text(p.Failure, maxText),
+		toInt32(p.Attempts), column.Text(p.Worker, maxText), max(p.After, 0).Microseconds(), p.Copy,
+	}
+}
+
+func parkArgs(p *inbox.Parked) []any {
+	m := p.Message
+	return []any{
+		p.Tenant, p.Consumer, column.Key(p.MessageKey), orEmpty(p.Fingerprint), column.Lane(p.Lane), string(p.State), string(p.Reason),
+		column.Text(p.Error, maxError), column.Text(p.Failure, maxText), toInt32(p.Attempts),
+		column.Text(m.ID, maxText), column.Text(m.Source, maxText), toPosition(m.Position), m.Key, column.EncodeHeaders(m.Headers), m.Body,
+		toTime(m.Time), toTime(p.EventTime), column.Text(p.Worker, maxText), max(p.After, 0).Microseconds(), p.Copy,
+	}
+}
+
+// orEmpty is for columns that hold no null.
+func orEmpty(b []byte) []byte {
+	if b == nil {
+		return []byte{}
+	}
+	return b
+}

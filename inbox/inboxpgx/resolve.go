@@ -1,0 +1,233 @@
+package inboxpgx
+
+import (
+	"bytes"
+	"context"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/ackafter/ackafter/inbox"
+)
+
+// This file finds the outcome of keys that the first round trip did not claim.
+
+// duplicates reads the rows of a batch in which nothing was claimed and ends the
+// transaction in the same round trip: mostly, all are done, and there is nothing
+// to commit.
+func (g *begin) duplicates(ctx context.Context, open []int) error {
+	q := &pgx.Batch{}
+	g.queueStored(q, open)
+	q.Queue(sqlRollback)
+	r := newReader(g.conn.SendBatch(ctx, q))
+	defer r.skip()
+	found := g.readStored(r, open)
+	r.exec()
+	if err := r.close(); err != nil {
+		return err
+	}
+	for _, i := range open {
+		if row := found[i]; row == nil || row.expired || row.record.Status != inbox.StatusDone {
+			return errNotDone
+		}
+		if err := g.decide(i, found[i], nil); err != nil {
+			return err
+		}
+	}
+	g.over = true
+	return nil
+}
+
+// queueStored queues the look for the rows of some keys.
+func (g *begin) queueStored(q *pgx.Batch, of []int) {
+	if len(of) == 1 {
+		q.Queue(g.store.sql.storedOne, g.set.oneArgs(of[0])[:3]...)
+		return
+	}
+	q.Queue(g.store.sql.stored, g.set.keyArgs(of)...)
+}
+
+// readStored reads the rows of some keys, by index.
+func (g *begin) readStored(r *reader, of []int) map[int]*storedRow {
+	found := make(map[int]*storedRow, len(of))
+	row := new(storedRow)
+	r.rows(func() {
+		copied := *row
+		found[of[row.n-1]] = &copied
+		*row = storedRow{}
+	}, row.dest()...)
+	return found
+}
+
+// resolve finds out about the keys that were not claimed (open) and about those
+// with a parked row. It returns the keys that are still open.
+func (g *begin) resolve(ctx context.Context, open []int) ([]int, error) {
+	claimedParked := map[int64]int{}
+	for i, p := range g.parked {
+		if g.entries[i].Claimed() {
+			claimedParked[p.id] = i
+		}
+	}
+	var found map[int]*storedRow
+	err := g.send(ctx, func(q *pgx.Batch) {
+		if len(open) > 0 {
+			g.queueStored(q, open)
+		}
+		g.queueAttach(q, claimedParked)
+	}, func(r *reader) {
+		if len(open) > 0 {
+			found = g.readStored(r, open)
+		}
+		g.readAttach(r, claimedParked)
+	})
+	if err != nil {
+		return nil, err
+	}
+	var again, expired []int
+	conflicts := map[int64]int{}
+	for _, i := range open {
+		row := found[i]
+		switch {
+		case row == nil:
+			again = append(again, i)
+		case row.expired:
+			again, expired = append(again, i), append(expired, i)
+		case g.isLeft(i, row):
+			taken, err := g.takeOver(ctx, i)
+			if err != nil {
+				return nil, err
+			}
+			if !taken {
+				again = append(again, i)
+			}
+		default:
+			if err := g.decide(i, row, conflicts); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return g.claimAgain(ctx, again, expired, conflicts)
+}
+
+// storedRow is a row that was in the way of the n-th key asked for.
+type storedRow struct {
+	recordScan
+	n       int
+	expired bool
+	left    int64 // microseconds of its lease
+}
+
+func (r *storedRow) dest() []any {
+	return append([]any{&r.n, &r.expired, &r.left}, r.recordScan.dest()...)
+}
+
+// leased is the error of a claim that met the row, which is not done.
+func (r *storedRow) leased(key string) error {
+	return &inbox.LeasedError{Stored: r.done(key), Left: time.Duration(r.left) * time.Microsecond}
+}
+
+// decide gives an entry the outcome of a stored row.
+func (g *begin) decide(i int, row *storedRow, conflicts map[int64]int) error {
+	if row.record.Status != inbox.StatusDone && (!g.set.forLease || row.left > 0) {
+		return row.leased(g.set.claims[i].MessageKey)
+	}
+	e := inbox.Entry{Outcome: inbox.Replay, Stored: row.done(g.set.claims[i].MessageKey)}
+	if other(g.set.claims[i].Fingerprint, row.record.Fingerprint) {
+		e.Outcome = inbox.Conflict
+		if p, ok := g.parked[i]; ok {
+			conflicts[p.id] = i
+		}
+	}
+	g.entries[i] = e
+	if e.Outcome == inbox.Replay {
+		delete(g.parked, i)
+	}
+	return nil
+}
+
+// other tells whether two fingerprints differ; they are compared only when
+// there are two.
+func other(a, b []byte) bool { return a != nil && b != nil && !bytes.Equal(a, b) }
+
+// claimAgain deletes expired rows, claims again, and attaches conflicts that are
+// parked. It returns the keys that were not claimed.
+func (g *begin) claimAgain(ctx context.Context, again, expired []int, conflicts map[int64]int) ([]int, error) {
+	if len(again) == 0 && len(conflicts) == 0 {
+		return nil, nil
+	}
+	g.set.sort(again)
+	g.set.sort(expired)
+	for _, i := range again {
+		delete(g.parked, i) // To be looked for again.
+	}
+	var sent sentClaims
+	err := g.send(ctx, func(q *pgx.Batch) {
+		g.queueAttach(q, conflicts)
+		if len(expired) > 0 {
+			q.Queue(g.store.sql.forget, g.set.keyArgs(expired)...)
+		}
+		sent = g.queueClaims(q, again, nil)
+	}, func(r *reader) {
+		g.readAttach(r, conflicts)
+		g.readForgotten(r, expired)
+		g.readClaims(r, sent)
+	})
+	if err != nil {
+		return nil, err
+	}
+	var open []int
+	for _, i := range again {
+		if !g.entries[i].Claimed() {
+			open = append(open, i)
+		}
+	}
+	return open, nil
+}
+
+// queueAttach queues the attachment of duplicates to parked rows, by row id.
+func (g *begin) queueAttach(q *pgx.Batch, rows map[int64]int) {
+	if len(rows) == 0 {
+		return
+	}
+	ids := make([]int64, 0, len(rows))
+	for id := range rows {
+		ids = append(ids, id)
+	}
+	q.Queue(g.store.sql.attach, ids)
+}
+
+// readAttach gives entries whose duplicate was attached their outcome. A row
+// that is no longer there leaves the entry as it is.
+func (g *begin) readAttach(r *reader, rows map[int64]int) {
+	if len(rows) == 0 {
+		return
+	}
+	var p parkedRow
+	r.rows(func() { g.entries[rows[p.id]] = inbox.Entry{Outcome: p.outcome()} }, &p.id, &p.state)
+	for _, i := range rows {
+		delete(g.parked, i)
+	}
+}
+
+// send sends further statements of the begin in one round trip, outside the
+// run's savepoint and with time limits of their own.
+func (g *begin) send(ctx context.Context, queue func(q *pgx.Batch), read func(r *reader)) error {
+	q := &pgx.Batch{}
+	if !g.alone {
+		q.Queue(sqlRelease)
+	}
+	g.bound(q)
+	queue(q)
+	q.Queue(g.store.sql.unbound)
+	if !g.alone {
+		q.Queue(sqlSavepoint)
+	}
+	r := newReader(g.conn.SendBatch(ctx, q))
+	defer r.skip()
+	if !g.alone {
+		r.exec()
+	}
+	r.exec()
+	read(r)
+	return r.close()
+}

@@ -1,0 +1,63 @@
+package inboxpgx
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/internal/pgsql"
+)
+
+// preparedKey names the set of the inbox's statements that send has had pgx prepare on a
+// connection.
+const preparedKey = "ackafter inboxpgx prepared"
+
+// send sends statements of the inbox after a handler has run. The caller ends with
+// closeReader.
+//
+// pgx prepares the new statements of a batch before it runs the first one, so
+// pgsql.UseSession inside the batch comes too late for them. The first time, send
+// therefore switches settings in a round trip of its own.
+func (b *batch) send(ctx context.Context, q *pgx.Batch) *reader {
+	data := b.conn.PgConn().CustomData()
+	prepared, _ := data[preparedKey].(map[string]bool)
+	if prepared == nil {
+		prepared = map[string]bool{}
+		data[preparedKey] = prepared
+	}
+	isNew := b.store.describes
+	for _, query := range q.QueuedQueries {
+		isNew = isNew || !prepared[query.SQL]
+		prepared[query.SQL] = true
+	}
+	if !isNew {
+		return newReader(b.conn.SendBatch(ctx, q))
+	}
+	if err := b.control(ctx, pgsql.UseSession); err != nil {
+		if state(err) == pgsql.StateReplaced {
+			err = fmt.Errorf("%w: %w", inbox.ErrTxEnded, err)
+		}
+		return newReader(pgx.FailedBatchResults(q, &unsentError{err}))
+	}
+	q.QueuedQueries = slices.Insert(q.QueuedQueries, 0, &pgx.QueuedQuery{SQL: pgsql.UseHandler})
+	r := newReader(b.conn.SendBatch(ctx, q))
+	r.exec()
+	return r
+}
+
+// closeReader closes the reader of send. After an error pgx prepares its statements again.
+func (b *batch) closeReader(r *reader) error {
+	err := r.close()
+	if err != nil {
+		delete(b.conn.PgConn().CustomData(), preparedKey)
+	}
+	return marked(b.conn, err)
+}
+
+// unsentError is why send did not send its statements.
+type unsentError struct{ error }
+
+func (e *unsentError) Unwrap() error { return e.error }

@@ -1,0 +1,111 @@
+package pgsql
+
+import (
+	"strings"
+	"time"
+
+	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/internal/column"
+	"github.com/ackafter/ackafter/inbox/internal/partitions"
+)
+
+// Single holds the statements for a transaction with one message. They take no arrays, so
+// the server keeps their plans.
+type Single struct {
+	// Claim inserts the key. Its arguments follow its columns; the last is the retention
+	// in microseconds.
+	Claim string
+
+	checkKey, checkLane, checkBlocked string
+}
+
+// NewSingle returns the statements for tables whose names follow prefix.
+func NewSingle(prefix string) Single {
+	parked := ` from ` + prefix + `inbox_parked x where x.consumer = $2::text and `
+	key := `exists (select` + parked + `x.tenant = $1::text and x.message_key = $3::text)`
+	// With EXISTS and a few long lanes, the planner expects an early match and scans the table.
+	inLane := func(states string) string {
+		return ` or (select x.lane = $5::bytea` + parked + `x.lane >= $5::bytea and x.lane <> '' and ` + states + ` order by x.lane limit 1) is true`
+	}
+	lane, blocked := inLane(`x.state in ('retry', 'waiting')`), inLane(`x.state = 'dead'`)
+	check := func(found string) string {
+		return `select ` + RestoreTimeouts + ` or current_setting('transaction_isolation') in ('repeatable read', 'serializable') or ` + found + `,
+  h.source is not null, h.position, h.event_time
+from (select) one left join ` + prefix + `inbox_horizons h on h.consumer = $2::text and h.source = $4::text`
+	}
+	return Single{
+		Claim: `insert into ` + prefix + `inbox (tenant, consumer, message_key, fingerprint, message_id, source, position, event_time,
+  worker, trace_id, attempts, expires_at)
+values ($1::text, $2::text, $3::text, $4::bytea, $5::text, $6::text, $7::bigint, $8::timestamptz,
+  $9::text, $10::text, $11::integer, clock_timestamp() + $12::bigint * interval '1 microsecond')
+on conflict (tenant, consumer, message_key) do nothing`,
+		checkKey: check(key), checkLane: check(key + lane), checkBlocked: check(key + lane + blocked),
+	}
+}
+
+// Check returns the query that follows Claim; its row is a Checked. It has to be a
+// statement of its own, to see what was parked or purged while the claim waited. It also
+// restores the session's timeouts.
+func (s *Single) Check(c *inbox.Claim, order inbox.Order) (query string, args []any) {
+	partition, _ := partitions.Of(c)
+	args = append(make([]any, 0, 5), c.Tenant, c.Consumer, column.Key(c.MessageKey), partition.Source)
+	switch {
+	case !order.Keep || c.Lane == "":
+		return s.checkKey, args
+	case order.BlockedByDead:
+		return s.checkBlocked, append(args, column.Lane(c.Lane))
+	}
+	return s.checkLane, append(args, column.Lane(c.Lane))
+}
+
+// Checked is the result of Check.
+type Checked struct {
+	maybeParked bool // for the key or the lane; or the snapshot is too old to tell
+	hasHorizon  bool
+	position    *int64
+	eventTime   *time.Time
+}
+
+// Dest returns the arguments for Scan.
+func (r *Checked) Dest() []any {
+	return []any{&r.maybeParked, &r.hasHorizon, &r.position, &r.eventTime}
+}
+
+// Behind returns inbox.Entry.Behind for c. If ok is false, the check was not enough: the
+// store has to read parked rows and horizons as it does for a batch.
+func (r *Checked) Behind(c *inbox.Claim, ignoreHorizon bool) (behind *inbox.Horizon, ok bool) {
+	partition, placed := partitions.Of(c)
+	switch {
+	case r.maybeParked:
+		return nil, false
+	case !placed || ignoreHorizon:
+		return nil, true
+	case !r.hasHorizon:
+		return nil, partition.Source == "" // Otherwise the consumer's horizon applies.
+	}
+	h := inbox.Horizon{Consumer: c.Consumer, Source: partition.Source}
+	if r.position != nil {
+		h.Position = broker.At(*r.position)
+	}
+	if r.eventTime != nil {
+		h.EventTime = r.eventTime.UTC()
+	}
+	if !h.Covers(partition.Source, c.Position, c.EventTime) {
+		return nil, true
+	}
+	return new(h), true
+}
+
+// NeedsSavepoint reports whether the store has to set its savepoint before a handler's
+// query even if the message is alone in its transaction. A false positive costs a round trip.
+//
+//   - Several statements in one text may hide a COMMIT; a missing savepoint then shows it.
+//   - The handler's own savepoints must nest inside the store's.
+//   - Only the end of a savepoint undoes transaction_read_only.
+func NeedsSavepoint(query string) bool {
+	_, rest, _ := strings.Cut(query, ";")
+	query = strings.ToLower(query)
+	return strings.TrimSpace(rest) != "" || strings.Contains(query, "savepoint") ||
+		strings.Contains(query, "transaction_read_only") || strings.Contains(query, "read only")
+}
