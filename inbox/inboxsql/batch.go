@@ -11,32 +11,33 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/internal/column"
+	"github.com/ackafter/ackafter/inbox/internal/pgsql"
 )
 
 // batch is one open transaction with claimed keys.
 type batch struct {
-	store        *Store
-	s            *session
-	claims       []claim // in the order of their keys
-	entries      []inbox.Entry
-	ignoreParked bool
-	// ignoreHorizon: nobody asks what is behind.
-	ignoreHorizon bool
+	store   *Store
+	s       *session
+	claims  []claim // in the order of their keys
+	entries []inbox.Entry
+	options inbox.BeginOptions
 	// replaced are, by entry, expired rows whose keys were claimed anew.
 	replaced map[int]*inbox.Record
-	order    inbox.Order
 	leases   int      // that the work of a claim had which was taken over
 	leasing  *leasing // set while Commit makes the claim a leased one
 	resumed  *resumed // the claim was leased before
 
-	done    []bool         // by entry: its work is to be kept
-	again   []bool         // by entry: its message was parked
-	waiting []inbox.Parked // what was parked behind others; only consumer and lane
-	results [][]byte       // by entry
-	run     *run           // the one that was started; nil between runs
-	broken  error          // why nothing can be committed any more
-	sealed  bool           // a handler changed settings; see Sealed
-	ended   atomic.Bool
+	done      []bool         // by entry: its work is to be kept
+	again     []bool         // by entry: its message was parked
+	waiting   []inbox.Parked // what was parked behind others; only consumer and lane
+	results   [][]byte       // by entry
+	run       *run           // the one that was started; nil between runs
+	broken    error          // why nothing can be committed any more
+	bare      bool           // the next run needs no savepoint, see single.go
+	undone    bool           // such a run failed, and the transaction was rolled back
+	holdsWork bool           // a run was kept, with its locks
+	limited   bool           // lock_timeout is options.YieldAfter
+	ended     atomic.Bool
 }
 
 var (
@@ -46,11 +47,11 @@ var (
 
 // Sealed implements inbox.Sealer. A rollback to the savepoint takes changed
 // settings back; a run that was kept leaves them for the next one.
-func (b *batch) Sealed() bool { return b.sealed }
+func (b *batch) Sealed() bool { return b.s.sealed }
 
 func newBatch(store *Store, s *session, cs []claim, o inbox.BeginOptions) *batch {
 	return &batch{
-		store: store, s: s, claims: cs, ignoreParked: o.IgnoreParked, ignoreHorizon: o.IgnoreHorizon, order: o.Order,
+		store: store, s: s, claims: cs, options: o,
 		entries: make([]inbox.Entry, len(cs)),
 		done:    make([]bool, len(cs)),
 		again:   make([]bool, len(cs)),
@@ -102,15 +103,35 @@ func (b *batch) start(ctx context.Context, i int) (*sql.Tx, error) {
 	}
 	ctx, cancel := b.store.bound(ctx, 0)
 	defer cancel()
-	if err := b.s.exec(ctx, "savepoint "+savepoint); err != nil {
+	if err := b.reclaim(ctx); err != nil {
+		return nil, err
+	}
+	if err := b.prelude(ctx); err != nil {
 		return nil, b.fail(b.store.timedOut(ctx, err))
 	}
 	r, err := b.s.begin(ctx, i)
 	if err != nil {
 		return nil, b.fail(err)
 	}
-	b.run = r
+	b.run, r.unsaved = r, b.bare
 	return r.tx, nil
+}
+
+// prelude sends what precedes a run. The lock timeout is set outside the savepoint, so
+// that it outlives a run that fails.
+func (b *batch) prelude(ctx context.Context) error {
+	var text string
+	if !b.store.SingleWriter() {
+		text = b.s.settings.useHandler()
+		if b.holdsWork && !b.limited && b.options.YieldAfter > 0 {
+			text += pgsql.LimitLockWaits(b.options.YieldAfter) + ";"
+			b.limited = true
+		}
+	}
+	if b.bare {
+		return nil
+	}
+	return b.s.exec(ctx, text+"savepoint "+savepoint)
 }
 
 // Finish ends the run that Start began, see inbox.Batch.
@@ -138,6 +159,9 @@ func (b *batch) finish(ctx context.Context, i int, ok bool, result []byte) error
 		return fmt.Errorf("entry %d was not started, the run of entry %d has not been finished", i, r.entry)
 	}
 	if ok && b.entries[i].Claimed() {
+		if err := b.reclaim(ctx); err != nil {
+			return err
+		}
 		b.done[i], b.results[i] = true, slices.Clone(result)
 		if result != nil && len(result) == 0 {
 			b.results[i] = []byte{}
@@ -160,10 +184,18 @@ func (b *batch) endRun(ctx context.Context, ok bool) error {
 		}
 		return b.fail(b.s.lost)
 	}
-	if ok && r.failed == nil {
-		err := b.s.exec(ctx, "release savepoint "+savepoint)
+	endSavepoint := func(query string) error {
+		if r.unsaved {
+			return nil
+		}
+		return b.s.exec(ctx, query)
+	}
+	yielded := b.limited && r.lockTimedOut
+	if ok && r.failed == nil && !yielded {
+		err := endSavepoint("release savepoint " + savepoint)
 		if err == nil {
-			b.sealed = b.sealed || r.resets
+			b.s.sealed = b.s.sealed || r.resets || b.bare && !r.unsaved
+			b.bare, b.holdsWork = false, true
 			return nil
 		}
 		if sqlState(err) != inFailedTransaction {
@@ -171,10 +203,15 @@ func (b *batch) endRun(ctx context.Context, ok bool) error {
 		}
 		r.failed = &inbox.StatementError{SQL: "(a statement that the handler did not see fail)", Err: err}
 	}
-	err := b.s.exec(ctx, "rollback to savepoint "+savepoint+"; release savepoint "+savepoint)
+	err := endSavepoint("rollback to savepoint " + savepoint + "; release savepoint " + savepoint)
+	if err == nil && b.bare {
+		err = b.undoSingle(ctx)
+	}
 	switch {
 	case err != nil:
 		return b.fail(b.savepointGone(err))
+	case yielded:
+		return inbox.ErrYielded
 	case ok:
 		return fmt.Errorf("%w: %w", inbox.ErrSwallowed, r.failed)
 	}
@@ -201,6 +238,10 @@ func (b *batch) Park(ctx context.Context, i int, p inbox.Parked) error {
 		err = fmt.Errorf("the run of entry %d has not been finished", b.run.entry)
 	}
 	if err == nil {
+		err = b.reclaim(ctx)
+	}
+	if err == nil {
+		b.bare = false // The parked row has to outlive a run that fails.
 		ctx, cancel := b.store.bound(ctx, 0)
 		defer cancel()
 		err = park(ctx, b.s.own, b.store.d, p)
@@ -248,6 +289,12 @@ func (b *batch) commit(ctx context.Context) error {
 	if err == nil && b.run != nil {
 		err = fmt.Errorf("the run of entry %d has not been finished", b.run.entry)
 	}
+	if err == nil && b.undone {
+		return nil
+	}
+	if err == nil && b.limited {
+		err = b.s.exec(ctx, pgsql.LimitLockWaits(pgsql.CommitLockTimeout))
+	}
 	if err == nil {
 		err = b.settle(ctx)
 	}
@@ -284,7 +331,7 @@ func (b *batch) settle(ctx context.Context) error {
 			if err := b.store.keepHorizon(ctx, q, &c, b.replaced[c.entry]); err != nil {
 				return err
 			}
-			if b.ignoreParked {
+			if b.options.IgnoreParked {
 				parked = append(parked, c)
 			}
 			if r := b.results[c.entry]; r != nil {

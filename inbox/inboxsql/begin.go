@@ -65,15 +65,23 @@ func (s *Store) begin(ctx context.Context, cs []claim, o inbox.BeginOptions, dea
 	}
 	session.before = o.BeforeStatement
 	b := newBatch(s, session, cs, o)
-	o.LockTimeout = max(time.Until(deadline), time.Millisecond)
-	if err = s.d.open(ctx, session, o); err == nil {
-		err = b.claimAll(ctx, deadline)
-	}
-	if err != nil {
+	b.bare = s.isSingle(cs)
+	session.unguarded = b.bare
+	if err := b.open(ctx, deadline); err != nil {
 		b.abort(ctx)
 		return nil, err
 	}
 	return b, nil
+}
+
+// open begins the transaction and claims the keys.
+func (b *batch) open(ctx context.Context, deadline time.Time) error {
+	o := b.options
+	o.LockTimeout = max(time.Until(deadline), time.Millisecond)
+	if err := b.store.d.open(ctx, b.s, o); err != nil {
+		return err
+	}
+	return b.claimAll(ctx, deadline)
 }
 
 // awaitWriter waits until no other batch of this store is open, where the
@@ -125,7 +133,10 @@ func (b *batch) claimAll(ctx context.Context, deadline time.Time) error {
 			return err
 		}
 	}
-	if err := b.lookAtHorizons(ctx, b.ignoreHorizon); err != nil {
+	if ok, err := b.checkSingle(ctx, deadline); ok || err != nil {
+		return err
+	}
+	if err := b.lookAtHorizons(ctx, b.options.IgnoreHorizon); err != nil {
 		return err
 	}
 	return b.look(ctx, deadline)

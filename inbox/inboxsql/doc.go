@@ -25,9 +25,9 @@
 //     refused with ErrRefused, and the run has failed, even if the handler ignores
 //     the error. (The usual "defer tx.Rollback()" is harmless only in a handler
 //     that returns an error: take it out.) Should such a statement get through by
-//     a way that the store does not know, a deferred foreign key that points
-//     nowhere makes the database refuse the COMMIT, and Finish or Commit say
-//     inbox.ErrRefused.
+//     a way that the store does not know, Finish or Commit return
+//     inbox.ErrTxEnded. In a batch, and on SQLite, a guard row with a deferred
+//     foreign key also makes the database refuse that COMMIT.
 //   - Savepoints are the handler's to use.
 //   - A statement that failed fails the run, even if the handler ignores the
 //     error (inbox.ErrSwallowed, with the statement), unless the handler rolled
@@ -57,7 +57,7 @@
 //
 // # PostgreSQL
 //
-// The guard is a deferred constraint, so a handler must not execute
+// The guard is a deferred constraint, so a handler in a batch must not execute
 // "set constraints all immediate"; naming the constraints works. Behind a pooler
 // in transaction mode, configure pgx as it needs to be there
 // (default_query_exec_mode=exec or simple_protocol).

@@ -5,6 +5,8 @@ import (
 	"database/sql/driver"
 	"errors"
 	"fmt"
+
+	"github.com/ackafter/ackafter/inbox/internal/pgsql"
 )
 
 // link is a connection of a session's inner database: the driver's connection
@@ -40,12 +42,29 @@ func (l *link) do(ctx context.Context, query string, call func(ctx context.Conte
 	}
 	err := ctx.Err() // Some drivers call an ended context a bad connection.
 	if err == nil {
+		err = l.prelude(ctx, query)
+	}
+	if err == nil {
 		joined, done := l.join(ctx)
 		if err = call(joined, done); err != nil {
 			done()
 		}
 	}
 	return l.note(ctx, query, err)
+}
+
+// prelude sends what has to precede a query.
+func (l *link) prelude(ctx context.Context, query string) error {
+	if l.run == nil {
+		if text := l.s.settings.useSession(); text != "" {
+			return l.s.execHeld(ctx, text)
+		}
+	} else if l.run.unsaved && pgsql.NeedsSavepoint(query) {
+		err := l.s.execHeld(ctx, "savepoint "+savepoint)
+		l.run.unsaved = err != nil
+		return err
+	}
+	return nil
 }
 
 // ask asks whoever wants to be asked before a handler's statement.

@@ -23,8 +23,8 @@ func (b *batch) look(ctx context.Context, deadline time.Time) error {
 	var cs []claim
 	for _, c := range b.claims {
 		e := b.entries[c.entry]
-		ordered := b.order.Keep && c.Lane != "" && e.Claimed()
-		if ordered || !b.ignoreParked && (e.Claimed() || e.Outcome == inbox.Conflict) {
+		ordered := b.options.Order.Keep && c.Lane != "" && e.Claimed()
+		if ordered || !b.options.IgnoreParked && (e.Claimed() || e.Outcome == inbox.Conflict) {
 			cs = append(cs, c)
 		}
 	}
@@ -34,7 +34,7 @@ func (b *batch) look(ctx context.Context, deadline time.Time) error {
 		}
 		return b.giveUp(ctx, giveUp)
 	}
-	states, err := d.parked(ctx, q, cs, own, b.order)
+	states, err := d.parked(ctx, q, cs, own, b.options.Order)
 	if err != nil {
 		return err
 	}
@@ -69,7 +69,7 @@ func (b *batch) look(ctx context.Context, deadline time.Time) error {
 func (b *batch) attach(ctx context.Context, cs []claim, states []parkedState, deadline time.Time) (map[int64]inbox.ParkedState, error) {
 	var ids []int64
 	for i, p := range states {
-		if p.id != 0 && p.id != cs[i].Parked.ID && !b.ignoreParked {
+		if p.id != 0 && p.id != cs[i].Parked.ID && !b.options.IgnoreParked {
 			ids = append(ids, p.id)
 		}
 	}
@@ -143,8 +143,8 @@ func (b *batch) holdBack(cs []claim, states []parkedState, held []int) {
 			continue // It has its place.
 		}
 		l := lane{c.Consumer, c.Lane}
-		e.Full = b.order.MaxWaiting > 0 && p.waiting+ahead[l] >= b.order.MaxWaiting ||
-			b.order.MaxWaitingBytes > 0 && p.bytes >= b.order.MaxWaitingBytes
+		e.Full = b.options.Order.MaxWaiting > 0 && p.waiting+ahead[l] >= b.options.Order.MaxWaiting ||
+			b.options.Order.MaxWaitingBytes > 0 && p.bytes >= b.options.Order.MaxWaitingBytes
 		if !e.Full {
 			ahead[l]++
 		}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/internal/column"
+	"github.com/ackafter/ackafter/inbox/internal/pgsql"
 )
 
 // postgres is the dialect of PostgreSQL. Statements that work on many claims get
@@ -21,6 +22,8 @@ type postgres struct {
 	schema string // Config.Schema
 	prefix string // of tables, with its dot
 	level  string // of isolation; empty is the database's default
+	words  *strings.Replacer
+	single *pgsql.Single
 }
 
 var postgresLevels = map[sql.IsolationLevel]string{
@@ -55,8 +58,10 @@ const (
 		clock_timestamp() - (v->>5)::bigint * interval '1 microsecond' as at from json_array_elements($1::text::json) as v)`
 )
 
-func (d postgres) sql(query string) string {
-	return strings.NewReplacer("@", d.prefix, "{now}", "clock_timestamp()", "{at}", "statement_timestamp()", "{rows}", postgresRows,
+func newPostgres(schema, level string) postgres {
+	d := postgres{schema: schema, prefix: schemaPrefix(schema), level: level}
+	d.single = new(pgsql.NewSingle(d.prefix))
+	d.words = strings.NewReplacer("@", d.prefix, "{now}", "clock_timestamp()", "{at}", "statement_timestamp()", "{rows}", postgresRows,
 		"{same i}", fmt.Sprintf(postgresSame, "i"), "{same p}", fmt.Sprintf(postgresSame, "p"),
 		"{none}", "''::bytea", "{loose p}", "(p.lane = '')", "{laned p}", "(p.lane = '') is false", "{find}", "strpos",
 		"{ids}", "(select v::text::bigint from json_array_elements($1::text::json) as v)",
@@ -68,8 +73,11 @@ func (d postgres) sql(query string) string {
 		"{skip locked i}", " for update of i skip locked", "{dawn}", "'-infinity'::timestamptz", "{false}", "false",
 		"{pairs}", "(select v->>0, v->>1 from json_array_elements($1::text::json) as v)", "{greatest}", "greatest", "{token}", "(extract(epoch from clock_timestamp()) * 1000000)::bigint",
 		"{keys}", "(select v->>0, v->>1, v->>2 from json_array_elements($1::text::json) as v)", "{left i}", d.until("i.lease_until"),
-		"{rereads}", postgresRereads, "{replays}", postgresReplays, "{for share i}", " for key share of i skip locked").Replace(query)
+		"{rereads}", postgresRereads, "{replays}", postgresReplays, "{for share i}", " for key share of i skip locked")
+	return d
 }
+
+func (d postgres) sql(query string) string { return d.words.Replace(query) }
 
 func (postgres) returned(columns string) string { return columns }
 
@@ -93,7 +101,7 @@ func (postgres) purging(ctx context.Context, q querier) error {
 		set_config('enable_mergejoin', 'off', true), set_config('enable_bitmapscan', 'off', true), set_config('enable_sort', 'off', true),
 		set_config('jit', 'off', true)`)
 	if err == nil {
-		_, err = q.ExecContext(ctx, postgresDurable)
+		_, err = q.ExecContext(ctx, "select "+pgsql.Durable)
 	}
 	return err
 }
@@ -118,29 +126,22 @@ func (d postgres) open(ctx context.Context, s *session, o inbox.BeginOptions) er
 	if d.level != "" {
 		b.WriteString(" isolation level " + d.level)
 	}
-	b.WriteString(`;
-		select set_config('ackafter.lock_timeout', current_setting('lock_timeout'), true),
-			set_config('ackafter.statement_timeout', current_setting('statement_timeout'), true);` + postgresDurable + bounds(o.LockTimeout))
+	b.WriteString("; select " + pgsql.SaveSession + ";" + bounds(o.LockTimeout))
 	if o.IdleTimeout > 0 {
 		fmt.Fprintf(&b, "set local idle_in_transaction_session_timeout = %d;", max(o.IdleTimeout.Milliseconds(), 1))
 	}
-	b.WriteString(d.sql("insert into @inbox_guard (id) values (txid_current())"))
+	if !s.unguarded {
+		b.WriteString(d.sql("insert into @inbox_guard (id) values (txid_current())"))
+	}
 	s.open = true // It may fail half-way.
 	return d.explain(ctx, nil, s.exec(ctx, b.String()))
 }
 
-// postgresDurable overrules synchronous_commit = off: an acked message must not be
-// lost with the server's last moments. All other values wait for the disk at least.
-// (The name is in two pieces so that what watches the wire for a COMMIT does not
-// find one here.)
-const postgresDurable = `select set_config('synchronous_comm' || 'it', 'on', true) where current_setting('synchronous_comm' || 'it') = 'off';
-`
-
-// postgresPatient lets no limit of the session's end COMMIT's wait for a standby: it
-// would claim success all the same. That it waits at all, even when all messages were
-// handled before, is because of the guard row: the transaction has written something.
-const postgresPatient = `select set_config('statement_timeout', '0', true) where current_setting('synchronous_standby_names') <> '';
-`
+// postgresDurable makes COMMIT wait for the disk, and for a synchronous standby even if the
+// transaction has only read: a row that it found may not have reached the standby yet. No
+// timeout may end that wait, or COMMIT would report success all the same.
+const postgresDurable = `select ` + pgsql.Durable + `, case when current_setting('synchronous_standby_names') <> ''
+	then num_nulls(pg_logical_emit_message(true, 'ackafter', ''), set_config('statement_timeout', '0', true)) end;`
 
 // bounds limits the wait for locks. Zero would be no limit.
 func bounds(d time.Duration) string {
@@ -148,11 +149,8 @@ func bounds(d time.Duration) string {
 	return fmt.Sprintf("set local lock_timeout = %d; set local statement_timeout = %d;", ms, ms)
 }
 
-const postgresUnbound = `set_config('lock_timeout', current_setting('ackafter.lock_timeout'), true),
-	set_config('statement_timeout', current_setting('ackafter.statement_timeout'), true)`
-
 func (postgres) opened(ctx context.Context, q querier) error {
-	_, err := q.ExecContext(ctx, "select "+postgresUnbound)
+	_, err := q.ExecContext(ctx, "select "+pgsql.RestoreTimeouts)
 	return err
 }
 
@@ -168,15 +166,20 @@ func (d postgres) commit(ctx context.Context, s *session) error {
 	if err := ctx.Err(); err != nil {
 		return fmt.Errorf("%w: %w", inbox.ErrNotCommitted, err)
 	}
-	err := s.exec(ctx, d.sql(postgresDurable+postgresPatient+`with g as (delete from @inbox_guard where id = txid_current() returning 1) select 1 / count(*) from g;
-		commit`))
-	const divisionByZero = "22012"
+	var before string
+	if !s.unguarded || s.sealed {
+		before = s.settings.useSession()
+	}
+	if !s.unguarded {
+		before += d.sql(`with g as (delete from @inbox_guard where id = txid_current() returning 1) select 1 / count(*) from g;`)
+	}
+	err := s.exec(ctx, before+s.settings.useHandler()+postgresDurable+"commit")
 	switch state := sqlState(err); {
 	case err == nil:
 		s.open = false
 		return nil
-	case state == divisionByZero:
-		return fmt.Errorf("%w: the guard row is gone: %w: %w", inbox.ErrNotCommitted, inbox.ErrTxEnded, err)
+	case state == pgsql.StateReplaced && before != "":
+		return fmt.Errorf("%w: %w: %w", inbox.ErrNotCommitted, inbox.ErrTxEnded, err)
 	case state == "" || leavesUnknown(state):
 		return fmt.Errorf("%w: %w", inbox.ErrCommitUnknown, err)
 	}
@@ -291,6 +294,9 @@ const postgresTime = `timestamptz 'epoch' + %s * interval '1 microsecond'`
 var postgresEventTime = fmt.Sprintf(postgresTime, "c.e")
 
 func (d postgres) take(ctx context.Context, q querier, cs []claim) ([]bool, error) {
+	if len(cs) == 1 {
+		return d.takeSingle(ctx, q, &cs[0])
+	}
 	return d.which(ctx, q, `
 		insert into @inbox (tenant, consumer, message_key, fingerprint, message_id, source, position,
 			event_time, worker, trace_id, attempts, expires_at)

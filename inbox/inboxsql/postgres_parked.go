@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/internal/pgsql"
 )
 
 func (d postgres) leased(ctx context.Context, q querier, cs []claim) ([]bool, error) {
@@ -31,7 +32,6 @@ func (d postgres) leased(ctx context.Context, q querier, cs []claim) ([]bool, er
 func (d postgres) parked(ctx context.Context, q querier, cs []claim, own []int64, o inbox.Order) ([]parkedState, error) {
 	states := make([]parkedState, len(cs))
 	var level string
-	var unbound [2]string
 	query, more := lookForParked, []any(nil)
 	if o.Keep {
 		query, more = lookForLanes(o), append(more, idArray(own))
@@ -39,7 +39,7 @@ func (d postgres) parked(ctx context.Context, q querier, cs []claim, own []int64
 	err := d.query(ctx, q, query, cs, func(rows *sql.Rows) error {
 		var i int
 		var p parkedState
-		if err := rows.Scan(&level, &unbound[0], &unbound[1], &i, &p.id, &p.state, &p.held, &p.waiting, &p.bytes); err != nil {
+		if err := rows.Scan(&level, new(bool), &i, &p.id, &p.state, &p.held, &p.waiting, &p.bytes); err != nil {
 			return err
 		}
 		states[i] = p
@@ -52,7 +52,7 @@ func (d postgres) parked(ctx context.Context, q querier, cs []claim, own []int64
 }
 
 const (
-	parkedAnswer   = `select current_setting('transaction_isolation'), ` + postgresUnbound + `, c.i, coalesce(p.id, 0), coalesce(p.state, ''), `
+	parkedAnswer   = `select current_setting('transaction_isolation'), ` + pgsql.RestoreTimeouts + `, c.i, coalesce(p.id, 0), coalesce(p.state, ''), `
 	withParked     = ` left join @inbox_parked as p on {same p} and p.fingerprint = coalesce(decode(c.f, 'hex'), '')`
 	lookForParked  = parkedAnswer + `false, 0, 0 from {rows}` + withParked
 	sameLane       = `h.consumer = c.c and h.lane = decode(c.l, 'hex') and h.lane <> '' and (c.q is null or h.id < c.q and h.id <> all($2::text::bigint[]))`

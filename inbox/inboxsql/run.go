@@ -15,10 +15,12 @@ type run struct {
 	cancel context.CancelFunc // ends tx
 	closed chan struct{}      // closed when database/sql is done with it
 
-	over   bool                  // nothing is accepted any more
-	failed *inbox.StatementError // the first statement that failed
-	open   map[child]struct{}    // rows and statements
-	resets bool                  // it changed settings of the transaction
+	over         bool                  // nothing is accepted any more
+	failed       *inbox.StatementError // the first statement that failed
+	open         map[child]struct{}    // rows and statements
+	resets       bool                  // it changed settings of the transaction
+	unsaved      bool                  // its savepoint is not set yet, see single.go
+	lockTimedOut bool
 }
 
 // child is something that a run left open.
@@ -29,6 +31,7 @@ type child interface {
 
 // fail remembers the first statement that failed.
 func (r *run) fail(query string, err error) {
+	r.lockTimedOut = r.lockTimedOut || err != nil && sqlState(err) == lockNotAvailable
 	if err != nil && r.failed == nil {
 		r.failed = &inbox.StatementError{SQL: query, Err: err}
 	}

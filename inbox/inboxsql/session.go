@@ -33,6 +33,10 @@ type session struct {
 	runs    []*run
 	before  func(sql string) error // see inbox.BeginOptions; may be nil
 
+	unguarded bool // the transaction has no guard row, see single.go
+	sealed    bool // a handler has sent SET, set_config, or text that may hide them
+	settings  inForce
+
 	// autoRollback says that the database may end the transaction by itself when
 	// a statement fails, and go on without one (SQLite).
 	autoRollback bool

@@ -15,6 +15,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/internal/column"
 	"github.com/ackafter/ackafter/inbox/internal/partitions"
+	"github.com/ackafter/ackafter/inbox/internal/pgsql"
 	"github.com/ackafter/ackafter/inbox/internal/turns"
 	"github.com/ackafter/ackafter/internal/tableversion"
 	"github.com/ackafter/ackafter/migrations"
@@ -27,6 +28,7 @@ import (
 type Store struct {
 	db        *sql.DB
 	d         dialect
+	single    *pgsql.Single // nil for SQLite
 	isolation sql.IsolationLevel
 	timeout   time.Duration
 	// writer holds a token while no batch of this store is open, for databases
@@ -121,7 +123,8 @@ func NewWithConfig(db *sql.DB, cfg *Config) (*Store, error) {
 			return nil, configError("Isolation", c.Isolation,
 				"must be the default, Read Committed, Repeatable Read, Snapshot or Serializable")
 		}
-		s.d = postgres{schema: c.Schema, prefix: schemaPrefix(c.Schema), level: level}
+		d := newPostgres(c.Schema, level)
+		s.d, s.single = d, d.single
 	default:
 		return nil, configError("Dialect", fmt.Sprintf("%q", c.Dialect), "must be SQLite or PostgreSQL")
 	}
@@ -145,6 +148,9 @@ func (s *Store) PoolSize() int {
 	}
 	return n
 }
+
+// SingleWriter implements inbox.SingleWriter: it is true for SQLite.
+func (s *Store) SingleWriter() bool { return s.writer != nil }
 
 // Check tells whether the store can be used: the tables are there
 // (inbox.ErrNoSchema) and of a supported version (inbox.ErrSchemaVersion), and

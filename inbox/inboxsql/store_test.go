@@ -65,6 +65,7 @@ func TestPostgreSQL(t *testing.T) {
 		},
 		Isolations:     isolations,
 		AbortsOnError:  true,
+		PostgreSQL:     true,
 		NamesStatement: true,
 		DeadTx:         true,
 		Parking:        true,
@@ -90,6 +91,7 @@ func TestPostgreSQLWithoutPreparedStatements(t *testing.T) {
 					return openPostgres(tb, url, isolation, mode).StoreFixture
 				},
 				AbortsOnError:  true,
+				PostgreSQL:     true,
 				NamesStatement: true,
 				DeadTx:         true,
 				Parking:        true,

@@ -1,0 +1,30 @@
+package inboxsql
+
+import "github.com/ackafter/ackafter/inbox/internal/pgsql"
+
+// inForce says whose role and search_path a PostgreSQL transaction has at the moment.
+type inForce int
+
+const (
+	untouched inForce = iota // no handler has run; always so on SQLite
+	handlers
+	sessions // the handler's are saved
+)
+
+// useSession returns the SQL, if any, that has to precede a statement of the store.
+func (f *inForce) useSession() string {
+	if *f != handlers {
+		return ""
+	}
+	*f = sessions
+	return pgsql.UseSession + ";"
+}
+
+// useHandler returns the SQL, if any, that has to precede a handler or COMMIT.
+func (f *inForce) useHandler() string {
+	was := *f
+	if *f = handlers; was != sessions {
+		return ""
+	}
+	return pgsql.UseHandler + ";"
+}

@@ -1,0 +1,79 @@
+package inboxsql
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/internal/pgsql"
+)
+
+// On PostgreSQL a transaction with one message needs no guard row and no savepoint: there
+// is no other work to protect. If the handler fails, everything is rolled back, and Park
+// claims the key again.
+
+// isSingle reports whether claims get such a transaction. A parked message does not: its
+// row has to stay locked when the handler fails.
+func (s *Store) isSingle(cs []claim) bool {
+	return s.single != nil && len(cs) == 1 && cs[0].Parked.ID == 0 && !cs[0].forLease
+}
+
+// takeSingle is take for one claim.
+func (d postgres) takeSingle(ctx context.Context, q querier, c *claim) ([]bool, error) {
+	var eventTime *time.Time
+	if microsOrNull(c.EventTime) != nil {
+		eventTime = &c.EventTime
+	}
+	n, err := affected(q.ExecContext(ctx, d.single.Claim, c.Tenant, c.Consumer, c.key, bytesOrNull(c.Fingerprint), c.MessageID, c.Source,
+		positionOrNull(c.Position), eventTime, c.Worker, c.TraceID, c.Attempt, retention(c.Retention)))
+	return []bool{n == 1}, d.explain(ctx, q, err)
+}
+
+// checkSingle completes the entry of a new key with one query, and reports whether that
+// was enough.
+func (b *batch) checkSingle(ctx context.Context, deadline time.Time) (ok bool, err error) {
+	if !b.bare || !b.entries[0].Claimed() || len(b.replaced) > 0 {
+		return false, nil
+	}
+	c := &b.claims[0].Claim
+	query, args := b.store.single.Check(c, b.options.Order)
+	var checked pgsql.Checked
+	if err := b.s.own.QueryRowContext(ctx, query, args...).Scan(checked.Dest()...); err != nil {
+		return false, err
+	}
+	if b.entries[0].Behind, ok = checked.Behind(c, b.options.IgnoreHorizon); ok {
+		return true, nil
+	}
+	return false, b.store.d.patience(ctx, b.s, time.Until(deadline))
+}
+
+// undoSingle rolls back a run together with its claim.
+func (b *batch) undoSingle(ctx context.Context) error {
+	if err := b.s.exec(ctx, "rollback"); err != nil {
+		return err
+	}
+	b.undone, b.s.open, b.s.settings = true, false, untouched
+	return nil
+}
+
+// reclaim begins again after undoSingle. If another transaction has handled the key
+// meanwhile, the error wraps inbox.ErrInFlight.
+func (b *batch) reclaim(ctx context.Context) error {
+	if !b.undone {
+		return nil
+	}
+	ctx, cancel := b.store.bound(ctx, b.options.LockTimeout)
+	defer cancel()
+	b.undone, b.replaced = false, nil
+	err := b.open(ctx, time.Now().Add(b.options.LockTimeout))
+	switch {
+	case b.store.d.lockTimedOut(err):
+		return b.fail(fmt.Errorf("claim again: %w: %w", inbox.ErrInFlight, err))
+	case err != nil:
+		return b.fail(fmt.Errorf("claim again: %w", b.store.timedOut(ctx, err)))
+	case !b.entries[0].Claimed():
+		return b.fail(fmt.Errorf("claim again: %w: the outcome is now %q", inbox.ErrInFlight, b.entries[0].Outcome))
+	}
+	return nil
+}
