@@ -140,8 +140,8 @@ func newChaos(t *testing.T, seed uint64) *chaos {
 	}
 	c.parties = []*chaosParty{
 		{name: "kafka", broker: newChaosKafka(t, "chaos-kafka"), rate: 50, stream: newChaosStream(seed, 11, "chaos-kafka", 50)},
-		// Without lanes many accounts keep handlers from each other's deadlocks, mostly.
-		{name: "rabbitmq", broker: newChaosRabbit(t), rate: 50, stream: newChaosStream(seed, 12, "chaos-rabbitmq", 2000)},
+		// Without lanes, handlers compete for the rows of accounts.
+		{name: "rabbitmq", broker: newChaosRabbit(t), rate: 50, stream: newChaosStream(seed, 12, "chaos-rabbitmq", 20)},
 		{name: "sqs", broker: newChaosSQS(t), rate: 30, stream: newChaosStream(seed, 13, "chaos-sqs", sqsGroups)},
 	}
 	self, err := os.Executable()
@@ -155,7 +155,7 @@ func newChaos(t *testing.T, seed uint64) *chaos {
 			k := &chaosConsumer{name: fmt.Sprintf("%s-%d", p.name, i)}
 			s := chaosSetup{
 				Consumer: p.stream.consumer, Worker: k.name, Database: c.own.Address, Routes: p.network.routes,
-				Events: filepath.Join(t.TempDir(), k.name+".events"), Workers: 2 + r.IntN(3), BatchSize: []int{1, 10, 50}[r.IntN(3)],
+				Events: filepath.Join(t.TempDir(), k.name+".events"), Workers: 2 + r.IntN(3), BatchSize: i * []int{10, 50}[r.IntN(2)], // Each broker has both modes.
 				Sabotage: os.Getenv("ACKAFTER_TEST_CHAOS_SABOTAGE"),
 			}
 			p.broker.describe(&s)
