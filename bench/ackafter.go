@@ -10,6 +10,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/integration_test/orders"
@@ -24,13 +25,20 @@ const (
 select * from unnest($1::text[], $2::text[], $3::bigint[], $4::bigint[])`
 )
 
-// book is a handler as users write it.
-func book(ctx context.Context, tx pgx.Tx, _ *inbox.Message, e orders.Event) error {
-	_, err := tx.Exec(ctx, insertBooking, e.OrderID, e.EventType, e.Amount, e.Customer)
-	return err
+// bookQueued is a bulk handler that queues each message's statement in one pgx.Batch.
+func bookQueued(ctx context.Context, tx pgx.Tx, ms []*inbox.Message) error {
+	batch := &pgx.Batch{}
+	for _, m := range ms {
+		var e orders.Event
+		if err := json.Unmarshal(m.Body, &e); err != nil {
+			return inbox.Permanent(err)
+		}
+		batch.Queue(insertBooking, e.OrderID, e.EventType, e.Amount, e.Customer)
+	}
+	return tx.SendBatch(ctx, batch).Close()
 }
 
-// bookAll is the set-based one.
+// bookAll is a bulk handler with one set-based statement.
 func bookAll(ctx context.Context, tx pgx.Tx, ms []*inbox.Message) error {
 	ids, types := make([]string, len(ms)), make([]string, len(ms))
 	amounts, customers := make([]int64, len(ms)), make([]int64, len(ms))
@@ -45,11 +53,10 @@ func bookAll(ctx context.Context, tx pgx.Tx, ms []*inbox.Message) error {
 	return err
 }
 
-// The defaults of inbox.Config.
-const (
-	defaultMaxInFlight = 1000
-	defaultBatchSize   = 50
-)
+// defaultBatchSize is that of inbox.NewBulk.
+const defaultBatchSize = 50
+
+var silent = slog.New(slog.DiscardHandler)
 
 var byOrder = keyfunc.JSON("orderId", "eventType")
 
@@ -57,37 +64,46 @@ var byOrder = keyfunc.JSON("orderId", "eventType")
 // messages; 0 is the default.
 func consumeSingly(batchSize int) func(context.Context, *job) error {
 	return func(ctx context.Context, j *job) error {
-		return consume(ctx, j, batchSize, func(s *inboxpgx.Store, c *inbox.Config) (*inbox.Consumer[pgx.Tx], error) {
-			return inbox.New(s, consumerName, byOrder, inbox.JSON(book), c)
+		s, err := inboxpgx.New(j.pool)
+		if err != nil {
+			return err
+		}
+		return consume(ctx, j, batchSize, func(c *inbox.Config) (*inbox.Consumer[pgx.Tx], error) {
+			return inbox.New(s, consumerName, byOrder, inbox.JSON(func(ctx context.Context, tx pgx.Tx, _ *inbox.Message, e orders.Event) error {
+				return j.handle(ctx, tx, e)
+			}), c)
 		})
 	}
 }
 
-// consumeInBulk runs the set-based handler.
-func consumeInBulk(batchSize int) func(context.Context, *job) error {
+// consumeInBulk runs a bulk handler.
+func consumeInBulk(batchSize int, handler inbox.BulkHandler[pgx.Tx]) func(context.Context, *job) error {
 	return func(ctx context.Context, j *job) error {
-		return consume(ctx, j, batchSize, func(s *inboxpgx.Store, c *inbox.Config) (*inbox.Consumer[pgx.Tx], error) {
-			return inbox.NewBulk(s, consumerName, byOrder, bookAll, c)
+		s, err := inboxpgx.New(j.pool)
+		if err != nil {
+			return err
+		}
+		return consume(ctx, j, batchSize, func(c *inbox.Config) (*inbox.Consumer[pgx.Tx], error) {
+			return inbox.NewBulk(s, consumerName, byOrder, handler, c)
 		})
 	}
 }
 
-func consume(ctx context.Context, j *job, batchSize int, open func(*inboxpgx.Store, *inbox.Config) (*inbox.Consumer[pgx.Tx], error)) error {
-	silent := slog.New(slog.DiscardHandler)
-	store, err := inboxpgx.New(j.pool)
-	if err != nil {
-		return err
+func (j *job) source(ctx context.Context) (broker.Source, error) {
+	if j.queue != nil {
+		return j.queue.source(ctx)
 	}
+	return kafka.Open(ctx, j.topic.brokers, j.group, []string{j.topic.name}, &kafka.Config{Logger: silent, SessionTimeout: j.sessionTimeout})
+}
+
+func consume[Tx any](ctx context.Context, j *job, batchSize int, open func(*inbox.Config) (*inbox.Consumer[Tx], error)) error {
 	watch := &watch{meter: j.meter}
 	config := &inbox.Config{Workers: workers, BatchSize: batchSize, Logger: silent, Hooks: []inbox.Hook{watch}}
-	if n := 2 * workers * batchSize; n > defaultMaxInFlight {
-		config.MaxInFlight = n // Else batches would not fill: one for each worker, and the next.
-	}
-	consumer, err := open(store, config)
+	consumer, err := open(config)
 	if err != nil {
 		return err
 	}
-	source, err := kafka.Open(ctx, j.topic.brokers, j.group, []string{j.topic.name}, &kafka.Config{Logger: silent})
+	source, err := j.source(ctx)
 	if err != nil {
 		return err
 	}
@@ -125,9 +141,13 @@ func (w *watch) OnBatch(_ context.Context, e inbox.BatchEvent) {
 	if errors.Is(e.Err, inbox.ErrInFlight) {
 		return // A stall of the machine timed the claim out. The rate shows its cost.
 	}
-	if e.Err != nil {
+	if isDeadlock(e.Err) {
+		w.meter.deadlocks.Add(1)
+		return
+	}
+	if err := e.Err; err != nil {
 		w.failed.Add(1)
-		w.first.CompareAndSwap(nil, &e.Err)
+		w.first.CompareAndSwap(nil, new(err))
 		return
 	}
 	w.meter.commit(e.Size)

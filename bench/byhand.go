@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 
-	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/segmentio/kafka-go"
 
 	"github.com/ackafter/ackafter/integration_test/orders"
@@ -13,14 +12,16 @@ import (
 
 // consumeByHand is the loop that people write: a reader and a goroutine for
 // each worker, and for each message BEGIN, the key, the work, COMMIT.
-func consumeByHand(ctx context.Context, j *job) error {
+func consumeByHand(ctx context.Context, j *job) error { return readByHand(ctx, j, j.bookByHand) }
+
+func readByHand(ctx context.Context, j *job, book func(context.Context, []byte) error) error {
 	return eachReader(ctx, j, func(ctx context.Context, r *kafka.Reader) error {
 		for {
 			m, err := r.FetchMessage(ctx)
 			if err != nil {
 				return fmt.Errorf("fetch: %w", err)
 			}
-			if err := bookByHand(ctx, j.pool, m.Value); err != nil {
+			if err := book(ctx, m.Value); err != nil {
 				return err
 			}
 			j.meter.commit(1)
@@ -32,24 +33,25 @@ func consumeByHand(ctx context.Context, j *job) error {
 	})
 }
 
-func bookByHand(ctx context.Context, pool *pgxpool.Pool, body []byte) error {
+const insertKey = `insert into processed_messages (consumer, message_key) values ($1, $2) on conflict do nothing`
+
+func (j *job) bookByHand(ctx context.Context, body []byte) error {
 	var e orders.Event
 	if err := json.Unmarshal(body, &e); err != nil {
 		return fmt.Errorf("decode: %w", err)
 	}
-	tx, err := pool.Begin(ctx)
+	tx, err := j.pool.Begin(ctx)
 	if err != nil {
 		return fmt.Errorf("begin: %w", err)
 	}
 	defer func() { _ = tx.Rollback(ctx) }() // After a commit it does nothing.
-	tag, err := tx.Exec(ctx, `insert into processed_messages (consumer, message_key) values ($1, $2) on conflict do nothing`,
-		consumerName, e.OrderID+"/"+e.EventType)
+	tag, err := tx.Exec(ctx, insertKey, consumerName, e.OrderID+"/"+e.EventType)
 	if err != nil {
 		return fmt.Errorf("insert the key: %w", err)
 	}
 	if tag.RowsAffected() == 1 {
-		if _, err := tx.Exec(ctx, insertBooking, e.OrderID, e.EventType, e.Amount, e.Customer); err != nil {
-			return fmt.Errorf("insert the booking: %w", err)
+		if err := j.handle(ctx, tx, e); err != nil {
+			return fmt.Errorf("handler: %w", err)
 		}
 	}
 	if err := tx.Commit(ctx); err != nil {

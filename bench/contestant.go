@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"slices"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 )
@@ -23,6 +24,9 @@ type chain struct {
 	// that are not ours bring messages twice when their group is rebalanced, which
 	// a busy machine is enough for; ours have no second try.
 	again int
+
+	handler handler
+	server  string // the script of a broker other than Kafka
 }
 
 // pass reads the topic once, as a new consumer group.
@@ -40,6 +44,12 @@ type job struct {
 	group string
 	pool  *pgxpool.Pool
 	meter *meter
+
+	handler        handler
+	servers        addresses
+	queue          queue         // nil: the topic is consumed
+	sessionTimeout time.Duration // of the Kafka adapter; 0: its default
+
 	// begin is called once by whoever consumes when messages may come; nil:
 	// nobody waits for that.
 	begin func()
@@ -54,7 +64,7 @@ func (j *job) start() {
 
 // chains are all contestants, in the order of the table.
 func chains() []chain {
-	return []chain{
+	all := []chain{
 		{keys: "processed_messages", again: 2, passes: []pass{
 			{name: "loop", title: "hand-written loop, 8 readers", baseline: "loop", consume: consumeByHand},
 			{name: "loop-replay", title: "replay: hand-written loop", baseline: "loop-replay", consume: consumeByHand},
@@ -66,29 +76,62 @@ func chains() []chain {
 			{name: "raw-single", title: "raw SQL, single", baseline: "loop", consume: consumeRaw(1, bookEachRaw)},
 		}},
 		{keys: "inbox", passes: []pass{
-			{name: "single", title: "ackafter single, 8 workers", baseline: "loop", raw: "raw-single", consume: consumeSingly(1)},
+			{name: "single", title: "ackafter, default", baseline: "loop", raw: "raw-single", consume: consumeSingly(0)},
+			{name: "single-replay", title: "replay: ackafter, default", baseline: "loop-replay", consume: consumeSingly(0)},
 		}},
 		{keys: "inbox", again: 2, passes: []pass{
 			{name: "raw-batch", title: "raw SQL, batches of 50", baseline: "loop", consume: consumeRaw(defaultBatchSize, bookSavedRaw)},
 			{name: "raw-replay", title: "replay: raw SQL, batches of 50", baseline: "loop-replay", consume: consumeRaw(defaultBatchSize, bookSavedRaw)},
 		}},
 		{keys: "inbox", passes: []pass{
-			{name: "batch", title: "ackafter batch, default size", baseline: "loop", raw: "raw-batch", consume: consumeSingly(0)},
-			{name: "batch-replay", title: "replay: ackafter batch", baseline: "loop-replay", raw: "raw-replay", consume: consumeSingly(0)},
+			{name: "batch", title: "ackafter, BatchSize 50", baseline: "loop", raw: "raw-batch", consume: consumeSingly(defaultBatchSize)},
+			{name: "batch-replay", title: "replay: ackafter, BatchSize 50", baseline: "loop-replay", raw: "raw-replay", consume: consumeSingly(defaultBatchSize)},
 		}},
 		{keys: "inbox", again: 2, passes: []pass{
 			{name: "raw-bulk", title: "raw SQL, set-based, 50", baseline: "loop", consume: consumeRaw(defaultBatchSize, bookAllRaw)},
 		}},
 		{keys: "inbox", passes: []pass{
-			{name: "bulk", title: "ackafter bulk, default size", baseline: "loop", raw: "raw-bulk", consume: consumeInBulk(0)},
+			{name: "bulk", title: "ackafter bulk, default size", baseline: "loop", raw: "raw-bulk", consume: consumeInBulk(0, bookAll)},
 		}},
 		{keys: "inbox", again: 2, passes: []pass{
 			{name: "raw-bulk500", title: "raw SQL, set-based, 500", baseline: "loop", consume: consumeRaw(500, bookAllRaw)},
 		}},
 		{keys: "inbox", passes: []pass{
-			{name: "bulk500", title: "ackafter bulk, size 500", baseline: "loop", raw: "raw-bulk500", consume: consumeInBulk(500)},
+			{name: "bulk500", title: "ackafter bulk, size 500", baseline: "loop", raw: "raw-bulk500", consume: consumeInBulk(500, bookAll)},
+		}},
+		{keys: "inbox", passes: []pass{
+			{name: "bulk-queued", title: "ackafter bulk, one pgx.Batch", baseline: "loop", consume: consumeInBulk(0, bookQueued)},
 		}},
 	}
+	for _, h := range handlers() {
+		all = append(all, versus(h.name, chain{handler: h}, consumeByHand, consumeSingly(0), consumeSingly(defaultBatchSize))...)
+	}
+	onRabbit, onSQS := chain{server: scriptRabbitMQ, handler: handler{fewer: 4}}, chain{server: scriptSQS, handler: handler{fewer: 8}}
+	return slices.Concat(all,
+		versus("sql", chain{handler: handler{fewer: 2}}, consumeSQLByHand, consumeSQL(0), consumeSQL(defaultBatchSize)),
+		versus("rabbitmq", onRabbit, onQueue(newRabbitQueue, consumeQueueByHand), onQueue(newRabbitQueue, consumeSingly(0))),
+		versus("sqs", onSQS, onQueue(newSQSQueue, consumeQueueByHand), onQueue(newSQSQueue, consumeSingly(0))))
+}
+
+// versus returns a group of contestants like c with a baseline of its own: the hand-written
+// loop, ackafter with its defaults and, if given, ackafter with batches.
+func versus(group string, c chain, consumers ...func(context.Context, *job) error) []chain {
+	kinds := []struct {
+		name, title, keys string
+		again             int
+	}{
+		{"loop", "hand-written loop", "processed_messages", 2},
+		{"single", "default", "inbox", 0},
+		{"batch", "BatchSize 50", "inbox", 0},
+	}
+	var all []chain
+	for i, consume := range consumers {
+		k := kinds[i]
+		c.keys, c.again = k.keys, k.again
+		c.passes = []pass{{name: group + "-" + k.name, title: group + ": " + k.title, baseline: group + "-loop", consume: consume}}
+		all = append(all, c)
+	}
+	return all
 }
 
 // findPass returns the pass of a name and its chain.
@@ -129,7 +172,8 @@ func choose(cs []chain, only []string) []chain {
 			}
 		}
 		if last >= 0 {
-			chosen = append(chosen, chain{keys: c.keys, again: c.again, passes: c.passes[:last+1]})
+			c.passes = c.passes[:last+1]
+			chosen = append(chosen, c)
 		}
 	}
 	return chosen

@@ -15,6 +15,7 @@ import (
 
 const (
 	databaseTimeout = time.Minute
+	stepTimeout     = 15 * time.Minute
 	// checkpointTimeout is generous: a checkpoint writes all that the other
 	// databases of the server have left.
 	checkpointTimeout = 5 * time.Minute
@@ -87,7 +88,7 @@ func (d *database) fill(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("read the migration: %w", err)
 	}
-	for _, statements := range []string{up, schema} {
+	for _, statements := range []string{up, schema, sharedTables} {
 		if _, err := d.admin.Exec(ctx, statements); err != nil {
 			return fmt.Errorf("make the tables: %w", err)
 		}
@@ -183,7 +184,7 @@ func (d *database) reset(ctx context.Context) error {
 			"' and i.message_key = b.order_id || '|' || b.event_type"
 	}
 	_, err := d.admin.Exec(ctx, inbox+`;
-truncate bookings, processed_messages, inbox_parked, inbox_consumers, inbox_horizons restart identity`)
+truncate bookings, processed_messages, inbox_parked, inbox_consumers, inbox_horizons, inbox_runs, inbox_starts restart identity`)
 	if err != nil {
 		return fmt.Errorf("empty the tables: %w", err)
 	}
@@ -196,7 +197,7 @@ truncate bookings, processed_messages, inbox_parked, inbox_consumers, inbox_hori
 func (d *database) settle(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, checkpointTimeout)
 	defer cancel()
-	for _, statement := range []string{"vacuum analyze bookings, processed_messages, inbox, inbox_parked", "checkpoint"} {
+	for _, statement := range []string{"vacuum analyze bookings, processed_messages, inbox, inbox_parked, stock, accounts, tellers, branches", "checkpoint"} {
 		if _, err := d.admin.Exec(ctx, statement); err != nil {
 			return fmt.Errorf("%s: %w", statement, err)
 		}

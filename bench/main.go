@@ -9,7 +9,7 @@ import (
 	"io"
 	"os"
 	"os/signal"
-	"strings"
+	"slices"
 	"syscall"
 	"time"
 )
@@ -57,19 +57,23 @@ func main() {
 func command(ctx context.Context, args []string, out, messages io.Writer) error {
 	if len(args) > 0 {
 		switch args[0] {
-		case "layout":
-			return commandLayout(ctx, args[1:], out, messages)
 		case "http":
-			return commandTimed(ctx, args[0], args[1:], out, messages, measureRequests)
-		case "savepoints":
-			return commandTimed(ctx, args[0], args[1:], out, messages, measureSavepoints)
+			return commandTimed(ctx, args[0], args[1:], out, messages, measureRequests, scriptPostgres)
+		case "restart":
+			return commandTimed(ctx, args[0], args[1:], out, messages, measureRestarts, scriptPostgres, scriptKafka)
 		}
 	}
 	o, err := parse(args, messages)
 	if err != nil {
 		return err
 	}
-	servers, stop, err := findServers(ctx, messages, scriptPostgres, scriptKafka)
+	scripts := []string{scriptPostgres, scriptKafka}
+	for _, c := range choose(chains(), o.only) {
+		if c.server != "" && !slices.Contains(scripts, c.server) {
+			scripts = append(scripts, c.server)
+		}
+	}
+	servers, stop, err := findServers(ctx, messages, scripts...)
 	if err != nil {
 		return err
 	}
@@ -103,45 +107,4 @@ func output(p printable, asJSON bool, file string, out io.Writer) error {
 		return p.writeJSON(out)
 	}
 	return p.writeTable(out)
-}
-
-// parse reads the flags.
-func parse(args []string, messages io.Writer) (o options, err error) {
-	var only, rows string
-	names := passNames(chains())
-	flags := flag.NewFlagSet("bench", flag.ContinueOnError)
-	flags.SetOutput(messages)
-	flags.IntVar(&o.events, "events", 40_000, "messages in the topic")
-	flags.IntVar(&o.reps, "reps", 5, "repetitions; the median counts")
-	flags.StringVar(&only, "only", "", "contestants to run, separated by commas, of: "+strings.Join(names, ", ")+"; default all")
-	flags.DurationVar(&o.latency, "latency", 10*time.Second, "how long latency is measured, each time; 0: not at all")
-	flags.DurationVar(&o.rtt, "rtt", 0, "how much longer a round trip to PostgreSQL takes, as over a network; not where memory is measured")
-	flags.BoolVar(&o.memory, "memory", true, "measure the memory of consumers in processes of their own")
-	flags.StringVar(&rows, "rows", "", "measure with so many rows in the inbox, separated by commas, beside 1e5; 1e7 takes 5 GB of disk and some minutes to fill")
-	flags.BoolVar(&o.json, "json", false, "print JSON instead of a table")
-	flags.StringVar(&o.file, "o", "", "write the JSON into this file as well")
-	flags.StringVar(&o.profile, "profile", "", "write a CPU and an allocation profile of each contestant's last repetition into this folder")
-	if err := flags.Parse(args); err != nil {
-		return options{}, err
-	}
-	if err := errors.Join(noArguments(flags), checkReps(o.reps)); err != nil {
-		return options{}, err
-	}
-	switch {
-	case o.events < minEvents || o.events > maxEvents:
-		return options{}, fmt.Errorf("-events = %d: must be from %d to %d", o.events, minEvents, maxEvents)
-	case o.rtt < 0 || o.rtt > time.Second:
-		return options{}, fmt.Errorf("-rtt = %v: must be from 0 to 1s", o.rtt)
-	case o.latency < 0 || o.latency > time.Hour:
-		return options{}, fmt.Errorf("-latency = %v: must be from 0 to 1h", o.latency)
-	}
-	if o.only, err = parseNames("-only", only, names); err != nil {
-		return options{}, err
-	}
-	if rows != "" {
-		if o.rows, err = parseCounts("-rows", rows, fewRows+1, maxLayoutRows); err != nil {
-			return options{}, err
-		}
-	}
-	return o, nil
 }

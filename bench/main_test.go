@@ -47,7 +47,9 @@ func TestAllContestants(t *testing.T) {
 	t.Parallel()
 	testenv.FullOnly(t)
 	var messages bytes.Buffer
-	r, err := measure(t.Context(), testServers(t), tiny(), chains(), &messages)
+	s := testServers(t)
+	s.rabbitmq, s.sqs = servers.RabbitMQ(t).URL, servers.SQS(t)
+	r, err := measure(t.Context(), s, tiny(), chains(), &messages)
 	if err != nil {
 		t.Fatalf("measure: %v\n%s", err, &messages)
 	}

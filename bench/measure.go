@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/hex"
@@ -18,7 +19,9 @@ import (
 // bench is one run of the program.
 type bench struct {
 	options
+	servers  addresses
 	topic    *topic
+	smaller  map[int]*topic // by handler.fewer
 	database *database
 	messages io.Writer
 }
@@ -27,7 +30,7 @@ type bench struct {
 // the report. An error means that there are no figures: one contestant did not
 // do its work.
 func measure(ctx context.Context, s addresses, o options, contestants []chain, messages io.Writer) (r *report, err error) {
-	b := &bench{options: o, messages: messages}
+	b := &bench{options: o, servers: s, smaller: map[int]*topic{}, messages: messages}
 	name := "ackafter_bench_" + randomName()
 	r = newReport(o)
 	if b.database, err = makeDatabase(ctx, s.postgres, name); err != nil {
@@ -44,6 +47,14 @@ func measure(ctx context.Context, s addresses, o options, contestants []chain, m
 	defer b.topic.remove(ctx)
 
 	chosen := choose(contestants, o.only)
+	for _, c := range chosen {
+		if n := c.handler.fewer; n > 0 && b.smaller[n] == nil {
+			if b.smaller[n], err = makeTopic(ctx, s.brokers, fmt.Sprint(name, "-", n), max(o.events/n, minEvents), bodySize); err != nil {
+				return nil, err
+			}
+			defer b.smaller[n].remove(ctx)
+		}
+	}
 	for rep := range o.reps {
 		// Everybody is once first: whoever comes after another one is not always
 		// the same.
@@ -103,7 +114,7 @@ func (b *bench) run(ctx context.Context, c chain, rep int, r *report) error {
 	for i, p := range c.passes {
 		if len(b.only) == 0 || slices.Contains(b.only, p.name) {
 			r.add(p, of[i])
-			fmt.Fprintf(b.messages, "bench: %d/%d %-12s %8.0f msg/s\n", rep+1, b.reps, p.name, of[i].PerSecond)
+			fmt.Fprintf(b.messages, "bench: %d/%d %-16s %8.0f msg/s\n", rep+1, b.reps, p.name, of[i].PerSecond)
 		}
 	}
 	return nil
@@ -119,7 +130,7 @@ func (b *bench) pass(ctx context.Context, c chain, p pass, rep int) (f figures, 
 		}
 		return errors.Join(consume(ctx, j), stop())
 	}
-	j, err := b.runPass(ctx, c, p, b.topic, nil)
+	j, err := b.runPass(ctx, c, p, cmp.Or(b.smaller[c.handler.fewer], b.topic), nil)
 	if err != nil {
 		return figures{}, err
 	}
@@ -142,7 +153,7 @@ func (b *bench) runPass(ctx context.Context, c chain, p pass, t *topic, change f
 		return nil, err
 	}
 	defer pool.Close()
-	j := &job{topic: t, group: b.newGroup(), pool: pool, meter: newMeter(t.events)}
+	j := &job{topic: t, group: b.newGroup(), pool: pool, meter: newMeter(t.events), handler: c.handler, servers: b.servers}
 	defer t.forget(ctx, j.group)
 	if change != nil {
 		change(j)
@@ -155,7 +166,8 @@ func (b *bench) runPass(ctx context.Context, c chain, p pass, t *topic, change f
 		return nil, err
 	}
 	runtime.GC()
-	if err := p.consume(consuming, j); err != nil {
+	stopBystander := startBystander(consuming, b.database.admin, j)
+	if err := errors.Join(p.consume(consuming, j), stopBystander()); err != nil {
 		return nil, fmt.Errorf("%w (%d of %d messages done)", err, j.meter.seen.Load(), t.events)
 	}
 	after, err := b.database.wal(ctx)
@@ -189,6 +201,9 @@ func (b *bench) check(ctx context.Context, c chain, j *job, seen int64) error {
 	}
 	if seen != int64(j.topic.events) {
 		return fmt.Errorf("%w: %d messages were handled, %d are in the topic: some came twice", errWrong, seen, j.topic.events)
+	}
+	if j.queue != nil {
+		return nil // onQueue has checked the acks.
 	}
 	lag, err := j.topic.lag(ctx, j.group)
 	if err != nil {

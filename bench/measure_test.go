@@ -17,7 +17,7 @@ func TestCheckNotices(t *testing.T) {
 	// then does the work with a consumer that is fine, and spoils it.
 	then := func(spoil func(ctx context.Context, j *job) error) func(context.Context, *job) error {
 		return func(ctx context.Context, j *job) error {
-			if err := consumeInBulk(0)(ctx, j); err != nil {
+			if err := consumeInBulk(0, bookAll)(ctx, j); err != nil {
 				return err
 			}
 			return spoil(ctx, j)

@@ -14,6 +14,11 @@ type meter struct {
 	full chan struct{} // closed when as many messages are done as there are
 	seen atomic.Int64
 
+	started   chan struct{} // closed at the first commit
+	runs      atomic.Int64  // of job.handle
+	deadlocks atomic.Int64
+	bystander time.Duration // its slowest transaction
+
 	mu    sync.Mutex
 	head  int // messages of the first commit: they are not measured
 	txs   int // commits after it
@@ -38,7 +43,7 @@ type sample struct {
 }
 
 func newMeter(messages int) *meter {
-	return &meter{want: int64(messages), full: make(chan struct{})}
+	return &meter{want: int64(messages), full: make(chan struct{}), started: make(chan struct{})}
 }
 
 // commit notes a transaction with n messages that was committed just now.
@@ -48,6 +53,7 @@ func (m *meter) commit(n int) {
 	if m.last.IsZero() {
 		m.first, m.head = takeSample(), n
 		m.last = m.first.at
+		close(m.started)
 		return
 	}
 	m.last = time.Now()
@@ -91,6 +97,12 @@ type figures struct {
 	// WALBytes is what the server has written to its WAL during the pass, start
 	// and whatever others do there included, for one message.
 	WALBytes float64 `json:"wal_bytes_per_message"`
+	// RunsPerEffect is how often the handler ran for a message; 0 where that is not counted.
+	RunsPerEffect float64 `json:"handler_runs_per_effect"`
+	// Deadlocks are those of the contestant and the bystander; in a result, of all repetitions.
+	Deadlocks int64 `json:"deadlocks"`
+	// BystanderMillis is the slowest transaction of the bystander; 0 without one.
+	BystanderMillis float64 `json:"bystander_slowest_ms"`
 }
 
 // figures returns the result of a full meter, and false when everything was
@@ -108,6 +120,8 @@ func (m *meter) figures() (figures, bool) {
 		Allocs:     float64(m.end.objects-m.first.objects) / messages,
 		AllocBytes: float64(m.end.bytes-m.first.bytes) / messages,
 		WALBytes:   float64(m.wal) / float64(m.want),
+
+		RunsPerEffect: float64(m.runs.Load()) / float64(m.want), Deadlocks: m.deadlocks.Load(), BystanderMillis: m.bystander.Seconds() * 1e3,
 	}, true
 }
 

@@ -32,7 +32,7 @@ func consumeWatermill(ctx context.Context, j *job) (err error) {
 	failed := make(chan error, 1)
 	//nolint:contextcheck // A message brings its own context, which the router derives from Run's.
 	router.AddConsumerHandler("billing", j.topic.name, subscriber, func(m *message.Message) error {
-		if err := bookByHand(m.Context(), j.pool, m.Payload); err != nil {
+		if err := j.bookByHand(m.Context(), m.Payload); err != nil {
 			select {
 			case failed <- err:
 			default:

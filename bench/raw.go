@@ -100,7 +100,7 @@ func bookRaw(ctx context.Context, j *job, messages []kafka.Message, worker strin
 	q := &pgx.Batch{}
 	q.BeginTx(pgx.TxOptions{})
 	q.Queue(boundSQL, "5000", "40000")
-	q.Queue(claimSQL("inbox", false), claimArgs(claims, worker, false)...)
+	q.Queue(claimSQL, claimArgs(claims, worker)...)
 	results := conn.SendBatch(ctx, q)
 	tx := results.Tx()
 	defer func() { _ = tx.Rollback(ctx) }() // After a commit it does nothing.

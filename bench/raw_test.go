@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"strings"
 	"testing"
 
 	"github.com/ackafter/ackafter/integration_test/servers"
@@ -46,15 +45,5 @@ func TestRawWritesTheSameRows(t *testing.T) {
 	}
 	if len(seen) != 4 {
 		t.Errorf("rows of %d contestants, want 4", len(seen))
-	}
-}
-
-func TestClaimSQL(t *testing.T) {
-	t.Parallel()
-	for _, hashed := range []bool{false, true} {
-		text, args := claimSQL("inbox", hashed), claimArgs(make([]claim, 2), "w", hashed)
-		if n := strings.Count(text, "$"); n != len(args) {
-			t.Errorf("hashed %v: %d parameters in the text, %d values", hashed, n, len(args))
-		}
 	}
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"encoding/json"
 	"fmt"
 	"io"
 	"os"
@@ -120,13 +121,18 @@ func (r *report) conclude(contestants []chain) {
 		rates := over(func(f figures) float64 { return f.PerSecond })
 		of.Slowest, of.Fastest = slices.Min(rates), slices.Max(rates)
 		of.Median = figures{
-			PerSecond:      median(rates),
-			Seconds:        median(over(func(f figures) float64 { return f.Seconds })),
-			PerTransaction: median(over(func(f figures) float64 { return f.PerTransaction })),
-			CPUMicros:      median(over(func(f figures) float64 { return f.CPUMicros })),
-			Allocs:         median(over(func(f figures) float64 { return f.Allocs })),
-			AllocBytes:     median(over(func(f figures) float64 { return f.AllocBytes })),
-			WALBytes:       median(over(func(f figures) float64 { return f.WALBytes })),
+			PerSecond:       median(rates),
+			Seconds:         median(over(func(f figures) float64 { return f.Seconds })),
+			PerTransaction:  median(over(func(f figures) float64 { return f.PerTransaction })),
+			CPUMicros:       median(over(func(f figures) float64 { return f.CPUMicros })),
+			Allocs:          median(over(func(f figures) float64 { return f.Allocs })),
+			AllocBytes:      median(over(func(f figures) float64 { return f.AllocBytes })),
+			WALBytes:        median(over(func(f figures) float64 { return f.WALBytes })),
+			RunsPerEffect:   median(over(func(f figures) float64 { return f.RunsPerEffect })),
+			BystanderMillis: median(over(func(f figures) float64 { return f.BystanderMillis })),
+		}
+		for _, f := range of.Runs {
+			of.Median.Deadlocks += f.Deadlocks
 		}
 		of.Ratio, of.RawRatio = r.ratio(rates, of.Baseline), r.ratio(rates, of.Raw)
 	}
@@ -180,6 +186,7 @@ func (r *report) writeTable(w io.Writer) error {
 	if r.Repeated > 0 {
 		fmt.Fprintf(&b, "%d passes of contestants other than ackafter had wrong effects and were repeated\n", r.Repeated)
 	}
+	r.writeContention(&b)
 	r.writeLatency(&b)
 	r.writeMemory(&b)
 	r.writeRows(&b)
@@ -187,6 +194,18 @@ func (r *report) writeTable(w io.Writer) error {
 		return fmt.Errorf("write the report: %w", err)
 	}
 	return nil
+}
+
+func (r *report) writeContention(b *strings.Builder) {
+	const row = "%-30s %12s %10s %20s\n"
+	head := "\nWith a bystander on the same rows:\n\n" + fmt.Sprintf(row, "contestant", "runs/effect", "deadlocks", "bystander's slowest")
+	for _, of := range r.Results {
+		if m := of.Median; m.BystanderMillis > 0 {
+			b.WriteString(head)
+			fmt.Fprintf(b, row, of.Title, fmt.Sprintf("%.3f", m.RunsPerEffect), strconv.FormatInt(m.Deadlocks, 10), milli(m.BystanderMillis))
+			head = ""
+		}
+	}
 }
 
 func (r *report) writeLatency(b *strings.Builder) {
@@ -240,4 +259,22 @@ func orUnknown(s string) string {
 		return "unknown"
 	}
 	return s
+}
+
+// writeServer writes what a reader has to know about the machine.
+func writeServer(b *strings.Builder, version string, cpus int, before, after, postgres string, settings []setting) {
+	fmt.Fprintf(b, "%s, %d CPUs, load before %s, after %s\nPostgreSQL %s:", version, cpus, orUnknown(before), orUnknown(after), postgres)
+	for _, s := range settings {
+		fmt.Fprintf(b, " %s=%s", s.Name, s.Value)
+	}
+	b.WriteString("\n")
+}
+
+func writeJSON(w io.Writer, v any) error {
+	e := json.NewEncoder(w)
+	e.SetIndent("", "  ")
+	if err := e.Encode(v); err != nil {
+		return fmt.Errorf("write the report: %w", err)
+	}
+	return nil
 }

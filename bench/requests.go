@@ -54,8 +54,8 @@ type requestReport struct {
 }
 
 // measureRequests measures all ways in turns.
-func measureRequests(ctx context.Context, server string, o timedOptions) (*requestReport, error) {
-	d, err := makeDatabase(ctx, server, "ackafter_bench_"+randomName())
+func measureRequests(ctx context.Context, servers addresses, o timedOptions) (*requestReport, error) {
+	d, err := makeDatabase(ctx, servers.postgres, "ackafter_bench_"+randomName())
 	if err != nil {
 		return nil, err
 	}

@@ -11,7 +11,7 @@ import (
 
 func TestRequests(t *testing.T) {
 	t.Parallel()
-	r, err := measureRequests(t.Context(), servers.PostgresDurable(t), timedOptions{time: 50 * time.Millisecond, reps: 1})
+	r, err := measureRequests(t.Context(), addresses{postgres: servers.PostgresDurable(t)}, timedOptions{time: 50 * time.Millisecond, reps: 1})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,6 +9,23 @@ import (
 // fewRows is how many rows the inbox has that a larger one is compared with.
 const fewRows = 100_000
 
+const (
+	maxRows = 1_000_000_000
+	// fillTimeout bounds filling the inbox.
+	fillTimeout = 2 * time.Hour
+	// grown is how full, in percent, keys in random order leave the pages of a B-tree.
+	grown = 69
+)
+
+// fillSQL writes $1 rows with keys in random order. None expires within a day: the
+// consumer would purge it.
+const fillSQL = `insert into inbox (tenant, consumer, message_key, fingerprint, message_id, source, position, event_time,
+  worker, attempts, processed_at, expires_at)
+select '', '` + consumerName + `', k, sha256(convert_to(k, 'UTF8')), 'orders/' || i % 8 || '/' || i, 'kafka:orders/' || i % 8, i,
+  t, 'worker:1', 1, t, t + interval '7 days'
+from (select i, md5(i::text)::uuid::text || '|created' as k, now() - interval '6 days' * (1 - i::float8 / $1::bigint) as t
+  from generate_series(1, $1::bigint) as i) as filler`
+
 // rowsPasses are the passes that are measured with rows in the inbox.
 var rowsPasses = []string{"single", "batch"}
 
@@ -121,7 +138,7 @@ func (d *database) fillInbox(ctx context.Context, rows int64) error {
 	}
 	run("set maintenance_work_mem = '1GB'")
 	run("alter table inbox drop constraint inbox_pkey")
-	run(layout{}.fillSQL("inbox"), rows, time.Now().AddDate(0, 0, 1)) // None expires under way: the consumer would purge it.
+	run(fillSQL, rows)
 	run(fmt.Sprintf("alter table inbox add primary key (tenant, consumer, message_key) with (fillfactor = %d)", grown))
 	run("alter index inbox_pkey reset (fillfactor)")
 	run("vacuum (analyze) inbox")

@@ -20,7 +20,13 @@ const (
 
 	scriptPostgres = "pgdurable"
 	scriptKafka    = "kafka"
+	scriptRabbitMQ = "rabbitmq"
+	scriptSQS      = "elasticmq"
 )
+
+var variables = map[string]string{
+	scriptPostgres: envPostgres, scriptKafka: envKafka, scriptRabbitMQ: "ACKAFTER_TEST_RABBITMQ", scriptSQS: "ACKAFTER_TEST_SQS",
+}
 
 const (
 	// startTimeout bounds the start of a server with all that it may have to
@@ -34,8 +40,9 @@ const (
 
 // addresses are the addresses of the servers.
 type addresses struct {
-	postgres string // URL
-	brokers  []string
+	postgres      string // URL
+	brokers       []string
+	rabbitmq, sqs string // URLs
 }
 
 // findServers returns the servers of these scripts that the environment names, and
@@ -63,21 +70,22 @@ func findServers(ctx context.Context, messages io.Writer, scripts ...string) (fo
 		return a, nil
 	}
 	for _, script := range scripts {
-		variable := envPostgres
-		if script == scriptKafka {
-			variable = envKafka
-		}
-		a, err := address(variable, script)
+		a, err := address(variables[script], script)
 		if err != nil {
 			stop()
 			return addresses{}, nil, err
 		}
-		if script == scriptPostgres {
+		switch script {
+		case scriptPostgres:
 			found.postgres = a
-			continue
-		}
-		for b := range strings.SplitSeq(a, ",") {
-			found.brokers = append(found.brokers, strings.TrimSpace(b))
+		case scriptRabbitMQ:
+			found.rabbitmq = a
+		case scriptSQS:
+			found.sqs = a
+		default:
+			for b := range strings.SplitSeq(a, ",") {
+				found.brokers = append(found.brokers, strings.TrimSpace(b))
+			}
 		}
 	}
 	return found, stop, nil

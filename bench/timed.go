@@ -37,20 +37,20 @@ func parseTimed(command string, args []string, messages io.Writer) (o timedOptio
 	return o, checkReps(o.reps)
 }
 
-// commandTimed is a subcommand that needs PostgreSQL only.
+// commandTimed runs such a subcommand on the servers of scripts.
 func commandTimed[R printable](ctx context.Context, command string, args []string, out, messages io.Writer,
-	measure func(ctx context.Context, server string, o timedOptions) (R, error),
+	measure func(ctx context.Context, s addresses, o timedOptions) (R, error), scripts ...string,
 ) error {
 	o, err := parseTimed(command, args, messages)
 	if err != nil {
 		return err
 	}
-	servers, stop, err := findServers(ctx, messages, scriptPostgres)
+	servers, stop, err := findServers(ctx, messages, scripts...)
 	if err != nil {
 		return err
 	}
 	defer stop()
-	r, err := measure(ctx, servers.postgres, o)
+	r, err := measure(ctx, servers, o)
 	if err != nil {
 		return err
 	}

@@ -1,0 +1,92 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+)
+
+// childJob says what a child process consumes.
+type childJob struct {
+	Pass             string
+	Postgres         string
+	Brokers          []string
+	Topic, Group     string
+	Events, Distinct int
+
+	// For restarts: how long to consume, the handler's call, and whether to end by kill -9.
+	For, Call time.Duration
+	Kill      bool
+}
+
+// childResult is what a child process prints.
+type childResult struct {
+	Seen int64
+	Peak int64 // bytes
+}
+
+func runChild(ctx context.Context, of childJob) (result childResult, err error) {
+	program, err := os.Executable()
+	if err != nil {
+		return childResult{}, fmt.Errorf("start the consumer: %w", err)
+	}
+	description, err := json.Marshal(of)
+	if err != nil {
+		return childResult{}, fmt.Errorf("start the consumer: %w", err)
+	}
+	command := exec.CommandContext(ctx, program)
+	command.Env = append(os.Environ(), childVariable+"="+string(description))
+	var out, problems bytes.Buffer
+	command.Stdout, command.Stderr = &out, &problems
+	if err := command.Run(); err != nil {
+		return childResult{}, fmt.Errorf("the consumer: %w: %s", err, strings.TrimSpace(problems.String()))
+	}
+	if err := json.Unmarshal(out.Bytes(), &result); err != nil {
+		return childResult{}, fmt.Errorf("the consumer's answer: %w", err)
+	}
+	return result, nil
+}
+
+// consumeAsChild does what the description says and prints what it took.
+func consumeAsChild(ctx context.Context, description string, out io.Writer) error {
+	var of childJob
+	if err := json.Unmarshal([]byte(description), &of); err != nil {
+		return fmt.Errorf("read %s: %w", childVariable, err)
+	}
+	_, p, ok := findPass(chains(), of.Pass)
+	if !ok {
+		return fmt.Errorf("%s: unknown contestant %q", childVariable, of.Pass)
+	}
+	config, err := pgxpool.ParseConfig(of.Postgres)
+	if err != nil {
+		return fmt.Errorf("connect: %w", err)
+	}
+	config.MaxConns = workers + 2
+	pool, err := pgxpool.NewWithConfig(ctx, config)
+	if err != nil {
+		return fmt.Errorf("connect: %w", err)
+	}
+	defer pool.Close()
+	t := openTopic(of.Brokers, of.Topic)
+	defer t.close()
+	t.events, t.distinct = of.Events, of.Distinct
+	m := newMeter(of.Events)
+	j := &job{topic: t, group: of.Group, pool: pool, meter: m}
+	if of.For > 0 {
+		runs, err := consumeFor(ctx, p, j, &of)
+		return errors.Join(err, json.NewEncoder(out).Encode(childResult{Seen: runs}))
+	}
+	if err := p.consume(ctx, j); err != nil {
+		return err
+	}
+	return json.NewEncoder(out).Encode(childResult{Seen: m.seen.Load(), Peak: peakMemory()})
+}
