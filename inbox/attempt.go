@@ -92,9 +92,9 @@ func (a *attempt[Tx]) sample() batchsize.Sample {
 	e := &a.event
 	// However slow a bulk handler is, one call beats many.
 	if a.c.bulk || a.c.cfg.BatchTime <= 0 {
-		return batchsize.Sample{Messages: e.Claimed, Yielded: e.Yielded}
+		return batchsize.Sample{Taken: e.Size, Messages: e.Claimed, Yielded: e.Yielded}
 	}
-	return batchsize.Sample{Messages: e.Claimed, Yielded: e.Yielded, Handlers: e.Handlers, Overhead: e.Claim + e.Commit}
+	return batchsize.Sample{Taken: e.Size, Messages: e.Claimed, Yielded: e.Yielded, Handlers: e.Handlers, Overhead: e.Claim + e.Commit}
 }
 
 func (a *attempt[Tx]) transact(ctx context.Context) error {

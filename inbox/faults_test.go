@@ -646,7 +646,7 @@ func TestFaultSingleLaneBatches(t *testing.T) {
 				<-time.After(time.Second)
 			}
 			return write(ctx, tx, m)
-		}, &inbox.Config{Workers: 8})
+		}, &inbox.Config{Workers: 8, BatchTime: -1})
 		r.drain()
 		_ = r.end()
 		if n := len(r.store.begins); n > 2 {

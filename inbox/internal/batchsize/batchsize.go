@@ -44,6 +44,7 @@ func (c *Controller) Size() int {
 
 // Sample describes a committed transaction.
 type Sample struct {
+	Taken    int           // messages that it began with
 	Messages int           // that the handler ran for
 	Yielded  bool          // it ended early because a message had to wait for a lock
 	Handlers time.Duration // for all messages
@@ -54,9 +55,9 @@ type Sample struct {
 func (c *Controller) Committed(s Sample) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	slow := s.Handlers > time.Duration(s.Messages)*max(slowFactor*s.Overhead, minSlow)
+	slow := s.Messages > 0 && s.Handlers > time.Duration(s.Messages)*max(slowFactor*s.Overhead, minSlow)
 	switch {
-	case slow && s.Messages > 1:
+	case slow && s.Taken > 1:
 		c.shrink(c.size / 2)
 	case s.Yielded:
 		c.shrink(c.size * 7 / 8)

@@ -24,7 +24,7 @@ func (w workload) run(t *testing.T, c *batchsize.Controller, messages int) (mean
 		if size < 1 || size > 50 {
 			t.Fatalf("size %d", size)
 		}
-		s := batchsize.Sample{Messages: 1, Overhead: time.Millisecond}
+		s := batchsize.Sample{Taken: size, Messages: 1, Overhead: time.Millisecond}
 		for ; s.Messages < size && !s.Yielded; s.Messages++ {
 			s.Yielded = w.yield != nil && random.Float64() < w.yield(size)
 		}
@@ -69,5 +69,20 @@ func TestFailedHalves(t *testing.T) {
 		if c.Failed(); c.Size() != want {
 			t.Errorf("size %d, want %d", c.Size(), want)
 		}
+	}
+}
+
+// BatchTime ends each transaction of a very slow handler after its first message.
+func TestShrinksWhenOnlyOneMessageFits(t *testing.T) {
+	t.Parallel()
+	c := batchsize.New(50)
+	if c.Committed(batchsize.Sample{Taken: 50, Handlers: time.Millisecond}); c.Size() != 50 {
+		t.Errorf("size %d after a batch of replays, want 50", c.Size())
+	}
+	for range 5 {
+		c.Committed(batchsize.Sample{Taken: c.Size(), Messages: 1, Handlers: time.Second, Overhead: time.Millisecond})
+	}
+	if c.Size() != 1 {
+		t.Errorf("size %d, want 1", c.Size())
 	}
 }
