@@ -3,7 +3,6 @@ package inbox
 import (
 	"context"
 	"errors"
-	"sync"
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/internal/batchsize"
@@ -32,8 +31,7 @@ type attempt[Tx any] struct {
 	// claims are what prepare has planned.
 	claims []Claim
 
-	// handlers counts running handlers.
-	handlers *sync.WaitGroup
+	handlers *handlerPool
 	// park is set in Run: dead letters are parked in the transaction.
 	park bool
 	// lookupOnly: no handler runs. New messages wait for the next transaction.

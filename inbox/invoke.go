@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"runtime/debug"
-	"sync"
 	"time"
 )
 
@@ -102,14 +101,14 @@ func (u *untilLost) stop() {
 
 const goexit = "the handler called runtime.Goexit"
 
-// invoke runs the handler for ms in a goroutine of its own, so that the caller can go on
-// without a handler that ignores its context. handlers counts these goroutines.
-func (c *Consumer[Tx]) invoke(ctx context.Context, handlers *sync.WaitGroup, tx Tx, ms []*Message) call {
+// invoke runs the handler for ms in another goroutine, so that the caller can go on
+// without a handler that ignores its context.
+func (c *Consumer[Tx]) invoke(ctx context.Context, handlers *handlerPool, tx Tx, ms []*Message) call {
 	hctx, stop := c.handlerContext(ctx)
 	defer stop()
 	running := c.vitals.handle(ms)
 	done := make(chan error, 1)
-	handlers.Go(func() {
+	handlers.start(func() {
 		var err error = &PanicError{Value: goexit} // unless the handler returns
 		defer func() {
 			c.vitals.handled(running)

@@ -46,7 +46,7 @@ func (c *Consumer[Tx]) Park(ctx context.Context, m *broker.Message, failed error
 	if w.verdict.state != ParkedDead && c.parker == nil {
 		return Result{Key: w.claim.Key}, fmt.Errorf("inbox: consumer %q: park: %T gives no messages back for later attempts", c.name, c.store)
 	}
-	var handlers sync.WaitGroup // Nothing runs.
+	var handlers handlerPool // Nothing runs.
 	for try := 1; ; try++ {
 		a := &attempt[Tx]{c: c, works: []*work{w}, handlers: &handlers, park: true}
 		err := a.run(ctx)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 
 	"github.com/ackafter/ackafter/broker"
 )
@@ -48,7 +47,7 @@ func (c *Consumer[Tx]) Process(ctx context.Context, m *broker.Message) (Result, 
 	if w.keyErr != nil {
 		return Result{Key: w.claim.Key}, c.notHandled(ctx, w, Permanent(w.keyErr))
 	}
-	var handlers sync.WaitGroup
+	var handlers handlerPool
 	var unknown error // no answer to COMMIT, and none from the claim that would tell
 	for try := 1; ; try++ {
 		a := &attempt[Tx]{c: c, works: []*work{w}, handlers: &handlers}

@@ -42,6 +42,7 @@ func (c *Consumer[Tx]) Run(ctx context.Context, src broker.Source) (err error) {
 	soft, softStop := context.WithCancelCause(ctx)
 	defer softStop(nil)
 	r := &runner[Tx]{c: c, src: src, soft: soft, softStop: softStop, hard: hard, batchSize: batchsize.New(c.cfg.BatchSize)}
+	r.handlers.idle = make(chan func())
 	r.gate = newGate(c.cfg.Logger.With(slog.String("consumer", c.name)), func(e PauseEvent) { c.onPause(ctx, e) })
 	limits := lanes.Limits{Items: c.cfg.MaxInFlight, Bytes: c.cfg.MaxInFlightBytes}
 	if c.bulk {
@@ -132,13 +133,13 @@ type runner[Tx any] struct {
 	// suspects are the messages that failed like infrastructure since then.
 	suspects  sync.Map
 	suspected atomic.Bool // suspects may have some
-	// fullTold is when the log last told of a full lane.
+
 	fullMu   sync.Mutex
 	fullTold map[string]time.Time
 	// recalls are the recall channels that are watched.
 	recalls  sync.Map
 	loops    sync.WaitGroup
-	handlers sync.WaitGroup
+	handlers handlerPool
 }
 
 // fatalError ends Run with an error.
@@ -248,7 +249,7 @@ func (r *runner[Tx]) closeSource() {
 func (r *runner[Tx]) leaveHandlers() {
 	done := make(chan struct{})
 	go func() {
-		r.handlers.Wait()
+		r.handlers.stop()
 		close(done)
 	}()
 	t := time.NewTimer(abandonGrace)
