@@ -2,6 +2,7 @@ package inbox_test
 
 import (
 	"context"
+	"encoding/hex"
 	"fmt"
 	"log/slog"
 	"os"
@@ -291,8 +292,11 @@ func TestPoisonKillsProcess(t *testing.T) { //nolint:paralleltest,tparallel // A
 					!strings.Contains(rows[0].Error, fmt.Sprintf("%d times", c.deaths-2)) {
 					t.Errorf("parked: %+v", rows)
 				}
-				if marks, _, _ := d.tables.left(); marks != 0 {
-					t.Errorf("%d marks are left: %v", marks, d.tables.marks)
+				// A crash between a neighbour's commit and the removal of its mark leaves that mark to expire.
+				for mark := range d.tables.marks {
+					if strings.Contains(mark, "poison") || !strings.Contains(mark, hex.EncodeToString([]byte("running:"))) {
+						t.Errorf("the mark %s is left", mark)
+					}
 				}
 			})
 		})

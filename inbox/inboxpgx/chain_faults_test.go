@@ -28,7 +28,7 @@ func TestChainUnderFaults(t *testing.T) {
 	t.Parallel()
 	n := chaosSeeds(1000)
 	var proxy *cutproxy.Proxy
-	r := newPlain(t, func(c *pgxpool.Config) {
+	r := newRigWithPool(t, func(c *pgxpool.Config) {
 		proxy = cutproxy.New(t, net.JoinHostPort(c.ConnConfig.Host, pgxharness.Port(c)))
 		pgxharness.Through(c, proxy)
 		c.MaxConns = 10

@@ -124,8 +124,8 @@ func (r *rig) pair() inbox.Batch[pgx.Tx] {
 	return nil
 }
 
-// newPlain is a rig with a pool that change has configured.
-func newPlain(t *testing.T, change func(*pgxpool.Config)) *rig {
+// newRigWithPool is a rig with a pool that change has configured.
+func newRigWithPool(t *testing.T, change func(*pgxpool.Config)) *rig {
 	t.Helper()
 	db := pgtest.Schema(t, pgtest.URL(t, pgtest.Postgres))
 	pool := db.Pool(t, change)
@@ -138,7 +138,7 @@ func TestChainPartsAreApart(t *testing.T) {
 	const wait = 50 * time.Millisecond
 	t.Run("the key is held", func(t *testing.T) {
 		t.Parallel()
-		r := newPlain(t, nil)
+		r := newRigWithPool(t, nil)
 		first := r.pair()
 		holder := r.begin("second")
 		defer holder.Abort()
@@ -157,7 +157,7 @@ func TestChainPartsAreApart(t *testing.T) {
 	})
 	t.Run("the commit is refused", func(t *testing.T) {
 		t.Parallel()
-		r := newPlain(t, nil)
+		r := newRigWithPool(t, nil)
 		r.sql("create table parents (id int primary key); create table children (id int references parents deferrable initially deferred)")
 		first := r.pair()
 		err := r.use(first, 0, true, func(ctx context.Context, tx pgx.Tx) error {
@@ -181,7 +181,7 @@ func TestChainPartsAreApart(t *testing.T) {
 	})
 	t.Run("the session ends while the claim waits", func(t *testing.T) {
 		t.Parallel()
-		r := newPlain(t, nil)
+		r := newRigWithPool(t, nil)
 		first := r.pair()
 		pid := 0
 		err := r.use(first, 0, true, func(ctx context.Context, tx pgx.Tx) error {
@@ -212,7 +212,7 @@ func TestChainPartsAreApart(t *testing.T) {
 	})
 	t.Run("the connection is lost", func(t *testing.T) {
 		t.Parallel()
-		r := newPlain(t, nil)
+		r := newRigWithPool(t, nil)
 		first := r.pair()
 		err := r.use(first, 0, true, func(ctx context.Context, tx pgx.Tx) error {
 			var pid int32
@@ -241,7 +241,7 @@ func TestChainPartsAreApart(t *testing.T) {
 // What a handler has done to the session's prepared statements is no failure of COMMIT.
 func TestChainAfterDeallocate(t *testing.T) {
 	t.Parallel()
-	r := newPlain(t, nil)
+	r := newRigWithPool(t, nil)
 	first := r.pair()
 	err := r.use(first, 0, true, func(ctx context.Context, tx pgx.Tx) error {
 		_, err := tx.Exec(ctx, "deallocate all")
@@ -276,7 +276,7 @@ func TestChainLeavesConnections(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			r := newPlain(t, change)
+			r := newRigWithPool(t, change)
 			for round := range 4 { // As many as pair needs at most.
 				b := r.begin(fmt.Sprint(round))
 				if err := b.Finish(t.Context(), 0, true, nil); err != nil {

@@ -173,7 +173,7 @@ func TestSessionChanges(t *testing.T) {
 	one := func(c *pgxpool.Config) { c.MaxConns = 1 }
 	t.Run("synchronous_commit", func(t *testing.T) {
 		t.Parallel()
-		r := newPlain(t, one)
+		r := newRigWithPool(t, one)
 		r.sql("set synchronous_commit = off")
 		b := r.begin("k1")
 		err := r.use(b, 0, true, func(ctx context.Context, tx pgx.Tx) error {
@@ -187,7 +187,7 @@ func TestSessionChanges(t *testing.T) {
 	})
 	t.Run("default_transaction_isolation", func(t *testing.T) {
 		t.Parallel()
-		r := newPlain(t, one)
+		r := newRigWithPool(t, one)
 		r.sql("set default_transaction_isolation = 'repeatable read'")
 		outside := r.db.Pool(t, nil)
 		holder := &rig{t, r.db, outside, pgxharness.NewStore(t, outside, "")}

@@ -525,6 +525,7 @@ func TestChaosForwardsInterfaces(t *testing.T) {
 		"Leaser":         "not needed: pipelines make their runs of the store itself",
 		"Purger":         "not needed: nothing expires within a run",
 		"ReplayRecorder": "not needed: what is recorded is for operators, and a failed record only warns",
+		"SingleWriter":   "not needed: it only chooses a default, and Chaos sets BatchSize",
 		"HealthReporter": "of consumers",
 	}
 	files, err := filepath.Glob("../*.go")

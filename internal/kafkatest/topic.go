@@ -14,8 +14,8 @@ import (
 
 // CreateTopic creates a topic and waits until every partition has a leader that
 // serves it. Kafka confirms a new topic before its brokers know of it, on a busy
-// machine by several seconds. If a topic of that name is still being deleted,
-// CreateTopic waits for that too.
+// machine by several seconds. It retries every error for two minutes, since a topic of
+// that name may still be being deleted.
 func CreateTopic(t testing.TB, client *kgo.Client, name string, partitions int32, configs map[string]string) {
 	t.Helper()
 	topic := kmsg.NewCreateTopicsRequestTopic()
