@@ -17,12 +17,14 @@ import (
 // It runs the messages in their order twice, each time on a new World from open: with a
 // transaction per message, and in batches. It reports by t.Errorf if World.State or the
 // outcome of a message differs. Choose messages that could affect each other: of one
-// order, and of different tenants.
+// order, and of different tenants. It causes no lock contention, so it does not find SQL
+// that swallows a lock timeout.
 //
 // cfg is the consumer's configuration; nil means the defaults and no log. The batched run
 // uses its BatchSize if that is above 1, else 50. Both runs have one worker, give a message
 // one attempt, and must end within a minute. CompareBatched ends the test by t.Fatalf if an
-// argument is invalid, a run does not end, or fewer than two messages succeed on their own.
+// argument is invalid, a run does not end, fewer than two messages succeed on their own, or
+// they leave World.State unchanged.
 func CompareBatched[Tx any](t testing.TB, open func(t testing.TB) *World[Tx], key keyfunc.Func, messages []*broker.Message, cfg *inbox.Config) {
 	t.Helper()
 	c, err := newChaos(t, open, key, messages, &ChaosConfig{Consumer: cfg})
@@ -37,6 +39,9 @@ func CompareBatched[Tx any](t testing.TB, open func(t testing.TB) *World[Tx], ke
 	single, err := c.runInOrder(1)
 	if err == nil && single.handled < 2 {
 		err = fmt.Errorf("%d messages succeeded, and a batch needs 2; the outcomes are %q", single.handled, single.outcomes)
+	}
+	if err == nil && reflect.DeepEqual(single.before, single.state) {
+		err = errors.New("World.State is the same before and after the messages, so it cannot show a difference")
 	}
 	if err != nil {
 		t.Fatalf("inboxtest: compare batched: with a transaction per message: %v", err)
@@ -63,6 +68,7 @@ type orderedRun struct {
 	indexes  map[string]int // by broker id
 	outcomes []string
 	handled  int
+	before   any // World.State before the first message
 	state    any
 }
 
@@ -89,6 +95,9 @@ func (c *chaos[Tx]) runInOrder(batchSize int) (*orderedRun, error) {
 	cfg.Retry.MaxAttempts = 1
 	consumer, err := world.consumer(c.key, cfg)
 	if err != nil {
+		return nil, err
+	}
+	if run.before, err = world.State(c.t.Context()); err != nil {
 		return nil, err
 	}
 	queue := memory.New("batched", &memory.Config{Lane: memory.OneLane})

@@ -446,6 +446,12 @@ func TestChaosRefuses(t *testing.T) {
 		w.State = func(context.Context) (any, error) { return "fine", nil }
 		return w
 	}
+	compared := failures(t, func(tb inboxtest.TB) {
+		inboxtest.CompareBatched(tb.(testing.TB), blind, keyfunc.JSON("id"), transfers(), nil)
+	})
+	if !strings.Contains(compared, "the same before and after") {
+		t.Errorf("CompareBatched with a constant State reports %q", compared)
+	}
 	for _, row := range []struct {
 		name string
 		open func(t testing.TB) *world
