@@ -31,7 +31,7 @@ type Handler[Tx any] func(ctx context.Context, tx Tx, m *Message) error
 // The handler holds the row locks of all its messages at once. To avoid deadlocks, lock
 // shared rows first, in the order that the rest of the application uses:
 //
-//	select from stock where id = any($1) order by id for update
+//	select from stock where id = any($1) order by id for no key update
 type BulkHandler[Tx any] func(ctx context.Context, tx Tx, ms []*Message) error
 
 // JSON makes a Handler of a function that takes the decoded body. A body that

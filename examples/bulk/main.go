@@ -45,7 +45,7 @@ func sell(ctx context.Context, tx pgx.Tx, ms []*inbox.Message) error {
 	}
 	batch := &pgx.Batch{}
 	// Lock shared rows first and in a fixed order. In message order, two batches would deadlock.
-	batch.Queue("select from bulk_stock where item = any($1) order by item for update", items)
+	batch.Queue("select from bulk_stock where item = any($1) order by item for no key update", items)
 	for _, s := range sales {
 		batch.Queue("update bulk_stock set sold = sold + 1 where item = $1", s.Item)
 		batch.Queue("insert into bulk_sales values ($1, $2)", s.OrderID, s.Item)
