@@ -74,13 +74,16 @@ type Config struct {
 	// Messages of a batch share all that belongs to a transaction: now(), its id and
 	// snapshot, local settings, temporary tables, locks, deferred constraints and
 	// notifications. Turn batches on when commits limit the rate and the handler is quick
-	// and depends on none of these; inboxtest.CompareBatched tests that. A message that
-	// fails is rolled back alone.
+	// and depends on none of these; inboxtest.CompareBatched tests all but locks. A
+	// message that fails is rolled back alone.
 	//
 	// Only the first message of a batch waits for locks. A later one that would wait for
 	// more than 2 ms is rolled back and starts the next transaction, without using an
 	// attempt. Run lowers the size, down to 1, while that happens often or the handler is
 	// slow. It never waits for a batch to fill.
+	//
+	// Do not batch a handler whose SQL swallows that lock timeout (EXCEPTION WHEN OTHERS in
+	// PL/pgSQL): the block's writes are lost, and the message is acked.
 	BatchSize int
 
 	// BatchTime bounds how long a batch's transaction stays open: no further

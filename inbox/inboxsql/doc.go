@@ -23,8 +23,8 @@
 //
 //   - Commit, Rollback and SQL statements that begin or end a transaction are
 //     refused with ErrRefused, and the run has failed, even if the handler ignores
-//     the error. (The usual "defer tx.Rollback()" is harmless only in a handler
-//     that returns an error: take it out.) Should such a statement get through by
+//     the error. Leave out the usual "defer tx.Rollback()".
+//     Should such a statement get through by
 //     a way that the store does not know, Finish or Commit return
 //     inbox.ErrTxEnded. In a batch, and on SQLite, a guard row with a deferred
 //     foreign key also makes the database refuse that COMMIT.
