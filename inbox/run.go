@@ -42,7 +42,6 @@ func (c *Consumer[Tx]) Run(ctx context.Context, src broker.Source) (err error) {
 	soft, softStop := context.WithCancelCause(ctx)
 	defer softStop(nil)
 	r := &runner[Tx]{c: c, src: src, soft: soft, softStop: softStop, hard: hard, batchSize: batchsize.New(c.cfg.BatchSize)}
-	r.handlers.idle = make(chan func())
 	r.gate = newGate(c.cfg.Logger.With(slog.String("consumer", c.name)), func(e PauseEvent) { c.onPause(ctx, e) })
 	limits := lanes.Limits{Items: c.cfg.MaxInFlight, Bytes: c.cfg.MaxInFlightBytes}
 	if c.bulk {
@@ -85,6 +84,7 @@ func (c *Consumer[Tx]) Run(ctx context.Context, src broker.Source) (err error) {
 	if c.purger != nil && c.cfg.Purge.Every > 0 {
 		r.loops.Go(newPurger(r).run)
 	}
+	r.handlers.keep(c.cfg.Workers)
 	for range c.cfg.Workers {
 		r.loops.Go((&worker[Tx]{r: r}).run)
 	}
@@ -134,6 +134,7 @@ type runner[Tx any] struct {
 	suspects  sync.Map
 	suspected atomic.Bool // suspects may have some
 
+	// fullTold is when each full lane was last logged.
 	fullMu   sync.Mutex
 	fullTold map[string]time.Time
 	// recalls are the recall channels that are watched.
