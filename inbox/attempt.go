@@ -88,11 +88,12 @@ func (a *attempt[Tx]) run(ctx context.Context) error {
 // sample describes the committed transaction for the batch size controller.
 func (a *attempt[Tx]) sample() batchsize.Sample {
 	e := &a.event
-	// However slow a bulk handler is, one call beats many.
-	if a.c.bulk || a.c.cfg.BatchTime <= 0 {
-		return batchsize.Sample{Taken: e.Size, Messages: e.Claimed, Yielded: e.Yielded}
+	s := batchsize.Sample{Taken: e.Size, Messages: e.Claimed, Yielded: e.Yielded}
+	// A slow bulk handler keeps its batch size: smaller batches would only call it more often.
+	if !a.c.bulk && a.c.cfg.BatchTime > 0 {
+		s.Handlers, s.Overhead = e.Handlers, e.Claim+e.Commit
 	}
-	return batchsize.Sample{Taken: e.Size, Messages: e.Claimed, Yielded: e.Yielded, Handlers: e.Handlers, Overhead: e.Claim + e.Commit}
+	return s
 }
 
 func (a *attempt[Tx]) transact(ctx context.Context) error {
@@ -288,7 +289,7 @@ func (a *attempt[Tx]) handle(ctx context.Context, group []*work) error {
 		verdict = withCause(ran)
 	}
 	err = a.finish(ctx, first, ok, ms[0].result)
-	if errors.Is(err, ErrYielded) { // The store knows, whatever the handler made of the lock timeout.
+	if errors.Is(err, ErrYielded) { // The store reports a lock timeout even if the handler replaced the error.
 		verdict, a.event.Yielded = err, true
 		a.postpone(group[0])
 		return nil

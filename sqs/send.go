@@ -39,7 +39,8 @@ func refusalOf(f *types.BatchResultErrorEntry) *refusal {
 
 // send tells SQS what was settled, until the ledger is closed and empty.
 func (s *Source) send() {
-	for s.ctx.Err() == nil { // Not after pick: Close would not count what it has taken as unsent.
+	// The context is checked before pick, so that Close still finds unsent acks in the ledger.
+	for s.ctx.Err() == nil {
 		w, look, signal, over := s.ledger.pick(time.Now())
 		switch {
 		case over:

@@ -13,14 +13,11 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/internal/pgxharness"
-	"github.com/ackafter/ackafter/internal/pgtest"
 )
 
 func newAlone(t *testing.T) *rig {
 	t.Helper()
-	db := pgtest.Schema(t, pgtest.URL(t, pgtest.Postgres))
-	pool := db.Pool(t, nil)
-	r := &rig{t, db, pool, pgxharness.NewStore(t, pool, "")}
+	r := newRigWithPool(t, nil)
 	r.sql("create table effects (k text not null, note text not null)")
 	return r
 }
@@ -115,13 +112,7 @@ func TestAloneProven(t *testing.T) {
 func TestAloneUnprepared(t *testing.T) {
 	t.Parallel()
 	r := newAlone(t)
-	config := r.pool.Config()
-	config.MaxConns = 1
-	pool, err := pgxpool.NewWithConfig(t.Context(), config)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer pool.Close()
+	pool := r.db.Pool(t, func(c *pgxpool.Config) { c.MaxConns = 1 })
 	store := pgxharness.NewStore(t, pool, "")
 	for i := range 10 {
 		key := fmt.Sprint(i)
@@ -147,13 +138,7 @@ func TestAloneUnprepared(t *testing.T) {
 func TestAloneOtherLimits(t *testing.T) {
 	t.Parallel()
 	r := newAlone(t)
-	config := r.pool.Config()
-	config.MaxConns = 1
-	pool, err := pgxpool.NewWithConfig(t.Context(), config)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer pool.Close()
+	pool := r.db.Pool(t, func(c *pgxpool.Config) { c.MaxConns = 1 })
 	store := pgxharness.NewStore(t, pool, "")
 	for i := range 8 {
 		lock, statement := "0", "0"

@@ -6,7 +6,7 @@ import "strings"
 // transaction. Savepoints do neither.
 //
 // It reads SQL only as far as that takes: the first words of each statement.
-// What it takes for harmless by mistake, the savepoint or the guard row detects.
+// If it misses such a statement, the savepoint or the guard row detects that.
 func endsTransaction(query string) bool {
 	s := statements{rest: query}
 	for words := s.next(); words != nil; words = s.next() {

@@ -24,7 +24,7 @@ import (
 // uses its BatchSize if that is above 1, else 50. Both runs have one worker, give a message
 // one attempt, and must end within a minute. CompareBatched ends the test by t.Fatalf if an
 // argument is invalid, a run does not end, fewer than two messages succeed on their own, or
-// they leave World.State unchanged.
+// they leave World.State unchanged. Parallel tests may call it, each with its own World.
 func CompareBatched[Tx any](t testing.TB, open func(t testing.TB) *World[Tx], key keyfunc.Func, messages []*broker.Message, cfg *inbox.Config) {
 	t.Helper()
 	c, err := newChaos(t, open, key, messages, &ChaosConfig{Consumer: cfg})
@@ -87,8 +87,11 @@ func (r *orderedRun) OnOutcome(_ context.Context, e inbox.OutcomeEvent) {
 // runInOrder handles all messages on a new World, without faults.
 func (c *chaos[Tx]) runInOrder(batchSize int) (*orderedRun, error) {
 	world := c.open(c.t)
-	if world == nil || world.State == nil || (world.Handler == nil) == (world.Bulk == nil) {
-		return nil, errors.New("open must return a World with a Store, a State, and either Handler or Bulk")
+	if world == nil {
+		return nil, errors.New("open returned no world")
+	}
+	if err := world.validate(); err != nil {
+		return nil, err
 	}
 	run := &orderedRun{indexes: c.indexes, outcomes: make([]string, len(c.messages))}
 	cfg := c.consumerConfig(batchSize, run)

@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// synchronousCommit is in two pieces so that a proxy that looks for COMMIT does not find
-// one here.
+// synchronousCommit is in two pieces so that the tests' proxy, which cuts connections at
+// the word COMMIT, does not match it.
 const synchronousCommit = `'synchronous_comm' || 'it'`
 
 // Expressions for a select list.
@@ -22,7 +22,8 @@ const (
 	Durable = `case current_setting(` + synchronousCommit + `) when 'off' then set_config(` + synchronousCommit + `, 'on', true) end`
 	// Replicated is true if COMMIT waits for a standby.
 	Replicated = `current_setting('synchronous_standby_names') <> '' and current_setting(` + synchronousCommit + `) <> 'local'`
-	// RestoreTimeouts gives the handler the timeouts that SaveSession found. It is false.
+	// RestoreTimeouts gives the handler the timeouts that SaveSession found.
+	// It evaluates to false, so it can start a chain of ORs.
 	RestoreTimeouts = `num_nulls(set_config('lock_timeout', current_setting('ackafter.lock_timeout'), true),
   set_config('statement_timeout', current_setting('ackafter.statement_timeout'), true)) > 0`
 )
