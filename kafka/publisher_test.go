@@ -453,7 +453,12 @@ func TestPublisherLoginHangs(t *testing.T) {
 	c := newFake(t, kfake.SeedTopics(1, "orders"), kfake.EnableSASL(), kfake.Superuser("PLAIN", "user", "secret"))
 	release := make(chan struct{})
 	defer close(release)
-	var logins, asked atomic.Int32
+	var logins, authentications, asked atomic.Int32
+	c.ControlKey(int16(kmsg.SASLAuthenticate), func(kmsg.Request) (kmsg.Response, error, bool) {
+		c.KeepControl()
+		authentications.Add(1)
+		return nil, nil, false
+	})
 	c.ControlKey(int16(kmsg.SASLHandshake), func(kmsg.Request) (kmsg.Response, error, bool) {
 		c.KeepControl()
 		if logins.Add(1) == 2 { // after that of the check, the writer's first
@@ -468,8 +473,9 @@ func TestPublisherLoginHangs(t *testing.T) {
 		return "user", "secret", nil
 	}}
 	publish(t, openPublisher(t, c, cfg), &broker.Message{})
-	if logins.Load() < 3 || asked.Load() < logins.Load()-1 {
-		t.Errorf("%d logins, credentials were asked for %d times", logins.Load(), asked.Load())
+	// A handshake that times out asks for no credentials, so count the logins that got past it.
+	if sent := authentications.Load(); logins.Load() < 3 || sent < 2 || asked.Load() < sent {
+		t.Errorf("%d logins sent credentials %d times and asked for them %d times", logins.Load(), sent, asked.Load())
 	}
 }
 
