@@ -171,7 +171,6 @@ func replaysMissed[Tx any](s *storeSuite[Tx]) {
 func replaysGo[Tx any](s *storeSuite[Tx]) {
 	s.recorder()
 	short, purged, erased := lasting("orders", 1), from("orders", 2), lasting("orders", 3)
-	short.Retention = time.Second
 	s.handled(short, purged, erased)
 	s.saveReplays(inbox.ReplayReport{Keys: []inbox.KeyReplays{elsewhere(short, 5), elsewhere(purged, 1), elsewhere(erased, 1)}})
 	s.wantReplays(short, inbox.Replays{Count: 5, Source: "copies", Position: broker.At(900)})
@@ -188,9 +187,9 @@ func replaysGo[Tx any](s *storeSuite[Tx]) {
 	if n := s.count("select count(*) from inbox_replays"); n != 1 {
 		s.Errorf("%d keys have replays, want 1", n)
 	}
-	s.pause(time.Second)
+	s.outside("update inbox set expires_at = processed_at")
+	s.pause(5 * time.Millisecond) // A clock may have milliseconds.
 	short.Position, short.EventTime = broker.At(50), eventTime(50)
-	short.Retention = time.Hour
 	s.handled(short)
 	s.wantReplays(short, inbox.Replays{})
 	s.saveReplays(inbox.ReplayReport{Keys: []inbox.KeyReplays{elsewhere(short, 1)}})
