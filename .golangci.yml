@@ -130,6 +130,8 @@ linters:
             - $gostd
             - github.com/ackafter/ackafter/broker$
             - github.com/ackafter/ackafter/internal/jsontext$
+            - github.com/ackafter/ackafter/internal/schemaheader$
+            - github.com/ackafter/ackafter/internal/timestamp$
             - github.com/ackafter/ackafter/keyfunc
         inbox:
           list-mode: strict
@@ -144,6 +146,8 @@ linters:
             - $gostd
             - golang.org/x/sync/semaphore
             - github.com/ackafter/ackafter/fingerprint$
+            - github.com/ackafter/ackafter/internal/jsontext$
+            - github.com/ackafter/ackafter/internal/outsidewindow$
             - github.com/ackafter/ackafter/broker
             - github.com/ackafter/ackafter/keyfunc
             - github.com/ackafter/ackafter/inbox$

@@ -34,44 +34,44 @@ var boundaries = []boundary{
 		why: "the seam: what it needs, every adapter and every user needs",
 	},
 	{
-		of: []string{"keyfunc/...", "fingerprint/...", "eventtime/..."}, only: []string{"broker", "keyfunc", "internal/jsontext"},
+		of: []string{"keyfunc/...", "fingerprint/...", "eventtime/..."}, only: []string{"broker", "keyfunc", "internal/jsontext", "internal/schemaheader", "internal/timestamp"},
 		why: "a key is made of a message and of nothing else",
 	},
 	{
 		of:   testHarnesses,
-		only: []string{"broker/...", "keyfunc", "fingerprint", "internal/jsontext", "inbox/...", "internal/tableversion", "migrations"},
+		only: []string{"broker/...", "keyfunc", "fingerprint", "internal/jsontext", "internal/schemaheader", "internal/outsidewindow", "inbox/...", "internal/tableversion", "migrations"},
 		why:  "what only tests import still knows no broker's client",
 	},
 	{
-		of: []string{"inbox", "inbox/internal/..."}, only: []string{"broker", "keyfunc", "fingerprint", "internal/jsontext"},
+		of: []string{"inbox", "inbox/internal/..."}, only: []string{"broker", "keyfunc", "fingerprint", "internal/jsontext", "internal/schemaheader", "internal/outsidewindow"},
 		why: "the loop drives any source into any store and knows none of them",
 	},
 	{
-		of: []string{"inbox/inboxtest/..."}, only: []string{"broker/...", "keyfunc", "fingerprint", "internal/jsontext", "inbox", "inbox/internal/..."},
+		of: []string{"inbox/inboxtest/..."}, only: []string{"broker/...", "keyfunc", "fingerprint", "internal/jsontext", "internal/schemaheader", "internal/outsidewindow", "inbox", "inbox/internal/..."},
 		why: "who tests a store or a handler chooses the database",
 	},
 	{
-		of: []string{"inbox/inboxpgx/..."}, only: []string{"broker", "keyfunc", "fingerprint", "internal/jsontext", "inbox", "inbox/internal/...", "internal/tableversion", "migrations"},
+		of: []string{"inbox/inboxpgx/..."}, only: []string{"broker", "keyfunc", "fingerprint", "internal/jsontext", "internal/schemaheader", "internal/outsidewindow", "inbox", "inbox/internal/...", "internal/tableversion", "migrations"},
 		why: "one store does not bring another one, nor a broker",
 	},
 	{
-		of: []string{"inbox/inboxsql/..."}, only: []string{"broker", "keyfunc", "fingerprint", "internal/jsontext", "inbox", "inbox/internal/...", "internal/tableversion", "migrations"},
+		of: []string{"inbox/inboxsql/..."}, only: []string{"broker", "keyfunc", "fingerprint", "internal/jsontext", "internal/schemaheader", "internal/outsidewindow", "inbox", "inbox/internal/...", "internal/tableversion", "migrations"},
 		why: "one store does not bring another one, nor a broker",
 	},
 	{
-		of: []string{"inbox/inboxotel/..."}, only: []string{"broker", "keyfunc", "fingerprint", "internal/jsontext", "inbox", "inbox/internal/..."},
+		of: []string{"inbox/inboxotel/..."}, only: []string{"broker", "keyfunc", "fingerprint", "internal/jsontext", "internal/schemaheader", "internal/outsidewindow", "inbox", "inbox/internal/..."},
 		why: "what reports about any consumer knows no store and no broker's client",
 	},
 	{
-		of: []string{"pipeline/..."}, only: []string{"broker", "keyfunc", "fingerprint", "internal/jsontext", "inbox", "inbox/internal/..."},
+		of: []string{"pipeline/..."}, only: []string{"broker", "keyfunc", "fingerprint", "internal/jsontext", "internal/schemaheader", "internal/outsidewindow", "inbox", "inbox/internal/..."},
 		why: "who writes a pipeline chooses the database and the broker",
 	},
 	{
-		of: []string{"idempotency/..."}, only: []string{"broker", "keyfunc", "fingerprint", "internal/jsontext", "internal/retry", "internal/twins", "inbox", "inbox/internal/..."},
+		of: []string{"idempotency/..."}, only: []string{"broker", "keyfunc", "fingerprint", "internal/jsontext", "internal/schemaheader", "internal/outsidewindow", "internal/retry", "internal/twins", "inbox", "inbox/internal/..."},
 		why: "a service chooses its database, and a client needs none",
 	},
 	{
-		of: []string{"webhook/..."}, only: []string{"broker", "keyfunc", "fingerprint", "internal/jsontext", "internal/twins", "inbox", "inbox/internal/..."},
+		of: []string{"webhook/..."}, only: []string{"broker", "keyfunc", "fingerprint", "internal/jsontext", "internal/schemaheader", "internal/outsidewindow", "internal/twins", "inbox", "inbox/internal/..."},
 		why: "what comes over HTTP goes into any store",
 	},
 	{
@@ -79,8 +79,12 @@ var boundaries = []boundary{
 		why: "plain SQL for any tool",
 	},
 	{
-		of: []string{"internal/tableversion"}, only: []string{"broker", "keyfunc", "fingerprint", "internal/jsontext", "inbox", "inbox/internal/...", "migrations"},
+		of: []string{"internal/tableversion"}, only: []string{"broker", "keyfunc", "fingerprint", "internal/jsontext", "internal/schemaheader", "internal/outsidewindow", "inbox", "inbox/internal/...", "migrations"},
 		why: "both stores use it, so it must link neither",
+	},
+	{
+		of: []string{"internal/schemaheader"}, only: []string{"broker"},
+		why: "keyfunc and kafka both use it",
 	},
 	{
 		of: []string{"internal/..."}, only: nil,

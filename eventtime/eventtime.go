@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/timestamp"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
@@ -37,10 +38,13 @@ var (
 // Format says how a time is written.
 type Format int
 
-// The formats. A time before 1970 or after 9999 is an ErrInvalid in all of them.
+// The formats. A time before 1970 or after 9999 is an ErrInvalid in all of them. So is a
+// number that would be a time of this century in another unit; the error names that unit.
 const (
 	// RFC3339 is "2024-05-06T07:08:09Z", with any offset and any number of decimals
-	// of a second; less than a microsecond is cut off.
+	// of a second; less than a microsecond is cut off. It also accepts a space for the "T",
+	// missing seconds, the offsets +0200, +02 and UTC, and a zone name after the offset.
+	// A time without an offset is an ErrInvalid.
 	RFC3339 Format = iota
 	// UnixSeconds is the number of seconds since 1970, which may have decimals.
 	UnixSeconds
@@ -146,6 +150,9 @@ const (
 
 // parse reads a time, or tells the rule that it breaks.
 func (f Format) parse(text string) (t time.Time, rule string) {
+	if advice := f.wrongUnit(text); advice != "" {
+		return t, advice
+	}
 	var err error
 	switch f {
 	case UnixSeconds:
@@ -159,8 +166,8 @@ func (f Format) parse(text string) (t time.Time, rule string) {
 			t = time.UnixMilli(n)
 		}
 	default:
-		if t, err = time.Parse(time.RFC3339Nano, text); err != nil {
-			return t, "must be a time as in RFC 3339"
+		if t, err = timestamp.Parse(text); err != nil {
+			return t, err.Error()
 		}
 		t = t.Truncate(time.Microsecond)
 	}

@@ -2,7 +2,6 @@ package fingerprint
 
 import (
 	"cmp"
-	"crypto/sha256"
 	"encoding/binary"
 	"slices"
 	"unicode/utf8"
@@ -16,6 +15,9 @@ import (
 type reader struct {
 	body []byte
 	only bool // of the paths' fields, not all but them
+
+	form   form   // that is being written
+	number []byte // scratch space
 
 	members []member // of the whole body, when it is an object
 }
@@ -34,9 +36,6 @@ const (
 	kindNumber = '0'
 	kindLong   = '#'
 )
-
-// longValue is the length from which a member's value counts by its hash.
-const longValue = 256
 
 // value appends the canonical form of the value at i and returns the index behind it. t
 // holds the paths from here on.
@@ -65,7 +64,8 @@ func (r *reader) value(dst []byte, i int, t *tree, depth int) (_ []byte, next in
 	for end < len(r.body) && isNumber(r.body[end]) {
 		end++
 	}
-	number, rule := jsontext.AppendNumber(nil, r.body[i:end])
+	number, rule := jsontext.AppendNumber(r.number[:0], r.body[i:end])
+	r.number = number
 	if rule != "" {
 		return nil, 0, &fault{rule: rule}
 	}
@@ -98,13 +98,16 @@ func (r *reader) object(dst []byte, i int, t *tree, depth int) (_ []byte, next i
 		m := member{name: name}
 		if counts {
 			var err error
-			if m.value, i, err = r.value([]byte{}, i, within, depth+1); err != nil {
+			outer := r.form
+			r.form = form{start: len(dst)}
+			if dst, i, err = r.value(dst, i, within, depth+1); err != nil {
 				if f, ok := err.(*fault); ok { //nolint:errorlint // It is never wrapped.
 					f.path = append(f.path, string(name))
 				}
 				return nil, 0, err
 			}
-			m.value = shortened(m.value)
+			m.value = r.form.memberValue(dst)
+			dst, r.form = dst[:r.form.start], outer
 		} else {
 			i = jsontext.SkipValue(r.body, i)
 		}
@@ -125,7 +128,7 @@ func (r *reader) object(dst []byte, i int, t *tree, depth int) (_ []byte, next i
 	}
 	dst = binary.AppendUvarint(append(dst, kindObject), uint64(len(members)))
 	for _, m := range members {
-		dst = append(appendSized(dst, m.name), m.value...)
+		dst = append(appendSized(r.form.spill(dst), m.name), m.value...)
 	}
 	return dst, i + 1, nil
 }
@@ -133,7 +136,7 @@ func (r *reader) object(dst []byte, i int, t *tree, depth int) (_ []byte, next i
 func (r *reader) array(dst []byte, i int, t *tree, depth int) (_ []byte, next int, err error) {
 	dst = append(dst, kindArray)
 	for i = jsontext.SkipSpace(r.body, i+1); r.body[i] != ']'; {
-		if dst, i, err = r.value(append(dst, ','), i, t, depth+1); err != nil {
+		if dst, i, err = r.value(append(r.form.spill(dst), ','), i, t, depth+1); err != nil {
 			return nil, 0, err
 		}
 		if i = jsontext.SkipSpace(r.body, i); r.body[i] == ',' {
@@ -141,16 +144,6 @@ func (r *reader) array(dst []byte, i int, t *tree, depth int) (_ []byte, next in
 		}
 	}
 	return append(dst, ']'), i + 1, nil
-}
-
-// shortened is a value, or its hash when it is long: what is deep inside must not be
-// copied on every level.
-func shortened(value []byte) []byte {
-	if len(value) <= longValue {
-		return value
-	}
-	sum := sha256.Sum256(value)
-	return append([]byte{kindLong}, sum[:]...)
 }
 
 // follow goes on to a member, and tells whether it counts.

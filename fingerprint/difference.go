@@ -26,10 +26,9 @@ const (
 )
 
 // seal makes the fingerprint.
-func seal(canonical []byte, members []member) []byte {
-	sum := sha256.Sum256(canonical)
+func seal(sum []byte, members []member) []byte {
 	out := append(make([]byte, 0, sketchFrom+sketchSize*min(len(members), maxSketched)), mark)
-	out = append(out, sum[:]...)
+	out = append(out, sum...)
 	if len(members) > maxSketched {
 		return out
 	}
@@ -67,12 +66,16 @@ const maxNames = 20
 func Compare(stored, now []byte, m *broker.Message) (Difference, bool) {
 	first, ok := sketchOf(stored)
 	second, ok2 := sketchOf(now)
-	if !ok || !ok2 || len(m.Body) == 0 || !jsontext.Valid(m.Body) || bytes.Equal(stored, now) {
+	if !ok || !ok2 {
+		return Difference{}, false
+	}
+	body := jsontext.TrimBOM(m.Body)
+	if len(body) == 0 || !jsontext.Valid(body) || bytes.Equal(stored, now) {
 		return Difference{}, false
 	}
 	var d Difference
 	matched := 0
-	for _, name := range topNames(m.Body) {
+	for _, name := range topNames(body) {
 		key := short(name)
 		value, there := second[key]
 		if !there {

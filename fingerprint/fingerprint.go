@@ -47,7 +47,8 @@ func Body() Func {
 
 // JSON returns the function that compares bodies as JSON values. Members count in any
 // order, elements of arrays in theirs; 1, 1.0 and 1e0 are one number, whatever its
-// size, and "1" is a text. A missing member differs from one that is null.
+// size, and "1" is a text. A missing member differs from one that is null. A byte order
+// mark is ignored. All tombstones (nil bodies) have one fingerprint.
 //
 // A body that is not one JSON value, that repeats a name within an object, has a lone
 // surrogate, is not UTF-8, or has a number of more than 1024 digits is an ErrInvalid.
@@ -130,18 +131,22 @@ func newTree(paths []string) (*tree, error) {
 // or all but that.
 func compared(t *tree, only bool) Func {
 	return func(m *broker.Message) ([]byte, error) {
-		if len(m.Body) == 0 {
+		if m.Body == nil {
+			return Body()(m)
+		}
+		body := jsontext.TrimBOM(m.Body)
+		if len(body) == 0 {
 			return nil, fmt.Errorf("fingerprint: %w: it is empty", ErrInvalid)
 		}
-		if !jsontext.Valid(m.Body) {
+		if !jsontext.Valid(body) {
 			return nil, fmt.Errorf("fingerprint: %w: it is not one JSON value", ErrInvalid)
 		}
-		r := reader{body: m.Body, only: only}
-		canonical, _, err := r.value(nil, jsontext.SkipSpace(m.Body, 0), t, 0)
+		r := reader{body: body, only: only}
+		canonical, _, err := r.value(nil, jsontext.SkipSpace(body, 0), t, 0)
 		if err != nil {
 			return nil, fmt.Errorf("fingerprint: %w: %w", ErrInvalid, err)
 		}
-		return seal(canonical, r.members), nil
+		return seal(r.form.appendSum(nil, canonical), r.members), nil
 	}
 }
 

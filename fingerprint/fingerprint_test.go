@@ -12,6 +12,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/fingerprint"
+	"github.com/ackafter/ackafter/internal/testenv"
 )
 
 func of(t *testing.T, f fingerprint.Func, body string) []byte {
@@ -222,6 +223,7 @@ func FuzzJSON(f *testing.F) {
 	}
 	sum := fingerprint.JSON()
 	f.Fuzz(func(t *testing.T, a, b []byte) {
+		testenv.BoundAllocation(t, 200*len(a), func() { _, _ = sum(&broker.Message{Body: a}) })
 		one, err := sum(&broker.Message{Body: a})
 		if err != nil {
 			if !errors.Is(err, fingerprint.ErrInvalid) {
@@ -230,7 +232,7 @@ func FuzzJSON(f *testing.F) {
 			return
 		}
 		var value any
-		if err := json.Unmarshal(a, &value); err != nil && !strings.Contains(err.Error(), "cannot unmarshal number") {
+		if err := json.Unmarshal(bytes.TrimPrefix(a, []byte("\ufeff")), &value); a != nil && err != nil && !strings.Contains(err.Error(), "cannot unmarshal number") {
 			t.Fatalf("%q has a fingerprint and is not JSON: %v", a, err)
 		}
 		var spread bytes.Buffer
@@ -250,4 +252,16 @@ func FuzzJSON(f *testing.F) {
 		fingerprint.Compare(one, two, &broker.Message{Body: b})
 		fingerprint.Compare(a, two, &broker.Message{Body: b})
 	})
+}
+
+func TestTombstoneAndByteOrderMark(t *testing.T) {
+	t.Parallel()
+	for _, f := range []fingerprint.Func{fingerprint.JSON(), fingerprint.Must(fingerprint.Without("ts_ms")), fingerprint.Must(fingerprint.Fields("a"))} {
+		if sum, err := f(&broker.Message{}); err != nil || len(sum) == 0 || bytes.Equal(sum, of(t, f, "null")) || bytes.Equal(sum, of(t, f, "{}")) {
+			t.Errorf("a tombstone: %x, %v", sum, err)
+		}
+		if !bytes.Equal(of(t, f, `{"a":1}`), of(t, f, "\ufeff"+`{"a":1}`)) {
+			t.Error("a byte order mark changes the fingerprint")
+		}
+	}
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/jsontext"
 	"github.com/ackafter/ackafter/internal/twins"
 	"github.com/ackafter/ackafter/keyfunc"
 )
@@ -141,7 +142,7 @@ func bodyProblem(err error) *problem {
 func (m *Middleware[Tx]) fingerprint(contentType string, b *requestBody) []byte {
 	message := &broker.Message{Body: b.memory}
 	if b.sum == nil {
-		if sum, err := m.cfg.Fingerprint(message); err == nil && len(sum) > 0 {
+		if sum, err := m.cfg.Fingerprint(message); err == nil && len(sum) > 0 && !jsonAfterBOM(b.memory, sum) {
 			return sum
 		}
 	}
@@ -153,6 +154,13 @@ func (m *Middleware[Tx]) fingerprint(contentType string, b *requestBody) []byte 
 	}
 	sum, _ := bytewise(message) // It has no errors.
 	return sum
+}
+
+// jsonAfterBOM reports whether package fingerprint has read body as JSON after a byte order
+// mark. The first release compared such requests byte by byte, and its stored answers must replay.
+func jsonAfterBOM(body, sum []byte) bool {
+	const mark, head, member = 0x01, 33, 4 // the released format of a JSON fingerprint
+	return len(jsontext.TrimBOM(body)) < len(body) && sum[0] == mark && len(sum) >= head && (len(sum)-head)%member == 0
 }
 
 // attrs name the request in a log line.

@@ -154,7 +154,7 @@ func (e *ConflictError) Error() string {
 	if e.Difference != nil {
 		text += ": " + e.Difference.String()
 	}
-	return fmt.Sprintf("%s (fingerprint %s, the first one's is %s)", text, shortHex(e.Fingerprint), shortHex(e.Stored))
+	return fmt.Sprintf("%s (fingerprint %s, the first one's is %s); if both are the same event, set Config.Fingerprint to ignore what differs", text, shortHex(e.Fingerprint), shortHex(e.Stored))
 }
 
 // Unwrap returns ErrConflict.

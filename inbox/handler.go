@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 
+	"github.com/ackafter/ackafter/internal/jsontext"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
@@ -36,9 +37,9 @@ type BulkHandler[Tx any] func(ctx context.Context, tx Tx, ms []*Message) error
 
 // JSON makes a Handler of a function that takes the decoded body. A body that
 // does not decode into T is a permanent error, and so is data after the JSON
-// value. Unknown fields are ignored. It decodes as encoding/json does, which
-// matches field names without regard to case and takes the last of repeated
-// names; keyfunc.JSON does neither.
+// value. Unknown fields and a byte order mark are ignored. It decodes as
+// encoding/json does, which matches field names without regard to case and takes
+// the last of repeated names; keyfunc.JSON does neither.
 func JSON[T, Tx any](fn func(ctx context.Context, tx Tx, m *Message, v T) error) Handler[Tx] {
 	if fn == nil {
 		return nil
@@ -48,7 +49,7 @@ func JSON[T, Tx any](fn func(ctx context.Context, tx Tx, m *Message, v T) error)
 		if len(m.Body) == 0 {
 			return Permanent(fmt.Errorf("inbox: decode body as %T: the message has no body", v))
 		}
-		if err := json.Unmarshal(m.Body, &v); err != nil {
+		if err := json.Unmarshal(jsontext.TrimBOM(m.Body), &v); err != nil {
 			return Permanent(fmt.Errorf("inbox: decode body as %T: %w", v, withoutValue(err)))
 		}
 		return fn(ctx, tx, m, v)

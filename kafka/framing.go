@@ -6,6 +6,7 @@ import (
 	"strconv"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/schemaheader"
 	"github.com/ackafter/ackafter/kafka/internal/wire"
 )
 
@@ -18,7 +19,8 @@ const (
 	FramingNone Framing = iota
 	// FramingConfluent takes off the prefix that schema registry serializers put
 	// before Avro and JSON Schema payloads: a zero byte and a schema id of four
-	// bytes. The id becomes the header HeaderSchemaID.
+	// bytes. The id becomes the header HeaderSchemaID. A record with the header
+	// __value_schema_id has no prefix, and its value stays whole.
 	FramingConfluent
 	// FramingConfluentProtobuf is FramingConfluent for Protobuf payloads, where
 	// the path to the message's type in its schema follows the id; the path becomes
@@ -48,22 +50,43 @@ const (
 // one, stays as it is and gets no header: whether that is an error is for whoever
 // reads the payload to say.
 func (f Framing) strip(r *wire.Record) {
-	if f == FramingNone || len(r.Value) < framingPrefix || r.Value[0] != framingMagic {
+	if f == FramingNone || strippedBefore(r.Headers) {
 		return
 	}
-	id := binary.BigEndian.Uint32(r.Value[1:])
-	payload := r.Value[framingPrefix:]
-	told := broker.Headers{{Name: HeaderSchemaID, Value: strconv.AppendUint(nil, uint64(id), 10)}}
-	if f == FramingConfluentProtobuf {
-		path, rest, ok := readSchemaPath(payload)
-		if !ok {
-			return
-		}
-		payload = rest
-		told = append(told, broker.Header{Name: HeaderSchemaPath, Value: path})
+	var told broker.Headers
+	if frame, found := schemaheader.Find(r.Headers); found {
+		told, _ = f.read(frame)
+	} else {
+		told, r.Value = f.read(r.Value)
 	}
-	r.Value = payload
-	r.Headers = slices.Concat(told, r.Headers)
+	if told != nil {
+		r.Headers = slices.Concat(told, r.Headers)
+	}
+}
+
+// read returns the headers for the frame that b starts with, and the rest of b.
+func (f Framing) read(b []byte) (told broker.Headers, rest []byte) {
+	if len(b) < framingPrefix || b[0] != framingMagic {
+		return nil, b
+	}
+	id := binary.BigEndian.Uint32(b[1:])
+	told = broker.Headers{{Name: HeaderSchemaID, Value: strconv.AppendUint(nil, uint64(id), 10)}}
+	if f != FramingConfluentProtobuf {
+		return told, b[framingPrefix:]
+	}
+	path, rest, ok := readSchemaPath(b[framingPrefix:])
+	if !ok {
+		return nil, b
+	}
+	return append(told, broker.Header{Name: HeaderSchemaPath, Value: path}), rest
+}
+
+// strippedBefore recognises the copy of a dead letter whose frame was already taken off.
+// An Avro payload may start with a zero byte, and would lose five more.
+func strippedBefore(headers broker.Headers) bool {
+	_, stripped := headers.Get(HeaderSchemaID)
+	_, copied := headers.Get("ackafter-source")
+	return stripped && copied
 }
 
 // readSchemaPath takes the path to a type off a payload: how many indexes there

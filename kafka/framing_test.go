@@ -134,3 +134,22 @@ func FuzzFraming(f *testing.F) {
 		}
 	})
 }
+
+func TestFramingLeavesBodiesWithoutPrefix(t *testing.T) {
+	t.Parallel()
+	const body = "\x00\x0eorder-7"
+	for name, c := range map[string]struct {
+		headers broker.Headers
+		id      string
+	}{
+		"GUID in a header": {broker.Headers{{Name: "__value_schema_id", Value: []byte("\x010123456789abcdef")}}, ""},
+		"id in a header":   {broker.Headers{{Name: "__value_schema_id", Value: []byte("\x00\x00\x00\x00\x0c")}}, "12"},
+		"copy":             {broker.Headers{{Name: HeaderSchemaID, Value: []byte("12")}, {Name: "ackafter-source"}}, "12"},
+	} {
+		r := &wire.Record{Value: []byte(body), Headers: c.headers}
+		FramingConfluent.strip(r)
+		if id, _ := r.Headers.Get(HeaderSchemaID); string(r.Value) != body || string(id) != c.id {
+			t.Errorf("%s: body %q, schema %q", name, r.Value, id)
+		}
+	}
+}

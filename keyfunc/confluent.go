@@ -2,7 +2,12 @@ package keyfunc
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
+	"slices"
+
+	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/schemaheader"
 )
 
 // confluentHeader is the length of the registry's prefix: a zero byte and a
@@ -13,11 +18,12 @@ const confluentHeader = 5
 // and JSON Schema payloads: a zero byte and a schema id of four bytes. The
 // schema id plays no part in the key.
 //
-// A body that begins with another byte has no frame (ErrMissing); one that is
+// If the header __value_schema_id names the schema, the body has no prefix and stays whole.
+// Otherwise a body that begins with another byte has no frame (ErrMissing); one that is
 // cut off in the prefix is invalid.
 func ConfluentFrame() Frame {
 	const name = "confluent"
-	return &layer{name: name, body: func(body []byte) ([]byte, error) { return stripConfluent(name, body) }}
+	return &layer{name: name, registry: true, body: func(body []byte) ([]byte, error) { return stripConfluent(name, body) }}
 }
 
 // ConfluentProtobufFrame is ConfluentFrame for Protobuf payloads, where the
@@ -26,7 +32,7 @@ func ConfluentFrame() Frame {
 // type. The rest is binary Protobuf: take the key out of it with [Custom].
 func ConfluentProtobufFrame() Frame {
 	const name = "confluent-protobuf"
-	return &layer{name: name, body: func(body []byte) ([]byte, error) {
+	return &layer{name: name, registry: true, body: func(body []byte) ([]byte, error) {
 		body, err := stripConfluent(name, body)
 		if err != nil {
 			return nil, err
@@ -56,4 +62,37 @@ func stripConfluent(name string, body []byte) ([]byte, error) {
 		return nil, invalid(name, "", "registry frame is cut off")
 	}
 	return body[confluentHeader:], nil
+}
+
+// keyBesideSchemaHeader keeps released keys stable. The first release did not know the
+// schema header, so First passed over the registry frames of a message without a prefix.
+// Where another alternative gives a key, that key stands.
+func (p firstPart) keyBesideSchemaHeader(dst []byte, m *broker.Message) ([]byte, bool) {
+	if _, found := schemaheader.Find(m.Headers); !found || len(m.Body) == 0 || m.Body[0] == 0 {
+		return dst, false
+	}
+	for _, alternative := range p.parts {
+		if needsRegistryFrame(alternative) {
+			continue
+		}
+		if key, err := alternative.appendKey(dst, m); !errors.Is(err, ErrMissing) {
+			return key, err == nil
+		}
+	}
+	return dst, false
+}
+
+func needsRegistryFrame(p part) bool {
+	switch p := p.(type) {
+	case unwrapPart:
+		l, ok := p.frame.(*layer)
+		return ok && l.registry
+	case joinPart:
+		return slices.ContainsFunc(p.parts, needsRegistryFrame)
+	case *hmacPart:
+		return needsRegistryFrame(p.part)
+	case firstPart:
+		return !slices.ContainsFunc(p.parts, func(p part) bool { return !needsRegistryFrame(p) })
+	}
+	return false
 }

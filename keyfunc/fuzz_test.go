@@ -12,6 +12,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/internal/jsontext"
+	"github.com/ackafter/ackafter/internal/testenv"
 )
 
 // splitTuple is the inverse of the canonical form, written on its own.
@@ -236,10 +237,11 @@ func FuzzJSON(f *testing.F) {
 		funcs[i] = JSON(paths[i]...)
 	}
 	f.Fuzz(func(t *testing.T, body []byte) {
+		testenv.BoundAllocation(t, 50*len(body), func() { _, _ = funcs[1].Key(&broker.Message{Body: body}) })
 		before := bytes.Clone(body)
 		for i, f := range funcs {
 			key, err := f.Key(&broker.Message{Body: body})
-			want, verdict := oracle(body, paths[i])
+			want, verdict := oracle(bytes.TrimPrefix(body, []byte("\ufeff")), paths[i])
 			switch {
 			case verdict == nil && err != nil:
 				t.Errorf("%v of %q: %v, want %q", paths[i], body, err, want)
@@ -320,6 +322,9 @@ func lookUp(value json.RawMessage, path []string) (json.RawMessage, error) {
 	case 0:
 		return nil, ErrMissing
 	case 1:
+		if len(path) > 1 && string(found[0]) == "null" {
+			return nil, ErrMissing
+		}
 		return lookUp(found[0], path[1:])
 	default:
 		return nil, ErrInvalid

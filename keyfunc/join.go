@@ -125,6 +125,9 @@ type firstPart struct {
 }
 
 func (p firstPart) appendKey(dst []byte, m *broker.Message) ([]byte, error) {
+	if key, ok := p.keyBesideSchemaHeader(dst, m); ok {
+		return key, nil
+	}
 	start := len(dst)
 	var absent []error
 	for _, alternative := range p.parts {

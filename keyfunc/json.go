@@ -26,11 +26,12 @@ import (
 // orderId as "B", while the key is made of "A".
 //
 // The body must be one JSON value with nothing but white space around it; a
-// byte order mark is refused, as encoding/json refuses it. Each path must lead
+// UTF-8 byte order mark is ignored. Each path must lead
 // to a string, a number or a boolean, through names that are not repeated; see
 // the package comment for what else is refused and how values are written. When
 // one of several paths is invalid the key is invalid, else when one is absent it
-// is ErrMissing. A message without a body (nil, a tombstone) is ErrMissing; an
+// is ErrMissing. Below a null, every path is absent: "after.id" in {"after":null}.
+// A message without a body (nil, a tombstone) is ErrMissing; an
 // empty body is invalid.
 //
 // No paths, a blank one, an empty name ("a..b"), a backslash before anything
@@ -147,15 +148,16 @@ func parseIndex(name string) int {
 const fewSteps = 16
 
 func (p *jsonPart) appendKey(dst []byte, m *broker.Message) ([]byte, error) {
-	if len(m.Body) == 0 || !jsontext.Valid(m.Body) {
-		return dst, p.diagnose(m.Body)
+	body := jsontext.TrimBOM(m.Body)
+	if len(body) == 0 || !jsontext.Valid(body) {
+		return dst, p.diagnose(body)
 	}
 	var few [fewSteps]span
-	w := walk{body: m.Body, found: few[:]}
+	w := walk{body: body, found: few[:]}
 	if p.steps > fewSteps {
 		w.found = make([]span, p.steps)
 	}
-	if _, f := w.value(jsontext.SkipSpace(m.Body, 0), p.root); f != (fault{}) {
+	if _, f := w.value(jsontext.SkipSpace(body, 0), p.root); f != (fault{}) {
 		return dst, invalid(p.kind, f.path, f.rule)
 	}
 	var absent *step
@@ -171,7 +173,7 @@ func (p *jsonPart) appendKey(dst []byte, m *broker.Message) ([]byte, error) {
 			dst = append(dst, separator)
 		}
 		var rule string
-		if dst, rule = p.appendScalar(dst, m.Body[at.start:at.end]); rule != "" {
+		if dst, rule = p.appendScalar(dst, body[at.start:at.end]); rule != "" {
 			return dst, invalid(p.kind, leaf.path, rule)
 		}
 	}
@@ -235,8 +237,8 @@ func (p *jsonPart) diagnose(body []byte) error {
 	}
 	text := fmt.Sprintf("body is not JSON: first byte is 0x%02x", body[0])
 	switch {
-	case bytes.HasPrefix(body, []byte("\xef\xbb\xbf")):
-		text += ", a byte order mark"
+	case bytes.HasPrefix(body, []byte("\xff\xfe")), bytes.HasPrefix(body, []byte("\xfe\xff")):
+		text += ", as in UTF-16; JSON must be UTF-8"
 	case body[0] == 0:
 		text += ", as in the frame of a schema registry (see ConfluentFrame)"
 	case bytes.HasPrefix(body, []byte("\x1f\x8b")):

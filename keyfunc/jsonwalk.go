@@ -25,10 +25,12 @@ func (w *walk) value(i int, at *step) (int, fault) {
 		w.found[at.id] = span{start: i, end: end}
 		return end, fault{}
 	}
-	switch c := w.body[i]; c {
-	case '{':
+	switch c := w.body[i]; {
+	case c == 'n' && at.path != "": // Everything below a null is absent.
+		return i + len("null"), fault{}
+	case c == '{':
 		return w.object(i, at)
-	case '[':
+	case c == '[':
 		return w.array(i, at)
 	default:
 		return i, wrongKind(at, c)

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/testenv"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
@@ -90,6 +91,7 @@ func FuzzParse(f *testing.F) {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
+		testenv.BoundAllocation(t, 1000*len(text), func() { _, _ = keyfunc.Parse(text) })
 		if parsed, err := keyfunc.Parse(text); err == nil && parsed.Definition() != text {
 			t.Errorf("Parse(%q) has the definition %q", text, parsed.Definition())
 		}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/schemaheader"
 )
 
 // Frame is one layer around a message's payload: a prefix, a compression, an
@@ -78,9 +79,10 @@ func (p unwrapPart) arity() int   { return p.part.arity() }
 
 // layer is a Frame around the body, or the error that its constructor met.
 type layer struct {
-	name string
-	err  error
-	body func(body []byte) ([]byte, error) // body is not empty
+	name     string
+	err      error
+	registry bool                              // a schema header replaces the layer
+	body     func(body []byte) ([]byte, error) // body is not empty
 }
 
 func (l *layer) Strip(m *broker.Message) (*broker.Message, error) {
@@ -91,7 +93,11 @@ func (l *layer) Strip(m *broker.Message) (*broker.Message, error) {
 		return nil, invalid(l.name, "", "message is nil")
 	case m.Body == nil:
 		return nil, missing(l.name, "", ruleNoBody)
-	case len(m.Body) == 0:
+	}
+	if _, found := schemaheader.Find(m.Headers); found && l.registry {
+		return new(*m), nil
+	}
+	if len(m.Body) == 0 {
 		return nil, invalid(l.name, "", ruleEmptyBody)
 	}
 	body, err := l.body(m.Body)

@@ -10,6 +10,8 @@ import (
 	"mime"
 	"net/http"
 	"strings"
+
+	"github.com/ackafter/ackafter/internal/jsontext"
 )
 
 // errConsumed is a fault of the program, not of the partner.
@@ -67,7 +69,7 @@ func checkJSON(r *http.Request, body []byte) ([]byte, error) {
 	if kind != "application/json" && !strings.HasSuffix(kind, "+json") {
 		return body, nil
 	}
-	body = bytes.TrimPrefix(body, []byte("\ufeff"))
+	body = jsontext.TrimBOM(body)
 	if !json.Valid(body) {
 		return nil, refuse(http.StatusBadRequest, errors.New("the body is not valid JSON"))
 	}

@@ -8,6 +8,8 @@ import (
 	"net/http"
 	"strings"
 	"time"
+
+	"github.com/ackafter/ackafter/internal/jsontext"
 )
 
 // How long partners send an event again by themselves.
@@ -153,7 +155,7 @@ func Slack(secrets ...string) (Verifier, error) {
 		partner: "slack", span: slackSpan,
 		event: func(h http.Header, body []byte) (Event, error) {
 			var hello struct{ Type, Challenge string }
-			if json.Unmarshal(body, &hello) == nil && hello.Type == "url_verification" {
+			if json.Unmarshal(jsontext.TrimBOM(body), &hello) == nil && hello.Type == "url_verification" {
 				return Event{Reply: []byte(hello.Challenge)}, nil
 			}
 			return id(h, body)

@@ -166,3 +166,6 @@ func parseExponent(text []byte) (value int64) {
 	}
 	return value
 }
+
+// TrimBOM returns b without a leading UTF-8 byte order mark, which RFC 8259 lets parsers ignore.
+func TrimBOM(b []byte) []byte { return bytes.TrimPrefix(b, []byte("\ufeff")) }

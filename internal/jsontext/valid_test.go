@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"strings"
 	"testing"
+
+	"github.com/ackafter/ackafter/internal/testenv"
 )
 
 var validSeeds = []string{
@@ -32,6 +34,7 @@ func FuzzValid(f *testing.F) {
 		f.Add([]byte(s))
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
+		testenv.BoundAllocation(t, len(b), func() { Valid(b) })
 		if got, want := Valid(b), json.Valid(b); got != want {
 			t.Errorf("Valid(%q) = %v, json.Valid says %v", b, got, want)
 		}

@@ -1,0 +1,32 @@
+package eventtime
+
+import "strconv"
+
+// Seconds since 1970 of the years 2000 and 2100. A number falls between them in at most
+// one unit.
+const plausibleFrom, plausibleTo = 946_684_800, 4_102_444_800
+
+var units = []struct {
+	format    Format
+	perSecond float64
+	advice    string
+}{
+	{UnixSeconds, 1, "looks like seconds since 1970: use eventtime.UnixSeconds"},
+	{UnixMillis, 1e3, "looks like milliseconds since 1970: use eventtime.UnixMillis"},
+	{UnixMicros, 1e6, "looks like microseconds since 1970: use eventtime.UnixMicros"},
+	{-1, 1e9, "looks like nanoseconds since 1970: read it with a function of your own"},
+}
+
+// wrongUnit returns advice if text is a time of this century in another unit than f.
+func (f Format) wrongUnit(text string) string {
+	n, err := strconv.ParseFloat(text, 64)
+	if err != nil {
+		return ""
+	}
+	for _, unit := range units {
+		if seconds := n / unit.perSecond; unit.format != f && plausibleFrom <= seconds && seconds < plausibleTo {
+			return unit.advice
+		}
+	}
+	return ""
+}

@@ -1,0 +1,56 @@
+package fingerprint_test
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"testing"
+
+	"github.com/ackafter/ackafter/fingerprint"
+	"github.com/ackafter/ackafter/internal/testenv"
+)
+
+func randomJSON(r *rand.Rand, depth int) string {
+	kind := r.IntN(min(2+2*depth, 6))
+	switch kind {
+	case 0:
+		return fmt.Sprintf("%de%d", r.IntN(100), r.IntN(2<<r.IntN(9)))
+	case 1:
+		return `"` + strings.Repeat("x", r.IntN(2<<r.IntN(11))) + `"`
+	}
+	parts := make([]string, r.IntN(8))
+	for i := range parts {
+		if parts[i] = randomJSON(r, depth-1); kind%2 == 0 {
+			parts[i] = fmt.Sprintf(`"%c":%s`, 'h'-i, parts[i])
+		}
+	}
+	if kind%2 == 0 {
+		return "{" + strings.Join(parts, ",") + "}"
+	}
+	return "[" + strings.Join(parts, ",") + "]"
+}
+
+// Long values are hashed in pieces, which must not show in a fingerprint.
+func TestFingerprintsOfLargeBodiesAreTheReleasedOnes(t *testing.T) {
+	t.Parallel()
+	const released = "4d9c43cd418b89a04cfb65ba94c8e83b663dd2da2b5598b2df05102ebd1b610f" // computed at a360de5
+	r, all := rand.New(rand.NewPCG(1, 2)), sha256.New()
+	for range 300 {
+		body := randomJSON(r, 4)
+		all.Write(of(t, fingerprint.JSON(), body))
+		all.Write(of(t, fingerprint.Must(fingerprint.Without("h.g", "f")), body))
+		all.Write(of(t, fingerprint.Must(fingerprint.Fields("h.g", "f")), body))
+	}
+	if got := fmt.Sprintf("%x", all.Sum(nil)); got != released {
+		t.Errorf("the fingerprints hash to %s", got)
+	}
+}
+
+//nolint:paralleltest // It measures the allocations of the process.
+func TestMemoryIsInProportionToTheBody(t *testing.T) {
+	numbers := "[" + strings.Repeat("1e1000,", 140_000) + "1]"
+	for _, body := range []string{numbers, `{"a":{"b":` + numbers + `}}`, "[" + strings.Repeat(`{"a":1e1000},`, 20_000) + "1]"} {
+		testenv.BoundAllocation(t, 20*len(body), func() { of(t, fingerprint.JSON(), body) })
+	}
+}

@@ -1,0 +1,66 @@
+// Package outsidewindow notices sources whose messages are mostly refused as outside the
+// window, and words that finding for Consumer.Check, Health and "ackafter check".
+package outsidewindow
+
+import (
+	"math/bits"
+	"slices"
+	"strings"
+	"sync"
+)
+
+const (
+	// Many is how many recent refusals make a finding.
+	Many = 10
+	// Code and Meaning are those of the finding.
+	Code    = "outside_window"
+	Meaning = "Most recent messages of this source are refused as outside the window. Either old messages are arriving again, or the horizon does not fit the source any more."
+
+	maxSources = 1000
+)
+
+// Advice names the commands that let a source's messages run.
+func Advice(consumer, source string) string {
+	return "If the messages are new, run: ackafter horizon reset --consumer " + shellQuote(consumer) + " --source " + shellQuote(source) +
+		" && ackafter dead retry --consumer " + shellQuote(consumer) + " --reason 'outside window'"
+}
+
+func shellQuote(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }
+
+// Watch remembers the last 16 messages of each source that has had a refusal. The zero value
+// is ready. All methods may be called concurrently.
+type Watch struct {
+	mu      sync.Mutex
+	refused map[string]uint16 // a bit per message
+}
+
+// Note records that a message ran or was refused.
+func (w *Watch) Note(source string, refused bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	history, known := w.refused[source]
+	if history <<= 1; refused {
+		history |= 1
+	}
+	switch {
+	case history == 0:
+		delete(w.refused, source)
+	case w.refused == nil:
+		w.refused = map[string]uint16{source: history}
+	case known || len(w.refused) < maxSources:
+		w.refused[source] = history
+	}
+}
+
+// Sources returns those with Many recent refusals, sorted.
+func (w *Watch) Sources() (sources []string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for source, history := range w.refused {
+		if bits.OnesCount16(history) >= Many {
+			sources = append(sources, source)
+		}
+	}
+	slices.Sort(sources)
+	return sources
+}

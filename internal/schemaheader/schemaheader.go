@@ -1,0 +1,19 @@
+// Package schemaheader finds the header in which a schema registry serializer names the
+// schema of a body. A body with that header has no prefix.
+package schemaheader
+
+import (
+	"slices"
+
+	"github.com/ackafter/ackafter/broker"
+)
+
+// Find returns the header's last value, as the registry's deserializers do.
+func Find(headers broker.Headers) (value []byte, found bool) {
+	for _, h := range slices.Backward(headers) {
+		if h.Name == "__value_schema_id" {
+			return h.Value, len(h.Value) > 0
+		}
+	}
+	return nil, false
+}
