@@ -3,6 +3,8 @@ package inboxpgx
 import (
 	"strings"
 	"testing"
+
+	"github.com/ackafter/ackafter/internal/testenv"
 )
 
 var controlCases = []struct{ sql, want string }{
@@ -114,6 +116,7 @@ func FuzzControl(f *testing.F) {
 		f.Add(c.sql)
 	}
 	f.Fuzz(func(t *testing.T, sql string) {
+		testenv.BoundAllocation(t, 50*len(sql), func() { control(sql) })
 		word, whole := control(sql)
 		// Open brackets and function bodies keep a semicolon from ending a
 		// statement; the server refuses such a text as a whole.

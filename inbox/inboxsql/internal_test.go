@@ -17,6 +17,7 @@ import (
 	_ "modernc.org/sqlite"
 
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/testenv"
 )
 
 func TestEndsTransaction(t *testing.T) {
@@ -92,8 +93,10 @@ func FuzzEndsTransaction(f *testing.F) {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, query string) {
-		endsTransaction(query) // It ends, and does not panic.
-		rollsBackToSavepoint(query)
+		testenv.BoundAllocation(t, 50*len(query), func() {
+			endsTransaction(query)
+			rollsBackToSavepoint(query)
+		})
 		if !endsTransaction("commit;" + query) {
 			t.Error("a first COMMIT is missed")
 		}

@@ -183,6 +183,11 @@ func (h *batch) unpack() ([]byte, error) {
 	if codec == nil {
 		return nil, fmt.Errorf("compression codec %d is not supported", kind)
 	}
+	if kind == compress.Snappy {
+		if err := checkSnappy(h.packed); err != nil {
+			return nil, fmt.Errorf("decompress snappy: %w", err)
+		}
+	}
 	z := codec.NewReader(bytes.NewReader(h.packed))
 	b, err := io.ReadAll(io.LimitReader(z, maxUnpacked+1))
 	if closeErr := z.Close(); err == nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/segmentio/kafka-go/compress"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/testenv"
 )
 
 // testBatch is a batch to be encoded.
@@ -367,6 +368,10 @@ func FuzzReadBatches(f *testing.F) {
 	b := plain(9, 0, 5)
 	b.attrs = int16(compress.Gzip)
 	f.Add(encodeAll(f, b), int64(3))
+	b.attrs = int16(compress.Snappy)
+	for _, gigabytes := range []string{"\xff\xff\xff\xff\x07", "\x82SNAPPY\x00\x00\x00\x00\x01\x00\x00\x00\x01\x7f\xff\xff\xff"} {
+		f.Add(append(encodeAll(f, b)[:batchHead], gigabytes...), int64(0))
+	}
 	f.Fuzz(func(t *testing.T, in []byte, wanted int64) {
 		// A right checksum, so that what is behind it is reached.
 		if len(in) >= batchHead {
@@ -375,7 +380,13 @@ func FuzzReadBatches(f *testing.F) {
 			binary.BigEndian.PutUint32(in[8:], uint32(len(in)-batchPrefix))
 			binary.BigEndian.PutUint32(in[batchCRC:], crc32.Checksum(in[batchAttributes:], castagnoli))
 		}
-		got, err := readBatches(nil, in, wanted, 0, []abortedTransaction{{5, 0}})
+		limit := 10_000 * len(in)
+		if len(in) >= batchHead && compress.Compression(in[batchAttributes+1]&codecMask) >= compress.Lz4 {
+			limit += 2 * maxUnpacked // The lz4 and zstd decoders allocate the window that a frame declares.
+		}
+		var got batches
+		var err error
+		testenv.BoundAllocation(t, limit, func() { got, err = readBatches(nil, in, wanted, 0, []abortedTransaction{{5, 0}}) })
 		records, next := got.records, got.next
 		if next < wanted {
 			t.Fatalf("next is %d, before %d", next, wanted)
