@@ -35,7 +35,7 @@ func (s *Source) joinGroup() (*group, error) {
 		if err != nil {
 			return nil, err
 		}
-		return wire.NeverCreate(nc), nil
+		return wire.GroupConn(nc), nil
 	}
 	members, err := kafkago.NewConsumerGroup(kafkago.ConsumerGroupConfig{
 		ID: s.name, Brokers: s.brokers, Topics: s.topics,

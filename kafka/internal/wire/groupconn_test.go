@@ -23,7 +23,7 @@ func encodeRequest(r kmsg.Request) []byte {
 	return f.AppendRequest(nil, r, 7)
 }
 
-func TestNeverCreate(t *testing.T) {
+func TestGroupConn(t *testing.T) {
 	t.Parallel()
 	metadata := func(version int16) *kmsg.MetadataRequest {
 		r := kmsg.NewPtrMetadataRequest()
@@ -41,13 +41,19 @@ func TestNeverCreate(t *testing.T) {
 		r.AllowAutoTopicCreation = false
 		want = append(append(want, encodeRequest(r)...), encodeRequest(other)...)
 	}
+	join := func(subscription string) []byte {
+		return encodeRequest(&kmsg.JoinGroupRequest{Version: 2, Group: "g", MemberID: "m", ProtocolType: "consumer", Protocols: []kmsg.JoinGroupRequestProtocol{
+			{Name: "range", Metadata: []byte(subscription)}, {Name: "roundrobin", Metadata: []byte(subscription)},
+		}})
+	}
+	in, want = append(in, join("\x00\x01topics")...), append(want, join("\x00\x00topics")...)
 	if bytes.Equal(in, want) {
 		t.Fatal("nothing would change")
 	}
 	kept := bytes.Clone(in)
 	for size := 1; size <= len(in); size++ { // in pieces of every size
 		s := &sink{}
-		c := NeverCreate(s)
+		c := GroupConn(s)
 		for at := 0; at < len(in); at += size {
 			piece := in[at:min(at+size, len(in))]
 			if n, err := c.Write(piece); err != nil || n != len(piece) {
@@ -63,15 +69,16 @@ func TestNeverCreate(t *testing.T) {
 	}
 }
 
-// Whatever is written arrives, and only the last byte of a request may differ.
-func FuzzNeverCreate(f *testing.F) {
+// Any request arrives whole, and corrections only clear bytes.
+func FuzzGroupConn(f *testing.F) {
 	r := kmsg.NewPtrMetadataRequest()
 	r.Version, r.AllowAutoTopicCreation = 6, true
-	f.Add(encodeRequest(r), uint8(3))
-	f.Add(binary.BigEndian.AppendUint32(nil, 0), uint8(1))
-	f.Fuzz(func(t *testing.T, in []byte, size uint8) {
+	f.Add(encodeRequest(r)[4:], uint8(3))
+	f.Add([]byte{}, uint8(1))
+	f.Fuzz(func(t *testing.T, request []byte, size uint8) {
+		in := append(binary.BigEndian.AppendUint32(nil, uint32(len(request))), request...)
 		s := &sink{}
-		c := NeverCreate(s)
+		c := GroupConn(s)
 		kept := bytes.Clone(in)
 		for at, step := 0, int(size)+1; at < len(in); at += step {
 			if _, err := c.Write(in[at:min(at+step, len(in))]); err != nil {

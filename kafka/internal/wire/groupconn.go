@@ -1,0 +1,62 @@
+package wire
+
+import (
+	"encoding/binary"
+	"net"
+
+	"github.com/segmentio/kafka-go/protocol"
+)
+
+// GroupConn returns a connection that corrects two requests of kafka-go's ConsumerGroup:
+//
+//   - Metadata allows the broker to create topics, which would bring back a deleted one.
+//   - JoinGroup labels subscriptions as version 1 but writes the fields of version 0. The
+//     broker parses them in a group of the consumer protocol, and would refuse the member.
+//
+// One goroutine at a time may write to it. A request is sent once it is complete.
+func GroupConn(nc net.Conn) net.Conn { return &groupConn{Conn: nc} }
+
+type groupConn struct {
+	net.Conn
+	pending []byte // an incomplete request
+}
+
+// Write implements net.Conn.
+func (c *groupConn) Write(b []byte) (int, error) {
+	c.pending = append(c.pending, b...)
+	for {
+		r := &reader{b: c.pending}
+		request := r.take(int(r.int32()))
+		if r.err != nil {
+			return len(b), nil //nolint:nilerr // The rest of the request comes with the next call.
+		}
+		correct(request)
+		if _, err := c.Conn.Write(c.pending[:len(c.pending)-len(r.b)]); err != nil {
+			return 0, err
+		}
+		c.pending = r.b
+	}
+}
+
+// correct changes a request in place. It knows the versions that kafka-go sends.
+func correct(request []byte) {
+	r := &reader{b: request}
+	key, version := protocol.ApiKey(r.int16()), r.int16()
+	r.int32()  // correlation id
+	r.string() // client id
+	switch {
+	case key == protocol.Metadata && 4 <= version && version <= 7:
+		request[len(request)-1] = 0 // allow_auto_topic_creation
+	case key == protocol.JoinGroup && 1 <= version && version <= 4:
+		r.string() // group
+		r.int64()  // session and rebalance timeouts
+		r.string() // member
+		r.string() // protocol type
+		for range r.length() {
+			r.string() // assignor
+			if subscription := r.take(int(r.int32())); len(subscription) >= 2 {
+				binary.BigEndian.PutUint16(subscription, 0)
+			}
+		}
+	}
+}
