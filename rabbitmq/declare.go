@@ -17,6 +17,7 @@ type Declare struct {
 
 	// Transient makes a classic queue that does not survive the broker's end.
 	// Quorum queues and streams always survive. Default false.
+	// RabbitMQ 4.3 refuses such queues by default: ErrUnsupported.
 	Transient bool
 
 	// SingleActiveConsumer lets one consumer at a time have the queue, so that the

@@ -139,10 +139,12 @@ func (e *epoch) entry(d *amqp.Delivery) *entry {
 	if isStream {
 		en.message.Position = broker.At(offset)
 	}
-	switch count, counted := wholeNumber(d.Headers[headerDeliveryCount]); {
-	case counted:
+	failed, countsFailures := wholeNumber(d.Headers[headerDeliveryCount])
+	acquired, countsAll := wholeNumber(d.Headers[headerAcquiredCount])
+	switch {
+	case countsFailures || countsAll:
 		e.counts.Store(true)
-		en.attempt = int(count) + 1
+		en.attempt = int(max(failed, acquired)) + 1
 	case e.counts.Load() && !d.Redelivered:
 		en.attempt = 1 // The first time the broker leaves the count out.
 	}
@@ -244,6 +246,9 @@ func (e *epoch) finish(ctx context.Context, cause error, polite bool) error {
 		}
 	}
 	lost := e.ledger.end()
+	if errors.Is(cause, errConsumerTimeout) {
+		e.ledger.requeueOpen()
+	}
 	close(e.stopSend)
 	e.sender.Wait()
 	var err error

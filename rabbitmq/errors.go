@@ -41,6 +41,10 @@ var (
 	// Config.Stream is set and the queue is no stream.
 	ErrMismatch = errors.New("it exists with other properties")
 
+	// ErrUnsupported: the broker no longer permits a deprecated feature that
+	// Config.Declare asks for, such as a transient queue from RabbitMQ 4.3 on.
+	ErrUnsupported = errors.New("the broker does not permit this kind of queue")
+
 	// ErrUnroutable is returned by Publisher.Publish when no queue is bound for the
 	// routing key.
 	ErrUnroutable = errors.New("no queue takes this message")
@@ -127,6 +131,13 @@ func explain(err error, at step) error {
 			return err // Too many connections: some will end.
 		}
 		return with(ErrVHost, "create it, or give the user permissions on it")
+	case amqp.InternalError:
+		switch {
+		case strings.Contains(refusal.Reason, "transient_nonexcl_queues"):
+			return with(ErrUnsupported, "transient queues are deprecated; leave out Declare.Transient to get a durable one")
+		case at == stepDeclare && strings.Contains(refusal.Reason, "deprecated"):
+			return with(ErrUnsupported, "remove the deprecated feature from Config.Declare")
+		}
 	case amqp.ResourceLocked:
 		return with(ErrLocked, "the connection that declared it as exclusive has to end, or to declare it without")
 	case amqp.PreconditionFailed:
@@ -144,7 +155,7 @@ func explain(err error, at step) error {
 
 // isFinal tells whether trying again is of no use.
 func isFinal(err error) bool {
-	for _, final := range []error{ErrNoQueue, ErrNoExchange, ErrLogin, ErrVHost, ErrForbidden, ErrLocked, ErrMismatch} {
+	for _, final := range []error{ErrNoQueue, ErrNoExchange, ErrLogin, ErrVHost, ErrForbidden, ErrLocked, ErrMismatch, ErrUnsupported} {
 		if errors.Is(err, final) {
 			return true
 		}
@@ -163,10 +174,10 @@ func isFinalAt(err error) bool {
 	return errors.Is(err, ErrNotAMQP) || errors.As(err, &certificate)
 }
 
-// isAckTimeout tells whether the broker closed the channel because a delivery was
+// isAckTimeout tells whether the broker ended the consumer because a delivery was
 // not acked in time.
 func isAckTimeout(err error) bool {
 	var refusal *amqp.Error
-	return errors.As(err, &refusal) && refusal.Server && refusal.Code == amqp.PreconditionFailed &&
+	return errors.Is(err, errConsumerTimeout) || errors.As(err, &refusal) && refusal.Server && refusal.Code == amqp.PreconditionFailed &&
 		strings.Contains(refusal.Reason, "timed out")
 }

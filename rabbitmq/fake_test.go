@@ -18,11 +18,13 @@ type fakeBroker struct {
 	listener net.Listener
 	running  sync.WaitGroup
 
-	mu       sync.Mutex
-	bodies   []string // of the queue
-	acked    int
-	conns    map[net.Conn]bool
-	consumer *fakeConn
+	mu         sync.Mutex
+	bodies     []string // of the queue
+	acked      int
+	nacked     []uint64 // delivery tags
+	properties []byte   // of deliveries
+	conns      map[net.Conn]bool
+	consumer   *fakeConn
 }
 
 // newFakeBroker starts one whose queue is called "billing".
@@ -31,7 +33,7 @@ func newFakeBroker(bodies ...string) (*fakeBroker, error) {
 	if err != nil {
 		return nil, err
 	}
-	b := &fakeBroker{queue: "billing", listener: listener, bodies: bodies, conns: map[net.Conn]bool{}}
+	b := &fakeBroker{queue: "billing", listener: listener, bodies: bodies, properties: short(0), conns: map[net.Conn]bool{}}
 	b.running.Go(func() {
 		for {
 			conn, err := listener.Accept()
@@ -72,6 +74,7 @@ type fakeConn struct {
 	conn      net.Conn
 	r         *bufio.Reader
 	tag       string // of the consumer
+	channel   uint16 // of the consumer
 	delivered uint64
 	acked     uint64
 	published uint64
@@ -97,6 +100,7 @@ const (
 	basicCancel, basicCancelOk         = 60<<16 | 30, 60<<16 | 31
 	basicPublish, basicReturn          = 60<<16 | 40, 60<<16 | 50
 	basicDeliver, basicAck             = 60<<16 | 60, 60<<16 | 80
+	basicNack                          = 60<<16 | 120
 	confirmSelect, confirmSelectOk     = 85<<16 | 10, 85<<16 | 11
 )
 
@@ -157,7 +161,11 @@ func (c *fakeConn) method(channel uint16, method int, p []byte) error {
 	case channelClose:
 		c.send(channel, channelCloseOk)
 	case queueDeclare:
-		name, _ := readShortString(p[2:])
+		name, flags := readShortString(p[2:])
+		if flags[0] == 0 { // neither passive, durable nor exclusive
+			c.send(0, connectionClose, short(541), shortString("INTERNAL_ERROR - Feature `transient_nonexcl_queues` is deprecated."), short(50), short(10))
+			return nil
+		}
 		if name != c.broker.queue {
 			c.send(channel, channelClose, short(404), shortString("NOT_FOUND - no queue '"+name+"' in vhost '/'"), short(50), short(10))
 			return nil
@@ -170,7 +178,7 @@ func (c *fakeConn) method(channel uint16, method int, p []byte) error {
 	case basicConsume:
 		_, rest := readShortString(p[2:])
 		c.tag, _ = readShortString(rest)
-		c.broker.consumer = c
+		c.broker.consumer, c.channel = c, channel
 		c.send(channel, basicConsumeOk, shortString(c.tag))
 		c.deliver(channel)
 	case basicCancel:
@@ -184,6 +192,8 @@ func (c *fakeConn) method(channel uint16, method int, p []byte) error {
 		} else {
 			c.broker.acked++
 		}
+	case basicNack:
+		c.broker.nacked = append(c.broker.nacked, binary.BigEndian.Uint64(p))
 	case basicPublish:
 		_, rest := readShortString(p[2:])
 		c.key, _ = readShortString(rest)
@@ -210,7 +220,7 @@ func (c *fakeConn) deliver(channel uint16) {
 	for _, body := range c.broker.bodies {
 		c.delivered++
 		c.send(channel, basicDeliver, shortString(c.tag), longLong(c.delivered), []byte{0}, shortString(""), shortString(c.broker.queue))
-		c.content(channel, short(0), body)
+		c.content(channel, c.broker.properties, body)
 	}
 	c.broker.bodies = nil
 }

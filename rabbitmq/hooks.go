@@ -40,7 +40,7 @@ type EndedEvent struct {
 	// Unsent is the number of acks that the broker was not told. These messages come
 	// again, too.
 	Unsent int
-	// AckTimeout tells that the broker closed the channel because a delivery was not
+	// AckTimeout tells that the broker ended the consumer because a delivery was not
 	// acked for longer than its consumer_timeout.
 	AckTimeout bool
 	// Err is why; nil when the source closed it itself.

@@ -40,7 +40,8 @@ const (
 
 // The header table's entries that the broker writes.
 const (
-	headerDeliveryCount = "x-delivery-count" // quorum queues: how often it came back
+	headerDeliveryCount = "x-delivery-count" // quorum queues: earlier deliveries; from 4.3 only failed ones
+	headerAcquiredCount = "x-acquired-count" // from 4.3: all earlier deliveries
 	headerStreamOffset  = "x-stream-offset"
 )
 

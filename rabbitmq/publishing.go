@@ -19,7 +19,7 @@ const maxShort = 255
 // must not travel on: the broker checks the user's name, would drop a message of
 // its age, counts by itself, and would send copies to the keys of CC and BCC.
 var notPublished = map[string]bool{
-	HeaderUserID: true, HeaderExpiration: true, HeaderExchange: true, headerDeliveryCount: true, headerStreamOffset: true,
+	HeaderUserID: true, HeaderExpiration: true, HeaderExchange: true, headerDeliveryCount: true, headerAcquiredCount: true, headerStreamOffset: true,
 	"CC": true, "BCC": true,
 }
 

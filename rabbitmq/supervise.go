@@ -198,6 +198,13 @@ func (e *epoch) end(cause error) error {
 		cause = channelError(refusal)
 	default:
 	}
+	if errors.Is(cause, errCanceled) && e.timedOut(e.ctx) {
+		// The notice may be about an earlier consumer, and the current one still active.
+		if err := e.cancel(e.ctx); err != nil {
+			return e.finish(e.ctx, errors.Join(errConsumerTimeout, err), false)
+		}
+		return errors.Join(errConsumerTimeout, e.finish(e.ctx, errConsumerTimeout, true))
+	}
 	return e.finish(e.ctx, cause, false)
 }
 
@@ -294,6 +301,8 @@ func (e *epoch) drain(now time.Time, received bool) (replace bool, err error) {
 	case <-t.C:
 	case <-e.closing.Done():
 		return false, nil
+	case <-e.canceled:
+		return false, errCanceled
 	case err := <-e.broken:
 		return false, err
 	case refusal := <-e.closed:
