@@ -1,5 +1,6 @@
 # make test       the tests of all modules, on servers that it starts and stops
-# make test-full  make test, plus matrices, mutants, storms, clusters and rolling upgrades
+# make test-full  make test, plus matrices, mutants, storms, clusters and rolling upgrades,
+#                 and make test-rabbitmq4: the RabbitMQ tests again on 4.x (needs micromamba)
 # make unit       the tests that need no server
 # make soak       make test-full at full size and length. The ten minutes of chaos alone:
 #                 make soak TESTFLAGS='-run TestChaos'; ACKAFTER_TEST_SEED repeats a run
@@ -33,17 +34,23 @@ TIMEOUT ?= 15m
 FORMAT ?= pkgname
 # The events of the last run, with the output and duration of every test.
 EVENTS := $(CURDIR)/bin/test-events.json
+SUITE := test-events
 TESTFLAGS ?=
 BENCHFLAGS ?=
 
-.PHONY: test test-full unit soak linter lint vet compat bench services services-down test-modules bench-modules \
-	test-events download tidy tidy-check fmt fmt-check
+.PHONY: test test-full test-rabbitmq4 unit soak linter lint vet compat bench services services-down test-modules bench-modules \
+	test-events rabbitmq-events download tidy tidy-check fmt fmt-check
 
 test:
 	@$(SERVICES)/with $(MAKE) test-modules
 
 test-full:
 	@ACKAFTER_TEST_FULL=1 $(SERVICES)/with $(MAKE) test-modules TIMEOUT=1h
+	@$(MAKE) test-rabbitmq4
+
+test-rabbitmq4:
+	@unset $${!ACKAFTER_TEST_RABBITMQ@}; export ACKAFTER_SERVICES_RABBITMQ=4; \
+	$(SERVICES)/with env ACKAFTER_TEST_FULL=1 $(MAKE) test-modules SUITE=rabbitmq-events EVENTS="$(CURDIR)/bin/rabbitmq4-events.json"
 
 soak:
 	@ACKAFTER_TEST_SOAK=1 $(SERVICES)/with $(MAKE) test-modules TIMEOUT=3h
@@ -55,18 +62,22 @@ unit:
 test-modules:
 	@mkdir -p bin; status=0; gotestsum=$$(go -C tools tool -n gotestsum); \
 	"$$gotestsum" --format $(FORMAT) --format-hide-empty-pkg --hide-summary skipped --jsonfile "$(EVENTS)" \
-	  --raw-command -- $(MAKE) test-events || status=1; \
+	  --raw-command -- $(MAKE) $(SUITE) || status=1; \
 	go -C tools tool testreport <"$(EVENTS)" || status=1; \
 	exit $$status
 
 # -count=1: a cached result says nothing about a server. -p 3: all packages share the
 # servers and their connection limits. GORACE: by default every process sleeps for a
 # second when it exits.
+GO_TEST = GORACE="atexit_sleep_ms=0 $${GORACE:-}" go -C $(1) test -json $(RACE) -vet=off -count=1 -p 3 -timeout $(TIMEOUT)
+
 test-events:
-	@status=0; export GORACE="atexit_sleep_ms=0 $${GORACE:-}"; \
-	for module in $(MODULES); do \
-	  go -C "$$module" test -json $(RACE) -vet=off -count=1 -p 3 -timeout $(TIMEOUT) $(TESTFLAGS) ./... || status=1; \
-	done; \
+	@status=0; for module in $(MODULES); do $(call GO_TEST,"$$module") $(TESTFLAGS) ./... || status=1; done; exit $$status
+
+rabbitmq-events:
+	@status=0; \
+	$(call GO_TEST,.) $(TESTFLAGS) ./rabbitmq/... || status=1; \
+	$(call GO_TEST,integration_test) -run Rabbit $(TESTFLAGS) . || status=1; \
 	exit $$status
 
 vet:

@@ -25,6 +25,8 @@ jobs:
           go-version: 1.26.x
           cache-dependency-path: "**/go.sum"
       - run: .ci/run
+      - uses: mamba-org/setup-micromamba@v2 # for RabbitMQ 4
+        if: ${{ !cancelled() && (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') }}
       - name: Nightly tests
         if: ${{ !cancelled() && (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') }}
         run: make test-full

@@ -68,8 +68,9 @@ func OwnKafka(t testing.TB) *Own {
 // say of it.
 func OwnRabbitMQ(t testing.TB) (*Own, *RabbitMQServer) {
 	t.Helper()
-	o := startOwn(t, &Own{server: rabbitMQ, pidFile: "rabbitmq.pid", signal: syscall.SIGKILL},
-		"rabbitmq", "rabbitmq-management", "rabbitmq-dist", "rabbitmq-epmd")
+	name := "rabbitmq" + os.Getenv("ACKAFTER_SERVICES_RABBITMQ") // as in the service script
+	o := startOwn(t, &Own{server: rabbitMQ, pidFile: name + ".pid", signal: syscall.SIGKILL},
+		name, name+"-management", name+"-dist", name+"-epmd")
 	lines, err := o.run(t.Context(), "env")
 	management, ok := parseExport(lines, EnvRabbitMQManagement)
 	if err != nil || !ok {
