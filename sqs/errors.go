@@ -152,11 +152,18 @@ func isPassing(err error) bool {
 	if errors.Is(err, ErrLogin) || !errors.As(err, &api) {
 		return true
 	}
-	if _, throttled := awsretry.DefaultThrottleErrorCodes[errorCode(err)]; throttled {
+	if throttleCode(errorCode(err)) {
 		return true
 	}
 	var response *smithyhttp.ResponseError
 	return errors.As(err, &response) && response.HTTPStatusCode() >= http.StatusInternalServerError
+}
+
+// throttleCode reports whether code asks the caller to slow down. The SDK's list lacks
+// KMS throttling, which has one code in the JSON protocol and one in the query protocol.
+func throttleCode(code string) bool {
+	_, listed := awsretry.DefaultThrottleErrorCodes[code]
+	return listed || code == "KmsThrottled" || code == "KMS.ThrottlingException"
 }
 
 // isFinalAtOpen is isFinal for the first look at a queue.

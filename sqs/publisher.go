@@ -261,7 +261,7 @@ func (s *sending) round(ctx context.Context, places []int) (again []int, err err
 		var refused *refusal
 		switch {
 		case results[i] == nil:
-		case errors.As(results[i], &refused) && refused.sender && !refused.throttled():
+		case errors.As(results[i], &refused) && refused.sender && !throttleCode(refused.code):
 			s.fail(refused, place)
 		default:
 			again, err = append(again, place), results[i]

@@ -142,6 +142,8 @@ func TestPublishPartialFailure(t *testing.T) {
 		switch body := *e.MessageBody; {
 		case body == "m2":
 			return &types.BatchResultErrorEntry{Code: aws.String("InvalidMessageContents"), Message: aws.String("no"), SenderFault: true}
+		case call < 2 && body == "m1":
+			return &types.BatchResultErrorEntry{Code: aws.String("KMS.ThrottlingException"), SenderFault: true}
 		case call < 3 && (body == "m1" || body == "m3"):
 			return &types.BatchResultErrorEntry{Code: aws.String("InternalError")}
 		case call < 4 && body == "m3":
@@ -191,11 +193,13 @@ func TestPublishTriesAgain(t *testing.T) {
 		want  error // nil: it passes
 		calls int
 	}{
-		"throttled":  {&smithy.GenericAPIError{Code: "RequestThrottled"}, nil, 3},
-		"connection": {errors.New("connection reset by peer"), nil, 3},
-		"deleted":    {&types.QueueDoesNotExist{}, ErrNoQueue, 1},
-		"forbidden":  {&smithy.GenericAPIError{Code: "AccessDenied"}, ErrForbidden, 1},
-		"login":      {&smithy.GenericAPIError{Code: "InvalidClientTokenId"}, ErrLogin, 1},
+		"throttled":       {&smithy.GenericAPIError{Code: "RequestThrottled"}, nil, 3},
+		"KMS":             {&types.KmsThrottled{}, nil, 3},
+		"KMS, query code": {&types.KmsThrottled{ErrorCodeOverride: aws.String("KMS.ThrottlingException")}, nil, 3},
+		"connection":      {errors.New("connection reset by peer"), nil, 3},
+		"deleted":         {&types.QueueDoesNotExist{}, ErrNoQueue, 1},
+		"forbidden":       {&smithy.GenericAPIError{Code: "AccessDenied"}, ErrForbidden, 1},
+		"login":           {&smithy.GenericAPIError{Code: "InvalidClientTokenId"}, ErrLogin, 1},
 	} {
 		p := newPost()
 		p.sendErr = func(call int, _ *awssqs.SendMessageBatchInput) error {

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
-	awsretry "github.com/aws/aws-sdk-go-v2/aws/retry"
 	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
@@ -26,12 +25,6 @@ type refusal struct {
 
 // Error implements error.
 func (r *refusal) Error() string { return r.code + ": " + r.text }
-
-// throttled tells that it is about too much at a time.
-func (r *refusal) throttled() bool {
-	_, throttled := awsretry.DefaultThrottleErrorCodes[r.code]
-	return throttled
-}
 
 func refusalOf(f *types.BatchResultErrorEntry) *refusal {
 	return &refusal{code: plainCode(aws.ToString(f.Code)), text: aws.ToString(f.Message), sender: f.SenderFault}
@@ -137,7 +130,7 @@ func (s *Source) deleted(a ackWork, err error, wait time.Duration) {
 		}
 	case batched && staleCode(r.code) || !batched && isStale(err):
 		s.refused(a, true, err)
-	case (batched && r.sender || isFinal(err) && !isPassing(err)) && a.tries+1 >= maxFaults:
+	case (batched && r.sender && !throttleCode(r.code) || isFinal(err) && !isPassing(err)) && a.tries+1 >= maxFaults:
 		s.refused(a, false, err)
 	default:
 		s.log.Debug("sqs: a delete failed and is tried again", "id", a.id, "error", err, "attempt", a.tries+1)
