@@ -2,6 +2,7 @@ package inboxotel
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"time"
 
@@ -75,7 +76,7 @@ func (t *Telemetry) attributes(e inbox.HandleEvent, from place, partition string
 		attrSystem.String(from.system), attrOperation.String(process), attrType.String(process),
 		attrConsumer.String(e.Consumer), attrAttempt.Int(m.Attempt))
 	if from.destination != "" {
-		attrs = append(attrs, attrDestination.String(from.destination))
+		attrs = append(attrs, attrDestination.String(spanDestination(from, e.Messages)))
 	}
 	if partition != "" {
 		attrs = append(attrs, attrPartition.String(partition))
@@ -84,6 +85,30 @@ func (t *Telemetry) attributes(e inbox.HandleEvent, from place, partition string
 		return append(attrs, attrBatchCount.Int(len(e.Messages)))
 	}
 	return append(attrs, t.ofMessage(m, from)...)
+}
+
+// spanDestination is messaging.destination.name of a span. For RabbitMQ the convention is
+// exchange:routing key:queue, without empty parts and with a queue named like the routing key
+// only once. Span names and metrics keep the queue, since routing keys are unbounded.
+func spanDestination(from place, ms []*inbox.Message) string {
+	if from.system != "rabbitmq" {
+		return from.destination
+	}
+	route := func(m *inbox.Message) string {
+		name := from.destination
+		if key := string(m.Key); key != "" && key != name {
+			name = key + ":" + name
+		}
+		if exchange, _ := m.Headers.Get("amqp-exchange"); len(exchange) > 0 {
+			name = string(exchange) + ":" + name
+		}
+		return name
+	}
+	name := route(ms[0])
+	if slices.ContainsFunc(ms[1:], func(m *inbox.Message) bool { return route(m) != name }) {
+		return from.destination
+	}
+	return valid(name)
 }
 
 // ofMessage are the attributes of one message, on its span or its link.

@@ -321,3 +321,19 @@ func BenchmarkMessage(b *testing.B) {
 		r.OnOutcome(ctx, inbox.OutcomeEvent{Consumer: "billing", Message: &m.Message, Outcome: inbox.FirstAttempt, Duration: time.Millisecond})
 	}
 }
+
+func TestRabbitMQDestination(t *testing.T) {
+	t.Parallel()
+	for want, route := range map[string]struct{ exchange, key string }{
+		"shop:order.paid:billing": {"shop", "order.paid"}, "shop:billing": {"shop", ""}, "billing": {"", "billing"},
+	} {
+		r := newRig(t, inboxotel.Config{})
+		m := traced(header("amqp-exchange", route.exchange))
+		m.Source, m.Key = "rabbitmq:billing", []byte(route.key)
+		span, _ := r.run(t, t.Context(), nil, m)
+		if got := attributes(span.Attributes); span.Name != "process billing" || !strings.Contains(got, "destination.name="+want+",") {
+			t.Errorf("span %q with %s, want the destination %s", span.Name, got, want)
+		}
+		r.want(t, "messaging.process.duration", map[string]float64{"consumer=billing,destination.name=billing,operation.name=process,system=rabbitmq": 1})
+	}
+}
