@@ -3,6 +3,7 @@ package inbox
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -79,6 +80,9 @@ func (r *runner[Tx]) single(it *item, err *batchError) {
 // with a refusal.
 func (r *runner[Tx]) suspect(it *item, err *batchError) {
 	if err.stage == stageBegin && refused(err) {
+		if r.c.vitals.done.Load() == 0 && unsupported(err) && r.rejections.lasting(err) {
+			r.fail(fmt.Errorf("inbox: consumer %q: the database rejects the inbox's SQL: %w", r.c.name, err))
+		}
 		r.gate.trip(err)
 		return
 	}
@@ -142,8 +146,7 @@ func (r *runner[Tx]) onlySuspect(w *work) bool {
 // and only a person can mend it.
 func refused(err error) bool {
 	const class = "42" // syntax error or access rule violation
-	var postgres interface{ SQLState() string }
-	return errors.As(err, &postgres) && strings.HasPrefix(postgres.SQLState(), class)
+	return strings.HasPrefix(sqlState(err), class) || unsupported(err)
 }
 
 // exhausted tells that the database itself says that it has no more disk, memory

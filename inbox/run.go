@@ -28,6 +28,9 @@ import (
 // ConflictFail (ErrConflict). src is closed in every case; when its Close fails,
 // that is logged: what was acked last may come again then.
 //
+// If the database rejects the first login, does not exist, or does not support the inbox's
+// SQL, Run returns that error after 15 to 30 s. A consumer that has worked before waits.
+//
 // Besides src, Run feeds back the consumer's parked messages, whoever parked them,
 // see Parking. It deletes keys past their window, whichever consumer's, see Purge.
 //
@@ -125,6 +128,8 @@ type runner[Tx any] struct {
 	softStop context.CancelCauseFunc
 	hard     context.Context // ends when the grace is over
 
+	rejections rejections
+
 	// batchSize adapts the size of batches, up to Config.BatchSize.
 	batchSize *batchsize.Controller
 	// successes counts messages that were handled, or parked for what is surely their own
@@ -181,7 +186,7 @@ func (r *runner[Tx]) start() error {
 			return nil
 		case r.soft.Err() != nil:
 			return nil //nolint:nilerr // Stopped: what failed meanwhile does not matter.
-		case isSetup(err):
+		case isSetup(err), r.rejections.lasting(err):
 			return err
 		}
 		if n == 1 {

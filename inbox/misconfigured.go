@@ -1,0 +1,61 @@
+package inbox
+
+import (
+	"errors"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+)
+
+// rejectionGrace is how long a consumer that has never worked waits for the database to
+// accept it. A deployment may create the role or the database just after the service starts.
+const rejectionGrace = 15 * time.Second
+
+// rejections tracks since when the database has rejected a consumer without interruption.
+type rejections struct {
+	mu    sync.Mutex
+	since time.Time
+}
+
+// lasting records an error, and reports whether rejections have outlasted rejectionGrace.
+func (r *rejections) lasting(err error) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !misconfigured(err) {
+		r.since = time.Time{}
+		return false
+	}
+	if r.since.IsZero() {
+		r.since = time.Now()
+	}
+	return time.Since(r.since) >= rejectionGrace
+}
+
+// misconfigured reports whether a working server rejects the login, the database's name
+// or the inbox's SQL.
+func misconfigured(err error) bool {
+	switch sqlState(err) {
+	case "28000", "28P01", "3D000", "42501": // login refused, no such database, no privilege
+		return true
+	case "08P01": // PgBouncer uses this code for outages too, and does not translate its texts.
+		return strings.Contains(err.Error(), "authentication failed") || strings.Contains(err.Error(), "no such database") || strings.Contains(err.Error(), "no such user")
+	}
+	const cannotOpen, notADatabase = 14, 26
+	var sqlite interface{ Code() int }
+	return unsupported(err) || errors.As(err, &sqlite) && (sqlite.Code()&0xff == cannotOpen || sqlite.Code()&0xff == notADatabase)
+}
+
+// unsupported reports whether the server lacks a feature, syntax, function or setting.
+func unsupported(err error) bool {
+	return slices.Contains([]string{"0A000", "42601", "42883", "42704"}, sqlState(err))
+}
+
+// sqlState returns the SQLSTATE of a PostgreSQL error, or "".
+func sqlState(err error) string {
+	var postgres interface{ SQLState() string }
+	if errors.As(err, &postgres) {
+		return postgres.SQLState()
+	}
+	return ""
+}

@@ -1,0 +1,53 @@
+package inbox_test
+
+import (
+	"errors"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+type rejection string
+
+func (r rejection) Error() string    { return "SQLSTATE " + string(r) }
+func (r rejection) SQLState() string { return string(r) }
+
+func TestRunEndsWhenItIsRejectedFromTheStart(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		step         string
+		err          rejection
+		worked, ends bool
+	}{
+		"wrong password":        {step: "check", err: "28P01", ends: true},
+		"no database":           {step: "check", err: "3D000", ends: true},
+		"unsupported SQL":       {step: "begin", err: "0A000", ends: true},
+		"server is starting":    {step: "check", err: "57P03"},
+		"unsupported SQL later": {step: "begin", err: "0A000", worked: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				r := newRig(t)
+				var rejecting atomic.Bool
+				rejecting.Store(!c.worked)
+				r.store.fault = func(step string, _ []string) error {
+					if step == c.step && rejecting.Load() {
+						return c.err
+					}
+					return nil
+				}
+				r.publish("a-1")
+				r.start(write, nil)
+				synctest.Wait()
+				rejecting.Store(true)
+				r.publish("a-2")
+				<-time.After(30 * time.Second)
+				if err := r.end(); errors.Is(err, c.err) != c.ends || len(r.store.all()) > 0 {
+					t.Errorf("Run: %v, with %d parked messages", err, len(r.store.all()))
+				}
+			})
+		})
+	}
+}
