@@ -163,7 +163,8 @@ func (a *attempt[Tx]) parkNow(ctx context.Context, w *work, i int, v *verdict) e
 	pctx, cancel := context.WithTimeout(ctx, statementTimeout)
 	defer cancel()
 	p := w.parked(v)
-	p.Copy = v.state == ParkedDead && a.c.copier != nil
+	// A copy that dies as a message of its own is not copied again: that could loop.
+	p.Copy = v.state == ParkedDead && a.c.copier != nil && a.c.copiedFrom(w.message) == 0
 	switch err := a.batch.Park(pctx, i, p); {
 	case err == nil:
 	case w.fed() && errors.Is(err, ErrNotFound):

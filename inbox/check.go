@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strconv"
 	"time"
+
+	"github.com/ackafter/ackafter/internal/outsidewindow"
 )
 
 // Severity says how much a Finding matters.
@@ -216,6 +218,12 @@ func (c *Consumer[Tx]) ownFindings() []Finding {
 		Meaning: "Keys never expire: the inbox table only grows.",
 		Advice:  "Choose a window that is longer than anybody retries.",
 	})
+	for _, source := range c.vitals.outside.Sources() {
+		found = append(found, Finding{
+			Code: outsidewindow.Code, Severity: SeverityWarning, Setting: "consumer " + c.name, Value: source,
+			Meaning: outsidewindow.Meaning, Advice: outsidewindow.Advice(c.name, source),
+		})
+	}
 	lease, short := c.leaseFinding()
 	add(short, lease)
 	return found

@@ -118,6 +118,7 @@ func TestCopyIsWhole(t *testing.T) {
 		o := &outlet{}
 		p := parkedMessage("key-1", "lane")
 		p.State, p.Reason, p.Copy, p.Attempts = inbox.ParkedDead, inbox.ReasonAttempts, true, 15
+		p.Message.Time = time.Now().Add(-time.Hour)
 		p.Error = strings.Repeat("ä", 400) + "\nstack"
 		p.Message.Headers = append(p.Message.Headers, broker.Header{Name: "Ackafter-Reason", Value: []byte("before")},
 			broker.Header{Name: "ackafter-position", Value: []byte("1")}, broker.Header{Name: "ackafter-other", Value: []byte("theirs")})

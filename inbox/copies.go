@@ -109,8 +109,18 @@ func copyOf(row *ParkedRecord) *broker.Message {
 		}
 	}
 	c.Headers = append(c.Headers, own...)
+	if datedAhead(m, row.Died) {
+		c.Time = row.Died
+		if _, there := m.Headers.Get(HeaderTime); !there {
+			c.Headers = append(c.Headers, broker.Header{Name: HeaderTime, Value: []byte(m.Time.UTC().Format(time.RFC3339Nano))})
+		}
+	}
 	return c
 }
+
+// datedAhead reports whether a copy of m needs another time. By default Kafka 4 refuses
+// timestamps that are more than an hour ahead.
+func datedAhead(m *broker.Message, now time.Time) bool { return m.Time.After(now.Add(time.Minute)) }
 
 // isCopyHeader tells that a header is one that copies have, whatever its case: there
 // are brokers that do not keep it.

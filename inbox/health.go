@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/outsidewindow"
 )
 
 // stuckAfter is when a handler counts as stuck that has no HandlerTimeout.
@@ -46,6 +47,10 @@ type Health struct {
 	// that can be trusted: they are dead letters, and the lag stays low. The key
 	// function may not be made for them.
 	NoValidKey bool
+
+	// OutsideWindow lists the sources of which at least 10 of the last 16 messages were
+	// refused as outside the window. Replays do not count.
+	OutsideWindow []string
 
 	// InFlight and InFlightBytes are the deliveries that were received and are not
 	// settled: waiting, in work, or between two attempts. OldestInFlight is when the
@@ -180,13 +185,16 @@ func (h Health) Warnings() []string {
 	if h.NoValidKey {
 		all = append(all, "no message has had a valid key: all became dead letters")
 	}
+	for _, source := range h.OutsideWindow[:min(len(h.OutsideWindow), 10)] { // Probes get short answers.
+		all = append(all, fmt.Sprintf("most messages of %q are refused as outside the window. %s", source, outsidewindow.Advice(h.Consumer, source)))
+	}
 	return all
 }
 
 // Health returns how the consumer stands. It asks neither the database nor the
 // broker.
 func (c *Consumer[Tx]) Health() Health {
-	h := Health{Consumer: c.name}
+	h := Health{Consumer: c.name, OutsideWindow: c.vitals.outside.Sources()}
 	bound := c.cfg.HandlerTimeout
 	if bound <= 0 {
 		bound = stuckAfter
@@ -197,7 +205,8 @@ func (c *Consumer[Tx]) Health() Health {
 
 // vitals is what a consumer knows of its own health.
 type vitals struct {
-	done atomic.Int64 // of the last message, in nanoseconds since 1970; 0: none
+	done    atomic.Int64 // of the last message, in nanoseconds since 1970; 0: none
+	outside outsidewindow.Watch
 
 	mu       sync.Mutex
 	runs     map[*vitalRun]struct{}

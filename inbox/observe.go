@@ -29,11 +29,13 @@ func (c *Consumer[Tx]) observe(ctx context.Context, w *work) {
 	}
 	switch w.fate.outcome {
 	case FirstAttempt:
+		c.vitals.outside.Note(w.claim.Source, false)
 		if e.Unplaced = c.cfg.Retention > 0 && !w.placed(); e.Unplaced {
 			c.unplaced.Add(1)
 		}
 		e.Behind = w.behind
 	case OutsideWindow:
+		c.vitals.outside.Note(w.claim.Source, true)
 		e.Behind = w.behind
 	}
 	switch {

@@ -21,7 +21,8 @@ const (
 // rows go, what they say about positions and event times is recorded as Horizons and
 // committed, and the grace has passed; so a message whose row is gone is known by
 // its horizon (Entry.Behind). Rows that are within their window, or in work under a
-// live lease, never go. The clock is the database's.
+// live lease, never go. Nor does a row whose event time is still ahead: its window starts
+// at that time. The clock is the database's.
 type Purger interface {
 	// Purge does one step in a transaction of its own: it deletes rows that were
 	// recorded for long enough, or, when there are none, records the next ones. Rows
@@ -74,7 +75,7 @@ type PurgeStep struct {
 }
 
 // Horizon is how far a purge has forgotten one source partition of a consumer. Its
-// position and its event time only rise.
+// position and its event time only rise, and the event time never passes the clock.
 type Horizon struct {
 	// Consumer and Source are those of the rows. An empty Source is that of messages
 	// without one; its event time is the highest of all the consumer's rows.
@@ -92,15 +93,19 @@ type Horizon struct {
 	UpdatedAt time.Time
 }
 
-// Covers tells whether a message of this consumer may be among what was forgotten: it
-// is of the same source and its position is not above the horizon's, or its event time
-// is not after the horizon's. What is not known on one of the two sides says nothing.
-// Times count in microseconds, as databases store them.
+// Covers reports whether a message of this consumer may be among those that were purged.
+//
+// If both have an event time, it decides: the message is covered unless it is later than the
+// horizon. So new events run although a re-created topic counts from 0 again. Otherwise, and for
+// a message dated more than a day ahead, the position decides: the message is covered if it is
+// of the same source and not above the horizon. Times count in microseconds.
 func (h *Horizon) Covers(source string, position broker.Position, eventTime time.Time) bool {
-	if h.Position.Known && position.Known && h.Source == source && position.Offset <= h.Position.Offset {
-		return true
+	byPosition := h.Position.Known && position.Known && h.Source == source && position.Offset <= h.Position.Offset
+	if h.EventTime.IsZero() || eventTime.IsZero() {
+		return byPosition
 	}
-	return !h.EventTime.IsZero() && !eventTime.IsZero() && eventTime.UnixMicro() <= h.EventTime.UnixMicro()
+	// The first release purged keys that were dated ahead. Only their positions are left.
+	return eventTime.UnixMicro() <= h.EventTime.UnixMicro() || byPosition && time.Until(eventTime) > 24*time.Hour
 }
 
 // OutsideWindowPolicy says what becomes of a message behind the horizon: a purge may

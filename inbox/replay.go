@@ -20,9 +20,13 @@ const (
 )
 
 // NewReplay returns the copy of m that is published when it is replayed: the same key,
-// body, id, time and headers, and those of a replay. m is not changed.
+// body, id, time and headers, and those of a replay. A time more than a minute after at is
+// replaced by at, since brokers may refuse it; HeaderTime keeps it. m is not changed.
 func NewReplay(m *broker.Message, at time.Time) *broker.Message {
 	r := &broker.Message{ID: m.ID, Key: m.Key, Body: m.Body, Time: m.Time}
+	if datedAhead(m, at) {
+		r.Time = at
+	}
 	own := broker.Headers{{Name: HeaderReplayed, Value: []byte(at.UTC().Format(time.RFC3339Nano))}}
 	add := func(name, value string) {
 		if _, there := m.Headers.Get(name); !there && value != "" {

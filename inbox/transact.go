@@ -18,7 +18,10 @@ func (r *runner[Tx]) newAttempt(items []*item) *attempt[Tx] {
 // transact runs one transaction under the crash guard.
 func (r *runner[Tx]) transact(ctx context.Context, a *attempt[Tx]) *batchError {
 	defer a.abort()
-	err := r.guard.run(ctx, a)
+	err := r.redriveAll(ctx, a.works)
+	if err == nil {
+		err = r.guard.run(ctx, a)
+	}
 	if err == nil {
 		if a.batch != nil {
 			r.gate.pass()

@@ -32,6 +32,8 @@ type work struct {
 
 	unsure bool // a COMMIT of its work had no good answer: it may be there
 
+	deadLetter int64 // that it is a copy of, until that is retried; see redriveAll
+
 	marks marks // see crashGuard
 
 	// behind is the horizon that says that it may have been handled before.
@@ -123,7 +125,7 @@ func (w *work) lane() string {
 
 // fresh tells that nothing has become of it yet in this process.
 func (w *work) fresh() bool {
-	return w.failed == 0 && w.waits == 0 && w.full == 0 && !w.alone && w.verdict == nil && !w.suspect.any() && !w.fed()
+	return w.failed == 0 && w.waits == 0 && w.full == 0 && !w.alone && w.verdict == nil && !w.suspect.any() && !w.fed() && w.deadLetter == 0
 }
 
 // fed tells that it comes from the parked table.
@@ -143,7 +145,7 @@ const maxFingerprint = 256
 // newWork derives everything that the claim needs. A key that cannot be trusted
 // is kept as keyErr.
 func (c *Consumer[Tx]) newWork(m *broker.Message, d *broker.Delivery) *work {
-	w := &work{message: m, delivery: d}
+	w := &work{message: m, delivery: d, deadLetter: c.copiedFrom(m)}
 	w.claim, w.keyErr = c.derive(m)
 	w.claim.Lane = w.lane()
 	return w

@@ -44,7 +44,10 @@ func (s *Store) register(ctx context.Context, r inbox.Registration) error {
 	var err error
 	for range maxBegins {
 		var ok bool
-		err = s.pool.QueryRow(ctx, s.sql.register, r.Consumer, r.KeyDefinition, microseconds(r.Retention), replaces).Scan(&ok)
+		// The repair comes first: it needs the retention that was in force so far.
+		if _, err = s.pool.Exec(ctx, s.sql.repairHorizons); err == nil || state(err) == stateNoPrivilege {
+			err = s.pool.QueryRow(ctx, s.sql.register, r.Consumer, r.KeyDefinition, microseconds(r.Retention), replaces).Scan(&ok)
+		}
 		switch {
 		case err == nil:
 			return nil

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/internal/column"
+	"github.com/ackafter/ackafter/inbox/internal/partitions"
 )
 
 // maxText is how much of a broker's text is kept in a column.
@@ -129,7 +130,7 @@ func (c *claimSet) claimArgs(of []int) []any {
 		ids[j], sources[j] = column.Text(cl.MessageID, maxText), column.Text(cl.Source, maxText)
 		workers[j], traces[j] = column.Text(cl.Worker, maxText), column.Text(cl.TraceID, maxText)
 		positions[j], times[j] = toPosition(cl.Position), toTime(cl.EventTime)
-		attempts[j], kept[j] = toInt32(cl.Attempt), inMicroseconds(cl.Retention)
+		attempts[j], kept[j] = toInt32(cl.Attempt), inMicroseconds(partitions.Retention(cl))
 	}
 	return append(c.fingerprintArgs(of), ids, sources, positions, times, common(workers), common(traces), common(attempts), common(kept))
 }

@@ -48,7 +48,7 @@ func clockCase(t *testing.T, db pgtest.DB) {
 	}
 	want := func(id string, position int64, want inbox.Outcome) {
 		t.Helper()
-		m := &broker.Message{Source: "kafka:orders/0", Position: broker.At(position), Time: time.Now(), Body: fmt.Appendf(nil, `{"id":%q}`, id)}
+		m := &broker.Message{Source: "kafka:orders/0", Position: broker.At(position), Time: time.Now().AddDate(0, 0, -1), Body: fmt.Appendf(nil, `{"id":%q}`, id)}
 		if r, err := c.Process(t.Context(), m); err != nil || r.Outcome != want {
 			t.Errorf("%s at %d: %v, %v; want %v", id, position, r.Outcome, err, want)
 		}

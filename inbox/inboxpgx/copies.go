@@ -7,7 +7,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/internal/column"
 )
 
 var _ inbox.Copier = (*Store)(nil)
@@ -94,4 +96,14 @@ func idsAndTokens(leases []inbox.Lease) (ids, tokens []int64) {
 		ids[i], tokens[i] = l.ID, l.Token
 	}
 	return ids, tokens
+}
+
+var _ inbox.Redriver = (*Store)(nil)
+
+// RedriveParked implements inbox.Redriver.
+func (s *Store) RedriveParked(ctx context.Context, row *inbox.ParkedRecord, headers broker.Headers) error {
+	if _, err := s.change(ctx, s.sql.redrive, row.ID, row.Died, column.EncodeHeaders(headers)); err != nil {
+		return fmt.Errorf("inboxpgx: redrive dead letter: %w", err)
+	}
+	return nil
 }

@@ -42,8 +42,13 @@ select h.source, h.position, h.event_time from ` + horizonOf("($1::text[])[1]", 
 	// sequence of inbox_marks moves, and may share the tables during an upgrade.
 	s.raise = `with m as (insert into {inbox_marks} (expires_at, upto) values ('9999-01-01', '9999-01-01'))
 insert into {inbox_horizons} as x (consumer, source, position, event_time)
-values ($1::text, $2::text, $3::bigint, $4::timestamptz)
+values ($1::text, $2::text, $3::bigint, case when $4::timestamptz <= clock_timestamp() then $4::timestamptz end)
 ` + riseHorizon
+	// The first release could record event times in the future. The keys that it purged
+	// were handled at least one window before it recorded them.
+	s.repairHorizons = `update {inbox_horizons} h set event_time = least(h.updated_at, statement_timestamp())
+  - coalesce((select c.retention_us from {inbox_consumers} c where c.consumer = h.consumer), 0) * interval '1 microsecond'
+where h.ctid = any(array(select x.ctid from {inbox_horizons} x where x.event_time > clock_timestamp() for update skip locked))`
 	s.putBack = `insert into {inbox} select r.* from unnest($1::text[]) as v
 cross join lateral jsonb_populate_record(null::{inbox}, v::jsonb) as r`
 }

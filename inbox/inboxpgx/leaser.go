@@ -10,6 +10,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/internal/column"
 	"github.com/ackafter/ackafter/inbox/internal/fence"
+	"github.com/ackafter/ackafter/inbox/internal/partitions"
 )
 
 // Leased claims. Their rows are of the status processing. Whoever works under a lease
@@ -108,7 +109,7 @@ func (s *Store) claimForLease(ctx context.Context, c inbox.Claim, o inbox.BeginO
 // queueLease queues what makes the claim a leased one.
 func (b *batch) queueLease(q *pgx.Batch) {
 	c := &b.leasing.claim
-	q.Queue(b.store.sql.hold, append(b.set.leaseArgs(c.Token), b.leasing.d.Microseconds(), toInt32(c.Attempt), column.Text(c.Worker, maxText), microseconds(c.Retention))...)
+	q.Queue(b.store.sql.hold, append(b.set.leaseArgs(c.Token), b.leasing.d.Microseconds(), toInt32(c.Attempt), column.Text(c.Worker, maxText), microseconds(partitions.Retention(&c.Claim)))...)
 	b.queueReplaced(q, nil)
 	if b.leases == 0 {
 		q.Queue(b.store.sql.forgetSteps, b.set.leaseArgs(0)[:3]...) // Of an expired row that had the key.
@@ -211,7 +212,7 @@ func (b *batch) queueResumed(q *pgx.Batch) {
 		q.Queue(b.store.sql.saveStep, append(args[:3:3], s.Name, column.Text(s.Kind, maxText), string(s.Status), s.Request, b.results[0],
 			column.Text(s.Error, maxText), toInt32(s.Attempts), column.Text(s.CorrelationID, maxText))...)
 	case b.kept[0]:
-		q.Queue(b.store.sql.finishLeased, append(args, b.results[0], microseconds(c.Retention))...)
+		q.Queue(b.store.sql.finishLeased, append(args, b.results[0], microseconds(partitions.Retention(c)))...)
 		q.Queue(b.store.sql.unpark, b.set.fingerprintArgs(b.set.order)...)
 		if c.Parked.ID != 0 {
 			q.Queue(b.store.sql.unparkFed, []int64{c.Parked.ID})

@@ -54,3 +54,8 @@ func TestRestoredBackup(t *testing.T) {
 	t.Parallel()
 	windowCases(t).RestoredBackup(t)
 }
+
+func TestRedrive(t *testing.T) {
+	t.Parallel()
+	windowCases(t).Redrive(t)
+}

@@ -51,14 +51,20 @@ n as materialized (select count(*) as n, max(d.expires_at) as last from d),
 more as (update {inbox_marks} m set expires_at = n.last from ripe, n where m.id = ripe.id and n.n >= $2::integer),
 done as (delete from {inbox_marks} m using ripe, n where m.id = ripe.id and n.n < $2::integer)
 select n.n, exists (select from ripe) from n`
-	// Records the next rows: all that expire up to the last of a number of them.
+	// Records the next rows: all that expire up to the last of a number of them. A row
+	// whose event time is still ahead gets a new window from that time instead.
 	s.purgeMark = `with b as materialized (select max(s.expires_at) as upto from (select i.expires_at from {inbox} i
     where i.expires_at > coalesce($1::timestamptz, '-infinity') and i.expires_at <= statement_timestamp() - $2::bigint * interval '1 microsecond'
       and ` + isExpired + `
     order by i.expires_at limit $3::integer) s),
-g as materialized (select i.consumer, i.source, max(i.position) as position, max(i.event_time) as event_time, count(*) as n, min(i.expires_at) as first
+g as materialized (select i.consumer, i.source, max(i.position) as position,
+    max(i.event_time) filter (where i.event_time <= statement_timestamp()) as event_time, count(*) as n, min(i.expires_at) as first
   from {inbox} i where i.expires_at > coalesce($1::timestamptz, '-infinity') and i.expires_at <= (select b.upto from b) and ` + isExpired + `
   group by i.consumer, i.source),
+ahead as (update {inbox} set expires_at = event_time + greatest(expires_at - processed_at, interval '0')
+  where ctid = any(array(select i.ctid from {inbox} i
+    where i.expires_at > coalesce($1::timestamptz, '-infinity') and i.expires_at <= (select b.upto from b) and ` + isExpired + `
+      and i.event_time > statement_timestamp() for update skip locked))),
 u as (insert into {inbox_horizons} as x (consumer, source, position, event_time)
   select y.consumer, y.source, max(y.position), max(y.event_time)
   from (select g.consumer, g.source, case when g.source <> '' then g.position end as position, g.event_time from g
@@ -143,6 +149,9 @@ func (s *Store) purgeStep(ctx context.Context, conn *pgx.Conn, r inbox.PurgeRequ
 		return step, err
 	case step.Busy:
 		return step, tx.Rollback(ctx)
+	}
+	if _, err := tx.Exec(ctx, s.sql.repairHorizons); err != nil {
+		return step, err
 	}
 	var ripe bool
 	if err := tx.QueryRow(ctx, s.sql.purgeDelete, grace, toInt32(r.Limit)).Scan(&step.Deleted, &ripe); err != nil {

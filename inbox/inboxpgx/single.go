@@ -10,6 +10,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/internal/column"
+	"github.com/ackafter/ackafter/inbox/internal/partitions"
 )
 
 // A transaction with one message needs no guard row and no savepoint: there is no other
@@ -54,7 +55,7 @@ func (c *claimSet) aloneArgs() []any {
 	return []any{
 		k.tenant, k.consumer, k.key, cl.Fingerprint, column.Text(cl.MessageID, maxText), column.Text(cl.Source, maxText),
 		toPosition(cl.Position), toTime(cl.EventTime), column.Text(cl.Worker, maxText), column.Text(cl.TraceID, maxText),
-		toInt32(cl.Attempt), microseconds(cl.Retention),
+		toInt32(cl.Attempt), microseconds(partitions.Retention(cl)),
 	}
 }
 

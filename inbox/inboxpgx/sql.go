@@ -33,8 +33,8 @@ type statements struct {
 	begin  string
 	single pgsql.Single
 
-	meet, meetOne, horizons string
-	raise, putBack          string
+	meet, meetOne, horizons        string
+	raise, putBack, repairHorizons string
 
 	purgeTake, purgeMake, purgeMark, purgeDelete, purgeEnd string
 	purgeSweep, purgeWait, listHorizons                    string
@@ -68,9 +68,9 @@ type statements struct {
 
 	beat, endRuns, purgeMarks, markStart, unmarkStart string
 
-	version, register, definition string
-	lookup, find, saveResult      string
-	listParked, getParked         string
+	version, register, definition  string
+	lookup, find, saveResult       string
+	listParked, getParked, redrive string
 }
 
 // columns of a record, in the order of scanRecord.
@@ -227,7 +227,7 @@ func (s *statements) texts() []*string {
 		&s.saveResults, &s.unpark, &s.park, &s.version, &s.register, &s.definition, &s.lookup, &s.find, &s.saveResult,
 		&s.replayed, &s.replayedOne, &s.listParked, &s.getParked, &s.lookLanes, &s.lookOne, &s.lookLaneOne, &s.lockFed, &s.unparkFed, &s.parkFed, &s.leasable, &s.leasableUnordered,
 		&s.lease, &s.release, &s.purgeDead, &s.retryParked, &s.discardParked, &s.groupParked,
-		&s.meet, &s.meetOne, &s.horizons, &s.raise, &s.putBack,
+		&s.meet, &s.meetOne, &s.horizons, &s.raise, &s.putBack, &s.repairHorizons, &s.redrive,
 		&s.purgeTake, &s.purgeMake, &s.purgeMark, &s.purgeDelete, &s.purgeEnd, &s.purgeSweep, &s.purgeWait, &s.listHorizons,
 		&s.eraseResults, &s.eraseKeys, &s.leasedKeys, &s.erasable, &s.leasedParked, &s.eraseParked, &s.eraseLanes, &s.eraseStarts,
 		&s.leaseCopies, &s.endCopies, &s.postponeCopies, &s.beat, &s.endRuns, &s.purgeMarks, &s.markStart, &s.unmarkStart,

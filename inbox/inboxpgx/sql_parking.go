@@ -110,6 +110,9 @@ delete from {inbox_parked} x using l where x.id = l.id`
 update {inbox_parked} x set state = 'retry', attempts = 0, next_attempt_at = clock_timestamp(), dead_at = null, copy_at = null, lease_until = null,
   updated_at = clock_timestamp()
 from l where x.id = l.id`
+	s.redrive = `update {inbox_parked} x set state = 'retry', attempts = 0, next_attempt_at = clock_timestamp(), dead_at = null, copy_at = null,
+  lease_until = null, updated_at = clock_timestamp(), headers = $3::bytea
+where x.id = $1::bigint and x.state = 'dead' and ` + deadSince + ` = $2::timestamptz`
 	s.groupParked = `select g.failure, g.consumer, g.state, g.reason, e.error, g.n, g.first, g.last from (
     select x.failure, x.consumer, x.state, x.reason, count(*) as n, min(x.parked_at) as first, max(x.parked_at) as last, max(x.id) as newest
     from {inbox_parked} x where ` + parkedFilter + ` group by x.failure, x.consumer, x.state, x.reason) g

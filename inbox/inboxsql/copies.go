@@ -9,7 +9,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/internal/column"
 )
 
 var _ inbox.Copier = (*Store)(nil)
@@ -110,4 +112,19 @@ func pairs(leases []inbox.Lease) [][2]int64 {
 		all = append(all, [2]int64{l.ID, l.Token})
 	}
 	return all
+}
+
+var _ inbox.Redriver = (*Store)(nil)
+
+// RedriveParked implements inbox.Redriver.
+func (s *Store) RedriveParked(ctx context.Context, row *inbox.ParkedRecord, headers broker.Headers) error {
+	ctx, cancel := s.bound(ctx, 0)
+	defer cancel()
+	_, err := s.change(ctx, `update @inbox_parked set state = 'retry', attempts = 0, next_attempt_at = {now}, dead_at = null, copy_at = null,
+			lease_until = null, updated_at = {now}, headers = $3
+		where id in {ids} and state = 'dead' and coalesce(dead_at, parked_at) = `+s.d.time(2), []int64{row.ID}, row.Died.UnixMicro(), column.EncodeHeaders(headers))
+	if err != nil {
+		return fmt.Errorf("inboxsql: redrive dead letter: %w", s.failed(ctx, err))
+	}
+	return nil
 }

@@ -191,11 +191,23 @@ func (s *Store) raise(ctx context.Context, q querier, h *inbox.Horizon) error {
 		at = positionOrNull(h.Position)
 	}
 	_, err := q.ExecContext(ctx, s.d.sql(`insert into @inbox_horizons as x (consumer, source, position, event_time, updated_at)
-		values ($1, $2, $3, `+s.d.time(4)+`, {now})
+		values ($1, $2, $3, case when `+s.d.time(4)+` <= {now} then `+s.d.time(4)+` end, {now})
 		on conflict (consumer, source) do update set updated_at = excluded.updated_at,
 			position = case when x.position is null or excluded.position > x.position then coalesce(excluded.position, x.position) else x.position end,
 			event_time = case when x.event_time is null or excluded.event_time > x.event_time then coalesce(excluded.event_time, x.event_time) else x.event_time end`),
 		h.Consumer, h.Source, at, microsOrNull(h.EventTime))
+	return err
+}
+
+// repairHorizons moves event times out of the future, where the first release could record
+// them. The keys that it purged were handled at least one window before it recorded them.
+func (s *Store) repairHorizons(ctx context.Context, q querier) error {
+	var n int // Reading first needs neither SQLite's write lock nor the privilege to update.
+	if err := q.QueryRowContext(ctx, s.d.sql(`select count(*) from @inbox_horizons where event_time > {now}`)).Scan(&n); err != nil || n == 0 {
+		return err
+	}
+	_, err := q.ExecContext(ctx, s.d.sql(`update @inbox_horizons as h set event_time = case when h.updated_at < {now} then h.updated_at else {now} end
+		- coalesce((select c.retention_us from @inbox_consumers as c where c.consumer = h.consumer), 0) * {microsecond} where h.event_time > {now}`))
 	return err
 }
 

@@ -49,3 +49,8 @@ func TestRestoredBackup(t *testing.T) {
 	t.Parallel()
 	eachWindowCase(t, func(t *testing.T, c *windowcases.Cases[*sql.Tx]) { c.RestoredBackup(t) })
 }
+
+func TestRedrive(t *testing.T) {
+	t.Parallel()
+	eachWindowCase(t, func(t *testing.T, c *windowcases.Cases[*sql.Tx]) { c.Redrive(t) })
+}

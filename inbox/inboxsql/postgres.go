@@ -70,7 +70,7 @@ func newPostgres(schema, level string) postgres {
 		"{due}", "(select n, (v->>0)::bigint, v->>1 from json_array_elements($1::text::json) with ordinality as e (v, n))",
 		"{never}", "'infinity'::timestamptz", "{hot}", "(select n, decode(v, 'hex') from json_array_elements_text($5::text::json) with ordinality as e (v, n))",
 		"{copy token}", "(extract(epoch from p.copy_at) * 1000000)::bigint", "{for update}", " for update", "{skip locked}", " for update of p skip locked",
-		"{skip locked i}", " for update of i skip locked", "{dawn}", "'-infinity'::timestamptz", "{false}", "false",
+		"{skip locked i}", " for update of i skip locked", "{dawn}", "'-infinity'::timestamptz", "{false}", "false", "{microsecond}", "interval '1 microsecond'",
 		"{pairs}", "(select v->>0, v->>1 from json_array_elements($1::text::json) as v)", "{greatest}", "greatest", "{token}", "(extract(epoch from clock_timestamp()) * 1000000)::bigint",
 		"{keys}", "(select v->>0, v->>1, v->>2 from json_array_elements($1::text::json) as v)", "{left i}", d.until("i.lease_until"),
 		"{rereads}", postgresRereads, "{replays}", postgresReplays, "{for share i}", " for key share of i skip locked")

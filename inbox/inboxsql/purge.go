@@ -74,6 +74,9 @@ func (s *Store) purgeStep(ctx context.Context, r inbox.PurgeRequest) (step inbox
 	case err != nil || step.Busy:
 		return step, err
 	}
+	if err := s.repairHorizons(ctx, p.tx); err != nil {
+		return step, err
+	}
 	ripe, err := p.delete(ctx, &step)
 	if err != nil {
 		return step, err
@@ -217,8 +220,16 @@ func (p *purging) mark(ctx context.Context, step *inbox.PurgeStep) error {
 	if err != nil || upto.IsZero() {
 		return err
 	}
+	// A row whose event time is still ahead gets a new window from that time.
+	_, err = p.tx.ExecContext(ctx, d.sql(`update @inbox set expires_at = {greatest}(event_time, event_time + (expires_at - processed_at))
+		where (tenant, consumer, message_key) in (select i.tenant, i.consumer, i.message_key from @inbox as i
+			where `+after+` and i.expires_at <= `+d.time(2)+` and i.event_time > {at}{skip locked i})`), microsOrNull(p.markedTo), microsOrNull(upto))
+	if err != nil {
+		return err
+	}
 	var horizons []inbox.Horizon // in their order
-	err = scanAll(ctx, p.tx, d.sql(`select i.consumer, i.source, max(i.position), max(i.event_time), count(*), min(i.expires_at) from @inbox as i
+	err = scanAll(ctx, p.tx, d.sql(`select i.consumer, i.source, max(i.position), max(case when i.event_time <= {at} then i.event_time end),
+		count(*), min(i.expires_at) from @inbox as i
 		where `+after+` and i.expires_at <= `+d.time(2)+` group by i.consumer, i.source order by i.consumer, i.source`),
 		func(rows *sql.Rows) error {
 			var h inbox.Horizon
@@ -239,7 +250,7 @@ func (p *purging) mark(ctx context.Context, step *inbox.PurgeStep) error {
 	}
 	p.markedTo = upto
 	if step.Marked == 0 {
-		return nil // They have been replaced meanwhile.
+		return nil // They have been replaced or extended meanwhile.
 	}
 	for whole, i := 0, 0; i < len(horizons); i++ {
 		// That of the consumer comes first and has the highest time of all.

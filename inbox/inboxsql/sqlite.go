@@ -58,7 +58,7 @@ var sqliteWords = strings.NewReplacer("@", "", "{now}", sqliteNow, "{at}", sqlit
 	"{ids}", "(select value from json_each(?1))", "{texts}", "(select value from json_each(?1))", "{leases}", "(select value ->> 0, value ->> 1 from json_each(?1))",
 	"{due}", "(select key, value ->> 0, value ->> 1 from json_each(?1))", "{never}", "9223372036854775807", "{hot}", "(select key + 1, unhex(value) from json_each(?5))",
 	"{copy token}", "p.copy_at", "{for update}", "", "{skip locked}", "",
-	"{skip locked i}", "", "{dawn}", "-9223372036854775808", "{false}", "0",
+	"{skip locked i}", "", "{dawn}", "-9223372036854775808", "{false}", "0", "{microsecond}", "1",
 	"{pairs}", "(select value ->> 0, value ->> 1 from json_each(?1))", "{greatest}", "max", "{token}", sqliteNow, "{keys}", "(select value ->> 0, value ->> 1, value ->> 2 from json_each(?1))", "{left i}", "i.lease_until - "+sqliteNow,
 	"{rereads}", sqliteRereads, "{replays}", sqliteReplays, "{for share i}", "")
 

@@ -204,6 +204,10 @@ func (s *Store) Register(ctx context.Context, r inbox.Registration) error {
 
 // register returns the definition that is stored afterwards.
 func (s *Store) register(ctx context.Context, r inbox.Registration) (stored string, err error) {
+	// The repair comes first: it needs the retention that was in force so far.
+	if err := s.repairHorizons(ctx, s.db); err != nil {
+		return "", err
+	}
 	err = s.db.QueryRowContext(ctx, s.d.sql(`
 		insert into @inbox_consumers as i (consumer, key_definition, retention_us, first_seen_at, last_seen_at)
 		values ($1, $2, $3, {now}, {now})
@@ -302,6 +306,7 @@ func sortedClaims(cs []inbox.Claim) ([]claim, error) {
 		c.Source = column.Text(c.Source, maxText)
 		c.Worker = column.Text(c.Worker, maxText)
 		c.TraceID = column.Text(c.TraceID, maxText)
+		c.Retention = partitions.Retention(&c)
 		c.Attempt = min(c.Attempt, math.MaxInt32)
 		sorted[i] = claim{Claim: c, key: storedKey(c), entry: i}
 	}

@@ -532,6 +532,7 @@ func TestChaosForwardsInterfaces(t *testing.T) {
 		"Purger":         "not needed: nothing expires within a run",
 		"ReplayRecorder": "not needed: what is recorded is for operators, and a failed record only warns",
 		"SingleWriter":   "not needed: it only chooses a default, and Chaos sets BatchSize",
+		"Redriver":       "not needed: nothing is copied",
 		"HealthReporter": "of consumers",
 	}
 	files, err := filepath.Glob("../*.go")

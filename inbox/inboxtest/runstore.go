@@ -58,6 +58,10 @@ type StoreHarness[Tx any] struct {
 	// without it the rules about that are skipped.
 	Purging bool
 
+	// EventTimes says that a Purger follows the rules about event times: a key that is dated
+	// ahead is kept, and a later event runs at an old position. Without it they are skipped.
+	EventTimes bool
+
 	// Recording says that the store is an inbox.ReplayRecorder. Then a store that is not
 	// fails; without it the rules about that are skipped.
 	Recording bool

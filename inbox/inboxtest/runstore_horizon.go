@@ -19,6 +19,9 @@ func horizonRules[Tx any]() []storeRule[Tx] {
 		{name: "expired row of another partition", run: expiredElsewhere[Tx]},
 		{name: "parked messages have no horizon", run: parkedBypass[Tx]},
 		{name: "behind in an own transaction", run: behindInOwn[Tx]},
+		{name: "message dated ahead", run: datedAhead[Tx]},
+		{name: "horizon in the future", run: futureHorizon[Tx]},
+		{name: "re-created topic", run: recreatedTopic[Tx]},
 	}
 }
 
@@ -67,8 +70,8 @@ func nothingRefused[Tx any](s *storeSuite[Tx]) {
 }
 
 // 141. After a purge the same message is claimed and behind. So is everything of its
-// partition that is not above its position, or whose event is not later; what is above
-// and later is not.
+// partition whose event is not later or, without an event time, whose position is not
+// above.
 //
 // case P1
 func behindHorizon[Tx any](s *storeSuite[Tx]) {
@@ -91,7 +94,6 @@ func behindHorizon[Tx any](s *storeSuite[Tx]) {
 		{from("orders", 9), true},
 		{from("orders", 3), true}, // It never was: nobody can know.
 		{from("orders", 11), false},
-		{at("orders", broker.At(10), eventTime(11)), true},
 		{at("orders", broker.At(11), eventTime(10)), true}, // Published again.
 		{at("orders", broker.At(11), eventTime(10).Add(time.Microsecond)), false},
 		{at("orders", broker.At(11), eventTime(10).Add(time.Nanosecond)), true}, // Databases have microseconds.

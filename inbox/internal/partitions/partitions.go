@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/internal/column"
@@ -75,4 +76,15 @@ func (s *Set) Add(recorded []Partition) {
 	for _, p := range recorded {
 		s.seen[p] = struct{}{}
 	}
+}
+
+// Retention returns how long the key of c is kept. For a message that is dated ahead, the
+// window starts at its event time, so that no producer can move the horizon closer to the
+// present than one window.
+func Retention(c *inbox.Claim) time.Duration {
+	if c.Retention <= 0 || c.EventTime.IsZero() {
+		return c.Retention
+	}
+	const longest = 200 * 365 * 24 * time.Hour // A purge extends it if need be.
+	return c.Retention + max(min(time.Until(c.EventTime), longest-c.Retention), 0)
 }

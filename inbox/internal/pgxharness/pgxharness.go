@@ -39,6 +39,7 @@ func Harness(at Place) inboxtest.StoreHarness[pgx.Tx] {
 		Copying:        true,
 		Marking:        true,
 		Purging:        true,
+		EventTimes:     true,
 		Recording:      true,
 		Peeking:        true,
 		Leasing:        true,

@@ -1,0 +1,78 @@
+package windowcases
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/keyfunc"
+)
+
+// lastCopy is a dead letter queue that keeps its newest message.
+type lastCopy struct{ atomic.Pointer[broker.Message] }
+
+func (l *lastCopy) Publish(_ context.Context, ms ...*broker.Message) error {
+	l.Store(ms[len(ms)-1])
+	return nil
+}
+
+// Redrive moves copies of dead letters back to the consumer's queue.
+func (c *Cases[Tx]) Redrive(t *testing.T) {
+	var fixed atomic.Bool
+	var runs atomic.Int32
+	var copies lastCopy
+	consumer, err := inbox.New[Tx](c.Store, "billing", keyfunc.JSON("id"), func(ctx context.Context, tx Tx, m *inbox.Message) error {
+		if runs.Add(1); !fixed.Load() {
+			return inbox.Permanent(errors.New("a bug"))
+		}
+		return c.Write(ctx, tx, m.MessageKey)
+	}, &inbox.Config{Logger: slog.New(slog.DiscardHandler), Parking: inbox.Parking{Poll: 20 * time.Millisecond, CopyDead: &copies}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	settled := func() bool {
+		rows, err := c.Store.ListParked(t.Context(), inbox.ParkedFilter{})
+		for i := range rows {
+			if rows[i].State != inbox.ParkedDead || !rows[i].CopyAt.IsZero() {
+				return false
+			}
+		}
+		return err == nil
+	}
+	deliver := func(what string, want int32, ms ...*broker.Message) {
+		t.Helper()
+		run(t, consumer, settled, ms...)
+		if got := runs.Swap(0); got != want {
+			t.Errorf("%s: the handler ran %d times, want %d", what, got, want)
+		}
+	}
+
+	deliver("a message", 1, message("orders", 1, "loop", start))
+	for range 3 {
+		moved := copies.Load()
+		deliver("its copy", 1, moved, moved)
+		deliver("that copy again", 0, moved)
+	}
+	deliver("the fourth copy", 0, copies.Load())
+
+	original := message("orders", 2, "A", start)
+	original.Time = time.Now().AddDate(40, 0, 0).Truncate(time.Second)
+	deliver("a message dated ahead", 1, original)
+	moved := copies.Load()
+	if at, err := inbox.OriginalTime(moved); err != nil || !at.Equal(original.Time) || time.Until(moved.Time) > time.Hour {
+		t.Errorf("the copy is dated %v, originally %v (%v)", moved.Time, at, err)
+	}
+	fixed.Store(true)
+	deliver("a duplicate", 0, original)
+	other := message("orders", 3, "B", start)
+	other.Headers = moved.Headers
+	deliver("another message with the copy's headers", 1, other)
+	c.wantCount(t, "A", 0)
+	deliver("the copy after the fix", 1, moved, moved)
+	c.wantCount(t, "A", 1)
+}

@@ -1,0 +1,103 @@
+package inbox
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/ackafter/ackafter/broker"
+)
+
+// HeaderRedrives counts how often a dead letter was retried because its copy was moved back
+// to the consumer's queue. It is absent before the first time.
+const HeaderRedrives = "ackafter-redrives"
+
+// maxRedrives ends the loop that arises when copies return to the queue automatically.
+const maxRedrives = 3
+
+// Redriver is implemented by stores that can retry a dead letter when its copy
+// (Parking.CopyDead) comes back. Without it the copy is a duplicate of the dead letter.
+// Its methods may be called concurrently.
+type Redriver interface {
+	// GetParked is that of Inspector.
+	GetParked(ctx context.Context, id int64) (*ParkedRecord, error)
+
+	// RedriveParked does what Undertaker.RetryParked does, and replaces the message's
+	// headers. It does nothing if the row has been retried, discarded or deleted since
+	// GetParked returned it. The error is the database's.
+	RedriveParked(ctx context.Context, row *ParkedRecord, headers broker.Headers) error
+}
+
+// copiedFrom returns the id of this consumer's dead letter that m claims to be a copy of,
+// or 0.
+func (c *Consumer[Tx]) copiedFrom(m *broker.Message) int64 {
+	if consumer, _ := m.Headers.Get(HeaderConsumer); string(consumer) != c.name {
+		return 0
+	}
+	return headerNumber(m, HeaderDeadLetter)
+}
+
+func headerNumber(m *broker.Message, name string) int64 {
+	text, _ := m.Headers.Get(name)
+	n, err := strconv.ParseInt(string(text), 10, 64)
+	if err != nil {
+		return 0
+	}
+	return max(n, 0)
+}
+
+// redriveAll retries the dead letters whose copies are among works. The copies are then
+// claimed like any duplicate of a parked message, so they are acked only after this.
+func (r *runner[Tx]) redriveAll(ctx context.Context, works []*work) error {
+	store, ok := r.c.store.(Redriver)
+	for _, w := range works {
+		if !ok || w.deadLetter == 0 || w.keyErr != nil {
+			continue
+		}
+		if err := r.redrive(ctx, store, w); err != nil && !errors.Is(err, ErrNotFound) {
+			return &batchError{stage: stageBegin, err: fmt.Errorf("retry dead letter %d: %w", w.deadLetter, err), down: errors.Is(err, context.DeadlineExceeded)}
+		}
+		w.deadLetter = 0
+	}
+	return nil
+}
+
+func (r *runner[Tx]) redrive(ctx context.Context, store Redriver, w *work) error {
+	ctx, cancel := context.WithTimeout(ctx, statementTimeout)
+	defer cancel()
+	row, err := store.GetParked(ctx, w.deadLetter)
+	if err != nil || row.State != ParkedDead || !r.c.sameMessage(row, w) {
+		return err
+	}
+	redrives := headerNumber(row.Message, HeaderRedrives)
+	var why string
+	switch {
+	case row.Reason == ReasonEffectsUnknown:
+		why = "its handler may have committed"
+	case redrives >= maxRedrives:
+		why = "its copies have come back " + strconv.Itoa(maxRedrives) + " times"
+	case redrives != headerNumber(w.message, HeaderRedrives):
+		why = "this copy has come back before"
+	}
+	if why != "" {
+		r.c.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, `inbox: a copy came back, but its dead letter is not retried: use "ackafter dead retry"`,
+			append(r.c.attrs(w), slog.Int64("dead_letter", row.ID), slog.String("cause", why))...)
+		return nil
+	}
+	headers := slices.DeleteFunc(slices.Clone(row.Message.Headers), func(h broker.Header) bool { return strings.EqualFold(h.Name, HeaderRedrives) })
+	headers = append(headers, broker.Header{Name: HeaderRedrives, Value: strconv.AppendInt(nil, redrives+1, 10)})
+	defer r.feeder.ask(0)
+	return store.RedriveParked(ctx, row, headers)
+}
+
+// sameMessage reports whether w and the row have one key and fingerprint, so that at most one
+// of them runs. The headers alone prove nothing: any producer can set them.
+func (c *Consumer[Tx]) sameMessage(row *ParkedRecord, w *work) bool {
+	parked := c.newFed(row, nil)
+	return row.Consumer == c.name && parked.keyErr == nil && parked.claim.Key == w.claim.Key && bytes.Equal(parked.claim.Fingerprint, w.claim.Fingerprint)
+}
