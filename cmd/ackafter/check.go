@@ -113,6 +113,10 @@ func (p *program) check(ctx context.Context, db *database, b *brokers, f *checkF
 		windows, windowErr = p.checkWindows(ctx, db, b, f)
 		found = append(found, windows...)
 	}
+	if storeErr == nil {
+		refused, err := db.checkHorizons(ctx, f.advice.Consumer)
+		found, windowErr = append(found, refused...), cmp.Or(windowErr, err)
+	}
 	inbox.SortFindings(found)
 	if err := p.show(checkView(found)); err != nil {
 		return err

@@ -86,8 +86,7 @@ type exporter struct {
 
 func newExporter(w io.Writer, bodies bool) *exporter {
 	e := &exporter{to: bufio.NewWriter(w), bodies: bodies}
-	e.encoder = json.NewEncoder(e.to)
-	e.encoder.SetEscapeHTML(false)
+	e.encoder = newJSONEncoder(e.to)
 	return e
 }
 

@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -155,8 +154,7 @@ func (p *program) audit(r inbox.EraseRequest, v *forgottenView, now time.Time, c
 		line.KeyHash = hex.EncodeToString(hash[:])
 	}
 	w := bufio.NewWriter(p.stderr)
-	encoder := json.NewEncoder(w)
-	encoder.SetEscapeHTML(false)
+	encoder := newJSONEncoder(w)
 	if err := errors.Join(encoder.Encode(line), w.Flush()); err != nil {
 		return fmt.Errorf("write the line for the records: %w", err)
 	}

@@ -42,7 +42,7 @@ func shop(t *testing.T, term *terminal) {
 	}
 	term.insertParked(parkedRow{
 		id: 15, consumer: "billing", key: "A2|paid", state: "dead", reason: "conflict", fingerprint: []byte{9, 8, 7, 6, 5, 4},
-		err: "the key was handled before with another body: changed: cents (fingerprint 01ac5d7e3f6b0c91, the first one's is 019f1c2b7a5e4d38)", failure: "c0ffee11c0ffee11", body: body("A2", `,"cents":1250`),
+		err: "the key was handled before with another body: changed: cents (fingerprint 01ac5d7e3f6b0c91, the first one's is 019f1c2b7a5e4d38); if both are the same event, set Config.Fingerprint to ignore what differs", failure: "c0ffee11c0ffee11", body: body("A2", `,"cents":1250`),
 		source: "kafka:orders/1", position: at(4130), parked: ago(2 * time.Hour), worker: "billing-7f9c:1",
 	})
 	term.insertParked(parkedRow{

@@ -3,7 +3,6 @@ package main
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"fmt"
 	"io"
 	"os"
@@ -71,9 +70,8 @@ type view interface {
 func (p *program) show(v view) error {
 	var b bytes.Buffer
 	if p.json {
-		encoder := json.NewEncoder(&b)
+		encoder := newJSONEncoder(&b)
 		encoder.SetIndent("", "  ")
-		encoder.SetEscapeHTML(false)
 		if err := encoder.Encode(v.data()); err != nil {
 			return fmt.Errorf("encode the output: %w", err)
 		}

@@ -21,8 +21,9 @@ import (
 type extent struct {
 	fromTime, toTime, fromOffset, toOffset string
 
-	limit int
-	idle  time.Duration
+	limit       int
+	idle        time.Duration
+	plainBodies bool
 
 	from, to     when
 	first, until offsets
@@ -46,6 +47,7 @@ func extentFlags(command *cobra.Command) *extent {
 	flags.StringVar(&s.toOffset, "to-offset", "", "end before this `offset`, given as with --from-offset")
 	flags.IntVar(&s.limit, "limit", 0, "at most this `many` messages (default: no limit; of an SQS queue 10000)")
 	flags.DurationVar(&s.idle, "idle", defaultIdle, "a stream or queue ends when nothing comes for so long; at least 2s")
+	flags.BoolVar(&s.plainBodies, "plain-bodies", false, "each line of the file is the JSON body of a message, as kcat writes them")
 	return s
 }
 
@@ -53,6 +55,9 @@ func extentFlags(command *cobra.Command) *extent {
 func (s *extent) check(command *cobra.Command, of endpoint) (err error) {
 	if err := checkLimit(command, s.limit); err != nil {
 		return err
+	}
+	if s.plainBodies && of.kind != inFile {
+		return usagef("--plain-bodies is for files only")
 	}
 	if s.idle < 2*time.Second {
 		return usagef("--idle %v: must be at least 2s", s.idle)

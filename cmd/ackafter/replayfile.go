@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -15,16 +14,13 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/inbox"
 )
 
-// maxLine is how long a line of a file may be: a message has to fit into it.
-const maxLine = 256 << 20
-
-// fileRange is a file of JSON lines, as "dead export --bodies" writes them.
+// fileRange is a file of JSON lines, read as a range of messages.
 type fileRange struct {
 	file         io.ReadCloser
-	lines        *bufio.Scanner
+	lines        *lineReader // nil before the first read
+	parse        func(line []byte) (*broker.Message, error)
 	path         string
 	line         int64 // the last one that was read
 	first, until int64 // lines
@@ -44,7 +40,10 @@ type fileLine int64
 
 // openFile opens the part of a file that is meant.
 func (s *extent) openFile(p *program, of endpoint) (*reading, error) {
-	r := &fileRange{path: of.name, first: s.first.one, until: math.MaxInt64}
+	r := &fileRange{path: of.name, first: s.first.one, until: math.MaxInt64, parse: parseExported}
+	if s.plainBodies {
+		r.parse = parsePlain
+	}
 	if s.until.set {
 		r.until = s.until.one
 	}
@@ -60,9 +59,40 @@ func (s *extent) openFile(p *program, of endpoint) (*reading, error) {
 		}
 		r.file = f
 	}
-	r.lines = bufio.NewScanner(r.file)
-	r.lines.Buffer(make([]byte, 0, 64<<10), maxLine)
 	return &reading{source: r, cursor: &offsetCursor{next: max(s.first.one, 1), until: s.until}}, nil
+}
+
+// check parses the whole range and goes back to its start. A pipe is copied to a temporary
+// file on the way.
+func (r *fileRange) check(ctx context.Context) (err error) {
+	input := r.file
+	file, isFile := input.(*os.File)
+	if !isFile || r.total.Load() == 0 {
+		if file, err = os.CreateTemp("", "ackafter-replay-"); err != nil {
+			return fmt.Errorf("buffer %s: %w", r.path, err)
+		}
+		_ = os.Remove(file.Name()) // Where the system allows it, not even a crash leaves bodies behind.
+		defer func() { _ = input.Close() }()
+		r.file, r.lines = temporaryFile{file}, newLineReader(io.TeeReader(input, file))
+	}
+	for err == nil {
+		_, err = r.Receive(ctx, 1)
+	}
+	if !errors.Is(err, io.EOF) {
+		return fmt.Errorf("%w\nnothing was published", err)
+	}
+	r.lines, r.line, r.left, r.failed = nil, 0, 0, nil
+	r.done.Store(0)
+	_, err = file.Seek(0, io.SeekStart)
+	return err
+}
+
+// temporaryFile is removed when it is closed.
+type temporaryFile struct{ *os.File }
+
+func (f temporaryFile) Close() error {
+	defer func() { _ = os.Remove(f.Name()) }()
+	return f.File.Close()
 }
 
 // Receive implements broker.Range.
@@ -90,14 +120,20 @@ var neverLost = context.Background()
 
 // next reads the next message.
 func (r *fileRange) next() (*broker.Delivery, error) {
+	if r.lines == nil {
+		r.lines = newLineReader(r.file)
+	}
 	for r.line+1 < r.until && r.lines.Scan() {
 		r.line++
-		text := r.lines.Bytes()
-		r.done.Add(int64(len(text)) + 1)
-		if r.line < r.first || len(bytes.TrimSpace(text)) == 0 {
+		r.done.Add(int64(len(r.lines.Bytes())) + 1)
+		text, err := r.lines.line()
+		if r.line < r.first || err == nil && len(bytes.TrimSpace(text)) == 0 {
 			continue
 		}
-		m, err := parseExported(text)
+		var m *broker.Message
+		if err == nil {
+			m, err = r.parse(text)
+		}
 		if err != nil {
 			return nil, fmt.Errorf("%s, line %d: %w", r.path, r.line, err)
 		}
@@ -123,52 +159,6 @@ func (r *fileRange) next() (*broker.Delivery, error) {
 // leftOut tells of lines without a content.
 func leftOut(n int64) string {
 	return "Left out of the file, as they were discarded and have no content any more: " + plural(n, "message") + "."
-}
-
-// exported is a line of the file: what is used of a parkedMessage.
-type exported struct {
-	State       inbox.ParkedState `json:"state"`
-	Source      string            `json:"source"`
-	Position    *int64            `json:"position"`
-	MessageID   string            `json:"message_id"`
-	MessageTime *time.Time        `json:"message_time"`
-	Content     *parkedContent    `json:"content"`
-}
-
-// parseExported returns the message of a line; nil for one whose content is deleted.
-func parseExported(line []byte) (*broker.Message, error) {
-	var e exported
-	if err := json.Unmarshal(line, &e); err != nil {
-		return nil, errors.New("is not a JSON object of an export") // Not the error: it may quote the body.
-	}
-	switch {
-	case e.State == inbox.ParkedDiscarded:
-		return nil, nil
-	case e.Content == nil:
-		return nil, errors.New(`has no content: export with "ackafter dead export --bodies"`)
-	}
-	m := &broker.Message{ID: e.MessageID, Source: e.Source, Key: e.Content.BrokerKey.bytes(), Body: e.Content.Body.bytes()}
-	if e.Position != nil {
-		m.Position = broker.At(*e.Position)
-	}
-	if e.MessageTime != nil {
-		m.Time = *e.MessageTime
-	}
-	for _, h := range e.Content.Headers {
-		m.Headers = append(m.Headers, broker.Header{Name: h.Name, Value: h.Value.bytes()})
-	}
-	return m, nil
-}
-
-// bytes is what newContent was given.
-func (c *content) bytes() []byte {
-	switch {
-	case c == nil:
-		return nil
-	case c.Text != nil:
-		return []byte(*c.Text)
-	}
-	return append([]byte{}, c.Base64...)
 }
 
 // Progress implements broker.Range. It counts bytes.

@@ -211,7 +211,7 @@ func sampleWhy(s *inbox.PlanSample) string {
 	case s.Behind != nil:
 		return place(s.Behind.Source, s.Behind.Position.String()) + ", " + s.Behind.EventTime.UTC().Format(planTime)
 	case s.Err != nil:
-		return shortened(s.Err.Error(), errorLimit)
+		return shortened(s.Err.Error(), 4*errorLimit)
 	}
 	return ""
 }

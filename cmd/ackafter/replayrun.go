@@ -30,8 +30,10 @@ next. --rate bounds how many go in a time. When it is ended early, by a signal o
 error, it says with which flags the same command does the rest; the batch that was not
 confirmed may be there twice then, which consumers recognise.
 
-Dead letters are published for another consumer. For the same one use "ackafter dead retry":
-to it their copies are new deliveries of messages that are dead, or more dead letters.
+Exported dead letters are published for another consumer. The same consumer takes them for
+duplicates and does not run them: use "ackafter dead retry" there.
+
+A file is checked whole before anything is published.
 
 The source is not changed. The exit code is 3 when there is nothing in the range.`
 
@@ -104,6 +106,11 @@ func (r *replayRun) run(ctx context.Context, b *brokers, s *extent) (err error) 
 		return err
 	}
 	defer func() { err = errors.Join(err, r.close(ctx, r.reading.source.Close)) }()
+	if file, ok := r.reading.source.(*fileRange); ok {
+		if err := file.check(ctx); err != nil {
+			return err
+		}
+	}
 	var to broker.Publisher
 	if !r.dryRun {
 		publisher, closing, err := b.publisher(ctx, r.to)

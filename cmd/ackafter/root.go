@@ -58,7 +58,7 @@ func (p *program) rootCommand() *cobra.Command {
 	flags.BoolVar(&p.json, "json", false, "print JSON")
 	flags.DurationVar(&p.timeout, "timeout", defaultTimeout, "give up after this time (dead retry, discard and export: each call of the database); must be positive")
 	root.AddCommand(p.migrateCommand(), p.checkCommand(), p.showCommand(), p.deadCommand(), p.purgeCommand(), p.statsCommand(), p.forgetCommand(), p.versionCommand())
-	root.AddCommand(p.replayCommand(), p.pipelineCommand())
+	root.AddCommand(p.replayCommand(), p.pipelineCommand(), p.horizonCommand())
 	p.completeConsumers(root)
 	return root
 }

@@ -61,6 +61,7 @@ func jsonViews() map[string][]view {
 		"dead retry":        {&undertakenView{u: &undertaking{}}},
 		"dead show":         {&parkedView{row: &inbox.ParkedRecord{}}},
 		"forget":            {&forgottenView{}},
+		"horizon reset":     {horizonReset{}},
 		"migrate down":      {&droppedView{}},
 		"migrate status":    {&statusView{}},
 		"migrate up":        {&migratedView{}},

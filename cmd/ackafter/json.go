@@ -1,0 +1,33 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"regexp"
+	"unicode/utf8"
+)
+
+// newJSONEncoder returns an encoder whose output is safe to show in a terminal.
+func newJSONEncoder(w io.Writer) *json.Encoder {
+	encoder := json.NewEncoder(controlEscaper{w})
+	encoder.SetEscapeHTML(false)
+	return encoder
+}
+
+// controls are those that encoding/json leaves as they are: DEL, C1 and the bidirectional ones.
+var controls = regexp.MustCompile(`[\x{7f}-\x{9f}\x{61c}\x{200e}\x{200f}\x{202a}-\x{202e}\x{2066}-\x{2069}]`)
+
+// controlEscaper escapes controls in JSON. json.Encoder writes each value in one piece.
+type controlEscaper struct{ to io.Writer }
+
+func (e controlEscaper) Write(value []byte) (int, error) {
+	_, err := e.to.Write(controls.ReplaceAllFunc(value, func(control []byte) []byte {
+		r, _ := utf8.DecodeRune(control)
+		return fmt.Appendf(nil, `\u%04x`, r)
+	}))
+	if err != nil {
+		return 0, err
+	}
+	return len(value), nil
+}

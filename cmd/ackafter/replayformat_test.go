@@ -1,0 +1,133 @@
+package main
+
+import (
+	"bytes"
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"golang.org/x/text/encoding/unicode"
+
+	"github.com/ackafter/ackafter/internal/testenv"
+)
+
+func replayFile(t *testing.T, text string) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "replay.jsonl")
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return "file:" + path
+}
+
+func TestReplayFileVariants(t *testing.T) {
+	t.Parallel()
+	const body = `{"id":"Zoë"}`
+	clean := exportLine(1, body)
+	files := []string{clean, "\ufeff" + clean, strings.ReplaceAll(clean, "\n", "\r\n\r\n"), strings.Replace(clean, "T08:00:01Z", " 09:00:01+0100", 1)}
+	files = append(files, strings.Replace(clean, `"position":1`, `"position":1.0`, 1), strings.Replace(clean, `"position":1`, `"position":"1"`, 1))
+	for _, order := range []unicode.Endianness{unicode.LittleEndian, unicode.BigEndian} {
+		for _, bom := range []unicode.BOMPolicy{unicode.UseBOM, unicode.IgnoreBOM} {
+			text, err := unicode.UTF16(order, bom).NewEncoder().String(clean)
+			if err != nil {
+				t.Fatal(err)
+			}
+			files = append(files, text)
+		}
+	}
+	term := &terminal{t: t}
+	cluster, brokers := fakeKafka(t)
+	for _, text := range files {
+		term.run("replay", "run", replayFile(t, text), "--to", "kafka:copies", brokers).expect(t, exitOK)
+	}
+	term.must("replay", "run", replayFile(t, "\ufeff"+body+"\r\n"), "--plain-bodies", "--to", "kafka:copies", brokers)
+	copies := readCopies(t, cluster)
+	if len(copies) != len(files)+1 {
+		t.Fatalf("%d copies", len(copies))
+	}
+	for i, m := range copies {
+		if string(m.Body) != body || m.Key != nil && m.Time.UTC().Format("15:04:05") != "08:00:01" {
+			t.Errorf("copy %d: %q at %v", i, m.Body, m.Time)
+		}
+	}
+}
+
+var badLines = map[string]string{
+	`{"content":{"body":{"id":"secret"}}}`:                        "content.body must be",
+	`{"content":{"body":"secret"}}`:                               "content.body must be",
+	`{"content":{"body":{}}}`:                                     "content.body must be",
+	`{"content":{"body":{"text":"secret","base64":"AA=="}}}`:      "content.body must be",
+	`{"content":{"body":{"base64":"secret!"}}}`:                   "content.body.base64",
+	`{"content":{"body":{"text":"\ud800"}}}`:                      "lone surrogate",
+	`{"content":{"value":{"text":"secret"}}}`:                     "content.value is unknown",
+	`{"content":{}}`:                                              "content.body is missing",
+	`{"content":{"body":{"text":"secret"},"body":null}}`:          "content.body is repeated",
+	`{"content":{"body":null,"headers":[{"key":"a"}]}}`:           "content.headers[0].key",
+	`{"content":{"body":null},"headers":[]}`:                      "headers belongs inside",
+	`{"content":{"body":null},"message_time":"2024-05-06 07:08"}`: "no UTC offset",
+	`{"content":{"body":{"text":"Zo` + "\xeb" + `"}}}`:            "not UTF-8",
+	"[\n{}]": "JSON array",
+	"{}\r{}": "LF or CRLF",
+	`{"content":{"body":null},"position":1.5}`: "position must be",
+	`{"id":"secret"}`:                          "--plain-bodies",
+}
+
+func TestReplayFileIsCheckedBeforePublishing(t *testing.T) {
+	t.Parallel()
+	term := &terminal{t: t}
+	cluster, brokers := fakeKafka(t)
+	for line, want := range badLines {
+		o := term.run("replay", "run", replayFile(t, exportLine(1, "{}")+line), "--to", "kafka:copies", brokers)
+		o.expect(t, 1, "line 2", want)
+		o.lacks(t, "secret")
+	}
+	if copies := readCopies(t, cluster); len(copies) > 0 {
+		t.Errorf("%d messages were published", len(copies))
+	}
+}
+
+// Any body survives an export and a replay, and the export holds no raw control character.
+func FuzzReplayLine(f *testing.F) {
+	for line := range badLines {
+		f.Add([]byte(line))
+	}
+	f.Add([]byte("\u009b31m\u202e"))
+	f.Add([]byte{})
+	f.Fuzz(func(t *testing.T, data []byte) {
+		testenv.BoundAllocation(t, 500*len(data), func() {
+			for lines := newLineReader(bytes.NewReader(data)); lines.Scan(); {
+				if line, err := lines.line(); err == nil {
+					_, _ = parseExported(line)
+				}
+			}
+		})
+		if _, err := parseExported(data); err == nil && !json.Valid(data) {
+			t.Errorf("%q is accepted", data)
+		}
+		var line bytes.Buffer
+		if err := newJSONEncoder(&line).Encode(parkedMessage{Content: &parkedContent{Body: newContent(data)}}); err != nil {
+			t.Fatal(err)
+		}
+		m, err := parseExported(line.Bytes())
+		if err != nil || !bytes.Equal(m.Body, data) || (m.Body == nil) != (data == nil) || bytes.ContainsAny(line.Bytes(), "\u009b\u202e") {
+			t.Errorf("%q is exported as %q and read as %+v (%v)", data, &line, m, err)
+		}
+	})
+}
+
+func TestReplayLinesOfTheDocs(t *testing.T) {
+	t.Parallel()
+	page, err := os.ReadFile("../../docs/replay.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	lines := regexp.MustCompile(`(?m)^    \{"content".*\n`).FindAllString(string(page), -1)
+	cluster, brokers := fakeKafka(t)
+	(&terminal{t: t}).run("replay", "run", replayFile(t, strings.Join(lines, "")), "--to", "kafka:copies", brokers).expect(t, exitOK)
+	if copies := readCopies(t, cluster); len(copies) != 2 || (copies[0].Body == nil) == (copies[1].Body == nil) {
+		t.Errorf("published %+v, want an event and a tombstone", copies)
+	}
+}
