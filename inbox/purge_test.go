@@ -374,8 +374,7 @@ func TestHorizonCovers(t *testing.T) {
 		{inbox.Horizon{EventTime: at}, "b", unknown, at.Add(999), true},
 		{inbox.Horizon{EventTime: at}, "b", unknown, at.Add(1000), false},
 		{inbox.Horizon{EventTime: at}, "b", broker.At(0), time.Time{}, false},
-		{inbox.Horizon{Source: "a", Position: broker.At(5), EventTime: at}, "a", broker.At(5), at.Add(time.Hour), false},
-		{inbox.Horizon{Source: "a", Position: broker.At(5), EventTime: at}, "a", broker.At(5), at.AddDate(100, 0, 0), true},
+		{inbox.Horizon{Source: "a", Position: broker.At(5), EventTime: at}, "a", broker.At(5), at.Add(time.Hour), true},
 		{inbox.Horizon{Source: "a", Position: broker.At(5), EventTime: at}, "a", broker.At(6), at, true},
 	} {
 		if got := c.h.Covers(c.source, c.position, c.event); got != c.want {

@@ -138,6 +138,9 @@ func (w foreignMessage) check(t *testing.T, what string, m *broker.Message) {
 	if w.deaths != nil {
 		expected++
 		w.checkDeaths(t, what, m)
+		if _, newer := m.Headers.Get("x-last-death-reason"); newer {
+			expected += 3 // Newer brokers add the last death's exchange, queue and reason.
+		}
 	}
 	if len(m.Headers) != expected {
 		t.Errorf("%s: %d headers, want %d: %v", what, len(m.Headers), expected, m.Headers)
