@@ -105,7 +105,7 @@ func (a *attempt[Tx]) transact(ctx context.Context) error {
 		w.start = now
 	}
 	if len(a.claims) == 0 && !a.anyKeyless() {
-		return nil // Everything is lost or held.
+		return nil // Everything is lost, held or redriven.
 	}
 	batch, err := a.begin(ctx)
 	if err != nil {
@@ -199,7 +199,7 @@ func (a *attempt[Tx]) work(ctx context.Context) error {
 	for at, w := range a.works {
 		i, planned := w.index, w.index >= 0
 		switch {
-		case w.fate.kind == fateLost, a.held[w.lane()] && (!planned || !a.rowGoes(w, i)):
+		case w.fate.kind == fateLost, w.redriven != "", a.held[w.lane()] && (!planned || !a.rowGoes(w, i)):
 			continue
 		case w.keyErr != nil && a.park:
 			if err := a.parkNow(ctx, w, -1, dead(ReasonInvalidKey, w.keyErr)); err != nil {

@@ -27,6 +27,9 @@ func (a *attempt[Tx]) plan() []Claim {
 		case w.recalled():
 			a.hold(w)
 			continue
+		case w.redriven != "" && !a.held[w.lane()]:
+			w.fate = fate{kind: fateDone, outcome: w.redriven}
+			continue
 		case w.keyErr != nil, a.held[w.lane()]:
 			continue
 		}

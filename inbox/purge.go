@@ -1,6 +1,7 @@
 package inbox
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -93,19 +94,34 @@ type Horizon struct {
 	UpdatedAt time.Time
 }
 
-// Covers reports whether a message of this consumer may be among those that were purged.
-//
-// If both have an event time, it decides: the message is covered unless it is later than the
-// horizon. So new events run although a re-created topic counts from 0 again. Otherwise, and for
-// a message dated more than a day ahead, the position decides: the message is covered if it is
-// of the same source and not above the horizon. Times count in microseconds.
+// Covers reports whether the horizon has passed a message: it is of the same source and its
+// position is not above the horizon's, or its event time is not after the horizon's. A value
+// that is unknown on either side is not compared. Times count in microseconds.
 func (h *Horizon) Covers(source string, position broker.Position, eventTime time.Time) bool {
-	byPosition := h.Position.Known && position.Known && h.Source == source && position.Offset <= h.Position.Offset
-	if h.EventTime.IsZero() || eventTime.IsZero() {
-		return byPosition
+	if h.Position.Known && position.Known && h.Source == source && position.Offset <= h.Position.Offset {
+		return true
 	}
-	// The first release purged keys that were dated ahead. Only their positions are left.
-	return eventTime.UnixMicro() <= h.EventTime.UnixMicro() || byPosition && time.Until(eventTime) > 24*time.Hour
+	return !h.EventTime.IsZero() && !eventTime.IsZero() && eventTime.UnixMicro() <= h.EventTime.UnixMicro()
+}
+
+// MayHavePurged reports whether a store has to set Entry.Behind for c, whose source it records
+// as source. It is Covers, except for a message at an old position whose time shows that it
+// is new: a re-created topic counts from 0 again.
+func (h *Horizon) MayHavePurged(source string, c *Claim) bool {
+	const clockSkew = 5 * time.Minute
+	switch {
+	case !h.Covers(source, c.Position, c.EventTime):
+		return false
+	case h.EventTime.IsZero(), c.EventTime.UnixMicro() <= h.EventTime.UnixMicro():
+		return true
+	case time.Until(c.EventTime) > clockSkew:
+		return true // The first release purged keys that were dated ahead. Only their positions are left.
+	case c.StableTime:
+		return false
+	}
+	// A producer's duplicate has a broker time of its own, which no key recorded. But it was
+	// published at least one window before the purge; half of that is left for clock skew.
+	return !c.EventTime.After(cmp.Or(h.UpdatedAt, time.Now()).Add(-max(c.Retention, 0) / 2))
 }
 
 // OutsideWindowPolicy says what becomes of a message behind the horizon: a purge may

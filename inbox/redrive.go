@@ -51,12 +51,12 @@ func headerNumber(m *broker.Message, name string) int64 {
 	return max(n, 0)
 }
 
-// redriveAll retries the dead letters whose copies are among works. The copies are then
-// claimed like any duplicate of a parked message, so they are acked only after this.
+// redriveAll retries the dead letters whose copies are among works. Such a copy is then
+// acked without a claim, since its row stands for it.
 func (r *runner[Tx]) redriveAll(ctx context.Context, works []*work) error {
 	store, ok := r.c.store.(Redriver)
 	for _, w := range works {
-		if !ok || w.deadLetter == 0 || w.keyErr != nil {
+		if !ok || w.deadLetter == 0 {
 			continue
 		}
 		if err := r.redrive(ctx, store, w); err != nil && !errors.Is(err, ErrNotFound) {
@@ -71,12 +71,17 @@ func (r *runner[Tx]) redrive(ctx context.Context, store Redriver, w *work) error
 	ctx, cancel := context.WithTimeout(ctx, statementTimeout)
 	defer cancel()
 	row, err := store.GetParked(ctx, w.deadLetter)
-	if err != nil || row.State != ParkedDead || !r.c.sameMessage(row, w) {
+	if err != nil || !r.c.sameMessage(row, w) {
 		return err
+	}
+	if w.redriven = WasParked; row.State == ParkedRetry || row.State == ParkedWaiting {
+		return nil
 	}
 	redrives := headerNumber(row.Message, HeaderRedrives)
 	var why string
 	switch {
+	case row.State == ParkedDiscarded:
+		why = "it was discarded"
 	case row.Reason == ReasonEffectsUnknown:
 		why = "its handler may have committed"
 	case redrives >= maxRedrives:
@@ -85,6 +90,7 @@ func (r *runner[Tx]) redrive(ctx context.Context, store Redriver, w *work) error
 		why = "this copy has come back before"
 	}
 	if why != "" {
+		w.redriven = Dead
 		r.c.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, `inbox: a copy came back, but its dead letter is not retried: use "ackafter dead retry"`,
 			append(r.c.attrs(w), slog.Int64("dead_letter", row.ID), slog.String("cause", why))...)
 		return nil
@@ -95,9 +101,12 @@ func (r *runner[Tx]) redrive(ctx context.Context, store Redriver, w *work) error
 	return store.RedriveParked(ctx, row, headers)
 }
 
-// sameMessage reports whether w and the row have one key and fingerprint, so that at most one
-// of them runs. The headers alone prove nothing: any producer can set them.
+// sameMessage reports whether w is the row's message by today's configuration, which may have
+// been corrected since. The headers alone prove nothing: handlers may pass them on.
 func (c *Consumer[Tx]) sameMessage(row *ParkedRecord, w *work) bool {
-	parked := c.newFed(row, nil)
-	return row.Consumer == c.name && parked.keyErr == nil && parked.claim.Key == w.claim.Key && bytes.Equal(parked.claim.Fingerprint, w.claim.Fingerprint)
+	if row.Consumer != c.name || row.Message == nil || !bytes.Equal(row.Message.Body, w.message.Body) {
+		return false
+	}
+	original, err := c.derive(row.Message)
+	return original.Key == w.claim.Key && (err == nil) == (w.keyErr == nil)
 }

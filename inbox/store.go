@@ -203,6 +203,10 @@ type Claim struct {
 	TraceID   string
 	Attempt   int
 
+	// StableTime says that every duplicate of the message has this EventTime. That does not
+	// hold for a broker's timestamp.
+	StableTime bool
+
 	// Retention is how long the key is kept, from now by the database's clock.
 	// Zero or negative: for ever.
 	Retention time.Duration

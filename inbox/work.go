@@ -32,7 +32,8 @@ type work struct {
 
 	unsure bool // a COMMIT of its work had no good answer: it may be there
 
-	deadLetter int64 // that it is a copy of, until that is retried; see redriveAll
+	deadLetter int64   // that it is a copy of, until that is retried; see redriveAll
+	redriven   Outcome // of such a copy, once its row was found
 
 	marks marks // see crashGuard
 
@@ -125,7 +126,7 @@ func (w *work) lane() string {
 
 // fresh tells that nothing has become of it yet in this process.
 func (w *work) fresh() bool {
-	return w.failed == 0 && w.waits == 0 && w.full == 0 && !w.alone && w.verdict == nil && !w.suspect.any() && !w.fed() && w.deadLetter == 0
+	return w.failed == 0 && w.waits == 0 && w.full == 0 && !w.alone && w.verdict == nil && !w.suspect.any() && !w.fed() && w.deadLetter == 0 && w.redriven == ""
 }
 
 // fed tells that it comes from the parked table.
@@ -195,7 +196,7 @@ func (c *Consumer[Tx]) derive(m *broker.Message) (Claim, error) {
 			if err != nil {
 				return fmt.Errorf("inbox: event time: %w", err)
 			}
-			cl.EventTime = at
+			cl.EventTime, cl.StableTime = at, !at.Equal(m.Time)
 		}
 		if c.cfg.Fingerprint == nil {
 			sum := sha256.Sum256(m.Body)

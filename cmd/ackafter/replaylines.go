@@ -44,7 +44,9 @@ func newLineReader(file io.Reader) *lineReader {
 func (r *lineReader) line() ([]byte, error) {
 	line := jsontext.TrimBOM(r.Bytes())
 	switch {
-	case !utf8.Valid(line), bytes.IndexByte(line, 0) >= 0:
+	case bytes.IndexByte(line, 0) >= 0:
+		return nil, errors.New("holds a zero byte, as in UTF-32 or binary data: convert the file to UTF-8")
+	case !utf8.Valid(line):
 		return nil, errors.New("is not UTF-8: convert the file, for example with iconv -f CP1252 -t UTF-8")
 	case r.utf16 && bytes.ContainsRune(line, utf8.RuneError):
 		return nil, errors.New("is not valid UTF-16, or holds U+FFFD: convert the file to UTF-8")

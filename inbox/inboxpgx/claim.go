@@ -57,7 +57,7 @@ func (s *Store) claimIn(ctx context.Context, tx pgx.Tx, consumer, key string, op
 		case row.expired:
 			var n int
 			var scan horizonScan
-			switch err := tx.QueryRow(ctx, s.sql.forget, args[:3]...).Scan(append(append([]any{&n}, scan.dest()...), nil)...); {
+			switch err := tx.QueryRow(ctx, s.sql.forget, args[:3]...).Scan(&n, &scan.source, &scan.position, &scan.time, nil); {
 			case err == nil:
 				replaced = scan.done(c.Consumer)
 			case !errors.Is(err, pgx.ErrNoRows):
@@ -84,7 +84,7 @@ func (s *Store) behindIn(ctx context.Context, tx pgx.Tx, c *inbox.Claim, replace
 		return nil, nil
 	}
 	if replaced != nil {
-		if replaced.Covers(p.Source, c.Position, c.EventTime) {
+		if replaced.MayHavePurged(p.Source, c) {
 			return replaced, nil
 		}
 		if args := raiseArgs(*replaced, c); args != nil {
@@ -106,7 +106,7 @@ func (s *Store) behindIn(ctx context.Context, tx pgx.Tx, c *inbox.Claim, replace
 	if err != nil && !errors.Is(err, pgx.ErrNoRows) {
 		return nil, claimError(err)
 	}
-	if h := scan.done(c.Consumer); h != nil && h.Covers(p.Source, c.Position, c.EventTime) {
+	if h := scan.done(c.Consumer); h != nil && h.MayHavePurged(p.Source, c) {
 		return h, nil
 	}
 	return nil, nil

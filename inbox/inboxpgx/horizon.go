@@ -17,7 +17,7 @@ import (
 // horizonOf is the horizon of the partition source of a consumer, and where there is
 // none that of the consumer, whose source is ”.
 func horizonOf(consumer, source string) string {
-	return `(select h.source, h.position, h.event_time from {inbox_horizons} h
+	return `(select h.source, h.position, h.event_time, h.updated_at from {inbox_horizons} h
   where h.consumer = ` + consumer + ` and h.source in (` + source + `, '') order by h.source desc limit 1)`
 }
 
@@ -32,11 +32,11 @@ order by t.n on conflict (consumer, source) do nothing`
 func addHorizons(s *statements) {
 	s.meet = meet
 	// The planner does not see how many there are: else it would plan anew each time.
-	s.horizons = `select t.n, h.source, h.position, h.event_time
+	s.horizons = `select t.n, h.source, h.position, h.event_time, h.updated_at
 from unnest((select $1::text[]), (select $2::text[])) with ordinality as t(consumer, source, n)
 cross join lateral ` + horizonOf("t.consumer", "t.source") + ` h`
 	s.meetOne = `with met as (` + meet + `)
-select h.source, h.position, h.event_time from ` + horizonOf("($1::text[])[1]", "($2::text[])[1]") + ` h`
+select h.source, h.position, h.event_time, h.updated_at from ` + horizonOf("($1::text[])[1]", "($2::text[])[1]") + ` h`
 	// What a row said that is replaced by another partition's message.
 	// The mark belongs to no row. Processes of the first release cache horizons until the
 	// sequence of inbox_marks moves, and may share the tables during an upgrade.
@@ -59,21 +59,21 @@ const riseHorizon = `on conflict (consumer, source) do update set position = gre
 where greatest(x.position, excluded.position) is distinct from x.position
   or greatest(x.event_time, excluded.event_time) is distinct from x.event_time`
 
-// horizonScan reads source, position and event time of a horizon.
+// horizonScan reads a horizon.
 type horizonScan struct {
-	source   *string
-	position *int64
-	time     *time.Time
+	source        *string
+	position      *int64
+	time, updated *time.Time
 }
 
-func (h *horizonScan) dest() []any { return []any{&h.source, &h.position, &h.time} }
+func (h *horizonScan) dest() []any { return []any{&h.source, &h.position, &h.time, &h.updated} }
 
 // done returns nil when there was none.
 func (h *horizonScan) done(consumer string) *inbox.Horizon {
 	if h.source == nil {
 		return nil
 	}
-	return &inbox.Horizon{Consumer: consumer, Source: *h.source, Position: fromPosition(h.position), EventTime: fromTime(h.time)}
+	return &inbox.Horizon{Consumer: consumer, Source: *h.source, Position: fromPosition(h.position), EventTime: fromTime(h.time), UpdatedAt: fromTime(h.updated)}
 }
 
 // replacedRow is an expired row whose key was claimed anew.
@@ -172,10 +172,10 @@ func (g *begin) readHorizons(r *reader, sent sentClaims) {
 // row that had its key, or the horizon.
 func (g *begin) behind(i int, source string, horizon *inbox.Horizon) *inbox.Horizon {
 	c := &g.set.claims[i]
-	if row, ok := g.replaced[i]; ok && row.horizon.Covers(source, c.Position, c.EventTime) {
+	if row, ok := g.replaced[i]; ok && row.horizon.MayHavePurged(source, c) {
 		return &row.horizon
 	}
-	if horizon != nil && horizon.Covers(source, c.Position, c.EventTime) {
+	if horizon != nil && horizon.MayHavePurged(source, c) {
 		return horizon
 	}
 	return nil
@@ -196,7 +196,7 @@ func (g *begin) readForgotten(r *reader, expired []int) {
 		i := expired[n-1]
 		g.replaced[i] = replacedRow{*scan.done(g.set.claims[i].Consumer), whole}
 		scan = horizonScan{}
-	}, append(append([]any{&n}, scan.dest()...), &whole)...)
+	}, &n, &scan.source, &scan.position, &scan.time, &whole)
 }
 
 // queueReplaced queues what becomes of expired rows whose keys were claimed anew.

@@ -163,7 +163,7 @@ func (p *peek) horizons(ctx context.Context, conn *pgx.Conn) error {
 			continue
 		}
 		for _, h := range []*inbox.Horizon{p.expired[i], found[part]} {
-			if h != nil && h.Covers(part.Source, c.Position, c.EventTime) {
+			if h != nil && h.MayHavePurged(part.Source, c) {
 				e.Behind = h
 				break
 			}

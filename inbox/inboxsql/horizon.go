@@ -54,10 +54,10 @@ func (s *Store) horizonsOf(ctx context.Context, q querier, of []partitions.Parti
 		return nil, err
 	}
 	all := make(map[partitions.Partition]*inbox.Horizon, len(pairs))
-	err = scanAll(ctx, q, s.d.sql(`select h.consumer, h.source, h.position, h.event_time from @inbox_horizons as h where (h.consumer, h.source) in {pairs}`),
+	err = scanAll(ctx, q, s.d.sql(`select h.consumer, h.source, h.position, h.event_time, h.updated_at from @inbox_horizons as h where (h.consumer, h.source) in {pairs}`),
 		func(rows *sql.Rows) error {
 			var h inbox.Horizon
-			err := rows.Scan(&h.Consumer, &h.Source, (*position)(&h.Position), (*moment)(&h.EventTime))
+			err := rows.Scan(&h.Consumer, &h.Source, (*position)(&h.Position), (*moment)(&h.EventTime), (*moment)(&h.UpdatedAt))
 			all[partitions.Partition{Consumer: h.Consumer, Source: h.Source}] = &h
 			return err
 		}, string(text))
@@ -69,7 +69,7 @@ func (s *Store) horizonsOf(ctx context.Context, q querier, of []partitions.Parti
 func behind(c *claim, p partitions.Partition, replaced *inbox.Record, horizons map[partitions.Partition]*inbox.Horizon) *inbox.Horizon {
 	if replaced != nil {
 		h := horizonOf(replaced)
-		if h.Covers(p.Source, c.Position, c.EventTime) {
+		if h.MayHavePurged(p.Source, &c.Claim) {
 			return h
 		}
 	}
@@ -77,7 +77,7 @@ func behind(c *claim, p partitions.Partition, replaced *inbox.Record, horizons m
 	if h == nil {
 		h = horizons[partitions.Partition{Consumer: p.Consumer}]
 	}
-	if h != nil && h.Covers(p.Source, c.Position, c.EventTime) {
+	if h != nil && h.MayHavePurged(p.Source, &c.Claim) {
 		return h
 	}
 	return nil

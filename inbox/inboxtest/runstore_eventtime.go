@@ -65,7 +65,7 @@ func futureHorizon[Tx any](s *storeSuite[Tx]) {
 		repair()
 		s.wantBehind(dated(7, -time.Minute), false)
 		s.wantBehind(dated(7, -2*time.Hour), true)
-		s.wantBehind(dated(4, decades), true) // the message that caused it
+		s.wantBehind(dated(4, time.Hour), true) // the message that caused it
 	}
 }
 
@@ -75,7 +75,12 @@ func recreatedTopic[Tx any](s *storeSuite[Tx]) {
 	old := from("orders", 100)
 	s.handled(old)
 	s.purge()
-	s.wantBehind(dated(0, 0), false)
+	recent, late := dated(0, -time.Minute), dated(0, -40*time.Minute)
+	recent.Retention, late.Retention = time.Hour, time.Hour
+	s.wantBehind(recent, false)
+	s.wantBehind(late, true) // It may be a duplicate in the old topic.
+	late.StableTime = true
+	s.wantBehind(late, false)
 	for _, offset := range []int64{1, 101} {
 		old.Position = broker.At(offset)
 		s.wantBehind(old, true)

@@ -70,8 +70,8 @@ func nothingRefused[Tx any](s *storeSuite[Tx]) {
 }
 
 // 141. After a purge the same message is claimed and behind. So is everything of its
-// partition whose event is not later or, without an event time, whose position is not
-// above.
+// partition that is not above its position, or whose event is not later; what is above
+// and later is not.
 //
 // case P1
 func behindHorizon[Tx any](s *storeSuite[Tx]) {
@@ -94,6 +94,7 @@ func behindHorizon[Tx any](s *storeSuite[Tx]) {
 		{from("orders", 9), true},
 		{from("orders", 3), true}, // It never was: nobody can know.
 		{from("orders", 11), false},
+		{at("orders", broker.At(10), eventTime(11)), true}, // A duplicate with a broker time of its own.
 		{at("orders", broker.At(11), eventTime(10)), true}, // Published again.
 		{at("orders", broker.At(11), eventTime(10).Add(time.Microsecond)), false},
 		{at("orders", broker.At(11), eventTime(10).Add(time.Nanosecond)), true}, // Databases have microseconds.

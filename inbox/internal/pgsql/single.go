@@ -31,7 +31,7 @@ func NewSingle(prefix string) Single {
 	lane, blocked := inLane(`x.state in ('retry', 'waiting')`), inLane(`x.state = 'dead'`)
 	check := func(found string) string {
 		return `select ` + RestoreTimeouts + ` or current_setting('transaction_isolation') in ('repeatable read', 'serializable') or ` + found + `,
-  h.source is not null, h.position, h.event_time
+  h.source is not null, h.position, h.event_time, coalesce(h.updated_at, now())
 from (select) one left join ` + prefix + `inbox_horizons h on h.consumer = $2::text and h.source = $4::text`
 	}
 	return Single{
@@ -65,11 +65,12 @@ type Checked struct {
 	hasHorizon  bool
 	position    *int64
 	eventTime   *time.Time
+	updatedAt   time.Time
 }
 
 // Dest returns the arguments for Scan.
 func (r *Checked) Dest() []any {
-	return []any{&r.maybeParked, &r.hasHorizon, &r.position, &r.eventTime}
+	return []any{&r.maybeParked, &r.hasHorizon, &r.position, &r.eventTime, &r.updatedAt}
 }
 
 // Behind returns inbox.Entry.Behind for c. If ok is false, the check was not enough: the
@@ -84,14 +85,14 @@ func (r *Checked) Behind(c *inbox.Claim, ignoreHorizon bool) (behind *inbox.Hori
 	case !r.hasHorizon:
 		return nil, partition.Source == "" // Otherwise the consumer's horizon applies.
 	}
-	h := inbox.Horizon{Consumer: c.Consumer, Source: partition.Source}
+	h := inbox.Horizon{Consumer: c.Consumer, Source: partition.Source, UpdatedAt: r.updatedAt.UTC()}
 	if r.position != nil {
 		h.Position = broker.At(*r.position)
 	}
 	if r.eventTime != nil {
 		h.EventTime = r.eventTime.UTC()
 	}
-	if !h.Covers(partition.Source, c.Position, c.EventTime) {
+	if !h.MayHavePurged(partition.Source, c) {
 		return nil, true
 	}
 	return new(h), true

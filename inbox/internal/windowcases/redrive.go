@@ -26,15 +26,22 @@ func (c *Cases[Tx]) Redrive(t *testing.T) {
 	var fixed atomic.Bool
 	var runs atomic.Int32
 	var copies lastCopy
-	consumer, err := inbox.New[Tx](c.Store, "billing", keyfunc.JSON("id"), func(ctx context.Context, tx Tx, m *inbox.Message) error {
+	var consumer *inbox.Consumer[Tx]
+	handler := func(ctx context.Context, tx Tx, m *inbox.Message) error {
 		if runs.Add(1); !fixed.Load() {
 			return inbox.Permanent(errors.New("a bug"))
 		}
 		return c.Write(ctx, tx, m.MessageKey)
-	}, &inbox.Config{Logger: slog.New(slog.DiscardHandler), Parking: inbox.Parking{Poll: 20 * time.Millisecond, CopyDead: &copies}})
-	if err != nil {
-		t.Fatal(err)
 	}
+	cfg := &inbox.Config{Logger: slog.New(slog.DiscardHandler), Parking: inbox.Parking{Poll: 20 * time.Millisecond, CopyDead: &copies}}
+	deploy := func(key keyfunc.Func) {
+		var err error
+		if consumer, err = inbox.New(c.Store, "billing", key, handler, cfg); err != nil {
+			t.Fatal(err)
+		}
+		cfg.ReplacesKey = key.Definition()
+	}
+	deploy(keyfunc.JSON("id"))
 	settled := func() bool {
 		rows, err := c.Store.ListParked(t.Context(), inbox.ParkedFilter{})
 		for i := range rows {
@@ -75,4 +82,15 @@ func (c *Cases[Tx]) Redrive(t *testing.T) {
 	c.wantCount(t, "A", 0)
 	deliver("the copy after the fix", 1, moved, moved)
 	c.wantCount(t, "A", 1)
+
+	cfg.Parking.OnDead = inbox.DeadBlock
+	deploy(keyfunc.JSON("typo"))
+	deliver("a message without a key", 0, message("fifo", 1, "C", start))
+	inLane := func() *broker.Message { m := *copies.Load(); m.Source = "fifo"; return &m }
+	deliver("its copy before the key is corrected", 0, inLane(), inLane())
+	deploy(keyfunc.JSON("id"))
+	deliver("its second copy", 1, inLane())
+	if rows, err := c.Store.ListParked(t.Context(), inbox.ParkedFilter{}); err != nil || len(rows) != 1 {
+		t.Errorf("%d parked rows (%v), want only the one that looped", len(rows), err)
+	}
 }
