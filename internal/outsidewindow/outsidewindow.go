@@ -12,8 +12,9 @@ import (
 const (
 	// Many is how many recent refusals make a finding.
 	Many = 10
-	// Code and Meaning are those of the finding.
-	Code    = "outside_window"
+	// Code is that of the finding.
+	Code = "outside_window"
+	// Meaning explains it.
 	Meaning = "Most recent messages of this source are refused as outside the window. Either old messages are arriving again, or the horizon does not fit the source any more."
 
 	maxSources = 1000
