@@ -78,12 +78,14 @@ func purgeMutants() map[string]mutant {
 		"purges without a mark": {mutantStore{purge: purgeMutant{step: func(ctx context.Context, m *mutantStore, _ inbox.PurgeRequest) (inbox.PurgeStep, error) {
 			return inbox.PurgeStep{Wait: -1}, m.purge.outside(ctx, "delete from inbox where expires_at <= clock_timestamp()")
 		}}}, []string{"purge of an expiry that was changed", "behind the horizon", "new and known partitions"}},
-		"waits for rows": {also("update inbox set worker = worker"), []string{"purge passes by what is locked"}},
-		"horizons fall":  {also("update inbox_horizons set position = position - 1"), []string{"horizons only rise", "purge what is past its window"}},
-		"hides horizons": {mutantStore{purge: purgeMutant{horizons: func([]inbox.Horizon) []inbox.Horizon { return nil }}}, []string{"purge what is past its window", "partitions of a new consumer"}},
-		"nobody behind":  {behind(func(e *inbox.Entry) { e.Behind = nil }), []string{"behind the horizon", "new and known partitions", "expired row is its own horizon", "expired row survives a claim given up"}},
+		"purges keys dated ahead": {also("delete from inbox where event_time > clock_timestamp()"), []string{"message dated ahead"}},
+		"records future times":    {also("update inbox_horizons set event_time = '2100-01-01'"), []string{"message dated ahead", "horizon in the future"}},
+		"waits for rows":          {also("update inbox set worker = worker"), []string{"purge passes by what is locked"}},
+		"horizons fall":           {also("update inbox_horizons set position = position - 1"), []string{"horizons only rise", "purge what is past its window"}},
+		"hides horizons":          {mutantStore{purge: purgeMutant{horizons: func([]inbox.Horizon) []inbox.Horizon { return nil }}}, []string{"purge what is past its window", "partitions of a new consumer"}},
+		"nobody behind":           {behind(func(e *inbox.Entry) { e.Behind = nil }), []string{"behind the horizon", "new and known partitions", "expired row is its own horizon", "expired row survives a claim given up"}},
 		"everybody behind": {behind(func(e *inbox.Entry) { e.Behind = &inbox.Horizon{} }), []string{
-			"nothing purged, nothing refused", "partitions of a new consumer", "parked messages have no horizon", "expiry edge",
+			"nothing purged, nothing refused", "partitions of a new consumer", "parked messages have no horizon", "expiry edge", "re-created topic",
 		}},
 		"always looks": {asks(func(_ []inbox.Claim, o *inbox.BeginOptions) { o.IgnoreHorizon = false }), []string{"behind the horizon"}},
 		"forgets what it meets": {mutantStore{purge: purgeMutant{began: "delete from inbox_horizons where position is null and source <> ''"}},
