@@ -1,6 +1,9 @@
 package eventtime
 
-import "strconv"
+import (
+	"strconv"
+	"strings"
+)
 
 // Seconds since 1970 of the years 2000 and 2100. A number falls between them in at most
 // one unit.
@@ -19,6 +22,9 @@ var units = []struct {
 
 // wrongUnit returns advice if text is a time of this century in another unit than f.
 func (f Format) wrongUnit(text string) string {
+	if strings.Contains(text, ":") {
+		return "" // ParseFloat would allocate an error for every RFC 3339 time.
+	}
 	n, err := strconv.ParseFloat(text, 64)
 	if err != nil {
 		return ""

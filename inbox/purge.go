@@ -104,9 +104,10 @@ func (h *Horizon) Covers(source string, position broker.Position, eventTime time
 	return !h.EventTime.IsZero() && !eventTime.IsZero() && eventTime.UnixMicro() <= h.EventTime.UnixMicro()
 }
 
-// MayHavePurged reports whether a store has to set Entry.Behind for c, whose source it records
-// as source. It is Covers, except for a message at an old position whose time shows that it
-// is new: a re-created topic counts from 0 again.
+// MayHavePurged reports whether a purge may have deleted the key of c, so that a store has to
+// set Entry.Behind. source is c.Source as the store records it. Unlike Covers, it lets a
+// message at an old position pass if its time shows that it is new, as in a re-created topic.
+// It changes nothing and may be called concurrently.
 func (h *Horizon) MayHavePurged(source string, c *Claim) bool {
 	const clockSkew = 5 * time.Minute
 	switch {

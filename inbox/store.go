@@ -204,7 +204,7 @@ type Claim struct {
 	Attempt   int
 
 	// StableTime says that every duplicate of the message has this EventTime. That does not
-	// hold for a broker's timestamp.
+	// hold for a broker's timestamp. Default false; see Horizon.MayHavePurged.
 	StableTime bool
 
 	// Retention is how long the key is kept, from now by the database's clock.

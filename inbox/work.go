@@ -32,8 +32,10 @@ type work struct {
 
 	unsure bool // a COMMIT of its work had no good answer: it may be there
 
-	deadLetter int64   // that it is a copy of, until that is retried; see redriveAll
-	redriven   Outcome // of such a copy, once its row was found
+	// deadLetter is the id of the dead letter that the message is a copy of. redriveAll
+	// clears it, and sets redriven to the outcome with which the copy is acked.
+	deadLetter int64
+	redriven   Outcome
 
 	marks marks // see crashGuard
 

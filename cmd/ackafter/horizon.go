@@ -86,8 +86,9 @@ func (v horizonReset) text(w io.Writer) {
 	_, _ = fmt.Fprintf(w, "cleared the horizon of %s for %s\n", printable(v.Source), printable(v.Consumer))
 }
 
-// checkHorizons finds sources of which fewer than n messages have run since the first of
-// their last n refusals. An empty consumer means all.
+// checkHorizons finds sources that are mostly refused. It takes each source's last
+// outsidewindow.Many refusals, and reports the source if fewer messages have run since the
+// oldest of them. An empty consumer means all.
 func (db *database) checkHorizons(ctx context.Context, consumer string) (found []inbox.Finding, err error) {
 	//nolint:gosec // The names are quoted.
 	query := fmt.Sprintf(`with refused as (

@@ -107,11 +107,9 @@ delete from {inbox_parked} x using l where x.id = l.id`
 
 	s.retryParked = `with l as materialized (select x.id from {inbox_parked} x
   where x.id = any($1::bigint[]) and x.state in ('dead', 'retry') and ` + isLeft + ` order by x.id for update)
-update {inbox_parked} x set state = 'retry', attempts = 0, next_attempt_at = clock_timestamp(), dead_at = null, copy_at = null, lease_until = null,
-  updated_at = clock_timestamp()
+update {inbox_parked} x set ` + retryNow + `
 from l where x.id = l.id`
-	s.redrive = `update {inbox_parked} x set state = 'retry', attempts = 0, next_attempt_at = clock_timestamp(), dead_at = null, copy_at = null,
-  lease_until = null, updated_at = clock_timestamp(), headers = $3::bytea
+	s.redrive = `update {inbox_parked} x set ` + retryNow + `, headers = $3::bytea
 where x.id = $1::bigint and x.state = 'dead' and ` + deadSince + ` = $2::timestamptz`
 	s.groupParked = `select g.failure, g.consumer, g.state, g.reason, e.error, g.n, g.first, g.last from (
     select x.failure, x.consumer, x.state, x.reason, count(*) as n, min(x.parked_at) as first, max(x.parked_at) as last, max(x.id) as newest
@@ -122,3 +120,7 @@ order by g.n desc, g.last desc, g.newest desc`
 where x.id > $11::bigint and ` + parkedFilter + ` order by x.id limit $12::bigint`
 	s.getParked = `select ` + parkedColumns + `, x.broker_key, x.headers, x.body from {inbox_parked} x where x.id = $1::bigint`
 }
+
+// retryNow is the SET list that makes a parked row due, with all its attempts.
+const retryNow = `state = 'retry', attempts = 0, next_attempt_at = clock_timestamp(), dead_at = null, copy_at = null,
+  lease_until = null, updated_at = clock_timestamp()`

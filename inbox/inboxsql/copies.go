@@ -120,8 +120,7 @@ var _ inbox.Redriver = (*Store)(nil)
 func (s *Store) RedriveParked(ctx context.Context, row *inbox.ParkedRecord, headers broker.Headers) error {
 	ctx, cancel := s.bound(ctx, 0)
 	defer cancel()
-	_, err := s.change(ctx, `update @inbox_parked set state = 'retry', attempts = 0, next_attempt_at = {now}, dead_at = null, copy_at = null,
-			lease_until = null, updated_at = {now}, headers = $3
+	_, err := s.change(ctx, `update @inbox_parked set `+retryNow+`, headers = $3
 		where id in {ids} and state = 'dead' and coalesce(dead_at, parked_at) = `+s.d.time(2), []int64{row.ID}, row.Died.UnixMicro(), column.EncodeHeaders(headers))
 	if err != nil {
 		return fmt.Errorf("inboxsql: redrive dead letter: %w", s.failed(ctx, err))

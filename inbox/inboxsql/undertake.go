@@ -17,8 +17,7 @@ const notLeased = `(p.lease_until is null or p.lease_until <= {now})`
 func (s *Store) RetryParked(ctx context.Context, ids []int64) (int, error) {
 	ctx, cancel := s.bound(ctx, 0)
 	defer cancel()
-	n, err := s.change(ctx, `update @inbox_parked set state = 'retry', attempts = 0, next_attempt_at = {now}, dead_at = null, copy_at = null,
-			lease_until = null, updated_at = {now}
+	n, err := s.change(ctx, `update @inbox_parked set `+retryNow+`
 		where id in (select p.id from @inbox_parked as p
 			where p.id in {ids} and p.state in ('dead', 'retry') and `+notLeased+` order by p.id{for update})`, ids)
 	if err != nil {
@@ -105,3 +104,7 @@ func (s *Store) GroupParked(ctx context.Context, f inbox.ParkedFilter) ([]inbox.
 	}
 	return all, nil
 }
+
+// retryNow is the SET list that makes a parked row due, with all its attempts.
+const retryNow = `state = 'retry', attempts = 0, next_attempt_at = {now}, dead_at = null, copy_at = null,
+  lease_until = null, updated_at = {now}`
