@@ -451,4 +451,15 @@ func (p *pipeline) recreate() {
 		}}})
 		return err == nil && r.Errors[p.topic.name] == nil
 	})
+	// The broker serves the old log until it learns of the deletion.
+	eventually(p.t, time.Minute, "the broker serves the new, empty log", func() bool {
+		r, err := p.topic.client.ListOffsets(p.t.Context(), &kafkago.ListOffsetsRequest{
+			Topics: map[string][]kafkago.OffsetRequest{p.topic.name: {kafkago.LastOffsetOf(0)}},
+		})
+		if err != nil {
+			return false
+		}
+		ends := r.Topics[p.topic.name]
+		return len(ends) == 1 && ends[0].Error == nil && ends[0].LastOffset == 0
+	})
 }

@@ -4,6 +4,7 @@ package kafkatest
 import (
 	"context"
 	"errors"
+	"fmt"
 	"testing"
 	"time"
 
@@ -36,12 +37,13 @@ func CreateTopic(t testing.TB, client *kgo.Client, name string, partitions int32
 	})
 	poll(t, "wait for topic "+name, func(ctx context.Context) error {
 		client.PurgeTopicsFromClient(name) // The client caches "unknown topic".
-		return listOffsets(ctx, client, name, partitions)
+		return checkEmptyLogs(ctx, client, name, partitions)
 	})
 }
 
-// listOffsets succeeds only if the leader of each partition has opened its log.
-func listOffsets(ctx context.Context, client *kgo.Client, name string, partitions int32) error {
+// checkEmptyLogs succeeds only if the leader of each partition has opened an empty log.
+// A broker serves the log of a deleted topic of the same name until it learns of the deletion.
+func checkEmptyLogs(ctx context.Context, client *kgo.Client, name string, partitions int32) error {
 	topic := kmsg.NewListOffsetsRequestTopic()
 	topic.Topic = name
 	for id := range partitions {
@@ -58,6 +60,9 @@ func listOffsets(ctx context.Context, client *kgo.Client, name string, partition
 	for _, topic := range response.Topics {
 		for _, partition := range topic.Partitions {
 			err = errors.Join(err, kerr.ErrorForCode(partition.ErrorCode))
+			if partition.Offset > 0 {
+				err = errors.Join(err, fmt.Errorf("partition %d still has %d old records", partition.Partition, partition.Offset))
+			}
 		}
 	}
 	return err
