@@ -17,6 +17,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ackafter/ackafter/fingerprint"
@@ -554,26 +555,25 @@ func TestHandlerPanics(t *testing.T) {
 func TestHandlerTimeout(t *testing.T) {
 	t.Parallel()
 	inModes(t, func(t *testing.T, mode idempotency.Mode) {
-		lost := make(chan error, 1)
-		s := newShop(t, &idempotency.Config{Mode: mode, HandlerTimeout: 50 * time.Millisecond}, nil)
-		s.handle = func(w http.ResponseWriter, r *http.Request) {
-			<-r.Context().Done()
-			if !errors.Is(context.Cause(r.Context()), inbox.ErrHandlerTimeout) {
-				t.Errorf("cause: %v", context.Cause(r.Context()))
-			}
-			for { // Until the transaction is gone.
-				if _, err := s.keys.Tx(r.Context()); err != nil {
-					lost <- err
-					return
+		// On the fake clock, the timeout expires only once the handler blocks.
+		synctest.Test(t, func(t *testing.T) {
+			lost := make(chan error, 1)
+			s := newShop(t, &idempotency.Config{Mode: mode, HandlerTimeout: 50 * time.Millisecond}, nil)
+			s.handle = func(w http.ResponseWriter, r *http.Request) {
+				<-r.Context().Done()
+				if !errors.Is(context.Cause(r.Context()), inbox.ErrHandlerTimeout) {
+					t.Errorf("cause: %v", context.Cause(r.Context()))
 				}
-				time.Sleep(time.Millisecond) //nolint:forbidigo // There is no signal of it.
+				<-time.After(time.Minute) // The handler ignores the timeout, so it loses its transaction.
+				_, err := s.keys.Tx(r.Context())
+				lost <- err
 			}
-		}
-		wantProblem(t, s.pay("k", "{}"), 503, idempotency.CodeUnavailable)
-		if err := <-lost; !errors.Is(err, inbox.ErrHandlerTimeout) {
-			t.Errorf("Tx: %v", err)
-		}
-		s.want(1, 0)
+			wantProblem(t, s.pay("k", "{}"), 503, idempotency.CodeUnavailable)
+			if err := <-lost; !errors.Is(err, inbox.ErrHandlerTimeout) {
+				t.Errorf("Tx: %v", err)
+			}
+			s.want(1, 0)
+		})
 	})
 }
 

@@ -117,23 +117,21 @@ func TestHandlerTimeout(t *testing.T) {
 		false: "select pg_sleep(60)",
 	}
 	bothStores(t, func(t *testing.T, store *inboxsql.Store, db *sql.DB) {
-		var runs atomic.Int64
-		consumer, err := inbox.New(store, "billing", keyfunc.JSON("id"), func(ctx context.Context, tx *sql.Tx, _ *inbox.Message) error {
-			if runs.Add(1) == 1 {
-				_, err := tx.ExecContext(ctx, slow[strings.HasSuffix(t.Name(), "SQLite")])
+		process := func(statement string, timeout time.Duration) (inbox.Result, error) {
+			consumer, err := inbox.New(store, "billing", keyfunc.JSON("id"), func(ctx context.Context, tx *sql.Tx, _ *inbox.Message) error {
+				_, err := tx.ExecContext(ctx, statement)
 				return err
+			}, &inbox.Config{HandlerTimeout: timeout, Logger: slog.New(slog.DiscardHandler)})
+			if err != nil {
+				t.Fatal(err)
 			}
-			_, err := tx.ExecContext(ctx, "insert into effects (k) values ('done')")
-			return err
-		}, &inbox.Config{HandlerTimeout: 100 * time.Millisecond, Logger: slog.New(slog.DiscardHandler)})
-		if err != nil {
-			t.Fatal(err)
+			return consumer.Process(t.Context(), &broker.Message{Body: []byte(`{"id":"a"}`)})
 		}
-		m := &broker.Message{Body: []byte(`{"id":"a"}`)}
-		if _, err := consumer.Process(t.Context(), m); !errors.Is(err, inbox.ErrHandlerTimeout) && !errors.Is(err, context.DeadlineExceeded) {
+		_, err := process(slow[strings.HasSuffix(t.Name(), "SQLite")], 100*time.Millisecond)
+		if !errors.Is(err, inbox.ErrHandlerTimeout) && !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("Process: %v, want the handler's timeout", err)
 		}
-		r, err := consumer.Process(t.Context(), m)
+		r, err := process("insert into effects (k) values ('done')", time.Minute)
 		if err != nil || r.Outcome != inbox.FirstAttempt {
 			t.Errorf("Process again: %q, %v", r.Outcome, err)
 		}
