@@ -72,3 +72,10 @@ func OriginalTime(m *broker.Message) (time.Time, error) {
 	}
 	return at, nil
 }
+
+// isBrokerTime reports whether at is a broker's timestamp, either of m or of the message
+// that m is a copy of. A producer's duplicates do not share such a time.
+func isBrokerTime(m *broker.Message, at time.Time) bool {
+	original, err := OriginalTime(m)
+	return at.Equal(m.Time) || err == nil && at.Equal(original)
+}

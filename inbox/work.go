@@ -198,7 +198,7 @@ func (c *Consumer[Tx]) derive(m *broker.Message) (Claim, error) {
 			if err != nil {
 				return fmt.Errorf("inbox: event time: %w", err)
 			}
-			cl.EventTime, cl.StableTime = at, !at.Equal(m.Time)
+			cl.EventTime, cl.StableTime = at, !isBrokerTime(m, at)
 		}
 		if c.cfg.Fingerprint == nil {
 			sum := sha256.Sum256(m.Body)

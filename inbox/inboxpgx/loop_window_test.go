@@ -55,6 +55,11 @@ func TestRestoredBackup(t *testing.T) {
 	windowCases(t).RestoredBackup(t)
 }
 
+func TestRewoundCopies(t *testing.T) {
+	t.Parallel()
+	windowCases(t).RewoundCopies(t)
+}
+
 func TestRedrive(t *testing.T) {
 	t.Parallel()
 	windowCases(t).Redrive(t)

@@ -50,6 +50,11 @@ func TestRestoredBackup(t *testing.T) {
 	eachWindowCase(t, func(t *testing.T, c *windowcases.Cases[*sql.Tx]) { c.RestoredBackup(t) })
 }
 
+func TestRewoundCopies(t *testing.T) {
+	t.Parallel()
+	eachWindowCase(t, func(t *testing.T, c *windowcases.Cases[*sql.Tx]) { c.RewoundCopies(t) })
+}
+
 func TestRedrive(t *testing.T) {
 	t.Parallel()
 	eachWindowCase(t, func(t *testing.T, c *windowcases.Cases[*sql.Tx]) { c.Redrive(t) })
