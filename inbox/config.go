@@ -83,7 +83,8 @@ type Config struct {
 	// slow. It never waits for a batch to fill.
 	//
 	// Do not batch a handler whose SQL swallows that lock timeout (EXCEPTION WHEN OTHERS in
-	// PL/pgSQL): the block's writes are lost, and the message is acked.
+	// PL/pgSQL): the block's writes are lost, and the message is acked. Consumer.Check
+	// looks for such functions, and so does Run when it starts.
 	BatchSize int
 
 	// BatchTime bounds how long a batch's transaction stays open: no further

@@ -163,6 +163,11 @@ func Advise(ctx context.Context, s Session, store Store, r inbox.AdviceRequest, 
 		return nil, err
 	}
 	found := judge(f, &store, r, pooler)
+	catchers, err := aboutCatchers(ctx, s, r)
+	if err != nil {
+		return found, err
+	}
+	found = append(found, catchers...)
 	if f.readable("inbox_consumers") && f.readable("inbox_runs") && f.readable("inbox_horizons") {
 		var names string
 		if err := s.Scan(ctx, strings.NewReplacer("{prefix}", store.Prefix).Replace(renamed), []any{r.Consumer}, &names); err != nil {
