@@ -165,7 +165,7 @@ func patiently(ctx context.Context, log *slog.Logger, brokers []string, maxBacko
 	var last error
 	for {
 		err := check(ctx, time.Since(began) > newTopicGrace)
-		if last == nil || !ended(ctx) {
+		if last == nil || !retry.Ended(ctx) {
 			last = err // an attempt that the end of ctx broke off tells nothing
 		}
 		switch {
@@ -178,20 +178,13 @@ func patiently(ctx context.Context, log *slog.Logger, brokers []string, maxBacko
 			if waits++; waits == 1 {
 				log.InfoContext(ctx, "kafka: a topic is missing; it may be new", "error", err, "wait", newTopicGrace)
 			}
-		case !ended(ctx):
+		case !retry.Ended(ctx):
 			bad.Note(ctx, err, "brokers", brokers)
 		}
 		if !wait.Sleep(ctx) {
 			return fmt.Errorf("kafka: open: %w; last: %w", ctx.Err(), last)
 		}
 	}
-}
-
-// ended tells whether ctx has ended, or should have by the clock, which what is
-// under its deadline may notice a moment earlier.
-func ended(ctx context.Context) bool {
-	deadline, ok := ctx.Deadline()
-	return ctx.Err() != nil || ok && !time.Now().Before(deadline)
 }
 
 // isFinal tells whether trying again is of no use.

@@ -96,11 +96,11 @@ func (s *Source) begin(ctx context.Context) (link, error) {
 			bad.Over(ctx)
 			return l, nil
 		}
-		if last == nil || ctx.Err() == nil {
+		if last == nil || !retry.Ended(ctx) {
 			last = err // an attempt that the end of ctx broke off tells nothing
 		}
 		final := isFinal(err)
-		if !final && ctx.Err() == nil {
+		if !final && !retry.Ended(ctx) {
 			bad.Note(ctx, err, "hosts", hosts(s.dialer.addresses))
 		}
 		if !final && wait.Sleep(ctx) {

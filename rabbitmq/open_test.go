@@ -10,9 +10,11 @@ import (
 	"net"
 	"net/http/httptest"
 	"net/url"
+	"os"
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -148,12 +150,6 @@ func TestOpenWaitsForTheBroker(t *testing.T) {
 	n := &network{}
 	n.cut()
 	cfg := &rabbitmq.Config{Dial: n.dial, MaxBackoff: 100 * time.Millisecond, Logger: quiet()}
-	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
-	defer cancel()
-	_, err := rabbitmq.Open(ctx, []string{l.url}, l.queue, cfg)
-	if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "the network is cut") {
-		t.Errorf("got %v, want the deadline and the reason", err)
-	}
 	opened := make(chan *rabbitmq.Source)
 	go func() {
 		s, err := rabbitmq.Open(t.Context(), []string{l.url}, l.queue, cfg)
@@ -168,6 +164,41 @@ func TestOpenWaitsForTheBroker(t *testing.T) {
 	defer l.close(s)
 	l.publish(0, 1)
 	l.ack(l.receive(s, 1)...)
+}
+
+// lateTimer is a context whose Err is set some time after its deadline, as on a busy machine.
+type lateTimer struct {
+	context.Context
+	deadline time.Time
+}
+
+func (c lateTimer) Deadline() (time.Time, bool) { return c.deadline, true }
+
+// When the deadline ends the wait, the error gives the reason, not the last dial's timeout.
+func TestOpenTellsTheReason(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		reason := errors.New("the network is cut")
+		dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
+			if deadline, _ := ctx.Deadline(); !time.Now().Before(deadline) {
+				return nil, os.ErrDeadlineExceeded
+			}
+			return nil, reason
+		}
+		late := func() context.Context {
+			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+			t.Cleanup(cancel)
+			return lateTimer{ctx, time.Now().Add(time.Second)}
+		}
+		urls := []string{"amqp://127.0.0.1"}
+		_, sourceErr := rabbitmq.Open(late(), urls, "q", &rabbitmq.Config{Dial: dial, MaxBackoff: 100 * time.Millisecond, Logger: quiet()})
+		_, publisherErr := rabbitmq.OpenPublisher(late(), urls, "", &rabbitmq.PublisherConfig{Dial: dial, MaxBackoff: 100 * time.Millisecond, Logger: quiet()})
+		for _, err := range []error{sourceErr, publisherErr} {
+			if !errors.Is(err, context.DeadlineExceeded) || !errors.Is(err, reason) {
+				t.Errorf("got %v, want the deadline and the reason", err)
+			}
+		}
+	})
 }
 
 // One of several hosts is enough.

@@ -91,7 +91,7 @@ func (p *Publisher) begin(ctx context.Context) error {
 		if err == nil || isFinal(err) {
 			return err
 		}
-		if last == nil || ctx.Err() == nil {
+		if last == nil || !retry.Ended(ctx) {
 			last = err // an attempt that the end of ctx broke off tells nothing
 		}
 		if !wait.Sleep(ctx) {
@@ -279,7 +279,7 @@ func (p *Publisher) publish(ctx context.Context, items []*item) (failed []int, r
 			continue
 		case isFinal(err):
 			return sorted(failed, left), firstError(reason, err)
-		case err != nil && ctx.Err() == nil:
+		case err != nil && !retry.Ended(ctx):
 			last = err
 		}
 		if ctx.Err() != nil || !wait.Sleep(ctx) {

@@ -39,10 +39,10 @@ func (f *finder) find(ctx context.Context, attributes []types.QueueAttributeName
 			return found, nil
 		case isFinalAtOpen(err):
 			return nil, errorf("sqs: open", err)
-		case last == nil || ctx.Err() == nil:
+		case last == nil || !retry.Ended(ctx):
 			last = err // an attempt that the end of ctx broke off tells nothing
 		}
-		if ctx.Err() == nil {
+		if !retry.Ended(ctx) {
 			bad.Note(ctx, err)
 		}
 		if !wait.Sleep(ctx) {

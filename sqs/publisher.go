@@ -207,7 +207,7 @@ func (s *sending) send(ctx context.Context, left []int) bool {
 		case !isPassing(err):
 			s.fail(err, again...)
 			return true
-		case ctx.Err() == nil:
+		case !retry.Ended(ctx):
 			last = err // What the end of ctx broke off tells nothing.
 		}
 		if len(again) < len(left) {

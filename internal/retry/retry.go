@@ -54,3 +54,10 @@ func Sleep(ctx context.Context, d time.Duration) bool {
 		return false
 	}
 }
+
+// Ended reports whether ctx has ended or its deadline has passed. A dial or a read can time
+// out by that deadline before ctx.Err is set; its error then says nothing about the broker.
+func Ended(ctx context.Context) bool {
+	deadline, ok := ctx.Deadline()
+	return ctx.Err() != nil || ok && !time.Now().Before(deadline)
+}
