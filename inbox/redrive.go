@@ -84,6 +84,8 @@ func (r *runner[Tx]) redrive(ctx context.Context, store Redriver, w *work) error
 		why = "it was discarded"
 	case row.Reason == ReasonEffectsUnknown:
 		why = "its handler may have committed"
+	case row.Reason == ReasonOutsideWindow:
+		why = "it may have been handled before its key was purged"
 	case redrives >= maxRedrives:
 		why = "its copies have come back " + strconv.Itoa(maxRedrives) + " times"
 	case redrives != headerNumber(w.message, HeaderRedrives):

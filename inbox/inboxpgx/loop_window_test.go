@@ -60,6 +60,11 @@ func TestRewoundCopies(t *testing.T) {
 	windowCases(t).RewoundCopies(t)
 }
 
+func TestRedriveOutsideWindow(t *testing.T) {
+	t.Parallel()
+	windowCases(t).RedriveOutsideWindow(t)
+}
+
 func TestRedrive(t *testing.T) {
 	t.Parallel()
 	windowCases(t).Redrive(t)

@@ -94,3 +94,26 @@ func (c *Cases[Tx]) Redrive(t *testing.T) {
 		t.Errorf("%d parked rows (%v), want only the one that looped", len(rows), err)
 	}
 }
+
+// RedriveOutsideWindow moves back the copy of a message that came again after its window.
+// A broker moves a whole queue, so nobody has decided that this message may run again.
+func (c *Cases[Tx]) RedriveOutsideWindow(t *testing.T) {
+	var copies lastCopy
+	consumer, err := inbox.New(c.Store, "billing", keyfunc.JSON("id"), func(ctx context.Context, tx Tx, m *inbox.Message) error {
+		return c.Write(ctx, tx, m.MessageKey)
+	}, &inbox.Config{Logger: slog.New(slog.DiscardHandler), Purge: inbox.Purge{Every: -1}, Parking: inbox.Parking{Poll: 20 * time.Millisecond, CopyDead: &copies}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	original := message("orders", 1, "A", start)
+	run(t, consumer, nil, original)
+	if err := c.Exec(t.Context(), "update inbox set expires_at = processed_at"); err != nil {
+		t.Fatal(err)
+	}
+	run(t, consumer, func() bool { return copies.Load() != nil }, original)
+	run(t, consumer, nil, copies.Load())
+	if rows, err := c.Store.ListParked(t.Context(), inbox.ParkedFilter{}); err != nil || len(rows) != 1 || rows[0].State != inbox.ParkedDead {
+		t.Errorf("parked rows: %+v (%v), want the dead letter", rows, err)
+	}
+	c.wantCount(t, "A", 1)
+}
