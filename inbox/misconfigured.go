@@ -1,6 +1,7 @@
 package inbox
 
 import (
+	"crypto/x509"
 	"errors"
 	"slices"
 	"strings"
@@ -32,18 +33,30 @@ func (r *rejections) lasting(err error) bool {
 	return time.Since(r.since) >= rejectionGrace
 }
 
-// misconfigured reports whether a working server rejects the login, the database's name
-// or the inbox's SQL.
+// misconfigured reports whether a working server rejects the login, the TLS settings, the
+// database's name or the inbox's SQL.
 func misconfigured(err error) bool {
 	switch sqlState(err) {
 	case "28000", "28P01", "3D000", "42501": // login refused, no such database, no privilege
 		return true
 	case "08P01": // PgBouncer uses this code for outages too, and does not translate its texts.
 		return strings.Contains(err.Error(), "authentication failed") || strings.Contains(err.Error(), "no such database") || strings.Contains(err.Error(), "no such user")
+	case "":
+		if tlsMismatch(err) {
+			return true
+		}
 	}
 	const cannotOpen, notADatabase = 14, 26
 	var sqlite interface{ Code() int }
 	return unsupported(err) || errors.As(err, &sqlite) && (sqlite.Code()&0xff == cannotOpen || sqlite.Code()&0xff == notADatabase)
+}
+
+// tlsMismatch reports whether the server's certificate is not trusted, or the server has no
+// TLS although the client requires it. pgx and lib/pq have no types for the latter. pgx lists
+// every attempt, and under sslmode=prefer only the last one gives the cause.
+func tlsMismatch(err error) bool {
+	return errors.As(err, new(x509.UnknownAuthorityError)) || errors.As(err, new(x509.HostnameError)) ||
+		strings.HasSuffix(err.Error(), "server refused TLS connection") || strings.HasSuffix(err.Error(), "SSL is not enabled on the server")
 }
 
 // unsupported reports whether the server lacks a feature, syntax, function or setting.

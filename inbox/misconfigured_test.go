@@ -1,7 +1,9 @@
 package inbox_test
 
 import (
+	"crypto/x509"
 	"errors"
+	"fmt"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -17,14 +19,17 @@ func TestRunEndsWhenItIsRejectedFromTheStart(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		step         string
-		err          rejection
+		err          error
 		worked, ends bool
 	}{
-		"wrong password":        {step: "check", err: "28P01", ends: true},
-		"no database":           {step: "check", err: "3D000", ends: true},
-		"unsupported SQL":       {step: "begin", err: "0A000", ends: true},
-		"server is starting":    {step: "check", err: "57P03"},
-		"unsupported SQL later": {step: "begin", err: "0A000", worked: true},
+		"wrong password":                {step: "check", err: rejection("28P01"), ends: true},
+		"no database":                   {step: "check", err: rejection("3D000"), ends: true},
+		"unsupported SQL":               {step: "begin", err: rejection("0A000"), ends: true},
+		"server is starting":            {step: "check", err: rejection("57P03")},
+		"unsupported SQL later":         {step: "begin", err: rejection("0A000"), worked: true},
+		"unknown certificate":           {step: "check", err: fmt.Errorf("tls: %w", x509.UnknownAuthorityError{}), ends: true},
+		"TLS required":                  {step: "check", err: errors.New("tls error: server refused TLS connection"), ends: true},
+		"TLS preferred, then an outage": {step: "check", err: errors.New("tls error: server refused TLS connection\nunexpected EOF")},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

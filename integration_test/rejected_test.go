@@ -2,6 +2,7 @@ package integration_test
 
 import (
 	"context"
+	"crypto/tls"
 	"strings"
 	"testing"
 	"time"
@@ -28,6 +29,7 @@ func TestRunReturnsARejectedLogin(t *testing.T) {
 	for state, spoil := range map[string]func(*pgx.ConnConfig){
 		"SQLSTATE 28":    func(c *pgx.ConnConfig) { c.User = "no_such_role" },
 		"SQLSTATE 3D000": func(c *pgx.ConnConfig) { c.Database = "no_such_database" },
+		"refused TLS":    func(c *pgx.ConnConfig) { c.TLSConfig, c.Fallbacks = &tls.Config{ServerName: c.Host}, nil },
 	} {
 		cfg, err := pgxpool.ParseConfig(url)
 		if err != nil {
