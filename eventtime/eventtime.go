@@ -27,7 +27,7 @@ var (
 	// the rule and never holds the value. Trying again is useless.
 	ErrInvalid = errors.New("the event time cannot be read")
 
-	// ErrMissing says that the message has none. It is also ErrInvalid.
+	// ErrMissing says that the message has none, or a JSON null. It is also ErrInvalid.
 	ErrMissing = fmt.Errorf("%w: absent", ErrInvalid)
 
 	// ErrDefinition says that a Func cannot be made of the arguments. It says nothing
@@ -129,7 +129,7 @@ func from(what string, key keyfunc.Func, format Format) (Func, error) {
 	return func(m *broker.Message) (time.Time, error) {
 		text, err := key.Key(m)
 		switch {
-		case errors.Is(err, keyfunc.ErrMissing):
+		case errors.Is(err, keyfunc.ErrMissing), isNull(err):
 			return time.Time{}, fmt.Errorf("eventtime: %w: %w", ErrMissing, err)
 		case err != nil:
 			return time.Time{}, fmt.Errorf("eventtime: %w: %w", ErrInvalid, err)
@@ -140,6 +140,13 @@ func from(what string, key keyfunc.Func, format Format) (Func, error) {
 		}
 		return t, nil
 	}, nil
+}
+
+// isNull reports whether err is about a JSON null. That is an invalid key, but producers
+// write it for a time that is not set.
+func isNull(err error) bool {
+	e, ok := errors.AsType[*keyfunc.Error](err)
+	return ok && strings.HasPrefix(e.Rule, "is null")
 }
 
 // The years in which an event time is.

@@ -34,6 +34,10 @@ func TestFormats(t *testing.T) {
 		{eventtime.RFC3339, `"2024-05-06 03:38:09 -0330"`, at, ""},
 		{eventtime.RFC3339, `"2024-05-06 09:08:09 +0200 CEST"`, at, ""},
 		{eventtime.RFC3339, `"2024-05-06T09:08:09+02:00[Europe/Paris]"`, at, ""},
+		{eventtime.RFC3339, `"2024-05-06 04:08:09 -0300 -03"`, at, ""},
+		{eventtime.RFC3339, `"2024-05-06 12:53:09 +0545 +0545"`, at, ""},
+		{eventtime.RFC3339, `"2024-05-06 07:08:09 +0000 UTC m=+0.000012345"`, at, ""},
+		{eventtime.UnixMillis, `"2024-05-06T07:08:09Z"`, time.Time{}, "eventtime.RFC3339"},
 		{eventtime.RFC3339, `"2024-05-06T07:08Z"`, at.Truncate(time.Minute), ""},
 		{eventtime.RFC3339, `"2024-05-06 07:08:09 CST"`, time.Time{}, "RFC 3339"},
 		{eventtime.RFC3339, `"2024-02-30 07:08:09Z"`, time.Time{}, "RFC 3339"},
@@ -89,6 +93,9 @@ func TestMissing(t *testing.T) {
 		if got, err := eventtime.OrBroker(f)(m); err != nil || !got.Equal(m.Time) {
 			t.Errorf("%s or the broker's: %v, %v", name, got, err)
 		}
+	}
+	if got, err := eventtime.OrBroker(json)(body(`{"meta":{"at":null}}`)); err != nil || !got.Equal(at.Add(time.Hour)) {
+		t.Errorf("null or the broker's: %v, %v", got, err)
 	}
 	if _, err := eventtime.OrBroker(json)(body(`{"meta":{"at":"soon"}}`)); !errors.Is(err, eventtime.ErrInvalid) {
 		t.Errorf("a time that cannot be read is none: %v", err)

@@ -20,10 +20,14 @@ var units = []struct {
 	{-1, 1e9, "looks like nanoseconds since 1970: read it with a function of your own"},
 }
 
-// wrongUnit returns advice if text is a time of this century in another unit than f.
+// wrongUnit returns advice if text is a time in another format than f. A number counts as
+// one if it is a time of this century in another unit.
 func (f Format) wrongUnit(text string) string {
 	if strings.Contains(text, ":") {
-		return "" // ParseFloat would allocate an error for every RFC 3339 time.
+		if f == RFC3339 {
+			return ""
+		}
+		return "is not a number: for a date and time, use eventtime.RFC3339"
 	}
 	n, err := strconv.ParseFloat(text, 64)
 	if err != nil {

@@ -29,12 +29,21 @@ import (
 
 func newReplica(store inbox.Store[pgx.Tx]) (*inbox.Consumer[pgx.Tx], error) {
 	row := keyfunc.First(keyfunc.JSON("after.id"), keyfunc.JSON("before.id"))
-	change := keyfunc.Join(row, keyfunc.JSON("op", "source.lsn"))
-	key := keyfunc.First(change, keyfunc.Prefix("tombstone", keyfunc.MessageID()))
+	change := keyfunc.Join(row, keyfunc.JSON("op"), keyfunc.Custom("source.lsn", logPosition))
+	key := keyfunc.First(change, keyfunc.Prefix("no-lsn", keyfunc.MessageID()))
 	return inbox.New(store, "customers", key, applyChange, &inbox.Config{
 		Fingerprint: fingerprint.Must(fingerprint.Fields("before", "after")),
 		EventTime:   eventtime.OrBroker(eventtime.Must(eventtime.JSON("source.ts_ms", eventtime.UnixMillis))),
 	})
+}
+
+// logPosition treats a null LSN as absent. keyfunc.JSON would refuse it.
+func logPosition(m *broker.Message) (string, error) {
+	var change struct{ Source struct{ LSN json.Number } }
+	if json.Unmarshal(m.Body, &change) != nil || change.Source.LSN == "" {
+		return "", keyfunc.ErrMissing
+	}
+	return change.Source.LSN.String(), nil
 }
 
 func applyChange(ctx context.Context, tx pgx.Tx, m *inbox.Message) (err error) {
@@ -126,6 +135,12 @@ func TestChangeDataCapture(t *testing.T) {
 		var rows string
 		if err := pool.QueryRow(t.Context(), "select string_agg(id || name, ',') from customers").Scan(&rows); err != nil || rows != "7c" {
 			t.Errorf("the table holds %q (%v), want 7c", rows, err)
+		}
+	}
+	for _, name := range []string{"d", "e"} { // Two snapshots of one row, without an LSN.
+		body := fmt.Appendf(nil, `{"before":null,"after":{"id":7,"name":%q},"op":"r","source":{"lsn":null,"ts_ms":1714979289000}}`, name)
+		if r, err := consumer.Process(t.Context(), &broker.Message{ID: name, Body: body}); err != nil || r.Outcome != inbox.FirstAttempt {
+			t.Errorf("a null LSN: %s, %v", r.Outcome, err)
 		}
 	}
 }

@@ -15,7 +15,8 @@ var (
 )
 
 var variant = regexp.MustCompile(`^(\d{4}-\d\d-\d\d)[Tt ](\d\d:\d\d)(:\d\d(?:[.,]\d+)?)?` +
-	`(?: ?([Zz]|UTC|GMT|([+-]\d\d)(?::?(\d\d))?)(?:\[[\w/+:-]+\]| [A-Z]{3,5})?)?$`)
+	`(?: ?([Zz]|UTC|GMT|([+-]\d\d)(?::?(\d\d))?)(?:\[[\w/+:-]+\]| [A-Z]{3,5}| [+-]\d\d(?:\d\d)?)?)?` +
+	`(?: m=[+-][\d.]+)?$`) // Go's Time.String ends with the monotonic clock.
 
 // Parse reads a time with a UTC offset. Beyond RFC 3339 it accepts a space for the "T",
 // missing seconds, the offsets +0200, +02 and UTC, and a zone name after the offset.
