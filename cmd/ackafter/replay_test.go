@@ -99,6 +99,8 @@ func TestReplayPlanOfAFile(t *testing.T) {
 	// The two bodies of "new" differ in n only.
 	term.run("replay", "plan", "file:"+path, "--consumer", "billing", "--fingerprint", "without:n", "--event-time", "json:n;seconds", "--samples", "0").
 		rows(t, "bad_key 4 has")
+	term.run("replay", "plan", "file:"+path, "--consumer", "billing", "--fingerprint", "none", "--event-time", "json:n;seconds;or-broker", "--samples", "0").
+		rows(t, "replay 2 handled", "repeated 2 comes")
 	term.run("replay", "plan", "file:"+path, "--consumer", "nobody", "--fingerprint", "fields:id").expect(t, exitNotFound)
 	// With a tenant nothing is known.
 	term.run("replay", "plan", "file:"+path, "--consumer", "billing", "--tenant", "header:tenant", "--samples", "0").rows(t, "bad_key 6 has")

@@ -48,7 +48,7 @@ func plannedFlags(command *cobra.Command, consumerHelp string) *planned {
 	flags.StringVar(&c.consumer, "consumer", "", consumerHelp)
 	flags.StringVar(&c.fingerprint, "fingerprint", fingerprintBody, "the consumer's `fingerprint`: body, json, fields:PATH,PATH, without:PATH,PATH, or none when it has another one")
 	flags.StringVar(&c.tenant, "tenant", "", "`definition` of the tenant, when the consumer has tenants: header:tenant, json:tenant")
-	flags.StringVar(&c.eventTime, "event-time", "", "the consumer's event `time`, when it has one: json:PATH, header:NAME (with ;seconds, ;millis or ;micros, else RFC 3339), cloudevents, original")
+	flags.StringVar(&c.eventTime, "event-time", "", "the consumer's event `time`, when it has one: json:PATH, header:NAME (with ;seconds, ;millis or ;micros, else RFC 3339), cloudevents, original; add ;or-broker for eventtime.OrBroker")
 	flags.IntVar(&c.samples, "samples", 3, "name at most this `many` messages of each kind, from 0 to 1000")
 	complete(command, "fingerprint", fingerprintBody, fingerprintJSON, fingerprintNone)
 	return c
@@ -99,7 +99,8 @@ func (c *planned) checkFingerprint() error {
 }
 
 func (c *planned) checkEventTime() error {
-	place, format, _ := strings.Cut(c.eventTime, ";")
+	text, orBroker := strings.CutSuffix(c.eventTime, ";or-broker")
+	place, format, _ := strings.Cut(text, ";")
 	kind, name, _ := strings.Cut(place, ":")
 	written, known := timeFormats[format]
 	var err error
@@ -107,9 +108,9 @@ func (c *planned) checkEventTime() error {
 	switch {
 	case c.eventTime == "":
 		return nil
-	case c.eventTime == timeOriginal:
+	case text == timeOriginal:
 		f = inbox.OriginalTime
-	case c.eventTime == timeCloudEvents:
+	case text == timeCloudEvents:
 		f = eventtime.CloudEvents()
 	case kind == "json" && known:
 		f, err = eventtime.JSON(name, written)
@@ -120,6 +121,9 @@ func (c *planned) checkEventTime() error {
 	}
 	if err != nil {
 		return usagef("--event-time %q: %w", c.eventTime, err)
+	}
+	if orBroker {
+		f = eventtime.OrBroker(f)
 	}
 	c.cfg.EventTime = f
 	return nil

@@ -43,8 +43,12 @@ func parsePlain(line []byte) (*broker.Message, error) {
 	if err := checkSyntax(line); err != nil {
 		return nil, err
 	}
-	if top, err := (field{raw: line}).object(); err == nil && top.has("message_key") && top.has("parked_at") {
+	switch top, err := (field{raw: line}).object(); {
+	case err != nil: // Any JSON value can be a body.
+	case top.has("message_key") && top.has("parked_at"):
 		return nil, errors.New(`is a line of "ackafter dead export": leave out --plain-bodies`)
+	case top.has("topic") && top.has("offset") && top.has("tstype") && top.has("payload"):
+		return nil, errors.New("is an envelope of kcat -J, not a body: run kcat without -J")
 	}
 	return &broker.Message{Body: bytes.Clone(line)}, nil
 }
@@ -102,8 +106,11 @@ func readOrigin(top jsonObject, m *broker.Message) error {
 
 func readContent(f field, m *broker.Message) error {
 	content, err := f.object("body", "broker_key", "headers")
-	if err != nil {
+	switch {
+	case err != nil && len(content.members) == 0: // Nothing in it resembles an export.
 		return fmt.Errorf("%w (give --plain-bodies if each line is a message's body)", err)
+	case err != nil:
+		return err
 	}
 	if !content.has("body") {
 		return content.get("body").errorf(`is missing; a tombstone is written "body": null`)

@@ -84,6 +84,14 @@ func TestReplayFileIsCheckedBeforePublishing(t *testing.T) {
 		o.expect(t, 1, "line 2", want)
 		o.lacks(t, "secret")
 	}
+	for line, want := range map[string]string{
+		`{"topic":"orders","partition":0,"offset":7,"tstype":"create","ts":1,"key":null,"payload":"{}"}`: "without -J",
+		`{"message_key":"A1","parked_at":"2024-05-06T07:08:09Z"}`:                                        "leave out --plain-bodies",
+	} {
+		term.run("replay", "run", replayFile(t, "{}\n"+line), "--plain-bodies", "--to", "kafka:copies", brokers).expect(t, 1, "line 2", want)
+	}
+	// Following this hint would publish the broken export line as a body.
+	term.run("replay", "run", replayFile(t, `{"content":{"broker_key":null,"value":null}}`), "--to", "kafka:copies", brokers).lacks(t, "--plain-bodies")
 	if copies := readCopies(t, cluster); len(copies) > 0 {
 		t.Errorf("%d messages were published", len(copies))
 	}
