@@ -43,8 +43,8 @@ func parsePlain(line []byte) (*broker.Message, error) {
 	if err := checkSyntax(line); err != nil {
 		return nil, err
 	}
-	switch top, err := (field{raw: line}).object(); {
-	case err != nil: // Any JSON value can be a body.
+	top, _ := field{raw: line}.object() // Any other JSON value has no members, and can be a body too.
+	switch {
 	case top.has("message_key") && top.has("parked_at"):
 		return nil, errors.New(`is a line of "ackafter dead export": leave out --plain-bodies`)
 	case top.has("topic") && top.has("offset") && top.has("tstype") && top.has("payload"):
