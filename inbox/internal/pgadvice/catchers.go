@@ -6,13 +6,17 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 )
 
-// lockTimeoutCatchers names up to ten PL/pgSQL functions that catch a lock timeout and
-// have no bare RAISE. It searches their source text, and leaves out those of extensions.
+// lockTimeoutCatchers names up to ten PL/pgSQL functions with an EXCEPTION clause that
+// catches a lock timeout and does not start by raising it again. It searches their source
+// text without comments, and leaves out the functions of extensions.
 const lockTimeoutCatchers = `select coalesce(string_agg(x.name, ', ' order by x.name), '') from (
-select distinct p.oid::regproc::text as name from pg_proc p join pg_language l on l.oid = p.prolang
-where l.lanname = 'plpgsql'
-  and p.prosrc ~* E'\\m(when|or)\\s+(others\\M|lock_not_available\\M|object_not_in_prerequisite_state\\M|sqlstate\\s+''55(P03|000)'')'
-  and p.prosrc !~* E'\\mraise\\s*;'
+select distinct p.oid::regproc::text as name
+from pg_proc p join pg_language l on l.oid = p.prolang,
+  regexp_replace(regexp_replace(p.prosrc, E'--[^\\n]*', ' ', 'g'), E'/\\*.*?\\*/', ' ', 'g') as source,
+  regexp_split_to_table(source, E'\\mexception\\s+(?=when\\M)', 'i') with ordinality as part(clause, n)
+where l.lanname = 'plpgsql' and p.prosrc ~* 'exception' and part.n > 1
+  and part.clause ~* E'\\m(when|or)\\s+(others\\M|lock_not_available\\M|object_not_in_prerequisite_state\\M|sqlstate\\s+''55(P03|000)'')'
+  and part.clause !~* E'^when\\s+lock_not_available\\s+then\\s+raise\\s*;'
   and not exists (select from pg_depend d where d.classid = 'pg_proc'::regclass and d.objid = p.oid and d.deptype = 'e')
 order by name limit 10) x`
 
