@@ -92,7 +92,7 @@ func (w *work[Tx]) found(row *inbox.Record) (*record, error) {
 	}
 	var err error
 	if r.answer, err = decodeAnswer(row.Result); err != nil {
-		return nil, fmt.Errorf("the stored answer cannot be read: %w", err)
+		return nil, fmt.Errorf("the stored response cannot be read: %w", err)
 	}
 	return r, nil
 }

@@ -238,9 +238,9 @@ func (c *Config) validate(pool int) error {
 	case c.Mode != Atomic && c.Mode != Leased:
 		return configError("Mode", c.Mode, "must be Atomic or Leased")
 	case c.Mode == Leased && c.HandlerTimeout == 0:
-		return configError("HandlerTimeout", "none", "must be there in the mode Leased: the lease ends with it")
+		return configError("HandlerTimeout", "none", "must be set in the mode Leased, because it limits the lease")
 	case c.MultiTenant && c.Tenant == nil:
-		return configError("Tenant", "nil", "must be set with MultiTenant: without it tenants would get one another's answers")
+		return configError("Tenant", "nil", "must be set with MultiTenant: without it tenants would get one another's responses")
 	case !isToken(c.Header):
 		return configError("Header", c.Header, "is not the name of a header")
 	case c.Retention != 0 && c.Retention < time.Second:
@@ -254,7 +254,7 @@ func (c *Config) validate(pool int) error {
 	case pool > 0 && c.Workers > pool:
 		return configError("Workers", c.Workers, fmt.Sprintf("each needs a connection and the store has only %d", pool))
 	case c.MaxAnswer < 0:
-		return configError("MaxAnswer", c.MaxAnswer, "must not be negative: answers are held back in memory")
+		return configError("MaxAnswer", c.MaxAnswer, "must not be negative: responses are buffered in memory")
 	case c.Conflict < 400 || c.Conflict > 499:
 		return configError("Conflict", c.Conflict, "must be a status from 400 to 499")
 	case c.InFlight != http.StatusConflict && c.InFlight != http.StatusAccepted:

@@ -35,7 +35,7 @@ func TestConfig(t *testing.T) {
 		{idempotency.Stripe(), ""},
 		{&config{Mode: idempotency.Leased}, ""},
 		{&config{Mode: 2}, "Mode = Mode(2): must be"},
-		{&config{Mode: idempotency.Leased, HandlerTimeout: -1}, "HandlerTimeout = none: must be there in the mode Leased"},
+		{&config{Mode: idempotency.Leased, HandlerTimeout: -1}, "HandlerTimeout = none: must be set in the mode Leased"},
 		{&config{MultiTenant: true}, "Tenant = nil: must be set"},
 		{&config{MultiTenant: true, Tenant: func(*http.Request) (string, error) { return "", nil }}, ""},
 		{&config{Header: "X-Request-Key"}, ""},

@@ -20,7 +20,7 @@ import (
 func (m *Middleware[Tx]) finish(e *exchange, end ending) {
 	switch {
 	case end.err != nil && e.passing():
-		m.fail(e, slog.LevelWarn, "idempotency: answer cut off: its request was rolled back, or it is not known", end.err)
+		m.fail(e, slog.LevelWarn, "idempotency: response aborted: the transaction was rolled back, or its outcome is unknown", end.err)
 		panic(http.ErrAbortHandler)
 	case end.problem != nil:
 		m.problem(e, end)
@@ -30,7 +30,7 @@ func (m *Middleware[Tx]) finish(e *exchange, end ending) {
 		if e.rec.status >= http.StatusInternalServerError {
 			level = slog.LevelWarn
 		}
-		m.fail(e, level, "idempotency: request rolled back", fmt.Errorf("the handler answered with %d", e.rec.status))
+		m.fail(e, level, "idempotency: request rolled back", fmt.Errorf("the handler responded with %d", e.rec.status))
 		e.rec.send()
 	case end.ran:
 		m.tell(e, inbox.FirstAttempt, e.rec.status, nil)
@@ -64,14 +64,14 @@ func breakResponse(w http.ResponseWriter, r *http.Request) {
 func (m *Middleware[Tx]) problem(e *exchange, end ending) {
 	switch end.problem.Code {
 	case CodeInFlight:
-		m.fail(e, slog.LevelInfo, "idempotency: request is being carried out elsewhere", end.err)
+		m.fail(e, slog.LevelInfo, "idempotency: request is in progress elsewhere", end.err)
 	case CodeUnknown:
 		m.warn(e, slog.LevelError, "idempotency: effects unknown: the handler ended the transaction", end.err)
 		event := m.event(e, inbox.Dead)
 		event.Attempt, event.Reason, event.Err = 1, inbox.ReasonEffectsUnknown, end.err
 		m.outcome(e, event)
 	default:
-		m.fail(e, slog.LevelWarn, "idempotency: request not carried out", end.err)
+		m.fail(e, slog.LevelWarn, "idempotency: request not handled", end.err)
 	}
 }
 

@@ -51,7 +51,7 @@ func (w *work[Tx]) giveUp() {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(w.e.r.Context()), beginMargin)
 	defer cancel()
 	if err := w.m.leaser.GiveUp(ctx, *w.lease); err != nil && !errors.Is(err, inbox.ErrLeaseLost) {
-		w.m.warn(w.e, slog.LevelWarn, "idempotency: key not given up, it is in flight until its lease ends", err)
+		w.m.warn(w.e, slog.LevelWarn, "idempotency: releasing the key failed: it stays in flight until its lease expires", err)
 	}
 }
 
@@ -87,9 +87,9 @@ func (w *work[Tx]) lend() (lease driver.LeasedClaim, err error) {
 	case w.lease == nil:
 		return lease, errors.New("the key is not leased: Config.Mode must be Leased")
 	case w.lent:
-		return lease, errors.New("the request has had its pipeline: all steps belong into one")
+		return lease, errors.New("the request has already run a pipeline: put all steps into one")
 	case w.batch != nil:
-		return lease, errors.New("the request has its transaction already: ask for it after the steps")
+		return lease, errors.New("the request's transaction has already begun: get it after the steps")
 	}
 	w.lent, w.lending = true, true
 	return *w.lease, nil

@@ -55,7 +55,7 @@ func TestObserved(t *testing.T) {
 	send("r2", `{"card":"secret-card"}`)
 	send("r3", `{"card":"secret-other"}`)
 	if want := []string{
-		"retry of acme, counted true: the handler answered with 503",
+		"retry of acme, counted true: the handler responded with 503",
 		"first_attempt  of acme from http:payments, id r1, attempt 1",
 		"replay  of acme from http:payments, id r2, attempt 0",
 		"conflict  of acme from http:payments, id r3, attempt 0",

@@ -42,7 +42,7 @@ func readAhead(response *http.Response) (*http.Response, error) {
 		if body.err != nil {
 			_ = body.Close()
 			if !errors.Is(body.err, io.EOF) {
-				return nil, fmt.Errorf("idempotency: read the answer: %w", body.err)
+				return nil, fmt.Errorf("idempotency: read the response: %w", body.err)
 			}
 			response.Body = &complete{Reader: bytes.NewReader(body.head.Bytes()), all: body.head.Bytes()}
 			return response, nil

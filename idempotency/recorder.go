@@ -106,7 +106,7 @@ func (r *recorder) Flush() { _ = r.FlushError() }
 func (r *recorder) Unwrap() http.ResponseWriter { return r.w }
 
 // errHijack is what handlers get that want the connection.
-var errHijack = fmt.Errorf("idempotency: hijack: %w: the answer has to wait for COMMIT", errors.ErrUnsupported)
+var errHijack = fmt.Errorf("idempotency: hijack: %w: the response has to wait for COMMIT", errors.ErrUnsupported)
 
 // Hijack refuses: what is sent past the recorder would be neither held back nor stored.
 func (r *recorder) Hijack() (net.Conn, *bufio.ReadWriter, error) { return nil, nil, errHijack }

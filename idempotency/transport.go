@@ -189,7 +189,7 @@ func (t *Transport) CloseIdleConnections() {
 // onlyOnce is the error of a request that would have to be sent again and cannot.
 func onlyOnce(answer *http.Response, err error) error {
 	if err == nil {
-		err = fmt.Errorf("the server answered %s", answer.Status)
+		err = fmt.Errorf("the server responded %s", answer.Status)
 		drain(answer)
 	}
 	return fmt.Errorf("idempotency: %w: %w", ErrBody, err)

@@ -85,7 +85,7 @@ func (c *Consumer[Tx]) advise(ctx context.Context, starting bool) ([]Finding, er
 	}
 	found, err := advisor.Advise(ctx, r)
 	if err != nil {
-		return found, fmt.Errorf("inbox: consumer %q: look at the settings of the database: %w", c.name, err)
+		return found, fmt.Errorf("inbox: consumer %q: check the database's settings: %w", c.name, err)
 	}
 	return found, nil
 }
@@ -119,9 +119,9 @@ func storeFinding(err error) Finding {
 	}
 	switch {
 	case errors.Is(err, ErrNoSchema):
-		f.Code, f.Advice = "tables_missing", "Make the tables: ackafter migrate up."
+		f.Code, f.Advice = "tables_missing", "Create the tables: ackafter migrate up."
 	case errors.Is(err, ErrSchemaVersion):
-		f.Code, f.Advice = "tables_version", "Bring the tables and this release together: ackafter migrate status, docs/operations.md."
+		f.Code, f.Advice = "tables_version", "Migrate the tables or upgrade this release: see ackafter migrate status and docs/operations.md."
 	}
 	return f
 }
@@ -137,44 +137,44 @@ func (c *Consumer[Tx]) ownFindings() []Finding {
 	cfg := c.cfg
 	add(cfg.HandlerTimeout <= 0, Finding{
 		Code: "handler_timeout", Severity: SeverityWarning, Setting: "Config.HandlerTimeout", Value: "none",
-		Meaning: "Nothing ends a handler that hangs: its lane, a worker and its connection are held until the process ends, and the keys of a client that is gone until the database notices.",
-		Advice:  "Give handlers a time, however long.",
+		Meaning: "A handler that hangs blocks its lane, a worker and a connection until the process ends. If the process is cut off, its keys stay locked until the database notices.",
+		Advice:  "Set a timeout, even a long one.",
 	})
 	add(cfg.MaxInFlight > 0 && cfg.MaxInFlight < cfg.Workers*cfg.BatchSize, Finding{
 		Code: "max_in_flight", Severity: SeverityInfo, Setting: "Config.MaxInFlight", Value: strconv.Itoa(cfg.MaxInFlight),
 		Meaning: fmt.Sprintf("%d workers with batches of %d never have full batches.", cfg.Workers, cfg.BatchSize),
-		Advice:  fmt.Sprintf("Twice Workers x BatchSize (%d) keeps them busy; lower BatchSize instead if memory is the point.", 2*cfg.Workers*cfg.BatchSize),
+		Advice:  fmt.Sprintf("Twice Workers x BatchSize (%d) keeps them busy; to save memory, lower BatchSize instead.", 2*cfg.Workers*cfg.BatchSize),
 	})
 	add(cfg.Retry.MaxAttempts <= 0, Finding{
 		Code: "max_attempts", Severity: SeverityInfo, Setting: "Config.Retry.MaxAttempts", Value: "no limit",
-		Meaning: "A message that cannot succeed is tried for ever, unless its handler says Permanent, and its lane waits behind it.",
-		Advice:  "Set a limit, and see to the dead letters.",
+		Meaning: "A message that cannot succeed is retried forever and blocks its lane, unless its handler returns a Permanent error.",
+		Advice:  "Set a limit, and monitor the dead letters.",
 	})
 	add(c.parker != nil && cfg.Parking.Poll <= 0, Finding{
 		Code: "parking_poll", Severity: SeverityInfo, Setting: "Config.Parking.Poll", Value: "off",
-		Meaning: "This process does not feed parked messages back and purges no dead letters.",
-		Advice:  "See that another process of the consumer does; ackafter check --consumer tells when parked messages are overdue.",
+		Meaning: "This process does not retry parked messages or purge dead letters.",
+		Advice:  "Make sure that another process of the consumer does; ackafter check --consumer reports overdue parked messages.",
 	})
 	add(c.parker == nil, Finding{
 		Code: "parking_store", Severity: SeverityInfo, Setting: "store", Value: fmt.Sprintf("%T", c.store),
-		Meaning: "The store does not give parked messages back: a failed message waits in its lane for each of its attempts.",
+		Meaning: "The store cannot retry parked messages, so a failed message blocks its lane between attempts.",
 		Advice:  "Keep Retry.MaxBackoff short, or use a store that is a driver.Parker.",
 	})
 	n := c.unplaced.Load()
 	add(n > 0, Finding{
 		Code: "event_time", Severity: SeverityWarning, Setting: "Config.EventTime", Value: fmt.Sprintf("%d messages without", n),
-		Meaning: "Messages have neither a position nor an event time: one that comes again after its window is run again, and nobody is told.",
+		Meaning: "Messages have neither a position nor an event time. If one is redelivered after its key has expired, it runs again without a warning.",
 		Advice:  "Read the time of the event from the body or a header with Config.EventTime.",
 	})
 	add(c.purger != nil && cfg.Purge.Every <= 0, Finding{
 		Code: "purge", Severity: SeverityInfo, Setting: "Config.Purge.Every", Value: "off",
 		Meaning: "This process deletes no expired keys.",
-		Advice:  "See that another process on these tables does.",
+		Advice:  "Make sure that another process on these tables does.",
 	})
 	add(cfg.Retention <= 0, Finding{
 		Code: "retention", Severity: SeverityInfo, Setting: "Config.Retention", Value: "for ever",
 		Meaning: "Keys never expire: the inbox table only grows.",
-		Advice:  "Choose a window that is longer than anybody retries.",
+		Advice:  "Choose a retention that is longer than any sender's retry period.",
 	})
 	for _, source := range c.health.outside.Sources() {
 		found = append(found, Finding{

@@ -14,8 +14,8 @@ func (c *Consumer[Tx]) leaseFinding() (Finding, bool) {
 	}
 	f := Finding{
 		Code: "lease", Severity: SeverityWarning, Setting: "Config.HandlerTimeout",
-		Meaning: "The broker gives a message to somebody else when it is not acked by then, also when its handler still runs: that work is rolled back and begins again, and never ends if it always takes so long. Waiting in the process counts, too.",
-		Advice:  "Keep HandlerTimeout well below that time, or make it longer at the broker and in the source; let an SQS source renew its leases (Heartbeat).",
+		Meaning: "The broker redelivers a message that is not acked in time, even while its handler runs. The work is rolled back and starts again, so a handler that is always this slow never finishes. Time in the consumer's queue counts too.",
+		Advice:  "Keep HandlerTimeout well below the broker's timeout, or raise that timeout at the broker and in the source. An SQS source can renew its leases (Heartbeat).",
 	}
 	switch bound := c.cfg.HandlerTimeout; {
 	case longest > lends/2:

@@ -40,12 +40,12 @@ func checkWindow(ctx context.Context, retention time.Duration, src broker.Source
 	}
 	f := Finding{
 		Code: "window", Severity: SeverityInfo, Setting: "Config.Retention", Value: fmt.Sprintf("%v, the source keeps messages %s", retention, long),
-		Meaning: "Messages can come again after their keys are gone, when somebody rewinds or after a long stop. They are no replays then: what is behind the horizon goes by Config.OnOutsideWindow.",
-		Advice:  "Keep keys as long as the source keeps messages, or do not rewind further than the window (ackafter replay plan tells).",
+		Meaning: "After a rewind or a long stop, messages can be redelivered when their keys are already purged. They are not recognized as replays; Config.OnOutsideWindow decides what happens to them.",
+		Advice:  "Keep keys as long as the source keeps messages, or do not rewind further than the window (see ackafter replay plan).",
 	}
 	if outside == OutsideWindowProcess {
 		f.Severity = SeverityWarning
-		f.Meaning = "Messages can come again after their keys are gone, when somebody rewinds or after a long stop. They run again then: Config.OnOutsideWindow says so."
+		f.Meaning = "After a rewind or a long stop, messages can be redelivered when their keys are already purged. With this Config.OnOutsideWindow they run again."
 	}
 	return []Finding{f}, nil
 }

@@ -92,7 +92,7 @@ func (tx *transaction[Tx]) shouldRun(ctx context.Context, t *task) (bool, error)
 	case e.Outcome == Replay, e.Outcome == Dead, e.Outcome == WasParked:
 		return false, tx.seenBefore(ctx, t, e)
 	}
-	return false, &txError{stage: stageHandler, err: fmt.Errorf("inbox: the store answered a claim with outcome %q", e.Outcome)}
+	return false, &txError{stage: stageHandler, err: fmt.Errorf("inbox: the store returned a claim with the unknown outcome %q", e.Outcome)}
 }
 
 // commitDeletesRow reports whether Commit deletes t's parked row unless it is parked again. Such a
@@ -168,7 +168,7 @@ func (tx *transaction[Tx]) hasEarlierInLane(t *task) bool {
 
 // errParkedTwice is the error of a message that was parked without a key, if its new key belongs to
 // another parked message.
-var errParkedTwice = errors.New("inbox: the key that is derived now is that of another parked message, with the same body")
+var errParkedTwice = errors.New("inbox: another parked message has the same body and the newly derived key")
 
 // seenBefore sets the result of a message that is already handled or parked.
 func (tx *transaction[Tx]) seenBefore(ctx context.Context, t *task, e Entry) error {

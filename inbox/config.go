@@ -424,19 +424,19 @@ func (c *Config) validate(poolSize int) error {
 	case c.BatchSize > maxBatchSize:
 		return configError("BatchSize", c.BatchSize, fmt.Sprintf("must be at most %d", maxBatchSize))
 	case c.LockTimeout < time.Millisecond:
-		return configError("LockTimeout", c.LockTimeout, "must be at least 1ms: a wait has to end")
+		return configError("LockTimeout", c.LockTimeout, "must be at least 1ms")
 	case c.BatchTime > 0 && c.BatchTime < time.Millisecond:
-		return configError("BatchTime", c.BatchTime, "must be at least 1ms, or negative for no bound")
+		return configError("BatchTime", c.BatchTime, "must be at least 1ms, or negative for no limit")
 	case c.HandlerTimeout > 0 && c.HandlerTimeout < time.Millisecond:
-		return configError("HandlerTimeout", c.HandlerTimeout, "must be at least 1ms, or negative for no bound")
+		return configError("HandlerTimeout", c.HandlerTimeout, "must be at least 1ms, or negative for no limit")
 	case c.ShutdownTimeout > 0 && c.ShutdownTimeout < time.Millisecond:
 		return configError("ShutdownTimeout", c.ShutdownTimeout, "must be at least 1ms, or negative for no grace")
 	case c.LockTimeout > maxTimeout:
 		return configError("LockTimeout", c.LockTimeout, fmt.Sprintf("must be at most %v", maxTimeout))
 	case c.HandlerTimeout > maxTimeout:
-		return configError("HandlerTimeout", c.HandlerTimeout, fmt.Sprintf("must be at most %v, or negative for no bound", maxTimeout))
+		return configError("HandlerTimeout", c.HandlerTimeout, fmt.Sprintf("must be at most %v, or negative for no limit", maxTimeout))
 	case c.AckTimeout < time.Millisecond:
-		return configError("AckTimeout", c.AckTimeout, "must be at least 1ms: an ack needs time")
+		return configError("AckTimeout", c.AckTimeout, "must be at least 1ms")
 	case c.Retention != 0 && c.Retention < time.Second:
 		return configError("Retention", c.Retention, "must be at least 1s, or negative for ever")
 	case c.RecordReplays > 0 && c.RecordReplays < minPoll:
@@ -471,9 +471,9 @@ func (p *Parking) validate() error {
 	case p.OnDead < DeadPass || p.OnDead > DeadBlock:
 		return configError("Parking.OnDead", int(p.OnDead), "is not one of DeadPass, DeadBlock")
 	case p.OnDead == DeadBlock && p.Unordered:
-		return configError("Parking.OnDead", "DeadBlock", "says nothing when Parking.Unordered is set")
+		return configError("Parking.OnDead", "DeadBlock", "has no effect when Parking.Unordered is set")
 	case p.Poll > 0 && p.Poll < minPoll:
-		return configError("Parking.Poll", p.Poll, fmt.Sprintf("must be at least %v, or negative to feed nothing back", minPoll))
+		return configError("Parking.Poll", p.Poll, fmt.Sprintf("must be at least %v, or negative to retry no parked messages", minPoll))
 	case p.Lease < time.Second:
 		return configError("Parking.Lease", p.Lease, "must be at least 1s")
 	case p.Lease > maxTimeout:

@@ -236,12 +236,12 @@ func TestCopyBrokerAway(t *testing.T) {
 				_ = r.end()
 				r.wantCopied(o, bodies...)
 				logs := r.logs.String()
-				for _, line := range []string{"dead letters cannot be copied; they wait", "dead letters are copied again"} {
+				for _, line := range []string{"dead letters cannot be copied; copying pauses", "dead letters are copied again"} {
 					if n := strings.Count(logs, line); n != 1 {
 						t.Errorf("%q was logged %d times", line, n)
 					}
 				}
-				if strings.Contains(logs, "is tried again, less and less") {
+				if strings.Contains(logs, "retrying with backoff") {
 					t.Errorf("a message was blamed:\n%s", logs)
 				}
 			})
@@ -298,10 +298,10 @@ func TestCopyRefused(t *testing.T) {
 			t.Errorf("five messages that are too large were tried %d times in a day", tries)
 		}
 		logs := r.logs.String()
-		if n := strings.Count(logs, "is tried again, less and less"); n != 5 || !strings.Contains(logs, "dead_letter=1 ") {
+		if n := strings.Count(logs, "retrying with backoff"); n != 5 || !strings.Contains(logs, "dead_letter=1 ") {
 			t.Errorf("%d messages were told of, want 5", n)
 		}
-		if n := strings.Count(logs, "they wait until they can"); n > 1 || strings.Contains(logs, "large-") {
+		if n := strings.Count(logs, "copying pauses"); n > 1 || strings.Contains(logs, "large-") {
 			t.Errorf("the broker was blamed %d times, or a body is in the log:\n%s", n, logs)
 		}
 	})
@@ -331,7 +331,7 @@ func TestCopyRefusedAlone(t *testing.T) {
 		}
 		_ = r.end()
 		logs := r.logs.String()
-		if a, b := strings.Count(logs, "they wait until they can"), strings.Count(logs, "less and less"); a > 2 || b != 1 {
+		if a, b := strings.Count(logs, "copying pauses"), strings.Count(logs, "retrying with backoff"); a > 2 || b != 1 {
 			t.Errorf("the broker was blamed %d times, the message %d times:\n%s", a, b, logs)
 		}
 	})
@@ -357,7 +357,7 @@ func TestCopyRefusedApart(t *testing.T) {
 		<-time.After(time.Minute)
 		_ = r.end()
 		logs := r.logs.String()
-		if a, b := strings.Count(logs, "they wait until they can"), strings.Count(logs, "less and less"); a != 1 || b != 1 || len(o.bodies()) != 1 {
+		if a, b := strings.Count(logs, "copying pauses"), strings.Count(logs, "retrying with backoff"); a != 1 || b != 1 || len(o.bodies()) != 1 {
 			t.Errorf("the broker was blamed %d times, the message %d times; want once each:\n%s", a, b, logs)
 		}
 	})
@@ -421,7 +421,7 @@ func TestCopyNotRecorded(t *testing.T) {
 		<-time.After(20 * time.Second)
 		_ = r.end()
 		r.wantCopied(o, "a", "b", `{"id":"bad-1"}`)
-		if logs := r.logs.String(); failed < 3 || strings.Count(logs, "cannot be asked for copies") == 0 || !strings.Contains(logs, "for copies of dead letters again") {
+		if logs := r.logs.String(); failed < 3 || strings.Count(logs, "to copy failed") == 0 || !strings.Contains(logs, "to copy works again") {
 			t.Errorf("%d failures:\n%s", failed, logs)
 		}
 	})

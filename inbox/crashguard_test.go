@@ -424,7 +424,7 @@ func TestStopIsNoDeath(t *testing.T) { //nolint:paralleltest // See TestPoisonKi
 		if marks, all, runs := d.tables.left(); marks != 0 || all != 0 || runs != 0 {
 			t.Errorf("%d marks, %d ever, %d runs are left", marks, all, runs)
 		}
-		if strings.Contains(d.logs.String(), "without a stop") {
+		if strings.Contains(d.logs.String(), "an earlier run crashed") {
 			t.Error(d.logs.String())
 		}
 	})
@@ -583,13 +583,13 @@ func TestOutageIsNoDeath(t *testing.T) { //nolint:paralleltest // See TestPoison
 		d.tables.broken = nil
 		d.tables.mu.Unlock()
 		<-time.After(time.Minute)
-		if strings.Contains(d.logs.String(), "without a stop") {
+		if strings.Contains(d.logs.String(), "an earlier run crashed") {
 			t.Error(d.logs.String())
 		}
 		// One that was stopped for a while is missed, and then no more.
 		one.away.Store(true)
 		<-time.After(time.Minute)
-		if n := strings.Count(d.logs.String(), "without a stop"); n != 1 {
+		if n := strings.Count(d.logs.String(), "an earlier run crashed"); n != 1 {
 			t.Errorf("%d deaths were noticed, want 1", n)
 		}
 		one.away.Store(false)
@@ -631,7 +631,7 @@ func TestMarksThatFail(t *testing.T) { //nolint:paralleltest // See TestPoisonKi
 		<-time.After(time.Minute)
 		d.end(p)
 		d.wantEffects(append(slices.Clone(ids), "more-1"))
-		for _, want := range []string{"could not be marked", "signs of life cannot be recorded"} {
+		for _, want := range []string{"could not be marked", "the heartbeat failed"} {
 			if n := strings.Count(d.logs.String(), want); n != 1 {
 				t.Errorf("%d lines %q\n%s", n, want, d.logs)
 			}

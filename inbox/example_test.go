@@ -132,7 +132,7 @@ func ExampleNew() {
 	fmt.Println(err)
 	// Output:
 	// inbox: consumer: must not be empty
-	// inbox: config: LockTimeout = -1ns: must be at least 1ms: a wait has to end
+	// inbox: config: LockTimeout = -1ns: must be at least 1ms
 }
 
 func ExampleNewBulk() {

@@ -141,7 +141,7 @@ func (h Health) Problems() []string {
 		all = append(all, "the database cannot be used")
 	}
 	if h.SourceErr != nil {
-		all = append(all, "a source is in trouble")
+		all = append(all, "a source is failing")
 	}
 	return all
 }
@@ -163,7 +163,7 @@ func (h Health) Warnings() []string {
 		all = append(all, fmt.Sprintf("%d handlers are stuck", stuck))
 	}
 	if left > 0 {
-		all = append(all, fmt.Sprintf("%d handlers were left behind and still run", left))
+		all = append(all, fmt.Sprintf("%d handlers were abandoned and still run", left))
 	}
 	if h.NoValidKey {
 		all = append(all, "no message has had a valid key: all became dead letters")

@@ -207,7 +207,7 @@ func TestHealthOfStuckHandler(t *testing.T) {
 			if len(h.Handlers) != 1 || !h.Handlers[0].Stuck || h.Handlers[0].MessageKey != "a-1" || h.Handlers[0].LeftBehind != row.leftBehind {
 				t.Errorf("stuck: %+v", h)
 			}
-			if w := strings.Join(h.Warnings(), "; "); !strings.HasPrefix(w, "1 handlers ") || strings.Contains(w, "left behind") != row.leftBehind {
+			if w := strings.Join(h.Warnings(), "; "); !strings.HasPrefix(w, "1 handlers ") || strings.Contains(w, "abandoned") != row.leftBehind {
 				t.Errorf("warnings %q", w)
 			}
 			if row.leftBehind && (h.LastErrorKind != inbox.KindTimeout || h.LastError.IsZero()) {
@@ -260,7 +260,7 @@ func TestHealthOfSources(t *testing.T) {
 		stop, done := r.stop, r.done
 		offline := errors.New("not in the group")
 		r.run(&ailing{r.queue.Source(), offline})
-		if h := r.want(inbox.StateRunning, true, "a source is in trouble"); !errors.Is(h.SourceErr, offline) || h.Runs != 2 {
+		if h := r.want(inbox.StateRunning, true, "a source is failing"); !errors.Is(h.SourceErr, offline) || h.Runs != 2 {
 			t.Errorf("with a source in trouble: %+v", h)
 		}
 		r.stop()
@@ -314,7 +314,7 @@ func TestHealthHandler(t *testing.T) {
 		problem, warnings string
 	}{
 		{"well", []inbox.HealthReporter{well}, 200, 200, "[]", "[]"},
-		{"paused", []inbox.HealthReporter{well, paused}, 200, 503, "[mail: the database cannot be used mail: a source is in trouble]", "[]"},
+		{"paused", []inbox.HealthReporter{well, paused}, 200, 503, "[mail: the database cannot be used mail: a source is failing]", "[]"},
 		{"stuck", []inbox.HealthReporter{stuck, well}, 200, 200, "[]", "[stock: 1 handlers are stuck]"},
 		{"failed", []inbox.HealthReporter{well, failed}, 503, 503, "[audit: a Run ended with an error]", "[]"},
 		{"none", nil, 200, 503, "[]", "[]"},

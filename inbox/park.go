@@ -51,7 +51,7 @@ func (c *Consumer[Tx]) Park(ctx context.Context, m *broker.Message, failed error
 	}
 	t.mustPark = c.parkRequestFor(t, failed)
 	if t.mustPark.state != driver.ParkedDead && c.parker == nil {
-		return Result{Key: t.claim.Key}, fmt.Errorf("inbox: consumer %q: park: %T gives no messages back for later attempts", c.name, c.store)
+		return Result{Key: t.claim.Key}, fmt.Errorf("inbox: consumer %q: park: %T cannot retry parked messages (driver.Parker)", c.name, c.store)
 	}
 	var handlers handlerPool // No handler runs.
 	for try := 1; ; try++ {

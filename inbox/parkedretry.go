@@ -28,7 +28,7 @@ func (r *runner[Tx]) startPoller() {
 	r.c.pollers.Store(r.poller, nil)
 	r.goroutines.Go(func() {
 		if err := r.poller.Run(r.soft); err != nil {
-			r.fail(fmt.Errorf("feed parked messages: %w", err))
+			r.fail(fmt.Errorf("poll for parked messages: %w", err))
 		}
 	})
 }

@@ -279,7 +279,7 @@ func TestStopReleases(t *testing.T) {
 					t.Errorf("%s: %d attempts, leased until %v", p.MessageKey, p.Attempts, p.LeasedUntil)
 				}
 			}
-			if got := strings.Contains(r.logs.String(), "give back parked messages failed"); got != down {
+			if got := strings.Contains(r.logs.String(), "releasing parked messages failed"); got != down {
 				t.Errorf("the log tells of leases that could not be given back: %v", got)
 			}
 		})
@@ -394,7 +394,7 @@ func TestRetryPollerTrouble(t *testing.T) {
 				broken.Store(false)
 				<-time.After(10 * time.Second)
 				_ = r.end()
-				if a, b := strings.Count(r.logs.String(), "cannot be fed back"), strings.Count(r.logs.String(), "are fed back again"); a != 1 || b != 1 {
+				if a, b := strings.Count(r.logs.String(), "polling for parked messages failed"), strings.Count(r.logs.String(), "parked messages works again"); a != 1 || b != 1 {
 					t.Errorf("%d lines of trouble, %d of its end", a, b)
 				}
 			})

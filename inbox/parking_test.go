@@ -293,7 +293,7 @@ func TestFullLaneDrains(t *testing.T) {
 				if n, _ := r.store.asked(); n > 300 {
 					t.Errorf("%d transactions in 9 minutes for a lane that stands still", n)
 				}
-				if n := strings.Count(r.logs.String(), "lane stands still"); n < 1 || n > 9 {
+				if n := strings.Count(r.logs.String(), "lane is blocked"); n < 1 || n > 9 {
 					t.Errorf("%d lines say that the lane stands still", n)
 				}
 				if counted, free := r.seen.counted(); counted != 1 || free != 0 {

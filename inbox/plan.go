@@ -341,7 +341,7 @@ func (p *planner[Tx]) look(ctx context.Context, ds []*broker.Delivery) error {
 			return fmt.Errorf("look up keys: %w", err)
 		}
 		if len(entries) != len(claims) {
-			return fmt.Errorf("look up keys: the store gave %d answers for %d claims", len(entries), len(claims))
+			return fmt.Errorf("look up keys: the store returned %d entries for %d claims", len(entries), len(claims))
 		}
 	}
 	for _, t := range tasks {

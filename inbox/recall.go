@@ -41,7 +41,7 @@ func (r *runner[Tx]) watchRecalls(deliveries []*broker.Delivery) {
 // running handlers.
 func (r *runner[Tx]) nackRecalled() {
 	if tasks := r.queue.Remove((*task).recalled); len(tasks) > 0 {
-		r.log.LogAttrs(r.hard, slog.LevelDebug, "inbox: the source wants messages back that were not started", slog.Int("messages", len(tasks)))
+		r.log.LogAttrs(r.hard, slog.LevelDebug, "inbox: the source recalled messages that had not started", slog.Int("messages", len(tasks)))
 		r.nack(tasks)
 	}
 }
@@ -52,7 +52,7 @@ func (r *runner[Tx]) nack(tasks []*task) {
 	defer cancel()
 	for _, t := range tasks {
 		if err := t.delivery.Nack(ctx, 0); err != nil && !errors.Is(err, broker.ErrLost) {
-			r.c.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "inbox: give back failed: the broker delivers the message again by itself",
+			r.c.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "inbox: nack failed: the broker will redeliver the message",
 				append(r.c.attrs(t), slog.Any("error", err))...)
 		}
 	}

@@ -205,6 +205,6 @@ func (r *runner[Tx]) closeSource() {
 	ctx, cancel := r.ackContext()
 	defer cancel()
 	if err := r.src.Close(ctx); err != nil {
-		r.log.LogAttrs(ctx, slog.LevelWarn, "inbox: close source failed: what was acked last may come again, as a replay", slog.Any("error", err))
+		r.log.LogAttrs(ctx, slog.LevelWarn, "inbox: closing the source failed: the last acked messages may be redelivered as replays", slog.Any("error", err))
 	}
 }

@@ -818,7 +818,7 @@ func TestRunLogsFailedClose(t *testing.T) {
 	if err := c.Run(t.Context(), &brokenSource{receive: broker.ErrClosed, close: errors.New("no coordinator")}); err != nil {
 		t.Errorf("Run = %v, want nil", err)
 	}
-	if got := logs.String(); !strings.Contains(got, "close source failed") || !strings.Contains(got, "no coordinator") {
+	if got := logs.String(); !strings.Contains(got, "closing the source failed") || !strings.Contains(got, "no coordinator") {
 		t.Errorf("the log %q does not tell of it", got)
 	}
 }

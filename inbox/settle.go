@@ -42,7 +42,7 @@ func (r *runner[Tx]) committed(items []*item) {
 			t.laneFull++
 			it.Keep, it.Alone, it.Delay = true, t.alone, retry.Delay(t.laneFull, laneFullDelay, laneFullMaxDelay)
 			if r.fullLanes.shouldLog(t.claim.Lane) {
-				r.c.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "inbox: as many messages wait behind a parked one as may; their lane stands still",
+				r.c.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "inbox: the limit of messages waiting behind a parked one is reached; their lane is blocked",
 					append(r.c.attrs(t), slog.String("lane", t.claim.Lane))...)
 			}
 		case resultPending:
@@ -74,10 +74,10 @@ func (r *runner[Tx]) done(ctx context.Context, it *item) {
 
 	switch err := t.delivery.Ack(ctx); {
 	case errors.Is(err, broker.ErrLost):
-		r.c.cfg.Logger.LogAttrs(ctx, slog.LevelInfo, "inbox: ack dropped: the delivery is lost, the message comes again", r.c.attrs(t)...)
+		r.c.cfg.Logger.LogAttrs(ctx, slog.LevelInfo, "inbox: ack dropped: the delivery is lost, and the broker will redeliver the message", r.c.attrs(t)...)
 		notify(ctx, r.c.cfg.Hooks, OnStaleAck.OnStaleAck, StaleAckEvent{Consumer: r.c.name, Message: t.message})
 	case err != nil:
-		r.c.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "inbox: ack failed: the message may come again, as a replay",
+		r.c.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "inbox: ack failed: the message may be redelivered as a replay",
 			append(r.c.attrs(t), slog.Any("error", err))...)
 	}
 	if !retried || !t.fromParked() { // A message that is parked again has no new outcome.

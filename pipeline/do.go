@@ -40,7 +40,7 @@ func Do[Tx any](ctx context.Context, h Holder[Tx], handler func(ctx context.Cont
 	return h.Hold(ctx, func(store inbox.Store[Tx], lease driver.LeasedClaim, logger *slog.Logger) error {
 		whole, ok := store.(Store[Tx])
 		if !ok {
-			return fmt.Errorf("pipeline: %T cannot run pipelines: it is no pipeline.Store", store)
+			return fmt.Errorf("pipeline: %T cannot run pipelines: it does not implement pipeline.Store", store)
 		}
 		s := &leasing[Tx]{Store: whole, retired: map[string]bool{}, logger: logger}
 		for _, name := range retired {

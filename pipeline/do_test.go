@@ -191,7 +191,7 @@ func doMisuse[Tx any](r *rig[Tx]) {
 			want(err, "steps of a pipeline")
 			return errors.Join(r.effect(ctx, run, "reserve"), pipeline.Do(ctx, keys, nothing))
 		})
-		want(err, "has had its pipeline")
+		want(err, "has already run a pipeline")
 		tx, err := keys.Tx(ctx)
 		if err == nil {
 			err = r.exec(ctx, tx, "insert into effects (name) values ('answer')")

@@ -37,7 +37,7 @@ type leasing[Tx any] struct {
 var _ inbox.Store[*Run[any]] = (*leasing[any])(nil)
 
 // errNoTx is for those who want to claim with a run.
-var errNoTx = errors.New("pipeline: a run is no transaction: claim keys in a step, with the store itself")
+var errNoTx = errors.New("pipeline: a run is not a transaction: claim keys inside a step, with the store itself")
 
 // Claim implements inbox.Store.
 func (s *leasing[Tx]) Claim(context.Context, *Run[Tx], string, string, ...inbox.ClaimOption) (inbox.Entry, error) {
@@ -87,7 +87,7 @@ func (s *leasing[Tx]) plain(ctx context.Context, claims []driver.Claim, o driver
 	}
 	if len(claims) > 0 && b.Entries()[0].Claimed() {
 		b.Abort()
-		return nil, fmt.Errorf("%w: its row has gone just now", inbox.ErrInFlight)
+		return nil, fmt.Errorf("%w: its row was deleted concurrently", inbox.ErrInFlight)
 	}
 	return plain[Tx]{b}, nil
 }
@@ -96,7 +96,7 @@ func (s *leasing[Tx]) giveUp(ctx context.Context, l driver.LeasedClaim) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), giveUpTimeout)
 	defer cancel()
 	if err := s.GiveUp(ctx, l); err != nil && !errors.Is(err, inbox.ErrLeaseLost) {
-		s.logger.LogAttrs(ctx, slog.LevelWarn, "pipeline: a lease could not be given up: the run goes on when it has ended",
+		s.logger.LogAttrs(ctx, slog.LevelWarn, "pipeline: releasing a lease failed: the run resumes when the lease expires",
 			slog.String("consumer", l.Consumer), slog.String("message_key", l.MessageKey), slog.Any("error", err))
 	}
 }

@@ -41,7 +41,7 @@ func misuse[Tx any](r *rig[Tx]) {
 	}{
 		{"two steps of one name", func(ctx context.Context, run run) error {
 			return errors.Join(r.effect(ctx, run, "reserve"), r.effect(ctx, run, "reserve"))
-		}, "has had a step of this name"},
+		}, "already has a step of this name"},
 		{"another kind", func(ctx context.Context, run run) error { return call(ctx, run, "reserve") }, "was a tx"},
 		{"no name", func(ctx context.Context, run run) error { return r.effect(ctx, run, "") }, "its name must be"},
 		{"another list of steps", func(ctx context.Context, run run) error {

@@ -179,7 +179,7 @@ func (r *Run[Tx]) next(name, kind string) (driver.Step, error) {
 	case r.running != "":
 		return driver.Step{}, fmt.Errorf("it was called while step %q was running: steps are called one after the other, and not inside of one another", r.running)
 	case r.called[name]:
-		return driver.Step{}, errors.New("the run has had a step of this name: each needs its own")
+		return driver.Step{}, errors.New("the run already has a step of this name: names must be unique")
 	}
 	if x := r.steps[name]; x != nil {
 		if x.Kind != kind {
@@ -193,7 +193,7 @@ func (r *Run[Tx]) next(name, kind string) (driver.Step, error) {
 	for other := range r.steps {
 		if !r.called[other] && !r.s.retired[other] {
 			return driver.Step{}, fmt.Errorf("the run has recorded a step %q, which has not been called before this new one: "+
-				"the handler has changed since the run began, or takes another way each time (for a step that was removed see Config.Retired)", other)
+				"the handler has changed since the run began, or is not deterministic (for a step that was removed see Config.Retired)", other)
 		}
 	}
 	return driver.Step{Name: name, Kind: kind}, nil

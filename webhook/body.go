@@ -47,7 +47,7 @@ func decoded(r *http.Request, body []byte, limit int64) ([]byte, error) {
 		return body, nil
 	case "gzip", "x-gzip":
 	default:
-		return nil, refuse(http.StatusUnsupportedMediaType, errors.New("the body is compressed by something else than gzip"))
+		return nil, refuse(http.StatusUnsupportedMediaType, errors.New("the body is compressed with something other than gzip"))
 	}
 	z, err := gzip.NewReader(bytes.NewReader(body))
 	if err == nil {

@@ -96,11 +96,11 @@ func (c *Config) validate(retention time.Duration) error {
 	case c.Endpoint != "" && keyfunc.Check(c.Endpoint) != nil:
 		return configError("Endpoint", strconv.Quote(c.Endpoint), "must be a text that keys can begin with: not blank, valid UTF-8, no NUL")
 	case c.MaxBody < 0:
-		return configError("MaxBody", c.MaxBody, "must not be negative: bodies have to end")
+		return configError("MaxBody", c.MaxBody, "must not be negative")
 	case c.InFlightStatus != http.StatusServiceUnavailable && c.InFlightStatus != http.StatusConflict:
 		return configError("InFlightStatus", c.InFlightStatus, "must be 503 or 409")
 	case c.Timeout < time.Millisecond:
-		return configError("Timeout", c.Timeout, "must be at least 1ms: the work has to end")
+		return configError("Timeout", c.Timeout, "must be at least 1ms")
 	case retention > 0 && c.RetrySpan >= retention:
 		return configError("RetrySpan", c.RetrySpan, fmt.Sprintf(
 			"the partner sends events again for that long, and the consumer forgets them after %v: raise inbox.Config.Retention", retention))

@@ -200,7 +200,7 @@ func sumOf(h hash.Hash, parts [][]byte) []byte {
 func checkTime(text string) error {
 	seconds, err := strconv.ParseInt(text, 10, 64)
 	if err != nil {
-		return errors.New("the time of the signature is no number of seconds")
+		return errors.New("the signature's timestamp is not a number of seconds")
 	}
 	switch age := time.Since(time.Unix(seconds, 0)); {
 	case age > tolerance:

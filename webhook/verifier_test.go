@@ -192,7 +192,7 @@ func TestStripeHeader(t *testing.T) {
 			{shifted(-301), "signed 5m1s ago"},
 			{shifted(301), "signed 5m1s from now"},
 			{shifted(-1 << 62), "signed"},
-			{"t=soon,v1=" + hexOf("A", "soon", body), "no number"},
+			{"t=soon,v1=" + hexOf("A", "soon", body), "not a number"},
 		} {
 			r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/", nil)
 			if row.header != "" {

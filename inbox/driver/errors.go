@@ -76,7 +76,7 @@ type LeasedError struct {
 
 func (e *LeasedError) Error() string {
 	if e.Left <= 0 {
-		return fmt.Sprintf("%v: its lease has run out, its work waits to be taken over", ErrInFlight)
+		return fmt.Sprintf("%v: its lease has expired, and another attempt can take over", ErrInFlight)
 	}
 	return fmt.Sprintf("%v: it is leased for %v more", ErrInFlight, e.Left.Round(time.Millisecond))
 }

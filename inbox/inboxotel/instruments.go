@@ -48,20 +48,20 @@ func (i *instruments) create(m metric.Meter) error {
 	}
 	i.processDuration = seconds("messaging.process.duration", "Duration of processing operation.", durations)
 	i.consumedMessages = counter("messaging.client.consumed.messages", "{message}", "Number of messages that were delivered to the application.")
-	i.outcomes = counter("ackafter.inbox.outcomes", "{message}", "Messages that are done with, by outcome.")
+	i.outcomes = counter("ackafter.inbox.outcomes", "{message}", "Finished messages, by outcome.")
 	i.messageDuration = seconds("ackafter.inbox.message.duration", "Time from the start of a message's transaction to its settled ack.", durations)
 	i.retries = counter("ackafter.inbox.retries", "{attempt}", "Failed attempts that are followed by another one.")
 	i.deadLetters = counter("ackafter.inbox.dead_letters", "{message}", "Messages that became dead letters, by reason.")
 	i.deadCopies = counter("ackafter.inbox.dead_letter.copies", "{message}", "Dead letters that were copied to a broker, or could not be.")
 	i.purgedKeys = counter("ackafter.inbox.purge.keys", "{key}", "Expired keys that were deleted, of all consumers.")
-	i.purgeDuration = seconds("ackafter.inbox.purge.duration", "Time of a step of the purge that had something to do.", phases)
+	i.purgeDuration = seconds("ackafter.inbox.purge.duration", "Duration of a purge step that changed rows or failed.", phases)
 	i.staleAcks = counter("ackafter.inbox.stale_acks", "{ack}", "Acks that were dropped because the delivery was lost.")
 	i.pauses = counter("ackafter.inbox.pauses", "{pause}", "Times that receiving stopped because the database could not be used.")
 	i.transactionDuration = seconds("ackafter.inbox.transaction.duration", "Time of each part of a transaction.", phases)
 	i.yields = counter("ackafter.inbox.batch.yields", "{transaction}", "Batches that ended early because a message had to wait for a lock.")
 	var err error
 	const pauseTime, messages = "ackafter.inbox.pause.time", "ackafter.inbox.transaction.messages"
-	i.pauseTime, err = m.Float64Counter(pauseTime, metric.WithUnit("s"), metric.WithDescription("Time that receiving was stopped, counted when it goes on."))
+	i.pauseTime, err = m.Float64Counter(pauseTime, metric.WithUnit("s"), metric.WithDescription("Time that receiving was stopped, counted when it resumes."))
 	errs = append(errs, named(pauseTime, err))
 	i.transactionMessages, err = m.Int64Histogram(messages, metric.WithUnit("{message}"), metric.WithDescription("Messages in one transaction."),
 		metric.WithExplicitBucketBoundaries(transaction...))

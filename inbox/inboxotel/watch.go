@@ -86,18 +86,18 @@ func (s *states) create(m metric.Meter) error {
 		errs = append(errs, named(name, err))
 		return g
 	}
-	s.runs = number("ackafter.inbox.runs", "{run}", "Runs of the consumer that go on.")
+	s.runs = number("ackafter.inbox.runs", "{run}", "Calls of Run that are in progress.")
 	s.ready = number("ackafter.inbox.ready", "{consumer}", "1 when the consumer is ready, else 0.")
 	s.paused = number("ackafter.inbox.paused", "{consumer}", "1 while receiving is stopped because the database cannot be used, else 0.")
 	s.inFlight = number("ackafter.inbox.in_flight.messages", "{message}", "Deliveries that were received and are not settled.")
 	s.inFlightSize = number("ackafter.inbox.in_flight.size", "By", "Size of the deliveries that were received and are not settled.")
 	s.inFlightOldest = age("ackafter.inbox.in_flight.oldest", "Age of the oldest delivery that is not settled, since it was received.")
-	s.handlersRunning = number("ackafter.inbox.handlers.running", "{handler}", "Runs of the handler that go on.")
-	s.handlersStuck = number("ackafter.inbox.handlers.stuck", "{handler}", "Runs of the handler that go on past their timeout or were left behind.")
+	s.handlersRunning = number("ackafter.inbox.handlers.running", "{handler}", "Handler calls in progress.")
+	s.handlersStuck = number("ackafter.inbox.handlers.stuck", "{handler}", "Handler calls that are past their timeout or were abandoned.")
 	s.parked = number("ackafter.inbox.parked.messages", "{message}", "Messages in the parked table, by state.")
 	s.parkedOldest = age("ackafter.inbox.parked.oldest", "Age of the oldest parked message that is not dead.")
 	s.lag = number("ackafter.source.lag", "{message}", "Messages of a partition or queue that are not done.")
-	s.lagOldest = age("ackafter.source.oldest", "Age of the oldest message that is not done, since it was made.")
+	s.lagOldest = age("ackafter.source.oldest", "Age of the oldest message that is not done, since it was produced.")
 	return errors.Join(errs...)
 }
 

@@ -53,7 +53,7 @@ func (g *Guard) Close(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), heartbeatTimeout)
 	defer cancel()
 	if err := g.cfg.Store.EndRuns(ctx, g.cfg.Consumer, g.self.ID); err != nil {
-		g.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: the stop could not be recorded: the next run will take it for a crash", slog.Any("error", err))
+		g.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: the stop could not be recorded: the next run will treat it as a crash", slog.Any("error", err))
 	}
 }
 
@@ -66,7 +66,7 @@ func (g *Guard) beat(ctx context.Context) {
 		// The loop itself logs an outage.
 		if ctx.Err() == nil && g.cfg.DB.Classify(err) == driver.ClassMessage && !g.failing {
 			g.failing = true
-			g.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: signs of life cannot be recorded: a message that kills the process may not be found out", slog.Any("error", err))
+			g.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: the heartbeat failed: a message that crashes the process may go undetected", slog.Any("error", err))
 		}
 		return
 	}
@@ -79,7 +79,7 @@ func (g *Guard) beat(ctx context.Context) {
 	g.registered, g.failing = true, false
 	if obsolete := g.findCrashed(ctx, runs); len(obsolete) > 0 {
 		if err := g.cfg.Store.EndRuns(ctx, g.cfg.Consumer, obsolete...); err != nil {
-			g.cfg.Log.LogAttrs(ctx, slog.LevelDebug, "inbox: runs that died could not be forgotten", slog.Any("error", err))
+			g.cfg.Log.LogAttrs(ctx, slog.LevelDebug, "inbox: the records of crashed runs could not be deleted", slog.Any("error", err))
 		}
 	}
 }
@@ -108,7 +108,7 @@ func (g *Guard) findCrashed(ctx context.Context, runs []driver.RunRecord) (obsol
 		case run.Age > deadAfter && !now.Before(g.trustAfter), g.processIsGone(run):
 			g.dead[run.ID], g.lastCrash = now, now
 			clear(g.marked)
-			g.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: a run has ended without a stop: the messages it may have been running are watched for another crash",
+			g.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: an earlier run crashed: the messages that it may have been running are watched for another crash",
 				slog.String("run", run.ID), slog.String("worker", run.Worker), slog.Duration("last_sign_of_life", run.Age))
 		}
 	}

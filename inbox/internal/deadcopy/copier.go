@@ -77,8 +77,8 @@ type failedRow struct {
 // New returns a Copier. Call Run.
 func New(cfg Config) *Copier {
 	return &Copier{cfg: cfg, wake: job.NewWake(), failed: map[int64]*failure{}, dbFailures: job.FailureLog{
-		Failed:    "inbox: the database cannot be asked for copies of dead letters",
-		Recovered: "inbox: the database can be asked for copies of dead letters again",
+		Failed:    "inbox: reading dead letters to copy failed",
+		Recovered: "inbox: reading dead letters to copy works again",
 	}}
 }
 
@@ -199,7 +199,7 @@ func (c *Copier) rescheduleFailed(ctx context.Context, r round) (outageDelay tim
 			continue
 		}
 		if f.rejections++; f.rejections == 1 {
-			c.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: a dead letter cannot be copied; it is tried again, less and less often",
+			c.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: a dead letter cannot be copied; retrying with backoff",
 				slog.Int64("dead_letter", row.ID), slog.Any("error", row.err))
 		}
 		c.postpone(ctx, []driver.Lease{row.Lease}, retry.Delay(f.rejections, minDelay, maxRejectedDelay))
@@ -212,7 +212,7 @@ func (c *Copier) rescheduleFailed(ctx context.Context, r round) (outageDelay tim
 	case len(outage) > 0:
 		if c.downRounds++; c.downRounds == 1 {
 			c.downSince = time.Now()
-			c.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: dead letters cannot be copied; they wait until they can",
+			c.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: dead letters cannot be copied; copying pauses",
 				slog.Int64("dead_letter", first.ID), slog.Any("error", first.err))
 		}
 		outageDelay = retry.Delay(c.downRounds, minDelay, maxOutageDelay)

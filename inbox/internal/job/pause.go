@@ -104,7 +104,7 @@ func (p *Pause) Committed() {
 	p.failures = 0
 	p.resume()
 	p.mu.Unlock()
-	p.log.Info("inbox: the database can be used again; receiving goes on", slog.Duration("paused", length))
+	p.log.Info("inbox: the database can be used again; receiving resumes", slog.Duration("paused", length))
 	p.onChange(nil, length)
 }
 

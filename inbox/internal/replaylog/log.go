@@ -169,7 +169,7 @@ func (l *Log) Save(ctx context.Context) {
 	case err == nil && l.failing:
 		l.cfg.Log.LogAttrs(ctx, slog.LevelInfo, "inbox: replays are recorded again")
 	case err != nil && !l.failing:
-		l.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: replays cannot be recorded: how often keys came again is a lower bound", slog.Any("error", err))
+		l.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: replays cannot be recorded: replay counts will be too low", slog.Any("error", err))
 	}
 	if l.failing = err != nil; l.failing {
 		l.restore(report)

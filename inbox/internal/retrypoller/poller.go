@@ -81,7 +81,7 @@ type lease struct {
 func New(cfg Config) *Poller {
 	return &Poller{
 		cfg: cfg, wake: job.NewWake(), perLane: map[string]int{},
-		failures: job.FailureLog{Failed: "inbox: parked messages cannot be fed back", Recovered: "inbox: parked messages are fed back again"},
+		failures: job.FailureLog{Failed: "inbox: polling for parked messages failed", Recovered: "inbox: polling for parked messages works again"},
 	}
 }
 
@@ -292,7 +292,7 @@ func (p *Poller) release(ctx context.Context, timeout time.Duration) {
 		p.toRelease = append(p.toRelease, leases...)
 		p.mu.Unlock()
 	default:
-		p.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: give back parked messages failed: they come again when their leases have run out",
+		p.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: releasing parked messages failed: they are retried when their leases expire",
 			slog.Int("messages", len(leases)), slog.Any("error", err))
 	}
 }
