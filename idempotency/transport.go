@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"math/rand/v2"
 	"net/http"
 	"net/http/httptrace"
 	"strconv"
@@ -26,33 +25,33 @@ const (
 	defaultBudget        = 0.2
 )
 
-// ErrBody says that a request failed and was not sent again, because its body cannot be read
-// again: it is longer than Transport.MaxBody and has no http.Request.GetBody.
+// ErrBody means that a failed request was not retried, because its body is longer than
+// Transport.MaxBody and has no http.Request.GetBody.
 var ErrBody = errors.New("one attempt only: the body cannot be sent again (set Request.GetBody, or raise Transport.MaxBody)")
 
-// Transport is an http.RoundTripper that sends a request until it has an answer that counts,
-// with one Idempotency-Key over all attempts. The zero value is ready for use. It may be used
-// concurrently, and must not be copied or changed after the first use.
+// Transport is an http.RoundTripper that retries a request until it gets a final response, with the
+// same Idempotency-Key in every attempt. The zero value is ready for use. It may be used concurrently,
+// and must not be copied or changed after the first use.
 //
 //	client := &http.Client{Transport: &idempotency.Transport{}}
 //
-// Every request that is sent with it is a logical call of its own and gets a random key, unless
-// it has one: in its header, or by WithKey. A call that is to survive a restart of the process
-// needs one that is made of its data, see KeyOf. GET, HEAD, OPTIONS and TRACE requests get none.
+// Each request is one logical call and gets a random key, unless it has one in its header or from
+// WithKey. A call that must survive a restart of the process needs a key derived from its data; see
+// KeyOf. GET, HEAD, OPTIONS and TRACE requests get no key.
 //
 // The Transport retries when no response came, and after 408, 425, 429 and 5xx (not 501 and 505). It
 // retries a 409 that has Retry-After, and one without if an earlier request with the key may be in
 // progress: the request was sent before, or the caller chose the key. The header Stripe-Should-Retry
-// overrides these rules. A stored response (HeaderReplayed) is final, and so is a 409 with CodeConflict or
-// CodeExists. After the last attempt, its response or error is returned.
+// overrides these rules. A stored response (HeaderReplayed) is final, and so is a 409 with
+// CodeConflict or CodeExists. After the last attempt, its response or error is returned.
 //
 // The Transport reads a response of up to 1 MiB before it returns it, and retries if it breaks off. A
 // stream is returned unread: at once if its media type says so (text/event-stream,
 // application/x-ndjson), otherwise when a response of unknown length is unfinished after 500 ms. If
 // reading a returned body fails, repeat the call with the same key: see WithKey.
 //
-// Only servers that honour the key may be called like this: others carry out every attempt. The
-// Timeout of an http.Client is for all attempts together; see Do for another way.
+// Use it only for servers that honour the key, because others execute every attempt. The Timeout of an
+// http.Client covers all attempts together; Do applies it to each.
 type Transport struct {
 	// Base sends each attempt. Nil: http.DefaultTransport.
 	Base http.RoundTripper
@@ -64,42 +63,41 @@ type Transport struct {
 	// then be printable ASCII. Default false: the key is sent bare, as Stripe expects.
 	QuoteKey bool
 
-	// MaxAttempts is how often a request is sent. Default 6; 1: once. Negative: no limit but
-	// the request's context.
+	// MaxAttempts is how often a request is sent. Default 6; 1 disables retries. Negative: only the
+	// request's context limits them.
 	MaxAttempts int
 
-	// Backoff is the longest time before the second attempt; it doubles with each further one.
-	// The actual time is random, anything up to it, so that clients that failed together do
-	// not come back together. Default 500 ms. Negative: none.
+	// Backoff is the longest delay before the second attempt, and doubles for each later one. The
+	// actual delay is random up to that limit, so that clients that failed together do not retry
+	// together. Default 500 ms. Negative: no delay.
 	Backoff time.Duration
 
-	// MaxBackoff caps it. Default 30 s, or Backoff if that is more. Negative: no cap.
+	// MaxBackoff caps the delay. Default 30 s, or Backoff if that is more. Negative: no cap.
 	MaxBackoff time.Duration
 
-	// MaxRetryAfter is the longest Retry-After that is waited for; an answer that asks for more is
-	// returned at once, and so is one whose time is after the deadline of the request's context.
-	// Default 1 minute. Negative: none is waited for.
+	// MaxRetryAfter is the longest Retry-After that the Transport waits for. It returns a response at
+	// once if that asks for more, or for a time after the request's deadline. Default 1 minute.
+	// Negative: it never waits for Retry-After.
 	MaxRetryAfter time.Duration
 
-	// MaxBody is how much of a body is kept in memory that could not be read again otherwise.
-	// A longer one is sent once, see ErrBody. Bodies with a Request.GetBody, as http.NewRequest
-	// sets it for buffers and strings, and files are read again and need none. Default 1 MiB.
-	// Negative: none is kept.
+	// MaxBody is how many bytes of a request body the Transport buffers for retries. A longer body is
+	// sent only once; see ErrBody. Files need no buffer, nor do bodies with a Request.GetBody, which
+	// http.NewRequest sets for buffers and strings. Default 1 MiB. Negative: no buffer.
 	MaxBody int64
 
-	// Budget is how many further attempts there may be for each request, on average over all
-	// requests of this Transport, beyond the first ten: when everything fails, a server needs
-	// less traffic and not a multiple of it. Default 0.2. Negative: no limit.
+	// Budget is the average number of retries per request that this Transport allows, after the first
+	// ten. It keeps retries from multiplying the load on a failing server. Default 0.2. Negative: no
+	// limit.
 	Budget float64
 
-	// Logger gets a line for every further attempt. Nil: slog.Default().
+	// Logger receives a line for every retry. Nil: slog.Default().
 	Logger *slog.Logger
 
 	budget budget
 	shared *budget // of Do; nil: budget
 }
 
-// withDefaults returns what the fields mean.
+// withDefaults returns a copy of t with every default filled in.
 func (t *Transport) withDefaults() *Transport {
 	d := &Transport{
 		Base: t.Base, Logger: t.Logger, QuoteKey: t.QuoteKey, shared: t.shared,
@@ -111,6 +109,9 @@ func (t *Transport) withDefaults() *Transport {
 		Budget:        cmp.Or(t.Budget, defaultBudget),
 	}
 	d.MaxBackoff = cmp.Or(t.MaxBackoff, max(defaultMaxBackoff, d.Backoff))
+	if d.MaxBackoff < 0 {
+		d.MaxBackoff = 1 << 62 // no cap, but room to add Retry-After
+	}
 	if d.Base == nil {
 		d.Base = http.DefaultTransport
 	}
@@ -171,7 +172,7 @@ func (t *Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 		case d.Budget > 0 && !d.shared.retry():
 			return answer, err
 		}
-		d.tell(r, key, attempt, wait, answer, err)
+		d.report(r, key, attempt, wait, answer, err)
 		drain(answer)
 		if !retry.Sleep(r.Context(), wait) {
 			return nil, fmt.Errorf("idempotency: gave up after %d attempts: %w", attempt, r.Context().Err())
@@ -179,14 +180,14 @@ func (t *Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 }
 
-// CloseIdleConnections is what http.Client.CloseIdleConnections calls: it does that of Base.
+// CloseIdleConnections closes the idle connections of Base. http.Client.CloseIdleConnections calls it.
 func (t *Transport) CloseIdleConnections() {
 	if base, ok := t.withDefaults().Base.(interface{ CloseIdleConnections() }); ok {
 		base.CloseIdleConnections()
 	}
 }
 
-// onlyOnce is the error of a request that would have to be sent again and cannot.
+// onlyOnce returns the error of a request that needs a retry but whose body cannot be read again.
 func onlyOnce(answer *http.Response, err error) error {
 	if err == nil {
 		err = fmt.Errorf("the server responded %s", answer.Status)
@@ -200,7 +201,7 @@ func (t *Transport) next(ctx context.Context, attempt int, answer *http.Response
 	if ctx.Err() != nil || attempt == t.MaxAttempts {
 		return 0, false
 	}
-	wait := jitter(t.Backoff, t.MaxBackoff, attempt)
+	wait := retry.Jitter(retry.Step(attempt, t.Backoff, t.MaxBackoff))
 	if answer != nil {
 		if after, ok := retryAfter(answer.Header, time.Now()); ok {
 			if after > t.MaxRetryAfter && t.MaxRetryAfter > 0 {
@@ -212,27 +213,12 @@ func (t *Transport) next(ctx context.Context, attempt int, answer *http.Response
 		}
 	}
 	if end, ok := ctx.Deadline(); ok && time.Until(end) <= wait {
-		return 0, false // The answer that there is says more than the end of the context would.
+		return 0, false // The last response is more useful than the context's error.
 	}
 	return wait, true
 }
 
-// jitter is a random time up to base, doubled with every attempt and capped at most.
-func jitter(base, most time.Duration, attempt int) time.Duration {
-	step := base
-	for range attempt - 1 {
-		if step > most/2 && most > 0 || step > time.Duration(1)<<61 {
-			break
-		}
-		step *= 2
-	}
-	if most > 0 {
-		step = min(step, most)
-	}
-	return rand.N(step + 1) //nolint:gosec // G404: jitter needs no secret.
-}
-
-// retryAfter reads that header, a number of seconds or a time by the server's clock.
+// retryAfter parses Retry-After: a number of seconds, or a time by the server's clock.
 func retryAfter(h http.Header, now time.Time) (time.Duration, bool) {
 	value := h.Get("Retry-After")
 	if seconds, err := strconv.ParseUint(value, 10, 64); !errors.Is(err, strconv.ErrSyntax) {
@@ -254,8 +240,8 @@ func retryAfter(h http.Header, now time.Time) (time.Duration, bool) {
 func (t *Transport) key(r *http.Request) (key string, fresh bool, err error) {
 	key, rule := readKey(r.Header, t.Header)
 	if from := r.Response; from != nil && from.Request != nil {
-		// A redirect. The http.Client has copied the headers of the first request, whatever
-		// host that was for. What counts is the key that the last one was sent with.
+		// This is a redirect. The http.Client has copied the first request's headers, whatever its
+		// host was. Use the key of the previous request instead.
 		key, rule = readKey(from.Request.Header, t.Header)
 		if key != "" && !isSameHost(from.Request, r) {
 			key = KeyOf(key, r.URL.Host)
@@ -281,12 +267,12 @@ func (t *Transport) key(r *http.Request) (key string, fresh bool, err error) {
 	return key, fresh, nil
 }
 
-// isSameHost tells whether what one host may know may go with the next request, too.
+// isSameHost reports whether a redirect stays with a host that may see the key.
 func isSameHost(from, to *http.Request) bool {
 	return from.URL.Host == to.URL.Host && (from.URL.Scheme == to.URL.Scheme || to.URL.Scheme == "https")
 }
 
-func (t *Transport) tell(r *http.Request, key string, attempt int, wait time.Duration, answer *http.Response, err error) {
+func (t *Transport) report(r *http.Request, key string, attempt int, wait time.Duration, answer *http.Response, err error) {
 	attrs := []slog.Attr{
 		slog.String("method", r.Method), slog.String("host", r.URL.Host), slog.String("idempotency_key", key),
 		slog.Int("attempt", attempt), slog.Duration("retry_in", wait),
@@ -299,7 +285,7 @@ func (t *Transport) tell(r *http.Request, key string, attempt int, wait time.Dur
 	t.Logger.LogAttrs(r.Context(), slog.LevelInfo, "idempotency: attempt failed", attrs...)
 }
 
-// drain reads what is left of an answer, so that its connection can be used again.
+// drain reads the rest of a response, so that its connection can be reused.
 func drain(answer *http.Response) {
 	if answer != nil {
 		_, _ = io.CopyN(io.Discard, answer.Body, 64<<10) // A longer one costs the connection.
@@ -307,18 +293,18 @@ func drain(answer *http.Response) {
 	}
 }
 
-// sender is a RoundTripper made of an http.Client.
+// sender adapts an http.Client to http.RoundTripper.
 type sender func(*http.Request) (*http.Response, error)
 
 // RoundTrip implements http.RoundTripper.
 func (s sender) RoundTrip(r *http.Request) (*http.Response, error) { return s(r) }
 
-// budgetOfDo is that of all calls of Do.
+// budgetOfDo is shared by all calls of Do.
 var budgetOfDo budget
 
-// Do sends r with client under key, as a Transport with defaults would. It is for clients that
-// have none: the client's Timeout is then for each attempt, and the deadline of r's context for all
-// of them. An empty key: that of r, or a random one. A nil client has a Timeout of 30 s.
+// Do sends r with client under key, like a Transport with defaults. Use it for a client that has no
+// such Transport. The client's Timeout applies to each attempt, and the deadline of r's context to all
+// of them. An empty key selects that of r, or a random one. A nil client has a Timeout of 30 s.
 func Do(client *http.Client, key string, r *http.Request) (*http.Response, error) {
 	if client == nil {
 		client = &http.Client{Timeout: 30 * time.Second}

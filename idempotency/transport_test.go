@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"log/slog"
 	"mime/multipart"
 	"net/http"
 	"net/http/httptest"
@@ -397,6 +398,35 @@ func TestTimes(t *testing.T) {
 			t.Errorf("%v after %v", err, time.Since(start))
 		}
 	})
+}
+
+// The delay grows until it reaches MaxBackoff. With jitter, all of 200 capped delays stay below
+// three quarters of the cap with a probability of 1e-25.
+func TestMaxBackoff(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		setting, above, limit time.Duration
+		attempts              int
+	}{
+		{0, 22 * time.Second, 30 * time.Second, 210},
+		{3 * time.Second, 2250 * time.Millisecond, 3 * time.Second, 210},
+		{-1, 30 * time.Second, 500 * time.Millisecond << 23, 25},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var longest time.Duration
+			last := time.Now()
+			client := &http.Client{Transport: &idempotency.Transport{
+				Logger: slog.New(slog.DiscardHandler), Budget: -1, MaxAttempts: c.attempts, MaxBackoff: c.setting,
+				Base: trip(func(*http.Request) (*http.Response, error) {
+					longest, last = max(longest, time.Since(last)), time.Now()
+					return answer(503), nil
+				}),
+			}}
+			if _, err := post(t, client, "http://shop.example", nil); err != nil || longest <= c.above || longest > c.limit {
+				t.Errorf("MaxBackoff %v: longest delay %v, error %v; want a delay in (%v, %v]", c.setting, longest, err, c.above, c.limit)
+			}
+		})
+	}
 }
 
 func TestBudget(t *testing.T) {
