@@ -1,10 +1,10 @@
-// Package eventtime reads when an event happened from its message. Its functions are
-// for inbox.Config.EventTime.
+// Package eventtime reads the time of an event from its message. Its functions are for
+// inbox.Config.EventTime.
 //
-// The event time tells whether a message may have been handled before its key was
-// forgotten, wherever the message comes from: a copy in another topic has another
-// position and another broker's time, but the same event time. So take it from the body
-// or a header, if there is one. How it is written is declared, never guessed.
+// The inbox uses the event time to recognize a message that may have been handled before its key was
+// purged. This works for any source: a copy in another topic has a new position and broker time, but
+// the same event time. So read it from the body or a header if possible. The caller declares the
+// format; this package never guesses it.
 package eventtime
 
 import (
@@ -23,15 +23,15 @@ import (
 type Func func(m *broker.Message) (time.Time, error)
 
 var (
-	// ErrInvalid says that a message's event time cannot be read. It names the field and
-	// the rule and never holds the value. Trying again is useless.
+	// ErrInvalid means that a message's event time cannot be read, so a retry is useless. The error
+	// names the field and the rule, and never the value.
 	ErrInvalid = errors.New("the event time cannot be read")
 
-	// ErrMissing says that the message has none, or a JSON null. It is also ErrInvalid.
+	// ErrMissing means that the message has no event time, or a JSON null. It is also ErrInvalid.
 	ErrMissing = fmt.Errorf("%w: absent", ErrInvalid)
 
-	// ErrDefinition says that a Func cannot be made of the arguments. It says nothing
-	// about messages: it is not ErrInvalid.
+	// ErrDefinition means that a constructor's arguments are invalid. It is not about a message, and
+	// is not ErrInvalid.
 	ErrDefinition = errors.New("the definition of an event time is not usable")
 )
 
@@ -54,21 +54,21 @@ const (
 	UnixMicros
 )
 
-// JSON reads the field at a path of a JSON body, which is as for keyfunc.JSON: a text or
-// a number. The error of JSON itself is an ErrDefinition.
+// JSON reads a string or a number from a JSON body. The path is written as for keyfunc.JSON. An
+// invalid argument is an ErrDefinition.
 func JSON(path string, format Format) (Func, error) {
 	return from(fmt.Sprintf("json %q", path), keyfunc.JSON(path), format)
 }
 
-// Header reads a header. Names of headers are compared without regard to case; one that
-// is there twice is an ErrInvalid. The error of Header itself is an ErrDefinition.
+// Header reads a header, ignoring the case of its name. A repeated header is an ErrInvalid. An invalid
+// argument is an ErrDefinition.
 func Header(name string, format Format) (Func, error) {
 	return from(fmt.Sprintf("header %q", name), keyfunc.Header(name), format)
 }
 
-// CloudEvents reads the attribute time of a CloudEvent: in the structured mode
-// (Content-Type application/cloudevents+json) of its body, else of the header ce_time,
-// ce-time, or cloudEvents:time.
+// CloudEvents reads the time attribute of a CloudEvent. In structured mode (Content-Type
+// application/cloudevents+json) it reads the body, and otherwise the header ce_time, ce-time or
+// cloudEvents:time.
 func CloudEvents() Func {
 	binary := [...]Func{
 		Must(Header("ce_time", RFC3339)), Must(Header("ce-time", RFC3339)), Must(Header("cloudEvents:time", RFC3339)), Must(Header("cloudEvents_time", RFC3339)),
@@ -97,8 +97,8 @@ func isStructured(m *broker.Message) bool {
 	return false
 }
 
-// OrBroker is f, and the broker's time for messages that have none. A copy of such a
-// message is a new one elsewhere.
+// OrBroker is like f, but uses the broker's time for a message without an event time. A copy of such a
+// message in another topic then counts as new.
 func OrBroker(f Func) Func {
 	return func(m *broker.Message) (time.Time, error) {
 		t, err := f(m)
@@ -109,8 +109,7 @@ func OrBroker(f Func) Func {
 	}
 }
 
-// Must returns f. It panics when err is not nil: for arguments that are written in the
-// program.
+// Must returns f, and panics if err is not nil. Use it for constant arguments.
 func Must(f Func, err error) Func {
 	if err != nil {
 		panic(err)
@@ -118,7 +117,7 @@ func Must(f Func, err error) Func {
 	return f
 }
 
-// from reads what key finds.
+// from parses the text that key extracts.
 func from(what string, key keyfunc.Func, format Format) (Func, error) {
 	if err := keyfunc.Validate(key); err != nil {
 		return nil, fmt.Errorf("eventtime: %w: %w", ErrDefinition, err)
@@ -155,7 +154,7 @@ const (
 	lastYear  = 9999
 )
 
-// parse reads a time, or tells the rule that it breaks.
+// parse parses a time, or returns the rule that the text breaks.
 func (f Format) parse(text string) (t time.Time, rule string) {
 	if advice := f.wrongUnit(text); advice != "" {
 		return t, advice

@@ -9,9 +9,8 @@ import (
 	"github.com/ackafter/ackafter/internal/jsontext"
 )
 
-// reader turns a valid JSON body into a canonical form: two forms are the same if and
-// only if the values are. Texts and names are in it with their lengths, so that no
-// value can pass for another.
+// reader turns a valid JSON body into a canonical form. Two forms are equal if and only if the values
+// are. Strings and names have a length prefix, so that different values cannot collide.
 type reader struct {
 	body []byte
 	only bool // of the paths' fields, not all but them
@@ -22,7 +21,7 @@ type reader struct {
 	members []member // of the whole body, when it is an object
 }
 
-// member is one of an object, in its canonical form.
+// member is an object's member in canonical form.
 type member struct{ name, value []byte }
 
 // maxDepth is how deep values may nest.
@@ -146,7 +145,7 @@ func (r *reader) array(dst []byte, i int, t *tree, depth int) (_ []byte, next in
 	return append(dst, ']'), i + 1, nil
 }
 
-// follow goes on to a member, and tells whether it counts.
+// follow descends to a member, and reports whether it is part of the fingerprint.
 func (r *reader) follow(t *tree, name []byte) (within *tree, counts bool) {
 	if t == nil || t.leaf {
 		return nil, true // No path is concerned any more.

@@ -13,15 +13,15 @@ import (
 	"github.com/ackafter/ackafter/internal/jsontext"
 )
 
-// The fingerprint of a JSON body is a mark, the SHA-256 of the canonical form, and a
-// sketch of the object that the body is: two bytes of each member's name and two of its
-// value, by name. So a difference can be told by the names of fields, and nothing can
-// be read from a fingerprint that its SHA-256 alone would not give away.
+// The fingerprint of a JSON body consists of a marker, the SHA-256 of the canonical form, and a sketch
+// of the top-level object. The sketch has two bytes for each member's name and two for its value,
+// sorted by name. It lets Compare name the fields that differ, and reveals no more than the SHA-256
+// does.
 const (
 	mark       = 0x01
 	sketchFrom = 1 + sha256.Size
-	// maxSketched is for how many members there is a sketch. A fingerprint stays below
-	// the 256 bytes that are stored.
+	// maxSketched is the most members that get a sketch. It keeps a fingerprint below the 256 bytes
+	// that are stored.
 	maxSketched = 48
 	sketchSize  = 4
 )
@@ -45,8 +45,7 @@ func short(b []byte) uint16 {
 	return binary.BigEndian.Uint16(sum[:])
 }
 
-// Difference is in which top-level fields two bodies differ. It names fields, and never
-// holds a value.
+// Difference lists the top-level fields in which two bodies differ. It never holds a value.
 type Difference struct {
 	Changed []string // in both
 	Added   []string // in the second one only
@@ -57,13 +56,12 @@ type Difference struct {
 // maxNames is how many names a difference lists.
 const maxNames = 20
 
-// Compare returns in what the message differs, now is whose fingerprint, from the one
-// that stored is of. It returns false when that cannot be told: one of the
-// fingerprints is not of a JSON object, or of one with more than 48 fields.
+// Compare returns how message m, whose fingerprint is now, differs from the message with the
+// fingerprint stored. It returns false if either body is not a JSON object, or has more than 48
+// fields.
 //
-// A name of more than 64 bytes, with other characters than letters, digits and -_.$,
-// or with six digits in a row, is not told: objects that are used as maps have names
-// that are personal data.
+// Objects that serve as maps can have personal data as names. So Compare hides a name that is longer
+// than 64 bytes, has characters other than letters, digits and -_.$, or has six digits in a row.
 func Compare(stored, now []byte, m *broker.Message) (Difference, bool) {
 	first, ok := sketchOf(stored)
 	second, ok2 := sketchOf(now)
@@ -103,7 +101,7 @@ func Compare(stored, now []byte, m *broker.Message) (Difference, bool) {
 	return d, true
 }
 
-// sketchOf returns what a fingerprint tells of its members.
+// sketchOf decodes the sketch of a fingerprint.
 func sketchOf(fingerprint []byte) (map[uint16]uint16, bool) {
 	if len(fingerprint) <= sketchFrom || fingerprint[0] != mark || (len(fingerprint)-sketchFrom)%sketchSize != 0 {
 		return nil, false
@@ -115,7 +113,7 @@ func sketchOf(fingerprint []byte) (map[uint16]uint16, bool) {
 	return sketch, true
 }
 
-// plainName returns a name that can be told, or something in its place.
+// plainName returns name if it is safe to show, and a placeholder otherwise.
 func plainName(name string) string {
 	const most, digits = 64, 6
 	row := 0
@@ -138,7 +136,7 @@ func plainName(name string) string {
 	return name
 }
 
-// String says it in a line: "changed: amount, currency; added: coupon; missing: 1".
+// String returns one line: "changed: amount, currency; added: coupon; missing: 1".
 func (d Difference) String() string {
 	var parts []string
 	if len(d.Changed) > 0 {

@@ -1,15 +1,14 @@
-// Package fingerprint tells "same key, same body" from "same key, other body". Its
-// functions are for inbox.Config.Fingerprint.
+// Package fingerprint distinguishes a duplicate (same key, same body) from a conflict (same key,
+// different body). Its functions are for inbox.Config.Fingerprint.
 //
-//   - [Body] is the default: every byte counts.
-//   - [JSON] compares values: neither the order of members, nor white space, nor how a
-//     number or a text is spelled makes a difference.
-//   - [Fields] compares some fields of a JSON body, [Without] all but some, such as the
-//     time of sending or a trace id, which differ when the same event is sent again.
+//   - [Body] is the default, and compares every byte.
+//   - [JSON] compares values. It ignores the order of members, white space, and how numbers and
+//     strings are written.
+//   - [Fields] compares some fields of a JSON body. [Without] compares all but some, such as a send
+//     time or a trace id that changes when an event is sent again.
 //
-// A change of the function, or of its fields, makes other fingerprints of the same
-// messages: what comes again within its window is then a conflict. Change it when
-// nothing comes again, or use another consumer's name.
+// Changing the function or its fields changes the fingerprints, so a duplicate of a stored key then
+// counts as a conflict. Change it while no duplicates arrive, or use a new consumer name.
 package fingerprint
 
 import (
@@ -23,22 +22,20 @@ import (
 	"github.com/ackafter/ackafter/internal/jsontext"
 )
 
-// Func makes the fingerprint of a message. It always makes the same one of the same
-// message, and may be called concurrently.
+// Func returns the fingerprint of a message. It is deterministic, and may be called concurrently.
 type Func func(m *broker.Message) ([]byte, error)
 
 var (
-	// ErrInvalid says that a body is not what the function needs: not JSON, not UTF-8,
-	// with a repeated name. It names the place and the rule and never holds a value.
+	// ErrInvalid means that a body is not JSON, is not UTF-8, or repeats a name. The error names the
+	// place and the rule, and never a value.
 	ErrInvalid = errors.New("the body has no fingerprint")
 
-	// ErrPath says that a path cannot be used. It comes from Fields and Without, and
-	// never from a Func.
+	// ErrPath means that a path is invalid. Fields and Without return it; a Func never does.
 	ErrPath = errors.New("the path cannot be used")
 )
 
-// Body returns the function that takes the SHA-256 of the body, byte by byte. A body
-// that is nil is as an empty one. It has no errors.
+// Body returns a Func that takes the SHA-256 of the body's bytes. A nil body equals an empty one. The
+// Func never fails.
 func Body() Func {
 	return func(m *broker.Message) ([]byte, error) {
 		sum := sha256.Sum256(m.Body)
@@ -46,22 +43,21 @@ func Body() Func {
 	}
 }
 
-// JSON returns the function that compares bodies as JSON values. Members count in any
-// order, elements of arrays in theirs; 1, 1.0 and 1e0 are one number, whatever its
-// size, and "1" is a text. A missing member differs from one that is null. A byte order
-// mark is ignored. All tombstones (nil bodies) have one fingerprint.
+// JSON returns a Func that compares bodies as JSON values. The order of members does not matter, but
+// that of array elements does. 1, 1.0 and 1e0 are the same number, at any size, and "1" is a string. A
+// missing member differs from a null one. A byte order mark is ignored. All tombstones (nil bodies)
+// have the same fingerprint.
 //
-// A body that is not one JSON value, that repeats a name within an object, has a lone
-// surrogate, is not UTF-8, or has a number of more than 1024 digits is an ErrInvalid.
+// The Func returns ErrInvalid if a body is not one JSON value, repeats a name within an object, has a
+// lone surrogate, is not UTF-8, or has a number of more than 1024 digits.
 func JSON() Func { return compared(nil, false) }
 
-// Fields returns JSON for the fields at paths only: the bodies are the same if these
-// are. A field that is missing is the same as one that is missing. It takes at least
-// one path.
+// Fields is like JSON, but compares only the fields at paths. A field that is missing in both bodies
+// is equal. It needs at least one path.
 //
-// A path is names joined by dots, "order.amount". A dot or a backslash within a name
-// has a backslash in front of it. The elements of arrays are passed through:
-// "lines.sku" is the sku of every element of lines.
+// A path is names joined by dots: "order.amount". Escape a dot or backslash in a name with a
+// backslash. A path applies to every element of an array: "lines.sku" is the sku of each element of
+// lines.
 func Fields(paths ...string) (Func, error) {
 	if len(paths) == 0 {
 		return nil, fmt.Errorf("fingerprint: fields: %w: there is none", ErrPath)
@@ -73,8 +69,8 @@ func Fields(paths ...string) (Func, error) {
 	return compared(tree, true), nil
 }
 
-// Without returns JSON for all but the fields at paths, which are as for Fields.
-// Without paths it is JSON.
+// Without is like JSON, but ignores the fields at paths, which are written as for Fields. With no
+// paths it equals JSON.
 func Without(paths ...string) (Func, error) {
 	tree, err := newTree(paths)
 	if err != nil {
@@ -83,8 +79,7 @@ func Without(paths ...string) (Func, error) {
 	return compared(tree, false), nil
 }
 
-// Must returns f. It panics when err is not nil: for paths that are written in the
-// program.
+// Must returns f, and panics if err is not nil. Use it for constant paths.
 func Must(f Func, err error) Func {
 	if err != nil {
 		panic(err)
@@ -128,8 +123,8 @@ func newTree(paths []string) (*tree, error) {
 	return root, nil
 }
 
-// compared returns the function that compares JSON values: what tree holds, if only,
-// or all but that.
+// compared returns a Func that compares JSON values: the paths of t if only is set, and all others if
+// not.
 func compared(t *tree, only bool) Func {
 	return func(m *broker.Message) ([]byte, error) {
 		if m.Body == nil {

@@ -10,16 +10,16 @@ import (
 	"unicode/utf8"
 )
 
-// answer is what is stored of an answer, as JSON, so that people can read it. Its body is
-// a text where it is one, byte by byte.
+// answer is a stored response. It is JSON, so that operators can read it; a body that is valid text is
+// stored as text, unchanged.
 type answer struct {
 	Status int         `json:"status"`
 	Header http.Header `json:"header,omitempty"`
-	// Legacy are headers that are no text in UTF-8, which JSON would change.
+	// Legacy holds the headers that are not valid UTF-8, which JSON would change.
 	Legacy map[string][][]byte `json:"header_base64,omitempty"`
 	Text   string              `json:"body,omitempty"`
 	Bytes  []byte              `json:"base64,omitempty"`
-	// NotKept: the body was sent while it was written, and is not here.
+	// NotKept means that the body was streamed and is not stored.
 	NotKept bool `json:"not_kept,omitempty"`
 }
 
@@ -45,7 +45,7 @@ func newAnswer(status int, header http.Header, body []byte) *answer {
 	return a
 }
 
-// encode returns what the store keeps.
+// encode returns the stored form.
 func (a *answer) encode() []byte {
 	stored, _ := json.Marshal(a) // Texts and bytes: there is nothing to fail.
 	return stored
@@ -59,7 +59,7 @@ func decodeAnswer(stored []byte) (*answer, error) {
 	return a, nil
 }
 
-// replay sends it once more, marked.
+// replay sends the stored response with HeaderReplayed.
 func (a *answer) replay(w http.ResponseWriter, docs string) {
 	h := w.Header()
 	maps.Copy(h, a.Header)
@@ -86,7 +86,7 @@ func (a *answer) replay(w http.ResponseWriter, docs string) {
 	send(w, a.Status, body)
 }
 
-// send sends a whole answer whose headers are there.
+// send writes the status and the body. The caller has set the headers.
 func send(w http.ResponseWriter, status int, body []byte) {
 	if hasBody(status) {
 		w.Header().Set("Content-Length", strconv.Itoa(len(body)))
@@ -97,26 +97,25 @@ func send(w http.ResponseWriter, status int, body []byte) {
 	}
 }
 
-// hasBody tells whether an answer with this status can have a body.
+// hasBody reports whether a response with this status can have a body.
 func hasBody(status int) bool {
 	return status >= 200 && status != http.StatusNoContent && status != http.StatusNotModified
 }
 
-// passing headers belong to one answer, or to the connection, and not to what a repetition
-// gets.
-var passing = []string{
+// hopHeaders belong to one response or to the connection, and are not replayed.
+var hopHeaders = []string{
 	"Set-Cookie", "Date", "Content-Length", "Connection", "Keep-Alive", "Proxy-Authenticate", "Proxy-Connection", "Te",
 	"Trailer", "Transfer-Encoding", "Upgrade", "Alt-Svc", "X-Request-Id", "Traceresponse", "Server-Timing",
 }
 
-// lasting returns of now the headers that the handler has set, outer being those that were
-// there before it, without the passing ones and forget.
-func lasting(now, outer http.Header, forget []string) http.Header {
+// headersToStore returns the headers that the handler has set: those of now that differ from outer,
+// except hopHeaders and forget.
+func headersToStore(now, outer http.Header, forget []string) http.Header {
 	kept := http.Header{}
 	for name, values := range now {
 		before, was := outer[name]
 		if was && slices.Equal(values, before) || strings.HasPrefix(name, http.TrailerPrefix) ||
-			slices.Contains(passing, name) || slices.ContainsFunc(forget, func(f string) bool { return strings.EqualFold(f, name) }) {
+			slices.Contains(hopHeaders, name) || slices.ContainsFunc(forget, func(f string) bool { return strings.EqualFold(f, name) }) {
 			continue
 		}
 		kept[name] = values

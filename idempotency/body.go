@@ -12,12 +12,12 @@ import (
 // maxMemory is how much of a request's body is kept in memory.
 const maxMemory = 1 << 20
 
-// errConsumed says that somebody has read the body before us: a configuration error,
-// which must not make all requests look alike.
+// errConsumed means that an earlier handler has read the body. Without this error, all requests would
+// have the same fingerprint.
 var errConsumed = errors.New("the body was read by a handler outside of the middleware: put the middleware outside of it")
 
-// requestBody is the body of a request, which was read whole, so that it has a fingerprint
-// before anything is done and can be read again by another run.
+// requestBody is a buffered request body. It is read in advance for the fingerprint, and each run of
+// the handler reads it again.
 type requestBody struct {
 	memory []byte
 	file   *os.File // what is longer than maxMemory, whole; nil for others
@@ -26,8 +26,7 @@ type requestBody struct {
 	sum    []byte // SHA-256, of one in a file
 }
 
-// readBody reads it. limit is the longest allowed; 0: no limit. A longer one is an
-// *http.MaxBytesError.
+// readBody buffers the body. One above limit is an *http.MaxBytesError; 0 means no limit.
 func readBody(w http.ResponseWriter, r *http.Request, limit int64) (_ *requestBody, err error) {
 	if r.Body == nil || r.Body == http.NoBody {
 		return &requestBody{}, nil
@@ -58,7 +57,8 @@ func readBody(w http.ResponseWriter, r *http.Request, limit int64) (_ *requestBo
 	if b.file, err = os.CreateTemp("", "idempotency-"); err != nil {
 		return nil, &localError{err}
 	}
-	// Without a name nothing stays behind when the process is killed. Not every system can.
+	// An unlinked file disappears even if the process is killed. Some systems cannot unlink an open
+	// file.
 	if os.Remove(b.file.Name()) != nil {
 		b.name = b.file.Name()
 	}
@@ -75,7 +75,7 @@ func readBody(w http.ResponseWriter, r *http.Request, limit int64) (_ *requestBo
 	return b, nil
 }
 
-// localError is trouble with this machine's disk, not with the client.
+// localError is a failure of the local disk, which is not the client's fault.
 type localError struct{ error }
 
 func (e *localError) Unwrap() error { return e.error }
@@ -90,7 +90,7 @@ func (w localWriter) Write(p []byte) (int, error) {
 	return n, nil
 }
 
-// reader reads it from its beginning.
+// reader reads the body from its start.
 func (b *requestBody) reader() io.ReadCloser {
 	if b.file != nil {
 		return io.NopCloser(io.NewSectionReader(b.file, 0, b.size))
@@ -98,7 +98,7 @@ func (b *requestBody) reader() io.ReadCloser {
 	return io.NopCloser(bytes.NewReader(b.memory))
 }
 
-// close gives up what it holds.
+// close deletes the temporary file.
 func (b *requestBody) close() {
 	if b.file != nil {
 		_ = b.file.Close()

@@ -2,11 +2,10 @@ package idempotency
 
 import "sync"
 
-// reserve is how many further attempts there may be at any time before requests have earned
-// some.
+// reserve is how many retries are allowed before requests have earned any.
 const reserve = 10
 
-// budget bounds the further attempts by the number of requests.
+// budget limits retries in proportion to the number of requests.
 type budget struct {
 	mu   sync.Mutex
 	used float64 // of the reserve
@@ -19,7 +18,7 @@ func (b *budget) request(earns float64) {
 	b.used = max(b.used-max(earns, 0), 0)
 }
 
-// retry takes one attempt out of it, if there is one.
+// retry spends one retry, and reports whether one was left.
 func (b *budget) retry() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()

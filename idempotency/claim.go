@@ -10,12 +10,12 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 )
 
-// lockWait bounds the first claim of a key, since waiting within the database takes a
-// connection; the longer wait is between two claims. Each further one has as much more time: it
-// may be the database that is slow.
+// lockWait limits the first claim of a key. A wait inside the database holds a connection, so longer
+// waits happen between claims. Each later claim gets this much more time, in case the database is
+// slow.
 const lockWait = 200 * time.Millisecond
 
-// errBusy says that all connections are taken.
+// errBusy means that all connections are in use.
 var errBusy = errors.New("all workers are busy")
 
 // enter waits until a connection may be used, see Config.Workers.
@@ -43,7 +43,7 @@ func (w *work[Tx]) leave() {
 	}
 }
 
-// claim takes the key. The record is that of the request that had it before.
+// claim claims the key. If an earlier request has it, claim returns that request's record.
 func (w *work[Tx]) claim(ctx context.Context) (*record, error) {
 	w.e.claims++
 	wait := lockWait * time.Duration(w.e.claims)
@@ -69,7 +69,7 @@ func (w *work[Tx]) claim(ctx context.Context) (*record, error) {
 	if entry.Claimed() {
 		return nil, nil
 	}
-	// The answer relies on the row that was found: it has to be durable as well.
+	// The response depends on the row that was found, so that row must be durable too.
 	if err := batch.Commit(ctx); err != nil {
 		return nil, err
 	}
@@ -84,7 +84,7 @@ func (m *Middleware[Tx]) idleTimeout() time.Duration {
 	return m.cfg.HandlerTimeout + idleMargin
 }
 
-// found reads the row of a key. One that is in work has no answer.
+// found decodes the row of a key. A key that is in progress has no response.
 func (w *work[Tx]) found(row *inbox.Record) (*record, error) {
 	r := &record{inQueryRow: w.inQueryRow(), fingerprint: row.Fingerprint, by: row.MessageID, at: row.ProcessedAt}
 	if row.Status != inbox.StatusDone {
@@ -97,7 +97,7 @@ func (w *work[Tx]) found(row *inbox.Record) (*record, error) {
 	return r, nil
 }
 
-// close gives up what is open: after a success nothing is.
+// close releases whatever is still open, which is nothing after a success.
 func (w *work[Tx]) close() {
 	if w.batch != nil {
 		w.batch.Abort()

@@ -19,8 +19,7 @@ const DefaultRetention = 24 * time.Hour
 // MaxKey is the longest key that a client may send, in bytes.
 const MaxKey = 255
 
-// HeaderKey is the default header of keys; HeaderReplayed marks an answer that was given
-// before: its value is "true".
+// HeaderKey is the default header of keys. HeaderReplayed is "true" in a replayed response.
 const (
 	HeaderKey      = "Idempotency-Key"
 	HeaderReplayed = "Idempotent-Replayed"
@@ -224,7 +223,7 @@ func (c *Config) withDefaults(pool int) *Config {
 	return &d
 }
 
-// number applies the rule: zero is the default, negative is off, which is 0 from then on.
+// number returns the default for zero, and 0 (off) for a negative value.
 func number[N int64 | time.Duration](v, byDefault N) N {
 	if v == 0 {
 		return byDefault
@@ -273,7 +272,7 @@ func configError(field string, value any, rule string) error {
 	return fmt.Errorf("idempotency: config: %s = %v: %s", field, value, rule)
 }
 
-// isNil tells nil pointers in an interface from values.
+// isNil reports whether v is nil or holds a nil pointer.
 func isNil(v any) bool {
 	if v == nil {
 		return true
@@ -282,9 +281,8 @@ func isNil(v any) bool {
 	return r.Kind() == reflect.Pointer && r.IsNil()
 }
 
-// decided tells whether an answer is a decision about the request, which another attempt
-// would not change. The others say that the request was refused as it came, by who sent it
-// or at this moment.
+// decided reports whether a status is a final decision, which a retry would not change. The other
+// statuses depend on the request's form, its sender or the time.
 func decided(status int) bool {
 	switch status {
 	case http.StatusBadRequest, http.StatusUnauthorized, http.StatusForbidden,
@@ -298,5 +296,5 @@ func decided(status int) bool {
 	return status < http.StatusInternalServerError
 }
 
-// errNoStore is for New.
+// errNoStore is returned by New.
 var errNoStore = errors.New("idempotency: store: must not be nil")

@@ -16,10 +16,10 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 )
 
-// finish answers, and tells the log and the hooks.
+// finish sends the response, logs it and calls the hooks.
 func (m *Middleware[Tx]) finish(e *exchange, end ending) {
 	switch {
-	case end.err != nil && e.passing():
+	case end.err != nil && e.streaming():
 		m.fail(e, slog.LevelWarn, "idempotency: response aborted: the transaction was rolled back, or its outcome is unknown", end.err)
 		panic(http.ErrAbortHandler)
 	case end.problem != nil:
@@ -33,14 +33,14 @@ func (m *Middleware[Tx]) finish(e *exchange, end ending) {
 		m.fail(e, level, "idempotency: request rolled back", fmt.Errorf("the handler responded with %d", e.rec.status))
 		e.rec.send()
 	case end.ran:
-		m.tell(e, inbox.FirstAttempt, e.rec.status, nil)
+		m.report(e, inbox.FirstAttempt, e.rec.status, nil)
 		e.rec.send()
 	case len(end.found.fingerprint) > 0 && !bytes.Equal(end.found.fingerprint, e.fingerprintFor(end.found)):
 		p := m.conflict(e, end.found)
-		m.tell(e, inbox.Conflict, p.Status, end.found)
+		m.report(e, inbox.Conflict, p.Status, end.found)
 		p.write(e.w, m.cfg.Docs)
 	default:
-		m.tell(e, inbox.Replay, end.found.answer.Status, end.found)
+		m.report(e, inbox.Replay, end.found.answer.Status, end.found)
 		end.found.answer.replay(e.w, m.cfg.Docs)
 	}
 }
@@ -60,7 +60,7 @@ func breakResponse(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// problem tells of a request that got no answer of its handler.
+// problem reports a request whose response does not come from its handler.
 func (m *Middleware[Tx]) problem(e *exchange, end ending) {
 	switch end.problem.Code {
 	case CodeInFlight:
@@ -75,14 +75,14 @@ func (m *Middleware[Tx]) problem(e *exchange, end ending) {
 	}
 }
 
-// refuse answers a request that has no key to carry it out under.
+// refuse rejects a request before its key is claimed.
 func (m *Middleware[Tx]) refuse(e *exchange, p *problem, err error) {
 	m.warn(e, slog.LevelWarn, "idempotency: request refused", err)
 	p.write(e.w, m.cfg.Docs)
 }
 
-// conflict is the answer to a key that was used with another request. It names the fields
-// in which the bodies differ, where that is known, and never a value.
+// conflict is the response to a key that was used with another request. It names the fields that
+// differ, if they are known, and never a value.
 func (m *Middleware[Tx]) conflict(e *exchange, first *record) *problem {
 	detail := "The first request stands. Send another one under a key of its own."
 	d, named := fingerprint.Compare(first.fingerprint, e.fingerprintFor(first), &broker.Message{Body: e.body.memory})
@@ -95,10 +95,10 @@ func (m *Middleware[Tx]) conflict(e *exchange, first *record) *problem {
 	return newProblem(m.cfg.Conflict, CodeConflict, "The idempotency key was used with another request", detail)
 }
 
-// maxAskAgain is the longest Retry-After: what is leased for long may be done soon.
+// maxAskAgain is the longest Retry-After. A request with a long lease may still finish soon.
 const maxAskAgain = 5 * time.Second
 
-// inFlight is the answer while the first request is being carried out.
+// inFlight is the response while the first request is in progress.
 func (m *Middleware[Tx]) inFlight(err error) ending {
 	after := time.Second
 	if leased := (*inbox.LeasedError)(nil); errors.As(err, &leased) {
@@ -108,7 +108,7 @@ func (m *Middleware[Tx]) inFlight(err error) ending {
 		"Ask again with the same key for its answer.").after(after)}
 }
 
-// failed is the answer to a request that could not be carried out.
+// failed is the response to a request that could not be handled.
 func (m *Middleware[Tx]) failed(err error) ending {
 	switch {
 	case errors.Is(err, inbox.ErrCommitUnknown), errors.Is(err, inbox.ErrLeaseLost), errors.Is(err, inbox.ErrHandlerTimeout), errors.Is(err, errBusy),
@@ -120,9 +120,8 @@ func (m *Middleware[Tx]) failed(err error) ending {
 	return ending{err: err, problem: newProblem(http.StatusInternalServerError, CodeFailed, "The request failed", "Nothing of it was kept.")}
 }
 
-// tell writes the line of a request that has an outcome and tells the hooks. first is whose
-// answer it got.
-func (m *Middleware[Tx]) tell(e *exchange, outcome inbox.Outcome, status int, first *record) {
+// report logs a request's outcome and calls the hooks. first is the request whose response it got.
+func (m *Middleware[Tx]) report(e *exchange, outcome inbox.Outcome, status int, first *record) {
 	ctx, event := context.WithoutCancel(e.r.Context()), m.event(e, outcome)
 	level := slog.LevelInfo
 	if outcome == inbox.Conflict {
@@ -161,8 +160,7 @@ func (m *Middleware[Tx]) outcome(e *exchange, event inbox.OutcomeEvent) {
 	}
 }
 
-// fail writes the line of a request that left nothing, so that it can come again, and tells
-// the hooks.
+// fail logs a request that stored nothing and may be retried, and calls the hooks.
 func (m *Middleware[Tx]) fail(e *exchange, level slog.Level, text string, err error) {
 	m.warn(e, level, text, err)
 	event := inbox.RetryEvent{
@@ -176,7 +174,7 @@ func (m *Middleware[Tx]) fail(e *exchange, level slog.Level, text string, err er
 	}
 }
 
-// warn writes the line of a request without an outcome.
+// warn logs a request without an outcome.
 func (m *Middleware[Tx]) warn(e *exchange, level slog.Level, text string, err error) {
 	m.cfg.Logger.LogAttrs(context.WithoutCancel(e.r.Context()), level, text, append(e.attrs(m.name), slog.Any("error", err))...) //nolint:sloglint // The texts are constant.
 }

@@ -10,12 +10,11 @@ import (
 	"strings"
 )
 
-// maxParts is how many parts of a form are told apart from its boundary; net/http reads no
-// more either.
+// maxParts limits the parts of a form that formSum reads. net/http has the same limit.
 const maxParts = 1000
 
-// formSum is a fingerprint of the parts of a multipart body, without the boundary between
-// them: many clients draw a new one for every attempt. It is nil for other bodies.
+// formSum returns a fingerprint of a multipart body's parts, or nil for other bodies. It leaves out
+// the boundary, because many clients choose a new one for every attempt.
 func formSum(contentType string, body io.Reader) []byte {
 	kind, params, err := mime.ParseMediaType(contentType)
 	if err != nil || !strings.HasPrefix(kind, "multipart/") || params["boundary"] == "" {

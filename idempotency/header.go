@@ -5,16 +5,15 @@ import (
 	"strings"
 )
 
-// isToken tells whether s can be the name of a header.
+// isToken reports whether s is a valid header name.
 func isToken(s string) bool {
 	return s != "" && strings.IndexFunc(s, func(r rune) bool {
 		return r <= ' ' || r >= 0x7f || strings.ContainsRune(`"(),/:;<=>?@[\]{}`, r)
 	}) < 0
 }
 
-// readKey returns the key of a request; "" when it has none. It comes bare or, as the
-// IETF's draft has it, as a quoted string: both are the same key. The rule is what a key
-// breaks that cannot be used; it never holds the key.
+// readKey returns the key of a request, or "" if it has none. A bare key and a quoted one, as in the
+// IETF draft, are the same key. For an invalid key, rule says what is wrong without quoting the key.
 func readKey(h http.Header, name string) (key, rule string) {
 	values := h.Values(name)
 	if len(values) == 0 {
@@ -30,7 +29,7 @@ func readKey(h http.Header, name string) (key, rule string) {
 			return "", "begins with a quote and is not one quoted string"
 		}
 	} else if strings.Contains(key, ",") {
-		// This is also what a proxy makes of two headers.
+		// A proxy also joins two headers with a comma.
 		return "", "holds a comma: put it into quotes, or send one key"
 	}
 	switch {
@@ -49,7 +48,7 @@ func isPrintable(s string) bool {
 	return !strings.ContainsFunc(s, func(r rune) bool { return r < ' ' || r > '~' })
 }
 
-// unquote reads a string of RFC 8941 with nothing behind it.
+// unquote parses an RFC 8941 string that fills all of s.
 func unquote(s string) (string, bool) {
 	var b strings.Builder
 	for i := 1; i < len(s); i++ {

@@ -8,14 +8,14 @@ import (
 	"strconv"
 )
 
-// KeyOf returns a key that is made of business data: the same parts make the same key, in any
-// process and at any time; other parts make another one. Name the operation, not only the
-// thing: KeyOf("charge", orderID, attemptID). It is a hash, so the parts cannot be read in it; but
-// who can guess them can check the guess.
+// KeyOf derives a key from business data. The same parts always give the same key, in any process, and
+// other parts give another key. Include the operation as well as its object: KeyOf("charge", orderID,
+// attemptID). The key is a hash, so it does not reveal the parts, but anyone can check a guess against
+// it.
 func KeyOf(parts ...string) string {
 	hash := sha256.New()
 	for _, part := range parts {
-		// With its length in front no two lists of parts look alike.
+		// The length prefix keeps different lists of parts distinct.
 		_, _ = hash.Write([]byte(strconv.Itoa(len(part)) + ":" + part))
 	}
 	return hex.EncodeToString(hash.Sum(nil)[:16])
@@ -26,9 +26,9 @@ func NewKey() string { return rand.Text() }
 
 type contextKey struct{}
 
-// WithKey has a Transport send key with the requests of ctx: for a call whose key has to
-// outlive the process. One key is for one logical call: do not use ctx for another one. A key in
-// the request's header counts more.
+// WithKey makes a Transport send key with the requests of ctx. Use it when the key must outlive the
+// process. A key belongs to one logical call, so do not reuse ctx for another. A key in the request's
+// header takes precedence.
 func WithKey(ctx context.Context, key string) context.Context {
 	return context.WithValue(ctx, contextKey{}, key)
 }

@@ -11,11 +11,11 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 )
 
-// leaseMargin is how much longer than its handler may run a key is leased. The transaction
-// that ends the work holds it by itself.
+// leaseMargin is how long a lease outlasts the handler's timeout. The final transaction locks the
+// key's row, so it needs no lease time.
 const leaseMargin = abandonGrace + time.Second
 
-// acquire claims the key for longer than a transaction.
+// acquire leases the key beyond one transaction.
 func (w *work[Tx]) acquire(ctx context.Context, o driver.BeginOptions) (*record, error) {
 	defer w.leave() // Nothing is open while the handler calls others.
 	leased, entry, err := w.m.leaser.Acquire(ctx, *w.claimed, o, w.m.cfg.HandlerTimeout+leaseMargin)
@@ -28,7 +28,7 @@ func (w *work[Tx]) acquire(ctx context.Context, o driver.BeginOptions) (*record,
 	return w.found(entry.Stored)
 }
 
-// begin opens the transaction of the work if there is none; the caller has the lock.
+// begin opens the handler's transaction unless it is open. The caller holds w.mu.
 func (w *work[Tx]) begin(ctx context.Context) error {
 	if w.batch != nil {
 		return nil
@@ -46,7 +46,7 @@ func (w *work[Tx]) begin(ctx context.Context) error {
 	return nil
 }
 
-// giveUp frees the key for the next attempt.
+// giveUp releases the key for the next attempt.
 func (w *work[Tx]) giveUp() {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(w.e.r.Context()), beginMargin)
 	defer cancel()
@@ -55,12 +55,12 @@ func (w *work[Tx]) giveUp() {
 	}
 }
 
-// Hold lends the key of a request to a pipeline, so that the handler can do its work in steps: it
-// makes a Middleware in the mode Leased a pipeline.Holder. Call pipeline.Do(ctx, keys, ...) instead.
+// Hold lends the request's lease to a pipeline, which makes a Middleware in the mode Leased a
+// pipeline.Holder. Call pipeline.Do(ctx, keys, ...) instead of calling it directly.
 //
-// ctx is that of the handler; for another one the error wraps ErrNoTx. It is an error, too, in
-// the mode Atomic, after Tx, and when it was called before for this request. Tx can be used when
-// Hold has returned.
+// ctx must be the handler's context; otherwise the error wraps ErrNoTx. Hold also fails in the mode
+// Atomic, after Tx, and when it is called twice for one request. The handler may call Tx after Hold
+// has returned.
 func (m *Middleware[Tx]) Hold(ctx context.Context, fn func(store inbox.Store[Tx], lease driver.LeasedClaim, logger *slog.Logger) error) error {
 	w, ok := ctx.Value(txKey[Tx]{m}).(*work[Tx])
 	if !ok {

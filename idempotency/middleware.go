@@ -15,12 +15,12 @@ import (
 	"github.com/ackafter/ackafter/internal/retry"
 )
 
-// ErrNoTx is returned by Tx for a context that is not of a request which the middleware
-// carries out: its handler was reached without it, or by a GET, HEAD, OPTIONS or TRACE.
+// ErrNoTx is returned by Tx if the context does not belong to a guarded request. Either the request
+// bypassed the middleware, or its method is GET, HEAD, OPTIONS or TRACE.
 var ErrNoTx = errors.New("the request has no transaction: it did not come through Middleware.Handler, or its method changes nothing")
 
-// Middleware carries requests out once. Make one with New. All methods may be called
-// concurrently; one Middleware may serve any number of handlers.
+// Middleware runs each request once per key. Create one with New. All methods may be called
+// concurrently, and one Middleware may serve any number of handlers.
 type Middleware[Tx any] struct {
 	store  inbox.Store[Tx]
 	leaser driver.Leaser[Tx] // nil: Atomic
@@ -36,12 +36,12 @@ type Middleware[Tx any] struct {
 
 var bytewise = fingerprint.Body()
 
-// New returns a Middleware whose handlers work in transactions of store. name scopes the
-// keys like that of a consumer: services that share a database have names of their own,
-// instances of one service share theirs. A nil cfg means all defaults.
+// New returns a Middleware whose handlers use transactions of store. name scopes the keys, like a
+// consumer's name: services that share a database need different names, and instances of one service
+// need the same. A nil cfg selects all defaults.
 //
-// It returns an error that names the argument or field and the rule. It does not touch the
-// database: the first request does, or Check.
+// An error names the invalid argument or field and its rule. New does not use the database; Check or
+// the first request does.
 func New[Tx any](store inbox.Store[Tx], name string, cfg *Config) (*Middleware[Tx], error) {
 	if isNil(store) {
 		return nil, errNoStore
@@ -70,9 +70,9 @@ func New[Tx any](store inbox.Store[Tx], name string, cfg *Config) (*Middleware[T
 	return m, nil
 }
 
-// Check tells whether the store can be used, and records the name and the window in it. The
-// first request does the same; call it at the start of the program to find out earlier. It
-// returns what inbox.Store's Check and Register return.
+// Check verifies the store, and registers the name and the retention in it. The first request does the
+// same, so call Check at startup only to fail earlier. It returns the errors of inbox.Store's Check
+// and Register.
 func (m *Middleware[Tx]) Check(ctx context.Context) error {
 	if m.checked.Load() {
 		return nil
@@ -101,14 +101,15 @@ type (
 	requestKey    struct{}
 )
 
-// Tx returns the transaction of a request, from the context of its handler. What is written
-// in it is committed together with the key and the answer, see the package's text for when.
-// In the mode Leased the first call opens it: make calls elsewhere before that. It belongs to the middleware: it cannot be committed or rolled back by the handler, and is
-// dead when the handler has returned. A statement in it that failed fails the request, unless
-// its answer has a status from 400 on.
+// Tx returns the request's transaction from the handler's context. Its writes commit together with the
+// key and the response; the package comment says for which statuses. In the mode Leased the first call
+// opens the transaction, so call other services before that.
 //
-// It returns ErrNoTx for any other context, and the store's error when no transaction can be
-// had: answer with 503 then.
+// The middleware owns the transaction. The handler cannot commit it, roll it back, or use it after
+// returning. A failed statement fails the request, unless the response has a status of 400 or above.
+//
+// Tx returns ErrNoTx for any other context. It returns the store's error if it cannot open a
+// transaction; respond with 503 then.
 func (m *Middleware[Tx]) Tx(ctx context.Context) (tx Tx, err error) {
 	w, ok := ctx.Value(txKey[Tx]{m}).(*work[Tx])
 	if !ok {
@@ -120,20 +121,20 @@ func (m *Middleware[Tx]) Tx(ctx context.Context) (tx Tx, err error) {
 	return tx, nil
 }
 
-// Keep has the work of a request committed and its answer stored, whatever its status: for a
-// refusal that is to stay in the books, and for an outside call of which nobody knows what it
-// did, so that no retry makes it again. ctx is that of the handler, with another one it does
-// nothing. It must be called before the handler returns, in its goroutine.
+// Keep commits the request's writes and stores its response, whatever the status. Use it to record a
+// refusal, or to prevent retries after an external call whose outcome is unknown. Call it in the
+// handler's goroutine, before the handler returns. It does nothing unless ctx is the handler's
+// context.
 func Keep(ctx context.Context) {
 	if e, ok := ctx.Value(requestKey{}).(*exchange); ok {
 		e.rec.keep = true
 	}
 }
 
-// RequestKey returns a key for calls that a handler makes elsewhere, such as the
-// Idempotency-Key for a payment gateway. It is the same for every attempt at the request, and no
-// other request of any tenant has it. For several calls derive one each: KeyOf(RequestKey(ctx),
-// "capture"). ctx is that of the handler; with another one it returns "".
+// RequestKey returns a key for the handler's calls to other services, such as the Idempotency-Key for
+// a payment gateway. It is the same in every attempt, and unique across requests and tenants. Derive
+// one key for each call: KeyOf(RequestKey(ctx), "capture"). It returns "" unless ctx is the handler's
+// context.
 func RequestKey(ctx context.Context) string {
 	e, ok := ctx.Value(requestKey{}).(*exchange)
 	if !ok {
@@ -142,10 +143,9 @@ func RequestKey(ctx context.Context) string {
 	return KeyOf(e.claim.Tenant, e.claim.Consumer, e.scope)
 }
 
-// Handler returns next behind the middleware. GET, HEAD, OPTIONS and TRACE requests go through
-// untouched. It has the form that routers want: r.Use(keys.Handler). Put it inside authentication:
-// a replay calls nothing behind it. next may run up to three times for one request, after a deadlock
-// for example.
+// Handler wraps next, in the form that routers expect: r.Use(keys.Handler). GET, HEAD, OPTIONS and
+// TRACE requests pass through. Put it after authentication, because a replay does not call next. next
+// may run up to three times for one request, after a deadlock for example.
 //
 // gin and echo need the adapters idempotencygin and idempotencyecho. Their generic wrappers of
 // net/http middleware hide the handler's status, so that failed requests are committed.
@@ -169,7 +169,7 @@ func (m *Middleware[Tx]) Handler(next http.Handler) http.Handler {
 		defer cancel()
 		panicked := true
 		defer func() {
-			if panicked && e.passing() {
+			if panicked && e.streaming() {
 				breakResponse(w, r)
 			}
 		}()
@@ -178,7 +178,7 @@ func (m *Middleware[Tx]) Handler(next http.Handler) http.Handler {
 	})
 }
 
-// record is what a key stands for: the request that was carried out under it.
+// record describes the request that was handled under a key.
 type record struct {
 	inQueryRow  bool // it is from the query row, whose fingerprint covers only the body
 	fingerprint []byte
@@ -187,7 +187,7 @@ type record struct {
 	at          time.Time // zero: just now, by this process
 }
 
-// ending is what became of a request.
+// ending is the result of a request.
 type ending struct {
 	ran     bool     // the handler's answer stands: exchange.rec
 	found   *record  // nil: the key stands for nothing
@@ -195,7 +195,7 @@ type ending struct {
 	err     error
 }
 
-// serve carries a request out, or finds out who did.
+// serve handles a request, or finds the earlier one with its key.
 func (m *Middleware[Tx]) serve(e *exchange) {
 	guard, found := m.locks.Lock(e.wait, e.lockKey())
 	switch {
@@ -226,7 +226,7 @@ func (m *Middleware[Tx]) first(e *exchange, guard *keylock.Guard[inbox.Key, reco
 		}
 		elsewhere := errors.Is(err, inbox.ErrInFlight)
 		switch again := errors.Is(err, inbox.ErrCommitUnknown) || errors.Is(err, inbox.ErrLeaseLost) || m.store.Classify(err) == driver.ClassContention; {
-		case e.passing():
+		case e.streaming():
 			return ending{err: err}
 		case elsewhere:
 			if !between.Sleep(e.wait) {
@@ -240,14 +240,14 @@ func (m *Middleware[Tx]) first(e *exchange, guard *keylock.Guard[inbox.Key, reco
 	}
 }
 
-// maxTries is how often a request is carried out when only another transaction got in its
-// way, or when it is not known whether it was.
+// maxTries is how often a request runs if it fails through contention, or if its outcome is unknown.
 const maxTries = 3
 
-// passing tells that the client has a part of the answer: there cannot be another one.
-func (e *exchange) passing() bool { return e.rec != nil && e.rec.through }
+// streaming reports whether the client has received a part of the response, which can then not be
+// replaced.
+func (e *exchange) streaming() bool { return e.rec != nil && e.rec.through }
 
-// attempt claims the key and runs the handler, or finds whose key it is.
+// attempt claims the key and runs the handler, or finds the request that has the key.
 func (m *Middleware[Tx]) attempt(e *exchange) (ending, error) {
 	w := &work[Tx]{m: m, e: e}
 	defer w.close()

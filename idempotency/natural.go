@@ -8,10 +8,10 @@ import (
 	"github.com/ackafter/ackafter/internal/sqlstate"
 )
 
-// NaturalKey answers with 409 if err says that a unique constraint was violated: the resource is
-// there already, and the data themselves are the key (the e-mail address of a user). location is
-// where it can be read: it is in the header Location and in the member "existing" of the body; empty
-// when there is no such place. It returns whether it has answered; nothing is written otherwise.
+// NaturalKey responds with 409 if err is a unique violation. Use it where the data is its own key,
+// such as a user's e-mail address. location is the URL of the existing resource, or empty; it is sent
+// in the Location header and in the body's member "existing". NaturalKey reports whether it has
+// responded, and writes nothing otherwise.
 //
 //	_, err = tx.Exec(ctx, `insert into users (email) values ($1)`, u.Email)
 //	if idempotency.NaturalKey(w, err, "/users/by-email/"+url.PathEscape(u.Email)) {
@@ -45,12 +45,13 @@ func isUniqueViolation(err error) bool {
 	return errors.As(err, &code) && (code.Code() == sqliteUnique || code.Code() == sqlitePrimaryKey)
 }
 
-// IfMatch lets a PATCH or DELETE through that names the version it is for, in the header
-// If-Match: of such requests a repetition changes nothing, with or without a key. etag is the
-// version that there is now, with its quotes, read in the same transaction (select ... for update);
-// empty when there is nothing. Without the header it answers with 428, for another version with
-// 412 and the ETag of now, in which a client whose first attempt has worked finds its own change.
-// It returns whether the request may go on; nothing is written then.
+// IfMatch checks that a PATCH or DELETE names the current version in If-Match. Repeating such a
+// request changes nothing, even without a key. etag is the current version with its quotes, or empty
+// if the resource does not exist. Read it in the same transaction (select ... for update).
+//
+// Without the header, IfMatch responds with 428. For another version it responds with 412 and the
+// current ETag, so that a client can see whether its first attempt succeeded. It reports whether the
+// request may continue, and writes nothing in that case.
 func IfMatch(w http.ResponseWriter, r *http.Request, etag string) bool {
 	wanted := strings.Join(r.Header.Values("If-Match"), ",")
 	switch {
@@ -69,8 +70,8 @@ func IfMatch(w http.ResponseWriter, r *http.Request, etag string) bool {
 	return false
 }
 
-// hasTag tells whether a list of entity tags holds one, by the strong comparison: a weak tag is
-// like no other.
+// hasTag reports whether a list of entity tags contains etag. The comparison is strong: a weak tag
+// matches nothing.
 func hasTag(list, etag string) bool {
 	for list != "" {
 		list = strings.TrimLeft(list, " \t,")

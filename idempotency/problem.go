@@ -7,33 +7,33 @@ import (
 	"time"
 )
 
-// Codes of the answers that the middleware itself gives, in the member "code" of their
-// bodies (application/problem+json, RFC 9457). They do not change between releases.
+// Codes of the middleware's own responses, in the member "code" of their bodies
+// (application/problem+json, RFC 9457). They do not change between releases.
 const (
 	CodeMissing        = "idempotency_key_missing" // 400: the request needs a key
 	CodeInvalid        = "idempotency_key_invalid" // 400: the key cannot be used
 	CodeConflict       = "idempotency_key_reused"  // 409, 422 or 400: the key was used with another request
-	CodeInFlight       = "request_in_progress"     // 409 or 202, with Retry-After: the first request is being carried out
-	CodeTenant         = "tenant_unknown"          // 403: it is not known whose key it is
-	CodeBody           = "body_unreadable"         // 400: the body did not come whole
+	CodeInFlight       = "request_in_progress"     // 409 or 202, with Retry-After: the first request is in progress
+	CodeTenant         = "tenant_unknown"          // 403: the tenant is unknown
+	CodeBody           = "body_unreadable"         // 400: the body is incomplete
 	CodeTooLarge       = "body_too_large"          // 413: see Config.MaxRequest
-	CodeUnavailable    = "try_again"               // 503, with Retry-After: nothing was carried out, or it is not known: ask again with the same key
+	CodeUnavailable    = "try_again"               // 503, with Retry-After: not handled, or unknown: retry with the same key
 	CodeFailed         = "request_failed"          // 500: rolled back
-	CodeUnknown        = "outcome_unknown"         // 500: what the request did is not known; it is not carried out again
+	CodeUnknown        = "outcome_unknown"         // 500: the request's effects are unknown, and it does not run again
 	CodeExists         = "already_exists"          // 409, of NaturalKey
 	CodeVersionMissing = "version_missing"         // 428, of IfMatch
 	CodeVersion        = "version_changed"         // 412, of IfMatch
-	CodeNotKept        = "answer_not_kept"         // the first request's status: it was carried out, its answer was too long to keep
+	CodeNotKept        = "answer_not_kept"         // the first request's status: it was handled, but its response was too long to store
 )
 
-// problem is an answer that no handler gave.
+// problem is a response that does not come from a handler.
 type problem struct {
 	Type   string `json:"type"`
 	Title  string `json:"title"`
 	Status int    `json:"status"`
 	Detail string `json:"detail,omitempty"`
 	Code   string `json:"code"`
-	// Existing is the address of what is there already.
+	// Existing is the URL of the resource that already exists.
 	Existing string `json:"existing,omitempty"`
 
 	retryAfter time.Duration
@@ -48,7 +48,7 @@ func newProblem(status int, code, title, detail string) *problem {
 	return &problem{Status: status, Code: code, Title: title, Detail: detail}
 }
 
-// after has the client come again, in whole seconds.
+// after sets Retry-After, in whole seconds.
 func (p *problem) after(d time.Duration) *problem {
 	p.retryAfter = max(d, time.Second)
 	return p

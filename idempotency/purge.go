@@ -11,7 +11,7 @@ import (
 	"github.com/ackafter/ackafter/internal/retry"
 )
 
-// The pace of a purge: the time between two looks, and between two steps while there is more.
+// The time between two checks for expired keys, and between two steps while keys are left.
 const (
 	purgeEvery = time.Minute
 	purgePause = 10 * time.Millisecond

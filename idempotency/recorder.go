@@ -10,9 +10,8 @@ import (
 	"sync"
 )
 
-// recorder is the http.ResponseWriter of one run of the handler. It holds the answer back
-// until the work is committed. An answer that is flushed, or gets too long, passes through
-// from then on; only its end is held back.
+// recorder is the http.ResponseWriter of one run of the handler. It buffers the response until COMMIT.
+// Once a response is flushed or too long, the recorder streams it and holds back only its end.
 type recorder struct {
 	w       http.ResponseWriter
 	limit   int         // of body
@@ -44,7 +43,7 @@ func cloned(h http.Header) http.Header {
 // Header implements http.ResponseWriter.
 func (r *recorder) Header() http.Header { return r.header }
 
-// WriteHeader implements http.ResponseWriter. Informational answers are dropped.
+// WriteHeader implements http.ResponseWriter. It drops informational responses.
 func (r *recorder) WriteHeader(status int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -105,19 +104,19 @@ func (r *recorder) Flush() { _ = r.FlushError() }
 // Unwrap lets http.ResponseController set deadlines.
 func (r *recorder) Unwrap() http.ResponseWriter { return r.w }
 
-// errHijack is what handlers get that want the connection.
+// errHijack is returned to handlers that ask for the connection.
 var errHijack = fmt.Errorf("idempotency: hijack: %w: the response has to wait for COMMIT", errors.ErrUnsupported)
 
-// Hijack refuses: what is sent past the recorder would be neither held back nor stored.
+// Hijack fails, because the recorder could neither buffer nor store what the handler sends.
 func (r *recorder) Hijack() (net.Conn, *bufio.ReadWriter, error) { return nil, nil, errHijack }
 
-// pass sends what there is, and has the rest pass through.
+// pass sends the buffered part and streams the rest.
 func (r *recorder) pass() {
 	r.through = true
 	if r.passes != nil {
 		r.passes()
 	}
-	// With a length the client would take the answer for complete before COMMIT.
+	// With a Content-Length, the client would see a complete response before COMMIT.
 	r.sent.Del("Content-Length")
 	r.putHeader()
 	r.w.WriteHeader(r.status)
@@ -127,7 +126,7 @@ func (r *recorder) pass() {
 	r.body = nil
 }
 
-// putHeader makes the headers of the client's answer those of the handler.
+// putHeader copies the handler's headers to the client's response.
 func (r *recorder) putHeader() {
 	h := r.w.Header()
 	clear(h)
@@ -144,14 +143,14 @@ func (r *recorder) end() {
 	r.over = true
 }
 
-// answer returns what is to be stored.
+// answer returns the response to store.
 func (r *recorder) answer(forget []string) *answer {
-	a := newAnswer(r.status, lasting(r.sent, r.outer, forget), r.body)
+	a := newAnswer(r.status, headersToStore(r.sent, r.outer, forget), r.body)
 	a.NotKept = r.through
 	return a
 }
 
-// send sends the answer, if it was held back.
+// send sends the response if it was buffered.
 func (r *recorder) send() {
 	if r.through {
 		return

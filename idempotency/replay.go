@@ -16,8 +16,7 @@ type replay struct {
 	end    func()                        // no further attempt follows
 }
 
-// newReplay takes the body of r over. Of one that cannot be read again otherwise it keeps up to
-// most bytes.
+// newReplay takes over the body of r. If the body cannot be read again, it buffers up to most bytes.
 func newReplay(r *http.Request, most int64) (*replay, error) {
 	p := &replay{length: -1, end: func() {}}
 	switch {
@@ -55,15 +54,15 @@ func newReplay(r *http.Request, most int64) (*replay, error) {
 	return p, nil
 }
 
-// file is what an *os.File has.
+// file is the part of *os.File that replay uses.
 type file interface {
 	io.ReadCloser
 	io.ReaderAt
 	io.Seeker
 }
 
-// ofFile reads a file from a position on. An attempt may still be reading when the next one
-// has begun, so that each has a position of its own; the last one closes the file.
+// ofFile reads a file from an offset. An attempt may still be reading when the next one starts, so
+// each has its own position. The last one closes the file.
 func (p *replay) ofFile(f file, from int64) error {
 	size, err := f.Seek(0, io.SeekEnd)
 	if err != nil {
@@ -95,7 +94,7 @@ func (s *section) Close() error {
 	return nil
 }
 
-// again tells whether the body can be sent once more.
+// again reports whether the body can be sent again.
 func (p *replay) again() bool { return !p.once }
 
 // request returns r for one attempt.

@@ -18,7 +18,7 @@ import (
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
-// exchange is one guarded request and what is known of it before it is carried out.
+// exchange is one guarded request and the values derived from it.
 type exchange struct {
 	w     http.ResponseWriter
 	r     *http.Request
@@ -42,15 +42,15 @@ type exchange struct {
 	chi    chiState
 }
 
-// The parts of a message key: the client's first, so that it can be read in the inbox,
-// and what else a request is told apart by. A part that is empty is none.
+// The parts of a message key. The client's key comes first, so that operators can find it in the
+// inbox. Empty parts are left out.
 var (
 	plainKey = keyfunc.Header("idempotency-key", "method", "path")
 	queryKey = keyfunc.Header("idempotency-key", "method", "path", "query")
 )
 
-// target is what was asked for, in the client's words: a handler outside of the middleware
-// may have cut something off r.URL.
+// target returns the path and query as the client sent them. An earlier handler may have cut a prefix
+// off r.URL.
 func target(r *http.Request) (path, query string) {
 	if !strings.HasPrefix(r.RequestURI, "/") {
 		return r.URL.EscapedPath(), r.URL.RawQuery
@@ -73,7 +73,7 @@ func messageKey(key, method, path, query string) (string, error) {
 	return keyfunc.Derive(f, &broker.Message{Headers: parts})
 }
 
-// isGuarded tells whether requests with this method change anything.
+// isGuarded reports whether requests with this method can change anything.
 func isGuarded(method string) bool {
 	switch method {
 	case http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace, http.MethodConnect, "":
@@ -82,8 +82,8 @@ func isGuarded(method string) bool {
 	return true
 }
 
-// read fills in what the request says. The problem is the answer to one that cannot be
-// carried out; the error is for the log.
+// read fills e from the request. For an invalid request it returns the response, and an error for the
+// log.
 func (m *Middleware[Tx]) read(e *exchange) (*problem, error) {
 	key, rule := readKey(e.r.Header, m.cfg.Header)
 	switch {
@@ -123,7 +123,7 @@ func (m *Middleware[Tx]) read(e *exchange) (*problem, error) {
 func (m *Middleware[Tx]) makeClaims(e *exchange, tenant string) (err error) {
 	key, retention := e.sentKey, m.cfg.Retention
 	if key == "" {
-		// A request without a key is one of its own; nobody can ask for its answer.
+		// A request without a key gets a unique one, so its response is never replayed.
 		key, retention = "none-"+rand.Text(), time.Second
 	}
 	path, rawQuery := target(e.r)
@@ -181,8 +181,8 @@ func bodyProblem(err error) *problem {
 	return newProblem(http.StatusBadRequest, CodeBody, "The body did not come whole", "Nothing was carried out.")
 }
 
-// fingerprint makes that of a body. One that the function refuses counts part by part, if it
-// has parts, or byte by byte.
+// fingerprint returns the fingerprint of a body. If Config.Fingerprint refuses the body, it hashes the
+// parts of a form, or else the bytes.
 func (m *Middleware[Tx]) fingerprint(contentType string, b *requestBody) []byte {
 	message := &broker.Message{Body: b.memory}
 	if b.sum == nil {

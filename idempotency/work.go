@@ -11,7 +11,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 )
 
-// The deadlines of the middleware's own calls of the store.
+// Timeouts of the middleware's own calls to the store.
 const (
 	statementTimeout = 30 * time.Second // one call, COMMIT as well
 	beginMargin      = 10 * time.Second // what a claim may take beyond the wait for the key
@@ -19,7 +19,7 @@ const (
 	abandonGrace     = time.Second      // what a handler may take after its context has ended
 )
 
-// work is a claimed key and the transaction in which the request is carried out.
+// work is a claimed key and the request's transaction.
 type work[Tx any] struct {
 	m *Middleware[Tx]
 	e *exchange
@@ -31,13 +31,13 @@ type work[Tx any] struct {
 	mu      sync.Mutex
 	batch   driver.Batch[Tx] // nil: none is open
 	tx      Tx
-	started bool  // tx is there
-	over    error // why there is none any more
-	lent    bool  // the lease was, see Hold
-	lending bool  // it still is
+	started bool  // tx is set
+	over    error // why the transaction is no longer available
+	lent    bool  // Hold was called
+	lending bool  // Hold is running
 }
 
-// errOver is the answer to a handler that goes on after it has returned.
+// errOver is returned to a goroutine that asks for the transaction after its handler has returned.
 var errOver = errors.New("the request is over")
 
 // open returns the handler's transaction.
@@ -62,8 +62,8 @@ func (w *work[Tx]) open(ctx context.Context) (tx Tx, err error) {
 	return w.tx, nil
 }
 
-// abandon ends the transaction under a handler that does not return, and lets others have what
-// it holds: the connection and the key.
+// abandon rolls back the transaction of a handler that does not return, which frees its connection and
+// its key.
 func (w *work[Tx]) abandon() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -78,8 +78,8 @@ func (w *work[Tx]) abandon() {
 // run calls the handler.
 func (w *work[Tx]) run() {
 	e, timeout := w.e, w.m.cfg.HandlerTimeout
-	// A client that goes away asks again, and then finds the answer: it does not end the
-	// work, unless it is being sent the answer already.
+	// A disconnect does not cancel the handler, unless the response is already streaming. The client
+	// retries and gets the stored response.
 	ctx, cancel := context.WithCancelCause(context.WithoutCancel(e.r.Context()))
 	defer cancel(nil)
 	unwatch := func() bool { return true }
@@ -114,7 +114,7 @@ func (w *work[Tx]) run() {
 	e.rec.end()
 }
 
-// settle decides what becomes of the work and the answer, once the handler has returned.
+// settle commits or rolls back after the handler has returned, and chooses the response.
 func (w *work[Tx]) settle() (ending, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -148,7 +148,7 @@ func (w *work[Tx]) end(ctx context.Context) (*record, error) {
 	return w.store(ctx, rec.answer(w.m.cfg.Forget))
 }
 
-// store commits the key with an answer, and the work if that was not rolled back.
+// store commits the key and the response, and the handler's writes unless they were rolled back.
 func (w *work[Tx]) store(ctx context.Context, a *answer) (*record, error) {
 	encoded := a.encode()
 	if err := w.batch.Finish(ctx, 0, true, encoded); err != nil {
@@ -164,9 +164,8 @@ func (w *work[Tx]) store(ctx context.Context, a *answer) (*record, error) {
 	return &record{inQueryRow: w.inQueryRow(), fingerprint: w.claimed.Fingerprint, answer: a, by: w.e.message.ID}, nil
 }
 
-// endUnknown is the end of a request whose handler has ended the transaction by itself:
-// nobody knows what it has left behind. No retry may run it again, so the key gets an answer
-// that says so.
+// endUnknown finishes a request whose handler has ended the transaction itself. Its effects are
+// unknown and no retry may run it again, so the stored response says that.
 func (w *work[Tx]) endUnknown(ctx context.Context, cause error) ending {
 	p := newProblem(http.StatusInternalServerError, CodeUnknown, "It is not known what the request did",
 		"It is not carried out again under this key.")
@@ -178,7 +177,7 @@ func (w *work[Tx]) endUnknown(ctx context.Context, cause error) ending {
 	return ending{found: found, problem: p, err: errors.Join(cause, err)}
 }
 
-// again has the key in another transaction.
+// again claims the key in a new transaction.
 func (w *work[Tx]) again(ctx context.Context) (*record, error) {
 	if w.lease == nil {
 		return w.claim(ctx)
@@ -187,8 +186,8 @@ func (w *work[Tx]) again(ctx context.Context) (*record, error) {
 	return nil, w.begin(ctx)
 }
 
-// undo rolls the work back. With a 5xx that comes from the database itself, such as a
-// deadlock, the error is that of the statement: then another run is worth it.
+// undo rolls back the handler's writes. If a database error such as a deadlock caused the 5xx, undo
+// returns that error, because another run may succeed.
 func (w *work[Tx]) undo(ctx context.Context) error {
 	if !w.started {
 		return nil

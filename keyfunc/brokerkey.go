@@ -2,15 +2,13 @@ package keyfunc
 
 import "github.com/ackafter/ackafter/broker"
 
-// BrokerKey takes the broker's own key (broker.Message.Key): a Kafka record key,
-// an AMQP routing key, an SQS message group. It is a business key only if the
-// producer sets another one for every event; where it merely says what belongs
-// together (all events of one customer), Join it with what tells the events
-// apart.
+// BrokerKey uses broker.Message.Key: a Kafka record key, an AMQP routing key or an SQS message group.
+// That is a business key only if the producer sets a different one for every event. If it only groups
+// events, such as those of one customer, Join it with a value that distinguishes them.
 //
-// A nil key is ErrMissing, an empty one is invalid. A binary key (a number in
-// eight bytes, an Avro record) is mostly not UTF-8 or holds a NUL: use [Custom]
-// to write it out in hex.
+// A nil key is ErrMissing, and an empty one is invalid. A binary key, such as an 8-byte number or an
+// Avro record, is usually invalid too, because it is not UTF-8 or has a NUL. Use [Custom] to encode it
+// in hex.
 func BrokerKey() Func { return newFunc("broker-key", brokerKeyPart{}) }
 
 type brokerKeyPart struct{}
@@ -25,12 +23,10 @@ func (brokerKeyPart) appendKey(dst []byte, m *broker.Message) ([]byte, error) {
 func (brokerKeyPart) text() string { return "broker-key" }
 func (brokerKeyPart) arity() int   { return 1 }
 
-// MessageID takes the broker's own id of the message (broker.Message.ID). It is
-// the last resort: it tells redeliveries of one publication apart from other
-// messages and nothing more. When a topic is replayed into another, mirrored or
-// moved to another broker, or when a producer publishes again because it never
-// saw the answer, the same event has a new id and is handled again. Prefer any
-// key that the producer puts into the message.
+// MessageID uses broker.Message.ID. It is the last resort, because it recognizes only redeliveries of
+// one publication. An event gets a new id, and is handled again, if it is replayed into another topic,
+// mirrored, moved to another broker, or published again after a lost confirmation. Prefer any key that
+// the producer puts into the message.
 //
 // An empty ID is ErrMissing.
 func MessageID() Func { return newFunc("message-id", messageIDPart{}) }

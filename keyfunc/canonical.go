@@ -22,8 +22,7 @@ const (
 	ruleTooLong = "is longer than 65536 bytes"
 )
 
-// finish takes dst[start:] as the raw text of one component, checks and escapes
-// it in place. The rule is "" when it is fine.
+// finish validates dst[start:] as one component and escapes it in place. rule is "" if it is valid.
 func finish(dst []byte, start int) (_ []byte, rule string) {
 	value := dst[start:]
 	if len(value) > MaxSize {
@@ -77,14 +76,14 @@ func escapeTail(dst []byte, specials int) []byte {
 	return dst
 }
 
-// isBlank tells whether valid UTF-8 shows nothing at all.
+// isBlank reports whether valid UTF-8 has no visible character.
 func isBlank(value []byte) bool {
 	return bytes.IndexFunc(value, func(r rune) bool {
 		return !unicode.IsSpace(r) && !unicode.In(r, unicode.Cc, unicode.Cf)
 	}) < 0
 }
 
-// checkText holds a text that is no tuple of ours to the rules of a component.
+// checkText applies the rules of a component to a text from outside this package.
 func checkText(text string) (rule string) {
 	if len(text) > MaxSize {
 		return ruleTooLong

@@ -55,8 +55,8 @@ func (p cloudEventsPart) appendKey(dst []byte, m *broker.Message) ([]byte, error
 	return dst, nil
 }
 
-// notAbsent makes of ErrMissing a mere ErrInvalid: a CloudEvent that lacks an
-// attribute is broken, and First must not go on.
+// notAbsent turns ErrMissing into ErrInvalid. A CloudEvent that lacks an attribute is broken, so First
+// must not try another alternative.
 func notAbsent(err error) error {
 	if own := (*Error)(nil); errors.Is(err, ErrMissing) && errors.As(err, &own) {
 		return invalid(own.Func, own.Field, own.Rule)
@@ -64,7 +64,7 @@ func notAbsent(err error) error {
 	return err
 }
 
-// isStructured tells whether the content type is that of an event in JSON.
+// isStructured reports whether the content type is that of a JSON event.
 func isStructured(headers broker.Headers) (bool, error) {
 	var structured bool
 	var count int

@@ -2,23 +2,20 @@ package keyfunc
 
 import "github.com/ackafter/ackafter/broker"
 
-// Custom makes the key of what fn returns, as one component: it is checked by
-// the rules of this package and escaped like every other. For a tuple, Join
-// several Customs; do not glue fields together in fn, where ("a-b", "c") and
-// ("a", "b-c") easily become one text.
+// Custom uses the result of fn as one component, which is validated and escaped like any other. For a
+// tuple, Join several Customs. Do not concatenate fields in fn, where ("a-b", "c") and ("a", "b-c")
+// can collide.
 //
-// definition names what fn does, for people and for the next release, e.g.
-// "base32 of the serial number, rev 2". Change it exactly when fn starts to give
-// other keys. It becomes "custom:DEFINITION;v1", with a backslash before the
-// characters that have a meaning in definitions.
+// definition describes what fn does, such as "base32 of the serial number, rev 2". Change it exactly
+// when fn starts to return other keys. It is stored as "custom:DEFINITION;v1", with special characters
+// escaped by a backslash.
 //
-// fn must be pure and safe for concurrent use, must not change the message, and
-// should put no values into its errors. Return ErrMissing, wrapped or not, for a
-// key that is absent, so that First can go on; every other error, and a panic,
-// makes the key invalid.
+// fn must be pure and safe for concurrent use, must not change the message, and should put no values
+// into its errors. For an absent key, return or wrap ErrMissing, so that First tries its next
+// alternative. Any other error, or a panic, makes the key invalid.
 //
-// A blank definition, one with control characters, or a nil fn is a
-// construction error, see [Validate].
+// A blank definition, one with control characters, or a nil fn is a construction error; see
+// [Validate].
 func Custom(definition string, fn func(*broker.Message) (string, error)) Func {
 	if rule := checkName(definition); rule != "" {
 		return failed(unusable("custom", "", "definition "+rule))

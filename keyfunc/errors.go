@@ -8,26 +8,23 @@ import (
 
 // Errors of this package. Test with errors.Is.
 var (
-	// ErrInvalid says that the message has no key that can be trusted. It is
-	// returned by Func.Key and by Derive and Check. Trying again is useless: the
-	// same message gives the same error.
+	// ErrInvalid means that the message has no reliable key. Func.Key, Derive and Check return it. A
+	// retry is useless, because the same message gives the same error.
 	ErrInvalid = errors.New("message key cannot be trusted")
 
-	// ErrMissing says that what the key is made of is absent from the message:
-	// no such field, header, broker key, body or frame. It is the one error on
-	// which First goes on to its next alternative. ErrMissing is also ErrInvalid.
+	// ErrMissing means that the message lacks the field, header, broker key, body or frame that the
+	// key comes from. Only this error makes First try its next alternative. ErrMissing is also
+	// ErrInvalid.
 	ErrMissing = fmt.Errorf("%w: absent", ErrInvalid)
 
-	// ErrDefinition says that a Func was made of arguments that no key can be
-	// made of. It is returned by Validate, and by Key of such a Func. It says
-	// nothing about the message: it is not ErrInvalid.
+	// ErrDefinition means that a Func was constructed with invalid arguments. Validate and that Func's
+	// Key return it. It is not about a message, and is not ErrInvalid.
 	ErrDefinition = errors.New("key definition is not usable")
 )
 
-// Error tells which part of a key is wrong, and why. Its texts name fields and
-// rules and never hold a value of the message, because values may be personal
-// data; the first byte of a body that is not JSON is the one exception. (The
-// error of a function given to Custom is passed on as it is.)
+// Error says which part of a key is wrong, and why. It names fields and rules but no values, which may
+// be personal data. The exceptions are the first byte of a body that is not JSON, and the error of a
+// function given to Custom, which is passed on unchanged.
 //
 // An Error is ErrInvalid unless its Err is ErrDefinition.
 type Error struct {
@@ -76,7 +73,7 @@ func (e *Error) Is(target error) bool {
 	return target == ErrInvalid && !errors.Is(e.Err, ErrDefinition)
 }
 
-// isSentinel tells whether err is a bare sentinel, which a rule has put in words.
+// isSentinel reports whether err is a bare sentinel, whose meaning the rule already states.
 func isSentinel(err error) bool {
 	return err == ErrInvalid || err == ErrMissing || err == ErrDefinition //nolint:errorlint // wrapped ones say more
 }

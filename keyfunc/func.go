@@ -9,19 +9,16 @@ import (
 	"github.com/ackafter/ackafter/broker"
 )
 
-// Func derives the business key of a message. It is pure: the same message
-// always gives the same key or the same error, in every process and at any time.
+// Func derives the business key of a message. It is pure: the same message always gives the same key
+// or the same error, in every process. It must be safe for concurrent use.
 //
-// The Funcs of this package may be used concurrently, and so must others. Their
-// constructors never panic and return no error, so that they can be written in
-// place; arguments that make no sense give a Func whose Key always fails with
-// an error that is ErrDefinition, and which [Validate] refuses.
+// The constructors of this package never panic and return no error, so that they can be used inline.
+// Invalid arguments give a Func that [Validate] refuses, and whose Key always returns ErrDefinition.
 //
-// Own implementations are welcome; for a mere function, [Custom] is shorter.
+// You can implement Func yourself, but [Custom] is shorter for a plain function.
 type Func interface {
-	// Key returns the key of m, which it does not change. An error means that m
-	// has no key that can be trusted; those of this package are ErrInvalid, and
-	// ErrMissing where the key is absent. A nil m is an error, too.
+	// Key returns the key of m, which it does not change. An error means that m is nil or has no
+	// reliable key. The errors of this package are ErrInvalid, or ErrMissing if the key is absent.
 	Key(m *broker.Message) (string, error)
 
 	// Definition returns the canonical text of what the key is made of, e.g.
@@ -30,8 +27,8 @@ type Func interface {
 	Definition() string
 }
 
-// MaxSize is the largest key in bytes. (A store may keep a hash of a long key;
-// the limit is what a message may cost.)
+// MaxSize is the largest key in bytes. It limits the memory per message; a store may keep only a hash
+// of a long key.
 const MaxSize = 64 << 10
 
 // maxDefinition bounds Definition in bytes.
@@ -40,11 +37,11 @@ const maxDefinition = 4 << 10
 // version names the canonical form in every definition.
 const version = ";v1"
 
-// Validate tells whether keys can be derived with f. It returns an *Error that
-// is ErrDefinition, naming the rule, when f is nil (or an interface around a nil
-// pointer or function), when it was constructed with unusable arguments (f has a method
-// Err() error that returns non-nil), or when its definition is blank, longer
-// than 4 KiB, not valid UTF-8 or holds control characters. Else it returns nil.
+// Validate checks that f can derive keys. It returns an *Error that is ErrDefinition if:
+//
+//   - f is nil, or holds a nil pointer or function;
+//   - f was constructed with invalid arguments, which its method Err() error reports;
+//   - its definition is blank, longer than 4 KiB, not valid UTF-8, or has control characters.
 func Validate(f Func) error {
 	if isNil(f) {
 		return unusable("func", "", "key function must not be nil")
@@ -64,10 +61,9 @@ func Validate(f Func) error {
 	return nil
 }
 
-// Derive returns f's key of m, and holds foreign Funcs to the rules of this
-// package: a key that [Check] refuses is an error, every error is ErrInvalid
-// (or ErrDefinition), and a panic of f is an error. It does not validate f's
-// definition. A nil f is an error.
+// Derive returns f's key of m, and applies this package's rules to any Func. A key that [Check]
+// refuses, a panic of f and a nil f are errors, and every error is ErrInvalid or ErrDefinition. Derive
+// does not validate f's definition.
 func Derive(f Func, m *broker.Message) (string, error) {
 	if own, ok := f.(*derived); ok && own != nil {
 		return own.Key(m)
@@ -88,9 +84,8 @@ func Derive(f Func, m *broker.Message) (string, error) {
 	return key, nil
 }
 
-// Check tells whether key can be a message key, wherever it comes from: it must
-// not be blank, hold no NUL, be valid UTF-8 and at most MaxSize bytes long. The
-// error is an *Error and ErrInvalid.
+// Check validates a message key from any source. The key must be valid UTF-8 of at most MaxSize bytes,
+// not blank and without NUL. The error is an *Error and ErrInvalid.
 func Check(key string) error {
 	if rule := checkText(key); rule != "" {
 		return invalid("key", "", rule)
@@ -98,8 +93,8 @@ func Check(key string) error {
 	return nil
 }
 
-// part is what the Funcs of this package are made of. It appends the canonical
-// text of a tuple, so that parts can be put together.
+// part is a building block of this package's Funcs. It appends the canonical text of a tuple, so that
+// parts can be combined.
 type part interface {
 	// appendKey appends to dst. After an error, what it appended is undefined;
 	// what was in dst before is not.
@@ -112,8 +107,7 @@ type part interface {
 	arity() int
 }
 
-// derived is the one Func of this package: a part, or the error that its
-// constructor met.
+// derived is this package's only implementation of Func: a part, or its constructor's error.
 type derived struct {
 	part       part
 	definition string
@@ -165,8 +159,7 @@ func (d *derived) Definition() string { return d.definition }
 // Err returns the error of the construction, nil when the Func can be used.
 func (d *derived) Err() error { return d.err }
 
-// asPart returns what f is made of; a Func from elsewhere becomes a part of one
-// component.
+// asPart returns the part of f. A Func from another package becomes a part with one component.
 func asPart(f Func) (part, error) {
 	if err := Validate(f); err != nil {
 		return nil, err
@@ -210,10 +203,9 @@ func (p foreign) appendKey(dst []byte, m *broker.Message) ([]byte, error) {
 func (p foreign) text() string { return p.definition }
 func (p foreign) arity() int   { return 1 }
 
-// guard runs a user's code. Its error becomes an *Error of kind unless it is one
-// already, and so does a panic: one message must not bring the process down. The
-// value of the panic is not shown unless the runtime made it: it may quote the
-// message.
+// guard runs a user's function, and turns its error or panic into an *Error of kind. One message must
+// not crash the process. The panic's value may quote the message, so guard shows it only if it is a
+// runtime error.
 func guard[T any](kind, field string, fn func() (T, error)) (result T, err error) {
 	defer func() {
 		switch p := recover().(type) {
@@ -238,8 +230,7 @@ func guard[T any](kind, field string, fn func() (T, error)) (result T, err error
 	return result, &Error{Func: kind, Field: field, Rule: rule, Err: err}
 }
 
-// isNil tells whether v is nil or an interface that holds a nil pointer or
-// function, on which calling a method would most likely panic.
+// isNil reports whether v is nil or holds a nil pointer or function.
 func isNil(v any) bool {
 	if v == nil {
 		return true

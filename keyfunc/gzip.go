@@ -8,7 +8,7 @@ import (
 	"math"
 )
 
-// defaultGzipLimit is what Gzip(0) lets a body grow to.
+// defaultGzipLimit is the limit of Gzip(0).
 const defaultGzipLimit = 16 << 20
 
 var gzipReaders = pool[*gzip.Reader]{fresh: func() *gzip.Reader { return new(gzip.Reader) }}

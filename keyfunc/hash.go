@@ -10,12 +10,11 @@ import (
 	"github.com/ackafter/ackafter/broker"
 )
 
-// BodyHash makes the key of the body's SHA-256, in hex. It fits messages that
-// have no id but are never legitimately equal. Two heartbeats, or two orders of
-// one coffee, with the same bytes are one message to it; and the same event
-// written anew with other spacing, or with another timestamp, is two.
+// BodyHash uses the body's SHA-256, in hex. It suits messages that have no id and are never
+// legitimately equal. Two heartbeats or two orders with the same bytes count as one message. One event
+// that is resent with other spacing or another timestamp counts as two.
 //
-// A nil body is ErrMissing, an empty one is invalid.
+// A nil body is ErrMissing, and an empty one is invalid.
 func BodyHash() Func { return newFunc("body-hash", bodyHashPart{}) }
 
 type bodyHashPart struct{}
@@ -37,19 +36,17 @@ func (bodyHashPart) arity() int   { return 1 }
 // minSecret is the shortest secret of HMAC in bytes.
 const minSecret = 16
 
-// HMAC replaces the key of f by its HMAC-SHA256 under secret, in hex. Use it
-// for keys made of personal data (an e-mail address, a national id): what is
-// stored and logged cannot be read or tried out without the secret. To find a
-// message later, derive its key again.
+// HMAC replaces the key of f with its HMAC-SHA256 under secret, in hex. Use it for keys made of
+// personal data, such as an e-mail address. Without the secret, nobody can read or guess the stored
+// and logged keys. To find a message later, derive its key again.
 //
-// Another secret gives other keys, so that everything handled before looks new.
-// The definition therefore names the secret by a fingerprint: the first 8 hex
-// digits of an HMAC under it. That reveals nothing about a random secret; one
-// that people made up could be tried out against it, as against the keys
-// themselves. Use 32 random bytes, and keep them as long as the keys.
+// Another secret gives other keys, so every handled message would look new. The definition therefore
+// includes a fingerprint of the secret: the first 8 hex digits of an HMAC under it. That reveals
+// nothing about a random secret, but a weak one could be guessed from it, as from the keys themselves.
+// Use 32 random bytes, and keep them as long as the keys.
 //
-// A secret shorter than 16 bytes, or an f that does not [Validate], is a
-// construction error. The secret is copied.
+// A secret shorter than 16 bytes, or an f that does not [Validate], is a construction error. The
+// secret is copied.
 func HMAC(secret []byte, f Func) Func {
 	if len(secret) < minSecret {
 		return failed(unusable("hmac", "", "secret is shorter than 16 bytes"))

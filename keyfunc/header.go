@@ -61,8 +61,7 @@ func (p headerPart) appendKey(dst []byte, m *broker.Message) ([]byte, error) {
 			return dst, err
 		}
 	}
-	// Only now: First may go on when something is absent, but not when something
-	// else is there and wrong.
+	// Report an absent header last: First may skip an absent key, but not an invalid one.
 	if absent != "" {
 		return dst, missing("header", absent, "is missing")
 	}

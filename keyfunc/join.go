@@ -7,10 +7,9 @@ import (
 	"github.com/ackafter/ackafter/broker"
 )
 
-// Join makes one key of the keys of fs: one tuple of all their components, in
-// their order. Join(Header("tenant"), JSON("id", "version")) gives the same
-// text as a JSON of three fields. All parts must be there; when one is invalid the
-// key is invalid, else when one is absent it is ErrMissing.
+// Join combines the keys of fs into one tuple of all their components, in order.
+// Join(Header("tenant"), JSON("id", "version")) gives the same text as a JSON of three fields. If one
+// part is invalid, the key is invalid. Otherwise, if one is absent, it is ErrMissing.
 //
 // No fs, or one that does not [Validate], is a construction error.
 func Join(fs ...Func) Func {
@@ -45,7 +44,7 @@ func (p joinPart) appendKey(dst []byte, m *broker.Message) ([]byte, error) {
 			return dst, err
 		}
 		if operand.arity() == 0 {
-			// Where its components end cannot be told from the others': nest it.
+			// Its number of components varies, so nest it to keep the tuple unambiguous.
 			var rule string
 			if dst, rule = finish(dst, start); rule != "" {
 				return dst, invalid("join", "", rule)
@@ -95,14 +94,13 @@ func (p constPart) appendKey(dst []byte, _ *broker.Message) ([]byte, error) {
 func (p constPart) text() string { return escapeDefinition(string(p)) }
 func (p constPart) arity() int   { return 1 }
 
-// First takes the key of the first of fs that is there: it goes on to the next
-// one only on ErrMissing. One that is there and invalid (blank, null, repeated)
-// makes the key invalid: a fallback from a broken id to something weaker would
-// be a guess.
+// First uses the first of fs whose key is present. It tries the next one only after ErrMissing. A
+// value that is present but invalid (blank, null, repeated) makes the key invalid, because falling
+// back to a weaker key would be a guess.
 //
-// The alternatives are taken to name the same thing in several places (an id
-// that moved from "id" to "orderId"): equal texts are one key, whichever
-// alternative they come from. Where that is wrong, tell them apart with [Prefix].
+// First assumes that the alternatives hold the same id in different places, as when a field is renamed
+// from "id" to "orderId". Equal texts are therefore one key. If they are not the same id, distinguish
+// them with [Prefix].
 //
 // No fs, or one that does not [Validate], is a construction error.
 func First(fs ...Func) Func {

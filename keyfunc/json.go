@@ -177,8 +177,7 @@ func (p *jsonPart) appendKey(dst []byte, m *broker.Message) ([]byte, error) {
 			return dst, invalid(p.kind, leaf.path, rule)
 		}
 	}
-	// Only now: First may go on when something is absent, but not when something
-	// else is there and wrong.
+	// Report an absent field last: First may skip an absent key, but not an invalid one.
 	if absent != nil {
 		return dst, missing(p.kind, absent.path, "is missing")
 	}
@@ -249,8 +248,8 @@ func (p *jsonPart) diagnose(body []byte) error {
 	return invalid(p.kind, "", text)
 }
 
-// syntaxFault says where body stops to be JSON. The decoder's own words are not
-// used: they quote the body.
+// syntaxFault says where body stops being valid JSON. It avoids the decoder's message, which quotes
+// the body.
 func syntaxFault(body []byte) string {
 	decoder := json.NewDecoder(bytes.NewReader(body))
 	var value json.RawMessage

@@ -94,8 +94,8 @@ func (w *walk) array(i int, at *step) (int, fault) {
 	return i + 1, fault{}
 }
 
-// member returns the step for a member called name, the inside of a JSON string
-// that has escapes if escaped. A name that is not valid Unicode is nobody's.
+// member returns the step for a member. name is the inside of a JSON string, and has escapes if
+// escaped is set. A name that is not valid Unicode matches no step.
 func (s *step) member(name []byte, escaped bool) *step {
 	if escaped {
 		var buffer [64]byte

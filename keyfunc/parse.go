@@ -6,19 +6,16 @@ import (
 	"strings"
 )
 
-// ErrGoCode is what Parse returns for a definition that names something that exists
-// only in a program: a function of [Custom], a foreign Func or Frame, the secret of
-// [HMAC].
+// ErrGoCode is returned by Parse for a definition that depends on a program: a [Custom] function, a
+// Func or Frame from another package, or the secret of [HMAC].
 var ErrGoCode = errors.New("the key exists only as Go code")
 
-// Parse returns the Func that has this definition, for tools that read the
-// definition that is stored beside keys. What it returns has exactly this
-// definition and gives the same keys. (Limits that no key depends on, such as that of
-// [Gzip], are the defaults.)
+// Parse returns the Func for a definition, for tools that read the definition stored beside the keys.
+// The Func has exactly this definition and gives the same keys. Limits that do not affect keys, such
+// as that of [Gzip], have their defaults.
 //
-// The error is ErrGoCode, with what it is about, when the definition alone is not
-// enough, and an *Error that is ErrDefinition when the text is no definition of this
-// package or of a later version.
+// The error wraps ErrGoCode if the definition alone is not enough. It is an *Error that is
+// ErrDefinition if the text is not a definition, or is one of a later version.
 func Parse(definition string) (Func, error) {
 	text, ok := strings.CutSuffix(definition, version)
 	if !ok {

@@ -11,10 +11,10 @@ import (
 // envelope. This package has [ConfluentFrame], [ConfluentProtobufFrame] and
 // [Gzip]; own ones may be added. A Frame is pure and safe for concurrent use.
 type Frame interface {
-	// Strip returns a copy of m without the layer. It changes neither m nor what
-	// m refers to, and the copy may share memory with it; an envelope may replace
-	// headers and key as well as the body. An error that is ErrMissing says that
-	// m does not have the layer at all, every other one that it is broken.
+	// Strip returns a copy of m without the layer. It changes neither m nor what m refers to, and the
+	// copy may share memory with m. An envelope may replace the headers and the key as well as the
+	// body. ErrMissing means that m does not have the layer; any other error means that the layer is
+	// broken.
 	Strip(m *broker.Message) (*broker.Message, error)
 
 	// Definition names what Strip does; keys depend on it. It changes when Strip

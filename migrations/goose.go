@@ -10,24 +10,21 @@ import (
 	"time"
 )
 
-// The endings of the plain files.
+// The suffixes of the plain files.
 const (
 	upEnding   = ".up.sql"
 	downEnding = ".down.sql"
 )
 
-// Goose returns files, which is [Postgres] or [SQLite], in the form that goose
-// expects: one file a version (0001_inbox.sql) with an Up and a Down part. Each
-// part is a single statement for goose, so that nothing has to be split at
-// semicolons.
+// Goose converts files, which is [Postgres] or [SQLite], to goose's format: one file per version
+// (0001_inbox.sql) with an Up and a Down part. goose runs each part as a single statement, so nothing
+// is split at semicolons.
 //
-// The result is made on the fly and is read-only; it may be used concurrently.
-// What is wrong with files (other ones than those of this package) is the error
-// of opening a file or of listing the folder.
+// The result is generated on demand, is read-only, and may be used concurrently. If files is not from
+// this package and is invalid, opening a file or listing the folder returns the error.
 //
-// Give goose a table of its own for the versions (goose.WithTableName), when it
-// also runs migrations of yours: both count from 1. The command line uses
-// [GooseTable].
+// If goose also runs your own migrations, give these a separate version table (goose.WithTableName),
+// because both count from 1. The command uses [GooseTable].
 func Goose(files fs.FS) fs.FS { return gooseFS{files} }
 
 // gooseFS has one folder, ".".
@@ -106,7 +103,7 @@ func writePart(b *bytes.Buffer, name string, sql []byte) {
 	b.WriteString("\n-- +goose StatementEnd\n")
 }
 
-// cause takes the path of the plain file off, which the caller did not name.
+// cause removes the plain file's path from err, because the caller did not ask for that file.
 func cause(err error) error {
 	var p *fs.PathError
 	if errors.As(err, &p) {

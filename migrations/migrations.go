@@ -52,16 +52,15 @@ var postgres embed.FS
 //go:embed sqlite/*.sql
 var sqlite embed.FS
 
-// Postgres returns the files for PostgreSQL, up and down apart.
+// Postgres returns the up and down files for PostgreSQL.
 func Postgres() fs.FS { return sub(postgres, "postgres") }
 
-// SQLite returns the files for SQLite, up and down apart.
+// SQLite returns the up and down files for SQLite.
 func SQLite() fs.FS { return sub(sqlite, "sqlite") }
 
-// Script returns all up files of [Postgres] or [SQLite] in one text, in their
-// order: what makes the tables in a database that has none of them. It is for
-// tests and for databases that a program makes for itself; it does not bring
-// tables of an older version up to date. The error is that of reading files.
+// Script concatenates the up files of [Postgres] or [SQLite], in order. The script creates the tables
+// in a database that has none, as in a test; it does not upgrade existing tables. The error comes from
+// reading files.
 func Script(files fs.FS) (string, error) {
 	names, err := fs.Glob(files, "*"+upEnding)
 	if err != nil {

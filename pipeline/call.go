@@ -11,30 +11,29 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 )
 
-// CallOptions say how to go on after a call whose outcome is not known. Nil, or none of
-// them: it needs a person.
+// CallOptions say how to continue after a call whose outcome is unknown. With nil, or with neither
+// Keyed nor Reconcile, the run stops for an operator.
 type CallOptions[T any] struct {
-	// Request is what is to be sent. It is rendered for the first attempt, stored before the
-	// call, and Step.Request has the same bytes in every attempt: a []byte as it is, anything
-	// else as JSON. Nil: Step.Request is nil. It must hold no secrets, as it is kept with
-	// the key.
+	// Request is the data to send. The first attempt encodes and stores it before the call, so
+	// Step.Request has the same bytes in every attempt. A []byte stays as it is, and any other value
+	// becomes JSON. Nil: Step.Request is nil. It is stored as long as the key, so it must hold no
+	// secrets.
 	Request any
 
-	// Keyed: the other side takes Step.Key as an idempotency key, and answers a repeated
-	// request like the first one. So the call may be repeated.
+	// Keyed means that the service accepts Step.Key as an idempotency key, so the call is safe to
+	// repeat.
 	Keyed bool
 
-	// Reconcile asks the other side whether the call has happened, by Step.Key or by what
-	// was sent. It is called before the call would be repeated. happened with a result: the
-	// step is done. Not happened: the call is made again, so say it only when the first request
-	// cannot arrive any more: it may be on its way yet, or its process may only stand still.
-	// With an error nothing is known, and the run is tried again later.
+	// Reconcile asks the service whether the call happened, by Step.Key or by the request. It runs
+	// before the call would be repeated. If it reports happened, its result completes the step.
+	// Otherwise the call is repeated, so report false only if the first request can no longer arrive:
+	// it may still be in transit, or its process may be paused. After an error, the run is retried
+	// later.
 	Reconcile func(ctx context.Context, step Step) (result T, happened bool, err error)
 }
 
-// NotHappened marks the error of a call that has surely not happened: the connection was
-// refused, the other side said "busy". The next attempt makes it again.
-// NotHappened(nil) is nil.
+// NotHappened marks the error of a call that certainly had no effect, such as a refused connection or
+// a "busy" response. The next attempt repeats the call. NotHappened(nil) is nil.
 func NotHappened(err error) error {
 	if err == nil {
 		return nil
@@ -47,28 +46,24 @@ type notHappenedError struct{ err error }
 func (e *notHappenedError) Error() string { return e.err.Error() }
 func (e *notHappenedError) Unwrap() error { return e.err }
 
-// hasNotHappened tells that a call has answered with a clear no.
+// hasNotHappened reports whether err proves that the call had no effect.
 func hasNotHappened(err error) bool {
 	var n *notHappenedError
 	return errors.As(err, &n) || inbox.IsPermanent(err) && !errors.Is(err, inbox.ErrNeedsReconciliation)
 }
 
-// Call runs a step that calls the outside world: a payment gateway, another service. That it
-// is about to happen is committed before, with o.Request; its result is committed after. When
-// the step has happened in an earlier run, fn is not called and the stored result is returned.
+// Call runs a step that calls another service, such as a payment gateway. It commits a record with
+// o.Request before the call, and the result after it. If an earlier attempt completed the step, Call
+// returns the stored result without calling fn. The result is stored as JSON.
 //
-// What an error of fn means:
+// The error of fn decides what follows:
 //
-//   - marked by inbox.Permanent: the other side has refused, and will again. The message
-//     becomes a dead letter.
-//   - marked by NotHappened: it has not happened; the next attempt calls again.
-//   - any other one, and a process that dies before there is an answer: it is not known
-//     whether it has happened. Then o decides: the next attempt asks (Reconcile), or repeats
-//     (Keyed). Without either the error wraps inbox.ErrNeedsReconciliation: the message
-//     becomes a dead letter, and goes on when a person has said what happened, see Resolve
-//     and "ackafter pipeline resolve".
-//
-// The result is stored as JSON.
+//   - inbox.Permanent: the service refused for good. The message becomes a dead letter.
+//   - NotHappened: the next attempt calls again.
+//   - Any other error, or a crash before the response: the outcome is unknown. The next attempt asks
+//     the service (o.Reconcile) or repeats the call (o.Keyed). Without either, the error wraps
+//     inbox.ErrNeedsReconciliation. The message is then a dead letter until an operator resolves the
+//     call; see Resolve and "ackafter pipeline resolve".
 func Call[T, DB any](ctx context.Context, run *Run[DB], name string, fn func(ctx context.Context, step Step) (T, error), o *CallOptions[T]) (result T, err error) {
 	if o == nil {
 		o = &CallOptions[T]{}
@@ -103,7 +98,7 @@ func Call[T, DB any](ctx context.Context, run *Run[DB], name string, fn func(ctx
 	return result, err
 }
 
-// reconcile finds out about a call whose outcome is not known.
+// reconcile determines the outcome of a call for which none is recorded.
 func reconcile[T, DB any](ctx context.Context, run *Run[DB], x *driver.Step, o *CallOptions[T]) (result T, happened bool, err error) {
 	if o.Reconcile == nil {
 		if !o.Keyed {
@@ -125,7 +120,7 @@ func unresolved(x *driver.Step, err error) error {
 	return fmt.Errorf("pipeline: step %q, correlation id %s: %w, it may have happened: %w", x.Name, x.CorrelationID, inbox.ErrNeedsReconciliation, err)
 }
 
-// intend records that a step is about to happen.
+// intend records that a step is about to run.
 func (r *Run[Tx]) intend(ctx context.Context, x *driver.Step, request any) (err error) {
 	next := *x
 	next.Status, next.Error, next.CorrelationID = driver.StepStarted, "", r.key(x)
@@ -144,7 +139,7 @@ func (r *Run[Tx]) intend(ctx context.Context, x *driver.Step, request any) (err 
 	return nil
 }
 
-// happen records that a step has happened. Nothing may cancel that.
+// happen records that a step is complete. Nothing may cancel that.
 func (r *Run[Tx]) happen(ctx context.Context, x *driver.Step, result any) (err error) {
 	next := *x
 	next.Status, next.Error = driver.StepDone, ""
@@ -158,9 +153,9 @@ func (r *Run[Tx]) happen(ctx context.Context, x *driver.Step, result any) (err e
 	return nil
 }
 
-// fail records the error of a step: whether it has not happened, or may have. What cannot be
-// recorded counts as the latter. When unsure, an attempt before may have happened: that this
-// one has not says nothing about it, but a refusal does.
+// fail records a step's error, and whether the call may have happened. If recording fails, the outcome
+// counts as unknown. unsure means that an earlier attempt may have succeeded; only a permanent refusal
+// then rules that out.
 func (r *Run[Tx]) fail(ctx context.Context, x *driver.Step, unsure bool, err error) {
 	next := *x
 	if next.Error = err.Error(); hasNotHappened(err) && (!unsure || inbox.IsPermanent(err)) {

@@ -11,31 +11,31 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 )
 
-// idleMargin is what a transaction of a step may sit idle beyond the end of its context.
+// idleMargin is how long a step's transaction may be idle after its context has ended.
 const idleMargin = 10 * time.Second
 
-// Holder has leased the key of work that no consumer of this package runs. A Middleware of
-// package idempotency in its mode Leased is one, for the requests that it carries out.
+// Holder provides a leased key for work that runs outside a consumer. An idempotency.Middleware in the
+// mode Leased is a Holder for its requests.
 type Holder[Tx any] interface {
-	// Hold calls fn with the lease under which the work of ctx is done, and returns its error.
-	// Until then nobody else begins a transaction under that lease. It is called once for
-	// each lease; when there is none to be had it returns an error and does not call fn.
+	// Hold calls fn with the lease of the work that ctx belongs to, and returns its error. No other
+	// transaction begins under that lease meanwhile. Hold is called once for each lease. If there is
+	// no lease, it returns an error without calling fn.
 	Hold(ctx context.Context, fn func(store inbox.Store[Tx], lease driver.LeasedClaim, logger *slog.Logger) error) error
 }
 
-// Do runs handler in steps under a key that h has leased: those of an HTTP request with an
-// Idempotency-Key, for example. ctx is that of the request; it bounds the run. When the work
-// is done again after a crash or an error, Do goes on behind the steps that have happened.
-// The key is finished by h and not by Do: by the answer to the request.
+// Do runs handler in steps under a key that h has leased, such as that of an HTTP request with an
+// Idempotency-Key. ctx is the request's context and limits the run. After a crash or an error, the
+// next attempt skips the completed steps. h finishes the key when it stores the response; Do does not.
 //
-// It returns the error of handler, after what was registered with Run.Undo if that is
-// permanent. After any error answer with a status from 500 on, so that a retry goes on. What is
-// decided, such as a declined card, is better a result of its step than an error: then every
-// attempt gets it. The error wraps inbox.ErrLeaseLost when somebody else has taken the work over,
-// and inbox.ErrNeedsReconciliation, which is logged as well, when it stops for a person, see
-// Resolve.
+// Do returns the handler's error. If that is permanent, it first runs the functions registered with
+// Run.Undo. After any error, respond with a 5xx status, so that a retry continues the run. Return a
+// final decision, such as a declined card, as a step's result instead of an error, so that every
+// attempt sees it.
 //
-// retired is as Config.Retired. Do may be called concurrently for different requests.
+// The error wraps inbox.ErrLeaseLost if another attempt has taken over. It wraps
+// inbox.ErrNeedsReconciliation, which Do also logs, if the run stops for an operator; see Resolve.
+//
+// retired is like Config.Retired. Do may be called concurrently for different requests.
 func Do[Tx any](ctx context.Context, h Holder[Tx], handler func(ctx context.Context, run *Run[Tx]) error, retired ...string) error {
 	return h.Hold(ctx, func(store inbox.Store[Tx], lease driver.LeasedClaim, logger *slog.Logger) error {
 		whole, ok := store.(Store[Tx])
@@ -59,7 +59,7 @@ func Do[Tx any](ctx context.Context, h Holder[Tx], handler func(ctx context.Cont
 	})
 }
 
-// do runs a handler that no loop looks after.
+// do runs a handler outside the inbox loop.
 func (r *Run[Tx]) do(ctx context.Context, handler func(ctx context.Context, run *Run[Tx]) error) error {
 	if r.lease.Attempt > 1 { // Else there can be no steps.
 		if err := r.load(ctx); err != nil {

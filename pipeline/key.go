@@ -8,7 +8,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 )
 
-// derive returns the key of a step: a UUID of version 8, made of a hash. It never changes
+// derive returns the key of a step: a hash in the form of a version 8 UUID. It must never change
 // between releases.
 func derive(k inbox.Key, step string) string {
 	h := sha256.New()

@@ -15,10 +15,10 @@ import (
 const (
 	// lockTimeout bounds the wait for the row of a key, and for the writer of SQLite.
 	lockTimeout = 10 * time.Second
-	// commitTimeout bounds the wait for the answer to COMMIT, and other calls of the
-	// database that the end of a run does not end.
+	// commitTimeout limits the wait for COMMIT, and for other database calls that the run's context
+	// does not cancel.
 	commitTimeout = 30 * time.Second
-	// giveUpTimeout bounds the end of a lease that would end by itself.
+	// giveUpTimeout limits the release of a lease, which would expire anyway.
 	giveUpTimeout = 5 * time.Second
 )
 
@@ -36,7 +36,7 @@ type leasing[Tx any] struct {
 
 var _ inbox.Store[*Run[any]] = (*leasing[any])(nil)
 
-// errNoTx is for those who want to claim with a run.
+// errNoTx is returned by the methods that would use a run as a transaction.
 var errNoTx = errors.New("pipeline: a run is not a transaction: claim keys inside a step, with the store itself")
 
 // Claim implements inbox.Store.
@@ -49,7 +49,7 @@ func (s *leasing[Tx]) SaveResult(context.Context, *Run[Tx], string, string, []by
 	return errNoTx
 }
 
-// Classify implements inbox.Store. That somebody else has the run now is nobody's fault.
+// Classify implements inbox.Store. A takeover by another process is not the message's fault.
 func (s *leasing[Tx]) Classify(err error) driver.Class {
 	if errors.Is(err, inbox.ErrLeaseLost) {
 		return driver.ClassContention
@@ -74,7 +74,7 @@ func (s *leasing[Tx]) Begin(ctx context.Context, claims []driver.Claim, o driver
 		return nil, err
 	}
 	if !entry.Claimed() && (c.Parked.ID != 0 || entry.Outcome == inbox.Conflict) {
-		// Something may become of its parked row, which needs a transaction.
+		// The loop may change the message's parked row, which needs a transaction.
 		return s.plain(ctx, claims, o)
 	}
 	return &batch[Tx]{s: s, lease: lease, entries: []inbox.Entry{entry}, o: o}, nil
@@ -101,12 +101,12 @@ func (s *leasing[Tx]) giveUp(ctx context.Context, l driver.LeasedClaim) {
 	}
 }
 
-// plain is a batch in which nothing runs.
+// plain is a batch that runs no handler.
 type plain[Tx any] struct{ driver.Batch[Tx] }
 
 func (plain[Tx]) Start(context.Context, int) (*Run[Tx], error) { return nil, errNoTx }
 
-// batch is a leased claim that the loop takes for a transaction.
+// batch presents a leased claim to the loop as a transaction.
 type batch[Tx any] struct {
 	s       *leasing[Tx]
 	lease   driver.LeasedClaim
@@ -181,7 +181,7 @@ func (b *batch[Tx]) Commit(ctx context.Context) error {
 	return nil
 }
 
-// finish makes the key a done one.
+// finish marks the key as done.
 func (b *batch[Tx]) finish(ctx context.Context) error {
 	end, err := b.s.Resume(ctx, b.lease, b.resumeOptions())
 	if err != nil {
@@ -190,8 +190,7 @@ func (b *batch[Tx]) finish(ctx context.Context) error {
 	return record(ctx, end, &driver.Step{Result: b.result})
 }
 
-// Abort implements driver.Batch. When the handler still runs, the lease is left to end by
-// itself.
+// Abort implements driver.Batch. If the handler still runs, Abort leaves the lease to expire.
 func (b *batch[Tx]) Abort() {
 	if !b.over.CompareAndSwap(false, true) {
 		return

@@ -6,15 +6,14 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 )
 
-// Once runs a step at most once: an e-mail that must not come twice, and may rather not come
-// at all. That it is about to happen is committed before fn is called; after that it is
-// never called again, whatever becomes of it, and the run goes on.
+// Once runs a step at most once, such as an e-mail that is better lost than sent twice. It commits a
+// record before it calls fn. After that it never calls fn again, whatever the outcome, and the run
+// continues.
 //
-// Only an error that says that nothing has happened is returned: one marked by NotHappened,
-// and the next attempt calls fn again, or by inbox.Permanent. Any other one is recorded with
-// the step and logged.
+// Once returns only errors that prove that nothing happened: inbox.Permanent, and NotHappened, after
+// which the next attempt does call fn again. It records and logs any other error.
 //
-// For "at least once" write an outbox row or a job in a step of Tx, or use Call with
+// For at-least-once delivery, write an outbox row or a job in a Tx step, or use Call with
 // CallOptions.Keyed.
 func Once[DB any](ctx context.Context, run *Run[DB], name string, fn func(ctx context.Context, step Step) error) (err error) {
 	x, err := run.begin(name, kindOnce)

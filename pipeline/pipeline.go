@@ -16,11 +16,11 @@ import (
 const (
 	defaultLease = 30 * time.Second
 	maxLease     = 24 * time.Hour
-	// margin is for how much longer than its dead letter the record of a run is kept.
+	// margin is how much longer a run's steps are kept than its dead letter.
 	margin = 24 * time.Hour
 )
 
-// Store is what a pipeline needs of its store. Those of this module have it all.
+// Store is what a pipeline needs from its store. inboxpgx and inboxsql implement it.
 type Store[Tx any] interface {
 	inbox.Store[Tx]
 	driver.Leaser[Tx]
@@ -32,10 +32,10 @@ type Store[Tx any] interface {
 	driver.PoolSizer
 }
 
-// Handler does the work for one message in steps, see [Tx], [Call] and [Once]. What its
-// errors mean is as for inbox.Handler, and inbox.JSON and inbox.Router make one. When it returns nil the key is done, with the result
-// that was set with Message.SetResult. It may run several times, each time from its
-// beginning, so what is not in a step happens each time.
+// Handler processes one message in steps; see [Tx], [Call] and [Once]. Its errors mean the same as
+// those of an inbox.Handler, and inbox.JSON and inbox.Router can build one. When it returns nil, the
+// key is done, with the result from Message.SetResult. Every attempt runs it from the start, so code
+// outside a step runs every time.
 type Handler[Tx any] = inbox.Handler[*Run[Tx]]
 
 // Config configures a pipeline. A nil *Config selects all defaults. New copies the Config.
@@ -55,12 +55,12 @@ type Config struct {
 	Retired []string
 }
 
-// New returns a consumer that runs handler for every message whose key is new, and again
-// until it has succeeded. store, name, key and handler are required. Two processes never run
-// it at once for one key. A nil cfg means all defaults.
+// New returns a consumer that runs handler for every message with a new key, and retries it until it
+// succeeds. Two processes never run it for one key at once. store, name, key and handler are required.
+// A nil cfg selects all defaults.
 //
-// The consumer is used like that of inbox.New: Run takes messages from a source, Process
-// handles one. It returns an error that names the argument or field and the rule.
+// Use the consumer like one from inbox.New: Run takes messages from a source, and Process handles one.
+// An error names the invalid argument or field and its rule.
 func New[Tx any](store Store[Tx], name string, key keyfunc.Func, handler Handler[Tx], cfg *Config) (*inbox.Consumer[*Run[Tx]], error) {
 	if store == nil {
 		return nil, errors.New("pipeline: store: must not be nil")
@@ -99,8 +99,8 @@ func New[Tx any](store Store[Tx], name string, key keyfunc.Func, handler Handler
 	return consumer, nil
 }
 
-// unfinished is how long the record of a run is kept that does not finish: longer than its
-// message, which may be a dead letter that is tried again at the end. Zero: for ever.
+// unfinished returns how long the steps of an unfinished run are kept; zero means forever. They
+// outlast the message, because a dead letter can be retried until it is purged.
 func unfinished(in *inbox.Config) time.Duration {
 	window := cmp.Or(in.Retention, inbox.DefaultRetention)
 	dead := cmp.Or(in.Parking.DeadRetention, inbox.DefaultDeadRetention)
@@ -110,7 +110,7 @@ func unfinished(in *inbox.Config) time.Duration {
 	return max(window, dead) + margin
 }
 
-// handle makes a handler for the loop.
+// handle adapts handler to the loop.
 func (s *leasing[Tx]) handle(handler Handler[Tx]) inbox.Handler[*Run[Tx]] {
 	return func(ctx context.Context, run *Run[Tx], m *inbox.Message) error {
 		ctx, release := run.hold(ctx)

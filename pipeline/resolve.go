@@ -13,29 +13,28 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 )
 
-// resolveLease is how long nobody else works on a run whose call is resolved.
+// resolveLease is how long Resolve keeps other processes out of the run.
 const resolveLease = time.Minute
 
-// Outcome is what a person has found out about a call.
+// Outcome is what an operator has found out about a call.
 type Outcome struct {
-	// Happened: the call has happened. Otherwise the next attempt makes it again.
+	// Happened means that the call took effect. Otherwise the next attempt repeats it.
 	Happened bool
 	// Result is the result of a call that has happened, as JSON that fits the result type
 	// of its step. Nil: null, which is the zero value.
 	Result json.RawMessage
 }
 
-// IsOpen tells of a recorded step that it is a call of which it is not known whether it has
-// happened, as long as nobody works on its run.
+// IsOpen reports whether a recorded step is a call whose outcome is unknown. A call that is still
+// running is open too.
 func IsOpen(x *driver.Step) bool { return x.Kind == kindCall && x.Status == driver.StepStarted }
 
-// Resolve records what became of a call whose outcome is not known, so that the run can go
-// on. Its message is a dead letter; it has to be tried again after that (driver.ParkedAdmin.RetryParked,
-// or "ackafter pipeline resolve", which does both).
+// Resolve records the outcome of an open call, so that its run can continue. The run's message is a
+// dead letter, which the caller must then retry with driver.ParkedAdmin.RetryParked. "ackafter
+// pipeline resolve" does both.
 //
-// The error wraps inbox.ErrNotFound when there is no unfinished run of the key, or no such
-// step in it, and inbox.ErrInFlight when somebody works on it. It names the steps that wait
-// when step is none of them.
+// The error wraps inbox.ErrNotFound if the key has no unfinished run, or if step is not open; it then
+// names the open steps. It wraps inbox.ErrInFlight if the run is in progress.
 func Resolve[Tx any](ctx context.Context, store Store[Tx], key inbox.Key, step string, o Outcome) error {
 	if err := resolve(ctx, store, key, step, o); err != nil {
 		return fmt.Errorf("pipeline: resolve step %q: %w", step, err)

@@ -16,9 +16,8 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 )
 
-// Run is one run of a pipeline's handler, to be handed to the steps. It has no
-// transaction: only a step of [Tx] has one. It ends when the handler returns. Steps are
-// called one at a time.
+// Run is one attempt of a pipeline's handler, which passes it to each step. It is not a transaction;
+// only a [Tx] step has one. It ends when the handler returns. Call steps one at a time.
 type Run[Tx any] struct {
 	s     *leasing[Tx]
 	lease driver.LeasedClaim
@@ -40,21 +39,20 @@ type Run[Tx any] struct {
 	undoing bool
 }
 
-// Step is what the function of a step is told about it.
+// Step describes the running step to its function.
 type Step struct {
-	// Name is that of the step.
+	// Name is the step's name.
 	Name string
 
-	// Key is made of the consumer, the tenant, the message key and the name of the step. It
-	// is the same in every attempt, and no other step has it: give it to the outside world as
-	// idempotency key, reference or id. It is the text of a UUID.
+	// Key is a UUID derived from the consumer, the tenant, the message key and the step's name. It is
+	// the same in every attempt and unique to the step. Pass it to other services as an idempotency
+	// key, reference or id.
 	Key string
 
-	// Attempt counts the attempts at this step, from 1; those whose transaction was rolled
-	// back do not count.
+	// Attempt counts the attempts at this step, from 1. Attempts that were rolled back do not count.
 	Attempt int
 
-	// Request is CallOptions.Request as it was rendered for the first attempt.
+	// Request is CallOptions.Request as the first attempt encoded it.
 	Request []byte
 }
 
@@ -68,12 +66,11 @@ const (
 
 const (
 	maxName = 200
-	// tries is how often a transaction is tried at once when another one, or a lost answer,
-	// got in its way.
+	// tries is how often a transaction runs without a delay after contention or a lost response.
 	tries = 5
 )
 
-// load reads what is recorded.
+// load reads the recorded steps.
 func (r *Run[Tx]) load(ctx context.Context) error {
 	steps, err := r.s.Steps(ctx, r.lease.Key)
 	if err != nil {
@@ -92,7 +89,7 @@ func (r *Run[Tx]) load(ctx context.Context) error {
 	return nil
 }
 
-// hold keeps the lease until release is called, which waits for it. The context ends when
+// hold extends the lease in a goroutine until release, which waits for that goroutine. held ends if
 // the lease is lost.
 func (r *Run[Tx]) hold(ctx context.Context) (held context.Context, release func()) {
 	held, cancel := context.WithCancelCause(ctx)
@@ -110,8 +107,8 @@ func (r *Run[Tx]) hold(ctx context.Context) (held context.Context, release func(
 	}
 }
 
-// extend moves the end of the lease until ctx ends. An error that may pass does no harm: if
-// it does not, whoever takes over fences this run off.
+// extend extends the lease until ctx ends. It ignores temporary errors: if they last, the process that
+// takes over fences this run off.
 func (r *Run[Tx]) extend(ctx context.Context) error {
 	every := time.NewTicker(r.s.lease / 3)
 	defer every.Stop()
@@ -130,8 +127,9 @@ func (r *Run[Tx]) extend(ctx context.Context) error {
 	}
 }
 
-// close ends the run: no step can begin any more. ok says that the handler reports success.
-// The error is what stands against that or, without success, the database's part in it.
+// close ends the run, so that no further step can begin. ok means that the handler returned nil; the
+// error then says why the run has failed anyway. Otherwise it is the database error behind the
+// failure, if any.
 func (r *Run[Tx]) close(ok bool) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -148,8 +146,7 @@ func (r *Run[Tx]) close(ok bool) error {
 	return r.missing
 }
 
-// begin looks a step up and makes it the running one. The step is a copy; its Attempts are
-// those before.
+// begin looks up a step and marks it as running. It returns a copy, whose Attempts excludes this one.
 func (r *Run[Tx]) begin(name, kind string) (driver.Step, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -199,7 +196,7 @@ func (r *Run[Tx]) next(name, kind string) (driver.Step, error) {
 	return driver.Step{Name: name, Kind: kind}, nil
 }
 
-// end notes what a step has come to. x is nil when nothing was recorded.
+// end notes the result of a step. x is nil if nothing was recorded.
 func (r *Run[Tx]) end(x *driver.Step, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -227,13 +224,13 @@ func (r *Run[Tx]) step(x *driver.Step) Step {
 	return Step{Name: x.Name, Key: r.key(x), Attempt: x.Attempts, Request: x.Request}
 }
 
-// key returns the key of a step: the one that the outside world was given before, if it was.
+// key returns the key of a step. A key that is already recorded takes precedence.
 func (r *Run[Tx]) key(x *driver.Step) string {
 	return cmp.Or(x.CorrelationID, derive(r.lease.Key, x.Name))
 }
 
-// save records a step, in a transaction of its own. A lost answer does no harm: it is
-// recorded again.
+// save records a step in its own transaction. After a lost response it records the step again, which
+// is harmless.
 func (r *Run[Tx]) save(ctx context.Context, x *driver.Step) error {
 	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
 	defer cancel()
@@ -252,7 +249,7 @@ func (r *Run[Tx]) save(ctx context.Context, x *driver.Step) error {
 	return err
 }
 
-// record commits a step for which a transaction was begun.
+// record saves a step in the open transaction b and commits.
 func record[Tx any](ctx context.Context, b driver.Batch[Tx], x *driver.Step) error {
 	defer b.Abort()
 	if err := b.Finish(ctx, 0, true, x.Result); err != nil {
@@ -267,7 +264,7 @@ func (r *Run[Tx]) resume(ctx context.Context, x *driver.Step) (driver.Batch[Tx],
 	})
 }
 
-// retry does it again while only others, or a lost answer, got in the way.
+// retry repeats do after contention or a lost response.
 func (r *Run[Tx]) retry(ctx context.Context, do func() error) error {
 	for try := 1; ; try++ {
 		err := do()
@@ -278,7 +275,7 @@ func (r *Run[Tx]) retry(ctx context.Context, do func() error) error {
 	}
 }
 
-// stored returns the result of a step that has happened.
+// stored decodes the result of a completed step.
 func stored[T any](x *driver.Step) (result T, err error) {
 	if x.Result == nil {
 		return result, faulty(fmt.Errorf("pipeline: step %q: its result was erased", x.Name))
@@ -289,7 +286,7 @@ func stored[T any](x *driver.Step) (result T, err error) {
 	return result, nil
 }
 
-// rendered returns a result as it is stored.
+// rendered encodes a result for storage.
 func rendered(name string, result any) ([]byte, error) {
 	b, err := json.Marshal(result)
 	if err != nil {
@@ -298,8 +295,8 @@ func rendered(name string, result any) ([]byte, error) {
 	return b, nil
 }
 
-// faultError is an error of the program: a further attempt does not help, and neither does
-// undoing what has happened. It is permanent, and a handler must not ignore it.
+// faultError is a programming error, which neither a retry nor Undo can fix. It is permanent, and a
+// handler must not ignore it.
 type faultError struct{ error }
 
 func (e *faultError) Unwrap() error { return e.error }

@@ -8,14 +8,13 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 )
 
-// Tx runs a step that writes to the database, exactly once. fn gets a transaction like a
-// handler of package inbox; its writes, its result and the record of the step are committed
-// together, or not at all. When the step has happened in an earlier run, fn is not called and
-// the stored result is returned.
+// Tx runs a step that writes to the database, exactly once. fn gets a transaction like an inbox
+// handler. Its writes, its result and the step's record commit together or not at all. If an earlier
+// attempt completed the step, Tx returns the stored result without calling fn.
 //
-// fn is called again at once, in a new transaction, when only another transaction got in its
-// way. The result is stored as JSON; return struct{}{} when there is none. A result that
-// cannot be stored, or does not fit T any more, is a permanent error.
+// After contention, such as a deadlock, Tx calls fn again at once in a new transaction. The result is
+// stored as JSON; return struct{}{} if there is none. A result that cannot be stored, or no longer
+// fits T, is a permanent error.
 func Tx[T, DB any](ctx context.Context, run *Run[DB], name string, fn func(ctx context.Context, tx DB, step Step) (T, error)) (result T, err error) {
 	x, err := run.begin(name, kindTx)
 	if err != nil {
@@ -48,8 +47,8 @@ func Tx[T, DB any](ctx context.Context, run *Run[DB], name string, fn func(ctx c
 	return result, err
 }
 
-// happened looks whether a step was committed whose answer was lost. The database may still
-// be at it: a transaction under the lease begins when that one has ended.
+// happened checks whether a step committed after the response to its COMMIT was lost. That COMMIT may
+// still be running, and a new transaction under the lease waits for it.
 func (r *Run[Tx]) happened(ctx context.Context, x *driver.Step) (bool, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), commitTimeout)
 	defer cancel()
@@ -82,7 +81,7 @@ func transact[T, DB any](ctx context.Context, run *Run[DB], x *driver.Step, fn f
 		x.Result, err = rendered(x.Name, result)
 	}
 	if err != nil {
-		// Its error is the one that counts, unless the transaction was ended.
+		// The step's error takes precedence, unless the step ended the transaction.
 		if ended := b.Finish(ctx, 0, false, nil); errors.Is(ended, inbox.ErrTxEnded) {
 			err = errors.Join(err, ended)
 		}

@@ -9,16 +9,14 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 )
 
-// Undo registers what takes back the steps before it: release a reservation, refund a
-// charge. When the handler returns a permanent error (see inbox.IsPermanent), what was
-// registered is run, the last one first; then the message becomes a dead letter. fn does its
-// work in steps of the same run, with names of their own, so each of them is protected like
-// any other one.
+// Undo registers a compensation for the steps before it, such as releasing a reservation or refunding
+// a charge. If the handler returns a permanent error (see inbox.IsPermanent), the compensations run in
+// reverse order, and the message then becomes a dead letter. fn must work in steps of the same run,
+// with unique names, which protects them like any other step.
 //
-// Once that has begun, no step of the handler runs any more, in no later attempt: the run
-// stays failed. Send another message, with another key, to begin anew. Nothing is undone when
-// a call needs reconciliation, and when the attempts are used up: then it is not known yet
-// that the run has failed.
+// Once compensation has begun, the run stays failed, and no later attempt runs a step of the handler.
+// To start again, send a message with another key. Nothing is compensated if a call needs
+// reconciliation or the attempts are used up, because the run may still succeed.
 func (r *Run[Tx]) Undo(fn func(ctx context.Context) error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -28,7 +26,7 @@ func (r *Run[Tx]) Undo(fn func(ctx context.Context) error) {
 // failureStep is the name under which the failure of a run is recorded.
 const failureStep = "(failed)"
 
-// undone runs what was registered, if err is why. It returns the error of the run.
+// undone runs the compensations if err calls for them, and returns the run's error.
 func (r *Run[Tx]) undone(ctx context.Context, err error) error {
 	r.mu.Lock()
 	undos, failure, fault := r.undos, r.failure, r.fault

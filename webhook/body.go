@@ -14,7 +14,7 @@ import (
 	"github.com/ackafter/ackafter/internal/jsontext"
 )
 
-// errConsumed is a fault of the program, not of the partner.
+// errConsumed is the program's fault, not the partner's.
 var errConsumed = errors.New("the body is not there as it was received: something in front of webhook.Handler " +
 	"(a middleware, ParseForm) has read or changed it; the handler must come first, or get a body that can be read once more")
 
@@ -62,8 +62,8 @@ func decoded(r *http.Request, body []byte, limit int64) ([]byte, error) {
 	return body, nil
 }
 
-// checkJSON refuses a body that says to be JSON and is not: the partner can mend it and
-// send the event again. It takes a byte order mark off, which decoders do not expect.
+// checkJSON refuses a body that is declared as JSON but is not, so that the partner can fix and resend
+// it. It removes a byte order mark, which decoders do not expect.
 func checkJSON(r *http.Request, body []byte) ([]byte, error) {
 	kind, _, _ := mime.ParseMediaType(r.Header.Get("Content-Type")) // Without one it says nothing.
 	if kind != "application/json" && !strings.HasSuffix(kind, "+json") {

@@ -17,9 +17,9 @@ import (
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
-// Headers that Handler adds to the message, for Key and for the consumer's handler.
-// Names in the message are in lower case: "x-github-event". Whatever comes in with a name
-// that begins with "ackafter-" is dropped, and so are cookies and Authorization.
+// Headers that Handler adds to the message, for Key and for the consumer's handler. Header names in
+// the message are lower case: "x-github-event". Handler drops cookies, Authorization, and incoming
+// headers that begin with "ackafter-".
 const (
 	// HeaderEndpoint is Config.Endpoint, or the path of the request.
 	HeaderEndpoint = "ackafter-endpoint"
@@ -27,44 +27,37 @@ const (
 	HeaderEvent = "ackafter-event"
 )
 
-// HeaderOutcome is the header of a 2xx answer that says what became of the event: an
-// inbox.Outcome.
+// HeaderOutcome is the header of a 2xx response that holds the event's inbox.Outcome.
 const HeaderOutcome = "Ackafter-Outcome"
 
-// retryAfter is what an answer asks for when the event has to come again and the handler
-// has not said when.
+// retryAfter is the Retry-After of a response if the handler has not chosen one.
 const retryAfter = 10 * time.Second
 
-// Key is the key function for consumers of webhooks: the endpoint and the partner's id of
-// the event, "/webhooks/stripe|evt_1". With another one the consumer decides by itself
-// what is the same event: by a business key, events that were numbered anew are still
-// recognised.
+// Key is the key function for webhook consumers: the endpoint and the partner's event id, as in
+// "/webhooks/stripe|evt_1". A consumer may use a business key instead, which also recognizes an event
+// that is resent with a new id.
 func Key() keyfunc.Func { return keyfunc.Header(HeaderEndpoint, HeaderEvent) }
 
-// Handler returns the http.Handler of an endpoint: it reads the body, checks by verifier
-// who has signed it, and has consumer handle the event. It takes POST requests only, and
-// may be used for several endpoints at once. The answers are:
+// Handler returns the http.Handler of a webhook endpoint. It reads the body, checks the signature with
+// verifier, and passes the event to consumer. It accepts only POST, and may serve several endpoints at
+// once. Its responses are:
 //
-//   - 200: the event was handled and committed, now or before; or it is a dead letter, for
-//     a person: the handler returned inbox.Permanent, or the key was handled before with
-//     another body (under inbox.ConflictDeadLetter). Sending it again is of no use.
-//     With Config.StoreFirst: it is stored;
-//   - 503 with Retry-After: nothing was committed, the event has to come again: the
-//     handler failed, the database cannot be reached, or the event is being handled just
-//     then (see Config.InFlightStatus). How often is the partner's choice;
-//   - 409: the key was handled before with another body, under inbox.ConflictFail;
-//   - 400: what was signed is no event: not JSON although it says so, without an id.
-//     Nothing is stored;
-//   - 401: not signed by the partner, or more than five minutes ago. The consumer and its
-//     database are not asked;
-//   - 413, 415 for bodies that are too large or compressed in a strange way, 405 for other
-//     methods, 500 when something has read the body before.
+//   - 200: the partner need not resend the event. It was handled and committed, now or earlier, or
+//     stored (Config.StoreFirst). Or it is a dead letter: the handler returned inbox.Permanent, or the
+//     key was handled with another body (inbox.ConflictDeadLetter).
+//   - 503 with Retry-After: nothing was committed, and the partner must resend the event. The handler
+//     failed, the database is unreachable, or the event is in progress (see Config.InFlightStatus).
+//     The partner decides how often to retry.
+//   - 409: the key was handled with another body (inbox.ConflictFail).
+//   - 400: the signed body is invalid JSON or has no event id. Nothing is stored.
+//   - 401: the signature is wrong, or older than five minutes. The database is not used.
+//   - 413 for a body that is too large, 415 for an unsupported compression, 405 for other methods, and
+//     500 if an earlier handler has read the body.
 //
-// Somebody has to run consumer.RunParked, here or elsewhere: it handles what StoreFirst
-// stores and the dead letters that a person retries, and deletes old keys.
+// Some process must run consumer.RunParked. It handles stored events and retried dead letters, and
+// purges expired keys.
 //
-// It returns an error that names the argument or the field and the rule when one is missing
-// or cannot be used.
+// An error names the missing or invalid argument or field and its rule.
 func Handler[Tx any](consumer *inbox.Consumer[Tx], verifier Verifier, cfg *Config) (http.Handler, error) {
 	switch {
 	case consumer == nil:
@@ -79,7 +72,7 @@ func Handler[Tx any](consumer *inbox.Consumer[Tx], verifier Verifier, cfg *Confi
 	return &endpoint{consumer: consumer, verifier: verifier, cfg: c, key: Key(), wait: consumer.LockTimeout()}, nil
 }
 
-// endpoint is a Handler.
+// endpoint is the http.Handler that Handler returns.
 type endpoint struct {
 	consumer interface {
 		Process(ctx context.Context, m *broker.Message) (inbox.Result, error)
@@ -92,7 +85,7 @@ type endpoint struct {
 	locks    keylock.Map[string, struct{}] // a partner may resend an event that is in progress
 }
 
-// refusal is an answer that is not 2xx.
+// refusal is a response other than 2xx.
 type refusal struct {
 	status int
 	after  time.Duration // for Retry-After, if positive
@@ -132,7 +125,7 @@ func (e *endpoint) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		e.refuse(w, r, name, m, err)
 		return
 	}
-	// Without a body: some partners take one for an instruction.
+	// Send no body: some partners read one as an instruction.
 	setHeaders(w, event.ReplyHeader)
 	w.Header().Set(HeaderOutcome, string(outcome))
 	w.WriteHeader(http.StatusOK)
@@ -194,7 +187,7 @@ func (e *endpoint) eventTime(ctx context.Context, endpoint string, event Event) 
 	return event.Time.UTC().Truncate(time.Microsecond)
 }
 
-// once is handle for one request of an event at a time.
+// once calls handle, for one request of each event at a time.
 func (e *endpoint) once(ctx context.Context, m *broker.Message) (inbox.Outcome, error) {
 	key, err := keyfunc.Derive(e.key, m)
 	if err != nil {
@@ -210,7 +203,7 @@ func (e *endpoint) once(ctx context.Context, m *broker.Message) (inbox.Outcome, 
 	return e.handle(ctx, m)
 }
 
-// handle has the consumer handle or keep the event. An error is why it has to come again.
+// handle passes the event to the consumer. An error means that the partner must resend it.
 func (e *endpoint) handle(ctx context.Context, m *broker.Message) (inbox.Outcome, error) {
 	if e.cfg.StoreFirst {
 		return e.park(ctx, m, nil)
@@ -241,7 +234,7 @@ func (e *endpoint) park(ctx context.Context, m *broker.Message, failed error) (i
 	return "", e.later(err)
 }
 
-// later asks for the event once more.
+// later asks the partner to resend the event.
 func (e *endpoint) later(err error) error {
 	r := &refusal{status: http.StatusServiceUnavailable, after: retryAfter, err: err}
 	if errors.Is(err, inbox.ErrInFlight) {
@@ -253,7 +246,7 @@ func (e *endpoint) later(err error) error {
 	return r
 }
 
-// refuse answers with an error and logs why.
+// refuse sends an error response and logs the cause.
 func (e *endpoint) refuse(w http.ResponseWriter, r *http.Request, endpoint string, m *broker.Message, err error) {
 	answer := &refusal{status: http.StatusInternalServerError, err: err}
 	errors.As(err, &answer)

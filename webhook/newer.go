@@ -5,23 +5,20 @@ import (
 	"strings"
 )
 
-// NewerWins returns the SQL that writes a row unless the table has a newer one, for
-// partners that do not keep events in order: an old one that comes late, or again, must not
-// undo what a newer one has said.
+// NewerWins returns an upsert that keeps the newer of two rows. Use it for partners that send events
+// out of order, so that a late or repeated event does not overwrite a newer one.
 //
-// id is the table's column with a unique index, changed the one that keeps the time of the
-// event, and columns are the others. The statement's arguments are their values in this
-// order, from $1. It works on PostgreSQL and on SQLite 3.38 or later. The names go into the
-// text as they are: they must never come from outside.
+// id is a column with a unique index, changed is the column for the event's time, and columns are the
+// others. The statement takes their values in this order, from $1. It works on PostgreSQL and on
+// SQLite 3.38 or later. The names are not quoted, so they must never come from user input.
 //
-// The statement fails with an error that contains "the event time is missing" if the time is
-// NULL, the zero time.Time, an empty string, or a number that is not positive. A stored row
-// whose time is NULL counts as older than any event. SQLite compares times as text, so pass
-// them all in one time zone.
+// The statement fails with an error that contains "the event time is missing" if the time is NULL, the
+// zero time.Time, an empty string, or a number that is not positive. A stored row whose time is NULL
+// counts as older than any event. SQLite compares times as text, so pass them all in one time zone.
 //
-// It affects no row when the event is older than what is there. Of two events with one
-// time, the later one to arrive wins. Where partners' times are too coarse for that
-// (Stripe's are in seconds), ask the partner for the present state instead.
+// It affects no row if the event is older than the stored row. If two events have the same time, the
+// last to arrive wins. If a partner's times are too coarse for that (Stripe's are in seconds), fetch
+// the current state from the partner instead.
 func NewerWins(table, id, changed string, columns ...string) string {
 	values := []string{"$1", checkedTime(table, changed)}
 	for i := range columns {

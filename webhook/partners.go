@@ -13,7 +13,7 @@ import (
 	"github.com/ackafter/ackafter/internal/jsontext"
 )
 
-// How long partners send an event again by themselves.
+// How long each partner may resend an event.
 const (
 	standardSpan = 76 * time.Hour // of the schedule that the specification recommends
 	stripeSpan   = 3 * 24 * time.Hour
@@ -22,19 +22,18 @@ const (
 	slackSpan    = 10 * time.Minute
 )
 
-// Stripe returns the Verifier for events of Stripe, and of those who sign like it:
-// Stripe-Signature, with a time and one or more signatures. The event's id is the field
-// id of the body, and its time is the field created. Deliveries that differ only in
-// pending_webhooks are replays, unless the consumer has an inbox.Config.Fingerprint.
+// Stripe returns the Verifier for Stripe and for partners with the same scheme: Stripe-Signature, with
+// a time and one or more signatures. The event's id is the body's field id, and its time is the field
+// created. Deliveries that differ only in pending_webhooks are replays, unless the consumer has an
+// inbox.Config.Fingerprint.
 //
-// secrets are the endpoint's signing secrets as Stripe shows them, "whsec_" included.
-// While one is replaced, give both. It is an error to give none, or one that is empty or
-// has white space around it.
+// secrets are the endpoint's signing secrets as Stripe shows them, including "whsec_". Pass both
+// during a rotation. No secret, an empty one, or one with surrounding white space is an error.
 //
-// Stripe retries for up to 3 days, and an event can be resent by hand for 30. The signature
-// covers the time and the body. The field created has seconds, or milliseconds in thin
-// events. The consumer recognizes values of pending_webhooks up to 999, or up to 17 for a
-// parked event, at the cost of one more database read per delivery.
+// Stripe retries for up to 3 days, and an event can be resent by hand for 30. The signature covers the
+// time and the body. The field created has seconds, or milliseconds in thin events. The consumer
+// recognizes values of pending_webhooks up to 999, or up to 17 for a parked event, at the cost of one
+// more database read per delivery.
 func Stripe(secrets ...string) (Verifier, error) {
 	keys, err := texts("stripe", secrets)
 	if err != nil {
@@ -61,8 +60,7 @@ func Stripe(secrets ...string) (Verifier, error) {
 	}, nil
 }
 
-// parseStripe takes "t=1492774577,v1=5257...,v0=6ffb..." apart; other schemes than v1 are
-// passed over.
+// parseStripe parses "t=1492774577,v1=5257...,v0=6ffb...". It ignores schemes other than v1.
 func parseStripe(value string) (at string, signatures [][]byte, _ error) {
 	for item := range strings.SplitSeq(value, ",") {
 		switch name, v, _ := strings.Cut(strings.TrimSpace(item), "="); {
@@ -82,22 +80,20 @@ func parseStripe(value string) (at string, signatures [][]byte, _ error) {
 	return at, signatures, nil
 }
 
-// GitHub returns the Verifier for webhooks of GitHub, and of those who sign like it:
-// X-Hub-Signature-256. The event's id is the header X-GitHub-Delivery, which a redelivery
-// keeps. That header is not signed, nor is a time: who has got hold of a signed request
-// can send it again under another id. Where that matters, use a key function over the
-// body, such as keyfunc.BodyHash.
+// GitHub returns the Verifier for GitHub and for partners with the same scheme: X-Hub-Signature-256.
+// The event's id is the header X-GitHub-Delivery, which a redelivery keeps. Neither that header nor a
+// time is signed, so anyone who captures a request can resend it with another id. If that matters,
+// derive the key from the body, for example with keyfunc.BodyHash.
 //
 // GitHub sends no event time. Both of its content types work: see inbox.Handler for the form.
 //
-// secrets are those of the webhook's settings. While one is replaced, give both. It is an
-// error to give none, or one that is empty or has white space around it.
+// secrets are those in the webhook's settings. Pass both during a rotation. No secret, an empty one,
+// or one with surrounding white space is an error.
 //
-// GitHub never retries automatically. An event can be redelivered by hand or through the
-// API for 3 days, or 7 on Enterprise Server. With a form body, the key function, Tenant,
-// EventTime, Fingerprint and a Router get the form first, and the JSON if they fail on it.
-// To get an event time, read a field such as pull_request.updated_at with
-// inbox.Config.EventTime and eventtime.OrBroker.
+// GitHub never retries automatically. An event can be redelivered by hand or through the API for 3
+// days, or 7 on Enterprise Server. With a form body, the key function, Tenant, EventTime, Fingerprint
+// and a Router get the form first, and the JSON if they fail on it. To get an event time, read a field
+// such as pull_request.updated_at with inbox.Config.EventTime and eventtime.OrBroker.
 func GitHub(secrets ...string) (Verifier, error) {
 	keys, err := texts("github", secrets)
 	if err != nil {
@@ -115,8 +111,7 @@ func GitHub(secrets ...string) (Verifier, error) {
 	}, nil
 }
 
-// versioned returns the signature behind a prefix, in hexadecimal; none when it is
-// something else.
+// versioned decodes the hexadecimal signature after prefix. It returns nil for any other value.
 func versioned(value, prefix string) [][]byte {
 	text, ok := strings.CutPrefix(value, prefix)
 	s, err := hex.DecodeString(text)
@@ -126,14 +121,13 @@ func versioned(value, prefix string) [][]byte {
 	return [][]byte{s}
 }
 
-// Shopify returns the Verifier for webhooks of Shopify: X-Shopify-Hmac-Sha256. The event's
-// id is the header X-Shopify-Webhook-Id, which stays the same when a webhook is sent
-// again. (X-Shopify-Event-Id is another thing: several webhooks that one action has caused
-// share it.) As with GitHub, neither the id nor a time is signed. The event time is the
-// header X-Shopify-Triggered-At.
+// Shopify returns the Verifier for Shopify: X-Shopify-Hmac-Sha256. The event's id is the header
+// X-Shopify-Webhook-Id, which a redelivery keeps. X-Shopify-Event-Id would not do, because all
+// webhooks of one action share it. As with GitHub, neither the id nor a time is signed. The event time
+// is the header X-Shopify-Triggered-At.
 //
-// secrets are the app's client secrets. While one is replaced, give both. It is an error to
-// give none, or one that is empty or has white space around it.
+// secrets are the app's client secrets. Pass both during a rotation. No secret, an empty one, or one
+// with surrounding white space is an error.
 //
 // Shopify retries 8 times in 4 hours.
 func Shopify(secrets ...string) (Verifier, error) {
@@ -158,17 +152,16 @@ func Shopify(secrets ...string) (Verifier, error) {
 	}, nil
 }
 
-// Slack returns the Verifier for Slack's Events API: X-Slack-Signature and
-// X-Slack-Request-Timestamp. The event's id is the field event_id of the body. Slack's
-// question whether the endpoint is there (url_verification) is answered. Slack waits three
-// seconds for an answer: see Config.StoreFirst. Slash commands and interactions are not
-// events, and are refused.
+// Slack returns the Verifier for Slack's Events API: X-Slack-Signature and X-Slack-Request-Timestamp.
+// The event's id is the body's field event_id. The Verifier responds to the url_verification
+// challenge. Slack waits three seconds for a response; see Config.StoreFirst. Slash commands and
+// interactions are not events, and are refused.
 //
-// The event time is the field event_time. An app_rate_limited notice has neither field: its
-// id is "app_rate_limited:APP:TEAM:MINUTE", and its time is that minute.
+// The event time is the field event_time. An app_rate_limited notice has neither field: its id is
+// "app_rate_limited:APP:TEAM:MINUTE", and its time is that minute.
 //
-// secrets are the app's signing secrets. While one is replaced, give both. It is an error to
-// give none, or one that is empty or has white space around it.
+// secrets are the app's signing secrets. Pass both during a rotation. No secret, an empty one, or one
+// with surrounding white space is an error.
 //
 // Slack retries 3 times in about 6 minutes.
 func Slack(secrets ...string) (Verifier, error) {

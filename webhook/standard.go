@@ -12,27 +12,25 @@ import (
 	"github.com/ackafter/ackafter/eventtime"
 )
 
-// StandardWebhooks returns the Verifier for the Standard Webhooks specification, which many
-// partners follow: the headers webhook-id, webhook-timestamp and webhook-signature (v1 and
-// v1a). The event's id is the webhook-id. It also accepts Svix's names for these headers:
-// svix-id, svix-timestamp and svix-signature. The event time is the body's field timestamp,
-// if that is in RFC 3339.
+// StandardWebhooks returns the Verifier for the Standard Webhooks specification, which many partners
+// follow: the headers webhook-id, webhook-timestamp and webhook-signature (v1 and v1a). The event's id
+// is the webhook-id. It also accepts Svix's names for these headers: svix-id, svix-timestamp and
+// svix-signature. The event time is the body's field timestamp, if that is in RFC 3339.
 //
-// secrets are as the partner shows them: "whsec_..." is a shared secret, "whpk_..." the
-// partner's public key (ed25519); without a prefix it is a shared secret. While one is
-// replaced, give both. It is an error to give none, or one that is empty, has white space
-// around it, is a private key ("whsk_..."), or is not base64 behind its prefix.
+// secrets are as the partner shows them. "whpk_..." is the partner's ed25519 public key; "whsec_..."
+// or no prefix is a shared secret. Pass both during a rotation. It is an error to pass none, or one
+// that is empty, has surrounding white space, is a private key ("whsk_..."), or is not base64 after
+// its prefix.
 //
-// The signature covers the id, the time and the body. The specification recommends 9
-// retries in 76 hours, and this package assumes the same for Svix.
+// The signature covers the id, the time and the body. The specification recommends 9 retries in 76
+// hours, and this package assumes the same for Svix.
 func StandardWebhooks(secrets ...string) (Verifier, error) {
 	return newStandard("", secrets)
 }
 
-// StandardWebhooksEndpoint is StandardWebhooks for partners whose signatures by a public
-// key name the endpoint for which they are (v2a). endpoint is the id that the partner has
-// given it; it is an error when it is empty or has a dot. Signatures by a public key that
-// name no endpoint (v1a) are refused then.
+// StandardWebhooksEndpoint is like StandardWebhooks, for partners whose public-key signatures also
+// cover the endpoint (v2a). It refuses v1a signatures, which do not. endpoint is the id that the
+// partner has assigned; an empty one, or one with a dot, is an error.
 func StandardWebhooksEndpoint(endpoint string, secrets ...string) (Verifier, error) {
 	if endpoint == "" || strings.Contains(endpoint, ".") {
 		return nil, fmt.Errorf("webhook: standard webhooks: endpoint %q: must not be empty nor have a dot", endpoint)
@@ -40,7 +38,7 @@ func StandardWebhooksEndpoint(endpoint string, secrets ...string) (Verifier, err
 	return newStandard(endpoint, secrets)
 }
 
-// standard are the keys of one endpoint.
+// standard holds the keys of one endpoint.
 type standard struct {
 	endpoint string // for v2a; else empty
 	secrets  [][]byte
@@ -78,7 +76,7 @@ func standardEvent(h http.Header, _ []byte) (Event, error) {
 	return Event{ID: id}, err
 }
 
-// add takes a secret or public key in the form in which it is written.
+// add parses a secret or a public key.
 func (s *standard) add(text string) error {
 	if strings.HasPrefix(text, "whsk_") {
 		return errors.New(`is a private key: it belongs to the partner, whose public key begins with "whpk_"`)
@@ -122,7 +120,7 @@ func (s *standard) verify(h http.Header, body []byte) error {
 	return checkTime(at)
 }
 
-// version is how signatures by a public key are marked.
+// version returns the label of public-key signatures.
 func (s *standard) version() string {
 	if s.endpoint != "" {
 		return "v2a"
@@ -130,8 +128,7 @@ func (s *standard) version() string {
 	return "v1a"
 }
 
-// parseStandard takes "v1,K5oZ... v1a,hnO3..." apart; other versions than v1 and public are
-// passed over.
+// parseStandard parses "v1,K5oZ... v1a,hnO3...". It ignores versions other than v1 and public.
 func parseStandard(value, public string) (symmetric, asymmetric [][]byte) {
 	for item := range strings.SplitSeq(value, " ") {
 		version, text, _ := strings.Cut(item, ",")
@@ -149,7 +146,7 @@ func parseStandard(value, public string) (symmetric, asymmetric [][]byte) {
 	return symmetric, asymmetric
 }
 
-// signedPublic tells whether one of the signatures is by the owner of a public key.
+// signedPublic reports whether one of the public keys verifies one of the signatures.
 func (s *standard) signedPublic(signatures [][]byte, prefix, body []byte) bool {
 	if len(s.public) == 0 || len(signatures) == 0 {
 		return false

@@ -16,14 +16,12 @@ import (
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
-// Verifier knows how one partner signs and numbers its requests. Those of this package
-// are made by StandardWebhooks, Stripe, GitHub, Shopify and Slack; implement it for
-// others. It may be called concurrently. The request's body has been read; it is the
-// argument body.
+// Verifier checks one partner's signatures and identifies its events. Use StandardWebhooks, Stripe,
+// GitHub, Shopify or Slack, or implement it for another partner. It may be called concurrently.
+// Handler has already read the request's body, and passes it as body.
 //
-// To respond to an endpoint challenge, accept it in Verify and return an Event with a Reply
-// or a ReplyHeader. Handler accepts only POST, so route a GET challenge to a handler of
-// your own.
+// To respond to an endpoint challenge, accept it in Verify and return an Event with a Reply or a
+// ReplyHeader. Handler accepts only POST, so route a GET challenge to a handler of your own.
 type Verifier interface {
 	// Verify returns nil when the partner has signed the request. body is what was
 	// received, byte by byte (see Config.SignedDecoded for compressed ones). Any error
@@ -31,8 +29,8 @@ type Verifier interface {
 	// secret or a part of the body. Compare signatures with hmac.Equal.
 	Verify(r *http.Request, body []byte) error
 
-	// Event tells which event a request holds that Verify has accepted. body is
-	// decompressed. An error refuses the request with 400, and is sent to the partner.
+	// Event identifies the event of a request that Verify has accepted. body is decompressed. An error
+	// refuses the request with 400, and its text is sent to the partner.
 	Event(r *http.Request, body []byte) (Event, error)
 }
 
@@ -42,9 +40,8 @@ type Event struct {
 	// sent again, and no other event may have it.
 	ID string
 
-	// Reply answers the request at once, with 200 and without handling it. It is for
-	// what is no event: the question of a partner whether the endpoint is there. Nil for
-	// events.
+	// Reply is the body of an immediate 200 response to an endpoint challenge, which does not reach
+	// the consumer. Nil for events.
 	Reply []byte
 
 	// ReplyHeader holds headers for the 200 response, and replaces default headers of the
@@ -65,8 +62,8 @@ func (e *Event) isChallenge() bool { return e.Reply != nil || e.ID == "" && len(
 const (
 	// tolerance is how far the time of a signature may be from now, either way.
 	tolerance = 5 * time.Minute
-	// maxSignatures is how many signatures of one request are looked at; a partner that
-	// changes its secret sends two.
+	// maxSignatures limits the signatures that are checked in one request. A partner sends two while
+	// it rotates its secret.
 	maxSignatures = 16
 )
 
@@ -133,8 +130,7 @@ func idInBody(field string) func(http.Header, []byte) (Event, error) {
 	}
 }
 
-// header returns the value of a header that must be there once: with two, one cannot
-// tell which is meant.
+// header returns the value of a header that must occur exactly once, because two would be ambiguous.
 func header(h http.Header, name string) (string, error) {
 	switch values := h.Values(name); {
 	case len(values) > 1:
@@ -146,7 +142,7 @@ func header(h http.Header, name string) (string, error) {
 	}
 }
 
-// checkSecrets refuses what nobody can have signed with, or anybody.
+// checkSecrets refuses secrets that would match no signature, or that anyone could sign with.
 func checkSecrets(partner string, secrets []string) error {
 	if len(secrets) == 0 {
 		return fmt.Errorf("webhook: %s: needs a secret", partner)
@@ -162,7 +158,7 @@ func checkSecrets(partner string, secrets []string) error {
 	return nil
 }
 
-// texts returns secrets that are used as they are written.
+// texts returns secrets that are used without decoding.
 func texts(partner string, secrets []string) ([][]byte, error) {
 	if err := checkSecrets(partner, secrets); err != nil {
 		return nil, err
@@ -174,8 +170,7 @@ func texts(partner string, secrets []string) ([][]byte, error) {
 	return keys, nil
 }
 
-// signed tells whether one of the signatures is the HMAC-SHA256 of the parts by one of
-// the keys.
+// signed reports whether one of the signatures is the HMAC-SHA256 of the parts under one of the keys.
 func signed(keys, signatures [][]byte, parts ...[]byte) error {
 	for _, key := range keys {
 		sum := sumOf(hmac.New(sha256.New, key), parts)
@@ -195,8 +190,8 @@ func sumOf(h hash.Hash, parts [][]byte) []byte {
 	return h.Sum(nil)
 }
 
-// checkTime refuses a signature of long ago, which somebody may have kept, and one of
-// the future. text is in seconds since 1970.
+// checkTime refuses a timestamp that is too old, which could be a replay attack, or in the future.
+// text is in seconds since 1970.
 func checkTime(text string) error {
 	seconds, err := strconv.ParseInt(text, 10, 64)
 	if err != nil {
