@@ -41,7 +41,7 @@ func (s *Store) advise(ctx context.Context, r driver.AdviceRequest) ([]driver.Fi
 	}
 	config := s.pool.Config()
 	return pgadvice.Advise(ctx, session{conn.Conn(), pgx.QueryExecModeExec}, pgadvice.Store{
-		Schema: s.schema, Prefix: s.sql.Prefix(), PoolSize: s.PoolSize(), MaxIdle: config.MaxConnIdleTime,
+		Schema: s.schema, Expand: s.sql.Expand, PoolSize: s.PoolSize(), MaxIdle: config.MaxConnIdleTime,
 		Isolated: s.isolation != "", BoundsIdle: true,
 	}, r, pooler)
 }

@@ -5,7 +5,6 @@ import (
 	"database/sql"
 	sqldriver "database/sql/driver"
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
@@ -43,7 +42,7 @@ func (s *Store) advise(ctx context.Context, r driver.AdviceRequest) (found []dri
 		return nil, err
 	}
 	return pgadvice.Advise(ctx, oneConn{conn}, pgadvice.Store{
-		Schema: d.schema, Prefix: d.Prefix(), PoolSize: s.PoolSize(), Isolated: d.level != "",
+		Schema: d.schema, Expand: d.Expand, PoolSize: s.PoolSize(), Isolated: d.level != "",
 	}, r, pooler)
 }
 
@@ -87,7 +86,7 @@ func (c oneConn) Within(ctx context.Context, do func() error) error {
 
 // adviseSQLite looks at the file and at the settings of one connection.
 func adviseSQLite(ctx context.Context, conn *sql.Conn, d dialect, r driver.AdviceRequest) ([]driver.Finding, error) {
-	var have liteFacts
+	var have sqliteFacts
 	err := conn.QueryRowContext(ctx, `select sqlite_version(), journal_mode, coalesce(file, ''), locking_mode,
 			(select count(*) from sqlite_master where type = 'table' and name = 'inbox_parked'),
 			(select count(*) from sqlite_master where type = 'table' and name = 'inbox_purges')
@@ -107,77 +106,42 @@ func adviseSQLite(ctx context.Context, conn *sql.Conn, d dialect, r driver.Advic
 		return found, nil
 	}
 	if have.purges > 0 {
-		var names string
-		if err := conn.QueryRowContext(ctx, d.Expand(renamed), r.Consumer).Scan(&names); err != nil {
-			return found, err
-		}
-		again, err := pgadvice.Renamed(names)
+		renamed, err := pgadvice.Renamed(ctx, oneConn{conn}, d.Expand, r)
 		if err != nil {
 			return found, err
 		}
-		found = append(found, again...)
+		found = append(found, renamed...)
 	}
-	if r.Consumer == "" || r.Starting {
-		return found, nil
-	}
-	const after, limit = 5 * time.Minute, 1000
-	var n int
-	err = conn.QueryRowContext(ctx, d.Expand(`select count(*) from (select 1 from @inbox_parked where consumer = $1 and state = 'retry'
-		and coalesce(next_attempt_at, parked_at) < {now} - $2 and (lease_until is null or lease_until < {now}) limit $3)`),
-		r.Consumer, after.Microseconds(), limit).Scan(&n)
-	if err != nil {
-		return found, err
-	}
-	return append(found, pgadvice.Overdue(n, limit)...), nil
+	overdue, err := pgadvice.Overdue(ctx, oneConn{conn}, d.Expand, r)
+	return append(found, overdue...), err
 }
 
-// renamed is that of package pgadvice.
-const renamed = `select json_group_array(json_object('old', x.old, 'new', x.new, 'ago', x.ago)) from (
-	select o.consumer as old, n.consumer as new, {now} - o.seen as ago
-	from (select c.*, max(c.last_seen_at, coalesce((select max(r.beat_at) from @inbox_runs r where r.consumer = c.consumer), 0)) as seen
-		from @inbox_consumers c) o
-	join @inbox_consumers n on n.consumer <> o.consumer and n.key_definition = o.key_definition
-		and n.first_seen_at > o.first_seen_at and n.first_seen_at > o.seen - 600000000
-	where ($1 = '' or n.consumer = $1)
-		and (o.retention_us is null or o.seen > {now} - o.retention_us)
-		and not exists (select 1 from @inbox_runs r where r.consumer = o.consumer and r.beat_at > {now} - 60000000)
-		and exists (select 1 from @inbox_horizons a join @inbox_horizons b on b.source = a.source
-			where a.consumer = o.consumer and b.consumer = n.consumer and a.source <> '')
-	order by o.consumer, n.consumer limit 20) x`
-
-// liteFacts are what there is to know about a SQLite database.
-type liteFacts struct {
+// sqliteFacts are what there is to know about a SQLite database.
+type sqliteFacts struct {
 	version, journal, file, locking string
 	queryOnly, parked, purges       int
 	settings
 }
 
-func (f *liteFacts) judge() (found []driver.Finding) {
-	add := func(is bool, severity driver.Severity, code, setting string, value any, meaning, advice string) {
-		if is {
-			found = append(found, driver.Finding{
-				Code: code, Severity: severity, Setting: setting, Value: fmt.Sprint(value), Meaning: meaning, Advice: advice,
-			})
-		}
-	}
+func (f *sqliteFacts) judge() (found pgadvice.Findings) {
 	const full = 2
 	const dsn = "Open the database with inboxsql.SQLiteDSN."
 	fragile := f.journal == "off" || f.journal == "memory" && f.file != ""
-	add(f.file == "", driver.SeverityError, "in_memory", "file", "none",
+	found.Add(f.file == "", driver.SeverityError, "in_memory", "file", "none",
 		"The database is in memory: nothing in it is durable, and every connection has one of its own.", "Use a file.")
-	add(fragile, driver.SeverityError, "journal_mode", "journal_mode", f.journal,
+	found.Add(fragile, driver.SeverityError, "journal_mode", "journal_mode", f.journal,
 		"A crash in the middle of a transaction may destroy the database.", "Use WAL. "+dsn)
-	add(!fragile && f.file != "" && f.journal != "wal", driver.SeverityInfo, "journal_mode", "journal_mode", f.journal,
+	found.Add(!fragile && f.file != "" && f.journal != "wal", driver.SeverityInfo, "journal_mode", "journal_mode", f.journal,
 		"Readers wait for the writer, and the writer for readers.", "Use WAL. "+dsn)
-	add(f.synchronous < full, driver.SeverityError, "synchronous", "synchronous", f.synchronous,
+	found.Add(f.synchronous < full, driver.SeverityError, "synchronous", "synchronous", f.synchronous,
 		"What was acked can be lost when the machine crashes.", "Set it to FULL (2). "+dsn)
-	add(f.foreignKeys != 1, driver.SeverityError, "foreign_keys", "foreign_keys", f.foreignKeys,
+	found.Add(f.foreignKeys != 1, driver.SeverityError, "foreign_keys", "foreign_keys", f.foreignKeys,
 		"The guard against a handler that commits by itself is a foreign key.", "Turn it on for every connection. "+dsn)
-	add(f.busyTimeout == 0, driver.SeverityWarning, "busy_timeout", "busy_timeout", f.busyTimeout,
+	found.Add(f.busyTimeout == 0, driver.SeverityWarning, "busy_timeout", "busy_timeout", f.busyTimeout,
 		"Everything but a batch's claims fails at once while another process writes, such as feeding parked messages.", "Set some seconds. "+dsn)
-	add(f.locking == "exclusive", driver.SeverityWarning, "locking_mode", "locking_mode", f.locking,
+	found.Add(f.locking == "exclusive", driver.SeverityWarning, "locking_mode", "locking_mode", f.locking,
 		"The first connection that writes keeps the file to itself: others, and the command ackafter, are refused.", "Set it to normal.")
-	add(f.queryOnly != 0, driver.SeverityError, "query_only", "query_only", f.queryOnly,
+	found.Add(f.queryOnly != 0, driver.SeverityError, "query_only", "query_only", f.queryOnly,
 		"Nothing can be written: nothing can be claimed.", "Turn it off.")
 	return found
 }

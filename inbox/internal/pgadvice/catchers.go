@@ -22,7 +22,7 @@ order by name limit 10) x`
 
 // aboutCatchers warns of functions that can hide a batch's lock timeout. The server does not
 // tell a client about an error that a function caught, so the store cannot notice it later.
-func aboutCatchers(ctx context.Context, s Session, r driver.AdviceRequest) (list, error) {
+func aboutCatchers(ctx context.Context, s Session, r driver.AdviceRequest) (Findings, error) {
 	if r.BatchSize <= 1 {
 		return nil, nil
 	}
@@ -30,8 +30,8 @@ func aboutCatchers(ctx context.Context, s Session, r driver.AdviceRequest) (list
 	if err := s.Scan(ctx, lockTimeoutCatchers, nil, &names); err != nil {
 		return nil, err
 	}
-	var l list
-	l.add(names != "", driver.SeverityWarning, "lock_timeout_caught", "functions", names,
+	var l Findings
+	l.Add(names != "", driver.SeverityWarning, "lock_timeout_caught", "functions", names,
 		"These functions catch lock timeouts, which batches cause on purpose. If a handler or its triggers call one, the writes of its EXCEPTION block can be lost while the message is acked.",
 		"Put WHEN lock_not_available THEN RAISE; first in each EXCEPTION clause, or leave Config.BatchSize at its default.")
 	return l, nil

@@ -6,7 +6,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
@@ -23,9 +22,10 @@ type Session interface {
 
 // Store is what is to know about the store that asks.
 type Store struct {
-	// Schema is where the tables are; empty: search_path finds them. Prefix stands
-	// before their names in statements: the schema in quotes and a dot, or nothing.
-	Schema, Prefix string
+	// Schema holds the tables. If it is empty, search_path finds them.
+	Schema string
+	// Expand is the store's sqlstore.Dialect.Expand.
+	Expand func(template string) string
 	// PoolSize is the highest number of connections; 0: no bound.
 	PoolSize int
 	// MaxIdle is how long the pool keeps an idle connection; 0: not known.
@@ -149,12 +149,6 @@ from pg_roles r, pg_database d, (select
     'lock_timeout', 'transaction_timeout')) s
 where r.rolname = session_user and d.datname = current_database()`
 
-// overdueAfter is how long a parked message may be due until something is wrong.
-const overdueAfter = 5 * time.Minute
-
-// maxOverdue bounds the counting.
-const maxOverdue = 1000
-
 // Advise looks at the server through a session and judges what it sees. pooler is
 // what is known about a pooler in between, see FindPooler.
 func Advise(ctx context.Context, s Session, store Store, r driver.AdviceRequest, pooler Pooler) ([]driver.Finding, error) {
@@ -169,24 +163,17 @@ func Advise(ctx context.Context, s Session, store Store, r driver.AdviceRequest,
 	}
 	found = append(found, catchers...)
 	if f.readable("inbox_consumers") && f.readable("inbox_runs") && f.readable("inbox_horizons") {
-		var names string
-		if err := s.Scan(ctx, strings.NewReplacer("{prefix}", store.Prefix).Replace(renamed), []any{r.Consumer}, &names); err != nil {
-			return found, err
-		}
-		again, err := Renamed(names)
+		renamed, err := Renamed(ctx, s, store.Expand, r)
 		if err != nil {
 			return found, err
 		}
-		found = append(found, again...)
+		found = append(found, renamed...)
 	}
-	if r.Consumer == "" || r.Starting || !f.readable("inbox_parked") {
+	if !f.readable("inbox_parked") {
 		return found, nil
 	}
-	overdue, err := countOverdue(ctx, s, store.Prefix, r.Consumer)
-	if err != nil {
-		return found, err
-	}
-	return append(found, Overdue(overdue, maxOverdue)...), nil
+	overdue, err := Overdue(ctx, s, store.Expand, r)
+	return append(found, overdue...), err
 }
 
 func gather(ctx context.Context, s Session, store *Store) (*facts, error) {
@@ -221,30 +208,6 @@ func (f *facts) readable(table string) bool {
 		}
 	}
 	return false
-}
-
-func countOverdue(ctx context.Context, s Session, prefix, consumer string) (n int, err error) {
-	query := `select count(*) from (select 1 from ` + prefix + `inbox_parked where consumer = $1::text and state = 'retry'
-		and coalesce(next_attempt_at, parked_at) < clock_timestamp() - $2::text::interval
-		and (lease_until is null or lease_until < clock_timestamp()) limit $3::text::bigint) x`
-	err = s.Scan(ctx, query, []any{consumer, fmt.Sprint(int(overdueAfter.Seconds()), " seconds"), fmt.Sprint(maxOverdue)}, &n)
-	return n, err
-}
-
-// Overdue returns the finding about n parked messages that should have run long ago.
-func Overdue(n, limit int) []driver.Finding {
-	if n == 0 {
-		return nil
-	}
-	value := fmt.Sprintf("%d due", n)
-	if n >= limit {
-		value += " or more"
-	}
-	return []driver.Finding{{
-		Code: "parked_overdue", Severity: driver.SeverityWarning, Setting: "inbox_parked", Value: value,
-		Meaning: fmt.Sprintf("Parked messages have been due for more than %v, and nobody runs them.", overdueAfter),
-		Advice:  "See that processes of the consumer run, that their database is not paused, and that Parking.Poll is not negative in all of them.",
-	}}
 }
 
 // Pooler is what is known about a pooler between this process and the server.

@@ -34,6 +34,9 @@ var macros = map[string]struct{ postgres, sqlite string }{
 	"greatest": {`greatest(ARG)`, `max(ARG)`}, // SQLite returns NULL if any value is NULL.
 	"least":    {`least(ARG)`, `min(ARG)`},
 
+	// Aggregates the rows into the text of a JSON array. ARG are the names and values of each object.
+	"json-objects": {`coalesce(json_agg(json_build_object(ARG)), '[]')::text`, `json_group_array(json_object(ARG))`},
+
 	// Conditions on parked row p, in the form in which the planner matches inbox_parked_due.
 	"no-lane":  {`(p.lane = '')`, `(p.lane = x'') = 1`},
 	"has-lane": {`(p.lane = '') is false`, `(p.lane = x'') = 0`},
