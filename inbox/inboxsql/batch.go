@@ -52,14 +52,21 @@ var (
 // settings back; a run that was kept leaves them for the next one.
 func (b *batch) Sealed() bool { return b.s.sealed }
 
-func newBatch(store *Store, s *session, cs []claim, o driver.BeginOptions) *batch {
+// newBatch takes a connection from the pool. The caller holds the writer; an error frees it.
+func (s *Store) newBatch(ctx context.Context, cs []claim, o driver.BeginOptions) (*batch, error) {
+	session, err := borrow(ctx, s.db, s.SingleWriter())
+	if err != nil {
+		s.freeWriter()
+		return nil, err
+	}
+	session.before = o.BeforeStatement
 	return &batch{
-		store: store, s: s, claims: cs, options: o,
+		store: s, s: session, claims: cs, options: o,
 		entries: make([]driver.Entry, len(cs)),
 		done:    make([]bool, len(cs)),
 		parked:  make([]bool, len(cs)),
 		results: make([][]byte, len(cs)),
-	}
+	}, nil
 }
 
 // Entries returns what became of each claim, in the order of the claims. The

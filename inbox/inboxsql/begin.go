@@ -59,15 +59,12 @@ func (s *Store) begin(ctx context.Context, cs []claim, o driver.BeginOptions, de
 		s.freeWriter()
 		return nil, err
 	}
-	session, err := borrow(ctx, s.db, s.writer != nil)
+	b, err := s.newBatch(ctx, cs, o)
 	if err != nil {
-		s.freeWriter()
 		return nil, err
 	}
-	session.before = o.BeforeStatement
-	b := newBatch(s, session, cs, o)
 	b.noSavepoint = s.isSingle(cs)
-	session.unguarded = b.noSavepoint
+	b.s.unguarded = b.noSavepoint
 	if err := b.open(ctx, deadline); err != nil {
 		b.abort(ctx)
 		return nil, err

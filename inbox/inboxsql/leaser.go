@@ -80,24 +80,21 @@ func (s *Store) resume(ctx context.Context, c driver.LeasedClaim, o driver.Resum
 	if err := s.awaitWriter(ctx, deadline); err != nil {
 		return nil, err
 	}
-	session, err := borrow(ctx, s.db, s.writer != nil)
+	b, err := s.newBatch(ctx, cs, driver.BeginOptions{IdleTimeout: o.IdleTimeout, BeforeStatement: o.BeforeStatement})
 	if err != nil {
-		s.freeWriter()
 		return nil, err
 	}
-	session.before = o.BeforeStatement
-	begin := driver.BeginOptions{LockTimeout: max(time.Until(deadline), time.Millisecond), IdleTimeout: o.IdleTimeout}
-	b := newBatch(s, session, cs, begin)
+	b.options.LockTimeout = max(time.Until(deadline), time.Millisecond)
 	b.entries[0].Outcome = driver.FirstAttempt
 	b.resumed = &sqlstore.Resumed{Claim: c, Step: o.Step}
-	if err = s.d.open(ctx, session, begin); err == nil {
-		err = session.own.QueryRowContext(ctx, s.d.Expand(sqlstore.LockLease), b.resumed.Args()...).Scan(new(int))
+	if err = s.d.open(ctx, b.s, b.options); err == nil {
+		err = b.s.own.QueryRowContext(ctx, s.d.Expand(sqlstore.LockLease), b.resumed.Args()...).Scan(new(int))
 	}
 	if errors.Is(err, sql.ErrNoRows) {
 		err = driver.ErrLeaseLost
 	}
 	if err == nil {
-		err = s.d.restoreTimeouts(ctx, session.own)
+		err = s.d.restoreTimeouts(ctx, b.s.own)
 	}
 	if err != nil {
 		b.abort(ctx)
