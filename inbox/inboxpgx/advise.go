@@ -15,12 +15,11 @@ import (
 
 var _ driver.Advisor = (*Store)(nil)
 
-// secondWait bounds the wait for a second connection of the pool.
+// secondWait limits the wait for a second connection of the pool.
 const secondWait = time.Second
 
-// Advise implements driver.Advisor. It takes one connection of the pool for a moment,
-// and a second one when there is a pooler between the pool and the server. It judges
-// the settings as the pool's connections have them.
+// Advise implements driver.Advisor. It checks the settings that the pool's connections have, and
+// briefly uses one of them. It uses a second one if a pooler is in front of the server.
 func (s *Store) Advise(ctx context.Context, r driver.AdviceRequest) ([]driver.Finding, error) {
 	found, err := s.advise(ctx, r)
 	if err != nil {
@@ -34,7 +33,7 @@ func (s *Store) advise(ctx context.Context, r driver.AdviceRequest) ([]driver.Fi
 	if err != nil {
 		return nil, err
 	}
-	defer giveBack(ctx, conn)
+	defer releaseConn(ctx, conn)
 	pooler, err := s.findPooler(ctx, conn)
 	if err != nil {
 		return nil, err
@@ -46,8 +45,8 @@ func (s *Store) advise(ctx context.Context, r driver.AdviceRequest) ([]driver.Fi
 	}, r, pooler)
 }
 
-// findPooler compares the server process with the one that was announced when the
-// connection was made; a pooler announces one of its own.
+// findPooler compares the backend's pid with the one announced at connection time. A pooler announces
+// its own.
 func (s *Store) findPooler(ctx context.Context, conn *pgxpool.Conn) (pgadvice.Pooler, error) {
 	mode := s.pool.Config().ConnConfig.DefaultQueryExecMode
 	a := session{conn.Conn(), mode}
@@ -67,13 +66,13 @@ func (s *Store) findPooler(ctx context.Context, conn *pgxpool.Conn) (pgadvice.Po
 		}
 		return pgadvice.Pooler{Present: true}, nil // All connections are in use.
 	}
-	defer giveBack(ctx, second)
+	defer releaseConn(ctx, second)
 	p, err := pgadvice.FindPooler(ctx, a, session{second.Conn(), mode})
 	p.Present, p.Mode = true, mode.String()
 	return p, err
 }
 
-// session is a connection that sends statements in one manner.
+// session is a pgadvice.Session that uses one query mode.
 type session struct {
 	conn *pgx.Conn
 	mode pgx.QueryExecMode

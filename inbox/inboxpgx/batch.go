@@ -55,11 +55,10 @@ const (
 	ended
 )
 
-// errEnded is the answer to any use after Commit or Abort.
+// errEnded is returned for any use after Commit or Abort.
 var errEnded = errors.New("the batch has ended")
 
-// cancelTimeout bounds a request to the server to give up a statement of a handler that
-// was left behind.
+// cancelTimeout limits the request that cancels the statement of an abandoned handler.
 const cancelTimeout = time.Second
 
 func newBatch(pooled *pgxpool.Conn, g *begin) *batch {
@@ -81,7 +80,7 @@ func (g *begin) savepoint() savepoint {
 	return savepoint{conn: g.conn, state: clean}
 }
 
-// enter takes the connection for a method.
+// enter reserves the connection for one method call.
 func (b *batch) enter(from phase) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -97,8 +96,8 @@ func (b *batch) enter(from phase) error {
 	return nil
 }
 
-// leave gives the connection up, to the run if there is one. An Abort that came
-// meanwhile has ended the batch.
+// leave frees the connection, or passes it to the run if there is one. It keeps the phase if Abort has
+// ended the batch meanwhile.
 func (b *batch) leave(to phase, run *run) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -107,8 +106,8 @@ func (b *batch) leave(to phase, run *run) {
 	}
 }
 
-// end marks the batch as ended and reports whether it was not before: then the
-// caller has the connection to give back.
+// end ends the batch, and reports whether it was still open. If so, the caller must release the
+// connection.
 func (b *batch) end() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -194,7 +193,7 @@ func (b *batch) finish(ctx context.Context, i int, ok bool, result []byte) error
 		return err
 	}
 	if err := run.close(); err != nil {
-		// A goroutine of the handler is on the connection: Abort has to cut it.
+		// A goroutine of the handler still uses the connection, so Abort must close it.
 		b.leave(running, run)
 		return err
 	}
@@ -212,8 +211,8 @@ func (b *batch) finish(ctx context.Context, i int, ok bool, result []byte) error
 	return nil
 }
 
-// Sealed implements driver.Sealer. A rollback to the savepoint takes changed
-// settings back; a run that was kept leaves them for the next one.
+// Sealed implements driver.Sealer. A failed run's settings are rolled back with its savepoint, but
+// those of a successful run would apply to the next one.
 func (b *batch) Sealed() bool { return b.sealed }
 
 func (b *batch) keep(i int, ok bool, result []byte) {
@@ -280,7 +279,7 @@ func (b *batch) Abort() {
 	switch was {
 	case ended:
 	case idle:
-		giveBack(context.Background(), b.pooled)
+		releaseConn(context.Background(), b.pooled)
 	default:
 		if run != nil {
 			run.dead.Store(true)

@@ -45,7 +45,7 @@ func (s *Store) begin(ctx context.Context, set *claimSet, o driver.BeginOptions)
 		return nil, err
 	}
 	if err := s.registerPartitions(ctx, conn.Conn(), set.claims, o); err != nil {
-		giveBack(ctx, conn)
+		releaseConn(ctx, conn)
 		return nil, err
 	}
 	since := time.Now()
@@ -55,7 +55,7 @@ func (s *Store) begin(ctx context.Context, set *claimSet, o driver.BeginOptions)
 	}
 	g, err := s.open(ctx, conn.Conn(), set, o, deadline)
 	if err != nil {
-		giveBack(ctx, conn)
+		releaseConn(ctx, conn)
 		return nil, err
 	}
 	g.since = since

@@ -40,13 +40,13 @@ func (b *batch) CommitAndBegin(ctx context.Context, o driver.BeginOptions, claim
 		return nil, err
 	}
 	if err != nil || claimErr != nil {
-		giveBack(ctx, b.pooled)
+		releaseConn(ctx, b.pooled)
 		return nil, err
 	}
 	return func(ctx context.Context) driver.Batch[pgx.Tx] {
 		next.deadline = time.Now().Add(o.LockTimeout)
 		if reason, err := next.resolveAll(ctx); err != nil || reason != noRestart {
-			giveBack(ctx, b.pooled)
+			releaseConn(ctx, b.pooled)
 			return nil
 		}
 		return newBatch(b.pooled, next)

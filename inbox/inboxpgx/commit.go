@@ -37,13 +37,13 @@ func (b *batch) commit(ctx context.Context) error {
 	}
 	if b.rolledBack {
 		if b.end() {
-			giveBack(ctx, b.pooled)
+			releaseConn(ctx, b.pooled)
 		}
 		return nil
 	}
 	tag, err := b.sendEnd(ctx)
 	if b.end() {
-		giveBack(ctx, b.pooled)
+		releaseConn(ctx, b.pooled)
 	}
 	return commitError(tag, err)
 }

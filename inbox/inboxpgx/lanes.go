@@ -12,10 +12,10 @@ func laneOf(c *driver.Claim) laneKey { return laneKey{c.Consumer, column.LaneTex
 
 // laneState describes the parked rows that block a lane.
 type laneState struct {
-	first   int64 // the id of the first parked row that is none of the batch's own
-	own     bool  // the batch has a row of it
-	waiting int64 // the rows that wait
-	bytes   int64 // their bodies
+	first   int64 // the id of the first parked row that the batch has not leased
+	own     bool  // the batch has leased a row of the lane
+	waiting int64 // the number of waiting rows
+	bytes   int64 // the size of their bodies
 }
 
 // leases are the ids and tokens of the claims that come from the parked table.

@@ -86,7 +86,7 @@ func (s *Store) resume(ctx context.Context, c driver.LeasedClaim, o driver.Resum
 	options := driver.BeginOptions{LockTimeout: o.LockTimeout, IdleTimeout: o.IdleTimeout, BeforeStatement: o.BeforeStatement}
 	g, err := s.open(ctx, conn.Conn(), set, options, time.Now().Add(o.LockTimeout))
 	if err != nil {
-		giveBack(ctx, conn)
+		releaseConn(ctx, conn)
 		return nil, err
 	}
 	return newBatch(conn, g), nil

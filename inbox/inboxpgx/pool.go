@@ -48,7 +48,7 @@ func (p sharedPool) withConn(ctx context.Context, fn func(run sqlstore.Runner) e
 	if err != nil {
 		return err
 	}
-	defer giveBack(ctx, conn)
+	defer releaseConn(ctx, conn)
 	if err = fn(p.s.runner(conn)); err != nil {
 		forgetPrepared(conn.Conn())
 	}

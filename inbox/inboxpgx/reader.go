@@ -5,8 +5,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// reader reads the answers of one round trip in order and keeps the first
-// error; after it, everything is skipped.
+// reader reads the results of one round trip in order. It keeps the first error, and skips all later
+// results.
 type reader struct {
 	results pgx.BatchResults
 	err     error
@@ -14,7 +14,7 @@ type reader struct {
 
 func newReader(results pgx.BatchResults) *reader { return &reader{results: results} }
 
-// exec reads the answer to a statement without rows that matter.
+// exec reads a result and ignores its rows.
 func (r *reader) exec() pgconn.CommandTag {
 	if r.err != nil {
 		return pgconn.CommandTag{}
@@ -24,7 +24,7 @@ func (r *reader) exec() pgconn.CommandTag {
 	return tag
 }
 
-// execs reads n answers and returns the tag of the last.
+// execs reads n results and returns the tag of the last.
 func (r *reader) execs(n int) (tag pgconn.CommandTag) {
 	for range n {
 		tag = r.exec()
@@ -32,15 +32,14 @@ func (r *reader) execs(n int) (tag pgconn.CommandTag) {
 	return tag
 }
 
-// row reads the one row of an answer.
+// row reads a result with one row.
 func (r *reader) row(dest ...any) {
 	if r.err == nil {
 		r.err = r.results.QueryRow().Scan(dest...)
 	}
 }
 
-// rows reads the rows of an answer; each is called after a row was scanned into
-// dest.
+// rows scans each row of a result into dest, and then calls each.
 func (r *reader) rows(each func(), dest ...any) {
 	if r.err != nil {
 		return
@@ -53,7 +52,7 @@ func (r *reader) rows(each func(), dest ...any) {
 	_, r.err = pgx.ForEachRow(rows, dest, func() error { each(); return nil })
 }
 
-// skip ends the reading of answers that nobody waits for any more.
+// skip discards the remaining results.
 func (r *reader) skip() { _ = r.results.Close() }
 
 // close skips the rest and returns the first error. It may be called again.

@@ -24,7 +24,7 @@ type replays struct {
 	streaks sync.Map // consumer -> *atomic.Int32: batches of replays in a row, up to after
 }
 
-// streak is that of the consumer of claims.
+// streak returns the counter of the claims' consumer.
 func (r *replays) streak(claims []driver.Claim) *atomic.Int32 {
 	if len(claims) == 0 {
 		return new(atomic.Int32)

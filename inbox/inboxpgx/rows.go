@@ -8,14 +8,14 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 )
 
-// rows are a run's rows: their error is noted, and they are closed with the run.
+// rows wraps the rows of a handler's query. The run records their error, and closes them when it ends.
 type rows struct {
 	run  *run
 	in   pgx.Rows // nil when err is set from the start
 	sql  string
 	args []any
 	own  bool  // of a statement with these arguments, not of a pgx.Batch
-	err  error // of the run itself: over, or in use
+	err  error // from the run: it has ended, or is in use
 
 	// results is the pgx batch of the rows, if the savepoint was sent with their query.
 	results pgx.BatchResults
@@ -45,7 +45,7 @@ func (s *rows) Close() {
 	}
 }
 
-// finish closes the rows; the caller has the connection.
+// finish closes the rows; the caller has reserved the connection.
 func (s *rows) finish() {
 	s.in.Close()
 	s.noted()
@@ -144,7 +144,7 @@ func (s *rows) TypeMap() *pgtype.Map {
 	return s.in.TypeMap()
 }
 
-// row is the answer of QueryRow.
+// row is the result of QueryRow.
 type row struct{ rows pgx.Rows }
 
 // Scan implements pgx.Row.
@@ -173,13 +173,13 @@ type batchResults struct {
 	run   *run
 	in    pgx.BatchResults
 	batch *pgx.Batch
-	at    int // the query whose answer is being read
-	read  int // how many answers were asked for
+	at    int // the query whose result is being read
+	read  int // how many results the handler has requested
 }
 
 var _ pgx.BatchResults = (*batchResults)(nil)
 
-// newBatchResults prepares the batch so that each answer is known by its query.
+// newBatchResults prepares the batch so that each result can be traced to its query.
 func newBatchResults(r *run, b *pgx.Batch) *batchResults {
 	s := &batchResults{run: r, batch: b}
 	for i, q := range b.QueuedQueries {
@@ -196,7 +196,7 @@ func newBatchResults(r *run, b *pgx.Batch) *batchResults {
 	return s
 }
 
-// next moves on to the answer of the next query.
+// next advances to the result of the next query.
 func (s *batchResults) next() {
 	s.at = s.read
 	s.read++
@@ -252,7 +252,7 @@ func (s *batchResults) Close() error {
 // Tx implements pgx.BatchResults: a batch of a run begins no transaction.
 func (s *batchResults) Tx() pgx.Tx { return nil }
 
-// finish closes the results; the caller has the connection.
+// finish closes the results; the caller has reserved the connection.
 func (s *batchResults) finish() { _ = s.done() }
 
 func (s *batchResults) done() error {

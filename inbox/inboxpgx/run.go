@@ -52,10 +52,10 @@ var (
 	errInUse    = errors.New("inboxpgx: the transaction is in use by another goroutine, or by the call that this one was made in")
 )
 
-// unknownSQL stands for statements that did not pass the run.
+// unknownSQL stands for statements that bypassed the run.
 const unknownSQL = "(sent on the connection itself, text not known)"
 
-// enter takes the connection for one call.
+// enter reserves the connection for one call.
 func (r *run) enter() error {
 	if r.dead.Load() {
 		return errDead
@@ -70,9 +70,9 @@ func (r *run) enter() error {
 	return nil
 }
 
-// enterFree is enter for calls that send something: not beside open rows, which
-// pgx would answer by breaking the connection.
-func (r *run) enterFree() error {
+// enterToSend is enter for calls that send a statement. It fails while rows are open, because pgx
+// would then break the connection.
+func (r *run) enterToSend() error {
 	if err := r.enter(); err != nil {
 		return err
 	}
@@ -83,8 +83,7 @@ func (r *run) enterFree() error {
 	return nil
 }
 
-// leave gives the connection up, notes what became of the statement, and
-// returns its error.
+// leave frees the connection, records the statement's result, and returns its error.
 func (r *run) leave(sql string, err error) error {
 	defer r.mu.Unlock()
 	return r.note(sql, err)
@@ -97,14 +96,14 @@ func (r *run) note(sql string, err error) error {
 	switch {
 	case r.conn.IsClosed() || pg.IsBusy():
 	case pg.TxStatus() != 'E':
-		r.failed = nil // Whatever failed was undone by the handler.
+		r.failed = nil // The handler has rolled back any failure.
 	case err != nil && r.failed == nil:
 		r.failed = &driver.StatementError{SQL: sql, Err: err}
 	}
 	return marked(r.conn, err)
 }
 
-// refuse notes an attempt to end the transaction.
+// refuse records an attempt to end the transaction.
 func (r *run) refuse(sql, word string) error {
 	if r.dead.Load() {
 		return errDead
@@ -124,8 +123,8 @@ func (r *run) deny(sql string, err error) error {
 	return err
 }
 
-// ask calls driver.BeginOptions.BeforeStatement.
-func (r *run) ask(sql string) error {
+// callHook calls driver.BeginOptions.BeforeStatement.
+func (r *run) callHook(sql string) error {
 	if r.batch.options.BeforeStatement == nil || r.dead.Load() {
 		return nil
 	}
@@ -147,11 +146,11 @@ func (r *run) allow(sql string) error {
 	if effects.Deallocates {
 		r.deallocates.Store(true)
 	}
-	return r.ask(sql)
+	return r.callHook(sql)
 }
 
-// close ends the run. It closes what the handler left open. The error says that
-// a goroutine of the handler still uses the connection.
+// close ends the run, and closes what the handler left open. It returns an error if a goroutine of the
+// handler still uses the connection.
 func (r *run) close() error {
 	if !r.mu.TryLock() {
 		r.dead.Store(true)
@@ -197,7 +196,7 @@ func (r *run) Exec(ctx context.Context, sql string, args ...any) (pgconn.Command
 
 // exec runs a statement that was allowed.
 func (r *run) exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error) {
-	if err := r.enterFree(); err != nil {
+	if err := r.enterToSend(); err != nil {
 		return pgconn.CommandTag{}, err
 	}
 	var tag pgconn.CommandTag
@@ -220,7 +219,7 @@ func (r *run) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, err
 		err = r.allow(sql)
 	}
 	if err == nil {
-		err = r.enterFree()
+		err = r.enterToSend()
 	}
 	if err != nil {
 		return &rows{run: r, err: err}, err
@@ -256,7 +255,7 @@ func (r *run) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
 			return pgx.FailedBatchResults(b, err)
 		}
 	}
-	if err := r.enterFree(); err != nil {
+	if err := r.enterToSend(); err != nil {
 		return pgx.FailedBatchResults(b, err)
 	}
 	if err := r.savepoint.ensureFor(ctx, texts(b)...); err != nil {
@@ -274,10 +273,10 @@ func (r *run) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
 // CopyFrom implements pgx.Tx.
 func (r *run) CopyFrom(ctx context.Context, table pgx.Identifier, columns []string, source pgx.CopyFromSource) (int64, error) {
 	sql := "copy " + table.Sanitize() + " from stdin"
-	if err := r.ask(sql); err != nil {
+	if err := r.callHook(sql); err != nil {
 		return 0, err
 	}
-	if err := r.enterFree(); err != nil {
+	if err := r.enterToSend(); err != nil {
 		return 0, err
 	}
 	var n int64
@@ -293,7 +292,7 @@ func (r *run) Prepare(ctx context.Context, name, sql string) (*pgconn.StatementD
 	if err := r.allow(sql); err != nil {
 		return nil, err
 	}
-	if err := r.enterFree(); err != nil {
+	if err := r.enterToSend(); err != nil {
 		return nil, err
 	}
 	var d *pgconn.StatementDescription
@@ -304,8 +303,8 @@ func (r *run) Prepare(ctx context.Context, name, sql string) (*pgconn.StatementD
 	return d, r.leave(sql, err)
 }
 
-// LargeObjects implements pgx.Tx. Its statements do not pass the run; what they
-// do to the transaction is seen when the run ends.
+// LargeObjects implements pgx.Tx. Its statements bypass the run, so the store sees their effect on the
+// transaction only when the run ends.
 func (r *run) LargeObjects() pgx.LargeObjects {
 	if r.Conn() == nil {
 		return closedTx().LargeObjects()
@@ -316,16 +315,16 @@ func (r *run) LargeObjects() pgx.LargeObjects {
 	return r.batch.tx.LargeObjects()
 }
 
-// openTx returns the transaction as one of pgx's.
+// openTx returns the open transaction as a pgx.Tx.
 func (r *run) openTx() pgx.Tx {
-	if err := r.enterFree(); err != nil {
+	if err := r.enterToSend(); err != nil {
 		return closedTx()
 	}
 	defer r.mu.Unlock()
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.ctx), undoTimeout) // Start is over, and its time with it.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.ctx), undoTimeout) // The context of Start may have ended.
 	defer cancel()
 	b := &pgx.Batch{}
-	b.BeginTx(pgx.TxOptions{BeginQuery: "select"}) // It is open.
+	b.BeginTx(pgx.TxOptions{BeginQuery: "select"}) // The transaction is already open.
 	results := r.conn.SendBatch(ctx, b)
 	tx := results.Tx()
 	if err := results.Close(); err != nil {
@@ -334,22 +333,22 @@ func (r *run) openTx() pgx.Tx {
 	return tx
 }
 
-// closedTx returns a pgx.Tx that answers everything with pgx.ErrTxClosed.
+// closedTx returns a pgx.Tx whose methods all return pgx.ErrTxClosed.
 func closedTx() pgx.Tx {
 	b := &pgx.Batch{}
 	b.BeginTx(pgx.TxOptions{})
 	return pgx.FailedBatchResults(b, errDead).Tx()
 }
 
-// Conn implements pgx.Tx. It returns nil when the run is over: the connection
-// may be somebody else's by then.
+// Conn implements pgx.Tx. It returns nil after the run, because another transaction may then use the
+// connection.
 func (r *run) Conn() *pgx.Conn {
 	if r.dead.Load() {
 		return nil
 	}
 	r.usedConn.Store(true)
 	if err := r.enter(); err == nil { // Otherwise a statement is running, so the savepoint is set.
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.ctx), undoTimeout) // Start is over, and its time with it.
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.ctx), undoTimeout) // The context of Start may have ended.
 		err := r.savepoint.ensure(ctx)
 		cancel()
 		if err != nil && r.savepoint.err == nil {
@@ -368,7 +367,7 @@ func (r *run) Rollback(context.Context) error { return r.refuse("rollback", "rol
 
 // Begin implements pgx.Tx: a nested transaction on a savepoint.
 func (r *run) Begin(ctx context.Context) (pgx.Tx, error) {
-	if err := r.enterFree(); err != nil {
+	if err := r.enterToSend(); err != nil {
 		return nil, err
 	}
 	r.nested++
@@ -384,9 +383,8 @@ func (r *run) Begin(ctx context.Context) (pgx.Tx, error) {
 	return &nested{run: r, name: name}, nil
 }
 
-// rewrite applies a query rewriter of the handler's own, so that the text that
-// reaches the server is the one that is looked at. pgx's named arguments only
-// replace names by numbers and are left to pgx.
+// rewrite applies the handler's query rewriter, so that the store scans the text that reaches the
+// server. It leaves named arguments to pgx, because they only replace names with numbers.
 func (r *run) rewrite(ctx context.Context, sql string, args []any) (string, []any, error) {
 	var options []any
 	var rewriter pgx.QueryRewriter
@@ -408,7 +406,7 @@ loop:
 	if rewriter == nil {
 		return sql, args, nil
 	}
-	conn := r.Conn() //nolint:contextcheck // It is as for the handler, who gives it no context.
+	conn := r.Conn() //nolint:contextcheck // pgx.Tx.Conn takes no context.
 	if conn == nil {
 		return sql, args, errDead
 	}

@@ -84,17 +84,16 @@ type Config struct {
 	Isolation pgx.TxIsoLevel
 }
 
-// ErrRefused is returned to a handler that tries to end its transaction, which
-// belongs to the inbox: by Commit or Rollback of its Tx, or by SQL text that
-// holds such a statement. Nothing was sent to the server. It is inbox.ErrRefused.
+// ErrRefused is returned to a handler that tries to end the inbox's transaction, by Commit, Rollback
+// or SQL. Nothing was sent to the server. It is inbox.ErrRefused.
 var ErrRefused = driver.ErrRefused
 
 const (
-	// undoTimeout bounds a ROLLBACK on a connection that is to be reused.
+	// undoTimeout limits a ROLLBACK on a connection that will be reused.
 	undoTimeout = 5 * time.Second
 	// peekTimeout limits Peek.
 	peekTimeout = 30 * time.Second
-	// maxSchema is the length of a name in PostgreSQL.
+	// maxSchema is the maximum length of a name in PostgreSQL.
 	maxSchema = 63
 )
 
@@ -147,7 +146,7 @@ func (c *Config) validate() error {
 	return fmt.Errorf("inboxpgx: config: Isolation = %q: is none of pgx's isolation levels", c.Isolation)
 }
 
-// PoolSize returns the highest number of connections of the pool.
+// PoolSize returns the pool's maximum number of connections.
 func (s *Store) PoolSize() int { return int(s.pool.Stat().MaxConns()) }
 
 // Check implements [driver.Store].
@@ -172,9 +171,8 @@ func (s *Store) acquire(ctx context.Context) (*pgxpool.Conn, error) {
 	return conn, nil
 }
 
-// undo rolls back whatever is open on conn, so that it can be used again, even
-// when ctx has ended. What cannot be rolled back in time is closed by the pool
-// when it is released.
+// undo rolls back any open transaction on conn, even if ctx has ended. If that times out, the pool
+// closes the connection on release.
 func undo(ctx context.Context, conn *pgx.Conn) {
 	if conn.IsClosed() || conn.PgConn().TxStatus() == 'I' {
 		return
@@ -184,9 +182,8 @@ func undo(ctx context.Context, conn *pgx.Conn) {
 	_, _ = conn.PgConn().Exec(ctx, sqlRollback).ReadAll()
 }
 
-// giveBack rolls back and returns conn to the pool, which closes it when it is
-// not fit to be used again.
-func giveBack(ctx context.Context, conn *pgxpool.Conn) {
+// releaseConn rolls back and returns conn to the pool, which closes it if it is not reusable.
+func releaseConn(ctx context.Context, conn *pgxpool.Conn) {
 	undo(ctx, conn.Conn())
 	conn.Release()
 }

@@ -13,12 +13,11 @@ import (
 
 var _ driver.Advisor = (*Store)(nil)
 
-// secondWait bounds the wait for a second connection of the pool.
+// secondWait limits the wait for a second connection of the pool.
 const secondWait = time.Second
 
-// Advise implements driver.Advisor. It takes one connection of the pool for a moment,
-// and with PostgreSQL a second one, to find out about a pooler, when the pool has
-// more. It judges the settings as the pool's connections have them.
+// Advise implements driver.Advisor. It checks the settings that the pool's connections have, and
+// briefly uses one of them. On PostgreSQL it uses a second one, if available, to detect a pooler.
 func (s *Store) Advise(ctx context.Context, r driver.AdviceRequest) (found []driver.Finding, err error) {
 	err = sharedPool{s}.Call(ctx, "advise", func(ctx context.Context) error {
 		found, err = s.advise(ctx, r)
@@ -78,13 +77,13 @@ func (c oneConn) Within(ctx context.Context, do func() error) error {
 		undo, cancel := context.WithTimeout(context.WithoutCancel(ctx), secondWait)
 		defer cancel()
 		if _, err := c.conn.ExecContext(undo, "rollback"); err != nil {
-			_ = c.conn.Raw(func(any) error { return sqldriver.ErrBadConn }) // Nobody shall use it again.
+			_ = c.conn.Raw(func(any) error { return sqldriver.ErrBadConn }) // The pool then closes the connection.
 		}
 	}()
 	return do()
 }
 
-// adviseSQLite looks at the file and at the settings of one connection.
+// adviseSQLite checks the database file and the settings of one connection.
 func adviseSQLite(ctx context.Context, conn *sql.Conn, d dialect, r driver.AdviceRequest) ([]driver.Finding, error) {
 	var have sqliteFacts
 	err := conn.QueryRowContext(ctx, `select sqlite_version(), journal_mode, coalesce(file, ''), locking_mode,
@@ -116,7 +115,7 @@ func adviseSQLite(ctx context.Context, conn *sql.Conn, d dialect, r driver.Advic
 	return append(found, overdue...), err
 }
 
-// sqliteFacts are what there is to know about a SQLite database.
+// sqliteFacts are the properties of a SQLite database that Advise checks.
 type sqliteFacts struct {
 	version, journal, file, locking string
 	queryOnly, parked, purges       int

@@ -48,8 +48,8 @@ var (
 	_ driver.Sealer         = (*batch)(nil)
 )
 
-// Sealed implements driver.Sealer. A rollback to the savepoint takes changed
-// settings back; a run that was kept leaves them for the next one.
+// Sealed implements driver.Sealer. A failed run's settings are rolled back with its savepoint, but
+// those of a successful run would apply to the next one.
 func (b *batch) Sealed() bool { return b.s.sealed }
 
 // newBatch takes a connection from the pool. The caller holds the writer; an error frees it.
@@ -69,8 +69,8 @@ func (s *Store) newBatch(ctx context.Context, cs []claim, o driver.BeginOptions)
 	}, nil
 }
 
-// Entries returns what became of each claim, in the order of the claims. The
-// slice must not be changed.
+// Entries returns the outcome of each claim, in the caller's order. The caller must not change the
+// slice.
 func (b *batch) Entries() []driver.Entry { return b.entries }
 
 // usable returns an error if the batch cannot be used for entry i.
@@ -182,16 +182,16 @@ func (b *batch) finish(ctx context.Context, i int, ok bool, result []byte) error
 
 // endRun keeps or undoes what the handler wrote.
 //
-// A handler that panicked is undone like any other, and the connection stays in use. retire has
+// A handler that panicked is undone like any other, and the connection stays in use. closeRun has
 // closed what the handler left open. Closing the connection would cost the other messages their work.
 func (b *batch) endRun(ctx context.Context, ok bool) error {
 	r := b.run
 	b.run = nil
-	if err := b.s.retire(ctx, r); err != nil {
+	if err := b.s.closeRun(ctx, r); err != nil {
 		return b.fail(err)
 	}
 	if b.s.lost != nil {
-		// Nothing of it was committed: the session let nothing run after that.
+		// Nothing was committed, because the session refused all later statements.
 		if b.store.d.classify(b.s.lost) == driver.ClassMessage && !sqlstore.IsContextError(b.s.lost) {
 			return b.fail(fmt.Errorf("%w: %w", driver.ErrTxEnded, b.s.lost))
 		}
@@ -297,7 +297,7 @@ func (b *batch) exec(ctx context.Context, statements ...sqlstore.Statement) erro
 // Commit deletes the claims of unfinished entries and commits, see driver.Batch.
 func (b *batch) Commit(ctx context.Context) error {
 	if !b.ended.CompareAndSwap(false, true) {
-		return fmt.Errorf("inboxsql: commit: the batch has ended before: %w", driver.ErrNotCommitted)
+		return fmt.Errorf("inboxsql: commit: the batch has already ended: %w", driver.ErrNotCommitted)
 	}
 	ctx, cancel := b.store.withTimeout(ctx, 0)
 	defer cancel()
@@ -305,9 +305,9 @@ func (b *batch) Commit(ctx context.Context) error {
 	if err != nil {
 		err = fmt.Errorf("inboxsql: commit: %w", b.store.timedOut(ctx, err))
 	}
-	b.s.cut()
-	<-b.s.turn
-	b.tidy(ctx)
+	b.s.cancelRuns()
+	<-b.s.sem
+	b.cleanUp(ctx)
 	if err == nil {
 		for _, p := range b.waiting {
 			// The rows before it may have finished while this one was still invisible.
@@ -393,46 +393,45 @@ func (b *batch) settleClaims(ctx context.Context) error {
 	return d.unpark(ctx, q, parked)
 }
 
-// Abort rolls everything back. It does not wait for a handler that runs: the
-// handler's transaction is dead at once, a statement that it is in is
-// interrupted, and the connection is freed when that has returned.
+// Abort rolls back without waiting for a running handler. The handler's transaction refuses further
+// calls at once. A running statement is interrupted, and the connection is freed when it returns.
 func (b *batch) Abort() { b.abort(context.Background()) }
 
 func (b *batch) abort(ctx context.Context) {
 	if !b.ended.CompareAndSwap(false, true) {
 		return
 	}
-	b.s.cut()
+	b.s.cancelRuns()
 	if b.run == nil {
-		<-b.s.turn // Nobody keeps it for long.
-		b.tidy(ctx)
+		<-b.s.sem // Without a handler, the lock is held only briefly.
+		b.cleanUp(ctx)
 		return
 	}
 	select {
-	case <-b.s.turn:
-		b.tidy(ctx)
+	case <-b.s.sem:
+		b.cleanUp(ctx)
 	default: // The handler is in a statement.
 		go func() {
-			<-b.s.turn
-			b.tidy(ctx)
+			<-b.s.sem
+			b.cleanUp(ctx)
 		}()
 	}
 }
 
-// tidyTimeout bounds a ROLLBACK on a connection that is to be used again.
-const tidyTimeout = 5 * time.Second
+// rollbackTimeout limits a ROLLBACK on a connection that will be reused.
+const rollbackTimeout = 5 * time.Second
 
-// tidy gives the connection back, rolled back if need be; the caller holds the
-// turn.
-func (b *batch) tidy(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), tidyTimeout)
+// cleanUp rolls back an open transaction and returns the connection. The caller holds the session's
+// lock, and cleanUp releases it.
+func (b *batch) cleanUp(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), rollbackTimeout)
 	defer cancel()
 	if r := b.run; r != nil {
-		b.s.retireHeld(ctx, r)
+		b.s.closeRunLocked(ctx, r)
 		r.cancel()
 	}
 	reuse := b.s.rollback(ctx)
-	b.s.yield()
+	b.s.unlock()
 	b.s.release(reuse)
 	b.store.freeWriter()
 }

@@ -13,8 +13,7 @@ import (
 
 // Begin opens a transaction and claims the keys in it, see inbox.Store.
 //
-// SQLite has one writer: there LockTimeout bounds the wait for any other writing
-// transaction, this store's or another's.
+// On SQLite, LockTimeout limits the wait for any other writing transaction, including this store's.
 func (s *Store) Begin(ctx context.Context, claims []driver.Claim, o driver.BeginOptions) (driver.Batch[*sql.Tx], error) {
 	if err := sqlstore.CheckLockTimeout(o.LockTimeout); err != nil {
 		return nil, fmt.Errorf("inboxsql: begin: %w", err)
@@ -43,7 +42,7 @@ func (s *Store) beginWithRetries(ctx context.Context, wait time.Duration, open f
 		case err == nil:
 			return b, nil
 		case sqlstore.IsConflict(err) && ctx.Err() == nil && time.Now().Before(deadline):
-			continue // Above READ COMMITTED the loser of a claim has to begin anew.
+			continue // Above READ COMMITTED, losing the race for a key aborts the transaction.
 		case s.d.lockTimedOut(err) && ctx.Err() == nil:
 			err = fmt.Errorf("%w: %w", driver.ErrInFlight, err)
 		}
@@ -82,9 +81,8 @@ func (b *batch) open(ctx context.Context, deadline time.Time) error {
 	return b.claimAll(ctx, deadline)
 }
 
-// awaitWriter waits until no other batch of this store is open, where the
-// database lets only one write. Waiting here is fair and costs nothing; SQLite's
-// own wait is a poll.
+// awaitWriter waits until this store has no other write open on SQLite. This wait is fair and cheap,
+// whereas SQLite's own wait polls.
 func (s *Store) awaitWriter(ctx context.Context, deadline time.Time) error {
 	if s.writer == nil {
 		return nil
@@ -111,16 +109,15 @@ func (s *Store) freeWriter() {
 	}
 }
 
-// claimAll takes the keys and fills in the entries. In the usual case, all keys
-// new and no message parked, that is one statement for the claims and one to
-// look for parked rows.
+// claimAll claims the keys and fills in the entries. If all keys are new and no message is parked, it
+// needs one statement for the claims and one to check for parked rows.
 func (b *batch) claimAll(ctx context.Context, deadline time.Time) error {
 	pending := b.claims
 	for round := 0; len(pending) > 0; round++ {
 		if round > 0 {
 			left := time.Until(deadline)
 			if left <= 0 {
-				return fmt.Errorf("%w: the row of a key comes and goes", driver.ErrInFlight)
+				return fmt.Errorf("%w: other transactions keep changing the row of a key", driver.ErrInFlight)
 			}
 			if err := b.store.d.setLockTimeout(ctx, b.s, left); err != nil {
 				return err
@@ -140,8 +137,8 @@ func (b *batch) claimAll(ctx context.Context, deadline time.Time) error {
 	return b.checkParked(ctx, deadline)
 }
 
-// claimRound tries to take keys once and returns those that have to be tried
-// again, because their rows went away in between.
+// claimRound tries once to claim each key. It returns the claims to try again, because another
+// transaction changed their rows meanwhile.
 func (b *batch) claimRound(ctx context.Context, cs []claim) (again []claim, err error) {
 	d, q := b.store.d, b.s.own
 	taken, err := d.take(ctx, q, cs)
@@ -203,13 +200,12 @@ func (b *batch) claimRound(ctx context.Context, cs []claim) (again []claim, err 
 	return again, nil
 }
 
-// Claim takes a key inside a transaction that the caller owns, see inbox.Store.
-// Config.Timeout does not bound it: how long it may wait is the caller's to say.
+// Claim claims a key in the caller's transaction, see inbox.Store. Config.Timeout does not apply, so
+// the caller limits the wait.
 //
-// With SQLite the transaction should have begun as a writer, as it does with
-// SQLiteDSN (_txlock=immediate): one that has read before may not be able to
-// write any more, which is an inbox.ErrInFlight as well and means that it has to
-// begin anew.
+// On SQLite the transaction should begin as a writer, as it does with SQLiteDSN (_txlock=immediate). A
+// transaction that has read first may be unable to write. The error then also wraps inbox.ErrInFlight,
+// and the caller must restart the transaction.
 func (s *Store) Claim(ctx context.Context, tx *sql.Tx, consumer, key string, opts ...driver.ClaimOption) (driver.Entry, error) {
 	if tx == nil {
 		return driver.Entry{}, errors.New("inboxsql: claim: tx: must not be nil")
@@ -251,7 +247,7 @@ func (s *Store) claim(ctx context.Context, tx *sql.Tx, cs []claim) (driver.Entry
 			return driver.Entry{}, err
 		}
 		switch row := rows[0]; {
-		case row == nil: // It went away in between.
+		case row == nil: // It was deleted meanwhile.
 		case row.Expired:
 			renewed, err := s.d.renew(ctx, tx, cs)
 			if err != nil {

@@ -30,15 +30,13 @@ func (s *Store) Classify(err error) driver.Class {
 	return s.d.classify(err)
 }
 
-// unavailableError marks an error that says that this database cannot be
-// reached.
+// unavailableError marks an error as an outage of this store's database.
 type unavailableError struct{ err error }
 
 func (e *unavailableError) Error() string { return e.err.Error() }
 func (e *unavailableError) Unwrap() error { return e.err }
 
-// marked marks err if it says that the connection was lost. It is called only
-// with errors that a driver returned.
+// marked wraps err in an unavailableError if the connection was lost. err must come from the driver.
 func marked(err error) error {
 	if err == nil || isMarked(err) || !connectionLost(err) || sqlstore.IsContextError(err) {
 		return err
@@ -66,8 +64,7 @@ func connectionLost(err error) bool {
 			return true
 		}
 	}
-	// Drivers for PostgreSQL say with SafeToRetry that the connection could not
-	// be used at all.
+	// PostgreSQL drivers report by SafeToRetry that they could not use the connection at all.
 	var retry interface{ SafeToRetry() bool }
 	if errors.As(err, &retry) && retry.SafeToRetry() {
 		return true
@@ -76,9 +73,8 @@ func connectionLost(err error) bool {
 	return errors.As(err, &operation)
 }
 
-// sqliteCode returns the result code of an error of an SQLite driver, with its
-// extension. Other errors have Code methods as well, so the type has to come
-// from such a driver.
+// sqliteCode returns the extended result code of a SQLite driver's error. It checks the type's
+// package, because other errors also have a Code method.
 func sqliteCode(err error) (int, bool) {
 	for err != nil {
 		if c, ok := err.(interface{ Code() int }); ok && strings.Contains(packageOf(err), "sqlite") {

@@ -12,8 +12,8 @@ import (
 	"github.com/ackafter/ackafter/internal/sqlstate"
 )
 
-// link is a connection of a session's inner database: the driver's connection
-// as one run of a handler may use it, or, with a nil run, the store itself.
+// link is a connection of a session's inner database. It gives one run of a handler access to the
+// driver's connection. With a nil run, it serves the store's own statements.
 type link struct {
 	s   *session
 	run *run
@@ -28,14 +28,14 @@ var (
 	_ sqldriver.NamedValueChecker  = (*link)(nil)
 )
 
-// do calls the driver for one statement. The function that it hands out with
-// the context must be called when the statement is done.
+// do runs one statement by passing call a context for the driver. If call succeeds, it must call done
+// when the statement has finished.
 func (l *link) do(ctx context.Context, query string, call func(ctx context.Context, done func()) error) error {
-	denied := l.ask(query) // Without the turn: it may take its time.
-	if err := l.s.acquire(ctx); err != nil {
+	denied := l.callHook(query) // Before the lock, because the hook may block.
+	if err := l.s.lock(ctx); err != nil {
 		return err
 	}
-	defer l.s.yield()
+	defer l.s.unlock()
 	if err := l.refuse(query); err != nil {
 		return err
 	}
@@ -43,49 +43,49 @@ func (l *link) do(ctx context.Context, query string, call func(ctx context.Conte
 		l.run.fail(query, denied)
 		return denied
 	}
-	err := ctx.Err() // Some drivers call an ended context a bad connection.
+	err := ctx.Err() // Some drivers report an ended context as a bad connection.
 	if err == nil {
 		err = l.prelude(ctx, query)
 	}
 	if err == nil {
-		joined, done := l.join(ctx)
+		joined, done := l.statementContext(ctx)
 		if err = call(joined, done); err != nil {
 			done()
 		}
 	}
-	return l.note(ctx, query, err)
+	return l.record(ctx, query, err)
 }
 
 // prelude sends what has to precede a query.
 func (l *link) prelude(ctx context.Context, query string) error {
 	if l.run == nil {
 		if text := l.s.settings.useSession(); text != "" {
-			return l.s.execHeld(ctx, text)
+			return l.s.execLocked(ctx, text)
 		}
 	} else if l.run.unsaved && pgsql.NeedsSavepoint(query) {
-		err := l.s.execHeld(ctx, "savepoint "+sqltext.Savepoint)
+		err := l.s.execLocked(ctx, "savepoint "+sqltext.Savepoint)
 		l.run.unsaved = err != nil
 		return err
 	}
 	return nil
 }
 
-// ask asks whoever wants to be asked before a handler's statement.
-func (l *link) ask(query string) error {
+// callHook calls driver.BeginOptions.BeforeStatement for a handler's statement.
+func (l *link) callHook(query string) error {
 	if l.run == nil || l.s.before == nil {
 		return nil
 	}
 	return l.s.before(query)
 }
 
-// join returns a context for a statement: for a handler's, one that also ends when
-// the session is cut.
-func (l *link) join(ctx context.Context) (context.Context, func()) {
+// statementContext returns the context for a statement. For a handler's statement, cancelRuns also
+// ends it.
+func (l *link) statementContext(ctx context.Context) (context.Context, func()) {
 	if l.run == nil {
-		return l.s.watch(l.s.unhurried(ctx))
+		return l.s.watch(l.s.ownContext(ctx))
 	}
 	joined, cancel := context.WithCancel(ctx)
-	unhook := context.AfterFunc(l.s.cutCtx, cancel)
+	unhook := context.AfterFunc(l.s.runsCtx, cancel)
 	watched, stop := l.s.watch(joined)
 	return watched, func() {
 		stop()
@@ -101,7 +101,7 @@ func (l *link) refuse(query string) error {
 		return l.s.lost
 	case l.run == nil:
 		return nil
-	case l.run.over || l.s.cutCtx.Err() != nil:
+	case l.run.over || l.s.runsCtx.Err() != nil:
 		return errRunOver
 	}
 	effects := sqltext.Scan(query)
@@ -119,9 +119,9 @@ func (l *link) refuse(query string) error {
 	return nil
 }
 
-// note remembers the failed statement of a run; rolling back to a savepoint is
-// the way to go on after one.
-func (l *link) note(ctx context.Context, query string, err error) error {
+// record notes the first failed statement of a run, and returns the error for the caller. A rollback
+// to a savepoint clears the failure.
+func (l *link) record(ctx context.Context, query string, err error) error {
 	if err == nil && l.run != nil && l.run.failed != nil && sqltext.Scan(query).RollsBackToSavepoint {
 		l.run.failed = nil
 	}
@@ -132,15 +132,15 @@ func (l *link) note(ctx context.Context, query string, err error) error {
 	if busy && errors.Is(err, sqldriver.ErrBadConn) {
 		err = fmt.Errorf("inboxsql: %w (%v)", errRowsOpen, err) //nolint:errorlint // The driver's error is misleading.
 	}
-	err = l.s.note(ctx, err, busy)
+	err = l.s.checkError(ctx, err, busy)
 	if l.run != nil && !errors.Is(err, sqldriver.ErrSkip) {
 		l.run.fail(query, err)
 	}
 	return err
 }
 
-// rowsOpen tells that the run reads the rows of another query. The driver of
-// PostgreSQL cannot run a statement meanwhile and calls that a bad connection.
+// rowsOpen reports whether the run has open rows. A PostgreSQL driver cannot run another statement
+// then, and reports a bad connection.
 func (l *link) rowsOpen() bool {
 	if l.run == nil {
 		return false
@@ -153,14 +153,14 @@ func (l *link) rowsOpen() bool {
 	return false
 }
 
-// keep registers something that the run has to close.
-func (l *link) keep(c child) {
+// track registers a resource that the end of the run must close.
+func (l *link) track(c resource) {
 	if l.run != nil {
 		l.run.open[c] = struct{}{}
 	}
 }
 
-func (l *link) forget(c child) {
+func (l *link) untrack(c resource) {
 	if l.run != nil {
 		delete(l.run.open, c)
 	}
@@ -204,7 +204,7 @@ func (l *link) PrepareContext(ctx context.Context, query string) (result sqldriv
 		if err == nil {
 			done()
 			s := &stmt{l: l, raw: st, query: query}
-			l.keep(s)
+			l.track(s)
 			result = s
 		}
 		return err
@@ -212,12 +212,12 @@ func (l *link) PrepareContext(ctx context.Context, query string) (result sqldriv
 	return result, err
 }
 
-// Prepare is there for the interface only.
+// Prepare implements sqldriver.Conn. database/sql calls PrepareContext instead.
 func (l *link) Prepare(query string) (sqldriver.Stmt, error) {
 	return l.PrepareContext(context.Background(), query)
 }
 
-// CheckNamedValue lets the driver accept the types that it knows.
+// CheckNamedValue lets the driver convert the argument types that it supports.
 func (l *link) CheckNamedValue(v *sqldriver.NamedValue) error {
 	if c, ok := l.s.raw.(sqldriver.NamedValueChecker); ok {
 		return c.CheckNamedValue(v)
@@ -233,7 +233,7 @@ func (l *link) BeginTx(context.Context, sqldriver.TxOptions) (sqldriver.Tx, erro
 	return l, nil
 }
 
-// Begin is there for the interface only.
+// Begin implements sqldriver.Conn. database/sql calls BeginTx instead.
 func (l *link) Begin() (sqldriver.Tx, error) {
 	return l.BeginTx(context.Background(), sqldriver.TxOptions{})
 }
@@ -241,24 +241,23 @@ func (l *link) Begin() (sqldriver.Tx, error) {
 // Commit is called for the handler's tx.Commit.
 func (l *link) Commit() error { return l.end("(*sql.Tx).Commit()") }
 
-// Rollback is called for the handler's tx.Rollback, and when a retired run's
-// context ends.
+// Rollback is called for the handler's tx.Rollback, and when closeRun cancels the run's context.
 func (l *link) Rollback() error { return l.end("(*sql.Tx).Rollback()") }
 
 func (l *link) end(call string) error {
-	if err := l.s.acquire(context.Background()); err != nil {
+	if err := l.s.lock(context.Background()); err != nil {
 		return err
 	}
-	defer l.s.yield()
-	if l.run.over || l.s.cutCtx.Err() != nil {
+	defer l.s.unlock()
+	if l.run.over || l.s.runsCtx.Err() != nil {
 		return nil
 	}
 	l.run.fail(call, ErrRefused)
 	return ErrRefused
 }
 
-// Close is called when database/sql is done with a run's transaction. The
-// driver's connection is the session's.
+// Close is called when database/sql has finished with a run's transaction. It leaves the driver's
+// connection open, because the session owns it.
 func (l *link) Close() error {
 	if l.run != nil {
 		close(l.run.closed)

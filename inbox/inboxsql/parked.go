@@ -40,7 +40,7 @@ func (b *batch) checkParked(ctx context.Context, deadline time.Time) error {
 	if err != nil {
 		return err
 	}
-	var held []int // places in cs
+	var held []int // indexes in cs
 	for i, c := range cs {
 		e := &b.entries[c.entry]
 		state, isParked := counted[states[i].id]
@@ -129,7 +129,7 @@ func (b *batch) holdBack(cs []claim, states []parkedState, held []int) {
 		c, p, e := &cs[i], &states[i], &b.entries[cs[i].entry]
 		e.Held = true
 		if c.Parked.ID != 0 {
-			continue // It has its place.
+			continue // It is already parked.
 		}
 		l := lane{c.Consumer, c.Lane}
 		e.Full = b.options.Order.MaxWaiting > 0 && p.waiting+ahead[l] >= b.options.Order.MaxWaiting ||

@@ -17,9 +17,8 @@ import (
 	"github.com/ackafter/ackafter/internal/sqlstate"
 )
 
-// postgres is the dialect of PostgreSQL. Statements that work on many claims get
-// them as one JSON text: one statement text for every size of batch, and no
-// types that only some drivers know.
+// postgres is the dialect of PostgreSQL. A statement gets its claims as one JSON text. So its text is
+// the same for every batch size, and it needs no array types, which only some drivers support.
 type postgres struct {
 	*sqlstore.Dialect
 	schema string // Config.Schema
@@ -99,10 +98,8 @@ func (postgres) setLockTimeout(ctx context.Context, s *session, left time.Durati
 	return s.exec(ctx, setTimeouts(left))
 }
 
-// commit removes the guard row and commits in one round trip. When the guard
-// row of this transaction is not there, the handler has ended the transaction
-// and whatever is open now shall not be committed: the division by zero stops
-// it.
+// commit deletes the guard row and commits in one round trip. If the guard row is missing, the handler
+// has ended the transaction. A division by zero then prevents the commit of whatever is open now.
 func (d postgres) commit(ctx context.Context, s *session) error {
 	if err := ctx.Err(); err != nil {
 		return fmt.Errorf("%w: %w", driver.ErrNotCommitted, err)

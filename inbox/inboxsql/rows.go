@@ -7,8 +7,8 @@ import (
 	"reflect"
 )
 
-// rows are the rows of a query of a run, or of the store itself. Drivers go on
-// talking to the database while rows are read, so each step takes its turn.
+// rows wraps the rows of a handler's or the store's query. Drivers use the connection while rows are
+// read, so each call takes the session's lock.
 type rows struct {
 	l      *link
 	raw    sqldriver.Rows
@@ -27,30 +27,30 @@ var (
 	_ sqldriver.RowsColumnTypePrecisionScale   = (*rows)(nil)
 )
 
-// newRows wraps the driver's rows; the caller holds the turn.
+// newRows wraps the driver's rows. The caller holds the lock.
 func (l *link) newRows(raw sqldriver.Rows, query string, done func()) sqldriver.Rows {
 	r := &rows{l: l, raw: raw, query: query, done: done}
-	l.keep(r)
+	l.track(r)
 	return r.asDriverRows()
 }
 
-func (r *rows) shut() error {
+func (r *rows) closeLocked() error {
 	if r.closed {
 		return nil
 	}
 	r.closed = true
 	err := r.raw.Close()
-	r.done() // Not before: ending the context may cost the connection.
+	r.done() // Only after Close: a driver may close the connection when the context ends.
 	return err
 }
 
-// step calls the driver's rows.
+// step makes a call that advances the driver's rows, and records its error.
 func (r *rows) step(call func() error) error {
-	ctx := context.Background() // The query's own ends the call.
-	if err := r.l.s.acquire(ctx); err != nil {
+	ctx := context.Background() // The query's context interrupts the call.
+	if err := r.l.s.lock(ctx); err != nil {
 		return err
 	}
-	defer r.l.s.yield()
+	defer r.l.s.unlock()
 	if r.closed {
 		return errRunOver
 	}
@@ -58,7 +58,7 @@ func (r *rows) step(call func() error) error {
 	if err == io.EOF { //nolint:errorlint // The end of the rows is io.EOF itself; a wrapped one is a lost connection.
 		return err
 	}
-	return r.l.note(ctx, r.query, err)
+	return r.l.record(ctx, r.query, err)
 }
 
 // Next reads a row.
@@ -66,44 +66,44 @@ func (r *rows) Next(dest []sqldriver.Value) error {
 	return r.step(func() error { return r.raw.Next(dest) })
 }
 
-// Close closes the rows. An error that only shows now counts as the query's.
+// Close closes the rows. Its error counts as a failure of the query.
 func (r *rows) Close() error {
 	ctx := context.Background()
-	if err := r.l.s.acquire(ctx); err != nil {
+	if err := r.l.s.lock(ctx); err != nil {
 		return err
 	}
-	defer r.l.s.yield()
-	r.l.forget(r)
-	return r.l.note(ctx, r.query, r.shut())
+	defer r.l.s.unlock()
+	r.l.untrack(r)
+	return r.l.record(ctx, r.query, r.closeLocked())
 }
 
-// peek asks the driver's rows something that takes no talk to the database. It
-// does nothing once the rows are closed: the driver may use their memory again.
-func (r *rows) peek(ask func()) {
-	if err := r.l.s.acquire(context.Background()); err != nil {
+// inspect makes a call on the driver's rows that does not reach the database. It does nothing after
+// Close, because the driver may have reused their memory.
+func (r *rows) inspect(call func()) {
+	if err := r.l.s.lock(context.Background()); err != nil {
 		return
 	}
-	defer r.l.s.yield()
+	defer r.l.s.unlock()
 	if !r.closed {
-		ask()
+		call()
 	}
 }
 
 // Columns returns the names of the columns.
 func (r *rows) Columns() []string {
-	r.peek(func() { r.names = r.raw.Columns() })
+	r.inspect(func() { r.names = r.raw.Columns() })
 	return r.names
 }
 
-// HasNextResultSet tells whether there is another set of rows.
+// HasNextResultSet reports whether there is another result set.
 func (r *rows) HasNextResultSet() (has bool) {
 	if n, ok := r.raw.(sqldriver.RowsNextResultSet); ok {
-		r.peek(func() { has = n.HasNextResultSet() })
+		r.inspect(func() { has = n.HasNextResultSet() })
 	}
 	return has
 }
 
-// NextResultSet goes on to the next set of rows.
+// NextResultSet advances to the next result set.
 func (r *rows) NextResultSet() error {
 	n, ok := r.raw.(sqldriver.RowsNextResultSet)
 	if !ok {
@@ -112,43 +112,43 @@ func (r *rows) NextResultSet() error {
 	return r.step(n.NextResultSet)
 }
 
-// ColumnTypeScanType is any where the driver does not say.
+// ColumnTypeScanType returns the driver's result, or else the type any.
 func (r *rows) ColumnTypeScanType(i int) reflect.Type {
 	t := reflect.TypeFor[any]()
 	if c, ok := r.raw.(sqldriver.RowsColumnTypeScanType); ok {
-		r.peek(func() { t = c.ColumnTypeScanType(i) })
+		r.inspect(func() { t = c.ColumnTypeScanType(i) })
 	}
 	return t
 }
 
-// ColumnTypeDatabaseTypeName is empty where the driver does not say.
+// ColumnTypeDatabaseTypeName returns the driver's result, or else "".
 func (r *rows) ColumnTypeDatabaseTypeName(i int) (name string) {
 	if c, ok := r.raw.(sqldriver.RowsColumnTypeDatabaseTypeName); ok {
-		r.peek(func() { name = c.ColumnTypeDatabaseTypeName(i) })
+		r.inspect(func() { name = c.ColumnTypeDatabaseTypeName(i) })
 	}
 	return name
 }
 
-// ColumnTypeLength passes on what the driver says.
+// ColumnTypeLength returns the driver's result, if it has one.
 func (r *rows) ColumnTypeLength(i int) (length int64, known bool) {
 	if c, ok := r.raw.(sqldriver.RowsColumnTypeLength); ok {
-		r.peek(func() { length, known = c.ColumnTypeLength(i) })
+		r.inspect(func() { length, known = c.ColumnTypeLength(i) })
 	}
 	return length, known
 }
 
-// ColumnTypeNullable passes on what the driver says.
+// ColumnTypeNullable returns the driver's result, if it has one.
 func (r *rows) ColumnTypeNullable(i int) (nullable, known bool) {
 	if c, ok := r.raw.(sqldriver.RowsColumnTypeNullable); ok {
-		r.peek(func() { nullable, known = c.ColumnTypeNullable(i) })
+		r.inspect(func() { nullable, known = c.ColumnTypeNullable(i) })
 	}
 	return nullable, known
 }
 
-// ColumnTypePrecisionScale passes on what the driver says.
+// ColumnTypePrecisionScale returns the driver's result, if it has one.
 func (r *rows) ColumnTypePrecisionScale(i int) (precision, scale int64, known bool) {
 	if c, ok := r.raw.(sqldriver.RowsColumnTypePrecisionScale); ok {
-		r.peek(func() { precision, scale, known = c.ColumnTypePrecisionScale(i) })
+		r.inspect(func() { precision, scale, known = c.ColumnTypePrecisionScale(i) })
 	}
 	return precision, scale, known
 }

@@ -4,5 +4,5 @@ package inboxsql
 
 import sqldriver "database/sql/driver"
 
-// asDriverRows returns rows that can do what the driver's can.
+// asDriverRows returns r with the optional interfaces of the driver's rows.
 func (r *rows) asDriverRows() sqldriver.Rows { return r }

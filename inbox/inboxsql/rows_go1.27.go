@@ -12,7 +12,7 @@ type scanningRows struct {
 
 var _ sqldriver.RowsColumnScanner = scanningRows{}
 
-// asDriverRows returns rows that can do what the driver's can.
+// asDriverRows returns r with the optional interfaces of the driver's rows.
 func (r *rows) asDriverRows() sqldriver.Rows {
 	if scanner, ok := r.raw.(sqldriver.RowsColumnScanner); ok {
 		return scanningRows{r, scanner}
@@ -23,10 +23,10 @@ func (r *rows) asDriverRows() sqldriver.Rows {
 // NextRow reads a row.
 func (r scanningRows) NextRow() error { return r.step(r.scanner.NextRow) }
 
-// ScanColumn scans a column of the row. An error of it is the destination's
-// fault, which is not a failed statement.
+// ScanColumn scans a column of the row. An error concerns the destination, so it does not fail the
+// statement.
 func (r scanningRows) ScanColumn(scanCtx sqldriver.ScanContext, index int, dest any) error {
 	err := errRunOver
-	r.peek(func() { err = r.scanner.ScanColumn(scanCtx, index, dest) })
+	r.inspect(func() { err = r.scanner.ScanColumn(scanCtx, index, dest) })
 	return err
 }

@@ -8,26 +8,25 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 )
 
-// run is one run of a handler. All but the first group of fields is guarded by
-// the session's turn.
+// run is one run of a handler. The session's lock guards all but the first group of fields.
 type run struct {
-	entry  int // that it is for
+	entry  int // its index in the batch
 	tx     *sql.Tx
 	cancel context.CancelFunc // ends tx
 	closed chan struct{}      // closed when database/sql is done with it
 
-	over         bool                   // nothing is accepted any more
+	over         bool                   // it refuses all statements
 	failed       *driver.StatementError // the first statement that failed
-	open         map[child]struct{}     // rows and statements
+	open         map[resource]struct{}  // rows and statements
 	resets       bool                   // it changed settings of the transaction
 	unsaved      bool                   // its savepoint is not set yet, see single.go
 	lockTimedOut bool
 }
 
-// child is something that a run left open.
-type child interface {
-	// shut closes it; the caller holds the turn.
-	shut() error
+// resource is rows or a statement that a run has open.
+type resource interface {
+	// closeLocked closes it. The caller holds the session's lock.
+	closeLocked() error
 }
 
 // fail remembers the first statement that failed.

@@ -24,18 +24,18 @@ import (
 // The cost is that Tx.Stmt rejects statements that were prepared on the user's *sql.DB.
 type session struct {
 	raw sqldriver.Conn
-	// turn holds a token while nobody uses raw, and everything below that
-	// changes. It is a channel so that waiting can end.
-	turn chan struct{}
-	// cut ends every statement that runs for a handler, and refuses further ones.
-	cut     context.CancelFunc
-	cutCtx  context.Context
-	verdict chan error    // what becomes of the connection: nil is kept
-	back    chan struct{} // closed when the pool has it back
-	inner   *sql.DB
-	own     *sql.Conn // for the store's own statements
-	runs    []*run
-	before  func(sql string) error // see driver.BeginOptions; may be nil
+	// sem holds a token while the session is unlocked. The lock guards raw and the mutable fields
+	// below. It is a channel, so that a context can end the wait.
+	sem chan struct{}
+	// cancelRuns interrupts the handlers' running statements, and refuses further ones.
+	cancelRuns context.CancelFunc
+	runsCtx    context.Context
+	released   chan error    // ends hold: nil keeps the connection, ErrBadConn closes it
+	returned   chan struct{} // closed when the pool has the connection again
+	inner      *sql.DB
+	own        *sql.Conn // for the store's own statements
+	runs       []*run
+	before     func(sql string) error // see driver.BeginOptions; may be nil
 
 	unguarded bool // the transaction has no guard row, see single.go
 	sealed    bool // a handler has sent SET, set_config, or text that may hide them
@@ -45,16 +45,15 @@ type session struct {
 	interrupted atomic.Pointer[error] // the context's error, after watch has closed raw
 	closedAfter error                 // the error, other than a network error, that made pgdriver close raw
 
-	// autoRollback says that the database may end the transaction by itself when
-	// a statement fails, and go on without one (SQLite).
+	// autoRollback is true for SQLite, which may roll back after a failed statement and then continue
+	// in autocommit mode.
 	autoRollback bool
-	open         bool  // there is a transaction, as far as is known
-	lost         error // why the transaction is not there any more
+	open         bool  // a transaction may be open
+	lost         error // why the database ended the transaction
 }
 
-// ErrRefused is what a handler gets that tries to begin or end a transaction, by
-// a method of its *sql.Tx or by SQL. It wraps inbox.ErrRefused. Nothing was sent
-// to the database.
+// ErrRefused is returned to a handler that tries to begin or end a transaction, by a method of its
+// *sql.Tx or by SQL. It wraps inbox.ErrRefused. Nothing was sent to the database.
 var ErrRefused = fmt.Errorf("inboxsql: %w", driver.ErrRefused)
 
 var (
@@ -69,21 +68,21 @@ func borrow(ctx context.Context, db *sql.DB, autoRollback bool) (*session, error
 		return nil, connectError(ctx, err)
 	}
 	s := &session{
-		turn:         make(chan struct{}, 1),
-		verdict:      make(chan error, 1),
-		back:         make(chan struct{}),
+		sem:          make(chan struct{}, 1),
+		released:     make(chan error, 1),
+		returned:     make(chan struct{}),
 		autoRollback: autoRollback,
 	}
-	s.cutCtx, s.cut = context.WithCancel(context.Background())
+	s.runsCtx, s.cancelRuns = context.WithCancel(context.Background())
 	handed := make(chan sqldriver.Conn, 1)
 	go s.hold(conn, handed)
 	select {
 	case s.raw = <-handed:
-	case <-s.back:
+	case <-s.returned:
 		return nil, &unavailableError{sqldriver.ErrBadConn}
 	}
 	s.pgdriver = strings.HasSuffix(packageOf(s.raw), pgdriverPackage)
-	s.yield()
+	s.unlock()
 	s.inner = sql.OpenDB(connector{s})
 	s.inner.SetMaxIdleConns(-1)
 	if s.own, err = s.inner.Conn(ctx); err != nil {
@@ -93,8 +92,8 @@ func borrow(ctx context.Context, db *sql.DB, autoRollback bool) (*session, error
 	return s, nil
 }
 
-// connectError is the error of a connection that was not to be had: that is the
-// database's fault, unless the caller did not wait.
+// connectError wraps the error of getting a connection. It marks the database as unavailable, unless
+// ctx has ended.
 func connectError(ctx context.Context, err error) error {
 	if ctx.Err() == nil {
 		err = &unavailableError{err}
@@ -102,45 +101,42 @@ func connectError(ctx context.Context, err error) error {
 	return fmt.Errorf("get a connection: %w", err)
 }
 
-// hold keeps the driver's connection for as long as the session lasts: it may
-// only be used while Raw runs.
+// hold stays inside conn.Raw until release, because the driver's connection is valid only there.
 func (s *session) hold(conn *sql.Conn, handed chan<- sqldriver.Conn) {
-	defer close(s.back)
-	// An error is the verdict itself, or says that the connection was closed
-	// before Raw could begin; release and borrow notice both.
+	defer close(s.returned)
+	// The error is either the one from release, or means that the connection closed before Raw began.
+	// borrow detects the second case.
 	_ = conn.Raw(func(c any) error {
 		raw, ok := c.(sqldriver.Conn)
 		if !ok {
 			return fmt.Errorf("inboxsql: the driver's connection is a %T", c)
 		}
 		handed <- raw
-		return <-s.verdict
+		return <-s.released
 	})
-	_ = conn.Close() // After a verdict of ErrBadConn it is closed already.
+	_ = conn.Close() // After ErrBadConn it is already closed.
 }
 
-// release gives the connection back to the pool, or has it closed when it must
-// not be used again. No link may have anything open. The caller does not hold
-// the turn.
+// release returns the connection to the pool, or closes it unless reuse is set. No link may have open
+// rows or statements. The caller must not hold the lock.
 func (s *session) release(reuse bool) {
-	s.cut()
+	s.cancelRuns()
 	s.awaitRuns()
 	if s.own != nil {
-		_ = s.own.Close() // Nothing is behind it but this session.
+		_ = s.own.Close() // It is only a link, which cannot fail to close.
 	}
 	_ = s.inner.Close()
-	var verdict error
+	var err error
 	if !reuse {
-		verdict = sqldriver.ErrBadConn
+		err = sqldriver.ErrBadConn
 	}
-	s.verdict <- verdict
-	<-s.back
+	s.released <- err
+	<-s.returned
 }
 
-// awaitRuns waits until database/sql has ended the goroutines that it keeps for
-// the handlers' transactions. They hold nothing of the connection by now, so
-// one that a handler keeps busy (a goroutine that reads Rows for ever) is left
-// to itself.
+// awaitRuns waits briefly for database/sql to end its goroutines for the handlers' transactions. They
+// no longer use the connection. So it can abandon one that a handler keeps busy, for example by
+// reading Rows forever.
 func (s *session) awaitRuns() {
 	timer := time.NewTimer(100 * time.Millisecond)
 	defer timer.Stop()
@@ -153,42 +149,42 @@ func (s *session) awaitRuns() {
 	}
 }
 
-// acquire waits for the turn.
-func (s *session) acquire(ctx context.Context) error {
+// lock waits for the session's lock. A free lock wins over an ended context.
+func (s *session) lock(ctx context.Context) error {
 	select {
-	case <-s.turn:
+	case <-s.sem:
 		return nil
 	default:
 	}
 	select {
-	case <-s.turn:
+	case <-s.sem:
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 }
 
-func (s *session) yield() { s.turn <- struct{}{} }
+func (s *session) unlock() { s.sem <- struct{}{} }
 
-// exec runs a statement of the session's own that has no arguments. Several
-// statements in one text are one round trip where the driver can do that.
+// exec runs SQL of the store that has no arguments. Several statements in one text take one round
+// trip, if the driver supports that.
 func (s *session) exec(ctx context.Context, query string) error {
-	if err := s.acquire(ctx); err != nil {
+	if err := s.lock(ctx); err != nil {
 		return err
 	}
-	defer s.yield()
+	defer s.unlock()
 	if s.lost != nil {
 		return s.lost
 	}
-	return s.note(ctx, s.execHeld(ctx, query), false)
+	return s.checkError(ctx, s.execLocked(ctx, query), false)
 }
 
-// execHeld is exec for who holds the turn, and without looking at its error.
-func (s *session) execHeld(ctx context.Context, query string) error {
+// execLocked is exec for a caller that holds the lock. It does not call checkError.
+func (s *session) execLocked(ctx context.Context, query string) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	ctx, stop := s.watch(s.unhurried(ctx))
+	ctx, stop := s.watch(s.ownContext(ctx))
 	defer stop()
 	if x, ok := s.raw.(sqldriver.ExecerContext); ok {
 		_, err := x.ExecContext(ctx, query, nil)
@@ -204,20 +200,19 @@ func (s *session) execHeld(ctx context.Context, query string) error {
 	return errors.Join(err, st.Close())
 }
 
-// unhurried is the context for statements of the store's own that wait for
-// nobody: those of the one writer of a file. To be able to interrupt each of them
-// would cost more than they do.
-func (s *session) unhurried(ctx context.Context) context.Context {
+// ownContext returns the context for a statement of the store. Inside a SQLite transaction it cannot
+// be canceled: those statements never wait, and making them interruptible would cost more than running
+// them.
+func (s *session) ownContext(ctx context.Context) context.Context {
 	if s.autoRollback && s.open {
 		return context.WithoutCancel(ctx)
 	}
 	return ctx
 }
 
-// note looks at the error of a statement; the caller holds the turn. It returns
-// the error, marked when the connection was lost. busy says that rows are being
-// read, so that the connection cannot be asked.
-func (s *session) note(ctx context.Context, err error, busy bool) error {
+// checkError returns the error of a statement, marked if the connection was lost. If busy, rows are
+// open, so it cannot ping the connection. The caller holds the lock.
+func (s *session) checkError(ctx context.Context, err error, busy bool) error {
 	if err == nil || errors.Is(err, sqldriver.ErrSkip) {
 		return err
 	}
@@ -225,60 +220,60 @@ func (s *session) note(ctx context.Context, err error, busy bool) error {
 		err = s.pgdriverError(err)
 	}
 	ctx = context.WithoutCancel(ctx)
-	s.probe(ctx, err)
+	s.detectRollback(ctx, err)
 	if err = marked(err); isMarked(err) || sqlstore.IsContextError(err) || hasCode(err) || busy || s.closedAfter != nil || s.alive(ctx) {
 		return err
 	}
 	return &unavailableError{err}
 }
 
-// alive asks the connection after an error that does not say by itself what
-// happened to it. An empty statement is answered in any state of a transaction.
+// alive pings the connection after an ambiguous error. It sends an empty statement, which the server
+// accepts in any state of a transaction.
 func (s *session) alive(ctx context.Context) bool {
 	if s.autoRollback {
-		return true // It is a file.
+		return true // SQLite has no connection to lose.
 	}
 	ctx, cancel := context.WithTimeout(ctx, aliveTimeout)
 	defer cancel()
-	err := s.execHeld(ctx, ";")
+	err := s.execLocked(ctx, ";")
 	return err == nil || hasCode(err)
 }
 
-// aliveTimeout is how long a connection may take to answer an empty statement.
+// aliveTimeout limits the ping.
 const aliveTimeout = time.Second
 
-// probe finds out whether the database has ended the transaction because of
-// cause. SQLite does that for a full disk, an I/O error, an interrupted write,
-// and where a conflict clause says so, and would run whatever comes next in
-// autocommit mode: effects without a key. BEGIN fails in a transaction, without
-// harming it.
-func (s *session) probe(ctx context.Context, cause error) {
+// detectRollback sets lost if SQLite has rolled back the transaction because of cause. SQLite does
+// that after a full disk, an I/O error, an interrupted write or a ROLLBACK conflict clause. Later
+// statements would run in autocommit mode, and write effects without a key.
+//
+// The test is BEGIN, which fails harmlessly inside a transaction.
+func (s *session) detectRollback(ctx context.Context, cause error) {
 	if !s.autoRollback || !s.open || s.lost != nil {
 		return
 	}
-	if s.execHeld(ctx, "begin") != nil {
+	if s.execLocked(ctx, "begin") != nil {
 		return
 	}
 	s.open = false
-	s.lost = fmt.Errorf("the database rolled the transaction back: %w", marked(cause))
-	if err := s.execHeld(ctx, "rollback"); err != nil {
-		s.open = true // Nobody shall use this connection again.
+	s.lost = fmt.Errorf("the database rolled the transaction returned:%w", marked(cause))
+	if err := s.execLocked(ctx, "rollback"); err != nil {
+		s.open = true // The cleanup rolls back again, or closes the connection.
 	}
 }
 
-// rollback ends the transaction; the caller holds the turn. It tells whether the
-// connection can be used again.
+// rollback ends the transaction, and reports whether the connection is reusable. The caller holds the
+// lock.
 func (s *session) rollback(ctx context.Context) (reuse bool) {
 	if !s.open {
 		return true
 	}
 	s.open = false
-	return s.execHeld(ctx, "rollback") == nil
+	return s.execLocked(ctx, "rollback") == nil
 }
 
 // begin makes a *sql.Tx for one run of a handler.
 func (s *session) begin(ctx context.Context, entry int) (*run, error) {
-	r := &run{entry: entry, open: map[child]struct{}{}, closed: make(chan struct{})}
+	r := &run{entry: entry, open: map[resource]struct{}{}, closed: make(chan struct{})}
 	ctx, cancel := context.WithCancel(context.WithValue(context.WithoutCancel(ctx), runKey{}, r))
 	tx, err := s.inner.BeginTx(ctx, nil)
 	if err != nil {
@@ -290,31 +285,30 @@ func (s *session) begin(ctx context.Context, entry int) (*run, error) {
 	return r, nil
 }
 
-// retire ends a run: its transaction refuses everything from now on, and what
-// it left open is closed. It waits for a statement that still runs.
-func (s *session) retire(ctx context.Context, r *run) error {
-	if err := s.acquire(ctx); err != nil {
+// closeRun ends a run. It waits for a running statement, and closes the run's rows and statements. The
+// run's transaction refuses all later calls.
+func (s *session) closeRun(ctx context.Context, r *run) error {
+	if err := s.lock(ctx); err != nil {
 		return err
 	}
-	s.retireHeld(ctx, r)
-	s.yield()
+	s.closeRunLocked(ctx, r)
+	s.unlock()
 	r.cancel()
 	return nil
 }
 
-// retireHeld is the part of retire that needs the turn. Rows go first: while
-// they are open, some drivers cannot close a statement. An error that shows when
-// they are closed is their query's.
-func (s *session) retireHeld(ctx context.Context, r *run) {
+// closeRunLocked is the part of closeRun that needs the lock. It closes rows first, because some
+// drivers cannot close a statement while rows are open. An error from closing rows fails their query.
+func (s *session) closeRunLocked(ctx context.Context, r *run) {
 	r.over = true
 	for c := range r.open {
 		if rows, ok := c.(*rows); ok {
 			delete(r.open, c)
-			r.fail(rows.query, s.note(ctx, rows.shut(), len(r.open) > 0))
+			r.fail(rows.query, s.checkError(ctx, rows.closeLocked(), len(r.open) > 0))
 		}
 	}
 	for c := range r.open {
-		_ = c.shut() // What it was used for has been looked at.
+		_ = c.closeLocked() // The errors of its executions are already recorded.
 	}
 	clear(r.open)
 }
@@ -332,7 +326,7 @@ func (c connector) Connect(ctx context.Context) (sqldriver.Conn, error) {
 
 func (c connector) Driver() sqldriver.Driver { return innerDriver{} }
 
-// innerDriver is nobody's to open.
+// innerDriver exists because a Connector must have a Driver. It opens nothing.
 type innerDriver struct{}
 
 func (innerDriver) Open(string) (sqldriver.Conn, error) {

@@ -2,7 +2,7 @@ package inboxsql
 
 import "github.com/ackafter/ackafter/inbox/internal/pgsql"
 
-// inForce says whose role and search_path a PostgreSQL transaction has at the moment.
+// inForce says whose role and search_path currently apply in a PostgreSQL transaction.
 type inForce int
 
 const (

@@ -14,18 +14,19 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 )
 
-// SQLiteDSN returns the data source name for a database file, for the driver
-// modernc.org/sqlite:
+// SQLiteDSN returns the data source name of a database file for the driver modernc.org/sqlite:
 //
 //	db, err := sql.Open("sqlite", inboxsql.SQLiteDSN("orders.db"))
 //
-// It sets what the inbox needs and what goes well with it: commits that are on
-// the disk when they return (synchronous=FULL), foreign keys, write-ahead
-// logging (readers do not wait for the writer), a wait of 5 s for the writer
-// (busy_timeout), transactions that begin as writers (_txlock=immediate), so
-// that they cannot fail half-way for lack of that, and times stored in SQLite's
-// own format. path is a file name, relative or absolute, and may hold any
-// character. The file is made when it is not there.
+// path may be relative or absolute, and may contain any character. A missing file is created.
+// The name includes these settings:
+//
+//   - synchronous=FULL, so that a commit is on disk when it returns
+//   - foreign keys, for the guard row
+//   - write-ahead logging, so that readers do not wait for the writer
+//   - a busy_timeout of 5 s
+//   - _txlock=immediate, so that a transaction cannot fail halfway for lack of the write lock
+//   - SQLite's own format for times
 func SQLiteDSN(path string) string {
 	const settings = "_pragma=busy_timeout(5000)&_pragma=foreign_keys(1)&_pragma=journal_mode(WAL)" +
 		"&_pragma=synchronous(FULL)&_txlock=immediate&_time_format=sqlite"
@@ -40,12 +41,12 @@ func SQLiteDSN(path string) string {
 	return "file:" + escaped + "?" + settings
 }
 
-// sqlite is the dialect of SQLite. There is one writer: while a session is
-// open, nobody else changes anything, and there are no races to lose.
+// sqlite is the dialect of SQLite. SQLite has one writer, so no other transaction changes anything
+// while a session is open.
 type sqlite struct{ *sqlstore.Dialect }
 
-// sqliteNeed is the first version with unixepoch('subsec').
-const sqliteNeed = 3*1_000_000 + 42*1_000
+// minSQLiteVersion is the first version with unixepoch('subsec').
+const minSQLiteVersion = 3*1_000_000 + 42*1_000
 
 // settings are those of one connection.
 type settings struct {
@@ -53,8 +54,8 @@ type settings struct {
 	busyTimeout              int
 }
 
-// readSettings asks with plain pragmas: as a query of their table-valued forms it
-// would take a tenth of a small batch's time.
+// readSettings uses plain pragmas. A query of their table-valued forms would take a tenth of a small
+// batch's time.
 func readSettings(ctx context.Context, q querier) (s settings, err error) {
 	for pragma, value := range map[string]*int{
 		"pragma foreign_keys": &s.foreignKeys, "pragma synchronous": &s.synchronous, "pragma busy_timeout": &s.busyTimeout,
@@ -66,7 +67,7 @@ func readSettings(ctx context.Context, q querier) (s settings, err error) {
 	return s, nil
 }
 
-// validate tells what is wrong with a connection.
+// validate returns an error if the settings are unsafe.
 func (s settings) validate() error {
 	const full = 2
 	switch {
@@ -92,7 +93,7 @@ func (d sqlite) check(ctx context.Context, q querier) error {
 		return fmt.Errorf("sqlite_version is %q: %w", version, err)
 	}
 	switch {
-	case major*1_000_000+minor*1_000 < sqliteNeed:
+	case major*1_000_000+minor*1_000 < minSQLiteVersion:
 		return fmt.Errorf("SQLite %s is too old, 3.42 is needed", version)
 	case file == "":
 		return errors.New("the database is in memory, where nothing is durable and every connection has its own: use a file")
@@ -152,8 +153,7 @@ func (d sqlite) open(ctx context.Context, s *session, o driver.BeginOptions) err
 	err = s.exec(ctx, "begin immediate")
 	s.open = err == nil
 	if err != nil {
-		// An interrupted BEGIN may have begun; without a transaction this fails
-		// and does no harm.
+		// An interrupted BEGIN may have succeeded. Without a transaction, ROLLBACK fails harmlessly.
 		_ = s.exec(context.WithoutCancel(ctx), "rollback")
 	}
 	if back := s.exec(context.WithoutCancel(ctx), fmt.Sprintf("pragma busy_timeout = %d", have.busyTimeout)); back != nil {
@@ -172,8 +172,8 @@ func (sqlite) restoreTimeouts(context.Context, querier) error { return nil }
 
 func (sqlite) setLockTimeout(context.Context, *session, time.Duration) error { return nil }
 
-// commit runs without the caller's context: nothing in it waits for anybody
-// else, and an interrupted COMMIT would be one whose outcome is not known.
+// commit ignores the end of ctx. It never waits for another transaction, and an interrupted COMMIT
+// would have an unknown outcome.
 func (sqlite) commit(ctx context.Context, s *session) error {
 	ctx = context.WithoutCancel(ctx)
 	switch n, err := affected(s.own.ExecContext(ctx, "delete from inbox_guard where id = 1")); {
@@ -182,7 +182,7 @@ func (sqlite) commit(ctx context.Context, s *session) error {
 	case n != 1:
 		return fmt.Errorf("%w: the guard row is gone: %w", driver.ErrNotCommitted, driver.ErrTxEnded)
 	}
-	s.autoRollback = false // From here on this is looked at below.
+	s.autoRollback = false // The code below handles a failed COMMIT itself.
 	err := s.exec(ctx, "commit")
 	if err == nil {
 		s.open = false
@@ -191,8 +191,8 @@ func (sqlite) commit(ctx context.Context, s *session) error {
 	rolledBack := s.exec(ctx, "rollback") == nil
 	s.open = false
 	const ioError = 10
-	// After an I/O error the commit may be in the log although it does not
-	// count now: a crash could make it count.
+	// After an I/O error, the commit may be in the log although it is not visible. Recovery from a
+	// crash could still apply it.
 	if code, ok := sqliteCode(err); rolledBack && ok && code&0xff != ioError {
 		return fmt.Errorf("%w: %w", driver.ErrNotCommitted, err)
 	}

@@ -6,7 +6,7 @@ import (
 	"errors"
 )
 
-// stmt is a prepared statement of a run, or of the store itself.
+// stmt wraps a prepared statement of a handler or the store.
 type stmt struct {
 	l      *link
 	raw    sqldriver.Stmt
@@ -20,7 +20,7 @@ var (
 	_ sqldriver.NamedValueChecker = (*stmt)(nil)
 )
 
-func (s *stmt) shut() error {
+func (s *stmt) closeLocked() error {
 	if s.closed {
 		return nil
 	}
@@ -30,18 +30,18 @@ func (s *stmt) shut() error {
 
 // Close closes the statement.
 func (s *stmt) Close() error {
-	if err := s.l.s.acquire(context.Background()); err != nil {
+	if err := s.l.s.lock(context.Background()); err != nil {
 		return err
 	}
-	defer s.l.s.yield()
-	s.l.forget(s)
-	return s.shut()
+	defer s.l.s.unlock()
+	s.l.untrack(s)
+	return s.closeLocked()
 }
 
 // NumInput returns the number of arguments.
 func (s *stmt) NumInput() int { return s.raw.NumInput() }
 
-// CheckNamedValue lets the driver accept the types that it knows.
+// CheckNamedValue lets the driver convert the argument types that it supports.
 func (s *stmt) CheckNamedValue(v *sqldriver.NamedValue) error {
 	if c, ok := s.raw.(sqldriver.NamedValueChecker); ok {
 		return c.CheckNamedValue(v)
@@ -78,17 +78,17 @@ func (s *stmt) QueryContext(ctx context.Context, args []sqldriver.NamedValue) (r
 	return result, err
 }
 
-// Exec is there for the interface only.
+// Exec implements sqldriver.Stmt. database/sql calls ExecContext instead.
 func (s *stmt) Exec(args []sqldriver.Value) (sqldriver.Result, error) {
 	return s.ExecContext(context.Background(), named(args))
 }
 
-// Query is there for the interface only.
+// Query implements sqldriver.Stmt. database/sql calls QueryContext instead.
 func (s *stmt) Query(args []sqldriver.Value) (sqldriver.Rows, error) {
 	return s.QueryContext(context.Background(), named(args))
 }
 
-// stmtExec runs a driver's statement, also of a driver that knows no contexts.
+// stmtExec runs a driver's statement, even if the driver does not support contexts.
 func stmtExec(ctx context.Context, st sqldriver.Stmt, args []sqldriver.NamedValue) (sqldriver.Result, error) {
 	if x, ok := st.(sqldriver.StmtExecContext); ok {
 		return x.ExecContext(ctx, args)
@@ -97,7 +97,7 @@ func stmtExec(ctx context.Context, st sqldriver.Stmt, args []sqldriver.NamedValu
 	if err != nil {
 		return nil, err
 	}
-	return st.Exec(vs) //nolint:staticcheck // All that such a driver has.
+	return st.Exec(vs) //nolint:staticcheck // The driver has no method with a context.
 }
 
 func stmtQuery(ctx context.Context, st sqldriver.Stmt, args []sqldriver.NamedValue) (sqldriver.Rows, error) {
@@ -108,7 +108,7 @@ func stmtQuery(ctx context.Context, st sqldriver.Stmt, args []sqldriver.NamedVal
 	if err != nil {
 		return nil, err
 	}
-	return st.Query(vs) //nolint:staticcheck // All that such a driver has.
+	return st.Query(vs) //nolint:staticcheck // The driver has no method with a context.
 }
 
 func named(args []sqldriver.Value) []sqldriver.NamedValue {

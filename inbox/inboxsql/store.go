@@ -83,17 +83,15 @@ type Config struct {
 
 const defaultTimeout = 30 * time.Second
 
-// New returns a Store on db with all defaults. Everything about it is as for
-// NewWithConfig.
+// New is NewWithConfig with all defaults.
 func New(db *sql.DB) (*Store, error) { return NewWithConfig(db, nil) }
 
-// NewWithConfig returns a Store on db, which stays the caller's and may be used
-// for anything else. A nil cfg means all defaults.
+// NewWithConfig returns a Store on db. The caller still owns db, and may use it for other work. A nil
+// cfg means all defaults.
 //
-// It returns an error that names the argument or field and the rule for a nil
-// db, an unknown dialect, a schema with SQLite, and an isolation level that the
-// database does not have. For a MySQL or MariaDB driver it returns an error that
-// wraps errors.ErrUnsupported. It does not look at the tables: Check does.
+// It returns an error for a nil db, an unknown dialect, a schema on SQLite, or an isolation level that
+// the database lacks. The error names the field and the rule. For a MySQL or MariaDB driver, the error
+// wraps errors.ErrUnsupported. It does not read the tables; Check does.
 func NewWithConfig(db *sql.DB, cfg *Config) (*Store, error) {
 	if db == nil {
 		return nil, errors.New("inboxsql: db: must not be nil")
@@ -148,12 +146,13 @@ func configError(field string, value any, rule string) error {
 	return fmt.Errorf("inboxsql: config: %s = %v: %s", field, value, rule)
 }
 
-// PoolSize returns how many batches can be open at once: what db.SetMaxOpenConns
-// was given. Without such a limit it is 0 (no bound) for PostgreSQL and 1 for
-// SQLite, which has one writer: a consumer with defaults then has one worker,
-// and more would only queue for the writer. Give the *sql.DB a limit to have
-// them anyway. A limit of 1 leaves no connection for anything else: a handler
-// that uses the *sql.DB beside its transaction would wait for itself.
+// PoolSize returns how many batches can be open at once, which is the limit set by db.SetMaxOpenConns.
+// Without a limit it returns 0 (unlimited) for PostgreSQL and 1 for SQLite. A consumer on SQLite then
+// defaults to one worker, because more would only wait for the write lock. Set a limit to get more
+// workers anyway.
+//
+// A limit of 1 leaves no connection for other work: a handler that uses the *sql.DB besides its
+// transaction would wait for itself.
 func (s *Store) PoolSize() int {
 	n := s.db.Stats().MaxOpenConnections
 	if n == 0 && s.writer != nil {

@@ -1,5 +1,4 @@
-// Package column turns values that come from outside into values that a text
-// column takes, the same in every store.
+// Package column converts keys, lanes, texts and headers to the form in which every store saves them.
 package column
 
 import (
@@ -17,7 +16,7 @@ import (
 // entry has room for about 2,700.
 const maxKey = 512
 
-// prefix is how much of a longer key stays readable.
+// prefix is how many bytes of a longer key stay readable.
 const prefix = 128
 
 // Key returns the stored form of a message key: the key itself up to 512
@@ -39,8 +38,8 @@ func Key(key string) string {
 	return key[:cut] + mark + hex.EncodeToString(sum[:])
 }
 
-// Stored returns the stored form of a message key that may have been read from a
-// table: one that is not too long is a stored form.
+// Stored is Key for a key that may have been read from a table. It treats any key of up to 512 bytes
+// as already in stored form.
 func Stored(key string) string {
 	if len(key) <= maxKey {
 		return key
@@ -48,8 +47,8 @@ func Stored(key string) string {
 	return Key(key)
 }
 
-// Forms returns the stored forms under which a text that a person has may be
-// found, the likelier first: a key, or what a table shows for a long one.
+// Forms returns the stored forms to search for an operator's text, the likelier first. The text may be
+// a key, or the stored form of a long key.
 func Forms(text string) []string {
 	key := Key(text)
 	if len(text) <= maxKey && key != text {
@@ -58,8 +57,8 @@ func Forms(text string) []string {
 	return []string{key}
 }
 
-// Lane returns the stored form of a lane: up to 512 bytes as it is, else a prefix
-// and its SHA-256. A stored form is its own.
+// Lane returns the stored form of a lane: the lane itself up to 512 bytes, else a prefix and its
+// SHA-256. It returns a stored form unchanged.
 func Lane(lane string) []byte { return []byte(LaneText(lane)) }
 
 // LaneText is Lane as a text, which need not be valid UTF-8.
@@ -71,7 +70,7 @@ func LaneText(lane string) string {
 	return lane[:prefix] + mark + hex.EncodeToString(sum[:])
 }
 
-// mark stands between the prefix and the hash.
+// mark separates the prefix from the hash.
 const mark = "…sha256:"
 
 func looksHashed(key string) bool {
@@ -79,8 +78,7 @@ func looksHashed(key string) bool {
 	return len(key) >= len(mark)+sum && key[len(key)-sum-len(mark):len(key)-sum] == mark
 }
 
-// Text returns s as a text column takes it: valid UTF-8, without NUL, at most
-// limit bytes.
+// Text makes s storable in a text column: valid UTF-8, without NUL, and at most limit bytes.
 func Text(s string, limit int) string {
 	s = strings.ReplaceAll(strings.ToValidUTF8(s, "\uFFFD"), "\x00", "\uFFFD")
 	if len(s) <= limit {

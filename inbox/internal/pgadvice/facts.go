@@ -1,5 +1,5 @@
-// Package pgadvice judges the settings of a PostgreSQL server and of a connection
-// to it, for the stores that work on one. It needs no driver.
+// Package pgadvice checks the settings of a PostgreSQL server and connection for both stores. It
+// imports no database driver.
 package pgadvice
 
 import (
@@ -20,74 +20,74 @@ type Session interface {
 	Within(ctx context.Context, do func() error) error
 }
 
-// Store is what is to know about the store that asks.
+// Store describes the store that requests the advice.
 type Store struct {
 	// Schema holds the tables. If it is empty, search_path finds them.
 	Schema string
 	// Expand is the store's sqlstore.Dialect.Expand.
 	Expand func(template string) string
-	// PoolSize is the highest number of connections; 0: no bound.
+	// PoolSize is the maximum number of connections; 0 if unlimited.
 	PoolSize int
-	// MaxIdle is how long the pool keeps an idle connection; 0: not known.
+	// MaxIdle is how long the pool keeps an idle connection; 0 if unknown.
 	MaxIdle time.Duration
-	// Isolated: the store asks for an isolation level of its own.
+	// Isolated is true if the store sets an isolation level.
 	Isolated bool
-	// BoundsIdle: the store sets idle_in_transaction_session_timeout for its own
-	// transactions even if handlers have no bound.
+	// BoundsIdle is true if the store sets idle_in_transaction_session_timeout for its transactions
+	// even when handlers have no timeout.
 	BoundsIdle bool
-	// Now is the time of this process; nil: time.Now.
+	// Now is this process's clock. Nil means time.Now.
 	Now func() time.Time
 }
 
-// facts are what one look at the server shows.
+// facts is the result of factsQuery.
 type facts struct {
-	Version        int    `json:"version"`
-	Recovery       bool   `json:"recovery"`
-	ReadOnly       string `json:"read_only"`
-	Durability     string `json:"durability"`
-	Fsync          string `json:"fsync"`
-	FullPageWrites string `json:"full_page_writes"`
-	StandbyNames   string `json:"standby_names"`
-	SeesStandbys   bool   `json:"sees_standbys"`
-	Standbys       int    `json:"standbys"`
-	Isolation      string `json:"isolation"`
-	Role           string `json:"role"`
-	Autovacuum     string `json:"autovacuum"`
-	TrackCounts    string `json:"track_counts"`
-	Connections    int    `json:"connections"`
-	RoleLimit      int    `json:"role_limit"`
-	DatabaseLimit  int    `json:"database_limit"`
-	Now            int64  `json:"now"` // microseconds since 1970
-	Guards         int    `json:"guards"`
-	Idle           int64  `json:"idle"` // all of these in milliseconds
-	IdleSession    int64  `json:"idle_session"`
-	Statement      int64  `json:"statement"`
-	Lock           int64  `json:"lock"`
-	Transaction    int64  `json:"transaction"`
-	Tables         []fact `json:"tables"`
-	SearchPath     string `json:"search_path"`
+	Version        int          `json:"version"`
+	Recovery       bool         `json:"recovery"`
+	ReadOnly       string       `json:"read_only"`
+	Durability     string       `json:"durability"`
+	Fsync          string       `json:"fsync"`
+	FullPageWrites string       `json:"full_page_writes"`
+	StandbyNames   string       `json:"standby_names"`
+	SeesStandbys   bool         `json:"sees_standbys"`
+	Standbys       int          `json:"standbys"`
+	Isolation      string       `json:"isolation"`
+	Role           string       `json:"role"`
+	Autovacuum     string       `json:"autovacuum"`
+	TrackCounts    string       `json:"track_counts"`
+	Connections    int          `json:"connections"`
+	RoleLimit      int          `json:"role_limit"`
+	DatabaseLimit  int          `json:"database_limit"`
+	Now            int64        `json:"now"` // microseconds since 1970
+	Guards         int          `json:"guards"`
+	Idle           int64        `json:"idle"` // this and the following timeouts are in milliseconds
+	IdleSession    int64        `json:"idle_session"`
+	Statement      int64        `json:"statement"`
+	Lock           int64        `json:"lock"`
+	Transaction    int64        `json:"transaction"`
+	Tables         []tableFacts `json:"tables"`
+	SearchPath     string       `json:"search_path"`
 
 	clockOff time.Duration
 }
 
-// fact is what there is to know about one table; without a schema it is not there.
-type fact struct {
+// tableFacts describes one table. Its Schema is empty if the table is missing.
+type tableFacts struct {
 	Name     string `json:"name"`
 	Schema   string `json:"schema"`
-	Hidden   string `json:"hidden"`   // schemas of the search path with another one
-	Lacks    string `json:"lacks"`    // privileges
-	Usable   bool   `json:"usable"`   // its schema
+	Hidden   string `json:"hidden"`   // other schemas of the search path that have such a table
+	Lacks    string `json:"lacks"`    // missing privileges
+	Usable   bool   `json:"usable"`   // the role may use its schema
 	Logged   bool   `json:"logged"`   // its rows survive a crash
-	Vacuumed bool   `json:"vacuumed"` // by autovacuum
-	Hides    bool   `json:"hides"`    // rows, by row-level security
-	Unique   string `json:"unique"`   // columns that must be unique together and are not
+	Vacuumed bool   `json:"vacuumed"` // autovacuum is enabled
+	Hides    bool   `json:"hides"`    // row-level security is active
+	Unique   string `json:"unique"`   // the columns of a missing unique index
 	Dead     int64  `json:"dead"`
 	Live     int64  `json:"live"`
 }
 
-// look reads the facts in one statement. Names of settings are in two pieces where
-// they hold a word that what watches the wire for the end of a transaction looks for.
-const look = `with here as materialized (
+// factsQuery reads the facts in one statement. It splits the name synchronous_commit, because the
+// tests' proxy cuts connections at the word COMMIT.
+const factsQuery = `with here as materialized (
   select c.* from pg_class c where c.relkind in ('r', 'p') and c.relname like 'inbox%'
     and case $1::text when '' then pg_table_is_visible(c.oid)
     else c.relnamespace = (select n.oid from pg_namespace n where n.nspname = $1::text) end)
@@ -149,8 +149,8 @@ from pg_roles r, pg_database d, (select
     'lock_timeout', 'transaction_timeout')) s
 where r.rolname = session_user and d.datname = current_database()`
 
-// Advise looks at the server through a session and judges what it sees. pooler is
-// what is known about a pooler in between, see FindPooler.
+// Advise reads the server's settings through s and returns the findings. pooler is the result of
+// FindPooler.
 func Advise(ctx context.Context, s Session, store Store, r driver.AdviceRequest, pooler Pooler) ([]driver.Finding, error) {
 	f, err := gather(ctx, s, &store)
 	if err != nil {
@@ -183,7 +183,7 @@ func gather(ctx context.Context, s Session, store *Store) (*facts, error) {
 	}
 	var text string
 	before := now()
-	if err := s.Scan(ctx, look, []any{store.Schema}, &text); err != nil {
+	if err := s.Scan(ctx, factsQuery, []any{store.Schema}, &text); err != nil {
 		return nil, err
 	}
 	after := now()
@@ -191,7 +191,7 @@ func gather(ctx context.Context, s Session, store *Store) (*facts, error) {
 	if err := json.Unmarshal([]byte(text), f); err != nil {
 		return nil, fmt.Errorf("read the settings: %w", err)
 	}
-	// The clock was read at some time in between.
+	// The server read its clock between before and after.
 	switch at := time.UnixMicro(f.Now); {
 	case at.Before(before):
 		f.clockOff = at.Sub(before)
@@ -210,28 +210,26 @@ func (f *facts) readable(table string) bool {
 	return false
 }
 
-// Pooler is what is known about a pooler between this process and the server.
+// Pooler describes a connection pooler between this process and the server.
 type Pooler struct {
-	// Present: there is one. Shares: it gives one server connection to several
-	// clients in turn (transaction mode). Refuses: it takes no transactions
-	// (statement mode). Mixes: prepared statements get lost.
+	// Shares means transaction mode: clients take turns on a server connection. Refuses means
+	// statement mode, which rejects transactions. Mixes means that it loses prepared statements.
 	Present, Shares, Refuses, Mixes bool
-	// Mode is how statements are sent, for people; may be empty.
+	// Mode names the driver's query mode in findings. It may be empty.
 	Mode string
 }
 
 const backend = "select pg_backend_pid()"
 
-// FindPooler finds out about a pooler by two connections that are open at once, with
-// statements as the store sends them: without a pooler that shares connections each
-// has a server process of its own. A busy pooler may go unnoticed, but what is
-// reported is so.
+// FindPooler detects a pooler with two open connections, which must send statements as the store does.
+// Unless a pooler shares connections, each keeps its own backend. It may miss a busy pooler, but never
+// reports a false one.
 func FindPooler(ctx context.Context, a, b Session) (p Pooler, err error) {
 	var first, other, second int
 	err = a.Scan(ctx, backend, nil, &first)
 	if err == nil {
 		err = b.Within(ctx, func() error {
-			// While b holds its process, a has to take another one.
+			// While b holds its backend, a must use another one.
 			if err := b.Scan(ctx, backend, nil, &other); err != nil {
 				return err
 			}

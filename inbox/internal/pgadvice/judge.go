@@ -18,20 +18,20 @@ const (
 )
 
 const (
-	// short is a limit that the inbox's own statements may reach.
+	// short is a timeout that the inbox's own statements may reach.
 	short = time.Second
-	// margin is what a transaction takes beyond its handlers.
+	// margin is the time that a transaction needs in addition to its handlers.
 	margin = 5 * time.Second
 	// clockMargin is how much two clocks may differ.
 	clockMargin = 5 * time.Second
-	// manyDead is how many dead rows a table may have whatever its size.
+	// manyDead is how many dead rows a table of any size may have.
 	manyDead = 50_000
-	// subtransactions is how many savepoints a transaction may have until others
-	// that read have to look them up.
+	// subtransactions is how many savepoints a transaction may have before it slows down other
+	// readers.
 	subtransactions = 60
 )
 
-// judge tells what the facts mean.
+// judge turns the facts into findings.
 func judge(f *facts, store *Store, r driver.AdviceRequest, pooler Pooler) []driver.Finding {
 	return slices.Concat(
 		aboutServer(f), aboutDurability(f), aboutLimits(f, store, r), aboutConnections(f, store, r, pooler),
@@ -99,8 +99,8 @@ func aboutDurability(f *facts) Findings {
 
 func milliseconds(n int64) time.Duration { return time.Duration(n) * time.Millisecond }
 
-// shorter tells that a limit ends what may take the time t; t that is not positive
-// has no bound.
+// shorter reports whether limit can expire within the duration t. A t that is not positive is
+// unlimited.
 func shorter(limit, t time.Duration) bool { return limit > 0 && (t <= 0 || limit < t) }
 
 func bound(t time.Duration) string {
@@ -195,7 +195,7 @@ func aboutTables(f *facts, store *Store) Findings {
 	schemas := map[string]bool{}
 	for _, t := range f.Tables {
 		if t.Schema == "" {
-			continue // That is for Store.Check to say.
+			continue // Store.Check reports a missing table.
 		}
 		schemas[t.Schema] = true
 		name := t.Schema + "." + t.Name
@@ -226,7 +226,7 @@ func aboutTables(f *facts, store *Store) Findings {
 	l.Add(len(schemas) > 1, driver.SeverityError, "tables_apart", "search_path", f.SearchPath,
 		"The inbox's tables are found in several schemas: "+strings.Join(slices.Sorted(maps.Keys(schemas)), ", ")+".", "Set Config.Schema, and drop the tables that are not used.")
 	const checks = 2 // A foreign key has one trigger for inserts and one for updates.
-	guarded := slices.ContainsFunc(f.Tables, func(t fact) bool { return t.Name == "inbox_guard" && t.Schema != "" })
+	guarded := slices.ContainsFunc(f.Tables, func(t tableFacts) bool { return t.Name == "inbox_guard" && t.Schema != "" })
 	l.Add(guarded && f.Guards < checks, driver.SeverityWarning, "guard", "inbox_guard", "no enforced deferred foreign key",
 		"The guard against a handler that commits by itself is off: what it wrote may stay without its key.",
 		"Enable the table's triggers, or make the foreign key as the migrations do.")
