@@ -18,57 +18,53 @@ import (
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
-// World is what one round of Chaos happens to: a database that nothing was done
-// to yet, and the handler that works on it.
+// World is the setup for one round of Chaos: a fresh database and the handler that writes to it.
 type World[Tx any] struct {
-	// Store keeps the inbox. Its tables must be there and empty. Required.
+	// Store holds the inbox. Its tables must exist and be empty. Required.
 	Store inbox.Store[Tx]
 
-	// Handler is what is tested; or Bulk. Exactly one is required. Under
-	// FaultOverlap it runs for two messages at once.
+	// Exactly one of Handler and Bulk is required: the handler under test. With FaultOverlap it runs
+	// for two messages at once.
 	Handler inbox.Handler[Tx]
 	Bulk    inbox.BulkHandler[Tx]
 
-	// State returns all that the handler's work has left, in a form that
-	// reflect.DeepEqual compares and fmt prints: rows in a fixed order, sums. What
-	// the handler does outside of its transaction (mail, calls, metrics) is found
-	// only if it is in here. What is new in every run (ids from a sequence, the
-	// time of writing) must not be. It is called when nothing runs. Required.
+	// State returns all effects of the handler, such as sorted rows or sums, in a form that
+	// reflect.DeepEqual compares and fmt prints. Chaos sees effects outside the transaction (mail,
+	// calls, metrics) only if State includes them. It must leave out values that differ in every run,
+	// such as sequence ids and timestamps. It is called while no handler runs. Required.
 	State func(ctx context.Context) (any, error)
 
-	// Restart is called each time when another process takes over after the first
-	// one has died or was stopped: what the handler keeps in memory is to be
-	// forgotten. Nil: it lives on.
+	// Restart is called whenever a new simulated process takes over from one that crashed or stopped.
+	// It should reset what the handler keeps in memory. If it is nil, that memory survives.
 	Restart func()
 }
 
 // ChaosConfig configures Chaos. A nil *ChaosConfig means all defaults.
 type ChaosConfig struct {
-	// Seed is the seed of the first round; the next one has the next seed. The
-	// same seed with the same messages and configuration is the same schedule.
-	// Default 1.
+	// Seed is the seed of the first round. Each further round adds 1. The same seed, messages and
+	// configuration give the same schedule. Default 1.
 	Seed uint64
 
 	// Rounds is how many schedules are tried. Default 100. Negative is an error.
 	Rounds int
 
-	// Faults are the kinds of faults that happen. Default DefaultFaults.
+	// Faults are the kinds of faults to inject. Default DefaultFaults.
 	Faults Fault
 
-	// Lane names the ordering domain of a message, as memory.Config.Lane: messages
-	// of one lane are delivered in the order in which they were given to Chaos,
-	// those of different lanes in any order. Choose what your broker does. Default
-	// memory.ByKey: a lane for each broker key, none for messages without one.
+	// Lane returns a message's ordering domain, as memory.Config.Lane does. Messages of one lane are
+	// delivered in the order given to Chaos, and those of different lanes in any order. Match your
+	// broker. The default is memory.ByKey: one lane for each broker key, and none for messages without
+	// a key.
 	Lane func(m *broker.Message) string
 
-	// Consumer is your configuration: Tenant, Fingerprint, EventTime, OnConflict,
-	// Retention, HandlerTimeout, Hooks, Logger and the like are used; Workers,
-	// retries and parking are chosen by Chaos, and so are batch sizes if a consumer with
-	// this configuration would batch. Nil: all defaults, and no log.
+	// Consumer is your configuration. Chaos uses Tenant, Fingerprint, EventTime, OnConflict,
+	// Retention, HandlerTimeout, Hooks, Logger and similar fields. It sets Workers, retries and
+	// parking itself. It also chooses the batch sizes if this configuration would batch. Nil means all
+	// defaults and no log.
 	Consumer *inbox.Config
 
-	// Timeout bounds a round. One that takes longer is a failure: something is
-	// stuck. Default 1 min. Negative is an error.
+	// Timeout limits a round. A round that takes longer fails as stuck. Default 1 min. Negative is an
+	// error.
 	Timeout time.Duration
 }
 
@@ -79,35 +75,30 @@ const (
 	chaosConsumer = "chaos"
 )
 
-// Chaos checks that the handler's work is done once whatever goes wrong. It runs
-// the handler once for each of the messages, in their order and undisturbed, and
-// looks at the state of the database: that is how it must end. Then, in every
-// round, it gives the messages to the handler on a fresh database under a
-// schedule of faults made from a seed (see Fault), until each is handled, and
-// compares. It drives the real loop, inbox.Consumer's Run and Process, over
-// package broker/memory; faults come in between loop and store, between loop and
-// handler, and from the source.
+// Chaos checks that the handler's work is done exactly once despite faults. It first handles the
+// messages in order without faults, and takes World.State as the reference. Each round then handles
+// them on a fresh database, under a schedule of faults generated from a seed (see Fault), and compares
+// the state. Chaos runs the real inbox.Consumer on package broker/memory. It injects faults into the
+// store, the handler and the source.
 //
-// open makes the world of one round. It is called once for each round, by the
-// goroutine of the test, and must give the same each time. What its t is asked to
-// clean up (Cleanup, TempDir, Context) is cleaned up at the end of the round.
+// open creates the World of one round, and must create an equal one each time. It is called on the
+// test's goroutine. The Cleanup, TempDir and Context of its t end with the round.
 //
-// The messages must be events of their own, with distinct keys; a message that is
-// there twice, byte for byte, is a duplicate. Ids, positions and times that are
-// missing are filled in. A message that the handler refuses for good may be among
-// them: it is a dead letter, then it has to be one under every schedule.
+// The messages must be separate events with distinct keys. A message that is repeated byte for byte
+// counts as a duplicate. Missing ids, positions and times are filled in. If the handler rejects a
+// message permanently, it must become a dead letter under every schedule.
 //
-// It reports, by t.Errorf, the first seed that fails: what differs, the shortest
-// schedule that still shows it, what happened step by step, and how to run that
-// seed again. It is a failure when the state differs, when a message is a
-// dead letter in one run and not in the other, when one is handled twice (its key
-// is not stable), when a round does not end, and when two undisturbed runs differ.
-// With two messages whose work depends on their order, and which are in no common
-// lane, it finds that too.
+// Chaos reports the first failing seed by t.Errorf. The report has the difference, the shortest
+// schedule that still shows it, a log of events, and how to rerun the seed. These are failures:
 //
-// Two things are not seen: what a handler does beyond its Tx and State does not
-// show, and what depends on timing that no schedule sets. Errors that are injected
-// tell their SQLSTATE by a method SQLState, but are not the driver's type.
+//   - The state differs, for example because messages of different lanes depend on their order.
+//   - A message is a dead letter in only one of the runs.
+//   - A message is handled twice, because its key is not stable.
+//   - A round does not end.
+//   - Two undisturbed runs differ.
+//
+// Chaos cannot see effects outside of Tx and State, or bugs that depend on timing that no schedule
+// controls. Injected errors have a SQLState method, but not the driver's error type.
 func Chaos[Tx any](t testing.TB, open func(t testing.TB) *World[Tx], key keyfunc.Func, messages []*broker.Message, cfg *ChaosConfig) {
 	t.Helper()
 	c, err := newChaos(t, open, key, messages, cfg)
@@ -125,25 +116,23 @@ type chaos[Tx any] struct {
 	t        testing.TB
 	open     func(t testing.TB) *World[Tx]
 	key      keyfunc.Func
-	messages []*broker.Message // the caller's, complete
+	messages []*broker.Message // the caller's, with missing fields filled in
 	lanes    []string          // by message
-	names    []string          // by message, for people
+	names    []string          // by message, for reports
 	indexes  map[string]int    // by broker id
 	cfg      ChaosConfig
 
 	// references are the undisturbed runs, by the messages that are left out.
-	references map[string]*roundEnd
-	statements []int // by message: how many its handler sent, undisturbed
-	// blocked counts overlaps, in a row, that did not come to be because there
-	// could be no second transaction, see maxBlocked.
+	references map[string]*roundResult
+	statements []int // by message: the most that a run of its handler has sent
+	// blocked counts consecutive overlaps in which no second transaction could begin, see maxBlocked.
 	blocked int
-	// patient tells that goroutines of handlers are waited for. It ends with the
-	// first one that does not end.
-	patient bool
+	// waitsForGoroutines is cleared when a handler's goroutine outlasts goroutineWait.
+	waitsForGoroutines bool
 }
 
 func newChaos[Tx any](t testing.TB, open func(t testing.TB) *World[Tx], key keyfunc.Func, messages []*broker.Message, cfg *ChaosConfig) (*chaos[Tx], error) {
-	c := &chaos[Tx]{t: t, open: open, key: key, indexes: map[string]int{}, references: map[string]*roundEnd{}, patient: true}
+	c := &chaos[Tx]{t: t, open: open, key: key, indexes: map[string]int{}, references: map[string]*roundResult{}, waitsForGoroutines: true}
 	if cfg != nil {
 		c.cfg = *cfg
 	}
@@ -181,7 +170,7 @@ func newChaos[Tx any](t testing.TB, open func(t testing.TB) *World[Tx], key keyf
 	return c, nil
 }
 
-// add takes a message over, complete, so that it is the same in every run.
+// add copies a message and fills in its missing fields, so that it is the same in every run.
 func (c *chaos[Tx]) add(i int, m *broker.Message) error {
 	own := *m
 	if own.ID == "" {
@@ -213,12 +202,12 @@ func (c *chaos[Tx]) add(i int, m *broker.Message) error {
 	return nil
 }
 
-// sameMessage tells that b is a duplicate of a.
+// sameMessage reports whether b is a duplicate of a.
 func sameMessage(a, b *broker.Message) bool {
 	return bytes.Equal(a.Body, b.Body) && bytes.Equal(a.Key, b.Key) && reflect.DeepEqual(a.Headers, b.Headers)
 }
 
-// run returns what is wrong, "" when nothing is.
+// run returns the report of the first failure, or "".
 func (c *chaos[Tx]) run() string {
 	undisturbed := c.plain()
 	once, finding := c.reference(undisturbed)
@@ -230,7 +219,7 @@ func (c *chaos[Tx]) run() string {
 		return "two undisturbed runs over the messages differ: does the handler or State use the clock, chance, " +
 			"or what another run has left behind?\n" + finding
 	}
-	if finding := c.blind(once); finding != "" {
+	if finding := c.checkStateChanges(once); finding != "" {
 		return finding
 	}
 	for seed := c.cfg.Seed; seed-c.cfg.Seed < uint64(c.cfg.Rounds); seed++ { //nolint:gosec // Rounds is not negative.
@@ -242,8 +231,9 @@ func (c *chaos[Tx]) run() string {
 	return ""
 }
 
-// blind tells that State does not show the work: then no schedule could fail.
-func (c *chaos[Tx]) blind(once *roundEnd) string {
+// checkStateChanges returns a finding if State ignores the handler's work. No schedule could fail
+// then.
+func (c *chaos[Tx]) checkStateChanges(once *roundResult) string {
 	none := c.plain()
 	for i := range c.messages {
 		none.absent[i] = true
@@ -260,8 +250,8 @@ func (c *chaos[Tx]) blind(once *roundEnd) string {
 	return ""
 }
 
-// fails plays a schedule and returns what is wrong with its end.
-func (c *chaos[Tx]) fails(s *schedule) (string, *roundEnd) {
+// fails plays a schedule, and returns a finding if its result is wrong.
+func (c *chaos[Tx]) fails(s *schedule) (string, *roundResult) {
 	once, finding := c.reference(s)
 	if finding != "" {
 		return "", once // Without these messages there is nothing to compare with.
@@ -270,9 +260,8 @@ func (c *chaos[Tx]) fails(s *schedule) (string, *roundEnd) {
 	return c.compare(once, e), e
 }
 
-// reference returns the end of the undisturbed run over the messages that are to
-// be handled under s.
-func (c *chaos[Tx]) reference(s *schedule) (*roundEnd, string) {
+// reference returns the result of the undisturbed run over the messages that s should handle.
+func (c *chaos[Tx]) reference(s *schedule) (*roundResult, string) {
 	plain := c.plain()
 	for i := range c.messages {
 		plain.absent[i] = s.absent[i] || i == s.poison
@@ -283,35 +272,35 @@ func (c *chaos[Tx]) reference(s *schedule) (*roundEnd, string) {
 	}
 	plain.entries = withoutMessages(plain.entries, plain.absent)
 	e := c.play(plain)
-	if finding := c.unfit(e); finding != "" {
+	if finding := c.checkReference(e); finding != "" {
 		return e, finding
 	}
 	c.references[id] = e
 	return e, ""
 }
 
-// unfit tells why the undisturbed run says nothing.
-func (c *chaos[Tx]) unfit(e *roundEnd) string {
+// checkReference returns a finding if an undisturbed run cannot serve as a reference.
+func (c *chaos[Tx]) checkReference(e *roundResult) string {
 	if e.err != nil {
-		return "the undisturbed run failed: " + e.err.Error() + "\n" + e.story()
+		return "the undisturbed run failed: " + e.err.Error() + "\n" + e.eventLog()
 	}
 	handled := false
-	for i, f := range e.fates {
+	for i, f := range e.endStates {
 		switch {
-		case e.conflicts[i], f == fateHandled && e.firsts[i] == 0 && !c.repeated(i):
+		case e.conflicts[i], f == stateHandled && e.firsts[i] == 0 && !c.repeated(i):
 			return fmt.Sprintf("%s is taken for another message: each must be an event of its own, with a key of its own "+
-				"(inboxtest.Conflict is for conflicts)\n%s", c.names[i], e.story())
-		case f == fateHandled:
+				"(inboxtest.Conflict is for conflicts)\n%s", c.names[i], e.eventLog())
+		case f == stateHandled:
 			handled = true
 		}
 	}
 	if !handled && e.published > 0 {
-		return "the undisturbed run handled none of the messages\n" + e.story()
+		return "the undisturbed run handled none of the messages\n" + e.eventLog()
 	}
 	return ""
 }
 
-// repeated tells that a message is a copy of one before it.
+// repeated reports whether message i is a copy of an earlier one.
 func (c *chaos[Tx]) repeated(i int) bool {
 	for _, m := range c.messages[:i] {
 		if sameMessage(m, c.messages[i]) {
@@ -321,7 +310,7 @@ func (c *chaos[Tx]) repeated(i int) bool {
 	return false
 }
 
-// hasDuplicate tells that another one of the messages is the same.
+// hasDuplicate reports whether another message is the same as message i.
 func (c *chaos[Tx]) hasDuplicate(i int) bool {
 	for j, m := range c.messages {
 		if j != i && sameMessage(m, c.messages[i]) {
@@ -331,8 +320,8 @@ func (c *chaos[Tx]) hasDuplicate(i int) bool {
 	return false
 }
 
-// compare tells what an end has that the undisturbed one has not.
-func (c *chaos[Tx]) compare(once, e *roundEnd) string {
+// compare returns the first difference between e and the undisturbed result once, or "".
+func (c *chaos[Tx]) compare(once, e *roundResult) string {
 	if e.err != nil {
 		return e.err.Error()
 	}
@@ -350,8 +339,8 @@ func (c *chaos[Tx]) compare(once, e *roundEnd) string {
 			return fmt.Sprintf("a delivery of %s was a conflict with another one: the fingerprint must be the same for every delivery", c.names[i])
 		}
 	}
-	for i, f := range e.fates {
-		if want := once.fates[i]; f != want && f != fateNone && want != fateNone {
+	for i, f := range e.endStates {
+		if want := once.endStates[i]; f != want && f != stateNone && want != stateNone {
 			return fmt.Sprintf("%s was %s, undisturbed it is %s%s", c.names[i], f, want, because(e.reasons[i], once.reasons[i]))
 		}
 	}
@@ -386,7 +375,7 @@ func (c *chaos[Tx]) consumerConfig(batchSize int, hooks ...inbox.Hook) *inbox.Co
 	cfg.BatchTime = -1
 	cfg.MaxInFlight, cfg.MaxInFlightBytes = -1, -1
 	cfg.ReplacesKey = ""
-	// As many as it may take until all that it could wait for was handled.
+	// Enough attempts for a message that depends on all the others.
 	cfg.Retry = inbox.Retry{MaxAttempts: c.maxAttempts(), Backoff: -1}
 	cfg.Parking = inbox.Parking{Hold: -1, Poll: -1}
 	if cfg.ShutdownTimeout == 0 {

@@ -16,7 +16,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 )
 
-// injectedError is an error that the database did not give.
+// injectedError imitates an error of the database.
 type injectedError struct {
 	text  string
 	state string // SQLSTATE
@@ -25,7 +25,7 @@ type injectedError struct {
 
 func (e *injectedError) Error() string { return "inboxtest: injected: " + e.text }
 
-// SQLState is how handlers tell errors of a database by their class.
+// SQLState lets handlers classify the error like a real one.
 func (e *injectedError) SQLState() string { return e.state }
 
 // The errors that are injected.
@@ -38,15 +38,15 @@ var (
 	errDead       = &injectedError{text: "the process is dead", state: "57P01", class: driver.ClassUnavailable}
 )
 
-// process is one consumer with the faults of the round around it. It is the hook
-// of its consumer.
+// process simulates one process: a consumer, wrapped in the round's faults. It is also the consumer's
+// hook.
 type process[Tx any] struct {
 	r        *round[Tx]
 	name     string
-	faults   bool          // else nothing happens to it
-	progress chan progress // how far it has come; nil: nobody asks
+	faults   bool          // whether faults are injected into it
+	progress chan progress // nil unless runConcurrently watches it
 
-	source *pluggedSource
+	source *gatedSource
 	stop   context.CancelFunc // of Run
 	dead   atomic.Bool
 	batch  *chaosBatch[Tx] // the open one; there is one worker
@@ -69,7 +69,7 @@ func (p *process[Tx]) consumer(batchSize int, hooks ...inbox.Hook) (*inbox.Consu
 	}, cfg)
 }
 
-// OnOutcome notes what became of a message.
+// OnOutcome records the outcome of a message.
 func (p *process[Tx]) OnOutcome(_ context.Context, e inbox.OutcomeEvent) {
 	reason := string(e.Reason)
 	if e.Err != nil {
@@ -86,8 +86,7 @@ func firstLine(s string) string {
 	return line
 }
 
-// OnRetry stops a process that would wait before it goes on: the next one need
-// not.
+// OnRetry stops a process that would wait for a retry. The next process retries at once.
 func (p *process[Tx]) OnRetry(_ context.Context, e inbox.RetryEvent) {
 	if e.Delay <= 0 {
 		return
@@ -107,15 +106,15 @@ func (p *process[Tx]) OnPause(_ context.Context, e inbox.PauseEvent) {
 	}
 }
 
-// crash lets the process die: what it has open is rolled back by the database,
-// what it says from now on is heard by nobody.
+// crash simulates the death of the process. Its open transaction rolls back, and its later calls and
+// acks have no effect.
 func (p *process[Tx]) crash() {
 	p.dead.Store(true)
 	p.source.Revoke()
 	p.stop()
 }
 
-// handle runs the user's handler, with what goes wrong around it.
+// handle runs the user's handler and injects the faults of the run.
 func (p *process[Tx]) handle(ctx context.Context, tx Tx, ms []*inbox.Message) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -137,7 +136,7 @@ func (p *process[Tx]) handle(ctx context.Context, tx Tx, ms []*inbox.Message) er
 		}
 		err = p.r.world.Handler(ctx, tx, ms[0])
 	})
-	p.r.saw(run)
+	p.r.recordStatements(run)
 	p.r.note("%s: handler of %s, attempt %d%s", p.name, p.r.list(run.messages), ms[0].Attempt, failing(err))
 	if slices.Contains(run.messages, p.r.s.poison) {
 		return inbox.Permanent(errPoison)
@@ -145,11 +144,11 @@ func (p *process[Tx]) handle(ctx context.Context, tx Tx, ms []*inbox.Message) er
 	return run.after(err)
 }
 
-// reach tells who asks how far the process has come.
-func (p *process[Tx]) reach(at progress) {
+// reportProgress notifies runConcurrently, without blocking.
+func (p *process[Tx]) reportProgress(at progress) {
 	select {
 	case p.progress <- at:
-	default: // Nobody asks, or not as quickly.
+	default:
 	}
 }
 
@@ -172,8 +171,8 @@ func (r *round[Tx]) list(messages []int) string {
 	return "messages " + strings.Join(numbers, ", ")
 }
 
-// saw notes how many statements a run sent.
-func (r *round[Tx]) saw(run *chaosRun[Tx]) {
+// recordStatements records how many statements a run sent.
+func (r *round[Tx]) recordStatements(run *chaosRun[Tx]) {
 	run.mu.Lock()
 	n := run.statements
 	run.mu.Unlock()
@@ -197,11 +196,11 @@ type chaosRun[Tx any] struct {
 	failed     error // every further statement fails
 }
 
-// before does what is due before the handler starts.
+// before injects the faults that precede the handler.
 func (run *chaosRun[Tx]) before() {
 	for _, f := range run.faults {
 		if f.kind == runCancel && f.statement == 0 {
-			_ = run.happen(f)
+			_ = run.inject(f)
 		}
 	}
 }
@@ -219,7 +218,7 @@ func (run *chaosRun[Tx]) statement() error {
 		if f.statement != n {
 			continue
 		}
-		if err := run.happen(f); err != nil {
+		if err := run.inject(f); err != nil {
 			run.mu.Lock()
 			run.failed = err
 			run.mu.Unlock()
@@ -229,22 +228,22 @@ func (run *chaosRun[Tx]) statement() error {
 	return nil
 }
 
-// after does what is due when the handler has returned err, and returns what the
-// loop is told.
+// after injects the faults that follow the handler, which returned err. It returns the error for the
+// loop.
 func (run *chaosRun[Tx]) after(err error) error {
 	for _, f := range run.faults {
 		if f.statement > 0 || f.kind == runCancel {
 			continue
 		}
-		if e := run.happen(f); e != nil && err == nil {
+		if e := run.inject(f); e != nil && err == nil {
 			err = e
 		}
 	}
 	return err
 }
 
-// happen lets a fault happen and returns the error that the handler gets.
-func (run *chaosRun[Tx]) happen(f fault) error {
+// inject injects a fault, and returns the error that the handler gets.
+func (run *chaosRun[Tx]) inject(f fault) error {
 	p := run.batch.p
 	other := -1
 	if f.kind == runOverlap {
@@ -274,19 +273,18 @@ func (run *chaosRun[Tx]) happen(f fault) error {
 		return errDead
 	case runRevoke:
 		p.source.Revoke()
-		<-run.ctx.Done() // The loop tells the handler.
+		<-run.ctx.Done() // The loop cancels the handler's context.
 		p.stop()
 	case runOverlap:
-		run.batch.join(p.r.beside(p.r.c.messages[other], overlapPatience))
+		run.batch.join(p.r.runConcurrently(p.r.c.messages[other], overlapWait))
 	}
 	return nil
 }
 
-// chaosStore puts faults between the loop and a store. The optional interfaces of
-// stores are forwarded where the loop needs them to work on the right terms
-// (PoolSizer), and the batch's with it (Sealer). Others are not: without Parker
-// failed messages are tried again in their lanes, which a test does not have to
-// wait for. TestChaosForwardsInterfaces knows them all.
+// chaosStore injects faults between the loop and a store. It forwards only the optional interfaces
+// that the loop needs to run correctly: PoolSizer, and Sealer on the batch. Without Parker, failed
+// messages are retried in their lanes, so a test need not wait for them. TestChaosForwardsInterfaces
+// lists all optional interfaces.
 type chaosStore[Tx any] struct {
 	inbox.Store[Tx]
 	p *process[Tx]
@@ -319,7 +317,7 @@ func (s *chaosStore[Tx]) Begin(ctx context.Context, claims []driver.Claim, o dri
 		b.messages = append(b.messages, p.r.index(c.MessageID))
 	}
 	if p.faults {
-		if err := p.source.begun(ctx); err != nil {
+		if err := p.source.awaitReceived(ctx); err != nil {
 			return nil, err
 		}
 		if p.dead.Load() {
@@ -334,7 +332,7 @@ func (s *chaosStore[Tx]) Begin(ctx context.Context, claims []driver.Claim, o dri
 		}
 	}
 	o.BeforeStatement = func(string) error {
-		p.reach(progressStatement)
+		p.reportProgress(progressStatement)
 		return b.statement()
 	}
 	var err error
@@ -343,11 +341,11 @@ func (s *chaosStore[Tx]) Begin(ctx context.Context, claims []driver.Claim, o dri
 		return nil, err
 	}
 	p.batch = b
-	p.reach(progressBegun)
+	p.reportProgress(progressBegun)
 	return b, nil
 }
 
-// chaosBatch puts faults between the loop and a batch.
+// chaosBatch injects faults between the loop and a batch.
 type chaosBatch[Tx any] struct {
 	driver.Batch[Tx]
 	p        *process[Tx]
@@ -380,8 +378,8 @@ func (b *chaosBatch[Tx]) lose(err error) {
 	b.lost = err
 }
 
-// gone tells why nothing can be done with the batch any more, and gives it up.
-func (b *chaosBatch[Tx]) gone() error {
+// abortIfLost aborts the batch and returns the cause if its connection or process is gone.
+func (b *chaosBatch[Tx]) abortIfLost() error {
 	b.mu.Lock()
 	lost := b.lost
 	b.mu.Unlock()
@@ -404,14 +402,14 @@ func (b *chaosBatch[Tx]) statement() error {
 	return run.statement()
 }
 
-// join has the batch wait for somebody at its end.
+// join adds a function that joinAll calls when the batch ends.
 func (b *chaosBatch[Tx]) join(wait func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.joins = append(b.joins, wait)
 }
 
-// joinAll waits for those who may have waited for this transaction.
+// joinAll waits for the concurrent processes, which this transaction may have blocked.
 func (b *chaosBatch[Tx]) joinAll() {
 	b.mu.Lock()
 	joins := b.joins
@@ -424,7 +422,7 @@ func (b *chaosBatch[Tx]) joinAll() {
 
 // Start implements driver.Batch.
 func (b *chaosBatch[Tx]) Start(ctx context.Context, i int) (tx Tx, err error) {
-	if err := b.gone(); err != nil {
+	if err := b.abortIfLost(); err != nil {
 		return tx, err
 	}
 	return b.Batch.Start(ctx, i)
@@ -432,7 +430,7 @@ func (b *chaosBatch[Tx]) Start(ctx context.Context, i int) (tx Tx, err error) {
 
 // Finish implements driver.Batch.
 func (b *chaosBatch[Tx]) Finish(ctx context.Context, i int, ok bool, result []byte) error {
-	if err := b.gone(); err != nil {
+	if err := b.abortIfLost(); err != nil {
 		return err
 	}
 	err := b.Batch.Finish(ctx, i, ok, result)
@@ -444,7 +442,7 @@ func (b *chaosBatch[Tx]) Finish(ctx context.Context, i int, ok bool, result []by
 
 // Park implements driver.Batch.
 func (b *chaosBatch[Tx]) Park(ctx context.Context, i int, p driver.Parked) error {
-	if err := b.gone(); err != nil {
+	if err := b.abortIfLost(); err != nil {
 		return err
 	}
 	return b.Batch.Park(ctx, i, p)
@@ -459,7 +457,7 @@ func (b *chaosBatch[Tx]) Abort() {
 // Commit implements driver.Batch.
 func (b *chaosBatch[Tx]) Commit(ctx context.Context) error {
 	defer b.joinAll()
-	if err := b.gone(); err != nil {
+	if err := b.abortIfLost(); err != nil {
 		return fmt.Errorf("%w: %w", inbox.ErrNotCommitted, err)
 	}
 	p := b.p
@@ -468,13 +466,13 @@ func (b *chaosBatch[Tx]) Commit(ctx context.Context) error {
 	}
 	var last *fault
 	for _, f := range p.r.due(atCommit, b.done) {
-		twin := f.kind == commitTwin
-		if twin && !p.r.mayRun(f.message) || !twin && last != nil { // One is enough for a COMMIT.
+		isDuplicate := f.kind == commitDuplicate
+		if isDuplicate && !p.r.mayRun(f.message) || !isDuplicate && last != nil { // One is enough for a COMMIT.
 			continue
 		}
 		p.r.note("%s: FAULT: %s", p.name, p.r.c.describeFault(f))
-		if twin {
-			b.join(p.r.beside(again(p.r.c.messages[f.message], twinSuffix), twinPatience))
+		if isDuplicate {
+			b.join(p.r.runConcurrently(again(p.r.c.messages[f.message], concurrentSuffix), duplicateWait))
 			continue
 		}
 		last = &f
@@ -482,7 +480,7 @@ func (b *chaosBatch[Tx]) Commit(ctx context.Context) error {
 	if last == nil {
 		return b.commit(ctx)
 	}
-	return b.commitUnder(ctx, *last)
+	return b.commitWithFault(ctx, *last)
 }
 
 func (b *chaosBatch[Tx]) commit(ctx context.Context) error {
@@ -495,7 +493,7 @@ func (b *chaosBatch[Tx]) commit(ctx context.Context) error {
 	return nil
 }
 
-func (b *chaosBatch[Tx]) commitUnder(ctx context.Context, f fault) error {
+func (b *chaosBatch[Tx]) commitWithFault(ctx context.Context, f fault) error {
 	p := b.p
 	switch f.kind {
 	case commitLostYes, commitCrashAfter, commitRevoke:
@@ -518,43 +516,42 @@ func (b *chaosBatch[Tx]) commitUnder(ctx context.Context, f fault) error {
 	return fmt.Errorf("%w: %w", inbox.ErrCommitUnknown, errConnection)
 }
 
-// pluggedSource is a source of which the first transaction gets one message, and
-// begins when all others have been received: so what each transaction gets does
-// not depend on who is faster.
-type pluggedSource struct {
+// gatedSource makes the contents of batches deterministic. The first transaction gets one message, and
+// begins only after all others have been received.
+type gatedSource struct {
 	*memory.Source
-	queue *memory.Queue
-	calls int
-	plug  chan struct{} // closed when the first transaction begins
-	fed   chan struct{} // closed when it may go on
-	begin sync.Once
-	feed  sync.Once
+	queue    *memory.Queue
+	calls    int
+	began    chan struct{} // closed when the first transaction begins
+	received chan struct{} // closed when all messages have been received
+	begin    sync.Once
+	receive  sync.Once
 }
 
-func newPluggedSource(q *memory.Queue) *pluggedSource {
-	return &pluggedSource{Source: q.Source(), queue: q, plug: make(chan struct{}), fed: make(chan struct{})}
+func newGatedSource(q *memory.Queue) *gatedSource {
+	return &gatedSource{Source: q.Source(), queue: q, began: make(chan struct{}), received: make(chan struct{})}
 }
 
 // Receive implements broker.Source; it is called by one goroutine.
-func (s *pluggedSource) Receive(ctx context.Context, limit int) ([]*broker.Delivery, error) {
+func (s *gatedSource) Receive(ctx context.Context, limit int) ([]*broker.Delivery, error) {
 	if s.calls++; s.calls == 1 {
 		return s.Source.Receive(ctx, 1)
 	}
 	select {
-	case <-s.plug:
+	case <-s.began:
 	case <-ctx.Done():
 	}
 	if s.calls > 2 || s.queue.Stats().Ready == 0 || ctx.Err() != nil {
-		s.feed.Do(func() { close(s.fed) })
+		s.receive.Do(func() { close(s.received) })
 	}
 	return s.Source.Receive(ctx, limit)
 }
 
-// begun is called when a transaction begins.
-func (s *pluggedSource) begun(ctx context.Context) error {
-	s.begin.Do(func() { close(s.plug) })
+// awaitReceived is called when a transaction begins.
+func (s *gatedSource) awaitReceived(ctx context.Context) error {
+	s.begin.Do(func() { close(s.began) })
 	select {
-	case <-s.fed:
+	case <-s.received:
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()

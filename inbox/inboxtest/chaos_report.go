@@ -7,14 +7,14 @@ import (
 	"time"
 )
 
-// The bounds of looking for a shorter schedule.
+// The limits of the search for a shorter schedule.
 const (
 	shrinkTries = 300
 	shrinkTime  = 10 * time.Second
 )
 
-// report returns all that a person needs to know about a seed that failed.
-func (c *chaos[Tx]) report(seed uint64, s *schedule, finding string, e *roundEnd) string {
+// report returns the report for a seed that failed.
+func (c *chaos[Tx]) report(seed uint64, s *schedule, finding string, e *roundResult) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "seed %d: %s\n", seed, finding)
 	again := false
@@ -43,14 +43,14 @@ func (c *chaos[Tx]) report(seed uint64, s *schedule, finding string, e *roundEnd
 	for _, line := range c.describe(s) {
 		fmt.Fprintf(&b, "  - %s\n", line)
 	}
-	b.WriteString(e.story())
+	b.WriteString(e.eventLog())
 	fmt.Fprintf(&b, "\nto run this seed alone: inboxtest.ChaosConfig{Seed: %d, Rounds: 1}", seed)
 	return b.String()
 }
 
-// shrink drops what is not needed for a schedule to fail. done tells that it
-// tried everything.
-func (c *chaos[Tx]) shrink(s *schedule) (short *schedule, finding string, e *roundEnd, done bool) {
+// shrink removes the parts of a schedule that the failure does not need. done is false if it reached a
+// limit first.
+func (c *chaos[Tx]) shrink(s *schedule) (short *schedule, finding string, e *roundResult, done bool) {
 	finding, e = c.fails(s)
 	tries, deadline := 0, time.Now().Add(shrinkTime)
 	for progress := true; progress; {
@@ -71,8 +71,8 @@ func (c *chaos[Tx]) shrink(s *schedule) (short *schedule, finding string, e *rou
 	return s, finding, e, true
 }
 
-// drops returns the ways to drop one thing from a schedule, the largest things
-// first. Each reports whether there was something to drop.
+// drops returns functions that each remove one part of a schedule, the largest parts first. Each
+// reports whether it changed the schedule.
 func (c *chaos[Tx]) drops(s *schedule) []func(d *schedule) bool {
 	var all []func(d *schedule) bool
 	for i := range c.messages {
@@ -117,7 +117,7 @@ func (c *chaos[Tx]) drops(s *schedule) []func(d *schedule) bool {
 	})
 }
 
-// dropMessage leaves a message out, with all that is about it.
+// dropMessage removes a message with its copies and faults.
 func (s *schedule) dropMessage(i int) bool {
 	if s.absent[i] || i == s.poison {
 		return false

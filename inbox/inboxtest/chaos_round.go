@@ -20,26 +20,26 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 )
 
-// fate is what became of a message in a round.
-type fate string
+// endState is the final state of a message in a round.
+type endState string
 
 const (
-	fateNone    fate = "" // it was not there
-	fateHandled fate = "handled"
-	fateDead    fate = "a dead letter"
+	stateNone    endState = "" // it has no outcome
+	stateHandled endState = "handled"
+	stateDead    endState = "a dead letter"
 )
 
-// roundEnd is how a round ended.
-type roundEnd struct {
+// roundResult is the result of a round.
+type roundResult struct {
 	state     any
-	fates     []fate     // by message
+	endStates []endState // by message
 	reasons   []string   // by message: of a dead letter
 	firsts    []int      // by message: how often it was a first attempt
 	handled   [][]string // by message: the keys under which it was handled
 	conflicts []bool     // by message: a delivery of it was a conflict
 	published int
 	events    []string
-	err       error // the round could not be ended
+	err       error // why the round did not finish
 }
 
 // round is one run over a fresh world under a schedule.
@@ -48,11 +48,11 @@ type round[Tx any] struct {
 	s     *schedule
 	world *World[Tx]
 	queue *memory.Queue
-	ctx   context.Context // ends with the round's time
+	ctx   context.Context // ends at ChaosConfig.Timeout
 	label string
 
 	mu    sync.Mutex
-	end   *roundEnd
+	end   *roundResult
 	done  []bool // by message: its work is known to be committed, or it is dead
 	times map[point][]int
 	fired []bool // by fault
@@ -63,14 +63,14 @@ type round[Tx any] struct {
 var rounds atomic.Int64
 
 // play runs a schedule to its end.
-func (c *chaos[Tx]) play(s *schedule) *roundEnd {
+func (c *chaos[Tx]) play(s *schedule) *roundResult {
 	c.t.Helper()
 	tb := newRoundTB(c.t)
 	defer tb.close()
 	n := len(c.messages)
 	r := &round[Tx]{
 		c: c, s: s, queue: memory.New("chaos", &memory.Config{Lane: c.laneOf}), label: fmt.Sprint(rounds.Add(1)),
-		end:   &roundEnd{fates: make([]fate, n), reasons: make([]string, n), firsts: make([]int, n), handled: make([][]string, n), conflicts: make([]bool, n)},
+		end:   &roundResult{endStates: make([]endState, n), reasons: make([]string, n), firsts: make([]int, n), handled: make([][]string, n), conflicts: make([]bool, n)},
 		done:  make([]bool, n),
 		times: map[point][]int{atBegin: make([]int, n), atRun: make([]int, n), atCommit: make([]int, n)},
 		fired: make([]bool, len(s.faults)), waits: make([]int, n),
@@ -84,7 +84,7 @@ func (c *chaos[Tx]) play(s *schedule) *roundEnd {
 		return r.end
 	}
 	if sizer, ok := r.world.Store.(driver.PoolSizer); ok && sizer.PoolSize() == 1 {
-		c.blocked = maxBlocked // There is nobody to overlap with.
+		c.blocked = maxBlocked // One connection allows no overlap.
 	}
 	var cancel context.CancelFunc
 	r.ctx, cancel = context.WithTimeout(c.t.Context(), c.cfg.Timeout)
@@ -114,7 +114,7 @@ func (w *World[Tx]) validate() error {
 	return nil
 }
 
-// laneOf is the lane of a published message: against the lanes, there are none.
+// laneOf returns the lane of a published message. With FaultDisorder there are no lanes.
 func (c *chaos[Tx]) laneOf(m *broker.Message) string {
 	if c.cfg.Faults&FaultDisorder != 0 {
 		return ""
@@ -135,11 +135,11 @@ func (r *round[Tx]) publish() {
 
 // The suffixes of broker ids of messages that are published again.
 const (
-	duplicateSuffix = "-again"
-	twinSuffix      = "-twin"
+	duplicateSuffix  = "-again"
+	concurrentSuffix = "-twin"
 )
 
-// again returns m as a producer publishes it again.
+// again returns m as a producer would republish it.
 func again(m *broker.Message, suffix string) *broker.Message {
 	d := *m
 	d.ID += suffix
@@ -148,9 +148,9 @@ func again(m *broker.Message, suffix string) *broker.Message {
 	return &d
 }
 
-// index returns which message of the caller's has the broker id, -1 for none.
+// index returns the index of the message with this broker id, or -1.
 func (r *round[Tx]) index(id string) int {
-	for _, suffix := range []string{"", duplicateSuffix, twinSuffix} {
+	for _, suffix := range []string{"", duplicateSuffix, concurrentSuffix} {
 		if i, ok := r.c.indexes[strings.TrimSuffix(id, suffix)]; ok {
 			return i
 		}
@@ -158,7 +158,7 @@ func (r *round[Tx]) index(id string) int {
 	return -1
 }
 
-// run lets one process after the other work until all is acked.
+// run starts one process after another until all messages are acked.
 func (r *round[Tx]) run() error {
 	for n := 1; ; n++ {
 		if n > 1 && r.world.Restart != nil {
@@ -176,7 +176,7 @@ func (r *round[Tx]) run() error {
 		r.note("%s starts, with transactions of up to %d", p.name, size)
 		var ctx context.Context
 		ctx, p.stop = context.WithCancel(r.ctx)
-		p.source = newPluggedSource(r.queue)
+		p.source = newGatedSource(r.queue)
 		ended := make(chan error, 1)
 		go func() {
 			ended <- consumer.Run(ctx, p.source)
@@ -205,7 +205,7 @@ func (r *round[Tx]) unfinished() string {
 	defer r.mu.Unlock()
 	var names []string
 	for _, e := range r.s.entries {
-		if r.end.fates[e.message] == fateNone && !slices.Contains(names, r.c.names[e.message]) {
+		if r.end.endStates[e.message] == stateNone && !slices.Contains(names, r.c.names[e.message]) {
 			names = append(names, r.c.names[e.message])
 		}
 	}
@@ -215,15 +215,15 @@ func (r *round[Tx]) unfinished() string {
 	return "not done: " + strings.Join(names, ", ")
 }
 
-// note writes down what happened.
+// note appends to the round's event log.
 func (r *round[Tx]) note(format string, args ...any) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.end.events = append(r.end.events, fmt.Sprintf(format, args...))
 }
 
-// story returns what happened, for people.
-func (e *roundEnd) story() string {
+// eventLog formats the round's events for a report.
+func (e *roundResult) eventLog() string {
 	const limit = 60
 	var b strings.Builder
 	b.WriteString("what happened:")
@@ -237,7 +237,7 @@ func (e *roundEnd) story() string {
 	return b.String()
 }
 
-// settled notes what became of a message.
+// settled records the outcome of a message.
 func (r *round[Tx]) settled(id, key string, outcome inbox.Outcome, reason string) {
 	i := r.index(id)
 	if i < 0 {
@@ -248,7 +248,7 @@ func (r *round[Tx]) settled(id, key string, outcome inbox.Outcome, reason string
 	e := r.end
 	switch outcome {
 	case inbox.FirstAttempt, inbox.Replay:
-		e.fates[i] = fateHandled
+		e.endStates[i] = stateHandled
 		if outcome == inbox.FirstAttempt {
 			e.firsts[i]++
 		}
@@ -257,14 +257,14 @@ func (r *round[Tx]) settled(id, key string, outcome inbox.Outcome, reason string
 		}
 	case inbox.Conflict:
 		e.conflicts[i] = true
-		if e.fates[i] == fateNone {
-			e.fates[i] = fateDead
+		if e.endStates[i] == stateNone {
+			e.endStates[i] = stateDead
 		}
 	case inbox.Dead:
-		if e.fates[i] == fateHandled {
+		if e.endStates[i] == stateHandled {
 			break
 		}
-		e.fates[i] = fateDead
+		e.endStates[i] = stateDead
 		if reason != "" {
 			e.reasons[i] = reason
 		}
@@ -274,8 +274,7 @@ func (r *round[Tx]) settled(id, key string, outcome inbox.Outcome, reason string
 	r.done[i] = true
 }
 
-// due returns the faults of a point that happen now, with the messages that are
-// at it, and counts that they are there.
+// due counts that the messages have reached a point, and returns the faults to inject there.
 func (r *round[Tx]) due(at point, messages []int) []fault {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -285,7 +284,7 @@ func (r *round[Tx]) due(at point, messages []int) []fault {
 	var faults []fault
 	for n, f := range r.s.faults {
 		if !r.fired[n] && kinds[f.kind].at == at && slices.Contains(messages, f.message) && r.times[at][f.message] >= f.time {
-			if at != atRun { // Those of a run are taken when it comes to them.
+			if at != atRun { // take marks the faults of a run when they are injected.
 				r.fired[n] = true
 			}
 			faults = append(faults, f)
@@ -294,7 +293,7 @@ func (r *round[Tx]) due(at point, messages []int) []fault {
 	return faults
 }
 
-// take takes a fault of a run; it happens once.
+// take marks a fault of a run as injected. It reports false if it already was.
 func (r *round[Tx]) take(f fault) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -307,8 +306,7 @@ func (r *round[Tx]) take(f fault) bool {
 	return false
 }
 
-// overlapping returns the message that can be handled beside those of a batch,
-// from i on; -1 when there is none.
+// overlapping returns the first message from i on that can run concurrently with a batch, or -1.
 func (r *round[Tx]) overlapping(i int, batch []int) int {
 	for n := range r.c.messages {
 		if other := (i + n) % len(r.c.messages); r.c.blocked < maxBlocked && r.mayOverlap(other, batch) {
@@ -318,8 +316,7 @@ func (r *round[Tx]) overlapping(i int, batch []int) int {
 	return -1
 }
 
-// mayOverlap tells that a message can be handled beside those of a batch: it is
-// not done, and may run.
+// mayOverlap reports whether message i is unfinished and may run concurrently with a batch.
 func (r *round[Tx]) mayOverlap(i int, batch []int) bool {
 	if r.s.absent[i] || i == r.s.poison || slices.Contains(batch, i) || r.c.hasDuplicate(i) {
 		return false
@@ -330,8 +327,8 @@ func (r *round[Tx]) mayOverlap(i int, batch []int) bool {
 	return !done && r.mayRun(i)
 }
 
-// mayRun tells that all before a message in its lane are done: what is in a
-// transaction that is still open may come after it.
+// mayRun reports whether all earlier messages of the lane are done. A message in an open transaction
+// is not done, so i could overtake it.
 func (r *round[Tx]) mayRun(i int) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -347,9 +344,9 @@ func (r *round[Tx]) mayRun(i int) bool {
 	return true
 }
 
-// beside gives a message to another process and waits until it is done, or gets no
-// further beside what is open here. join waits for its end.
-func (r *round[Tx]) beside(m *broker.Message, patience time.Duration) (join func()) {
+// runConcurrently gives m to another process. It returns when that has finished, or has made no
+// progress for the time wait. join waits until it has finished.
+func (r *round[Tx]) runConcurrently(m *broker.Message, wait time.Duration) (join func()) {
 	p := &process[Tx]{r: r, name: "another process", progress: make(chan progress, 1)}
 	consumer, err := p.consumer(1)
 	if err != nil {
@@ -369,7 +366,7 @@ func (r *round[Tx]) beside(m *broker.Message, patience time.Duration) (join func
 		r.settled(m.ID, result.Key.Tenant+result.Key.MessageKey, result.Outcome, "")
 	}()
 	join = func() { <-done }
-	timer := time.NewTimer(patience)
+	timer := time.NewTimer(wait)
 	defer timer.Stop()
 	for reached := progress(0); ; {
 		select {
@@ -378,9 +375,9 @@ func (r *round[Tx]) beside(m *broker.Message, patience time.Duration) (join func
 			return join
 		case at := <-p.progress:
 			reached = max(reached, at)
-			timer.Reset(patience)
+			timer.Reset(wait)
 		case <-timer.C:
-			if reached < progressBegun && patience == overlapPatience {
+			if reached < progressBegun && wait == overlapWait {
 				r.c.blocked++
 			} else {
 				r.c.blocked = 0
@@ -390,24 +387,24 @@ func (r *round[Tx]) beside(m *broker.Message, patience time.Duration) (join func
 	}
 }
 
-// progress is how far a process has come.
+// progress is a step that a concurrent process has reached.
 type progress int
 
 const (
-	// progressBegun: it has its keys.
+	// progressBegun means that it has claimed its keys.
 	progressBegun progress = iota + 1
-	// progressStatement: it sends a statement.
+	// progressStatement means that it sends a statement.
 	progressStatement
 )
 
 const (
-	// overlapPatience is how long an open transaction waits for a sign of life of
-	// another process, which may have to wait for this one.
-	overlapPatience = 100 * time.Millisecond
-	// twinPatience is the same for a twin, which does wait.
-	twinPatience = time.Millisecond
-	// maxBlocked is how often in a row another process may get no keys until it is
-	// taken for granted that there can be only one transaction.
+	// overlapWait is how long an open transaction waits for progress of another process, which it may
+	// be blocking.
+	overlapWait = 100 * time.Millisecond
+	// duplicateWait is the same for a concurrent duplicate, which is always blocked.
+	duplicateWait = time.Millisecond
+	// maxBlocked is the number of consecutive blocked overlaps after which Chaos assumes that the
+	// database allows only one transaction.
 	maxBlocked = 3
 )
 
@@ -421,26 +418,26 @@ func prefix(s, sep string) string {
 // handlerLabel marks the goroutines that handlers start.
 const handlerLabel = "inboxtest.chaos"
 
-// goroutinePatience is how long goroutines that handlers left behind may take.
-const goroutinePatience = time.Second
+// goroutineWait limits the wait for goroutines that handlers leave running.
+const goroutineWait = time.Second
 
-// awaitGoroutines waits until the goroutines that handlers have started have
-// ended, so that what they write is in the state.
+// awaitGoroutines waits for the goroutines that handlers started, so that the state includes their
+// writes.
 func (r *round[Tx]) awaitGoroutines() {
-	if !r.c.patient {
+	if !r.c.waitsForGoroutines {
 		return
 	}
-	for deadline := time.Now().Add(goroutinePatience); r.goroutines() > 0; {
+	for deadline := time.Now().Add(goroutineWait); r.goroutines() > 0; {
 		if time.Now().After(deadline) {
-			r.c.patient = false
+			r.c.waitsForGoroutines = false
 			r.note("goroutines that the handler started still run")
 			return
 		}
-		<-time.After(time.Millisecond) // Nothing tells when a goroutine ends.
+		<-time.After(time.Millisecond) // There is no signal for the end of a goroutine.
 	}
 }
 
-// goroutines counts those that handlers of this round have started.
+// goroutines counts the running goroutines that handlers of this round have started.
 func (r *round[Tx]) goroutines() int {
 	var profile bytes.Buffer
 	if err := pprof.Lookup("goroutine").WriteTo(&profile, 1); err != nil {
@@ -449,8 +446,7 @@ func (r *round[Tx]) goroutines() int {
 	return bytes.Count(profile.Bytes(), fmt.Appendf(nil, "%q:%q", handlerLabel, r.label))
 }
 
-// roundTB is the testing.TB of a round: what it is asked to clean up is cleaned
-// up at the round's end.
+// roundTB is the testing.TB of a round. It runs its cleanups when the round ends.
 type roundTB struct {
 	testing.TB
 	ctx      context.Context
@@ -491,7 +487,7 @@ func (tb *roundTB) TempDir() string {
 	return dir
 }
 
-// close cleans up, the last first.
+// close runs the cleanups in reverse order.
 func (tb *roundTB) close() {
 	tb.cancel()
 	for {

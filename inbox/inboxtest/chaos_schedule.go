@@ -12,60 +12,56 @@ type Fault uint32
 
 // The kinds of faults.
 const (
-	// FaultDuplicate publishes messages twice, the second time with another
-	// broker id, position and time, as a producer does that got no answer.
+	// FaultDuplicate publishes messages twice, as a producer does after a lost response. The copy has
+	// another broker id, position and time.
 	FaultDuplicate Fault = 1 << iota
 
-	// FaultRedelivery delivers messages again as they were after they were acked,
-	// as offsets that are set back do.
+	// FaultRedelivery delivers acked messages again unchanged, as after an offset reset.
 	FaultRedelivery
 
 	// FaultReorder delivers messages of different lanes in any order.
 	FaultReorder
 
-	// FaultTwin gives a message to another process just when its transaction is
-	// about to be committed.
+	// FaultTwin delivers a duplicate to another process just before the message's transaction commits.
 	FaultTwin
 
-	// FaultOverlap handles another message, of another lane, while the handler is
-	// between two statements or its transaction is not committed yet. A database
-	// with one writer (SQLite) has no such thing.
+	// FaultOverlap handles a message of another lane while the handler is between two statements, or
+	// before its transaction commits. It has no effect on a database with one writer (SQLite).
 	FaultOverlap
 
-	// FaultRevoke takes deliveries away: while the handler runs (its context ends),
-	// or after COMMIT and before the ack.
+	// FaultRevoke revokes deliveries, either while the handler runs, which ends its context, or
+	// between COMMIT and the ack.
 	FaultRevoke
 
-	// FaultCrash lets the process die: while the handler runs, before COMMIT, or
-	// after COMMIT and before the ack. Another one takes over.
+	// FaultCrash crashes the process while the handler runs, before COMMIT, or between COMMIT and the
+	// ack. Another process takes over.
 	FaultCrash
 
-	// FaultCommitLost loses the answer to COMMIT, which was carried out or not.
+	// FaultCommitLost loses the response to COMMIT, which may or may not have succeeded.
 	FaultCommitLost
 
-	// FaultError fails the handler: one of its statements, or its end.
+	// FaultError fails one of the handler's statements, or replaces its result with an error.
 	FaultError
 
-	// FaultPanic lets the handler panic after its work.
+	// FaultPanic panics after the handler's work.
 	FaultPanic
 
 	// FaultCancel ends the handler's context, before it starts or at one of its
 	// statements.
 	FaultCancel
 
-	// FaultDatabase fails the database: no connection, a connection that is lost,
-	// a serialization failure at a statement or at COMMIT.
+	// FaultDatabase injects a refused connection, a lost connection, or a serialization failure at a
+	// statement or at COMMIT.
 	FaultDatabase
 
-	// FaultPoison lets one message fail for good: it must leave nothing but a
-	// dead letter.
+	// FaultPoison fails one message permanently. It must leave nothing but a dead letter.
 	FaultPoison
 
-	// FaultDisorder delivers messages in any order, against their lanes. Only a
-	// handler that needs no order at all stands it; it is not in DefaultFaults.
+	// FaultDisorder delivers messages in any order, even within a lane. Only a handler that needs no
+	// order passes, so it is not in DefaultFaults.
 	FaultDisorder
 
-	// DefaultFaults are all that every handler has to stand.
+	// DefaultFaults are the faults that every handler must survive.
 	DefaultFaults = FaultDisorder - 1
 )
 
@@ -89,7 +85,7 @@ const (
 	commitCrashBefore
 	commitCrashAfter
 	commitRevoke
-	commitTwin
+	commitDuplicate
 )
 
 // point is where a kind of fault can happen.
@@ -101,7 +97,7 @@ const (
 	atCommit
 )
 
-// kinds say what each kind belongs to, where it happens, and how it is called.
+// kinds has the Fault, the point and the description of each kind.
 var kinds = []struct {
 	of   Fault
 	at   point
@@ -123,11 +119,10 @@ var kinds = []struct {
 	commitCrashBefore: {FaultCrash, atCommit, "the process dies before COMMIT"},
 	commitCrashAfter:  {FaultCrash, atCommit, "the process dies after COMMIT, before the ack"},
 	commitRevoke:      {FaultRevoke, atCommit, "the delivery is lost after COMMIT, before the ack"},
-	commitTwin:        {FaultTwin, atCommit, "another process gets the message just before COMMIT"},
+	commitDuplicate:   {FaultTwin, atCommit, "another process gets the message just before COMMIT"},
 }
 
-// fault is something that goes wrong, once: with a message, at the first chance
-// from its time-th claim, run or commit on.
+// fault is injected once, at the first opportunity from the message's time-th claim, run or commit.
 type fault struct {
 	kind      kind
 	message   int
@@ -151,12 +146,12 @@ type entry struct {
 	copy    copyKind
 }
 
-// schedule is all that is decided about a round beforehand.
+// schedule is the plan of a round.
 type schedule struct {
 	entries []entry
-	batches []int // batch sizes of the processes, over and over
+	batches []int // the batch sizes of successive processes, repeated
 	faults  []fault
-	poison  int    // the message that fails for good; -1: none
+	poison  int    // the message that fails permanently, or -1
 	absent  []bool // by message: not in this round
 }
 
@@ -179,7 +174,7 @@ func (s *schedule) clone() *schedule {
 // generate makes a schedule from a seed.
 func (c *chaos[Tx]) generate(seed uint64) *schedule {
 	const stream = 0x61636b6166746572
-	rng := rand.New(rand.NewPCG(seed, stream)) //nolint:gosec // It must be the same each time.
+	rng := rand.New(rand.NewPCG(seed, stream)) //nolint:gosec // A seed must be reproducible.
 	s := c.plain()
 	c.order(rng, s)
 	c.copies(rng, s)
@@ -192,7 +187,7 @@ func (c *chaos[Tx]) generate(seed uint64) *schedule {
 			s.poison = i
 		}
 	}
-	var possible [][]kind // by what they belong to
+	var possible [][]kind // grouped by Fault
 	for of := Fault(1); of <= DefaultFaults; of <<= 1 {
 		var group []kind
 		for k, about := range kinds {
@@ -239,8 +234,7 @@ func (c *chaos[Tx]) order(rng *rand.Rand, s *schedule) {
 	}
 }
 
-// sortLanes puts the messages of each lane into their order, at the places that
-// the lane has.
+// sortLanes sorts the messages of each lane within the positions that the lane occupies.
 func (c *chaos[Tx]) sortLanes(entries []entry) {
 	places := map[string][]int{}
 	for at, e := range entries {
@@ -260,7 +254,7 @@ func (c *chaos[Tx]) sortLanes(entries []entry) {
 	}
 }
 
-// copies puts in copies of messages, behind them.
+// copies inserts duplicates and redeliveries after their originals.
 func (c *chaos[Tx]) copies(rng *rand.Rand, s *schedule) {
 	for _, k := range []struct {
 		of   Fault
@@ -285,7 +279,7 @@ func withoutMessages(entries []entry, absent []bool) []entry {
 	return slices.DeleteFunc(slices.Clone(entries), func(e entry) bool { return absent[e.message] })
 }
 
-// steps counts what makes a schedule differ from an undisturbed run.
+// steps counts the differences between a schedule and an undisturbed run.
 func (s *schedule) steps() int {
 	n := len(s.faults)
 	for _, e := range s.entries {
@@ -302,7 +296,7 @@ func (s *schedule) steps() int {
 	return n
 }
 
-// inOrder tells that the messages come in the order in which they were given.
+// inOrder reports whether the original messages are in the caller's order.
 func (s *schedule) inOrder() bool {
 	last := -1
 	for _, e := range s.entries {
@@ -317,7 +311,7 @@ func (s *schedule) inOrder() bool {
 	return true
 }
 
-// describe returns the schedule for people, a line for each thing.
+// describe formats the schedule for a report, one line for each part.
 func (c *chaos[Tx]) describe(s *schedule) []string {
 	var order []string
 	copies := false

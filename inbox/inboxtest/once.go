@@ -19,23 +19,21 @@ type TB interface {
 	Fatalf(format string, args ...any)
 }
 
-// twins is how many deliveries of the message come at the same moment.
-const twins = 4
+// concurrentDeliveries is how many copies of a message Once delivers at the same time.
+const concurrentDeliveries = 4
 
-// Once delivers m as at-least-once brokers do and checks that the handler's work
-// is done once: first to twins at the same moment, then again, then again with
-// another broker id and position, as after a replay of the topic. It runs the
-// real path of consumer, on the store that it was made with.
+// Once delivers m as an at-least-once broker may, and checks that the handler's work is done once. It
+// first delivers several copies concurrently, and then one more. Last it delivers a copy with another
+// broker id and position, as after a replay of the topic. It uses the consumer's real code and store.
 //
-// state returns what the handler's work has left in the database, in a form that
-// reflect.DeepEqual compares: rows, a count. It is called after the first round
-// and after each further delivery, and must not change. Nil compares nothing.
+// state returns the handler's effects in the database, such as rows or a count, in a form that
+// reflect.DeepEqual compares. Once calls it after the concurrent deliveries and after each later one,
+// and the value must not change. A nil state skips that check.
 //
-// Once returns the result of the first attempt. It ends the test when the
-// message is not handled at all.
+// Once returns the result of the first attempt. It ends the test if the message is not handled at all.
 func Once[Tx any](t TB, consumer *inbox.Consumer[Tx], m *broker.Message, state func() any) inbox.Result {
 	t.Helper()
-	first := together(t, consumer, m)
+	first := deliverConcurrently(t, consumer, m)
 	var want any
 	if state != nil {
 		want = state()
@@ -70,28 +68,27 @@ func Once[Tx any](t TB, consumer *inbox.Consumer[Tx], m *broker.Message, state f
 	return first
 }
 
-// together delivers m to several calls at the same moment, of which exactly one
-// must be the first attempt.
-func together[Tx any](t TB, consumer *inbox.Consumer[Tx], m *broker.Message) inbox.Result {
+// deliverConcurrently processes m in several goroutines. Exactly one must get the first attempt.
+func deliverConcurrently[Tx any](t TB, consumer *inbox.Consumer[Tx], m *broker.Message) inbox.Result {
 	t.Helper()
 	var wg sync.WaitGroup
-	results := make([]inbox.Result, twins)
-	errs := make([]error, twins)
-	for i := range twins {
+	results := make([]inbox.Result, concurrentDeliveries)
+	errs := make([]error, concurrentDeliveries)
+	for i := range concurrentDeliveries {
 		wg.Go(func() { results[i], errs[i] = consumer.Process(t.Context(), m) })
 	}
 	wg.Wait()
 	var first *inbox.Result
-	for i := range twins {
+	for i := range concurrentDeliveries {
 		switch {
 		case errs[i] != nil:
 			t.Fatalf("inboxtest: the message is not handled: %v", errs[i])
 		case results[i].Outcome == inbox.FirstAttempt && first != nil:
-			t.Errorf("inboxtest: the handler's work was committed for two twins")
+			t.Errorf("inboxtest: the handler's work was committed for two concurrent deliveries")
 		case results[i].Outcome == inbox.FirstAttempt:
 			first = &results[i]
 		case results[i].Outcome != inbox.Replay:
-			t.Fatalf("inboxtest: the outcome of a twin is %q, want %q or %q", results[i].Outcome, inbox.FirstAttempt, inbox.Replay)
+			t.Fatalf("inboxtest: the outcome of a concurrent delivery is %q, want %q or %q", results[i].Outcome, inbox.FirstAttempt, inbox.Replay)
 		}
 	}
 	if first == nil {
@@ -101,9 +98,8 @@ func together[Tx any](t TB, consumer *inbox.Consumer[Tx], m *broker.Message) inb
 	return *first
 }
 
-// Conflict checks that other, which must have the key of a message that was
-// handled before and another body, is found to be a conflict and leaves the
-// handler's work alone. state is as for Once.
+// Conflict checks that other is detected as a conflict and does not change the handler's effects.
+// other must have the key of a handled message, and a different body. state is as for Once.
 func Conflict[Tx any](t TB, consumer *inbox.Consumer[Tx], other *broker.Message, state func() any) {
 	t.Helper()
 	var before any
@@ -121,9 +117,8 @@ func Conflict[Tx any](t TB, consumer *inbox.Consumer[Tx], other *broker.Message,
 	}
 }
 
-// RolledBack checks that a message that fails leaves nothing: the handler must
-// return an error for m, its work and its key must be gone, and state, as for
-// Once, unchanged. It returns the handler's error.
+// RolledBack checks that a failed message leaves nothing behind. The handler must return an error for
+// m. The key must then be absent, and state, as for Once, unchanged. It returns the handler's error.
 func RolledBack[Tx any](t TB, consumer *inbox.Consumer[Tx], store inbox.Store[Tx], m *broker.Message, state func() any) error {
 	t.Helper()
 	var before any

@@ -1,5 +1,5 @@
-// Package parkrace races messages, their twins and conflicts, parking, feeding,
-// crashes and stops on a store, and checks what is left. It is for tests.
+// Package parkrace tests a store under a race of messages, duplicates, conflicts, parking, retries,
+// crashes and stops.
 package parkrace
 
 import (
@@ -33,14 +33,14 @@ type Store[Tx any] interface {
 // Race is one run.
 type Race[Tx any] struct {
 	Store Store[Tx]
-	// Write is a handler's write, and Effects returns what was committed of them, in
-	// the order in which it was written.
+	// Write writes an entry as a handler would. Effects returns the committed entries in the order in
+	// which they were written.
 	Write   func(ctx context.Context, tx Tx, entry string) error
 	Effects func(ctx context.Context) ([]string, error)
-	// Down is an error of a database that is gone, as the store knows it.
+	// Down is an error that the store classifies as an outage.
 	Down error
 	Seed uint64
-	// Rounds is how much happens: some twenty messages each.
+	// Rounds is the number of rounds. Each has about twenty messages.
 	Rounds int
 
 	rmu     sync.Mutex
@@ -68,10 +68,10 @@ func (l *logs) String() string {
 	return l.b.String()
 }
 
-// Run races two processes, which crash, stop and lose deliveries, over some hundred
-// messages. Then every entry (a body under a key) has exactly one effect or one dead
-// letter, nothing waits, and the effects of a lane are in its order. At the end a
-// person has the dead ones tried again, and discards some.
+// Run races two processes over a few hundred messages while they crash, stop and lose deliveries. It
+// checks that every entry (a body under a key) has exactly one effect or one dead letter, that nothing
+// waits, and that each lane's effects are in order. At the end it retries and discards dead letters as
+// an operator would.
 func (r *Race[Tx]) Run(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 6*time.Minute)
 	defer cancel()
@@ -106,7 +106,7 @@ func (r *Race[Tx]) Run(t *testing.T) {
 	}
 	r.settled(ctx, t)
 	r.check(ctx, t, true)
-	r.person(ctx, t)
+	r.operate(ctx, t)
 	r.settled(ctx, t)
 	for _, p := range processes {
 		p.end(t)
@@ -133,8 +133,8 @@ func wait(ctx context.Context, d time.Duration) {
 	}
 }
 
-// publish sends new messages in four lanes, twins and conflicts of earlier ones, some
-// of which always fail.
+// publish sends new messages in four lanes, and duplicates and conflicts of earlier ones. Some
+// messages always fail.
 func (r *Race[Tx]) publish(n int) {
 	for range n {
 		i := len(r.entries)
@@ -250,8 +250,8 @@ func (r *Race[Tx]) check(ctx context.Context, t *testing.T, ordered bool) {
 	t.Logf("%d entries, %d effects, parked: %v", len(r.entries), len(effects), reasons)
 }
 
-// person has all dead letters tried again, but the first, which goes.
-func (r *Race[Tx]) person(ctx context.Context, t *testing.T) {
+// operate discards the first dead letter and retries the others.
+func (r *Race[Tx]) operate(ctx context.Context, t *testing.T) {
 	t.Helper()
 	rows := r.parked(ctx, t)
 	if len(rows) == 0 {
@@ -268,11 +268,11 @@ func (r *Race[Tx]) person(ctx context.Context, t *testing.T) {
 	if n, err := r.Store.RetryParked(ctx, ids); err != nil || n != len(ids)-1 {
 		t.Errorf("RetryParked: %d of %d, %v", n, len(ids), err)
 	}
-	r.queue.Rewind() // Everything comes once more.
+	r.queue.Rewind() // Redeliver everything.
 }
 
-// process is one process: a consumer, and the store as it sees it. Once it has
-// crashed nothing works any more, and its leases stay.
+// process is a consumer and its view of the store. After a crash all its calls fail, and its leases
+// remain.
 type process[Tx any] struct {
 	Store[Tx]
 	down    error

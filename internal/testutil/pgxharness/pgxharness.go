@@ -1,5 +1,4 @@
-// Package pgxharness runs package inboxtest's suite for stores on the PostgreSQL
-// store. It is for tests.
+// Package pgxharness sets up the suite of package drivertest for the store in inboxpgx.
 package pgxharness
 
 import (
@@ -22,8 +21,7 @@ import (
 	"github.com/ackafter/ackafter/internal/testutil/pgtest"
 )
 
-// Place makes a test's tables and says how pools reach them; the function may be
-// nil.
+// Place creates a test's tables. It also returns a function that configures pools for them, or nil.
 type Place func(tb testing.TB) (pgtest.DB, func(*pgxpool.Config))
 
 // Harness returns the harness of stores whose tables are at the place.
@@ -75,7 +73,7 @@ func open(tb testing.TB, at Place, isolation string) *drivertest.StoreFixture[pg
 		},
 		Endings: endings(),
 		Kill: func(ctx context.Context, tx pgx.Tx) error {
-			// Behind a pooler the connection does not know its process.
+			// Behind a pooler, the connection does not know its backend's pid.
 			var pid int32
 			if err := tx.QueryRow(ctx, "select pg_backend_pid()").Scan(&pid); err != nil {
 				return err
@@ -121,7 +119,8 @@ func cutPool(tb testing.TB, db pgtest.DB, mode func(*pgxpool.Config), reached bo
 		Through(c, proxy)
 		c.MaxConns = 1
 	})
-	// Statements are prepared by a first round; COMMIT goes by its name then.
+	// A first round prepares the statements. After that, pgx sends only the name of the COMMIT
+	// statement.
 	first := &pgx.Batch{}
 	first.Queue("begin")
 	first.Queue("commit")
@@ -156,7 +155,7 @@ func Port(c *pgxpool.Config) string { return strconv.Itoa(int(c.ConnConfig.Port)
 // bypassing it.
 func endings() []drivertest.Ending[pgx.Tx] {
 	const insert = "insert into effects (k, note) values ('ghost', 'after the end')"
-	gid := rand.Text() // Prepared transactions are the whole server's.
+	gid := rand.Text() // The name must be unique on the server.
 	var all []drivertest.Ending[pgx.Tx]
 	for _, texts := range [][]string{
 		{"rollback", insert}, {"commit"}, {"commit", "begin"}, {"commit", "begin", insert}, {"rollback", "begin", insert},
@@ -196,7 +195,7 @@ func endings() []drivertest.Ending[pgx.Tx] {
 		drivertest.Ending[pgx.Tx]{Name: "return tx.Commit()", Do: func(ctx context.Context, tx pgx.Tx) error { return tx.Commit(ctx) }},
 		drivertest.Ending[pgx.Tx]{Name: "tx.Commit() ignored", Do: func(ctx context.Context, tx pgx.Tx) error { _ = tx.Commit(ctx); return nil }},
 		drivertest.Ending[pgx.Tx]{Name: "defer tx.Rollback()", Do: func(ctx context.Context, tx pgx.Tx) error {
-			defer tx.Rollback(ctx) //nolint:errcheck // This is the habit.
+			defer tx.Rollback(ctx) //nolint:errcheck // The idiom under test.
 			_, err := tx.Exec(ctx, "select 1")
 			return err
 		}},
@@ -231,7 +230,7 @@ func endings() []drivertest.Ending[pgx.Tx] {
 	)
 }
 
-// Rewriter replaces any statement by itself.
+// Rewriter replaces any statement with its own text.
 type Rewriter string
 
 // RewriteQuery implements pgx.QueryRewriter.

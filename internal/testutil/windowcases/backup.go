@@ -9,9 +9,9 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 )
 
-// RestoredBackup shows that the horizon travels with the keys. After a restore everything
-// comes again: what had been purged before the backup is behind the horizon, what had been
-// handled is a replay, and what was handled since runs, as its work is gone, too.
+// RestoredBackup checks that a backup restores the horizon together with the keys. All messages are
+// then redelivered. Those purged before the backup are behind the horizon, and those handled before it
+// are replays. Those handled after it run again, because their work is gone too.
 func (c *Cases[Tx]) RestoredBackup(t *testing.T) {
 	exec := func(format string, args ...any) {
 		t.Helper()

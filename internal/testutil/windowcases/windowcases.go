@@ -1,5 +1,5 @@
-// Package windowcases runs consumers on a store whose keys expire and are purged, and
-// has messages come again, late, from elsewhere and by hand. It is for tests.
+// Package windowcases tests consumers on a store whose keys expire and are purged. Its cases redeliver
+// messages late, from other sources, and by an operator's retry.
 package windowcases
 
 import (
@@ -28,10 +28,10 @@ type Store[Tx any] interface {
 // Cases are the cases on one store, whose tables are empty.
 type Cases[Tx any] struct {
 	Store Store[Tx]
-	// Write is a handler's write, and Count returns how many of an entry were committed.
+	// Write writes an entry as a handler would. Count returns how often an entry was committed.
 	Write func(ctx context.Context, tx Tx, entry string) error
 	Count func(ctx context.Context, entry string) (int, error)
-	// Exec runs SQL beside the store. Entries are in a table "done".
+	// Exec runs SQL outside of the store. Entries are in the table "done".
 	Exec func(ctx context.Context, sql string) error
 }
 
@@ -43,14 +43,14 @@ const (
 
 const batchSize = 20
 
-// start is when the events begin. It is long ago: nothing depends on the clock.
+// start is the time of the first event. It is long ago, so that no case depends on the clock.
 var start = time.Date(2024, 5, 6, 7, 8, 9, 0, time.UTC)
 
-// outcomes counts them.
+// outcomes counts the outcomes of messages.
 type outcomes struct {
 	mu     sync.Mutex
 	n      map[inbox.Outcome]int
-	behind int // that were handled all the same
+	behind int // messages that were handled although they were behind the horizon
 }
 
 func (o *outcomes) OnOutcome(_ context.Context, e inbox.OutcomeEvent) {
@@ -62,7 +62,7 @@ func (o *outcomes) OnOutcome(_ context.Context, e inbox.OutcomeEvent) {
 	}
 }
 
-// want checks that nothing but this has happened since.
+// want checks the outcomes since its last call.
 func (o *outcomes) want(t *testing.T, when string, want map[inbox.Outcome]int) {
 	t.Helper()
 	o.mu.Lock()
@@ -73,10 +73,10 @@ func (o *outcomes) want(t *testing.T, when string, want map[inbox.Outcome]int) {
 	o.n = map[inbox.Outcome]int{}
 }
 
-// message is that of an event, at a position of a source. Its body says when it was.
+// message returns the message of an event at a position of a source. Its body has the event time.
 func message(source string, position int64, id string, at time.Time) *broker.Message {
 	return &broker.Message{
-		Source: source, Position: broker.At(position), Time: time.Now(), // As a broker that was given a copy has it.
+		Source: source, Position: broker.At(position), Time: time.Now(), // A republished copy has a new broker time.
 		Body: fmt.Appendf(nil, `{"id":%q,"at":%q}`, id, at.Format(time.RFC3339Nano)),
 	}
 }
@@ -111,7 +111,7 @@ func (c *Cases[Tx]) consumer(t *testing.T, name string, seen *outcomes, policy i
 	return consumer
 }
 
-// run has a consumer handle messages, and what then has to come true.
+// run runs a consumer on messages, and waits for a condition.
 func run[Tx any](t *testing.T, consumer *inbox.Consumer[Tx], until func() bool, ms ...*broker.Message) {
 	t.Helper()
 	queue := memory.New("orders", &memory.Config{Lane: func(m *broker.Message) string { return m.Source }})
@@ -215,7 +215,7 @@ func (c *Cases[Tx]) LagAndCatchUp(t *testing.T) {
 		}
 	}
 	seen := &outcomes{}
-	// All partitions are met before anything is purged, however slow the machine is.
+	// Register all partitions before anything is purged, however slow the machine is.
 	met := c.consumer(t, "billing", seen, inbox.OutsideWindowDeadLetter, inbox.Purge{Every: -1}, 0)
 	run(t, met, nil, ms[:partitions]...)
 	seen.want(t, "the first ones", map[inbox.Outcome]int{inbox.FirstAttempt: partitions})
