@@ -31,7 +31,7 @@ func claimRules[Tx any]() []storeRule[Tx] {
 	}
 }
 
-// 1. A key that nobody has is FirstAttempt. After Commit the row holds what the
+// A key that nobody has is FirstAttempt. After Commit the row holds what the
 // claim said, done, and the work is there.
 func firstClaim[Tx any](s *storeSuite[Tx]) {
 	event := time.Date(2024, 5, 6, 7, 8, 9, 123456000, time.UTC)
@@ -63,7 +63,7 @@ func firstClaim[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// 2. The same key again is a Replay with the stored row and its result; with
+// The same key again is a Replay with the stored row and its result; with
 // another fingerprint it is a Conflict. Fingerprints are compared only when
 // there are two.
 func replayAndConflict[Tx any](s *storeSuite[Tx]) {
@@ -97,13 +97,12 @@ func replayAndConflict[Tx any](s *storeSuite[Tx]) {
 	s.wantEffects("k1", 1)
 }
 
-// 3. Entries answer the claims in the claims' order, whatever their keys.
+// Entries answer the claims in the claims' order, whatever their keys.
 func entriesInOrder[Tx any](s *storeSuite[Tx]) {
 	for _, k := range []string{"b", "d"} {
 		s.handle(claim(k), []byte("of "+k))
 	}
-	other := claim("d")
-	other.Fingerprint = []byte("other")
+	other := conflicting("d")
 	b := s.begin(claim("e"), other, claim("a"), claim("b"), claim("c"))
 	for i, want := range []inbox.Outcome{inbox.FirstAttempt, inbox.Conflict, inbox.FirstAttempt, inbox.Replay, inbox.FirstAttempt} {
 		s.want(b, i, want)
@@ -123,7 +122,7 @@ func entriesInOrder[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// 4. Consumers and tenants are scopes: the same message key in another one is another key.
+// Consumers and tenants are scopes: the same message key in another one is another key.
 func scopes[Tx any](s *storeSuite[Tx]) {
 	c := claim("k1")
 	s.handle(c, nil)
@@ -155,14 +154,14 @@ func scopes[Tx any](s *storeSuite[Tx]) {
 	s.wantRow(cs[3].Key, false)
 }
 
-// 5. A batch may have no claims.
+// A batch may have no claims.
 func noClaims[Tx any](s *storeSuite[Tx]) {
 	b := s.begin()
 	s.commit(b)
 	s.begin().Abort()
 }
 
-// 6. Keys of any length are kept apart, found by their text, and given back as
+// Keys of any length are kept apart, found by their text, and given back as
 // they were.
 func longKeys[Tx any](s *storeSuite[Tx]) {
 	prefix := randomText(600)
@@ -205,7 +204,7 @@ func randomText(n int) string {
 	return hex.EncodeToString(b)[:n]
 }
 
-// 7. What the broker says about a message never makes its claim fail: NUL,
+// What the broker says about a message never makes its claim fail: NUL,
 // invalid UTF-8, endless ids, absurd times.
 func oddTexts[Tx any](s *storeSuite[Tx]) {
 	odd := []string{"a\x00b", "a\xffb", strings.Repeat("y", 100_000), "\ud7ff", ""}
@@ -223,7 +222,7 @@ func oddTexts[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// 8. A row past its window is claimed anew in the same transaction and then
+// A row past its window is claimed anew in the same transaction and then
 // replaced; until Commit it is as it was. Without retention it is kept for ever.
 func retention[Tx any](s *storeSuite[Tx]) {
 	brief := claim("brief")
@@ -256,7 +255,7 @@ func retention[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// 9. Results are stored with their key and come back byte for byte; nil and
+// Results are stored with their key and come back byte for byte; nil and
 // empty differ.
 func results[Tx any](s *storeSuite[Tx]) {
 	big := bytes.Repeat([]byte{0, 1, 0xff, '\''}, 100_000)
@@ -276,7 +275,7 @@ func results[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// 10. A batch of a thousand claims works.
+// A batch of a thousand claims works.
 func largeBatch[Tx any](s *storeSuite[Tx]) {
 	var cs []driver.Claim
 	for i := range 1000 {
@@ -295,9 +294,7 @@ func largeBatch[Tx any](s *storeSuite[Tx]) {
 		}
 	}
 	s.commit(b)
-	if n := s.count("select count(*) from inbox"); n != 100 {
-		s.Errorf("%d rows, want 100: those that were finished", n)
-	}
+	s.wantCount(100, "select count(*) from inbox") // Only finished claims remain.
 	s.wantEffects(cs[10].MessageKey, 1)
 	if r := s.lookup(cs[10].Key); string(r.Result) != cs[10].MessageKey {
 		s.Errorf("result %q of key %q", r.Result, cs[10].MessageKey)

@@ -24,18 +24,6 @@ func copyRules[Tx any]() []storeRule[Tx] {
 	}
 }
 
-func (s *storeSuite[Tx]) copier() driver.Copier {
-	s.Helper()
-	c, ok := s.Store.(driver.Copier)
-	switch {
-	case !s.h.Copying:
-		s.Skip("the store does not keep track of copies (StoreHarness.Copying)")
-	case !ok:
-		s.Fatalf("StoreHarness.Copying is set, but %T is no driver.Copier", s.Store)
-	}
-	return c
-}
-
 // copied is the message of key as a dead letter that is to be copied.
 func copied(key, lane string) driver.Parked {
 	p := dead(key, lane)
@@ -103,14 +91,12 @@ func (s *storeSuite[Tx]) wantCopy(key string, wanted, made bool) {
 	}
 }
 
-// 91. A copy is wanted of a dead letter that was parked with Copy, from the commit on,
+// A copy is wanted of a dead letter that was parked with Copy, from the commit on,
 // and of nothing else. What is leased is whole.
 func copyWanted[Tx any](s *storeSuite[Tx]) {
 	s.copier()
 	gone := s.begin()
-	if err := gone.Park(s.ctx, -1, copied("rolled back", "")); err != nil {
-		s.Fatal(err)
-	}
+	s.park(gone, -1, copied("rolled back", ""))
 	if !s.h.OneWriter {
 		s.leaseCopies(copyRequest(10, time.Minute))
 	}
@@ -135,14 +121,12 @@ func copyWanted[Tx any](s *storeSuite[Tx]) {
 	s.commit(b)
 	// A message that is parked under its claim.
 	b = s.begin(claim("claimed"))
-	if err := b.Park(s.ctx, 0, copied("claimed", "")); err != nil {
-		s.Fatal(err)
-	}
+	s.park(b, 0, copied("claimed", ""))
 	s.commit(b)
 	s.leaseCopies(copyRequest(10, time.Minute), "claimed")
 }
 
-// 92. No copy is leased to two, however many ask at once.
+// No copy is leased to two, however many ask at once.
 func copyLeasedToOne[Tx any](s *storeSuite[Tx]) {
 	c := s.copier()
 	const rows, askers = 40, 4
@@ -202,7 +186,7 @@ func copyLeasedToOne[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// 93. When a lease has run out, the copy comes again, and the earlier holder can
+// When a lease has run out, the copy comes again, and the earlier holder can
 // neither postpone nor end the new lease; that it made a copy is recorded.
 func copyLeaseRunsOut[Tx any](s *storeSuite[Tx]) {
 	c := s.copier()
@@ -224,7 +208,7 @@ func copyLeaseRunsOut[Tx any](s *storeSuite[Tx]) {
 	s.wantCopy("k1", false, true)
 }
 
-// 94. A copy that was made does not come again; one that was postponed comes when
+// A copy that was made does not come again; one that was postponed comes when
 // its time has come.
 func copyEnded[Tx any](s *storeSuite[Tx]) {
 	c := s.copier()
@@ -258,7 +242,7 @@ func copyEnded[Tx any](s *storeSuite[Tx]) {
 	s.endCopies(driver.ParkedRecord{ID: 1 << 60, Parked: driver.Parked{Lease: driver.Lease{ID: 1 << 60, Token: 1}}})
 }
 
-// 95. Those that wait for the longest time come first, at most as many as were asked
+// Those that wait for the longest time come first, at most as many as were asked
 // for, and only the consumer's own. A request for none is refused.
 func copyOrder[Tx any](s *storeSuite[Tx]) {
 	c := s.copier()
@@ -283,19 +267,15 @@ func copyOrder[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// 96. A message that was retried or discarded is not copied any more, one that was
+// A message that was retried or discarded is not copied any more, one that was
 // purged is gone. What a copy says then that was under way changes nothing else.
 func copySeenTo[Tx any](s *storeSuite[Tx]) {
-	u := s.undertaker()
+	s.undertaker()
 	s.copier()
 	s.fill(copied("retried", ""), copied("discarded", ""), copied("purged", ""))
 	rows := s.leaseCopies(copyRequest(10, 50*time.Millisecond), "retried", "discarded", "purged")
-	if n, err := u.RetryParked(s.ctx, s.ids("retried")); err != nil || n != 1 {
-		s.Fatalf("RetryParked: %d, %v", n, err)
-	}
-	if n, err := u.DiscardParked(s.ctx, s.ids("discarded"), ""); err != nil || n != 1 {
-		s.Fatalf("DiscardParked: %d, %v", n, err)
-	}
+	s.retryNow("retried")
+	s.discard("discarded", "")
 	s.outside("delete from inbox_parked where message_key = 'purged'")
 	s.pause(100 * time.Millisecond)
 	s.leaseCopies(copyRequest(10, time.Minute))
@@ -317,24 +297,20 @@ func copySeenTo[Tx any](s *storeSuite[Tx]) {
 	s.wantParked(1)
 }
 
-// 97. A message that dies again is copied again, when that is wanted, whatever became
+// A message that dies again is copied again, when that is wanted, whatever became
 // of the first copy.
 func copyDiedAgain[Tx any](s *storeSuite[Tx]) {
-	u := s.undertaker()
+	s.undertaker()
 	s.copier()
 	s.fill(copied("k1", ""))
 	before := s.leaseCopies(copyRequest(10, time.Minute), "k1")
 	for _, want := range []bool{true, false} {
-		if n, err := u.RetryParked(s.ctx, s.ids("k1")); err != nil || n != 1 {
-			s.Fatalf("RetryParked: %d, %v", n, err)
-		}
+		s.retryNow("k1")
 		row := s.lease("k1")[0]
 		b := s.feed(row)
 		p := copied("k1", "")
 		p.Lease, p.Copy = row.Lease, want
-		if err := b.Park(s.ctx, 0, p); err != nil {
-			s.Fatal(err)
-		}
+		s.park(b, 0, p)
 		s.commit(b)
 		s.endCopies(before...) // It comes late.
 		s.wantCopy("k1", want, true)
@@ -345,21 +321,17 @@ func copyDiedAgain[Tx any](s *storeSuite[Tx]) {
 		s.leaseCopies(copyRequest(10, time.Minute))
 	}
 	// Parked for later, it is no dead letter.
-	if n, err := u.RetryParked(s.ctx, s.ids("k1")); err != nil || n != 1 {
-		s.Fatalf("RetryParked: %d, %v", n, err)
-	}
+	s.retryNow("k1")
 	row := s.lease("k1")[0]
 	b := s.feed(row)
 	p := retry("k1", "", time.Hour)
 	p.Lease, p.Copy = row.Lease, true
-	if err := b.Park(s.ctx, 0, p); err != nil {
-		s.Fatal(err)
-	}
+	s.park(b, 0, p)
 	s.commit(b)
 	s.wantCopy("k1", false, true)
 }
 
-// 98. A row that a transaction has locked is passed over, without a wait.
+// A row that a transaction has locked is passed over, without a wait.
 func copyLocked[Tx any](s *storeSuite[Tx]) {
 	s.copier()
 	if s.h.OneWriter {

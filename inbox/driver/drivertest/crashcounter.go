@@ -21,18 +21,6 @@ func markerRules[Tx any]() []storeRule[Tx] {
 	}
 }
 
-func (s *storeSuite[Tx]) marker() driver.CrashCounter {
-	s.Helper()
-	if !s.h.Marking {
-		s.Skip("StoreHarness.Marking is not set")
-	}
-	m, ok := s.Store.(driver.CrashCounter)
-	if !ok {
-		s.Fatalf("StoreHarness.Marking is set, but %T is no driver.CrashCounter", s.Store)
-	}
-	return m
-}
-
 // beat returns the ids of the Runs that were recorded before.
 func (s *storeSuite[Tx]) beat(consumer string, r driver.RunRecord) []driver.RunRecord {
 	s.Helper()
@@ -55,7 +43,7 @@ func (s *storeSuite[Tx]) wantRuns(runs []driver.RunRecord, ids ...string) {
 	}
 }
 
-// 86. Beat records a Run and returns those that were recorded before, with their ages;
+// Beat records a Run and returns those that were recorded before, with their ages;
 // EndRuns forgets them. Consumers do not see each other's.
 func beats[Tx any](s *storeSuite[Tx]) {
 	m := s.marker()
@@ -103,7 +91,7 @@ func (s *storeSuite[Tx]) unmark(c driver.Claim, all bool) {
 	}
 }
 
-// 87. MarkStart counts, committed when it returns; UnmarkStart takes one mark or all
+// MarkStart counts, committed when it returns; UnmarkStart takes one mark or all
 // back. They are counted apart for each tenant, consumer, key and fingerprint, and do
 // not hinder a claim.
 func marks[Tx any](s *storeSuite[Tx]) {
@@ -112,9 +100,7 @@ func marks[Tx any](s *storeSuite[Tx]) {
 	others := []driver.Claim{claim("b"), c, c, c, c}
 	others[1].Tenant, others[2].Consumer, others[3].Fingerprint, others[4].Fingerprint = "t", "shipping", []byte("other"), nil
 	s.mark(c, 1)
-	if n := s.count("select count(*) from inbox_starts"); n != 1 {
-		s.Errorf("%d rows of marks, want 1", n)
-	}
+	s.wantCount(1, "select count(*) from inbox_starts")
 	s.mark(c, 2)
 	s.mark(c, 3)
 	for _, o := range others {
@@ -130,9 +116,7 @@ func marks[Tx any](s *storeSuite[Tx]) {
 		s.unmark(o, false)
 		s.unmark(o, false)
 	}
-	if n := s.count("select count(*) from inbox_starts"); n != 0 {
-		s.Errorf("%d rows of marks are left, want 0", n)
-	}
+	s.wantCount(0, "select count(*) from inbox_starts")
 	s.mark(c, 1)
 	s.handle(c, nil)
 	// Keys that are stored in a short form, as they come from a broker or from there.
@@ -143,7 +127,7 @@ func marks[Tx any](s *storeSuite[Tx]) {
 	s.mark(long, 1)
 }
 
-// 88. Marks of one message that are set at once are all counted, at every level of
+// Marks of one message that are set at once are all counted, at every level of
 // isolation.
 func marksOfMany[Tx any](s *storeSuite[Tx]) {
 	m := s.marker()
@@ -170,7 +154,7 @@ func marksOfMany[Tx any](s *storeSuite[Tx]) {
 	s.mark(claim("a"), 5*n+1)
 }
 
-// 89. A message whose key has a row within its window has no mark; one past its window
+// A message whose key has a row within its window has no mark; one past its window
 // has.
 func noMarkForDone[Tx any](s *storeSuite[Tx]) {
 	s.marker()
@@ -179,17 +163,14 @@ func noMarkForDone[Tx any](s *storeSuite[Tx]) {
 	s.handle(c, nil)
 	s.handle(claim("b"), nil)
 	s.mark(claim("b"), 0)
-	other := claim("b")
-	other.Fingerprint = []byte("other")
+	other := conflicting("b")
 	s.mark(other, 0)
 	s.pause(400 * time.Millisecond)
 	s.mark(c, 1)
-	if n := s.count("select count(*) from inbox_starts"); n != 1 {
-		s.Errorf("%d rows of marks, want 1", n)
-	}
+	s.wantCount(1, "select count(*) from inbox_starts")
 }
 
-// 90. A mark that nobody has touched for MarkRetention counts no more.
+// A mark that nobody has touched for MarkRetention counts no more.
 func oldMarks[Tx any](s *storeSuite[Tx]) {
 	m := s.marker()
 	s.mark(claim("a"), 1)
@@ -204,7 +185,5 @@ func oldMarks[Tx any](s *storeSuite[Tx]) {
 	if err := m.EndRuns(s.ctx, "billing", "none"); err != nil {
 		s.Errorf("EndRuns: %v", err)
 	}
-	if n := s.count("select count(*) from inbox_starts"); n != 2 {
-		s.Errorf("%d rows of marks, want those 2 that count", n)
-	}
+	s.wantCount(2, "select count(*) from inbox_starts")
 }

@@ -53,7 +53,7 @@ func (s *storeSuite[Tx]) end(b driver.Batch[Tx], i int, key string, e Ending[Tx]
 	return ended
 }
 
-// 30. A handler that ends the transaction never counts as a success. If the store refused the
+// A handler that ends the transaction never counts as a success. If the store refused the
 // statement, the run fails and the batch continues. Otherwise Finish wraps ErrTxEnded.
 func endsAlone[Tx any](s *storeSuite[Tx]) {
 	if len(s.Endings) == 0 {
@@ -72,7 +72,7 @@ func endsAlone[Tx any](s *storeSuite[Tx]) {
 	s.handle(claim("next"), nil)
 }
 
-// 31. The same holds in a batch of three. Whatever the second handler does, the other claims
+// The same holds in a batch of three. Whatever the second handler does, the other claims
 // commit only together with their work.
 func endsInBatch[Tx any](s *storeSuite[Tx]) {
 	if len(s.Endings) == 0 {
@@ -100,7 +100,7 @@ func endsInBatch[Tx any](s *storeSuite[Tx]) {
 	s.handle(claim("next"), nil)
 }
 
-// 32. A constraint that is checked at COMMIT and fails: ErrNotCommitted, and
+// A constraint that is checked at COMMIT and fails: ErrNotCommitted, and
 // nothing of the batch is there.
 func deferredConstraint[Tx any](s *storeSuite[Tx]) {
 	s.outside("create table parent (id integer primary key)")
@@ -109,9 +109,7 @@ func deferredConstraint[Tx any](s *storeSuite[Tx]) {
 		b := s.begin(claims(keys...)...)
 		for i, k := range keys {
 			s.start(b, i, insertEffect(k), "insert into child values (1)")
-			if err := b.Finish(s.ctx, i, true, nil); err != nil {
-				s.Fatalf("Finish: %v", err)
-			}
+			s.finishRun(b, i, nil)
 		}
 		err := b.Commit(s.ctx)
 		if !errors.Is(err, inbox.ErrNotCommitted) || errors.Is(err, inbox.ErrCommitUnknown) {
@@ -125,11 +123,11 @@ func deferredConstraint[Tx any](s *storeSuite[Tx]) {
 	s.handle(claim("next"), nil)
 }
 
-// 33. If the connection breaks before COMMIT arrives, the error is ErrCommitUnknown and a new
+// If the connection breaks before COMMIT arrives, the error is ErrCommitUnknown and a new
 // claim returns FirstAttempt.
 func commitLost[Tx any](s *storeSuite[Tx]) { s.cut(false) }
 
-// 34. If the connection breaks before the response to COMMIT arrives, the error is
+// If the connection breaks before the response to COMMIT arrives, the error is
 // ErrCommitUnknown and a new claim returns Replay.
 func commitAnswerLost[Tx any](s *storeSuite[Tx]) { s.cut(true) }
 
@@ -171,7 +169,7 @@ func (s *storeSuite[Tx]) cut(reached bool) {
 	}
 }
 
-// 35. A connection that breaks under a handler is the database's fault, leaves
+// A connection that breaks under a handler is the database's fault, leaves
 // nothing behind, and the store goes on with another.
 func connectionKilled[Tx any](s *storeSuite[Tx]) {
 	if s.Kill == nil {
@@ -208,7 +206,7 @@ func connectionKilled[Tx any](s *storeSuite[Tx]) {
 	s.wantRow(claim("k2").Key, false)
 }
 
-// 36. Errors that did not come from the database are the message's.
+// Errors that did not come from the database are the message's.
 func foreignErrors[Tx any](s *storeSuite[Tx]) {
 	for _, err := range notTheDatabase() {
 		if got := s.Store.Classify(err); got != driver.ClassMessage {

@@ -18,15 +18,6 @@ func eraseRules[Tx any]() []storeRule[Tx] {
 	}
 }
 
-func (s *storeSuite[Tx]) eraser() driver.Eraser {
-	s.Helper()
-	e, ok := s.Store.(driver.Eraser)
-	if !ok {
-		s.Skip("the store is no driver.Eraser")
-	}
-	return e
-}
-
 func (s *storeSuite[Tx]) erase(r driver.EraseRequest) (all driver.Erased) {
 	s.Helper()
 	if r.Limit == 0 {
@@ -51,11 +42,11 @@ func (s *storeSuite[Tx]) parkedAs(c driver.Claim) {
 	b := s.begin(c)
 	p := retry(c.MessageKey, "", time.Hour)
 	p.Tenant, p.Consumer = c.Tenant, c.Consumer
-	s.park(b, 0, p)
+	s.failAndPark(b, 0, p)
 	s.commit(b)
 }
 
-// 160. What is kept of a key goes, and the key stays: a message that comes again is a
+// What is kept of a key goes, and the key stays: a message that comes again is a
 // replay without a result, and one that was parked does not run.
 func eraseKey[Tx any](s *storeSuite[Tx]) {
 	s.eraser()
@@ -83,18 +74,12 @@ func eraseKey[Tx any](s *storeSuite[Tx]) {
 	if done := s.erase(driver.EraseRequest{MessageKey: "K2", Note: "request 4711"}); done != (driver.Erased{Parked: 1}) {
 		s.Errorf("a parked message: %+v", done)
 	}
-	if n := s.count("select count(*) from inbox_parked where body is not null or headers is not null or state <> 'discarded'"); n != 1 {
-		s.Errorf("%d parked messages are left, want 1", n)
-	}
-	if n := s.count("select count(*) from inbox_parked where state = 'discarded' and error = 'request 4711'"); n != 1 {
-		s.Errorf("%d rows have the note, want 1", n)
-	}
+	s.wantCount(1, "select count(*) from inbox_parked where body is not null or headers is not null or state <> 'discarded'")
+	s.wantCount(1, "select count(*) from inbox_parked where state = 'discarded' and error = 'request 4711'")
 	// An older release has left the lane, which holds the broker's key.
 	s.outside("update inbox_parked set lane = fingerprint where state = 'discarded'")
 	s.erase(driver.EraseRequest{MessageKey: "K2", Note: "request 4711"})
-	if n := s.count("select count(*) from inbox_parked where state = 'discarded' and length(lane) > 0"); n != 0 {
-		s.Errorf("%d discarded rows have a lane", n)
-	}
+	s.wantCount(0, "select count(*) from inbox_parked where state = 'discarded' and length(lane) > 0")
 	b := s.begin(claim("K2"))
 	s.want(b, 0, inbox.Dead)
 	if r := s.lookup(claim("other").Key); r == nil || string(r.Result) != `"stays"` {
@@ -102,7 +87,7 @@ func eraseKey[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// 161. A key that is erased itself is new.
+// A key that is erased itself is new.
 func eraseKeyItself[Tx any](s *storeSuite[Tx]) {
 	s.eraser()
 	s.handle(claim("K1"), []byte(`1`))
@@ -116,9 +101,7 @@ func eraseKeyItself[Tx any](s *storeSuite[Tx]) {
 	if done := s.erase(driver.EraseRequest{MessageKey: "K2", Keys: true}); done != (driver.Erased{Parked: 1}) {
 		s.Errorf("a parked message: %+v", done)
 	}
-	if n := s.count("select count(*) from inbox_parked"); n != 0 {
-		s.Errorf("%d parked rows are left", n)
-	}
+	s.wantParked(0)
 	b := s.begin(claim("K1"), claim("K2"))
 	s.want(b, 0, inbox.FirstAttempt)
 	s.want(b, 1, inbox.FirstAttempt)
@@ -128,7 +111,7 @@ func eraseKeyItself[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// 162. All of a tenant goes, in steps, and nothing of others.
+// All of a tenant goes, in steps, and nothing of others.
 func eraseTenant[Tx any](s *storeSuite[Tx]) {
 	s.eraser()
 	for _, tenant := range []string{"acme", "zeta"} {
@@ -149,23 +132,19 @@ func eraseTenant[Tx any](s *storeSuite[Tx]) {
 		"select count(*) from inbox_parked where state = 'discarded' and tenant = 'acme'":  5,
 		"select count(*) from inbox_parked where state <> 'discarded' and tenant = 'zeta'": 5,
 	} {
-		if n := s.count(query); n != want {
-			s.Errorf("%s = %d, want %d", query, n, want)
-		}
+		s.wantCount(want, query)
 	}
 	if done := s.erase(driver.EraseRequest{Tenant: "acme", Keys: true, Limit: 3}); done != (driver.Erased{Keys: 5, Parked: 5}) {
 		s.Errorf("with the keys: %+v", done)
 	}
-	if n := s.count("select (select count(*) from inbox where tenant = 'acme') + (select count(*) from inbox_parked where tenant = 'acme')"); n != 0 {
-		s.Errorf("%d rows are left", n)
-	}
+	s.wantCount(0, "select (select count(*) from inbox where tenant = 'acme') + (select count(*) from inbox_parked where tenant = 'acme')")
 	s.outside("update inbox_parked set lease_until = next_attempt_at, token = 1 where message_key = 'P3'")
 	if done := s.erase(driver.EraseRequest{Tenant: "zeta", Keys: true}); done != (driver.Erased{Keys: 5, Parked: 4, Busy: 1}) {
 		s.Errorf("with a message in work: %+v", done)
 	}
 }
 
-// 163. A request that names nothing is an error, and takes out nothing.
+// A request that names nothing is an error, and takes out nothing.
 func eraseNothing[Tx any](s *storeSuite[Tx]) {
 	e := s.eraser()
 	s.handle(claim("K1"), []byte(`1`))

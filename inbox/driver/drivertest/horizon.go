@@ -51,7 +51,7 @@ func (s *storeSuite[Tx]) wantBehind(c driver.Claim, want bool) {
 	}
 }
 
-// 140. A consumer that has purged nothing refuses no message, whatever its age, order or
+// A consumer that has purged nothing refuses no message, whatever its age, order or
 // source.
 func nothingRefused[Tx any](s *storeSuite[Tx]) {
 	s.purger()
@@ -68,7 +68,7 @@ func nothingRefused[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// 141. After a purge, the same message is claimed and is behind the horizon. So is any message
+// After a purge, the same message is claimed and is behind the horizon. So is any message
 // of its partition whose position is not higher or whose event time is not later. A message
 // that is both higher and later is not.
 func behindHorizon[Tx any](s *storeSuite[Tx]) {
@@ -118,7 +118,7 @@ func behindHorizon[Tx any](s *storeSuite[Tx]) {
 	s.wantEffects("orders/10", 2)
 }
 
-// 142. A partition first seen after a purge starts with the consumer's event time. A copy
+// A partition first seen after a purge starts with the consumer's event time. A copy
 // published there is behind the horizon, and a later event is not. A partition seen before the
 // purge uses only its own horizon.
 func newPartition[Tx any](s *storeSuite[Tx]) {
@@ -144,7 +144,7 @@ func newPartition[Tx any](s *storeSuite[Tx]) {
 	s.wantBehind(third, true)
 }
 
-// 143. A consumer that was never purged meets its partitions at no horizon, whatever
+// A consumer that was never purged meets its partitions at no horizon, whatever
 // was purged of others.
 func newConsumer[Tx any](s *storeSuite[Tx]) {
 	s.purger()
@@ -158,7 +158,7 @@ func newConsumer[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// 144. An expired row that is still there is its own horizon: the same message again is
+// An expired row that is still there is its own horizon: the same message again is
 // behind, a later event with its key is new.
 func ownHorizon[Tx any](s *storeSuite[Tx]) {
 	s.purger()
@@ -185,7 +185,7 @@ func ownHorizon[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// 145. When the claim of an expired key is given up at Commit (refused, failed,
+// When the claim of an expired key is given up at Commit (refused, failed,
 // parked), the expired row is what it was, to the last column: its message must not
 // become a new one.
 func expiredSurvives[Tx any](s *storeSuite[Tx]) {
@@ -203,25 +203,17 @@ func expiredSurvives[Tx any](s *storeSuite[Tx]) {
 	giveUps := map[string]func(b driver.Batch[Tx], i int){
 		"unfinished": func(driver.Batch[Tx], int) {},
 		"failed": func(b driver.Batch[Tx], i int) {
-			if _, err := b.Start(s.ctx, i); err != nil {
-				s.Fatal(err)
-			}
-			if err := b.Finish(s.ctx, i, false, nil); err != nil {
-				s.Fatal(err)
-			}
+			s.start(b, i)
+			s.failRun(b, i)
 		},
 		"parked": func(b driver.Batch[Tx], i int) {
 			p := dead("elsewhere", "") // Here it would be found, instead of the row.
-			if err := b.Park(s.ctx, i, p); err != nil {
-				s.Fatal(err)
-			}
+			s.park(b, i, p)
 		},
 	}
 	for name, giveUp := range giveUps {
 		for _, cs := range [][]driver.Claim{{later}, {claim("x"), later, bare}} {
-			o := options()
-			o.IgnoreParked = true
-			b := s.beginWith(o, cs...)
+			b := s.beginWith(ignoringParked(), cs...)
 			i := min(len(cs)-1, 1)
 			s.want(b, i, inbox.FirstAttempt)
 			giveUp(b, i)
@@ -248,7 +240,7 @@ func sameRecord(a, b inbox.Record) bool {
 		string(a.Result) == string(b.Result) && (a.Result == nil) == (b.Result == nil)
 }
 
-// 146. When an expired key goes to a message of another partition, what the row said
+// When an expired key goes to a message of another partition, what the row said
 // is not lost.
 func expiredElsewhere[Tx any](s *storeSuite[Tx]) {
 	s.purger()
@@ -274,7 +266,7 @@ func expiredElsewhere[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// 147. A message that comes from the parked table is known not to have run: it is
+// A message that comes from the parked table is known not to have run: it is
 // never behind.
 func parkedBypass[Tx any](s *storeSuite[Tx]) {
 	s.purger()
@@ -301,7 +293,7 @@ func parkedBypass[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// 148. A claim in an own transaction tells the same, and records the partition that it
+// A claim in an own transaction tells the same, and records the partition that it
 // meets, if that transaction commits.
 func behindInOwn[Tx any](s *storeSuite[Tx]) {
 	s.purger()

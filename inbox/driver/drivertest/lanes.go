@@ -55,7 +55,7 @@ func (s *storeSuite[Tx]) wantLane(o driver.BeginOptions, lane string, held bool)
 	}
 }
 
-// 66. A live message behind a parked one of its lane is claimed and Held, whether the parked
+// A live message behind a parked one of its lane is claimed and Held, whether the parked
 // one is delayed, waiting or leased. Other lanes, other consumers and messages without a lane
 // are not held. Once it is parked as waiting, its duplicates attach to it. The lane is free
 // when its last parked message is gone.
@@ -75,9 +75,7 @@ func laneHeld[Tx any](s *storeSuite[Tx]) {
 		s.work(b, i, fmt.Sprint("k", map[int]int{0: 0, 2: 3, 5: 5}[i]), nil)
 	}
 	for i, k := range map[int]string{1: "k2", 4: "k4"} {
-		if err := b.Park(s.ctx, i, waits(k, "l1")); err != nil {
-			s.Fatal(err)
-		}
+		s.park(b, i, waits(k, "l1"))
 	}
 	s.commit(b)
 	s.wantParked(5)
@@ -92,9 +90,7 @@ func laneHeld[Tx any](s *storeSuite[Tx]) {
 	s.commit(single) // Not parked: its claim is given up.
 	s.wantRow(claim("k6").Key, false)
 	s.wantLane(options(), "l1", false)
-	if n, err := s.undertaker().RetryParked(s.ctx, []int64{s.row("k1").ID}); err != nil || n != 1 {
-		s.Fatalf("RetryParked: %d, %v", n, err)
-	}
+	s.retryNow("k1")
 	rows := s.leaseWith(request()).Rows
 	s.wantLane(keeping(), "l1", true) // Leased is parked, too.
 	for _, r := range rows {
@@ -111,7 +107,7 @@ func laneHeld[Tx any](s *storeSuite[Tx]) {
 	s.wantHeld(b, 1, false)
 }
 
-// 67. A lane is Full when as many messages wait in it, or as many bytes of bodies,
+// A lane is Full when as many messages wait in it, or as many bytes of bodies,
 // as may; those of the batch before an entry count. Zero is no bound.
 func laneFull[Tx any](s *storeSuite[Tx]) {
 	s.parker()
@@ -155,10 +151,10 @@ func laneFull[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// 68. A dead letter holds its lane only with BlockedByDead, a discarded message
+// A dead letter holds its lane only with BlockedByDead, a discarded message
 // never.
 func laneAndDead[Tx any](s *storeSuite[Tx]) {
-	u := s.undertaker()
+	s.undertaker()
 	s.fill(dead("k1", "l1"), dead("k2", "l2"), dead("none", ""))
 	blocked := keeping()
 	blocked.Order.BlockedByDead = true
@@ -169,9 +165,7 @@ func laneAndDead[Tx any](s *storeSuite[Tx]) {
 	without := blocked
 	without.Order.Keep = false
 	s.wantLane(without, "l1", false)
-	if n, err := u.DiscardParked(s.ctx, []int64{s.row("k1").ID}, "given up"); err != nil || n != 1 {
-		s.Fatalf("DiscardParked: %d, %v", n, err)
-	}
+	s.discard("k1", "given up")
 	s.wantLane(blocked, "l1", false)
 	s.wantLane(keeping(), "l1", false)
 	s.wantLane(blocked, "l2", true)
@@ -181,7 +175,7 @@ func laneAndDead[Tx any](s *storeSuite[Tx]) {
 	s.wantLane(blocked, "l2", true)
 }
 
-// 69. For a fed message those of its lane with a lower id are earlier, unless they
+// For a fed message those of its lane with a lower id are earlier, unless they
 // are in the same batch by their leases; later ones do not hold it. A live message
 // is held by all.
 func laneOfFed[Tx any](s *storeSuite[Tx]) {
@@ -229,11 +223,11 @@ func laneOfFed[Tx any](s *storeSuite[Tx]) {
 	s.wantHeld(b, 0, false)
 }
 
-// 70. Of a lane rows come in the order of their ids, from the first that is not
+// Of a lane rows come in the order of their ids, from the first that is not
 // dead or discarded on, and none behind one that is leased or has its time to
 // come. Rows without a lane have nothing to do with one another.
 func laneInOrder[Tx any](s *storeSuite[Tx]) {
-	p := s.parker()
+	s.parker()
 	s.fill(
 		dead("a0", "a"), retry("a1", "a", 0), waits("a2", "a"), waits("a3", "a"), retry("a4", "a", time.Hour), waits("a5", "a"),
 		retry("b1", "b", time.Hour), waits("b2", "b"),
@@ -245,9 +239,7 @@ func laneInOrder[Tx any](s *storeSuite[Tx]) {
 	blocked := s.leaseWith(r)
 	s.wantLeased(blocked.Rows, "c1", "n1", "n3")
 	for _, row := range blocked.Rows {
-		if err := p.Release(s.ctx, []driver.Lease{row.Lease}); err != nil {
-			s.Fatal(err)
-		}
+		s.release(row)
 	}
 	got := s.leaseWith(request())
 	rows := s.wantLeased(got.Rows, "a1", "a2", "a3", "c1", "c3", "n1", "n3")
@@ -255,9 +247,7 @@ func laneInOrder[Tx any](s *storeSuite[Tx]) {
 		s.Errorf("the next is due in %v, want 1h", got.Next)
 	}
 	// The head is leased: nothing of its lane comes, and it goes on where it was.
-	if err := p.Release(s.ctx, []driver.Lease{rows[1].Lease, rows[2].Lease}); err != nil {
-		s.Fatal(err)
-	}
+	s.release(rows[1], rows[2])
 	s.lease()
 	s.finishFed(rows[0])
 	rows = s.lease("a2", "a3")
@@ -266,16 +256,10 @@ func laneInOrder[Tx any](s *storeSuite[Tx]) {
 	again := retry("a2", "a", time.Hour)
 	again.Lease = rows[0].Lease
 	s.start(b, 0)
-	if err := b.Finish(s.ctx, 0, false, nil); err != nil {
-		s.Fatal(err)
-	}
-	if err := b.Park(s.ctx, 0, again); err != nil {
-		s.Fatal(err)
-	}
+	s.failRun(b, 0)
+	s.park(b, 0, again)
 	s.commit(b)
-	if err := p.Release(s.ctx, []driver.Lease{rows[1].Lease}); err != nil {
-		s.Fatal(err)
-	}
+	s.release(rows[1])
 	s.lease()
 	// A limit takes a lane's first ones.
 	if n, err := s.undertaker().RetryParked(s.ctx, []int64{rows[0].ID, s.row("a4").ID}); err != nil || n != 2 {
@@ -289,10 +273,10 @@ func laneInOrder[Tx any](s *storeSuite[Tx]) {
 	s.finishFed(s.lease("a4", "a5")...)
 }
 
-// 71. With BlockedByDead nothing behind a dead letter comes until a person has
+// With BlockedByDead nothing behind a dead letter comes until a person has
 // retried or discarded it.
 func laneBlockedFeeding[Tx any](s *storeSuite[Tx]) {
-	u := s.undertaker()
+	s.undertaker()
 	s.fill(dead("a1", "a"), waits("a2", "a"), dead("b1", "b"), waits("b2", "b"), dead("n1", ""))
 	r := request()
 	r.Order.BlockedByDead = true
@@ -301,12 +285,8 @@ func laneBlockedFeeding[Tx any](s *storeSuite[Tx]) {
 		return s.wantLeased(s.leaseWith(r).Rows, keys...)
 	}
 	lease()
-	if n, err := u.RetryParked(s.ctx, []int64{s.row("a1").ID}); err != nil || n != 1 {
-		s.Fatalf("RetryParked: %d, %v", n, err)
-	}
-	if n, err := u.DiscardParked(s.ctx, []int64{s.row("b1").ID}, ""); err != nil || n != 1 {
-		s.Fatalf("DiscardParked: %d, %v", n, err)
-	}
+	s.retryNow("a1")
+	s.discard("b1", "")
 	rows := lease("a1", "a2", "b2")
 	o := keeping()
 	o.Order.BlockedByDead = true
@@ -319,7 +299,7 @@ func laneBlockedFeeding[Tx any](s *storeSuite[Tx]) {
 	s.wantParked(2)
 }
 
-// 72. Without Keep lanes count for nothing: all that is due comes, and all that
+// Without Keep lanes count for nothing: all that is due comes, and all that
 // waits.
 func laneWithoutOrder[Tx any](s *storeSuite[Tx]) {
 	s.fill(retry("a1", "a", time.Hour), waits("a2", "a"), retry("a3", "a", 0), dead("a4", "a"), retry("n1", "", 0), retry("n2", "", 2*time.Hour))
@@ -333,7 +313,7 @@ func laneWithoutOrder[Tx any](s *storeSuite[Tx]) {
 	s.wantLane(options(), "a", false)
 }
 
-// 73. Every lane gets its turn, however small the limit: rows that come back at
+// Every lane gets its turn, however small the limit: rows that come back at
 // once into the lanes that were served do not hold up the others.
 func manyLanes[Tx any](s *storeSuite[Tx]) {
 	const n = 12
@@ -357,9 +337,7 @@ func manyLanes[Tx any](s *storeSuite[Tx]) {
 			b := s.feed(row)
 			again := retry("", "", 0)
 			again.Lease = row.Lease
-			if err := b.Park(s.ctx, 0, again); err != nil {
-				s.Fatal(err)
-			}
+			s.park(b, 0, again)
 			s.commit(b)
 		}
 	}

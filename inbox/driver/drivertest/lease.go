@@ -34,21 +34,8 @@ const aLease = time.Hour
 // runsOut makes all leases run out.
 const runsOut = "update inbox set lease_until = null"
 
-func (s *storeSuite[Tx]) leaser() driver.Leaser[Tx] {
-	s.Helper()
-	if !s.h.Leasing {
-		s.Skip("StoreHarness.Leasing is not set")
-	}
-	l, ok := s.Store.(driver.Leaser[Tx])
-	if !ok {
-		s.Fatalf("StoreHarness.Leasing is set, but %T is no driver.Leaser", s.Store)
-	}
-	return l
-}
-
 func (s *storeSuite[Tx]) acquire(c driver.Claim) driver.LeasedClaim {
 	s.Helper()
-	s.leaser()
 	l, e, err := s.leaser().Acquire(s.ctx, c, options(), aLease)
 	if err != nil {
 		s.Fatalf("Acquire: %v", err)
@@ -138,7 +125,7 @@ func (s *storeSuite[Tx]) wantLost(l driver.LeasedClaim) {
 	}
 }
 
-// 164. A leased claim outlasts its transaction: the row is in work until the lease ends,
+// A leased claim outlasts its transaction: the row is in work until the lease ends,
 // and every other claim is told so at once, with what is left of the lease. Extend moves
 // its end.
 func leaseClaim[Tx any](s *storeSuite[Tx]) {
@@ -156,8 +143,7 @@ func leaseClaim[Tx any](s *storeSuite[Tx]) {
 		s.Helper()
 		s.wantNoBegin(left, "k1")
 		s.wantNoBegin(left, "a", "k1", "z")
-		other := claim("k1")
-		other.Fingerprint = []byte("other")
+		other := conflicting("k1")
 		_, _, err := s.leaser().Acquire(s.ctx, other, options(), aLease)
 		s.wantInWork("Acquire", err, left)
 		own := s.Own(s.ctx, func(tx Tx) error {
@@ -174,7 +160,7 @@ func leaseClaim[Tx any](s *storeSuite[Tx]) {
 	s.wantRow(claim("a").Key, false)
 }
 
-// 165. A transaction under the lease finishes the key together with the run's writes: it is
+// A transaction under the lease finishes the key together with the run's writes: it is
 // done, with its result, and kept for its retention from then on. The lease is worth
 // nothing then.
 func finishLeased[Tx any](s *storeSuite[Tx]) {
@@ -192,8 +178,7 @@ func finishLeased[Tx any](s *storeSuite[Tx]) {
 	}
 	s.wantClaim(claim("k1"), inbox.Replay)
 	s.wantAcquire(claim("k1"), inbox.Replay)
-	other := claim("k1")
-	other.Fingerprint = []byte("other")
+	other := conflicting("k1")
 	s.wantAcquire(other, inbox.Conflict)
 	s.wantLost(l)
 
@@ -208,15 +193,14 @@ func finishLeased[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// 166. When a lease has run out, only a claim for a lease takes the key over, and counts
+// When a lease has run out, only a claim for a lease takes the key over, and counts
 // it; what was begun for another body is a Conflict. Who had the key before can do nothing
 // any more.
 func takeLeaseOver[Tx any](s *storeSuite[Tx]) {
 	first := s.acquire(claim("k1"))
 	s.outside(runsOut)
 	s.wantNoBegin(0, "k1")
-	other := claim("k1")
-	other.Fingerprint = []byte("other")
+	other := conflicting("k1")
 	s.wantAcquire(other, inbox.Conflict)
 	second := s.acquire(claim("k1"))
 	if second.Attempt != 2 || second.Token == first.Token {
@@ -230,7 +214,7 @@ func takeLeaseOver[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// 167. A lease that has run out is good until somebody takes over.
+// A lease that has run out is good until somebody takes over.
 func lateLease[Tx any](s *storeSuite[Tx]) {
 	l := s.acquire(claim("k1"))
 	s.outside(runsOut)
@@ -242,15 +226,13 @@ func lateLease[Tx any](s *storeSuite[Tx]) {
 	s.wantEffects("k1", 1)
 }
 
-// 168. A run that failed leaves nothing, and neither does one whose transaction was given
+// A run that failed leaves nothing, and neither does one whose transaction was given
 // up: the key stays leased as it was.
 func runsUnderLease[Tx any](s *storeSuite[Tx]) {
 	l := s.acquire(claim("k1"))
 	b := s.resume(l, resumeOptions())
 	s.start(b, 0, insertEffect("k1"))
-	if err := b.Finish(s.ctx, 0, false, nil); err != nil {
-		s.Fatalf("Finish: %v", err)
-	}
+	s.failRun(b, 0)
 	s.commit(b)
 	s.wantEffects("k1", 0)
 	b = s.resume(l, resumeOptions())
@@ -262,7 +244,7 @@ func runsUnderLease[Tx any](s *storeSuite[Tx]) {
 	s.wantEffects("k1", 1)
 }
 
-// 169. While a transaction under the lease is open nobody takes over, although the lease has
+// While a transaction under the lease is open nobody takes over, although the lease has
 // run out: who tries waits for its end, and then finds the key done.
 func transactionHoldsLease[Tx any](s *storeSuite[Tx]) {
 	l := s.acquire(claim("k1"))
@@ -293,7 +275,7 @@ func transactionHoldsLease[Tx any](s *storeSuite[Tx]) {
 	s.wantEffects("k1", 1)
 }
 
-// 170. A key that is given up is new again, for any body. One with steps
+// A key that is given up is new again, for any body. One with steps
 // stays that of its message, whose next claim for a lease takes it over at once.
 func giveLeaseUp[Tx any](s *storeSuite[Tx]) {
 	l := s.acquire(claim("k1"))
@@ -302,8 +284,7 @@ func giveLeaseUp[Tx any](s *storeSuite[Tx]) {
 	}
 	s.wantRow(l.Key, false)
 	s.wantLost(l)
-	other := claim("k1")
-	other.Fingerprint = []byte("other")
+	other := conflicting("k1")
 	l = s.acquire(other)
 	s.doStep(l, driver.Step{Name: "reserve", Status: driver.StepDone, Attempts: 1})
 	if err := s.leaser().GiveUp(s.ctx, l); err != nil {
@@ -317,12 +298,12 @@ func giveLeaseUp[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// 171. A message that is parked under the lease gives its key up. One whose work has steps
+// A message that is parked under the lease gives its key up. One whose work has steps
 // keeps it: when it is tried again it goes on behind them.
 func parkUnderLease[Tx any](s *storeSuite[Tx]) {
 	l := s.acquire(claim("k1"))
 	b := s.resume(l, resumeOptions())
-	s.park(b, 0, parked(claim("k1")))
+	s.failAndPark(b, 0, parked(claim("k1")))
 	s.commit(b)
 	s.wantEffects("k1", 0)
 	s.wantRow(l.Key, false)
@@ -333,54 +314,42 @@ func parkUnderLease[Tx any](s *storeSuite[Tx]) {
 	x := driver.Step{Name: "reserve", Kind: "tx", Status: driver.StepDone, Attempts: 1}
 	s.doStep(l, x)
 	b = s.resume(l, resumeOptions())
-	s.park(b, 0, parked(claim("k2")))
+	s.failAndPark(b, 0, parked(claim("k2")))
 	s.commit(b)
 	s.wantLost(l)
 	for range 2 {
 		s.wantAcquire(claim("k2"), inbox.Dead)
 		s.wantSteps(l.Key, x)
 	}
-	o := options()
-	o.IgnoreParked = true
-	again, e, err := s.leaser().Acquire(s.ctx, claim("k2"), o, aLease)
+	again, e, err := s.leaser().Acquire(s.ctx, claim("k2"), ignoringParked(), aLease)
 	if err != nil || !e.Claimed() || again.Attempt < 2 {
 		s.Fatalf("Acquire of the parked message: outcome %q, attempt %d, %v", e.Outcome, again.Attempt, err)
 	}
 	s.wantSteps(l.Key, x)
 	s.finish(again)
-	if n := s.count("select count(*) from inbox_parked"); n != 1 {
-		s.Errorf("%d parked messages, want that of k1", n)
-	}
+	s.wantParked(1) // Only k1 is still parked.
 }
 
-// 172. A claim for a lease heeds parked messages like any other one. With IgnoreParked
+// A claim for a lease heeds parked messages like any other one. With IgnoreParked
 // their keys are leased, and the row goes when the key is finished.
 func leaseParked[Tx any](s *storeSuite[Tx]) {
 	s.leaser()
 	b := s.begin(claim("k1"))
-	if err := b.Park(s.ctx, 0, parked(claim("k1"))); err != nil {
-		s.Fatalf("Park: %v", err)
-	}
+	s.park(b, 0, parked(claim("k1")))
 	s.commit(b)
 	s.wantAcquire(claim("k1"), inbox.Dead)
 	s.wantRow(claim("k1").Key, false)
-	o := options()
-	o.IgnoreParked = true
-	l, e, err := s.leaser().Acquire(s.ctx, claim("k1"), o, aLease)
+	l, e, err := s.leaser().Acquire(s.ctx, claim("k1"), ignoringParked(), aLease)
 	if err != nil || !e.Claimed() {
 		s.Fatalf("Acquire: outcome %q, %v", e.Outcome, err)
 	}
-	if n := s.count("select count(*) from inbox_parked"); n != 1 {
-		s.Errorf("%d parked messages while the key is leased, want 1", n)
-	}
+	s.wantParked(1)
 	s.finish(l)
-	if n := s.count("select count(*) from inbox_parked"); n != 0 {
-		s.Errorf("%d parked messages after the key is done, want none", n)
-	}
+	s.wantParked(0)
 	s.wantClaim(claim("k1"), inbox.Replay)
 }
 
-// 173. A key past its window is leased as a new one. A lease keeps its key beyond the
+// A key past its window is leased as a new one. A lease keeps its key beyond the
 // window.
 func leaseExpired[Tx any](s *storeSuite[Tx]) {
 	s.leaser()
@@ -401,7 +370,7 @@ func leaseExpired[Tx any](s *storeSuite[Tx]) {
 	s.wantClaim(claim("k1"), inbox.FirstAttempt)
 }
 
-// 174. Of many who want a key whose lease has run out, one gets it.
+// Of many who want a key whose lease has run out, one gets it.
 func raceForLease[Tx any](s *storeSuite[Tx]) {
 	s.acquire(claim("k1"))
 	s.outside(runsOut)
@@ -432,7 +401,7 @@ func raceForLease[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// 175. A handler that ends the transaction under a lease is never taken for a success, and
+// A handler that ends the transaction under a lease is never taken for a success, and
 // its key is not done.
 func endsUnderLease[Tx any](s *storeSuite[Tx]) {
 	s.leaser()

@@ -27,7 +27,7 @@ func fedRules[Tx any]() []storeRule[Tx] {
 	}
 }
 
-// 58. A fed message is claimed although it is parked. Its success deletes the row
+// A fed message is claimed although it is parked. Its success deletes the row
 // in the same transaction; Abort keeps it with its lease.
 func fedSucceeds[Tx any](s *storeSuite[Tx]) {
 	s.fill(retry("k1", "l1", 0), retry("k2", "", 0), retry("k3", "", 0))
@@ -63,7 +63,7 @@ func fedSucceeds[Tx any](s *storeSuite[Tx]) {
 	s.wantEffects("single", 1)
 }
 
-// 59. A fed message that fails, or is not reached, keeps its row and its lease; its
+// A fed message that fails, or is not reached, keeps its row and its lease; its
 // claim is given up. A duplicate attaches to it.
 func fedFails[Tx any](s *storeSuite[Tx]) {
 	s.fill(retry("k1", "", 0), retry("k2", "", 0), retry("k3", "", 0))
@@ -71,9 +71,7 @@ func fedFails[Tx any](s *storeSuite[Tx]) {
 	b := s.feed(rows...)
 	s.work(b, 0, "k1", nil)
 	s.start(b, 1, insertEffect("k2"))
-	if err := b.Finish(s.ctx, 1, false, nil); err != nil {
-		s.Fatal(err)
-	}
+	s.failRun(b, 1)
 	s.commit(b)
 	s.wantParked(2)
 	for _, k := range []string{"k2", "k3"} {
@@ -89,7 +87,7 @@ func fedFails[Tx any](s *storeSuite[Tx]) {
 	s.wantParked(0)
 }
 
-// 60. Park with a lease keeps key, lane and message of the row, sets the rest, and
+// Park with a lease keeps key, lane and message of the row, sets the rest, and
 // ends the lease.
 func fedAgain[Tx any](s *storeSuite[Tx]) {
 	s.fill(retry("k1", "l1", 0), retry("k2", "l2", 0), retry("k3", "", 0))
@@ -107,12 +105,8 @@ func fedAgain[Tx any](s *storeSuite[Tx]) {
 			continue
 		}
 		s.start(b, i, insertEffect(rows[i].MessageKey))
-		if err := b.Finish(s.ctx, i, false, nil); err != nil {
-			s.Fatal(err)
-		}
-		if err := b.Park(s.ctx, i, p); err != nil {
-			s.Fatalf("Park with a lease: %v", err)
-		}
+		s.failRun(b, i)
+		s.park(b, i, p)
 	}
 	s.commit(b)
 	s.wantParked(2)
@@ -138,16 +132,14 @@ func fedAgain[Tx any](s *storeSuite[Tx]) {
 	s.commit(b)
 }
 
-// 61. A fed message without a trusted key is parked again without a claim.
+// A fed message without a trusted key is parked again without a claim.
 func fedWithoutClaim[Tx any](s *storeSuite[Tx]) {
 	s.fill(retry("invalid:1", "", 0))
 	r := s.lease("invalid:1")[0]
 	b := s.begin()
 	p := dead("invalid:1", "")
 	p.Lease, p.Reason = r.Lease, inbox.ReasonInvalidKey
-	if err := b.Park(s.ctx, -1, p); err != nil {
-		s.Fatalf("Park(-1) with a lease: %v", err)
-	}
+	s.park(b, -1, p)
 	if err := b.Park(s.ctx, -1, p); !errors.Is(err, inbox.ErrNotFound) {
 		s.Errorf("Park with the lease once more: %v, want ErrNotFound", err)
 	}
@@ -169,7 +161,7 @@ func fedWithoutClaim[Tx any](s *storeSuite[Tx]) {
 	s.wantRow(claim("k2").Key, true)
 }
 
-// 62. A parked message whose key was handled in the meantime is a Replay, and its row is
+// A parked message whose key was handled in the meantime is a Replay, and its row is
 // deleted.
 func fedDone[Tx any](s *storeSuite[Tx]) {
 	s.fill(retry("k1", "", 0), retry("k2", "", 0), retry("k3", "l1", 0))
@@ -199,7 +191,7 @@ func fedDone[Tx any](s *storeSuite[Tx]) {
 	s.row("k2")
 }
 
-// 63. A fed message whose key was done with another body is a Conflict. Parked
+// A fed message whose key was done with another body is a Conflict. Parked
 // again, it keeps its row, else the row goes.
 func fedConflict[Tx any](s *storeSuite[Tx]) {
 	s.fill(retry("k1", "", 0), retry("k2", "", 0))
@@ -214,9 +206,7 @@ func fedConflict[Tx any](s *storeSuite[Tx]) {
 	s.want(b, 1, inbox.Conflict)
 	p := dead("k2", "")
 	p.Lease, p.Reason = rows[1].Lease, inbox.ReasonConflict
-	if err := b.Park(s.ctx, 1, p); err != nil {
-		s.Fatalf("Park: %v", err)
-	}
+	s.park(b, 1, p)
 	s.commit(b)
 	s.wantParked(1)
 	if r := s.row("k2"); r.State != driver.ParkedDead || r.Reason != inbox.ReasonConflict || !r.LeasedUntil.IsZero() {
@@ -227,14 +217,12 @@ func fedConflict[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// 64. When a row is no longer there, its claim is Gone, whatever the key; so it is
+// When a row is no longer there, its claim is Gone, whatever the key; so it is
 // with another token, and with an id that never was.
 func fedGone[Tx any](s *storeSuite[Tx]) {
 	s.fill(retry("k1", "", 0), retry("k2", "", 0), retry("k3", "", 0))
 	rows := s.lease("k1", "k2", "k3")
-	o := options()
-	o.IgnoreParked = true
-	b := s.beginWith(o, claim("k1"))
+	b := s.beginWith(ignoringParked(), claim("k1"))
 	s.want(b, 0, inbox.FirstAttempt)
 	s.work(b, 0, "k1", nil)
 	s.commit(b)
@@ -257,19 +245,14 @@ func fedGone[Tx any](s *storeSuite[Tx]) {
 	s.row("k2")
 }
 
-// 65. Keys and lanes of any length: what a leased row says finds the same rows and
+// Keys and lanes of any length: what a leased row says finds the same rows and
 // the same lane as the message's own text.
 func fedLong[Tx any](s *storeSuite[Tx]) {
 	key, lane := randomText(700), randomText(9000)
 	odd := string([]byte{0, 0xff, '\'', '%'}) + "/3"
 	hashed := strings.Repeat("x", 128) + "…sha256:" + randomText(64)
 	s.fill(retry(key, lane, 0), retry(hashed, odd, 0))
-	live := func(k, lane string) driver.Claim {
-		c := claim(k)
-		c.Lane = lane
-		return c
-	}
-	b := s.beginWith(keeping(), live("k1", lane), live("k2", odd), live(key, lane), live(hashed, odd), live("k3", lane[:8999]))
+	b := s.beginWith(keeping(), inLane("k1", lane), inLane("k2", odd), inLane(key, lane), inLane(hashed, odd), inLane("k3", lane[:8999]))
 	for i, want := range []inbox.Outcome{inbox.FirstAttempt, inbox.FirstAttempt, inbox.WasParked, inbox.WasParked, inbox.FirstAttempt} {
 		s.want(b, i, want)
 		if e := b.Entries()[i]; e.Held != (i < 2) {
@@ -277,9 +260,7 @@ func fedLong[Tx any](s *storeSuite[Tx]) {
 		}
 	}
 	for i, p := range []driver.Parked{waits("k1", lane), waits("k2", odd)} {
-		if err := b.Park(s.ctx, i, p); err != nil {
-			s.Fatal(err)
-		}
+		s.park(b, i, p)
 	}
 	s.commit(b)
 	rows := s.leaseWith(request()).Rows
@@ -298,7 +279,7 @@ func fedLong[Tx any](s *storeSuite[Tx]) {
 	s.commit(b)
 	s.wantParked(0)
 	for i, k := range []string{key, hashed, "k1", "k2"} {
-		s.wantClaim(live(k, ""), inbox.Replay)
+		s.wantClaim(inLane(k, ""), inbox.Replay)
 		s.wantEffects(fmt.Sprint("n", i), 1)
 	}
 	if !bytes.Equal(rows[0].Message.Body, []byte("body of "+key)) {

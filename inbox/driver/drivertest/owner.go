@@ -47,7 +47,7 @@ func (s *storeSuite[Tx]) ownOutcome(tx Tx, key string, want inbox.Outcome, opts 
 	return nil
 }
 
-// 44. Claim takes a key if and only if its owner's transaction commits.
+// Claim takes a key if and only if its owner's transaction commits.
 func ownClaim[Tx any](s *storeSuite[Tx]) {
 	err := s.Own(s.ctx, func(tx Tx) error {
 		if err := s.ownOutcome(tx, "k1", inbox.FirstAttempt); err != nil {
@@ -89,7 +89,7 @@ func ownClaim[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// 45. Invalid names and keys are errors that say what is wrong, and the
+// Invalid names and keys are errors that say what is wrong, and the
 // transaction goes on.
 func ownClaimInvalid[Tx any](s *storeSuite[Tx]) {
 	s.own(func(tx Tx) error {
@@ -117,7 +117,7 @@ func ownClaimInvalid[Tx any](s *storeSuite[Tx]) {
 	s.wantRow(claim("k1").Key, true)
 }
 
-// 46. Claim and Begin keep each other out.
+// Claim and Begin keep each other out.
 func ownClaimRace[Tx any](s *storeSuite[Tx]) {
 	claimed, release := make(chan struct{}), make(chan struct{})
 	owner := async(func() error {
@@ -138,7 +138,7 @@ func ownClaimRace[Tx any](s *storeSuite[Tx]) {
 	s.want(s.await(b), 0, inbox.Replay)
 }
 
-// 47. Claim takes an expired key anew.
+// Claim takes an expired key anew.
 func ownClaimExpired[Tx any](s *storeSuite[Tx]) {
 	brief := claim("k1")
 	brief.Retention, brief.MessageID = time.Millisecond, "old"
@@ -150,7 +150,7 @@ func ownClaimExpired[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// 48. SaveResult stores a result with a claimed key, in its owner's
+// SaveResult stores a result with a claimed key, in its owner's
 // transaction.
 func saveResult[Tx any](s *storeSuite[Tx]) {
 	long := randomText(3000)
@@ -184,7 +184,7 @@ func saveResult[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// 49. Lookup finds one row or says ErrNotFound; Find finds a message key's rows
+// Lookup finds one row or says ErrNotFound; Find finds a message key's rows
 // over all consumers and tenants.
 func lookupAndFind[Tx any](s *storeSuite[Tx]) {
 	if _, err := s.Store.Lookup(s.ctx, claim("none").Key); !errors.Is(err, inbox.ErrNotFound) {
@@ -219,7 +219,7 @@ func lookupAndFind[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// 50. Check is content with the tables of this release and names both versions
+// Check is content with the tables of this release and names both versions
 // otherwise.
 func check[Tx any](s *storeSuite[Tx]) {
 	if err := s.Store.Check(s.ctx); err != nil {
@@ -233,7 +233,7 @@ func check[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// 51. Check without tables is ErrNoSchema.
+// Check without tables is ErrNoSchema.
 func checkWithoutTables[Tx any](s *storeSuite[Tx]) {
 	s.outside("drop table inbox_schema")
 	if err := s.Store.Check(s.ctx); !errors.Is(err, inbox.ErrNoSchema) {
@@ -248,7 +248,7 @@ func checkWithoutTables[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// 52. Register accepts a first and an equal definition; another one is an error
+// Register accepts a first and an equal definition; another one is an error
 // that names both, unless the stored one is confirmed to be replaced.
 func register[Tx any](s *storeSuite[Tx]) {
 	reg := func(def, replaces string) error {

@@ -43,32 +43,33 @@ func parked(c driver.Claim) driver.Parked {
 	}
 }
 
-// park fails the message of entry i and parks it.
 func (s *storeSuite[Tx]) park(b driver.Batch[Tx], i int, p driver.Parked) {
 	s.Helper()
-	s.start(b, i, insertEffect(p.MessageKey))
-	if err := b.Finish(s.ctx, i, false, nil); err != nil {
-		s.Fatalf("Finish(failed): %v", err)
-	}
 	if err := b.Park(s.ctx, i, p); err != nil {
-		s.Fatalf("Park(%d): %v", i, err)
+		s.Fatalf("Park(%d) of %s: %v", i, short(p.MessageKey), err)
 	}
+}
+
+// failAndPark runs a handler for entry i that fails, and parks its message.
+func (s *storeSuite[Tx]) failAndPark(b driver.Batch[Tx], i int, p driver.Parked) {
+	s.Helper()
+	s.start(b, i, insertEffect(p.MessageKey))
+	s.failRun(b, i)
+	s.park(b, i, p)
 }
 
 func (s *storeSuite[Tx]) wantParked(n int64) {
 	s.Helper()
-	if got := s.count("select count(*) from inbox_parked"); got != n {
-		s.Errorf("%d parked rows, want %d", got, n)
-	}
+	s.wantCount(n, "select count(*) from inbox_parked")
 }
 
-// 37. Park keeps the message and gives up its claim in the same transaction;
+// Park keeps the message and gives up its claim in the same transaction;
 // neighbours before and after are not touched. Abort undoes it.
 func parkUnderClaim[Tx any](s *storeSuite[Tx]) {
 	for _, commit := range []bool{false, true} {
 		b := s.begin(claims("k1", "k2", "k3")...)
 		s.work(b, 0, "k1", nil)
-		s.park(b, 1, parked(claim("k2")))
+		s.failAndPark(b, 1, parked(claim("k2")))
 		s.work(b, 2, "k3", nil)
 		if !commit {
 			b.Abort()
@@ -84,28 +85,23 @@ func parkUnderClaim[Tx any](s *storeSuite[Tx]) {
 		s.wantRow(key, n == 1)
 	}
 	single := s.begin(claim("single"))
-	s.park(single, 0, parked(claim("single")))
+	s.failAndPark(single, 0, parked(claim("single")))
 	s.commit(single)
 	s.wantParked(2)
 	s.wantRow(claim("single").Key, false)
 	s.wantEffects("single", 0)
 	// Parked without a run: the message was doomed before.
 	doomed := s.begin(claim("doomed"))
-	if err := doomed.Park(s.ctx, 0, parked(claim("doomed"))); err != nil {
-		s.Fatal(err)
-	}
+	s.park(doomed, 0, parked(claim("doomed")))
 	s.commit(doomed)
 	s.wantParked(3)
 	s.wantRow(claim("doomed").Key, false)
 }
 
-// 38. A parked row has all that the message needs to run again. A message
+// A parked row has all that the message needs to run again. A message
 // without a key is parked without a claim (i < 0). A row that is there stays.
 func parkKeepsEverything[Tx any](s *storeSuite[Tx]) {
-	in, ok := s.Store.(driver.Inspector)
-	if !ok {
-		s.Skip("the store is no Inspector")
-	}
+	in := optional[driver.Inspector](s)
 	full := driver.Parked{
 		Key:         inbox.Key{Tenant: "t", Consumer: "billing", MessageKey: "full"},
 		Fingerprint: []byte{0, 1, 0xff},
@@ -123,9 +119,7 @@ func parkKeepsEverything[Tx any](s *storeSuite[Tx]) {
 	}
 	b := s.begin(claim("k1"))
 	for _, p := range []driver.Parked{full, bare, full} {
-		if err := b.Park(s.ctx, -1, p); err != nil {
-			s.Fatalf("Park(-1): %v", err)
-		}
+		s.park(b, -1, p)
 		full.Error = "second"
 	}
 	s.work(b, 0, "k1", nil)
@@ -164,18 +158,17 @@ func parkKeepsEverything[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// 39. A message that is parked is not claimed: Dead or WasParked, by the state
+// A message that is parked is not claimed: Dead or WasParked, by the state
 // of the row, and its duplicate is counted. Another body with the key runs.
 func duplicatesOfParked[Tx any](s *storeSuite[Tx]) {
 	b := s.begin(claims("dead", "retry", "fine")...)
-	s.park(b, 0, parked(claim("dead")))
+	s.failAndPark(b, 0, parked(claim("dead")))
 	retry := parked(claim("retry"))
 	retry.State = driver.ParkedRetry
-	s.park(b, 1, retry)
+	s.failAndPark(b, 1, retry)
 	s.work(b, 2, "fine", nil)
 	s.commit(b)
-	other := claim("dead")
-	other.Fingerprint = []byte("other")
+	other := conflicting("dead")
 	for round := range 2 {
 		b := s.begin(claims("fine", "dead", "new", "retry")...)
 		for i, want := range []inbox.Outcome{inbox.Replay, inbox.Dead, inbox.FirstAttempt, inbox.WasParked} {
@@ -184,37 +177,29 @@ func duplicatesOfParked[Tx any](s *storeSuite[Tx]) {
 		s.commit(b)
 		s.wantRow(claim("dead").Key, false)
 		s.wantRow(claim("retry").Key, false)
-		if n := s.count("select sum(duplicates) from inbox_parked"); n != int64(2*(round+1)) {
-			s.Errorf("%d duplicates attached, want %d", n, 2*(round+1))
-		}
+		s.wantCount(int64(2*(round+1)), "select sum(duplicates) from inbox_parked")
 	}
 	single := s.begin(claim("dead"))
 	s.want(single, 0, inbox.Dead)
 	single.Abort()
-	if n := s.count("select sum(duplicates) from inbox_parked"); n != 4 {
-		s.Errorf("an aborted batch attached a duplicate: %d, want 4", n)
-	}
+	s.wantCount(4, "select sum(duplicates) from inbox_parked") // An aborted batch counts no duplicate.
 	s.handle(other, nil)
 	s.wantParked(2)
 }
 
-// 40. With IgnoreParked a parked message runs. Its success removes the row in
+// With IgnoreParked a parked message runs. Its success removes the row in
 // the same transaction; its failure leaves it.
 func ignoreParked[Tx any](s *storeSuite[Tx]) {
 	b := s.begin(claims("k1", "k2")...)
-	s.park(b, 0, parked(claim("k1")))
-	s.park(b, 1, parked(claim("k2")))
+	s.failAndPark(b, 0, parked(claim("k1")))
+	s.failAndPark(b, 1, parked(claim("k2")))
 	s.commit(b)
-	o := options()
-	o.IgnoreParked = true
-	b = s.beginWith(o, claims("k1", "k2")...)
+	b = s.beginWith(ignoringParked(), claims("k1", "k2")...)
 	s.want(b, 0, inbox.FirstAttempt)
 	s.want(b, 1, inbox.FirstAttempt)
 	s.work(b, 0, "k1", nil)
 	s.start(b, 1, insertEffect("k2"))
-	if err := b.Finish(s.ctx, 1, false, nil); err != nil {
-		s.Fatal(err)
-	}
+	s.failRun(b, 1)
 	s.commit(b)
 	s.wantParked(1)
 	s.wantEffects("k1", 1)
@@ -222,38 +207,33 @@ func ignoreParked[Tx any](s *storeSuite[Tx]) {
 	s.wantClaim(claim("k2"), inbox.Dead)
 }
 
-// 41. A message whose key was handled with another body can be parked; the
+// A message whose key was handled with another body can be parked; the
 // handled row stays, and its duplicates attach to the parked one.
 func parkConflict[Tx any](s *storeSuite[Tx]) {
 	s.handle(claim("k1"), []byte("first"))
-	other := claim("k1")
-	other.Fingerprint = []byte("other")
+	other := conflicting("k1")
 	b := s.begin(other)
 	s.want(b, 0, inbox.Conflict)
 	p := parked(other)
 	p.Reason = inbox.ReasonConflict
-	if err := b.Park(s.ctx, 0, p); err != nil {
-		s.Fatal(err)
-	}
+	s.park(b, 0, p)
 	s.commit(b)
 	s.wantParked(1)
 	b = s.begin(other)
 	s.want(b, 0, inbox.Dead)
 	s.commit(b)
-	if n := s.count("select duplicates from inbox_parked"); n != 1 {
-		s.Errorf("%d duplicates, want 1", n)
-	}
+	s.wantCount(1, "select duplicates from inbox_parked")
 	s.wantClaim(claim("k1"), inbox.Replay)
 	if r := s.lookup(claim("k1").Key); string(r.Result) != "first" {
 		s.Errorf("the first row has changed: %q", r.Result)
 	}
 }
 
-// 42. A duplicate that waits while its message is being parked does not run. It finds the
+// A duplicate that waits while its message is being parked does not run. It finds the
 // parked row at every isolation level.
 func twinOfParked[Tx any](s *storeSuite[Tx]) {
 	b := s.begin(claims("k1", "k2")...)
-	s.park(b, 0, parked(claim("k1")))
+	s.failAndPark(b, 0, parked(claim("k1")))
 	s.work(b, 1, "k2", nil)
 	twin := s.beginAsync(options(), claim("k1"))
 	s.waiting(1)
@@ -265,12 +245,9 @@ func twinOfParked[Tx any](s *storeSuite[Tx]) {
 	s.wantParked(1)
 }
 
-// 43. ListParked filters and goes on where it ended, without bodies.
+// ListParked filters and goes on where it ended, without bodies.
 func listParked[Tx any](s *storeSuite[Tx]) {
-	in, ok := s.Store.(driver.Inspector)
-	if !ok {
-		s.Skip("the store is no Inspector")
-	}
+	in := optional[driver.Inspector](s)
 	b := s.begin()
 	for i := range 6 {
 		p := parked(claim(fmt.Sprint("k", i)))
@@ -278,9 +255,7 @@ func listParked[Tx any](s *storeSuite[Tx]) {
 		if i >= 4 {
 			p.Consumer, p.State, p.Reason = "shipping", driver.ParkedRetry, inbox.ReasonConflict
 		}
-		if err := b.Park(s.ctx, -1, p); err != nil {
-			s.Fatal(err)
-		}
+		s.park(b, -1, p)
 	}
 	s.commit(b)
 	var all []driver.ParkedRecord

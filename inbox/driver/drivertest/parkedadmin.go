@@ -29,20 +29,31 @@ func (s *storeSuite[Tx]) ids(keys ...string) []int64 {
 	return ids
 }
 
-// 74. RetryParked makes dead messages, and such that wait for a time, due now with
+// retryNow retries the parked message of key as an operator would.
+func (s *storeSuite[Tx]) retryNow(key string) {
+	s.Helper()
+	if n, err := s.undertaker().RetryParked(s.ctx, s.ids(key)); err != nil || n != 1 {
+		s.Fatalf("RetryParked of %s: %d, %v; want 1", key, n, err)
+	}
+}
+
+func (s *storeSuite[Tx]) discard(key, note string) {
+	s.Helper()
+	if n, err := s.undertaker().DiscardParked(s.ctx, s.ids(key), note); err != nil || n != 1 {
+		s.Fatalf("DiscardParked of %s: %d, %v; want 1", key, n, err)
+	}
+}
+
+// RetryParked makes dead messages, and such that wait for a time, due now with
 // no attempt used. It passes over those that are gone, waiting, discarded or
 // leased.
 func retryParked[Tx any](s *storeSuite[Tx]) {
 	u := s.undertaker()
 	s.fill(dead("dead", "l1"), retry("later", "", time.Hour), waits("waits", "l1"), dead("given up", ""), retry("leased", "", 0), dead("untouched", ""))
-	if n, err := u.DiscardParked(s.ctx, s.ids("given up"), ""); err != nil || n != 1 {
-		s.Fatalf("DiscardParked: %d, %v", n, err)
-	}
+	s.discard("given up", "")
 	leased := s.leaseWith(request()).Rows
 	s.wantLeased(leased, "leased", "waits")
-	if err := s.parker().Release(s.ctx, []driver.Lease{s.wantLeased(leased, "leased", "waits")[1].Lease}); err != nil {
-		s.Fatal(err)
-	}
+	s.release(s.wantLeased(leased, "leased", "waits")[1])
 	all := append(s.ids("dead", "later", "waits", "given up", "leased"), 0, -1, 1<<60)
 	if n, err := u.RetryParked(s.ctx, all); err != nil || n != 2 {
 		s.Fatalf("RetryParked: %d, %v; want 2", n, err)
@@ -66,9 +77,7 @@ func retryParked[Tx any](s *storeSuite[Tx]) {
 	s.wantClaim(claim("dead"), inbox.Replay)
 	// A lease that ran out before somebody retried the message is over.
 	s.fill(retry("slow", "", 0))
-	brief := request()
-	brief.For = time.Millisecond
-	slow := s.wantLeased(s.leaseWith(brief).Rows, "slow")[0]
+	slow := s.leaseBriefly("slow")[0]
 	s.pause(20 * time.Millisecond)
 	if n, err := u.RetryParked(s.ctx, s.ids("slow")); err != nil || n != 1 {
 		s.Errorf("RetryParked of a row whose lease has run out: %d, %v; want 1", n, err)
@@ -77,15 +86,13 @@ func retryParked[Tx any](s *storeSuite[Tx]) {
 	s.wantGone(b, 0)
 }
 
-// 75. DiscardParked gives messages up: body, headers, the broker's key and the lane, which holds it, go, the note stays, and a
+// DiscardParked gives messages up: body, headers, the broker's key and the lane, which holds it, go, the note stays, and a
 // redelivery is Dead. It passes over those that are gone, discarded or leased.
 func discardParked[Tx any](s *storeSuite[Tx]) {
 	u := s.undertaker()
 	s.fill(dead("dead", ""), retry("later", "", time.Hour), waits("waits", "l1"), retry("leased", "", 0), dead("untouched", ""))
 	rows := s.wantLeased(s.leaseWith(request()).Rows, "leased", "waits")
-	if err := s.parker().Release(s.ctx, []driver.Lease{rows[1].Lease}); err != nil {
-		s.Fatal(err)
-	}
+	s.release(rows[1])
 	all := append(s.ids("dead", "later", "waits", "leased"), 0, -1, 1<<60)
 	if n, err := u.DiscardParked(s.ctx, all, "by anna: order was cancelled"); err != nil || n != 3 {
 		s.Fatalf("DiscardParked: %d, %v; want 3", n, err)
@@ -125,7 +132,7 @@ func discardParked[Tx any](s *storeSuite[Tx]) {
 	s.wantParked(4)
 }
 
-// 76. GroupParked counts what failed alike, the largest group first.
+// GroupParked counts what failed alike, the largest group first.
 func groupParked[Tx any](s *storeSuite[Tx]) {
 	u := s.undertaker()
 	var all []driver.Parked
@@ -177,7 +184,7 @@ func groupParked[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// 77. ListParked finds by failure, by a part of the error's text, and by the time of
+// ListParked finds by failure, by a part of the error's text, and by the time of
 // parking. The dead say since when.
 func filterParked[Tx any](s *storeSuite[Tx]) {
 	in := s.inspector()
@@ -231,10 +238,10 @@ func filterParked[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// 78. PurgeDead deletes dead and discarded messages that have been so for long, the
+// PurgeDead deletes dead and discarded messages that have been so for long, the
 // oldest first and at most limit; dead ones that block their lane stay.
 func purgeDead[Tx any](s *storeSuite[Tx]) {
-	p, u := s.parker(), s.undertaker()
+	p := s.parker()
 	purge := func(age time.Duration, blocked bool, limit, want int) {
 		s.Helper()
 		s.pause(5 * time.Millisecond)
@@ -249,9 +256,7 @@ func purgeDead[Tx any](s *storeSuite[Tx]) {
 	} {
 		s.fill(one)
 	}
-	if n, err := u.DiscardParked(s.ctx, s.ids("a2"), ""); err != nil || n != 1 {
-		s.Fatalf("DiscardParked: %d, %v", n, err)
-	}
+	s.discard("a2", "")
 	purge(time.Hour, false, 10, 0)
 	s.wantParked(7)
 	purge(time.Millisecond, false, 1, 1)

@@ -22,18 +22,6 @@ func peekRules[Tx any]() []storeRule[Tx] {
 	}
 }
 
-func (s *storeSuite[Tx]) peeker() driver.Peeker {
-	s.Helper()
-	p, ok := s.Store.(driver.Peeker)
-	switch {
-	case !s.h.Peeking:
-		s.Skip("the store does not tell what would become of messages (StoreHarness.Peeking)")
-	case !ok:
-		s.Fatalf("StoreHarness.Peeking is set, but %T is no driver.Peeker", s.Store)
-	}
-	return p
-}
-
 func (s *storeSuite[Tx]) peek(cs ...driver.Claim) []inbox.Entry {
 	s.Helper()
 	entries, err := s.peeker().Peek(s.ctx, cs)
@@ -80,7 +68,7 @@ func (s *storeSuite[Tx]) wantPeeked(cs []driver.Claim, outcomes []inbox.Outcome)
 	}
 }
 
-// 150. Peek tells of every claim what Begin would: new, handled with the same or
+// Peek tells of every claim what Begin would: new, handled with the same or
 // another fingerprint, expired, in work under a lease, parked, dead; of every tenant
 // and consumer, of long keys, and of a key that is there twice.
 func peekTells[Tx any](s *storeSuite[Tx]) {
@@ -119,8 +107,7 @@ func peekTells[Tx any](s *storeSuite[Tx]) {
 			return s.ownOutcome(tx, again.MessageKey, inbox.FirstAttempt, inbox.WithFingerprint([]byte("fp")))
 		})
 		s.handled(conflict)
-		another := claim("dead")
-		another.Fingerprint = []byte("other")
+		another := conflicting("dead")
 		cs = append(cs, claim("dead"), claim("retry"), claim("waits"), another, again, claim("dead and conflict"))
 		outcomes = append(outcomes, inbox.Dead, inbox.WasParked, inbox.WasParked, inbox.FirstAttempt, inbox.Replay, inbox.Dead)
 	}
@@ -130,7 +117,7 @@ func peekTells[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// 151. Peek reports Behind as Begin does: from the expired row, from the partition's horizon,
+// Peek reports Behind as Begin does: from the expired row, from the partition's horizon,
 // or from the consumer's horizon for an unknown partition. Peek does not record that
 // partition.
 func peekBehind[Tx any](s *storeSuite[Tx]) {
@@ -165,7 +152,7 @@ func peekBehind[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// 152. Peek changes nothing: no row, no count of duplicates, no lock.
+// Peek changes nothing: no row, no count of duplicates, no lock.
 func peekChangesNothing[Tx any](s *storeSuite[Tx]) {
 	s.peeker()
 	expired := from("orders", 1)
@@ -175,19 +162,13 @@ func peekChangesNothing[Tx any](s *storeSuite[Tx]) {
 	}
 	s.pause(20 * time.Millisecond)
 	s.peek(claim("done"), claim("dead"), claim("new"), expired, from("elsewhere", 1))
-	if n := s.count("select count(*) from inbox"); n != 2 {
-		s.Errorf("there are %d rows, want 2", n)
-	}
-	if n := s.count("select coalesce(sum(duplicates), 0) from inbox_parked"); n != 0 {
-		s.Errorf("%d duplicates were counted", n)
-	}
-	if n := s.count("select count(*) from inbox_horizons where source = 'elsewhere'"); n != 0 {
-		s.Error("a partition was recorded")
-	}
+	s.wantCount(2, "select count(*) from inbox")
+	s.wantCount(0, "select coalesce(sum(duplicates), 0) from inbox_parked")
+	s.wantCount(0, "select count(*) from inbox_horizons where source = 'elsewhere'")
 	s.wantClaim(claim("new"), inbox.FirstAttempt)
 }
 
-// 153. Peek waits for nobody and sees only what is committed.
+// Peek waits for nobody and sees only what is committed.
 func peekWaitsForNobody[Tx any](s *storeSuite[Tx]) {
 	s.peeker()
 	b := s.begin(claim("a"))
@@ -201,7 +182,7 @@ func peekWaitsForNobody[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// 154. The definition by which a consumer's keys were made can be read, and is not
+// The definition by which a consumer's keys were made can be read, and is not
 // there before it has run.
 func storedDefinition[Tx any](s *storeSuite[Tx]) {
 	p := s.peeker()

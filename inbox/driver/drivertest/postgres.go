@@ -41,9 +41,7 @@ func (s *storeSuite[Tx]) holdSharedRow() driver.Batch[Tx] {
 func (s *storeSuite[Tx]) succeed(b driver.Batch[Tx], i int, statements ...string) {
 	s.Helper()
 	s.start(b, i, statements...)
-	if err := b.Finish(s.ctx, i, true, []byte("result")); err != nil {
-		s.Fatalf("Finish after %q: %v", statements, err)
-	}
+	s.finishRun(b, i, []byte("result"))
 }
 
 func yielding() driver.BeginOptions {
@@ -95,9 +93,7 @@ func firstMessageWaits[Tx any](s *storeSuite[Tx]) {
 		s.Fatal(err)
 	}
 	s.commit(b)
-	if n := s.count("select n from shared"); n != 2 {
-		s.Errorf("the row was updated %d times, want 2", n)
-	}
+	s.wantCount(2, "select n from shared")
 }
 
 // The store's own statements work whatever a handler has set, and so does the next
@@ -146,9 +142,7 @@ func settingsAtCommit[Tx any](s *storeSuite[Tx]) {
 		key := fmt.Sprint("k", n)
 		b := s.begin(claim(key))
 		s.start(b, 0, insertEffect(key), "select switch('synchronous_commit', 'off'), switch('search_path', 'tenant_a')")
-		if err := b.Finish(s.ctx, 0, true, result); err != nil {
-			s.Fatal(err)
-		}
+		s.finishRun(b, 0, result)
 		s.commit(b)
 		s.wantEffects(key, 1)
 	}

@@ -25,18 +25,6 @@ func purgeRules[Tx any]() []storeRule[Tx] {
 	}
 }
 
-func (s *storeSuite[Tx]) purger() driver.Purger {
-	s.Helper()
-	p, ok := s.Store.(driver.Purger)
-	switch {
-	case !s.h.Purging:
-		s.Skip("the store does not purge (StoreHarness.Purging)")
-	case !ok:
-		s.Fatalf("StoreHarness.Purging is set, but %T is no driver.Purger", s.Store)
-	}
-	return p
-}
-
 // eventTime is that of the message at a position, see from.
 func eventTime(position int64) time.Time {
 	return time.Date(2024, 5, 6, 7, 8, 9, 0, time.UTC).Add(time.Duration(position) * time.Second)
@@ -108,7 +96,7 @@ func (s *storeSuite[Tx]) wantHorizon(source string, position broker.Position, at
 	}
 }
 
-// 130. A purge deletes the expired rows of every consumer and tenant, and records them in the
+// A purge deletes the expired rows of every consumer and tenant, and records them in the
 // horizons. It keeps rows that are within their window, never expire or have a live lease.
 func purgePast[Tx any](s *storeSuite[Tx]) {
 	s.purger()
@@ -150,7 +138,7 @@ func purgePast[Tx any](s *storeSuite[Tx]) {
 	s.wantRow(within.Key, true)
 }
 
-// 131. A step is bounded by its limit. What is wrong with a request is an error.
+// A step is bounded by its limit. What is wrong with a request is an error.
 func purgeSteps[Tx any](s *storeSuite[Tx]) {
 	p := s.purger()
 	for i := range int64(25) {
@@ -181,7 +169,7 @@ func purgeSteps[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// 132. A row is recorded when it has been expired for the grace, and deleted when it
+// A row is recorded when it has been expired for the grace, and deleted when it
 // has been recorded for the grace. The horizon is there before the row goes.
 func markBeforeDelete[Tx any](s *storeSuite[Tx]) {
 	s.purger()
@@ -213,7 +201,7 @@ func markBeforeDelete[Tx any](s *storeSuite[Tx]) {
 	s.wantRow(c.Key, false)
 }
 
-// 133. Positions and event times of a horizon only rise, each for itself, also when
+// Positions and event times of a horizon only rise, each for itself, also when
 // rows of lower ones are purged later.
 func horizonsRise[Tx any](s *storeSuite[Tx]) {
 	s.purger()
@@ -236,7 +224,7 @@ func horizonsRise[Tx any](s *storeSuite[Tx]) {
 	s.wantHorizon("orders", broker.At(11), eventTime(50))
 }
 
-// 134. Of several purgers one works. Another one gets Busy, and takes over when
+// Of several purgers one works. Another one gets Busy, and takes over when
 // nothing is left or it has gone. No row is counted twice.
 func onePurger[Tx any](s *storeSuite[Tx]) {
 	p := s.purger()
@@ -282,7 +270,7 @@ func onePurger[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// 135. The purge does not wait for a row that somebody has locked, and comes back to
+// The purge does not wait for a row that somebody has locked, and comes back to
 // it.
 func purgeLocked[Tx any](s *storeSuite[Tx]) {
 	s.purger()
@@ -303,7 +291,7 @@ func purgeLocked[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// 136. A row whose expiry was changed, so that the marks have gone past it, is
+// A row whose expiry was changed, so that the marks have gone past it, is
 // recorded all the same before it goes.
 func purgeChanged[Tx any](s *storeSuite[Tx]) {
 	s.purger()
@@ -338,12 +326,10 @@ func purgeChanged[Tx any](s *storeSuite[Tx]) {
 		s.Errorf("%d rows were deleted, want 3", n)
 	}
 	s.wantHorizon("orders", broker.At(45), eventTime(45))
-	if n := s.count("select count(*) from inbox"); n != 0 {
-		s.Errorf("%d rows are left, want none", n)
-	}
+	s.wantCount(0, "select count(*) from inbox")
 }
 
-// 137. At the edge of its window a key is new exactly once, however many claim it and
+// At the edge of its window a key is new exactly once, however many claim it and
 // whether a purge gets between them.
 func expiryEdge[Tx any](s *storeSuite[Tx]) {
 	p := s.purger()

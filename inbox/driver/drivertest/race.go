@@ -43,7 +43,7 @@ func (s *storeSuite[Tx]) await(c <-chan begun[Tx]) driver.Batch[Tx] {
 	return nil
 }
 
-// 11. Two transactions claim one key at once. The second waits for the first to commit, and is
+// Two transactions claim one key at once. The second waits for the first to commit, and is
 // then a Replay with the stored result. At every isolation level, the store itself handles a
 // serialization failure of the claim.
 func winnerCommits[Tx any](s *storeSuite[Tx]) {
@@ -67,7 +67,7 @@ func winnerCommits[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// 12. When the first rolls back, the second gets the key.
+// When the first rolls back, the second gets the key.
 func winnerRollsBack[Tx any](s *storeSuite[Tx]) {
 	winner := s.begin(claim("k1"))
 	s.work(winner, 0, "k1", nil)
@@ -81,17 +81,13 @@ func winnerRollsBack[Tx any](s *storeSuite[Tx]) {
 	s.wantEffects("k1", 1)
 }
 
-// 13. A message of the first batch fails while its neighbours succeed: its
+// A message of the first batch fails while its neighbours succeed: its
 // claim is gone at Commit, and one who waits for it gets it.
 func winnerFails[Tx any](s *storeSuite[Tx]) {
 	winner := s.begin(claims("k1", "k2", "k3")...)
 	s.work(winner, 0, "k1", nil)
-	if _, err := winner.Start(s.ctx, 1); err != nil {
-		s.Fatal(err)
-	}
-	if err := winner.Finish(s.ctx, 1, false, nil); err != nil {
-		s.Fatalf("Finish(failed): %v", err)
-	}
+	s.start(winner, 1)
+	s.failRun(winner, 1)
 	// k3 is not reached.
 	loser := s.beginAsync(options(), claims("k1", "k2", "k3")...)
 	s.waiting(1)
@@ -109,7 +105,7 @@ func winnerFails[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// 14. An expired key is claimed anew exactly once, however many try.
+// An expired key is claimed anew exactly once, however many try.
 func raceForExpired[Tx any](s *storeSuite[Tx]) {
 	brief := claim("k1")
 	brief.Retention = time.Millisecond
@@ -118,7 +114,7 @@ func raceForExpired[Tx any](s *storeSuite[Tx]) {
 	s.race(20, 2)
 }
 
-// 15. A new key is claimed exactly once, however many try.
+// A new key is claimed exactly once, however many try.
 func crowd[Tx any](s *storeSuite[Tx]) { s.race(20, 1) }
 
 // race has n batches claim k1 at once and wants effects of it in the end.
@@ -179,7 +175,7 @@ func (s *storeSuite[Tx]) handleTry(ctx context.Context, cs ...driver.Claim) (inb
 	return b.Entries()[0].Outcome, b.Commit(ctx)
 }
 
-// 16. A claim of a key that stays locked returns ErrInFlight after LockTimeout. The store then
+// A claim of a key that stays locked returns ErrInFlight after LockTimeout. The store then
 // holds neither the batch's other keys nor a connection.
 func inFlight[Tx any](s *storeSuite[Tx]) {
 	holder := s.begin(claim("k2"))
@@ -214,7 +210,7 @@ func inFlight[Tx any](s *storeSuite[Tx]) {
 	s.wantClaim(claim("k2"), inbox.Replay)
 }
 
-// 17. LockTimeout bounds the wait of a batch as a whole, not each key's: four
+// LockTimeout bounds the wait of a batch as a whole, not each key's: four
 // holders that let go one after the other, each within it, do not add up.
 func boundedAsAWhole[Tx any](s *storeSuite[Tx]) {
 	if s.h.OneWriter {
@@ -250,7 +246,7 @@ func boundedAsAWhole[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// 18. LockTimeout does not bound the handlers' own statements.
+// LockTimeout does not bound the handlers' own statements.
 func boundsEnd[Tx any](s *storeSuite[Tx]) {
 	if s.h.OneWriter {
 		s.Skip("the database has one writer: a handler never waits for a lock")
@@ -260,10 +256,7 @@ func boundsEnd[Tx any](s *storeSuite[Tx]) {
 	o := options()
 	o.LockTimeout = time.Second // It bounds Begin, too, which is slow on a busy machine.
 	b := s.beginWith(o, claims("k1", "k2")...)
-	tx, err := b.Start(s.ctx, 0)
-	if err != nil {
-		s.Fatal(err)
-	}
+	tx := s.start(b, 0)
 	locked, release := make(chan struct{}), make(chan struct{})
 	owner := async(func() error {
 		return s.Own(s.ctx, func(tx Tx) error {
@@ -284,16 +277,12 @@ func boundsEnd[Tx any](s *storeSuite[Tx]) {
 	if err := <-handler; err != nil {
 		s.Fatalf("a handler's own wait was cut short: %v", err)
 	}
-	if err := b.Finish(s.ctx, 0, true, nil); err != nil {
-		s.Fatal(err)
-	}
+	s.finishRun(b, 0, nil)
 	s.commit(b)
-	if n := s.count("select n from accounts"); n != 2 {
-		s.Errorf("accounts: %d, want 2", n)
-	}
+	s.wantCount(2, "select n from accounts")
 }
 
-// 19. Batches with the same keys in different orders do not deadlock on their claims, and each
+// Batches with the same keys in different orders do not deadlock on their claims, and each
 // key is handled once.
 func shuffledBatches[Tx any](s *storeSuite[Tx]) {
 	const workers, rounds, perRound, size = 4, 15, 24, 8
@@ -308,12 +297,8 @@ func shuffledBatches[Tx any](s *storeSuite[Tx]) {
 			}
 		}
 	}
-	if n := s.count("select count(*) from effects"); n != rounds*perRound {
-		s.Errorf("%d effects, want %d", n, rounds*perRound)
-	}
-	if n := s.count("select count(distinct k) from effects"); n != rounds*perRound {
-		s.Errorf("%d keys have effects, want %d", n, rounds*perRound)
-	}
+	s.wantCount(rounds*perRound, "select count(*) from effects")
+	s.wantCount(rounds*perRound, "select count(distinct k) from effects")
 }
 
 func (s *storeSuite[Tx]) shuffled(round, worker, keys, size int) error {
@@ -332,7 +317,7 @@ func (s *storeSuite[Tx]) shuffled(round, worker, keys, size int) error {
 	return nil
 }
 
-// 20. A context that has ended makes Begin fail with its error and holds
+// A context that has ended makes Begin fail with its error and holds
 // nothing; ended in a handler, the batch can be aborted and the key is free.
 func endedContext[Tx any](s *storeSuite[Tx]) {
 	ended, cancel := context.WithCancel(s.ctx)
@@ -375,7 +360,7 @@ func endedContext[Tx any](s *storeSuite[Tx]) {
 	s.wantRow(claim("k3").Key, false)
 }
 
-// 21. A context that ends while Begin waits for a key makes it return at once.
+// A context that ends while Begin waits for a key makes it return at once.
 func endedWhileWaiting[Tx any](s *storeSuite[Tx]) {
 	holder := s.begin(claim("k1"))
 	ctx, cancel := context.WithCancel(s.ctx)

@@ -21,18 +21,6 @@ func replayRules[Tx any]() []storeRule[Tx] {
 	}
 }
 
-func (s *storeSuite[Tx]) recorder() driver.ReplayRecorder {
-	s.Helper()
-	r, ok := s.Store.(driver.ReplayRecorder)
-	switch {
-	case !s.h.Recording:
-		s.Skip("the store does not record replays (StoreHarness.Recording)")
-	case !ok:
-		s.Fatalf("StoreHarness.Recording is set, but %T is no driver.ReplayRecorder", s.Store)
-	}
-	return r
-}
-
 // lasting is the claim of a message at a position of a source, kept for an hour.
 func lasting(source string, position int64) driver.Claim {
 	c := from(source, position)
@@ -71,7 +59,7 @@ func (s *storeSuite[Tx]) wantReplays(c driver.Claim, want driver.Replays) {
 	}
 }
 
-// 179. A replay tells from where the first message was handled, and when, also when
+// A replay tells from where the first message was handled, and when, also when
 // nobody wants to know more.
 func replaysKnowFirst[Tx any](s *storeSuite[Tx]) {
 	s.recorder()
@@ -103,7 +91,7 @@ func replaysKnowFirst[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// 180. What comes again from elsewhere is counted by its key, and the last place is kept.
+// What comes again from elsewhere is counted by its key, and the last place is kept.
 // A key that has no row is passed over.
 func replaysFromElsewhere[Tx any](s *storeSuite[Tx]) {
 	s.recorder()
@@ -119,12 +107,10 @@ func replaysFromElsewhere[Tx any](s *storeSuite[Tx]) {
 	s.wantReplays(long, driver.Replays{Count: 1, Source: "copies", Position: broker.At(900)})
 	s.wantReplays(k2, driver.Replays{})
 	s.wantReplays(tenant, driver.Replays{})
-	if n := s.count("select count(*) from inbox_replays"); n != 2 {
-		s.Errorf("%d keys have replays, want 2", n)
-	}
+	s.wantCount(2, "select count(*) from inbox_replays")
 }
 
-// 181. A part of a partition that was read again stands for all that was handled before,
+// A part of a partition that was read again stands for all that was handled before,
 // and grows. Others do not count: other positions, other sources, what was handled later.
 func partitionsReadAgain[Tx any](s *storeSuite[Tx]) {
 	s.recorder()
@@ -153,7 +139,7 @@ func partitionsReadAgain[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// 182. Replays of which nothing more is known make the number of every key that was
+// Replays of which nothing more is known make the number of every key that was
 // handled before a lower bound.
 func replaysMissed[Tx any](s *storeSuite[Tx]) {
 	s.recorder()
@@ -167,7 +153,7 @@ func replaysMissed[Tx any](s *storeSuite[Tx]) {
 	s.wantReplays(later, driver.Replays{})
 }
 
-// 183. What is known of a key's replays does not outlast it: not its window, not the purge,
+// What is known of a key's replays does not outlast it: not its window, not the purge,
 // not an erasure.
 func replaysGo[Tx any](s *storeSuite[Tx]) {
 	s.recorder()
@@ -185,9 +171,7 @@ func replaysGo[Tx any](s *storeSuite[Tx]) {
 		s.wantReplays(erased, driver.Replays{Count: 1, Source: "copies", Position: broker.At(900)})
 		s.erase(driver.EraseRequest{MessageKey: erased.MessageKey, Keys: true})
 	}
-	if n := s.count("select count(*) from inbox_replays"); n != 1 {
-		s.Errorf("%d keys have replays, want 1", n)
-	}
+	s.wantCount(1, "select count(*) from inbox_replays")
 	s.outside("update inbox set expires_at = processed_at")
 	s.pause(5 * time.Millisecond) // A clock may have milliseconds.
 	short.Position, short.EventTime = broker.At(50), eventTime(50)
@@ -197,7 +181,7 @@ func replaysGo[Tx any](s *storeSuite[Tx]) {
 	s.wantReplays(short, driver.Replays{Count: 1, Source: "copies", Position: broker.At(900)})
 }
 
-// 184. Parts that were read again are kept for the consumer's window, or for ever.
+// Parts that were read again are kept for the consumer's window, or for ever.
 func rereadsGo[Tx any](s *storeSuite[Tx]) {
 	s.recorder()
 	s.purger()
@@ -205,15 +189,11 @@ func rereadsGo[Tx any](s *storeSuite[Tx]) {
 		s.saveReplays(driver.ReplayReport{Retention: retention, Rereads: []driver.Reread{{ID: int64(id), Source: "orders", HandledTo: eventTime(1), Count: 1}}})
 	}
 	s.purge()
-	if n := s.count("select count(*) from inbox_rereads where id > 0"); n != 2 {
-		s.Errorf("%d parts are left that are to be kept, want 2", n)
-	}
-	if n := s.count("select count(*) from inbox_rereads"); n != 2 {
-		s.Errorf("%d parts are left, want 2", n)
-	}
+	s.wantCount(2, "select count(*) from inbox_rereads where id > 0")
+	s.wantCount(2, "select count(*) from inbox_rereads")
 }
 
-// 185. What is known of the replays of a key that somebody has deleted is erased with it.
+// What is known of the replays of a key that somebody has deleted is erased with it.
 func replaysWithoutKey[Tx any](s *storeSuite[Tx]) {
 	s.recorder()
 	s.eraser()
@@ -226,7 +206,5 @@ func replaysWithoutKey[Tx any](s *storeSuite[Tx]) {
 			s.Errorf("%+v, want %+v", done, want)
 		}
 	}
-	if n := s.count("select count(*) from inbox_replays"); n != 0 {
-		s.Errorf("%d keys have replays, want 0", n)
-	}
+	s.wantCount(0, "select count(*) from inbox_replays")
 }

@@ -23,43 +23,6 @@ func feedRules[Tx any]() []storeRule[Tx] {
 	}
 }
 
-// parker returns the store as what feeds parked messages back.
-func (s *storeSuite[Tx]) parker() driver.Parker {
-	s.Helper()
-	p, ok := s.Store.(driver.Parker)
-	switch {
-	case !s.h.Parking:
-		s.Skip("the store does not feed parked messages back (StoreHarness.Parking)")
-	case !ok:
-		s.Fatal("StoreHarness.Parking is set, but the store is no driver.Parker")
-	}
-	return p
-}
-
-func (s *storeSuite[Tx]) undertaker() driver.ParkedAdmin {
-	s.Helper()
-	u, ok := s.Store.(driver.ParkedAdmin)
-	switch {
-	case !s.h.Parking:
-		s.Skip("nobody can see to parked messages (StoreHarness.Parking)")
-	case !ok:
-		s.Fatal("StoreHarness.Parking is set, but the store is no driver.ParkedAdmin")
-	}
-	return u
-}
-
-func (s *storeSuite[Tx]) inspector() driver.Inspector {
-	s.Helper()
-	in, ok := s.Store.(driver.Inspector)
-	switch {
-	case !ok && s.h.Parking:
-		s.Fatal("StoreHarness.Parking is set, but the store is no driver.Inspector")
-	case !ok:
-		s.Skip("the store is no Inspector")
-	}
-	return in
-}
-
 // retry is the message of key, to be tried again after a while.
 func retry(key, lane string, after time.Duration) driver.Parked {
 	p := parked(claim(key))
@@ -90,9 +53,7 @@ func (s *storeSuite[Tx]) fill(ps ...driver.Parked) {
 	s.Helper()
 	b := s.begin()
 	for _, p := range ps {
-		if err := b.Park(s.ctx, -1, p); err != nil {
-			s.Fatalf("Park of %s: %v", short(p.MessageKey), err)
-		}
+		s.park(b, -1, p)
 	}
 	s.commit(b)
 }
@@ -130,6 +91,21 @@ func (s *storeSuite[Tx]) leaseWith(r driver.LeaseRequest) driver.Leased {
 func (s *storeSuite[Tx]) lease(keys ...string) []driver.ParkedRecord {
 	s.Helper()
 	return s.wantLeased(s.leaseWith(request()).Rows, keys...)
+}
+
+// leaseBriefly is lease with leases that expire after a millisecond.
+func (s *storeSuite[Tx]) leaseBriefly(keys ...string) []driver.ParkedRecord {
+	s.Helper()
+	r := request()
+	r.For = time.Millisecond
+	return s.wantLeased(s.leaseWith(r).Rows, keys...)
+}
+
+func (s *storeSuite[Tx]) release(rows ...driver.ParkedRecord) {
+	s.Helper()
+	if err := s.parker().Release(s.ctx, leasesOf(rows)); err != nil {
+		s.Fatalf("Release: %v", err)
+	}
 }
 
 // wantLeased checks the keys of rows and returns the rows in the order of keys.
@@ -241,7 +217,7 @@ func (s *storeSuite[Tx]) wantRetry(key string, after time.Duration) *driver.Park
 	return r
 }
 
-// 53. A parked message is not leased before its time, and then it is, whole. Next
+// A parked message is not leased before its time, and then it is, whole. Next
 // is the time until the earliest one; it is negative when none waits for a time.
 func dueRows[Tx any](s *storeSuite[Tx]) {
 	if got := s.leaseWith(request()); len(got.Rows) != 0 || got.Next >= 0 {
@@ -282,7 +258,7 @@ func dueRows[Tx any](s *storeSuite[Tx]) {
 	s.lease("now", "past", "now2")
 }
 
-// 54. A leased row is not leased again, and counts for no time.
+// A leased row is not leased again, and counts for no time.
 func leaseExcludes[Tx any](s *storeSuite[Tx]) {
 	s.fill(retry("k1", "", 0), retry("k2", "l1", 0))
 	s.lease("k1", "k2")
@@ -295,14 +271,12 @@ func leaseExcludes[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// 55. A lease that has run out counts for nothing: another gets the row. The first
+// A lease that has run out counts for nothing: another gets the row. The first
 // one's claim is then Gone and takes nothing, and it can park nothing; its batch
 // stays usable.
 func leaseRunsOut[Tx any](s *storeSuite[Tx]) {
 	s.fill(retry("k1", "l1", 0))
-	brief := request()
-	brief.For = time.Millisecond
-	first := s.wantLeased(s.leaseWith(brief).Rows, "k1")[0]
+	first := s.leaseBriefly("k1")[0]
 	s.pause(20 * time.Millisecond)
 	second := s.lease("k1")[0]
 	if second.Lease.Token <= first.Lease.Token {
@@ -327,14 +301,12 @@ func leaseRunsOut[Tx any](s *storeSuite[Tx]) {
 	s.wantEffects("k1", 1)
 }
 
-// 56. Release frees rows at once, and ends the lease for who had it.
+// Release frees rows at once, and ends the lease for who had it.
 func leaseReleased[Tx any](s *storeSuite[Tx]) {
 	s.fill(retry("k1", "", 0), waits("k2", "l1"), waits("k3", "l1"))
 	rows := s.lease("k1", "k2", "k3")
 	p := s.parker()
-	if err := p.Release(s.ctx, []driver.Lease{rows[0].Lease, rows[1].Lease, rows[2].Lease}); err != nil {
-		s.Fatalf("Release: %v", err)
-	}
+	s.release(rows[0], rows[1], rows[2])
 	b := s.feed(rows...)
 	for i := range rows {
 		s.wantGone(b, i)
@@ -362,7 +334,7 @@ func leaseReleased[Tx any](s *storeSuite[Tx]) {
 	s.wantParked(0)
 }
 
-// 57. Lease keeps to its limit, says so with Next, and takes one consumer's rows.
+// Lease keeps to its limit, says so with Next, and takes one consumer's rows.
 func leaseLimit[Tx any](s *storeSuite[Tx]) {
 	var all []driver.Parked
 	for i := range 3 {

@@ -41,7 +41,7 @@ func (s *storeSuite[Tx]) commitOr(b driver.Batch[Tx], again func() driver.Batch[
 	}
 }
 
-// 79. A duplicate that arrives while its parked message runs waits for the result. It is a
+// A duplicate that arrives while its parked message runs waits for the result. It is a
 // Replay if the run succeeds. It is WasParked if the run is parked again, given up or rolled
 // back.
 func duplicateOfFed[Tx any](s *storeSuite[Tx]) {
@@ -57,9 +57,7 @@ func duplicateOfFed[Tx any](s *storeSuite[Tx]) {
 		if i == 1 {
 			p := retry("again", "l2", time.Hour)
 			p.Lease = r.Lease
-			if err := b.Park(s.ctx, 0, p); err != nil {
-				s.Fatal(err)
-			}
+			s.park(b, 0, p)
 		}
 		cs := []driver.Claim{inLane("new of "+r.MessageKey, ""), inLane(r.MessageKey, r.Lane)}
 		duplicate := s.beginAsync(keeping(), cs...)
@@ -88,7 +86,7 @@ func duplicateOfFed[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// 80. A duplicate and the next message of the lane arrive while a message is being parked. The
+// A duplicate and the next message of the lane arrive while a message is being parked. The
 // duplicate attaches to the row, and the next message does not overtake.
 func twinAndLane[Tx any](s *storeSuite[Tx]) {
 	s.parker()
@@ -107,12 +105,8 @@ func twinAndLane[Tx any](s *storeSuite[Tx]) {
 		}
 		s.wantFree(b, 0)
 		s.start(b, 0, insertEffect(k1))
-		if err := b.Finish(s.ctx, 0, false, nil); err != nil {
-			s.Fatal(err)
-		}
-		if err := b.Park(s.ctx, 0, p); err != nil {
-			s.Fatal(err)
-		}
+		s.failRun(b, 0)
+		s.park(b, 0, p)
 		cs := []driver.Claim{inLane(k1, lane), inLane(k2, lane)}
 		twin := s.beginAsync(keeping(), cs...)
 		s.waiting(1)
@@ -120,9 +114,7 @@ func twinAndLane[Tx any](s *storeSuite[Tx]) {
 		queue := func(b driver.Batch[Tx]) driver.Batch[Tx] {
 			s.want(b, 0, inbox.WasParked)
 			s.wantHeld(b, 1, false)
-			if err := b.Park(s.ctx, 1, waits(k2, lane)); err != nil {
-				s.Fatal(err)
-			}
+			s.park(b, 1, waits(k2, lane))
 			return b
 		}
 		s.commitOr(queue(s.await(twin)), func() driver.Batch[Tx] { return queue(s.beginWith(keeping(), cs...)) })
@@ -132,7 +124,7 @@ func twinAndLane[Tx any](s *storeSuite[Tx]) {
 	s.wantParked(4)
 }
 
-// 81. A live message arrives while the last parked message of its lane is finishing. It runs
+// A live message arrives while the last parked message of its lane is finishing. It runs
 // after that one, directly or from the parked table, and is never lost. If the parked message
 // does not finish after all, the live one stays behind it.
 func liveWhileFreed[Tx any](s *storeSuite[Tx]) {
@@ -168,9 +160,7 @@ func liveWhileFreed[Tx any](s *storeSuite[Tx]) {
 		}
 		queue := func(b driver.Batch[Tx]) driver.Batch[Tx] {
 			s.wantHeld(b, 0, false)
-			if err := b.Park(s.ctx, 0, waits(k2, lane)); err != nil {
-				s.Fatal(err)
-			}
+			s.park(b, 0, waits(k2, lane))
 			return b
 		}
 		s.commitOr(queue(got), func() driver.Batch[Tx] { return queue(s.beginWith(keeping(), inLane(k2, lane))) })
@@ -180,9 +170,7 @@ func liveWhileFreed[Tx any](s *storeSuite[Tx]) {
 		}
 		if !done {
 			s.lease()
-			if err := s.parker().Release(s.ctx, []driver.Lease{r.Lease}); err != nil {
-				s.Fatal(err)
-			}
+			s.release(r)
 			s.finishFed(s.lease(k1, k2)...)
 		} else {
 			s.finishFed(s.lease(k2)...)
@@ -194,22 +182,20 @@ func liveWhileFreed[Tx any](s *storeSuite[Tx]) {
 	s.wantParked(0)
 }
 
-// 82. A leased message that also runs on request is handled once. The second run finds it
+// A leased message that also runs on request is handled once. The second run finds it
 // done, and the row is deleted.
 func fedAndRequested[Tx any](s *storeSuite[Tx]) {
 	s.fill(retry("k1", "", 0), retry("k2", "", 0))
 	rows := s.lease("k1", "k2")
-	ignore := options()
-	ignore.IgnoreParked = true
 	b := s.feed(rows[0])
 	s.work(b, 0, "k1", nil)
-	requested := s.beginAsync(ignore, claim("k1"))
+	requested := s.beginAsync(ignoringParked(), claim("k1"))
 	s.waiting(1)
 	s.commit(b)
 	got := s.await(requested)
 	s.want(got, 0, inbox.Replay)
 	got.Abort()
-	b = s.beginWith(ignore, claim("k2"))
+	b = s.beginWith(ignoringParked(), claim("k2"))
 	s.work(b, 0, "k2", nil)
 	second := s.beginAsync(keeping(), fed(rows[1]), claim("k3"))
 	s.waiting(1)
@@ -227,7 +213,7 @@ func fedAndRequested[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// 83. A row that a transaction has locked is passed over without waiting, and so are
+// A row that a transaction has locked is passed over without waiting, and so are
 // those of its lane behind it, even if its lease has run out.
 func fedLocked[Tx any](s *storeSuite[Tx]) {
 	s.parker()
@@ -235,9 +221,7 @@ func fedLocked[Tx any](s *storeSuite[Tx]) {
 		s.Skip("the database has one writer: whoever leases waits for it")
 	}
 	s.fill(retry("a1", "a", 0), waits("a2", "a"), waits("b1", "b"))
-	brief := request()
-	brief.For = time.Millisecond
-	rows := s.wantLeased(s.leaseWith(brief).Rows, "a1", "a2", "b1")
+	rows := s.leaseBriefly("a1", "a2", "b1")
 	b := s.feed(rows[0])
 	if b.Entries()[0].Gone {
 		s.Skip("a lease that has run out and that nobody took is over in this store")
@@ -251,7 +235,7 @@ func fedLocked[Tx any](s *storeSuite[Tx]) {
 	s.wantParked(1)
 }
 
-// 84. Any number of processes may lease at once: each row comes to one, and each
+// Any number of processes may lease at once: each row comes to one, and each
 // lane goes on in its order.
 func manyLease[Tx any](s *storeSuite[Tx]) {
 	const lanes, perLane, free, workers = 6, 8, 20, 4
@@ -295,15 +279,9 @@ func manyLease[Tx any](s *storeSuite[Tx]) {
 	wg.Wait()
 	f.report()
 	s.wantParked(0)
-	if n := s.count("select count(*) from effects"); n != int64(len(all)) {
-		s.Errorf("%d effects, want %d", n, len(all))
-	}
-	if n := s.count("select count(distinct k) from effects"); n != int64(len(all)) {
-		s.Errorf("effects of %d messages, want %d", n, len(all))
-	}
-	if n := s.count(fmt.Sprintf("select count(*) from turns where n = %d", perLane)); n != lanes {
-		s.Errorf("%d lanes came to their end, want %d", n, lanes)
-	}
+	s.wantCount(int64(len(all)), "select count(*) from effects")
+	s.wantCount(int64(len(all)), "select count(distinct k) from effects")
+	s.wantCount(lanes, fmt.Sprintf("select count(*) from turns where n = %d", perLane))
 }
 
 // feeding is several goroutines' work on the parked rows of lanes. Each message is
@@ -505,7 +483,7 @@ func (f *feeding[Tx]) liveOnce(ctx context.Context, c driver.Claim, fails func(k
 	return nil
 }
 
-// 85. With live messages, duplicates, failures and several processes that run parked messages,
+// With live messages, duplicates, failures and several processes that run parked messages,
 // each message is handled once and each lane keeps its order.
 func parkingStorm[Tx any](s *storeSuite[Tx]) {
 	const lanes, perLane, feeders = 4, 20, 2
@@ -552,9 +530,7 @@ func parkingStorm[Tx any](s *storeSuite[Tx]) {
 	feed.Wait()
 	f.report()
 	s.wantParked(0)
-	if n := s.count("select count(*) from effects"); n != lanes*perLane {
-		s.Errorf("%d effects, want %d", n, lanes*perLane)
-	}
+	s.wantCount(lanes*perLane, "select count(*) from effects")
 	keys := f.doneKeys()
 	if len(keys) != lanes*perLane {
 		s.Errorf("%d messages are done, want %d: %v", len(keys), lanes*perLane, keys)

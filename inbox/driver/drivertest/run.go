@@ -39,7 +39,23 @@ func (s *storeSuite[Tx]) start(b driver.Batch[Tx], i int, sql ...string) Tx {
 	return tx
 }
 
-// 22. A failed run loses what it wrote and its claim; its neighbours before and
+// finishRun ends the run of entry i as a success.
+func (s *storeSuite[Tx]) finishRun(b driver.Batch[Tx], i int, result []byte) {
+	s.Helper()
+	if err := b.Finish(s.ctx, i, true, result); err != nil {
+		s.Fatalf("Finish(%d, ok): %v", i, err)
+	}
+}
+
+// failRun ends the run of entry i as a failure.
+func (s *storeSuite[Tx]) failRun(b driver.Batch[Tx], i int) {
+	s.Helper()
+	if err := b.Finish(s.ctx, i, false, nil); err != nil {
+		s.Fatalf("Finish(%d, failed): %v", i, err)
+	}
+}
+
+// A failed run loses what it wrote and its claim; its neighbours before and
 // after keep theirs. A run that wrote nothing keeps its claim all the same.
 func failedRun[Tx any](s *storeSuite[Tx]) {
 	b := s.begin(claims("k1", "k2", "k3", "k4", "k5")...)
@@ -50,13 +66,9 @@ func failedRun[Tx any](s *storeSuite[Tx]) {
 	}
 	s.work(b, 2, "k3", nil)
 	s.start(b, 3)
-	if err := b.Finish(s.ctx, 3, true, []byte("4")); err != nil {
-		s.Fatalf("Finish(ok) of a run without statements: %v", err)
-	}
+	s.finishRun(b, 3, []byte("4"))
 	s.start(b, 4)
-	if err := b.Finish(s.ctx, 4, false, nil); err != nil {
-		s.Fatalf("Finish(failed) of a run without statements: %v", err)
-	}
+	s.failRun(b, 4)
 	s.commit(b)
 	for i, n := range []int64{1, 0, 1, 0, 0} {
 		k := fmt.Sprint("k", i+1)
@@ -67,23 +79,19 @@ func failedRun[Tx any](s *storeSuite[Tx]) {
 	s.wantEffects("k2", 1)
 	single := s.begin(claim("single"))
 	s.start(single, 0, insertEffect("single"))
-	if err := single.Finish(s.ctx, 0, false, nil); err != nil {
-		s.Fatalf("Finish(failed) of a single message: %v", err)
-	}
+	s.failRun(single, 0)
 	s.commit(single)
 	s.wantEffects("single", 0)
 	s.wantRow(claim("single").Key, false)
 }
 
-// 23. One run can stand for many entries: Finish with ok of entries that were
+// One run can stand for many entries: Finish with ok of entries that were
 // not started keeps their claims and results.
 func bulkRun[Tx any](s *storeSuite[Tx]) {
 	b := s.begin(claims("k1", "k2", "k3", "k4")...)
 	s.start(b, 1, insertEffect("k2"), insertEffect("k3"), insertEffect("k4"))
 	for i := 1; i < 4; i++ {
-		if err := b.Finish(s.ctx, i, true, []byte(fmt.Sprint("r", i))); err != nil {
-			s.Fatalf("Finish(%d): %v", i, err)
-		}
+		s.finishRun(b, i, []byte(fmt.Sprint("r", i)))
 	}
 	s.commit(b)
 	s.wantRow(claim("k1").Key, false)
@@ -99,7 +107,7 @@ func bulkRun[Tx any](s *storeSuite[Tx]) {
 // brokenSQL fails in every database.
 const brokenSQL = "insert into no_such_table values (1)"
 
-// 24. A handler that ignores a failed statement and returns nil has failed. Finish wraps
+// A handler that ignores a failed statement and returns nil has failed. Finish wraps
 // ErrSwallowed, the run rolls back and the batch continues.
 func swallowedError[Tx any](s *storeSuite[Tx]) {
 	if !s.h.AbortsOnError {
@@ -138,7 +146,7 @@ func swallowedError[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// 25. A handler that reports its failed statement fails alone.
+// A handler that reports its failed statement fails alone.
 func reportedError[Tx any](s *storeSuite[Tx]) {
 	b := s.begin(claims("k1", "k2", "k3")...)
 	s.work(b, 0, "k1", nil)
@@ -150,9 +158,7 @@ func reportedError[Tx any](s *storeSuite[Tx]) {
 	if got := s.Store.Classify(fmt.Errorf("handler: %w", err)); got != driver.ClassMessage {
 		s.Errorf("an unknown table is of class %d, want ClassMessage", got)
 	}
-	if err := b.Finish(s.ctx, 1, false, nil); err != nil {
-		s.Fatalf("Finish(failed): %v", err)
-	}
+	s.failRun(b, 1)
 	s.work(b, 2, "k3", nil)
 	s.commit(b)
 	for i, n := range []int64{1, 0, 1} {
@@ -161,7 +167,7 @@ func reportedError[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// 25a. A store that sees the statements of handlers asks BeforeStatement before
+// A store that sees the statements of handlers asks BeforeStatement before
 // each of them, and of no other. One that is denied does not run, and the run has
 // failed whatever it reports; its neighbours keep their work.
 func deniedStatement[Tx any](s *storeSuite[Tx]) {
@@ -199,7 +205,7 @@ func deniedStatement[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// 26. The Tx of a run is dead once Finish was called, also while other runs of
+// The Tx of a run is dead once Finish was called, also while other runs of
 // the batch go on.
 func deadTx[Tx any](s *storeSuite[Tx]) {
 	if !s.h.DeadTx {
@@ -216,15 +222,11 @@ func deadTx[Tx any](s *storeSuite[Tx]) {
 		}
 	}
 	old = append(old, s.start(b, 0, insertEffect("k1")))
-	if err := b.Finish(s.ctx, 0, true, nil); err != nil {
-		s.Fatal(err)
-	}
+	s.finishRun(b, 0, nil)
 	try()
 	tx := s.start(b, 1, insertEffect("k2"))
 	try()
-	if err := b.Finish(s.ctx, 1, true, nil); err != nil {
-		s.Fatal(err)
-	}
+	s.finishRun(b, 1, nil)
 	old = append(old, tx)
 	try()
 	s.commit(b)
@@ -234,7 +236,7 @@ func deadTx[Tx any](s *storeSuite[Tx]) {
 	s.wantEffects("k2", 1)
 }
 
-// 27. Abort undoes everything, and does nothing after Commit or Abort.
+// Abort undoes everything, and does nothing after Commit or Abort.
 func abort[Tx any](s *storeSuite[Tx]) {
 	b := s.begin(claims("k1", "k2")...)
 	s.work(b, 0, "k1", nil)
@@ -256,7 +258,7 @@ func abort[Tx any](s *storeSuite[Tx]) {
 	s.wantRow(claim("k1").Key, true)
 }
 
-// 28. Abort does not wait for a handler that runs. What the handler does then
+// Abort does not wait for a handler that runs. What the handler does then
 // fails, its key is free, and the store has all its connections.
 func abortUnderHandler[Tx any](s *storeSuite[Tx]) {
 	n := 8
@@ -285,7 +287,7 @@ func abortUnderHandler[Tx any](s *storeSuite[Tx]) {
 	s.wantEffects("k1", 1)
 }
 
-// 29. Work is seen by nobody before Commit, and by the batch's own later runs.
+// Work is seen by nobody before Commit, and by the batch's own later runs.
 func isolationOfWork[Tx any](s *storeSuite[Tx]) {
 	b := s.begin(claims("k1", "k2")...)
 	s.work(b, 0, "k1", nil)
@@ -296,9 +298,7 @@ func isolationOfWork[Tx any](s *storeSuite[Tx]) {
 	if err != nil || n != 1 {
 		s.Errorf("a later run of the batch sees %d rows, %v; want 1", n, err)
 	}
-	if err := b.Finish(s.ctx, 1, true, nil); err != nil {
-		s.Fatal(err)
-	}
+	s.finishRun(b, 1, nil)
 	s.commit(b)
 	s.wantEffects("k1", 1)
 }

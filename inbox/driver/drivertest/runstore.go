@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -169,29 +170,12 @@ type storeRule[Tx any] struct {
 }
 
 func storeRules[Tx any]() []storeRule[Tx] {
-	var all []storeRule[Tx]
-	all = append(all, claimRules[Tx]()...)
-	all = append(all, raceRules[Tx]()...)
-	all = append(all, runRules[Tx]()...)
-	all = append(all, endRules[Tx]()...)
-	all = append(all, parkRules[Tx]()...)
-	all = append(all, feedRules[Tx]()...)
-	all = append(all, fedRules[Tx]()...)
-	all = append(all, laneRules[Tx]()...)
-	all = append(all, turnRules[Tx]()...)
-	all = append(all, feedRaceRules[Tx]()...)
-	all = append(all, undertakeRules[Tx]()...)
-	all = append(all, markerRules[Tx]()...)
-	all = append(all, copyRules[Tx]()...)
-	all = append(all, purgeRules[Tx]()...)
-	all = append(all, eraseRules[Tx]()...)
-	all = append(all, horizonRules[Tx]()...)
-	all = append(all, replayRules[Tx]()...)
-	all = append(all, peekRules[Tx]()...)
-	all = append(all, leaseRules[Tx]()...)
-	all = append(all, stepRules[Tx]()...)
-	all = append(all, postgresRules[Tx]()...)
-	return append(all, ownerRules[Tx]()...)
+	return slices.Concat(
+		claimRules[Tx](), raceRules[Tx](), runRules[Tx](), endRules[Tx](), parkRules[Tx](),
+		feedRules[Tx](), fedRules[Tx](), laneRules[Tx](), turnRules[Tx](), feedRaceRules[Tx](), undertakeRules[Tx](),
+		markerRules[Tx](), copyRules[Tx](), purgeRules[Tx](), eraseRules[Tx](), horizonRules[Tx](), replayRules[Tx](),
+		peekRules[Tx](), leaseRules[Tx](), stepRules[Tx](), postgresRules[Tx](), ownerRules[Tx](),
+	)
 }
 
 func (r storeRule[Tx]) try(tb testing.TB, h *StoreHarness[Tx], level string) {
@@ -229,6 +213,13 @@ func claim(key string) driver.Claim {
 	}
 }
 
+// conflicting returns a claim of key with another fingerprint than claim's.
+func conflicting(key string) driver.Claim {
+	c := claim(key)
+	c.Fingerprint = []byte("other")
+	return c
+}
+
 func claims(keys ...string) []driver.Claim {
 	cs := make([]driver.Claim, len(keys))
 	for i, k := range keys {
@@ -239,6 +230,12 @@ func claims(keys ...string) []driver.Claim {
 
 func options() driver.BeginOptions {
 	return driver.BeginOptions{LockTimeout: lockTimeout, IdleTimeout: time.Minute}
+}
+
+func ignoringParked() driver.BeginOptions {
+	o := options()
+	o.IgnoreParked = true
+	return o
 }
 
 // begin opens a batch that is aborted at the end of the rule.
@@ -325,9 +322,14 @@ func (s *storeSuite[Tx]) wantClaim(c driver.Claim, outcome inbox.Outcome) {
 // wantEffects checks how many times the work for key was done.
 func (s *storeSuite[Tx]) wantEffects(key string, n int64) {
 	s.Helper()
-	got := s.count("select count(*) from effects where k = '" + key + "'")
-	if got != n {
-		s.Errorf("effects of %s: %d, want %d", key, got, n)
+	s.wantCount(n, "select count(*) from effects where k = '"+key+"'")
+}
+
+// wantCount checks the result of a query for one integer.
+func (s *storeSuite[Tx]) wantCount(want int64, sql string) {
+	s.Helper()
+	if got := s.count(sql); got != want {
+		s.Errorf("%s: %d, want %d", sql, got, want)
 	}
 }
 

@@ -51,7 +51,7 @@ func (s *storeSuite[Tx]) wantSteps(key inbox.Key, want ...driver.Step) []driver.
 	return got
 }
 
-// 175. A transaction for a step records the step together with its writes, and the key
+// A transaction for a step records the step together with its writes, and the key
 // stays leased. A later record of the same step takes the place of the first one, and not
 // its turn. Nothing is recorded for a lease that is lost.
 func recordSteps[Tx any](s *storeSuite[Tx]) {
@@ -88,7 +88,7 @@ func recordSteps[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// 176. A step that fails, or whose transaction is given up, leaves nothing, and the key
+// A step that fails, or whose transaction is given up, leaves nothing, and the key
 // stays leased.
 func failedStep[Tx any](s *storeSuite[Tx]) {
 	l := s.acquire(claim("k1"))
@@ -96,9 +96,7 @@ func failedStep[Tx any](s *storeSuite[Tx]) {
 	o.Step = &driver.Step{Name: "reserve", Kind: "tx", Status: driver.StepDone, Attempts: 1}
 	b := s.resume(l, o)
 	s.start(b, 0, insertEffect("reserve"))
-	if err := b.Finish(s.ctx, 0, false, nil); err != nil {
-		s.Fatalf("Finish: %v", err)
-	}
+	s.failRun(b, 0)
 	s.commit(b)
 	b = s.resume(l, o)
 	s.work(b, 0, "reserve", nil)
@@ -108,7 +106,7 @@ func failedStep[Tx any](s *storeSuite[Tx]) {
 	s.finish(l)
 }
 
-// 177. Steps go with their key: when it is purged, when it is erased, and when it is leased
+// Steps go with their key: when it is purged, when it is erased, and when it is leased
 // anew after its window. A message that comes again begins with the first step.
 func forgetSteps[Tx any](s *storeSuite[Tx]) {
 	s.leaser()
@@ -131,7 +129,7 @@ func forgetSteps[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// 178. What is kept of a key's steps is erased with what is kept of the key.
+// What is kept of a key's steps is erased with what is kept of the key.
 func eraseSteps[Tx any](s *storeSuite[Tx]) {
 	s.leaser()
 	x := driver.Step{Name: "charge", Kind: "call", Status: driver.StepDone, Request: []byte("card"), Result: []byte("name"), Error: "text", Attempts: 1}

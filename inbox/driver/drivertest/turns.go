@@ -35,7 +35,7 @@ const (
 	enoughCalls = 10
 )
 
-// 111. A message whose time has come is leased by the next call, however many lanes
+// A message whose time has come is leased by the next call, however many lanes
 // wait for a time. What waits behind it comes with it.
 func dueBehindMany[Tx any](s *storeSuite[Tx]) {
 	s.parker()
@@ -46,7 +46,7 @@ func dueBehindMany[Tx any](s *storeSuite[Tx]) {
 	s.lease()
 }
 
-// 112. A message that waits, and whose way is free although nobody knows, is leased
+// A message that waits, and whose way is free although nobody knows, is leased
 // within a number of calls; until then Next says that another call is worth it.
 func waitingBehindMany[Tx any](s *storeSuite[Tx]) {
 	s.parker()
@@ -68,28 +68,22 @@ func waitingBehindMany[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// 113. When the first message of a lane is discarded, or its lease is given back, the
+// When the first message of a lane is discarded, or its lease is given back, the
 // next call has what can go on, however many lanes wait.
 func givenUpBeforeWaiting[Tx any](s *storeSuite[Tx]) {
-	u := s.undertaker()
+	s.undertaker()
 	s.fill(retry("z1", "z", time.Hour), waits("z2", "z"), waits("z3", "z"))
 	s.manyHeld(enoughLanes)
 	s.lease()
-	if n, err := u.DiscardParked(s.ctx, s.ids("z1"), ""); err != nil || n != 1 {
-		s.Fatalf("DiscardParked: %d, %v", n, err)
-	}
+	s.discard("z1", "")
 	rows := s.lease("z2", "z3")
-	if err := s.parker().Release(s.ctx, []driver.Lease{rows[0].Lease, rows[1].Lease}); err != nil {
-		s.Fatal(err)
-	}
-	brief := request()
-	brief.For = time.Millisecond
-	s.wantLeased(s.leaseWith(brief).Rows, "z2", "z3")
+	s.release(rows[0], rows[1])
+	s.leaseBriefly("z2", "z3")
 	s.pause(20 * time.Millisecond)
 	s.finishFed(s.lease("z2", "z3")...)
 }
 
-// 114. A message that gets another attempt and has no time, as the first version of
+// A message that gets another attempt and has no time, as the first version of
 // the tables had them, has been due since it was parked.
 func retryWithoutTime[Tx any](s *storeSuite[Tx]) {
 	s.parker()
