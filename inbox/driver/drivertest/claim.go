@@ -31,8 +31,8 @@ func claimRules[Tx any]() []storeRule[Tx] {
 	}
 }
 
-// A key that nobody has is FirstAttempt. After Commit the row holds what the
-// claim said, done, and the work is there.
+// A new key is a FirstAttempt. After Commit its row is done and has the claim's values, and the work
+// is visible.
 func firstClaim[Tx any](s *storeSuite[Tx]) {
 	event := time.Date(2024, 5, 6, 7, 8, 9, 123456000, time.UTC)
 	c := claim("k1")
@@ -63,9 +63,8 @@ func firstClaim[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// The same key again is a Replay with the stored row and its result; with
-// another fingerprint it is a Conflict. Fingerprints are compared only when
-// there are two.
+// The same key again is a Replay with the stored row and result. With another fingerprint it is a
+// Conflict. Fingerprints are compared only if both are present.
 func replayAndConflict[Tx any](s *storeSuite[Tx]) {
 	c := claim("k1")
 	c.MessageID = "first"
@@ -97,7 +96,7 @@ func replayAndConflict[Tx any](s *storeSuite[Tx]) {
 	s.wantEffects("k1", 1)
 }
 
-// Entries answer the claims in the claims' order, whatever their keys.
+// Entries are in the order of the claims, not of their keys.
 func entriesInOrder[Tx any](s *storeSuite[Tx]) {
 	for _, k := range []string{"b", "d"} {
 		s.handle(claim(k), []byte("of "+k))
@@ -161,8 +160,7 @@ func noClaims[Tx any](s *storeSuite[Tx]) {
 	s.begin().Abort()
 }
 
-// Keys of any length are kept apart, found by their text, and given back as
-// they were.
+// Keys of any length stay distinct, are found by their text, and are returned unchanged.
 func longKeys[Tx any](s *storeSuite[Tx]) {
 	prefix := randomText(600)
 	keys := []string{
@@ -204,8 +202,7 @@ func randomText(n int) string {
 	return hex.EncodeToString(b)[:n]
 }
 
-// What the broker says about a message never makes its claim fail: NUL,
-// invalid UTF-8, endless ids, absurd times.
+// A message's metadata never fails its claim: NUL, invalid UTF-8, very long ids or absurd times.
 func oddTexts[Tx any](s *storeSuite[Tx]) {
 	odd := []string{"a\x00b", "a\xffb", strings.Repeat("y", 100_000), "\ud7ff", ""}
 	times := []time.Time{{}, time.Unix(0, 0), time.Unix(math.MaxInt64/2, 0), time.Unix(math.MinInt64/2, 0), time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC)}
@@ -222,8 +219,7 @@ func oddTexts[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// A row past its window is claimed anew in the same transaction and then
-// replaced; until Commit it is as it was. Without retention it is kept for ever.
+// A claim replaces an expired row, but only when it commits. A row without a retention never expires.
 func retention[Tx any](s *storeSuite[Tx]) {
 	brief := claim("brief")
 	brief.Retention, brief.MessageID = time.Millisecond, "old"
@@ -301,7 +297,7 @@ func largeBatch[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// isContext tells that err is the end of a context.
+// isContext reports whether err is a context error.
 func isContext(err error) bool {
 	return errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
 }

@@ -9,8 +9,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 )
 
-// The rules about dead letters that are to be copied. They need a store that is an
-// driver.Copier, see StoreHarness.Copying.
+// copyRules are the rules of driver.Copier, see StoreHarness.Copying.
 func copyRules[Tx any]() []storeRule[Tx] {
 	return []storeRule[Tx]{
 		{name: "copies are wanted with the dead letter", run: copyWanted[Tx]},
@@ -18,13 +17,13 @@ func copyRules[Tx any]() []storeRule[Tx] {
 		{name: "copy lease runs out", run: copyLeaseRunsOut[Tx]},
 		{name: "copies ended and postponed", run: copyEnded[Tx]},
 		{name: "copies in order and within limits", run: copyOrder[Tx]},
-		{name: "copy of a message that was seen to", run: copySeenTo[Tx]},
+		{name: "copy of a message that was seen to", run: copyAfterOperator[Tx]},
 		{name: "copy of a message that died again", run: copyDiedAgain[Tx]},
 		{name: "copy of a row that is locked", run: copyLocked[Tx]},
 	}
 }
 
-// copied is the message of key as a dead letter that is to be copied.
+// copied returns a dead letter that needs a copy.
 func copied(key, lane string) driver.Parked {
 	p := dead(key, lane)
 	p.Copy = true
@@ -35,7 +34,7 @@ func copyRequest(limit int, d time.Duration) driver.CopyRequest {
 	return driver.CopyRequest{Consumer: "billing", Limit: limit, For: d}
 }
 
-// leaseCopies leases copies and wants those of these keys.
+// leaseCopies leases copies and checks that they have these keys.
 func (s *storeSuite[Tx]) leaseCopies(r driver.CopyRequest, keys ...string) []driver.ParkedRecord {
 	s.Helper()
 	rows, err := s.copier().LeaseCopies(s.ctx, r)
@@ -74,8 +73,7 @@ func (s *storeSuite[Tx]) endCopies(rows ...driver.ParkedRecord) {
 	}
 }
 
-// wantCopy checks whether the row of key says that a copy is wanted, and that one was
-// made.
+// wantCopy checks whether the row of key needs a copy, and whether one was made.
 func (s *storeSuite[Tx]) wantCopy(key string, wanted, made bool) {
 	s.Helper()
 	r := s.row(key)
@@ -91,8 +89,8 @@ func (s *storeSuite[Tx]) wantCopy(key string, wanted, made bool) {
 	}
 }
 
-// A copy is wanted of a dead letter that was parked with Copy, from the commit on,
-// and of nothing else. What is leased is whole.
+// Only a dead letter that was parked with Copy needs a copy, and only after the commit. A leased row
+// has the complete message.
 func copyWanted[Tx any](s *storeSuite[Tx]) {
 	s.copier()
 	gone := s.begin()
@@ -103,9 +101,9 @@ func copyWanted[Tx any](s *storeSuite[Tx]) {
 	gone.Abort()
 	again, queued := retry("again", "", time.Hour), waits("queued", "l1")
 	again.Copy, queued.Copy = true, true
-	s.fill(copied("dead", "l1"), dead("not wanted", ""), again, queued)
-	// One that is there already stays as it is, with its wish or without.
-	s.fill(copied("not wanted", ""))
+	s.parkAll(copied("dead", "l1"), dead("not wanted", ""), again, queued)
+	// Parking a message again does not change whether it needs a copy.
+	s.parkAll(copied("not wanted", ""))
 	s.wantCopy("dead", true, false)
 	for _, k := range []string{"not wanted", "again", "queued"} {
 		s.wantCopy(k, false, false)
@@ -115,7 +113,7 @@ func copyWanted[Tx any](s *storeSuite[Tx]) {
 		r.Message.ID != "id of dead" || r.Lane != "l1" || r.Attempts != 4 || r.Died.IsZero() || r.Reason != inbox.ReasonAttempts {
 		s.Errorf("the row is not whole: %+v with %+v", r, r.Message)
 	}
-	// A copy that is leased does not hinder anybody.
+	// A leased copy does not block a duplicate.
 	b := s.begin(claim("dead"))
 	s.want(b, 0, inbox.Dead)
 	s.commit(b)
@@ -126,7 +124,7 @@ func copyWanted[Tx any](s *storeSuite[Tx]) {
 	s.leaseCopies(copyRequest(10, time.Minute), "claimed")
 }
 
-// No copy is leased to two, however many ask at once.
+// Concurrent callers never lease the same copy.
 func copyLeasedToOne[Tx any](s *storeSuite[Tx]) {
 	c := s.copier()
 	const rows, askers = 40, 4
@@ -134,7 +132,7 @@ func copyLeasedToOne[Tx any](s *storeSuite[Tx]) {
 	for i := range rows {
 		all = append(all, copied(fmt.Sprint("k", i), ""))
 	}
-	s.fill(all...)
+	s.parkAll(all...)
 	type answer struct {
 		ids []int64
 		err error
@@ -168,7 +166,7 @@ func copyLeasedToOne[Tx any](s *storeSuite[Tx]) {
 			times[id]++
 		}
 	}
-	// Whoever passed over what another one had locked may have stopped too early.
+	// A caller that skipped locked rows may have stopped early.
 	rest, err := c.LeaseCopies(s.ctx, copyRequest(rows, time.Minute))
 	if err != nil {
 		s.Fatal(err)
@@ -186,11 +184,11 @@ func copyLeasedToOne[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// When a lease has run out, the copy comes again, and the earlier holder can
-// neither postpone nor end the new lease; that it made a copy is recorded.
+// A copy whose lease has expired is leased again. The earlier holder can neither postpone nor end the
+// new lease, but its copy is recorded.
 func copyLeaseRunsOut[Tx any](s *storeSuite[Tx]) {
 	c := s.copier()
-	s.fill(copied("k1", ""))
+	s.parkAll(copied("k1", ""))
 	late := s.leaseCopies(copyRequest(10, 2*time.Second), "k1")
 	s.leaseCopies(copyRequest(10, time.Minute))
 	s.pause(2100 * time.Millisecond)
@@ -208,11 +206,10 @@ func copyLeaseRunsOut[Tx any](s *storeSuite[Tx]) {
 	s.wantCopy("k1", false, true)
 }
 
-// A copy that was made does not come again; one that was postponed comes when
-// its time has come.
+// A finished copy is not leased again. A postponed one is leased when it is due.
 func copyEnded[Tx any](s *storeSuite[Tx]) {
 	c := s.copier()
-	s.fill(copied("k1", ""), copied("k2", ""), copied("k3", ""))
+	s.parkAll(copied("k1", ""), copied("k2", ""), copied("k3", ""))
 	rows := s.leaseCopies(copyRequest(10, time.Minute), "k1", "k2", "k3")
 	s.endCopies(rows[0])
 	s.wantCopy("k1", false, true)
@@ -230,7 +227,7 @@ func copyEnded[Tx any](s *storeSuite[Tx]) {
 	s.pause(5 * time.Millisecond)
 	s.wantCopy("k2", true, false)
 	again := s.leaseCopies(copyRequest(10, time.Minute), "k3")
-	postpone(time.Hour, rows[0]) // It is over.
+	postpone(time.Hour, rows[0]) // Its lease has ended.
 	s.wantCopy("k1", false, true)
 	postpone(200*time.Millisecond, again[0])
 	s.leaseCopies(copyRequest(10, time.Minute))
@@ -242,14 +239,14 @@ func copyEnded[Tx any](s *storeSuite[Tx]) {
 	s.endCopies(driver.ParkedRecord{ID: 1 << 60, Parked: driver.Parked{Lease: driver.Lease{ID: 1 << 60, Token: 1}}})
 }
 
-// Those that wait for the longest time come first, at most as many as were asked
-// for, and only the consumer's own. A request for none is refused.
+// LeaseCopies returns the consumer's own rows, the longest due first, up to the limit. It rejects a
+// limit or duration that is not positive.
 func copyOrder[Tx any](s *storeSuite[Tx]) {
 	c := s.copier()
 	other := copied("other", "")
 	other.Consumer = "shipping"
 	for _, p := range []driver.Parked{copied("k3", ""), copied("k1", ""), other, copied("k2", "")} {
-		s.fill(p)
+		s.parkAll(p)
 		s.pause(5 * time.Millisecond)
 	}
 	first := s.leaseCopies(copyRequest(1, time.Minute), "k3")
@@ -267,12 +264,12 @@ func copyOrder[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// A message that was retried or discarded is not copied any more, one that was
-// purged is gone. What a copy says then that was under way changes nothing else.
-func copySeenTo[Tx any](s *storeSuite[Tx]) {
-	s.undertaker()
+// A retried, discarded or purged message needs no copy. Ending a copy that was in progress records
+// only that it was made.
+func copyAfterOperator[Tx any](s *storeSuite[Tx]) {
+	s.parkedAdmin()
 	s.copier()
-	s.fill(copied("retried", ""), copied("discarded", ""), copied("purged", ""))
+	s.parkAll(copied("retried", ""), copied("discarded", ""), copied("purged", ""))
 	rows := s.leaseCopies(copyRequest(10, 50*time.Millisecond), "retried", "discarded", "purged")
 	s.retryNow("retried")
 	s.discard("discarded", "")
@@ -292,27 +289,26 @@ func copySeenTo[Tx any](s *storeSuite[Tx]) {
 	if r := s.row("discarded"); len(r.Message.Body) != 0 || r.State != driver.ParkedDiscarded {
 		s.Errorf("the discarded message is %s with the body %q", r.State, r.Message.Body)
 	}
-	// It runs as if there were no copies.
-	s.finishFed(s.lease("retried")...)
+	// The retried message runs normally.
+	s.handleLeased(s.lease("retried")...)
 	s.wantParked(1)
 }
 
-// A message that dies again is copied again, when that is wanted, whatever became
-// of the first copy.
+// A message that dies again with Copy needs a new copy, whatever happened to the first.
 func copyDiedAgain[Tx any](s *storeSuite[Tx]) {
-	s.undertaker()
+	s.parkedAdmin()
 	s.copier()
-	s.fill(copied("k1", ""))
+	s.parkAll(copied("k1", ""))
 	before := s.leaseCopies(copyRequest(10, time.Minute), "k1")
 	for _, want := range []bool{true, false} {
 		s.retryNow("k1")
 		row := s.lease("k1")[0]
-		b := s.feed(row)
+		b := s.beginLeased(row)
 		p := copied("k1", "")
 		p.Lease, p.Copy = row.Lease, want
 		s.park(b, 0, p)
 		s.commit(b)
-		s.endCopies(before...) // It comes late.
+		s.endCopies(before...) // The first copy ends late.
 		s.wantCopy("k1", want, true)
 		if want {
 			s.endCopies(s.leaseCopies(copyRequest(10, time.Minute), "k1")...)
@@ -320,10 +316,10 @@ func copyDiedAgain[Tx any](s *storeSuite[Tx]) {
 		s.wantCopy("k1", false, true)
 		s.leaseCopies(copyRequest(10, time.Minute))
 	}
-	// Parked for later, it is no dead letter.
+	// A message that is parked for a retry needs no copy.
 	s.retryNow("k1")
 	row := s.lease("k1")[0]
-	b := s.feed(row)
+	b := s.beginLeased(row)
 	p := retry("k1", "", time.Hour)
 	p.Lease, p.Copy = row.Lease, true
 	s.park(b, 0, p)
@@ -331,14 +327,14 @@ func copyDiedAgain[Tx any](s *storeSuite[Tx]) {
 	s.wantCopy("k1", false, true)
 }
 
-// A row that a transaction has locked is passed over, without a wait.
+// LeaseCopies skips a locked row without waiting.
 func copyLocked[Tx any](s *storeSuite[Tx]) {
 	s.copier()
 	if s.h.OneWriter {
 		s.Skip("one writer at a time: nobody can lease while another transaction is open")
 	}
-	s.fill(copied("k1", ""), copied("k2", ""))
-	b := s.begin(claim("k1"), claim("new")) // A duplicate: it counts itself on the row.
+	s.parkAll(copied("k1", ""), copied("k2", ""))
+	b := s.begin(claim("k1"), claim("new")) // Counting the duplicate locks the row.
 	s.want(b, 0, inbox.Dead)
 	s.leaseCopies(copyRequest(10, time.Minute), "k2")
 	s.commit(b)

@@ -9,9 +9,8 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 )
 
-// The rules for stores that keep track of Runs and of messages that are run with
-// care.
-func markerRules[Tx any]() []storeRule[Tx] {
+// crashCounterRules are the rules of driver.CrashCounter, see StoreHarness.Marking.
+func crashCounterRules[Tx any]() []storeRule[Tx] {
 	return []storeRule[Tx]{
 		{name: "beats", run: beats[Tx]},
 		{name: "marks", run: marks[Tx]},
@@ -21,10 +20,10 @@ func markerRules[Tx any]() []storeRule[Tx] {
 	}
 }
 
-// beat returns the ids of the Runs that were recorded before.
+// beat sends a heartbeat and returns the Runs that were recorded before it.
 func (s *storeSuite[Tx]) beat(consumer string, r driver.RunRecord) []driver.RunRecord {
 	s.Helper()
-	runs, err := s.marker().Beat(s.ctx, consumer, r)
+	runs, err := s.crashCounter().Beat(s.ctx, consumer, r)
 	if err != nil {
 		s.Fatalf("Beat: %v", err)
 	}
@@ -43,10 +42,10 @@ func (s *storeSuite[Tx]) wantRuns(runs []driver.RunRecord, ids ...string) {
 	}
 }
 
-// Beat records a Run and returns those that were recorded before, with their ages;
-// EndRuns forgets them. Consumers do not see each other's.
+// Beat records a Run, and returns the earlier records with their ages. EndRuns deletes them. Each
+// consumer has its own.
 func beats[Tx any](s *storeSuite[Tx]) {
-	m := s.marker()
+	m := s.crashCounter()
 	one, two := driver.RunRecord{ID: "1", Worker: "w1", Host: "h1"}, driver.RunRecord{ID: "22", Worker: "w\x002"}
 	s.wantRuns(s.beat("billing", one))
 	s.pause(300 * time.Millisecond)
@@ -79,23 +78,22 @@ func beats[Tx any](s *storeSuite[Tx]) {
 
 func (s *storeSuite[Tx]) mark(c driver.Claim, want int) {
 	s.Helper()
-	if n, err := s.marker().MarkStart(s.ctx, c); err != nil || n != want {
+	if n, err := s.crashCounter().MarkStart(s.ctx, c); err != nil || n != want {
 		s.Errorf("MarkStart of %q: %d, %v; want %d", short(c.MessageKey), n, err, want)
 	}
 }
 
 func (s *storeSuite[Tx]) unmark(c driver.Claim, all bool) {
 	s.Helper()
-	if err := s.marker().UnmarkStart(s.ctx, c, all); err != nil {
+	if err := s.crashCounter().UnmarkStart(s.ctx, c, all); err != nil {
 		s.Errorf("UnmarkStart of %q: %v", short(c.MessageKey), err)
 	}
 }
 
-// MarkStart counts, committed when it returns; UnmarkStart takes one mark or all
-// back. They are counted apart for each tenant, consumer, key and fingerprint, and do
-// not hinder a claim.
+// MarkStart commits one more mark. UnmarkStart removes one or all. Marks are counted by tenant,
+// consumer, key and fingerprint, and do not block a claim.
 func marks[Tx any](s *storeSuite[Tx]) {
-	s.marker()
+	s.crashCounter()
 	c := claim("a")
 	others := []driver.Claim{claim("b"), c, c, c, c}
 	others[1].Tenant, others[2].Consumer, others[3].Fingerprint, others[4].Fingerprint = "t", "shipping", []byte("other"), nil
@@ -119,7 +117,7 @@ func marks[Tx any](s *storeSuite[Tx]) {
 	s.wantCount(0, "select count(*) from inbox_starts")
 	s.mark(c, 1)
 	s.handle(c, nil)
-	// Keys that are stored in a short form, as they come from a broker or from there.
+	// A long key is stored in a short form.
 	long := claim(strings.Repeat("k", 600))
 	s.mark(long, 1)
 	s.mark(long, 2)
@@ -127,10 +125,9 @@ func marks[Tx any](s *storeSuite[Tx]) {
 	s.mark(long, 1)
 }
 
-// Marks of one message that are set at once are all counted, at every level of
-// isolation.
+// Concurrent marks of one message are all counted, at every isolation level.
 func marksOfMany[Tx any](s *storeSuite[Tx]) {
-	m := s.marker()
+	m := s.crashCounter()
 	const n = 4
 	var done [n]<-chan error
 	for i := range done {
@@ -154,10 +151,9 @@ func marksOfMany[Tx any](s *storeSuite[Tx]) {
 	s.mark(claim("a"), 5*n+1)
 }
 
-// A message whose key has a row within its window has no mark; one past its window
-// has.
+// A message gets no mark while its key has an unexpired row.
 func noMarkForDone[Tx any](s *storeSuite[Tx]) {
-	s.marker()
+	s.crashCounter()
 	c := claim("a")
 	c.Retention = 200 * time.Millisecond
 	s.handle(c, nil)
@@ -170,9 +166,9 @@ func noMarkForDone[Tx any](s *storeSuite[Tx]) {
 	s.wantCount(1, "select count(*) from inbox_starts")
 }
 
-// A mark that nobody has touched for MarkRetention counts no more.
+// A mark expires MarkRetention after its last change.
 func oldMarks[Tx any](s *storeSuite[Tx]) {
-	m := s.marker()
+	m := s.crashCounter()
 	s.mark(claim("a"), 1)
 	s.mark(claim("a"), 2)
 	if s.h.OneWriter {

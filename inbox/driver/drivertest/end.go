@@ -20,18 +20,18 @@ func endRules[Tx any]() []storeRule[Tx] {
 	}
 }
 
-// ending is what a store said about a handler that ended the transaction.
+// ending is the store's reaction to a handler that ends the transaction.
 type ending int
 
 const (
-	// refused: the handler could not; the run failed, the batch goes on.
+	// refused means that the store blocked the statement. The run failed and the batch continues.
 	refused ending = iota
-	// ended: the batch is gone.
+	// ended means that the batch is lost.
 	ended
 )
 
-// end runs a handler that ends the transaction and reports what the store said.
-// It is never success.
+// end runs a handler that ends the transaction, and returns the store's reaction. A success fails the
+// rule.
 func (s *storeSuite[Tx]) end(b driver.Batch[Tx], i int, key string, e Ending[Tx]) ending {
 	s.Helper()
 	tx := s.start(b, i, insertEffect(key))
@@ -41,7 +41,7 @@ func (s *storeSuite[Tx]) end(b driver.Batch[Tx], i int, key string, e Ending[Tx]
 	case err == nil && handler == nil:
 		s.Fatalf("%s: not noticed", e.Name)
 	case err == nil:
-		return refused // Reported by the handler itself, undone.
+		return refused // The handler returned the error, and the run was rolled back.
 	case errors.Is(err, inbox.ErrSwallowed):
 		return refused
 	case !errors.Is(err, inbox.ErrTxEnded):
@@ -100,8 +100,7 @@ func endsInBatch[Tx any](s *storeSuite[Tx]) {
 	s.handle(claim("next"), nil)
 }
 
-// A constraint that is checked at COMMIT and fails: ErrNotCommitted, and
-// nothing of the batch is there.
+// If a deferred constraint fails, Commit returns ErrNotCommitted and the batch leaves nothing.
 func deferredConstraint[Tx any](s *storeSuite[Tx]) {
 	s.outside("create table parent (id integer primary key)")
 	s.outside("create table child (id integer references parent (id) deferrable initially deferred)")
@@ -169,8 +168,8 @@ func (s *storeSuite[Tx]) cut(reached bool) {
 	}
 }
 
-// A connection that breaks under a handler is the database's fault, leaves
-// nothing behind, and the store goes on with another.
+// A connection that breaks during a handler is ClassUnavailable and leaves nothing. The store
+// continues on another connection.
 func connectionKilled[Tx any](s *storeSuite[Tx]) {
 	if s.Kill == nil {
 		s.Skip("connections cannot be killed")
@@ -206,7 +205,7 @@ func connectionKilled[Tx any](s *storeSuite[Tx]) {
 	s.wantRow(claim("k2").Key, false)
 }
 
-// Errors that did not come from the database are the message's.
+// Errors that do not come from the database are ClassMessage.
 func foreignErrors[Tx any](s *storeSuite[Tx]) {
 	for _, err := range notTheDatabase() {
 		if got := s.Store.Classify(err); got != driver.ClassMessage {

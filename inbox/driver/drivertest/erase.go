@@ -35,8 +35,7 @@ func (s *storeSuite[Tx]) erase(r driver.EraseRequest) (all driver.Erased) {
 	}
 }
 
-// parkedAs parks the message of a claim, with another body than the one that was
-// handled.
+// parkedAs claims c, fails it and parks it for a retry.
 func (s *storeSuite[Tx]) parkedAs(c driver.Claim) {
 	s.Helper()
 	b := s.begin(c)
@@ -46,8 +45,8 @@ func (s *storeSuite[Tx]) parkedAs(c driver.Claim) {
 	s.commit(b)
 }
 
-// What is kept of a key goes, and the key stays: a message that comes again is a
-// replay without a result, and one that was parked does not run.
+// Erase deletes the data of a key and keeps the key. A redelivery is a replay without a result, and a
+// parked message does not run.
 func eraseKey[Tx any](s *storeSuite[Tx]) {
 	s.eraser()
 	long := strings.Repeat("k", 600)
@@ -87,7 +86,7 @@ func eraseKey[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// A key that is erased itself is new.
+// With Keys, Erase deletes the key too, so its message is new again.
 func eraseKeyItself[Tx any](s *storeSuite[Tx]) {
 	s.eraser()
 	s.handle(claim("K1"), []byte(`1`))
@@ -111,7 +110,7 @@ func eraseKeyItself[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// All of a tenant goes, in steps, and nothing of others.
+// Erase deletes all data of a tenant in steps, and nothing of other tenants.
 func eraseTenant[Tx any](s *storeSuite[Tx]) {
 	s.eraser()
 	for _, tenant := range []string{"acme", "zeta"} {
@@ -144,7 +143,7 @@ func eraseTenant[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// A request that names nothing is an error, and takes out nothing.
+// A request without a key or tenant, or without a limit, is an error and erases nothing.
 func eraseNothing[Tx any](s *storeSuite[Tx]) {
 	e := s.eraser()
 	s.handle(claim("K1"), []byte(`1`))

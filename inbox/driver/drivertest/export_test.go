@@ -27,10 +27,10 @@ func CopyRules[Tx any]() []string {
 	return names
 }
 
-// FeedRules returns the names of the rules for stores with StoreHarness.Parking.
-func FeedRules[Tx any]() []string {
+// ParkingRules returns the names of the rules for stores with StoreHarness.Parking.
+func ParkingRules[Tx any]() []string {
 	var names []string
-	for _, rules := range [][]storeRule[Tx]{feedRules[Tx](), fedRules[Tx](), laneRules[Tx](), turnRules[Tx](), feedRaceRules[Tx](), undertakeRules[Tx]()} {
+	for _, rules := range [][]storeRule[Tx]{retryRules[Tx](), leasedRowRules[Tx](), laneRules[Tx](), turnRules[Tx](), retryRaceRules[Tx](), parkedAdminRules[Tx]()} {
 		for _, r := range rules {
 			names = append(names, r.name)
 		}

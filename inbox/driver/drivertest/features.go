@@ -34,7 +34,7 @@ func (s *storeSuite[Tx]) parker() driver.Parker {
 	return feature[driver.Parker](s, "Parking", s.h.Parking)
 }
 
-func (s *storeSuite[Tx]) undertaker() driver.ParkedAdmin {
+func (s *storeSuite[Tx]) parkedAdmin() driver.ParkedAdmin {
 	return feature[driver.ParkedAdmin](s, "Parking", s.h.Parking)
 }
 
@@ -42,7 +42,7 @@ func (s *storeSuite[Tx]) copier() driver.Copier {
 	return feature[driver.Copier](s, "Copying", s.h.Copying)
 }
 
-func (s *storeSuite[Tx]) marker() driver.CrashCounter {
+func (s *storeSuite[Tx]) crashCounter() driver.CrashCounter {
 	return feature[driver.CrashCounter](s, "Marking", s.h.Marking)
 }
 

@@ -26,8 +26,8 @@ func horizonRules[Tx any]() []storeRule[Tx] {
 	}
 }
 
-// wantBehind claims alone and in a batch, checks whether the message is behind, and
-// gives everything up. The key is claimed in any case.
+// wantBehind checks that c is claimed and whether it is behind the horizon, both alone and in a batch.
+// It aborts each transaction.
 func (s *storeSuite[Tx]) wantBehind(c driver.Claim, want bool) {
 	s.Helper()
 	other := claim("of another message, without a source")
@@ -89,7 +89,7 @@ func behindHorizon[Tx any](s *storeSuite[Tx]) {
 	}{
 		{from("orders", 10), true},
 		{from("orders", 9), true},
-		{from("orders", 3), true}, // It never was: nobody can know.
+		{from("orders", 3), true}, // It was never handled, but the store cannot know that.
 		{from("orders", 11), false},
 		{at("orders", broker.At(10), eventTime(11)), true}, // A duplicate with a broker time of its own.
 		{at("orders", broker.At(11), eventTime(10)), true}, // Published again.
@@ -102,9 +102,9 @@ func behindHorizon[Tx any](s *storeSuite[Tx]) {
 		{at("orders", unknown, time.Time{}), false},
 		{from("payments", 11), true},
 		{from("payments", 41), false},
-		{at("", unknown, eventTime(40)), true}, // The consumer's.
+		{at("", unknown, eventTime(40)), true}, // The consumer's horizon applies.
 		{at("", unknown, eventTime(41)), false},
-		{at("", broker.At(1), time.Time{}), false}, // A position of nowhere.
+		{at("", broker.At(1), time.Time{}), false}, // A position without a source means nothing.
 	} {
 		s.wantBehind(c.claim, c.want)
 	}
@@ -113,7 +113,7 @@ func behindHorizon[Tx any](s *storeSuite[Tx]) {
 		s.Errorf("behind %+v, want the horizon of orders at 10", h)
 	}
 	b.Abort()
-	// Behind is only told: the caller may run it.
+	// Behind is only a report. The caller may still run the message.
 	s.handled(from("orders", 10))
 	s.wantEffects("orders/10", 2)
 }
@@ -133,7 +133,7 @@ func newPartition[Tx any](s *storeSuite[Tx]) {
 	later := from("copies", 3)
 	later.EventTime = eventTime(101)
 	s.wantBehind(later, false)
-	// What is purged from now on says nothing about it.
+	// Later purges of other partitions do not affect it.
 	s.handled(from("orders", 200))
 	s.purge()
 	later.EventTime = eventTime(150)
@@ -144,8 +144,8 @@ func newPartition[Tx any](s *storeSuite[Tx]) {
 	s.wantBehind(third, true)
 }
 
-// A consumer that was never purged meets its partitions at no horizon, whatever
-// was purged of others.
+// The partitions of a consumer that was never purged start with an empty horizon, whatever other
+// consumers have purged.
 func newConsumer[Tx any](s *storeSuite[Tx]) {
 	s.purger()
 	s.handled(from("orders", 100))
@@ -158,8 +158,8 @@ func newConsumer[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// An expired row that is still there is its own horizon: the same message again is
-// behind, a later event with its key is new.
+// An expired row that still exists is its own horizon. The same message is behind, and a later event
+// with its key is new.
 func ownHorizon[Tx any](s *storeSuite[Tx]) {
 	s.purger()
 	s.handled(from("orders", 10))
@@ -185,9 +185,8 @@ func ownHorizon[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// When the claim of an expired key is given up at Commit (refused, failed,
-// parked), the expired row is what it was, to the last column: its message must not
-// become a new one.
+// If Commit releases the claim of an expired key (refused, failed or parked), every column of the
+// expired row is restored. Otherwise its message would count as new.
 func expiredSurvives[Tx any](s *storeSuite[Tx]) {
 	s.purger()
 	old := from("orders", 10)
@@ -207,7 +206,7 @@ func expiredSurvives[Tx any](s *storeSuite[Tx]) {
 			s.failRun(b, i)
 		},
 		"parked": func(b driver.Batch[Tx], i int) {
-			p := dead("elsewhere", "") // Here it would be found, instead of the row.
+			p := dead("elsewhere", "") // Under the same key, later claims would find the parked row.
 			s.park(b, i, p)
 		},
 	}
@@ -240,8 +239,8 @@ func sameRecord(a, b inbox.Record) bool {
 		string(a.Result) == string(b.Result) && (a.Result == nil) == (b.Result == nil)
 }
 
-// When an expired key goes to a message of another partition, what the row said
-// is not lost.
+// If a message of another partition claims an expired key, the old partition's horizon records the
+// replaced row.
 func expiredElsewhere[Tx any](s *storeSuite[Tx]) {
 	s.purger()
 	old := from("orders", 10)
@@ -266,8 +265,7 @@ func expiredElsewhere[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// A message that comes from the parked table is known not to have run: it is
-// never behind.
+// A message from the parked table is known not to have run, so it is never behind.
 func parkedBypass[Tx any](s *storeSuite[Tx]) {
 	s.purger()
 	if !s.h.Parking {
@@ -278,7 +276,7 @@ func parkedBypass[Tx any](s *storeSuite[Tx]) {
 	c := from("orders", 9)
 	p := retry(c.MessageKey, "", 0)
 	p.Key, p.Fingerprint = c.Key, c.Fingerprint
-	s.fill(p)
+	s.parkAll(p)
 	leased, err := s.Store.(driver.Parker).Lease(s.ctx, driver.LeaseRequest{Consumer: "billing", Limit: 1, For: time.Minute})
 	if err != nil || len(leased.Rows) != 1 {
 		s.Fatalf("Lease: %d rows, %v", len(leased.Rows), err)
@@ -293,8 +291,7 @@ func parkedBypass[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// A claim in an own transaction tells the same, and records the partition that it
-// meets, if that transaction commits.
+// Store.Claim reports Behind too. It registers a new partition if the caller's transaction commits.
 func behindInOwn[Tx any](s *storeSuite[Tx]) {
 	s.purger()
 	message := func(source string, position int64) *broker.Message {
@@ -335,7 +332,7 @@ func behindInOwn[Tx any](s *storeSuite[Tx]) {
 	if h := s.horizon("billing", "copies"); h.Source != "copies" {
 		s.Errorf("the partition was not recorded: %+v", h)
 	}
-	// What an expired row said whose key goes to another partition is not lost.
+	// The horizon records an expired row that a message of another partition replaces.
 	bare := message("third", 70)
 	bare.Time = time.Time{}
 	want("g", bare, false, true)

@@ -8,15 +8,15 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 )
 
-// The rules about the order of lanes while messages are parked.
+// laneRules are the rules about the order of lanes that have parked messages.
 func laneRules[Tx any]() []storeRule[Tx] {
 	return []storeRule[Tx]{
 		{name: "lane held by a parked message", levels: true, run: laneHeld[Tx]},
 		{name: "lane full", run: laneFull[Tx]},
 		{name: "lane and dead letters", run: laneAndDead[Tx]},
-		{name: "lane of fed messages", run: laneOfFed[Tx]},
+		{name: "lane of fed messages", run: laneOfLeased[Tx]},
 		{name: "lane in order", run: laneInOrder[Tx]},
-		{name: "lane blocked while it is fed", run: laneBlockedFeeding[Tx]},
+		{name: "lane blocked while it is fed", run: laneBlockedByDead[Tx]},
 		{name: "lane without order", run: laneWithoutOrder[Tx]},
 		{name: "many lanes", run: manyLanes[Tx]},
 	}
@@ -29,7 +29,7 @@ func inLane(key, lane string) driver.Claim {
 	return c
 }
 
-// wantHeld wants an entry that is claimed and has to wait.
+// wantHeld checks that an entry is claimed and Held.
 func (s *storeSuite[Tx]) wantHeld(b driver.Batch[Tx], i int, full bool) {
 	s.Helper()
 	s.want(b, i, inbox.FirstAttempt)
@@ -38,7 +38,7 @@ func (s *storeSuite[Tx]) wantHeld(b driver.Batch[Tx], i int, full bool) {
 	}
 }
 
-// try begins with a live message of a lane, gives it up, and returns the entry.
+// try claims a live message of a lane, aborts, and returns the entry.
 func (s *storeSuite[Tx]) try(o driver.BeginOptions, key, lane string) inbox.Entry {
 	s.Helper()
 	b := s.beginWith(o, inLane(key, lane))
@@ -47,7 +47,7 @@ func (s *storeSuite[Tx]) try(o driver.BeginOptions, key, lane string) inbox.Entr
 	return b.Entries()[0]
 }
 
-// wantLane wants the lane to be held, or not, for a live message.
+// wantLane checks whether the lane holds back a live message.
 func (s *storeSuite[Tx]) wantLane(o driver.BeginOptions, lane string, held bool) {
 	s.Helper()
 	if e := s.try(o, "probe of "+lane, lane); e.Held != held || e.Full || e.Gone {
@@ -63,8 +63,8 @@ func laneHeld[Tx any](s *storeSuite[Tx]) {
 	s.parker()
 	other := retry("k1", "l2", 0)
 	other.Consumer = "shipping"
-	s.fill(retry("k1", "l1", time.Hour), other, retry("none", "", 0))
-	b := s.beginWith(keeping(), inLane("k0", ""), inLane("k2", "l1"), inLane("k3", "l2"), inLane("k1", "l1"), inLane("k4", "l1"), inLane("k5", "L1"))
+	s.parkAll(retry("k1", "l1", time.Hour), other, retry("none", "", 0))
+	b := s.beginWith(keepingOrder(), inLane("k0", ""), inLane("k2", "l1"), inLane("k3", "l2"), inLane("k1", "l1"), inLane("k4", "l1"), inLane("k5", "L1"))
 	s.wantFree(b, 0)
 	s.wantHeld(b, 1, false)
 	s.wantFree(b, 2)
@@ -81,25 +81,25 @@ func laneHeld[Tx any](s *storeSuite[Tx]) {
 	s.wantParked(5)
 	s.wantRow(claim("k2").Key, false)
 	s.wantRow(claim("k3").Key, true)
-	// A single one takes another way through a store.
-	single := s.beginWith(keeping(), inLane("k2", "l1"))
+	// A store may have a separate code path for a single message.
+	single := s.beginWith(keepingOrder(), inLane("k2", "l1"))
 	s.want(single, 0, inbox.WasParked)
 	s.commit(single)
-	single = s.beginWith(keeping(), inLane("k6", "l1"))
+	single = s.beginWith(keepingOrder(), inLane("k6", "l1"))
 	s.wantHeld(single, 0, false)
-	s.commit(single) // Not parked: its claim is given up.
+	s.commit(single) // It was not parked, so its claim is released.
 	s.wantRow(claim("k6").Key, false)
 	s.wantLane(options(), "l1", false)
 	s.retryNow("k1")
 	rows := s.leaseWith(request()).Rows
-	s.wantLane(keeping(), "l1", true) // Leased is parked, too.
+	s.wantLane(keepingOrder(), "l1", true) // A leased row still holds the lane.
 	for _, r := range rows {
-		s.finishFed(r)
+		s.handleLeased(r)
 	}
-	s.wantLane(keeping(), "l1", false)
-	// A key that was done before is a replay, whatever its lane does.
-	s.fill(retry("k7", "l1", time.Hour))
-	b = s.beginWith(keeping(), inLane("k3", "l1"), inLane("k8", "l1"))
+	s.wantLane(keepingOrder(), "l1", false)
+	// A handled key is a replay even in a held lane.
+	s.parkAll(retry("k7", "l1", time.Hour))
+	b = s.beginWith(keepingOrder(), inLane("k3", "l1"), inLane("k8", "l1"))
 	s.want(b, 0, inbox.Replay)
 	if b.Entries()[0].Held {
 		s.Error("a replay is held")
@@ -107,12 +107,12 @@ func laneHeld[Tx any](s *storeSuite[Tx]) {
 	s.wantHeld(b, 1, false)
 }
 
-// A lane is Full when as many messages wait in it, or as many bytes of bodies,
-// as may; those of the batch before an entry count. Zero is no bound.
+// A lane is Full when its waiting messages or their bodies reach the limit. Earlier entries of the
+// batch count. Zero means no limit.
 func laneFull[Tx any](s *storeSuite[Tx]) {
 	s.parker()
-	s.fill(retry("head", "l1", time.Hour), dead("dead", "l1"))
-	o := keeping()
+	s.parkAll(retry("head", "l1", time.Hour), dead("dead", "l1"))
+	o := keepingOrder()
 	full := func(rows int, bytes int64) bool {
 		s.Helper()
 		o.Order.MaxWaiting, o.Order.MaxWaitingBytes = rows, bytes
@@ -125,7 +125,7 @@ func laneFull[Tx any](s *storeSuite[Tx]) {
 	if full(1, 1) {
 		s.Error("nothing waits, and the lane is full: the failed one does not count")
 	}
-	s.fill(waits("w1", "l1"), waits("w2", "l1"), waits("w3", "l2")) // Bodies of 10 bytes.
+	s.parkAll(waits("w1", "l1"), waits("w2", "l1"), waits("w3", "l2")) // Bodies of 10 bytes.
 	for _, c := range []struct {
 		rows  int
 		bytes int64
@@ -154,11 +154,11 @@ func laneFull[Tx any](s *storeSuite[Tx]) {
 // A dead letter holds its lane only with BlockedByDead, a discarded message
 // never.
 func laneAndDead[Tx any](s *storeSuite[Tx]) {
-	s.undertaker()
-	s.fill(dead("k1", "l1"), dead("k2", "l2"), dead("none", ""))
-	blocked := keeping()
+	s.parkedAdmin()
+	s.parkAll(dead("k1", "l1"), dead("k2", "l2"), dead("none", ""))
+	blocked := keepingOrder()
 	blocked.Order.BlockedByDead = true
-	s.wantLane(keeping(), "l1", false)
+	s.wantLane(keepingOrder(), "l1", false)
 	s.wantLane(blocked, "l1", true)
 	s.wantLane(blocked, "l3", false)
 	s.wantLane(blocked, "", false)
@@ -167,32 +167,31 @@ func laneAndDead[Tx any](s *storeSuite[Tx]) {
 	s.wantLane(without, "l1", false)
 	s.discard("k1", "given up")
 	s.wantLane(blocked, "l1", false)
-	s.wantLane(keeping(), "l1", false)
+	s.wantLane(keepingOrder(), "l1", false)
 	s.wantLane(blocked, "l2", true)
-	// Both kinds: the dead one does not hide the other.
-	s.fill(retry("k3", "l2", time.Hour))
-	s.wantLane(keeping(), "l2", true)
+	// A dead letter does not hide a later retry.
+	s.parkAll(retry("k3", "l2", time.Hour))
+	s.wantLane(keepingOrder(), "l2", true)
 	s.wantLane(blocked, "l2", true)
 }
 
-// For a fed message those of its lane with a lower id are earlier, unless they
-// are in the same batch by their leases; later ones do not hold it. A live message
-// is held by all.
-func laneOfFed[Tx any](s *storeSuite[Tx]) {
-	s.fill(retry("k1", "l1", 0), waits("k2", "l1"), waits("k3", "l1"), retry("m1", "l2", 0))
+// A leased message is held by the rows of its lane with a lower id, unless the same batch has leased
+// them. Later rows do not hold it. A live message is held by all rows.
+func laneOfLeased[Tx any](s *storeSuite[Tx]) {
+	s.parkAll(retry("k1", "l1", 0), waits("k2", "l1"), waits("k3", "l1"), retry("m1", "l2", 0))
 	rows := s.lease("k1", "k2", "k3", "m1")
-	b := s.feed(rows[0])
+	b := s.beginLeased(rows[0])
 	s.wantFree(b, 0)
 	b.Abort()
-	b = s.feed(rows[1], rows[3])
+	b = s.beginLeased(rows[1], rows[3])
 	s.wantHeld(b, 0, false)
 	s.wantFree(b, 1)
 	b.Abort()
-	b = s.feed(rows[0], rows[2])
+	b = s.beginLeased(rows[0], rows[2])
 	s.wantFree(b, 0)
-	s.wantHeld(b, 1, false) // The second one is in nobody's batch.
+	s.wantHeld(b, 1, false) // k2 is not in the batch.
 	b.Abort()
-	b = s.beginWith(keeping(), fed(rows[0]), inLane("live", "l1"), fed(rows[1]), fed(rows[2]))
+	b = s.beginWith(keepingOrder(), leasedClaim(rows[0]), inLane("live", "l1"), leasedClaim(rows[1]), leasedClaim(rows[2]))
 	s.wantFree(b, 0)
 	s.wantHeld(b, 1, false)
 	s.wantFree(b, 2)
@@ -200,35 +199,34 @@ func laneOfFed[Tx any](s *storeSuite[Tx]) {
 	b.Abort()
 	stale := rows[0]
 	stale.Lease.Token--
-	b = s.feed(stale, rows[1])
+	b = s.beginLeased(stale, rows[1])
 	s.wantGone(b, 0)
-	s.wantHeld(b, 1, false) // Somebody else has the first one.
+	s.wantHeld(b, 1, false) // Another process has leased k1.
 	b.Abort()
-	o := keeping()
+	o := keepingOrder()
 	o.Order.Keep = false
-	b = s.beginWith(o, fed(rows[2]))
+	b = s.beginWith(o, leasedClaim(rows[2]))
 	s.wantFree(b, 0)
 	b.Abort()
-	s.finishFed(rows[0], rows[1])
-	s.finishFed(rows[2])
-	// A dead letter before it holds it when they block.
-	s.fill(dead("d1", "l3"), waits("d2", "l3"), dead("d3", "l3"))
+	s.handleLeased(rows[0], rows[1])
+	s.handleLeased(rows[2])
+	// With BlockedByDead, an earlier dead letter holds it.
+	s.parkAll(dead("d1", "l3"), waits("d2", "l3"), dead("d3", "l3"))
 	r := s.lease("d2")[0]
-	b = s.feed(r)
+	b = s.beginLeased(r)
 	s.wantFree(b, 0)
 	b.Abort()
-	o = keeping()
+	o = keepingOrder()
 	o.Order.BlockedByDead = true
-	b = s.beginWith(o, fed(r))
+	b = s.beginWith(o, leasedClaim(r))
 	s.wantHeld(b, 0, false)
 }
 
-// Of a lane rows come in the order of their ids, from the first that is not
-// dead or discarded on, and none behind one that is leased or has its time to
-// come. Rows without a lane have nothing to do with one another.
+// A lane's rows are leased in the order of their ids, skipping dead and discarded ones. No row is
+// leased behind one that is leased or not yet due. Rows without a lane are independent.
 func laneInOrder[Tx any](s *storeSuite[Tx]) {
 	s.parker()
-	s.fill(
+	s.parkAll(
 		dead("a0", "a"), retry("a1", "a", 0), waits("a2", "a"), waits("a3", "a"), retry("a4", "a", time.Hour), waits("a5", "a"),
 		retry("b1", "b", time.Hour), waits("b2", "b"),
 		waits("c1", "c"), dead("c2", "c"), waits("c3", "c"),
@@ -246,13 +244,13 @@ func laneInOrder[Tx any](s *storeSuite[Tx]) {
 	if got.Next < 59*time.Minute || got.Next > time.Hour {
 		s.Errorf("the next is due in %v, want 1h", got.Next)
 	}
-	// The head is leased: nothing of its lane comes, and it goes on where it was.
+	// While the head is leased, no other row of its lane is. Afterwards the lane continues.
 	s.release(rows[1], rows[2])
 	s.lease()
-	s.finishFed(rows[0])
+	s.handleLeased(rows[0])
 	rows = s.lease("a2", "a3")
 	// A message in the middle fails: those behind it wait.
-	b := s.feed(rows...)
+	b := s.beginLeased(rows...)
 	again := retry("a2", "a", time.Hour)
 	again.Lease = rows[0].Lease
 	s.start(b, 0)
@@ -261,23 +259,22 @@ func laneInOrder[Tx any](s *storeSuite[Tx]) {
 	s.commit(b)
 	s.release(rows[1])
 	s.lease()
-	// A limit takes a lane's first ones.
-	if n, err := s.undertaker().RetryParked(s.ctx, []int64{rows[0].ID, s.row("a4").ID}); err != nil || n != 2 {
+	// With a limit, the first rows of the lane are leased.
+	if n, err := s.parkedAdmin().RetryParked(s.ctx, []int64{rows[0].ID, s.row("a4").ID}); err != nil || n != 2 {
 		s.Fatalf("RetryParked: %d, %v", n, err)
 	}
 	r = request()
 	r.Limit = 2
 	rows = s.wantLeased(s.leaseWith(r).Rows, "a2", "a3")
 	s.lease()
-	s.finishFed(rows...)
-	s.finishFed(s.lease("a4", "a5")...)
+	s.handleLeased(rows...)
+	s.handleLeased(s.lease("a4", "a5")...)
 }
 
-// With BlockedByDead nothing behind a dead letter comes until a person has
-// retried or discarded it.
-func laneBlockedFeeding[Tx any](s *storeSuite[Tx]) {
-	s.undertaker()
-	s.fill(dead("a1", "a"), waits("a2", "a"), dead("b1", "b"), waits("b2", "b"), dead("n1", ""))
+// With BlockedByDead, no row behind a dead letter is leased until an operator retries or discards it.
+func laneBlockedByDead[Tx any](s *storeSuite[Tx]) {
+	s.parkedAdmin()
+	s.parkAll(dead("a1", "a"), waits("a2", "a"), dead("b1", "b"), waits("b2", "b"), dead("n1", ""))
 	r := request()
 	r.Order.BlockedByDead = true
 	lease := func(keys ...string) []driver.ParkedRecord {
@@ -288,9 +285,9 @@ func laneBlockedFeeding[Tx any](s *storeSuite[Tx]) {
 	s.retryNow("a1")
 	s.discard("b1", "")
 	rows := lease("a1", "a2", "b2")
-	o := keeping()
+	o := keepingOrder()
 	o.Order.BlockedByDead = true
-	b := s.beginWith(o, fed(rows[0]), fed(rows[1]), fed(rows[2]))
+	b := s.beginWith(o, leasedClaim(rows[0]), leasedClaim(rows[1]), leasedClaim(rows[2]))
 	for i, k := range []string{"a1", "a2", "b2"} {
 		s.wantFree(b, i)
 		s.work(b, i, k, nil)
@@ -299,10 +296,9 @@ func laneBlockedFeeding[Tx any](s *storeSuite[Tx]) {
 	s.wantParked(2)
 }
 
-// Without Keep lanes count for nothing: all that is due comes, and all that
-// waits.
+// Without Keep, lanes are ignored. Every due or waiting row is leased.
 func laneWithoutOrder[Tx any](s *storeSuite[Tx]) {
-	s.fill(retry("a1", "a", time.Hour), waits("a2", "a"), retry("a3", "a", 0), dead("a4", "a"), retry("n1", "", 0), retry("n2", "", 2*time.Hour))
+	s.parkAll(retry("a1", "a", time.Hour), waits("a2", "a"), retry("a3", "a", 0), dead("a4", "a"), retry("n1", "", 0), retry("n2", "", 2*time.Hour))
 	r := request()
 	r.Order = driver.Order{BlockedByDead: true}
 	got := s.leaseWith(r)
@@ -313,8 +309,7 @@ func laneWithoutOrder[Tx any](s *storeSuite[Tx]) {
 	s.wantLane(options(), "a", false)
 }
 
-// Every lane gets its turn, however small the limit: rows that come back at
-// once into the lanes that were served do not hold up the others.
+// No lane starves under a small limit, even if the rows of other lanes are due again at once.
 func manyLanes[Tx any](s *storeSuite[Tx]) {
 	const n = 12
 	var all []driver.Parked
@@ -324,7 +319,7 @@ func manyLanes[Tx any](s *storeSuite[Tx]) {
 	for i := range 3 {
 		all = append(all, retry(fmt.Sprint("n", i), "", 0))
 	}
-	s.fill(all...)
+	s.parkAll(all...)
 	r := request()
 	r.Limit = 2
 	seen := map[string]bool{}
@@ -334,7 +329,7 @@ func manyLanes[Tx any](s *storeSuite[Tx]) {
 		}
 		for _, row := range s.leaseWith(r).Rows {
 			seen[row.MessageKey] = true
-			b := s.feed(row)
+			b := s.beginLeased(row)
 			again := retry("", "", 0)
 			again.Lease = row.Lease
 			s.park(b, 0, again)

@@ -9,8 +9,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 )
 
-// The rules for stores whose claims can outlast a transaction, see
-// StoreHarness.Leasing.
+// leaseRules are the rules of driver.Leaser, see StoreHarness.Leasing.
 func leaseRules[Tx any]() []storeRule[Tx] {
 	return []storeRule[Tx]{
 		{name: "lease a claim", levels: true, run: leaseClaim[Tx]},
@@ -31,8 +30,8 @@ func leaseRules[Tx any]() []storeRule[Tx] {
 // aLease is longer than any rule lasts.
 const aLease = time.Hour
 
-// runsOut makes all leases run out.
-const runsOut = "update inbox set lease_until = null"
+// expireLeases expires all leases.
+const expireLeases = "update inbox set lease_until = null"
 
 func (s *storeSuite[Tx]) acquire(c driver.Claim) driver.LeasedClaim {
 	s.Helper()
@@ -46,7 +45,7 @@ func (s *storeSuite[Tx]) acquire(c driver.Claim) driver.LeasedClaim {
 	return l
 }
 
-// wantAcquire checks the outcome of a claim for a lease that is not given.
+// wantAcquire checks the outcome of an Acquire that gets no lease.
 func (s *storeSuite[Tx]) wantAcquire(c driver.Claim, want inbox.Outcome) {
 	s.Helper()
 	_, e, err := s.leaser().Acquire(s.ctx, c, options(), aLease)
@@ -81,8 +80,8 @@ func (s *storeSuite[Tx]) finish(l driver.LeasedClaim) {
 	s.commit(b)
 }
 
-// wantInWork checks that an error tells of a lease that has so much left, or a little less.
-func (s *storeSuite[Tx]) wantInWork(what string, err error, left time.Duration) {
+// wantLeasedError checks that err is a LeasedError with about the time left.
+func (s *storeSuite[Tx]) wantLeasedError(what string, err error, left time.Duration) {
 	s.Helper()
 	var leased *inbox.LeasedError
 	if !errors.Is(err, inbox.ErrInFlight) || !errors.As(err, &leased) {
@@ -104,10 +103,10 @@ func (s *storeSuite[Tx]) wantNoBegin(left time.Duration, keys ...string) {
 	if err == nil {
 		b.Abort()
 	}
-	s.wantInWork(fmt.Sprintf("Begin of %d", len(keys)), err, left)
+	s.wantLeasedError(fmt.Sprintf("Begin of %d", len(keys)), err, left)
 }
 
-// wantLost checks that a lease is worth nothing any more.
+// wantLost checks that every use of a lease returns ErrLeaseLost.
 func (s *storeSuite[Tx]) wantLost(l driver.LeasedClaim) {
 	s.Helper()
 	leaser := s.leaser()
@@ -125,9 +124,8 @@ func (s *storeSuite[Tx]) wantLost(l driver.LeasedClaim) {
 	}
 }
 
-// A leased claim outlasts its transaction: the row is in work until the lease ends,
-// and every other claim is told so at once, with what is left of the lease. Extend moves
-// its end.
+// A leased claim outlasts its transaction. Its row is processing until the lease ends, and every other
+// claim fails at once with the time left. Extend moves the end.
 func leaseClaim[Tx any](s *storeSuite[Tx]) {
 	c := claim("k1")
 	c.Worker = "w1"
@@ -145,12 +143,12 @@ func leaseClaim[Tx any](s *storeSuite[Tx]) {
 		s.wantNoBegin(left, "a", "k1", "z")
 		other := conflicting("k1")
 		_, _, err := s.leaser().Acquire(s.ctx, other, options(), aLease)
-		s.wantInWork("Acquire", err, left)
+		s.wantLeasedError("Acquire", err, left)
 		own := s.Own(s.ctx, func(tx Tx) error {
 			_, err := s.Store.Claim(s.ctx, tx, "billing", "k1")
 			return err
 		})
-		s.wantInWork("Claim", own, left)
+		s.wantLeasedError("Claim", own, left)
 	}
 	claimAll(aLease)
 	if err := s.leaser().Extend(s.ctx, l, 2*aLease); err != nil {
@@ -160,9 +158,8 @@ func leaseClaim[Tx any](s *storeSuite[Tx]) {
 	s.wantRow(claim("a").Key, false)
 }
 
-// A transaction under the lease finishes the key together with the run's writes: it is
-// done, with its result, and kept for its retention from then on. The lease is worth
-// nothing then.
+// A transaction under the lease commits the key together with the run's writes. The key is then done
+// and has its result, its retention starts, and the lease has ended.
 func finishLeased[Tx any](s *storeSuite[Tx]) {
 	l := s.acquire(claim("k1"))
 	b := s.resume(l, resumeOptions())
@@ -193,12 +190,11 @@ func finishLeased[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// When a lease has run out, only a claim for a lease takes the key over, and counts
-// it; what was begun for another body is a Conflict. Who had the key before can do nothing
-// any more.
+// Only Acquire takes over an expired lease, and it counts an attempt. With another fingerprint it is a
+// Conflict. The earlier holder has lost its lease.
 func takeLeaseOver[Tx any](s *storeSuite[Tx]) {
 	first := s.acquire(claim("k1"))
-	s.outside(runsOut)
+	s.outside(expireLeases)
 	s.wantNoBegin(0, "k1")
 	other := conflicting("k1")
 	s.wantAcquire(other, inbox.Conflict)
@@ -214,20 +210,19 @@ func takeLeaseOver[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// A lease that has run out is good until somebody takes over.
+// An expired lease stays valid until another process takes over.
 func lateLease[Tx any](s *storeSuite[Tx]) {
 	l := s.acquire(claim("k1"))
-	s.outside(runsOut)
+	s.outside(expireLeases)
 	if err := s.leaser().Extend(s.ctx, l, aLease); err != nil {
 		s.Errorf("Extend: %v", err)
 	}
-	s.outside(runsOut)
+	s.outside(expireLeases)
 	s.finish(l)
 	s.wantEffects("k1", 1)
 }
 
-// A run that failed leaves nothing, and neither does one whose transaction was given
-// up: the key stays leased as it was.
+// A failed run and an aborted transaction leave nothing, and the key stays leased.
 func runsUnderLease[Tx any](s *storeSuite[Tx]) {
 	l := s.acquire(claim("k1"))
 	b := s.resume(l, resumeOptions())
@@ -244,11 +239,11 @@ func runsUnderLease[Tx any](s *storeSuite[Tx]) {
 	s.wantEffects("k1", 1)
 }
 
-// While a transaction under the lease is open nobody takes over, although the lease has
-// run out: who tries waits for its end, and then finds the key done.
+// An open transaction under the lease prevents a takeover, even if the lease has expired. Acquire
+// waits for it and then finds the key done.
 func transactionHoldsLease[Tx any](s *storeSuite[Tx]) {
 	l := s.acquire(claim("k1"))
-	s.outside(runsOut)
+	s.outside(expireLeases)
 	b := s.resume(l, resumeOptions())
 	s.start(b, 0, insertEffect("k1"))
 	o := options()
@@ -264,7 +259,7 @@ func transactionHoldsLease[Tx any](s *storeSuite[Tx]) {
 		_, e, err := s.leaser().Acquire(s.ctx, claim("k1"), options(), aLease)
 		return answer{e, err}
 	})
-	s.waiting(1)
+	s.awaitBlocked(1)
 	if err := b.Finish(s.ctx, 0, true, nil); err != nil {
 		s.Errorf("Finish: %v", err)
 	}
@@ -275,8 +270,8 @@ func transactionHoldsLease[Tx any](s *storeSuite[Tx]) {
 	s.wantEffects("k1", 1)
 }
 
-// A key that is given up is new again, for any body. One with steps
-// stays that of its message, whose next claim for a lease takes it over at once.
+// After GiveUp a key is new again, for any fingerprint. A key with steps stays bound to its message,
+// and the next Acquire takes it over at once.
 func giveLeaseUp[Tx any](s *storeSuite[Tx]) {
 	l := s.acquire(claim("k1"))
 	if err := s.leaser().GiveUp(s.ctx, l); err != nil {
@@ -298,8 +293,8 @@ func giveLeaseUp[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// A message that is parked under the lease gives its key up. One whose work has steps
-// keeps it: when it is tried again it goes on behind them.
+// Parking a message under the lease deletes its key. A key with steps remains, so that a retry
+// continues after them.
 func parkUnderLease[Tx any](s *storeSuite[Tx]) {
 	l := s.acquire(claim("k1"))
 	b := s.resume(l, resumeOptions())
@@ -330,8 +325,8 @@ func parkUnderLease[Tx any](s *storeSuite[Tx]) {
 	s.wantParked(1) // Only k1 is still parked.
 }
 
-// A claim for a lease heeds parked messages like any other one. With IgnoreParked
-// their keys are leased, and the row goes when the key is finished.
+// Acquire reports parked messages as Begin does. With IgnoreParked it leases their keys, and finishing
+// the key deletes the parked row.
 func leaseParked[Tx any](s *storeSuite[Tx]) {
 	s.leaser()
 	b := s.begin(claim("k1"))
@@ -349,8 +344,7 @@ func leaseParked[Tx any](s *storeSuite[Tx]) {
 	s.wantClaim(claim("k1"), inbox.Replay)
 }
 
-// A key past its window is leased as a new one. A lease keeps its key beyond the
-// window.
+// An expired key is leased like a new one. A lease keeps its key beyond the retention.
 func leaseExpired[Tx any](s *storeSuite[Tx]) {
 	s.leaser()
 	c := claim("k1")
@@ -366,14 +360,14 @@ func leaseExpired[Tx any](s *storeSuite[Tx]) {
 	if r := s.lookup(c.Key); r.Result != nil {
 		s.Errorf("the row has the old result %q", r.Result)
 	}
-	s.outside(runsOut)
+	s.outside(expireLeases)
 	s.wantClaim(claim("k1"), inbox.FirstAttempt)
 }
 
-// Of many who want a key whose lease has run out, one gets it.
+// Exactly one of many concurrent calls takes over an expired lease.
 func raceForLease[Tx any](s *storeSuite[Tx]) {
 	s.acquire(claim("k1"))
-	s.outside(runsOut)
+	s.outside(expireLeases)
 	const racers = 8
 	answers := make([]<-chan error, racers)
 	for i := range answers {
@@ -390,7 +384,7 @@ func raceForLease[Tx any](s *storeSuite[Tx]) {
 		if err := <-a; err == nil {
 			won++
 		} else {
-			s.wantInWork("Acquire", err, aLease)
+			s.wantLeasedError("Acquire", err, aLease)
 		}
 	}
 	if won != 1 {
@@ -401,8 +395,8 @@ func raceForLease[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// A handler that ends the transaction under a lease is never taken for a success, and
-// its key is not done.
+// A handler that ends the transaction under a lease never counts as a success, and its key is not
+// done.
 func endsUnderLease[Tx any](s *storeSuite[Tx]) {
 	s.leaser()
 	for n, e := range s.Endings {

@@ -13,27 +13,27 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 )
 
-// The rules about messages that come from the parked table, in their batches.
-func fedRules[Tx any]() []storeRule[Tx] {
+// leasedRowRules are the rules about batches with messages that are leased from the parked table.
+func leasedRowRules[Tx any]() []storeRule[Tx] {
 	return []storeRule[Tx]{
-		{name: "fed message succeeds", levels: true, run: fedSucceeds[Tx]},
-		{name: "fed message fails", run: fedFails[Tx]},
-		{name: "fed message parked again", levels: true, run: fedAgain[Tx]},
-		{name: "fed message parked without a claim", run: fedWithoutClaim[Tx]},
-		{name: "fed message done meanwhile", levels: true, run: fedDone[Tx]},
-		{name: "fed message conflicts", run: fedConflict[Tx]},
-		{name: "fed message gone", run: fedGone[Tx]},
-		{name: "fed long names", run: fedLong[Tx]},
+		{name: "fed message succeeds", levels: true, run: leasedSucceeds[Tx]},
+		{name: "fed message fails", run: leasedFails[Tx]},
+		{name: "fed message parked again", levels: true, run: leasedParkedAgain[Tx]},
+		{name: "fed message parked without a claim", run: leasedWithoutClaim[Tx]},
+		{name: "fed message done meanwhile", levels: true, run: leasedAlreadyDone[Tx]},
+		{name: "fed message conflicts", run: leasedConflict[Tx]},
+		{name: "fed message gone", run: leasedGone[Tx]},
+		{name: "fed long names", run: leasedLongNames[Tx]},
 	}
 }
 
-// A fed message is claimed although it is parked. Its success deletes the row
-// in the same transaction; Abort keeps it with its lease.
-func fedSucceeds[Tx any](s *storeSuite[Tx]) {
-	s.fill(retry("k1", "l1", 0), retry("k2", "", 0), retry("k3", "", 0))
+// A leased message is claimed although it is parked. Its success deletes the row in the same
+// transaction. Abort keeps the row and its lease.
+func leasedSucceeds[Tx any](s *storeSuite[Tx]) {
+	s.parkAll(retry("k1", "l1", 0), retry("k2", "", 0), retry("k3", "", 0))
 	rows := s.lease("k1", "k2", "k3")
 	for _, commit := range []bool{false, true} {
-		b := s.feed(rows...)
+		b := s.beginLeased(rows...)
 		for i, r := range rows {
 			s.wantFree(b, i)
 			s.work(b, i, r.MessageKey, []byte("result"))
@@ -53,22 +53,22 @@ func fedSucceeds[Tx any](s *storeSuite[Tx]) {
 	}
 	single := retry("single", "", 0)
 	single.Tenant = "t1"
-	s.fill(single)
+	s.parkAll(single)
 	row := s.lease("single")[0]
 	if row.Tenant != "t1" {
 		s.Errorf("the leased row has the tenant %q", row.Tenant)
 	}
-	s.finishFed(row)
+	s.handleLeased(row)
 	s.wantParked(0)
 	s.wantEffects("single", 1)
 }
 
-// A fed message that fails, or is not reached, keeps its row and its lease; its
-// claim is given up. A duplicate attaches to it.
-func fedFails[Tx any](s *storeSuite[Tx]) {
-	s.fill(retry("k1", "", 0), retry("k2", "", 0), retry("k3", "", 0))
+// A leased message that fails or does not run keeps its row and its lease, and its claim is released.
+// A duplicate is counted in the row.
+func leasedFails[Tx any](s *storeSuite[Tx]) {
+	s.parkAll(retry("k1", "", 0), retry("k2", "", 0), retry("k3", "", 0))
 	rows := s.lease("k1", "k2", "k3")
-	b := s.feed(rows...)
+	b := s.beginLeased(rows...)
 	s.work(b, 0, "k1", nil)
 	s.start(b, 1, insertEffect("k2"))
 	s.failRun(b, 1)
@@ -83,16 +83,16 @@ func fedFails[Tx any](s *storeSuite[Tx]) {
 		}
 	}
 	s.lease()
-	s.finishFed(rows[1], rows[2])
+	s.handleLeased(rows[1], rows[2])
 	s.wantParked(0)
 }
 
-// Park with a lease keeps key, lane and message of the row, sets the rest, and
-// ends the lease.
-func fedAgain[Tx any](s *storeSuite[Tx]) {
-	s.fill(retry("k1", "l1", 0), retry("k2", "l2", 0), retry("k3", "", 0))
+// Park with a lease keeps the row's key, lane and message. It sets the other columns and ends the
+// lease.
+func leasedParkedAgain[Tx any](s *storeSuite[Tx]) {
+	s.parkAll(retry("k1", "l1", 0), retry("k2", "l2", 0), retry("k3", "", 0))
 	rows := s.lease("k1", "k2", "k3")
-	b := s.feed(rows...)
+	b := s.beginLeased(rows...)
 	for i := range rows {
 		p := retry("another", "another lane", time.Hour)
 		p.Message = &broker.Message{Body: []byte("another body")}
@@ -126,15 +126,15 @@ func fedAgain[Tx any](s *storeSuite[Tx]) {
 	s.wantClaim(claim("k1"), inbox.WasParked)
 	s.wantClaim(claim("k2"), inbox.Dead)
 	s.lease()
-	// The lease has ended with it.
-	b = s.feed(rows[0])
+	// Park has ended the lease.
+	b = s.beginLeased(rows[0])
 	s.wantGone(b, 0)
 	s.commit(b)
 }
 
-// A fed message without a trusted key is parked again without a claim.
-func fedWithoutClaim[Tx any](s *storeSuite[Tx]) {
-	s.fill(retry("invalid:1", "", 0))
+// A leased message without a valid key is parked again without a claim.
+func leasedWithoutClaim[Tx any](s *storeSuite[Tx]) {
+	s.parkAll(retry("invalid:1", "", 0))
 	r := s.lease("invalid:1")[0]
 	b := s.begin()
 	p := dead("invalid:1", "")
@@ -148,12 +148,12 @@ func fedWithoutClaim[Tx any](s *storeSuite[Tx]) {
 	if r := s.row("invalid:1"); r.State != driver.ParkedDead || r.Reason != inbox.ReasonInvalidKey || r.Died.IsZero() {
 		s.Errorf("the row: %+v", r)
 	}
-	// Derived anew, its key is another one; the row is found by the lease.
-	s.fill(retry("invalid:2", "", 0))
+	// If the key is now derived differently, the lease still finds the row.
+	s.parkAll(retry("invalid:2", "", 0))
 	r = s.lease("invalid:2")[0]
-	c := fed(r)
+	c := leasedClaim(r)
 	c.MessageKey = "k2"
-	b = s.beginWith(keeping(), c)
+	b = s.beginWith(keepingOrder(), c)
 	s.wantFree(b, 0)
 	s.work(b, 0, "k2", nil)
 	s.commit(b)
@@ -163,8 +163,8 @@ func fedWithoutClaim[Tx any](s *storeSuite[Tx]) {
 
 // A parked message whose key was handled in the meantime is a Replay, and its row is
 // deleted.
-func fedDone[Tx any](s *storeSuite[Tx]) {
-	s.fill(retry("k1", "", 0), retry("k2", "", 0), retry("k3", "l1", 0))
+func leasedAlreadyDone[Tx any](s *storeSuite[Tx]) {
+	s.parkAll(retry("k1", "", 0), retry("k2", "", 0), retry("k3", "l1", 0))
 	rows := s.lease("k1", "k2", "k3")
 	s.own(func(tx Tx) error {
 		for _, k := range []string{"k1", "k3"} {
@@ -174,15 +174,15 @@ func fedDone[Tx any](s *storeSuite[Tx]) {
 		}
 		return nil
 	})
-	b := s.feed(rows[0])
+	b := s.beginLeased(rows[0])
 	s.want(b, 0, inbox.Replay)
 	b.Abort()
 	s.wantParked(3)
-	b = s.feed(rows[0])
+	b = s.beginLeased(rows[0])
 	s.want(b, 0, inbox.Replay)
 	s.commit(b)
 	s.wantParked(2)
-	b = s.feed(rows[1], rows[2])
+	b = s.beginLeased(rows[1], rows[2])
 	s.wantFree(b, 0)
 	s.want(b, 1, inbox.Replay)
 	s.commit(b) // k2 was not reached: it stays.
@@ -191,17 +191,17 @@ func fedDone[Tx any](s *storeSuite[Tx]) {
 	s.row("k2")
 }
 
-// A fed message whose key was done with another body is a Conflict. Parked
-// again, it keeps its row, else the row goes.
-func fedConflict[Tx any](s *storeSuite[Tx]) {
-	s.fill(retry("k1", "", 0), retry("k2", "", 0))
+// A leased message whose key was handled with another body is a Conflict. Its row is deleted unless it
+// is parked again.
+func leasedConflict[Tx any](s *storeSuite[Tx]) {
+	s.parkAll(retry("k1", "", 0), retry("k2", "", 0))
 	rows := s.lease("k1", "k2")
 	s.own(func(tx Tx) error {
 		return errors.Join(
 			s.ownOutcome(tx, "k1", inbox.FirstAttempt, inbox.WithFingerprint([]byte("other"))),
 			s.ownOutcome(tx, "k2", inbox.FirstAttempt, inbox.WithFingerprint([]byte("other"))))
 	})
-	b := s.feed(rows...)
+	b := s.beginLeased(rows...)
 	s.want(b, 0, inbox.Conflict)
 	s.want(b, 1, inbox.Conflict)
 	p := dead("k2", "")
@@ -217,21 +217,20 @@ func fedConflict[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// When a row is no longer there, its claim is Gone, whatever the key; so it is
-// with another token, and with an id that never was.
-func fedGone[Tx any](s *storeSuite[Tx]) {
-	s.fill(retry("k1", "", 0), retry("k2", "", 0), retry("k3", "", 0))
+// A claim is Gone if its row was deleted, has another token, or never existed.
+func leasedGone[Tx any](s *storeSuite[Tx]) {
+	s.parkAll(retry("k1", "", 0), retry("k2", "", 0), retry("k3", "", 0))
 	rows := s.lease("k1", "k2", "k3")
 	b := s.beginWith(ignoringParked(), claim("k1"))
 	s.want(b, 0, inbox.FirstAttempt)
 	s.work(b, 0, "k1", nil)
 	s.commit(b)
 	s.wantParked(2)
-	wrong := fed(rows[1])
+	wrong := leasedClaim(rows[1])
 	wrong.Parked.Token++
 	never := claim("k4")
 	never.Parked = driver.Lease{ID: rows[2].ID + 1000, Token: 1}
-	b = s.beginWith(keeping(), fed(rows[0]), wrong, fed(rows[2]), never)
+	b = s.beginWith(keepingOrder(), leasedClaim(rows[0]), wrong, leasedClaim(rows[2]), never)
 	s.wantGone(b, 0)
 	s.wantGone(b, 1)
 	s.wantFree(b, 2)
@@ -245,14 +244,14 @@ func fedGone[Tx any](s *storeSuite[Tx]) {
 	s.row("k2")
 }
 
-// Keys and lanes of any length: what a leased row says finds the same rows and
-// the same lane as the message's own text.
-func fedLong[Tx any](s *storeSuite[Tx]) {
+// For keys and lanes of any length, the values of a leased row find the same rows and lane as the
+// original text.
+func leasedLongNames[Tx any](s *storeSuite[Tx]) {
 	key, lane := randomText(700), randomText(9000)
 	odd := string([]byte{0, 0xff, '\'', '%'}) + "/3"
 	hashed := strings.Repeat("x", 128) + "…sha256:" + randomText(64)
-	s.fill(retry(key, lane, 0), retry(hashed, odd, 0))
-	b := s.beginWith(keeping(), inLane("k1", lane), inLane("k2", odd), inLane(key, lane), inLane(hashed, odd), inLane("k3", lane[:8999]))
+	s.parkAll(retry(key, lane, 0), retry(hashed, odd, 0))
+	b := s.beginWith(keepingOrder(), inLane("k1", lane), inLane("k2", odd), inLane(key, lane), inLane(hashed, odd), inLane("k3", lane[:8999]))
 	for i, want := range []inbox.Outcome{inbox.FirstAttempt, inbox.FirstAttempt, inbox.WasParked, inbox.WasParked, inbox.FirstAttempt} {
 		s.want(b, i, want)
 		if e := b.Entries()[i]; e.Held != (i < 2) {
@@ -271,7 +270,7 @@ func fedLong[Tx any](s *storeSuite[Tx]) {
 	if rows[1].Lane != odd {
 		s.Errorf("lane %q comes back as %q", odd, rows[1].Lane)
 	}
-	b = s.feed(rows...)
+	b = s.beginLeased(rows...)
 	for i := range rows {
 		s.wantFree(b, i)
 		s.work(b, i, fmt.Sprint("n", i), nil)

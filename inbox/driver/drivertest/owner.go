@@ -27,7 +27,7 @@ func ownerRules[Tx any]() []storeRule[Tx] {
 // errUndo makes Own roll back.
 var errUndo = errors.New("undo")
 
-// own runs fn in an own transaction that commits.
+// own runs fn in a caller's transaction, and commits.
 func (s *storeSuite[Tx]) own(fn func(tx Tx) error) {
 	s.Helper()
 	if err := s.Own(s.ctx, fn); err != nil {
@@ -35,7 +35,7 @@ func (s *storeSuite[Tx]) own(fn func(tx Tx) error) {
 	}
 }
 
-// ownOutcome claims key and wants the outcome.
+// ownOutcome claims key in tx and checks the outcome.
 func (s *storeSuite[Tx]) ownOutcome(tx Tx, key string, want inbox.Outcome, opts ...inbox.ClaimOption) error {
 	e, err := s.Store.Claim(s.ctx, tx, "billing", key, opts...)
 	if err != nil {
@@ -47,7 +47,7 @@ func (s *storeSuite[Tx]) ownOutcome(tx Tx, key string, want inbox.Outcome, opts 
 	return nil
 }
 
-// Claim takes a key if and only if its owner's transaction commits.
+// Claim keeps a key if and only if the caller's transaction commits.
 func ownClaim[Tx any](s *storeSuite[Tx]) {
 	err := s.Own(s.ctx, func(tx Tx) error {
 		if err := s.ownOutcome(tx, "k1", inbox.FirstAttempt); err != nil {
@@ -89,8 +89,7 @@ func ownClaim[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// Invalid names and keys are errors that say what is wrong, and the
-// transaction goes on.
+// An invalid consumer, key or tenant is an error that names it. The transaction stays usable.
 func ownClaimInvalid[Tx any](s *storeSuite[Tx]) {
 	s.own(func(tx Tx) error {
 		for _, c := range []struct{ consumer, key, tenant, names string }{
@@ -117,7 +116,7 @@ func ownClaimInvalid[Tx any](s *storeSuite[Tx]) {
 	s.wantRow(claim("k1").Key, true)
 }
 
-// Claim and Begin keep each other out.
+// Claim and Begin exclude each other.
 func ownClaimRace[Tx any](s *storeSuite[Tx]) {
 	claimed, release := make(chan struct{}), make(chan struct{})
 	owner := async(func() error {
@@ -130,7 +129,7 @@ func ownClaimRace[Tx any](s *storeSuite[Tx]) {
 	})
 	<-claimed
 	b := s.beginAsync(options(), claim("k1"))
-	s.waiting(1)
+	s.awaitBlocked(1)
 	close(release)
 	if err := <-owner; err != nil {
 		s.Fatal(err)
@@ -138,7 +137,7 @@ func ownClaimRace[Tx any](s *storeSuite[Tx]) {
 	s.want(s.await(b), 0, inbox.Replay)
 }
 
-// Claim takes an expired key anew.
+// Claim replaces an expired row.
 func ownClaimExpired[Tx any](s *storeSuite[Tx]) {
 	brief := claim("k1")
 	brief.Retention, brief.MessageID = time.Millisecond, "old"
@@ -150,8 +149,7 @@ func ownClaimExpired[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// SaveResult stores a result with a claimed key, in its owner's
-// transaction.
+// SaveResult stores a result with a claimed key, in the caller's transaction.
 func saveResult[Tx any](s *storeSuite[Tx]) {
 	long := randomText(3000)
 	for _, key := range []string{"k1", long} {
@@ -184,8 +182,8 @@ func saveResult[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// Lookup finds one row or says ErrNotFound; Find finds a message key's rows
-// over all consumers and tenants.
+// Lookup returns one row or ErrNotFound. Find returns a message key's rows for all consumers and
+// tenants.
 func lookupAndFind[Tx any](s *storeSuite[Tx]) {
 	if _, err := s.Store.Lookup(s.ctx, claim("none").Key); !errors.Is(err, inbox.ErrNotFound) {
 		s.Errorf("Lookup of no row: %v, want ErrNotFound", err)
@@ -219,8 +217,7 @@ func lookupAndFind[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// Check is content with the tables of this release and names both versions
-// otherwise.
+// Check accepts the tables of this release. For another version, its error has both versions.
 func check[Tx any](s *storeSuite[Tx]) {
 	if err := s.Store.Check(s.ctx); err != nil {
 		s.Fatalf("Check: %v", err)
@@ -248,8 +245,8 @@ func checkWithoutTables[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// Register accepts a first and an equal definition; another one is an error
-// that names both, unless the stored one is confirmed to be replaced.
+// Register accepts the first key definition and an equal one. A different one is an error that names
+// both, unless Replaces names the stored one.
 func register[Tx any](s *storeSuite[Tx]) {
 	reg := func(def, replaces string) error {
 		return s.Store.Register(s.ctx, driver.Registration{Consumer: "billing", KeyDefinition: def, Replaces: replaces, Retention: time.Hour})

@@ -22,12 +22,12 @@ func parkRules[Tx any]() []storeRule[Tx] {
 		{name: "duplicates of parked messages", run: duplicatesOfParked[Tx]},
 		{name: "parked messages run on request", run: ignoreParked[Tx]},
 		{name: "park a conflict", run: parkConflict[Tx]},
-		{name: "twin of a message being parked", levels: true, run: twinOfParked[Tx]},
+		{name: "twin of a message being parked", levels: true, run: duplicateWhileParking[Tx]},
 		{name: "list parked", run: listParked[Tx]},
 	}
 }
 
-// notTheDatabase are errors as a handler's other calls give them.
+// notTheDatabase returns errors that a handler's calls to other systems may cause.
 func notTheDatabase() []error {
 	return []error{
 		nil, errors.New("no"), io.EOF, io.ErrUnexpectedEOF, context.Canceled, fmt.Errorf("own: %w", context.DeadlineExceeded),
@@ -63,8 +63,8 @@ func (s *storeSuite[Tx]) wantParked(n int64) {
 	s.wantCount(n, "select count(*) from inbox_parked")
 }
 
-// Park keeps the message and gives up its claim in the same transaction;
-// neighbours before and after are not touched. Abort undoes it.
+// Park stores the message and releases its claim in the same transaction. It does not affect the other
+// messages of the batch. Abort undoes it.
 func parkUnderClaim[Tx any](s *storeSuite[Tx]) {
 	for _, commit := range []bool{false, true} {
 		b := s.begin(claims("k1", "k2", "k3")...)
@@ -90,7 +90,7 @@ func parkUnderClaim[Tx any](s *storeSuite[Tx]) {
 	s.wantParked(2)
 	s.wantRow(claim("single").Key, false)
 	s.wantEffects("single", 0)
-	// Parked without a run: the message was doomed before.
+	// A message can be parked without a run.
 	doomed := s.begin(claim("doomed"))
 	s.park(doomed, 0, parked(claim("doomed")))
 	s.commit(doomed)
@@ -98,8 +98,8 @@ func parkUnderClaim[Tx any](s *storeSuite[Tx]) {
 	s.wantRow(claim("doomed").Key, false)
 }
 
-// A parked row has all that the message needs to run again. A message
-// without a key is parked without a claim (i < 0). A row that is there stays.
+// A parked row has everything that the message needs to run again. A message without a key is parked
+// without a claim (i < 0). An existing row stays unchanged.
 func parkKeepsEverything[Tx any](s *storeSuite[Tx]) {
 	in := optional[driver.Inspector](s)
 	full := driver.Parked{
@@ -158,8 +158,8 @@ func parkKeepsEverything[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// A message that is parked is not claimed: Dead or WasParked, by the state
-// of the row, and its duplicate is counted. Another body with the key runs.
+// A duplicate of a parked message is counted and not claimed. It is Dead or WasParked, by the row's
+// state. Another body with the same key runs.
 func duplicatesOfParked[Tx any](s *storeSuite[Tx]) {
 	b := s.begin(claims("dead", "retry", "fine")...)
 	s.failAndPark(b, 0, parked(claim("dead")))
@@ -207,8 +207,8 @@ func ignoreParked[Tx any](s *storeSuite[Tx]) {
 	s.wantClaim(claim("k2"), inbox.Dead)
 }
 
-// A message whose key was handled with another body can be parked; the
-// handled row stays, and its duplicates attach to the parked one.
+// A conflict can be parked. The handled row stays, and duplicates of the conflict are counted in the
+// parked row.
 func parkConflict[Tx any](s *storeSuite[Tx]) {
 	s.handle(claim("k1"), []byte("first"))
 	other := conflicting("k1")
@@ -231,21 +231,21 @@ func parkConflict[Tx any](s *storeSuite[Tx]) {
 
 // A duplicate that waits while its message is being parked does not run. It finds the
 // parked row at every isolation level.
-func twinOfParked[Tx any](s *storeSuite[Tx]) {
+func duplicateWhileParking[Tx any](s *storeSuite[Tx]) {
 	b := s.begin(claims("k1", "k2")...)
 	s.failAndPark(b, 0, parked(claim("k1")))
 	s.work(b, 1, "k2", nil)
-	twin := s.beginAsync(options(), claim("k1"))
-	s.waiting(1)
+	duplicate := s.beginAsync(options(), claim("k1"))
+	s.awaitBlocked(1)
 	s.commit(b)
-	got := s.await(twin)
+	got := s.await(duplicate)
 	s.want(got, 0, inbox.Dead)
 	s.commit(got)
 	s.wantRow(claim("k1").Key, false)
 	s.wantParked(1)
 }
 
-// ListParked filters and goes on where it ended, without bodies.
+// ListParked filters and pages, and returns no bodies.
 func listParked[Tx any](s *storeSuite[Tx]) {
 	in := optional[driver.Inspector](s)
 	b := s.begin()

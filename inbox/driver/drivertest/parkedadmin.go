@@ -8,8 +8,8 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 )
 
-// The rules about what a person does with parked messages.
-func undertakeRules[Tx any]() []storeRule[Tx] {
+// parkedAdminRules are the rules about an operator's actions on parked messages.
+func parkedAdminRules[Tx any]() []storeRule[Tx] {
 	return []storeRule[Tx]{
 		{name: "retry parked", run: retryParked[Tx]},
 		{name: "discard parked", run: discardParked[Tx]},
@@ -32,24 +32,23 @@ func (s *storeSuite[Tx]) ids(keys ...string) []int64 {
 // retryNow retries the parked message of key as an operator would.
 func (s *storeSuite[Tx]) retryNow(key string) {
 	s.Helper()
-	if n, err := s.undertaker().RetryParked(s.ctx, s.ids(key)); err != nil || n != 1 {
+	if n, err := s.parkedAdmin().RetryParked(s.ctx, s.ids(key)); err != nil || n != 1 {
 		s.Fatalf("RetryParked of %s: %d, %v; want 1", key, n, err)
 	}
 }
 
 func (s *storeSuite[Tx]) discard(key, note string) {
 	s.Helper()
-	if n, err := s.undertaker().DiscardParked(s.ctx, s.ids(key), note); err != nil || n != 1 {
+	if n, err := s.parkedAdmin().DiscardParked(s.ctx, s.ids(key), note); err != nil || n != 1 {
 		s.Fatalf("DiscardParked of %s: %d, %v; want 1", key, n, err)
 	}
 }
 
-// RetryParked makes dead messages, and such that wait for a time, due now with
-// no attempt used. It passes over those that are gone, waiting, discarded or
-// leased.
+// RetryParked makes dead and delayed messages due now, and resets their attempts. It skips rows that
+// are gone, waiting, discarded or leased.
 func retryParked[Tx any](s *storeSuite[Tx]) {
-	u := s.undertaker()
-	s.fill(dead("dead", "l1"), retry("later", "", time.Hour), waits("waits", "l1"), dead("given up", ""), retry("leased", "", 0), dead("untouched", ""))
+	u := s.parkedAdmin()
+	s.parkAll(dead("dead", "l1"), retry("later", "", time.Hour), waits("waits", "l1"), dead("given up", ""), retry("leased", "", 0), dead("untouched", ""))
 	s.discard("given up", "")
 	leased := s.leaseWith(request()).Rows
 	s.wantLeased(leased, "leased", "waits")
@@ -71,26 +70,26 @@ func retryParked[Tx any](s *storeSuite[Tx]) {
 			s.Errorf("RetryParked(%v): %d, %v", none, n, err)
 		}
 	}
-	// The one before the waiting one is its lane's first again.
+	// The retried message is the head of its lane again.
 	rows := s.lease("dead", "waits", "later")
-	s.finishFed(rows[0], rows[1], rows[2])
+	s.handleLeased(rows[0], rows[1], rows[2])
 	s.wantClaim(claim("dead"), inbox.Replay)
-	// A lease that ran out before somebody retried the message is over.
-	s.fill(retry("slow", "", 0))
+	// RetryParked invalidates an expired lease.
+	s.parkAll(retry("slow", "", 0))
 	slow := s.leaseBriefly("slow")[0]
 	s.pause(20 * time.Millisecond)
 	if n, err := u.RetryParked(s.ctx, s.ids("slow")); err != nil || n != 1 {
 		s.Errorf("RetryParked of a row whose lease has run out: %d, %v; want 1", n, err)
 	}
-	b := s.feed(slow)
+	b := s.beginLeased(slow)
 	s.wantGone(b, 0)
 }
 
-// DiscardParked gives messages up: body, headers, the broker's key and the lane, which holds it, go, the note stays, and a
-// redelivery is Dead. It passes over those that are gone, discarded or leased.
+// DiscardParked deletes the body, the headers, the broker's key, and the lane, which contains that
+// key. It stores the note, and a redelivery is Dead. It skips rows that are gone, discarded or leased.
 func discardParked[Tx any](s *storeSuite[Tx]) {
-	u := s.undertaker()
-	s.fill(dead("dead", ""), retry("later", "", time.Hour), waits("waits", "l1"), retry("leased", "", 0), dead("untouched", ""))
+	u := s.parkedAdmin()
+	s.parkAll(dead("dead", ""), retry("later", "", time.Hour), waits("waits", "l1"), retry("leased", "", 0), dead("untouched", ""))
 	rows := s.wantLeased(s.leaseWith(request()).Rows, "leased", "waits")
 	s.release(rows[1])
 	all := append(s.ids("dead", "later", "waits", "leased"), 0, -1, 1<<60)
@@ -108,7 +107,7 @@ func discardParked[Tx any](s *storeSuite[Tx]) {
 		if r.Message.ID != "id of "+k || r.Fingerprint == nil {
 			s.Errorf("%s: what is not the message's content is gone: %+v", k, r)
 		}
-		b := s.beginWith(keeping(), inLane(k, "l1"))
+		b := s.beginWith(keepingOrder(), inLane(k, "l1"))
 		s.want(b, 0, inbox.Dead)
 		s.commit(b)
 	}
@@ -128,13 +127,13 @@ func discardParked[Tx any](s *storeSuite[Tx]) {
 	if n, err := u.DiscardParked(s.ctx, s.ids("untouched"), "odd \x00 \xff note"); err != nil || n != 1 {
 		s.Errorf("DiscardParked with an odd note: %d, %v", n, err)
 	}
-	s.finishFed(rows[0])
+	s.handleLeased(rows[0])
 	s.wantParked(4)
 }
 
-// GroupParked counts what failed alike, the largest group first.
+// GroupParked counts the messages with the same failure, the largest group first.
 func groupParked[Tx any](s *storeSuite[Tx]) {
-	u := s.undertaker()
+	u := s.parkedAdmin()
 	var all []driver.Parked
 	add := func(n int, failure, text string, change func(p *driver.Parked)) {
 		for range n {
@@ -151,7 +150,7 @@ func groupParked[Tx any](s *storeSuite[Tx]) {
 	add(2, "f1", "timeout", func(p *driver.Parked) { p.Consumer = "shipping" })
 	add(5, "f2", "refused", func(p *driver.Parked) { p.Reason = inbox.ReasonPermanent })
 	add(4, "f2", "refused", nil)
-	s.fill(all...)
+	s.parkAll(all...)
 	got, err := u.GroupParked(s.ctx, driver.ParkedFilter{After: 1 << 60, Limit: 1})
 	if err != nil {
 		s.Fatal(err)
@@ -184,20 +183,20 @@ func groupParked[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// ListParked finds by failure, by a part of the error's text, and by the time of
-// parking. The dead say since when.
+// ListParked filters by failure, by part of the error's text, by lane and by the time of parking. A
+// dead letter has the time of its death.
 func filterParked[Tx any](s *storeSuite[Tx]) {
 	in := s.inspector()
-	s.undertaker()
+	s.parkedAdmin()
 	texts := []string{"connect: refused", "100% of %s_x", "a\\b 'quoted'", "Connect: REFUSED"}
 	for i, text := range texts {
 		p := dead(fmt.Sprint("k", i), "")
 		p.Error, p.Failure = text, fmt.Sprint("f", i%2)
-		s.fill(p)
+		s.parkAll(p)
 		s.pause(5 * time.Millisecond)
 	}
 	lane := randomText(1000)
-	s.fill(retry("k4", lane, time.Hour))
+	s.parkAll(retry("k4", lane, time.Hour))
 	at := s.row("k2").ParkedAt
 	if d := s.row("k2").Died; !d.Equal(at) && d.Sub(at).Abs() > time.Second {
 		s.Errorf("dead since %v, parked at %v", d, at)
@@ -238,8 +237,8 @@ func filterParked[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// PurgeDead deletes dead and discarded messages that have been so for long, the
-// oldest first and at most limit; dead ones that block their lane stay.
+// PurgeDead deletes up to limit dead and discarded messages above an age, the oldest first. It keeps
+// dead letters that block their lane.
 func purgeDead[Tx any](s *storeSuite[Tx]) {
 	p := s.parker()
 	purge := func(age time.Duration, blocked bool, limit, want int) {
@@ -254,7 +253,7 @@ func purgeDead[Tx any](s *storeSuite[Tx]) {
 	for _, one := range []driver.Parked{
 		dead("n1", ""), dead("n2", ""), dead("a1", "a"), dead("a2", "a"), retry("later", "", time.Hour), waits("a3", "a"), other,
 	} {
-		s.fill(one)
+		s.parkAll(one)
 	}
 	s.discard("a2", "")
 	purge(time.Hour, false, 10, 0)
@@ -270,6 +269,6 @@ func purgeDead[Tx any](s *storeSuite[Tx]) {
 	s.wantParked(3)
 	s.row("later")
 	s.row("a3")
-	// What is forgotten runs again.
+	// A purged dead letter runs again if it is redelivered.
 	s.handle(claim("n1"), nil)
 }

@@ -10,11 +10,10 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 )
 
-// The rules for stores that tell what would become of messages, see
-// StoreHarness.Peeking.
+// peekRules are the rules of driver.Peeker, see StoreHarness.Peeking.
 func peekRules[Tx any]() []storeRule[Tx] {
 	return []storeRule[Tx]{
-		{name: "peek tells what a claim would", levels: true, run: peekTells[Tx]},
+		{name: "peek tells what a claim would", levels: true, run: peekPredicts[Tx]},
 		{name: "peek tells what is behind", run: peekBehind[Tx]},
 		{name: "peek changes nothing", run: peekChangesNothing[Tx]},
 		{name: "peek waits for nobody", levels: true, run: peekWaitsForNobody[Tx]},
@@ -34,8 +33,7 @@ func (s *storeSuite[Tx]) peek(cs ...driver.Claim) []inbox.Entry {
 	return entries
 }
 
-// wantPeeked peeks at claims, together and alone, and checks the outcomes; then that
-// Begin says the same of each.
+// wantPeeked checks the outcomes of Peek for the claims, together and alone, and that Begin agrees.
 func (s *storeSuite[Tx]) wantPeeked(cs []driver.Claim, outcomes []inbox.Outcome) {
 	s.Helper()
 	together := s.peek(cs...)
@@ -68,10 +66,10 @@ func (s *storeSuite[Tx]) wantPeeked(cs []driver.Claim, outcomes []inbox.Outcome)
 	}
 }
 
-// Peek tells of every claim what Begin would: new, handled with the same or
-// another fingerprint, expired, in work under a lease, parked, dead; of every tenant
-// and consumer, of long keys, and of a key that is there twice.
-func peekTells[Tx any](s *storeSuite[Tx]) {
+// Peek returns the same outcome as Begin for keys that are new, handled with the same or another
+// fingerprint, expired, leased, parked or dead. That holds for all tenants and consumers, for long
+// keys, and for a key that is given twice.
+func peekPredicts[Tx any](s *storeSuite[Tx]) {
 	s.peeker()
 	done, expired := claim("done"), claim("expired")
 	expired.Retention = time.Millisecond
@@ -98,11 +96,11 @@ func peekTells[Tx any](s *storeSuite[Tx]) {
 		inbox.Replay, inbox.FirstAttempt, inbox.Replay, inbox.FirstAttempt, inbox.Replay, inbox.InFlight, inbox.FirstAttempt, inbox.Replay, inbox.FirstAttempt,
 	}
 	if s.h.Parking {
-		s.fill(dead("dead", ""), retry("retry", "", time.Hour), waits("waits", "lane"), dead("dead and done", ""), dead("dead and conflict", ""))
+		s.parkAll(dead("dead", ""), retry("retry", "", time.Hour), waits("waits", "lane"), dead("dead and done", ""), dead("dead and conflict", ""))
 		s.outside("update inbox_parked set state = 'discarded' where message_key = 'dead and conflict'")
 		again, conflict := claim("dead and done"), claim("dead and conflict")
 		conflict.Fingerprint = []byte("of the row")
-		// As a success without its parked row's leave.
+		// Store.Claim handles the key and leaves its parked row.
 		s.own(func(tx Tx) error {
 			return s.ownOutcome(tx, again.MessageKey, inbox.FirstAttempt, inbox.WithFingerprint([]byte("fp")))
 		})
@@ -133,7 +131,7 @@ func peekBehind[Tx any](s *storeSuite[Tx]) {
 	bare.Position, bare.EventTime = broker.Position{}, time.Time{}
 	cs := []driver.Claim{from("orders", 9), from("orders", 11), from("orders", 12), from("payments", 2), from("copies", 10), from("copies", 11), from("", 10), bare}
 	want := []bool{true, true, false, false, true, false, true, false}
-	for range 2 { // Nothing was met by the first look.
+	for range 2 { // The first Peek registers no partition.
 		for i, e := range s.peek(cs...) {
 			if !e.Claimed() || (e.Behind != nil) != want[i] {
 				s.Errorf("%s of %q: outcome %q, behind %+v; want behind: %v", short(cs[i].MessageKey), cs[i].Source, e.Outcome, e.Behind, want[i])
@@ -158,7 +156,7 @@ func peekChangesNothing[Tx any](s *storeSuite[Tx]) {
 	expired := from("orders", 1)
 	s.handled(claim("done"), expired)
 	if s.h.Parking {
-		s.fill(dead("dead", ""))
+		s.parkAll(dead("dead", ""))
 	}
 	s.pause(20 * time.Millisecond)
 	s.peek(claim("done"), claim("dead"), claim("new"), expired, from("elsewhere", 1))
@@ -168,7 +166,7 @@ func peekChangesNothing[Tx any](s *storeSuite[Tx]) {
 	s.wantClaim(claim("new"), inbox.FirstAttempt)
 }
 
-// Peek waits for nobody and sees only what is committed.
+// Peek waits for no lock and sees only committed rows.
 func peekWaitsForNobody[Tx any](s *storeSuite[Tx]) {
 	s.peeker()
 	b := s.begin(claim("a"))
@@ -182,8 +180,7 @@ func peekWaitsForNobody[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// The definition by which a consumer's keys were made can be read, and is not
-// there before it has run.
+// KeyDefinition returns a consumer's registered definition, or ErrNotFound before Register.
 func storedDefinition[Tx any](s *storeSuite[Tx]) {
 	p := s.peeker()
 	if _, err := p.KeyDefinition(s.ctx, "billing"); !errors.Is(err, inbox.ErrNotFound) {

@@ -59,7 +59,7 @@ func laterMessageYields[Tx any](s *storeSuite[Tx]) {
 		b := s.beginWith(yielding(), claims(first, failed, later)...)
 		s.work(b, 0, first, nil)
 		s.start(b, 1, "select 1")
-		if err := b.Finish(s.ctx, 1, false, nil); err != nil { // The bound has to outlive this rollback.
+		if err := b.Finish(s.ctx, 1, false, nil); err != nil { // The lock timeout must survive this rollback.
 			s.Fatalf("Finish of a failed run: %v", err)
 		}
 		tx := s.start(b, 2, insertEffect(later), "savepoint own")

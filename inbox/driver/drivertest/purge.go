@@ -25,12 +25,12 @@ func purgeRules[Tx any]() []storeRule[Tx] {
 	}
 }
 
-// eventTime is that of the message at a position, see from.
+// eventTime returns the event time of the message at a position, see from.
 func eventTime(position int64) time.Time {
 	return time.Date(2024, 5, 6, 7, 8, 9, 0, time.UTC).Add(time.Duration(position) * time.Second)
 }
 
-// from is the claim of a message at a position of a source, kept for a moment only.
+// from returns the claim of a message at a position of a source. Its key expires after a millisecond.
 func from(source string, position int64) driver.Claim {
 	c := claim(fmt.Sprintf("%s/%d", source, position))
 	c.Source, c.Position, c.EventTime = source, broker.At(position), eventTime(position)
@@ -47,10 +47,11 @@ func (s *storeSuite[Tx]) step(r driver.PurgeRequest) driver.PurgeStep {
 	return step
 }
 
-// purge purges without a grace until nothing is left, and returns how many rows went.
+// purge runs steps without a grace period until nothing is left, and returns the number of deleted
+// rows.
 func (s *storeSuite[Tx]) purge() (deleted int) {
 	s.Helper()
-	s.pause(20 * time.Millisecond) // What is kept for a moment expires.
+	s.pause(20 * time.Millisecond) // The keys of from expire.
 	for range 1000 {
 		step := s.step(driver.PurgeRequest{Limit: 100})
 		deleted += step.Deleted
@@ -70,7 +71,7 @@ func (s *storeSuite[Tx]) handled(cs ...driver.Claim) {
 	}
 }
 
-// horizon returns that of a consumer's source; the zero value when there is none.
+// horizon returns the horizon of a consumer's source, or the zero value.
 func (s *storeSuite[Tx]) horizon(consumer, source string) inbox.Horizon {
 	s.Helper()
 	all, err := s.purger().Horizons(s.ctx, consumer)
@@ -138,7 +139,7 @@ func purgePast[Tx any](s *storeSuite[Tx]) {
 	s.wantRow(within.Key, true)
 }
 
-// A step is bounded by its limit. What is wrong with a request is an error.
+// A step deletes at most Limit rows. An invalid request is an error.
 func purgeSteps[Tx any](s *storeSuite[Tx]) {
 	p := s.purger()
 	for i := range int64(25) {
@@ -169,8 +170,8 @@ func purgeSteps[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// A row is recorded when it has been expired for the grace, and deleted when it
-// has been recorded for the grace. The horizon is there before the row goes.
+// The purge marks a row one grace period after its expiry, and deletes it one grace period after the
+// mark. So the horizon rises before the row is deleted.
 func markBeforeDelete[Tx any](s *storeSuite[Tx]) {
 	s.purger()
 	c := from("orders", 7)
@@ -201,8 +202,8 @@ func markBeforeDelete[Tx any](s *storeSuite[Tx]) {
 	s.wantRow(c.Key, false)
 }
 
-// Positions and event times of a horizon only rise, each for itself, also when
-// rows of lower ones are purged later.
+// The position and the event time of a horizon rise independently. They never fall, even if lower rows
+// are purged later.
 func horizonsRise[Tx any](s *storeSuite[Tx]) {
 	s.purger()
 	s.handled(from("orders", 10))
@@ -224,8 +225,8 @@ func horizonsRise[Tx any](s *storeSuite[Tx]) {
 	s.wantHorizon("orders", broker.At(11), eventTime(50))
 }
 
-// Of several purgers one works. Another one gets Busy, and takes over when
-// nothing is left or it has gone. No row is counted twice.
+// Only one purger works at a time. The others get Busy until nothing is left or the first has gone. No
+// row is counted twice.
 func onePurger[Tx any](s *storeSuite[Tx]) {
 	p := s.purger()
 	var cs []driver.Claim
@@ -270,8 +271,7 @@ func onePurger[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// The purge does not wait for a row that somebody has locked, and comes back to
-// it.
+// The purge skips a locked row, and deletes it later.
 func purgeLocked[Tx any](s *storeSuite[Tx]) {
 	s.purger()
 	if s.h.OneWriter {
@@ -291,8 +291,7 @@ func purgeLocked[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// A row whose expiry was changed, so that the marks have gone past it, is
-// recorded all the same before it goes.
+// A row whose expiry was moved behind the marks is still recorded in the horizon before it is deleted.
 func purgeChanged[Tx any](s *storeSuite[Tx]) {
 	s.purger()
 	s.handled(from("orders", 1), from("orders", 2))
@@ -312,7 +311,7 @@ func purgeChanged[Tx any](s *storeSuite[Tx]) {
 	}
 	s.purge()
 	s.wantHorizon("orders", broker.At(31), eventTime(31))
-	// And one that gets among rows that are recorded and not deleted yet.
+	// The same holds if it is moved among rows that are marked but not yet deleted.
 	s.handled(from("orders", 40), from("orders", 41))
 	s.pause(20 * time.Millisecond)
 	if step := s.step(driver.PurgeRequest{Limit: 10}); step.Marked != 2 {
@@ -329,8 +328,7 @@ func purgeChanged[Tx any](s *storeSuite[Tx]) {
 	s.wantCount(0, "select count(*) from inbox")
 }
 
-// At the edge of its window a key is new exactly once, however many claim it and
-// whether a purge gets between them.
+// A key that expires during concurrent claims and a purge is claimed as new exactly once.
 func expiryEdge[Tx any](s *storeSuite[Tx]) {
 	p := s.purger()
 	const claimers = 20
@@ -363,15 +361,15 @@ func expiryEdge[Tx any](s *storeSuite[Tx]) {
 		if err := <-purging; err != nil {
 			s.Errorf("Purge: %v", err)
 		}
-		s.wantEffects(key, 2) // The old one's, and one new one.
+		s.wantEffects(key, 2) // One for the old message, and one for the new.
 		if r := s.lookup(fresh.Key); r.Position != fresh.Position {
 			s.Errorf("the row of %s is that of position %v", key, r.Position)
 		}
 	}
 }
 
-// claimUntilDone claims until the key is that of the claim's position, and does the
-// work if it is the one who got it.
+// claimUntilDone repeats the claim until the key's row has its position. If it gets the key, it does
+// the work.
 func (s *storeSuite[Tx]) claimUntilDone(c driver.Claim) {
 	for s.ctx.Err() == nil {
 		b, err := s.Store.Begin(s.ctx, []driver.Claim{c}, options())

@@ -27,7 +27,7 @@ func raceRules[Tx any]() []storeRule[Tx] {
 	}
 }
 
-// await returns what an asynchronous Begin gave.
+// await returns the batch of an asynchronous Begin.
 func (s *storeSuite[Tx]) await(c <-chan begun[Tx]) driver.Batch[Tx] {
 	s.Helper()
 	select {
@@ -50,7 +50,7 @@ func winnerCommits[Tx any](s *storeSuite[Tx]) {
 	winner := s.begin(claim("k1"))
 	s.work(winner, 0, "k1", []byte("won"))
 	loser := s.beginAsync(options(), claim("k0"), claim("k1"), claim("k2"))
-	s.waiting(1)
+	s.awaitBlocked(1)
 	s.commit(winner)
 	b := s.await(loser)
 	s.want(b, 0, inbox.FirstAttempt)
@@ -72,7 +72,7 @@ func winnerRollsBack[Tx any](s *storeSuite[Tx]) {
 	winner := s.begin(claim("k1"))
 	s.work(winner, 0, "k1", nil)
 	loser := s.beginAsync(options(), claim("k1"))
-	s.waiting(1)
+	s.awaitBlocked(1)
 	winner.Abort()
 	b := s.await(loser)
 	s.want(b, 0, inbox.FirstAttempt)
@@ -81,8 +81,7 @@ func winnerRollsBack[Tx any](s *storeSuite[Tx]) {
 	s.wantEffects("k1", 1)
 }
 
-// A message of the first batch fails while its neighbours succeed: its
-// claim is gone at Commit, and one who waits for it gets it.
+// If one message of a batch fails, Commit releases its claim and a waiting transaction gets the key.
 func winnerFails[Tx any](s *storeSuite[Tx]) {
 	winner := s.begin(claims("k1", "k2", "k3")...)
 	s.work(winner, 0, "k1", nil)
@@ -90,7 +89,7 @@ func winnerFails[Tx any](s *storeSuite[Tx]) {
 	s.failRun(winner, 1)
 	// k3 is not reached.
 	loser := s.beginAsync(options(), claims("k1", "k2", "k3")...)
-	s.waiting(1)
+	s.awaitBlocked(1)
 	s.commit(winner)
 	b := s.await(loser)
 	s.want(b, 0, inbox.Replay)
@@ -105,7 +104,7 @@ func winnerFails[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// An expired key is claimed anew exactly once, however many try.
+// Exactly one of many concurrent claims gets an expired key.
 func raceForExpired[Tx any](s *storeSuite[Tx]) {
 	brief := claim("k1")
 	brief.Retention = time.Millisecond
@@ -114,10 +113,10 @@ func raceForExpired[Tx any](s *storeSuite[Tx]) {
 	s.race(20, 2)
 }
 
-// A new key is claimed exactly once, however many try.
+// Exactly one of many concurrent claims gets a new key.
 func crowd[Tx any](s *storeSuite[Tx]) { s.race(20, 1) }
 
-// race has n batches claim k1 at once and wants effects of it in the end.
+// race claims k1 in n concurrent batches, and then checks its number of effects.
 func (s *storeSuite[Tx]) race(n int, effects int64) {
 	s.Helper()
 	type result struct {
@@ -147,8 +146,8 @@ func (s *storeSuite[Tx]) race(n int, effects int64) {
 	s.wantEffects("k1", effects)
 }
 
-// handleOnce claims, works and commits, for goroutines. Contention is tried
-// again as the loop does.
+// handleOnce claims, works and commits. It retries after contention as the loop does. It may run in
+// any goroutine.
 func (s *storeSuite[Tx]) handleOnce(ctx context.Context, cs ...driver.Claim) (inbox.Outcome, error) {
 	for {
 		o, err := s.handleTry(ctx, cs...)
@@ -199,7 +198,7 @@ func inFlight[Tx any](s *storeSuite[Tx]) {
 		}
 	}
 	if !s.h.OneWriter {
-		o.LockTimeout = time.Second // It bounds Begin, too, which is slow on a busy machine.
+		o.LockTimeout = time.Second // It also limits Begin, which is slow on a busy machine.
 		other := s.beginWith(o, claims("k1", "k3")...)
 		s.want(other, 0, inbox.FirstAttempt)
 		s.want(other, 1, inbox.FirstAttempt)
@@ -210,8 +209,8 @@ func inFlight[Tx any](s *storeSuite[Tx]) {
 	s.wantClaim(claim("k2"), inbox.Replay)
 }
 
-// LockTimeout bounds the wait of a batch as a whole, not each key's: four
-// holders that let go one after the other, each within it, do not add up.
+// LockTimeout limits the total wait of a batch. It expires even if several holders each release their
+// key in time.
 func boundedAsAWhole[Tx any](s *storeSuite[Tx]) {
 	if s.h.OneWriter {
 		s.Skip("the database has one writer: there are no four holders")
@@ -254,7 +253,7 @@ func boundsEnd[Tx any](s *storeSuite[Tx]) {
 	s.outside("create table accounts (id integer primary key, n integer)")
 	s.outside("insert into accounts values (1, 0)")
 	o := options()
-	o.LockTimeout = time.Second // It bounds Begin, too, which is slow on a busy machine.
+	o.LockTimeout = time.Second // It also limits Begin, which is slow on a busy machine.
 	b := s.beginWith(o, claims("k1", "k2")...)
 	tx := s.start(b, 0)
 	locked, release := make(chan struct{}), make(chan struct{})
@@ -268,7 +267,7 @@ func boundsEnd[Tx any](s *storeSuite[Tx]) {
 	})
 	<-locked
 	handler := async(func() error { return s.Exec(s.ctx, tx, "update accounts set n = n + 1 where id = 1") })
-	s.waiting(1)
+	s.awaitBlocked(1)
 	s.pause(o.LockTimeout * 3 / 2)
 	close(release)
 	if err := <-owner; err != nil {
@@ -317,8 +316,8 @@ func (s *storeSuite[Tx]) shuffled(round, worker, keys, size int) error {
 	return nil
 }
 
-// A context that has ended makes Begin fail with its error and holds
-// nothing; ended in a handler, the batch can be aborted and the key is free.
+// With an ended context, Begin returns the context's error and holds nothing. If the context ends in a
+// handler, Abort frees the key.
 func endedContext[Tx any](s *storeSuite[Tx]) {
 	ended, cancel := context.WithCancel(s.ctx)
 	cancel()
@@ -342,7 +341,7 @@ func endedContext[Tx any](s *storeSuite[Tx]) {
 	b.Abort()
 	s.handle(claim("k1"), nil)
 	s.wantEffects("k1", 1)
-	// The same after a neighbour that has written: its work is not to be undone.
+	// After another message's successful run, that message's key and work must stay together.
 	b = s.begin(claims("k2", "k3")...)
 	s.work(b, 0, "k2", nil)
 	tx = s.start(b, 1)
@@ -350,7 +349,7 @@ func endedContext[Tx any](s *storeSuite[Tx]) {
 		s.Error("a statement with an ended context succeeds")
 	}
 	if err := b.Finish(s.ctx, 1, false, nil); err != nil {
-		b.Abort() // Unusable is allowed, half undone is not.
+		b.Abort() // The batch may be unusable, but not partly rolled back.
 	} else {
 		s.commit(b)
 	}
@@ -372,7 +371,7 @@ func endedWhileWaiting[Tx any](s *storeSuite[Tx]) {
 		}
 		return err
 	})
-	s.waiting(1)
+	s.awaitBlocked(1)
 	cancel()
 	select {
 	case err := <-waiter:

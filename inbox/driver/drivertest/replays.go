@@ -43,7 +43,7 @@ func (s *storeSuite[Tx]) saveReplays(r driver.ReplayReport) {
 	}
 }
 
-// wantReplays checks what is known of the replays of a claim's key.
+// wantReplays checks the recorded replays of a claim's key.
 func (s *storeSuite[Tx]) wantReplays(c driver.Claim, want driver.Replays) {
 	s.Helper()
 	got, err := s.recorder().FindReplays(s.ctx, s.lookup(c.Key))
@@ -59,8 +59,7 @@ func (s *storeSuite[Tx]) wantReplays(c driver.Claim, want driver.Replays) {
 	}
 }
 
-// A replay tells from where the first message was handled, and when, also when
-// nobody wants to know more.
+// A replay has the source, position and time of the first message, even with Brief.
 func replaysKnowFirst[Tx any](s *storeSuite[Tx]) {
 	s.recorder()
 	c := lasting("orders", 7)
@@ -91,8 +90,8 @@ func replaysKnowFirst[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// What comes again from elsewhere is counted by its key, and the last place is kept.
-// A key that has no row is passed over.
+// Replays from another position are counted by key, and the last position is kept. A key without a row
+// is ignored.
 func replaysFromElsewhere[Tx any](s *storeSuite[Tx]) {
 	s.recorder()
 	k1, k2, tenant, long := lasting("orders", 1), lasting("orders", 2), lasting("orders", 3), lasting("orders", 4)
@@ -110,8 +109,8 @@ func replaysFromElsewhere[Tx any](s *storeSuite[Tx]) {
 	s.wantCount(2, "select count(*) from inbox_replays")
 }
 
-// A part of a partition that was read again stands for all that was handled before,
-// and grows. Others do not count: other positions, other sources, what was handled later.
+// A reread range can grow. It counts as a replay of each key that was handled from it earlier. It does
+// not count for other positions, other sources or keys handled later.
 func partitionsReadAgain[Tx any](s *storeSuite[Tx]) {
 	s.recorder()
 	k3, k5, k9, payment, later := lasting("orders", 3), lasting("orders", 5), lasting("orders", 9), lasting("payments", 5), lasting("orders", 4)
@@ -119,7 +118,7 @@ func partitionsReadAgain[Tx any](s *storeSuite[Tx]) {
 	other.Consumer = "shipping"
 	s.handled(k3, k5, k9, payment, other)
 	part := driver.Reread{ID: 1, Source: "orders", First: 3, Last: 4, HandledTo: s.lookup(k9.Key).ProcessedAt, Count: 2}
-	s.pause(5 * time.Millisecond) // A clock may have milliseconds.
+	s.pause(5 * time.Millisecond) // The database's clock may have only milliseconds.
 	s.handled(later)
 	s.saveReplays(driver.ReplayReport{Rereads: []driver.Reread{part}})
 	s.wantReplays(k5, driver.Replays{})
@@ -139,13 +138,12 @@ func partitionsReadAgain[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// Replays of which nothing more is known make the number of every key that was
-// handled before a lower bound.
+// After replays that were only counted, the count of every earlier key is a lower bound.
 func replaysMissed[Tx any](s *storeSuite[Tx]) {
 	s.recorder()
 	before, later := lasting("orders", 1), lasting("orders", 2)
 	s.handled(before)
-	s.pause(5 * time.Millisecond) // A clock may have milliseconds.
+	s.pause(5 * time.Millisecond) // The database's clock may have only milliseconds.
 	s.saveReplays(driver.ReplayReport{Rereads: []driver.Reread{{ID: 1, Count: 500}}, Keys: []driver.KeyReplays{elsewhere(before, 1)}})
 	s.pause(5 * time.Millisecond)
 	s.handled(later)
@@ -153,8 +151,7 @@ func replaysMissed[Tx any](s *storeSuite[Tx]) {
 	s.wantReplays(later, driver.Replays{})
 }
 
-// What is known of a key's replays does not outlast it: not its window, not the purge,
-// not an erasure.
+// The replays of a key are forgotten when it expires, is purged or is erased.
 func replaysGo[Tx any](s *storeSuite[Tx]) {
 	s.recorder()
 	short, purged, erased := lasting("orders", 1), from("orders", 2), lasting("orders", 3)
@@ -173,7 +170,7 @@ func replaysGo[Tx any](s *storeSuite[Tx]) {
 	}
 	s.wantCount(1, "select count(*) from inbox_replays")
 	s.outside("update inbox set expires_at = processed_at")
-	s.pause(5 * time.Millisecond) // A clock may have milliseconds.
+	s.pause(5 * time.Millisecond) // The database's clock may have only milliseconds.
 	short.Position, short.EventTime = broker.At(50), eventTime(50)
 	s.handled(short)
 	s.wantReplays(short, driver.Replays{})
@@ -181,7 +178,7 @@ func replaysGo[Tx any](s *storeSuite[Tx]) {
 	s.wantReplays(short, driver.Replays{Count: 1, Source: "copies", Position: broker.At(900)})
 }
 
-// Parts that were read again are kept for the consumer's window, or for ever.
+// Reread ranges are kept for the consumer's retention, or forever without one.
 func rereadsGo[Tx any](s *storeSuite[Tx]) {
 	s.recorder()
 	s.purger()
@@ -193,7 +190,7 @@ func rereadsGo[Tx any](s *storeSuite[Tx]) {
 	s.wantCount(2, "select count(*) from inbox_rereads")
 }
 
-// What is known of the replays of a key that somebody has deleted is erased with it.
+// Erase also deletes the replays of a key whose row is already gone.
 func replaysWithoutKey[Tx any](s *storeSuite[Tx]) {
 	s.recorder()
 	s.eraser()

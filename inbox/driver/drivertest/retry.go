@@ -11,9 +11,8 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 )
 
-// The rules about parked messages that get another attempt. They need a store
-// that is a driver.Parker, see StoreHarness.Parking.
-func feedRules[Tx any]() []storeRule[Tx] {
+// retryRules are the rules of driver.Parker, see StoreHarness.Parking.
+func retryRules[Tx any]() []storeRule[Tx] {
 	return []storeRule[Tx]{
 		{name: "parked messages come when they are due", run: dueRows[Tx]},
 		{name: "lease excludes others", run: leaseExcludes[Tx]},
@@ -23,7 +22,7 @@ func feedRules[Tx any]() []storeRule[Tx] {
 	}
 }
 
-// retry is the message of key, to be tried again after a while.
+// retry returns a parked message that is due after a delay.
 func retry(key, lane string, after time.Duration) driver.Parked {
 	p := parked(claim(key))
 	p.Lane, p.State, p.Reason, p.After, p.Attempts = lane, driver.ParkedRetry, inbox.ReasonFailed, after, 4
@@ -34,22 +33,22 @@ func retry(key, lane string, after time.Duration) driver.Parked {
 	return p
 }
 
-// waits is the message of key, queueing in lane.
+// waits returns a parked message that waits in its lane.
 func waits(key, lane string) driver.Parked {
 	p := retry(key, lane, 0)
 	p.State, p.Reason, p.Attempts = driver.ParkedWaiting, inbox.ReasonWaiting, 0
 	return p
 }
 
-// dead is the message of key as a dead letter of lane.
+// dead returns a dead letter.
 func dead(key, lane string) driver.Parked {
 	p := retry(key, lane, 0)
 	p.State, p.Reason = driver.ParkedDead, inbox.ReasonAttempts
 	return p
 }
 
-// fill parks messages in the order given.
-func (s *storeSuite[Tx]) fill(ps ...driver.Parked) {
+// parkAll parks messages in the given order.
+func (s *storeSuite[Tx]) parkAll(ps ...driver.Parked) {
 	s.Helper()
 	b := s.begin()
 	for _, p := range ps {
@@ -65,7 +64,7 @@ func request() driver.LeaseRequest {
 	return driver.LeaseRequest{Consumer: "billing", Limit: 100, For: time.Minute, Worker: "host:1", Order: order()}
 }
 
-// leaseWith leases and checks what must hold for every answer.
+// leaseWith calls Lease and checks what must hold for every result.
 func (s *storeSuite[Tx]) leaseWith(r driver.LeaseRequest) driver.Leased {
 	s.Helper()
 	got, err := s.parker().Lease(s.ctx, r)
@@ -86,8 +85,7 @@ func (s *storeSuite[Tx]) leaseWith(r driver.LeaseRequest) driver.Leased {
 	return got
 }
 
-// lease leases and wants rows of these keys: in this order within a lane, whatever
-// the order of lanes.
+// lease calls Lease and checks that it returns these keys, each lane in order.
 func (s *storeSuite[Tx]) lease(keys ...string) []driver.ParkedRecord {
 	s.Helper()
 	return s.wantLeased(s.leaseWith(request()).Rows, keys...)
@@ -133,34 +131,34 @@ func (s *storeSuite[Tx]) wantLeased(rows []driver.ParkedRecord, keys ...string) 
 	return byKey
 }
 
-// fed is the claim of a leased row.
-func fed(r driver.ParkedRecord) driver.Claim {
+// leasedClaim returns the claim of a leased row.
+func leasedClaim(r driver.ParkedRecord) driver.Claim {
 	c := claim(r.MessageKey)
 	c.Key, c.Fingerprint, c.Lane, c.Parked = r.Key, r.Fingerprint, r.Lane, r.Lease
 	return c
 }
 
-// keeping are the options of consumers that keep the order of lanes.
-func keeping() driver.BeginOptions {
+// keepingOrder returns the options of a consumer that keeps the order of lanes.
+func keepingOrder() driver.BeginOptions {
 	o := options()
 	o.Order = order()
 	return o
 }
 
-// feed begins with the claims of leased rows.
-func (s *storeSuite[Tx]) feed(rows ...driver.ParkedRecord) driver.Batch[Tx] {
+// beginLeased begins a batch with the claims of leased rows.
+func (s *storeSuite[Tx]) beginLeased(rows ...driver.ParkedRecord) driver.Batch[Tx] {
 	s.Helper()
 	cs := make([]driver.Claim, len(rows))
 	for i, r := range rows {
-		cs[i] = fed(r)
+		cs[i] = leasedClaim(r)
 	}
-	return s.beginWith(keeping(), cs...)
+	return s.beginWith(keepingOrder(), cs...)
 }
 
-// finishFed does the work of leased rows, which must all be free to run.
-func (s *storeSuite[Tx]) finishFed(rows ...driver.ParkedRecord) {
+// handleLeased does the work of leased rows, which must all be free to run.
+func (s *storeSuite[Tx]) handleLeased(rows ...driver.ParkedRecord) {
 	s.Helper()
-	b := s.feed(rows...)
+	b := s.beginLeased(rows...)
 	for i, r := range rows {
 		s.wantFree(b, i)
 		s.work(b, i, r.MessageKey, nil)
@@ -168,7 +166,7 @@ func (s *storeSuite[Tx]) finishFed(rows ...driver.ParkedRecord) {
 	s.commit(b)
 }
 
-// wantFree wants an entry that may run.
+// wantFree checks that an entry may run.
 func (s *storeSuite[Tx]) wantFree(b driver.Batch[Tx], i int) {
 	s.Helper()
 	s.want(b, i, inbox.FirstAttempt)
@@ -185,7 +183,7 @@ func (s *storeSuite[Tx]) wantGone(b driver.Batch[Tx], i int) {
 	}
 }
 
-// row returns the parked row of a key of consumer billing, whole.
+// row returns the complete parked row of a key of consumer billing.
 func (s *storeSuite[Tx]) row(key string) *driver.ParkedRecord {
 	s.Helper()
 	in := s.inspector()
@@ -203,8 +201,7 @@ func (s *storeSuite[Tx]) row(key string) *driver.ParkedRecord {
 	return r
 }
 
-// wantRetry wants the row of a key to wait, not leased, for a time within a second
-// of after from when it was last changed.
+// wantRetry checks that the row of key is not leased, and is due about after from its last change.
 func (s *storeSuite[Tx]) wantRetry(key string, after time.Duration) *driver.ParkedRecord {
 	s.Helper()
 	r := s.row(key)
@@ -217,21 +214,21 @@ func (s *storeSuite[Tx]) wantRetry(key string, after time.Duration) *driver.Park
 	return r
 }
 
-// A parked message is not leased before its time, and then it is, whole. Next
-// is the time until the earliest one; it is negative when none waits for a time.
+// A parked message is leased, with all its contents, only when it is due. Next is the time until the
+// earliest one, or negative if none is delayed.
 func dueRows[Tx any](s *storeSuite[Tx]) {
 	if got := s.leaseWith(request()); len(got.Rows) != 0 || got.Next >= 0 {
 		s.Errorf("an empty table: %d rows, next in %v; want none and a negative time", len(got.Rows), got.Next)
 	}
 	const after = 400 * time.Millisecond
 	start := time.Now()
-	s.fill(retry("hour", "", time.Hour), retry("lane", "l1", 2*time.Hour), dead("dead", ""))
+	s.parkAll(retry("hour", "", time.Hour), retry("lane", "l1", 2*time.Hour), dead("dead", ""))
 	s.wantRetry("hour", time.Hour)
 	if got := s.leaseWith(request()); len(got.Rows) != 0 || got.Next < 59*time.Minute || got.Next > time.Hour {
 		s.Errorf("%d rows, next in %v; want none, and 1h", len(got.Rows), got.Next)
 	}
 	for _, lane := range []string{"", "l2"} {
-		s.fill(retry("soon"+lane, lane, after))
+		s.parkAll(retry("soon"+lane, lane, after))
 		got := s.leaseWith(request()) // On a slow machine it may be due by now.
 		if time.Since(start) < after && (len(got.Rows) != 0 || got.Next <= 0 || got.Next > after) {
 			s.Errorf("lane %q: %d rows, next in %v; want none, and at most %v", lane, len(got.Rows), got.Next, after)
@@ -254,13 +251,13 @@ func dueRows[Tx any](s *storeSuite[Tx]) {
 		}
 		start = time.Now()
 	}
-	s.fill(retry("now", "", 0), retry("past", "", -time.Hour), retry("now2", "l3", -1))
+	s.parkAll(retry("now", "", 0), retry("past", "", -time.Hour), retry("now2", "l3", -1))
 	s.lease("now", "past", "now2")
 }
 
-// A leased row is not leased again, and counts for no time.
+// A leased row is not leased again, and does not affect Next.
 func leaseExcludes[Tx any](s *storeSuite[Tx]) {
-	s.fill(retry("k1", "", 0), retry("k2", "l1", 0))
+	s.parkAll(retry("k1", "", 0), retry("k2", "l1", 0))
 	s.lease("k1", "k2")
 	if got := s.leaseWith(request()); len(got.Rows) != 0 || got.Next >= 0 {
 		s.Errorf("leased rows: %d are leased again, next in %v", len(got.Rows), got.Next)
@@ -271,18 +268,17 @@ func leaseExcludes[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// A lease that has run out counts for nothing: another gets the row. The first
-// one's claim is then Gone and takes nothing, and it can park nothing; its batch
-// stays usable.
+// A row whose lease has expired is leased again. The first holder's claim is then Gone and its Park
+// fails, but its batch stays usable.
 func leaseRunsOut[Tx any](s *storeSuite[Tx]) {
-	s.fill(retry("k1", "l1", 0))
+	s.parkAll(retry("k1", "l1", 0))
 	first := s.leaseBriefly("k1")[0]
 	s.pause(20 * time.Millisecond)
 	second := s.lease("k1")[0]
 	if second.Lease.Token <= first.Lease.Token {
 		s.Errorf("tokens %d, then %d: they must increase", first.Lease.Token, second.Lease.Token)
 	}
-	b := s.beginWith(keeping(), claim("k0"), fed(first), claim("k2"))
+	b := s.beginWith(keepingOrder(), claim("k0"), leasedClaim(first), claim("k2"))
 	s.want(b, 0, inbox.FirstAttempt)
 	s.wantGone(b, 1)
 	s.work(b, 0, "k0", nil)
@@ -296,18 +292,18 @@ func leaseRunsOut[Tx any](s *storeSuite[Tx]) {
 	s.wantEffects("k0", 1)
 	s.wantEffects("k2", 1)
 	s.wantRow(claim("k1").Key, false)
-	s.finishFed(second)
+	s.handleLeased(second)
 	s.wantParked(0)
 	s.wantEffects("k1", 1)
 }
 
-// Release frees rows at once, and ends the lease for who had it.
+// Release frees rows at once and invalidates their leases.
 func leaseReleased[Tx any](s *storeSuite[Tx]) {
-	s.fill(retry("k1", "", 0), waits("k2", "l1"), waits("k3", "l1"))
+	s.parkAll(retry("k1", "", 0), waits("k2", "l1"), waits("k3", "l1"))
 	rows := s.lease("k1", "k2", "k3")
 	p := s.parker()
 	s.release(rows[0], rows[1], rows[2])
-	b := s.feed(rows...)
+	b := s.beginLeased(rows...)
 	for i := range rows {
 		s.wantGone(b, i)
 	}
@@ -317,7 +313,7 @@ func leaseReleased[Tx any](s *storeSuite[Tx]) {
 		s.Errorf("a released row: %+v", r)
 	}
 	again := s.lease("k1", "k2", "k3")
-	// The leases before mean nothing any more.
+	// Releasing old or unknown leases changes nothing.
 	if err := p.Release(s.ctx, []driver.Lease{rows[0].Lease, {ID: rows[0].ID + 1000, Token: 1}, {}}); err != nil {
 		s.Errorf("Release of leases that are over: %v", err)
 	}
@@ -330,11 +326,11 @@ func leaseReleased[Tx any](s *storeSuite[Tx]) {
 		}
 	}
 	s.lease()
-	s.finishFed(again...)
+	s.handleLeased(again...)
 	s.wantParked(0)
 }
 
-// Lease keeps to its limit, says so with Next, and takes one consumer's rows.
+// Lease returns at most Limit rows of one consumer. Next is 0 while more are due.
 func leaseLimit[Tx any](s *storeSuite[Tx]) {
 	var all []driver.Parked
 	for i := range 3 {
@@ -342,7 +338,7 @@ func leaseLimit[Tx any](s *storeSuite[Tx]) {
 	}
 	other := retry("other", "", 0)
 	other.Consumer = "shipping"
-	s.fill(append(all, other)...)
+	s.parkAll(append(all, other)...)
 	r := request()
 	r.Limit = 2
 	seen := map[string]bool{}
@@ -357,7 +353,7 @@ func leaseLimit[Tx any](s *storeSuite[Tx]) {
 			}
 			seen[row.MessageKey] = true
 		}
-		s.finishFed(got.Rows...)
+		s.handleLeased(got.Rows...)
 		if left := 9 - len(seen); left > 0 && got.Next != 0 {
 			s.Errorf("%d rows are left out and the next is due in %v, want 0", left, got.Next)
 		} else if left == 0 && got.Next >= 0 {

@@ -12,22 +12,21 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 )
 
-// The rules about live messages and fed ones that meet.
-func feedRaceRules[Tx any]() []storeRule[Tx] {
+// retryRaceRules are the rules about races between live and leased messages.
+func retryRaceRules[Tx any]() []storeRule[Tx] {
 	return []storeRule[Tx]{
-		{name: "duplicate while its message is fed", levels: true, run: duplicateOfFed[Tx]},
-		{name: "twin and its lane while a message is being parked", levels: true, run: twinAndLane[Tx]},
+		{name: "duplicate while its message is fed", levels: true, run: duplicateOfLeased[Tx]},
+		{name: "twin and its lane while a message is being parked", levels: true, run: duplicateAndLane[Tx]},
 		{name: "live message while its lane is freed", levels: true, run: liveWhileFreed[Tx]},
-		{name: "fed message and a run on request", levels: true, run: fedAndRequested[Tx]},
-		{name: "fed message that somebody has locked", run: fedLocked[Tx]},
+		{name: "fed message and a run on request", levels: true, run: leasedAndRequested[Tx]},
+		{name: "fed message that somebody has locked", run: leasedLocked[Tx]},
 		{name: "many lease at once", run: manyLease[Tx]},
 		{name: "parking storm", levels: true, run: parkingStorm[Tx], timeout: 3 * ruleTimeout},
 	}
 }
 
-// commitOr commits a batch. Where a serialization failure is in the way, as
-// transactions that read what others write may have it, the work is done again.
-func (s *storeSuite[Tx]) commitOr(b driver.Batch[Tx], again func() driver.Batch[Tx]) {
+// commitOrRedo commits a batch. After a serialization failure, it repeats the work by calling again.
+func (s *storeSuite[Tx]) commitOrRedo(b driver.Batch[Tx], again func() driver.Batch[Tx]) {
 	s.Helper()
 	for {
 		err := b.Commit(s.ctx)
@@ -44,12 +43,12 @@ func (s *storeSuite[Tx]) commitOr(b driver.Batch[Tx], again func() driver.Batch[
 // A duplicate that arrives while its parked message runs waits for the result. It is a
 // Replay if the run succeeds. It is WasParked if the run is parked again, given up or rolled
 // back.
-func duplicateOfFed[Tx any](s *storeSuite[Tx]) {
-	s.fill(retry("done", "l1", 0), retry("again", "l2", 0), retry("given up", "l3", 0), retry("aborted", "l4", 0))
+func duplicateOfLeased[Tx any](s *storeSuite[Tx]) {
+	s.parkAll(retry("done", "l1", 0), retry("again", "l2", 0), retry("given up", "l3", 0), retry("aborted", "l4", 0))
 	rows := s.lease("done", "again", "given up", "aborted")
 	for i, want := range []inbox.Outcome{inbox.Replay, inbox.WasParked, inbox.WasParked, inbox.WasParked} {
 		r := rows[i]
-		b := s.feed(r)
+		b := s.beginLeased(r)
 		s.wantFree(b, 0)
 		if i == 0 {
 			s.work(b, 0, r.MessageKey, []byte("result"))
@@ -60,8 +59,8 @@ func duplicateOfFed[Tx any](s *storeSuite[Tx]) {
 			s.park(b, 0, p)
 		}
 		cs := []driver.Claim{inLane("new of "+r.MessageKey, ""), inLane(r.MessageKey, r.Lane)}
-		duplicate := s.beginAsync(keeping(), cs...)
-		s.waiting(1)
+		duplicate := s.beginAsync(keepingOrder(), cs...)
+		s.awaitBlocked(1)
 		if i == 3 {
 			b.Abort()
 		} else {
@@ -75,7 +74,7 @@ func duplicateOfFed[Tx any](s *storeSuite[Tx]) {
 			}
 			return b
 		}
-		s.commitOr(check(s.await(duplicate)), func() driver.Batch[Tx] { return check(s.beginWith(keeping(), cs...)) })
+		s.commitOrRedo(check(s.await(duplicate)), func() driver.Batch[Tx] { return check(s.beginWith(keepingOrder(), cs...)) })
 		s.wantRow(claim(r.MessageKey).Key, i == 0)
 	}
 	s.wantParked(3)
@@ -88,7 +87,7 @@ func duplicateOfFed[Tx any](s *storeSuite[Tx]) {
 
 // A duplicate and the next message of the lane arrive while a message is being parked. The
 // duplicate attaches to the row, and the next message does not overtake.
-func twinAndLane[Tx any](s *storeSuite[Tx]) {
+func duplicateAndLane[Tx any](s *storeSuite[Tx]) {
 	s.parker()
 	for _, again := range []bool{false, true} {
 		lane := fmt.Sprint("lane", again)
@@ -96,20 +95,20 @@ func twinAndLane[Tx any](s *storeSuite[Tx]) {
 		var b driver.Batch[Tx]
 		p := retry(k1, lane, time.Hour)
 		if again {
-			s.fill(retry(k1, lane, 0))
+			s.parkAll(retry(k1, lane, 0))
 			r := s.lease(k1)[0]
 			p.Lease = r.Lease
-			b = s.feed(r)
+			b = s.beginLeased(r)
 		} else {
-			b = s.beginWith(keeping(), inLane(k1, lane))
+			b = s.beginWith(keepingOrder(), inLane(k1, lane))
 		}
 		s.wantFree(b, 0)
 		s.start(b, 0, insertEffect(k1))
 		s.failRun(b, 0)
 		s.park(b, 0, p)
 		cs := []driver.Claim{inLane(k1, lane), inLane(k2, lane)}
-		twin := s.beginAsync(keeping(), cs...)
-		s.waiting(1)
+		duplicate := s.beginAsync(keepingOrder(), cs...)
+		s.awaitBlocked(1)
 		s.commit(b)
 		queue := func(b driver.Batch[Tx]) driver.Batch[Tx] {
 			s.want(b, 0, inbox.WasParked)
@@ -117,7 +116,7 @@ func twinAndLane[Tx any](s *storeSuite[Tx]) {
 			s.park(b, 1, waits(k2, lane))
 			return b
 		}
-		s.commitOr(queue(s.await(twin)), func() driver.Batch[Tx] { return queue(s.beginWith(keeping(), cs...)) })
+		s.commitOrRedo(queue(s.await(duplicate)), func() driver.Batch[Tx] { return queue(s.beginWith(keepingOrder(), cs...)) })
 		s.wantEffects(k1, 0)
 		s.wantRow(claim(k2).Key, false)
 	}
@@ -131,22 +130,22 @@ func liveWhileFreed[Tx any](s *storeSuite[Tx]) {
 	for _, done := range []bool{true, false} {
 		lane := fmt.Sprint("lane", done)
 		k1, k2 := lane+"1", lane+"2"
-		s.fill(retry(k1, lane, 0))
+		s.parkAll(retry(k1, lane, 0))
 		r := s.lease(k1)[0]
 		run := func() driver.Batch[Tx] {
-			b := s.feed(r)
+			b := s.beginLeased(r)
 			s.work(b, 0, k1, nil)
 			return b
 		}
 		b := run()
 		end := func() {
 			if done {
-				s.commitOr(b, run)
+				s.commitOrRedo(b, run)
 			} else {
 				b.Abort()
 			}
 		}
-		live := s.beginAsync(keeping(), inLane(k2, lane))
+		live := s.beginAsync(keepingOrder(), inLane(k2, lane))
 		if s.h.OneWriter {
 			end()
 		}
@@ -163,7 +162,7 @@ func liveWhileFreed[Tx any](s *storeSuite[Tx]) {
 			s.park(b, 0, waits(k2, lane))
 			return b
 		}
-		s.commitOr(queue(got), func() driver.Batch[Tx] { return queue(s.beginWith(keeping(), inLane(k2, lane))) })
+		s.commitOrRedo(queue(got), func() driver.Batch[Tx] { return queue(s.beginWith(keepingOrder(), inLane(k2, lane))) })
 		if !s.h.OneWriter {
 			s.lease() // The one before it is leased.
 			end()
@@ -171,34 +170,34 @@ func liveWhileFreed[Tx any](s *storeSuite[Tx]) {
 		if !done {
 			s.lease()
 			s.release(r)
-			s.finishFed(s.lease(k1, k2)...)
+			s.handleLeased(s.lease(k1, k2)...)
 		} else {
-			s.finishFed(s.lease(k2)...)
+			s.handleLeased(s.lease(k2)...)
 		}
 		s.wantEffects(k1, 1)
 		s.wantEffects(k2, 1)
-		s.wantLane(keeping(), lane, false)
+		s.wantLane(keepingOrder(), lane, false)
 	}
 	s.wantParked(0)
 }
 
 // A leased message that also runs on request is handled once. The second run finds it
 // done, and the row is deleted.
-func fedAndRequested[Tx any](s *storeSuite[Tx]) {
-	s.fill(retry("k1", "", 0), retry("k2", "", 0))
+func leasedAndRequested[Tx any](s *storeSuite[Tx]) {
+	s.parkAll(retry("k1", "", 0), retry("k2", "", 0))
 	rows := s.lease("k1", "k2")
-	b := s.feed(rows[0])
+	b := s.beginLeased(rows[0])
 	s.work(b, 0, "k1", nil)
 	requested := s.beginAsync(ignoringParked(), claim("k1"))
-	s.waiting(1)
+	s.awaitBlocked(1)
 	s.commit(b)
 	got := s.await(requested)
 	s.want(got, 0, inbox.Replay)
 	got.Abort()
 	b = s.beginWith(ignoringParked(), claim("k2"))
 	s.work(b, 0, "k2", nil)
-	second := s.beginAsync(keeping(), fed(rows[1]), claim("k3"))
-	s.waiting(1)
+	second := s.beginAsync(keepingOrder(), leasedClaim(rows[1]), claim("k3"))
+	s.awaitBlocked(1)
 	s.commit(b)
 	check := func(b driver.Batch[Tx]) driver.Batch[Tx] {
 		s.wantGone(b, 0)
@@ -206,23 +205,23 @@ func fedAndRequested[Tx any](s *storeSuite[Tx]) {
 		s.work(b, 1, "k3", nil)
 		return b
 	}
-	s.commitOr(check(s.await(second)), func() driver.Batch[Tx] { return check(s.beginWith(keeping(), fed(rows[1]), claim("k3"))) })
+	s.commitOrRedo(check(s.await(second)), func() driver.Batch[Tx] { return check(s.beginWith(keepingOrder(), leasedClaim(rows[1]), claim("k3"))) })
 	s.wantParked(0)
 	for _, k := range []string{"k1", "k2", "k3"} {
 		s.wantEffects(k, 1)
 	}
 }
 
-// A row that a transaction has locked is passed over without waiting, and so are
-// those of its lane behind it, even if its lease has run out.
-func fedLocked[Tx any](s *storeSuite[Tx]) {
+// Lease skips a locked row and the rest of its lane without waiting, even if the row's lease has
+// expired.
+func leasedLocked[Tx any](s *storeSuite[Tx]) {
 	s.parker()
 	if s.h.OneWriter {
 		s.Skip("the database has one writer: whoever leases waits for it")
 	}
-	s.fill(retry("a1", "a", 0), waits("a2", "a"), waits("b1", "b"))
+	s.parkAll(retry("a1", "a", 0), waits("a2", "a"), waits("b1", "b"))
 	rows := s.leaseBriefly("a1", "a2", "b1")
-	b := s.feed(rows[0])
+	b := s.beginLeased(rows[0])
 	if b.Entries()[0].Gone {
 		s.Skip("a lease that has run out and that nobody took is over in this store")
 	}
@@ -231,12 +230,11 @@ func fedLocked[Tx any](s *storeSuite[Tx]) {
 	s.lease("b1")
 	s.commit(b)
 	s.wantEffects("a1", 1)
-	s.finishFed(s.lease("a2")...)
+	s.handleLeased(s.lease("a2")...)
 	s.wantParked(1)
 }
 
-// Any number of processes may lease at once: each row comes to one, and each
-// lane goes on in its order.
+// Concurrent processes never lease the same row, and each lane keeps its order.
 func manyLease[Tx any](s *storeSuite[Tx]) {
 	const lanes, perLane, free, workers = 6, 8, 20, 4
 	var all []driver.Parked
@@ -253,8 +251,8 @@ func manyLease[Tx any](s *storeSuite[Tx]) {
 	for i := range free {
 		all = append(all, retry(fmt.Sprint("f", i), "", 0))
 	}
-	s.fill(all...)
-	f := newFeeding(s)
+	s.parkAll(all...)
+	f := newLaneRace(s)
 	for l := range lanes {
 		s.outside(fmt.Sprintf("insert into turns values ('l%d', 0)", l))
 	}
@@ -268,7 +266,7 @@ func manyLease[Tx any](s *storeSuite[Tx]) {
 				r.Limit = 5
 				n, err := f.round(ctx, r, nil)
 				if err != nil {
-					f.fail("feeder: %v", err)
+					f.fail("poller: %v", err)
 				}
 				if n == 0 && f.total() == len(all) {
 					return
@@ -284,33 +282,33 @@ func manyLease[Tx any](s *storeSuite[Tx]) {
 	s.wantCount(lanes, fmt.Sprintf("select count(*) from turns where n = %d", perLane))
 }
 
-// feeding is several goroutines' work on the parked rows of lanes. Each message is
-// named LANE-N, and its handler checks that N is the turn of its lane.
-type feeding[Tx any] struct {
+// laneRace handles the messages of several lanes in concurrent goroutines. Each key has the form
+// LANE-N, and the handler checks that N is next in its lane.
+type laneRace[Tx any] struct {
 	s        *storeSuite[Tx]
 	mu       sync.Mutex
 	done     map[string]int // commits, by key
 	failures []string
 }
 
-func newFeeding[Tx any](s *storeSuite[Tx]) *feeding[Tx] {
+func newLaneRace[Tx any](s *storeSuite[Tx]) *laneRace[Tx] {
 	s.outside("create table turns (lane varchar(100) primary key, n integer not null)")
-	return &feeding[Tx]{s: s, done: map[string]int{}}
+	return &laneRace[Tx]{s: s, done: map[string]int{}}
 }
 
-func (f *feeding[Tx]) fail(format string, args ...any) {
+func (f *laneRace[Tx]) fail(format string, args ...any) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.failures = append(f.failures, fmt.Sprintf(format, args...))
 }
 
-func (f *feeding[Tx]) failed() bool {
+func (f *laneRace[Tx]) failed() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return len(f.failures) > 0
 }
 
-func (f *feeding[Tx]) report() {
+func (f *laneRace[Tx]) report() {
 	f.s.Helper()
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -319,13 +317,13 @@ func (f *feeding[Tx]) report() {
 	}
 }
 
-func (f *feeding[Tx]) total() int {
+func (f *laneRace[Tx]) total() int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return len(f.done)
 }
 
-func (f *feeding[Tx]) committed(keys []string) {
+func (f *laneRace[Tx]) committed(keys []string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, k := range keys {
@@ -336,8 +334,8 @@ func (f *feeding[Tx]) committed(keys []string) {
 	}
 }
 
-// handle is the handler: it takes the lane's turn.
-func (f *feeding[Tx]) handle(ctx context.Context, b driver.Batch[Tx], i int, c driver.Claim) error {
+// handle is the handler. It checks and advances the lane's counter.
+func (f *laneRace[Tx]) handle(ctx context.Context, b driver.Batch[Tx], i int, c driver.Claim) error {
 	s := f.s
 	tx, err := b.Start(ctx, i)
 	if err != nil {
@@ -358,14 +356,14 @@ func (f *feeding[Tx]) handle(ctx context.Context, b driver.Batch[Tx], i int, c d
 	return s.Exec(ctx, tx, insertEffect(c.MessageKey))
 }
 
-// contended tells that work has to be done again because of others.
-func (f *feeding[Tx]) contended(err error) bool {
+// contended reports whether err is contention, after which the work must be repeated.
+func (f *laneRace[Tx]) contended(err error) bool {
 	return err != nil && f.s.Store.Classify(err) == driver.ClassContention
 }
 
-// round leases and does what it got, and returns how many rows that were. fails
-// decides whether a message fails; it may be nil.
-func (f *feeding[Tx]) round(ctx context.Context, r driver.LeaseRequest, fails func(key string) bool) (int, error) {
+// round leases rows, runs them, and returns their number. fails decides whether a message fails. It
+// may be nil.
+func (f *laneRace[Tx]) round(ctx context.Context, r driver.LeaseRequest, fails func(key string) bool) (int, error) {
 	got, err := f.s.parker().Lease(ctx, r)
 	if f.contended(err) {
 		return 0, nil
@@ -375,7 +373,7 @@ func (f *feeding[Tx]) round(ctx context.Context, r driver.LeaseRequest, fails fu
 	}
 	var cs []driver.Claim
 	for _, row := range got.Rows {
-		cs = append(cs, fed(row))
+		cs = append(cs, leasedClaim(row))
 	}
 	for len(cs) > 0 {
 		n := min(len(cs), 3)
@@ -387,8 +385,8 @@ func (f *feeding[Tx]) round(ctx context.Context, r driver.LeaseRequest, fails fu
 	return len(got.Rows), nil
 }
 
-// batch runs fed messages; what has to wait is given back.
-func (f *feeding[Tx]) batch(ctx context.Context, cs []driver.Claim, fails func(key string) bool) error {
+// batch runs leased messages, and releases those that must wait.
+func (f *laneRace[Tx]) batch(ctx context.Context, cs []driver.Claim, fails func(key string) bool) error {
 	for {
 		err := f.once(ctx, cs, fails)
 		if !f.contended(err) {
@@ -397,8 +395,8 @@ func (f *feeding[Tx]) batch(ctx context.Context, cs []driver.Claim, fails func(k
 	}
 }
 
-func (f *feeding[Tx]) once(ctx context.Context, cs []driver.Claim, fails func(key string) bool) error {
-	b, err := f.s.Store.Begin(ctx, cs, keeping())
+func (f *laneRace[Tx]) once(ctx context.Context, cs []driver.Claim, fails func(key string) bool) error {
+	b, err := f.s.Store.Begin(ctx, cs, keepingOrder())
 	if err != nil {
 		return err
 	}
@@ -440,9 +438,9 @@ func (f *feeding[Tx]) once(ctx context.Context, cs []driver.Claim, fails func(ke
 	return f.s.parker().Release(ctx, back)
 }
 
-// live handles one message of a lane as it comes from a broker: it runs, or fails
-// and is parked, or queues.
-func (f *feeding[Tx]) live(ctx context.Context, c driver.Claim, fails func(key string) bool) error {
+// live handles a message from a broker. The message succeeds, fails and is parked, or is parked to
+// wait.
+func (f *laneRace[Tx]) live(ctx context.Context, c driver.Claim, fails func(key string) bool) error {
 	for {
 		err := f.liveOnce(ctx, c, fails)
 		if !f.contended(err) {
@@ -451,8 +449,8 @@ func (f *feeding[Tx]) live(ctx context.Context, c driver.Claim, fails func(key s
 	}
 }
 
-func (f *feeding[Tx]) liveOnce(ctx context.Context, c driver.Claim, fails func(key string) bool) error {
-	b, err := f.s.Store.Begin(ctx, []driver.Claim{c}, keeping())
+func (f *laneRace[Tx]) liveOnce(ctx context.Context, c driver.Claim, fails func(key string) bool) error {
+	b, err := f.s.Store.Begin(ctx, []driver.Claim{c}, keepingOrder())
 	if err != nil {
 		return err
 	}
@@ -486,9 +484,9 @@ func (f *feeding[Tx]) liveOnce(ctx context.Context, c driver.Claim, fails func(k
 // With live messages, duplicates, failures and several processes that run parked messages,
 // each message is handled once and each lane keeps its order.
 func parkingStorm[Tx any](s *storeSuite[Tx]) {
-	const lanes, perLane, feeders = 4, 20, 2
+	const lanes, perLane, pollerCount = 4, 20, 2
 	s.parker()
-	f := newFeeding(s)
+	f := newLaneRace(s)
 	var dice sync.Mutex
 	r := rand.New(rand.NewPCG(1, 2)) //nolint:gosec // A seeded order.
 	fails := func(string) bool {
@@ -498,7 +496,7 @@ func parkingStorm[Tx any](s *storeSuite[Tx]) {
 	}
 	ctx, cancel := context.WithCancel(s.ctx)
 	defer cancel()
-	var live, feed sync.WaitGroup
+	var live, pollers sync.WaitGroup
 	for l := range lanes {
 		lane := fmt.Sprint("l", l)
 		s.outside("insert into turns values ('" + lane + "', 0)")
@@ -513,12 +511,12 @@ func parkingStorm[Tx any](s *storeSuite[Tx]) {
 			}
 		})
 	}
-	for range feeders {
-		feed.Go(func() {
+	for range pollerCount {
+		pollers.Go(func() {
 			for ctx.Err() == nil && !f.failed() && f.total() < lanes*perLane {
 				n, err := f.round(ctx, request(), fails)
 				if err != nil {
-					f.fail("feeder: %v", err)
+					f.fail("poller: %v", err)
 				}
 				if n == 0 {
 					s.pause(time.Millisecond)
@@ -527,7 +525,7 @@ func parkingStorm[Tx any](s *storeSuite[Tx]) {
 		})
 	}
 	live.Wait()
-	feed.Wait()
+	pollers.Wait()
 	f.report()
 	s.wantParked(0)
 	s.wantCount(lanes*perLane, "select count(*) from effects")
@@ -537,7 +535,7 @@ func parkingStorm[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-func (f *feeding[Tx]) doneKeys() []string {
+func (f *laneRace[Tx]) doneKeys() []string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	var keys []string

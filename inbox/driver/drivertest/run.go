@@ -55,8 +55,8 @@ func (s *storeSuite[Tx]) failRun(b driver.Batch[Tx], i int) {
 	}
 }
 
-// A failed run loses what it wrote and its claim; its neighbours before and
-// after keep theirs. A run that wrote nothing keeps its claim all the same.
+// A failed run loses its writes and its claim, and the other runs of the batch keep theirs. A
+// successful run without writes keeps its claim.
 func failedRun[Tx any](s *storeSuite[Tx]) {
 	b := s.begin(claims("k1", "k2", "k3", "k4", "k5")...)
 	s.work(b, 0, "k1", []byte("1"))
@@ -85,8 +85,8 @@ func failedRun[Tx any](s *storeSuite[Tx]) {
 	s.wantRow(claim("single").Key, false)
 }
 
-// One run can stand for many entries: Finish with ok of entries that were
-// not started keeps their claims and results.
+// One run can handle many entries. A successful Finish of an entry that was not started keeps its
+// claim and result.
 func bulkRun[Tx any](s *storeSuite[Tx]) {
 	b := s.begin(claims("k1", "k2", "k3", "k4")...)
 	s.start(b, 1, insertEffect("k2"), insertEffect("k3"), insertEffect("k4"))
@@ -146,7 +146,7 @@ func swallowedError[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// A handler that reports its failed statement fails alone.
+// A handler that returns the error of its statement fails only its own run.
 func reportedError[Tx any](s *storeSuite[Tx]) {
 	b := s.begin(claims("k1", "k2", "k3")...)
 	s.work(b, 0, "k1", nil)
@@ -167,9 +167,9 @@ func reportedError[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// A store that sees the statements of handlers asks BeforeStatement before
-// each of them, and of no other. One that is denied does not run, and the run has
-// failed whatever it reports; its neighbours keep their work.
+// A store that sees a handler's statements calls BeforeStatement for each of them, and for no others.
+// A denied statement does not run, and fails the run even if the handler returns nil. The other runs
+// keep their work.
 func deniedStatement[Tx any](s *storeSuite[Tx]) {
 	no := errors.New("denied")
 	var asked []string
@@ -200,13 +200,12 @@ func deniedStatement[Tx any](s *storeSuite[Tx]) {
 	}
 	s.wantRow(claim("k2").Key, false)
 	want := []string{insertEffect("k1"), insertEffect("k2 before"), insertEffect("k2"), insertEffect("k3")}
-	if !slices.Equal(slices.Compact(asked), want) { // Preparing asks as well.
+	if !slices.Equal(slices.Compact(asked), want) { // Preparing a statement also calls the hook.
 		s.Errorf("asked before %q, want %q", asked, want)
 	}
 }
 
-// The Tx of a run is dead once Finish was called, also while other runs of
-// the batch go on.
+// The Tx of a run refuses statements after Finish, even while the batch continues.
 func deadTx[Tx any](s *storeSuite[Tx]) {
 	if !s.h.DeadTx {
 		s.Skip("the transaction type cannot be closed by its owner")
@@ -258,8 +257,8 @@ func abort[Tx any](s *storeSuite[Tx]) {
 	s.wantRow(claim("k1").Key, true)
 }
 
-// Abort does not wait for a handler that runs. What the handler does then
-// fails, its key is free, and the store has all its connections.
+// Abort does not wait for a running handler. The handler's later statements fail, its key is free, and
+// no connection leaks.
 func abortUnderHandler[Tx any](s *storeSuite[Tx]) {
 	n := 8
 	if p, ok := s.Store.(driver.PoolSizer); ok && p.PoolSize() > 0 {
@@ -287,7 +286,7 @@ func abortUnderHandler[Tx any](s *storeSuite[Tx]) {
 	s.wantEffects("k1", 1)
 }
 
-// Work is seen by nobody before Commit, and by the batch's own later runs.
+// Before Commit, only later runs of the same batch see a run's writes.
 func isolationOfWork[Tx any](s *storeSuite[Tx]) {
 	b := s.begin(claims("k1", "k2")...)
 	s.work(b, 0, "k1", nil)

@@ -13,67 +13,57 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 )
 
-// StoreHarness tells RunStore how to get at a store and what its database can
-// do.
+// StoreHarness tells RunStore how to open a store, and which features the store and its database have.
 type StoreHarness[Tx any] struct {
-	// Open returns a store over tables of its own, migrated and empty, and
-	// cleans up by tb.Cleanup. isolation is one of Isolations, or "" for the
-	// store's default. It is called once for each rule, by several goroutines.
-	// Required.
+	// Open returns a store on its own migrated, empty tables, and cleans up by tb.Cleanup. isolation
+	// is one of Isolations, or "" for the store's default. It is called once for each rule,
+	// concurrently. Required.
 	Open func(tb testing.TB, isolation string) *StoreFixture[Tx]
 
-	// Isolations are the isolation levels at which the rules about races are
-	// run, by the names that Open knows. Nil: only the default.
+	// Isolations are the isolation levels for the rules about races, by the names that Open accepts.
+	// Nil means only the default level.
 	Isolations []string
 
-	// OneWriter says that the database lets one writing transaction run at a
-	// time (SQLite): a claim then waits for any other, whatever its keys.
+	// OneWriter says that the database allows one writing transaction at a time (SQLite). A claim then
+	// waits for any other, whatever its keys.
 	OneWriter bool
 
-	// AbortsOnError says that a failed statement makes the database refuse the
-	// rest of the transaction (PostgreSQL), so that a swallowed error can be
-	// noticed.
+	// AbortsOnError says that a failed statement aborts the transaction (PostgreSQL), so that the
+	// store can detect a swallowed error.
 	AbortsOnError bool
 
 	// NamesStatement says that an error that wraps inbox.ErrSwallowed also
 	// wraps an *inbox.StatementError with the text of the failed statement.
 	NamesStatement bool
 
-	// DeadTx says that the Tx of a run refuses everything once the run has
-	// ended.
+	// DeadTx says that the Tx of a run refuses all calls after the run.
 	DeadTx bool
 
-	// Parking says that the store is a driver.Parker, a driver.ParkedAdmin and an
-	// driver.Inspector: parked messages get later attempts. Then a store that is not
-	// fails; without it the rules about that are skipped.
+	// Parking says that the store implements driver.Parker, driver.ParkedAdmin and driver.Inspector.
+	// For this field and the others that name an interface, false skips the interface's rules. True
+	// fails them if the store lacks it.
 	Parking bool
 
-	// Marking says that the store is a driver.CrashCounter. Then a store that is not fails;
-	// without it the rules about that are skipped.
+	// Marking says that the store implements driver.CrashCounter.
 	Marking bool
 
-	// Copying says that the store is a driver.Copier as well as what Parking says.
-	// Then a store that is not fails; without it the rules about that are skipped.
+	// Copying says that the store implements driver.Copier, in addition to the interfaces of Parking.
 	Copying bool
 
-	// Purging says that the store is a driver.Purger. Then a store that is not fails;
-	// without it the rules about that are skipped.
+	// Purging says that the store implements driver.Purger.
 	Purging bool
 
 	// EventTimes says that a Purger follows the rules about event times: a key that is dated
 	// ahead is kept, and a later event runs at an old position. Without it they are skipped.
 	EventTimes bool
 
-	// Recording says that the store is a driver.ReplayRecorder. Then a store that is not
-	// fails; without it the rules about that are skipped.
+	// Recording says that the store implements driver.ReplayRecorder.
 	Recording bool
 
-	// Peeking says that the store is a driver.Peeker. Then a store that is not fails;
-	// without it the rules about that are skipped.
+	// Peeking says that the store implements driver.Peeker.
 	Peeking bool
 
-	// Leasing says that the store is a driver.Leaser. Then a store that is none fails;
-	// without it the rules about that are skipped.
+	// Leasing says that the store implements driver.Leaser.
 	Leasing bool
 
 	// PostgreSQL says that the database is PostgreSQL and the store's user a superuser.
@@ -85,8 +75,8 @@ type StoreHarness[Tx any] struct {
 	Serial bool
 }
 
-// StoreFixture is one opened store and ways to look at its database. The SQL
-// that RunStore hands in is plain, without arguments, and names no schema.
+// StoreFixture is an open store, and functions that access its database. The SQL that RunStore passes
+// has no arguments and names no schema.
 type StoreFixture[Tx any] struct {
 	// Store is the store to be tested. Required.
 	Store inbox.Store[Tx]
@@ -97,31 +87,30 @@ type StoreFixture[Tx any] struct {
 	// Count runs a query for one integer in tx. Required.
 	Count func(ctx context.Context, tx Tx, sql string) (int64, error)
 
-	// Outside runs a statement that is committed at once, in a connection that
-	// is none of the store's. Required.
+	// Outside runs a statement in autocommit mode, on a connection that the store does not use.
+	// Required.
 	Outside func(ctx context.Context, sql string) error
 
 	// OutsideCount runs a query for one integer, like Outside. Required.
 	OutsideCount func(ctx context.Context, sql string) (int64, error)
 
-	// Own runs fn in a transaction that is none of the store's, commits it when
-	// fn returns nil and rolls it back otherwise. Required.
+	// Own runs fn in a transaction that the store does not own. It commits if fn returns nil, and
+	// rolls back otherwise. Required.
 	Own func(ctx context.Context, fn func(tx Tx) error) error
 
-	// Endings are ways for a handler to end the transaction. Nil: none are
-	// tried.
+	// Endings are the ways for a handler to end the transaction. Nil skips their rules.
 	Endings []Ending[Tx]
 
-	// Kill breaks the connection that tx runs on. Nil: it is not tried.
+	// Kill breaks the connection of tx. Nil skips its rule.
 	Kill func(ctx context.Context, tx Tx) error
 
-	// CutCommit returns a store over the same tables whose connection breaks
-	// when it sends COMMIT: before the database has it, or (reached) after,
-	// with the answer lost. Nil: it is not tried.
+	// CutCommit returns a store on the same tables whose connection breaks at COMMIT. If reached, the
+	// database executes the COMMIT and the response is lost. Otherwise the request is lost. Nil skips
+	// its rules.
 	CutCommit func(tb testing.TB, reached bool) inbox.Store[Tx]
 
-	// Waiting returns how many sessions wait for a lock in this store's
-	// tables. Nil: RunStore waits a short time where it would ask.
+	// Waiting returns how many sessions wait for a lock on this store's tables. If it is nil, RunStore
+	// pauses briefly instead.
 	Waiting func(ctx context.Context) (int64, error)
 }
 
@@ -130,12 +119,12 @@ type StoreFixture[Tx any] struct {
 type Ending[Tx any] struct {
 	// Name of the subtest.
 	Name string
-	// Do is what the handler does; what it returns, the handler returns.
+	// Do is the handler's action. The handler returns its error.
 	Do func(ctx context.Context, tx Tx) error
 }
 
-// RunStore checks that a store keeps the rules of inbox.Store and driver.Batch.
-// A store's test is a constructor and one call of it. Every rule is a subtest.
+// RunStore checks that a store follows the rules of inbox.Store and driver.Batch. Each rule is a
+// subtest.
 func RunStore[Tx any](t *testing.T, h StoreHarness[Tx]) {
 	t.Helper()
 	if h.Open == nil {
@@ -172,8 +161,8 @@ type storeRule[Tx any] struct {
 func storeRules[Tx any]() []storeRule[Tx] {
 	return slices.Concat(
 		claimRules[Tx](), raceRules[Tx](), runRules[Tx](), endRules[Tx](), parkRules[Tx](),
-		feedRules[Tx](), fedRules[Tx](), laneRules[Tx](), turnRules[Tx](), feedRaceRules[Tx](), undertakeRules[Tx](),
-		markerRules[Tx](), copyRules[Tx](), purgeRules[Tx](), eraseRules[Tx](), horizonRules[Tx](), replayRules[Tx](),
+		retryRules[Tx](), leasedRowRules[Tx](), laneRules[Tx](), turnRules[Tx](), retryRaceRules[Tx](), parkedAdminRules[Tx](),
+		crashCounterRules[Tx](), copyRules[Tx](), purgeRules[Tx](), eraseRules[Tx](), horizonRules[Tx](), replayRules[Tx](),
 		peekRules[Tx](), leaseRules[Tx](), stepRules[Tx](), postgresRules[Tx](), ownerRules[Tx](),
 	)
 }
@@ -189,9 +178,9 @@ func (r storeRule[Tx]) try(tb testing.TB, h *StoreHarness[Tx], level string) {
 }
 
 const (
-	// ruleTimeout bounds one rule; nothing in it waits for long.
+	// ruleTimeout limits one rule.
 	ruleTimeout = 60 * time.Second
-	// lockTimeout is what claims may wait in rules that are not about waiting.
+	// lockTimeout is the LockTimeout of rules that do not test waiting.
 	lockTimeout = 10 * time.Second
 )
 
@@ -311,7 +300,7 @@ func (s *storeSuite[Tx]) want(b driver.Batch[Tx], i int, outcome inbox.Outcome) 
 	}
 }
 
-// wantClaim begins, checks the outcome and gives everything up.
+// wantClaim checks the outcome of a claim, and aborts.
 func (s *storeSuite[Tx]) wantClaim(c driver.Claim, outcome inbox.Outcome) {
 	s.Helper()
 	b := s.begin(c)
@@ -395,10 +384,9 @@ func (s *storeSuite[Tx]) beginAsync(o driver.BeginOptions, cs ...driver.Claim) <
 	})
 }
 
-// waiting returns once n sessions wait for a lock, as far as that can be seen.
-// What it returns for is right whenever it returns; that is why a short time
-// will do where the database cannot be asked.
-func (s *storeSuite[Tx]) waiting(n int64) {
+// awaitBlocked waits until n sessions are blocked on a lock. Without Waiting it pauses briefly, which
+// is enough because the rules also hold if the sessions are not blocked yet.
+func (s *storeSuite[Tx]) awaitBlocked(n int64) {
 	s.Helper()
 	if s.Waiting == nil {
 		s.pause(50 * time.Millisecond)
@@ -416,7 +404,7 @@ func (s *storeSuite[Tx]) waiting(n int64) {
 	s.Errorf("no session came to wait for a lock")
 }
 
-// pause lets time pass where time is what the rule is about.
+// pause sleeps, for rules that test the passing of time.
 func (s *storeSuite[Tx]) pause(d time.Duration) {
 	timer := time.NewTimer(d)
 	defer timer.Stop()

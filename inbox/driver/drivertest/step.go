@@ -10,7 +10,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 )
 
-// The rules for what is recorded of the steps of a key's work.
+// stepRules are the rules about the recorded steps of a leased key.
 func stepRules[Tx any]() []storeRule[Tx] {
 	return []storeRule[Tx]{
 		{name: "steps are recorded with their work", levels: true, run: recordSteps[Tx]},
@@ -20,7 +20,7 @@ func stepRules[Tx any]() []storeRule[Tx] {
 	}
 }
 
-// step runs a transaction for a step: one row in effects under the name of the step.
+// doStep commits a step, and one row in effects under the step's name.
 func (s *storeSuite[Tx]) doStep(l driver.LeasedClaim, x driver.Step) {
 	s.Helper()
 	o := resumeOptions()
@@ -30,7 +30,7 @@ func (s *storeSuite[Tx]) doStep(l driver.LeasedClaim, x driver.Step) {
 	s.commit(b)
 }
 
-// wantSteps checks what is recorded, but for the times.
+// wantSteps checks the recorded steps, except for their exact times.
 func (s *storeSuite[Tx]) wantSteps(key inbox.Key, want ...driver.Step) []driver.Step {
 	s.Helper()
 	got, err := s.leaser().Steps(s.ctx, key)
@@ -51,9 +51,9 @@ func (s *storeSuite[Tx]) wantSteps(key inbox.Key, want ...driver.Step) []driver.
 	return got
 }
 
-// A transaction for a step records the step together with its writes, and the key
-// stays leased. A later record of the same step takes the place of the first one, and not
-// its turn. Nothing is recorded for a lease that is lost.
+// A transaction for a step records the step together with its writes, and the key stays leased. A
+// later record of the same step replaces the first and keeps its position. A lost lease records
+// nothing.
 func recordSteps[Tx any](s *storeSuite[Tx]) {
 	long := strings.Repeat("k", 600)
 	for _, key := range []string{"k1", long} {
@@ -88,8 +88,7 @@ func recordSteps[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// A step that fails, or whose transaction is given up, leaves nothing, and the key
-// stays leased.
+// A failed or aborted step leaves nothing, and the key stays leased.
 func failedStep[Tx any](s *storeSuite[Tx]) {
 	l := s.acquire(claim("k1"))
 	o := resumeOptions()
@@ -106,8 +105,8 @@ func failedStep[Tx any](s *storeSuite[Tx]) {
 	s.finish(l)
 }
 
-// Steps go with their key: when it is purged, when it is erased, and when it is leased
-// anew after its window. A message that comes again begins with the first step.
+// Steps are deleted when their key is purged, erased, or leased again after it has expired. A
+// redelivered message then starts at the first step.
 func forgetSteps[Tx any](s *storeSuite[Tx]) {
 	s.leaser()
 	x := driver.Step{Name: "reserve", Kind: "tx", Status: driver.StepDone, Attempts: 1}
@@ -129,7 +128,7 @@ func forgetSteps[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// What is kept of a key's steps is erased with what is kept of the key.
+// Erase deletes the data of a key's steps together with that of the key.
 func eraseSteps[Tx any](s *storeSuite[Tx]) {
 	s.leaser()
 	x := driver.Step{Name: "charge", Kind: "call", Status: driver.StepDone, Request: []byte("card"), Result: []byte("name"), Error: "text", Attempts: 1}

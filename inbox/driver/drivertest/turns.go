@@ -7,7 +7,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 )
 
-// The rules about parked messages of so many lanes that no call can look at all.
+// turnRules are the rules about more lanes than one call of Lease can scan.
 func turnRules[Tx any]() []storeRule[Tx] {
 	return []storeRule[Tx]{
 		{name: "due behind many lanes", run: dueBehindMany[Tx], timeout: 3 * ruleTimeout},
@@ -17,7 +17,7 @@ func turnRules[Tx any]() []storeRule[Tx] {
 	}
 }
 
-// manyHeld parks the messages of many lanes that wait for a time, each with one behind.
+// manyHeld parks a delayed message and a waiting one in each of many lanes.
 func (s *storeSuite[Tx]) manyHeld(lanes int) {
 	s.Helper()
 	var all []driver.Parked
@@ -25,33 +25,33 @@ func (s *storeSuite[Tx]) manyHeld(lanes int) {
 		lane := fmt.Sprintf("l%05d", i)
 		all = append(all, retry("head of "+lane, lane, time.Hour), waits("next of "+lane, lane))
 	}
-	s.fill(all...)
+	s.parkAll(all...)
 }
 
-// enoughLanes are more than what a call may look at of which nothing is known, and
-// enoughCalls, how many calls may come before a message that can be leased.
+// enoughLanes is more lanes than one call scans. enoughCalls is how many calls a store may need to
+// find a ready message among them.
 const (
 	enoughLanes = 1100
 	enoughCalls = 10
 )
 
-// A message whose time has come is leased by the next call, however many lanes
-// wait for a time. What waits behind it comes with it.
+// The next call leases a due message and those that wait behind it, however many other lanes are
+// delayed.
 func dueBehindMany[Tx any](s *storeSuite[Tx]) {
 	s.parker()
 	s.manyHeld(enoughLanes)
 	s.lease()
-	s.fill(retry("z1", "z", 0), waits("z2", "z"))
-	s.finishFed(s.lease("z1", "z2")...)
+	s.parkAll(retry("z1", "z", 0), waits("z2", "z"))
+	s.handleLeased(s.lease("z1", "z2")...)
 	s.lease()
 }
 
-// A message that waits, and whose way is free although nobody knows, is leased
-// within a number of calls; until then Next says that another call is worth it.
+// A waiting message whose predecessor was deleted without the store's knowledge is leased within a few
+// calls. Until then, Next asks for another call soon.
 func waitingBehindMany[Tx any](s *storeSuite[Tx]) {
 	s.parker()
 	s.manyHeld(enoughLanes)
-	s.fill(retry("z1", "z", time.Hour), waits("z2", "z"))
+	s.parkAll(retry("z1", "z", time.Hour), waits("z2", "z"))
 	s.outside("delete from inbox_parked where message_key = 'z1'")
 	for calls := 1; ; calls++ {
 		got := s.leaseWith(request())
@@ -68,11 +68,11 @@ func waitingBehindMany[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// When the first message of a lane is discarded, or its lease is given back, the
-// next call has what can go on, however many lanes wait.
+// After the head of a lane is discarded or released, the next call leases the lane's rows, however
+// many other lanes are delayed.
 func givenUpBeforeWaiting[Tx any](s *storeSuite[Tx]) {
-	s.undertaker()
-	s.fill(retry("z1", "z", time.Hour), waits("z2", "z"), waits("z3", "z"))
+	s.parkedAdmin()
+	s.parkAll(retry("z1", "z", time.Hour), waits("z2", "z"), waits("z3", "z"))
 	s.manyHeld(enoughLanes)
 	s.lease()
 	s.discard("z1", "")
@@ -80,14 +80,14 @@ func givenUpBeforeWaiting[Tx any](s *storeSuite[Tx]) {
 	s.release(rows[0], rows[1])
 	s.leaseBriefly("z2", "z3")
 	s.pause(20 * time.Millisecond)
-	s.finishFed(s.lease("z2", "z3")...)
+	s.handleLeased(s.lease("z2", "z3")...)
 }
 
-// A message that gets another attempt and has no time, as the first version of
-// the tables had them, has been due since it was parked.
+// A retry without next_attempt_at, as in the first version of the tables, is due from the time it was
+// parked.
 func retryWithoutTime[Tx any](s *storeSuite[Tx]) {
 	s.parker()
-	s.fill(retry("k1", "", time.Hour), retry("k2", "l2", time.Hour), waits("k3", "l2"))
+	s.parkAll(retry("k1", "", time.Hour), retry("k2", "l2", time.Hour), waits("k3", "l2"))
 	s.outside("update inbox_parked set next_attempt_at = null")
 	for _, k := range []string{"k1", "k2"} {
 		if r := s.row(k); r.NextAttempt.IsZero() || !r.NextAttempt.Equal(r.ParkedAt) {
@@ -97,5 +97,5 @@ func retryWithoutTime[Tx any](s *storeSuite[Tx]) {
 	if r := s.row("k3"); !r.NextAttempt.IsZero() {
 		s.Errorf("a message that waits has the time %v", r.NextAttempt)
 	}
-	s.finishFed(s.lease("k1", "k2", "k3")...)
+	s.handleLeased(s.lease("k1", "k2", "k3")...)
 }
