@@ -127,7 +127,7 @@ func (f *sqliteFacts) judge() (found pgadvice.Findings) {
 	const dsn = "Open the database with inboxsql.SQLiteDSN."
 	fragile := f.journal == "off" || f.journal == "memory" && f.file != ""
 	found.Add(f.file == "", driver.SeverityError, "in_memory", "file", "none",
-		"The database is in memory: nothing in it is durable, and every connection has one of its own.", "Use a file.")
+		"The database is in memory: nothing in it is durable, and every connection has a separate database.", "Use a file.")
 	found.Add(fragile, driver.SeverityError, "journal_mode", "journal_mode", f.journal,
 		"A crash in the middle of a transaction may destroy the database.", "Use WAL. "+dsn)
 	found.Add(!fragile && f.file != "" && f.journal != "wal", driver.SeverityInfo, "journal_mode", "journal_mode", f.journal,
@@ -137,7 +137,7 @@ func (f *sqliteFacts) judge() (found pgadvice.Findings) {
 	found.Add(f.foreignKeys != 1, driver.SeverityError, "foreign_keys", "foreign_keys", f.foreignKeys,
 		"The guard against a handler that commits by itself is a foreign key.", "Turn it on for every connection. "+dsn)
 	found.Add(f.busyTimeout == 0, driver.SeverityWarning, "busy_timeout", "busy_timeout", f.busyTimeout,
-		"Everything but a batch's claims fails at once while another process writes, such as feeding parked messages.", "Set some seconds. "+dsn)
+		"Everything but a batch's claims fails at once while another process writes, such as polling for parked messages.", "Set some seconds. "+dsn)
 	found.Add(f.locking == "exclusive", driver.SeverityWarning, "locking_mode", "locking_mode", f.locking,
 		"The first connection that writes keeps the file to itself: others, and the command ackafter, are refused.", "Set it to normal.")
 	found.Add(f.queryOnly != 0, driver.SeverityError, "query_only", "query_only", f.queryOnly,

@@ -81,7 +81,7 @@ type dialect interface {
 	classify(err error) driver.Class
 }
 
-// parkedState is what the parked table has to say about a claim.
+// parkedState describes the parked rows that affect a claim.
 type parkedState struct {
 	id    int64 // of the row of its key and fingerprint; 0: there is none
 	state driver.ParkedState

@@ -34,7 +34,7 @@ var postgresLevels = map[sql.IsolationLevel]string{
 	sql.LevelSerializable:   "serializable",
 }
 
-// postgresRows makes rows of the JSON in $1: i is the place in it.
+// postgresRows is the table c of the claimRows in $1. Column i is a claim's index.
 const postgresRows = `json_to_recordset($1::text::json) as c(i int, t text, c text, k text, f text, m text, s text,
 	p bigint, e bigint, w text, r text, a int, x bigint, v text, l text, q bigint, o bigint)`
 
@@ -151,7 +151,7 @@ type claimRow struct {
 	O int64   `json:"o,omitempty"`
 }
 
-// document is the JSON of claims, and of results when there are any.
+// document encodes claims, and their results if any, as the argument of postgresRows.
 func document(cs []claim, results [][]byte) (string, error) {
 	rows := make([]claimRow, len(cs))
 	for i := range cs {

@@ -25,16 +25,15 @@ func (d postgres) leased(ctx context.Context, q querier, cs []claim) ([]bool, er
 	return holds, err
 }
 
-// parked needs a statement, and thus a snapshot, of its own after take: a twin
-// that waited for a claim whose message was parked instead has to see that. Only
-// at READ COMMITTED does a statement have a snapshot of its own; above that, see
-// parkedUnseen.
+// parked needs its own statement after take, and thus its own snapshot. A duplicate may have waited
+// for a claim whose message was then parked, and it must see that row. Only READ COMMITTED gives each
+// statement a new snapshot. For the other levels, see probeParked.
 func (d postgres) parked(ctx context.Context, q querier, cs []claim, own []int64, o driver.Order) ([]parkedState, error) {
 	states := make([]parkedState, len(cs))
 	var level string
-	query, more := lookForParked, []any(nil)
+	query, more := parkedOfKeys, []any(nil)
 	if o.Keep {
-		query, more = lookForLanes(o), append(more, idArray(own))
+		query, more = parkedOfLanes(o), append(more, idArray(own))
 	}
 	err := d.query(ctx, q, query, cs, func(rows sqlstore.Rows) error {
 		var i int
@@ -46,15 +45,15 @@ func (d postgres) parked(ctx context.Context, q querier, cs []claim, own []int64
 		return nil
 	}, more...)
 	if err == nil && (level == "repeatable read" || level == "serializable") {
-		err = d.parkedUnseen(ctx, q, cs, states)
+		err = d.probeParked(ctx, q, cs, states)
 	}
 	return states, err
 }
 
 const (
-	parkedAnswer   = `select current_setting('transaction_isolation'), ` + pgsql.RestoreTimeouts + `, c.i, coalesce(p.id, 0), coalesce(p.state, ''), `
+	selectParked   = `select current_setting('transaction_isolation'), ` + pgsql.RestoreTimeouts + `, c.i, coalesce(p.id, 0), coalesce(p.state, ''), `
 	withParked     = ` left join @inbox_parked as p on ` + sameParked
-	lookForParked  = parkedAnswer + `false, 0, 0 from ` + postgresRows + withParked
+	parkedOfKeys   = selectParked + `false, 0, 0 from ` + postgresRows + withParked
 	sameLane       = `h.consumer = c.c and h.lane = decode(c.l, 'hex') and h.lane <> '' and (c.q is null or h.id < c.q and h.id <> all($2::text::bigint[]))`
 	isHeld         = `exists (select 1 from @inbox_parked as h where ` + sameLane + ` and h.state in ('retry', 'waiting'))`
 	isBlocked      = `exists (select 1 from @inbox_parked as h where ` + sameLane + ` and h.state = 'dead')`
@@ -69,20 +68,20 @@ const (
 	withWaiting = ` left join w on w.c = c.c and w.l = c.l and c.q is null`
 )
 
-// lookForLanes is lookForParked together with what holds the claims' lanes. $2 are
-// the rows of the batch's own leases.
-func lookForLanes(o driver.Order) string {
+// parkedOfLanes is parkedOfKeys with the state of each claim's lane. $2 are the rows of the batch's
+// own leases.
+func parkedOfLanes(o driver.Order) string {
 	held := isHeld
 	if o.BlockedByDead {
 		held = `(` + isHeld + ` or ` + isBlocked + `)`
 	}
 	if o.MaxWaiting <= 0 && o.MaxWaitingBytes <= 0 {
-		return parkedAnswer + held + `, 0, 0 from ` + postgresRows + withParked
+		return selectParked + held + `, 0, 0 from ` + postgresRows + withParked
 	}
-	return waitingInLanes + parkedAnswer + held + `, coalesce(w.n, 0), coalesce(w.b, 0) from c` + withParked + withWaiting
+	return waitingInLanes + selectParked + held + `, coalesce(w.n, 0), coalesce(w.b, 0) from c` + withParked + withWaiting
 }
 
-// idArray is an array of PostgreSQL as text, which every driver knows.
+// idArray returns ids as the text of a PostgreSQL array, which every driver can send.
 func idArray(ids []int64) string {
 	var b strings.Builder
 	b.WriteByte('{')
@@ -96,10 +95,10 @@ func idArray(ids []int64) string {
 	return b.String()
 }
 
-// parkedUnseen fails with a serialization failure when there is a parked row
-// that the transaction's snapshot does not show: the unique constraint looks at
-// what is there.
-func (d postgres) parkedUnseen(ctx context.Context, q querier, cs []claim, states []parkedState) error {
+// probeParked raises a serialization failure if a claim has a parked row that the transaction's
+// snapshot does not show. It inserts and deletes such rows, because the unique constraint sees all
+// rows.
+func (d postgres) probeParked(ctx context.Context, q querier, cs []claim, states []parkedState) error {
 	var free []claim
 	for i, p := range states {
 		if p.id == 0 {

@@ -199,7 +199,8 @@ func (sqlite) commit(ctx context.Context, s *session) error {
 	return fmt.Errorf("%w: %w", driver.ErrCommitUnknown, err)
 }
 
-// each runs one statement for every claim.
+// each runs one statement for every claim. SQLite has no round trips to save, and for a list of
+// keys it would scan the table if ANALYZE last saw only a few rows.
 func (d sqlite) each(ctx context.Context, q querier, query string, cs []claim, args func(i int, c *claim) []any) (changed []bool, err error) {
 	if len(cs) == 0 {
 		return nil, nil

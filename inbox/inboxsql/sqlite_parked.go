@@ -36,7 +36,7 @@ func (d sqlite) parked(ctx context.Context, q querier, cs []claim, own []int64, 
 	return states, err
 }
 
-// sqliteLane is what is parked of one lane.
+// sqliteLane describes the parked rows of one lane.
 type sqliteLane struct {
 	first   int64 // the row that holds it; 0 for none
 	other   int64 // the first one that is not the batch's own
@@ -44,7 +44,7 @@ type sqliteLane struct {
 	bytes   int64
 }
 
-// lanes looks at each lane once, in one query.
+// lanes reads the state of all the claims' lanes in one query.
 func (d sqlite) lanes(ctx context.Context, q querier, cs []claim, own []int64, o driver.Order, states []parkedState) error {
 	var names [][2]string // consumer, and lane in hex
 	places := map[[2]string]int{}

@@ -47,8 +47,8 @@ func Renamed(ctx context.Context, s Session, expand func(string) string, r drive
 		ago := (time.Duration(n.Ago) * time.Microsecond).Round(time.Second)
 		found = append(found, driver.Finding{
 			Code: "renamed", Severity: driver.SeverityWarning, Setting: "consumer " + n.New, Value: fmt.Sprintf("%s was last seen %v ago", n.Old, ago),
-			Meaning: fmt.Sprintf("%q reads what %q read, and began when that one ended. If it is the same consumer with a new name, everything that comes again runs again: the name is part of every key.", n.New, n.Old),
-			Advice:  "Carry the keys over: docs/operations.md, A renamed consumer. If they are two different consumers: nothing; this ends with the window of the old one's keys.",
+			Meaning: fmt.Sprintf("%q reads what %q read, and began when that one ended. If it is the same consumer with a new name, redelivered messages run again, because the name is part of every key.", n.New, n.Old),
+			Advice:  "Carry the keys over: docs/operations.md, A renamed consumer. If they are different consumers, ignore this: the warning ends when the old one's keys expire.",
 		})
 	}
 	return found, nil
@@ -80,6 +80,6 @@ func Overdue(ctx context.Context, s Session, expand func(string) string, r drive
 	var l Findings
 	l.Add(n > 0, driver.SeverityWarning, "parked_overdue", "inbox_parked", value,
 		fmt.Sprintf("Parked messages have been due for more than %v, and nobody runs them.", overdueAfter),
-		"See that processes of the consumer run, that their database is not paused, and that Parking.Poll is not negative in all of them.")
+		"Make sure that processes of the consumer run, that their database is not paused, and that Parking.Poll is not negative in all of them.")
 	return l, nil
 }

@@ -55,7 +55,7 @@ func aboutServer(f *facts) Findings {
 	var l Findings
 	major := f.Version / 10_000
 	l.Add(major < oldest, driver.SeverityError, "server_version", "server_version", major,
-		fmt.Sprintf("This PostgreSQL is older than %d, for which the inbox is made and tested.", oldest), "Upgrade the server.")
+		fmt.Sprintf("This PostgreSQL is older than %d, the oldest supported version.", oldest), "Upgrade the server.")
 	l.Add(major > newest, driver.SeverityInfo, "server_version", "server_version", major,
 		fmt.Sprintf("This PostgreSQL is newer than %d, the newest that was tested.", newest), "Look for a newer release of ackafter.")
 	l.Add(f.Recovery, driver.SeverityError, "standby", "pg_is_in_recovery()", "true",
@@ -66,7 +66,7 @@ func aboutServer(f *facts) Findings {
 		"Foreign keys are not enforced, so the guard against a handler that commits by itself is off.", "Set it to origin for the service.")
 	off := f.clockOff.Abs()
 	l.Add(off > clockMargin, driver.SeverityInfo, "clock", "clock_timestamp()", "off by "+f.clockOff.Round(time.Millisecond).String(),
-		"The clocks of this process and of the database differ. Windows and due times go by the database's, event times and logs by others.",
+		"The clocks of this process and of the database differ. Expiry and retry times use the database's clock; event times and logs do not.",
 		"Synchronise both with NTP.")
 	return l
 }
@@ -75,25 +75,25 @@ func aboutDurability(f *facts) Findings {
 	var l Findings
 	name := "synchronous_comm" + "it"
 	l.Add(f.Fsync == "off", driver.SeverityError, "fsync", "fsync", f.Fsync,
-		"What was acked can be lost, and the database destroyed, by a crash of the machine.", "Turn it on.")
+		"A crash of the machine can lose acked messages' writes and corrupt the database.", "Turn it on.")
 	l.Add(f.FullPageWrites == "off", driver.SeverityError, "full_page_writes", "full_page_writes", f.FullPageWrites,
 		"A crash of the machine can leave half-written pages, in the inbox, too.", "Turn it on, unless the file system writes pages as a whole.")
 	l.Add(f.Durability == "off", driver.SeverityInfo, "durability_off", name, f.Durability,
-		"The store's own transactions overrule it: what is acked is on the disk. Transactions of yours (Store.Claim) are not: a crash of the server can take their last moments back.",
+		"The store's own transactions override it, so acked writes are durable. Your own transactions (Store.Claim) do not: a crash of the server can lose their last commits.",
 		"Leave it if you do not use Store.Claim, or set it to on for the service.")
 	if f.StandbyNames == "" {
 		return l
 	}
 	l.Add(f.Durability == "local", driver.SeverityWarning, "durability_local", name, f.Durability,
-		"There are synchronous standbys, but this service does not wait for them: after a failover, messages that were acked last are not handled.",
+		"There are synchronous standbys, but this service does not wait for them: a failover can lose the writes of the last acked messages.",
 		"Set it to on for the service, or be ready to rewind the broker after a failover.")
 	l.Add(f.Durability == "remote_write", driver.SeverityWarning, "durability_remote_write", name, f.Durability,
 		"A standby has a transaction in memory when it is acked, not on its disk: if primary and standby fail at once, it is lost.",
 		"Set it to on for the service.")
 	waits := f.Durability != "local"
 	l.Add(waits && f.SeesStandbys && f.Standbys == 0, driver.SeverityError, "standby_missing", "synchronous_standby_names", f.StandbyNames,
-		"No synchronous standby is connected: every transaction waits at its end, and nothing is acked.",
-		"Bring the standby back, or take it out of the setting. Do not cancel what waits: it would be visible without being on a standby.")
+		"No synchronous standby is connected: every COMMIT waits, and nothing is acked.",
+		"Bring the standby back, or take it out of the setting. Do not cancel a waiting COMMIT: it would become visible without being replicated.")
 	return l
 }
 
@@ -116,22 +116,22 @@ func aboutLimits(f *facts, store *Store, r driver.AdviceRequest) Findings {
 	idle := milliseconds(f.Idle)
 	l.Add(shorter(idle, takes) && !store.BoundsIdle && takes <= 0, driver.SeverityWarning,
 		"idle_in_transaction", "idle_in_transaction_session_timeout", idle,
-		"A handler that does something else for so long than asking the database loses its transaction, uses no attempt, and comes again.",
+		"A handler that sends no statement for this long loses its transaction. Its message runs again without using an attempt.",
 		"Set Config.HandlerTimeout: the store then sets a limit of its own.")
 	l.Add(shorter(idle, takes) && (store.BoundsIdle || takes > 0), driver.SeverityInfo,
 		"idle_in_transaction", "idle_in_transaction_session_timeout", idle,
-		"The store's own transactions overrule it. It ends transactions of yours (Store.Claim) that sit idle for so long.", "Nothing, unless you use Store.Claim.")
+		"The store's own transactions override it. It ends your own transactions (Store.Claim) if they are idle for this long.", "Nothing, unless you use Store.Claim.")
 	whole := takes
 	if whole > 0 {
 		whole += r.LockTimeout + max(r.BatchTime, 0) + margin
 	}
 	transaction := milliseconds(f.Transaction)
 	l.Add(shorter(transaction, whole), driver.SeverityWarning, "transaction_timeout", "transaction_timeout", transaction,
-		"A transaction that takes longer loses its connection; that counts as the database's failure, so its messages use no attempt, receiving pauses, and they come again and again ("+bound(takes)+").",
+		"A transaction that takes longer loses its connection. That counts as an outage, so receiving pauses, and its messages run repeatedly without using attempts ("+bound(takes)+").",
 		"Turn it off for the service, or set it above LockTimeout + BatchTime + HandlerTimeout.")
 	for name, limit := range map[string]time.Duration{"statement_timeout": milliseconds(f.Statement), "lock_timeout": milliseconds(f.Lock)} {
 		l.Add(limit > 0 && limit < short, driver.SeverityWarning, name, name, limit,
-			"It bounds the inbox's own statements at the end of a transaction and between transactions, too: on a busy server they fail for no fault of the message.",
+			"It also limits the inbox's own statements at the end of a transaction and between transactions. On a busy server they fail, although the message is not at fault.",
 			"Set at least some seconds for the service.")
 		l.Add(limit >= short && shorter(limit, takes), driver.SeverityInfo, name, name, limit,
 			"A statement of a handler ends there, although "+bound(takes)+": "+map[string]string{
@@ -142,7 +142,7 @@ func aboutLimits(f *facts, store *Store, r driver.AdviceRequest) Findings {
 	session := milliseconds(f.IdleSession)
 	l.Add(session > 0 && (store.MaxIdle <= 0 || session < store.MaxIdle), driver.SeverityInfo,
 		"idle_session", "idle_session_timeout", session,
-		"The server closes connections that the pool keeps: the next one that uses such a connection may see the database as unavailable for a moment.",
+		"The server closes idle connections that the pool still keeps. Using one can look like a brief outage.",
 		"Turn it off for the service, or let the pool close idle connections sooner (MaxConnIdleTime, SetConnMaxIdleTime).")
 	return l
 }
@@ -155,11 +155,11 @@ func aboutConnections(f *facts, store *Store, r driver.AdviceRequest, pooler Poo
 		n       int
 	}{{"max_connections", f.Connections}, {"role's connection limit", f.RoleLimit}, {"database's connection limit", f.DatabaseLimit}} {
 		l.Add(limit.n >= 0 && size > limit.n && !pooler.Present, driver.SeverityWarning, "pool_size", limit.setting, limit.n,
-			fmt.Sprintf("The pool may open %d connections, the server gives this role %d: beyond, the database counts as unavailable.", size, limit.n),
+			fmt.Sprintf("The pool may open %d connections, but the server allows this role %d. A refused connection counts as an outage.", size, limit.n),
 			"Lower the pool's size; all processes of the service count together.")
 	}
 	l.Add(size > 0 && r.Workers >= size, driver.SeverityWarning, "workers", "Config.Workers", r.Workers,
-		fmt.Sprintf("Workers can hold all %d connections of the pool: a handler that takes a second one waits until its timeout, and parked messages are fed late.", size),
+		fmt.Sprintf("Workers can hold all %d connections of the pool: a handler that takes a second one waits until its timeout, and parked messages are retried late.", size),
 		"Leave at least one connection more than there are workers.")
 	return l
 }
@@ -173,18 +173,18 @@ func aboutPooler(p Pooler) Findings {
 	switch {
 	case p.Refuses:
 		l.Add(true, driver.SeverityError, "pooler_statement", "pooler", "statement mode",
-			"The pooler takes no transactions, so nothing can be claimed.", "Use transaction mode (pool_mode), or connect to the server itself.")
+			"The pooler rejects transactions, so nothing can be claimed.", "Use transaction mode (pool_mode), or connect to the server itself.")
 	case p.Mixes:
 		l.Add(true, driver.SeverityError, "pooler_prepared", "pooler", "transaction mode, statements "+mode,
-			"The pooler hands connections on between transactions and loses prepared statements: statements fail at random.",
+			"The pooler shares connections between transactions and loses prepared statements: statements fail at random.",
 			"Set the query mode of pgx to exec, cache_describe or simple_protocol, or have the pooler carry prepared statements (max_prepared_statements of PgBouncer, 1.21 or newer).")
 	case p.Shares:
 		l.Add(true, driver.SeverityInfo, "pooler_transaction", "pooler", "transaction mode, statements "+mode,
-			"It works. What a handler leaves in the session (advisory locks, temporary tables, settings) does not last beyond the transaction; the pooler's own time limits cannot be seen from here.",
+			"This works, but a handler's session state (advisory locks, temporary tables, settings) does not outlast its transaction. This check cannot see the pooler's timeouts.",
 			"Keep its query_timeout and idle_transaction_timeout above HandlerTimeout.")
 	case p.Present:
 		l.Add(true, driver.SeverityInfo, "pooler", "pooler", "present",
-			"There is a pooler between this process and the server, which did not share connections just now. Its own time limits cannot be seen from here.",
+			"There is a pooler between this process and the server, but it did not share connections during this check. This check cannot see its timeouts.",
 			"Keep its query_timeout and idle_transaction_timeout above HandlerTimeout.")
 	}
 	return l
@@ -202,20 +202,20 @@ func aboutTables(f *facts, store *Store) Findings {
 		l.Add(!t.Usable, driver.SeverityError, "privileges", name, "lacks usage of the schema",
 			"The role cannot use the table.", "grant usage on schema "+t.Schema+" to the service's role.")
 		l.Add(t.Lacks != "", driver.SeverityError, "privileges", name, "lacks "+t.Lacks,
-			"The role cannot do what a consumer does.", "grant "+t.Lacks+" on "+name+" to the service's role.")
-		severity, doubled, emptied := driver.SeverityError, "Nothing decides between two messages with one key: every duplicate can run, or no message does.", "its keys and messages are gone then."
+			"The role lacks privileges that a consumer needs.", "grant "+t.Lacks+" on "+name+" to the service's role.")
+		severity, doubled, emptied := driver.SeverityError, "Nothing keeps keys unique: either duplicates run, or every claim fails.", "its keys and messages are gone then."
 		if t.Name == "inbox_replays" || t.Name == "inbox_rereads" {
-			severity, doubled, emptied = driver.SeverityWarning, "Replays cannot be recorded: ackafter show tells too few. Messages are handled as usual.", "ackafter show tells too few replays then."
+			severity, doubled, emptied = driver.SeverityWarning, "Replays cannot be recorded: ackafter show counts too few. Messages are handled as usual.", "ackafter show then counts too few replays."
 		}
 		l.Add(t.Unique != "", severity, "unique", name, "nothing keeps ("+t.Unique+") unique",
-			doubled+" A restored dump may lack its indexes.", "Make the primary key or constraint as the migrations do; look for rows that are there twice first.")
+			doubled+" A restored dump may lack its indexes.", "Remove duplicate rows, then create the primary key or constraint as the migrations do.")
 		l.Add(!t.Logged, severity, "unlogged", name, "unlogged",
 			"A crash of the server empties the table, and standbys do not have it: "+emptied, "alter table "+name+" set logged.")
 		l.Add(t.Hides, driver.SeverityWarning, "row_security", name, "on",
-			"Row-level security hides rows from this role: a key that is there and cannot be seen is waited for until LockTimeout, again and again.",
+			"Row-level security hides rows from this role: a duplicate of a hidden key waits until LockTimeout on every attempt.",
 			"Exempt the service's role (bypassrls), or take the policies off the inbox's tables.")
 		l.Add(!t.Vacuumed, driver.SeverityWarning, "autovacuum", name, "autovacuum_enabled=false",
-			"Nobody removes the table's dead rows: it grows and gets slower.", "alter table "+name+" reset (autovacuum_enabled).")
+			"Nothing vacuums the table: it grows and gets slower.", "alter table "+name+" reset (autovacuum_enabled).")
 		l.Add(t.Dead > manyDead && t.Dead > t.Live/2, driver.SeverityInfo, "dead_rows", name, strconv.FormatInt(t.Dead, 10),
 			"Many dead rows wait for a vacuum. A transaction that stays open for hours, or a replication slot, may hold it up.",
 			"vacuum "+name+"; look for the oldest xact_start in pg_stat_activity.")
@@ -229,9 +229,9 @@ func aboutTables(f *facts, store *Store) Findings {
 	guarded := slices.ContainsFunc(f.Tables, func(t tableFacts) bool { return t.Name == "inbox_guard" && t.Schema != "" })
 	l.Add(guarded && f.Guards < checks, driver.SeverityWarning, "guard", "inbox_guard", "no enforced deferred foreign key",
 		"The guard against a handler that commits by itself is off: what it wrote may stay without its key.",
-		"Enable the table's triggers, or make the foreign key as the migrations do.")
+		"Enable the table's triggers, or create the foreign key as the migrations do.")
 	l.Add(f.Autovacuum == "off", driver.SeverityWarning, "autovacuum", "autovacuum", f.Autovacuum,
-		"Nobody removes dead rows: the tables grow and get slower.", "Turn it on.")
+		"Nothing vacuums dead rows: the tables grow and get slower.", "Turn it on.")
 	l.Add(f.Autovacuum == "on" && f.TrackCounts == "off", driver.SeverityWarning, "autovacuum", "track_counts", f.TrackCounts,
 		"Autovacuum does not see which tables need it.", "Turn it on.")
 	return l
@@ -241,7 +241,7 @@ func aboutWork(f *facts, store *Store, r driver.AdviceRequest) Findings {
 	var l Findings
 	frozen := f.Isolation == "repeatable read" || f.Isolation == "serializable"
 	l.Add(frozen && !store.Isolated, driver.SeverityInfo, "isolation", "default_transaction_isolation", f.Isolation,
-		"Handlers run at this level. It works, and costs: serialization failures make messages run again, and a claim needs more work.",
+		"Handlers run at this level. This works, but serialization failures make messages run again, and each claim costs more.",
 		"Set the store's Config.Isolation if that is not wanted for handlers.")
 	l.Add(r.BatchSize > subtransactions, driver.SeverityInfo, "batch_size", "Config.BatchSize", r.BatchSize,
 		"A transaction with more than 64 savepoints makes every other reader of the server look them up, which is slow.",
