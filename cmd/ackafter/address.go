@@ -14,7 +14,7 @@ import (
 	"github.com/ackafter/ackafter/migrations"
 )
 
-// dialect is what the two databases differ in, as far as the tables' files go.
+// dialect names a kind of database and its migration files.
 type dialect struct {
 	name  string
 	files func() fs.FS
@@ -29,16 +29,16 @@ var (
 type address struct {
 	*dialect
 
-	// label names the database for people. It never holds a password.
+	// label names the database in output. It never contains a password.
 	label string
 
-	// schema is that of --schema; empty for the first of search_path.
+	// schema is the value of --schema. Empty: the first schema of search_path.
 	schema string
 
 	// postgres is set for PostgreSQL only.
 	postgres *pgxpool.Config
 
-	// path is the file of a SQLite database, source what its driver gets.
+	// path is the SQLite file, and source is the DSN for its driver.
 	path   string
 	source string
 }
@@ -60,18 +60,17 @@ func parseAddress(raw, schema string) (*address, error) {
 		case scheme == "file":
 			return parseSQLiteURI(scheme + ":" + rest)
 		}
-		// sqlite:///var/x.db and sqlite://x.db are widespread too.
+		// sqlite:///var/x.db and sqlite://x.db are common too.
 		return sqliteAddress(strings.TrimPrefix(rest, "//"), "")
 	case "mysql", "mariadb":
 		return nil, usagef("MySQL and MariaDB are not supported: the database URL must begin with postgres://, sqlite: or file:")
 	}
-	// The text is not repeated: it may be a password that lacks its beginning.
+	// The error does not quote the URL, which may be a fragment that starts with the password.
 	return nil, usagef("the database URL must begin with postgres://, sqlite: or file:")
 }
 
-// sqliteSettings are those of this program's own connections: the checks of
-// package inboxsql ask for them, and migrations that run at once have to wait for
-// each other.
+// sqliteSettings configure the command's own connections. The checks of package inboxsql require them,
+// and they make concurrent migrations wait for each other.
 const sqliteSettings = "_pragma=busy_timeout(5000)&_pragma=foreign_keys(1)&_pragma=synchronous(FULL)&_txlock=immediate"
 
 func sqliteAddress(path, source string) (*address, error) {
@@ -79,10 +78,10 @@ func sqliteAddress(path, source string) (*address, error) {
 	case "":
 		return nil, usagef("the database URL names no file")
 	case ":memory:":
-		return nil, usagef("the database URL names %s, which lives only inside one process; name a file", path)
+		return nil, usagef("the database URL names %s, which exists only inside one process; name a file", path)
 	}
 	if source == "" {
-		// Only the name: the settings that come with it would change the file.
+		// Drop the DSN's settings, which would change the file.
 		source, _, _ = strings.Cut(inboxsql.SQLiteDSN(path), "?")
 	}
 	separator := "?"
@@ -116,7 +115,7 @@ func parsePostgres(raw, schema string) (*address, error) {
 	}
 	config, err := pgxpool.ParseConfig(raw)
 	if err != nil {
-		return nil, usagef("the database URL cannot be used: %s", reason(raw, err))
+		return nil, usagef("the database URL cannot be used: %s", parseFailure(raw, err))
 	}
 	c := config.ConnConfig
 	if schema != "" {
@@ -125,7 +124,7 @@ func parsePostgres(raw, schema string) (*address, error) {
 		}
 	}
 	if !strings.Contains(raw, "default_query_exec_mode") {
-		// Works behind a pooler too, and a command has few statements to prepare.
+		// This mode works behind a pooler, and a command gains little from prepared statements.
 		c.DefaultQueryExecMode = pgx.QueryExecModeExec
 	}
 	config.MinConns, config.MinIdleConns, config.MaxConns = 0, 0, 4
@@ -136,9 +135,8 @@ func parsePostgres(raw, schema string) (*address, error) {
 	return &address{dialect: dialectPostgres, label: label, schema: schema, postgres: config}, nil
 }
 
-// misplacedAt tells whether an unescaped character of a password has ended the
-// host part too early: "u:12/ret@h/db" would be host u, port 12, database
-// "ret@h/db", and messages would show them.
+// misplacedAt reports whether an unescaped character in the password ended the host part early.
+// "u:12/ret@h/db" would parse as host u, port 12 and database "ret@h/db", and errors would print those.
 func misplacedAt(raw string) bool {
 	_, rest, _ := strings.Cut(raw, "://")
 	end := strings.IndexAny(rest, "/?")
@@ -155,9 +153,9 @@ const adviceEncode = "it is malformed; in user and password every character like
 
 var word = regexp.MustCompile(`[\pL\pN]{3,}`)
 
-// reason returns why pgx refused the URL raw, unless that could hold a part of
-// its user or password.
-func reason(raw string, err error) string {
+// parseFailure returns why pgx rejected the URL, or general advice if pgx's text could reveal part of
+// the user or password.
+func parseFailure(raw string, err error) string {
 	text := err.Error()
 	// "cannot parse `URL`: why"
 	end := strings.LastIndex(text, "`: ")

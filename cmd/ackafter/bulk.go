@@ -16,20 +16,20 @@ import (
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
 )
 
-// targets checks that the command line says which messages are meant: by ids, by
-// filters, or all of them.
+// targets checks that the command line selects messages by ids, by filters or with --all, and returns
+// the ids.
 func targets(command *cobra.Command, args []string, s *selection, all bool) (ids []int64, err error) {
 	if err := errors.Join(s.check(), checkLimit(command, s.limit)); err != nil {
 		return nil, err
 	}
 	if len(args) > 0 {
-		if given := changed(command, slices.Concat(narrowing, []string{"state", "after", "all"})...); given != "" {
-			return nil, usagef("--%s does not go with IDs", given)
+		if given := changed(command, slices.Concat(filterFlags, []string{"state", "after", "all"})...); given != "" {
+			return nil, usagef("--%s cannot be used with IDs", given)
 		}
 		return parseIDs(args)
 	}
-	if changed(command, narrowing...) == "" && !all {
-		return nil, usagef("say which: IDs, a filter such as --failure or --consumer, or --all")
+	if changed(command, filterFlags...) == "" && !all {
+		return nil, usagef("select the messages: pass IDs, a filter such as --failure or --consumer, or --all")
 	}
 	return nil, nil
 }
@@ -69,14 +69,14 @@ type bulkRun struct {
 // intercept implements inboxadmin.BulkRequest.Intercept.
 func (r *bulkRun) intercept(ctx context.Context, size int, call func(context.Context) error) error {
 	if size == 0 {
-		return r.p.bounded(ctx, call)
+		return r.p.withTimeout(ctx, call)
 	}
 	if err := cmp.Or(r.limiter.wait(ctx, size), ctx.Err()); err != nil {
 		return err
 	}
 	r.sent += size
 	// A signal does not cancel the batch, because its outcome would be unknown.
-	return r.p.bounded(context.WithoutCancel(ctx), call)
+	return r.p.withTimeout(context.WithoutCancel(ctx), call)
 }
 
 // reportProgress implements inboxadmin.BulkRequest.AfterBatch.
@@ -85,13 +85,11 @@ func (r *bulkRun) reportProgress(ctx context.Context, sofar inboxadmin.BulkResul
 		return nil
 	}
 	if r.total == 0 {
-		err := r.p.bounded(ctx, func(ctx context.Context) (err error) {
-			r.total, err = r.db.admin.Estimate(ctx, r.req)
-			return err
-		})
+		total, err := timed(ctx, r.p, func(ctx context.Context) (int, error) { return r.db.admin.Estimate(ctx, r.req) })
 		if err != nil {
 			return err
 		}
+		r.total = total
 		if len(r.req.IDs) == 0 { // The filter no longer matches the messages that were changed.
 			r.total = min(r.total+r.sent, cmp.Or(r.req.Limit, math.MaxInt))
 		}
@@ -107,13 +105,13 @@ func (r *bulkRun) exitError(ctx context.Context, result inboxadmin.BulkResult, e
 	}
 	switch {
 	case err == nil && result.Count == 0:
-		return &notFoundError{"nothing to be " + pastTense[r.req.Action]}
+		return &notFoundError{"nothing to " + string(r.req.Action)}
 	case err == nil || result.LastID == 0:
 		return err
 	}
-	rest := "the same command with --after %d does the rest"
+	rest := "to continue, rerun with --after %d"
 	if len(r.req.IDs) > 0 {
-		rest = "the ids after %d are left"
+		rest = "the ids after %d were not processed"
 	}
 	return fmt.Errorf("%w\nstopped after %s; "+rest, err, counted(int64(result.Count), "message"), result.LastID)
 }
@@ -186,6 +184,6 @@ func (v *bulkView) text(w io.Writer) {
 	}
 	_, _ = fmt.Fprintln(w)
 	for _, s := range v.skipped() {
-		_, _ = fmt.Fprintf(w, "passed over %s: %s\n", grouped(int64(s.Count)), s.Why)
+		_, _ = fmt.Fprintf(w, "skipped %s: %s\n", grouped(int64(s.Count)), s.Why)
 	}
 }

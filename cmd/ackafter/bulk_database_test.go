@@ -50,7 +50,7 @@ func TestDeadListFilters(t *testing.T) {
 			}
 		}
 		o := term.run("dead", "list", "--group", "--limit", "1")
-		o.expect(t, exitOK, "3      ", "There are 4 more groups: --limit")
+		o.expect(t, exitOK, "3      ", "4 more groups are not shown: raise --limit")
 		term.run("dead", "list", "--group", "--consumer", "nobody").expect(t, exitOK, "no parked messages in state dead")
 		var groups struct {
 			Groups []struct {
@@ -76,11 +76,11 @@ func TestRetryAndDiscard(t *testing.T) {
 		if got := term.ids(); len(got) != 10 {
 			t.Fatalf("after dry runs: %v", got)
 		}
-		term.run("dead", "retry", "--all").expect(t, exitOK, "retried 8 messages\n", "passed over 1: conflict", "passed over 1: effects unknown")
+		term.run("dead", "retry", "--all").expect(t, exitOK, "retried 8 messages\n", "skipped 1: conflict", "skipped 1: effects unknown")
 		if got := term.ids("--state", "retry"); !slices.Equal(got, []int64{11, 12, 14, 17, 18, 21, 24, 31, 32, 33}) {
 			t.Errorf("in state retry: %v", got)
 		}
-		term.run("dead", "retry", "21", "22").expect(t, exitOK, "retried 1 message\n", "passed over 1: in state waiting")
+		term.run("dead", "retry", "21", "22").expect(t, exitOK, "retried 1 message\n", "skipped 1: in state waiting")
 		term.run("dead", "discard", "15", "22", "--note", "jo: agreed with the partner").expect(t, exitOK, "discarded 2 messages\n")
 		if got := term.ids("--state", "discarded"); !slices.Equal(got, []int64{15, 22}) {
 			t.Errorf("discarded: %v", got)
@@ -90,8 +90,8 @@ func TestRetryAndDiscard(t *testing.T) {
 			o.expect(t, exitOK, "discarded", "jo: agreed with the partner", "no body")
 			o.lacks(t, "orderId")
 		}
-		term.run("dead", "retry", "15").expect(t, exitNotFound, "passed over 1: in state discarded")
-		term.run("dead", "discard", "15", "--note", "jo: again").expect(t, exitNotFound, "passed over 1: discarded already")
+		term.run("dead", "retry", "15").expect(t, exitNotFound, "skipped 1: in state discarded")
+		term.run("dead", "discard", "15", "--note", "jo: again").expect(t, exitNotFound, "skipped 1: discarded already")
 		term.run("dead", "show", "15").lacks(t, "jo: again")
 		if got := term.ids(); !slices.Equal(got, []int64{16}) {
 			t.Errorf("dead: %v", got)
@@ -126,7 +126,7 @@ func TestRetrySignal(t *testing.T) {
 	}
 	code := exitCodeOf(t, command.Wait())
 	if code != exitFailure || stdout.String() != "retried 1 message\n" || !strings.Contains(stderr.String(), "interrupted") ||
-		!strings.Contains(stderr.String(), "stopped after 1 message; the same command with --after 1 does the rest") {
+		!strings.Contains(stderr.String(), "stopped after 1 message; to continue, rerun with --after 1") {
 		t.Errorf("exit code %d, stdout %q, stderr %q", code, stdout, stderr)
 	}
 	if got := term.ids(); !slices.Equal(got, []int64{2, 3}) {

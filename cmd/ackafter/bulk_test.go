@@ -22,7 +22,7 @@ func TestRetryAtARate(t *testing.T) {
 	}
 	o := term.run("dead", "retry", "--all", "--rate", "50/s")
 	o.expect(t, exitOK, "retried 120 messages\n")
-	o.lacks(t, "passed over", "of about")
+	o.lacks(t, "skipped", "of about")
 	var ids []int64
 	for _, call := range fake.calls {
 		if len(call) > 5 {
@@ -46,7 +46,7 @@ func TestRetryProgress(t *testing.T) {
 	o := term.run("dead", "retry", "--all", "--rate", "10/s")
 	o.expect(t, exitOK, "retried 120 messages\n", "retried 51 of about 120, up to id 51\n", "retried 101 of about 120, up to id 101\n")
 	o = term.run("dead", "retry", "--consumer", "nobody")
-	o.expect(t, exitNotFound, "retried 0 messages", "nothing to be retried")
+	o.expect(t, exitNotFound, "retried 0 messages", "nothing to retry")
 }
 
 func TestRetryLimit(t *testing.T) {
@@ -83,17 +83,17 @@ func TestRetryPassesOver(t *testing.T) {
 	})...)
 	for _, args := range [][]string{{"dead", "retry", "--all", "--dry-run"}, {"dead", "retry", "--all"}} {
 		o := term.run(args...)
-		o.expect(t, exitOK, "retried", "2 messages\n", "passed over 1: conflict (look at them", "passed over 1: effects unknown (look at them",
-			"passed over 1: in work at the moment, or changed since")
+		o.expect(t, exitOK, "retried", "2 messages\n", "skipped 1: conflict (look at them", "skipped 1: effects unknown (look at them",
+			"skipped 1: in work at the moment, or changed since")
 		o.lacks(t, "waiting", "discarded")
 	}
 	if n := fake.state(driver.ParkedRetry); n != 2 {
 		t.Errorf("retried %d", n)
 	}
 	term.run("dead", "retry", "--reason", "conflict").expect(t, exitOK, "retried 1 message\n")
-	term.run("dead", "retry", "4", "3", "2", "2", "99").expect(t, exitOK, "retried 1 message\n", "passed over 1: in state waiting",
-		"passed over 1: in state discarded", "passed over 1: not there")
-	term.run("dead", "retry", "99").expect(t, exitNotFound, "nothing to be retried")
+	term.run("dead", "retry", "4", "3", "2", "2", "99").expect(t, exitOK, "retried 1 message\n", "skipped 1: in state waiting",
+		"skipped 1: in state discarded", "skipped 1: not there")
+	term.run("dead", "retry", "99").expect(t, exitNotFound, "nothing to retry")
 	if last := fake.calls[len(fake.calls)-1]; !slices.Equal(last, []int64{2}) {
 		t.Errorf("the last batch was %v", last)
 	}
@@ -112,7 +112,7 @@ func TestRetryInterrupted(t *testing.T) {
 		return ctx.Err()
 	}
 	o := term.run("dead", "retry", "--all")
-	o.expect(t, exitFailure, "retried 1,000 messages\n", "interrupted", "stopped after 1,000 messages", "--after 1000 does the rest")
+	o.expect(t, exitFailure, "retried 1,000 messages\n", "interrupted", "stopped after 1,000 messages", "rerun with --after 1000")
 	if n := fake.state(driver.ParkedRetry); n != 1000 {
 		t.Errorf("retried %d", n)
 	}
@@ -131,7 +131,7 @@ func TestRetryInterruptedInAWait(t *testing.T) {
 		return nil
 	}
 	o := term.run("dead", "retry", "1", "2", "3", "--rate", "1/h")
-	o.expect(t, exitFailure, "retried 1 message\n", "interrupted", "the ids after 1 are left")
+	o.expect(t, exitFailure, "retried 1 message\n", "interrupted", "the ids after 1 were not processed")
 }
 
 func TestRetryFails(t *testing.T) {
@@ -144,7 +144,7 @@ func TestRetryFails(t *testing.T) {
 		return nil
 	}
 	o := term.run("dead", "retry", "--all", "--json")
-	o.expect(t, exitFailure, "ids 501 to 1000: connection reset", "stopped after 500 messages", "--after 500 does the rest")
+	o.expect(t, exitFailure, "ids 501 to 1000: connection reset", "stopped after 500 messages", "rerun with --after 500")
 	var shown struct {
 		Action  string
 		Count   int
@@ -158,7 +158,7 @@ func TestRetryFails(t *testing.T) {
 		<-ctx.Done()
 		return ctx.Err()
 	}
-	term.run("dead", "retry", "7", "--timeout", "5ms").expect(t, exitFailure, "not done within 5ms")
+	term.run("dead", "retry", "7", "--timeout", "5ms").expect(t, exitFailure, "timed out after 5ms")
 	fake.before = func(context.Context, int) error { return errors.New("connection reset") }
 	term.run("dead", "retry", "--all", "--limit", "1").expect(t, exitFailure, "connection reset", "retried 0 messages")
 	fake.before = nil
@@ -189,12 +189,12 @@ func TestDiscardNeedsANote(t *testing.T) {
 		}
 	})...)
 	term.run("dead", "discard", "--consumer", "billing", "--dry-run").expect(t, exitOK, "would be discarded: 2 messages")
-	term.run("dead", "discard", "2", "3", "--note", " jo: garbage ").expect(t, exitOK, "discarded 1 message\n", "passed over 1: discarded already")
+	term.run("dead", "discard", "2", "3", "--note", " jo: garbage ").expect(t, exitOK, "discarded 1 message\n", "skipped 1: discarded already")
 	if fake.note != "jo: garbage" {
 		t.Errorf("note %q", fake.note)
 	}
 	term.run("dead", "discard", "--failure", "f1", "--note", "jo: garbage", "--yes").expect(t, exitOK, "discarded 1 message\n")
-	term.run("dead", "discard", "2", "--note", "jo: garbage").expect(t, exitNotFound, "nothing to be discarded")
+	term.run("dead", "discard", "2", "--note", "jo: garbage").expect(t, exitNotFound, "nothing to discard")
 	if n := fake.state(driver.ParkedDiscarded); n != 3 {
 		t.Errorf("discarded %d", n)
 	}
@@ -242,7 +242,7 @@ func TestWhen(t *testing.T) {
 		"2026-03-09T10:00:00Z":      time.Date(2026, 3, 9, 10, 0, 0, 0, time.UTC),
 		"2026-03-09T10:00:00+02:00": time.Date(2026, 3, 9, 8, 0, 0, 0, time.UTC),
 	} {
-		w, err := parseWhen("since", text)
+		w, err := parseTimeFlag("since", text)
 		if got := w.at(pinned); err != nil || !got.Equal(want) {
 			t.Errorf("%q: %v, %v", text, got, err)
 		}

@@ -16,24 +16,23 @@ import (
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
 )
 
-const checkHelp = `Look at what weakens the promise of the inbox, or brings a consumer to a stop: settings of
-the database (durability, time limits, standbys, a pooler in between, privileges, missing
-keys), tables of another version, a consumer that has another name than before. Nothing is
-changed. docs/operations.md explains each code.
+const checkHelp = `Report problems that weaken the exactly-once guarantee or can stop a consumer: database
+settings (durability, timeouts, standbys, a connection pooler, privileges, missing keys),
+tables of the wrong version, and renamed consumers. The command changes nothing.
+docs/operations.md explains each code.
 
-With a SOURCE it is compared how long the consumer keeps keys and how long the broker keeps
-messages, which can come again for so long: kafka:TOPIC or sqs:QUEUE; where brokers are, is
-said as for "ackafter replay". What no broker tells is said by --repeats: for how long a
-partner, an outbox or a RabbitMQ queue sends a message again.
+With a SOURCE (kafka:TOPIC or sqs:QUEUE), it compares the consumer's retention with the
+broker's, because the broker can redeliver a message for as long as it keeps it. The broker
+flags are those of "ackafter replay". For a sender that cannot be queried, such as a partner,
+an outbox or a RabbitMQ queue, pass --repeats: how long it may resend a message.
 
-Settings belong to roles, databases and connections: use the URL that the service has.
-Of a SQLite file only what the file itself holds can be seen. What a service sees
-itself, it logs at its start as "inbox: check".
+Settings depend on the role, the database and the connection, so use the service's URL.
+For SQLite, only the settings stored in the file are visible. A service logs its own
+findings at startup as "inbox: check".
 
-The exit code is 1 when there is a finding of severity "error", with --strict of severity
-"warning", too.`
+The exit code is 1 if a finding has severity "error", or "warning" with --strict.`
 
-// defaultHandlerTimeout is that of inbox.Config.
+// defaultHandlerTimeout is the default of inbox.Config.HandlerTimeout.
 const defaultHandlerTimeout = 30 * time.Second
 
 // checkFlags are the flags of "check".
@@ -50,7 +49,7 @@ func (p *program) checkCommand() *cobra.Command {
 	command := &cobra.Command{
 		Use:     "check [SOURCE ...]",
 		Aliases: []string{"doctor"},
-		Short:   "Look for what weakens the promise: settings, names, windows",
+		Short:   "Check database settings, consumer names and retention",
 		Long:    checkHelp,
 		Example: `  ackafter check
   ackafter check --consumer billing --handler-timeout 2m
@@ -68,16 +67,15 @@ func (p *program) checkCommand() *cobra.Command {
 	}
 	b.flags(command)
 	flags := command.Flags()
-	flags.StringVar(&f.advice.Consumer, "consumer", "", "look at the parked messages and the window of this `consumer`, too (default: none)")
+	flags.StringVar(&f.advice.Consumer, "consumer", "", "also check the parked messages and the retention of this `consumer` (default: none)")
 	flags.DurationVar(&f.advice.HandlerTimeout, "handler-timeout", defaultHandlerTimeout, "HandlerTimeout of the service; 0 or less: none")
-	flags.DurationVar(&f.repeats, "repeats", 0, "for how long somebody sends a message again (default: not known)")
-	flags.BoolVar(&f.strict, "strict", false, "exit code 1 for warnings, too")
+	flags.DurationVar(&f.repeats, "repeats", 0, "how long a sender may resend a message (default: unknown)")
+	flags.BoolVar(&f.strict, "strict", false, "exit with code 1 on warnings too")
 	return command
 }
 
 // check checks the command line.
 func (f *checkFlags) check(args []string) error {
-	f.sources = nil
 	for _, arg := range args {
 		source, err := parseEndpoint("SOURCE", arg, onKafka, onSQS)
 		if err != nil {
@@ -89,17 +87,17 @@ func (f *checkFlags) check(args []string) error {
 	case f.repeats < 0:
 		return usagef("--repeats %v: must not be negative", f.repeats)
 	case f.advice.Consumer == "" && len(f.sources) > 0:
-		return usagef("--consumer is missing: say whose window SOURCE is compared with")
+		return usagef("--consumer is required with SOURCE")
 	case f.advice.Consumer == "" && f.repeats > 0:
-		return usagef("--consumer is missing: say whose window --repeats is compared with")
+		return usagef("--consumer is required with --repeats")
 	}
 	return nil
 }
 
-// These make the exit code. What was found is printed already.
+// These errors set the exit code after the findings are printed.
 var (
-	errFindings = errors.New("the promise does not hold with these settings")
-	errWarnings = errors.New("there are warnings, and --strict is given")
+	errFindings = errors.New("the exactly-once guarantee does not hold with these settings")
+	errWarnings = errors.New("there are warnings, and --strict is set")
 )
 
 func (p *program) check(ctx context.Context, db *database, b *brokers, f *checkFlags) error {
@@ -126,7 +124,7 @@ func (p *program) check(ctx context.Context, db *database, b *brokers, f *checkF
 	return nil
 }
 
-// checkWindows compares the retention with how long messages can come again.
+// checkWindows compares the consumer's retention with how long messages can be redelivered.
 func (p *program) checkWindows(ctx context.Context, db *database, b *brokers, f *checkFlags) ([]inbox.Finding, error) {
 	consumers, err := db.admin.Consumers(ctx)
 	if err != nil {
@@ -143,7 +141,7 @@ func (p *program) checkWindows(ctx context.Context, db *database, b *brokers, f 
 	retention := consumers[i].Retention
 	var found []inbox.Finding
 	for _, source := range f.sources {
-		r, err := new(extent).open(ctx, b, source, time.Time{})
+		r, err := new(rangeFlags).open(ctx, b, source, time.Time{})
 		if err != nil {
 			return found, err
 		}
@@ -192,7 +190,7 @@ func (v checkView) data() any {
 
 func (v checkView) text(w io.Writer) {
 	if len(v) == 0 {
-		_, _ = fmt.Fprintln(w, "Nothing was found.")
+		_, _ = fmt.Fprintln(w, "No problems found.")
 		return
 	}
 	t := newTable(w)

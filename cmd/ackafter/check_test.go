@@ -29,7 +29,7 @@ func TestCheck(t *testing.T) {
 		want := term.checked()
 		o := term.run("check", "--consumer", "billing")
 		o.expect(t, want)
-		if want == exitOK != strings.Contains(o.stdout, "Nothing was found.") || want != exitOK && !strings.Contains(o.stdout, "fsync") {
+		if want == exitOK != strings.Contains(o.stdout, "No problems found.") || want != exitOK && !strings.Contains(o.stdout, "fsync") {
 			t.Errorf("printed %s", o.stdout)
 		}
 		term.insertParked(parkedRow{
@@ -82,7 +82,7 @@ func TestCheckURL(t *testing.T) {
 		t.Errorf("with shorter handlers: %s", o.stdout)
 	}
 	term.url = plain + separator + "default_transaction_read_only=on"
-	term.run("check").expect(t, exitFailure, "read_only", "the promise does not hold")
+	term.run("check").expect(t, exitFailure, "read_only", "the exactly-once guarantee does not hold")
 	term.url = plain // To clean up.
 }
 
@@ -104,20 +104,20 @@ func TestCheckWindows(t *testing.T) {
 		want  []string
 	}{
 		{24, []string{"kafka:orders", brokers}, exitOK, []string{"window", "info", "Config.Retention, kafka:orders", "24h0m0s, the source keeps messages for 168h0m0s"}},
-		{168, []string{"kafka:orders", brokers}, exitOK, []string{"Nothing was found."}},
+		{168, []string{"kafka:orders", brokers}, exitOK, []string{"No problems found."}},
 		{24, []string{"--repeats", "72h"}, exitOK, []string{"window", "warning", "24h0m0s, messages are repeated for 72h0m0s"}},
-		{24, []string{"--repeats", "72h", "--strict"}, exitFailure, []string{"there are warnings, and --strict is given"}},
-		{168, []string{"--repeats", "72h", "--strict"}, exitOK, []string{"Nothing was found."}},
+		{24, []string{"--repeats", "72h", "--strict"}, exitFailure, []string{"there are warnings, and --strict is set"}},
+		{168, []string{"--repeats", "72h", "--strict"}, exitOK, []string{"No problems found."}},
 		{24, []string{"kafka:orders", "--strict", brokers}, exitOK, []string{"window"}},
 		{24, []string{"kafka:nowhere", brokers, "--timeout", "10s", "--repeats", "72h"}, exitFailure, []string{"nowhere"}},
-		{24, []string{"rabbitmq:orders"}, exitUsage, []string{"rabbitmq is not possible here"}},
+		{24, []string{"rabbitmq:orders"}, exitUsage, []string{"rabbitmq is not supported here"}},
 		{24, []string{"--repeats", "-1h"}, exitUsage, []string{"must not be negative"}},
 	} {
 		window(c.hours)
 		term.run(append([]string{"check", "--consumer", "billing"}, c.args...)...).expect(t, c.code, c.want...)
 	}
-	term.run("doctor", "kafka:orders", brokers).expect(t, exitUsage, "--consumer is missing")
-	term.run("check", "--repeats", "72h").expect(t, exitUsage, "--consumer is missing")
+	term.run("doctor", "kafka:orders", brokers).expect(t, exitUsage, "--consumer is required")
+	term.run("check", "--repeats", "72h").expect(t, exitUsage, "--consumer is required")
 }
 
 // A consumer with a new name is found, and the statements of docs/operations.md carry

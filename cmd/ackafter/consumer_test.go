@@ -44,6 +44,6 @@ func TestShowAfterConsumer(t *testing.T) {
 				"kafka:orders/3 at position 7\n", "message id   m-1\n", "attempts     1\n", "result       17 bytes")
 			term.run("show", id+"|paid", "--full").expect(t, exitOK, "\"charge\": \"ch_1\"\n")
 		}
-		term.run("show", long+"x|paid").expect(t, exitNotFound, "nothing is known of the key", "billing  json:id,type;v1")
+		term.run("show", long+"x|paid").expect(t, exitNotFound, "no record of the key", "billing  json:id,type;v1")
 	})
 }

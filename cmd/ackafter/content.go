@@ -6,8 +6,7 @@ import (
 	"unicode/utf8"
 )
 
-// content is bytes of any kind as JSON: text where they are valid UTF-8, else
-// base64.
+// content is arbitrary bytes as JSON: text if they are valid UTF-8, otherwise base64.
 type content struct {
 	Text   *string `json:"text,omitempty"`
 	Base64 []byte  `json:"base64,omitempty"`
@@ -25,8 +24,8 @@ func newContent(b []byte) *content {
 	return &content{Base64: b}
 }
 
-// block returns b for people: text with its lines and tabs, but with nothing
-// that a terminal would obey; a hex dump when it is no text.
+// block formats b for a terminal. It keeps line breaks and tabs, and escapes other control characters.
+// Binary data becomes a hex dump.
 func block(b []byte) string {
 	if !utf8.Valid(b) || strings.ContainsRune(string(b), 0) {
 		return strings.TrimSuffix(hex.Dump(b), "\n")

@@ -86,7 +86,7 @@ func (p *program) openPostgres(ctx context.Context, db *database) (err error) {
 // openSQLite does not create a missing file: see makeFile.
 func (p *program) openSQLite(ctx context.Context, db *database) (err error) {
 	if _, err := os.Stat(db.path); errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("there is no file %s; run: ackafter migrate up", db.path)
+		return fmt.Errorf("file %s does not exist; run: ackafter migrate up", db.path)
 	}
 	if db.sql, err = sql.Open("sqlite", db.source); err == nil {
 		err = db.sql.PingContext(ctx)
@@ -104,15 +104,14 @@ func (p *program) openSQLite(ctx context.Context, db *database) (err error) {
 	return attach(db, store, p.now)
 }
 
-// makeFile makes an empty file when there is none, which SQLite takes for an
-// empty database.
+// makeFile creates the SQLite file if it is missing. SQLite treats an empty file as an empty database.
 func (a *address) makeFile() error {
 	if a.postgres != nil {
 		return nil
 	}
 	f, err := os.OpenFile(a.path, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
-		return fmt.Errorf("make the database file: %w", err)
+		return fmt.Errorf("create the database file: %w", err)
 	}
 	return f.Close()
 }

@@ -13,14 +13,13 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 )
 
-const deadHelp = `Look at parked messages, and see to them: dead letters, which get no more attempts on
-their own, and messages that wait for another attempt or behind another message of their
-lane.`
+const deadHelp = `Inspect and manage parked messages. These are dead letters, which are not retried
+automatically, and messages that wait for a retry or behind another message of their lane.`
 
 func (p *program) deadCommand() *cobra.Command {
 	dead := &cobra.Command{
 		Use:   "dead",
-		Short: "Look at dead letters and other parked messages, retry or discard them",
+		Short: "Inspect, retry or discard dead letters and other parked messages",
 		Long:  deadHelp,
 		Args:  cobra.ArbitraryArgs,
 		RunE:  needsCommand,
@@ -40,16 +39,16 @@ func (p *program) deadListCommand() *cobra.Command {
 	command := &cobra.Command{
 		Use:   "list",
 		Short: "List parked messages, oldest first",
-		Long: `List parked messages, oldest first: by default the dead letters. When there are more
-than --limit, the last line says how to go on. An empty list is no error.
+		Long: `List parked messages, oldest first. By default only dead letters are listed. If there are
+more than --limit, the last line shows how to continue. An empty list is not an error.
 
---group counts those that failed alike instead, the most frequent first: their errors
-differ in numbers, ids and quoted parts only. --failure then selects such a group, here
-and in the commands that retry, discard and export.
+--group counts messages by failure instead, most frequent first. Errors belong to the same
+failure if they differ only in numbers, ids and quoted text. --failure selects such a group,
+here and in "dead retry", "dead discard" and "dead export".
 
---all shows messages in every state: those that wait for their next attempt (NEXT says
-until when), those that wait behind another one of their lane, those that a process has
-in work (LEASED says until when at most), and discarded ones.`,
+--all lists every state: messages that wait for a retry (NEXT shows when it is due), that wait
+behind another message of their lane, that are in progress (LEASED shows when the lease
+expires), and that were discarded.`,
 		Example: `  ackafter dead list
   ackafter dead list --group --since 36h
   ackafter dead list --consumer billing --reason conflict
@@ -60,11 +59,11 @@ in work (LEASED says until when at most), and discarded ones.`,
 		RunE: func(command *cobra.Command, _ []string) error {
 			switch changed := command.Flags().Changed; {
 			case all && changed("state"):
-				return usagef("--all does not go with --state")
+				return usagef("--all cannot be used with --state")
 			case all:
 				selected.state = anyState
 			case group && changed("after"):
-				return usagef("--after does not go with --group")
+				return usagef("--after cannot be used with --group")
 			}
 			if err := selected.check(); err != nil {
 				return err
@@ -81,14 +80,14 @@ in work (LEASED says until when at most), and discarded ones.`,
 			})
 		},
 	}
-	selected = selectFlags(command, 100, fmt.Sprintf("at most this `many`, from 1 to %d", maxLimit), append(texts(states), anyState)...)
-	command.Flags().BoolVar(&all, "all", false, "in every state, the same as --state all")
-	command.Flags().BoolVar(&group, "group", false, "count those that failed alike")
+	selected = selectFlags(command, 100, fmt.Sprintf("maximum `number` of rows, from 1 to %d", maxLimit), append(texts(states), anyState)...)
+	command.Flags().BoolVar(&all, "all", false, "list every state, like --state all")
+	command.Flags().BoolVar(&group, "group", false, "count messages by failure")
 	return command
 }
 
 func (p *program) listParked(ctx context.Context, db *database, filter driver.ParkedFilter, limit int, now time.Time) error {
-	filter.Limit = limit + 1 // One more, to see whether there is one.
+	filter.Limit = limit + 1 // The extra row shows whether there is another page.
 	rows, err := db.admin.ListParked(ctx, filter)
 	if err != nil {
 		return err
@@ -107,11 +106,11 @@ func (p *program) deadShowCommand() *cobra.Command {
 	command := &cobra.Command{
 		Use:   "show ID",
 		Short: "Show a parked message",
-		Long: `Show a parked message, by the id that "ackafter dead list" tells. Its body, headers
-and broker key are shown only with --body: they hold your customers' data. So can the lane,
-which is named after the broker key, and is always shown.
+		Long: `Show a parked message by its id from "ackafter dead list". The body, headers and broker key
+may contain customer data, so they are shown only with --body. The lane is always shown,
+although it is named after the broker key and may contain such data too.
 
-The exit code is 3 when there is no such message.`,
+The exit code is 3 if there is no such message.`,
 		Example: `  ackafter dead show 4711
   ackafter dead show 4711 --body`,
 		Args: arguments("ID"),
@@ -123,7 +122,7 @@ The exit code is 3 when there is no such message.`,
 			return p.withInbox(command.Context(), func(ctx context.Context, db *database, now time.Time) error {
 				row, err := db.admin.GetParked(ctx, id)
 				if errors.Is(err, inbox.ErrNotFound) {
-					return &notFoundError{fmt.Sprintf("there is no parked message %d: it may have been handled since, or discarded", id)}
+					return &notFoundError{fmt.Sprintf("there is no parked message %d: it may have been handled or discarded", id)}
 				}
 				if err != nil {
 					return err
@@ -141,7 +140,7 @@ type parkedListView struct {
 	rows   []driver.ParkedRecord
 	filter driver.ParkedFilter
 	now    time.Time
-	next   int64 // the id to go on after; 0 when these are all
+	next   int64 // the id for --after; 0 on the last page
 }
 
 func (v *parkedListView) data() any {

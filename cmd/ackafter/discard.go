@@ -9,18 +9,16 @@ import (
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
 )
 
-const deadDiscardHelp = `Give parked messages up. Body and headers are deleted for good; "ackafter dead export
---bodies" keeps a copy. The row stays with your note until it is purged, so that the
-message does not run when it is delivered again. Messages behind it in its lane follow.
+const deadDiscardHelp = `Discard parked messages. Their bodies and headers are deleted permanently; to keep a copy,
+run "ackafter dead export --bodies" first. The row stays with your note until it is purged,
+so a redelivery does not run. Messages that waited behind it in its lane continue.
 
-Name them by ids, or by filters; without either, --all is needed. What filters select
-is discarded only with --yes: look at it with --dry-run first.
+Select messages by ids, by filters, or with --all. Without ids, --yes is required: preview
+the selection with --dry-run first.
 
-It goes in batches, by ascending id, and leaves out what is parked after its start. A
-signal (Ctrl-C) ends it between two batches; the output says how to go on. --timeout
-is for each call of the database.
+` + batchesHelp + `
 
-The exit code is 3 when there was nothing to discard.`
+The exit code is 3 if there was nothing to discard.`
 
 // maxNote bounds a note, in bytes.
 const maxNote = 500
@@ -33,7 +31,7 @@ func (p *program) deadDiscardCommand() *cobra.Command {
 	)
 	command := &cobra.Command{
 		Use:   "discard [ID...]",
-		Short: "Give parked messages up",
+		Short: "Discard parked messages",
 		Long:  deadDiscardHelp,
 		Example: `  ackafter dead discard 4711 --note 'jo: test order, agreed with the partner'
   ackafter dead discard --failure 5f0c9a2be1d34c77 --dry-run
@@ -46,21 +44,21 @@ func (p *program) deadDiscardCommand() *cobra.Command {
 			switch note = strings.TrimSpace(note); {
 			case dryRun:
 			case note == "":
-				return usagef("--note is missing: say who discards, and why")
+				return usagef("--note is required: state who discards the messages, and why")
 			case len(note) > maxNote:
 				return usagef("--note: must have at most %d bytes", maxNote)
 			case len(ids) == 0 && !yes:
-				return usagef("what filters select is discarded only with --yes; look at it with --dry-run first")
+				return usagef("discarding by filter requires --yes; preview it with --dry-run first")
 			}
 			return p.applyBulk(command.Context(), inboxadmin.BulkRequest{Action: inboxadmin.Discard, Note: note, IDs: ids, DryRun: dryRun}, selected, 0)
 		},
 	}
-	selected = selectFlags(command, 0, "at most this `many` (default: no limit)",
+	selected = selectFlags(command, 0, "maximum `number` of messages (default: no limit)",
 		string(driver.ParkedDead), string(driver.ParkedRetry), string(driver.ParkedWaiting))
 	flags := command.Flags()
 	flags.BoolVar(&all, "all", false, "all dead letters of all consumers, when no filter is given")
-	flags.BoolVar(&dryRun, "dry-run", false, "only say what would be done")
-	flags.BoolVar(&yes, "yes", false, "really discard what filters select")
+	flags.BoolVar(&dryRun, "dry-run", false, "only show what would be done")
+	flags.BoolVar(&yes, "yes", false, "confirm discarding by filter")
 	flags.StringVar(&note, "note", "", "`text` that says who discards and why, without personal data")
 	return command
 }

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// The exit codes. Scripts rely on them: they do not change.
+// The exit codes. Scripts rely on them, so they must not change.
 const (
 	exitOK       = 0
 	exitFailure  = 1
@@ -15,7 +15,7 @@ const (
 	exitNotFound = 3
 )
 
-// usageError is a wrong command line.
+// usageError reports an invalid command line.
 type usageError struct{ err error }
 
 func (e *usageError) Error() string { return e.err.Error() }
@@ -23,7 +23,7 @@ func (e *usageError) Unwrap() error { return e.err }
 
 func usagef(format string, args ...any) error { return &usageError{fmt.Errorf(format, args...)} }
 
-// notFoundError says that what was asked for is not there.
+// notFoundError reports that the requested item does not exist.
 type notFoundError struct{ text string }
 
 func (e *notFoundError) Error() string { return e.text }
@@ -44,7 +44,7 @@ func exitCode(err error) int {
 	return exitFailure
 }
 
-// printError writes err in the name of the command whose path is given.
+// printError writes err, prefixed with the command's path.
 func printError(w io.Writer, path string, err error) {
 	text := strings.ReplaceAll(strings.TrimSpace(err.Error()), "\t", "  ")
 	program, command, _ := strings.Cut(path, " ")

@@ -18,15 +18,16 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 )
 
-const deadExportHelp = `Write parked messages as JSON lines, oldest first: one object a message, with the same
-fields as "ackafter dead show --json". Bodies, headers and broker keys are written only
-with --bodies: they hold your customers' data. They are text where they are valid
-UTF-8, else base64. The lane, which is named after the broker key, is always written.
+const deadExportHelp = `Write parked messages as JSON lines, oldest first. Each line has the fields of
+"ackafter dead show --json". Bodies, headers and broker keys may contain customer data, so
+they are written only with --bodies: as text if they are valid UTF-8, otherwise as base64.
+The lane, which is named after the broker key, is always written.
 
-Any number can be written: they are read in pages. A signal (Ctrl-C) ends it between
-two messages; the output says how to go on. --timeout is for each call of the database.
+The command reads in pages, so an export can have any size. A signal (Ctrl-C) stops it
+between two messages, and the output shows how to continue. --timeout applies to each
+database call.
 
-No message is no error.`
+An empty export is not an error.`
 
 func (p *program) deadExportCommand() *cobra.Command {
 	var (
@@ -51,10 +52,10 @@ func (p *program) deadExportCommand() *cobra.Command {
 			})
 		},
 	}
-	selected = selectFlags(command, 0, "at most this `many` (default: no limit)", append(texts(states), anyState)...)
+	selected = selectFlags(command, 0, "maximum `number` of messages (default: no limit)", append(texts(states), anyState)...)
 	flags := command.Flags()
 	flags.BoolVar(&bodies, "bodies", false, "write bodies, headers and broker keys too")
-	flags.StringVar(&path, "output", "", "write to this `file`, which must not be there yet (default: standard output)")
+	flags.StringVar(&path, "output", "", "write to this `file`, which must not exist (default: standard output)")
 	return command
 }
 
@@ -66,7 +67,7 @@ func (p *program) export(ctx context.Context, db *database, s *selection, now ti
 	}
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600) //nolint:gosec // The path is the operator's own.
 	if err != nil {
-		return fmt.Errorf("make the file: %w", err)
+		return fmt.Errorf("create the file: %w", err)
 	}
 	e := newExporter(f, bodies)
 	if err := e.end(ctx, errors.Join(e.run(ctx, p, db, s, now), f.Sync())); err != nil {
@@ -98,11 +99,7 @@ func (e *exporter) run(ctx context.Context, p *program, db *database, s *selecti
 	f := s.filter(now)
 	for left := cmp.Or(s.limit, math.MaxInt); left > 0; left -= f.Limit {
 		f.Limit = min(left, pageSize)
-		var rows []driver.ParkedRecord
-		err := p.bounded(ctx, func(ctx context.Context) (err error) {
-			rows, err = db.admin.ListParked(ctx, f)
-			return err
-		})
+		rows, err := timed(ctx, p, func(ctx context.Context) ([]driver.ParkedRecord, error) { return db.admin.ListParked(ctx, f) })
 		if err != nil {
 			return err
 		}
@@ -122,17 +119,13 @@ func (e *exporter) run(ctx context.Context, p *program, db *database, s *selecti
 	return nil
 }
 
-// row writes one message. The list that it comes from has no bodies.
+// row writes one message. ListParked returns no bodies, so --bodies needs a query per row.
 func (e *exporter) row(ctx context.Context, p *program, db *database, listed *driver.ParkedRecord) error {
-	var whole *driver.ParkedRecord
 	var data any = newParkedEntry(listed)
 	if e.bodies {
-		err := p.bounded(ctx, func(ctx context.Context) (err error) {
-			whole, err = db.admin.GetParked(ctx, listed.ID)
-			return err
-		})
+		whole, err := timed(ctx, p, func(ctx context.Context) (*driver.ParkedRecord, error) { return db.admin.GetParked(ctx, listed.ID) })
 		if errors.Is(err, inbox.ErrNotFound) {
-			return nil // Handled since.
+			return nil // It was handled in the meantime.
 		}
 		if err != nil {
 			return err
@@ -146,7 +139,7 @@ func (e *exporter) row(ctx context.Context, p *program, db *database, listed *dr
 	return nil
 }
 
-// end writes what is buffered, and says how to go on when err ended it early.
+// end flushes the output. If err stopped the export early, it adds how to continue.
 func (e *exporter) end(ctx context.Context, err error) error {
 	if flushed := e.to.Flush(); err == nil && flushed != nil {
 		err = fmt.Errorf("write the output: %w", flushed)
@@ -160,7 +153,7 @@ func (e *exporter) end(ctx context.Context, err error) error {
 	if e.last == 0 {
 		return err
 	}
-	return fmt.Errorf("%w\nstopped after %s; the same command with --after %d writes the rest", err, counted(int64(e.count), "message"), e.last)
+	return fmt.Errorf("%w\nstopped after %s; to continue, rerun with --after %d", err, counted(int64(e.count), "message"), e.last)
 }
 
 // exportedView is what "dead export" shows when it wrote a file.

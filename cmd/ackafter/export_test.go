@@ -73,7 +73,7 @@ func TestExportToAFile(t *testing.T) {
 	if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("%v, %v", info.Mode(), err)
 	}
-	term.run("dead", "export", "--output", path).expect(t, exitFailure, "make the file", "exists")
+	term.run("dead", "export", "--output", path).expect(t, exitFailure, "create the file", "exists")
 }
 
 // A message that is handled meanwhile is left out.
@@ -96,7 +96,7 @@ func TestExportInterrupted(t *testing.T) {
 		}}
 	}
 	o := term.run("dead", "export", "--bodies")
-	o.expect(t, exitFailure, "interrupted", "stopped after 1 message; the same command with --after 1 writes the rest")
+	o.expect(t, exitFailure, "interrupted", "stopped after 1 message; to continue, rerun with --after 1")
 	if lines := exportedLines(t, o.stdout); len(lines) != 1 {
 		t.Errorf("%+v", lines)
 	}

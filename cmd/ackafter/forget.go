@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bufio"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -16,22 +15,20 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 )
 
-const forgetHelp = `Take out what is kept of a message key, or of all keys of a tenant: stored results, and
-the bodies, headers and error texts of parked messages. It is for requests of persons
-that their data be erased.
+const forgetHelp = `Erase the data stored for a message key, or for all keys of a tenant: results, and the
+bodies, headers and error texts of parked messages. Use it for erasure requests.
 
-The keys stay, so that a message that comes again is a replay, without a result; parked
-messages are given up and do not run. With --keys the keys and the rows of parked
-messages go as well: A MESSAGE THAT COMES AGAIN IS THEN NEW AND RUNS. One that is behind
-the horizon becomes a dead letter first, and "ackafter dead retry" runs it.
+By default the keys stay, so a duplicate is still a replay, but has no result. Parked
+messages are discarded and do not run. --keys also deletes the keys and the parked rows:
+A DUPLICATE THEN COUNTS AS NEW AND RUNS. If it is behind the horizon, it becomes a dead
+letter first, and "ackafter dead retry" runs it.
 
-KEY is the business key as it is stored; see "ackafter show --help". Nothing is done
-without --yes: without it, or with --dry-run, it is only counted. A line of JSON for
-your records goes to standard error: when, who (--note), which key (its SHA-256) or
-tenant, how much.
+KEY is the business key as stored; see "ackafter show --help". Without --yes, or with
+--dry-run, the command only counts. When it erases, it writes a JSON audit line to standard
+error with the time, the --note, the tenant or the key's SHA-256, and the counts.
 
-What brokers, logs and backups hold is not touched. The exit code is 3 when there was
-nothing to take out, and 1 when something was in work at that moment: run it again.`
+Brokers, logs and backups are not affected. The exit code is 3 if there was nothing to
+erase. It is 1 if a message was in progress: run the command again.`
 
 // forgetFlags are the flags of "forget".
 type forgetFlags struct {
@@ -46,7 +43,7 @@ func (p *program) forgetCommand() *cobra.Command {
 	var f forgetFlags
 	command := &cobra.Command{
 		Use:   "forget [KEY]",
-		Short: "Take out results and bodies of a key or a tenant, for requests of erasure",
+		Short: "Erase the results and bodies of a key or a tenant",
 		Long:  forgetHelp,
 		Example: `  ackafter forget 'A1|order.paid' --dry-run
   ackafter forget 'A1|order.paid' --note 'jo: request 4711' --yes
@@ -62,12 +59,12 @@ func (p *program) forgetCommand() *cobra.Command {
 		},
 	}
 	flags := command.Flags()
-	flags.StringVar(&f.tenant, "tenant", "", "of this `tenant`")
-	flags.StringVar(&f.consumer, "consumer", "", "only of this `consumer` (default: all)")
-	flags.BoolVar(&f.keys, "keys", false, "the keys, too: messages that come again run")
+	flags.StringVar(&f.tenant, "tenant", "", "only this `tenant`; without KEY, all of its keys")
+	flags.StringVar(&f.consumer, "consumer", "", "only this `consumer` (default: all)")
+	flags.BoolVar(&f.keys, "keys", false, "delete the keys too, so that duplicates run again")
 	flags.StringVar(&f.note, "note", "", "`text` that says who erases and why, without personal data")
-	flags.BoolVar(&f.yes, "yes", false, "really do it")
-	flags.BoolVar(&f.dryRun, "dry-run", false, "only count what would be taken out")
+	flags.BoolVar(&f.yes, "yes", false, "confirm the erasure")
+	flags.BoolVar(&f.dryRun, "dry-run", false, "only count what would be erased")
 	return command
 }
 
@@ -77,13 +74,13 @@ func (f *forgetFlags) request(args []string) (r driver.EraseRequest, err error) 
 	case len(args) > 1:
 		return r, usagef("unexpected argument %q", args[1])
 	case len(args) == 0 && f.tenant == "":
-		return r, usagef("say what: KEY, or --tenant")
+		return r, usagef("KEY or --tenant is required")
 	case f.yes && f.dryRun:
-		return r, usagef("--yes does not go with --dry-run")
+		return r, usagef("--yes cannot be used with --dry-run")
 	}
 	switch f.note = strings.TrimSpace(f.note); {
 	case f.yes && f.note == "":
-		return r, usagef("--note is missing: say who erases, and why")
+		return r, usagef("--note is required: state who erases the data, and why")
 	case len(f.note) > maxNote:
 		return r, usagef("--note: must have at most %d bytes", maxNote)
 	}
@@ -95,29 +92,26 @@ func (f *forgetFlags) request(args []string) (r driver.EraseRequest, err error) 
 	return r, err
 }
 
-// errBusy makes the exit code.
-var errBusy = errors.New("some of it is in work at this moment and was left: run it again")
+// errBusy sets the exit code if the erasure is incomplete.
+var errBusy = errors.New("some messages are in progress and were not erased: run the command again")
 
 func (p *program) forget(ctx context.Context, db *database, f forgetFlags, r driver.EraseRequest, now time.Time) error {
 	v := &forgottenView{dryRun: !f.yes, keys: f.keys}
 	if !f.yes {
-		err := p.bounded(ctx, func(ctx context.Context) error {
-			erasable, err := db.admin.CountErasable(ctx, r)
-			v.add(erasable)
-			return err
-		})
+		erasable, err := timed(ctx, p, func(ctx context.Context) (driver.Erased, error) { return db.admin.CountErasable(ctx, r) })
 		if err != nil {
 			return err
 		}
+		v.add(erasable)
 		if err := p.show(v); err != nil {
 			return err
 		}
-		return v.nothing(r.MessageKey)
+		return v.errIfEmpty(r.MessageKey)
 	}
 	for left := true; left; {
 		err := ctx.Err()
 		if err == nil {
-			err = p.bounded(context.WithoutCancel(ctx), func(ctx context.Context) error {
+			err = p.withTimeout(context.WithoutCancel(ctx), func(ctx context.Context) error {
 				done, err := db.admin.Erase(ctx, r)
 				v.add(done)
 				left = done.Left
@@ -134,10 +128,10 @@ func (p *program) forget(ctx context.Context, db *database, f forgetFlags, r dri
 	if v.Busy > 0 {
 		return errBusy
 	}
-	return v.nothing(r.MessageKey)
+	return v.errIfEmpty(r.MessageKey)
 }
 
-// audit writes the line for the operator's records.
+// audit writes the audit line to standard error.
 func (p *program) audit(r driver.EraseRequest, v *forgottenView, now time.Time, complete bool) error {
 	line := struct {
 		Time     time.Time `json:"time"`
@@ -158,17 +152,15 @@ func (p *program) audit(r driver.EraseRequest, v *forgottenView, now time.Time, 
 		hash := sha256.Sum256([]byte(r.MessageKey))
 		line.KeyHash = hex.EncodeToString(hash[:])
 	}
-	w := bufio.NewWriter(p.stderr)
-	encoder := newJSONEncoder(w)
-	if err := errors.Join(encoder.Encode(line), w.Flush()); err != nil {
-		return fmt.Errorf("write the line for the records: %w", err)
+	if err := newJSONEncoder(p.stderr).Encode(line); err != nil {
+		return fmt.Errorf("write the audit line: %w", err)
 	}
 	return nil
 }
 
 // forgottenView is what "forget" shows.
 type forgottenView struct {
-	Done    bool `json:"done"` // false: it was only counted
+	Done    bool `json:"done"` // false in a dry run
 	Results int  `json:"results"`
 	Keys    int  `json:"keys"`
 	Parked  int  `json:"parked"`
@@ -181,10 +173,10 @@ func (v *forgottenView) add(e driver.Erased) {
 	v.Results, v.Keys, v.Parked, v.Busy = v.Results+e.Results, v.Keys+e.Keys, v.Parked+e.Parked, e.Busy
 }
 
-// nothing is the error that there was nothing to take out.
-func (v *forgottenView) nothing(key string) error {
+// errIfEmpty returns a notFoundError if there was nothing to erase.
+func (v *forgottenView) errIfEmpty(key string) error {
 	if v.Results+v.Keys+v.Parked == 0 {
-		return &notFoundError{"nothing is kept of it" + escapeHint(key)}
+		return &notFoundError{"nothing to erase" + escapeHint(key)}
 	}
 	return nil
 }
@@ -205,7 +197,7 @@ func (v *forgottenView) text(w io.Writer) {
 		_, _ = fmt.Fprintf(w, "%s: %s, %s\n", verb, plural(int64(v.Results), "result"), plural(int64(v.Parked), "parked message"))
 	}
 	if v.keys && v.Keys+v.Parked > 0 {
-		_, _ = fmt.Fprintln(w, "A message that comes again with such a key is new: it runs.\nOne behind the horizon becomes a dead letter, which \"ackafter dead retry\" runs.")
+		_, _ = fmt.Fprintln(w, "A duplicate of a deleted key counts as new and runs.\nIf it is behind the horizon, it becomes a dead letter, which \"ackafter dead retry\" runs.")
 	}
 	if v.dryRun && v.Results+v.Keys+v.Parked > 0 {
 		_, _ = fmt.Fprintln(w, "Nothing was done: say --yes.")

@@ -36,8 +36,8 @@ func TestForgetKey(t *testing.T) {
 		o = term.run("dead", "show", "7", "--body")
 		o.expect(t, exitOK, "note          jo: request 4711", "\ndiscarded     ")
 		o.lacks(t, "dead since", "error  ", "orders/3/A1") // The lane holds the broker's key.
-		term.run("forget", key, "--note", "jo: again", "--yes").expect(t, exitNotFound, "nothing is kept of it")
-		term.run("forget", key).expect(t, exitNotFound, "nothing is kept of it")
+		term.run("forget", key, "--note", "jo: again", "--yes").expect(t, exitNotFound, "nothing to erase")
+		term.run("forget", key).expect(t, exitNotFound, "nothing to erase")
 
 		term.run("forget", key, "--consumer", "mailer", "--keys").expect(t, exitOK, "would be taken out: 1 key with stored results, 0 parked")
 		term.run("forget", key, "--keys", "--note", "jo: request 4711", "--yes", "--json").expect(t, exitOK, `"done": true`, `"keys": 2`, `"parked": 1`)
@@ -50,10 +50,10 @@ func TestForgetTenant(t *testing.T) {
 	onBoth(t, func(t *testing.T, term *terminal) {
 		orders(t, term)
 		before := term.count("select count(*) from inbox where tenant = ''")
-		term.run("forget", "--tenant", "acme", "--keys").expect(t, exitOK, "1 key with stored results, 1 parked message", "it runs", "One behind the horizon becomes a dead letter")
+		term.run("forget", "--tenant", "acme", "--keys").expect(t, exitOK, "1 key with stored results, 1 parked message", "counts as new and runs", "behind the horizon, it becomes a dead letter")
 		if term.schema != "" {
 			term.exec("update inbox_parked set lease_until = now() + interval '1 hour' where id = 8")
-			term.run("forget", "--tenant", "acme", "--keys", "--note", "jo: ended", "--yes").expect(t, exitFailure, "1 key with stored results, 0 parked", "run it again")
+			term.run("forget", "--tenant", "acme", "--keys", "--note", "jo: ended", "--yes").expect(t, exitFailure, "1 key with stored results, 0 parked", "run the command again")
 			term.exec("update inbox_parked set lease_until = null")
 		}
 		term.run("forget", "--tenant", "acme", "--keys", "--note", "jo: ended", "--yes").expect(t, exitOK, "1 parked message", `"tenant":"acme"`)

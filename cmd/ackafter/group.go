@@ -10,7 +10,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 )
 
-// groupParked shows the selected messages by what they failed of.
+// groupParked shows the selected messages, grouped by failure.
 func (p *program) groupParked(ctx context.Context, db *database, filter driver.ParkedFilter, limit int, now time.Time) error {
 	groups, err := db.admin.GroupParked(ctx, filter)
 	if err != nil {
@@ -62,24 +62,21 @@ func (v *groupsView) text(w io.Writer) {
 	writeGroups(w, v.groups, v.limit, v.now)
 }
 
-// writeGroups writes one line a group, at most limit.
+// writeGroups writes one line per group, up to limit.
 func writeGroups(w io.Writer, groups []driver.ParkedGroup, limit int, now time.Time) {
 	t := newTable(w)
 	t.row("COUNT", "CONSUMER", "STATE", "REASON", "FIRST", "LAST", "FAILURE", "ERROR")
-	for i, g := range groups {
-		if i == limit {
-			break
-		}
+	for _, g := range groups[:min(len(groups), limit)] {
 		t.row(grouped(int64(g.Count)), g.Consumer, string(g.State), string(g.Reason), distance(g.First, now), distance(g.Last, now),
 			g.Failure, shortened(g.Error, errorLimit))
 	}
 	t.flush()
 	if left := len(groups) - limit; left > 0 {
-		_, _ = fmt.Fprintf(w, "There are %s more groups: --limit\n", grouped(int64(left)))
+		_, _ = fmt.Fprintf(w, "%s more groups are not shown: raise --limit\n", grouped(int64(left)))
 	}
 }
 
-// writeNone says that a filter selects nothing.
+// writeNone reports that the filter matched nothing.
 func writeNone(w io.Writer, f driver.ParkedFilter) {
 	what := "no parked messages"
 	if f.State != "" {

@@ -17,7 +17,8 @@ func newJSONEncoder(w io.Writer) *json.Encoder {
 	return encoder
 }
 
-// controls are those that encoding/json leaves as they are: DEL, C1 and the bidirectional ones.
+// controls matches the control characters that encoding/json does not escape: DEL, C1 and the
+// bidirectional controls.
 var controls = regexp.MustCompile(`[\x{7f}-\x{9f}\x{61c}\x{200e}\x{200f}\x{202a}-\x{202e}\x{2066}-\x{2069}]`)
 
 // controlEscaper escapes controls in JSON. json.Encoder writes each value in one piece.

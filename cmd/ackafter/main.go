@@ -1,5 +1,4 @@
-// Command ackafter is the operator's command line of the inbox: it makes the
-// tables, tells who handled a message key and what became a dead letter, and
+// Command ackafter administers the inbox. It creates the tables, looks up message keys, and lists,
 // retries or discards dead letters.
 //
 //	ackafter migrate up
@@ -20,7 +19,7 @@ import (
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	// A second signal ends the process the hard way.
+	// A second signal kills the process.
 	context.AfterFunc(ctx, stop)
 	os.Exit(run(ctx, os.Args[1:], os.Stdin, os.Stdout, os.Stderr))
 }

@@ -15,20 +15,20 @@ import (
 	"github.com/ackafter/ackafter/migrations"
 )
 
-const migrateHelp = `Make, check and drop the tables of the inbox.
+const migrateHelp = `Create, check and drop the inbox tables.
 
-The tables go into the first schema of the database's search_path, or into that
-of --schema. A Go program can do the same as "migrate up" with its store's Migrate.
+The tables go into the schema named by --schema, or else the first schema of search_path.
+A Go program can call its store's Migrate instead of "migrate up".
 
 The migrations are plain SQL: "ackafter migrate sql" prints them for psql, sqlite3,
-goose and golang-migrate. Whichever tool makes the tables, table inbox_schema holds
-their version and this command goes on from there. What it did itself it also
-records in table ` + migrations.GooseTable + `, in the form of goose.`
+goose and golang-migrate. Whichever tool runs them, the table inbox_schema holds the
+version, and this command continues from it. The command also records its own
+migrations in the table ` + migrations.GooseTable + `, in goose's format.`
 
 func (p *program) migrateCommand() *cobra.Command {
 	migrate := &cobra.Command{
 		Use:   "migrate",
-		Short: "Make, check and drop the tables of the inbox",
+		Short: "Create, check and drop the inbox tables",
 		Long:  migrateHelp,
 		Args:  cobra.ArbitraryArgs,
 		RunE:  needsCommand,
@@ -40,13 +40,13 @@ func (p *program) migrateCommand() *cobra.Command {
 func (p *program) migrateUpCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "up",
-		Short: "Make the tables, or bring them to the version of this release",
-		Long: `Make the tables, or bring them to the newest version that this release knows.
+		Short: "Create the tables, or upgrade them to this release's version",
+		Long: `Create the tables, or upgrade them to the latest version that this release knows.
 
-It changes nothing when they have that version or a later one. Each version is one
-transaction. Several of these commands may run at once, for instance one in every
-instance of a service that starts: they take turns, and each version runs once. A
-missing schema (--schema) or SQLite file is made, too.`,
+The command changes nothing if they have that version or a later one. Each migration is
+one transaction. Concurrent runs are safe, for example one in every starting instance of
+a service: they wait for each other, and each migration runs once. A missing schema
+(--schema) or SQLite file is created.`,
 		Example: `  ackafter migrate up --database postgres://app@db.internal/shop
   ackafter migrate up --database postgres://app@db.internal/shop --schema inbox
   ackafter migrate up --database sqlite:orders.db`,
@@ -59,7 +59,7 @@ missing schema (--schema) or SQLite file is made, too.`,
 			if err := address.makeFile(); err != nil {
 				return err
 			}
-			return p.with(command.Context(), address, func(ctx context.Context, db *database) error {
+			return p.withAddress(command.Context(), address, func(ctx context.Context, db *database) error {
 				from, err := db.migrator().Up(ctx)
 				if err != nil {
 					return err
@@ -73,12 +73,12 @@ missing schema (--schema) or SQLite file is made, too.`,
 func (p *program) migrateStatusCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "status",
-		Short: "Tell which version the tables have and which one is needed",
-		Long: `Tell which version the tables have, the oldest one that this release runs on
-(need) and the one that "migrate up" brings them to (latest).
+		Short: "Show the current and the required version of the tables",
+		Long: `Show the version of the tables (have), the oldest version that this release supports
+(need), and the version that "migrate up" installs (latest).
 
-The exit code is 0 when this release can use the tables, else 1; with --json,
-"current" says the same. It changes nothing in the database.`,
+The exit code is 0 if this release can use the tables, and 1 otherwise. With --json,
+"current" reports the same. The command changes nothing.`,
 		Example: `  ackafter migrate status
   ackafter migrate status --json && start-the-service`,
 		Args: arguments(),
@@ -105,11 +105,11 @@ func (p *program) migrateDownCommand() *cobra.Command {
 	down := &cobra.Command{
 		Use:   "down",
 		Short: "Drop the tables, with every stored key and parked message",
-		Long: `Drop the tables of the inbox, with every stored key and every parked message.
+		Long: `Drop the inbox tables, with every stored key and every parked message.
 
-After it every message counts as new: one that comes again runs again. Stop the
-consumers first. The command says how much there is and asks; --yes answers. The
-schema and a SQLite file stay.`,
+Afterwards every message counts as new, so a duplicate runs again. Stop the consumers
+first. The command shows the row counts and asks for confirmation, unless --yes is set.
+It does not remove the schema or the SQLite file.`,
 		Example: `  ackafter migrate down
   ackafter migrate down --yes`,
 		Args: arguments(),
@@ -117,7 +117,7 @@ schema and a SQLite file stay.`,
 			return p.migrateDown(command.Context(), yes)
 		},
 	}
-	down.Flags().BoolVar(&yes, "yes", false, "do not ask")
+	down.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	return down
 }
 
@@ -127,7 +127,7 @@ func (p *program) migrateDown(ctx context.Context, yes bool) error {
 		return err
 	}
 	dropped := &droppedView{}
-	err = p.with(ctx, address, func(ctx context.Context, db *database) (err error) {
+	err = p.withAddress(ctx, address, func(ctx context.Context, db *database) (err error) {
 		dropped.Database = db.label
 		have, err := db.migrator().Version(ctx)
 		if err != nil || have.Applied == 0 {
@@ -146,13 +146,13 @@ func (p *program) migrateDown(ctx context.Context, yes bool) error {
 	if dropped.From == 0 {
 		return p.show(dropped)
 	}
-	// The question is outside of the time limit and holds no connection.
+	// The prompt is not limited by --timeout and holds no connection.
 	if !yes {
 		if err := p.confirm(ctx, dropped.question()); err != nil {
 			return err
 		}
 	}
-	return p.with(ctx, address, func(ctx context.Context, db *database) error {
+	return p.withAddress(ctx, address, func(ctx context.Context, db *database) error {
 		if err := db.migrator().Down(ctx); err != nil {
 			return err
 		}
@@ -160,10 +160,9 @@ func (p *program) migrateDown(ctx context.Context, yes bool) error {
 	})
 }
 
-// confirm asks question on standard error and returns nil when the answer is
-// yes.
+// confirm writes question to standard error and returns nil if the user types "yes".
 func (p *program) confirm(ctx context.Context, question string) error {
-	_, _ = fmt.Fprintf(p.stderr, "%s\nType \"yes\" to go on: ", question)
+	_, _ = fmt.Fprintf(p.stderr, "%s\nType \"yes\" to continue: ", question)
 	answers := make(chan string, 1)
 	// Nothing can interrupt a read from a terminal. After a signal the goroutine
 	// ends with the process.
@@ -180,7 +179,7 @@ func (p *program) confirm(ctx context.Context, question string) error {
 			_, _ = fmt.Fprintln(p.stderr)
 		}
 		if answer != "yes" {
-			return errors.New(`not confirmed; nothing was changed (in scripts: --yes)`)
+			return errors.New(`not confirmed; nothing was changed (in scripts, pass --yes)`)
 		}
 		return nil
 	}
@@ -197,10 +196,10 @@ func (v *migratedView) data() any { return v }
 
 func (v *migratedView) text(w io.Writer) {
 	if v.From == v.To {
-		_, _ = fmt.Fprintf(w, "%s: the inbox tables have version %d already\n", v.Database, v.To)
+		_, _ = fmt.Fprintf(w, "%s: the inbox tables are already at version %d\n", v.Database, v.To)
 		return
 	}
-	_, _ = fmt.Fprintf(w, "%s: inbox tables brought from version %d to %d\n", v.Database, v.From, v.To)
+	_, _ = fmt.Fprintf(w, "%s: inbox tables migrated from version %d to %d\n", v.Database, v.From, v.To)
 }
 
 // statusView is what "migrate status" shows.
@@ -241,7 +240,7 @@ func (v *droppedView) data() any { return v }
 
 func (v *droppedView) question() string {
 	return fmt.Sprintf("This drops the inbox tables of %s: %s and %s.\n"+
-		"After it every message counts as new: one that comes again runs again.",
+		"Afterwards every message counts as new, so a duplicate runs again.",
 		v.Database, counted(v.Keys, "stored key"), counted(v.Parked, "parked message"))
 }
 
@@ -254,7 +253,7 @@ func (v *droppedView) text(w io.Writer) {
 		v.Database, counted(v.Keys, "stored key"), counted(v.Parked, "parked message"))
 }
 
-// countLimit is where the counts of a large inbox stop.
+// countLimit caps the row counts of a large inbox.
 const countLimit = inboxadmin.MaxCount
 
 // counted is plural for a count that stops at countLimit.

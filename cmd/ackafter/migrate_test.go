@@ -23,8 +23,8 @@ func TestMigrateUpDownUp(t *testing.T) {
 	onBoth(t, func(t *testing.T, term *terminal) {
 		need := fmt.Sprint(migrations.Version)
 		for range 2 {
-			term.run("migrate", "up").expect(t, exitOK, "brought from version 0 to "+need)
-			term.run("migrate", "up").expect(t, exitOK, "have version "+need+" already")
+			term.run("migrate", "up").expect(t, exitOK, "migrated from version 0 to "+need)
+			term.run("migrate", "up").expect(t, exitOK, "already at version "+need)
 			term.run("migrate", "status").expect(t, exitOK, "have version  "+need+"\n", "need version  "+need+"\n")
 			term.run("migrate", "down", "--yes").expect(t, exitOK, "dropped", "0 stored keys", "0 parked messages")
 			term.run("migrate", "down", "--yes").expect(t, exitOK, "there are no inbox tables")
@@ -81,7 +81,7 @@ func TestMigrateDownAsks(t *testing.T) {
 		for _, answer := range []string{"yes\n", " yes "} {
 			term.must("migrate", "up")
 			term.stdin = strings.NewReader(answer)
-			term.run("migrate", "down").expect(t, exitOK, "Type \"yes\" to go on", "dropped")
+			term.run("migrate", "down").expect(t, exitOK, "Type \"yes\" to continue", "dropped")
 		}
 	})
 }
@@ -152,7 +152,7 @@ func TestMigrateUpWaits(t *testing.T) {
 		t.Fatal(err)
 	}
 	term.run("migrate", "up", "--timeout", "300ms").expect(t, exitFailure,
-		"not done within 300ms (--timeout)", "another migration is running in this database")
+		"timed out after 300ms (--timeout)", "another migration is running in this database")
 	if _, err := conn.ExecContext(t.Context(), "select pg_advisory_unlock($1)", migrate.Lock); err != nil {
 		t.Fatal(err)
 	}
@@ -211,7 +211,7 @@ func TestMigrateAdditiveTables(t *testing.T) {
 			term.exec("alter table inbox_schema add column applied integer")
 		}
 		term.exec("update inbox_schema set applied = 99")
-		term.run("migrate", "up").expect(t, exitOK, "have version 99 already")
+		term.run("migrate", "up").expect(t, exitOK, "already at version 99")
 		term.run("migrate", "status", "--json").expect(t, exitOK, `"have": 99`, `"current": true`)
 		term.run("dead", "list").expect(t, exitOK)
 		term.run("migrate", "down", "--yes").expect(t, exitFailure, "have version 99", "use a newer release")
@@ -241,13 +241,13 @@ func TestMissingFile(t *testing.T) {
 	term := onSQLite(t)
 	path := strings.TrimPrefix(term.url, "sqlite:")
 	for _, args := range [][]string{{"migrate", "status"}, {"migrate", "down", "--yes"}, {"show", "K"}, {"dead", "list"}} {
-		term.run(args...).expect(t, exitFailure, "there is no file "+path+"; run: ackafter migrate up")
+		term.run(args...).expect(t, exitFailure, "file "+path+" does not exist; run: ackafter migrate up")
 	}
 	if _, err := os.Stat(path); err == nil {
 		t.Error("a command made the file")
 	}
 	term.url = "sqlite:" + filepath.Join(path, "missing", "inbox.db")
-	term.run("migrate", "up").expect(t, exitFailure, "make the database file")
+	term.run("migrate", "up").expect(t, exitFailure, "create the database file")
 }
 
 func TestSQLiteURI(t *testing.T) {
@@ -281,7 +281,7 @@ func TestSilentDatabase(t *testing.T) {
 	term := &terminal{t: t, url: "postgres://app:verysecret@" + address + "/shop?sslmode=disable"}
 	start := time.Now()
 	o := term.run("migrate", "status", "--timeout", "200ms")
-	o.expect(t, exitFailure, "not done within 200ms (--timeout)")
+	o.expect(t, exitFailure, "timed out after 200ms (--timeout)")
 	if strings.Contains(o.stderr, "verysecret") {
 		t.Errorf("the password is shown:\n%s", o.stderr)
 	}
@@ -373,7 +373,7 @@ func TestMigrateSQLWritesFiles(t *testing.T) {
 			if err := os.WriteFile(path, []byte("-- mine"), 0o600); err != nil {
 				t.Fatal(err)
 			}
-			term.run(args...).expect(t, exitFailure, path+" is there already and differs")
+			term.run(args...).expect(t, exitFailure, path+" already exists and differs")
 			if b, err := os.ReadFile(path); err != nil || string(b) != "-- mine" {
 				t.Errorf("the file was changed: %q, %v", b, err)
 			}

@@ -5,10 +5,10 @@ import (
 	"time"
 )
 
-// momentLayout is how a time is written.
+// momentLayout is the format of times in text output.
 const momentLayout = "2006-01-02 15:04:05 UTC"
 
-// moment writes t in UTC together with its distance from now; "" when t is zero.
+// moment formats t in UTC with its distance from now. It is empty for a zero t.
 func moment(t, now time.Time) string {
 	if t.IsZero() {
 		return ""
@@ -16,8 +16,7 @@ func moment(t, now time.Time) string {
 	return fmt.Sprintf("%s (%s)", t.UTC().Format(momentLayout), distance(t, now))
 }
 
-// distance says how far t is from now, in the largest unit that fits: "3m ago",
-// "in 6d", "now".
+// distance formats t relative to now, in the largest unit that fits: "3m ago", "in 6d", "now".
 func distance(t, now time.Time) string {
 	d := now.Sub(t)
 	if d.Abs() < time.Second {
@@ -29,7 +28,7 @@ func distance(t, now time.Time) string {
 	return span(d) + " ago"
 }
 
-// span is d, rounded: a window of 7 days that has just begun is not 6 days long.
+// span formats d in its largest unit. It rounds, so that a new window of 7 days does not show as 6d.
 func span(d time.Duration) string {
 	const day = 24 * time.Hour
 	switch {

@@ -46,7 +46,7 @@ type parkedMessage struct {
 	parkedEntry
 	BodyBytes   int `json:"body_bytes"`
 	HeaderCount int `json:"header_count"`
-	// The message itself, with --body.
+	// Content is set only with --body.
 	Content *parkedContent `json:"content,omitempty"`
 }
 
@@ -94,11 +94,10 @@ func messageOf(r *driver.ParkedRecord) *broker.Message {
 	return r.Message
 }
 
-// errorLimit is how many characters of an error and of a key the table shows.
+// errorLimit and keyLimit are the most characters of an error and a key that a table shows.
 const errorLimit, keyLimit = 60, 40
 
-// writeParkedTable writes one line a row. Columns that are empty in all of them are
-// left out.
+// writeParkedTable writes one line per row. It omits optional columns that are empty in every row.
 func writeParkedTable(w io.Writer, rows []driver.ParkedRecord, now time.Time) {
 	columns := []struct {
 		name     string
@@ -114,8 +113,8 @@ func writeParkedTable(w io.Writer, rows []driver.ParkedRecord, now time.Time) {
 		{"ATTEMPTS", false, func(r *driver.ParkedRecord) string { return strconv.Itoa(r.Attempts) }},
 		{"DUPLICATES", false, func(r *driver.ParkedRecord) string { return strconv.Itoa(r.Duplicates) }},
 		{"PARKED", false, func(r *driver.ParkedRecord) string { return distance(r.ParkedAt, now) }},
-		{"NEXT", true, func(r *driver.ParkedRecord) string { return nextAttempt(r, now) }},
-		{"LEASED", true, func(r *driver.ParkedRecord) string { return lease(r, now) }},
+		{"NEXT", true, func(r *driver.ParkedRecord) string { return countdown(r.NextAttempt, now, "due") }},
+		{"LEASED", true, func(r *driver.ParkedRecord) string { return countdown(r.LeasedUntil, now, "expired") }},
 		{"ERROR", false, func(r *driver.ParkedRecord) string { return shortened(r.Error, errorLimit) }},
 	}
 	t := newTable(w)
@@ -140,40 +139,29 @@ func writeParkedTable(w io.Writer, rows []driver.ParkedRecord, now time.Time) {
 	t.flush()
 }
 
-// nextAttempt says when a message is due; empty when it does not wait for a time.
-func nextAttempt(r *driver.ParkedRecord, now time.Time) string {
+// countdown formats the time left until t, or returns passed if there is none. It is empty for a zero t.
+func countdown(t, now time.Time, passed string) string {
 	switch {
-	case r.NextAttempt.IsZero():
+	case t.IsZero():
 		return ""
-	case !r.NextAttempt.After(now):
-		return "due"
+	case !t.After(now):
+		return passed
 	}
-	return distance(r.NextAttempt, now)
+	return distance(t, now)
 }
 
-// lease says how long a process may have a message in work; empty when none has.
-func lease(r *driver.ParkedRecord, now time.Time) string {
-	switch {
-	case r.LeasedUntil.IsZero():
-		return ""
-	case !r.LeasedUntil.After(now):
-		return "over"
-	}
-	return distance(r.LeasedUntil, now)
-}
-
-// copyTime says when a message is copied to a broker; empty when it is not to be.
+// copyTime formats when a dead letter's copy will be published. It is empty if no copy is pending.
 func copyTime(r *driver.ParkedRecord, now time.Time) string {
 	switch {
 	case r.CopyAt.IsZero():
 		return ""
 	case !r.CopyAt.After(now):
-		return "now: it is due"
+		return "now"
 	}
 	return moment(r.CopyAt, now)
 }
 
-// writeParked writes a row whole; the message itself only withBody.
+// writeParked writes every field of a row. With withBody, it includes the message.
 func writeParked(w io.Writer, r *driver.ParkedRecord, now time.Time, withBody bool) {
 	m := messageOf(r)
 	t := newTable(w)
@@ -201,7 +189,7 @@ func writeParked(w io.Writer, r *driver.ParkedRecord, now time.Time, withBody bo
 		t.field("dead since", moment(r.Died, now))
 	}
 	t.field("copied", moment(r.CopiedAt, now))
-	t.field("copy waits until", copyTime(r, now))
+	t.field("copy due", copyTime(r, now))
 	t.field("by worker", r.Worker)
 	t.field("lane", r.Lane)
 	t.field("from", place(m.Source, m.Position.String()))
@@ -220,7 +208,7 @@ func writeParked(w io.Writer, r *driver.ParkedRecord, now time.Time, withBody bo
 	}
 }
 
-// writeMessage writes the message itself.
+// writeMessage writes the broker key, headers and body.
 func writeMessage(w io.Writer, m *broker.Message) {
 	if m.Key != nil {
 		_, _ = fmt.Fprintf(w, "\nbroker key:\n%s\n", indented(block(m.Key), "  "))

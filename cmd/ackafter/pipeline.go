@@ -16,24 +16,24 @@ import (
 	"github.com/ackafter/ackafter/pipeline"
 )
 
-const pipelineResolveHelp = `Say what became of a call whose outcome is not known, and let the run go on.
+const pipelineResolveHelp = `Record the outcome of a call whose outcome is unknown, and resume the run.
 
-Ask the other side first: "ackafter pipeline list" and "ackafter show KEY" tell the
-correlation id that it was given. Then say
+First check with the system that was called. "ackafter pipeline list" and "ackafter show KEY"
+print the correlation id that it received. Then pass one of:
 
-  --happened         it has happened. --result is what the step returns then, as JSON
-                     that fits its type; without it, the zero value
-  --not-happened     it has not happened: it is done again
+  --happened         the call took effect. --result is the step's return value, as JSON
+                     that fits its type; the default is the zero value
+  --not-happened     the call had no effect, so the step runs again
 
-The message gets its attempts again and goes on behind the steps that have happened.
---consumer is needed when several consumers have an unfinished run of the key.
+The message is retried with all its attempts, and the run resumes after its completed steps.
+--consumer is required if several consumers have an unfinished run with the key.
 
-The exit code is 3 when there is no such run or no such step.`
+The exit code is 3 if there is no such run or step.`
 
 func (p *program) pipelineCommand() *cobra.Command {
 	command := &cobra.Command{
 		Use:   "pipeline",
-		Short: "See to runs of pipelines that need a person",
+		Short: "Inspect and resolve pipeline runs that need an operator",
 		Args:  cobra.ArbitraryArgs,
 		RunE:  needsCommand,
 	}
@@ -48,7 +48,7 @@ func (p *program) pipelineListCommand() *cobra.Command {
 	)
 	command := &cobra.Command{
 		Use:   "list",
-		Short: "List the calls of which nobody knows whether they have happened",
+		Short: "List calls whose outcome is unknown",
 		Example: `  ackafter pipeline list
   ackafter pipeline list --consumer checkout --json`,
 		Args: arguments(),
@@ -69,8 +69,8 @@ func (p *program) pipelineListCommand() *cobra.Command {
 			})
 		},
 	}
-	command.Flags().StringVar(&consumer, "consumer", "", "only this `consumer`'s (default: all)")
-	command.Flags().IntVar(&limit, "limit", 100, "at most this `many` messages")
+	command.Flags().StringVar(&consumer, "consumer", "", "only this `consumer` (default: all)")
+	command.Flags().IntVar(&limit, "limit", 100, "maximum `number` of messages")
 	return command
 }
 
@@ -88,8 +88,8 @@ func (p *program) pipelineShowCommand() *cobra.Command {
 			})
 		},
 	}
-	command.Flags().StringVar(&f.Consumer, "consumer", "", "only this `consumer`'s (default: all)")
-	command.Flags().StringVar(&f.Tenant, "tenant", "", "only this `tenant`'s (default: all)")
+	command.Flags().StringVar(&f.Consumer, "consumer", "", "only this `consumer` (default: all)")
+	command.Flags().StringVar(&f.Tenant, "tenant", "", "only this `tenant` (default: all)")
 	return command
 }
 
@@ -101,7 +101,7 @@ func (p *program) pipelineResolveCommand() *cobra.Command {
 	)
 	command := &cobra.Command{
 		Use:   "resolve KEY STEP",
-		Short: "Say what became of a call, and let the run go on",
+		Short: "Record the outcome of a call and resume the run",
 		Long:  pipelineResolveHelp,
 		Example: `  ackafter pipeline resolve A1 charge --happened --result '{"id":"ch_1"}'
   ackafter pipeline resolve A1 charge --not-happened`,
@@ -110,9 +110,9 @@ func (p *program) pipelineResolveCommand() *cobra.Command {
 			o := pipeline.Outcome{Happened: happened}
 			switch {
 			case happened == notHappened:
-				return usagef("say --happened or --not-happened")
+				return usagef("pass either --happened or --not-happened")
 			case command.Flags().Changed("result") && (notHappened || !json.Valid([]byte(result))):
-				return usagef("--result: must be JSON, and goes with --happened")
+				return usagef("--result: must be JSON, and requires --happened")
 			case result != "":
 				o.Result = json.RawMessage(result)
 			}
@@ -123,11 +123,11 @@ func (p *program) pipelineResolveCommand() *cobra.Command {
 		},
 	}
 	flags := command.Flags()
-	flags.BoolVar(&happened, "happened", false, "the call has happened")
-	flags.BoolVar(&notHappened, "not-happened", false, "the call has not happened: it is made again")
-	flags.StringVar(&result, "result", "", "what the step returns, as `JSON`")
-	flags.StringVar(&f.Consumer, "consumer", "", "the `consumer`, when there are several with the key")
-	flags.StringVar(&f.Tenant, "tenant", "", "the `tenant`, when there are several with the key")
+	flags.BoolVar(&happened, "happened", false, "the call took effect")
+	flags.BoolVar(&notHappened, "not-happened", false, "the call had no effect, so the step runs again")
+	flags.StringVar(&result, "result", "", "the step's return value, as `JSON`")
+	flags.StringVar(&f.Consumer, "consumer", "", "the `consumer`, if several have a run with the key")
+	flags.StringVar(&f.Tenant, "tenant", "", "the `tenant`, if several have a run with the key")
 	return command
 }
 
@@ -138,7 +138,7 @@ func (p *program) resolve(ctx context.Context, db *database, f inboxadmin.KeyFil
 	case wrongCount && count.Runs == 0:
 		return &notFoundError{"there is no unfinished run of this key" + escapeHint(f.MessageKey)}
 	case wrongCount:
-		return usagef("there are %d unfinished runs of this key: say --consumer and --tenant", count.Runs)
+		return usagef("there are %d unfinished runs of this key: pass --consumer and --tenant", count.Runs)
 	case errors.Is(err, inbox.ErrNotFound):
 		return &notFoundError{err.Error()}
 	case err != nil:
@@ -153,23 +153,23 @@ type resolvedView struct {
 	Key      string `json:"message_key"`
 	Step     string `json:"step"`
 	Happened bool   `json:"happened"`
-	// Retried is how many dead letters go on; without one the run goes on when its message
-	// is delivered again.
+	// Retried is the number of dead letters that were retried. With none, the run resumes when its message
+	// is redelivered.
 	Retried int `json:"retried"`
 }
 
 func (v *resolvedView) data() any { return v }
 
 func (v *resolvedView) text(w io.Writer) {
-	what := "has not happened: it is made again"
+	what := "has not happened and will run again"
 	if v.Happened {
 		what = "has happened"
 	}
 	_, _ = fmt.Fprintf(w, "step %s %s\n", printable(v.Step), what)
 	if v.Retried > 0 {
-		_, _ = fmt.Fprintln(w, "The run goes on as soon as its consumer looks for due messages.")
+		_, _ = fmt.Fprintln(w, "The run resumes when its consumer next polls for due messages.")
 	} else {
-		_, _ = fmt.Fprintln(w, "The message is no dead letter: the run goes on when it is delivered again.")
+		_, _ = fmt.Fprintln(w, "The message is not a dead letter: the run resumes when it is redelivered.")
 	}
 }
 
@@ -179,7 +179,7 @@ type openCallsView struct {
 	now   time.Time
 }
 
-// openCall is a call that needs a person.
+// openCall is an inboxadmin.OpenCall as JSON.
 type openCall struct {
 	ID            int64      `json:"parked_id"`
 	Consumer      string     `json:"consumer"`

@@ -13,8 +13,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/inboxsql"
 )
 
-// program is one run of the command line: where it reads and writes, and the
-// flags that all commands have.
+// program is one invocation of the command: its standard streams and global flags.
 type program struct {
 	stdin  io.Reader
 	stdout io.Writer
@@ -24,7 +23,7 @@ type program struct {
 	// now overrides the database's clock, for tests.
 	now func() time.Time
 
-	// clock and wait are time.Now and sleep, but in tests.
+	// clock and wait are time.Now and sleep, except in tests.
 	clock func() time.Time
 	wait  func(ctx context.Context, d time.Duration) error
 
@@ -62,15 +61,15 @@ func (p *program) run(ctx context.Context, args []string) int {
 	return exitCode(err)
 }
 
-// view is something that can be shown to people and to programs.
+// view is a command's output, as text or JSON.
 type view interface {
-	// text writes it for people.
+	// text writes the human-readable form.
 	text(w io.Writer)
-	// data returns what is encoded as JSON.
+	// data returns the value to encode for --json.
 	data() any
 }
 
-// show writes v to standard output, in one piece.
+// show writes v to standard output in a single write.
 func (p *program) show(v view) error {
 	var b bytes.Buffer
 	if p.json {
@@ -88,19 +87,18 @@ func (p *program) show(v view) error {
 	return nil
 }
 
-// withDatabase opens the database of the flags and calls do with it, all within
-// the time of --timeout.
+// withDatabase opens the database and calls do. --timeout limits both together.
 func (p *program) withDatabase(ctx context.Context, do func(context.Context, *database) error) error {
 	address, err := p.address()
 	if err != nil {
 		return err
 	}
-	return p.with(ctx, address, do)
+	return p.withAddress(ctx, address, do)
 }
 
-// with is withDatabase for an address that was parsed already.
-func (p *program) with(ctx context.Context, address *address, do func(context.Context, *database) error) error {
-	return p.bounded(ctx, func(ctx context.Context) error {
+// withAddress is withDatabase for an address that is already parsed.
+func (p *program) withAddress(ctx context.Context, address *address, do func(context.Context, *database) error) error {
+	return p.withTimeout(ctx, func(ctx context.Context) error {
 		db, err := p.openDatabase(ctx, address)
 		if err != nil {
 			return err
@@ -132,7 +130,7 @@ func (p *program) withOpenInbox(ctx context.Context, do func(context.Context, *d
 		db  *database
 		now time.Time
 	)
-	err = p.bounded(ctx, func(ctx context.Context) (err error) {
+	err = p.withTimeout(ctx, func(ctx context.Context) (err error) {
 		if db, err = p.openDatabase(ctx, address); err == nil {
 			now, err = db.checkedNow(ctx)
 		}
@@ -147,28 +145,37 @@ func (p *program) withOpenInbox(ctx context.Context, do func(context.Context, *d
 	return do(ctx, db, now)
 }
 
-// bounded calls do with a context that ends after --timeout. When that or a
-// signal made do fail, the error says so first.
-func (p *program) bounded(ctx context.Context, do func(context.Context) error) error {
-	timed, cancel := context.WithTimeout(ctx, p.timeout)
+// withTimeout calls do with a context that ends after --timeout. If the timeout or a signal made do fail,
+// the error starts with that cause.
+func (p *program) withTimeout(ctx context.Context, do func(context.Context) error) error {
+	limited, cancel := context.WithTimeout(ctx, p.timeout)
 	defer cancel()
-	err := do(timed)
+	err := do(limited)
 	switch {
 	case err == nil:
 		return nil
 	case ctx.Err() != nil:
 		return fmt.Errorf("interrupted: %w", err)
-	case timed.Err() != nil:
-		return fmt.Errorf("not done within %v (--timeout): %w", p.timeout, err)
+	case limited.Err() != nil:
+		return fmt.Errorf("timed out after %v (--timeout): %w", p.timeout, err)
 	}
 	return err
 }
 
-// address parses the flags that say where the database is.
+// timed is withTimeout for a function that returns a value.
+func timed[T any](ctx context.Context, p *program, do func(context.Context) (T, error)) (result T, err error) {
+	err = p.withTimeout(ctx, func(ctx context.Context) (err error) {
+		result, err = do(ctx)
+		return err
+	})
+	return result, err
+}
+
+// address parses --database and --schema.
 func (p *program) address() (*address, error) {
 	url := cmp.Or(p.databaseURL, p.getenv(environmentURL))
 	if url == "" {
-		return nil, usagef("no database: give --database URL or set %s", environmentURL)
+		return nil, usagef("no database: pass --database URL or set %s", environmentURL)
 	}
 	return parseAddress(url, p.schema)
 }

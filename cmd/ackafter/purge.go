@@ -13,21 +13,20 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 )
 
-const purgeHelp = `Delete keys whose window is over, of all consumers. Consumers do it by themselves
-(Config.Purge); this command is for databases whose consumers do not, and for a backlog.
+const purgeHelp = `Delete the expired keys of all consumers. Consumers normally do this themselves
+(Config.Purge). Use this command if they do not, or to clear a backlog.
 
-First what the rows say about positions and event times is recorded as the horizon,
-and --grace later they are deleted, so that a message whose key is gone is not taken
-for a new one. One run does what can be done at once: it deletes what was recorded
-long enough ago, and records the rest. Run it again after the grace, or give --wait:
-then it stays until all that had expired by its start is deleted. Keys within their
-window, and parked messages, are never touched.
+The purge has two phases, so that a message whose key is gone is not mistaken for a new one.
+It first records the positions and event times of expired keys as the horizon, and deletes
+the keys --grace later. One run deletes the keys that were recorded long enough ago, and
+records the rest. Run it again after the grace period, or pass --wait to continue until
+every key that had expired at the start is deleted. Unexpired keys and parked messages
+are never deleted.
 
-One process purges at a time. When another is at it, this one says so and leaves.
---timeout is for each step. A signal (Ctrl-C) ends it between two steps.`
+Only one process purges at a time. If another purge is in progress, the command reports it
+and exits. --timeout applies to each step. A signal (Ctrl-C) stops it between two steps.`
 
 // purgeFlags are the flags of "purge".
 type purgeFlags struct {
@@ -40,7 +39,7 @@ func (p *program) purgeCommand() *cobra.Command {
 	var f purgeFlags
 	command := &cobra.Command{
 		Use:   "purge",
-		Short: "Delete keys whose window is over",
+		Short: "Delete expired keys",
 		Long:  purgeHelp,
 		Example: `  ackafter purge --dry-run
   ackafter purge
@@ -55,7 +54,7 @@ func (p *program) purgeCommand() *cobra.Command {
 			case f.pause < 0:
 				return usagef("--pause %v: must not be negative", f.pause)
 			case f.dryRun && f.wait:
-				return usagef("--wait does not go with --dry-run")
+				return usagef("--wait cannot be used with --dry-run")
 			}
 			return p.withOpenInbox(command.Context(), func(ctx context.Context, db *database, now time.Time) error {
 				if f.dryRun {
@@ -66,11 +65,11 @@ func (p *program) purgeCommand() *cobra.Command {
 		},
 	}
 	flags := command.Flags()
-	flags.IntVar(&f.limit, "limit", inbox.DefaultPurgeLimit, "rows of one step, which is a transaction")
-	flags.DurationVar(&f.grace, "grace", inbox.DefaultPurgeGrace, "time between the end of a key's window and its record, and between that and its end; longer than any transaction that writes to the inbox")
-	flags.DurationVar(&f.pause, "pause", 10*time.Millisecond, "shortest time between two steps; at least as long as the last one took")
-	flags.BoolVar(&f.wait, "wait", false, "stay until all that had expired by the start is deleted")
-	flags.BoolVar(&f.dryRun, "dry-run", false, "only count what has expired, by consumer")
+	flags.IntVar(&f.limit, "limit", inbox.DefaultPurgeLimit, "maximum rows per step; each step is one transaction")
+	flags.DurationVar(&f.grace, "grace", inbox.DefaultPurgeGrace, "delay from a key's expiry to its recording, and from then to its deletion; must be longer than any transaction that writes to the inbox")
+	flags.DurationVar(&f.pause, "pause", 10*time.Millisecond, "minimum pause between steps; the pause is also at least as long as the last step")
+	flags.BoolVar(&f.wait, "wait", false, "continue until every key that had expired at the start is deleted")
+	flags.BoolVar(&f.dryRun, "dry-run", false, "only count the expired keys, by consumer")
 	return command
 }
 
@@ -79,19 +78,15 @@ const (
 	maxPurgeGrace = 20 * 24 * time.Hour
 )
 
-// purge does steps until nothing is left to do.
+// purge runs steps until no work is left.
 func (p *program) purge(ctx context.Context, db *database, f purgeFlags) error {
 	started := p.clock()
-	told := started
+	reported := started
 	request := driver.PurgeRequest{Limit: f.limit, Grace: f.grace, Worker: purgeWorker()}
 	v := purgeView{}
 	for {
 		began := p.clock()
-		var step driver.PurgeStep
-		err := p.bounded(ctx, func(ctx context.Context) (err error) {
-			step, err = db.store.Purge(ctx, request)
-			return err
-		})
+		step, err := timed(ctx, p, func(ctx context.Context) (driver.PurgeStep, error) { return db.store.Purge(ctx, request) })
 		if err != nil {
 			return errors.Join(err, p.show(v.ended(p.clock().Sub(started), true)))
 		}
@@ -103,15 +98,15 @@ func (p *program) purge(ctx context.Context, db *database, f purgeFlags) error {
 		}
 		pause := max(f.pause, p.clock().Sub(began))
 		if !step.Left {
-			// What had expired by the start is gone two graces later.
+			// Keys that had expired at the start are deleted two grace periods later.
 			end := started.Add(2*f.grace + time.Second)
 			if !f.wait || step.Wait < 0 || !p.clock().Before(end) {
 				break
 			}
 			pause = max(pause, min(step.Wait, end.Sub(p.clock())))
 		}
-		if p.clock().Sub(told) >= progressEvery || !step.Left {
-			told = p.clock()
+		if p.clock().Sub(reported) >= progressEvery || !step.Left {
+			reported = p.clock()
 			_, _ = fmt.Fprintf(p.stderr, "deleted %s, recorded %s\n", grouped(int64(v.Deleted)), grouped(int64(v.Recorded)))
 		}
 		if err := p.wait(ctx, pause); err != nil {
@@ -121,7 +116,7 @@ func (p *program) purge(ctx context.Context, db *database, f purgeFlags) error {
 	return p.show(v.ended(p.clock().Sub(started), false))
 }
 
-// purgeWorker names this process as who purges.
+// purgeWorker returns the name under which this process purges.
 func purgeWorker() string {
 	host, err := os.Hostname()
 	if err != nil {
@@ -137,7 +132,7 @@ type purgeView struct {
 	Busy        bool    `json:"busy"`
 	Interrupted bool    `json:"interrupted"`
 	Seconds     float64 `json:"seconds"`
-	// NextSeconds is when there is more to do; null when nothing is going to expire.
+	// NextSeconds is the time until more work is due. It is null if no key will expire.
 	NextSeconds *float64 `json:"next_seconds"`
 
 	took, next time.Duration
@@ -162,23 +157,19 @@ func (v *purgeView) text(w io.Writer) {
 	_, _ = fmt.Fprintln(w)
 	switch {
 	case v.Busy:
-		_, _ = fmt.Fprintln(w, "Another process is purging: it goes on with the rest.")
+		_, _ = fmt.Fprintln(w, "Another purge is in progress and will delete the rest.")
 	case v.Interrupted:
-		_, _ = fmt.Fprintln(w, "It was ended early; run it again to go on.")
+		_, _ = fmt.Fprintln(w, "The purge stopped early; run it again to continue.")
 	case v.NextSeconds == nil:
-		_, _ = fmt.Fprintln(w, "Nothing else is going to expire.")
+		_, _ = fmt.Fprintln(w, "No other key will expire.")
 	default:
-		_, _ = fmt.Fprintf(w, "There is more to do in %s.\n", span(v.next))
+		_, _ = fmt.Fprintf(w, "More work is due in %s.\n", span(v.next))
 	}
 }
 
 // countExpired shows how many keys have expired, by consumer.
 func (p *program) countExpired(ctx context.Context, db *database, now time.Time) error {
-	var all []inboxadmin.ExpiredKeys
-	err := p.bounded(ctx, func(ctx context.Context) (err error) {
-		all, err = db.admin.Expired(ctx)
-		return err
-	})
+	all, err := timed(ctx, p, db.admin.Expired)
 	if err != nil {
 		return err
 	}
@@ -191,7 +182,7 @@ func (p *program) countExpired(ctx context.Context, db *database, now time.Time)
 	return p.show(v)
 }
 
-// expiredKeys are the keys of a consumer whose window is over.
+// expiredKeys is an inboxadmin.ExpiredKeys as JSON.
 type expiredKeys struct {
 	Consumer string    `json:"consumer"`
 	Expired  int64     `json:"expired"`
@@ -201,7 +192,7 @@ type expiredKeys struct {
 // expiredView is what "purge --dry-run" shows.
 type expiredView struct {
 	Total int64 `json:"total"`
-	// AtLeast: the counting has ended there.
+	// AtLeast reports that counting stopped at countLimit.
 	AtLeast   bool          `json:"at_least"`
 	Consumers []expiredKeys `json:"consumers"`
 
@@ -222,6 +213,6 @@ func (v *expiredView) text(w io.Writer) {
 	}
 	t.flush()
 	if v.AtLeast {
-		_, _ = fmt.Fprintf(w, "\nThese are the first %s that expired: there may be more.\n", grouped(v.Total))
+		_, _ = fmt.Fprintf(w, "\nCounting stopped at the first %s expired keys: there may be more.\n", grouped(v.Total))
 	}
 }

@@ -52,7 +52,7 @@ func TestPurge(t *testing.T) {
 		if n := term.count("select count(*) from inbox_horizons where source = 'kafka:orders/3' and position = 4"); n != 1 {
 			t.Error("the horizon was not recorded")
 		}
-		term.run("purge", "--grace", "0s").expect(t, exitOK, "deleted 0 keys, recorded 0", "There is more to do in 1h")
+		term.run("purge", "--grace", "0s").expect(t, exitOK, "deleted 0 keys, recorded 0", "More work is due in 1h")
 		term.run("purge", "--dry-run").expect(t, exitOK, "No key has expired.")
 	})
 }
@@ -111,7 +111,7 @@ func onPurger(t *testing.T, steps ...driver.PurgeStep) (*terminal, *fakePurger) 
 func TestPurgeIsLeftToOthers(t *testing.T) {
 	t.Parallel()
 	term, _ := onPurger(t, driver.PurgeStep{Deleted: 3, Left: true}, driver.PurgeStep{Busy: true})
-	term.run("purge").expect(t, exitOK, "deleted 3 keys", "Another process is purging")
+	term.run("purge").expect(t, exitOK, "deleted 3 keys", "Another purge is in progress")
 }
 
 // What was done before a step failed is told.
@@ -119,7 +119,7 @@ func TestPurgeFails(t *testing.T) {
 	t.Parallel()
 	term, fake := onPurger(t, driver.PurgeStep{Deleted: 3, Left: true})
 	fake.err = errors.New("the disk is full")
-	term.run("purge").expect(t, exitFailure, "deleted 3 keys", "the disk is full", "run it again to go on")
+	term.run("purge").expect(t, exitFailure, "deleted 3 keys", "the disk is full", "run it again to continue")
 }
 
 // A long run tells how far it is, and pauses between its steps.
@@ -130,7 +130,7 @@ func TestPurgeTellsItsProgress(t *testing.T) {
 		steps = append(steps, driver.PurgeStep{Deleted: 1000, Left: true})
 	}
 	term, fake := onPurger(t, append(steps, driver.PurgeStep{Wait: time.Minute})...)
-	term.run("purge", "--pause", "1s", "--limit", "1000").expect(t, exitOK, "deleted 6,000, recorded 0\n", "deleted 30,000 keys, recorded 0, in 30s (1,000 keys/s)", "There is more to do in 1m.")
+	term.run("purge", "--pause", "1s", "--limit", "1000").expect(t, exitOK, "deleted 6,000, recorded 0\n", "deleted 30,000 keys, recorded 0, in 30s (1,000 keys/s)", "More work is due in 1m.")
 	if len(fake.asked) != 31 || fake.asked[0].Limit != 1000 || fake.asked[0].Grace != inbox.DefaultPurgeGrace || fake.asked[0].Worker == "" {
 		t.Errorf("asked %d times, first %+v", len(fake.asked), fake.asked[0])
 	}

@@ -22,12 +22,12 @@ func parseRate(value string) (rate, error) {
 	const most = 1_000_000
 	n, err := strconv.Atoi(number)
 	if err != nil || unit == 0 || n < 1 || n > most {
-		return 0, usagef("--rate %q: must be how many in a second, minute or hour, from 1 to %d: 50/s, 100/m, 20/h", value, most)
+		return 0, usagef("--rate %q: must be a count from 1 to %d per second, minute or hour: 50/s, 100/m, 20/h", value, most)
 	}
 	return rate(unit / time.Duration(n)), nil
 }
 
-// batch is how many messages go together: a tenth of a second's.
+// batch returns the batch size: the messages of a tenth of a second.
 func (r rate) batch() int {
 	if r == 0 {
 		return pageSize

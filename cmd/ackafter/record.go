@@ -30,17 +30,17 @@ type record struct {
 	Expired     bool         `json:"expired"`
 	TraceID     string       `json:"trace_id"`
 	Fingerprint string       `json:"fingerprint"`
-	// Behind: the horizon has passed it, and the purge will delete it.
+	// Behind reports that the horizon has passed the row, so the purge will delete it.
 	Behind bool `json:"behind_horizon"`
 	// ResultBytes is null when no result is stored.
 	ResultBytes *int `json:"result_bytes"`
-	// The result itself, with --full.
+	// Result is set only with --full.
 	Result json.RawMessage `json:"result,omitempty"`
-	// Replays: it came again after it was handled.
+	// Replays counts the duplicates that arrived after the key was handled.
 	Replays replays `json:"replays"`
-	// Steps are those of a pipeline.
+	// Steps is set for a pipeline run.
 	Steps []step `json:"steps,omitempty"`
-	// ResultBase64 stands in for a result that is not JSON.
+	// ResultBase64 replaces Result if the result is not JSON.
 	ResultBase64 []byte `json:"result_base64,omitempty"`
 }
 
@@ -66,19 +66,19 @@ func newRecord(r *inboxadmin.KeyRecord, now time.Time, full bool) record {
 	return j
 }
 
-// expired tells that the key's window is over.
+// expired reports whether the key's retention has ended.
 func expired(r *inboxadmin.KeyRecord, now time.Time) bool {
 	return !r.ExpiresAt.IsZero() && !r.ExpiresAt.After(now)
 }
 
-// writeRecord writes a row for people, the result itself only with full.
+// writeRecord writes a record as text. With full, it includes the stored result.
 func writeRecord(w io.Writer, r *inboxadmin.KeyRecord, now time.Time, full bool) {
 	_, _ = fmt.Fprintln(w, printable(owner(r.Key)))
 	t := newTable(w)
 	line := func(name, value string) { t.field("  "+name, value) }
 	if r.Status == inbox.StatusProcessing {
 		line("claimed", moment(r.ProcessedAt, now))
-		line("status", "processing: the work has not been finished")
+		line("status", "processing: not finished yet")
 	} else {
 		line("handled", moment(r.ProcessedAt, now))
 	}
@@ -105,7 +105,7 @@ func writeRecord(w io.Writer, r *inboxadmin.KeyRecord, now time.Time, full bool)
 	_, _ = fmt.Fprintln(w, indented(block(prettyJSON(r.Result)), "    "))
 }
 
-// owner names whose key it is.
+// owner names the consumer and tenant of a key.
 func owner(k inbox.Key) string {
 	if k.Tenant == "" {
 		return "consumer " + k.Consumer

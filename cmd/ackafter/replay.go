@@ -6,7 +6,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// The variables that stand in for flags, and those that hold secrets.
+// The environment variables for flag defaults and secrets.
 const (
 	environmentBrokers       = "ACKAFTER_KAFKA_BROKERS"
 	environmentKafkaUser     = "ACKAFTER_KAFKA_USER"
@@ -14,30 +14,30 @@ const (
 	environmentRabbitMQ      = "ACKAFTER_RABBITMQ_URL"
 )
 
-const replayHelp = `See what a replay would do, and do it: a range of messages that were sent before is handled
-again, and what was handled already is recognised by its key.
+const replayHelp = `Preview or run a replay. A replay delivers a range of earlier messages again, and consumers
+recognise those that they have already handled by their keys.
 
-A SOURCE, and a target, is one of
+A SOURCE or TARGET is one of
   kafka:TOPIC              all partitions of a topic; kafka:TOPIC/3 is one of them
-  rabbitmq:NAME            a stream (a target: a queue or a stream)
+  rabbitmq:NAME            a stream (as a target: a queue or a stream)
   rabbitmq-exchange:NAME   an exchange, for targets only: the message's key is the routing key
   sqs:QUEUE                a queue by name, URL or ARN
   file:PATH                JSON lines of "ackafter dead export --bodies"; - is standard input
 
-Where brokers are, and how to log in:
+Broker addresses and credentials:
   Kafka     --brokers or ` + environmentBrokers + `; with --kafka-sasl, ` + environmentKafkaUser + ` and
             ` + environmentKafkaPassword + `
-  RabbitMQ  --rabbitmq-url or ` + environmentRabbitMQ + ` (it holds a password)
-  SQS       as all AWS tools do (AWS_REGION, AWS_PROFILE, ...), --sqs-region, --sqs-endpoint
+  RabbitMQ  --rabbitmq-url or ` + environmentRabbitMQ + ` (the URL contains a password)
+  SQS       the usual AWS configuration (AWS_REGION, AWS_PROFILE, ...), --sqs-region, --sqs-endpoint
 
---timeout bounds looking for a broker, each question to the database and each batch that
-is published, not the whole.`
+--timeout applies to connecting to a broker, to each database query and to each published
+batch, not to the whole command.`
 
 func (p *program) replayCommand() *cobra.Command {
 	b := &brokers{p: p}
 	replay := &cobra.Command{
 		Use:   "replay",
-		Short: "See what a replay would do, and replay",
+		Short: "Preview or run a replay of earlier messages",
 		Long:  replayHelp,
 		Args:  cobra.ArbitraryArgs,
 		RunE:  needsCommand,
@@ -47,13 +47,12 @@ func (p *program) replayCommand() *cobra.Command {
 	return replay
 }
 
-// logger writes what brokers' adapters have to say to standard error: only what a
-// person should see.
+// logger returns the adapters' logger, which writes warnings and errors to standard error.
 func (p *program) logger() *slog.Logger {
 	return slog.New(slog.NewTextHandler(p.stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
 }
 
-// plural counts things.
+// plural formats a count with its noun.
 func plural(n int64, thing string) string {
 	if n != 1 {
 		thing += "s"

@@ -46,7 +46,7 @@ var orderBodies = []string{`{"id":"done"}`, `{"id":"other","n":2}`, `{"id":"new"
 
 func (o output) foreseen(t *testing.T) {
 	t.Helper()
-	o.rows(t, "4 messages from", "new 1 the", "replay 1 handled", "conflict 1 the", "repeated 1 comes")
+	o.rows(t, "4 messages from", "new 1 the", "replay 1 already", "conflict 1 the", "repeated 1 a duplicate")
 	o.lacks(t, "not read to its end")
 }
 
@@ -145,7 +145,7 @@ func TestRealReplayOfRabbitMQ(t *testing.T) {
 	term.run("replay", "plan", "rabbitmq:"+stream, "--consumer", "billing", "--from-offset", "1", "--to-offset", "3", flag).rows(t, "2 messages from", "conflict 1 the", "new 1 the")
 
 	term.run("replay", "run", "rabbitmq:"+stream, "--to", "rabbitmq:"+queue, "--limit", "3", "--idle", "2s", flag).
-		expect(t, exitOK, "published 3 messages", "The rest: --from-offset 3")
+		expect(t, exitOK, "published 3 messages", "To continue, rerun with --from-offset 3")
 	if err := ch.QueueBind(queue, stream, "amq.direct", false, nil); err != nil {
 		t.Fatal(err)
 	}
@@ -330,7 +330,7 @@ func TestRealReplayAcrossBrokers(t *testing.T) {
 		}
 		deleted += step.Deleted
 	}
-	term.run("replay", "plan", "kafka:"+topic, "--consumer", "billing", "--event-time", "original", "--samples", "0", brokers).rows(t, "new 0 the", "outside_window 20 may")
+	term.run("replay", "plan", "kafka:"+topic, "--consumer", "billing", "--event-time", "original", "--samples", "0", brokers).rows(t, "new 0 the", "outside_window 20 its")
 	want(handleAll(t, store, elsewhere(topic+"-again"), n), inbox.OutsideWindow)
 }
 

@@ -52,7 +52,7 @@ func TestReplayPlanOnBoth(t *testing.T) {
 		term.handleOrders()
 		term.insertParked(parkedRow{id: 1, consumer: "billing", key: "new", fingerprint: sum(`{"id":"new"}`), state: "dead", reason: "attempts exhausted"})
 		o := term.run("replay", "plan", "file:"+ordersFile(t), "--consumer", "billing")
-		o.rows(t, "new 1 the", "replay 1 handled", "conflict 1 the", "dead 2 is", "bad_key 1 has", "outside_window 0 may")
+		o.rows(t, "new 1 the", "replay 1 already", "conflict 1 the", "dead 2 is", "bad_key 1 has", "outside_window 0 its")
 	})
 }
 
@@ -92,12 +92,12 @@ func TestReplayPlanOfAFile(t *testing.T) {
 	term.run("replay", "plan", "file:"+path, "--consumer", "billing", "--limit", "2").expect(t, exitOK, "2 messages", "not read to its end")
 	// Bodies are not compared.
 	term.run("replay", "plan", "file:"+path, "--consumer", "billing", "--fingerprint", "none", "--samples", "0").
-		rows(t, "replay 2 handled", "conflict 0 the", "repeated 2 comes")
+		rows(t, "replay 2 already", "conflict 0 the", "repeated 2 a duplicate")
 	// The two bodies of "new" differ in n only.
 	term.run("replay", "plan", "file:"+path, "--consumer", "billing", "--fingerprint", "without:n", "--event-time", "json:n;seconds", "--samples", "0").
 		rows(t, "bad_key 4 has")
 	term.run("replay", "plan", "file:"+path, "--consumer", "billing", "--fingerprint", "none", "--event-time", "json:n;seconds;or-broker", "--samples", "0").
-		rows(t, "replay 2 handled", "repeated 2 comes")
+		rows(t, "replay 2 already", "repeated 2 a duplicate")
 	term.run("replay", "plan", "file:"+path, "--consumer", "nobody", "--fingerprint", "fields:id").expect(t, exitNotFound)
 	// With a tenant nothing is known.
 	term.run("replay", "plan", "file:"+path, "--consumer", "billing", "--tenant", "header:tenant", "--samples", "0").rows(t, "bad_key 6 has")
@@ -108,7 +108,7 @@ func TestReplayPlanOutsideTheWindow(t *testing.T) {
 	term := replayTerminal(t)
 	term.insert("inbox_horizons", []string{"consumer", "source", "position", "event_time", "updated_at"}, "billing", "kafka:orders/0", 5, ago(time.Hour).UnixMicro(), pinned.UnixMicro())
 	o := term.run("replay", "plan", "file:"+ordersFile(t), "--consumer", "billing", "--event-time", "original")
-	o.rows(t, "outside_window 3 may")
+	o.rows(t, "outside_window 3 its")
 	o.expect(t, exitOK, "kafka:orders/0 at position 5, 2026-03-10 11:00:00 UTC")
 }
 
@@ -146,8 +146,8 @@ func TestReplayUsage(t *testing.T) {
 		"replay plan orders --consumer c":                                  `SOURCE "orders": must begin with one of "kafka", "rabbitmq", "sqs", "file"`,
 		"replay plan kafka: --consumer c":                                  "the name is missing",
 		"replay plan kafka:o/x --consumer c":                               "the partition must be a number",
-		"replay plan rabbitmq-exchange:x --consumer c":                     "is not possible here",
-		"replay plan kafka:o --consumer c --from-offset 4":                 "says nothing: name one (kafka:o/0)",
+		"replay plan rabbitmq-exchange:x --consumer c":                     "is not supported here",
+		"replay plan kafka:o --consumer c --from-offset 4":                 "needs a partition: name one (kafka:o/0)",
 		"replay plan kafka:o --consumer c --from-offset 0=1,0=2":           `--from-offset "0=1,0=2": must be an offset`,
 		"replay plan kafka:o --consumer c --from-time soon":                "--from-time",
 		"replay plan kafka:o --consumer c --limit 0":                       "--limit 0: must be positive",
@@ -160,23 +160,23 @@ func TestReplayUsage(t *testing.T) {
 		"replay plan kafka:o --consumer c --event-time json:":              "--event-time",
 		"replay plan kafka:o --consumer c --fingerprint fields:":           "--fingerprint",
 		"replay plan kafka:o --consumer c --tenant custom:a":               "only as Go code",
-		"replay plan sqs:q --consumer c --from-offset 1":                   "--from-offset does not go with an SQS queue",
-		"replay plan rabbitmq:s --consumer c --to-time 1h":                 "--to-time: a stream's messages have no times",
-		"replay plan file:f --consumer c --from-time 1h":                   "--from-time does not go with a file",
-		"replay plan file:f --consumer c --from-offset 0=1":                "offsets of partitions are for Kafka only",
+		"replay plan sqs:q --consumer c --from-offset 1":                   "--from-offset cannot be used with an SQS queue",
+		"replay plan rabbitmq:s --consumer c --to-time 1h":                 "--to-time: a stream's messages have no reliable timestamps",
+		"replay plan file:f --consumer c --from-time 1h":                   "--from-time cannot be used with a file",
+		"replay plan file:f --consumer c --from-offset 0=1":                "per-partition offsets are for Kafka only",
 		"replay rewind kafka:o --to-time 1h":                               "--group: must not be empty",
-		"replay rewind kafka:o --group g":                                  "say where to",
-		"replay rewind kafka:o --group g --to-time 1h --to-offset 0=1":     "say where to",
-		"replay rewind kafka:o --group g --to-offset 1":                    "says nothing: name one",
-		"replay rewind file:o --group g --to-time 1h":                      "is not possible here",
+		"replay rewind kafka:o --group g":                                  "pass either --to-time or --to-offset",
+		"replay rewind kafka:o --group g --to-time 1h --to-offset 0=1":     "pass either --to-time or --to-offset",
+		"replay rewind kafka:o --group g --to-offset 1":                    "needs a partition: name one",
+		"replay rewind file:o --group g --to-time 1h":                      "is not supported here",
 		"replay run file:f":                                                "--to: must not be empty",
-		"replay run sqs:q --to kafka:o":                                    "is not possible here",
-		"replay run file:f --to file:g":                                    "is not possible here",
+		"replay run sqs:q --to kafka:o":                                    "is not supported here",
+		"replay run file:f --to file:g":                                    "is not supported here",
 		"replay run file:f --to kafka:o/1":                                 "name the topic alone",
 		"replay run file:f --to kafka:o --rate 5":                          "--rate",
-		"replay run kafka:o --to kafka:p":                                  "no Kafka: give --brokers or set ACKAFTER_KAFKA_BROKERS",
-		"replay run rabbitmq:s --to kafka:p":                               "no RabbitMQ: give --rabbitmq-url or set ACKAFTER_RABBITMQ_URL",
-		"replay run kafka:o --to kafka:p --brokers b:1 --kafka-cert c":     "--kafka-cert and --kafka-key go together",
+		"replay run kafka:o --to kafka:p":                                  "no Kafka brokers: pass --brokers or set ACKAFTER_KAFKA_BROKERS",
+		"replay run rabbitmq:s --to kafka:p":                               "no RabbitMQ URL: pass --rabbitmq-url or set ACKAFTER_RABBITMQ_URL",
+		"replay run kafka:o --to kafka:p --brokers b:1 --kafka-cert c":     "--kafka-cert and --kafka-key must be used together",
 		"replay run kafka:o --to kafka:p --brokers b:1 --kafka-sasl foo":   `--kafka-sasl "foo": must be one of`,
 		"replay run kafka:o --to kafka:p --brokers b:1 --kafka-sasl plain": "--kafka-sasl needs ACKAFTER_KAFKA_USER and ACKAFTER_KAFKA_PASSWORD",
 	} {
@@ -236,8 +236,8 @@ func TestReplayPlanOfATopic(t *testing.T) {
 	term := replayTerminal(t)
 	cluster, brokers := fakeKafka(t)
 	o := term.run("replay", "plan", "kafka:orders", "--consumer", "billing", brokers)
-	o.expect(t, exitOK, "6 messages from kafka:orders, of 2026-03-10 11:00:00 UTC to 2026-03-10 11:05:00 UTC", "orders/0/0")
-	o.rows(t, "new 2 the", "replay 1 handled", "conflict 1 the", "bad_key 1 has", "repeated 1 comes")
+	o.expect(t, exitOK, "6 messages from kafka:orders, dated 2026-03-10 11:00:00 UTC to 2026-03-10 11:05:00 UTC", "orders/0/0")
+	o.rows(t, "new 2 the", "replay 1 already", "conflict 1 the", "bad_key 1 has", "repeated 1 a duplicate")
 	var plan struct {
 		Read       int64
 		Complete   bool
@@ -328,7 +328,7 @@ func TestReplayRewind(t *testing.T) {
 		t.Errorf("committed %v", at)
 	}
 	// Forward is no rewind.
-	term.run(args("--to-time", "1s", "--yes")...).expect(t, exitNotFound, "nothing to move back", "stays: the group has not read beyond there")
+	term.run(args("--to-time", "1s", "--yes")...).expect(t, exitNotFound, "nothing to move back", "unchanged: the group has not read past the target")
 	var moved struct {
 		Moved      bool
 		Back       int64
@@ -381,7 +381,7 @@ func TestReplayRun(t *testing.T) {
 		t.Fatalf("a dry run has published %d messages", n)
 	}
 	o = term.run("replay", "run", "kafka:orders", "--to", "kafka:copies", "--from-offset", "0=0,1=1", "--rate", "2/s", "--limit", "4", brokers)
-	o.expect(t, exitOK, "published 4 messages", "The rest: --from-offset 0=3,1=2 --to-offset 0=3,1=3\n")
+	o.expect(t, exitOK, "published 4 messages", "To continue, rerun with --from-offset 0=3,1=2 --to-offset 0=3,1=3\n")
 	if want := 1500 * time.Millisecond; term.clock.elapsed != want {
 		t.Errorf("it took %v, want %v", term.clock.elapsed, want)
 	}
@@ -443,7 +443,7 @@ func TestReplayRunInterrupted(t *testing.T) {
 	}}}
 	cluster, brokers := fakeKafka(t)
 	o := term.run("replay", "run", "kafka:orders", "--to", "kafka:copies", "--rate", "1/s", "--json", brokers)
-	o.expect(t, exitFailure, "interrupted", "stopped after 2 messages; the same command with --from-offset 0=2,1=0 --to-offset 0=3,1=3 does the rest", `"complete": false`)
+	o.expect(t, exitFailure, "interrupted", "stopped after 2 messages; to continue, rerun with --from-offset 0=2,1=0 --to-offset 0=3,1=3", `"complete": false`)
 	if n := len(readCopies(t, cluster)); n != 2 {
 		t.Errorf("%d copies", n)
 	}
@@ -459,7 +459,7 @@ func TestReplayRunStops(t *testing.T) {
 	}
 	cluster, brokers := fakeKafka(t)
 	term.run("replay", "run", "file:"+path, "--to", "kafka:copies", "--rate", "10/s", brokers).
-		expect(t, exitFailure, "message is too large", "stopped after 1 message; the next 1 may be there already; the same command with --from-offset 2 does the rest")
+		expect(t, exitFailure, "message is too large", "stopped after 1 message; the next 1 may have been published too; to continue, rerun with --from-offset 2")
 	if n := len(readCopies(t, cluster)); n != 1 {
 		t.Errorf("%d copies", n)
 	}

@@ -16,9 +16,9 @@ import (
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
-// planned are the flags that say which consumer a plan is for, and what the database
-// does not know of it.
-type planned struct {
+// planFlags holds the flags that name a plan's consumer, and its settings that the database does not
+// store.
+type planFlags struct {
 	consumer                       string
 	fingerprint, tenant, eventTime string
 	samples                        int
@@ -26,7 +26,7 @@ type planned struct {
 	cfg inbox.Config
 }
 
-// What --fingerprint and --event-time take as they are.
+// The keywords of --fingerprint and --event-time.
 const (
 	fingerprintBody = "body"
 	fingerprintNone = "none"
@@ -36,23 +36,23 @@ const (
 	timeCloudEvents = "cloudevents"
 )
 
-// timeFormats are what may follow the place of an event time.
+// timeFormats maps the format suffixes of --event-time.
 var timeFormats = map[string]eventtime.Format{"": eventtime.RFC3339, "seconds": eventtime.UnixSeconds, "millis": eventtime.UnixMillis, "micros": eventtime.UnixMicros}
 
-func plannedFlags(command *cobra.Command, consumerHelp string) *planned {
-	c := new(planned)
+func newPlanFlags(command *cobra.Command, consumerHelp string) *planFlags {
+	c := new(planFlags)
 	flags := command.Flags()
 	flags.StringVar(&c.consumer, "consumer", "", consumerHelp)
-	flags.StringVar(&c.fingerprint, "fingerprint", fingerprintBody, "the consumer's `fingerprint`: body, json, fields:PATH,PATH, without:PATH,PATH, or none when it has another one")
+	flags.StringVar(&c.fingerprint, "fingerprint", fingerprintBody, "the consumer's `fingerprint`: body, json, fields:PATH,PATH, without:PATH,PATH, or none if it uses a custom one")
 	flags.StringVar(&c.tenant, "tenant", "", "`definition` of the tenant, when the consumer has tenants: header:tenant, json:tenant")
 	flags.StringVar(&c.eventTime, "event-time", "", "the consumer's event `time`, when it has one: json:PATH, header:NAME (with ;seconds, ;millis or ;micros, else RFC 3339), cloudevents, original; add ;or-broker for eventtime.OrBroker")
-	flags.IntVar(&c.samples, "samples", 3, "name at most this `many` messages of each kind, from 0 to 1000")
+	flags.IntVar(&c.samples, "samples", 3, "maximum `number` of example messages per outcome, from 0 to 1000")
 	complete(command, "fingerprint", fingerprintBody, fingerprintJSON, fingerprintNone)
 	return c
 }
 
 // check checks the flags.
-func (c *planned) check() error {
+func (c *planFlags) check() error {
 	const most = 1000
 	if c.samples < 0 || c.samples > most {
 		return usagef("--samples %d: must be from 0 to %d", c.samples, most)
@@ -70,7 +70,7 @@ func (c *planned) check() error {
 	return c.checkEventTime()
 }
 
-func (c *planned) checkFingerprint() error {
+func (c *planFlags) checkFingerprint() error {
 	kind, paths, _ := strings.Cut(c.fingerprint, ":")
 	var err error
 	var f bodies.Func
@@ -95,7 +95,7 @@ func (c *planned) checkFingerprint() error {
 	return nil
 }
 
-func (c *planned) checkEventTime() error {
+func (c *planFlags) checkEventTime() error {
 	text, orBroker := strings.CutSuffix(c.eventTime, ";or-broker")
 	place, format, _ := strings.Cut(text, ";")
 	kind, name, _ := strings.Cut(place, ":")
@@ -126,7 +126,7 @@ func (c *planned) checkEventTime() error {
 	return nil
 }
 
-// parseDefinition parses a definition that a person wrote: the version may be missing.
+// parseDefinition parses a key definition from a flag, where the version is optional.
 func parseDefinition(flag, text string) (keyfunc.Func, error) {
 	const version = ";v1"
 	f, err := keyfunc.Parse(strings.TrimSuffix(text, version) + version)
@@ -136,13 +136,9 @@ func parseDefinition(flag, text string) (keyfunc.Func, error) {
 	return f, nil
 }
 
-// plannerOf makes what can plan for the consumer, by its stored key definition.
-func (c *planned) plannerOf(ctx context.Context, p *program, db *database) (*plannerOf, error) {
-	var definition string
-	err := p.bounded(ctx, func(ctx context.Context) (err error) {
-		definition, err = c.definition(ctx, db)
-		return err
-	})
+// newPlanner returns a planner that uses the consumer's stored key definition.
+func (c *planFlags) newPlanner(ctx context.Context, p *program, db *database) (*consumerPlanner, error) {
+	definition, err := timed(ctx, p, func(ctx context.Context) (string, error) { return c.definition(ctx, db) })
 	if err != nil {
 		return nil, err
 	}
@@ -158,16 +154,16 @@ func (c *planned) plannerOf(ctx context.Context, p *program, db *database) (*pla
 	if err != nil {
 		return nil, err
 	}
-	return &plannerOf{planner: planner, definition: definition}, nil
+	return &consumerPlanner{planner: planner, definition: definition}, nil
 }
 
-// plannerOf is what plans for a consumer.
-type plannerOf struct {
+// consumerPlanner is a planner with the key definition that it uses.
+type consumerPlanner struct {
 	planner
 	definition string
 }
 
-func (c *planned) definition(ctx context.Context, db *database) (string, error) {
+func (c *planFlags) definition(ctx context.Context, db *database) (string, error) {
 	all, err := db.admin.Consumers(ctx)
 	if err != nil {
 		return "", err
@@ -179,7 +175,7 @@ func (c *planned) definition(ctx context.Context, db *database) (string, error) 
 	}
 	text := fmt.Sprintf("no consumer %q has ever run with this database", c.consumer)
 	if len(all) > 0 {
-		text += "; there are " + quotedList(consumerNames(all))
+		text += "; known consumers: " + quotedList(consumerNames(all))
 	}
 	return "", &notFoundError{text}
 }

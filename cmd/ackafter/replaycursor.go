@@ -10,13 +10,13 @@ import (
 	"github.com/ackafter/ackafter/kafka"
 )
 
-// cursor is how far a reading has come.
+// cursor tracks the progress of a replay, so that the user can resume it.
 type cursor interface {
-	// pass takes in that a message is done with.
-	pass(d *broker.Delivery)
-	// flags are those with which the same command does the rest.
+	// advance moves the cursor past a finished message.
+	advance(d *broker.Delivery)
+	// flags returns the flags that resume the command.
 	flags() string
-	// data is the same for programs.
+	// data returns the same position for --json.
 	data() any
 }
 
@@ -31,10 +31,9 @@ func newKafkaCursor(parts []kafka.RangePart) *kafkaCursor {
 	return c
 }
 
-func (c *kafkaCursor) pass(d *broker.Delivery) {
+func (c *kafkaCursor) advance(d *broker.Delivery) {
 	m := d.Message
-	name, found := strings.CutPrefix(m.Source, "kafka:")
-	if at, err := parseEndpoint("source", "kafka:"+name, onKafka); found && err == nil {
+	if at, err := parseEndpoint("source", m.Source, onKafka); err == nil {
 		c.next[at.partition] = m.Position.Offset + 1
 	}
 }
@@ -50,7 +49,7 @@ func (c *kafkaCursor) data() any {
 	}{c.next, c.to}
 }
 
-// pairs writes offsets as --from-offset takes them.
+// pairs formats offsets for --from-offset.
 func pairs(offsets map[int32]int64) string {
 	var all []string
 	for _, p := range slices.Sorted(maps.Keys(offsets)) {
@@ -65,7 +64,7 @@ type offsetCursor struct {
 	until offsets
 }
 
-func (c *offsetCursor) pass(d *broker.Delivery) {
+func (c *offsetCursor) advance(d *broker.Delivery) {
 	if line, ok := d.Tag.(fileLine); ok {
 		c.next = int64(line) + 1
 		return
@@ -87,7 +86,7 @@ func (c *offsetCursor) data() any {
 	}{c.next}
 }
 
-// goneNotes tell what a topic does not have any more.
+// goneNotes reports the parts of the range that Kafka has already deleted.
 func goneNotes(topic string, parts []kafka.RangePart) (notes []string) {
 	for _, p := range parts {
 		if p.Gone > 0 {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
@@ -22,7 +23,7 @@ type endpoint struct {
 	name string
 	// partition of a topic; -1 for all.
 	partition int32
-	text      string // as it was given
+	text      string // as typed
 }
 
 type endpointKind string
@@ -35,7 +36,7 @@ const (
 	inFile     endpointKind = "file"
 )
 
-// parseEndpoint parses an endpoint of one of the kinds. what names it for people.
+// parseEndpoint parses an endpoint of one of the kinds. what names the argument in errors.
 func parseEndpoint(what, text string, kinds ...endpointKind) (endpoint, error) {
 	kind, name, ok := strings.Cut(text, ":")
 	if text == "-" {
@@ -46,7 +47,7 @@ func parseEndpoint(what, text string, kinds ...endpointKind) (endpoint, error) {
 	case !ok || !slices.Contains([]endpointKind{onKafka, onRabbitMQ, onExchange, onSQS, inFile}, p.kind):
 		return p, usagef("%s %q: must begin with one of %s, and a colon", what, text, quotedList(kinds))
 	case !slices.Contains(kinds, p.kind):
-		return p, usagef("%s %q: %s is not possible here: must begin with one of %s, and a colon", what, text, p.kind, quotedList(kinds))
+		return p, usagef("%s %q: %s is not supported here: must begin with one of %s, and a colon", what, text, p.kind, quotedList(kinds))
 	case strings.TrimSpace(name) == "":
 		return p, usagef("%s %q: the name is missing", what, text)
 	}
@@ -65,7 +66,7 @@ func parseEndpoint(what, text string, kinds ...endpointKind) (endpoint, error) {
 	return p, nil
 }
 
-// brokers are the flags that say where brokers are.
+// brokers holds the flags for connecting to brokers.
 type brokers struct {
 	p                *program
 	kafka, sasl      string
@@ -75,34 +76,43 @@ type brokers struct {
 	region, endpoint string
 }
 
-// flags defines them for a command and those below it.
+// flags defines the flags for command and its subcommands.
 func (b *brokers) flags(command *cobra.Command) {
 	flags := command.PersistentFlags()
 	flags.StringVar(&b.kafka, "brokers", "", "Kafka `brokers`, host:port, separated by commas (default: $"+environmentBrokers+")")
-	flags.BoolVar(&b.tls, "kafka-tls", false, "talk TLS to Kafka")
-	flags.StringVar(&b.ca, "kafka-ca", "", "`file` of the certificates that are trusted, PEM; implies TLS (default: the system's)")
-	flags.StringVar(&b.cert, "kafka-cert", "", "`file` of this client's certificate, PEM; implies TLS (default: none)")
-	flags.StringVar(&b.key, "kafka-key", "", "`file` of its key, PEM")
-	flags.StringVar(&b.sasl, "kafka-sasl", "", "`mechanism` to log in to Kafka: plain, scram-sha-256, scram-sha-512 (default: no login)")
+	flags.BoolVar(&b.tls, "kafka-tls", false, "connect to Kafka with TLS")
+	flags.StringVar(&b.ca, "kafka-ca", "", "PEM `file` of trusted CA certificates; implies TLS (default: the system's)")
+	flags.StringVar(&b.cert, "kafka-cert", "", "PEM `file` of the client certificate; implies TLS (default: none)")
+	flags.StringVar(&b.key, "kafka-key", "", "PEM `file` of the client certificate's private key")
+	flags.StringVar(&b.sasl, "kafka-sasl", "", "SASL `mechanism` for Kafka: plain, scram-sha-256, scram-sha-512 (default: no login)")
 	flags.StringVar(&b.rabbitmq, "rabbitmq-url", "", "`URL` of RabbitMQ, amqp://user:password@host/vhost (default: $"+environmentRabbitMQ+")")
-	flags.StringVar(&b.region, "sqs-region", "", "AWS `region` of the queue (default: as AWS tools find it)")
-	flags.StringVar(&b.endpoint, "sqs-endpoint", "", "base `URL` of a server that is not AWS's")
+	flags.StringVar(&b.region, "sqs-region", "", "AWS `region` of the queue (default: from the AWS configuration)")
+	flags.StringVar(&b.endpoint, "sqs-endpoint", "", "base `URL` of an SQS server outside AWS")
 	complete(command, "kafka-sasl", saslMechanisms...)
 }
 
 var saslMechanisms = []string{"plain", "scram-sha-256", "scram-sha-512"}
 
-// kafkaPlace is where Kafka is, and how it is reached.
-func (b *brokers) kafkaPlace() ([]string, *kafka.Config, error) {
+// kafkaSettings returns the addresses of the Kafka brokers and the configuration for them.
+func (b *brokers) kafkaSettings() ([]string, *kafka.Config, error) {
 	text := cmp.Or(b.kafka, b.p.getenv(environmentBrokers))
 	if text == "" {
-		return nil, nil, usagef("no Kafka: give --brokers or set %s", environmentBrokers)
+		return nil, nil, usagef("no Kafka brokers: pass --brokers or set %s", environmentBrokers)
 	}
 	cfg, err := b.kafkaConfig()
 	return strings.Split(text, ","), cfg, err
 }
 
-// kafkaConfig is how Kafka is reached.
+// openRange opens a part of a topic. A nil span selects all of it.
+func (b *brokers) openRange(ctx context.Context, topic string, span *kafka.Span) (*kafka.Range, error) {
+	addresses, cfg, err := b.kafkaSettings()
+	if err != nil {
+		return nil, err
+	}
+	return kafka.OpenRange(ctx, addresses, topic, span, cfg)
+}
+
+// kafkaConfig returns the configuration with its TLS and SASL settings.
 func (b *brokers) kafkaConfig() (*kafka.Config, error) {
 	cfg := &kafka.Config{ClientID: "ackafter-replay", Logger: b.p.logger()}
 	var err error
@@ -120,7 +130,7 @@ func (b *brokers) kafkaConfig() (*kafka.Config, error) {
 	return cfg, nil
 }
 
-// kafkaTLS is how connections are secured; nil for plain text.
+// kafkaTLS returns the TLS configuration, or nil for plain text.
 func (b *brokers) kafkaTLS() (*tls.Config, error) {
 	if !b.tls && b.ca == "" && b.cert == "" && b.key == "" {
 		return nil, nil
@@ -132,11 +142,11 @@ func (b *brokers) kafkaTLS() (*tls.Config, error) {
 			return nil, fmt.Errorf("read --kafka-ca: %w", err)
 		}
 		if c.RootCAs = x509.NewCertPool(); !c.RootCAs.AppendCertsFromPEM(pem) {
-			return nil, usagef("--kafka-ca %s: holds no certificate in PEM", b.ca)
+			return nil, usagef("--kafka-ca %s: contains no PEM certificate", b.ca)
 		}
 	}
 	if (b.cert == "") != (b.key == "") {
-		return nil, usagef("--kafka-cert and --kafka-key go together")
+		return nil, usagef("--kafka-cert and --kafka-key must be used together")
 	}
 	if b.cert != "" {
 		pair, err := tls.LoadX509KeyPair(b.cert, b.key)
@@ -148,11 +158,11 @@ func (b *brokers) kafkaTLS() (*tls.Config, error) {
 	return c, nil
 }
 
-// rabbitURLs are the addresses of RabbitMQ. They hold passwords.
+// rabbitURLs returns the RabbitMQ URLs, which contain passwords.
 func (b *brokers) rabbitURLs() ([]string, error) {
 	text := cmp.Or(b.rabbitmq, b.p.getenv(environmentRabbitMQ))
 	if text == "" {
-		return nil, usagef("no RabbitMQ: give --rabbitmq-url or set %s", environmentRabbitMQ)
+		return nil, usagef("no RabbitMQ URL: pass --rabbitmq-url or set %s", environmentRabbitMQ)
 	}
 	return strings.Split(text, ","), nil
 }

@@ -17,55 +17,55 @@ import (
 	"github.com/ackafter/ackafter/sqs"
 )
 
-// extent is the flags that say which part of a source is meant.
-type extent struct {
+// rangeFlags holds the flags that select a range of a source.
+type rangeFlags struct {
 	fromTime, toTime, fromOffset, toOffset string
 
 	limit       int
 	idle        time.Duration
 	plainBodies bool
 
-	from, to     when
+	from, to     timeFlag
 	first, until offsets
 }
 
-// offsets are a place in one partition, or in several.
+// offsets is a single offset, or one for each of several partitions.
 type offsets struct {
 	set  bool
 	one  int64
-	each map[int32]int64 // nil: one is meant
+	each map[int32]int64 // nil for a single offset
 }
 
 const defaultIdle = 5 * time.Second
 
-func extentFlags(command *cobra.Command) *extent {
-	s := new(extent)
+func newRangeFlags(command *cobra.Command) *rangeFlags {
+	s := new(rangeFlags)
 	flags := command.Flags()
-	flags.StringVar(&s.fromTime, "from-time", "", "begin at this `time`: how long ago (90m, 36h, 7d) or RFC 3339 (default: with the oldest)")
-	flags.StringVar(&s.toTime, "to-time", "", "end before this `time`, given as with --from-time (default: the end at the start of the command)")
-	flags.StringVar(&s.fromOffset, "from-offset", "", "begin at this `offset`, or at these of partitions, and leave out the others: 0=4711,3=12 (a file: line)")
-	flags.StringVar(&s.toOffset, "to-offset", "", "end before this `offset`, given as with --from-offset")
-	flags.IntVar(&s.limit, "limit", 0, "at most this `many` messages (default: no limit; of an SQS queue 10000)")
-	flags.DurationVar(&s.idle, "idle", defaultIdle, "a stream or queue ends when nothing comes for so long; at least 2s")
+	flags.StringVar(&s.fromTime, "from-time", "", "start at this `time`: an age (90m, 36h, 7d) or RFC 3339 (default: the oldest message)")
+	flags.StringVar(&s.toTime, "to-time", "", "end before this `time`, in the format of --from-time (default: the end when the command starts)")
+	flags.StringVar(&s.fromOffset, "from-offset", "", "start at this `offset` (in a file: line), or read only the listed partitions: 0=4711,3=12")
+	flags.StringVar(&s.toOffset, "to-offset", "", "end before this `offset`, in the format of --from-offset")
+	flags.IntVar(&s.limit, "limit", 0, "maximum `number` of messages (default: no limit; 10000 for an SQS queue)")
+	flags.DurationVar(&s.idle, "idle", defaultIdle, "stop reading a stream or queue after this long without a message; at least 2s")
 	flags.BoolVar(&s.plainBodies, "plain-bodies", false, "each line of the file is the JSON body of a message, as kcat writes them")
 	return s
 }
 
 // check checks the flags for a source.
-func (s *extent) check(command *cobra.Command, of endpoint) (err error) {
+func (s *rangeFlags) check(command *cobra.Command, src endpoint) (err error) {
 	if err := checkLimit(command, s.limit); err != nil {
 		return err
 	}
-	if s.plainBodies && of.kind != inFile {
+	if s.plainBodies && src.kind != inFile {
 		return usagef("--plain-bodies is for files only")
 	}
 	if s.idle < 2*time.Second {
 		return usagef("--idle %v: must be at least 2s", s.idle)
 	}
-	if s.from, err = parseWhen("from-time", s.fromTime); err != nil {
+	if s.from, err = parseTimeFlag("from-time", s.fromTime); err != nil {
 		return err
 	}
-	if s.to, err = parseWhen("to-time", s.toTime); err != nil {
+	if s.to, err = parseTimeFlag("to-time", s.toTime); err != nil {
 		return err
 	}
 	if s.first, err = parseOffsets("from-offset", s.fromOffset); err != nil {
@@ -74,26 +74,26 @@ func (s *extent) check(command *cobra.Command, of endpoint) (err error) {
 	if s.until, err = parseOffsets("to-offset", s.toOffset); err != nil {
 		return err
 	}
-	switch of.kind {
+	switch src.kind {
 	case onKafka:
-		if of.partition < 0 && (s.first.set && s.first.each == nil || s.until.set && s.until.each == nil) {
-			return usagef("an offset for all partitions says nothing: name one (%s/0), or give 0=4711,1=88", of.text)
+		if src.partition < 0 && (s.first.set && s.first.each == nil || s.until.set && s.until.each == nil) {
+			return usagef("a single offset needs a partition: name one (%s/0), or pass 0=4711,1=88", src.text)
 		}
 	case onRabbitMQ:
 		if given := changed(command, "to-time"); given != "" {
-			return usagef("--%s: a stream's messages have no times that can be relied on; use --to-offset or --limit", given)
+			return usagef("--%s: a stream's messages have no reliable timestamps; use --to-offset or --limit", given)
 		}
 	case inFile:
 		if given := changed(command, "from-time", "to-time"); given != "" {
-			return usagef("--%s does not go with a file; use --from-offset and --to-offset, which are lines", given)
+			return usagef("--%s cannot be used with a file; use --from-offset and --to-offset, which count lines", given)
 		}
 	case onSQS:
 		if given := changed(command, "from-time", "to-time", "from-offset", "to-offset"); given != "" {
-			return usagef("--%s does not go with an SQS queue, which has no order; use --limit", given)
+			return usagef("--%s cannot be used with an SQS queue, which has no order; use --limit", given)
 		}
 	}
-	if of.kind != onKafka && (s.first.each != nil || s.until.each != nil) {
-		return usagef("offsets of partitions are for Kafka only")
+	if src.kind != onKafka && (s.first.each != nil || s.until.each != nil) {
+		return usagef("per-partition offsets are for Kafka only")
 	}
 	return nil
 }
@@ -103,7 +103,7 @@ func parseOffsets(flag, value string) (offsets, error) {
 	if value == "" {
 		return offsets{}, nil
 	}
-	bad := usagef("--%s %q: must be an offset, or offsets of partitions: 0=4711,3=12", flag, value)
+	bad := usagef("--%s %q: must be an offset, or per-partition offsets: 0=4711,3=12", flag, value)
 	o := offsets{set: true}
 	if !strings.Contains(value, "=") {
 		n, err := strconv.ParseInt(value, 10, 64)
@@ -129,87 +129,87 @@ func parseOffsets(flag, value string) (offsets, error) {
 	return o, nil
 }
 
-// bound is a place in a topic.
-func bound(at when, o offsets, of endpoint, now time.Time) kafka.Bound {
+// bound converts a time or offsets to a position in a topic.
+func bound(at timeFlag, o offsets, src endpoint, now time.Time) kafka.Bound {
 	b := kafka.Bound{Time: at.at(now), Offsets: o.each}
 	if o.set && o.each == nil {
-		b.Offsets = map[int32]int64{of.partition: o.one}
+		b.Offsets = map[int32]int64{src.partition: o.one}
 	}
 	return b
 }
 
-// kafkaSpan is the part of a topic that is meant.
-func (s *extent) kafkaSpan(of endpoint, now time.Time) *kafka.Span {
-	k := &kafka.Span{From: bound(s.from, s.first, of, now), To: bound(s.to, s.until, of, now)}
-	if of.partition >= 0 {
-		k.Partitions = []int32{of.partition}
+// kafkaSpan returns the selected part of a topic.
+func (s *rangeFlags) kafkaSpan(src endpoint, now time.Time) *kafka.Span {
+	k := &kafka.Span{From: bound(s.from, s.first, src, now), To: bound(s.to, s.until, src, now)}
+	if src.partition >= 0 {
+		k.Partitions = []int32{src.partition}
 		return k
 	}
-	// Only the partitions that are named, when some are.
+	// If the offsets name partitions, read only those.
 	k.Partitions = slices.AppendSeq(slices.Collect(maps.Keys(s.first.each)), maps.Keys(s.until.each))
 	slices.Sort(k.Partitions)
 	k.Partitions = slices.Compact(k.Partitions)
 	return k
 }
 
-// reading is an open source of a replay.
-type reading struct {
+// replaySource is an open source of a replay.
+type replaySource struct {
 	source broker.Source
-	// parts are those of a topic.
+	// parts are the partitions of a Kafka range.
 	parts []kafka.RangePart
-	// cursor knows how to go on later; nil when nobody can.
+	// cursor tracks where to resume. It is nil if the source cannot be resumed.
 	cursor cursor
-	// notes are what a person should know of it.
+	// notes are warnings for the user.
 	notes []string
 }
 
-// open opens the part of a source that is meant. It waits for brokers within --timeout.
-func (s *extent) open(ctx context.Context, b *brokers, of endpoint, now time.Time) (r *reading, err error) {
-	err = b.p.bounded(ctx, func(ctx context.Context) error {
-		switch of.kind {
+// allNotes returns the notes, including those that arose while reading.
+func (r *replaySource) allNotes() []string {
+	if f, ok := r.source.(*fileRange); ok && f.discarded > 0 {
+		return append(r.notes, discardedNote(f.discarded))
+	}
+	return r.notes
+}
+
+// open opens the selected range of a source, within --timeout.
+func (s *rangeFlags) open(ctx context.Context, b *brokers, src endpoint, now time.Time) (*replaySource, error) {
+	return timed(ctx, b.p, func(ctx context.Context) (*replaySource, error) {
+		switch src.kind {
 		case onKafka:
-			r, err = s.openKafka(ctx, b, of, now)
+			return s.openKafka(ctx, b, src, now)
 		case onRabbitMQ:
-			r, err = s.openStream(ctx, b, of, now)
+			return s.openStream(ctx, b, src, now)
 		case onSQS:
-			r, err = s.openSQS(ctx, b, of)
-		default:
-			r, err = s.openFile(b.p, of)
+			return s.openSQS(ctx, b, src)
 		}
-		return err
+		return s.openFile(b.p, src)
 	})
-	return r, err
 }
 
-func (s *extent) openKafka(ctx context.Context, b *brokers, of endpoint, now time.Time) (*reading, error) {
-	addresses, cfg, err := b.kafkaPlace()
+func (s *rangeFlags) openKafka(ctx context.Context, b *brokers, src endpoint, now time.Time) (*replaySource, error) {
+	source, err := b.openRange(ctx, src.name, s.kafkaSpan(src, now))
 	if err != nil {
 		return nil, err
 	}
-	source, err := kafka.OpenRange(ctx, addresses, of.name, s.kafkaSpan(of, now), cfg)
-	if err != nil {
-		return nil, err
-	}
-	r := &reading{source: source, parts: source.Parts(), cursor: newKafkaCursor(source.Parts())}
-	r.notes = goneNotes(of.name, r.parts)
-	return r, nil
+	parts := source.Parts()
+	return &replaySource{source: source, parts: parts, cursor: newKafkaCursor(parts), notes: goneNotes(src.name, parts)}, nil
 }
 
-// openSQS opens a queue. Its messages are received and given back.
-func (s *extent) openSQS(ctx context.Context, b *brokers, of endpoint) (*reading, error) {
-	source, err := sqs.Open(ctx, of.name, &sqs.Config{
+// openSQS opens a queue. Its messages are received and then returned to it.
+func (s *rangeFlags) openSQS(ctx context.Context, b *brokers, src endpoint) (*replaySource, error) {
+	source, err := sqs.Open(ctx, src.name, &sqs.Config{
 		Region: b.region, Endpoint: b.endpoint, WaitTime: time.Second, Logger: b.p.logger(),
 	})
 	if err != nil {
 		return nil, err
 	}
-	return &reading{source: source, notes: []string{
+	return &replaySource{source: source, notes: []string{
 		"Each message was received and given back, which SQS counts as one more receive, or two: a queue with a redrive " +
 			"policy moves a message away when it reaches maxReceiveCount. While the command ran, nobody else got them.",
 	}}, nil
 }
 
-func (s *extent) openStream(ctx context.Context, b *brokers, of endpoint, now time.Time) (*reading, error) {
+func (s *rangeFlags) openStream(ctx context.Context, b *brokers, src endpoint, now time.Time) (*replaySource, error) {
 	urls, err := b.rabbitURLs()
 	if err != nil {
 		return nil, err
@@ -221,7 +221,7 @@ func (s *extent) openStream(ctx context.Context, b *brokers, of endpoint, now ti
 	case s.from.set:
 		begin.Start, begin.Time = rabbitmq.StreamTimestamp, s.from.at(now)
 	}
-	source, err := rabbitmq.Open(ctx, urls, of.name, &rabbitmq.Config{ClientID: "ackafter-replay", Stream: begin, Logger: b.p.logger()})
+	source, err := rabbitmq.Open(ctx, urls, src.name, &rabbitmq.Config{ClientID: "ackafter-replay", Stream: begin, Logger: b.p.logger()})
 	if err != nil {
 		return nil, err
 	}
@@ -229,6 +229,6 @@ func (s *extent) openStream(ctx context.Context, b *brokers, of endpoint, now ti
 	if s.until.set {
 		until = s.until.one
 	}
-	r := &streamRange{source: source, name: of.name, first: s.first.one, until: until, last: -1, idle: s.idle}
-	return &reading{source: r, cursor: &offsetCursor{next: s.first.one, until: s.until}}, nil
+	r := &streamRange{source: source, name: src.name, first: s.first.one, until: until, last: -1, idle: s.idle}
+	return &replaySource{source: r, cursor: &offsetCursor{next: s.first.one, until: s.until}}, nil
 }

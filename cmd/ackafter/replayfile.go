@@ -22,10 +22,10 @@ type fileRange struct {
 	lines        *lineReader // nil before the first read
 	parse        func(line []byte) (*broker.Message, error)
 	path         string
-	line         int64 // the last one that was read
+	line         int64 // the last line that was read
 	first, until int64 // lines
-	left         int64 // out: messages without a content
-	failed       error // what ended it, for the next call
+	discarded    int64 // skipped lines of discarded messages
+	failed       error // the error that ended reading, for the next call
 
 	done, total atomic.Int64 // bytes
 
@@ -38,19 +38,19 @@ var _ broker.Range = (*fileRange)(nil)
 // fileLine is the tag of a delivery.
 type fileLine int64
 
-// openFile opens the part of a file that is meant.
-func (s *extent) openFile(p *program, of endpoint) (*reading, error) {
-	r := &fileRange{path: of.name, first: s.first.one, until: math.MaxInt64, parse: parseExported}
+// openFile opens the selected lines of a file.
+func (s *rangeFlags) openFile(p *program, src endpoint) (*replaySource, error) {
+	r := &fileRange{path: src.name, first: s.first.one, until: math.MaxInt64, parse: parseExported}
 	if s.plainBodies {
 		r.parse = parsePlain
 	}
 	if s.until.set {
 		r.until = s.until.one
 	}
-	if of.name == "-" {
+	if src.name == "-" {
 		r.file, r.path = io.NopCloser(p.stdin), "standard input"
 	} else {
-		f, err := os.Open(of.name)
+		f, err := os.Open(src.name)
 		if err != nil {
 			return nil, fmt.Errorf("open the file: %w", err)
 		}
@@ -59,7 +59,7 @@ func (s *extent) openFile(p *program, of endpoint) (*reading, error) {
 		}
 		r.file = f
 	}
-	return &reading{source: r, cursor: &offsetCursor{next: max(s.first.one, 1), until: s.until}}, nil
+	return &replaySource{source: r, cursor: &offsetCursor{next: max(s.first.one, 1), until: s.until}}, nil
 }
 
 // check parses the whole range and goes back to its start. A pipe is copied to a temporary
@@ -81,7 +81,7 @@ func (r *fileRange) check(ctx context.Context) (err error) {
 	if !errors.Is(err, io.EOF) {
 		return fmt.Errorf("%w\nnothing was published", err)
 	}
-	r.lines, r.line, r.left, r.failed = nil, 0, 0, nil
+	r.lines, r.line, r.discarded, r.failed = nil, 0, 0, nil
 	r.done.Store(0)
 	_, err = file.Seek(0, io.SeekStart)
 	return err
@@ -115,7 +115,7 @@ func (r *fileRange) Receive(ctx context.Context, limit int) ([]*broker.Delivery,
 	return nil, r.failed
 }
 
-// neverLost is the context of deliveries: nothing takes them away.
+// neverLost is the context of a file's deliveries, which cannot be lost.
 var neverLost = context.Background()
 
 // next reads the next message.
@@ -138,7 +138,7 @@ func (r *fileRange) next() (*broker.Delivery, error) {
 			return nil, fmt.Errorf("%s, line %d: %w", r.path, r.line, err)
 		}
 		if m == nil {
-			r.left++
+			r.discarded++
 			continue
 		}
 		d := broker.NewDelivery(neverLost, m, "", noSettler{})
@@ -156,8 +156,8 @@ func (r *fileRange) next() (*broker.Delivery, error) {
 	return nil, io.EOF
 }
 
-// leftOut tells of lines without a content.
-func leftOut(n int64) string {
+// discardedNote reports the lines that were skipped because they have no content.
+func discardedNote(n int64) string {
 	return "Left out of the file, as they were discarded and have no content any more: " + plural(n, "message") + "."
 }
 
@@ -170,7 +170,7 @@ func (r *fileRange) Close(context.Context) error {
 	return r.closeErr
 }
 
-// noSettler settles deliveries that nobody keeps account of.
+// noSettler ignores acks and nacks.
 type noSettler struct{}
 
 // Ack implements broker.Settler.

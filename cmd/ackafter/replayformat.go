@@ -19,7 +19,7 @@ import (
 // The line formats of replay files, see docs/replay.md. Errors name fields and never quote
 // a value, as those of encoding/json may.
 
-var errNoContent = errors.New(`has no content: export with "ackafter dead export --bodies", or give --plain-bodies if each line is a message's body`)
+var errNoContent = errors.New(`has no content: export with "ackafter dead export --bodies", or pass --plain-bodies if each line is a message's body`)
 
 func checkSyntax(line []byte) error {
 	if json.Valid(line) {
@@ -108,7 +108,7 @@ func readContent(f field, m *broker.Message) error {
 	content, err := f.object("body", "broker_key", "headers")
 	switch {
 	case err != nil && len(content.members) == 0: // Nothing in it resembles an export.
-		return fmt.Errorf("%w (give --plain-bodies if each line is a message's body)", err)
+		return fmt.Errorf("%w (pass --plain-bodies if each line is a message's body)", err)
 	case err != nil:
 		return err
 	}
@@ -222,7 +222,7 @@ func (f field) object(names ...string) (jsonObject, error) {
 		case o.has(name):
 			return o, o.get(name).errorf("is repeated")
 		case len(names) > 0 && !slices.Contains(names, name):
-			return o, o.get(name).errorf("is unknown; there are %s", quotedList(names))
+			return o, o.get(name).errorf("is unknown; valid fields are %s", quotedList(names))
 		}
 		o.members[name] = value
 	}

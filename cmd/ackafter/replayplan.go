@@ -13,29 +13,29 @@ import (
 	"github.com/ackafter/ackafter/kafka"
 )
 
-const replayPlanHelp = `Read a range of messages and tell what a consumer would make of them: which are new and
-would run, which were handled before, which conflict, which are outside the window.
-Nothing is changed: no offset, no key, no message. Only SQS counts a receive.
+const replayPlanHelp = `Read a range of messages and show what a consumer would do with them: which are new and
+would run, which were already handled, which conflict, and which are outside the window.
+The command changes no offset, key or message. SQS does count each read as a receive.
 
-The key is derived by the definition that is stored for the consumer. What the database
-does not know has to be told when it is not the default: --fingerprint, --tenant,
---event-time. A key that exists only as Go code cannot be derived here: call
+Keys are derived with the consumer's stored key definition. The database does not store
+--fingerprint, --tenant and --event-time, so pass them unless the consumer uses the defaults.
+A key that is defined in Go code cannot be derived here: call
 consumer.Plan(ctx, source, nil) in the service.
 
-A topic is read without a group, up to where it ended when the command began. Up to
-1,000,000 new keys are remembered to find those that are repeated in the range.
+A topic is read without a consumer group, up to its end when the command started. Up to
+1,000,000 new keys are kept in memory to find duplicates within the range.
 
-The exit code is 0 when the range was read, whatever was found; 3 when there is no such
-consumer or nothing in the range.`
+The exit code is 0 if the range was read, whatever it contained. It is 3 if there is no such
+consumer or the range is empty.`
 
 func (p *program) replayPlanCommand(b *brokers) *cobra.Command {
 	var (
-		c *planned
-		s *extent
+		c *planFlags
+		s *rangeFlags
 	)
 	command := &cobra.Command{
 		Use:   "plan SOURCE --consumer NAME",
-		Short: "Tell what a consumer would make of a range of messages",
+		Short: "Show what a consumer would do with a range of messages",
 		Long:  replayPlanHelp,
 		Example: `  ackafter replay plan kafka:orders --consumer billing --from-time 24h
   ackafter replay plan kafka:orders/3 --consumer billing --from-offset 4711 --to-offset 5000 --json
@@ -44,22 +44,22 @@ func (p *program) replayPlanCommand(b *brokers) *cobra.Command {
   ackafter dead export --bodies | ackafter replay plan - --consumer billing`,
 		Args: arguments("SOURCE"),
 		RunE: func(command *cobra.Command, args []string) error {
-			of, err := parseEndpoint("SOURCE", args[0], onKafka, onRabbitMQ, onSQS, inFile)
+			src, err := parseEndpoint("SOURCE", args[0], onKafka, onRabbitMQ, onSQS, inFile)
 			if err != nil {
 				return err
 			}
 			if c.consumer == "" {
 				return usagef("--consumer: must not be empty: a plan is for one consumer")
 			}
-			if err := errors.Join(s.check(command, of), c.check()); err != nil {
+			if err := errors.Join(s.check(command, src), c.check()); err != nil {
 				return err
 			}
 			return p.withOpenInbox(command.Context(), func(ctx context.Context, db *database, now time.Time) error {
-				planner, err := c.plannerOf(ctx, p, db)
+				planner, err := c.newPlanner(ctx, p, db)
 				if err != nil {
 					return err
 				}
-				r, err := s.open(ctx, b, of, now)
+				r, err := s.open(ctx, b, src, now)
 				if err != nil {
 					return err
 				}
@@ -67,7 +67,7 @@ func (p *program) replayPlanCommand(b *brokers) *cobra.Command {
 				if view == nil {
 					return err
 				}
-				view.source = of.text
+				view.source = src.text
 				if err == nil && view.report.Read == 0 {
 					err = &notFoundError{"there is no message in the range"}
 				}
@@ -75,13 +75,13 @@ func (p *program) replayPlanCommand(b *brokers) *cobra.Command {
 			})
 		},
 	}
-	c = plannedFlags(command, "the `consumer` (required)")
-	s = extentFlags(command)
+	c = newPlanFlags(command, "the `consumer` (required)")
+	s = newRangeFlags(command)
 	return command
 }
 
-// plan reads r to its end. It returns a view of what was found, also beside an error.
-func (p *program) plan(ctx context.Context, planner *plannerOf, r *reading, s *extent, samples int) (*planView, error) {
+// plan reads r to its end. It may return a partial view together with an error.
+func (p *program) plan(ctx context.Context, planner *consumerPlanner, r *replaySource, s *rangeFlags, samples int) (*planView, error) {
 	progressDue := p.progressTimer()
 	cfg := &inbox.PlanConfig{Limit: s.limit, Idle: s.idle, Samples: samples, OnProgress: func(report *inbox.PlanReport) {
 		if progressDue() {
@@ -98,14 +98,10 @@ func (p *program) plan(ctx context.Context, planner *plannerOf, r *reading, s *e
 	if report == nil {
 		return nil, err
 	}
-	notes := r.notes
-	if f, ok := r.source.(*fileRange); ok && f.left > 0 {
-		notes = append(notes, leftOut(f.left))
-	}
-	return &planView{report: report, definition: planner.definition, parts: r.parts, notes: notes, samples: samples}, err
+	return &planView{report: report, definition: planner.definition, parts: r.parts, notes: r.allNotes(), samples: samples}, err
 }
 
-// progressLine says how far a command came.
+// progressLine formats a command's progress.
 func progressLine(verb string, messages, done, total int64) string {
 	text := fmt.Sprintf("%s %s", verb, plural(messages, "message"))
 	if total > 0 {
@@ -124,33 +120,33 @@ type planView struct {
 	samples    int
 }
 
-// outcomeMeanings say what happens to messages of an outcome.
+// outcomeMeanings describes what happens to the messages of each outcome.
 var outcomeMeanings = map[inbox.PlanOutcome]string{
 	inbox.PlanNew:              "the handler runs",
-	inbox.PlanReplay:           "handled before: nothing runs",
-	inbox.PlanConflict:         "the key was handled with another body: by OnConflict (default: a dead letter)",
-	inbox.PlanOutsideWindow:    "may have been handled and forgotten: by OnOutsideWindow (default: a dead letter)",
+	inbox.PlanReplay:           "already handled: nothing runs",
+	inbox.PlanConflict:         "the key was handled with a different body: OnConflict decides (default: a dead letter)",
+	inbox.PlanOutsideWindow:    "its key may have been purged: OnOutsideWindow decides (default: a dead letter)",
 	inbox.PlanParked:           "waits for its next attempt: nothing more runs",
 	inbox.PlanDead:             "is a dead letter: nothing runs",
-	inbox.PlanBadKey:           "has no key that can be trusted: a dead letter",
-	inbox.PlanRepeated:         "comes again in the range: only the first one runs",
-	inbox.PlanRepeatedConflict: "comes again in the range with another body: as a conflict",
+	inbox.PlanBadKey:           "has no valid key: becomes a dead letter",
+	inbox.PlanRepeated:         "a duplicate within the range: only the first one runs",
+	inbox.PlanRepeatedConflict: "a duplicate within the range with a different body: a conflict",
 }
 
-// always are outcomes that are shown also when there is none.
-var always = map[inbox.PlanOutcome]bool{inbox.PlanNew: true, inbox.PlanReplay: true, inbox.PlanConflict: true, inbox.PlanOutsideWindow: true}
+// alwaysShown are the outcomes that are listed even with a count of zero.
+var alwaysShown = map[inbox.PlanOutcome]bool{inbox.PlanNew: true, inbox.PlanReplay: true, inbox.PlanConflict: true, inbox.PlanOutsideWindow: true}
 
 func (v *planView) text(w io.Writer) {
 	r := v.report
 	_, _ = fmt.Fprintf(w, "consumer %s, key %s\n%s from %s", printable(r.Consumer), printable(v.definition), plural(r.Read, "message"), printable(v.source))
 	if !r.First.IsZero() {
-		_, _ = fmt.Fprintf(w, ", of %s to %s", r.First.UTC().Format(momentLayout), r.Until.UTC().Format(momentLayout))
+		_, _ = fmt.Fprintf(w, ", dated %s to %s", r.First.UTC().Format(momentLayout), r.Until.UTC().Format(momentLayout))
 	}
 	_, _ = fmt.Fprint(w, "\n\n")
 	t := newTable(w)
 	t.row("OUTCOME", "MESSAGES", "WHAT HAPPENS")
 	for _, o := range inbox.PlanOutcomes() {
-		if n := r.Counts[o]; n > 0 || always[o] {
+		if n := r.Counts[o]; n > 0 || alwaysShown[o] {
 			t.row(string(o), grouped(n), outcomeMeanings[o])
 		}
 	}
@@ -163,7 +159,7 @@ func (v *planView) text(w io.Writer) {
 		notes = append(notes, "The range was not read to its end.")
 	}
 	if r.Forgot {
-		notes = append(notes, "There were more new keys than are remembered: some that are repeated are counted as new.")
+		notes = append(notes, "The range has too many new keys to track: some duplicates are counted as new.")
 	}
 	for i, n := range notes {
 		if i == 0 {
@@ -173,7 +169,7 @@ func (v *planView) text(w io.Writer) {
 	}
 }
 
-// writeSamples names messages of an outcome.
+// writeSamples lists example messages of an outcome.
 func writeSamples(w io.Writer, o inbox.PlanOutcome, samples []inbox.PlanSample, count int64) {
 	if len(samples) == 0 {
 		return
@@ -181,7 +177,7 @@ func writeSamples(w io.Writer, o inbox.PlanOutcome, samples []inbox.PlanSample, 
 	_, _ = fmt.Fprintf(w, "\n%s: the first %d of %s\n", o, len(samples), grouped(count))
 	t := newTable(w)
 	why := map[inbox.PlanOutcome]string{
-		inbox.PlanReplay: "HANDLED", inbox.PlanConflict: "HANDLED", inbox.PlanOutsideWindow: "FORGOTTEN UP TO", inbox.PlanBadKey: "ERROR",
+		inbox.PlanReplay: "HANDLED", inbox.PlanConflict: "HANDLED", inbox.PlanOutsideWindow: "PURGED UP TO", inbox.PlanBadKey: "ERROR",
 	}[o]
 	t.row("  KEY", "MESSAGE ID", "FROM", "TIME", why)
 	for i := range samples {

@@ -16,29 +16,29 @@ import (
 	"github.com/ackafter/ackafter/kafka"
 )
 
-const replayRewindHelp = `Move a Kafka group's offsets back, so that its consumers read a part of the topic again.
-What was handled is recognised and not handled again; what is new runs.
+const replayRewindHelp = `Move a Kafka group's offsets back, so that its consumers read part of the topic again.
+They skip the messages that they have already handled, and run the new ones.
 
-The plan of what will happen comes first (see "replay plan"), then a question, which --yes
-answers; --dry-run stops before it. It is refused while the group has members: stop the
-consumers first. No partition is moved forward: that would leave messages out.
+The command shows a plan (see "replay plan") and asks for confirmation, unless --yes is set.
+--dry-run stops after the plan. The group must have no members, so stop the consumers first.
+No offset is moved forward, because that would skip messages.
 
-Messages outside the window are dead letters afterwards, unless the consumer's
-OnOutsideWindow says otherwise: look at their number.
+Check the plan's count of messages outside the window. They become dead letters, unless the
+consumer's OnOutsideWindow says otherwise.
 
-The exit code is 3 when there is nothing to move.`
+The exit code is 3 if there is nothing to move.`
 
-// rewind is a "replay rewind".
+// rewind is one run of "replay rewind".
 type rewind struct {
 	*program
 	b           *brokers
-	of          endpoint
+	src         endpoint
 	group       string
-	to          when
+	to          timeFlag
 	offset      offsets
 	dryRun, yes bool
 	noPlan      bool
-	consumer    *planned
+	consumer    *planFlags
 }
 
 func (p *program) replayRewindCommand(b *brokers) *cobra.Command {
@@ -53,10 +53,10 @@ func (p *program) replayRewindCommand(b *brokers) *cobra.Command {
   ackafter replay rewind kafka:orders/3 --group billing --consumer billing --to-offset 4711 --yes`,
 		Args: arguments("SOURCE"),
 		RunE: func(command *cobra.Command, args []string) (err error) {
-			if r.of, err = parseEndpoint("SOURCE", args[0], onKafka); err != nil {
+			if r.src, err = parseEndpoint("SOURCE", args[0], onKafka); err != nil {
 				return err
 			}
-			if r.to, err = parseWhen("to-time", toTime); err != nil {
+			if r.to, err = parseTimeFlag("to-time", toTime); err != nil {
 				return err
 			}
 			if r.offset, err = parseOffsets("to-offset", toOffset); err != nil {
@@ -69,7 +69,7 @@ func (p *program) replayRewindCommand(b *brokers) *cobra.Command {
 				return r.run(command.Context(), nil, p.clock())
 			}
 			return p.withOpenInbox(command.Context(), func(ctx context.Context, db *database, now time.Time) error {
-				planner, err := r.consumer.plannerOf(ctx, p, db)
+				planner, err := r.consumer.newPlanner(ctx, p, db)
 				if err != nil {
 					return err
 				}
@@ -79,12 +79,12 @@ func (p *program) replayRewindCommand(b *brokers) *cobra.Command {
 	}
 	flags := command.Flags()
 	flags.StringVar(&r.group, "group", "", "the consumer `group` (required)")
-	flags.StringVar(&toTime, "to-time", "", "back to the first message of this `time`: how long ago (90m, 36h, 7d) or RFC 3339")
-	flags.StringVar(&toOffset, "to-offset", "", "back to this `offset`, or to these of partitions: 0=4711,3=12")
+	flags.StringVar(&toTime, "to-time", "", "rewind to the first message at or after this `time`: an age (90m, 36h, 7d) or RFC 3339")
+	flags.StringVar(&toOffset, "to-offset", "", "rewind to this `offset`, or to per-partition offsets: 0=4711,3=12")
 	flags.BoolVar(&r.dryRun, "dry-run", false, "only show what would be done")
-	flags.BoolVar(&r.yes, "yes", false, "do not ask")
-	flags.BoolVar(&r.noPlan, "no-plan", false, "do without the plan, and without the database: for a key that exists only as Go code")
-	r.consumer = plannedFlags(command, "the `consumer` (default: named as the group)")
+	flags.BoolVar(&r.yes, "yes", false, "do not ask for confirmation")
+	flags.BoolVar(&r.noPlan, "no-plan", false, "skip the plan and use no database, for a key that is defined in Go code")
+	r.consumer = newPlanFlags(command, "the `consumer` (default: the group's name)")
 	return command
 }
 
@@ -94,9 +94,9 @@ func (r *rewind) check() error {
 	case r.group == "":
 		return usagef("--group: must not be empty")
 	case r.to.set == r.offset.set:
-		return usagef("say where to: --to-time or --to-offset")
-	case r.offset.set && r.offset.each == nil && r.of.partition < 0:
-		return usagef("an offset for all partitions says nothing: name one (%s/0), or give 0=4711,1=88", r.of.text)
+		return usagef("pass either --to-time or --to-offset")
+	case r.offset.set && r.offset.each == nil && r.src.partition < 0:
+		return usagef("a single offset needs a partition: name one (%s/0), or pass 0=4711,1=88", r.src.text)
 	}
 	if r.consumer.consumer == "" {
 		r.consumer.consumer = r.group
@@ -104,21 +104,21 @@ func (r *rewind) check() error {
 	return r.consumer.check()
 }
 
-func (r *rewind) run(ctx context.Context, planner *plannerOf, now time.Time) error {
+func (r *rewind) run(ctx context.Context, planner *consumerPlanner, now time.Time) error {
 	group, err := r.open(ctx)
 	if err != nil {
 		return err
 	}
 	defer group.Close()
-	view := &rewindView{group: r.group, topic: r.of.name, dryRun: r.dryRun}
-	if err := r.bounded(ctx, func(ctx context.Context) error { return r.look(ctx, group, view, now) }); err != nil {
+	view := &rewindView{group: r.group, topic: r.src.name, dryRun: r.dryRun}
+	if err := r.withTimeout(ctx, func(ctx context.Context) error { return r.describe(ctx, group, view, now) }); err != nil {
 		return err
 	}
 	switch {
 	case len(view.members) > 0 && !r.dryRun:
 		return fmt.Errorf("group %q: %w: %s; stop its consumers first", r.group, kafka.ErrGroupActive, memberList(view.members))
 	case len(view.moves()) == 0:
-		return errors.Join(r.show(view), &notFoundError{"there is nothing to move back: no partition was read beyond there"})
+		return errors.Join(r.show(view), &notFoundError{"there is nothing to move back: the group has not read past the target in any partition"})
 	}
 	if planner != nil {
 		if view.plan, err = r.planOf(ctx, planner, view); err != nil {
@@ -130,13 +130,13 @@ func (r *rewind) run(ctx context.Context, planner *plannerOf, now time.Time) err
 	}
 	if !r.yes {
 		view.text(r.stderr)
-		view.seen = true
+		view.previewed = true
 		if err := r.confirm(ctx, fmt.Sprintf("\nMove group %s back by %s?", r.group, plural(view.back(), "offset"))); err != nil {
 			return err
 		}
 	}
-	// Not given up halfway: nobody would know which partitions were moved.
-	err = r.bounded(context.WithoutCancel(ctx), func(ctx context.Context) error { return group.Move(ctx, view.moves()) })
+	// A signal does not cancel the move, because its outcome would be unknown.
+	err = r.withTimeout(context.WithoutCancel(ctx), func(ctx context.Context) error { return group.Move(ctx, view.moves()) })
 	if err != nil {
 		return err
 	}
@@ -144,33 +144,31 @@ func (r *rewind) run(ctx context.Context, planner *plannerOf, now time.Time) err
 	return r.show(view)
 }
 
-func (r *rewind) open(ctx context.Context) (group *kafka.Group, err error) {
-	addresses, cfg, err := r.b.kafkaPlace()
+func (r *rewind) open(ctx context.Context) (*kafka.Group, error) {
+	addresses, cfg, err := r.b.kafkaSettings()
 	if err != nil {
 		return nil, err
 	}
-	err = r.bounded(ctx, func(ctx context.Context) error {
-		group, err = kafka.OpenGroup(ctx, addresses, r.group, r.of.name, cfg)
-		return err
+	return timed(ctx, r.program, func(ctx context.Context) (*kafka.Group, error) {
+		return kafka.OpenGroup(ctx, addresses, r.group, r.src.name, cfg)
 	})
-	return group, err
 }
 
-// look finds out where the group is, and who is in it.
-func (r *rewind) look(ctx context.Context, group *kafka.Group, view *rewindView, now time.Time) (err error) {
+// describe reads the group's offsets and members into view.
+func (r *rewind) describe(ctx context.Context, group *kafka.Group, view *rewindView, now time.Time) (err error) {
 	partitions := slices.Collect(maps.Keys(r.offset.each))
-	if len(partitions) == 0 && r.of.partition >= 0 {
-		partitions = []int32{r.of.partition}
+	if len(partitions) == 0 && r.src.partition >= 0 {
+		partitions = []int32{r.src.partition}
 	}
-	if view.offsets, err = group.Offsets(ctx, bound(r.to, r.offset, r.of, now), partitions...); err != nil {
+	if view.offsets, err = group.Offsets(ctx, bound(r.to, r.offset, r.src, now), partitions...); err != nil {
 		return err
 	}
 	view.members, err = group.Members(ctx)
 	return err
 }
 
-// planOf plans for what would be read again.
-func (r *rewind) planOf(ctx context.Context, planner *plannerOf, view *rewindView) (plan *planView, err error) {
+// planOf plans the messages that the group would read again.
+func (r *rewind) planOf(ctx context.Context, planner *consumerPlanner, view *rewindView) (plan *planView, err error) {
 	part := &kafka.Span{From: kafka.Bound{Offsets: map[int32]int64{}}, To: kafka.Bound{Offsets: map[int32]int64{}}}
 	for _, o := range view.offsets {
 		if back(o) > 0 {
@@ -178,21 +176,13 @@ func (r *rewind) planOf(ctx context.Context, planner *plannerOf, view *rewindVie
 			part.From.Offsets[o.Partition], part.To.Offsets[o.Partition] = o.Place, o.Committed
 		}
 	}
-	addresses, cfg, err := r.b.kafkaPlace()
+	source, err := timed(ctx, r.program, func(ctx context.Context) (*kafka.Range, error) { return r.b.openRange(ctx, r.src.name, part) })
 	if err != nil {
 		return nil, err
 	}
-	var source *kafka.Range
-	err = r.bounded(ctx, func(ctx context.Context) (err error) {
-		source, err = kafka.OpenRange(ctx, addresses, r.of.name, part, cfg)
-		return err
-	})
-	if err != nil {
-		return nil, err
-	}
-	plan, err = r.plan(ctx, planner, &reading{source: source, parts: source.Parts()}, &extent{}, r.consumer.samples)
+	plan, err = r.plan(ctx, planner, &replaySource{source: source, parts: source.Parts()}, &rangeFlags{}, r.consumer.samples)
 	if plan != nil {
-		plan.source = r.of.text
+		plan.source = r.src.text
 	}
 	return plan, err
 }
@@ -204,13 +194,13 @@ type rewindView struct {
 	members       []kafka.GroupMember
 	plan          *planView
 	dryRun, moved bool
-	seen          bool // a person has read all but whether it was done
+	previewed     bool // the prompt has already shown the preview
 }
 
-// back is by how much a partition is moved back; 0: it stays.
+// back returns how many offsets a partition moves back.
 func back(o kafka.GroupOffset) int64 {
 	if o.Committed < 0 {
-		return 0 // Its consumers begin where they are told to.
+		return 0 // The group has no offset, so its consumers use their configured start.
 	}
 	return max(o.Committed-o.Place, 0)
 }
@@ -222,7 +212,7 @@ func (v *rewindView) back() (sum int64) {
 	return sum
 }
 
-// moves are the new offsets.
+// moves returns the new offsets of the partitions that move.
 func (v *rewindView) moves() map[int32]int64 {
 	moves := map[int32]int64{}
 	for _, o := range v.offsets {
@@ -234,10 +224,10 @@ func (v *rewindView) moves() map[int32]int64 {
 }
 
 func (v *rewindView) text(w io.Writer) {
-	if !v.seen {
-		v.foresee(w)
+	if !v.previewed {
+		v.preview(w)
 	}
-	if !v.seen && (v.moved || len(v.members) > 0) {
+	if !v.previewed && (v.moved || len(v.members) > 0) {
 		_, _ = fmt.Fprintln(w)
 	}
 	switch {
@@ -248,8 +238,8 @@ func (v *rewindView) text(w io.Writer) {
 	}
 }
 
-// foresee writes what would be done.
-func (v *rewindView) foresee(w io.Writer) {
+// preview writes what the rewind would do.
+func (v *rewindView) preview(w io.Writer) {
 	_, _ = fmt.Fprintf(w, "group %s, topic %s\n\n", printable(v.group), printable(v.topic))
 	t := newTable(w)
 	t.row("PARTITION", "NOW", "THEN", "BACK BY", "NOTE")
@@ -263,12 +253,12 @@ func (v *rewindView) foresee(w io.Writer) {
 		case n > 0:
 			then, by = grouped(o.Place), grouped(n)
 			if o.Gone > 0 {
-				notes = append(notes, grouped(o.Gone)+" more are not in the topic any more")
+				notes = append(notes, grouped(o.Gone)+" more were deleted from the topic")
 			}
 		case o.Committed < 0:
-			notes = append(notes, "stays: the group has no offset")
+			notes = append(notes, "unchanged: the group has no offset")
 		default:
-			notes = append(notes, "stays: the group has not read beyond there")
+			notes = append(notes, "unchanged: the group has not read past the target")
 		}
 		t.row(fmt.Sprint(o.Partition), now, then, by, strings.Join(notes, "; "))
 	}
@@ -283,7 +273,7 @@ func (v *rewindView) foresee(w io.Writer) {
 	}
 }
 
-// memberList names members.
+// memberList formats the first few members.
 func memberList(members []kafka.GroupMember) string {
 	const most = 5
 	var names []string

@@ -16,52 +16,52 @@ import (
 	"github.com/ackafter/ackafter/sqs"
 )
 
-const replayRunHelp = `Publish the messages of a range, or of a file, once more: to a topic, a queue, or an exchange.
-Look first at what its consumers will make of them: "ackafter replay plan".
+const replayRunHelp = `Republish the messages of a range or a file to a topic, a queue or an exchange. Run
+"ackafter replay plan" first to see what the consumers will do with them.
 
-A copy has the key, body, headers, id and time of its message as far as the broker has a
-place for them, and the headers ackafter-replayed (when it was published),
-ackafter-source, ackafter-position, ackafter-message-id and ackafter-time (where and when
-it was first). A consumer whose EventTime is inbox.OriginalTime measures copies by that
-time, so that what it has handled and forgotten is outside the window there, too.
+A copy keeps the key, body, headers, id and time of its original, where the broker supports
+them. It gets the header ackafter-replayed (when the copy was published), and the headers
+ackafter-source, ackafter-position, ackafter-message-id and ackafter-time, which describe the
+original. A consumer whose EventTime is inbox.OriginalTime uses the original time, so it
+refuses a copy as outside the window if it has purged the key.
 
-Messages go in their order, in batches; a batch is confirmed by the broker before the
-next. --rate bounds how many go in a time. When it is ended early, by a signal or an
-error, it says with which flags the same command does the rest; the batch that was not
-confirmed may be there twice then, which consumers recognise.
+Messages are published in order, in batches. The broker confirms each batch before the next
+one is sent. --rate limits the speed. If a signal or an error stops the command, it prints
+the flags with which to continue. The unconfirmed batch may then be published twice, and
+consumers recognise the duplicates.
 
-Exported dead letters are published for another consumer. The same consumer takes them for
-duplicates and does not run them: use "ackafter dead retry" there.
+Publish exported dead letters only for another consumer. The same consumer treats them as
+duplicates and does not run them: use "ackafter dead retry" instead.
 
-A file is checked whole before anything is published.
+A file is validated completely before anything is published.
 
-The source is not changed. The exit code is 3 when there is nothing in the range.`
+The source is not changed. The exit code is 3 if the range is empty.`
 
-// replayRun is a "replay run".
+// replayRun is one run of "replay run".
 type replayRun struct {
 	*program
 	from, to endpoint
-	reading  *reading
+	input    *replaySource
 	limiter  limiter
 	limit    int
 	dryRun   bool
 
-	keeps time.Duration // of the target topic; 0: not known
-	old   int64         // messages that are older
+	retention time.Duration // of the target topic; 0: unknown
+	expired   int64         // messages that are older than retention
 
 	view replayedView
 }
 
 func (p *program) replayRunCommand(b *brokers) *cobra.Command {
 	var (
-		s      *extent
+		s      *rangeFlags
 		target string
 		pace   string
 		dryRun bool
 	)
 	command := &cobra.Command{
 		Use:   "run SOURCE --to TARGET",
-		Short: "Publish the messages of a range or a file once more",
+		Short: "Republish the messages of a range or a file",
 		Long:  replayRunHelp,
 		Example: `  ackafter replay run kafka:orders --from-time 24h --to kafka:orders-replay --rate 200/s
   ackafter replay run file:orders.jsonl --to rabbitmq:audit --rate 20/s --dry-run
@@ -92,42 +92,42 @@ func (p *program) replayRunCommand(b *brokers) *cobra.Command {
 	}
 	flags := command.Flags()
 	flags.StringVar(&target, "to", "", "`target` of the copies (required)")
-	flags.StringVar(&pace, "rate", "", "at most this `many` in a time: 50/s, 100/m, 20/h (default: no limit)")
+	flags.StringVar(&pace, "rate", "", "maximum `rate` of messages: 50/s, 100/m, 20/h (default: no limit)")
 	flags.BoolVar(&dryRun, "dry-run", false, "read everything and publish nothing")
-	s = extentFlags(command)
+	s = newRangeFlags(command)
 	return command
 }
 
-func (r *replayRun) run(ctx context.Context, b *brokers, s *extent) (err error) {
+func (r *replayRun) run(ctx context.Context, b *brokers, s *rangeFlags) (err error) {
 	r.view = replayedView{from: r.from.text, to: r.to.text, dryRun: r.dryRun}
-	if r.reading, err = s.open(ctx, b, r.from, r.clock()); err != nil {
+	if r.input, err = s.open(ctx, b, r.from, r.clock()); err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, r.close(ctx, r.reading.source.Close)) }()
-	if file, ok := r.reading.source.(*fileRange); ok {
+	defer func() { err = errors.Join(err, r.close(ctx, r.input.source.Close)) }()
+	if file, ok := r.input.source.(*fileRange); ok {
 		if err := file.check(ctx); err != nil {
 			return err
 		}
 	}
 	var to broker.Publisher
 	if !r.dryRun {
-		publisher, closing, err := b.publisher(ctx, r.to)
+		publisher, err := timed(ctx, r.program, func(ctx context.Context) (closingPublisher, error) { return b.openPublisher(ctx, r.to) })
 		if err != nil {
 			return err
 		}
-		defer func() { err = errors.Join(err, r.close(ctx, closing)) }()
+		defer func() { err = errors.Join(err, r.close(ctx, publisher.Close)) }()
 		to = publisher
-		r.keeps = b.topicKeeps(ctx, r.to)
+		r.retention = b.topicRetention(ctx, r.to)
 	}
 	return r.end(ctx, r.copy(ctx, to))
 }
 
-// close closes something within --timeout.
+// close calls a Close method within --timeout, even after a signal.
 func (p *program) close(ctx context.Context, do func(context.Context) error) error {
-	return p.bounded(context.WithoutCancel(ctx), do)
+	return p.withTimeout(context.WithoutCancel(ctx), do)
 }
 
-// copy publishes everything.
+// copy publishes the whole range. In a dry run, to is nil.
 func (r *replayRun) copy(ctx context.Context, to broker.Publisher) error {
 	progressDue := r.progressTimer()
 	for {
@@ -137,7 +137,7 @@ func (r *replayRun) copy(ctx context.Context, to broker.Publisher) error {
 				return nil
 			}
 		}
-		ds, err := r.reading.source.Receive(ctx, n)
+		ds, err := r.input.source.Receive(ctx, n)
 		if len(ds) > 0 {
 			if err := r.batch(ctx, to, ds); err != nil {
 				return err
@@ -156,7 +156,7 @@ func (r *replayRun) copy(ctx context.Context, to broker.Publisher) error {
 	}
 }
 
-// batch publishes messages, when the rate allows it.
+// batch waits for the rate limit and publishes the messages.
 func (r *replayRun) batch(ctx context.Context, to broker.Publisher, ds []*broker.Delivery) error {
 	if err := r.limiter.wait(ctx, len(ds)); err != nil {
 		return err
@@ -166,49 +166,46 @@ func (r *replayRun) batch(ctx context.Context, to broker.Publisher, ds []*broker
 		for i, d := range ds {
 			copies[i] = inbox.NewReplay(d.Message, r.clock())
 		}
-		// Not given up halfway at a signal: nobody would know what is there.
-		err := r.bounded(context.WithoutCancel(ctx), func(ctx context.Context) error { return to.Publish(ctx, copies...) })
+		// A signal does not cancel the batch, because its outcome would be unknown.
+		err := r.withTimeout(context.WithoutCancel(ctx), func(ctx context.Context) error { return to.Publish(ctx, copies...) })
 		if err != nil {
-			r.view.unsure = len(ds)
+			r.view.unconfirmed = len(ds)
 			return fmt.Errorf("publish: %w", err)
 		}
 	}
 	for _, d := range ds {
-		r.reading.cursor.pass(d)
-		if at := d.Message.Time; r.keeps > 0 && !at.IsZero() && r.clock().Sub(at) > r.keeps {
-			r.old++
+		r.input.cursor.advance(d)
+		if at := d.Message.Time; r.retention > 0 && !at.IsZero() && r.clock().Sub(at) > r.retention {
+			r.expired++
 		}
 	}
 	r.view.messages += int64(len(ds))
 	return nil
 }
 
-// tooOld says that Kafka deletes copies, which have the times of their messages.
+// tooOld warns that Kafka will delete some copies, because they keep the timestamps of their originals.
 func (r *replayRun) tooOld() string {
 	return fmt.Sprintf("%s older than %s keeps them (%v): Kafka deletes the copies, perhaps before they are read. Raise retention.ms of the topic and publish them again.",
-		map[bool]string{true: "A message is", false: plural(r.old, "message") + " are"}[r.old == 1], r.to.text, r.keeps)
+		map[bool]string{true: "A message is", false: plural(r.expired, "message") + " are"}[r.expired == 1], r.to.text, r.retention)
 }
 
 // progress writes a progress line.
 func (r *replayRun) progress() {
 	var done, total int64
-	if source, ok := r.reading.source.(broker.Range); ok {
+	if source, ok := r.input.source.(broker.Range); ok {
 		done, total = source.Progress()
 	}
 	_, _ = fmt.Fprintln(r.stderr, progressLine("published", r.view.messages, done, total))
 }
 
-// end shows what was done, and says how to go on when it was ended early.
+// end shows the result. If the replay stopped early, the error says how to continue.
 func (r *replayRun) end(ctx context.Context, err error) error {
-	r.view.notes = r.reading.notes
-	if f, ok := r.reading.source.(*fileRange); ok && f.left > 0 {
-		r.view.notes = append(r.view.notes, leftOut(f.left))
-	}
-	if r.old > 0 {
+	r.view.notes = r.input.allNotes()
+	if r.expired > 0 {
 		r.view.notes = append(r.view.notes, r.tooOld())
 	}
 	if !r.view.complete && !r.dryRun {
-		r.view.rest = r.reading.cursor
+		r.view.rest = r.input.cursor
 	}
 	switch {
 	case err == nil && r.view.messages == 0:
@@ -218,83 +215,71 @@ func (r *replayRun) end(ctx context.Context, err error) error {
 			err = fmt.Errorf("interrupted: %w", err)
 		}
 		err = fmt.Errorf("%w\nstopped after %s", err, plural(r.view.messages, "message"))
-		if r.view.unsure > 0 {
-			err = fmt.Errorf("%w; the next %d may be there already", err, r.view.unsure)
+		if r.view.unconfirmed > 0 {
+			err = fmt.Errorf("%w; the next %d may have been published too", err, r.view.unconfirmed)
 		}
 		if r.view.rest != nil {
-			err = fmt.Errorf("%w; the same command with %s does the rest", err, r.view.rest.flags())
+			err = fmt.Errorf("%w; to continue, rerun with %s", err, r.view.rest.flags())
 		}
 	}
 	return errors.Join(r.show(&r.view), err)
 }
 
-// topicKeeps is how long a target keeps messages by their times; 0 when that is not known.
-func (b *brokers) topicKeeps(ctx context.Context, to endpoint) (keeps time.Duration) {
+// topicRetention returns how long a Kafka target keeps a message after its timestamp, or 0 if that is
+// unknown. It ignores errors, because the result is only used for a warning.
+func (b *brokers) topicRetention(ctx context.Context, to endpoint) time.Duration {
 	if to.kind != onKafka {
 		return 0
 	}
-	_ = b.p.bounded(ctx, func(ctx context.Context) error { // It is for a warning only.
-		addresses, cfg, err := b.kafkaPlace()
+	retention, _ := timed(ctx, b.p, func(ctx context.Context) (time.Duration, error) {
+		topic, err := b.openRange(ctx, to.name, nil)
 		if err != nil {
-			return err
+			return 0, err
 		}
-		topic, err := kafka.OpenRange(ctx, addresses, to.name, nil, cfg)
-		if err != nil {
-			return err
-		}
-		keeps, err = topic.Keeps(ctx)
-		return errors.Join(err, topic.Close(ctx))
+		retention, err := topic.Keeps(ctx)
+		return retention, errors.Join(err, topic.Close(ctx))
 	})
-	return max(keeps, 0)
+	return max(retention, 0)
 }
 
-// publisher opens a target.
-func (b *brokers) publisher(ctx context.Context, to endpoint) (p broker.Publisher, closing func(context.Context) error, err error) {
-	err = b.p.bounded(ctx, func(ctx context.Context) error {
-		switch to.kind {
-		case onKafka:
-			addresses, cfg, err := b.kafkaPlace()
-			if err != nil {
-				return err
-			}
-			opened, err := kafka.OpenPublisher(ctx, addresses, to.name, cfg.ForPublisher())
-			if err == nil {
-				p, closing = opened, opened.Close
-			}
-			return err
-		case onSQS:
-			opened, err := sqs.OpenPublisher(ctx, to.name, &sqs.PublisherConfig{Region: b.region, Endpoint: b.endpoint, Logger: b.p.logger()})
-			if err == nil {
-				p, closing = opened, opened.Close
-			}
-			return err
-		}
-		urls, err := b.rabbitURLs()
+// closingPublisher is the Publisher of any adapter.
+type closingPublisher interface {
+	broker.Publisher
+	Close(ctx context.Context) error
+}
+
+// openPublisher opens a target. After an error, the publisher must not be used.
+func (b *brokers) openPublisher(ctx context.Context, to endpoint) (closingPublisher, error) {
+	switch to.kind {
+	case onKafka:
+		addresses, cfg, err := b.kafkaSettings()
 		if err != nil {
-			return err
+			return nil, err
 		}
-		cfg, exchange := &rabbitmq.PublisherConfig{ClientID: "ackafter-replay", Logger: b.p.logger()}, to.name
-		if to.kind == onRabbitMQ {
-			cfg.RoutingKey, exchange = to.name, ""
-		}
-		opened, err := rabbitmq.OpenPublisher(ctx, urls, exchange, cfg)
-		if err == nil {
-			p, closing = opened, opened.Close
-		}
-		return err
-	})
-	return p, closing, err
+		return kafka.OpenPublisher(ctx, addresses, to.name, cfg.ForPublisher())
+	case onSQS:
+		return sqs.OpenPublisher(ctx, to.name, &sqs.PublisherConfig{Region: b.region, Endpoint: b.endpoint, Logger: b.p.logger()})
+	}
+	urls, err := b.rabbitURLs()
+	if err != nil {
+		return nil, err
+	}
+	cfg, exchange := &rabbitmq.PublisherConfig{ClientID: "ackafter-replay", Logger: b.p.logger()}, to.name
+	if to.kind == onRabbitMQ {
+		cfg.RoutingKey, exchange = to.name, ""
+	}
+	return rabbitmq.OpenPublisher(ctx, urls, exchange, cfg)
 }
 
 // replayedView is what "replay run" shows.
 type replayedView struct {
-	from, to string
-	dryRun   bool
-	messages int64
-	unsure   int
-	complete bool
-	rest     cursor // nil when nothing is left
-	notes    []string
+	from, to    string
+	dryRun      bool
+	messages    int64
+	unconfirmed int
+	complete    bool
+	rest        cursor // nil when nothing is left
+	notes       []string
 }
 
 func (v *replayedView) text(w io.Writer) {
@@ -307,21 +292,21 @@ func (v *replayedView) text(w io.Writer) {
 		_, _ = fmt.Fprintln(w, n)
 	}
 	if v.rest != nil {
-		_, _ = fmt.Fprintf(w, "The rest: %s\n", v.rest.flags())
+		_, _ = fmt.Fprintf(w, "To continue, rerun with %s\n", v.rest.flags())
 	}
 }
 
 func (v *replayedView) data() any {
 	data := struct {
-		From     string   `json:"from"`
-		To       string   `json:"to"`
-		DryRun   bool     `json:"dry_run"`
-		Messages int64    `json:"messages"`
-		Unsure   int      `json:"unconfirmed"`
-		Complete bool     `json:"complete"`
-		Notes    []string `json:"notes"`
-		Rest     any      `json:"rest"`
-	}{v.from, v.to, v.dryRun, v.messages, v.unsure, v.complete, append([]string{}, v.notes...), nil}
+		From        string   `json:"from"`
+		To          string   `json:"to"`
+		DryRun      bool     `json:"dry_run"`
+		Messages    int64    `json:"messages"`
+		Unconfirmed int      `json:"unconfirmed"`
+		Complete    bool     `json:"complete"`
+		Notes       []string `json:"notes"`
+		Rest        any      `json:"rest"`
+	}{v.from, v.to, v.dryRun, v.messages, v.unconfirmed, v.complete, append([]string{}, v.notes...), nil}
 	if v.rest != nil {
 		data.Rest = v.rest.data()
 	}

@@ -20,18 +20,18 @@ func newReplays(r driver.Replays) replays {
 	return replays{Count: r.Count, AtLeast: r.AtLeast, LastAt: jsonTime(r.LastAt), Source: r.Source, Position: jsonPosition(r.Position)}
 }
 
-// replayCount says how often a key came again.
+// replayCount formats the number of a key's replays.
 func replayCount(r driver.Replays) string {
 	switch {
 	case r.AtLeast && r.Count == 0:
-		return "not known"
+		return "unknown"
 	case r.AtLeast:
 		return "at least " + strconv.FormatInt(r.Count, 10)
 	}
 	return strconv.FormatInt(r.Count, 10)
 }
 
-// replayLine is replayCount with when and from where it came last.
+// replayLine is replayCount with the time and source of the last replay.
 func replayLine(r driver.Replays, now time.Time) string {
 	if r.Count == 0 {
 		return replayCount(r)

@@ -12,15 +12,14 @@ import (
 	"github.com/ackafter/ackafter/rabbitmq"
 )
 
-// streamRange is a part of a RabbitMQ stream: from where its source begins up to an
-// offset, or until nothing comes. An ack only lets the broker push more; so
-// everything is acked as soon as it has come.
+// streamRange reads a RabbitMQ stream from its source's start, up to an offset or until the stream is
+// idle. It acks each message on arrival, because on a stream an ack only lets the broker send more.
 type streamRange struct {
 	source *rabbitmq.Source
 	name   string
-	first  int64 // the first offset that is wanted
-	until  int64 // the first one that is not
-	last   int64 // the last one that came; -1: none
+	first  int64 // the first offset of the range
+	until  int64 // the first offset after the range
+	last   int64 // the last offset returned; -1: none
 	idle   time.Duration
 	ended  bool
 	done   atomic.Int64
@@ -50,13 +49,13 @@ func (r *streamRange) Receive(ctx context.Context, limit int) ([]*broker.Deliver
 	return nil, io.EOF
 }
 
-// take acks what came and returns what is wanted of it.
+// take acks the deliveries and returns those in the range.
 func (r *streamRange) take(ctx context.Context, ds []*broker.Delivery) ([]*broker.Delivery, error) {
 	var wanted []*broker.Delivery
 	for _, d := range ds {
 		at := d.Message.Position
 		if !at.Known {
-			return nil, fmt.Errorf("queue %q is no stream: what is read of it would be taken away from its consumers", r.name)
+			return nil, fmt.Errorf("queue %q is not a stream: reading it would take messages away from its consumers", r.name)
 		}
 		if err := d.Ack(ctx); err != nil && !errors.Is(err, broker.ErrLost) {
 			return nil, err
@@ -64,7 +63,7 @@ func (r *streamRange) take(ctx context.Context, ds []*broker.Delivery) ([]*broke
 		switch {
 		case at.Offset >= r.until:
 			r.ended = true
-		case at.Offset < r.first || at.Offset <= r.last: // The begin of a chunk, or again after a reconnect.
+		case at.Offset < r.first || at.Offset <= r.last: // The start of a chunk, or a redelivery after a reconnect.
 		default:
 			r.last = at.Offset
 			r.done.Add(1)
@@ -74,7 +73,7 @@ func (r *streamRange) take(ctx context.Context, ds []*broker.Delivery) ([]*broke
 	return wanted, nil
 }
 
-// Progress implements broker.Range. Where a stream ends is not known.
+// Progress implements broker.Range. The total is unknown for a stream.
 func (r *streamRange) Progress() (done, total int64) { return r.done.Load(), 0 }
 
 // Close implements broker.Source.

@@ -7,22 +7,25 @@ import (
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
 )
 
-const deadRetryHelp = `Give dead letters all their attempts again. They run in the consumers' own processes,
-as soon as these look for due messages, in the order of their ids where they have a
-lane, and once: a message that was handled meanwhile is not handled again.
+// batchesHelp is part of the help of "dead retry" and "dead discard".
+const batchesHelp = `The command works in batches, in id order, and ignores messages that are parked after it
+starts. A signal (Ctrl-C) stops it between two batches, and the output shows how to continue.
+--timeout applies to each database call.`
 
-Name them by ids, or by filters; without either, --all is needed. With --state retry
-those that wait for their time are due now.
+const deadRetryHelp = `Retry dead letters, with all their attempts. The consumers run them when they next poll
+for due messages, in id order within each lane. A message that was handled in the meantime
+does not run again.
 
-Messages with the reason "conflict" or "effects unknown" are passed over, unless they
-are named by id or with --reason: the first must not run as long as the first write
-stands, the others may have done their work already. Look at them first.
+Select messages by ids, by filters, or with --all. With --state retry, scheduled retries
+become due now.
 
-It goes in batches, by ascending id, and leaves out what is parked after its start. A
-signal (Ctrl-C) ends it between two batches; the output says how to go on. --timeout
-is for each call of the database.
+Messages with the reason "conflict" or "effects unknown" are skipped, unless they are
+selected by id or with --reason. Inspect them first: a conflict must not run while the first
+write stands, and a message with unknown effects may have done its work already.
 
-The exit code is 3 when there was nothing to retry.`
+` + batchesHelp + `
+
+The exit code is 3 if there was nothing to retry.`
 
 func (p *program) deadRetryCommand() *cobra.Command {
 	var (
@@ -32,7 +35,7 @@ func (p *program) deadRetryCommand() *cobra.Command {
 	)
 	command := &cobra.Command{
 		Use:   "retry [ID...]",
-		Short: "Give dead letters their attempts again",
+		Short: "Retry dead letters",
 		Long:  deadRetryHelp,
 		Example: `  ackafter dead retry 4711 4712
   ackafter dead retry --failure 5f0c9a2be1d34c77 --rate 50/s --dry-run
@@ -49,10 +52,10 @@ func (p *program) deadRetryCommand() *cobra.Command {
 			return p.applyBulk(command.Context(), inboxadmin.BulkRequest{Action: inboxadmin.Retry, IDs: ids, DryRun: dryRun}, selected, rate)
 		},
 	}
-	selected = selectFlags(command, 0, "at most this `many` (default: no limit)", string(driver.ParkedDead), string(driver.ParkedRetry))
+	selected = selectFlags(command, 0, "maximum `number` of messages (default: no limit)", string(driver.ParkedDead), string(driver.ParkedRetry))
 	flags := command.Flags()
 	flags.BoolVar(&all, "all", false, "all dead letters of all consumers, when no filter is given")
-	flags.BoolVar(&dryRun, "dry-run", false, "only say what would be done")
-	flags.StringVar(&pace, "rate", "", "at most this `many` in a time: 50/s, 100/m, 20/h (default: no limit)")
+	flags.BoolVar(&dryRun, "dry-run", false, "only show what would be done")
+	flags.StringVar(&pace, "rate", "", "maximum `rate` of messages: 50/s, 100/m, 20/h (default: no limit)")
 	return command
 }

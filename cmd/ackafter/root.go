@@ -12,13 +12,13 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// environmentURL is the variable that stands in for --database.
+// environmentURL is the variable that supplies the default of --database.
 const environmentURL = "ACKAFTER_DATABASE_URL"
 
 const defaultTimeout = 30 * time.Second
 
-const rootHelp = `ackafter looks after the inbox: it makes the tables, tells who handled a message key
-and what became a dead letter, and retries or discards dead letters.
+const rootHelp = `ackafter administers the inbox. It creates the tables, looks up message keys, and
+lists, retries or discards dead letters.
 
 The database comes from --database or ` + environmentURL + `:
   postgres://user:password@host:port/database    PostgreSQL, with any option of pgx (?sslmode=...)
@@ -29,9 +29,9 @@ see command lines. PGPASSWORD and ~/.pgpass work too. No command prints a
 password.
 
 Exit codes:
-  0  done
-  1  failed: the database cannot be reached, tables are missing or of another version, ...
-  2  wrong command line
+  0  success
+  1  failure: the database is unreachable, the tables are missing or have the wrong version, ...
+  2  invalid command line
   3  not found: no such key, no such parked message, nothing to retry or to discard`
 
 const rootExample = `  export ` + environmentURL + `=postgres://app@db.internal/shop
@@ -42,7 +42,7 @@ const rootExample = `  export ` + environmentURL + `=postgres://app@db.internal/
 func (p *program) rootCommand() *cobra.Command {
 	root := &cobra.Command{
 		Use:               "ackafter",
-		Short:             "Look after the inbox: tables, handled keys, dead letters",
+		Short:             "Administer the inbox: tables, handled keys, dead letters",
 		Long:              rootHelp,
 		Example:           rootExample,
 		Args:              cobra.ArbitraryArgs,
@@ -56,15 +56,14 @@ func (p *program) rootCommand() *cobra.Command {
 	flags.StringVar(&p.databaseURL, "database", "", "`URL` of the database (default: $"+environmentURL+")")
 	flags.StringVar(&p.schema, "schema", "", "PostgreSQL `schema` of the tables (default: the first of search_path)")
 	flags.BoolVar(&p.json, "json", false, "print JSON")
-	flags.DurationVar(&p.timeout, "timeout", defaultTimeout, "give up after this time (dead retry, discard and export: each call of the database); must be positive")
+	flags.DurationVar(&p.timeout, "timeout", defaultTimeout, "time limit of the command, or of each database call in commands that work in batches; must be positive")
 	root.AddCommand(p.migrateCommand(), p.checkCommand(), p.showCommand(), p.deadCommand(), p.purgeCommand(), p.statsCommand(), p.forgetCommand(), p.versionCommand())
 	root.AddCommand(p.replayCommand(), p.pipelineCommand(), p.horizonCommand())
 	p.completeConsumers(root)
 	return root
 }
 
-// completeConsumers offers the names of consumers, from the database, wherever a command
-// has the flag --consumer.
+// completeConsumers completes --consumer from the database, in command and its subcommands.
 func (p *program) completeConsumers(command *cobra.Command) {
 	if command.Flags().Lookup("consumer") != nil {
 		names := func(command *cobra.Command, _ []string, _ string) (names []string, _ cobra.ShellCompDirective) {
@@ -79,15 +78,15 @@ func (p *program) completeConsumers(command *cobra.Command) {
 			return names, cobra.ShellCompDirectiveNoFileComp
 		}
 		if err := command.RegisterFlagCompletionFunc("consumer", names); err != nil {
-			panic(err) // Only a flag that was not defined gets here.
+			panic(err) // The flag is not defined.
 		}
 	}
-	for _, below := range command.Commands() {
-		p.completeConsumers(below)
+	for _, sub := range command.Commands() {
+		p.completeConsumers(sub)
 	}
 }
 
-// checkFlags checks what is the same for all commands.
+// checkFlags checks the rules that apply to all commands.
 func (p *program) checkFlags(command *cobra.Command) error {
 	if p.timeout <= 0 {
 		return usagef("--timeout %v: must be positive", p.timeout)
@@ -101,8 +100,8 @@ func (p *program) checkFlags(command *cobra.Command) error {
 	return err
 }
 
-// checkText checks a text of the command line. An empty one is that of a script whose variable
-// is not set: it must not mean all messages, or another database.
+// checkText checks an argument or a flag's value. An empty value usually comes from an unset shell
+// variable, so it must not select all messages or another database.
 func checkText(name, value string) error {
 	switch {
 	case value == "":
@@ -113,15 +112,15 @@ func checkText(name, value string) error {
 	return nil
 }
 
-// flagError helps with keys that look like flags.
+// flagError adds a hint for keys that look like flags.
 func flagError(command *cobra.Command, err error) error {
 	if strings.Contains(command.Use, "KEY") && strings.HasPrefix(err.Error(), "unknown ") {
-		err = fmt.Errorf("%w\nA KEY that begins with \"-\" goes last, behind \"--\": %s -- '-17|refund'", err, command.CommandPath())
+		err = fmt.Errorf("%w\nA KEY that begins with \"-\" goes last, after \"--\": %s -- '-17|refund'", err, command.CommandPath())
 	}
 	return &usageError{err}
 }
 
-// needsCommand is the work of a command that only has commands below it.
+// needsCommand is the RunE of a command that only groups subcommands.
 func needsCommand(command *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		command.SetOut(command.ErrOrStderr())
@@ -135,7 +134,7 @@ func needsCommand(command *cobra.Command, args []string) error {
 	return &usageError{err}
 }
 
-// arguments checks that there are exactly the arguments that are named.
+// arguments requires exactly the named arguments.
 func arguments(names ...string) cobra.PositionalArgs {
 	return func(_ *cobra.Command, args []string) error {
 		switch {
@@ -153,10 +152,10 @@ func arguments(names ...string) cobra.PositionalArgs {
 	}
 }
 
-// complete offers values when the shell completes flag.
+// complete registers fixed shell completions for flag.
 func complete(command *cobra.Command, flag string, values ...string) {
 	err := command.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(values, cobra.ShellCompDirectiveNoFileComp))
 	if err != nil {
-		panic(err) // Only a flag that was not defined gets here.
+		panic(err) // The flag is not defined.
 	}
 }

@@ -31,10 +31,10 @@ type selection struct {
 	limit int
 	after int64
 
-	// states are those that --state takes, beside "all" where that is one of them.
+	// states are the values that --state accepts.
 	states []string
 
-	from, until when
+	from, until timeFlag
 }
 
 // selectFlags adds the flags to command. The first of states is the default of
@@ -42,28 +42,27 @@ type selection struct {
 func selectFlags(command *cobra.Command, limit int, limitHelp string, states ...string) *selection {
 	s := &selection{states: states}
 	flags := command.Flags()
-	flags.StringVar(&s.consumer, "consumer", "", "only this `consumer`'s (default: all)")
-	flags.StringVar(&s.tenant, "tenant", "", "only this `tenant`'s (default: all)")
-	flags.StringVar(&s.key, "key", "", "only those with this message `key` (default: all)")
-	flags.StringVar(&s.lane, "lane", "", "only those of this `lane`, as \"dead show\" tells it (default: all)")
+	flags.StringVar(&s.consumer, "consumer", "", "only this `consumer` (default: all)")
+	flags.StringVar(&s.tenant, "tenant", "", "only this `tenant` (default: all)")
+	flags.StringVar(&s.key, "key", "", "only this message `key` (default: all)")
+	flags.StringVar(&s.lane, "lane", "", "only this `lane`, as printed by \"dead show\" (default: all)")
 	flags.StringVar(&s.state, "state", states[0], "only in this `state`: "+strings.Join(states, ", "))
 	flags.StringVar(&s.reason, "reason", "", "only for this `reason`: "+quotedList(reasons)+" (default: all)")
-	flags.StringVar(&s.failure, "failure", "", "only those that failed alike: the `failure` that \"dead list --group\" tells (default: all)")
-	flags.StringVar(&s.text, "error", "", "only those whose error contains this `text` (default: all)")
-	flags.StringVar(&s.since, "since", "", "only those parked at this `time` or later: how long ago (90m, 36h, 7d) or RFC 3339 (default: all)")
-	flags.StringVar(&s.before, "before", "", "only those parked before this `time`, given as with --since (default: all)")
+	flags.StringVar(&s.failure, "failure", "", "only this `failure`, as printed by \"dead list --group\" (default: all)")
+	flags.StringVar(&s.text, "error", "", "only messages whose error contains this `text` (default: all)")
+	flags.StringVar(&s.since, "since", "", "only messages parked at this `time` or later: an age (90m, 36h, 7d) or RFC 3339 (default: all)")
+	flags.StringVar(&s.before, "before", "", "only messages parked before this `time`, in the format of --since (default: all)")
 	flags.IntVar(&s.limit, "limit", limit, limitHelp)
-	flags.Int64Var(&s.after, "after", 0, "go on after this `id`")
+	flags.Int64Var(&s.after, "after", 0, "continue after this `id`")
 	complete(command, "state", states...)
 	complete(command, "reason", texts(reasons)...)
 	return s
 }
 
-// narrowing are the flags that say which messages are meant. The state alone does
-// not.
-var narrowing = []string{"consumer", "tenant", "key", "lane", "reason", "failure", "error", "since", "before"}
+// filterFlags are the flags that count as an explicit selection. --state alone does not.
+var filterFlags = []string{"consumer", "tenant", "key", "lane", "reason", "failure", "error", "since", "before"}
 
-// changed returns the first of the flags that is given; empty when none is.
+// changed returns the first of the flags that is set, or "" if none is.
 func changed(command *cobra.Command, flags ...string) string {
 	i := slices.IndexFunc(flags, command.Flags().Changed)
 	if i < 0 {
@@ -82,14 +81,14 @@ func (s *selection) check() (err error) {
 	case s.after < 0:
 		return usagef("--after %d: must not be negative", s.after)
 	}
-	if s.from, err = parseWhen("since", s.since); err != nil {
+	if s.from, err = parseTimeFlag("since", s.since); err != nil {
 		return err
 	}
-	s.until, err = parseWhen("before", s.before)
+	s.until, err = parseTimeFlag("before", s.before)
 	return err
 }
 
-// filter is the selection at the time now. Its Limit is not set.
+// filter returns the selection as a filter without Limit. Ages count back from now.
 func (s *selection) filter(now time.Time) driver.ParkedFilter {
 	f := driver.ParkedFilter{
 		Consumer: s.consumer, Tenant: s.tenant, MessageKey: s.key, Lane: s.lane, State: driver.ParkedState(s.state), Reason: inbox.Reason(s.reason),
@@ -101,27 +100,27 @@ func (s *selection) filter(now time.Time) driver.ParkedFilter {
 	return f
 }
 
-// when is a time, or how long ago it was; the zero value is none.
-type when struct {
+// timeFlag is an absolute time or an age. The zero value means unset.
+type timeFlag struct {
 	time time.Time
 	ago  time.Duration
 	set  bool
 }
 
-func (w when) at(now time.Time) time.Time {
+func (w timeFlag) at(now time.Time) time.Time {
 	if w.set && w.time.IsZero() {
 		return now.Add(-w.ago)
 	}
 	return w.time
 }
 
-// parseWhen parses the value of a flag; empty is no time.
-func parseWhen(flag, value string) (when, error) {
+// parseTimeFlag parses a flag's value. An empty value means unset.
+func parseTimeFlag(flag, value string) (timeFlag, error) {
 	if value == "" {
-		return when{}, nil
+		return timeFlag{}, nil
 	}
 	if t, err := time.Parse(time.RFC3339, value); err == nil {
-		return when{time: t, set: true}, nil
+		return timeFlag{time: t, set: true}, nil
 	}
 	d, err := time.ParseDuration(value)
 	if days, isDays := strings.CutSuffix(value, "d"); isDays {
@@ -132,9 +131,9 @@ func parseWhen(flag, value string) (when, error) {
 		}
 	}
 	if err != nil || d <= 0 {
-		return when{}, usagef("--%s %q: must be how long ago (90m, 36h, 7d) or a time (%s)", flag, value, "2026-01-31T08:00:00Z")
+		return timeFlag{}, usagef("--%s %q: must be an age (90m, 36h, 7d) or a time (%s)", flag, value, "2026-01-31T08:00:00Z")
 	}
-	return when{ago: d, set: true}, nil
+	return timeFlag{ago: d, set: true}, nil
 }
 
 // parseIDs parses the ids of parked messages.
@@ -178,7 +177,8 @@ func quotedList[S ~string](all []S) string {
 	return strings.Join(quoted, ", ")
 }
 
-// checkLimit checks a --limit that may be as high as you like; zero is none.
+// checkLimit checks a --limit without an upper bound. The default of zero means no limit, but an
+// explicit zero is an error.
 func checkLimit(command *cobra.Command, limit int) error {
 	if limit < 0 || limit == 0 && command.Flags().Changed("limit") {
 		return usagef("--limit %d: must be positive", limit)

@@ -12,26 +12,26 @@ import (
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
 )
 
-const showHelp = `Tell who handled a message key first: which consumer, when, by which worker, from
-which position of the source, with what result. Parked and dead messages of the
-key are listed, too.
+const showHelp = `Show how a message key was first handled: by which consumer and worker, when, from
+which source position, and with what result. The key's parked messages and dead letters
+are listed too.
 
-KEY is the business key as it is stored. The parts of a key are joined by "|" (a
-"|" or "\" inside of a part has a "\" in front of it), so quote it for the shell.
-All consumers and tenants are looked at. Of a stored result the size is shown;
---full shows the result itself, and all there is of each consumer. Times are UTC.
-Of the run of a pipeline the steps are listed, with --full their requests and results.
+KEY is the business key as stored. Its parts are joined by "|", and a "|" or "\" inside
+a part is escaped with "\", so quote it for the shell. By default the command searches all
+consumers and tenants, and shows only the size of a stored result. --full shows the result
+and every field for each consumer. A pipeline run also lists its steps, and with --full
+their requests and results. Times are UTC.
 
-WINDOW tells what a message with this key would meet: within the window it is a replay.
-When it is over, a later event with this key runs; the message that was handled then is
-outside the window if its position or event time shows it, even when its row is purged.
+WINDOW shows when the key expires. Until then, a message with this key is a replay.
+Afterwards a later event with this key runs. The original message is still refused as
+outside the window if its position or event time identifies it, even after the purge.
 
-REPLAYS tells how often the key came again after it was handled, when last and from where.
-Services write it down every few seconds (Config.RecordReplays). "At least" says that more
-keys came again at once than are remembered one by one. Each replay is in the log of the
-service as well: "inbox: message" with outcome=replay, the key, its source and position.
+REPLAYS shows how many duplicates arrived after the key was handled, and the time and source
+of the last one. Services save the counts every few seconds (Config.RecordReplays). "At least"
+means that too many keys were replayed at once to count each one. The service also logs each
+replay as "inbox: message" with outcome=replay, the key, its source and its position.
 
-The exit code is 3 when nothing is known of the key.`
+The exit code is 3 if the key is not found.`
 
 func (p *program) showCommand() *cobra.Command {
 	var (
@@ -40,7 +40,7 @@ func (p *program) showCommand() *cobra.Command {
 	)
 	command := &cobra.Command{
 		Use:   "show KEY",
-		Short: "Tell who handled a message key first, when, from where, with what result",
+		Short: "Show who first handled a message key, when, and with what result",
 		Long:  showHelp,
 		Example: `  ackafter show 'A1|order.paid'
   ackafter show 'A1|order.paid' --consumer billing --full
@@ -54,9 +54,9 @@ func (p *program) showCommand() *cobra.Command {
 		},
 	}
 	flags := command.Flags()
-	flags.StringVar(&f.Consumer, "consumer", "", "only this `consumer`'s (default: all)")
-	flags.StringVar(&f.Tenant, "tenant", "", "only this `tenant`'s (default: all)")
-	flags.BoolVar(&full, "full", false, "show stored results, and all there is of each consumer")
+	flags.StringVar(&f.Consumer, "consumer", "", "only this `consumer` (default: all)")
+	flags.StringVar(&f.Tenant, "tenant", "", "only this `tenant` (default: all)")
+	flags.BoolVar(&full, "full", false, "show stored results and every field for each consumer")
 	return command
 }
 
@@ -88,42 +88,42 @@ func (p *program) showKey(ctx context.Context, db *database, f inboxadmin.KeyFil
 // unknownKey reports that the key was not found, with hints at the cause.
 func unknownKey(f inboxadmin.KeyFilter, consumers []inboxadmin.Consumer, horizons []inbox.Horizon) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "nothing is known of the key %s", quoted(shortened(f.MessageKey, 200)))
+	fmt.Fprintf(&b, "no record of the key %s", quoted(shortened(f.MessageKey, 200)))
 	if f.Consumer != "" {
-		fmt.Fprintf(&b, " of consumer %s", quoted(f.Consumer))
+		fmt.Fprintf(&b, " for consumer %s", quoted(f.Consumer))
 	}
 	if f.Tenant != "" {
-		fmt.Fprintf(&b, " of tenant %s", quoted(f.Tenant))
+		fmt.Fprintf(&b, " in tenant %s", quoted(f.Tenant))
 	}
-	b.WriteString(": it was never handled, or its window is over and it was purged")
+	b.WriteString(": it was never handled, or it expired and was purged")
 	b.WriteString(escapeHint(f.MessageKey))
 	if len(consumers) == 0 {
 		b.WriteString("\nNo consumer has ever run with this database.")
 		return b.String()
 	}
-	b.WriteString("\nKeys are looked up exactly as stored. Consumers, and what their keys are made of:\n")
+	b.WriteString("\nKeys are looked up exactly as stored. Consumers and their key definitions:\n")
 	t := newTable(&b)
 	for _, c := range consumers {
-		t.row("  "+c.Name, c.KeyDefinition, forgotten(horizons, c.Name))
+		t.row("  "+c.Name, c.KeyDefinition, purgedUpTo(horizons, c.Name))
 	}
 	t.flush()
 	return b.String()
 }
 
-// quoted is s as it would be typed: a "\" is not doubled.
+// quoted quotes s as the user would type it, without doubling a "\".
 func quoted(s string) string { return `"` + printable(s) + `"` }
 
-// escapeHint helps when a key is not found that a person may have put together from its
-// fields; empty when it has nothing to be escaped.
+// escapeHint explains escaping, for a user who built a key from its fields by hand. It is empty if the
+// key has no character to escape.
 func escapeHint(key string) string {
 	if !strings.ContainsAny(key, `|\`) {
 		return ""
 	}
-	return "\n" + `Inside of one field a "|" is stored as "\|", and a "\" as "\\".`
+	return "\n" + `Inside a field, a "|" is stored as "\|", and a "\" as "\\".`
 }
 
-// forgotten tells how far the keys of a consumer were purged; empty when none was.
-func forgotten(horizons []inbox.Horizon, consumer string) string {
+// purgedUpTo describes how far a consumer's keys have been purged. It is empty if none were.
+func purgedUpTo(horizons []inbox.Horizon, consumer string) string {
 	text := ""
 	for i := range horizons {
 		h := &horizons[i]

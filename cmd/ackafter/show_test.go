@@ -104,7 +104,7 @@ func TestShowEmpty(t *testing.T) {
 	t.Parallel()
 	onBoth(t, func(t *testing.T, term *terminal) {
 		term.must("migrate", "up")
-		term.run("show", "K").expect(t, exitNotFound, `nothing is known of the key "K"`, "No consumer has ever run with this database.")
+		term.run("show", "K").expect(t, exitNotFound, `no record of the key "K"`, "No consumer has ever run with this database.")
 	})
 }
 

@@ -49,7 +49,7 @@ func (v *keyView) text(w io.Writer) {
 		if v.full {
 			v.blocks(w)
 		} else {
-			_, _ = fmt.Fprintln(w, "\nMore of each: --full, --consumer NAME")
+			_, _ = fmt.Fprintln(w, "\nFor details, pass --full or --consumer NAME.")
 		}
 	}
 	for i := range v.records {
@@ -58,8 +58,8 @@ func (v *keyView) text(w io.Writer) {
 			writeSteps(w, r.Steps, v.now, v.full)
 		}
 	}
-	if past := v.past(); past > 0 {
-		_, _ = fmt.Fprintf(w, "\nRows past their window: %d of %d. A message with this key would run there, unless its position or event time shows that it is the old one.\n", past, len(v.records))
+	if n := v.countExpired(); n > 0 {
+		_, _ = fmt.Fprintf(w, "\nExpired rows: %d of %d. For these, a message with this key would run, unless its position or event time identifies it as the original.\n", n, len(v.records))
 	}
 	if len(v.parked) > 0 {
 		_, _ = fmt.Fprint(w, "\nparked messages with this key\n")
@@ -67,7 +67,7 @@ func (v *keyView) text(w io.Writer) {
 	}
 }
 
-// blocks writes the rows one below the other.
+// blocks writes each record as a list of fields.
 func (v *keyView) blocks(w io.Writer) {
 	for i := range v.records {
 		_, _ = fmt.Fprintln(w)
@@ -75,8 +75,8 @@ func (v *keyView) blocks(w io.Writer) {
 	}
 }
 
-// past counts the rows past their window.
-func (v *keyView) past() (n int) {
+// countExpired counts the expired records.
+func (v *keyView) countExpired() (n int) {
 	for i := range v.records {
 		if expired(&v.records[i], v.now) {
 			n++
@@ -85,7 +85,7 @@ func (v *keyView) past() (n int) {
 	return n
 }
 
-// table writes one line a row, the first that was handled on top.
+// table writes one line per record, oldest first.
 func (v *keyView) table(w io.Writer) {
 	tenants := false
 	for i := range v.records {
@@ -104,7 +104,7 @@ func (v *keyView) table(w io.Writer) {
 		r := &v.records[i]
 		handled := moment(r.ProcessedAt, v.now)
 		if r.Status == inbox.StatusProcessing {
-			handled = "in work since " + handled
+			handled = "in progress since " + handled
 		}
 		row(r.Consumer, r.Tenant, handled, r.Worker, place(r.Source, r.Position.String()), strconv.Itoa(r.Attempts),
 			replayCount(r.Replays), resultSize(r.Result), v.parkedOf(r.Key), window(r, v.now))
@@ -133,22 +133,19 @@ func (v *keyView) parkedOf(k inbox.Key) string {
 func window(r *inboxadmin.KeyRecord, now time.Time) string {
 	switch {
 	case r.ExpiresAt.IsZero():
-		return "for ever"
+		return "forever"
 	case !expired(r, now):
 		return "until " + moment(r.ExpiresAt, now)
 	case r.Covered:
-		return moment(r.ExpiresAt, now) + ": over, behind the horizon"
+		return moment(r.ExpiresAt, now) + ": expired, behind the horizon"
 	}
-	return moment(r.ExpiresAt, now) + ": over"
+	return moment(r.ExpiresAt, now) + ": expired"
 }
 
-// resultSize tells how large a stored result is.
+// resultSize formats the size of a stored result.
 func resultSize(b []byte) string {
-	switch {
-	case b == nil:
+	if b == nil {
 		return "none stored"
-	case len(b) == 1:
-		return "1 byte"
 	}
-	return grouped(int64(len(b))) + " bytes"
+	return plural(int64(len(b)), "byte")
 }

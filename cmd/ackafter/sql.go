@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -16,17 +15,17 @@ import (
 	"github.com/ackafter/ackafter/migrations"
 )
 
-const migrateSQLHelp = `Print the migrations, or write them into a folder for another tool.
+const migrateSQLHelp = `Print the migrations, or write them to a directory for another tool.
 
-Without --dir the SQL of all versions is printed, up or (--down) down; --schema
-makes it begin with that schema. With --dir the files are written:
+Without --dir, the command prints all up migrations, or with --down all down migrations.
+--schema adds statements that select that schema. With --dir, it writes files:
   plain, golang-migrate   0001_inbox.up.sql, 0001_inbox.down.sql, ...
   goose                   0001_inbox.sql, ...
-They are not mixed with other migrations: give them a folder of their own, and
-the tool a version table of its own (golang-migrate: x-migrations-table=..., goose:
--table ` + migrations.GooseTable + `). Names in them are not qualified; search_path decides.
+Keep them apart from other migrations: use a separate directory and a separate version
+table (golang-migrate: x-migrations-table=..., goose: -table ` + migrations.GooseTable + `).
+Table names in the files are unqualified, so search_path decides the schema.
 
-The dialect is that of --database, or of --dialect. No database is contacted.`
+The dialect comes from --dialect or --database. The command does not connect to a database.`
 
 // sqlFlags are the flags of "migrate sql".
 type sqlFlags struct {
@@ -48,10 +47,10 @@ func (p *program) migrateSQLCommand() *cobra.Command {
 		RunE: func(*cobra.Command, []string) error { return p.migrateSQL(f) },
 	}
 	flags := command.Flags()
-	flags.StringVar(&f.dialect, "dialect", "", "`postgres` or sqlite (default: that of the database URL)")
+	flags.StringVar(&f.dialect, "dialect", "", "`postgres` or sqlite (default: from the database URL)")
 	flags.StringVar(&f.format, "format", "plain", "`plain`, goose or golang-migrate")
-	flags.StringVar(&f.dir, "dir", "", "write the files into this `folder`, which is made when missing")
-	flags.BoolVar(&f.down, "down", false, "print the way down, newest version first")
+	flags.StringVar(&f.dir, "dir", "", "write the files to this `directory`, creating it if needed")
+	flags.BoolVar(&f.down, "down", false, "print the down migrations, newest first")
 	complete(command, "dialect", "postgres", "sqlite")
 	complete(command, "format", "plain", "goose", "golang-migrate")
 	return command
@@ -72,15 +71,15 @@ func (p *program) migrateSQL(f sqlFlags) error {
 	}
 	switch {
 	case p.json:
-		return usagef("--json does not go with SQL")
+		return usagef("--json cannot be used: the output is SQL")
 	case f.dir == "" && f.format != "plain":
-		return usagef("--format %s makes several files: name a folder with --dir", f.format)
+		return usagef("--format %s writes several files, so it requires --dir", f.format)
 	case f.dir == "":
 		return p.printSQL(d, files, f.down)
 	case f.down:
-		return usagef("--down does not go with --dir: the files for both ways are written")
+		return usagef("--down cannot be used with --dir: both up and down files are written")
 	case p.schema != "":
-		return usagef("--schema does not go with --dir: the files hold no schema, set search_path in the tool that runs them")
+		return usagef("--schema cannot be used with --dir: the files name no schema, so set search_path in the tool that runs them")
 	}
 	return p.writeSQL(files, f.dir)
 }
@@ -142,16 +141,15 @@ func (p *program) printSQL(d *dialect, files fs.FS, down bool) error {
 	return nil
 }
 
-// writeSQL writes the files into dir and says their names. A file that is there
-// already stays when it is the same, and is an error when it is not: it may have
-// been applied.
+// writeSQL writes the files to dir and prints their names. It keeps an identical existing file. A
+// different one is an error, because it may have been applied.
 func (p *program) writeSQL(files fs.FS, dir string) error {
 	names, err := fs.Glob(files, "*.sql")
 	if err != nil {
 		return fmt.Errorf("list the migrations: %w", err)
 	}
 	if err := os.MkdirAll(dir, 0o750); err != nil {
-		return fmt.Errorf("make the folder: %w", err)
+		return fmt.Errorf("create the directory: %w", err)
 	}
 	for _, name := range names {
 		content, err := fs.ReadFile(files, name)
@@ -173,19 +171,19 @@ func (p *program) writeSQL(files fs.FS, dir string) error {
 func writeNew(path string, content []byte) (done string, err error) {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644) //nolint:gosec // The path is the operator's own, and SQL is no secret.
 	if errors.Is(err, fs.ErrExist) {
-		there, err := os.ReadFile(path) //nolint:gosec // As above.
+		existing, err := os.ReadFile(path) //nolint:gosec // As above.
 		switch {
 		case err != nil:
-			return "", fmt.Errorf("compare with the file that is there: %w", err)
-		case !bytes.Equal(there, content):
-			return "", fmt.Errorf("%s is there already and differs; it was left as it is", path)
+			return "", fmt.Errorf("read the existing file: %w", err)
+		case !bytes.Equal(existing, content):
+			return "", fmt.Errorf("%s already exists and differs; it was not overwritten", path)
 		}
 		return "unchanged", nil
 	}
 	if err != nil {
 		return "", fmt.Errorf("write a migration: %w", err)
 	}
-	_, err = io.Copy(f, bytes.NewReader(content))
+	_, err = f.Write(content)
 	if err := errors.Join(err, f.Close()); err != nil {
 		return "", fmt.Errorf("write %s: %w", path, err)
 	}

@@ -12,23 +12,22 @@ import (
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
 )
 
-const statsHelp = `Show how large the inbox is and how it is used, by consumer: keys, those that have
-expired and are not purged yet, what was handled in the last minute and hour, parked,
-waiting and dead messages, conflicts, how old the oldest are, running instances.
---partitions adds how far the purge has forgotten each source partition.
+const statsHelp = `Show the size and activity of the inbox, by consumer: keys, expired keys that are not
+purged yet, messages handled in the last minute and hour, parked, waiting and dead
+messages, conflicts, the age of the oldest, and running instances. --partitions adds
+each source partition's horizon: how far its keys have been purged.
 
-Keys of a large inbox (more than a million rows in PostgreSQL) are estimated from a
-sample and marked with "~"; everything else is counted. What was handled lately is
-known of consumers whose keys expire; what was handled before Retention was raised is not
-in it. Replays of a key are shown by "ackafter show", their number by the metrics of the
-service. Times are UTC.`
+Above a million rows in PostgreSQL, key counts are estimated from a sample and marked
+with "~". All other figures are exact. Recent activity is available only for consumers
+whose keys expire, and omits messages handled before Retention was raised. "ackafter show"
+lists the replays of a key, and the service's metrics count all replays. Times are UTC.`
 
 func (p *program) statsCommand() *cobra.Command {
 	var consumer string
 	var partitions bool
 	command := &cobra.Command{
 		Use:   "stats",
-		Short: "Show how large the inbox is and how it is used, by consumer",
+		Short: "Show the size and activity of the inbox, by consumer",
 		Long:  statsHelp,
 		Example: `  ackafter stats
   ackafter stats --consumer billing --partitions

@@ -43,8 +43,8 @@ func TestStats(t *testing.T) {
 		}
 		text := term.must("stats", "--partitions")
 		for _, want := range []string{
-			"inbox: 10 keys, ", "purge: none yet", "billing   9     1        3            4          1d", "mailer    1     1        -            -          for ever",
-			"billing   kafka:orders/3           41", "(of the whole consumer)",
+			"inbox: 10 keys, ", "purge: none yet", "billing   9     1        3            4          1d", "mailer    1     1        -            -          forever",
+			"billing   kafka:orders/3    41", "(whole consumer)",
 		} {
 			if !strings.Contains(text, want) {
 				t.Errorf("the output lacks %q", want)
@@ -68,6 +68,6 @@ func TestStatsEmpty(t *testing.T) {
 		term.run("stats", "--partitions").expect(t, exitOK, "inbox: 0 keys", "No consumer has a key")
 		term.insertKey(keyRow{consumer: "billing", key: "old", expires: ago(time.Hour)})
 		term.must("purge", "--grace", "0s")
-		term.run("stats", "--partitions").expect(t, exitOK, "purge: by ackafter ", "No consumer has a key", "billing", "(of the whole consumer)")
+		term.run("stats", "--partitions").expect(t, exitOK, "purge: by ackafter ", "No consumer has a key", "billing", "(whole consumer)")
 	})
 }

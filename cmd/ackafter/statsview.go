@@ -39,7 +39,7 @@ func (s *statsView) text(w io.Writer) {
 	}
 	_, _ = fmt.Fprintln(w, size)
 	if at := s.Purge.UpdatedAt; !at.IsZero() {
-		_, _ = fmt.Fprintf(w, "purge: by %s, %s; ranges that wait for their grace: %s\n", printable(s.Purge.Worker), distance(at, s.now), grouped(s.Purge.Pending))
+		_, _ = fmt.Fprintf(w, "purge: by %s, %s; ranges in their grace period: %s\n", printable(s.Purge.Worker), distance(at, s.now), grouped(s.Purge.Pending))
 	} else {
 		_, _ = fmt.Fprintln(w, "purge: none yet")
 	}
@@ -76,20 +76,20 @@ func (s *statsView) writeHorizons(w io.Writer) {
 	case !s.partitions:
 		return
 	case len(s.horizons) == 0:
-		_, _ = fmt.Fprintln(w, "\nNo source partition was met yet.")
+		_, _ = fmt.Fprintln(w, "\nNo source partition has been seen yet.")
 		return
 	}
 	_, _ = fmt.Fprintln(w)
 	t := newTable(w)
-	t.row("CONSUMER", "SOURCE", "FORGOTTEN UP TO POSITION", "UP TO EVENT TIME", "RECORDED")
+	t.row("CONSUMER", "SOURCE", "PURGED UP TO POSITION", "UP TO EVENT TIME", "RECORDED")
 	for _, h := range s.horizons {
-		source := cmp.Or(h.Source, "(of the whole consumer)")
+		source := cmp.Or(h.Source, "(whole consumer)")
 		t.row(h.Consumer, source, cmp.Or(h.Position.String(), "-"), cmp.Or(moment(h.EventTime, s.now), "-"), since(h.UpdatedAt, s.now))
 	}
 	t.flush()
 }
 
-// number writes a number of keys.
+// number formats a key count, with "~" if it is an estimate.
 func (s *statsView) number(n int64) string {
 	if s.Estimated {
 		return "~" + grouped(n)
@@ -109,12 +109,12 @@ func retentionText(c *inboxadmin.ConsumerStats) string {
 	case !c.Registered:
 		return "never ran"
 	case c.Retention < 0:
-		return "for ever"
+		return "forever"
 	}
 	return span(c.Retention)
 }
 
-// bytesText writes a size.
+// bytesText formats a size in binary units.
 func bytesText(n int64) string {
 	const unit = 1024
 	if n < unit {

@@ -10,7 +10,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 )
 
-// step is a step for JSON.
+// step is a driver.Step as JSON.
 type step struct {
 	Name          string            `json:"name"`
 	Kind          string            `json:"kind"`
@@ -20,7 +20,7 @@ type step struct {
 	StartedAt     *time.Time        `json:"started_at"`
 	FinishedAt    *time.Time        `json:"finished_at"`
 	Error         string            `json:"error"`
-	// With --full.
+	// Request and Result are set only with --full.
 	Request json.RawMessage `json:"request,omitempty"`
 	Result  json.RawMessage `json:"result,omitempty"`
 }
@@ -53,7 +53,7 @@ func asJSON(b []byte) json.RawMessage {
 	return text
 }
 
-// writeSteps writes the steps of one key for people.
+// writeSteps writes the steps of one run as text.
 func writeSteps(w io.Writer, steps []driver.Step, now time.Time, full bool) {
 	t := newTable(w)
 	t.row("STEP", "KIND", "STATUS", "ATTEMPTS", "BEGAN", "TOOK", "CORRELATION ID", "ERROR")

@@ -38,7 +38,7 @@ func (t table) field(name, value string) {
 	}
 }
 
-// flush writes what was added, without spaces at the ends of lines.
+// flush writes the rows without trailing spaces.
 func (t table) flush() {
 	_ = t.columns.Flush()
 	for line := range strings.Lines(t.aligned.String()) {
@@ -47,8 +47,8 @@ func (t table) flush() {
 	t.aligned.Reset()
 }
 
-// printable returns s in one line and without anything that a terminal would
-// obey: keys and errors come from outside.
+// printable escapes line breaks, control characters and invalid UTF-8. Keys and errors are untrusted,
+// and must not control the terminal.
 func printable(s string) string {
 	if !strings.ContainsFunc(s, unprintable) && utf8.ValidString(s) {
 		return s

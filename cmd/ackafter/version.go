@@ -13,7 +13,7 @@ import (
 func (p *program) versionCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:     "version",
-		Short:   "Print the version of this program and of the tables that it works with",
+		Short:   "Print the version of this program and of its table schema",
 		Example: "  ackafter version\n  ackafter version --json",
 		Args:    arguments(),
 		RunE: func(*cobra.Command, []string) error {
@@ -32,7 +32,7 @@ type versionView struct {
 	Tables   int    `json:"tables"`
 }
 
-// newVersionView reads info; nil when the program was built without it.
+// newVersionView reads info, which is nil if the binary has no build information.
 func newVersionView(info *debug.BuildInfo) *versionView {
 	v := &versionView{Version: "unknown", Tables: migrations.Version}
 	if info == nil {

@@ -73,11 +73,11 @@ func TestCommandLine(t *testing.T) {
 		}
 	}
 	step("day")
-	plan("new 0 the", "replay 24 handled", "outside_window 0 may")
+	plan("new 0 the", "replay 24 already", "outside_window 0 its")
 	step("undo")
-	plan("new 6 the", "replay 18 handled", "outside_window 0 may")
+	plan("new 6 the", "replay 18 already", "outside_window 0 its")
 	step("replay")
-	plan("new 0 the", "replay 24 handled")
+	plan("new 0 the", "replay 24 already")
 }
 
 // A check that cannot fail would be worth nothing.
