@@ -6,24 +6,24 @@ import (
 	"strings"
 )
 
-// maxName is how long the name of a queue may be.
+// maxName is the maximum length of a queue's name.
 const maxName = 80
 
 // fifoSuffix ends the name of every FIFO queue, and of no other one.
 const fifoSuffix = ".fifo"
 
-// address is what a queue's name, URL or ARN says.
+// address is a parsed queue name, URL or ARN.
 type address struct {
 	name     string
-	url      string // empty: has to be asked for
-	region   string // empty: not said
+	url      string // empty: needs GetQueueUrl
+	region   string // empty: unknown
 	account  string // empty: the caller's
-	endpoint string // of a URL that is not AWS's public one; empty: AWS's of the region
+	endpoint string // set for a URL outside AWS's public endpoints
 }
 
 func (a address) fifo() bool { return strings.HasSuffix(a.name, fifoSuffix) }
 
-// parseQueue takes a name, a URL or an ARN apart.
+// parseQueue parses a name, URL or ARN.
 func parseQueue(queue string) (address, error) {
 	switch {
 	case strings.HasPrefix(queue, "arn:"):
@@ -37,7 +37,7 @@ func parseQueue(queue string) (address, error) {
 	return address{name: queue}, nil
 }
 
-// parseARN takes "arn:PARTITION:sqs:REGION:ACCOUNT:NAME" apart.
+// parseARN parses "arn:PARTITION:sqs:REGION:ACCOUNT:NAME".
 func parseARN(arn string) (address, error) {
 	parts := strings.Split(arn, ":")
 	bad := func(why string) (address, error) {
@@ -63,8 +63,8 @@ func parseARN(arn string) (address, error) {
 	return address{name: parts[5], region: parts[3], account: parts[4]}, nil
 }
 
-// parseURL takes "https://sqs.REGION.amazonaws.com/ACCOUNT/NAME" apart; another host
-// says nothing about the region, and is where the requests go.
+// parseURL parses "https://sqs.REGION.amazonaws.com/ACCOUNT/NAME". Any other host becomes the endpoint
+// and implies no region.
 func parseURL(text string) (address, error) {
 	bad := func(why string) (address, error) {
 		return address{}, fmt.Errorf("%w: URL of a queue: %s; it must be https://HOST/ACCOUNT/NAME", ErrMalformed, why)
@@ -99,13 +99,12 @@ func parseURL(text string) (address, error) {
 // regionRule is what isRegion checks.
 const regionRule = "must be the name of a region, of letters, digits and -"
 
-// isRegion tells whether a text can be the name of a region: it becomes a part of a
-// host's name.
+// isRegion reports whether region is safe to use in a host name.
 func isRegion(region string) bool {
 	return len(region) <= 63 && strings.Trim(region, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-") == ""
 }
 
-// checkName tells what is wrong with the name of a queue.
+// checkName validates a queue's name.
 func checkName(name string) error {
 	base := strings.TrimSuffix(name, fifoSuffix)
 	switch {

@@ -1,6 +1,7 @@
 package sqs
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -27,25 +28,25 @@ type Client interface {
 
 var _ Client = (*awssqs.Client)(nil)
 
-// looker are the calls that find a queue.
-type looker interface {
+// queueClient is the part of a client that finder uses.
+type queueClient interface {
 	GetQueueUrl(ctx context.Context, in *awssqs.GetQueueUrlInput, opts ...func(*awssqs.Options)) (*awssqs.GetQueueUrlOutput, error)
 	GetQueueAttributes(ctx context.Context, in *awssqs.GetQueueAttributesInput, opts ...func(*awssqs.Options)) (*awssqs.GetQueueAttributesOutput, error)
 }
 
-// localRegion is signed for when an endpoint is given and no region is known.
+// localRegion signs the requests if there is an endpoint but no region.
 const localRegion = "us-east-1"
 
-// place is what a configuration says about where a queue is.
-type place struct {
+// clientConfig holds the settings for newClient.
+type clientConfig struct {
 	region, endpoint string
 	timeout          time.Duration // of a request
-	connections      int           // that are kept
+	connections      int           // idle connections to keep
 }
 
-// newClient returns a client from the default configuration chain with connections of
-// its own, which release ends.
-func newClient(ctx context.Context, cfg place, a address) (client *awssqs.Client, release func(), err error) {
+// newClient returns a client from the default configuration chain. It has its own connections, which
+// release closes.
+func newClient(ctx context.Context, cfg clientConfig, a address) (client *awssqs.Client, release func(), err error) {
 	if cfg.region != "" && a.region != "" && cfg.region != a.region {
 		return nil, nil, fmt.Errorf("%w: the queue is in %s and Config.Region is %s", ErrMalformed, a.region, cfg.region)
 	}
@@ -55,17 +56,7 @@ func newClient(ctx context.Context, cfg place, a address) (client *awssqs.Client
 	if err != nil {
 		return nil, nil, errorf("load the AWS configuration", err)
 	}
-	region := loaded.Region
-	if a.region != "" {
-		region = a.region
-	}
-	if cfg.region != "" {
-		region = cfg.region
-	}
-	endpoint := cfg.endpoint
-	if endpoint == "" {
-		endpoint = a.endpoint
-	}
+	region, endpoint := cmp.Or(cfg.region, a.region, loaded.Region), cmp.Or(cfg.endpoint, a.endpoint)
 	if region == "" && endpoint != "" {
 		region = localRegion
 	}
@@ -73,7 +64,7 @@ func newClient(ctx context.Context, cfg place, a address) (client *awssqs.Client
 		return nil, nil, ErrNoRegion
 	}
 	if !isRegion(region) {
-		return nil, nil, fmt.Errorf("%w: %q of the AWS configuration is none: it %s", ErrNoRegion, region, regionRule)
+		return nil, nil, fmt.Errorf("%w: %q in the AWS configuration %s", ErrNoRegion, region, regionRule)
 	}
 	release = func() {}
 	if loaded.HTTPClient == nil {

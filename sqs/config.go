@@ -21,19 +21,19 @@ const (
 	defaultAckDelay   = 100 * time.Millisecond
 
 	minVisibility = time.Second
-	maxVisibility = 12 * time.Hour // also of all together, from the receive on
+	maxVisibility = 12 * time.Hour // also the limit of all renewals, from the receive
 	maxWaitTime   = 20 * time.Second
 	maxAckDelay   = time.Minute
 	maxPollers    = 100
 
-	// batch is how many entries a call takes.
-	batch = 10
-	// senders is how many calls at a time renew leases, and how many settle messages at
-	// least: as many as Pollers do, so that deletes keep up with what is received.
+	// maxBatch is the most entries that one request may have.
+	maxBatch = 10
+	// senders is the number of concurrent heartbeat requests, and the minimum number of goroutines that
+	// send deletes. There are at least Pollers of those, so that deletes keep up with polls.
 	senders = 4
-	// maxUnsent is how many acks may wait for their deletes before no more is asked
-	// for: what is deleted too late comes again.
-	maxUnsent = 10 * batch
+	// maxUnsent is the number of pending deletes at which polling pauses, because a late delete causes a
+	// redelivery.
+	maxUnsent = 10 * maxBatch
 )
 
 // Config configures a Source. A nil *Config selects all defaults. For numbers and
@@ -168,5 +168,5 @@ func (c *Config) validate() error {
 	case c.AckDelay > maxAckDelay:
 		return pkg.ConfigError("AckDelay", c.AckDelay, fmt.Sprintf("must be at most %v", maxAckDelay))
 	}
-	return cmp.Or(checkPlace(c.Region, c.Endpoint), adapter.Hooks(pkg, c.Hooks, isHook))
+	return cmp.Or(checkRegionAndEndpoint(c.Region, c.Endpoint), adapter.Hooks(pkg, c.Hooks, isHook))
 }

@@ -138,7 +138,7 @@ func TestAckOfDeletedQueue(t *testing.T) {
 	ack(t, receive(t, s, 1)...)
 	r.await(t)
 	_ = closeNow(t, s) // After it nothing is logged.
-	if log := lines.String(); !strings.Contains(log, "it is gone with its queue") || strings.Contains(log, "which comes again") {
+	if log := lines.String(); !strings.Contains(log, "its queue no longer exists") || strings.Contains(log, "which will be redelivered") {
 		t.Errorf("the log says %s", log)
 	}
 }

@@ -13,28 +13,28 @@ import (
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 )
 
-// Errors of this package. Test with errors.Is. Open and OpenPublisher return them at
-// once; Receive returns ErrNoQueue as Config.OnQueueDeleted says, ErrForbidden and ErrLogin when
-// they last for longer than 30 s.
+// The errors of this package. Test for them with errors.Is. Open and OpenPublisher return them at once.
+// Receive returns ErrForbidden and ErrLogin once they have lasted for 30 s, and ErrNoQueue according to
+// Config.OnQueueDeleted.
 var (
-	// ErrMalformed: what was given to Open or OpenPublisher is no name, URL or ARN of a queue.
-	ErrMalformed = errors.New("this is no name, URL or ARN of a queue")
+	// ErrMalformed means that the argument of Open or OpenPublisher is not a queue's name, URL or ARN.
+	ErrMalformed = errors.New("not a valid queue name, URL or ARN")
 
-	// ErrNoRegion: nothing says in which AWS region the queue is.
+	// ErrNoRegion means that the queue's AWS region is unknown.
 	ErrNoRegion = errors.New("no region is known: set Config.Region or AWS_REGION, or give the queue's ARN")
 
-	// ErrNotSQS: what answers is no SQS, or cannot be trusted to be one: a page of
-	// HTML, another protocol, TLS mixed up, a certificate that cannot be verified.
-	ErrNotSQS = errors.New("this is not SQS")
+	// ErrNotSQS means that the endpoint is not SQS or cannot be trusted. It responded with HTML or another
+	// protocol, does not use TLS as expected, or has a certificate that cannot be verified.
+	ErrNotSQS = errors.New("the endpoint is not SQS")
 
-	// ErrNoQueue: the queue does not exist in this region and account.
+	// ErrNoQueue means that the queue does not exist in this region and account.
 	ErrNoQueue = errors.New("queue does not exist")
 
-	// ErrForbidden: a permission is missing.
+	// ErrForbidden means that a permission is missing.
 	ErrForbidden = errors.New("permission is missing")
 
-	// ErrLogin: there are no credentials, or the access key, its signature or its token
-	// is refused.
+	// ErrLogin means that there are no credentials, or that AWS refused the access key, signature or
+	// token.
 	ErrLogin = errors.New("credentials are missing or refused")
 
 	// ErrTooLarge is returned by Publisher.Publish for a message that is larger than
@@ -45,25 +45,24 @@ var (
 	// for a message with more than ten headers.
 	ErrTooManyHeaders = errors.New("message has too many headers")
 
-	// ErrUnsendable is returned by Publisher.Publish for what SQS takes in no form that
-	// is allowed: a group or a deduplication id of a function of the configuration; and
-	// with PublisherConfig.Plain a body, a header or a key.
-	ErrUnsendable = errors.New("SQS does not take this")
+	// ErrUnsendable is returned by Publisher.Publish for a value that SQS does not accept: a result of
+	// PublisherConfig.Group or DeduplicationID, or with PublisherConfig.Plain a body, header or key.
+	ErrUnsendable = errors.New("SQS does not accept this value")
 
-	// ErrPublisherClosed is returned by Publisher.Publish after Publisher.Close, and by
-	// both when Close cuts off what runs.
+	// ErrPublisherClosed is returned by Publisher.Publish after Publisher.Close, and by both if Close
+	// cancels a call in progress.
 	ErrPublisherClosed = errors.New("publisher is closed")
 )
 
 // PublishError is returned by Publisher.Publish when not all messages were confirmed.
 type PublishError struct {
 	Queue string
-	// Failed are the messages that were not confirmed, by their places in the call,
-	// ascending. They may be in the queue or not.
+	// Failed holds the indexes of the unconfirmed messages, in ascending order. They may or may not be in
+	// the queue.
 	Failed []int
-	// Of is how many messages there were in the call.
+	// Of is the number of messages in the call.
 	Of int
-	// Err is why; the first reason when there are several.
+	// Err is the first failure.
 	Err error
 }
 
@@ -75,7 +74,7 @@ func (e *PublishError) Error() string {
 // Unwrap returns the reason.
 func (e *PublishError) Unwrap() error { return e.Err }
 
-// role is what somebody needs to be allowed.
+// role lists the permissions that a source or publisher needs on the queue and on its KMS key.
 type role struct{ onQueue, onKey string }
 
 var (
@@ -85,14 +84,14 @@ var (
 
 const adviceNoQueue = "check its name (that of a FIFO queue ends in .fifo), the region, the account and the permission sqs:GetQueueUrl, or create it"
 
-// errorf adds to an error what was being done.
+// errorf prefixes err with the operation that failed.
 func errorf(what string, err error) error { return fmt.Errorf("%s: %w", what, err) }
 
 // explain is explainTo for a source.
 func explain(err error) error { return explainTo(receiver, err) }
 
-// explainTo adds to a refusal what it means and what to do. Other errors stay as they
-// are: they pass.
+// explainTo wraps a permanent error in ErrNoQueue, ErrForbidden or ErrLogin, with advice. It returns
+// other errors unchanged.
 func explainTo(who role, err error) error {
 	if err == nil {
 		return nil
@@ -120,15 +119,15 @@ func explainTo(who role, err error) error {
 	return err
 }
 
-// loginCodes are what AWS says about credentials.
+// loginCodes are AWS's error codes for bad credentials.
 var loginCodes = []string{
 	"InvalidClientTokenId", "UnrecognizedClientException", "SignatureDoesNotMatch", "InvalidAccessKeyId",
 	"InvalidSignatureException", "RequestTimeTooSkewed", "ExpiredToken", "ExpiredTokenException", "RequestExpired", "MissingAuthenticationToken",
 	"MissingAuthenticationTokenException", "IncompleteSignature", "IncompleteSignatureException",
 }
 
-// errorCode is the code of an answer of the server without the name space that
-// some servers put before it; empty for what is none.
+// errorCode returns the code of an API error, without the namespace that some servers add. It is empty
+// for other errors.
 func errorCode(err error) string {
 	var api smithy.APIError
 	if !errors.As(err, &api) {
@@ -139,15 +138,15 @@ func errorCode(err error) string {
 
 func plainCode(code string) string { return code[strings.LastIndexByte(code, '#')+1:] }
 
-// isFinal tells whether trying again is of no use.
+// isFinal reports whether a retry is pointless.
 func isFinal(err error) bool {
 	return errors.Is(err, ErrNoQueue) || errors.Is(err, ErrForbidden) || errors.Is(err, ErrLogin)
 }
 
-// isPassing tells whether a call failed for no reason that lies in what it said: it
-// was throttled, the server had trouble, or there was no answer. Credentials may be
-// renewed; when they are not, Receive ends.
-func isPassing(err error) bool {
+// isTemporary reports whether a request failed for a reason other than its content: throttling, a server
+// error or no response. ErrLogin counts too, because credentials may be renewed. If they are not,
+// Receive fails.
+func isTemporary(err error) bool {
 	var api smithy.APIError
 	if errors.Is(err, ErrLogin) || !errors.As(err, &api) {
 		return true
@@ -166,14 +165,13 @@ func throttleCode(code string) bool {
 	return listed || code == "KmsThrottled" || code == "KMS.ThrottlingException"
 }
 
-// isFinalAtOpen is isFinal for the first look at a queue.
+// isFinalAtOpen is isFinal for Open and OpenPublisher.
 func isFinalAtOpen(err error) bool {
 	return isFinal(err) || errors.Is(err, ErrMalformed) || errors.Is(err, ErrNotSQS)
 }
 
-// staleCode tells whether the code of an entry of a batch says that its receipt
-// handle is not valid any more, or was never: the message was delivered again, or
-// is gone.
+// staleCode reports whether a batch entry's error code means an invalid receipt handle. The message was
+// then redelivered or no longer exists.
 func staleCode(code string) bool {
 	switch plainCode(code) {
 	case "ReceiptHandleIsInvalid", "InvalidReceiptHandle", "MessageNotInflight", "AWS.SimpleQueueService.MessageNotInflight":
@@ -182,8 +180,8 @@ func staleCode(code string) bool {
 	return false
 }
 
-// isStale is staleCode for the error of a call about one message. AWS says
-// InvalidParameterValue of a handle that has expired.
+// isStale is staleCode for the error of a single-message request. AWS reports an expired handle as
+// InvalidParameterValue.
 func isStale(err error) bool {
 	var invalid *types.ReceiptHandleIsInvalid
 	var visible *types.MessageNotInflight

@@ -167,7 +167,7 @@ func ExampleOpen() {
 	fmt.Println(err)
 
 	// Output:
-	// sqs: open: this is no name, URL or ARN of a queue: ARN "arn:aws:sns:eu-central-1:123456789012:orders": is of the service "sns", not sqs; it must be arn:PARTITION:sqs:REGION:ACCOUNT:NAME
-	// sqs: open: this is no name, URL or ARN of a queue: queue "my orders": has ' ': letters, digits, - and _ are allowed, and .fifo at the end
+	// sqs: open: not a valid queue name, URL or ARN: ARN "arn:aws:sns:eu-central-1:123456789012:orders": is of the service "sns", not sqs; it must be arn:PARTITION:sqs:REGION:ACCOUNT:NAME
+	// sqs: open: not a valid queue name, URL or ARN: queue "my orders": has ' ': letters, digits, - and _ are allowed, and .fifo at the end
 	// sqs: config: VisibilityTimeout = 1.5s: must be whole seconds
 }

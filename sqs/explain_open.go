@@ -15,40 +15,40 @@ import (
 )
 
 const (
-	adviceEndpoint    = "check Config.Endpoint, AWS_ENDPOINT_URL and proxies on the way"
+	adviceEndpoint    = "check Config.Endpoint, AWS_ENDPOINT_URL and any proxies"
 	adviceCredentials = "none were found: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, AWS_PROFILE, or give the process a role"
 
-	// metadataService is where the default chain asks last.
+	// metadataService is the last source in the default credential chain.
 	metadataService = "ec2imds"
 )
 
-// explainLook is explainTo for the first look at a queue, where more is final: a
-// mistake in a configuration should show at once. Later the same may be trouble of a
-// proxy, or of the service that gives credentials, and pass.
-func explainLook(who role, err error) error {
+// explainOpen is explainTo for Open and OpenPublisher. It treats more errors as final, so that a
+// configuration mistake shows at once. Later, the same errors may be temporary failures of a proxy or a
+// credential service.
+func explainOpen(who role, err error) error {
 	var address *types.InvalidAddress
 	var empty *credentials.StaticCredentialsEmptyError
 	var certificate *tls.CertificateVerificationError
 	var unknown *net.DNSError
 	switch {
 	case errors.As(err, &address) || errorCode(err) == "InvalidAddress":
-		return fmt.Errorf("%w: the server knows no such address: check the URL and the region: %w", ErrMalformed, err)
+		return fmt.Errorf("%w: the server rejects the address: check the URL and the region: %w", ErrMalformed, err)
 	case errors.As(err, &empty) || askedMetadata(err):
 		return fmt.Errorf("%w: %s: %w", ErrLogin, adviceCredentials, err)
 	case errors.As(err, &certificate):
 		return fmt.Errorf("%w: its certificate cannot be verified: check the host of the endpoint and the trusted authorities: %w", ErrNotSQS, err)
 	case errors.Is(err, http.ErrSchemeMismatch):
-		return fmt.Errorf("%w: it speaks HTTP without TLS: give the endpoint as http://: %w", ErrNotSQS, err)
+		return fmt.Errorf("%w: it uses HTTP without TLS: start the endpoint with http://: %w", ErrNotSQS, err)
 	case errors.As(err, &unknown) && unknown.IsNotFound:
-		return fmt.Errorf("check the region and the endpoint: %w", err) // It may pass.
+		return fmt.Errorf("check the region and the endpoint: %w", err) // It may be temporary.
 	}
-	if what := foreign(err); what != "" {
-		return fmt.Errorf("%w: it answers %s: %s: %w", ErrNotSQS, what, adviceEndpoint, err)
+	if what := foreignResponse(err); what != "" {
+		return fmt.Errorf("%w: it returns %s: %s: %w", ErrNotSQS, what, adviceEndpoint, err)
 	}
 	return explainTo(who, err)
 }
 
-// askedMetadata tells whether credentials were looked for everywhere and not found.
+// askedMetadata reports whether the credential chain reached its last source and failed.
 func askedMetadata(err error) bool {
 	for {
 		var operation *smithy.OperationError
@@ -62,9 +62,9 @@ func askedMetadata(err error) bool {
 	}
 }
 
-// foreign says of an answer that SQS does not give what it is; empty: it is none. An
-// answer of 500 or more comes from anything on the way, and passes.
-func foreign(err error) string {
+// foreignResponse describes a response that cannot have come from SQS, or returns "". It ignores statuses from
+// 500, which any proxy may send and which are temporary.
+func foreignResponse(err error) string {
 	var unreadable *smithy.DeserializationError
 	var response *smithyhttp.ResponseError
 	if !errors.As(err, &unreadable) || !errors.As(err, &response) || response.Response == nil || response.HTTPStatusCode() >= http.StatusInternalServerError {
@@ -72,10 +72,10 @@ func foreign(err error) string {
 	}
 	kind := response.Response.Header.Get("Content-Type")
 	if strings.Contains(kind, "json") {
-		return "" // Cut off on its way.
+		return "" // The response was truncated.
 	}
 	if kind == "" {
-		kind = "something unknown"
+		kind = "unknown content"
 	}
 	return fmt.Sprintf("HTTP %d with %.50s", response.HTTPStatusCode(), kind)
 }

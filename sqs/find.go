@@ -15,13 +15,13 @@ import (
 	"github.com/ackafter/ackafter/internal/adapter"
 )
 
-// finder finds a queue and looks at it.
+// finder resolves a queue's URL and reads its attributes.
 type finder struct {
-	queue      address // its URL is filled in
-	client     looker
+	queue      address // find fills in its URL
+	client     queueClient
 	who        role
 	log        *slog.Logger
-	timeout    time.Duration // of a look
+	timeout    time.Duration // of one attempt
 	maxBackoff time.Duration
 }
 
@@ -31,7 +31,7 @@ func (f *finder) find(ctx context.Context, attributes []types.QueueAttributeName
 	retries := pkg.RetryLog(f.log, "open")
 	onRetry := func(err error) { retries.Failed(ctx, err) }
 	err = adapter.RetryOpen(ctx, f.maxBackoff, isFinalAtOpen, onRetry, func() (err error) {
-		found, err = f.look(ctx, attributes)
+		found, err = f.lookUp(ctx, attributes)
 		return err
 	})
 	if err != nil {
@@ -41,8 +41,8 @@ func (f *finder) find(ctx context.Context, attributes []types.QueueAttributeName
 	return found, nil
 }
 
-// look finds the queue's URL and looks at the queue.
-func (f *finder) look(ctx context.Context, attributes []types.QueueAttributeName) (map[string]string, error) {
+// lookUp is one attempt of find.
+func (f *finder) lookUp(ctx context.Context, attributes []types.QueueAttributeName) (map[string]string, error) {
 	ctx, cancel := context.WithTimeout(ctx, f.timeout)
 	defer cancel()
 	if f.queue.url == "" {
@@ -50,23 +50,22 @@ func (f *finder) look(ctx context.Context, attributes []types.QueueAttributeName
 		if f.queue.account != "" {
 			in.QueueOwnerAWSAccountId = &f.queue.account
 		}
-		answer, err := f.client.GetQueueUrl(ctx, in)
+		response, err := f.client.GetQueueUrl(ctx, in)
 		if err != nil {
-			return nil, f.adviseName(ctx, explainLook(f.who, err), in)
+			return nil, f.adviseName(ctx, explainOpen(f.who, err), in)
 		}
-		if f.queue.url = aws.ToString(answer.QueueUrl); f.queue.url == "" {
-			return nil, fmt.Errorf("%w: it answers without the URL of the queue: %s", ErrNotSQS, adviceEndpoint)
+		if f.queue.url = aws.ToString(response.QueueUrl); f.queue.url == "" {
+			return nil, fmt.Errorf("%w: its response has no queue URL: %s", ErrNotSQS, adviceEndpoint)
 		}
 	}
-	answer, err := f.client.GetQueueAttributes(ctx, &awssqs.GetQueueAttributesInput{QueueUrl: &f.queue.url, AttributeNames: attributes})
+	response, err := f.client.GetQueueAttributes(ctx, &awssqs.GetQueueAttributesInput{QueueUrl: &f.queue.url, AttributeNames: attributes})
 	if err != nil {
-		return nil, explainLook(f.who, err)
+		return nil, explainOpen(f.who, err)
 	}
-	return answer.Attributes, nil
+	return response.Attributes, nil
 }
 
-// adviseName adds to ErrNoQueue that there is a queue of the same name that is, or is
-// not, a FIFO queue.
+// adviseName adds a hint to ErrNoQueue if the queue exists with, or without, the suffix ".fifo".
 func (f *finder) adviseName(ctx context.Context, err error, in *awssqs.GetQueueUrlInput) error {
 	if !errors.Is(err, ErrNoQueue) {
 		return err
@@ -76,9 +75,9 @@ func (f *finder) adviseName(ctx context.Context, err error, in *awssqs.GetQueueU
 	if !isFIFO {
 		other, kind = f.queue.name+fifoSuffix, "a FIFO queue"
 	}
-	twin := *in
-	twin.QueueName = &other
-	if _, bad := f.client.GetQueueUrl(ctx, &twin); bad != nil {
+	probe := *in
+	probe.QueueName = &other
+	if _, probeErr := f.client.GetQueueUrl(ctx, &probe); probeErr != nil {
 		return err
 	}
 	return fmt.Errorf("there is %s %q, did you mean that?: %w", kind, other, err)

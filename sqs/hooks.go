@@ -2,23 +2,26 @@ package sqs
 
 import "context"
 
-// Hook observes a source. It implements one or more of the On... interfaces of
-// this package, which are found by type assertion, so that a new event breaks
-// nobody. Open refuses a hook that implements none. A method with another signature
-// counts for nothing: let the compiler check (var _ sqs.OnLost = metrics{}).
+// Hook observes a source. It implements one or more of this package's On... interfaces. The source finds
+// them by type assertion, so a new event breaks no existing hook. Open refuses a hook that implements
+// none. A method with the wrong signature is ignored, so let the compiler check it: var _ sqs.OnLost =
+// metrics{}.
+//
+// Hooks are called concurrently, from the source's goroutines and from those that settle deliveries.
+// They must be quick, must not panic, and must not close the source. Their contexts have no values and
+// never end.
 //
 // Hooks are called from the source's goroutines, and from those that settle
 // deliveries, several at once; they must be quick, must not panic, and must not
 // close the source. Their contexts carry nothing and do not end.
 type Hook any
 
-// LostEvent is a delivery whose lease ended before it was settled. The message comes
-// again.
+// LostEvent is a delivery whose lease expired before it was settled. SQS redelivers the message.
 type LostEvent struct {
-	// ID is the message's.
+	// ID is the message's id.
 	ID string
-	// Err is why: what SQS said to the last heartbeat. Nil when the time was over and
-	// none had failed.
+	// Err is the cause, such as the error of the last heartbeat. It is nil if the lease expired without a
+	// failed heartbeat.
 	Err error
 }
 
@@ -27,10 +30,10 @@ type OnLost interface {
 	OnLost(ctx context.Context, e LostEvent)
 }
 
-// StaleAckEvent is an ack or nack that was dropped because its delivery was lost.
-// The message comes again.
+// StaleAckEvent is an ack or nack that was dropped because its delivery was lost. SQS redelivers the
+// message.
 type StaleAckEvent struct {
-	// ID is the message's.
+	// ID is the message's id.
 	ID string
 }
 
@@ -39,47 +42,45 @@ type OnStaleAck interface {
 	OnStaleAck(ctx context.Context, e StaleAckEvent)
 }
 
-// RefusedAckEvent is an ack that SQS did not take.
+// RefusedAckEvent is an ack that SQS refused.
 type RefusedAckEvent struct {
-	// ID is the message's.
+	// ID is the message's id.
 	ID string
-	// Redelivered tells that the receipt handle is not valid any more: the message was
-	// delivered again before the delete arrived, or is gone.
+	// Redelivered reports that the receipt handle is no longer valid. The message was redelivered before
+	// the delete arrived, or no longer exists.
 	Redelivered bool
 	Err         error
 }
 
-// OnRefusedAck is called for every ack that is given up. The message comes again,
-// unless it is gone.
+// OnRefusedAck is called for every ack that the source gives up on. SQS redelivers the message if it
+// still exists.
 type OnRefusedAck interface {
 	OnRefusedAck(ctx context.Context, e RefusedAckEvent)
 }
 
-// ReceiveErrorEvent is a request for messages that failed.
+// ReceiveErrorEvent is a failed poll.
 type ReceiveErrorEvent struct {
-	// Attempt counts the failures in a row, from 1.
+	// Attempt counts the consecutive failures, from 1.
 	Attempt int
 	Err     error
 }
 
-// OnReceiveError is called for every request for messages that failed. There will be
-// another one, unless Receive returns the error.
+// OnReceiveError is called for every failed poll. The source polls again, unless Receive returns the
+// error.
 type OnReceiveError interface {
 	OnReceiveError(ctx context.Context, e ReceiveErrorEvent)
 }
 
-// QueueDeletedEvent says that the queue does not exist any more.
+// QueueDeletedEvent reports that the queue no longer exists.
 type QueueDeletedEvent struct {
 	// Queue is its name.
 	Queue string
-	// Stops tells that Receive ends with ErrNoQueue unless the queue is there again
-	// within 30 s.
+	// Stops reports that Receive will return ErrNoQueue unless the queue is re-created within 30 s.
 	Stops bool
 	Err   error
 }
 
-// OnQueueDeleted is called when the queue is gone, once each time, whatever the
-// policy.
+// OnQueueDeleted is called once per deletion of the queue, with either policy.
 type OnQueueDeleted interface {
 	OnQueueDeleted(ctx context.Context, e QueueDeletedEvent)
 }
@@ -88,9 +89,9 @@ type OnQueueDeleted interface {
 // policy allows: unless this delivery is acked, SQS moves the message to the dead
 // letter queue instead of delivering it again.
 type LastReceiveEvent struct {
-	// ID is the message's.
+	// ID is the message's id.
 	ID string
-	// Receives is how often it was received, about.
+	// Receives is the approximate receive count.
 	Receives int
 	// DeadLetterQueue is the ARN of the queue that it would be moved to.
 	DeadLetterQueue string

@@ -20,33 +20,33 @@ type inflight struct {
 	lease    time.Duration // VisibilityTimeout
 	beat     time.Duration // Heartbeat; negative: none
 	ackDelay time.Duration
-	wake     func() // there may be something to take
+	wake     func() // signals that take may return deliveries
 
 	mu       sync.Mutex
-	closing  bool              // what comes now goes back
-	complete bool              // nothing comes any more
-	wanted   int               // what Receive waits for; 0: nobody receives
+	closing  bool              // new messages are returned at once
+	complete bool              // the last poll has finished
+	wanted   int               // the limit of the waiting Receive; 0: none is waiting
 	asked    time.Time         // when Receive last waited
-	byID     map[string]*entry // the newest of each message, until it is settled and SQS knows
-	waiting  []*entry          // in the order in which they came
+	byID     map[string]*entry // each message's latest entry, until SQS has its ack or its return is queued
+	waiting  []*entry          // buffered for Receive, in order of arrival
 	lanes    map[string]*lane
-	acks     []*entry // settled, and SQS does not know; oldest first
-	gives    []*give
-	sending  int // calls under way
+	acks     []*entry // pending deletes, oldest first
+	returns  []*returnBatch
+	sending  int // requests in progress
 	out      int
 	next     uint64
 	signal   chan struct{} // closed when there may be something to send
-	returned int           // messages given back without having been handed out
+	returned int           // messages returned without being delivered
 }
 
 type entryState int
 
 const (
-	waiting entryState = iota
-	out
-	held  // given back, and waits until nothing else of its lane is out
-	acked // until SQS knows
-	gone
+	waiting entryState = iota // buffered for Receive
+	out                       // delivered and not settled
+	held                      // to be returned once none of its lane is out
+	acked                     // its delete is pending
+	gone                      // no longer tracked
 )
 
 // entry is a message that was received.
@@ -55,22 +55,22 @@ type entry struct {
 	id       string // MessageId
 	lane     string
 	attempt  int
-	received time.Time // the lease ends 12 h later at the latest
+	received time.Time // the lease expires at most 12 hours later
 
 	// Guarded by inflight.mu.
-	handle  string // the newest
+	handle  string // the latest receipt handle
 	state   entryState
-	place   uint64 // in the order of arrival
-	until   time.Time
-	beatAt  time.Time
-	beating bool
+	seq     uint64    // counts up in order of arrival
+	until   time.Time // when its lease expires
+	beatAt  time.Time // when its next heartbeat is due
+	beating bool      // a heartbeat is in progress
 	refused bool      // its ack or nack came too late
 	beatErr error     // of the last heartbeat
-	settled time.Time // acked
-	due     time.Time // given back: not before
-	tries   int       // of sending its ack
-	alone   bool      // and it goes in no batch any more
-	next    time.Time // when to try again
+	settled time.Time // when it was acked
+	due     time.Time // when a returned message becomes visible
+	tries   int       // failed deletes
+	alone   bool      // its delete is no longer batched
+	next    time.Time // when to retry its delete
 	cancel  context.CancelFunc
 }
 
@@ -81,14 +81,14 @@ func newInflight(settler broker.Settler, cfg *Config, wake func()) *inflight {
 	}
 }
 
-// kick wakes those who send.
-func (in *inflight) kick() {
+// wakeSenders wakes the senders.
+func (in *inflight) wakeSenders() {
 	close(in.signal)
 	in.signal = make(chan struct{})
 }
 
-// add takes in what was received now. A message that is here already has a new
-// handle from now on, and the old delivery is lost.
+// add tracks received messages. A message that is already tracked gets the new receipt handle. If it was
+// in progress, that delivery is lost.
 func (in *inflight) add(entries []*entry, now time.Time) (lost []*entry) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -97,7 +97,7 @@ func (in *inflight) add(entries []*entry, now time.Time) (lost []*entry) {
 		switch {
 		case old == nil:
 		case old.state == acked:
-			// Done here: only the delete was late.
+			// The message is handled, and only its delete was late.
 			old.handle, old.received = e.handle, e.received
 			continue
 		case old.state == waiting || old.state == held:
@@ -108,7 +108,7 @@ func (in *inflight) add(entries []*entry, now time.Time) (lost []*entry) {
 			lost = append(lost, in.lose(old)...)
 		}
 		in.next++
-		e.place, e.state = in.next, waiting
+		e.seq, e.state = in.next, waiting
 		in.leased(e, now)
 		in.byID[e.id] = e
 		if ln := in.lanes[e.lane]; ln != nil && len(ln.held) > 0 || in.closing {
@@ -118,21 +118,21 @@ func (in *inflight) add(entries []*entry, now time.Time) (lost []*entry) {
 		in.waiting = append(in.waiting, e)
 	}
 	for _, e := range entries {
-		in.release(e.lane) // only where nothing is out any more
+		in.release(e.lane) // This has no effect while the lane is in progress.
 	}
 	in.wake()
 	return lost
 }
 
-// want notes for how many messages Receive waits; 0: for none.
+// want records how many messages Receive is waiting for. Zero means that it is not waiting.
 func (in *inflight) want(limit int, now time.Time) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	in.wanted, in.asked = limit, now
 }
 
-// demand is how many more messages Receive waits for than are here: none while too
-// many acks are unsent.
+// demand returns how many messages to request for the waiting Receive. It is zero while maxUnsent
+// deletes are pending.
 func (in *inflight) demand() int {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -142,7 +142,7 @@ func (in *inflight) demand() int {
 	return max(in.wanted-len(in.waiting), 0)
 }
 
-// idle is for how long nobody has received.
+// idle returns the time since Receive last waited.
 func (in *inflight) idle(now time.Time) time.Duration {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -152,8 +152,8 @@ func (in *inflight) idle(now time.Time) time.Duration {
 	return now.Sub(in.asked)
 }
 
-// take hands out up to limit entries. From then on nothing is wanted: else more
-// would be asked for in the place of what has just been taken.
+// take delivers up to limit entries. It also clears the demand, so that the poller does not request
+// replacements for them.
 func (in *inflight) take(limit int) []*broker.Delivery {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -179,7 +179,7 @@ func (in *inflight) take(limit int) []*broker.Delivery {
 	return deliveries
 }
 
-// ack marks an entry as done.
+// ack queues the delete of an entry.
 func (in *inflight) ack(e *entry, now time.Time) error {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -189,13 +189,13 @@ func (in *inflight) ack(e *entry, now time.Time) error {
 	e.state, e.settled = acked, now
 	in.acks = append(in.acks, e)
 	in.release(e.lane)
-	if n := len(in.acks); n <= batch || n%batch == 0 {
-		in.kick() // Else they know already when to look.
+	if n := len(in.acks); n <= maxBatch || n%maxBatch == 0 {
+		in.wakeSenders() // Otherwise the senders already know when to wake up.
 	}
 	return nil
 }
 
-// nack gives an entry back, and with it what waits of its lane.
+// nack returns an entry to SQS, with the buffered entries of its lane.
 func (in *inflight) nack(e *entry, delay time.Duration, now time.Time) error {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -208,17 +208,18 @@ func (in *inflight) nack(e *entry, delay time.Duration, now time.Time) error {
 	return nil
 }
 
-// settle takes an entry off those that are out.
+// settle ends the delivery of e. It returns broker.ErrLost if the delivery was lost or its lease has
+// expired.
 func (in *inflight) settle(e *entry, now time.Time) error {
 	if e.state != out || !now.Before(e.until) {
 		e.refused = true
 		return broker.ErrLost
 	}
-	in.takeOff(e)
+	in.removeOut(e)
 	return nil
 }
 
-// forget ends that an entry is the newest of its message.
+// forget stops tracking e.
 func (in *inflight) forget(e *entry) {
 	e.state = gone
 	if in.byID[e.id] == e {
@@ -226,16 +227,16 @@ func (in *inflight) forget(e *entry) {
 	}
 }
 
-// giveBack gives back all that waits.
-func (in *inflight) giveBack(now time.Time) int {
+// returnBuffered returns all buffered entries to SQS and reports their number.
+func (in *inflight) returnBuffered(now time.Time) int {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	n := len(in.waiting)
-	in.giveWaiting(now)
+	in.returnWaiting(now)
 	return n
 }
 
-func (in *inflight) giveWaiting(now time.Time) {
+func (in *inflight) returnWaiting(now time.Time) {
 	all := in.waiting
 	in.waiting = nil
 	in.returned += len(all)
@@ -247,31 +248,32 @@ func (in *inflight) giveWaiting(now time.Time) {
 	}
 }
 
-// close loses what is out and gives everything back, and what still comes.
+// close cancels all deliveries and returns every unsettled message to SQS, including those that arrive
+// later.
 func (in *inflight) close(now time.Time) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	in.closing = true
 	for _, e := range in.byID {
 		if e.state == out {
-			in.takeOff(e)
+			in.removeOut(e)
 			e.cancel()
 			in.hold(e, now)
 		}
 	}
-	in.giveWaiting(now)
+	in.returnWaiting(now)
 	for name := range in.lanes {
 		in.release(name)
 	}
-	in.kick()
+	in.wakeSenders()
 }
 
-// end notes that nothing comes any more.
+// end records that the last poll has finished.
 func (in *inflight) end() {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	in.complete = true
-	in.kick()
+	in.wakeSenders()
 }
 
 // inflightStats is a snapshot of an inflight.

@@ -6,10 +6,10 @@ import (
 	"time"
 )
 
-// lane is a message group of which something is here.
+// lane is a message group with entries that are delivered or held.
 type lane struct {
 	out  []*entry
-	held []*entry // by place
+	held []*entry // in order of arrival
 }
 
 func (in *inflight) laneOf(name string) *lane {
@@ -21,26 +21,27 @@ func (in *inflight) laneOf(name string) *lane {
 	return ln
 }
 
-func (in *inflight) takeOff(e *entry) {
+// removeOut removes e from the delivered entries.
+func (in *inflight) removeOut(e *entry) {
 	in.out--
 	if ln := in.lanes[e.lane]; ln != nil {
 		ln.out = slices.DeleteFunc(ln.out, func(o *entry) bool { return o == e })
 	}
 }
 
-// hold lets an entry, which is in no list, go back to SQS as soon as its lane may.
+// hold schedules e to return to SQS once none of its lane is in progress. e must not be in any list.
 func (in *inflight) hold(e *entry, due time.Time) {
 	e.state, e.due = held, due
 	if e.lane == "" {
-		in.give([]*entry{e})
+		in.queueReturn([]*entry{e})
 		return
 	}
 	ln := in.laneOf(e.lane)
-	i, _ := slices.BinarySearchFunc(ln.held, e.place, func(h *entry, place uint64) int { return cmp.Compare(h.place, place) })
+	i, _ := slices.BinarySearchFunc(ln.held, e.seq, func(h *entry, seq uint64) int { return cmp.Compare(h.seq, seq) })
 	ln.held = slices.Insert(ln.held, i, e)
 }
 
-// holdWaiting lets go back what waits of a lane.
+// holdWaiting holds the buffered entries of a lane.
 func (in *inflight) holdWaiting(name string, now time.Time) {
 	if name == "" {
 		return
@@ -55,8 +56,8 @@ func (in *inflight) holdWaiting(name string, now time.Time) {
 	})
 }
 
-// release gives a lane's entries back when nothing of it is out: the last one
-// first, and none before the time of any.
+// release returns a lane's held entries to SQS if none of the lane is in progress. They go in reverse
+// order, and all wait until the latest one is due.
 func (in *inflight) release(name string) {
 	ln := in.lanes[name]
 	if ln == nil || len(ln.out) > 0 {
@@ -76,24 +77,24 @@ func (in *inflight) release(name string) {
 		e.due = due
 	}
 	slices.Reverse(ln.held)
-	in.give(ln.held)
+	in.queueReturn(ln.held)
 }
 
-// lose takes an entry away that is out, and what is out of its lane after it: its
-// message comes again, and first. It returns what was lost.
+// lose cancels the delivery of e and the later deliveries of its lane, because SQS will redeliver e
+// first. It returns the entries that were lost.
 func (in *inflight) lose(e *entry) []*entry {
 	lost := []*entry{e}
 	if ln := in.lanes[e.lane]; ln != nil {
 		for _, o := range slices.Clone(ln.out) {
-			if o.place > e.place {
-				in.takeOff(o)
+			if o.seq > e.seq {
+				in.removeOut(o)
 				o.cancel()
 				in.hold(o, time.Time{})
 				lost = append(lost, o)
 			}
 		}
 	}
-	in.takeOff(e)
+	in.removeOut(e)
 	in.forget(e)
 	e.cancel()
 	in.holdWaiting(e.lane, time.Time{})

@@ -1,18 +1,19 @@
 package sqs
 
 import (
+	"cmp"
 	"slices"
 	"time"
 )
 
-// lease is what a heartbeat has to say.
+// lease is the data for one heartbeat.
 type lease struct {
 	*entry
 	handle string
-	lasts  time.Duration // for how long from now
+	lasts  time.Duration // the new visibility timeout
 }
 
-// leased notes that SQS hides an entry from others for a while from then on.
+// leased records that a lease of e began at from.
 func (in *inflight) leased(e *entry, from time.Time) {
 	e.until = from.Add(in.lease)
 	if end := e.received.Add(maxVisibility); e.until.After(end) {
@@ -23,7 +24,7 @@ func (in *inflight) leased(e *entry, from time.Time) {
 	}
 }
 
-// expire ends the leases that are over, and returns the deliveries that are lost.
+// expire drops the entries whose leases have expired, and returns the lost deliveries.
 func (in *inflight) expire(now time.Time) (lost []*entry) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -35,7 +36,7 @@ func (in *inflight) expire(now time.Time) (lost []*entry) {
 	return lost
 }
 
-// drop takes an entry away whose lease is over.
+// drop removes an entry whose lease has expired, and returns the lost deliveries.
 func (in *inflight) drop(e *entry) []*entry {
 	switch e.state {
 	case out:
@@ -43,7 +44,7 @@ func (in *inflight) drop(e *entry) []*entry {
 	case waiting:
 		in.waiting = slices.DeleteFunc(in.waiting, func(w *entry) bool { return w == e })
 		in.forget(e)
-		in.holdWaiting(e.lane, time.Time{}) // its followers must not overtake it
+		in.holdWaiting(e.lane, time.Time{}) // Later messages must not overtake it.
 		in.release(e.lane)
 	case held:
 		ln := in.lanes[e.lane]
@@ -54,9 +55,9 @@ func (in *inflight) drop(e *entry) []*entry {
 	return nil
 }
 
-// dueBeats returns the entries whose leases have to be renewed, until beaten is
-// called for each.
-func (in *inflight) dueBeats(now time.Time) []lease {
+// dueHeartbeats returns the leases that need renewal. It does not return a lease again until heartbeatDone has been
+// called for it.
+func (in *inflight) dueHeartbeats(now time.Time) []lease {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if in.beat <= 0 {
@@ -69,22 +70,17 @@ func (in *inflight) dueBeats(now time.Time) []lease {
 		}
 		lasts := min(in.lease, e.received.Add(maxVisibility).Sub(now)).Truncate(time.Second)
 		if lasts < time.Second || !e.until.Before(e.received.Add(maxVisibility)) {
-			continue // The ceiling: nothing can be renewed.
+			continue // The lease has reached SQS's limit of 12 hours.
 		}
 		e.beating = true
 		due = append(due, lease{e, e.handle, lasts})
 	}
-	slices.SortFunc(due, func(a, b lease) int {
-		if a.place < b.place {
-			return -1
-		}
-		return 1
-	})
+	slices.SortFunc(due, func(a, b lease) int { return cmp.Compare(a.seq, b.seq) })
 	return due
 }
 
-// live returns those of the due leases that still have to be renewed: no heartbeat
-// may hide a message that nobody here has any more.
+// live removes the leases that no longer need renewal. A heartbeat must not hide a message that the
+// source no longer holds.
 func (in *inflight) live(due []lease) []lease {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -97,20 +93,21 @@ func (in *inflight) live(due []lease) []lease {
 		return true
 	})
 	if len(due) < before {
-		in.kick() // What goes back waits for heartbeats.
+		in.wakeSenders() // Returns wait for their heartbeats to end.
 	}
 	return due
 }
 
-// why is what SQS said to the last heartbeat of an entry, if that failed.
-func (in *inflight) why(e *entry) error {
+// heartbeatErr returns the error of e's last heartbeat.
+func (in *inflight) heartbeatErr(e *entry) error {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	return e.beatErr
 }
 
-// beaten notes how a heartbeat ended that began at from. stale: the lease is over.
-func (in *inflight) beaten(b lease, from time.Time, err error, stale bool) (lost []*entry) {
+// heartbeatDone records the result of a heartbeat that started at from. stale means that the lease had already
+// expired.
+func (in *inflight) heartbeatDone(b lease, from time.Time, err error, stale bool) (lost []*entry) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	b.beating = false
@@ -124,6 +121,6 @@ func (in *inflight) beaten(b lease, from time.Time, err error, stale bool) (lost
 	default:
 		b.beatAt, b.beatErr = from.Add(in.beat/4), err
 	}
-	in.kick()
+	in.wakeSenders()
 	return lost
 }

@@ -5,53 +5,52 @@ import (
 	"time"
 )
 
-// give is what goes back to SQS together, in this order.
-type give struct {
+// returnBatch is a list of entries that return to SQS together, in this order.
+type returnBatch struct {
 	entries []*entry
 	tries   int
 	next    time.Time
 }
 
-// work is what one call, or a give, has to say.
+// work is a sender's next job: either a batch of deletes or a return.
 type work struct {
-	acks []ackWork
-	give *give
+	acks      []ackWork
+	returning *returnBatch
 }
 
-// ackWork is an ack with the handle that is the newest now.
+// ackWork is an ack with the receipt handle that was the latest when it was picked.
 type ackWork struct {
 	*entry
 	handle string
 }
 
-func (in *inflight) give(entries []*entry) {
+func (in *inflight) queueReturn(entries []*entry) {
 	for _, e := range entries {
 		in.forget(e)
 	}
-	in.gives = append(in.gives, &give{entries: entries})
-	in.kick()
+	in.returns = append(in.returns, &returnBatch{entries: entries})
+	in.wakeSenders()
 }
 
-// pick returns something to send, or else when to look again (zero: when the signal
-// is closed); over: there is nothing and will be nothing. done must be called after
-// it was sent.
-func (in *inflight) pick(now time.Time) (w work, look time.Time, signal <-chan struct{}, over bool) {
+// pick returns the next work, after which the caller must call sent. If there is none, the caller waits
+// for signal, or until wakeAt if that is not zero. finished reports that no more work will come.
+func (in *inflight) pick(now time.Time) (w work, wakeAt time.Time, signal <-chan struct{}, finished bool) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	later := func(t time.Time) {
-		if look.IsZero() || t.Before(look) {
-			look = t
+		if wakeAt.IsZero() || t.Before(wakeAt) {
+			wakeAt = t
 		}
 	}
-	for i, g := range in.gives {
+	for i, g := range in.returns {
 		switch {
 		case slices.ContainsFunc(g.entries, func(e *entry) bool { return e.beating }):
 		case now.Before(g.next):
 			later(g.next)
 		default:
-			in.gives = slices.Delete(in.gives, i, i+1)
+			in.returns = slices.Delete(in.returns, i, i+1)
 			in.sending++
-			return work{give: g}, look, nil, false
+			return work{returning: g}, wakeAt, nil, false
 		}
 	}
 	fresh := 0
@@ -61,33 +60,32 @@ func (in *inflight) pick(now time.Time) (w work, look time.Time, signal <-chan s
 			later(e.next)
 		case !e.alone:
 			fresh++
-		default: // It failed before.
+		default: // It failed before, so it gets its own request.
 			in.acks = slices.Delete(in.acks, i, i+1)
 			in.sending++
-			return work{acks: []ackWork{{e, e.handle}}}, look, nil, false
+			return work{acks: []ackWork{{e, e.handle}}}, wakeAt, nil, false
 		}
 	}
 	if acks := in.pickFresh(fresh, now, later); len(acks) > 0 {
 		in.sending++
-		return work{acks: acks}, look, nil, false
+		return work{acks: acks}, wakeAt, nil, false
 	}
-	return work{}, look, in.signal, in.complete && len(in.gives) == 0 && len(in.acks) == 0 && in.sending == 0
+	return work{}, wakeAt, in.signal, in.complete && len(in.returns) == 0 && len(in.acks) == 0 && in.sending == 0
 }
 
-// pickFresh returns acks that may go together, when there are enough for a call or
-// they are old enough.
+// pickFresh returns a batch of acks, once it is full or has waited long enough.
 func (in *inflight) pickFresh(fresh int, now time.Time, later func(time.Time)) []ackWork {
 	if fresh == 0 {
 		return nil
 	}
 	together := func(e *entry) bool { return !e.alone && !now.Before(e.next) }
-	if ripe := in.ripe(together); fresh < batch && !in.closing && now.Before(ripe) {
-		later(ripe)
+	if at := in.flushAt(together); fresh < maxBatch && !in.closing && now.Before(at) {
+		later(at)
 		return nil
 	}
 	var acks []ackWork
 	in.acks = slices.DeleteFunc(in.acks, func(e *entry) bool {
-		if !together(e) || len(acks) == batch {
+		if !together(e) || len(acks) == maxBatch {
 			return false
 		}
 		acks = append(acks, ackWork{e, e.handle})
@@ -96,11 +94,11 @@ func (in *inflight) pickFresh(fresh int, now time.Time, later func(time.Time)) [
 	return acks
 }
 
-// ripe is when the first ack of a kind has waited long enough for others, or its lease
-// nears its end.
-func (in *inflight) ripe(kind func(*entry) bool) (first time.Time) {
+// flushAt returns when the first matching ack has waited for AckDelay, or has only a third of its lease
+// left.
+func (in *inflight) flushAt(match func(*entry) bool) (first time.Time) {
 	for _, e := range in.acks {
-		if !kind(e) {
+		if !match(e) {
 			continue
 		}
 		for _, t := range []time.Time{e.settled.Add(in.ackDelay), e.until.Add(-in.lease / 3)} {
@@ -112,17 +110,17 @@ func (in *inflight) ripe(kind func(*entry) bool) (first time.Time) {
 	return first
 }
 
-// sent notes that a call has ended.
+// sent records that the work from pick has ended.
 func (in *inflight) sent() {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	in.sending--
-	in.kick()
+	in.wakeSenders()
 }
 
-// acked notes that an ack arrived, or was given up; it returns false when the
-// message came again meanwhile, so that the ack has to be sent with the new handle.
-func (in *inflight) acked(a ackWork) bool {
+// finishAck forgets an ack that succeeded or was given up. If the message was redelivered meanwhile, it
+// queues the ack again with the new handle and returns false.
+func (in *inflight) finishAck(a ackWork) bool {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if a.handle != a.entry.handle {
@@ -134,8 +132,8 @@ func (in *inflight) acked(a ackWork) bool {
 	return true
 }
 
-// again notes that an ack has to be sent again, alone or with others.
-func (in *inflight) again(a ackWork, next time.Time, alone bool) {
+// retryAck queues an ack for a retry at next. With alone, the ack is never batched again.
+func (in *inflight) retryAck(a ackWork, next time.Time, alone bool) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	a.tries++
@@ -144,21 +142,21 @@ func (in *inflight) again(a ackWork, next time.Time, alone bool) {
 	in.acks = append(in.acks, a.entry)
 }
 
-// giveAgain notes that what is left of a give has to be sent again.
-func (in *inflight) giveAgain(g *give, next time.Time) {
+// retryReturn queues the remaining entries of g for a retry at next.
+func (in *inflight) retryReturn(g *returnBatch, next time.Time) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	g.tries++
 	g.next = next
-	in.gives = append(in.gives, g)
+	in.returns = append(in.returns, g)
 }
 
-// leftOver is what SQS was not told: acks, and messages that were to go back.
-func (in *inflight) leftOver() (acks, gives int) {
+// unsent counts the deletes and returns that were not sent.
+func (in *inflight) unsent() (acks, returns int) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	for _, g := range in.gives {
-		gives += len(g.entries)
+	for _, g := range in.returns {
+		returns += len(g.entries)
 	}
-	return len(in.acks), gives
+	return len(in.acks), returns
 }

@@ -50,15 +50,15 @@ func TestLateHeartbeatDoesNotRenewARefusedDelivery(t *testing.T) {
 		l.add([]*entry{e}, e.received)
 		delivery := l.take(1)[0]
 		sent, over := e.received.Add(l.lease-time.Second), e.received.Add(l.lease)
-		heartbeat := l.dueBeats(sent)[0]
+		heartbeat := l.dueHeartbeats(sent)[0]
 		if err := settle(l, e, over); !errors.Is(err, broker.ErrLost) {
 			t.Fatalf("%s after the lease: got %v, want ErrLost", name, err)
 		}
-		l.beaten(heartbeat, sent, nil, false)
+		l.heartbeatDone(heartbeat, sent, nil, false)
 		if lost := l.expire(over); len(lost) != 1 || delivery.Context().Err() == nil {
 			t.Errorf("%s: the delivery is not reported as lost", name)
 		}
-		if due := l.dueBeats(over.Add(l.beat)); len(due) != 0 {
+		if due := l.dueHeartbeats(over.Add(l.beat)); len(due) != 0 {
 			t.Errorf("%s: the lease is still renewed", name)
 		}
 	}

@@ -2,7 +2,8 @@ package sqs
 
 import (
 	"context"
-	"strconv"
+	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -14,15 +15,14 @@ import (
 	"github.com/ackafter/ackafter/internal/retry"
 )
 
-// keepLeases ends leases that are over, and gives back what waits when nobody
-// receives for longer than one lasts, until the source is closed. It makes no calls,
-// so that nothing holds it up.
+// keepLeases expires leases until the source is closed. It also returns buffered messages if nobody has
+// called Receive for VisibilityTimeout. It makes no requests, so a slow server cannot delay it.
 func (s *Source) keepLeases() {
 	for retry.Sleep(s.life.Open, s.tick()) {
 		s.lost(s.inflight.expire(time.Now()), nil)
 		if s.inflight.idle(time.Now()) > s.cfg.VisibilityTimeout {
-			if n := s.inflight.giveBack(time.Now()); n > 0 {
-				s.log.Info("sqs: nobody receives: messages that waited go back", "messages", n)
+			if n := s.inflight.returnBuffered(time.Now()); n > 0 {
+				s.log.Info("sqs: Receive is not being called: returning the buffered messages", "messages", n)
 			}
 		}
 	}
@@ -31,11 +31,11 @@ func (s *Source) keepLeases() {
 // renewLeases sends heartbeats until the source is closed.
 func (s *Source) renewLeases() {
 	for retry.Sleep(s.life.Open, s.tick()) {
-		s.renew(s.inflight.dueBeats(time.Now()))
+		s.renew(s.inflight.dueHeartbeats(time.Now()))
 	}
 }
 
-// tick is how often leases are looked at.
+// tick returns the interval between checks of the leases.
 func (s *Source) tick() time.Duration {
 	every := min(s.cfg.VisibilityTimeout/20, time.Second)
 	if s.cfg.Heartbeat > 0 {
@@ -44,14 +44,14 @@ func (s *Source) tick() time.Duration {
 	return max(every, adapter.MinTimeout)
 }
 
-// renew sends heartbeats, some calls at a time.
+// renew sends heartbeats in batches, with at most senders requests at once.
 func (s *Source) renew(due []lease) {
 	var calls sync.WaitGroup
 	free := make(chan struct{}, senders)
 	for len(due) > 0 {
 		free <- struct{}{}
-		due = s.inflight.live(due) // that may have taken long
-		n := min(batch, len(due))
+		due = s.inflight.live(due) // The wait for a slot may have been long.
+		n := min(maxBatch, len(due))
 		some := due[:n]
 		due = due[n:]
 		if n == 0 {
@@ -65,37 +65,14 @@ func (s *Source) renew(due []lease) {
 	calls.Wait()
 }
 
-// beat sends the heartbeats of one call. They count from its begin.
+// beat sends one batch of heartbeats. The renewed leases count from the start of the request.
 func (s *Source) beat(leases []lease) {
-	ctx, cancel := context.WithTimeout(s.life.Open, min(s.cfg.RequestTimeout, s.cfg.VisibilityTimeout/2))
-	defer cancel()
-	in := &awssqs.ChangeMessageVisibilityBatchInput{QueueUrl: &s.url}
-	for i, b := range leases {
-		in.Entries = append(in.Entries, types.ChangeMessageVisibilityBatchRequestEntry{
-			Id: aws.String(strconv.Itoa(i)), ReceiptHandle: aws.String(b.handle), VisibilityTimeout: int32(b.lasts / time.Second), //nolint:gosec // at most 12 h
-		})
-	}
 	from := time.Now()
-	answer, err := s.client.ChangeMessageVisibilityBatch(ctx, in)
-	results := make([]error, len(leases))
-	for i := range results {
-		results[i] = errUnanswered
-		if err != nil {
-			results[i] = explain(err)
-		}
-	}
-	if err == nil {
-		for i := range answer.Successful {
-			setResult(results, answer.Successful[i].Id, nil)
-		}
-		for i := range answer.Failed {
-			setResult(results, answer.Failed[i].Id, refusalOf(&answer.Failed[i]))
-		}
-	}
+	results := s.extendVisibility(leases)
 	for i, b := range leases {
-		r, refused := results[i].(*refusal) //nolint:errorlint // it is made here
-		stale := refused && (staleCode(r.code) || r.code == "InvalidParameterValue")
-		lost := s.inflight.beaten(b, from, results[i], stale)
+		failed, ok := errors.AsType[*entryError](results[i])
+		stale := ok && (staleCode(failed.code) || failed.code == "InvalidParameterValue")
+		lost := s.inflight.heartbeatDone(b, from, results[i], stale)
 		switch {
 		case results[i] == nil:
 			s.counters.heartbeats.Add(1)
@@ -107,19 +84,36 @@ func (s *Source) beat(leases []lease) {
 	}
 }
 
-// lost reports deliveries whose leases ended.
+// extendVisibility makes the request for beat and returns the result for each lease.
+func (s *Source) extendVisibility(leases []lease) []error {
+	ctx, cancel := context.WithTimeout(s.life.Open, min(s.cfg.RequestTimeout, s.cfg.VisibilityTimeout/2))
+	defer cancel()
+	in := &awssqs.ChangeMessageVisibilityBatchInput{QueueUrl: &s.url}
+	for i, b := range leases {
+		in.Entries = append(in.Entries, types.ChangeMessageVisibilityBatchRequestEntry{
+			Id: entryID(i), ReceiptHandle: aws.String(b.handle), VisibilityTimeout: int32(b.lasts / time.Second), //nolint:gosec // at most 12 h
+		})
+	}
+	response, err := s.client.ChangeMessageVisibilityBatch(ctx, in)
+	if err != nil {
+		return slices.Repeat([]error{explain(err)}, len(leases))
+	}
+	return batchResults(len(leases), response.Successful, response.Failed, func(e types.ChangeMessageVisibilityBatchResultEntry) *string { return e.Id })
+}
+
+// lost reports deliveries whose leases have expired. A nil err selects the error of each one's last heartbeat.
 func (s *Source) lost(entries []*entry, err error) {
 	for _, e := range entries {
 		s.counters.lost.Add(1)
 		why := err
 		if why == nil {
-			why = s.inflight.why(e)
+			why = s.inflight.heartbeatErr(e)
 		}
 		log := s.log.With("id", e.id, "held_for", time.Since(e.received).Round(time.Millisecond))
 		if why != nil {
 			log = log.With("error", why)
 		}
-		log.Warn("sqs: the lease of a message ended before it was settled: it comes again")
+		log.Warn("sqs: the lease of a message expired before it was settled: it will be redelivered")
 		adapter.Emit(s.cfg.Hooks, OnLost.OnLost, LostEvent{ID: e.id, Err: why})
 	}
 }

@@ -1,6 +1,7 @@
 package sqs
 
 import (
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -13,17 +14,17 @@ import (
 	"github.com/ackafter/ackafter/internal/adapter"
 )
 
-// The headers that hold attributes of the system. The names of a sender's
-// attributes cannot begin with "AWS.".
+// The headers for system attributes. They cannot collide with a sender's attributes, whose names must
+// not begin with "AWS.".
 const (
 	HeaderGroupID         = "AWS.MessageGroupId"
 	HeaderDeduplicationID = "AWS.MessageDeduplicationId"
 	HeaderSequenceNumber  = "AWS.SequenceNumber"
-	HeaderTrace           = "AWS.TraceHeader"              // what X-Ray wants: AWSTraceHeader
+	HeaderTrace           = "AWS.TraceHeader"              // X-Ray's AWSTraceHeader
 	HeaderDeadLetterFrom  = "AWS.DeadLetterQueueSourceArn" // of a message in a dead letter queue
 )
 
-// systemHeaders says which attribute of the system becomes which header, in order.
+// systemHeaders maps system attributes to headers, in the order of the headers.
 var systemHeaders = []struct {
 	attribute types.MessageSystemAttributeName
 	header    string
@@ -35,7 +36,7 @@ var systemHeaders = []struct {
 	{types.MessageSystemAttributeNameDeadLetterQueueSourceArn, HeaderDeadLetterFrom},
 }
 
-// toEntry makes an entry of what was received.
+// toEntry converts a received message.
 func (s *Source) toEntry(m *types.Message, now time.Time) *entry {
 	message := &broker.Message{ID: aws.ToString(m.MessageId), Source: s.name, Body: []byte(aws.ToString(m.Body))}
 	for _, name := range sortedNames(m.MessageAttributes) {
@@ -60,21 +61,16 @@ func (s *Source) toEntry(m *types.Message, now time.Time) *entry {
 			e.lane = adapter.LaneName(s.queue.name, []byte(group))
 		}
 	}
-	putBack(message)
+	restoreRest(message)
 	if s.cfg.UnwrapSNS {
 		unwrapSNS(message)
 	}
 	return e
 }
 
-// sortedNames returns the names of attributes; SQS keeps no order.
+// sortedNames returns the names of attributes in a stable order, because SQS keeps none.
 func sortedNames[V any](attributes map[string]V) []string {
-	names := make([]string, 0, len(attributes))
-	for name := range attributes {
-		names = append(names, name)
-	}
-	slices.Sort(names)
-	return names
+	return slices.Sorted(maps.Keys(attributes))
 }
 
 // attributeValue is the text of a String or Number, the bytes of a Binary.

@@ -6,10 +6,14 @@ import (
 	"github.com/ackafter/ackafter/internal/adapter"
 )
 
-// Open begins to receive from a queue, which is given by its name, its URL or its
-// ARN. A name means a queue of the caller's account and region. Queues whose names
-// end in ".fifo" are FIFO queues: their message groups are the lanes. Standard queues
-// have no lanes.
+// Open returns a Source for a queue, given by its name, URL or ARN. A name refers to the caller's
+// account and region. A queue whose name ends in ".fifo" is a FIFO queue, and its message groups are the
+// lanes. Standard queues have no lanes.
+//
+// Open checks that the queue exists and that its attributes can be read. While SQS is unreachable, it
+// logs the failures and retries until ctx ends. The error then wraps ctx's error and the last failure.
+// It returns at once for an invalid argument or Config, and for ErrMalformed, ErrNoRegion, ErrNotSQS,
+// ErrNoQueue, ErrForbidden and ErrLogin. ctx applies only to Open. The caller must close the source.
 //
 // Before it returns, Open makes sure that the queue exists and may be looked at.
 // While SQS cannot be reached it tries again, logging why, until ctx ends; the error
@@ -28,7 +32,7 @@ func Open(ctx context.Context, queue string, cfg *Config) (*Source, error) {
 	}
 	client, release := cfg.Client, func() {}
 	if client == nil {
-		if client, release, err = newClient(ctx, place{cfg.Region, cfg.Endpoint, cfg.RequestTimeout, 2*cfg.Pollers + 2*senders}, a); err != nil {
+		if client, release, err = newClient(ctx, clientConfig{cfg.Region, cfg.Endpoint, cfg.RequestTimeout, 2*cfg.Pollers + 2*senders}, a); err != nil {
 			return nil, errorf("sqs: open", err)
 		}
 	}
@@ -39,13 +43,13 @@ func Open(ctx context.Context, queue string, cfg *Config) (*Source, error) {
 	s.life = adapter.NewSourceLifecycle(pkg, s.log)
 	s.inflight = newInflight(settler{s}, cfg, s.life.Wake)
 	f := finder{queue: a, client: client, who: receiver, log: s.log, timeout: cfg.RequestTimeout, maxBackoff: cfg.MaxBackoff}
-	attributes, err := f.find(ctx, lookedAt)
+	attributes, err := f.find(ctx, redriveAttributes)
 	if err != nil {
 		release()
 		return nil, err
 	}
 	s.url, s.redrive = f.queue.url, readRedrive(attributes)
-	s.redrive.tell(ctx, s.log, cfg.Heartbeat > 0)
+	s.redrive.log(ctx, s.log, cfg.Heartbeat > 0)
 	s.polling, s.stopPolling = context.WithCancel(s.life.Running)
 	s.receivers.Go(s.poll)
 	s.receivers.Go(s.keepLeases)

@@ -13,37 +13,39 @@ import (
 	"github.com/ackafter/ackafter/internal/retry"
 )
 
-// finalAfter is for how long a refusal must last until Receive returns it.
+// finalAfter is how long a permanent error must last before Receive returns it.
 const finalAfter = 30 * time.Second
 
-// maxEmpty is the most time between requests that come back empty at once.
-const maxEmpty = time.Second
+// maxEmptyBackoff caps the backoff between polls that return empty at once.
+const maxEmptyBackoff = time.Second
 
-// poll is a request for messages that has ended.
-type poll struct {
+// pollResult is the outcome of one ReceiveMessage request.
+type pollResult struct {
 	asked, got int
-	early      bool // it came back empty and did not wait as it should
+	early      bool // it returned empty without long polling
 	err        error
 }
 
-// poller starts requests for messages: for as many as Receive waits for, and more
-// at a time while they come back full.
+// poller requests as many messages as Receive is waiting for. It runs more polls at once while they
+// return full.
 type poller struct {
-	*Source
-	ended   chan poll
-	active  int
-	asked   int // by those under way
-	allowed int // to be active
-	wait    retry.Backoff
-	empty   retry.Backoff // for servers that do not let requests wait
-	retries adapter.RetryLog
-	refused time.Time // since when the refusal lasts; zero: there is none
-	gone    bool      // the queue, and that was told
+	src          *Source
+	ended        chan pollResult
+	active       int           // open polls
+	asked        int           // messages that the open polls requested
+	allowed      int           // the current limit of active
+	backoff      retry.Backoff // after failures
+	empty        retry.Backoff // for servers without long polling
+	retries      adapter.RetryLog
+	failingSince time.Time // the start of a permanent error; zero: none
+	queueGone    bool      // the deletion of the queue has been reported
 }
 
+// poll runs a poller until the source is closed.
 func (s *Source) poll() {
 	p := &poller{
-		Source: s, ended: make(chan poll), allowed: 1, wait: retry.Backoff{Most: s.cfg.MaxBackoff}, empty: retry.Backoff{Most: maxEmpty}, retries: pkg.RetryLog(s.log, "receive"),
+		src: s, ended: make(chan pollResult), allowed: 1,
+		backoff: retry.Backoff{Most: s.cfg.MaxBackoff}, empty: retry.Backoff{Most: maxEmptyBackoff}, retries: pkg.RetryLog(s.log, "receive"),
 	}
 	var resume <-chan time.Time // after a failure
 	for !s.life.Closed() {
@@ -64,9 +66,9 @@ func (s *Source) poll() {
 	p.finish()
 }
 
-// finish waits for the requests that are under way, and breaks them off only when
-// Close has no more time. SQS goes on with a request whose connection is closed: it
-// would give it the next messages, and nobody would see them until their leases end.
+// finish waits for the open polls. Close cancels them only when it runs out of time, because SQS
+// continues a poll after the client disconnects. Messages given to that poll stay hidden until their
+// leases expire.
 func (p *poller) finish() {
 	for p.active > 0 {
 		<-p.ended
@@ -74,36 +76,36 @@ func (p *poller) finish() {
 	}
 }
 
-// start starts the requests that are wanted.
+// start starts polls until they cover the demand.
 func (p *poller) start() {
 	for p.active < p.allowed {
-		n := min(p.inflight.demand()-p.asked, batch)
+		n := min(p.src.inflight.demand()-p.asked, maxBatch)
 		if n <= 0 {
 			return
 		}
 		p.active++
 		p.asked += n
-		go func() { p.ended <- p.request(n) }()
+		go func() { p.ended <- p.src.request(n) }()
 	}
 }
 
-// end notes the end of a request and returns for how long to wait before others.
-func (p *poller) end(ended poll) time.Duration {
+// end records a poll's result and returns the delay before the next poll.
+func (p *poller) end(ended pollResult) time.Duration {
 	p.active--
 	p.asked -= ended.asked
 	switch {
-	case p.life.Closed():
+	case p.src.life.Closed():
 		return 0
 	case ended.err != nil:
 		return p.failed(ended.err)
 	case ended.got == ended.asked:
-		p.allowed = min(p.allowed*2, p.cfg.Pollers)
+		p.allowed = min(p.allowed*2, p.src.cfg.Pollers)
 	case ended.got == 0:
 		p.allowed = max(p.allowed/2, 1)
 	}
-	p.retries.Succeeded(p.life.Running)
-	p.wait.Reset()
-	p.refused, p.gone = time.Time{}, false
+	p.retries.Succeeded(p.src.life.Running)
+	p.backoff.Reset()
+	p.failingSince, p.queueGone = time.Time{}, false
 	if ended.early {
 		return p.empty.Next()
 	}
@@ -113,72 +115,72 @@ func (p *poller) end(ended poll) time.Duration {
 
 func (p *poller) failed(err error) time.Duration {
 	p.allowed = 1
-	p.counters.receiveErrors.Add(1)
-	p.setDown(err)
-	attempt := p.retries.Failed(p.life.Running, err)
-	adapter.Emit(p.cfg.Hooks, OnReceiveError.OnReceiveError, ReceiveErrorEvent{Attempt: attempt, Err: err})
-	p.noteGone(err)
+	p.src.counters.receiveErrors.Add(1)
+	p.src.setDown(err)
+	attempt := p.retries.Failed(p.src.life.Running, err)
+	adapter.Emit(p.src.cfg.Hooks, OnReceiveError.OnReceiveError, ReceiveErrorEvent{Attempt: attempt, Err: err})
+	p.reportQueueGone(err)
 	switch {
-	case !isFinal(err) || errors.Is(err, ErrNoQueue) && p.cfg.OnQueueDeleted == QueueDeletedWait:
-		p.refused = time.Time{}
-	case p.refused.IsZero():
-		p.refused = time.Now()
-	case time.Since(p.refused) >= p.lasting():
-		p.life.Fail(errorf("sqs: receive", err))
+	case !isFinal(err) || errors.Is(err, ErrNoQueue) && p.src.cfg.OnQueueDeleted == QueueDeletedWait:
+		p.failingSince = time.Time{}
+	case p.failingSince.IsZero():
+		p.failingSince = time.Now()
+	case time.Since(p.failingSince) >= p.src.finalDelay():
+		p.src.life.Fail(errorf("sqs: receive", err))
 	}
-	return p.wait.Next()
+	return p.backoff.Next()
 }
 
-// noteGone tells when the queue does not exist any more, once each time.
-func (p *poller) noteGone(err error) {
-	if p.gone || !errors.Is(err, ErrNoQueue) {
+// reportQueueGone reports once per deletion that the queue no longer exists.
+func (p *poller) reportQueueGone(err error) {
+	if p.queueGone || !errors.Is(err, ErrNoQueue) {
 		return
 	}
-	p.gone = true
-	e := QueueDeletedEvent{Queue: p.queue.name, Stops: p.cfg.OnQueueDeleted == QueueDeletedStop, Err: err}
-	p.log.Error("sqs: the queue does not exist any more", "stops", e.Stops)
-	adapter.Emit(p.cfg.Hooks, OnQueueDeleted.OnQueueDeleted, e)
+	p.queueGone = true
+	e := QueueDeletedEvent{Queue: p.src.queue.name, Stops: p.src.cfg.OnQueueDeleted == QueueDeletedStop, Err: err}
+	p.src.log.Error("sqs: the queue no longer exists", "stops", e.Stops)
+	adapter.Emit(p.src.cfg.Hooks, OnQueueDeleted.OnQueueDeleted, e)
 }
 
-// request makes one request for messages.
-func (p *poller) request(n int) poll {
-	ctx, cancel := context.WithTimeout(p.polling, p.cfg.WaitTime+p.cfg.RequestTimeout)
+// request polls for up to n messages and adds them to inflight.
+func (s *Source) request(n int) pollResult {
+	ctx, cancel := context.WithTimeout(s.polling, s.cfg.WaitTime+s.cfg.RequestTimeout)
 	defer cancel()
 	in := &awssqs.ReceiveMessageInput{
-		QueueUrl: &p.url, MaxNumberOfMessages: int32(n), //nolint:gosec // at most ten
-		WaitTimeSeconds:             int32(p.cfg.WaitTime / time.Second),          //nolint:gosec // at most 20 s
-		VisibilityTimeout:           int32(p.cfg.VisibilityTimeout / time.Second), //nolint:gosec // at most 12 h
+		QueueUrl: &s.url, MaxNumberOfMessages: int32(n), //nolint:gosec // at most ten
+		WaitTimeSeconds:             int32(s.cfg.WaitTime / time.Second),          //nolint:gosec // at most 20 s
+		VisibilityTimeout:           int32(s.cfg.VisibilityTimeout / time.Second), //nolint:gosec // at most 12 h
 		MessageAttributeNames:       []string{"All"},
 		MessageSystemAttributeNames: []types.MessageSystemAttributeName{types.MessageSystemAttributeNameAll},
 	}
-	if p.fifo {
-		id := rand.Text() // When the client repeats the request, it gets the same messages.
+	if s.fifo {
+		id := rand.Text() // If the SDK retries the request, it gets the same messages.
 		in.ReceiveRequestAttemptId = &id
 	}
 	began := time.Now()
-	answer, err := p.client.ReceiveMessage(ctx, in)
+	response, err := s.client.ReceiveMessage(ctx, in)
 	if err != nil {
-		return poll{asked: n, err: explain(err)}
+		return pollResult{asked: n, err: explain(err)}
 	}
-	p.setDown(nil) // before anybody can see the messages
+	s.setDown(nil) // Health must recover before Receive returns the messages.
 	now := time.Now()
-	entries := make([]*entry, 0, len(answer.Messages))
-	for i := range answer.Messages {
-		entries = append(entries, p.toEntry(&answer.Messages[i], now))
+	entries := make([]*entry, 0, len(response.Messages))
+	for i := range response.Messages {
+		entries = append(entries, s.toEntry(&response.Messages[i], now))
 	}
-	p.noteLast(entries)
-	p.counters.received.Add(int64(len(entries)))
+	s.reportLastReceives(entries)
+	s.counters.received.Add(int64(len(entries)))
 	if len(entries) > 0 {
-		p.lost(p.inflight.add(entries, now), errRedelivered)
+		s.lost(s.inflight.add(entries, now), errRedelivered)
 	}
-	return poll{asked: n, got: len(entries), early: len(entries) == 0 && now.Sub(began) < p.cfg.WaitTime/2}
+	return pollResult{asked: n, got: len(entries), early: len(entries) == 0 && now.Sub(began) < s.cfg.WaitTime/2}
 }
 
-// errRedelivered says why a delivery is lost that came again.
+// errRedelivered is why a delivery is lost when SQS redelivers its message.
 var errRedelivered = errors.New("the message was delivered again")
 
-// lasting is for how long a refusal must last to be final.
-func (s *Source) lasting() time.Duration {
+// finalDelay returns finalAfter, which tests change while the source runs.
+func (s *Source) finalDelay() time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.finalAfter

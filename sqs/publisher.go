@@ -9,7 +9,6 @@ import (
 	"strconv"
 	"sync"
 
-	"github.com/aws/aws-sdk-go-v2/aws"
 	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
@@ -18,21 +17,20 @@ import (
 	"github.com/ackafter/ackafter/internal/retry"
 )
 
-// Publisher sends messages to one queue, for copies of dead letters, for what handlers
-// send on, and for tests. Make it with OpenPublisher. Its methods may be called
-// concurrently.
+// Publisher sends messages to one queue: copies of dead letters, messages from handlers, or test data.
+// Create it with OpenPublisher. Its methods may be called concurrently.
 type Publisher struct {
-	queue   address // with its URL
-	most    int     // bytes of a message
-	cfg     *PublisherConfig
-	log     *slog.Logger
-	client  PublisherClient
-	release func() // ends the client's connections
+	queue    address // with its URL
+	maxBytes int     // the size limit of a message
+	cfg      *PublisherConfig
+	log      *slog.Logger
+	client   PublisherClient
+	release  func() // closes the client's connections
 
 	life *adapter.PublisherLifecycle
 
 	mu      sync.Mutex
-	failure error // of the last call; nil: it worked
+	failure error // of the last request; nil if it succeeded
 	retries adapter.RetryLog
 }
 
@@ -41,7 +39,13 @@ var (
 	_ broker.HealthReporter = (*Publisher)(nil)
 )
 
-// OpenPublisher makes a Publisher for a queue, which is given as for Open.
+// OpenPublisher returns a Publisher for a queue, given as for Open.
+//
+// It checks that the queue exists and reads its maximum message size. Only the first Publish shows
+// whether the role may send. While SQS is unreachable, it logs the failures and retries until ctx ends.
+// The error then wraps ctx's error and the last failure. It returns at once for an invalid argument or
+// PublisherConfig, and for ErrMalformed, ErrNoRegion, ErrNotSQS, ErrNoQueue, ErrForbidden and ErrLogin.
+// ctx applies only to OpenPublisher. The caller must close the publisher.
 //
 // Before it returns, it makes sure that the queue exists and reads how large a message
 // may be. Whether the role may send shows with the first Publish. While SQS cannot be
@@ -61,7 +65,7 @@ func OpenPublisher(ctx context.Context, queue string, cfg *PublisherConfig) (*Pu
 	}
 	client, release := cfg.Client, func() {}
 	if client == nil {
-		if client, release, err = newClient(ctx, place{cfg.Region, cfg.Endpoint, cfg.RequestTimeout, 2 * senders}, a); err != nil {
+		if client, release, err = newClient(ctx, clientConfig{cfg.Region, cfg.Endpoint, cfg.RequestTimeout, 2 * senders}, a); err != nil {
 			return nil, errorf("sqs: open", err)
 		}
 	}
@@ -72,16 +76,36 @@ func OpenPublisher(ctx context.Context, queue string, cfg *PublisherConfig) (*Pu
 		release()
 		return nil, err
 	}
-	p := &Publisher{queue: f.queue, most: cfg.MaxMessageBytes, cfg: cfg, log: log, client: client, release: release, retries: pkg.RetryLog(log, "publish")}
+	p := &Publisher{queue: f.queue, maxBytes: cfg.MaxMessageBytes, cfg: cfg, log: log, client: client, release: release, retries: pkg.RetryLog(log, "publish")}
 	if n, err := strconv.Atoi(attributes[string(types.QueueAttributeNameMaximumMessageSize)]); err == nil && n > 0 {
-		p.most = min(p.most, n)
+		p.maxBytes = min(p.maxBytes, n)
 	}
 	p.life = adapter.NewPublisherLifecycle(pkg, ErrPublisherClosed)
 	return p, nil
 }
 
-// Publish sends messages, as many in a call as there is room for, and returns when SQS
-// has confirmed them. They must not be changed before it returns.
+// Publish sends messages in as few requests as possible, and returns when SQS has confirmed them. The
+// caller must not change them until then.
+//
+// The Key becomes the message group (PublisherConfig.Group). Standard queues use the group for fair
+// queuing. Headers become attributes, of type String for text and Binary otherwise. The parts that SQS
+// cannot carry go into AttributeRest, from which a Source restores them: headers after the ninth if
+// there are more than ten, headers that are empty, repeated or have an invalid name, a body that is
+// empty or not text, and a key that is not a valid group. Headers that a Source derives from system
+// attributes, such as HeaderGroupID, are not sent, except that HeaderTrace becomes the new message's
+// trace header. ID, Source, Position and Time are not sent, because SQS assigns its own.
+//
+// Messages are sent in order, one request at a time. Temporary failures, such as a broken connection or
+// throttling, are retried until ctx ends, or for PublisherConfig.PublishTimeout if ctx has no deadline.
+// A retry can create a duplicate on a standard queue. A FIFO queue drops duplicates for 5 minutes
+// (PublisherConfig.DeduplicationID). If SQS accepts only part of a request, the other messages are
+// resent after that part. One refused message does not stop the others.
+//
+// Publish sends nothing if a message is nil, too large (ErrTooLarge) or does not fit SQS (ErrUnsendable,
+// ErrTooManyHeaders), or after Close (ErrPublisherClosed). Every other error is a *PublishError that
+// lists the unconfirmed messages. It wraps the cause: ctx's error, SQS's error for a message, or
+// ErrNoQueue, ErrForbidden or ErrLogin, which are not retried. Nothing more is sent after Publish
+// returns.
 //
 // The Key becomes the message group (PublisherConfig.Group), also on standard queues,
 // where it says who shares fairly. Headers become attributes: text of type String,
@@ -114,16 +138,16 @@ func (p *Publisher) Publish(ctx context.Context, messages ...*broker.Message) er
 	}
 	defer end()
 
-	s := &sending{Publisher: p, items: make([]*item, len(messages)), wait: retry.Backoff{Most: p.cfg.MaxBackoff}}
+	s := &publishCall{pub: p, items: make([]*item, len(messages)), wait: retry.Backoff{Most: p.cfg.MaxBackoff}}
 	for i, m := range messages {
-		it, err := p.cfg.newItem(m, p.queue.fifo(), p.most)
+		it, err := p.cfg.newItem(m, p.queue.fifo(), p.maxBytes)
 		if err != nil {
 			return fmt.Errorf("sqs: publish: message %d: %w", i, err)
 		}
 		s.items[i] = it
 	}
 	for next := 0; next < len(messages); {
-		some := s.call(next)
+		some := s.nextBatch(next)
 		next += len(some)
 		if !s.send(ctx, some) {
 			for ; next < len(messages); next++ {
@@ -138,63 +162,63 @@ func (p *Publisher) Publish(ctx context.Context, messages ...*broker.Message) er
 	return &PublishError{Queue: p.queue.name, Failed: s.failed, Of: len(messages), Err: s.reason}
 }
 
-// sending is one Publish.
-type sending struct {
-	*Publisher
+// publishCall is the state of one call of Publish.
+type publishCall struct {
+	pub    *Publisher
 	items  []*item
 	wait   retry.Backoff
-	failed []int // places
-	reason error // the first one
+	failed []int // indexes into items
+	reason error // the first failure
 }
 
-// call returns the places from the first one on that go in one call.
-func (s *sending) call(first int) []int {
-	var places []int
+// nextBatch returns the indexes, from first on, of the items that fit into one request.
+func (s *publishCall) nextBatch(first int) []int {
+	var indexes []int
 	size := 0
-	for i := first; i < len(s.items) && len(places) < batch; i++ {
-		if size += s.items[i].size; size > s.cfg.MaxMessageBytes && len(places) > 0 {
+	for i := first; i < len(s.items) && len(indexes) < maxBatch; i++ {
+		if size += s.items[i].size; size > s.pub.cfg.MaxMessageBytes && len(indexes) > 0 {
 			break
 		}
-		places = append(places, i)
+		indexes = append(indexes, i)
 	}
-	return places
+	return indexes
 }
 
-func (s *sending) fail(err error, places ...int) {
-	s.failed = append(s.failed, places...)
+func (s *publishCall) fail(err error, indexes ...int) {
+	s.failed = append(s.failed, indexes...)
 	if s.reason == nil {
 		s.reason = err
 	}
 }
 
-// send sends what goes in one call until each message is confirmed or refused. It
-// returns false when nothing more can be sent.
-func (s *sending) send(ctx context.Context, left []int) bool {
-	var last error // why something is sent again
+// send retries one batch until each message is confirmed or refused. It returns false if Publish must
+// stop.
+func (s *publishCall) send(ctx context.Context, left []int) bool {
+	var last error // the reason for the last retry
 	for len(left) > 0 {
 		if ctx.Err() != nil {
 			return s.end(ctx, last, left)
 		}
-		again, err := s.round(ctx, left)
+		again, err := s.request(ctx, left)
 		switch {
 		case len(again) == 0:
 			return true
 		case isFinal(err):
 			s.fail(err, again...)
 			return false
-		case !isPassing(err) && len(left) > 1: // One of them may be the reason.
-			for i, place := range left {
-				if !s.send(ctx, []int{place}) {
+		case !isTemporary(err) && len(left) > 1: // One message may be the cause, so send each alone.
+			for i, index := range left {
+				if !s.send(ctx, []int{index}) {
 					s.failed = append(s.failed, left[i+1:]...)
 					return false
 				}
 			}
 			return true
-		case !isPassing(err):
+		case !isTemporary(err):
 			s.fail(err, again...)
 			return true
 		case !retry.Ended(ctx):
-			last = err // What the end of ctx broke off tells nothing.
+			last = err // A request that ctx interrupted says nothing about SQS.
 		}
 		if len(again) < len(left) {
 			s.wait.Reset()
@@ -207,8 +231,8 @@ func (s *sending) send(ctx context.Context, left []int) bool {
 	return true
 }
 
-// end gives up what is left because ctx has ended.
-func (s *sending) end(ctx context.Context, last error, left []int) bool {
+// end fails the remaining messages because ctx has ended.
+func (s *publishCall) end(ctx context.Context, last error, left []int) bool {
 	err := context.Cause(ctx)
 	if last != nil {
 		err = fmt.Errorf("%w; last: %w", err, last)
@@ -217,50 +241,40 @@ func (s *sending) end(ctx context.Context, last error, left []int) bool {
 	return false
 }
 
-// round makes one call. It returns the places of those to be sent again, and why; those
-// that SQS refuses for good are noted.
-func (s *sending) round(ctx context.Context, places []int) (again []int, err error) {
-	in := &awssqs.SendMessageBatchInput{QueueUrl: &s.queue.url}
-	for i, place := range places {
-		entry := s.items[place].SendMessageBatchRequestEntry
-		entry.Id = aws.String(strconv.Itoa(i))
+// request sends one batch. It returns the indexes to retry and the reason, and records the messages that
+// SQS refuses permanently.
+func (s *publishCall) request(ctx context.Context, indexes []int) (again []int, err error) {
+	in := &awssqs.SendMessageBatchInput{QueueUrl: &s.pub.queue.url}
+	for i, index := range indexes {
+		entry := s.items[index].SendMessageBatchRequestEntry
+		entry.Id = entryID(i)
 		in.Entries = append(in.Entries, entry)
 	}
-	request, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
+	limited, cancel := context.WithTimeout(ctx, s.pub.cfg.RequestTimeout)
 	defer cancel()
-	answer, err := s.client.SendMessageBatch(request, in)
+	response, err := s.pub.client.SendMessageBatch(limited, in)
 	if err = explainTo(sender, err); err != nil {
-		s.note(ctx, err)
-		return places, err
+		s.pub.record(ctx, err)
+		return indexes, err
 	}
-	results := make([]error, len(places))
-	for i := range results {
-		results[i] = errUnanswered
-	}
-	for i := range answer.Successful {
-		setResult(results, answer.Successful[i].Id, nil)
-	}
-	for i := range answer.Failed {
-		setResult(results, answer.Failed[i].Id, refusalOf(&answer.Failed[i]))
-	}
-	for i, place := range places {
-		var refused *refusal
-		switch {
+	results := batchResults(len(indexes), response.Successful, response.Failed, func(e types.SendMessageBatchResultEntry) *string { return e.Id })
+	for i, index := range indexes {
+		switch refused, ok := errors.AsType[*entryError](results[i]); {
 		case results[i] == nil:
-		case errors.As(results[i], &refused) && refused.sender && !throttleCode(refused.code):
-			s.fail(refused, place)
+		case ok && refused.permanent():
+			s.fail(refused, index)
 		default:
-			again, err = append(again, place), results[i]
+			again, err = append(again, index), results[i]
 		}
 	}
-	s.note(ctx, err)
+	s.pub.record(ctx, err)
 	return again, err
 }
 
-// note takes in how a call went.
-func (p *Publisher) note(ctx context.Context, err error) {
+// record keeps a request's result for Health and the retry log.
+func (p *Publisher) record(ctx context.Context, err error) {
 	if err != nil && ctx.Err() != nil {
-		return // It was broken off.
+		return // The request was canceled.
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -272,8 +286,8 @@ func (p *Publisher) note(ctx context.Context, err error) {
 	p.retries.Failed(ctx, err)
 }
 
-// Health returns nil when the last call worked, or there was none, and else what is
-// wrong. It may be called concurrently and does not wait for SQS.
+// Health returns the error of the last request, or ErrPublisherClosed after Close. It returns nil before
+// the first request. It may be called concurrently and does not wait for SQS.
 func (p *Publisher) Health() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -286,10 +300,9 @@ func (p *Publisher) Health() error {
 	return nil
 }
 
-// Close waits for the calls of Publish that run, and frees everything. It returns
-// before ctx ends, or within PublisherConfig.CloseTimeout when ctx has no deadline;
-// calls that still run then are cut off and return ErrPublisherClosed, and so does
-// Close. A second Close returns nil.
+// Close waits for the calls of Publish in progress and releases the connections. It returns before ctx
+// ends, or within PublisherConfig.CloseTimeout if ctx has no deadline. Calls that are still running then
+// are canceled, and both they and Close return ErrPublisherClosed. A second Close returns nil.
 func (p *Publisher) Close(ctx context.Context) error {
 	return p.life.Close(ctx, p.cfg.CloseTimeout, func(context.Context) { p.release() })
 }

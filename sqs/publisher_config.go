@@ -94,9 +94,8 @@ type PublisherConfig struct {
 	Logger *slog.Logger
 }
 
-// ForPublisher returns a PublisherConfig that reaches SQS, waits and logs as a Source
-// with this Config does. A nil *Config gives the defaults. A Client that is no
-// PublisherClient is left out.
+// ForPublisher returns a PublisherConfig with this Config's connection settings, timeouts and logger. A
+// nil *Config gives the defaults. A Client that is not a PublisherClient is omitted.
 func (c *Config) ForPublisher() *PublisherConfig {
 	if c == nil {
 		return &PublisherConfig{}
@@ -131,12 +130,12 @@ func (c *PublisherConfig) validate() error {
 		pkg.Timeout("CloseTimeout", c.CloseTimeout),
 		pkg.MaxBackoff(c.MaxBackoff),
 		adapter.Range(pkg, "MaxMessageBytes", c.MaxMessageBytes, minMessageBytes, maxMessageBytes),
-		checkPlace(c.Region, c.Endpoint),
+		checkRegionAndEndpoint(c.Region, c.Endpoint),
 	)
 }
 
-// checkPlace checks what both configurations have.
-func checkPlace(region, endpoint string) error {
+// checkRegionAndEndpoint checks the Region and Endpoint of either configuration.
+func checkRegionAndEndpoint(region, endpoint string) error {
 	if region != "" && !isRegion(region) {
 		return pkg.ConfigError("Region", strconv.Quote(region), regionRule)
 	}

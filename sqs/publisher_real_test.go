@@ -142,7 +142,7 @@ func TestPutBack(t *testing.T) {
 		if row.rest != "" {
 			m.Headers = broker.Headers{header(AttributeRest, row.rest)}
 		}
-		putBack(m)
+		restoreRest(m)
 		if got := fmt.Sprintf("%q %q %q", m.Key, m.Body, m.Headers); got != row.want {
 			t.Errorf("%s: got %s, want %s", name, got, row.want)
 		}
@@ -153,7 +153,7 @@ func FuzzPutBack(f *testing.F) {
 	f.Add(`{"body":"base64","key":"k","headers":[{"name":"a","value":{"base64":"AA=="}}]}`, "eA==")
 	f.Add(`{"body":"nil","key":null}`, "-")
 	f.Fuzz(func(_ *testing.T, rest, body string) {
-		putBack(&broker.Message{Body: []byte(body), Headers: broker.Headers{header("a", "b"), header(AttributeRest, rest)}})
+		restoreRest(&broker.Message{Body: []byte(body), Headers: broker.Headers{header("a", "b"), header(AttributeRest, rest)}})
 	})
 }
 
@@ -276,10 +276,10 @@ func TestPublishLargest(t *testing.T) {
 	client := newTestClient(t, serverURL(t), nil)
 	name, _ := newQueue(t, client, false)
 	p := openReal(t, name, nil)
-	if err := p.Publish(within(t, time.Minute), text(strings.Repeat("x", p.most)), text(strings.Repeat("y", p.most/2)), text(strings.Repeat("z", p.most/2))); err != nil {
-		t.Errorf("of %d bytes: %v", p.most, err)
+	if err := p.Publish(within(t, time.Minute), text(strings.Repeat("x", p.maxBytes)), text(strings.Repeat("y", p.maxBytes/2)), text(strings.Repeat("z", p.maxBytes/2))); err != nil {
+		t.Errorf("of %d bytes: %v", p.maxBytes, err)
 	}
-	if err := p.Publish(within(t, time.Minute), text(strings.Repeat("x", p.most+1))); !errors.Is(err, ErrTooLarge) {
+	if err := p.Publish(within(t, time.Minute), text(strings.Repeat("x", p.maxBytes+1))); !errors.Is(err, ErrTooLarge) {
 		t.Errorf("got the error %v, want %v", err, ErrTooLarge)
 	}
 }

@@ -91,7 +91,7 @@ func TestPublishRefuses(t *testing.T) {
 		text  string
 	}{
 		"nil":              {m: nil, text: "it is nil"},
-		"large":            {cfg: PublisherConfig{MaxMessageBytes: 1024}, m: text(strings.Repeat("x", 1025)), want: ErrTooLarge, text: "1025 bytes as it is sent, 1024 are allowed"},
+		"large":            {cfg: PublisherConfig{MaxMessageBytes: 1024}, m: text(strings.Repeat("x", 1025)), want: ErrTooLarge, text: "1025 bytes when encoded, 1024 are allowed"},
 		"large by headers": {cfg: PublisherConfig{MaxMessageBytes: 1024}, m: &broker.Message{Body: bytes.Repeat([]byte("x"), 1000), Headers: broker.Headers{{Name: "0123456789", Value: []byte("0123456789")}}}, want: ErrTooLarge, text: "1026 bytes"},
 		"large as base64":  {cfg: PublisherConfig{MaxMessageBytes: 1024}, m: text(strings.Repeat("\x00", 800)), want: ErrTooLarge},
 		"large for queue":  {m: text(strings.Repeat("x", 2049)), want: ErrTooLarge, text: "2048 are allowed"},
@@ -106,7 +106,7 @@ func TestPublishRefuses(t *testing.T) {
 		"long name":        {cfg: PublisherConfig{Plain: true}, m: header(strings.Repeat("a", 257), "v"), want: ErrUnsendable, text: "from 1 to 256"},
 		"dots":             {cfg: PublisherConfig{Plain: true}, m: header("a..b", "v"), want: ErrUnsendable, text: "dot"},
 		"empty value":      {cfg: PublisherConfig{Plain: true}, m: header("a", ""), want: ErrUnsendable, text: "empty"},
-		"twice":            {cfg: PublisherConfig{Plain: true}, m: &broker.Message{Body: []byte("x"), Headers: append(headers(1), headers(1)...)}, want: ErrUnsendable, text: "twice"},
+		"twice":            {cfg: PublisherConfig{Plain: true}, m: &broker.Message{Body: []byte("x"), Headers: append(headers(1), headers(1)...)}, want: ErrUnsendable, text: "its name is repeated"},
 		"odd key":          {cfg: PublisherConfig{Plain: true}, m: &broker.Message{Body: []byte("x"), Key: []byte("a b")}, want: ErrUnsendable, text: "its key"},
 		"odd group":        {cfg: PublisherConfig{Group: one}, m: text("x"), want: ErrUnsendable, text: "PublisherConfig.Group"},
 		"no group":         {queue: "orders.fifo", cfg: PublisherConfig{Group: func(*broker.Message) string { return "" }}, m: text("x"), want: ErrUnsendable, text: "PublisherConfig.Group"},
@@ -153,7 +153,7 @@ func TestPublishPartialFailure(t *testing.T) {
 	}
 	publisher := openPost(t, p, "orders", PublisherConfig{})
 	err := publisher.Publish(t.Context(), texts(12, "")...)
-	var refused *refusal
+	var refused *entryError
 	if mustFail(t, err, err, 12, 2); !errors.As(err, &refused) || refused.code != "InvalidMessageContents" {
 		t.Errorf("the reason is %v", err)
 	}

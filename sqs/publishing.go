@@ -21,17 +21,17 @@ import (
 const (
 	maxAttributes    = 10
 	maxAttributeName = 256
-	maxID            = 128 // of a group, and of a deduplication
+	maxID            = 128 // the length of a group id or deduplication id
 )
 
-// item is a message as it is sent.
+// item is a message encoded for SQS.
 type item struct {
 	types.SendMessageBatchRequestEntry
 	size int // as SQS counts it
 }
 
-// newItem makes of a message what is sent; most is how large it may be.
-func (c *PublisherConfig) newItem(m *broker.Message, fifo bool, most int) (*item, error) {
+// newItem encodes a message. maxBytes limits its encoded size.
+func (c *PublisherConfig) newItem(m *broker.Message, fifo bool, maxBytes int) (*item, error) {
 	if m == nil {
 		return nil, errors.New("it is nil")
 	}
@@ -44,19 +44,19 @@ func (c *PublisherConfig) newItem(m *broker.Message, fifo bool, most int) (*item
 	}
 	it.setHeaders(m.Headers, &r)
 	if c.Plain {
-		if err := r.refuse(m); err != nil {
+		if err := r.checkPlain(m); err != nil {
 			return nil, err
 		}
 	} else if err := it.setRest(&r); err != nil {
 		return nil, err
 	}
-	if it.size = len(*it.MessageBody); it.size <= most {
+	if it.size = len(*it.MessageBody); it.size <= maxBytes {
 		for name, a := range it.MessageAttributes {
 			it.size += len(name) + len(*a.DataType) + len(aws.ToString(a.StringValue)) + len(a.BinaryValue)
 		}
 	}
-	if it.size > most {
-		return nil, fmt.Errorf("%w: it has %d bytes as it is sent, %d are allowed", ErrTooLarge, it.size, most)
+	if it.size > maxBytes {
+		return nil, fmt.Errorf("%w: it has %d bytes when encoded, %d are allowed", ErrTooLarge, it.size, maxBytes)
 	}
 	if fifo {
 		return it, it.setDeduplication(c.DeduplicationID, m)
@@ -77,12 +77,12 @@ func (it *item) setBody(body []byte, r *rest) {
 	it.MessageBody = &text
 }
 
-// setHeaders makes attributes of as many headers as there is a place for. When not all
-// have one, one place is left for the rest.
+// setHeaders turns as many headers as possible into attributes, and adds the others to r. If r is
+// needed, it keeps one attribute free for it.
 func (it *item) setHeaders(headers broker.Headers, r *rest) {
 	fits := make([]bool, len(headers))
 	taken := make(map[string]bool)
-	places, all := 0, r.none()
+	count, all := 0, r.empty()
 	for i, h := range headers {
 		switch {
 		case isSystemHeader(h.Name):
@@ -90,11 +90,11 @@ func (it *item) setHeaders(headers broker.Headers, r *rest) {
 			all = false
 		default:
 			fits[i], taken[h.Name] = true, true
-			places++
+			count++
 		}
 	}
 	most := maxAttributes
-	if !all || places > maxAttributes {
+	if !all || count > maxAttributes {
 		most--
 	}
 	for i, h := range headers {
@@ -107,7 +107,7 @@ func (it *item) setHeaders(headers broker.Headers, r *rest) {
 		case fits[i] && len(it.MessageAttributes) < most:
 			it.MessageAttributes[h.Name] = newAttribute(h.Value)
 		default:
-			r.Headers = append(r.Headers, restHeader{Name: append(piece{}, h.Name...), Value: h.Value})
+			r.Headers = append(r.Headers, restHeader{Name: append(jsonBytes{}, h.Name...), Value: h.Value})
 		}
 	}
 }
@@ -119,7 +119,7 @@ func newAttribute(value []byte) types.MessageAttributeValue {
 	return types.MessageAttributeValue{DataType: aws.String("Binary"), BinaryValue: value}
 }
 
-// attributeRule says why a header can be no attribute; empty: it can.
+// attributeRule returns why a header is not a valid attribute, or "" if it is.
 func attributeRule(h broker.Header) string {
 	name := strings.ToLower(h.Name)
 	switch {
@@ -128,7 +128,7 @@ func attributeRule(h broker.Header) string {
 	case name == "" || len(name) > maxAttributeName:
 		return "its name must have from 1 to " + strconv.Itoa(maxAttributeName) + " characters"
 	case strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789-_.") != "" || len(name) != len(h.Name):
-		return "its name must be of letters, digits, -, _ and ."
+		return "its name must consist of letters, digits, -, _ and ."
 	case name[0] == '.' || name[len(name)-1] == '.' || strings.Contains(name, ".."):
 		return "its name must not begin or end with a dot, or have two in a row"
 	case len(h.Value) == 0:
@@ -137,15 +137,14 @@ func attributeRule(h broker.Header) string {
 	return ""
 }
 
-// setGroup sets the message group. On a FIFO queue every message needs one: without a
-// key it gets one of its own.
+// setGroup sets the message group. A FIFO queue requires one, so a message without a key gets its own.
 func (c *PublisherConfig) setGroup(it *item, m *broker.Message, fifo bool, r *rest) error {
 	name := string(m.Key)
 	switch {
 	case c.Group != nil:
 		name = c.Group(m)
 		if name == "" && fifo || name != "" && !isID(name) {
-			return fmt.Errorf("%w: the group that PublisherConfig.Group returned: it must be of 1 to %d printable ASCII characters without spaces", ErrUnsendable, maxID)
+			return fmt.Errorf("%w: the group that PublisherConfig.Group returned: it must have 1 to %d printable ASCII characters without spaces", ErrUnsendable, maxID)
 		}
 	case name == "" && fifo && m.ID == "":
 		name = rand.Text()
@@ -158,13 +157,13 @@ func (c *PublisherConfig) setGroup(it *item, m *broker.Message, fifo bool, r *re
 		it.MessageGroupId = &name
 	}
 	if len(m.Key) > 0 && name != string(m.Key) && (c.Group == nil || !c.Plain) {
-		key := piece(m.Key)
+		key := jsonBytes(m.Key)
 		r.Key = &key
 	}
 	return nil
 }
 
-// isID tells whether SQS takes a text as a group or as a deduplication id.
+// isID reports whether text is a valid group id or deduplication id.
 func isID(text string) bool {
 	if text == "" || len(text) > maxID {
 		return false
@@ -177,9 +176,9 @@ func isID(text string) bool {
 	return true
 }
 
-// setRest makes an attribute of what has no other place.
+// setRest adds AttributeRest, unless r is empty.
 func (it *item) setRest(r *rest) error {
-	if r.none() {
+	if r.empty() {
 		return nil
 	}
 	text, err := plainJSON(r)
@@ -190,13 +189,13 @@ func (it *item) setRest(r *rest) error {
 	return nil
 }
 
-// refuse says what a message has that SQS has no place for.
-func (r *rest) refuse(m *broker.Message) error {
+// checkPlain returns an error for the first part of m that would need AttributeRest.
+func (r *rest) checkPlain(m *broker.Message) error {
 	switch {
 	case r.Body != "":
-		return fmt.Errorf("%w: its body is empty, no UTF-8, or has control characters (PublisherConfig.Plain)", ErrUnsendable)
+		return fmt.Errorf("%w: its body is empty, is not UTF-8, or has control characters (PublisherConfig.Plain)", ErrUnsendable)
 	case r.Key != nil:
-		return fmt.Errorf("%w: its key: a group must be of 1 to %d printable ASCII characters without spaces (PublisherConfig.Plain)", ErrUnsendable, maxID)
+		return fmt.Errorf("%w: its key: a group must have 1 to %d printable ASCII characters without spaces (PublisherConfig.Plain)", ErrUnsendable, maxID)
 	}
 	seen := make(map[string]bool)
 	for _, h := range m.Headers {
@@ -205,7 +204,7 @@ func (r *rest) refuse(m *broker.Message) error {
 		}
 		rule := attributeRule(h)
 		if rule == "" && seen[h.Name] {
-			rule = "its name comes twice"
+			rule = "its name is repeated"
 		}
 		if rule != "" {
 			return fmt.Errorf("%w: header %.100q: %s (PublisherConfig.Plain)", ErrUnsendable, h.Name, rule)
@@ -218,14 +217,14 @@ func (r *rest) refuse(m *broker.Message) error {
 	return nil
 }
 
-// setDeduplication sets what SQS tells a second sending by. Two messages with an ID are
-// the same when all that is sent is; without one each is another.
+// setDeduplication sets the id by which SQS recognises a duplicate. By default, messages with an ID are
+// duplicates if their content is equal, and messages without one never are.
 func (it *item) setDeduplication(id func(*broker.Message) string, m *broker.Message) error {
 	text := rand.Text()
 	switch {
 	case id != nil:
 		if text = id(m); text == "" {
-			return nil // The queue makes one of the body.
+			return nil // The queue derives the id from the body.
 		}
 		if !isID(text) {
 			return fmt.Errorf("%w: the id that PublisherConfig.DeduplicationID returned: it must have at most %d printable ASCII characters and no spaces", ErrUnsendable, maxID)
@@ -237,8 +236,7 @@ func (it *item) setDeduplication(id func(*broker.Message) string, m *broker.Mess
 	return nil
 }
 
-// digest is a hash of a message's id and key and of all that is sent, except what says
-// nothing about it.
+// digest hashes a message's id, key, body, group and attributes. It omits the trace header.
 func (it *item) digest(m *broker.Message) string {
 	texts := []string{m.ID, string(m.Key), *it.MessageBody, aws.ToString(it.MessageGroupId)}
 	for _, name := range sortedNames(it.MessageAttributes) {
@@ -248,7 +246,7 @@ func (it *item) digest(m *broker.Message) string {
 	return digest(texts...)
 }
 
-// digest is a hash of texts, of other texts another one.
+// digest hashes texts with their lengths, so that different lists have different hashes.
 func digest(texts ...string) string {
 	h := sha256.New()
 	for _, text := range texts {

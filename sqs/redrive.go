@@ -13,29 +13,28 @@ import (
 	"github.com/ackafter/ackafter/internal/adapter"
 )
 
-// fewReceives is below what a redrive policy is warned about. Failed attempts of a
-// handler are made within one receive; but every restart, lost lease and return
-// takes one more, and a policy must leave room for those.
+// fewReceives is the lowest maxReceiveCount that Open accepts without a warning. A handler's retries
+// happen within one receive, but every restart, lost lease and return uses another.
 const fewReceives = 5
 
-// lookedAt are the attributes of a queue that say what SQS does by itself.
-var lookedAt = []types.QueueAttributeName{
+// redriveAttributes are the queue attributes that readRedrive needs.
+var redriveAttributes = []types.QueueAttributeName{
 	types.QueueAttributeNameQueueArn, types.QueueAttributeNameRedrivePolicy, types.QueueAttributeNameMessageRetentionPeriod,
 }
 
-// redrive is what SQS does by itself with messages that nobody acks.
+// redrive describes what SQS does with messages that are not acked.
 type redrive struct {
-	target string        // ARN of the dead letter queue; empty: there is none
-	most   int           // receives; 0: not known
-	keeps  time.Duration // a message, acked or not; 0: not known
-	odd    string        // a policy that cannot be read
+	target      string        // ARN of the dead letter queue; empty: none
+	maxReceives int           // 0: unknown
+	retention   time.Duration // of every message; 0: unknown
+	invalid     string        // the policy's text, if it cannot be parsed
 }
 
 // readRedrive reads the attributes of a queue.
 func readRedrive(attributes map[string]string) redrive {
 	var r redrive
 	if n, err := strconv.Atoi(attributes[string(types.QueueAttributeNameMessageRetentionPeriod)]); err == nil && n > 0 {
-		r.keeps = time.Duration(n) * time.Second
+		r.retention = time.Duration(n) * time.Second
 	}
 	text := attributes[string(types.QueueAttributeNameRedrivePolicy)]
 	if text == "" {
@@ -43,50 +42,50 @@ func readRedrive(attributes map[string]string) redrive {
 	}
 	var policy struct {
 		Target string          `json:"deadLetterTargetArn"`
-		Most   json.RawMessage `json:"maxReceiveCount"` // a number, or a string of one
+		Most   json.RawMessage `json:"maxReceiveCount"` // a number or a string
 	}
 	err := json.Unmarshal([]byte(text), &policy)
 	most, bad := strconv.Atoi(strings.Trim(string(policy.Most), `"`))
 	if err != nil || bad != nil || most < 1 || policy.Target == "" {
-		r.odd = text
+		r.invalid = text
 		return r
 	}
-	r.target, r.most = policy.Target, most
+	r.target, r.maxReceives = policy.Target, most
 	return r
 }
 
-// tell says in one line what SQS does with messages that nobody acks.
-func (r redrive) tell(ctx context.Context, log *slog.Logger, heartbeat bool) {
-	if r.keeps > 0 {
-		log = log.With("kept_for", r.keeps)
+// log describes the redrive policy in one log line.
+func (r redrive) log(ctx context.Context, log *slog.Logger, heartbeat bool) {
+	if r.retention > 0 {
+		log = log.With("kept_for", r.retention)
 	}
 	if r.target != "" {
-		log = log.With("max_receive_count", r.most, "dead_letter_queue", r.target)
+		log = log.With("max_receive_count", r.maxReceives, "dead_letter_queue", r.target)
 	}
 	switch {
-	case r.odd != "":
-		log.WarnContext(ctx, "sqs: the queue has a redrive policy that cannot be read: SQS may move messages that are not acked", "redrive_policy", r.odd)
+	case r.invalid != "":
+		log.WarnContext(ctx, "sqs: the queue has a redrive policy that cannot be parsed: SQS may move messages that are not acked", "redrive_policy", r.invalid)
 	case r.target == "":
-		log.InfoContext(ctx, "sqs: the queue has no dead letter queue: a message comes again until it is acked or too old")
-	case r.most < fewReceives:
+		log.InfoContext(ctx, "sqs: the queue has no dead letter queue: a message is redelivered until it is acked or expires")
+	case r.maxReceives < fewReceives:
 		log.WarnContext(ctx, "sqs: SQS moves a message to its dead letter queue, unhandled, after very few receives: "+
-			"every restart, lost lease and return counts as one; set maxReceiveCount of the queue to 5 at least, better to 10", "least", fewReceives)
+			"every restart, lost lease and return counts as one; set the queue's maxReceiveCount to at least 5, preferably 10", "least", fewReceives)
 	case !heartbeat:
 		log.WarnContext(ctx, "sqs: without a heartbeat every retry that outlasts VisibilityTimeout is a receive, and SQS moves a message to its dead letter queue, unhandled, "+
 			"after max_receive_count of them: set maxReceiveCount above the attempts of the consumer, or turn the heartbeat on")
 	default:
-		log.InfoContext(ctx, "sqs: SQS moves a message to its dead letter queue that was received so often and not acked; failed attempts of a handler do not count, restarts and lost leases do")
+		log.InfoContext(ctx, "sqs: SQS moves a message to its dead letter queue after max_receive_count receives without an ack; failed attempts of a handler do not count, restarts and lost leases do")
 	}
 }
 
-// noteLast tells of messages that SQS will not deliver again.
-func (s *Source) noteLast(entries []*entry) {
-	if s.redrive.most == 0 {
+// reportLastReceives reports the messages that the redrive policy will not let SQS deliver again.
+func (s *Source) reportLastReceives(entries []*entry) {
+	if s.redrive.maxReceives == 0 {
 		return
 	}
 	n := 0
 	for _, e := range entries {
-		if e.attempt < s.redrive.most {
+		if e.attempt < s.redrive.maxReceives {
 			continue
 		}
 		n++
@@ -96,6 +95,6 @@ func (s *Source) noteLast(entries []*entry) {
 	if n > 0 {
 		s.counters.lastReceives.Add(int64(n))
 		s.log.Warn("sqs: messages were received for the last time: SQS moves those that are not acked now to the dead letter queue",
-			"messages", n, "max_receive_count", s.redrive.most, "dead_letter_queue", s.redrive.target)
+			"messages", n, "max_receive_count", s.redrive.maxReceives, "dead_letter_queue", s.redrive.target)
 	}
 }

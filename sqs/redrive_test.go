@@ -29,17 +29,17 @@ func TestRedriveIsExplained(t *testing.T) {
 		{"", false, slog.LevelInfo, "no dead letter queue"},
 		{`{"deadLetterTargetArn":"` + target + `","maxReceiveCount":5}`, true, slog.LevelInfo, "max_receive_count=5 dead_letter_queue=" + target},
 		{`{"deadLetterTargetArn":"` + target + `","maxReceiveCount":"1000"}`, true, slog.LevelInfo, "max_receive_count=1000"},
-		{`{"deadLetterTargetArn":"` + target + `","maxReceiveCount":4}`, true, slog.LevelWarn, "maxReceiveCount of the queue to 5"},
+		{`{"deadLetterTargetArn":"` + target + `","maxReceiveCount":4}`, true, slog.LevelWarn, "maxReceiveCount to at least 5"},
 		{`{"deadLetterTargetArn":"` + target + `","maxReceiveCount":"1"}`, true, slog.LevelWarn, "max_receive_count=1 "},
 		{`{"deadLetterTargetArn":"` + target + `","maxReceiveCount":10}`, false, slog.LevelWarn, "without a heartbeat"},
-		{`{"deadLetterTargetArn":"` + target + `","maxReceiveCount":0}`, true, slog.LevelWarn, "cannot be read"},
-		{`{"maxReceiveCount":5}`, true, slog.LevelWarn, "cannot be read"},
-		{`{"deadLetterTargetArn":"` + target + `"}`, true, slog.LevelWarn, "cannot be read"},
+		{`{"deadLetterTargetArn":"` + target + `","maxReceiveCount":0}`, true, slog.LevelWarn, "cannot be parsed"},
+		{`{"maxReceiveCount":5}`, true, slog.LevelWarn, "cannot be parsed"},
+		{`{"deadLetterTargetArn":"` + target + `"}`, true, slog.LevelWarn, "cannot be parsed"},
 		{"something", true, slog.LevelWarn, "redrive_policy=something"},
 	} {
 		var text bytes.Buffer
 		log := slog.New(slog.NewTextHandler(&text, nil))
-		readRedrive(map[string]string{"RedrivePolicy": row.policy, "MessageRetentionPeriod": "345600"}).tell(t.Context(), log, row.heartbeat)
+		readRedrive(map[string]string{"RedrivePolicy": row.policy, "MessageRetentionPeriod": "345600"}).log(t.Context(), log, row.heartbeat)
 		line := text.String()
 		if strings.Count(line, "\n") != 1 || !strings.Contains(line, "level="+row.level.String()) || !strings.Contains(line, row.text) || !strings.Contains(line, "kept_for=96h") {
 			t.Errorf("%q, heartbeat %v: said\n%swant one line of %v with %q", row.policy, row.heartbeat, line, row.level, row.text)

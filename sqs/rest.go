@@ -29,40 +29,40 @@ import (
 // system attributes such as HeaderGroupID from it.
 const AttributeRest = "ackafter-rest"
 
-// The ways in which a body is written that cannot be sent as it is.
+// The encodings of a body that SQS cannot carry unchanged.
 const (
 	bodyBase64 = "base64"
 	bodyEmpty  = "empty"
 	bodyNil    = "nil"
 )
 
-// placeholder stands for a body that is empty.
+// placeholder replaces an empty body, which SQS refuses.
 const placeholder = "-"
 
 // rest is what AttributeRest holds.
 type rest struct {
 	Body    string       `json:"body,omitempty"`
-	Key     *piece       `json:"key,omitempty"`
+	Key     *jsonBytes   `json:"key,omitempty"`
 	Headers []restHeader `json:"headers,omitempty"`
 }
 
 type restHeader struct {
-	Name  piece `json:"name"`
-	Value piece `json:"value"`
+	Name  jsonBytes `json:"name"`
+	Value jsonBytes `json:"value"`
 }
 
-func (r *rest) none() bool { return r.Body == "" && r.Key == nil && len(r.Headers) == 0 }
+func (r *rest) empty() bool { return r.Body == "" && r.Key == nil && len(r.Headers) == 0 }
 
-// piece is bytes that are written as text where they are text.
-type piece []byte
+// jsonBytes is a byte string that JSON encodes as text if possible.
+type jsonBytes []byte
 
-// inBase64 is a piece that is no text.
+// inBase64 is the JSON form of jsonBytes that are not text.
 type inBase64 struct {
 	Base64 []byte `json:"base64"`
 }
 
 // MarshalJSON implements json.Marshaler.
-func (p piece) MarshalJSON() ([]byte, error) {
+func (p jsonBytes) MarshalJSON() ([]byte, error) {
 	switch {
 	case p == nil:
 		return []byte("null"), nil
@@ -72,7 +72,7 @@ func (p piece) MarshalJSON() ([]byte, error) {
 	return json.Marshal(inBase64{p})
 }
 
-// plainJSON is json.Marshal that does not escape what is only dangerous in HTML.
+// plainJSON is json.Marshal without HTML escaping.
 func plainJSON(v any) ([]byte, error) {
 	var b bytes.Buffer
 	encoder := json.NewEncoder(&b)
@@ -82,12 +82,12 @@ func plainJSON(v any) ([]byte, error) {
 }
 
 // UnmarshalJSON implements json.Unmarshaler.
-func (p *piece) UnmarshalJSON(raw []byte) error {
+func (p *jsonBytes) UnmarshalJSON(raw []byte) error {
 	var text *string
 	if err := json.Unmarshal(raw, &text); err == nil {
 		*p = nil
 		if text != nil {
-			*p = piece(*text)
+			*p = jsonBytes(*text)
 		}
 		return nil
 	}
@@ -102,7 +102,7 @@ func (p *piece) UnmarshalJSON(raw []byte) error {
 	return nil
 }
 
-// isText tells whether SQS takes bytes as text, except that it must not be empty.
+// isText reports whether b has only characters that SQS accepts. It does not check that b is non-empty.
 func isText(b []byte) bool {
 	if !utf8.Valid(b) {
 		return false
@@ -117,16 +117,15 @@ func isText(b []byte) bool {
 	return true
 }
 
-// putBack puts what a publisher kept in AttributeRest back into a message. One that it
-// cannot have made stays a header. The headers of the system are SQS's word, so they
-// are not taken from it.
-func putBack(m *broker.Message) {
-	place := slices.IndexFunc(m.Headers, func(h broker.Header) bool { return h.Name == AttributeRest })
-	if place < 0 {
+// restoreRest restores the parts of m that a Publisher moved into AttributeRest. An invalid attribute stays
+// a header. It never restores system headers, because only SQS may set those.
+func restoreRest(m *broker.Message) {
+	i := slices.IndexFunc(m.Headers, func(h broker.Header) bool { return h.Name == AttributeRest })
+	if i < 0 {
 		return
 	}
 	var r rest
-	if json.Unmarshal(m.Headers[place].Value, &r) != nil {
+	if json.Unmarshal(m.Headers[i].Value, &r) != nil {
 		return
 	}
 	switch r.Body {
@@ -147,7 +146,7 @@ func putBack(m *broker.Message) {
 	if r.Key != nil {
 		m.Key = *r.Key
 	}
-	m.Headers = slices.Delete(m.Headers, place, place+1)
+	m.Headers = slices.Delete(m.Headers, i, i+1)
 	for _, h := range r.Headers {
 		if name := string(h.Name); !isSystemHeader(name) {
 			m.Headers = append(m.Headers, broker.Header{Name: name, Value: h.Value})

@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strconv"
+	"slices"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -15,23 +15,10 @@ import (
 	"github.com/ackafter/ackafter/internal/retry"
 )
 
-// maxFaults is how often an ack is sent that SQS refuses as our fault.
+// maxFaults is how often the source sends a delete or a return that fails with a permanent error.
 const maxFaults = 4
 
-// refusal is what SQS says about one entry of a batch.
-type refusal struct {
-	code, text string
-	sender     bool
-}
-
-// Error implements error.
-func (r *refusal) Error() string { return r.code + ": " + r.text }
-
-func refusalOf(f *types.BatchResultErrorEntry) *refusal {
-	return &refusal{code: plainCode(aws.ToString(f.Code)), text: aws.ToString(f.Message), sender: f.SenderFault}
-}
-
-// send tells SQS what was settled, until inflight is closed and empty.
+// send sends deletes and returns until inflight is closed and empty.
 func (s *Source) send() {
 	// The context is checked before pick, so that Close still finds unsent acks in inflight.
 	for s.life.Running.Err() == nil {
@@ -39,20 +26,20 @@ func (s *Source) send() {
 		switch {
 		case over:
 			return
-		case w.give != nil:
-			s.giveBack(w.give)
+		case w.returning != nil:
+			s.returnMessages(w.returning)
 			s.inflight.sent()
 		case len(w.acks) > 0:
 			s.delete(w.acks)
 			s.inflight.sent()
-			adapter.Notify(s.wanted) // Too much may have been unsent.
+			adapter.Notify(s.wanted) // Polling may have paused at maxUnsent.
 		default:
 			s.await(look, signal)
 		}
 	}
 }
 
-// await waits until then, unless that is zero, or for the signal.
+// await waits for the signal, or until then if that is not zero.
 func (s *Source) await(then time.Time, signal <-chan struct{}) {
 	var timer <-chan time.Time
 	if !then.IsZero() {
@@ -67,82 +54,62 @@ func (s *Source) await(then time.Time, signal <-chan struct{}) {
 	}
 }
 
-// call returns the context of a request.
-func (s *Source) call() (context.Context, context.CancelFunc) {
+// requestContext returns the context for one request.
+func (s *Source) requestContext() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(s.life.Running, s.cfg.RequestTimeout)
 }
 
-// delete deletes messages: one alone, several in one call.
+// delete deletes the messages of acks in one request.
 func (s *Source) delete(acks []ackWork) {
-	ctx, cancel := s.call()
+	// Failed acks share one delay, so that they are retried in one batch.
+	wait := retry.Delay(acks[0].tries+1, retry.MinBackoff, s.cfg.MaxBackoff)
+	for i, err := range s.requestDelete(acks) {
+		s.deleted(acks[i], err, wait)
+	}
+}
+
+// requestDelete makes the request for delete and returns the result for each ack.
+func (s *Source) requestDelete(acks []ackWork) []error {
+	ctx, cancel := s.requestContext()
 	defer cancel()
-	wait := retry.Delay(acks[0].tries+1, retry.MinBackoff, s.cfg.MaxBackoff) // one for all: they go together again
 	if len(acks) == 1 {
 		_, err := s.client.DeleteMessage(ctx, &awssqs.DeleteMessageInput{QueueUrl: &s.url, ReceiptHandle: &acks[0].handle})
-		s.deleted(acks[0], explain(err), wait)
-		return
+		return []error{explain(err)}
 	}
 	in := &awssqs.DeleteMessageBatchInput{QueueUrl: &s.url}
 	for i, a := range acks {
-		in.Entries = append(in.Entries, types.DeleteMessageBatchRequestEntry{Id: aws.String(strconv.Itoa(i)), ReceiptHandle: aws.String(a.handle)})
+		in.Entries = append(in.Entries, types.DeleteMessageBatchRequestEntry{Id: entryID(i), ReceiptHandle: aws.String(a.handle)})
 	}
-	answer, err := s.client.DeleteMessageBatch(ctx, in)
+	response, err := s.client.DeleteMessageBatch(ctx, in)
 	if err != nil {
-		err = explain(err)
-		for _, a := range acks {
-			s.deleted(a, err, wait)
-		}
-		return
+		return slices.Repeat([]error{explain(err)}, len(acks))
 	}
-	results := make([]error, len(acks))
-	for i := range results {
-		results[i] = errUnanswered
-	}
-	for i := range answer.Successful {
-		setResult(results, answer.Successful[i].Id, nil)
-	}
-	for i := range answer.Failed {
-		setResult(results, answer.Failed[i].Id, refusalOf(&answer.Failed[i]))
-	}
-	for i, a := range acks {
-		s.deleted(a, results[i], wait)
-	}
+	return batchResults(len(acks), response.Successful, response.Failed, func(e types.DeleteMessageBatchResultEntry) *string { return e.Id })
 }
 
-// errUnanswered says that the answer to a batch does not speak of an entry.
-var errUnanswered = errors.New("the answer says nothing about this message")
-
-// setResult notes the result of the entry with an id.
-func setResult(results []error, id *string, err error) {
-	if i, bad := strconv.Atoi(aws.ToString(id)); bad == nil && i >= 0 && i < len(results) {
-		results[i] = err
-	}
-}
-
-// deleted notes how a delete ended; one that failed is sent again after wait: alone
-// when the reason may lie in it.
+// deleted records the result of a delete. A failed one is retried after wait, in a request of its own if
+// it may have caused the failure.
 func (s *Source) deleted(a ackWork, err error, wait time.Duration) {
-	var r *refusal
-	batched := errors.As(err, &r)
+	r, batched := errors.AsType[*entryError](err)
 	switch {
 	case err == nil:
-		if s.inflight.acked(a) {
+		if s.inflight.finishAck(a) {
 			s.counters.acks.Add(1)
 		}
 	case batched && staleCode(r.code) || !batched && isStale(err):
 		s.refused(a, true, err)
-	case (batched && r.sender && !throttleCode(r.code) || isFinal(err) && !isPassing(err)) && a.tries+1 >= maxFaults:
+	case (batched && r.permanent() || isFinal(err) && !isTemporary(err)) && a.tries+1 >= maxFaults:
 		s.refused(a, false, err)
 	default:
-		s.log.Debug("sqs: a delete failed and is tried again", "id", a.id, "error", err, "attempt", a.tries+1)
-		s.inflight.again(a, time.Now().Add(wait), batched || !isPassing(err))
+		s.log.Debug("sqs: a delete failed and will be retried", "id", a.id, "error", err, "attempt", a.tries+1)
+		s.inflight.retryAck(a, time.Now().Add(wait), batched || !isTemporary(err))
 	}
 }
 
-// refused gives an ack up.
+// refused gives up on an ack and reports it.
 func (s *Source) refused(a ackWork, redelivered bool, err error) {
-	if !s.inflight.acked(a) {
-		return // There is a newer handle.
+	if !s.inflight.finishAck(a) {
+		return // It is retried with a newer handle.
 	}
 	if redelivered {
 		s.counters.redelivered.Add(1)
@@ -150,26 +117,26 @@ func (s *Source) refused(a ackWork, redelivered bool, err error) {
 	} else {
 		s.counters.refused.Add(1)
 		if errors.Is(err, ErrNoQueue) {
-			s.log.Warn("sqs: a message cannot be deleted: it is gone with its queue", "id", a.id)
+			s.log.Warn("sqs: a message cannot be deleted: its queue no longer exists", "id", a.id)
 		} else {
-			s.log.Warn("sqs: SQS does not delete a message, which comes again", "id", a.id, "error", err)
+			s.log.Warn("sqs: SQS refused to delete a message, which will be redelivered", "id", a.id, "error", err)
 		}
-		s.noteFlush(fmt.Errorf("delete %s: %w", a.id, err))
+		s.recordCloseError(fmt.Errorf("delete %s: %w", a.id, err))
 	}
 	adapter.Emit(s.cfg.Hooks, OnRefusedAck.OnRefusedAck, RefusedAckEvent{ID: a.id, Redelivered: redelivered, Err: err})
 }
 
-// giveBack makes messages visible again, one by one and in order.
-func (s *Source) giveBack(g *give) {
+// returnMessages makes messages visible again, one by one and in order.
+func (s *Source) returnMessages(g *returnBatch) {
 	for len(g.entries) > 0 {
 		e := g.entries[0]
 		if time.Now().After(e.until) {
 			g.entries = g.entries[1:]
-			continue // It is visible, or will be soon.
+			continue // Its lease has expired, so it is visible or soon will be.
 		}
-		ctx, cancel := s.call()
+		ctx, cancel := s.requestContext()
 		_, err := s.client.ChangeMessageVisibility(ctx, &awssqs.ChangeMessageVisibilityInput{
-			QueueUrl: &s.url, ReceiptHandle: &e.handle, VisibilityTimeout: seconds(e, time.Now()),
+			QueueUrl: &s.url, ReceiptHandle: &e.handle, VisibilityTimeout: secondsUntilDue(e, time.Now()),
 		})
 		cancel()
 		err = explain(err)
@@ -178,23 +145,23 @@ func (s *Source) giveBack(g *give) {
 			s.counters.nacks.Add(1)
 		case isStale(err):
 		case isFinal(err) && g.tries+1 >= maxFaults:
-			s.log.Warn("sqs: a message could not be given back, and comes again when its lease ends", "id", e.id, "error", err)
+			s.log.Warn("sqs: a message could not be returned: it will be redelivered when its lease expires", "id", e.id, "error", err)
 		default:
-			s.inflight.giveAgain(g, time.Now().Add(retry.Delay(g.tries+1, retry.MinBackoff, s.cfg.MaxBackoff)))
+			s.inflight.retryReturn(g, time.Now().Add(retry.Delay(g.tries+1, retry.MinBackoff, s.cfg.MaxBackoff)))
 			return
 		}
 		g.entries = g.entries[1:]
 	}
 }
 
-// seconds is for how long an entry has to be hidden until it is due: never less, but
-// SQS ends every lease 12 h after the receive.
-func seconds(e *entry, now time.Time) int32 {
+// secondsUntilDue returns the visibility timeout that hides e until it is due. It rounds up, but stays
+// within SQS's limit of 12 hours from the receive.
+func secondsUntilDue(e *entry, now time.Time) int32 {
 	wait := e.due.Sub(now)
 	if wait <= 0 {
 		return 0
 	}
-	// A second is left for the call.
+	// Leave a second for the request.
 	most := max(maxVisibility-now.Sub(e.received)-time.Second, 0) / time.Second
 	return int32(min((wait+time.Second-1)/time.Second, most)) //nolint:gosec // at most 12 h
 }

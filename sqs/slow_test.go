@@ -81,7 +81,7 @@ func TestReceivesNoMoreThanIsDeleted(t *testing.T) {
 	n := 0
 	for {
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
-		some, err := s.Receive(ctx, batch)
+		some, err := s.Receive(ctx, maxBatch)
 		cancel()
 		if err != nil {
 			break
@@ -89,7 +89,7 @@ func TestReceivesNoMoreThanIsDeleted(t *testing.T) {
 		ack(t, some...)
 		n += len(some)
 	}
-	if most := maxUnsent + 2*defaultPollers*batch; n < maxUnsent || n > most {
+	if most := maxUnsent + 2*defaultPollers*maxBatch; n < maxUnsent || n > most {
 		t.Errorf("%d were received while nothing was deleted, want %d to %d", n, maxUnsent, most)
 	}
 	close(deletes)
@@ -114,12 +114,12 @@ func TestFailedCallIsRepeated(t *testing.T) {
 	}{
 		{"throttled", &smithy.GenericAPIError{Code: "ThrottlingException", Fault: smithy.FaultClient}, 0},
 		{"no answer", errors.New("connection reset"), 0},
-		{"refused", &smithy.GenericAPIError{Code: "AWS.SimpleQueueService.BatchRequestTooLong", Fault: smithy.FaultClient}, batch},
+		{"refused", &smithy.GenericAPIError{Code: "AWS.SimpleQueueService.BatchRequestTooLong", Fault: smithy.FaultClient}, maxBatch},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
 			f := newFake()
-			f.send(numbered(batch)...)
+			f.send(numbered(maxBatch)...)
 			failing := &slow{fake: f, calls: make(chan int, 100)}
 			failing.fail = func(call int) error {
 				if call < 3 {
@@ -128,16 +128,16 @@ func TestFailedCallIsRepeated(t *testing.T) {
 				return nil
 			}
 			s := openFake(t, f, "orders", Config{Client: failing, AckDelay: time.Minute, MaxBackoff: 100 * time.Millisecond})
-			ack(t, receive(t, s, batch)...)
+			ack(t, receive(t, s, maxBatch)...)
 			if row.alone > 0 {
 				f.await(t, "delete", row.alone)
 			} else {
 				f.await(t, "delete batch", 1)
 			}
-			if err := closeNow(t, s); err != nil || s.Stats().Acks != batch {
+			if err := closeNow(t, s); err != nil || s.Stats().Acks != maxBatch {
 				t.Errorf("close: %v, %+v", err, s.Stats())
 			}
-			if row.alone == 0 && !slices.Equal(f.sizes(), []int{batch}) || len(f.alone) != row.alone {
+			if row.alone == 0 && !slices.Equal(f.sizes(), []int{maxBatch}) || len(f.alone) != row.alone {
 				t.Errorf("the batches have %v entries, alone were %q", f.sizes(), f.alone)
 			}
 		})
@@ -185,7 +185,7 @@ func TestAckDelayEndsBeforeTheLease(t *testing.T) {
 func TestAcksOutlastRefusedCredentials(t *testing.T) {
 	t.Parallel()
 	f := newFake()
-	f.send(numbered(batch)...)
+	f.send(numbered(maxBatch)...)
 	failing := &slow{fake: f, calls: make(chan int, 100)}
 	failing.fail = func(call int) error {
 		if call < 2*maxFaults {
@@ -195,12 +195,12 @@ func TestAcksOutlastRefusedCredentials(t *testing.T) {
 	}
 	f.failAlone = func(string, int) error { return &smithy.GenericAPIError{Code: "ExpiredToken"} }
 	s := openFake(t, f, "orders", Config{Client: failing, AckDelay: time.Minute, MaxBackoff: 100 * time.Millisecond})
-	ack(t, receive(t, s, batch)...)
+	ack(t, receive(t, s, maxBatch)...)
 	f.await(t, "delete batch", 1)
 	if err := closeNow(t, s); err != nil {
 		t.Error(err)
 	}
-	if st := s.Stats(); st.Acks != batch || st.RefusedAcks != 0 || len(f.alone) > 0 {
+	if st := s.Stats(); st.Acks != maxBatch || st.RefusedAcks != 0 || len(f.alone) > 0 {
 		t.Errorf("got %+v, and %q alone", st, f.alone)
 	}
 }

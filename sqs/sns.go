@@ -8,15 +8,15 @@ import (
 	"github.com/ackafter/ackafter/broker"
 )
 
-// The headers that hold what an SNS notification says besides its attributes.
+// The headers for the metadata of an SNS notification.
 const (
 	HeaderSNSTopic     = "AWS.SNS.TopicArn"
 	HeaderSNSMessageID = "AWS.SNS.MessageId"
 	HeaderSNSSubject   = "AWS.SNS.Subject"
 )
 
-// unwrapSNS replaces a message that is an SNS notification by what is in it; others
-// stay as they are. Names are compared exactly.
+// unwrapSNS replaces an SNS notification with the message inside it, and leaves other messages
+// unchanged. Field names are case-sensitive.
 func unwrapSNS(m *broker.Message) {
 	var fields map[string]json.RawMessage
 	if json.Unmarshal(m.Body, &fields) != nil {

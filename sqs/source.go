@@ -12,8 +12,8 @@ import (
 	"github.com/ackafter/ackafter/internal/adapter"
 )
 
-// Source receives from a queue; it is a broker.Source. Make it with Open. Receive
-// is for one goroutine at a time; all other methods may be called concurrently.
+// Source receives messages from a queue. It implements broker.Source. Create it with Open. Only one
+// goroutine at a time may call Receive; all other methods may be called concurrently.
 type Source struct {
 	queue      address
 	url        string
@@ -22,29 +22,32 @@ type Source struct {
 	cfg        *Config
 	log        *slog.Logger
 	client     Client
-	release    func() // ends the client's connections
+	release    func() // closes the client's connections
 	inflight   *inflight
 	counters   counters
 	finalAfter time.Duration
 	redrive    redrive
 
 	life        *adapter.SourceLifecycle
-	polling     context.Context // of the requests for messages
+	polling     context.Context // the context of ReceiveMessage requests
 	stopPolling context.CancelFunc
 	receivers   sync.WaitGroup // goroutines that poll and renew leases
 	settlers    sync.WaitGroup // goroutines that send deletes and returns
 	wanted      chan struct{}  // signals the poller that demand may have risen
 
 	mu       sync.Mutex
-	down     error // why nothing is received
-	flushErr error
+	down     error // the error of the last poll
+	flushErr error // deletes that failed during Close
 }
 
 var _ broker.Source = (*Source)(nil)
 
-// Receive returns what is there, at least one and at most limit deliveries; see
-// broker.Source. Only while it waits are messages asked for, and never more than
-// limit; what comes after its ctx has ended waits for the next call.
+// Receive waits for messages and returns from 1 to limit deliveries; see broker.Source. The source polls
+// only while Receive waits, and for at most limit messages. Messages that arrive after ctx has ended are
+// kept for the next call.
+//
+// After Close it returns broker.ErrClosed. It returns ErrNoQueue, ErrForbidden and ErrLogin once they
+// have lasted for 30 s, and these are final. A limit below 1 is an error that is not final.
 //
 // After Close it returns broker.ErrClosed. Every other error is final: ErrNoQueue,
 // ErrForbidden and ErrLogin when they last for longer than 30 s. A limit below 1 is
@@ -70,20 +73,26 @@ func (s *Source) setDown(err error) {
 	s.down = err
 }
 
-// noteFlush notes an ack that did not reach SQS though the source said so.
-func (s *Source) noteFlush(err error) {
+// recordCloseError records a failed delete for the error of Close.
+func (s *Source) recordCloseError(err error) {
 	if !s.life.Closed() {
-		return // It was reported.
+		return // Before Close, the log and OnRefusedAck report it.
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.flushErr = errors.Join(s.flushErr, err)
 }
 
-// Close stops receiving, sends the deletes that are still to be sent, makes the
-// messages visible that are not settled, and returns when everything has ended.
-// Deliveries that are not settled are lost. It returns before ctx ends, or within
-// Config.CloseTimeout when ctx has no deadline.
+// Close stops polling, sends the pending deletes, makes unsettled messages visible again, and waits for
+// the source's goroutines. Unsettled deliveries are lost. It returns before ctx ends, or within
+// Config.CloseTimeout if ctx has no deadline.
+//
+// It waits for open polls, which takes up to Config.WaitTime on an empty queue, so that it can return
+// their messages. SQS continues a canceled poll, and the messages that it assigns to that poll stay
+// hidden for VisibilityTimeout. This can still happen if Close has less than about 1.4 times WaitTime.
+//
+// The error reports the work that did not finish in time. Acked messages may then be redelivered. A
+// second Close returns nil.
 //
 // It waits for the requests for messages that are under way, which takes up to
 // Config.WaitTime at an empty queue, so that what they bring can be given back. SQS
@@ -105,8 +114,8 @@ func (s *Source) Close(ctx context.Context) error {
 		s.mu.Lock()
 		err := s.flushErr
 		s.mu.Unlock()
-		if acks, gives := s.inflight.leftOver(); acks > 0 || gives > 0 {
-			err = errors.Join(err, fmt.Errorf("%d deletes and %d returns were not sent: the messages come when VisibilityTimeout has passed", acks, gives))
+		if acks, returns := s.inflight.unsent(); acks > 0 || returns > 0 {
+			err = errors.Join(err, fmt.Errorf("%d deletes and %d returns were not sent: SQS redelivers the messages after VisibilityTimeout", acks, returns))
 		}
 		return err
 	})

@@ -279,7 +279,7 @@ func TestPollersFollowTheLoad(t *testing.T) {
 		t.Error(err)
 	}
 	for _, n := range f.receives {
-		if n != batch {
+		if n != maxBatch {
 			t.Errorf("requests are for %v messages, want ten each", f.receives)
 		}
 	}

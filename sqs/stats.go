@@ -9,34 +9,34 @@ import (
 	"github.com/ackafter/ackafter/broker"
 )
 
-// counters are what a source has seen; they only grow.
+// counters are a source's running totals.
 type counters struct {
 	received, acks, nacks, staleAcks, lost, redelivered, refused atomic.Int64
 	heartbeats, heartbeatErrors, receiveErrors, lastReceives     atomic.Int64
 }
 
-// Stats is what a source has done and how it stands.
+// Stats is a snapshot of a source's state and its totals since Open.
 type Stats struct {
-	Waiting  int           // messages that are here and not handed out
-	InFlight int           // deliveries that are out
-	Unsent   int           // acks that SQS was not told yet
-	Oldest   time.Duration // how long the oldest that is not settled has been here
+	Waiting  int           // messages that are buffered and not yet delivered
+	InFlight int           // deliveries in progress
+	Unsent   int           // acks whose deletes are pending
+	Oldest   time.Duration // time since the oldest unsettled message was received
 
-	Received        int64 // messages that came, each time
-	Acks            int64 // acks that SQS took
-	Nacks           int64 // messages that were given back
-	Returned        int64 // messages that went back without having been handed out
+	Received        int64 // messages received, including redeliveries
+	Acks            int64 // deletes that SQS confirmed
+	Nacks           int64 // messages returned to SQS
+	Returned        int64 // messages returned without being delivered
 	StaleAcks       int64 // acks and nacks that came too late and were dropped
-	Lost            int64 // deliveries whose lease ended before they were settled
-	Redelivered     int64 // acks whose message was delivered again before they arrived
+	Lost            int64 // deliveries whose lease expired before they were settled
+	Redelivered     int64 // acks that reached SQS after it had redelivered the message
 	RefusedAcks     int64 // acks that were given up for another reason
-	Heartbeats      int64 // leases that were renewed, each time
-	HeartbeatErrors int64 // leases that could not be renewed, each time
-	ReceiveErrors   int64 // requests for messages that failed
-	LastReceives    int64 // messages that the redrive policy does not let come again
+	Heartbeats      int64 // successful lease renewals
+	HeartbeatErrors int64 // failed lease renewals
+	ReceiveErrors   int64 // failed polls
+	LastReceives    int64 // messages received for the last time under the redrive policy
 }
 
-// Stats returns the numbers of this moment.
+// Stats returns the current statistics.
 func (s *Source) Stats() Stats {
 	l := s.inflight.stats()
 	st := Stats{
@@ -59,12 +59,12 @@ var (
 	_ broker.Lender         = (*Source)(nil)
 )
 
-// Keeps implements broker.Keeper by what the queue said when it was opened
-// (MessageRetentionPeriod). It asks nobody.
-func (s *Source) Keeps(context.Context) (time.Duration, error) { return s.redrive.keeps, nil }
+// Keeps implements broker.Keeper. It returns the MessageRetentionPeriod that Open read, and makes no
+// request.
+func (s *Source) Keeps(context.Context) (time.Duration, error) { return s.redrive.retention, nil }
 
-// Lends implements broker.Lender: VisibilityTimeout for a source that renews no leases,
-// else the 12 hours after which SQS ends each of them.
+// Lends implements broker.Lender. It returns VisibilityTimeout without a heartbeat, and otherwise SQS's
+// limit of 12 hours.
 func (s *Source) Lends() time.Duration {
 	if s.cfg.Heartbeat <= 0 {
 		return s.cfg.VisibilityTimeout
@@ -72,9 +72,9 @@ func (s *Source) Lends() time.Duration {
 	return maxVisibility
 }
 
-// Health returns nil when the source does its work, and else all that is wrong: it
-// is closed or cannot go on, or the last request for messages failed. That nobody
-// receives is not an error. It may be called concurrently and does not wait for SQS.
+// Health returns an error if the source is closed, has failed permanently, or its last poll failed. It
+// is not an error that nobody calls Receive. Health may be called concurrently and does not wait for
+// SQS.
 func (s *Source) Health() error {
 	if s.life.Closed() {
 		return fmt.Errorf("sqs: %w", broker.ErrClosed)

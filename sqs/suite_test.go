@@ -184,7 +184,7 @@ func lose(ctx context.Context, client *awssqs.Client, s *Source) error {
 		}
 	}
 	s.inflight.mu.Unlock()
-	slices.SortFunc(entries, func(a, b *entry) int { return int(b.place) - int(a.place) })
+	slices.SortFunc(entries, func(a, b *entry) int { return int(b.seq) - int(a.seq) })
 	var errs []error
 	for _, e := range entries {
 		_, err := client.ChangeMessageVisibility(ctx, &awssqs.ChangeMessageVisibilityInput{QueueUrl: &s.url, ReceiptHandle: &e.handle})

@@ -221,7 +221,7 @@ func TestSeconds(t *testing.T) {
 		{24 * time.Hour, 11 * time.Hour, 3600 - 1},
 		{24 * time.Hour, 13 * time.Hour, 0},
 	} {
-		if got := seconds(&entry{received: now.Add(-row.age), due: now.Add(row.delay)}, now); got != row.want {
+		if got := secondsUntilDue(&entry{received: now.Add(-row.age), due: now.Add(row.delay)}, now); got != row.want {
 			t.Errorf("a delay of %v at the age of %v takes %d s, want %d", row.delay, row.age, got, row.want)
 		}
 	}
