@@ -1,12 +1,10 @@
-// Package broker is the seam between ackafter's inbox and a message broker. It
-// holds data and contracts only and depends on nothing but the standard
-// library.
+// Package broker defines the contract between ackafter's inbox and a message broker. It has only data
+// types and interfaces, and imports only the standard library.
 //
-// Reading order: a [Message] is plain data; a [Delivery] is one hand-over of a
-// message that can be settled (acked or nacked) once and can be lost; a
-// [Source] is a broker adapter's receiving end. Adapters (packages kafka,
-// broker/memory, ...) implement Source and [Settler]; package inbox drives
-// them. Package brokertest holds the rules of this page as a test suite.
+// A [Message] is plain data. A [Delivery] is one delivery of a message, which can be settled (acked or
+// nacked) once and can be lost. A [Source] is the receiving end of a broker adapter. Adapters, such as
+// the packages kafka and broker/memory, implement Source and [Settler], and package inbox calls them.
+// Package brokertest tests these rules.
 package broker
 
 import (
@@ -14,18 +12,16 @@ import (
 	"time"
 )
 
-// Message is one message as a broker delivered it. It is data only: nothing in
-// it can settle the delivery. Once handed over by a [Source] it must not be
-// changed; it may be read concurrently.
+// Message is a message as a broker delivered it. It is only data and cannot settle its delivery. It must
+// not be changed after a [Source] has returned it, and may be read concurrently.
 type Message struct {
-	// ID is the broker's own id of the message ("orders/3/4711", an AMQP
-	// message-id, an SQS MessageId). It is good for logs only: it changes when a
-	// topic is replayed or the broker is changed. Empty when the broker has none.
+	// ID is the broker's id for the message: "orders/3/4711", an AMQP message-id or an SQS MessageId. Use
+	// it only for logs, because it changes with a replay or another broker. It is empty if the broker has
+	// none.
 	ID string
 
-	// Source names the source partition that Position counts in, the broker
-	// kind first: "kafka:orders/3", "rabbitmq:billing", "memory:orders". Empty
-	// when the message comes from somewhere without a name.
+	// Source names the source partition to which Position refers, prefixed with the kind of broker:
+	// "kafka:orders/3", "rabbitmq:billing", "memory:orders". It is empty if the origin has no name.
 	Source string
 
 	// Position is the message's place within Source. The zero value means that
@@ -43,14 +39,12 @@ type Message struct {
 	// nil and empty differ.
 	Body []byte
 
-	// Time is when the broker or the producer says the message was made. Zero
-	// when unknown.
+	// Time is the message's creation time, according to the broker or the producer. It is zero if unknown.
 	Time time.Time
 }
 
-// Size returns the bytes that the message keeps in memory, roughly: body, key,
-// headers and a fixed overhead for the message and for each header. The loop
-// bounds its memory with it.
+// Size estimates the message's memory in bytes: body, key, headers and a fixed overhead for the message
+// and each header. The loop uses it to limit its memory.
 func (m *Message) Size() int {
 	const overhead, perHeader = 256, 40
 	n := overhead + perHeader*len(m.Headers) + len(m.Body) + len(m.Key) + len(m.ID) + len(m.Source)
@@ -63,13 +57,13 @@ func (m *Message) Size() int {
 // Position is a place in a source partition, ordered by Offset: a Kafka
 // offset, a stream offset. The zero value means "no position".
 //
-// A source that gives positions has their partition to itself: between two messages that it
-// delivers it leaves out none of that partition. Package inbox counts replays by that, and
-// counts too many when several sources share one, as those of a memory.Queue can.
+// A source that sets positions must be the only reader of the partition: it skips no message between two
+// that it delivers. Package inbox relies on this to count replays. It counts too many if several sources
+// share a partition, as those of a memory.Queue can.
 type Position struct {
 	// Offset counts within the message's Source.
 	Offset int64
-	// Known tells that Offset is set; 0 is a valid offset.
+	// Known reports that Offset is set; 0 is a valid offset.
 	Known bool
 }
 

@@ -7,26 +7,22 @@ import (
 	"time"
 )
 
-// Delivery is one hand-over of a message by a [Source]. It is settled (acked
-// or nacked) at most once: the first call of Ack or Nack decides and every
-// later one returns [ErrSettled] without reaching the broker. It is lost when
-// the broker will hand the message to somebody else whatever we do (partition
-// revoked, channel closed, visibility expired): its context ends, and settling
-// it returns [ErrLost] without reaching the broker.
+// Delivery is one delivery of a message by a [Source]. It is settled (acked or nacked) at most once.
+// Later calls of Ack or Nack return [ErrSettled] and do not reach the broker. It is lost when the broker
+// is certain to redeliver the message, for example after a revoked partition, a closed channel or an
+// expired lease. Its context then ends, and Ack and Nack return [ErrLost] without reaching the broker.
 //
 // All methods may be called concurrently.
 type Delivery struct {
 	// Message is what was delivered; never nil.
 	Message *Message
 
-	// Lane is the ordering domain: deliveries of one lane must be worked on one
-	// at a time, in the order in which they were received. Empty means that the
-	// delivery has no order towards any other.
+	// Lane is the ordering domain. Deliveries of one lane must be processed one at a time, in the order in
+	// which they were received. An empty lane means no ordering.
 	Lane string
 
-	// Attempt counts the deliveries of this message, this one included, over all
-	// receivers and processes. 1 is a promise: nobody was given it before, so it
-	// cannot have ended a process. 0 when that is not known.
+	// Attempt counts the deliveries of this message to any receiver or process, including this one. 1
+	// guarantees a first delivery, so the message cannot have crashed a process. It is 0 if unknown.
 	Attempt int
 
 	// Recall is closed when the source wants the delivery back, for example before a
@@ -50,28 +46,23 @@ type Delivery struct {
 	settled atomic.Bool
 }
 
-// Settler is the adapter's end of a delivery. The methods are called at most
-// once per delivery, both together, and possibly from several goroutines for
-// different deliveries.
+// Settler is the adapter's side of a delivery. Each delivery causes at most one call, of either Ack or
+// Nack. Calls for different deliveries may be concurrent.
 type Settler interface {
-	// Ack tells the broker that this message is done, and says nothing about
-	// others. A nil error means that the broker has it or will get it before
-	// Source.Close returns nil. An adapter retries what can be retried before it
-	// returns an error. ErrLost (wrapped or not) says that the delivery's epoch
-	// is over: nothing was sent.
+	// Ack acknowledges this message and no other. A nil error means that the broker has the ack, or will
+	// have it before Source.Close returns nil. An adapter retries temporary failures before it returns an
+	// error. An error that matches ErrLost means that the delivery was lost and nothing was sent.
 	Ack(ctx context.Context, d *Delivery) error
 
-	// Nack gives the message back so that it is delivered again, to this or
-	// another process, not before delay has passed (0: at once). Deliveries of
-	// a lane that are given back come again in their order, and before messages
-	// of the lane that were not delivered yet. Errors as for Ack.
+	// Nack returns the message for redelivery to this or another process, after at least delay (0: at
+	// once). Nacked messages of a lane are redelivered in their original order, before the lane's
+	// undelivered messages. Errors are as for Ack.
 	Nack(ctx context.Context, d *Delivery, delay time.Duration) error
 }
 
-// RefusalObserver is an optional interface of a [Settler], found by type
-// assertion. Refused is told of every Ack or Nack that did not reach the
-// settler, so that an adapter can count and log them; err is ErrSettled or
-// ErrLost. It is called by the goroutine that settles and must not block.
+// RefusalObserver is an optional interface of a [Settler], found by type assertion. Refused is called
+// for every Ack or Nack that did not reach the settler, so that an adapter can count and log them. err
+// is ErrSettled or ErrLost. Refused runs on the caller's goroutine and must not block.
 type RefusalObserver interface {
 	Refused(d *Delivery, err error)
 }
@@ -86,7 +77,7 @@ func NewDelivery(ctx context.Context, m *Message, lane string, s Settler) *Deliv
 // Context ends when the delivery is lost. It does not end when it is settled.
 func (d *Delivery) Context() context.Context { return d.ctx }
 
-// Recalled tells whether the source wants the delivery back.
+// Recalled reports whether the source wants the delivery back.
 func (d *Delivery) Recalled() bool {
 	select {
 	case <-d.Recall: // A nil channel is never ready.
@@ -96,14 +87,13 @@ func (d *Delivery) Recalled() bool {
 	}
 }
 
-// Settled tells whether Ack or Nack was called.
+// Settled reports whether Ack or Nack was called.
 func (d *Delivery) Settled() bool { return d.settled.Load() }
 
-// Ack tells the broker that the message is done and must not come again.
+// Ack tells the broker that the message is handled and must not be redelivered.
 //
-// It returns ErrSettled when the delivery was settled before, ErrLost when the
-// delivery was lost (the message will come again), else the adapter's error:
-// then the message may or may not come again.
+// It returns ErrSettled if the delivery was already settled, and ErrLost if it was lost, in which case
+// the message is redelivered. After any other error, the message may or may not be redelivered.
 func (d *Delivery) Ack(ctx context.Context) error {
 	if err := d.settle(); err != nil {
 		return fmt.Errorf("broker: ack %q: %w", d.Message.ID, err)
@@ -111,8 +101,8 @@ func (d *Delivery) Ack(ctx context.Context) error {
 	return d.settler.Ack(ctx, d)
 }
 
-// Nack gives the message back; it is delivered again not before delay has
-// passed. Zero or negative: at once. Errors as for Ack.
+// Nack returns the message for redelivery after at least delay. Zero or negative: at once. Errors are as
+// for Ack.
 func (d *Delivery) Nack(ctx context.Context, delay time.Duration) error {
 	if err := d.settle(); err != nil {
 		return fmt.Errorf("broker: nack %q: %w", d.Message.ID, err)

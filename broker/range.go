@@ -1,18 +1,16 @@
 package broker
 
-// Range is a Source of a part of something that stays as it is: records of a topic
-// between two offsets, lines of a file. It is for those who look at messages, or copy
-// them, and work on none.
+// Range is a Source that reads a fixed range without consuming it, such as a topic's records between two
+// offsets or the lines of a file. It is for tools that inspect or copy messages.
 //
-// Receive returns io.EOF itself, not wrapped, once all of the part was handed out, and
-// again whenever it is called after that. Settling a delivery does nothing: no group,
-// queue or file knows what was read, and nothing comes twice.
+// At the end of the range, Receive returns an unwrapped io.EOF, and does so on every later call.
+// Settling a delivery has no effect. No group, queue or file records what was read, and nothing is
+// redelivered.
 type Range interface {
 	Source
 
-	// Progress tells how much of the range was handed out, and how much that is in all,
-	// in a unit of the source's (records, bytes). Total is 0 while it is not known; it
-	// may be too high where records were removed. It asks nobody and may be called
-	// concurrently.
+	// Progress returns how much of the range has been delivered, and its total size, in a unit that the
+	// source chooses (records, bytes). total is 0 while it is unknown, and may be too high if records were
+	// removed. Progress makes no request and may be called concurrently.
 	Progress() (done, total int64)
 }

@@ -8,53 +8,49 @@ import (
 
 // Source is the receiving end of a broker adapter.
 //
-// An implementation reconnects by itself, with backoff, for as long as the
-// trouble can pass; what it returns from Receive is final.
+// An implementation retries temporary failures by itself, with backoff. An error from Receive is final.
 type Source interface {
-	// Receive returns what is there, at least one and at most limit deliveries
-	// (limit > 0). It blocks only while there is none. Deliveries of one lane
-	// are returned in their order. It is called by one goroutine at a time; an
-	// adapter keeps its membership and leases while nobody calls it.
+	// Receive returns from 1 to limit deliveries (limit > 0), and blocks only while there are none.
+	// Deliveries of one lane are returned in order. Only one goroutine at a time calls it. An adapter
+	// keeps its membership and leases between calls.
 	//
-	// When ctx ends it returns ctx's error promptly and loses nothing. After
-	// Close it returns ErrClosed. Any other error means that the source cannot
-	// go on (topic deleted and the policy says stop, access revoked).
+	// When ctx ends, it returns ctx's error promptly and loses no message. After Close it returns
+	// ErrClosed. Any other error means that the source has failed permanently, for example because its
+	// topic was deleted or its access revoked.
 	Receive(ctx context.Context, limit int) ([]*Delivery, error)
 
-	// Close stops receiving, sends the acks that are still buffered, gives
-	// unsettled deliveries back, leaves the group and frees everything; all of
-	// the source's goroutines have ended when it returns. It returns before ctx
-	// ends, or within the adapter's own deadline when ctx has none. Unsettled
-	// deliveries are lost from then on. A second Close returns nil.
-	// It may be called while Receive runs, which then returns ErrClosed.
+	// Close stops receiving, sends the buffered acks, returns unsettled messages to the broker, leaves the
+	// group and releases all resources. The source's goroutines have ended when it returns. It returns
+	// before ctx ends, or within the adapter's own timeout if ctx has no deadline. Unsettled deliveries
+	// are lost. A second Close returns nil. Close may be called during Receive, which then returns
+	// ErrClosed.
 	Close(ctx context.Context) error
 }
 
 // HealthReporter is an optional interface of a [Source], found by type assertion.
 type HealthReporter interface {
-	// Health returns nil when the source does its work, and else all that is wrong:
-	// it cannot reach its broker, is not in its group, or has lost something. After
-	// Close it wraps ErrClosed. That nobody receives, or that messages wait, is not
-	// wrong. It asks no broker, does not wait, and may be called concurrently.
+	// Health returns nil if the source works. Otherwise the error lists every problem, such as an
+	// unreachable broker, a lost group membership or lost messages. After Close it wraps ErrClosed. A
+	// backlog is not an error, nor is it one that nobody calls Receive. Health makes no request, does not
+	// block, and may be called concurrently.
 	Health() error
 }
 
-// Keeper is an optional interface of a [Source], found by type assertion. It is for
-// those who compare how long keys are kept with how long messages can come again.
+// Keeper is an optional interface of a [Source], found by type assertion. It lets a caller compare the
+// retention of keys with the broker's retention of messages.
 type Keeper interface {
-	// Keeps returns for how long the broker keeps a message, handled or not: of
-	// several topics, the longest time. Zero: it is not known. Negative: for ever. It
-	// may ask the broker, obeys ctx, and may be called concurrently. The error says
-	// that the broker could not be asked, or does not tell.
+	// Keeps returns how long the broker keeps a message, whether handled or not. With several topics it
+	// returns the longest time. Zero: unknown. Negative: for ever. It may query the broker, obeys ctx, and
+	// may be called concurrently. An error means that the broker was unreachable or did not report the
+	// retention.
 	Keeps(ctx context.Context) (time.Duration, error)
 }
 
-// Lender is an optional interface of a [Source], found by type assertion. It is for
-// those who compare how long handlers take with how long they may.
+// Lender is an optional interface of a [Source], found by type assertion. It lets a caller compare the
+// duration of handlers with the broker's time limit.
 type Lender interface {
-	// Lends returns for how long after it was received a message can stay unsettled
-	// until the broker gives it to somebody else, whatever the source does. Zero: it is
-	// not known, or there is no such time. It asks no broker and may be called
+	// Lends returns how long after its receipt a message can stay unsettled before the broker redelivers
+	// it, whatever the source does. Zero: unknown or unlimited. It makes no request and may be called
 	// concurrently.
 	Lends() time.Duration
 }
@@ -68,7 +64,7 @@ var (
 	// was settled before. Nothing was sent to the broker.
 	ErrSettled = errors.New("delivery is already settled")
 
-	// ErrLost is returned by Delivery.Ack and Delivery.Nack when the delivery's
-	// epoch is over. Nothing was sent to the broker; the message comes again.
+	// ErrLost is returned by Delivery.Ack and Delivery.Nack when the delivery was lost. Nothing was sent
+	// to the broker, which will redeliver the message.
 	ErrLost = errors.New("delivery is lost: the broker delivers the message again")
 )

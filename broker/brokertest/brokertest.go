@@ -1,6 +1,6 @@
-// Package brokertest is the conformance suite for broker adapters: the rules of
-// [broker.Source], [broker.Delivery] and [broker.Settler] as tests. An adapter's
-// test is a constructor plus one call:
+// Package brokertest is the conformance suite for broker adapters. It tests the rules of
+// [broker.Source], [broker.Delivery] and [broker.Settler]. An adapter's test is a constructor and one
+// call:
 //
 //	func TestSource(t *testing.T) {
 //		brokertest.Run(t, brokertest.Harness{
@@ -9,18 +9,16 @@
 //		})
 //	}
 //
-// Every rule runs as a subtest with a queue of its own. What a broker cannot do
-// is said in Harness.Without, and only that is skipped: a feature that is
-// forgotten fails.
+// Every rule runs as a subtest with its own queue. Only the features listed in Harness.Without are
+// skipped, so a forgotten feature fails.
 //
-// Publishers have a suite of their own, [RunPublisher], for the rules of
-// [broker.Publisher].
+// [RunPublisher] tests the rules of [broker.Publisher].
 //
-// The suite depends on the standard library alone, so that an adapter's users
-// download nothing for it.
+// The suite imports only the standard library, so it adds no dependency for an adapter's users.
 package brokertest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -31,70 +29,61 @@ import (
 	"github.com/ackafter/ackafter/broker"
 )
 
-// Harness is what the suite needs to know about an adapter.
+// Harness describes an adapter to the suite.
 type Harness struct {
-	// Setup makes a fresh queue (a topic and a group, a queue) that is empty and
-	// that nothing else uses, and registers its end with t.Cleanup. It is called
-	// once for every rule, from several goroutines. Required.
+	// Setup creates an empty queue (or a topic and a group) that nothing else uses, and registers its
+	// removal with t.Cleanup. It is called once per rule, concurrently. Required.
 	Setup func(t testing.TB) Queue
 
-	// Without names what the broker cannot do. Rules about it are skipped, with
-	// a message. Default: none.
+	// Without lists the features that the broker lacks. Their rules are skipped with a message. Default:
+	// none.
 	Without []Feature
 
-	// Timing says how patient the suite is. The zero value means the defaults.
+	// Timing sets the suite's timeouts. The zero value means the defaults.
 	Timing Timing
 }
 
 // Queue is one queue on the broker, or whatever the adapter receives from.
 type Queue struct {
-	// Open opens a source. It is called several times for one queue: the sources
-	// are instances of one subscriber (one consumer group) and share its
-	// progress. It may return before the source takes part. Required.
+	// Open opens a source. The suite calls it several times for one queue. The sources must belong to one
+	// subscriber (one consumer group) and share its progress. Open may return before the source has
+	// joined. Required.
 	Open func(ctx context.Context) (broker.Source, error)
 
-	// Publish sends messages with the broker's own client, in order, and returns
-	// when the broker has them. Key, Headers, Body and Time are set, the rest is
-	// not; what the broker cannot carry may be left out. Messages with equal keys
-	// must get into one lane. It may be called before the first Open, and those
-	// messages must be delivered. Required.
+	// Publish sends messages in order with the broker's own client, and returns when the broker has them.
+	// Only Key, Headers, Body and Time are set, and it may omit those that the broker cannot carry.
+	// Messages with equal keys must go to one lane. Messages published before the first Open must be
+	// delivered too. Required.
 	Publish func(ctx context.Context, messages ...*broker.Message) error
 
-	// Lose makes the broker take all unsettled deliveries away from an open
-	// source, which then goes on and receives them again: a rebalance, a cut
-	// connection, an expired visibility. It may return before the source has
-	// noticed. Required, unless Harness.Without has Lose.
+	// Lose makes the broker revoke all unsettled deliveries of an open source, as a rebalance, a lost
+	// connection or an expired lease does. The source then receives them again. Lose may return before the
+	// source has noticed. Required, unless Harness.Without has Lose.
 	Lose func(ctx context.Context, source broker.Source) error
 
-	// Recall makes the broker ask an open source for its unsettled deliveries, and
-	// leaves at least a second to settle them before it takes them away, if it
-	// does: the begin of a rebalance. It may return before the source has noticed.
-	// Required, unless Harness.Without has Recall.
+	// Recall makes the broker ask an open source to return its unsettled deliveries, as at the start of a
+	// rebalance. The broker must allow at least a second to settle them before it revokes any. Recall may
+	// return before the source has noticed. Required, unless Harness.Without has Recall.
 	Recall func(ctx context.Context, source broker.Source) error
 
-	// Crash ends a source as kill -9 ends its process: nothing that is buffered
-	// is sent. The suite still calls Close afterwards, ignoring its error.
-	// Required, unless Harness.Without has Crash.
+	// Crash stops a source as kill -9 would, so that nothing buffered is sent. The suite still calls Close
+	// afterwards and ignores its error. Required, unless Harness.Without has Crash.
 	Crash func(ctx context.Context, source broker.Source) error
 
-	// Cut makes the broker unreachable for the sources of this queue, new and old
-	// ones (a proxy in front of it), until the returned function is called.
-	// Publish is not called meanwhile. Required, unless Harness.Without has Cut.
+	// Cut makes the broker unreachable for this queue's existing and new sources, for example with a
+	// proxy, until restore is called. The suite does not call Publish meanwhile. Required, unless
+	// Harness.Without has Cut.
 	Cut func(ctx context.Context) (restore func() error, err error)
 
-	// Committed returns, for each Message.Source, the offset from which the
-	// broker would deliver to a new source: all below it is done. Sources
-	// without a commit are left out. Required, unless Harness.Without has
-	// Committed.
+	// Committed returns, for each Message.Source, the offset at which a new source would start. It omits
+	// partitions without a commit. Required, unless Harness.Without has Committed.
 	Committed func(ctx context.Context) (map[string]int64, error)
 }
 
-// Feature is something that not every broker can do. A feature that is not in
-// Harness.Without is tested.
+// Feature is a capability that some brokers lack. The suite tests it unless it is in Harness.Without.
 type Feature string
 
-// The features. Each comment says what is expected unless it is in
-// Harness.Without.
+// The features. Each comment states what the suite expects.
 const (
 	// Lanes: deliveries with equal Message.Key have equal Lane, not empty.
 	Lanes Feature = "lanes"
@@ -103,8 +92,8 @@ const (
 	NackDelay Feature = "nack delay"
 	// Competing: several open sources share the messages of the queue.
 	Competing Feature = "competing sources"
-	// SelectiveAck: an acked message does not come again even when an earlier
-	// one is not acked. A log with one committed offset cannot do it.
+	// SelectiveAck: an acked message is not redelivered, even if an earlier one is not acked. A log with
+	// one committed offset cannot do this.
 	SelectiveAck Feature = "selective ack"
 	// IdleMembership: unsettled deliveries stay with a source that nobody calls
 	// for Timing.Idle.
@@ -113,11 +102,11 @@ const (
 	Attempts Feature = "attempts"
 	// Positions: messages have a Source and a Position that grows within it.
 	Positions Feature = "positions"
-	// Keys: Message.Key comes through, any bytes.
+	// Keys: Message.Key is preserved, any bytes.
 	Keys Feature = "keys"
-	// NilKey: a nil and an empty key are told apart.
+	// NilKey: a nil and an empty key stay distinct.
 	NilKey Feature = "nil key"
-	// Headers: text headers come through.
+	// Headers: text headers are preserved.
 	Headers Feature = "headers"
 	// BinaryHeaders: header values may be any bytes, or empty.
 	BinaryHeaders Feature = "binary headers"
@@ -127,19 +116,19 @@ const (
 	BinaryBody Feature = "binary body"
 	// EmptyBody: a body may be empty.
 	EmptyBody Feature = "empty body"
-	// NilBody: a nil and an empty body are told apart.
+	// NilBody: a nil and an empty body stay distinct.
 	NilBody Feature = "nil body"
-	// Times: Message.Time comes through, to the second or better.
+	// Times: Message.Time is preserved, to the second or better.
 	Times Feature = "times"
-	// Lose: Queue.Lose is there.
+	// Lose: Queue.Lose is set.
 	Lose Feature = "lose hook"
-	// Recall: Queue.Recall is there, and deliveries have a Recall channel.
+	// Recall: Queue.Recall is set, and deliveries have a Recall channel.
 	Recall Feature = "recall hook"
-	// Crash: Queue.Crash is there.
+	// Crash: Queue.Crash is set.
 	Crash Feature = "crash hook"
-	// Cut: Queue.Cut is there.
+	// Cut: Queue.Cut is set.
 	Cut Feature = "cut hook"
-	// Committed: Queue.Committed is there.
+	// Committed: Queue.Committed is set.
 	Committed Feature = "committed hook"
 )
 
@@ -148,43 +137,44 @@ var features = []Feature{
 	RepeatedHeaders, BinaryBody, EmptyBody, NilBody, Times, Lose, Recall, Crash, Cut, Committed,
 }
 
-// Timing says how patient the suite is. Zero means the default; negative values
+// Timing sets the suite's timeouts. Zero means the default; negative values
 // are an error.
 type Timing struct {
-	// Wait is how long something that must happen may take: opening a source,
-	// a message that has to arrive, also after a source was lost, crashed or
-	// closed; so it must be longer than the broker needs to notice that.
-	// Default 30 s.
+	// Wait limits an event that must happen, such as opening a source or the arrival of a message. This
+	// includes redelivery after a loss, crash or Close, so it must be longer than the broker needs to
+	// notice those. Default 30 s.
 	Wait time.Duration
-	// Quiet is how long nothing may arrive until the suite believes that nothing
-	// will. A shorter time overlooks faults, and never reports false ones.
-	// Default 500 ms.
+	// Quiet is how long the suite waits to confirm that no message arrives. A shorter time can miss
+	// faults, but never reports false ones. Default 500 ms.
 	Quiet time.Duration
-	// Prompt is how long something may take that must happen at once: Receive
-	// after its ctx has ended, Close with a ctx that has ended. Default 3 s.
+	// Prompt limits a call that must return at once, such as Receive or Close after its ctx has ended.
+	// Default 3 s.
 	Prompt time.Duration
-	// Delay is the delay of a nack. It should be several times longer than a
-	// message needs through the broker. Default 1 s.
+	// Delay is the delay of a nack. It should be several times the broker's latency. Default 1 s.
 	Delay time.Duration
-	// Idle is how long a source is left alone; it should be longer than the
-	// broker's session timeout or visibility time. Default 3 s.
+	// Idle is how long the suite leaves a source uncalled. It should exceed the broker's session timeout
+	// or visibility timeout. Default 3 s.
 	Idle time.Duration
 }
 
-// Run checks all rules, each in a subtest that runs in parallel to the others,
-// and returns when all are done.
+// Run checks all rules in parallel subtests, and returns when they have finished.
 func Run(t *testing.T, h Harness) {
 	t.Helper()
 	h, err := h.complete()
 	if err != nil {
 		t.Fatal(err)
 	}
-	// The group makes Run wait for its parallel subtests.
+	runParallel(t, rules, h.run)
+}
+
+// runParallel runs each rule as a parallel subtest. The enclosing subtest makes it wait for them.
+func runParallel[R any](t *testing.T, rules []ruleOn[R], run func(testing.TB, ruleOn[R])) {
+	t.Helper()
 	t.Run("rules", func(t *testing.T) {
 		for _, r := range rules {
 			t.Run(r.name, func(t *testing.T) {
 				t.Parallel()
-				h.run(t, r)
+				run(t, r)
 			})
 		}
 	})
@@ -193,11 +183,8 @@ func Run(t *testing.T, h Harness) {
 // run checks one rule.
 func (h Harness) run(t testing.TB, r rule) {
 	t.Helper()
-	for _, f := range r.needs {
-		if slices.Contains(h.Without, f) {
-			t.Skipf("brokertest: the broker is declared to be without: %s", f)
-			return
-		}
+	if r.skip(t, h.Without) {
+		return
 	}
 	q := h.Setup(t)
 	if err := h.checkQueue(q); err != nil {
@@ -207,7 +194,7 @@ func (h Harness) run(t testing.TB, r rule) {
 	r.check(&rig{tb: t, queue: q, timing: h.Timing, without: h.Without})
 }
 
-// complete fills in the defaults and tells what is wrong.
+// complete validates h and fills in its defaults.
 func (h Harness) complete() (Harness, error) {
 	if h.Setup == nil {
 		return h, errors.New("brokertest: Harness.Setup is nil, must be a function")
@@ -217,25 +204,29 @@ func (h Harness) complete() (Harness, error) {
 			return h, fmt.Errorf("brokertest: Harness.Without has %q, must be one of the package's features", f)
 		}
 	}
+	err := h.Timing.complete()
+	return h, err
+}
+
+// complete validates t and fills in its defaults.
+func (t *Timing) complete() error {
 	for _, d := range []struct {
 		name     string
 		value    *time.Duration
 		fallback time.Duration
 	}{
-		{"Wait", &h.Timing.Wait, 30 * time.Second},
-		{"Quiet", &h.Timing.Quiet, 500 * time.Millisecond},
-		{"Prompt", &h.Timing.Prompt, 3 * time.Second},
-		{"Delay", &h.Timing.Delay, time.Second},
-		{"Idle", &h.Timing.Idle, 3 * time.Second},
+		{"Wait", &t.Wait, 30 * time.Second},
+		{"Quiet", &t.Quiet, 500 * time.Millisecond},
+		{"Prompt", &t.Prompt, 3 * time.Second},
+		{"Delay", &t.Delay, time.Second},
+		{"Idle", &t.Idle, 3 * time.Second},
 	} {
 		if *d.value < 0 {
-			return h, fmt.Errorf("brokertest: Harness.Timing.%s is %v, must not be negative", d.name, *d.value)
+			return fmt.Errorf("brokertest: Harness.Timing.%s is %v, must not be negative", d.name, *d.value)
 		}
-		if *d.value == 0 {
-			*d.value = d.fallback
-		}
+		*d.value = cmp.Or(*d.value, d.fallback)
 	}
-	return h, nil
+	return nil
 }
 
 func (h Harness) checkQueue(q Queue) error {

@@ -14,9 +14,8 @@ const goroutineLabel = "brokertest"
 
 var labelled atomic.Int64
 
-// label runs f so that every goroutine that it starts, and those that they
-// start, can be told from all others, and returns a function that lists those
-// that still run. Labels are inherited, so tests may run in parallel.
+// label runs f with a profiler label, which its goroutines and their descendants inherit. running lists
+// those that are still alive. The label is unique, so tests may run in parallel.
 func label(ctx context.Context, f func()) (running func() []string) {
 	value := fmt.Sprintf("%d", labelled.Add(1))
 	pprof.Do(ctx, pprof.Labels(goroutineLabel, value), func(context.Context) { f() })
@@ -35,9 +34,8 @@ func label(ctx context.Context, f func()) (running func() []string) {
 	}
 }
 
-// Rule 36: all goroutines of a source have ended when Close returns. Those that
-// belong to the broker's client and outlive a source have the time of
-// Timing.Prompt to go.
+// Rule 36: all goroutines of a source have ended when Close returns. Those of the broker's client
+// library get Timing.Prompt to exit.
 func closeEndsGoroutines(r *rig) {
 	messages := spread(3)
 	r.publish(messages...)
@@ -47,7 +45,7 @@ func closeEndsGoroutines(r *rig) {
 		r.ack(got[0])
 		r.nack(0, got[1])
 		ctx, cancel := context.WithTimeout(r.Context(), r.timing.Quiet)
-		_, _ = source.Receive(ctx, 1) // whatever comes: it must not leave anything behind
+		_, _ = source.Receive(ctx, 1) // Only leftover goroutines matter here.
 		cancel()
 		r.close(source)
 	})

@@ -10,32 +10,30 @@ import (
 	"github.com/ackafter/ackafter/broker"
 )
 
-// PublisherHarness is what the suite needs to know about a broker.Publisher.
+// PublisherHarness describes a broker.Publisher to the suite.
 type PublisherHarness struct {
-	// Setup makes a fresh outlet that nothing else uses, and registers its end with
-	// t.Cleanup. It is called once for every rule, from several goroutines. Required.
+	// Setup creates an outlet that nothing else uses, and registers its removal with t.Cleanup. It is
+	// called once per rule, concurrently. Required.
 	Setup func(t testing.TB) Outlet
 
-	// Without names what the broker, or the publisher, cannot do. Rules about it are
-	// skipped, with a message. Only these features matter, others are an error: Lanes, Keys, NilKey,
-	// Headers, BinaryHeaders, RepeatedHeaders, BinaryBody, EmptyBody, NilBody, Times,
-	// Closing, Cut. Default: none.
+	// Without lists the features that the broker or the publisher lacks. Their rules are skipped with a
+	// message. Valid features are Lanes, Keys, NilKey, Headers, BinaryHeaders, RepeatedHeaders,
+	// BinaryBody, EmptyBody, NilBody, Times, Closing and Cut; others are an error. Default: none.
 	Without []Feature
 
-	// Timing says how patient the suite is. The zero value means the defaults.
+	// Timing sets the suite's timeouts. The zero value means the defaults.
 	Timing Timing
 }
 
-// Outlet is a place to publish to, and a way to read what came there.
+// Outlet is a destination for a publisher, with a source that reads from it.
 type Outlet struct {
 	// Open opens a publisher. It is called once or twice for one outlet. A publisher
 	// that has a method Close(context.Context) error is closed at the end of the rule.
 	// Required.
 	Open func(ctx context.Context) (broker.Publisher, error)
 
-	// Source opens a source that receives what is published, and what was before.
-	// Messages with equal keys must come in the order in which they were published,
-	// unless Without has Lanes. Required.
+	// Source opens a source that receives all published messages, including earlier ones. Messages with
+	// equal keys must arrive in the order of publication, unless Without has Lanes. Required.
 	Source func(ctx context.Context) (broker.Source, error)
 
 	// Cut makes the broker unreachable for the publishers of this outlet, not for the
@@ -52,13 +50,6 @@ const (
 
 var publisherFeatures = []Feature{
 	Lanes, Keys, NilKey, Headers, BinaryHeaders, RepeatedHeaders, BinaryBody, EmptyBody, NilBody, Times, Closing, Cut,
-}
-
-// publisherRule is one thing that every publisher must do. Its number never changes.
-type publisherRule struct {
-	name  string
-	needs []Feature
-	check func(*publisherRig)
 }
 
 var publisherRules = []publisherRule{
@@ -87,35 +78,23 @@ var publisherRules = []publisherRule{
 
 func onRig(check func(*rig)) func(*publisherRig) { return func(r *publisherRig) { check(r.rig) } }
 
-// RunPublisher checks all rules of broker.Publisher, each in a subtest that runs in
-// parallel to the others, and returns when all are done. What is published has to be
-// confirmed: a publisher that answers before the broker has the message cannot be told
-// from one that waits, so that has to be tested at the broker itself.
+// RunPublisher checks all rules of broker.Publisher in parallel subtests, and returns when they have
+// finished. The suite cannot detect a publisher that returns before the broker confirms, so the adapter
+// must test that itself.
 func RunPublisher(t *testing.T, h PublisherHarness) {
 	t.Helper()
 	h, err := h.complete()
 	if err != nil {
 		t.Fatal(err)
 	}
-	// The group makes RunPublisher wait for its parallel subtests.
-	t.Run("rules", func(t *testing.T) {
-		for _, r := range publisherRules {
-			t.Run(r.name, func(t *testing.T) {
-				t.Parallel()
-				h.run(t, r)
-			})
-		}
-	})
+	runParallel(t, publisherRules, h.run)
 }
 
 // run checks one rule.
 func (h PublisherHarness) run(t testing.TB, rule publisherRule) {
 	t.Helper()
-	for _, f := range rule.needs {
-		if slices.Contains(h.Without, f) {
-			t.Skipf("brokertest: the broker is declared to be without: %s", f)
-			return
-		}
+	if rule.skip(t, h.Without) {
+		return
 	}
 	o := h.Setup(t)
 	if err := h.checkOutlet(o); err != nil {
@@ -128,7 +107,7 @@ func (h PublisherHarness) run(t testing.TB, rule publisherRule) {
 	rule.check(r)
 }
 
-// complete fills in the defaults and tells what is wrong.
+// complete validates h and fills in its defaults.
 func (h PublisherHarness) complete() (PublisherHarness, error) {
 	if h.Setup == nil {
 		return h, errors.New("brokertest: PublisherHarness.Setup is nil, must be a function")
@@ -138,8 +117,7 @@ func (h PublisherHarness) complete() (PublisherHarness, error) {
 			return h, fmt.Errorf("brokertest: PublisherHarness.Without has %q, must be one of the features that matter there", f)
 		}
 	}
-	all, err := Harness{Setup: func(testing.TB) Queue { return Queue{} }, Timing: h.Timing}.complete()
-	h.Timing = all.Timing
+	err := h.Timing.complete()
 	return h, err
 }
 

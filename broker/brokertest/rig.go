@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sort"
 	"strings"
 	"time"
 
@@ -23,8 +22,8 @@ type tb interface {
 	Context() context.Context
 }
 
-// rig drives one queue for one rule. Its methods end the rule when something
-// that they need does not happen in time.
+// rig drives one queue for one rule. Its methods fail the rule if an expected event does not happen in
+// time.
 type rig struct {
 	tb
 	queue   Queue
@@ -39,38 +38,64 @@ func (r *rig) context() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(r.Context(), r.timing.Wait)
 }
 
-// open opens a source that is closed at the end of the rule at the latest.
-func (r *rig) open() broker.Source {
+// must calls f with a context that is bounded by Timing.Wait, and ends the rule if f fails.
+func (r *rig) must(what string, f func(context.Context) error) {
 	r.Helper()
 	ctx, cancel := r.context()
 	defer cancel()
-	source, err := r.queue.Open(ctx)
-	if err != nil {
-		r.Fatalf("Queue.Open: %v", err)
+	if err := f(ctx); err != nil {
+		r.Fatalf("%s: %v", what, err)
 	}
-	if source == nil {
-		r.Fatalf("Queue.Open returned nil and no error")
-	}
+}
+
+// closeAtEnd closes c when the rule ends. It ignores the error, which the rules about Close check.
+func (r *rig) closeAtEnd(c closer) {
 	r.Cleanup(func() {
 		// The test's own context has ended by now.
 		ctx, cancel := context.WithTimeout(context.Background(), r.timing.Wait)
 		defer cancel()
-		_ = bounded(ctx, r, "Close", func() error { return source.Close(ctx) }) // rules about Close look at its error themselves
+		_ = r.tryClose(ctx, c)
 	})
+}
+
+// open opens a source that is closed at the end of the rule at the latest.
+func (r *rig) open() (source broker.Source) {
+	r.Helper()
+	r.must("Queue.Open", func(ctx context.Context) (err error) {
+		source, err = r.queue.Open(ctx)
+		return err
+	})
+	if source == nil {
+		r.Fatalf("Queue.Open returned nil and no error")
+	}
+	r.closeAtEnd(source)
 	return source
+}
+
+// openActive opens a source and passes one message through it, so that it has joined its group.
+func (r *rig) openActive() broker.Source {
+	r.Helper()
+	source := r.open()
+	r.publish(message("k", "m0"))
+	r.ack(r.receive(source, "m0")...)
+	return source
+}
+
+// deliver publishes messages, opens a source and receives them all, without settling them.
+func (r *rig) deliver(messages []*broker.Message) (broker.Source, []*broker.Delivery) {
+	r.Helper()
+	r.publish(messages...)
+	source := r.open()
+	return source, r.receive(source, bodies(messages)...)
 }
 
 // publish sends messages.
 func (r *rig) publish(messages ...*broker.Message) {
 	r.Helper()
-	ctx, cancel := r.context()
-	defer cancel()
-	if err := r.queue.Publish(ctx, messages...); err != nil {
-		r.Fatalf("Queue.Publish: %v", err)
-	}
+	r.must("Queue.Publish", func(ctx context.Context) error { return r.queue.Publish(ctx, messages...) })
 }
 
-// message returns a message that is told by its body.
+// message returns a message that rules identify by its body.
 func message(key, body string) *broker.Message {
 	return &broker.Message{Key: []byte(key), Body: []byte(body)}
 }
@@ -117,7 +142,7 @@ type received struct {
 	err        error
 }
 
-// receiveOnce calls Receive once and checks what holds for every call.
+// receiveOnce calls Receive once and checks the rules that apply to every call.
 func (r *rig) receiveOnce(ctx context.Context, source broker.Source, limit int) ([]*broker.Delivery, error) {
 	r.Helper()
 	got := bounded(ctx, r, "Receive", func() received {
@@ -127,8 +152,8 @@ func (r *rig) receiveOnce(ctx context.Context, source broker.Source, limit int) 
 	return r.checkReceived(got, limit)
 }
 
-// checkReceived checks what holds for every call of Receive, and ends the rule
-// when nothing is left to go on with.
+// checkReceived checks the rules that apply to every call of Receive. It ends the rule if there is
+// neither a usable delivery nor an error.
 func (r *rig) checkReceived(got received, limit int) ([]*broker.Delivery, error) {
 	r.Helper()
 	whole, faults := got.sift(limit)
@@ -141,7 +166,7 @@ func (r *rig) checkReceived(got received, limit int) ([]*broker.Delivery, error)
 	return whole, got.err
 }
 
-// sift returns the deliveries that can be worked on, and what is wrong.
+// sift returns the usable deliveries and the violations of the contract.
 func (got received) sift(limit int) (whole []*broker.Delivery, faults []string) {
 	n := len(got.deliveries)
 	if got.err != nil {
@@ -196,9 +221,8 @@ func (r *rig) receiveInOrder(source broker.Source, want ...string) []*broker.Del
 	return got
 }
 
-// receiveAtLeast collects messages until all wanted ones were there. Others may
-// come too: a log delivers again what lies behind the first one that is not
-// acked.
+// receiveAtLeast collects messages until it has all wanted ones. It allows others, because a log
+// redelivers everything after the first unacked message.
 func (r *rig) receiveAtLeast(source broker.Source, want ...string) []*broker.Delivery {
 	r.Helper()
 	ctx, cancel := r.context()
@@ -264,30 +288,23 @@ func (r *rig) nack(delay time.Duration, deliveries ...*broker.Delivery) {
 
 func (r *rig) close(source broker.Source) {
 	r.Helper()
-	ctx, cancel := r.context()
-	defer cancel()
-	if err := bounded(ctx, r, "Close", func() error { return source.Close(ctx) }); err != nil {
-		r.Fatalf("close: %v", err)
-	}
+	r.must("close", func(ctx context.Context) error { return r.tryClose(ctx, source) })
+}
+
+func (r *rig) tryClose(ctx context.Context, c closer) error {
+	r.Helper()
+	return bounded(ctx, r, "Close", func() error { return c.Close(ctx) })
 }
 
 func (r *rig) crash(source broker.Source) {
 	r.Helper()
-	ctx, cancel := r.context()
-	defer cancel()
-	if err := r.queue.Crash(ctx, source); err != nil {
-		r.Fatalf("Queue.Crash: %v", err)
-	}
+	r.must("Queue.Crash", func(ctx context.Context) error { return r.queue.Crash(ctx, source) })
 }
 
 // lose calls the hook and waits until the deliveries are lost.
 func (r *rig) lose(source broker.Source, deliveries ...*broker.Delivery) {
 	r.Helper()
-	ctx, cancel := r.context()
-	defer cancel()
-	if err := r.queue.Lose(ctx, source); err != nil {
-		r.Fatalf("Queue.Lose: %v", err)
-	}
+	r.must("Queue.Lose", func(ctx context.Context) error { return r.queue.Lose(ctx, source) })
 	r.lost(deliveries...)
 }
 
@@ -324,12 +341,10 @@ func start[T any](f func() T) <-chan T {
 // long, so that a source that hangs cannot hang the suite.
 func await[T any](r *rig, result <-chan T, limit time.Duration, what string) T {
 	r.Helper()
-	timer := time.NewTimer(limit)
-	defer timer.Stop()
 	select {
 	case v := <-result:
 		return v
-	case <-timer.C:
+	case <-time.After(limit):
 		r.Fatalf("%s has not returned after %v", what, limit)
 		panic("unreachable: Fatalf does not return")
 	}
@@ -347,21 +362,16 @@ func bounded[T any](ctx context.Context, r *rig, what string, f func() T) T {
 	}
 }
 
-// pause lets time pass; it ends early with ctx.
+// pause waits for d, or until ctx ends.
 func pause(ctx context.Context, d time.Duration) {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
 	select {
-	case <-timer.C:
+	case <-time.After(d):
 	case <-ctx.Done():
 	}
 }
 
 func sameElements(a, b []string) bool {
-	a, b = slices.Clone(a), slices.Clone(b)
-	sort.Strings(a)
-	sort.Strings(b)
-	return slices.Equal(a, b)
+	return slices.Equal(slices.Sorted(slices.Values(a)), slices.Sorted(slices.Values(b)))
 }
 
 func join(names []string) string { return strings.Join(names, " ") }

@@ -1,14 +1,34 @@
 package brokertest
 
-// rule is one thing that every source must do. Its number never changes.
-type rule struct {
+import (
+	"slices"
+	"testing"
+)
+
+// ruleOn is a requirement that is checked with a rig of type R. Its number never changes.
+type ruleOn[R any] struct {
 	name  string
 	needs []Feature
-	check func(*rig)
+	check func(R)
 }
 
-// rules in the order of the contract: receiving, settling, losing, closing,
-// lanes, what a message carries, several sources.
+type (
+	rule          = ruleOn[*rig]
+	publisherRule = ruleOn[*publisherRig]
+)
+
+// skip skips the test if the rule needs a feature that the broker lacks, and reports whether it did.
+func (r ruleOn[R]) skip(t testing.TB, without []Feature) bool {
+	t.Helper()
+	i := slices.IndexFunc(r.needs, func(f Feature) bool { return slices.Contains(without, f) })
+	if i >= 0 {
+		t.Skipf("brokertest: the broker is declared to be without: %s", r.needs[i])
+	}
+	return i >= 0
+}
+
+// rules follow the order of the contract: receiving, settling, losing, closing, lanes, message contents
+// and competing sources.
 var rules = []rule{
 	{"01-receive-limit", nil, receiveLimit},
 	{"02-receive-blocks-while-empty", nil, receiveBlocksWhileEmpty},

@@ -25,9 +25,7 @@ func receiveAfterClose(r *rig) {
 // Rule 31: a Receive that is running when the source is closed returns
 // ErrClosed.
 func closeWhileReceiving(r *rig) {
-	source := r.open()
-	r.publish(message("k", "m0"))
-	r.ack(r.receive(source, "m0")...)
+	source := r.openActive()
 
 	ctx, cancel := r.context()
 	defer cancel()
@@ -45,38 +43,29 @@ func closeTwice(r *rig) {
 	r.close(unused)
 	r.close(unused)
 
-	source := r.open()
-	r.publish(message("k", "m0"))
-	r.ack(r.receive(source, "m0")...)
+	source := r.openActive()
 	r.close(source)
 	r.close(source)
 }
 
-// Rule 33: Close returns when its ctx has ended, whatever is unsettled, and
-// nothing is lost by that.
+// Rule 33: Close returns when its ctx has ended, even with unsettled deliveries, and loses no message.
 func closeIsBounded(r *rig) {
 	messages := spread(3)
-	r.publish(messages...)
-	source := r.open()
-	got := r.receive(source, bodies(messages)...)
+	source, got := r.deliver(messages)
 
 	ctx, cancel := context.WithCancel(r.Context())
 	cancel()
-	if err := bounded(ctx, r, "Close", func() error { return source.Close(ctx) }); err != nil {
+	if err := r.tryClose(ctx, source); err != nil {
 		r.Logf("Close with a ctx that has ended: %v", err) // allowed: it may not have reached the broker
 	}
 	r.lost(got...)
-	next := r.open()
-	r.ack(r.receiveAtLeast(next, bodies(messages)...)...)
+	r.ack(r.receiveAtLeast(r.open(), bodies(messages)...)...)
 }
 
 // Rule 34: acks for which Ack returned nil have reached the broker when Close
 // returns nil.
 func closeFlushesAcks(r *rig) {
-	messages := lane(10)
-	r.publish(messages...)
-	source := r.open()
-	got := r.receive(source, bodies(messages)...)
+	source, got := r.deliver(lane(10))
 	r.ack(got[:7]...)
 	r.close(source)
 
@@ -89,9 +78,7 @@ func closeFlushesAcks(r *rig) {
 // come to the next source.
 func closeGivesBack(r *rig) {
 	messages := spread(4)
-	r.publish(messages...)
-	source := r.open()
-	got := r.receive(source, bodies(messages)...)
+	source, got := r.deliver(messages)
 	r.close(source)
 	for _, d := range got {
 		if d.Context().Err() == nil {
@@ -108,23 +95,19 @@ func closeGivesBack(r *rig) {
 // Rule 37: Close returns when its ctx ends though the broker cannot be reached.
 func closeIsBoundedWhenCut(r *rig) {
 	messages := spread(3)
-	r.publish(messages...)
-	source := r.open()
-	got := r.receive(source, bodies(messages)...)
-	restore := r.cut()
+	source, got := r.deliver(messages)
+	restore := r.cut("Queue.Cut", r.queue.Cut)
 	ctx, cancel := context.WithTimeout(r.Context(), r.timing.Quiet)
 	defer cancel()
-	if err := bounded(ctx, r, "Close", func() error { return source.Close(ctx) }); err != nil {
+	if err := r.tryClose(ctx, source); err != nil {
 		r.Logf("Close while the broker cannot be reached: %v", err) // allowed
 	}
 	r.lost(got...)
 	restore()
-	next := r.open()
-	r.ack(r.receiveAtLeast(next, bodies(messages)...)...)
+	r.ack(r.receiveAtLeast(r.open(), bodies(messages)...)...)
 }
 
-// Rule 38: a source that is a broker.HealthReporter has nothing to complain of
-// while it works, and reports ErrClosed after Close.
+// Rule 38: a broker.HealthReporter reports nil while the source works, and ErrClosed after Close.
 func healthUntilClosed(r *rig) {
 	source := r.open()
 	reporter, ok := source.(broker.HealthReporter)

@@ -13,7 +13,7 @@ import (
 // crew is several sources that work on one queue at once.
 type crew struct {
 	*rig
-	want int           // so many messages have to be acked
+	want int           // the number of messages to ack
 	all  chan struct{} // closed when they are
 
 	mu     sync.Mutex
@@ -44,14 +44,14 @@ func (c *crew) work(ctx context.Context, member int, source broker.Source) {
 		for _, d := range deliveries {
 			c.take(member, d)
 		}
-		pause(ctx, c.timing.Quiet/50) // the others get the chance to receive something wrong
+		pause(ctx, c.timing.Quiet/50) // Give the other sources time to receive a message wrongly.
 		for _, d := range deliveries {
 			c.done(ctx, member, d)
 		}
 	}
 }
 
-// sift returns what can be worked on; nothing is the end.
+// sift returns the usable deliveries. An empty result stops the worker.
 func (c *crew) sift(member int, deliveries []*broker.Delivery, err error, limit int) []*broker.Delivery {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -88,7 +88,7 @@ func (c *crew) done(ctx context.Context, member int, d *broker.Delivery) {
 	defer c.mu.Unlock()
 	switch {
 	case errors.Is(err, broker.ErrLost):
-		return // it comes again: the sources are still sharing out the work
+		return // The sources are still rebalancing, and it will be redelivered.
 	case err != nil:
 		c.faultf("source %d: ack %s: %v", member, body(d), err)
 		return
@@ -113,11 +113,9 @@ func share(r *rig, messages []*broker.Message) {
 		workers.Go(func() { c.work(ctx, i, source) })
 	}
 	r.publish(messages...)
-	timer := time.NewTimer(r.timing.Wait)
-	defer timer.Stop()
 	select {
 	case <-c.all:
-	case <-timer.C:
+	case <-time.After(r.timing.Wait):
 	}
 	cancel()
 	await(r, start(func() bool { workers.Wait(); return true }), r.timing.Prompt, "Receive or Ack, whose ctx has ended,")
@@ -134,11 +132,9 @@ func share(r *rig, messages []*broker.Message) {
 	r.quiet(r.open(), "all messages are acked")
 }
 
-// Rule 60: several sources share the messages; none is lost, and none comes
-// again that was acked.
+// Rule 60: several sources share the messages. None is lost, and no acked one is redelivered.
 func sourcesCompete(r *rig) {
-	messages := spread(40)
-	share(r, messages)
+	share(r, spread(40))
 }
 
 // Rule 61: a lane is with one source at a time.
@@ -150,13 +146,10 @@ func laneHasOneSource(r *rig) {
 	share(r, messages)
 }
 
-// Rule 62: what a source had in its hands when it was closed comes to those
-// that are open.
+// Rule 62: the unsettled messages of a closed source go to the open ones.
 func closedSourceHandsOver(r *rig) {
 	messages := spread(6)
-	r.publish(messages...)
-	first := r.open()
-	r.receive(first, bodies(messages)...)
+	first, _ := r.deliver(messages)
 	second := r.open()
 	r.close(first)
 	got := r.receiveAtLeast(second, bodies(messages)...)

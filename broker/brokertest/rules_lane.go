@@ -55,8 +55,8 @@ func laneOrder(r *rig) {
 	}
 }
 
-// Rule 41: messages of a lane that are given back come again in their
-// order, in whatever order they were given back, and before later ones.
+// Rule 41: nacked messages of a lane are redelivered in their original order, whatever the order of the
+// nacks, and before later messages.
 func laneOrderAfterNack(r *rig) {
 	messages := lane(4)
 	r.publish(messages[:3]...)
@@ -95,7 +95,7 @@ func laneOrderAfterLoss(r *rig) {
 	r.ack(r.receiveInOrder(source, "m0", "m1", "m2", "m3")...)
 }
 
-// Rule 44: a lane waits for its message that was given back with a delay.
+// Rule 44: a lane waits for a message that was nacked with a delay.
 func laneWaitsForDelayedNack(r *rig) {
 	messages := lane(3)
 	r.publish(messages[:2]...)
@@ -112,8 +112,8 @@ func laneWaitsForDelayedNack(r *rig) {
 	r.ack(again...)
 }
 
-// Rule 45: nothing of a lane is handed out while deliveries of it are recalled and
-// not settled, so that what is given back comes before what was not delivered yet.
+// Rule 45: a lane delivers nothing while it has recalled, unsettled deliveries, so that nacked messages
+// stay ahead of undelivered ones.
 func laneWaitsForRecalled(r *rig) {
 	messages := lane(3)
 	r.publish(messages...)

@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
 
 	"github.com/ackafter/ackafter/broker"
 )
 
-// Rule 20: deliveries that the broker takes away end their contexts, and their
-// messages come again.
+// Rule 20: when the broker revokes deliveries, their contexts end and their messages are redelivered.
 func lostComesAgain(r *rig) {
 	messages := spread(3)
 	r.publish(messages...)
@@ -23,10 +23,7 @@ func lostComesAgain(r *rig) {
 // removes nothing: neither its own message, which was delivered again, nor
 // another one.
 func ackAfterLoss(r *rig) {
-	messages := lane(3)
-	r.publish(messages...)
-	source := r.open()
-	got := r.receive(source, bodies(messages)...)
+	source, got := r.deliver(lane(3))
 	r.ack(got[0])
 	r.lose(source, got[1], got[2])
 
@@ -40,16 +37,13 @@ func ackAfterLoss(r *rig) {
 	}
 	r.close(source)
 
-	next := r.open()
-	r.ack(r.receiveAtLeast(next, body(got[1]), body(got[2]))...)
+	r.ack(r.receiveAtLeast(r.open(), body(got[1]), body(got[2]))...)
 }
 
-// Rule 22: what a crashed source had not acked comes to the next one.
+// Rule 22: the unacked messages of a crashed source go to the next one.
 func crashComesAgain(r *rig) {
 	messages := spread(3)
-	r.publish(messages...)
-	source := r.open()
-	r.receive(source, bodies(messages)...)
+	source, _ := r.deliver(messages)
 	r.crash(source)
 	next := r.open()
 	r.ack(r.receive(next, bodies(messages)...)...)
@@ -60,10 +54,7 @@ func crashComesAgain(r *rig) {
 // Rule 23: deliveries stay with a source while nobody calls it, also beyond
 // session timeouts and leases.
 func idleKeepsDeliveries(r *rig) {
-	messages := lane(2)
-	r.publish(messages...)
-	source := r.open()
-	got := r.receive(source, bodies(messages)...)
+	source, got := r.deliver(lane(2))
 	pause(r.Context(), r.timing.Idle)
 	for _, d := range got {
 		if err := d.Context().Err(); err != nil {
@@ -75,14 +66,14 @@ func idleKeepsDeliveries(r *rig) {
 	r.quiet(r.open(), "all messages are acked")
 }
 
-// Rule 24: a source survives that the broker cannot be reached for a
-// while. Receive waits meanwhile, and nothing that is not acked is lost.
+// Rule 24: a source survives an outage of the broker. Receive waits meanwhile, and no unacked message is
+// lost.
 func cutIsSurvived(r *rig) {
 	messages := spread(6)
 	r.publish(messages[:3]...)
 	source := r.open()
 	r.receive(source, "m0", "m1", "m2")
-	restore := r.cut()
+	restore := r.cut("Queue.Cut", r.queue.Cut)
 	ctx, cancel := context.WithTimeout(r.Context(), r.timing.Quiet)
 	defer cancel()
 	if _, err := r.receiveOnce(ctx, source, 10); err != nil && !errors.Is(err, context.DeadlineExceeded) {
@@ -100,14 +91,10 @@ func cutIsSurvived(r *rig) {
 	r.Logf("received after the cut: %v", deliveredBodies(got))
 }
 
-// Rule 25: before the broker takes deliveries away that a source can tell of, the
-// source asks for them: their Recall channels are closed while they can still be
-// settled. What is acked then is done; what is given back comes again.
+// Rule 25: a source with advance notice recalls deliveries before the broker revokes them. Their Recall
+// channels close while they can still be settled. Acks then count, and nacked messages are redelivered.
 func recallAsksFirst(r *rig) {
-	messages := lane(3)
-	r.publish(messages...)
-	source := r.open()
-	got := r.receive(source, bodies(messages)...)
+	source, got := r.deliver(lane(3))
 	for _, d := range got {
 		if d.Recall == nil || d.Recalled() {
 			r.Fatalf("%s: Recall is nil or closed at the hand-over, want it open", body(d))
@@ -140,8 +127,8 @@ func (r *rig) recall(source broker.Source, deliveries ...*broker.Delivery) {
 	}
 }
 
-// ackAll receives and acks exactly what is wanted, in order if that is wanted, too;
-// the broker may take deliveries away meanwhile.
+// ackAll receives and acks exactly the wanted messages, in that order if ordered is set. It tolerates
+// lost deliveries.
 func (r *rig) ackAll(source broker.Source, ordered bool, want ...string) {
 	r.Helper()
 	ctx, cancel := r.context()
@@ -158,7 +145,7 @@ func (r *rig) ackAll(source broker.Source, ordered bool, want ...string) {
 			}
 			err := r.tryAck(d)
 			if errors.Is(err, broker.ErrLost) {
-				break // And so are the others.
+				break // The rest of the batch is lost too.
 			}
 			if err != nil {
 				r.Fatalf("ack %s: %v", body(d), err)
@@ -168,25 +155,19 @@ func (r *rig) ackAll(source broker.Source, ordered bool, want ...string) {
 	}
 }
 
-// cut makes the broker unreachable until the returned function is called.
-func (r *rig) cut() (restore func()) {
+// cut calls the named hook, which makes the broker unreachable until restore is called or the rule ends.
+func (r *rig) cut(name string, hook func(context.Context) (func() error, error)) (restore func()) {
 	r.Helper()
-	ctx, cancel := r.context()
-	defer cancel()
-	undo, err := r.queue.Cut(ctx)
-	if err != nil {
-		r.Fatalf("Queue.Cut: %v", err)
-	}
-	restored := false
-	restore = func() {
-		if restored {
-			return
-		}
-		restored = true
+	var undo func() error
+	r.must(name, func(ctx context.Context) (err error) {
+		undo, err = hook(ctx)
+		return err
+	})
+	restore = sync.OnceFunc(func() {
 		if err := undo(); err != nil {
-			r.Errorf("Queue.Cut: restore: %v", err)
+			r.Errorf("%s: restore: %v", name, err)
 		}
-	}
+	})
 	r.Cleanup(restore)
 	return restore
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 )
 
-// binary is every byte, in an order that is no valid UTF-8.
+// binary returns every byte value, in an order that is not valid UTF-8.
 func binary() []byte {
 	b := make([]byte, 0, 256)
 	for i := 255; i >= 0; i-- {
@@ -19,7 +19,7 @@ func binary() []byte {
 	return b
 }
 
-// pass sends messages one after the other and returns them as they come.
+// pass publishes messages one at a time and returns them as they were received.
 func (r *rig) pass(messages ...*broker.Message) []*broker.Message {
 	r.Helper()
 	source := r.open()
@@ -38,7 +38,7 @@ func (r *rig) pass(messages ...*broker.Message) []*broker.Message {
 	return got
 }
 
-// Rule 50: a body comes through unchanged.
+// Rule 50: a body arrives unchanged.
 func bodySurvives(r *rig) {
 	texts := [][]byte{[]byte(`{"orderId":"A1", "text":"ä € 𝄞"}`), bytes.Repeat([]byte("0123456789abcdef"), 4096)}
 	if r.has(BinaryBody) {
@@ -69,7 +69,7 @@ func nilBodySurvives(r *rig) {
 	}
 }
 
-// Rule 52: a key comes through unchanged.
+// Rule 52: a key arrives unchanged.
 func keySurvives(r *rig) {
 	keys := [][]byte{[]byte("order-1"), binary()}
 	got := r.pass(&broker.Message{Key: keys[0], Body: []byte("m0")}, &broker.Message{Key: keys[1], Body: []byte("m1")})
@@ -138,9 +138,8 @@ func byBody(deliveries []*broker.Delivery) []*broker.Delivery {
 // the same when a message comes again.
 func positionsGrow(r *rig) {
 	messages := lane(5)
-	r.publish(messages...)
-	source := r.open()
-	got := byBody(r.receive(source, bodies(messages)...))
+	source, got := r.deliver(messages)
+	got = byBody(got)
 	for i, d := range got {
 		m := d.Message
 		if m.Source == "" || !m.Position.Known {

@@ -16,35 +16,26 @@ type publisherRig struct {
 	publisher broker.Publisher
 }
 
-// closer is what publishers have that hold connections.
+// closer is a source, or a publisher that holds connections.
 type closer interface {
 	Close(ctx context.Context) error
 }
 
 // openPublisher opens a publisher that is closed at the end of the rule at the latest.
-func (r *publisherRig) openPublisher() broker.Publisher {
+func (r *publisherRig) openPublisher() (p broker.Publisher) {
 	r.Helper()
-	ctx, cancel := r.context()
-	defer cancel()
-	p, err := r.outlet.Open(ctx)
-	if err != nil {
-		r.Fatalf("Outlet.Open: %v", err)
-	}
+	r.must("Outlet.Open", func(ctx context.Context) (err error) {
+		p, err = r.outlet.Open(ctx)
+		return err
+	})
 	if p == nil {
 		r.Fatalf("Outlet.Open returned nil and no error")
 	}
-	c, ok := p.(closer)
-	if !ok {
-		if r.has(Closing) {
-			r.Fatalf("a %T has no method Close(context.Context) error, so Without must have %q", p, Closing)
-		}
-		return p
+	if c, ok := p.(closer); ok {
+		r.closeAtEnd(c)
+	} else if r.has(Closing) {
+		r.Fatalf("a %T has no method Close(context.Context) error, so Without must have %q", p, Closing)
 	}
-	r.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), r.timing.Wait)
-		defer cancel()
-		_ = bounded(ctx, r.rig, "Close", func() error { return c.Close(ctx) }) // rules about Close look at its error themselves
-	})
 	return p
 }
 
@@ -62,19 +53,19 @@ func (r *publisherRig) arrived(why string, want ...string) {
 	r.quiet(source, why)
 }
 
-// Rule 01: what is published arrives, once as long as nothing goes wrong.
+// Rule 01: without failures, each published message arrives exactly once.
 func publishArrives(r *publisherRig) {
 	messages := spread(25)
-	r.rig.publish(messages...)
-	r.rig.publish(message("one", "more"))
+	r.publish(messages...)
+	r.publish(message("one", "more"))
 	r.arrived("all that was published has come", append(bodies(messages), "more")...)
 }
 
-// Rule 02: messages of one key come in the order of the call, and of the calls.
+// Rule 02: messages with one key keep their order, within a call and across calls.
 func publishOrder(r *publisherRig) {
 	messages := lane(25)
-	r.rig.publish(messages[:20]...)
-	r.rig.publish(messages[20:]...)
+	r.publish(messages[:20]...)
+	r.publish(messages[20:]...)
 	source := r.open()
 	ctx, cancel := r.context()
 	defer cancel()
@@ -99,15 +90,14 @@ func publishNothing(r *publisherRig) {
 	}
 }
 
-// Rule 04: a ctx that has ended is an error that wraps its error, and nothing is
-// published.
+// Rule 04: if ctx has ended, Publish returns its error and publishes nothing.
 func publishAfterCtx(r *publisherRig) {
 	ctx, cancel := r.context()
 	cancel()
 	if err := r.try(ctx, message("k", "late")); !errors.Is(err, context.Canceled) {
 		r.Errorf("Publish returned %v, want the error of its ctx, %v", err, context.Canceled)
 	}
-	r.rig.publish(message("k", "m0"))
+	r.publish(message("k", "m0"))
 	r.arrived("the ctx had ended before Publish was called", "m0")
 }
 
@@ -118,7 +108,7 @@ func publishNilMessage(r *publisherRig) {
 	if err := r.try(ctx, message("k", "before"), nil, message("k", "after")); err == nil {
 		r.Errorf("Publish of a nil message returned nil, want an error")
 	}
-	r.rig.publish(message("k", "m0"))
+	r.publish(message("k", "m0"))
 	r.arrived("a call with a nil message publishes nothing", "m0")
 }
 
@@ -127,7 +117,7 @@ func publishNilMessage(r *publisherRig) {
 func publishLeavesMessages(r *publisherRig) {
 	m := &broker.Message{Key: []byte("k"), Body: []byte("m0"), Headers: broker.Headers{{Name: "b", Value: []byte("1")}, {Name: "a", Value: []byte("2")}}}
 	before := describeAll(m)
-	r.rig.publish(m)
+	r.publish(m)
 	if after := describeAll(m); after != before {
 		r.Errorf("Publish changed a message: it was %s, and is %s", before, after)
 	}
@@ -163,11 +153,11 @@ func publishConcurrently(r *publisherRig) {
 	r.arrived("all that was published has come", all...)
 }
 
-// Rule 08: Source and Position are the receiving end's.
+// Rule 08: the receiver sets Source and Position, not the publisher.
 func publishLeavesSource(r *publisherRig) {
 	m := message("k", "m0")
 	m.Source, m.Position = "elsewhere:orders", broker.At(1<<40)
-	r.rig.publish(m)
+	r.publish(m)
 	source := r.open()
 	d := r.receive(source, "m0")[0]
 	r.ack(d)
@@ -176,13 +166,13 @@ func publishLeavesSource(r *publisherRig) {
 	}
 }
 
-// Rule 20: after Close publishing a message is an error, and a second Close is none.
+// Rule 20: Publish fails after Close, and a second Close returns nil.
 func publishAfterClose(r *publisherRig) {
 	ctx, cancel := r.context()
 	defer cancel()
-	r.rig.publish(message("k", "m0"))
+	r.publish(message("k", "m0"))
 	for _, which := range []string{"first", "second"} {
-		if err := bounded(ctx, r.rig, "Close", func() error { return r.publisher.(closer).Close(ctx) }); err != nil {
+		if err := r.tryClose(ctx, r.publisher.(closer)); err != nil {
 			r.Errorf("the %s Close returned %v, want nil", which, err)
 		}
 	}
@@ -192,42 +182,25 @@ func publishAfterClose(r *publisherRig) {
 	r.arrived("the publisher was closed", "m0")
 }
 
-// Rule 21: Close ends what still runs when its ctx does.
+// Rule 21: when its ctx ends, Close cancels the calls in progress.
 func closeWhilePublishing(r *publisherRig) {
-	restore := r.cut()
+	restore := r.cut("Outlet.Cut", r.outlet.Cut)
 	ctx, cancel := r.context()
 	defer cancel()
 	published := start(func() error { return r.publisher.Publish(ctx, message("k", "m0")) })
 	pause(ctx, r.timing.Quiet)
 	closing, stop := context.WithTimeout(ctx, r.timing.Quiet)
 	defer stop()
-	_ = bounded(closing, r.rig, "Close", func() error { return r.publisher.(closer).Close(closing) }) // it may tell that it cut off
+	_ = r.tryClose(closing, r.publisher.(closer)) // It may report the canceled Publish.
 	if err := await(r.rig, published, r.timing.Prompt, "Publish, whose publisher is closed,"); err == nil {
 		r.Errorf("Publish returned nil, though the broker could not be reached")
 	}
 	restore()
 }
 
-// cut makes the broker unreachable and returns what ends that.
-func (r *publisherRig) cut() func() {
-	r.Helper()
-	ctx, cancel := r.context()
-	defer cancel()
-	restore, err := r.outlet.Cut(ctx)
-	if err != nil {
-		r.Fatalf("Outlet.Cut: %v", err)
-	}
-	return func() {
-		r.Helper()
-		if err := restore(); err != nil {
-			r.Fatalf("restore after Outlet.Cut: %v", err)
-		}
-	}
-}
-
 // Rule 22: Publish returns when its ctx ends, with its error.
 func publishEndsWithCtx(r *publisherRig) {
-	restore := r.cut()
+	restore := r.cut("Outlet.Cut", r.outlet.Cut)
 	ctx, cancel := context.WithTimeout(r.Context(), r.timing.Quiet)
 	defer cancel()
 	if err := r.try(ctx, message("k", "m0")); !errors.Is(err, context.DeadlineExceeded) {
@@ -237,10 +210,10 @@ func publishEndsWithCtx(r *publisherRig) {
 }
 
 // Rule 23: Publish waits for a broker that cannot be reached, and the publisher
-// reconnects by itself. The message may be there twice.
+// reconnects by itself. The message may be duplicated.
 func publishSurvivesCut(r *publisherRig) {
-	r.rig.publish(message("k", "m0"))
-	restore := r.cut()
+	r.publish(message("k", "m0"))
+	restore := r.cut("Outlet.Cut", r.outlet.Cut)
 	ctx, cancel := r.context()
 	defer cancel()
 	published := start(func() error { return r.publisher.Publish(ctx, message("k", "m1")) })
@@ -255,6 +228,6 @@ func publishSurvivesCut(r *publisherRig) {
 	if err := await(r.rig, published, r.timing.Wait, "Publish, whose broker is back,"); err != nil {
 		r.Errorf("Publish returned %v, though the broker came back", err)
 	}
-	r.rig.publish(message("k", "m2"))
+	r.publish(message("k", "m2"))
 	r.ack(r.receiveAtLeast(r.open(), "m0", "m1", "m2")...)
 }

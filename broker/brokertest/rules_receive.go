@@ -29,7 +29,7 @@ func receiveLimit(r *rig) {
 	}
 }
 
-// Rule 02: Receive blocks while there is nothing, and goes on when there is.
+// Rule 02: Receive blocks while the queue is empty, and returns when a message arrives.
 func receiveBlocksWhileEmpty(r *rig) {
 	source := r.open()
 	r.quiet(source, "nothing was published")
@@ -47,12 +47,9 @@ func receiveBlocksWhileEmpty(r *rig) {
 	}
 }
 
-// Rule 03: Receive does not wait for messages that are not there to fill its
-// limit.
+// Rule 03: Receive does not wait to fill its limit.
 func receiveDoesNotLinger(r *rig) {
-	source := r.open()
-	r.publish(message("k", "m0"))
-	r.ack(r.receive(source, "m0")...) // the source takes part from here on
+	source := r.openActive()
 
 	r.publish(message("k", "m1"))
 	ctx, cancel := context.WithTimeout(r.Context(), r.timing.Prompt)
@@ -70,9 +67,7 @@ func receiveDoesNotLinger(r *rig) {
 // Rule 04: when its ctx ends, or has ended before, Receive returns ctx's error
 // promptly.
 func receiveEndsWithCtx(r *rig) {
-	source := r.open()
-	r.publish(message("k", "m0"))
-	r.ack(r.receive(source, "m0")...)
+	source := r.openActive()
 
 	ended, cancel := context.WithCancel(r.Context())
 	cancel()
@@ -89,26 +84,22 @@ func receiveEndsWithCtx(r *rig) {
 	}
 }
 
-// receiveNothing starts a Receive of one message for which there is nothing and
-// returns when it is waiting, as far as Timing.Quiet can tell.
+// receiveNothing starts a Receive on an empty queue, and returns once it has blocked for Timing.Quiet.
 func (r *rig) receiveNothing(ctx context.Context, source broker.Source) <-chan received {
 	r.Helper()
 	returned := start(func() received {
 		deliveries, err := source.Receive(ctx, 1)
 		return received{deliveries, err}
 	})
-	timer := time.NewTimer(r.timing.Quiet)
-	defer timer.Stop()
 	select {
 	case got := <-returned:
 		r.Fatalf("Receive returned %d deliveries and the error %v, want it to wait: there is nothing", len(got.deliveries), got.err)
-	case <-timer.C:
+	case <-time.After(r.timing.Quiet):
 	}
 	return returned
 }
 
-// Rule 05: a Receive that ends with its ctx loses nothing, however the end and
-// a message race.
+// Rule 05: no message is lost when the end of Receive's ctx races with its arrival.
 func receiveCtxLosesNothing(r *rig) {
 	const n = 50
 	source := r.open()
@@ -153,12 +144,9 @@ func receiveCtxLosesNothing(r *rig) {
 	}
 }
 
-// Rule 06: a message that is out is not handed out a second time.
+// Rule 06: a message in progress is not delivered a second time.
 func receiveDeliversOnce(r *rig) {
-	messages := spread(5)
-	r.publish(messages...)
-	source := r.open()
-	deliveries := r.receive(source, bodies(messages)...)
+	source, deliveries := r.deliver(spread(5))
 	r.quiet(source, "all messages are out and unsettled")
 	for _, d := range deliveries {
 		if err := d.Context().Err(); err != nil {

@@ -11,10 +11,8 @@ import (
 // Rule 10: an acked message does not come again, neither to its source nor to
 // the next one.
 func ackIsFinal(r *rig) {
-	messages := spread(3)
-	r.publish(messages...)
-	source := r.open()
-	r.ack(r.receive(source, bodies(messages)...)...)
+	source, got := r.deliver(spread(3))
+	r.ack(got...)
 	r.quiet(source, "all messages are acked")
 	r.close(source)
 	r.quiet(r.open(), "all messages are acked")
@@ -48,13 +46,10 @@ func nackDelay(r *rig) {
 	r.ack(got...)
 }
 
-// Rule 13: a second settlement returns ErrSettled, reaches nobody and
-// does not hurt the other deliveries.
+// Rule 13: a second ack returns ErrSettled, does not reach the broker and does not affect other
+// deliveries.
 func ackTwice(r *rig) {
-	messages := lane(3)
-	r.publish(messages...)
-	source := r.open()
-	got := r.receive(source, bodies(messages)...)
+	source, got := r.deliver(lane(3))
 	r.ack(got[0])
 	r.refuse(got[0], broker.ErrSettled)
 	r.refuse(got[0], broker.ErrSettled)
@@ -69,10 +64,7 @@ func ackTwice(r *rig) {
 // Rule 14: the context of a delivery does not end because it, or another one, is
 // settled.
 func settledDeliveryIsNotLost(r *rig) {
-	messages := spread(2)
-	r.publish(messages...)
-	source := r.open()
-	got := r.receive(source, bodies(messages)...)
+	_, got := r.deliver(spread(2))
 	r.ack(got[0])
 	for _, d := range got {
 		if err := d.Context().Err(); err != nil {
@@ -82,32 +74,24 @@ func settledDeliveryIsNotLost(r *rig) {
 	r.ack(got[1])
 }
 
-// Rule 15: an ack speaks for its own message only. Messages before it
-// that were not acked come again after a Close.
+// Rule 15: an ack covers only its own message. Earlier unacked messages are redelivered after Close.
 func acksOutOfOrder(r *rig) { outOfOrder(r, r.close) }
 
 // Rule 16: the same after a crash.
 func acksOutOfOrderCrash(r *rig) { outOfOrder(r, r.crash) }
 
 func outOfOrder(r *rig, end func(broker.Source)) {
-	messages := lane(5)
-	r.publish(messages...)
-	source := r.open()
-	got := r.receive(source, bodies(messages)...)
+	source, got := r.deliver(lane(5))
 	r.ack(got[4], got[2])
 	end(source)
 
-	next := r.open()
-	r.receiveAtLeast(next, body(got[0]), body(got[1]), body(got[3]))
+	r.receiveAtLeast(r.open(), body(got[0]), body(got[1]), body(got[3]))
 }
 
 // Rule 17: an acked message does not come again though an earlier one was not
 // acked.
 func selectiveAck(r *rig) {
-	messages := lane(5)
-	r.publish(messages...)
-	source := r.open()
-	got := r.receive(source, bodies(messages)...)
+	source, got := r.deliver(lane(5))
 	r.ack(got[4], got[2])
 	r.close(source)
 
@@ -116,13 +100,10 @@ func selectiveAck(r *rig) {
 	r.quiet(next, "the other messages were acked")
 }
 
-// Rule 18: the committed offset never passes a message that is not
-// acked, never goes back, and ends behind the last one.
+// Rule 18: the committed offset never passes an unacked message, never decreases, and ends after the
+// last message.
 func committedNeverPasses(r *rig) {
-	messages := lane(6)
-	r.publish(messages...)
-	source := r.open()
-	got := r.receive(source, bodies(messages)...)
+	source, got := r.deliver(lane(6))
 	partition := got[0].Message.Source
 	highest := int64(-1)
 	sample := func(limit int64) {

@@ -14,7 +14,7 @@ type entry struct {
 	lane    *lane
 	attempt int
 	due     time.Time // not handed out before; zero: at once
-	holder  *hold     // who has it; nil while it is pending
+	holder  *hold     // the hold that contains it; nil while it is pending
 	index   int       // in lane.pending
 }
 
@@ -23,9 +23,9 @@ func (e *entry) getIndex() int  { return e.index }
 
 // lane is an ordering domain: the messages that wait and those that are out.
 //
-// What must stay true: the messages that are out went out in their order, and
-// all of them to one source. So whoever holds several works on them in order,
-// and one that was given back is not handed out while a later one is still out.
+// Invariant: the messages in progress were delivered in order, all to one source. So a consumer that has
+// several processes them in order, and a nacked message is not redelivered while a later one is in
+// progress.
 type lane struct {
 	name    string // "" for a message without order; such a lane has one message
 	pending heap[*entry]
@@ -44,8 +44,7 @@ func (l *lane) head() *entry { return l.pending.top() }
 
 func (l *lane) empty() bool { return l.pending.Len() == 0 && len(l.out) == 0 }
 
-// open tells whether the first pending message may go out, apart from its due
-// time.
+// open reports whether the first pending message may be delivered once it is due.
 func (l *lane) open() bool {
 	if l.pending.Len() == 0 {
 		return false
@@ -57,7 +56,7 @@ func (l *lane) heldByOther(h *hold) bool {
 	return len(l.out) > 0 && l.out[0].holder != h
 }
 
-// handOut moves the first pending message to those that are out.
+// handOut marks the first pending message as in progress.
 func (l *lane) handOut(h *hold) *entry {
 	e := l.head()
 	l.pending.remove(e)
@@ -69,7 +68,7 @@ func (l *lane) handOut(h *hold) *entry {
 	return e
 }
 
-// forget takes a message off those that are out.
+// forget removes a message from those in progress.
 func (l *lane) forget(e *entry) {
 	if i := slices.Index(l.out, e); i >= 0 {
 		l.out = slices.Delete(l.out, i, i+1)
@@ -78,7 +77,7 @@ func (l *lane) forget(e *entry) {
 	e.holder = nil
 }
 
-// takeBack moves a message that is out to its old place among the pending.
+// takeBack returns a message in progress to its original place among the pending ones.
 func (l *lane) takeBack(e *entry, due time.Time) {
 	l.forget(e)
 	e.due = due

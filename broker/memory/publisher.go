@@ -12,11 +12,10 @@ type publisher struct{ queue *Queue }
 
 var _ broker.Publisher = publisher{}
 
-// Publisher returns the sending end of the queue as adapters have it, for what takes a
-// broker.Publisher. It publishes as Queue.Publish does, except that Source and Position
-// are the queue's, as they are behind a broker, and that it takes all messages of a
-// call or none: a nil message is an error, and so is a ctx that has ended, whose error
-// it wraps. It never waits. Publishers need no Close and may be used concurrently.
+// Publisher returns a broker.Publisher for the queue. It differs from Queue.Publish in two ways. The
+// queue always sets Source and Position, as a broker does. A call publishes nothing and returns an error
+// if a message is nil or ctx has ended; the error then wraps ctx's. It never blocks, needs no Close and
+// may be used concurrently.
 func (q *Queue) Publisher() broker.Publisher { return publisher{q} }
 
 // Publish implements broker.Publisher.

@@ -1,20 +1,16 @@
-// Package memory is a broker inside the process: for a first look without any
-// server, and for tests of message handlers.
+// Package memory is an in-process broker, for trying ackafter without a server and for testing message
+// handlers.
 //
-// A [Queue] keeps every message that was published, like a log, and hands out
-// those that are not acked, like a queue. [Queue.Source] opens a receiving end;
-// several compete for the messages. What real brokers do to a consumer can be
-// done to a source on purpose: [Source.Recall] asks for its deliveries as the
-// begin of a rebalance does, [Source.Revoke] takes them away as its end or a cut
-// connection does, closing it gives them back as the end of
-// a process does, and [Queue.Rewind] delivers everything again with new broker
-// ids as a replay does. [Queue.Stats] tells what happened and [Queue.Drained]
-// waits for the end.
+// A [Queue] keeps every published message, like a log, and delivers those that are not acked, like a
+// queue. [Queue.Source] opens a source, and several sources compete for the messages. Tests can simulate
+// a real broker's events. [Source.Recall] is the start of a rebalance, [Source.Revoke] is its end or a
+// lost connection, and [Source.Close] is the end of a process. [Queue.Rewind] is a replay, which
+// redelivers everything with new broker ids. [Queue.Stats] returns counts, and [Queue.Drained] waits
+// until every message is acked.
 //
-// Nothing here starts a goroutine and time is only taken from package time, so
-// a queue made inside a testing/synctest bubble keeps to the bubble's clock.
-// Nothing survives the process, and acked messages stay in memory for Rewind
-// until the queue itself is garbage.
+// The package starts no goroutines and reads only the clock of package time, so a queue created in a
+// testing/synctest bubble uses the bubble's clock. Nothing is persisted. Acked messages stay in memory
+// for Rewind until the queue is garbage collected.
 package memory
 
 import (
@@ -31,13 +27,11 @@ import (
 // Config holds the optional settings of a [Queue]. A nil *Config is the same
 // as an empty one.
 type Config struct {
-	// Lane names the ordering domain of a message. Messages with the same name
-	// are handed out in the order in which they were published, to one source at
-	// a time. A message that is given back goes out again before the later ones
-	// of its lane: those that are not out wait for it, and it waits until those
-	// that are out are settled or lost. "" means no order towards any other
-	// message. The function sees the message as it was passed to Publish, must
-	// depend on it alone, and may be called concurrently.
+	// Lane returns a message's ordering domain. Messages of one lane are delivered in the order of
+	// publication, to one source at a time. A nacked message is redelivered before the lane's undelivered
+	// messages, but only after the later deliveries in progress are settled or lost. "" means no ordering.
+	// The function gets the message as it was passed to Publish, must depend on nothing else, and may be
+	// called concurrently.
 	//
 	// Default (nil): ByKey. Others: Unordered, OneLane.
 	Lane func(m *broker.Message) string
@@ -54,15 +48,15 @@ func Unordered(*broker.Message) string { return "" }
 // OneLane is a Config.Lane that keeps the whole queue in order.
 func OneLane(*broker.Message) string { return "all" }
 
-// Queue is an in-process queue that remembers everything. Make it with [New].
-// All methods may be called concurrently.
+// Queue is an in-process queue that keeps every message. Create it with [New]. All methods may be called
+// concurrently.
 type Queue struct {
 	name   string
 	laneOf func(*broker.Message) string
 
 	mu       sync.Mutex
 	log      []record // every published message, in order
-	ids      int64    // broker ids given out, over all passes
+	ids      int64    // broker ids assigned so far, including those for Rewind
 	position int64    // the next free position
 	sources  map[*Source]struct{}
 	lanes    map[string]*lane // the named lanes that hold anything
@@ -78,13 +72,12 @@ type record struct {
 	lane    string
 }
 
-// Stats counts what happened to a [Queue]. Ready and InFlight are a state, the
-// others only grow.
+// Stats holds the counts of a [Queue]. Ready and InFlight are current values, and the others are totals.
 type Stats struct {
 	Published int // messages taken by Publish
-	Ready     int // not handed out: nobody asked yet, not due yet, or held up by their lane
-	InFlight  int // handed out, not settled and not lost
-	Delivered int // hand-overs, first ones and repeated ones
+	Ready     int // not delivered: not requested yet, not due yet, or waiting for their lane
+	InFlight  int // delivered, and neither settled nor lost
+	Delivered int // deliveries, including redeliveries
 	Acked     int // acks that took effect
 	Nacked    int // nacks that took effect
 	Lost      int // deliveries lost: source closed or revoked, queue rewound
@@ -110,11 +103,9 @@ func New(name string, config *Config) *Queue {
 	return q
 }
 
-// Publish appends copies of the messages to the queue, in order and without
-// anything between them. It fills in what is absent: ID, Source
-// ("memory:NAME"), Position (counting from 0, or on from the highest that was
-// given) and Time (now). The caller keeps its messages, unchanged. A nil
-// message counts as an empty one.
+// Publish atomically appends copies of the messages to the queue, in order. It fills in missing fields:
+// ID, Source ("memory:NAME"), Position (from 0, or after the highest so far) and Time (now). It does not
+// change the caller's messages. A nil message counts as an empty one.
 func (q *Queue) Publish(messages ...*broker.Message) {
 	records := make([]record, len(messages))
 	for i, m := range messages {
@@ -140,7 +131,7 @@ func (q *Queue) Publish(messages ...*broker.Message) {
 // Rewind delivers everything again from the beginning, as setting a consumer
 // group's offsets back does. Each message keeps its Position, Key, Headers,
 // Body and Time, but comes with a new ID and with its Attempt starting again
-// at 1. Deliveries that are out are lost.
+// at 1. Deliveries in progress are lost.
 func (q *Queue) Rewind() {
 	now := time.Now()
 
@@ -175,7 +166,7 @@ func (q *Queue) Source() *Source {
 	return s
 }
 
-// Stats returns the counts of this moment.
+// Stats returns the current counts.
 func (q *Queue) Stats() Stats {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -219,7 +210,7 @@ func (q *Queue) fill(m *broker.Message, now time.Time) {
 	}
 }
 
-// newID counts over all passes, so that a replayed message has another id.
+// newID never repeats an id, so a replayed message gets a new one.
 func (q *Queue) newID() string {
 	q.ids++
 	return fmt.Sprintf("%s#%d", q.name, q.ids)
@@ -239,7 +230,7 @@ func (q *Queue) enqueue(place int, r record, now time.Time) {
 	q.place(l, now)
 }
 
-// place puts a lane where it belongs after anything about it changed.
+// place moves a lane to the heap that matches its state, after any change.
 func (q *Queue) place(l *lane, now time.Time) {
 	q.ready.remove(l)
 	q.delayed.remove(l)
@@ -291,7 +282,7 @@ func (q *Queue) delivery(e *entry, h *hold) *broker.Delivery {
 	return d
 }
 
-// giveBack makes a message that was out ready again.
+// giveBack makes a delivered message pending again.
 func (q *Queue) giveBack(e *entry, due, now time.Time) {
 	e.lane.takeBack(e, due)
 	q.stats.InFlight--
@@ -299,12 +290,12 @@ func (q *Queue) giveBack(e *entry, due, now time.Time) {
 	q.place(e.lane, now)
 }
 
-// due returns when the first delayed message is due.
-func (q *Queue) due() (time.Time, bool) {
+// nextDue returns a channel that fires when the first delayed message is due, or nil if there is none.
+func (q *Queue) nextDue(now time.Time) <-chan time.Time {
 	if q.delayed.Len() == 0 {
-		return time.Time{}, false
+		return nil
 	}
-	return q.delayed.top().head().due, true
+	return time.After(q.delayed.top().head().due.Sub(now))
 }
 
 // change returns a channel that is closed at the next change.

@@ -9,8 +9,8 @@ import (
 	"github.com/ackafter/ackafter/broker"
 )
 
-// Source is a receiving end of a [Queue]; it is a [broker.Source]. Make it with
-// [Queue.Source]. All methods may be called concurrently.
+// Source receives from a [Queue]. It implements [broker.Source]. Create it with [Queue.Source]. All
+// methods may be called concurrently.
 //
 // An Ack or Nack whose context has ended fails with the context's error and
 // the message is delivered again at once.
@@ -19,7 +19,7 @@ type Source struct {
 
 	// Guarded by queue.mu.
 	hold     *hold
-	recalled []*hold // those that were asked for and may still be out
+	recalled []*hold // recalled holds that may still have deliveries in progress
 	closed   bool
 }
 
@@ -28,8 +28,8 @@ var (
 	_ broker.HealthReporter = (*Source)(nil)
 )
 
-// hold is what a source has got since its start, a recall or a revoke, up to the
-// next one. Its context ends with a revoke.
+// hold is the set of deliveries that a source got between two recalls or revocations. Its context ends
+// when it is revoked.
 type hold struct {
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -43,9 +43,8 @@ func newHold() *hold {
 	return &hold{ctx: ctx, cancel: cancel, recall: make(chan struct{}), out: make(map[*entry]struct{})}
 }
 
-// Receive returns what is there, at least one and at most limit deliveries,
-// the oldest messages first. It blocks only while there is none: nothing is
-// published, due, or free of its lane.
+// Receive returns from 1 to limit deliveries, oldest first. It blocks only while no message is
+// published, due and free of its lane.
 //
 // When ctx has ended it returns ctx's error and hands out nothing. After Close
 // it returns broker.ErrClosed. A limit below 1 is an error.
@@ -69,32 +68,21 @@ func (s *Source) Receive(ctx context.Context, limit int) ([]*broker.Delivery, er
 			q.mu.Unlock()
 			return deliveries, nil
 		}
-		changed := q.change()
-		due, ok := q.due()
+		changed, due := q.change(), q.nextDue(now)
 		q.mu.Unlock()
 
-		if !ok {
-			select {
-			case <-changed:
-			case <-ctx.Done():
-			}
-			continue
-		}
-		timer := time.NewTimer(due.Sub(now))
 		select {
 		case <-changed:
-		case <-timer.C:
+		case <-due:
 		case <-ctx.Done():
 		}
-		timer.Stop()
 	}
 }
 
-// Recall asks for all unsettled deliveries back, as a rebalance does before it
-// takes them away, and returns how many there are: their Recall channels are
-// closed. They can still be settled, until Revoke or for ever; those that are
-// nacked are delivered again, to any source. Until they are settled or lost,
-// nothing else of their lanes is handed out. After Close it does nothing.
+// Recall closes the Recall channels of all unsettled deliveries, as the start of a rebalance does, and
+// returns their number. They can still be settled until Revoke is called. Nacked ones are redelivered to
+// any source. Their lanes deliver nothing else until they are settled or lost. After Close, Recall does
+// nothing.
 func (s *Source) Recall() int {
 	q := s.queue
 	q.mu.Lock()
@@ -112,11 +100,9 @@ func (s *Source) Recall() int {
 	return out
 }
 
-// Revoke takes all unsettled deliveries away from the source, as a rebalance
-// or a cut connection does, and returns how many: their contexts end, settling
-// them returns broker.ErrLost, and their messages are delivered again, to any
-// source, in the order of their lanes. The source goes on receiving. After
-// Close it does nothing.
+// Revoke loses all unsettled deliveries, as a rebalance or a lost connection does, and returns their
+// number. Their contexts end, settling them returns broker.ErrLost, and their messages are redelivered
+// to any source in lane order. The source keeps receiving. After Close, Revoke does nothing.
 func (s *Source) Revoke() int {
 	q := s.queue
 	q.mu.Lock()
@@ -156,7 +142,7 @@ func (s *Source) Close(context.Context) error {
 	return nil
 }
 
-// lose ends what the source holds and starts anew; queue.mu is held.
+// lose revokes all holds of the source and starts a new one. The caller holds queue.mu.
 func (s *Source) lose() int {
 	if s.closed {
 		return 0
@@ -227,10 +213,10 @@ func (s *settler) Refused(*broker.Delivery, error) {
 	s.queue.stats.Refused++
 }
 
-// check tells why the delivery cannot be settled; queue.mu is held. With ctx
-// ended the message goes back: a settled delivery gets no second chance.
+// check returns why the delivery cannot be settled. If ctx has ended, it requeues the message, because
+// the delivery cannot be settled a second time. The caller holds queue.mu.
 func (s *settler) check(ctx context.Context) error {
-	if s.hold.over { // lost after the delivery itself had looked
+	if s.hold.over { // It was lost after Delivery checked its context.
 		s.queue.stats.Refused++
 		return broker.ErrLost
 	}
