@@ -30,9 +30,9 @@ type Source interface {
 // HealthReporter is an optional interface of a [Source], found by type assertion.
 type HealthReporter interface {
 	// Health returns nil if the source works. Otherwise the error lists every problem, such as an
-	// unreachable broker, a lost group membership or lost messages. After Close it wraps ErrClosed. A
-	// backlog is not an error, nor is it one that nobody calls Receive. Health makes no request, does not
-	// block, and may be called concurrently.
+	// unreachable broker, a lost group membership or lost messages. After Close it wraps ErrClosed.
+	// Neither a backlog nor an idle receiver is an error. Health makes no request, does not block, and may
+	// be called concurrently.
 	Health() error
 }
 

@@ -10,10 +10,6 @@ import "context"
 // Hooks are called concurrently, from the source's goroutines and from those that settle deliveries.
 // They must be quick, must not panic, and must not close the source. Their contexts have no values and
 // never end.
-//
-// Hooks are called from the source's goroutines, and from those that settle
-// deliveries, several at once; they must be quick, must not panic, and must not
-// close the source. Their contexts carry nothing and do not end.
 type Hook any
 
 // LostEvent is a delivery whose lease expired before it was settled. SQS redelivers the message.

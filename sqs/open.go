@@ -14,13 +14,6 @@ import (
 // logs the failures and retries until ctx ends. The error then wraps ctx's error and the last failure.
 // It returns at once for an invalid argument or Config, and for ErrMalformed, ErrNoRegion, ErrNotSQS,
 // ErrNoQueue, ErrForbidden and ErrLogin. ctx applies only to Open. The caller must close the source.
-//
-// Before it returns, Open makes sure that the queue exists and may be looked at.
-// While SQS cannot be reached it tries again, logging why, until ctx ends; the error
-// then wraps ctx's error and the last reason. What only a person can mend is an
-// error at once: a wrong argument or Config, ErrMalformed, ErrNoRegion, ErrNotSQS,
-// ErrNoQueue, ErrForbidden, ErrLogin. ctx has no part in what happens afterwards. Close the source
-// when done.
 func Open(ctx context.Context, queue string, cfg *Config) (*Source, error) {
 	a, err := parseQueue(queue)
 	if err != nil {

@@ -46,14 +46,6 @@ var (
 // The error then wraps ctx's error and the last failure. It returns at once for an invalid argument or
 // PublisherConfig, and for ErrMalformed, ErrNoRegion, ErrNotSQS, ErrNoQueue, ErrForbidden and ErrLogin.
 // ctx applies only to OpenPublisher. The caller must close the publisher.
-//
-// Before it returns, it makes sure that the queue exists and reads how large a message
-// may be. Whether the role may send shows with the first Publish. While SQS cannot be
-// reached it tries again, logging why, until ctx ends; the error then wraps ctx's error
-// and the last reason. What only a person can mend is an error at once: a wrong
-// argument or PublisherConfig, ErrMalformed, ErrNoRegion, ErrNotSQS, ErrNoQueue,
-// ErrForbidden, ErrLogin. ctx has no part in what happens afterwards. Close the
-// publisher when done.
 func OpenPublisher(ctx context.Context, queue string, cfg *PublisherConfig) (*Publisher, error) {
 	a, err := parseQueue(queue)
 	if err != nil {
@@ -106,31 +98,6 @@ func OpenPublisher(ctx context.Context, queue string, cfg *PublisherConfig) (*Pu
 // lists the unconfirmed messages. It wraps the cause: ctx's error, SQS's error for a message, or
 // ErrNoQueue, ErrForbidden or ErrLogin, which are not retried. Nothing more is sent after Publish
 // returns.
-//
-// The Key becomes the message group (PublisherConfig.Group), also on standard queues,
-// where it says who shares fairly. Headers become attributes: text of type String,
-// other bytes of type Binary. What has no place goes into AttributeRest, from where a
-// Source puts it back: headers after the first nine when there are more than ten, those
-// that are empty, come a second time, or have a name that SQS does not take; a body
-// that is empty or no text; a key that can be no group. Headers that a Source makes of
-// SQS's own attributes (HeaderGroupID and the others) are not sent, but HeaderTrace
-// becomes the trace of the new message. ID, Source, Position and Time are not sent: SQS
-// has its own.
-//
-// Messages are sent in their order, one call after the other. What fails for a reason
-// that may pass, as a broken connection or throttling, is sent again, until ctx ends or,
-// when it has no deadline, for PublisherConfig.PublishTimeout; on a standard queue it
-// may be there twice then, on a FIFO queue SQS drops the second one for 5 minutes
-// (PublisherConfig.DeduplicationID). When SQS takes some of a call and not others,
-// those are sent again behind them. One message that is refused does not stop the
-// others.
-//
-// A message that is nil, too large (ErrTooLarge), or does not fit (ErrUnsendable,
-// ErrTooManyHeaders), is refused before anything is sent, and so is everything after
-// Close (ErrPublisherClosed). Every other error is a *PublishError that tells which
-// messages were not confirmed; it wraps the reason: ctx's error; ErrNoQueue, when the
-// queue was deleted, ErrForbidden, ErrLogin, at once; or what SQS says about a message.
-// After it no more is sent.
 func (p *Publisher) Publish(ctx context.Context, messages ...*broker.Message) error {
 	ctx, end, err := p.life.Begin(ctx, p.cfg.PublishTimeout)
 	if err != nil {

@@ -48,10 +48,6 @@ var _ broker.Source = (*Source)(nil)
 //
 // After Close it returns broker.ErrClosed. It returns ErrNoQueue, ErrForbidden and ErrLogin once they
 // have lasted for 30 s, and these are final. A limit below 1 is an error that is not final.
-//
-// After Close it returns broker.ErrClosed. Every other error is final: ErrNoQueue,
-// ErrForbidden and ErrLogin when they last for longer than 30 s. A limit below 1 is
-// an error that is not final.
 func (s *Source) Receive(ctx context.Context, limit int) ([]*broker.Delivery, error) {
 	defer func() { s.inflight.want(0, time.Now()) }()
 	return s.life.Receive(ctx, limit, s.take)
@@ -93,15 +89,6 @@ func (s *Source) recordCloseError(err error) {
 //
 // The error reports the work that did not finish in time. Acked messages may then be redelivered. A
 // second Close returns nil.
-//
-// It waits for the requests for messages that are under way, which takes up to
-// Config.WaitTime at an empty queue, so that what they bring can be given back. SQS
-// would go on with a request that is broken off, and the messages that it gives to it
-// would be hidden until VisibilityTimeout has passed. When less than about 1.4 times
-// WaitTime is left that happens all the same.
-//
-// The error says what could not be done in that time: then acked messages may come
-// again. A second Close returns nil.
 func (s *Source) Close(ctx context.Context) error {
 	return s.life.Close(ctx, s.cfg.CloseTimeout, func(_ context.Context, deadline time.Time) error {
 		// The remaining time is for returning the messages that the last polls bring.

@@ -82,7 +82,7 @@ func cutIsSurvived(r *rig) {
 	restore()
 	r.publish(messages[3:]...)
 
-	// Whether the first three are lost and come again on this source, or only
+	// Whether the first three are lost and redelivered to this source, or only
 	// when it is closed, depends on how long the broker waits.
 	got := r.receiveAtLeast(source, "m3", "m4", "m5")
 	r.close(source)

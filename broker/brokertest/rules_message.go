@@ -135,7 +135,7 @@ func byBody(deliveries []*broker.Delivery) []*broker.Delivery {
 }
 
 // Rule 57: messages have a source and a position, which grows within it and is
-// the same when a message comes again.
+// the same when a message is redelivered.
 func positionsGrow(r *rig) {
 	messages := lane(5)
 	source, got := r.deliver(messages)

@@ -8,7 +8,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 )
 
-// Rule 10: an acked message does not come again, neither to its source nor to
+// Rule 10: an acked message is not redelivered, neither to its source nor to
 // the next one.
 func ackIsFinal(r *rig) {
 	source, got := r.deliver(spread(3))
@@ -18,7 +18,7 @@ func ackIsFinal(r *rig) {
 	r.quiet(r.open(), "all messages are acked")
 }
 
-// Rule 11: a nacked message comes again, to its source, until it is acked.
+// Rule 11: a nacked message is redelivered, to its source, until it is acked.
 func nackComesAgain(r *rig) {
 	r.publish(message("k", "m0"))
 	source := r.open()
@@ -88,7 +88,7 @@ func outOfOrder(r *rig, end func(broker.Source)) {
 	r.receiveAtLeast(r.open(), body(got[0]), body(got[1]), body(got[3]))
 }
 
-// Rule 17: an acked message does not come again though an earlier one was not
+// Rule 17: an acked message is not redelivered though an earlier one was not
 // acked.
 func selectiveAck(r *rig) {
 	source, got := r.deliver(lane(5))

@@ -13,7 +13,7 @@ type entry struct {
 	place   int // in the queue's log; the order within a lane
 	lane    *lane
 	attempt int
-	due     time.Time // not handed out before; zero: at once
+	due     time.Time // the earliest delivery; zero: at once
 	holder  *hold     // the hold that contains it; nil while it is pending
 	index   int       // in lane.pending
 }

@@ -42,7 +42,7 @@ type Config struct {
 func ByKey(m *broker.Message) string { return string(m.Key) }
 
 // Unordered is a Config.Lane for a queue without any order: each message is
-// handed out when it is due.
+// delivered when it is due.
 func Unordered(*broker.Message) string { return "" }
 
 // OneLane is a Config.Lane that keeps the whole queue in order.

@@ -29,7 +29,7 @@ type KeyRecord struct {
 	inbox.Record
 	// Steps are those of a pipeline run, in the order in which they began.
 	Steps []driver.Step
-	// Replays says how often the key came again.
+	// Replays counts the duplicates that arrived after the key was handled.
 	Replays driver.Replays
 	// Covered reports that the horizon of its source has passed the row's position or event time.
 	Covered bool
