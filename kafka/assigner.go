@@ -11,23 +11,21 @@ import (
 	"github.com/ackafter/ackafter/internal/kafka/wire"
 )
 
-// assigner is one of the library's strategies to share partitions among the
-// members, which runs in the group's leader. It looks the partitions up itself:
-// what the library finds out is nothing at all as soon as one of the topics does
-// not exist.
+// assigner wraps one of kafka-go's assignment strategies, which runs in the group's leader. It looks up
+// the partitions itself, because kafka-go finds none if any of the topics is missing.
 type assigner struct {
 	kafkago.GroupBalancer
 	source *Source
 	shared *shared
 }
 
-// shared is what the last assignment of this member, as the leader, was made of.
+// shared holds the partition counts of the last assignment that this member made as the leader.
 type shared struct {
 	mu     sync.Mutex
 	counts map[string]int // partitions by topic; nil: it was not the leader
 }
 
-// take returns the counts, once.
+// take returns the counts and clears them.
 func (s *shared) take() map[string]int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -60,7 +58,7 @@ func (a assigner) AssignGroups(members []kafkago.GroupMember, partitions []kafka
 	if err == nil {
 		partitions = found
 	} else if a.source.life.Open.Err() == nil {
-		// What the library has found is lacking at worst: then the watcher notices.
+		// At worst kafka-go's list is incomplete, and the watcher detects that.
 		a.source.log.WarnContext(ctx, "kafka: the partitions to share in the group cannot be looked up", "error", err)
 	}
 	counts := make(map[string]int)

@@ -15,21 +15,21 @@ import (
 	"github.com/ackafter/ackafter/internal/kafka/wire"
 )
 
-// cluster finds brokers. It keeps what it was told last, and one connection to
-// whichever broker answered last. Its methods may be called concurrently.
+// cluster finds brokers. It caches the latest metadata, and keeps one connection to the last broker that
+// responded. Its methods may be called concurrently.
 type cluster struct {
 	dialer *wire.Dialer
 	seeds  []string
 	topics []string
-	// permissions tells to ask what may be done with the topics, too.
+	// permissions makes metadata request the topics' authorized operations too.
 	permissions bool
 
-	turn chan struct{} // holds one token: who has it uses conn
+	turn chan struct{} // a lock for conn that a context can interrupt
 	conn *wire.Conn
 
 	mu    sync.Mutex
 	known *wire.Metadata
-	asked time.Time // when known was asked for
+	asked time.Time // when known was requested
 }
 
 func newCluster(dialer *wire.Dialer, seeds, topics []string) *cluster {
@@ -38,8 +38,7 @@ func newCluster(dialer *wire.Dialer, seeds, topics []string) *cluster {
 	return c
 }
 
-// metadata returns what a broker has said since the given time. Many callers
-// at once make one request.
+// metadata returns metadata that was requested at since or later. Concurrent callers share one request.
 func (c *cluster) metadata(ctx context.Context, since time.Time) (*wire.Metadata, error) {
 	var m *wire.Metadata
 	err := c.exclusive(ctx, func() error {
@@ -80,8 +79,7 @@ func (c *cluster) request(ctx context.Context, req protocol.Message) (res protoc
 	return res, err
 }
 
-// leader returns the address of the broker to fetch a partition from, as known
-// since the given time.
+// leader returns the address of a partition's leader, from metadata no older than since.
 func (c *cluster) leader(ctx context.Context, tp topicPartition, since time.Time) (string, error) {
 	m, err := c.metadata(ctx, since)
 	if err != nil {
@@ -105,7 +103,7 @@ func (c *cluster) leader(ctx context.Context, tp topicPartition, since time.Time
 	return address, nil
 }
 
-// exclusive runs f alone.
+// exclusive runs f while it holds the lock for conn.
 func (c *cluster) exclusive(ctx context.Context, f func() error) error {
 	select {
 	case <-c.turn:
@@ -116,8 +114,8 @@ func (c *cluster) exclusive(ctx context.Context, f func() error) error {
 	return f()
 }
 
-// ask lets f talk to a broker: the one of last time, else any that can be
-// reached. It is called by exclusive.
+// ask calls f with the last connection, or else with each reachable broker until f succeeds. It must be
+// called within exclusive.
 func (c *cluster) ask(ctx context.Context, f func(*wire.Conn) error) error {
 	if c.conn != nil {
 		err := f(c.conn)
@@ -145,8 +143,8 @@ func (c *cluster) ask(ctx context.Context, f func(*wire.Conn) error) error {
 	return fmt.Errorf("no broker can be used: %w", errors.Join(errs...))
 }
 
-// candidates are the brokers to try, in random order: those that are known,
-// then those that were configured.
+// candidates returns the brokers to try: first the discovered ones, then the configured ones, each in
+// random order.
 func (c *cluster) candidates() []string {
 	var addresses []string
 	c.mu.Lock()

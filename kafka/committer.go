@@ -11,31 +11,29 @@ import (
 	"github.com/ackafter/ackafter/internal/retry"
 )
 
-// committer commits the offsets of one generation: by time, when it is kicked,
-// and when it is flushed. One request is under way at a time, so that offsets
-// arrive in order.
+// committer commits the offsets of one generation: periodically, on kick and on flush. It sends one
+// request at a time, so that offsets arrive in order.
 type committer struct {
 	inflight *inflight
 	interval time.Duration // 0: only when kicked
 	backoff  retry.Backoff
-	kicked   chan struct{} // holds a token when kicked
+	kicked   chan struct{} // signals a kick
 
-	// send commits the offsets and notes the answer in each item.
+	// send commits the offsets and stores each result in its item.
 	send func(ctx context.Context, items []commitItem) error
-	// failed is told of every failure and how many there were in a row.
+	// failed is called after each failure, with the number of consecutive failures.
 	failed func(attempt int, err error)
-	// done is told of every success.
+	// done is called after each success.
 	done func()
 }
 
-// kick asks for a commit without waiting for the time. It does not block.
+// kick requests a commit before the next interval. It does not block.
 func (c *committer) kick() {
 	adapter.Notify(c.kicked)
 }
 
-// run commits until stop ends, or the generation turns out to be over; then the
-// error says how. A request that is under way is only cut off by hard: offsets
-// that arrive late could arrive after newer ones.
+// run commits until stop ends or the generation is over, which it returns as an error. Only hard cancels
+// a request in progress, because a canceled commit could still arrive after a newer one.
 func (c *committer) run(stop, hard context.Context) error {
 	var tick <-chan time.Time
 	if c.interval > 0 {
@@ -56,8 +54,8 @@ func (c *committer) run(stop, hard context.Context) error {
 	}
 }
 
-// flush commits what there is, and tries again until it is taken, one of the
-// contexts ends, or the generation is over.
+// flush commits the pending offsets. It retries until it succeeds, a context ends, or the generation is
+// over.
 func (c *committer) flush(stop, hard context.Context) error {
 	for {
 		items := c.inflight.uncommitted()
@@ -78,7 +76,7 @@ func (c *committer) flush(stop, hard context.Context) error {
 	}
 }
 
-// isOver tells whether an answer says that the member's generation is over.
+// isOver reports whether err means that the member's generation has ended.
 func isOver(err error) bool {
 	return errors.Is(err, kafkago.IllegalGeneration) ||
 		errors.Is(err, kafkago.UnknownMemberId) ||

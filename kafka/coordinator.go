@@ -19,14 +19,14 @@ import (
 	"github.com/ackafter/ackafter/internal/kafka/wire"
 )
 
-// coordinator talks to the broker that keeps the group's offsets, over a
-// connection of its own, so that offsets can still be committed while the
-// group's connection is broken. Its methods may be called concurrently.
+// coordinator sends requests to the broker that stores the group's offsets. It has its own connection,
+// so that commits still work while the membership's connection is broken. Its methods may be called
+// concurrently.
 type coordinator struct {
 	cluster *cluster
 	group   string
 
-	turn chan struct{} // holds one token: who has it uses conn and used
+	turn chan struct{} // a lock for conn and used that a context can interrupt
 	conn *wire.Conn
 	used time.Time
 }
@@ -44,9 +44,8 @@ type membership struct {
 	member     string
 }
 
-// roundTrip sends a request to the coordinator. code reads the response's
-// error, which is returned; one that says that this is not the coordinator any
-// more makes the next request look for it again.
+// roundTrip sends a request to the coordinator. code extracts the response's error code, which becomes
+// the error. If the coordinator has moved, the next request looks it up again.
 func (c *coordinator) roundTrip(ctx context.Context, req protocol.Message, code func(protocol.Message) int16) (protocol.Message, error) {
 	select {
 	case <-c.turn:
@@ -56,7 +55,7 @@ func (c *coordinator) roundTrip(ctx context.Context, req protocol.Message, code 
 	defer func() { c.turn <- struct{}{} }()
 
 	if c.conn != nil && time.Since(c.used) > idleConn {
-		c.conn.Close() // the broker would, without telling, or something in between
+		c.conn.Close() // The broker or a proxy may have closed it without notice.
 		c.conn = nil
 	}
 	if c.conn == nil {
@@ -93,10 +92,10 @@ func (c *coordinator) find(ctx context.Context) (*wire.Conn, error) {
 	return c.cluster.dialer.Connect(ctx, net.JoinHostPort(f.Host, strconv.Itoa(int(f.Port))))
 }
 
-// committedOffset is what the group has for a partition.
+// committedOffset is the group's stored offset for a partition.
 type committedOffset struct {
 	offset int64 // -1 for none
-	epoch  int32 // of the leader that wrote what is before it; -1 when unknown
+	epoch  int32 // leader epoch of the record before it; -1 when unknown
 	note   string
 }
 
@@ -117,7 +116,7 @@ func (c *coordinator) committed(ctx context.Context, tps []topicPartition) (map[
 		for _, t := range r.Topics {
 			for _, p := range t.Partitions {
 				if p.ErrorCode != 0 {
-					return p.ErrorCode // an unread offset must not pass for none
+					return p.ErrorCode // A failed read must not look like a missing offset.
 				}
 			}
 		}
@@ -144,8 +143,8 @@ func (c *coordinator) committed(ctx context.Context, tps []topicPartition) (map[
 	return offsets, nil
 }
 
-// commit sends offsets, fenced by m, and notes the answer for each
-// in its item. The error is nil only when all were taken.
+// commit sends offsets, fenced by m, and stores each result in its item. It returns nil only if all were
+// accepted.
 func (c *coordinator) commit(ctx context.Context, m membership, items []commitItem) error {
 	const broker = -1
 	index := make(map[topicPartition]*commitItem, len(items))
@@ -190,9 +189,8 @@ func (c *coordinator) commit(ctx context.Context, m membership, items []commitIt
 	return err
 }
 
-// heartbeat tells the coordinator that the member is there. A group that is
-// rebalancing is no error; an error for which isOver holds says that the member
-// has lost its place.
+// heartbeat keeps the member's session alive. A rebalance is not an error. An error that matches isOver
+// means that the member was removed.
 func (c *coordinator) heartbeat(ctx context.Context, m membership) error {
 	_, err := c.roundTrip(ctx, &heartbeat.Request{GroupID: c.group, GenerationID: m.generation, MemberID: m.member},
 		func(msg protocol.Message) int16 {
@@ -205,8 +203,7 @@ func (c *coordinator) heartbeat(ctx context.Context, m membership) error {
 	return err
 }
 
-// alive asks whether the coordinator can be used: a nil error says that it
-// answered, whatever it thinks of the member.
+// alive returns nil if the coordinator responds, even if it does not know the member.
 func (c *coordinator) alive(ctx context.Context, m membership) error {
 	err := c.heartbeat(ctx, m)
 	if isOver(err) || errors.Is(err, kafkago.GroupIdNotFound) {
@@ -215,7 +212,7 @@ func (c *coordinator) alive(ctx context.Context, m membership) error {
 	return err
 }
 
-// leave takes a member out of the group that will not come back.
+// leave removes a member that will not rejoin from the group.
 func (c *coordinator) leave(ctx context.Context, member string) error {
 	_, err := c.roundTrip(ctx, &leavegroup.Request{GroupID: c.group, Members: []leavegroup.RequestMember{{MemberID: member}}},
 		func(msg protocol.Message) int16 { return msg.(*leavegroup.Response).ErrorCode })

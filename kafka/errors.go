@@ -7,36 +7,34 @@ import (
 
 // Errors of this package. Test with errors.Is and errors.As.
 var (
-	// ErrNoTopic is returned by Open and OpenPublisher when a topic does not exist,
-	// and by Publish when it does not any more. The error names all that are
-	// missing.
+	// ErrNoTopic is returned by Open and OpenPublisher if a topic does not exist, and by Publish if it was
+	// deleted. The error names all missing topics.
 	ErrNoTopic = errors.New("topic does not exist")
 
-	// ErrForbidden is returned by Open, and by Receive when it lasts, when the
-	// login may not read a topic or use the group, and by OpenPublisher and Publish
-	// when it may not write to the topic. The error names it.
+	// ErrForbidden means that the login may not read a topic or use the group (from Open, and from Receive
+	// if it lasts), or may not write to the topic (from OpenPublisher and Publish). The error names the
+	// topic or group.
 	ErrForbidden = errors.New("permission is missing")
 
-	// ErrTooLarge is returned by Publish when a message is larger than
-	// PublisherConfig.MaxMessageBytes (the error names it by its place in the call),
-	// or when messages that traveled together are larger than the topic allows.
+	// ErrTooLarge is returned by Publish if a message exceeds PublisherConfig.MaxMessageBytes, in which
+	// case the error has its index, or if a batch exceeds the topic's limit.
 	ErrTooLarge = errors.New("message is too large")
 
 	// ErrPublisherClosed is returned by Publish after Publisher.Close, and by calls
-	// that Close cut off.
+	// that Close cancels.
 	ErrPublisherClosed = errors.New("publisher is closed")
 )
 
-// GapError is returned by Receive when offsets that were not handled are gone
-// from the log and the policy is GapStop.
+// GapError is returned by Receive, with the policy GapStop, if offsets were deleted from the log before
+// they were handled.
 type GapError struct {
 	Topic     string
 	Partition int32
-	// From is the first offset that is gone, To the first that the log has.
+	// From is the first deleted offset, and To is the first that the log still has.
 	From, To int64
 }
 
-// Count is how many offsets are gone. It is at least the number of messages.
+// Count returns the number of deleted offsets, which is at least the number of lost messages.
 func (e *GapError) Count() int64 { return e.To - e.From }
 
 // Error implements error.
@@ -48,12 +46,12 @@ func (e *GapError) Error() string {
 // PublishError is returned by Publish when not all messages were confirmed.
 type PublishError struct {
 	Topic string
-	// Failed are the messages that were not confirmed, by their places in the
-	// call, ascending. They may be in the topic or not.
+	// Failed holds the indexes of the unconfirmed messages, in ascending order. They may or may not be in
+	// the topic.
 	Failed []int
-	// Of is how many messages there were in the call.
+	// Of is the number of messages in the call.
 	Of int
-	// Err is why; the first reason when there are several.
+	// Err is the first failure.
 	Err error
 }
 
@@ -65,37 +63,33 @@ func (e *PublishError) Error() string {
 // Unwrap returns the reason.
 func (e *PublishError) Unwrap() error { return e.Err }
 
-// ResetReason tells why an offset makes no sense any more.
+// ResetReason is why an offset is no longer valid.
 type ResetReason string
 
 // The reasons.
 const (
-	// ResetCut: the log was cut back to before the offset, as a leader does that was
-	// elected uncleanly or has lost data, and may have grown again since. Records
-	// that were handled are gone, and others have taken their places. End is the
-	// offset up to which the log is the one that was read.
+	// ResetCut: the log was truncated to before the offset, after an unclean leader election or a loss of
+	// data, and may have grown again. Handled records are gone, and new ones have their offsets. End is
+	// the offset up to which the log is unchanged.
 	ResetCut ResetReason = "log was cut back before the offset"
-	// ResetBeyondEnd: the log ends before the offset. It was truncated, or the
-	// topic was created anew.
+	// ResetBeyondEnd: the log ends before the offset. It was truncated, or the topic was re-created.
 	ResetBeyondEnd ResetReason = "offset is beyond the end of the log"
-	// ResetRecreated: the topic has another id than the one that the offset
-	// belongs to.
+	// ResetRecreated: the offset belongs to an earlier topic with the same name and another id.
 	ResetRecreated ResetReason = "topic was deleted and created anew"
-	// ResetDeleted: the topic does not exist any more.
+	// ResetDeleted: the topic no longer exists.
 	ResetDeleted ResetReason = "topic was deleted"
 )
 
-// ResetError is returned by Receive when the offset of a partition makes no
-// sense in its log and the policy is ResetStop.
+// ResetError is returned by Receive, with the policy ResetStop, if a partition's offset is not valid for
+// its log.
 type ResetError struct {
 	Topic string
-	// Partition is -1 when it is about the whole topic.
+	// Partition is -1 if the error concerns the whole topic.
 	Partition int32
 	Reason    ResetReason
-	// Offset is the one that makes no sense; -1 when unknown.
+	// Offset is the invalid offset; -1 when unknown.
 	Offset int64
-	// End is the end of the log, or of the part of it that is as it was; -1 when
-	// unknown.
+	// End is the end of the log, or of its unchanged part; -1 when unknown.
 	End int64
 }
 

@@ -254,7 +254,9 @@ func (f *fetcher) outOfRange(ctx context.Context, conn *wire.Conn, offset int64)
 }
 
 func (f *fetcher) gap(ctx context.Context, gap GapError) error {
-	f.src.counters.gapped(&gap)
+	f.src.counters.gaps.Add(1)
+	f.src.counters.gapOffsets.Add(gap.Count())
+	f.src.incident.Record(&gap)
 	f.src.log.ErrorContext(ctx, "kafka: messages are gone before they were handled",
 		"partition", f.part.topicPartition.String(), "from", gap.From, "to", gap.To, "count", gap.Count())
 	adapter.Emit(f.src.cfg.Hooks, OnGap.OnGap, gap)
@@ -282,7 +284,7 @@ func (f *fetcher) beyondEnd(ctx context.Context, offset, last int64) error {
 	return nil
 }
 
-// The times that stand for the ends of a log.
+// The special timestamps for the start and the end of a log.
 const (
 	earliest = -2
 	latest   = -1

@@ -1,29 +1,28 @@
 package kafka
 
-// fetchSize decides how much to ask for. What comes takes more memory than it
-// took on the wire, by compression and by what goes with every record; how much
-// more is learned from one fetch to the next, so that the buffer's bound holds.
+// fetchSize chooses the size of each fetch. Records take more memory than wire bytes, because of
+// compression and per-record overhead. It learns that factor from each fetch, so that the buffer stays
+// within its limit.
 type fetchSize struct {
-	most   int     // what a fetch asks for at most, on the wire
-	share  int     // what the partition may hold, in memory
+	most   int     // the largest fetch, in wire bytes
+	share  int     // the partition's buffer, in bytes of memory
 	expand float64 // bytes in memory for a byte on the wire
-	batch  int     // what a batch takes on the wire, about; 0: unknown
+	batch  int     // the approximate wire size of a batch; 0: unknown
 }
 
-// guessExpand is the factor before anything has come.
+// guessExpand is the factor before the first fetch.
 const guessExpand = 4
 
-// ask returns how much to ask for, and how much memory that will take.
+// ask returns the size of the next fetch, and the memory that it will need.
 func (s *fetchSize) ask() (wire, memory int) {
 	wire = min(s.most, int(float64(s.share)/2/s.expand))
 	wire = s.whole(max(wire, minFetchBytes))
 	return wire, int(float64(wire) * s.expand)
 }
 
-// whole returns how much of wire to ask for so that what comes are whole batches. A
-// broker fills what was asked for with a part of the next batch, which is of no use and
-// comes once more with the next fetch. The first batch comes as a whole, however little
-// was asked for.
+// whole rounds wire down to whole batches. A broker fills the requested size with part of the next
+// batch, which is useless and is sent again by the next fetch. It always sends the first batch whole,
+// however small the request.
 func (s *fetchSize) whole(wire int) int {
 	const margin = 8
 	switch {
@@ -32,12 +31,12 @@ func (s *fetchSize) whole(wire int) int {
 	case wire < 2*s.batch:
 		return max(s.batch, minFetchBytes)
 	}
-	return min(wire, wire/s.batch*s.batch+s.batch/margin) // They are not all alike.
+	return min(wire, wire/s.batch*s.batch+s.batch/margin) // Batches vary in size.
 }
 
-// learn notes what came, and the size of the batch that was cut off at the end, 0 for
-// none. The factor rises at once and falls slowly: asking for too little costs a round
-// trip, for too much memory.
+// learn records the sizes of a fetch. cut is the size of the truncated batch at its end, or 0. The
+// factor rises at once and falls slowly, because a small fetch costs only a round trip and a large one
+// costs memory.
 func (s *fetchSize) learn(wire, memory, cut int) {
 	if wire == 0 {
 		return

@@ -11,8 +11,8 @@ import (
 	kafkago "github.com/segmentio/kafka-go"
 )
 
-// forbidden returns what err means for the source's group and topics when it says
-// that a permission is missing: an ErrForbidden that names it. Else it returns nil.
+// forbidden converts an authorization error to an ErrForbidden that names the group or topics. It
+// returns nil for other errors.
 func (s *Source) forbidden(ctx context.Context, err error) error {
 	switch {
 	case errors.Is(err, kafkago.GroupAuthorizationFailed):
@@ -23,8 +23,8 @@ func (s *Source) forbidden(ctx context.Context, err error) error {
 	return nil
 }
 
-// forbiddenTopics asks which topics may not even be described; if that cannot be
-// told, it may be any of them.
+// forbiddenTopics returns the topics that may not be described. If it finds none, it returns all,
+// because any may be the cause.
 func (s *Source) forbiddenTopics(ctx context.Context) []string {
 	m, err := s.cluster.metadata(ctx, time.Now())
 	var some, all []string

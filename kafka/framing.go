@@ -10,12 +10,12 @@ import (
 	"github.com/ackafter/ackafter/internal/schemaheader"
 )
 
-// Framing says what stands before the payload in the value of a record.
+// Framing describes the prefix before the payload in a record's value.
 type Framing int
 
 // The framings.
 const (
-	// FramingNone hands out values as they are.
+	// FramingNone leaves values unchanged.
 	FramingNone Framing = iota
 	// FramingConfluent takes off the prefix that schema registry serializers put
 	// before Avro and JSON Schema payloads: a zero byte and a schema id of four
@@ -28,8 +28,8 @@ const (
 	FramingConfluentProtobuf
 )
 
-// The headers that tell what was taken off; see Config.Framing. They come before
-// the record's own.
+// The headers that describe the removed prefix; see Config.Framing. They come before the record's own
+// headers.
 const (
 	// HeaderSchemaID holds the schema id in decimal: "12".
 	HeaderSchemaID = "ackafter-schema-id"
@@ -42,13 +42,12 @@ const (
 const (
 	framingMagic  = 0
 	framingPrefix = 5 // the magic byte and the id
-	// maxSchemaPath is how deep a type may be nested; nobody comes near.
+	// maxSchemaPath limits the nesting of a type, far above that of real schemas.
 	maxSchemaPath = 64
 )
 
-// strip takes the frame off a record's value. A value that has none, or a broken
-// one, stays as it is and gets no header: whether that is an error is for whoever
-// reads the payload to say.
+// strip removes the frame from a record's value. A value with a missing or invalid frame stays unchanged
+// and gets no header, so the payload's reader decides whether that is an error.
 func (f Framing) strip(r *wire.Record) {
 	if f == FramingNone || strippedBefore(r.Headers) {
 		return
@@ -89,8 +88,8 @@ func strippedBefore(headers broker.Headers) bool {
 	return stripped && copied
 }
 
-// readSchemaPath takes the path to a type off a payload: how many indexes there
-// are and the indexes, zigzag varints all. A single zero stands for the path "0".
+// readSchemaPath parses the path to a type at the start of b: a count and that many indexes, all zigzag
+// varints. A single zero means the path "0".
 func readSchemaPath(b []byte) (path, rest []byte, ok bool) {
 	count, n := binary.Varint(b)
 	if n <= 0 || count < 0 || count > maxSchemaPath {

@@ -27,8 +27,8 @@ type group struct {
 	flaps    retry.Backoff // between generations that end at once
 }
 
-// joinGroup starts the membership; the connections are those of dialer, which
-// can be ended on their own.
+// joinGroup starts the membership. It uses groupDialer, so that its connections can be closed
+// separately.
 func (s *Source) joinGroup() (*group, error) {
 	last := &shared{}
 	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
@@ -45,7 +45,7 @@ func (s *Source) joinGroup() (*group, error) {
 		HeartbeatInterval: s.cfg.HeartbeatInterval,
 		SessionTimeout:    s.cfg.SessionTimeout,
 		RebalanceTimeout:  s.cfg.RebalanceTimeout,
-		JoinGroupBackoff:  retry.MinBackoff, // what is between two attempts is decided in run
+		JoinGroupBackoff:  retry.MinBackoff, // run adds the backoff
 		StartOffset:       kafkago.FirstOffset,
 		Timeout:           s.cfg.RequestTimeout,
 	})
@@ -63,8 +63,7 @@ func (s *Source) joinGroup() (*group, error) {
 // run serves generations until ctx ends, which is when the source closes.
 func (g *group) run(ctx context.Context) {
 	for {
-		// The library waits in Next's absence: its next attempt comes after the
-		// next call.
+		// After a failure, kafka-go tries again only when Next is called.
 		joined, err := g.members.Next(ctx)
 		switch {
 		case ctx.Err() != nil || errors.Is(err, kafkago.ErrGroupClosed):
@@ -103,14 +102,13 @@ func (g *group) serve(ctx, revoked context.Context, joined *kafkago.Generation) 
 	gen.run(ctx, revoked)
 	g.src.leave()
 	if gen.over.given() && time.Since(began) < time.Second {
-		g.flaps.Sleep(ctx) // a coordinator that refuses whom it let in must not make a hot loop
+		g.flaps.Sleep(ctx) // Avoid a hot loop if the coordinator admits the member and then refuses it.
 	} else {
 		g.flaps.Reset()
 	}
 
-	// If the generation ended because the coordinator is gone, the member waits
-	// here until there is one: joining without would cost the member its id, and
-	// the group would wait for the old one until its session times out.
+	// If the coordinator is gone, wait for a new one. Joining without one would lose the member id, and
+	// the group would wait for that id until its session timed out.
 	for ctx.Err() == nil {
 		err := g.src.coordinator.alive(ctx, gen.id)
 		if err == nil {
@@ -127,13 +125,13 @@ func (g *group) serve(ctx, revoked context.Context, joined *kafkago.Generation) 
 // handleJoinError reports a failed attempt to join, and waits before the next.
 func (g *group) handleJoinError(ctx context.Context, err error) {
 	g.reportError(ctx, err)
-	g.shared.take() // what it shared out came to nothing
+	g.shared.take() // Discard the assignment of the failed join.
 	if errors.Is(err, kafkago.InvalidSessionTimeout) {
 		g.src.life.Fail(fmt.Errorf("kafka: config: SessionTimeout = %v: the broker's group.min.session.timeout.ms and group.max.session.timeout.ms do not allow it: %w", g.src.cfg.SessionTimeout, err))
 	}
 	if g.member != "" && !errors.Is(err, kafkago.RebalanceInProgress) {
-		// The library has forgotten this id; so that the group does not wait for
-		// it, it leaves.
+		// kafka-go has forgotten this member id. Remove it from the group, which would otherwise wait for
+		// it.
 		if g.src.coordinator.leave(ctx, g.member) == nil {
 			g.member = ""
 		}
@@ -151,14 +149,14 @@ func (g *group) reportError(ctx context.Context, err error) {
 		}
 	}
 	if errors.Is(err, kafkago.RebalanceInProgress) {
-		return // others come and go: the brokers are there
+		return // A rebalance is not a connection failure.
 	}
 	g.reported = true
 	adapter.Emit(g.src.cfg.Hooks, OnReconnect.OnReconnect, ReconnectEvent{What: "group", Attempt: n, Err: err})
 }
 
-// close leaves the group. When hard ends first, it ends the connections; the
-// error then says that the group may not know.
+// close leaves the group. If hard ends first, it closes the connections and returns an error, because
+// the group may not know that the member has left.
 func (g *group) close(hard context.Context) error {
 	left := make(chan struct{})
 	go func() {

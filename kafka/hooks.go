@@ -5,14 +5,14 @@ import (
 	"time"
 )
 
-// Hook observes a source. It implements one or more of the On... interfaces of
-// this package, which are found by type assertion, so that a new event breaks
-// nobody. Open refuses a hook that implements none. A method with another signature
-// counts for nothing: let the compiler check (var _ kafka.OnGap = metrics{}).
+// Hook observes a source. It implements one or more of this package's On... interfaces. The source finds
+// them by type assertion, so a new event breaks no existing hook. Open refuses a hook that implements
+// none. A method with the wrong signature is ignored, so let the compiler check it: var _ kafka.OnGap =
+// metrics{}.
 //
-// Hooks are called from the source's goroutines, and from those that settle
-// deliveries, several at once; they must be quick, must not panic, and must not
-// close the source. Their contexts carry nothing and do not end.
+// Hooks are called concurrently, from the source's goroutines and from those that settle deliveries.
+// They must be quick, must not panic, and must not close the source. Their contexts have no values and
+// never end.
 type Hook any
 
 // TopicPartition names a partition.
@@ -21,7 +21,7 @@ type TopicPartition struct {
 	Partition int32
 }
 
-// AssignedEvent says that the group has given partitions to this member.
+// AssignedEvent reports that the group has assigned partitions to this member.
 type AssignedEvent struct {
 	Generation int32
 	Member     string
@@ -29,21 +29,20 @@ type AssignedEvent struct {
 	Partitions []TopicPartition
 }
 
-// OnAssigned is called at the begin of every generation.
+// OnAssigned is called at the start of every generation.
 type OnAssigned interface {
 	OnAssigned(ctx context.Context, e AssignedEvent)
 }
 
-// RevokedEvent says that a generation is over: its partitions may go to others.
+// RevokedEvent reports that a generation is over: its partitions may go to others.
 type RevokedEvent struct {
 	Generation int32
 	Partitions []TopicPartition
-	// Lost is the number of deliveries that were out and not settled in time.
+	// Lost is the number of deliveries that were not settled in time.
 	Lost int
-	// Drain is how long was waited for those that were out.
+	// Drain is how long the source waited for deliveries in progress.
 	Drain time.Duration
-	// Err is set when what was done could not be committed in time; it may come
-	// again.
+	// Err is set if the acked offsets could not be committed in time. Their messages may be redelivered.
 	Err error
 }
 
@@ -52,20 +51,18 @@ type OnRevoked interface {
 	OnRevoked(ctx context.Context, e RevokedEvent)
 }
 
-// OnGap is called when offsets that were not handled are gone from the log,
-// whatever the policy.
+// OnGap is called, with any policy, if offsets were deleted from the log before they were handled.
 type OnGap interface {
 	OnGap(ctx context.Context, e GapError)
 }
 
-// OnReset is called when the offset of a partition makes no sense in its log,
-// whatever the policy.
+// OnReset is called, with any policy, if a partition's offset is not valid for its log.
 type OnReset interface {
 	OnReset(ctx context.Context, e ResetError)
 }
 
 // StaleAckEvent is an ack or nack that was dropped because its delivery was
-// lost. The message comes again.
+// lost. The message is redelivered.
 type StaleAckEvent struct {
 	Topic     string
 	Partition int32
@@ -84,47 +81,44 @@ type CommitErrorEvent struct {
 	Err     error
 }
 
-// OnCommitError is called for every commit that failed. It is tried again as
-// long as the generation lasts.
+// OnCommitError is called for every failed commit. The source retries it until the generation ends.
 type OnCommitError interface {
 	OnCommitError(ctx context.Context, e CommitErrorEvent)
 }
 
-// PauseEvent says that fetching a partition has been waiting for room for some
-// seconds, or goes on.
+// PauseEvent reports that fetching a partition has waited several seconds for buffer space, or has
+// resumed.
 type PauseEvent struct {
 	Topic     string
 	Partition int32
-	// Paused is true when it waits, false when it goes on.
+	// Paused is true at the start of the pause, and false at its end.
 	Paused bool
 	// For is how long it has waited.
 	For time.Duration
 }
 
-// OnPause is called when a partition is paused, because nobody receives or a
-// record that takes very long holds up too many others, and when it goes on. A
-// pause ends with its generation, too, of which only OnRevoked tells.
+// OnPause is called at the start and the end of a partition's pause. A partition pauses if Receive is
+// not being called, or a slow record holds back too many others. A pause also ends with its generation,
+// which only OnRevoked reports.
 type OnPause interface {
 	OnPause(ctx context.Context, e PauseEvent)
 }
 
-// LagEvent is how far a partition is behind. The numbers are those of
-// Source.Stats.
+// LagEvent reports a partition's lag, with the numbers of Source.Stats.
 type LagEvent struct {
 	Topic     string
 	Partition int32
-	// Lag is how many offsets there are up to the end of the log that are not
-	// done; -1 when unknown. Holes count, and so does what is in flight.
+	// Lag is the number of offsets from the first unacked record to End; -1 when unknown. It includes
+	// offsets without a record, and deliveries in progress.
 	Lag int64
 	// Committed is the group's offset as last committed; -1 when unknown.
 	Committed int64
-	// End is the end of the log, as a broker told it at EndAt; -1 when unknown.
-	// EndAt is older than Config.LagInterval only while no broker can be asked.
+	// End is the end of the log, as a broker reported it at EndAt; -1 when unknown. EndAt is older than
+	// Config.LagInterval only while no broker is reachable.
 	End   int64
 	EndAt time.Time
-	// Oldest is when the first record that is not done was made, as the record
-	// says: how old the work is that waits. Zero when there is none, or none was
-	// fetched yet.
+	// Oldest is the timestamp of the first unacked record, which shows the age of the backlog. It is zero
+	// if there is none, or none has been fetched.
 	Oldest time.Time
 }
 
@@ -133,35 +127,32 @@ type OnLag interface {
 	OnLag(ctx context.Context, e LagEvent)
 }
 
-// ReconnectEvent is a failed attempt to reach the brokers, or what they refuse
-// for now.
+// ReconnectEvent is a failed attempt to reach the brokers, or a temporary refusal by them.
 type ReconnectEvent struct {
-	// What is what cannot be done meanwhile: "group", or a partition
-	// ("orders/3").
+	// What names the affected part: "group", or a partition ("orders/3").
 	What string
-	// Attempt counts the failures in a row, from 1.
+	// Attempt counts the consecutive failures, from 1.
 	Attempt int
 	Err     error
 }
 
-// OnReconnect is called for every failed attempt to reach the brokers. There
-// will be another one.
+// OnReconnect is called for every failed attempt to reach the brokers. The source always retries.
 type OnReconnect interface {
 	OnReconnect(ctx context.Context, e ReconnectEvent)
 }
 
-// ReconnectedEvent says that something works again after failed attempts.
+// ReconnectedEvent reports a recovery after failed attempts.
 type ReconnectedEvent struct {
 	// What is as in ReconnectEvent.
 	What string
-	// Attempts is how many failed in a row.
+	// Attempts is the number of consecutive failures.
 	Attempts int
-	// After is how long it took since the first of them.
+	// After is the time since the first failure.
 	After time.Duration
 }
 
-// OnReconnected is called once when something works again of which OnReconnect
-// told that it does not, unless its partition was revoked meanwhile.
+// OnReconnected is called once when a failure that OnReconnect reported has ended, unless its partition
+// was revoked meanwhile.
 type OnReconnected interface {
 	OnReconnected(ctx context.Context, e ReconnectedEvent)
 }

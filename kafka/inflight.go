@@ -104,7 +104,7 @@ type record struct {
 	part    *partition
 	run     *run
 	seq     int64
-	due     time.Time // not handed out before; zero: at once
+	due     time.Time // the earliest redelivery; zero: at once
 	fresh   bool      // it was never delivered, here or elsewhere
 }
 
@@ -332,7 +332,7 @@ func (in *inflight) nack(r *record, delay time.Duration) error {
 		return err
 	}
 	if in.state != open {
-		return nil // its offset is not committed: it comes again
+		return nil // Its offset is not committed, so it will be redelivered.
 	}
 	r.due = time.Time{}
 	if delay > 0 {

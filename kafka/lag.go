@@ -14,8 +14,8 @@ import (
 type lagMeter struct {
 	src     *Source
 	gen     *generation
-	conns   map[string]*wire.Conn // by address; those of the last time
-	stale   time.Time             // what is known about leaders must be newer
+	conns   map[string]*wire.Conn // by address; kept from the last refresh
+	stale   time.Time             // metadata older than this must be refreshed
 	retries adapter.RetryLog
 }
 
@@ -122,7 +122,7 @@ func (m *lagMeter) ask(ctx context.Context, conn *wire.Conn, address string, par
 	return conn, nil
 }
 
-// keep replaces the connections; those that were not used are closed.
+// keep replaces the connections, and closes those that are no longer used.
 func (m *lagMeter) keep(conns map[string]*wire.Conn) {
 	for address, conn := range m.conns {
 		if conns[address] != conn {

@@ -2,7 +2,6 @@ package kafka
 
 import (
 	"context"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"slices"
@@ -17,14 +16,13 @@ import (
 	"github.com/ackafter/ackafter/internal/kafka/wire"
 )
 
-// ErrGroupActive is returned by Group.Move when the group has members: they would not
-// notice, and write their own offsets over the new ones.
+// ErrGroupActive is returned by Group.Move if the group has members, which would overwrite the new
+// offsets with their own.
 var ErrGroupActive = errors.New("the consumer group has active members")
 
-// Group looks at the offsets that a consumer group has for one topic, and moves them,
-// for tools: no member is needed for it, and none is made. Make it with OpenGroup. Its
-// methods may be called concurrently; each is bounded by its context and, each request, by
-// Config.RequestTimeout. What fails is not tried again.
+// Group reads and moves a consumer group's offsets for one topic, without joining the group. It is for
+// tools. Create it with OpenGroup. Its methods may be called concurrently. They obey their contexts,
+// limit each request to Config.RequestTimeout, and do not retry.
 type Group struct {
 	name, topic string
 	cfg         *Config
@@ -39,23 +37,23 @@ type GroupMember struct {
 	ID, ClientID, Host string
 }
 
-// GroupOffset is where a group is in a partition.
+// GroupOffset is a group's position in a partition.
 type GroupOffset struct {
 	Partition int32
 	// Committed is the next offset to be handled; -1 when the group has none.
 	Committed int64
 	// Start and End are those of the log.
 	Start, End int64
-	// Place is where the Bound is that was asked for, within Start and End.
+	// Place is the offset of the requested Bound, from Start to End.
 	Place int64
-	// Gone is how many offsets from the Bound on are before Start: not in the log any more.
+	// Gone is the number of offsets from the Bound to Start, which are no longer in the log.
 	Gone int64
 }
 
-// OpenGroup makes sure that the topic exists and that the group's coordinator can be
-// reached. brokers and group are as for Open, and of cfg it uses ClientID, TLS, SASL,
-// Dial, the timeouts, MaxBackoff and Logger. While no broker can be reached it tries again,
-// logging why, until ctx ends. Errors as for Open. The group need not exist. Close it when done.
+// OpenGroup checks that the topic exists and that the group's coordinator is reachable. The group need
+// not exist. brokers, group and the errors are as for Open. Of cfg it uses ClientID, TLS, SASL, Dial,
+// the timeouts, MaxBackoff and Logger. While no broker is reachable, it logs the failures and retries
+// until ctx ends. The caller must close the Group.
 func OpenGroup(ctx context.Context, brokers []string, group, topic string, cfg *Config) (*Group, error) {
 	brokers, err := validateBrokers(brokers)
 	if err != nil {
@@ -72,14 +70,10 @@ func OpenGroup(ctx context.Context, brokers []string, group, topic string, cfg *
 	g.cluster = newCluster(g.dialer, brokers, []string{topic})
 	g.coordinator = newCoordinator(g.cluster, group)
 	err = retryOpen(ctx, cfg.Logger.With("group", group), brokers, cfg.MaxBackoff, func(ctx context.Context, settled bool) error {
-		m, err := g.cluster.metadata(ctx, time.Now())
-		if err != nil {
+		if _, err := g.cluster.checkTopics(ctx, settled); err != nil {
 			return err
 		}
-		if err := checkTopics(m, []string{topic}, settled); err != nil {
-			return err
-		}
-		_, err = g.describe(ctx)
+		_, err := g.describe(ctx)
 		return err
 	})
 	if err != nil {
@@ -92,8 +86,8 @@ func OpenGroup(ctx context.Context, brokers []string, group, topic string, cfg *
 // Close ends the connections.
 func (g *Group) Close() { g.dialer.Shut() }
 
-// Members returns the group's members; none for a group that nobody is in, or that
-// does not exist. Errors: the coordinator cannot be reached, ErrForbidden.
+// Members returns the group's members, or none if the group is empty or does not exist. It fails with
+// ErrForbidden, or if the coordinator is unreachable.
 func (g *Group) Members(ctx context.Context) ([]GroupMember, error) {
 	members, err := g.describe(ctx)
 	if err != nil {
@@ -113,7 +107,7 @@ func (g *Group) describe(ctx context.Context) ([]GroupMember, error) {
 	})
 	switch {
 	case errors.Is(err, kafkago.GroupIdNotFound):
-		return nil, nil // So newer brokers say; older ones say that it is dead.
+		return nil, nil // Older brokers report the state Dead instead.
 	case errors.Is(err, kafkago.GroupAuthorizationFailed):
 		return nil, fmt.Errorf("group %q: %w to describe: %w", g.name, ErrForbidden, err)
 	case err != nil:
@@ -128,9 +122,8 @@ func (g *Group) describe(ctx context.Context) ([]GroupMember, error) {
 	return members, nil
 }
 
-// Offsets returns where the group is in partitions (none: all of them), where their
-// logs begin and end, and where to is in them. Errors: ErrNoPartition, ErrForbidden, a
-// broker that cannot be reached.
+// Offsets returns, for each of the partitions (none: all), the group's offset, the bounds of the log and
+// the offset of to. It fails with ErrNoPartition or ErrForbidden, or if a broker is unreachable.
 func (g *Group) Offsets(ctx context.Context, to Bound, partitions ...int32) ([]GroupOffset, error) {
 	span := &Span{Partitions: partitions, From: to}
 	if err := span.validate(); err != nil {
@@ -168,13 +161,12 @@ func (g *Group) Offsets(ctx context.Context, to Bound, partitions ...int32) ([]G
 	return offsets, nil
 }
 
-// Move sets the group's offsets of partitions: the next member begins there. With them
-// goes the note by which a Source knows that an offset belongs to the topic that
-// exists now.
+// Move sets the group's offsets, at which its next members start. It stores the topic's id with them, so
+// that a Source can detect a re-created topic.
 //
-// It is refused with ErrGroupActive, and nothing is moved, while the group has members;
-// the broker itself makes sure that none joins in between. Other errors: ErrForbidden; a
-// broker that cannot be reached, or no answer: then it is not known which were moved.
+// While the group has members, it returns ErrGroupActive and moves nothing. The broker enforces this
+// too, so no member can join in between. It may also return ErrForbidden. If a broker is unreachable or
+// does not respond, it is unknown which offsets were moved.
 func (g *Group) Move(ctx context.Context, offsets map[int32]int64) error {
 	if len(offsets) == 0 {
 		return nil
@@ -190,17 +182,13 @@ func (g *Group) Move(ctx context.Context, offsets map[int32]int64) error {
 	if err != nil {
 		return fmt.Errorf("kafka: move the group's offsets: %w", err)
 	}
-	note := ""
-	if id := m.Topics[g.topic].ID; id != (wire.TopicID{}) {
-		note = notePrefix + hex.EncodeToString(id[:])
-	}
-	if err := g.commit(ctx, offsets, note); err != nil {
+	if err := g.commit(ctx, offsets, topicNote(m.Topics[g.topic].ID)); err != nil {
 		return fmt.Errorf("kafka: move the group's offsets: %w", err)
 	}
 	return nil
 }
 
-// commit writes offsets as nobody's member, which brokers allow while there is none.
+// commit writes offsets without a membership, which brokers allow only for an empty group.
 func (g *Group) commit(ctx context.Context, offsets map[int32]int64, note string) error {
 	const nobody, unknownEpoch, broker = -1, -1, -1
 	topic := offsetcommit.RequestTopic{Name: g.topic}

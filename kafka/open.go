@@ -18,27 +18,24 @@ import (
 	"github.com/ackafter/ackafter/internal/kafka/wire"
 )
 
-// newTopicGrace is how long a topic may be unknown to the brokers before it
-// counts as missing: a new one takes a moment to get around.
+// newTopicGrace is how long a topic may be unknown before it counts as missing. A new topic takes a
+// moment to reach all brokers.
 const newTopicGrace = 3 * time.Second
 
-// Open joins the consumer group and begins to receive from the topics.
+// Open joins a consumer group and returns a Source for the topics.
 //
-// brokers are addresses ("host:port"; the port is 9092 when it is left out) of
-// some of the cluster's brokers; the others are found. group names the consumer
-// group: its members share the partitions, and its offsets say what is done.
+// brokers are the addresses ("host:port", default port 9092) of some of the cluster's brokers, and the
+// source discovers the others. The members of group share the partitions, and its committed offsets
+// record what has been handled.
 //
-// No topic is ever created, by Open or later, whatever the brokers allow (but for
-// brokers older than Kafka 2.0, which do not let a client forbid it).
+// The source never creates a topic, whatever the brokers allow. The exception is brokers older than
+// Kafka 2.0, which do not let a client forbid it.
 //
-// Before it returns, Open makes sure that the topics exist and may be read, and
-// that the group may be used. While no broker can be reached it tries again,
-// logging why, until ctx ends; the error then wraps ctx's error and the last
-// reason. A topic that is missing for some seconds (ErrNoTopic; it may be quite
-// new), a wrong argument or Config, a missing
-// permission (ErrForbidden), a refused login and a certificate that cannot be
-// verified are errors at once. ctx has no part in what happens afterwards.
-// Close the source when done.
+// Open checks that the topics exist and may be read, and that the group may be used. While no broker is
+// reachable, it logs the failures and retries until ctx ends. The error then wraps ctx's error and the
+// last failure. It returns at once for an invalid argument or Config, a missing permission
+// (ErrForbidden), a refused login or an unverifiable certificate. It returns ErrNoTopic after a few
+// seconds, because the topic may be new. ctx applies only to Open. The caller must close the source.
 func Open(ctx context.Context, brokers []string, group string, topics []string, cfg *Config) (*Source, error) {
 	brokers, err := validateBrokers(brokers)
 	if err != nil {
@@ -130,6 +127,14 @@ func validateNames(group string, topics []string) error {
 	return nil
 }
 
+// validateTopic checks the topic of OpenPublisher or OpenRange.
+func validateTopic(topic string) error {
+	if rule := topicRule(topic); rule != "" {
+		return fmt.Errorf("kafka: open: topic is %q: %s", topic, rule)
+	}
+	return nil
+}
+
 // topicRule returns the rule that a topic's name breaks; "" for none.
 func topicRule(name string) string {
 	const most = 249
@@ -165,7 +170,7 @@ func retryOpen(ctx context.Context, log *slog.Logger, brokers []string, maxBacko
 	return nil
 }
 
-// isFinal tells whether trying again is of no use.
+// isFinal reports whether a retry is pointless.
 func isFinal(err error) bool {
 	var auth *wire.AuthError
 	var cert *tls.CertificateVerificationError
@@ -175,11 +180,8 @@ func isFinal(err error) bool {
 
 // check makes sure that the topics and the group can be used.
 func (s *Source) check(ctx context.Context, settled bool) error {
-	m, err := s.cluster.metadata(ctx, time.Now())
+	m, err := s.cluster.checkTopics(ctx, settled)
 	if err != nil {
-		return err
-	}
-	if err := checkTopics(m, s.topics, settled); err != nil {
 		return err
 	}
 	for _, name := range s.topics {
@@ -196,30 +198,35 @@ func (s *Source) check(ctx context.Context, settled bool) error {
 	return err
 }
 
-// checkTopics makes sure that the topics exist and may be described.
-func checkTopics(m *wire.Metadata, topics []string, settled bool) error {
+// checkTopics returns fresh metadata, or an error unless the cluster's topics exist and may be
+// described. settled is as in retryOpen.
+func (c *cluster) checkTopics(ctx context.Context, settled bool) (*wire.Metadata, error) {
+	m, err := c.metadata(ctx, time.Now())
+	if err != nil {
+		return nil, err
+	}
 	var missing []string
-	for _, name := range topics {
+	for _, name := range c.topics {
 		topic := m.Topics[name]
 		switch {
 		case errors.Is(topic.Err, kafkago.UnknownTopicOrPartition):
 			missing = append(missing, strconv.Quote(name))
 		case errors.Is(topic.Err, kafkago.TopicAuthorizationFailed):
-			return fmt.Errorf("topic %q: %w to describe: %w", name, ErrForbidden, topic.Err)
+			return nil, fmt.Errorf("topic %q: %w to describe: %w", name, ErrForbidden, topic.Err)
 		case topic.Err != nil:
-			return fmt.Errorf("topic %q: %w", name, topic.Err)
+			return nil, fmt.Errorf("topic %q: %w", name, topic.Err)
 		}
 	}
 	switch {
 	case len(missing) > 0 && settled:
-		return fmt.Errorf("%w: %s", ErrNoTopic, strings.Join(missing, ", "))
+		return nil, fmt.Errorf("%w: %s", ErrNoTopic, strings.Join(missing, ", "))
 	case len(missing) > 0:
-		return fmt.Errorf("%w: %s: %w", ErrNoTopic, strings.Join(missing, ", "), kafkago.UnknownTopicOrPartition)
+		return nil, fmt.Errorf("%w: %s: %w", ErrNoTopic, strings.Join(missing, ", "), kafkago.UnknownTopicOrPartition)
 	}
-	return nil
+	return m, nil
 }
 
-// checkRead makes sure that the topic may be read, by reading nothing from it.
+// checkRead tests the permission to read a topic, with a minimal fetch.
 func (s *Source) checkRead(ctx context.Context, topic string, m *wire.Metadata) error {
 	for partition, leader := range m.Topics[topic].Leaders {
 		address, ok := m.Brokers[leader]

@@ -49,29 +49,27 @@ type Publisher struct {
 	life *adapter.PublisherLifecycle
 
 	mu      sync.Mutex
-	failure error     // of the last attempt
-	logged  time.Time // when one was
+	failure error     // of the last failed attempt
+	logged  time.Time // when a failure was last logged
 }
 
 var _ broker.Publisher = (*Publisher)(nil)
 
-// OpenPublisher makes a Publisher. brokers are as for Open.
+// OpenPublisher returns a Publisher. brokers are as for Open.
 //
-// Before it returns, it makes sure that the topic exists and may be written to
-// (the latter if the brokers tell, which they do since Kafka 2.8). While no
-// broker can be reached it tries again, logging why, until ctx ends; the error
-// then wraps ctx's error and the last reason. A topic that is missing for some
-// seconds (ErrNoTopic), a missing permission (ErrForbidden), a wrong argument or
-// PublisherConfig, a refused login and a certificate that cannot be verified are
-// errors at once. The topic is never created. ctx has no part in what happens
-// afterwards. Close the publisher when done.
+// It checks that the topic exists and, from Kafka 2.8, that it may be written to. It never creates the
+// topic. While no broker is reachable, it logs the failures and retries until ctx ends. The error then
+// wraps ctx's error and the last failure. It returns at once for an invalid argument or PublisherConfig,
+// a missing permission (ErrForbidden), a refused login or an unverifiable certificate. It returns
+// ErrNoTopic after a few seconds. ctx applies only to OpenPublisher. The caller must close the
+// publisher.
 func OpenPublisher(ctx context.Context, brokers []string, topic string, cfg *PublisherConfig) (*Publisher, error) {
 	brokers, err := validateBrokers(brokers)
 	if err != nil {
 		return nil, err
 	}
-	if rule := topicRule(topic); rule != "" {
-		return nil, fmt.Errorf("kafka: open: topic is %q: %s", topic, rule)
+	if err := validateTopic(topic); err != nil {
+		return nil, err
 	}
 	cfg = cfg.withDefaults()
 	if err := cfg.validate(); err != nil {
@@ -83,11 +81,7 @@ func OpenPublisher(ctx context.Context, brokers []string, topic string, cfg *Pub
 	cluster.permissions = true
 	p := newPublisher(brokers, topic, cfg)
 	if err := retryOpen(ctx, cfg.Logger.With("topic", topic), brokers, cfg.MaxBackoff, func(ctx context.Context, settled bool) error {
-		m, err := cluster.metadata(ctx, time.Now())
-		if err != nil {
-			return err
-		}
-		return p.check(ctx, m, settled)
+		return p.check(ctx, cluster, settled)
 	}); err != nil {
 		p.end()
 		return nil, err
@@ -112,19 +106,18 @@ func newPublisher(brokers []string, topic string, cfg *PublisherConfig) *Publish
 	return p
 }
 
-// attempts returns how many attempts take at least the given time, so that it is
-// the call's deadline that decides. The n-th is followed by n*n*retry.MinBackoff, which
-// must not overflow.
+// attempts returns a number of attempts that outlasts within, so that the call's deadline ends the
+// retries. The Writer waits n*n*retry.MinBackoff after attempt n, which must not overflow.
 func attempts(within, maxBackoff time.Duration) int {
 	const most = 100_000
 	growing := math.Sqrt(float64(maxBackoff) / float64(retry.MinBackoff))
 	return min(2+int(growing)+int(within/maxBackoff), most)
 }
 
-// check makes sure that the topic may be written to, and that the transport has
-// heard of it, too.
-func (p *Publisher) check(ctx context.Context, m *wire.Metadata, settled bool) error {
-	if err := checkTopics(m, []string{p.topic}, settled); err != nil {
+// check makes sure that the topic may be written to, and that the transport knows it too.
+func (p *Publisher) check(ctx context.Context, c *cluster, settled bool) error {
+	m, err := c.checkTopics(ctx, settled)
+	if err != nil {
 		return err
 	}
 	topic := m.Topics[p.topic]
@@ -139,22 +132,18 @@ func (p *Publisher) check(ctx context.Context, m *wire.Metadata, settled bool) e
 	return res.Topics[0].Error
 }
 
-// Publish writes messages and returns when all in-sync replicas of their
-// partitions have confirmed them. Key, headers in their order, body and time are
-// written as they are: a nil body is a tombstone, a zero time becomes the time of
-// writing; ID, Source and Position are not written. The messages must not be
-// changed before it returns, and their bytes not after an error either.
+// Publish writes messages and returns when all in-sync replicas of their partitions have confirmed them.
+// It sends the key, headers, body and time unchanged. A nil body is a tombstone, and a zero time becomes
+// the current time. ID, Source and Position are not sent. The caller must not change the messages until
+// Publish returns, nor their bytes after an error.
 //
-// Messages of one partition are written in their order. What fails for a reason
-// that may pass is written again, until ctx ends, for at most
-// PublisherConfig.PublishTimeout.
+// Messages of one partition are written in order. Temporary failures are retried until ctx ends, for at
+// most PublisherConfig.PublishTimeout.
 //
-// A message that is too large for PublisherConfig.MaxMessageBytes (ErrTooLarge),
-// or nil, is refused before anything is written, and so is everything after Close
-// (ErrPublisherClosed). Every other error is a *PublishError that tells which
-// messages were not confirmed (all of them, when the time ran out); it wraps the
-// reason: ctx's error, ErrTooLarge, ErrForbidden, ErrNoTopic, ErrPublisherClosed,
-// or what the broker says.
+// Publish sends nothing if a message is nil or exceeds PublisherConfig.MaxMessageBytes (ErrTooLarge), or
+// after Close (ErrPublisherClosed). Every other error is a *PublishError that lists the unconfirmed
+// messages, which after a timeout are all of them. It wraps the cause: ctx's error, ErrTooLarge,
+// ErrForbidden, ErrNoTopic, ErrPublisherClosed or the broker's error.
 func (p *Publisher) Publish(ctx context.Context, messages ...*broker.Message) error {
 	ctx, end, err := p.life.Begin(ctx, p.cfg.PublishTimeout)
 	if err != nil {
@@ -180,7 +169,7 @@ func (p *Publisher) Publish(ctx context.Context, messages ...*broker.Message) er
 	return p.result(ctx, p.writer.WriteMessages(ctx, records...), len(records))
 }
 
-// result is the error of Publish for the writer's error about n messages.
+// result converts the Writer's error for a call with n messages.
 func (p *Publisher) result(ctx context.Context, err error, n int) error {
 	var tooLarge kafkago.MessageTooLargeError
 	var each kafkago.WriteErrors
@@ -215,7 +204,7 @@ func (p *Publisher) result(ctx context.Context, err error, n int) error {
 	return failed
 }
 
-// reason names an error by this package's.
+// reason wraps a Kafka error in the matching error of this package.
 func (p *Publisher) reason(err error) error {
 	switch {
 	case errors.Is(err, kafkago.MessageSizeTooLarge) || errors.Is(err, kafkago.RecordListTooLarge):
@@ -228,7 +217,7 @@ func (p *Publisher) reason(err error) error {
 	return err
 }
 
-// noteFailure is what the writer calls after a failed attempt, the error last.
+// noteFailure is the Writer's error logger. The last argument is the error of a failed attempt.
 func (p *Publisher) noteFailure(_ string, args ...any) {
 	err, ok := args[len(args)-1].(error)
 	if !ok || p.life.Aborted() {
@@ -243,12 +232,11 @@ func (p *Publisher) noteFailure(_ string, args ...any) {
 	}
 }
 
-// Close waits for the calls of Publish that run, and frees everything. It returns
-// before ctx ends, or within PublisherConfig.CloseTimeout when ctx has no
-// deadline; calls that still run then are cut off and return ErrPublisherClosed,
-// and so does Close. What other callers have given up on is dropped; it can take
-// PublisherConfig.MaxBackoff until the last goroutine has ended. A second Close
-// returns nil.
+// Close waits for the calls of Publish in progress and closes the connections. It returns before ctx
+// ends, or within PublisherConfig.CloseTimeout if ctx has no deadline. Calls that are still running then
+// are canceled, and both they and Close return ErrPublisherClosed. Messages whose callers have given up
+// are dropped. The last goroutine may take PublisherConfig.MaxBackoff to end. A second Close returns
+// nil.
 func (p *Publisher) Close(ctx context.Context) error {
 	idle := p.life.BeginClose()
 	if idle == nil {
@@ -289,32 +277,32 @@ func (p *Publisher) end() {
 	p.dialer.Shut()
 }
 
-// sender takes the writer's requests to the transport. Two things are its own: it
-// ends them when the publisher closes, and it tells the writer, which gives up at
-// once while a partition has no leader, that most failures pass.
-type sender struct{ *Publisher }
+// sender passes the Writer's requests to the transport, and cancels them when the publisher closes. It
+// marks most failures as temporary, because the Writer would otherwise give up while a partition has no
+// leader.
+type sender struct{ pub *Publisher }
 
 // RoundTrip implements kafkago.RoundTripper.
 func (s sender) RoundTrip(ctx context.Context, brokers net.Addr, req kafkago.Request) (kafkago.Response, error) {
-	ctx, stop := s.life.Bind(ctx)
+	ctx, stop := s.pub.life.Bind(ctx)
 	defer stop()
-	res, err := s.transport.RoundTrip(ctx, brokers, req)
+	res, err := s.pub.transport.RoundTrip(ctx, brokers, req)
 	switch {
 	case err == nil:
 		return res, nil
-	case s.life.Aborted():
+	case s.pub.life.Aborted():
 		return nil, ErrPublisherClosed
-	case isFinal(s.reason(err)):
+	case isFinal(s.pub.reason(err)):
 		return nil, err
 	}
-	return nil, &passing{err}
+	return nil, &temporaryError{err}
 }
 
-// passing is an error that the writer takes for temporary.
-type passing struct{ error }
+// temporaryError is an error that the Writer retries.
+type temporaryError struct{ error }
 
-// Temporary is what the writer asks for.
-func (*passing) Temporary() bool { return true }
+// Temporary tells the Writer to retry.
+func (*temporaryError) Temporary() bool { return true }
 
-// Unwrap returns the error itself.
-func (p *passing) Unwrap() error { return p.error }
+// Unwrap returns the cause.
+func (e *temporaryError) Unwrap() error { return e.error }

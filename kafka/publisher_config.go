@@ -80,8 +80,8 @@ const (
 	CompressionZstd
 )
 
-// ForPublisher returns a PublisherConfig that connects, logs in, waits and logs as
-// a Source with this Config does. A nil *Config gives the defaults.
+// ForPublisher returns a PublisherConfig with this Config's connection settings, credentials, timeouts
+// and logger. A nil *Config gives the defaults.
 func (c *Config) ForPublisher() *PublisherConfig {
 	if c == nil {
 		return &PublisherConfig{}

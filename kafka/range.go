@@ -17,14 +17,12 @@ import (
 	"github.com/ackafter/ackafter/internal/retry"
 )
 
-// Range reads a part of a topic without being in any group: nothing is committed, and
-// no consumer notices. It is a broker.Range: one partition after the other, each in the order
-// of its offsets, with the same ids, sources, positions and contents that a Source gives.
-// Make it with OpenRange.
+// Range reads part of a topic without a consumer group, so it commits nothing and does not affect
+// consumers. It implements broker.Range. It reads one partition after another, each in offset order, and
+// returns the same ids, sources, positions and contents as a Source. Create it with OpenRange.
 //
-// What a compacted or expired topic does not have any more does not come. Records of
-// aborted transactions do not come either, nor those of transactions that were open
-// when it was opened (Config.Isolation).
+// It does not return records that compaction or retention has removed. Depending on Config.Isolation, it
+// also skips aborted transactions and those that were open at OpenRange.
 type Range struct {
 	topic   string
 	cfg     *Config
@@ -37,17 +35,16 @@ type Range struct {
 	closing context.Context // ends with Close
 	stop    context.CancelFunc
 
-	// What follows belongs to the goroutine of Receive.
-	turn    chan struct{} // holds one token: who has it receives
-	at      int           // the partition that is read
+	// Only the holder of turn uses the following fields.
+	turn    chan struct{} // a lock that a context can interrupt
+	at      int           // the index in parts of the current partition
 	next    int64         // the offset to fetch from; -1: the partition was not begun
-	counted int64         // up to where progress was told
+	counted int64         // the offset up to which done has been counted
 	pending []*broker.Message
-	places  []int64 // of pending
 	conn    *wire.Conn
 	stale   time.Time
 	size    fetchSize
-	empty   int // answers in a row without anything
+	empty   int // consecutive empty responses
 
 	closeOnce sync.Once
 }
@@ -59,8 +56,7 @@ type RangePart struct {
 	Partition int32
 	// From is the first offset, To the one after the last.
 	From, To int64
-	// Gone is how many offsets of the span are not in the log any more: they are before
-	// its beginning.
+	// Gone is the number of the span's offsets that are before the start of the log.
 	Gone int64
 }
 
@@ -68,23 +64,23 @@ type RangePart struct {
 // partition that the topic does not have.
 var ErrNoPartition = errors.New("partition does not exist")
 
-// OpenRange finds out where the part of the topic begins and ends, and makes a Range
-// that reads it. brokers are as for Open. A nil span means the whole topic.
+// OpenRange resolves the span to offsets and returns a Range that reads them. brokers are as for Open. A
+// nil span means the whole topic.
 //
 // Of cfg it uses ClientID, TLS, SASL, Dial, the timeouts, MaxBackoff, Isolation, Framing,
 // BufferBytes, FetchBytes, FetchWait and Logger. It needs the permissions to describe and to
 // read the topic, and none for a group.
 //
-// While no broker can be reached it tries again, logging why, until ctx ends. Errors
-// are those of Open that have to do with the topic, and ErrNoPartition. ctx has no part in
-// what happens afterwards. Close the range when done.
+// While no broker is reachable, it logs the failures and retries until ctx ends. It returns
+// ErrNoPartition, or the errors of Open that concern the topic. ctx applies only to OpenRange. The
+// caller must close the range.
 func OpenRange(ctx context.Context, brokers []string, topic string, span *Span, cfg *Config) (*Range, error) {
 	brokers, err := validateBrokers(brokers)
 	if err != nil {
 		return nil, err
 	}
-	if rule := topicRule(topic); rule != "" {
-		return nil, fmt.Errorf("kafka: open: topic is %q: %s", topic, rule)
+	if err := validateTopic(topic); err != nil {
+		return nil, err
 	}
 	if err := span.validate(); err != nil {
 		return nil, err
@@ -120,14 +116,11 @@ func (c *Config) wire() wire.Options {
 	}
 }
 
-// find finds out where the span begins and ends.
+// find resolves the span to offsets.
 func (r *Range) find(ctx context.Context, span *Span, settled bool) error {
 	now := time.Now()
-	m, err := r.cluster.metadata(ctx, now)
+	m, err := r.cluster.checkTopics(ctx, settled)
 	if err != nil {
-		return err
-	}
-	if err := checkTopics(m, []string{r.topic}, settled); err != nil {
 		return err
 	}
 	tps, err := span.of(r.topic, m)
@@ -152,17 +145,16 @@ func (r *Range) find(ctx context.Context, span *Span, settled bool) error {
 	return nil
 }
 
-// Parts are the parts of the partitions that are read, by partition.
+// Parts returns the range of each partition, ordered by partition.
 func (r *Range) Parts() []RangePart { return append([]RangePart(nil), r.parts...) }
 
 // Progress implements broker.Range. It counts offsets, of which there may be more than
 // records.
 func (r *Range) Progress() (done, total int64) { return r.done.Load(), r.total.Load() }
 
-// Receive implements broker.Range: io.EOF comes after the last record of the last
-// partition. While a leader cannot be reached it tries again. Errors besides io.EOF, ctx's and broker.ErrClosed: the topic is gone
-// (ErrNoTopic), reading it is not allowed any more (ErrForbidden), a login that is
-// refused.
+// Receive implements broker.Range. It returns io.EOF after the last record of the last partition, and
+// retries while a leader is unreachable. Other errors are ctx's, broker.ErrClosed, ErrNoTopic if the
+// topic was deleted, ErrForbidden if the permission was revoked, and a refused login.
 func (r *Range) Receive(ctx context.Context, limit int) ([]*broker.Delivery, error) {
 	if limit < 1 {
 		return nil, fmt.Errorf("kafka: receive: limit is %d, must be at least 1", limit)
@@ -205,8 +197,8 @@ func (r *Range) Receive(ctx context.Context, limit int) ([]*broker.Delivery, err
 	return r.take(limit), nil //nolint:contextcheck // Deliveries outlive the call.
 }
 
-// final names an error that trying again does not mend, after a while of trying; nil
-// when it may pass.
+// final returns the error that ends Receive, or nil if err is temporary. lasts is how long the failures
+// have lasted.
 func (r *Range) final(err error, lasts time.Duration) error {
 	switch {
 	case errors.Is(err, kafkago.UnknownTopicOrPartition) && lasts > newTopicGrace:
@@ -219,13 +211,13 @@ func (r *Range) final(err error, lasts time.Duration) error {
 	return nil
 }
 
-// errShrunk: the log ends before what was to be read.
+// errShrunk means that the log now ends before the range does.
 var errShrunk = errors.New("the log ends before the range does: the topic was created anew, or cut back")
 
-// neverLost is the context of deliveries: nothing takes them away.
+// neverLost is the context of a range's deliveries, which cannot be lost.
 var neverLost = context.Background()
 
-// take hands out what is there.
+// take delivers up to limit fetched records.
 func (r *Range) take(limit int) []*broker.Delivery {
 	n := min(limit, len(r.pending))
 	ds := make([]*broker.Delivery, n)
@@ -236,30 +228,32 @@ func (r *Range) take(limit int) []*broker.Delivery {
 		if r.cfg.Lanes == LaneByKey {
 			l = string(appendKeyLane(nil, lane, m.Key))
 		}
-		ds[i] = broker.NewDelivery(neverLost, m, l, unsettled{})
+		ds[i] = broker.NewDelivery(neverLost, m, l, noSettler{})
 	}
-	r.pending, r.places = r.pending[n:], r.places[n:]
+	r.pending = r.pending[n:]
 	r.account()
 	return ds
 }
 
-// account tells how far it came: up to the first offset that was not handed out.
+// account advances the progress to the first undelivered offset.
 func (r *Range) account() {
 	at := min(r.next, r.parts[r.at].To)
-	if len(r.places) > 0 {
-		at = r.places[0]
+	if len(r.pending) > 0 {
+		at = r.pending[0].Position.Offset
 	}
 	r.done.Add(at - r.counted)
 	r.counted = at
 }
 
-// errRangeEnd: everything was read. It is not io.EOF, which lost connections give.
+// errRangeEnd means that the whole range was read. It is not io.EOF, which a lost connection also
+// returns.
 var errRangeEnd = errors.New("end of the range")
 
-// emptyAnswers is how often nothing may come, from a log that is known to be longer.
-const emptyAnswers = 3
+// maxEmptyResponses is the number of empty responses after which the rest of a partition is skipped,
+// although its log is longer.
+const maxEmptyResponses = 3
 
-// step fetches once, or goes on to the next partition.
+// step fetches once, or moves to the next partition.
 func (r *Range) step(ctx context.Context) error {
 	if r.at == len(r.parts) {
 		return errRangeEnd
@@ -298,7 +292,7 @@ func (r *Range) step(ctx context.Context) error {
 	return nil
 }
 
-// keep keeps what was fetched for Receive.
+// keep buffers the fetched records for Receive.
 func (r *Range) keep(res *wire.FetchResult, part *RangePart) {
 	name := partitionLane(r.topic, part.Partition)
 	for i := range res.Records {
@@ -307,7 +301,6 @@ func (r *Range) keep(res *wire.FetchResult, part *RangePart) {
 			break
 		}
 		r.cfg.Framing.strip(rec)
-		r.places = append(r.places, rec.Offset)
 		r.pending = append(r.pending, &broker.Message{
 			ID: name + "/" + strconv.FormatInt(rec.Offset, 10), Source: "kafka:" + name,
 			Position: broker.At(rec.Offset), Key: rec.Key, Headers: rec.Headers, Body: rec.Value, Time: rec.Time,
@@ -317,7 +310,7 @@ func (r *Range) keep(res *wire.FetchResult, part *RangePart) {
 	case res.Next > r.next:
 		r.next, r.empty = res.Next, 0
 	case res.HighWatermark >= part.To:
-		if r.empty++; r.empty == emptyAnswers {
+		if r.empty++; r.empty == maxEmptyResponses {
 			r.cfg.Logger.Warn("kafka: nothing comes although the log goes on: the rest of the partition is left out",
 				"partition", name, "from", r.next, "to", part.To)
 			r.next = part.To
@@ -325,7 +318,7 @@ func (r *Range) keep(res *wire.FetchResult, part *RangePart) {
 	}
 }
 
-// outOfRange looks where the log begins now: its oldest records may have been removed
+// outOfRange skips to the current start of the log, whose oldest records may have been deleted
 // meanwhile.
 func (r *Range) outOfRange(ctx context.Context, conn *wire.Conn, part *RangePart) error {
 	tp := topicPartition{r.topic, part.Partition}
@@ -363,7 +356,7 @@ func (r *Range) disconnect() {
 	}
 }
 
-// Close implements broker.Source. It returns at once: nothing is to be given back.
+// Close implements broker.Source. It returns at once, because there is nothing to settle.
 func (r *Range) Close(context.Context) error {
 	r.closeOnce.Do(func() {
 		r.stop()
@@ -375,11 +368,11 @@ func (r *Range) Close(context.Context) error {
 	return nil
 }
 
-// unsettled is the settler of deliveries that nobody keeps account of.
-type unsettled struct{}
+// noSettler ignores acks and nacks.
+type noSettler struct{}
 
 // Ack implements broker.Settler.
-func (unsettled) Ack(context.Context, *broker.Delivery) error { return nil }
+func (noSettler) Ack(context.Context, *broker.Delivery) error { return nil }
 
 // Nack implements broker.Settler.
-func (unsettled) Nack(context.Context, *broker.Delivery, time.Duration) error { return nil }
+func (noSettler) Nack(context.Context, *broker.Delivery, time.Duration) error { return nil }

@@ -54,7 +54,8 @@ func partitionNames(tps []TopicPartition) []string {
 // reset reports an invalid offset and applies Config.OnReset. It returns true if the partition
 // restarts, and false if the source has failed.
 func (s *Source) reset(ctx context.Context, e ResetError) bool {
-	s.counters.resetAt(&e)
+	s.counters.resets.Add(1)
+	s.incident.Record(&e)
 	s.log.ErrorContext(ctx, "kafka: an offset makes no sense any more", "reason", e.Reason, "topic", e.Topic, "partition", e.Partition, "offset", e.Offset, "end", e.End)
 	adapter.Emit(s.cfg.Hooks, OnReset.OnReset, e)
 	if s.cfg.OnReset == ResetStop {

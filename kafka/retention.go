@@ -19,28 +19,28 @@ var (
 	_ broker.Keeper = (*Range)(nil)
 )
 
-// The settings of a topic that say how long its records stay.
+// The topic settings that control retention.
 const (
 	cleanupPolicy   = "cleanup.policy"
 	retentionTime   = "retention.ms"
 	resourceOfTopic = 2
 )
 
-// Keeps implements broker.Keeper by retention.ms of the topics. A topic that is only
-// compacted keeps records for ever; a limit of its size is not looked at. It needs the
-// permission DescribeConfigs for each topic, else the error is ErrForbidden.
+// Keeps implements broker.Keeper. It returns the longest retention.ms of the topics, and ignores size
+// limits. A topic that is only compacted keeps records for ever. Without the permission DescribeConfigs
+// on each topic, the error is ErrForbidden.
 func (s *Source) Keeps(ctx context.Context) (time.Duration, error) {
-	return s.cluster.keeps(ctx, s.topics)
+	return s.cluster.keeps(ctx)
 }
 
 // Keeps implements broker.Keeper as Source.Keeps does.
 func (r *Range) Keeps(ctx context.Context) (time.Duration, error) {
-	return r.cluster.keeps(ctx, []string{r.topic})
+	return r.cluster.keeps(ctx)
 }
 
-func (c *cluster) keeps(ctx context.Context, topics []string) (time.Duration, error) {
+func (c *cluster) keeps(ctx context.Context) (time.Duration, error) {
 	req := new(describeconfigs.Request)
-	for _, topic := range topics {
+	for _, topic := range c.topics {
 		req.Resources = append(req.Resources, describeconfigs.RequestResource{
 			ResourceType: resourceOfTopic, ResourceName: topic, ConfigNames: []string{cleanupPolicy, retentionTime},
 		})

@@ -14,15 +14,14 @@ import (
 
 // SASL is how a Source or a Publisher logs in.
 type SASL struct {
-	// Mechanism is one of SASLPlain, SASLScram256, SASLScram512. Required. There is
-	// no OAUTHBEARER and no GSSAPI (Kerberos): the client library has none. Client
-	// certificates need no SASL: they are in Config.TLS.
+	// Mechanism is SASLPlain, SASLScram256 or SASLScram512. Required. OAUTHBEARER and GSSAPI (Kerberos)
+	// are not supported, because the client library lacks them. Client certificates need no SASL: set them
+	// in Config.TLS.
 	Mechanism string
 
-	// Credentials returns the user and the password. It is asked for every
-	// connection that is opened, so that a changed password is used from the next
-	// reconnect on; it may be called concurrently and must obey its context.
-	// Required. For fixed ones: StaticCredentials.
+	// Credentials returns the user and the password. It is called for every new connection, so a changed
+	// password applies from the next reconnect. It may be called concurrently and must obey its context.
+	// Required. For fixed values, use StaticCredentials.
 	Credentials func(ctx context.Context) (user, password string, err error)
 }
 

@@ -9,15 +9,14 @@ import (
 	"github.com/ackafter/ackafter/broker"
 )
 
-// A partition settles the deliveries that came from it.
+// A partition settles its own deliveries.
 var (
 	_ broker.Settler         = (*partition)(nil)
 	_ broker.RefusalObserver = (*partition)(nil)
 )
 
-// Ack implements broker.Settler. It sends nothing: the offset travels with the
-// next commit, at the latest with the one that ends the generation or that
-// Source.Close waits for. So ctx has no part in it.
+// Ack implements broker.Settler. It sends nothing and ignores ctx. The next commit includes the offset,
+// at the latest when the generation ends or the source closes.
 func (p *partition) Ack(_ context.Context, d *broker.Delivery) error {
 	r := d.Tag.(*record)
 	if err := p.inflight.ack(r); err != nil {

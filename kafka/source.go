@@ -12,9 +12,9 @@ import (
 	"github.com/ackafter/ackafter/internal/kafka/wire"
 )
 
-// Source receives from topics as a member of a consumer group; it is a
-// broker.Source. Make it with Open. Receive is for one goroutine at a time; all
-// other methods may be called concurrently.
+// Source receives messages from topics as a member of a consumer group. It implements broker.Source.
+// Create it with Open. Only one goroutine at a time may call Receive; all other methods may be called
+// concurrently.
 type Source struct {
 	brokers []string
 	name    string // of the group
@@ -28,6 +28,7 @@ type Source struct {
 	coordinator *coordinator
 	ids         *topicIDs
 	counters    counters
+	incident    adapter.LastIncident // the last gap or reset
 	staleLog    staleAckLog
 
 	life    *adapter.SourceLifecycle
@@ -38,20 +39,18 @@ type Source struct {
 	current   *generation // nil between generations
 	joined    bool        // the generation has read its offsets
 	groupErr  error       // why there is no generation
-	commitErr error       // of the last commit; nil when it worked
-	flushErr  error       // of the commit that ended the last generation; nil when it worked
+	commitErr error       // of the last commit; nil if it succeeded
+	flushErr  error       // of the commit that ended the last generation; nil if it succeeded
 }
 
 var _ broker.Source = (*Source)(nil)
 
-// Receive returns what is there, at least one and at most limit deliveries; see
-// broker.Source. Lanes are named by topic, partition and key; keys appear
-// escaped, or hashed when they are long.
+// Receive waits for messages and returns from 1 to limit deliveries; see broker.Source. A lane's name
+// has the topic, the partition and the key, which is escaped, or hashed if it is long.
 //
-// After Close it returns broker.ErrClosed. Every other error is final:
-// *GapError and *ResetError if the policies say so, ErrForbidden when a
-// permission is refused for longer than 30 s. A limit below 1 is an error that
-// is not final.
+// After Close it returns broker.ErrClosed. It returns *GapError and *ResetError according to the
+// policies, and ErrForbidden once a permission has been denied for 30 s. These errors are final. A limit
+// below 1 is an error that is not final.
 func (s *Source) Receive(ctx context.Context, limit int) ([]*broker.Delivery, error) {
 	return s.life.Receive(ctx, limit, s.take)
 }
@@ -66,13 +65,12 @@ func (s *Source) take(limit int) ([]*broker.Delivery, time.Time) {
 	return gen.inflight.take(limit)
 }
 
-// Close stops receiving, commits what was acked, leaves the group, and returns
-// when everything has ended. Deliveries that are not settled are lost; it does
-// not wait for them. It returns before ctx ends, or within Config.CloseTimeout
-// when ctx has no deadline.
+// Close stops receiving, commits the acked offsets, leaves the group, and waits for the source's
+// goroutines. It does not wait for unsettled deliveries, which are lost. It returns before ctx ends, or
+// within Config.CloseTimeout if ctx has no deadline.
 //
-// The error says what could not be done in that time: then acked messages may
-// come again. A second Close returns nil.
+// The error reports the work that did not finish in time. Acked messages may then be redelivered. A
+// second Close returns nil.
 func (s *Source) Close(ctx context.Context) error {
 	return s.life.Close(ctx, s.cfg.CloseTimeout, func(grace context.Context, deadline time.Time) error {
 		leaveErr := s.members.close(grace)

@@ -9,28 +9,26 @@ import (
 	"github.com/ackafter/ackafter/internal/kafka/wire"
 )
 
-// Span says which part of a topic is meant. A nil *Span means all of it.
+// Span selects part of a topic. A nil *Span selects all of it.
 type Span struct {
-	// Partitions are the ones that are meant. Empty: all. One that the topic does not
-	// have is an error.
+	// Partitions lists the partitions to read. Empty: all. One that the topic does not have is an error.
 	Partitions []int32
 
-	// From is where each partition begins. Zero: with the oldest record that is there.
+	// From is where each partition begins. Zero: at its oldest record.
 	From Bound
 
-	// To is where each ends: that record does not belong to it. Zero: where the log ends
-	// when it is opened; what is written later never belongs to it.
+	// To is where each partition ends, exclusive. Zero: at the end of the log when it is opened. Records
+	// written after that are never included.
 	To Bound
 }
 
-// Bound is a place in each partition of a topic. The zero value is none.
+// Bound is a position in each partition of a topic. The zero value means no bound.
 type Bound struct {
-	// Time is a time of records: the place is the first record of that time or later,
-	// and the end of the log where there is none. Kafka compares times as they were
-	// written, in milliseconds; where producers set them, they may go up and down.
+	// Time selects the first record with that timestamp or a later one, or else the end of the log. Kafka
+	// compares the stored timestamps in milliseconds. If producers set them, they may be out of order.
 	Time time.Time
 
-	// Offsets are places of partitions, which count before Time. Negative is an error.
+	// Offsets maps partitions to offsets, and takes precedence over Time. A negative offset is an error.
 	Offsets map[int32]int64
 }
 
@@ -56,7 +54,7 @@ func (s *Span) validate() error {
 	return nil
 }
 
-// of returns the partitions of a topic that are meant, in ascending order.
+// of returns the selected partitions of a topic, in ascending order.
 func (s *Span) of(topic string, m *wire.Metadata) ([]topicPartition, error) {
 	leaders := m.Topics[topic].Leaders
 	var tps []topicPartition
@@ -86,7 +84,7 @@ func (s *Span) of(topic string, m *wire.Metadata) ([]topicPartition, error) {
 	return tps, nil
 }
 
-// logEnds are the places of one partition that matter.
+// logEnds holds the bounds of a partition's log, and of the span in it.
 type logEnds struct {
 	first, end int64
 	from, to   int64 // of the span, within first and end
@@ -155,8 +153,8 @@ func (s *Span) endsAt(ctx context.Context, c *cluster, address string, tps []top
 	return nil
 }
 
-// place is where a bound is in a partition: found are the answers to its time, end is
-// the end of the log and none the place without a bound.
+// place returns the bound's offset in a partition. found has the broker's offsets for b.Time, end is the
+// end of the log, and none is the result if the bound is not set.
 func (b *Bound) place(tp topicPartition, found map[topicPartition]int64, end, none int64) int64 {
 	if offset, ok := b.Offsets[tp.id]; ok {
 		return offset

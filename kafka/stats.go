@@ -3,73 +3,38 @@ package kafka
 import (
 	"errors"
 	"fmt"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
 )
 
-// remember is for how long Health reports a gap or a reset.
-const remember = 10 * time.Minute
-
-// counters are what a source has seen; they only grow.
+// counters are a source's running totals.
 type counters struct {
 	staleAcks, lost, commits, commitErrors, fetchErrors, rebalances atomic.Int64
 	gaps, gapOffsets, resets                                        atomic.Int64
-
-	mu    sync.Mutex
-	event error // the last gap or reset
-	at    time.Time
 }
 
-func (c *counters) gapped(e *GapError) {
-	c.gaps.Add(1)
-	c.gapOffsets.Add(e.Count())
-	c.noteEvent(e)
-}
-
-func (c *counters) resetAt(e *ResetError) {
-	c.resets.Add(1)
-	c.noteEvent(e)
-}
-
-func (c *counters) noteEvent(err error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.event, c.at = err, time.Now()
-}
-
-func (c *counters) recent() error {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.event == nil || time.Since(c.at) > remember {
-		return nil
-	}
-	return fmt.Errorf("%v ago: %w", time.Since(c.at).Round(time.Second), c.event)
-}
-
-// Stats is what a source has done and how it stands.
+// Stats is a snapshot of a source's state and its totals since Open.
 type Stats struct {
-	// Joined tells whether the source is a member of the group and knows its
-	// offsets.
+	// Joined reports whether the source is a member of the group and has read its offsets.
 	Joined     bool
 	Generation int32
-	Member     string           // the id that the group gave to this source
-	Partitions []PartitionStats // what is assigned
+	Member     string           // the member id that the group assigned
+	Partitions []PartitionStats // the assigned partitions
 
 	Rebalances   int64 // generations so far
 	StaleAcks    int64 // acks and nacks that came too late and were dropped
 	Lost         int64 // deliveries that were not settled when their generation ended
-	Commits      int64 // commits that worked
-	CommitErrors int64 // commits that did not
+	Commits      int64 // successful commits
+	CommitErrors int64 // failed commits
 	FetchErrors  int64 // failed fetches, and failed attempts to reach a partition's broker
-	Gaps         int64 // times that unhandled offsets were gone
-	GapOffsets   int64 // how many of them
-	Resets       int64 // times that an offset made no sense in its log
+	Gaps         int64 // times that offsets were deleted before they were handled
+	GapOffsets   int64 // the offsets in those gaps
+	Resets       int64 // times that an offset was invalid for its log
 }
 
-// PartitionStats is how a partition stands.
+// PartitionStats is a snapshot of an assigned partition.
 type PartitionStats struct {
 	Topic     string
 	Partition int32
@@ -77,29 +42,29 @@ type PartitionStats struct {
 	Committed int64
 	// Position is the offset to fetch from next; -1 before the first fetch.
 	Position int64
-	// End is the end of the log, as a broker told it at EndAt; -1 when unknown. It
-	// comes with every fetch, and is asked for every Config.LagInterval while
-	// nothing is fetched. Open transactions are part of the log.
+	// End is the end of the log, including open transactions, as a broker reported it at EndAt; -1 when
+	// unknown. Every fetch updates it. While nothing is fetched, the source queries it every
+	// Config.LagInterval.
 	End   int64
 	EndAt time.Time
-	// Lag is how many offsets there are up to the end that are not done; -1 when
-	// unknown. Holes count, and so does what is in flight.
+	// Lag is the number of offsets from the first unacked record to End; -1 when unknown. It includes
+	// offsets without a record, and deliveries in progress.
 	Lag int64
-	// Oldest is when the first record that is not done was made, as the record
-	// says. Zero when there is none, or none was fetched yet.
+	// Oldest is the timestamp of the first unacked record. It is zero if there is none, or none has been
+	// fetched.
 	Oldest time.Time
-	// Waiting records are fetched and not handed out; Bytes is what they take.
+	// Waiting is the number of fetched records that are not yet delivered, and Bytes is their size.
 	Waiting int
 	Bytes   int
-	// InFlight deliveries are out.
+	// InFlight is the number of deliveries in progress.
 	InFlight int
-	// Paused tells that fetching has been waiting for room for some seconds.
+	// Paused reports that fetching has waited several seconds for buffer space.
 	Paused bool
 	// Err is why the partition cannot be fetched at the moment; nil if it can.
 	Err error
 }
 
-// Stats returns the numbers of this moment.
+// Stats returns the current statistics.
 func (s *Source) Stats() Stats {
 	st := Stats{
 		Rebalances:   s.counters.rebalances.Load(),
@@ -148,11 +113,10 @@ func (in *inflight) stats() []PartitionStats {
 
 var _ broker.HealthReporter = (*Source)(nil)
 
-// Health returns nil when the source does its work, and else all that is wrong:
-// it is closed or cannot go on, it is not in the group, a partition cannot be
-// fetched, offsets cannot be committed, or there was a gap or a reset in the
-// last ten minutes, whatever the policy. A lag is not an error. It may be called
-// concurrently and does not wait for a broker.
+// Health returns nil if the source works. Otherwise the error lists every problem: the source is closed,
+// has failed permanently or is not in the group, a partition cannot be fetched, offsets cannot be
+// committed, or there was a gap or a reset in the last ten minutes, whatever the policy. Lag is not an
+// error. Health may be called concurrently and does not wait for a broker.
 func (s *Source) Health() error {
 	s.mu.Lock()
 	gen, joined, groupErr, commitErr := s.current, s.joined, s.groupErr, s.commitErr
@@ -178,8 +142,8 @@ func (s *Source) Health() error {
 			}
 		}
 	}
-	if e := s.counters.recent(); e != nil && err == nil {
-		errs = append(errs, e)
+	if age, incident := s.incident.Recent(); incident != nil && err == nil {
+		errs = append(errs, fmt.Errorf("%v ago: %w", age, incident))
 	}
 	return errors.Join(errs...)
 }

@@ -2,18 +2,18 @@ package kafka
 
 import (
 	"encoding/hex"
+	"slices"
 	"strings"
 	"sync"
 
 	"github.com/ackafter/ackafter/internal/kafka/wire"
 )
 
-// notePrefix marks the note that is kept beside a committed offset: the id of
-// the topic that the offset belongs to.
+// notePrefix starts the metadata of a committed offset, which holds the id of the offset's topic.
 const notePrefix = "topic-id="
 
-// topicIDs knows which topics the source reads, not only by their names. Its
-// methods may be called concurrently.
+// topicIDs tracks the ids of the source's topics, to detect a topic that was re-created under the same
+// name. Its methods may be called concurrently.
 type topicIDs struct {
 	mu    sync.Mutex
 	seen  map[string][]wire.TopicID // the current one last
@@ -31,7 +31,8 @@ func (t *topicIDs) opened(topic string, partitions int) {
 	t.sizes[topic] = partitions
 }
 
-// added tells whether a partition was added since. All of it was written since, too.
+// added reports whether a partition was added after Open, in which case all its records are newer than
+// Open too.
 func (t *topicIDs) added(tp topicPartition) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -39,8 +40,8 @@ func (t *topicIDs) added(tp topicPartition) bool {
 	return ok && int(tp.id) >= size
 }
 
-// see is told what the cluster says. It tells whether the topic was created
-// anew. A broker that lags behind and still tells an old id is no re-creation.
+// see records a topic's id from metadata, and reports whether the topic was re-created. An earlier id
+// from a lagging broker does not count.
 func (t *topicIDs) see(topic string, id wire.TopicID) (recreated bool) {
 	if id == (wire.TopicID{}) {
 		return false
@@ -48,10 +49,8 @@ func (t *topicIDs) see(topic string, id wire.TopicID) (recreated bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	seen := t.seen[topic]
-	for _, s := range seen {
-		if s == id {
-			return false
-		}
+	if slices.Contains(seen, id) {
+		return false
 	}
 	t.seen[topic] = append(seen, id)
 	return len(seen) > 0
@@ -67,25 +66,27 @@ func (t *topicIDs) current(topic string) wire.TopicID {
 	return wire.TopicID{}
 }
 
-// note returns what to keep beside an offset of the topic.
-func (t *topicIDs) note(topic string) string {
-	id := t.current(topic)
+// note returns the metadata to commit with an offset of the topic.
+func (t *topicIDs) note(topic string) string { return topicNote(t.current(topic)) }
+
+// topicNote returns the commit metadata for a topic id. It is empty if the id is unknown.
+func topicNote(id wire.TopicID) string {
 	if id == (wire.TopicID{}) {
 		return ""
 	}
 	return notePrefix + hex.EncodeToString(id[:])
 }
 
-// owner tells what topic of the name an offset belongs to.
+// owner says whether a committed offset belongs to the current topic.
 type owner int
 
 const (
-	unknown owner = iota // there is no note, or somebody else's
-	ours                 // the one that the source reads
-	theirs               // another one, that is gone
+	unknown owner = iota // no note, or another client's
+	ours                 // the current topic
+	theirs               // a deleted topic with the same name
 )
 
-// owner reads the note beside an offset.
+// owner interprets the metadata of a committed offset.
 func (t *topicIDs) owner(topic, note string) owner {
 	current := t.current(topic)
 	text, ok := strings.CutPrefix(note, notePrefix)

@@ -1,11 +1,10 @@
 package kafka
 
-// tracker knows which records of one partition are done, and so what may be
-// committed. Records are added in the order of their offsets, which have
-// holes, and are done in any order. It is not safe for concurrent use.
+// tracker records which records of a partition are done, and so which offset may be committed. Records
+// are added in offset order, possibly with gaps, and finish in any order. It is not safe for concurrent
+// use.
 //
-// What must stay true: committable is never above the offset of a record that
-// is not done, and never decreases.
+// Invariant: committable is never above the offset of a record that is not done, and never decreases.
 type tracker struct {
 	entries []trackedOffset
 	head    int   // the first entry that is not done
@@ -21,8 +20,7 @@ type trackedOffset struct {
 
 func newTracker(start int64) tracker { return tracker{next: start} }
 
-// add takes a record in and returns its sequence number. An offset that is
-// below what was fetched before is refused.
+// add appends a record and returns its sequence number. It refuses an offset that was already fetched.
 func (t *tracker) add(offset, made int64) (seq int64, ok bool) {
 	if offset < t.next {
 		return 0, false
@@ -32,10 +30,10 @@ func (t *tracker) add(offset, made int64) (seq int64, ok bool) {
 	return t.first + int64(len(t.entries)-t.head-1), true
 }
 
-// advance says that everything below next was fetched. It never goes back.
+// advance records that all offsets below next were fetched. It never moves back.
 func (t *tracker) advance(next int64) { t.next = max(t.next, next) }
 
-// done marks a record; it tells whether that was news.
+// done marks a record as done. It returns false if the record is unknown or was done already.
 func (t *tracker) done(seq int64) bool {
 	i := seq - t.first
 	if i < 0 || i >= int64(t.size()) || t.entries[t.head+int(i)].done {
@@ -71,7 +69,7 @@ func (t *tracker) oldest() int64 {
 	return t.entries[t.head].made
 }
 
-// size is how many records there are from the first that is not done on.
+// size returns the number of records from the first one that is not done.
 func (t *tracker) size() int { return len(t.entries) - t.head }
 
 // ahead is how many records lie between the first that is not done and seq.

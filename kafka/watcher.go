@@ -19,11 +19,11 @@ type watcher struct {
 	src        *Source
 	gen        *generation
 	partitions map[string]int // when the generation began
-	unknown    map[string]int // looks in a row
+	unknown    map[string]int // consecutive checks that missed each topic
 }
 
-// run looks until ctx ends. It returns true when the group has to be joined
-// again, because a topic has other partitions than when the generation began.
+// run checks the topics until ctx ends. It returns true if a topic's partition count has changed, so
+// that the member must rejoin the group.
 func (w *watcher) run(ctx context.Context) bool {
 	t := time.NewTicker(w.src.cfg.WatchInterval)
 	defer t.Stop()
@@ -40,7 +40,7 @@ func (w *watcher) run(ctx context.Context) bool {
 		}
 		rejoin := false
 		for _, name := range w.src.topics {
-			if w.look(ctx, name, m.Topics[name]) {
+			if w.check(ctx, name, m.Topics[name]) {
 				rejoin = true
 			}
 		}
@@ -50,8 +50,8 @@ func (w *watcher) run(ctx context.Context) bool {
 	}
 }
 
-// look compares a topic with what it was.
-func (w *watcher) look(ctx context.Context, name string, topic wire.Topic) (rejoin bool) {
+// check compares a topic with its state at the start of the generation.
+func (w *watcher) check(ctx context.Context, name string, topic wire.Topic) (rejoin bool) {
 	if errors.Is(topic.Err, kafkago.UnknownTopicOrPartition) {
 		w.unknown[name]++
 		if w.unknown[name] == deletedChecks {

@@ -13,7 +13,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// address is one broker and how to log in there.
+// address is a broker's address and credentials.
 type address struct {
 	host           string // "host:port"
 	name           string // for the certificate
@@ -22,7 +22,9 @@ type address struct {
 	user, password string
 }
 
-// parseAddresses reads AMQP URLs. Errors do not show them: they hold passwords.
+const urlRule = "must be amqp://user:password@host:port/vhost, or amqps://; what is special in a part must be written as %XX"
+
+// parseAddresses parses AMQP URLs. Errors do not quote them, because they contain passwords.
 func parseAddresses(urls []string) ([]address, error) {
 	if len(urls) == 0 {
 		return nil, errors.New("urls: there must be at least one")
@@ -32,14 +34,14 @@ func parseAddresses(urls []string) ([]address, error) {
 		bad := func(rule string) error { return fmt.Errorf("urls[%d]: %s", i, rule) }
 		u, err := url.Parse(text)
 		if err != nil || u.Scheme != "amqp" && u.Scheme != "amqps" || u.Hostname() == "" || u.Fragment != "" || strings.Count(u.EscapedPath(), "/") > 1 {
-			return nil, bad("must be amqp://user:password@host:port/vhost, or amqps://; what is special in a part must be written as %XX")
+			return nil, bad(urlRule)
 		}
 		if u.RawQuery != "" {
 			return nil, bad("must not have a query (?...): Config says what it could say")
 		}
 		uri, err := amqp.ParseURI(text)
 		if err != nil || uri.Port < 1 || uri.Port > 65535 {
-			return nil, bad("must be amqp://user:password@host:port/vhost, or amqps://; what is special in a part must be written as %XX")
+			return nil, bad(urlRule)
 		}
 		addresses[i] = address{
 			host: net.JoinHostPort(uri.Host, strconv.Itoa(uri.Port)), name: uri.Host, tls: uri.Scheme == "amqps",

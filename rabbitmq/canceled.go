@@ -1,9 +1,6 @@
 package rabbitmq
 
-import (
-	"context"
-	"fmt"
-)
+import "fmt"
 
 // errConsumerTimeout is how RabbitMQ 4.3 and later end a quorum queue's consumer that holds a
 // delivery for too long. Earlier versions close the channel.
@@ -11,11 +8,11 @@ var errConsumerTimeout = fmt.Errorf("%w: a delivery was not acked within the con
 
 // timedOut reports whether the broker's basic.cancel was a consumer timeout. The frame gives
 // no reason; the other cause is a queue that was deleted or is down.
-func (c *channel) timedOut(ctx context.Context) bool {
+func (c *channel) timedOut() bool {
 	if c.src.cfg.Stream != nil || c.ch.IsClosed() || c.inflight.stats().oldest.IsZero() {
 		return false
 	}
-	return c.conn.call(ctx, func() error {
+	return c.conn.call(c.src.life.Running, func() error {
 		_, err := c.ch.QueueDeclarePassive(c.src.queue, false, false, false, false, nil)
 		return err
 	}) == nil

@@ -63,7 +63,7 @@ func (s *Source) openChannel(ctx context.Context, conn *connection) (*channel, e
 	// notification.
 	c.closed = c.ch.NotifyClose(make(chan *amqp.Error, 1))
 	c.canceled = c.ch.NotifyCancel(make(chan string, 1))
-	c.inflight = newInflight(c, s.cfg, s.offsets, s.life.Wake, c.kick)
+	c.inflight = newInflight(c, s.cfg, s.offsets, s.life.Wake, func() { adapter.Notify(c.kicked) })
 	if err := conn.call(ctx, func() error { return declare(c.ch, s.queue, s.cfg.Declare) }); err != nil {
 		c.abandon(ctx)
 		return nil, explain(err, stepDeclare)
@@ -79,7 +79,7 @@ func (s *Source) openChannel(ctx context.Context, conn *connection) (*channel, e
 // abandon closes a channel that failed to start.
 func (c *channel) abandon(ctx context.Context) {
 	c.inflight.end()
-	_ = c.closeChannel(ctx) // it is closed whatever comes back
+	_ = c.closeChannel(ctx) // The channel is closed even after an error.
 	c.pumps.Wait()
 }
 
@@ -104,7 +104,7 @@ func (c *channel) consume(ctx context.Context) error {
 		return fmt.Errorf("consume from queue %q: %w", c.src.queue, explain(err, stepConsume))
 	}
 	if c.src.reading.IsZero() {
-		c.src.reading = time.Now().Add(-time.Second) // Clocks, and the whole seconds of the protocol.
+		c.src.reading = time.Now().Add(-time.Second) // Allow for clock skew and AMQP's whole seconds.
 	}
 	c.tag, c.idle = tag, time.Time{}
 	c.pumps.Go(func() { c.pump(deliveries) })
@@ -143,14 +143,9 @@ func (c *channel) entry(d *amqp.Delivery) *entry {
 		c.src.counts.Store(true)
 		e.attempt = int(max(failed, acquired)) + 1
 	case c.src.counts.Load() && !d.Redelivered:
-		e.attempt = 1 // The first time the broker leaves the count out.
+		e.attempt = 1 // The broker omits the count on the first delivery.
 	}
 	return e
-}
-
-// kick wakes the sender. It does not block.
-func (c *channel) kick() {
-	adapter.Notify(c.kicked)
 }
 
 // send sends acks and nacks until stopSend is closed or a write fails. Those that arrive during a
@@ -202,13 +197,13 @@ func (c *channel) flush() error {
 }
 
 // cancel cancels the consumer and waits until its last deliveries are in inflight.
-func (c *channel) cancel(ctx context.Context) error {
+func (c *channel) cancel() error {
 	if c.tag == "" {
 		return nil
 	}
 	tag := c.tag
 	c.tag = ""
-	if err := c.conn.call(ctx, func() error { return c.ch.Cancel(tag, false) }); err != nil {
+	if err := c.conn.call(c.src.life.Running, func() error { return c.ch.Cancel(tag, false) }); err != nil {
 		return fmt.Errorf("cancel the consumer: %w", err)
 	}
 	c.pumps.Wait()
@@ -230,11 +225,12 @@ func (c *channel) closeChannel(ctx context.Context) error {
 
 // finish closes the channel and reports its end. If graceful, it first sends the pending acks, and
 // returns an error if that fails. Otherwise it returns cause.
-func (c *channel) finish(ctx context.Context, cause error, graceful bool) error {
+func (c *channel) finish(cause error, graceful bool) error {
+	ctx := c.src.life.Running
 	if graceful && !c.inflight.ordered {
 		// Stop further deliveries, which would only be requeued. With ordered lanes
 		// the consumer must stay, see drain.
-		if err := c.cancel(ctx); err != nil {
+		if err := c.cancel(); err != nil {
 			graceful, cause = false, errors.Join(cause, err)
 		}
 	}
@@ -252,7 +248,7 @@ func (c *channel) finish(ctx context.Context, cause error, graceful bool) error 
 			err = c.flush()
 		}
 		if err == nil {
-			c.sent.settle(ctx, c.src.life.Running)
+			c.sent.settle(ctx)
 		}
 	}
 	closed := c.closeChannel(ctx)
@@ -292,14 +288,11 @@ func (b *burst) note() {
 	b.n++
 }
 
-// settle waits after a burst, unless one of the contexts ends.
-func (b *burst) settle(ctx, hard context.Context) {
+// settle waits after a burst, unless ctx ends.
+func (b *burst) settle(ctx context.Context) {
 	if b.n < len(b.times) || time.Since(b.times[b.n%len(b.times)]) > burstTime {
 		return
 	}
 	last := b.times[(b.n-1)%len(b.times)]
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	defer context.AfterFunc(hard, cancel)()
 	retry.Sleep(ctx, settleTime-time.Since(last))
 }

@@ -25,7 +25,7 @@ type dialer struct {
 	dialTimeout    time.Duration
 	requestTimeout time.Duration
 	heartbeat      time.Duration
-	blocked        func(amqp.Blocking) // is told of alarms
+	blocked        func(amqp.Blocking) // is called for each alarm
 }
 
 // connection is one connection to a broker.
@@ -37,7 +37,7 @@ type connection struct {
 	watch          sync.WaitGroup
 }
 
-// addressErrors are why each of several addresses could not be used.
+// addressErrors holds the failure of each address.
 type addressErrors []error
 
 // Error implements error.
@@ -88,8 +88,7 @@ func (d *dialer) connectTo(ctx context.Context, a address) (*connection, error) 
 }
 
 func (d *dialer) open(ctx context.Context, a address, raw net.Conn, user, password string) (*connection, error) {
-	// The library's calls take no context: what ends them is the end of the
-	// connection.
+	// The library's calls take no context, so only closing the connection cancels them.
 	stop := context.AfterFunc(ctx, func() { _ = raw.Close() })
 	defer stop()
 	var conn net.Conn = &timedConn{Conn: raw, timeout: d.requestTimeout}
@@ -121,7 +120,7 @@ func (d *dialer) open(ctx context.Context, a address, raw net.Conn, user, passwo
 		return nil, ctx.Err()
 	}
 	c := &connection{Connection: opened, host: a.host, raw: raw, requestTimeout: d.requestTimeout}
-	// The library waits for whoever does not read these.
+	// The library blocks unless this channel is read.
 	notices := opened.NotifyBlocked(make(chan amqp.Blocking, 1))
 	c.watch.Go(func() {
 		for b := range notices {
@@ -131,8 +130,7 @@ func (d *dialer) open(ctx context.Context, a address, raw net.Conn, user, passwo
 	return c, nil
 }
 
-// call makes a request. One that is not answered in time, or when ctx ends, costs
-// the connection.
+// call makes a request. If it times out or ctx ends, call closes the connection.
 func (c *connection) call(ctx context.Context, request func() error) error {
 	ctx, cancel := context.WithTimeout(ctx, c.requestTimeout)
 	defer cancel()
@@ -144,8 +142,7 @@ func (c *connection) call(ctx context.Context, request func() error) error {
 	return err
 }
 
-// shut ends the connection, politely if it can until ctx ends, and waits for what
-// belongs to it.
+// shut closes the connection, gracefully until ctx ends, and waits for its goroutine.
 func (c *connection) shut(ctx context.Context) error {
 	err := c.call(ctx, func() error { return c.Close() })
 	_ = c.raw.Close()
@@ -156,13 +153,13 @@ func (c *connection) shut(ctx context.Context) error {
 	return err
 }
 
-// kill ends the connection as it is.
+// kill closes the connection without the AMQP handshake.
 func (c *connection) kill() {
 	_ = c.raw.Close()
 	c.watch.Wait()
 }
 
-// timedConn does not wait for ever for a peer that takes nothing.
+// timedConn sets a deadline on each write, in case the peer stops reading.
 type timedConn struct {
 	net.Conn
 	timeout time.Duration
@@ -176,9 +173,9 @@ func (c *timedConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// login is PLAIN. It tells the broker, too, that this client wants to hear of a
-// refusal: otherwise the broker just hangs up, which cannot be told from any other
-// trouble. The library fixes the capabilities just before it asks for the response.
+// login is PLAIN authentication that also asks the broker to report a refusal. Otherwise the broker just
+// disconnects, which looks like any other failure. The library sets the capabilities just before it
+// calls Response.
 type login struct {
 	amqp.PlainAuth
 	properties amqp.Table

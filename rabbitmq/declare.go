@@ -9,38 +9,37 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// Declare is what a source creates when it is missing, on every (re)connect. What
-// exists with other properties is an error (ErrMismatch), and is not changed.
+// Declare describes the queue, exchange and bindings that a source creates, if they are missing, on
+// every connect. If one exists with other properties, it is left unchanged and the error is ErrMismatch.
 type Declare struct {
 	// Type is the queue's. Default QueueQuorum.
 	Type QueueType
 
-	// Transient makes a classic queue that does not survive the broker's end.
+	// Transient makes a classic queue that does not survive a broker restart.
 	// Quorum queues and streams always survive. Default false.
 	// RabbitMQ 4.3 refuses such queues by default: ErrUnsupported.
 	Transient bool
 
-	// SingleActiveConsumer lets one consumer at a time have the queue, so that the
-	// order is kept over several processes, see LaneQueue. Not for streams.
+	// SingleActiveConsumer lets only one consumer at a time receive from the queue, which keeps the order
+	// across processes; see LaneQueue. It is not for streams.
 	SingleActiveConsumer bool
 
-	// DeliveryLimit is how often a message of a quorum queue may come back before
-	// the broker takes it out of the queue. Default: the broker's own (none before
-	// RabbitMQ 4.0, 20 since). Negative: none (RabbitMQ 4.0 and newer). Every loss
-	// of a connection counts, so a limit without a DeadLetterExchange drops
-	// messages that nobody ever handled: Open warns of it.
+	// DeliveryLimit is how often a quorum queue redelivers a message before it removes the message.
+	// Default: the broker's (none before RabbitMQ 4.0, 20 since). Negative: no limit (RabbitMQ 4.0 and
+	// newer). Every lost connection counts, so a limit without a DeadLetterExchange can drop messages that
+	// were never handled. Open warns about that.
 	DeliveryLimit int
 
-	// DeadLetterExchange gets what the broker takes out of the queue: what came
-	// back too often, or lived too long. Empty: it is dropped.
+	// DeadLetterExchange receives the messages that the broker removes, because they reached the delivery
+	// limit or expired. Empty: they are dropped.
 	DeadLetterExchange string
 	// DeadLetterRoutingKey replaces the routing key of dead letters. Empty: it
 	// stays.
 	DeadLetterRoutingKey string
 
-	// Arguments are further ones of the queue ("x-max-length", ...); they must not
-	// repeat what the fields above say. Values are those of an AMQP table: string,
-	// bool, whole numbers, float64, time.Time, tables and lists of them.
+	// Arguments are further queue arguments, such as "x-max-length". They must not repeat the fields
+	// above. Values must fit an AMQP table: strings, bools, integers, float64, time.Time, and tables and
+	// lists of those.
 	Arguments map[string]any
 
 	// Exchange is created, and the queue is bound to it. Empty: none.
@@ -48,8 +47,7 @@ type Declare struct {
 	// ExchangeType is the exchange's: "direct", "fanout", "topic", "headers", or
 	// what a plug-in adds. Default "topic".
 	ExchangeType string
-	// BindingKeys are what the queue is bound to Exchange with. Nil, with an
-	// Exchange: one empty key.
+	// BindingKeys bind the queue to Exchange. Nil, with an Exchange: one empty key.
 	BindingKeys []string
 }
 
@@ -118,7 +116,7 @@ func (d *Declare) validate(stream bool) error {
 	return nil
 }
 
-// ownArguments are the queue's arguments that fields speak of.
+// ownArguments returns the queue arguments that the fields of d set.
 func (d *Declare) ownArguments() amqp.Table {
 	t := amqp.Table{"x-queue-type": string(d.Type)}
 	if d.SingleActiveConsumer {
@@ -136,7 +134,7 @@ func (d *Declare) ownArguments() amqp.Table {
 	return t
 }
 
-// warning says what is dangerous about a queue; empty: nothing.
+// warning describes how the queue can lose messages, or returns "".
 func (d *Declare) warning() string {
 	if d == nil || d.Type != QueueQuorum || d.DeadLetterExchange != "" || d.DeliveryLimit < 0 {
 		return ""
@@ -164,7 +162,7 @@ func declare(ch *amqp.Channel, queue string, d *Declare) error {
 	if d.Exchange == "" {
 		return nil
 	}
-	if !strings.HasPrefix(d.Exchange, "amq.") { // The broker's own exist.
+	if !strings.HasPrefix(d.Exchange, "amq.") { // The built-in exchanges always exist.
 		if err := ch.ExchangeDeclare(d.Exchange, d.ExchangeType, true, false, false, false, nil); err != nil {
 			return fmt.Errorf("declare exchange %q: %w", d.Exchange, err)
 		}

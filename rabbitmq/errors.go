@@ -10,9 +10,9 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// Errors of this package. Test with errors.Is. Open returns them at once. Receive
-// returns ErrNoQueue as Config.OnQueueDeleted says, and the others when they last
-// for longer than 30 s; OpenPublisher and Publisher.Publish as they say.
+// The errors of this package. Test for them with errors.Is. Open returns them at once. Receive returns
+// ErrNoQueue according to Config.OnQueueDeleted, and the others once they have lasted for 30 s.
+// OpenPublisher and Publisher.Publish list their own.
 var (
 	// ErrNoQueue: the queue does not exist.
 	ErrNoQueue = errors.New("queue does not exist")
@@ -20,8 +20,7 @@ var (
 	// ErrNoExchange: the exchange does not exist.
 	ErrNoExchange = errors.New("exchange does not exist")
 
-	// ErrNotAMQP: what listens at the address does not speak AMQP 0.9.1; or it wants
-	// TLS and the address does not, or the other way round.
+	// ErrNotAMQP: the server does not speak AMQP 0.9.1, or it and the URL disagree about TLS.
 	ErrNotAMQP = errors.New("this is no server for AMQP 0.9.1")
 
 	// ErrLogin: the broker refuses the user or the password.
@@ -33,12 +32,11 @@ var (
 	// ErrForbidden: a permission is missing.
 	ErrForbidden = errors.New("permission is missing")
 
-	// ErrLocked: the queue is exclusive to another connection, or another consumer
-	// has it for itself.
+	// ErrLocked: another connection or consumer has exclusive use of the queue.
 	ErrLocked = errors.New("queue is in exclusive use by somebody else")
 
-	// ErrMismatch: what Config.Declare describes exists with other properties, or
-	// Config.Stream is set and the queue is no stream.
+	// ErrMismatch: the queue or exchange exists with properties other than those in Config.Declare, or
+	// Config.Stream is set and the queue is not a stream.
 	ErrMismatch = errors.New("it exists with other properties")
 
 	// ErrUnsupported: the broker no longer permits a deprecated feature that
@@ -49,9 +47,8 @@ var (
 	// routing key.
 	ErrUnroutable = errors.New("no queue takes this message")
 
-	// ErrRefused is wrapped by the error of Publisher.Publish when the broker took a
-	// message, time and again, and could not keep it: a queue that is full and
-	// rejects, or that has failed.
+	// ErrRefused is wrapped by the error of Publisher.Publish if the broker kept nacking a message,
+	// because a queue is full and rejects messages, or has failed.
 	ErrRefused = errors.New("the broker refused the message")
 
 	// ErrTooLarge is returned by Publisher.Publish for a message that is larger than
@@ -59,20 +56,20 @@ var (
 	// whose headers do not fit into a frame (128 KiB).
 	ErrTooLarge = errors.New("message is too large")
 
-	// ErrPublisherClosed is returned by Publisher.Publish after Publisher.Close, and
-	// by both when Close cuts off what runs.
+	// ErrPublisherClosed is returned by Publisher.Publish after Publisher.Close, and by both if Close
+	// cancels a call in progress.
 	ErrPublisherClosed = errors.New("publisher is closed")
 )
 
 // PublishError is returned by Publisher.Publish when not all messages were confirmed.
 type PublishError struct {
 	Exchange string
-	// Failed are the messages that were not confirmed, by their places in the call,
-	// ascending. They may be in queues or not.
+	// Failed holds the indexes of the unconfirmed messages, in ascending order. They may or may not be in
+	// a queue.
 	Failed []int
-	// Of is how many messages there were in the call.
+	// Of is the number of messages in the call.
 	Of int
-	// Err is why; the first reason when there are several.
+	// Err is the first failure.
 	Err error
 }
 
@@ -84,11 +81,11 @@ func (e *PublishError) Error() string {
 // Unwrap returns the reason.
 func (e *PublishError) Unwrap() error { return e.Err }
 
-// errCanceled says that the broker has cancelled the consumer: its queue was
-// deleted, or moves to another node.
+// errCanceled means that the broker canceled the consumer, because its queue was deleted or is moving to
+// another node.
 var errCanceled = errors.New("the broker cancelled the consumer")
 
-// step is what was being done when the broker refused.
+// step is the operation that the broker refused.
 type step int
 
 const (
@@ -99,8 +96,8 @@ const (
 	stepPublish
 )
 
-// explain adds to a refusal what it means and what to do. Other errors stay as they
-// are: they pass.
+// explain wraps a permanent refusal in one of this package's errors, with advice. It returns other
+// errors unchanged.
 func explain(err error, at step) error {
 	var refusal *amqp.Error
 	if !errors.As(err, &refusal) || !refusal.Server {
@@ -111,7 +108,7 @@ func explain(err error, at step) error {
 	case amqp.NotFound:
 		switch {
 		case strings.Contains(refusal.Reason, "down or inaccessible"):
-			return err // The node that has it will come back.
+			return err // The queue's node will come back.
 		case strings.Contains(refusal.Reason, "no exchange") && at >= stepExchange:
 			return with(ErrNoExchange, "create it, or let PublisherConfig.ExchangeType do it")
 		case strings.Contains(refusal.Reason, "no exchange"):
@@ -128,7 +125,7 @@ func explain(err error, at step) error {
 		return with(ErrForbidden, "give the user the permission that the broker names")
 	case amqp.NotAllowed:
 		if at != stepLogin || strings.Contains(refusal.Reason, "limit") {
-			return err // Too many connections: some will end.
+			return err // The connection limit is a temporary condition.
 		}
 		return with(ErrVHost, "create it, or give the user permissions on it")
 	case amqp.InternalError:
@@ -153,14 +150,14 @@ func explain(err error, at step) error {
 	return err
 }
 
-// isFinal tells whether trying again is of no use.
+// isFinal reports whether a retry is pointless.
 func isFinal(err error) bool {
 	for _, final := range []error{ErrNoQueue, ErrNoExchange, ErrLogin, ErrVHost, ErrForbidden, ErrLocked, ErrMismatch, ErrUnsupported} {
 		if errors.Is(err, final) {
 			return true
 		}
 	}
-	// The others are about one address.
+	// Other errors are final only if they are final for every address.
 	var each addressErrors
 	if errors.As(err, &each) {
 		return len(each) > 0 && !slices.ContainsFunc(each, func(err error) bool { return !isFinalAt(err) })
@@ -168,13 +165,13 @@ func isFinal(err error) bool {
 	return isFinalAt(err)
 }
 
-// isFinalAt tells whether trying an address again is of no use.
+// isFinalAt reports whether a retry at the same address is pointless.
 func isFinalAt(err error) bool {
 	var certificate *tls.CertificateVerificationError
 	return errors.Is(err, ErrNotAMQP) || errors.As(err, &certificate)
 }
 
-// isAckTimeout tells whether the broker ended the consumer because a delivery was
+// isAckTimeout reports whether the broker ended the consumer because a delivery was
 // not acked in time.
 func isAckTimeout(err error) bool {
 	var refusal *amqp.Error

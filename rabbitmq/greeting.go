@@ -9,8 +9,8 @@ import (
 	"sync"
 )
 
-// greeting is a connection that keeps the first bytes of the other end, which tell
-// what kind of server it is: what the library says of others is hard to understand.
+// greeting is a connection that records the server's first bytes. They identify a server that does not
+// speak AMQP, for which the library's errors are obscure.
 type greeting struct {
 	net.Conn
 
@@ -31,8 +31,7 @@ func (g *greeting) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// explain adds what the server probably is to the error of a connection that could
-// not be opened.
+// explain adds the probable kind of server to the error of a failed handshake.
 func (g *greeting) explain(err error) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -40,7 +39,7 @@ func (g *greeting) explain(err error) error {
 	const frameMethod, alert, tlsMajor = 1, 21, 3
 	switch f := g.first; {
 	case len(f) == 0:
-		// A broker may do so, too, when it starts or hangs.
+		// A real broker is also silent while it starts or hangs.
 		return fmt.Errorf("nothing was answered: the broker hangs, starts or stops, or this is not its port for AMQP, or one that wants TLS: %w", err)
 	case f[0] == frameMethod:
 		return err
@@ -54,7 +53,7 @@ func (g *greeting) explain(err error) error {
 	return with("it is another kind of server, or wants TLS (amqps://): AMQP has the port 5672, or 5671 with TLS")
 }
 
-// explainTLS does so for a TLS handshake that failed.
+// explainTLS adds advice to the error of a failed TLS handshake.
 func explainTLS(err error) error {
 	var record tls.RecordHeaderError
 	var certificate *tls.CertificateVerificationError

@@ -5,45 +5,43 @@ import (
 	"time"
 )
 
-// Hook observes a source. It implements one or more of the On... interfaces of
-// this package, which are found by type assertion, so that a new event breaks
-// nobody. Open refuses a hook that implements none. A method with another signature
-// counts for nothing: let the compiler check (var _ rabbitmq.OnEnded = metrics{}).
+// Hook observes a source. It implements one or more of this package's On... interfaces. The source finds
+// them by type assertion, so a new event breaks no existing hook. Open refuses a hook that implements
+// none. A method with the wrong signature is ignored, so let the compiler check it: var _
+// rabbitmq.OnEnded = metrics{}.
 //
-// Hooks are called from the source's goroutines, and from those that settle
-// deliveries, several at once; they must be quick, must not panic, and must not
-// close the source. Their contexts carry nothing and do not end.
+// Hooks are called concurrently, from the source's goroutines and from those that settle deliveries.
+// They must be quick, must not panic, and must not close the source. Their contexts have no values and
+// never end.
 type Hook any
 
-// ConsumingEvent says that the source consumes from its queue.
+// ConsumingEvent reports that the source consumes from its queue.
 type ConsumingEvent struct {
 	// Epoch counts the channels of this source, from 1.
 	Epoch int64
 	// Host is the broker's address, "host:port".
 	Host string
-	// Prefetch is how many messages are asked for at a time.
+	// Prefetch is the current prefetch count.
 	Prefetch int
 }
 
-// OnConsuming is called at the begin of every epoch, when a pause ends, and when
+// OnConsuming is called at the start of every epoch, when a pause ends, and when
 // Prefetch changes.
 type OnConsuming interface {
 	OnConsuming(ctx context.Context, e ConsumingEvent)
 }
 
-// EndedEvent says that an epoch is over: its channel is closed.
+// EndedEvent reports that an epoch is over: its channel is closed.
 type EndedEvent struct {
 	Epoch int64
-	// Lost is the number of deliveries that were out and not settled. They come
-	// again, here or elsewhere.
+	// Lost is the number of unsettled deliveries. The broker redelivers their messages, to any consumer.
 	Lost int
-	// Unsent is the number of acks that the broker was not told. These messages come
-	// again, too.
+	// Unsent is the number of acks that were not sent. The broker redelivers these messages too.
 	Unsent int
-	// AckTimeout tells that the broker ended the consumer because a delivery was not
+	// AckTimeout reports that the broker ended the consumer because a delivery was not
 	// acked for longer than its consumer_timeout.
 	AckTimeout bool
-	// Err is why; nil when the source closed it itself.
+	// Err is the cause. It is nil if the source closed the channel itself.
 	Err error
 }
 
@@ -53,10 +51,10 @@ type OnEnded interface {
 }
 
 // StaleAckEvent is an ack or nack that was dropped because its delivery was lost.
-// The message comes again.
+// The broker redelivers the message.
 type StaleAckEvent struct {
 	Epoch int64
-	// ID is the message's.
+	// ID is the message's id.
 	ID string
 }
 
@@ -65,48 +63,48 @@ type OnStaleAck interface {
 	OnStaleAck(ctx context.Context, e StaleAckEvent)
 }
 
-// RecallEvent says that messages have been here for half of Config.AckTimeout.
+// RecallEvent reports that the source has held messages for half of Config.AckTimeout.
 type RecallEvent struct {
-	// Recalled deliveries are out and were asked back.
+	// Recalled is the number of deliveries in progress that were recalled.
 	Recalled int
-	// Returned messages were given back: they were waiting here, or had been asked
-	// back before and were not started.
+	// Returned is the number of requeued messages. They were buffered, or had been recalled before their
+	// work started.
 	Returned int
 }
 
-// OnRecall is called when messages were given or asked back because of their age.
+// OnRecall is called when messages were requeued or recalled because of their age.
 type OnRecall interface {
 	OnRecall(ctx context.Context, e RecallEvent)
 }
 
-// PauseEvent says that the source has stopped to consume because nobody receives,
-// or that it consumes again.
+// PauseEvent reports that the source has stopped consuming because Receive is not being called, or has
+// resumed.
 type PauseEvent struct {
-	// Paused is true when it stops, false when it goes on.
+	// Paused is true at the start of the pause, and false at its end.
 	Paused bool
-	// For is how long it did not consume.
+	// For is the length of the pause.
 	For time.Duration
 }
 
-// OnPause is called when a source stops to consume, and when it goes on.
+// OnPause is called at the start and the end of a pause.
 type OnPause interface {
 	OnPause(ctx context.Context, e PauseEvent)
 }
 
 // ReconnectEvent is a failed attempt to consume.
 type ReconnectEvent struct {
-	// Attempt counts the failures in a row, from 1.
+	// Attempt counts the consecutive failures, from 1.
 	Attempt int
 	Err     error
 }
 
-// OnReconnect is called for every failed attempt to consume. There will be another
-// one, unless Receive returns the error.
+// OnReconnect is called for every failed attempt to consume. The source retries, unless Receive returns
+// the error.
 type OnReconnect interface {
 	OnReconnect(ctx context.Context, e ReconnectEvent)
 }
 
-// QueueDeletedEvent says that the queue does not exist any more.
+// QueueDeletedEvent reports that the queue no longer exists.
 type QueueDeletedEvent struct {
 	Queue string
 	Err   error
@@ -117,16 +115,15 @@ type OnQueueDeleted interface {
 	OnQueueDeleted(ctx context.Context, e QueueDeletedEvent)
 }
 
-// BlockedEvent says that the broker takes nothing from a connection because of an
-// alarm (memory, disk), or that it does again. RabbitMQ tells only connections that
-// publish, so it is a Publisher that hears of it. It is about publishing: consuming
-// goes on.
+// BlockedEvent reports that the broker has blocked or unblocked a connection because of a memory or disk
+// alarm. RabbitMQ notifies only connections that publish, so the event comes from a Publisher. Consuming
+// is not affected.
 type BlockedEvent struct {
 	Blocked bool
 	Reason  string
 }
 
-// OnBlocked is called when the broker blocks a connection, and when it ends that.
+// OnBlocked is called when the broker blocks or unblocks a connection.
 type OnBlocked interface {
 	OnBlocked(ctx context.Context, e BlockedEvent)
 }

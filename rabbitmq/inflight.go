@@ -59,14 +59,14 @@ type entry struct {
 	epoch   int64
 	tag     uint64
 	attempt int       // the broker's count of deliveries; 0: it does not count
-	pushed  time.Time // when it came
-	due     time.Time // not handed out before; zero: at once
+	pushed  time.Time // when it arrived
+	due     time.Time // the earliest redelivery; zero: at once
 
 	// Guarded by inflight.mu.
 	in      *lane // while it is out or held
 	isOut   bool
-	handed  int           // how often it was handed out
-	recall  chan struct{} // of the last time
+	handed  int           // the number of deliveries
+	recall  chan struct{} // of its last delivery
 	outside *inflight     // for the settler; set once
 }
 
@@ -106,17 +106,17 @@ func (in *inflight) add(e *entry) {
 	}
 	switch {
 	case in.offsets != nil && !in.offsets.add(e):
-		in.answer(e, &in.acks) // A stream resends the acked start of a chunk.
+		in.queueReply(e, &in.acks) // A stream resends the acked start of a chunk.
 	case in.paused:
-		in.answer(e, &in.nacks) // It was under way when the consumer was cancelled.
+		in.queueReply(e, &in.nacks) // It was in transit when the consumer was canceled.
 	default:
 		in.queue = append(in.queue, e)
 		in.wake()
 	}
 }
 
-// answer marks an entry as settled and adds its tag to list, which is acks or nacks.
-func (in *inflight) answer(e *entry, list *[]uint64) {
+// queueReply marks an entry as settled and adds its tag to list, which is acks or nacks.
+func (in *inflight) queueReply(e *entry, list *[]uint64) {
 	in.tags.done(e.tag)
 	*list = append(*list, e.tag)
 	in.kick()
@@ -203,7 +203,7 @@ func (in *inflight) ack(e *entry) error {
 	if in.offsets != nil {
 		in.offsets.done(e)
 	}
-	in.answer(e, &in.acks)
+	in.queueReply(e, &in.acks)
 	return nil
 }
 
@@ -220,11 +220,11 @@ func (in *inflight) nack(e *entry, delay time.Duration) error {
 	case in.state != open:
 		return nil // Closing the channel requeues it.
 	case in.paused:
-		in.answer(e, &in.nacks)
+		in.queueReply(e, &in.nacks)
 		return nil
-	case e.recalled() && now.Sub(e.pushed) >= in.limit/2: // never where there is an order
+	case e.recalled() && now.Sub(e.pushed) >= in.limit/2: // Ordered entries are recalled only while draining.
 		in.old++
-		in.answer(e, &in.nacks)
+		in.queueReply(e, &in.nacks)
 		return nil
 	}
 	e.due = time.Time{}
@@ -267,7 +267,7 @@ func (in *inflight) aged(now time.Time) bool {
 		switch e := t.entry; {
 		case e == nil: // unknown or done
 		case now.Sub(e.pushed) < in.limit:
-			return false // and so are all after it
+			return false // All later entries are younger.
 		case !e.isOut || !e.recalled():
 			return true
 		}
@@ -295,7 +295,7 @@ func (in *inflight) giveBack(now time.Time) (recalled, returned int) {
 		case !e.isOut && (in.paused || age >= in.limit/2):
 			// Include those of half the age, which would otherwise follow one by one.
 			in.drop(e)
-			in.answer(e, &in.nacks)
+			in.queueReply(e, &in.nacks)
 			returned++
 		}
 	}
@@ -377,7 +377,7 @@ type settlements struct {
 	requeue []uint64 // one by one, in order
 	acks    []uint64 // one by one
 	upTo    uint64   // this one and all before it are acked; 0: none
-	count   int      // how many acks that are
+	count   int      // the total number of acked messages
 }
 
 // settlements returns the pending acks and nacks, and clears them. The caller must send the nacks
@@ -408,7 +408,7 @@ func (in *inflight) unsent() int {
 // inflightStats is a snapshot of an inflight.
 type inflightStats struct {
 	waiting, out int
-	oldest       time.Time // when the oldest that is not settled came; zero: there is none
+	oldest       time.Time // arrival of the oldest unsettled entry; zero: none
 }
 
 func (in *inflight) stats() inflightStats {

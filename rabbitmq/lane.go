@@ -10,14 +10,13 @@ import (
 	"github.com/ackafter/ackafter/internal/adapter"
 )
 
-// LaneBy says what the lanes of deliveries are: what is worked on in order. It is
-// one of the constants, or made by LaneByHeader.
+// LaneBy selects the lanes, within which deliveries are processed in order. It is one of the constants,
+// or a result of LaneByHeader.
 //
-// A queue with several consumers has no order, whatever the lanes: who needs it
-// lets one consumer at a time have the queue (Declare.SingleActiveConsumer), or
-// gives each key a queue of its own. With lanes, messages that have to go back to
-// the broker go back together, see Config.AckTimeout. A quorum queue keeps the order
-// of what goes back only while all its consumers have the same Prefetch.
+// A queue with several consumers has no order, whatever the lanes. To keep the order, use
+// Declare.SingleActiveConsumer or one queue per key. With lanes, the source requeues messages only all
+// together; see Config.AckTimeout. A quorum queue keeps the order of requeued messages only while all
+// its consumers have the same Prefetch.
 type LaneBy string
 
 // The lanes.
@@ -32,8 +31,8 @@ const (
 
 const laneByHeader = "header:"
 
-// LaneByHeader makes a lane of each value of a header of the table. Messages
-// without that header have no order: each is a lane of its own.
+// LaneByHeader makes a lane for each value of an entry in the header table. Messages without that header
+// have no order.
 func LaneByHeader(name string) LaneBy { return LaneBy(laneByHeader + name) }
 
 func (l LaneBy) valid() bool {
@@ -41,8 +40,8 @@ func (l LaneBy) valid() bool {
 	return l == LaneNone || l == LaneQueue || l == LaneByRoutingKey || byHeader && name != ""
 }
 
-// laneOf names the lane of a delivery; empty for one of its own. Lanes are
-// "QUEUE", "QUEUE/ROUTING-KEY" or "QUEUE/VALUE".
+// laneOf returns a delivery's lane: "QUEUE", "QUEUE/ROUTING-KEY" or "QUEUE/VALUE". It is empty for no
+// ordering.
 func (l LaneBy) laneOf(queue string, d *amqp.Delivery) string {
 	switch l {
 	case LaneNone:

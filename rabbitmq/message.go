@@ -16,10 +16,9 @@ import (
 	"github.com/ackafter/ackafter/broker"
 )
 
-// The names under which the properties of a message appear in Message.Headers,
-// and under which a Publisher takes them from there. A property that is not set is
-// left out. They come before the entries of the message's own header table, so
-// that Headers.Get finds the property when the table has an entry of its name.
+// The header names for a message's properties, both in a received Message.Headers and for a Publisher.
+// Unset properties are omitted. Properties come before the entries of the header table, so Headers.Get
+// prefers a property to an entry with the same name.
 const (
 	HeaderContentType     = "content-type"
 	HeaderContentEncoding = "content-encoding"
@@ -27,9 +26,8 @@ const (
 	HeaderReplyTo         = "reply-to"
 	HeaderType            = "type"
 	HeaderAppID           = "app-id"
-	// HeaderUserID is checked by the broker: whoever published was logged in by
-	// that name. An entry of the header table that is called the same is left out,
-	// so that nobody can claim it.
+	// HeaderUserID is the publisher's login, which the broker verifies. A header table entry with this
+	// name is dropped, so that it cannot be forged.
 	HeaderUserID     = "user-id"
 	HeaderExpiration = "expiration"
 	HeaderPriority   = "priority"
@@ -45,7 +43,7 @@ const (
 	headerStreamOffset  = "x-stream-offset"
 )
 
-// newMessage makes a message of a delivery. id is for one without a message-id.
+// newMessage converts a delivery. It uses id if the delivery has no message-id.
 func newMessage(d *amqp.Delivery, source, id string) *broker.Message {
 	m := &broker.Message{
 		ID:      d.MessageId,
@@ -66,7 +64,7 @@ func newMessage(d *amqp.Delivery, source, id string) *broker.Message {
 	return m
 }
 
-// headers are the properties that are set, and then the table, sorted by name.
+// headers returns the properties that are set, followed by the header table sorted by name.
 func headers(d *amqp.Delivery) broker.Headers {
 	h := make(broker.Headers, 0, len(d.Headers)+4)
 	property := func(name, value string) {
@@ -96,9 +94,8 @@ func headers(d *amqp.Delivery) broker.Headers {
 	return h
 }
 
-// text writes a value of a header table: numbers in decimal, times as RFC 3339 in
-// UTC, tables and arrays as JSON, strings and bytes as they are. The void value has
-// no bytes, not even none: nil.
+// text formats a value of a header table: numbers in decimal, times as RFC 3339 in UTC, tables and
+// arrays as JSON, and strings and bytes unchanged. The void value becomes nil.
 func text(value any) []byte {
 	switch v := value.(type) {
 	case nil:
@@ -119,7 +116,7 @@ func text(value any) []byte {
 		return []byte(decimal(v))
 	case amqp.Table, []any:
 		encoded, err := json.Marshal(jsonValue(v))
-		if err != nil { // Cannot be: jsonValue leaves nothing that JSON has not.
+		if err != nil { // Unreachable: jsonValue returns only values that JSON can encode.
 			return fmt.Append(nil, v)
 		}
 		return encoded
@@ -145,8 +142,8 @@ func decimal(d amqp.Decimal) string {
 	return sign + digits[:point] + "." + digits[point:]
 }
 
-// jsonValue is a value as encoding/json takes it. Bytes that are not UTF-8 become
-// Base64; numbers that JSON does not have become text.
+// jsonValue converts a value for encoding/json. Bytes that are not UTF-8 become base64, and NaN and
+// infinities become strings.
 func jsonValue(value any) any {
 	switch v := value.(type) {
 	case amqp.Table:

@@ -12,21 +12,19 @@ import (
 	"github.com/ackafter/ackafter/internal/adapter"
 )
 
-// Open begins to consume from a queue.
+// Open returns a Source that consumes from a queue.
 //
-// urls are the addresses of one broker, or of several nodes of one cluster, which
-// are tried in a random order: "amqp://user:password@host:port/vhost", or amqps://
-// for TLS. What is special in a part is written as %XX; the virtual host "/" is no
-// path, or "/". The port is 5672, or 5671 with TLS, when it is left out.
+// urls are the addresses of one broker, or of several nodes of a cluster, which are tried in random
+// order: "amqp://user:password@host:port/vhost", or amqps:// for TLS. Special characters must be
+// percent-encoded. For the virtual host "/", omit the path or use "/". The default port is 5672, or 5671
+// with TLS.
 //
-// Before it returns, Open makes sure that the login works and that the queue exists
-// and may be consumed from; Config.Declare creates what is missing. While no broker
-// can be reached it tries again, logging why, until ctx ends; the error then wraps
-// ctx's error and the last reason. What only a person can mend is an error at once:
-// a wrong argument or Config, ErrNoQueue, ErrNotAMQP, ErrLogin, ErrVHost,
-// ErrForbidden, ErrLocked, ErrMismatch, and a certificate that cannot be verified;
-// ErrNotAMQP and the certificate only when all addresses are like that. ctx has no
-// part in what happens afterwards. Close the source when done.
+// Open checks that the login works and that the queue exists and may be consumed. Config.Declare creates
+// what is missing. While no broker is reachable, Open logs the failures and retries until ctx ends. The
+// error then wraps ctx's error and the last failure. It returns at once for an invalid argument or
+// Config, and for ErrNoQueue, ErrLogin, ErrVHost, ErrForbidden, ErrLocked and ErrMismatch. It does so
+// for ErrNotAMQP or an unverifiable certificate only if every address fails in one of these two ways.
+// ctx applies only to Open. The caller must close the source.
 func Open(ctx context.Context, urls []string, queue string, cfg *Config) (*Source, error) {
 	addresses, err := parseAddresses(urls)
 	if err != nil {
@@ -70,7 +68,7 @@ func newSource(addresses []address, queue string, cfg *Config) *Source {
 	return s
 }
 
-// validateName checks a name that travels as a short string.
+// validateName checks a name that AMQP encodes as a short string.
 func validateName(what, name string) error {
 	switch {
 	case strings.TrimSpace(name) == "":

@@ -13,15 +13,14 @@ import (
 type item struct {
 	amqp.Publishing
 	key  string
-	ctx  context.Context // of its publisher; it is not written after that has ended
-	done chan error      // gets what became of it, once
+	ctx  context.Context // of its Publish; the item is not sent after it has ended
+	done chan error      // receives the item's result, once
 
 	returned *amqp.Return // guarded by the outlet's mutex
 }
 
-// outlet is a channel that messages are published on. One goroutine writes, so that
-// who waits for a broker that takes nothing can stop waiting; another one listens to
-// what the broker says.
+// outlet is an AMQP channel for publishing. One goroutine writes, so that a caller can stop waiting for
+// a blocked broker. Another reads the confirms and returns.
 type outlet struct {
 	conn     *connection
 	ch       *amqp.Channel
@@ -29,13 +28,13 @@ type outlet struct {
 	items    chan *item
 	closed   chan *amqp.Error
 	running  sync.WaitGroup
-	dead     chan struct{} // closed when nothing can be published any more
+	dead     chan struct{} // closed when the channel has ended
 	err      error         // why; set before dead is closed
 
 	mu   sync.Mutex
-	sent map[uint64]*item // not confirmed yet, by the number of the channel
-	flow chan struct{}    // closed when the broker takes messages again; nil: it does
-	why  string           // it takes none
+	sent map[uint64]*item // unconfirmed items, by sequence number
+	flow chan struct{}    // closed when an alarm ends; nil without an alarm
+	why  string           // the reason for the alarm
 }
 
 // openOutlet opens a channel with confirms.
@@ -50,8 +49,8 @@ func openOutlet(ctx context.Context, conn *connection, exchange string) (*outlet
 	if err != nil {
 		return nil, fmt.Errorf("open a channel: %w", err)
 	}
-	// The library waits for whoever does not read these. Nothing is buffered, so
-	// that a message's return is known before its confirm.
+	// The library blocks unless these channels are read. They are unbuffered, so that a message's return
+	// is seen before its confirm.
 	returns := o.ch.NotifyReturn(make(chan amqp.Return))
 	confirms := o.ch.NotifyPublish(make(chan amqp.Confirmation))
 	o.closed = o.ch.NotifyClose(make(chan *amqp.Error, 1))
@@ -62,7 +61,7 @@ func openOutlet(ctx context.Context, conn *connection, exchange string) (*outlet
 // start begins to write.
 func (o *outlet) start() { o.running.Go(o.write) }
 
-// listen hears what became of the messages, until the channel ends.
+// listen reads returns and confirms until the channel ends.
 func (o *outlet) listen(returns <-chan amqp.Return, confirms <-chan amqp.Confirmation) {
 	for returns != nil || confirms != nil {
 		select {
@@ -90,8 +89,8 @@ func (o *outlet) listen(returns <-chan amqp.Return, confirms <-chan amqp.Confirm
 	o.sent = nil
 }
 
-// returned marks the message that nobody takes. The broker does not say which number
-// it is about; but it answers in order, so it is the first that agrees in id and key.
+// returned marks an unroutable message. A return has no sequence number, but the broker responds in
+// order, so it belongs to the first item with the same id and routing key.
 func (o *outlet) returned(r *amqp.Return) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -124,7 +123,7 @@ func (o *outlet) confirmed(c amqp.Confirmation) {
 	}
 }
 
-// write publishes what comes, until the channel ends.
+// write publishes items until the channel ends.
 func (o *outlet) write() {
 	for {
 		select {
@@ -136,7 +135,7 @@ func (o *outlet) write() {
 				continue
 			}
 			o.mu.Lock()
-			if o.sent == nil { // It is dead.
+			if o.sent == nil { // The channel has ended.
 				o.mu.Unlock()
 				it.done <- o.err
 				return
@@ -151,8 +150,8 @@ func (o *outlet) write() {
 	}
 }
 
-// unsent gives up a message that could not be written; the connection is of no more
-// use, unless its publisher just stopped waiting.
+// unsent fails an item that could not be written. It closes the connection, unless the cause was the end
+// of the item's context.
 func (o *outlet) unsent(number uint64, it *item, err error) {
 	o.mu.Lock()
 	if o.sent[number] == it {
@@ -165,7 +164,7 @@ func (o *outlet) unsent(number uint64, it *item, err error) {
 	}
 }
 
-// writable waits until the broker takes messages.
+// writable waits until the broker has no alarm.
 func (o *outlet) writable(ctx context.Context) error {
 	for {
 		o.mu.Lock()
@@ -184,7 +183,7 @@ func (o *outlet) writable(ctx context.Context) error {
 	}
 }
 
-// alarm notes whether the broker takes messages.
+// alarm records the start or the end of an alarm.
 func (o *outlet) alarm(b amqp.Blocking) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -197,14 +196,14 @@ func (o *outlet) alarm(b amqp.Blocking) {
 	}
 }
 
-// blocked is why the broker takes no messages; empty: it does.
+// blocked reports whether the broker has an alarm, and its reason.
 func (o *outlet) blocked() (why string, is bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.why, o.flow != nil
 }
 
-// isDead tells whether nothing can be published any more.
+// isDead reports whether the channel has ended.
 func (o *outlet) isDead() bool {
 	select {
 	case <-o.dead:

@@ -2,8 +2,8 @@ package rabbitmq
 
 import "sync"
 
-// progress is how far a stream is done, over all channels: a stream's broker keeps
-// nothing for who reads by AMQP 0.9.1. Its methods may be called concurrently.
+// progress tracks a stream's acked offsets across channels, because the broker stores no offset for AMQP
+// 0.9.1 consumers. Its methods may be called concurrently.
 type progress struct {
 	mu    sync.Mutex
 	next  int64 // all below is done; -1: unknown
@@ -13,8 +13,8 @@ type progress struct {
 
 func newProgress() *progress { return &progress{next: -1} }
 
-// begin starts an epoch: what was read before and is not done comes again. It
-// returns where to read from, -1 if that is not known.
+// begin starts an epoch, in which unacked messages are read again. It returns the offset to read from,
+// or -1 if that is unknown.
 func (p *progress) begin(epoch int64) int64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -22,8 +22,8 @@ func (p *progress) begin(epoch int64) int64 {
 	return p.next
 }
 
-// add takes in what was read. It tells whether it is new: a chunk is read from its
-// begin, whatever is asked for.
+// add records an entry and reports whether it is new. The broker always sends a chunk from its start,
+// whatever offset was requested.
 func (p *progress) add(e *entry) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -37,7 +37,7 @@ func (p *progress) add(e *entry) bool {
 	return offset >= p.next && p.open.add(uint64(offset)+1, e) //nolint:gosec // offsets are not negative
 }
 
-// done marks what was read.
+// done marks an entry as acked.
 func (p *progress) done(e *entry) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -45,11 +45,11 @@ func (p *progress) done(e *entry) {
 		return
 	}
 	p.open.done(uint64(e.message.Position.Offset) + 1) //nolint:gosec // as above
-	// upTo is the last offset that is done, plus one: the first that is not.
+	// Numbers are offsets plus one, so upTo is the first unacked offset.
 	p.next = max(p.next, int64(p.open.upTo)) //nolint:gosec // as above
 }
 
-// position is the first offset that is not done; -1 if nothing is known.
+// position returns the first unacked offset, or -1 if it is unknown.
 func (p *progress) position() int64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -16,10 +16,9 @@ import (
 	"github.com/ackafter/ackafter/internal/retry"
 )
 
-// Publisher publishes messages to one exchange, for dead letters, for what handlers
-// send on, and for tests. Make it with OpenPublisher. Its methods may be called
-// concurrently. It has a connection of its own, so that an alarm of the broker,
-// which stops publishing, does not stop a Source.
+// Publisher sends messages to one exchange: copies of dead letters, messages from handlers, or test
+// data. Create it with OpenPublisher. Its methods may be called concurrently. It has its own connection,
+// so that a broker alarm, which blocks publishing, does not block a Source.
 type Publisher struct {
 	exchange string
 	cfg      *PublisherConfig
@@ -27,11 +26,11 @@ type Publisher struct {
 	dialer   *dialer
 
 	life *adapter.PublisherLifecycle
-	turn chan struct{} // holds one token: who has it may replace the outlet
+	turn chan struct{} // a lock that a context can interrupt; its holder may replace the outlet
 
 	mu      sync.Mutex
 	outlet  *outlet // nil: there is none
-	failure error   // of the last attempt; nil: it worked
+	failure error   // of the last attempt to connect; nil if it succeeded
 	retries adapter.RetryLog
 }
 
@@ -40,17 +39,15 @@ var (
 	_ broker.HealthReporter = (*Publisher)(nil)
 )
 
-// OpenPublisher makes a Publisher. urls are as for Open. exchange may be empty: that
-// is the default exchange, which takes the routing key as the name of a queue.
+// OpenPublisher returns a Publisher. urls are as for Open. An empty exchange is the default exchange,
+// which treats the routing key as a queue's name.
 //
-// Before it returns, it makes sure that the login works and that the exchange
-// exists, or creates it (PublisherConfig.ExchangeType). Whether the user may write
-// to it shows with the first Publish. While no broker can be reached it tries again,
-// logging why, until ctx ends; the error then wraps ctx's error and the last reason.
-// What only a person can mend is an error at once: a wrong argument or
-// PublisherConfig, ErrNoExchange, ErrNotAMQP, ErrLogin, ErrVHost, ErrForbidden,
-// ErrMismatch, and a certificate that cannot be verified. ctx has no part in what
-// happens afterwards. Close the publisher when done.
+// It checks that the login works and that the exchange exists, or creates it
+// (PublisherConfig.ExchangeType). Only the first Publish shows whether the user may write to it. While
+// no broker is reachable, it logs the failures and retries until ctx ends. The error then wraps ctx's
+// error and the last failure. It returns at once for an invalid argument or PublisherConfig, an
+// unverifiable certificate, and for ErrNoExchange, ErrNotAMQP, ErrLogin, ErrVHost, ErrForbidden and
+// ErrMismatch. ctx applies only to OpenPublisher. The caller must close the publisher.
 func OpenPublisher(ctx context.Context, urls []string, exchange string, cfg *PublisherConfig) (*Publisher, error) {
 	addresses, err := parseAddresses(urls)
 	if err != nil {
@@ -83,7 +80,7 @@ func OpenPublisher(ctx context.Context, urls []string, exchange string, cfg *Pub
 	return p, nil
 }
 
-// reach returns an outlet that works, as far as is known.
+// reach returns the current outlet, and reconnects if it has failed.
 func (p *Publisher) reach(ctx context.Context) (*outlet, error) {
 	select {
 	case <-p.turn:
@@ -101,7 +98,7 @@ func (p *Publisher) reach(ctx context.Context) (*outlet, error) {
 		p.setOutlet(nil)
 	}
 	o, err := p.connect(ctx)
-	attempt := p.note(ctx, err)
+	attempt := p.record(ctx, err)
 	if err != nil {
 		if ctx.Err() == nil {
 			adapter.Emit(p.cfg.Hooks, OnReconnect.OnReconnect, ReconnectEvent{Attempt: attempt, Err: err})
@@ -111,8 +108,8 @@ func (p *Publisher) reach(ctx context.Context) (*outlet, error) {
 	return o, nil
 }
 
-// note takes in how an attempt went, and returns how many failed in a row.
-func (p *Publisher) note(ctx context.Context, err error) int {
+// record keeps the result of an attempt to connect, and returns the number of consecutive failures.
+func (p *Publisher) record(ctx context.Context, err error) int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.failure = err
@@ -145,7 +142,7 @@ func (p *Publisher) connect(ctx context.Context) (*outlet, error) {
 		conn.kill()
 		return nil, err
 	}
-	p.setOutlet(o) // An alarm may be told of from now on.
+	p.setOutlet(o) // An alarm may arrive from now on.
 	if err := conn.call(ctx, func() error { return p.checkExchange(o.ch) }); err != nil {
 		p.setOutlet(nil)
 		conn.kill()
@@ -166,7 +163,7 @@ func (p *Publisher) checkExchange(ch *amqp.Channel) error {
 	return ch.ExchangeDeclare(p.exchange, p.cfg.ExchangeType, true, false, false, false, nil)
 }
 
-// alarm reports that the broker takes no messages, or takes them again.
+// alarm reports that the broker has blocked or unblocked publishing.
 func (p *Publisher) alarm(b amqp.Blocking) {
 	if o := p.currentOutlet(); o != nil {
 		o.alarm(b)
@@ -175,30 +172,26 @@ func (p *Publisher) alarm(b amqp.Blocking) {
 	adapter.Emit(p.cfg.Hooks, OnBlocked.OnBlocked, BlockedEvent{Blocked: b.Active, Reason: b.Reason})
 }
 
-// Publish publishes messages and returns when the broker has confirmed them: they
-// are in every queue that is bound for them, and on disk where the queue is durable.
-// All are persistent.
+// Publish sends persistent messages and returns when the broker has confirmed them. They are then in
+// every bound queue, and on disk if the queue is durable.
 //
-// The routing key is the message's Key, unless PublisherConfig.RoutingKey is set. ID
-// becomes the message-id (a random one if it is empty), Time the timestamp, headers
-// become properties (HeaderContentType and the others) and entries of the header
-// table: text as strings, other bytes as bytes, several of one name as a list.
-// HeaderUserID, HeaderExpiration, HeaderExchange, CC, BCC and the broker's own counts
-// are left out, so that what came from a queue can be passed on. Source and Position are not
-// written. A nil body becomes an empty one. The messages must not be changed before
-// it returns.
+// The routing key is the message's Key, unless PublisherConfig.RoutingKey is set. ID becomes the
+// message-id, which is random if ID is empty, and Time becomes the timestamp. Headers such as
+// HeaderContentType become properties. The others go into the header table: text as strings, other
+// values as bytes, and repeated names as a list. HeaderUserID, HeaderExpiration, HeaderExchange, CC, BCC
+// and the broker's own counters are omitted, so that a received message can be republished. Source and
+// Position are not sent. A nil body becomes an empty one. The caller must not change the messages until
+// Publish returns.
 //
-// Messages are written in their order. What fails for a reason that may pass, as a
-// broken connection or a broker that refuses a message (ErrRefused: a full queue), is
-// published again, until ctx ends or, when it has no deadline, for
-// PublisherConfig.PublishTimeout; so a message can be there twice, as after a Publish
-// that is called again. One message that is refused does not stop the others.
+// Messages are sent in order. Temporary failures, such as a broken connection or a full queue
+// (ErrRefused), are retried until ctx ends, or for PublisherConfig.PublishTimeout if ctx has no
+// deadline. A retry can create a duplicate, as can a repeated Publish. One refused message does not stop
+// the others.
 //
-// A message that is nil, or too large (ErrTooLarge), is refused before anything is
-// written, and so is everything after Close (ErrPublisherClosed). Every other error is
-// a *PublishError that tells which messages were not confirmed; it wraps the reason:
-// ctx's error, also while the broker has an alarm and takes nothing; ErrUnroutable;
-// ErrForbidden, ErrNoExchange, or what the broker says. After it no more is sent.
+// Publish sends nothing if a message is nil or too large (ErrTooLarge), or after Close
+// (ErrPublisherClosed). Every other error is a *PublishError that lists the unconfirmed messages. It
+// wraps the cause: ErrUnroutable, ErrForbidden, ErrNoExchange, the broker's error, or ctx's error, which
+// also ends the wait during an alarm. Nothing more is sent after Publish returns.
 func (p *Publisher) Publish(ctx context.Context, messages ...*broker.Message) error {
 	ctx, end, err := p.life.Begin(ctx, p.cfg.PublishTimeout)
 	if err != nil {
@@ -221,15 +214,15 @@ func (p *Publisher) Publish(ctx context.Context, messages ...*broker.Message) er
 	return &PublishError{Exchange: p.exchange, Failed: failed, Of: len(messages), Err: reason}
 }
 
-// publish writes items until all are confirmed or nothing more can be done. It
-// returns the places of those that are not, and why.
+// publish sends items until all are confirmed or no retry can help. It returns the indexes of the
+// unconfirmed ones, and the cause.
 func (p *Publisher) publish(ctx context.Context, items []*item) (failed []int, reason error) {
 	left := make([]int, len(items))
 	for i := range left {
 		left[i] = i
 	}
 	wait := retry.Backoff{Most: p.cfg.MaxBackoff}
-	var last error // why something is tried again
+	var last error // the reason for the last retry
 	for len(left) > 0 {
 		o, err := p.reach(ctx)
 		if err == nil {
@@ -258,7 +251,7 @@ func (p *Publisher) publish(ctx context.Context, items []*item) (failed []int, r
 	return sorted(failed, nil), reason
 }
 
-// ending is the error of a publish whose context has ended.
+// ending returns the error of a Publish whose context has ended.
 func (p *Publisher) ending(ctx context.Context, last error) error {
 	err := context.Cause(ctx)
 	if o := p.currentOutlet(); o != nil {
@@ -278,9 +271,8 @@ func sorted(a, b []int) []int {
 	return all
 }
 
-// round writes the items that are left and waits for what becomes of them. It returns
-// those that may be written again, with the last reason, and those that never will,
-// with the first.
+// round sends the items at the indexes in left and waits for their results. again are those to retry,
+// and err is their last error. refused are those that failed permanently, and why is their first error.
 func (o *outlet) round(ctx context.Context, items []*item, left []int) (again, refused []int, why, err error) {
 	var written []int
 	for i, n := range left {
@@ -304,7 +296,7 @@ func (o *outlet) round(ctx context.Context, items []*item, left []int) (again, r
 		case outcome = <-items[n].done:
 		case <-ctx.Done():
 			outcome = ctx.Err()
-			items[n] = &item{Publishing: items[n].Publishing, key: items[n].key} // the old one is still the outlet's
+			items[n] = &item{Publishing: items[n].Publishing, key: items[n].key} // The outlet still owns the old item.
 		}
 		switch {
 		case outcome == nil:
@@ -320,9 +312,8 @@ func (o *outlet) round(ctx context.Context, items []*item, left []int) (again, r
 	return again, refused, why, err
 }
 
-// Health returns nil when the last attempt to reach the broker worked and it takes
-// messages, and else what is wrong. It may be called concurrently and does not wait
-// for a broker.
+// Health returns an error if the publisher is closed, is not connected, or is blocked by an alarm. It
+// may be called concurrently and does not wait for the broker.
 func (p *Publisher) Health() error {
 	p.mu.Lock()
 	o, failure := p.outlet, p.failure
@@ -343,10 +334,9 @@ func (p *Publisher) Health() error {
 	return nil
 }
 
-// Close waits for the calls of Publish that run, and frees everything. It returns
-// before ctx ends, or within PublisherConfig.CloseTimeout when ctx has no deadline;
-// calls that still run then are cut off and return ErrPublisherClosed, and so does
-// Close. A second Close returns nil.
+// Close waits for the calls of Publish in progress and closes the connection. It returns before ctx
+// ends, or within PublisherConfig.CloseTimeout if ctx has no deadline. Calls that are still running then
+// are canceled, and both they and Close return ErrPublisherClosed. A second Close returns nil.
 func (p *Publisher) Close(ctx context.Context) error {
 	return p.life.Close(ctx, p.cfg.CloseTimeout, func(grace context.Context) {
 		if o := p.currentOutlet(); o != nil {

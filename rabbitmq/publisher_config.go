@@ -78,8 +78,8 @@ type PublisherConfig struct {
 	Hooks []Hook
 }
 
-// ForPublisher returns a PublisherConfig that connects, logs in, waits and logs as a
-// Source with this Config does. A nil *Config gives the defaults.
+// ForPublisher returns a PublisherConfig with this Config's connection settings, credentials, timeouts
+// and logger. A nil *Config gives the defaults.
 func (c *Config) ForPublisher() *PublisherConfig {
 	if c == nil {
 		return &PublisherConfig{}

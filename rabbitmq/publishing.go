@@ -12,18 +12,18 @@ import (
 	"github.com/ackafter/ackafter/broker"
 )
 
-// maxShort is how long a short string of the protocol may be.
+// maxShort is the maximum length of an AMQP short string.
 const maxShort = 255
 
-// notPublished are headers that a message has when it comes from a queue, and that
-// must not travel on: the broker checks the user's name, would drop a message of
-// its age, counts by itself, and would send copies to the keys of CC and BCC.
+// notPublished are the headers of a received message that must not be republished. The broker would
+// check the user id, expire the message, and send copies to the CC and BCC keys. It also keeps its own
+// counters.
 var notPublished = map[string]bool{
 	HeaderUserID: true, HeaderExpiration: true, HeaderExchange: true, headerDeliveryCount: true, headerAcquiredCount: true, headerStreamOffset: true,
 	"CC": true, "BCC": true,
 }
 
-// newPublishing makes of a message what is published, and its routing key.
+// newPublishing converts a message and returns its routing key.
 func (c *PublisherConfig) newPublishing(m *broker.Message) (p amqp.Publishing, key string, err error) {
 	if m == nil {
 		return p, "", errors.New("it is nil")
@@ -57,12 +57,11 @@ func (c *PublisherConfig) newPublishing(m *broker.Message) (p amqp.Publishing, k
 	return p, key, nil
 }
 
-// maxPropertyBytes is what properties and headers may have together: they travel in
-// one frame, and the broker ends the connection of whoever sends a larger one. What
-// a frame says besides them takes 22 bytes.
+// maxPropertyBytes limits the properties and headers together. They must fit into one frame, or the
+// broker closes the connection. The frame's own fields take 22 bytes.
 const maxPropertyBytes = frameSize - 22
 
-// propertyBytes is how many bytes properties and headers take in a frame.
+// propertyBytes returns the encoded size of the properties and headers.
 func propertyBytes(p *amqp.Publishing) int {
 	n := 1 + 1 + 8 // Delivery mode, priority, timestamp.
 	for _, s := range []string{p.ContentType, p.ContentEncoding, p.CorrelationId, p.ReplyTo, p.MessageId, p.Type, p.AppId} {
@@ -71,8 +70,7 @@ func propertyBytes(p *amqp.Publishing) int {
 	return n + valueBytes(p.Headers)
 }
 
-// valueBytes is how many bytes a value that addEntry makes takes, its kind not
-// counted.
+// valueBytes returns the encoded size of a value from addEntry, without its type byte.
 func valueBytes(value any) int {
 	const length = 4
 	n := length
@@ -95,9 +93,8 @@ func valueBytes(value any) int {
 	return n
 }
 
-// setProperty sets the property that a header stands for. It tells whether it did:
-// the second header of a name, and a value that no property takes, go into the
-// table.
+// setProperty sets the property for a header, and reports whether it did. A repeated header, or a value
+// that does not fit the property, belongs in the header table instead.
 func setProperty(p *amqp.Publishing, h broker.Header) bool {
 	if h.Name == HeaderPriority {
 		n, err := strconv.ParseUint(string(h.Value), 10, 8)

@@ -15,10 +15,10 @@ var (
 	_ broker.Lender = (*Source)(nil)
 )
 
-// Keeps implements broker.Keeper by what Config.Declare says of the queue: the argument
-// x-message-ttl, or x-max-age of a stream; the broker has refused to go on if the queue
-// has another one. Zero without it: AMQP does not tell what others have declared. A
-// policy may set a shorter time, which it does not tell either. It asks nobody.
+// Keeps implements broker.Keeper. It returns x-message-ttl, or a stream's x-max-age, from
+// Config.Declare. The broker would have refused the declaration if the queue had another value. Without
+// that argument it returns zero, because AMQP does not report a queue's arguments. Nor does it report a
+// policy, which may set a shorter time. Keeps makes no request.
 func (s *Source) Keeps(context.Context) (time.Duration, error) {
 	d := s.cfg.Declare
 	switch {
@@ -31,7 +31,8 @@ func (s *Source) Keeps(context.Context) (time.Duration, error) {
 	return ttl(d.Arguments["x-message-ttl"]), nil
 }
 
-// Lends implements broker.Lender: it is Config.AckTimeout, which the broker does not tell.
+// Lends implements broker.Lender. It returns Config.AckTimeout, because the broker does not report its
+// own.
 func (s *Source) Lends() time.Duration { return max(s.cfg.AckTimeout, 0) }
 
 // ttl reads a number of milliseconds, of any type that an argument may have.
@@ -45,7 +46,7 @@ func ttl(argument any) time.Duration {
 	return 0
 }
 
-// maxAge reads the age of a stream, "7D"; zero for what is none.
+// maxAge parses a stream's age limit, such as "7D". It returns zero for an invalid one.
 func maxAge(text string) time.Duration {
 	const day = 24 * time.Hour
 	for unit, d := range map[string]time.Duration{"Y": 365 * day, "M": 30 * day, "D": day, "h": time.Hour, "m": time.Minute, "s": time.Second} {

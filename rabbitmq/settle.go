@@ -10,16 +10,15 @@ import (
 	"github.com/ackafter/ackafter/internal/adapter"
 )
 
-// A channel settles the deliveries that came on its channel.
+// A channel settles its own deliveries.
 var (
 	_ broker.Settler         = (*channel)(nil)
 	_ broker.RefusalObserver = (*channel)(nil)
 )
 
-// Ack implements broker.Settler. It does not wait for the broker: acks are sent in
-// the background, together when there are several, and Source.Close waits for them.
-// So ctx has no part in it. When the channel ends before that, the message comes
-// again, as it does when the broker loses the ack.
+// Ack implements broker.Settler. It does not wait for the broker and ignores ctx. The source sends acks
+// in the background, in batches where possible, and Source.Close waits for them. If the channel ends
+// first or the broker loses the ack, the message is redelivered.
 func (c *channel) Ack(_ context.Context, d *broker.Delivery) error {
 	e := d.Tag.(*entry)
 	if err := c.inflight.ack(e); err != nil {
@@ -29,9 +28,9 @@ func (c *channel) Ack(_ context.Context, d *broker.Delivery) error {
 	return nil
 }
 
-// Nack implements broker.Settler. The message waits here for its delay, because the
-// broker cannot delay, and is handed out again; but not for longer than half of
-// Config.AckTimeout after it was pushed.
+// Nack implements broker.Settler. The broker cannot delay a message, so the source holds it for the
+// delay and delivers it again. It holds a message for at most half of Config.AckTimeout from its
+// arrival.
 func (c *channel) Nack(_ context.Context, d *broker.Delivery, delay time.Duration) error {
 	e := d.Tag.(*entry)
 	if err := c.inflight.nack(e, delay); err != nil {

@@ -1,6 +1,7 @@
 package rabbitmq
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -14,28 +15,29 @@ import (
 	"github.com/ackafter/ackafter/internal/adapter"
 )
 
-// Source receives from a queue; it is a broker.Source. Make it with Open. Receive
-// is for one goroutine at a time; all other methods may be called concurrently.
+// Source receives messages from a queue. It implements broker.Source. Create it with Open. Only one
+// goroutine at a time may call Receive; all other methods may be called concurrently.
 type Source struct {
-	queue    string
-	name     string // Message.Source
-	instance string // tells this source from others in ids
-	cfg      *Config
-	log      *slog.Logger
-	dialer   *dialer
-	counters counters
-	window   *window
-	offsets  *progress   // of a stream; nil for a queue
-	counts   atomic.Bool // the broker counts deliveries
+	queue      string
+	name       string // Message.Source
+	instance   string // makes generated message ids unique to this source
+	cfg        *Config
+	log        *slog.Logger
+	dialer     *dialer
+	counters   counters
+	ackTimeout adapter.LastIncident
+	window     *window
+	offsets    *progress   // of a stream; nil for a queue
+	counts     atomic.Bool // the broker counts deliveries
 
 	life       *adapter.SourceLifecycle
 	running    sync.WaitGroup
-	wanted     chan struct{} // holds a token when somebody receives while nothing is consumed
-	starvedLog sync.Once     // to say that the prefetch is small
+	wanted     chan struct{} // signals that Receive was called during a pause
+	starvedLog sync.Once     // logs that the prefetch is too small
 
-	// Of the goroutine that supervises.
-	epochs  int64     // so far
-	reading time.Time // since when; zero: not yet
+	// Only the supervisor's goroutine uses these.
+	epochs  int64     // channels so far
+	reading time.Time // when the first consumer started; zero: not yet
 
 	mu        sync.Mutex
 	current   *channel // nil between channels
@@ -43,19 +45,18 @@ type Source struct {
 	blocked   string   // why the broker blocks the connection; empty: it does not
 	receivers int      // calls of Receive that wait
 	received  time.Time
-	paused    bool // nothing is consumed until somebody receives
+	paused    bool // the source does not consume until Receive is called
 	flushErr  error
 }
 
 var _ broker.Source = (*Source)(nil)
 
-// Receive returns what is there, at least one and at most limit deliveries; see
-// broker.Source. For the lanes see LaneBy.
+// Receive waits for messages and returns from 1 to limit deliveries; see broker.Source. LaneBy describes
+// the lanes.
 //
-// After Close it returns broker.ErrClosed. Every other error is final: ErrNoQueue
-// if the queue is gone and the policy says so, and ErrNotAMQP, ErrLogin, ErrVHost,
-// ErrForbidden, ErrLocked and ErrMismatch when they last for longer than 30 s. A
-// limit below 1 is an error that is not final.
+// After Close it returns broker.ErrClosed. It returns ErrNoQueue according to Config.OnQueueDeleted, and
+// ErrNotAMQP, ErrLogin, ErrVHost, ErrForbidden, ErrLocked and ErrMismatch once they have lasted for 30
+// s. These errors are final. A limit below 1 is an error that is not final.
 func (s *Source) Receive(ctx context.Context, limit int) ([]*broker.Delivery, error) {
 	s.receives(1)
 	defer s.receives(-1)
@@ -102,13 +103,12 @@ func (s *Source) take(limit int) ([]*broker.Delivery, time.Time) {
 	return deliveries, due
 }
 
-// Close stops receiving, sends the acks that are still to be sent, and returns when
-// everything has ended. Deliveries that are not settled are lost, and the broker
-// gives their messages to others at once; it does not wait for them. It returns
-// before ctx ends, or within Config.CloseTimeout when ctx has no deadline.
+// Close stops receiving, sends the pending acks, and waits for the source's goroutines. It does not wait
+// for unsettled deliveries: they are lost, and the broker redelivers their messages at once. It returns
+// before ctx ends, or within Config.CloseTimeout if ctx has no deadline.
 //
-// The error says what could not be done in that time: then acked messages may come
-// again. A second Close returns nil.
+// The error reports the work that did not finish in time. Acked messages may then be redelivered. A
+// second Close returns nil.
 func (s *Source) Close(ctx context.Context) error {
 	return s.life.Close(ctx, s.cfg.CloseTimeout, func(context.Context, time.Time) error {
 		s.running.Wait()
@@ -118,9 +118,8 @@ func (s *Source) Close(ctx context.Context) error {
 	})
 }
 
-// Position is the first offset of a stream that is not done, which is where a new
-// source would have to begin (StreamOffset). It is false for a queue, and before
-// anything was read.
+// Position returns a stream's first unacked offset, at which a new source should start (StreamOffset).
+// known is false for a queue, and before the first message.
 func (s *Source) Position() (offset int64, known bool) {
 	if s.offsets == nil {
 		return 0, false
@@ -173,11 +172,12 @@ func (c *channel) report(event EndedEvent) {
 	c.src.counters.unsent.Add(int64(event.Unsent))
 	args := []any{"epoch", event.Epoch, "lost", event.Lost, "unsent", event.Unsent}
 	if event.Err != nil {
-		args = append(args, "error", event.Err) // Whoever connects again warns of it.
+		args = append(args, "error", event.Err) // The supervisor logs the warning.
 	}
 	c.src.log.Info("rabbitmq: the channel has ended", args...)
 	if event.AckTimeout {
-		c.src.counters.noteAckTimeout(event.Err)
+		c.src.counters.ackTimeoutsHit.Add(1)
+		c.src.ackTimeout.Record(event.Err)
 		c.src.log.Error("rabbitmq: a message was not acked within the broker's consumer_timeout: set Config.AckTimeout to what the broker has, and keep handlers shorter than that",
 			"ack_timeout", c.src.cfg.AckTimeout)
 	}
@@ -213,10 +213,7 @@ func (s *Source) pausing(on bool, lasted time.Duration) {
 func (s *Source) alarm(b amqp.Blocking) {
 	reason := ""
 	if b.Active {
-		reason = b.Reason
-		if reason == "" {
-			reason = "no reason given"
-		}
+		reason = cmp.Or(b.Reason, "no reason given")
 	}
 	s.mu.Lock()
 	s.blocked = reason

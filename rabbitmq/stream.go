@@ -9,19 +9,17 @@ import (
 
 // Stream says where a source begins in a stream.
 //
-// Over AMQP 0.9.1 the broker keeps no offset for whoever reads. After a reconnect
-// the source goes on with the first message that is not acked; a new source begins
-// where Start says. Who wants to go on across restarts keeps Source.Position and
-// begins at StreamOffset, or reads the stream again: what was handled before is
-// recognised by its business key. Acks let the broker push more; they remove
-// nothing.
+// The broker stores no offset for AMQP 0.9.1 consumers. After a reconnect, the source continues at the
+// first unacked message. A new source begins at Start. To continue across restarts, save Source.Position
+// and use StreamOffset. Alternatively, read the stream again: the inbox recognises handled messages by
+// their keys. Acks only let the broker send more, and remove nothing.
 type Stream struct {
 	// Start says where to begin. Default StreamFirst.
 	Start StreamStart
 	// Offset is where to begin with StreamOffset.
 	Offset int64
-	// Time is where to begin with StreamTimestamp: with the chunk that was written
-	// then, so messages that are somewhat older may come, too.
+	// Time is where StreamTimestamp begins. The broker starts with the chunk written at that time, so
+	// slightly older messages may arrive too.
 	Time time.Time
 }
 
@@ -60,8 +58,8 @@ func (s *Stream) validate() error {
 	return nil
 }
 
-// arguments are those of a consumer. next is where to go on; -1: nothing was read
-// yet, and since is when this source began to read; zero: it begins now.
+// arguments returns a consumer's arguments. next is the offset to continue at, or -1 if nothing was read
+// yet. since is when the source's first consumer started, or zero if this is the first.
 func (s *Stream) arguments(next int64, since time.Time) amqp.Table {
 	const name = "x-stream-offset"
 	switch {

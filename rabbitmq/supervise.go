@@ -13,10 +13,10 @@ import (
 )
 
 const (
-	// refusedGrace is how long a refusal may last before Receive returns it: a
-	// broker that starts, or whose users are being changed, refuses for a while.
+	// refusedGrace is how long a refusal may last before Receive returns it. A broker refuses briefly
+	// while it starts or while its users are being changed.
 	refusedGrace = 30 * time.Second
-	// healthyAfter is how long a channel has to last for the backoff to begin anew.
+	// healthyAfter is how long a channel must last to reset the backoff.
 	healthyAfter = 5 * time.Second
 )
 
@@ -53,7 +53,7 @@ func (s *Source) establish(ctx context.Context, l link) (link, error) {
 func (s *Source) supervise(l link) {
 	wait := retry.Backoff{Most: s.cfg.MaxBackoff}
 	retries := pkg.RetryLog(s.log, "consume")
-	var refused time.Time // since when the broker refuses
+	var refused time.Time // when the current refusals began
 	for !s.life.Closed() {
 		var err error
 		if c := l.channel; c != nil {
@@ -70,7 +70,7 @@ func (s *Source) supervise(l link) {
 				s.setFlushError(err)
 				break
 			}
-			if err == nil { // It ended as it should.
+			if err == nil { // The source ended the channel on purpose.
 				if c.pauseAfter {
 					s.awaitReceiver()
 				}
@@ -91,7 +91,7 @@ func (s *Source) supervise(l link) {
 		}
 	}
 	if l.channel != nil { // The source was closed before it was entered.
-		s.setFlushError(l.channel.finish(s.life.Running, nil, true))
+		s.setFlushError(l.channel.finish(nil, true))
 	}
 	if l.conn != nil {
 		ctx, cancel := context.WithTimeout(s.life.Running, s.cfg.RequestTimeout)
@@ -155,9 +155,9 @@ func (c *channel) run() error {
 		replace := false
 		select {
 		case <-c.src.life.Open.Done():
-			return c.finish(c.src.life.Running, nil, true)
+			return c.finish(nil, true)
 		case refusal := <-c.closed:
-			return c.finish(c.src.life.Running, channelError(refusal), false)
+			return c.finish(channelError(refusal), false)
 		case <-c.canceled:
 			err = errCanceled
 		case <-c.ended:
@@ -168,7 +168,7 @@ func (c *channel) run() error {
 		case <-c.src.wanted:
 			err = c.resume()
 		case now := <-tick:
-			replace, err = c.look(now)
+			replace, err = c.checkAges(now)
 		}
 		if err == nil && !replace {
 			continue
@@ -188,22 +188,22 @@ func channelError(refusal *amqp.Error) error {
 // end closes a channel that may still be usable.
 func (c *channel) end(cause error) error {
 	if cause == nil {
-		return c.finish(c.src.life.Running, nil, true)
+		return c.finish(nil, true)
 	}
-	// Why the channel was closed says more than that it is.
+	// Prefer the broker's reason for closing the channel.
 	select {
 	case refusal := <-c.closed:
 		cause = channelError(refusal)
 	default:
 	}
-	if errors.Is(cause, errCanceled) && c.timedOut(c.src.life.Running) {
+	if errors.Is(cause, errCanceled) && c.timedOut() {
 		// The notice may be about an earlier consumer, and the current one still active.
-		if err := c.cancel(c.src.life.Running); err != nil {
-			return c.finish(c.src.life.Running, errors.Join(errConsumerTimeout, err), false)
+		if err := c.cancel(); err != nil {
+			return c.finish(errors.Join(errConsumerTimeout, err), false)
 		}
-		return errors.Join(errConsumerTimeout, c.finish(c.src.life.Running, errConsumerTimeout, true))
+		return errors.Join(errConsumerTimeout, c.finish(errConsumerTimeout, true))
 	}
-	return c.finish(c.src.life.Running, cause, false)
+	return c.finish(cause, false)
 }
 
 // resume consumes again after a pause.
@@ -221,9 +221,9 @@ func (c *channel) resume() error {
 	return nil
 }
 
-// look returns deliveries to the broker before they reach its consumer timeout, and adjusts the
+// checkAges returns deliveries to the broker before they reach its consumer timeout, and adjusts the
 // prefetch. replace means that the channel must be closed to return them.
-func (c *channel) look(now time.Time) (replace bool, err error) {
+func (c *channel) checkAges(now time.Time) (replace bool, err error) {
 	if back := c.inflight.tookBack(); back > 0 && c.idle.IsZero() {
 		c.src.recalled(0, back)
 		if c.src.window.shrink(now) {
@@ -255,9 +255,9 @@ func (c *channel) look(now time.Time) (replace bool, err error) {
 
 // pause cancels the consumer until Receive is called.
 func (c *channel) pause() error {
-	// What is still pushed is given back at once.
+	// Messages that still arrive are requeued at once.
 	c.inflight.pause(true)
-	if err := c.cancel(c.src.life.Running); err != nil {
+	if err := c.cancel(); err != nil {
 		return err
 	}
 	c.idle = time.Now()
@@ -271,7 +271,7 @@ func (c *channel) reconsume() error {
 	if c.tag == "" {
 		return nil
 	}
-	if err := c.cancel(c.src.life.Running); err != nil {
+	if err := c.cancel(); err != nil {
 		return err
 	}
 	if err := c.consume(c.src.life.Running); err != nil {

@@ -5,27 +5,26 @@ import (
 	"slices"
 )
 
-// tracker knows which of a growing series of numbers are done: the delivery tags
-// of a channel, the offsets of a stream. Numbers are added in their order and are
-// done in any order. It is not safe for concurrent use.
+// tracker records which numbers of an increasing series are done: a channel's delivery tags or a
+// stream's offsets. Numbers are added in order and finish in any order. It is not safe for concurrent
+// use.
 //
-// What must stay true: upTo is never at or above a number that is not done, and
-// never decreases.
+// Invariant: upTo is below every number that is not done, and never decreases.
 type tracker struct {
 	entries []tracked
 	head    int    // the first that is not done
-	left    int    // done ones behind it
+	left    int    // the number of done entries after head
 	upTo    uint64 // it and all before it are done; 0: none
 }
 
 type tracked struct {
 	number  uint64
-	through uint64 // what was between it and this one is done, and left out
-	entry   *entry // nil: nobody knows it, and it is never done
+	through uint64 // compact removed the done numbers after number, up to this one
+	entry   *entry // nil if done, or for a tag that never arrived and is never done
 	done    bool
 }
 
-// add takes a number in; it tells whether it is beyond all others.
+// add appends a number. It returns false if the number is not higher than all others.
 func (t *tracker) add(number uint64, e *entry) bool {
 	if number <= t.last() {
 		return false
@@ -42,7 +41,7 @@ func (t *tracker) last() uint64 {
 	return t.entries[len(t.entries)-1].through
 }
 
-// done marks a number; it tells whether that was news.
+// done marks a number as done. It returns false if the number is unknown or was done already.
 func (t *tracker) done(number uint64) bool {
 	open := t.open()
 	i, found := slices.BinarySearchFunc(open, number, func(e tracked, n uint64) int { return cmp.Compare(e.number, n) })
@@ -66,11 +65,10 @@ func (t *tracker) done(number uint64) bool {
 	return true
 }
 
-// fewDone are not worth to be left out.
+// fewDone is the number of done entries up to which compact is not worthwhile.
 const fewDone = 64
 
-// compact leaves out what is done, so that one number that is open for long does not
-// keep all that come after it.
+// compact removes done entries, so that one slow message does not keep all later entries in memory.
 func (t *tracker) compact() {
 	open := t.open()
 	kept := 1 // The first one is not done.
@@ -86,5 +84,5 @@ func (t *tracker) compact() {
 	t.entries, t.left = t.entries[:t.head+kept], 0
 }
 
-// open are the numbers from the first that is not done on.
+// open returns the entries from the first one that is not done.
 func (t *tracker) open() []tracked { return t.entries[t.head:] }

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// window is how many messages are asked for at a time: Config.Prefetch, and less
-// for a while after messages grew old here.
+// window is the current prefetch count. It is Config.Prefetch, or less for a while after messages were
+// recalled because of their age.
 type window struct {
 	most int
 
@@ -23,7 +23,7 @@ func (w *window) size() int {
 	return w.now
 }
 
-// shrink halves it; it tells whether that changed anything.
+// shrink halves the window and reports whether it changed.
 func (w *window) shrink(now time.Time) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -33,7 +33,7 @@ func (w *window) shrink(now time.Time) bool {
 	return w.now != before
 }
 
-// grow doubles it when it has not changed for a while; it tells whether it did.
+// grow doubles the window if it has been unchanged for after, and reports whether it did.
 func (w *window) grow(now time.Time, after time.Duration) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -5,7 +5,7 @@
 //   - [LaneName] names lanes. [LaneQueue] holds nacked messages if the broker cannot delay them.
 //   - [RetryOpen] and [RetryLog] retry and log failures.
 //   - [Default], [Range], [Hooks] and the methods of [Name] fill in and check a configuration.
-//   - [Emit] calls hooks.
+//   - [Emit] calls hooks. [LastIncident] keeps a past error for Health.
 package adapter
 
 import "context"
