@@ -35,8 +35,8 @@ func TestRabbitAtAnotherServer(t *testing.T) {
 		words     []string
 	}{
 		// It waits for the end of a request that never comes.
-		{"management", "amqp://guest:s3cret@" + host(broker.Management), false, []string{"nothing was answered", "port for AMQP"}},
-		{"postgres", "amqp://guest:s3cret@" + host(servers.Postgres(t)), false, []string{"nothing was answered", "port for AMQP"}},
+		{"management", "amqp://guest:s3cret@" + host(broker.Management), false, []string{"no response", "its AMQP port"}},
+		{"postgres", "amqp://guest:s3cret@" + host(servers.Postgres(t)), false, []string{"no response", "its AMQP port"}},
 		{"a broker without TLS", "amqps://guest:s3cret@" + host(broker.URL), true, []string{"does not speak TLS", "amqp://"}},
 		{"management, with TLS", "amqps://guest:s3cret@" + host(broker.Management), true, []string{"does not speak TLS", "amqp://"}},
 		{"nobody", "amqp://guest:s3cret@127.0.0.1:1", false, []string{"connection refused", "127.0.0.1:1"}},

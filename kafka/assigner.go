@@ -59,7 +59,7 @@ func (a assigner) AssignGroups(members []kafkago.GroupMember, partitions []kafka
 		partitions = found
 	} else if a.source.life.Open.Err() == nil {
 		// At worst kafka-go's list is incomplete, and the watcher detects that.
-		a.source.log.WarnContext(ctx, "kafka: the partitions to share in the group cannot be looked up", "error", err)
+		a.source.log.WarnContext(ctx, "kafka: looking up the partitions to assign failed", "error", err)
 	}
 	counts := make(map[string]int)
 	for _, p := range partitions {

@@ -137,7 +137,7 @@ func (c *coordinator) committed(ctx context.Context, tps []topicPartition) (map[
 	}
 	for _, tp := range tps {
 		if _, ok := offsets[tp]; !ok {
-			return nil, fmt.Errorf("read the group's offsets: the answer lacks %s", tp)
+			return nil, fmt.Errorf("read the group's offsets: the response lacks %s", tp)
 		}
 	}
 	return offsets, nil
@@ -184,7 +184,7 @@ func (c *coordinator) commit(ctx context.Context, m membership, items []commitIt
 			items[i].err = err
 		}
 	case answered != len(items):
-		err = fmt.Errorf("the answer is about %d of %d partitions", answered, len(items))
+		err = fmt.Errorf("the response covers %d of %d partitions", answered, len(items))
 	}
 	return err
 }

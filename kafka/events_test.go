@@ -42,7 +42,7 @@ func TestPauseLog(t *testing.T) {
 		}
 		check := func(want int) {
 			t.Helper()
-			for _, what := range []string{"fetching is paused", "fetching goes on"} {
+			for _, what := range []string{"fetching is paused", "fetching resumes"} {
 				if n := len(regexp.MustCompile("level=INFO.*"+what+".*partition=orders/3").FindAllString(log.String(), -1)); n != want {
 					t.Errorf("%q is logged %d times, want %d: %s", what, n, want, log)
 				}

@@ -219,7 +219,7 @@ func (f *fetcher) checkTruncation(ctx context.Context, conn *wire.Conn, next int
 	again := start{committed: f.start.committed, epoch: -1, foreign: true}
 	switch {
 	case topic.ID != current && f.src.cfg.WatchInterval > 0:
-		return errors.New("the topic may have been created anew, to be confirmed") // by the watcher
+		return errors.New("the topic may have been re-created") // by the watcher
 	case topic.ID != current:
 		reset.Reason, reset.End = ResetRecreated, -1
 	case f.ours && current != (wire.TopicID{}):
@@ -257,7 +257,7 @@ func (f *fetcher) gap(ctx context.Context, gap GapError) error {
 	f.src.counters.gaps.Add(1)
 	f.src.counters.gapOffsets.Add(gap.Count())
 	f.src.incident.Record(&gap)
-	f.src.log.ErrorContext(ctx, "kafka: messages are gone before they were handled",
+	f.src.log.ErrorContext(ctx, "kafka: messages were deleted before they were handled",
 		"partition", f.part.topicPartition.String(), "from", gap.From, "to", gap.To, "count", gap.Count())
 	adapter.Emit(f.src.cfg.Hooks, OnGap.OnGap, gap)
 	if f.src.cfg.OnGap == GapStop {
@@ -326,7 +326,7 @@ func listOffsets(ctx context.Context, conn *wire.Conn, tps []topicPartition, whe
 	}
 	for _, tp := range tps {
 		if _, ok := offsets[tp]; !ok && err == nil {
-			err = fmt.Errorf("find the ends of the log: the answer lacks %s", tp)
+			err = fmt.Errorf("find the ends of the log: the response lacks %s", tp)
 		}
 	}
 	return offsets, err
@@ -379,10 +379,10 @@ func (f *fetcher) logPause(ctx context.Context, e PauseEvent) {
 	switch {
 	case e.Paused && time.Since(f.pauseAt) >= adapter.LogInterval:
 		f.pauseAt, f.pauseLogged = time.Now(), true
-		f.src.log.InfoContext(ctx, "kafka: fetching is paused, there is no room for more", "partition", name)
+		f.src.log.InfoContext(ctx, "kafka: fetching is paused because the buffer is full", "partition", name)
 	case !e.Paused && f.pauseLogged:
 		f.pauseLogged = false
-		f.src.log.InfoContext(ctx, "kafka: fetching goes on", "partition", name, "after", e.For.Round(time.Millisecond))
+		f.src.log.InfoContext(ctx, "kafka: fetching resumes", "partition", name, "after", e.For.Round(time.Millisecond))
 	}
 }
 

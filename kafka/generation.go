@@ -153,7 +153,7 @@ func (gen *generation) keepAlive(stop <-chan struct{}) {
 		case err == nil:
 			retries.Succeeded(gen.src.life.Running)
 		case isOver(err):
-			gen.src.log.WarnContext(gen.src.life.Running, "kafka: the group has given this member up", "generation", gen.id.generation, "error", err)
+			gen.src.log.WarnContext(gen.src.life.Running, "kafka: the group has evicted this member", "generation", gen.id.generation, "error", err)
 			gen.over.signal()
 		case gen.src.life.Running.Err() == nil:
 			retries.Failed(gen.src.life.Running, err)
@@ -207,7 +207,7 @@ func (gen *generation) prepare(ctx context.Context) ([]start, map[string]int, er
 			// A lagging broker may report an old topic id.
 			foreign = append(foreign, time.Now())
 			if len(foreign) < endChecks || time.Since(foreign[0]) < endConfirm {
-				err = errors.New("offsets belong to a topic that was created anew, to be confirmed")
+				err = errors.New("the offsets may belong to a topic that was re-created")
 			}
 		}
 		if err == nil {

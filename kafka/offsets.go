@@ -91,7 +91,7 @@ func (g *Group) Close() { g.dialer.Shut() }
 func (g *Group) Members(ctx context.Context) ([]GroupMember, error) {
 	members, err := g.describe(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("kafka: look at the group: %w", err)
+		return nil, fmt.Errorf("kafka: describe the group: %w", err)
 	}
 	return members, nil
 }
@@ -220,7 +220,7 @@ func (g *Group) commit(ctx context.Context, offsets map[int32]int64, note string
 	case err != nil:
 		return err
 	case answered != len(offsets):
-		return fmt.Errorf("the answer is about %d of %d partitions", answered, len(offsets))
+		return fmt.Errorf("the response covers %d of %d partitions", answered, len(offsets))
 	}
 	return nil
 }

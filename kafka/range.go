@@ -212,7 +212,7 @@ func (r *Range) final(err error, lasts time.Duration) error {
 }
 
 // errShrunk means that the log now ends before the range does.
-var errShrunk = errors.New("the log ends before the range does: the topic was created anew, or cut back")
+var errShrunk = errors.New("the log ends before the range does: the topic was re-created or truncated")
 
 // neverLost is the context of a range's deliveries, which cannot be lost.
 var neverLost = context.Background()
@@ -311,7 +311,7 @@ func (r *Range) keep(res *wire.FetchResult, part *RangePart) {
 		r.next, r.empty = res.Next, 0
 	case res.HighWatermark >= part.To:
 		if r.empty++; r.empty == maxEmptyResponses {
-			r.cfg.Logger.Warn("kafka: nothing comes although the log goes on: the rest of the partition is left out",
+			r.cfg.Logger.Warn("kafka: fetches return nothing before the end of the log: skipping the rest of the partition",
 				"partition", name, "from", r.next, "to", part.To)
 			r.next = part.To
 		}

@@ -56,7 +56,7 @@ func partitionNames(tps []TopicPartition) []string {
 func (s *Source) reset(ctx context.Context, e ResetError) bool {
 	s.counters.resets.Add(1)
 	s.incident.Record(&e)
-	s.log.ErrorContext(ctx, "kafka: an offset makes no sense any more", "reason", e.Reason, "topic", e.Topic, "partition", e.Partition, "offset", e.Offset, "end", e.End)
+	s.log.ErrorContext(ctx, "kafka: an offset is no longer valid", "reason", e.Reason, "topic", e.Topic, "partition", e.Partition, "offset", e.Offset, "end", e.End)
 	adapter.Emit(s.cfg.Hooks, OnReset.OnReset, e)
 	if s.cfg.OnReset == ResetStop {
 		s.life.Fail(&e)
@@ -70,7 +70,7 @@ func (s *Source) staleAck(r *record) {
 	s.counters.staleAcks.Add(1)
 	e := StaleAckEvent{Topic: r.part.topic, Partition: r.part.id, Offset: r.message.Position.Offset}
 	if n := s.staleLog.note(time.Now()); n > 0 {
-		s.log.Info("kafka: acks came too late and were dropped, their messages come again",
+		s.log.Info("kafka: acks came too late and were dropped; their messages will be redelivered",
 			"count", n, "partition", r.part.topicPartition.String(), "offset", e.Offset)
 	}
 	adapter.Emit(s.cfg.Hooks, OnStaleAck.OnStaleAck, e)

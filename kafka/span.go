@@ -38,7 +38,7 @@ func (s *Span) validate() error {
 	}
 	for i, p := range s.Partitions {
 		if p < 0 || slices.Contains(s.Partitions[:i], p) {
-			return fmt.Errorf("kafka: open: partitions[%d] is %d: must not be negative or there twice", i, p)
+			return fmt.Errorf("kafka: open: partitions[%d] is %d: must not be negative or repeated", i, p)
 		}
 	}
 	for _, b := range []Bound{s.From, s.To} {

@@ -35,7 +35,7 @@ func (w *watcher) run(ctx context.Context) bool {
 		}
 		m, err := w.src.cluster.metadata(ctx, time.Now())
 		if err != nil {
-			w.src.log.DebugContext(ctx, "kafka: topics cannot be looked at", "error", err)
+			w.src.log.DebugContext(ctx, "kafka: reading topic metadata failed", "error", err)
 			continue
 		}
 		rejoin := false
@@ -72,7 +72,7 @@ func (w *watcher) check(ctx context.Context, name string, topic wire.Topic) (rej
 		w.gen.restart(name)
 	}
 	if n := len(topic.Leaders); n != w.partitions[name] {
-		w.src.log.InfoContext(ctx, "kafka: the topic has other partitions, joining the group again",
+		w.src.log.InfoContext(ctx, "kafka: the topic's partitions have changed; rejoining the group",
 			"topic", name, "before", w.partitions[name], "now", n)
 		return true
 	}

@@ -22,7 +22,7 @@ type address struct {
 	user, password string
 }
 
-const urlRule = "must be amqp://user:password@host:port/vhost, or amqps://; what is special in a part must be written as %XX"
+const urlRule = "must be amqp://user:password@host:port/vhost, or amqps://; percent-encode special characters as %XX"
 
 // parseAddresses parses AMQP URLs. Errors do not quote them, because they contain passwords.
 func parseAddresses(urls []string) ([]address, error) {
@@ -37,7 +37,7 @@ func parseAddresses(urls []string) ([]address, error) {
 			return nil, bad(urlRule)
 		}
 		if u.RawQuery != "" {
-			return nil, bad("must not have a query (?...): Config says what it could say")
+			return nil, bad("must not have a query (?...): use the fields of Config")
 		}
 		uri, err := amqp.ParseURI(text)
 		if err != nil || uri.Port < 1 || uri.Port > 65535 {

@@ -107,7 +107,7 @@ func (d *Declare) validate(stream bool) error {
 	}
 	for name := range d.Arguments {
 		if _, ours := d.ownArguments()[name]; ours || name == "x-queue-type" {
-			return pkg.ConfigError("Declare.Arguments", name, "is said by a field of Declare")
+			return pkg.ConfigError("Declare.Arguments", name, "is set by a field of Declare")
 		}
 	}
 	if err := amqp.Table(d.Arguments).Validate(); err != nil {

@@ -142,9 +142,9 @@ func explain(err error, at step) error {
 		case at == stepConsume && strings.Contains(refusal.Reason, "x-stream-offset"):
 			return with(ErrMismatch, "Config.Stream is set, but the queue is no stream")
 		case at == stepDeclare:
-			return with(ErrMismatch, "make Config.Declare say what is there, or delete it first")
+			return with(ErrMismatch, "make Config.Declare match the existing one, or delete it first")
 		case at == stepExchange:
-			return with(ErrMismatch, "make PublisherConfig.ExchangeType say what is there, or delete it first")
+			return with(ErrMismatch, "make PublisherConfig.ExchangeType match the existing one, or delete it first")
 		}
 	}
 	return err

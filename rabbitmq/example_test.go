@@ -69,7 +69,7 @@ func ExampleOpen() {
 	fmt.Println(err)
 	// Output:
 	// rabbitmq: open: queue: must not be blank
-	// rabbitmq: open: urls[0]: must be amqp://user:password@host:port/vhost, or amqps://; what is special in a part must be written as %XX
+	// rabbitmq: open: urls[0]: must be amqp://user:password@host:port/vhost, or amqps://; percent-encode special characters as %XX
 	// rabbitmq: config: Prefetch = -1: must be from 1 to 65535: memory has to be bounded
 }
 

@@ -40,7 +40,7 @@ func (g *greeting) explain(err error) error {
 	switch f := g.first; {
 	case len(f) == 0:
 		// A real broker is also silent while it starts or hangs.
-		return fmt.Errorf("nothing was answered: the broker hangs, starts or stops, or this is not its port for AMQP, or one that wants TLS: %w", err)
+		return fmt.Errorf("no response: the broker is hanging, starting or stopping, or this is not its AMQP port, or the port needs TLS: %w", err)
 	case f[0] == frameMethod:
 		return err
 	case bytes.HasPrefix(f, []byte{alert, tlsMajor}):

@@ -131,7 +131,7 @@ func TestOpenChecksItsArguments(t *testing.T) {
 		{[]string{good}, "q", rabbitmq.Config{Declare: &rabbitmq.Declare{Type: rabbitmq.QueueStream, DeadLetterExchange: "x"}, Stream: &rabbitmq.Stream{}}, "Declare.DeadLetterExchange = x: is not for"},
 		{[]string{good}, "q", rabbitmq.Config{Declare: &rabbitmq.Declare{DeadLetterRoutingKey: "x"}}, "Declare.DeadLetterRoutingKey = x: needs"},
 		{[]string{good}, "q", rabbitmq.Config{Declare: &rabbitmq.Declare{BindingKeys: []string{"#"}}}, "Declare.Exchange = \"\": must be set"},
-		{[]string{good}, "q", rabbitmq.Config{Declare: &rabbitmq.Declare{Arguments: map[string]any{"x-queue-type": "quorum"}}}, "Declare.Arguments = x-queue-type: is said by a field"},
+		{[]string{good}, "q", rabbitmq.Config{Declare: &rabbitmq.Declare{Arguments: map[string]any{"x-queue-type": "quorum"}}}, "Declare.Arguments = x-queue-type: is set by a field"},
 		{[]string{good}, "q", rabbitmq.Config{Declare: &rabbitmq.Declare{Arguments: map[string]any{"x-max-length": struct{}{}}}}, "not supported"},
 	} {
 		_, err := rabbitmq.Open(t.Context(), row.urls, row.queue, &row.cfg)
@@ -317,8 +317,8 @@ func TestOpenOfAnotherServer(t *testing.T) {
 		{"another AMQP", "AMQP\x00\x01\x00\x00", true, true, "another version of AMQP"},
 		{"TLS", "\x15\x03\x03\x00\x02\x02\x32", true, true, "amqps://"},
 		{"something else", "220 mail ESMTP\r\n", false, true, "5672"},
-		{"hangs up", "", true, false, "its port for AMQP"},
-		{"says nothing", "", false, false, "its port for AMQP"},
+		{"hangs up", "", true, false, "its AMQP port"},
+		{"says nothing", "", false, false, "its AMQP port"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()

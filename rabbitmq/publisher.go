@@ -256,7 +256,7 @@ func (p *Publisher) ending(ctx context.Context, last error) error {
 	err := context.Cause(ctx)
 	if o := p.currentOutlet(); o != nil {
 		if why, blocked := o.blocked(); blocked {
-			return fmt.Errorf("%w; the broker takes nothing: it has an alarm: %s", err, why)
+			return fmt.Errorf("%w; the broker blocks publishers because it has an alarm: %s", err, why)
 		}
 	}
 	if last != nil {
@@ -329,7 +329,7 @@ func (p *Publisher) Health() error {
 		return fmt.Errorf("rabbitmq: not connected: %w", o.err)
 	}
 	if why, blocked := o.blocked(); blocked {
-		return fmt.Errorf("rabbitmq: the broker takes nothing: it has an alarm: %s", why)
+		return fmt.Errorf("rabbitmq: the broker blocks publishers because it has an alarm: %s", why)
 	}
 	return nil
 }

@@ -97,7 +97,7 @@ func (s *Source) take(limit int) ([]*broker.Delivery, time.Time) {
 	if len(deliveries) == 0 && due.IsZero() && c.inflight.stats().out >= s.cfg.Prefetch {
 		s.counters.starved.Add(1)
 		s.starvedLog.Do(func() {
-			s.log.Info("rabbitmq: all that may be prefetched is out while more is asked for: if workers are idle, raise Config.Prefetch", "prefetch", s.cfg.Prefetch)
+			s.log.Info("rabbitmq: the prefetch limit is reached while the consumer has room: if workers are idle, raise Config.Prefetch", "prefetch", s.cfg.Prefetch)
 		})
 	}
 	return deliveries, due
@@ -191,7 +191,7 @@ func (s *Source) recalled(recalled, returned int) {
 	}
 	s.counters.recalled.Add(int64(recalled))
 	s.counters.returned.Add(int64(returned))
-	s.log.Warn("rabbitmq: messages have been here for half of AckTimeout and go back to the broker", "recalled", recalled, "returned", returned)
+	s.log.Warn("rabbitmq: messages have been unacked for half of AckTimeout and are requeued", "recalled", recalled, "returned", returned)
 	adapter.Emit(s.cfg.Hooks, OnRecall.OnRecall, RecallEvent{Recalled: recalled, Returned: returned})
 }
 
@@ -202,9 +202,9 @@ func (s *Source) pausing(on bool, lasted time.Duration) {
 	s.mu.Unlock()
 	if on {
 		s.counters.pauses.Add(1)
-		s.log.Warn("rabbitmq: nobody receives: not consuming until somebody does")
+		s.log.Warn("rabbitmq: Receive is not being called: consuming pauses")
 	} else {
-		s.log.Info("rabbitmq: somebody receives: consuming again", "after", lasted.Round(time.Millisecond))
+		s.log.Info("rabbitmq: Receive was called: consuming resumes", "after", lasted.Round(time.Millisecond))
 	}
 	adapter.Emit(s.cfg.Hooks, OnPause.OnPause, PauseEvent{Paused: on, For: lasted})
 }

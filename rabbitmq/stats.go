@@ -111,7 +111,7 @@ func (s *Source) Health() error {
 		errs = append(errs, fmt.Errorf("rabbitmq: the broker has an alarm: %s", blocked))
 	}
 	if age, err := s.ackTimeout.Recent(); err != nil {
-		errs = append(errs, fmt.Errorf("rabbitmq: the ack timeout struck %v ago: %w", age, err))
+		errs = append(errs, fmt.Errorf("rabbitmq: the ack timeout expired %v ago: %w", age, err))
 	}
 	return errors.Join(errs...)
 }

@@ -187,9 +187,9 @@ func (v *forgottenView) data() any {
 }
 
 func (v *forgottenView) text(w io.Writer) {
-	verb := "taken out"
+	verb := "erased"
 	if v.dryRun {
-		verb = "would be taken out"
+		verb = "would be erased"
 	}
 	if v.keys {
 		_, _ = fmt.Fprintf(w, "%s: %s with stored results, %s\n", verb, plural(int64(v.Keys), "key"), plural(int64(v.Parked), "parked message"))
@@ -200,6 +200,6 @@ func (v *forgottenView) text(w io.Writer) {
 		_, _ = fmt.Fprintln(w, "A duplicate of a deleted key counts as new and runs.\nIf it is behind the horizon, it becomes a dead letter, which \"ackafter dead retry\" runs.")
 	}
 	if v.dryRun && v.Results+v.Keys+v.Parked > 0 {
-		_, _ = fmt.Fprintln(w, "Nothing was done: say --yes.")
+		_, _ = fmt.Fprintln(w, "Nothing was changed: pass --yes to erase.")
 	}
 }

@@ -12,12 +12,12 @@ func TestForgetKey(t *testing.T) {
 	onBoth(t, func(t *testing.T, term *terminal) {
 		orders(t, term)
 		key := "A1|order.paid"
-		term.run("forget", key).expect(t, exitOK, "would be taken out: 1 result, 1 parked message", "say --yes")
+		term.run("forget", key).expect(t, exitOK, "would be erased: 1 result, 1 parked message", "pass --yes")
 		if n := term.count("select count(*) from inbox_parked where body is not null"); n == 0 {
 			t.Fatal("it was done without --yes")
 		}
 		o := term.run("forget", key, "--note", "jo: request 4711", "--yes")
-		o.expect(t, exitOK, "taken out: 1 result, 1 parked message")
+		o.expect(t, exitOK, "erased: 1 result, 1 parked message")
 		var line struct {
 			Time            time.Time
 			Event, Note     string
@@ -39,7 +39,7 @@ func TestForgetKey(t *testing.T) {
 		term.run("forget", key, "--note", "jo: again", "--yes").expect(t, exitNotFound, "nothing to erase")
 		term.run("forget", key).expect(t, exitNotFound, "nothing to erase")
 
-		term.run("forget", key, "--consumer", "mailer", "--keys").expect(t, exitOK, "would be taken out: 1 key with stored results, 0 parked")
+		term.run("forget", key, "--consumer", "mailer", "--keys").expect(t, exitOK, "would be erased: 1 key with stored results, 0 parked")
 		term.run("forget", key, "--keys", "--note", "jo: request 4711", "--yes", "--json").expect(t, exitOK, `"done": true`, `"keys": 2`, `"parked": 1`)
 		term.run("show", key).expect(t, exitNotFound)
 	})

@@ -489,7 +489,7 @@ func TestPause(t *testing.T) {
 	if n := s.Stats().Rebalances; n != 1 {
 		t.Errorf("%d generations, want 1: the membership must stay", n)
 	}
-	if logged(log, "fetching is paused") != 1 || logged(log, "fetching goes on") != 1 {
+	if logged(log, "fetching is paused") != 1 || logged(log, "fetching resumes") != 1 {
 		t.Errorf("the log is %s", log)
 	}
 }

@@ -78,7 +78,7 @@ func (l *SourceLifecycle) Wake() { Notify(l.wake) }
 // Deliveries in progress can still be settled.
 func (l *SourceLifecycle) Fail(err error) {
 	if l.err.CompareAndSwap(nil, &err) {
-		l.log.Error(string(l.name)+": the source cannot go on", "error", err) //nolint:sloglint // The prefix is constant for each adapter.
+		l.log.Error(string(l.name)+": the source has failed", "error", err) //nolint:sloglint // The prefix is constant for each adapter.
 		l.Wake()
 	}
 }
