@@ -42,6 +42,8 @@ func (p sharedPool) Transact(ctx context.Context, fn func(run sqlstore.Runner) e
 	})
 }
 
+func (sharedPool) IsSQLite() bool { return false }
+
 // withConn calls fn with a connection of the pool, and rolls back what fn leaves open.
 func (p sharedPool) withConn(ctx context.Context, fn func(run sqlstore.Runner) error) error {
 	conn, err := p.s.acquire(ctx)

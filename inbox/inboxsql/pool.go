@@ -27,6 +27,8 @@ func (p sharedPool) Call(ctx context.Context, op string, fn func(ctx context.Con
 	return nil
 }
 
+func (p sharedPool) IsSQLite() bool { return p.s.SingleWriter() }
+
 func (p sharedPool) Read(ctx context.Context, queries ...sqlstore.Statement) error {
 	return p.s.runner(p.s.db)(ctx, queries...)
 }

@@ -53,7 +53,7 @@ func (s *Store) Purge(ctx context.Context, r driver.PurgeRequest) (driver.PurgeS
 		}
 		err = Retry(ctx, func() error {
 			return s.db.Transact(ctx, func(run Runner) (err error) {
-				p := purge{run: run, worker: Text(r.Worker), grace: r.Grace.Microseconds(), limit: int(Int32(r.Limit))}
+				p := purge{run: run, sqlite: s.db.IsSQLite(), worker: Text(r.Worker), grace: r.Grace.Microseconds(), limit: int(Int32(r.Limit))}
 				step, err = p.step(ctx)
 				return err
 			})
@@ -65,6 +65,7 @@ func (s *Store) Purge(ctx context.Context, r driver.PurgeRequest) (driver.PurgeS
 // purge is the transaction of one step.
 type purge struct {
 	run      Runner
+	sqlite   bool
 	worker   string
 	grace    int64 // microseconds
 	limit    int
@@ -149,30 +150,53 @@ func addMark(first, last time.Time) Statement {
 
 // delete deletes the next rows of m, and m itself after the last one. It leaves locked rows to sweep.
 func (p *purge) delete(ctx context.Context, m mark) (int, error) {
+	keys := statement(`delete from @inbox where {inbox-rows from @inbox as i
+  where i.expires_at >= {time $1} and i.expires_at <= {time $2} and `+purgeable+` and `+isCovered+`
+  order by i.expires_at limit $3 {try-lock i}}
+returning tenant, consumer, message_key, expires_at`, Micros(m.first), Micros(m.last), p.limit)
+	cascade := p.cascadePostgres
+	if p.sqlite {
+		cascade = p.cascadeSQLite
+	}
+	deleted, last, err := cascade(ctx, keys)
+	switch {
+	case err != nil:
+		return 0, err
+	case deleted < p.limit:
+		return deleted, p.run(ctx, statement(`delete from @inbox_marks where id = $1`, m.id))
+	}
+	return deleted, p.run(ctx, statement(`update @inbox_marks set expires_at = {time $2} where id = $1`, m.id, Micros(last)))
+}
+
+// ofDeleted selects the steps or replays of the keys in table d.
+const ofDeleted = ` where (tenant, consumer, message_key) in (select d.tenant, d.consumer, d.message_key from d)`
+
+// cascadePostgres runs the DELETE keys, and deletes the steps and replays of the keys that it
+// returns. It reports their number and their latest expiry.
+func (p *purge) cascadePostgres(ctx context.Context, keys Statement) (deleted int, last time.Time, err error) {
+	err = p.run(ctx, statement(`with d as (`+keys.SQL+`),
+steps as (delete from @inbox_steps`+ofDeleted+`), replays as (delete from @inbox_replays`+ofDeleted+`)
+select count(*), max(expires_at) from d`, keys.Args...).scan(&deleted, (*timeColumn)(&last)))
+	return deleted, last, err
+}
+
+// cascadeSQLite is cascadePostgres without DELETE in a WITH clause, so the keys pass through the
+// client. On PostgreSQL that would make the purge a third slower.
+func (p *purge) cascadeSQLite(ctx context.Context, keys Statement) (deleted int, last time.Time, err error) {
 	type row struct {
 		Key
 		expiry time.Time
 	}
-	deleted, err := query(ctx, p.run, statement(`delete from @inbox where {inbox-rows from @inbox as i
-  where i.expires_at >= {time $1} and i.expires_at <= {time $2} and `+purgeable+` and `+isCovered+`
-  order by i.expires_at limit $3 {try-lock i}}
-returning tenant, consumer, message_key, expires_at`, Micros(m.first), Micros(m.last), p.limit),
-		func(r *row) []any { return []any{&r.Tenant, &r.Consumer, &r.MessageKey, (*timeColumn)(&r.expiry)} })
-	if err != nil {
-		return 0, err
+	rows, err := query(ctx, p.run, keys, func(r *row) []any { return []any{&r.Tenant, &r.Consumer, &r.MessageKey, (*timeColumn)(&r.expiry)} })
+	if err != nil || len(rows) == 0 {
+		return 0, last, err
 	}
-	advance := statement(`delete from @inbox_marks where id = $1`, m.id)
-	if len(deleted) == p.limit {
-		last := slices.MaxFunc(deleted, func(a, b row) int { return a.expiry.Compare(b.expiry) })
-		advance = statement(`update @inbox_marks set expires_at = {time $2} where id = $1`, m.id, Micros(last.expiry))
-	}
-	const ofKeys = ` where (tenant, consumer, message_key) in
-  (select t.tenant, t.consumer, t.message_key from {list $1 tenant text, consumer text, message_key text} as t)`
-	keys := list(deleted, func(r row) []any { return r.Args() })
-	return len(deleted), p.run(ctx,
-		statement(`delete from @inbox_steps`+ofKeys, keys),
-		statement(`delete from @inbox_replays`+ofKeys, keys),
-		advance)
+	last = slices.MaxFunc(rows, func(a, b row) int { return a.expiry.Compare(b.expiry) }).expiry
+	const with = `with d as {list $1 tenant text, consumer text, message_key text} `
+	listed := list(rows, func(r row) []any { return r.Args() })
+	return len(rows), last, p.run(ctx,
+		statement(with+`delete from @inbox_steps`+ofDeleted, listed),
+		statement(with+`delete from @inbox_replays`+ofDeleted, listed))
 }
 
 // mark marks the next p.limit rows, and all that expire at the same time as the last one.

@@ -35,6 +35,9 @@ type DB interface {
 	// Transact calls fn in a durable transaction, and commits if fn returns nil. The level is
 	// READ COMMITTED. On SQLite the transaction holds the write lock from its start.
 	Transact(ctx context.Context, fn func(run Runner) error) error
+
+	// IsSQLite is false for PostgreSQL.
+	IsSQLite() bool
 }
 
 // Store implements the methods that both stores share. They may be called concurrently.
