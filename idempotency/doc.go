@@ -31,7 +31,7 @@
 // A handler that calls other services should use the mode [Leased], which holds no
 // transaction open during the call. It should pass on [RequestKey], which is the same in
 // every attempt. For several steps, use pipeline.Do. Some requests need no key: see
-// [NaturalKey] and [IfMatch].
+// [NaturalKey] and [IfMatch], and serve them outside the middleware or with [Config.Optional].
 //
 // For gin and echo, use the modules idempotencygin, idempotencyecho and idempotencyecho5
 // below this package.

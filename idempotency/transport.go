@@ -39,11 +39,12 @@ var ErrBody = errors.New("one attempt only: the body cannot be sent again (set R
 // WithKey. A call that must survive a restart of the process needs a key derived from its data; see
 // KeyOf. GET, HEAD, OPTIONS and TRACE requests get no key.
 //
-// The Transport retries when no response came, and after 408, 425, 429 and 5xx (not 501 and 505). It
-// retries a 409 that has Retry-After, and one without if an earlier request with the key may be in
-// progress: the request was sent before, or the caller chose the key. The header Stripe-Should-Retry
-// overrides these rules. A stored response (HeaderReplayed) is final, and so is a 409 with
-// CodeConflict or CodeExists. After the last attempt, its response or error is returned.
+// The Transport retries when no response came, and after 408, 425, 429 and 5xx (not 501 and 505).
+// It retries a 409 that has Retry-After, and a 202 that has Retry-After and a problem+json body. It
+// retries any other 409, except one with CodeConflict or CodeExists, if an earlier request with the
+// key may be in progress: the request was sent before, or the caller chose the key. The header
+// Stripe-Should-Retry overrides these rules. A stored response (HeaderReplayed) is final. After the
+// last attempt, its response or error is returned.
 //
 // The Transport reads a response of up to 1 MiB before it returns it, and retries if it breaks off. A
 // stream is returned unread: at once if its media type says so (text/event-stream,

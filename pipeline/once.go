@@ -7,11 +7,12 @@ import (
 )
 
 // Once runs a step at most once, such as an e-mail that is better lost than sent twice. It commits a
-// record before it calls fn. After that it never calls fn again, whatever the outcome, and the run
-// continues.
+// record before it calls fn. After a crash or an ordinary error of fn, which it records and logs, the
+// run continues without calling fn again.
 //
-// Once returns only errors that prove that nothing happened: inbox.Permanent, and NotHappened, after
-// which the next attempt does call fn again. It records and logs any other error.
+// An error marked with NotHappened or inbox.Permanent says that nothing happened. Once returns it, and
+// a later attempt, such as the retry of the dead letter, calls fn again. Once also returns the
+// database's errors.
 //
 // For at-least-once delivery, write an outbox row or a job in a Tx step, or use Call with
 // CallOptions.Keyed.

@@ -55,9 +55,9 @@ type Config struct {
 	Retired []string
 }
 
-// New returns a consumer that runs handler for every message with a new key, and retries it until it
-// succeeds. Two processes never run it for one key at once. store, name, key and handler are required.
-// A nil cfg selects all defaults.
+// New returns a consumer that runs handler for every message with a new key, and retries it as
+// inbox.Config.Retry says. Two processes never run it for one key at once. store, name, key and
+// handler are required. A nil cfg selects all defaults.
 //
 // Use the consumer like one from inbox.New: Run takes messages from a source, and Process handles one.
 // An error names the invalid argument or field and its rule.

@@ -45,7 +45,7 @@ func Key() keyfunc.Func { return keyfunc.Header(HeaderEndpoint, HeaderEvent) }
 //   - 200: the partner need not resend the event. It was handled and committed, now or earlier, or
 //     stored (Config.StoreFirst). Or it is a dead letter: the handler returned inbox.Permanent, or the
 //     key was handled with another body (inbox.ConflictDeadLetter).
-//   - 503 with Retry-After: nothing was committed, and the partner must resend the event. The handler
+//   - 503 with Retry-After: no commit is confirmed, and the partner must resend the event. The handler
 //     failed, the database is unreachable, or the event is in progress (see Config.InFlightStatus).
 //     The partner decides how often to retry.
 //   - 409: the key was handled with another body (inbox.ConflictFail).

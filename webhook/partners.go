@@ -25,15 +25,15 @@ const (
 // Stripe returns the Verifier for Stripe and for partners with the same scheme: Stripe-Signature, with
 // a time and one or more signatures. The event's id is the body's field id, and its time is the field
 // created. Deliveries that differ only in pending_webhooks are replays, unless the consumer has an
-// inbox.Config.Fingerprint.
+// inbox.Config.Fingerprint. That works for values up to 999, or up to 17 for a parked event, and costs
+// one more database read per delivery.
 //
-// secrets are the endpoint's signing secrets as Stripe shows them, including "whsec_". Pass both
-// during a rotation. No secret, an empty one, or one with surrounding white space is an error.
+// secrets are the endpoint's signing secrets as Stripe shows them, including "whsec_". During a
+// rotation, pass the old and the new one. No secret, an empty one, or one with surrounding white space
+// is an error.
 //
 // Stripe retries for up to 3 days, and an event can be resent by hand for 30. The signature covers the
-// time and the body. The field created has seconds, or milliseconds in thin events. The consumer
-// recognizes values of pending_webhooks up to 999, or up to 17 for a parked event, at the cost of one
-// more database read per delivery.
+// time and the body. The field created is precise to the second, or to the millisecond in thin events.
 func Stripe(secrets ...string) (Verifier, error) {
 	keys, err := texts("stripe", secrets)
 	if err != nil {
@@ -85,10 +85,11 @@ func parseStripe(value string) (at string, signatures [][]byte, _ error) {
 // time is signed, so anyone who captures a request can resend it with another id. If that matters,
 // derive the key from the body, for example with keyfunc.BodyHash.
 //
-// GitHub sends no event time. Both of its content types work: see inbox.Handler for the form.
+// GitHub sends no event time. It sends JSON, or a form whose field payload holds the JSON. Both work;
+// see inbox.Handler.
 //
-// secrets are those in the webhook's settings. Pass both during a rotation. No secret, an empty one,
-// or one with surrounding white space is an error.
+// secrets are those in the webhook's settings. During a rotation, pass the old and the new one. No
+// secret, an empty one, or one with surrounding white space is an error.
 //
 // GitHub never retries automatically. An event can be redelivered by hand or through the API for 3
 // days, or 7 on Enterprise Server. With a form body, the key function, Tenant, EventTime, Fingerprint
@@ -126,8 +127,8 @@ func versioned(value, prefix string) [][]byte {
 // webhooks of one action share it. As with GitHub, neither the id nor a time is signed. The event time
 // is the header X-Shopify-Triggered-At.
 //
-// secrets are the app's client secrets. Pass both during a rotation. No secret, an empty one, or one
-// with surrounding white space is an error.
+// secrets are the app's client secrets. During a rotation, pass the old and the new one. No secret, an
+// empty one, or one with surrounding white space is an error.
 //
 // Shopify retries 8 times in 4 hours.
 func Shopify(secrets ...string) (Verifier, error) {
@@ -160,8 +161,8 @@ func Shopify(secrets ...string) (Verifier, error) {
 // The event time is the field event_time. An app_rate_limited notice has neither field: its id is
 // "app_rate_limited:APP:TEAM:MINUTE", and its time is that minute.
 //
-// secrets are the app's signing secrets. Pass both during a rotation. No secret, an empty one, or one
-// with surrounding white space is an error.
+// secrets are the app's signing secrets. During a rotation, pass the old and the new one. No secret,
+// an empty one, or one with surrounding white space is an error.
 //
 // Slack retries 3 times in about 6 minutes.
 func Slack(secrets ...string) (Verifier, error) {

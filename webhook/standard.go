@@ -18,9 +18,9 @@ import (
 // svix-signature. The event time is the body's field timestamp, if that is in RFC 3339.
 //
 // secrets are as the partner shows them. "whpk_..." is the partner's ed25519 public key; "whsec_..."
-// or no prefix is a shared secret. Pass both during a rotation. It is an error to pass none, or one
-// that is empty, has surrounding white space, is a private key ("whsk_..."), or is not base64 after
-// its prefix.
+// or no prefix is a shared secret. During a rotation, pass the old and the new one. It is an error to
+// pass none, or one that is empty, has surrounding white space, is a private key ("whsk_..."), or is
+// not base64 after its prefix.
 //
 // The signature covers the id, the time and the body. The specification recommends 9 retries in 76
 // hours, and this package assumes the same for Svix.

@@ -134,8 +134,8 @@ func (p *program) checkWindows(ctx context.Context, db *database, b *brokers, f 
 	if i < 0 {
 		return []inbox.Finding{{
 			Code: "window", Severity: inbox.SeverityWarning, Setting: "consumer " + f.advice.Consumer, Value: "has never run with this database",
-			Meaning: "How long it keeps keys is not known yet: it was not compared with how long messages can come again.",
-			Advice:  "Check again when it has run. If it has, the name is another one: ackafter stats lists them.",
+			Meaning: "Its retention is unknown, so it was not compared with how long messages can be redelivered.",
+			Advice:  "Check again after it has run. If it has run, check its name: ackafter stats lists the consumers.",
 		}}, nil
 	}
 	retention := consumers[i].Retention
@@ -158,8 +158,8 @@ func (p *program) checkWindows(ctx context.Context, db *database, b *brokers, f 
 		found = append(found, inbox.Finding{
 			Code: "window", Severity: inbox.SeverityWarning, Setting: "Config.Retention, --repeats",
 			Value:   fmt.Sprintf("%v, messages are repeated for %v", retention, f.repeats),
-			Meaning: "A message that is repeated after its key is gone is no replay: it runs again, unless its position or event time shows that it is an old one.",
-			Advice:  "Set Retention to more than anybody repeats.",
+			Meaning: "A message that is repeated after its key was purged runs again, unless its position or event time shows that it is an old one.",
+			Advice:  "Set Retention above the longest time for which senders repeat messages.",
 		})
 	}
 	return found, nil

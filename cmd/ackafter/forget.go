@@ -62,7 +62,7 @@ func (p *program) forgetCommand() *cobra.Command {
 	flags.StringVar(&f.tenant, "tenant", "", "only this `tenant`; without KEY, all of its keys")
 	flags.StringVar(&f.consumer, "consumer", "", "only this `consumer` (default: all)")
 	flags.BoolVar(&f.keys, "keys", false, "delete the keys too, so that duplicates run again")
-	flags.StringVar(&f.note, "note", "", "`text` that says who erases and why, without personal data")
+	flags.StringVar(&f.note, "note", "", "`text` that says who erases and why, without personal data; required with --yes")
 	flags.BoolVar(&f.yes, "yes", false, "confirm the erasure")
 	flags.BoolVar(&f.dryRun, "dry-run", false, "only count what would be erased")
 	return command
@@ -200,6 +200,6 @@ func (v *forgottenView) text(w io.Writer) {
 		_, _ = fmt.Fprintln(w, "A duplicate of a deleted key counts as new and runs.\nIf it is behind the horizon, it becomes a dead letter, which \"ackafter dead retry\" runs.")
 	}
 	if v.dryRun && v.Results+v.Keys+v.Parked > 0 {
-		_, _ = fmt.Fprintln(w, "Nothing was changed: pass --yes to erase.")
+		_, _ = fmt.Fprintln(w, "Nothing was changed: pass --yes and --note to erase.")
 	}
 }

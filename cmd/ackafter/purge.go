@@ -107,7 +107,11 @@ func (p *program) purge(ctx context.Context, db *database, f purgeFlags) error {
 		}
 		if p.clock().Sub(reported) >= progressEvery || !step.Left {
 			reported = p.clock()
-			_, _ = fmt.Fprintf(p.stderr, "deleted %s, recorded %s\n", grouped(int64(v.Deleted)), grouped(int64(v.Recorded)))
+			waiting := ""
+			if !step.Left {
+				waiting = "; waiting " + span(pause) + " for the grace period"
+			}
+			_, _ = fmt.Fprintf(p.stderr, "deleted %s, recorded %s%s\n", grouped(int64(v.Deleted)), grouped(int64(v.Recorded)), waiting)
 		}
 		if err := p.wait(ctx, pause); err != nil {
 			return errors.Join(fmt.Errorf("interrupted: %w", err), p.show(v.ended(p.clock().Sub(started), true)))

@@ -70,7 +70,7 @@ func TestPurgeGrace(t *testing.T) {
 		if v.Deleted != 0 || v.Recorded != 6 || v.Busy || v.NextSeconds == nil || *v.NextSeconds > 3600 {
 			t.Errorf("%s", o.stdout)
 		}
-		term.run("purge", "--grace", "200ms", "--wait").expect(t, exitOK, "deleted 6 keys, recorded 0")
+		term.run("purge", "--grace", "200ms", "--wait").expect(t, exitOK, "for the grace period", "deleted 6 keys, recorded 0")
 		if n := term.count("select count(*) from inbox"); n != 2 {
 			t.Errorf("%d keys are left, want 2", n)
 		}
