@@ -137,21 +137,3 @@ func (a *Admin) timeArg(t time.Time) any {
 	}
 	return t
 }
-
-// timeColumn scans a stored time as UTC, and NULL as the zero time.
-type timeColumn time.Time
-
-// Scan implements sql.Scanner.
-func (c *timeColumn) Scan(v any) error {
-	switch v := v.(type) {
-	case nil:
-		*c = timeColumn{}
-	case time.Time:
-		*c = timeColumn(v.UTC())
-	case int64:
-		*c = timeColumn(time.UnixMicro(v).UTC())
-	default:
-		return fmt.Errorf("a time is stored as %T", v)
-	}
-	return nil
-}

@@ -5,6 +5,8 @@ import (
 	"database/sql"
 	"fmt"
 	"time"
+
+	"github.com/ackafter/ackafter/inbox/internal/column"
 )
 
 // Consumer is the registration that a consumer stored when it started.
@@ -25,7 +27,7 @@ func (a *Admin) Consumers(ctx context.Context) ([]Consumer, error) {
 		func(rows *sql.Rows) error {
 			var c Consumer
 			var microseconds int64
-			err := rows.Scan(&c.Name, &c.KeyDefinition, &microseconds, (*timeColumn)(&c.LastSeen))
+			err := rows.Scan(&c.Name, &c.KeyDefinition, &microseconds, (*column.Time)(&c.LastSeen))
 			c.Retention = time.Duration(microseconds) * time.Microsecond
 			all = append(all, c)
 			return err

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/column"
 )
 
 // MaxCount is where the counts that name it stop, so that they do not scan a large table.
@@ -188,7 +189,7 @@ func (r *statsReader) readParked(ctx context.Context) error {
 		from `+r.admin.table("inbox_parked")+` where `+selectedConsumer+` group by consumer, state, reason`, func(rows *sql.Rows) error {
 		var g driver.ParkedGroup
 		var n, duplicates int64
-		if err := rows.Scan(&g.Consumer, &g.State, &g.Reason, &n, &duplicates, (*timeColumn)(&g.First)); err != nil {
+		if err := rows.Scan(&g.Consumer, &g.State, &g.Reason, &n, &duplicates, (*column.Time)(&g.First)); err != nil {
 			return err
 		}
 		c := r.consumer(g.Consumer)
@@ -238,7 +239,7 @@ func (r *statsReader) readSize(ctx context.Context) error {
 func (r *statsReader) readPurge(ctx context.Context) error {
 	a, p := r.admin, &r.stats.Purge
 	err := a.db.QueryRowContext(ctx, `select marked_to, worker, updated_at, (select count(*) from `+a.table("inbox_marks")+`) from `+a.table("inbox_purges")).
-		Scan((*timeColumn)(&p.RecordedTo), &p.Worker, (*timeColumn)(&p.UpdatedAt), &p.Pending)
+		Scan((*column.Time)(&p.RecordedTo), &p.Worker, (*column.Time)(&p.UpdatedAt), &p.Pending)
 	if p.Worker == "" { // The migration inserts the row with placeholder times.
 		*p = PurgeStats{Pending: p.Pending}
 	}
@@ -272,7 +273,7 @@ func (a *Admin) Expired(ctx context.Context) ([]ExpiredKeys, error) {
 func (a *Admin) countExpired(ctx context.Context, from string, args ...any) (all []ExpiredKeys, err error) {
 	err = a.query(ctx, `select consumer, count(*), min(expires_at) from `+from+` group by consumer order by consumer`, func(rows *sql.Rows) error {
 		var e ExpiredKeys
-		err := rows.Scan(&e.Consumer, &e.Count, (*timeColumn)(&e.Oldest))
+		err := rows.Scan(&e.Consumer, &e.Count, (*column.Time)(&e.Oldest))
 		all = append(all, e)
 		return err
 	}, args...)

@@ -1,4 +1,4 @@
-// Package column converts keys, lanes, texts and headers to the form in which every store saves them.
+// Package column converts keys, lanes, texts, headers and times between Go and their stored forms.
 package column
 
 import (

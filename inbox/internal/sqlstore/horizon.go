@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/column"
 	"github.com/ackafter/ackafter/inbox/internal/partitions"
 )
 
@@ -26,12 +27,12 @@ import (
 const selectHorizons = `select h.source, h.position, h.event_time, h.consumer, h.updated_at from @inbox_horizons as h`
 
 func horizonDest(h *driver.Horizon) []any {
-	return HorizonDest(h, &h.Consumer, (*timeColumn)(&h.UpdatedAt))
+	return HorizonDest(h, &h.Consumer, (*column.Time)(&h.UpdatedAt))
 }
 
 // HorizonDest returns the arguments of Scan for a source, a position and an event time, followed by more.
 func HorizonDest(h *driver.Horizon, more ...any) []any {
-	return append([]any{&h.Source, (*positionColumn)(&h.Position), (*timeColumn)(&h.EventTime)}, more...)
+	return append([]any{&h.Source, (*positionColumn)(&h.Position), (*column.Time)(&h.EventTime)}, more...)
 }
 
 // Horizons implements [driver.Purger].

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/column"
 	"github.com/ackafter/ackafter/inbox/internal/partitions"
 )
 
@@ -155,7 +156,7 @@ from @inbox_steps as i where `+IsKey+` order by i.started_at, i.step`, StoredKey
 		steps, err := query(ctx, s.db.Read, st, func(s *driver.Step) []any {
 			return []any{
 				&s.Name, &s.Kind, &s.Status, (*bytesColumn)(&s.Request), (*bytesColumn)(&s.Result), &s.Error, &s.Attempts,
-				&s.CorrelationID, (*timeColumn)(&s.StartedAt), (*timeColumn)(&s.FinishedAt),
+				&s.CorrelationID, (*column.Time)(&s.StartedAt), (*column.Time)(&s.FinishedAt),
 			}
 		})
 		return slices.Clip(steps), err

@@ -46,9 +46,9 @@ func parkedDest(r *driver.ParkedRecord) []any {
 	r.Message = m
 	return []any{
 		&r.ID, &r.Tenant, &r.Consumer, &r.MessageKey, &r.Fingerprint, (*laneColumn)(&r.Lane), &r.State, &r.Reason, &r.Error, &r.Failure,
-		&r.Attempts, &r.Duplicates, &m.ID, &m.Source, (*positionColumn)(&m.Position), (*timeColumn)(&m.Time), (*timeColumn)(&r.EventTime),
-		&r.Worker, (*timeColumn)(&r.NextAttempt), (*timeColumn)(&r.LeasedUntil), (*timeColumn)(&r.Died),
-		(*timeColumn)(&r.CopyAt), (*timeColumn)(&r.CopiedAt), (*timeColumn)(&r.ParkedAt), (*timeColumn)(&r.UpdatedAt),
+		&r.Attempts, &r.Duplicates, &m.ID, &m.Source, (*positionColumn)(&m.Position), (*column.Time)(&m.Time), (*column.Time)(&r.EventTime),
+		&r.Worker, (*column.Time)(&r.NextAttempt), (*column.Time)(&r.LeasedUntil), (*column.Time)(&r.Died),
+		(*column.Time)(&r.CopyAt), (*column.Time)(&r.CopiedAt), (*column.Time)(&r.ParkedAt), (*column.Time)(&r.UpdatedAt),
 	}
 }
 
@@ -141,7 +141,7 @@ from (select p.failure, p.consumer, p.state, p.reason, count(*) as n,
 join @inbox_parked as newest on newest.id = g.last_id
 order by g.n desc, g.last_at desc, g.last_id desc`, where.args...)
 		return query(ctx, s.db.Read, st, func(g *driver.ParkedGroup) []any {
-			return []any{&g.Failure, &g.Consumer, &g.State, &g.Reason, &g.Error, &g.Count, (*timeColumn)(&g.First), (*timeColumn)(&g.Last)}
+			return []any{&g.Failure, &g.Consumer, &g.State, &g.Reason, &g.Error, &g.Count, (*column.Time)(&g.First), (*column.Time)(&g.Last)}
 		})
 	})
 }

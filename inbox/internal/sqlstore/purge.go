@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/column"
 )
 
 // The purge deletes a row in three phases, each in a different transaction:
@@ -76,7 +77,7 @@ func (p *purge) step(ctx context.Context) (step driver.PurgeStep, err error) {
 	var locked bool
 	err = p.run(ctx, statement(`{read-by-index}`),
 		statement(`select coalesce(p.worker <> $1 and p.busy_until > {now}, false), p.marked_to from @inbox_purges as p {try-lock p}`, p.worker).
-			scanIfAny(&locked, &step.Busy, (*timeColumn)(&p.markedTo)))
+			scanIfAny(&locked, &step.Busy, (*column.Time)(&p.markedTo)))
 	if err != nil || step.Busy {
 		return step, err
 	}
@@ -105,7 +106,7 @@ func (p *purge) work(ctx context.Context) (step driver.PurgeStep, err error) {
 	var m mark
 	err = p.run(ctx,
 		statement(`select id, expires_at, upto from @inbox_marks where seen_at <= {now} - {interval $1} order by id limit 1`, p.grace).
-			scanIfAny(&step.Left, &m.id, (*timeColumn)(&m.first), (*timeColumn)(&m.last)),
+			scanIfAny(&step.Left, &m.id, (*column.Time)(&m.first), (*column.Time)(&m.last)),
 		statement(`update @inbox_marks set seen_at = {now} where seen_at is null`))
 	if err != nil {
 		return step, err
@@ -176,7 +177,7 @@ const ofDeleted = ` where (tenant, consumer, message_key) in (select d.tenant, d
 func (p *purge) cascadePostgres(ctx context.Context, keys Statement) (deleted int, last time.Time, err error) {
 	err = p.run(ctx, statement(`with d as (`+keys.SQL+`),
 steps as (delete from @inbox_steps`+ofDeleted+`), replays as (delete from @inbox_replays`+ofDeleted+`)
-select count(*), max(expires_at) from d`, keys.Args...).scan(&deleted, (*timeColumn)(&last)))
+select count(*), max(expires_at) from d`, keys.Args...).scan(&deleted, (*column.Time)(&last)))
 	return deleted, last, err
 }
 
@@ -187,7 +188,7 @@ func (p *purge) cascadeSQLite(ctx context.Context, keys Statement) (deleted int,
 		Key
 		expiry time.Time
 	}
-	rows, err := query(ctx, p.run, keys, func(r *row) []any { return []any{&r.Tenant, &r.Consumer, &r.MessageKey, (*timeColumn)(&r.expiry)} })
+	rows, err := query(ctx, p.run, keys, func(r *row) []any { return []any{&r.Tenant, &r.Consumer, &r.MessageKey, (*column.Time)(&r.expiry)} })
 	if err != nil || len(rows) == 0 {
 		return 0, last, err
 	}
@@ -204,7 +205,7 @@ func (p *purge) mark(ctx context.Context) (marked int, err error) {
 	var last time.Time
 	err = p.run(ctx, statement(`select max(s.expires_at) from (select i.expires_at from @inbox as i
   where `+isUnmarked+` and i.expires_at <= {start} - {interval $2} and `+purgeable+` order by i.expires_at limit $3) as s`,
-		Micros(p.markedTo), p.grace, p.limit).scan((*timeColumn)(&last)))
+		Micros(p.markedTo), p.grace, p.limit).scan((*column.Time)(&last)))
 	if err != nil || last.IsZero() {
 		return 0, err
 	}
@@ -224,7 +225,7 @@ where {inbox-rows ` + inRange + ` and i.event_time > {start} {try-lock i}}`
 	err = p.run(ctx,
 		statement(postpone, Micros(p.markedTo), Micros(last)),
 		collect(statement(summarize, Micros(p.markedTo), Micros(last)), &groups, func(g *group) []any {
-			return HorizonDest(&g.Horizon, &g.Consumer, &g.rows, (*timeColumn)(&g.first))
+			return HorizonDest(&g.Horizon, &g.Consumer, &g.rows, (*column.Time)(&g.first))
 		}))
 	p.markedTo = last
 	if err != nil || len(groups) == 0 { // The rows were postponed, or claimed again.
@@ -250,7 +251,7 @@ func (p *purge) sweep(ctx context.Context) (found bool, err error) {
 	var expiry time.Time
 	err = p.run(ctx, statement(`select i.expires_at from @inbox as i
 where i.expires_at <= coalesce((select min(m.expires_at) from @inbox_marks as m) - {interval 1}, {time $1}) and `+purgeable+`
-order by i.expires_at limit 1 {try-lock i}`, Micros(p.markedTo)).scanIfAny(&found, (*timeColumn)(&expiry)))
+order by i.expires_at limit 1 {try-lock i}`, Micros(p.markedTo)).scanIfAny(&found, (*column.Time)(&expiry)))
 	if found {
 		p.markedTo = expiry.Add(-time.Microsecond)
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/column"
 )
 
 // Parts of statements about row i of table inbox.
@@ -27,8 +28,8 @@ const (
 func recordDest(r *driver.Record) []any {
 	return []any{
 		&r.Tenant, &r.Consumer, &r.MessageKey, &r.Status, (*bytesColumn)(&r.Fingerprint), &r.MessageID, &r.Source,
-		(*positionColumn)(&r.Position), (*timeColumn)(&r.EventTime), &r.Worker, &r.TraceID, &r.Attempts, (*bytesColumn)(&r.Result),
-		(*timeColumn)(&r.ProcessedAt), (*timeColumn)(&r.ExpiresAt), (*timeColumn)(&r.LeasedUntil),
+		(*positionColumn)(&r.Position), (*column.Time)(&r.EventTime), &r.Worker, &r.TraceID, &r.Attempts, (*bytesColumn)(&r.Result),
+		(*column.Time)(&r.ProcessedAt), (*column.Time)(&r.ExpiresAt), (*column.Time)(&r.LeasedUntil),
 	}
 }
 

@@ -112,23 +112,6 @@ func Micros(t time.Time) *int64 {
 	return new(t.UnixMicro())
 }
 
-// timeColumn scans a time as UTC. NULL becomes the zero time.
-type timeColumn time.Time
-
-func (t *timeColumn) Scan(v any) error {
-	switch v := v.(type) {
-	case nil:
-		*t = timeColumn{}
-	case time.Time:
-		*t = timeColumn(v.UTC())
-	case int64:
-		*t = timeColumn(time.UnixMicro(v).UTC())
-	default:
-		return fmt.Errorf("a time is stored as %T", v)
-	}
-	return nil
-}
-
 // durationColumn scans microseconds. NULL and negative values become zero.
 type durationColumn time.Duration
 
