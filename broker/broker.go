@@ -41,6 +41,10 @@ type Message struct {
 
 	// Time is the message's creation time, according to the broker or the producer. It is zero if unknown.
 	Time time.Time
+
+	// DeduplicationID is for publishers. If it is set, a broker that can drop duplicates, such as an SQS
+	// FIFO queue, identifies them by it. Sources leave it empty.
+	DeduplicationID string
 }
 
 // Size estimates the message's memory in bytes: body, key, headers and a fixed overhead for the message

@@ -1,10 +1,13 @@
 package broker
 
-import "context"
+import (
+	"context"
+	"errors"
+)
 
-// Publisher sends messages to a topic, an exchange or a queue. It reconnects by itself. Package inbox
-// uses it for copies of dead letters. Handlers must not use it for messages that must be published
-// exactly once.
+// Publisher sends messages to a topic, an exchange or a queue. It reconnects by itself. Package outbox
+// relays to it, and package inbox uses it for copies of dead letters. A handler that calls it directly
+// publishes even if its transaction rolls back.
 type Publisher interface {
 	// Publish sends messages in order. It returns nil when the broker has confirmed them all, with the
 	// strongest durability that the broker offers. After an error, any of the messages may or may not be
@@ -12,4 +15,17 @@ type Publisher interface {
 	// them; Source and Position are not. Publish obeys ctx and may be called concurrently. With no
 	// messages it returns nil.
 	Publish(ctx context.Context, messages ...*Message) error
+}
+
+// ErrRejected is wrapped by an error of Publisher.Publish if sending the same messages again will fail
+// too, because one is too large or invalid, or its topic or queue does not exist. An outage or a missing
+// permission is no rejection. Test with errors.Is.
+var ErrRejected = errors.New("the broker rejects the message")
+
+// PartialError is an optional interface of an error of Publisher.Publish. It spares the caller from
+// resending the messages that the broker has confirmed. Find it with errors.As.
+type PartialError interface {
+	error
+	// Unconfirmed returns the indexes of the messages that may not be stored. All others are confirmed.
+	Unconfirmed() []int
 }

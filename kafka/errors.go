@@ -3,13 +3,15 @@ package kafka
 import (
 	"errors"
 	"fmt"
+
+	"github.com/ackafter/ackafter/internal/adapter"
 )
 
 // Errors of this package. Test with errors.Is and errors.As.
 var (
 	// ErrNoTopic is returned by Open and OpenPublisher if a topic does not exist, and by Publish if it was
 	// deleted. The error names all missing topics.
-	ErrNoTopic = errors.New("topic does not exist")
+	ErrNoTopic = adapter.Rejection("topic does not exist")
 
 	// ErrForbidden means that the login may not read a topic or use the group (from Open, and from Receive
 	// if it lasts), or may not write to the topic (from OpenPublisher and Publish). The error names the
@@ -18,7 +20,7 @@ var (
 
 	// ErrTooLarge is returned by Publish if a message exceeds PublisherConfig.MaxMessageBytes, in which
 	// case the error has its index, or if a batch exceeds the topic's limit.
-	ErrTooLarge = errors.New("message is too large")
+	ErrTooLarge = adapter.Rejection("message is too large")
 
 	// ErrPublisherClosed is returned by Publish after Publisher.Close, and by calls
 	// that Close cancels.
@@ -62,6 +64,9 @@ func (e *PublishError) Error() string {
 
 // Unwrap returns the reason.
 func (e *PublishError) Unwrap() error { return e.Err }
+
+// Unconfirmed implements broker.PartialError.
+func (e *PublishError) Unconfirmed() []int { return e.Failed }
 
 // ResetReason is why an offset is no longer valid.
 type ResetReason string

@@ -209,6 +209,8 @@ func (p *Publisher) reason(err error) error {
 	switch {
 	case errors.Is(err, kafkago.MessageSizeTooLarge) || errors.Is(err, kafkago.RecordListTooLarge):
 		return fmt.Errorf("%w for the topic (max.message.bytes), alone or together with others: %w", ErrTooLarge, err)
+	case errors.Is(err, kafkago.InvalidRecord) || errors.Is(err, kafkago.InvalidTimestamp):
+		return fmt.Errorf("%w: %w", broker.ErrRejected, err)
 	case errors.Is(err, kafkago.TopicAuthorizationFailed):
 		return fmt.Errorf("topic %q: %w to write: %w", p.topic, ErrForbidden, err)
 	case errors.Is(err, kafkago.UnknownTopicOrPartition) || errors.Is(err, protocol.ErrNoTopic) || errors.Is(err, protocol.ErrNoPartition):

@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/ackafter/ackafter/internal/adapter"
 )
 
 // The errors of this package. Test for them with errors.Is. Open returns them at once. Receive returns
@@ -18,7 +20,7 @@ var (
 	ErrNoQueue = errors.New("queue does not exist")
 
 	// ErrNoExchange: the exchange does not exist.
-	ErrNoExchange = errors.New("exchange does not exist")
+	ErrNoExchange = adapter.Rejection("exchange does not exist")
 
 	// ErrNotAMQP: the server does not speak AMQP 0.9.1, or it and the URL disagree about TLS.
 	ErrNotAMQP = errors.New("this is no server for AMQP 0.9.1")
@@ -45,7 +47,7 @@ var (
 
 	// ErrUnroutable is returned by Publisher.Publish when no queue is bound for the
 	// routing key.
-	ErrUnroutable = errors.New("no queue takes this message")
+	ErrUnroutable = adapter.Rejection("no queue takes this message")
 
 	// ErrRefused is wrapped by the error of Publisher.Publish if the broker kept nacking a message,
 	// because a queue is full and rejects messages, or has failed.
@@ -54,7 +56,7 @@ var (
 	// ErrTooLarge is returned by Publisher.Publish for a message that is larger than
 	// PublisherConfig.MaxMessageBytes, whose key or header names are too long, or
 	// whose headers do not fit into a frame (128 KiB).
-	ErrTooLarge = errors.New("message is too large")
+	ErrTooLarge = adapter.Rejection("message is too large")
 
 	// ErrPublisherClosed is returned by Publisher.Publish after Publisher.Close, and by both if Close
 	// cancels a call in progress.
@@ -80,6 +82,9 @@ func (e *PublishError) Error() string {
 
 // Unwrap returns the reason.
 func (e *PublishError) Unwrap() error { return e.Err }
+
+// Unconfirmed implements broker.PartialError.
+func (e *PublishError) Unconfirmed() []int { return e.Failed }
 
 // errCanceled means that the broker canceled the consumer, because its queue was deleted or is moving to
 // another node.

@@ -7,6 +7,8 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
+
+	"github.com/ackafter/ackafter/broker"
 )
 
 // errNoResult is the result of a batch entry that is missing from the response.
@@ -23,6 +25,9 @@ func (e *entryError) Error() string { return e.code + ": " + e.text }
 
 // permanent reports whether SQS blames the entry itself, so that a retry is unlikely to help.
 func (e *entryError) permanent() bool { return e.senderFault && !throttleCode(e.code) }
+
+// Is makes a permanent error match broker.ErrRejected.
+func (e *entryError) Is(target error) bool { return target == broker.ErrRejected && e.permanent() }
 
 // entryID returns the id of the entry at index i of a batch request.
 func entryID(i int) *string { return aws.String(strconv.Itoa(i)) }

@@ -11,6 +11,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 	"github.com/aws/smithy-go"
 	smithyhttp "github.com/aws/smithy-go/transport/http"
+
+	"github.com/ackafter/ackafter/internal/adapter"
 )
 
 // The errors of this package. Test for them with errors.Is. Open and OpenPublisher return them at once.
@@ -28,7 +30,7 @@ var (
 	ErrNotSQS = errors.New("the endpoint is not SQS")
 
 	// ErrNoQueue means that the queue does not exist in this region and account.
-	ErrNoQueue = errors.New("queue does not exist")
+	ErrNoQueue = adapter.Rejection("queue does not exist")
 
 	// ErrForbidden means that a permission is missing.
 	ErrForbidden = errors.New("permission is missing")
@@ -39,15 +41,15 @@ var (
 
 	// ErrTooLarge is returned by Publisher.Publish for a message that is larger than
 	// PublisherConfig.MaxMessageBytes or the queue's MaximumMessageSize.
-	ErrTooLarge = errors.New("message is too large")
+	ErrTooLarge = adapter.Rejection("message is too large")
 
 	// ErrTooManyHeaders is returned by Publisher.Publish, with PublisherConfig.Plain,
 	// for a message with more than ten headers.
-	ErrTooManyHeaders = errors.New("message has too many headers")
+	ErrTooManyHeaders = adapter.Rejection("message has too many headers")
 
 	// ErrUnsendable is returned by Publisher.Publish for a value that SQS does not accept: a result of
 	// PublisherConfig.Group or DeduplicationID, or with PublisherConfig.Plain a body, header or key.
-	ErrUnsendable = errors.New("SQS does not accept this value")
+	ErrUnsendable = adapter.Rejection("SQS does not accept this value")
 
 	// ErrPublisherClosed is returned by Publisher.Publish after Publisher.Close, and by both if Close
 	// cancels a call in progress.
@@ -73,6 +75,9 @@ func (e *PublishError) Error() string {
 
 // Unwrap returns the reason.
 func (e *PublishError) Unwrap() error { return e.Err }
+
+// Unconfirmed implements broker.PartialError.
+func (e *PublishError) Unconfirmed() []int { return e.Failed }
 
 // role lists the permissions that a source or publisher needs on the queue and on its KMS key.
 type role struct{ onQueue, onKey string }

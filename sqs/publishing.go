@@ -217,8 +217,8 @@ func (r *rest) checkPlain(m *broker.Message) error {
 	return nil
 }
 
-// setDeduplication sets the id by which SQS recognises a duplicate. By default, messages with an ID are
-// duplicates if their content is equal, and messages without one never are.
+// setDeduplication sets the id by which SQS recognises a duplicate. See
+// PublisherConfig.DeduplicationID for the default.
 func (it *item) setDeduplication(id func(*broker.Message) string, m *broker.Message) error {
 	text := rand.Text()
 	switch {
@@ -229,6 +229,10 @@ func (it *item) setDeduplication(id func(*broker.Message) string, m *broker.Mess
 		if !isID(text) {
 			return fmt.Errorf("%w: the id that PublisherConfig.DeduplicationID returned: it must have at most %d printable ASCII characters and no spaces", ErrUnsendable, maxID)
 		}
+	case isID(m.DeduplicationID):
+		text = m.DeduplicationID
+	case m.DeduplicationID != "":
+		text = digest("deduplication", m.DeduplicationID)
 	case m.ID != "":
 		text = it.digest(m)
 	}

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"sync"
 	"time"
+
+	"github.com/ackafter/ackafter/broker"
 )
 
 // PublisherLifecycle tracks the calls of Publish, so that Close can wait for them and then cancel
@@ -99,3 +101,11 @@ func (l *PublisherLifecycle) Close(ctx context.Context, timeout time.Duration, r
 	release(grace)
 	return err
 }
+
+// Rejection returns a sentinel error with this text that also matches broker.ErrRejected.
+func Rejection(text string) error { return &rejection{text} }
+
+type rejection struct{ text string }
+
+func (r *rejection) Error() string      { return r.text }
+func (*rejection) Is(target error) bool { return target == broker.ErrRejected }
