@@ -34,12 +34,15 @@ import (
 
 // Version is the newest version of the tables that this release knows: the
 // number of the last file.
-const Version = 7
+const Version = 8
 
 // MinVersion is the oldest version of the tables that this release runs on.
 // Migrations after it are additive: only a feature that uses one requires it,
 // and older releases still start after it has run.
 const MinVersion = 7
+
+// OutboxVersion is the migration that package outbox needs.
+const OutboxVersion = 8
 
 // GooseTable is where "ackafter migrate" and the stores' Migrate record their
 // versions, in goose's form. It is not goose's default, which may be in use for your own

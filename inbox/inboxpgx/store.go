@@ -37,6 +37,7 @@ import (
 //   - [driver.Leaser]: Extend, Steps, GiveUp
 //   - [driver.Peeker]: KeyDefinition
 //   - [driver.Eraser]: Erase
+//   - [driver.OutboxQueue], [driver.OutboxAdmin]: the methods whose names end in Outbox
 type Store struct {
 	*shared
 

@@ -33,6 +33,7 @@ import (
 //   - [driver.Leaser]: Extend, Steps, GiveUp
 //   - [driver.Peeker]: Peek, KeyDefinition
 //   - [driver.Eraser]: Erase
+//   - [driver.OutboxQueue], [driver.OutboxAdmin]: the methods whose names end in Outbox
 type Store struct {
 	*shared
 

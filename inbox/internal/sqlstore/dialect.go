@@ -58,6 +58,8 @@ var macros = map[string]struct{ postgres, sqlite string }{
 	"read-by-index": {`select set_config('enable_seqscan', 'off', true), set_config('enable_hashjoin', 'off', true),
   set_config('enable_mergejoin', 'off', true), set_config('enable_bitmapscan', 'off', true),
   set_config('enable_sort', 'off', true), set_config('jit', 'off', true)`, `select 1`},
+	// SQLite's counterpart, after a table's name. It would scan a table that ANALYZE once found small.
+	"indexed-by": {``, `indexed by ARG`},
 }
 
 // innermostMacro matches a macro whose argument contains no other.

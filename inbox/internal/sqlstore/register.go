@@ -11,12 +11,17 @@ import (
 
 // CheckVersion returns an error unless this release can use the tables, see driver.Store.Check.
 func CheckVersion(ctx context.Context, run Runner) error {
+	return requireVersion(ctx, run, migrations.MinVersion)
+}
+
+// requireVersion returns an error unless migration need has run and this release can use the tables.
+func requireVersion(ctx context.Context, run Runner, need int) error {
 	var have tableversion.State
 	var found bool
 	if err := run(ctx, statement(tableversion.Query("@inbox_schema")).scanIfAny(&found, &have.Breaking, &have.Applied)); err != nil {
 		return err
 	}
-	err := have.Require(migrations.MinVersion)
+	err := have.Require(need)
 	if !found {
 		return fmt.Errorf("%w: %w", driver.ErrNoSchema, err)
 	}

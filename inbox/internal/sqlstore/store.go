@@ -56,6 +56,8 @@ var _ interface {
 	driver.CrashCounter
 	driver.Eraser
 	driver.Inspector
+	driver.OutboxAdmin
+	driver.OutboxQueue
 	driver.ParkedAdmin
 	driver.Parker
 	driver.Peeker

@@ -1,0 +1,144 @@
+package driver
+
+import (
+	"context"
+	"time"
+
+	"github.com/ackafter/ackafter/broker"
+)
+
+// OutboxBuckets is the number of parts of a destination that relays lease separately. A row is in
+// bucket Lane % OutboxBuckets. All processes on a database must agree on it.
+const OutboxBuckets = 16
+
+// OutboxStore is a store that package outbox can use.
+type OutboxStore[Tx any] interface {
+	OutboxQueue
+
+	// AddOutbox inserts rows in tx with ascending ids. It stores Tenant, Consumer, MessageKey,
+	// Destination, Lane, and the message's ID, Key, Headers and Body. The caller has validated
+	// them. The error wraps ErrNoSchema if the outbox table is missing.
+	AddOutbox(ctx context.Context, tx Tx, rows []OutboxRecord) error
+}
+
+// OutboxQueue is what a relay needs. Its methods may be called concurrently. None of them leaves a
+// transaction or a session lock open.
+//
+// A row is ready unless a row of its destination and lane has a RetryAt.
+type OutboxQueue interface {
+	// CheckOutbox is Store.Check for the outbox tables.
+	CheckOutbox(ctx context.Context) error
+
+	// PollOutbox returns those of the destinations that have a ready row, or a RetryAt that has
+	// passed. It is one statement and writes nothing.
+	PollOutbox(ctx context.Context, destinations []string) ([]string, error)
+
+	// ScanOutbox clears the RetryAt of up to limit rows that are due. Then it returns the oldest
+	// ready rows, up to limit, by id and from one snapshot. It ignores leases.
+	ScanOutbox(ctx context.Context, destination string, limit int) ([]OutboxEntry, error)
+
+	// LeaseOutbox leases those buckets of the rows that are free or expired, and returns them. It also
+	// returns those of the rows that are in these buckets and still ready, by id.
+	LeaseOutbox(ctx context.Context, lease OutboxLease, rows []OutboxEntry) (OutboxBatch, error)
+
+	// SettleOutbox records a batch's result and releases its buckets, in one transaction. It skips
+	// the rows of a bucket that another relay has leased meanwhile. It may be repeated.
+	SettleOutbox(ctx context.Context, lease OutboxLease, result OutboxResult) error
+
+	// CountOutbox returns the backlog of each destination that has rows, by name. It reads all rows.
+	CountOutbox(ctx context.Context) ([]OutboxBacklog, error)
+}
+
+// OutboxAdmin is what an operator needs. Its methods may be called concurrently. Their errors wrap
+// ErrNoSchema if the outbox table is missing.
+type OutboxAdmin interface {
+	// ListOutbox returns up to limit matching rows, by id. It leaves out headers and bodies.
+	ListOutbox(ctx context.Context, f OutboxFilter, limit int) ([]OutboxRecord, error)
+
+	// RetryOutbox makes up to limit matching rows that have a RetryAt ready, and returns their number.
+	RetryOutbox(ctx context.Context, f OutboxFilter, limit int) (int, error)
+
+	// DiscardOutbox deletes up to limit matching rows, and returns their number. It cannot recall a
+	// message that a relay has already read.
+	DiscardOutbox(ctx context.Context, f OutboxFilter, limit int) (int, error)
+}
+
+// OutboxEntry identifies a row without its message.
+type OutboxEntry struct {
+	ID int64
+	// Lane is not negative. Rows of one destination and lane are published in the order of their ids.
+	Lane int64
+	// Size is the stored size of the key, headers and body in bytes.
+	Size int
+}
+
+// Bucket returns the bucket of the row's lane.
+func (e OutboxEntry) Bucket() int { return int(e.Lane % OutboxBuckets) }
+
+// OutboxRecord is a row of the outbox.
+type OutboxRecord struct {
+	OutboxEntry
+	// Key holds the row's tenant, and the consumer and key of the message that caused it, if any. A
+	// long key is returned in its stored form.
+	Key
+	Destination string
+	// Message has ID, Key, Headers and Body. Its Time is when the row was added.
+	Message broker.Message
+
+	// Attempts is how often the broker refused the message, and Error is its last reason.
+	Attempts int
+	Error    string
+	// RetryAt is the time of a refused message's next attempt. It is zero once the row is ready.
+	RetryAt time.Time
+	// Held means that another row of the lane has a RetryAt. Only ListOutbox sets it.
+	Held bool
+}
+
+// OutboxLease is a relay's claim on buckets of a destination for one batch.
+type OutboxLease struct {
+	Destination string
+	// Token is random and positive, and differs for each batch.
+	Token int64
+	// For is how long the lease lasts unless it is released.
+	For time.Duration
+}
+
+// OutboxBatch is the result of OutboxQueue.LeaseOutbox.
+type OutboxBatch struct {
+	Buckets []int
+	Rows    []OutboxRecord
+}
+
+// OutboxResult is what became of a batch.
+type OutboxResult struct {
+	// Published lists the rows to delete.
+	Published []int64
+	// Refused, unless it is zero, is a row that uses an attempt. It gets Error, and a RetryAt that is
+	// RetryIn from now.
+	Refused int64
+	Error   string
+	RetryIn time.Duration
+}
+
+// OutboxBacklog describes the unpublished messages of a destination.
+type OutboxBacklog struct {
+	Destination string
+	// Messages counts all of them, and Refused those that the broker has refused.
+	Messages, Refused int64
+	// Oldest is when the first of them was added, by the database's clock. It is zero without messages.
+	Oldest time.Time
+}
+
+// OutboxFilter selects rows of the outbox. A row must match every field that is set.
+type OutboxFilter struct {
+	IDs []int64
+	// AfterID selects higher ids, for paging.
+	AfterID     int64
+	Destination string
+	// BrokerKey is the message's own key.
+	BrokerKey []byte
+	// Key is the tenant, and the consumer and key of the causing message. Empty parts match every row.
+	Key
+	// Refused selects the messages that the broker has refused at least once.
+	Refused bool
+}

@@ -1,0 +1,180 @@
+package sqlstore
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/column"
+	"github.com/ackafter/ackafter/migrations"
+)
+
+// insertChunk is how many rows the larger of the two INSERT statements has. Two texts keep the
+// connections' caches of prepared statements small.
+const insertChunk = 32
+
+var insertOutboxRow, insertOutboxChunk = insertOutbox(1), insertOutbox(insertChunk)
+
+func insertOutbox(rows int) string {
+	const args = 9
+	tuples := make([]string, rows)
+	for i := range tuples {
+		for j := range args {
+			tuples[i] += "$" + strconv.Itoa(i*args+j+1) + ", "
+		}
+	}
+	return `insert into @inbox_outbox (tenant, destination, lane, message_id, broker_key, headers, body, consumer, message_key, created_at)
+values (` + strings.Join(tuples, "{now}), (") + `{now})`
+}
+
+// AddOutbox returns the statements of driver.OutboxStore.AddOutbox.
+func AddOutbox(rows []driver.OutboxRecord) (statements []Statement) {
+	for len(rows) > 0 {
+		st, n := Statement{SQL: insertOutboxRow}, 1
+		if len(rows) >= insertChunk {
+			st.SQL, n = insertOutboxChunk, insertChunk
+		}
+		for i := range n {
+			r, m := &rows[i], &rows[i].Message
+			st.Args = append(st.Args, r.Tenant, r.Destination, r.Lane, m.ID, m.Key, column.EncodeHeaders(m.Headers), m.Body,
+				r.Consumer, column.Key(r.MessageKey))
+		}
+		statements, rows = append(statements, st), rows[n:]
+	}
+	return statements
+}
+
+// WrapNoOutbox adds driver.ErrNoSchema and the remedy to an error about a missing outbox table.
+func WrapNoOutbox(err error) error {
+	// SQLite has no code for a missing table, and does not translate its messages.
+	if HasState(err, UndefinedTable) || err != nil && strings.Contains(err.Error(), "no such table: inbox_outbox") {
+		return &noOutboxError{err}
+	}
+	return err
+}
+
+type noOutboxError struct{ cause error }
+
+func (e *noOutboxError) Error() string {
+	return fmt.Sprintf("the outbox needs version %d of the tables; run `ackafter migrate up` (%v)", migrations.OutboxVersion, e.cause)
+}
+
+func (*noOutboxError) Unwrap() error { return driver.ErrNoSchema }
+
+// callOutbox is call for a statement on the outbox tables.
+func callOutbox[T any](ctx context.Context, s *Store, op string, fn func(ctx context.Context) (T, error)) (T, error) {
+	return call(ctx, s, op, func(ctx context.Context) (T, error) {
+		result, err := fn(ctx)
+		return result, WrapNoOutbox(err)
+	})
+}
+
+// CheckOutbox implements [driver.OutboxQueue].
+func (s *Store) CheckOutbox(ctx context.Context) error {
+	return s.db.Call(ctx, "check the outbox", func(ctx context.Context) error {
+		return requireVersion(ctx, s.db.Read, migrations.OutboxVersion)
+	})
+}
+
+// The statistics of a queue table are usually wrong, so the relay's statements name or force their indexes.
+const (
+	// laneIsHeld is true if a refused row holds the lane of row o.
+	laneIsHeld = `exists (select 1 from @inbox_outbox as h {indexed-by inbox_outbox_held}
+  where h.destination = o.destination and h.lane = o.lane and h.retry_at is not null)`
+
+	// readyRows and dueRefusals need the destination appended.
+	readyRows   = `from @inbox_outbox as o {indexed-by inbox_outbox_queue} where o.retry_at is null and not ` + laneIsHeld + ` and o.destination = `
+	dueRefusals = `from @inbox_outbox as o {indexed-by inbox_outbox_due} where o.retry_at is not null and o.retry_at <= {start} and o.destination = `
+
+	outboxSize = `coalesce(length(o.body), 0) + coalesce(length(o.headers), 0) + coalesce(length(o.broker_key), 0)`
+
+	outboxColumns = `o.id, o.lane, o.tenant, o.consumer, o.message_key, o.destination, o.message_id, o.broker_key, o.created_at,
+  o.attempts, o.error, o.retry_at`
+
+	// leasedIDs selects the rows $3 of destination $1 that are in the buckets of token $2, and that
+	// were not refused meanwhile.
+	leasedIDs = `o.destination = $1 and o.retry_at is null and o.id {in-ids $3}
+  and o.lane % 16 {in select l.bucket from @inbox_outbox_leases as l where l.destination = $1 and l.token = $2}`
+)
+
+func outboxDest(r *driver.OutboxRecord) []any {
+	return []any{
+		&r.ID, &r.Lane, &r.Tenant, &r.Consumer, &r.MessageKey, &r.Destination, &r.Message.ID, (*bytesColumn)(&r.Message.Key),
+		(*column.Time)(&r.Message.Time), &r.Attempts, &r.Error, (*column.Time)(&r.RetryAt),
+	}
+}
+
+// PollOutbox implements [driver.OutboxQueue].
+func (s *Store) PollOutbox(ctx context.Context, destinations []string) ([]string, error) {
+	const sql = `select d.name from {list $1 name text} as d
+where (select o.id ` + readyRows + `d.name order by o.id limit 1) is not null
+  or (select o.id ` + dueRefusals + `d.name order by o.retry_at limit 1) is not null`
+	return callOutbox(ctx, s, "poll the outbox", func(ctx context.Context) ([]string, error) {
+		names := list(destinations, func(name string) []any { return []any{name} })
+		return query(ctx, s.db.Read, statement(sql, names), func(name *string) []any { return []any{name} })
+	})
+}
+
+// ScanOutbox implements [driver.OutboxQueue].
+func (s *Store) ScanOutbox(ctx context.Context, destination string, limit int) ([]driver.OutboxEntry, error) {
+	return callOutbox(ctx, s, "scan the outbox", func(ctx context.Context) (entries []driver.OutboxEntry, err error) {
+		err = s.write(ctx, statement(`{read-by-index}`),
+			statement(`update @inbox_outbox set retry_at = null
+where destination = $1 and retry_at is not null and retry_at <= {start}
+  and id {in select o.id `+dueRefusals+`$1 order by o.retry_at limit $2 {try-lock o}}`, destination, limit),
+			collect(statement(`select o.id, o.lane, `+outboxSize+` `+readyRows+`$1 order by o.id limit $2`, destination, limit),
+				&entries, func(e *driver.OutboxEntry) []any { return []any{&e.ID, &e.Lane, &e.Size} }))
+		return entries, err
+	})
+}
+
+// leaseBuckets locks the buckets in ascending order. It accepts its own token, so it can be repeated.
+const leaseBuckets = `insert into @inbox_outbox_leases as l (destination, bucket, token, lease_until)
+select $1, b.id, $2, {now} + {interval $4} from {list $3 id integer} as b where true order by b.id
+on conflict (destination, bucket) do update set token = excluded.token, lease_until = excluded.lease_until
+where l.lease_until <= {start} or l.token = excluded.token
+returning bucket`
+
+// LeaseOutbox implements [driver.OutboxQueue]. Its commit is durable, which also flushes the commits
+// of the rows that it returns. So the relay publishes no row that a crash of the server could undo.
+func (s *Store) LeaseOutbox(ctx context.Context, lease driver.OutboxLease, rows []driver.OutboxEntry) (driver.OutboxBatch, error) {
+	var ids, buckets []int64
+	for _, row := range rows {
+		if ids = append(ids, row.ID); !slices.Contains(buckets, int64(row.Bucket())) {
+			buckets = append(buckets, int64(row.Bucket()))
+		}
+	}
+	return callOutbox(ctx, s, "lease outbox rows", func(ctx context.Context) (b driver.OutboxBatch, err error) {
+		err = s.write(ctx, statement(`{read-by-index}`),
+			collect(statement(leaseBuckets, lease.Destination, lease.Token, IDList(buckets), lease.For.Microseconds()),
+				&b.Buckets, func(bucket *int) []any { return []any{bucket} }),
+			collect(statement(`select `+outboxColumns+`, o.headers, o.body from @inbox_outbox as o {indexed-by inbox_outbox_queue}
+where `+leasedIDs+` and not `+laneIsHeld, lease.Destination, lease.Token, IDList(ids)), &b.Rows, func(r *driver.OutboxRecord) []any {
+				return append(outboxDest(r), (*headersColumn)(&r.Message.Headers), (*bytesColumn)(&r.Message.Body))
+			}))
+		slices.SortFunc(b.Rows, func(a, b driver.OutboxRecord) int { return cmp.Compare(a.ID, b.ID) })
+		return b, err
+	})
+}
+
+// SettleOutbox implements [driver.OutboxQueue]. The token also protects new rows that got the ids of
+// the batch again, after a failover or a restore lost the batch and its lease.
+func (s *Store) SettleOutbox(ctx context.Context, lease driver.OutboxLease, r driver.OutboxResult) error {
+	statements := []Statement{statement(`{read-by-index}`)}
+	if len(r.Published) > 0 {
+		statements = append(statements, statement(`delete from @inbox_outbox as o {indexed-by inbox_outbox_queue} where `+leasedIDs,
+			lease.Destination, lease.Token, IDList(r.Published)))
+	}
+	if r.Refused != 0 {
+		statements = append(statements, statement(`update @inbox_outbox as o {indexed-by inbox_outbox_queue}
+set attempts = o.attempts + 1, error = $4, retry_at = {now} + {interval $5} where `+leasedIDs,
+			lease.Destination, lease.Token, IDList([]int64{r.Refused}), column.Text(r.Error, maxError), r.RetryIn.Microseconds()))
+	}
+	statements = append(statements, statement(`update @inbox_outbox_leases set token = 0, lease_until = {-infinity}
+where destination = $1 and token = $2`, lease.Destination, lease.Token))
+	return s.db.Call(ctx, "settle outbox rows", func(ctx context.Context) error { return WrapNoOutbox(s.write(ctx, statements...)) })
+}
