@@ -32,7 +32,7 @@ var (
 	keyLayer    = []string{"broker", "keyfunc", "internal/jsontext", "internal/schemaheader"}
 	driverLayer = slices.Concat(keyLayer, []string{"inbox/driver", "inbox/internal/...", "internal/retry", "internal/sqlstate", "internal/outsidewindow"})
 	storeLayer  = slices.Concat(driverLayer, []string{"internal/tableversion", "internal/migrate", "migrations"})
-	inboxLayer  = slices.Concat(driverLayer, []string{"inbox", "fingerprint"})
+	inboxLayer  = slices.Concat(driverLayer, []string{"inbox", "fingerprint", "internal/cause"})
 )
 
 // boundaries hold the rules broker <- keyfunc <- driver <- {inbox, stores} and broker <- adapters.
@@ -50,10 +50,12 @@ var boundaries = []boundary{
 	{[]string{"inbox/inboxadmin"}, slices.Concat(inboxLayer, []string{"pipeline/..."}), "a program that embeds it chooses the store"},
 	{[]string{"inbox/inboxotel/..."}, inboxLayer, "telemetry knows no store and no broker's client"},
 	{[]string{"pipeline/..."}, inboxLayer, "whoever writes a pipeline chooses the database and the broker"},
+	{[]string{"outbox/..."}, inboxLayer, "whoever publishes chooses the database and the brokers"},
 	{[]string{"idempotency/..."}, slices.Concat(inboxLayer, []string{"internal/keylock"}), "a service chooses its database, and a client needs none"},
 	{[]string{"webhook/..."}, slices.Concat(inboxLayer, []string{"eventtime", "internal/timestamp", "internal/keylock"}), "webhooks go into any store"},
 	{[]string{"migrations/..."}, nil, "plain SQL for any tool"},
 	{[]string{"internal/schemaheader"}, []string{"broker"}, "keyfunc and kafka both use it"},
+	{[]string{"internal/cause"}, []string{"broker"}, "the loop, the middleware and the outbox share it"},
 	{[]string{"internal/kafka/..."}, []string{"broker"}, "the Kafka protocol code knows only messages"},
 	{[]string{"internal/adapter"}, []string{"broker", "internal/retry"}, "every adapter links it"},
 	{[]string{"internal/..."}, nil, "shared helpers know no broker"},
@@ -108,7 +110,7 @@ var licenses = []license{
 	},
 	{
 		foreign: []string{"golang.org/x/sync/semaphore"},
-		to:      append([]string{"inbox/...", "idempotency/...", "pipeline/...", "webhook/...", "internal/tableversion", "internal/migrate"}, testHarnesses...),
+		to:      append([]string{"inbox/...", "idempotency/...", "outbox/...", "pipeline/...", "webhook/...", "internal/tableversion", "internal/migrate"}, testHarnesses...),
 		why:     "the loop's crash guard; it needs only the standard library",
 	},
 	{
@@ -129,7 +131,7 @@ var testKits = append([]string{"broker/brokertest/...", "inbox/inboxtest/...", "
 var testHarnesses = []string{"internal/testutil/cutproxy", "internal/testutil/parkrace", "internal/testutil/pgtest", "internal/testutil/testenv", "internal/testutil/pgxharness", "internal/testutil/windowcases"}
 
 // mustExist are packages without which the boundaries above guard nothing.
-var mustExist = []string{"broker", "broker/memory", "broker/brokertest", "keyfunc", "inbox", "inbox/driver", "inbox/inboxpgx", "inbox/inboxsql", "inbox/inboxtest", "inbox/inboxadmin", "inbox/inboxotel", "pipeline", "idempotency", "kafka", "rabbitmq", "sqs", "internal/retry", "internal/adapter", "internal/keylock", "webhook", "migrations"}
+var mustExist = []string{"broker", "broker/memory", "broker/brokertest", "keyfunc", "inbox", "inbox/driver", "inbox/inboxpgx", "inbox/inboxsql", "inbox/inboxtest", "inbox/inboxadmin", "inbox/inboxotel", "outbox", "pipeline", "idempotency", "kafka", "rabbitmq", "sqs", "internal/retry", "internal/adapter", "internal/keylock", "webhook", "migrations"}
 
 // dependencies maps every package to all that it links, itself excluded.
 type dependencies map[string][]string

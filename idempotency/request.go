@@ -111,6 +111,9 @@ func (m *Middleware[Tx]) read(e *exchange) (*problem, error) {
 	e.message = &broker.Message{ID: e.r.Header.Get("X-Request-Id"), Source: "http:" + m.name}
 	if parent := e.r.Header.Get("Traceparent"); parent != "" {
 		e.message.Headers = broker.Headers{{Name: "traceparent", Value: []byte(parent)}}
+		if state := e.r.Header.Values("Tracestate"); len(state) > 0 {
+			e.message.Headers = append(e.message.Headers, broker.Header{Name: "tracestate", Value: []byte(strings.Join(state, ","))})
+		}
 	}
 	e.sentKey = key
 	if err := m.makeClaims(e, tenant); err != nil {

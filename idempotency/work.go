@@ -9,6 +9,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/cause"
 )
 
 // Timeouts of the middleware's own calls to the store.
@@ -103,6 +104,9 @@ func (w *work[Tx]) run() {
 		}()
 	}
 	ctx = context.WithValue(e.chi.restore(ctx), requestKey{}, e)
+	ctx = cause.With(ctx, cause.Cause{
+		Tenant: e.claim.Tenant, Consumer: e.claim.Consumer, MessageKey: e.claim.MessageKey, Headers: e.message.Headers,
+	})
 	r := e.r.WithContext(context.WithValue(ctx, txKey[Tx]{w.m}, w))
 	r.Body, r.ContentLength, r.TransferEncoding = e.body.reader(), e.body.size, nil
 	defer func() {

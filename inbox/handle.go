@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/internal/job"
+	"github.com/ackafter/ackafter/internal/cause"
 )
 
 // abandonGrace is how long the loop waits for a handler whose context has ended.
@@ -54,7 +55,7 @@ func (tx *transaction[Tx]) handle(ctx context.Context, group []*task) error {
 	messages := newMessages(group)
 	handlerCtx, stop := untilLost(ctx, group)
 	defer stop()
-	handlerCtx, ended := tx.c.onHandle(handlerCtx, messages)
+	handlerCtx, ended := tx.c.onHandle(withCause(handlerCtx, messages), messages)
 	var rolledBack error // why, for the hooks
 	defer func() { ended(rolledBack) }()
 
@@ -113,6 +114,20 @@ func newMessages(tasks []*task) []*Message {
 		pointers[i] = &values[i]
 	}
 	return pointers
+}
+
+// withCause tells the outbox which message is being handled. Several messages are no single cause, but
+// may share a tenant.
+func withCause(ctx context.Context, messages []*Message) context.Context {
+	m := messages[0]
+	c := cause.Cause{Tenant: m.Tenant, Consumer: m.Consumer}
+	switch {
+	case len(messages) == 1:
+		c.MessageKey, c.Headers = m.MessageKey, m.Headers
+	case slices.ContainsFunc(messages, func(other *Message) bool { return other.Tenant != m.Tenant }):
+		c.Tenant = ""
+	}
+	return cause.With(ctx, c)
 }
 
 // untilLost returns a context that also ends when one of the deliveries is lost.

@@ -9,8 +9,12 @@ import (
 	"github.com/ackafter/ackafter/internal/outsidewindow"
 )
 
-// stuckAfter is when a handler without a HandlerTimeout counts as stuck.
-const stuckAfter = 10 * time.Minute
+const (
+	// stuckAfter is when a handler without a HandlerTimeout counts as stuck.
+	stuckAfter = 10 * time.Minute
+	// lateAfter is the age at which an outbox's oldest message causes a warning.
+	lateAfter = time.Minute
+)
 
 // Health is a snapshot of a consumer's state. HealthHandler serves it to probes. Its keys and
 // errors may hold personal data, so show it only to operators.
@@ -58,6 +62,20 @@ type Health struct {
 	// LastError and LastErrorKind are the time and kind of the last failure, or zero.
 	LastError     time.Time
 	LastErrorKind ErrorKind
+
+	// Outbox lists an outbox's destinations by name: those that it relays, and those that have a
+	// backlog. It is empty for a consumer.
+	Outbox []OutboxHealth
+}
+
+// OutboxHealth is the state of one destination of an outbox.
+type OutboxHealth struct {
+	// OutboxBacklog counts the unpublished messages of all processes, as of the last count.
+	driver.OutboxBacklog
+	// Published is how many messages this Run has published.
+	Published int64
+	// Err is why this process cannot publish, or nil.
+	Err error
 }
 
 // State summarizes a consumer's Runs.
@@ -114,7 +132,8 @@ type RunningHandler struct {
 	LeftBehind bool
 }
 
-// HealthReporter reports a Health. Every Consumer implements it, whatever its transaction type.
+// HealthReporter reports a Health. Every Consumer and every outbox.Outbox implements it, whatever its
+// transaction type.
 type HealthReporter interface {
 	// Health does not wait and may be called concurrently.
 	Health() Health
@@ -170,6 +189,16 @@ func (h Health) Warnings() []string {
 	}
 	for _, source := range h.OutsideWindow[:min(len(h.OutsideWindow), 10)] { // Probes get short answers.
 		all = append(all, fmt.Sprintf("most messages of %q are refused as outside the window. %s", source, outsidewindow.Advice(h.Consumer, source)))
+	}
+	for _, d := range h.Outbox {
+		switch {
+		case d.Err != nil:
+			all = append(all, fmt.Sprintf("publishing to %q fails", d.Destination))
+		case d.Refused > 0:
+			all = append(all, fmt.Sprintf("the broker has refused %d messages for %q: see `ackafter outbox list --refused`", d.Refused, d.Destination))
+		case d.Messages > 0 && time.Since(d.Oldest) > lateAfter:
+			all = append(all, fmt.Sprintf("messages for %q have waited for more than a minute", d.Destination))
+		}
 	}
 	return all
 }

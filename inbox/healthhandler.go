@@ -76,10 +76,20 @@ type consumerAnswer struct {
 	LastSuccess   *time.Time      `json:"last_success,omitempty"`
 	LastError     *time.Time      `json:"last_error,omitempty"`
 	LastErrorKind ErrorKind       `json:"last_error_kind,omitempty"`
+	Outbox        []outboxAnswer  `json:"outbox,omitempty"`
 
 	Error       string `json:"error,omitempty"`
 	PauseError  string `json:"pause_error,omitempty"`
 	SourceError string `json:"source_error,omitempty"`
+}
+
+type outboxAnswer struct {
+	Destination   string  `json:"destination"`
+	Messages      int64   `json:"messages"`
+	Refused       int64   `json:"refused"`
+	OldestSeconds float64 `json:"oldest_seconds,omitempty"`
+	Failing       bool    `json:"failing"`
+	Error         string  `json:"error,omitempty"`
 }
 
 type handlerAnswer struct {
@@ -125,6 +135,13 @@ func consumerHealth(h Health, details bool) consumerAnswer {
 			one.Tenant, one.MessageKey, one.MessageID, one.Source = r.Tenant, r.MessageKey, r.MessageID, r.Source
 		}
 		c.Handlers = append(c.Handlers, one)
+	}
+	for _, d := range h.Outbox {
+		one := outboxAnswer{Destination: d.Destination, Messages: d.Messages, Refused: d.Refused, OldestSeconds: secondsSince(d.Oldest), Failing: d.Err != nil}
+		if details {
+			one.Error = text(d.Err)
+		}
+		c.Outbox = append(c.Outbox, one)
 	}
 	if details {
 		c.Error, c.PauseError, c.SourceError = text(h.Err), text(h.PauseErr), text(h.SourceErr)

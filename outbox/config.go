@@ -1,0 +1,81 @@
+package outbox
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/ackafter/ackafter/broker"
+)
+
+const (
+	defaultMaxMessageBytes = 990_000
+	highestMaxMessageBytes = 64 << 20
+	defaultBatchSize       = 500
+	defaultPollInterval    = 500 * time.Millisecond
+	defaultPublishTimeout  = 10 * time.Second
+	longestDuration        = time.Hour
+)
+
+// Config configures an Outbox. A nil *Config selects all defaults. For numbers and durations, zero
+// selects the default and a negative value is an error. New copies the Config.
+type Config struct {
+	// MaxMessageBytes limits a message's key, headers and body together. Add refuses a larger
+	// message. Keep it below the limit of your brokers. Default 990,000, which fits Kafka's default.
+	// More than 64 MiB is an error.
+	MaxMessageBytes int
+
+	// TraceHeaders returns the trace context of the ctx that Add gets, as headers. Pass the method of
+	// that name of inboxotel.Telemetry. It may be called concurrently. If it is nil or returns
+	// nothing, Add copies traceparent and tracestate from the causing message.
+	TraceHeaders func(ctx context.Context) broker.Headers
+
+	// BatchSize is the most messages that the relay reads for a destination at once. A batch also ends
+	// at 4 MiB. A crash repeats at most one batch per destination. Default 500. More than 10,000 is
+	// an error.
+	BatchSize int
+
+	// PollInterval is how often an idle relay looks for messages, with one statement for all
+	// destinations. It finds those added through this Outbox sooner, see Run. Default 500 ms. More than
+	// an hour is an error.
+	PollInterval time.Duration
+
+	// PublishTimeout limits one call of Publish. A batch's lease lasts 1.5 times as long, so that is
+	// how long the batch and its buckets wait after a crash. Default 10 s. More than an hour is an error.
+	PublishTimeout time.Duration
+
+	// Logger receives the relay's log. Keys, headers and bodies are never logged. Nil: slog.Default().
+	Logger *slog.Logger
+}
+
+// withDefaults returns a copy of c with every default filled in.
+func (c *Config) withDefaults() Config {
+	var d Config
+	if c != nil {
+		d = *c
+	}
+	d.MaxMessageBytes = cmp.Or(d.MaxMessageBytes, defaultMaxMessageBytes)
+	d.BatchSize = cmp.Or(d.BatchSize, defaultBatchSize)
+	d.PollInterval = cmp.Or(d.PollInterval, defaultPollInterval)
+	d.PublishTimeout = cmp.Or(d.PublishTimeout, defaultPublishTimeout)
+	d.Logger = cmp.Or(d.Logger, slog.Default())
+	return d
+}
+
+func (c *Config) validate() error {
+	return cmp.Or(
+		checkRange("MaxMessageBytes", c.MaxMessageBytes, highestMaxMessageBytes),
+		checkRange("BatchSize", c.BatchSize, scanLimit),
+		checkRange("PollInterval", c.PollInterval, longestDuration),
+		checkRange("PublishTimeout", c.PublishTimeout, longestDuration),
+	)
+}
+
+func checkRange[T int | time.Duration](field string, value, most T) error {
+	if value < 0 || value > most {
+		return fmt.Errorf("outbox: config: %s = %v: must be from 0 to %v", field, value, most)
+	}
+	return nil
+}

@@ -1,0 +1,22 @@
+// Package outbox publishes messages if and only if a database transaction commits.
+//
+// [Outbox.Add] stores messages in the transaction of a handler, an HTTP request, a pipeline step or
+// the application. [Outbox.Run] is the relay: it sends them to a [broker.Publisher], and deletes each
+// row after the broker has confirmed it. A crash in between sends the message again with the same id,
+// so the receiving inbox uses [KeyFunc] or a business key to handle it once.
+//
+// # Order
+//
+// Messages with the same destination and key form a lane. If transaction A committed before B added
+// its message to the lane, the broker confirms A's message before B's is sent for the first time. The
+// messages of one transaction keep the order in which they were added. If A and B overlap, either may
+// come first. To order them, lock a common row before Add, for example by updating the order.
+//
+// # How the relay works
+//
+// The relay lists the ids of a destination's oldest rows and works through them in batches. It keeps
+// no cursor, so it cannot miss a row that commits late. It sends a lane's next message only after the
+// previous one is confirmed, which keeps the order whatever other relays do. For each batch it leases
+// some of the destination's 16 buckets of lanes, so that relays share the work and send no duplicates.
+// It holds no transaction and no connection while it waits for a broker.
+package outbox

@@ -1,0 +1,159 @@
+package outbox
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/driver"
+)
+
+// unrelayedAfter is the age at which messages for a destination without a publisher are logged.
+const unrelayedAfter = time.Minute
+
+// healthTracker keeps the relay's state for Health, and logs its changes. Its methods may be called
+// concurrently.
+type healthTracker struct {
+	log *slog.Logger
+
+	mu           sync.Mutex
+	state        inbox.Health // without Outbox
+	destinations map[string]*destinationState
+	failing      map[string]bool // the callers whose last call of the store failed
+}
+
+type destinationState struct {
+	inbox.OutboxHealth
+	relayed bool // this Run has a publisher for it
+	logged  bool // that it has old messages and no publisher
+}
+
+func newHealthTracker(log *slog.Logger) *healthTracker {
+	return &healthTracker{log: log, state: inbox.Health{Consumer: "outbox", State: inbox.StateIdle}}
+}
+
+func (t *healthTracker) snapshot() inbox.Health {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	h := t.state
+	for _, name := range slices.Sorted(maps.Keys(t.destinations)) {
+		h.Outbox = append(h.Outbox, t.destinations[name].OutboxHealth)
+	}
+	return h
+}
+
+// start begins a Run. It returns false if one is in progress.
+func (t *healthTracker) start(publishers map[string]broker.Publisher) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.state.Runs > 0 {
+		return false
+	}
+	t.state = inbox.Health{Consumer: t.state.Consumer, State: inbox.StateStarting, Runs: 1}
+	t.destinations, t.failing = map[string]*destinationState{}, map[string]bool{}
+	for name := range publishers {
+		t.destination(name).relayed = true
+	}
+	return true
+}
+
+func (t *healthTracker) setState(state inbox.State) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.state.State = state
+}
+
+// stop ends a Run. It drops the backlog, which nothing updates any more.
+func (t *healthTracker) stop(err error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.state, t.destinations = inbox.Health{Consumer: t.state.Consumer, State: inbox.StateStopped, Err: err}, nil
+	if err != nil {
+		t.state.State = inbox.StateFailed
+	}
+}
+
+// destination returns the state of a destination. The caller holds t.mu.
+func (t *healthTracker) destination(name string) *destinationState {
+	if t.destinations[name] == nil {
+		t.destinations[name] = &destinationState{}
+		t.destinations[name].Destination = name
+	}
+	return t.destinations[name]
+}
+
+// database takes the result of a call of the store. Callers are tracked separately, because a poll can
+// succeed on a database that refuses a sender's writes.
+func (t *healthTracker) database(ctx context.Context, caller string, err error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	h := &t.state
+	if err != nil {
+		if !h.Paused {
+			h.PausedSince = time.Now()
+			t.log.LogAttrs(ctx, slog.LevelWarn, "outbox: a database call failed; retrying", slog.Any("error", err))
+		}
+		t.failing[caller], h.Paused, h.PauseErr = true, true, err
+		return
+	}
+	if delete(t.failing, caller); h.Paused && len(t.failing) == 0 {
+		t.log.LogAttrs(ctx, slog.LevelInfo, "outbox: the database works again", slog.Duration("paused", time.Since(h.PausedSince)))
+		h.Paused, h.PausedSince, h.PauseErr = false, time.Time{}, nil
+	}
+}
+
+// answered notes that a destination's broker has confirmed some messages, or has refused one.
+func (t *healthTracker) answered(ctx context.Context, name string, confirmed int) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	d := t.destination(name)
+	if d.Err != nil {
+		t.log.LogAttrs(ctx, slog.LevelInfo, "outbox: publishing works again", slog.String("destination", name))
+	}
+	d.Err, d.Published = nil, d.Published+int64(confirmed)
+	if confirmed > 0 {
+		t.state.LastSuccess = time.Now()
+	}
+}
+
+// unavailable notes an outage of a destination's broker.
+func (t *healthTracker) unavailable(ctx context.Context, name string, err error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	d := t.destination(name)
+	if d.Err == nil {
+		t.log.LogAttrs(ctx, slog.LevelWarn, "outbox: publishing failed; retrying", slog.String("destination", name), slog.Any("error", err))
+	}
+	d.Err = err
+}
+
+// counted takes the backlog of all destinations that have one.
+func (t *healthTracker) counted(ctx context.Context, backlog []driver.OutboxBacklog) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for name, d := range t.destinations {
+		d.OutboxBacklog = driver.OutboxBacklog{Destination: name}
+	}
+	for _, b := range backlog {
+		d := t.destination(b.Destination)
+		d.OutboxBacklog = b
+		if !d.relayed && !d.logged && time.Since(b.Oldest) > unrelayedAfter {
+			d.logged = true
+			t.log.LogAttrs(ctx, slog.LevelWarn, "outbox: messages wait for a destination that has no publisher in this process",
+				slog.String("destination", b.Destination), slog.Int64("messages", b.Messages))
+		}
+	}
+	for name, d := range t.destinations {
+		if d.Messages == 0 {
+			d.Err = nil // Another relay has sent the messages, or an operator has discarded them.
+			if !d.relayed {
+				delete(t.destinations, name)
+			}
+		}
+	}
+}

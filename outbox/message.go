@@ -1,0 +1,172 @@
+package outbox
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/cause"
+)
+
+// The headers that the relay sets. They replace headers with the same names.
+const (
+	// HeaderID is the message's id, which is the same each time it is sent.
+	HeaderID = "ackafter-id"
+	// HeaderCause is the key of the message or HTTP request that caused this one, shortened if it has
+	// more than 512 bytes. It is absent without a cause.
+	HeaderCause = "ackafter-cause"
+)
+
+// The errors of Outbox.Add for bad input. Test with errors.Is.
+var (
+	// ErrInvalid means that a field of a Message breaks its rule.
+	ErrInvalid = errors.New("invalid message")
+	// ErrTooLarge means that a Message exceeds Config.MaxMessageBytes.
+	ErrTooLarge = errors.New("message is too large")
+)
+
+const (
+	maxName       = 200 // of a destination or a tenant, as in the inbox
+	maxID         = 128 // SQS's limit for a deduplication id
+	maxHeaderName = 255 // AMQP's limit
+)
+
+// Message is a message to publish.
+type Message struct {
+	// Destination names the publisher in the map that Run gets. It is required: at most 200 bytes of
+	// UTF-8, without control characters or surrounding spaces.
+	Destination string
+
+	// Key is the broker's key: a Kafka record key, a routing key or an SQS message group. Messages with
+	// the same Destination and Key are published in order, one at a time. Empty: no order.
+	Key []byte
+
+	// Lane replaces Key for ordering. Set it to the entity's id when many messages share a Key, as they
+	// do with a routing key such as "order.paid". It is not sent. Default: Key.
+	Lane string
+
+	// Headers are sent in order. A name must have 1 to 255 bytes. If they include traceparent, Add
+	// adds no trace context.
+	Headers broker.Headers
+
+	// Body is the payload. Nil is a tombstone on Kafka.
+	Body []byte
+
+	// ID identifies the message in HeaderID, as the AMQP message-id and as the SQS FIFO deduplication
+	// id. Receivers drop a second message with the same ID. It has at most 128 printable ASCII
+	// characters without spaces. Default: a new UUID, version 7.
+	ID string
+
+	// Tenant is stored with the row, so that it can be listed and erased by tenant. It is not sent.
+	// It has at most 200 bytes of UTF-8 without NUL. Default: the causing message's tenant.
+	Tenant string
+}
+
+// record returns the row for m.
+func (m *Message) record(from cause.Cause, trace broker.Headers) driver.OutboxRecord {
+	headers := slices.DeleteFunc(slices.Clone(m.Headers), named(HeaderID, HeaderCause))
+	if !slices.ContainsFunc(headers, named("traceparent")) {
+		headers = append(headers, trace...)
+	}
+	id := m.ID
+	if id == "" {
+		id = newID()
+	}
+	lane := sha256.Sum256([]byte(cmp.Or(m.Lane, string(m.Key), id)))
+	return driver.OutboxRecord{
+		OutboxEntry: driver.OutboxEntry{Lane: int64(binary.BigEndian.Uint64(lane[:]) >> 1)},
+		Key:         driver.Key{Tenant: cmp.Or(m.Tenant, from.Tenant), Consumer: from.Consumer, MessageKey: from.MessageKey},
+		Destination: m.Destination,
+		Message:     broker.Message{ID: id, Key: m.Key, Headers: headers, Body: m.Body},
+	}
+}
+
+// outgoing returns the message to publish for a stored row.
+func outgoing(row *driver.OutboxRecord) *broker.Message {
+	m := row.Message
+	m.DeduplicationID = m.ID
+	// They come first, because SQS has room for only ten attributes.
+	m.Headers = append(make(broker.Headers, 0, 2+len(m.Headers)), broker.Header{Name: HeaderID, Value: []byte(m.ID)})
+	if row.MessageKey != "" {
+		m.Headers = append(m.Headers, broker.Header{Name: HeaderCause, Value: []byte(row.MessageKey)})
+	}
+	m.Headers = append(m.Headers, row.Message.Headers...)
+	return &m
+}
+
+// named matches headers by name. It ignores case, because some brokers change it.
+func named(names ...string) func(broker.Header) bool {
+	return func(h broker.Header) bool {
+		return slices.ContainsFunc(names, func(name string) bool { return strings.EqualFold(h.Name, name) })
+	}
+}
+
+func traceHeaders(ctx context.Context, cfg *Config, ofCause broker.Headers) (trace broker.Headers) {
+	if cfg.TraceHeaders != nil {
+		if trace = cfg.TraceHeaders(ctx); len(trace) > 0 {
+			return trace
+		}
+	}
+	for _, h := range ofCause {
+		if named("traceparent", "tracestate")(h) {
+			trace = append(trace, broker.Header{Name: strings.ToLower(h.Name), Value: h.Value})
+		}
+	}
+	return trace
+}
+
+// newID returns a UUID of version 7. Such ids ascend, which keeps the receiver's inbox index compact.
+func newID() string {
+	var u [16]byte
+	binary.BigEndian.PutUint64(u[:], uint64(time.Now().UnixMilli())<<16) //nolint:gosec // The time is after 1970.
+	_, _ = rand.Read(u[6:])                                              // It never fails.
+	u[6], u[8] = u[6]&0x0f|0x70, u[8]&0x3f|0x80
+	return fmt.Sprintf("%x-%x-%x-%x-%x", u[:4], u[4:6], u[6:8], u[8:10], u[10:])
+}
+
+func validate(row *driver.OutboxRecord, maxBytes int) error {
+	m := &row.Message
+	if err := checkDestination(row.Destination); err != nil {
+		return fmt.Errorf("%w: Destination: %w", ErrInvalid, err)
+	}
+	if len(row.Tenant) > maxName || !utf8.ValidString(row.Tenant) || strings.ContainsRune(row.Tenant, 0) {
+		return fmt.Errorf("%w: Tenant: must be at most %d bytes of UTF-8 without NUL", ErrInvalid, maxName)
+	}
+	if len(m.ID) > maxID || strings.ContainsFunc(m.ID, func(r rune) bool { return r <= ' ' || r > '~' }) {
+		return fmt.Errorf("%w: ID: must have at most %d printable ASCII characters and no spaces", ErrInvalid, maxID)
+	}
+	size := len(m.Key) + len(m.Body)
+	for i, h := range m.Headers {
+		if h.Name == "" || len(h.Name) > maxHeaderName {
+			return fmt.Errorf("%w: Headers[%d]: the name must have 1 to %d bytes", ErrInvalid, i, maxHeaderName)
+		}
+		size += len(h.Name) + len(h.Value)
+	}
+	if size > maxBytes {
+		return fmt.Errorf("%w: it has %d bytes, Config.MaxMessageBytes allows %d", ErrTooLarge, size, maxBytes)
+	}
+	return nil
+}
+
+func checkDestination(name string) error {
+	switch {
+	case name == "":
+		return errors.New("must not be empty")
+	case len(name) > maxName:
+		return fmt.Errorf("has %d bytes, at most %d are allowed", len(name), maxName)
+	case !utf8.ValidString(name) || strings.ContainsFunc(name, unicode.IsControl) || name != strings.TrimSpace(name):
+		return fmt.Errorf("%q must be UTF-8 without control characters or surrounding spaces", name)
+	}
+	return nil
+}

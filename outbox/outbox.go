@@ -1,0 +1,110 @@
+package outbox
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+
+	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/cause"
+	"github.com/ackafter/ackafter/keyfunc"
+)
+
+// Outbox adds messages in transactions of type Tx, and relays them. Its methods may be called
+// concurrently. It needs no closing.
+type Outbox[Tx any] struct {
+	store driver.OutboxStore[Tx]
+	relay *relay
+}
+
+var _ inbox.HealthReporter = (*Outbox[struct{}])(nil)
+
+// New returns an Outbox on a store of package inboxpgx or inboxsql. It does not query the database.
+// It returns an error for a nil store or an invalid Config.
+func New[Tx any](store driver.OutboxStore[Tx], cfg *Config) (*Outbox[Tx], error) {
+	if isNil(store) {
+		return nil, errors.New("outbox: store: must not be nil")
+	}
+	c := cfg.withDefaults()
+	if err := c.validate(); err != nil {
+		return nil, err
+	}
+	return &Outbox[Tx]{store: store, relay: newRelay(store, c)}, nil
+}
+
+// isNil also recognises a nil pointer in an interface.
+func isNil(value any) bool {
+	v := reflect.ValueOf(value)
+	return value == nil || v.Kind() == reflect.Pointer && v.IsNil()
+}
+
+// Add stores messages in tx, which must be a transaction on the store's database. A relay publishes
+// them if tx commits. Add does not keep the messages' bytes. With no messages it does nothing.
+//
+// Pass the handler's ctx. Add takes the tenant, the key and the trace context of the causing message
+// or HTTP request from it. Bulk handlers use CausedBy.
+//
+// If a message is invalid or too large, Add stores none. The error then names the message and the
+// rule, wraps ErrInvalid or ErrTooLarge, and is inbox.Permanent. Any other error is the database's, and
+// tx must be rolled back. It wraps inbox.ErrNoSchema if the tables are older than version 8.
+func (o *Outbox[Tx]) Add(ctx context.Context, tx Tx, messages ...Message) error {
+	if len(messages) == 0 {
+		return nil
+	}
+	cfg, from := &o.relay.cfg, cause.From(ctx)
+	trace := traceHeaders(ctx, cfg, from.Headers)
+	rows := make([]driver.OutboxRecord, len(messages))
+	for i := range messages {
+		rows[i] = messages[i].record(from, trace)
+		if err := validate(&rows[i], cfg.MaxMessageBytes); err != nil {
+			return inbox.Permanent(fmt.Errorf("outbox: add: message %d: %w", i, err))
+		}
+	}
+	if err := o.store.AddOutbox(ctx, tx, rows); err != nil {
+		return fmt.Errorf("outbox: %w", err)
+	}
+	for i := range rows {
+		if i == len(rows)-1 || rows[i].Destination != rows[i+1].Destination {
+			o.relay.expected.add(rows[i].Destination, rows[i].Message.ID)
+		}
+	}
+	return nil
+}
+
+// CausedBy returns a context in which Add treats m as the causing message. A bulk handler needs it,
+// because its own context stands for several messages. m must not be nil.
+func CausedBy(ctx context.Context, m *inbox.Message) context.Context {
+	return cause.With(ctx, cause.Cause{Tenant: m.Tenant, Consumer: m.Consumer, MessageKey: m.MessageKey, Headers: m.Headers})
+}
+
+// KeyFunc returns the key function for a consumer of an outbox's messages. It reads HeaderID.
+func KeyFunc() keyfunc.Func { return keyfunc.Header(HeaderID) }
+
+// Run relays messages until ctx ends, and then returns nil. publishers maps destination names to
+// their publishers, which the caller closes afterwards. Messages for other destinations stay in the
+// table. Any number of processes may run a relay on the same tables; a second Run of one Outbox at
+// the same time is an error.
+//
+// After an Add through this Outbox, Run polls every 5 to 50 ms until it has read the message, for at
+// most 5 s. Otherwise it polls once per Config.PollInterval.
+//
+// Run waits out an outage of the database or of a broker, which uses no attempts and delays no other
+// destination. A message that the broker refuses stays in the table with the reason and holds its
+// lane. Run sends it again after a delay that grows from 1 s to an hour, until it succeeds or an
+// operator discards it. A refusal is an error that wraps broker.ErrRejected, or any error that one
+// message gets both before and after the publisher accepted another.
+//
+// When ctx ends, a Publish in progress gets up to 2 s more, and recording its result up to 3 s. Run
+// returns an error for no publishers, a nil one or an invalid name, and for tables that are missing
+// (inbox.ErrNoSchema) or have the wrong version (inbox.ErrSchemaVersion).
+func (o *Outbox[Tx]) Run(ctx context.Context, publishers map[string]broker.Publisher) error {
+	return o.relay.run(ctx, publishers)
+}
+
+// Health returns the relay's state under the name "outbox", for inbox.HealthHandler and
+// inboxotel.Telemetry.Watch. A broker's outage is a warning and leaves it ready. Health calls neither
+// the database nor a broker: Run counts the backlog every 10 s, or less often if that is slow.
+func (o *Outbox[Tx]) Health() inbox.Health { return o.relay.health.snapshot() }

@@ -1,0 +1,77 @@
+package outbox
+
+import (
+	"errors"
+	"time"
+
+	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/retry"
+)
+
+const (
+	// The delay before a refused message's next attempt grows from minRetryDelay to maxRetryDelay. It
+	// starts at retryPerAttempt times the duration of the attempt if that is longer, so that a message
+	// that times out leaves time for the others.
+	minRetryDelay   = time.Second
+	maxRetryDelay   = time.Hour
+	retryPerAttempt = 10
+)
+
+// verdict is what follows a failed call of Publish.
+type verdict int
+
+const (
+	sendSingly verdict = iota // One of several messages may be the cause.
+	refused                   // The message uses an attempt and holds its lane.
+	outage                    // The destination pauses.
+)
+
+// policy chooses a destination's batch size, and tells a refused message from an outage.
+type policy struct {
+	cfg *Config
+	// limit is the size of the next batch. It drops to 1 after a failure and doubles with each success.
+	// That finds a refused message, probes a broker that is down, and suits a slow one.
+	limit   int
+	backoff retry.Backoff
+
+	successes int
+	suspects  map[int64]int // by row: successes when it last failed alone
+}
+
+func newPolicy(cfg *Config) *policy {
+	return &policy{cfg: cfg, limit: cfg.BatchSize, backoff: retry.Backoff{Most: maxOutageDelay}, suspects: map[int64]int{}}
+}
+
+// down reports whether the last verdict was an outage, and nothing has succeeded since.
+func (p *policy) down() bool { return p.backoff.Tries() > 0 }
+
+// succeeded notes that the broker has confirmed messages.
+func (p *policy) succeeded(took time.Duration) {
+	p.successes++
+	p.backoff.Reset()
+	if took < p.cfg.PublishTimeout/4 {
+		p.limit = min(2*p.limit, p.cfg.BatchSize)
+	}
+}
+
+// failed judges a failed call. The delay is the message's if it was refused, else the destination's.
+func (p *policy) failed(rows []*driver.OutboxRecord, err error, took time.Duration) (verdict, time.Duration) {
+	if p.limit = 1; len(rows) > 1 {
+		return sendSingly, 0
+	}
+	row := rows[0]
+	before, suspect := p.suspects[row.ID]
+	// Without ErrRejected, the message is at fault if it fails as it did when it was refused, or if it
+	// fails before and after another one succeeds.
+	if errors.Is(err, broker.ErrRejected) || !p.down() && (row.Attempts > 0 && row.Error == err.Error() || suspect && before < p.successes) {
+		delete(p.suspects, row.ID)
+		p.backoff.Reset()
+		return refused, retry.Delay(row.Attempts+1, max(minRetryDelay, retryPerAttempt*took), maxRetryDelay)
+	}
+	if len(p.suspects) >= scanLimit {
+		clear(p.suspects)
+	}
+	p.suspects[row.ID] = p.successes
+	return outage, p.backoff.Next()
+}

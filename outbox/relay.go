@@ -1,0 +1,195 @@
+package outbox
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/retry"
+)
+
+const (
+	// statementTimeout limits a call of the store.
+	statementTimeout = 30 * time.Second
+	// maxOutageDelay is the longest pause while the database or a broker fails.
+	maxOutageDelay = 5 * time.Second
+	// After Run's context ends, a Publish may go on for publishGrace. Recording its result may take
+	// until settleGrace.
+	publishGrace = 2 * time.Second
+	settleGrace  = 5 * time.Second
+	// countInterval is the shortest time between two counts of the backlog. The relay spends at most
+	// 1/countDutyCycle of the time counting.
+	countInterval  = 10 * time.Second
+	countDutyCycle = 50
+)
+
+// relay is the part of an Outbox that does not depend on the transaction type.
+type relay struct {
+	store    driver.OutboxQueue
+	cfg      Config
+	expected *expected
+	health   *healthTracker
+}
+
+func newRelay(store driver.OutboxQueue, cfg Config) *relay {
+	return &relay{store: store, cfg: cfg, expected: newExpected(), health: newHealthTracker(cfg.Logger)}
+}
+
+// run implements Outbox.Run.
+func (r *relay) run(ctx context.Context, publishers map[string]broker.Publisher) (err error) {
+	senders, err := r.newSenders(publishers)
+	if err != nil {
+		return err
+	}
+	if !r.health.start(publishers) {
+		return errors.New("outbox: run: this Outbox is already running")
+	}
+	defer func() { r.health.stop(err) }()
+	if err := r.awaitTables(ctx); err != nil || ctx.Err() != nil {
+		return err
+	}
+	r.health.setState(inbox.StateRunning)
+
+	var running sync.WaitGroup
+	defer running.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer r.health.setState(inbox.StateStopping)
+	running.Go(func() { r.countBacklog(ctx) })
+	return r.poll(ctx, senders, &running)
+}
+
+func (r *relay) newSenders(publishers map[string]broker.Publisher) (map[string]*sender, error) {
+	if len(publishers) == 0 {
+		return nil, errors.New("outbox: run: publishers must not be empty")
+	}
+	senders := map[string]*sender{}
+	for name, p := range publishers {
+		if err := checkDestination(name); err != nil {
+			return nil, fmt.Errorf("outbox: run: a destination's name: %w", err)
+		}
+		if isNil(p) {
+			return nil, fmt.Errorf("outbox: run: the publisher of destination %q is nil", name)
+		}
+		senders[name] = newSender(r, name, p)
+	}
+	return senders, nil
+}
+
+// awaitTables checks the tables, and waits for the database if necessary.
+func (r *relay) awaitTables(ctx context.Context) error {
+	for backoff := (retry.Backoff{Most: maxOutageDelay}); ; {
+		err := r.call(ctx, "", r.store.CheckOutbox)
+		if isSetupError(err) {
+			return fmt.Errorf("outbox: run: %w", err)
+		}
+		if err == nil || !backoff.Sleep(ctx) {
+			return nil
+		}
+	}
+}
+
+// poll starts the sender of each destination that has work. It asks only about idle destinations, so a
+// sender that waits for its broker causes no queries.
+func (r *relay) poll(ctx context.Context, idle map[string]*sender, running *sync.WaitGroup) error {
+	done := make(chan *sender, len(idle))
+	backoff := retry.Backoff{Most: maxOutageDelay}
+	for ctx.Err() == nil {
+		var ready []string
+		started := time.Now()
+		if len(idle) > 0 {
+			err := r.call(ctx, "", func(ctx context.Context) (err error) {
+				ready, err = r.store.PollOutbox(ctx, slices.Collect(maps.Keys(idle)))
+				return err
+			})
+			if isSetupError(err) {
+				return fmt.Errorf("outbox: run: %w", err)
+			} else if err != nil {
+				backoff.Sleep(ctx)
+				continue
+			}
+		}
+		backoff.Reset()
+		for _, name := range ready {
+			s := idle[name]
+			delete(idle, name)
+			running.Go(func() {
+				s.drain(ctx)
+				done <- s
+			})
+		}
+		// A poll is slow if it passes many deleted or held rows. It may use half of the time.
+		retry.Sleep(ctx, max(time.Since(started), minPollDelay))
+		r.awaitPoll(ctx, started, idle, done)
+	}
+	return nil
+}
+
+// awaitPoll waits until the next poll is due. Meanwhile it puts finished senders back into idle.
+func (r *relay) awaitPoll(ctx context.Context, last time.Time, idle map[string]*sender, done <-chan *sender) {
+	for ctx.Err() == nil {
+		wait := r.expected.pollDelay(idle, r.cfg.PollInterval) - time.Since(last)
+		if wait <= 0 && len(done) == 0 {
+			return
+		}
+		select {
+		case s := <-done:
+			idle[s.destination] = s
+		case <-r.expected.wake:
+			retry.Sleep(ctx, minPollDelay) // The transaction has yet to commit.
+		case <-time.After(wait):
+		case <-ctx.Done():
+		}
+	}
+}
+
+// countBacklog updates the backlog in Health until ctx ends.
+func (r *relay) countBacklog(ctx context.Context) {
+	for delay := time.Duration(0); retry.Sleep(ctx, delay); {
+		started := time.Now()
+		callCtx, cancel := context.WithTimeout(ctx, statementTimeout)
+		backlog, err := r.store.CountOutbox(callCtx)
+		cancel()
+		if delay = countInterval; err == nil { // Polls report the database's failures.
+			delay = max(delay, countDutyCycle*time.Since(started))
+			r.health.counted(ctx, backlog)
+		} else {
+			r.cfg.Logger.LogAttrs(ctx, slog.LevelDebug, "outbox: counting the backlog failed", slog.Any("error", err))
+		}
+	}
+}
+
+// call makes a call of the store with a deadline, and reports its result to Health. destination names
+// the calling sender, and is empty for the relay itself.
+func (r *relay) call(ctx context.Context, destination string, fn func(ctx context.Context) error) error {
+	callCtx, cancel := context.WithTimeout(ctx, statementTimeout)
+	defer cancel()
+	err := fn(callCtx)
+	if ctx.Err() == nil && !isSetupError(err) {
+		r.health.database(ctx, destination, err)
+	}
+	return err
+}
+
+// isSetupError reports whether err needs a migration, so that retrying cannot help.
+func isSetupError(err error) bool {
+	return errors.Is(err, driver.ErrNoSchema) || errors.Is(err, driver.ErrSchemaVersion)
+}
+
+// outlast returns a context that ends grace after ctx does.
+func outlast(ctx context.Context, grace time.Duration) (context.Context, context.CancelFunc) {
+	longer, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	stop := context.AfterFunc(ctx, func() {
+		retry.Sleep(longer, grace)
+		cancel()
+	})
+	return longer, func() { stop(); cancel() }
+}

@@ -1,0 +1,218 @@
+package outbox
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/retry"
+)
+
+const (
+	// maxPassTime ends a pass early, so that a busy lane does not delay new messages of other lanes. A
+	// pass may also last passPerScan times as long as its scan did.
+	maxPassTime = time.Second
+	passPerScan = 10
+)
+
+// sender publishes the messages of one destination. Only one goroutine uses it at a time.
+type sender struct {
+	*relay
+	destination string
+	publisher   broker.Publisher
+	log         *slog.Logger
+	policy      *policy
+}
+
+func newSender(r *relay, destination string, p broker.Publisher) *sender {
+	return &sender{
+		relay: r, destination: destination, publisher: p,
+		log: r.cfg.Logger.With("destination", destination), policy: newPolicy(&r.cfg),
+	}
+}
+
+// drain sends messages until a pass leaves nothing that this relay could send now.
+func (s *sender) drain(ctx context.Context) {
+	backoff := retry.Backoff{Most: maxOutageDelay}
+	for ctx.Err() == nil {
+		switch more, err := s.sendPass(ctx); {
+		case err != nil && !isSetupError(err): // The next poll ends Run with a setup error.
+			backoff.Sleep(ctx)
+		case !more:
+			return
+		default:
+			backoff.Reset()
+		}
+	}
+}
+
+// sendPass scans the table, works through the rows, and reports whether to scan again at once. The
+// error is the database's.
+func (s *sender) sendPass(ctx context.Context) (more bool, err error) {
+	var rows []driver.OutboxEntry
+	started := time.Now()
+	if err := s.call(ctx, s.destination, func(ctx context.Context) (err error) {
+		rows, err = s.store.ScanOutbox(ctx, s.destination, scanLimit)
+		return err
+	}); err != nil {
+		return false, err
+	}
+	p, until := newPass(rows), time.Now().Add(max(maxPassTime, passPerScan*time.Since(started)))
+	for ctx.Err() == nil {
+		batch := p.next(s.policy.limit)
+		if len(batch) == 0 {
+			break
+		}
+		wasDown := s.policy.down()
+		out, err := s.sendBatch(ctx, batch)
+		if err != nil {
+			return false, err
+		}
+		p.remove(batch, out.done)
+		more = more || out.missing || len(rows) == scanLimit && (len(out.Published) > 0 || out.Refused != 0)
+		switch {
+		case out.pause > 0:
+			// The pass goes on with another lane, in case the fault is the message's.
+			more = retry.Sleep(ctx, out.pause)
+		case !s.policy.down() && (wasDown || time.Now().After(until)):
+			return true, nil
+		}
+	}
+	return more, nil
+}
+
+// outcome is what became of a batch.
+type outcome struct {
+	driver.OutboxResult
+	leased    []int          // buckets
+	published map[int64]bool // by id
+	stopped   map[int64]bool // lanes of which the pass must send no more
+	missing   bool           // another relay has sent or refused some rows
+	pause     time.Duration  // to wait for the broker
+}
+
+// done reports whether a row leaves the pass. The row is in one of the batch's buckets.
+func (o *outcome) done(row driver.OutboxEntry) bool {
+	return o.published[row.ID] || o.stopped[row.Lane] || !slices.Contains(o.leased, row.Bucket())
+}
+
+// sendBatch leases, publishes and settles a batch. The error is the database's.
+func (s *sender) sendBatch(ctx context.Context, batch []driver.OutboxEntry) (*outcome, error) {
+	// A stop must not interrupt the lease, or the buckets could stay leased until it expires.
+	storeCtx, cancel := outlast(ctx, settleGrace)
+	defer cancel()
+	lease := driver.OutboxLease{
+		Destination: s.destination, For: s.cfg.PublishTimeout * 3 / 2,
+		Token: 1 + rand.Int64N(math.MaxInt64), //nolint:gosec // G404: it only has to be unique.
+	}
+	expires := time.Now().Add(lease.For)
+	var leased driver.OutboxBatch
+	if err := s.call(storeCtx, s.destination, func(ctx context.Context) (err error) {
+		leased, err = s.store.LeaseOutbox(ctx, lease, batch)
+		return err
+	}); err != nil {
+		return nil, err
+	}
+	out := &outcome{leased: leased.Buckets, published: map[int64]bool{}, stopped: map[int64]bool{}}
+	if len(leased.Buckets) == 0 {
+		return out, nil
+	}
+	s.expected.remove(leased.Rows)
+	rows, read := make([]*driver.OutboxRecord, len(leased.Rows)), make(map[int64]bool, len(batch))
+	for i := range leased.Rows {
+		rows[i], read[leased.Rows[i].ID] = &leased.Rows[i], true
+	}
+	for _, row := range batch {
+		if !read[row.ID] && slices.Contains(leased.Buckets, row.Bucket()) {
+			out.stopped[row.Lane], out.missing = true, true // The row may be refused and still unsent.
+		}
+	}
+	s.publishWaves(ctx, rows, out)
+
+	// Giving up would send the batch again, so settling is retried while the lease lasts.
+	for backoff := (retry.Backoff{Most: time.Second}); ; {
+		err := s.call(storeCtx, s.destination, func(ctx context.Context) error { return s.store.SettleOutbox(ctx, lease, out.OutboxResult) })
+		if err == nil || time.Now().After(expires) || !backoff.Sleep(storeCtx) {
+			return out, err
+		}
+	}
+}
+
+// publishWaves publishes one message of each lane at a time. A publisher may fail one message of a call
+// and accept a later one, so a call with two messages of a lane could reorder them.
+func (s *sender) publishWaves(ctx context.Context, rows []*driver.OutboxRecord, out *outcome) {
+	publishCtx, cancel := outlast(ctx, publishGrace)
+	defer cancel()
+	// The last wave starts early enough to time out before the lease expires.
+	lastStart := time.Now().Add(s.cfg.PublishTimeout / 10)
+	for first := true; len(rows) > 0 && ctx.Err() == nil && (first || time.Now().Before(lastStart)); first = false {
+		var wave []*driver.OutboxRecord
+		wave, rows = splitWave(rows)
+		started := time.Now()
+		confirmed, err := s.publish(publishCtx, wave)
+		for _, row := range confirmed {
+			out.Published, out.published[row.ID] = append(out.Published, row.ID), true
+		}
+		if len(confirmed) > 0 {
+			s.health.answered(ctx, s.destination, len(confirmed))
+			s.policy.succeeded(time.Since(started))
+		}
+		if err != nil {
+			if publishCtx.Err() == nil {
+				s.failed(ctx, wave, err, time.Since(started), out)
+			}
+			return
+		}
+	}
+}
+
+// publish makes one call of Publish and returns the rows that the broker has confirmed.
+func (s *sender) publish(ctx context.Context, rows []*driver.OutboxRecord) (confirmed []*driver.OutboxRecord, err error) {
+	ctx, cancel := context.WithTimeout(ctx, s.cfg.PublishTimeout)
+	defer cancel()
+	messages := make([]*broker.Message, len(rows))
+	for i, row := range rows {
+		messages[i] = outgoing(row)
+	}
+	defer func() {
+		if p := recover(); p != nil {
+			err = fmt.Errorf("the publisher panicked: %v", p)
+		}
+	}()
+	if err = s.publisher.Publish(ctx, messages...); err == nil {
+		return rows, nil
+	}
+	if partial, ok := errors.AsType[broker.PartialError](err); ok && len(partial.Unconfirmed()) > 0 {
+		for i, row := range rows {
+			if !slices.Contains(partial.Unconfirmed(), i) {
+				confirmed = append(confirmed, row)
+			}
+		}
+	}
+	return confirmed, err
+}
+
+// failed applies the policy to a failed call of Publish.
+func (s *sender) failed(ctx context.Context, wave []*driver.OutboxRecord, err error, took time.Duration, out *outcome) {
+	row := wave[0]
+	switch verdict, delay := s.policy.failed(wave, err, took); verdict {
+	case sendSingly:
+	case refused:
+		out.Refused, out.Error, out.RetryIn, out.stopped[row.Lane] = row.ID, err.Error(), delay, true
+		s.health.answered(ctx, s.destination, 0)
+		if row.Attempts == 0 {
+			s.log.LogAttrs(ctx, slog.LevelWarn, "outbox: the broker refused a message; it holds its key until a retry succeeds",
+				slog.Int64("id", row.ID), slog.Any("error", err))
+		}
+	case outage:
+		out.pause, out.stopped[row.Lane] = delay, true
+		s.health.unavailable(ctx, s.destination, err)
+	}
+}
