@@ -18,6 +18,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/internal/testutil/cutproxy"
 	"github.com/ackafter/ackafter/internal/testutil/pgtest"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
@@ -166,6 +168,56 @@ func TestALongTransactionElsewhere(t *testing.T) {
 	checkFirstInOrder(t, p.all(), 1000)
 	if scans, batches := log.count("select o.id, o.lane, coalesce"), log.count("delete from"); scans == 0 || scans > batches/2 {
 		t.Errorf("%d scans for %d batches", scans, batches)
+	}
+}
+
+// The relay plans its statements while the table is empty, and a backlog builds up before the next ANALYZE.
+func TestStaleStatistics(t *testing.T) {
+	t.Parallel()
+	for name, analyzed := range map[string]int{"empty": 0, "a few rows": 20} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			db := postgres(t)
+			pool := db.Pool(t, func(c *pgxpool.Config) {
+				c.MaxConns, c.ConnConfig.RuntimeParams["plan_cache_mode"] = 1, "force_generic_plan"
+			})
+			store, err := inboxpgx.New(pool)
+			noError(t, err)
+			exec := func(sql string, args ...any) {
+				_, err := pool.Exec(t.Context(), sql, args...)
+				noError(t, err)
+			}
+			fill := func(destination string, n, attempts int) {
+				exec(`insert into inbox_outbox (destination, lane, message_id, created_at, attempts, retry_at)
+select $1, $3::bigint * 1000000 + i, '', now(), $3, now() + nullif($3, 0) * interval '1 hour' from generate_series(1, $2) as i`, destination, n, attempts)
+			}
+			sendBatch := func() (rowsRead int) {
+				entries, err := store.ScanOutbox(t.Context(), "orders", 100)
+				noError(t, err)
+				lease, result := driver.OutboxLease{Destination: "orders", Token: 1, For: time.Hour}, driver.OutboxResult{}
+				batch, err := store.LeaseOutbox(t.Context(), lease, entries)
+				noError(t, err)
+				result.Refused = batch.Rows[0].ID
+				for _, row := range batch.Rows[1:] {
+					result.Published = append(result.Published, row.ID)
+				}
+				noError(t, store.SettleOutbox(t.Context(), lease, result))
+				exec(`select pg_stat_force_next_flush()`)
+				noError(t, pool.QueryRow(t.Context(), `select (seq_tup_read + (select sum(idx_tup_read) from pg_stat_all_indexes i where i.relid = t.relid))::bigint
+from pg_stat_all_tables t where relid = 'inbox_outbox'::regclass`).Scan(&rowsRead))
+				return rowsRead
+			}
+			exec(`alter table inbox_outbox set (autovacuum_enabled = off)`)
+			fill("orders", analyzed, 0)
+			exec(`vacuum analyze inbox_outbox`)
+			fill("orders", 2, 0)
+			before := sendBatch()
+			fill("orders", 5000, 1)
+			fill("orders", 10_000, 0)
+			if read := sendBatch() - before; read > 2000 {
+				t.Errorf("a batch of 100 read %d rows", read)
+			}
+		})
 	}
 }
 

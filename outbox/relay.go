@@ -126,7 +126,7 @@ func (r *relay) poll(ctx context.Context, idle map[string]*sender, running *sync
 				done <- s
 			})
 		}
-		// A poll is slow if it passes many deleted or held rows. It may use half of the time.
+		// A poll is slow if it passes many deleted rows. It may use half of the time.
 		retry.Sleep(ctx, max(time.Since(started), minPollDelay))
 		r.awaitPoll(ctx, started, idle, done)
 	}

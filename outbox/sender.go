@@ -64,10 +64,14 @@ func (s *sender) sendPass(ctx context.Context) (more bool, err error) {
 	}); err != nil {
 		return false, err
 	}
-	p, until := newPass(rows), time.Now().Add(max(maxPassTime, passPerScan*time.Since(started)))
+	scanTime := time.Since(started)
+	p, until := newPass(rows), time.Now().Add(max(maxPassTime, passPerScan*scanTime))
 	for ctx.Err() == nil {
 		batch := p.next(s.policy.limit)
 		if len(batch) == 0 {
+			if !more { // A scan is slow if it passes many deleted or held rows. It may use half of the time.
+				retry.Sleep(ctx, scanTime)
+			}
 			break
 		}
 		wasDown := s.policy.down()

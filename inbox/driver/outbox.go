@@ -29,11 +29,11 @@ type OutboxQueue interface {
 	// CheckOutbox is Store.Check for the outbox tables.
 	CheckOutbox(ctx context.Context) error
 
-	// PollOutbox returns those of the destinations that have a ready row, or a RetryAt that has
-	// passed. It is one statement and writes nothing.
+	// PollOutbox returns those of the destinations that have a row without a RetryAt, or with one that
+	// has passed. It is one statement and writes nothing.
 	PollOutbox(ctx context.Context, destinations []string) ([]string, error)
 
-	// ScanOutbox clears the RetryAt of up to limit rows that are due. Then it returns the oldest
+	// ScanOutbox clears the RetryAt of the rows that are due, or of about limit of them. Then it returns the oldest
 	// ready rows, up to limit, by id and from one snapshot. It ignores leases.
 	ScanOutbox(ctx context.Context, destination string, limit int) ([]OutboxEntry, error)
 

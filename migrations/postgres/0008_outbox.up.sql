@@ -21,7 +21,8 @@ create table inbox_outbox (
 
 create index inbox_outbox_queue on inbox_outbox (destination, id) where retry_at is null;
 create index inbox_outbox_held on inbox_outbox (destination, lane) where retry_at is not null;
-create index inbox_outbox_due on inbox_outbox (destination, retry_at) where retry_at is not null;
+-- The condition on attempts only keeps the planner from using this index in place of the previous one.
+create index inbox_outbox_due on inbox_outbox (destination, retry_at) where retry_at is not null and attempts > 0;
 
 -- A relay leases a bucket of lanes (lane % 16) while it publishes a batch.
 create table inbox_outbox_leases (

@@ -80,15 +80,17 @@ func (s *Store) CheckOutbox(ctx context.Context) error {
 	})
 }
 
-// The statistics of a queue table are usually wrong, so the relay's statements name or force their indexes.
+// The statistics of a queue table are usually wrong, and a plan made for an empty table may meet a
+// million rows. So the relay's statements leave the planner little choice.
 const (
-	// laneIsHeld is true if a refused row holds the lane of row o.
-	laneIsHeld = `exists (select 1 from @inbox_outbox as h {indexed-by inbox_outbox_held}
-  where h.destination = o.destination and h.lane = o.lane and h.retry_at is not null)`
+	// laneIsHeld is true if a refused row holds the lane of row o. Unlike EXISTS, it cannot become a join.
+	laneIsHeld = `((select 1 from @inbox_outbox as h {indexed-by inbox_outbox_held}
+  where h.destination = o.destination and h.lane = o.lane and h.retry_at is not null limit 1) is not null)`
 
-	// readyRows and dueRefusals need the destination appended.
-	readyRows   = `from @inbox_outbox as o {indexed-by inbox_outbox_queue} where o.retry_at is null and not ` + laneIsHeld + ` and o.destination = `
-	dueRefusals = `from @inbox_outbox as o {indexed-by inbox_outbox_due} where o.retry_at is not null and o.retry_at <= {start} and o.destination = `
+	// queuedRows and dueRefusals need the destination appended.
+	queuedRows  = `from @inbox_outbox as o {indexed-by inbox_outbox_queue} where o.retry_at is null and o.destination = `
+	dueRefusals = `from @inbox_outbox as o {indexed-by inbox_outbox_due}
+  where o.retry_at is not null and o.attempts > 0 and o.retry_at <= {start} and o.destination = `
 
 	outboxSize = `coalesce(length(o.body), 0) + coalesce(length(o.headers), 0) + coalesce(length(o.broker_key), 0)`
 
@@ -96,10 +98,15 @@ const (
   o.attempts, o.error, o.retry_at`
 
 	// leasedIDs selects the rows $3 of destination $1 that are in the buckets of token $2, and that
-	// were not refused meanwhile.
-	leasedIDs = `o.destination = $1 and o.retry_at is null and o.id {in-ids $3}
+	// were not refused meanwhile. The bounds limit a plan that uses the ids only as a filter.
+	leasedIDs = `o.destination = $1 and o.retry_at is null and o.id {in-ids $3} and o.id between $4 and $5
   and o.lane % 16 {in select l.bucket from @inbox_outbox_leases as l where l.destination = $1 and l.token = $2}`
 )
+
+// leasedArgs returns the arguments of leasedIDs, followed by more. ids must not be empty.
+func leasedArgs(lease driver.OutboxLease, ids []int64, more ...any) []any {
+	return append([]any{lease.Destination, lease.Token, IDList(ids), slices.Min(ids), slices.Max(ids)}, more...)
+}
 
 func outboxDest(r *driver.OutboxRecord) []any {
 	return []any{
@@ -108,10 +115,11 @@ func outboxDest(r *driver.OutboxRecord) []any {
 	}
 }
 
-// PollOutbox implements [driver.OutboxQueue].
+// PollOutbox implements [driver.OutboxQueue]. A single statement cannot force its indexes. Until the next
+// ANALYZE it may therefore read the table, and it must not look up each row's lane as well.
 func (s *Store) PollOutbox(ctx context.Context, destinations []string) ([]string, error) {
 	const sql = `select d.name from {list $1 name text} as d
-where (select o.id ` + readyRows + `d.name order by o.id limit 1) is not null
+where (select o.id ` + queuedRows + `d.name order by o.id limit 1) is not null
   or (select o.id ` + dueRefusals + `d.name order by o.retry_at limit 1) is not null`
 	return callOutbox(ctx, s, "poll the outbox", func(ctx context.Context) ([]string, error) {
 		names := list(destinations, func(name string) []any { return []any{name} })
@@ -123,10 +131,10 @@ where (select o.id ` + readyRows + `d.name order by o.id limit 1) is not null
 func (s *Store) ScanOutbox(ctx context.Context, destination string, limit int) ([]driver.OutboxEntry, error) {
 	return callOutbox(ctx, s, "scan the outbox", func(ctx context.Context) (entries []driver.OutboxEntry, err error) {
 		err = s.write(ctx, statement(`{read-by-index}`),
-			statement(`update @inbox_outbox set retry_at = null
-where destination = $1 and retry_at is not null and retry_at <= {start}
-  and id {in select o.id `+dueRefusals+`$1 order by o.retry_at limit $2 {try-lock o}}`, destination, limit),
-			collect(statement(`select o.id, o.lane, `+outboxSize+` `+readyRows+`$1 order by o.id limit $2`, destination, limit),
+			statement(`update @inbox_outbox {indexed-by inbox_outbox_due} set retry_at = null
+where destination = $1 and retry_at is not null and attempts > 0
+  and retry_at <= coalesce((select o.retry_at `+dueRefusals+`$1 order by o.retry_at limit 1 offset $2), {start})`, destination, limit),
+			collect(statement(`select o.id, o.lane, `+outboxSize+` `+queuedRows+`$1 and not `+laneIsHeld+` order by o.id limit $2`, destination, limit),
 				&entries, func(e *driver.OutboxEntry) []any { return []any{&e.ID, &e.Lane, &e.Size} }))
 		return entries, err
 	})
@@ -142,6 +150,9 @@ returning bucket`
 // LeaseOutbox implements [driver.OutboxQueue]. Its commit is durable, which also flushes the commits
 // of the rows that it returns. So the relay publishes no row that a crash of the server could undo.
 func (s *Store) LeaseOutbox(ctx context.Context, lease driver.OutboxLease, rows []driver.OutboxEntry) (driver.OutboxBatch, error) {
+	if len(rows) == 0 {
+		return driver.OutboxBatch{}, nil
+	}
 	var ids, buckets []int64
 	for _, row := range rows {
 		if ids = append(ids, row.ID); !slices.Contains(buckets, int64(row.Bucket())) {
@@ -153,7 +164,7 @@ func (s *Store) LeaseOutbox(ctx context.Context, lease driver.OutboxLease, rows 
 			collect(statement(leaseBuckets, lease.Destination, lease.Token, IDList(buckets), lease.For.Microseconds()),
 				&b.Buckets, func(bucket *int) []any { return []any{bucket} }),
 			collect(statement(`select `+outboxColumns+`, o.headers, o.body from @inbox_outbox as o {indexed-by inbox_outbox_queue}
-where `+leasedIDs+` and not `+laneIsHeld, lease.Destination, lease.Token, IDList(ids)), &b.Rows, func(r *driver.OutboxRecord) []any {
+where `+leasedIDs+` and not `+laneIsHeld, leasedArgs(lease, ids)...), &b.Rows, func(r *driver.OutboxRecord) []any {
 				return append(outboxDest(r), (*headersColumn)(&r.Message.Headers), (*bytesColumn)(&r.Message.Body))
 			}))
 		slices.SortFunc(b.Rows, func(a, b driver.OutboxRecord) int { return cmp.Compare(a.ID, b.ID) })
@@ -167,12 +178,12 @@ func (s *Store) SettleOutbox(ctx context.Context, lease driver.OutboxLease, r dr
 	statements := []Statement{statement(`{read-by-index}`)}
 	if len(r.Published) > 0 {
 		statements = append(statements, statement(`delete from @inbox_outbox as o {indexed-by inbox_outbox_queue} where `+leasedIDs,
-			lease.Destination, lease.Token, IDList(r.Published)))
+			leasedArgs(lease, r.Published)...))
 	}
 	if r.Refused != 0 {
 		statements = append(statements, statement(`update @inbox_outbox as o {indexed-by inbox_outbox_queue}
-set attempts = o.attempts + 1, error = $4, retry_at = {now} + {interval $5} where `+leasedIDs,
-			lease.Destination, lease.Token, IDList([]int64{r.Refused}), column.Text(r.Error, maxError), r.RetryIn.Microseconds()))
+set attempts = o.attempts + 1, error = $6, retry_at = {now} + {interval $7} where `+leasedIDs,
+			leasedArgs(lease, []int64{r.Refused}, column.Text(r.Error, maxError), r.RetryIn.Microseconds())...))
 	}
 	statements = append(statements, statement(`update @inbox_outbox_leases set token = 0, lease_until = {-infinity}
 where destination = $1 and token = $2`, lease.Destination, lease.Token))
