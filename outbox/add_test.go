@@ -179,10 +179,12 @@ func TestTraceHeaders(t *testing.T) {
 	tx := b.begin()
 	noError(t, tx.add(caused, order("A", "")))
 	noError(t, tx.add(context.WithValue(caused, spanKey{}, "span"), order("A", ""), own))
+	oversized := &inbox.Message{Message: broker.Message{Headers: broker.Headers{{Name: "tracestate", Value: make([]byte, 513)}}}}
+	noError(t, tx.add(outbox.CausedBy(t.Context(), oversized), order("A", "")))
 	noError(t, tx.commit())
 	b.start(p)
-	got := p.await(t, 3)
-	for i, want := range []string{"traceparent=cause tracestate=state", "traceparent=span", "traceparent=own"} {
+	got := p.await(t, 4)
+	for i, want := range []string{"traceparent=cause tracestate=state", "traceparent=span", "traceparent=own", ""} {
 		var pairs []string
 		for _, h := range got[i].Headers[1:] {
 			pairs = append(pairs, h.Name+"="+string(h.Value))

@@ -37,9 +37,10 @@ var (
 )
 
 const (
-	maxName       = 200 // of a destination or a tenant, as in the inbox
-	maxID         = 128 // SQS's limit for a deduplication id
-	maxHeaderName = 255 // AMQP's limit
+	maxName        = 200 // of a destination or a tenant, as in the inbox
+	maxID          = 128 // SQS's limit for a deduplication id
+	maxHeaderName  = 255 // AMQP's limit
+	maxTraceHeader = 512 // what W3C Trace Context asks services to pass on
 )
 
 // Message is a message to publish.
@@ -118,9 +119,10 @@ func traceHeaders(ctx context.Context, cfg *Config, ofCause broker.Headers) (tra
 			return trace
 		}
 	}
-	for _, h := range ofCause {
-		if named("traceparent", "tracestate")(h) {
-			trace = append(trace, broker.Header{Name: strings.ToLower(h.Name), Value: h.Value})
+	for _, name := range []string{"traceparent", "tracestate"} {
+		// The limit keeps a sender from making this message too large for its broker.
+		if i := slices.IndexFunc(ofCause, named(name)); i >= 0 && len(ofCause[i].Value) <= maxTraceHeader {
+			trace = append(trace, broker.Header{Name: name, Value: ofCause[i].Value})
 		}
 	}
 	return trace
@@ -129,8 +131,8 @@ func traceHeaders(ctx context.Context, cfg *Config, ofCause broker.Headers) (tra
 // newID returns a UUID of version 7. Such ids ascend, which keeps the receiver's inbox index compact.
 func newID() string {
 	var u [16]byte
-	binary.BigEndian.PutUint64(u[:], uint64(time.Now().UnixMilli())<<16) //nolint:gosec // The time is after 1970.
-	_, _ = rand.Read(u[6:])                                              // It never fails.
+	binary.BigEndian.PutUint64(u[:], uint64(time.Now().UnixMilli())<<16)
+	_, _ = rand.Read(u[6:]) // It never fails.
 	u[6], u[8] = u[6]&0x0f|0x70, u[8]&0x3f|0x80
 	return fmt.Sprintf("%x-%x-%x-%x-%x", u[:4], u[4:6], u[6:8], u[8:10], u[10:])
 }
