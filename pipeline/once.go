@@ -14,7 +14,7 @@ import (
 // a later attempt, such as the retry of the dead letter, calls fn again. Once also returns the
 // database's errors.
 //
-// For at-least-once delivery, write an outbox row or a job in a Tx step, or use Call with
+// For at-least-once delivery, add to the outbox in a Tx step, or use Call with
 // CallOptions.Keyed.
 func Once[DB any](ctx context.Context, run *Run[DB], name string, fn func(ctx context.Context, step Step) error) (err error) {
 	x, err := run.begin(name, kindOnce)

@@ -16,7 +16,7 @@ import (
 	"github.com/ackafter/ackafter/internal/retry"
 )
 
-// Publisher sends messages to one exchange: copies of dead letters, messages from handlers, or test
+// Publisher sends messages to one exchange: copies of dead letters, an outbox's messages, or test
 // data. Create it with OpenPublisher. Its methods may be called concurrently. It has its own connection,
 // so that a broker alarm, which blocks publishing, does not block a Source.
 type Publisher struct {

@@ -17,7 +17,7 @@ import (
 	"github.com/ackafter/ackafter/internal/retry"
 )
 
-// Publisher sends messages to one queue: copies of dead letters, messages from handlers, or test data.
+// Publisher sends messages to one queue: copies of dead letters, an outbox's messages, or test data.
 // Create it with OpenPublisher. Its methods may be called concurrently.
 type Publisher struct {
 	queue    address // with its URL

@@ -1,18 +1,14 @@
-// Command publish sends a message from a handler, neither lost nor doubled: the handler writes
-// a job in its own transaction, through the job queue River, and a worker sends it. When the
-// transaction is rolled back there is no job; when the worker sends it twice, the key in the
-// message makes it one for the receiver, which has an inbox, too.
+// Command publish sends a message from a handler through the outbox. The handler fails once, the order
+// arrives three times, and the broker's first confirmation is lost. The warehouse still ships once.
 //
-// It needs no server: orders and shipments are queues in memory, the rest is an SQLite file
-// that is removed at the end.
+// It needs no server: the queue is in memory, and the tables are in a temporary SQLite file.
 //
-//	cd examples/publish && go run .
+//	go run ./examples/publish
 package main
 
 import (
 	"context"
 	"database/sql"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -21,9 +17,6 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/riverqueue/river"
-	"github.com/riverqueue/river/riverdriver/riversqlite"
-	"github.com/riverqueue/river/rivermigrate"
 	_ "modernc.org/sqlite"
 
 	"github.com/ackafter/ackafter/broker"
@@ -31,34 +24,10 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
 	"github.com/ackafter/ackafter/keyfunc"
-	"github.com/ackafter/ackafter/migrations"
+	"github.com/ackafter/ackafter/outbox"
 )
 
-// shipment is the job, and the body of the message that it sends.
-type shipment struct {
-	Key     string `json:"key"` // made of the key of the order: the same however often it is sent
-	OrderID string `json:"orderId"`
-}
-
-// Kind implements river.JobArgs.
-func (shipment) Kind() string { return "shipment" }
-
-// sender sends the message of a job. Each comes twice: as if its worker had died before it
-// could say that it was done.
-type sender struct {
-	river.WorkerDefaults[shipment]
-	to *memory.Queue
-}
-
-// Work implements river.Worker.
-func (s *sender) Work(_ context.Context, job *river.Job[shipment]) error {
-	body, err := json.Marshal(job.Args)
-	if err != nil {
-		return err
-	}
-	s.to.Publish(&broker.Message{Body: body}, &broker.Message{Body: body})
-	return nil
-}
+var quiet = slog.New(slog.DiscardHandler)
 
 func main() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
@@ -75,114 +44,96 @@ func run(ctx context.Context, out io.Writer) error {
 		return err
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
-	file := filepath.Join(dir, "shop.db")
-	db, err := sql.Open("sqlite", inboxsql.SQLiteDSN(file))
+	db, err := sql.Open("sqlite", inboxsql.SQLiteDSN(filepath.Join(dir, "shop.db")))
 	if err != nil {
 		return err
 	}
 	defer func() { _ = db.Close() }()
-	if err := migrate(ctx, db); err != nil {
-		return err
-	}
 	store, err := inboxsql.New(db) //nolint:contextcheck // It asks the driver, not the database.
 	if err != nil {
 		return err
 	}
-	quiet := slog.New(slog.DiscardHandler)
-	jobs, err := river.NewClient(riversqlite.New(db), &river.Config{Logger: quiet}) // It only inserts.
+	if err := store.Migrate(ctx); err != nil {
+		return err
+	}
+	box, err := outbox.New(store, &outbox.Config{Logger: quiet})
 	if err != nil {
 		return err
 	}
-	attempts := 0
+	if err := takeOrders(ctx, out, store, box); err != nil {
+		return err
+	}
+	shipments := memory.New("shipments", nil)
+	if err := relay(ctx, box, shipments); err != nil {
+		return err
+	}
+	return ship(ctx, out, store, shipments)
+}
+
+// takeOrders handles one order three times: a failure, a success and a replay.
+func takeOrders(ctx context.Context, out io.Writer, store *inboxsql.Store, box *outbox.Outbox[*sql.Tx]) error {
+	runs := 0
 	orders, err := inbox.New(store, "orders", keyfunc.JSON("orderId"), func(ctx context.Context, tx *sql.Tx, m *inbox.Message) error {
-		if _, err := jobs.InsertTx(ctx, tx, shipment{Key: m.MessageKey + "|shipment", OrderID: m.MessageKey}, nil); err != nil {
+		if err := box.Add(ctx, tx, outbox.Message{Destination: "shipments", Key: []byte(m.MessageKey), Body: m.Body}); err != nil {
 			return err
 		}
-		if attempts++; attempts == 1 {
-			return errors.New("rolled back, and the job with it")
+		if runs++; runs == 1 {
+			return errors.New("the rollback removes the message too")
 		}
 		return nil
 	}, &inbox.Config{Logger: quiet})
 	if err != nil {
 		return err
 	}
-	order := &broker.Message{Body: []byte(`{"orderId":"A1"}`)}
-	for range 3 { // The first attempt fails, the third is a replay.
-		_, err := orders.Process(ctx, order)
-		_, _ = fmt.Fprintln(out, "order A1:", map[bool]string{true: "handled", false: "failed"}[err == nil])
+	for range 3 {
+		if result, err := orders.Process(ctx, &broker.Message{Body: []byte(`{"orderId":"A1"}`)}); err != nil {
+			_, _ = fmt.Fprintln(out, "order A1: failed")
+		} else {
+			_, _ = fmt.Fprintln(out, "order A1:", result.Outcome)
+		}
 	}
-
-	shipments := memory.New("shipments", nil)
-	if err := send(ctx, file, shipments, quiet); err != nil {
-		return err
-	}
-	shipped := 0
-	receiver, err := inbox.New(store, "warehouse", keyfunc.JSON("key"), func(context.Context, *sql.Tx, *inbox.Message) error {
-		shipped++
-		return nil
-	}, &inbox.Config{Logger: quiet, Workers: 1})
-	if err != nil {
-		return err
-	}
-	if err := consume(ctx, receiver, shipments); err != nil {
-		return err
-	}
-	_, _ = fmt.Fprintf(out, "%d messages, %d shipment\n", shipments.Stats().Published, shipped)
 	return nil
 }
 
-// send works off the jobs, through a pool of one connection, as River wants it on SQLite.
-func send(ctx context.Context, file string, to *memory.Queue, logger *slog.Logger) error {
-	db, err := sql.Open("sqlite", inboxsql.SQLiteDSN(file))
-	if err != nil {
-		return err
-	}
-	defer func() { _ = db.Close() }()
-	db.SetMaxOpenConns(1)
-	workers := river.NewWorkers()
-	river.AddWorker(workers, &sender{to: to})
-	client, err := river.NewClient(riversqlite.New(db), &river.Config{
-		Queues: map[string]river.QueueConfig{river.QueueDefault: {MaxWorkers: 1}}, Workers: workers, Logger: logger,
-	})
-	if err != nil {
-		return err
-	}
-	done, cancel := client.Subscribe(river.EventKindJobCompleted)
-	defer cancel()
-	if err := client.Start(ctx); err != nil {
-		return err
-	}
-	select {
-	case <-done:
-	case <-ctx.Done():
-	}
-	return errors.Join(ctx.Err(), client.Stop(context.WithoutCancel(ctx)))
+// relay runs the outbox until the broker has confirmed a message. A service runs it as long as it lives.
+func relay(ctx context.Context, box *outbox.Outbox[*sql.Tx], shipments *memory.Queue) error {
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	return box.Run(ctx, map[string]broker.Publisher{"shipments": &lossyPublisher{queue: shipments, confirmed: stop}})
 }
 
-// consume runs a consumer until the queue is empty.
-func consume(ctx context.Context, consumer *inbox.Consumer[*sql.Tx], queue *memory.Queue) error {
+// lossyPublisher stores every message, but loses its first confirmation.
+type lossyPublisher struct {
+	queue     *memory.Queue
+	calls     int
+	confirmed func()
+}
+
+// Publish implements broker.Publisher.
+func (p *lossyPublisher) Publish(_ context.Context, messages ...*broker.Message) error {
+	p.queue.Publish(messages...)
+	if p.calls++; p.calls == 1 {
+		return errors.New("connection reset")
+	}
+	p.confirmed()
+	return nil
+}
+
+// ship consumes the queue until it is empty. The outbox's id is the key.
+func ship(ctx context.Context, out io.Writer, store *inboxsql.Store, shipments *memory.Queue) error {
+	warehouse, err := inbox.New(store, "warehouse", outbox.KeyFunc(), func(_ context.Context, _ *sql.Tx, m *inbox.Message) error {
+		order, _ := m.Headers.Get(outbox.HeaderCause)
+		_, _ = fmt.Fprintf(out, "%d messages; the warehouse ships order %s\n", shipments.Stats().Published, order)
+		return nil
+	}, &inbox.Config{Logger: quiet})
+	if err != nil {
+		return err
+	}
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	done := make(chan error, 1)
-	go func() { done <- consumer.Run(ctx, queue.Source()) }()
-	drained := queue.Drained(ctx)
+	go func() { done <- warehouse.Run(ctx, shipments.Source()) }()
+	drained := shipments.Drained(ctx)
 	stop()
 	return errors.Join(drained, <-done)
-}
-
-// migrate makes the tables of the inbox and those of River.
-func migrate(ctx context.Context, db *sql.DB) error {
-	tables, err := migrations.Script(migrations.SQLite())
-	if err != nil {
-		return err
-	}
-	if _, err := db.ExecContext(ctx, tables); err != nil {
-		return err
-	}
-	migrator, err := rivermigrate.New(riversqlite.New(db), nil)
-	if err != nil {
-		return err
-	}
-	_, err = migrator.Migrate(ctx, rivermigrate.DirectionUp, nil)
-	return err
 }

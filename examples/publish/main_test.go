@@ -12,7 +12,7 @@ func Example() {
 	}
 	// Output:
 	// order A1: failed
-	// order A1: handled
-	// order A1: handled
-	// 2 messages, 1 shipment
+	// order A1: first_attempt
+	// order A1: replay
+	// 2 messages; the warehouse ships order A1
 }
