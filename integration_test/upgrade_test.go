@@ -24,7 +24,7 @@ import (
 
 // Three releases share one database: the first release, this tree, and this tree
 // with one more additive migration. All three start on version 7 tables, keep
-// running through the migration, and start again after it.
+// running through the migrations, and start again after them.
 func TestRollingUpgrade(t *testing.T) {
 	t.Parallel()
 	testenv.FullOnly(t)
@@ -41,6 +41,8 @@ func TestRollingUpgrade(t *testing.T) {
 			u.restart(first, current, next)
 			u.deliver()
 
+			u.wantCommand(current, fmt.Sprintf(`"to": %d`, migrations.Version), "migrate", "up")
+			u.deliver()
 			u.wantCommand(next, fmt.Sprintf(`"to": %d`, migrations.Version+1), "migrate", "up")
 			u.wantCount("select count(*) from inbox_next", 0)
 			u.deliver()
@@ -66,10 +68,6 @@ func additiveMigration(t *testing.T) map[string]string {
 	const next = migrations.Version + 1
 	up := fmt.Sprintf("create table inbox_next (id integer primary key); update inbox_schema set applied = %d;", next)
 	down := fmt.Sprintf("drop table inbox_next; update inbox_schema set applied = %d;", migrations.Version)
-	if migrations.Version == migrations.MinVersion {
-		up = "alter table inbox_schema add column applied integer; " + up
-		down += " alter table inbox_schema drop column applied;"
-	}
 	source, err := os.ReadFile("../migrations/migrations.go")
 	if err != nil {
 		t.Fatal(err)

@@ -29,6 +29,7 @@ func ExampleGoose() {
 	// 0005_pipelines.sql
 	// 0006_fewer_checks.sql
 	// 0007_replays.sql
+	// 0008_outbox.sql
 }
 
 // The plain files are named for golang-migrate and run in psql as they are.
@@ -55,6 +56,8 @@ func ExamplePostgres() {
 	// 0006_fewer_checks.up.sql
 	// 0007_replays.down.sql
 	// 0007_replays.up.sql
+	// 0008_outbox.down.sql
+	// 0008_outbox.up.sql
 }
 
 // Without any migration tool, a new database gets its tables from one text.

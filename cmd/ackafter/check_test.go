@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/ackafter/ackafter/migrations"
 )
 
 func TestCheck(t *testing.T) {
@@ -17,9 +19,9 @@ func TestCheck(t *testing.T) {
 			term.run("check", "--json").expect(t, exitFailure, `"code": "tables_missing"`)
 		}
 		term.must("migrate", "up")
-		term.exec("update inbox_schema set version = version - 1")
+		term.exec("update inbox_schema set version = version - 1, applied = version - 1")
 		term.run("check", "--json").expect(t, exitFailure, `"code": "tables_version"`)
-		term.exec("update inbox_schema set version = version + 1")
+		term.exec(fmt.Sprint("update inbox_schema set version = version + 1, applied = ", migrations.Version))
 		term.insertConsumer("billing", "json:orderId;v1")
 		if term.schema == "" {
 			term.exec("pragma journal_mode = delete")

@@ -21,11 +21,11 @@ import (
 func TestMigrateUpDownUp(t *testing.T) {
 	t.Parallel()
 	onBoth(t, func(t *testing.T, term *terminal) {
-		need := fmt.Sprint(migrations.Version)
+		latest, need := fmt.Sprint(migrations.Version), fmt.Sprint(migrations.MinVersion)
 		for range 2 {
-			term.run("migrate", "up").expect(t, exitOK, "migrated from version 0 to "+need)
-			term.run("migrate", "up").expect(t, exitOK, "already at version "+need)
-			term.run("migrate", "status").expect(t, exitOK, "have version  "+need+"\n", "need version  "+need+"\n")
+			term.run("migrate", "up").expect(t, exitOK, "migrated from version 0 to "+latest)
+			term.run("migrate", "up").expect(t, exitOK, "already at version "+latest)
+			term.run("migrate", "status").expect(t, exitOK, "have version    "+latest+"\n", "need version    "+need+"\n", "latest version  "+latest+"\n")
 			term.run("migrate", "down", "--yes").expect(t, exitOK, "dropped", "0 stored keys", "0 parked messages")
 			term.run("migrate", "down", "--yes").expect(t, exitOK, "there are no inbox tables")
 			term.run("migrate", "status").expect(t, exitFailure, "none, there are no tables", "the inbox tables are missing (make them with `ackafter migrate up`)")
@@ -207,9 +207,6 @@ func TestMigrateAdditiveTables(t *testing.T) {
 	t.Parallel()
 	onBoth(t, func(t *testing.T, term *terminal) {
 		term.must("migrate", "up")
-		if migrations.Version == migrations.MinVersion {
-			term.exec("alter table inbox_schema add column applied integer")
-		}
 		term.exec("update inbox_schema set applied = 99")
 		term.run("migrate", "up").expect(t, exitOK, "already at version 99")
 		term.run("migrate", "status", "--json").expect(t, exitOK, `"have": 99`, `"current": true`)
@@ -341,9 +338,9 @@ func TestMigrateSQLPrints(t *testing.T) {
 func TestMigrateSQLWritesFiles(t *testing.T) {
 	t.Parallel()
 	for format, want := range map[string][]string{
-		"plain":          {"0001_inbox.down.sql", "0001_inbox.up.sql", "0002_parking.down.sql", "0002_parking.up.sql", "0003_dead_copies.down.sql", "0003_dead_copies.up.sql", "0004_purge.down.sql", "0004_purge.up.sql", "0005_pipelines.down.sql", "0005_pipelines.up.sql", "0006_fewer_checks.down.sql", "0006_fewer_checks.up.sql", "0007_replays.down.sql", "0007_replays.up.sql"},
-		"golang-migrate": {"0001_inbox.down.sql", "0001_inbox.up.sql", "0002_parking.down.sql", "0002_parking.up.sql", "0003_dead_copies.down.sql", "0003_dead_copies.up.sql", "0004_purge.down.sql", "0004_purge.up.sql", "0005_pipelines.down.sql", "0005_pipelines.up.sql", "0006_fewer_checks.down.sql", "0006_fewer_checks.up.sql", "0007_replays.down.sql", "0007_replays.up.sql"},
-		"goose":          {"0001_inbox.sql", "0002_parking.sql", "0003_dead_copies.sql", "0004_purge.sql", "0005_pipelines.sql", "0006_fewer_checks.sql", "0007_replays.sql"},
+		"plain":          {"0001_inbox.down.sql", "0001_inbox.up.sql", "0002_parking.down.sql", "0002_parking.up.sql", "0003_dead_copies.down.sql", "0003_dead_copies.up.sql", "0004_purge.down.sql", "0004_purge.up.sql", "0005_pipelines.down.sql", "0005_pipelines.up.sql", "0006_fewer_checks.down.sql", "0006_fewer_checks.up.sql", "0007_replays.down.sql", "0007_replays.up.sql", "0008_outbox.down.sql", "0008_outbox.up.sql"},
+		"golang-migrate": {"0001_inbox.down.sql", "0001_inbox.up.sql", "0002_parking.down.sql", "0002_parking.up.sql", "0003_dead_copies.down.sql", "0003_dead_copies.up.sql", "0004_purge.down.sql", "0004_purge.up.sql", "0005_pipelines.down.sql", "0005_pipelines.up.sql", "0006_fewer_checks.down.sql", "0006_fewer_checks.up.sql", "0007_replays.down.sql", "0007_replays.up.sql", "0008_outbox.down.sql", "0008_outbox.up.sql"},
+		"goose":          {"0001_inbox.sql", "0002_parking.sql", "0003_dead_copies.sql", "0004_purge.sql", "0005_pipelines.sql", "0006_fewer_checks.sql", "0007_replays.sql", "0008_outbox.sql"},
 	} {
 		t.Run(format, func(t *testing.T) {
 			t.Parallel()

@@ -116,3 +116,25 @@ func stepByStep(t *testing.T, db *sql.DB, dialect goose.Dialect, files fs.FS, at
 		t.Error("version 1 takes the state discarded")
 	}
 }
+
+// Migration 8 leaves the column that the first release reads, and can be undone alone.
+func TestOutboxMigrationIsAdditive(t *testing.T) {
+	t.Parallel()
+	onEveryStore(t, func(t *testing.T, d target) {
+		p := provider(t, d.db, d.dialect, d.files)
+		for range 2 {
+			if _, err := p.UpTo(t.Context(), 8); err != nil {
+				t.Fatal(err)
+			}
+			if got := column(t, d.db, "select version || ' ' || applied from inbox_schema"); !slices.Equal(got, []string{"7 8"}) {
+				t.Errorf("version and applied: %q", got)
+			}
+			if _, err := p.DownTo(t.Context(), 7); err != nil {
+				t.Fatal(err)
+			}
+			if err := d.instance().Check(t.Context()); err != nil || slices.Contains(d.tables(t, d.db), "inbox_outbox") {
+				t.Errorf("back at version 7: %v, tables %q", err, d.tables(t, d.db))
+			}
+		}
+	})
+}

@@ -54,6 +54,8 @@ func TestStoreExportsOnlyDriverMethods(t *testing.T) {
 		driver.CrashCounter
 		driver.Eraser
 		driver.Inspector
+		driver.OutboxAdmin
+		driver.OutboxQueue
 		driver.ParkedAdmin
 		driver.Parker
 		driver.Peeker
