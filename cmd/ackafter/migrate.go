@@ -104,8 +104,9 @@ func (p *program) migrateDownCommand() *cobra.Command {
 	var yes bool
 	down := &cobra.Command{
 		Use:   "down",
-		Short: "Drop the tables, with every stored key and parked message",
-		Long: `Drop the inbox tables, with every stored key and every parked message.
+		Short: "Drop the tables, with every stored key and message",
+		Long: `Drop the inbox tables, with every stored key, parked message and unpublished outbox
+message.
 
 Afterwards every message counts as new, so a duplicate runs again. Stop the consumers
 first. The command shows the row counts and asks for confirmation, unless --yes is set.
@@ -137,7 +138,7 @@ func (p *program) migrateDown(ctx context.Context, yes bool) error {
 			// This release lacks the down files of a newer one.
 			return &inbox.SchemaVersionError{Have: dropped.From, Need: migrations.Version}
 		}
-		dropped.Keys, dropped.Parked, err = db.migrator().CountRows(ctx, countLimit)
+		dropped.Keys, dropped.Parked, dropped.Outbox, err = db.migrator().CountRows(ctx, have.Applied, countLimit)
 		return err
 	})
 	if err != nil {
@@ -234,14 +235,22 @@ type droppedView struct {
 	From     int    `json:"from"`
 	Keys     int64  `json:"keys"`
 	Parked   int64  `json:"parked"`
+	Outbox   int64  `json:"outbox"`
 }
 
 func (v *droppedView) data() any { return v }
 
+func (v *droppedView) contents() string {
+	keys, parked := counted(v.Keys, "stored key"), counted(v.Parked, "parked message")
+	if v.Outbox == 0 {
+		return keys + " and " + parked
+	}
+	return keys + ", " + parked + " and " + counted(v.Outbox, "unpublished outbox message")
+}
+
 func (v *droppedView) question() string {
-	return fmt.Sprintf("This drops the inbox tables of %s: %s and %s.\n"+
-		"Afterwards every message counts as new, so a duplicate runs again.",
-		v.Database, counted(v.Keys, "stored key"), counted(v.Parked, "parked message"))
+	return fmt.Sprintf("This drops the inbox tables of %s: %s.\n"+
+		"Afterwards every message counts as new, so a duplicate runs again.", v.Database, v.contents())
 }
 
 func (v *droppedView) text(w io.Writer) {
@@ -249,8 +258,7 @@ func (v *droppedView) text(w io.Writer) {
 		_, _ = fmt.Fprintf(w, "%s: there are no inbox tables\n", v.Database)
 		return
 	}
-	_, _ = fmt.Fprintf(w, "%s: dropped the inbox tables with %s and %s\n",
-		v.Database, counted(v.Keys, "stored key"), counted(v.Parked, "parked message"))
+	_, _ = fmt.Fprintf(w, "%s: dropped the inbox tables with %s\n", v.Database, v.contents())
 }
 
 // countLimit caps the row counts of a large inbox.

@@ -13,7 +13,8 @@ import (
 // Migrate creates the inbox tables, or brings them to the version of this release, as "ackafter
 // migrate up" does. It creates Config.Schema if that is missing. Any number of instances may call it
 // at once, also through a transaction-mode pooler: they take turns, and each migration runs once, in
-// a transaction. If the tables are current, it only reads their version.
+// a transaction. If the tables are current, it only reads their version. If the role may not change
+// tables that have at least migrations.MinVersion, it leaves them and returns nil.
 //
 // ctx bounds it; without a deadline the limit is ten minutes. The error wraps inbox.ErrSchemaVersion
 // if a newer release has made the tables unusable for this one.
@@ -22,7 +23,7 @@ func (s *Store) Migrate(ctx context.Context) error {
 		conn, err := s.pool.Acquire(ctx)
 		return migrateConn{conn}, err
 	}
-	if _, err := (migrate.Database{Connect: connect, Schema: s.schema}).Up(ctx); err != nil {
+	if err := (migrate.Database{Connect: connect, Schema: s.schema}).Ensure(ctx); err != nil {
 		return fmt.Errorf("inboxpgx: migrate: %w", err)
 	}
 	return nil

@@ -10,13 +10,14 @@ import (
 // Migrate creates the inbox tables, or brings them to the version of this release, as "ackafter
 // migrate up" does. It creates Config.Schema if that is missing. Any number of instances may call it
 // at once, also through a transaction-mode pooler: they take turns, and each migration runs once, in
-// a transaction. If the tables are current, it only reads their version.
+// a transaction. If the tables are current, it only reads their version. If the role may not change
+// tables that have at least migrations.MinVersion, it leaves them and returns nil.
 //
 // ctx bounds it; without a deadline the limit is ten minutes. The error wraps inbox.ErrSchemaVersion
 // if a newer release has made the tables unusable for this one.
 func (s *Store) Migrate(ctx context.Context) error {
 	d, isPostgres := s.d.(postgres)
-	if _, err := (migrate.Database{Connect: migrate.FromDB(s.db), SQLite: !isPostgres, Schema: d.schema}).Up(ctx); err != nil {
+	if err := (migrate.Database{Connect: migrate.FromDB(s.db), SQLite: !isPostgres, Schema: d.schema}).Ensure(ctx); err != nil {
 		return fmt.Errorf("inboxsql: migrate: %w", err)
 	}
 	return nil

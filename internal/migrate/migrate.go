@@ -15,6 +15,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/internal/retry"
+	"github.com/ackafter/ackafter/internal/sqlstate"
 	"github.com/ackafter/ackafter/internal/tableversion"
 	"github.com/ackafter/ackafter/migrations"
 )
@@ -78,6 +79,17 @@ func (d Database) Up(ctx context.Context) (from int, err error) {
 	return from, have.Require(migrations.MinVersion)
 }
 
+// Ensure is Up for the start of a service. If the role may not run a migration, it is enough that this
+// release can use the tables as they are.
+func (d Database) Ensure(ctx context.Context) error {
+	const insufficientPrivilege = "42501"
+	from, err := d.Up(ctx)
+	if from >= migrations.MinVersion && sqlstate.Of(err) == insufficientPrivilege {
+		return nil
+	}
+	return err
+}
+
 // Down drops everything that Up creates, except the schema, in one transaction.
 func (d Database) Down(ctx context.Context) error {
 	return d.transact(ctx, true, func(c Conn) error {
@@ -97,17 +109,22 @@ func (d Database) Down(ctx context.Context) error {
 	})
 }
 
-// CountRows returns how many keys and parked messages Down would drop, each up to limit.
-func (d Database) CountRows(ctx context.Context, limit int) (keys, parked int64, err error) {
+// CountRows returns how many keys, parked messages and outbox messages Down would drop from tables of
+// a version, each up to limit.
+func (d Database) CountRows(ctx context.Context, version, limit int) (keys, parked, outbox int64, err error) {
+	tables := map[string]*int64{"inbox": &keys, "inbox_parked": &parked}
+	if version >= migrations.OutboxVersion {
+		tables["inbox_outbox"] = &outbox
+	}
 	err = d.transact(ctx, false, func(c Conn) error {
-		for table, n := range map[string]*int64{"inbox": &keys, "inbox_parked": &parked} {
+		for table, n := range tables {
 			if err := c.Scan(ctx, fmt.Sprintf("select count(*) from (select 1 from %s limit %d) x", table, limit), n); err != nil {
 				return fmt.Errorf("count the rows of %s: %w", table, err)
 			}
 		}
 		return nil
 	})
-	return keys, parked, err
+	return keys, parked, outbox, err
 }
 
 // transact runs do in a transaction, with the lock if exclusive is set. It polls for the lock,
