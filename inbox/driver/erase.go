@@ -5,11 +5,15 @@ import (
 	"errors"
 )
 
-// Eraser is implemented by stores that can erase personal data: stored results, and the bodies,
-// headers and error texts of parked messages.
+// Eraser is implemented by stores that can erase personal data: stored results, the bodies,
+// headers and error texts of parked messages, and unpublished outbox messages.
 type Eraser interface {
-	// Erase erases up to r.Limit keys and as many parked messages, each kind in its own transaction.
-	// Call it until Left is false. It does not see uncommitted claims.
+	// Erase erases up to r.Limit rows of each kind, each kind in its own transaction. Call it until
+	// Left is false. It does not see uncommitted claims.
+	//
+	// A store that implements OutboxAdmin also discards the outbox messages of r.OutboxFilter, so they
+	// are never published. It cannot recall one that a relay has already read. A missing outbox table
+	// is no error.
 	Erase(ctx context.Context, r EraseRequest) (Erased, error)
 }
 
@@ -44,11 +48,20 @@ func (r *EraseRequest) Validate() error {
 	return nil
 }
 
+// OutboxFilter selects the outbox messages that r erases: those of the tenant, or that the key caused.
+func (r *EraseRequest) OutboxFilter() OutboxFilter {
+	return OutboxFilter{Key: Key{Tenant: r.Tenant, Consumer: r.Consumer, MessageKey: r.MessageKey}}
+}
+
 // Erased is the result of Eraser.Erase.
 type Erased struct {
 	Results int // erased results; zero with EraseRequest.Keys
 	Keys    int // deleted keys or, if there was none, other rows about them
 	Parked  int // erased parked messages
+	Outbox  int // deleted outbox messages
+
+	// OutboxDenied means that the outbox was skipped, because the database role may not read it.
+	OutboxDenied bool
 
 	// Busy is how many parked messages and keys were skipped because they are in progress.
 	Busy int

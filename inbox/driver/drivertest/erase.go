@@ -14,6 +14,7 @@ func eraseRules[Tx any]() []storeRule[Tx] {
 		{name: "erase what is kept of a key", run: eraseKey[Tx]},
 		{name: "erase a key itself", run: eraseKeyItself[Tx]},
 		{name: "erase a tenant", run: eraseTenant[Tx]},
+		{name: "erase outbox messages", run: eraseOutbox[Tx]},
 		{name: "erase needs to be told what", run: eraseNothing[Tx]},
 	}
 }
@@ -29,6 +30,7 @@ func (s *storeSuite[Tx]) erase(r driver.EraseRequest) (all driver.Erased) {
 			s.Fatalf("Erase: %v", err)
 		}
 		all.Results, all.Keys, all.Parked, all.Busy = all.Results+done.Results, all.Keys+done.Keys, all.Parked+done.Parked, done.Busy
+		all.Outbox += done.Outbox
 		if !done.Left {
 			return all
 		}
@@ -140,6 +142,34 @@ func eraseTenant[Tx any](s *storeSuite[Tx]) {
 	s.outside("update inbox_parked set lease_until = next_attempt_at, token = 1 where message_key = 'P3'")
 	if done := s.erase(driver.EraseRequest{Tenant: "zeta", Keys: true}); done != (driver.Erased{Keys: 5, Parked: 4, Busy: 1}) {
 		s.Errorf("with a message in work: %+v", done)
+	}
+}
+
+// Erase deletes the outbox messages that a key caused or that a tenant has, and no others.
+func eraseOutbox[Tx any](s *storeSuite[Tx]) {
+	s.eraser()
+	optional[driver.OutboxAdmin](s)
+	store, long := optional[driver.OutboxStore[Tx]](s), strings.Repeat("k", 600)
+	var rows []driver.OutboxRecord
+	for _, cause := range []driver.Key{
+		{Consumer: "billing", MessageKey: "K1"}, {Consumer: "billing", MessageKey: long}, {Consumer: "stays", MessageKey: "K1"},
+		{Tenant: "acme", Consumer: "billing", MessageKey: "K2"}, {Tenant: "acme"}, {Tenant: "acme"}, {Tenant: "stays"},
+	} {
+		rows = append(rows, driver.OutboxRecord{Key: cause, Destination: "orders"})
+	}
+	s.own(func(tx Tx) error { return store.AddOutbox(s.ctx, tx, rows) })
+	for r, want := range map[driver.EraseRequest]int{
+		{MessageKey: "K1", Consumer: "billing"}: 1, {MessageKey: long, Keys: true}: 1, {Tenant: "acme", Limit: 2}: 3, {Tenant: "stays", MessageKey: "K1"}: 0,
+	} {
+		if done := s.erase(r); done != (driver.Erased{Outbox: want}) {
+			s.Errorf("tenant %q, key %s: %+v, want %d outbox messages", r.Tenant, short(r.MessageKey), done, want)
+		}
+	}
+	s.wantCount(2, "select count(*) from inbox_outbox")
+	s.wantCount(2, "select count(*) from inbox_outbox where 'stays' in (tenant, consumer)")
+	s.outside("drop table inbox_outbox")
+	if done := s.erase(driver.EraseRequest{Tenant: "stays"}); done != (driver.Erased{}) {
+		s.Errorf("without the outbox table: %+v", done)
 	}
 }
 

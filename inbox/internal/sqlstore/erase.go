@@ -3,6 +3,7 @@ package sqlstore
 import (
 	"cmp"
 	"context"
+	"errors"
 
 	"github.com/ackafter/ackafter/inbox/driver"
 )
@@ -38,7 +39,10 @@ func (s *Store) erase(ctx context.Context, r *driver.EraseRequest) (done driver.
 	if err != nil {
 		return done, err
 	}
-	done.Left = done.Left || done.Parked == r.Limit || done.Results == r.Limit
+	if done.Outbox, done.OutboxDenied, err = s.eraseOutbox(ctx, r); err != nil {
+		return done, err
+	}
+	done.Left = done.Left || done.Parked == r.Limit || done.Results == r.Limit || done.Outbox == r.Limit
 	err = s.db.Read(ctx, statement(`select (select count(*) from @inbox_parked where `+where.sql+` and lease_until > {now})
   + (select count(*) from @inbox as i where `+where.sql+` and `+inProgress+`)`, where.args...).scan(&done.Busy))
 	return done, err
@@ -68,6 +72,21 @@ func (s *Store) eraseParked(ctx context.Context, r *driver.EraseRequest, where c
 		return n, err
 	}
 	return s.update(ctx, `delete from @inbox_parked where id {in-ids $1} and state = 'discarded'`, IDList(ids))
+}
+
+// eraseOutbox deletes unpublished messages. A service without an outbox may lack its table or its
+// privileges. But a role that sees matching rows and cannot delete them gets an error.
+func (s *Store) eraseOutbox(ctx context.Context, r *driver.EraseRequest) (n int, denied bool, err error) {
+	where := outboxCondition(new(r.OutboxFilter()))
+	found, err := exists(ctx, s.db.Read, `from @inbox_outbox as o where `+where.sql, where.args...)
+	denied = HasState(err, InsufficientPrivilege)
+	if denied || errors.Is(WrapNoOutbox(err), driver.ErrNoSchema) {
+		return 0, denied, nil
+	}
+	if found {
+		n, err = s.changeOutbox(ctx, `delete from @inbox_outbox`, where, r.Limit)
+	}
+	return n, false, err
 }
 
 // changeKeys applies an UPDATE or DELETE of table inbox to up to limit rows that are not in progress.
