@@ -1,6 +1,6 @@
 // Package inboxadmin inspects and repairs an inbox. It looks up keys, reads statistics, retries and
-// discards dead letters, resolves pipeline calls, erases personal data and resets horizons. The
-// ackafter command is built on it.
+// discards dead letters and outbox messages, resolves pipeline calls, erases personal data and resets
+// horizons. The ackafter command is built on it.
 //
 // It works with inboxpgx and inboxsql, on PostgreSQL and SQLite, and links no database driver. It
 // does no authorization: its results contain keys, stored results and message bodies.
@@ -36,6 +36,7 @@ type Config struct {
 // wrap those of the store or the database driver. An Admin holds nothing that needs closing.
 type Admin struct {
 	store  operatorStore
+	outbox outboxStore // nil if the store has none
 	db     *sql.DB
 	sqlite bool
 	cfg    Config
@@ -77,6 +78,7 @@ func New[Tx any](store inbox.Store[Tx], db *sql.DB, cfg *Config) (*Admin, error)
 		return nil, errors.New("inboxadmin: db: must not be nil")
 	}
 	a := &Admin{store: full, db: db}
+	a.outbox, _ = store.(outboxStore)
 	a.resolve = func(ctx context.Context, key inbox.Key, step string, o pipeline.Outcome) error {
 		return pipeline.Resolve(ctx, full, key, step, o)
 	}

@@ -31,7 +31,7 @@ func TestAdmin(t *testing.T) {
 			r.start = now.Truncate(time.Second)
 			for name, test := range map[string]func(*testing.T, rig){
 				"history": testHistory, "stats": testStats, "retry": testRetry, "discard": testDiscard, "resolve": testResolve,
-				"erase": testErase, "horizon": testHorizon, "canceled": testCanceled,
+				"erase": testErase, "horizon": testHorizon, "canceled": testCanceled, "outbox": testOutbox,
 			} {
 				t.Run(name, func(t *testing.T) { test(t, r) })
 			}

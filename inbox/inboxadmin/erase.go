@@ -13,16 +13,29 @@ func (a *Admin) Erase(ctx context.Context, r driver.EraseRequest) (driver.Erased
 	return a.store.Erase(ctx, r)
 }
 
-// CountErasable returns the Results, Keys and Parked that Erase would report over all its calls. It
+// CountErasable returns what Erase would report over all its calls, except Busy and Left. It
 // changes nothing and ignores r.Limit. It returns an error if r has neither MessageKey nor Tenant.
 func (a *Admin) CountErasable(ctx context.Context, r driver.EraseRequest) (driver.Erased, error) {
 	r.Limit = MaxCount
 	if err := r.Validate(); err != nil {
 		return driver.Erased{}, fmt.Errorf("inboxadmin: count erasable rows: %w", err)
 	}
+	count := a.erasableOfTenant
 	if r.MessageKey != "" {
-		return a.erasableOfKey(ctx, r)
+		count = a.erasableOfKey
 	}
+	e, err := count(ctx, r)
+	if err != nil {
+		return e, err
+	}
+	e.Outbox, err = a.DiscardOutbox(ctx, OutboxRequest{Filter: r.OutboxFilter(), DryRun: true})
+	if outboxUnused(err) {
+		e.OutboxDenied, err = isDenied(err), nil
+	}
+	return e, err
+}
+
+func (a *Admin) erasableOfTenant(ctx context.Context, r driver.EraseRequest) (driver.Erased, error) {
 	const tenant = `tenant = $1 and ($2 = '' or consumer = $2)`
 	var e driver.Erased
 	count, keys, parked := &e.Results, tenant+` and result is not null`, tenant+` and state <> 'discarded'`

@@ -35,6 +35,10 @@ type Stats struct {
 	Purge PurgeStats
 	// Consumers is ordered by name.
 	Consumers []ConsumerStats
+	// Outbox is the result of Admin.CountOutbox, if OutboxCounted. It is not counted for a single
+	// consumer, on tables without an outbox, or if the database role may not read it.
+	Outbox        []driver.OutboxBacklog
+	OutboxCounted bool
 }
 
 // PurgeStats is the progress of the purge. Before the first purge, Worker and the times are zero.
@@ -95,7 +99,7 @@ func (a *Admin) Stats(ctx context.Context, consumer string) (Stats, error) {
 		read func(context.Context) error
 	}{
 		{"keys", r.readKeys}, {"expired keys", r.readExpired}, {"parked messages", r.readParked}, {"running instances", r.readInstances},
-		{"recently handled keys", r.readRates}, {"size", r.readSize}, {"purge's progress", r.readPurge},
+		{"recently handled keys", r.readRates}, {"size", r.readSize}, {"purge's progress", r.readPurge}, {"outbox", r.readOutbox},
 	} {
 		if err := part.read(ctx); err != nil {
 			return Stats{}, fmt.Errorf("inboxadmin: read the %s: %w", part.what, err)
@@ -242,6 +246,17 @@ func (r *statsReader) readPurge(ctx context.Context) error {
 		Scan((*column.Time)(&p.RecordedTo), &p.Worker, (*column.Time)(&p.UpdatedAt), &p.Pending)
 	if p.Worker == "" { // The migration inserts the row with placeholder times.
 		*p = PurgeStats{Pending: p.Pending}
+	}
+	return err
+}
+
+func (r *statsReader) readOutbox(ctx context.Context) (err error) {
+	if r.only != "" {
+		return nil
+	}
+	r.stats.Outbox, err = r.admin.CountOutbox(ctx)
+	if r.stats.OutboxCounted = err == nil; outboxUnused(err) {
+		return nil
 	}
 	return err
 }

@@ -1,0 +1,115 @@
+package inboxadmin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/sqlstate"
+)
+
+// outboxStore is optional, so that New still accepts a wrapper without these methods.
+type outboxStore interface {
+	driver.OutboxAdmin
+	CountOutbox(ctx context.Context) ([]driver.OutboxBacklog, error)
+}
+
+var errNoOutbox = fmt.Errorf("inboxadmin: the store has no outbox: %w", errors.ErrUnsupported)
+
+// outboxUnused reports whether err is normal for a service without an outbox.
+func outboxUnused(err error) bool {
+	return errors.Is(err, errNoOutbox) || errors.Is(err, inbox.ErrNoSchema) || isDenied(err)
+}
+
+// isDenied reports whether the database role lacks a privilege.
+func isDenied(err error) bool { return sqlstate.Of(err) == "42501" }
+
+// ListOutbox returns up to limit unpublished messages in id order, without bodies and headers. For the
+// next page, set f.AfterID to the last id.
+//
+// The error of each outbox method wraps inbox.ErrNoSchema if the tables are older than
+// migrations.OutboxVersion, and errors.ErrUnsupported if the store has no outbox.
+func (a *Admin) ListOutbox(ctx context.Context, f driver.OutboxFilter, limit int) ([]driver.OutboxRecord, error) {
+	if a.outbox == nil {
+		return nil, errNoOutbox
+	}
+	return a.outbox.ListOutbox(ctx, f, limit)
+}
+
+// CountOutbox returns the backlog of each destination that has unpublished messages, by name. It reads
+// all their rows. Its errors are those of ListOutbox.
+func (a *Admin) CountOutbox(ctx context.Context) ([]driver.OutboxBacklog, error) {
+	if a.outbox == nil {
+		return nil, errNoOutbox
+	}
+	return a.outbox.CountOutbox(ctx)
+}
+
+// OutboxRequest selects messages for RetryOutbox or DiscardOutbox.
+type OutboxRequest struct {
+	// Filter selects the messages. Unless All is set, it needs a field other than AfterID.
+	Filter driver.OutboxFilter
+	// All allows an empty Filter, which selects every message.
+	All bool
+	// Limit is the maximum number of messages, oldest first. Zero or negative: no limit.
+	Limit int
+	// DryRun only counts the messages.
+	DryRun bool
+}
+
+// Validate returns an error if r has neither a filter nor All.
+func (r *OutboxRequest) Validate() error {
+	f := &r.Filter
+	if r.All || len(f.IDs) > 0 || f.Destination != "" || len(f.BrokerKey) > 0 || f.Key != (driver.Key{}) || f.Refused {
+		return nil
+	}
+	return errors.New("inboxadmin: Filter and All: one of them must be set")
+}
+
+// RetryOutbox makes the selected messages that wait for their next attempt due now, in one
+// transaction, and returns their number. Its errors are those of r.Validate and ListOutbox.
+func (a *Admin) RetryOutbox(ctx context.Context, r OutboxRequest) (int, error) {
+	return a.changeOutbox(ctx, r, outboxStore.RetryOutbox, true)
+}
+
+// DiscardOutbox deletes the selected messages in one transaction, and returns their number. They are
+// never published, unless a relay has already read them. The messages behind them in their lanes
+// continue. Its errors are those of r.Validate and ListOutbox.
+func (a *Admin) DiscardOutbox(ctx context.Context, r OutboxRequest) (int, error) {
+	return a.changeOutbox(ctx, r, outboxStore.DiscardOutbox, false)
+}
+
+type outboxChange func(outboxStore, context.Context, driver.OutboxFilter, int) (int, error)
+
+// changeOutbox applies change, or counts its rows. onlyWaiting says that it needs a RetryAt.
+func (a *Admin) changeOutbox(ctx context.Context, r OutboxRequest, change outboxChange, onlyWaiting bool) (n int, err error) {
+	if r.Limit <= 0 {
+		r.Limit = math.MaxInt
+	}
+	switch err := r.Validate(); {
+	case err != nil:
+		return 0, err
+	case a.outbox == nil:
+		return 0, errNoOutbox
+	case !r.DryRun:
+		return change(a.outbox, ctx, r.Filter, r.Limit)
+	}
+	const page = 20_000 // Large, because each page may scan the table.
+	for {
+		rows, err := a.outbox.ListOutbox(ctx, r.Filter, page)
+		if err != nil {
+			return 0, err
+		}
+		for i := range rows {
+			if r.Filter.AfterID = rows[i].ID; !onlyWaiting || !rows[i].RetryAt.IsZero() {
+				n++
+			}
+		}
+		if len(rows) < page || n >= r.Limit {
+			return min(n, r.Limit), nil
+		}
+	}
+}

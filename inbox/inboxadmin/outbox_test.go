@@ -1,0 +1,73 @@
+package inboxadmin_test
+
+import (
+	"database/sql"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/pipeline"
+)
+
+func testOutbox(t *testing.T, r rig) {
+	const messages = 20_001 // more than one page of a dry run
+	const columns = "destination, lane, message_id, created_at"
+	r.insert(t, "inbox_outbox", columns+", attempts, retry_at", "orders", 1, "refused", r.ago(time.Hour), 2, r.ago(-time.Hour))
+	_, err := r.db.ExecContext(t.Context(), `with recursive n (i) as (select 2 union all select i + 1 from n where i < $1)
+		insert into `+r.prefix+`inbox_outbox (`+columns+`) select `+columns+` from n, `+r.prefix+`inbox_outbox`, messages)
+	noError(t, err)
+
+	stats, err := r.Stats(t.Context(), "")
+	if b := stats.Outbox; err != nil || !stats.OutboxCounted || len(b) != 1 || b[0].Messages != messages || b[0].Refused != 1 || !b[0].Oldest.Equal(r.ago(time.Hour)) {
+		t.Errorf("backlog %+v, %v", b, err)
+	}
+	if rows, err := r.ListOutbox(t.Context(), driver.OutboxFilter{}, 2); err != nil || len(rows) != 2 || rows[0].Attempts != 2 || !rows[1].Held {
+		t.Errorf("list: %+v, %v", rows, err)
+	}
+	if n, err := r.DiscardOutbox(t.Context(), inboxadmin.OutboxRequest{Filter: driver.OutboxFilter{AfterID: 1}}); n != 0 || err == nil {
+		t.Errorf("discard without a selection: %d, %v", n, err)
+	}
+	for _, dryRun := range []bool{true, false} {
+		if n, err := r.RetryOutbox(t.Context(), inboxadmin.OutboxRequest{All: true, DryRun: dryRun}); n != 1 || err != nil {
+			t.Errorf("retry, dry run %t: %d, %v", dryRun, n, err)
+		}
+	}
+	for _, step := range []struct {
+		limit  int
+		dryRun bool
+		want   int
+	}{{0, true, messages}, {3, true, 3}, {3, false, 3}, {0, false, messages - 3}} {
+		request := inboxadmin.OutboxRequest{Filter: driver.OutboxFilter{Destination: "orders"}, Limit: step.limit, DryRun: step.dryRun}
+		if n, err := r.DiscardOutbox(t.Context(), request); n != step.want || err != nil {
+			t.Errorf("discard %+v: %d, %v", step, n, err)
+		}
+	}
+}
+
+// A wrapper that was written before the outbox existed still works.
+func TestStoreWithoutOutbox(t *testing.T) {
+	t.Parallel()
+	type withoutOutbox interface {
+		pipeline.Store[*sql.Tx]
+		driver.Advisor
+		driver.Eraser
+		driver.Inspector
+		driver.ParkedAdmin
+		driver.ReplayRecorder
+		driver.SingleWriter
+	}
+	store, db := openSQLite(t)
+	noError(t, store.Migrate(t.Context()))
+	admin, err := inboxadmin.New[*sql.Tx](struct{ withoutOutbox }{store}, db, nil)
+	noError(t, err)
+	if stats, err := admin.Stats(t.Context(), ""); err != nil || stats.OutboxCounted {
+		t.Errorf("stats: %+v, %v", stats, err)
+	}
+	_, err = admin.CountErasable(t.Context(), driver.EraseRequest{Tenant: "acme"})
+	noError(t, err)
+	if _, err := admin.ListOutbox(t.Context(), driver.OutboxFilter{}, 1); !errors.Is(err, errors.ErrUnsupported) {
+		t.Errorf("list: %v", err)
+	}
+}
