@@ -18,6 +18,10 @@ import (
 const forgetHelp = `Erase the data stored for a message key, or for all keys of a tenant: results, and the
 bodies, headers and error texts of parked messages. Use it for erasure requests.
 
+It also deletes the unpublished outbox messages that the key caused, or that belong to the
+tenant: THEY WILL NEVER BE PUBLISHED. If the database role may not read the outbox, the
+command skips it and says so.
+
 By default the keys stay, so a duplicate is still a replay, but has no result. Parked
 messages are discarded and do not run. --keys also deletes the keys and the parked rows:
 A DUPLICATE THEN COUNTS AS NEW AND RUNS. If it is behind the horizon, it becomes a dead
@@ -143,10 +147,12 @@ func (p *program) audit(r driver.EraseRequest, v *forgottenView, now time.Time, 
 		Results  int       `json:"results"`
 		Keys     int       `json:"keys"`
 		Parked   int       `json:"parked"`
+		Outbox   int       `json:"outbox"`
+		Denied   bool      `json:"outbox_denied,omitempty"`
 		Complete bool      `json:"complete"`
 	}{
 		Time: now.UTC(), Event: "ackafter forget", Tenant: r.Tenant, Consumer: r.Consumer, Note: r.Note,
-		Results: v.Results, Keys: v.Keys, Parked: v.Parked, Complete: complete,
+		Results: v.Results, Keys: v.Keys, Parked: v.Parked, Outbox: v.Outbox, Denied: v.OutboxDenied, Complete: complete,
 	}
 	if r.MessageKey != "" {
 		hash := sha256.Sum256([]byte(r.MessageKey))
@@ -165,17 +171,21 @@ type forgottenView struct {
 	Keys    int  `json:"keys"`
 	Parked  int  `json:"parked"`
 	Busy    int  `json:"busy"`
+	Outbox  int  `json:"outbox"`
+
+	OutboxDenied bool `json:"outbox_denied"`
 
 	dryRun, keys bool
 }
 
 func (v *forgottenView) add(e driver.Erased) {
 	v.Results, v.Keys, v.Parked, v.Busy = v.Results+e.Results, v.Keys+e.Keys, v.Parked+e.Parked, e.Busy
+	v.Outbox, v.OutboxDenied = v.Outbox+e.Outbox, e.OutboxDenied
 }
 
 // errIfEmpty returns a notFoundError if there was nothing to erase.
 func (v *forgottenView) errIfEmpty(key string) error {
-	if v.Results+v.Keys+v.Parked == 0 {
+	if v.Results+v.Keys+v.Parked+v.Outbox == 0 {
 		return &notFoundError{"nothing to erase" + escapeHint(key)}
 	}
 	return nil
@@ -196,10 +206,16 @@ func (v *forgottenView) text(w io.Writer) {
 	} else {
 		_, _ = fmt.Fprintf(w, "%s: %s, %s\n", verb, plural(int64(v.Results), "result"), plural(int64(v.Parked), "parked message"))
 	}
+	if v.Outbox > 0 {
+		_, _ = fmt.Fprintf(w, "%s: %s, which will then never be published\n", verb, plural(int64(v.Outbox), "outbox message"))
+	}
+	if v.OutboxDenied {
+		_, _ = fmt.Fprintln(w, "The outbox was skipped: this role may not read inbox_outbox. That matters only if a service uses it.")
+	}
 	if v.keys && v.Keys+v.Parked > 0 {
 		_, _ = fmt.Fprintln(w, "A duplicate of a deleted key counts as new and runs.\nIf it is behind the horizon, it becomes a dead letter, which \"ackafter dead retry\" runs.")
 	}
-	if v.dryRun && v.Results+v.Keys+v.Parked > 0 {
+	if v.dryRun && v.Results+v.Keys+v.Parked+v.Outbox > 0 {
 		_, _ = fmt.Fprintln(w, "Nothing was changed: pass --yes and --note to erase.")
 	}
 }

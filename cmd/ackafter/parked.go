@@ -97,13 +97,8 @@ func messageOf(r *driver.ParkedRecord) *broker.Message {
 // errorLimit and keyLimit are the most characters of an error and a key that a table shows.
 const errorLimit, keyLimit = 60, 40
 
-// writeParkedTable writes one line per row. It omits optional columns that are empty in every row.
 func writeParkedTable(w io.Writer, rows []driver.ParkedRecord, now time.Time) {
-	columns := []struct {
-		name     string
-		optional bool
-		cell     func(r *driver.ParkedRecord) string
-	}{
+	writeColumns(w, rows, []tableColumn[driver.ParkedRecord]{
 		{"ID", false, func(r *driver.ParkedRecord) string { return strconv.FormatInt(r.ID, 10) }},
 		{"CONSUMER", false, func(r *driver.ParkedRecord) string { return r.Consumer }},
 		{"TENANT", true, func(r *driver.ParkedRecord) string { return r.Tenant }},
@@ -116,7 +111,18 @@ func writeParkedTable(w io.Writer, rows []driver.ParkedRecord, now time.Time) {
 		{"NEXT", true, func(r *driver.ParkedRecord) string { return countdown(r.NextAttempt, now, "due") }},
 		{"LEASED", true, func(r *driver.ParkedRecord) string { return countdown(r.LeasedUntil, now, "expired") }},
 		{"ERROR", false, func(r *driver.ParkedRecord) string { return shortened(r.Error, errorLimit) }},
-	}
+	})
+}
+
+// tableColumn is a column of a table whose rows have type R.
+type tableColumn[R any] struct {
+	name     string
+	optional bool
+	cell     func(r *R) string
+}
+
+// writeColumns writes one line per row. It omits optional columns that are empty in every row.
+func writeColumns[R any](w io.Writer, rows []R, columns []tableColumn[R]) {
 	t := newTable(w)
 	table := make([][]string, 1+len(rows))
 	for _, c := range columns {

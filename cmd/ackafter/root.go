@@ -18,7 +18,7 @@ const environmentURL = "ACKAFTER_DATABASE_URL"
 const defaultTimeout = 30 * time.Second
 
 const rootHelp = `ackafter administers the inbox. It creates the tables, looks up message keys, and
-lists, retries or discards dead letters.
+lists, retries or discards dead letters and outbox messages.
 
 The database comes from --database or ` + environmentURL + `:
   postgres://user:password@host:port/database    PostgreSQL, with any option of pgx (?sslmode=...)
@@ -58,7 +58,7 @@ func (p *program) rootCommand() *cobra.Command {
 	flags.BoolVar(&p.json, "json", false, "print JSON")
 	flags.DurationVar(&p.timeout, "timeout", defaultTimeout, "time limit of the command, or of each database call in commands that work in batches; must be positive")
 	root.AddCommand(p.migrateCommand(), p.checkCommand(), p.showCommand(), p.deadCommand(), p.purgeCommand(), p.statsCommand(), p.forgetCommand(), p.versionCommand())
-	root.AddCommand(p.replayCommand(), p.pipelineCommand(), p.horizonCommand())
+	root.AddCommand(p.replayCommand(), p.pipelineCommand(), p.horizonCommand(), p.outboxCommand())
 	p.completeConsumers(root)
 	return root
 }

@@ -15,7 +15,8 @@ import (
 const statsHelp = `Show the size and activity of the inbox, by consumer: keys, expired keys that are not
 purged yet, messages handled in the last minute and hour, parked, waiting and dead
 messages, conflicts, the age of the oldest, and running instances. --partitions adds
-each source partition's horizon: how far its keys have been purged.
+each source partition's horizon: how far its keys have been purged. Without --consumer,
+it also shows the outbox's backlog by destination, if the database role may read it.
 
 Above a million rows in PostgreSQL, key counts are estimated from a sample and marked
 with "~". All other figures are exact. Recent activity is available only for consumers
@@ -68,6 +69,14 @@ type stats struct {
 	Purge     purgeStats      `json:"purge"`
 	Consumers []consumerStats `json:"consumers"`
 	Horizons  []horizon       `json:"horizons,omitempty"`
+	Outbox    []outboxStats   `json:"outbox"` // null: not counted
+}
+
+type outboxStats struct {
+	Destination string     `json:"destination"`
+	Messages    int64      `json:"messages"`
+	Refused     int64      `json:"refused"`
+	Oldest      *time.Time `json:"oldest"`
 }
 
 type purgeStats struct {

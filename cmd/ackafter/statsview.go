@@ -29,6 +29,12 @@ func (s *statsView) data() any {
 	for _, h := range s.horizons {
 		data.Horizons = append(data.Horizons, horizon{h.Consumer, h.Source, jsonPosition(h.Position), jsonTime(h.EventTime), jsonTime(h.UpdatedAt)})
 	}
+	if s.OutboxCounted {
+		data.Outbox = []outboxStats{}
+	}
+	for _, b := range s.Outbox {
+		data.Outbox = append(data.Outbox, outboxStats{b.Destination, b.Messages, b.Refused, jsonTime(b.Oldest)})
+	}
 	return data
 }
 
@@ -46,6 +52,7 @@ func (s *statsView) text(w io.Writer) {
 	if len(s.Consumers) == 0 {
 		_, _ = fmt.Fprintln(w, "\nNo consumer has a key or a parked message in this database.")
 		s.writeHorizons(w)
+		s.writeOutbox(w)
 		return
 	}
 	_, _ = fmt.Fprintln(w)
@@ -69,6 +76,7 @@ func (s *statsView) text(w io.Writer) {
 	}
 	t.flush()
 	s.writeHorizons(w)
+	s.writeOutbox(w)
 }
 
 func (s *statsView) writeHorizons(w io.Writer) {
@@ -85,6 +93,19 @@ func (s *statsView) writeHorizons(w io.Writer) {
 	for _, h := range s.horizons {
 		source := cmp.Or(h.Source, "(whole consumer)")
 		t.row(h.Consumer, source, cmp.Or(h.Position.String(), "-"), cmp.Or(moment(h.EventTime, s.now), "-"), since(h.UpdatedAt, s.now))
+	}
+	t.flush()
+}
+
+func (s *statsView) writeOutbox(w io.Writer) {
+	if len(s.Outbox) == 0 {
+		return
+	}
+	_, _ = fmt.Fprintln(w)
+	t := newTable(w)
+	t.row("OUTBOX DESTINATION", "BACKLOG", "REFUSED", "OLDEST")
+	for _, b := range s.Outbox {
+		t.row(b.Destination, grouped(b.Messages), grouped(b.Refused), since(b.Oldest, s.now))
 	}
 	t.flush()
 }

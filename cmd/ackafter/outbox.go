@@ -1,0 +1,232 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/inboxadmin"
+)
+
+const outboxListHelp = `List unpublished messages, oldest first. If there are more than --limit, the last line
+shows how to continue. An empty list is not an error. The states are:
+  pending  waits for a relay
+  refused  the broker refused it; NEXT shows when it is sent again
+  held     waits behind a refused message of its lane
+CAUSE is the consumer and key of the message or request that added it.`
+
+const outboxChangeHelp = `
+
+Select messages by ids, by filters, or with --all. The change is one transaction, so use
+--limit to split a very large one. The exit code is 3 if no message was changed.`
+
+func (p *program) outboxCommand() *cobra.Command {
+	outbox := &cobra.Command{
+		Use:   "outbox",
+		Short: "List, retry or discard unpublished outbox messages",
+		Args:  cobra.ArbitraryArgs,
+		RunE:  needsCommand,
+	}
+	outbox.AddCommand(p.outboxListCommand(), p.outboxChangeCommand(inboxadmin.Retry, &cobra.Command{
+		Short: "Send refused messages again now",
+		Long:  "Make refused messages due now. A relay sends them when it next polls." + outboxChangeHelp,
+		Example: `  ackafter outbox retry 4711
+  ackafter outbox retry --destination orders`,
+	}), p.outboxChangeCommand(inboxadmin.Discard, &cobra.Command{
+		Short: "Delete unpublished messages",
+		Long: `Delete unpublished messages permanently. THEY ARE NEVER PUBLISHED, unless a relay has
+already read them. The messages behind them in their lanes continue. Without ids, --yes is
+required: preview the selection with --dry-run first.` + outboxChangeHelp,
+		Example: `  ackafter outbox discard 4711
+  ackafter outbox discard --destination orders --refused --dry-run
+  ackafter outbox discard --destination orders --refused --yes`,
+	}))
+	return outbox
+}
+
+// outboxFlags adds the flags that select outbox messages. The function that it returns reads them and
+// the ids.
+func outboxFlags(command *cobra.Command) func(args []string) (inboxadmin.OutboxRequest, error) {
+	var r inboxadmin.OutboxRequest
+	flags := command.Flags()
+	flags.StringVar(&r.Filter.Destination, "destination", "", "only this `destination` (default: all)")
+	flags.StringVar(&r.Filter.Tenant, "tenant", "", "only this `tenant` (default: all)")
+	key := flags.String("key", "", "only messages that are sent with this `key` (default: all)")
+	flags.BoolVar(&r.Filter.Refused, "refused", false, "only messages that the broker has refused")
+	flags.BoolVar(&r.All, "all", false, "all messages, when no filter is given")
+	return func(args []string) (_ inboxadmin.OutboxRequest, err error) {
+		if given := changed(command, "destination", "tenant", "key", "refused", "all"); given != "" && len(args) > 0 {
+			return r, usagef("--%s cannot be used with IDs", given)
+		}
+		r.Filter.BrokerKey = []byte(*key)
+		r.Filter.IDs, err = parseIDs(args)
+		return r, err
+	}
+}
+
+func (p *program) outboxListCommand() *cobra.Command {
+	command := &cobra.Command{
+		Use:   "list [ID...]",
+		Short: "List unpublished messages, oldest first",
+		Long:  outboxListHelp,
+		Example: `  ackafter outbox list --refused
+  ackafter outbox list --destination orders --key A1 --json`,
+	}
+	request := outboxFlags(command)
+	limit := command.Flags().Int("limit", 100, fmt.Sprintf("maximum `number` of rows, from 1 to %d", maxLimit))
+	after := command.Flags().Int64("after", 0, "continue after this `id`")
+	command.RunE = func(command *cobra.Command, args []string) error {
+		r, err := request(args)
+		switch r.Filter.AfterID = *after; {
+		case err != nil:
+			return err
+		case *limit < 1 || *limit > maxLimit:
+			return usagef("--limit %d: must be from 1 to %d", *limit, maxLimit)
+		case *after < 0:
+			return usagef("--after %d: must not be negative", *after)
+		}
+		return p.withInbox(command.Context(), func(ctx context.Context, db *database, now time.Time) error {
+			rows, err := db.admin.ListOutbox(ctx, r.Filter, *limit+1) // The extra row shows whether there is another page.
+			if err != nil {
+				return err
+			}
+			v := &outboxListView{rows: rows, now: now}
+			if len(rows) > *limit {
+				v.rows, v.next = rows[:*limit], &rows[*limit-1].ID
+			}
+			return p.show(v)
+		})
+	}
+	return command
+}
+
+// outboxChangeCommand completes command as "outbox retry" or "outbox discard".
+func (p *program) outboxChangeCommand(action inboxadmin.Action, command *cobra.Command) *cobra.Command {
+	command.Use = string(action) + " [ID...]"
+	request, flags := outboxFlags(command), command.Flags()
+	limit := flags.Int("limit", 0, "maximum `number` of messages, oldest first (default: no limit)")
+	dryRun := flags.Bool("dry-run", false, "only count the messages")
+	change, confirmed := (*inboxadmin.Admin).RetryOutbox, true
+	if action == inboxadmin.Discard {
+		change = (*inboxadmin.Admin).DiscardOutbox
+		flags.BoolVar(&confirmed, "yes", false, "confirm discarding by filter")
+	}
+	command.RunE = func(command *cobra.Command, args []string) error {
+		r, err := request(args)
+		r.Limit, r.DryRun = *limit, *dryRun
+		switch err = errors.Join(err, checkLimit(command, r.Limit)); {
+		case err != nil:
+			return err
+		case r.Validate() != nil:
+			return usagef("select the messages: pass IDs, a filter such as --destination or --refused, or --all")
+		case len(args) == 0 && !confirmed && !r.DryRun:
+			return usagef("discarding by filter requires --yes; preview it with --dry-run first")
+		}
+		return p.withInbox(command.Context(), func(ctx context.Context, db *database, _ time.Time) error {
+			n, err := change(db.admin, ctx, r)
+			if err == nil {
+				err = p.show(&outboxChangedView{Action: pastTense[action], DryRun: r.DryRun, Count: n})
+			}
+			if err == nil && n == 0 {
+				return &notFoundError{"nothing to " + string(action)}
+			}
+			return err
+		})
+	}
+	return command
+}
+
+// outboxChangedView is what "outbox retry" and "outbox discard" show.
+type outboxChangedView struct {
+	Action string `json:"action"`
+	DryRun bool   `json:"dry_run"`
+	Count  int    `json:"count"`
+}
+
+func (v *outboxChangedView) data() any { return v }
+
+func (v *outboxChangedView) text(w io.Writer) {
+	what := v.Action
+	if v.DryRun {
+		what = "would be " + what + ":"
+	}
+	_, _ = fmt.Fprintln(w, what, plural(int64(v.Count), "message"))
+}
+
+// outboxListView is what "outbox list" shows.
+type outboxListView struct {
+	rows []driver.OutboxRecord
+	now  time.Time
+	next *int64 // the id for --after; nil on the last page
+}
+
+// outboxEntry is a row of the outbox as JSON.
+type outboxEntry struct {
+	ID          int64      `json:"id"`
+	Destination string     `json:"destination"`
+	Tenant      string     `json:"tenant,omitempty"`
+	Key         *content   `json:"key"`
+	MessageID   string     `json:"message_id"`
+	State       string     `json:"state"`
+	Attempts    int        `json:"attempts"`
+	NextAttempt *time.Time `json:"next_attempt"`
+	AddedAt     *time.Time `json:"added_at"`
+	Consumer    string     `json:"cause_consumer"`
+	Cause       string     `json:"cause_key"`
+	Error       string     `json:"error"`
+}
+
+func outboxState(r *driver.OutboxRecord) string {
+	switch {
+	case r.Attempts > 0:
+		return "refused"
+	case r.Held:
+		return "held"
+	}
+	return "pending"
+}
+
+func (v *outboxListView) data() any {
+	data := struct {
+		Messages []outboxEntry `json:"messages"`
+		Next     *int64        `json:"next_after"`
+	}{[]outboxEntry{}, v.next}
+	for i := range v.rows {
+		r := &v.rows[i]
+		data.Messages = append(data.Messages, outboxEntry{
+			r.ID, r.Destination, r.Tenant, newContent(r.Message.Key), r.Message.ID, outboxState(r), r.Attempts,
+			jsonTime(r.RetryAt), jsonTime(r.Message.Time), r.Consumer, r.MessageKey, r.Error,
+		})
+	}
+	return data
+}
+
+func (v *outboxListView) text(w io.Writer) {
+	if len(v.rows) == 0 {
+		_, _ = fmt.Fprintln(w, "no outbox messages")
+		return
+	}
+	type row = driver.OutboxRecord
+	writeColumns(w, v.rows, []tableColumn[row]{
+		{"ID", false, func(r *row) string { return strconv.FormatInt(r.ID, 10) }},
+		{"DESTINATION", false, func(r *row) string { return r.Destination }},
+		{"TENANT", true, func(r *row) string { return r.Tenant }},
+		{"KEY", false, func(r *row) string { return shortened(printable(string(r.Message.Key)), keyLimit) }},
+		{"STATE", false, outboxState},
+		{"ATTEMPTS", false, func(r *row) string { return strconv.Itoa(r.Attempts) }},
+		{"NEXT", true, func(r *row) string { return countdown(r.RetryAt, v.now, "due") }},
+		{"ADDED", false, func(r *row) string { return distance(r.Message.Time, v.now) }},
+		{"CAUSE", true, func(r *row) string { return strings.TrimSpace(r.Consumer + " " + shortened(r.MessageKey, keyLimit)) }},
+		{"ERROR", true, func(r *row) string { return shortened(r.Error, 2*errorLimit) }},
+	})
+	if v.next != nil {
+		_, _ = fmt.Fprintf(w, "There are more: --after %d\n", *v.next)
+	}
+}
