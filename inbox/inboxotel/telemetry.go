@@ -26,10 +26,10 @@ type Config struct {
 	// TracerProvider makes the spans. Nil: the global one.
 	TracerProvider trace.TracerProvider
 
-	// Propagator reads the trace context from a message's headers. Names of headers
-	// are compared without regard to case. Nil: the global one, at the time of the
-	// message; W3C Trace Context when that reads nothing, as before
-	// otel.SetTextMapPropagator was called.
+	// Propagator reads the trace context from a message's headers, and writes it in
+	// TraceHeaders. Names of headers are compared without regard to case. Nil: the
+	// global one, at the time of the message; W3C Trace Context when that reads nothing,
+	// as before otel.SetTextMapPropagator was called.
 	Propagator propagation.TextMapPropagator
 
 	// LinkOnly gives every run of a handler a trace of its own, with a link to its
@@ -97,7 +97,7 @@ func New(cfg *Config) (*Telemetry, error) {
 	return t, nil
 }
 
-// propagator returns what reads headers.
+// propagator returns what reads and writes headers.
 func (t *Telemetry) propagator() propagation.TextMapPropagator {
 	if t.cfg.Propagator != nil {
 		return t.cfg.Propagator

@@ -72,6 +72,10 @@ type states struct {
 	handlersRunning, handlersStuck metric.Int64ObservableGauge
 	parked, lag                    metric.Int64ObservableGauge
 	parkedOldest, lagOldest        metric.Float64ObservableGauge
+
+	outboxMessages, outboxRefused, outboxFailing metric.Int64ObservableGauge
+	outboxOldest                                 metric.Float64ObservableGauge
+	outboxPublished                              metric.Int64ObservableCounter
 }
 
 func (s *states) create(m metric.Meter) error {
@@ -98,12 +102,22 @@ func (s *states) create(m metric.Meter) error {
 	s.parkedOldest = age("ackafter.inbox.parked.oldest", "Age of the oldest parked message that is not dead.")
 	s.lag = number("ackafter.source.lag", "{message}", "Messages of a partition or queue that are not done.")
 	s.lagOldest = age("ackafter.source.oldest", "Age of the oldest message that is not done, since it was produced.")
-	return errors.Join(errs...)
+	s.outboxMessages = number("ackafter.outbox.messages", "{message}", "Messages in the outbox that are not published yet.")
+	s.outboxRefused = number("ackafter.outbox.refused", "{message}", "Messages in the outbox that the broker has refused.")
+	s.outboxOldest = age("ackafter.outbox.oldest", "Age of the oldest message in the outbox.")
+	s.outboxFailing = number("ackafter.outbox.failing", "{destination}", "1 while this process cannot publish to the destination, else 0.")
+	const published = "ackafter.outbox.published"
+	var err error
+	s.outboxPublished, err = m.Int64ObservableCounter(published, metric.WithUnit("{message}"), metric.WithDescription("Messages that this process has published."))
+	return errors.Join(append(errs, named(published, err))...)
 }
 
 // Watch reports how consumers stand: Runs, readiness, pauses, what is in flight, and
 // handlers that run or are stuck. Consumers are told apart by their names. Neither
 // databases nor brokers are asked.
+//
+// It also takes an outbox.Outbox. While its relay runs, Watch reports each destination's
+// backlog and published messages instead of what is in flight and handlers.
 //
 // stop ends it and may be called more than once. The error is the meter provider's.
 func (t *Telemetry) Watch(consumers ...inbox.HealthReporter) (stop func() error, err error) {
@@ -112,13 +126,17 @@ func (t *Telemetry) Watch(consumers ...inbox.HealthReporter) (stop func() error,
 		for _, c := range consumers {
 			h := c.Health()
 			with := metric.WithAttributeSet(attribute.NewSet(attrConsumer.String(h.Consumer)))
+			o.ObserveInt64(s.runs, int64(h.Runs), with)
+			o.ObserveInt64(s.ready, flag(h.Ready()), with)
+			o.ObserveInt64(s.paused, flag(h.Paused), with)
+			if len(h.Outbox) > 0 {
+				t.observeOutbox(o, &h)
+				continue
+			}
 			stuck := int64(0)
 			for _, r := range h.Handlers {
 				stuck += flag(r.Stuck || r.LeftBehind)
 			}
-			o.ObserveInt64(s.runs, int64(h.Runs), with)
-			o.ObserveInt64(s.ready, flag(h.Ready()), with)
-			o.ObserveInt64(s.paused, flag(h.Paused), with)
 			o.ObserveInt64(s.inFlight, int64(h.InFlight), with)
 			o.ObserveInt64(s.inFlightSize, h.InFlightBytes, with)
 			o.ObserveFloat64(s.inFlightOldest, age(h.OldestInFlight), with)
@@ -126,7 +144,8 @@ func (t *Telemetry) Watch(consumers ...inbox.HealthReporter) (stop func() error,
 			o.ObserveInt64(s.handlersStuck, stuck, with)
 		}
 		return nil
-	}, s.runs, s.ready, s.paused, s.inFlight, s.inFlightSize, s.inFlightOldest, s.handlersRunning, s.handlersStuck)
+	}, s.runs, s.ready, s.paused, s.inFlight, s.inFlightSize, s.inFlightOldest, s.handlersRunning, s.handlersStuck,
+		s.outboxMessages, s.outboxRefused, s.outboxOldest, s.outboxFailing, s.outboxPublished)
 }
 
 // countTimeout bounds the count of parked messages at a collection.

@@ -387,7 +387,7 @@ func everything(t *testing.T, r *rig) {
 		end(errors.New("no"))
 	}
 	for _, err := range []error{
-		second(r.Watch(fixed{Consumer: "c"})),
+		second(r.Watch(fixed{Consumer: "c"}, fixed{Consumer: "outbox", Outbox: make([]inbox.OutboxHealth, 1)})),
 		second(r.WatchParked("c", func(context.Context) (inboxotel.Parked, error) { return inboxotel.Parked{}, nil })),
 		second(r.WatchLag("c", func() []inboxotel.Lag { return []inboxotel.Lag{{Source: m.Source}} })),
 	} {

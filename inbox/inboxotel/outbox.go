@@ -1,0 +1,51 @@
+package inboxotel
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"go.opentelemetry.io/otel/metric"
+	"go.opentelemetry.io/otel/propagation"
+
+	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/inbox"
+)
+
+// TraceHeaders returns the trace context of ctx as headers, sorted by name, for
+// outbox.Config.TraceHeaders. Config.Propagator writes them, with the same default as for reading. The
+// result is nil if ctx has nothing to propagate. It may be called concurrently.
+func (t *Telemetry) TraceHeaders(ctx context.Context) (headers broker.Headers) {
+	fields := propagation.MapCarrier{}
+	t.propagator().Inject(ctx, fields)
+	for _, name := range slices.Sorted(maps.Keys(fields)) {
+		headers = append(headers, broker.Header{Name: name, Value: []byte(fields[name])})
+	}
+	return headers
+}
+
+// observeOutbox reports an outbox's destinations. It adds up those beyond Config.MaxDestinations.
+func (t *Telemetry) observeOutbox(o metric.Observer, h *inbox.Health) {
+	type total struct {
+		messages, refused, published, failing int64
+		oldest                                float64
+	}
+	totals := map[string]total{}
+	for _, d := range h.Outbox {
+		to, _ := t.place("outbox:" + d.Destination)
+		sum := totals[to.destination]
+		totals[to.destination] = total{
+			sum.messages + d.Messages, sum.refused + d.Refused, sum.published + d.Published,
+			max(sum.failing, flag(d.Err != nil)), max(sum.oldest, age(d.Oldest)),
+		}
+	}
+	s := &t.states
+	for destination, sum := range totals {
+		with := metric.WithAttributes(attrConsumer.String(h.Consumer), attrDestination.String(destination))
+		o.ObserveInt64(s.outboxMessages, sum.messages, with)
+		o.ObserveInt64(s.outboxRefused, sum.refused, with)
+		o.ObserveFloat64(s.outboxOldest, sum.oldest, with)
+		o.ObserveInt64(s.outboxFailing, sum.failing, with)
+		o.ObserveInt64(s.outboxPublished, sum.published, with)
+	}
+}
