@@ -26,12 +26,16 @@ type childJob struct {
 	// For restarts: how long to consume, the handler's call, and whether to end by kill -9.
 	For, Call time.Duration
 	Kill      bool
+
+	// Relay makes it drain an outbox into the topic instead.
+	Relay bool
 }
 
 // childResult is what a child process prints.
 type childResult struct {
 	Seen int64
-	Peak int64 // bytes
+	Peak int64         // bytes
+	Took time.Duration // by a relay
 }
 
 func runChild(ctx context.Context, of childJob) (result childResult, err error) {
@@ -61,6 +65,9 @@ func consumeAsChild(ctx context.Context, description string, out io.Writer) erro
 	var of childJob
 	if err := json.Unmarshal([]byte(description), &of); err != nil {
 		return fmt.Errorf("read %s: %w", childVariable, err)
+	}
+	if of.Relay {
+		return relayAsChild(ctx, &of, out)
 	}
 	_, p, ok := findPass(chains(), of.Pass)
 	if !ok {

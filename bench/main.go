@@ -59,6 +59,8 @@ func command(ctx context.Context, args []string, out, messages io.Writer) error 
 		switch args[0] {
 		case "http":
 			return commandTimed(ctx, args[0], args[1:], out, messages, measureRequests, scriptPostgres)
+		case "outbox":
+			return commandOutbox(ctx, args[1:], out, messages)
 		case "restart":
 			return commandTimed(ctx, args[0], args[1:], out, messages, measureRestarts, scriptPostgres, scriptKafka)
 		}

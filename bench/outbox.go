@@ -1,0 +1,204 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+)
+
+var outboxParts = []string{"peers", "backlog", "snapshot", "onekey", "idle"}
+
+// outboxOptions are the flags of the subcommand outbox.
+type outboxOptions struct {
+	parts                                []string
+	reps, messages, slow, large, samples int
+	idle                                 time.Duration
+}
+
+func parseOutbox(args []string, messages io.Writer) (o outboxOptions, err error) {
+	flags := flag.NewFlagSet("bench outbox", flag.ContinueOnError)
+	flags.SetOutput(messages)
+	only := flags.String("only", strings.Join(outboxParts, ","), "parts to run, separated by commas")
+	flags.IntVar(&o.reps, "reps", 3, "repetitions of all parts but idle; the median counts")
+	flags.IntVar(&o.messages, "messages", 100_000, "the usual backlog")
+	flags.IntVar(&o.slow, "slow", 5000, "the backlog for watermill and for one key")
+	flags.IntVar(&o.large, "large", 1_000_000, "the large backlog, and the deleted rows that the snapshot keeps")
+	flags.IntVar(&o.samples, "samples", 200, "messages whose latency is measured")
+	flags.DurationVar(&o.idle, "idle", 20*time.Second, "how long the statements of an idle relay are counted")
+	if err := flags.Parse(args); err != nil {
+		return o, err
+	}
+	if min(o.messages, o.slow, o.large, o.samples) < 1 || o.idle <= 0 {
+		return o, errors.New("-messages, -slow, -large, -samples and -idle must be positive")
+	}
+	o.parts, err = parseNames("-only", *only, outboxParts)
+	return o, errors.Join(err, noArguments(flags), checkReps(o.reps))
+}
+
+// drainCase is a relay and the backlog that it finds.
+type drainCase struct {
+	title    string
+	relay    contender
+	messages int
+	oneKey   bool
+	dead     int  // deleted rows that a snapshot keeps
+	child    bool // run the relay in its own process, and report its memory
+}
+
+// cases returns those of a part. The first is the baseline.
+func (o *outboxOptions) cases(part string) []drainCase {
+	usual := drainCase{title: "ackafter, inboxpgx", relay: pgxRelay, messages: o.messages}
+	return map[string][]drainCase{
+		"peers": {
+			{title: "SKIP LOCKED by hand", relay: handRelay, messages: o.messages},
+			usual,
+			{title: "ackafter, inboxsql", relay: sqlRelay, messages: o.messages},
+			{title: "watermill forwarder", relay: watermillRelay, messages: o.slow},
+		},
+		"backlog": {
+			{title: "usual backlog", relay: pgxRelay, messages: o.messages, child: true},
+			{title: "large backlog", relay: pgxRelay, messages: o.large, child: true},
+		},
+		"snapshot": {usual, {title: fmt.Sprint(o.large, " dead rows"), relay: pgxRelay, messages: o.messages, dead: o.large}},
+		"onekey":   {usual, {title: "one key", relay: pgxRelay, messages: o.slow, oneKey: true}},
+	}[part]
+}
+
+func commandOutbox(ctx context.Context, args []string, out, messages io.Writer) error {
+	o, err := parseOutbox(args, messages)
+	if err != nil {
+		return err
+	}
+	servers, stop, err := findServers(ctx, messages, scriptPostgres, scriptKafka)
+	if err != nil {
+		return err
+	}
+	defer stop()
+	return measureOutbox(ctx, servers, &o, out, messages)
+}
+
+// outboxBench is one run of the subcommand.
+type outboxBench struct {
+	*database
+	brokers       []string
+	out, messages io.Writer
+}
+
+func measureOutbox(ctx context.Context, s addresses, o *outboxOptions, out, messages io.Writer) error {
+	d, err := makeDatabase(ctx, s.postgres, "bench_"+randomName())
+	if err != nil {
+		return err
+	}
+	defer d.drop(ctx)
+	version, _, err := d.settings(ctx)
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(out, "PostgreSQL %s, load %s\n", version, orUnknown(load()))
+	b := &outboxBench{database: d, brokers: s.brokers, out: out, messages: messages}
+	for _, part := range o.parts {
+		if part == "idle" {
+			err = b.measureIdle(ctx, o)
+		} else {
+			err = b.compare(ctx, part, o.cases(part), o.reps)
+		}
+		if err != nil {
+			return fmt.Errorf("%s: %w", part, err)
+		}
+	}
+	return nil
+}
+
+// compare runs the cases in a rotating order, and prints their rates and their ratios to the first.
+func (b *outboxBench) compare(ctx context.Context, part string, cases []drainCase, reps int) error {
+	rates, peaks := make([][]float64, len(cases)), make([]int64, len(cases))
+	for rep := range reps {
+		for turn := range cases {
+			i := (rep + turn) % len(cases)
+			result, err := b.drain(ctx, cases[i])
+			if err != nil {
+				return fmt.Errorf("%s: %w", cases[i].title, err)
+			}
+			rates[i], peaks[i] = append(rates[i], float64(cases[i].messages)/result.Took.Seconds()), max(peaks[i], result.Peak)
+			fmt.Fprintf(b.messages, "bench: %d/%d %-22s %8.0f/s\n", rep+1, reps, cases[i].title, rates[i][rep])
+		}
+	}
+	fmt.Fprintf(b.out, "\n%-22s %9s %11s  ratio (lowest, highest)\n", part, "backlog", "messages/s")
+	for i, c := range cases {
+		ratios := make([]float64, reps)
+		for rep := range ratios {
+			ratios[rep] = rates[i][rep] / rates[0][rep]
+		}
+		fmt.Fprintf(b.out, "%-22s %9d %11.0f  %.3f (%.3f, %.3f)", c.title, c.messages, median(rates[i]),
+			median(ratios), slices.Min(ratios), slices.Max(ratios))
+		if peaks[i] > 0 {
+			fmt.Fprintf(b.out, "  peak RSS %.1f MiB", float64(peaks[i])/(1<<20))
+		}
+		fmt.Fprintln(b.out)
+	}
+	return nil
+}
+
+// drain loads a case's backlog, times its relay, and checks the topic.
+func (b *outboxBench) drain(ctx context.Context, c drainCase) (result childResult, err error) {
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+	t, err := b.makeReadyTopic(ctx)
+	if err != nil {
+		return result, err
+	}
+	defer t.remove(ctx)
+	if c.dead > 0 {
+		release, err := b.keepDeadRows(ctx, c.dead)
+		if err != nil {
+			return result, err
+		}
+		defer release()
+	}
+	if err := c.relay.load(ctx, b.admin, t.name, backlog(c.messages, c.oneKey)); err != nil {
+		return result, fmt.Errorf("load the backlog: %w", err)
+	}
+	for _, statement := range []string{"vacuum analyze", "checkpoint"} {
+		if _, err := b.admin.Exec(ctx, statement); err != nil {
+			return result, fmt.Errorf("%s: %w", statement, err)
+		}
+	}
+	if c.child {
+		result, err = runChild(ctx, childJob{Relay: true, Postgres: b.url, Brokers: b.brokers, Topic: t.name, Events: c.messages})
+	} else {
+		result.Took, err = timeRelay(ctx, c.relay, b.url, t, c.messages)
+	}
+	if err != nil {
+		return result, err
+	}
+	if err := t.requireIDs(ctx, c.relay.idHeader, c.messages); err != nil {
+		return result, err
+	}
+	_, err = b.admin.Exec(ctx, c.relay.clear)
+	return result, err
+}
+
+// keepDeadRows takes a snapshot, and then adds and deletes rows, which no vacuum can remove until release.
+func (b *outboxBench) keepDeadRows(ctx context.Context, rows int) (release func(), err error) {
+	conn, err := b.admin.Acquire(ctx)
+	if err != nil {
+		return nil, err
+	}
+	release = func() { _ = conn.Hijack().Close(ctx) }
+	if _, err = conn.Exec(ctx, "begin isolation level repeatable read; select 1"); err == nil {
+		err = loadOutbox(ctx, b.admin, "", backlog(rows, false))
+	}
+	if err == nil {
+		_, err = b.admin.Exec(ctx, "delete from inbox_outbox")
+	}
+	if err != nil {
+		release()
+		return nil, fmt.Errorf("make dead rows: %w", err)
+	}
+	return release, nil
+}

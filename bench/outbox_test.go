@@ -1,0 +1,39 @@
+package main
+
+import (
+	"strings"
+	"testing"
+)
+
+// Every part runs, delivers its messages and prints its rows.
+func TestOutboxParts(t *testing.T) {
+	t.Parallel()
+	o, err := parseOutbox(strings.Fields("-reps 1 -messages 150 -slow 20 -large 300 -samples 2 -idle 10ms"), t.Output())
+	if err != nil {
+		t.Fatal(err)
+	}
+	var out strings.Builder
+	if err := measureOutbox(t.Context(), testServers(t), &o, &out, t.Output()); err != nil {
+		t.Fatal(err)
+	}
+	want := []string{"prompt commit", "late commit", "statements/s"}
+	for _, part := range outboxParts {
+		for _, c := range o.cases(part) {
+			want = append(want, c.title)
+		}
+	}
+	for _, row := range want {
+		if !strings.Contains(out.String(), row) {
+			t.Errorf("%q is missing from:\n%s", row, &out)
+		}
+	}
+}
+
+func TestOutboxRefusesBadFlags(t *testing.T) {
+	t.Parallel()
+	for _, args := range []string{"-only nothing", "-messages 0", "-reps 0", "-idle 0", "peers"} {
+		if _, err := parseOutbox(strings.Fields(args), t.Output()); err == nil {
+			t.Errorf("%s: no error", args)
+		}
+	}
+}
