@@ -15,18 +15,19 @@ import (
 // children are the main functions of this binary when a test starts it again as
 // a process of its own, by the value of ACKAFTER_CHILD.
 var children = map[string]func(context.Context) error{
-	"chaos":      chaosChild,
-	"deadcopies": deadcopiesChild,
-	"idle":       idleChild,
-	"k1":         k1Child,
-	"fatal":      fatalChild,
-	"killpoint":  killpointChild,
-	"payments":   paymentsChild,
-	"siblings":   siblingsChild,
-	"pipeline":   pipelineChild,
-	"storm":      stormChild,
-	"toxiproxy":  toxiproxyChild,
-	"webhook":    webhookChild,
+	"chaos":       chaosChild,
+	"deadcopies":  deadcopiesChild,
+	"idle":        idleChild,
+	"k1":          k1Child,
+	"fatal":       fatalChild,
+	"killpoint":   killpointChild,
+	"outboxchain": outboxChainChild,
+	"payments":    paymentsChild,
+	"siblings":    siblingsChild,
+	"pipeline":    pipelineChild,
+	"storm":       stormChild,
+	"toxiproxy":   toxiproxyChild,
+	"webhook":     webhookChild,
 }
 
 func TestMain(m *testing.M) {
