@@ -7,6 +7,7 @@ import (
 	"math"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	kafkago "github.com/segmentio/kafka-go"
@@ -27,11 +28,11 @@ import (
 // Delivery is at least once, so readers must tolerate duplicates. In particular:
 //
 //   - After a caller gives up, the publisher keeps trying for about
-//     PublisherConfig.PublishTimeout. Later messages for that partition queue behind it in
-//     memory. Close drops them.
-//   - Messages for one partition that arrive within 5 ms form one batch, even from
-//     different callers. If the broker refuses one message, all those callers get the
-//     error.
+//     PublisherConfig.PublishTimeout. Later messages for that partition may queue behind it
+//     in memory, or overtake it. Close drops them.
+//   - A call is sent at once if no other is in progress. Otherwise it waits up to 5 ms, to
+//     share a batch with other callers. If the broker refuses one message of a batch, all
+//     its callers get the error.
 //   - The publisher takes up to 6 s to notice a new partition leader.
 //
 // Publisher wraps kafka-go's Writer. A producer of our own could name the refused message,
@@ -44,7 +45,9 @@ type Publisher struct {
 	cfg       *PublisherConfig
 	dialer    *wire.Dialer
 	transport *kafkago.Transport
-	writer    *kafkago.Writer
+	// A Writer's delay for filling a batch is fixed, so there is one with a delay and one without.
+	immediate, batching *kafkago.Writer
+	calls               atomic.Int32 // of Publish, in progress
 
 	life *adapter.PublisherLifecycle
 
@@ -95,14 +98,18 @@ func newPublisher(brokers []string, topic string, cfg *PublisherConfig) *Publish
 	p.transport = &kafkago.Transport{
 		Dial: p.dialer.DialContext, DialTimeout: cfg.DialTimeout, ClientID: cfg.ClientID, MetadataTopics: []string{topic},
 	}
-	p.writer = &kafkago.Writer{
-		Addr: kafkago.TCP(brokers...), Topic: topic, Transport: sender{p},
-		Balancer: kafkago.Murmur2Balancer{}, RequiredAcks: kafkago.RequireAll,
-		BatchTimeout: 5 * time.Millisecond, BatchBytes: int64(cfg.MaxMessageBytes),
-		ReadTimeout: cfg.RequestTimeout, WriteTimeout: cfg.RequestTimeout, Compression: kafkago.Compression(cfg.Compression), //nolint:gosec // validated
-		MaxAttempts: attempts(cfg.PublishTimeout, cfg.MaxBackoff), WriteBackoffMin: retry.MinBackoff, WriteBackoffMax: cfg.MaxBackoff,
-		ErrorLogger: kafkago.LoggerFunc(p.noteFailure),
+	newWriter := func(delay time.Duration) *kafkago.Writer {
+		return &kafkago.Writer{
+			Addr: kafkago.TCP(brokers...), Topic: topic, Transport: sender{p},
+			Balancer: kafkago.Murmur2Balancer{}, RequiredAcks: kafkago.RequireAll,
+			BatchTimeout: delay, BatchBytes: int64(cfg.MaxMessageBytes),
+			ReadTimeout: cfg.RequestTimeout, WriteTimeout: cfg.RequestTimeout, Compression: kafkago.Compression(cfg.Compression), //nolint:gosec // validated
+			MaxAttempts: attempts(cfg.PublishTimeout, cfg.MaxBackoff), WriteBackoffMin: retry.MinBackoff, WriteBackoffMax: cfg.MaxBackoff,
+			ErrorLogger: kafkago.LoggerFunc(p.noteFailure),
+		}
 	}
+	// Zero would select kafka-go's default. A call's messages for one partition still form one batch.
+	p.immediate, p.batching = newWriter(time.Microsecond), newWriter(5*time.Millisecond)
 	return p
 }
 
@@ -124,7 +131,7 @@ func (p *Publisher) check(ctx context.Context, c *cluster, settled bool) error {
 	if !topic.MayWrite() {
 		return fmt.Errorf("topic %q: %w to write", p.topic, ErrForbidden)
 	}
-	client := kafkago.Client{Addr: p.writer.Addr, Transport: p.writer.Transport}
+	client := kafkago.Client{Addr: p.immediate.Addr, Transport: p.immediate.Transport}
 	res, err := client.Metadata(ctx, &kafkago.MetadataRequest{Topics: []string{p.topic}})
 	if err != nil {
 		return err
@@ -166,7 +173,12 @@ func (p *Publisher) Publish(ctx context.Context, messages ...*broker.Message) er
 	if ctx.Err() != nil {
 		return p.result(ctx, ctx.Err(), len(records))
 	}
-	return p.result(ctx, p.writer.WriteMessages(ctx, records...), len(records))
+	writer := p.immediate
+	if p.calls.Add(1) > 1 {
+		writer = p.batching
+	}
+	defer p.calls.Add(-1)
+	return p.result(ctx, writer.WriteMessages(ctx, records...), len(records))
 }
 
 // result converts the Writer's error for a call with n messages.
@@ -271,10 +283,10 @@ func (p *Publisher) Close(ctx context.Context) error {
 	return fmt.Errorf("kafka: close: %w while messages were written: %w", ErrPublisherClosed, soft.Err())
 }
 
-// end ends the writer and its connections.
+// end ends the writers and their connections.
 func (p *Publisher) end() {
 	p.life.Abort()
-	_ = p.writer.Close() // never an error
+	_, _ = p.immediate.Close(), p.batching.Close() // never an error
 	p.transport.CloseIdleConnections()
 	p.dialer.Shut()
 }
