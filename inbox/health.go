@@ -195,7 +195,7 @@ func (h Health) Warnings() []string {
 		case d.Err != nil:
 			all = append(all, fmt.Sprintf("publishing to %q fails", d.Destination))
 		case d.Refused > 0:
-			all = append(all, fmt.Sprintf("the broker has refused %d messages for %q: see `ackafter outbox list --refused`", d.Refused, d.Destination))
+			all = append(all, fmt.Sprintf("the broker refuses messages for %q: see `ackafter outbox list --refused`", d.Destination))
 		case d.Messages > 0 && time.Since(d.Oldest) > lateAfter:
 			all = append(all, fmt.Sprintf("messages for %q have waited for more than a minute", d.Destination))
 		}

@@ -107,8 +107,8 @@ func (t *healthTracker) database(ctx context.Context, caller string, err error) 
 	}
 }
 
-// answered notes that a destination's broker has confirmed some messages, or has refused one.
-func (t *healthTracker) answered(ctx context.Context, name string, confirmed int) {
+// published notes that a destination's broker has confirmed some messages.
+func (t *healthTracker) published(ctx context.Context, name string, confirmed int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	d := t.destination(name)
@@ -116,9 +116,7 @@ func (t *healthTracker) answered(ctx context.Context, name string, confirmed int
 		t.log.LogAttrs(ctx, slog.LevelInfo, "outbox: publishing works again", slog.String("destination", name))
 	}
 	d.Err, d.Published = nil, d.Published+int64(confirmed)
-	if confirmed > 0 {
-		t.state.LastSuccess = time.Now()
-	}
+	t.state.LastSuccess = time.Now()
 }
 
 // unavailable notes an outage of a destination's broker.

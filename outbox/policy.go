@@ -55,7 +55,7 @@ func (p *policy) succeeded(took time.Duration) {
 	}
 }
 
-// failed judges a failed call. The delay is the message's if it was refused, else the destination's.
+// failed judges the unconfirmed rows of a call. The delay is the message's if it was refused, else the destination's.
 func (p *policy) failed(rows []*driver.OutboxRecord, err error, took time.Duration) (verdict, time.Duration) {
 	if p.limit = 1; len(rows) > 1 {
 		return sendSingly, 0

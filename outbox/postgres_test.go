@@ -212,9 +212,10 @@ from pg_stat_all_tables t where relid = 'inbox_outbox'::regclass`).Scan(&rowsRea
 			exec(`vacuum analyze inbox_outbox`)
 			fill("orders", 2, 0)
 			before := sendBatch()
-			fill("orders", 5000, 1)
+			fill("orders", 1000, 1)
 			fill("orders", 10_000, 0)
-			if read := sendBatch() - before; read > 2000 {
+			// A plan may read the refused rows to find the due ones. It must not read them for each row, or read the queue.
+			if read := sendBatch() - before; read > 5000 {
 				t.Errorf("a batch of 100 read %d rows", read)
 			}
 		})

@@ -118,6 +118,7 @@ func (r *relay) poll(ctx context.Context, idle map[string]*sender, running *sync
 			}
 		}
 		backoff.Reset()
+		r.health.database(ctx, "", nil)
 		for _, name := range ready {
 			s := idle[name]
 			delete(idle, name)
@@ -167,13 +168,13 @@ func (r *relay) countBacklog(ctx context.Context) {
 	}
 }
 
-// call makes a call of the store with a deadline, and reports its result to Health. destination names
-// the calling sender, and is empty for the relay itself.
+// call makes a call of the store with a deadline, and reports a failure to Health. destination names
+// the calling sender, and is empty for the relay itself. The caller reports when all its calls work again.
 func (r *relay) call(ctx context.Context, destination string, fn func(ctx context.Context) error) error {
 	callCtx, cancel := context.WithTimeout(ctx, statementTimeout)
 	defer cancel()
 	err := fn(callCtx)
-	if ctx.Err() == nil && !isSetupError(err) {
+	if err != nil && ctx.Err() == nil && !isSetupError(err) {
 		r.health.database(ctx, destination, err)
 	}
 	return err

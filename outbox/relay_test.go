@@ -18,6 +18,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/inboxsql"
 	"github.com/ackafter/ackafter/outbox"
 )
 
@@ -311,6 +312,58 @@ func TestConfirmedMessagesOfAFailedCallAreNotResent(t *testing.T) {
 	if duplicates := checkFirstInOrder(t, p.all(), 49); duplicates > 0 {
 		t.Errorf("%d duplicates", duplicates)
 	}
+}
+
+// Each failure of a full queue takes a whole PublishTimeout, so the relay must need few to find the message.
+func TestOneUnconfirmedMessageIsRefusedAfterTwoFailures(t *testing.T) {
+	t.Parallel()
+	r, failures := sqlRig(t, openSQLite(t)), 0
+	b, p := r.newBox(nil), &topic{refuse: func(m *broker.Message) error {
+		if string(m.Key) != "full" {
+			return nil
+		}
+		failures++
+		return errors.New("the queue is full")
+	}}
+	b.add(append(numbered(3, 1), order("full", ""))...)
+	stop := b.start(p)
+	eventually(t, "the refusal", func() bool { rows := r.rows(); return rows[len(rows)-1].Attempts > 0 })
+	stop()
+	if attempts := r.rows()[len(r.rows())-1].Attempts; failures != attempts+1 {
+		t.Errorf("%d failures for %d attempts", failures, attempts)
+	}
+}
+
+// Reads succeed meanwhile, which must not count as a recovery.
+func TestAFailingWriteIsLoggedOnce(t *testing.T) {
+	t.Parallel()
+	r := sqlRig(t, openSQLite(t))
+	r.exec(`create trigger deny before insert on inbox_outbox_leases begin select raise(fail, 'denied'); end`)
+	var log bytes.Buffer
+	var leases atomic.Int32
+	o, err := outbox.New(countingStore{r.store.(*inboxsql.Store), &leases}, &outbox.Config{Logger: slog.New(slog.NewTextHandler(&log, nil))})
+	noError(t, err)
+	r.newBox(nil).add(order("A", "1"))
+	p := &topic{}
+	stop := background(t, func(ctx context.Context) error { return o.Run(ctx, map[string]broker.Publisher{"orders": p}) })
+	eventually(t, "three failures", func() bool { return leases.Load() > 3 })
+	r.exec(`drop trigger deny`)
+	p.want(t, "1")
+	eventually(t, "readiness", func() bool { return o.Health().Ready() })
+	stop()
+	if text := log.String(); strings.Count(text, "denied") != 1 || strings.Count(text, "works again") != 1 {
+		t.Errorf("log:\n%s", text)
+	}
+}
+
+type countingStore struct {
+	*inboxsql.Store
+	leases *atomic.Int32
+}
+
+func (s countingStore) LeaseOutbox(ctx context.Context, lease driver.OutboxLease, rows []driver.OutboxEntry) (driver.OutboxBatch, error) {
+	s.leases.Add(1)
+	return s.Store.LeaseOutbox(ctx, lease, rows)
 }
 
 func TestLaneReplacesTheKeyForOrdering(t *testing.T) {

@@ -69,6 +69,7 @@ func (s *sender) sendPass(ctx context.Context) (more bool, err error) {
 	for ctx.Err() == nil {
 		batch := p.next(s.policy.limit)
 		if len(batch) == 0 {
+			s.health.database(ctx, s.destination, nil)
 			if !more { // A scan is slow if it passes many deleted or held rows. It may use half of the time.
 				retry.Sleep(ctx, scanTime)
 			}
@@ -79,6 +80,7 @@ func (s *sender) sendPass(ctx context.Context) (more bool, err error) {
 		if err != nil {
 			return false, err
 		}
+		s.health.database(ctx, s.destination, nil)
 		p.remove(batch, out.done)
 		more = more || out.missing || len(rows) == scanLimit && (len(out.Published) > 0 || out.Refused != 0)
 		switch {
@@ -160,25 +162,25 @@ func (s *sender) publishWaves(ctx context.Context, rows []*driver.OutboxRecord, 
 		var wave []*driver.OutboxRecord
 		wave, rows = splitWave(rows)
 		started := time.Now()
-		confirmed, err := s.publish(publishCtx, wave)
+		confirmed, failed, err := s.publish(publishCtx, wave)
 		for _, row := range confirmed {
 			out.Published, out.published[row.ID] = append(out.Published, row.ID), true
 		}
 		if len(confirmed) > 0 {
-			s.health.answered(ctx, s.destination, len(confirmed))
+			s.health.published(ctx, s.destination, len(confirmed))
 			s.policy.succeeded(time.Since(started))
 		}
 		if err != nil {
 			if publishCtx.Err() == nil {
-				s.failed(ctx, wave, err, time.Since(started), out)
+				s.failed(ctx, failed, err, time.Since(started), out)
 			}
 			return
 		}
 	}
 }
 
-// publish makes one call of Publish and returns the rows that the broker has confirmed.
-func (s *sender) publish(ctx context.Context, rows []*driver.OutboxRecord) (confirmed []*driver.OutboxRecord, err error) {
+// publish makes one call of Publish and returns the rows that the broker has confirmed, and the others.
+func (s *sender) publish(ctx context.Context, rows []*driver.OutboxRecord) (confirmed, failed []*driver.OutboxRecord, err error) {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.PublishTimeout)
 	defer cancel()
 	messages := make([]*broker.Message, len(rows))
@@ -187,32 +189,37 @@ func (s *sender) publish(ctx context.Context, rows []*driver.OutboxRecord) (conf
 	}
 	defer func() {
 		if p := recover(); p != nil {
-			err = fmt.Errorf("the publisher panicked: %v", p)
+			confirmed, failed, err = nil, rows, fmt.Errorf("the publisher panicked: %v", p)
 		}
 	}()
 	if err = s.publisher.Publish(ctx, messages...); err == nil {
-		return rows, nil
+		return rows, nil, nil
 	}
-	if partial, ok := errors.AsType[broker.PartialError](err); ok && len(partial.Unconfirmed()) > 0 {
+	if partial, ok := errors.AsType[broker.PartialError](err); ok {
+		unconfirmed := partial.Unconfirmed()
 		for i, row := range rows {
-			if !slices.Contains(partial.Unconfirmed(), i) {
+			if slices.Contains(unconfirmed, i) {
+				failed = append(failed, row)
+			} else {
 				confirmed = append(confirmed, row)
 			}
 		}
 	}
-	return confirmed, err
+	if len(failed) == 0 {
+		return nil, rows, err
+	}
+	return confirmed, failed, err
 }
 
-// failed applies the policy to a failed call of Publish.
-func (s *sender) failed(ctx context.Context, wave []*driver.OutboxRecord, err error, took time.Duration, out *outcome) {
-	row := wave[0]
-	switch verdict, delay := s.policy.failed(wave, err, took); verdict {
+// failed applies the policy to the unconfirmed rows of a call of Publish.
+func (s *sender) failed(ctx context.Context, rows []*driver.OutboxRecord, err error, took time.Duration, out *outcome) {
+	row := rows[0]
+	switch verdict, delay := s.policy.failed(rows, err, took); verdict {
 	case sendSingly:
 	case refused:
 		out.Refused, out.Error, out.RetryIn, out.stopped[row.Lane] = row.ID, err.Error(), delay, true
-		s.health.answered(ctx, s.destination, 0)
 		if row.Attempts == 0 {
-			s.log.LogAttrs(ctx, slog.LevelWarn, "outbox: the broker refused a message; it holds its key until a retry succeeds",
+			s.log.LogAttrs(ctx, slog.LevelWarn, "outbox: the broker refused a message; it holds its lane until a retry succeeds",
 				slog.Int64("id", row.ID), slog.Any("error", err))
 		}
 	case outage:

@@ -20,7 +20,8 @@ shows how to continue. An empty list is not an error. The states are:
   pending  waits for a relay
   refused  the broker refused it; NEXT shows when it is sent again
   held     waits behind a refused message of its lane
-CAUSE is the consumer and key of the message or request that added it.`
+CAUSE is the consumer and key of the message or request that added it. --json has the whole
+error and the message_id that receivers see.`
 
 const outboxChangeHelp = `
 

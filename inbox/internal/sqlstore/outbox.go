@@ -3,6 +3,7 @@ package sqlstore
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -76,7 +77,11 @@ func callOutbox[T any](ctx context.Context, s *Store, op string, fn func(ctx con
 // CheckOutbox implements [driver.OutboxQueue].
 func (s *Store) CheckOutbox(ctx context.Context) error {
 	return s.db.Call(ctx, "check the outbox", func(ctx context.Context) error {
-		return requireVersion(ctx, s.db.Read, migrations.OutboxVersion)
+		err := requireVersion(ctx, s.db.Read, migrations.OutboxVersion)
+		if v, ok := errors.AsType[*driver.SchemaVersionError](err); ok && v.Have < v.Need {
+			return fmt.Errorf("the outbox needs migration %d: %w", v.Need, err)
+		}
+		return err
 	})
 }
 
