@@ -373,10 +373,29 @@ func TestHealthHandlerIsBounded(t *testing.T) {
 	}
 }
 
+// An outbox's troubles are warnings. A publisher's error may name a server, so it needs Details.
+func TestHealthHandlerShowsAnOutbox(t *testing.T) {
+	t.Parallel()
+	box := fixed{Consumer: "outbox", State: inbox.StateRunning, Outbox: make([]inbox.OutboxHealth, 4)}
+	box.Outbox[0].Destination, box.Outbox[0].Err = "down", errors.New("dial broker.internal")
+	box.Outbox[1].Destination, box.Outbox[1].Messages, box.Outbox[1].Refused = "picky", 3, 2
+	box.Outbox[2].Destination, box.Outbox[2].Messages, box.Outbox[2].Oldest = "late", 1, time.Now().Add(-time.Hour)
+	box.Outbox[3].Destination = "well"
+	for _, details := range []bool{false, true} {
+		w := httptest.NewRecorder()
+		inbox.HealthHandler(&inbox.HealthConfig{Details: details}, box).ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/readyz", nil))
+		body := w.Body.String()
+		if w.Code != http.StatusOK || strings.Contains(body, "broker.internal") != details || strings.Count(body, `"outbox: `) != 3 ||
+			!strings.Contains(body, `"destination":"picky","messages":3,"refused":2`) || !strings.Contains(body, `"oldest_seconds":36`) {
+			t.Errorf("details %v: %d %s", details, w.Code, body)
+		}
+	}
+}
+
 // Whoever adds a field to Health decides whether the handler shows it.
 func TestHealthFieldsAreJudged(t *testing.T) {
 	t.Parallel()
-	if n := reflect.TypeFor[inbox.Health]().NumField(); n != 17 {
+	if n := reflect.TypeFor[inbox.Health]().NumField(); n != 18 {
 		t.Errorf("Health has %d fields: may the handler show the new ones without Details?", n)
 	}
 }
