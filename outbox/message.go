@@ -97,7 +97,7 @@ func (m *Message) record(from cause.Cause, trace broker.Headers) driver.OutboxRe
 func outgoing(row *driver.OutboxRecord) *broker.Message {
 	m := row.Message
 	m.DeduplicationID = m.ID
-	// They come first, because SQS has room for only ten attributes.
+	// Our headers come first, because SQS has room for only ten attributes.
 	m.Headers = append(make(broker.Headers, 0, 2+len(m.Headers)), broker.Header{Name: HeaderID, Value: []byte(m.ID)})
 	if row.MessageKey != "" {
 		m.Headers = append(m.Headers, broker.Header{Name: HeaderCause, Value: []byte(row.MessageKey)})

@@ -20,8 +20,9 @@ const (
 
 // pass holds the rows that one scan has found and that are still to be sent, by bucket and id.
 //
-// One snapshot has every earlier message of a lane that it has a later one of. So a pass keeps the
-// order if it hands out each lane from the front, and drops the rest of a lane when a row fails.
+// The scan reads one snapshot. If it sees a message, it also sees all unpublished messages that were
+// committed before that one was added. So a pass keeps the order if it sends each lane from the front,
+// and drops the rest of a lane when a row fails.
 type pass struct {
 	buckets [driver.OutboxBuckets][]driver.OutboxEntry
 }

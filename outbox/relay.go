@@ -127,7 +127,7 @@ func (r *relay) poll(ctx context.Context, idle map[string]*sender, running *sync
 				done <- s
 			})
 		}
-		// A poll is slow if it passes many deleted rows. It may use half of the time.
+		// Many deleted rows make a poll slow. Rest at least as long as it took, to limit the database's load.
 		retry.Sleep(ctx, max(time.Since(started), minPollDelay))
 		r.awaitPoll(ctx, started, idle, done)
 	}

@@ -70,7 +70,8 @@ func (s *sender) sendPass(ctx context.Context) (more bool, err error) {
 		batch := p.next(s.policy.limit)
 		if len(batch) == 0 {
 			s.health.database(ctx, s.destination, nil)
-			if !more { // A scan is slow if it passes many deleted or held rows. It may use half of the time.
+			// Many deleted or held rows make a scan slow. Rest as long as it took, to limit the database's load.
+			if !more {
 				retry.Sleep(ctx, scanTime)
 			}
 			break
