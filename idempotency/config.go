@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
-	"reflect"
 	"slices"
 	"time"
 
 	"github.com/ackafter/ackafter/fingerprint"
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/nilptr"
 )
 
 // DefaultRetention is how long keys are kept by default.
@@ -261,7 +261,7 @@ func (c *Config) validate(pool int) error {
 	}
 	for i, h := range c.Hooks {
 		_, outcomes := h.(inbox.OnOutcome)
-		if _, retries := h.(inbox.OnRetry); isNil(h) || !outcomes && !retries {
+		if _, retries := h.(inbox.OnRetry); nilptr.Is(h) || !outcomes && !retries {
 			return configError(fmt.Sprintf("Hooks[%d]", i), fmt.Sprintf("%T", h), "must be an inbox.OnOutcome or inbox.OnRetry")
 		}
 	}
@@ -270,15 +270,6 @@ func (c *Config) validate(pool int) error {
 
 func configError(field string, value any, rule string) error {
 	return fmt.Errorf("idempotency: config: %s = %v: %s", field, value, rule)
-}
-
-// isNil reports whether v is nil or holds a nil pointer.
-func isNil(v any) bool {
-	if v == nil {
-		return true
-	}
-	r := reflect.ValueOf(v)
-	return r.Kind() == reflect.Pointer && r.IsNil()
 }
 
 // decided reports whether a status is a final decision, which a retry would not change. The other

@@ -12,6 +12,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/internal/keylock"
+	"github.com/ackafter/ackafter/internal/nilptr"
 	"github.com/ackafter/ackafter/internal/retry"
 )
 
@@ -43,7 +44,7 @@ var bytewise = fingerprint.Body()
 // An error names the invalid argument or field and its rule. New does not use the database; Check or
 // the first request does.
 func New[Tx any](store inbox.Store[Tx], name string, cfg *Config) (*Middleware[Tx], error) {
-	if isNil(store) {
+	if nilptr.Is(store) {
 		return nil, errNoStore
 	}
 	if _, err := driver.NewClaim(name, "key"); err != nil {

@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"reflect"
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/internal/cause"
+	"github.com/ackafter/ackafter/internal/nilptr"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
@@ -25,7 +25,7 @@ var _ inbox.HealthReporter = (*Outbox[struct{}])(nil)
 // New returns an Outbox on a store of package inboxpgx or inboxsql. It does not query the database.
 // It returns an error for a nil store or an invalid Config.
 func New[Tx any](store driver.OutboxStore[Tx], cfg *Config) (*Outbox[Tx], error) {
-	if isNil(store) {
+	if nilptr.Is(store) {
 		return nil, errors.New("outbox: store: must not be nil")
 	}
 	c := cfg.withDefaults()
@@ -33,12 +33,6 @@ func New[Tx any](store driver.OutboxStore[Tx], cfg *Config) (*Outbox[Tx], error)
 		return nil, err
 	}
 	return &Outbox[Tx]{store: store, relay: newRelay(store, c)}, nil
-}
-
-// isNil also recognises a nil pointer in an interface.
-func isNil(value any) bool {
-	v := reflect.ValueOf(value)
-	return value == nil || v.Kind() == reflect.Pointer && v.IsNil()
 }
 
 // Add stores messages in tx, which must be a transaction on the store's database. A relay publishes

@@ -13,6 +13,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/nilptr"
 	"github.com/ackafter/ackafter/internal/retry"
 )
 
@@ -76,7 +77,7 @@ func (r *relay) newSenders(publishers map[string]broker.Publisher) (map[string]*
 		if err := checkDestination(name); err != nil {
 			return nil, fmt.Errorf("outbox: run: a destination's name: %w", err)
 		}
-		if isNil(p) {
+		if nilptr.Is(p) {
 			return nil, fmt.Errorf("outbox: run: the publisher of destination %q is nil", name)
 		}
 		senders[name] = newSender(r, name, p)

@@ -11,12 +11,12 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-	"reflect"
 	"strings"
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/nilptr"
 	"github.com/ackafter/ackafter/pipeline"
 )
 
@@ -69,8 +69,8 @@ func New[Tx any](store inbox.Store[Tx], db *sql.DB, cfg *Config) (*Admin, error)
 		operatorStore
 		pipeline.Store[Tx]
 	})
-	switch v := reflect.ValueOf(store); {
-	case store == nil || v.Kind() == reflect.Pointer && v.IsNil():
+	switch {
+	case nilptr.Is(store):
 		return nil, errors.New("inboxadmin: store: must not be nil")
 	case !ok:
 		return nil, fmt.Errorf("inboxadmin: store: %T is not a store of inboxpgx or inboxsql: %w", store, errors.ErrUnsupported)

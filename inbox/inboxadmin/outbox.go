@@ -25,7 +25,7 @@ func outboxUnused(err error) bool {
 }
 
 // isDenied reports whether the database role lacks a privilege.
-func isDenied(err error) bool { return sqlstate.Of(err) == "42501" }
+func isDenied(err error) bool { return sqlstate.Of(err) == sqlstate.InsufficientPrivilege }
 
 // ListOutbox returns up to limit unpublished messages in id order, without bodies and headers. For the
 // next page, set f.AfterID to the last id.

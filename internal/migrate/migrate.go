@@ -82,9 +82,8 @@ func (d Database) Up(ctx context.Context) (from int, err error) {
 // Ensure is Up for the start of a service. If the role may not run a migration, it is enough that this
 // release can use the tables as they are.
 func (d Database) Ensure(ctx context.Context) error {
-	const insufficientPrivilege = "42501"
 	from, err := d.Up(ctx)
-	if from >= migrations.MinVersion && sqlstate.Of(err) == insufficientPrivilege {
+	if from >= migrations.MinVersion && sqlstate.Of(err) == sqlstate.InsufficientPrivilege {
 		return nil
 	}
 	return err

@@ -101,12 +101,12 @@ const (
 
 	outboxColumns = `o.id, o.lane, o.tenant, o.consumer, o.message_key, o.destination, o.message_id, o.broker_key, o.created_at,
   o.attempts, o.error, o.retry_at`
-
-	// leasedIDs selects the rows $3 of destination $1 that are in the buckets of token $2, and that
-	// were not refused meanwhile. The bounds limit a plan that uses the ids only as a filter.
-	leasedIDs = `o.destination = $1 and o.retry_at is null and o.id {in-ids $3} and o.id between $4 and $5
-  and o.lane % 16 {in select l.bucket from @inbox_outbox_leases as l where l.destination = $1 and l.token = $2}`
 )
+
+// leasedIDs selects the rows $3 of destination $1 that are in the buckets of token $2, and that were
+// not refused meanwhile. The bounds limit a plan that uses the ids only as a filter.
+var leasedIDs = `o.destination = $1 and o.retry_at is null and o.id {in-ids $3} and o.id between $4 and $5
+  and o.lane % ` + strconv.Itoa(driver.OutboxBuckets) + ` {in select l.bucket from @inbox_outbox_leases as l where l.destination = $1 and l.token = $2}`
 
 // leasedArgs returns the arguments of leasedIDs, followed by more. ids must not be empty.
 func leasedArgs(lease driver.OutboxLease, ids []int64, more ...any) []any {

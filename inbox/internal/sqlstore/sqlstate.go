@@ -22,7 +22,7 @@ const (
 	SerializationFailure  = "40001"
 	CompletionUnknown     = "40003"
 	DeadlockDetected      = "40P01"
-	InsufficientPrivilege = "42501"
+	InsufficientPrivilege = sqlstate.InsufficientPrivilege
 	UndefinedTable        = "42P01"
 	LockNotAvailable      = "55P03"
 	QueryCanceled         = "57014"
