@@ -14,6 +14,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/display"
 )
 
 // targets checks that the command line selects messages by ids, by filters or with --all, and returns
@@ -94,7 +95,7 @@ func (r *bulkRun) reportProgress(ctx context.Context, sofar inboxadmin.BulkResul
 			r.total = min(r.total+r.sent, cmp.Or(r.req.Limit, math.MaxInt))
 		}
 	}
-	_, _ = fmt.Fprintf(r.p.stderr, "%s %s of about %s, up to id %d\n", pastTense[r.req.Action], grouped(int64(sofar.Count)), grouped(int64(r.total)), sofar.LastID)
+	_, _ = fmt.Fprintf(r.p.stderr, "%s %s of about %s, up to id %d\n", pastTense[r.req.Action], display.Grouped(int64(sofar.Count)), display.Grouped(int64(r.total)), sofar.LastID)
 	return nil
 }
 
@@ -180,10 +181,10 @@ func (v *bulkView) text(w io.Writer) {
 	}
 	_, _ = fmt.Fprintf(w, "%s %s", what, counted(int64(count), "message"))
 	if v.dryRun && v.rate > 0 && count > 0 {
-		_, _ = fmt.Fprintf(w, ", in %s", span(max(v.rate.span(count), time.Second)))
+		_, _ = fmt.Fprintf(w, ", in %s", display.Span(max(v.rate.span(count), time.Second)))
 	}
 	_, _ = fmt.Fprintln(w)
 	for _, s := range v.skipped() {
-		_, _ = fmt.Fprintf(w, "skipped %s: %s\n", grouped(int64(s.Count)), s.Why)
+		_, _ = fmt.Fprintf(w, "skipped %s: %s\n", display.Grouped(int64(s.Count)), s.Why)
 	}
 }

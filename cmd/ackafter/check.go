@@ -14,6 +14,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/display"
 )
 
 const checkHelp = `Report problems that weaken the exactly-once guarantee or can stop a consumer: database
@@ -200,6 +201,6 @@ func (v checkView) text(w io.Writer) {
 	}
 	t.flush()
 	for _, f := range v {
-		_, _ = fmt.Fprintf(w, "\n%s: %s\n  To do: %s\n", printable(f.Setting), printable(f.Meaning), printable(f.Advice))
+		_, _ = fmt.Fprintf(w, "\n%s: %s\n  To do: %s\n", display.Printable(f.Setting), display.Printable(f.Meaning), display.Printable(f.Advice))
 	}
 }

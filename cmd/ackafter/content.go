@@ -2,7 +2,6 @@ package main
 
 import (
 	"encoding/hex"
-	"strings"
 	"unicode/utf8"
 )
 
@@ -22,23 +21,6 @@ func newContent(b []byte) *content {
 		return &content{Text: &s}
 	}
 	return &content{Base64: b}
-}
-
-// block formats b for a terminal. It keeps line breaks and tabs, and escapes other control characters.
-// Binary data becomes a hex dump.
-func block(b []byte) string {
-	if !utf8.Valid(b) || strings.ContainsRune(string(b), 0) {
-		return strings.TrimSuffix(hex.Dump(b), "\n")
-	}
-	lines := strings.Split(strings.TrimSuffix(string(b), "\n"), "\n")
-	for i, line := range lines {
-		parts := strings.Split(strings.TrimSuffix(line, "\r"), "\t")
-		for j := range parts {
-			parts[j] = printable(parts[j])
-		}
-		lines[i] = strings.Join(parts, "\t")
-	}
-	return strings.Join(lines, "\n")
 }
 
 // fingerprint returns the beginning of a hash, enough to compare by eye.

@@ -16,6 +16,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/display"
 )
 
 const deadExportHelp = `Write parked messages as JSON lines, oldest first. Each line has the fields of
@@ -165,5 +166,5 @@ type exportedView struct {
 func (v *exportedView) data() any { return v }
 
 func (v *exportedView) text(w io.Writer) {
-	_, _ = fmt.Fprintf(w, "%s written to %s\n", counted(int64(v.Messages), "message"), printable(v.File))
+	_, _ = fmt.Fprintf(w, "%s written to %s\n", counted(int64(v.Messages), "message"), display.Printable(v.File))
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/display"
 )
 
 const forgetHelp = `Erase the data stored for a message key, or for all keys of a tenant: results, and the
@@ -202,12 +203,12 @@ func (v *forgottenView) text(w io.Writer) {
 		verb = "would be erased"
 	}
 	if v.keys {
-		_, _ = fmt.Fprintf(w, "%s: %s with stored results, %s\n", verb, plural(int64(v.Keys), "key"), plural(int64(v.Parked), "parked message"))
+		_, _ = fmt.Fprintf(w, "%s: %s with stored results, %s\n", verb, display.Plural(int64(v.Keys), "key"), display.Plural(int64(v.Parked), "parked message"))
 	} else {
-		_, _ = fmt.Fprintf(w, "%s: %s, %s\n", verb, plural(int64(v.Results), "result"), plural(int64(v.Parked), "parked message"))
+		_, _ = fmt.Fprintf(w, "%s: %s, %s\n", verb, display.Plural(int64(v.Results), "result"), display.Plural(int64(v.Parked), "parked message"))
 	}
 	if v.Outbox > 0 {
-		_, _ = fmt.Fprintf(w, "%s: %s, which will then never be published\n", verb, plural(int64(v.Outbox), "outbox message"))
+		_, _ = fmt.Fprintf(w, "%s: %s, which will then never be published\n", verb, display.Plural(int64(v.Outbox), "outbox message"))
 	}
 	if v.OutboxDenied {
 		_, _ = fmt.Fprintln(w, "The outbox was skipped: this role may not read inbox_outbox. That matters only if a service uses it.")

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/display"
 )
 
 // groupParked shows the selected messages, grouped by failure.
@@ -67,12 +68,12 @@ func writeGroups(w io.Writer, groups []driver.ParkedGroup, limit int, now time.T
 	t := newTable(w)
 	t.row("COUNT", "CONSUMER", "STATE", "REASON", "FIRST", "LAST", "FAILURE", "ERROR")
 	for _, g := range groups[:min(len(groups), limit)] {
-		t.row(grouped(int64(g.Count)), g.Consumer, string(g.State), string(g.Reason), distance(g.First, now), distance(g.Last, now),
-			g.Failure, shortened(g.Error, errorLimit))
+		t.row(display.Grouped(int64(g.Count)), g.Consumer, string(g.State), string(g.Reason), display.Distance(g.First, now), display.Distance(g.Last, now),
+			g.Failure, display.Shortened(g.Error, errorLimit))
 	}
 	t.flush()
 	if left := len(groups) - limit; left > 0 {
-		_, _ = fmt.Fprintf(w, "%s more groups are not shown: raise --limit\n", grouped(int64(left)))
+		_, _ = fmt.Fprintf(w, "%s more groups are not shown: raise --limit\n", display.Grouped(int64(left)))
 	}
 }
 

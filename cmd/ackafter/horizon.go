@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/display"
 )
 
 const horizonResetHelp = `Clear the horizon of one source partition, so that its messages are no longer refused as
@@ -69,5 +70,5 @@ type horizonReset struct {
 func (v horizonReset) data() any { return v }
 
 func (v horizonReset) text(w io.Writer) {
-	_, _ = fmt.Fprintf(w, "cleared the horizon of %s for %s\n", printable(v.Source), printable(v.Consumer))
+	_, _ = fmt.Fprintf(w, "cleared the horizon of %s for %s\n", display.Printable(v.Source), display.Printable(v.Consumer))
 }

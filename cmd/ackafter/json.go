@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"regexp"
+	"time"
 	"unicode/utf8"
 
 	"github.com/ackafter/ackafter/broker"
@@ -41,4 +42,13 @@ func jsonPosition(p broker.Position) *int64 {
 		return nil
 	}
 	return &p.Offset
+}
+
+// jsonTime is t for JSON: in UTC, null when unknown.
+func jsonTime(t time.Time) *time.Time {
+	if t.IsZero() {
+		return nil
+	}
+	t = t.UTC()
+	return &t
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/display"
 	"github.com/ackafter/ackafter/migrations"
 )
 
@@ -267,7 +268,7 @@ const countLimit = inboxadmin.MaxCount
 // counted is plural for a count that stops at countLimit.
 func counted(n int64, thing string) string {
 	if n >= countLimit {
-		return "at least " + plural(n, thing)
+		return "at least " + display.Plural(n, thing)
 	}
-	return plural(n, thing)
+	return display.Plural(n, thing)
 }

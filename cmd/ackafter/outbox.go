@@ -13,6 +13,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/display"
 )
 
 const outboxListHelp = `List unpublished messages, oldest first. If there are more than --limit, the last line
@@ -158,7 +159,7 @@ func (v *outboxChangedView) text(w io.Writer) {
 	if v.DryRun {
 		what = "would be " + what + ":"
 	}
-	_, _ = fmt.Fprintln(w, what, plural(int64(v.Count), "message"))
+	_, _ = fmt.Fprintln(w, what, display.Plural(int64(v.Count), "message"))
 }
 
 // outboxListView is what "outbox list" shows.
@@ -219,13 +220,15 @@ func (v *outboxListView) text(w io.Writer) {
 		{"ID", false, func(r *row) string { return strconv.FormatInt(r.ID, 10) }},
 		{"DESTINATION", false, func(r *row) string { return r.Destination }},
 		{"TENANT", true, func(r *row) string { return r.Tenant }},
-		{"KEY", false, func(r *row) string { return shortened(printable(string(r.Message.Key)), keyLimit) }},
+		{"KEY", false, func(r *row) string { return display.Shortened(display.Printable(string(r.Message.Key)), keyLimit) }},
 		{"STATE", false, outboxState},
 		{"ATTEMPTS", false, func(r *row) string { return strconv.Itoa(r.Attempts) }},
 		{"NEXT", true, func(r *row) string { return countdown(r.RetryAt, v.now, "due") }},
-		{"ADDED", false, func(r *row) string { return distance(r.Message.Time, v.now) }},
-		{"CAUSE", true, func(r *row) string { return strings.TrimSpace(r.Consumer + " " + shortened(r.MessageKey, keyLimit)) }},
-		{"ERROR", true, func(r *row) string { return shortened(r.Error, 2*errorLimit) }},
+		{"ADDED", false, func(r *row) string { return display.Distance(r.Message.Time, v.now) }},
+		{"CAUSE", true, func(r *row) string {
+			return strings.TrimSpace(r.Consumer + " " + display.Shortened(r.MessageKey, keyLimit))
+		}},
+		{"ERROR", true, func(r *row) string { return display.Shortened(r.Error, 2*errorLimit) }},
 	})
 	if v.next != nil {
 		_, _ = fmt.Fprintf(w, "There are more: --after %d\n", *v.next)

@@ -10,6 +10,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/display"
 )
 
 // parkedEntry is a row of the parked table as JSON.
@@ -102,15 +103,15 @@ func writeParkedTable(w io.Writer, rows []driver.ParkedRecord, now time.Time) {
 		{"ID", false, func(r *driver.ParkedRecord) string { return strconv.FormatInt(r.ID, 10) }},
 		{"CONSUMER", false, func(r *driver.ParkedRecord) string { return r.Consumer }},
 		{"TENANT", true, func(r *driver.ParkedRecord) string { return r.Tenant }},
-		{"KEY", false, func(r *driver.ParkedRecord) string { return shortened(r.MessageKey, keyLimit) }},
+		{"KEY", false, func(r *driver.ParkedRecord) string { return display.Shortened(r.MessageKey, keyLimit) }},
 		{"STATE", false, func(r *driver.ParkedRecord) string { return string(r.State) }},
 		{"REASON", false, func(r *driver.ParkedRecord) string { return string(r.Reason) }},
 		{"ATTEMPTS", false, func(r *driver.ParkedRecord) string { return strconv.Itoa(r.Attempts) }},
 		{"DUPLICATES", false, func(r *driver.ParkedRecord) string { return strconv.Itoa(r.Duplicates) }},
-		{"PARKED", false, func(r *driver.ParkedRecord) string { return distance(r.ParkedAt, now) }},
+		{"PARKED", false, func(r *driver.ParkedRecord) string { return display.Distance(r.ParkedAt, now) }},
 		{"NEXT", true, func(r *driver.ParkedRecord) string { return countdown(r.NextAttempt, now, "due") }},
 		{"LEASED", true, func(r *driver.ParkedRecord) string { return countdown(r.LeasedUntil, now, "expired") }},
-		{"ERROR", false, func(r *driver.ParkedRecord) string { return shortened(r.Error, errorLimit) }},
+		{"ERROR", false, func(r *driver.ParkedRecord) string { return display.Shortened(r.Error, errorLimit) }},
 	})
 }
 
@@ -153,7 +154,7 @@ func countdown(t, now time.Time, passed string) string {
 	case !t.After(now):
 		return passed
 	}
-	return distance(t, now)
+	return display.Distance(t, now)
 }
 
 // copyTime formats when a dead letter's copy will be published. It is empty if no copy is pending.
@@ -164,7 +165,7 @@ func copyTime(r *driver.ParkedRecord, now time.Time) string {
 	case !r.CopyAt.After(now):
 		return "now"
 	}
-	return moment(r.CopyAt, now)
+	return display.Moment(r.CopyAt, now)
 }
 
 // writeParked writes every field of a row. With withBody, it includes the message.
@@ -185,29 +186,29 @@ func writeParked(w io.Writer, r *driver.ParkedRecord, now time.Time, withBody bo
 	t.field("failure", r.Failure)
 	t.field("attempts", strconv.Itoa(r.Attempts))
 	t.field("duplicates", strconv.Itoa(r.Duplicates))
-	t.field("parked", moment(r.ParkedAt, now))
-	t.field("updated", moment(r.UpdatedAt, now))
-	t.field("next attempt", moment(r.NextAttempt, now))
-	t.field("leased until", moment(r.LeasedUntil, now))
+	t.field("parked", display.Moment(r.ParkedAt, now))
+	t.field("updated", display.Moment(r.UpdatedAt, now))
+	t.field("next attempt", display.Moment(r.NextAttempt, now))
+	t.field("leased until", display.Moment(r.LeasedUntil, now))
 	if r.State == driver.ParkedDiscarded {
-		t.field("discarded", moment(r.Died, now))
+		t.field("discarded", display.Moment(r.Died, now))
 	} else {
-		t.field("dead since", moment(r.Died, now))
+		t.field("dead since", display.Moment(r.Died, now))
 	}
-	t.field("copied", moment(r.CopiedAt, now))
+	t.field("copied", display.Moment(r.CopiedAt, now))
 	t.field("copy due", copyTime(r, now))
 	t.field("by worker", r.Worker)
 	t.field("lane", r.Lane)
-	t.field("from", place(m.Source, m.Position.String()))
+	t.field("from", display.Place(m.Source, m.Position.String()))
 	t.field("message id", m.ID)
-	t.field("message time", moment(m.Time, now))
-	t.field("event time", moment(r.EventTime, now))
+	t.field("message time", display.Moment(m.Time, now))
+	t.field("event time", display.Moment(r.EventTime, now))
 	t.field("fingerprint", fingerprint(r.Fingerprint))
 	hint := ""
 	if !withBody {
 		hint = " (--body shows it)"
 	}
-	t.field("message", fmt.Sprintf("body of %s bytes, %d headers%s", grouped(int64(len(m.Body))), len(m.Headers), hint))
+	t.field("message", fmt.Sprintf("body of %s bytes, %d headers%s", display.Grouped(int64(len(m.Body))), len(m.Headers), hint))
 	t.flush()
 	if withBody {
 		writeMessage(w, m)
@@ -217,7 +218,7 @@ func writeParked(w io.Writer, r *driver.ParkedRecord, now time.Time, withBody bo
 // writeMessage writes the broker key, headers and body.
 func writeMessage(w io.Writer, m *broker.Message) {
 	if m.Key != nil {
-		_, _ = fmt.Fprintf(w, "\nbroker key:\n%s\n", indented(block(m.Key), "  "))
+		_, _ = fmt.Fprintf(w, "\nbroker key:\n%s\n", indented(display.Block(m.Key), "  "))
 	}
 	if len(m.Headers) > 0 {
 		_, _ = fmt.Fprintln(w, "\nheaders:")
@@ -233,6 +234,6 @@ func writeMessage(w io.Writer, m *broker.Message) {
 	case len(m.Body) == 0:
 		_, _ = fmt.Fprintln(w, "\nempty body")
 	default:
-		_, _ = fmt.Fprintf(w, "\nbody:\n%s\n", indented(block(m.Body), "  "))
+		_, _ = fmt.Fprintf(w, "\nbody:\n%s\n", indented(display.Block(m.Body), "  "))
 	}
 }

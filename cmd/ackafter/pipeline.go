@@ -13,6 +13,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/display"
 	"github.com/ackafter/ackafter/pipeline"
 )
 
@@ -165,7 +166,7 @@ func (v *resolvedView) text(w io.Writer) {
 	if v.Happened {
 		what = "has happened"
 	}
-	_, _ = fmt.Fprintf(w, "step %s %s\n", printable(v.Step), what)
+	_, _ = fmt.Fprintf(w, "step %s %s\n", display.Printable(v.Step), what)
 	if v.Retried > 0 {
 		_, _ = fmt.Fprintln(w, "The run resumes when its consumer next polls for due messages.")
 	} else {
@@ -210,8 +211,8 @@ func (v *openCallsView) text(w io.Writer) {
 	t.row("ID", "CONSUMER", "KEY", "STEP", "BEGAN", "CORRELATION ID", "ERROR")
 	for i := range v.Calls {
 		c := &v.Calls[i]
-		t.row(strconv.FormatInt(c.ID, 10), owner(inbox.Key{Consumer: c.Consumer, Tenant: c.Tenant})[len("consumer "):], shortened(c.MessageKey, keyLimit),
-			c.Step, moment(*c.StartedAt, v.now), c.CorrelationID, shortened(c.Error, errorLimit))
+		t.row(strconv.FormatInt(c.ID, 10), owner(inbox.Key{Consumer: c.Consumer, Tenant: c.Tenant})[len("consumer "):], display.Shortened(c.MessageKey, keyLimit),
+			c.Step, display.Moment(*c.StartedAt, v.now), c.CorrelationID, display.Shortened(c.Error, errorLimit))
 	}
 	t.flush()
 }

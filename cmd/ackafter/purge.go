@@ -13,6 +13,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/display"
 )
 
 const purgeHelp = `Delete the expired keys of all consumers. Consumers normally do this themselves
@@ -109,9 +110,9 @@ func (p *program) purge(ctx context.Context, db *database, f purgeFlags) error {
 			reported = p.clock()
 			waiting := ""
 			if !step.Left {
-				waiting = "; waiting " + span(pause) + " for the grace period"
+				waiting = "; waiting " + display.Span(pause) + " for the grace period"
 			}
-			_, _ = fmt.Fprintf(p.stderr, "deleted %s, recorded %s%s\n", grouped(int64(v.Deleted)), grouped(int64(v.Recorded)), waiting)
+			_, _ = fmt.Fprintf(p.stderr, "deleted %s, recorded %s%s\n", display.Grouped(int64(v.Deleted)), display.Grouped(int64(v.Recorded)), waiting)
 		}
 		if err := p.wait(ctx, pause); err != nil {
 			return errors.Join(fmt.Errorf("interrupted: %w", err), p.show(v.ended(p.clock().Sub(started), true)))
@@ -154,9 +155,9 @@ func (v *purgeView) ended(took time.Duration, interrupted bool) *purgeView {
 func (v *purgeView) data() any { return v }
 
 func (v *purgeView) text(w io.Writer) {
-	_, _ = fmt.Fprintf(w, "deleted %s keys, recorded %s", grouped(int64(v.Deleted)), grouped(int64(v.Recorded)))
+	_, _ = fmt.Fprintf(w, "deleted %s keys, recorded %s", display.Grouped(int64(v.Deleted)), display.Grouped(int64(v.Recorded)))
 	if v.took >= time.Second && v.Deleted > 0 {
-		_, _ = fmt.Fprintf(w, ", in %v (%s keys/s)", v.took.Round(100*time.Millisecond), grouped(int64(float64(v.Deleted)/v.took.Seconds())))
+		_, _ = fmt.Fprintf(w, ", in %v (%s keys/s)", v.took.Round(100*time.Millisecond), display.Grouped(int64(float64(v.Deleted)/v.took.Seconds())))
 	}
 	_, _ = fmt.Fprintln(w)
 	switch {
@@ -167,7 +168,7 @@ func (v *purgeView) text(w io.Writer) {
 	case v.NextSeconds == nil:
 		_, _ = fmt.Fprintln(w, "No other key will expire.")
 	default:
-		_, _ = fmt.Fprintf(w, "More work is due in %s.\n", span(v.next))
+		_, _ = fmt.Fprintf(w, "More work is due in %s.\n", display.Span(v.next))
 	}
 }
 
@@ -213,10 +214,10 @@ func (v *expiredView) text(w io.Writer) {
 	t := newTable(w)
 	t.row("CONSUMER", "EXPIRED", "FIRST")
 	for _, c := range v.Consumers {
-		t.row(c.Consumer, grouped(c.Expired), moment(c.Oldest, v.now))
+		t.row(c.Consumer, display.Grouped(c.Expired), display.Moment(c.Oldest, v.now))
 	}
 	t.flush()
 	if v.AtLeast {
-		_, _ = fmt.Fprintf(w, "\nCounting stopped at the first %s expired keys: there may be more.\n", grouped(v.Total))
+		_, _ = fmt.Fprintf(w, "\nCounting stopped at the first %s expired keys: there may be more.\n", display.Grouped(v.Total))
 	}
 }

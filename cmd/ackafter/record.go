@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
@@ -11,6 +10,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/display"
 )
 
 // record is a row of the inbox as JSON.
@@ -73,19 +73,19 @@ func expired(r *inboxadmin.KeyRecord, now time.Time) bool {
 
 // writeRecord writes a record as text. With full, it includes the stored result.
 func writeRecord(w io.Writer, r *inboxadmin.KeyRecord, now time.Time, full bool) {
-	_, _ = fmt.Fprintln(w, printable(owner(r.Key)))
+	_, _ = fmt.Fprintln(w, display.Printable(owner(r.Key)))
 	t := newTable(w)
 	line := func(name, value string) { t.field("  "+name, value) }
 	if r.Status == inbox.StatusProcessing {
-		line("claimed", moment(r.ProcessedAt, now))
+		line("claimed", display.Moment(r.ProcessedAt, now))
 		line("status", "processing: not finished yet")
 	} else {
-		line("handled", moment(r.ProcessedAt, now))
+		line("handled", display.Moment(r.ProcessedAt, now))
 	}
 	line("by worker", r.Worker)
-	line("from", place(r.Source, r.Position.String()))
+	line("from", display.Place(r.Source, r.Position.String()))
 	line("message id", r.MessageID)
-	line("event time", moment(r.EventTime, now))
+	line("event time", display.Moment(r.EventTime, now))
 	line("attempts", fmt.Sprint(r.Attempts))
 	line("replays", replayLine(r.Replays, now))
 	line("window", window(r, now))
@@ -102,7 +102,7 @@ func writeRecord(w io.Writer, r *inboxadmin.KeyRecord, now time.Time, full bool)
 	}
 	line("result", resultSize(r.Result)+":")
 	t.flush()
-	_, _ = fmt.Fprintln(w, indented(block(prettyJSON(r.Result)), "    "))
+	_, _ = fmt.Fprintln(w, indented(display.Block(display.PrettyJSON(r.Result)), "    "))
 }
 
 // owner names the consumer and tenant of a key.
@@ -113,26 +113,6 @@ func owner(k inbox.Key) string {
 	return "consumer " + k.Consumer + ", tenant " + k.Tenant
 }
 
-// place joins a source and a position in it.
-func place(source, position string) string {
-	switch {
-	case position == "":
-		return source
-	case source == "":
-		return "position " + position
-	}
-	return source + " at position " + position
-}
-
 func indented(text, by string) string {
 	return by + strings.ReplaceAll(text, "\n", "\n"+by)
-}
-
-// prettyJSON returns b indented when it is JSON, else as it is.
-func prettyJSON(b []byte) []byte {
-	var out bytes.Buffer
-	if json.Indent(&out, b, "", "  ") != nil {
-		return b
-	}
-	return out.Bytes()
 }

@@ -51,11 +51,3 @@ func (p *program) replayCommand() *cobra.Command {
 func (p *program) logger() *slog.Logger {
 	return slog.New(slog.NewTextHandler(p.stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
 }
-
-// plural formats a count with its noun.
-func plural(n int64, thing string) string {
-	if n != 1 {
-		thing += "s"
-	}
-	return grouped(n) + " " + thing
-}

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/display"
 	"github.com/ackafter/ackafter/kafka"
 )
 
@@ -91,7 +92,7 @@ func goneNotes(topic string, parts []kafka.RangePart) (notes []string) {
 	for _, p := range parts {
 		if p.Gone > 0 {
 			notes = append(notes, fmt.Sprintf("%s/%d: %s offsets of the range are not in the topic any more: it begins at %d.",
-				topic, p.Partition, grouped(p.Gone), p.From))
+				topic, p.Partition, display.Grouped(p.Gone), p.From))
 		}
 	}
 	return notes

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/display"
 )
 
 // fileRange is a file of JSON lines, read as a range of messages.
@@ -158,7 +159,7 @@ func (r *fileRange) next() (*broker.Delivery, error) {
 
 // discardedNote reports the lines that were skipped because they have no content.
 func discardedNote(n int64) string {
-	return "Left out of the file, as they were discarded and have no content any more: " + plural(n, "message") + "."
+	return "Left out of the file, as they were discarded and have no content any more: " + display.Plural(n, "message") + "."
 }
 
 // Progress implements broker.Range. It counts bytes.

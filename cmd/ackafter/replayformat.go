@@ -12,6 +12,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/display"
 	"github.com/ackafter/ackafter/internal/jsontext"
 	"github.com/ackafter/ackafter/internal/timestamp"
 )
@@ -152,7 +153,7 @@ func (f field) errorf(format string, args ...any) error {
 	if f.path == "" {
 		return fmt.Errorf(format, args...)
 	}
-	return fmt.Errorf("field %s %s", printable(shortened(f.path, errorLimit)), fmt.Sprintf(format, args...))
+	return fmt.Errorf("field %s %s", display.Printable(display.Shortened(f.path, errorLimit)), fmt.Sprintf(format, args...))
 }
 
 // text reads a string. Unlike encoding/json it does not replace a lone surrogate, which

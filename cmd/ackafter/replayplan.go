@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/display"
 	"github.com/ackafter/ackafter/kafka"
 )
 
@@ -103,7 +104,7 @@ func (p *program) plan(ctx context.Context, planner *consumerPlanner, r *replayS
 
 // progressLine formats a command's progress.
 func progressLine(verb string, messages, done, total int64) string {
-	text := fmt.Sprintf("%s %s", verb, plural(messages, "message"))
+	text := fmt.Sprintf("%s %s", verb, display.Plural(messages, "message"))
 	if total > 0 {
 		text += fmt.Sprintf(", %d%% of the range", done*100/total)
 	}
@@ -138,16 +139,16 @@ var alwaysShown = map[inbox.PlanOutcome]bool{inbox.PlanNew: true, inbox.PlanRepl
 
 func (v *planView) text(w io.Writer) {
 	r := v.report
-	_, _ = fmt.Fprintf(w, "consumer %s, key %s\n%s from %s", printable(r.Consumer), printable(v.definition), plural(r.Read, "message"), printable(v.source))
+	_, _ = fmt.Fprintf(w, "consumer %s, key %s\n%s from %s", display.Printable(r.Consumer), display.Printable(v.definition), display.Plural(r.Read, "message"), display.Printable(v.source))
 	if !r.First.IsZero() {
-		_, _ = fmt.Fprintf(w, ", dated %s to %s", r.First.UTC().Format(momentLayout), r.Until.UTC().Format(momentLayout))
+		_, _ = fmt.Fprintf(w, ", dated %s to %s", r.First.UTC().Format(display.MomentLayout), r.Until.UTC().Format(display.MomentLayout))
 	}
 	_, _ = fmt.Fprint(w, "\n\n")
 	t := newTable(w)
 	t.row("OUTCOME", "MESSAGES", "WHAT HAPPENS")
 	for _, o := range inbox.PlanOutcomes() {
 		if n := r.Counts[o]; n > 0 || alwaysShown[o] {
-			t.row(string(o), grouped(n), outcomeMeanings[o])
+			t.row(string(o), display.Grouped(n), outcomeMeanings[o])
 		}
 	}
 	t.flush()
@@ -174,7 +175,7 @@ func writeSamples(w io.Writer, o inbox.PlanOutcome, samples []inbox.PlanSample, 
 	if len(samples) == 0 {
 		return
 	}
-	_, _ = fmt.Fprintf(w, "\n%s: the first %d of %s\n", o, len(samples), grouped(count))
+	_, _ = fmt.Fprintf(w, "\n%s: the first %d of %s\n", o, len(samples), display.Grouped(count))
 	t := newTable(w)
 	why := map[inbox.PlanOutcome]string{
 		inbox.PlanReplay: "HANDLED", inbox.PlanConflict: "HANDLED", inbox.PlanOutsideWindow: "PURGED UP TO", inbox.PlanBadKey: "ERROR",
@@ -182,15 +183,15 @@ func writeSamples(w io.Writer, o inbox.PlanOutcome, samples []inbox.PlanSample, 
 	t.row("  KEY", "MESSAGE ID", "FROM", "TIME", why)
 	for i := range samples {
 		s := &samples[i]
-		key := shortened(s.MessageKey, keyLimit)
+		key := display.Shortened(s.MessageKey, keyLimit)
 		if s.Tenant != "" {
 			key += " (tenant " + s.Tenant + ")"
 		}
 		at := ""
 		if !s.Time.IsZero() {
-			at = s.Time.UTC().Format(momentLayout)
+			at = s.Time.UTC().Format(display.MomentLayout)
 		}
-		t.row("  "+key, s.MessageID, place(s.Source, s.Position.String()), at, sampleWhy(s))
+		t.row("  "+key, s.MessageID, display.Place(s.Source, s.Position.String()), at, sampleWhy(s))
 	}
 	t.flush()
 }
@@ -198,13 +199,13 @@ func writeSamples(w io.Writer, o inbox.PlanOutcome, samples []inbox.PlanSample, 
 func sampleWhy(s *inbox.PlanSample) string {
 	switch {
 	case s.First != nil:
-		return s.First.ProcessedAt.UTC().Format(momentLayout)
+		return s.First.ProcessedAt.UTC().Format(display.MomentLayout)
 	case s.Behind != nil && s.Behind.EventTime.IsZero():
-		return place(s.Behind.Source, s.Behind.Position.String())
+		return display.Place(s.Behind.Source, s.Behind.Position.String())
 	case s.Behind != nil:
-		return place(s.Behind.Source, s.Behind.Position.String()) + ", " + s.Behind.EventTime.UTC().Format(momentLayout)
+		return display.Place(s.Behind.Source, s.Behind.Position.String()) + ", " + s.Behind.EventTime.UTC().Format(display.MomentLayout)
 	case s.Err != nil:
-		return shortened(s.Err.Error(), 4*errorLimit)
+		return display.Shortened(s.Err.Error(), 4*errorLimit)
 	}
 	return ""
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/display"
 	"github.com/ackafter/ackafter/kafka"
 )
 
@@ -131,7 +132,7 @@ func (r *rewind) run(ctx context.Context, planner *consumerPlanner, now time.Tim
 	if !r.yes {
 		view.text(r.stderr)
 		view.previewed = true
-		if err := r.confirm(ctx, fmt.Sprintf("\nMove group %s back by %s?", r.group, plural(view.back(), "offset"))); err != nil {
+		if err := r.confirm(ctx, fmt.Sprintf("\nMove group %s back by %s?", r.group, display.Plural(view.back(), "offset"))); err != nil {
 			return err
 		}
 	}
@@ -232,7 +233,7 @@ func (v *rewindView) text(w io.Writer) {
 	}
 	switch {
 	case v.moved:
-		_, _ = fmt.Fprintf(w, "moved back by %s\n", plural(v.back(), "offset"))
+		_, _ = fmt.Fprintf(w, "moved back by %s\n", display.Plural(v.back(), "offset"))
 	case len(v.members) > 0:
 		_, _ = fmt.Fprintf(w, "would be refused now: the group has active members: %s\n", memberList(v.members))
 	}
@@ -240,20 +241,20 @@ func (v *rewindView) text(w io.Writer) {
 
 // preview writes what the rewind would do.
 func (v *rewindView) preview(w io.Writer) {
-	_, _ = fmt.Fprintf(w, "group %s, topic %s\n\n", printable(v.group), printable(v.topic))
+	_, _ = fmt.Fprintf(w, "group %s, topic %s\n\n", display.Printable(v.group), display.Printable(v.topic))
 	t := newTable(w)
 	t.row("PARTITION", "NOW", "THEN", "BACK BY", "NOTE")
 	for _, o := range v.offsets {
 		now, then, by := "none", "", ""
 		if o.Committed >= 0 {
-			now, then, by = grouped(o.Committed), grouped(o.Committed), "0"
+			now, then, by = display.Grouped(o.Committed), display.Grouped(o.Committed), "0"
 		}
 		var notes []string
 		switch n := back(o); {
 		case n > 0:
-			then, by = grouped(o.Place), grouped(n)
+			then, by = display.Grouped(o.Place), display.Grouped(n)
 			if o.Gone > 0 {
-				notes = append(notes, grouped(o.Gone)+" more were deleted from the topic")
+				notes = append(notes, display.Grouped(o.Gone)+" more were deleted from the topic")
 			}
 		case o.Committed < 0:
 			notes = append(notes, "unchanged: the group has no offset")
@@ -268,7 +269,7 @@ func (v *rewindView) preview(w io.Writer) {
 		v.plan.text(w)
 		if n := v.plan.report.Counts[inbox.PlanOutsideWindow]; n > 0 {
 			_, _ = fmt.Fprintf(w, "\nWARNING: %s would be outside the window: the consumer cannot know whether they were handled.\n"+
-				"They become dead letters unless its OnOutsideWindow says otherwise.\n", plural(n, "message"))
+				"They become dead letters unless its OnOutsideWindow says otherwise.\n", display.Plural(n, "message"))
 		}
 	}
 }
@@ -282,7 +283,7 @@ func memberList(members []kafka.GroupMember) string {
 			names = append(names, fmt.Sprintf("and %d more", len(members)-most))
 			break
 		}
-		names = append(names, printable(m.ClientID)+" at "+printable(m.Host))
+		names = append(names, display.Printable(m.ClientID)+" at "+display.Printable(m.Host))
 	}
 	return strings.Join(names, ", ")
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/display"
 	"github.com/ackafter/ackafter/kafka"
 	"github.com/ackafter/ackafter/rabbitmq"
 	"github.com/ackafter/ackafter/sqs"
@@ -186,7 +187,7 @@ func (r *replayRun) batch(ctx context.Context, to broker.Publisher, ds []*broker
 // tooOld warns that Kafka will delete some copies, because they keep the timestamps of their originals.
 func (r *replayRun) tooOld() string {
 	return fmt.Sprintf("%s older than %s keeps them (%v): Kafka deletes the copies, perhaps before they are read. Raise retention.ms of the topic and publish them again.",
-		map[bool]string{true: "A message is", false: plural(r.expired, "message") + " are"}[r.expired == 1], r.to.text, r.retention)
+		map[bool]string{true: "A message is", false: display.Plural(r.expired, "message") + " are"}[r.expired == 1], r.to.text, r.retention)
 }
 
 // progress writes a progress line.
@@ -214,7 +215,7 @@ func (r *replayRun) end(ctx context.Context, err error) error {
 		if ctx.Err() != nil {
 			err = fmt.Errorf("interrupted: %w", err)
 		}
-		err = fmt.Errorf("%w\nstopped after %s", err, plural(r.view.messages, "message"))
+		err = fmt.Errorf("%w\nstopped after %s", err, display.Plural(r.view.messages, "message"))
 		if r.view.unconfirmed > 0 {
 			err = fmt.Errorf("%w; the next %d may have been published too", err, r.view.unconfirmed)
 		}
@@ -287,7 +288,7 @@ func (v *replayedView) text(w io.Writer) {
 	if v.dryRun {
 		what = "would be published:"
 	}
-	_, _ = fmt.Fprintf(w, "%s %s from %s to %s\n", what, plural(v.messages, "message"), printable(v.from), printable(v.to))
+	_, _ = fmt.Fprintf(w, "%s %s from %s to %s\n", what, display.Plural(v.messages, "message"), display.Printable(v.from), display.Printable(v.to))
 	for _, n := range v.notes {
 		_, _ = fmt.Fprintln(w, n)
 	}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/display"
 )
 
 // replays is driver.Replays for JSON.
@@ -36,8 +37,8 @@ func replayLine(r driver.Replays, now time.Time) string {
 	if r.Count == 0 {
 		return replayCount(r)
 	}
-	text := replayCount(r) + ", last " + moment(r.LastAt, now)
-	if from := place(r.Source, r.Position.String()); from != "" {
+	text := replayCount(r) + ", last " + display.Moment(r.LastAt, now)
+	if from := display.Place(r.Source, r.Position.String()); from != "" {
 		text += " from " + from
 	}
 	return text

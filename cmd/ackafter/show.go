@@ -10,6 +10,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/display"
 )
 
 const showHelp = `Show how a message key was first handled: by which consumer and worker, when, from
@@ -88,7 +89,7 @@ func (p *program) showKey(ctx context.Context, db *database, f inboxadmin.KeyFil
 // unknownKey reports that the key was not found, with hints at the cause.
 func unknownKey(f inboxadmin.KeyFilter, consumers []inboxadmin.Consumer, horizons []inbox.Horizon) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "no record of the key %s", quoted(shortened(f.MessageKey, 200)))
+	fmt.Fprintf(&b, "no record of the key %s", quoted(display.Shortened(f.MessageKey, 200)))
 	if f.Consumer != "" {
 		fmt.Fprintf(&b, " for consumer %s", quoted(f.Consumer))
 	}
@@ -111,7 +112,7 @@ func unknownKey(f inboxadmin.KeyFilter, consumers []inboxadmin.Consumer, horizon
 }
 
 // quoted quotes s as the user would type it, without doubling a "\".
-func quoted(s string) string { return `"` + printable(s) + `"` }
+func quoted(s string) string { return `"` + display.Printable(s) + `"` }
 
 // escapeHint explains escaping, for a user who built a key from its fields by hand. It is empty if the
 // key has no character to escape.
@@ -130,7 +131,7 @@ func purgedUpTo(horizons []inbox.Horizon, consumer string) string {
 		switch {
 		case h.Consumer != consumer:
 		case h.Source == "" && !h.EventTime.IsZero():
-			return "purged: events up to " + h.EventTime.UTC().Format(momentLayout)
+			return "purged: events up to " + h.EventTime.UTC().Format(display.MomentLayout)
 		case h.Position.Known:
 			text = "purged: positions of its sources (ackafter stats --partitions)"
 		}

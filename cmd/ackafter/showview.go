@@ -10,6 +10,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/display"
 )
 
 // keyView is what "show" shows.
@@ -37,7 +38,7 @@ func (v *keyView) data() any {
 }
 
 func (v *keyView) text(w io.Writer) {
-	_, _ = fmt.Fprintf(w, "key %s\n", printable(v.key))
+	_, _ = fmt.Fprintf(w, "key %s\n", display.Printable(v.key))
 	switch {
 	case len(v.records) == 0:
 		_, _ = fmt.Fprintln(w, "\nNo consumer has handled it.")
@@ -54,7 +55,7 @@ func (v *keyView) text(w io.Writer) {
 	}
 	for i := range v.records {
 		if r := &v.records[i]; len(r.Steps) > 0 {
-			_, _ = fmt.Fprintf(w, "\nsteps of %s\n", printable(owner(r.Key)))
+			_, _ = fmt.Fprintf(w, "\nsteps of %s\n", display.Printable(owner(r.Key)))
 			writeSteps(w, r.Steps, v.now, v.full)
 		}
 	}
@@ -102,11 +103,11 @@ func (v *keyView) table(w io.Writer) {
 	row("CONSUMER", "TENANT", "HANDLED", "BY WORKER", "FROM", "ATTEMPTS", "REPLAYS", "RESULT", "PARKED", "WINDOW")
 	for i := range v.records {
 		r := &v.records[i]
-		handled := moment(r.ProcessedAt, v.now)
+		handled := display.Moment(r.ProcessedAt, v.now)
 		if r.Status == inbox.StatusProcessing {
 			handled = "in progress since " + handled
 		}
-		row(r.Consumer, r.Tenant, handled, r.Worker, place(r.Source, r.Position.String()), strconv.Itoa(r.Attempts),
+		row(r.Consumer, r.Tenant, handled, r.Worker, display.Place(r.Source, r.Position.String()), strconv.Itoa(r.Attempts),
 			replayCount(r.Replays), resultSize(r.Result), v.parkedOf(r.Key), window(r, v.now))
 	}
 	t.flush()
@@ -135,11 +136,11 @@ func window(r *inboxadmin.KeyRecord, now time.Time) string {
 	case r.ExpiresAt.IsZero():
 		return "forever"
 	case !expired(r, now):
-		return "until " + moment(r.ExpiresAt, now)
+		return "until " + display.Moment(r.ExpiresAt, now)
 	case r.Covered:
-		return moment(r.ExpiresAt, now) + ": expired, behind the horizon"
+		return display.Moment(r.ExpiresAt, now) + ": expired, behind the horizon"
 	}
-	return moment(r.ExpiresAt, now) + ": expired"
+	return display.Moment(r.ExpiresAt, now) + ": expired"
 }
 
 // resultSize formats the size of a stored result.
@@ -147,5 +148,5 @@ func resultSize(b []byte) string {
 	if b == nil {
 		return "none stored"
 	}
-	return plural(int64(len(b)), "byte")
+	return display.Plural(int64(len(b)), "byte")
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/display"
 )
 
 // statsView is what "stats" shows.
@@ -41,11 +42,11 @@ func (s *statsView) data() any {
 func (s *statsView) text(w io.Writer) {
 	size := "inbox: " + s.number(s.Keys) + " keys"
 	if s.Bytes > 0 {
-		size += ", " + bytesText(s.Bytes) + " with its indexes"
+		size += ", " + display.Bytes(s.Bytes) + " with its indexes"
 	}
 	_, _ = fmt.Fprintln(w, size)
 	if at := s.Purge.UpdatedAt; !at.IsZero() {
-		_, _ = fmt.Fprintf(w, "purge: by %s, %s; ranges in their grace period: %s\n", printable(s.Purge.Worker), distance(at, s.now), grouped(s.Purge.Pending))
+		_, _ = fmt.Fprintf(w, "purge: by %s, %s; ranges in their grace period: %s\n", display.Printable(s.Purge.Worker), display.Distance(at, s.now), display.Grouped(s.Purge.Pending))
 	} else {
 		_, _ = fmt.Fprintln(w, "purge: none yet")
 	}
@@ -62,9 +63,9 @@ func (s *statsView) text(w io.Writer) {
 		c := &s.Consumers[i]
 		minute, hour := "-", "-"
 		if c.Retention > 0 {
-			minute, hour = grouped(c.LastMinute), grouped(c.LastHour)
+			minute, hour = display.Grouped(c.LastMinute), display.Grouped(c.LastHour)
 		}
-		t.row(c.Name, s.number(c.Keys), grouped(c.Expired), minute, hour, retentionText(c), grouped(c.Instances), since(c.LastSeen, s.now))
+		t.row(c.Name, s.number(c.Keys), display.Grouped(c.Expired), minute, hour, retentionText(c), display.Grouped(c.Instances), since(c.LastSeen, s.now))
 	}
 	t.flush()
 	_, _ = fmt.Fprintln(w)
@@ -72,7 +73,7 @@ func (s *statsView) text(w io.Writer) {
 	t.row("CONSUMER", "PARKED", "WAITING", "DEAD", "CONFLICTS", "OUTSIDE WINDOW", "THEIR DUPLICATES", "OLDEST")
 	for i := range s.Consumers {
 		c := &s.Consumers[i]
-		t.row(c.Name, grouped(c.Retry), grouped(c.Waiting), grouped(c.Dead), grouped(c.Conflicts), grouped(c.OutsideWindow), grouped(c.Duplicates), since(c.OldestParked, s.now))
+		t.row(c.Name, display.Grouped(c.Retry), display.Grouped(c.Waiting), display.Grouped(c.Dead), display.Grouped(c.Conflicts), display.Grouped(c.OutsideWindow), display.Grouped(c.Duplicates), since(c.OldestParked, s.now))
 	}
 	t.flush()
 	s.writeHorizons(w)
@@ -92,7 +93,7 @@ func (s *statsView) writeHorizons(w io.Writer) {
 	t.row("CONSUMER", "SOURCE", "PURGED UP TO POSITION", "UP TO EVENT TIME", "RECORDED")
 	for _, h := range s.horizons {
 		source := cmp.Or(h.Source, "(whole consumer)")
-		t.row(h.Consumer, source, cmp.Or(h.Position.String(), "-"), cmp.Or(moment(h.EventTime, s.now), "-"), since(h.UpdatedAt, s.now))
+		t.row(h.Consumer, source, cmp.Or(h.Position.String(), "-"), cmp.Or(display.Moment(h.EventTime, s.now), "-"), since(h.UpdatedAt, s.now))
 	}
 	t.flush()
 }
@@ -105,7 +106,7 @@ func (s *statsView) writeOutbox(w io.Writer) {
 	t := newTable(w)
 	t.row("OUTBOX DESTINATION", "BACKLOG", "REFUSED", "OLDEST")
 	for _, b := range s.Outbox {
-		t.row(b.Destination, grouped(b.Messages), grouped(b.Refused), since(b.Oldest, s.now))
+		t.row(b.Destination, display.Grouped(b.Messages), display.Grouped(b.Refused), since(b.Oldest, s.now))
 	}
 	t.flush()
 }
@@ -113,16 +114,16 @@ func (s *statsView) writeOutbox(w io.Writer) {
 // number formats a key count, with "~" if it is an estimate.
 func (s *statsView) number(n int64) string {
 	if s.Estimated {
-		return "~" + grouped(n)
+		return "~" + display.Grouped(n)
 	}
-	return grouped(n)
+	return display.Grouped(n)
 }
 
 func since(t, now time.Time) string {
 	if t.IsZero() {
 		return "-"
 	}
-	return distance(t, now)
+	return display.Distance(t, now)
 }
 
 func retentionText(c *inboxadmin.ConsumerStats) string {
@@ -132,19 +133,5 @@ func retentionText(c *inboxadmin.ConsumerStats) string {
 	case c.Retention < 0:
 		return "forever"
 	}
-	return span(c.Retention)
-}
-
-// bytesText formats a size in binary units.
-func bytesText(n int64) string {
-	const unit = 1024
-	if n < unit {
-		return grouped(n) + " B"
-	}
-	size, names := float64(n), []string{"KiB", "MiB", "GiB", "TiB"}
-	i := -1
-	for size >= unit && i < len(names)-1 {
-		size, i = size/unit, i+1
-	}
-	return fmt.Sprintf("%.1f %s", size, names[i])
+	return display.Span(c.Retention)
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/display"
 )
 
 // step is a driver.Step as JSON.
@@ -63,7 +64,7 @@ func writeSteps(w io.Writer, steps []driver.Step, now time.Time, full bool) {
 		if !x.FinishedAt.IsZero() {
 			took = x.FinishedAt.Sub(x.StartedAt).Round(time.Millisecond).String()
 		}
-		t.row(x.Name, x.Kind, stepStatus(x), strconv.Itoa(x.Attempts), moment(x.StartedAt, now), took, x.CorrelationID, shortened(x.Error, errorLimit))
+		t.row(x.Name, x.Kind, stepStatus(x), strconv.Itoa(x.Attempts), display.Moment(x.StartedAt, now), took, x.CorrelationID, display.Shortened(x.Error, errorLimit))
 	}
 	t.flush()
 	for i := range steps {
@@ -73,7 +74,7 @@ func writeSteps(w io.Writer, steps []driver.Step, now time.Time, full bool) {
 			text []byte
 		}{{"request", x.Request}, {"result", x.Result}} {
 			if full && part.text != nil {
-				_, _ = fmt.Fprintf(w, "%s of %s:\n%s\n", part.name, printable(x.Name), indented(block(prettyJSON(part.text)), "    "))
+				_, _ = fmt.Fprintf(w, "%s of %s:\n%s\n", part.name, display.Printable(x.Name), indented(display.Block(display.PrettyJSON(part.text)), "    "))
 			}
 		}
 	}

@@ -1,0 +1,37 @@
+package display
+
+import (
+	"fmt"
+	"strconv"
+)
+
+// Grouped returns n with its digits in groups of three: 1,234,567.
+func Grouped(n int64) string {
+	s := strconv.FormatInt(n, 10)
+	for i := len(s) - 3; i > 0 && s[i-1] != '-'; i -= 3 {
+		s = s[:i] + "," + s[i:]
+	}
+	return s
+}
+
+// Plural formats a count with its noun.
+func Plural(n int64, thing string) string {
+	if n != 1 {
+		thing += "s"
+	}
+	return Grouped(n) + " " + thing
+}
+
+// Bytes formats a size in binary units.
+func Bytes(n int64) string {
+	const unit = 1024
+	if n < unit {
+		return Grouped(n) + " B"
+	}
+	size, names := float64(n), []string{"KiB", "MiB", "GiB", "TiB"}
+	i := -1
+	for size >= unit && i < len(names)-1 {
+		size, i = size/unit, i+1
+	}
+	return fmt.Sprintf("%.1f %s", size, names[i])
+}

@@ -1,0 +1,86 @@
+// Package display formats stored texts, numbers and times for people. The command and the dashboard
+// share it, so that they show a value in the same way.
+package display
+
+import (
+	"bytes"
+	"encoding/hex"
+	"encoding/json"
+	"fmt"
+	"strconv"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+)
+
+// Printable escapes line breaks, control characters and invalid UTF-8. Keys and errors are untrusted,
+// and must not control the terminal.
+func Printable(s string) string {
+	if !strings.ContainsFunc(s, unprintable) && utf8.ValidString(s) {
+		return s
+	}
+	var b strings.Builder
+	for i := 0; i < len(s); {
+		r, size := utf8.DecodeRuneInString(s[i:])
+		switch {
+		case r == utf8.RuneError && size == 1:
+			fmt.Fprintf(&b, `\x%02x`, s[i])
+		case unprintable(r):
+			quoted := strconv.QuoteRuneToASCII(r)
+			b.WriteString(quoted[1 : len(quoted)-1])
+		default:
+			b.WriteRune(r)
+		}
+		i += size
+	}
+	return b.String()
+}
+
+func unprintable(r rune) bool { return !unicode.IsPrint(r) }
+
+// Shortened returns s with at most limit characters; the last one is an
+// ellipsis when something was cut off.
+func Shortened(s string, limit int) string {
+	if utf8.RuneCountInString(s) <= limit {
+		return s
+	}
+	runes := []rune(s)
+	return string(runes[:limit-1]) + "…"
+}
+
+// Block formats b for a terminal. It keeps line breaks and tabs, and escapes other control characters.
+// Binary data becomes a hex dump.
+func Block(b []byte) string {
+	if !utf8.Valid(b) || strings.ContainsRune(string(b), 0) {
+		return strings.TrimSuffix(hex.Dump(b), "\n")
+	}
+	lines := strings.Split(strings.TrimSuffix(string(b), "\n"), "\n")
+	for i, line := range lines {
+		parts := strings.Split(strings.TrimSuffix(line, "\r"), "\t")
+		for j := range parts {
+			parts[j] = Printable(parts[j])
+		}
+		lines[i] = strings.Join(parts, "\t")
+	}
+	return strings.Join(lines, "\n")
+}
+
+// PrettyJSON returns b indented when it is JSON, else as it is.
+func PrettyJSON(b []byte) []byte {
+	var out bytes.Buffer
+	if json.Indent(&out, b, "", "  ") != nil {
+		return b
+	}
+	return out.Bytes()
+}
+
+// Place joins a source and a position in it.
+func Place(source, position string) string {
+	switch {
+	case position == "":
+		return source
+	case source == "":
+		return "position " + position
+	}
+	return source + " at position " + position
+}
