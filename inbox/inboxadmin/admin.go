@@ -1,6 +1,6 @@
-// Package inboxadmin inspects and repairs an inbox. It looks up keys, reads statistics, retries and
+// Package inboxadmin inspects and repairs an inbox. It searches keys, reads statistics, retries and
 // discards dead letters and outbox messages, resolves pipeline calls, erases personal data and resets
-// horizons. The ackafter command is built on it.
+// horizons. The ackafter command and package inboxui are built on it.
 //
 // It works with inboxpgx and inboxsql, on PostgreSQL and SQLite, and links no database driver. It
 // does no authorization: its results contain keys, stored results and message bodies.
@@ -11,11 +11,11 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 	"github.com/ackafter/ackafter/internal/nilptr"
 	"github.com/ackafter/ackafter/pipeline"
 )
@@ -26,7 +26,7 @@ type Config struct {
 	// connection's search_path finds the tables. Any name is an error on SQLite.
 	Schema string
 
-	// Clock replaces the database's clock in Now, Stats, Expired and Apply, for tests. It may be
+	// Clock replaces the database's clock in Now and the methods that compare with it, for tests. It may be
 	// called concurrently. Nil: the database's clock.
 	Clock func() time.Time
 }
@@ -35,11 +35,12 @@ type Config struct {
 // while consumers run. They return when their context ends, so give it a deadline. Their errors
 // wrap those of the store or the database driver. An Admin holds nothing that needs closing.
 type Admin struct {
-	store  operatorStore
-	outbox outboxStore // nil if the store has none
-	db     *sql.DB
-	sqlite bool
-	cfg    Config
+	store   operatorStore
+	outbox  outboxStore // nil if the store has none
+	db      *sql.DB
+	sqlite  bool
+	dialect *sqlstore.Dialect
+	cfg     Config
 
 	// resolve is pipeline.Resolve on the store, which keeps Tx out of Admin's type.
 	resolve func(ctx context.Context, key inbox.Key, step string, o pipeline.Outcome) error
@@ -61,7 +62,7 @@ type operatorStore interface {
 // do not offer, and must reach the store's database. Pass the *sql.DB of an inboxsql store, or
 // stdlib.OpenDBFromPool(pool) for an inboxpgx store. The caller still owns db.
 //
-// New does not query the database; the store's Check verifies the tables. It returns an error for a
+// New does not query the database; Check verifies the tables. It returns an error for a
 // nil store or db or an invalid Config. The error wraps errors.ErrUnsupported if the store lacks an
 // optional interface of package driver.
 func New[Tx any](store inbox.Store[Tx], db *sql.DB, cfg *Config) (*Admin, error) {
@@ -92,6 +93,9 @@ func New[Tx any](store inbox.Store[Tx], db *sql.DB, cfg *Config) (*Admin, error)
 	if a.sqlite && a.cfg.Schema != "" {
 		return nil, fmt.Errorf("inboxadmin: config: Schema = %s: SQLite has no schemas", a.cfg.Schema)
 	}
+	if a.dialect = sqlstore.Postgres(a.cfg.Schema); a.sqlite {
+		a.dialect = sqlstore.SQLite()
+	}
 	return a, nil
 }
 
@@ -109,33 +113,6 @@ func (a *Admin) Now(ctx context.Context) (now time.Time, err error) {
 	return now, nil
 }
 
-// table returns the qualified name of an inbox table.
-func (a *Admin) table(name string) string {
-	if a.cfg.Schema == "" {
-		return name
-	}
-	return `"` + strings.ReplaceAll(a.cfg.Schema, `"`, `""`) + `".` + name
-}
-
-// query runs a statement and calls scan for each row.
-func (a *Admin) query(ctx context.Context, statement string, scan func(*sql.Rows) error, args ...any) (err error) {
-	rows, err := a.db.QueryContext(ctx, statement, args...)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, rows.Err(), rows.Close()) }()
-	for rows.Next() {
-		if err := scan(rows); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// timeArg returns t as the database stores it.
-func (a *Admin) timeArg(t time.Time) any {
-	if a.sqlite {
-		return t.UnixMicro()
-	}
-	return t
-}
+// Check verifies that the tables exist and have a supported version. It returns the errors of the
+// store's Check.
+func (a *Admin) Check(ctx context.Context) error { return a.store.Check(ctx) }

@@ -23,7 +23,7 @@ type Consumer struct {
 // Consumers returns the consumers that have run with this database, ordered by name.
 func (a *Admin) Consumers(ctx context.Context) ([]Consumer, error) {
 	var all []Consumer
-	err := a.query(ctx, `select consumer, key_definition, coalesce(retention_us, -1), last_seen_at from `+a.table("inbox_consumers")+` order by consumer`,
+	err := a.query(ctx, `select consumer, key_definition, coalesce(retention_us, -1), last_seen_at from @inbox_consumers order by consumer`,
 		func(rows *sql.Rows) error {
 			var c Consumer
 			var microseconds int64

@@ -78,7 +78,7 @@ func (a *Admin) erasableOfKey(ctx context.Context, r driver.EraseRequest) (e dri
 }
 
 func (a *Admin) count(ctx context.Context, n *int, table, where string, args ...any) error {
-	if err := a.db.QueryRowContext(ctx, `select count(*) from `+a.table(table)+` where `+where, args...).Scan(n); err != nil {
+	if err := a.queryRow(ctx, `select count(*) from @`+table+` where `+where, args...).Scan(n); err != nil {
 		return fmt.Errorf("inboxadmin: count the rows of %s: %w", table, err)
 	}
 	return nil

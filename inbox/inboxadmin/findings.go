@@ -3,10 +3,14 @@ package inboxadmin
 import (
 	"context"
 	"database/sql"
+	"encoding/json"
 	"fmt"
+	"slices"
+	"time"
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/column"
 	"github.com/ackafter/ackafter/internal/outsidewindow"
 )
 
@@ -31,27 +35,73 @@ func (a *Admin) Findings(ctx context.Context, r driver.AdviceRequest) ([]inbox.F
 	return found, err
 }
 
+// refusedSource is a source with outsidewindow.Many refusals since a time.
+type refusedSource struct {
+	consumer, source string
+	since            time.Time
+}
+
 // refusedSources takes each source's last outsidewindow.Many refusals, and reports the source if
-// fewer messages have run since the oldest of them. An empty consumer means all.
+// fewer messages have run since the oldest of them. Of a large table it considers only the keys that
+// recentKeys selects. An empty consumer means all.
 func (a *Admin) refusedSources(ctx context.Context, consumer string) (found []inbox.Finding, err error) {
-	statement := fmt.Sprintf(`with refused as (
+	var sources []refusedSource
+	var oldest time.Time
+	err = a.query(ctx, `select consumer, source, parked_at from (
   select consumer, source, parked_at, row_number() over (partition by consumer, source order by id desc) as n
-  from %[1]s where state = 'dead' and reason = $1 and (consumer = $2 or $2 = '')),
-nth as materialized (select * from refused where n = %[3]d)
-select r.consumer, r.source from nth r
-left join %[2]s i on i.consumer = r.consumer and i.source = r.source and i.processed_at >= r.parked_at
-group by r.consumer, r.source having count(i.consumer) < %[3]d`, a.table("inbox_parked"), a.table("inbox"), outsidewindow.Many)
-	err = a.query(ctx, statement, func(rows *sql.Rows) error {
-		var name, source string
-		err := rows.Scan(&name, &source)
-		found = append(found, inbox.Finding{
-			Code: outsidewindow.Code, Severity: inbox.SeverityWarning, Setting: "consumer " + name, Value: source,
-			Meaning: outsidewindow.Meaning, Advice: outsidewindow.Advice(name, source),
-		})
+  from (select id, consumer, source, parked_at from @inbox_parked where state = 'dead' and reason = $2 and `+selectedConsumer+`
+    order by id desc limit $4) as newest) as refused
+where n = $3`, func(rows *sql.Rows) error {
+		var s refusedSource
+		err := rows.Scan(&s.consumer, &s.source, (*column.Time)(&s.since))
+		sources, oldest = append(sources, s), earlier(oldest, s.since)
 		return err
-	}, string(inbox.ReasonOutsideWindow), consumer)
+	}, consumer, string(inbox.ReasonOutsideWindow), outsidewindow.Many, ReadLimit)
+	if err == nil && len(sources) > 0 {
+		sources, err = a.withFewRuns(ctx, sources, oldest)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("inboxadmin: count messages outside the window: %w", err)
 	}
+	for _, s := range sources {
+		found = append(found, inbox.Finding{
+			Code: outsidewindow.Code, Severity: inbox.SeverityWarning, Setting: "consumer " + s.consumer, Value: s.source,
+			Meaning: outsidewindow.Meaning, Advice: outsidewindow.Advice(s.consumer, s.source),
+		})
+	}
 	return found, nil
+}
+
+// withFewRuns removes the sources of which outsidewindow.Many messages have run since their refusals.
+func (a *Admin) withFewRuns(ctx context.Context, sources []refusedSource, oldest time.Time) ([]refusedSource, error) {
+	now, err := a.Now(ctx)
+	if err != nil {
+		return nil, err
+	}
+	recent, err := a.recentKeys(ctx, oldest, now)
+	if err != nil {
+		return nil, err
+	}
+	var rows [][]any
+	for _, s := range sources {
+		rows = append(rows, []any{s.consumer, s.source, s.since.UnixMicro()})
+	}
+	list, err := json.Marshal(rows)
+	if err != nil {
+		return nil, err
+	}
+	where, args := recent.condition(a, string(list), outsidewindow.Many)
+	recovered := map[[2]string]bool{}
+	err = a.query(ctx, `with r as materialized (select t.consumer, t.source, {time t.since} as since from {list $1 consumer text, source text, since bigint} as t)
+select r.consumer, r.source from @inbox as i cross join r
+where (`+where+`) and i.consumer = r.consumer and i.source = r.source and i.processed_at >= r.since
+group by r.consumer, r.source having count(*) >= $2`, func(rows *sql.Rows) error {
+		var consumer, source string
+		err := rows.Scan(&consumer, &source)
+		recovered[[2]string{consumer, source}] = true
+		return err
+	}, args...)
+	return slices.DeleteFunc(sources, func(s refusedSource) bool {
+		return recovered[[2]string{s.consumer, s.source}] || !recent.includes(s.consumer)
+	}), err
 }

@@ -21,12 +21,12 @@ func (a *Admin) Horizons(ctx context.Context, consumer string) ([]inbox.Horizon,
 func (a *Admin) ResetHorizon(ctx context.Context, consumer, source string) error {
 	const where = " where consumer = $1 and source = $2"
 	// The positions go first, so that a concurrent purge cannot restore the horizon from them.
-	_, err := a.db.ExecContext(ctx, "update "+a.table("inbox")+" set position = null"+where+" and position is not null", consumer, source) //nolint:gosec // The name is quoted.
+	_, err := a.exec(ctx, "update @inbox set position = null"+where+" and position is not null", consumer, source)
 	if err != nil {
 		return fmt.Errorf("inboxadmin: clear the positions of the keys: %w", err)
 	}
 	// The row stays. Without it, the horizon of the whole consumer would apply.
-	result, err := a.db.ExecContext(ctx, "update "+a.table("inbox_horizons")+" set position = null, event_time = null"+where, consumer, source) //nolint:gosec // The name is quoted.
+	result, err := a.exec(ctx, "update @inbox_horizons set position = null, event_time = null"+where, consumer, source)
 	if err != nil {
 		return fmt.Errorf("inboxadmin: clear the horizon: %w", err)
 	}

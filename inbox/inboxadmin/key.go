@@ -1,11 +1,17 @@
 package inboxadmin
 
 import (
+	"cmp"
 	"context"
+	"database/sql"
+	"fmt"
+	"math"
 	"slices"
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/column"
+	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 )
 
 // KeyFilter selects the rows of one message key.
@@ -14,6 +20,9 @@ type KeyFilter struct {
 	MessageKey string
 	// Consumer and Tenant narrow the search. Empty: all.
 	Consumer, Tenant string
+	// Limit is the maximum number of records that History returns, and of keys in KeyHistory.Similar.
+	// Zero or negative: all records, and 100 similar keys. Other methods ignore it.
+	Limit int
 }
 
 // KeyHistory is what the inbox knows about a message key.
@@ -22,6 +31,10 @@ type KeyHistory struct {
 	Records []KeyRecord
 	// Parked has the key's 100 oldest parked messages in any state, without bodies and headers.
 	Parked []driver.ParkedRecord
+	// More reports that KeyFilter.Limit left out records: those of the last tenants and consumers by name.
+	More bool
+	// Similar is what Search finds for the key's text. It is set only if the key itself is unknown.
+	Similar SearchResult
 }
 
 // KeyRecord is a row of the inbox table with its related rows.
@@ -33,46 +46,92 @@ type KeyRecord struct {
 	Replays driver.Replays
 	// Covered reports that the horizon of its source has passed the row's position or event time.
 	Covered bool
+	// Shortened reports that the key was looked up by the shortened form in which keys of more than
+	// 512 bytes are stored. Steps and Replays are then empty, and Resolve cannot find the run.
+	Shortened bool
 }
 
 // History looks up a message key. An unknown or purged key has an empty history, and is no error.
-func (a *Admin) History(ctx context.Context, f KeyFilter) (KeyHistory, error) {
+// Its cost is that of Search.
+func (a *Admin) History(ctx context.Context, f KeyFilter) (h KeyHistory, err error) {
 	if f.MessageKey == "" { // ListParked would match every key.
 		return KeyHistory{}, nil
 	}
-	records, err := a.find(ctx, f)
+	records, search, err := a.lookUp(ctx, f)
 	if err != nil {
 		return KeyHistory{}, err
 	}
-	slices.SortStableFunc(records, func(a, b inbox.Record) int { return a.ProcessedAt.Compare(b.ProcessedAt) })
-	horizons, err := a.store.Horizons(ctx, f.Consumer)
-	if err != nil {
-		return KeyHistory{}, err
+	if h.More = f.Limit > 0 && len(records) > f.Limit; h.More {
+		records = records[:f.Limit]
 	}
-	var h KeyHistory
+	slices.SortStableFunc(records, func(a, b KeyRecord) int {
+		return cmp.Or(a.ProcessedAt.Compare(b.ProcessedAt), cmp.Compare(a.Consumer, b.Consumer))
+	})
+	h.Records = records
 	h.Parked, err = a.store.ListParked(ctx, driver.ParkedFilter{MessageKey: f.MessageKey, Consumer: f.Consumer, Tenant: f.Tenant})
+	switch {
+	case err != nil:
+	case len(h.Records) > 0:
+		err = a.addRelated(ctx, f.Consumer, h.Records)
+	case len(h.Parked) == 0:
+		h.Similar, err = search.page(ctx, MatchBest, f.Limit)
+	}
 	if err != nil {
 		return KeyHistory{}, err
-	}
-	for i := range records {
-		r := KeyRecord{Record: records[i]}
-		if r.Steps, err = a.store.Steps(ctx, r.Key); err != nil {
-			return KeyHistory{}, err
-		}
-		if r.Replays, err = a.store.FindReplays(ctx, &r.Record); err != nil {
-			return KeyHistory{}, err
-		}
-		r.Covered = slices.ContainsFunc(horizons, func(h inbox.Horizon) bool {
-			return h.Consumer == r.Consumer && h.Source == r.Source && h.Covers(r.Source, r.Position, r.EventTime)
-		})
-		h.Records = append(h.Records, r)
 	}
 	return h, nil
 }
 
-func (a *Admin) find(ctx context.Context, f KeyFilter) ([]inbox.Record, error) {
-	records, err := a.store.Find(ctx, f.MessageKey)
-	return slices.DeleteFunc(records, func(r inbox.Record) bool {
-		return f.Consumer != "" && r.Consumer != f.Consumer || f.Tenant != "" && r.Tenant != f.Tenant
-	}), err
+// addRelated fills the fields of records that come from other tables.
+func (a *Admin) addRelated(ctx context.Context, consumer string, records []KeyRecord) error {
+	horizons, err := a.store.Horizons(ctx, consumer)
+	if err != nil {
+		return err
+	}
+	for i := range records {
+		r := &records[i]
+		if r.Steps, err = a.store.Steps(ctx, r.Key); err != nil {
+			return err
+		}
+		if r.Replays, err = a.store.FindReplays(ctx, &r.Record); err != nil {
+			return err
+		}
+		r.Covered = slices.ContainsFunc(horizons, func(h inbox.Horizon) bool {
+			return h.Consumer == r.Consumer && h.Source == r.Source && h.Covers(r.Source, r.Position, r.EventTime)
+		})
+	}
+	return nil
+}
+
+// lookUp reads the rows of a key: all of them, or more than f.Limit if there are. It also returns its
+// search, so that the caller can look for similar keys without visiting every tenant again.
+func (a *Admin) lookUp(ctx context.Context, f KeyFilter) (records []KeyRecord, search *keySearch, err error) {
+	limit := math.MaxInt32
+	if f.Limit > 0 {
+		limit = min(f.Limit, limit-1) + 1
+	}
+	own := column.Key(f.MessageKey)
+	for _, form := range column.Forms(f.MessageKey) {
+		if search, err = a.startSearch(ctx, SearchRequest{Text: form, Consumer: f.Consumer, Tenant: f.Tenant}); err != nil {
+			return nil, nil, err
+		}
+		err = search.readKeys(ctx, matchExact, sqlstore.RowColumns, limit, func(rows *sql.Rows) error {
+			var row sqlstore.Row
+			err := rows.Scan(row.Dest()...)
+			row.MessageKey = f.MessageKey
+			records = append(records, KeyRecord{Record: row.Record, Shortened: form != own})
+			return err
+		})
+		if err != nil {
+			return nil, nil, fmt.Errorf("inboxadmin: look up a key: %w", err)
+		}
+	}
+	return records, search, nil
+}
+
+// find returns all rows of a key, without their related rows.
+func (a *Admin) find(ctx context.Context, f KeyFilter) ([]KeyRecord, error) {
+	f.Limit = 0
+	records, _, err := a.lookUp(ctx, f)
+	return records, err
 }

@@ -2,9 +2,12 @@ package inboxadmin
 
 import (
 	"context"
+	"database/sql"
+	"errors"
 	"fmt"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/column"
 )
 
 // ListParked returns one page of parked messages in id order, without bodies and headers. For the
@@ -23,6 +26,47 @@ func (a *Admin) GroupParked(ctx context.Context, f driver.ParkedFilter) ([]drive
 		return nil, err
 	}
 	return a.store.GroupParked(ctx, f)
+}
+
+// Failures is the result of Admin.Failures.
+type Failures struct {
+	// Groups are the largest groups, largest first. More reports that there are others.
+	Groups []driver.ParkedGroup
+	More   bool
+	// Capped reports that only the newest ReadLimit messages were grouped.
+	Capped bool
+}
+
+// Failures is GroupParked with a bounded cost: it groups only the newest ReadLimit messages in a state.
+// An empty consumer means all. limit is the maximum number of groups; zero or negative: 100. An empty
+// or unknown state is an error.
+func (a *Admin) Failures(ctx context.Context, consumer string, state driver.ParkedState, limit int) (f Failures, err error) {
+	if state == "" {
+		return f, errors.New("inboxadmin: State: must be set")
+	}
+	if err := checkState(state); err != nil {
+		return f, err
+	}
+	if limit <= 0 {
+		limit = defaultLimit
+	}
+	err = a.query(ctx, `select g.failure, g.consumer, g.reason, coalesce((select p.error from @inbox_parked as p where p.id = g.last_id), ''),
+  g.n, g.first_at, g.last_at, g.total >= $3, g.group_count > $4
+from (select failure, consumer, reason, count(*) as n, min(parked_at) as first_at, max(parked_at) as last_at, max(id) as last_id,
+    sum(count(*)) over () as total, count(*) over () as group_count
+  from (select id, failure, consumer, reason, parked_at from @inbox_parked where state = $2 and `+selectedConsumer+`
+    order by id desc limit $3) as newest
+  group by failure, consumer, reason order by n desc, last_id desc limit $4) as g
+order by g.n desc, g.last_id desc`, func(rows *sql.Rows) error {
+		g := driver.ParkedGroup{State: state}
+		err := rows.Scan(&g.Failure, &g.Consumer, &g.Reason, &g.Error, &g.Count, (*column.Time)(&g.First), (*column.Time)(&g.Last), &f.Capped, &f.More)
+		f.Groups = append(f.Groups, g)
+		return err
+	}, consumer, string(state), int64(ReadLimit), int64(limit))
+	if err != nil {
+		return Failures{}, fmt.Errorf("inboxadmin: group the parked messages: %w", err)
+	}
+	return f, nil
 }
 
 // GetParked returns a parked message with its body and headers. The error wraps inbox.ErrNotFound if

@@ -2,11 +2,13 @@ package inboxadmin
 
 import (
 	"context"
+	"database/sql"
 	"fmt"
 	"slices"
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/column"
 	"github.com/ackafter/ackafter/pipeline"
 )
 
@@ -14,16 +16,56 @@ import (
 type OpenCall struct {
 	// Key identifies the run.
 	inbox.Key
-	// ParkedID is the id of the run's dead letter.
+	// ParkedID is the id of the run's dead letter. It is zero if the run has none, as for an HTTP request.
 	ParkedID int64
 	// Step is the call. The steps of a very long key cannot be found from its dead letter. Then only
 	// StartedAt and Error are set, from the dead letter, and Error names the call.
 	Step driver.Step
 }
 
-// OpenCalls returns the open calls of the oldest dead letters that need reconciliation. An empty
-// consumer means all. limit is the maximum number of dead letters; zero or negative: 100.
+// OpenCalls returns the calls that wait for a decision, oldest first: those of dead letters that need
+// reconciliation, and then those of stopped runs without a parked message, such as HTTP requests. The
+// latter have no Step.Request. Finding them reads the whole table of steps.
+//
+// An empty consumer means all. limit is the maximum number of each kind; zero or negative: 100.
 func (a *Admin) OpenCalls(ctx context.Context, consumer string, limit int) ([]OpenCall, error) {
+	if limit <= 0 {
+		limit = defaultLimit
+	}
+	calls, err := a.callsOfDeadLetters(ctx, consumer, limit)
+	if err != nil {
+		return nil, err
+	}
+	now, err := a.Now(ctx)
+	if err != nil {
+		return nil, err
+	}
+	err = a.query(ctx, callsOfStoppedRuns, func(rows *sql.Rows) error {
+		c := OpenCall{Step: driver.Step{Kind: "call", Status: driver.StepStarted}}
+		x := &c.Step
+		err := rows.Scan(&c.Tenant, &c.Consumer, &c.MessageKey, &x.Name, &x.Error, &x.Attempts, &x.CorrelationID, (*column.Time)(&x.StartedAt))
+		calls = append(calls, c)
+		return err
+	}, consumer, a.timeArg(now), limit)
+	if err != nil {
+		return nil, fmt.Errorf("inboxadmin: list the open calls: %w", err)
+	}
+	return calls, nil
+}
+
+// callsOfStoppedRuns has scalar subqueries, so that the planner looks up only the runs of open calls.
+// An index of open calls would slow down every step.
+const callsOfStoppedRuns = `with s as materialized (
+  select tenant, consumer, message_key, step, error, attempts, correlation_id, started_at from @inbox_steps
+  where status = 'started' and kind = 'call' and ` + selectedConsumer + `)
+select * from s
+where (select i.status = 'processing' and (i.lease_until is null or i.lease_until <= $2) from @inbox as i
+    where i.tenant = s.tenant and i.consumer = s.consumer and i.message_key = s.message_key)
+  and (select count(*) from @inbox_parked as p
+    where p.tenant = s.tenant and p.consumer = s.consumer and p.message_key = s.message_key) = 0
+order by s.started_at, s.tenant, s.consumer, s.message_key limit $3`
+
+func (a *Admin) callsOfDeadLetters(ctx context.Context, consumer string, limit int) ([]OpenCall, error) {
 	parked, err := a.store.ListParked(ctx, driver.ParkedFilter{
 		Consumer: consumer, State: driver.ParkedDead, Reason: inbox.ReasonNeedsReconciliation, Limit: limit,
 	})
@@ -80,16 +122,22 @@ func (a *Admin) Resolve(ctx context.Context, f KeyFilter, step string, o pipelin
 	if err != nil {
 		return Resolved{}, err
 	}
-	runs = slices.DeleteFunc(runs, func(r inbox.Record) bool { return r.Status != inbox.StatusProcessing })
+	runs = slices.DeleteFunc(runs, func(r KeyRecord) bool { return r.Status != inbox.StatusProcessing })
 	if len(runs) != 1 {
 		return Resolved{}, &RunCountError{Runs: len(runs)}
 	}
-	r := Resolved{Key: runs[0].Key}
+	return a.ResolveRun(ctx, runs[0].Key, step, o)
+}
+
+// ResolveRun is Resolve for the run with exactly this key: an empty tenant means no tenant, not all.
+// It returns the errors of pipeline.Resolve.
+func (a *Admin) ResolveRun(ctx context.Context, key inbox.Key, step string, o pipeline.Outcome) (Resolved, error) {
+	r := Resolved{Key: key}
 	if err := a.resolve(ctx, r.Key, step, o); err != nil {
 		return Resolved{}, err
 	}
 	parked, err := a.store.ListParked(ctx, driver.ParkedFilter{
-		MessageKey: f.MessageKey, Consumer: r.Consumer, Tenant: r.Tenant, State: driver.ParkedDead, Reason: inbox.ReasonNeedsReconciliation,
+		MessageKey: r.MessageKey, Consumer: r.Consumer, Tenant: r.Tenant, State: driver.ParkedDead, Reason: inbox.ReasonNeedsReconciliation,
 	})
 	var ids []int64
 	for i := range parked {

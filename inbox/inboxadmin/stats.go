@@ -64,15 +64,16 @@ type ConsumerStats struct {
 	Keys, Expired int64
 	OldestExpiry  time.Time
 	// LastMinute and LastHour count recently handled keys, up to MaxCount. They are measured only if
-	// Retention is positive, and omit keys that were handled under a shorter one.
+	// Retention is positive, and may omit keys that were handled under another one.
 	LastMinute, LastHour int64
 
 	// Retry, Waiting and Dead count parked messages by state.
 	Retry, Waiting, Dead int64
 	// Conflicts and OutsideWindow count those among them with that reason.
 	Conflicts, OutsideWindow int64
-	// OldestParked is when the oldest of them was parked; zero if there is none.
-	OldestParked time.Time
+	// OldestParked is when the oldest of them was parked, and OldestPending the oldest that is not
+	// dead. Each is zero if there is none.
+	OldestParked, OldestPending time.Time
 	// Duplicates counts later deliveries of parked messages, including discarded ones.
 	Duplicates int64
 }
@@ -80,47 +81,56 @@ type ConsumerStats struct {
 // Stats returns the statistics of one consumer, or of all for an empty name. The error wraps
 // inbox.ErrNotFound if the database has no row of the named consumer.
 func (a *Admin) Stats(ctx context.Context, consumer string) (Stats, error) {
-	now, err := a.Now(ctx)
-	if err != nil {
-		return Stats{}, err
-	}
-	registered, err := a.Consumers(ctx)
-	if err != nil {
-		return Stats{}, err
-	}
-	r := &statsReader{admin: a, only: consumer, now: now, consumers: map[string]*ConsumerStats{}}
-	for _, c := range registered {
-		if consumer == "" || c.Name == consumer {
-			r.consumers[c.Name] = &ConsumerStats{Consumer: c, Registered: true}
-		}
-	}
-	for _, part := range []struct {
-		what string
-		read func(context.Context) error
-	}{
+	r := &statsReader{admin: a, only: consumer}
+	stats, err := r.read(ctx, []statsPart{
 		{"keys", r.readKeys}, {"expired keys", r.readExpired}, {"parked messages", r.readParked}, {"running instances", r.readInstances},
 		{"recently handled keys", r.readRates}, {"size", r.readSize}, {"purge's progress", r.readPurge}, {"outbox", r.readOutbox},
-	} {
-		if err := part.read(ctx); err != nil {
-			return Stats{}, fmt.Errorf("inboxadmin: read the %s: %w", part.what, err)
-		}
-	}
-	if consumer != "" && r.consumers[consumer] == nil {
+	})
+	if err == nil && consumer != "" && r.consumers[consumer] == nil {
 		return Stats{}, fmt.Errorf("inboxadmin: consumer %q: %w", consumer, inbox.ErrNotFound)
 	}
-	for _, name := range slices.Sorted(maps.Keys(r.consumers)) {
-		r.stats.Consumers = append(r.stats.Consumers, *r.consumers[name])
-	}
-	return r.stats, nil
+	return stats, err
 }
 
-// statsReader is the state of one call of Stats.
+// statsReader is the state of one call of Stats or Summary.
 type statsReader struct {
 	admin     *Admin
 	only      string // the selected consumer; empty: all
 	now       time.Time
 	stats     Stats
 	consumers map[string]*ConsumerStats
+}
+
+// statsPart fills some fields of Stats.
+type statsPart struct {
+	what string
+	read func(context.Context) error
+}
+
+// read lists the registered consumers and then reads the parts in order.
+func (r *statsReader) read(ctx context.Context, parts []statsPart) (_ Stats, err error) {
+	if r.now, err = r.admin.Now(ctx); err != nil {
+		return Stats{}, err
+	}
+	registered, err := r.admin.Consumers(ctx)
+	if err != nil {
+		return Stats{}, err
+	}
+	r.consumers = map[string]*ConsumerStats{}
+	for _, c := range registered {
+		if r.only == "" || c.Name == r.only {
+			r.consumers[c.Name] = &ConsumerStats{Consumer: c, Registered: true}
+		}
+	}
+	for _, part := range parts {
+		if err := part.read(ctx); err != nil {
+			return Stats{}, fmt.Errorf("inboxadmin: read the %s: %w", part.what, err)
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(r.consumers)) {
+		r.stats.Consumers = append(r.stats.Consumers, *r.consumers[name])
+	}
+	return r.stats, nil
 }
 
 // selectedConsumer matches the consumer $1, or all if $1 is empty.
@@ -136,17 +146,14 @@ func (r *statsReader) consumer(name string) *ConsumerStats {
 
 func (r *statsReader) readKeys(ctx context.Context) error {
 	a := r.admin
-	from, factor := a.table("inbox"), 1.0
-	if !a.sqlite {
-		var rows float64
-		if err := a.db.QueryRowContext(ctx, `select reltuples from pg_class where oid = to_regclass($1)`, from).Scan(&rows); err != nil {
-			return err
-		}
-		if rows > MaxCount {
-			percent := 100 * sampleRows / rows
-			from += " tablesample system (" + strconv.FormatFloat(percent, 'f', -1, 64) + ")"
-			factor, r.stats.Estimated = 100/percent, true
-		}
+	rows, err := a.estimateKeys(ctx)
+	if err != nil {
+		return err
+	}
+	from, args, factor := "@inbox", []any{r.only}, 1.0
+	if rows > MaxCount {
+		factor, r.stats.Estimated = rows/sampleRows, true
+		from, args = "@inbox tablesample system (cast($2 as double precision))", append(args, 100/factor)
 	}
 	return a.query(ctx, `select consumer, count(*) from `+from+` where `+selectedConsumer+` group by consumer`, func(rows *sql.Rows) error {
 		var name string
@@ -156,11 +163,11 @@ func (r *statsReader) readKeys(ctx context.Context) error {
 		c.Keys = int64(float64(n) * factor)
 		r.stats.Keys += c.Keys
 		return err
-	}, r.only)
+	}, args...)
 }
 
 func (r *statsReader) readExpired(ctx context.Context) error {
-	all, err := r.admin.countExpired(ctx, r.admin.table("inbox")+` where expires_at <= $2 and `+selectedConsumer, r.only, r.admin.timeArg(r.now))
+	all, err := r.admin.countExpired(ctx, `@inbox where expires_at <= $2 and `+selectedConsumer, r.only, r.admin.timeArg(r.now))
 	for _, e := range all {
 		c := r.consumer(e.Consumer)
 		c.Expired, c.OldestExpiry = e.Count, e.Oldest
@@ -172,15 +179,19 @@ func (r *statsReader) readExpired(ctx context.Context) error {
 // readRates finds recent keys by their expiry, because processed_at has no index.
 func (r *statsReader) readRates(ctx context.Context) error {
 	a := r.admin
-	statement := `select count(*) from (select 1 from ` + a.table("inbox") + `
-		where expires_at > $1 and processed_at > $2 and consumer = $3 limit ` + strconv.Itoa(MaxCount) + `) recent`
+	statement := `select count(*) from (select 1 from @inbox
+		where expires_at > $1 and expires_at <= $4 and processed_at > $2 and consumer = $3 limit ` + strconv.Itoa(MaxCount) + `) recent`
 	for _, c := range r.consumers {
 		if c.Retention <= 0 {
 			continue
 		}
+		until := farFuture
+		if r.stats.Estimated { // Skip the keys of consumers with a longer retention.
+			until = r.now.Add(c.Retention).Add(expirySlack)
+		}
 		for period, count := range map[time.Duration]*int64{time.Minute: &c.LastMinute, time.Hour: &c.LastHour} {
 			since := r.now.Add(-period)
-			if err := a.db.QueryRowContext(ctx, statement, a.timeArg(since.Add(c.Retention)), a.timeArg(since), c.Name).Scan(count); err != nil {
+			if err := a.queryRow(ctx, statement, a.timeArg(since.Add(c.Retention)), a.timeArg(since), c.Name, a.timeArg(until)).Scan(count); err != nil {
 				return err
 			}
 		}
@@ -189,8 +200,14 @@ func (r *statsReader) readRates(ctx context.Context) error {
 }
 
 func (r *statsReader) readParked(ctx context.Context) error {
-	return r.admin.query(ctx, `select consumer, state, reason, count(*), coalesce(sum(duplicates), 0), min(parked_at)
-		from `+r.admin.table("inbox_parked")+` where `+selectedConsumer+` group by consumer, state, reason`, func(rows *sql.Rows) error {
+	_, err := r.countParked(ctx, `@inbox_parked where `+selectedConsumer, r.only)
+	return err
+}
+
+// countParked adds the parked messages that the SQL text from selects, and returns their number.
+func (r *statsReader) countParked(ctx context.Context, from string, args ...any) (total int64, err error) {
+	err = r.admin.query(ctx, `select consumer, state, reason, count(*), coalesce(sum(duplicates), 0), min(parked_at)
+		from `+from+` group by consumer, state, reason`, func(rows *sql.Rows) error {
 		var g driver.ParkedGroup
 		var n, duplicates int64
 		if err := rows.Scan(&g.Consumer, &g.State, &g.Reason, &n, &duplicates, (*column.Time)(&g.First)); err != nil {
@@ -198,6 +215,7 @@ func (r *statsReader) readParked(ctx context.Context) error {
 		}
 		c := r.consumer(g.Consumer)
 		c.Duplicates += duplicates
+		total += n
 		switch g.State {
 		case driver.ParkedRetry:
 			c.Retry += n
@@ -214,15 +232,25 @@ func (r *statsReader) readParked(ctx context.Context) error {
 		case inbox.ReasonOutsideWindow:
 			c.OutsideWindow += n
 		}
-		if c.OldestParked.IsZero() || g.First.Before(c.OldestParked) {
-			c.OldestParked = g.First
+		c.OldestParked = earlier(c.OldestParked, g.First)
+		if g.State != driver.ParkedDead {
+			c.OldestPending = earlier(c.OldestPending, g.First)
 		}
 		return nil
-	}, r.only)
+	}, args...)
+	return total, err
+}
+
+// earlier returns the earlier of two times. A zero sofar means that there is none yet.
+func earlier(sofar, t time.Time) time.Time {
+	if sofar.IsZero() || t.Before(sofar) {
+		return t
+	}
+	return sofar
 }
 
 func (r *statsReader) readInstances(ctx context.Context) error {
-	return r.admin.query(ctx, `select consumer, count(*) from `+r.admin.table("inbox_runs")+`
+	return r.admin.query(ctx, `select consumer, count(*) from @inbox_runs
 		where beat_at > $2 and `+selectedConsumer+` group by consumer`, func(rows *sql.Rows) error {
 		var name string
 		var n int64
@@ -235,14 +263,14 @@ func (r *statsReader) readInstances(ctx context.Context) error {
 func (r *statsReader) readSize(ctx context.Context) error {
 	a := r.admin
 	if a.sqlite {
-		return a.db.QueryRowContext(ctx, `select page_count * page_size from pragma_page_count, pragma_page_size`).Scan(&r.stats.Bytes)
+		return a.queryRow(ctx, `select page_count * page_size from pragma_page_count, pragma_page_size`).Scan(&r.stats.Bytes)
 	}
-	return a.db.QueryRowContext(ctx, `select pg_total_relation_size(to_regclass($1))`, a.table("inbox")).Scan(&r.stats.Bytes)
+	return a.queryRow(ctx, `select pg_total_relation_size(to_regclass($1))`, a.dialect.Prefix()+"inbox").Scan(&r.stats.Bytes)
 }
 
 func (r *statsReader) readPurge(ctx context.Context) error {
 	a, p := r.admin, &r.stats.Purge
-	err := a.db.QueryRowContext(ctx, `select marked_to, worker, updated_at, (select count(*) from `+a.table("inbox_marks")+`) from `+a.table("inbox_purges")).
+	err := a.queryRow(ctx, `select marked_to, worker, updated_at, (select count(*) from @inbox_marks) from @inbox_purges`).
 		Scan((*column.Time)(&p.RecordedTo), &p.Worker, (*column.Time)(&p.UpdatedAt), &p.Pending)
 	if p.Worker == "" { // The migration inserts the row with placeholder times.
 		*p = PurgeStats{Pending: p.Pending}
@@ -259,38 +287,4 @@ func (r *statsReader) readOutbox(ctx context.Context) (err error) {
 		return nil
 	}
 	return err
-}
-
-// ExpiredKeys counts the keys of a consumer that have expired and wait for the purge.
-type ExpiredKeys struct {
-	Consumer string
-	Count    int64
-	// Oldest is when the first of them expired.
-	Oldest time.Time
-}
-
-// Expired returns the backlog of the purge, ordered by consumer. Unlike Stats, it reads only the
-// MaxCount keys that expired first.
-func (a *Admin) Expired(ctx context.Context) ([]ExpiredKeys, error) {
-	now, err := a.Now(ctx)
-	if err != nil {
-		return nil, err
-	}
-	all, err := a.countExpired(ctx, `(select consumer, expires_at from `+a.table("inbox")+`
-		where expires_at <= $1 order by expires_at limit `+strconv.Itoa(MaxCount)+`) oldest`, a.timeArg(now))
-	if err != nil {
-		return nil, fmt.Errorf("inboxadmin: count the expired keys: %w", err)
-	}
-	return all, nil
-}
-
-// countExpired groups the keys that the SQL text from selects.
-func (a *Admin) countExpired(ctx context.Context, from string, args ...any) (all []ExpiredKeys, err error) {
-	err = a.query(ctx, `select consumer, count(*), min(expires_at) from `+from+` group by consumer order by consumer`, func(rows *sql.Rows) error {
-		var e ExpiredKeys
-		err := rows.Scan(&e.Consumer, &e.Count, (*column.Time)(&e.Oldest))
-		all = append(all, e)
-		return err
-	}, args...)
-	return all, err
 }

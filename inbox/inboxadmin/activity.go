@@ -1,0 +1,96 @@
+package inboxadmin
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"time"
+)
+
+// maxIntervals is how many intervals an Activity has at most.
+const maxIntervals = 60
+
+// Activity counts the handled keys of each consumer over time.
+type Activity struct {
+	// The counts are for Intervals intervals of length Step from Start. The last one includes the present.
+	Start     time.Time
+	Step      time.Duration
+	Intervals int
+	// Shortened reports that the intervals cover less than the requested period, because more than
+	// ReadLimit keys were handled in it. Intervals is zero if they were all handled in the last second.
+	Shortened bool
+	// Handled has the counts by consumer. A registered consumer is missing only if its keys cannot be
+	// counted: it keeps them for ever, and the table has more than ReadLimit rows.
+	Handled map[string][]int64
+}
+
+// Activity counts the keys that were handled in the last period, in up to 60 intervals. It counts only
+// keys that are still stored. In a table of more than ReadLimit rows it finds them by their expiry, and
+// so omits keys that were handled under another retention or are dated more than a minute ahead.
+//
+// It returns an error if period is less than a minute.
+func (a *Admin) Activity(ctx context.Context, period time.Duration) (Activity, error) {
+	if period < time.Minute {
+		return Activity{}, fmt.Errorf("inboxadmin: period = %v: must be at least 1m", period)
+	}
+	v, err := a.activity(ctx, period)
+	if err != nil {
+		return Activity{}, fmt.Errorf("inboxadmin: count the recently handled keys: %w", err)
+	}
+	return v, nil
+}
+
+func (a *Admin) activity(ctx context.Context, period time.Duration) (v Activity, err error) {
+	now, err := a.Now(ctx)
+	if err != nil {
+		return v, err
+	}
+	recent, err := a.recentKeys(ctx, now.Add(-period), now)
+	if err != nil {
+		return v, err
+	}
+	consumers, err := a.Consumers(ctx)
+	if err != nil {
+		return v, err
+	}
+	covered := max(now.Sub(recent.since), 0)
+	v = Activity{Step: roundStep(covered), Shortened: covered < period, Handled: map[string][]int64{}}
+	v.Intervals = int(covered / v.Step)
+	v.Start = now.Truncate(v.Step).Add(-time.Duration(v.Intervals-1) * v.Step).UTC()
+	for _, c := range consumers {
+		if recent.includes(c.Name) {
+			v.Handled[c.Name] = make([]int64, v.Intervals)
+		}
+	}
+	where, args := recent.condition(a, a.timeArg(v.Start), v.Step.Microseconds())
+	interval := `cast(floor(date_part('epoch', i.processed_at - $1) * 1000000 / cast($2 as bigint)) as bigint)`
+	if a.sqlite {
+		interval = `(i.processed_at - $1) / $2`
+	}
+	err = a.query(ctx, `select i.consumer, `+interval+`, count(*) from @inbox as i
+where (`+where+`) and i.processed_at >= $1 and i.status = 'done' group by 1, 2`, func(rows *sql.Rows) error {
+		var consumer string
+		var i, n int64
+		if err := rows.Scan(&consumer, &i, &n); err != nil || i >= int64(v.Intervals) || !recent.includes(consumer) {
+			return err
+		}
+		if v.Handled[consumer] == nil {
+			v.Handled[consumer] = make([]int64, v.Intervals)
+		}
+		v.Handled[consumer][i] = n
+		return nil
+	}, args...)
+	return v, err
+}
+
+// roundStep returns the shortest round duration that divides period into at most maxIntervals.
+func roundStep(period time.Duration) time.Duration {
+	for _, unit := range []time.Duration{time.Second, time.Minute} {
+		for _, n := range []time.Duration{1, 2, 5, 10, 15, 30} {
+			if period <= n*unit*maxIntervals {
+				return n * unit
+			}
+		}
+	}
+	return ((period-1)/maxIntervals/time.Hour + 1) * time.Hour
+}

@@ -1,0 +1,172 @@
+package inboxadmin
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"fmt"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
+)
+
+// The primary key of table inbox is (tenant, consumer, message_key). A scope is one tenant and consumer.
+// A search skips from scope to scope in that index, notes those with a matching key, and then reads them.
+
+const (
+	// rowsPerScope is how many rows a scan reads in the time that visiting one scope takes.
+	rowsPerScope = 200
+	// Bounds of the number of scopes after which a search scans the rest of the table instead.
+	minScopes, maxScopes = 1000, 100_000
+
+	// smallest is the first character that a text can hold, so s + smallest is the successor of s.
+	smallest = "\x01"
+	// separator joins the parts of a key, and afterSeparator is the next character.
+	separator, afterSeparator = "|", "}"
+)
+
+// keySearch is a search that knows in which scopes to look.
+type keySearch struct {
+	SearchRequest
+	admin      *Admin
+	impossible bool    // no stored key can match
+	scopes     []scope // those with a key that begins with Text, in order
+	// unvisited, if it is not zero, is the key after which the scopes were too many to visit.
+	unvisited inbox.Key
+}
+
+// scope is a tenant and consumer with a key that begins with the text.
+type scope struct {
+	tenant, consumer string
+	exact, parts     bool // it has the text as a key, or followed by the separator
+}
+
+// keyRange is the keys from "from" up to, but not including, "to".
+type keyRange struct{ from, to string }
+
+// ranges returns the keys that match, in order.
+func (s *keySearch) ranges(match Match) []keyRange {
+	exact := keyRange{s.Text, s.Text + smallest}
+	switch match {
+	case matchExact:
+		return []keyRange{exact}
+	case MatchParts:
+		return []keyRange{exact, {s.Text + separator, s.Text + afterSeparator}}
+	}
+	return []keyRange{{s.Text, afterPrefix(s.Text)}}
+}
+
+// afterPrefix returns a text that sorts directly after all stored keys that begin with prefix.
+func afterPrefix(prefix string) string {
+	const longestKey = 512
+	return prefix + strings.Repeat(string(utf8.MaxRune), longestKey/utf8.UTFMax)
+}
+
+// startSearch finds the scopes for a request whose text is in stored form.
+func (a *Admin) startSearch(ctx context.Context, r SearchRequest) (*keySearch, error) {
+	s := &keySearch{SearchRequest: r, admin: a}
+	s.impossible = r.Text == "" || sqlstore.CheckKey(r.After) != nil ||
+		sqlstore.CheckKey(inbox.Key{Tenant: r.Tenant, Consumer: r.Consumer, MessageKey: r.Text}) != nil
+	if s.impossible {
+		return s, nil
+	}
+	if err := s.visitScopes(ctx); err != nil {
+		return nil, fmt.Errorf("inboxadmin: search the tenants and consumers: %w", err)
+	}
+	return s, nil
+}
+
+func (s *keySearch) visitScopes(ctx context.Context) error {
+	keys, err := s.admin.estimateKeys(ctx)
+	if err != nil {
+		return err
+	}
+	limit := maxScopes
+	if keys > 0 {
+		limit = max(minScopes, min(int(keys/rowsPerScope), maxScopes))
+	}
+	return s.admin.query(ctx, s.visitSQL(), func(rows *sql.Rows) error {
+		var c scope
+		var first sql.NullString
+		var n int
+		if err := rows.Scan(&c.tenant, &c.consumer, &n, &first, &c.parts); err != nil {
+			return err
+		}
+		if c.exact = first.String == s.Text; first.Valid {
+			s.scopes = append(s.scopes, c)
+		}
+		if n == limit {
+			s.unvisited = inbox.Key{Tenant: c.tenant, Consumer: c.consumer + smallest}
+		}
+		return nil
+	}, cmp.Or(s.Tenant, s.After.Tenant), cmp.Or(s.Consumer, s.After.Consumer), s.Tenant, smallest, limit,
+		s.Text, afterPrefix(s.Text), s.Text+separator, s.Text+afterSeparator)
+}
+
+// visitSQL returns a query that starts at the scope ($1, $2), stays in tenant $3 unless that is empty,
+// and visits up to $5 scopes. It returns those with a key from $6 to $7, and the last if it reaches $5.
+func (s *keySearch) visitSQL() string {
+	// Both databases seek with ">=" on a row. With ">", SQLite would step through the scope's keys.
+	consumer, later := `i.consumer`, `(i.tenant, i.consumer) >= (w.tenant, w.consumer || cast($4 as text))`
+	if s.Consumer != "" {
+		consumer, later = `w.consumer`, `i.tenant >= w.tenant || cast($4 as text)`
+	}
+	next := `from @inbox as i where ` + later + ` order by i.tenant, i.consumer limit 1`
+	start := `cast($1 as text) collate "C", cast($2 as text) collate "C"`
+	step := `x.tenant, x.consumer, w.n + 1 from w, lateral (select i.tenant, ` + consumer + ` ` + next + `) as x`
+	if s.admin.sqlite { // It has no lateral join. Past the last scope, the tenant is NULL.
+		start = `$1, $2`
+		step = `(select i.tenant ` + next + `), (select ` + consumer + ` ` + next + `), w.n + 1 from w`
+	}
+	const inScope = `from @inbox as i where i.tenant = w.tenant and i.consumer = w.consumer`
+	const selected = `w.tenant is not null and ($3 = '' or w.tenant = $3)`
+	return `with recursive w (tenant, consumer, n) as (select ` + start + `, 1
+  union all select ` + step + ` where ` + selected + ` and w.n < $5),
+visited as materialized (select w.tenant, w.consumer, w.n,
+    (select i.message_key ` + inScope + ` and i.message_key >= $6 and i.message_key < $7 order by i.message_key limit 1) as first_key
+  from w where ` + selected + `)
+select w.tenant, w.consumer, w.n, w.first_key,
+  (select i.message_key ` + inScope + ` and i.message_key >= $8 and i.message_key < $9 order by i.message_key limit 1) is not null
+from visited as w where w.first_key is not null or w.n = $5 order by w.n`
+}
+
+// inAnyScope is the condition of a scan on row i, with the arguments of scanArgs.
+const inAnyScope = `(i.message_key >= $6 and i.message_key < $7 or i.message_key >= $8 and i.message_key < $9)
+  and (i.tenant, i.consumer, i.message_key) > ($1, $2, $3) and ($4 = '' or i.tenant = $4) and ($5 = '' or i.consumer = $5)`
+
+// scanArgs returns the arguments of inAnyScope, and the limit as $10.
+func (s *keySearch) scanArgs(after inbox.Key, match Match, limit int) []any {
+	ranges := s.ranges(match)
+	first, last := ranges[0], ranges[len(ranges)-1]
+	return asStored(after).Args(s.Tenant, s.Consumer, first.from, first.to, last.from, last.to, limit)
+}
+
+// readKeys calls scan with the columns of the first limit rows of table inbox that match, in key order.
+func (s *keySearch) readKeys(ctx context.Context, match Match, columns string, limit int, scan func(*sql.Rows) error) error {
+	count := func(rows *sql.Rows) error {
+		limit--
+		return scan(rows)
+	}
+	from := `select ` + columns + ` from @inbox as i where `
+	for _, c := range s.scopes {
+		for i, r := range s.ranges(match) {
+			if has := []bool{c.exact || match == MatchPrefix, c.parts}[i]; !has || limit == 0 {
+				continue
+			}
+			if c.tenant == s.After.Tenant && c.consumer == s.After.Consumer {
+				r.from = max(r.from, s.After.MessageKey+smallest)
+			}
+			err := s.admin.query(ctx, from+`i.tenant = $1 and i.consumer = $2 and i.message_key >= $3 and i.message_key < $4
+order by i.message_key limit $5`, count, c.tenant, c.consumer, r.from, r.to, limit)
+			if err != nil {
+				return err
+			}
+		}
+	}
+	if limit == 0 || s.unvisited == (inbox.Key{}) {
+		return nil
+	}
+	return s.admin.query(ctx, from+inAnyScope+` order by i.tenant, i.consumer, i.message_key limit $10`, count, s.scanArgs(s.unvisited, match, limit)...)
+}
