@@ -33,6 +33,7 @@ var (
 	driverLayer = slices.Concat(keyLayer, []string{"inbox/driver", "inbox/internal/...", "internal/retry", "internal/sqlstate", "internal/outsidewindow"})
 	storeLayer  = slices.Concat(driverLayer, []string{"internal/tableversion", "internal/migrate", "migrations"})
 	inboxLayer  = slices.Concat(driverLayer, []string{"inbox", "fingerprint", "internal/cause", "internal/nilptr"})
+	adminLayer  = slices.Concat(inboxLayer, storeLayer, []string{"pipeline/..."})
 )
 
 // boundaries hold the rules broker <- keyfunc <- driver <- {inbox, stores} and broker <- adapters.
@@ -47,7 +48,8 @@ var boundaries = []boundary{
 	{[]string{"inbox/internal/sqlstore", "internal/tableversion", "internal/migrate"}, storeLayer, "both stores use them, so they link neither"},
 	{[]string{"inbox/driver", "inbox/internal/..."}, driverLayer, "the store interfaces and the background jobs do not know the loop"},
 	{[]string{"inbox"}, inboxLayer, "the loop drives any source into any store and knows none of them"},
-	{[]string{"inbox/inboxadmin"}, slices.Concat(inboxLayer, []string{"pipeline/..."}), "a program that embeds it chooses the store"},
+	{[]string{"inbox/inboxadmin"}, adminLayer, "a program that embeds it chooses the store"},
+	{[]string{"inbox/inboxui"}, slices.Concat(adminLayer, []string{"inbox/inboxadmin", "internal/display"}), "the dashboard presents inboxadmin and knows no store"},
 	{[]string{"inbox/inboxotel/..."}, inboxLayer, "telemetry knows no store and no broker's client"},
 	{[]string{"pipeline/..."}, inboxLayer, "whoever writes a pipeline chooses the database and the broker"},
 	{[]string{"outbox/..."}, inboxLayer, "whoever publishes chooses the database and the brokers"},

@@ -1,0 +1,56 @@
+package inboxui
+
+import (
+	"context"
+	"log/slog"
+	"strconv"
+
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/display"
+)
+
+// logAction logs an action before it changes anything, so that a crash cannot hide it. Call finished
+// with the number of changed messages.
+func (r *request) logAction(ctx context.Context, action string, attrs ...any) (finished func(changed int, err error)) {
+	logger := r.cfg.Logger.With(slog.String("user", r.user), slog.String("action", action)).With(attrs...)
+	logger.InfoContext(ctx, "inboxui: action started")
+	return func(changed int, err error) {
+		if err != nil {
+			logger.ErrorContext(ctx, "inboxui: action failed", slog.Int("changed", changed), slog.Any("error", err))
+			return
+		}
+		logger.InfoContext(ctx, "inboxui: action finished", slog.Int("changed", changed))
+	}
+}
+
+func keyAttrs(k inbox.Key) []any {
+	return []any{slog.String("consumer", k.Consumer), slog.String("tenant", k.Tenant), slog.String("message_key", k.MessageKey)}
+}
+
+// withNotice adds the report of an action to the URL that follows it.
+func withNotice(next, action string, changed, skipped int) string {
+	return extend(next, "done", action, "changed", strconv.Itoa(changed), "skipped", unlessZero(skipped))
+}
+
+// notice words the report in the URL. It takes only numbers from there, so a link cannot forge a text.
+func (r *request) notice() string {
+	changed, _ := positive(r.query, "changed") // Zero if it is missing.
+	var text string
+	switch r.query.Get("done") {
+	case "retry":
+		text = "Retried " + display.Plural(changed, "message") + ". A running instance picks up retries at its next poll."
+	case "discard":
+		text = "Discarded " + display.Plural(changed, "message") + "."
+	case "resolve":
+		if changed == 0 {
+			return "Recorded the outcome. The run continues when its request or message arrives again."
+		}
+		return "Recorded the outcome and retried the dead letter. A running instance continues the run at its next poll."
+	default:
+		return ""
+	}
+	if skipped, err := positive(r.query, "skipped"); err == nil {
+		text += " Skipped " + display.Grouped(skipped) + " that had changed or were running."
+	}
+	return text
+}

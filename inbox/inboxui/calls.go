@@ -1,0 +1,104 @@
+package inboxui
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"log/slog"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/pipeline"
+)
+
+// calls is the data of the template "calls".
+type calls struct {
+	Calls []inboxadmin.OpenCall
+	// More reports that the list may be incomplete.
+	More bool
+}
+
+func getCalls(ctx context.Context, r *request) (response, error) {
+	open, err := r.admin.OpenCalls(ctx, r.query.Get("consumer"), pageSize)
+	if err != nil {
+		return nil, err
+	}
+	return page{template: "calls", title: "Open calls", data: calls{Calls: open, More: len(open) >= pageSize}}, nil
+}
+
+// resolution is the data of the template "resolve".
+type resolution struct {
+	inbox.Key
+	Step  string
+	Event event
+}
+
+// call returns the run and the step that the URL names.
+func (r *request) call() (inbox.Key, string, error) {
+	k := inbox.Key{Tenant: r.query.Get("tenant"), Consumer: r.query.Get("consumer"), MessageKey: r.query.Get("key")}
+	step := r.query.Get("step")
+	if k.Consumer == "" || k.MessageKey == "" || step == "" {
+		return k, step, failf(http.StatusBadRequest, `The parameters "consumer", "key" and "step" are required.`)
+	}
+	return k, step, nil
+}
+
+var errNotOpen = failf(http.StatusNotFound, "This call is not open. Someone may have resolved it, or its run has continued. A key of more than 512 bytes must be opened by its full text.")
+
+func getResolve(ctx context.Context, r *request) (response, error) {
+	k, step, err := r.call()
+	if err != nil {
+		return nil, err
+	}
+	// An empty tenant selects all tenants here, but it is the first of them.
+	history, err := r.admin.History(ctx, inboxadmin.KeyFilter{MessageKey: k.MessageKey, Consumer: k.Consumer, Tenant: k.Tenant, Limit: 1})
+	if err != nil {
+		return nil, err
+	}
+	if len(history.Records) == 0 || history.Records[0].Key != k {
+		return nil, errNotOpen
+	}
+	steps := history.Records[0].Steps
+	i := slices.IndexFunc(steps, func(x driver.Step) bool { return x.Name == step && pipeline.IsOpen(&x) })
+	if i < 0 {
+		return nil, errNotOpen
+	}
+	return page{template: "resolve", title: "Resolve " + step, data: resolution{Key: k, Step: step, Event: r.stepEvent(&steps[i], true)}}, nil
+}
+
+func postResolve(ctx context.Context, r *request) (string, error) {
+	k, step, err := r.call()
+	if err != nil {
+		return "", err
+	}
+	outcome, result := r.form.Get("outcome"), strings.TrimSpace(r.form.Get("result"))
+	o := pipeline.Outcome{Happened: outcome == "happened"}
+	switch {
+	case !o.Happened && outcome != "not-happened":
+		return "", failf(http.StatusBadRequest, "Choose whether the call happened. Nothing was changed.")
+	case result != "" && (!o.Happened || !json.Valid([]byte(result))):
+		return "", failf(http.StatusBadRequest, "The result must be JSON, and only a call that happened has one. Nothing was changed.")
+	case result != "":
+		o.Result = json.RawMessage(result)
+	}
+	finished := r.logAction(ctx, "resolve", append(keyAttrs(k), slog.String("step", step), slog.Bool("happened", o.Happened))...)
+	var resolved inboxadmin.Resolved
+	err = r.withDatabase(ctx, func(ctx context.Context) (err error) {
+		resolved, err = r.admin.ResolveRun(ctx, k, step, o)
+		return err
+	})
+	finished(resolved.Retried, err)
+	switch {
+	case errors.Is(err, inbox.ErrNotFound):
+		return "", errNotOpen
+	case errors.Is(err, inbox.ErrInFlight):
+		return "", failf(http.StatusConflict, "The run is in progress, so nothing was changed. Try again when it has stopped.")
+	case err != nil:
+		return "", r.explain(err)
+	}
+	return withNotice(keyLink(k), "resolve", resolved.Retried, 0), nil
+}

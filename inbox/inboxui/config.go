@@ -1,0 +1,58 @@
+package inboxui
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"time"
+)
+
+// DefaultTimeout is the default of Config.Timeout.
+const DefaultTimeout = 5 * time.Second
+
+// Config configures a dashboard. A nil *Config selects all defaults. New copies it.
+type Config struct {
+	// AllowActions lets users retry and discard parked messages and resolve pipeline calls. It
+	// requires User. Default: the dashboard is read-only.
+	AllowActions bool
+
+	// User returns the name of the authenticated user who sent a request. The name goes into the log
+	// of each action and into the note of a discarded message. An empty name makes the dashboard
+	// read-only for that request. User may be called concurrently.
+	User func(r *http.Request) string
+
+	// ShowBodies shows the bodies, headers and broker keys of parked messages, stored results, and the
+	// requests and results of pipeline steps. Default: only their sizes.
+	ShowBodies bool
+
+	// Timeout limits the database queries of one page together, and each batch of an action. When it
+	// passes, the running statement is canceled. Zero selects DefaultTimeout. Negative is an error.
+	Timeout time.Duration
+
+	// TrustedOrigins may send actions although they are not the request's own origin, as in
+	// "https://admin.example.com". Set it if a proxy rewrites the Host header of a plain HTTP site.
+	// Nil: none.
+	TrustedOrigins []string
+
+	// Logger receives each action at level Info and each failed page at level Error. Nil: slog.Default().
+	Logger *slog.Logger
+}
+
+// withDefaults validates a copy of c and fills its defaults.
+func (c *Config) withDefaults() (Config, error) {
+	var full Config
+	if c != nil {
+		full = *c
+	}
+	switch {
+	case full.AllowActions && full.User == nil:
+		return Config{}, errors.New("inboxui: config: User: must be set with AllowActions, so that the log says who acted")
+	case full.Timeout < 0:
+		return Config{}, fmt.Errorf("inboxui: config: Timeout = %v: must not be negative", full.Timeout)
+	}
+	full.Timeout = cmp.Or(full.Timeout, DefaultTimeout)
+	full.Logger = cmp.Or(full.Logger, slog.Default())
+	return full, nil
+}

@@ -1,0 +1,75 @@
+package inboxui
+
+import (
+	"bytes"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"io"
+	"unicode/utf8"
+
+	"github.com/ackafter/ackafter/internal/display"
+)
+
+const (
+	// maxShownText and maxShownBinary are how many bytes of a body a page shows.
+	maxShownText   = 16 << 10
+	maxShownBinary = 512
+	// maxIndent is the deepest JSON that is indented. Indenting multiplies the size by the depth.
+	maxIndent = 20
+)
+
+// content is a body, a result or a header's value, prepared for a page.
+type content struct {
+	Label, Size string
+	// Text is empty if Hidden. It is a hex dump if Binary, and only the beginning if Cut.
+	Text                string
+	Hidden, Binary, Cut bool
+}
+
+// content prepares b, and is the only way in which such bytes reach a page. It returns nil for nil.
+func (r *request) content(label string, b []byte) *content {
+	if b == nil {
+		return nil
+	}
+	c := &content{Label: label, Size: display.Bytes(int64(len(b))), Hidden: !r.cfg.ShowBodies}
+	if c.Hidden {
+		return c
+	}
+	limit := maxShownText
+	if c.Binary = !utf8.Valid(b) || bytes.IndexByte(b, 0) >= 0; c.Binary {
+		c.Cut = len(b) > maxShownBinary
+		c.Text = hex.Dump(b[:min(len(b), maxShownBinary)])
+		return c
+	}
+	if isShallowJSON(b) {
+		b = display.PrettyJSON(b) // It copies numbers as they are written.
+	}
+	if c.Cut = len(b) > limit; c.Cut {
+		for !utf8.RuneStart(b[limit]) {
+			limit--
+		}
+		b = b[:limit]
+	}
+	c.Text = display.Block(b)
+	return c
+}
+
+// isShallowJSON reports whether b is JSON that is nested at most maxIndent deep.
+func isShallowJSON(b []byte) bool {
+	tokens := json.NewDecoder(bytes.NewReader(b))
+	tokens.UseNumber()
+	for depth := 0; depth <= maxIndent; {
+		token, err := tokens.Token()
+		if err != nil {
+			return errors.Is(err, io.EOF)
+		}
+		switch token {
+		case json.Delim('['), json.Delim('{'):
+			depth++
+		case json.Delim(']'), json.Delim('}'):
+			depth--
+		}
+	}
+	return false
+}

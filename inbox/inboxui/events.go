@@ -1,0 +1,129 @@
+package inboxui
+
+import (
+	"regexp"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/display"
+	"github.com/ackafter/ackafter/pipeline"
+)
+
+// event is an entry of a timeline.
+type event struct {
+	At    time.Time
+	Title string
+	// Tone is a CSS class: good, warn or bad. Empty is neutral.
+	Tone     string
+	Facts    []fact
+	Error    string
+	Contents []*content // may hold nil
+
+	ParkedID int64  // of the message that it is about, if any
+	OpenCall string // the name of the step, if a user can resolve it
+}
+
+// fact is a named value. Templates omit one with an empty value.
+type fact struct{ Name, Value string }
+
+// recordEvents returns the events of a claimed key.
+func (r *request) recordEvents(k *inboxadmin.KeyRecord) []event {
+	first := event{At: k.ProcessedAt, Title: "Handled", Tone: "good", Contents: []*content{r.content("Result", k.Result)}, Facts: []fact{
+		{"Instance", k.Worker}, {"From", display.Place(k.Source, k.Position.String())}, {"Message id", k.MessageID},
+		{"Event time", display.Moment(k.EventTime, r.now)}, {"Trace id", k.TraceID}, {"Attempts", strconv.Itoa(k.Attempts)},
+	}}
+	running := k.LeasedUntil.After(r.now)
+	switch {
+	case k.Status == inbox.StatusProcessing && running:
+		first.Title, first.Tone = "Started, and still running", "warn"
+	case k.Status == inbox.StatusProcessing:
+		first.Title, first.Tone = "Started, and stopped before the end", "warn"
+	case k.Attempts > 1:
+		first.Title = "Handled at attempt " + strconv.Itoa(k.Attempts)
+	}
+	var events []event
+	for i := range k.Steps {
+		events = append(events, r.stepEvent(&k.Steps[i], k.Status == inbox.StatusProcessing && !running))
+	}
+	if k.Status == inbox.StatusProcessing { // Decides the order of events with the same time.
+		events = slices.Insert(events, 0, first)
+	} else {
+		events = append(events, first)
+	}
+	if d := k.Replays; d.Count > 0 {
+		count := display.Plural(d.Count, "duplicate")
+		if d.AtLeast {
+			count = "At least " + count
+		}
+		events = append(events, event{
+			At: d.LastAt, Title: count + " skipped", Facts: []fact{{"Last from", display.Place(d.Source, d.Position.String())}},
+		})
+	}
+	return events
+}
+
+func (r *request) stepEvent(x *driver.Step, stopped bool) event {
+	e := event{
+		At: x.StartedAt, Title: "Step " + x.Name, Error: x.Error,
+		Facts:    []fact{{"Kind", x.Kind}, {"Attempts", strconv.Itoa(x.Attempts)}, {"Correlation id", x.CorrelationID}},
+		Contents: []*content{r.content("Request", x.Request), r.content("Result", x.Result)},
+	}
+	switch x.Status {
+	case driver.StepDone:
+		e.Title, e.Tone = e.Title+": done", "good"
+	case driver.StepFailed:
+		e.Title, e.Tone = e.Title+": has not happened", "bad"
+	default:
+		e.Title, e.Tone = e.Title+": started, may have happened", "warn"
+	}
+	if !x.FinishedAt.IsZero() {
+		e.Facts = append(e.Facts, fact{"Took", x.FinishedAt.Sub(x.StartedAt).Round(time.Millisecond).String()})
+	}
+	if stopped && pipeline.IsOpen(x) {
+		e.OpenCall = x.Name
+	}
+	return e
+}
+
+// differingFields finds the fingerprint.Difference in the text of an inbox.ConflictError. The first
+// body is not stored, so the text is the only record of it.
+var differingFields = regexp.MustCompile(`: ((?:changed|added|missing|not named): [^()]*) \(fingerprint `)
+
+// parkedEvent describes a parked message.
+func parkedEvent(p *driver.ParkedRecord, now time.Time) event {
+	e := event{At: p.ParkedAt, Error: p.Error, ParkedID: p.ID, Tone: "warn"}
+	switch {
+	case p.State == driver.ParkedDiscarded:
+		e.Title, e.Tone, e.Error = "Discarded: "+string(p.Reason), "", ""
+		e.Facts = []fact{{"Discarded", display.Moment(p.Died, now)}, {"Note", p.Error}}
+	case p.Reason == inbox.ReasonConflict && p.State == driver.ParkedDead:
+		e.Title, e.Tone = "Conflict: the key arrived with another body", "bad"
+		e.Facts = []fact{{"Differing fields", "unknown; package fingerprint can name those of JSON bodies"}}
+		if match := differingFields.FindStringSubmatch(p.Error); match != nil {
+			e.Facts[0].Value, e.Error = match[1], ""
+		}
+	case p.State == driver.ParkedDead:
+		e.Title, e.Tone = "Dead letter: "+string(p.Reason), "bad"
+		e.Facts = []fact{{"Dead since", display.Moment(p.Died, now)}}
+	case p.LeasedUntil.After(now):
+		e.Title = "Parked, and now running"
+	case p.State == driver.ParkedWaiting:
+		e.Title = "Waiting behind an earlier message of its lane"
+	default:
+		e.Title, e.Facts = "Parked for another attempt", []fact{{"Next attempt", display.Moment(p.NextAttempt, now)}}
+	}
+	e.Facts = append(e.Facts, fact{"Failed attempts", unlessZero(p.Attempts)}, fact{"Duplicates", unlessZero(p.Duplicates)}, fact{"Instance", p.Worker},
+		fact{"From", display.Place(p.Message.Source, p.Message.Position.String())}, fact{"Message id", p.Message.ID})
+	return e
+}
+
+func unlessZero(n int) string {
+	if n == 0 {
+		return ""
+	}
+	return strconv.Itoa(n)
+}

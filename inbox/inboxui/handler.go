@@ -1,0 +1,212 @@
+package inboxui
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"html/template"
+	"log/slog"
+	"net/http"
+
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/inboxadmin"
+)
+
+// maxConnections is how many requests use the database at once. The dashboard may share its pool with consumers.
+const maxConnections = 2
+
+// securityHeaders go with every response. With the Referrer-Policy no-referrer, browsers would also
+// omit the origin that the cross-origin check needs.
+var securityHeaders = map[string]string{
+	"Content-Security-Policy":      "default-src 'none'; style-src 'self'; img-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'",
+	"Cross-Origin-Resource-Policy": "same-origin",
+	"X-Content-Type-Options":       "nosniff",
+	"Referrer-Policy":              "same-origin",
+	"Cache-Control":                "no-store",
+}
+
+// dashboard is the handler that New returns.
+type dashboard struct {
+	admin       *inboxadmin.Admin
+	cfg         Config
+	origins     *http.CrossOriginProtection
+	templates   *template.Template
+	connections chan struct{}
+}
+
+// New returns the dashboard for admin's database. A nil cfg selects all defaults. The handler may serve
+// requests concurrently, uses at most two database connections at a time, and holds nothing that needs
+// closing.
+//
+// New does not query the database. It returns an error for a nil admin, and one that names the field
+// for an invalid Config.
+func New(admin *inboxadmin.Admin, cfg *Config) (http.Handler, error) {
+	if admin == nil {
+		return nil, errors.New("inboxui: admin: must not be nil")
+	}
+	full, err := cfg.withDefaults()
+	if err != nil {
+		return nil, err
+	}
+	d := &dashboard{admin: admin, cfg: full, origins: http.NewCrossOriginProtection(), connections: make(chan struct{}, maxConnections)}
+	for _, origin := range full.TrustedOrigins {
+		if err := d.origins.AddTrustedOrigin(origin); err != nil {
+			return nil, fmt.Errorf("inboxui: config: TrustedOrigins: %w", err)
+		}
+	}
+	if d.templates, err = parseTemplates(); err != nil {
+		return nil, fmt.Errorf("inboxui: parse the templates: %w", err)
+	}
+	return d, nil
+}
+
+// view is what the query parameter "view" selects.
+type view struct {
+	// section is the entry of the navigation that it belongs to.
+	section string
+	// get reads what the page shows.
+	get func(ctx context.Context, r *request) (response, error)
+	// post performs an action and returns the URL to continue at. It is nil for a read-only view.
+	post func(ctx context.Context, r *request) (string, error)
+}
+
+var views = map[string]view{
+	"":         {section: "overview", get: getOverview},
+	"search":   {section: "search", get: getSearch},
+	"key":      {section: "search", get: getKey},
+	"failures": {section: "failures", get: getFailures},
+	"messages": {section: "failures", get: getMessages},
+	"message":  {section: "failures", get: getMessage},
+	"body":     {section: "failures", get: getBody},
+	"confirm":  {section: "failures", get: getConfirm, post: postConfirm},
+	"calls":    {section: "calls", get: getCalls},
+	"resolve":  {section: "calls", get: getResolve, post: postResolve},
+}
+
+// response is a page or a download.
+type response interface {
+	write(w http.ResponseWriter, r *request) error
+}
+
+func (d *dashboard) ServeHTTP(w http.ResponseWriter, hr *http.Request) {
+	for name, value := range securityHeaders {
+		w.Header().Set(name, value)
+	}
+	r := &request{dashboard: d, http: hr}
+	if d.cfg.User != nil {
+		r.user = d.cfg.User(hr)
+	}
+	ctx := hr.Context()
+	err := r.serve(ctx, w)
+	if err == nil {
+		return
+	}
+	failure, expected := errors.AsType[*statusError](err)
+	if !expected {
+		failure = d.explain(err)
+		if ctx.Err() == nil { // Otherwise the user has left the page.
+			d.cfg.Logger.ErrorContext(ctx, "inboxui: a request failed", slog.String("view", r.query.Get("view")), slog.Any("error", err))
+		}
+	}
+	errorPage := page{status: failure.status, template: "error", title: http.StatusText(failure.status), data: failure}
+	if err := errorPage.write(w, r); err != nil {
+		http.Error(w, failure.Text, failure.status)
+	}
+}
+
+func (r *request) serve(ctx context.Context, w http.ResponseWriter) error {
+	if err := r.parseQuery(); err != nil {
+		return err
+	}
+	name, method := r.query.Get("view"), r.http.Method
+	reads := method == http.MethodGet || method == http.MethodHead
+	if a, ok := assets[name]; ok && reads {
+		return a.write(w, r)
+	}
+	v, known := views[name]
+	r.section = v.section
+	switch {
+	case !known:
+		return failf(http.StatusNotFound, "The dashboard has no such page.")
+	case v.post != nil && !r.mayAct():
+		return failf(http.StatusForbidden, "The dashboard is read-only. Actions need Config.AllowActions and a signed-in user, or ackafter ui --allow-actions.")
+	case method == http.MethodPost && v.post != nil:
+		return r.act(ctx, w, v)
+	case !reads:
+		w.Header().Set("Allow", "GET, HEAD")
+		return failf(http.StatusMethodNotAllowed, "This page does not accept the request's method.")
+	}
+	var result response
+	err := r.withDatabase(ctx, func(ctx context.Context) (err error) {
+		if err := r.admin.Check(ctx); err != nil {
+			return err
+		}
+		if r.now, err = r.admin.Now(ctx); err == nil {
+			result, err = v.get(ctx, r)
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	return result.write(w, r)
+}
+
+// act performs a view's action, and redirects so that a reload does not repeat it.
+func (r *request) act(ctx context.Context, w http.ResponseWriter, v view) error {
+	if r.origins.Check(r.http) != nil {
+		return failf(http.StatusForbidden, "The request came from another site, so nothing was changed. If a proxy rewrites the Host header, set Config.TrustedOrigins.")
+	}
+	if err := r.parseForm(w); err != nil {
+		return err
+	}
+	next, err := v.post(ctx, r)
+	if err != nil {
+		return err
+	}
+	w.Header().Set("Location", next) // http.Redirect would resolve it against a path that may lack its prefix.
+	w.WriteHeader(http.StatusSeeOther)
+	return nil
+}
+
+// withDatabase calls fn when a connection is free. Config.Timeout limits both together.
+func (d *dashboard) withDatabase(ctx context.Context, fn func(ctx context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, d.cfg.Timeout)
+	defer cancel()
+	select {
+	case d.connections <- struct{}{}:
+		defer func() { <-d.connections }()
+	case <-ctx.Done():
+		return fmt.Errorf("wait for other requests of the dashboard: %w", ctx.Err())
+	}
+	err := fn(ctx)
+	if err != nil && ctx.Err() != nil && !errors.Is(err, ctx.Err()) { // Some drivers report only the cancellation.
+		err = fmt.Errorf("%w: %w", ctx.Err(), err)
+	}
+	return err
+}
+
+// statusError is a failure with the text for its error page.
+type statusError struct {
+	status       int
+	Text, Detail string
+}
+
+func (e *statusError) Error() string { return e.Text }
+
+func failf(status int, format string, args ...any) error {
+	return &statusError{status: status, Text: fmt.Sprintf(format, args...)}
+}
+
+// explain words an error of the database.
+func (d *dashboard) explain(err error) *statusError {
+	e := &statusError{status: http.StatusInternalServerError, Text: "The database returned an error.", Detail: err.Error()}
+	switch {
+	case errors.Is(err, context.DeadlineExceeded):
+		e.status = http.StatusGatewayTimeout
+		e.Text = fmt.Sprintf("The database did not answer within %v. Try again, or narrow the page to a tenant or a consumer.", d.cfg.Timeout)
+	case errors.Is(err, inbox.ErrNoSchema):
+		e.status, e.Text = http.StatusServiceUnavailable, "The inbox tables are missing or too old. Check the database URL, or run ackafter migrate up."
+	}
+	return e
+}

@@ -1,0 +1,117 @@
+package inboxui
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/sha256"
+	"embed"
+	"fmt"
+	"html/template"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/ackafter/ackafter/internal/display"
+)
+
+var (
+	//go:embed templates/*.html
+	templateFiles embed.FS
+	//go:embed assets/style.css
+	styleFile []byte
+	//go:embed assets/icon.svg
+	iconFile []byte
+)
+
+// asset is a file that pages refer to.
+type asset struct {
+	contentType string
+	content     []byte
+}
+
+var assets = map[string]asset{"style": {"text/css; charset=utf-8", styleFile}, "icon": {"image/svg+xml", iconFile}}
+
+// assetVersion is part of the assets' URLs, so that browsers can cache them across releases.
+var assetVersion = fmt.Sprintf("%.6x", sha256.Sum256(slices.Concat(styleFile, iconFile)))
+
+func (a asset) write(w http.ResponseWriter, _ *request) error {
+	w.Header().Set("Content-Type", a.contentType)
+	w.Header().Set("Cache-Control", "private, max-age=86400")
+	_, _ = w.Write(a.content) // It fails only if the client has gone.
+	return nil
+}
+
+// maxLine is how many characters of a key or an error a list shows.
+const maxLine = 160
+
+// parseTemplates returns the templates. They pass stored texts through "text", "line" or "lines", which
+// make control characters visible. html/template then escapes the result.
+func parseTemplates() (*template.Template, error) {
+	return template.New("").Funcs(template.FuncMap{
+		"text":  display.Printable,
+		"line":  func(s string) string { return display.Printable(display.Shortened(s, maxLine)) },
+		"lines": func(s string) string { return display.Block([]byte(s)) },
+
+		"number": display.Grouped,
+		"plural": display.Plural,
+		"int64":  func(n int) int64 { return int64(n) },
+		"span":   display.Span,
+		"place":  display.Place,
+		"clock":  func(t time.Time) string { return t.UTC().Format(display.MomentLayout) },
+
+		"link": link, "extend": extend, "keyLink": keyLink, "messageLink": messageLink, "groupLink": groupLink, "resolveLink": resolveLink,
+		"advice": adviceFor,
+	}).ParseFS(templateFiles, "templates/*.html")
+}
+
+// page is a response that a template renders.
+type page struct {
+	status   int // zero: 200
+	template string
+	title    string
+	data     any // the type that the template expects
+	refresh  bool
+}
+
+// frame is the argument of the templates: a page's data and what all pages share.
+type frame struct {
+	r                           *request
+	Data                        any
+	Title, Section, User, Asset string
+	Notice                      string
+	Now                         time.Time
+	MayAct, Refresh             bool
+}
+
+func (p page) write(w http.ResponseWriter, r *request) error {
+	var b bytes.Buffer
+	err := r.templates.ExecuteTemplate(&b, p.template, &frame{
+		r: r, Data: p.data, Title: p.title, Section: r.section, User: r.user, Asset: assetVersion,
+		Notice: r.notice(), Now: r.now, MayAct: r.mayAct(), Refresh: p.refresh,
+	})
+	if err != nil {
+		return fmt.Errorf("render the page: %w", err)
+	}
+	w.Header().Set("Content-Type", "text/html; charset=utf-8")
+	w.WriteHeader(cmp.Or(p.status, http.StatusOK))
+	_, _ = b.WriteTo(w) // It fails only if the client has gone.
+	return nil
+}
+
+// Param returns a parameter of the page's URL.
+func (f *frame) Param(name string) string { return f.r.query.Get(name) }
+
+// Here returns the page's URL with some parameters replaced.
+func (f *frame) Here(pairs ...string) string { return f.r.here(pairs...) }
+
+// moment is the argument of the templates "ago" and "time".
+type moment struct{ Machine, Absolute, Relative string }
+
+// At formats a time. It returns nil for the zero time.
+func (f *frame) At(t time.Time) *moment {
+	if t.IsZero() {
+		return nil
+	}
+	t = t.UTC()
+	return &moment{t.Format("2006-01-02T15:04:05.000Z"), t.Format(display.MomentLayout), display.Distance(t, f.Now)}
+}

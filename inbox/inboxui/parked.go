@@ -1,0 +1,197 @@
+package inboxui
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/display"
+)
+
+// stateTab is a state of parked messages, as the pages name it.
+type stateTab struct {
+	State        string
+	Title, Empty string
+	// Retry and Discard report which actions apply.
+	Retry, Discard bool
+}
+
+var stateTabs = []stateTab{
+	{string(driver.ParkedDead), "Dead letters", "There are no dead letters.", true, true},
+	{string(driver.ParkedRetry), "Retrying", "No message is waiting for another attempt.", true, true},
+	{string(driver.ParkedWaiting), "Waiting", "No message is waiting behind another one of its lane.", false, true},
+	{string(driver.ParkedDiscarded), "Discarded", "There are no discarded messages.", false, false},
+}
+
+// actionLinks is the argument of the template "actions". A link is empty if its action does not apply.
+type actionLinks struct{ Retry, Discard string }
+
+// Links returns the confirmations of the state's actions. confirm is the URL without the action.
+func (t stateTab) Links(confirm string) (l actionLinks) {
+	if t.Retry {
+		l.Retry = extend(confirm, "action", string(inboxadmin.Retry))
+	}
+	if t.Discard {
+		l.Discard = extend(confirm, "action", string(inboxadmin.Discard))
+	}
+	return l
+}
+
+func tabOf(state driver.ParkedState) (stateTab, bool) {
+	i := slices.IndexFunc(stateTabs, func(t stateTab) bool { return t.State == string(state) })
+	return stateTabs[max(i, 0)], i >= 0
+}
+
+// parkedFilter returns the parked messages that the URL selects. The default state is dead.
+func (r *request) parkedFilter() (driver.ParkedFilter, stateTab, error) {
+	f := driver.ParkedFilter{
+		State:    cmp.Or(driver.ParkedState(r.query.Get("state")), driver.ParkedDead),
+		Consumer: r.query.Get("consumer"), Reason: inbox.Reason(r.query.Get("reason")), Failure: r.query.Get("failure"),
+	}
+	tab, known := tabOf(f.State)
+	if !known {
+		return f, tab, failf(http.StatusBadRequest, `The parameter "state" must be dead, retry, waiting or discarded.`)
+	}
+	return f, tab, nil
+}
+
+// failures is the data of the template "failures".
+type failures struct {
+	inboxadmin.Failures
+	Tab       stateTab
+	Tabs      []stateTab
+	ReadLimit int64
+}
+
+func getFailures(ctx context.Context, r *request) (response, error) {
+	f, tab, err := r.parkedFilter()
+	if err != nil {
+		return nil, err
+	}
+	v := failures{Tab: tab, Tabs: stateTabs, ReadLimit: inboxadmin.ReadLimit}
+	if v.Failures, err = r.admin.Failures(ctx, f.Consumer, f.State, 2*pageSize); err != nil {
+		return nil, err
+	}
+	return page{template: "failures", title: tab.Title, data: v}, nil
+}
+
+// messages is the data of the template "messages".
+type messages struct {
+	Tab   stateTab
+	Group driver.ParkedGroup // only its filter is set
+	Rows  []driver.ParkedRecord
+	Next  string // the id after which the next page begins, if there is one
+}
+
+func getMessages(ctx context.Context, r *request) (response, error) {
+	f, tab, err := r.parkedFilter()
+	if err == nil && r.query.Has("after") {
+		f.After, err = positive(r.query, "after")
+	}
+	if err != nil {
+		return nil, err
+	}
+	f.Limit = pageSize + 1
+	v := messages{Tab: tab, Group: groupOf(&f)}
+	if v.Rows, err = r.admin.ListParked(ctx, f); err != nil {
+		return nil, err
+	}
+	if len(v.Rows) > pageSize {
+		v.Rows, v.Next = v.Rows[:pageSize], decimal(v.Rows[pageSize-1].ID)
+	}
+	return page{template: "messages", title: tab.Title, data: v}, nil
+}
+
+func groupOf(f *driver.ParkedFilter) driver.ParkedGroup {
+	return driver.ParkedGroup{State: f.State, Consumer: f.Consumer, Reason: f.Reason, Failure: f.Failure}
+}
+
+// parkedMessage reads the message that the URL names.
+func (r *request) parkedMessage(ctx context.Context) (*driver.ParkedRecord, error) {
+	id, err := positive(r.query, "id")
+	if err != nil {
+		return nil, err
+	}
+	p, err := r.admin.GetParked(ctx, id)
+	if errors.Is(err, inbox.ErrNotFound) {
+		return nil, failf(http.StatusNotFound, "There is no parked message %d. It has been handled or purged; search for its key to see which.", id)
+	}
+	return p, err
+}
+
+// maxHeaders is how many headers of a message a page shows.
+const maxHeaders = 100
+
+// message is the data of the template "message".
+type message struct {
+	*driver.ParkedRecord
+	Tab     stateTab
+	Event   event
+	Body    *content
+	Headers []*content
+	// OtherHeaders counts those that Headers leaves out.
+	OtherHeaders int64
+}
+
+func getMessage(ctx context.Context, r *request) (response, error) {
+	p, err := r.parkedMessage(ctx)
+	if err != nil {
+		return nil, err
+	}
+	m := p.Message
+	v := message{ParkedRecord: p, Event: parkedEvent(p, r.now), Body: r.content("Body", m.Body)}
+	v.Tab, _ = tabOf(p.State)
+	v.Event.Facts = append(v.Event.Facts, fact{"Parked", display.Moment(p.ParkedAt, r.now)}, fact{"Sent", display.Moment(m.Time, r.now)},
+		fact{"Event time", display.Moment(p.EventTime, r.now)}, fact{"Lane", p.Lane}, fact{"Copied", display.Moment(p.CopiedAt, r.now)})
+	v.Event.Contents = []*content{r.content("Broker key", m.Key)}
+	if r.cfg.ShowBodies { // The names of headers are hidden too.
+		for _, h := range m.Headers[:min(len(m.Headers), maxHeaders)] {
+			v.Headers = append(v.Headers, r.content(h.Name, append([]byte{}, h.Value...)))
+		}
+	}
+	v.OtherHeaders = int64(len(m.Headers) - len(v.Headers))
+	return page{template: "message", title: "Message " + decimal(p.ID), data: v}, nil
+}
+
+// download is a parked message's body as a file. The browser never renders it.
+type download struct{ *driver.ParkedRecord }
+
+func getBody(ctx context.Context, r *request) (response, error) {
+	if !r.cfg.ShowBodies {
+		return nil, failf(http.StatusForbidden, "Bodies are hidden. They need Config.ShowBodies, or ackafter ui --show-bodies.")
+	}
+	p, err := r.parkedMessage(ctx)
+	return download{p}, err
+}
+
+func (d download) write(w http.ResponseWriter, _ *request) error {
+	w.Header().Set("Content-Type", "application/octet-stream")
+	w.Header().Set("Content-Disposition", fmt.Sprintf(`attachment; filename="message-%d.bin"`, d.ID))
+	_, _ = w.Write(d.Message.Body) // It fails only if the client has gone.
+	return nil
+}
+
+// adviceFor says what to consider before retrying a dead letter with this reason. It may be empty.
+func adviceFor(reason inbox.Reason) string {
+	switch reason {
+	case inbox.ReasonConflict:
+		return "The key was already handled with another body. A retry conflicts again, or runs this body too if the key has expired. Usually, discard it."
+	case inbox.ReasonEffectsUnknown:
+		return "The handler ended its transaction, so its writes may exist. Discard the message if they do, and retry it only if they do not."
+	case inbox.ReasonOutsideWindow:
+		return "The message is older than keys that were purged. It may have been handled before, and a retry would then run it again."
+	case inbox.ReasonNeedsReconciliation:
+		return "A call to another system has an unknown outcome. A retry alone does not help: resolve the call under Open calls."
+	case inbox.ReasonInvalidKey:
+		return "The key function rejected the message. Deploy a corrected one before you retry."
+	case inbox.ReasonProcessDied:
+		return "The process crashed several times while it handled the message. A retry may crash it again."
+	}
+	return ""
+}

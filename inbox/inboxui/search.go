@@ -1,0 +1,44 @@
+package inboxui
+
+import (
+	"context"
+	"net/http"
+	"strings"
+
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/inboxadmin"
+)
+
+// search is the data of the template "search".
+type search struct {
+	Found     []inboxadmin.FoundKey
+	Match     string
+	Next      inbox.Key
+	Text      string
+	Consumers []inboxadmin.Consumer
+}
+
+func getSearch(ctx context.Context, r *request) (response, error) {
+	q := r.query
+	req := inboxadmin.SearchRequest{
+		Text: q.Get("q"), Consumer: q.Get("consumer"), Tenant: q.Get("tenant"), Match: inboxadmin.Match(q.Get("match")), Limit: pageSize,
+		After: inbox.Key{Tenant: q.Get("after_tenant"), Consumer: q.Get("after_consumer"), MessageKey: q.Get("after_key")},
+	}
+	if req.Match != inboxadmin.MatchBest && req.Match != inboxadmin.MatchParts && req.Match != inboxadmin.MatchPrefix {
+		return nil, failf(http.StatusBadRequest, `The parameter "match" must be parts or prefix.`)
+	}
+	result, err := r.admin.Search(ctx, req)
+	// Pasted text often has white space around it, but a key may have that too.
+	if trimmed := strings.TrimSpace(req.Text); err == nil && len(result.Keys) == 0 && trimmed != req.Text {
+		req.Text = trimmed
+		result, err = r.admin.Search(ctx, req)
+	}
+	if err != nil {
+		return nil, err
+	}
+	v := search{Found: result.Keys, Match: string(result.Match), Next: result.Next, Text: req.Text}
+	if v.Consumers, err = r.admin.Consumers(ctx); err != nil {
+		return nil, err
+	}
+	return page{template: "search", title: strings.TrimSpace("Search " + v.Text), data: v}, nil
+}
