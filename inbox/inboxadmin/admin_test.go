@@ -22,21 +22,14 @@ import (
 // The cases share one database, because migrating takes most of the time. Each has its own consumers.
 func TestAdmin(t *testing.T) {
 	t.Parallel()
-	for name, open := range map[string]func(*testing.T) rig{"SQLite": onSQLite, "inboxpgx": onPgx, "inboxsql on PostgreSQL": onPostgresSQL} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			r := open(t)
-			now, err := r.Now(t.Context())
-			noError(t, err)
-			r.start = now.Truncate(time.Second)
-			for name, test := range map[string]func(*testing.T, rig){
-				"history": testHistory, "stats": testStats, "retry": testRetry, "discard": testDiscard, "resolve": testResolve,
-				"erase": testErase, "horizon": testHorizon, "canceled": testCanceled, "outbox": testOutbox,
-			} {
-				t.Run(name, func(t *testing.T) { test(t, r) })
-			}
-		})
-	}
+	onEachStore(t, func(t *testing.T, r rig) {
+		for name, test := range map[string]func(*testing.T, rig){
+			"history": testHistory, "search": testSearch, "stats": testStats, "retry": testRetry, "discard": testDiscard, "resolve": testResolve,
+			"stopped runs": testStoppedRuns, "erase": testErase, "horizon": testHorizon, "canceled": testCanceled, "outbox": testOutbox,
+		} {
+			t.Run(name, func(t *testing.T) { test(t, r) })
+		}
+	})
 }
 
 func key(consumer, tenant, messageKey string) inbox.Key {
@@ -76,7 +69,6 @@ func testHistory(t *testing.T, r rig) {
 }
 
 func testStats(t *testing.T, r rig) {
-	const day = 24 * time.Hour
 	r.insert(t, "inbox_consumers", "consumer, key_definition, retention_us, first_seen_at, last_seen_at", "stats", "json:id;v1", day.Microseconds(), r.start, r.start)
 	for i, age := range []time.Duration{-time.Minute, 30 * time.Minute, 2 * day} {
 		r.insertKey(t, key("stats", "", fmt.Sprint("S", i)), inbox.StatusDone, r.ago(age), r.ago(age-day))
@@ -183,6 +175,37 @@ func testResolve(t *testing.T, r rig) {
 	}
 }
 
+// A run without a parked message, such as an HTTP request, has open calls once it has stopped.
+func testStoppedRuns(t *testing.T, r rig) {
+	stopped := key("api", "", "R1")
+	for _, k := range []inbox.Key{stopped, key("api", "other", "R1"), key("api", "", "running"), key("api", "", "retrying"), key("api", "", "finished")} {
+		status, lease := inbox.StatusProcessing, r.ago(time.Minute)
+		switch k.MessageKey {
+		case "running":
+			lease = r.ago(-time.Hour)
+		case "retrying":
+			r.park(t, k, driver.ParkedRetry, inbox.ReasonFailed)
+		case "finished":
+			status = inbox.StatusDone
+		}
+		r.insert(t, "inbox", "consumer, tenant, message_key, status, processed_at, lease_until", k.Consumer, k.Tenant, k.MessageKey, string(status), r.start, lease)
+		for step, kind := range map[string]string{"charge": "call", "mail": "once"} {
+			r.insert(t, "inbox_steps", "consumer, tenant, message_key, step, kind, status, correlation_id, started_at", k.Consumer, k.Tenant, k.MessageKey, step, kind, "started", "c1", r.start)
+		}
+	}
+	step := driver.Step{Name: "charge", Kind: "call", Status: driver.StepStarted, Attempts: 1, CorrelationID: "c1", StartedAt: r.start.UTC()}
+	want := []inboxadmin.OpenCall{{Key: stopped, Step: step}, {Key: key("api", "other", "R1"), Step: step}}
+	calls, err := r.OpenCalls(t.Context(), "api", 0)
+	noError(t, err)
+	equal(t, "open calls", calls, want)
+	resolved, err := r.ResolveRun(t.Context(), stopped, "charge", pipeline.Outcome{})
+	noError(t, err)
+	equal(t, "resolved", resolved, inboxadmin.Resolved{Key: stopped})
+	calls, err = r.OpenCalls(t.Context(), "api", 0)
+	noError(t, err)
+	equal(t, "open calls afterwards", calls, want[1:])
+}
+
 // CountErasable predicts what Erase reports.
 func testErase(t *testing.T, r rig) {
 	for _, messageKey := range []string{"E1", "E2"} {
@@ -240,6 +263,10 @@ func testCanceled(t *testing.T, r rig) {
 	cancel()
 	retry := inboxadmin.BulkRequest{Action: inboxadmin.Retry, Filter: driver.ParkedFilter{State: driver.ParkedDead}}
 	for name, err := range map[string]error{
+		"Activity":      second(r.Activity(ctx, time.Hour)),
+		"Failures":      second(r.Failures(ctx, "", driver.ParkedDead, 0)),
+		"Search":        second(r.Search(ctx, inboxadmin.SearchRequest{Text: "K"})),
+		"Summary":       second(r.Summary(ctx)),
 		"Apply":         second(r.Apply(ctx, retry)),
 		"Consumers":     second(r.Consumers(ctx)),
 		"CountErasable": second(r.CountErasable(ctx, driver.EraseRequest{Tenant: "a"})),
@@ -275,6 +302,9 @@ func TestInvalidArguments(t *testing.T) {
 		"only one of them":       second(admin.Apply(ctx, inboxadmin.BulkRequest{Action: inboxadmin.Retry, IDs: []int64{1}, Filter: driver.ParkedFilter{Consumer: "other"}})),
 		`State = "failed"`:       second(admin.Apply(ctx, inboxadmin.BulkRequest{Action: inboxadmin.Retry, Filter: driver.ParkedFilter{State: "failed"}})),
 		`State = "all"`:          second(admin.ListParked(ctx, driver.ParkedFilter{State: "all"})),
+		`Match = "exact"`:        second(admin.Search(ctx, inboxadmin.SearchRequest{Text: "K", Match: "exact"})),
+		"period = 1s":            second(admin.Activity(ctx, time.Second)),
+		"State: must be set":     second(admin.Failures(ctx, "", "", 0)),
 		"Note: must say":         second(admin.Apply(ctx, inboxadmin.BulkRequest{Action: inboxadmin.Discard, Note: " ", IDs: []int64{1}})),
 		"MessageKey and Tenant":  second(admin.CountErasable(ctx, driver.EraseRequest{Consumer: "billing"})),
 	} {

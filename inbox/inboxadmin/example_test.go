@@ -43,6 +43,10 @@ func Example() {
 	admin, err := inboxadmin.New(store, db, nil)
 	must(err)
 
+	found, err := admin.Search(ctx, inboxadmin.SearchRequest{Text: "47"})
+	must(err)
+	fmt.Println("found:", found.Keys[0].MessageKey)
+
 	history, err := admin.History(ctx, inboxadmin.KeyFilter{MessageKey: "4711"})
 	must(err)
 	dead := history.Parked[0]
@@ -60,6 +64,7 @@ func Example() {
 	must(err)
 	fmt.Println("dead:", stats.Consumers[0].Dead, "due:", stats.Consumers[0].Retry)
 	// Output:
+	// found: 4711
 	// billing: dead, the currency is missing
 	// retried: 1
 	// dead: 0 due: 1

@@ -28,7 +28,25 @@ type rig struct {
 	db     *sql.DB
 	prefix string // of the table names
 	sqlite bool
-	start  time.Time
+	start  time.Time // the Admin's clock stands at it
+}
+
+func newRig[Tx any](t *testing.T, store inbox.Store[Tx], db *sql.DB, schema string) rig {
+	t.Helper()
+	admin, err := inboxadmin.New(store, db, &inboxadmin.Config{Schema: schema})
+	noError(t, err)
+	now, err := admin.Now(t.Context())
+	noError(t, err)
+	r := rig{db: db, start: now.Truncate(time.Second)}
+	r.Admin, err = inboxadmin.New(store, db, &inboxadmin.Config{Schema: schema, Clock: func() time.Time { return r.start }})
+	noError(t, err)
+	if s, ok := store.(driver.SingleWriter); ok {
+		r.sqlite = s.SingleWriter()
+	}
+	if schema != "" {
+		r.prefix = `"` + schema + `".`
+	}
+	return r
 }
 
 func openSQLite(t *testing.T) (*inboxsql.Store, *sql.DB) {
@@ -44,9 +62,7 @@ func openSQLite(t *testing.T) (*inboxsql.Store, *sql.DB) {
 func onSQLite(t *testing.T) rig {
 	store, db := openSQLite(t)
 	noError(t, store.Migrate(t.Context()))
-	admin, err := inboxadmin.New(store, db, nil)
-	noError(t, err)
-	return rig{Admin: admin, db: db, sqlite: true}
+	return newRig(t, store, db, "")
 }
 
 // onPgx finds the tables only through Config.Schema.
@@ -57,9 +73,7 @@ func onPgx(t *testing.T) rig {
 	t.Cleanup(func() { _ = db.Close() })
 	store, err := inboxpgx.NewWithConfig(pool, &inboxpgx.Config{Schema: schema.Schema})
 	noError(t, err)
-	admin, err := inboxadmin.New(store, db, &inboxadmin.Config{Schema: schema.Schema})
-	noError(t, err)
-	return rig{Admin: admin, db: db, prefix: `"` + schema.Schema + `".`}
+	return newRig(t, store, db, schema.Schema)
 }
 
 func onPostgresSQL(t *testing.T) rig {
@@ -67,9 +81,17 @@ func onPostgresSQL(t *testing.T) rig {
 	t.Cleanup(func() { _ = db.Close() })
 	store, err := inboxsql.New(db)
 	noError(t, err)
-	admin, err := inboxadmin.New(store, db, nil)
-	noError(t, err)
-	return rig{Admin: admin, db: db}
+	return newRig(t, store, db, "")
+}
+
+// onEachStore runs test on a new database of each kind.
+func onEachStore(t *testing.T, test func(*testing.T, rig)) {
+	for name, open := range map[string]func(*testing.T) rig{"SQLite": onSQLite, "inboxpgx": onPgx, "inboxsql on PostgreSQL": onPostgresSQL} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			test(t, open(t))
+		})
+	}
 }
 
 func noError(t *testing.T, err error) {
@@ -112,4 +134,21 @@ func (r rig) park(t *testing.T, k inbox.Key, state driver.ParkedState, reason in
 	var id int64
 	noError(t, r.db.QueryRowContext(t.Context(), "select max(id) from "+r.prefix+"inbox_parked").Scan(&id))
 	return id
+}
+
+// series runs a statement that reads the table series, whose column n counts from 1 to rows. @ stands
+// before the name of an inbox table.
+func (r rig) series(t *testing.T, rows int, statement string) {
+	t.Helper()
+	_, err := r.db.ExecContext(t.Context(), fmt.Sprintf("with recursive series (n) as (select cast(1 as bigint) union all select n + 1 from series where n < %d) %s",
+		rows, strings.ReplaceAll(statement, "@", r.prefix)))
+	noError(t, err)
+}
+
+// timeSQL returns the SQL for the time so many microseconds after the start of the test.
+func (r rig) timeSQL(microseconds string) string {
+	if r.sqlite {
+		return fmt.Sprintf("%d + (%s)", r.start.UnixMicro(), microseconds)
+	}
+	return fmt.Sprintf("to_timestamp(%d) + (%s) * interval '1 microsecond'", r.start.Unix(), microseconds)
 }

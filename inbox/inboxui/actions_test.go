@@ -1,0 +1,125 @@
+package inboxui_test
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"github.com/ackafter/ackafter/idempotency"
+	"github.com/ackafter/ackafter/inbox/inboxui"
+	"github.com/ackafter/ackafter/pipeline"
+)
+
+func TestRetryAndDiscard(t *testing.T) {
+	t.Parallel()
+	onBoth(t, func(t *testing.T, s *shop) {
+		for i := range 4 {
+			s.fail(t, event(fmt.Sprint(i), "paid"), fmt.Errorf("charge %d failed", i))
+		}
+		s.fail(t, event("9", "paid"), errors.New("another failure"))
+		v := s.open(t, inboxui.Config{AllowActions: true})
+
+		v.get("?view=message&id=1").click("Retry…").shows(ok, "Retry 1 message?", "0|paid").submit().
+			shows(ok, "Retried 1 message.", "0|paid", "Parked for another attempt").click("Reload").lacks("Retried")
+		v.logged(`msg="inboxui: action finished" user=ann action=retry consumer=billing tenant="" message_key=0|paid parked_id=1 changed=1`)
+		v.get("?view=failures").click("Retry…").shows(ok, "Retry 3 messages?").submit("limit", "1").shows(ok, "Retried 1 message.", "charge 3 failed 2")
+
+		// A message that is parked while the confirmation is open is not among those confirmed.
+		confirmation := v.get("?view=failures").click("Discard…").shows(ok, "Discard 2 messages?", "cannot be undone")
+		s.handle(t, event("5", "paid")) // Its expiry is a time in the future.
+		s.fail(t, event("6", "paid"), errors.New("charge 6 failed"))
+		_, err := s.db.ExecContext(t.Context(), `update inbox_parked set parked_at = (select expires_at from inbox) where message_key = '6|paid'`)
+		noError(t, err)
+		confirmation.submit("limit", "3", "note", " ").shows(http.StatusBadRequest, "Say why")
+		confirmation.submit("note", "test data").shows(http.StatusBadRequest, `"limit" must be a positive number`)
+		confirmation.submit("limit", "3", "note", "test data").shows(ok, "Discarded 2 messages.", "charge 6 failed 1", "another failure 1").
+			click("Discarded").shows(ok, "ann: test data 2").lacks("Retry…", "Discard…")
+		v.logged(`action=discard consumer=billing state=dead reason="permanent error"`, `note="ann: test data" changed=2`)
+		v.get("?view=key&key=3|paid").shows(ok, "Discarded", "Note ann: test data")
+		v.get("?view=confirm&action=retry&id=4").shows(ok, "Nothing to retry")
+		v.send(http.MethodPost, "?view=confirm&action=retry&id=4", nil).shows(ok, "Retried 0 messages.", "Skipped 1")
+	})
+}
+
+func TestActionsAreRefused(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, openPostgres(t))
+	s.fail(t, event("1", "paid"), errors.New("failed"))
+	const retry = "?view=confirm&action=retry&id=1"
+
+	anonymous := s.open(t, inboxui.Config{AllowActions: true})
+	anonymous.header.Del("User")
+	for _, v := range []*visitor{s.open(t, inboxui.Config{}), anonymous} {
+		v.get("?view=failures").shows(ok, "Read-only").lacks("Retry…").click("permanent").lacks("Retry…").click("Open 1").lacks("Retry…")
+		v.get(retry).shows(http.StatusForbidden, "read-only")
+		v.send(http.MethodPost, retry, nil).shows(http.StatusForbidden, "read-only")
+		v.send(http.MethodPost, "?view=resolve&consumer=c&key=k&step=s", nil).shows(http.StatusForbidden, "read-only")
+	}
+	v := s.open(t, inboxui.Config{AllowActions: true, TrustedOrigins: []string{"https://admin.test"}})
+	for name, value := range map[string]string{"Sec-Fetch-Site": "same-site", "Origin": "https://other.test"} {
+		v.header.Set(name, value)
+		v.send(http.MethodPost, retry, nil).shows(http.StatusForbidden, "another site")
+		v.header.Del(name)
+	}
+	v.send(http.MethodPut, retry, nil).shows(http.StatusMethodNotAllowed)
+	v.send(http.MethodPost, "?view=confirm&action=retry&state=dead&before=9000000000000000", nil).shows(http.StatusBadRequest, `needs the parameter "id"`)
+	v.get(retry).shows(ok, "Retry 1 message?").click("Cancel").shows(ok, "Dead letter:")
+
+	v.header.Set("Origin", "https://admin.test")
+	v.get(retry).submit().shows(ok, "Retried 1 message")
+}
+
+// The call of an HTTP request has no dead letter.
+func TestResolveCallOfRequest(t *testing.T) {
+	t.Parallel()
+	onBoth(t, func(t *testing.T, s *shop) {
+		keys, err := idempotency.New(s.store, "payments", &idempotency.Config{Mode: idempotency.Leased, Logger: quiet})
+		noError(t, err)
+		calls := 0
+		payments := keys.Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			var receipt string
+			if err := pipeline.Do(r.Context(), keys, func(ctx context.Context, run *pipeline.Run[*sql.Tx]) (err error) {
+				receipt, err = pipeline.Call(ctx, run, "charge", func(context.Context, pipeline.Step) (string, error) {
+					calls++
+					return "", errors.New("gateway timeout")
+				}, &pipeline.CallOptions[string]{Request: "secret card"})
+				return err
+			}); err != nil {
+				w.WriteHeader(http.StatusServiceUnavailable)
+			}
+			fmt.Fprint(w, receipt)
+		}))
+		pay := func(wantStatus, wantCalls int, wantBody string) {
+			t.Helper()
+			w, r := httptest.NewRecorder(), httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/pay", nil)
+			r.Header.Set("Idempotency-Key", "k1")
+			if payments.ServeHTTP(w, r); w.Code != wantStatus || calls != wantCalls || w.Body.String() != wantBody {
+				t.Fatalf("status %d after %d calls: %s", w.Code, calls, w.Body)
+			}
+		}
+		v := s.open(t, inboxui.Config{AllowActions: true})
+
+		pay(http.StatusServiceUnavailable, 1, "")
+		form := v.get("?view=calls").shows(ok, "k1|POST|/pay", "gateway timeout", "payments", "charge").click("Resolve").shows(ok, "Correlation id").lacks("secret")
+		form.submit().shows(http.StatusBadRequest, "Choose whether")
+		form.submit("outcome", "happened", "result", "{").shows(http.StatusBadRequest, "must be JSON")
+		form.submit("outcome", "not-happened").shows(ok, "Recorded the outcome", "Step charge: has not happened")
+
+		pay(http.StatusServiceUnavailable, 2, "")
+		v.get("?view=search&q=k1").click("k1").shows(ok, "stopped before the end").lacks("secret").click("Resolve").
+			submit("outcome", "happened", "result", `"secret receipt"`).shows(ok, "Step charge: done").lacks("secret")
+		pay(http.StatusOK, 2, "secret receipt")
+
+		form.submit("outcome", "happened").shows(http.StatusNotFound, "not open")
+		v.get("?view=calls").shows(ok, "No pipeline call is waiting")
+		v.logged("user=ann action=resolve consumer=payments", "step=charge happened=true", "inboxui: action failed")
+		if strings.Contains(v.log.String(), "secret") {
+			t.Errorf("the log has a result:\n%s", v.log)
+		}
+	})
+}
