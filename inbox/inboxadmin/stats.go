@@ -155,13 +155,17 @@ func (r *statsReader) readKeys(ctx context.Context) error {
 		factor, r.stats.Estimated = rows/sampleRows, true
 		from, args = "@inbox tablesample system (cast($2 as double precision))", append(args, 100/factor)
 	}
-	return a.query(ctx, `select consumer, count(*) from `+from+` where `+selectedConsumer+` group by consumer`, func(rows *sql.Rows) error {
+	groups := "consumer"
+	if a.sqlite { // In the order of the primary key, it need not sort the table.
+		groups = "tenant, consumer"
+	}
+	return a.query(ctx, `select consumer, count(*) from `+from+` where `+selectedConsumer+` group by `+groups, func(rows *sql.Rows) error {
 		var name string
 		var n int64
 		err := rows.Scan(&name, &n)
-		c := r.consumer(name)
-		c.Keys = int64(float64(n) * factor)
-		r.stats.Keys += c.Keys
+		n = int64(float64(n) * factor)
+		r.consumer(name).Keys += n
+		r.stats.Keys += n
 		return err
 	}, args...)
 }

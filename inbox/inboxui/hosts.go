@@ -22,6 +22,6 @@ func CheckHost(next http.Handler, names ...string) http.Handler {
 			next.ServeHTTP(w, r)
 			return
 		}
-		http.Error(w, "The dashboard does not serve this host name. Open it at localhost.", http.StatusMisdirectedRequest)
+		http.Error(w, "The dashboard does not serve this host name. Open it at localhost, or have the name allowed.", http.StatusMisdirectedRequest)
 	})
 }

@@ -50,7 +50,7 @@ func (r *request) parseForm(w http.ResponseWriter) error {
 	if err := r.http.ParseForm(); err != nil {
 		return failf(http.StatusBadRequest, "The form is malformed or longer than %d bytes. Nothing was changed.", maxForm)
 	}
-	r.form = r.http.PostForm
+	r.form = r.http.PostForm //nolint:forbidigo // The field, not the function.
 	return checkTexts(r.form)
 }
 

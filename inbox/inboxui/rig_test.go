@@ -59,8 +59,7 @@ func newShop(t *testing.T, db *sql.DB) *shop {
 	s.admin, err = inboxadmin.New(s.store, db, nil)
 	noError(t, err)
 	s.billing, err = inbox.New(s.store, "billing", keyfunc.JSON("order", "event"), func(_ context.Context, _ *sql.Tx, m *inbox.Message) error {
-		m.SetResult("secret receipt")
-		return nil
+		return m.SetResult("secret receipt")
 	}, &inbox.Config{Logger: quiet, Worker: "billing-1", Fingerprint: fingerprint.JSON()})
 	noError(t, err)
 	return s
