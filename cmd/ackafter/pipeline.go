@@ -17,6 +17,12 @@ import (
 	"github.com/ackafter/ackafter/pipeline"
 )
 
+const pipelineListHelp = `List calls whose outcome is unknown. Record each outcome with "ackafter pipeline resolve".
+
+The calls of dead letters come first, oldest first. ID is the id of the dead letter.
+Then come the calls of stopped runs without a parked message, such as HTTP requests. Their
+ID is "-", and their parked_id in JSON is 0. --limit applies to each of the two kinds.`
+
 const pipelineResolveHelp = `Record the outcome of a call whose outcome is unknown, and resume the run.
 
 First check with the system that was called. "ackafter pipeline list" and "ackafter show KEY"
@@ -50,6 +56,7 @@ func (p *program) pipelineListCommand() *cobra.Command {
 	command := &cobra.Command{
 		Use:   "list",
 		Short: "List calls whose outcome is unknown",
+		Long:  pipelineListHelp,
 		Example: `  ackafter pipeline list
   ackafter pipeline list --consumer checkout --json`,
 		Args: arguments(),
@@ -71,7 +78,7 @@ func (p *program) pipelineListCommand() *cobra.Command {
 		},
 	}
 	command.Flags().StringVar(&consumer, "consumer", "", "only this `consumer` (default: all)")
-	command.Flags().IntVar(&limit, "limit", 100, "maximum `number` of messages")
+	command.Flags().IntVar(&limit, "limit", 100, "maximum `number` of dead letters, and of other calls")
 	return command
 }
 
@@ -182,6 +189,7 @@ type openCallsView struct {
 
 // openCall is an inboxadmin.OpenCall as JSON.
 type openCall struct {
+	// ID is zero if the run has no dead letter.
 	ID            int64      `json:"parked_id"`
 	Consumer      string     `json:"consumer"`
 	Tenant        string     `json:"tenant,omitempty"`
@@ -211,7 +219,11 @@ func (v *openCallsView) text(w io.Writer) {
 	t.row("ID", "CONSUMER", "KEY", "STEP", "BEGAN", "CORRELATION ID", "ERROR")
 	for i := range v.Calls {
 		c := &v.Calls[i]
-		t.row(strconv.FormatInt(c.ID, 10), owner(inbox.Key{Consumer: c.Consumer, Tenant: c.Tenant})[len("consumer "):], display.Shortened(c.MessageKey, keyLimit),
+		id := "-"
+		if c.ID != 0 {
+			id = strconv.FormatInt(c.ID, 10)
+		}
+		t.row(id, owner(inbox.Key{Consumer: c.Consumer, Tenant: c.Tenant})[len("consumer "):], display.Shortened(c.MessageKey, keyLimit),
 			c.Step, display.Moment(*c.StartedAt, v.now), c.CorrelationID, display.Shortened(c.Error, errorLimit))
 	}
 	t.flush()

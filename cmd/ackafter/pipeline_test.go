@@ -47,3 +47,15 @@ func TestPipeline(t *testing.T) {
 		term.run("dead", "list", "--state", "retry", "--json").expect(t, exitOK, `"A2"`)
 	})
 }
+
+// The run of an HTTP request has no dead letter.
+func TestPipelineListWithoutDeadLetter(t *testing.T) {
+	t.Parallel()
+	term := onSQLite(t)
+	charged(t, term)
+	term.insertKey(keyRow{consumer: "api", key: "req-7", status: "processing", processed: ago(time.Hour)})
+	term.insert("inbox_steps", []string{"consumer", "message_key", "step", "kind", "status", "error", "attempts", "correlation_id", "started_at"},
+		"api", "req-7", "charge", "call", "started", "timeout", 1, "c0ffee-7", term.moment(ago(time.Hour)))
+	term.run("pipeline", "list").expect(t, exitOK, "\n5   shop      A2 ", "\n-   api       req-7  charge")
+	term.run("pipeline", "list", "--json").expect(t, exitOK, `"parked_id": 5,`, `"parked_id": 0,`)
+}
