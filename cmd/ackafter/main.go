@@ -1,10 +1,11 @@
 // Command ackafter administers the inbox. It creates the tables, looks up message keys, and lists,
-// retries or discards dead letters.
+// retries or discards dead letters. It also serves a web dashboard.
 //
 //	ackafter migrate up
 //	ackafter show 'A1|order.paid'
 //	ackafter dead list --consumer billing
 //	ackafter dead retry --failure 5f0c9a2be1d34c77 --rate 50/s
+//	ackafter ui
 //
 // "ackafter help" lists everything, with the exit codes that scripts can rely
 // on.

@@ -62,13 +62,23 @@ type output struct {
 // run runs a command line against the terminal's database.
 func (term *terminal) run(args ...string) output {
 	term.t.Helper()
+	ctx := term.ctx
+	if ctx == nil {
+		ctx = term.t.Context()
+	}
+	var stdout, stderr bytes.Buffer
+	code := term.runTo(ctx, &stdout, &stderr, args)
+	return output{stdout.String(), stderr.String(), code}
+}
+
+// runTo is run for a test that reads the output while the command runs. It returns the exit code.
+func (term *terminal) runTo(ctx context.Context, stdout, stderr io.Writer, args []string) int {
 	if term.schema != "" {
 		args = append([]string{"--schema", term.schema}, args...)
 	}
 	env := map[string]string{environmentURL: term.url}
 	maps.Copy(env, term.env)
-	var stdout, stderr bytes.Buffer
-	p := &program{stdin: term.stdin, stdout: &stdout, stderr: &stderr, getenv: func(name string) string { return env[name] }}
+	p := &program{stdin: term.stdin, stdout: stdout, stderr: stderr, getenv: func(name string) string { return env[name] }}
 	p.now, p.clock, p.wait = func() time.Time { return pinned }, time.Now, sleep
 	if term.watch != nil {
 		p.wrapStore = func(store *inboxsql.Store) purgingStore[*sql.Tx] { return term.watch(store) }
@@ -76,12 +86,7 @@ func (term *terminal) run(args ...string) output {
 	if term.clock != nil {
 		p.clock, p.wait = term.clock.now, term.clock.wait
 	}
-	ctx := term.ctx
-	if ctx == nil {
-		ctx = term.t.Context()
-	}
-	code := p.run(ctx, args)
-	return output{stdout.String(), stderr.String(), code}
+	return p.run(ctx, args)
 }
 
 // fakeClock is a clock that goes on only when somebody waits.

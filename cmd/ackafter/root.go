@@ -18,7 +18,8 @@ const environmentURL = "ACKAFTER_DATABASE_URL"
 const defaultTimeout = 30 * time.Second
 
 const rootHelp = `ackafter administers the inbox. It creates the tables, looks up message keys, and
-lists, retries or discards dead letters and outbox messages.
+lists, retries or discards dead letters and outbox messages. "ackafter ui" serves a web
+dashboard.
 
 The database comes from --database or ` + environmentURL + `:
   postgres://user:password@host:port/database    PostgreSQL, with any option of pgx (?sslmode=...)
@@ -37,7 +38,8 @@ Exit codes:
 const rootExample = `  export ` + environmentURL + `=postgres://app@db.internal/shop
   ackafter migrate up
   ackafter show 'A1|order.paid'
-  ackafter dead list --consumer billing --json`
+  ackafter dead list --consumer billing --json
+  ackafter ui`
 
 func (p *program) rootCommand() *cobra.Command {
 	root := &cobra.Command{
@@ -58,7 +60,7 @@ func (p *program) rootCommand() *cobra.Command {
 	flags.BoolVar(&p.json, "json", false, "print JSON")
 	flags.DurationVar(&p.timeout, "timeout", defaultTimeout, "time limit of the command, or of each database call in commands that work in batches; must be positive")
 	root.AddCommand(p.migrateCommand(), p.checkCommand(), p.showCommand(), p.deadCommand(), p.purgeCommand(), p.statsCommand(), p.forgetCommand(), p.versionCommand())
-	root.AddCommand(p.replayCommand(), p.pipelineCommand(), p.horizonCommand(), p.outboxCommand())
+	root.AddCommand(p.replayCommand(), p.pipelineCommand(), p.horizonCommand(), p.outboxCommand(), p.uiCommand())
 	p.completeConsumers(root)
 	return root
 }

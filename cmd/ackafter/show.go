@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"fmt"
 	"strings"
 	"time"
 
@@ -32,12 +31,20 @@ of the last one. Services save the counts every few seconds (Config.RecordReplay
 means that too many keys were replayed at once to count each one. The service also logs each
 replay as "inbox: message" with outcome=replay, the key, its source and its position.
 
-The exit code is 3 if the key is not found.`
+If no key is exactly KEY, the command lists up to 100 keys that begin with it. It prefers
+whole parts: "4711" lists "4711|paid", and "47110|paid" only if there is no such key.
+--prefix lists every key that begins with KEY, up to --limit. Both lists are ordered by
+tenant, consumer and key. In STATE, "parked" counts messages that will get another attempt.
+WHEN is when the key was claimed, or else when its newest message was parked. A search is
+faster with --tenant if there are many tenants.
+
+The exit code is 3 if no key is exactly KEY, or with --prefix if no key begins with it.`
 
 func (p *program) showCommand() *cobra.Command {
 	var (
-		f    inboxadmin.KeyFilter
-		full bool
+		f            inboxadmin.KeyFilter
+		full, prefix bool
+		limit        int
 	)
 	command := &cobra.Command{
 		Use:   "show KEY",
@@ -45,11 +52,23 @@ func (p *program) showCommand() *cobra.Command {
 		Long:  showHelp,
 		Example: `  ackafter show 'A1|order.paid'
   ackafter show 'A1|order.paid' --consumer billing --full
+  ackafter show --prefix A1 --limit 20
   ackafter show --json -- '-17|refund'`,
 		Args: arguments("KEY"),
 		RunE: func(command *cobra.Command, args []string) error {
+			switch {
+			case prefix && full:
+				return usagef("--full cannot be used with --prefix")
+			case !prefix && command.Flags().Changed("limit"):
+				return usagef("--limit requires --prefix")
+			case limit < 1 || limit > maxLimit:
+				return usagef("--limit %d: must be from 1 to %d", limit, maxLimit)
+			}
+			f.MessageKey = args[0]
 			return p.withInbox(command.Context(), func(ctx context.Context, db *database, now time.Time) error {
-				f.MessageKey = args[0]
+				if prefix {
+					return p.showPrefix(ctx, db, f, limit, now)
+				}
 				return p.showKey(ctx, db, f, full, now)
 			})
 		},
@@ -58,6 +77,8 @@ func (p *program) showCommand() *cobra.Command {
 	flags.StringVar(&f.Consumer, "consumer", "", "only this `consumer` (default: all)")
 	flags.StringVar(&f.Tenant, "tenant", "", "only this `tenant` (default: all)")
 	flags.BoolVar(&full, "full", false, "show stored results and every field for each consumer")
+	flags.BoolVar(&prefix, "prefix", false, "list the keys that begin with KEY")
+	flags.IntVar(&limit, "limit", 100, "maximum `number` of keys that --prefix lists")
 	return command
 }
 
@@ -66,10 +87,21 @@ func (p *program) showKey(ctx context.Context, db *database, f inboxadmin.KeyFil
 	if err != nil {
 		return err
 	}
-	v := &keyView{key: f.MessageKey, records: history.Records, parked: history.Parked, now: now, full: full}
-	if len(v.records)+len(v.parked) > 0 {
+	v := &keyView{key: f.MessageKey, records: history.Records, parked: history.Parked, similar: history.Similar, now: now, full: full}
+	switch {
+	case len(v.records)+len(v.parked) > 0:
 		return p.show(v)
+	case len(v.similar.Keys) == 0:
+		return p.showNothing(ctx, db, f, v, "no record of the key "+searched(f)+": it was never handled, or it expired and was purged")
 	}
+	if err := p.show(v); err != nil {
+		return err
+	}
+	return &notFoundError{"no key is exactly " + searched(f) + `: pass one of the listed keys, or list all that begin with it with "ackafter show --prefix"`}
+}
+
+// showNothing reports a search that found no key. It shows the empty view only as JSON.
+func (p *program) showNothing(ctx context.Context, db *database, f inboxadmin.KeyFilter, empty view, headline string) error {
 	horizons, err := db.admin.Horizons(ctx, f.Consumer)
 	if err != nil {
 		return err
@@ -79,30 +111,32 @@ func (p *program) showKey(ctx context.Context, db *database, f inboxadmin.KeyFil
 		return err
 	}
 	if p.json {
-		if err := p.show(v); err != nil {
+		if err := p.show(empty); err != nil {
 			return err
 		}
 	}
-	return &notFoundError{unknownKey(f, consumers[:min(len(consumers), maxListedConsumers)], horizons)}
+	return &notFoundError{headline + escapeHint(f.MessageKey) + consumersHint(consumers[:min(len(consumers), maxListedConsumers)], horizons)}
 }
 
-// unknownKey reports that the key was not found, with hints at the cause.
-func unknownKey(f inboxadmin.KeyFilter, consumers []inboxadmin.Consumer, horizons []inbox.Horizon) string {
-	var b strings.Builder
-	fmt.Fprintf(&b, "no record of the key %s", quoted(display.Shortened(f.MessageKey, 200)))
+// searched names the key of f, with its consumer and tenant.
+func searched(f inboxadmin.KeyFilter) string {
+	text := quoted(display.Shortened(f.MessageKey, 200))
 	if f.Consumer != "" {
-		fmt.Fprintf(&b, " for consumer %s", quoted(f.Consumer))
+		text += " for consumer " + quoted(f.Consumer)
 	}
 	if f.Tenant != "" {
-		fmt.Fprintf(&b, " in tenant %s", quoted(f.Tenant))
+		text += " in tenant " + quoted(f.Tenant)
 	}
-	b.WriteString(": it was never handled, or it expired and was purged")
-	b.WriteString(escapeHint(f.MessageKey))
+	return text
+}
+
+// consumersHint says how the consumers build their keys, and how far those were purged.
+func consumersHint(consumers []inboxadmin.Consumer, horizons []inbox.Horizon) string {
 	if len(consumers) == 0 {
-		b.WriteString("\nNo consumer has ever run with this database.")
-		return b.String()
+		return "\nNo consumer has ever run with this database."
 	}
-	b.WriteString("\nKeys are looked up exactly as stored. Consumers and their key definitions:\n")
+	var b strings.Builder
+	b.WriteString("\nKeys are found by their beginning, and case matters. Consumers and their key definitions:\n")
 	t := newTable(&b)
 	for _, c := range consumers {
 		t.row("  "+c.Name, c.KeyDefinition, purgedUpTo(horizons, c.Name))

@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -18,6 +19,7 @@ type keyView struct {
 	key     string
 	records []inboxadmin.KeyRecord
 	parked  []driver.ParkedRecord
+	similar inboxadmin.SearchResult // only for an unknown key
 	now     time.Time
 	full    bool
 }
@@ -27,7 +29,9 @@ func (v *keyView) data() any {
 		Key     string        `json:"key"`
 		Records []record      `json:"records"`
 		Parked  []parkedEntry `json:"parked"`
-	}{v.key, []record{}, []parkedEntry{}}
+		Matches []keyMatch    `json:"matches,omitempty"`
+		More    bool          `json:"more_matches,omitempty"`
+	}{v.key, []record{}, []parkedEntry{}, newKeyMatches(v.similar), hasMore(v.similar)}
 	for i := range v.records {
 		data.Records = append(data.Records, newRecord(&v.records[i], v.now, v.full))
 	}
@@ -38,6 +42,13 @@ func (v *keyView) data() any {
 }
 
 func (v *keyView) text(w io.Writer) {
+	if len(v.similar.Keys) > 0 {
+		writeMatches(w, v.similar, v.now)
+		if hasMore(v.similar) {
+			_, _ = fmt.Fprintln(w, "There are more: ackafter show --prefix lists up to --limit keys.")
+		}
+		return
+	}
 	_, _ = fmt.Fprintf(w, "key %s\n", display.Printable(v.key))
 	switch {
 	case len(v.records) == 0:
@@ -58,6 +69,9 @@ func (v *keyView) text(w io.Writer) {
 			_, _ = fmt.Fprintf(w, "\nsteps of %s\n", display.Printable(owner(r.Key)))
 			writeSteps(w, r.Steps, v.now, v.full)
 		}
+	}
+	if slices.ContainsFunc(v.records, func(r inboxadmin.KeyRecord) bool { return r.Shortened }) {
+		_, _ = fmt.Fprintln(w, "\nThis is the shortened form of a long key. To see its steps and replays, pass the full key.")
 	}
 	if n := v.countExpired(); n > 0 {
 		_, _ = fmt.Fprintf(w, "\nExpired rows: %d of %d. For these, a message with this key would run, unless its position or event time identifies it as the original.\n", n, len(v.records))

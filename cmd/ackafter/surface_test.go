@@ -78,7 +78,9 @@ func jsonViews() map[string][]view {
 		"replay rewind":     {&rewindView{plan: plan}},
 		"replay run":        {&replayedView{rest: &kafkaCursor{}}, &replayedView{rest: &offsetCursor{}}},
 		"show":              {&keyView{}},
+		"show --prefix":     {&prefixView{}},
 		"stats":             {&statsView{}},
+		"ui":                {&listeningView{}},
 		"version":           {&versionView{}},
 	}
 }
@@ -122,6 +124,7 @@ func currentSurface() surface {
 	root.InitDefaultCompletionCmd()
 	s.addCommand(root)
 	s.addf("environment %s", environmentURL)
+	s.addf("environment %s", environmentUsers)
 	for meaning, err := range map[string]error{"done": nil, "failed": errors.New("x"), "wrong command line": usagef("x"), "not found": &notFoundError{}} {
 		s.addf("exit %d %s", exitCode(err), meaning)
 	}
