@@ -33,7 +33,8 @@ replay as "inbox: message" with outcome=replay, the key, its source and its posi
 
 If no key is exactly KEY, the command lists up to 100 keys that begin with it. It prefers
 whole parts: "4711" lists "4711|paid", and "47110|paid" only if there is no such key.
---prefix lists every key that begins with KEY, up to --limit. Both lists are ordered by
+After a key that exists, it lists those with further parts.
+--prefix lists every key that begins with KEY, up to --limit. The lists are ordered by
 tenant, consumer and key. In STATE, "parked" counts messages that will get another attempt.
 WHEN is when the key was claimed, or else when its newest message was parked. A search is
 faster with --tenant if there are many tenants.

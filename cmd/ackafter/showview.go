@@ -19,7 +19,7 @@ type keyView struct {
 	key     string
 	records []inboxadmin.KeyRecord
 	parked  []driver.ParkedRecord
-	similar inboxadmin.SearchResult // only for an unknown key
+	similar inboxadmin.SearchResult
 	now     time.Time
 	full    bool
 }
@@ -42,13 +42,22 @@ func (v *keyView) data() any {
 }
 
 func (v *keyView) text(w io.Writer) {
+	if len(v.records)+len(v.parked) > 0 {
+		v.history(w)
+		if len(v.similar.Keys) > 0 {
+			_, _ = fmt.Fprint(w, "\nkeys with further parts\n")
+		}
+	}
 	if len(v.similar.Keys) > 0 {
 		writeMatches(w, v.similar, v.now)
-		if hasMore(v.similar) {
-			_, _ = fmt.Fprintln(w, "There are more: ackafter show --prefix lists up to --limit keys.")
-		}
-		return
 	}
+	if hasMore(v.similar) {
+		_, _ = fmt.Fprintln(w, "There are more: ackafter show --prefix lists up to --limit keys.")
+	}
+}
+
+// history writes what is known about the key itself.
+func (v *keyView) history(w io.Writer) {
 	_, _ = fmt.Fprintf(w, "key %s\n", display.Printable(v.key))
 	switch {
 	case len(v.records) == 0:

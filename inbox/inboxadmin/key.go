@@ -33,7 +33,8 @@ type KeyHistory struct {
 	Parked []driver.ParkedRecord
 	// More reports that KeyFilter.Limit left out records: those of the last tenants and consumers by name.
 	More bool
-	// Similar is what Search finds for the key's text. It is set only if the key itself is unknown.
+	// Similar is what Search finds for an unknown key. For a known key it has the keys with further
+	// parts, such as "4711|paid" for "4711".
 	Similar SearchResult
 }
 
@@ -69,15 +70,21 @@ func (a *Admin) History(ctx context.Context, f KeyFilter) (h KeyHistory, err err
 	})
 	h.Records = records
 	h.Parked, err = a.store.ListParked(ctx, driver.ParkedFilter{MessageKey: f.MessageKey, Consumer: f.Consumer, Tenant: f.Tenant})
-	switch {
-	case err != nil:
-	case len(h.Records) > 0:
-		err = a.addRelated(ctx, f.Consumer, h.Records)
-	case len(h.Parked) == 0:
-		h.Similar, err = search.page(ctx, MatchBest, f.Limit)
-	}
 	if err != nil {
 		return KeyHistory{}, err
+	}
+	if err := a.addRelated(ctx, f.Consumer, h.Records); err != nil {
+		return KeyHistory{}, err
+	}
+	match := matchLonger
+	if len(h.Records)+len(h.Parked) == 0 {
+		match = MatchBest
+	}
+	if h.Similar, err = search.page(ctx, match, f.Limit); err != nil {
+		return KeyHistory{}, err
+	}
+	if h.Similar.Match == matchLonger {
+		h.Similar.Match = MatchParts
 	}
 	return h, nil
 }

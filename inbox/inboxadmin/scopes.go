@@ -40,22 +40,31 @@ type keySearch struct {
 // scope is a tenant and consumer with a key that begins with the text.
 type scope struct {
 	tenant, consumer string
-	exact, parts     bool // it has the text as a key, or followed by the separator
+	exact, longer    bool // it has the text as a key, or followed by the separator
 }
 
-// keyRange is the keys from "from" up to, but not including, "to".
-type keyRange struct{ from, to string }
+// has reports whether the scope has a key for a match other than MatchParts.
+func (c scope) has(match Match) bool {
+	return match == MatchPrefix || match == matchExact && c.exact || match == matchLonger && c.longer
+}
 
-// ranges returns the keys that match, in order.
-func (s *keySearch) ranges(match Match) []keyRange {
-	exact := keyRange{s.Text, s.Text + smallest}
+// split returns the matches of which m consists, in key order. Each is one range of keys.
+func (m Match) split() []Match {
+	if m == MatchParts {
+		return []Match{matchExact, matchLonger}
+	}
+	return []Match{m}
+}
+
+// keyRange returns the first key that matches, and the first after it that does not.
+func (s *keySearch) keyRange(match Match) (from, to string) {
 	switch match {
 	case matchExact:
-		return []keyRange{exact}
-	case MatchParts:
-		return []keyRange{exact, {s.Text + separator, s.Text + afterSeparator}}
+		return s.Text, s.Text + smallest
+	case matchLonger:
+		return s.Text + separator, s.Text + afterSeparator
 	}
-	return []keyRange{{s.Text, afterPrefix(s.Text)}}
+	return s.Text, afterPrefix(s.Text)
 }
 
 // afterPrefix returns a text that sorts directly after all stored keys that begin with prefix.
@@ -91,7 +100,7 @@ func (s *keySearch) visitScopes(ctx context.Context) error {
 		var c scope
 		var first sql.NullString
 		var n int
-		if err := rows.Scan(&c.tenant, &c.consumer, &n, &first, &c.parts); err != nil {
+		if err := rows.Scan(&c.tenant, &c.consumer, &n, &first, &c.longer); err != nil {
 			return err
 		}
 		if c.exact = first.String == s.Text; first.Valid {
@@ -138,9 +147,10 @@ const inAnyScope = `(i.message_key >= $6 and i.message_key < $7 or i.message_key
 
 // scanArgs returns the arguments of inAnyScope, and the limit as $10.
 func (s *keySearch) scanArgs(after inbox.Key, match Match, limit int) []any {
-	ranges := s.ranges(match)
-	first, last := ranges[0], ranges[len(ranges)-1]
-	return asStored(after).Args(s.Tenant, s.Consumer, first.from, first.to, last.from, last.to, limit)
+	parts := match.split()
+	from1, to1 := s.keyRange(parts[0])
+	from2, to2 := s.keyRange(parts[len(parts)-1])
+	return asStored(after).Args(s.Tenant, s.Consumer, from1, to1, from2, to2, limit)
 }
 
 // readKeys calls scan with the columns of the first limit rows of table inbox that match, in key order.
@@ -149,17 +159,18 @@ func (s *keySearch) readKeys(ctx context.Context, match Match, columns string, l
 		limit--
 		return scan(rows)
 	}
-	from := `select ` + columns + ` from @inbox as i where `
+	selection := `select ` + columns + ` from @inbox as i where `
 	for _, c := range s.scopes {
-		for i, r := range s.ranges(match) {
-			if has := []bool{c.exact || match == MatchPrefix, c.parts}[i]; !has || limit == 0 {
+		for _, part := range match.split() {
+			if !c.has(part) || limit == 0 {
 				continue
 			}
+			from, to := s.keyRange(part)
 			if c.tenant == s.After.Tenant && c.consumer == s.After.Consumer {
-				r.from = max(r.from, s.After.MessageKey+smallest)
+				from = max(from, s.After.MessageKey+smallest)
 			}
-			err := s.admin.query(ctx, from+`i.tenant = $1 and i.consumer = $2 and i.message_key >= $3 and i.message_key < $4
-order by i.message_key limit $5`, count, c.tenant, c.consumer, r.from, r.to, limit)
+			err := s.admin.query(ctx, selection+`i.tenant = $1 and i.consumer = $2 and i.message_key >= $3 and i.message_key < $4
+order by i.message_key limit $5`, count, c.tenant, c.consumer, from, to, limit)
 			if err != nil {
 				return err
 			}
@@ -168,5 +179,5 @@ order by i.message_key limit $5`, count, c.tenant, c.consumer, r.from, r.to, lim
 	if limit == 0 || s.unvisited == (inbox.Key{}) {
 		return nil
 	}
-	return s.admin.query(ctx, from+inAnyScope+` order by i.tenant, i.consumer, i.message_key limit $10`, count, s.scanArgs(s.unvisited, match, limit)...)
+	return s.admin.query(ctx, selection+inAnyScope+` order by i.tenant, i.consumer, i.message_key limit $10`, count, s.scanArgs(s.unvisited, match, limit)...)
 }

@@ -26,7 +26,9 @@ const (
 	// MatchPrefix finds keys that begin with the text: "4711" also finds "47110|paid".
 	MatchPrefix Match = "prefix"
 
-	matchExact Match = "exact"
+	// The two halves of MatchParts.
+	matchExact  Match = "exact"
+	matchLonger Match = "longer"
 )
 
 // SearchRequest selects keys by their beginning.

@@ -109,6 +109,10 @@ func testSearch(t *testing.T, r rig) {
 	unknown, err := r.History(t.Context(), inboxadmin.KeyFilter{MessageKey: "Q4711"})
 	noError(t, err)
 	equal(t, "history of an unknown key", unknown, inboxadmin.KeyHistory{Similar: want})
+	r.insertKey(t, key("search", "", "Q4711"), inbox.StatusDone, r.start, r.ago(-time.Hour))
+	known, err := r.History(t.Context(), inboxadmin.KeyFilter{MessageKey: "Q4711"})
+	noError(t, err)
+	equal(t, "keys with further parts", known.Similar, want)
 
 	for text, n := range map[string]int{"Q9": 1, long: 1, long[:125]: 1, long + "x": 0, "": 0, "\xff": 0, "Q\x00": 0} {
 		if got := r.searchAll(t, inboxadmin.SearchRequest{Text: text, Limit: 5}); len(got) != n {

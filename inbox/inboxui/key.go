@@ -1,8 +1,10 @@
 package inboxui
 
 import (
+	"cmp"
 	"context"
 	"net/http"
+	"regexp"
 	"slices"
 	"time"
 
@@ -19,7 +21,7 @@ type keyHistory struct {
 	Key       string
 	Timelines []*timeline
 	More      bool
-	// Found has the keys that begin with an unknown one.
+	// Found has longer keys that begin with Key.
 	Found []inboxadmin.FoundKey
 }
 
@@ -50,12 +52,18 @@ func getKey(ctx context.Context, r *request) (response, error) {
 	for _, t := range v.Timelines {
 		slices.SortStableFunc(t.Events, func(a, b event) int { return a.At.Compare(b.At) })
 	}
-	p := page{template: "key", title: f.MessageKey, data: v}
+	p := page{template: "key", title: f.MessageKey, data: &v}
 	if len(v.Timelines) == 0 {
 		p.status = http.StatusNotFound
 	}
 	return p, nil
 }
+
+// firstPart matches a key up to its first separator that is not escaped.
+var firstPart = regexp.MustCompile(`(?s)^(?:\\.|[^|])+`)
+
+// FirstPart returns the text to search for the other events of the same entity.
+func (v *keyHistory) FirstPart() string { return cmp.Or(firstPart.FindString(v.Key), v.Key) }
 
 func (v *keyHistory) addParked(p *driver.ParkedRecord, now time.Time) {
 	i := slices.IndexFunc(v.Timelines, func(t *timeline) bool { return t.Tenant == p.Tenant && t.Consumer == p.Consumer })

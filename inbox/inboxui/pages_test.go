@@ -43,7 +43,8 @@ func TestWhatHappenedToAnOrder(t *testing.T) {
 		found.click("4711|paid").shows(ok, "Handled", "Instance billing-1", "kafka:orders/3 at position 9007199254740993",
 			"Trace id 0af7651916cd43dd8448eb211c80319c", "Result 16 B, hidden", "The key is kept until").
 			shows(ok, "2 duplicates skipped", "kafka:replay/0").shows(ok, "Conflict", "Differing fields changed: card; added: coupon")
-		found.click("4711|shipped").shows(ok, "Dead letter: permanent error", "no such address", "no record of handling")
+		found.click("4711|shipped").shows(ok, "Dead letter: permanent error", "no such address", "no record of handling").
+			click("Search all keys that begin with 4711").shows(ok, "4711|paid", "4711|shipped")
 		v.get("?view=search&q=4711&consumer=mailer").shows(ok, "No key begins with 4711", "billing json:order,event")
 		v.get("?view=key&key=4711").shows(http.StatusNotFound, "There is no record of this key", "4711|paid", "4711|shipped")
 	})

@@ -30,10 +30,13 @@ var stateTabs = []stateTab{
 }
 
 // actionLinks is the argument of the template "actions". A link is empty if its action does not apply.
-type actionLinks struct{ Retry, Discard string }
+type actionLinks struct{ Resolve, Retry, Discard string }
 
 // Links returns the confirmations of the state's actions. confirm is the URL without the action.
-func (t stateTab) Links(confirm string) (l actionLinks) {
+func (t stateTab) Links(confirm string, reason inbox.Reason) (l actionLinks) {
+	if reason == inbox.ReasonNeedsReconciliation && t.State == string(driver.ParkedDead) {
+		l.Resolve = link("calls")
+	}
 	if t.Retry {
 		l.Retry = extend(confirm, "action", string(inboxadmin.Retry))
 	}
