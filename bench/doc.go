@@ -7,6 +7,7 @@
 //	go -C bench run . -events 200000 -o bench.json
 //	go -C bench run . restart -time 15s
 //	go -C bench run . outbox
+//	go -C bench run . dashboard
 //
 // The servers are those that ACKAFTER_TEST_POSTGRES_DURABLE and
 // ACKAFTER_TEST_KAFKA name, else those of integration_test/services. See

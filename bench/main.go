@@ -57,6 +57,8 @@ func main() {
 func command(ctx context.Context, args []string, out, messages io.Writer) error {
 	if len(args) > 0 {
 		switch args[0] {
+		case "dashboard":
+			return commandDashboard(ctx, args[1:], out, messages)
 		case "http":
 			return commandTimed(ctx, args[0], args[1:], out, messages, measureRequests, scriptPostgres)
 		case "outbox":
