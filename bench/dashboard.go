@@ -252,7 +252,7 @@ func commandLookups(program, url string, order int) []lookup {
 	id := strconv.Itoa(order)
 	return []lookup{
 		command("ackafter show KEY", 0, "worker:1", "show", id+"|paid"),
-		command("ackafter show BEGINNING", 3, id, "show", id),
+		command("ackafter show BEGINNING", 3, id+"|shipped", "show", id),
 		command("ackafter stats", 0, "checkout", "stats"),
 	}
 }

@@ -48,6 +48,7 @@ values ('tenant-0', 'checkout', 'stopped-message', 'dead', 'needs reconciliation
 select 'tenant-' || i % {tenants}, (array['invoices', 'parcels'])[i % 2 + 1], i, 'out/' || i, convert_to(repeat('x', 300), 'UTF8'), now()
 from generate_series(1, 1000) i`},
 	{"statistics", `vacuum analyze`},
+	{"checkpoint", `checkpoint`}, // Otherwise the first cases would wait for the writes above.
 }
 
 // fillDashboard writes dashboardData, and checks that every tenant uses every consumer.

@@ -237,7 +237,7 @@ const inspectPage = `() => {
 		if (e.matches("script, img") && e !== logo) flaws.push("injected element " + e.outerHTML);
 		for (const {name, value} of e.attributes) {
 			if (/^(on|injected)/.test(name)) flaws.push("injected attribute " + name + " of " + e.localName);
-			if (/^(href|src|action)$/.test(name) && !/^(\?[^#]*|#main)$/.test(value)) flaws.push("a link is more than a query: " + value);
+			if (/^(href|src|action)$/.test(name) && !/^(\?[^#]*|#main|#checks)$/.test(value)) flaws.push("a link is more than a query: " + value);
 		}
 	}
 	if (getComputedStyle(document.body).margin !== "0px") flaws.push("the stylesheet is not applied");

@@ -35,7 +35,9 @@ func runShop(ctx context.Context, store *inboxsql.Store) error {
 	}
 	s := &shop{outbox: box}
 	// With short intervals, duplicates and an operator's retries show within a second.
-	cfg := &inbox.Config{Fingerprint: fingerprint.JSON(), RecordReplays: time.Second, Parking: inbox.Parking{Poll: time.Second}, Logger: quiet}
+	cfg := &inbox.Config{
+		Fingerprint: fingerprint.JSON(), RecordReplays: time.Second, Parking: inbox.Parking{Poll: time.Second}, Worker: "shop-1", Logger: quiet,
+	}
 	key := keyfunc.JSON("orderId", "eventType")
 	billing, billingErr := inbox.New(store, "billing", key, inbox.JSON(s.bill), cfg)
 	shipping, shippingErr := inbox.New(store, "shipping", key, inbox.JSON(s.ship), cfg)

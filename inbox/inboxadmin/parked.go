@@ -47,22 +47,21 @@ func (a *Admin) Failures(ctx context.Context, consumer string, state driver.Park
 	if err := checkState(state); err != nil {
 		return f, err
 	}
-	if limit <= 0 {
-		limit = defaultLimit
-	}
+	limit = pageLimit(limit)
+	// The state is a literal, so that a cached plan can use a partial index. checkState has checked it.
 	err = a.query(ctx, `select g.failure, g.consumer, g.reason, coalesce((select p.error from @inbox_parked as p where p.id = g.last_id), ''),
-  g.n, g.first_at, g.last_at, g.total >= $3, g.group_count > $4
+  g.n, g.first_at, g.last_at, g.total >= $2, g.group_count > $3
 from (select failure, consumer, reason, count(*) as n, min(parked_at) as first_at, max(parked_at) as last_at, max(id) as last_id,
     sum(count(*)) over () as total, count(*) over () as group_count
-  from (select id, failure, consumer, reason, parked_at from @inbox_parked where state = $2 and `+selectedConsumer+`
-    order by id desc limit $3) as newest
-  group by failure, consumer, reason order by n desc, last_id desc limit $4) as g
+  from (select id, failure, consumer, reason, parked_at from @inbox_parked where state = '`+string(state)+`' and `+selectedConsumer+`
+    order by id desc limit $2) as newest
+  group by failure, consumer, reason order by n desc, last_id desc limit $3) as g
 order by g.n desc, g.last_id desc`, func(rows *sql.Rows) error {
 		g := driver.ParkedGroup{State: state}
 		err := rows.Scan(&g.Failure, &g.Consumer, &g.Reason, &g.Error, &g.Count, (*column.Time)(&g.First), (*column.Time)(&g.Last), &f.Capped, &f.More)
 		f.Groups = append(f.Groups, g)
 		return err
-	}, consumer, string(state), int64(ReadLimit), int64(limit))
+	}, consumer, int64(ReadLimit), int64(limit))
 	if err != nil {
 		return Failures{}, fmt.Errorf("inboxadmin: group the parked messages: %w", err)
 	}

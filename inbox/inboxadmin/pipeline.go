@@ -29,9 +29,7 @@ type OpenCall struct {
 //
 // An empty consumer means all. limit is the maximum number of each kind; zero or negative: 100.
 func (a *Admin) OpenCalls(ctx context.Context, consumer string, limit int) ([]OpenCall, error) {
-	if limit <= 0 {
-		limit = defaultLimit
-	}
+	limit = pageLimit(limit)
 	calls, err := a.callsOfDeadLetters(ctx, consumer, limit)
 	if err != nil {
 		return nil, err

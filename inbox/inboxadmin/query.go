@@ -11,8 +11,13 @@ import (
 // them cheap enough for a page that people reload during an incident.
 const ReadLimit = 200_000
 
-// defaultLimit is the size of a list for which the caller gives no limit.
-const defaultLimit = 100
+// pageLimit returns the size of a list for a caller's limit: 100 if there is none, and at most MaxCount.
+func pageLimit(limit int) int {
+	if limit <= 0 {
+		return 100
+	}
+	return min(limit, MaxCount)
+}
 
 // The statements of this package are templates of sqlstore.Dialect.
 

@@ -96,6 +96,10 @@ func (s *keySearch) visitScopes(ctx context.Context) error {
 	if keys > 0 {
 		limit = max(minScopes, min(int(keys/rowsPerScope), maxScopes))
 	}
+	enough := maxScopes
+	if s.Match == MatchPrefix { // Each scope adds a key, except perhaps that of After. One more shows a next page.
+		enough = pageLimit(s.Limit) + 2
+	}
 	return s.admin.query(ctx, s.visitSQL(), func(rows *sql.Rows) error {
 		var c scope
 		var first sql.NullString
@@ -111,11 +115,12 @@ func (s *keySearch) visitScopes(ctx context.Context) error {
 		}
 		return nil
 	}, cmp.Or(s.Tenant, s.After.Tenant), cmp.Or(s.Consumer, s.After.Consumer), s.Tenant, smallest, limit,
-		s.Text, afterPrefix(s.Text), s.Text+separator, s.Text+afterSeparator)
+		s.Text, afterPrefix(s.Text), s.Text+separator, s.Text+afterSeparator, enough)
 }
 
 // visitSQL returns a query that starts at the scope ($1, $2), stays in tenant $3 unless that is empty,
-// and visits up to $5 scopes. It returns those with a key from $6 to $7, and the last if it reaches $5.
+// and visits up to $5 scopes. It returns up to $10 of them: those with a key from $6 to $7, and the last if
+// it reaches $5. They come in the order of the recursion; ORDER BY would keep PostgreSQL from stopping early.
 func (s *keySearch) visitSQL() string {
 	// Both databases seek with ">=" on a row. With ">", SQLite would step through the scope's keys.
 	consumer, later := `i.consumer`, `(i.tenant, i.consumer) >= (w.tenant, w.consumer || cast($4 as text))`
@@ -138,12 +143,19 @@ visited as materialized (select w.tenant, w.consumer, w.n,
   from w where ` + selected + `)
 select w.tenant, w.consumer, w.n, w.first_key,
   (select i.message_key ` + inScope + ` and i.message_key >= $8 and i.message_key < $9 order by i.message_key limit 1) is not null
-from visited as w where w.first_key is not null or w.n = $5 order by w.n`
+from visited as w where w.first_key is not null or w.n = $5 limit $10`
 }
 
-// inAnyScope is the condition of a scan on row i, with the arguments of scanArgs.
-const inAnyScope = `(i.message_key >= $6 and i.message_key < $7 or i.message_key >= $8 and i.message_key < $9)
-  and (i.tenant, i.consumer, i.message_key) > ($1, $2, $3) and ($4 = '' or i.tenant = $4) and ($5 = '' or i.consumer = $5)`
+// inAnyScope returns the condition of a scan on row i, for the arguments of scanArgs. A tenant has a
+// statement of its own, so that a cached plan still uses the index.
+func (s *keySearch) inAnyScope() string {
+	tenant := `$4 = ''`
+	if s.Tenant != "" {
+		tenant = `i.tenant = $4`
+	}
+	return `(i.message_key >= $6 and i.message_key < $7 or i.message_key >= $8 and i.message_key < $9)
+  and (i.tenant, i.consumer, i.message_key) > ($1, $2, $3) and ` + tenant + ` and ($5 = '' or i.consumer = $5)`
+}
 
 // scanArgs returns the arguments of inAnyScope, and the limit as $10.
 func (s *keySearch) scanArgs(after inbox.Key, match Match, limit int) []any {
@@ -179,5 +191,5 @@ order by i.message_key limit $5`, count, c.tenant, c.consumer, from, to, limit)
 	if limit == 0 || s.unvisited == (inbox.Key{}) {
 		return nil
 	}
-	return s.admin.query(ctx, selection+inAnyScope+` order by i.tenant, i.consumer, i.message_key limit $10`, count, s.scanArgs(s.unvisited, match, limit)...)
+	return s.admin.query(ctx, selection+s.inAnyScope()+` order by i.tenant, i.consumer, i.message_key limit $10`, count, s.scanArgs(s.unvisited, match, limit)...)
 }

@@ -92,10 +92,8 @@ func (s *keySearch) page(ctx context.Context, match Match, limit int) (SearchRes
 		}
 		match = MatchPrefix
 	}
-	if limit <= 0 {
-		limit = defaultLimit
-	}
-	found, err := s.readBothTables(ctx, match, min(limit, MaxCount)+1)
+	limit = pageLimit(limit)
+	found, err := s.readBothTables(ctx, match, limit+1)
 	if err != nil {
 		return SearchResult{}, fmt.Errorf("inboxadmin: search the keys: %w", err)
 	}
@@ -116,7 +114,7 @@ func (s *keySearch) readBothTables(ctx context.Context, match Match, limit int) 
 	}
 	err := s.admin.query(ctx, `select i.tenant, i.consumer, i.message_key, max(i.parked_at), count(*) filter (where i.state in ('retry', 'waiting')),
   count(*) filter (where i.state = 'dead'), count(*) filter (where i.state = 'discarded')
-from @inbox_parked as i where `+inAnyScope+` group by 1, 2, 3 order by 1, 2, 3 limit $10`, func(rows *sql.Rows) error {
+from @inbox_parked as i where `+s.inAnyScope()+` group by 1, 2, 3 order by 1, 2, 3 limit $10`, func(rows *sql.Rows) error {
 		var k FoundKey
 		err := rows.Scan(&k.Tenant, &k.Consumer, &k.MessageKey, (*column.Time)(&k.At), &k.Pending, &k.Dead, &k.Discarded)
 		found[k.Key] = k

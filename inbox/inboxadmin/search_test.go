@@ -134,8 +134,8 @@ func TestSearchAmongManyTenants(t *testing.T) {
 	r.series(t, tenants, `insert into @inbox (tenant, consumer, message_key) select 10000 + n, 'c', 'K|' || n % 2 from series`)
 	_, err := r.db.ExecContext(t.Context(), "analyze "+r.prefix+"inbox")
 	noError(t, err)
-	for _, consumer := range []string{"", "c"} {
-		keys := r.searchAll(t, inboxadmin.SearchRequest{Text: "K|1", Consumer: consumer, Limit: 550})
+	for consumer, match := range map[string]inboxadmin.Match{"": inboxadmin.MatchPrefix, "c": inboxadmin.MatchBest} {
+		keys := r.searchAll(t, inboxadmin.SearchRequest{Text: "K|1", Consumer: consumer, Match: match, Limit: 550})
 		if len(slices.Compact(keys)) != tenants/2 || keys[0].Tenant != "10001" || keys[tenants/2-1].Tenant != "11199" {
 			t.Errorf("consumer %q: %d keys", consumer, len(keys))
 		}

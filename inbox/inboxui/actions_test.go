@@ -111,6 +111,7 @@ func TestResolveCallOfRequest(t *testing.T) {
 		form.submit("outcome", "not-happened").shows(ok, "Recorded the outcome", "Step charge: has not happened")
 
 		pay(http.StatusServiceUnavailable, 2, "")
+		form.submit("outcome", "not-happened").shows(http.StatusConflict, "made again after you opened the form")
 		v.get("?view=search&q=k1").click("k1").shows(ok, "stopped before the end").lacks("secret").click("Resolve").
 			submit("outcome", "happened", "result", `"secret receipt"`).shows(ok, "Step charge: done").lacks("secret")
 		pay(http.StatusOK, 2, "secret receipt")

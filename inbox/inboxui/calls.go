@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net/http"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/ackafter/ackafter/inbox"
@@ -35,6 +36,8 @@ type resolution struct {
 	inbox.Key
 	Step  string
 	Event event
+	// Target is where the form posts to. It names the attempt that the user decides on.
+	Target string
 }
 
 // call returns the run and the step that the URL names.
@@ -54,6 +57,16 @@ func getResolve(ctx context.Context, r *request) (response, error) {
 	if err != nil {
 		return nil, err
 	}
+	x, err := r.openStep(ctx, k, step)
+	if err != nil {
+		return nil, err
+	}
+	v := resolution{Key: k, Step: step, Event: r.stepEvent(x, true), Target: r.here("attempt", strconv.Itoa(x.Attempts))}
+	return page{template: "resolve", title: "Resolve " + step, data: v}, nil
+}
+
+// openStep reads an open call.
+func (r *request) openStep(ctx context.Context, k inbox.Key, step string) (*driver.Step, error) {
 	// An empty tenant selects all tenants here, but it is the first of them.
 	history, err := r.admin.History(ctx, inboxadmin.KeyFilter{MessageKey: k.MessageKey, Consumer: k.Consumer, Tenant: k.Tenant, Limit: 1})
 	if err != nil {
@@ -67,7 +80,7 @@ func getResolve(ctx context.Context, r *request) (response, error) {
 	if i < 0 {
 		return nil, errNotOpen
 	}
-	return page{template: "resolve", title: "Resolve " + step, data: resolution{Key: k, Step: step, Event: r.stepEvent(&steps[i], true)}}, nil
+	return &steps[i], nil
 }
 
 func postResolve(ctx context.Context, r *request) (string, error) {
@@ -87,7 +100,14 @@ func postResolve(ctx context.Context, r *request) (string, error) {
 	}
 	finished := r.logAction(ctx, "resolve", append(keyAttrs(k), slog.String("step", step), slog.Bool("happened", o.Happened))...)
 	var resolved inboxadmin.Resolved
-	err = r.withDatabase(ctx, func(ctx context.Context) (err error) {
+	err = r.withDatabase(ctx, func(ctx context.Context) error {
+		x, err := r.openStep(ctx, k, step)
+		if err != nil {
+			return err
+		}
+		if strconv.Itoa(x.Attempts) != r.query.Get("attempt") {
+			return failf(http.StatusConflict, "The call was made again after you opened the form, so nothing was changed. Check its outcome again.")
+		}
 		resolved, err = r.admin.ResolveRun(ctx, k, step, o)
 		return err
 	})
@@ -98,7 +118,7 @@ func postResolve(ctx context.Context, r *request) (string, error) {
 	case errors.Is(err, inbox.ErrInFlight):
 		return "", failf(http.StatusConflict, "The run is in progress, so nothing was changed. Try again when it has stopped.")
 	case err != nil:
-		return "", r.explain(err)
+		return "", err
 	}
 	return withNotice(keyLink(k), "resolve", resolved.Retried, 0), nil
 }

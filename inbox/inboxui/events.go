@@ -22,8 +22,10 @@ type event struct {
 	Facts    []fact
 	Error    string
 	Contents []*content // may hold nil
+	Folded   bool       // its details are routine, and open only on request
 
-	ParkedID int64  // of the message that it is about, if any
+	ParkedID int64 // of the message that it is about, if any
+	Actions  actionLinks
 	OpenCall string // the name of the step, if a user can resolve it
 }
 
@@ -74,7 +76,7 @@ func (r *request) stepEvent(x *driver.Step, stopped bool) event {
 	}
 	switch x.Status {
 	case driver.StepDone:
-		e.Title, e.Tone = e.Title+": done", "good"
+		e.Title, e.Tone, e.Folded = e.Title+": done", "good", true
 	case driver.StepFailed:
 		e.Title, e.Tone = e.Title+": has not happened", "bad"
 	default:
@@ -96,12 +98,14 @@ var differingFields = regexp.MustCompile(`: ((?:changed|added|missing|not named)
 // parkedEvent describes a parked message.
 func parkedEvent(p *driver.ParkedRecord, now time.Time) event {
 	e := event{At: p.ParkedAt, Error: p.Error, ParkedID: p.ID, Tone: "warn"}
+	tab, _ := tabOf(p.State)
+	e.Actions = tab.Links(messageLink("confirm", p.ID), p.Reason)
 	switch {
 	case p.State == driver.ParkedDiscarded:
 		e.Title, e.Tone, e.Error = "Discarded: "+string(p.Reason), "", ""
 		e.Facts = []fact{{"Discarded", display.Moment(p.Died, now)}, {"Note", p.Error}}
 	case p.Reason == inbox.ReasonConflict && p.State == driver.ParkedDead:
-		e.Title, e.Tone = "Conflict: the key arrived with another body", "bad"
+		e.Title, e.Tone = "Conflict: another body with this key became a dead letter", "bad"
 		e.Facts = []fact{{"Differing fields", "unknown; package fingerprint can name those of JSON bodies"}}
 		if match := differingFields.FindStringSubmatch(p.Error); match != nil {
 			e.Facts[0].Value, e.Error = match[1], ""

@@ -27,6 +27,7 @@ type overview struct {
 	// Shortened is how much time the charts cover, if that is less than Period.
 	Shortened string
 	Findings  []inbox.Finding
+	Unsafe    bool // a finding is an error
 	// The page is still useful if one of these parts fails.
 	ChartError, FindingsError *statusError
 }
@@ -66,6 +67,7 @@ func getOverview(ctx context.Context, r *request) (response, error) {
 	if v.Findings, err = r.admin.Findings(ctx, driver.AdviceRequest{}); err != nil {
 		v.FindingsError = r.explain(err)
 	}
+	v.Unsafe = slices.ContainsFunc(v.Findings, func(f inbox.Finding) bool { return f.Severity == inbox.SeverityError })
 	return page{template: "overview", title: "Overview", data: v, refresh: r.query.Get("refresh") != ""}, nil
 }
 

@@ -134,7 +134,6 @@ const maxHeaders = 100
 // message is the data of the template "message".
 type message struct {
 	*driver.ParkedRecord
-	Tab     stateTab
 	Event   event
 	Body    *content
 	Headers []*content
@@ -149,7 +148,6 @@ func getMessage(ctx context.Context, r *request) (response, error) {
 	}
 	m := p.Message
 	v := message{ParkedRecord: p, Event: parkedEvent(p, r.now), Body: r.content("Body", m.Body)}
-	v.Tab, _ = tabOf(p.State)
 	v.Event.Facts = append(v.Event.Facts, fact{"Parked", display.Moment(p.ParkedAt, r.now)}, fact{"Sent", display.Moment(m.Time, r.now)},
 		fact{"Event time", display.Moment(p.EventTime, r.now)}, fact{"Lane", p.Lane}, fact{"Copied", display.Moment(p.CopiedAt, r.now)})
 	v.Event.Contents = []*content{r.content("Broker key", m.Key)}
