@@ -200,7 +200,7 @@ func tourMarkup(o *operator) {
 
 	o.click("nav a", "Dead letters").showsMarkup("consumer", "error")
 	o.click("td.main a", "permanent error").shows(deadKey).showsMarkup("consumer", "tenant", "error")
-	o.click("td a", "Open").shows(deadKey, `"amount": 9007199254740993`, strconv.Quote(markup("body"))).
+	o.click("td a", "Message").shows(deadKey, `"amount": 9007199254740993`, strconv.Quote(markup("body"))).
 		showsMarkup("consumer", "tenant", "worker", "source", "id", "error", "header-name", "header-value", "broker-key", "lane")
 	o.click("a.button", "Discard").shows(deadKey).showsMarkup("consumer", "tenant", "error")
 	o.fill("input[name=note]", markup("note"))

@@ -5,6 +5,8 @@ import (
 	"database/sql"
 	"errors"
 	"time"
+
+	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 )
 
 // ReadLimit is how many rows Summary, Activity, Failures and Findings read with one query. It keeps
@@ -25,7 +27,7 @@ func pageLimit(limit int) int {
 func (a *Admin) query(ctx context.Context, template string, scan func(*sql.Rows) error, args ...any) (err error) {
 	rows, err := a.db.QueryContext(ctx, a.dialect.Expand(template), args...)
 	if err != nil {
-		return err
+		return sqlstore.WrapNoSchema(err)
 	}
 	defer func() { err = errors.Join(err, rows.Err(), rows.Close()) }()
 	for rows.Next() {

@@ -55,7 +55,7 @@ func TestActionsAreRefused(t *testing.T) {
 	anonymous := s.open(t, inboxui.Config{AllowActions: true})
 	anonymous.header.Del("User")
 	for _, v := range []*visitor{s.open(t, inboxui.Config{}), anonymous} {
-		v.get("?view=failures").shows(ok, "Read-only").lacks("Retry…").click("permanent").lacks("Retry…").click("Open 1").lacks("Retry…")
+		v.get("?view=failures").shows(ok, "Read-only").lacks("Retry…").click("permanent").lacks("Retry…").click("Message 1").lacks("Retry…")
 		v.get(retry).shows(http.StatusForbidden, "read-only")
 		v.send(http.MethodPost, retry, nil).shows(http.StatusForbidden, "read-only")
 		v.send(http.MethodPost, "?view=resolve&consumer=c&key=k&step=s", nil).shows(http.StatusForbidden, "read-only")
@@ -113,12 +113,13 @@ func TestResolveCallOfRequest(t *testing.T) {
 		pay(http.StatusServiceUnavailable, 2, "")
 		form.submit("outcome", "not-happened").shows(http.StatusConflict, "made again after you opened the form")
 		v.get("?view=search&q=k1").click("k1").shows(ok, "stopped before the end").lacks("secret").click("Resolve").
-			submit("outcome", "happened", "result", `"secret receipt"`).shows(ok, "Step charge: done").lacks("secret")
+			submit("outcome", "happened", "result", `"secret receipt"`).shows(ok, "Step charge: an operator recorded that it happened").lacks("secret")
 		pay(http.StatusOK, 2, "secret receipt")
 
 		form.submit("outcome", "happened").shows(http.StatusNotFound, "not open")
 		v.get("?view=calls").shows(ok, "No pipeline call is waiting")
-		v.logged("user=ann action=resolve consumer=payments", "step=charge happened=true", "inboxui: action failed")
+		v.get("?view=key&key=k1|POST|/pay").shows(ok, "Handled", "over HTTP are not counted")
+		v.logged("user=ann action=resolve consumer=payments", "step=charge happened=true changed=1", "inboxui: action failed")
 		if strings.Contains(v.log.String(), "secret") {
 			t.Errorf("the log has a result:\n%s", v.log)
 		}

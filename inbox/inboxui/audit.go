@@ -10,7 +10,7 @@ import (
 )
 
 // logAction logs an action before it changes anything, so that a crash cannot hide it. Call finished
-// with the number of changed messages.
+// with the number of changed messages or calls.
 func (r *request) logAction(ctx context.Context, action string, attrs ...any) (finished func(changed int, err error)) {
 	logger := r.cfg.Logger.With(slog.String("user", r.user), slog.String("action", action)).With(attrs...)
 	logger.InfoContext(ctx, "inboxui: action started")

@@ -93,8 +93,10 @@ func postResolve(ctx context.Context, r *request) (string, error) {
 	switch {
 	case !o.Happened && outcome != "not-happened":
 		return "", failf(http.StatusBadRequest, "Choose whether the call happened. Nothing was changed.")
-	case result != "" && (!o.Happened || !json.Valid([]byte(result))):
-		return "", failf(http.StatusBadRequest, "The result must be JSON, and only a call that happened has one. Nothing was changed.")
+	case result != "" && !o.Happened:
+		return "", failf(http.StatusBadRequest, "Only a call that happened has a result. Nothing was changed; go back and clear it.")
+	case result != "" && !json.Valid([]byte(result)):
+		return "", failf(http.StatusBadRequest, "The result must be JSON, so a text needs double quotes. Nothing was changed; go back and correct it.")
 	case result != "":
 		o.Result = json.RawMessage(result)
 	}
@@ -111,7 +113,11 @@ func postResolve(ctx context.Context, r *request) (string, error) {
 		resolved, err = r.admin.ResolveRun(ctx, k, step, o)
 		return err
 	})
-	finished(resolved.Retried, err)
+	changed := 0
+	if resolved.Key == k { // The outcome is recorded, even if retrying the dead letter failed.
+		changed = 1
+	}
+	finished(changed, err)
 	switch {
 	case errors.Is(err, inbox.ErrNotFound):
 		return "", errNotOpen

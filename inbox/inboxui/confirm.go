@@ -2,7 +2,6 @@ package inboxui
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"math"
 	"net/http"
@@ -122,7 +121,10 @@ func postConfirm(ctx context.Context, r *request) (string, error) {
 	finished(result.Count, err)
 	if err != nil {
 		failure := r.explain(err)
-		failure.Text = fmt.Sprintf("The action stopped after %s, and may have changed up to 500 more. %s", display.Plural(int64(result.Count), "message"), failure.Text)
+		failure.Text += " The action changed " + display.Plural(int64(result.Count), "message") + " before this."
+		if !isDenied(err) {
+			failure.Text += " The batch that failed may have been applied too."
+		}
 		return "", failure
 	}
 	skipped := 0

@@ -74,16 +74,19 @@ func (r *request) stepEvent(x *driver.Step, stopped bool) event {
 		Facts:    []fact{{"Kind", x.Kind}, {"Attempts", strconv.Itoa(x.Attempts)}, {"Correlation id", x.CorrelationID}},
 		Contents: []*content{r.content("Request", x.Request), r.content("Result", x.Result)},
 	}
-	switch x.Status {
-	case driver.StepDone:
+	took := fact{"Took", x.FinishedAt.Sub(x.StartedAt).Round(time.Millisecond).String()}
+	switch {
+	case x.Status == driver.StepDone && x.Kind == "call" && x.Error != "": // A call that succeeds clears its error.
+		e.Title, e.Tone, took = e.Title+": an operator recorded that it happened", "good", fact{"Recorded", display.Moment(x.FinishedAt, r.now)}
+	case x.Status == driver.StepDone:
 		e.Title, e.Tone, e.Folded = e.Title+": done", "good", true
-	case driver.StepFailed:
+	case x.Status == driver.StepFailed:
 		e.Title, e.Tone = e.Title+": has not happened", "bad"
 	default:
 		e.Title, e.Tone = e.Title+": started, may have happened", "warn"
 	}
 	if !x.FinishedAt.IsZero() {
-		e.Facts = append(e.Facts, fact{"Took", x.FinishedAt.Sub(x.StartedAt).Round(time.Millisecond).String()})
+		e.Facts = append(e.Facts, took)
 	}
 	if stopped && pipeline.IsOpen(x) {
 		e.OpenCall = x.Name

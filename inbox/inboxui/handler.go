@@ -10,6 +10,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/sqlstate"
 )
 
 // maxConnections is how many requests use the database at once. The dashboard may share its pool with consumers.
@@ -206,7 +207,12 @@ func (d *dashboard) explain(err error) *statusError {
 		e.status = http.StatusGatewayTimeout
 		e.Text = fmt.Sprintf("The database did not answer within %v. Try again, or narrow the page to a tenant or a consumer.", d.cfg.Timeout)
 	case errors.Is(err, inbox.ErrNoSchema):
-		e.status, e.Text = http.StatusServiceUnavailable, "The inbox tables are missing or too old. Check the database URL, or run ackafter migrate up."
+		e.status, e.Text = http.StatusServiceUnavailable, "The inbox tables are missing or too old. Check the database URL and inboxadmin.Config.Schema, or run ackafter migrate up."
+	case isDenied(err):
+		e.status, e.Text = http.StatusForbidden, "The dashboard's database role lacks a privilege. Pages need select on the inbox tables, "+
+			"retrying and discarding need update on inbox_parked, and resolving needs the service's grants."
 	}
 	return e
 }
+
+func isDenied(err error) bool { return sqlstate.Of(err) == sqlstate.InsufficientPrivilege }

@@ -2,6 +2,7 @@ package inboxui_test
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -9,7 +10,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/jackc/pgx/v5/stdlib"
+
 	"github.com/ackafter/ackafter/inbox/inboxui"
+	"github.com/ackafter/ackafter/internal/testutil/pgtest"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 )
 
@@ -122,4 +127,14 @@ func TestCheckHost(t *testing.T) {
 func TestDocCode(t *testing.T) {
 	t.Parallel()
 	testenv.RequireDocCode(t, "../../docs/dashboard.md", "example_test.go")
+}
+
+func TestRoleThatOnlyReads(t *testing.T) {
+	t.Parallel()
+	schema := pgtest.Schema(t, pgtest.URL(t, pgtest.Postgres))
+	newShop(t, stdlib.OpenDBFromPool(schema.Pool(t, nil))).fail(t, event("1", "paid"), errors.New("failed"))
+	reader := schema.Pool(t, func(c *pgxpool.Config) { c.ConnConfig.RuntimeParams["role"] = "pg_read_all_data" })
+	v := newShop(t, stdlib.OpenDBFromPool(reader)).open(t, inboxui.Config{AllowActions: true})
+	v.get("").shows(ok, "Dead letters 1", "may not write all that a consumer must").lacks("grant ")
+	v.get("?view=confirm&action=retry&id=1").submit().shows(http.StatusForbidden, "update on inbox_parked", "changed 0 messages").lacks("may have been applied")
 }

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"regexp"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
@@ -30,6 +31,12 @@ type timeline struct {
 	inbox.Key
 	Record *inboxadmin.KeyRecord // nil if it has only parked messages
 	Events []event               // oldest first
+}
+
+// OverHTTP reports whether the key came from a request or a webhook, whose duplicates nobody records.
+func (t *timeline) OverHTTP() bool {
+	kind, _, _ := strings.Cut(t.Record.Source, ":")
+	return kind == "http" || kind == "webhook"
 }
 
 func getKey(ctx context.Context, r *request) (response, error) {

@@ -18,6 +18,9 @@ var periods = []string{"5m", "1h", "24h"}
 
 const defaultPeriod = "1h"
 
+// restrictions are the codes of findings that are errors for a consumer, but normal for an operator's connection.
+var restrictions = []string{"privileges", "read_only", "standby"}
+
 // overview is the data of the template "overview".
 type overview struct {
 	inboxadmin.Summary
@@ -25,9 +28,10 @@ type overview struct {
 	Periods []string
 	Period  string
 	// Shortened is how much time the charts cover, if that is less than Period.
-	Shortened string
-	Findings  []inbox.Finding
-	Unsafe    bool // a finding is an error
+	Shortened  string
+	Findings   []inbox.Finding
+	Unsafe     bool // a finding is an error
+	Restricted bool // a consumer could not run on the dashboard's connection
 	// The page is still useful if one of these parts fails.
 	ChartError, FindingsError *statusError
 }
@@ -67,6 +71,11 @@ func getOverview(ctx context.Context, r *request) (response, error) {
 	if v.Findings, err = r.admin.Findings(ctx, driver.AdviceRequest{}); err != nil {
 		v.FindingsError = r.explain(err)
 	}
+	v.Findings = slices.DeleteFunc(v.Findings, func(f inbox.Finding) bool {
+		own := slices.Contains(restrictions, f.Code)
+		v.Restricted = v.Restricted || own
+		return own
+	})
 	v.Unsafe = slices.ContainsFunc(v.Findings, func(f inbox.Finding) bool { return f.Severity == inbox.SeverityError })
 	return page{template: "overview", title: "Overview", data: v, refresh: r.query.Get("refresh") != ""}, nil
 }

@@ -41,15 +41,16 @@ func (a asset) write(w http.ResponseWriter, _ *request) error {
 	return nil
 }
 
-// maxLine is how many characters of a key or an error a list shows.
-const maxLine = 160
+// maxLine is how many characters of a key or an error a list shows, and maxKey how many of a key a heading does.
+const maxLine, maxKey = 160, 512
 
-// parseTemplates returns the templates. They pass stored texts through "text", "line" or "lines", which
-// make control characters visible. html/template then escapes the result.
+// parseTemplates returns the templates. They pass stored texts through "text", "line", "key" or "lines",
+// which make control characters visible. html/template then escapes the result.
 func parseTemplates() (*template.Template, error) {
 	return template.New("").Funcs(template.FuncMap{
 		"text":  display.Printable,
 		"line":  func(s string) string { return display.Printable(display.Shortened(s, maxLine)) },
+		"key":   func(s string) string { return display.Printable(display.Shortened(s, maxKey)) },
 		"lines": func(s string) string { return display.Block([]byte(s)) },
 
 		"number": display.Grouped,
