@@ -28,6 +28,11 @@ func TestShowMatches(t *testing.T) {
 			[]string{"show", "--prefix", "4711"}, []string{"show", "--prefix", "4711", "--limit", "1"},
 			[]string{"show", "--prefix", "4711|", "--limit", "2", "--json"}, []string{"show", "--prefix", "4711|paid", "--limit", "1"},
 			[]string{"show", "--prefix", "4711", "--tenant", "other"}, []string{"show", "--prefix", "9", "--json"})
+
+		term.insertKey(keyRow{consumer: "checkout", key: "4711"})
+		known := term.run("show", "4711")
+		known.expect(t, exitOK, "consumer checkout", "keys with further parts", "4711|paid", "4711|shipped")
+		known.lacks(t, "47110")
 	})
 }
 

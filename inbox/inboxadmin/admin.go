@@ -26,8 +26,8 @@ type Config struct {
 	// connection's search_path finds the tables. Any name is an error on SQLite.
 	Schema string
 
-	// Clock replaces the database's clock in Now and the methods that compare with it, for tests. It may be
-	// called concurrently. Nil: the database's clock.
+	// Clock replaces the database's clock in Now and the methods that compare with it, for tests.
+	// It may be called concurrently. Nil: the database's clock.
 	Clock func() time.Time
 }
 
