@@ -19,8 +19,7 @@ import (
 )
 
 // An operator uses the dashboard in a real browser, beside a running consumer.
-func TestDashboard(t *testing.T) {
-	t.Parallel()
+func TestDashboard(t *testing.T) { //nolint:paralleltest // Beside the crash tests, the browser is six times as slow and delays them.
 	b := newBrowser(t)
 	plain := dashboardNames{consumer: "billing", worker: "billing-7f9c", user: "ada"}
 	marked := dashboardNames{consumer: markup("consumer"), tenant: markup("tenant"), worker: markup("worker"), user: markup("user")}
@@ -39,16 +38,16 @@ func TestDashboard(t *testing.T) {
 	for _, setup := range []struct { //nolint:paralleltest // The subtests share one tab.
 		name  string
 		rig   func(*testing.T, dashboardNames) *dashboardRig
-		path  string // With a trailing slash, it is stripped.
-		quick func(task string) bool
+		path  string   // With a trailing slash, it is stripped.
+		quick []string // the tasks that make test runs
 	}{
-		{"postgres under a prefix", postgresDashboard, "/ops/inbox/", func(string) bool { return true }},
-		{"postgres at an exact path", postgresDashboard, "/admin/inbox", func(task string) bool { return task == "retry" }},
-		{"sqlite under a prefix", sqliteDashboard, "/ops/inbox/", func(string) bool { return false }},
+		{"postgres under a prefix", postgresDashboard, "/ops/inbox/", []string{"search", "retry", "markup on a phone"}},
+		{"postgres at an exact path", postgresDashboard, "/admin/inbox", nil},
+		{"sqlite under a prefix", sqliteDashboard, "/ops/inbox/", nil},
 	} {
 		for _, task := range tasks {
 			t.Run(setup.name+"/"+task.name, func(t *testing.T) {
-				if !setup.quick(task.name) {
+				if !slices.Contains(setup.quick, task.name) {
 					testenv.FullOnly(t)
 				}
 				rig := setup.rig(t, task.names)

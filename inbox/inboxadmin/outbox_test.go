@@ -8,11 +8,12 @@ import (
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/pipeline"
 )
 
 func testOutbox(t *testing.T, r rig) {
-	const messages = 20_001 // more than one page of a dry run
+	messages := testenv.Size(100, 20_001) // The latter is more than one page of a dry run.
 	const columns = "destination, lane, message_id, created_at"
 	r.insert(t, "inbox_outbox", columns+", attempts, retry_at", "orders", 1, "refused", r.ago(time.Hour), 2, r.ago(-time.Hour))
 	_, err := r.db.ExecContext(t.Context(), `with recursive n (i) as (select 2 union all select i + 1 from n where i < $1)
@@ -20,7 +21,7 @@ func testOutbox(t *testing.T, r rig) {
 	noError(t, err)
 
 	stats, err := r.Stats(t.Context(), "")
-	if b := stats.Outbox; err != nil || !stats.OutboxCounted || len(b) != 1 || b[0].Messages != messages || b[0].Refused != 1 || !b[0].Oldest.Equal(r.ago(time.Hour)) {
+	if b := stats.Outbox; err != nil || !stats.OutboxCounted || len(b) != 1 || b[0].Messages != int64(messages) || b[0].Refused != 1 || !b[0].Oldest.Equal(r.ago(time.Hour)) {
 		t.Errorf("backlog %+v, %v", b, err)
 	}
 	if rows, err := r.ListOutbox(t.Context(), driver.OutboxFilter{}, 2); err != nil || len(rows) != 2 || rows[0].Attempts != 2 || !rows[1].Held {
