@@ -3,11 +3,14 @@ package main
 import (
 	"strings"
 	"testing"
+
+	"github.com/ackafter/ackafter/internal/testutil/testenv"
 )
 
 // Every part runs, delivers its messages and prints its rows.
 func TestOutboxParts(t *testing.T) {
 	t.Parallel()
+	testenv.FullOnly(t)
 	o, err := parseOutbox(strings.Fields("-reps 1 -messages 150 -slow 20 -large 300 -samples 2 -idle 10ms"), t.Output())
 	if err != nil {
 		t.Fatal(err)

@@ -49,8 +49,8 @@ func TestFingerprintsOfLargeBodiesAreTheReleasedOnes(t *testing.T) {
 
 //nolint:paralleltest // It measures the allocations of the process.
 func TestMemoryIsInProportionToTheBody(t *testing.T) {
-	numbers := "[" + strings.Repeat("1e1000,", 140_000) + "1]"
-	for _, body := range []string{numbers, `{"a":{"b":` + numbers + `}}`, "[" + strings.Repeat(`{"a":1e1000},`, 20_000) + "1]"} {
+	numbers := "[" + strings.Repeat("1e1000,", testenv.Size(14_000, 140_000)) + "1]"
+	for _, body := range []string{numbers, `{"a":{"b":` + numbers + `}}`, "[" + strings.Repeat(`{"a":1e1000},`, testenv.Size(2_000, 20_000)) + "1]"} {
 		testenv.BoundAllocation(t, 20*len(body), func() { of(t, fingerprint.JSON(), body) })
 	}
 }
