@@ -106,7 +106,7 @@ func (p *program) check(ctx context.Context, db *database, b *brokers, f *checkF
 	if found == nil {
 		return checkErr
 	}
-	if (len(f.sources) > 0 || f.repeats > 0) && db.store.Check(ctx) == nil {
+	if (len(f.sources) > 0 || f.repeats > 0) && db.admin.Check(ctx) == nil {
 		windows, err := p.checkWindows(ctx, db, b, f)
 		found, checkErr = append(found, windows...), cmp.Or(err, checkErr)
 		inbox.SortFindings(found)

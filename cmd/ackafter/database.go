@@ -29,10 +29,7 @@ type database struct {
 	pool *pgxpool.Pool // nil for SQLite
 
 	admin *inboxadmin.Admin
-	store interface {
-		driver.Purger
-		Check(ctx context.Context) error
-	}
+	store driver.Purger
 	// newPlanner returns a consumer on the store whose handler never runs.
 	newPlanner func(name string, key keyfunc.Func, cfg *inbox.Config) (planner, error)
 }
@@ -132,7 +129,7 @@ func (db *database) close() {
 
 // checkedNow checks the tables and returns the database's time.
 func (db *database) checkedNow(ctx context.Context) (time.Time, error) {
-	if err := db.store.Check(ctx); err != nil {
+	if err := db.admin.Check(ctx); err != nil {
 		return time.Time{}, err
 	}
 	return db.admin.Now(ctx)

@@ -49,18 +49,12 @@ func (a *Admin) activity(ctx context.Context, period time.Duration) (v Activity,
 	if err != nil {
 		return v, err
 	}
-	consumers, err := a.Consumers(ctx)
-	if err != nil {
-		return v, err
-	}
 	covered := max(now.Sub(recent.since), 0)
 	v = Activity{Step: roundStep(covered), Shortened: covered < period, Handled: map[string][]int64{}}
 	v.Intervals = int(covered / v.Step)
 	v.Start = now.Truncate(v.Step).Add(-time.Duration(v.Intervals-1) * v.Step).UTC()
-	for _, c := range consumers {
-		if recent.includes(c.Name) {
-			v.Handled[c.Name] = make([]int64, v.Intervals)
-		}
+	for consumer := range recent.retentions {
+		v.Handled[consumer] = make([]int64, v.Intervals)
 	}
 	where, args := recent.condition(a, a.timeArg(v.Start), v.Step.Microseconds())
 	interval := `cast(floor(date_part('epoch', i.processed_at - $1) * 1000000 / cast($2 as bigint)) as bigint)`

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/sqlstate"
 )
 
 // Erase erases personal data of a key or a tenant, up to r.Limit rows of each kind. Call it until the
@@ -30,7 +31,7 @@ func (a *Admin) CountErasable(ctx context.Context, r driver.EraseRequest) (drive
 	}
 	e.Outbox, err = a.DiscardOutbox(ctx, OutboxRequest{Filter: r.OutboxFilter(), DryRun: true})
 	if outboxUnused(err) {
-		e.OutboxDenied, err = isDenied(err), nil
+		e.OutboxDenied, err = sqlstate.IsDenied(err), nil
 	}
 	return e, err
 }

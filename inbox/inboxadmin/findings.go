@@ -3,7 +3,6 @@ package inboxadmin
 import (
 	"context"
 	"database/sql"
-	"encoding/json"
 	"fmt"
 	"slices"
 	"time"
@@ -11,6 +10,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/column"
+	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 	"github.com/ackafter/ackafter/internal/outsidewindow"
 )
 
@@ -82,15 +82,8 @@ func (a *Admin) withFewRuns(ctx context.Context, sources []refusedSource, oldest
 	if err != nil {
 		return nil, err
 	}
-	var rows [][]any
-	for _, s := range sources {
-		rows = append(rows, []any{s.consumer, s.source, s.since.UnixMicro()})
-	}
-	list, err := json.Marshal(rows)
-	if err != nil {
-		return nil, err
-	}
-	where, args := recent.condition(a, string(list), outsidewindow.Many)
+	list := sqlstore.List(sources, func(s refusedSource) []any { return []any{s.consumer, s.source, s.since.UnixMicro()} })
+	where, args := recent.condition(a, list, outsidewindow.Many)
 	recovered := map[[2]string]bool{}
 	err = a.query(ctx, `with r as materialized (select t.consumer, t.source, {time t.since} as since from {list $1 consumer text, source text, since bigint} as t)
 select r.consumer, r.source from @inbox as i cross join r

@@ -21,11 +21,8 @@ var errNoOutbox = fmt.Errorf("inboxadmin: the store has no outbox: %w", errors.E
 
 // outboxUnused reports whether err is normal for a service without an outbox.
 func outboxUnused(err error) bool {
-	return errors.Is(err, errNoOutbox) || errors.Is(err, inbox.ErrNoSchema) || isDenied(err)
+	return errors.Is(err, errNoOutbox) || errors.Is(err, inbox.ErrNoSchema) || sqlstate.IsDenied(err)
 }
-
-// isDenied reports whether the database role lacks a privilege.
-func isDenied(err error) bool { return sqlstate.Of(err) == sqlstate.InsufficientPrivilege }
 
 // ListOutbox returns up to limit unpublished messages in id order, without bodies and headers. For the
 // next page, set f.AfterID to the last id.

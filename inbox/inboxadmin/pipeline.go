@@ -89,6 +89,12 @@ func (a *Admin) callsOfDeadLetters(ctx context.Context, consumer string, limit i
 	return calls, nil
 }
 
+// Steps returns the recorded steps of the run with exactly this key, in the order in which they began.
+// An empty tenant means no tenant, not all. An unknown key has no steps, and is no error.
+func (a *Admin) Steps(ctx context.Context, key inbox.Key) ([]driver.Step, error) {
+	return a.store.Steps(ctx, key)
+}
+
 // Resolved is the result of Admin.Resolve.
 type Resolved struct {
 	// Key identifies the run.

@@ -18,9 +18,6 @@ import (
 // A key expires later if its event time is ahead of the database's clock.
 const expirySlack = time.Minute
 
-// farFuture is later than any expiry.
-var farFuture = time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC)
-
 // recentKeys selects recently handled keys at a bounded cost. The time of handling has no index. So a
 // small table is read whole, and a large one through the index of expiry: a key expires its consumer's
 // retention after it was handled.
@@ -28,8 +25,9 @@ type recentKeys struct {
 	// The selection includes the keys that were handled from since to now, and may include older ones.
 	since, now time.Time
 
-	whole      bool
-	retentions map[string]time.Duration // by consumer, unless whole
+	whole bool // the table is small, so all of it is selected
+	// retentions has the registered consumers whose keys are included.
+	retentions map[string]time.Duration
 }
 
 // recentKeys selects the keys that were handled since a time. It moves that time forward as far as
@@ -37,17 +35,20 @@ type recentKeys struct {
 func (a *Admin) recentKeys(ctx context.Context, since, now time.Time) (*recentKeys, error) {
 	r := &recentKeys{since: since, now: now, retentions: map[string]time.Duration{}}
 	err := a.queryRow(ctx, `select not exists (select 1 from @inbox limit 1 offset $1)`, ReadLimit).Scan(&r.whole)
-	if err != nil || r.whole {
-		return r, err
+	if err != nil {
+		return nil, err
 	}
 	consumers, err := a.Consumers(ctx)
 	if err != nil {
 		return nil, err
 	}
 	for _, c := range consumers {
-		if c.Retention > 0 {
+		if r.whole || c.Retention > 0 {
 			r.retentions[c.Name] = c.Retention
 		}
+	}
+	if r.whole {
+		return r, nil
 	}
 	for _, retention := range r.distinctRetentions() {
 		var cutoff time.Time

@@ -162,7 +162,7 @@ func (s *keySearch) scanArgs(after inbox.Key, match Match, limit int) []any {
 	parts := match.split()
 	from1, to1 := s.keyRange(parts[0])
 	from2, to2 := s.keyRange(parts[len(parts)-1])
-	return asStored(after).Args(s.Tenant, s.Consumer, from1, to1, from2, to2, limit)
+	return sqlstore.Key(after).Args(s.Tenant, s.Consumer, from1, to1, from2, to2, limit)
 }
 
 // readKeys calls scan with the columns of the first limit rows of table inbox that match, in key order.

@@ -98,7 +98,7 @@ func (s *keySearch) page(ctx context.Context, match Match, limit int) (SearchRes
 		return SearchResult{}, fmt.Errorf("inboxadmin: search the keys: %w", err)
 	}
 	result := SearchResult{Match: match, Keys: slices.SortedFunc(maps.Values(found), func(a, b FoundKey) int {
-		return asStored(a.Key).Compare(asStored(b.Key))
+		return sqlstore.Key(a.Key).Compare(sqlstore.Key(b.Key))
 	})}
 	if len(result.Keys) > limit {
 		result.Keys, result.Next = result.Keys[:limit], result.Keys[limit-1].Key
@@ -131,9 +131,4 @@ from @inbox_parked as i where `+s.inAnyScope()+` group by 1, 2, 3 order by 1, 2,
 		found[k.Key] = k
 		return err
 	})
-}
-
-// asStored converts a key that was read from a table, without shortening it again.
-func asStored(k inbox.Key) sqlstore.Key {
-	return sqlstore.Key{Tenant: k.Tenant, Consumer: k.Consumer, MessageKey: k.MessageKey}
 }

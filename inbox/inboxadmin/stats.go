@@ -180,6 +180,9 @@ func (r *statsReader) readExpired(ctx context.Context) error {
 	return err
 }
 
+// farFuture is later than any expiry.
+var farFuture = time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC)
+
 // readRates finds recent keys by their expiry, because processed_at has no index.
 func (r *statsReader) readRates(ctx context.Context) error {
 	a := r.admin

@@ -32,7 +32,8 @@ func withNotice(next, action string, changed, skipped int) string {
 	return extend(next, "done", action, "changed", strconv.Itoa(changed), "skipped", unlessZero(skipped))
 }
 
-// notice words the report in the URL. It takes only numbers from there, so a link cannot forge a text.
+// notice returns the message that withNotice put into the URL. It reads only the action and numbers from
+// there, so a link cannot forge a text.
 func (r *request) notice() string {
 	changed, _ := positive(r.query, "changed") // Zero if it is missing.
 	var text string

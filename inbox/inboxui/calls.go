@@ -67,15 +67,10 @@ func getResolve(ctx context.Context, r *request) (response, error) {
 
 // openStep reads an open call.
 func (r *request) openStep(ctx context.Context, k inbox.Key, step string) (*driver.Step, error) {
-	// An empty tenant selects all tenants here, but it is the first of them.
-	history, err := r.admin.History(ctx, inboxadmin.KeyFilter{MessageKey: k.MessageKey, Consumer: k.Consumer, Tenant: k.Tenant, Limit: 1})
+	steps, err := r.admin.Steps(ctx, k)
 	if err != nil {
 		return nil, err
 	}
-	if len(history.Records) == 0 || history.Records[0].Key != k {
-		return nil, errNotOpen
-	}
-	steps := history.Records[0].Steps
 	i := slices.IndexFunc(steps, func(x driver.Step) bool { return x.Name == step && pipeline.IsOpen(&x) })
 	if i < 0 {
 		return nil, errNotOpen

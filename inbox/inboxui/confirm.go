@@ -12,6 +12,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/display"
+	"github.com/ackafter/ackafter/internal/sqlstate"
 )
 
 // maxNote limits the note of a discard, in characters.
@@ -122,7 +123,7 @@ func postConfirm(ctx context.Context, r *request) (string, error) {
 	if err != nil {
 		failure := r.explain(err)
 		failure.Text += " The action changed " + display.Plural(int64(result.Count), "message") + " before this."
-		if !isDenied(err) {
+		if !sqlstate.IsDenied(err) {
 			failure.Text += " The batch that failed may have been applied too."
 		}
 		return "", failure

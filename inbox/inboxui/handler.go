@@ -199,7 +199,7 @@ func failf(status int, format string, args ...any) error {
 	return &statusError{status: status, Text: fmt.Sprintf(format, args...)}
 }
 
-// explain words an error of the database.
+// explain returns the status and the text of the error page for a database error.
 func (d *dashboard) explain(err error) *statusError {
 	e := &statusError{status: http.StatusInternalServerError, Text: "The database returned an error.", Detail: err.Error()}
 	switch {
@@ -208,11 +208,9 @@ func (d *dashboard) explain(err error) *statusError {
 		e.Text = fmt.Sprintf("The database did not answer within %v. Try again, or narrow the page to a tenant or a consumer.", d.cfg.Timeout)
 	case errors.Is(err, inbox.ErrNoSchema):
 		e.status, e.Text = http.StatusServiceUnavailable, "The inbox tables are missing or too old. Check the database URL and inboxadmin.Config.Schema, or run ackafter migrate up."
-	case isDenied(err):
+	case sqlstate.IsDenied(err):
 		e.status, e.Text = http.StatusForbidden, "The dashboard's database role lacks a privilege. Pages need select on the inbox tables, "+
 			"retrying and discarding need update on inbox_parked, and resolving needs the service's grants."
 	}
 	return e
 }
-
-func isDenied(err error) bool { return sqlstate.Of(err) == sqlstate.InsufficientPrivilege }

@@ -14,7 +14,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
 )
 
-// maxTimelines is for how many tenants and consumers the key page shows the handling.
+// maxTimelines limits the key page, which has one timeline for each tenant and consumer with the key.
 const maxTimelines = 20
 
 // keyHistory is the data of the template "key".

@@ -41,8 +41,11 @@ func (a asset) write(w http.ResponseWriter, _ *request) error {
 	return nil
 }
 
-// maxLine is how many characters of a key or an error a list shows, and maxKey how many of a key a heading does.
-const maxLine, maxKey = 160, 512
+// Pages cut long texts after this many characters.
+const (
+	maxLine = 160 // a key or an error in a list
+	maxKey  = 512 // a key in a heading
+)
 
 // parseTemplates returns the templates. They pass stored texts through "text", "line", "key" or "lines",
 // which make control characters visible. html/template then escapes the result.

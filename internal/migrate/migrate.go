@@ -83,7 +83,7 @@ func (d Database) Up(ctx context.Context) (from int, err error) {
 // release can use the tables as they are.
 func (d Database) Ensure(ctx context.Context) error {
 	from, err := d.Up(ctx)
-	if from >= migrations.MinVersion && sqlstate.Of(err) == sqlstate.InsufficientPrivilege {
+	if from >= migrations.MinVersion && sqlstate.IsDenied(err) {
 		return nil
 	}
 	return err

@@ -6,6 +6,9 @@ import "errors"
 // InsufficientPrivilege means that the role lacks a privilege.
 const InsufficientPrivilege = "42501"
 
+// IsDenied reports whether err wraps the error InsufficientPrivilege.
+func IsDenied(err error) bool { return Of(err) == InsufficientPrivilege }
+
 // Of returns the SQLSTATE of the PostgreSQL error that err wraps, or "" if there is none.
 // It supports errors with a SQLState method (pgx, lib/pq) and those of bun's pgdriver.
 func Of(err error) string {

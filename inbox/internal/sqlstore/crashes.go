@@ -26,7 +26,7 @@ func (s *Store) EndRuns(ctx context.Context, consumer string, ids ...string) err
 	return s.db.Call(ctx, ofConsumer("end runs", consumer), func(ctx context.Context) error {
 		return s.write(ctx,
 			statement(`delete from @inbox_runs where consumer = $1 and run_id {in select t.id from {list $2 id text} as t}`,
-				consumer, list(ids, func(id string) []any { return []any{id} })),
+				consumer, List(ids, func(id string) []any { return []any{id} })),
 			statement(`update @inbox_consumers set last_seen_at = {now} where consumer = $1`, consumer),
 			statement(`with l as materialized (select s.tenant, s.consumer, s.message_key, s.fingerprint from @inbox_starts as s
   where s.consumer = $1 and s.updated_at <= {now} - {interval $2} limit 1000 {try-lock s})

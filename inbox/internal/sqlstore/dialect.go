@@ -68,7 +68,7 @@ var innermostMacro = regexp.MustCompile(`\{([a-z-]+)\s*([^{}]*)\}`)
 // Dialect turns templates into the SQL of one database. It is safe for concurrent use.
 //
 // A template has @ before each table name, $1 for an argument, and the macros in dialect.go. The
-// macro {list $1 id bigint, name text} is a subquery over the JSON that function list encodes.
+// macro {list $1 id bigint, name text} is a subquery over the JSON that function List encodes.
 // Its additional column n numbers the rows from 1.
 type Dialect struct {
 	sqlite bool

@@ -144,7 +144,7 @@ func (s *Store) findDue(ctx context.Context, r *driver.LeaseRequest, look *turns
 		found.Walk.Ended = true
 		return found, err
 	}
-	hot := list(look.Hot, func(lane []byte) []any { return []any{hex.EncodeToString(lane)} })
+	hot := List(look.Hot, func(lane []byte) []any { return []any{hex.EncodeToString(lane)} })
 	after, dueFirst := NotNull(look.After), 0
 	if look.DueFirst {
 		dueFirst = 1

@@ -109,7 +109,7 @@ func CheckHorizon(ctx context.Context, run Runner, c *driver.Claim, replaced *dr
 const partitionRows = `{list $1 consumer text, source text} as t`
 
 func partitionList(all []partitions.Partition) string {
-	return list(all, func(p partitions.Partition) []any { return []any{p.Consumer, p.Source} })
+	return List(all, func(p partitions.Partition) []any { return []any{p.Consumer, p.Source} })
 }
 
 // RegisterPartitions returns the statement that gives new partitions a horizon. A partition starts
@@ -168,7 +168,7 @@ group by t.consumer, t.source order by min(t.n)
 on conflict (consumer, source) do update set updated_at = excluded.updated_at,
   position = case when h.position is null or excluded.position > h.position then excluded.position else h.position end,
   event_time = case when h.event_time is null or excluded.event_time > h.event_time then excluded.event_time else h.event_time end`,
-		list(horizons, func(h driver.Horizon) []any {
+		List(horizons, func(h driver.Horizon) []any {
 			return []any{h.Consumer, h.Source, Position(h.Position), Micros(h.EventTime)}
 		}))
 }

@@ -127,7 +127,7 @@ func (s *Store) PollOutbox(ctx context.Context, destinations []string) ([]string
 where (select o.id ` + queuedRows + `d.name order by o.id limit 1) is not null
   or (select o.id ` + dueRefusals + `d.name order by o.retry_at limit 1) is not null`
 	return callOutbox(ctx, s, "poll the outbox", func(ctx context.Context) ([]string, error) {
-		names := list(destinations, func(name string) []any { return []any{name} })
+		names := List(destinations, func(name string) []any { return []any{name} })
 		return query(ctx, s.db.Read, statement(sql, names), func(name *string) []any { return []any{name} })
 	})
 }

@@ -75,7 +75,7 @@ from granted where p.id = granted.parked_id
 returning ` + messageColumns + `, token`
 
 func (s *Store) leaseRows(ctx context.Context, r *driver.LeaseRequest, due []turns.Row) ([]driver.ParkedRecord, error) {
-	wanted := list(due, func(row turns.Row) []any { return []any{row.ID, hex.EncodeToString(row.Lane)} })
+	wanted := List(due, func(row turns.Row) []any { return []any{row.ID, hex.EncodeToString(row.Lane)} })
 	rows, err := query(ctx, s.write, statement(leaseListed, wanted, max(r.For.Microseconds(), 1), Text(r.Worker)),
 		func(row *driver.ParkedRecord) []any { return append(messageDest(row), &row.Lease.Token) })
 	for i := range rows {
@@ -104,6 +104,6 @@ func (s *Store) updateLeased(ctx context.Context, op string, leases []driver.Lea
 	if len(leases) == 0 {
 		return nil
 	}
-	rows := list(leases, func(l driver.Lease) []any { return []any{l.ID, l.Token} })
+	rows := List(leases, func(l driver.Lease) []any { return []any{l.ID, l.Token} })
 	return s.db.Call(ctx, op, func(ctx context.Context) error { return s.write(ctx, statement(sql, append([]any{rows}, more...)...)) })
 }

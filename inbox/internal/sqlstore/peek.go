@@ -60,7 +60,7 @@ func (s *Store) peekOutcomes(ctx context.Context, claims []driver.Claim) ([]driv
 		}
 		entries[i].Outcome = driver.FirstAttempt
 	}
-	keys := list(claims, func(c driver.Claim) []any { return ClaimKey(&c).Args(hex.EncodeToString(c.Fingerprint)) })
+	keys := List(claims, func(c driver.Claim) []any { return ClaimKey(&c).Args(hex.EncodeToString(c.Fingerprint)) })
 	var rows []numbered[Row]
 	var parked []numbered[driver.ParkedState]
 	err := s.db.Read(ctx,

@@ -194,7 +194,7 @@ func (p *purge) cascadeSQLite(ctx context.Context, keys Statement) (deleted int,
 	}
 	last = slices.MaxFunc(rows, func(a, b row) int { return a.expiry.Compare(b.expiry) }).expiry
 	const with = `with d as {list $1 tenant text, consumer text, message_key text} `
-	listed := list(rows, func(r row) []any { return r.Args() })
+	listed := List(rows, func(r row) []any { return r.Args() })
 	return len(rows), last, p.run(ctx,
 		statement(with+`delete from @inbox_steps`+ofDeleted, listed),
 		statement(with+`delete from @inbox_replays`+ofDeleted, listed))

@@ -38,12 +38,12 @@ on conflict (tenant, consumer, message_key) do update set handled_at = excluded.
 func (s *Store) SaveReplays(ctx context.Context, r driver.ReplayReport) error {
 	var writes []Statement
 	if len(r.Rereads) > 0 {
-		writes = append(writes, statement(saveRereads, list(r.Rereads, func(p driver.Reread) []any {
+		writes = append(writes, statement(saveRereads, List(r.Rereads, func(p driver.Reread) []any {
 			return []any{Text(p.Source), p.ID, p.First, p.Last, Micros(p.HandledTo), p.Count, p.Ago.Microseconds()}
 		}), r.Consumer, Retention(r.Retention)))
 	}
 	if len(r.Keys) > 0 {
-		writes = append(writes, statement(saveKeyReplays, list(r.Keys, func(k driver.KeyReplays) []any {
+		writes = append(writes, statement(saveKeyReplays, List(r.Keys, func(k driver.KeyReplays) []any {
 			return []any{k.Tenant, column.Key(k.MessageKey), Text(k.Source), Position(k.Position), k.Count, k.Ago.Microseconds()}
 		}), r.Consumer))
 	}

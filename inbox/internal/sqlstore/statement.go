@@ -72,9 +72,9 @@ func query[T any](ctx context.Context, run Runner, st Statement, dest func(*T) [
 	return all, err
 }
 
-// list encodes items as the argument of a {list} macro. columns returns the strings, integers and
+// List encodes items as the argument of a {list} macro. columns returns the strings, integers and
 // nil pointers of one row. JSON needs no array types, which only some drivers support.
-func list[T any](items []T, columns func(T) []any) string {
+func List[T any](items []T, columns func(T) []any) string {
 	rows := make([][]any, len(items))
 	for i, item := range items {
 		rows[i] = columns(item)
@@ -87,4 +87,4 @@ func list[T any](items []T, columns func(T) []any) string {
 }
 
 // IDList encodes the argument of an {in-ids} macro.
-func IDList(ids []int64) string { return list(ids, func(id int64) []any { return []any{id} }) }
+func IDList(ids []int64) string { return List(ids, func(id int64) []any { return []any{id} }) }
