@@ -1,0 +1,193 @@
+package migrate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/ackafter/ackafter/migrations"
+)
+
+// Distributed lists the tables that Distribute shards by tenant. The others stay on the coordinator.
+// That includes inbox_parked, because a lane can hold the messages of several tenants.
+var Distributed = []string{"inbox", "inbox_steps", "inbox_starts", "inbox_replays", "inbox_outbox"}
+
+// Distribute shards the tables on Citus, with their rows, and returns those that it changed. It is one
+// transaction, and writes to the tables wait for it. It may be repeated.
+//
+// colocateWith names a table, as in SQL, that is distributed by a text column. If it is empty, tables
+// that are not distributed yet join the others, or else Citus's default group for text.
+func (d Database) Distribute(ctx context.Context, colocateWith string) (changed []string, err error) {
+	if d.SQLite {
+		return nil, errors.New("only PostgreSQL with Citus can distribute tables")
+	}
+	target, err := d.findTarget(ctx, colocateWith)
+	if err != nil {
+		return nil, err
+	}
+	err = d.transact(ctx, true, func(c Conn) error {
+		have, err := d.version(ctx, c)
+		if err != nil {
+			return err
+		}
+		if have.Applied != migrations.Version {
+			return fmt.Errorf("the tables have version %d, and this release distributes version %d: run `ackafter migrate up`, or use the release that created them",
+				have.Applied, migrations.Version)
+		}
+		changed, err = distributeAll(ctx, c, target)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return changed, nil
+}
+
+// layout is how a table is distributed.
+type layout struct {
+	name      string // qualified and quoted; empty if the table does not exist
+	column    string // empty unless the table is distributed by hash
+	typ       string
+	collation string // qualified and quoted
+	group     int
+	managed   bool // Citus knows the table
+}
+
+func readLayout(ctx context.Context, c Conn, table string) (l layout, err error) {
+	err = c.Scan(ctx, `select coalesce(max(format('%s.%I', t.relnamespace::regnamespace, t.relname)), ''), coalesce(max(a.attname::text), ''),
+  coalesce(max(a.atttypid::regtype::text), ''), coalesce(max(format('%s.%I', o.collnamespace::regnamespace, coalesce(o.collname, ''))), ''),
+  coalesce(max(p.colocationid), 0), count(p.logicalrelid) > 0
+from pg_class t left join pg_dist_partition p on p.logicalrelid = t.oid
+left join pg_attribute a on a.attrelid = t.oid and p.partmethod = 'h'
+  and a.attname = case p.partmethod when 'h' then column_to_column_name(p.logicalrelid, p.partkey) end
+left join pg_collation o on o.oid = a.attcollation
+where t.oid = to_regclass(`+literal(table)+`)`, &l.name, &l.column, &l.typ, &l.collation, &l.group, &l.managed)
+	if err != nil {
+		return l, fmt.Errorf("read the distribution of table %q: %w", table, err)
+	}
+	return l, nil
+}
+
+// findTarget checks the cluster and returns the layout of the user's table; zero for none. It looks in
+// the connection's search_path first, because that table need not be in the inbox's schema.
+func (d Database) findTarget(ctx context.Context, table string) (target layout, err error) {
+	for _, in := range []Database{{Connect: d.Connect}, d} {
+		err = in.transact(ctx, false, func(c Conn) error {
+			if err := checkCluster(ctx, c); err != nil || table == "" {
+				return err
+			}
+			target, err = readLayout(ctx, c, table)
+			return err
+		})
+		if err != nil || table == "" || target.name != "" {
+			break
+		}
+	}
+	switch {
+	case err != nil || table == "":
+	case target.name == "":
+		err = fmt.Errorf("table %q does not exist", table)
+	case target.column == "":
+		err = fmt.Errorf("table %q is not distributed by a column: call create_distributed_table for it first", table)
+	case target.typ != "text":
+		err = fmt.Errorf("table %q is distributed by column %q of type %s, and Citus can colocate the inbox only with text: see docs/scaling.md",
+			table, target.column, target.typ)
+	}
+	return target, err
+}
+
+func checkCluster(ctx context.Context, c Conn) error {
+	var installed, coordinator, registered bool
+	if err := c.Scan(ctx, `select exists (select from pg_extension where extname = 'citus')`, &installed); err != nil {
+		return err
+	}
+	if !installed {
+		return errors.New("this database does not have the extension citus")
+	}
+	err := c.Scan(ctx, `select (select groupid = 0 from pg_dist_local_group), exists (select from pg_dist_node where groupid = 0)`, &coordinator, &registered)
+	switch {
+	case err != nil:
+		return err
+	case !coordinator:
+		return errors.New("this node is a Citus worker: connect to the coordinator")
+	case !registered:
+		return errors.New("the coordinator is not in pg_dist_node: call citus_set_coordinator_host first")
+	}
+	return nil
+}
+
+func distributeAll(ctx context.Context, c Conn, target layout) (changed []string, err error) {
+	// The stores write to inbox_guard to get a two-phase commit, which needs a table that Citus knows.
+	// Citus refuses to add it after it has worked on shards in parallel.
+	guard, err := readLayout(ctx, c, "inbox_guard")
+	if err == nil && !guard.managed {
+		err = c.Exec(ctx, `select citus_add_local_table_to_metadata('inbox_guard', cascade_via_foreign_keys => true)`)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("add table inbox_guard to Citus: %w", err)
+	}
+	for _, table := range Distributed {
+		have, err := readLayout(ctx, c, table)
+		if err != nil {
+			return nil, err
+		}
+		if have.column != "tenant" || target.name != "" && have.group != target.group {
+			if err := distribute(ctx, c, table, have, target); err != nil {
+				return nil, fmt.Errorf("distribute table %s: %w", table, err)
+			}
+			changed = append(changed, table)
+		}
+		if target.name == "" {
+			if target, err = readLayout(ctx, c, table); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return changed, nil
+}
+
+// outboxSequence replaces the outbox's identity column, with which Citus could not change the shard count
+// of any colocated table. Like the identity, it needs no privilege besides that of INSERT.
+const outboxSequence = `do $$
+declare
+  last bigint;
+begin
+  if (select attidentity <> '' from pg_attribute where attrelid = 'inbox_outbox'::regclass and attname = 'id') then
+    lock table inbox_outbox;
+    last := nextval(pg_get_serial_sequence('inbox_outbox', 'id'));
+    alter table inbox_outbox alter id drop identity;
+    create sequence inbox_outbox_id_seq;
+    execute format('alter sequence inbox_outbox_id_seq owner to %s', (select relowner::regrole from pg_class where oid = 'inbox_outbox'::regclass));
+    alter sequence inbox_outbox_id_seq owned by inbox_outbox.id;
+    perform setval('inbox_outbox_id_seq', last, false);
+    grant usage on sequence inbox_outbox_id_seq to public;
+    alter table inbox_outbox alter id set default nextval('inbox_outbox_id_seq');
+  end if;
+end $$`
+
+func distribute(ctx context.Context, c Conn, table string, have, target layout) error {
+	with, collation := "default", `pg_catalog."default"`
+	if target.name != "" {
+		with, collation = target.name, target.collation
+	}
+	var script []string
+	switch {
+	case have.column == "tenant" && have.collation == collation:
+		return c.Exec(ctx, fmt.Sprintf(`select alter_distributed_table('%s', colocate_with => %s, cascade_to_colocated => false)`, table, literal(with)))
+	case have.managed:
+		return fmt.Errorf("it is distributed in another way: call undistribute_table('%s') first", table)
+	case table == "inbox_outbox":
+		script = append(script, outboxSequence)
+	}
+	// Citus colocates only columns with the same collation, and the migrations use "C".
+	return c.Exec(ctx, strings.Join(append(script,
+		fmt.Sprintf(`alter table %s alter tenant type text collate %s`, table, collation),
+		fmt.Sprintf(`select create_distributed_table('%s', 'tenant', colocate_with => %s)`, table, literal(with)),
+		fmt.Sprintf(`select truncate_local_data_after_distributing_table('%s')`, table)), ";\n"))
+}
+
+// literal quotes s for SQL, whatever standard_conforming_strings is.
+func literal(s string) string {
+	return `E'` + strings.NewReplacer(`\`, `\\`, `'`, `''`).Replace(s) + `'`
+}
