@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/batchsize"
 	"github.com/ackafter/ackafter/inbox/internal/crashguard"
 	"github.com/ackafter/ackafter/inbox/internal/deadcopy"
@@ -52,6 +53,9 @@ func (c *Consumer[Tx]) Run(ctx context.Context, src broker.Source) (err error) {
 		limits.Least = c.cfg.BatchSize / bulkShare
 	}
 	r.queue = lanes.New(c.cfg.Workers, limits, func(t *task) context.Context { return t.delivery.Context() })
+	if s, ok := c.store.(driver.Sharder); ok {
+		r.queue.Apart = func(a, b *task) bool { return a.claim.Tenant != b.claim.Tenant && s.Sharded() }
+	}
 	r.health = &runHealth{stopping: soft, pause: r.pause, queue: r.queue, source: src}
 	if lender, ok := src.(broker.Lender); ok {
 		r.health.lends = lender.Lends()

@@ -4,10 +4,12 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/keyfunc"
 )
@@ -51,6 +53,58 @@ func TestSingleWriterBatchesByDefault(t *testing.T) {
 			t.Errorf("up to %d handler runs in a transaction, want 50", runs)
 		}
 	})
+}
+
+type sharded struct {
+	*fakeStore
+	on bool
+}
+
+func (s sharded) Sharded() bool { return s.on }
+
+// On a sharded store a batch has one tenant, even if a lane mixes them. Lanes keep their order.
+func TestShardedBatchHasOneTenant(t *testing.T) {
+	t.Parallel()
+	for _, on := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newRig(t)
+			var ids []string // lane-tenant-number
+			for n := range 120 {
+				ids = append(ids, fmt.Sprintf("lane%d-tenant%d-%03d", n%5, n/10%3, n))
+			}
+			r.publish(ids...)
+			var most, mixed int
+			lastOfLane := map[string]string{}
+			handle := func(_ context.Context, tx *fakeTx, messages []*inbox.Message) error {
+				most = max(most, len(messages))
+				for _, m := range messages {
+					if m.Tenant != messages[0].Tenant {
+						mixed++
+					}
+					parts := strings.Split(m.MessageKey, "-")
+					if parts[2] < lastOfLane[parts[0]] {
+						t.Errorf("%s ran after %s", m.MessageKey, lastOfLane[parts[0]])
+					}
+					lastOfLane[parts[0]] = parts[2]
+					if err := tx.Write(m.MessageKey); err != nil {
+						return err
+					}
+				}
+				return nil
+			}
+			r.startBulk(func(c *inbox.Config) (*inbox.Consumer[*fakeTx], error) {
+				return inbox.NewBulk(sharded{r.store, on}, "billing", keyfunc.JSON("id"), handle, c)
+			}, &inbox.Config{Workers: 1, Tenant: func(m *broker.Message) (string, error) { return strings.Split(string(m.Body), "-")[1], nil }})
+			r.drain()
+			if err := r.end(); err != nil {
+				t.Error(err)
+			}
+			r.wantEffects(ids...)
+			if on == (mixed > 0) || most < 10 {
+				t.Errorf("sharded %v: %d messages shared a batch with another tenant; the largest batch had %d", on, mixed, most)
+			}
+		})
+	}
 }
 
 // By default replays share a transaction, and new messages among them do not.

@@ -11,7 +11,7 @@
 //   - [ReplayRecorder] counts how often keys came again.
 //   - [Leaser] holds a claim across several transactions.
 //   - [Inspector], [Peeker], [ParkedAdmin], [Eraser] and [Advisor] serve operators.
-//   - [PoolSizer] and [SingleWriter] describe the database.
+//   - [PoolSizer], [SingleWriter] and [Sharder] describe the database.
 //
 // The stores inboxpgx and inboxsql implement all that apply to them. drivertest.RunStore tests a
 // store against the rules in this package.

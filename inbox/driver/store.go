@@ -95,3 +95,10 @@ type SingleWriter interface {
 	// SingleWriter reports whether the database has that limit.
 	SingleWriter() bool
 }
+
+// Sharder is implemented by stores whose tables may be spread over several servers by tenant, as on Citus.
+type Sharder interface {
+	// Sharded reports whether they are. A consumer then puts only one tenant into a batch, so that
+	// it commits on one server. It does not block, and is valid after a successful Store.Check.
+	Sharded() bool
+}

@@ -536,6 +536,7 @@ func TestChaosForwardsInterfaces(t *testing.T) {
 		"Purger":         "not needed: nothing expires within a run",
 		"ReplayRecorder": "not needed: what is recorded is for operators, and a failed record only warns",
 		"SingleWriter":   "not needed: it only chooses a default, and Chaos sets BatchSize",
+		"Sharder":        "not needed: a batch of several tenants is correct too",
 		"Redriver":       "not needed: nothing is copied",
 	}
 	files, err := filepath.Glob("../driver/*.go")

@@ -26,6 +26,10 @@ type Queue[T any] struct {
 	workers int
 	end     func(T) context.Context
 
+	// Apart, if set, reports whether one Take must not return both values. Set it before the first Take.
+	// It must not call the queue.
+	Apart func(a, b T) bool
+
 	mu       sync.Mutex
 	hasReady *sync.Cond // there are ready lanes, or closed changed
 	hasRoom  *sync.Cond // there is room, or closed changed
@@ -240,7 +244,7 @@ func (q *Queue[T]) take(limit int) []*Item[T] {
 		l := q.ready[0]
 		q.ready = q.ready[1:]
 		alone := l.items[0].Alone
-		if alone && len(taken) > 0 {
+		if len(taken) > 0 && (alone || q.apart(taken[0], l.items[0])) {
 			later = append(later, l)
 			continue
 		}
@@ -249,6 +253,9 @@ func (q *Queue[T]) take(limit int) []*Item[T] {
 		if alone {
 			n, limit = 1, 1
 			l.items[0].Alone = false
+		}
+		if i := slices.IndexFunc(l.items[:n], func(it *Item[T]) bool { return q.apart(l.items[0], it) }); i > 0 {
+			n = i
 		}
 		taken = append(taken, l.items[:n]...)
 		clear(l.items[:n])
@@ -260,6 +267,8 @@ func (q *Queue[T]) take(limit int) []*Item[T] {
 	}
 	return taken
 }
+
+func (q *Queue[T]) apart(a, b *Item[T]) bool { return q.Apart != nil && q.Apart(a.Value, b.Value) }
 
 // Finish frees the lanes of taken items. It puts the items with Keep back at the front of their
 // lanes and drops the others. It needs all items of a Take at once, in their order.
