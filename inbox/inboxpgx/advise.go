@@ -29,7 +29,7 @@ func (s *Store) Advise(ctx context.Context, r driver.AdviceRequest) ([]driver.Fi
 }
 
 func (s *Store) advise(ctx context.Context, r driver.AdviceRequest) ([]driver.Finding, error) {
-	conn, err := s.acquire(ctx)
+	conn, err := s.borrow(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -58,7 +58,7 @@ func (s *Store) findPooler(ctx context.Context, conn *pgxpool.Conn) (pgadvice.Po
 		return pgadvice.Pooler{}, nil
 	}
 	waited, cancel := context.WithTimeout(ctx, secondWait)
-	second, err := s.acquire(waited)
+	second, err := s.borrow(waited)
 	cancel()
 	if err != nil {
 		if ctx.Err() != nil {

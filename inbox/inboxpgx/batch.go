@@ -75,9 +75,9 @@ func newBatch(pooled *pgxpool.Conn, g *begin) *batch {
 // savepoint returns the savepoint as the begin has left it.
 func (g *begin) savepoint() savepoint {
 	if g.rolledBack || g.single {
-		return savepoint{conn: g.conn, state: absent}
+		return savepoint{conn: g.conn, sql: g.store.sql, state: absent}
 	}
-	return savepoint{conn: g.conn, state: clean}
+	return savepoint{conn: g.conn, sql: g.store.sql, state: clean}
 }
 
 // enter reserves the connection for one method call.

@@ -143,6 +143,7 @@ type begin struct {
 	transaction
 
 	deadline      time.Time
+	unread        int           // results between those of BEGIN and the timeouts
 	keepOpen      bool          // do not use resolveDuplicates
 	fixedSnapshot bool          // the claims expect REPEATABLE READ or SERIALIZABLE
 	level         string        // the isolation level that the server reports
@@ -177,6 +178,15 @@ func (s *Store) newBegin(conn *pgx.Conn, set *claimSet, o driver.BeginOptions, d
 	return g
 }
 
+// queueDurable follows BEGIN. It returns the number of results to read.
+func (s *Store) queueDurable(q *pgx.Batch) int {
+	if !s.Sharded() {
+		return 0
+	}
+	s.queue(q, sqlstore.DurableWorkers)
+	return 1
+}
+
 // queueTimeouts limits the wait for other transactions to the time that is left.
 func (g *begin) queueTimeouts(q *pgx.Batch) {
 	q.Queue(sqlSetTimeouts, milliseconds(max(time.Until(g.deadline), time.Millisecond)), milliseconds(max(g.options.IdleTimeout, 0)))
@@ -200,9 +210,10 @@ func (g *begin) claimAll(ctx context.Context) error {
 		return r.close()
 	}
 	q.BeginTx(pgx.TxOptions{IsoLevel: g.store.isolation})
+	g.unread = g.store.queueDurable(q)
 	g.queueTimeouts(q)
-	if g.guarded {
-		g.store.queue(q, sqlGuard)
+	if guard, _ := g.store.guard(); g.guarded {
+		g.store.queue(q, guard)
 	}
 	var sent sentClaims
 	if g.set.resumed != nil {
@@ -215,7 +226,7 @@ func (g *begin) claimAll(ctx context.Context) error {
 	r := newReader(g.conn.SendBatch(ctx, q))
 	defer r.skip()
 	g.tx = r.results.Tx()
-	r.exec()
+	r.execs(1 + g.unread)
 	g.readTimeouts(r)
 	if g.guarded {
 		r.exec()
@@ -231,7 +242,7 @@ func (g *begin) claimAll(ctx context.Context) error {
 // sentClaims describes the results that queueClaims leaves to read.
 type sentClaims struct {
 	of         []int // the claims
-	probed     bool
+	probes     int   // the number of statements that insert and delete probes after the claim
 	fromParked []int // the claims whose parked rows are locked
 	lanes      []laneKey
 	horizons   bool
@@ -244,20 +255,35 @@ func (g *begin) queueClaims(q *pgx.Batch, of, fromParked []int) sentClaims {
 	if len(of) == 0 {
 		return sent
 	}
-	sent.probed = g.fixedSnapshot && !g.options.IgnoreParked
-	args := g.set.claimArgs(of)
-	if sent.probed {
-		g.store.queue(q, sqlClaimAndProbe, args...)
-		g.store.queue(q, sqlUnprobe, args[:3]...)
-	} else {
-		g.store.queue(q, sqlClaim, args...)
-	}
+	sent.probes = g.queueInsert(q, of)
 	if len(fromParked) > 0 {
 		ids, tokens := g.set.leases()
 		g.store.queue(q, sqlLockParked, ids, tokens)
 	}
 	g.queueChecks(q, &sent)
 	return sent
+}
+
+// queueInsert queues the insert of the keys, and returns sentClaims.probes.
+func (g *begin) queueInsert(q *pgx.Batch, of []int) (probes int) {
+	probed := g.fixedSnapshot && !g.options.IgnoreParked
+	switch {
+	case g.store.Sharded():
+		sql, args := g.store.single.ClaimMany(g.set.rowArgs(of...))
+		if q.Queue(sql, args...); probed {
+			g.store.queue(q, sqlProbe, g.set.fingerprintArgs(of)...)
+			probes++
+		}
+	case probed:
+		g.store.queue(q, sqlClaimAndProbe, g.set.claimArgs(of)...)
+	default:
+		g.store.queue(q, sqlClaim, g.set.claimArgs(of)...)
+	}
+	if probed {
+		g.store.queue(q, sqlUnprobe, g.set.keyArgs(of)...)
+		probes++
+	}
+	return probes
 }
 
 // queueChecks queues the reads of parked rows, lanes and horizons.
@@ -290,9 +316,7 @@ func (g *begin) readClaims(r *reader, sent sentClaims) {
 			g.entries[i], g.inserted[i] = driver.Entry{Outcome: driver.FirstAttempt}, true
 		}
 	}, &k.Tenant, &k.Consumer, &k.MessageKey)
-	if sent.probed {
-		r.exec()
-	}
+	r.execs(sent.probes)
 	g.readLocks(r, sent.fromParked)
 	g.readChecks(r, sent)
 }

@@ -35,7 +35,7 @@ func (b *batch) CommitAndBegin(ctx context.Context, o driver.BeginOptions, claim
 	commitErr := r.err
 	next.readSingle(r)
 	claimErr := b.closeReader(r)
-	err = commitError(tag, marked(b.conn, commitErr))
+	err = b.commitError(tag, marked(b.conn, commitErr))
 	if !b.end() {
 		return nil, err
 	}

@@ -34,10 +34,12 @@ func (s *Store) claimIn(ctx context.Context, tx pgx.Tx, consumer, key string, op
 	if err != nil {
 		return driver.Entry{}, err
 	}
-	args := set.claimArgs(set.order)
+	if err := s.sql.Detect(ctx, s.runner(tx)); err != nil {
+		return driver.Entry{}, err
+	}
 	var replaced *driver.Horizon // of the key's expired row
 	for range maxRounds {
-		tag, err := tx.Exec(ctx, s.sql.Expand(sqlClaim), args...)
+		tag, err := tx.Exec(ctx, s.single.Claim, set.rowArgs(0)...)
 		if err != nil {
 			return driver.Entry{}, claimError(err)
 		}
@@ -54,7 +56,7 @@ func (s *Store) claimIn(ctx context.Context, tx pgx.Tx, consumer, key string, op
 			return driver.Entry{}, claimError(err)
 		case row.Expired:
 			h := new(driver.Horizon)
-			switch err := tx.QueryRow(ctx, s.sql.Expand(sqlDeleteExpired), args[:3]...).Scan(sqlstore.HorizonDest(h, &h.Consumer, nil, nil)...); {
+			switch err := tx.QueryRow(ctx, s.sql.Expand(sqlDeleteExpired), set.keyArgs(set.order)...).Scan(sqlstore.HorizonDest(h, &h.Consumer, nil, nil)...); {
 			case err == nil:
 				replaced = h
 			case !errors.Is(err, pgx.ErrNoRows):

@@ -45,17 +45,17 @@ func (b *batch) commit(ctx context.Context) error {
 	if b.end() {
 		releaseConn(ctx, b.pooled)
 	}
-	return commitError(tag, err)
+	return b.commitError(tag, err)
 }
 
 // commitError turns the response to COMMIT into the error of driver.Batch.Commit.
-func commitError(tag pgconn.CommandTag, err error) error {
+func (b *batch) commitError(tag pgconn.CommandTag, err error) error {
 	switch {
 	case err == nil && tag.String() == "COMMIT":
 		return nil
 	case err == nil:
 		return fmt.Errorf("%w: the server answered %q", driver.ErrNotCommitted, tag)
-	case notCommitted(err):
+	case notCommitted(err) && !b.store.sql.WorkerMayHaveCommitted(err):
 		return fmt.Errorf("%w: %w", driver.ErrNotCommitted, savepointError(err))
 	}
 	return fmt.Errorf("%w: %w", driver.ErrCommitUnknown, err)
@@ -80,7 +80,7 @@ func (b *batch) commitStatements() *pgx.Batch {
 	q, own := &pgx.Batch{QueuedQueries: make([]*pgx.QueuedQuery, 0, 8)}, &pgx.Batch{}
 	b.savepoint.queueRelease(q)
 	if b.savepoint.limitsWaits {
-		q.Queue(pgsql.LimitLockWaits(pgsql.CommitLockTimeout))
+		q.Queue(b.store.sql.LimitLockWaits(pgsql.CommitLockTimeout))
 	}
 	if b.queueEnd(own); own.Len() > 0 || b.sealed {
 		q.Queue(pgsql.UseSession)
@@ -106,8 +106,11 @@ func (b *batch) queueEnd(q *pgx.Batch) {
 	case b.kept[0]:
 		b.store.queueAll(q, b.set.resumed.Succeed(b.results[0])...)
 	}
-	if b.guarded {
-		b.store.queue(q, sqlUnguard)
+	if _, unguard := b.store.guard(); b.guarded {
+		b.store.queue(q, unguard)
+	}
+	if b.store.Sharded() {
+		q.Queue(b.store.sql.KeepAtomic())
 	}
 	if b.replicated {
 		q.Queue(sqlWaitForStandby)

@@ -41,6 +41,12 @@ func TestPostgres18(t *testing.T) {
 	drivertest.RunStore(t, pgxharness.Harness(func(tb testing.TB) (pgtest.DB, func(*pgxpool.Config)) { return pgtest.Schema(tb, url), nil }))
 }
 
+func TestCitus(t *testing.T) {
+	t.Parallel()
+	url := pgtest.URL(t, pgtest.Citus)
+	drivertest.RunStore(t, pgxharness.Harness(func(tb testing.TB) (pgtest.DB, func(*pgxpool.Config)) { return pgtest.Schema(tb, url), nil }))
+}
+
 // A query mode of pgx in which no statement stays prepared. TestPgBouncer has those that
 // poolers need.
 func TestPostgresCacheDescribe(t *testing.T) {

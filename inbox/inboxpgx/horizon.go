@@ -22,7 +22,7 @@ func (s *Store) registerPartitions(ctx context.Context, conn *pgx.Conn, claims [
 	setTimeout := sqlstore.Statement{SQL: "select set_config('lock_timeout', $1::text, true)", Args: []any{milliseconds(o.LockTimeout)}}
 	err := sqlstore.Retry(ctx, func() error {
 		defer undo(ctx, conn)
-		return s.runner(conn)(ctx, inTransaction(setTimeout, sqlstore.RegisterPartitions(missing))...)
+		return s.runner(conn)(ctx, s.inTransaction(setTimeout, sqlstore.RegisterPartitions(missing))...)
 	})
 	if err != nil {
 		return beginError(ctx, marked(conn, fmt.Errorf("record source partitions: %w", err)))

@@ -71,6 +71,7 @@ func (b *batch) sendPark(ctx context.Context, p *driver.Parked) (pgconn.CommandT
 	q.Queue(pgsql.UseSession)
 	b.store.queueAll(q, sqlstore.Park(p))
 	n := q.Len()
+	b.store.queueAll(q, b.store.sql.WithPark(p)...)
 	q.Queue(pgsql.UseHandler)
 	r := b.send(ctx, q)
 	tag := r.execs(n)

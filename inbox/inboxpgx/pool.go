@@ -8,15 +8,20 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/ackafter/ackafter/inbox/internal/pgsql"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 )
 
 // sharedPool implements sqlstore.DB. Read and Write take one round trip each.
 type sharedPool struct{ s *Store }
 
-func (sharedPool) Call(ctx context.Context, op string, fn func(ctx context.Context) error) error {
-	if err := fn(ctx); err != nil {
+func (p sharedPool) Call(ctx context.Context, op string, fn func(ctx context.Context) error) (err error) {
+	if !p.s.sql.Detected() {
+		err = p.withConn(ctx, func(sqlstore.Runner) error { return nil })
+	}
+	if err == nil {
+		err = fn(ctx)
+	}
+	if err != nil {
 		return fmt.Errorf("inboxpgx: %s: %w", op, sqlstore.WrapNoSchema(err))
 	}
 	return nil
@@ -27,12 +32,12 @@ func (p sharedPool) Read(ctx context.Context, queries ...sqlstore.Statement) err
 }
 
 func (p sharedPool) Write(ctx context.Context, statements ...sqlstore.Statement) error {
-	return p.withConn(ctx, func(run sqlstore.Runner) error { return run(ctx, inTransaction(statements...)...) })
+	return p.withConn(ctx, func(run sqlstore.Runner) error { return run(ctx, p.s.inTransaction(statements...)...) })
 }
 
 func (p sharedPool) Transact(ctx context.Context, fn func(run sqlstore.Runner) error) error {
 	return p.withConn(ctx, func(run sqlstore.Runner) error {
-		if err := run(ctx, beginDurable...); err != nil {
+		if err := run(ctx, p.s.beginDurable()...); err != nil {
 			return err
 		}
 		if err := fn(run); err != nil {
@@ -42,7 +47,7 @@ func (p sharedPool) Transact(ctx context.Context, fn func(run sqlstore.Runner) e
 	})
 }
 
-func (sharedPool) IsSQLite() bool { return false }
+func (p sharedPool) Dialect() *sqlstore.Dialect { return p.s.sql }
 
 // withConn calls fn with a connection of the pool, and rolls back what fn leaves open.
 func (p sharedPool) withConn(ctx context.Context, fn func(run sqlstore.Runner) error) error {
@@ -57,10 +62,12 @@ func (p sharedPool) withConn(ctx context.Context, fn func(run sqlstore.Runner) e
 	return marked(conn.Conn(), err)
 }
 
-var beginDurable = []sqlstore.Statement{{SQL: "begin isolation level read committed"}, {SQL: "select " + pgsql.Durable}}
+func (s *Store) beginDurable() []sqlstore.Statement {
+	return []sqlstore.Statement{{SQL: "begin isolation level read committed"}, {SQL: s.sql.MakeDurable()}}
+}
 
-func inTransaction(statements ...sqlstore.Statement) []sqlstore.Statement {
-	return slices.Concat(beginDurable, statements, []sqlstore.Statement{{SQL: sqlCommit}})
+func (s *Store) inTransaction(statements ...sqlstore.Statement) []sqlstore.Statement {
+	return slices.Concat(s.beginDurable(), statements, []sqlstore.Statement{{SQL: sqlCommit}})
 }
 
 // querier is a connection or a transaction.

@@ -20,6 +20,7 @@ import (
 // A run's savepoint is set lazily, before the run's first statement. During a run, run.mu guards it.
 type savepoint struct {
 	conn  *pgx.Conn
+	sql   *sqlstore.Dialect
 	state savepointState
 
 	// limitsWaits is set once lock_timeout is BeginOptions.YieldAfter.
@@ -52,7 +53,7 @@ func (s *savepoint) plan(optional bool, lockTimeout time.Duration) {
 		s.pending = append(s.pending, sqlRelease)
 	}
 	if s.pendingLimit {
-		s.pending = append(s.pending, pgsql.LimitLockWaits(lockTimeout))
+		s.pending = append(s.pending, s.sql.LimitLockWaits(lockTimeout))
 	}
 	s.pending = append(s.pending, sqlSavepoint)
 }

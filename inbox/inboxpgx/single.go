@@ -23,15 +23,16 @@ import (
 // queueSingle queues BEGIN, the timeouts, the claim and the check.
 func (g *begin) queueSingle(q *pgx.Batch) {
 	q.Queue(g.store.sqlBegin)
+	g.unread = g.store.queueDurable(q)
 	g.queueTimeouts(q)
-	q.Queue(g.store.single.Claim, g.set.singleArgs()...)
+	q.Queue(g.store.single.Claim, g.set.rowArgs(0)...)
 	check, args := g.store.single.Check(&g.set.claims[0], g.options.Order)
 	q.Queue(check, args...)
 }
 
 // readSingle reads the results of queueSingle.
 func (g *begin) readSingle(r *reader) {
-	r.exec()
+	r.execs(1 + g.unread)
 	g.readTimeouts(r)
 	if r.exec().RowsAffected() == 1 {
 		g.entries[0], g.inserted[0] = driver.Entry{Outcome: driver.FirstAttempt}, true
@@ -52,14 +53,16 @@ func (g *begin) resolveSingle(ctx context.Context) error {
 	return g.send(ctx, func(q *pgx.Batch) { g.queueChecks(q, &sent) }, func(r *reader) { g.readChecks(r, sent) })
 }
 
-// singleArgs are the parameters of pgsql.Single.Claim.
-func (c *claimSet) singleArgs() []any {
-	k, cl := c.keys[0], &c.claims[0]
-	return []any{
-		k.Tenant, k.Consumer, k.MessageKey, cl.Fingerprint, sqlstore.Text(cl.MessageID), sqlstore.Text(cl.Source),
-		sqlstore.Position(cl.Position), toTime(cl.EventTime), sqlstore.Text(cl.Worker), sqlstore.Text(cl.TraceID),
-		sqlstore.Int32(cl.Attempt), sqlstore.Retention(partitions.Retention(cl)),
+// rowArgs are the parameters of pgsql.Single.Claim, for each of some claims.
+func (c *claimSet) rowArgs(of ...int) (args []any) {
+	for _, i := range of {
+		k, cl := c.keys[i], &c.claims[i]
+		args = append(args,
+			k.Tenant, k.Consumer, k.MessageKey, cl.Fingerprint, sqlstore.Text(cl.MessageID), sqlstore.Text(cl.Source),
+			sqlstore.Position(cl.Position), toTime(cl.EventTime), sqlstore.Text(cl.Worker), sqlstore.Text(cl.TraceID),
+			sqlstore.Int32(cl.Attempt), sqlstore.Retention(partitions.Retention(cl)))
 	}
+	return args
 }
 
 // undoSingle rolls back a single message's run together with its claim.

@@ -44,6 +44,14 @@ const (
 	sqlUnguard = `delete from @inbox_guard where id = pg_current_xact_id()::text::bigint`
 )
 
+// guard returns the statements that set and remove the guard.
+func (s *Store) guard() (set, remove string) {
+	if s.Sharded() {
+		return sqlstore.OpenGuard, sqlstore.CloseGuard
+	}
+	return sqlGuard, sqlUnguard
+}
+
 const (
 	// keys is the table t of the keys $1 to $3, numbered by n. If all keys have the same tenant or
 	// consumer, its array has only one element.
@@ -57,12 +65,13 @@ const (
 	keyColumns = `coalesce(tenant, ($1::text[])[1]) as tenant, coalesce(consumer, ($2::text[])[1]) as consumer, message_key`
 
 	// sameKey joins t with row i of inbox.
-	sameKey = `i.tenant = t.tenant and i.consumer = t.consumer and i.message_key = t.message_key`
+	sameKey = `i.tenant = t.tenant and i.consumer = t.consumer and i.message_key = t.message_key {route i.tenant = any($1::text[])}`
 )
 
 // Statements about table inbox.
 const (
-	// sqlClaim returns the keys that it inserted. $9 to $12 may also have one element for all.
+	// sqlClaim returns the keys that it inserted. $9 to $12 may also have one element for all. Citus
+	// gets pgsql.Single.ClaimMany instead.
 	sqlClaim = `insert into @inbox (tenant, consumer, message_key, fingerprint, message_id, source, position, event_time,
   worker, trace_id, attempts, expires_at)
 select coalesce(t.tenant, ($1::text[])[1]), coalesce(t.consumer, ($2::text[])[1]), t.message_key, t.fingerprint,
@@ -81,12 +90,15 @@ returning tenant, consumer, message_key`
 	// parked row. It inserts a probe row for each key, which raises a serialization failure if such
 	// a row exists. sqlUnprobe deletes the probes in the same round trip.
 	sqlClaimAndProbe = `with claimed as (` + sqlClaim + `),
-probed as (insert into @inbox_parked (tenant, consumer, message_key, fingerprint, state, reason)
-  select i.tenant, i.consumer, i.message_key, coalesce(t.value, ''), 'dead', 'probe'
-  from claimed i join ` + keysAndBytes + ` on ` + sameKey + `
-  order by t.n
-  on conflict (tenant, consumer, message_key, fingerprint) do nothing)
+probed as (` + probeKeys + ` join claimed i on ` + sameKey + probeOnce + `)
 select tenant, consumer, message_key from claimed`
+	// sqlProbe follows the claim on Citus, where the two tables are on different nodes.
+	sqlProbe = probeKeys + probeOnce
+
+	probeKeys = `insert into @inbox_parked (tenant, consumer, message_key, fingerprint, state, reason)
+  select t.tenant, t.consumer, t.message_key, coalesce(t.value, ''), 'dead', 'probe' from ` + keysAndBytes
+	probeOnce = ` order by t.n on conflict (tenant, consumer, message_key, fingerprint) do nothing`
+
 	sqlUnprobe = `delete from @inbox_parked i using ` + keys + ` where ` + sameKey + ` and i.reason = 'probe'`
 
 	sqlStored    = `select ` + sqlstore.RowColumns + `, t.n from ` + keys + ` join @inbox i on ` + sameKey
@@ -100,9 +112,9 @@ where ` + sqlstore.IsKey + ` and i.status = 'done' and not ` + sqlstore.IsExpire
 
 	// sqlDeleteExpired also returns each row as JSON, for sqlRestore.
 	sqlDeleteExpired = `with l as (select i.tenant, i.consumer, i.message_key, t.n from ` + keys + `
-  join @inbox i on ` + sameKey + ` where ` + sqlstore.IsExpired + ` order by t.n for update of i)
-delete from @inbox i using l t where ` + sameKey + `
-returning i.source, i.position, i.event_time, i.consumer, to_jsonb(i)::text, t.n`
+  join @inbox i on ` + sameKey + ` where ` + sqlstore.IsExpired + ` order by t.n {lock-across i}),
+d as (delete from @inbox i using l t where ` + sameKey + ` {route ` + sqlstore.IsExpired + `} returning i.*, t.n)
+select d.source, d.position, d.event_time, d.consumer, to_jsonb(d)::text, d.n from d`
 	sqlRestore = `insert into @inbox select r.* from unnest($1::text[]) as v
 cross join lateral jsonb_populate_record(null::@inbox, v::jsonb) as r`
 

@@ -37,6 +37,7 @@ import (
 //   - [driver.Leaser]: Extend, Steps, GiveUp
 //   - [driver.Peeker]: KeyDefinition
 //   - [driver.Eraser]: Erase
+//   - [driver.Sharder]: Sharded
 //   - [driver.OutboxQueue], [driver.OutboxAdmin]: the methods whose names end in Outbox
 type Store struct {
 	*shared
@@ -153,6 +154,7 @@ func (s *Store) PoolSize() int { return int(s.pool.Stat().MaxConns()) }
 // Check implements [driver.Store].
 func (s *Store) Check(ctx context.Context) error {
 	db := sharedPool{s}
+	s.sql.Forget()
 	return db.Call(ctx, "check", func(ctx context.Context) error { return sqlstore.CheckVersion(ctx, db.Read) })
 }
 
@@ -163,11 +165,24 @@ func (s *Store) Peek(ctx context.Context, claims []driver.Claim) ([]driver.Entry
 	return s.shared.Peek(ctx, claims)
 }
 
-// acquire borrows a connection.
-func (s *Store) acquire(ctx context.Context) (*pgxpool.Conn, error) {
+// borrow borrows a connection.
+func (s *Store) borrow(ctx context.Context) (*pgxpool.Conn, error) {
 	conn, err := s.pool.Acquire(ctx)
 	if err != nil {
 		return nil, &acquireError{err}
+	}
+	return conn, nil
+}
+
+// acquire borrows a connection for statements on the tables. The first one detects their dialect.
+func (s *Store) acquire(ctx context.Context) (*pgxpool.Conn, error) {
+	conn, err := s.borrow(ctx)
+	if err != nil || s.sql.Detected() {
+		return conn, err
+	}
+	if err := s.sql.Detect(ctx, s.runner(conn)); err != nil {
+		defer releaseConn(ctx, conn)
+		return nil, marked(conn.Conn(), err)
 	}
 	return conn, nil
 }

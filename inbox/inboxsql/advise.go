@@ -19,7 +19,7 @@ const secondWait = time.Second
 // Advise implements driver.Advisor. It checks the settings that the pool's connections have, and
 // briefly uses one of them. On PostgreSQL it uses a second one, if available, to detect a pooler.
 func (s *Store) Advise(ctx context.Context, r driver.AdviceRequest) (found []driver.Finding, err error) {
-	err = sharedPool{s}.Call(ctx, "advise", func(ctx context.Context) error {
+	err = s.call(ctx, "advise", func(ctx context.Context) error {
 		found, err = s.advise(ctx, r)
 		return err
 	})

@@ -134,7 +134,7 @@ func (b *batch) prelude(ctx context.Context) error {
 	if !b.store.SingleWriter() {
 		text = b.s.settings.useHandler()
 		if b.holdsWork && !b.limited && b.options.YieldAfter > 0 {
-			text += pgsql.LimitLockWaits(b.options.YieldAfter) + ";"
+			text += b.store.sql.LimitLockWaits(b.options.YieldAfter) + ";"
 			b.limited = true
 		}
 	}
@@ -282,7 +282,7 @@ func (b *batch) writeParked(ctx context.Context, p driver.Parked) error {
 	}
 	p.Message, m.Time, p.EventTime = &m, portableTime(m.Time), portableTime(p.EventTime)
 	var n int
-	err := b.exec(ctx, sqlstore.Park(&p).Count(&n))
+	err := b.exec(ctx, append(b.store.sql.WithPark(&p), sqlstore.Park(&p).Count(&n))...)
 	if err == nil && n == 0 && p.Lease.ID != 0 {
 		return fmt.Errorf("the lease of parked message %d is over: %w", p.Lease.ID, driver.ErrNotFound)
 	}
@@ -326,7 +326,7 @@ func (b *batch) commit(ctx context.Context) error {
 		return nil
 	}
 	if err == nil && b.limited {
-		err = b.s.exec(ctx, pgsql.LimitLockWaits(pgsql.CommitLockTimeout))
+		err = b.s.exec(ctx, b.store.sql.LimitLockWaits(pgsql.CommitLockTimeout))
 	}
 	if err == nil {
 		err = b.settle(ctx)

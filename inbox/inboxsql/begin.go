@@ -35,6 +35,9 @@ func (s *Store) Begin(ctx context.Context, claims []driver.Claim, o driver.Begin
 func (s *Store) beginWithRetries(ctx context.Context, wait time.Duration, open func(ctx context.Context, deadline time.Time) (*batch, error)) (*batch, error) {
 	ctx, cancel := s.withTimeout(ctx, wait)
 	defer cancel()
+	if err := s.detectDialect(ctx); err != nil {
+		return nil, s.timedOut(ctx, marked(err))
+	}
 	deadline := time.Now().Add(wait)
 	for {
 		b, err := open(ctx, deadline)
@@ -230,6 +233,9 @@ func (s *Store) Claim(ctx context.Context, tx *sql.Tx, consumer, key string, opt
 }
 
 func (s *Store) claim(ctx context.Context, tx *sql.Tx, cs []claim) (driver.Entry, error) {
+	if err := s.sql.Detect(ctx, s.runner(tx)); err != nil {
+		return driver.Entry{}, err
+	}
 	claimed := func(replaced *driver.Record) (driver.Entry, error) {
 		behind, err := sqlstore.CheckHorizon(ctx, s.runner(tx), &cs[0].Claim, sqlstore.HorizonOf(replaced))
 		return driver.Entry{Outcome: driver.FirstAttempt, Behind: behind}, err

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ackafter/ackafter/inbox/internal/pgsql"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 )
 
@@ -19,15 +18,25 @@ type sharedPool struct{ s *Store }
 const writerTimeout = 10 * time.Second
 
 func (p sharedPool) Call(ctx context.Context, op string, fn func(ctx context.Context) error) error {
-	ctx, cancel := p.s.withTimeout(ctx, 0)
+	return p.s.call(ctx, op, func(ctx context.Context) error {
+		if err := p.s.detectDialect(ctx); err != nil {
+			return err
+		}
+		return fn(ctx)
+	})
+}
+
+// call applies Config.Timeout to fn, and explains its error.
+func (s *Store) call(ctx context.Context, op string, fn func(ctx context.Context) error) error {
+	ctx, cancel := s.withTimeout(ctx, 0)
 	defer cancel()
 	if err := fn(ctx); err != nil {
-		return fmt.Errorf("inboxsql: %s: %w", op, p.s.timedOut(ctx, p.s.d.explain(ctx, p.s.db, marked(err))))
+		return fmt.Errorf("inboxsql: %s: %w", op, s.timedOut(ctx, s.d.explain(ctx, s.db, marked(err))))
 	}
 	return nil
 }
 
-func (p sharedPool) IsSQLite() bool { return p.s.SingleWriter() }
+func (p sharedPool) Dialect() *sqlstore.Dialect { return p.s.sql }
 
 func (p sharedPool) Read(ctx context.Context, queries ...sqlstore.Statement) error {
 	return p.s.runner(p.s.db)(ctx, queries...)
@@ -51,8 +60,7 @@ func (p sharedPool) Transact(ctx context.Context, fn func(run sqlstore.Runner) e
 		return err
 	}
 	defer p.s.freeWriter()
-	const makeDurable = "select " + pgsql.Durable
-	level, first := sql.LevelReadCommitted, makeDurable
+	level, first := sql.LevelReadCommitted, p.s.sql.Expand(p.s.sql.MakeDurable())
 	if p.s.SingleWriter() {
 		level, first = sql.LevelDefault, "delete from inbox_guard where false" // It takes the write lock.
 	}

@@ -38,9 +38,10 @@ var postgresLevels = map[sql.IsolationLevel]string{
 const postgresRows = `json_to_recordset($1::text::json) as c(i int, t text, c text, k text, f text, m text, s text,
 	p bigint, e bigint, w text, r text, a int, x bigint, v text, l text, q bigint, o bigint)`
 
-// sameKey and sameParked join those rows with inbox as i and with inbox_parked as p.
+// sameKey and sameParked join those rows with inbox as i and with inbox_parked as p. sameKey takes
+// the result of tenants as $2.
 const (
-	sameKey    = `i.tenant = c.t and i.consumer = c.c and i.message_key = c.k`
+	sameKey    = `i.tenant = c.t and i.consumer = c.c and i.message_key = c.k {route i.tenant = any($2::text[])}`
 	sameParked = `p.tenant = c.t and p.consumer = c.c and p.message_key = c.k and p.fingerprint = coalesce(decode(c.f, 'hex'), '')`
 )
 
@@ -63,15 +64,21 @@ func (d postgres) open(ctx context.Context, s *session, o driver.BeginOptions) e
 	if d.level != "" {
 		b.WriteString(" isolation level " + d.level)
 	}
-	b.WriteString("; select " + pgsql.SaveSession + ";" + setTimeouts(o.LockTimeout))
+	b.WriteString("; select " + pgsql.SaveSession + ", " + setTimeouts(o.LockTimeout))
 	if o.IdleTimeout > 0 {
-		fmt.Fprintf(&b, "set local idle_in_transaction_session_timeout = %d;", max(o.IdleTimeout.Milliseconds(), 1))
+		b.WriteString(", " + setTimeout("idle_in_transaction_session_timeout", o.IdleTimeout))
+	}
+	b.WriteString(";")
+	guard := "insert into @inbox_guard (id) values (txid_current())"
+	if d.IsCitus() {
+		guard = sqlstore.OpenGuard
+		b.WriteString(d.Expand(sqlstore.DurableWorkers) + ";")
 	}
 	if s.pgdriver {
 		b.WriteString(checkClientConnection)
 	}
 	if !s.unguarded {
-		b.WriteString(d.Expand("insert into @inbox_guard (id) values (txid_current())"))
+		b.WriteString(d.Expand(guard))
 	}
 	s.open = true // It may fail half-way.
 	return d.explain(ctx, nil, s.exec(ctx, b.String()))
@@ -83,10 +90,15 @@ func (d postgres) open(ctx context.Context, s *session, o driver.BeginOptions) e
 const postgresDurable = `select ` + pgsql.Durable + `, case when current_setting('synchronous_standby_names') <> ''
 	then num_nulls(pg_logical_emit_message(true, 'ackafter', ''), set_config('statement_timeout', '0', true)) end;`
 
-// setTimeouts returns the SQL that limits the wait for locks. It never sets zero, which means no limit.
+// setTimeouts returns the expressions that limit the wait for locks.
 func setTimeouts(d time.Duration) string {
-	ms := max(d.Milliseconds(), 1)
-	return fmt.Sprintf("set local lock_timeout = %d; set local statement_timeout = %d;", ms, ms)
+	return setTimeout("lock_timeout", d) + ", " + setTimeout("statement_timeout", d)
+}
+
+// setTimeout never sets zero, which means no limit. Citus might pass SET LOCAL on to the workers, where
+// the timeout would stay in force for the handlers.
+func setTimeout(name string, d time.Duration) string {
+	return fmt.Sprintf("set_config('%s', '%d', true)", name, max(d.Milliseconds(), 1))
 }
 
 func (postgres) restoreTimeouts(ctx context.Context, q querier) error {
@@ -95,7 +107,7 @@ func (postgres) restoreTimeouts(ctx context.Context, q querier) error {
 }
 
 func (postgres) setLockTimeout(ctx context.Context, s *session, left time.Duration) error {
-	return s.exec(ctx, setTimeouts(left))
+	return s.exec(ctx, "select "+setTimeouts(left))
 }
 
 // commit deletes the guard row and commits in one round trip. If the guard row is missing, the handler
@@ -105,10 +117,15 @@ func (d postgres) commit(ctx context.Context, s *session) error {
 		return fmt.Errorf("%w: %w", driver.ErrNotCommitted, err)
 	}
 	var before string
-	if !s.unguarded || s.sealed {
+	if !s.unguarded || s.sealed || d.IsCitus() {
 		before = s.settings.useSession()
 	}
-	if !s.unguarded {
+	switch {
+	case d.IsCitus():
+		if before += d.KeepAtomic() + ";"; !s.unguarded {
+			before += sqlstore.CloseGuard + ";"
+		}
+	case !s.unguarded:
 		before += d.Expand(`with g as (delete from @inbox_guard where id = txid_current() returning 1) select 1 / count(*) from g;`)
 	}
 	err := s.exec(ctx, before+s.settings.useHandler()+postgresDurable+"commit")
@@ -116,9 +133,9 @@ func (d postgres) commit(ctx context.Context, s *session) error {
 	case err == nil:
 		s.open = false
 		return nil
-	case state == pgsql.StateReplaced && before != "":
+	case (state == pgsql.StateReplaced || state == sqlstore.UndefinedCursor) && before != "":
 		return fmt.Errorf("%w: %w: %w", driver.ErrNotCommitted, driver.ErrTxEnded, err)
-	case state == "" || leavesUnknown(state):
+	case state == "" || leavesUnknown(state) || d.WorkerMayHaveCommitted(err):
 		return fmt.Errorf("%w: %w", driver.ErrCommitUnknown, err)
 	}
 	return fmt.Errorf("%w: %w", driver.ErrNotCommitted, err)
@@ -177,8 +194,13 @@ func hexOrNull(b []byte) *string {
 	return &s
 }
 
-// run executes a statement on claims.
-func (d postgres) run(ctx context.Context, q querier, query string, cs []claim, results [][]byte) error {
+// tenants returns the arguments that sameKey needs.
+func (d postgres) tenants(cs []claim) []any {
+	return sqlstore.RouteArgs(d.Dialect, cs, func(c claim) string { return c.Tenant })
+}
+
+// run executes a statement on claims. more are arguments from $2 on.
+func (d postgres) run(ctx context.Context, q querier, query string, cs []claim, results [][]byte, more ...any) error {
 	if len(cs) == 0 {
 		return nil
 	}
@@ -186,7 +208,7 @@ func (d postgres) run(ctx context.Context, q querier, query string, cs []claim, 
 	if err != nil {
 		return err
 	}
-	_, err = q.ExecContext(ctx, d.Expand(query), doc)
+	_, err = q.ExecContext(ctx, d.Expand(query), append([]any{doc}, more...)...)
 	return err
 }
 
@@ -203,14 +225,14 @@ func (d postgres) query(ctx context.Context, q querier, query string, cs []claim
 	return scanAll(ctx, q, d.Expand(query), scan, append([]any{doc}, more...)...)
 }
 
-// which runs a statement that returns the keys that it changed.
-func (d postgres) which(ctx context.Context, q querier, query string, cs []claim) ([]bool, error) {
-	changed := make([]bool, len(cs))
+// changedKeys returns a function that scans the keys that a statement returns, and where it notes their claims.
+func changedKeys(cs []claim) (scan func(sqlstore.Rows) error, changed []bool) {
+	changed = make([]bool, len(cs))
 	index := make(map[sqlstore.Key]int, len(cs))
 	for i := range cs {
 		index[cs[i].key] = i
 	}
-	err := d.query(ctx, q, query, cs, func(rows sqlstore.Rows) error {
+	return func(rows sqlstore.Rows) error {
 		var k sqlstore.Key
 		if err := rows.Scan(&k.Tenant, &k.Consumer, &k.MessageKey); err != nil {
 			return err
@@ -221,15 +243,23 @@ func (d postgres) which(ctx context.Context, q querier, query string, cs []claim
 		}
 		changed[i] = true
 		return nil
-	})
-	return changed, err
+	}, changed
 }
 
 func (d postgres) take(ctx context.Context, q querier, cs []claim) ([]bool, error) {
 	if len(cs) == 1 {
 		return d.takeSingle(ctx, q, &cs[0])
 	}
-	return d.which(ctx, q, `
+	scan, taken := changedKeys(cs)
+	if d.IsCitus() {
+		var args []any
+		for i := range cs {
+			args = append(args, cs[i].rowArgs()...)
+		}
+		query, args := d.single.ClaimMany(args)
+		return taken, scanAll(ctx, q, query, scan, args...)
+	}
+	return taken, d.query(ctx, q, `
 		insert into @inbox (tenant, consumer, message_key, fingerprint, message_id, source, position,
 			event_time, worker, trace_id, attempts, expires_at)
 		select c.t, c.c, c.k, decode(c.f, 'hex'), c.m, c.s, c.p, {time c.e}, c.w, c.r, c.a,
@@ -237,25 +267,26 @@ func (d postgres) take(ctx context.Context, q querier, cs []claim) ([]bool, erro
 		from `+postgresRows+`
 		order by c.i
 		on conflict (tenant, consumer, message_key) do nothing
-		returning tenant, consumer, message_key`, cs)
+		returning tenant, consumer, message_key`, cs, scan)
 }
 
 // renew locks the rows in order first, as take does.
 func (d postgres) renew(ctx context.Context, q querier, cs []claim) ([]bool, error) {
-	return d.which(ctx, q, `
+	scan, renewed := changedKeys(cs)
+	return renewed, d.query(ctx, q, `
 		with c as materialized (select * from `+postgresRows+`),
 		l as materialized (
 			select i.tenant, i.consumer, i.message_key
 			from c join @inbox as i on `+sameKey+`
 			where `+sqlstore.IsExpired+`
 			order by c.i
-			for update of i)
+			{lock-across i})
 		update @inbox as i set status = 'done', fingerprint = decode(c.f, 'hex'), message_id = c.m, source = c.s, position = c.p,
 			event_time = {time c.e}, worker = c.w, trace_id = c.r, attempts = c.a, result = null, result_meta = null,
-			processed_at = {now}, expires_at = {now} + {interval c.x}, lease_until = null, token = null
+			processed_at = {now}, expires_at = {utc {utc {now}} + {interval c.x}}, lease_until = null, token = null
 		from c, l
 		where `+sameKey+` and l.tenant = c.t and l.consumer = c.c and l.message_key = c.k and `+sqlstore.IsExpired+`
-		returning i.tenant, i.consumer, i.message_key`, cs)
+		returning i.tenant, i.consumer, i.message_key`, cs, scan, d.tenants(cs)...)
 }
 
 func (d postgres) read(ctx context.Context, q querier, cs []claim) ([]*sqlstore.Row, error) {
@@ -268,16 +299,16 @@ func (d postgres) read(ctx context.Context, q querier, cs []claim) ([]*sqlstore.
 		}
 		row.MessageKey, all[i] = cs[i].MessageKey, row
 		return nil
-	})
+	}, d.tenants(cs)...)
 	return all, err
 }
 
 func (d postgres) drop(ctx context.Context, q querier, cs []claim) error {
-	return d.run(ctx, q, `delete from @inbox as i using `+postgresRows+` where `+sameKey, cs, nil)
+	return d.run(ctx, q, `delete from @inbox as i using `+postgresRows+` where `+sameKey, cs, nil, d.tenants(cs)...)
 }
 
 func (d postgres) save(ctx context.Context, q querier, cs []claim, results [][]byte) error {
-	return d.run(ctx, q, `update @inbox as i set result = decode(c.v, 'hex') from `+postgresRows+` where `+sameKey, cs, results)
+	return d.run(ctx, q, `update @inbox as i set result = decode(c.v, 'hex') from `+postgresRows+` where `+sameKey, cs, results, d.tenants(cs)...)
 }
 
 func (postgres) lockTimedOut(err error) bool { return sqlstore.IsLockTimeout(err) }

@@ -22,15 +22,20 @@ func (s *Store) isSingle(cs []claim) bool {
 
 // takeSingle is take for one claim.
 func (d postgres) takeSingle(ctx context.Context, q querier, c *claim) ([]bool, error) {
+	n, err := affected(q.ExecContext(ctx, d.single.Claim, c.rowArgs()...))
+	return []bool{n == 1}, d.explain(ctx, q, err)
+}
+
+// rowArgs are the parameters of pgsql.Single.Claim.
+func (c *claim) rowArgs() []any {
 	var eventTime *time.Time
 	if !portableTime(c.EventTime).IsZero() {
 		// lib/pq sends nanoseconds, which the server would round. Batches truncate.
 		truncated := c.EventTime.Truncate(time.Microsecond)
 		eventTime = &truncated
 	}
-	n, err := affected(q.ExecContext(ctx, d.single.Claim, c.Tenant, c.Consumer, c.key.MessageKey, bytesOrNull(c.Fingerprint), c.MessageID, c.Source,
-		sqlstore.Position(c.Position), eventTime, c.Worker, c.TraceID, c.Attempt, sqlstore.Retention(c.Retention)))
-	return []bool{n == 1}, d.explain(ctx, q, err)
+	return c.key.Args(bytesOrNull(c.Fingerprint), c.MessageID, c.Source,
+		sqlstore.Position(c.Position), eventTime, c.Worker, c.TraceID, c.Attempt, sqlstore.Retention(c.Retention))
 }
 
 // checkSingle completes the entry of a new key with one query, and reports whether that

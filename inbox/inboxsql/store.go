@@ -33,13 +33,15 @@ import (
 //   - [driver.Leaser]: Extend, Steps, GiveUp
 //   - [driver.Peeker]: Peek, KeyDefinition
 //   - [driver.Eraser]: Erase
+//   - [driver.Sharder]: Sharded
 //   - [driver.OutboxQueue], [driver.OutboxAdmin]: the methods whose names end in Outbox
 type Store struct {
 	*shared
 
 	db      *sql.DB
 	d       dialect
-	single  *pgsql.Single // nil for SQLite
+	sql     *sqlstore.Dialect // that of d
+	single  *pgsql.Single     // nil for SQLite
 	timeout time.Duration
 	// writer is nil for PostgreSQL. For SQLite it holds a token while this store is not writing.
 	writer     chan struct{}
@@ -123,7 +125,8 @@ func NewWithConfig(db *sql.DB, cfg *Config) (*Store, error) {
 		if c.Isolation != sql.LevelDefault && c.Isolation != sql.LevelSerializable {
 			return nil, configError("Isolation", c.Isolation, "SQLite is always serializable")
 		}
-		s.d = sqlite{sqlstore.SQLite()}
+		s.sql = sqlstore.SQLite()
+		s.d = sqlite{s.sql}
 		s.writer = make(chan struct{}, 1)
 		s.writer <- struct{}{}
 	case PostgreSQL:
@@ -136,7 +139,7 @@ func NewWithConfig(db *sql.DB, cfg *Config) (*Store, error) {
 				"must be the default, Read Committed, Repeatable Read, Snapshot or Serializable")
 		}
 		d := newPostgres(c.Schema, level)
-		s.d, s.single = d, d.single
+		s.d, s.sql, s.single = d, d.Dialect, d.single
 	default:
 		return nil, configError("Dialect", fmt.Sprintf("%q", c.Dialect), "must be SQLite or PostgreSQL")
 	}
@@ -168,21 +171,33 @@ func (s *Store) SingleWriter() bool { return s.writer != nil }
 // Check implements [driver.Store]. On SQLite it also checks the settings that durability and the
 // guard row need. The error says what to do.
 func (s *Store) Check(ctx context.Context) error {
-	return sharedPool{s}.Call(ctx, "check", func(ctx context.Context) error {
-		err := s.check(ctx)
-		if ctx.Err() != nil && errors.Is(err, sqldriver.ErrBadConn) {
-			return ctx.Err() // pgx reports a context that ended before the query was sent as a bad connection.
-		}
-		return err
-	})
+	s.sql.Forget()
+	return sharedPool{s}.Call(ctx, "check", func(ctx context.Context) error { return s.withConn(ctx, s.check) })
 }
 
-func (s *Store) check(ctx context.Context) (err error) {
-	conn, err := s.db.Conn(ctx) // The settings belong to a connection.
+// detectDialect is sqlstore.Dialect.Detect on a connection of the pool.
+func (s *Store) detectDialect(ctx context.Context) error {
+	if s.sql.Detected() {
+		return nil
+	}
+	return s.withConn(ctx, func(ctx context.Context, conn *sql.Conn) error { return s.sql.Detect(ctx, s.runner(conn)) })
+}
+
+// withConn calls fn with a connection of the pool.
+func (s *Store) withConn(ctx context.Context, fn func(context.Context, *sql.Conn) error) error {
+	conn, err := s.db.Conn(ctx)
 	if err != nil {
 		return connectError(ctx, err)
 	}
-	defer func() { err = errors.Join(err, conn.Close()) }()
+	err = errors.Join(fn(ctx, conn), conn.Close())
+	if ctx.Err() != nil && errors.Is(err, sqldriver.ErrBadConn) {
+		return ctx.Err() // pgx reports a context that ended before the query was sent as a bad connection.
+	}
+	return err
+}
+
+// check needs a connection, because the settings belong to one.
+func (s *Store) check(ctx context.Context, conn *sql.Conn) error {
 	if err := s.d.check(ctx, conn); err != nil {
 		return err
 	}

@@ -9,7 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"sync/atomic"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -59,9 +58,32 @@ func TestPostgreSQL(t *testing.T) {
 	if testenv.Full() {
 		isolations = append(isolations, "repeatable read", "serializable")
 	}
+	runOnPostgres(t, url, pgx.QueryExecModeCacheStatement, isolations...)
+}
+
+func TestCitus(t *testing.T) {
+	t.Parallel()
+	runOnPostgres(t, pgtest.URL(t, pgtest.Citus), pgx.QueryExecModeCacheStatement, "read committed", "repeatable read")
+}
+
+// Poolers in transaction mode know no prepared statements.
+func TestPostgreSQLWithoutPreparedStatements(t *testing.T) {
+	t.Parallel()
+	testenv.FullOnly(t)
+	url := pgtest.URL(t, pgtest.Postgres)
+	for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeExec, pgx.QueryExecModeSimpleProtocol} {
+		t.Run(mode.String(), func(t *testing.T) {
+			t.Parallel()
+			runOnPostgres(t, url, mode)
+		})
+	}
+}
+
+func runOnPostgres(t *testing.T, url string, mode pgx.QueryExecMode, isolations ...string) {
+	t.Helper()
 	drivertest.RunStore(t, drivertest.StoreHarness[*sql.Tx]{
 		Open: func(tb testing.TB, isolation string) *drivertest.StoreFixture[*sql.Tx] {
-			return openPostgres(tb, url, isolation, pgx.QueryExecModeCacheStatement).StoreFixture
+			return openPostgres(tb, url, isolation, mode).StoreFixture
 		},
 		Isolations:     isolations,
 		AbortsOnError:  true,
@@ -77,35 +99,6 @@ func TestPostgreSQL(t *testing.T) {
 		Peeking:        true,
 		Leasing:        true,
 	})
-}
-
-// Poolers in transaction mode know no prepared statements.
-func TestPostgreSQLWithoutPreparedStatements(t *testing.T) {
-	t.Parallel()
-	testenv.FullOnly(t)
-	url := pgtest.URL(t, pgtest.Postgres)
-	for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeExec, pgx.QueryExecModeSimpleProtocol} {
-		t.Run(mode.String(), func(t *testing.T) {
-			t.Parallel()
-			drivertest.RunStore(t, drivertest.StoreHarness[*sql.Tx]{
-				Open: func(tb testing.TB, isolation string) *drivertest.StoreFixture[*sql.Tx] {
-					return openPostgres(tb, url, isolation, mode).StoreFixture
-				},
-				AbortsOnError:  true,
-				PostgreSQL:     true,
-				NamesStatement: true,
-				DeadTx:         true,
-				Parking:        true,
-				Copying:        true,
-				Marking:        true,
-				Purging:        true,
-				EventTimes:     true,
-				Recording:      true,
-				Peeking:        true,
-				Leasing:        true,
-			})
-		})
-	}
 }
 
 // migration is the SQL that makes the tables.
@@ -176,8 +169,6 @@ func openSQLite(tb testing.TB, _ string) *drivertest.StoreFixture[*sql.Tx] {
 // hiddenSQLite makes SQLite see what follows, and the store a comment.
 const hiddenSQLite = "/* /* */ "
 
-var schemas atomic.Int64
-
 // postgresFixture is a store in a schema of its own.
 type postgresFixture struct {
 	*drivertest.StoreFixture[*sql.Tx]
@@ -192,21 +183,11 @@ func openPostgres(tb testing.TB, url, isolation string, mode pgx.QueryExecMode) 
 	if err != nil {
 		tb.Fatal(err)
 	}
-	schema := fmt.Sprintf("inboxsql_%d_%d", os.Getpid(), schemas.Add(1))
+	schema := pgtest.Schema(tb, url).Schema
 	cfg.RuntimeParams["search_path"] = schema
 	cfg.RuntimeParams["application_name"] = schema
 	cfg.DefaultQueryExecMode = mode
 	outside := openConfig(tb, cfg)
-	for _, q := range []string{"create schema " + schema, migration(tb, migrations.Postgres())} {
-		if _, err := outside.ExecContext(tb.Context(), q); err != nil {
-			tb.Fatal(err)
-		}
-	}
-	tb.Cleanup(func() {
-		if _, err := outside.ExecContext(context.WithoutCancel(tb.Context()), "drop schema "+schema+" cascade"); err != nil {
-			tb.Error(err)
-		}
-	})
 	db := openConfig(tb, cfg)
 	store := newPostgresStore(tb, db, isolation)
 	f := fixture(store, db, outside)
@@ -239,8 +220,10 @@ func openPostgres(tb testing.TB, url, isolation string, mode pgx.QueryExecMode) 
 		store, _ := cut(tb, reached)
 		return store
 	}
-	f.Waiting = func(ctx context.Context) (int64, error) {
-		return f.OutsideCount(ctx, "select count(*) from pg_stat_activity where wait_event_type = 'Lock' and application_name = '"+schema+"'")
+	if !pgtest.OnCitus(url) { // There, sessions wait on the workers.
+		f.Waiting = func(ctx context.Context) (int64, error) {
+			return f.OutsideCount(ctx, "select count(*) from pg_stat_activity where wait_event_type = 'Lock' and application_name = '"+schema+"'")
+		}
 	}
 	return postgresFixture{f, db, cut}
 }

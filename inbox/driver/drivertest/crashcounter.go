@@ -174,7 +174,7 @@ func oldMarks[Tx any](s *storeSuite[Tx]) {
 	if s.h.OneWriter {
 		s.outside("update inbox_starts set updated_at = updated_at - 605000000000")
 	} else {
-		s.outside("update inbox_starts set updated_at = updated_at - interval '605000 seconds'")
+		s.outside("update inbox_starts set updated_at = now() - interval '605000 seconds'")
 	}
 	s.mark(claim("b"), 1)
 	s.mark(claim("a"), 1)

@@ -107,7 +107,7 @@ func purgePast[Tx any](s *storeSuite[Tx]) {
 	other.Consumer, tenant.Tenant = "shipping", "t1"
 	s.handled(forever, within, leased, lapsed, other, tenant, from("orders", 7), from("payments", 3))
 	hold := func(c driver.Claim, like string) {
-		s.outside("update inbox set status = 'processing', token = 1, lease_until = (select expires_at from inbox where message_key = '" +
+		s.outside("update inbox set status = 'processing', token = 1, lease_until = (select max(expires_at) from inbox where message_key = '" +
 			like + "') where message_key = '" + c.MessageKey + "'")
 	}
 	hold(leased, within.MessageKey)
@@ -320,7 +320,7 @@ func purgeChanged[Tx any](s *storeSuite[Tx]) {
 	among := from("orders", 45)
 	among.Retention = time.Hour
 	s.handled(among)
-	s.outside("update inbox set expires_at = (select expires_at from inbox where message_key = 'orders/40') where message_key = 'orders/45'")
+	s.outside("update inbox set expires_at = (select max(expires_at) from inbox where message_key = 'orders/40') where message_key = 'orders/45'")
 	if n := s.purge(); n != 3 {
 		s.Errorf("%d rows were deleted, want 3", n)
 	}

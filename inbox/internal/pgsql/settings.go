@@ -6,7 +6,6 @@
 package pgsql
 
 import (
-	"strconv"
 	"strings"
 	"time"
 )
@@ -67,8 +66,3 @@ func each(expression string, names []string) string {
 // constraints and NOTIFY. A timeout there rolls back the whole batch, so it is longer than
 // a handler's, but far below the default deadlock_timeout.
 const CommitLockTimeout = 100 * time.Millisecond
-
-// LimitLockWaits returns the statement that sets lock_timeout for the transaction.
-func LimitLockWaits(d time.Duration) string {
-	return "set local lock_timeout = " + strconv.FormatInt(max(d.Milliseconds(), 1), 10)
-}

@@ -1,6 +1,8 @@
 package pgsql
 
 import (
+	"fmt"
+	"math/bits"
 	"strings"
 	"time"
 
@@ -17,7 +19,38 @@ type Single struct {
 	// in microseconds.
 	Claim string
 
+	insert                            string // Claim up to its row
 	checkKey, checkLane, checkBlocked string
+}
+
+const (
+	claimArgs = 12
+	claimRow  = `($%d::text, $%d::text, $%d::text, $%d::bytea, $%d::text, $%d::text, $%d::bigint, $%d::timestamptz,
+  $%d::text, $%d::text, $%d::integer, clock_timestamp() + $%d::bigint * interval '1 microsecond')`
+)
+
+// claimRows returns the rest of an INSERT of n claims.
+func claimRows(n int) string {
+	rows, numbers := make([]string, n), make([]any, claimArgs)
+	for i := range rows {
+		for j := range numbers {
+			numbers[j] = i*claimArgs + j + 1
+		}
+		rows[i] = fmt.Sprintf(claimRow, numbers...)
+	}
+	return strings.Join(rows, ", ") + "\non conflict (tenant, consumer, message_key) do nothing"
+}
+
+// ClaimMany is Claim for several keys, whose arguments follow each other in args. It returns the keys that
+// it inserted. Citus sends such an INSERT straight to a worker, unlike one that selects from an array.
+// The last row is repeated up to a power of two, so that a connection prepares only a few texts.
+func (s *Single) ClaimMany(args []any) (query string, padded []any) {
+	rows := 1 << bits.Len(uint(max(len(args)/claimArgs-1, 0)))
+	last := args[len(args)-claimArgs:]
+	for len(args) < rows*claimArgs {
+		args = append(args, last...)
+	}
+	return s.insert + claimRows(rows) + " returning tenant, consumer, message_key", args
 }
 
 // NewSingle returns the statements for tables whose names follow prefix.
@@ -34,12 +67,11 @@ func NewSingle(prefix string) Single {
   h.source is not null, h.position, h.event_time, coalesce(h.updated_at, now())
 from (select) one left join ` + prefix + `inbox_horizons h on h.consumer = $2::text and h.source = $4::text`
 	}
-	return Single{
-		Claim: `insert into ` + prefix + `inbox (tenant, consumer, message_key, fingerprint, message_id, source, position, event_time,
+	insert := `insert into ` + prefix + `inbox (tenant, consumer, message_key, fingerprint, message_id, source, position, event_time,
   worker, trace_id, attempts, expires_at)
-values ($1::text, $2::text, $3::text, $4::bytea, $5::text, $6::text, $7::bigint, $8::timestamptz,
-  $9::text, $10::text, $11::integer, clock_timestamp() + $12::bigint * interval '1 microsecond')
-on conflict (tenant, consumer, message_key) do nothing`,
+values `
+	return Single{
+		Claim: insert + claimRows(1), insert: insert,
 		checkKey: check(key), checkLane: check(key + lane), checkBlocked: check(key + lane + blocked),
 	}
 }

@@ -2,6 +2,7 @@ package sqlstore
 
 import (
 	"context"
+	"strconv"
 
 	"github.com/ackafter/ackafter/inbox/driver"
 )
@@ -29,17 +30,20 @@ func (s *Store) EndRuns(ctx context.Context, consumer string, ids ...string) err
 				consumer, List(ids, func(id string) []any { return []any{id} })),
 			statement(`update @inbox_consumers set last_seen_at = {now} where consumer = $1`, consumer),
 			statement(`with l as materialized (select s.tenant, s.consumer, s.message_key, s.fingerprint from @inbox_starts as s
-  where s.consumer = $1 and s.updated_at <= {now} - {interval $2} limit 1000 {try-lock s})
-delete from @inbox_starts where (tenant, consumer, message_key, fingerprint) in (select * from l)`, consumer, driver.MarkRetention.Microseconds()))
+  where s.consumer = $1 and s.updated_at <= {now} - {interval $2} limit 1000 {try-lock-across s})
+delete from @inbox_starts where (tenant, consumer, message_key, fingerprint) in (select * from l)
+  {route updated_at <= {now} - {interval $2}}`, consumer, driver.MarkRetention.Microseconds()))
 	})
 }
 
-// markStart returns no row if the key is done. Marks older than $6 do not count.
-const markStart = `insert into @inbox_starts as s (tenant, consumer, message_key, fingerprint, starts, worker, updated_at)
+// markStart returns no row if the key is done. Marks older than driver.MarkRetention do not count.
+// That is a literal, because Citus loses the arguments' types if ON CONFLICT has one here.
+var markStart = `insert into @inbox_starts as s (tenant, consumer, message_key, fingerprint, starts, worker, updated_at)
 select cast($1 as text), cast($2 as text), cast($3 as text), {bytes $4}, 1, cast($5 as text), {now}
 where not exists (select 1 from @inbox as i where ` + IsKey + ` and i.status = 'done' and not ` + IsExpired + `)
 on conflict (tenant, consumer, message_key, fingerprint) do update set worker = excluded.worker, updated_at = excluded.updated_at,
-  starts = case when s.updated_at > {now} - {interval $6} then s.starts + 1 else 1 end
+  starts = case when excluded.updated_at - s.updated_at < {interval ` + strconv.FormatInt(driver.MarkRetention.Microseconds(), 10) + `}
+    then s.starts + 1 else 1 end
 returning starts`
 
 // MarkStart implements [driver.CrashCounter].
@@ -48,7 +52,7 @@ func (s *Store) MarkStart(ctx context.Context, c driver.Claim) (int, error) {
 		if err := CheckKey(c.Key); err != nil {
 			return 0, err
 		}
-		args := ClaimKey(&c).Args(NotNull(c.Fingerprint), Text(c.Worker), driver.MarkRetention.Microseconds())
+		args := ClaimKey(&c).Args(NotNull(c.Fingerprint), Text(c.Worker))
 		err = s.write(ctx, statement(markStart, args...).scan(&marks))
 		return marks, err
 	})

@@ -5,10 +5,11 @@ import (
 	"regexp"
 	"strings"
 	"sync"
+	"sync/atomic"
 )
 
 // macros holds everything in which the SQL of the two databases differs. A template uses a macro
-// as {name} or {name argument}. ARG stands for the argument. Macros nest.
+// as {name} or {name argument}. ARG stands for the argument. Macros nest. See also citusMacros.
 //
 // PostgreSQL stores times as timestamptz, SQLite as microseconds since 1970. Arguments pass times
 // and durations as microseconds to both.
@@ -26,6 +27,8 @@ var macros = map[string]struct{ postgres, sqlite string }{
 	"interval": {`((ARG)::bigint * interval '1 microsecond')`, `(ARG)`},
 	"time":     {`(timestamptz 'epoch' + (ARG)::bigint / 1000000 * interval '1 second' + {interval (ARG)::bigint % 1000000})`, `(ARG)`},
 	"micros":   {`(extract(epoch from ARG) * 1000000)::bigint`, `(ARG)`},
+	// Converts a time to UTC, or back. Adding an interval in between does not depend on the time zone.
+	"utc": {`((ARG) at time zone 'UTC')`, `(ARG)`},
 
 	"empty":    {`''::bytea`, `x''`},
 	"bytes":    {`ARG::bytea`, `ARG`},
@@ -45,6 +48,11 @@ var macros = map[string]struct{ postgres, sqlite string }{
 	"lock":      {`for update of ARG`, ``},
 	"try-lock":  {`for update of ARG skip locked`, ``},
 	"try-share": {`for key share of ARG skip locked`, ``},
+	// The same for rows of several tenants. Citus takes no lock, so {route} must repeat the condition.
+	"lock-across":     {`{lock ARG}`, ``},
+	"try-lock-across": {`{try-lock ARG}`, ``},
+	// A further condition that only Citus needs.
+	"route": {``, ``},
 
 	// IN with a subquery that runs exactly once, as LIMIT with SKIP LOCKED requires.
 	"in":     {`= any(array(ARG))`, `in (ARG)`},
@@ -74,13 +82,20 @@ type Dialect struct {
 	sqlite bool
 	prefix string
 
+	detected, citus atomic.Bool // see Detect
+
 	mu       sync.RWMutex
-	expanded map[string]string // by template
+	expanded map[expansion]string
+}
+
+type expansion struct {
+	template string
+	citus    bool
 }
 
 // Postgres returns the dialect for tables in schema. With an empty schema, search_path finds them.
 func Postgres(schema string) *Dialect {
-	d := &Dialect{expanded: map[string]string{}}
+	d := &Dialect{expanded: map[expansion]string{}}
 	if schema != "" {
 		d.prefix = `"` + strings.ReplaceAll(schema, `"`, `""`) + `".`
 	}
@@ -88,22 +103,23 @@ func Postgres(schema string) *Dialect {
 }
 
 // SQLite returns the dialect of SQLite.
-func SQLite() *Dialect { return &Dialect{sqlite: true, expanded: map[string]string{}} }
+func SQLite() *Dialect { return &Dialect{sqlite: true, expanded: map[expansion]string{}} }
 
 // Prefix returns the quoted schema and a dot, or "".
 func (d *Dialect) Prefix() string { return d.prefix }
 
 // Expand returns the SQL for a template. It caches the result, so templates must not contain values.
 func (d *Dialect) Expand(template string) string {
+	key := expansion{template, d.IsCitus()}
 	d.mu.RLock()
-	sql, ok := d.expanded[template]
+	sql, ok := d.expanded[key]
 	d.mu.RUnlock()
 	if ok {
 		return sql
 	}
 	sql = template
 	for previous := ""; sql != previous; {
-		previous, sql = sql, innermostMacro.ReplaceAllStringFunc(sql, d.expandMacro)
+		previous, sql = sql, innermostMacro.ReplaceAllStringFunc(sql, func(macro string) string { return d.expandMacro(macro, key.citus) })
 	}
 	if d.sqlite {
 		sql = strings.ReplaceAll(sql, "$", "?")
@@ -111,15 +127,18 @@ func (d *Dialect) Expand(template string) string {
 	sql = strings.ReplaceAll(sql, "@", d.prefix) // Last, because a schema's name may contain anything.
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.expanded[template] = sql
+	d.expanded[key] = sql
 	return sql
 }
 
 // expandMacro leaves an unknown macro unchanged, so that the database reports it.
-func (d *Dialect) expandMacro(text string) string {
+func (d *Dialect) expandMacro(text string, citus bool) string {
 	parts := innermostMacro.FindStringSubmatch(text)
 	name, arg := parts[1], parts[2]
 	m, known := macros[name]
+	if replacement, ok := citusMacros[name]; ok && citus {
+		m.postgres, known = replacement, true
+	}
 	switch {
 	case name == "list":
 		return d.expandList(arg)

@@ -84,16 +84,16 @@ func (s *Store) eraseOutbox(ctx context.Context, r *driver.EraseRequest) (n int,
 		return 0, denied, nil
 	}
 	if found {
-		n, err = s.changeOutbox(ctx, `delete from @inbox_outbox`, where, r.Limit)
+		n, err = s.changeOutbox(ctx, `delete from @inbox_outbox as o`, where, r.Limit)
 	}
 	return n, false, err
 }
 
-// changeKeys applies an UPDATE or DELETE of table inbox to up to limit rows that are not in progress.
+// changeKeys applies an UPDATE or DELETE of inbox as i to up to limit rows that are not in progress.
 func (s *Store) changeKeys(ctx context.Context, change string, limit int, where condition) (int, error) {
 	sql := `with l as materialized (select i.tenant, i.consumer, i.message_key from @inbox as i where ` + where.sql + ` and not ` + inProgress + `
-  order by i.tenant, i.consumer, i.message_key limit ` + where.arg(limit) + ` {lock i})
-` + change + ` where (tenant, consumer, message_key) in (select * from l)`
+  order by i.tenant, i.consumer, i.message_key limit ` + where.arg(limit) + ` {lock-across i})
+` + change + ` where (tenant, consumer, message_key) in (select * from l) {route ` + where.sql + ` and not ` + inProgress + `}`
 	return s.update(ctx, sql, where.args...)
 }
 
@@ -101,7 +101,7 @@ func (s *Store) changeKeys(ctx context.Context, change string, limit int, where 
 func (s *Store) eraseResults(ctx context.Context, limit int, where condition) (int, error) {
 	withResult := where
 	withResult.and(`(i.result is not null or i.result_meta is not null)`)
-	n, err := s.changeKeys(ctx, `update @inbox set result = null, result_meta = null`, limit, withResult)
+	n, err := s.changeKeys(ctx, `update @inbox as i set result = null, result_meta = null`, limit, withResult)
 	if err != nil {
 		return 0, err
 	}
@@ -118,7 +118,7 @@ func (s *Store) eraseResults(ctx context.Context, limit int, where condition) (i
 
 // deleteKeys deletes keys with their steps, replays and crash marks. n is driver.Erased.Keys.
 func (s *Store) deleteKeys(ctx context.Context, limit int, where condition) (n int, left bool, err error) {
-	keys, err := s.changeKeys(ctx, `delete from @inbox`, limit, where)
+	keys, err := s.changeKeys(ctx, `delete from @inbox as i`, limit, where)
 	if err != nil {
 		return 0, false, err
 	}

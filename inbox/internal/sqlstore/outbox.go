@@ -89,8 +89,9 @@ func (s *Store) CheckOutbox(ctx context.Context) error {
 // million rows. So the relay's statements leave the planner little choice.
 const (
 	// laneIsHeld is true if a refused row holds the lane of row o. Unlike EXISTS, it cannot become a join.
+	// On Citus it holds only the rows of its own tenant, since the others are in other shards.
 	laneIsHeld = `((select 1 from @inbox_outbox as h {indexed-by inbox_outbox_held}
-  where h.destination = o.destination and h.lane = o.lane and h.retry_at is not null limit 1) is not null)`
+  where h.destination = o.destination and h.lane = o.lane and h.retry_at is not null {route h.tenant = o.tenant} limit 1) is not null)`
 
 	// queuedRows and dueRefusals need the destination appended.
 	queuedRows  = `from @inbox_outbox as o {indexed-by inbox_outbox_queue} where o.retry_at is null and o.destination = `
@@ -123,13 +124,29 @@ func outboxDest(r *driver.OutboxRecord) []any {
 // PollOutbox implements [driver.OutboxQueue]. A single statement cannot force its indexes. Until the next
 // ANALYZE it may therefore read the table, and it must not look up each row's lane as well.
 func (s *Store) PollOutbox(ctx context.Context, destinations []string) ([]string, error) {
-	const sql = `select d.name from {list $1 name text} as d
-where (select o.id ` + queuedRows + `d.name order by o.id limit 1) is not null
-  or (select o.id ` + dueRefusals + `d.name order by o.retry_at limit 1) is not null`
-	return callOutbox(ctx, s, "poll the outbox", func(ctx context.Context) ([]string, error) {
-		names := List(destinations, func(name string) []any { return []any{name} })
-		return query(ctx, s.db.Read, statement(sql, names), func(name *string) []any { return []any{name} })
+	return callOutbox(ctx, s, "poll the outbox", func(ctx context.Context) (busy []string, err error) {
+		if !s.Sharded() {
+			names := List(destinations, func(name string) []any { return []any{name} })
+			return query(ctx, s.db.Read, statement(`select d.name from {list $1 name text} as d where `+hasWork(`d.name`), names),
+				func(name *string) []any { return []any{name} })
+		}
+		for _, name := range destinations { // Citus cannot run a query on all shards for each row of a list.
+			found, err := exists(ctx, s.db.Read, `where `+hasWork(`$1`), name)
+			if err != nil {
+				return nil, err
+			}
+			if found {
+				busy = append(busy, name)
+			}
+		}
+		return busy, nil
 	})
+}
+
+// hasWork is true if a destination has a queued row or a due refusal.
+func hasWork(destination string) string {
+	return `(select o.id ` + queuedRows + destination + ` order by o.id limit 1) is not null
+  or (select o.id ` + dueRefusals + destination + ` order by o.retry_at limit 1) is not null`
 }
 
 // ScanOutbox implements [driver.OutboxQueue].
@@ -138,7 +155,7 @@ func (s *Store) ScanOutbox(ctx context.Context, destination string, limit int) (
 		err = s.write(ctx, statement(`{read-by-index}`),
 			statement(`update @inbox_outbox {indexed-by inbox_outbox_due} set retry_at = null
 where destination = $1 and retry_at is not null and attempts > 0
-  and retry_at <= coalesce((select o.retry_at `+dueRefusals+`$1 order by o.retry_at limit 1 offset $2), {start})`, destination, limit),
+  and retry_at <= (select coalesce((select o.retry_at `+dueRefusals+`$1 order by o.retry_at limit 1 offset $2), {start}))`, destination, limit),
 			collect(statement(`select o.id, o.lane, `+outboxSize+` `+queuedRows+`$1 and not `+laneIsHeld+` order by o.id limit $2`, destination, limit),
 				&entries, func(e *driver.OutboxEntry) []any { return []any{&e.ID, &e.Lane, &e.Size} }))
 		return entries, err

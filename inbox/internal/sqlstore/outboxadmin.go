@@ -56,21 +56,21 @@ func (s *Store) RetryOutbox(ctx context.Context, f driver.OutboxFilter, limit in
 	where := outboxCondition(&f)
 	where.and("o.retry_at is not null")
 	return callOutbox(ctx, s, "retry outbox rows", func(ctx context.Context) (int, error) {
-		return s.changeOutbox(ctx, `update @inbox_outbox set retry_at = null`, where, limit)
+		return s.changeOutbox(ctx, `update @inbox_outbox as o set retry_at = null`, where, limit)
 	})
 }
 
 // DiscardOutbox implements [driver.OutboxAdmin].
 func (s *Store) DiscardOutbox(ctx context.Context, f driver.OutboxFilter, limit int) (int, error) {
 	return callOutbox(ctx, s, "discard outbox rows", func(ctx context.Context) (int, error) {
-		return s.changeOutbox(ctx, `delete from @inbox_outbox`, outboxCondition(&f), limit)
+		return s.changeOutbox(ctx, `delete from @inbox_outbox as o`, outboxCondition(&f), limit)
 	})
 }
 
-// changeOutbox applies an UPDATE or DELETE to the oldest rows that match, up to limit.
+// changeOutbox applies an UPDATE or DELETE of inbox_outbox as o to the oldest rows that match, up to limit.
 func (s *Store) changeOutbox(ctx context.Context, change string, where *condition, limit int) (int, error) {
 	sql := `with l as materialized (select o.tenant, o.id from @inbox_outbox as o where ` + where.sql + `
-  order by o.id limit ` + where.arg(max(limit, 0)) + ` {lock o})
-` + change + ` where (tenant, id) in (select * from l)`
+  order by o.id limit ` + where.arg(max(limit, 0)) + ` {lock-across o})
+` + change + ` where (tenant, id) in (select * from l) {route ` + where.sql + `}`
 	return s.update(ctx, sql, where.args...)
 }

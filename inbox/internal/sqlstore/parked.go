@@ -107,6 +107,15 @@ func Park(p *driver.Parked) Statement {
 	return statement(insertParked, append(message, verdict...)...)
 }
 
+// WithPark returns the statements that accompany Park. On Citus, the new row must be visible on the
+// coordinator before the worker releases the claim, or a waiting duplicate would run.
+func (d *Dialect) WithPark(p *driver.Parked) []Statement {
+	if !d.IsCitus() || p.Lease.ID != 0 {
+		return nil
+	}
+	return []Statement{statement(useTwoPhase)}
+}
+
 // GetParked implements [driver.Inspector].
 func (s *Store) GetParked(ctx context.Context, id int64) (*driver.ParkedRecord, error) {
 	return call(ctx, s, fmt.Sprintf("get parked message %d", id), func(ctx context.Context) (*driver.ParkedRecord, error) {

@@ -33,7 +33,7 @@ const (
 
 	// isCovered is true if the horizon has passed the row. A mark alone does not prove that,
 	// because an operator may have changed the row's expiry.
-	isCovered = `exists (select 1 from @inbox_horizons as h where h.consumer = i.consumer and h.source = i.source
+	isCovered = `exists (select 1 from (select * from @inbox_horizons) as h where h.consumer = i.consumer and h.source = i.source
   and (i.position is null or i.source = '' or h.position >= i.position) and (i.event_time is null or h.event_time >= i.event_time))`
 
 	// isUnmarked is true if the row expires after the time $1, which may be NULL.
@@ -54,7 +54,7 @@ func (s *Store) Purge(ctx context.Context, r driver.PurgeRequest) (driver.PurgeS
 		}
 		err = Retry(ctx, func() error {
 			return s.db.Transact(ctx, func(run Runner) (err error) {
-				p := purge{run: run, sqlite: s.db.IsSQLite(), worker: Text(r.Worker), grace: r.Grace.Microseconds(), limit: int(Int32(r.Limit))}
+				p := purge{run: run, sql: s.db.Dialect(), worker: Text(r.Worker), grace: r.Grace.Microseconds(), limit: int(Int32(r.Limit))}
 				step, err = p.step(ctx)
 				return err
 			})
@@ -66,7 +66,7 @@ func (s *Store) Purge(ctx context.Context, r driver.PurgeRequest) (driver.PurgeS
 // purge is the transaction of one step.
 type purge struct {
 	run      Runner
-	sqlite   bool
+	sql      *Dialect
 	worker   string
 	grace    int64 // microseconds
 	limit    int
@@ -149,57 +149,6 @@ func addMark(first, last time.Time) Statement {
 	return statement(`insert into @inbox_marks (expires_at, upto) values ({time $1}, {time $2})`, Micros(first), Micros(last))
 }
 
-// delete deletes the next rows of m, and m itself after the last one. It leaves locked rows to sweep.
-func (p *purge) delete(ctx context.Context, m mark) (int, error) {
-	keys := statement(`delete from @inbox where {inbox-rows from @inbox as i
-  where i.expires_at >= {time $1} and i.expires_at <= {time $2} and `+purgeable+` and `+isCovered+`
-  order by i.expires_at limit $3 {try-lock i}}
-returning tenant, consumer, message_key, expires_at`, Micros(m.first), Micros(m.last), p.limit)
-	cascade := p.cascadePostgres
-	if p.sqlite {
-		cascade = p.cascadeSQLite
-	}
-	deleted, last, err := cascade(ctx, keys)
-	switch {
-	case err != nil:
-		return 0, err
-	case deleted < p.limit:
-		return deleted, p.run(ctx, statement(`delete from @inbox_marks where id = $1`, m.id))
-	}
-	return deleted, p.run(ctx, statement(`update @inbox_marks set expires_at = {time $2} where id = $1`, m.id, Micros(last)))
-}
-
-// ofDeleted selects the steps or replays of the keys in table d.
-const ofDeleted = ` where (tenant, consumer, message_key) in (select d.tenant, d.consumer, d.message_key from d)`
-
-// cascadePostgres runs the DELETE keys, and deletes the steps and replays of the keys that it
-// returns. It reports their number and their latest expiry.
-func (p *purge) cascadePostgres(ctx context.Context, keys Statement) (deleted int, last time.Time, err error) {
-	err = p.run(ctx, statement(`with d as (`+keys.SQL+`),
-steps as (delete from @inbox_steps`+ofDeleted+`), replays as (delete from @inbox_replays`+ofDeleted+`)
-select count(*), max(expires_at) from d`, keys.Args...).scan(&deleted, (*column.Time)(&last)))
-	return deleted, last, err
-}
-
-// cascadeSQLite is cascadePostgres without DELETE in a WITH clause, so the keys pass through the
-// client. On PostgreSQL that would make the purge a third slower.
-func (p *purge) cascadeSQLite(ctx context.Context, keys Statement) (deleted int, last time.Time, err error) {
-	type row struct {
-		Key
-		expiry time.Time
-	}
-	rows, err := query(ctx, p.run, keys, func(r *row) []any { return []any{&r.Tenant, &r.Consumer, &r.MessageKey, (*column.Time)(&r.expiry)} })
-	if err != nil || len(rows) == 0 {
-		return 0, last, err
-	}
-	last = slices.MaxFunc(rows, func(a, b row) int { return a.expiry.Compare(b.expiry) }).expiry
-	const with = `with d as {list $1 tenant text, consumer text, message_key text} `
-	listed := List(rows, func(r row) []any { return r.Args() })
-	return len(rows), last, p.run(ctx,
-		statement(with+`delete from @inbox_steps`+ofDeleted, listed),
-		statement(with+`delete from @inbox_replays`+ofDeleted, listed))
-}
-
 // mark marks the next p.limit rows, and all that expire at the same time as the last one.
 func (p *purge) mark(ctx context.Context) (marked int, err error) {
 	var last time.Time
@@ -218,15 +167,21 @@ func (p *purge) mark(ctx context.Context) (marked int, err error) {
 	const inRange = `from @inbox as i where ` + isUnmarked + ` and i.expires_at <= {time $2} and ` + purgeable
 	// A row with an event time in the future is kept for one retention from that time. Recording
 	// the time would refuse all new messages. Capping it would let this message run again.
-	const postpone = `update @inbox set expires_at = {greatest event_time, event_time + (expires_at - processed_at)}
-where {inbox-rows ` + inRange + ` and i.event_time > {start} {try-lock i}}`
+	ahead, _, err := p.route(ctx, statement(inRange+` and i.event_time > {start}`, Micros(p.markedTo), Micros(last)))
+	if err != nil {
+		return 0, err
+	}
+	postpone := make([]Statement, len(ahead))
+	for i, rows := range ahead {
+		postpone[i] = statement(`update @inbox set expires_at = {greatest event_time, {utc {utc event_time} + (expires_at - processed_at)}}
+where {inbox-rows `+rows.SQL+` {try-lock i}}`, rows.Args...)
+	}
 	const summarize = `select i.source, max(i.position), max(case when i.event_time <= {start} then i.event_time end),
   i.consumer, count(*), min(i.expires_at) ` + inRange + ` group by i.consumer, i.source`
-	err = p.run(ctx,
-		statement(postpone, Micros(p.markedTo), Micros(last)),
+	err = p.run(ctx, append(postpone,
 		collect(statement(summarize, Micros(p.markedTo), Micros(last)), &groups, func(g *group) []any {
 			return HorizonDest(&g.Horizon, &g.Consumer, &g.rows, (*column.Time)(&g.first))
-		}))
+		}))...)
 	p.markedTo = last
 	if err != nil || len(groups) == 0 { // The rows were postponed, or claimed again.
 		return 0, err
@@ -248,12 +203,26 @@ func (p *purge) sweep(ctx context.Context) (found bool, err error) {
 	if err != nil || due == 0 {
 		return false, err
 	}
-	var expiry time.Time
-	err = p.run(ctx, statement(`select i.expires_at from @inbox as i
+	passed, _, err := p.route(ctx, statement(`from @inbox as i
 where i.expires_at <= coalesce((select min(m.expires_at) from @inbox_marks as m) - {interval 1}, {time $1}) and `+purgeable+`
-order by i.expires_at limit 1 {try-lock i}`, Micros(p.markedTo)).scanIfAny(&found, (*column.Time)(&expiry)))
-	if found {
-		p.markedTo = expiry.Add(-time.Microsecond)
+order by i.expires_at limit $2`, Micros(p.markedTo), p.sweepLimit()))
+	for _, rows := range passed {
+		var expiry time.Time
+		if err := p.run(ctx, statement(`select i.expires_at `+rows.SQL+` {try-lock i}`, rows.Args...).scan((*column.Time)(&expiry))); err != nil {
+			return false, err
+		}
+		if !expiry.IsZero() && (!found || !expiry.After(p.markedTo)) {
+			found, p.markedTo = true, expiry.Add(-time.Microsecond)
+		}
 	}
 	return found, err
+}
+
+// sweepLimit is how many rows sweep selects. It needs one that is not locked, but Citus locks only afterwards.
+func (p *purge) sweepLimit() int {
+	const mayBeLocked = 1000
+	if p.sql.IsCitus() {
+		return mayBeLocked
+	}
+	return 1
 }

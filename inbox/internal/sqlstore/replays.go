@@ -26,7 +26,7 @@ on conflict (consumer, source, id) do update set first_position = excluded.first
 const saveKeyReplays = `with l as materialized (
   select i.tenant, i.consumer, i.message_key, i.processed_at, t.source, t.position, t.replays, {now-ceiling} - {interval t.ago} as at
   from {list $1 tenant text, message_key text, source text, position bigint, replays bigint, ago bigint} as t
-  join @inbox as i on i.tenant = t.tenant and i.consumer = $2 and i.message_key = t.message_key
+  join @inbox as i on i.tenant = t.tenant and i.consumer = $2 and i.message_key = t.message_key {route i.tenant = any($3::text[])}
   order by i.tenant, i.message_key {try-share i})
 insert into @inbox_replays as r (tenant, consumer, message_key, handled_at, replays, last_at, source, position)
 select l.tenant, l.consumer, l.message_key, l.processed_at, l.replays, l.at, l.source, l.position from l where l.processed_at <= l.at
@@ -36,21 +36,31 @@ on conflict (tenant, consumer, message_key) do update set handled_at = excluded.
 
 // SaveReplays implements [driver.ReplayRecorder].
 func (s *Store) SaveReplays(ctx context.Context, r driver.ReplayReport) error {
+	if len(r.Rereads)+len(r.Keys) == 0 {
+		return nil
+	}
+	return s.db.Call(ctx, ofConsumer("save replays", r.Consumer), func(ctx context.Context) error { return s.saveReplays(ctx, &r) })
+}
+
+func (s *Store) saveReplays(ctx context.Context, r *driver.ReplayReport) error {
 	var writes []Statement
 	if len(r.Rereads) > 0 {
 		writes = append(writes, statement(saveRereads, List(r.Rereads, func(p driver.Reread) []any {
 			return []any{Text(p.Source), p.ID, p.First, p.Last, Micros(p.HandledTo), p.Count, p.Ago.Microseconds()}
 		}), r.Consumer, Retention(r.Retention)))
 	}
-	if len(r.Keys) > 0 {
-		writes = append(writes, statement(saveKeyReplays, List(r.Keys, func(k driver.KeyReplays) []any {
+	tenant := func(k driver.KeyReplays) string { return k.Tenant }
+	shards, err := byShard(ctx, s.db.Dialect(), s.db.Read, r.Keys, tenant)
+	if err != nil {
+		return err
+	}
+	for _, keys := range shards {
+		listed := List(keys, func(k driver.KeyReplays) []any {
 			return []any{k.Tenant, column.Key(k.MessageKey), Text(k.Source), Position(k.Position), k.Count, k.Ago.Microseconds()}
-		}), r.Consumer))
+		})
+		writes = append(writes, statement(saveKeyReplays, append([]any{listed, r.Consumer}, RouteArgs(s.db.Dialect(), keys, tenant)...)...))
 	}
-	if len(writes) == 0 {
-		return nil
-	}
-	return s.db.Call(ctx, ofConsumer("save replays", r.Consumer), func(ctx context.Context) error { return s.write(ctx, writes...) })
+	return s.write(ctx, writes...)
 }
 
 // findReplays returns up to three rows: the replays of the key, the rereads that include its

@@ -17,6 +17,7 @@ const (
 	NoActiveTransaction   = "25P01"
 	InFailedTransaction   = "25P02"
 	UndefinedStatement    = "26000"
+	UndefinedCursor       = "34000"
 	UndefinedSavepoint    = "3B001"
 	UndefinedSchema       = "3F000"
 	SerializationFailure  = "40001"
@@ -26,6 +27,7 @@ const (
 	UndefinedTable        = "42P01"
 	LockNotAvailable      = "55P03"
 	QueryCanceled         = "57014"
+	InternalError         = "XX000" // also Citus's report of a worker that did not confirm its COMMIT
 )
 
 // classes maps SQLSTATEs, and their two-character classes, to the kind of failure. A SQLSTATE

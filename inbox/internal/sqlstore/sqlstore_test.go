@@ -62,6 +62,7 @@ func TestStoreExportsOnlyDriverMethods(t *testing.T) {
 		driver.Purger
 		driver.Redriver
 		driver.ReplayRecorder
+		driver.Sharder
 	}]().Methods() {
 		allowed = append(allowed, m.Name)
 	}

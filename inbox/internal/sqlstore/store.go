@@ -5,7 +5,7 @@
 // the database through [DB]. For shared writes inside a handler's transaction, functions such as
 // [Park] and [KeepHorizons] return a [Statement] that the store sends itself.
 //
-// Each statement is a template that serves PostgreSQL and SQLite, see [Dialect].
+// Each statement is a template that serves PostgreSQL, Citus and SQLite, see [Dialect].
 //
 // Processes of different releases share a database during an upgrade. To avoid deadlocks, all of
 // them lock keys in the order of [Key.Compare], parked rows by id and after their keys, and
@@ -36,8 +36,8 @@ type DB interface {
 	// READ COMMITTED. On SQLite the transaction holds the write lock from its start.
 	Transact(ctx context.Context, fn func(run Runner) error) error
 
-	// IsSQLite is false for PostgreSQL.
-	IsSQLite() bool
+	// Dialect returns the dialect that expands the statements. Call runs its Detect.
+	Dialect() *Dialect
 }
 
 // Store implements the methods that both stores share. They may be called concurrently.
@@ -64,7 +64,11 @@ var _ interface {
 	driver.Purger
 	driver.Redriver
 	driver.ReplayRecorder
+	driver.Sharder
 } = (*Store)(nil)
+
+// Sharded implements [driver.Sharder]. It is true on Citus, once a call has found the distributed tables.
+func (s *Store) Sharded() bool { return s.db.Dialect().IsCitus() }
 
 // call is DB.Call for a function with a result. After an error it returns the zero value.
 func call[T any](ctx context.Context, s *Store, op string, fn func(ctx context.Context) (T, error)) (T, error) {

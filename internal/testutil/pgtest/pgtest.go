@@ -8,6 +8,7 @@ import (
 	"encoding/hex"
 	"io/fs"
 	"net/url"
+	"os"
 	"testing"
 	"time"
 
@@ -28,10 +29,14 @@ const (
 
 // URL returns the server that variable names. Without one the test is skipped,
 // or fails when ACKAFTER_TEST_REQUIRE is 1. Only "make test-full" has Postgres18.
+// A test that needs Citus is skipped without it in any case.
 func URL(tb testing.TB, variable string) string {
 	tb.Helper()
 	if variable == Postgres18 {
 		testenv.FullOnly(tb)
+	}
+	if variable == Citus && os.Getenv(Citus) == "" {
+		tb.Skip("needs `make test-citus`")
 	}
 	return testenv.Server(tb, variable)
 }
@@ -45,11 +50,14 @@ type DB struct {
 }
 
 // Schema returns a new schema on the server at url, with the inbox tables, that
-// is dropped after the test.
+// is dropped after the test. On Citus the tables are distributed.
 func Schema(tb testing.TB, url string) DB {
 	tb.Helper()
 	db := Empty(tb, url)
 	db.Migrate(tb)
+	if OnCitus(url) {
+		db.Distribute(tb)
+	}
 	return db
 }
 
@@ -57,8 +65,8 @@ func Schema(tb testing.TB, url string) DB {
 func Empty(tb testing.TB, url string) DB {
 	tb.Helper()
 	name := unique()
-	admin(tb, url, "create schema "+name)
-	tb.Cleanup(func() { admin(tb, url, "drop schema if exists "+name+" cascade") })
+	admin(tb, url, inTurn(url)+"create schema "+name)
+	tb.Cleanup(func() { admin(tb, url, inTurn(url)+"drop schema if exists "+name+" cascade") })
 	return DB{URL: url, Schema: name}
 }
 

@@ -85,7 +85,7 @@ func open(tb testing.TB, at Place, isolation string) *drivertest.StoreFixture[pg
 			return NewStore(tb, cutPool(tb, db, mode, reached), pgx.TxIsoLevel(isolation))
 		},
 	}
-	if db.Schema != "" {
+	if db.Schema != "" && !pgtest.OnCitus(db.URL) { // On Citus, sessions wait on the workers.
 		f.Waiting = func(ctx context.Context) (n int64, err error) {
 			err = outside.QueryRow(ctx, `select count(*) from pg_stat_activity a
 where wait_event_type = 'Lock' and exists (select from pg_locks l join pg_class c on c.oid = l.relation

@@ -1,0 +1,161 @@
+package sqlstore
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/pgsql"
+	"github.com/ackafter/ackafter/internal/sqlstate"
+)
+
+// On Citus, the tables in migrate.Distributed are sharded by tenant, and the others are ordinary tables
+// of the coordinator. A statement on a sharded table has to follow these rules:
+//
+//   - It locks rows only if {route} or a condition on the tenant limits it to one shard.
+//   - It joins sharded tables only by tenant, and an ordinary table only through a subquery that does not refer to them.
+//   - An UPDATE or DELETE calls no volatile function, and no stable one on a column or inside CASE or
+//     COALESCE. Adding to a time is stable, except inside {utc}. Subqueries may call stable functions freely.
+
+// citusMacros replaces macros of PostgreSQL.
+var citusMacros = map[string]string{
+	"now":  `statement_timestamp()`,
+	"time": `{utc timestamp 'epoch' + (ARG)::bigint / 1000000 * interval '1 second' + {interval (ARG)::bigint % 1000000}}`,
+
+	"route":           `and ARG`,
+	"lock-across":     ``,
+	"try-lock-across": ``,
+	// A ctid repeats in each shard. $1 are the tenants, see purge.route.
+	"inbox-rows": `tenant = any($1::text[]) and (tenant, consumer, message_key) in (select i.tenant, i.consumer, i.message_key ARG)`,
+
+	"read-by-index": `{on-workers set local enable_seqscan = off; set local enable_hashjoin = off; set local enable_mergejoin = off;
+  set local enable_bitmapscan = off; set local enable_sort = off; set local jit = off}`,
+	// Runs SET LOCAL statements on the coordinator and the workers. A handler's own stay where they were.
+	"on-workers": `do $do$ declare was text := current_setting('citus.propagate_set_commands'); begin
+  set local citus.propagate_set_commands = local; ARG; perform set_config('citus.propagate_set_commands', was, true); end $do$`,
+}
+
+// isDistributed finds the trigger that Citus puts on its tables. Citus's own catalog would make the
+// query fail on other servers.
+const isDistributed = `select t.oid is not null, exists (select from pg_trigger as g
+  where g.tgrelid = t.oid and g.tgfoid = to_regproc('pg_catalog.citus_truncate_trigger'))
+from (select to_regclass($1::text)::oid as oid) as t`
+
+// Detect finds out whether Citus has distributed the tables. Call it before Expand. Once it has found the
+// tables, it sends nothing until Forget.
+func (d *Dialect) Detect(ctx context.Context, run Runner) error {
+	if d.Detected() {
+		return nil
+	}
+	var exists, citus bool
+	if err := run(ctx, statement(isDistributed, d.prefix+"inbox").scan(&exists, &citus)); err != nil || !exists {
+		return err
+	}
+	d.citus.Store(citus)
+	d.detected.Store(true)
+	return nil
+}
+
+// Detected reports whether Detect has nothing to do.
+func (d *Dialect) Detected() bool { return d.sqlite || d.detected.Load() }
+
+// Forget makes the next Detect ask the database again.
+func (d *Dialect) Forget() { d.detected.Store(false) }
+
+// IsCitus reports the result of Detect.
+func (d *Dialect) IsCitus() bool { return d.citus.Load() }
+
+// MakeDurable returns the template that makes a PostgreSQL transaction's commit durable.
+func (d *Dialect) MakeDurable() string {
+	if d.IsCitus() {
+		return DurableWorkers
+	}
+	return "select " + pgsql.Durable
+}
+
+// LimitLockWaits returns the statement that sets lock_timeout for the rest of a PostgreSQL transaction.
+func (d *Dialect) LimitLockWaits(wait time.Duration) string {
+	set := "set local lock_timeout = " + strconv.FormatInt(max(wait.Milliseconds(), 1), 10)
+	if !d.IsCitus() {
+		return set
+	}
+	return strings.Replace(citusMacros["on-workers"], "ARG", set, 1)
+}
+
+// Statements of a transaction on Citus.
+const (
+	// DurableWorkers is pgsql.Durable for the workers. The name is in upper case so that the tests' proxy,
+	// which cuts connections at the word in lower case, does not match it.
+	DurableWorkers = `{on-workers set local synchronous_COMMIT = on}`
+
+	// OpenGuard replaces the guard row, which would be a write on the coordinator. COMMIT runs the query
+	// of an open cursor WITH HOLD, and this one fails. CloseGuard precedes the store's own COMMIT.
+	OpenGuard  = `declare ackafter_guard cursor with hold for select ('the inbox ends this transaction, not handler ' || pg_backend_pid())::integer`
+	CloseGuard = `close ackafter_guard`
+
+	// useTwoPhase deletes no row. A write to a Citus table on the coordinator makes Citus commit the
+	// transaction in two phases. Otherwise it commits a single worker first, and then the coordinator.
+	useTwoPhase = `delete from @inbox_guard where id = 0`
+)
+
+// KeepAtomic returns the SQL that precedes COMMIT on Citus. It runs useTwoPhase if the handler has written to
+// an ordinary table of the coordinator, because a crash could otherwise commit the claim without that write.
+//
+// A parked row should be deleted after the worker's commit, so that the next message of its lane sees
+// this one's writes. If a crash leaves the row, its next attempt is a replay.
+func (d *Dialect) KeepAtomic() string {
+	body := d.Expand(`begin if pg_current_xact_id_if_assigned() is not null then
+  if exists (select from pg_locks as l join pg_class as c on c.oid = l.relation
+    where l.pid = pg_backend_pid() and l.mode <> 'AccessShareLock' and c.relkind = 'r' and c.relname <> 'inbox_parked'
+    and c.oid not in (select logicalrelid from pg_dist_partition)) then ` + useTwoPhase + `; end if;
+end if; end`)
+	return `do E'` + literalEscaper.Replace(body) + `'` // The schema's name may contain any dollar quote.
+}
+
+// WorkerMayHaveCommitted reports whether an error in response to COMMIT leaves the outcome unknown. Citus
+// sends an ordinary error if a worker does not confirm its commit, whatever the reason.
+func (d *Dialect) WorkerMayHaveCommitted(err error) bool {
+	return d.IsCitus() && (HasState(err, InternalError) || Classify(sqlstate.Of(err)) == driver.ClassUnavailable)
+}
+
+var literalEscaper = strings.NewReplacer(`\`, `\\`, `'`, `''`)
+
+// byShard splits items into groups whose tenants are in one shard, in the order of the shards. Other
+// databases have one group.
+func byShard[T any](ctx context.Context, d *Dialect, run Runner, items []T, tenant func(T) string) ([][]T, error) {
+	if !d.IsCitus() || len(items) <= 1 {
+		return slices.Collect(slices.Chunk(items, max(len(items), 1))), nil
+	}
+	tenants := List(items, func(item T) []any { return []any{tenant(item)} })
+	ids, err := query(ctx, run, statement(`select get_shard_id_for_distribution_column($2::text::regclass, t.tenant)
+from {list $1 tenant text} as t order by t.n`, tenants, d.prefix+"inbox"), func(id *int64) []any { return []any{id} })
+	shards := map[int64][]T{}
+	for i, id := range ids {
+		shards[id] = append(shards[id], items[i])
+	}
+	var groups [][]T
+	for _, id := range slices.Sorted(maps.Keys(shards)) {
+		groups = append(groups, shards[id])
+	}
+	return groups, err
+}
+
+// RouteArgs returns the argument of a {route} that compares with an array of the items' tenants. Other
+// databases take none. Citus cannot route by a {list}.
+func RouteArgs[T any](d *Dialect, items []T, tenant func(T) string) []any {
+	if !d.IsCitus() {
+		return nil
+	}
+	quoted := make([]string, len(items))
+	for i, item := range items {
+		quoted[i] = `"` + elementEscaper.Replace(tenant(item)) + `"`
+	}
+	slices.Sort(quoted)
+	return []any{"{" + strings.Join(slices.Compact(quoted), ",") + "}"}
+}
+
+var elementEscaper = strings.NewReplacer(`\`, `\\`, `"`, `\"`)

@@ -1,0 +1,106 @@
+package sqlstore
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/ackafter/ackafter/inbox/internal/column"
+)
+
+// expiring is the key of a row of table inbox, and its expiry.
+type expiring struct {
+	Key
+	expiry time.Time
+}
+
+func expiringDest(r *expiring) []any {
+	return []any{&r.Tenant, &r.Consumer, &r.MessageKey, (*column.Time)(&r.expiry)}
+}
+
+func latest(rows []expiring) time.Time {
+	return slices.MaxFunc(rows, func(a, b expiring) int { return a.expiry.Compare(b.expiry) }).expiry
+}
+
+// route takes the clauses after SELECT that find purgeable rows i, and returns clauses that can lock those
+// rows. Usually these are the same. Citus locks only within a shard. There route reads the rows, and
+// returns them with clauses for each shard. Those skip a row that has changed meanwhile.
+func (p *purge) route(ctx context.Context, rows Statement) (parts []Statement, read []expiring, err error) {
+	if !p.sql.IsCitus() {
+		return []Statement{rows}, nil, nil
+	}
+	rows.SQL = `select i.tenant, i.consumer, i.message_key, i.expires_at ` + rows.SQL
+	if read, err = query(ctx, p.run, rows, expiringDest); err != nil {
+		return nil, nil, err
+	}
+	tenant := func(r expiring) string { return r.Tenant }
+	shards, err := byShard(ctx, p.sql, p.run, read, tenant)
+	for _, shard := range shards {
+		listed := List(shard, func(r expiring) []any { return r.Args(r.expiry.UnixMicro()) })
+		parts = append(parts, statement(`from {list $2 tenant text, consumer text, message_key text, expiry bigint} as t
+join @inbox as i on i.tenant = t.tenant and i.consumer = t.consumer and i.message_key = t.message_key
+where i.tenant = any($1::text[]) and i.expires_at = {time t.expiry} and `+purgeable+` order by i.expires_at`,
+			append(RouteArgs(p.sql, shard, tenant), listed)...))
+	}
+	return parts, read, err
+}
+
+// delete deletes the next rows of m, and m itself after the last one. It leaves locked rows to sweep.
+func (p *purge) delete(ctx context.Context, m mark) (deleted int, err error) {
+	parts, read, err := p.route(ctx, statement(`from @inbox as i
+  where i.expires_at >= {time $1} and i.expires_at <= {time $2} and `+purgeable+` and `+isCovered+`
+  order by i.expires_at limit $3`, Micros(m.first), Micros(m.last), p.limit))
+	if err != nil {
+		return 0, err
+	}
+	cascade := p.cascadePostgres
+	if p.sql.sqlite {
+		cascade = p.cascadeSQLite
+	}
+	var next time.Time
+	for _, rows := range parts {
+		var n int
+		n, next, err = cascade(ctx, statement(`delete from @inbox where {inbox-rows `+rows.SQL+` {try-lock i}}
+returning tenant, consumer, message_key, expires_at`, rows.Args...))
+		if err != nil {
+			return 0, err
+		}
+		deleted += n
+	}
+	switch {
+	case max(deleted, len(read)) < p.limit:
+		return deleted, p.run(ctx, statement(`delete from @inbox_marks where id = $1`, m.id))
+	case deleted == 0: // All that route has read are locked, and it must not read them again.
+		next = latest(read).Add(time.Microsecond)
+	case len(read) > 0:
+		next = latest(read)
+	}
+	return deleted, p.run(ctx, statement(`update @inbox_marks set expires_at = {time $2} where id = $1`, m.id, Micros(next)))
+}
+
+// ofDeleted selects the steps or replays of the keys in table d.
+const ofDeleted = ` where (tenant, consumer, message_key) in (select d.tenant, d.consumer, d.message_key from d)
+  {route tenant = any($1::text[])}`
+
+// cascadePostgres runs the DELETE keys, and deletes the steps and replays of the keys that it
+// returns. It reports their number and their latest expiry.
+func (p *purge) cascadePostgres(ctx context.Context, keys Statement) (deleted int, last time.Time, err error) {
+	err = p.run(ctx, statement(`with d as (`+keys.SQL+`),
+steps as (delete from @inbox_steps`+ofDeleted+`), replays as (delete from @inbox_replays`+ofDeleted+`)
+select count(*), max(expires_at) from d`, keys.Args...).scan(&deleted, (*column.Time)(&last)))
+	return deleted, last, err
+}
+
+// cascadeSQLite is cascadePostgres without DELETE in a WITH clause, so the keys pass through the
+// client. On PostgreSQL that would make the purge a third slower.
+func (p *purge) cascadeSQLite(ctx context.Context, keys Statement) (deleted int, last time.Time, err error) {
+	rows, err := query(ctx, p.run, keys, expiringDest)
+	if err != nil || len(rows) == 0 {
+		return 0, last, err
+	}
+	const with = `with d as {list $1 tenant text, consumer text, message_key text} `
+	listed := List(rows, func(r expiring) []any { return r.Args() })
+	return len(rows), latest(rows), p.run(ctx,
+		statement(with+`delete from @inbox_steps`+ofDeleted, listed),
+		statement(with+`delete from @inbox_replays`+ofDeleted, listed))
+}

@@ -1,0 +1,47 @@
+package pgtest
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5/stdlib"
+
+	"github.com/ackafter/ackafter/internal/migrate"
+)
+
+// Citus names the coordinator of a cluster that the tests may crash. Only "make test-citus" has it.
+const Citus = "ACKAFTER_TEST_CITUS"
+
+// Tenants is the table that Distribute creates. Colocate a test's own tables with it.
+const Tenants = "tenants"
+
+// OnCitus reports whether url is that of Citus.
+func OnCitus(url string) bool { return url != "" && url == os.Getenv(Citus) }
+
+// inTurn returns what precedes DDL. On Citus, concurrent DDL deadlocks even in different schemas.
+func inTurn(url string) string {
+	if !OnCitus(url) {
+		return ""
+	}
+	return fmt.Sprintf("select pg_advisory_xact_lock(%d); ", migrate.Lock)
+}
+
+// Distribute creates the table Tenants with a few shards, and distributes the inbox tables with it.
+func (d DB) Distribute(tb testing.TB) {
+	tb.Helper()
+	ctx, cancel := context.WithTimeout(tb.Context(), 2*time.Minute)
+	defer cancel()
+	db := stdlib.OpenDB(*d.config(tb).ConnConfig)
+	defer db.Close() //nolint:errcheck // The test is not about it.
+	_, err := db.ExecContext(ctx, inTurn(d.URL)+`create table `+Tenants+` (tenant text primary key);
+select create_distributed_table('`+Tenants+`', 'tenant', shard_count => 4, colocate_with => 'none')`)
+	if err == nil {
+		_, err = migrate.Database{Connect: migrate.FromDB(db)}.Distribute(ctx, Tenants)
+	}
+	if err != nil {
+		tb.Fatalf("pgtest: distribute: %v", err)
+	}
+}
