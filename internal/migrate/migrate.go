@@ -239,10 +239,22 @@ func (d Database) run(ctx context.Context, c Conn, version int, direction string
 	}
 	text, err := fs.ReadFile(files, names[0])
 	if err == nil {
-		err = c.Exec(ctx, string(text))
+		err = d.execScript(ctx, c, string(text))
 	}
 	if err != nil {
 		return fmt.Errorf("run %s: %w", names[0], err)
+	}
+	return nil
+}
+
+func (d Database) execScript(ctx context.Context, c Conn, script string) error {
+	if d.SQLite {
+		return c.Exec(ctx, script)
+	}
+	for _, statement := range statements(script) {
+		if err := c.Exec(ctx, statement); err != nil {
+			return err
+		}
 	}
 	return nil
 }

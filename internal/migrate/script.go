@@ -1,0 +1,34 @@
+package migrate
+
+import (
+	"regexp"
+	"strings"
+)
+
+// token matches a semicolon, a dollar quote's delimiter, or a comment, string or name that may contain either.
+var token = regexp.MustCompile(`;|\$\w*\$|--[^\n]*|(?s:/\*.*?\*/)|'[^']*'|"[^"]*"`)
+
+// statements splits a PostgreSQL migration. Citus passes some DDL on to its workers as the text that it
+// received, which must therefore hold nothing else. Strings must not escape a quote with a backslash.
+func statements(script string) (all []string) {
+	start, at := 0, 0
+	for {
+		span := token.FindStringIndex(script[at:])
+		if span == nil {
+			break
+		}
+		text := script[at+span[0] : at+span[1]]
+		at += span[1]
+		switch text[0] {
+		case ';':
+			all, start = append(all, script[start:at]), at
+		case '$':
+			body, _, _ := strings.Cut(script[at:], text)
+			at = min(at+len(body)+len(text), len(script))
+		}
+	}
+	if strings.TrimSpace(script[start:]) != "" {
+		all = append(all, script[start:])
+	}
+	return all
+}
