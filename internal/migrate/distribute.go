@@ -14,7 +14,7 @@ import (
 var Distributed = []string{"inbox", "inbox_steps", "inbox_starts", "inbox_replays", "inbox_outbox"}
 
 // Distribute shards the tables on Citus, with their rows, and returns those that it changed. It is one
-// transaction, and writes to the tables wait for it. It may be repeated.
+// transaction, and reads and writes of the tables wait for it. It may be repeated.
 //
 // colocateWith names a table, as in SQL, that is distributed by a text column. If it is empty, tables
 // that are not distributed yet join the others, or else Citus's default group for text.
@@ -52,17 +52,22 @@ type layout struct {
 	collation string // qualified and quoted
 	group     int
 	managed   bool // Citus knows the table
+	copies    bool // its shards are replicated
+	identity  bool // it has an identity column, so Citus cannot move it
 }
 
 func readLayout(ctx context.Context, c Conn, table string) (l layout, err error) {
 	err = c.Scan(ctx, `select coalesce(max(format('%s.%I', t.relnamespace::regnamespace, t.relname)), ''), coalesce(max(a.attname::text), ''),
   coalesce(max(a.atttypid::regtype::text), ''), coalesce(max(format('%s.%I', o.collnamespace::regnamespace, coalesce(o.collname, ''))), ''),
-  coalesce(max(p.colocationid), 0), count(p.logicalrelid) > 0
+  coalesce(max(p.colocationid), 0), count(p.logicalrelid) > 0,
+  coalesce(bool_or(exists (select from pg_dist_shard s join pg_dist_placement x using (shardid)
+    where s.logicalrelid = t.oid group by s.shardid having count(*) > 1)), false),
+  coalesce(bool_or(exists (select from pg_attribute i where i.attrelid = t.oid and i.attidentity <> '')), false)
 from pg_class t left join pg_dist_partition p on p.logicalrelid = t.oid
 left join pg_attribute a on a.attrelid = t.oid and p.partmethod = 'h'
   and a.attname = case p.partmethod when 'h' then column_to_column_name(p.logicalrelid, p.partkey) end
 left join pg_collation o on o.oid = a.attcollation
-where t.oid = to_regclass(`+literal(table)+`)`, &l.name, &l.column, &l.typ, &l.collation, &l.group, &l.managed)
+where t.oid = to_regclass(`+literal(table)+`)`, &l.name, &l.column, &l.typ, &l.collation, &l.group, &l.managed, &l.copies, &l.identity)
 	if err != nil {
 		return l, fmt.Errorf("read the distribution of table %q: %w", table, err)
 	}
@@ -93,6 +98,8 @@ func (d Database) findTarget(ctx context.Context, table string) (target layout, 
 	case target.typ != "text":
 		err = fmt.Errorf("table %q is distributed by column %q of type %s, and Citus can colocate the inbox only with text: see docs/scaling.md",
 			table, target.column, target.typ)
+	case target.copies:
+		err = fmt.Errorf("table %q has replicated shards, and the inbox needs citus.shard_replication_factor = 1", table)
 	}
 	return target, err
 }
@@ -122,29 +129,69 @@ func distributeAll(ctx context.Context, c Conn, target layout) (changed []string
 	// Citus refuses to add it after it has worked on shards in parallel.
 	guard, err := readLayout(ctx, c, "inbox_guard")
 	if err == nil && !guard.managed {
+		changed = append(changed, "inbox_guard")
 		err = c.Exec(ctx, `select citus_add_local_table_to_metadata('inbox_guard', cascade_via_foreign_keys => true)`)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("add table inbox_guard to Citus: %w", err)
 	}
+	if target, err = orDistributed(ctx, c, target); err != nil {
+		return nil, err
+	}
+	pending, err := findPending(ctx, c, target)
+	if err != nil {
+		return nil, err
+	}
 	for _, table := range Distributed {
-		have, err := readLayout(ctx, c, table)
-		if err != nil {
+		have, ok := pending[table]
+		if !ok {
+			continue
+		}
+		if err := distribute(ctx, c, table, have, target); err != nil {
+			return nil, fmt.Errorf("distribute table %s: %w", table, err)
+		}
+		changed = append(changed, table)
+		if target, err = orDistributed(ctx, c, target); err != nil {
 			return nil, err
-		}
-		if have.column != "tenant" || target.name != "" && have.group != target.group {
-			if err := distribute(ctx, c, table, have, target); err != nil {
-				return nil, fmt.Errorf("distribute table %s: %w", table, err)
-			}
-			changed = append(changed, table)
-		}
-		if target.name == "" {
-			if target, err = readLayout(ctx, c, table); err != nil {
-				return nil, err
-			}
 		}
 	}
 	return changed, nil
+}
+
+// findPending returns the tables that are not yet with target. It fails before any row is copied if Citus
+// cannot move one of them.
+func findPending(ctx context.Context, c Conn, target layout) (map[string]layout, error) {
+	pending := map[string]layout{}
+	for _, table := range Distributed {
+		switch have, err := readLayout(ctx, c, table); {
+		case err != nil:
+			return nil, err
+		case have.byTenant() && have.group == target.group:
+		case have.managed && have.identity:
+			return nil, fmt.Errorf("table %s was distributed with its identity column, so Citus cannot move it: "+
+				"publish its messages, run the down file of migration %d, and then `ackafter migrate up`", table, migrations.OutboxVersion)
+		case have.managed && (!have.byTenant() || have.collation != target.collation):
+			return nil, fmt.Errorf("table %s is distributed in another way or with another collation: call undistribute_table('%[1]s') first", table)
+		default:
+			pending[table] = have
+		}
+	}
+	return pending, nil
+}
+
+func (l layout) byTenant() bool { return l.column == "tenant" && !l.copies }
+
+// orDistributed returns target. If that is zero, it returns the first of Distributed that already is, if any.
+func orDistributed(ctx context.Context, c Conn, target layout) (layout, error) {
+	if target.name != "" {
+		return target, nil
+	}
+	for _, table := range Distributed {
+		if have, err := readLayout(ctx, c, table); err != nil || have.byTenant() {
+			return have, err
+		}
+	}
+	return target, nil
 }
 
 // outboxSequence replaces the outbox's identity column, with which Citus could not change the shard count
@@ -153,17 +200,15 @@ const outboxSequence = `do $$
 declare
   last bigint;
 begin
-  if (select attidentity <> '' from pg_attribute where attrelid = 'inbox_outbox'::regclass and attname = 'id') then
-    lock table inbox_outbox;
-    last := nextval(pg_get_serial_sequence('inbox_outbox', 'id'));
-    alter table inbox_outbox alter id drop identity;
-    create sequence inbox_outbox_id_seq;
-    execute format('alter sequence inbox_outbox_id_seq owner to %s', (select relowner::regrole from pg_class where oid = 'inbox_outbox'::regclass));
-    alter sequence inbox_outbox_id_seq owned by inbox_outbox.id;
-    perform setval('inbox_outbox_id_seq', last, false);
-    grant usage on sequence inbox_outbox_id_seq to public;
-    alter table inbox_outbox alter id set default nextval('inbox_outbox_id_seq');
-  end if;
+  lock table inbox_outbox;
+  last := nextval(pg_get_serial_sequence('inbox_outbox', 'id'));
+  alter table inbox_outbox alter id drop identity;
+  create sequence inbox_outbox_id_seq;
+  execute format('alter sequence inbox_outbox_id_seq owner to %s', (select relowner::regrole from pg_class where oid = 'inbox_outbox'::regclass));
+  alter sequence inbox_outbox_id_seq owned by inbox_outbox.id;
+  perform setval('inbox_outbox_id_seq', last, false);
+  grant usage on sequence inbox_outbox_id_seq to public;
+  alter table inbox_outbox alter id set default nextval('inbox_outbox_id_seq');
 end $$`
 
 func distribute(ctx context.Context, c Conn, table string, have, target layout) error {
@@ -171,20 +216,23 @@ func distribute(ctx context.Context, c Conn, table string, have, target layout) 
 	if target.name != "" {
 		with, collation = target.name, target.collation
 	}
-	var script []string
-	switch {
-	case have.column == "tenant" && have.collation == collation:
-		return c.Exec(ctx, fmt.Sprintf(`select alter_distributed_table('%s', colocate_with => %s, cascade_to_colocated => false)`, table, literal(with)))
-	case have.managed:
-		return fmt.Errorf("it is distributed in another way: call undistribute_table('%s') first", table)
-	case table == "inbox_outbox":
+	script := []string{`set local citus.shard_replication_factor = 1`}
+	if table == "inbox_outbox" && have.identity {
 		script = append(script, outboxSequence)
 	}
-	// Citus colocates only columns with the same collation, and the migrations use "C".
-	return c.Exec(ctx, strings.Join(append(script,
-		fmt.Sprintf(`alter table %s alter tenant type text collate %s`, table, collation),
-		fmt.Sprintf(`select create_distributed_table('%s', 'tenant', colocate_with => %s)`, table, literal(with)),
-		fmt.Sprintf(`select truncate_local_data_after_distributing_table('%s')`, table)), ";\n"))
+	if have.managed {
+		script = append(script, fmt.Sprintf(`select alter_distributed_table('%s', colocate_with => %s, cascade_to_colocated => false)`, table, literal(with)))
+	} else { // Citus colocates only columns with the same collation, and the migrations use "C".
+		script = append(script, fmt.Sprintf(`alter table %s alter tenant type text collate %s`, table, collation),
+			fmt.Sprintf(`select create_distributed_table('%s', 'tenant', colocate_with => %s)`, table, literal(with)),
+			fmt.Sprintf(`select truncate_local_data_after_distributing_table('%s')`, table))
+	}
+	for _, statement := range script {
+		if err := c.Exec(ctx, statement); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // literal quotes s for SQL, whatever standard_conforming_strings is.
