@@ -19,7 +19,8 @@ import (
 
 const checkHelp = `Report problems that weaken the exactly-once guarantee or can stop a consumer: database
 settings (durability, timeouts, standbys, a connection pooler, privileges, missing keys),
-tables of the wrong version, and renamed consumers. The command changes nothing.
+tables of the wrong version, and renamed consumers. On Citus it also checks how the tables are
+distributed, and the settings of each worker. The command changes nothing.
 docs/operations.md explains each code.
 
 With a SOURCE (kafka:TOPIC or sqs:QUEUE), it compares the consumer's retention with the

@@ -11,6 +11,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/pgadvice"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
+	"github.com/ackafter/ackafter/internal/migrate"
 )
 
 var _ driver.Advisor = (*Store)(nil)
@@ -36,12 +37,12 @@ func (s *Store) advise(ctx context.Context, r driver.AdviceRequest) ([]driver.Fi
 	defer releaseConn(ctx, conn)
 	pooler, err := s.findPooler(ctx, conn)
 	if err != nil {
-		return nil, err
+		return pgadvice.ExplainFailure(ctx, session{conn.Conn(), pgx.QueryExecModeExec}, err)
 	}
 	config := s.pool.Config()
 	return pgadvice.Advise(ctx, session{conn.Conn(), pgx.QueryExecModeExec}, pgadvice.Store{
 		Schema: s.schema, Expand: s.sql.Expand, PoolSize: s.PoolSize(), MaxIdle: config.MaxConnIdleTime,
-		Isolated: s.isolation != "", BoundsIdle: true,
+		Isolated: s.isolation != "", BoundsIdle: true, Distributed: migrate.Distributed,
 	}, r, pooler)
 }
 

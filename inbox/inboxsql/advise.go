@@ -9,6 +9,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/pgadvice"
+	"github.com/ackafter/ackafter/internal/migrate"
 )
 
 var _ driver.Advisor = (*Store)(nil)
@@ -38,10 +39,10 @@ func (s *Store) advise(ctx context.Context, r driver.AdviceRequest) (found []dri
 	}
 	pooler, err := s.findPooler(ctx, conn)
 	if err != nil {
-		return nil, err
+		return pgadvice.ExplainFailure(ctx, oneConn{conn}, err)
 	}
 	return pgadvice.Advise(ctx, oneConn{conn}, pgadvice.Store{
-		Schema: d.schema, Expand: d.Expand, PoolSize: s.PoolSize(), Isolated: d.level != "",
+		Schema: d.schema, Expand: d.Expand, PoolSize: s.PoolSize(), Isolated: d.level != "", Distributed: migrate.Distributed,
 	}, r, pooler)
 }
 

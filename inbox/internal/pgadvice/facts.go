@@ -26,6 +26,8 @@ type Store struct {
 	Schema string
 	// Expand is the store's sqlstore.Dialect.Expand.
 	Expand func(template string) string
+	// Distributed is migrate.Distributed.
+	Distributed []string
 	// PoolSize is the maximum number of connections; 0 if unlimited.
 	PoolSize int
 	// MaxIdle is how long the pool keeps an idle connection; 0 if unknown.
@@ -66,6 +68,8 @@ type facts struct {
 	Transaction    int64        `json:"transaction"`
 	Tables         []tableFacts `json:"tables"`
 	SearchPath     string       `json:"search_path"`
+	Product        string       `json:"product"` // the result of version()
+	Citus          string       `json:"citus"`   // the version of the extension; empty without it
 
 	clockOff time.Duration
 }
@@ -85,14 +89,15 @@ type tableFacts struct {
 	Live     int64  `json:"live"`
 }
 
-// factsQuery reads the facts in one statement. It splits the name synchronous_commit, because the
-// tests' proxy cuts connections at the word COMMIT.
-const factsQuery = `with here as materialized (
+// tablesHere selects the tables in schema $1, or in the search path if that is empty.
+const tablesHere = `with here as materialized (
   select c.* from pg_class c where c.relkind in ('r', 'p') and c.relname like 'inbox%'
     and case $1::text when '' then pg_table_is_visible(c.oid)
-    else c.relnamespace = (select n.oid from pg_namespace n where n.nspname = $1::text) end)
-select json_build_object(
-'version', current_setting('server_version_num')::integer,
+    else c.relnamespace = (select n.oid from pg_namespace n where n.nspname = $1::text) end)`
+
+// serverFacts are the names and values of the facts that a Citus worker has too. They need timeouts in FROM.
+// The name synchronous_commit is split, because the tests' proxy cuts connections at the word COMMIT.
+const serverFacts = `'version', current_setting('server_version_num')::integer,
 'recovery', pg_is_in_recovery(),
 'read_only', current_setting('default_transaction_read_only'),
 'durability', current_setting('synchronous_comm' || 'it'),
@@ -101,19 +106,34 @@ select json_build_object(
 'standby_names', current_setting('synchronous_standby_names'),
 'sees_standbys', pg_has_role(current_user, 'pg_read_all_stats', 'usage'),
 'standbys', (select count(*) from pg_stat_replication where sync_state in ('sync', 'quorum')),
-'isolation', current_setting('default_transaction_isolation'),
-'role', current_setting('session_replication_role'),
 'autovacuum', current_setting('autovacuum'),
 'track_counts', current_setting('track_counts'),
+'now', (extract(epoch from clock_timestamp()) * 1000000)::bigint,
+'idle', s.idle, 'idle_session', s.idle_session, 'statement', s.statement, 'lock', s.lock, 'transaction', s.transaction`
+
+const timeouts = `(select
+  max(setting::bigint) filter (where name = 'idle_in_transaction_session_timeout') as idle,
+  max(setting::bigint) filter (where name = 'idle_session_timeout') as idle_session,
+  max(setting::bigint) filter (where name = 'statement_timeout') as statement,
+  max(setting::bigint) filter (where name = 'lock_timeout') as lock,
+  coalesce(max(setting::bigint) filter (where name = 'transaction_timeout'), 0) as transaction
+  from pg_settings where name in ('idle_in_transaction_session_timeout', 'idle_session_timeout', 'statement_timeout',
+    'lock_timeout', 'transaction_timeout')) s`
+
+// factsQuery reads the facts in one statement.
+const factsQuery = tablesHere + `
+select json_build_object(` + serverFacts + `,
+'product', version(),
+'citus', (select extversion from pg_extension where extname = 'citus'),
+'isolation', current_setting('default_transaction_isolation'),
+'role', current_setting('session_replication_role'),
 'connections', current_setting('max_connections')::integer - case when r.rolsuper then 0 else
   current_setting('superuser_reserved_connections')::integer + coalesce(current_setting('reserved_connections', true)::integer, 0) end,
 'role_limit', case when r.rolsuper then -1 else r.rolconnlimit end,
 'database_limit', case when r.rolsuper then -1 else d.datconnlimit end,
-'now', (extract(epoch from clock_timestamp()) * 1000000)::bigint,
 'guards', (select count(*) from pg_trigger g where g.tgrelid = (select c.oid from here c where c.relname = 'inbox_guard')
   and g.tgisinternal and g.tginitdeferred and g.tgenabled in ('O', 'A')),
 'search_path', array_to_string(current_schemas(false), ', '),
-'idle', s.idle, 'idle_session', s.idle_session, 'statement', s.statement, 'lock', s.lock, 'transaction', s.transaction,
 'tables', (select json_agg(json_build_object('name', t.name, 'schema', coalesce(n.nspname, ''),
     'hidden', coalesce((select string_agg(o.nspname::text, ', ') from pg_class x join pg_namespace o on o.oid = x.relnamespace
       where x.relname = t.name and x.relkind in ('r', 'p') and o.nspname = any (current_schemas(false)) and x.oid <> c.oid), ''),
@@ -139,14 +159,7 @@ select json_build_object(
   left join pg_namespace n on n.oid = c.relnamespace
   left join pg_stat_all_tables u on u.relid = c.oid)
 )::text
-from pg_roles r, pg_database d, (select
-  max(setting::bigint) filter (where name = 'idle_in_transaction_session_timeout') as idle,
-  max(setting::bigint) filter (where name = 'idle_session_timeout') as idle_session,
-  max(setting::bigint) filter (where name = 'statement_timeout') as statement,
-  max(setting::bigint) filter (where name = 'lock_timeout') as lock,
-  coalesce(max(setting::bigint) filter (where name = 'transaction_timeout'), 0) as transaction
-  from pg_settings where name in ('idle_in_transaction_session_timeout', 'idle_session_timeout', 'statement_timeout',
-    'lock_timeout', 'transaction_timeout')) s
+from pg_roles r, pg_database d, ` + timeouts + `
 where r.rolname = session_user and d.datname = current_database()`
 
 // Advise reads the server's settings through s and returns the findings. pooler is the result of
@@ -154,9 +167,21 @@ where r.rolname = session_user and d.datname = current_database()`
 func Advise(ctx context.Context, s Session, store Store, r driver.AdviceRequest, pooler Pooler) ([]driver.Finding, error) {
 	f, err := gather(ctx, s, &store)
 	if err != nil {
-		return nil, err
+		return ExplainFailure(ctx, s, err)
 	}
-	found := judge(f, &store, r, pooler)
+	if found := aboutProduct(f.Product); len(found) > 0 {
+		return found, nil // Its settings do not mean what PostgreSQL's do.
+	}
+	found, err := advisePostgres(ctx, s, f, &store, r, pooler)
+	if err != nil || f.Citus == "" {
+		return found, err
+	}
+	cluster, err := aboutCitus(ctx, s, f, &store, r, pooler)
+	return append(found, cluster...), err
+}
+
+func advisePostgres(ctx context.Context, s Session, f *facts, store *Store, r driver.AdviceRequest, pooler Pooler) ([]driver.Finding, error) {
+	found := judge(f, store, r, pooler)
 	catchers, err := aboutCatchers(ctx, s, r)
 	if err != nil {
 		return found, err
@@ -191,14 +216,18 @@ func gather(ctx context.Context, s Session, store *Store) (*facts, error) {
 	if err := json.Unmarshal([]byte(text), f); err != nil {
 		return nil, fmt.Errorf("read the settings: %w", err)
 	}
-	// The server read its clock between before and after.
+	f.compareClock(before, after)
+	return f, nil
+}
+
+// compareClock sets clockOff. The server read its clock between before and after.
+func (f *facts) compareClock(before, after time.Time) {
 	switch at := time.UnixMicro(f.Now); {
 	case at.Before(before):
 		f.clockOff = at.Sub(before)
 	case at.After(after):
 		f.clockOff = at.Sub(after)
 	}
-	return f, nil
 }
 
 func (f *facts) readable(table string) bool {

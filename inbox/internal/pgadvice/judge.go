@@ -35,7 +35,7 @@ const (
 func judge(f *facts, store *Store, r driver.AdviceRequest, pooler Pooler) []driver.Finding {
 	return slices.Concat(
 		aboutServer(f), aboutDurability(f), aboutLimits(f, store, r), aboutConnections(f, store, r, pooler),
-		aboutPooler(pooler), aboutTables(f, store), aboutWork(f, store, r),
+		aboutPooler(pooler), aboutTables(f, store), aboutVacuum(f), aboutWork(f, store, r),
 	)
 }
 
@@ -230,6 +230,11 @@ func aboutTables(f *facts, store *Store) Findings {
 	l.Add(guarded && f.Guards < checks, driver.SeverityWarning, "guard", "inbox_guard", "no enforced deferred foreign key",
 		"The guard against a handler that commits by itself is off: what it wrote may stay without its key.",
 		"Enable the table's triggers, or create the foreign key as the migrations do.")
+	return l
+}
+
+func aboutVacuum(f *facts) Findings {
+	var l Findings
 	l.Add(f.Autovacuum == "off", driver.SeverityWarning, "autovacuum", "autovacuum", f.Autovacuum,
 		"Nothing vacuums dead rows: the tables grow and get slower.", "Turn it on.")
 	l.Add(f.Autovacuum == "on" && f.TrackCounts == "off", driver.SeverityWarning, "autovacuum", "track_counts", f.TrackCounts,
