@@ -2,7 +2,7 @@
 // discards dead letters and outbox messages, resolves pipeline calls, erases personal data and resets
 // horizons. The ackafter command and package inboxui are built on it.
 //
-// It works with inboxpgx and inboxsql, on PostgreSQL and SQLite, and links no database driver. It
+// It works with inboxpgx and inboxsql, on PostgreSQL, Citus and SQLite, and links no database driver. It
 // does no authorization: its results contain keys, stored results and message bodies.
 package inboxadmin
 

@@ -16,9 +16,7 @@ func testOutbox(t *testing.T, r rig) {
 	messages := testenv.Size(100, 20_001) // The latter is more than one page of a dry run.
 	const columns = "destination, lane, message_id, created_at"
 	r.insert(t, "inbox_outbox", columns+", attempts, retry_at", "orders", 1, "refused", r.ago(time.Hour), 2, r.ago(-time.Hour))
-	_, err := r.db.ExecContext(t.Context(), `with recursive n (i) as (select 2 union all select i + 1 from n where i < $1)
-		insert into `+r.prefix+`inbox_outbox (`+columns+`) select `+columns+` from n, `+r.prefix+`inbox_outbox`, messages)
-	noError(t, err)
+	r.series(t, messages-1, `insert into @inbox_outbox (`+columns+`) select 'orders', 1, 'refused', `+r.timeSQL("-3600000000")+` from series`)
 
 	stats, err := r.Stats(t.Context(), "")
 	if b := stats.Outbox; err != nil || !stats.OutboxCounted || len(b) != 1 || b[0].Messages != int64(messages) || b[0].Refused != 1 || !b[0].Oldest.Equal(r.ago(time.Hour)) {

@@ -38,7 +38,7 @@ func (a *Admin) OpenCalls(ctx context.Context, consumer string, limit int) ([]Op
 	if err != nil {
 		return nil, err
 	}
-	err = a.query(ctx, callsOfStoppedRuns, func(rows *sql.Rows) error {
+	err = a.query(ctx, a.callsOfStoppedRuns(), func(rows *sql.Rows) error {
 		c := OpenCall{Step: driver.Step{Kind: "call", Status: driver.StepStarted}}
 		x := &c.Step
 		err := rows.Scan(&c.Tenant, &c.Consumer, &c.MessageKey, &x.Name, &x.Error, &x.Attempts, &x.CorrelationID, (*column.Time)(&x.StartedAt))
@@ -52,16 +52,19 @@ func (a *Admin) OpenCalls(ctx context.Context, consumer string, limit int) ([]Op
 }
 
 // callsOfStoppedRuns has scalar subqueries, so that the planner looks up only the runs of open calls.
-// An index of open calls would slow down every step.
-const callsOfStoppedRuns = `with s as materialized (
-  select tenant, consumer, message_key, step, error, attempts, correlation_id, started_at from @inbox_steps
-  where status = 'started' and kind = 'call' and ` + selectedConsumer + `)
+// An index of open calls would slow down every step. Citus runs s on the shards, and the rest on the coordinator.
+func (a *Admin) callsOfStoppedRuns() string {
+	tenant := a.bytewise("s.tenant")
+	return `with s as materialized (
+  select tenant, consumer, message_key, step, error, attempts, correlation_id, started_at from @inbox_steps as c
+  where status = 'started' and kind = 'call' and ` + selectedConsumer + `
+    and (select i.status = 'processing' and (i.lease_until is null or i.lease_until <= $2) from @inbox as i
+      where i.tenant = c.tenant and i.consumer = c.consumer and i.message_key = c.message_key))
 select * from s
-where (select i.status = 'processing' and (i.lease_until is null or i.lease_until <= $2) from @inbox as i
-    where i.tenant = s.tenant and i.consumer = s.consumer and i.message_key = s.message_key)
-  and (select count(*) from @inbox_parked as p
-    where p.tenant = s.tenant and p.consumer = s.consumer and p.message_key = s.message_key) = 0
-order by s.started_at, s.tenant, s.consumer, s.message_key limit $3`
+where (select count(*) from @inbox_parked as p
+    where p.tenant = ` + tenant + ` and p.consumer = s.consumer and p.message_key = s.message_key) = 0
+order by s.started_at, ` + tenant + `, s.consumer, s.message_key limit $3`
+}
 
 func (a *Admin) callsOfDeadLetters(ctx context.Context, consumer string, limit int) ([]OpenCall, error) {
 	parked, err := a.store.ListParked(ctx, driver.ParkedFilter{

@@ -16,7 +16,6 @@ import (
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
-	"github.com/ackafter/ackafter/internal/testutil/pgtest"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 )
 
@@ -67,7 +66,7 @@ func onSQLite(t *testing.T) rig {
 
 // onPgx finds the tables only through Config.Schema.
 func onPgx(t *testing.T) rig {
-	schema := pgtest.Schema(t, pgtest.URL(t, pgtest.Postgres))
+	schema := newSchema(t)
 	pool := schema.Pool(t, func(c *pgxpool.Config) { c.ConnConfig.RuntimeParams["search_path"] = "pg_catalog" })
 	db := stdlib.OpenDBFromPool(pool)
 	t.Cleanup(func() { _ = db.Close() })
@@ -77,7 +76,7 @@ func onPgx(t *testing.T) rig {
 }
 
 func onPostgresSQL(t *testing.T) rig {
-	db := stdlib.OpenDBFromPool(pgtest.Schema(t, pgtest.URL(t, pgtest.Postgres)).Pool(t, nil))
+	db := stdlib.OpenDBFromPool(newSchema(t).Pool(t, nil))
 	t.Cleanup(func() { _ = db.Close() })
 	store, err := inboxsql.New(db)
 	noError(t, err)
@@ -87,6 +86,9 @@ func onPostgresSQL(t *testing.T) rig {
 // onEachStore runs test on a new database of each kind.
 func onEachStore(t *testing.T, test func(*testing.T, rig)) {
 	for name, open := range map[string]func(*testing.T) rig{"SQLite": onSQLite, "inboxpgx": onPgx, "inboxsql on PostgreSQL": onPostgresSQL} {
+		if name == "SQLite" && onCitus(t) {
+			continue
+		}
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			test(t, open(t))
@@ -140,8 +142,11 @@ func (r rig) park(t *testing.T, k inbox.Key, state driver.ParkedState, reason in
 // before the name of an inbox table.
 func (r rig) series(t *testing.T, rows int, statement string) {
 	t.Helper()
-	_, err := r.db.ExecContext(t.Context(), fmt.Sprintf("with recursive series (n) as (select cast(1 as bigint) union all select n + 1 from series where n < %d) %s",
-		rows, strings.ReplaceAll(statement, "@", r.prefix)))
+	series := fmt.Sprintf("with series (n) as (select generate_series(1, cast(%d as bigint))) ", rows)
+	if r.sqlite {
+		series = fmt.Sprintf("with recursive series (n) as (select 1 union all select n + 1 from series where n < %d) ", rows)
+	}
+	_, err := r.db.ExecContext(t.Context(), series+strings.ReplaceAll(statement, "@", r.prefix))
 	noError(t, err)
 }
 

@@ -14,6 +14,7 @@ import (
 
 // The primary key of table inbox is (tenant, consumer, message_key). A scope is one tenant and consumer.
 // A search skips from scope to scope in that index, notes those with a matching key, and then reads them.
+// Citus cannot run that recursion across shards, so there a search scans the tenant, or every shard.
 
 const (
 	// rowsPerScope is how many rows a scan reads in the time that visiting one scope takes.
@@ -33,8 +34,8 @@ type keySearch struct {
 	admin      *Admin
 	impossible bool    // no stored key can match
 	scopes     []scope // those with a key that begins with Text, in order
-	// unvisited, if it is not zero, is the key after which the scopes were too many to visit.
-	unvisited inbox.Key
+	// unvisited, if it is not nil, is the key after which the scopes were not visited.
+	unvisited *inbox.Key
 }
 
 // scope is a tenant and consumer with a key that begins with the text.
@@ -88,6 +89,10 @@ func (a *Admin) startSearch(ctx context.Context, r SearchRequest) (*keySearch, e
 }
 
 func (s *keySearch) visitScopes(ctx context.Context) error {
+	if citus, err := s.admin.distributed(ctx); err != nil || citus {
+		s.unvisited = &s.After
+		return err
+	}
 	keys, err := s.admin.estimateKeys(ctx)
 	if err != nil {
 		return err
@@ -111,7 +116,7 @@ func (s *keySearch) visitScopes(ctx context.Context) error {
 			s.scopes = append(s.scopes, c)
 		}
 		if n == limit {
-			s.unvisited = inbox.Key{Tenant: c.tenant, Consumer: c.consumer + smallest}
+			s.unvisited = &inbox.Key{Tenant: c.tenant, Consumer: c.consumer + smallest}
 		}
 		return nil
 	}, cmp.Or(s.Tenant, s.After.Tenant), cmp.Or(s.Consumer, s.After.Consumer), s.Tenant, smallest, limit,
@@ -147,14 +152,14 @@ from visited as w where w.first_key is not null or w.n = $5 limit $10`
 }
 
 // inAnyScope returns the condition of a scan on row i, for the arguments of scanArgs. A tenant has a
-// statement of its own, so that a cached plan still uses the index.
+// statement of its own, so that a cached plan still uses the index, and Citus reads one shard.
 func (s *keySearch) inAnyScope() string {
 	tenant := `$4 = ''`
 	if s.Tenant != "" {
 		tenant = `i.tenant = $4`
 	}
 	return `(i.message_key >= $6 and i.message_key < $7 or i.message_key >= $8 and i.message_key < $9)
-  and (i.tenant, i.consumer, i.message_key) > ($1, $2, $3) and ` + tenant + ` and ($5 = '' or i.consumer = $5)`
+  and (` + s.admin.bytewise("i.tenant") + `, i.consumer, i.message_key) > ($1, $2, $3) and ` + tenant + ` and ($5 = '' or i.consumer = $5)`
 }
 
 // scanArgs returns the arguments of inAnyScope, and the limit as $10.
@@ -188,8 +193,12 @@ order by i.message_key limit $5`, count, c.tenant, c.consumer, from, to, limit)
 			}
 		}
 	}
-	if limit == 0 || s.unvisited == (inbox.Key{}) {
+	if limit == 0 || s.unvisited == nil {
 		return nil
 	}
-	return s.admin.query(ctx, selection+s.inAnyScope()+` order by i.tenant, i.consumer, i.message_key limit $10`, count, s.scanArgs(s.unvisited, match, limit)...)
+	order := `i.consumer, i.message_key`
+	if s.Tenant == "" {
+		order = s.admin.bytewise("i.tenant") + `, ` + order
+	}
+	return s.admin.query(ctx, selection+s.inAnyScope()+` order by `+order+` limit $10`, count, s.scanArgs(*s.unvisited, match, limit)...)
 }

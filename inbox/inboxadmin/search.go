@@ -72,6 +72,9 @@ type FoundKey struct {
 // No index begins with the key, because it would slow down every claim. So Search looks into the
 // primary key once for each tenant and consumer, and its time depends on their number and not on that
 // of the keys. It reads all parked messages. Set r.Tenant to avoid both.
+//
+// On Citus it reads all keys of r.Tenant, or of all tenants if that is empty. With both r.Tenant and
+// r.Consumer, it reads only those that match.
 func (a *Admin) Search(ctx context.Context, r SearchRequest) (SearchResult, error) {
 	if r.Match != MatchBest && r.Match != MatchParts && r.Match != MatchPrefix {
 		return SearchResult{}, fmt.Errorf("inboxadmin: Match = %q: must be empty, parts or prefix", r.Match)

@@ -29,7 +29,8 @@ type Stats struct {
 	// Estimated means that Keys and ConsumerStats.Keys come from a sample. PostgreSQL tables with
 	// more than MaxCount rows are sampled.
 	Estimated bool
-	// Bytes is the size of the key table and its indexes on PostgreSQL, and of the file on SQLite.
+	// Bytes is the size of the key table and its indexes on PostgreSQL, with all shards on Citus, and
+	// of the file on SQLite.
 	Bytes int64
 	// Purge is the progress of the purge, which covers all consumers.
 	Purge PurgeStats
@@ -272,7 +273,15 @@ func (r *statsReader) readSize(ctx context.Context) error {
 	if a.sqlite {
 		return a.queryRow(ctx, `select page_count * page_size from pragma_page_count, pragma_page_size`).Scan(&r.stats.Bytes)
 	}
-	return a.queryRow(ctx, `select pg_total_relation_size(to_regclass($1))`, a.dialect.Prefix()+"inbox").Scan(&r.stats.Bytes)
+	citus, err := a.distributed(ctx)
+	if err != nil {
+		return err
+	}
+	size := `select pg_total_relation_size(to_regclass($1))`
+	if citus {
+		size = `select citus_total_relation_size(to_regclass($1))`
+	}
+	return a.queryRow(ctx, size, a.dialect.Prefix()+"inbox").Scan(&r.stats.Bytes)
 }
 
 func (r *statsReader) readPurge(ctx context.Context) error {

@@ -46,7 +46,7 @@ func openSQLite(t *testing.T) *sql.DB {
 }
 
 func openPostgres(t *testing.T) *sql.DB {
-	return stdlib.OpenDBFromPool(pgtest.Schema(t, pgtest.URL(t, pgtest.Postgres)).Pool(t, nil))
+	return stdlib.OpenDBFromPool(pgtest.Schema(t, serverURL(t)).Pool(t, nil))
 }
 
 // newShop takes over db. It does not create the tables.
@@ -68,6 +68,9 @@ func newShop(t *testing.T, db *sql.DB) *shop {
 // onBoth runs test with new tables on SQLite and on PostgreSQL.
 func onBoth(t *testing.T, test func(*testing.T, *shop)) {
 	for name, open := range map[string]func(*testing.T) *sql.DB{"SQLite": openSQLite, "PostgreSQL": openPostgres} {
+		if name == "SQLite" && onCitus(t) {
+			continue
+		}
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := newShop(t, open(t))
