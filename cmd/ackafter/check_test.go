@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ackafter/ackafter/internal/testutil/pgtest"
 	"github.com/ackafter/ackafter/migrations"
 )
 
@@ -169,7 +170,7 @@ func TestRenamedConsumer(t *testing.T) {
 // checked is the exit code of "check" when all is well but the server: the test's
 // PostgreSQL is made for speed, and what it has acked does not survive a crash.
 func (term *terminal) checked() int {
-	if term.schema != "" {
+	if term.schema != "" && !pgtest.OnCitus(term.url) {
 		return exitFailure
 	}
 	return exitOK

@@ -12,6 +12,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -46,6 +47,7 @@ type terminal struct {
 	stdin  io.Reader
 	ctx    context.Context
 	env    map[string]string // beside the database's URL
+	flags  []string          // before each command line
 
 	// watch stands between the commands and the inbox, see program.
 	watch func(keeper) keeper
@@ -76,6 +78,7 @@ func (term *terminal) runTo(ctx context.Context, stdout, stderr io.Writer, args 
 	if term.schema != "" {
 		args = append([]string{"--schema", term.schema}, args...)
 	}
+	args = slices.Concat(term.flags, args)
 	env := map[string]string{environmentURL: term.url}
 	maps.Copy(env, term.env)
 	p := &program{stdin: term.stdin, stdout: stdout, stderr: stderr, getenv: func(name string) string { return env[name] }}
@@ -186,9 +189,13 @@ func onPooler(t *testing.T) *terminal {
 	return &terminal{t: t, url: u.String(), stdin: strings.NewReader("")}
 }
 
-// onBoth runs test on both databases.
+// onBoth runs test on both databases. Within a TestCitus test, it runs it on distributed tables instead.
 func onBoth(t *testing.T, test func(t *testing.T, term *terminal)) {
 	t.Helper()
+	if strings.HasPrefix(t.Name(), "TestCitus") {
+		test(t, onSharedTables(t))
+		return
+	}
 	t.Run("sqlite", func(t *testing.T) {
 		t.Parallel()
 		test(t, onSQLite(t))
