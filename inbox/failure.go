@@ -1,6 +1,7 @@
 package inbox
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -146,11 +147,18 @@ func (tx *transaction[Tx]) broken(group []*task, run handlerRun, err error) erro
 		if t.lost() {
 			t.result, failed.culprits = result{kind: resultLost}, group
 		}
-	case run.cause != nil, isContextError(run.err), tx.c.store.Classify(err) == driver.ClassMessage && !isContextError(err):
+	case run.cause != nil, isContextError(run.err), tx.c.isMisuse(err):
 		// The handler's timeout or its own context closed the connection, or it misused it.
-		t.result, failed.culprits = result{kind: resultFailed, ran: true, err: run.errWithCause()}, group
+		t.result, failed.culprits = result{kind: resultFailed, ran: true, err: cmp.Or(run.errWithCause(), err)}, group
 	}
 	return failed
+}
+
+// isMisuse reports whether the store's error at the end of a run is the handler's fault. An internal
+// error of the server need not be: Citus sends one if it loses a worker during a savepoint command.
+func (c *Consumer[Tx]) isMisuse(err error) bool {
+	const internalError = "XX000"
+	return c.store.Classify(err) == driver.ClassMessage && !isContextError(err) && sqlstate.Of(err) != internalError
 }
 
 func isContextError(err error) bool {
