@@ -1,6 +1,8 @@
 # make test       the tests of all modules, on servers that it starts and stops
 # make test-full  make test, plus matrices, mutants, storms, clusters and rolling upgrades,
 #                 and make test-rabbitmq4: the RabbitMQ tests again on 4.x (needs micromamba)
+# make test-citus the tests named TestCitus, on the cluster in ACKAFTER_TEST_CITUS, which they
+#                 crash, or else on one in Docker. No other target runs them
 # make unit       the tests that need no server
 # make soak       make test-full at full size and length. The ten minutes of chaos alone:
 #                 make soak TESTFLAGS='-run TestChaos'; ACKAFTER_TEST_SEED repeats a run
@@ -38,8 +40,8 @@ SUITE := test-events
 TESTFLAGS ?=
 BENCHFLAGS ?=
 
-.PHONY: test test-full test-rabbitmq4 unit soak linter lint vet compat bench services services-down test-modules bench-modules \
-	test-events rabbitmq-events download tidy tidy-check fmt fmt-check
+.PHONY: test test-full test-rabbitmq4 test-citus unit soak linter lint vet compat bench services services-down test-modules bench-modules \
+	test-events rabbitmq-events citus-events download tidy tidy-check fmt fmt-check
 
 test:
 	@$(SERVICES)/with $(MAKE) test-modules
@@ -51,6 +53,9 @@ test-full:
 test-rabbitmq4:
 	@unset $${!ACKAFTER_TEST_RABBITMQ@}; export ACKAFTER_SERVICES_RABBITMQ=4; \
 	$(SERVICES)/with env ACKAFTER_TEST_FULL=1 $(MAKE) test-modules SUITE=rabbitmq-events EVENTS="$(CURDIR)/bin/rabbitmq4-events.json"
+
+test-citus:
+	@$(SERVICES)/withcitus $(MAKE) test-modules SUITE=citus-events TIMEOUT=1h EVENTS="$(CURDIR)/bin/citus-events.json"
 
 soak:
 	@ACKAFTER_TEST_SOAK=1 $(SERVICES)/with $(MAKE) test-modules TIMEOUT=3h
@@ -72,13 +77,17 @@ test-modules:
 GO_TEST = GORACE="atexit_sleep_ms=0 $${GORACE:-}" go -C $(1) test -json $(RACE) -vet=off -count=1 -p $$([ $(1) = integration_test ] && echo 1 || echo 3) -timeout $(TIMEOUT)
 
 test-events:
-	@status=0; for module in $(MODULES); do $(call GO_TEST,"$$module") $(TESTFLAGS) ./... || status=1; done; exit $$status
+	@unset ACKAFTER_TEST_CITUS; status=0; for module in $(MODULES); do $(call GO_TEST,"$$module") $(TESTFLAGS) ./... || status=1; done; exit $$status
 
 rabbitmq-events:
 	@status=0; \
 	$(call GO_TEST,.) $(TESTFLAGS) ./rabbitmq/... || status=1; \
 	$(call GO_TEST,integration_test) -run Rabbit $(TESTFLAGS) . || status=1; \
 	exit $$status
+
+# -p 1: these tests crash nodes and read the cluster's counters.
+citus-events:
+	@status=0; for module in . integration_test; do $(call GO_TEST,"$$module") -p 1 -run '^TestCitus' $(TESTFLAGS) ./... || status=1; done; exit $$status
 
 vet:
 	@status=0; for module in $(MODULES); do go -C "$$module" vet ./... || status=1; done; exit $$status

@@ -29,6 +29,8 @@ var (
 	runningMu sync.Mutex
 	// running are the containers that this process started.
 	running []testcontainers.Container
+	// networks are those that it created for them.
+	networks []*testcontainers.DockerNetwork
 )
 
 // daemonHost asks once whether a Docker daemon answers, and returns the host
@@ -190,6 +192,11 @@ func Stop() error {
 			problems = append(problems, fmt.Errorf("servers: stop a container: %w", err))
 		}
 	}
-	running = nil
+	for _, created := range networks {
+		if err := created.Remove(context.Background()); err != nil {
+			problems = append(problems, fmt.Errorf("servers: remove a network: %w", err))
+		}
+	}
+	running, networks = nil, nil
 	return errors.Join(problems...)
 }

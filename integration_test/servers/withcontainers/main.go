@@ -3,8 +3,8 @@
 //
 //	go run ./servers/withcontainers make test-modules
 //
-// It exits with the command's exit code, or with 3 when no Docker daemon
-// answers.
+// With -citus it starts only a Citus cluster. It exits with the command's exit
+// code, or with 3 when no Docker daemon answers.
 package main
 
 import (
@@ -22,13 +22,17 @@ import (
 func main() { os.Exit(run(os.Args[1:])) }
 
 func run(arguments []string) int {
+	start := servers.Containers
+	if len(arguments) > 0 && arguments[0] == "-citus" {
+		start, arguments = servers.CitusContainers, arguments[1:]
+	}
 	if len(arguments) == 0 {
-		fmt.Fprintln(os.Stderr, "usage: withcontainers COMMAND [ARGUMENT]...")
+		fmt.Fprintln(os.Stderr, "usage: withcontainers [-citus] COMMAND [ARGUMENT]...")
 		return 2
 	}
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer cancel()
-	environment, err := servers.Containers()
+	environment, err := start()
 	code := 0
 	switch {
 	case errors.Is(err, servers.ErrUnavailable):
