@@ -67,7 +67,11 @@ func (s *Store) replayed(ctx context.Context, conn *pgx.Conn, set *claimSet, o d
 // replays reads the rows and reports whether all are replays.
 func (g *begin) replays(ctx context.Context) bool {
 	q := &pgx.Batch{}
-	q.Queue(sqlPrepareRead, milliseconds(max(time.Until(g.deadline), time.Millisecond)))
+	plan := "force_generic_plan"
+	if g.store.Sharded() {
+		plan = "auto" // Citus needs the tenants to plan.
+	}
+	q.Queue(sqlPrepareRead, milliseconds(max(time.Until(g.deadline), time.Millisecond)), plan)
 	switch {
 	case !g.options.Brief:
 		g.queueStored(q, g.set.order)

@@ -59,7 +59,7 @@ func TestRoundTrips(t *testing.T) {
 	duplicates := func(*rig, driver.Batch[pgx.Tx], []string) error { return nil }
 	for _, level := range []pgx.TxIsoLevel{"", pgx.Serializable} {
 		for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeCacheStatement, pgx.QueryExecModeExec, pgx.QueryExecModeSimpleProtocol} {
-			db := pgtest.Schema(t, pgtest.URL(t, pgtest.Postgres))
+			db := pgtest.Schema(t, pgtest.Server(t))
 			var proxy *cutproxy.Proxy
 			pool := db.Pool(t, func(c *pgxpool.Config) {
 				proxy = cutproxy.New(t, net.JoinHostPort(c.ConnConfig.Host, pgxharness.Port(c)))
@@ -138,3 +138,6 @@ func runAll(r *rig, b driver.Batch[pgx.Tx], keys []string, result []byte) error 
 	}
 	return nil
 }
+
+// On Citus the store needs no further round trips, and still reads duplicates in one.
+func TestCitusRoundTrips(t *testing.T) { pgtest.RunOnCitus(t, TestRoundTrips) }

@@ -28,10 +28,10 @@ const (
 	sqlRestoreTimeouts = `select ` + pgsql.RestoreTimeouts
 
 	// sqlPrepareRead precedes a read outside of a transaction, and applies until the end of the round
-	// trip. It sets the timeout $1. It forces a cached plan, because planning takes longer than the
+	// trip. It sets the timeout $1. $2 forces a cached plan, because planning takes longer than the
 	// read. That plan must use the index even if the table is still small.
 	sqlPrepareRead = `select set_config('lock_timeout', $1::text, true), set_config('statement_timeout', $1::text, true),
-  set_config('plan_cache_mode', 'force_generic_plan', true), set_config('enable_seqscan', 'off', true),
+  set_config('plan_cache_mode', $2::text, true), set_config('enable_seqscan', 'off', true),
   set_config('enable_hashjoin', 'off', true), set_config('enable_mergejoin', 'off', true), ` + pgsql.Replicated
 
 	// sqlWaitForStandby makes COMMIT wait for a standby even if the transaction has only read. A row
