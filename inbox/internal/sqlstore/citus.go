@@ -17,7 +17,7 @@ import (
 // of the coordinator. A statement on a sharded table has to follow these rules:
 //
 //   - It locks rows only if {route} or a condition on the tenant limits it to one shard.
-//   - It joins sharded tables only by tenant, and an ordinary table only through a subquery that does not refer to them.
+//   - It joins sharded tables only by tenant, and an ordinary table only as {unsharded} or in an uncorrelated subquery.
 //   - An UPDATE or DELETE calls no volatile function, and no stable one on a column or inside CASE or
 //     COALESCE. Adding to a time is stable, except inside {utc}. Subqueries may call stable functions freely.
 
@@ -27,6 +27,7 @@ var citusMacros = map[string]string{
 	"time": `{utc timestamp 'epoch' + (ARG)::bigint / 1000000 * interval '1 second' + {interval (ARG)::bigint % 1000000}}`,
 
 	"route":           `and ARG`,
+	"unsharded":       `(select * from ARG)`,
 	"lock-across":     ``,
 	"try-lock-across": ``,
 	// A ctid repeats in each shard. $1 are the tenants, see purge.route.

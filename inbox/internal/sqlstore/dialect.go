@@ -53,6 +53,8 @@ var macros = map[string]struct{ postgres, sqlite string }{
 	"try-lock-across": {`{try-lock ARG}`, ``},
 	// A further condition that only Citus needs.
 	"route": {``, ``},
+	// A table of Citus's coordinator, in a subquery that refers to a sharded one.
+	"unsharded": {`ARG`, `ARG`},
 
 	// IN with a subquery that runs exactly once, as LIMIT with SKIP LOCKED requires.
 	"in":     {`= any(array(ARG))`, `in (ARG)`},

@@ -33,7 +33,7 @@ const (
 
 	// isCovered is true if the horizon has passed the row. A mark alone does not prove that,
 	// because an operator may have changed the row's expiry.
-	isCovered = `exists (select 1 from (select * from @inbox_horizons) as h where h.consumer = i.consumer and h.source = i.source
+	isCovered = `exists (select 1 from {unsharded @inbox_horizons} as h where h.consumer = i.consumer and h.source = i.source
   and (i.position is null or i.source = '' or h.position >= i.position) and (i.event_time is null or h.event_time >= i.event_time))`
 
 	// isUnmarked is true if the row expires after the time $1, which may be NULL.
