@@ -104,8 +104,9 @@ func WithStoreError(advised []Finding, err error) []Finding {
 		return advised
 	}
 	f := storeFinding(err)
-	if f.Code == "store" && slices.ContainsFunc(advised, func(f Finding) bool {
-		return f.Severity == SeverityError && slices.Contains(explaining, f.Code)
+	if slices.ContainsFunc(advised, func(other Finding) bool {
+		// A Citus worker lacks tables that only its coordinator has.
+		return other.Code == "citus_node" || f.Code == "store" && other.Severity == SeverityError && slices.Contains(explaining, other.Code)
 	}) {
 		return advised
 	}
