@@ -42,7 +42,7 @@ func TestLeaseTakenOver(t *testing.T) {
 					if writes {
 						tx, err := keys.Tx(r.Context())
 						if err == nil {
-							_, err = tx.ExecContext(r.Context(), "insert into charges (body) values (?)", n)
+							_, err = tx.ExecContext(r.Context(), "insert into charges (body) values ($1)", fmt.Sprint(n))
 						}
 						if err != nil {
 							http.Error(w, err.Error(), http.StatusServiceUnavailable)
@@ -72,7 +72,7 @@ func TestLeaseTakenOver(t *testing.T) {
 			if after := busy.Header.Get("Retry-After"); after != "5" && after != "1" { // 1: as above.
 				t.Errorf("Retry-After %q", after)
 			}
-			if _, err := s.db.ExecContext(t.Context(), "update inbox set lease_until = 1"); err != nil {
+			if _, err := s.db.ExecContext(t.Context(), "update inbox set lease_until = null"); err != nil {
 				t.Fatal(err)
 			}
 			second := pay(b)

@@ -23,6 +23,7 @@ import (
 	"github.com/ackafter/ackafter/fingerprint"
 	"github.com/ackafter/ackafter/idempotency"
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/testutil/pgtest"
 )
 
 func TestOnce(t *testing.T) {
@@ -720,4 +721,8 @@ func TestPurge(t *testing.T) {
 	if err := <-ended; err != nil {
 		t.Errorf("Purge: %v", err)
 	}
+}
+
+func TestCitus(t *testing.T) {
+	pgtest.RunOnCitus(t, TestOnce, TestConflict, TestScope, TestHandlerPanics, TestLeaseTakenOver, TestLeaseGivenUp)
 }

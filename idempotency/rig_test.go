@@ -18,8 +18,11 @@ import (
 
 	_ "modernc.org/sqlite"
 
+	"github.com/jackc/pgx/v5/stdlib"
+
 	"github.com/ackafter/ackafter/idempotency"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
+	"github.com/ackafter/ackafter/internal/testutil/pgtest"
 	"github.com/ackafter/ackafter/migrations"
 )
 
@@ -65,8 +68,14 @@ func (l *logged) String() string {
 	return l.b.String()
 }
 
-func openStore(t *testing.T) (*sql.DB, *inboxsql.Store) {
+// openTables returns a database with the inbox tables: SQLite, except in TestCitus.
+func openTables(t *testing.T) *sql.DB {
 	t.Helper()
+	if strings.HasPrefix(t.Name(), "TestCitus") {
+		db := stdlib.OpenDBFromPool(pgtest.Schema(t, pgtest.Server(t)).Pool(t, nil))
+		t.Cleanup(func() { _ = db.Close() })
+		return db
+	}
 	db, err := sql.Open("sqlite", inboxsql.SQLiteDSN(filepath.Join(t.TempDir(), "shop.db")))
 	if err != nil {
 		t.Fatal(err)
@@ -76,7 +85,16 @@ func openStore(t *testing.T) (*sql.DB, *inboxsql.Store) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := db.ExecContext(t.Context(), tables+"; create table charges (body text, number text unique)"); err != nil {
+	if _, err := db.ExecContext(t.Context(), tables); err != nil {
+		t.Fatal(err)
+	}
+	return db
+}
+
+func openStore(t *testing.T) (*sql.DB, *inboxsql.Store) {
+	t.Helper()
+	db := openTables(t)
+	if _, err := db.ExecContext(t.Context(), "create table charges (body text, number text unique)"); err != nil {
 		t.Fatal(err)
 	}
 	store, err := inboxsql.New(db)
@@ -128,7 +146,7 @@ func (s *shop) charge(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
 	}
-	if _, err := tx.ExecContext(r.Context(), "insert into charges (body) values (?)", string(body[:min(len(body), 100)])); err != nil {
+	if _, err := tx.ExecContext(r.Context(), "insert into charges (body) values ($1)", string(body[:min(len(body), 100)])); err != nil {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
 	}

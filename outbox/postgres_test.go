@@ -298,3 +298,9 @@ func TestDatabaseOutage(t *testing.T) {
 	p.want(t, "1")
 	eventually(t, "readiness", func() bool { return b.Health().Ready() })
 }
+
+func TestCitus(t *testing.T) {
+	pgtest.RunOnCitus(t, TestHandlers, TestMessageArrivesUnchanged, TestARowThatCommitsLateIsPublished, TestOrderSurvivesFaults,
+		TestRelaysShareTheWorkWithoutDuplicates, TestAnExpiredLeaseIsTakenOver, TestALostLeaseDeletesNothing,
+		TestARefusedMessageHoldsOnlyItsKey, TestARefusedMessageIsSentWhenTheCauseIsGone)
+}

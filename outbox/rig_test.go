@@ -106,7 +106,7 @@ func sqlRig(t *testing.T, db *sql.DB) *rig {
 	})
 }
 
-func postgres(t *testing.T) pgtest.DB { return pgtest.Schema(t, pgtest.URL(t, pgtest.Postgres)) }
+func postgres(t *testing.T) pgtest.DB { return pgtest.Schema(t, pgtest.Server(t)) }
 
 func openSQLite(t *testing.T) *sql.DB {
 	db, err := sql.Open("sqlite", inboxsql.SQLiteDSN(filepath.Join(t.TempDir(), "shop.db")))

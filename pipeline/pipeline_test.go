@@ -15,6 +15,7 @@ import (
 	"github.com/ackafter/ackafter/broker/memory"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/testutil/pgtest"
 	"github.com/ackafter/ackafter/keyfunc"
 	"github.com/ackafter/ackafter/pipeline"
 )
@@ -296,4 +297,9 @@ func badConfigs[Tx any](r *rig[Tx]) {
 			r.Errorf("%v, want an error with %q", err, row.want)
 		}
 	}
+}
+
+func TestCitus(t *testing.T) {
+	pgtest.RunOnCitus(t, TestStepsHappenOnce, TestFailedStepLeavesNothing, TestTwoInstances, TestLeaseLost, TestLoop,
+		TestCallWithKeys, TestCallNeedsReconciliation, TestReconcile, TestUndo, TestRequestTakenOver)
 }

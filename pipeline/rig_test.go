@@ -55,7 +55,7 @@ func everywhere(t *testing.T, onSQLite func(r *rig[*sql.Tx]), onPostgres func(r 
 	})
 	t.Run("postgres", func(t *testing.T) {
 		t.Parallel()
-		address := schema(t)
+		address := pgtest.Schema(t, pgtest.Server(t)).Address(t)
 		pool, err := pgxpool.New(t.Context(), address)
 		if err != nil {
 			t.Fatal(err)
@@ -69,7 +69,7 @@ func everywhere(t *testing.T, onSQLite func(r *rig[*sql.Tx]), onPostgres func(r 
 			_, err := tx.Exec(ctx, sql)
 			return err
 		}}
-		r.migrate(migrations.Script(migrations.Postgres()))
+		r.outside(createEffects)
 		onPostgres(r)
 	})
 }
@@ -90,13 +90,15 @@ func schema(t *testing.T) string {
 	return pgtest.Empty(t, pgtest.URL(t, pgtest.Postgres)).Address(t)
 }
 
+const createEffects = "create table effects (name text not null)"
+
 func (r *rig[Tx]) migrate(script string, err error) {
 	r.Helper()
 	if err != nil {
 		r.Fatal(err)
 	}
 	r.outside(script)
-	r.outside("create table effects (name text not null)")
+	r.outside(createEffects)
 }
 
 func (r *rig[Tx]) outside(query string) {

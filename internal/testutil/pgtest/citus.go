@@ -4,6 +4,9 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"reflect"
+	"runtime"
+	"strings"
 	"testing"
 	"time"
 
@@ -20,6 +23,26 @@ const Tenants = "tenants"
 
 // OnCitus reports whether url is that of Citus.
 func OnCitus(url string) bool { return url != "" && url == os.Getenv(Citus) }
+
+// Server returns Citus within a test whose name begins with TestCitus, and Postgres otherwise. So
+// [RunOnCitus] can repeat tests that use it.
+func Server(tb testing.TB) string {
+	tb.Helper()
+	if strings.HasPrefix(tb.Name(), "TestCitus") {
+		return URL(tb, Citus)
+	}
+	return URL(tb, Postgres)
+}
+
+// RunOnCitus runs tests as subtests of t, whose name must begin with TestCitus. It skips t without Citus.
+func RunOnCitus(t *testing.T, tests ...func(*testing.T)) {
+	t.Helper()
+	URL(t, Citus)
+	for _, test := range tests {
+		name := runtime.FuncForPC(reflect.ValueOf(test).Pointer()).Name()
+		t.Run(name[strings.LastIndex(name, ".")+1:], test)
+	}
+}
 
 // inTurn returns what precedes DDL. On Citus, concurrent DDL deadlocks even in different schemas.
 func inTurn(url string) string {
