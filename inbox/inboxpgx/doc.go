@@ -5,7 +5,7 @@
 //	consumer, err := inbox.New(store, "billing", key, handler, nil)
 //
 // It supports PostgreSQL 15 to 18. The tests cover 15 and 18, every isolation level, pgx with and
-// without prepared statements, and PgBouncer in transaction mode.
+// without prepared statements, and PgBouncer in transaction mode. For Citus, see docs/scaling.md.
 //
 // [Store.Migrate] creates the tables. Package migrations has them as plain SQL.
 //
