@@ -724,5 +724,6 @@ func TestPurge(t *testing.T) {
 }
 
 func TestCitus(t *testing.T) {
+	t.Parallel()
 	pgtest.RunOnCitus(t, TestOnce, TestConflict, TestScope, TestHandlerPanics, TestLeaseTakenOver, TestLeaseGivenUp)
 }

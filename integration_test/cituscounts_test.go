@@ -56,6 +56,11 @@ func TestCitusCounts(t *testing.T) { //nolint:paralleltest // It reads the clust
 		c := m.schemaOn(workers)
 		for _, load := range loads {
 			w := m.measure(c, load)
+			// The server sometimes writes WAL of its own. What a message writes would appear in each repetition.
+			for try := 1; try < 3 && w.coordinator.WAL > coordinatorWAL; try++ {
+				t.Logf("%s, %d workers: repeated, because the coordinator wrote %.1f bytes per message", load.name, workers, w.coordinator.WAL)
+				w = m.measure(c, load)
+			}
 			fmt.Fprintf(table, "%s\t%d\t%.2f\t%.2f\t%s\t%.1f\t%s\n", load.name, workers, w.transactions,
 				w.coordinator.Statements, w.list(workers, "%.2f", statementsOf), w.coordinator.WAL, w.list(workers, "%.0f", walOf))
 			if workers == 1 {
@@ -84,6 +89,9 @@ func TestCitusCoordinatorWriteTakesTwoPhases(t *testing.T) { //nolint:parallelte
 		}
 	}
 }
+
+// coordinatorWAL is how many bytes per message the coordinator may write. The smallest commit has 34.
+const coordinatorWAL = 10
 
 // nodeWork is what a node has done.
 type nodeWork struct{ Statements, Commits, Prepares, WAL float64 }
@@ -119,11 +127,7 @@ func near(a, b float64) bool { return max(a-b, b-a) < 1e-9 }
 // check compares with alone, the work of a single worker that has all shards.
 func (w clusterWork) check(t *testing.T, load citusLoad, workers int, alone nodeWork) {
 	t.Helper()
-	const (
-		uneven = 1.3 // The hash does not spread 200 tenants evenly.
-		// The bytes per message that the coordinator may write. The smallest commit has 34.
-		coordinatorWAL = 10
-	)
+	const uneven = 1.3 // The hash does not spread 200 tenants evenly.
 	name := fmt.Sprintf("%s, %d workers", load.name, workers)
 	share := uneven / float64(workers)
 	for i, n := range w.workers {

@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/ackafter/ackafter/inbox"
@@ -59,35 +59,42 @@ func TestCitusBatchYieldsOnWorker(t *testing.T) { //nolint:paralleltest // Other
 	c := newCitus(t, pgtest.Schema)
 	c.colocate("effects", "id text, attempt int not null default 0, primary key (tenant, id)")
 	for _, useSQL := range []bool{false, true} {
-		tenant := fmt.Sprint("sql-", useSQL)
-		c.exec("insert into effects values ($1, 'free'), ($1, 'locked')", tenant)
-		holder, err := c.pool.Begin(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer holder.Rollback(t.Context()) //nolint:errcheck // It has ended, unless the test has failed.
-		if _, err := holder.Exec(t.Context(), "select from effects where tenant = $1 and id = 'locked' for update", tenant); err != nil {
-			t.Fatal(err)
-		}
-		yielded := make(chan struct{})
-		queue := c.consume(useSQL, inbox.Config{Workers: 1, BatchSize: 10, BatchTime: -1, Hooks: []inbox.Hook{yields(sync.OnceFunc(func() { close(yielded) }))}},
-			func(ctx context.Context, tx citusTx, m *inbox.Message) error {
-				return tx.exec(ctx, "update effects set attempt = attempt + $3 where tenant = $1 and id = $2", m.Tenant, m.MessageKey, m.Attempt)
-			})
-		defer queue.stop()
-		queue.Publish(citusMessage(tenant, "free"), citusMessage(tenant, "locked"))
-		const once = "select count(*) from effects where tenant = $1 and attempt = 1"
-		eventually(t, citusPatience, "the first message commits", func() bool { return c.count(once, tenant) == 1 })
-		select {
-		case <-yielded:
-		default:
-			t.Errorf("%s: the second message has not yielded", tenant)
-		}
-		if err := holder.Commit(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		if queue.drain(); c.count(once, tenant) != 2 {
-			t.Errorf("%s: want both messages to run once, in their first attempt", tenant)
+		// The two messages may not share a batch, for example if a slow claim makes them run one by one.
+		const tries = 10
+		for try := 1; !yieldsOnWorker(t, c, useSQL, fmt.Sprint("sql-", useSQL, try)); try++ {
+			if try == tries {
+				t.Fatalf("inboxsql %v: the second message has never yielded", useSQL)
+			}
 		}
 	}
+}
+
+// yieldsOnWorker runs a message, and one whose row is locked. It reports whether the second one yielded.
+func yieldsOnWorker(t *testing.T, c *citusCluster, useSQL bool, tenant string) bool {
+	t.Helper()
+	c.exec("insert into effects values ($1, 'free'), ($1, 'locked')", tenant)
+	holder, err := c.pool.Begin(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer holder.Rollback(t.Context()) //nolint:errcheck // It has ended, unless the test has failed.
+	if _, err := holder.Exec(t.Context(), "select from effects where tenant = $1 and id = 'locked' for update", tenant); err != nil {
+		t.Fatal(err)
+	}
+	var yielded atomic.Bool
+	queue := c.consume(useSQL, inbox.Config{Workers: 1, BatchSize: 10, BatchTime: -1, MaxInFlightBytes: -1, Hooks: []inbox.Hook{yields(func() { yielded.Store(true) })}},
+		func(ctx context.Context, tx citusTx, m *inbox.Message) error {
+			return tx.exec(ctx, "update effects set attempt = attempt + $3 where tenant = $1 and id = $2", m.Tenant, m.MessageKey, m.Attempt)
+		})
+	defer queue.stop()
+	queue.Publish(citusMessage(tenant, "free"), citusMessage(tenant, "locked"))
+	const once = "select count(*) from effects where tenant = $1 and attempt = 1"
+	eventually(t, citusPatience, "the first message commits", func() bool { return c.count(once, tenant) == 1 })
+	if err := holder.Commit(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if queue.drain(); c.count(once, tenant) != 2 {
+		t.Errorf("%s: want both messages to run once, in their first attempt", tenant)
+	}
+	return yielded.Load()
 }

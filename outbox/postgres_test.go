@@ -300,6 +300,7 @@ func TestDatabaseOutage(t *testing.T) {
 }
 
 func TestCitus(t *testing.T) {
+	t.Parallel()
 	pgtest.RunOnCitus(t, TestHandlers, TestMessageArrivesUnchanged, TestARowThatCommitsLateIsPublished, TestOrderSurvivesFaults,
 		TestRelaysShareTheWorkWithoutDuplicates, TestAnExpiredLeaseIsTakenOver, TestALostLeaseDeletesNothing,
 		TestARefusedMessageHoldsOnlyItsKey, TestARefusedMessageIsSentWhenTheCauseIsGone)

@@ -300,6 +300,7 @@ func badConfigs[Tx any](r *rig[Tx]) {
 }
 
 func TestCitus(t *testing.T) {
+	t.Parallel()
 	pgtest.RunOnCitus(t, TestStepsHappenOnce, TestFailedStepLeavesNothing, TestTwoInstances, TestLeaseLost, TestLoop,
 		TestCallWithKeys, TestCallNeedsReconciliation, TestReconcile, TestUndo, TestRequestTakenOver)
 }

@@ -140,4 +140,7 @@ func runAll(r *rig, b driver.Batch[pgx.Tx], keys []string, result []byte) error 
 }
 
 // On Citus the store needs no further round trips, and still reads duplicates in one.
-func TestCitusRoundTrips(t *testing.T) { pgtest.RunOnCitus(t, TestRoundTrips) }
+func TestCitusRoundTrips(t *testing.T) {
+	t.Parallel()
+	pgtest.RunOnCitus(t, TestRoundTrips)
+}
