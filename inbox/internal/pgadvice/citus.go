@@ -82,7 +82,7 @@ func aboutCitus(ctx context.Context, s Session, f *facts, store *Store, r driver
 		state = "distributed"
 	}
 	l.Add(true, driver.SeverityInfo, "citus", "citus", fmt.Sprintf("version %s, workers: %d", f.Citus, c.Workers),
-		"This is the coordinator of a Citus cluster, and the inbox is "+state+".", "Nothing. See docs/scaling.md.")
+		"This is the coordinator of a Citus cluster, and the inbox is "+state+".", "See docs/scaling.md.")
 	l = slices.Concat(l, aboutShapes(&c, f, store, sharded), aboutColocation(&c, sharded))
 	if c.Workers == 0 || !sharded && c.Apart == 0 || pooler.Refuses {
 		return l, nil
@@ -174,6 +174,6 @@ func aboutColocation(c *cluster, sharded bool) Findings {
 		"Distribute your tables by tenant. Then stop the consumers and run "+distributeCommand+".")
 	l.Add(c.Colocated > 0 && c.Apart > 0, driver.SeverityInfo, "citus_colocation", "inbox", "not colocated with "+names,
 		"A message whose handler writes to these tables usually needs a two-phase commit.",
-		"Nothing, unless handlers write to them. Then colocate them: alter_distributed_table(TABLE, colocate_with => 'inbox').")
+		"Nothing, unless handlers write to them. Then distribute them by a text column, colocated with the inbox: see docs/scaling.md.")
 	return l
 }
