@@ -157,8 +157,7 @@ func (tx *transaction[Tx]) broken(group []*task, run handlerRun, err error) erro
 // isMisuse reports whether the store's error at the end of a run is the handler's fault. An internal
 // error of the server need not be: Citus sends one if it loses a worker during a savepoint command.
 func (c *Consumer[Tx]) isMisuse(err error) bool {
-	const internalError = "XX000"
-	return c.store.Classify(err) == driver.ClassMessage && !isContextError(err) && sqlstate.Of(err) != internalError
+	return c.store.Classify(err) == driver.ClassMessage && !isContextError(err) && sqlstate.Of(err) != sqlstate.InternalError
 }
 
 func isContextError(err error) bool {

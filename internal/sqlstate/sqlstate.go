@@ -24,3 +24,6 @@ func Of(err error) string {
 	}
 	return ""
 }
+
+// InternalError is also what Citus sends if it loses a worker during COMMIT or a savepoint command.
+const InternalError = "XX000"

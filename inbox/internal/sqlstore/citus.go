@@ -35,7 +35,8 @@ var citusMacros = map[string]string{
 
 	"read-by-index": `{on-workers set local enable_seqscan = off; set local enable_hashjoin = off; set local enable_mergejoin = off;
   set local enable_bitmapscan = off; set local enable_sort = off; set local jit = off}`,
-	// Runs SET LOCAL statements on the coordinator and the workers. A handler's own stay where they were.
+	// Runs SET LOCAL statements on the coordinator and the workers. It restores the
+	// propagation setting, so that a handler's SET LOCAL behaves as the user has configured.
 	"on-workers": `do $do$ declare was text := current_setting('citus.propagate_set_commands'); begin
   set local citus.propagate_set_commands = local; ARG; perform set_config('citus.propagate_set_commands', was, true); end $do$`,
 }
@@ -120,7 +121,7 @@ end if; end`)
 // WorkerMayHaveCommitted reports whether an error in response to COMMIT leaves the outcome unknown. Citus
 // sends an ordinary error if a worker does not confirm its commit, whatever the reason.
 func (d *Dialect) WorkerMayHaveCommitted(err error) bool {
-	return d.IsCitus() && (HasState(err, InternalError) || Classify(sqlstate.Of(err)) == driver.ClassUnavailable)
+	return d.IsCitus() && (HasState(err, sqlstate.InternalError) || Classify(sqlstate.Of(err)) == driver.ClassUnavailable)
 }
 
 var literalEscaper = strings.NewReplacer(`\`, `\\`, `'`, `''`)

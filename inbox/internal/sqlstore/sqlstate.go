@@ -27,7 +27,6 @@ const (
 	UndefinedTable        = "42P01"
 	LockNotAvailable      = "55P03"
 	QueryCanceled         = "57014"
-	InternalError         = "XX000" // also Citus's report of a worker that did not confirm its COMMIT
 )
 
 // classes maps SQLSTATEs, and their two-character classes, to the kind of failure. A SQLSTATE
