@@ -170,6 +170,30 @@ func TestGoModHasNoTestDependencies(t *testing.T) {
 	}
 }
 
+// The tests of the Kafka adapter that need a broker are in integration_test. With a later kafka-go
+// there, nothing would run the version that users get.
+func TestKafkaGoIsTestedAtItsMinimum(t *testing.T) {
+	t.Parallel()
+	requirement := regexp.MustCompile(`(?m)^\tgithub\.com/segmentio/kafka-go (v\S+)`)
+	version := func(file string) string {
+		text, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		match := requirement.FindSubmatch(text)
+		if match == nil {
+			t.Fatalf("%s does not require kafka-go", file)
+		}
+		return string(match[1])
+	}
+	if _, err := os.Stat("integration_test"); errors.Is(err, os.ErrNotExist) {
+		t.Skip("the published module does not contain integration_test")
+	}
+	if root, tested := version("go.mod"), version("integration_test/go.mod"); root != tested {
+		t.Errorf("go.mod requires kafka-go %s, but integration_test/go.mod %s", root, tested)
+	}
+}
+
 // The check itself: one graph that is fine, and one broken link for each rule.
 func TestDependencyRuleNoticesViolations(t *testing.T) {
 	t.Parallel()
