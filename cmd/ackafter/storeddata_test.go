@@ -30,38 +30,26 @@ import (
 func TestStoredDataVersion7(t *testing.T) {
 	t.Parallel()
 	for name, migrate := range map[string]bool{"migrated": true, "unmigrated": false} {
-		load := func(term *terminal, file string) *terminal {
-			dump, err := os.ReadFile("testdata/compat/" + file)
-			if err != nil {
-				term.t.Fatal(err)
-			}
-			term.exec(string(dump))
+		load := func(t *testing.T, dialect string) *terminal {
+			term := loadFixture(t, dialect, "v7")
 			if migrate {
 				term.must("migrate", "up")
 			}
 			return term
 		}
-		postgres := func(t *testing.T) *terminal {
-			return load(&terminal{t: t, url: pgtest.EmptyDatabase(t, pgtest.URL(t, pgtest.Postgres)).URL}, "postgres-v7.sql")
-		}
-		sqlite := func(t *testing.T) *terminal {
-			term := onSQLite(t)
-			term.makeFile()
-			return load(term, "sqlite-v7.sql")
-		}
 		t.Run(name+"/inboxpgx", func(t *testing.T) {
 			t.Parallel()
-			term := postgres(t)
+			term := load(t, "postgres")
 			store, err := inboxpgx.New(pgtest.DB{URL: term.url}.Pool(t, nil))
 			if err != nil {
 				t.Fatal(err)
 			}
 			checkStoredData(term, store)
 		})
-		for dialect, open := range map[string]func(*testing.T) *terminal{"postgres": postgres, "sqlite": sqlite} {
+		for _, dialect := range []string{"postgres", "sqlite"} {
 			t.Run(name+"/inboxsql on "+dialect, func(t *testing.T) {
 				t.Parallel()
-				term := open(t)
+				term := load(t, dialect)
 				db := term.open()
 				defer db.Close()
 				store, err := inboxsql.New(db)
@@ -72,6 +60,21 @@ func TestStoredDataVersion7(t *testing.T) {
 			})
 		}
 	}
+}
+
+// loadFixture returns a terminal for a new database that holds testdata/compat/DIALECT-NAME.sql.
+func loadFixture(t *testing.T, dialect, name string) *terminal {
+	t.Helper()
+	term := onSQLite(t)
+	if dialect == "postgres" {
+		term.url = pgtest.EmptyDatabase(t, pgtest.URL(t, pgtest.Postgres)).URL
+	} else {
+		term.makeFile()
+	}
+	dump, err := os.ReadFile("testdata/compat/" + dialect + "-" + name + ".sql")
+	noError(t, err)
+	term.exec(string(dump))
+	return term
 }
 
 type fullStore[Tx any] interface {
@@ -275,11 +278,8 @@ func (d *storedData[Tx]) httpResponse() {
 		d.t.Fatal(err)
 	}
 	post := func(body string) *httptest.ResponseRecorder {
-		w, r := httptest.NewRecorder(), httptest.NewRequestWithContext(d.t.Context(), http.MethodPost, "/payments", strings.NewReader(body))
-		r.Header.Set("Idempotency-Key", "pay-1")
-		r.Header.Set("Content-Type", "application/json")
-		keys.Handler(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { d.t.Error("the payment ran again") })).ServeHTTP(w, r)
-		return w
+		payments := keys.Handler(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { d.t.Error("the payment ran again") }))
+		return postJSON(d.t, payments, "/payments", body, "Idempotency-Key", "pay-1")
 	}
 	w := post(`{"amount":100}`)
 	if w.Code != http.StatusCreated || w.Body.String() != `{"id":1}` || w.Header().Get("Location") != "/payments/1" || w.Header().Get("Idempotent-Replayed") != "true" {

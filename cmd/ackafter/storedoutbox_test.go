@@ -4,7 +4,6 @@ import (
 	"context"
 	"database/sql"
 	"errors"
-	"os"
 	"reflect"
 	"slices"
 	"testing"
@@ -24,22 +23,10 @@ import (
 // The outbox messages of version 8 are relayed as testdata/compat/README.md lists them.
 func TestStoredDataVersion8(t *testing.T) {
 	t.Parallel()
-	load := func(t *testing.T, dialect string) *terminal {
-		term := onSQLite(t)
-		if dialect == "postgres" {
-			term.url = pgtest.EmptyDatabase(t, pgtest.URL(t, pgtest.Postgres)).URL
-		} else {
-			term.makeFile()
-		}
-		dump, err := os.ReadFile("testdata/compat/" + dialect + "-v8.sql")
-		noError(t, err)
-		term.exec(string(dump))
-		term.must("migrate", "up")
-		return term
-	}
 	t.Run("inboxpgx", func(t *testing.T) {
 		t.Parallel()
-		term := load(t, "postgres")
+		term := loadFixture(t, "postgres", "v8")
+		term.must("migrate", "up")
 		pool := pgtest.DB{URL: term.url}.Pool(t, nil)
 		store, err := inboxpgx.New(pool)
 		noError(t, err)
@@ -48,7 +35,8 @@ func TestStoredDataVersion8(t *testing.T) {
 	for _, dialect := range []string{"postgres", "sqlite"} {
 		t.Run("inboxsql on "+dialect, func(t *testing.T) {
 			t.Parallel()
-			term := load(t, dialect)
+			term := loadFixture(t, dialect, "v8")
+			term.must("migrate", "up")
 			db := term.open()
 			defer db.Close()
 			store, err := inboxsql.New(db)
