@@ -124,8 +124,9 @@ func currentSurface() surface {
 	root.InitDefaultHelpCmd()
 	root.InitDefaultCompletionCmd()
 	s.addCommand(root)
-	s.addf("environment %s", environmentURL)
-	s.addf("environment %s", environmentUsers)
+	for _, name := range []string{environmentURL, environmentUsers, environmentBrokers, environmentKafkaUser, environmentKafkaPassword, environmentRabbitMQ} {
+		s.addf("environment %s", name)
+	}
 	for meaning, err := range map[string]error{"done": nil, "failed": errors.New("x"), "wrong command line": usagef("x"), "not found": &notFoundError{}} {
 		s.addf("exit %d %s", exitCode(err), meaning)
 	}
