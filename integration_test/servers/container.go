@@ -113,16 +113,20 @@ func startKafka() (string, error) {
 
 // kafkaSettings are those of the native script. Once one of them is given, the
 // image takes none of its defaults.
+//
+// The broker is also its own client: it sends itself the markers that end a
+// transaction. The published address does not lead to it from inside the
+// container, so it has the listener INTERNAL for that.
 func kafkaSettings(address string) map[string]string {
 	return map[string]string{
 		"KAFKA_NODE_ID":                                          "1",
 		"KAFKA_PROCESS_ROLES":                                    "broker,controller",
 		"KAFKA_CONTROLLER_QUORUM_VOTERS":                         "1@localhost:9093",
-		"KAFKA_LISTENERS":                                        "PLAINTEXT://:9092,CONTROLLER://:9093",
-		"KAFKA_ADVERTISED_LISTENERS":                             "PLAINTEXT://" + address,
+		"KAFKA_LISTENERS":                                        "PLAINTEXT://:9092,CONTROLLER://:9093,INTERNAL://:9094",
+		"KAFKA_ADVERTISED_LISTENERS":                             "PLAINTEXT://" + address + ",INTERNAL://localhost:9094",
 		"KAFKA_CONTROLLER_LISTENER_NAMES":                        "CONTROLLER",
-		"KAFKA_INTER_BROKER_LISTENER_NAME":                       "PLAINTEXT",
-		"KAFKA_LISTENER_SECURITY_PROTOCOL_MAP":                   "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT",
+		"KAFKA_INTER_BROKER_LISTENER_NAME":                       "INTERNAL",
+		"KAFKA_LISTENER_SECURITY_PROTOCOL_MAP":                   "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,INTERNAL:PLAINTEXT",
 		"KAFKA_NUM_PARTITIONS":                                   "3",
 		"KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR":                 "1",
 		"KAFKA_OFFSETS_TOPIC_NUM_PARTITIONS":                     "1",
