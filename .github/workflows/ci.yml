@@ -24,8 +24,11 @@ jobs:
         with:
           go-version: 1.26.x
           cache-dependency-path: "**/go.sum"
+      # Ubuntu's AppArmor denies user namespaces to the runner's Chromium, whose sandbox needs them.
+      - name: Allow Chromium's sandbox
+        run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
       - run: .ci/run
-      - uses: mamba-org/setup-micromamba@v2 # for RabbitMQ 4
+      - uses: mamba-org/setup-micromamba@v3 # for RabbitMQ 4
         if: ${{ !cancelled() && (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') }}
       - name: Nightly tests
         if: ${{ !cancelled() && (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') }}
