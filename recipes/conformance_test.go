@@ -1,23 +1,17 @@
 package recipes_test
 
 import (
-	"bytes"
 	"context"
 	"database/sql"
-	sqldriver "database/sql/driver"
 	"errors"
 	"fmt"
-	"io"
-	"net"
+	neturl "net/url"
 	"testing"
-	"time"
-
-	"github.com/lib/pq"
-	"github.com/uptrace/bun/driver/pgdriver"
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver/drivertest"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
+	"github.com/ackafter/ackafter/internal/testutil/cutproxy"
 	"github.com/ackafter/ackafter/internal/testutil/pgtest"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 )
@@ -90,9 +84,7 @@ func openFixture(tb testing.TB, driverName string, cfg *inboxsql.Config) *driver
 			}},
 		},
 		CutCommit: func(tb testing.TB, reached bool) inbox.Store[*sql.Tx] {
-			db := sql.OpenDB(commitCutter{reached}.connector(tb, driverName, url))
-			tb.Cleanup(func() { db.Close() })
-			return newStore(tb, db)
+			return newStore(tb, openDB(tb, driverName, cutAtCommit(tb, url, reached)))
 		},
 	}
 	f.Kill = func(ctx context.Context, tx *sql.Tx) error {
@@ -108,57 +100,15 @@ func openFixture(tb testing.TB, driverName string, cfg *inboxsql.Config) *driver
 	return f
 }
 
-// commitCutter dials connections that break when the client sends COMMIT: before the server
-// gets it or, if reached is set, when the response arrives.
-type commitCutter struct{ reached bool }
-
-func (c commitCutter) connector(tb testing.TB, driverName, url string) sqldriver.Connector {
-	if driverName == bunDriver {
-		return pgdriver.NewConnector(pgdriver.WithDSN(url), func(cfg *pgdriver.Config) { cfg.Dialer = c.DialContext })
-	}
-	connector, err := pq.NewConnector(url)
+// cutAtCommit returns the URL of a proxy in front of the server that breaks the connection at the first COMMIT.
+func cutAtCommit(tb testing.TB, address string, reached bool) string {
+	tb.Helper()
+	u, err := neturl.Parse(address)
 	if err != nil {
 		tb.Fatal(err)
 	}
-	connector.Dialer(c)
-	return connector
-}
-
-func (c commitCutter) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
-	conn, err := new(net.Dialer).DialContext(ctx, network, address)
-	if err != nil {
-		return nil, err
-	}
-	return cutConn{conn, c.reached}, nil
-}
-
-func (c commitCutter) Dial(network, address string) (net.Conn, error) {
-	return c.DialTimeout(network, address, time.Minute)
-}
-
-func (c commitCutter) DialTimeout(network, address string, timeout time.Duration) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), timeout)
-	defer cancel()
-	return c.DialContext(ctx, network, address)
-}
-
-type cutConn struct {
-	net.Conn
-	reached bool
-}
-
-func (c cutConn) Write(p []byte) (int, error) {
-	if !bytes.Contains(p, []byte("commit\x00")) {
-		return c.Conn.Write(p)
-	}
-	defer c.Close()
-	if c.reached {
-		if _, err := c.Conn.Write(p); err != nil {
-			return 0, err
-		}
-		if _, err := io.ReadFull(c.Conn, make([]byte, 1)); err != nil {
-			return 0, err
-		}
-	}
-	return len(p), nil
+	proxy := cutproxy.New(tb, u.Host)
+	proxy.CutOnCommit(reached)
+	u.Host = proxy.Addr()
+	return u.String()
 }

@@ -6,8 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -18,6 +20,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver/drivertest"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
+	"github.com/ackafter/ackafter/internal/testutil/cutproxy"
 	"github.com/ackafter/ackafter/internal/testutil/pgtest"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/migrations"
@@ -173,8 +176,8 @@ const hiddenSQLite = "/* /* */ "
 type postgresFixture struct {
 	*drivertest.StoreFixture[*sql.Tx]
 	DB *sql.DB
-	// Cut is CutCommit, with what the store needs.
-	Cut func(tb testing.TB, reached bool) (*inboxsql.Store, *sql.DB)
+	// Proxied returns another store on the same tables, which connects through a proxy.
+	Proxied func(tb testing.TB) (*inboxsql.Store, *sql.DB, *cutproxy.Proxy)
 }
 
 func openPostgres(tb testing.TB, url, isolation string, mode pgx.QueryExecMode) postgresFixture {
@@ -207,17 +210,18 @@ func openPostgres(tb testing.TB, url, isolation string, mode pgx.QueryExecMode) 
 		// Waits until the backend has ended.
 		return f.Outside(ctx, fmt.Sprintf("select pg_terminate_backend(%d, 10000)", pid))
 	}
-	cut := func(tb testing.TB, reached bool) (*inboxsql.Store, *sql.DB) {
+	proxied := func(tb testing.TB) (*inboxsql.Store, *sql.DB, *cutproxy.Proxy) {
 		tb.Helper()
+		proxy := cutproxy.New(tb, net.JoinHostPort(cfg.Host, strconv.Itoa(int(cfg.Port))))
 		through := cfg.Copy()
-		through.Host, through.Port = cutCommits(tb, fmt.Sprintf("%s:%d", cfg.Host, cfg.Port), reached)
-		through.Fallbacks = nil
+		through.DialFunc = proxy.Dial
 		db := openConfig(tb, through)
-		return newPostgresStore(tb, db, isolation), db
+		return newPostgresStore(tb, db, isolation), db, proxy
 	}
 	f.CutCommit = func(tb testing.TB, reached bool) inbox.Store[*sql.Tx] {
 		tb.Helper()
-		store, _ := cut(tb, reached)
+		store, _, proxy := proxied(tb)
+		proxy.CutOnCommit(reached)
 		return store
 	}
 	if !pgtest.OnCitus(url) { // There, sessions wait on the workers.
@@ -225,7 +229,7 @@ func openPostgres(tb testing.TB, url, isolation string, mode pgx.QueryExecMode) 
 			return f.OutsideCount(ctx, "select count(*) from pg_stat_activity where wait_event_type = 'Lock' and application_name = '"+schema+"'")
 		}
 	}
-	return postgresFixture{f, db, cut}
+	return postgresFixture{f, db, proxied}
 }
 
 // hiddenPostgres makes PostgreSQL see a COMMIT, and the store a string.

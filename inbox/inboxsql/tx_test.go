@@ -510,12 +510,13 @@ func TestTransactionReplaced(t *testing.T) {
 func TestConnectionBreaks(t *testing.T) {
 	t.Parallel()
 	for _, reached := range []bool{false, true} {
-		for _, query := range []string{"select 'commit'", "insert into effects (k) values ('commit') returning k"} {
+		for _, query := range []string{"select 'cut here'", "insert into effects (k) values ('cut here') returning k"} {
 			f := openPostgres(t, pgtest.URL(t, pgtest.Postgres), "", pgx.QueryExecModeCacheStatement)
 			mustExec(t, f.DB, "create table effects (k text not null)")
-			store, db := f.Cut(t, reached)
+			store, db, proxy := f.Proxied(t)
 			b := begin(t, store, "k")
 			tx := start(t, b, 0)
+			proxy.CutOnRequest([]byte("cut here"), reached)
 			var k string
 			err := tx.QueryRowContext(t.Context(), query).Scan(&k)
 			if err == nil || store.Classify(err) != driver.ClassUnavailable {
@@ -534,6 +535,7 @@ func TestConnectionBreaks(t *testing.T) {
 			}
 			b = begin(t, store, "k")
 			tx = start(t, b, 0)
+			proxy.CutOnRequest([]byte("cut here"), reached)
 			if _, err = tx.ExecContext(t.Context(), query); err == nil || store.Classify(err) != driver.ClassUnavailable {
 				t.Errorf("exec: %v: class %d, want ClassUnavailable", err, store.Classify(err))
 			}

@@ -96,11 +96,10 @@ const tablesHere = `with here as materialized (
     else c.relnamespace = (select n.oid from pg_namespace n where n.nspname = $1::text) end)`
 
 // serverFacts are the names and values of the facts that a Citus worker has too. They need timeouts in FROM.
-// The name synchronous_commit is split, because the tests' proxy cuts connections at the word COMMIT.
 const serverFacts = `'version', current_setting('server_version_num')::integer,
 'recovery', pg_is_in_recovery(),
 'read_only', current_setting('default_transaction_read_only'),
-'durability', current_setting('synchronous_comm' || 'it'),
+'durability', current_setting('synchronous_commit'),
 'fsync', current_setting('fsync'),
 'full_page_writes', current_setting('full_page_writes'),
 'standby_names', current_setting('synchronous_standby_names'),

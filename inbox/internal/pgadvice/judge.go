@@ -73,7 +73,7 @@ func aboutServer(f *facts) Findings {
 
 func aboutDurability(f *facts) Findings {
 	var l Findings
-	name := "synchronous_comm" + "it"
+	const name = "synchronous_commit"
 	l.Add(f.Fsync == "off", driver.SeverityError, "fsync", "fsync", f.Fsync,
 		"A crash of the machine can lose acked messages' writes and corrupt the database.", "Turn it on.")
 	l.Add(f.FullPageWrites == "off", driver.SeverityError, "full_page_writes", "full_page_writes", f.FullPageWrites,

@@ -75,7 +75,7 @@ func judgeWorker(w *workerFacts, r driver.AdviceRequest) Findings {
 	l = slices.DeleteFunc(l, func(f driver.Finding) bool {
 		return slices.Contains([]string{"durability_off", "idle_in_transaction", "idle_session", "clock"}, f.Code)
 	})
-	l.Add(f.Durability == "off", driver.SeverityWarning, "durability_off", "synchronous_comm"+"it", f.Durability,
+	l.Add(f.Durability == "off", driver.SeverityWarning, "durability_off", "synchronous_commit", f.Durability,
 		"Only the store's own transactions on a distributed inbox override it. A crash of the worker can lose other last commits: those of Store.Claim, and single writes of inboxsql.",
 		"Set it to on for the service.")
 	idle := milliseconds(f.Idle)

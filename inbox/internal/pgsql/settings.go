@@ -10,17 +10,13 @@ import (
 	"time"
 )
 
-// synchronousCommit is in two pieces so that the tests' proxy, which cuts connections at
-// the word COMMIT, does not match it.
-const synchronousCommit = `'synchronous_comm' || 'it'`
-
 // Expressions for a select list.
 const (
 	// Durable overrules synchronous_commit = off, which could lose an acked message. All
 	// other values wait for the disk at least.
-	Durable = `case current_setting(` + synchronousCommit + `) when 'off' then set_config(` + synchronousCommit + `, 'on', true) end`
+	Durable = `case current_setting('synchronous_commit') when 'off' then set_config('synchronous_commit', 'on', true) end`
 	// Replicated is true if COMMIT waits for a standby.
-	Replicated = `current_setting('synchronous_standby_names') <> '' and current_setting(` + synchronousCommit + `) <> 'local'`
+	Replicated = `current_setting('synchronous_standby_names') <> '' and current_setting('synchronous_commit') <> 'local'`
 	// RestoreTimeouts gives the handler the timeouts that SaveSession found.
 	// It evaluates to false, so it can start a chain of ORs.
 	RestoreTimeouts = `num_nulls(set_config('lock_timeout', current_setting('ackafter.lock_timeout'), true),

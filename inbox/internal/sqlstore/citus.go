@@ -90,9 +90,8 @@ func (d *Dialect) LimitLockWaits(wait time.Duration) string {
 
 // Statements of a transaction on Citus.
 const (
-	// DurableWorkers is pgsql.Durable for the workers. The name is in upper case so that the tests' proxy,
-	// which cuts connections at the word in lower case, does not match it.
-	DurableWorkers = `{on-workers set local synchronous_COMMIT = on}`
+	// DurableWorkers is pgsql.Durable for the workers.
+	DurableWorkers = `{on-workers set local synchronous_commit = on}`
 
 	// OpenGuard replaces the guard row, which would be a write on the coordinator. COMMIT runs the query
 	// of an open cursor WITH HOLD, and this one fails. CloseGuard precedes the store's own COMMIT.

@@ -25,6 +25,7 @@ type Proxy struct {
 	refuse  bool
 	dark    bool
 	pattern []byte
+	commit  bool // the next COMMIT is cut
 	reached bool
 	cuts    int
 	turns   int
@@ -49,6 +50,11 @@ func New(tb testing.TB, upstream string) *Proxy {
 // Addr is where the proxy listens, "host:port".
 func (p *Proxy) Addr() string { return p.listener.Addr().String() }
 
+// Dial connects to the proxy, whatever the address. It fits the dial setting of a client.
+func (p *Proxy) Dial(ctx context.Context, _, _ string) (net.Conn, error) {
+	return new(net.Dialer).DialContext(ctx, "tcp", p.Addr())
+}
+
 // CutOnRequest breaks the next connection whose client sends pattern: with
 // reached, after the server has answered it and without the answer; else before
 // the server has the whole of it.
@@ -58,7 +64,15 @@ func (p *Proxy) CutOnRequest(pattern []byte, reached bool) {
 	p.pattern, p.reached = bytes.Clone(pattern), reached
 }
 
-// Cuts returns how many connections CutOnRequest has broken.
+// CutOnCommit is CutOnRequest for the next COMMIT that a PostgreSQL client executes. Call it before
+// the client connects, without TLS.
+func (p *Proxy) CutOnCommit(reached bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.commit, p.reached = true, reached
+}
+
+// Cuts returns how many connections CutOnRequest and CutOnCommit have broken.
 func (p *Proxy) Cuts() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -152,6 +166,9 @@ func (p *Proxy) serve(client net.Conn) {
 		return
 	}
 	p.links[l] = true
+	if p.commit {
+		l.commits = &commitFinder{prepared: map[string]bool{}}
+	}
 	p.mu.Unlock()
 	p.wg.Go(l.down)
 	l.up()
@@ -164,9 +181,10 @@ func (p *Proxy) serve(client net.Conn) {
 type link struct {
 	proxy          *Proxy
 	client, server net.Conn
-	tail           []byte // of what the client sent, to find a pattern across reads
-	spoke          bool   // the server was the last to speak; under proxy.mu
-	mute           bool   // the next answer is swallowed and the link cut; under proxy.mu
+	tail           []byte        // of what the client sent, to find a pattern across reads
+	commits        *commitFinder // nil unless CutOnCommit came first
+	spoke          bool          // the server was the last to speak; under proxy.mu
+	mute           bool          // the next answer is swallowed and the link cut; under proxy.mu
 }
 
 func (l *link) close() {
@@ -204,15 +222,15 @@ func (l *link) request(b []byte) bool {
 		p.turns++
 		l.spoke = false
 	}
-	hit := false
+	hit := p.commit && l.commits != nil && l.commits.find(b)
 	if len(p.pattern) > 0 {
 		seen := append(l.tail, b...)
-		hit = bytes.Contains(seen, p.pattern)
+		hit = hit || bytes.Contains(seen, p.pattern)
 		l.tail = bytes.Clone(seen[max(0, len(seen)-len(p.pattern)+1):])
-		if hit {
-			p.pattern, l.mute = nil, p.reached
-			p.cuts++
-		}
+	}
+	if hit {
+		p.pattern, p.commit, l.mute = nil, false, p.reached
+		p.cuts++
 	}
 	forward := !hit || l.mute
 	p.mu.Unlock()

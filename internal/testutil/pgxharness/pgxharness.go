@@ -4,8 +4,6 @@ package pgxharness
 import (
 	"context"
 	"crypto/rand"
-	"crypto/sha256"
-	"encoding/hex"
 	"errors"
 	"net"
 	"strconv"
@@ -106,8 +104,7 @@ func NewStore(tb testing.TB, pool *pgxpool.Pool, isolation pgx.TxIsoLevel) *inbo
 	return store
 }
 
-// cutPool is a pool of one connection that breaks at the first COMMIT after its
-// first one.
+// cutPool is a pool of one connection that breaks at its first COMMIT.
 func cutPool(tb testing.TB, db pgtest.DB, mode func(*pgxpool.Config), reached bool) *pgxpool.Pool {
 	tb.Helper()
 	var proxy *cutproxy.Proxy
@@ -119,20 +116,7 @@ func cutPool(tb testing.TB, db pgtest.DB, mode func(*pgxpool.Config), reached bo
 		Through(c, proxy)
 		c.MaxConns = 1
 	})
-	// A first round prepares the statements. After that, pgx sends only the name of the COMMIT
-	// statement.
-	first := &pgx.Batch{}
-	first.Queue("begin")
-	first.Queue("commit")
-	if err := pool.SendBatch(tb.Context(), first).Close(); err != nil {
-		tb.Fatal(err)
-	}
-	pattern := []byte("commit")
-	if pool.Config().ConnConfig.DefaultQueryExecMode == pgx.QueryExecModeCacheStatement {
-		sum := sha256.Sum256(pattern)
-		pattern = []byte("stmtcache_" + hex.EncodeToString(sum[:24]))
-	}
-	proxy.CutOnRequest(pattern, reached)
+	proxy.CutOnCommit(reached)
 	tb.Cleanup(func() {
 		if proxy.Cuts() != 1 {
 			tb.Errorf("%d connections were cut, want 1: the test has shown nothing", proxy.Cuts())
@@ -143,9 +127,7 @@ func cutPool(tb testing.TB, db pgtest.DB, mode func(*pgxpool.Config), reached bo
 
 // Through makes a pool connect to the proxy.
 func Through(c *pgxpool.Config, proxy *cutproxy.Proxy) {
-	c.ConnConfig.DialFunc = func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, "tcp", proxy.Addr())
-	}
+	c.ConnConfig.DialFunc = proxy.Dial
 }
 
 // Port is the port that a pool connects to.
