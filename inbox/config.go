@@ -100,8 +100,10 @@ type Config struct {
 
 	// LockTimeout limits the wait for a key that another transaction holds. Run then retries
 	// the message later without using an attempt. A batch waits only 200 ms and then runs its
-	// messages one by one. A message that has waited before also waits only 200 ms. Default: 5
-	// s. Less than 1 ms, including negative, or more than 20 days is an error.
+	// messages one by one. A message whose claim has timed out also waits 200 ms, doubled for
+	// each timeout up to LockTimeout; at most half of the workers, or one, take such a longer
+	// wait at once. The time of the claim's own statements counts as waiting. Default: 5 s.
+	// Less than 1 ms, including negative, or more than 20 days is an error.
 	LockTimeout time.Duration
 
 	// ShutdownTimeout is how long running handlers may continue after Run's context ends. Run

@@ -20,6 +20,8 @@ type fakeStore struct {
 	// "commit" (nothing was committed), "committed" (everything was).
 	fault func(op string, keys []string) error
 	pool  int
+	// claimTime is how long Begin takes for each key. As on a server, it counts towards LockTimeout.
+	claimTime time.Duration
 
 	mu      sync.Mutex
 	changed *sync.Cond
@@ -103,6 +105,11 @@ func (s *fakeStore) Begin(ctx context.Context, claims []driver.Claim, o driver.B
 	}
 	if err := s.try("begin", b.keys...); err != nil {
 		return nil, err
+	}
+	if takes := s.claimTime * time.Duration(len(claims)); takes > 0 {
+		if <-time.After(min(takes, o.LockTimeout)); takes > o.LockTimeout {
+			return nil, fmt.Errorf("fake: %w", inbox.ErrInFlight)
+		}
 	}
 	deadline := time.Now().Add(o.LockTimeout)
 	stop := time.AfterFunc(o.LockTimeout, func() { s.mu.Lock(); s.changed.Broadcast(); s.mu.Unlock() })

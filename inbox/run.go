@@ -46,6 +46,7 @@ func (c *Consumer[Tx]) Run(ctx context.Context, src broker.Source) (err error) {
 	soft, softStop := context.WithCancelCause(ctx)
 	defer softStop(nil)
 	r := &runner[Tx]{c: c, src: src, soft: soft, softStop: softStop, hard: hard, batchSize: batchsize.New(c.cfg.BatchSize)}
+	r.longWaits = make(chan struct{}, max(c.cfg.Workers/2, 1))
 	r.log = c.cfg.Logger.With(slog.String("consumer", c.name))
 	r.pause = job.NewPause(r.log, func(cause error, length time.Duration) { c.onPause(ctx, cause, length) })
 	limits := lanes.Limits{Items: c.cfg.MaxInFlight, Bytes: c.cfg.MaxInFlightBytes}
@@ -112,6 +113,7 @@ type runner[Tx any] struct {
 	queue      *lanes.Queue[*task]
 	pause      *job.Pause
 	batchSize  *batchsize.Controller
+	longWaits  chan struct{} // see transaction.begin
 	blame      blameTracker
 	rejections rejections
 	health     *runHealth

@@ -17,7 +17,7 @@ const (
 	commitTimeout = 30 * time.Second
 	// beginMargin is how long Begin may take beyond its wait for keys.
 	beginMargin = 10 * time.Second
-	// shortKeyWait is how long a batch waits for its keys, and a message that has waited before.
+	// shortKeyWait is how long a claim waits for its keys while other messages wait for the claim.
 	shortKeyWait = 200 * time.Millisecond
 	// yieldAfter is how long a later message of a batch waits for a lock.
 	yieldAfter = 2 * time.Millisecond
@@ -36,12 +36,15 @@ type transaction[Tx any] struct {
 	lookupOnly bool
 	// duplicate: the message is already stored, so its key is not worth a long wait.
 	duplicate bool
+	// splitFromBatch: the message's batch timed out on its keys, and the rest of the batch runs next.
+	splitFromBatch bool
 
 	// Only Run sets these.
 	items     []*item         // of tasks
 	stopping  <-chan struct{} // closed when no further handler may start
 	batchSize *batchsize.Controller
-	worker    *worker[Tx] // may begin its next transaction with this COMMIT
+	longWaits chan struct{} // has an element for each worker whose wait for a key has grown
+	worker    *worker[Tx]   // may begin its next transaction with this COMMIT
 
 	// planClaims sets these.
 	claims    []driver.Claim
@@ -136,11 +139,22 @@ func (tx *transaction[Tx]) execute(ctx context.Context) error {
 }
 
 func (tx *transaction[Tx]) begin(ctx context.Context) error {
-	wait := tx.c.cfg.LockTimeout
-	if len(tx.tasks) > 1 || tx.tasks[0].keyWaits > 0 {
+	wait, timeouts := tx.c.cfg.LockTimeout, tx.tasks[0].keyWaits
+	if len(tx.tasks) > 1 || tx.splitFromBatch || timeouts > 0 {
 		// One held key must not delay a whole batch, which runs one by one instead. A message
 		// that has waited before comes back with a growing delay, and need not occupy a worker.
 		wait = min(wait, shortKeyWait)
+	}
+	if len(tx.tasks) == 1 && timeouts > 0 {
+		// A slow database causes the same timeout as a held key. So the wait grows until the claim
+		// has enough time, but only on some of the workers: the others stay free for other keys.
+		select {
+		case tx.longWaits <- struct{}{}:
+			defer func() { <-tx.longWaits }()
+			const maxDoublings = 30 // This exceeds any LockTimeout, and does not overflow.
+			wait = min(tx.c.cfg.LockTimeout, shortKeyWait<<min(timeouts, maxDoublings))
+		default:
+		}
 	}
 	if tx.duplicate {
 		wait = min(wait, duplicateWait)

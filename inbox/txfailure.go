@@ -29,15 +29,12 @@ func (r *runner[Tx]) batchFailed(items []*item, err *txError) {
 	var culprits []*item
 	for _, it := range items {
 		t := it.Value
-		if errors.Is(err, ErrInFlight) {
-			t.keyWaits = max(t.keyWaits, 1)
-		}
 		if t.result.kind == resultFailed && slices.Contains(err.culprits, t) {
 			r.culpritFailed(it)
 			culprits = append(culprits, it)
 		}
 	}
-	r.runOneByOne(items, culprits)
+	r.runOneByOne(items, culprits, errors.Is(err, ErrInFlight))
 }
 
 // databaseIsDown reports whether an outage explains a failed transaction. A handler that timed out
@@ -63,7 +60,7 @@ func (r *runner[Tx]) singleFailed(it *item, err *txError) {
 	case slices.Contains(err.culprits, t) && t.result.kind == resultFailed:
 		r.culpritFailed(it)
 	case err.stage == stageBegin && (errors.Is(err, ErrInFlight) || r.c.store.Classify(err) == driver.ClassContention):
-		// Another transaction holds the key. That never uses an attempt.
+		// Another transaction holds the key, or the database is slow. That never uses an attempt.
 		t.keyWaits++
 		r.retryFree(it, retry.Delay(t.keyWaits, max(r.c.cfg.Retry.Backoff, retry.MinBackoff), r.longestWait()), err)
 	case t.mustPark != nil:

@@ -31,7 +31,7 @@ func (w *worker[Tx]) run() {
 	r := w.r
 	for tx := w.take(); tx != nil; tx = w.take() {
 		if len(tx.items) > 1 && !tx.lookupOnly && slices.ContainsFunc(tx.tasks, r.isCrashSuspect) {
-			r.runOneByOne(tx.items, nil)
+			r.runOneByOne(tx.items, nil, false)
 		} else {
 			r.settle(tx, r.transact(r.hard, tx))
 		}
@@ -78,7 +78,10 @@ func (r *runner[Tx]) newTransaction(items ...*item) *transaction[Tx] {
 	for i, it := range items {
 		tasks[i] = it.Value
 	}
-	return &transaction[Tx]{c: r.c, items: items, tasks: tasks, handlers: &r.handlers, canPark: true, stopping: r.soft.Done(), batchSize: r.batchSize}
+	return &transaction[Tx]{
+		c: r.c, items: items, tasks: tasks, handlers: &r.handlers, canPark: true,
+		stopping: r.soft.Done(), batchSize: r.batchSize, longWaits: r.longWaits,
+	}
 }
 
 // transact runs one transaction.
@@ -136,7 +139,8 @@ func (t *task) forGuard() crashguard.Message {
 }
 
 // runOneByOne runs each item in its own transaction, except those that are already settled.
-func (r *runner[Tx]) runOneByOne(items, settled []*item) {
+// claimTimedOut says that the items' batch did not get its keys in time.
+func (r *runner[Tx]) runOneByOne(items, settled []*item, claimTimedOut bool) {
 	var blocked laneSet
 	for _, it := range items {
 		lane := it.Value.lane()
@@ -146,6 +150,7 @@ func (r *runner[Tx]) runOneByOne(items, settled []*item) {
 			it.Keep = true
 		default:
 			tx := r.newTransaction(it)
+			tx.splitFromBatch = claimTimedOut
 			r.settle(tx, r.transact(r.hard, tx))
 		}
 		if it.Keep {
