@@ -4,7 +4,6 @@ import (
 	"errors"
 	"strings"
 	"testing"
-	"testing/synctest"
 
 	"github.com/ackafter/ackafter/fingerprint"
 	"github.com/ackafter/ackafter/inbox"
@@ -41,8 +40,7 @@ func TestConflictIsExplainedInItsDeadLetter(t *testing.T) {
 	for name, want := range map[string]string{"json": "another body: changed: amount (fingerprint ", "body": "another body (fingerprint "} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
-				r := newRig(t)
+			withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 				cfg := &inbox.Config{}
 				if name == "json" {
 					cfg.Fingerprint = fingerprint.JSON()

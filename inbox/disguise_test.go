@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
@@ -17,8 +16,7 @@ import (
 // not keep pausing.
 func TestPoisonAmongFailures(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t)
+	withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 		for i := range 20 {
 			r.publish(fmt.Sprintf("f%d-1", i))
 		}
@@ -47,8 +45,7 @@ func TestPoisonAmongFailures(t *testing.T) {
 // Such a poison message is also detected if it is the only message for longer than a lease.
 func TestLonelyPoison(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t)
+	withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 		r.publish("cut1-1", "cut2-1", "cut1-2", "cut2-2")
 		r.start(func(_ context.Context, tx *fakeTx, m *inbox.Message) error {
 			if strings.HasSuffix(m.MessageKey, "-1") {
@@ -69,8 +66,7 @@ func TestLonelyPoison(t *testing.T) {
 // other lanes.
 func TestPoisonLeavesRoom(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t)
+	withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 		for _, lane := range []string{"cut1", "cut2"} {
 			for i := range 12 {
 				r.publish(fmt.Sprintf("%s-%02d", lane, i))

@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
@@ -30,8 +29,7 @@ func TestFaultProcessIsSilent(t *testing.T) {
 
 func TestFaultOutageIsSilent(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t)
+	withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 		n := 0
 		r.store.fault = func(string, []string) error {
 			if n++; n == 1 {
@@ -72,8 +70,7 @@ func TestFaultLogsPiecesOfBody(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
-				r := newRig(t)
+			withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 				r.queue.Publish(&broker.Message{Key: []byte("k"), Body: []byte(c.body)})
 				r.start(c.h, nil)
 				r.drain()
@@ -88,8 +85,7 @@ func TestFaultLogsPiecesOfBody(t *testing.T) {
 
 func TestFaultRunsVersusMaxAttempts(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t)
+	withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 		runs := 0
 		r.publish("a-1")
 		r.start(func(context.Context, *fakeTx, *inbox.Message) error { runs++; return errDeadlock },
@@ -105,8 +101,7 @@ func TestFaultRunsVersusMaxAttempts(t *testing.T) {
 
 func TestFaultPermanentContention(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t)
+	withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 		runs := 0
 		r.publish("a-1")
 		r.start(func(context.Context, *fakeTx, *inbox.Message) error {
@@ -124,8 +119,7 @@ func TestFaultPermanentContention(t *testing.T) {
 // The number of OnOutcome calls, one a delivery, over a mixed run.
 func TestFaultOneOutcomePerDelivery(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t)
+	withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 		for i := range 200 {
 			r.publish(fmt.Sprintf("%d-%d", i%9, i/2))
 		}

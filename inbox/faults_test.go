@@ -34,7 +34,7 @@ func TestFaultBatchSizeGrowsBack(t *testing.T) {
 			return nil
 		}
 		r.publish("a-1", "b-1")
-		r.start(write, &inbox.Config{Workers: 1})
+		r.start(write, batched(&inbox.Config{Workers: 1}))
 		r.drain()
 		for range 200 { // 200 rounds of ten messages in ten lanes
 			for i := range 10 {
@@ -57,8 +57,7 @@ func TestFaultBatchSizeGrowsBack(t *testing.T) {
 // MaxInFlightBytes is a bound, one message may exceed it, not a thousand.
 func TestFaultMaxInFlightBytes(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t)
+	withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 		for i := range testenv.Size(20, 100) {
 			r.queue.Publish(message(fmt.Sprintf("%d-1", i), `,"pad":"`+strings.Repeat("x", 1<<20)+`"`))
 		}
@@ -80,8 +79,7 @@ func TestFaultMaxInFlightBytes(t *testing.T) {
 // Deliveries that are lost must not occupy MaxInFlight while they wait out a delay.
 func TestFaultLostAndDelayedBlocksReceiver(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t)
+	withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 		var first sync.Map
 		r.publish("a-1", "b-1")
 		r.start(func(_ context.Context, tx *fakeTx, m *inbox.Message) error {
@@ -157,7 +155,7 @@ func TestFaultEffectsUnknownForgotten(t *testing.T) {
 				return nil
 			}
 			return tx.Write(m.MessageKey)
-		}, &inbox.Config{Workers: 1})
+		}, batched(&inbox.Config{Workers: 1}))
 		r.drain()
 		_ = r.end()
 		if runs != 1 {
@@ -186,9 +184,9 @@ func TestFaultEffectsUnknownForgottenAtStop(t *testing.T) {
 					}
 					return tx.Write(m.MessageKey)
 				}
-				r.start(h, &inbox.Config{Workers: 1})
+				r.start(h, batched(&inbox.Config{Workers: 1}))
 				<-r.done
-				r.start(h, &inbox.Config{Workers: 1})
+				r.start(h, batched(&inbox.Config{Workers: 1}))
 				r.drain()
 				_ = r.end()
 				if runs != 1 {
@@ -214,7 +212,7 @@ func TestFaultEffectsUnknownTwin(t *testing.T) {
 				return nil
 			}
 			return tx.Write(m.MessageKey)
-		}, &inbox.Config{Workers: 1})
+		}, batched(&inbox.Config{Workers: 1}))
 		r.drain()
 		_ = r.end()
 		if runs != 1 {
@@ -226,8 +224,7 @@ func TestFaultEffectsUnknownTwin(t *testing.T) {
 // A message that alone makes Begin fail must not stop the whole consumer.
 func TestFaultPoisonAtBegin(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t)
+	withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 		r.store.fault = func(op string, keys []string) error {
 			if op == "begin" && slices.Contains(keys, "x-1") {
 				return errors.New("fake: value out of range (SQLSTATE 22008)") // ClassMessage
@@ -275,8 +272,7 @@ func TestFaultPoisonAtBeginFlaps(t *testing.T) {
 // ConflictFail stops rather than goes on: nothing behind the conflict of its lane runs.
 func TestFaultConflictFailGoesOn(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t)
+	withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 		r.store.rows[inbox.Key{Consumer: "billing", MessageKey: "a-1"}] = &inbox.Record{Fingerprint: []byte("other")}
 		r.publish("a-1", "a-2", "a-3")
 		r.start(write, &inbox.Config{OnConflict: inbox.ConflictFail, Workers: 1})
@@ -296,8 +292,7 @@ func TestFaultUnavailableErrorCounts(t *testing.T) {
 	for _, swallow := range []bool{false, true} {
 		t.Run(fmt.Sprintf("swallowed=%v", swallow), func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
-				r := newRig(t)
+			withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 				var full atomic.Bool
 				full.Store(true)
 				var ids []string
@@ -330,8 +325,7 @@ func TestFaultUnavailableErrorCounts(t *testing.T) {
 // Every handler loses its connection for a while; claims work (database really is in trouble for all).
 func TestFaultEveryConnectionCut(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t)
+	withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 		var bad atomic.Bool
 		bad.Store(true)
 		var ids []string
@@ -358,8 +352,7 @@ func TestFaultEveryConnectionCut(t *testing.T) {
 // A dead letter that cannot be parked.
 func TestFaultParkFails(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t)
+	withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 		parks, runs := 0, 0
 		r.store.fault = func(op string, keys []string) error {
 			if op == "park" && keys[0] == "a-1" {
@@ -598,8 +591,7 @@ func TestFaultBeginWithoutDeadline(t *testing.T) {
 // Keys in flight elsewhere hold their own lanes only.
 func TestFaultInFlightSlowsEverybody(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t)
+	withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 		for i := range 4 {
 			r.store.locked[inbox.Key{Consumer: "billing", MessageKey: fmt.Sprintf("busy%d-1", i)}] = true
 			r.publish(fmt.Sprintf("busy%d-1", i))
@@ -647,7 +639,7 @@ func TestFaultSingleLaneBatches(t *testing.T) {
 				<-time.After(time.Second)
 			}
 			return write(ctx, tx, m)
-		}, &inbox.Config{Workers: 8, BatchTime: -1})
+		}, batched(&inbox.Config{Workers: 8, BatchTime: -1}))
 		r.drain()
 		_ = r.end()
 		if n := len(r.store.begins); n > 2 {
@@ -681,8 +673,7 @@ func TestFaultAbsurdTimeouts(t *testing.T) {
 // A panic is a failed attempt with its stack.
 func TestFaultPanicStack(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t)
+	withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 		r.publish("a-1")
 		r.start(func(context.Context, *fakeTx, *inbox.Message) error { panicHere(); return nil }, nil)
 		r.drain()
@@ -698,8 +689,7 @@ func panicHere() { panic("index out of range") }
 // After a revoke no handler starts for a delivery that is lost.
 func TestFaultLostInTheMiddle(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t)
+	withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 		r.publish("a-1", "a-2", "a-3", "a-4")
 		lost := 0
 		var once sync.Once
@@ -758,8 +748,7 @@ func (s *outcomeStore) Begin(ctx context.Context, claims []driver.Claim, o drive
 // An error beside a Skip is not success.
 func TestFaultSkipHidesError(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t)
+	withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 		r.publish("a-1")
 		r.start(func(_ context.Context, tx *fakeTx, m *inbox.Message) error {
 			_ = tx.Write(m.MessageKey)
@@ -776,8 +765,7 @@ func TestFaultSkipHidesError(t *testing.T) {
 // Tables dropped or migrated under a running consumer.
 func TestFaultSchemaGoneWhileRunning(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t)
+	withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 		var gone atomic.Bool
 		r.store.fault = func(op string, _ []string) error {
 			if gone.Load() && (op == "begin" || op == "check") {
@@ -818,7 +806,7 @@ func TestFaultRetriesHarmNeighbours(t *testing.T) {
 				return tx.Cut()
 			}
 			return tx.Write(m.MessageKey)
-		}, &inbox.Config{Workers: 1})
+		}, batched(&inbox.Config{Workers: 1}))
 		for i := range 3000 {
 			r.publish(fmt.Sprintf("%d-1", i), fmt.Sprintf("%d-2", i))
 			<-time.After(10 * time.Millisecond)

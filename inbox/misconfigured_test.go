@@ -33,8 +33,7 @@ func TestRunEndsWhenItIsRejectedFromTheStart(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
-				r := newRig(t)
+			withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 				var rejecting atomic.Bool
 				rejecting.Store(!c.worked)
 				r.store.fault = func(step string, _ []string) error {

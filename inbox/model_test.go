@@ -22,7 +22,7 @@ import (
 var discard = slog.New(slog.DiscardHandler)
 
 // Whatever fails, at random and in any order, nothing is doubled, nothing is lost,
-// lanes keep their order, and no message is both dead and done.
+// lanes keep their order and have one handler at a time, and no message is both dead and done.
 func TestModel(t *testing.T) {
 	t.Parallel()
 	for _, v := range []int{0, 1, 2, 3} {
@@ -32,6 +32,34 @@ func TestModel(t *testing.T) {
 			if t.Failed() {
 				t.Fatalf("seed %d bulk %v", seed, bulk)
 			}
+		}
+	}
+}
+
+// runningHandlers checks that a lane has one handler at a time. A handler whose context has ended
+// does not count: its delivery is lost, and another instance may have the lane already.
+type runningHandlers struct {
+	t     *testing.T
+	mu    sync.Mutex
+	lanes map[string][]*context.Context
+}
+
+func (r *runningHandlers) enter(ctx context.Context, ms []*inbox.Message) (leave func()) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	own := &ctx
+	for _, m := range ms {
+		lane := string(m.Key)
+		if ctx.Err() == nil && slices.ContainsFunc(r.lanes[lane], func(other *context.Context) bool { return other != own && (*other).Err() == nil }) {
+			r.t.Errorf("lane %s: %s runs beside another handler", lane, m.MessageKey)
+		}
+		r.lanes[lane] = append(r.lanes[lane], own)
+	}
+	return func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		for lane, handlers := range r.lanes {
+			r.lanes[lane] = slices.DeleteFunc(handlers, func(other *context.Context) bool { return other == own })
 		}
 	}
 }
@@ -87,15 +115,12 @@ func modelRun(t *testing.T, seed uint64, bulk, unlaned bool) {
 		pubs = append(pubs, pub{l, k})
 		q.Publish(&broker.Message{Key: []byte(l), Body: []byte(body)})
 	}
-	var mu sync.Mutex
-	active := map[string]int{}
-	handle := func(_ context.Context, tx *fakeTx, ms []*inbox.Message) error {
+	running := &runningHandlers{t: t, lanes: map[string][]*context.Context{}}
+	handle := func(ctx context.Context, tx *fakeTx, ms []*inbox.Message) error {
+		if laned {
+			defer running.enter(ctx, ms)()
+		}
 		for _, m := range ms {
-			mu.Lock()
-			lane := string(m.Key)
-			active[lane]++
-			mu.Unlock()
-			defer func() { mu.Lock(); active[lane]--; mu.Unlock() }()
 			if chance(0.3) {
 				<-time.After(time.Duration(num(300)) * time.Millisecond)
 			}

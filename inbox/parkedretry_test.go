@@ -42,8 +42,7 @@ func parkedMessage(key, lane string) driver.Parked {
 // with, whatever the key function makes of it now.
 func TestFedMessageIsWhole(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t)
+	withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 		p := parkedMessage("stored-1", "lane")
 		r.store.place(p)
 		var got *inbox.Message
@@ -133,8 +132,7 @@ func TestKeylessTriedAgain(t *testing.T) {
 // The key that is derived now is that of another parked message: a person has to look.
 func TestKeylessParkedTwice(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t)
+	withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 		h := failing("a-1", func(attempt int) error {
 			if attempt == 1 {
 				return inbox.RetryAfter(errors.New("no"), time.Hour)
@@ -269,7 +267,7 @@ func TestStopReleases(t *testing.T) {
 				started <- struct{}{}
 				<-ctx.Done()
 				return ctx.Err()
-			}, &inbox.Config{Workers: 1, BatchSize: 2, ShutdownTimeout: time.Second})
+			}, batched(&inbox.Config{Workers: 1, BatchSize: 2, ShutdownTimeout: time.Second}))
 			<-started
 			if err := r.end(); err != nil {
 				t.Errorf("Run = %v", err)
@@ -292,8 +290,7 @@ func TestFedMeetsOutage(t *testing.T) {
 	for _, where := range []string{"everything", "handler"} {
 		t.Run(where, func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
-				r := newRig(t)
+			withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 				var down atomic.Bool
 				var calls atomic.Int64
 				r.store.fault = func(op string, _ []string) error {
@@ -341,8 +338,7 @@ func TestFedMeetsOutage(t *testing.T) {
 // entering and on leaving.
 func TestIdleOutage(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t)
+	withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 		var down atomic.Bool
 		r.store.fault = func(string, []string) error {
 			if down.Load() {
@@ -370,8 +366,7 @@ func TestRetryPollerTrouble(t *testing.T) {
 	for name, err := range map[string]error{"denied": errors.New("fake: permission denied"), "unavailable": errDown} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
-				r := newRig(t)
+			withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 				var broken atomic.Bool
 				broken.Store(true)
 				r.store.fault = func(op string, _ []string) error {
@@ -400,8 +395,7 @@ func TestRetryPollerTrouble(t *testing.T) {
 			})
 		})
 	}
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t)
+	withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 		r.store.fault = func(op string, _ []string) error {
 			if op == "lease" {
 				return fmt.Errorf("fake: %w", inbox.ErrNoSchema)
@@ -517,8 +511,7 @@ func TestFedNeedsNoRoom(t *testing.T) {
 // A backlog of due messages is worked off at once, in questions of some size.
 func TestRetryPollerBacklog(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t)
+	withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 		var want []string
 		for i := range 1000 {
 			want = append(want, fmt.Sprintf("a-%03d", i))
@@ -556,8 +549,7 @@ func TestPurgeDead(t *testing.T) {
 		{inbox.Parking{}, 2500},
 		{inbox.Parking{DeadRetention: -1}, 2500},
 	} {
-		synctest.Test(t, func(t *testing.T) {
-			r := newRig(t)
+		withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 			for i := range 2500 {
 				p := parkedMessage(fmt.Sprint(i), "")
 				if i == 7 {
@@ -590,8 +582,7 @@ func TestFedConflict(t *testing.T) {
 	for policy, want := range map[inbox.ConflictPolicy]string{
 		inbox.ConflictDeadLetter: "map[dead:1]", inbox.ConflictSkip: "map[]", inbox.ConflictFail: "map[retry:1]",
 	} {
-		synctest.Test(t, func(t *testing.T) {
-			r := newRig(t)
+		withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 			p := parkedMessage("a-1", "lane")
 			r.store.rows[p.Key] = &inbox.Record{Key: p.Key, Fingerprint: []byte("another")}
 			r.store.place(p)
@@ -639,7 +630,7 @@ func TestFedAgainKeepsOrder(t *testing.T) {
 					<-time.After(5 * time.Second)
 				}
 				return tx.Write(m.MessageKey)
-			}, &inbox.Config{Workers: 1, BatchSize: 2})
+			}, batched(&inbox.Config{Workers: 1, BatchSize: 2}))
 			r.drain()
 			_ = r.end()
 			if got := r.effects(); len(got) != 4 || slices.Index(got, "a-1") > slices.Index(got, "a-2") {
@@ -652,8 +643,7 @@ func TestFedAgainKeepsOrder(t *testing.T) {
 // A fed message that fails goes back into the table, however soon its next attempt is.
 func TestFedGoesBack(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t)
+	withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 		r.store.place(parkedMessage("a-1", "lane"))
 		r.start(failing("a-1", func(attempt int) error {
 			if attempt == 5 {
@@ -678,8 +668,7 @@ func TestFedGoesBack(t *testing.T) {
 // changed, and nothing is told.
 func TestKeylessGone(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t)
+	withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 		p := parkedMessage("invalid:1", "")
 		p.Reason, p.Message = inbox.ReasonInvalidKey, &broker.Message{Body: []byte("hello")}
 		h := func(_ context.Context, tx *fakeTx, m *inbox.Message) error {
@@ -737,7 +726,7 @@ func TestKeylessGoneHoldsItsLane(t *testing.T) {
 				<-time.After(20 * time.Second) // Both are fed, and the next batch of the only worker.
 			}
 			return write(ctx, tx, m)
-		}, &inbox.Config{Workers: 1, Parking: inbox.Parking{Poll: 10 * time.Second}})
+		}, batched(&inbox.Config{Workers: 1, Parking: inbox.Parking{Poll: 10 * time.Second}}))
 		<-time.After(time.Second)
 		r.store.place(p)
 		r.store.place(parkedMessage("a-2", "lane"))

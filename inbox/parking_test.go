@@ -118,8 +118,7 @@ func TestAlwaysFailing(t *testing.T) {
 // An idle consumer asks its database once in Poll.
 func TestIdleFeederPolls(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t)
+	withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 		r.start(write, nil)
 		<-time.After(time.Hour)
 		_ = r.end()
@@ -127,8 +126,7 @@ func TestIdleFeederPolls(t *testing.T) {
 			t.Errorf("the table was asked %d times in an hour, want every 5s", n)
 		}
 	})
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t)
+	withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 		r.publish("a-1")
 		r.start(failing("a-1", always1(errors.New("no"))), &inbox.Config{Parking: inbox.Parking{Poll: -1}})
 		<-time.After(time.Hour)
@@ -162,9 +160,9 @@ func TestLaneWaitsBehindParked(t *testing.T) {
 			}
 			r.publish(want...)
 			r.publish("b-1", "b-2")
-			r.start(h, &inbox.Config{BatchSize: 7})
+			r.start(h, batched(&inbox.Config{BatchSize: 7}))
 			stop, done := r.stop, r.done
-			r.start(h, &inbox.Config{BatchSize: 7})
+			r.start(h, batched(&inbox.Config{BatchSize: 7}))
 			<-time.After(3 * time.Second)
 			if got := r.effects(); !slices.Equal(got, []string{"b-1", "b-2"}) {
 				t.Errorf("effects %v while the head of lane a is parked", got)
@@ -194,8 +192,7 @@ func TestLaneWaitsBehindParked(t *testing.T) {
 // With Unordered nobody waits.
 func TestUnordered(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t)
+	withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 		r.publish("a-1", "a-2", "a-3")
 		r.start(failing("a-1", func(attempt int) error {
 			if attempt == 1 {
@@ -218,8 +215,7 @@ func TestOnDead(t *testing.T) {
 		for _, discard := range []bool{false, true} {
 			t.Run(fmt.Sprintf("policy=%d discard=%v", policy, discard), func(t *testing.T) {
 				t.Parallel()
-				synctest.Test(t, func(t *testing.T) {
-					r := newRig(t)
+				withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 					mended := false
 					r.publish("a-1", "a-2", "a-3")
 					r.start(failing("a-1", func(int) error {
@@ -312,8 +308,7 @@ func TestFullLaneDrains(t *testing.T) {
 // Duplicates of parked, waiting and dead messages attach to their rows.
 func TestDuplicatesOfParked(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t)
+	withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 		r.publish("a-1", "a-2", "a-1", "a-2", "b-1", "b-1")
 		r.queue.Publish(&broker.Message{Key: []byte("c"), Body: message("a-1", "").Body}) // in another lane
 		h := failing("a-1", func(attempt int) error {
@@ -518,7 +513,7 @@ func TestDeadBlocksItsBatch(t *testing.T) {
 			r := newRig(t)
 			r.store.rows[inbox.Key{Consumer: "billing", MessageKey: "a-1"}] = &inbox.Record{Fingerprint: []byte("other")}
 			r.publish("slow-1")
-			r.start(r.behindSlow(write, first, message("a-2", "")), &inbox.Config{Workers: 1, Parking: inbox.Parking{OnDead: inbox.DeadBlock}})
+			r.start(r.behindSlow(write, first, message("a-2", "")), batched(&inbox.Config{Workers: 1, Parking: inbox.Parking{OnDead: inbox.DeadBlock}}))
 			<-time.After(time.Minute)
 			_ = r.end()
 			r.wantEffects("slow-1")
@@ -578,7 +573,7 @@ func TestVerdictHoldsItsBatch(t *testing.T) {
 				return write(ctx, tx, m)
 			}
 			ms := []*broker.Message{message("b-1", ""), message("a-1", ""), message("a-2", "")}
-			r.start(r.behindSlow(h, ms...), &inbox.Config{Workers: 1, Parking: inbox.Parking{OnDead: c.onDead}})
+			r.start(r.behindSlow(h, ms...), batched(&inbox.Config{Workers: 1, Parking: inbox.Parking{OnDead: c.onDead}}))
 			<-time.After(time.Minute)
 			_ = r.end()
 			r.wantEffects(append(c.ran, "slow-1", "b-1")...)

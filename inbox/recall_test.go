@@ -30,7 +30,7 @@ func TestRecallGivesBackWhatWasNotStarted(t *testing.T) {
 				started++
 				<-release
 				return tx.Write(m.MessageKey)
-			}, &inbox.Config{Workers: 1, BatchSize: batch})
+			}, batched(&inbox.Config{Workers: 1, BatchSize: batch}))
 			synctest.Wait()
 			if n := r.src.Recall(); n != len(ids) {
 				t.Fatalf("%d deliveries are out, want all %d", n, len(ids))
@@ -156,7 +156,7 @@ func TestRecallKeepsOrder(t *testing.T) {
 		r.start(func(_ context.Context, tx *fakeTx, m *inbox.Message) error {
 			<-time.After(time.Millisecond)
 			return tx.Write(m.MessageKey)
-		}, &inbox.Config{Workers: 3, BatchSize: 7, MaxInFlight: 40})
+		}, batched(&inbox.Config{Workers: 3, BatchSize: 7, MaxInFlight: 40}))
 		for range 30 {
 			<-time.After(1500 * time.Microsecond)
 			r.src.Recall()

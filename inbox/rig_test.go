@@ -27,6 +27,8 @@ type rig struct {
 	logs  *lockedWriter
 	stop  context.CancelFunc
 	done  chan error
+
+	batches bool // start passes its Config through batched
 }
 
 type handler = inbox.Handler[*fakeTx]
@@ -117,7 +119,30 @@ func newRig(t *testing.T) *rig {
 	return &rig{t: t, store: newFakeStore(), queue: memory.New("orders", nil), seen: &recorder{}, logs: &lockedWriter{}}
 }
 
-// start runs a consumer; cfg may be nil.
+// withAndWithoutBatches runs test on the shipped defaults, and again with batches, which have more ways to fail.
+func withAndWithoutBatches(t *testing.T, test func(t *testing.T, r *rig)) {
+	t.Helper()
+	for _, batches := range []bool{false, true} {
+		t.Run(fmt.Sprint("batches=", batches), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := newRig(t)
+				r.batches = batches
+				test(t, r)
+			})
+		})
+	}
+}
+
+// batched turns batches on, of 50 unless cfg says otherwise, for a test that is about them. cfg may be nil.
+// It removes the limit of bytes, with which Run first receives a single message to learn its size: the
+// workers would race with the arrival of the rest.
+func batched(cfg *inbox.Config) *inbox.Config {
+	cfg = cmp.Or(cfg, &inbox.Config{})
+	cfg.BatchSize, cfg.MaxInFlightBytes = cmp.Or(cfg.BatchSize, 50), cmp.Or(cfg.MaxInFlightBytes, -1)
+	return cfg
+}
+
+// start runs a consumer with the shipped defaults for whatever cfg does not set; cfg may be nil.
 func (r *rig) start(h handler, cfg *inbox.Config) {
 	r.t.Helper()
 	r.startBulk(func(c *inbox.Config) (*inbox.Consumer[*fakeTx], error) {
@@ -130,12 +155,11 @@ func (r *rig) startBulk(construct func(*inbox.Config) (*inbox.Consumer[*fakeTx],
 	if cfg == nil {
 		cfg = &inbox.Config{}
 	}
-	cfg.BatchSize = cmp.Or(cfg.BatchSize, 50) // Batches have more ways to fail.
+	if r.batches {
+		cfg = batched(cfg)
+	}
 	cfg.Hooks = append(cfg.Hooks, r.seen)
 	cfg.Logger = slog.New(slog.NewTextHandler(r.logs, nil))
-	// With a limit of bytes Run first receives a single message, to learn its size, and the
-	// workers race with the arrival of the rest.
-	cfg.MaxInFlightBytes = cmp.Or(cfg.MaxInFlightBytes, -1)
 	c, err := construct(cfg)
 	if err != nil {
 		r.t.Fatal(err)

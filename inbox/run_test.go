@@ -20,8 +20,7 @@ import (
 
 func TestRunHandlesOnce(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t)
+	withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 		var ids []string
 		for i := range 100 {
 			ids = append(ids, fmt.Sprintf("%d-%d", i%7, i))
@@ -53,8 +52,7 @@ func TestRunHandlesOnce(t *testing.T) {
 // A key and an id of any length make a short line.
 func TestLongTextsInTheLog(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t)
+	withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 		long := message(strings.Repeat("k", 60_000), "")
 		long.ID = strings.Repeat("i", 60_000)
 		r.queue.Publish(long)
@@ -70,8 +68,7 @@ func TestLongTextsInTheLog(t *testing.T) {
 // A failing message blocks only its own lane.
 func TestFailingMessageHoldsItsLane(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t)
+	withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 		failed := false
 		r.publish("g1-a", "g1-b", "g2-c", "g1-d")
 		r.start(func(_ context.Context, tx *fakeTx, m *inbox.Message) error {
@@ -128,8 +125,7 @@ func TestDeadLetters(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
-				r := newRig(t)
+			withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 				r.publish("before-1")
 				r.queue.Publish(&broker.Message{Key: []byte("lane"), Body: []byte(c.body)})
 				r.queue.Publish(&broker.Message{Key: []byte("lane"), Body: []byte(`{"id":"behind"}`)})
@@ -178,8 +174,7 @@ func TestHandlerTimeout(t *testing.T) {
 	for _, obeys := range []bool{true, false} {
 		t.Run(fmt.Sprintf("obeys=%v", obeys), func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
-				r := newRig(t)
+			withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 				release := make(chan struct{})
 				first := true
 				r.publish("a-1", "b-1", "c-1")
@@ -217,8 +212,7 @@ func TestHandlerTimeout(t *testing.T) {
 // The cancellation of an unrelated context is a failure, not a shutdown.
 func TestForeignCancelIsAFailure(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t)
+	withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 		first := true
 		r.publish("a-1")
 		r.start(func(_ context.Context, tx *fakeTx, m *inbox.Message) error {
@@ -253,8 +247,7 @@ func TestShutdown(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
-				r := newRig(t)
+			withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 				r.publish("a-1", "a-2", "b-1")
 				started := make(chan struct{}, 9)
 				r.start(func(ctx context.Context, tx *fakeTx, m *inbox.Message) error {
@@ -300,8 +293,7 @@ func TestShutdown(t *testing.T) {
 // and does not spin. It resumes by itself.
 func TestDatabaseDown(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t)
+	withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 		var down atomic.Bool
 		var begins, checks atomic.Int64
 		r.store.fault = func(op string, _ []string) error {
@@ -368,8 +360,7 @@ func TestDatabaseDown(t *testing.T) {
 
 func TestDatabaseDownAtStart(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t)
+	withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 		var down atomic.Bool
 		down.Store(true)
 		r.store.fault = func(string, []string) error {
@@ -402,8 +393,7 @@ func TestCommitUnknown(t *testing.T) {
 	for _, op := range []string{"commit", "committed"} {
 		t.Run(op, func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
-				r := newRig(t)
+			withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 				failures := 3
 				r.store.fault = func(o string, _ []string) error {
 					if o == op && failures > 0 {
@@ -442,7 +432,7 @@ func TestBatchFailsAsAWhole(t *testing.T) {
 					return nil
 				}
 				r.publish("a-1", "a-2", "b-1", "c-1")
-				r.start(write, &inbox.Config{Workers: 1})
+				r.start(write, batched(&inbox.Config{Workers: 1}))
 				r.drain()
 				_ = r.end()
 				r.wantEffects("a-1", "a-2", "b-1", "c-1")
@@ -459,8 +449,7 @@ func TestBatchFailsAsAWhole(t *testing.T) {
 
 func TestKeyInFlightElsewhere(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t)
+	withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 		key := inbox.Key{Consumer: "billing", MessageKey: "a-1"}
 		r.store.locked[key] = true
 		r.publish("a-1", "b-1")
@@ -489,8 +478,7 @@ func TestConflict(t *testing.T) {
 		for _, workers := range []int{1, 4} {
 			t.Run(fmt.Sprintf("policy=%d workers=%d", policy, workers), func(t *testing.T) {
 				t.Parallel()
-				synctest.Test(t, func(t *testing.T) {
-					r := newRig(t)
+				withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 					r.queue.Publish(message("a-1", ""), message("b-1", ""))
 					if policy == inbox.ConflictFail {
 						r.start(write, &inbox.Config{OnConflict: policy, Workers: workers})
@@ -541,7 +529,7 @@ func TestTwinsInABatch(t *testing.T) {
 				return errors.New("not now")
 			}
 			return tx.Write(m.MessageKey)
-		}, &inbox.Config{Workers: 1})
+		}, batched(&inbox.Config{Workers: 1}))
 		r.drain()
 		_ = r.end()
 		r.wantEffects("a-1", "a-2", "other-2")
@@ -557,8 +545,7 @@ func TestTwinsInABatch(t *testing.T) {
 
 func TestRevokedDeliveryIsNotAFailure(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t)
+	withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 		r.publish("a-1", "a-2")
 		first := true
 		r.start(func(ctx context.Context, tx *fakeTx, m *inbox.Message) error {
@@ -582,8 +569,7 @@ func TestRevokedDeliveryIsNotAFailure(t *testing.T) {
 
 func TestStaleAck(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t)
+	withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 		r.publish("a-1")
 		first := true
 		r.start(func(_ context.Context, tx *fakeTx, m *inbox.Message) error {
@@ -604,8 +590,7 @@ func TestStaleAck(t *testing.T) {
 
 func TestVerdicts(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t)
+	withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 		var times []time.Duration
 		start := time.Now()
 		r.publish("skip-1", "later-1")
@@ -634,8 +619,7 @@ func TestVerdicts(t *testing.T) {
 
 func TestBackoffGrows(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t)
+	withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 		var times []time.Time
 		r.publish("a-1")
 		r.start(func(context.Context, *fakeTx, *inbox.Message) error {
@@ -655,8 +639,7 @@ func TestBackoffGrows(t *testing.T) {
 
 func TestMaxInFlight(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t)
+	withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 		for i := range 50 {
 			r.publish(fmt.Sprintf("%d-1", i))
 		}
@@ -685,7 +668,7 @@ func TestBatchTime(t *testing.T) {
 		r.start(func(_ context.Context, tx *fakeTx, m *inbox.Message) error {
 			<-time.After(100 * time.Millisecond)
 			return tx.Write(m.MessageKey)
-		}, &inbox.Config{Workers: 1, BatchTime: 250 * time.Millisecond})
+		}, batched(&inbox.Config{Workers: 1, BatchTime: 250 * time.Millisecond}))
 		r.drain()
 		_ = r.end()
 		effects, _, _ := r.store.state()
@@ -753,8 +736,7 @@ func TestRunErrors(t *testing.T) {
 		{fmt.Errorf("fake: %w", inbox.ErrNoSchema), inbox.ErrNoSchema},
 		{&inbox.SchemaVersionError{Have: 3, Need: 4}, inbox.ErrSchemaVersion},
 	} {
-		synctest.Test(t, func(t *testing.T) {
-			r := newRig(t)
+		withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 			r.store.fault = func(op string, _ []string) error {
 				if op == "check" {
 					return c.err
@@ -770,8 +752,7 @@ func TestRunErrors(t *testing.T) {
 			}
 		})
 	}
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t)
+	withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 		r.store.consumer["billing"] = "json:other;v1"
 		r.start(write, nil)
 		var changed *inbox.KeyDefinitionError
@@ -785,8 +766,7 @@ func TestRunErrors(t *testing.T) {
 			t.Errorf("Run with the change confirmed = %v", err)
 		}
 	})
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t)
+	withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 		r.start(write, nil)
 		synctest.Wait()
 		_ = r.src.Close(t.Context())

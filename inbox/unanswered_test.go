@@ -47,7 +47,7 @@ func TestHangingDatabaseCostsNoAttempt(t *testing.T) {
 							return wait(ctx)
 						}
 						return tx.Write(m.MessageKey)
-					}, &inbox.Config{Workers: 1, BatchSize: batch, HandlerTimeout: 10 * time.Second, Retry: inbox.Retry{MaxAttempts: 1}})
+					}, batched(&inbox.Config{Workers: 1, BatchSize: batch, HandlerTimeout: 10 * time.Second, Retry: inbox.Retry{MaxAttempts: 1}}))
 					r.drain()
 					_ = r.end()
 					<-time.After(time.Hour) // a handler that was left behind has to end
