@@ -56,11 +56,6 @@ func TestCitusCounts(t *testing.T) { //nolint:paralleltest // It reads the clust
 		c := m.schemaOn(workers)
 		for _, load := range loads {
 			w := m.measure(c, load)
-			// The server sometimes writes WAL of its own. What a message writes would appear in each repetition.
-			for try := 1; try < 3 && w.coordinator.WAL > coordinatorWAL; try++ {
-				t.Logf("%s, %d workers: repeated, because the coordinator wrote %.1f bytes per message", load.name, workers, w.coordinator.WAL)
-				w = m.measure(c, load)
-			}
 			fmt.Fprintf(table, "%s\t%d\t%.2f\t%.2f\t%s\t%.1f\t%s\n", load.name, workers, w.transactions,
 				w.coordinator.Statements, w.list(workers, "%.2f", statementsOf), w.coordinator.WAL, w.list(workers, "%.0f", walOf))
 			if workers == 1 {
@@ -152,7 +147,8 @@ type citusMeter struct {
 	schema string // of pg_stat_statements
 }
 
-// newCitusMeter turns autovacuum and full-page images off for the test. Their WAL depends on time, not on messages.
+// newCitusMeter turns off what writes WAL by the clock instead of for messages: autovacuum, full-page images,
+// and the recovery of two-phase commits, which deletes the records of earlier ones once a minute.
 func newCitusMeter(t *testing.T) *citusMeter {
 	t.Helper()
 	m := &citusMeter{citusCluster: newCitus(t, pgtest.Empty)}
@@ -164,9 +160,10 @@ func newCitusMeter(t *testing.T) *citusMeter {
 	m.exec("create extension if not exists pg_stat_statements") // It is dropped with the test's schema.
 	m.schema = m.on(m.coordinator, "select extnamespace::regnamespace from pg_extension where extname = 'pg_stat_statements'")
 	t.Cleanup(func() {
-		m.onAll("alter system reset autovacuum", "alter system reset full_page_writes", "select pg_reload_conf()")
+		m.onAll("alter system reset autovacuum", "alter system reset full_page_writes", "alter system reset citus.recover_2pc_interval", "select pg_reload_conf()")
 	})
-	m.onAll("alter system set autovacuum = off", "alter system set full_page_writes = off", "select pg_reload_conf()")
+	m.onAll("alter system set autovacuum = off", "alter system set full_page_writes = off",
+		"alter system set citus.recover_2pc_interval = -1", "select pg_reload_conf()")
 	return m
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
+	"github.com/ackafter/ackafter/internal/testutil/patient"
 	"github.com/ackafter/ackafter/internal/testutil/pgtest"
 	"github.com/ackafter/ackafter/keyfunc"
 	"github.com/ackafter/ackafter/outbox"
@@ -203,6 +204,9 @@ func openCitusService(ctx context.Context, url string, useSQL bool, cfg inbox.Co
 func newCitusService[Tx any](store chainStore[Tx], closeStore func(), cfg inbox.Config, handle citusHandler,
 	exec func(context.Context, Tx, string, ...any) error,
 ) (*citusService, error) {
+	if cfg.BatchTime < 0 { // The test depends on which messages share a batch.
+		store = patient.Store(store)
+	}
 	box, err := outbox.New[Tx](store, &outbox.Config{PublishTimeout: chainTimeout, Logger: cfg.Logger})
 	if err != nil {
 		return nil, err

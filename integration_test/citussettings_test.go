@@ -59,12 +59,8 @@ func TestCitusBatchYieldsOnWorker(t *testing.T) { //nolint:paralleltest // Other
 	c := newCitus(t, pgtest.Schema)
 	c.colocate("effects", "id text, attempt int not null default 0, primary key (tenant, id)")
 	for _, useSQL := range []bool{false, true} {
-		// The two messages may not share a batch, for example if a slow claim makes them run one by one.
-		const tries = 10
-		for try := 1; !yieldsOnWorker(t, c, useSQL, fmt.Sprint("sql-", useSQL, try)); try++ {
-			if try == tries {
-				t.Fatalf("inboxsql %v: the second message has never yielded", useSQL)
-			}
+		if !yieldsOnWorker(t, c, useSQL, fmt.Sprint("sql-", useSQL)) {
+			t.Errorf("inboxsql %v: the second message has not yielded", useSQL)
 		}
 	}
 }

@@ -26,6 +26,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/inboxsql"
 	"github.com/ackafter/ackafter/inbox/inboxtest"
 	"github.com/ackafter/ackafter/integration_test/servers"
+	"github.com/ackafter/ackafter/internal/testutil/patient"
 	"github.com/ackafter/ackafter/internal/testutil/pgtest"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/keyfunc"
@@ -66,6 +67,7 @@ func (k storeKind[Tx]) test(t *testing.T) {
 	t.Parallel()
 	t.Run("transaction state", k.transactionState)
 	t.Run("locked row", k.lockedRow)
+	t.Run("slow claim", k.slowClaim)
 	t.Run("shared rows", k.sharedRows)
 	t.Run("search_path", k.searchPath)
 }
@@ -96,7 +98,7 @@ func numberedMessages(n int) []*broker.Message {
 // consume handles n messages, each of which has to succeed at its first attempt.
 func (storeKind[Tx]) consume(t *testing.T, pool *pgxpool.Pool, store inbox.Store[Tx], n int, cfg inbox.Config, handler inbox.Handler[Tx]) {
 	t.Helper()
-	cfg.Logger, cfg.MaxInFlightBytes, cfg.Retry.MaxAttempts = testenv.Logger(t), -1, 2
+	cfg.Logger, cfg.Retry.MaxAttempts = testenv.Logger(t), 2
 	consumer, err := inbox.New(store, "real", keyfunc.JSON("id"), handler, &cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -179,20 +181,15 @@ func (k storeKind[Tx]) lockedRow(t *testing.T) {
 		"panic":     func(err error) error { panic(err) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			// On a busy machine a batch's claim can time out, and its messages then run one by one.
-			runs, timedOut := k.meetLockedRow(t, wrap)
-			for try := 1; timedOut && try < 5; try++ {
-				runs, timedOut = k.meetLockedRow(t, wrap)
-			}
-			if runs != "012 2345 " {
+			if runs := k.meetLockedRow(t, wrap); runs != "012 2345 " {
 				t.Errorf("the transactions were %q", runs)
 			}
 		})
 	}
 }
 
-// meetLockedRow returns the keys that ran, with a space after each transaction, and whether a claim timed out.
-func (k storeKind[Tx]) meetLockedRow(t *testing.T, wrap func(error) error) (runs string, timedOut bool) {
+// meetLockedRow returns the keys that ran, with a space after each transaction.
+func (k storeKind[Tx]) meetLockedRow(t *testing.T, wrap func(error) error) (runs string) {
 	t.Helper()
 	pool, store := k.open(t)
 	application, err := pool.Begin(t.Context())
@@ -202,12 +199,11 @@ func (k storeKind[Tx]) meetLockedRow(t *testing.T, wrap func(error) error) (runs
 	if _, err := application.Exec(t.Context(), updateAccount, 2); err != nil {
 		t.Error(err)
 	}
-	release := onBatch(func(e inbox.BatchEvent) {
+	release := onBatch(func(inbox.BatchEvent) {
 		runs += " "
-		timedOut = timedOut || errors.Is(e.Err, inbox.ErrInFlight)
 		_ = application.Rollback(t.Context())
 	})
-	k.consume(t, pool, store, 6, inbox.Config{Workers: 1, BatchSize: 5, BatchTime: -1, Hooks: []inbox.Hook{release}},
+	k.consume(t, pool, patient.Store(store), 6, inbox.Config{Workers: 1, BatchSize: 5, BatchTime: -1, MaxInFlightBytes: -1, Hooks: []inbox.Hook{release}},
 		func(ctx context.Context, tx Tx, m *inbox.Message) error {
 			runs += m.MessageKey
 			if err := k.exec(ctx, tx, updateAccount, m.MessageKey); err != nil {
@@ -218,7 +214,23 @@ func (k storeKind[Tx]) meetLockedRow(t *testing.T, wrap func(error) error) (runs
 	if n := count(t, pool, "select count(*) from accounts where n = 1"); n != 6 {
 		t.Errorf("%d accounts were updated once, by the transactions %q", n, runs)
 	}
-	return runs, timedOut
+	return runs
+}
+
+// Each INSERT into the inbox takes longer than a batch waits for its keys, and no key is held.
+func (k storeKind[Tx]) slowClaim(t *testing.T) {
+	const messages = 8
+	pool, store := k.open(t)
+	if _, err := pool.Exec(t.Context(), `create function slow() returns trigger language plpgsql as 'begin perform pg_sleep(0.25); return null; end';
+		create trigger slow before insert on inbox for each statement execute function slow()`); err != nil {
+		t.Fatal(err)
+	}
+	k.consume(t, pool, store, messages, inbox.Config{BatchSize: 50, MaxInFlightBytes: -1}, func(ctx context.Context, tx Tx, m *inbox.Message) error {
+		return k.exec(ctx, tx, updateAccount, m.MessageKey)
+	})
+	if n := count(t, pool, "select count(*) from accounts where n = 1"); n != messages {
+		t.Errorf("%d accounts were updated once, want %d", n, messages)
+	}
 }
 
 // Transfers between few accounts, each in id order, never deadlock in batches.

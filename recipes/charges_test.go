@@ -17,6 +17,7 @@ import (
 	"github.com/ackafter/ackafter/broker/memory"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
+	"github.com/ackafter/ackafter/internal/testutil/patient"
 	"github.com/ackafter/ackafter/internal/testutil/pgtest"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/keyfunc"
@@ -155,23 +156,20 @@ func drain[Tx any](t *testing.T, consumer *inbox.Consumer[Tx], messages ...*brok
 // with and without batches.
 func requireExactlyOnce[Tx any](t *testing.T, b billingDB, store inbox.Store[Tx], rowsPerOrder int, handle orderHandler[Tx]) {
 	t.Helper()
-	if chargeOrders(t, b, store, 1, rowsPerOrder, handle) {
-		t.Error("BatchSize 1: orders shared a transaction")
+	if chargeOrders(t, b, store, inbox.Config{Workers: 3}, rowsPerOrder, handle) {
+		t.Error("orders shared a transaction without BatchSize")
 	}
-	// A batch whose claim times out runs one by one, which can hit every batch on a busy machine.
-	const maxRounds = 20
-	for range maxRounds {
-		if chargeOrders(t, b, store, 8, rowsPerOrder, handle) || t.Failed() {
-			return
-		}
+	// Without a limit of bytes, all orders are queued before a worker takes the first.
+	batched := inbox.Config{Workers: 3, BatchSize: 8, BatchTime: -1, MaxInFlightBytes: -1}
+	if !chargeOrders(t, b, patient.Store(store), batched, rowsPerOrder, handle) {
+		t.Error("BatchSize 8: no orders shared a transaction")
 	}
-	t.Errorf("BatchSize 8: no orders shared a transaction in %d rounds", maxRounds)
 }
 
 // chargeOrders empties the tables, consumes 16 orders and checks the charges. Every order
 // arrives twice, and every fourth fails after its writes. It reports whether any orders
 // shared a transaction.
-func chargeOrders[Tx any](t *testing.T, b billingDB, store inbox.Store[Tx], batchSize, rowsPerOrder int, handle orderHandler[Tx]) bool {
+func chargeOrders[Tx any](t *testing.T, b billingDB, store inbox.Store[Tx], cfg inbox.Config, rowsPerOrder int, handle orderHandler[Tx]) bool {
 	t.Helper()
 	b.exec(t, "delete from charges; delete from inbox; delete from inbox_parked")
 	const orders = 16
@@ -184,7 +182,7 @@ func chargeOrders[Tx any](t *testing.T, b billingDB, store inbox.Store[Tx], batc
 			want[id] = rowsPerOrder
 		}
 	}
-	drain(t, newOrderConsumer(t, store, inbox.Config{Workers: 3, BatchSize: batchSize, BatchTime: -1},
+	drain(t, newOrderConsumer(t, store, cfg,
 		func(ctx context.Context, tx Tx, m *inbox.Message, o Order) error {
 			if err := handle(ctx, tx, m, o); err != nil {
 				return err
@@ -196,7 +194,7 @@ func chargeOrders[Tx any](t *testing.T, b billingDB, store inbox.Store[Tx], batc
 		}), messages...)
 	b.requireCharges(t, want)
 	if dead := b.count(t, "select count(*) from inbox_parked where state = 'dead'"); dead != orders-len(want) {
-		t.Errorf("BatchSize %d: %d dead letters, want %d", batchSize, dead, orders-len(want))
+		t.Errorf("BatchSize %d: %d dead letters, want %d", cfg.BatchSize, dead, orders-len(want))
 	}
 	return b.count(t, "select count(distinct txid) from charges") < len(want)
 }

@@ -1,0 +1,45 @@
+// Package patient gives a test a store whose claims do not time out.
+//
+// A batch's claim has 200 ms, and then its messages run one by one. A busy machine can exceed that, so
+// a test that depends on which messages share a transaction needs such a store.
+package patient
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/inboxpgx"
+	"github.com/ackafter/ackafter/inbox/inboxsql"
+)
+
+const lockTimeout = time.Minute
+
+// Store wraps a store of inboxpgx or inboxsql, and keeps all its methods. S must be an interface.
+func Store[S any](store S) S {
+	switch s := any(store).(type) {
+	case *inboxpgx.Store:
+		return any(pgxStore{s}).(S)
+	case *inboxsql.Store:
+		return any(sqlStore{s}).(S)
+	}
+	panic(fmt.Sprintf("patient: %T is not a store of inboxpgx or inboxsql", store))
+}
+
+type pgxStore struct{ *inboxpgx.Store }
+
+func (s pgxStore) Begin(ctx context.Context, claims []driver.Claim, o driver.BeginOptions) (driver.Batch[pgx.Tx], error) {
+	o.LockTimeout = lockTimeout
+	return s.Store.Begin(ctx, claims, o)
+}
+
+type sqlStore struct{ *inboxsql.Store }
+
+func (s sqlStore) Begin(ctx context.Context, claims []driver.Claim, o driver.BeginOptions) (driver.Batch[*sql.Tx], error) {
+	o.LockTimeout = lockTimeout
+	return s.Store.Begin(ctx, claims, o)
+}
