@@ -32,13 +32,11 @@ func TestFrozenMember(t *testing.T) {
 		})
 	}
 	eventually(t, time.Minute, "both have partitions", func() bool { return shared(frozen) && shared(other) })
-	produced := s.produce(stream.Lines, 3*stormSession)
+	third := len(stream.Lines) / 3
+	s.send(stream.Lines[:third], stormBeat/2)
 	eventually(t, time.Minute, "both work", func() bool { return count(t, s.pool, "select count(distinct worker) from effects") == 2 })
 
-	open := s.freeze(frozen)
-	if open == 0 {
-		t.Fatal("it has no transaction open")
-	}
+	s.catchInHandler([]*stormMember{frozen}, stream.Lines[third:2*third], func(m *stormMember) { m.signal(syscall.SIGSTOP) })
 	handled := func() int { return count(t, s.pool, "select count(*) from effects where worker = $1", other.name) }
 	generation := func(m *stormMember) (last stormEvent) {
 		for _, e := range m.events() {
@@ -50,10 +48,11 @@ func TestFrozenMember(t *testing.T) {
 	}
 	eventually(t, time.Minute, "the other one has all partitions", func() bool { return generation(other).Partitions == stormPartitions })
 	over, before := generation(other).Generation, handled()
+	s.send(stream.Lines[2*third:], 0)
 	eventually(t, time.Minute, "the other one goes on", func() bool { return handled() >= before+100 })
 	frozen.signal(syscall.SIGCONT)
 	eventually(t, time.Minute, "it is in the group again", func() bool { return generation(frozen).Generation > over })
-	if err := <-produced; err != nil {
+	if err := s.closeProducer(); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, 2*time.Minute, "lag 0", func() bool { return s.lag() == 0 })
@@ -62,6 +61,6 @@ func TestFrozenMember(t *testing.T) {
 	s.leaving.Wait()
 	s.tp.checkOffsets(s.tp.name)
 	s.checkEffects(stream)
-	t.Logf("frozen with %d open transactions; %d stale acks, %d failed commits, %d effects by it",
-		open, len(s.events("stale ack")), len(s.events("commit error")), count(t, s.pool, "select count(*) from effects where worker = $1", frozen.name))
+	t.Logf("%d stale acks, %d failed commits, %d effects by the frozen member",
+		len(s.events("stale ack")), len(s.events("commit error")), count(t, s.pool, "select count(*) from effects where worker = $1", frozen.name))
 }

@@ -240,9 +240,14 @@ func rabbitAlarm(t *testing.T, own *servers.Own, server *servers.RabbitMQServer)
 	if e := noted(published, &published.blocked); len(e) != 2 || e[1].Blocked {
 		t.Errorf("events %+v", e)
 	}
-	eventually(t, time.Minute, "all are done", func() bool { return r.effects() == before+2 })
+	// So a duplicate may be on its way, which a stop would return to the queue. It arrives before this message.
+	if err := p.Publish(t.Context(), message(before+2)); err != nil {
+		t.Error(err)
+	}
+	eventually(t, time.Minute, "all are done", func() bool { return r.effects() == before+3 })
+	eventually(t, time.Minute, "all are acked", func() bool { st := c.source.Stats(); return st.Waiting+st.InFlight == 0 })
 	c.stop(t)
-	onceEach(t, r.pool, before+2)
+	onceEach(t, r.pool, before+3)
 	r.empty()
 }
 

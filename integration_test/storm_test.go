@@ -80,24 +80,18 @@ func TestRebalanceStorm(t *testing.T) {
 		s.join()
 	}
 	eventually(t, time.Minute, "the first member has partitions", func() bool { return len(s.events("assigned")) > 0 })
-	produced := s.produce(stream.Lines, time.Duration(len(plan))*stormBeat+stormBeat/2)
 	began := time.Now()
-
-	beat := time.NewTicker(stormBeat)
-	defer beat.Stop()
-	for _, c := range plan {
-		<-beat.C
-		if lag := s.lag(); lag <= 0 {
-			t.Errorf("when %s the lag is %d: nothing flows", c, lag)
-		}
-		s.apply(r, c)
+	// Each change gets its share of the messages, however long the changes take.
+	shares := slices.Collect(slices.Chunk(stream.Lines, len(stream.Lines)/(len(plan)+1)+1))
+	for i := 0; i < len(plan); i += 2 {
+		generation := s.generation()
+		s.apply(r, plan[i], shares[i])
+		s.apply(r, plan[i+1], shares[i+1])
+		eventually(t, time.Minute, "the group has rebalanced", func() bool { return s.generation() > generation })
 	}
-	inStorm := count(t, s.pool, "select count(*) from effects")
-	t.Logf("the storm is over after %v, %d effects, lag %d", time.Since(began).Round(time.Millisecond), inStorm, s.lag())
-	if inStorm == 0 || inStorm == stream.Distinct {
-		t.Errorf("%d of %d effects were made in the storm: it did not hit the work", inStorm, stream.Distinct)
-	}
-	if err := <-produced; err != nil {
+	t.Logf("the storm is over after %v, %d effects, lag %d", time.Since(began).Round(time.Millisecond), count(t, s.pool, "select count(*) from effects"), s.lag())
+	s.send(shares[len(plan)], 0)
+	if err := s.closeProducer(); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, 5*time.Minute, "lag 0 after the storm", func() bool { return s.lag() == 0 })
@@ -123,7 +117,9 @@ type storm struct {
 	members []*stormMember // in the group
 	all     []*stormMember
 	leaving sync.WaitGroup
-	running sync.WaitGroup
+
+	producer      io.Writer // the input of one kcat
+	closeProducer func() error
 
 	kills, hits, open int // hits: kills of members with open transactions
 }
@@ -146,7 +142,6 @@ func newStorm(t *testing.T, stream orders.Stream) *storm {
 			_ = m.end(syscall.SIGKILL)
 		}
 		s.leaving.Wait()
-		s.running.Wait()
 	})
 	// seen is how many effects of the order were there before this one. There is
 	// no unique constraint: a second effect must show.
@@ -158,6 +153,7 @@ func newStorm(t *testing.T, stream orders.Stream) *storm {
 		t.Fatal(err)
 	}
 	s.expect(stream)
+	s.openProducer()
 	return s
 }
 
@@ -182,8 +178,16 @@ func (s *storm) expect(stream orders.Stream) {
 	}
 }
 
-func (s *storm) apply(r *rand.Rand, c change) {
+// apply sends lines for one beat, and then changes the group.
+func (s *storm) apply(r *rand.Rand, c change, lines []orders.Line) {
 	s.t.Helper()
+	if c == dies && s.kills == 0 {
+		// A kill at a random moment may meet a member without work, for example during a rebalance.
+		s.send(lines[:len(lines)/2], stormBeat/2)
+		s.catchInHandler(s.members, lines[len(lines)/2:], s.kill)
+		return
+	}
+	s.send(lines, stormBeat)
 	switch c {
 	case joins:
 		s.join()
@@ -191,6 +195,31 @@ func (s *storm) apply(r *rand.Rand, c change) {
 		s.stop(s.members[r.IntN(len(s.members))])
 	case dies:
 		s.kill(s.members[r.IntN(len(s.members))])
+	}
+}
+
+// catchInHandler makes all handlers wait for a lock, and sends lines. It calls do with one of the members
+// when that has a handler waiting, and then releases the lock.
+func (s *storm) catchInHandler(members []*stormMember, lines []orders.Line, do func(*stormMember)) {
+	s.t.Helper()
+	err := pgx.BeginFunc(s.t.Context(), s.pool, func(tx pgx.Tx) error {
+		if _, err := tx.Exec(s.t.Context(), "lock table effects in exclusive mode"); err != nil {
+			return err
+		}
+		s.send(lines, 0)
+		victim := -1
+		eventually(s.t, time.Minute, "a handler waits for the table", func() bool {
+			victim = slices.IndexFunc(members, func(m *stormMember) bool {
+				return count(s.t, s.pool, `select count(*) from pg_stat_activity
+					where datname = current_database() and application_name = $1 and wait_event = 'relation'`, m.name) > 0
+			})
+			return victim >= 0
+		})
+		do(members[victim])
+		return nil
+	})
+	if err != nil {
+		s.t.Fatal(err)
 	}
 }
 
@@ -263,8 +292,8 @@ func (s *storm) lag() int64 {
 	return lag
 }
 
-// produce writes the lines at an even pace with one kcat.
-func (s *storm) produce(lines []orders.Line, over time.Duration) <-chan error {
+// openProducer starts the kcat that send writes to.
+func (s *storm) openProducer() {
 	s.t.Helper()
 	path := testenv.Program(s.t, "kcat")
 	ctx := s.t.Context()
@@ -279,15 +308,21 @@ func (s *storm) produce(lines []orders.Line, over time.Duration) <-chan error {
 	if err := cmd.Start(); err != nil {
 		s.t.Fatal(err)
 	}
-	done := make(chan error, 1)
-	s.running.Go(func() {
-		err := errors.Join(pour(ctx, in, lines, over), in.Close(), cmd.Wait())
-		if err != nil {
-			err = fmt.Errorf("kcat: %w\n%s", err, out.Bytes())
+	s.producer, s.closeProducer = in, sync.OnceValue(func() error {
+		if err := errors.Join(in.Close(), cmd.Wait()); err != nil {
+			return fmt.Errorf("kcat: %w\n%s", err, out.Bytes())
 		}
-		done <- err
+		return nil
 	})
-	return done
+	s.t.Cleanup(func() { _ = s.closeProducer() })
+}
+
+// send produces the lines at an even pace, or at once if over is 0.
+func (s *storm) send(lines []orders.Line, over time.Duration) {
+	s.t.Helper()
+	if err := pour(s.t.Context(), s.producer, lines, max(over, time.Millisecond)); err != nil {
+		s.t.Fatal(errors.Join(err, s.closeProducer()))
+	}
 }
 
 // pour writes the lines at an even pace.
@@ -338,7 +373,7 @@ func (s *storm) checkEffects(stream orders.Stream) {
 	}
 }
 
-// report checks that the storm was one, and prints what it did.
+// report checks that the storm followed its plan, and prints what it did.
 func (s *storm) report(plan []change) {
 	s.t.Helper()
 	did := map[change]int{}
@@ -348,9 +383,6 @@ func (s *storm) report(plan []change) {
 	s.t.Logf("%d joins, %d stops, %d kills, %d of them of a member with open transactions (%d)", did[joins], did[stops], did[dies], s.hits, s.open)
 	if s.kills != did[dies] || len(s.all) != stormMembers+did[joins] || len(s.members) != 0 {
 		s.t.Errorf("%d kills, %d members, %d left: not as planned", s.kills, len(s.all), len(s.members))
-	}
-	if s.hits == 0 {
-		s.t.Error("no kill hit a member at work")
 	}
 	generations := map[int32]bool{}
 	for _, e := range s.events("assigned") {
@@ -369,9 +401,6 @@ func (s *storm) report(plan []change) {
 	s.t.Logf("%d generations, %d revocations, %d deliveries lost in them, %d of them without the last commit, %d stale acks, %d failed commits",
 		len(generations), len(revoked), lost, late, len(s.events("stale ack")), len(s.events("commit error")))
 	s.t.Logf("drain: %s; from revoked to assigned again: %s", spread(drains), spread(s.pauses()))
-	if len(generations) < len(plan)/2 {
-		s.t.Errorf("%d generations in %d changes: no storm", len(generations), len(plan))
-	}
 }
 
 // pauses are the times that members had no partitions between two generations,

@@ -44,6 +44,14 @@ func (s *storm) events(msg string) []stormEvent {
 	return found
 }
 
+// generation returns the newest generation in which a member got partitions.
+func (s *storm) generation() (newest int32) {
+	for _, e := range s.events("assigned") {
+		newest = max(newest, e.Generation)
+	}
+	return newest
+}
+
 // events reads the member's log; a last line cut off by a kill is left out.
 func (m *stormMember) events() []stormEvent {
 	b, err := os.ReadFile(m.log)
