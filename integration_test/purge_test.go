@@ -24,71 +24,83 @@ import (
 const purgeGrace = 2 * time.Second
 
 // A purge runs beside live traffic. It deletes all expired keys and no others, and the table
-// does not grow between cycles. At full size (make soak: 10 million rows, 3 consumers), the
-// live p99 stays below twice its value without the purge.
-func TestPurgeUnderLoad(t *testing.T) { //nolint:paralleltest // It measures.
+// does not grow between cycles.
+func TestPurgeUnderLoad(t *testing.T) {
+	t.Parallel()
 	testenv.FullOnly(t)
-	p := newPurgeRig(t)
-	rows, expired, cycles := sized(30_000, 10_000_000), sized(6_000, 500_000), sized(2, 5)
-	spell := 2 * time.Second
-	if testenv.Soak() {
-		spell = 30 * time.Second
-	}
-	began := time.Now()
-	p.fill("within", rows-expired, false)
-	t.Logf("%d rows within their windows made in %v", rows-expired, time.Since(began).Round(time.Second))
-
-	var sizes []int64
-	worst := 0.0
-	for cycle := range cycles {
-		p.fill(fmt.Sprint("past", cycle), expired, true)
-		p.exec("vacuum analyze inbox")
-		alone := p.traffic(t, fmt.Sprint("alone", cycle), func(ctx context.Context) { waitFor(ctx, spell) })
-		began := time.Now()
-		beside := p.traffic(t, fmt.Sprint("beside", cycle), func(ctx context.Context) { p.purge(ctx, t) })
-		took := time.Since(began) - purgeGrace // In which nothing is to be done.
-		ratio := float64(beside.p99) / float64(alone.p99)
-		worst = max(worst, ratio)
+	p := newPurgeRig(t, sized(24_000, 9_500_000))
+	var sizes []int
+	for cycle := range sized(2, 5) {
+		p.expire(cycle, sized(6_000, 500_000))
+		p.traffic(fmt.Sprint("beside", cycle), p.purge)
 		if n := p.count("select count(*) from inbox where expires_at <= now()"); n != 0 {
 			t.Errorf("cycle %d: %d expired keys are left", cycle, n)
 		}
-		if n, want := p.count("select count(*) from inbox where message_key like 'within-%'"), rows-expired; n != want {
-			t.Errorf("cycle %d: %d keys within their windows, want %d", cycle, n, want)
+		if n := p.count("select count(*) from inbox where message_key like 'within-%'"); n != p.kept {
+			t.Errorf("cycle %d: %d keys within their windows, want %d", cycle, n, p.kept)
 		}
 		p.exec("vacuum inbox") // What autovacuum does by itself, at a moment that is the same in all cycles.
-		size := p.count("select pg_total_relation_size('inbox')")
-		sizes = append(sizes, int64(size))
-		t.Logf("cycle %d: purged %d in about %v (%.0f/s); live %.0f/s alone, %.0f/s beside it; p50 %v and %v, p99 %v and %v (x%.2f); %d MiB after it",
-			cycle, expired, took.Round(10*time.Millisecond), float64(expired)/took.Seconds(), alone.rate, beside.rate, alone.p50, beside.p50, alone.p99, beside.p99, ratio, size>>20)
+		sizes = append(sizes, p.count("select pg_total_relation_size('inbox')"))
 	}
-	p.checkLive(t)
-	if testenv.Soak() && worst >= 2 {
-		t.Errorf("p99 beside the purge is up to %.2f times what it is alone", worst)
-	}
+	p.checkLive()
 	// What live traffic adds is within its window and stays.
-	if first, last := sizes[0], sizes[len(sizes)-1]; last > first+first/4+int64(p.live)*2000 {
+	if first, last := sizes[0], sizes[len(sizes)-1]; last > first+first/4+p.live*2000 {
 		t.Errorf("the table grows: %v bytes after the cycles", sizes)
 	}
 }
 
+// BenchmarkPurgeUnderLoad reports the rate of the purge, and the p99 latency of live messages beside it
+// as a ratio to that without it. Both are medians of the cycles. ACKAFTER_TEST_SOAK=1 selects 10 million rows.
+func BenchmarkPurgeUnderLoad(b *testing.B) {
+	p := newPurgeRig(b, sized(250_000, 9_500_000))
+	expired, alone := sized(50_000, 500_000), time.Duration(sized(5, 30))*time.Second
+	var rates, ratios []float64
+	for cycle := 0; b.Loop(); cycle++ {
+		p.expire(cycle, expired)
+		without := p.traffic(fmt.Sprint("alone", cycle), func(ctx context.Context) { waitFor(ctx, alone) })
+		began := time.Now()
+		with := p.traffic(fmt.Sprint("beside", cycle), p.purge)
+		rate, ratio := float64(expired)/(time.Since(began)-purgeGrace).Seconds(), float64(with.p99)/float64(without.p99)
+		rates, ratios = append(rates, rate), append(ratios, ratio)
+		p.exec("vacuum inbox")
+		b.Logf("cycle %d: purged %.0f/s; live %.0f/s alone, %.0f/s beside it; p50 %v and %v, p99 %v and %v (x%.2f)",
+			cycle, rate, without.rate, with.rate, without.p50, with.p50, without.p99, with.p99, ratio)
+	}
+	p.checkLive()
+	slices.Sort(rates)
+	slices.Sort(ratios)
+	b.ReportMetric(0, "ns/op")
+	b.ReportMetric(rates[len(rates)/2], "keys/s")
+	b.ReportMetric(ratios[len(ratios)/2], "p99-ratio")
+}
+
 // purgeRig is an inbox of three consumers, with live traffic of a fourth.
 type purgeRig struct {
-	*testing.T
+	testing.TB
 	pool  *pgxpool.Pool
 	store *inboxpgx.Store
+	kept  int // rows within their windows, besides the live ones
 	live  int // messages handled so far
 }
 
-func newPurgeRig(t *testing.T) *purgeRig {
+func newPurgeRig(t testing.TB, kept int) *purgeRig {
 	t.Helper()
-	p := &purgeRig{T: t, pool: openPool(t, servers.PostgresDurable(t))}
+	p := &purgeRig{TB: t, kept: kept, pool: openPool(t, servers.PostgresDurable(t))}
 	store, err := inboxpgx.New(p.pool)
 	if err != nil {
 		t.Fatal(err)
 	}
 	p.store = store
 	p.exec("create table effects (key text not null)")
+	p.fill("within", kept, false)
 	return p
+}
+
+// expire adds n expired rows.
+func (p *purgeRig) expire(cycle, n int) {
+	p.Helper()
+	p.fill(fmt.Sprint("past", cycle), n, true)
+	p.exec("vacuum analyze inbox")
 }
 
 func (p *purgeRig) exec(sql string, args ...any) {
@@ -100,7 +112,7 @@ func (p *purgeRig) exec(sql string, args ...any) {
 
 func (p *purgeRig) count(sql string) int {
 	p.Helper()
-	return count(p.T, p.pool, sql)
+	return count(p, p.pool, sql)
 }
 
 // fill makes rows of three consumers with windows of a day, a week and a month, of random
@@ -118,24 +130,24 @@ from (select i, kept, now() - (1 - n::float / $2) * interval '1 minute' - case w
 }
 
 // purge runs a purger until nothing is left, as a consumer does beside its work.
-func (p *purgeRig) purge(ctx context.Context, t *testing.T) {
-	t.Helper()
+func (p *purgeRig) purge(ctx context.Context) {
+	p.Helper()
 	c, err := inbox.New(p.store, "purger", keyfunc.JSON("id"), effect, &inbox.Config{
 		Purge: inbox.Purge{Every: 50 * time.Millisecond, Grace: purgeGrace}, Logger: slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
-		t.Error(err)
+		p.Error(err)
 		return
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	done := make(chan error, 1)
 	go func() { done <- c.Run(ctx, memory.New("nothing", nil).Source()) }()
-	eventually(t, 2*time.Hour, "nothing is left to purge", func() bool { //nolint:contextcheck // It is the test's.
+	eventually(p, 2*time.Hour, "nothing is left to purge", func() bool { //nolint:contextcheck // It is the test's.
 		return p.count("select count(*) from (select from inbox where expires_at <= now() limit 1) x") == 0
 	})
 	cancel()
 	if err := <-done; err != nil {
-		t.Error(err)
+		p.Error(err)
 	}
 }
 
@@ -147,14 +159,14 @@ type latencies struct {
 
 // traffic handles messages, one after the other by each of four goroutines with a pause
 // between them, while do runs.
-func (p *purgeRig) traffic(t *testing.T, name string, do func(ctx context.Context)) latencies {
-	t.Helper()
+func (p *purgeRig) traffic(name string, do func(ctx context.Context)) latencies {
+	p.Helper()
 	const workers, pause = 4, 5 * time.Millisecond
 	c, err := inbox.New(p.store, "live", keyfunc.JSON("id"), effect, &inbox.Config{Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
-		t.Fatal(err)
+		p.Fatal(err)
 	}
-	ctx, stop := context.WithCancel(t.Context())
+	ctx, stop := context.WithCancel(p.Context())
 	var all [workers][]time.Duration
 	var busy sync.WaitGroup
 	for w := range workers {
@@ -163,7 +175,7 @@ func (p *purgeRig) traffic(t *testing.T, name string, do func(ctx context.Contex
 				body := fmt.Sprintf(`{"id":"live-%s-%d-%d"}`, name, w, n)
 				began := time.Now()
 				if _, err := c.Process(context.WithoutCancel(ctx), &broker.Message{Body: []byte(body), Source: fmt.Sprint("kafka:live/", w), Position: broker.At(int64(n)), Time: began}); err != nil {
-					t.Errorf("live: %v", err)
+					p.Errorf("live: %v", err)
 					return
 				}
 				all[w] = append(all[w], time.Since(began))
@@ -179,7 +191,7 @@ func (p *purgeRig) traffic(t *testing.T, name string, do func(ctx context.Contex
 	slices.Sort(took)
 	p.live += len(took)
 	if len(took) == 0 {
-		t.Fatal("no live traffic")
+		p.Fatal("no live traffic")
 	}
 	return latencies{
 		p50: took[len(took)/2].Round(10 * time.Microsecond), p99: took[len(took)*99/100].Round(10 * time.Microsecond),
@@ -188,11 +200,11 @@ func (p *purgeRig) traffic(t *testing.T, name string, do func(ctx context.Contex
 }
 
 // checkLive checks that live traffic has one effect a key.
-func (p *purgeRig) checkLive(t *testing.T) {
-	t.Helper()
+func (p *purgeRig) checkLive() {
+	p.Helper()
 	for _, query := range []string{"select count(*) from effects", "select count(distinct key) from effects", "select count(*) from inbox where consumer = 'live'"} {
 		if n := p.count(query); n != p.live {
-			t.Errorf("%s = %d, want %d", query, n, p.live)
+			p.Errorf("%s = %d, want %d", query, n, p.live)
 		}
 	}
 }

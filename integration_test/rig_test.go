@@ -29,7 +29,7 @@ func sized(small, full int) int {
 }
 
 // openPool opens a pool on a database and makes the inbox tables there.
-func openPool(t *testing.T, url string) *pgxpool.Pool {
+func openPool(t testing.TB, url string) *pgxpool.Pool {
 	t.Helper()
 	pool, err := pgxpool.New(t.Context(), url)
 	if err != nil {
@@ -47,7 +47,7 @@ func openPool(t *testing.T, url string) *pgxpool.Pool {
 }
 
 // count runs a query that returns one number.
-func count(t *testing.T, pool *pgxpool.Pool, query string, args ...any) int {
+func count(t testing.TB, pool *pgxpool.Pool, query string, args ...any) int {
 	t.Helper()
 	var n int
 	if err := pool.QueryRow(t.Context(), query, args...).Scan(&n); err != nil {
@@ -86,7 +86,7 @@ func afterKill(t *testing.T, pool *pgxpool.Pool) (k killedState) {
 }
 
 // eventually polls until ok, and fails with what it waited for.
-func eventually(t *testing.T, limit time.Duration, what string, ok func() bool) {
+func eventually(t testing.TB, limit time.Duration, what string, ok func() bool) {
 	t.Helper()
 	deadline := time.Now().Add(limit)
 	tick := time.NewTicker(50 * time.Millisecond)
