@@ -8,9 +8,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -22,40 +24,53 @@ import (
 	"github.com/ackafter/ackafter/migrations"
 )
 
-// Three releases share one database: the first release, this tree, and this tree
-// with one more additive migration. All three start on version 7 tables, keep
-// running through the migrations, and start again after them.
+// Every release, this tree, and this tree with one more additive migration share
+// one database. All start on version 7 tables, keep running through the
+// migrations, and start again after them. From version 8 on, those that have an
+// outbox relay each other's messages.
 func TestRollingUpgrade(t *testing.T) {
 	t.Parallel()
 	testenv.FullOnly(t)
-	released := t.TempDir()
-	mustRun(t, "../tools/checkout-release", released)
-	first, current, next := buildRelease(t, released, nil), buildRelease(t, "..", nil), buildRelease(t, "..", additiveMigration(t))
+	var all []release
+	for dir := range strings.Lines(mustRun(t, "../tools/checkout-release")) {
+		dir = strings.TrimSuffix(dir, "\n")
+		all = append(all, buildRelease(t, filepath.Base(dir), dir, nil))
+	}
+	next := buildRelease(t, "next", "..", additiveMigration(t))
+	next.version++
+	all = append(all, buildRelease(t, "this tree", "..", nil), next)
+	withOutbox := slices.DeleteFunc(slices.Clone(all), func(r release) bool { return !r.hasOutbox() })
 
 	for _, row := range []struct{ store, driver string }{{"inboxpgx", "pgx"}, {"inboxsql", "pgx"}, {"inboxsql", "sqlite"}} {
 		t.Run(row.store+" on "+row.driver, func(t *testing.T) {
 			t.Parallel()
 			u := newUpgrade(t, row.store, row.driver)
-			u.wantCommand(first, `"to": 7`, "migrate", "up")
-			u.wantCommand(next, `"have": 7`, "migrate", "status")
-			u.restart(first, current, next)
-			u.deliver()
-
-			u.wantCommand(current, fmt.Sprintf(`"to": %d`, migrations.Version), "migrate", "up")
-			u.deliver()
-			u.wantCommand(next, fmt.Sprintf(`"to": %d`, migrations.Version+1), "migrate", "up")
+			for _, r := range all {
+				u.wantCommand(r, fmt.Sprintf(`"to": %d`, r.version), "migrate", "up")
+				if u.consumers == nil {
+					u.wantCommand(next, `"have": 7`, "migrate", "status")
+					u.consumers = u.start("consume", all)
+				}
+				if u.outboxes == nil && r.hasOutbox() {
+					u.outboxes = u.start("outbox", withOutbox)
+				}
+				u.deliver()
+				u.relay()
+			}
 			u.wantCount("select count(*) from inbox_next", 0)
-			u.deliver()
 
-			for _, r := range []release{first, current, next} { // what an init container runs
+			for _, r := range all { // what an init container runs
 				u.wantCommand(r, `"to"`, "migrate", "up")
 				u.wantCommand(r, `"current": true`, "migrate", "status")
 			}
 			u.wantCount("select max(version_id) from "+migrations.GooseTable, migrations.Version+1)
-			u.restart(first, current, next)
+			u.addToOutbox() // These messages wait through the restart.
+			u.stop()
+			u.consumers, u.outboxes = u.start("consume", all), u.start("outbox", withOutbox)
 			u.deliver()
+			u.relay()
 
-			u.restart()
+			u.stop()
 			u.wantCommand(next, fmt.Sprintf(`"keys": %d`, u.sent), "migrate", "down", "--yes")
 		})
 	}
@@ -81,10 +96,16 @@ func additiveMigration(t *testing.T) map[string]string {
 }
 
 // release holds the paths of the programs built from one source tree.
-type release struct{ command, consumer string }
+type release struct {
+	name, command, service string
+	version                int // of its tables
+}
+
+func (r release) hasOutbox() bool { return r.version >= 8 }
 
 // buildRelease builds the module in root, with some files replaced or added.
-func buildRelease(t *testing.T, root string, files map[string]string) release {
+// Go's build cache serves a later run as long as root is the same path.
+func buildRelease(t *testing.T, name, root string, files map[string]string) release {
 	t.Helper()
 	dir := t.TempDir()
 	write := func(name string, content []byte) string {
@@ -94,11 +115,16 @@ func buildRelease(t *testing.T, root string, files map[string]string) release {
 		}
 		return path
 	}
-	consumer, err := filepath.Abs("cmd/upgrade/main.go")
-	if err != nil {
+	steps, globErr := fs.Glob(os.DirFS(root), "migrations/postgres/*.up.sql")
+	source, absErr := filepath.Abs("cmd/upgrade")
+	if err := errors.Join(globErr, absErr); err != nil {
 		t.Fatal(err)
 	}
-	replace := map[string]string{"cmd/upgrade/main.go": consumer}
+	r := release{name: name, command: filepath.Join(dir, "ackafter"), service: filepath.Join(dir, "upgrade"), version: len(steps)}
+	replace := map[string]string{"cmd/upgrade/main.go": filepath.Join(source, "main.go")}
+	if r.hasOutbox() {
+		replace["cmd/upgrade/outbox.go"] = filepath.Join(source, "outbox.go")
+	}
 	for name, content := range files {
 		replace[name] = write(strings.ReplaceAll(name, "/", "_"), []byte(content))
 	}
@@ -106,23 +132,26 @@ func buildRelease(t *testing.T, root string, files map[string]string) release {
 	if err != nil {
 		t.Fatal(err)
 	}
-	mustRun(t, "go", "-C", root, "build", "-ldflags=-s -w", "-overlay", write("overlay.json", overlay), "-o", dir, "./cmd/ackafter", "./cmd/upgrade")
-	return release{filepath.Join(dir, "ackafter"), filepath.Join(dir, "upgrade")}
+	mustRun(t, "go", "-C", root, "build", "-buildvcs=false", "-ldflags=-s -w", "-overlay", write("overlay.json", overlay), "-o", dir, "./cmd/ackafter", "./cmd/upgrade")
+	return r
 }
 
-// upgrade is one database and the consumers that run on it.
+// upgrade is one database and the processes that run on it.
 type upgrade struct {
 	*testing.T
-	store, url string
-	db         *sql.DB
-	consumers  []upgradeConsumer
-	sent       int
+	store, url          string
+	db                  *sql.DB
+	consumers, outboxes []upgradeProcess
+	sent                int // messages to the consumers
+	added               int // messages to each lane of the outbox
 }
 
-type upgradeConsumer struct {
-	messages io.Writer
-	acks     *bufio.Scanner
-	stop     func()
+// upgradeProcess is a running cmd/upgrade.
+type upgradeProcess struct {
+	name   string
+	input  io.Writer
+	echoes *bufio.Scanner
+	stop   func()
 }
 
 func newUpgrade(t *testing.T, store, driver string) *upgrade {
@@ -138,36 +167,52 @@ func newUpgrade(t *testing.T, store, driver string) *upgrade {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { db.Close() })
-	if _, err := db.ExecContext(t.Context(), "create table effects (key text not null)"); err != nil {
-		t.Fatal(err)
+	for _, table := range []string{"effects (key text not null)", "published (lane text not null, id text not null, body text not null, arrival integer not null)"} {
+		if _, err := db.ExecContext(t.Context(), "create table "+table); err != nil {
+			t.Fatal(err)
+		}
 	}
 	return &upgrade{T: t, store: store, url: url, db: db}
 }
 
-// restart stops the running consumers and starts one of each release.
-func (u *upgrade) restart(releases ...release) {
+// start starts one process of each release.
+func (u *upgrade) start(role string, releases []release) (started []upgradeProcess) {
 	u.Helper()
-	for _, c := range u.consumers {
-		c.stop()
-	}
-	u.consumers = nil
-	for i, r := range releases {
+	for _, r := range releases {
 		ctx, cancel := context.WithTimeout(u.Context(), 5*time.Minute)
 		u.Cleanup(cancel)
-		cmd := exec.CommandContext(ctx, r.consumer, u.store, u.url)
+		cmd := exec.CommandContext(ctx, r.service, role, u.store, u.url)
 		cmd.Stderr = u.Output()
 		in, inErr := cmd.StdinPipe()
 		out, outErr := cmd.StdoutPipe()
 		if err := errors.Join(inErr, outErr, cmd.Start()); err != nil {
 			u.Fatal(err)
 		}
+		name := fmt.Sprintf("%s (%s)", r.name, role)
 		stop := sync.OnceFunc(func() {
 			if err := errors.Join(in.Close(), cmd.Wait()); err != nil {
-				u.Errorf("consumer %d stopped with %v", i, err)
+				u.Errorf("%s stopped with %v", name, err)
 			}
 		})
 		u.Cleanup(stop)
-		u.consumers = append(u.consumers, upgradeConsumer{in, bufio.NewScanner(out), stop})
+		started = append(started, upgradeProcess{name, in, bufio.NewScanner(out), stop})
+	}
+	return started
+}
+
+func (u *upgrade) stop() {
+	for _, p := range slices.Concat(u.consumers, u.outboxes) {
+		p.stop()
+	}
+}
+
+// tell gives a line to each process in turn, and waits for its echo.
+func (u *upgrade) tell(line string, processes ...upgradeProcess) {
+	u.Helper()
+	for _, p := range processes {
+		if _, err := fmt.Fprintln(p.input, line); err != nil || !p.echoes.Scan() {
+			u.Fatalf("%s did not echo %s: %v", p.name, line, err)
+		}
 	}
 }
 
@@ -175,37 +220,79 @@ func (u *upgrade) restart(releases ...release) {
 // message so far. Each message must have one effect.
 func (u *upgrade) deliver() {
 	u.Helper()
-	send := func(consumer, id int) {
-		c := u.consumers[consumer]
-		if _, err := fmt.Fprintf(c.messages, "{\"id\":%d}\n", id); err != nil || !c.acks.Scan() {
-			u.Fatalf("consumer %d did not ack message %d: %v", consumer, id, err)
-		}
-	}
+	const message = `{"id":%d}`
 	for range 3 * len(u.consumers) {
-		send(u.sent%len(u.consumers), u.sent)
+		u.tell(fmt.Sprintf(message, u.sent), u.consumers[u.sent%len(u.consumers)])
 		u.sent++
 	}
 	u.wantCount("select count(distinct key) from effects", u.sent)
 	for id := range u.sent {
-		for consumer := range u.consumers {
-			send(consumer, id)
-		}
+		u.tell(fmt.Sprintf(message, id), u.consumers...)
 	}
 	u.wantCount("select count(*) from effects", u.sent)
 	u.wantCount("select count(*) from inbox_parked", 0)
 }
 
+var upgradeLanes = []string{"A", "B", "C"}
+
+// addToOutbox lets the releases take turns at adding to each lane. A message's
+// body is its place in the lane.
+func (u *upgrade) addToOutbox() {
+	u.Helper()
+	for _, p := range slices.Concat(u.outboxes, u.outboxes) {
+		for _, lane := range upgradeLanes {
+			u.tell(fmt.Sprint("add ", lane, " ", u.added), p)
+		}
+		u.added++
+	}
+}
+
+// relay lets each release alone relay messages of all, and then all together
+// while they add more. Each message must be published once, in its lane's order.
+func (u *upgrade) relay() {
+	u.Helper()
+	if len(u.outboxes) == 0 {
+		return
+	}
+	finish := func(relays ...upgradeProcess) {
+		u.Helper()
+		eventually(u.T, time.Minute, "an empty outbox", func() bool { return u.count("select count(*) from inbox_outbox") == 0 })
+		u.tell("stop", relays...)
+		u.wantCount("select count(*) from published", u.added*len(upgradeLanes))
+		u.wantCount("select count(distinct id) from published", u.added*len(upgradeLanes))
+		u.wantCount("select count(*) from published where body <> cast(arrival as text)", 0)
+	}
+	for _, p := range u.outboxes {
+		u.addToOutbox()
+		// Rows of one key that had different lanes would keep their order only by chance.
+		u.wantCount("select count(distinct lane) from inbox_outbox", len(upgradeLanes))
+		u.tell("start", p)
+		finish(p)
+	}
+	u.addToOutbox()
+	u.tell("start", u.outboxes...)
+	u.addToOutbox()
+	finish(u.outboxes...)
+}
+
+func (u *upgrade) count(query string) (n int) {
+	u.Helper()
+	if err := u.db.QueryRowContext(u.Context(), query).Scan(&n); err != nil {
+		u.Fatalf("%s: %v", query, err)
+	}
+	return n
+}
+
 func (u *upgrade) wantCount(query string, want int) {
 	u.Helper()
-	var got int
-	if err := u.db.QueryRowContext(u.Context(), query).Scan(&got); err != nil || got != want {
-		u.Fatalf("%s: got %d, %v; want %d", query, got, err, want)
+	if got := u.count(query); got != want {
+		u.Fatalf("%s: got %d, want %d", query, got, want)
 	}
 }
 
 func (u *upgrade) wantCommand(r release, output string, args ...string) {
 	u.Helper()
 	if got := mustRun(u.T, r.command, append(args, "--json", "--database", u.url)...); !strings.Contains(got, output) {
-		u.Fatalf("ackafter %q printed %s, want %s", args, got, output)
+		u.Fatalf("ackafter %q of %s printed %s, want %s", args, r.name, got, output)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"go/types"
+	"reflect"
 	"strings"
 )
 
@@ -54,10 +55,15 @@ func (l *lister) typeName(name string, t types.Type) {
 	}
 }
 
-// fields lists the exported fields, and those that an unexported embedded struct promotes.
+// fields lists the exported fields with their names in JSON, and those that an unexported embedded
+// struct promotes.
 func (l *lister) fields(name string, s *types.Struct) {
 	l.add(name, "struct")
-	for f := range s.Fields() {
+	for i := range s.NumFields() {
+		f := s.Field(i)
+		if tag, _, _ := strings.Cut(reflect.StructTag(s.Tag(i)).Get("json"), ","); f.Exported() && tag != "-" {
+			l.add(name+"."+f.Name(), "json", cmp.Or(tag, f.Name()))
+		}
 		switch inner, isStruct := f.Type().Underlying().(*types.Struct); {
 		case f.Exported() && f.Embedded():
 			l.add(name+"."+f.Name(), "embedded", l.typ(f.Type()))

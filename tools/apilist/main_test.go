@@ -52,6 +52,7 @@ const First = b.First
 		"a missing alias":     {"const First = b.First", "", "m/a.First"},
 		"another value":       {"= 1", "= 2", "m/a.First"},
 		"another field type":  {"ID int;", "ID int64;", "m/a.Row.ID"},
+		"another JSON name":   {"ID int;", "ID int `json:\"id\"`;", "m/a.Row.ID json ID"},
 		"not comparable":      {"ID int;", "ID int; x []int;", "m/a.Row comparable"},
 		"a pointer receiver":  {"(r Record)", "(r *Record)", "m/a.Row.Name"},
 		"a new method":        {"interface{", "interface{ Close();", "m/a.Store type"},

@@ -1,10 +1,10 @@
-// Command upgrade is the consumer that TestRollingUpgrade builds against several
-// releases, so it may use only the API of the first one:
+// Command upgrade is the service that TestRollingUpgrade builds against several
+// releases. This file may use only the API of the first one.
 //
-//	upgrade inboxpgx|inboxsql DATABASE
+//	upgrade consume inboxpgx|inboxsql DATABASE
 //
-// It consumes each line of standard input as a message, and echoes the line
-// after the ack.
+// consumes each line of standard input as a message, and echoes the line after
+// the ack. outbox.go adds another role.
 package main
 
 import (
@@ -32,18 +32,40 @@ import (
 
 const insert = "insert into effects (key) values ($1)"
 
+// role is what the program does, on either store.
+type role struct {
+	onPgx func(*inboxpgx.Store, *pgxpool.Pool) error
+	onSQL func(*inboxsql.Store, *sql.DB) error
+}
+
+var roles = map[string]role{"consume": {
+	onPgx: func(store *inboxpgx.Store, _ *pgxpool.Pool) error {
+		return consume(store, func(ctx context.Context, tx pgx.Tx, m *inbox.Message) error {
+			_, err := tx.Exec(ctx, insert, m.MessageKey)
+			return err
+		})
+	},
+	onSQL: func(store *inboxsql.Store, _ *sql.DB) error {
+		return consume(store, func(ctx context.Context, tx *sql.Tx, m *inbox.Message) error {
+			_, err := tx.ExecContext(ctx, insert, m.MessageKey)
+			return err
+		})
+	},
+}}
+
 func main() {
-	run := onSQL
-	if os.Args[1] == "inboxpgx" {
-		run = onPgx
+	r := roles[os.Args[1]]
+	run := r.runOnSQL
+	if os.Args[2] == "inboxpgx" {
+		run = r.runOnPgx
 	}
-	if err := run(os.Args[2]); err != nil {
+	if err := run(os.Args[3]); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
 }
 
-func onPgx(url string) error {
+func (r role) runOnPgx(url string) error {
 	pool, err := pgxpool.New(context.Background(), url)
 	if err != nil {
 		return err
@@ -52,13 +74,10 @@ func onPgx(url string) error {
 	if err != nil {
 		return err
 	}
-	return consume(store, func(ctx context.Context, tx pgx.Tx, m *inbox.Message) error {
-		_, err := tx.Exec(ctx, insert, m.MessageKey)
-		return err
-	})
+	return r.onPgx(store, pool)
 }
 
-func onSQL(url string) error {
+func (r role) runOnSQL(url string) error {
 	driver := "pgx"
 	if path, ok := strings.CutPrefix(url, "sqlite:"); ok {
 		driver, url = "sqlite", inboxsql.SQLiteDSN(path)
@@ -71,10 +90,7 @@ func onSQL(url string) error {
 	if err != nil {
 		return err
 	}
-	return consume(store, func(ctx context.Context, tx *sql.Tx, m *inbox.Message) error {
-		_, err := tx.ExecContext(ctx, insert, m.MessageKey)
-		return err
-	})
+	return r.onSQL(store, db)
 }
 
 func consume[Tx any](store inbox.Store[Tx], handler inbox.Handler[Tx]) error {

@@ -1,0 +1,97 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/jackc/pgx/v5/stdlib"
+
+	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/inboxpgx"
+	"github.com/ackafter/ackafter/inbox/inboxsql"
+	"github.com/ackafter/ackafter/outbox"
+)
+
+// This file may use only the API of the second release, and is left out when building the first.
+// The role "outbox" obeys these lines of standard input, and echoes each when it is done:
+//
+//	add KEY BODY   commits a message
+//	start          starts the relay, which publishes to the table "published"
+//	stop           stops the relay
+func init() {
+	roles["outbox"] = role{
+		onPgx: func(store *inboxpgx.Store, pool *pgxpool.Pool) error {
+			return serveOutbox(store, stdlib.OpenDBFromPool(pool), func(ctx context.Context, fn func(pgx.Tx) error) error {
+				return pgx.BeginFunc(ctx, pool, fn)
+			})
+		},
+		onSQL: func(store *inboxsql.Store, db *sql.DB) error {
+			return serveOutbox(store, db, func(ctx context.Context, fn func(*sql.Tx) error) error {
+				tx, err := db.BeginTx(ctx, nil)
+				if err != nil {
+					return err
+				}
+				if err := fn(tx); err != nil {
+					return errors.Join(err, tx.Rollback())
+				}
+				return tx.Commit()
+			})
+		},
+	}
+}
+
+func serveOutbox[Tx any](store driver.OutboxStore[Tx], db *sql.DB, transact func(context.Context, func(Tx) error) error) error {
+	const destination = "orders"
+	box, err := outbox.New(store, &outbox.Config{PollInterval: 20 * time.Millisecond})
+	if err != nil {
+		return err
+	}
+	ctx := context.Background()
+	var stop func() error
+	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
+		switch words := strings.Fields(lines.Text()); words[0] {
+		case "add":
+			err = transact(ctx, func(tx Tx) error {
+				return box.Add(ctx, tx, outbox.Message{Destination: destination, Key: []byte(words[1]), Body: []byte(words[2])})
+			})
+		case "start":
+			running, cancel := context.WithCancel(ctx)
+			done := make(chan error, 1)
+			go func() { done <- box.Run(running, map[string]broker.Publisher{destination: tablePublisher{db}}) }()
+			stop = func() error {
+				cancel()
+				return <-done
+			}
+		case "stop":
+			err = stop()
+		}
+		if err != nil {
+			return err
+		}
+		fmt.Println(lines.Text())
+	}
+	return nil
+}
+
+// tablePublisher is a broker that all processes share. It numbers the messages of each key as they arrive.
+type tablePublisher struct{ db *sql.DB }
+
+func (p tablePublisher) Publish(ctx context.Context, messages ...*broker.Message) error {
+	const publish = "insert into published (lane, id, body, arrival) values ($1, $2, $3, (select count(*) from published where lane = $1))"
+	for _, m := range messages {
+		id, _ := m.Headers.Get(outbox.HeaderID)
+		if _, err := p.db.ExecContext(ctx, publish, string(m.Key), string(id), string(m.Body)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
