@@ -56,8 +56,10 @@ func (term *terminal) moment(t time.Time) any {
 
 func (term *terminal) insert(table string, columns []string, values ...any) {
 	term.t.Helper()
-	db := term.open()
-	defer func() { _ = db.Close() }()
+	if term.fixtures == nil {
+		term.fixtures = term.open()
+		term.t.Cleanup(func() { _ = term.fixtures.Close() })
+	}
 	marks := make([]string, len(columns))
 	for i := range columns {
 		marks[i] = fmt.Sprintf("$%d", i+1)
@@ -66,7 +68,7 @@ func (term *terminal) insert(table string, columns []string, values ...any) {
 	if table == "inbox_parked" && term.schema != "" {
 		query = strings.Replace(query, "values", "overriding system value values", 1)
 	}
-	if _, err := db.ExecContext(term.t.Context(), query, values...); err != nil {
+	if _, err := term.fixtures.ExecContext(term.t.Context(), query, values...); err != nil {
 		term.t.Fatalf("%s: %v", query, err)
 	}
 }

@@ -53,6 +53,8 @@ type terminal struct {
 	watch func(keeper) keeper
 	// clock is that of the process; nil for the real one.
 	clock *fakeClock
+	// fixtures is the connection of insert. A new one for each row would take most of a test's time.
+	fixtures *sql.DB
 }
 
 // output is what a command line gave.

@@ -16,7 +16,11 @@ import (
 func TestPostgres(t *testing.T) {
 	t.Parallel()
 	url := pgtest.URL(t, pgtest.Postgres)
-	drivertest.RunStore(t, pgxharness.Harness(func(tb testing.TB) (pgtest.DB, func(*pgxpool.Config)) { return pgtest.Schema(tb, url), nil }))
+	h := pgxharness.Harness(func(tb testing.TB) (pgtest.DB, func(*pgxpool.Config)) { return pgtest.Schema(tb, url), nil })
+	if !testenv.Full() { // The store treats REPEATABLE READ as it treats SERIALIZABLE.
+		h.Isolations = []string{string(pgx.ReadCommitted), string(pgx.Serializable)}
+	}
+	drivertest.RunStore(t, h)
 }
 
 // A store that reads rows before it claims them must not differ in anything else.

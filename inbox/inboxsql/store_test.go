@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -107,31 +108,39 @@ func runOnPostgres(t *testing.T, url string, mode pgx.QueryExecMode, isolations 
 // migration is the SQL that makes the tables.
 func migration(tb testing.TB, files fs.FS) string {
 	tb.Helper()
-	names, err := fs.Glob(files, "*.up.sql")
-	if err != nil || len(names) == 0 {
-		tb.Fatalf("no migrations: %v", err)
+	script, err := migrations.Script(files)
+	if err != nil {
+		tb.Fatal(err)
 	}
-	var text strings.Builder
-	for _, name := range names {
-		b, err := fs.ReadFile(files, name)
-		if err != nil {
-			tb.Fatal(err)
-		}
-		text.Write(b)
-		text.WriteString(";\n")
-	}
-	return text.String()
+	return script
+}
+
+// emptyTables is the content of a migrated SQLite file. A copy costs far less than the migrations.
+var emptyTables struct {
+	sync.Mutex
+	file []byte
 }
 
 // newSQLite returns a migrated database file and its path.
 func newSQLite(tb testing.TB) (*sql.DB, string) {
 	tb.Helper()
 	path := filepath.Join(tb.TempDir(), "inbox.db")
-	db := openFile(tb, path)
-	if _, err := db.ExecContext(tb.Context(), migration(tb, migrations.SQLite())); err != nil {
+	emptyTables.Lock()
+	defer emptyTables.Unlock()
+	var err error
+	if emptyTables.file == nil {
+		db := openFile(tb, path)
+		_, err = db.ExecContext(tb.Context(), migration(tb, migrations.SQLite()))
+		if err = errors.Join(err, db.Close()); err == nil {
+			emptyTables.file, err = os.ReadFile(path)
+		}
+	} else {
+		err = os.WriteFile(path, emptyTables.file, 0o600)
+	}
+	if err != nil {
 		tb.Fatal(err)
 	}
-	return db, path
+	return openFile(tb, path), path
 }
 
 func openFile(tb testing.TB, path string) *sql.DB {

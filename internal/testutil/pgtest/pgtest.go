@@ -3,16 +3,12 @@
 package pgtest
 
 import (
-	"context"
 	"crypto/rand"
 	"encoding/hex"
-	"io/fs"
 	"net/url"
 	"os"
 	"testing"
-	"time"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
@@ -97,27 +93,14 @@ func createDatabase(tb testing.TB, url string) string {
 // Migrate makes the inbox tables.
 func (d DB) Migrate(tb testing.TB) {
 	tb.Helper()
-	files, err := fs.Glob(migrations.Postgres(), "*.up.sql")
-	if err != nil || len(files) == 0 {
-		tb.Fatalf("pgtest: migrations: %v, %v", files, err)
-	}
-	ctx, cancel := context.WithTimeout(tb.Context(), time.Minute)
-	defer cancel()
-	config := d.config(tb)
-	conn, err := pgx.ConnectConfig(ctx, config.ConnConfig)
+	script, err := migrations.Script(migrations.Postgres())
 	if err != nil {
 		tb.Fatalf("pgtest: %v", err)
 	}
-	defer conn.Close(ctx) //nolint:errcheck // The test is not about it.
-	for _, f := range files {
-		text, err := fs.ReadFile(migrations.Postgres(), f)
-		if err != nil {
-			tb.Fatalf("pgtest: %v", err)
-		}
-		if _, err := conn.Exec(ctx, string(text)); err != nil {
-			tb.Fatalf("pgtest: %s: %v", f, err)
-		}
+	if d.Schema != "" {
+		script = "set local search_path = " + d.Schema + ";\n" + script
 	}
+	admin(tb, d.URL, script)
 }
 
 func (d DB) config(tb testing.TB) *pgxpool.Config {
@@ -162,20 +145,6 @@ func (d DB) Pool(tb testing.TB, change func(*pgxpool.Config)) *pgxpool.Pool {
 	}
 	tb.Cleanup(pool.Close)
 	return pool
-}
-
-func admin(tb testing.TB, url, sql string) {
-	tb.Helper()
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(tb.Context()), time.Minute)
-	defer cancel()
-	conn, err := pgx.Connect(ctx, url)
-	if err != nil {
-		tb.Fatalf("pgtest: %v", err)
-	}
-	defer conn.Close(ctx) //nolint:errcheck // The test is not about it.
-	if _, err := conn.Exec(ctx, sql); err != nil {
-		tb.Errorf("pgtest: %s: %v", sql, err)
-	}
 }
 
 func unique() string {
