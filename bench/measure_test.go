@@ -8,11 +8,13 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/integration_test/servers"
+	"github.com/ackafter/ackafter/internal/testutil/testenv"
 )
 
 // A contestant that does not do its work, or does more, ends the run.
 func TestCheckNotices(t *testing.T) {
 	t.Parallel()
+	testenv.FullOnly(t)
 	s := addresses{postgres: servers.PostgresDurable(t), brokers: servers.Kafka(t)}
 	// then does the work with a consumer that is fine, and spoils it.
 	then := func(spoil func(ctx context.Context, j *job) error) func(context.Context, *job) error {

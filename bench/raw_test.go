@@ -5,12 +5,14 @@ import (
 	"testing"
 
 	"github.com/ackafter/ackafter/integration_test/servers"
+	"github.com/ackafter/ackafter/internal/testutil/testenv"
 )
 
 // The raw contestants write the rows that ours write, or they would not be their
 // limit.
 func TestRawWritesTheSameRows(t *testing.T) {
 	t.Parallel()
+	testenv.FullOnly(t)
 	s := addresses{postgres: servers.PostgresDurable(t), brokers: servers.Kafka(t)}
 	// Everything but what differs from run to run.
 	const query = `select md5(string_agg(concat_ws('~', tenant, consumer, message_key, status, encode(fingerprint, 'hex'), message_id, source,

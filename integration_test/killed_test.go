@@ -25,7 +25,7 @@ func TestKafkaOrdersKilled(t *testing.T) {
 	t.Parallel()
 	seed := uint64(time.Now().UnixNano())
 	r := rand.New(rand.NewPCG(seed, 0))
-	stream, err := orders.Generate(orders.Config{Events: sized(testenv.Size(3_000, 10_000), 100_000), Repeats: 0.2, Seed: seed})
+	stream, err := orders.Generate(orders.Config{Events: sized(testenv.Size(1_500, 10_000), 100_000), Repeats: 0.2, Seed: seed})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -36,14 +36,20 @@ const (
 // PostgreSQL.
 func TestKillPoints(t *testing.T) {
 	t.Parallel()
-	for batch, without := range map[string]string{"1": "sqs", "50": "sqs-fifo"} {
-		if testenv.Soak() {
-			without = "" // All pairs take long: the leases of the dead have to end.
-		}
+	// The brokers that a batch size leaves out. All pairs take long: the leases of the dead have to end.
+	leftOut := map[string][]string{"1": {"sqs"}, "50": {"kafka", "rabbitmq", "sqs-fifo"}}
+	if testenv.Full() {
+		leftOut["50"] = []string{"sqs-fifo"}
+	}
+	if testenv.Soak() {
+		clear(leftOut)
+	}
+	for _, batch := range []string{"1", "50"} {
+		without := leftOut[batch]
 		for _, point := range []string{afterClaim, inHandler, beforeCommit, afterCommit} {
 			t.Run(point+"/batch="+batch, func(t *testing.T) {
 				t.Parallel()
-				onEach(t, func(t *testing.T, s supply) { killAt(t, s, point, batch) }, without)
+				onEach(t, func(t *testing.T, s supply) { killAt(t, s, point, batch) }, without...)
 			})
 		}
 	}

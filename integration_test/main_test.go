@@ -32,7 +32,7 @@ var children = map[string]func(context.Context) error{
 }
 
 func TestMain(m *testing.M) {
-	testenv.SetParallel(testenv.Size(8, 4)) // The tests of the full tier need more of the machine.
+	testenv.SetParallel(testenv.Size(12, 4)) // The tests of the full tier need more of the machine.
 	for name, value := range sqsEnvironment {
 		if err := os.Setenv(name, value); err != nil { // no test runs yet
 			fmt.Fprintln(os.Stderr, err)

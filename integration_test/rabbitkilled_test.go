@@ -23,7 +23,7 @@ import (
 func TestRabbitOrdersKilled(t *testing.T) {
 	t.Parallel()
 	own, server := servers.OwnRabbitMQ(t)
-	k := newRabbitKilled(t, server, "quorum", sized(testenv.Size(3_000, 6_000), 100_000))
+	k := newRabbitKilled(t, server, "quorum", sized(testenv.Size(1_500, 6_000), 100_000))
 	k.run(5, func(kills int) {
 		switch kills {
 		case 3, 8:

@@ -16,7 +16,7 @@ import (
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 )
 
-// The main job: two processes of examples/sqs-orders, each killed with -9 five times
+// The main job: two processes of examples/sqs-orders, each killed with -9 several times
 // at random moments. The events are sent by boto3. From a FIFO queue they are booked
 // in the order of their groups.
 func TestSQSOrdersKilled(t *testing.T) {
@@ -25,7 +25,7 @@ func TestSQSOrdersKilled(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			seed := uint64(time.Now().UnixNano())
-			stream, err := orders.Generate(orders.Config{Events: sized(testenv.Size(1_500, 3_000), 50_000), Repeats: 0.2, Seed: seed})
+			stream, err := orders.Generate(orders.Config{Events: sized(testenv.Size(600, 3_000), 50_000), Repeats: 0.2, Seed: seed})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -38,7 +38,7 @@ func TestSQSOrdersKilled(t *testing.T) {
 			start := time.Now()
 			sent := q.boto3(stream)
 			b.start()
-			kills := 5
+			kills := testenv.Size(3, 5)
 			if fifo {
 				kills = sized(2, 5) // After each, groups wait for the end of a lease.
 			}
