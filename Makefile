@@ -1,6 +1,7 @@
 # make test       the tests of all modules, on servers that it starts and stops
-# make test-full  make test, plus matrices, mutants, storms, clusters and rolling upgrades,
-#                 and make test-rabbitmq4: the RabbitMQ tests again on 4.x (needs micromamba)
+# make test-full  make test, plus matrices, mutants, storms, clusters and rolling upgrades; then
+#                 make test-rabbitmq4: the RabbitMQ tests again on 4.x (needs micromamba), and
+#                 make test-newest: the adapters and stores with the newest clients and drivers
 # make test-citus the tests named TestCitus, on the cluster in ACKAFTER_TEST_CITUS, which they
 #                 crash, or else on one in Docker. No other target runs them
 # make unit       the tests that need no server
@@ -15,7 +16,8 @@
 #
 # TESTFLAGS is handed to go test: make test TESTFLAGS='-run Kafka', and
 # BENCHFLAGS to the comparison in bench: make bench BENCHFLAGS='-only loop,batch'.
-# FORMAT=standard-verbose shows the output of passing tests too.
+# FORMAT=standard-verbose shows the output of passing tests too. RACE=1 turns on the race
+# detector, which needs a C compiler.
 
 SHELL := bash
 .SHELLFLAGS := -eu -o pipefail -c
@@ -29,9 +31,7 @@ GOLANGCI_VERSION := 2.12.2
 # SQLite in Go was translated from C. With every access of it to memory watched, its tests take
 # seven times as long; what calls it is watched all the same.
 TRANSLATED := modernc.org/sqlite/lib modernc.org/libc/... modernc.org/memory
-# The race detector needs a C compiler. Looked up when used: `with` may have
-# installed it.
-RACE = $(if $(shell command -v $$(go env CC)),-race $(foreach package,$(TRANSLATED),-gcflags='$(package)=-race=false -d=checkptr=0'))
+RACE_FLAGS := $(if $(filter 1,$(RACE)),-race $(foreach package,$(TRANSLATED),-gcflags='$(package)=-race=false -d=checkptr=0'))
 TIMEOUT ?= 15m
 FORMAT ?= pkgname
 # The events of the last run, with the output and duration of every test.
@@ -40,19 +40,27 @@ SUITE := test-events
 TESTFLAGS ?=
 BENCHFLAGS ?=
 
-.PHONY: test test-full test-rabbitmq4 test-citus unit soak linter lint vet compat bench services services-down test-modules bench-modules \
-	test-events rabbitmq-events citus-events download tidy tidy-check fmt fmt-check
+.PHONY: test test-full test-rabbitmq4 test-newest test-citus unit soak linter lint vet compat bench services services-down test-modules bench-modules \
+	compile test-events quick-events newest-events rabbitmq-events citus-events download tidy tidy-check fmt fmt-check
 
+# The tests are compiled while the servers are installed and started. cat waits for the compiler.
 test:
-	@$(SERVICES)/with $(MAKE) test-modules
+	@$(SERVICES)/with $(SHELL) -c 'cat <&3; $(MAKE) test-modules SUITE=$(if $(RACE_FLAGS),test,quick)-events' 3< <($(MAKE) compile)
 
 test-full:
-	@ACKAFTER_TEST_FULL=1 $(SERVICES)/with $(MAKE) test-modules TIMEOUT=1h
-	@$(MAKE) test-rabbitmq4
+	@status=0; \
+	ACKAFTER_TEST_FULL=1 $(SERVICES)/with $(MAKE) test-modules TIMEOUT=1h || status=1; \
+	$(MAKE) test-rabbitmq4 || status=1; \
+	$(MAKE) test-newest || status=1; \
+	exit $$status
 
 test-rabbitmq4:
 	@unset $${!ACKAFTER_TEST_RABBITMQ@}; export ACKAFTER_SERVICES_RABBITMQ=4; \
 	$(SERVICES)/with env ACKAFTER_TEST_FULL=1 $(MAKE) test-modules SUITE=rabbitmq-events EVENTS="$(CURDIR)/bin/rabbitmq4-events.json"
+
+test-newest:
+	@unset ACKAFTER_TEST_FULL ACKAFTER_TEST_SOAK; \
+	$(SERVICES)/with tools/with-newest $(MAKE) test-modules SUITE=newest-events EVENTS="$(CURDIR)/bin/newest-events.json"
 
 test-citus:
 	@$(SERVICES)/withcitus $(MAKE) test-modules SUITE=citus-events TIMEOUT=1h EVENTS="$(CURDIR)/bin/citus-events.json"
@@ -63,6 +71,11 @@ soak:
 unit:
 	@unset $${!ACKAFTER_TEST_@}; $(MAKE) test-modules MODULES=.
 
+# Fills the build cache. The tests report whatever does not compile.
+compile:
+	@go -C tools tool -n gotestsum >/dev/null 2>&1 || true; \
+	for module in $(MODULES); do go -C "$$module" list $(RACE_FLAGS) -deps -test -export ./... >/dev/null 2>&1 || true; done
+
 # The tests of all modules on the servers that the environment names, and one report.
 test-modules:
 	@mkdir -p bin; status=0; gotestsum=$$(go -C tools tool -n gotestsum); \
@@ -71,13 +84,33 @@ test-modules:
 	go -C tools tool testreport <"$(EVENTS)" || status=1; \
 	exit $$status
 
-# -count=1: a cached result says nothing about a server. -p 3: all packages share the
-# servers and their connection limits; in integration_test one package uses the whole
+# -count=1: a cached result says nothing about a server. -p 4: all packages share the
+# servers and their connection limits; in integration_test one package can use the whole
 # machine. GORACE: by default every process sleeps for a second when it exits.
-GO_TEST = GORACE="atexit_sleep_ms=0 $${GORACE:-}" go -C $(1) test -json $(RACE) -vet=off -count=1 -p $$([ $(1) = integration_test ] && echo 1 || echo 3) -timeout $(TIMEOUT)
+INTEGRATION_PACKAGES := 1
+GO_TEST = GORACE="atexit_sleep_ms=0 $${GORACE:-}" go -C $(1) test -json $(RACE_FLAGS) -vet=off -count=1 -p $$([ $(1) = integration_test ] && echo $(INTEGRATION_PACKAGES) || echo 4) -timeout $(TIMEOUT)
+
+# The packages that mostly wait go first, so that others use the cores meanwhile.
+ROOT_PACKAGES := ./rabbitmq/... ./sqs/... ./inbox/... ./...
 
 test-events:
-	@unset ACKAFTER_TEST_CITUS; status=0; for module in $(MODULES); do $(call GO_TEST,"$$module") $(TESTFLAGS) ./... || status=1; done; exit $$status
+	@unset ACKAFTER_TEST_CITUS; status=0; for module in $(MODULES); do \
+	  $(call GO_TEST,"$$module") $(TESTFLAGS) $$([ "$$module" = . ] && echo $(ROOT_PACKAGES) || echo ./...) || status=1; \
+	done; exit $$status
+
+# test-events, with the smaller modules beside integration_test. With the race detector, and in the full
+# tier, that needs the whole machine. The root module runs alone: its tests raise alarms on RabbitMQ.
+quick-events:
+	@status=0; $(MAKE) test-events MODULES=. || status=1; \
+	$(MAKE) test-events MODULES=integration_test INTEGRATION_PACKAGES=2 & \
+	$(MAKE) test-events MODULES="$(filter-out . integration_test,$(MODULES))" || status=1; \
+	wait $$! || status=1; exit $$status
+
+newest-events:
+	@unset ACKAFTER_TEST_CITUS; status=0; \
+	$(call GO_TEST,.) $(TESTFLAGS) ./rabbitmq/... ./sqs ./kafka ./internal/kafka/... ./inbox/inboxsql ./inbox/inboxpgx || status=1; \
+	$(call GO_TEST,integration_test) $(TESTFLAGS) ./kafka ./kafkawire || status=1; \
+	exit $$status
 
 rabbitmq-events:
 	@status=0; \

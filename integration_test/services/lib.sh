@@ -12,7 +12,7 @@ umask 022
 services_dir=$(cd -- "$(dirname -- "${BASH_SOURCE[0]}")" && pwd -P)
 repo_dir=$(cd -- "$services_dir/../.." && pwd -P)
 
-# In the order in which they are started; stopped in the reverse order.
+# In the order in which they are installed.
 # shellcheck disable=SC2034
 all_services=(pg15 pg18 pgdurable pgbouncer kafka kafkasecure kafka3 rabbitmq elasticmq)
 # "with" starts these only for make test-full and make soak.
@@ -303,6 +303,10 @@ dispatch() {
     install
     start
     ;;
+  install)
+    open_state
+    running || install
+    ;;
   down)
     [ -d "$state" ] || return 0
     open_state
@@ -312,7 +316,7 @@ dispatch() {
   env) running && printf "export %s='%s'\n" "${variable:?}" "$(address)" ;;
   variable) echo "${variable:?}" ;;
   *)
-    echo "usage: $0 up|down|running|env|variable" >&2
+    echo "usage: $0 install|up|down|running|env|variable" >&2
     exit 2
     ;;
   esac
