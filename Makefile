@@ -84,11 +84,11 @@ test-modules:
 	go -C tools tool testreport <"$(EVENTS)" || status=1; \
 	exit $$status
 
-# -count=1: a cached result says nothing about a server. -p 4: all packages share the
+# -count=1: a cached result says nothing about a server. -p 5: all packages share the
 # servers and their connection limits; in integration_test one package can use the whole
 # machine. GORACE: by default every process sleeps for a second when it exits.
 INTEGRATION_PACKAGES := 1
-GO_TEST = GORACE="atexit_sleep_ms=0 $${GORACE:-}" go -C $(1) test -json $(RACE_FLAGS) -vet=off -count=1 -p $$([ $(1) = integration_test ] && echo $(INTEGRATION_PACKAGES) || echo 4) -timeout $(TIMEOUT)
+GO_TEST = GORACE="atexit_sleep_ms=0 $${GORACE:-}" go -C $(1) test -json $(RACE_FLAGS) -vet=off -count=1 -p $$([ $(1) = integration_test ] && echo $(INTEGRATION_PACKAGES) || echo 5) -timeout $(TIMEOUT)
 
 # The packages that mostly wait go first, so that others use the cores meanwhile.
 ROOT_PACKAGES := ./rabbitmq/... ./sqs/... ./inbox/... ./...

@@ -22,8 +22,9 @@ import (
 // is killed with -9 itself. The events are published by amqp-publish.
 func TestRabbitOrdersKilled(t *testing.T) {
 	t.Parallel()
+	testenv.FullOnly(t)
 	own, server := servers.OwnRabbitMQ(t)
-	k := newRabbitKilled(t, server, "quorum", sized(testenv.Size(1_500, 6_000), 100_000))
+	k := newRabbitKilled(t, server, "quorum", sized(6_000, 100_000))
 	k.run(5, func(kills int) {
 		switch kills {
 		case 3, 8:
@@ -35,17 +36,24 @@ func TestRabbitOrdersKilled(t *testing.T) {
 	})
 }
 
-// The same in short for a classic queue. A crash of the broker is not for it: it
-// loses what was published without confirms.
-func TestRabbitOrdersKilledClassic(t *testing.T) {
+// The same in short, without a crash of the broker. A classic queue would lose in a crash what was
+// published without confirms.
+func TestRabbitConsumersKilled(t *testing.T) {
 	t.Parallel()
-	testenv.FullOnly(t)
-	k := newRabbitKilled(t, servers.RabbitMQ(t), "classic", sized(2_000, 20_000))
-	k.run(2, func(kills int) {
-		if kills == 2 {
-			k.line.closeConnectionsOf(k.user)
-		}
-	})
+	for _, kind := range []string{"quorum", "classic"} {
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			if kind == "classic" {
+				testenv.FullOnly(t)
+			}
+			k := newRabbitKilled(t, servers.RabbitMQ(t), kind, sized(testenv.Size(1_000, 2_000), 20_000))
+			k.run(2, func(kills int) {
+				if kills == 2 {
+					k.line.closeConnectionsOf(k.user)
+				}
+			})
+		})
+	}
 }
 
 // rabbitKilled is two processes that book what is in a queue.

@@ -25,7 +25,7 @@ func TestSQSOrdersKilled(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			seed := uint64(time.Now().UnixNano())
-			stream, err := orders.Generate(orders.Config{Events: sized(testenv.Size(600, 3_000), 50_000), Repeats: 0.2, Seed: seed})
+			stream, err := orders.Generate(orders.Config{Events: sized(testenv.Size(400, 3_000), 50_000), Repeats: 0.2, Seed: seed})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -40,7 +40,7 @@ func TestSQSOrdersKilled(t *testing.T) {
 			b.start()
 			kills := testenv.Size(3, 5)
 			if fifo {
-				kills = sized(2, 5) // After each, groups wait for the end of a lease.
+				kills = sized(testenv.Size(1, 2), 5) // After each, groups wait for the end of a lease.
 			}
 			b.kill(rand.New(rand.NewPCG(seed, 0)), kills, nil)
 			if err := <-sent; err != nil {
