@@ -132,7 +132,7 @@ linters:
     generated: strict
     rules:
       # A program owns its standard output and its exit code.
-      - path: ^(cmd|examples|bench)/
+      - path: ^(cmd|examples|bench|integration_test/cmd)/
         linters: [forbidigo]
         text: fmt\.Print|os\.Exit
       - path: (^|/)(main|main_test)\.go$
