@@ -41,7 +41,8 @@ TESTFLAGS ?=
 BENCHFLAGS ?=
 
 .PHONY: test test-full test-rabbitmq4 test-newest test-citus unit soak linter lint vet compat bench services services-down test-modules bench-modules \
-	compile test-events quick-events newest-events rabbitmq-events citus-events download tidy tidy-check fmt fmt-check
+	compile test-events quick-events integration-events other-events newest-events rabbitmq-events citus-events \
+	download tidy tidy-check fmt fmt-check
 
 # The tests are compiled while the servers are installed and started. cat waits for the compiler.
 test:
@@ -101,10 +102,13 @@ test-events:
 # test-events, with the smaller modules beside integration_test. With the race detector, and in the full
 # tier, that needs the whole machine. The root module runs alone: its tests raise alarms on RabbitMQ.
 quick-events:
-	@status=0; $(MAKE) test-events MODULES=. || status=1; \
-	$(MAKE) test-events MODULES=integration_test INTEGRATION_PACKAGES=2 & \
-	$(MAKE) test-events MODULES="$(filter-out . integration_test,$(MODULES))" || status=1; \
-	wait $$! || status=1; exit $$status
+	@status=0; $(MAKE) test-events MODULES=. || status=1; $(MAKE) -k -j 2 integration-events other-events || status=1; exit $$status
+
+integration-events:
+	@$(MAKE) test-events MODULES=integration_test INTEGRATION_PACKAGES=2
+
+other-events:
+	@$(MAKE) test-events MODULES="$(filter-out . integration_test,$(MODULES))"
 
 newest-events:
 	@unset ACKAFTER_TEST_CITUS; status=0; \
