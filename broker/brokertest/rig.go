@@ -225,6 +225,18 @@ func (r *rig) receiveInOrder(source broker.Source, want ...string) []*broker.Del
 // redelivers everything after the first unacked message.
 func (r *rig) receiveAtLeast(source broker.Source, want ...string) []*broker.Delivery {
 	r.Helper()
+	return r.collect(source, want, func(...*broker.Delivery) {})
+}
+
+// ackAtLeast is receiveAtLeast, but acks each message when it arrives. A broker may withhold the rest of
+// a lane until then: the leases of a FIFO group need not expire at the same moment.
+func (r *rig) ackAtLeast(source broker.Source, want ...string) {
+	r.Helper()
+	r.collect(source, want, r.ack)
+}
+
+func (r *rig) collect(source broker.Source, want []string, arrived func(...*broker.Delivery)) []*broker.Delivery {
+	r.Helper()
 	ctx, cancel := r.context()
 	defer cancel()
 	missing := slices.Clone(want)
@@ -241,6 +253,7 @@ func (r *rig) receiveAtLeast(source broker.Source, want ...string) []*broker.Del
 			got = append(got, d)
 			missing = slices.DeleteFunc(missing, func(name string) bool { return name == body(d) })
 		}
+		arrived(deliveries...)
 	}
 	return got
 }

@@ -59,7 +59,7 @@ func closeIsBounded(r *rig) {
 		r.Logf("Close with a ctx that has ended: %v", err) // allowed: it may not have reached the broker
 	}
 	r.lost(got...)
-	r.ack(r.receiveAtLeast(r.open(), bodies(messages)...)...)
+	r.ackAtLeast(r.open(), bodies(messages)...)
 }
 
 // Rule 34: acks for which Ack returned nil have reached the broker when Close
@@ -104,7 +104,7 @@ func closeIsBoundedWhenCut(r *rig) {
 	}
 	r.lost(got...)
 	restore()
-	r.ack(r.receiveAtLeast(r.open(), bodies(messages)...)...)
+	r.ackAtLeast(r.open(), bodies(messages)...)
 }
 
 // Rule 38: a broker.HealthReporter reports nil while the source works, and ErrClosed after Close.

@@ -37,7 +37,7 @@ func ackAfterLoss(r *rig) {
 	}
 	r.close(source)
 
-	r.ack(r.receiveAtLeast(r.open(), body(got[1]), body(got[2]))...)
+	r.ackAtLeast(r.open(), body(got[1]), body(got[2]))
 }
 
 // Rule 22: the unacked messages of a crashed source go to the next one.
@@ -87,7 +87,7 @@ func cutIsSurvived(r *rig) {
 	got := r.receiveAtLeast(source, "m3", "m4", "m5")
 	r.close(source)
 	next := r.open()
-	r.ack(r.receiveAtLeast(next, bodies(messages)...)...)
+	r.ackAtLeast(next, bodies(messages)...)
 	r.Logf("received after the cut: %v", deliveredBodies(got))
 }
 

@@ -229,5 +229,5 @@ func publishSurvivesCut(r *publisherRig) {
 		r.Errorf("Publish returned %v, though the broker came back", err)
 	}
 	r.publish(message("k", "m2"))
-	r.ack(r.receiveAtLeast(r.open(), "m0", "m1", "m2")...)
+	r.ackAtLeast(r.open(), "m0", "m1", "m2")
 }

@@ -85,7 +85,7 @@ func outOfOrder(r *rig, end func(broker.Source)) {
 	r.ack(got[4], got[2])
 	end(source)
 
-	r.receiveAtLeast(r.open(), body(got[0]), body(got[1]), body(got[3]))
+	r.ackAtLeast(r.open(), body(got[0]), body(got[1]), body(got[3]))
 }
 
 // Rule 17: an acked message is not redelivered though an earlier one was not
