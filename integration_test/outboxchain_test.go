@@ -41,7 +41,7 @@ func TestOutboxChain(t *testing.T) {
 	t.Parallel()
 	seed := chaosSeed(t)
 	t.Logf("ACKAFTER_TEST_SEED=%d", seed)
-	c := newOutboxChain(t, testenv.Size(20, 100), testenv.Size(30, 500))
+	c := newOutboxChain(t, testenv.Size(20, 100), sized(testenv.Size(30, 200), 500))
 	began := time.Now()
 	c.startClients()
 	kills, crashes := c.breakThings(rand.New(rand.NewPCG(seed, 1)), testenv.Size(5, 100))
