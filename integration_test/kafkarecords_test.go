@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os/exec"
 	"slices"
 	"strings"
 	"sync"
@@ -24,7 +23,7 @@ import (
 // kcat runs kcat as a producer of what it reads.
 func kcat(t *testing.T, tp *topic, in string, args ...string) {
 	t.Helper()
-	cmd := exec.CommandContext(t.Context(), testenv.Program(t, "kcat"), append([]string{"-P", "-b", strings.Join(tp.brokers, ","), "-t", tp.name, "-X", "acks=all"}, args...)...)
+	cmd := tp.kcatCommand(append([]string{"-P", "-X", "acks=all"}, args...)...)
 	cmd.Stdin = strings.NewReader(in)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("kcat: %v\n%s", err, out)
@@ -110,7 +109,7 @@ func newCompactedTopic(t *testing.T, brokers []string) *topic {
 // offsets returns those of the records that kcat finds in partition 0.
 func (p *pipeline) offsets() []int64 {
 	p.t.Helper()
-	cmd := exec.CommandContext(p.t.Context(), testenv.Program(p.t, "kcat"), "-C", "-e", "-q", "-b", strings.Join(p.topic.brokers, ","), "-t", p.topic.name, "-p", "0", "-f", "%o\n")
+	cmd := p.topic.kcatCommand("-C", "-e", "-q", "-p", "0", "-f", "%o\n")
 	out, err := cmd.Output()
 	if err != nil {
 		p.t.Fatalf("kcat: %v", err)

@@ -143,6 +143,14 @@ func newTopicOf(t *testing.T, brokers []string, config kafka.TopicConfig) *topic
 	return tp
 }
 
+// kcatCommand returns a kcat for the topic. By default kcat gives a broker 5 s for metadata and for each step of a
+// transaction. On a busy machine, a broker needs longer to create and load its transaction log on first use.
+func (tp *topic) kcatCommand(args ...string) *exec.Cmd {
+	tp.t.Helper()
+	common := []string{"-b", strings.Join(tp.brokers, ","), "-t", tp.name, "-m", "60"}
+	return exec.CommandContext(tp.t.Context(), testenv.Program(tp.t, "kcat"), append(common, args...)...)
+}
+
 // kcat produces the lines with a client that is not ours.
 func (tp *topic) kcat(s orders.Stream) {
 	tp.t.Helper()
@@ -150,7 +158,7 @@ func (tp *topic) kcat(s orders.Stream) {
 	if _, err := s.WriteTo(&in); err != nil {
 		tp.t.Fatal(err)
 	}
-	cmd := exec.CommandContext(tp.t.Context(), testenv.Program(tp.t, "kcat"), "-P", "-b", strings.Join(tp.brokers, ","), "-t", tp.name, "-K", "\t", "-X", "acks=all")
+	cmd := tp.kcatCommand("-P", "-K", "\t", "-X", "acks=all")
 	cmd.Stdin = &in
 	if out, err := cmd.CombinedOutput(); err != nil {
 		tp.t.Fatalf("kcat: %v\n%s", err, out)

@@ -10,7 +10,6 @@ import (
 	"io"
 	"math/rand/v2"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -295,10 +294,8 @@ func (s *storm) lag() int64 {
 // openProducer starts the kcat that send writes to.
 func (s *storm) openProducer() {
 	s.t.Helper()
-	path := testenv.Program(s.t, "kcat")
-	ctx := s.t.Context()
 	// Without idempotence a resent request could change the order.
-	cmd := exec.CommandContext(ctx, path, "-P", "-b", strings.Join(s.tp.brokers, ","), "-t", s.tp.name, "-K", "\t", "-X", "enable.idempotence=true")
+	cmd := s.tp.kcatCommand("-P", "-K", "\t", "-X", "enable.idempotence=true")
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
 	in, err := cmd.StdinPipe()
