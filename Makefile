@@ -91,12 +91,20 @@ test-modules:
 INTEGRATION_PACKAGES := 1
 GO_TEST = GORACE="atexit_sleep_ms=0 $${GORACE:-}" go -C $(1) test -json $(RACE_FLAGS) -vet=off -count=1 -p $$([ $(1) = integration_test ] && echo $(INTEGRATION_PACKAGES) || echo 5) -timeout $(TIMEOUT)
 
-# The packages that mostly wait go first, so that others use the cores meanwhile.
-ROOT_PACKAGES := ./rabbitmq/... ./sqs/... ./inbox/... ./...
+# The root module runs in two rounds. The first has sqs, and packages that need no server: ElasticMQ
+# needs half a core, and beside PostgreSQL's busy backends it answers too late to renew a lease.
+# In the second, the packages that take longest start first.
+FIRST_ROUND := ./sqs/... ./broker/... ./fingerprint/... ./kafka/... ./keyfunc/...
+SECOND_ROUND = $$(go list ./rabbitmq/... ./inbox/... ./... | grep -vxF "$$(go list $(FIRST_ROUND))")
 
 test-events:
 	@unset ACKAFTER_TEST_CITUS; status=0; for module in $(MODULES); do \
-	  $(call GO_TEST,"$$module") $(TESTFLAGS) $$([ "$$module" = . ] && echo $(ROOT_PACKAGES) || echo ./...) || status=1; \
+	  packages=./...; \
+	  if [ "$$module" = . ]; then \
+	    $(call GO_TEST,.) $(TESTFLAGS) $(FIRST_ROUND) || status=1; \
+	    packages=$(SECOND_ROUND); \
+	  fi; \
+	  $(call GO_TEST,"$$module") $(TESTFLAGS) $$packages || status=1; \
 	done; exit $$status
 
 # test-events, with the smaller modules beside integration_test. With the race detector, and in the full
@@ -112,7 +120,8 @@ other-events:
 
 newest-events:
 	@unset ACKAFTER_TEST_CITUS; status=0; \
-	$(call GO_TEST,.) $(TESTFLAGS) ./rabbitmq/... ./sqs ./kafka ./internal/kafka/... ./inbox/inboxsql ./inbox/inboxpgx || status=1; \
+	$(call GO_TEST,.) $(TESTFLAGS) ./sqs ./kafka ./internal/kafka/... || status=1; \
+	$(call GO_TEST,.) $(TESTFLAGS) ./rabbitmq/... ./inbox/inboxsql ./inbox/inboxpgx || status=1; \
 	$(call GO_TEST,integration_test) $(TESTFLAGS) ./kafka ./kafkawire || status=1; \
 	exit $$status
 

@@ -268,9 +268,9 @@ func TestHeartbeatKeepsTheMessage(t *testing.T) {
 	client := newTestClient(t, serverURL(t), nil)
 	name, url := newQueue(t, client, true)
 	sendBodies(t, client, url, "g:a")
-	s := openOn(t, client, name, Config{VisibilityTimeout: 3 * time.Second})
+	s := openOn(t, client, name, Config{VisibilityTimeout: testLease})
 	d := receive(t, s, 1)[0]
-	ctx, cancel := context.WithTimeout(t.Context(), 7*time.Second) // the handler; meanwhile nothing may come
+	ctx, cancel := context.WithTimeout(t.Context(), 2*testLease+time.Second) // the handler; meanwhile nothing may come
 	defer cancel()
 	if again, err := s.Receive(ctx, 10); err == nil {
 		t.Errorf("it came again: %v", bodies(again))

@@ -271,8 +271,8 @@ func TestPublishToDeletedQueue(t *testing.T) {
 }
 
 // What the server takes is what the limits say: the largest message, and full calls.
+// It is not parallel: ElasticMQ spends 0.6 s of CPU on these messages, which delays other tests' heartbeats.
 func TestPublishLargest(t *testing.T) {
-	t.Parallel()
 	client := newTestClient(t, serverURL(t), nil)
 	name, _ := newQueue(t, client, false)
 	p := openReal(t, name, nil)

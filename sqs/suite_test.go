@@ -46,6 +46,10 @@ func newTestClient(t testing.TB, address string, through http.RoundTripper) *aws
 	})
 }
 
+// testLease is the visibility timeout of tests that need a lease renewed by a real server. A heartbeat
+// may take half of it.
+const testLease = 6 * time.Second
+
 var queues atomic.Int64
 
 // newQueue makes a queue that nothing else uses and returns its name and URL.
@@ -118,7 +122,7 @@ func (q *conformance) setup(t testing.TB) brokertest.Queue {
 	return brokertest.Queue{
 		Open: func(ctx context.Context) (broker.Source, error) {
 			s, err := Open(ctx, name, &Config{
-				Client: newTestClient(t, q.url, network), VisibilityTimeout: 6 * time.Second, WaitTime: time.Second,
+				Client: newTestClient(t, q.url, network), VisibilityTimeout: testLease, WaitTime: time.Second,
 				MaxBackoff: 200 * time.Millisecond, RequestTimeout: 20 * time.Second, Logger: quiet(),
 			})
 			if err != nil {
