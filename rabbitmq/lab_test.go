@@ -269,6 +269,9 @@ func (l *lab) closeConnections(clientID string) {
 	})
 }
 
+// ctlTimeout limits rabbitmqctl, which can take half a minute to start on a busy machine.
+const ctlTimeout = 2 * time.Minute
+
 // ctl runs rabbitmqctl on the server, if it is the one of the service script.
 func (l *lab) ctl(arguments ...string) {
 	l.Helper()
@@ -277,7 +280,7 @@ func (l *lab) ctl(arguments ...string) {
 		l.Fatal(err)
 	}
 	run := func(arguments ...string) string {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(l.Context()), time.Minute)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(l.Context()), ctlTimeout)
 		defer cancel()
 		out, err := exec.CommandContext(ctx, script, arguments...).Output()
 		if err != nil {

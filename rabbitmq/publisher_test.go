@@ -299,7 +299,9 @@ func TestAlarm(t *testing.T) { //nolint:paralleltest // it changes the broker fo
 	}
 	l.ack(l.receive(s, 3)...)
 	published := make(chan error, 1)
-	go func() { published <- p.Publish(t.Context(), &broker.Message{Body: []byte("after")}) }()
+	ctx, cancel := context.WithTimeout(t.Context(), 2*ctlTimeout) // The alarm lasts until rabbitmqctl has run.
+	defer cancel()
+	go func() { published <- p.Publish(ctx, &broker.Message{Body: []byte("after")}) }()
 	restore()
 	if e := next(l, blocked); e.Blocked {
 		t.Errorf("blocked %+v", e)
