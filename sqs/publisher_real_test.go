@@ -271,8 +271,7 @@ func TestPublishToDeletedQueue(t *testing.T) {
 }
 
 // What the server takes is what the limits say: the largest message, and full calls.
-// It is not parallel: ElasticMQ spends 0.6 s of CPU on these messages, which delays other tests' heartbeats.
-func TestPublishLargest(t *testing.T) {
+func TestPublishLargest(t *testing.T) { //nolint:paralleltest // Its 0.6 s of ElasticMQ's CPU would delay the heartbeats of other tests.
 	client := newTestClient(t, serverURL(t), nil)
 	name, _ := newQueue(t, client, false)
 	p := openReal(t, name, nil)
