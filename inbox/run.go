@@ -79,9 +79,14 @@ func (c *Consumer[Tx]) Run(ctx context.Context, src broker.Source) (err error) {
 	}
 
 	<-soft.Done()
-	grace := time.AfterFunc(c.cfg.ShutdownTimeout, func() { hardStop(errHardStop) })
+	if c.cfg.ShutdownTimeout > 0 {
+		grace := time.AfterFunc(c.cfg.ShutdownTimeout, func() { hardStop(errHardStop) })
+		defer grace.Stop()
+	} else {
+		// Not a timer of zero: in Go 1.26, two at once in a synctest bubble crash the race detector.
+		hardStop(errHardStop)
+	}
 	r.goroutines.Wait()
-	grace.Stop()
 	hardStop(errHardStop)
 	r.nack(r.queue.Close()) //nolint:contextcheck // It has its own deadline.
 	r.poller.Close(ctx, c.cfg.AckTimeout)
