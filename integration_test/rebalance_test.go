@@ -42,16 +42,21 @@ func newRebalance(t *testing.T, partitions int) *rebalance {
 // produce writes messages with one Kafka key to a partition.
 func (r *rebalance) produce(partition int, key string, ids ...string) {
 	r.t.Helper()
-	records := make([]kafkago.Record, len(ids))
-	for i, id := range ids {
-		records[i] = kafkago.Record{Key: kafkago.NewBytes([]byte(key)), Value: kafkago.NewBytes(fmt.Appendf(nil, `{"id":%q}`, id))}
-	}
-	res, err := r.tp.client.Produce(r.t.Context(), &kafkago.ProduceRequest{
-		Topic: r.tp.name, Partition: partition, RequiredAcks: kafkago.RequireAll, Records: kafkago.NewRecordReader(records...),
+	// Metadata names the leader of a new partition before that broker has opened its log. Until then it
+	// refuses records, and stores none.
+	eventually(r.t, time.Minute, "the broker leads the partition", func() bool {
+		records := make([]kafkago.Record, len(ids))
+		for i, id := range ids {
+			records[i] = kafkago.Record{Key: kafkago.NewBytes([]byte(key)), Value: kafkago.NewBytes(fmt.Appendf(nil, `{"id":%q}`, id))}
+		}
+		res, err := r.tp.client.Produce(r.t.Context(), &kafkago.ProduceRequest{
+			Topic: r.tp.name, Partition: partition, RequiredAcks: kafkago.RequireAll, Records: kafkago.NewRecordReader(records...),
+		})
+		if err != nil || res.Error != nil && !errors.Is(res.Error, kafkago.NotLeaderForPartition) {
+			r.t.Fatalf("produce: %v, %+v", err, res)
+		}
+		return res.Error == nil
 	})
-	if err != nil || res.Error != nil {
-		r.t.Fatalf("produce: %v, %+v", err, res)
-	}
 }
 
 // rebalanceMember is a member of the group and what its hooks saw.
