@@ -34,7 +34,7 @@ import (
 
 // Version is the newest version of the tables that this release knows: the
 // number of the last file.
-const Version = 8
+const Version = 9
 
 // MinVersion is the oldest version of the tables that this release runs on.
 // Migrations after it are additive: only a feature that uses one requires it,
@@ -43,6 +43,9 @@ const MinVersion = 7
 
 // OutboxVersion is the migration that package outbox needs.
 const OutboxVersion = 8
+
+// FlowVersion is the migration that stored pauses and scheduled outbox messages need.
+const FlowVersion = 9
 
 // GooseTable is where "ackafter migrate" and the stores' Migrate record their
 // versions, in goose's form. It is not goose's default, which may be in use for your own

@@ -15,6 +15,7 @@ package sqlstore
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/turns"
@@ -46,6 +47,8 @@ type DB interface {
 type Store struct {
 	db    DB
 	turns *turns.Turns
+
+	hasFlow atomic.Bool // see requireFlow
 }
 
 // New returns a Store on db. The caller notes in t the lanes in which it parks waiting messages.
@@ -60,6 +63,7 @@ var _ interface {
 	driver.OutboxQueue
 	driver.ParkedAdmin
 	driver.Parker
+	driver.Pauser
 	driver.Peeker
 	driver.Purger
 	driver.Redriver

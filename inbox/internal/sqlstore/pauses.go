@@ -1,0 +1,86 @@
+package sqlstore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/column"
+	"github.com/ackafter/ackafter/migrations"
+)
+
+const (
+	pauseColumns = `worker, consumer, destination, reason, note, paused_at, until`
+	pauseLasts   = `(until is null or until > {now})`
+)
+
+func pauseDest(p *driver.Pause) []any {
+	return []any{&p.Worker, &p.Consumer, &p.Destination, (*string)(&p.Reason), &p.Note, (*column.Time)(&p.Since), (*column.Time)(&p.Until)}
+}
+
+// requireFlow returns an error unless the migration for pauses and scheduled messages has run. Consumers and
+// relays poll these tables, and a failing statement would fill the server's log.
+func (s *Store) requireFlow(ctx context.Context, feature string) error {
+	if s.hasFlow.Load() {
+		return nil
+	}
+	err := requireVersion(ctx, s.db.Read, migrations.FlowVersion)
+	if v, ok := errors.AsType[*driver.SchemaVersionError](err); ok && v.Have < v.Need {
+		return fmt.Errorf("%s needs migration %d: %w", feature, v.Need, err)
+	}
+	s.hasFlow.Store(err == nil)
+	return err
+}
+
+// callFlow is call for statements on the tables of that migration.
+func callFlow[T any](ctx context.Context, s *Store, op, feature string, fn func(ctx context.Context) (T, error)) (T, error) {
+	return call(ctx, s, op, func(ctx context.Context) (result T, err error) {
+		if err := s.requireFlow(ctx, feature); err != nil {
+			return result, err
+		}
+		if result, err = fn(ctx); err != nil {
+			s.hasFlow.Store(false) // The migration may have been undone.
+		}
+		return result, err
+	})
+}
+
+// Pauses implements [driver.Pauser].
+func (s *Store) Pauses(ctx context.Context, ofWorkers bool) ([]driver.Pause, error) {
+	where := pauseLasts
+	if !ofWorkers {
+		where += ` and worker = ''`
+	}
+	return callFlow(ctx, s, "read pauses", "a stored pause", func(ctx context.Context) ([]driver.Pause, error) {
+		all, err := query(ctx, s.db.Read, statement(`select `+pauseColumns+` from @inbox_pauses where `+where+` order by consumer, destination, worker`), pauseDest)
+		for i := range all {
+			if all[i].Worker != "" {
+				all[i].Until = time.Time{} // It is only the expiry of the report.
+			}
+		}
+		return all, err
+	})
+}
+
+// SavePause implements [driver.Pauser].
+func (s *Store) SavePause(ctx context.Context, p driver.Pause, length time.Duration) (driver.Pause, error) {
+	return callFlow(ctx, s, "save a pause", "a stored pause", func(ctx context.Context) (saved driver.Pause, err error) {
+		err = s.write(ctx,
+			statement(`delete from @inbox_pauses where not `+pauseLasts),
+			statement(`insert into @inbox_pauses (`+pauseColumns+`) values ($1, $2, $3, $4, $5, {now}, {now} + {interval $6})
+on conflict (worker, consumer, destination) do update set reason = excluded.reason, note = excluded.note, until = excluded.until
+returning `+pauseColumns, Text(p.Worker), p.Consumer, p.Destination, string(p.Reason), column.Text(p.Note, maxError), Retention(length)).scan(pauseDest(&saved)...))
+		return saved, err
+	})
+}
+
+// EndPause implements [driver.Pauser].
+func (s *Store) EndPause(ctx context.Context, p driver.Pause) (bool, error) {
+	return callFlow(ctx, s, "end a pause", "a stored pause", func(ctx context.Context) (bool, error) {
+		n, err := s.update(ctx, `delete from @inbox_pauses where worker = $1 and consumer = $2 and destination = $3 and `+pauseLasts,
+			Text(p.Worker), p.Consumer, p.Destination)
+		return n > 0, err
+	})
+}
