@@ -112,9 +112,9 @@ var licenses = []license{
 		why:     "the API of OpenTelemetry and what it needs; who does not use it links none of it",
 	},
 	{
-		foreign: []string{"golang.org/x/sync/semaphore"},
+		foreign: []string{"golang.org/x/sync/semaphore", "golang.org/x/time/rate"},
 		to:      append([]string{"inbox/...", "idempotency/...", "outbox/...", "pipeline/...", "webhook/...", "internal/tableversion", "internal/migrate"}, testHarnesses...),
-		why:     "the loop's crash guard; it needs only the standard library",
+		why:     "the loop's crash guard and rate limit; they need only the standard library",
 	},
 	{
 		foreign: []string{"golang.org/x/text", "golang.org/x/sync"},

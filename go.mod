@@ -25,6 +25,7 @@ require (
 	go.opentelemetry.io/otel/trace v1.32.0
 	golang.org/x/sync v0.22.0
 	golang.org/x/text v0.41.0
+	golang.org/x/time v0.5.0
 	// 1.48.1 reports a stale RowsAffected after RETURNING.
 	modernc.org/sqlite v1.48.2
 )

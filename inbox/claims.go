@@ -147,7 +147,11 @@ func (tx *transaction[Tx]) claimed(ctx context.Context, t *task, e Entry) (bool,
 			return false, tx.parkKeepingOutcome(ctx, t, deadLetter(ReasonOutsideWindow, ErrOutsideWindow))
 		}
 	case !e.Held || !tx.canPark:
-		return true, nil
+		if tx.c.gate.Start(tx.ticket) {
+			return true, nil
+		}
+		tx.refused = true
+		tx.postpone(t)
 	case t.fromParked():
 		// If an earlier row of its lane is in this transaction, it can run in the next one.
 		if !tx.hasEarlierInLane(t) {

@@ -25,6 +25,8 @@ const (
 	defaultBatchSize        = 50
 	maxBatchSize            = 1000
 	maxWorkers              = 1000
+	minRate                 = 1.0 / (24 * 60 * 60)
+	maxRate                 = 1e9
 	maxTimeout              = 20 * 24 * time.Hour
 	defaultBatchTime        = 200 * time.Millisecond
 	defaultHandlerTimeout   = 30 * time.Second
@@ -67,6 +69,24 @@ type Config struct {
 	// Default: 4, or the pool size minus one if that is less, but at least 1. A value that is
 	// negative, above the pool size or above 1000 is an error.
 	Workers int
+
+	// WorkersPerTenant is how many workers of one Run may have messages of one tenant, so that a tenant whose
+	// handlers hang leaves workers to the others. It only reorders the messages that Run holds: when one
+	// tenant's backlog fills MaxInFlight, the others wait at the broker. A batch then has one tenant. It does
+	// not apply to Process, or to the empty tenant. Default: no limit. A negative value, or one without
+	// Tenant, is an error.
+	WorkersPerTenant int
+
+	// RateLimit is how many messages a second this Consumer passes to its handler, in all its calls of Run and
+	// Process. Each process has its own limit. Every attempt counts, but replays do not. Messages wait outside
+	// their transactions, and are spaced evenly, with bursts of at most a twentieth of a second's worth. Default:
+	// no limit. A value that is negative, below one a day or above a billion is an error.
+	RateLimit float64
+
+	// CircuitBreaker treats it as an Outage when ten different messages fail their first attempt and none
+	// succeeds meanwhile. Until a probe succeeds, failures use no attempts. Errors marked by Permanent or Postpone
+	// do not count, and neither does Skip. Each process decides for itself. Default: false.
+	CircuitBreaker bool
 
 	// BatchSize is the maximum number of messages in one transaction. By default each handler
 	// run has its own transaction, and only replays are looked up together. For NewBulk, and
@@ -309,7 +329,7 @@ const (
 // whether a message waits in memory or is parked. No transaction is open during a delay.
 type Retry struct {
 	// MaxAttempts is the number of failed attempts after which a message becomes a dead
-	// letter. Database outages, deadlocks and shutdowns do not use attempts. Default: 15. With
+	// letter. Pauses, Postpone, deadlocks and shutdowns do not use attempts. Default: 15. With
 	// the default backoff, the last attempt comes at most half an hour after the first, and a
 	// quarter of an hour on average. Negative means no limit.
 	MaxAttempts int
@@ -334,12 +354,12 @@ type Retry struct {
 	MaxBackoff time.Duration
 
 	// Classify maps a handler's error to the error that the consumer acts on, usually err
-	// wrapped in Permanent or RetryAfter. Returning nil or a Skip leaves err unchanged, so a
+	// wrapped in Permanent, RetryAfter, Postpone or Outage. Returning nil or a Skip leaves err unchanged, so a
 	// failure cannot become a success. A panic in Classify is logged and counts as nil.
 	//
 	// The consumer calls it for every failed attempt, including a panic (*PanicError) and a
 	// timeout (ErrHandlerTimeout). It does not call it for infrastructure failures, or for
-	// errors already marked by Permanent or RetryAfter. Classify is called concurrently and
+	// errors already marked by one of those four. Classify is called concurrently and
 	// must not block. Nil leaves all errors unchanged.
 	Classify func(err error) error
 }
@@ -441,6 +461,12 @@ func (c *Config) validate(poolSize int) error {
 			"each worker needs a connection and the store has only %d; enlarge the pool (SQLite has one writer, whatever its pool) or lower Workers", poolSize))
 	case c.Workers > maxWorkers:
 		return configError("Workers", c.Workers, fmt.Sprintf("must be at most %d", maxWorkers))
+	case c.WorkersPerTenant < 0:
+		return configError("WorkersPerTenant", c.WorkersPerTenant, "must not be negative")
+	case c.WorkersPerTenant > 0 && c.Tenant == nil:
+		return configError("WorkersPerTenant", c.WorkersPerTenant, "has no effect without Tenant")
+	case c.RateLimit != 0 && !(c.RateLimit >= minRate && c.RateLimit <= maxRate): // NaN fails too.
+		return configError("RateLimit", c.RateLimit, "must be between one a day and a billion a second, or zero for no limit")
 	case c.BatchSize > maxBatchSize:
 		return configError("BatchSize", c.BatchSize, fmt.Sprintf("must be at most %d", maxBatchSize))
 	case c.LockTimeout < time.Millisecond:

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/names"
+	"github.com/ackafter/ackafter/inbox/internal/pause"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
@@ -37,6 +38,7 @@ type Consumer[Tx any] struct {
 	ready     atomic.Bool
 	advised   atomic.Bool // the first Run has checked the settings
 
+	gate   *pause.Gate
 	health healthTracker
 
 	// pollers has the *retrypoller.Poller of each Run as a key.
@@ -110,10 +112,12 @@ func newConsumer[Tx any](store Store[Tx], name string, key keyfunc.Func, run Bul
 			return nil, configError("Parking.CopyDead", fmt.Sprintf("%T", c.Parking.CopyDead), fmt.Sprintf("needs a store that keeps track of copies (driver.Copier), which %T does not", store))
 		}
 	}
-	return &Consumer[Tx]{
+	consumer := &Consumer[Tx]{
 		store: store, parker: parker, copier: copier, purger: purger, name: name, key: key, handler: run, bulk: bulk, cfg: c,
 		lookupSize: lookupSize, askedWorkers: askedWorkers, preparing: make(chan struct{}, 1),
-	}, nil
+	}
+	consumer.gate = consumer.newGate()
+	return consumer, nil
 }
 
 // isNil also reports a nil pointer inside an interface, so that New rejects it instead of
@@ -135,6 +139,17 @@ func (c *Consumer[Tx]) Retention() time.Duration { return c.cfg.Retention }
 // LockTimeout returns how long the consumer waits for a key that another transaction holds. See
 // Config.LockTimeout.
 func (c *Consumer[Tx]) LockTimeout() time.Duration { return c.cfg.LockTimeout }
+
+// prepareToRun is prepare, and also reads whether an operator has paused the consumer.
+func (c *Consumer[Tx]) prepareToRun(ctx context.Context) error {
+	if err := c.prepare(ctx); err != nil {
+		return err
+	}
+	if err := c.gate.Refresh(ctx); err != nil {
+		return fmt.Errorf("inbox: consumer %q: %w", c.name, err)
+	}
+	return nil
+}
 
 // prepare checks the tables and registers the consumer, until that has
 // succeeded once.

@@ -28,6 +28,10 @@ var (
 	// ErrPoolFull: no connection of the pool became free in time. Nothing was done; try again later.
 	ErrPoolFull = connbudget.ErrFull
 
+	// ErrPaused: Process has not run the message, because the consumer is paused. RetryDelay says when to
+	// try again.
+	ErrPaused = errors.New("the consumer is paused")
+
 	// ErrLeaseLost: a leased key was taken over, finished or given up. Nothing was done.
 	ErrLeaseLost = driver.ErrLeaseLost
 

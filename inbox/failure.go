@@ -38,7 +38,7 @@ func (tx *transaction[Tx]) finishFailed(ctx context.Context, group []*task, run 
 // is not enough, since it may come from another server. If it comes from the database, the rollback
 // fails too.
 func (c *Consumer[Tx]) isDatabaseError(err error) bool {
-	if IsPermanent(err) {
+	if IsPermanent(err) || isPostponed(err) || isOutage(err) {
 		return false
 	}
 	switch c.store.Classify(err) {
@@ -74,8 +74,8 @@ func (tx *transaction[Tx]) rolledBack(ctx context.Context, group []*task, run ha
 
 // attemptFailed parks a failed message, unless its next attempt comes soon.
 func (tx *transaction[Tx]) attemptFailed(ctx context.Context, t *task, err error) error {
-	err = tx.c.applyClassify(ctx, t, err)
-	request, _ := tx.c.nextAttempt(t, t.failures+1, err)
+	err, tx.failed = tx.c.judge(ctx, t, err), true
+	request, _ := tx.c.nextAttempt(t, t.failuresWith(err), err)
 	switch {
 	case request == nil || !tx.canPark:
 		t.result = result{kind: resultFailed, err: err, ran: true}
@@ -86,7 +86,7 @@ func (tx *transaction[Tx]) attemptFailed(ctx context.Context, t *task, err error
 		t.alone = true
 		return nil
 	}
-	t.failures++
+	t.failures = t.failuresWith(err)
 	t.mustPark = request
 	return tx.park(ctx, t, request)
 }
@@ -102,6 +102,8 @@ func (c *Consumer[Tx]) nextAttempt(t *task, failures int, err error) (_ *parkReq
 		return deadLetter(ReasonNeedsReconciliation, err), 0
 	case IsPermanent(err):
 		return deadLetter(ReasonPermanent, err), 0
+	case isPostponed(err):
+		return c.nextRun(t, err)
 	case c.cfg.Retry.MaxAttempts > 0 && failures >= c.cfg.Retry.MaxAttempts:
 		return deadLetter(ReasonAttempts, err), 0
 	}
@@ -119,7 +121,7 @@ func (c *Consumer[Tx]) nextAttempt(t *task, failures int, err error) (_ *parkReq
 
 // applyClassify returns what Retry.Classify makes of the error of a failed attempt.
 func (c *Consumer[Tx]) applyClassify(ctx context.Context, t *task, err error) error {
-	if _, delayed := RetryDelay(err); c.cfg.Retry.Classify == nil || IsPermanent(err) || delayed {
+	if _, delayed := RetryDelay(err); c.cfg.Retry.Classify == nil || IsPermanent(err) || delayed || isOutage(err) {
 		return err
 	}
 	var other error

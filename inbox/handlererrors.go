@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/ackafter/ackafter/internal/retry"
 )
 
 // Permanent marks an error that another attempt cannot fix. The message becomes a dead letter at
@@ -35,11 +37,48 @@ func RetryAfter(err error, d time.Duration) error {
 	if err == nil {
 		return nil
 	}
-	return &retryAfterError{err, max(d, 0)}
+	return &retryAfterError{err: err, after: max(d, 0)}
 }
 
-// RetryDelay returns the delay of an error that RetryAfter has marked, and false for other
-// errors. It is for callers of Process.
+// Postpone is RetryAfter without using an attempt, for a message that is too early or meets a partner's
+// rate limit. It can be repeated for ever, so Health warns about a message that has waited for ten minutes.
+// Later messages of its lane wait behind it. Less than 100 ms counts as 100 ms. Postpone(nil, d) is nil.
+func Postpone(err error, d time.Duration) error {
+	if err == nil {
+		return nil
+	}
+	return &retryAfterError{err: err, after: max(d, retry.MinBackoff), free: true}
+}
+
+// Outage marks an error which shows that a dependency of all messages is down. The failure uses no attempt,
+// and this process pauses the consumer. It then runs one message after 1, 2 and 4 s and every 5 s from
+// there on, and resumes when one succeeds. If err is marked by RetryAfter, no message runs before that
+// delay has passed. Permanent overrules Outage. Outage(nil) is nil.
+func Outage(err error) error {
+	if err == nil {
+		return nil
+	}
+	return &outageError{err}
+}
+
+type outageError struct{ err error }
+
+func (e *outageError) Error() string { return e.err.Error() }
+func (e *outageError) Unwrap() error { return e.err }
+
+func isOutage(err error) bool {
+	_, ok := errors.AsType[*outageError](err)
+	return ok
+}
+
+// isPostponed reports whether a failure uses no attempt.
+func isPostponed(err error) bool {
+	e, ok := errors.AsType[*retryAfterError](err)
+	return ok && e.free && !IsPermanent(err)
+}
+
+// RetryDelay returns the delay of an error that RetryAfter or Postpone has marked, and false for other
+// errors. It is for callers of Process, whose errors also have a delay during a pause.
 func RetryDelay(err error) (d time.Duration, ok bool) {
 	var after *retryAfterError
 	if !errors.As(err, &after) {
@@ -51,6 +90,8 @@ func RetryDelay(err error) (d time.Duration, ok bool) {
 type retryAfterError struct {
 	err   error
 	after time.Duration
+	free  bool // it uses no attempt
+	pause bool // the consumer is paused
 }
 
 func (e *retryAfterError) Error() string { return fmt.Sprintf("%v (retry after %v)", e.err, e.after) }

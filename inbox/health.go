@@ -31,12 +31,20 @@ type Health struct {
 	// Err is the error of the last Run that failed. A new Run resets it.
 	Err error
 
-	// Paused means that at least one Run has stopped receiving because the database is
+	// Paused means that Run has stopped receiving because the database is
 	// unavailable. PausedSince is the start of the outage, which lasts until the next commit.
 	// PauseErr is its cause.
 	Paused      bool
 	PausedSince time.Time
 	PauseErr    error
+
+	// Pauses lists every reason for which the consumer is paused, including that one.
+	Pauses []Pause
+
+	// Postponed counts the messages, up to 1000, that this process has postponed and that still wait.
+	// PostponedSince is when the oldest of them began to wait, or zero.
+	Postponed      int
+	PostponedSince time.Time
 
 	// PoolFullSince is when a message first got no connection in time (ErrPoolFull), or zero if one
 	// has got a connection since.
@@ -180,7 +188,8 @@ type HealthReporter interface {
 func (h Health) Live() bool { return h.Err == nil }
 
 // Ready reports that the consumer is running, its database is available and its sources report no
-// error. A consumer that only uses Process is never ready.
+// error. Other pauses leave it ready, because its process may serve an API. A consumer that only uses
+// Process is never ready.
 func (h Health) Ready() bool { return len(h.Problems()) == 0 }
 
 // Problems says why the consumer is not ready. The texts hold no keys and no errors.
@@ -216,7 +225,7 @@ func (h Health) Warnings() []string {
 			stuck++
 		}
 	}
-	var all []string
+	all := h.flowWarnings()
 	if stuck > 0 {
 		all = append(all, fmt.Sprintf("%d handlers are stuck", stuck))
 	}
@@ -267,6 +276,11 @@ func (c *Consumer[Tx]) Health() Health {
 		bound = stuckAfter
 	}
 	c.health.fill(&h, bound, c.ready.Load())
+	if since, cause := c.gate.Database(); cause != nil && h.Runs > 0 {
+		h.Paused, h.PausedSince, h.PauseErr = true, since, cause
+		h.Pauses = []Pause{{Consumer: c.name, Worker: c.cfg.Worker, Reason: PauseDatabase, Note: cause.Error(), Since: since}}
+	}
+	h.Pauses = append(h.Pauses, c.gate.Pauses()...)
 	return h
 }
 

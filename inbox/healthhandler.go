@@ -12,7 +12,7 @@ const maxShown = 20
 
 // HealthConfig configures HealthHandler. Nil means all defaults.
 type HealthConfig struct {
-	// Details adds the keys of running handlers, the names of blocked lanes and the texts of errors. They may hold personal
+	// Details adds the keys of running handlers, the names of blocked lanes, the notes of pauses and the texts of errors. They may hold personal
 	// data and server addresses, so set it only if the endpoint is restricted to operators.
 	// Default: false.
 	Details bool
@@ -63,28 +63,47 @@ type healthAnswer struct {
 }
 
 type consumerAnswer struct {
-	Consumer      string          `json:"consumer"`
-	State         State           `json:"state"`
-	Runs          int             `json:"runs"`
-	Paused        bool            `json:"paused"`
-	PausedSeconds float64         `json:"paused_seconds,omitempty"`
-	InFlight      int             `json:"in_flight"`
-	InFlightBytes int64           `json:"in_flight_bytes"`
-	OldestSeconds float64         `json:"oldest_seconds,omitempty"`
-	Filtered      int64           `json:"filtered,omitempty"`
-	Skipped       int64           `json:"skipped,omitempty"`
-	Running       int             `json:"running_handlers"`
-	Handlers      []handlerAnswer `json:"handlers,omitempty"`
-	LastSuccess   *time.Time      `json:"last_success,omitempty"`
-	LastError     *time.Time      `json:"last_error,omitempty"`
-	LastErrorKind ErrorKind       `json:"last_error_kind,omitempty"`
-	PoolFull      float64         `json:"pool_full_seconds,omitempty"`
-	BlockedLanes  []laneAnswer    `json:"blocked_lanes,omitempty"`
-	Outbox        []outboxAnswer  `json:"outbox,omitempty"`
+	Consumer         string          `json:"consumer"`
+	State            State           `json:"state"`
+	Runs             int             `json:"runs"`
+	Paused           bool            `json:"paused"`
+	PausedSeconds    float64         `json:"paused_seconds,omitempty"`
+	Pauses           []pauseAnswer   `json:"pauses,omitempty"`
+	Postponed        int             `json:"postponed,omitempty"`
+	PostponedSeconds float64         `json:"postponed_seconds,omitempty"`
+	InFlight         int             `json:"in_flight"`
+	InFlightBytes    int64           `json:"in_flight_bytes"`
+	OldestSeconds    float64         `json:"oldest_seconds,omitempty"`
+	Filtered         int64           `json:"filtered,omitempty"`
+	Skipped          int64           `json:"skipped,omitempty"`
+	Running          int             `json:"running_handlers"`
+	Handlers         []handlerAnswer `json:"handlers,omitempty"`
+	LastSuccess      *time.Time      `json:"last_success,omitempty"`
+	LastError        *time.Time      `json:"last_error,omitempty"`
+	LastErrorKind    ErrorKind       `json:"last_error_kind,omitempty"`
+	PoolFull         float64         `json:"pool_full_seconds,omitempty"`
+	BlockedLanes     []laneAnswer    `json:"blocked_lanes,omitempty"`
+	Outbox           []outboxAnswer  `json:"outbox,omitempty"`
 
 	Error       string `json:"error,omitempty"`
 	PauseError  string `json:"pause_error,omitempty"`
 	SourceError string `json:"source_error,omitempty"`
+}
+
+type pauseAnswer struct {
+	Reason  PauseReason `json:"reason"`
+	Seconds float64     `json:"seconds"`
+	Until   *time.Time  `json:"until,omitempty"`
+
+	Note string `json:"note,omitempty"`
+}
+
+func newPauseAnswer(p Pause, details bool) pauseAnswer {
+	a := pauseAnswer{Reason: p.Reason, Seconds: max(secondsSince(p.Since), 0), Until: known(p.Until)}
+	if details {
+		a.Note = p.Note
+	}
+	return a
 }
 
 type laneAnswer struct {
@@ -138,9 +157,13 @@ func consumerHealth(h Health, details bool) consumerAnswer {
 	c := consumerAnswer{
 		Consumer: h.Consumer, State: h.State, Runs: h.Runs,
 		Paused: h.Paused, PausedSeconds: secondsSince(h.PausedSince),
+		Postponed: h.Postponed, PostponedSeconds: secondsSince(h.PostponedSince),
 		InFlight: h.InFlight, InFlightBytes: h.InFlightBytes, OldestSeconds: secondsSince(h.OldestInFlight),
 		PoolFull: secondsSince(h.PoolFullSince), Filtered: h.Filtered, Skipped: h.Skipped,
 		Running: len(h.Handlers), LastSuccess: known(h.LastSuccess), LastError: known(h.LastError), LastErrorKind: h.LastErrorKind,
+	}
+	for _, p := range h.Pauses {
+		c.Pauses = append(c.Pauses, newPauseAnswer(p, details))
 	}
 	for _, r := range h.Handlers[:min(len(h.Handlers), maxShown)] {
 		one := handlerAnswer{Seconds: secondsSince(r.Since), Attempt: r.Attempt, Messages: r.Messages, Stuck: r.Stuck, LeftBehind: r.LeftBehind}

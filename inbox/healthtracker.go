@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/inbox/internal/job"
 	"github.com/ackafter/ackafter/inbox/internal/lanes"
 	"github.com/ackafter/ackafter/internal/outsidewindow"
 )
@@ -20,6 +19,7 @@ type healthTracker struct {
 	poolFullSince atomic.Int64 // likewise
 	outside       outsidewindow.Watch
 	ignored       ignoredMessages
+	postponed     postponedMessages
 
 	mu        sync.Mutex
 	runs      []*runHealth
@@ -34,7 +34,6 @@ type healthTracker struct {
 // runHealth is the part of the health that belongs to one Run.
 type runHealth struct {
 	stopping context.Context
-	pause    *job.Pause
 	queue    *lanes.Queue[*task]
 	source   broker.Source
 	lends    time.Duration // see broker.Lender; 0: unknown
@@ -73,6 +72,16 @@ func (t *healthTracker) runEnded(r *runHealth, err error) {
 	if err != nil {
 		t.err = err
 	}
+}
+
+// runContext returns the context of the oldest Run, for a hook whose event concerns all of them.
+func (t *healthTracker) runContext() context.Context {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if len(t.runs) == 0 {
+		return context.Background()
+	}
+	return t.runs[0].stopping
 }
 
 func (t *healthTracker) handlerStarted(messages []*Message) *RunningHandler {
@@ -132,6 +141,7 @@ func (t *healthTracker) fill(h *Health, stuckAfter time.Duration, prepared bool)
 	t.mu.Unlock() // The calls below take other locks.
 
 	t.ignored.fill(h)
+	t.postponed.fill(h)
 	if n := t.lastSuccess.Load(); n != 0 {
 		h.LastSuccess = time.Unix(0, n)
 	}
@@ -178,9 +188,6 @@ func (r *runHealth) fill(h *Health) {
 		h.BlockedLanes = append(h.BlockedLanes, BlockedLane{Lane: l.Lane, Limit: limit, Messages: l.Items, Since: l.Since})
 	}
 	h.NoValidKey = h.NoValidKey || r.invalidKeys.Load() >= manyInvalidKeys
-	if since, cause := r.pause.State(); cause != nil && (!h.Paused || since.Before(h.PausedSince)) {
-		h.Paused, h.PausedSince, h.PauseErr = true, since, cause
-	}
 	if source, ok := r.source.(broker.HealthReporter); ok && r.stopping.Err() == nil { // A stop closes the source.
 		h.SourceErr = errors.Join(h.SourceErr, source.Health())
 	}

@@ -1,6 +1,7 @@
 package inbox
 
 import (
+	"context"
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
@@ -12,7 +13,7 @@ import (
 )
 
 func (r *runner[Tx]) env() job.Env {
-	return job.Env{Consumer: r.c.name, Worker: r.c.cfg.Worker, Log: r.log, DB: r.c.store, Pause: r.pause}
+	return job.Env{Consumer: r.c.name, Worker: r.c.cfg.Worker, Log: r.log, DB: r.c.store, Gate: r.c.gate}
 }
 
 func (r *runner[Tx]) newCrashGuard() *crashguard.Guard {
@@ -28,11 +29,8 @@ func (r *runner[Tx]) newCrashGuard() *crashguard.Guard {
 func (r *runner[Tx]) startJobs() {
 	c, cfg, start := r.c, r.c.cfg, r.goroutines.Go
 	start(r.checkAtStart)
-	start(func() {
-		if err := r.pause.Probe(r.soft, c.store.Check); err != nil {
-			r.fail(err)
-		}
-	})
+	start(func() { c.gate.ProbeDatabase(r.soft, r.probeDatabase) })
+	start(func() { c.gate.Watch(r.soft) })
 	if r.guard != nil {
 		start(func() { r.guard.Heartbeat(r.soft) })
 	}
@@ -67,4 +65,14 @@ func (r *runner[Tx]) startJobs() {
 		}
 		start(func() { keys.Run(r.soft) })
 	}
+}
+
+func (r *runner[Tx]) probeDatabase() error {
+	ctx, cancel := context.WithTimeout(r.soft, job.ProbeTimeout)
+	defer cancel()
+	err := r.c.store.Check(ctx)
+	if job.IsSetupError(err) && r.soft.Err() == nil {
+		r.fail(err)
+	}
+	return err
 }

@@ -13,6 +13,9 @@ import (
 // observe reports the outcome of a message to the health tracker, the log and the hooks.
 func (c *Consumer[Tx]) observe(ctx context.Context, t *task) {
 	c.health.succeeded()
+	if !t.postponedAt.IsZero() && t.result.finished() {
+		c.health.postponed.forget(t.claim.Key)
+	}
 	if t.result.err != nil {
 		c.health.failed(c.errorKind(t.result.err))
 	}
@@ -43,7 +46,7 @@ func (c *Consumer[Tx]) observe(ctx context.Context, t *task) {
 	switch {
 	case t.result.outcome == Dead, t.result.reason == ReasonFailed:
 		e.Attempt = t.failures
-	case t.result.ran:
+	case t.result.ran, t.result.reason == ReasonPostponed:
 		e.Attempt = t.failures + 1
 	}
 	c.logOutcome(ctx, t, e)
@@ -75,7 +78,7 @@ func (c *Consumer[Tx]) logOutcome(ctx context.Context, t *task, e OutcomeEvent) 
 	if e.Reason != "" {
 		attrs = append(attrs, slog.String("reason", string(e.Reason)))
 	}
-	if e.Err != nil && e.Reason != ReasonFailed { // onRetry has logged that one.
+	if e.Err != nil && !t.result.retried() { // onRetry has logged that one.
 		attrs = append(attrs, errorAttrs(e.Err)...)
 	}
 	if h := e.Behind; h != nil {
@@ -145,11 +148,11 @@ func (c *Consumer[Tx]) onRetry(ctx context.Context, t *task, counted bool, delay
 	notify(ctx, c.cfg.Hooks, OnRetry.OnRetry, e)
 }
 
-func (c *Consumer[Tx]) onPause(ctx context.Context, cause error, length time.Duration) {
+func (c *Consumer[Tx]) onPause(cause error, length time.Duration) {
 	if cause != nil {
 		c.health.failed(KindUnavailable)
 	}
-	notify(ctx, c.cfg.Hooks, OnPause.OnPause, PauseEvent{Consumer: c.name, Paused: cause != nil, Err: cause, For: length})
+	notify(c.health.runContext(), c.cfg.Hooks, OnPause.OnPause, PauseEvent{Consumer: c.name, Paused: cause != nil, Err: cause, For: length})
 }
 
 // notify calls method on the hooks that implement H, with a context that never ends.

@@ -46,6 +46,8 @@ type Reason = driver.Reason
 const (
 	// ReasonFailed: an attempt failed, and another one is scheduled.
 	ReasonFailed = driver.ReasonFailed
+	// ReasonPostponed: it waits without having used an attempt, see Postpone and Outage.
+	ReasonPostponed = driver.ReasonPostponed
 	// ReasonStored: Consumer.Park stored it before its first attempt.
 	ReasonStored = driver.ReasonStored
 	// ReasonWaiting: an earlier message of its lane is parked.

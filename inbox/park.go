@@ -20,7 +20,7 @@ import (
 // If failed is nil, the message has not been tried and is due at once. Otherwise failed is the
 // error of its first attempt, usually from Process. The message becomes a dead letter if that
 // error is permanent, ErrConflict or ErrOutsideWindow, or if Retry.MaxAttempts is 1. Otherwise it
-// is due after the delay of Retry. A message without a valid key always becomes a dead letter.
+// is due after the delay of Retry. An error of Postpone, Outage or a pause uses no attempt. A message without a valid key always becomes a dead letter.
 //
 // Park claims the key first, and sets only Outcome and Key in the Result. Outcome is WasParked or
 // Dead, also if the message was already parked. It is Replay if the message has been handled, and
@@ -98,13 +98,16 @@ func (c *Consumer[Tx]) parkRequestFor(t *task, failed error) *parkRequest {
 	case t.keyErr != nil:
 		return deadLetter(ReasonInvalidKey, t.keyErr)
 	}
-	t.failures = 1
+	t.failures = t.failuresWith(failed)
 	if errors.Is(failed, ErrTxEnded) {
 		return deadLetter(ReasonEffectsUnknown, failed)
 	}
 	v, delay := c.nextAttempt(t, t.failures, failed)
 	if v == nil {
 		v = &parkRequest{state: driver.ParkedRetry, reason: ReasonFailed, err: failed, after: delay}
+		if isPostponed(failed) {
+			v.reason = ReasonPostponed
+		}
 	}
 	return v
 }

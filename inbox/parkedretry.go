@@ -39,7 +39,7 @@ func (r *runner[Tx]) startPoller() {
 func (r *runner[Tx]) Enqueue(row *driver.ParkedRecord, d *broker.Delivery) {
 	t := r.c.newParkedTask(row, d)
 	t.suspicion = r.blame.ofRow(row.ID)
-	r.queue.PutAll([]lanes.Incoming[*task]{{Lane: d.Lane, Value: t, Size: row.Message.Size(), Due: true}})
+	r.queue.PutAll([]lanes.Incoming[*task]{{Lane: d.Lane, Value: t, Size: row.Message.Size(), Due: true, First: r.c.gate.Probing()}})
 }
 
 // Dequeue implements retrypoller.Loop.
@@ -61,6 +61,9 @@ var errShortKey = errors.New("inbox: the message's key is stored in a short form
 func (c *Consumer[Tx]) newParkedTask(row *driver.ParkedRecord, d *broker.Delivery) *task {
 	m := row.Message
 	t := &task{message: m, delivery: d, failures: row.Attempts}
+	if row.Reason == ReasonPostponed {
+		t.postponedAt = row.ParkedAt
+	}
 	if row.Reason == ReasonInvalidKey || keylessPattern.MatchString(row.MessageKey) {
 		t.claim, t.keyErr = c.derive(m)
 	} else {

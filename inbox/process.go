@@ -15,7 +15,7 @@ const processTries = 3
 
 // Process handles one message that the caller supplies, as from its own loop, a webhook or a
 // test. It never parks the message or waits for another attempt: the caller decides what to do
-// about an error.
+// about an error. It does wait for Config.RateLimit, until ctx ends.
 //
 // A nil error means that the message is done and Value has the stored result. Outcome is then
 // FirstAttempt, Replay or Filtered, or Conflict under ConflictSkip, or OutsideWindow under
@@ -27,6 +27,7 @@ const processTries = 3
 //   - ErrOutsideWindow, with Outcome OutsideWindow; see OutsideWindowProcess
 //   - ErrInFlight, with Outcome InFlight; try again later
 //   - ErrPoolFull, if other handlers or the application keep all connections; try again later
+//   - ErrPaused; try again after RetryDelay
 //   - ErrTxEnded, if the handler ended the transaction; its effects are then unknown
 //   - ErrNoSchema, ErrSchemaVersion or a *KeyDefinitionError
 //   - the error of ctx or of the database
@@ -38,7 +39,7 @@ func (c *Consumer[Tx]) Process(ctx context.Context, m *broker.Message) (Result, 
 	if m == nil {
 		return Result{}, errors.New("inbox: process: message must not be nil")
 	}
-	if err := c.prepare(ctx); err != nil {
+	if err := c.prepareToRun(ctx); err != nil {
 		return Result{}, err
 	}
 	t := c.newTask(m, nil)
@@ -55,11 +56,22 @@ func (c *Consumer[Tx]) Process(ctx context.Context, m *broker.Message) (Result, 
 	var handlers handlerPool
 	var unknown error // the ErrCommitUnknown of an earlier try
 	for try := 1; ; try++ {
-		tx := &transaction[Tx]{c: c, tasks: []*task{t}, handlers: &handlers}
+		ticket, err := c.admitRequest(ctx)
+		if err != nil {
+			return Result{Key: t.claim.Key}, c.notHandled(ctx, t, errors.Join(unknown, err))
+		}
+		tx := &transaction[Tx]{c: c, tasks: []*task{t}, handlers: &handlers, ticket: ticket}
 		payload := t.payload
-		err := tx.run(ctx)
-		if err == nil && t.payload != payload {
-			continue // The handler needs the form payload.
+		err = tx.run(ctx)
+		be, _ := errors.AsType[*txError](err)
+		culprit := be != nil && len(be.culprits) == 1 && t.result.kind == resultFailed
+		if culprit {
+			t.result.err = c.judge(ctx, t, t.result.err)
+		}
+		c.gate.Done(ticket, tx.verdict(be))
+		if err == nil && (tx.refused || t.payload != payload) {
+			try-- // The message has to wait at the gate again, or the handler needs the form payload.
+			continue
 		}
 		if err == nil {
 			break
@@ -69,16 +81,14 @@ func (c *Consumer[Tx]) Process(ctx context.Context, m *broker.Message) (Result, 
 		} else if errors.Is(err, ErrCommitUnknown) {
 			unknown = err
 		}
-		var be *txError
-		again := errors.As(err, &be) && c.worthRetrying(be)
 		switch {
-		case be != nil && len(be.culprits) == 1 && t.result.kind == resultFailed:
-			return Result{Key: t.claim.Key}, c.notHandled(ctx, t, c.applyClassify(ctx, t, t.result.err))
+		case culprit:
+			return Result{Key: t.claim.Key}, c.notHandled(ctx, t, t.result.err)
 		case ctx.Err() != nil:
 			return Result{Key: t.claim.Key}, c.notHandled(ctx, t, errors.Join(context.Cause(ctx), err))
 		case be != nil && be.stage == stageBegin && errors.Is(err, ErrInFlight):
 			return Result{Key: t.claim.Key, Outcome: InFlight}, c.notHandled(ctx, t, err)
-		case !again || try >= processTries:
+		case be == nil || !c.worthRetrying(be) || try >= processTries:
 			return Result{Key: t.claim.Key}, c.notHandled(ctx, t, err)
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/deadcopy"
 	"github.com/ackafter/ackafter/inbox/internal/job"
 	"github.com/ackafter/ackafter/inbox/internal/lanes"
+	"github.com/ackafter/ackafter/inbox/internal/pause"
 	"github.com/ackafter/ackafter/inbox/internal/replaylog"
 	"github.com/ackafter/ackafter/inbox/internal/retrypoller"
 	"github.com/ackafter/ackafter/internal/retry"
@@ -24,7 +25,8 @@ import (
 // gives running handlers Config.ShutdownTimeout, commits and acks what is done, returns the rest to
 // the broker, and closes src. It returns nil after such a stop, and if someone else closes src.
 //
-// While the database or the broker is unreachable, Run pauses and resumes by itself. It returns an
+// While the database or the broker is unreachable, Run pauses and resumes by itself; PauseReason lists the
+// other pauses. It returns an
 // error only for a problem that needs an operator: missing or outdated tables (ErrNoSchema,
 // ErrSchemaVersion), a changed key function (*KeyDefinitionError), a source that cannot continue,
 // or a conflict under ConflictFail (ErrConflict). If the database rejects the first login, does
@@ -49,16 +51,8 @@ func (c *Consumer[Tx]) Run(ctx context.Context, src broker.Source) (err error) {
 	r.laneLimit.parking = &c.cfg.Parking
 	r.longWaits = make(chan struct{}, max(c.cfg.Workers/2, 1))
 	r.log = c.cfg.Logger.With(slog.String("consumer", c.name))
-	r.pause = job.NewPause(r.log, func(cause error, length time.Duration) { c.onPause(ctx, cause, length) })
-	limits := lanes.Limits{Items: c.cfg.MaxInFlight, Bytes: c.cfg.MaxInFlightBytes}
-	if c.bulk {
-		limits.Least = c.cfg.BatchSize / bulkShare
-	}
-	r.queue = lanes.New(c.cfg.Workers, limits, func(t *task) context.Context { return t.delivery.Context() })
-	if s, ok := c.store.(driver.Sharder); ok {
-		r.queue.Apart = func(a, b *task) bool { return a.claim.Tenant != b.claim.Tenant && s.Sharded() }
-	}
-	r.health = &runHealth{stopping: soft, pause: r.pause, queue: r.queue, source: src}
+	r.queue = c.newQueue()
+	r.health = &runHealth{stopping: soft, queue: r.queue, source: src}
 	if lender, ok := src.(broker.Lender); ok {
 		r.health.lends = lender.Lends()
 	}
@@ -106,6 +100,21 @@ func (c *Consumer[Tx]) Run(ctx context.Context, src broker.Source) (err error) {
 // since a transaction for a few messages costs as much as for one.
 const bulkShare = 8
 
+func (c *Consumer[Tx]) newQueue() *lanes.Queue[*task] {
+	limits := lanes.Limits{Items: c.cfg.MaxInFlight, Bytes: c.cfg.MaxInFlightBytes, PerGroup: c.cfg.WorkersPerTenant}
+	if c.bulk {
+		limits.Least = c.cfg.BatchSize / bulkShare
+	}
+	q := lanes.New(c.cfg.Workers, limits, func(t *task) context.Context { return t.delivery.Context() })
+	if c.cfg.WorkersPerTenant > 0 {
+		q.Group = func(t *task) string { return t.claim.Tenant }
+		q.Apart = func(a, b *task) bool { return a.claim.Tenant != b.claim.Tenant }
+	} else if s, ok := c.store.(driver.Sharder); ok {
+		q.Apart = func(a, b *task) bool { return a.claim.Tenant != b.claim.Tenant && s.Sharded() }
+	}
+	return q
+}
+
 // runner is the state of one Run.
 type runner[Tx any] struct {
 	c   *Consumer[Tx]
@@ -117,7 +126,6 @@ type runner[Tx any] struct {
 	hard     context.Context // ends ShutdownTimeout later
 
 	queue      *lanes.Queue[*task]
-	pause      *job.Pause
 	batchSize  *batchsize.Controller
 	longWaits  chan struct{} // see transaction.begin
 	blame      blameTracker
@@ -151,11 +159,11 @@ func (r *runner[Tx]) fail(err error) {
 func (r *runner[Tx]) waitForDatabase() error {
 	for n := 1; ; n++ {
 		ctx, cancel := context.WithTimeout(r.soft, job.ProbeTimeout)
-		err := r.c.prepare(ctx)
+		err := r.c.prepareToRun(ctx)
 		cancel()
 		switch {
 		case err == nil:
-			r.pause.Committed()
+			r.c.gate.Committed()
 			r.guard.Start(r.soft)
 			return nil
 		case r.soft.Err() != nil:
@@ -163,53 +171,12 @@ func (r *runner[Tx]) waitForDatabase() error {
 		case job.IsSetupError(err), r.rejections.lasting(err):
 			return err
 		case n == 1:
-			r.pause.Start(err)
+			r.c.gate.DatabaseFailed(err)
 		default:
-			r.pause.Remind(err)
+			r.c.gate.Remind(err)
 		}
-		if !retry.Sleep(r.soft, job.ProbeDelay(n)) {
+		if !retry.Sleep(r.soft, pause.ProbeDelay(n)) {
 			return nil
-		}
-	}
-}
-
-// receive moves deliveries from the source into the queue, as far as it has room.
-func (r *runner[Tx]) receive() {
-	for r.pause.Wait(r.soft) {
-		room, ok := r.queue.Room(r.soft)
-		if !ok {
-			return
-		}
-		deliveries, err := r.src.Receive(r.soft, room)
-		incoming := make([]lanes.Incoming[*task], 0, len(deliveries))
-		for _, d := range deliveries {
-			t := r.c.newTask(d.Message, d)
-			switch {
-			case t.filtered() && t.deadLetter == 0:
-				r.ackFiltered(t)
-				continue
-			case t.filtered(): // It is a copy, whose dead letter a worker retries.
-				t.redriven = Filtered
-			case r.health.noteKey(t.keyErr == nil):
-				r.log.LogAttrs(r.hard, slog.LevelError, "inbox: no message has had a valid key, all become dead letters: is the key function right?",
-					slog.String("key", r.c.key.Definition()), slog.Int("messages", manyInvalidKeys), slog.Any("error", t.keyErr))
-			}
-			incoming = append(incoming, lanes.Incoming[*task]{Lane: d.Lane, Value: t, Size: d.Message.Size()})
-		}
-		r.queue.PutAll(incoming)
-		r.watchRecalls(deliveries)
-		switch {
-		case err == nil && len(deliveries) > 0:
-		case err == nil:
-			retry.Sleep(r.soft, retry.MinBackoff) // The source breaks its contract: avoid a busy loop.
-		case r.soft.Err() != nil:
-			return
-		case errors.Is(err, broker.ErrClosed):
-			r.softStop(err)
-			return
-		default:
-			r.fail(fmt.Errorf("receive: %w", err))
-			return
 		}
 	}
 }

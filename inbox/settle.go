@@ -7,12 +7,18 @@ import (
 	"log/slog"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/inbox/internal/pause"
 	"github.com/ackafter/ackafter/internal/connbudget"
 	"github.com/ackafter/ackafter/internal/retry"
 )
 
 // settle acks the messages of a transaction, or decides when they run again.
 func (r *runner[Tx]) settle(tx *transaction[Tx], err *txError) {
+	verdict := tx.verdict(err)
+	if tx.ticket.Probe && verdict == pause.Failed {
+		r.queue.PickAtRandom() // Poison messages often arrive together.
+	}
+	r.c.gate.Done(tx.ticket, verdict)
 	switch {
 	case err == nil:
 		r.laneLimit.committed(tx.tasks, tx.countsLanes)
@@ -64,10 +70,10 @@ func (r *runner[Tx]) done(ctx context.Context, it *item) {
 		return
 	}
 	r.blame.committed(t)
-	retried := res.outcome == WasParked && res.reason == ReasonFailed
+	retried := res.retried()
 	switch {
 	case retried:
-		r.c.onRetry(ctx, t, true, res.after, res.err)
+		r.c.onRetry(ctx, t, res.reason == ReasonFailed, res.after, res.err)
 		r.poller.PollIn(res.after)
 	case res.reason != "" && res.outcome != WasParked:
 		r.copier.Wake()
@@ -91,10 +97,10 @@ func (r *runner[Tx]) ack(ctx context.Context, t *task) {
 	}
 }
 
-// countFailure uses an attempt of a message that its transaction did not park.
+// countFailure schedules the next run of a failed message that its transaction did not park.
 func (r *runner[Tx]) countFailure(it *item, res result) {
 	t := it.Value
-	t.failures++
+	t.failures = t.failuresWith(res.err)
 	it.Keep, it.Alone = true, true
 	if res.reason == ReasonEffectsUnknown {
 		t.mustPark = deadLetter(ReasonEffectsUnknown, res.err)
@@ -106,5 +112,5 @@ func (r *runner[Tx]) countFailure(it *item, res result) {
 		return
 	}
 	it.Delay = delay
-	r.c.onRetry(r.hard, t, true, delay, res.err)
+	r.c.onRetry(r.hard, t, !isPostponed(res.err), delay, res.err)
 }

@@ -28,6 +28,7 @@ type task struct {
 	commitUnknown bool         // a failed COMMIT may have committed its work
 	suspicion     suspicion
 	marks         crashguard.Marks
+	postponedAt   time.Time // when it was first postponed, or zero
 
 	// deadLetter is the id of the dead letter that the message is a copy of. redriveAll
 	// clears it, and sets redriven to the outcome with which the copy is acked.
@@ -81,6 +82,11 @@ const (
 // finished reports whether the message will not run again by itself.
 func (r *result) finished() bool { return r.kind == resultDone && r.outcome != WasParked }
 
+// retried reports whether the message has just been parked for another run of its handler.
+func (r *result) retried() bool {
+	return r.outcome == WasParked && (r.reason == ReasonFailed || r.reason == ReasonPostponed)
+}
+
 // parkRequest says how to park a message. It survives the failure of the transaction that tried to.
 type parkRequest struct {
 	state  driver.ParkedState
@@ -108,7 +114,7 @@ func (t *task) lane() string {
 
 // fresh reports whether the task needs no more than an ordinary first attempt.
 func (t *task) fresh() bool {
-	return t.failures == 0 && t.keyWaits == 0 && t.laneFull == 0 && !t.alone && t.mustPark == nil &&
+	return t.failures == 0 && t.postponedAt.IsZero() && t.keyWaits == 0 && t.laneFull == 0 && !t.alone && t.mustPark == nil &&
 		!t.suspicion.any() && !t.fromParked() && t.deadLetter == 0 && t.redriven == ""
 }
 

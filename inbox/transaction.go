@@ -9,6 +9,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/batchsize"
 	"github.com/ackafter/ackafter/inbox/internal/job"
+	"github.com/ackafter/ackafter/inbox/internal/pause"
 )
 
 const (
@@ -38,6 +39,10 @@ type transaction[Tx any] struct {
 	splitFromBatch bool
 	// countsLanes: the claim checks the limits of its lanes, see laneLimit.
 	countsLanes bool
+
+	ticket  pause.Ticket
+	refused bool // the gate has kept a handler from starting after all
+	failed  bool // an attempt has failed
 
 	// Only Run sets these.
 	items     []*item         // of tasks

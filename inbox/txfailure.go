@@ -9,6 +9,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/job"
+	"github.com/ackafter/ackafter/inbox/internal/pause"
 	"github.com/ackafter/ackafter/internal/retry"
 )
 
@@ -19,7 +20,7 @@ func (r *runner[Tx]) batchFailed(items []*item, err *txError) {
 			it.Keep = true
 		}
 		if !stopped {
-			r.pause.Start(err)
+			r.c.gate.DatabaseFailed(err)
 		}
 		return
 	}
@@ -56,7 +57,7 @@ func (r *runner[Tx]) singleFailed(it *item, err *txError) {
 		it.Keep = false
 	case r.hard.Err() != nil:
 	case r.databaseIsDown(err):
-		r.pause.Start(err)
+		r.c.gate.DatabaseFailed(err)
 	case slices.Contains(err.culprits, t) && t.result.kind == resultFailed:
 		r.culpritFailed(it)
 	case err.stage == stageBegin && (errors.Is(err, ErrInFlight) || r.c.store.Classify(err) == driver.ClassContention):
@@ -68,12 +69,12 @@ func (r *runner[Tx]) singleFailed(it *item, err *txError) {
 		r.retryFree(it, retry.Delay(t.suspicion.failures, retry.MinBackoff, r.longestWait()), err)
 	case err.stage == stageCommit && !errors.Is(err, ErrCommitUnknown) && r.c.store.Classify(err) == driver.ClassMessage:
 		// The handler has violated a deferred constraint.
-		r.countFailure(it, result{err: r.c.applyClassify(r.hard, t, err)})
+		r.countFailure(it, result{err: r.c.judge(r.hard, t, err)})
 	case err.stage == stageBegin && rejectsStatement(err):
 		if r.c.health.lastSuccess.Load() == 0 && unsupported(err) && r.rejections.lasting(err) {
 			r.fail(fmt.Errorf("the database rejects the inbox's SQL: %w", err))
 		}
-		r.pause.Start(err)
+		r.c.gate.DatabaseFailed(err)
 	default:
 		r.ambiguousFailure(it, err)
 	}
@@ -87,14 +88,14 @@ func (r *runner[Tx]) retryFree(it *item, delay time.Duration, err error) {
 
 // longestWait limits the delay of a message that waits through no fault of its own.
 func (r *runner[Tx]) longestWait() time.Duration {
-	return min(max(r.c.cfg.Retry.MaxBackoff, job.MaxProbeDelay), 30*time.Second)
+	return min(max(r.c.cfg.Retry.MaxBackoff, pause.MaxProbeDelay), 30*time.Second)
 }
 
 // culpritFailed uses an attempt of a message whose handler broke the transaction.
 func (r *runner[Tx]) culpritFailed(it *item) {
 	res := it.Value.result
 	if res.reason != ReasonEffectsUnknown {
-		res.err = r.c.applyClassify(r.hard, it.Value, res.err)
+		res.err = r.c.judge(r.hard, it.Value, res.err)
 		r.countFailure(it, res)
 		return
 	}
@@ -120,15 +121,15 @@ func (r *runner[Tx]) ambiguousFailure(it *item, err *txError) {
 		contention: r.c.store.Classify(err) == driver.ClassContention, exhausted: exhausted(err),
 	}) {
 	case blameNobody:
-		r.retryFree(it, job.ProbeDelay(t.suspicion.failures), err)
+		r.retryFree(it, pause.ProbeDelay(t.suspicion.failures), err)
 	case blameDatabase:
-		r.pause.Start(err)
+		r.c.gate.DatabaseFailed(err)
 	case blameMessage:
 		if err.stage != stageBegin {
 			r.countFailure(it, result{err: err})
 			return
 		}
 		// The database rejects the claim itself, so the message is parked without a key.
-		t.keyErr, it.Delay = err, job.MaxProbeDelay
+		t.keyErr, it.Delay = err, pause.MaxProbeDelay
 	}
 }

@@ -22,6 +22,25 @@ type (
 
 	// Horizon is how far the purge has deleted the keys of one source partition.
 	Horizon = driver.Horizon
+
+	// Pause says why a consumer is paused, and since when.
+	Pause = driver.Pause
+
+	// PauseReason is the cause of a Pause. During a pause no handler starts and no attempt is used. Run
+	// keeps the messages that it has received, and receives no more.
+	PauseReason = driver.PauseReason
+)
+
+// The reasons of a pause. Only the first makes a consumer unready.
+const (
+	// PauseDatabase: the database is unavailable.
+	PauseDatabase = driver.PauseDatabase
+	// PauseOperator: "ackafter pause" or package inboxadmin has paused all processes of the consumer.
+	PauseOperator = driver.PauseOperator
+	// PauseDependency: a handler of this process has returned Outage.
+	PauseDependency = driver.PauseDependency
+	// PauseBreaker: the Config.CircuitBreaker of this process has tripped.
+	PauseBreaker = driver.PauseBreaker
 )
 
 // The states of a Record.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/crashguard"
+	"github.com/ackafter/ackafter/inbox/internal/pause"
 	"github.com/ackafter/ackafter/internal/connbudget"
 )
 
@@ -33,6 +34,7 @@ func (w *worker[Tx]) run() {
 	ctx := r.asWorker(r.hard)
 	for tx := w.take(); tx != nil; tx = w.take() {
 		if len(tx.items) > 1 && !tx.lookupOnly && slices.ContainsFunc(tx.tasks, r.isCrashSuspect) {
+			r.c.gate.Done(tx.ticket, pause.Inconclusive)
 			r.runOneByOne(tx.items, nil, false)
 		} else {
 			r.settle(tx, r.transact(ctx, tx))
@@ -54,23 +56,26 @@ func (w *worker[Tx]) take() *transaction[Tx] {
 		return tx
 	}
 	r := w.r
-	if !r.pause.Wait(r.soft) {
-		return nil
+	for r.c.gate.Wait(r.soft, pause.Handle) {
+		var lookupOnly bool
+		var ticket pause.Ticket
+		items := r.queue.Take(r.soft, func() (n int) {
+			n, ticket = r.c.gate.Admit(pause.Handle, r.batchSize.Size())
+			// Replays run no handler, so they can share a transaction. A look-up is no larger
+			// than the streak before it, which bounds the waste when the replays end.
+			lookup := min(w.replays, r.c.lookupSize)
+			if lookupOnly = n > 0 && !ticket.Probe && lookup >= max(r.batchSize.Size(), lookupAfter); lookupOnly {
+				return lookup
+			}
+			return n
+		})
+		if items != nil {
+			tx := r.newTransaction(items...)
+			tx.lookupOnly, tx.worker, tx.ticket = lookupOnly && len(items) > 1, w, ticket
+			return tx
+		}
 	}
-	// Replays run no handler, so they can share a transaction. A look-up is no larger
-	// than the streak before it, which bounds the waste when the replays end.
-	limit, lookup := r.batchSize.Size(), min(w.replays, r.c.lookupSize)
-	lookupOnly := lookup >= max(limit, lookupAfter)
-	if lookupOnly {
-		limit = lookup
-	}
-	items := r.queue.Take(r.soft, limit)
-	if items == nil {
-		return nil
-	}
-	tx := r.newTransaction(items...)
-	tx.lookupOnly, tx.worker = lookupOnly && len(items) > 1, w
-	return tx
+	return nil
 }
 
 func (w *worker[Tx]) countReplays(tasks []*task) {
@@ -110,7 +115,7 @@ func (r *runner[Tx]) transact(ctx context.Context, tx *transaction[Tx]) *txError
 	case err != nil:
 		return &txError{stage: stageBegin, err: err, timedOut: errors.Is(err, context.DeadlineExceeded)}
 	case tx.batch != nil:
-		r.pause.Committed()
+		r.c.gate.Committed()
 	}
 	return nil
 }
@@ -154,11 +159,16 @@ func (r *runner[Tx]) runOneByOne(items, settled []*item, claimTimedOut bool) {
 		lane := it.Value.lane()
 		switch {
 		case slices.Contains(settled, it):
-		case r.soft.Err() != nil, r.pause.Paused(), blocked[lane]:
+		case r.soft.Err() != nil, r.c.gate.Paused(), blocked[lane]:
 			it.Keep = true
 		default:
+			n, ticket := r.c.gate.Admit(pause.Handle, 1)
+			if n == 0 {
+				it.Keep, it.Alone = true, true
+				break
+			}
 			tx := r.newTransaction(it)
-			tx.splitFromBatch = claimTimedOut
+			tx.splitFromBatch, tx.ticket = claimTimedOut, ticket
 			r.settle(tx, r.transact(r.asWorker(r.hard), tx))
 		}
 		if it.Keep {
@@ -211,7 +221,7 @@ func (w *worker[Tx]) commitAndBegin(ctx context.Context, batch driver.Chainer[Tx
 // none, or if the message needs more than an ordinary first attempt.
 func (w *worker[Tx]) takeNext() *transaction[Tx] {
 	r := w.r
-	if r.soft.Err() != nil || r.pause.Paused() || r.batchSize.Size() > 1 {
+	if r.soft.Err() != nil || r.c.gate.Paused() || r.c.cfg.RateLimit > 0 || r.batchSize.Size() > 1 {
 		return nil
 	}
 	items := r.queue.TakeNext()

@@ -74,6 +74,7 @@ type Reason string
 // The reasons. Package inbox describes each.
 const (
 	ReasonFailed              Reason = "attempt failed"
+	ReasonPostponed           Reason = "postponed"
 	ReasonStored              Reason = "not tried yet"
 	ReasonWaiting             Reason = "waits for its lane"
 	ReasonAttempts            Reason = "attempts exhausted"

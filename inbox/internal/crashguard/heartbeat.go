@@ -47,7 +47,7 @@ func (g *Guard) Close(ctx context.Context) {
 		return
 	}
 	defer ownRuns.Delete(g.self.ID)
-	if !g.registered || g.cfg.Pause.Paused() {
+	if !g.registered || g.cfg.DatabaseIsDown() {
 		return // An unavailable database must not delay the stop.
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), heartbeatTimeout)

@@ -1,5 +1,5 @@
 // Package job holds what the loop and its background jobs share: access to the database's state,
-// the pause during an outage, and logging that does not repeat itself.
+// the consumer's pauses, and logging that does not repeat itself.
 package job
 
 import (
@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/pause"
 )
 
 const (
@@ -32,9 +33,18 @@ type Env struct {
 	// Worker names this process.
 	Worker string
 	// Log has the consumer's name as an attribute.
-	Log   *slog.Logger
-	DB    Database
-	Pause *Pause
+	Log  *slog.Logger
+	DB   Database
+	Gate *pause.Gate
+}
+
+// WaitForDatabase waits for the end of a pause for the database. It returns false if ctx has ended.
+func (e Env) WaitForDatabase(ctx context.Context) bool { return e.Gate.Wait(ctx, pause.Job) }
+
+// DatabaseIsDown reports whether such a pause is in progress.
+func (e Env) DatabaseIsDown() bool {
+	_, cause := e.Gate.Database()
+	return cause != nil
 }
 
 // Responds reports whether the database answers a probe, even if with an error.

@@ -18,7 +18,7 @@ func BenchmarkLongLane(b *testing.B) {
 					q.Put("a", "x", 1)
 				}
 				for k := 0; k < n; {
-					items := q.Take(b.Context(), 1)
+					items := q.Take(b.Context(), upTo(1))
 					k += len(items)
 					q.Finish(items)
 				}

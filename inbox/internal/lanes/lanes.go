@@ -17,6 +17,9 @@ type Limits struct {
 	// Least is how many items a Take may get even if that is more than its fair share. It is for
 	// items that cost less together.
 	Least int
+
+	// PerGroup is for Queue.Group.
+	PerGroup int
 }
 
 // Queue holds items in lanes. A lane is ready if it has items, no worker has taken any of them,
@@ -29,6 +32,9 @@ type Queue[T any] struct {
 	// Apart, if set, reports whether one Take must not return both values. Set it before the first Take.
 	// It must not call the queue.
 	Apart func(a, b T) bool
+	// Group, if set, names the group of a value, or returns "" for none. At most Limits.PerGroup workers
+	// have items of one group. Apart must separate the groups. The rules of Apart apply.
+	Group func(T) string
 
 	mu       sync.Mutex
 	hasReady *sync.Cond // there are ready lanes, or closed changed
@@ -37,7 +43,8 @@ type Queue[T any] struct {
 	lanes    map[string]*lane[T]
 	ready    []*lane[T] // in the order in which they became ready, but see setReady
 	delayed  map[*lane[T]]struct{}
-	waiting  int // items in ready lanes
+	working  map[string]int // Takes that are not finished, by group
+	waiting  int            // items in ready lanes
 	held     int
 	bytes    int64
 	first    *Item[T] // of all items, in the order in which they were put
@@ -86,7 +93,7 @@ type Item[T any] struct {
 // that ends, the item's delay ends too.
 func New[T any](workers int, limits Limits, end func(T) context.Context) *Queue[T] {
 	q := &Queue[T]{limits: limits, workers: max(workers, 1), end: end,
-		lanes: map[string]*lane[T]{}, delayed: map[*lane[T]]struct{}{}}
+		lanes: map[string]*lane[T]{}, delayed: map[*lane[T]]struct{}{}, working: map[string]int{}}
 	q.hasReady, q.hasRoom = sync.NewCond(&q.mu), sync.NewCond(&q.mu)
 	return q
 }
@@ -98,6 +105,8 @@ type Incoming[T any] struct {
 	Size  int
 	// Due says that the value has waited elsewhere, and need not wait for all others here.
 	Due bool
+	// First puts a new lane ahead of all others.
+	First bool
 }
 
 // PutAll appends values to their lanes atomically. It never blocks and ignores the limits, so
@@ -131,6 +140,9 @@ func (q *Queue[T]) put(in *Incoming[T], now time.Time) {
 	q.largest = max(q.largest-q.largest/64, it.size) // Decay, so that one huge item does not count for ever.
 	switch {
 	case l.busy, l.timer != nil:
+	case len(l.items) == 1 && in.First:
+		q.waiting++
+		q.ready = slices.Insert(q.ready, 0, l)
 	case len(l.items) == 1:
 		q.setReady(l)
 	default:
@@ -204,80 +216,14 @@ func (q *Queue[T]) roomByBytes() int {
 	return int(max(left/q.largest, 1))
 }
 
-// Take waits for ready lanes and takes up to limit items from their fronts. It takes no more than
-// this worker's share of the ready items, or Limits.Least. It returns nil if ctx ends or the
-// queue is closed. The caller must pass the items to Finish.
-func (q *Queue[T]) Take(ctx context.Context, limit int) []*Item[T] {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	for len(q.ready) == 0 {
-		if ctx.Err() != nil || q.closed {
-			return nil
-		}
-		q.takers++
-		q.signal()
-		q.wait(ctx, q.hasReady)
-		q.takers--
-	}
-	if ctx.Err() != nil || q.closed {
-		return nil
-	}
-	return q.take(limit)
-}
-
-// TakeNext takes one item without waiting. It returns nil if there is none, or if the next one is
-// marked Alone.
-func (q *Queue[T]) TakeNext() []*Item[T] {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if q.closed || len(q.ready) == 0 || q.ready[0].items[0].Alone {
-		return nil
-	}
-	return q.take(1)
-}
-
-// take needs at least one ready lane.
-func (q *Queue[T]) take(limit int) []*Item[T] {
-	usable := min(q.workers, len(q.ready)) // A lane has at most one worker.
-	share := (q.waiting + usable - 1) / usable
-	limit = max(1, min(limit, max(share, q.limits.Least)))
-	taken := make([]*Item[T], 0, limit)
-	var later []*lane[T] // ready, but not to be mixed with what is taken
-	for len(taken) < limit && len(q.ready) > 0 {
-		l := q.ready[0]
-		q.ready = q.ready[1:]
-		alone := l.items[0].Alone
-		if len(taken) > 0 && (alone || q.apart(taken[0], l.items[0])) {
-			later = append(later, l)
-			continue
-		}
-		q.waiting -= len(l.items)
-		n := min(limit-len(taken), len(l.items))
-		if alone {
-			n, limit = 1, 1
-			l.items[0].Alone = false
-		}
-		if i := slices.IndexFunc(l.items[:n], func(it *Item[T]) bool { return q.apart(l.items[0], it) }); i > 0 {
-			n = i
-		}
-		taken = append(taken, l.items[:n]...)
-		clear(l.items[:n])
-		l.items = l.items[n:]
-		l.busy = true
-	}
-	if len(later) > 0 {
-		q.ready = append(later, q.ready...)
-	}
-	return taken
-}
-
-func (q *Queue[T]) apart(a, b *Item[T]) bool { return q.Apart != nil && q.Apart(a.Value, b.Value) }
-
 // Finish frees the lanes of taken items. It puts the items with Keep back at the front of their
 // lanes and drops the others. It needs all items of a Take at once, in their order.
 func (q *Queue[T]) Finish(items []*Item[T]) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	if len(items) > 0 {
+		q.countWorker(items[0], -1)
+	}
 	var front []*lane[T]
 	for len(items) > 0 {
 		l := items[0].lane

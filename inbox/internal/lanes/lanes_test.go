@@ -31,12 +31,12 @@ func TestOrderWithinLane(t *testing.T) {
 		for _, v := range []string{"a1", "a2", "b1", "a3"} {
 			q.Put(v[:1], v, 1)
 		}
-		got := q.Take(t.Context(), 2)
+		got := q.Take(t.Context(), upTo(2))
 		if values(got) != "a1 a2 " {
 			t.Fatalf("took %q", values(got))
 		}
 		q.Put("a", "a4", 1)
-		other := q.Take(t.Context(), 10)
+		other := q.Take(t.Context(), upTo(10))
 		if values(other) != "b1 " {
 			t.Fatalf("a busy lane must not be handed out: took %q", values(other))
 		}
@@ -44,7 +44,7 @@ func TestOrderWithinLane(t *testing.T) {
 		q.Finish(got)
 		q.Finish(other)
 		start := time.Now()
-		got = q.Take(t.Context(), 10)
+		got = q.Take(t.Context(), upTo(10))
 		if values(got) != "a2 a3 a4 " || time.Since(start) != time.Second {
 			t.Fatalf("after %v took %q, want a2 a3 a4 after its delay", time.Since(start), values(got))
 		}
@@ -60,7 +60,7 @@ func TestNoLaneIsItsOwn(t *testing.T) {
 	q := lanes.New(2, lanes.Limits{}, never)
 	q.Put("", "x", 1)
 	q.Put("", "y", 1)
-	x, y := q.Take(t.Context(), 9), q.Take(t.Context(), 9)
+	x, y := q.Take(t.Context(), upTo(9)), q.Take(t.Context(), upTo(9))
 	if values(x) != "x " || values(y) != "y " {
 		t.Errorf("two workers took %q and %q: each should get its share", values(x), values(y))
 	}
@@ -75,7 +75,7 @@ func TestLeast(t *testing.T) {
 	}
 	var took []string
 	for _, limit := range []int{9, 1, 9} {
-		took = append(took, values(q.Take(t.Context(), limit)))
+		took = append(took, values(q.Take(t.Context(), upTo(limit))))
 	}
 	if want := []string{"a b ", "c ", "d e "}; !slices.Equal(took, want) {
 		t.Errorf("took %q, want %q", took, want)
@@ -95,7 +95,7 @@ func TestLimits(t *testing.T) {
 		if _, ok := q.Room(ctx); ok {
 			t.Fatal("there is room beyond the bound on bytes")
 		}
-		items := q.Take(t.Context(), 1)
+		items := q.Take(t.Context(), upTo(1))
 		go func() {
 			<-time.After(time.Hour)
 			q.Finish(items)
@@ -112,13 +112,13 @@ func TestLostEndsDelay(t *testing.T) {
 		ctx, lose := context.WithCancel(t.Context())
 		q := lanes.New(1, lanes.Limits{}, func(string) context.Context { return ctx })
 		q.Put("a", "old", 1)
-		items := q.Take(t.Context(), 1)
+		items := q.Take(t.Context(), upTo(1))
 		items[0].Keep, items[0].Delay = true, time.Hour
 		q.Finish(items)
 		q.Put("a", "new", 1)
 		lose()
 		start := time.Now()
-		if got := values(q.Take(t.Context(), 9)); got != "old new " || time.Since(start) != 0 {
+		if got := values(q.Take(t.Context(), upTo(9))); got != "old new " || time.Since(start) != 0 {
 			t.Errorf("took %q after %v", got, time.Since(start))
 		}
 	})
@@ -130,18 +130,18 @@ func TestAloneIsNotMixed(t *testing.T) {
 	for _, v := range []string{"a1", "a2", "b1", "c1"} {
 		q.Put(v[:1], v, 1)
 	}
-	got := q.Take(t.Context(), 1)
+	got := q.Take(t.Context(), upTo(1))
 	got[0].Keep, got[0].Alone = true, true
 	q.Finish(got) // a1 is back, behind b and c
-	if got = q.Take(t.Context(), 9); values(got) != "b1 c1 " {
+	if got = q.Take(t.Context(), upTo(9)); values(got) != "b1 c1 " {
 		t.Errorf("took %q: an item that is to run alone is mixed with others", values(got))
 	}
 	q.Finish(got)
-	if got = q.Take(t.Context(), 9); values(got) != "a1 " {
+	if got = q.Take(t.Context(), upTo(9)); values(got) != "a1 " {
 		t.Errorf("took %q, want a1 alone", values(got))
 	}
 	q.Finish(got)
-	if got = q.Take(t.Context(), 9); values(got) != "a2 " {
+	if got = q.Take(t.Context(), upTo(9)); values(got) != "a2 " {
 		t.Errorf("took %q", values(got))
 	}
 }
@@ -161,7 +161,7 @@ func TestFront(t *testing.T) {
 		t.Errorf("holds %d items, want 5", n)
 	}
 	next = q.TakeNext()
-	if got := values(next) + values(q.Take(t.Context(), 9)); got != "a1 b1 c1 " {
+	if got := values(next) + values(q.Take(t.Context(), upTo(9))); got != "a1 b1 c1 " {
 		t.Errorf("took %q, want a1 b1 c1", got)
 	}
 	rest := q.Close()
@@ -197,8 +197,8 @@ func TestCloseReturnsTheRest(t *testing.T) {
 		for _, lane := range []string{"a", "", "b", ""} {
 			q.Put(lane, "v"+lane, 1)
 		}
-		taken := q.Take(t.Context(), 1)
-		delayed := q.Take(t.Context(), 1)
+		taken := q.Take(t.Context(), upTo(1))
+		delayed := q.Take(t.Context(), upTo(1))
 		delayed[0].Keep, delayed[0].Delay = true, time.Hour
 		q.Finish(delayed)
 		if rest := q.Close(); len(rest) != 3 {
@@ -209,7 +209,7 @@ func TestCloseReturnsTheRest(t *testing.T) {
 		if n, b := q.Held(); n != 0 || b != 0 {
 			t.Errorf("holds %d items, %d bytes at the end", n, b)
 		}
-		if q.Put("a", "late", 1) || q.Take(t.Context(), 1) != nil || q.Close() != nil {
+		if q.Put("a", "late", 1) || q.Take(t.Context(), upTo(1)) != nil || q.Close() != nil {
 			t.Error("a closed queue must take and give nothing")
 		}
 		if _, ok := q.Room(t.Context()); ok {
@@ -225,10 +225,10 @@ func TestRemove(t *testing.T) {
 		for _, v := range []string{"a1-", "a2", "a3-"} {
 			q.Put("a", v, 1)
 		}
-		busy := q.Take(t.Context(), 1)
+		busy := q.Take(t.Context(), upTo(1))
 		q.Put("d", "d1-", 1)
 		q.Put("d", "d2", 1)
-		delayed := q.Take(t.Context(), 1)
+		delayed := q.Take(t.Context(), upTo(1))
 		delayed[0].Keep, delayed[0].Delay = true, time.Hour
 		q.Finish(delayed)
 		for _, v := range []string{"b1", "b2-", "b3-"} {
@@ -251,7 +251,7 @@ func TestRemove(t *testing.T) {
 		start := time.Now()
 		var rest []string
 		for range 4 {
-			items := q.Take(t.Context(), 10)
+			items := q.Take(t.Context(), upTo(10))
 			for _, it := range items {
 				rest = append(rest, it.Value)
 			}
@@ -270,7 +270,7 @@ func TestRemove(t *testing.T) {
 		for range 10 { // Lanes that became empty work as before.
 			q.Put("c", "c2", 1)
 		}
-		if got := q.Take(t.Context(), 20); len(got) != 10 {
+		if got := q.Take(t.Context(), upTo(20)); len(got) != 10 {
 			t.Errorf("took %d of 10", len(got))
 		}
 	})
@@ -290,7 +290,7 @@ func TestManyWorkers(t *testing.T) {
 	for range workers {
 		wg.Go(func() {
 			for {
-				items := q.Take(ctx, 7)
+				items := q.Take(ctx, upTo(7))
 				if items == nil {
 					return
 				}
@@ -369,14 +369,14 @@ func TestOldest(t *testing.T) {
 			<-time.After(time.Second)
 		}
 		want(0, true)
-		taken := q.Take(t.Context(), 1) // a0
+		taken := q.Take(t.Context(), upTo(1)) // a0
 		want(0, true)
 		q.Finish(taken)
 		want(1*time.Second, true)
 		q.Remove(func(v string) bool { return v == "b2" || v == "4" })
 		want(1*time.Second, true)
 		for range 3 {
-			taken = append(taken[:0], q.Take(t.Context(), 1)...)
+			taken = append(taken[:0], q.Take(t.Context(), upTo(1))...)
 			taken[0].Keep, taken[0].Delay = true, time.Minute
 			q.Finish(taken)
 		}
@@ -395,7 +395,7 @@ func TestPutAll(t *testing.T) {
 		q := lanes.New(2, lanes.Limits{}, never)
 		took := make(chan string, 2)
 		for range 2 {
-			go func() { took <- values(q.Take(t.Context(), 9)) }()
+			go func() { took <- values(q.Take(t.Context(), upTo(9))) }()
 		}
 		synctest.Wait()
 		var in []lanes.Incoming[string]
@@ -423,7 +423,7 @@ func TestAllocations(t *testing.T) { //nolint:paralleltest // AllocsPerRun count
 	}
 	per := testing.AllocsPerRun(100, func() {
 		q.PutAll(in)
-		q.Finish(q.Take(t.Context(), len(in)))
+		q.Finish(q.Take(t.Context(), upTo(len(in))))
 	}) / float64(len(in))
 	if per > 2.5 { // The item and its lane.
 		t.Errorf("%.1f allocations an item", per)
@@ -446,13 +446,13 @@ func TestRoomWorthWhile(t *testing.T) {
 		}
 		go receive()
 		for i := range 3 {
-			q.Finish(q.Take(t.Context(), 1))
+			q.Finish(q.Take(t.Context(), upTo(1)))
 			synctest.Wait()
 			if len(rooms) > 0 {
 				t.Fatalf("told of room for %d items after %d were done", <-rooms, i+1)
 			}
 		}
-		q.Finish(q.Take(t.Context(), 1))
+		q.Finish(q.Take(t.Context(), upTo(1)))
 		synctest.Wait()
 		if n := <-rooms; n != 4 {
 			t.Errorf("room for %d, want 4", n)
@@ -460,7 +460,7 @@ func TestRoomWorthWhile(t *testing.T) {
 		for range 3 {
 			q.Put("a", "a", 1)
 		}
-		taken := q.Take(t.Context(), 1)
+		taken := q.Take(t.Context(), upTo(1))
 		go receive()
 		synctest.Wait()
 		if len(rooms) > 0 {
@@ -470,7 +470,7 @@ func TestRoomWorthWhile(t *testing.T) {
 		idle := make(chan struct{})
 		go func() { // Its lane is busy: another worker has nothing to do.
 			defer close(idle)
-			q.Take(ctx, 1)
+			q.Take(ctx, upTo(1))
 		}()
 		synctest.Wait()
 		if n := <-rooms; n != 1 {
@@ -488,7 +488,9 @@ func TestDueItemsTakeEverySecondPlace(t *testing.T) {
 	for _, v := range strings.Fields("n1 n2 n3 n4 n5 d1 d2 d3") {
 		q.PutAll([]lanes.Incoming[string]{{Value: v, Due: v[0] == 'd'}})
 	}
-	if got, want := values(q.Take(t.Context(), 8)), "n1 d1 n2 d2 n3 d3 n4 n5 "; got != want {
+	if got, want := values(q.Take(t.Context(), upTo(8))), "n1 d1 n2 d2 n3 d3 n4 n5 "; got != want {
 		t.Errorf("took %q, want %q", got, want)
 	}
 }
+
+func upTo(n int) func() int { return func() int { return n } }

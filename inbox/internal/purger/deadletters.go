@@ -31,7 +31,7 @@ type DeadLetters struct {
 
 // Run purges until ctx ends.
 func (d DeadLetters) Run(ctx context.Context) {
-	for delay := retry.Jitter(time.Minute); retry.Sleep(ctx, delay) && d.Pause.Wait(ctx); {
+	for delay := retry.Jitter(time.Minute); retry.Sleep(ctx, delay) && d.WaitForDatabase(ctx); {
 		callCtx, cancel := context.WithTimeout(ctx, job.StatementTimeout)
 		n, err := d.Store.PurgeDead(callCtx, d.Consumer, d.Retention, d.KeepBlocking, deadLimit)
 		cancel()

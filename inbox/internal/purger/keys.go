@@ -45,7 +45,7 @@ func (k Keys) Run(ctx context.Context) {
 	request := driver.PurgeRequest{Limit: k.Limit, Grace: k.Grace, Worker: k.Worker + "#" + strconv.FormatUint(uint64(rand.Uint32()), 16)}
 	failures := job.FailureLog{Failed: "inbox: expired keys cannot be purged", Recovered: "inbox: expired keys are purged again"}
 	deleted := 0
-	for delay := rand.N(k.Every); retry.Sleep(ctx, delay) && k.Pause.Wait(ctx); {
+	for delay := rand.N(k.Every); retry.Sleep(ctx, delay) && k.WaitForDatabase(ctx); {
 		start := time.Now()
 		stepCtx, cancel := context.WithTimeout(ctx, job.StatementTimeout)
 		step, err := k.Store.Purge(stepCtx, request)

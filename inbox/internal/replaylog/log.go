@@ -155,7 +155,7 @@ func (l *Log) Run(ctx context.Context) {
 // Save saves the new replays, even if ctx has ended. It does nothing during an outage, so that it
 // does not delay a stop. It must not be called while Run runs.
 func (l *Log) Save(ctx context.Context) {
-	if l == nil || l.cfg.Pause.Paused() {
+	if l == nil || l.cfg.DatabaseIsDown() {
 		return
 	}
 	report := l.takeReport()

@@ -18,6 +18,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/job"
+	"github.com/ackafter/ackafter/inbox/internal/pause"
 	"github.com/ackafter/ackafter/internal/retry"
 )
 
@@ -87,9 +88,9 @@ func New(cfg Config) *Poller {
 
 // Run polls until ctx ends and then returns nil. It returns early with a job.IsSetupError.
 func (p *Poller) Run(ctx context.Context) error {
-	for p.cfg.Pause.Wait(ctx) && p.waitForWork(ctx) {
+	for p.cfg.Gate.Wait(ctx, pause.Lease) && p.waitForWork(ctx) {
 		p.release(ctx, job.PollTimeout)
-		if !p.isDue() {
+		if !p.isDue() || !p.cfg.Gate.Allows(pause.Lease) {
 			continue
 		}
 		if err := p.poll(ctx); err != nil {
@@ -158,6 +159,9 @@ func (p *Poller) poll(ctx context.Context) error {
 	}
 	limit := maxLeased - p.leased
 	p.mu.Unlock()
+	if p.cfg.Gate.Probing() {
+		limit = 1 // It is for a probe.
+	}
 	if len(expired) > 0 {
 		return nil // Our workers are too busy: let other processes lease these rows.
 	}
@@ -175,7 +179,7 @@ func (p *Poller) poll(ctx context.Context) error {
 	}
 	if p.paused {
 		p.paused = false
-		p.cfg.Pause.Committed()
+		p.cfg.Gate.Committed()
 	}
 	p.failures.Note(ctx, p.cfg.Env, nil)
 	// Count from now, so that a slow call does not return expired rows. The claim checks the lease.
@@ -184,7 +188,7 @@ func (p *Poller) poll(ctx context.Context) error {
 		p.enqueue(ctx, &leased.Rows[i], until)
 	}
 	if next := leased.Next; next >= 0 {
-		if len(leased.Rows) < limit {
+		if len(leased.Rows) < limit || p.cfg.Gate.Probing() {
 			next = max(next, minInterval)
 		}
 		p.PollIn(next)
@@ -203,7 +207,7 @@ func (p *Poller) failed(ctx context.Context, err error, timedOut bool) {
 	}
 	p.paused, p.successes = true, successes
 	p.PollIn(0)
-	p.cfg.Pause.Start(err)
+	p.cfg.Gate.DatabaseFailed(err)
 }
 
 func (p *Poller) enqueue(ctx context.Context, row *driver.ParkedRecord, until time.Time) {

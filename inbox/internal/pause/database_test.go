@@ -1,14 +1,15 @@
-package job_test
+package pause_test
 
 import (
 	"context"
 	"errors"
 	"log/slog"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/ackafter/ackafter/inbox/internal/job"
+	"github.com/ackafter/ackafter/inbox/internal/pause"
 )
 
 // A probe that fails after a commit has ended the pause does not begin another outage.
@@ -16,13 +17,13 @@ func TestStaleProbe(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var causes []error
-		p := job.NewPause(slog.New(slog.DiscardHandler), func(cause error, _ time.Duration) { causes = append(causes, cause) })
+		p := pause.New(pause.Config{Log: slog.New(slog.DiscardHandler), OnDatabase: func(cause error, _ time.Duration) { causes = append(causes, cause) }})
 		ctx, cancel := context.WithCancel(t.Context())
-		done := make(chan error)
-		go func() {
-			done <- p.Probe(ctx, func(context.Context) error { <-time.After(time.Second); return errors.New("no connection") })
-		}()
-		p.Start(errors.New("one connection broke"))
+		var probing sync.WaitGroup
+		probing.Go(func() {
+			p.ProbeDatabase(ctx, func() error { <-time.After(time.Second); return errors.New("no connection") })
+		})
+		p.DatabaseFailed(errors.New("one connection broke"))
 		<-time.After(500 * time.Millisecond) // The probe is in progress.
 		p.Committed()
 		<-time.After(10 * time.Second)
@@ -31,8 +32,6 @@ func TestStaleProbe(t *testing.T) {
 			t.Errorf("one outage gave the events %v", causes)
 		}
 		cancel()
-		if err := <-done; err != nil {
-			t.Error(err)
-		}
+		probing.Wait()
 	})
 }

@@ -1,0 +1,125 @@
+package lanes
+
+import (
+	"context"
+	"math/rand/v2"
+	"slices"
+)
+
+// Take waits for ready lanes and takes items from their fronts. When there are some, it calls limit for the
+// most that it may take, which can be 0. limit must not call the queue. Take takes no more than this
+// worker's share of the ready items, or Limits.Least. It returns nil if ctx ends or the queue is closed. The
+// caller must pass the items to Finish.
+func (q *Queue[T]) Take(ctx context.Context, limit func() int) []*Item[T] {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for ctx.Err() == nil && !q.closed {
+		if q.bringToFront() {
+			return q.take(limit())
+		}
+		q.takers++
+		q.signal()
+		q.wait(ctx, q.hasReady)
+		q.takers--
+	}
+	return nil
+}
+
+// TakeNext takes one item without waiting. It returns nil if there is none, or if the next one is
+// marked Alone.
+func (q *Queue[T]) TakeNext() []*Item[T] {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.closed || !q.bringToFront() || q.ready[0].items[0].Alone {
+		return nil
+	}
+	return q.take(1)
+}
+
+// HasReady reports whether Take would find an item at once.
+func (q *Queue[T]) HasReady() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.bringToFront()
+}
+
+// PickAtRandom lets the next Take begin with a random one of the ready lanes.
+func (q *Queue[T]) PickAtRandom() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if len(q.ready) > 0 {
+		q.moveToFront(rand.N(len(q.ready))) //nolint:gosec // G404: the choice needs no secret.
+	}
+}
+
+// bringToFront moves the first ready lane whose group may have another worker to the front. It returns
+// false if there is none.
+func (q *Queue[T]) bringToFront() bool {
+	if q.Group == nil {
+		return len(q.ready) > 0
+	}
+	i := slices.IndexFunc(q.ready, func(l *lane[T]) bool { return q.working[q.Group(l.items[0].Value)] < q.limits.PerGroup })
+	if i > 0 {
+		q.moveToFront(i)
+	}
+	return i >= 0
+}
+
+func (q *Queue[T]) moveToFront(i int) {
+	l := q.ready[i]
+	copy(q.ready[1:], q.ready[:i])
+	q.ready[0] = l
+}
+
+// countWorker adds n to the workers of an item's group.
+func (q *Queue[T]) countWorker(it *Item[T], n int) {
+	if q.Group == nil {
+		return
+	}
+	if group := q.Group(it.Value); group != "" {
+		if q.working[group] += n; q.working[group] == 0 {
+			delete(q.working, group)
+		}
+	}
+}
+
+// take needs at least one ready lane.
+func (q *Queue[T]) take(limit int) []*Item[T] {
+	if limit <= 0 {
+		return nil
+	}
+	usable := min(q.workers, len(q.ready)) // A lane has at most one worker.
+	share := (q.waiting + usable - 1) / usable
+	limit = max(1, min(limit, max(share, q.limits.Least)))
+	taken := make([]*Item[T], 0, limit)
+	var later []*lane[T] // ready, but not to be mixed with what is taken
+	for len(taken) < limit && len(q.ready) > 0 {
+		l := q.ready[0]
+		q.ready = q.ready[1:]
+		alone := l.items[0].Alone
+		if len(taken) > 0 && (alone || q.apart(taken[0], l.items[0])) {
+			later = append(later, l)
+			continue
+		}
+		q.waiting -= len(l.items)
+		n := min(limit-len(taken), len(l.items))
+		if alone {
+			n, limit = 1, 1
+			l.items[0].Alone = false
+		}
+		if i := slices.IndexFunc(l.items[:n], func(it *Item[T]) bool { return q.apart(l.items[0], it) }); i > 0 {
+			n = i
+		}
+		taken = append(taken, l.items[:n]...)
+		clear(l.items[:n])
+		l.items = l.items[n:]
+		l.busy = true
+	}
+	if len(later) > 0 {
+		q.ready = append(later, q.ready...)
+	}
+	q.countWorker(taken[0], 1)
+	return taken
+}
+
+func (q *Queue[T]) apart(a, b *Item[T]) bool { return q.Apart != nil && q.Apart(a.Value, b.Value) }

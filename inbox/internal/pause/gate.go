@@ -1,0 +1,252 @@
+// Package pause decides whether a consumer may start work now. Its Gate is the one check before a
+// transaction. Each reason to wait has a file:
+//
+//   - database.go: the database is unavailable. Everything waits.
+//   - stored.go: an operator has paused the consumer.
+//   - outage.go: a dependency is down, or the circuit breaker has tripped. Single messages probe.
+//   - rate.go: the rate limit. It delays handlers, but is not reported as a pause.
+package pause
+
+import (
+	"context"
+	"log/slog"
+	"math"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/retry"
+)
+
+// Config configures a Gate.
+type Config struct {
+	Consumer, Worker string
+	// Log has the consumer's name as an attribute.
+	Log *slog.Logger
+	// OnDatabase gets the cause when an outage of the database begins, and nil and its length when it ends.
+	OnDatabase func(cause error, length time.Duration)
+	// Store is nil if the consumer's store keeps no pauses. Classify is that store's.
+	Store    driver.Pauser
+	Classify func(error) driver.Class
+	// Breaker and Rate are CircuitBreaker and RateLimit of inbox.Config.
+	Breaker bool
+	Rate    float64
+}
+
+// Gate holds the reasons for which one consumer waits. Its methods may be called concurrently.
+type Gate struct {
+	cfg Config
+	// paused is true while there is a reason, so that the checks take no lock in normal work.
+	paused atomic.Bool
+	store  storeSync
+
+	mu       sync.Mutex
+	changed  chan struct{}   // closed and replaced when a wait may have become shorter
+	running  context.Context // ends and is replaced when a pause begins
+	stop     context.CancelFunc
+	database databaseOutage
+	operator *driver.Pause
+	outage   outage
+	rate     *rateLimit // nil without a limit
+}
+
+// New returns a Gate that is open.
+func New(cfg Config) *Gate {
+	g := &Gate{cfg: cfg, changed: make(chan struct{}), rate: newRateLimit(cfg.Rate)}
+	g.store.lock = make(chan struct{}, 1)
+	g.running, g.stop = context.WithCancel(context.Background())
+	return g
+}
+
+// Work is a kind of work that waits at the gate.
+type Work int
+
+// The kinds of work.
+const (
+	Job     Work = iota // a background job that runs no handler
+	Receive             // taking messages from the source
+	Lease               // taking messages from the parked table
+	Handle              // a transaction of a worker
+	Request             // a call of Process, which finds out for itself whether the database works
+)
+
+// indefinitely is a wait that only a change of state ends.
+const indefinitely = time.Duration(math.MaxInt64)
+
+// delay returns how long w has to wait for reasons other than the database. The caller holds g.mu.
+func (g *Gate) delay(w Work) time.Duration {
+	switch {
+	case w == Job:
+		return 0
+	case g.operator != nil:
+		return indefinitely
+	case w == Receive, w == Lease:
+		return g.outage.delay(w)
+	}
+	return max(g.outage.delay(w), g.rate.delay())
+}
+
+// update publishes a change of state. began says that a pause has begun. The caller holds g.mu.
+func (g *Gate) update(began bool) {
+	g.paused.Store(g.database.down || g.operator != nil || g.outage.reason != "")
+	close(g.changed)
+	g.changed = make(chan struct{})
+	if began {
+		g.stop()
+		g.running, g.stop = context.WithCancel(context.Background())
+	}
+}
+
+// Paused reports whether there is any reason for a pause.
+func (g *Gate) Paused() bool { return g.paused.Load() }
+
+// unrestricted reports whether all work may start.
+func (g *Gate) unrestricted() bool { return g.rate == nil && !g.paused.Load() }
+
+// Probing reports whether only single messages may run, to test whether an outage has ended.
+func (g *Gate) Probing() bool {
+	if !g.Paused() {
+		return false
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.outage.reason != ""
+}
+
+// Allows reports whether w may start now, if Wait has let it pass the database's pause.
+func (g *Gate) Allows(w Work) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.delay(w) <= 0
+}
+
+// Wait waits until w may start. It returns false if ctx has ended. A Request waits only for the rate limit;
+// ask Refusal afterwards.
+//
+// When a pause for the database ends, all that waited get a turn, even if the next pause has begun. Otherwise
+// one message or job that keeps failing would starve the others, whose success shows that the database works.
+func (g *Gate) Wait(ctx context.Context, w Work) bool {
+	for waitsFor := 0; !g.unrestricted(); {
+		g.mu.Lock()
+		delay, changed := g.delay(w), g.changed
+		if w == Request && g.refusal() != nil {
+			delay = 0
+		} else if d := &g.database; w != Request && d.down && (waitsFor == 0 || waitsFor == d.pauses) {
+			delay, waitsFor = indefinitely, d.pauses
+		}
+		g.mu.Unlock()
+		if delay <= 0 || !retry.SleepOrWake(ctx, delay, changed) {
+			break
+		}
+	}
+	return ctx.Err() == nil
+}
+
+// Refusal returns the pause that keeps a Request from starting now, or nil.
+func (g *Gate) Refusal() *driver.Pause {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.refusal()
+}
+
+func (g *Gate) refusal() *driver.Pause {
+	if g.operator == nil && g.outage.delay(Request) > 0 {
+		return new(g.describeOutage())
+	}
+	return g.operator
+}
+
+// receiveGrace is how long a Receive may go on after a pause has begun. A short pause then does not disturb the
+// source, and the turn that Wait gives it is long enough.
+const receiveGrace = time.Second
+
+// UntilPause returns a context for Receive. It ends soon after the next pause begins, or soon in any case if the
+// database is down now.
+func (g *Gate) UntilPause(ctx context.Context) (context.Context, context.CancelFunc) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.database.down || g.operator != nil {
+		return context.WithTimeout(ctx, receiveGrace)
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	stop := context.AfterFunc(g.running, func() {
+		retry.Sleep(ctx, receiveGrace)
+		cancel()
+	})
+	return ctx, func() { stop(); cancel() }
+}
+
+// Ticket admits one transaction. Pass it to Start before each handler, and at the end to Done.
+type Ticket struct {
+	// Probe means that the transaction tests whether an outage has ended.
+	Probe bool
+	// turn is its reservation of the rate limit, or 0.
+	turn int64
+}
+
+// Admit returns how many of n messages may enter a transaction now, which is 0 if it has to wait. w is Handle
+// or Request. Admit never waits, logs or calls out, so the caller may hold locks.
+func (g *Gate) Admit(w Work, n int) (int, Ticket) {
+	if g.unrestricted() {
+		return n, Ticket{}
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.delay(w) > 0 {
+		return 0, Ticket{}
+	}
+	var t Ticket
+	if t.Probe = g.outage.beginProbe(); t.Probe {
+		n = 1
+	}
+	n, t.turn = g.rate.reserve(n)
+	return n, t
+}
+
+// Start reports whether a handler may start in an admitted transaction, and counts it towards the rate
+// limit. A pause may have begun since Admit.
+func (g *Gate) Start(t Ticket) bool {
+	if g.unrestricted() {
+		return true
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.operator != nil || g.outage.reason != "" && !t.Probe {
+		return false
+	}
+	if g.rate.release(t.turn) {
+		g.update(false)
+	}
+	return g.rate.take()
+}
+
+// Done takes the result of an admitted transaction.
+func (g *Gate) Done(t Ticket, v Verdict) {
+	if v == Succeeded && g.cfg.Breaker {
+		g.resetBreaker()
+	}
+	if t.turn != 0 {
+		g.mu.Lock()
+		if g.rate.release(t.turn) {
+			g.update(false)
+		}
+		g.mu.Unlock()
+	}
+	if t.Probe {
+		g.probed(v)
+	}
+}
+
+// Pauses returns the present pauses other than that for the database.
+func (g *Gate) Pauses() (all []driver.Pause) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.operator != nil {
+		all = append(all, *g.operator)
+	}
+	if g.outage.reason != "" && !g.outage.isIdle() {
+		all = append(all, g.describeOutage())
+	}
+	return all
+}

@@ -1,0 +1,141 @@
+package pause
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/retry"
+	"github.com/ackafter/ackafter/internal/sqlstate"
+)
+
+const (
+	// syncInterval is how often a process reads the stored pauses.
+	syncInterval = 2 * time.Second
+	// syncTimeout limits that in the background. A request waits only for syncInterval.
+	syncTimeout = 10 * time.Second
+	// refusedInterval replaces syncInterval after the database has refused the query, as for a missing privilege.
+	refusedInterval = time.Minute
+	// A process renews the report of its own pause, which expires if the process dies.
+	reportInterval = 10 * time.Second
+	reportLifetime = 3 * reportInterval
+)
+
+// storeSync is the state of the exchange with the store.
+type storeSync struct {
+	watchers atomic.Int32
+	// lock guards the other fields. A context can end the wait for it.
+	lock     chan struct{}
+	known    bool // a read has had an answer
+	refused  bool
+	nextRead time.Time
+	reported time.Time // zero if the store has no report of this process
+}
+
+// Watch keeps the gate and the store in step until ctx ends.
+func (g *Gate) Watch(ctx context.Context) {
+	g.store.watchers.Add(1)
+	defer g.store.watchers.Add(-1)
+	for retry.Sleep(ctx, syncInterval) && g.Wait(ctx, Job) {
+		_ = g.sync(ctx, syncTimeout) // The loop itself reports an outage.
+	}
+}
+
+// Refresh reads the stored pause, unless that is recent or Watch runs. It returns an error only if the pause
+// has never been read. Otherwise the last known state stays.
+func (g *Gate) Refresh(ctx context.Context) error {
+	if g.store.watchers.Load() > 0 {
+		return nil
+	}
+	return g.sync(ctx, syncInterval)
+}
+
+func (g *Gate) sync(ctx context.Context, timeout time.Duration) error {
+	if g.Paused() {
+		g.endIdleOutage()
+	}
+	if g.cfg.Store == nil {
+		return nil
+	}
+	s := &g.store
+	select {
+	case s.lock <- struct{}{}:
+		defer func() { <-s.lock }()
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+	if s.known && time.Now().Before(s.nextRead) {
+		return nil
+	}
+	if !s.known {
+		timeout = syncTimeout
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	all, err := g.cfg.Store.Pauses(ctx, false)
+	interval := syncInterval
+	switch {
+	case err == nil:
+		s.refused = false
+		g.setOperator(all)
+		g.report(ctx)
+	case errors.Is(err, driver.ErrSchemaVersion): // The tables are older than pauses.
+		g.setOperator(nil)
+	case ctx.Err() == nil && g.cfg.Classify(err) == driver.ClassMessage:
+		if !s.refused {
+			g.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: reading the stored pauses failed: `ackafter pause` and `resume` do not reach this process", slog.Any("error", err))
+		}
+		if s.refused = true; sqlstate.Of(err) == sqlstate.InsufficientPrivilege {
+			interval = refusedInterval
+		}
+	case !s.known:
+		return err
+	}
+	s.known, s.nextRead = true, time.Now().Add(interval)
+	return nil
+}
+
+// setOperator applies the consumer's pause among all stored ones.
+func (g *Gate) setOperator(all []driver.Pause) {
+	var now *driver.Pause
+	for i := range all {
+		if all[i].Consumer == g.cfg.Consumer {
+			now = &all[i]
+		}
+	}
+	g.mu.Lock()
+	before := g.operator
+	if g.operator = now; (before == nil) != (now == nil) {
+		g.update(now != nil)
+	}
+	g.mu.Unlock()
+	switch {
+	case before == nil && now != nil:
+		g.cfg.Log.Warn("inbox: an operator has paused the consumer", slog.String("note", now.Note))
+	case before != nil && now == nil:
+		g.cfg.Log.Info("inbox: the operator's pause has ended")
+	}
+}
+
+// report stores or removes this process's own pause, for `ackafter stats`. It stores no error, which may hold
+// personal data. The caller holds the lock of g.store.
+func (g *Gate) report(ctx context.Context) {
+	g.mu.Lock()
+	own := driver.Pause{Consumer: g.cfg.Consumer, Worker: g.cfg.Worker, Reason: g.outage.reason}
+	g.mu.Unlock()
+	var err error
+	switch s := &g.store; {
+	case own.Reason != "" && time.Since(s.reported) >= reportInterval:
+		s.reported = time.Now()
+		_, err = g.cfg.Store.SavePause(ctx, own, reportLifetime)
+	case own.Reason == "" && !s.reported.IsZero():
+		s.reported = time.Time{}
+		_, err = g.cfg.Store.EndPause(ctx, own)
+	}
+	if err != nil {
+		g.cfg.Log.LogAttrs(ctx, slog.LevelDebug, "inbox: reporting the pause of this process failed", slog.Any("error", err))
+	}
+}
