@@ -85,7 +85,8 @@ type Config struct {
 
 	// CircuitBreaker treats it as an Outage when ten different messages fail their first attempt and none
 	// succeeds meanwhile. Until a probe succeeds, failures use no attempts. Errors marked by Permanent or Postpone
-	// do not count, and neither does Skip. Each process decides for itself. Default: false.
+	// do not count, and neither does Skip. Each process has its own breaker. One failure is enough to trip it
+	// while that of another process is open. Default: false.
 	CircuitBreaker bool
 
 	// BatchSize is the maximum number of messages in one transaction. By default each handler

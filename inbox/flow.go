@@ -33,17 +33,17 @@ func (c *Consumer[Tx]) newGate() *pause.Gate {
 func (c *Consumer[Tx]) judge(ctx context.Context, t *task, err error) error {
 	err = c.applyClassify(ctx, t, err)
 	asked, _ := RetryDelay(err)
-	delay := pause.MaxProbeDelay
+	delay, failure := pause.MaxProbeDelay, pause.Failure{Key: t.claim.Key, Err: err, Start: t.start, First: t.failures == 0}
 	switch {
 	case IsPermanent(err):
 		return err
 	case isOutage(err):
-		if c.gate.DependencyDown(err, asked) {
+		if c.gate.DependencyDown(failure, asked) {
 			delay = min(max(t.waited(), time.Second), maxOutageDelay)
 		}
 	case isPostponed(err):
 		return err
-	case !c.gate.Failed(pause.Failure{Key: t.claim.Key, Err: err, Start: t.start, First: t.failures == 0}):
+	case !c.gate.Failed(failure):
 		return err
 	}
 	return &retryAfterError{err: err, after: max(delay, asked), free: true, pause: true}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/pause"
 	"github.com/ackafter/ackafter/inbox/internal/retrypoller"
 	"github.com/ackafter/ackafter/internal/connbudget"
 )
@@ -97,6 +98,10 @@ func (c *Consumer[Tx]) parkRequestFor(t *task, failed error) *parkRequest {
 		return deadLetter(ReasonOutsideWindow, failed)
 	case t.keyErr != nil:
 		return deadLetter(ReasonInvalidKey, t.keyErr)
+	}
+	if isOutage(failed) && !isPostponed(failed) { // It does not come from Process.
+		asked, _ := RetryDelay(failed)
+		failed = Postpone(failed, max(asked, pause.MaxProbeDelay))
 	}
 	t.failures = t.failuresWith(failed)
 	if errors.Is(failed, ErrTxEnded) {

@@ -109,10 +109,14 @@ func (r *runner[Tx]) finishParked(it *item) {
 // returnFollowers releases the rows that were leased behind t, which may keep failing for a long
 // time. The poller can then lease rows of other lanes.
 func (r *runner[Tx]) returnFollowers(t *task) {
-	if !t.fromParked() || t.lane() == "" {
-		return
+	if t.fromParked() && t.lane() != "" {
+		r.returnParked(func(other *task) bool { return other != t && other.lane() == t.lane() })
 	}
-	for _, d := range r.Dequeue(func(d *broker.Delivery) bool { return d != t.delivery && d.Lane == t.lane() }) {
-		r.poller.Return(d)
+}
+
+// returnParked releases the matching leased rows that no worker has taken, except those with a result to store.
+func (r *runner[Tx]) returnParked(match func(*task) bool) {
+	for _, t := range r.queue.Remove(func(t *task) bool { return t.fromParked() && t.mustPark == nil && match(t) }) {
+		r.poller.Return(t.delivery)
 	}
 }

@@ -15,8 +15,11 @@ import (
 // settle acks the messages of a transaction, or decides when they run again.
 func (r *runner[Tx]) settle(tx *transaction[Tx], err *txError) {
 	verdict := tx.verdict(err)
-	if tx.ticket.Probe && verdict == pause.Failed {
-		r.queue.PickAtRandom() // Poison messages often arrive together.
+	if verdict == pause.Failed && r.c.gate.Probing() {
+		// The next probe should differ from this message, which may be poison. Those often arrive together, and
+		// fill the parked table.
+		r.returnParked(func(*task) bool { return true })
+		r.queue.PickAtRandom()
 	}
 	r.c.gate.Done(tx.ticket, verdict)
 	switch {

@@ -3,7 +3,8 @@
 //
 //   - database.go: the database is unavailable. Everything waits.
 //   - stored.go: an operator has paused the consumer.
-//   - outage.go: a dependency is down, or the circuit breaker has tripped. Single messages probe.
+//   - outage.go: a dependency is down. Single messages probe.
+//   - breaker.go: so many messages fail that it counts as an outage.
 //   - rate.go: the rate limit. It delays handlers, but is not reported as a pause.
 package pause
 
@@ -48,6 +49,7 @@ type Gate struct {
 	database databaseOutage
 	operator *driver.Pause
 	outage   outage
+	breaker  breaker
 	rate     *rateLimit // nil without a limit
 }
 
@@ -224,7 +226,9 @@ func (g *Gate) Start(t Ticket) bool {
 // Done takes the result of an admitted transaction.
 func (g *Gate) Done(t Ticket, v Verdict) {
 	if v == Succeeded && g.cfg.Breaker {
-		g.resetBreaker()
+		g.mu.Lock()
+		g.breaker.reset()
+		g.mu.Unlock()
 	}
 	if t.turn != 0 {
 		g.mu.Lock()

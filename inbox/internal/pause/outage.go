@@ -2,7 +2,6 @@ package pause
 
 import (
 	"log/slog"
-	"slices"
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
@@ -10,9 +9,6 @@ import (
 )
 
 const (
-	// breakerFailures is how many different messages must fail in a row. If 5 % fail at random, that happens
-	// once in 10^13 messages.
-	breakerFailures = 10
 	// firstProbeDelay doubles up to MaxProbeDelay.
 	firstProbeDelay = time.Second
 	// headStart is how long one origin of probes, the source or the parked table, has before the other.
@@ -33,10 +29,6 @@ type outage struct {
 	// nextProbe is when a probe may start, and nextLease when the parked table is asked for one.
 	nextProbe, nextLease time.Time
 	notBefore            time.Time // what the dependency has asked for
-
-	// failing lists the messages that have begun to fail since lastSuccess, for the breaker.
-	failing     []driver.Key
-	lastSuccess time.Time
 }
 
 func (o *outage) delay(w Work) time.Duration {
@@ -75,16 +67,20 @@ func (g *Gate) describeOutage() driver.Pause {
 }
 
 // DependencyDown pauses the consumer, for at least the given time. It reports whether the pause is new.
-func (g *Gate) DependencyDown(cause error, atLeast time.Duration) bool {
+func (g *Gate) DependencyDown(f Failure, atLeast time.Duration) bool {
 	g.mu.Lock()
+	if f.Start.Before(g.outage.ended) { // A later message has succeeded meanwhile.
+		g.mu.Unlock()
+		return false
+	}
 	g.outage.notBefore = time.Now().Add(max(atLeast, time.Until(g.outage.notBefore)))
-	began := g.beginOutage(driver.PauseDependency, cause)
+	began := g.beginOutage(driver.PauseDependency, f.Err)
 	if !began && g.outage.nextProbe.Before(g.outage.notBefore) {
 		g.outage.probeIn(0)
 	}
 	g.mu.Unlock()
 	if began {
-		g.cfg.Log.Warn("inbox: a dependency is down; the consumer pauses", slog.Any("error", cause))
+		g.cfg.Log.Warn("inbox: a dependency is down; the consumer pauses", slog.Any("error", f.Err))
 	}
 	return began
 }
@@ -104,39 +100,12 @@ func (g *Gate) beginOutage(reason driver.PauseReason, cause error) bool {
 	return true
 }
 
-// Failure is a failed attempt that the handler has not explained.
+// Failure is a failed attempt.
 type Failure struct {
 	Key   driver.Key
 	Err   error
 	Start time.Time // of the attempt
 	First bool      // no attempt of the message has failed before
-}
-
-// Failed counts a failure for the circuit breaker. It reports whether the breaker has tripped, so that the
-// failure is not the message's fault.
-func (g *Gate) Failed(f Failure) (tripped bool) {
-	if !g.cfg.Breaker {
-		return false
-	}
-	g.mu.Lock()
-	o := &g.outage
-	// Retries of poison messages, and slow failures that end after a backlog's last success, are no evidence.
-	if f.First && !f.Start.Before(o.lastSuccess) && len(o.failing) < breakerFailures && !slices.Contains(o.failing, f.Key) {
-		o.failing = append(o.failing, f.Key)
-	}
-	tripped = len(o.failing) == breakerFailures || o.reason == driver.PauseBreaker
-	began := tripped && g.beginOutage(driver.PauseBreaker, f.Err)
-	g.mu.Unlock()
-	if began {
-		g.cfg.Log.Warn("inbox: the circuit breaker has tripped; the consumer pauses", slog.Int("messages", breakerFailures), slog.Any("error", f.Err))
-	}
-	return tripped
-}
-
-func (g *Gate) resetBreaker() {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.outage.failing, g.outage.lastSuccess = g.outage.failing[:0], time.Now()
 }
 
 // Verdict is what a transaction shows about the handler's dependencies.
@@ -187,7 +156,8 @@ func (g *Gate) endOutage(text string, when func(*outage) bool) {
 		return
 	}
 	length := time.Since(o.since)
-	o.reason, o.cause, o.ended, o.notBefore, o.failing = "", nil, time.Now(), time.Time{}, nil
+	o.reason, o.cause, o.ended, o.notBefore = "", nil, time.Now(), time.Time{}
+	g.breaker.reset()
 	g.update(false)
 	g.mu.Unlock()
 	g.cfg.Log.Info(text, slog.Duration("paused", length)) //nolint:sloglint // The callers' texts are constants.

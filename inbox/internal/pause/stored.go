@@ -75,12 +75,13 @@ func (g *Gate) sync(ctx context.Context, timeout time.Duration) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	all, err := g.cfg.Store.Pauses(ctx, false)
+	all, err := g.cfg.Store.Pauses(ctx, g.suspectsOutage())
 	interval := syncInterval
 	switch {
 	case err == nil:
 		s.refused = false
 		g.setOperator(all)
+		g.followBreakers(all)
 		g.report(ctx)
 	case errors.Is(err, driver.ErrSchemaVersion): // The tables are older than pauses.
 		g.setOperator(nil)
@@ -102,7 +103,7 @@ func (g *Gate) sync(ctx context.Context, timeout time.Duration) error {
 func (g *Gate) setOperator(all []driver.Pause) {
 	var now *driver.Pause
 	for i := range all {
-		if all[i].Consumer == g.cfg.Consumer {
+		if all[i].Consumer == g.cfg.Consumer && all[i].Worker == "" {
 			now = &all[i]
 		}
 	}
