@@ -30,6 +30,7 @@ func ExampleGoose() {
 	// 0006_fewer_checks.sql
 	// 0007_replays.sql
 	// 0008_outbox.sql
+	// 0009_flow.sql
 }
 
 // The plain files are named for golang-migrate and run in psql as they are.
@@ -58,6 +59,8 @@ func ExamplePostgres() {
 	// 0007_replays.up.sql
 	// 0008_outbox.down.sql
 	// 0008_outbox.up.sql
+	// 0009_flow.down.sql
+	// 0009_flow.up.sql
 }
 
 // Without any migration tool, a new database gets its tables from one text.

@@ -2,7 +2,6 @@ package main
 
 import (
 	"fmt"
-	"io/fs"
 	"os"
 	"regexp"
 	"strings"
@@ -13,7 +12,6 @@ import (
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/internal/migrate"
 	"github.com/ackafter/ackafter/internal/testutil/pgtest"
-	"github.com/ackafter/ackafter/migrations"
 	"github.com/ackafter/ackafter/outbox"
 )
 
@@ -93,7 +91,7 @@ func TestCitusDistributeStoredKeys(t *testing.T) {
 	before := owner.contents()
 	app.run("migrate", "distribute", "--colocate-with", "shops").expect(t, exitFailure, "42501")
 	owner.run("migrate", "distribute", "--colocate-with", "shops").expect(t, exitOK,
-		"now distributed by tenant and colocated with shops", "inbox_guard, inbox, inbox_steps, inbox_starts, inbox_replays, inbox_outbox", "Restart")
+		"now distributed by tenant and colocated with shops", "inbox_guard, inbox, inbox_steps, inbox_starts, inbox_replays, inbox_outbox, inbox_scheduled", "Restart")
 	owner.wantColocated("shops")
 	if after := owner.contents(); after != before {
 		t.Fatalf("the rows were\n%s\nand are\n%s", before, after)
@@ -143,6 +141,17 @@ func TestCitusDistributeStoredOutbox(t *testing.T) {
 	app.wantFindings("warning outbox_overdue inbox_outbox: at least 5") // The fixture's messages are old.
 }
 
+// Migration 9 distributes its table if the others already are.
+func TestCitusMigrateDistributedTables(t *testing.T) {
+	t.Parallel()
+	term := onDistributed(t)
+	term.ddl(downFile(t, "0009_flow"))
+	term.wantFindings()
+	term.run("migrate", "up").expect(t, exitOK, "from version 8 to 9")
+	term.wantColocated("shops")
+	term.wantFindings()
+}
+
 func TestCitusDistributeErrors(t *testing.T) {
 	t.Parallel()
 	term := onCitus(t)
@@ -163,7 +172,7 @@ select create_distributed_table('copied', 'shop', shard_count => 2, colocate_wit
 	term.run("migrate", "distribute", "--timeout", "1ns").expect(t, exitFailure, "timed out")
 	term.exec("table plain", "update inbox_schema set applied = 7")
 	term.run("migrate", "distribute", "--colocate-with", "shops").expect(t, exitFailure, "version 7", "ackafter migrate up")
-	term.exec("update inbox_schema set applied = 8")
+	term.exec("update inbox_schema set applied = 9")
 
 	// A table that cannot be moved leaves the others as they were.
 	term.ddl(`select create_distributed_table('inbox_replays', 'consumer', shard_count => 2, colocate_with => 'none')`)
@@ -202,10 +211,9 @@ func TestCitusDistributeAfterManualWork(t *testing.T) {
 	term.must("migrate", "distribute")
 	term.wantColocated("inbox_outbox")
 	term.createDistributed("shops", `text collate "C"`)
-	term.run("migrate", "distribute", "--colocate-with", "shops").expect(t, exitFailure, "identity column", "down file of migration 8")
-	down, err := fs.ReadFile(migrations.Postgres(), "0008_outbox.down.sql")
-	noError(t, err)
-	term.ddl(string(down))
+	term.run("migrate", "distribute", "--colocate-with", "shops").expect(t, exitFailure, "identity column", "down files from migration 9 back to 8")
+	term.ddl(downFile(t, "0009_flow"))
+	term.ddl(downFile(t, "0008_outbox"))
 	term.must("migrate", "up")
 	term.must("migrate", "distribute", "--colocate-with", "shops")
 	term.wantColocated("shops")

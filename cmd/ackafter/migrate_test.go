@@ -338,9 +338,9 @@ func TestMigrateSQLPrints(t *testing.T) {
 func TestMigrateSQLWritesFiles(t *testing.T) {
 	t.Parallel()
 	for format, want := range map[string][]string{
-		"plain":          {"0001_inbox.down.sql", "0001_inbox.up.sql", "0002_parking.down.sql", "0002_parking.up.sql", "0003_dead_copies.down.sql", "0003_dead_copies.up.sql", "0004_purge.down.sql", "0004_purge.up.sql", "0005_pipelines.down.sql", "0005_pipelines.up.sql", "0006_fewer_checks.down.sql", "0006_fewer_checks.up.sql", "0007_replays.down.sql", "0007_replays.up.sql", "0008_outbox.down.sql", "0008_outbox.up.sql"},
-		"golang-migrate": {"0001_inbox.down.sql", "0001_inbox.up.sql", "0002_parking.down.sql", "0002_parking.up.sql", "0003_dead_copies.down.sql", "0003_dead_copies.up.sql", "0004_purge.down.sql", "0004_purge.up.sql", "0005_pipelines.down.sql", "0005_pipelines.up.sql", "0006_fewer_checks.down.sql", "0006_fewer_checks.up.sql", "0007_replays.down.sql", "0007_replays.up.sql", "0008_outbox.down.sql", "0008_outbox.up.sql"},
-		"goose":          {"0001_inbox.sql", "0002_parking.sql", "0003_dead_copies.sql", "0004_purge.sql", "0005_pipelines.sql", "0006_fewer_checks.sql", "0007_replays.sql", "0008_outbox.sql"},
+		"plain":          {"0001_inbox.down.sql", "0001_inbox.up.sql", "0002_parking.down.sql", "0002_parking.up.sql", "0003_dead_copies.down.sql", "0003_dead_copies.up.sql", "0004_purge.down.sql", "0004_purge.up.sql", "0005_pipelines.down.sql", "0005_pipelines.up.sql", "0006_fewer_checks.down.sql", "0006_fewer_checks.up.sql", "0007_replays.down.sql", "0007_replays.up.sql", "0008_outbox.down.sql", "0008_outbox.up.sql", "0009_flow.down.sql", "0009_flow.up.sql"},
+		"golang-migrate": {"0001_inbox.down.sql", "0001_inbox.up.sql", "0002_parking.down.sql", "0002_parking.up.sql", "0003_dead_copies.down.sql", "0003_dead_copies.up.sql", "0004_purge.down.sql", "0004_purge.up.sql", "0005_pipelines.down.sql", "0005_pipelines.up.sql", "0006_fewer_checks.down.sql", "0006_fewer_checks.up.sql", "0007_replays.down.sql", "0007_replays.up.sql", "0008_outbox.down.sql", "0008_outbox.up.sql", "0009_flow.down.sql", "0009_flow.up.sql"},
+		"goose":          {"0001_inbox.sql", "0002_parking.sql", "0003_dead_copies.sql", "0004_purge.sql", "0005_pipelines.sql", "0006_fewer_checks.sql", "0007_replays.sql", "0008_outbox.sql", "0009_flow.sql"},
 	} {
 		t.Run(format, func(t *testing.T) {
 			t.Parallel()

@@ -125,9 +125,15 @@ func useWithoutOutbox(t *testing.T, term *terminal) {
 
 func (term *terminal) backToVersion7() {
 	term.t.Helper()
-	down, err := fs.ReadFile(migrations.Postgres(), "0008_outbox.down.sql") // SQLite's is the same.
-	noError(term.t, err)
-	term.exec(string(down))
+	term.exec(downFile(term.t, "0009_flow"), downFile(term.t, "0008_outbox"))
+}
+
+// downFile returns the SQL that undoes an additive migration. SQLite's is the same.
+func downFile(t *testing.T, name string) string {
+	t.Helper()
+	down, err := fs.ReadFile(migrations.Postgres(), name+".down.sql")
+	noError(t, err)
+	return string(down)
 }
 
 func TestVersion7Tables(t *testing.T) {
@@ -140,7 +146,7 @@ func TestVersion7Tables(t *testing.T) {
 			term.run(args...).expect(t, exitFailure, "needs version 8", "run `ackafter migrate up`")
 		}
 		term.run("migrate", "down").expect(t, exitFailure, "parked messages.\n", "not confirmed")
-		term.run("migrate", "up").expect(t, exitOK, "from version 7 to 8")
+		term.run("migrate", "up").expect(t, exitOK, "from version 7 to 9")
 		term.run("stats", "--json").expect(t, exitOK, `"outbox": []`)
 	})
 }

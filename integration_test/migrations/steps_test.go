@@ -138,3 +138,26 @@ func TestOutboxMigrationIsAdditive(t *testing.T) {
 		}
 	})
 }
+
+// So does migration 9.
+func TestFlowMigrationIsAdditive(t *testing.T) {
+	t.Parallel()
+	onEveryStore(t, func(t *testing.T, d target) {
+		p := provider(t, d.db, d.dialect, d.files)
+		want := func(versions string, has bool) {
+			t.Helper()
+			got, tables := column(t, d.db, "select version || ' ' || applied from inbox_schema"), d.tables(t, d.db)
+			if !slices.Equal(got, []string{versions}) || slices.Contains(tables, "inbox_pauses") != has || slices.Contains(tables, "inbox_scheduled") != has {
+				t.Errorf("version and applied: %q, want %q; tables %q", got, versions, tables)
+			}
+		}
+		if _, err := p.UpTo(t.Context(), 9); err != nil {
+			t.Fatal(err)
+		}
+		want("7 9", true)
+		if _, err := p.DownTo(t.Context(), 8); err != nil {
+			t.Fatal(err)
+		}
+		want("7 8", false)
+	})
+}

@@ -11,7 +11,7 @@ import (
 
 // Distributed lists the tables that Distribute shards by tenant. The others stay on the coordinator.
 // That includes inbox_parked, because a lane can hold the messages of several tenants.
-var Distributed = []string{"inbox", "inbox_steps", "inbox_starts", "inbox_replays", "inbox_outbox"}
+var Distributed = []string{"inbox", "inbox_steps", "inbox_starts", "inbox_replays", "inbox_outbox", "inbox_scheduled"}
 
 // Distribute shards the tables on Citus, with their rows, and returns those that it changed. It is one
 // transaction, and reads and writes of the tables wait for it. It may be repeated.
@@ -169,7 +169,8 @@ func findPending(ctx context.Context, c Conn, target layout) (map[string]layout,
 		case have.byTenant() && have.group == target.group:
 		case have.managed && have.identity:
 			return nil, fmt.Errorf("table %s was distributed with its identity column, so Citus cannot move it: "+
-				"publish its messages, run the down file of migration %d, and then `ackafter migrate up`", table, migrations.OutboxVersion)
+				"publish its messages, run the down files from migration %d back to %d, and then `ackafter migrate up`",
+				table, migrations.Version, migrations.OutboxVersion)
 		case have.managed && (!have.byTenant() || have.collation != target.collation):
 			return nil, fmt.Errorf("table %s is distributed in another way or with another collation: call undistribute_table('%[1]s') first", table)
 		default:
@@ -194,22 +195,42 @@ func orDistributed(ctx context.Context, c Conn, target layout) (layout, error) {
 	return target, nil
 }
 
-// outboxSequence replaces the outbox's identity column, with which Citus could not change the shard count
+// ownSequence replaces the identity column of the table TABLE, with which Citus could not change the shard count
 // of any colocated table. Like the identity, it needs no privilege besides that of INSERT.
-const outboxSequence = `do $$
+const ownSequence = `do $$
 declare
   last bigint;
 begin
-  lock table inbox_outbox;
-  last := nextval(pg_get_serial_sequence('inbox_outbox', 'id'));
-  alter table inbox_outbox alter id drop identity;
-  create sequence inbox_outbox_id_seq;
-  execute format('alter sequence inbox_outbox_id_seq owner to %s', (select relowner::regrole from pg_class where oid = 'inbox_outbox'::regclass));
-  alter sequence inbox_outbox_id_seq owned by inbox_outbox.id;
-  perform setval('inbox_outbox_id_seq', last, false);
-  grant usage on sequence inbox_outbox_id_seq to public;
-  alter table inbox_outbox alter id set default nextval('inbox_outbox_id_seq');
+  lock table TABLE;
+  last := nextval(pg_get_serial_sequence('TABLE', 'id'));
+  alter table TABLE alter id drop identity;
+  create sequence TABLE_id_seq;
+  execute format('alter sequence TABLE_id_seq owner to %s', (select relowner::regrole from pg_class where oid = 'TABLE'::regclass));
+  alter sequence TABLE_id_seq owned by TABLE.id;
+  perform setval('TABLE_id_seq', last, false);
+  grant usage on sequence TABLE_id_seq to public;
+  alter table TABLE alter id set default nextval('TABLE_id_seq');
 end $$`
+
+// distributeLikeInbox distributes a table that a migration has just created, if table inbox is distributed.
+func distributeLikeInbox(ctx context.Context, c Conn, table string) error {
+	var citus bool
+	if err := c.Scan(ctx, `select exists (select from pg_extension where extname = 'citus')`, &citus); err != nil || !citus {
+		return err
+	}
+	target, err := readLayout(ctx, c, "inbox")
+	if err != nil || !target.byTenant() {
+		return err
+	}
+	have, err := readLayout(ctx, c, table)
+	if err == nil {
+		err = distribute(ctx, c, table, have, target)
+	}
+	if err != nil {
+		return fmt.Errorf("distribute table %s: %w", table, err)
+	}
+	return nil
+}
 
 func distribute(ctx context.Context, c Conn, table string, have, target layout) error {
 	with, collation := "default", `pg_catalog."default"`
@@ -217,8 +238,8 @@ func distribute(ctx context.Context, c Conn, table string, have, target layout) 
 		with, collation = target.name, target.collation
 	}
 	script := []string{`set local citus.shard_replication_factor = 1`}
-	if table == "inbox_outbox" && have.identity {
-		script = append(script, outboxSequence)
+	if have.identity {
+		script = append(script, strings.ReplaceAll(ownSequence, "TABLE", table))
 	}
 	if have.managed {
 		script = append(script, fmt.Sprintf(`select alter_distributed_table('%s', colocate_with => %s, cascade_to_colocated => false)`, table, literal(with)))

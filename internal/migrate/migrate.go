@@ -70,6 +70,11 @@ func (d Database) Up(ctx context.Context) (from int, err error) {
 			if err := d.run(ctx, c, have.Applied, "up"); err != nil {
 				return err
 			}
+			if have.Applied == migrations.FlowVersion && !d.SQLite {
+				if err := distributeLikeInbox(ctx, c, "inbox_scheduled"); err != nil {
+					return err
+				}
+			}
 			return d.record(ctx, c, have.Applied)
 		})
 	}
@@ -109,11 +114,15 @@ func (d Database) Down(ctx context.Context) error {
 }
 
 // CountRows returns how many keys, parked messages and outbox messages Down would drop from tables of
-// a version, each up to limit.
+// a version, each up to limit. Scheduled messages count as outbox messages.
 func (d Database) CountRows(ctx context.Context, version, limit int) (keys, parked, outbox int64, err error) {
 	tables := map[string]*int64{"inbox": &keys, "inbox_parked": &parked}
 	if version >= migrations.OutboxVersion {
 		tables["inbox_outbox"] = &outbox
+	}
+	var scheduled int64
+	if version >= migrations.FlowVersion {
+		tables["inbox_scheduled"] = &scheduled
 	}
 	err = d.transact(ctx, false, func(c Conn) error {
 		for table, n := range tables {
@@ -123,7 +132,7 @@ func (d Database) CountRows(ctx context.Context, version, limit int) (keys, park
 		}
 		return nil
 	})
-	return keys, parked, outbox, err
+	return keys, parked, min(outbox+scheduled, int64(limit)), err
 }
 
 // transact runs do in a transaction, with the lock if exclusive is set. It polls for the lock,

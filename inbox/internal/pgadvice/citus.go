@@ -131,7 +131,8 @@ func aboutShapes(c *cluster, f *facts, store *Store, sharded bool) Findings {
 		perKey, guard := slices.Contains(store.Distributed, t.Name), t.Name == "inbox_guard" || t.Name == "inbox_guard_target"
 		switch {
 		case !perKey && !guard:
-			ours := t.Name == "inbox_outbox_leases" || slices.ContainsFunc(f.Tables, func(x tableFacts) bool { return x.Name == t.Name })
+			ours := t.Name == "inbox_outbox_leases" || t.Name == "inbox_pauses" ||
+				slices.ContainsFunc(f.Tables, func(x tableFacts) bool { return x.Name == t.Name })
 			wrong(ours && t.Kind != ordinary, t.Kind, "It must be an ordinary table of the coordinator: "+undo+".")
 		case t.Kind == ordinary:
 			wrong(sharded, t.Kind, "Stop the consumers and run "+distributeCommand+".")
