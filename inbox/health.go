@@ -111,6 +111,8 @@ type OutboxHealth struct {
 	Err error
 	// Throttled means that a quota of the broker slows this process down.
 	Throttled bool
+	// Pause is the operator's pause of the destination, or nil. It leaves the outbox ready.
+	Pause *driver.Pause
 }
 
 // State summarizes a consumer's Runs.
@@ -246,6 +248,8 @@ func (h Health) Warnings() []string {
 	}
 	for _, d := range h.Outbox {
 		switch {
+		case d.Pause != nil:
+			all = append(all, fmt.Sprintf("an operator has paused publishing to %q since %s", d.Destination, d.Pause.Since.UTC().Format(time.RFC3339)))
 		case d.Err != nil:
 			all = append(all, fmt.Sprintf("publishing to %q fails", d.Destination))
 		case d.Refused > 0:

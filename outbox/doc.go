@@ -5,6 +5,8 @@
 // row after the broker has confirmed it. A crash in between sends the message again with the same id,
 // so the receiving inbox uses [KeyFunc] or a business key to handle it once.
 //
+// [Outbox.Schedule] stores a message that is sent later, and [Outbox.Cancel] withdraws it.
+//
 // # Order
 //
 // Messages with the same destination and key form a lane. If transaction A committed before B added

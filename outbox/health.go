@@ -20,7 +20,8 @@ const unrelayedAfter = time.Minute
 // healthTracker keeps the relay's state for Health, and logs its changes. Its methods may be called
 // concurrently.
 type healthTracker struct {
-	log *slog.Logger
+	log    *slog.Logger
+	pauses *pauses
 
 	mu           sync.Mutex
 	state        inbox.Health // without Outbox
@@ -36,8 +37,10 @@ type destinationState struct {
 	throttle retry.Throttle
 }
 
-func newHealthTracker(log *slog.Logger) *healthTracker {
-	return &healthTracker{log: log, state: inbox.Health{Consumer: "outbox", State: inbox.StateIdle}, destinations: map[string]*destinationState{}}
+func newHealthTracker(log *slog.Logger, p *pauses) *healthTracker {
+	return &healthTracker{
+		log: log, pauses: p, state: inbox.Health{Consumer: "outbox", State: inbox.StateIdle}, destinations: map[string]*destinationState{},
+	}
 }
 
 func (t *healthTracker) snapshot() inbox.Health {
@@ -46,7 +49,7 @@ func (t *healthTracker) snapshot() inbox.Health {
 	h := t.state
 	for _, name := range slices.Sorted(maps.Keys(t.destinations)) {
 		d := t.destinations[name]
-		d.Throttled = d.throttle.Recent()
+		d.Throttled, d.Pause = d.throttle.Recent(), t.pauses.of(name)
 		h.Outbox = append(h.Outbox, d.OutboxHealth)
 	}
 	return h
@@ -175,7 +178,7 @@ func (t *healthTracker) counted(ctx context.Context, backlog []driver.OutboxBack
 	for _, b := range backlog {
 		d := t.destination(b.Destination)
 		d.OutboxBacklog = b
-		if !d.relayed && !d.logged && time.Since(b.Oldest) > unrelayedAfter {
+		if !d.relayed && !d.logged && t.pauses.of(b.Destination) == nil && time.Since(b.Oldest) > unrelayedAfter {
 			d.logged = true
 			t.log.LogAttrs(ctx, slog.LevelWarn, "outbox: messages wait for a destination that has no publisher in this process: call Outbox.Run with one, here or elsewhere",
 				slog.String("destination", b.Destination), slog.Int64("messages", b.Messages))

@@ -161,11 +161,8 @@ func validate(row *driver.OutboxRecord, maxBytes int) error {
 	if err := checkDestination(row.Destination); err != nil {
 		return fmt.Errorf("%w: Destination: %w", ErrInvalid, err)
 	}
-	if len(row.Tenant) > maxName || !utf8.ValidString(row.Tenant) || strings.ContainsRune(row.Tenant, 0) {
-		return fmt.Errorf("%w: Tenant: must be at most %d bytes of UTF-8 without NUL", ErrInvalid, maxName)
-	}
-	if len(m.ID) > maxID || strings.ContainsFunc(m.ID, func(r rune) bool { return r <= ' ' || r > '~' }) {
-		return fmt.Errorf("%w: ID: must have at most %d printable ASCII characters and no spaces", ErrInvalid, maxID)
+	if err := checkIdentity(row.Tenant, m.ID); err != nil {
+		return err
 	}
 	size := len(m.Key) + len(m.Body)
 	for i, h := range m.Headers {
@@ -176,6 +173,16 @@ func validate(row *driver.OutboxRecord, maxBytes int) error {
 	}
 	if size > maxBytes {
 		return fmt.Errorf("%w: it has %d bytes, Config.MaxMessageBytes allows %d", ErrTooLarge, size, maxBytes)
+	}
+	return nil
+}
+
+func checkIdentity(tenant, id string) error {
+	if len(tenant) > maxName || !utf8.ValidString(tenant) || strings.ContainsRune(tenant, 0) {
+		return fmt.Errorf("%w: Tenant: must be at most %d bytes of UTF-8 without NUL", ErrInvalid, maxName)
+	}
+	if id == "" || len(id) > maxID || strings.ContainsFunc(id, func(r rune) bool { return r <= ' ' || r > '~' }) {
+		return fmt.Errorf("%w: ID: must have 1 to %d printable ASCII characters and no spaces", ErrInvalid, maxID)
 	}
 	return nil
 }

@@ -54,13 +54,9 @@ func (o *Outbox[Tx]) Add(ctx context.Context, tx Tx, messages ...Message) error 
 	trace := traceHeaders(ctx, cfg, from)
 	rows := make([]driver.OutboxRecord, len(messages))
 	for i := range messages {
-		id, derived := messageID(&messages[i], from, tx)
-		rows[i] = messages[i].record(id, from, trace)
-		if err := validate(&rows[i], cfg.MaxMessageBytes); err != nil {
+		var err error
+		if rows[i], err = o.newRow(tx, &messages[i], from, trace); err != nil {
 			return inbox.Permanent(fmt.Errorf("outbox: add: message %d: %w", i, err))
-		}
-		if m := &rows[i].Message; derived {
-			m.Headers = append(m.Headers, broker.Header{Name: headerDeduplication, Value: []byte(rand.Text())})
 		}
 	}
 	if err := o.store.AddOutbox(ctx, tx, rows); err != nil {
@@ -73,6 +69,17 @@ func (o *Outbox[Tx]) Add(ctx context.Context, tx Tx, messages ...Message) error 
 	}
 	o.relay.watch.start() //nolint:contextcheck // Its timer outlives the call.
 	return nil
+}
+
+// newRow gives m its id and validates it.
+func (o *Outbox[Tx]) newRow(tx Tx, m *Message, from cause.Cause, trace broker.Headers) (driver.OutboxRecord, error) {
+	id, derived := messageID(m, from, tx)
+	row := m.record(id, from, trace)
+	err := validate(&row, o.relay.cfg.MaxMessageBytes)
+	if derived {
+		row.Message.Headers = append(row.Message.Headers, broker.Header{Name: headerDeduplication, Value: []byte(rand.Text())})
+	}
+	return row, err
 }
 
 // CausedBy returns a context in which Add treats m as the causing message. A bulk handler needs it,
@@ -94,6 +101,10 @@ func KeyFunc() keyfunc.Func { return keyfunc.Header(HeaderID) }
 //
 // After an Add through this Outbox, Run polls every 5 to 50 ms until it has read the message, for at
 // most 5 s. Otherwise it polls once per Config.PollInterval.
+//
+// Run also moves the scheduled messages of its destinations into their lanes when they are due, and sends those
+// lanes ahead of a backlog. It reads the stored pauses before it sends anything, and then every 2 s. It sends
+// nothing to a paused destination and stays ready. Without migration 9 or its grants it does neither.
 //
 // Run waits out an outage of the database or of a broker, which uses no attempts and delays no other
 // destination. It also obeys a broker's quota.

@@ -135,7 +135,7 @@ func TestAddWakesTheRelayWithoutNotify(t *testing.T) {
 	r, log := loggedRig(t)
 	b, p := r.newBox(&outbox.Config{PollInterval: time.Hour}), &topic{}
 	b.start(p)
-	const poll = "select d.name"
+	const poll = "order by o.retry_at limit 1) is not null"
 	eventually(t, "the first poll", func() bool { return log.count(poll) == 1 })
 	tx := b.begin()
 	noError(t, tx.add(t.Context(), order("A", "1")))

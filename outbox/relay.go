@@ -38,15 +38,18 @@ const (
 // relay is the part of an Outbox that does not depend on the transaction type.
 type relay struct {
 	store    driver.OutboxQueue
+	schedule driver.ScheduleQueue // nil if the store has none
 	cfg      Config
+	pauses   *pauses
 	expected *expected
 	health   *healthTracker
 	watch    *watch
 }
 
 func newRelay(store driver.OutboxQueue, cfg Config) *relay {
-	r := &relay{store: store, cfg: cfg, expected: newExpected(), health: newHealthTracker(cfg.Logger)}
-	r.watch = &watch{relay: r}
+	r := &relay{store: store, cfg: cfg, expected: newExpected(), pauses: newPauses(store, cfg.Logger)}
+	r.schedule, _ = store.(driver.ScheduleQueue)
+	r.health, r.watch = newHealthTracker(cfg.Logger, r.pauses), &watch{relay: r}
 	return r
 }
 
@@ -74,7 +77,11 @@ func (r *relay) run(ctx context.Context, publishers map[string]broker.Publisher)
 	defer cancel()
 	defer r.health.setState(inbox.StateStopping)
 	running.Go(func() { r.countBacklog(ctx) })
-	return r.poll(ctx, senders, &running)
+	running.Go(func() { r.pauses.follow(ctx) })
+	if r.schedule != nil {
+		running.Go(func() { r.moveDue(ctx, senders) })
+	}
+	return r.poll(ctx, maps.Clone(senders), &running)
 }
 
 func (r *relay) newSenders(publishers map[string]broker.Publisher) (map[string]*sender, error) {
@@ -94,12 +101,15 @@ func (r *relay) newSenders(publishers map[string]broker.Publisher) (map[string]*
 	return senders, nil
 }
 
-// awaitTables checks the tables, and waits for the database if necessary.
+// awaitTables checks the tables and reads the pauses, and waits for the database if necessary.
 func (r *relay) awaitTables(ctx context.Context) error {
 	for backoff := (retry.Backoff{Most: maxOutageDelay}); ; {
 		err := r.call(ctx, "", r.store.CheckOutbox)
 		if isSetupError(err) {
 			return fmt.Errorf("outbox: run: %w", err)
+		}
+		if err == nil {
+			err = r.call(ctx, "", r.pauses.read)
 		}
 		if err == nil || !backoff.Sleep(ctx) {
 			return nil
@@ -107,8 +117,8 @@ func (r *relay) awaitTables(ctx context.Context) error {
 	}
 }
 
-// poll starts the sender of each destination that has work. It asks only about idle destinations, so a
-// sender that waits for its broker causes no queries.
+// poll starts the sender of each destination that has work. It asks only about idle destinations that are not
+// paused, so a sender that waits for its broker causes no queries.
 func (r *relay) poll(ctx context.Context, idle map[string]*sender, running *sync.WaitGroup) error {
 	done := make(chan *sender, len(idle))
 	for name, s := range idle {
@@ -124,10 +134,10 @@ func (r *relay) poll(ctx context.Context, idle map[string]*sender, running *sync
 	lastScan := time.Now()
 	for ctx.Err() == nil {
 		var ready []string
-		started := time.Now()
-		if len(idle) > 0 {
+		started, asked := time.Now(), slices.Sorted(maps.Keys(r.pauses.without(idle)))
+		if len(asked) > 0 {
 			err := r.call(ctx, "", func(ctx context.Context) (err error) {
-				ready, err = r.store.PollOutbox(ctx, slices.Collect(maps.Keys(idle)))
+				ready, err = r.store.PollOutbox(ctx, asked)
 				return err
 			})
 			if isSetupError(err) {
@@ -139,8 +149,8 @@ func (r *relay) poll(ctx context.Context, idle map[string]*sender, running *sync
 		}
 		backoff.Reset()
 		r.health.database(ctx, "", nil)
-		if len(ready) == 0 && len(idle) > 0 && time.Since(lastScan) >= probeInterval {
-			ready = slices.Sorted(maps.Keys(idle))[:1]
+		if len(ready) == 0 && len(asked) > 0 && time.Since(lastScan) >= probeInterval {
+			ready = asked[:1]
 		}
 		for _, name := range ready {
 			lastScan = time.Now()
@@ -161,7 +171,7 @@ func (r *relay) poll(ctx context.Context, idle map[string]*sender, running *sync
 // awaitPoll waits until the next poll is due. Meanwhile it puts finished senders back into idle.
 func (r *relay) awaitPoll(ctx context.Context, last time.Time, idle map[string]*sender, done <-chan *sender) {
 	for ctx.Err() == nil {
-		wait := r.expected.pollDelay(idle, r.cfg.PollInterval) - time.Since(last)
+		wait := r.expected.pollDelay(r.pauses.without(idle), r.cfg.PollInterval) - time.Since(last)
 		if wait <= 0 && len(done) == 0 {
 			return
 		}
@@ -170,6 +180,8 @@ func (r *relay) awaitPoll(ctx context.Context, last time.Time, idle map[string]*
 			idle[s.destination] = s
 		case <-r.expected.wake:
 			retry.Sleep(ctx, minPollDelay) // The transaction has yet to commit.
+		case <-r.pauses.resumed:
+			return
 		case <-time.After(wait):
 		case <-ctx.Done():
 		}
@@ -194,6 +206,9 @@ func (r *relay) count(ctx context.Context) (empty bool, next time.Duration, err 
 			r.cfg.Logger.LogAttrs(ctx, slog.LevelDebug, "outbox: counting the backlog failed", slog.Any("error", err))
 		}
 		return false, countInterval, err
+	}
+	if len(backlog) > 0 && !r.health.running() {
+		_ = r.pauses.read(callCtx) // After a failure, the last known ones explain the backlog.
 	}
 	r.health.counted(ctx, backlog)
 	return len(backlog) == 0, max(countInterval, countDutyCycle*time.Since(started)), nil

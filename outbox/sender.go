@@ -32,6 +32,7 @@ type sender struct {
 	opened      bool // the publisher comes from an Opener
 	log         *slog.Logger
 	policy      *policy
+	due         dueLanes // which the mover also uses
 }
 
 func newSender(r *relay, destination string, p broker.Publisher) *sender {
@@ -41,10 +42,15 @@ func newSender(r *relay, destination string, p broker.Publisher) *sender {
 	}
 }
 
+// active reports whether the sender may go on publishing.
+func (s *sender) active(ctx context.Context) bool {
+	return ctx.Err() == nil && s.pauses.of(s.destination) == nil
+}
+
 // drain sends messages until a pass leaves nothing that this relay could send now.
 func (s *sender) drain(ctx context.Context) {
 	backoff := retry.Backoff{Most: maxOutageDelay}
-	for ctx.Err() == nil {
+	for s.active(ctx) {
 		switch more, err := s.sendPass(ctx); {
 		case err != nil && !isSetupError(err): // The next poll ends Run with a setup error.
 			backoff.Sleep(ctx)
@@ -54,11 +60,19 @@ func (s *sender) drain(ctx context.Context) {
 			backoff.Reset()
 		}
 	}
+	if ctx.Err() == nil {
+		s.health.database(ctx, s.destination, nil) // During the pause no call could show that the database works again.
+	}
 }
 
 // sendPass scans the table, works through the rows, and reports whether to scan again at once. The
 // error is the database's.
 func (s *sender) sendPass(ctx context.Context) (more bool, err error) {
+	if s.due.waiting() && !s.policy.down() {
+		if err := s.sendDue(ctx); err != nil {
+			return false, err
+		}
+	}
 	var rows []driver.OutboxEntry
 	started := time.Now()
 	if err := s.call(ctx, s.destination, func(ctx context.Context) (err error) {
@@ -69,7 +83,7 @@ func (s *sender) sendPass(ctx context.Context) (more bool, err error) {
 	}
 	scanTime := time.Since(started)
 	p, until := newPass(rows), time.Now().Add(max(maxPassTime, passPerScan*scanTime))
-	for ctx.Err() == nil {
+	for s.active(ctx) {
 		batch := p.next(s.policy.limit)
 		if len(batch) == 0 {
 			s.health.database(ctx, s.destination, nil)
@@ -91,7 +105,7 @@ func (s *sender) sendPass(ctx context.Context) (more bool, err error) {
 		case out.pause > 0:
 			// The pass goes on with another lane, in case the fault is the message's.
 			more = retry.Sleep(ctx, out.pause)
-		case !s.policy.down() && (wasDown || time.Now().After(until)):
+		case !s.policy.down() && (wasDown || time.Now().After(until) || s.due.waiting()):
 			return true, nil
 		}
 	}
@@ -162,7 +176,7 @@ func (s *sender) publishWaves(ctx context.Context, rows []*driver.OutboxRecord, 
 	defer cancel()
 	// The last wave starts early enough to time out before the lease expires.
 	lastStart := time.Now().Add(s.cfg.PublishTimeout / 10)
-	for first := true; len(rows) > 0 && ctx.Err() == nil && (first || time.Now().Before(lastStart)); first = false {
+	for first := true; len(rows) > 0 && s.active(ctx) && (first || time.Now().Before(lastStart)); first = false {
 		var wave []*driver.OutboxRecord
 		wave, rows = splitWave(rows)
 		started := time.Now()

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,7 +23,10 @@ shows how to continue. An empty list is not an error. The states are:
   refused  the broker refused it; NEXT shows when it is sent again
   held     waits behind a refused message of its lane
 CAUSE is the consumer and key of the message or request that added it. --json has the whole
-error and the message_id that receivers see.`
+error and the message_id that receivers see.
+
+--scheduled lists instead the messages that wait for their time, which NEXT shows. They have
+ids of their own, so "outbox discard" needs --scheduled for them too.`
 
 const outboxChangeHelp = `
 
@@ -55,7 +59,7 @@ required: preview the selection with --dry-run first.` + outboxChangeHelp,
 
 // outboxFlags adds the flags that select outbox messages. The function that it returns reads them and
 // the ids.
-func outboxFlags(command *cobra.Command) func(args []string) (inboxadmin.OutboxRequest, error) {
+func outboxFlags(command *cobra.Command, scheduled bool) func(args []string) (inboxadmin.OutboxRequest, error) {
 	var r inboxadmin.OutboxRequest
 	flags := command.Flags()
 	flags.StringVar(&r.Filter.Destination, "destination", "", "only this `destination` (default: all)")
@@ -63,6 +67,9 @@ func outboxFlags(command *cobra.Command) func(args []string) (inboxadmin.OutboxR
 	key := flags.String("key", "", "only messages that are sent with this `key` (default: all)")
 	flags.BoolVar(&r.Filter.Refused, "refused", false, "only messages that the broker has refused")
 	flags.BoolVar(&r.All, "all", false, "all messages, when no filter is given")
+	if scheduled {
+		flags.BoolVar(&r.Filter.Scheduled, "scheduled", false, "the messages that wait for their time, instead of the others")
+	}
 	return func(args []string) (_ inboxadmin.OutboxRequest, err error) {
 		if given := changed(command, "destination", "tenant", "key", "refused", "all"); given != "" && len(args) > 0 {
 			return r, usagef("--%s cannot be used with IDs", given)
@@ -81,7 +88,7 @@ func (p *program) outboxListCommand() *cobra.Command {
 		Example: `  ackafter outbox list --refused
   ackafter outbox list --destination orders --key A1 --json`,
 	}
-	request := outboxFlags(command)
+	request := outboxFlags(command, true)
 	limit := command.Flags().Int("limit", 100, fmt.Sprintf("maximum `number` of rows, from 1 to %d", maxLimit))
 	after := command.Flags().Int64("after", 0, "continue after this `id`")
 	command.RunE = func(command *cobra.Command, args []string) error {
@@ -112,7 +119,7 @@ func (p *program) outboxListCommand() *cobra.Command {
 // outboxChangeCommand completes command as "outbox retry" or "outbox discard".
 func (p *program) outboxChangeCommand(action inboxadmin.Action, command *cobra.Command) *cobra.Command {
 	command.Use = string(action) + " [ID...]"
-	request, flags := outboxFlags(command), command.Flags()
+	request, flags := outboxFlags(command, action == inboxadmin.Discard), command.Flags()
 	limit := flags.Int("limit", 0, "maximum `number` of messages, oldest first (default: no limit)")
 	dryRun := flags.Bool("dry-run", false, "only count the messages")
 	change, confirmed := (*inboxadmin.Admin).RetryOutbox, true
@@ -183,10 +190,13 @@ type outboxEntry struct {
 	Consumer    string     `json:"cause_consumer"`
 	Cause       string     `json:"cause_key"`
 	Error       string     `json:"error"`
+	DueAt       *time.Time `json:"due_at,omitempty"`
 }
 
 func outboxState(r *driver.OutboxRecord) string {
 	switch {
+	case !r.DueAt.IsZero():
+		return "scheduled"
 	case r.Attempts > 0:
 		return "refused"
 	case r.Held:
@@ -204,7 +214,7 @@ func (v *outboxListView) data() any {
 		r := &v.rows[i]
 		data.Messages = append(data.Messages, outboxEntry{
 			r.ID, r.Destination, r.Tenant, newContent(r.Message.Key), r.Message.ID, outboxState(r), r.Attempts,
-			jsonTime(r.RetryAt), jsonTime(r.Message.Time), r.Consumer, r.MessageKey, r.Error,
+			jsonTime(r.RetryAt), jsonTime(r.Message.Time), r.Consumer, r.MessageKey, r.Error, jsonTime(r.DueAt),
 		})
 	}
 	return data
@@ -223,7 +233,7 @@ func (v *outboxListView) text(w io.Writer) {
 		{"KEY", false, func(r *row) string { return display.Shortened(display.Printable(string(r.Message.Key)), keyLimit) }},
 		{"STATE", false, outboxState},
 		{"ATTEMPTS", false, func(r *row) string { return strconv.Itoa(r.Attempts) }},
-		{"NEXT", true, func(r *row) string { return countdown(r.RetryAt, v.now, "due") }},
+		{"NEXT", true, func(r *row) string { return countdown(cmp.Or(r.DueAt, r.RetryAt), v.now, "due") }},
 		{"ADDED", false, func(r *row) string { return display.Distance(r.Message.Time, v.now) }},
 		{"CAUSE", true, func(r *row) string {
 			return strings.TrimSpace(r.Consumer + " " + display.Shortened(r.MessageKey, keyLimit))

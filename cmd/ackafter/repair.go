@@ -123,7 +123,7 @@ func (v repairedView) summarize(w io.Writer, verb, parked string) {
 		display.Plural(int64(v.Steps), "pipeline step"), display.Plural(int64(v.Outbox), "unpublished outbox message"))
 }
 
-const outboxSkipped = "The outbox was skipped: this role may not read inbox_outbox. That matters only if a service uses it."
+const outboxSkipped = "The outbox was skipped: this role may not read inbox_outbox or inbox_scheduled. That matters only if a service uses that table."
 
 func (v repairedView) notes(w io.Writer) {
 	if v.OutboxDenied {

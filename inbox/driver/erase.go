@@ -13,7 +13,7 @@ type Eraser interface {
 	//
 	// A store that implements OutboxAdmin also discards the outbox messages of r.OutboxFilter, so they
 	// are never published. It cannot recall one that a relay has already read. A missing outbox table
-	// is no error.
+	// is no error. A Scheduler also discards the scheduled ones.
 	Erase(ctx context.Context, r EraseRequest) (Erased, error)
 }
 
@@ -60,7 +60,8 @@ type Erased struct {
 	Parked  int // erased parked messages
 	Outbox  int // deleted outbox messages
 
-	// OutboxDenied means that the outbox was skipped, because the database role may not read it.
+	// OutboxDenied means that the outbox or its scheduled messages were skipped, because the database role may
+	// not read them.
 	OutboxDenied bool
 
 	// Busy is how many parked messages and keys were skipped because they are in progress.

@@ -92,6 +92,8 @@ type OutboxRecord struct {
 	RetryAt time.Time
 	// Held means that another row of the lane has a RetryAt. Only ListOutbox sets it.
 	Held bool
+	// DueAt is the time before which a scheduled row is not sent. It is zero for the others.
+	DueAt time.Time
 }
 
 // OutboxLease is a relay's claim on buckets of a destination for one batch.
@@ -150,4 +152,7 @@ type OutboxFilter struct {
 	Key
 	// Refused selects the messages that the broker has refused at least once.
 	Refused bool
+	// Scheduled selects the rows that a Scheduler has not moved yet, instead of the others. They have ids of
+	// their own. Pass it only to a store that implements ScheduleQueue.
+	Scheduled bool
 }

@@ -29,11 +29,16 @@ func (a *Admin) CountErasable(ctx context.Context, r driver.EraseRequest) (drive
 	if err != nil {
 		return e, err
 	}
-	e.Outbox, err = a.DiscardOutbox(ctx, OutboxRequest{Filter: r.OutboxFilter(), DryRun: true})
-	if outboxUnused(err) {
-		e.OutboxDenied, err = sqlstate.IsDenied(err), nil
+	for _, scheduled := range []bool{true, false} {
+		request := OutboxRequest{Filter: r.OutboxFilter(), DryRun: true}
+		request.Filter.Scheduled = scheduled
+		n, err := a.DiscardOutbox(ctx, request)
+		if err != nil && !outboxUnused(err) {
+			return e, err
+		}
+		e.Outbox, e.OutboxDenied = e.Outbox+n, e.OutboxDenied || sqlstate.IsDenied(err)
 	}
-	return e, err
+	return e, nil
 }
 
 func (a *Admin) erasableOfTenant(ctx context.Context, r driver.EraseRequest) (driver.Erased, error) {

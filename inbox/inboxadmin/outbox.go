@@ -17,7 +17,13 @@ type outboxStore interface {
 	CountOutbox(ctx context.Context) ([]driver.OutboxBacklog, error)
 }
 
-var errNoOutbox = fmt.Errorf("inboxadmin: the store has no outbox: %w", errors.ErrUnsupported)
+var errNoOutbox = fmt.Errorf("inboxadmin: the store has no outbox, or no scheduled messages: %w", errors.ErrUnsupported)
+
+// lacksOutbox reports whether the store cannot obey f. One that ignored Scheduled would select other messages.
+func (a *Admin) lacksOutbox(f *driver.OutboxFilter) bool {
+	_, schedules := a.outbox.(driver.ScheduleQueue)
+	return a.outbox == nil || f.Scheduled && !schedules
+}
 
 // outboxUnused reports whether err is normal for a service without an outbox.
 func outboxUnused(err error) bool {
@@ -28,9 +34,10 @@ func outboxUnused(err error) bool {
 // next page, set f.AfterID to the last id.
 //
 // The error of each outbox method wraps inbox.ErrNoSchema if the tables are older than
-// migrations.OutboxVersion, and errors.ErrUnsupported if the store has no outbox.
+// migrations.OutboxVersion, and errors.ErrUnsupported if the store has no outbox. With
+// f.Scheduled, that applies to migrations.FlowVersion and to a store that is no driver.Scheduler.
 func (a *Admin) ListOutbox(ctx context.Context, f driver.OutboxFilter, limit int) ([]driver.OutboxRecord, error) {
-	if a.outbox == nil {
+	if a.lacksOutbox(&f) {
 		return nil, errNoOutbox
 	}
 	return a.outbox.ListOutbox(ctx, f, limit)
@@ -60,7 +67,7 @@ type OutboxRequest struct {
 // Validate returns an error if r has neither a filter nor All.
 func (r *OutboxRequest) Validate() error {
 	f := &r.Filter
-	if r.All || len(f.IDs) > 0 || f.Destination != "" || len(f.BrokerKey) > 0 || f.Key != (driver.Key{}) || f.Refused {
+	if r.All || len(f.IDs) > 0 || f.Destination != "" || len(f.BrokerKey) > 0 || f.Key != (driver.Key{}) || f.Refused || f.Scheduled {
 		return nil
 	}
 	return errors.New("inboxadmin: Filter and All: one of them must be set")
@@ -89,7 +96,7 @@ func (a *Admin) changeOutbox(ctx context.Context, r OutboxRequest, change outbox
 	switch err := r.Validate(); {
 	case err != nil:
 		return 0, err
-	case a.outbox == nil:
+	case a.lacksOutbox(&r.Filter):
 		return 0, errNoOutbox
 	case !r.DryRun:
 		return change(a.outbox, ctx, r.Filter, r.Limit)

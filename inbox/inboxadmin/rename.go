@@ -84,8 +84,8 @@ func (r *rename) run(ctx context.Context) error {
 	}
 	r.Keys, r.Shared = r.count(ctx, `@inbox`+r.old()), r.count(ctx, both)
 	r.Parked, r.Steps = r.count(ctx, `@inbox_parked`+r.old()), r.count(ctx, `@inbox_steps`+r.old())
-	if r.outbox {
-		r.Outbox = r.count(ctx, `@inbox_outbox`+r.old())
+	for _, table := range r.outbox {
+		r.Outbox += r.count(ctx, table+r.old())
 	}
 	r.moveRegistration(ctx)
 	r.moveMessages(ctx)
@@ -230,8 +230,8 @@ func (r *rename) moveMessages(ctx context.Context) {
 	r.move(ctx, "inbox_steps", r.where(), sameKey+` and n.step = o.step`)
 	r.move(ctx, "inbox_replays", r.where(), sameKey)
 	r.move(ctx, "inbox_starts", r.where(), sameMessage)
-	if r.outbox {
-		r.write(ctx, `update @inbox_outbox as o set consumer = :to`+r.where())
+	for _, table := range r.outbox {
+		r.write(ctx, `update `+table+` as o set consumer = :to`+r.where())
 	}
 }
 

@@ -17,12 +17,13 @@ type Repaired struct {
 	Keys   int
 	Parked int // parked messages and dead letters; for Undo, only discarded ones
 	Steps  int // steps of pipelines
-	Outbox int // unpublished outbox messages
+	Outbox int // unpublished outbox messages, including scheduled ones
 
 	// Shared is how many of Keys both names of a RenameConsumer had. Their work may have been done twice.
 	Shared int
 
-	// OutboxDenied means that the outbox was skipped, because the database role may not read it.
+	// OutboxDenied means that the outbox or its scheduled messages were skipped, because the database role may
+	// not read them.
 	OutboxDenied bool
 }
 
@@ -33,7 +34,7 @@ type repair struct {
 	dialect *sqlstore.Dialect
 	tx      *sql.Tx
 	dryRun  bool
-	outbox  bool              // the table inbox_outbox can be used
+	outbox  []string          // the tables of outbox messages that can be used, in the order in which a row passes them
 	args    map[string]string // the values of :name in the statements
 	err     error
 }
@@ -45,9 +46,14 @@ func (a *Admin) repair(ctx context.Context, dryRun bool, args map[string]string,
 		return Repaired{}, err
 	}
 	r := &repair{dialect: a.dialect, dryRun: dryRun, args: args}
-	err := sqlstore.WrapNoOutbox(a.queryRow(ctx, `select count(*) from @inbox_outbox where false`).Scan(new(int)))
-	if r.outbox, r.OutboxDenied = err == nil, sqlstate.IsDenied(err); err != nil && !outboxUnused(err) {
-		return Repaired{}, err
+	var err error
+	for _, table := range []string{"@inbox_scheduled", "@inbox_outbox"} {
+		if err = sqlstore.WrapNoOutbox(a.queryRow(ctx, `select count(*) from `+table+` where false`).Scan(new(int))); err == nil {
+			r.outbox = append(r.outbox, table)
+		} else if !outboxUnused(err) {
+			return Repaired{}, err
+		}
+		r.OutboxDenied = r.OutboxDenied || sqlstate.IsDenied(err)
 	}
 	options, first := &sql.TxOptions{Isolation: sql.LevelReadCommitted}, a.dialect.MakeDurable()
 	if a.sqlite {

@@ -97,10 +97,10 @@ func undoKey(ctx context.Context, tx *repair, key string) error {
 	tx.Keys, tx.Parked, tx.Steps = tx.Keys+keys, tx.Parked+dropped, tx.Steps+tx.count(ctx, `@inbox_steps`+ofKey)
 	if keys > 0 { // Otherwise nothing is locked, and a row that commits now must stay.
 		tx.write(ctx, `delete from @inbox`+ofKey, `delete from @inbox_steps`+ofKey, `delete from @inbox_replays`+ofKey)
-	}
-	if keys > 0 && tx.outbox {
-		tx.Outbox += tx.count(ctx, `@inbox_outbox`+ofKey)
-		tx.write(ctx, `delete from @inbox_outbox`+ofKey)
+		for _, table := range tx.outbox {
+			tx.Outbox += tx.count(ctx, table+ofKey)
+			tx.write(ctx, `delete from `+table+ofKey)
+		}
 	}
 	tx.write(ctx, `delete from `+discarded, `delete from @inbox_starts`+ofKey)
 	return nil

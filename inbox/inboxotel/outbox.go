@@ -27,8 +27,8 @@ func (t *Telemetry) TraceHeaders(ctx context.Context) (headers broker.Headers) {
 // observeOutbox reports an outbox's destinations. It adds up those beyond Config.MaxDestinations.
 func (t *Telemetry) observeOutbox(o metric.Observer, h *inbox.Health) {
 	type total struct {
-		messages, refused, published, failing int64
-		oldest                                float64
+		messages, refused, published, failing, paused int64
+		oldest                                        float64
 	}
 	totals := map[string]total{}
 	for _, d := range h.Outbox {
@@ -36,7 +36,7 @@ func (t *Telemetry) observeOutbox(o metric.Observer, h *inbox.Health) {
 		sum := totals[to.destination]
 		totals[to.destination] = total{
 			sum.messages + d.Messages, sum.refused + d.Refused, sum.published + d.Published,
-			max(sum.failing, flag(d.Err != nil)), max(sum.oldest, age(d.Oldest)),
+			max(sum.failing, flag(d.Err != nil)), max(sum.paused, flag(d.Pause != nil)), max(sum.oldest, age(d.Oldest)),
 		}
 	}
 	s := &t.states
@@ -46,6 +46,7 @@ func (t *Telemetry) observeOutbox(o metric.Observer, h *inbox.Health) {
 		o.ObserveInt64(s.outboxRefused, sum.refused, with)
 		o.ObserveFloat64(s.outboxOldest, sum.oldest, with)
 		o.ObserveInt64(s.outboxFailing, sum.failing, with)
+		o.ObserveInt64(s.outboxPaused, sum.paused, with)
 		o.ObserveInt64(s.outboxPublished, sum.published, with)
 	}
 }

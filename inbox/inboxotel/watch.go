@@ -74,6 +74,7 @@ type states struct {
 	parkedOldest, lagOldest        metric.Float64ObservableGauge
 
 	outboxMessages, outboxRefused, outboxFailing metric.Int64ObservableGauge
+	outboxPaused                                 metric.Int64ObservableGauge
 	outboxOldest                                 metric.Float64ObservableGauge
 	outboxPublished                              metric.Int64ObservableCounter
 }
@@ -106,6 +107,7 @@ func (s *states) create(m metric.Meter) error {
 	s.outboxRefused = number("ackafter.outbox.refused", "{message}", "Messages in the outbox that the broker has refused.")
 	s.outboxOldest = age("ackafter.outbox.oldest", "Age of the oldest message in the outbox.")
 	s.outboxFailing = number("ackafter.outbox.failing", "{destination}", "1 while this process cannot publish to the destination, else 0.")
+	s.outboxPaused = number("ackafter.outbox.paused", "{destination}", "1 while an operator has paused the destination, else 0.")
 	const published = "ackafter.outbox.published"
 	var err error
 	s.outboxPublished, err = m.Int64ObservableCounter(published, metric.WithUnit("{message}"), metric.WithDescription("Messages that this process has published."))
@@ -145,7 +147,7 @@ func (t *Telemetry) Watch(consumers ...inbox.HealthReporter) (stop func() error,
 		}
 		return nil
 	}, s.runs, s.ready, s.paused, s.inFlight, s.inFlightSize, s.inFlightOldest, s.handlersRunning, s.handlersStuck,
-		s.outboxMessages, s.outboxRefused, s.outboxOldest, s.outboxFailing, s.outboxPublished)
+		s.outboxMessages, s.outboxRefused, s.outboxOldest, s.outboxFailing, s.outboxPaused, s.outboxPublished)
 }
 
 // countTimeout bounds the count of parked messages at a collection.

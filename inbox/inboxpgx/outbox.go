@@ -11,7 +11,10 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 )
 
-var _ driver.OutboxStore[pgx.Tx] = (*Store)(nil)
+var (
+	_ driver.OutboxStore[pgx.Tx] = (*Store)(nil)
+	_ driver.Scheduler[pgx.Tx]   = (*Store)(nil)
+)
 
 // AddOutbox implements [driver.OutboxStore]. Applications call Add of package outbox instead.
 func (s *Store) AddOutbox(ctx context.Context, tx pgx.Tx, rows []driver.OutboxRecord) error {
@@ -22,4 +25,27 @@ func (s *Store) AddOutbox(ctx context.Context, tx pgx.Tx, rows []driver.OutboxRe
 		return fmt.Errorf("inboxpgx: add to the outbox: %w", sqlstore.WrapNoOutbox(err))
 	}
 	return nil
+}
+
+// AddScheduled implements [driver.Scheduler]. Applications call Schedule of package outbox instead.
+func (s *Store) AddScheduled(ctx context.Context, tx pgx.Tx, row driver.OutboxRecord) error {
+	if tx == nil {
+		return errors.New("inboxpgx: schedule a message: tx must not be nil")
+	}
+	if err := sqlstore.AddScheduled(ctx, s.sql, s.runner(tx), &row); err != nil {
+		return fmt.Errorf("inboxpgx: schedule a message: %w", sqlstore.WrapNoOutbox(err))
+	}
+	return nil
+}
+
+// CancelScheduled implements [driver.Scheduler]. Applications call Cancel of package outbox instead.
+func (s *Store) CancelScheduled(ctx context.Context, tx pgx.Tx, tenant, messageID string) (bool, error) {
+	if tx == nil {
+		return false, errors.New("inboxpgx: cancel a message: tx must not be nil")
+	}
+	found, err := sqlstore.CancelScheduled(ctx, s.sql, s.runner(tx), tenant, messageID)
+	if err != nil {
+		return false, fmt.Errorf("inboxpgx: cancel a message: %w", sqlstore.WrapNoOutbox(err))
+	}
+	return found, nil
 }

@@ -41,6 +41,7 @@ import (
 //   - [driver.Eraser]: Erase
 //   - [driver.Sharder]: Sharded
 //   - [driver.OutboxQueue], [driver.OutboxAdmin]: the methods whose names end in Outbox
+//   - [driver.Scheduler]: ScanLanes, and the methods whose names end in Scheduled
 type Store struct {
 	*shared
 

@@ -10,7 +10,10 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 )
 
-var _ driver.OutboxStore[*sql.Tx] = (*Store)(nil)
+var (
+	_ driver.OutboxStore[*sql.Tx] = (*Store)(nil)
+	_ driver.Scheduler[*sql.Tx]   = (*Store)(nil)
+)
 
 // AddOutbox implements [driver.OutboxStore]. Applications call Add of package outbox instead.
 func (s *Store) AddOutbox(ctx context.Context, tx *sql.Tx, rows []driver.OutboxRecord) error {
@@ -21,4 +24,27 @@ func (s *Store) AddOutbox(ctx context.Context, tx *sql.Tx, rows []driver.OutboxR
 		return fmt.Errorf("inboxsql: add to the outbox: %w", sqlstore.WrapNoOutbox(marked(err)))
 	}
 	return nil
+}
+
+// AddScheduled implements [driver.Scheduler]. Applications call Schedule of package outbox instead.
+func (s *Store) AddScheduled(ctx context.Context, tx *sql.Tx, row driver.OutboxRecord) error {
+	if tx == nil {
+		return errors.New("inboxsql: schedule a message: tx must not be nil")
+	}
+	if err := sqlstore.AddScheduled(ctx, s.sql, s.runner(tx), &row); err != nil {
+		return fmt.Errorf("inboxsql: schedule a message: %w", sqlstore.WrapNoOutbox(marked(err)))
+	}
+	return nil
+}
+
+// CancelScheduled implements [driver.Scheduler]. Applications call Cancel of package outbox instead.
+func (s *Store) CancelScheduled(ctx context.Context, tx *sql.Tx, tenant, messageID string) (bool, error) {
+	if tx == nil {
+		return false, errors.New("inboxsql: cancel a message: tx must not be nil")
+	}
+	found, err := sqlstore.CancelScheduled(ctx, s.sql, s.runner(tx), tenant, messageID)
+	if err != nil {
+		return false, fmt.Errorf("inboxsql: cancel a message: %w", sqlstore.WrapNoOutbox(marked(err)))
+	}
+	return found, nil
 }

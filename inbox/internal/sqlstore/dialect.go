@@ -73,6 +73,9 @@ var macros = map[string]struct{ postgres, sqlite string }{
   set_config('enable_sort', 'off', true), set_config('jit', 'off', true)`, `select 1`},
 	// SQLite's counterpart, after a table's name. It would scan a table that ANALYZE once found small.
 	"indexed-by": {``, `indexed by ARG`},
+
+	// A statement that makes the server end the transaction if the client stalls, so that its locks are freed.
+	"end-if-idle": {`select set_config('idle_in_transaction_session_timeout', '15s', true)`, `select 1`},
 }
 
 // innermostMacro matches a macro whose argument contains no other.

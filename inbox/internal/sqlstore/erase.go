@@ -39,10 +39,16 @@ func (s *Store) erase(ctx context.Context, r *driver.EraseRequest) (done driver.
 	if err != nil {
 		return done, err
 	}
-	if done.Outbox, done.OutboxDenied, err = s.eraseOutbox(ctx, r); err != nil {
-		return done, err
+	for _, scheduled := range []bool{true, false} { // In this order, a row that a relay moves meanwhile is found.
+		f := r.OutboxFilter()
+		f.Scheduled = scheduled
+		n, denied, err := s.eraseOutbox(ctx, &f, r.Limit)
+		if err != nil {
+			return done, err
+		}
+		done.Outbox, done.OutboxDenied, done.Left = done.Outbox+n, done.OutboxDenied || denied, done.Left || n == r.Limit
 	}
-	done.Left = done.Left || done.Parked == r.Limit || done.Results == r.Limit || done.Outbox == r.Limit
+	done.Left = done.Left || done.Parked == r.Limit || done.Results == r.Limit
 	err = s.db.Read(ctx, statement(`select (select count(*) from @inbox_parked where `+where.sql+` and lease_until > {now})
   + (select count(*) from @inbox as i where `+where.sql+` and `+inProgress+`)`, where.args...).scan(&done.Busy))
 	return done, err
@@ -76,15 +82,15 @@ func (s *Store) eraseParked(ctx context.Context, r *driver.EraseRequest, where c
 
 // eraseOutbox deletes unpublished messages. A service without an outbox may lack its table or its
 // privileges. But a role that sees matching rows and cannot delete them gets an error.
-func (s *Store) eraseOutbox(ctx context.Context, r *driver.EraseRequest) (n int, denied bool, err error) {
-	where := outboxCondition(new(r.OutboxFilter()))
-	found, err := exists(ctx, s.db.Read, `from @inbox_outbox as o where `+where.sql, where.args...)
+func (s *Store) eraseOutbox(ctx context.Context, f *driver.OutboxFilter, limit int) (n int, denied bool, err error) {
+	where := outboxCondition(f)
+	found, err := exists(ctx, s.db.Read, `from `+outboxTable(f)+` where `+where.sql, where.args...)
 	denied = HasState(err, InsufficientPrivilege)
 	if denied || errors.Is(WrapNoOutbox(err), driver.ErrNoSchema) {
 		return 0, denied, nil
 	}
 	if found {
-		n, err = s.changeOutbox(ctx, `delete from @inbox_outbox as o`, where, r.Limit)
+		n, err = s.discardOutbox(ctx, f, limit)
 	}
 	return n, false, err
 }

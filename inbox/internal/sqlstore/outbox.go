@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -19,26 +20,59 @@ import (
 // connections' caches of prepared statements small.
 const insertChunk = 32
 
-var insertOutboxRow, insertOutboxChunk = insertOutbox(1), insertOutbox(insertChunk)
+// insertedColumns take insertedArgs and a time.
+const insertedColumns = `tenant, destination, lane, message_id, broker_key, headers, body, consumer, message_key, created_at`
 
-func insertOutbox(rows int) string {
-	const args = 9
-	tuples := make([]string, rows)
-	for i := range tuples {
-		for j := range args {
-			tuples[i] += "$" + strconv.Itoa(i*args+j+1) + ", "
-		}
-	}
-	return `insert into @inbox_outbox (tenant, destination, lane, message_id, broker_key, headers, body, consumer, message_key, created_at)
-values (` + strings.Join(tuples, "{now}), (") + `{now})`
+func insertedArgs(r *driver.OutboxRecord, storedKey string) []any {
+	m := &r.Message
+	return []any{r.Tenant, r.Destination, r.Lane, m.ID, m.Key, column.EncodeHeaders(m.Headers), m.Body, r.Consumer, storedKey}
 }
 
-// AddOutbox implements driver.OutboxStore.AddOutbox. run uses the caller's transaction. In a handler's, the
-// rows are inserted with the role and search_path of the session, like the inbox's own.
+// outboxInsert is an INSERT into the outbox, for one row and for insertChunk rows.
+type outboxInsert struct{ row, chunk string }
+
+var (
+	insertAdded = newOutboxInsert(`($, $, $, $, $, $, $, $, $, {now})`)
+	insertMoved = newOutboxInsert(`($, $, $, $, $, $, $, $, $, {time $})`)
+)
+
+// newOutboxInsert numbers the arguments of a tuple.
+func newOutboxInsert(tuple string) outboxInsert {
+	text := func(rows int) string {
+		parts := strings.Split(strings.Join(slices.Repeat([]string{tuple}, rows), ", "), "$")
+		for i := 1; i < len(parts); i++ {
+			parts[i] = strconv.Itoa(i) + parts[i]
+		}
+		return `insert into @inbox_outbox (` + insertedColumns + ")\nvalues " + strings.Join(parts, "$")
+	}
+	return outboxInsert{text(1), text(insertChunk)}
+}
+
+func (in outboxInsert) statements(rows []driver.OutboxRecord, args func(*driver.OutboxRecord) []any) (all []Statement) {
+	for len(rows) > 0 {
+		st, n := Statement{SQL: in.row}, 1
+		if len(rows) >= insertChunk {
+			st.SQL, n = in.chunk, insertChunk
+		}
+		for i := range n {
+			st.Args = append(st.Args, args(&rows[i])...)
+		}
+		all, rows = append(all, st), rows[n:]
+	}
+	return all
+}
+
+// AddOutbox implements driver.OutboxStore.AddOutbox. run uses the caller's transaction.
+func AddOutbox(ctx context.Context, d *Dialect, run Runner, rows []driver.OutboxRecord) error {
+	return asSession(ctx, d, run, insertAdded.statements(rows, func(r *driver.OutboxRecord) []any { return insertedArgs(r, column.Key(r.MessageKey)) })...)
+}
+
+// asSession runs statements in the caller's transaction. In a handler's, they have the role and search_path
+// of the session, like the inbox's own.
 //
 // The settings are read in a round trip of their own: a function can change them unseen, drivers prepare a
 // statement before they run an earlier one, and a needless set_config would end the batch.
-func AddOutbox(ctx context.Context, d *Dialect, run Runner, rows []driver.OutboxRecord) error {
+func asSession(ctx context.Context, d *Dialect, run Runner, statements ...Statement) error {
 	var handler, session [3]string
 	if !d.sqlite {
 		st := statement(pgsql.ReadIdentity).scan(&handler[0], &handler[1], &handler[2], &session[0], &session[1], &session[2])
@@ -47,43 +81,36 @@ func AddOutbox(ctx context.Context, d *Dialect, run Runner, rows []driver.Outbox
 		}
 	}
 	if session[0] == "" || handler == session {
-		return run(ctx, insertOutboxRows(rows)...)
+		return run(ctx, statements...)
 	}
 	if err := run(ctx, statement(pgsql.SetIdentity, session[0], session[1], session[2])); err != nil {
 		return err
 	}
-	return run(ctx, append(insertOutboxRows(rows), statement(pgsql.SetIdentity, handler[0], handler[1], handler[2]))...)
-}
-
-func insertOutboxRows(rows []driver.OutboxRecord) (statements []Statement) {
-	for len(rows) > 0 {
-		st, n := Statement{SQL: insertOutboxRow}, 1
-		if len(rows) >= insertChunk {
-			st.SQL, n = insertOutboxChunk, insertChunk
-		}
-		for i := range n {
-			r, m := &rows[i], &rows[i].Message
-			st.Args = append(st.Args, r.Tenant, r.Destination, r.Lane, m.ID, m.Key, column.EncodeHeaders(m.Headers), m.Body,
-				r.Consumer, column.Key(r.MessageKey))
-		}
-		statements, rows = append(statements, st), rows[n:]
-	}
-	return statements
+	return run(ctx, append(statements, statement(pgsql.SetIdentity, handler[0], handler[1], handler[2]))...)
 }
 
 // WrapNoOutbox adds driver.ErrNoSchema and the remedy to an error about a missing outbox table.
 func WrapNoOutbox(err error) error {
 	// SQLite has no code for a missing table, and does not translate its messages.
-	if HasState(err, UndefinedTable) || err != nil && strings.Contains(err.Error(), "no such table: inbox_outbox") {
-		return &noOutboxError{err}
+	switch {
+	case err == nil, !HasState(err, UndefinedTable) && !noSQLiteOutbox.MatchString(err.Error()):
+		return err
+	case strings.Contains(err.Error(), "inbox_scheduled"):
+		return &noOutboxError{err, "a scheduled message", migrations.FlowVersion}
 	}
-	return err
+	return &noOutboxError{err, "the outbox", migrations.OutboxVersion}
 }
 
-type noOutboxError struct{ cause error }
+var noSQLiteOutbox = regexp.MustCompile(`no such table: inbox_(outbox|scheduled)`)
+
+type noOutboxError struct {
+	cause   error
+	feature string
+	version int
+}
 
 func (e *noOutboxError) Error() string {
-	return fmt.Sprintf("the outbox needs version %d of the tables; run `ackafter migrate up` (%v)", migrations.OutboxVersion, e.cause)
+	return fmt.Sprintf("%s needs version %d of the tables; run `ackafter migrate up` (%v)", e.feature, e.version, e.cause)
 }
 
 func (*noOutboxError) Unwrap() error { return driver.ErrNoSchema }
@@ -146,23 +173,28 @@ func outboxDest(r *driver.OutboxRecord) []any {
 // PollOutbox implements [driver.OutboxQueue]. A single statement cannot force its indexes. Until the next
 // ANALYZE it may therefore read the table, and it must not look up each row's lane as well.
 func (s *Store) PollOutbox(ctx context.Context, destinations []string) ([]string, error) {
-	return callOutbox(ctx, s, "poll the outbox", func(ctx context.Context) (busy []string, err error) {
-		if !s.Sharded() {
-			names := List(destinations, func(name string) []any { return []any{name} })
-			return query(ctx, s.db.Read, statement(`select d.name from {list $1 name text} as d where `+hasWork(`d.name`), names),
-				func(name *string) []any { return []any{name} })
-		}
-		for _, name := range destinations { // Citus cannot run a query on all shards for each row of a list.
-			found, err := exists(ctx, s.db.Read, `where `+hasWork(`$1`), name)
-			if err != nil {
-				return nil, err
-			}
-			if found {
-				busy = append(busy, name)
-			}
-		}
-		return busy, nil
+	return callOutbox(ctx, s, "poll the outbox", func(ctx context.Context) ([]string, error) {
+		return s.destinationsWhere(ctx, destinations, hasWork)
 	})
+}
+
+// destinationsWhere returns the destinations that meet a condition.
+func (s *Store) destinationsWhere(ctx context.Context, destinations []string, condition func(destination string) string) (all []string, err error) {
+	if !s.Sharded() {
+		names := List(destinations, func(name string) []any { return []any{name} })
+		return query(ctx, s.db.Read, statement(`select d.name from {list $1 name text} as d where `+condition(`d.name`), names),
+			func(name *string) []any { return []any{name} })
+	}
+	for _, name := range destinations { // Citus cannot run a query on all shards for each row of a list.
+		found, err := exists(ctx, s.db.Read, `where `+condition(`$1`), name)
+		if err != nil {
+			return nil, err
+		}
+		if found {
+			all = append(all, name)
+		}
+	}
+	return all, nil
 }
 
 // hasWork is true if a destination has a queued row or a due refusal.

@@ -33,43 +33,63 @@ func outboxCondition(f *driver.OutboxFilter) *condition {
 	if len(f.BrokerKey) > 0 {
 		where.and("o.broker_key = " + where.arg(f.BrokerKey))
 	}
-	if f.Refused {
+	if f.Refused && f.Scheduled {
+		where.and("false")
+	} else if f.Refused {
 		where.and("o.attempts > 0")
 	}
 	return where
 }
 
+// outboxTable returns the table in which a filter selects rows.
+func outboxTable(f *driver.OutboxFilter) string {
+	if f.Scheduled {
+		return `@inbox_scheduled as o`
+	}
+	return `@inbox_outbox as o`
+}
+
 // ListOutbox implements [driver.OutboxAdmin].
 func (s *Store) ListOutbox(ctx context.Context, f driver.OutboxFilter, limit int) ([]driver.OutboxRecord, error) {
 	where := outboxCondition(&f)
-	sql := `select ` + outboxColumns + `, ` + outboxSize + `, o.retry_at is null and ` + laneIsHeld + `
-from @inbox_outbox as o where ` + where.sql + ` order by o.id limit ` + where.arg(max(limit, 0))
+	columns, dest := outboxColumns+`, o.retry_at is null and `+laneIsHeld, func(r *driver.OutboxRecord) []any { return append(outboxDest(r), &r.Held) }
+	if f.Scheduled {
+		columns, dest = scheduledColumns, scheduledDest
+	}
+	sql := `select ` + columns + `, ` + outboxSize + ` from ` + outboxTable(&f) + ` where ` + where.sql + ` order by o.id limit ` + where.arg(max(limit, 0))
 	return callOutbox(ctx, s, "list the outbox", func(ctx context.Context) ([]driver.OutboxRecord, error) {
 		return query(ctx, s.db.Read, statement(sql, where.args...), func(r *driver.OutboxRecord) []any {
-			return append(outboxDest(r), &r.Size, &r.Held)
+			return append(dest(r), &r.Size)
 		})
 	})
 }
 
 // RetryOutbox implements [driver.OutboxAdmin].
 func (s *Store) RetryOutbox(ctx context.Context, f driver.OutboxFilter, limit int) (int, error) {
+	if f.Scheduled {
+		return 0, nil // None has a RetryAt.
+	}
 	where := outboxCondition(&f)
 	where.and("o.retry_at is not null")
 	return callOutbox(ctx, s, "retry outbox rows", func(ctx context.Context) (int, error) {
-		return s.changeOutbox(ctx, `update @inbox_outbox as o set retry_at = null`, where, limit)
+		return s.changeOutbox(ctx, outboxTable(&f), `update @inbox_outbox as o set retry_at = null`, where, limit)
 	})
 }
 
 // DiscardOutbox implements [driver.OutboxAdmin].
 func (s *Store) DiscardOutbox(ctx context.Context, f driver.OutboxFilter, limit int) (int, error) {
 	return callOutbox(ctx, s, "discard outbox rows", func(ctx context.Context) (int, error) {
-		return s.changeOutbox(ctx, `delete from @inbox_outbox as o`, outboxCondition(&f), limit)
+		return s.discardOutbox(ctx, &f, limit)
 	})
 }
 
-// changeOutbox applies an UPDATE or DELETE of inbox_outbox as o to the oldest rows that match, up to limit.
-func (s *Store) changeOutbox(ctx context.Context, change string, where *condition, limit int) (int, error) {
-	sql := `with l as materialized (select o.tenant, o.id from @inbox_outbox as o where ` + where.sql + `
+func (s *Store) discardOutbox(ctx context.Context, f *driver.OutboxFilter, limit int) (int, error) {
+	return s.changeOutbox(ctx, outboxTable(f), `delete from `+outboxTable(f), outboxCondition(f), limit)
+}
+
+// changeOutbox applies an UPDATE or DELETE of an outboxTable to the oldest rows that match, up to limit.
+func (s *Store) changeOutbox(ctx context.Context, table, change string, where *condition, limit int) (int, error) {
+	sql := `with l as materialized (select o.tenant, o.id from ` + table + ` where ` + where.sql + `
   order by o.id limit ` + where.arg(max(limit, 0)) + ` {lock-across o})
 ` + change + ` where (tenant, id) in (select * from l) {route ` + where.sql + `}`
 	return s.update(ctx, sql, where.args...)

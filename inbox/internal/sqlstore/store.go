@@ -68,6 +68,7 @@ var _ interface {
 	driver.Purger
 	driver.Redriver
 	driver.ReplayRecorder
+	driver.ScheduleQueue
 	driver.Sharder
 } = (*Store)(nil)
 

@@ -1,0 +1,151 @@
+package outbox
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/retry"
+	"github.com/ackafter/ackafter/internal/sqlstate"
+)
+
+const (
+	// moverName is the mover's name as a caller of the store. No destination can have it.
+	moverName = " scheduled"
+	// maxDueLanes limits the lanes that get precedence. If more are due at once, they are a backlog themselves.
+	maxDueLanes = 1000
+	// After a pass over due lanes, the backlog gets as much time as that took, plus restPerScan times as
+	// much as its scan did, and at least minDueRest.
+	restPerScan = 2
+	minDueRest  = 50 * time.Millisecond
+)
+
+// moveDue moves due messages into the outbox until ctx ends. It is independent of the senders, so a backlog, an
+// outage or a pause does not delay it.
+func (r *relay) moveDue(ctx context.Context, senders map[string]*sender) {
+	backoff, logged := retry.Backoff{Most: maxOutageDelay}, false
+	for delay := time.Duration(0); retry.Sleep(ctx, delay); {
+		started := time.Now()
+		moved, err := r.moveOnce(ctx, senders)
+		switch took := time.Since(started); {
+		case isSetupError(err):
+			delay, err = max(r.cfg.PollInterval, pauseInterval), nil
+		case sqlstate.IsDenied(err):
+			if !logged {
+				r.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "outbox: this role lacks a grant, so this relay sends no scheduled messages", slog.Any("error", err))
+			}
+			delay, logged, err = deniedInterval, true, nil
+		case err != nil:
+			delay = backoff.Next()
+		case moved:
+			delay = max(took, minPollDelay) // More may be due.
+		default:
+			delay = max(took, r.cfg.PollInterval-took)
+		}
+		if err == nil {
+			backoff.Reset()
+		}
+		if ctx.Err() == nil {
+			r.health.database(ctx, moverName, err)
+		}
+	}
+}
+
+// moveOnce moves one batch of each destination that has due messages.
+func (r *relay) moveOnce(ctx context.Context, senders map[string]*sender) (moved bool, err error) {
+	pollCtx, cancel := context.WithTimeout(ctx, statementTimeout)
+	defer cancel()
+	due, err := r.schedule.PollScheduled(pollCtx, slices.Collect(maps.Keys(senders)))
+	for _, name := range due {
+		moveCtx, cancel := context.WithTimeout(ctx, statementTimeout)
+		rows, moveErr := r.schedule.MoveScheduled(moveCtx, name, r.cfg.BatchSize)
+		cancel()
+		if err = errors.Join(err, moveErr); len(rows) == 0 {
+			continue
+		}
+		for i := range rows {
+			senders[name].due.add(rows[i].Lane)
+		}
+		r.expected.add(name, rows[len(rows)-1].Message.ID)
+		moved = true
+	}
+	return moved, err
+}
+
+// dueLanes holds the lanes of a destination into which this relay has moved messages. They are at the end of
+// the table, so the sender gives their lanes a pass of their own. Its methods may be called concurrently.
+type dueLanes struct {
+	mu        sync.Mutex
+	lanes     map[int64]bool
+	restUntil time.Time
+}
+
+func (d *dueLanes) add(lane int64) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.lanes == nil {
+		d.lanes = map[int64]bool{}
+	}
+	if len(d.lanes) < maxDueLanes {
+		d.lanes[lane] = true
+	}
+}
+
+// waiting reports whether it is time for such a pass.
+func (d *dueLanes) waiting() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return len(d.lanes) > 0 && !time.Now().Before(d.restUntil)
+}
+
+func (d *dueLanes) take() []int64 {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	defer clear(d.lanes)
+	return slices.Collect(maps.Keys(d.lanes))
+}
+
+func (d *dueLanes) rest(length time.Duration) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.restUntil = time.Now().Add(max(length, minDueRest))
+}
+
+// sendDue makes a pass over the due lanes, from the front of each. It ends when the broker fails, which the
+// regular pass deals with. The error is the database's.
+func (s *sender) sendDue(ctx context.Context) error {
+	var rows []driver.OutboxEntry
+	started := time.Now()
+	err := s.call(ctx, s.destination, func(ctx context.Context) (err error) {
+		rows, err = s.schedule.ScanLanes(ctx, s.destination, s.due.take(), scanLimit)
+		return err
+	})
+	scanTime := time.Since(started)
+	defer func() { s.due.rest(time.Since(started) + restPerScan*scanTime) }()
+	for p, until := newPass(rows), time.Now().Add(maxPassTime); err == nil && s.active(ctx) && time.Now().Before(until); {
+		batch := p.next(s.policy.limit)
+		if len(batch) == 0 {
+			break
+		}
+		out, err := s.sendBatch(ctx, batch)
+		if err != nil {
+			return err
+		}
+		for _, row := range batch {
+			if !slices.Contains(out.leased, row.Bucket()) {
+				s.due.add(row.Lane) // Another relay has the bucket, and does not know that the lane is due.
+			}
+		}
+		p.remove(batch, out.done)
+		if out.pause > 0 {
+			retry.Sleep(ctx, out.pause)
+			break
+		}
+	}
+	return err
+}

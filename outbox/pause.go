@@ -1,0 +1,107 @@
+package outbox
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/retry"
+	"github.com/ackafter/ackafter/internal/sqlstate"
+)
+
+const (
+	// pauseInterval is the time between two reads of the stored pauses.
+	pauseInterval = 2 * time.Second
+	// deniedInterval is the time until a statement on a table of migration 9 is tried again after the role
+	// lacked a privilege. Each try is an error in the server's log.
+	deniedInterval = time.Minute
+)
+
+// pauses holds the last known pauses of destinations. Its methods may be called concurrently.
+type pauses struct {
+	store   driver.Pauser // nil if the store keeps none
+	log     *slog.Logger
+	resumed chan struct{}
+	known   atomic.Pointer[map[string]driver.Pause] // by destination
+
+	reading  sync.Mutex
+	deniedAt time.Time
+}
+
+func newPauses(store driver.OutboxQueue, log *slog.Logger) *pauses {
+	p := &pauses{log: log, resumed: make(chan struct{}, 1)}
+	p.store, _ = store.(driver.Pauser)
+	p.known.Store(&map[string]driver.Pause{})
+	return p
+}
+
+// of returns a copy of a destination's pause, or nil.
+func (p *pauses) of(destination string) *driver.Pause {
+	if pause, ok := (*p.known.Load())[destination]; ok {
+		return new(pause)
+	}
+	return nil
+}
+
+// without returns the senders whose destinations are not paused.
+func (p *pauses) without(senders map[string]*sender) map[string]*sender {
+	senders = maps.Clone(senders)
+	maps.DeleteFunc(senders, func(name string, _ *sender) bool { return p.of(name) != nil })
+	return senders
+}
+
+// follow reads the pauses until ctx ends.
+func (p *pauses) follow(ctx context.Context) {
+	for retry.Sleep(ctx, pauseInterval) {
+		callCtx, cancel := context.WithTimeout(ctx, statementTimeout)
+		if err := p.read(callCtx); err != nil && ctx.Err() == nil { // Polls report the database's failures.
+			p.log.LogAttrs(ctx, slog.LevelDebug, "outbox: reading the pauses failed", slog.Any("error", err))
+		}
+		cancel()
+	}
+}
+
+// read updates the pauses, and keeps them after a failure. A missing migration or privilege is no error.
+func (p *pauses) read(ctx context.Context) error {
+	p.reading.Lock()
+	defer p.reading.Unlock()
+	if p.store == nil || time.Since(p.deniedAt) < deniedInterval {
+		return nil
+	}
+	all, err := p.store.Pauses(ctx, false)
+	if sqlstate.IsDenied(err) {
+		if p.deniedAt.IsZero() {
+			p.log.LogAttrs(ctx, slog.LevelWarn, "outbox: this role lacks a grant, so this process does not see pauses", slog.Any("error", err))
+		}
+		p.deniedAt = time.Now()
+		return nil
+	} else if err != nil && !isSetupError(err) {
+		return err
+	}
+	now := map[string]driver.Pause{}
+	for _, pause := range all {
+		if pause.Destination != "" {
+			now[pause.Destination] = pause
+		}
+	}
+	before := *p.known.Swap(&now)
+	for name := range now {
+		if _, was := before[name]; !was {
+			p.log.LogAttrs(ctx, slog.LevelInfo, "outbox: an operator has paused a destination", slog.String("destination", name))
+		}
+	}
+	for name := range before {
+		if _, is := now[name]; !is {
+			p.log.LogAttrs(ctx, slog.LevelInfo, "outbox: the pause of a destination has ended", slog.String("destination", name))
+			select {
+			case p.resumed <- struct{}{}:
+			default:
+			}
+		}
+	}
+	return nil
+}
