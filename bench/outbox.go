@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-var outboxParts = []string{"peers", "backlog", "snapshot", "onekey", "idle"}
+var outboxParts = []string{"peers", "backlog", "snapshot", "onekey", "idle", "scheduled", "due"}
 
 // outboxOptions are the flags of the subcommand outbox.
 type outboxOptions struct {
@@ -24,10 +24,10 @@ func parseOutbox(args []string, messages io.Writer) (o outboxOptions, err error)
 	flags := flag.NewFlagSet("bench outbox", flag.ContinueOnError)
 	flags.SetOutput(messages)
 	only := flags.String("only", strings.Join(outboxParts, ","), "parts to run, separated by commas")
-	flags.IntVar(&o.reps, "reps", 3, "repetitions of all parts but idle; the median counts")
+	flags.IntVar(&o.reps, "reps", 3, "repetitions of all parts but idle and due; the median counts")
 	flags.IntVar(&o.messages, "messages", 100_000, "the usual backlog")
 	flags.IntVar(&o.slow, "slow", 5000, "the backlog for watermill and for one key")
-	flags.IntVar(&o.large, "large", 1_000_000, "the large backlog, and the deleted rows that the snapshot keeps")
+	flags.IntVar(&o.large, "large", 1_000_000, "the large backlog, the deleted rows that the snapshot keeps, and the scheduled rows")
 	flags.IntVar(&o.samples, "samples", 200, "messages whose latency is measured")
 	flags.DurationVar(&o.idle, "idle", 20*time.Second, "how long the statements of an idle relay are counted")
 	if err := flags.Parse(args); err != nil {
@@ -42,12 +42,13 @@ func parseOutbox(args []string, messages io.Writer) (o outboxOptions, err error)
 
 // drainCase is a relay and the backlog that it finds.
 type drainCase struct {
-	title    string
-	relay    contender
-	messages int
-	oneKey   bool
-	dead     int  // deleted rows that a snapshot keeps
-	child    bool // run the relay in its own process, and report its memory
+	title     string
+	relay     contender
+	messages  int
+	oneKey    bool
+	dead      int  // deleted rows that a snapshot keeps
+	scheduled int  // rows that are not due
+	child     bool // run the relay in its own process, and report its memory
 }
 
 // cases returns those of a part. The first is the baseline.
@@ -64,8 +65,9 @@ func (o *outboxOptions) cases(part string) []drainCase {
 			{title: "usual backlog", relay: pgxRelay, messages: o.messages, child: true},
 			{title: "large backlog", relay: pgxRelay, messages: o.large, child: true},
 		},
-		"snapshot": {usual, {title: fmt.Sprint(o.large, " dead rows"), relay: pgxRelay, messages: o.messages, dead: o.large}},
-		"onekey":   {usual, {title: "one key", relay: pgxRelay, messages: o.slow, oneKey: true}},
+		"snapshot":  {usual, {title: fmt.Sprint(o.large, " dead rows"), relay: pgxRelay, messages: o.messages, dead: o.large}},
+		"scheduled": {usual, {title: fmt.Sprint(o.large, " scheduled"), relay: pgxRelay, messages: o.messages, scheduled: o.large}},
+		"onekey":    {usual, {title: "one key", relay: pgxRelay, messages: o.slow, oneKey: true}},
 	}[part]
 }
 
@@ -102,9 +104,12 @@ func measureOutbox(ctx context.Context, s addresses, o *outboxOptions, out, mess
 	fmt.Fprintf(out, "PostgreSQL %s, load %s\n", version, orUnknown(load()))
 	b := &outboxBench{database: d, brokers: s.brokers, out: out, messages: messages}
 	for _, part := range o.parts {
-		if part == "idle" {
+		switch part {
+		case "idle":
 			err = b.measureIdle(ctx, o)
-		} else {
+		case "due":
+			err = b.measureDue(ctx, o)
+		default:
 			err = b.compare(ctx, part, o.cases(part), o.reps)
 		}
 		if err != nil {
@@ -159,6 +164,9 @@ func (b *outboxBench) drain(ctx context.Context, c drainCase) (result childResul
 			return result, err
 		}
 		defer release()
+	}
+	if err := b.loadScheduled(ctx, c.scheduled); err != nil {
+		return result, fmt.Errorf("load the scheduled rows: %w", err)
 	}
 	if err := c.relay.load(ctx, b.admin, t.name, backlog(c.messages, c.oneKey)); err != nil {
 		return result, fmt.Errorf("load the backlog: %w", err)

@@ -19,7 +19,7 @@ func TestOutboxParts(t *testing.T) {
 	if err := measureOutbox(t.Context(), testServers(t), &o, &out, t.Output()); err != nil {
 		t.Fatal(err)
 	}
-	want := []string{"prompt commit", "late commit", "statements/s"}
+	want := []string{"prompt commit", "late commit", "statements/s", "due to confirm", "behind a backlog"}
 	for _, part := range outboxParts {
 		for _, c := range o.cases(part) {
 			want = append(want, c.title)

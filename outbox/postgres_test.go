@@ -303,5 +303,6 @@ func TestCitus(t *testing.T) {
 	t.Parallel()
 	pgtest.RunOnCitus(t, TestHandlers, TestMessageArrivesUnchanged, TestARowThatCommitsLateIsPublished, TestOrderSurvivesFaults,
 		TestRelaysShareTheWorkWithoutDuplicates, TestAnExpiredLeaseIsTakenOver, TestALostLeaseDeletesNothing,
-		TestARefusedMessageHoldsOnlyItsKey, TestARefusedMessageIsSentWhenTheCauseIsGone)
+		TestARefusedMessageHoldsOnlyItsKey, TestARefusedMessageIsSentWhenTheCauseIsGone, TestAScheduledMessageWaitsAndHoldsNothing,
+		TestAMessageIsEitherCancelledOrSent, TestADueMessageOvertakesABacklog, TestScheduledMessagesAreOverdueOnlyWhenDue, TestAPausedDestinationWaits)
 }

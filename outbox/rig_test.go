@@ -53,6 +53,8 @@ type box struct {
 
 type transaction struct {
 	add              func(ctx context.Context, messages ...outbox.Message) error
+	schedule         func(ctx context.Context, at time.Time, m outbox.Message) (string, error)
+	cancel           func(ctx context.Context, tenant, id string) (bool, error)
 	commit, rollback func() error
 }
 
@@ -76,9 +78,14 @@ func newRig[Tx any](t *testing.T, store fullStore[Tx], db *sql.DB, begin func() 
 		return &box{HealthReporter: o, t: t, run: o.Run, begin: func() *transaction {
 			tx, commit, rollback := begin()
 			t.Cleanup(func() { _ = rollback() })
-			return &transaction{commit: commit, rollback: rollback, add: func(ctx context.Context, messages ...outbox.Message) error {
-				return o.Add(ctx, tx, messages...)
-			}}
+			return &transaction{
+				commit: commit, rollback: rollback,
+				add: func(ctx context.Context, messages ...outbox.Message) error { return o.Add(ctx, tx, messages...) },
+				schedule: func(ctx context.Context, at time.Time, m outbox.Message) (string, error) {
+					return o.Schedule(ctx, tx, at, m)
+				},
+				cancel: func(ctx context.Context, tenant, id string) (bool, error) { return o.Cancel(ctx, tx, tenant, id) },
+			}
 		}}
 	}}
 }

@@ -101,7 +101,7 @@ func TestCitusCommands(t *testing.T) {
 		"show matches": TestShowMatches, "stats": TestStats, "ui": TestUI, "tenants": testSeveralTenants,
 		"undo": TestUndo, "undo unfinished": TestUndoOfUnfinishedWork, "rename": TestRename, "rename tenant": TestRenameTenant,
 		"rename running": TestRenameOfARunningConsumer, "rename merges": TestRenameMerges, "rename lanes": TestRenameMergesLanes,
-		"repairs of a pipeline": TestRepairsOfAPipeline,
+		"repairs of a pipeline": TestRepairsOfAPipeline, "scheduled": TestScheduledMessages,
 	} {
 		t.Run(name, test)
 	}

@@ -74,7 +74,7 @@ func TestDocumentedGrants(t *testing.T) {
 
 	term.run("check", "--json").lacks(t, "privileges", "denied")
 	term.insertConsumerRows()
-	term.confirmed("forget --undo 77 --consumer billing --tenant acme").expect(t, exitOK, "1 key", "1 unpublished outbox message")
+	term.confirmed("forget --undo 77 --consumer billing --tenant acme").expect(t, exitOK, "1 key", "2 unpublished outbox messages")
 	term.confirmed(renameBilling+" --stopped").expect(t, exitFailure, "inbox_horizons", "42501")
 	owner.exec("grant delete on inbox_horizons to " + role)
 	term.confirmed(renameBilling+" --stopped").expect(t, exitOK, "1 key")

@@ -57,7 +57,7 @@ func TestRename(t *testing.T) {
 		term.insertConsumerRows()
 		term.service("mailer").expect(inbox.FirstAttempt, "77", "acme")
 		term.run(words(renameBilling+" --stopped --dry-run")...).expect(t, exitOK,
-			"would be moved from billing to charges: 2 keys, 2 parked messages, 2 pipeline steps, 2 unpublished outbox messages")
+			"would be moved from billing to charges: 2 keys, 2 parked messages, 2 pipeline steps, 4 unpublished outbox messages")
 		term.confirmed(renameBilling).expect(t, exitFailure, "no recorded stop", "--stopped")
 		term.confirmed("consumer rename biling charges").expect(t, exitNotFound, "no such consumer")
 		term.confirmed("consumer rename billing ' charges' --stopped").expect(t, exitFailure, "white space")

@@ -52,7 +52,7 @@ func (s tenantService) expect(want inbox.Outcome, order string, tenants ...strin
 }
 
 // keyTables have rows that belong to a key, beside inbox and inbox_parked.
-var keyTables = []string{"inbox_steps", "inbox_replays", "inbox_starts", "inbox_outbox"}
+var keyTables = []string{"inbox_steps", "inbox_replays", "inbox_starts", "inbox_outbox", "inbox_scheduled"}
 
 // insertKeyRows gives a key a row in each of keyTables.
 func (term *terminal) insertKeyRows(tenant, consumer, key string) {
@@ -65,6 +65,7 @@ func (term *terminal) insertKeyRows(tenant, consumer, key string) {
 	insert("inbox_replays", "handled_at replays last_at", at, 1, at)
 	insert("inbox_starts", "fingerprint updated_at", []byte{1}, at)
 	insert("inbox_outbox", "destination lane message_id created_at", "orders", 1, "m", at)
+	insert("inbox_scheduled", "destination lane message_id created_at due_at", "orders", 1, "s", at, at)
 }
 
 // wantRows checks how many rows of each table meet a condition.
@@ -99,7 +100,7 @@ func TestUndo(t *testing.T) {
 		mailer.expect(inbox.FirstAttempt, "77", "acme")
 
 		const undo = "forget --undo 77 --consumer billing --tenant acme"
-		term.run(words(undo+" --dry-run")...).expect(t, exitOK, "would be undone: 1 key, 0 discarded messages, 1 pipeline step, 1 unpublished outbox message")
+		term.run(words(undo+" --dry-run")...).expect(t, exitOK, "would be undone: 1 key, 0 discarded messages, 1 pipeline step, 2 unpublished outbox messages")
 		term.confirmed(undo+" 78").expect(t, exitNotFound, `key "78"`, "Nothing was changed", `"complete":false`)
 		term.confirmed("forget --undo --consumer billing", long).expect(t, exitNotFound, "check the tenant")
 		billing.expect(inbox.Replay, "77", tenants...)

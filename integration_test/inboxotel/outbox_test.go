@@ -98,13 +98,13 @@ func TestWatchOutbox(t *testing.T) {
 	_, err := r.Watch(fixed{Consumer: "outbox", State: inbox.StateRunning, Runs: 1, Outbox: []inbox.OutboxHealth{
 		{OutboxBacklog: driver.OutboxBacklog{Destination: "a", Messages: 5, Refused: 2, Oldest: time.Now().Add(-time.Hour)}, Published: 7},
 		{OutboxBacklog: driver.OutboxBacklog{Destination: "b", Messages: 1}, Published: 10, Err: errors.New("down")},
-		{OutboxBacklog: driver.OutboxBacklog{Destination: "c", Messages: 2}, Published: 20},
+		{OutboxBacklog: driver.OutboxBacklog{Destination: "c", Messages: 2}, Published: 20, Pause: &driver.Pause{Destination: "c"}},
 	}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	const first, rest = "consumer=outbox,destination.name=a", "consumer=outbox,destination.name=_OTHER"
-	for name, want := range map[string][2]float64{"messages": {5, 3}, "refused": {2, 0}, "failing": {0, 1}, "published": {7, 30}} {
+	for name, want := range map[string][2]float64{"messages": {5, 3}, "refused": {2, 0}, "failing": {0, 1}, "paused": {0, 1}, "published": {7, 30}} {
 		r.want(t, "ackafter.outbox."+name, map[string]float64{first: want[0], rest: want[1]})
 	}
 	series, _ := r.collect(t)

@@ -1,0 +1,161 @@
+package outbox_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/outbox"
+)
+
+var ordersPaused = driver.Pause{Destination: "orders", Reason: driver.PauseOperator, Note: "maintenance"}
+
+func TestAPausedDestinationWaits(t *testing.T) {
+	t.Parallel()
+	onEveryStore(t, func(t *testing.T, r *rig) {
+		pauser, b, orders, mail := r.store.(driver.Pauser), r.newBox(nil), &topic{}, &topic{}
+		noError(t, second(pauser.SavePause(t.Context(), ordersPaused, 0)))
+		b.add(order("A", "1"))
+		r.age("inbox_outbox")
+		b.startAll(map[string]broker.Publisher{"orders": orders, "mail": mail})
+		b.schedule(time.Now(), order("A", "2"))
+		b.add(outbox.Message{Destination: "mail", Body: []byte("passes")})
+		mail.want(t, "passes")
+		eventually(t, "the count", func() bool { return b.Health().Outbox[1].Messages > 0 })
+		h := b.Health()
+		if w := h.Warnings(); !h.Ready() || h.Outbox[0].Pause != nil || h.Outbox[1].Pause.Note != "maintenance" || len(w) != 1 || !strings.Contains(w[0], "paused") {
+			t.Errorf("health %+v, warnings %q", h, w)
+		}
+		if overdue := r.overdue(); overdue != nil || len(orders.all()) > 0 {
+			t.Errorf("findings for %q; sent %q", overdue, orders.bodies())
+		}
+		noError(t, second(pauser.EndPause(t.Context(), ordersPaused)))
+		orders.want(t, "1", "2")
+	})
+}
+
+// endlessStore has a backlog that never ends, and a pause that the test sets.
+type endlessStore struct {
+	backlogStore
+	driver.Pauser
+	paused, failing atomic.Bool
+	reads, others   atomic.Int64
+}
+
+func (s *endlessStore) Pauses(context.Context, bool) ([]driver.Pause, error) {
+	if s.reads.Add(1); s.failing.Load() {
+		return nil, errors.New("the read fails")
+	} else if s.paused.Load() {
+		return []driver.Pause{ordersPaused}, nil
+	}
+	return []driver.Pause{{Consumer: "orders", Reason: driver.PauseOperator}}, nil
+}
+
+func (*endlessStore) CheckOutbox(context.Context) error { return nil }
+
+func (s *endlessStore) PollOutbox(_ context.Context, destinations []string) ([]string, error) {
+	s.others.Add(1)
+	return destinations, nil
+}
+
+func (s *endlessStore) ScanOutbox(_ context.Context, _ string, limit int) ([]driver.OutboxEntry, error) {
+	s.others.Add(1)
+	rows := make([]driver.OutboxEntry, limit)
+	for i := range rows {
+		rows[i].ID = int64(i + 1)
+	}
+	return rows, nil
+}
+
+func (*endlessStore) LeaseOutbox(_ context.Context, _ driver.OutboxLease, rows []driver.OutboxEntry) (driver.OutboxBatch, error) {
+	batch := driver.OutboxBatch{Buckets: []int{0}}
+	for _, row := range rows {
+		batch.Rows = append(batch.Rows, driver.OutboxRecord{OutboxEntry: row})
+	}
+	return batch, nil
+}
+
+func (*endlessStore) SettleOutbox(context.Context, driver.OutboxLease, driver.OutboxResult) error {
+	return nil
+}
+
+func TestTheTimingOfAPause(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		store, p := &endlessStore{}, &topic{before: func(context.Context, []*broker.Message) error {
+			<-time.After(100 * time.Millisecond)
+			return nil
+		}}
+		o, err := outbox.New(store, &outbox.Config{Logger: slog.New(slog.DiscardHandler)})
+		noError(t, err)
+		want := func(when string, sends bool) {
+			t.Helper()
+			<-time.After(4 * time.Second)
+			sent, reads, others := len(p.all()), store.reads.Load(), store.others.Load()
+			<-time.After(time.Second)
+			if sends != (len(p.all()) > sent) {
+				t.Fatalf("%s: %d messages in the fifth second", when, len(p.all())-sent)
+			}
+			for range 200 {
+				noError(t, o.Add(t.Context(), 0, order("A", "")))
+				<-time.After(100 * time.Millisecond)
+			}
+			if reads = store.reads.Load() - reads; !sends && (len(p.all()) > sent || store.others.Load() > others || reads > 25) {
+				t.Fatalf("%s: %d messages, %d polls and scans, %d reads of the pauses", when, len(p.all())-sent, store.others.Load()-others, reads)
+			}
+		}
+		store.failing.Store(true)
+		defer background(t, func(ctx context.Context) error { return o.Run(ctx, map[string]broker.Publisher{"orders": p}) })()
+		want("before the first read", false)
+		store.failing.Store(false)
+		p.await(t, 1)
+		store.paused.Store(true)
+		want("paused in a backlog", false)
+		store.failing.Store(true)
+		store.paused.Store(false)
+		want("while reads fail", false)
+		if h := o.Health(); !h.Ready() || h.Outbox[0].Pause == nil {
+			t.Errorf("health %+v", h)
+		}
+		store.failing.Store(false)
+		want("resumed", true)
+	})
+}
+
+// Without migration 9 a relay sends no statement on its tables, and without their grants one each.
+func TestARelayWithoutMigration9(t *testing.T) {
+	t.Parallel()
+	for name, most := range map[string]int{"no tables": 0, "no grants": 1} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			db, log, role := postgres(t), &statementLog{}, fmt.Sprintf("relay_%x", rand.Uint64())
+			owner := pgxRig(t, db, nil)
+			owner.exec(fmt.Sprintf(`create role %[1]s; grant usage on schema "%[2]s" to %[1]s;
+grant all on inbox_schema, inbox_outbox, inbox_outbox_leases to %[1]s`, role, db.Schema))
+			defer owner.exec("drop owned by " + role + "; drop role " + role)
+			if most == 0 {
+				owner.exec(backToVersion8)
+			}
+			r := pgxRig(t, db, func(c *pgxpool.Config) { c.ConnConfig.Tracer, c.ConnConfig.RuntimeParams["role"] = log, role })
+			b, p := r.newBox(nil), &topic{}
+			defer b.start(p)()
+			eventually(t, "some polls", func() bool { return log.count("order by o.retry_at limit 1) is not null") > 5 })
+			b.add(order("A", "1"))
+			p.want(t, "1")
+			if pauses, due := log.count("inbox_pauses"), log.count("inbox_scheduled"); pauses > most || due > most || !b.Health().Ready() {
+				t.Errorf("%d statements on inbox_pauses and %d on inbox_scheduled; health %+v", pauses, due, b.Health())
+			}
+		})
+	}
+}
