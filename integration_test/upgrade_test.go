@@ -22,6 +22,7 @@ import (
 	"github.com/ackafter/ackafter/integration_test/servers"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/migrations"
+	"github.com/ackafter/ackafter/outbox"
 )
 
 // Every release, this tree, and this tree with one more additive migration share
@@ -64,11 +65,14 @@ func TestRollingUpgrade(t *testing.T) {
 				u.wantCommand(r, `"current": true`, "migrate", "status")
 			}
 			u.wantCount("select max(version_id) from "+migrations.GooseTable, migrations.Version+1)
+			u.scheduleForLater()
 			u.addToOutbox() // These messages wait through the restart.
 			u.stop()
 			u.consumers, u.outboxes = u.start("consume", all), u.start("outbox", withOutbox)
 			u.deliver()
 			u.relay()
+
+			u.wantCount("select count(*) from inbox_scheduled", 1)
 
 			u.stop()
 			u.wantCommand(next, fmt.Sprintf(`"keys": %d`, u.sent), "migrate", "down", "--yes")
@@ -244,6 +248,24 @@ func (u *upgrade) addToOutbox() {
 			u.tell(fmt.Sprint("add ", lane, " ", u.added), p)
 		}
 		u.added++
+	}
+}
+
+// scheduleForLater adds a message that no release may publish, and that holds no lane. relay counts the published ones.
+func (u *upgrade) scheduleForLater() {
+	u.Helper()
+	store, err := inboxsql.New(u.db)
+	if err != nil {
+		u.Fatal(err)
+	}
+	box, boxErr := outbox.New(store, nil)
+	tx, txErr := u.db.BeginTx(u.Context(), nil)
+	if err := errors.Join(boxErr, txErr); err != nil {
+		u.Fatal(err)
+	}
+	_, err = box.Schedule(u.Context(), tx, time.Now().Add(24*time.Hour), outbox.Message{Destination: "orders", Key: []byte(upgradeLanes[0])})
+	if err := errors.Join(err, tx.Commit()); err != nil {
+		u.Fatal(err)
 	}
 }
 

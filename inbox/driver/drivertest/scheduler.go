@@ -97,6 +97,12 @@ func moveScheduled[Tx any](s *storeSuite[Tx]) {
 	if whole.Message.Time = got.Message.Time; got.Key != whole.Key || !reflect.DeepEqual(got.Message, whole.Message) || time.Since(got.Message.Time) > time.Hour/2 {
 		s.Errorf("the row is %+v, want %+v with a recent time", got, whole)
 	}
+	s.outside("update inbox_outbox set attempts = 1, retry_at = created_at where message_id = 'first'")
+	s.schedule(scheduledRow("held", -1))
+	s.wantMoved("held")
+	if entries, err := store.ScanLanes(s.ctx, "orders", []int64{0, 7}, 10); err != nil || len(entries) != 1 || entries[0].Lane != 7 {
+		s.Errorf("with a refused row in lane 0: %+v, %v", entries, err)
+	}
 }
 
 func moveScheduledConcurrently[Tx any](s *storeSuite[Tx]) {

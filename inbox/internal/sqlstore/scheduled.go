@@ -119,13 +119,20 @@ returning id, lane, tenant, consumer, message_key, destination, message_id, brok
 	return rows, run(ctx, inserts...)
 }
 
-// ScanLanes implements [driver.ScheduleQueue]. It reads the destination's whole backlog: an index by lane would
-// slow down every Add.
+// scanLanes reads the destination's whole backlog, because an index by lane would slow down every Add. So it does
+// little per row. IS TRUE makes PostgreSQL hash the lanes; as a join it may compare each row with each of them.
+// Materializing keeps it from reading the table through an index. Held lanes are left out as a whole, which
+// on Citus includes their other tenants' rows; the regular scan finds those.
+const scanLanes = `with l as materialized (select o.id, o.lane, ` + outboxSize + ` as size ` + queuedRows + `$1
+  and (o.lane in (select t.id from {list $2 id bigint} as t)) is true)
+select l.id, l.lane, l.size from l
+where l.lane not in (select h.lane from @inbox_outbox as h {indexed-by inbox_outbox_held} where h.destination = $1 and h.retry_at is not null
+  and (h.lane in (select t.id from {list $2 id bigint} as t)) is true) order by l.id limit $3`
+
+// ScanLanes implements [driver.ScheduleQueue].
 func (s *Store) ScanLanes(ctx context.Context, destination string, lanes []int64, limit int) ([]driver.OutboxEntry, error) {
 	return callOutbox(ctx, s, "scan lanes of the outbox", func(ctx context.Context) ([]driver.OutboxEntry, error) {
-		// Materializing keeps the planner from expecting that the index in the order of ids finds the rows early.
-		return query(ctx, s.db.Read, statement(`with l as materialized (select o.id, o.lane, `+outboxSize+` as size `+queuedRows+`$1
-  and o.lane in (select t.id from {list $2 id bigint} as t) and not `+laneIsHeld+`) select id, lane, size from l order by id limit $3`,
-			destination, IDList(lanes), limit), func(e *driver.OutboxEntry) []any { return []any{&e.ID, &e.Lane, &e.Size} })
+		return query(ctx, s.db.Read, statement(scanLanes, destination, IDList(lanes), limit),
+			func(e *driver.OutboxEntry) []any { return []any{&e.ID, &e.Lane, &e.Size} })
 	})
 }

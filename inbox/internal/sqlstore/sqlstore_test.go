@@ -58,10 +58,12 @@ func TestStoreExportsOnlyDriverMethods(t *testing.T) {
 		driver.OutboxQueue
 		driver.ParkedAdmin
 		driver.Parker
+		driver.Pauser
 		driver.Peeker
 		driver.Purger
 		driver.Redriver
 		driver.ReplayRecorder
+		driver.ScheduleQueue
 		driver.Sharder
 	}]().Methods() {
 		allowed = append(allowed, m.Name)
