@@ -15,12 +15,17 @@ import (
 	"github.com/ackafter/ackafter/internal/retry"
 )
 
-// keepLeases expires leases until the source is closed. It also returns buffered messages if nobody has
-// called Receive for VisibilityTimeout. It makes no requests, so a slow server cannot delay it.
+// pauseSpread is how far apart the processes of a consumer begin a pause.
+const pauseSpread = 5 * time.Second
+
+// keepLeases expires leases until the source is closed. It also returns buffered messages if nobody calls
+// Receive. It makes no requests, so a slow server cannot delay it.
 func (s *Source) keepLeases() {
+	// The last polls of other paused processes must have ended, or each would receive and return the messages.
+	patience := max(s.cfg.VisibilityTimeout, s.cfg.WaitTime+pauseSpread)
 	for retry.Sleep(s.life.Open, s.tick()) {
 		s.lost(s.inflight.expire(time.Now()), nil)
-		if s.inflight.idle(time.Now()) > s.cfg.VisibilityTimeout {
+		if s.inflight.idle(time.Now()) > patience {
 			if n := s.inflight.returnBuffered(time.Now()); n > 0 {
 				s.log.Info("sqs: Receive is not being called: returning the buffered messages", "messages", n)
 			}
