@@ -20,6 +20,14 @@ func pauseDest(p *driver.Pause) []any {
 	return []any{&p.Worker, &p.Consumer, &p.Destination, (*string)(&p.Reason), &p.Note, (*column.Time)(&p.Since), (*column.Time)(&p.Until)}
 }
 
+// withoutExpiry clears the Until of a process's pause, which is only the expiry of its report.
+func withoutExpiry(p driver.Pause) driver.Pause {
+	if p.Worker != "" {
+		p.Until = time.Time{}
+	}
+	return p
+}
+
 // requireFlow returns an error unless the migration for pauses and scheduled messages has run. Consumers and
 // relays poll these tables, and a failing statement would fill the server's log.
 func (s *Store) requireFlow(ctx context.Context, feature string) error {
@@ -56,9 +64,7 @@ func (s *Store) Pauses(ctx context.Context, ofWorkers bool) ([]driver.Pause, err
 	return callFlow(ctx, s, "read pauses", "a stored pause", func(ctx context.Context) ([]driver.Pause, error) {
 		all, err := query(ctx, s.db.Read, statement(`select `+pauseColumns+` from @inbox_pauses where `+where+` order by consumer, destination, worker`), pauseDest)
 		for i := range all {
-			if all[i].Worker != "" {
-				all[i].Until = time.Time{} // It is only the expiry of the report.
-			}
+			all[i] = withoutExpiry(all[i])
 		}
 		return all, err
 	})
@@ -72,7 +78,7 @@ func (s *Store) SavePause(ctx context.Context, p driver.Pause, length time.Durat
 			statement(`insert into @inbox_pauses (`+pauseColumns+`) values ($1, $2, $3, $4, $5, {now}, {now} + {interval $6})
 on conflict (worker, consumer, destination) do update set reason = excluded.reason, note = excluded.note, until = excluded.until
 returning `+pauseColumns, Text(p.Worker), p.Consumer, p.Destination, string(p.Reason), column.Text(p.Note, maxError), Retention(length)).scan(pauseDest(&saved)...))
-		return saved, err
+		return withoutExpiry(saved), err
 	})
 }
 
