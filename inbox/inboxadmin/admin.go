@@ -1,7 +1,7 @@
 // Package inboxadmin inspects and repairs an inbox. It searches keys, reads statistics, retries and
 // discards dead letters and outbox messages, resolves pipeline calls, erases personal data, undoes the
-// handling of keys, renames consumers and resets horizons. The ackafter command and package inboxui
-// are built on it.
+// handling of keys, pauses and renames consumers, and resets horizons. The ackafter command and package
+// inboxui are built on it.
 //
 // It works with inboxpgx and inboxsql, on PostgreSQL, Citus and SQLite, and links no database driver. It
 // does no authorization: its results contain keys, stored results and message bodies.
@@ -37,7 +37,8 @@ type Config struct {
 // wrap those of the store or the database driver. An Admin holds nothing that needs closing.
 type Admin struct {
 	store   operatorStore
-	outbox  outboxStore // nil if the store has none
+	outbox  outboxStore   // nil if the store has none
+	pauser  driver.Pauser // likewise
 	db      *sql.DB
 	sqlite  bool
 	dialect *sqlstore.Dialect
@@ -81,6 +82,7 @@ func New[Tx any](store inbox.Store[Tx], db *sql.DB, cfg *Config) (*Admin, error)
 	}
 	a := &Admin{store: full, db: db}
 	a.outbox, _ = store.(outboxStore)
+	a.pauser, _ = store.(driver.Pauser)
 	a.resolve = func(ctx context.Context, key inbox.Key, step string, o pipeline.Outcome) error {
 		return pipeline.Resolve(ctx, full, key, step, o)
 	}

@@ -31,14 +31,15 @@ type RenameRequest struct {
 }
 
 // RenameConsumer moves a consumer's keys, parked messages, pipeline steps, replay counts, crash records,
-// horizon and registration to a new name, and updates the cause of its outbox messages. Stop every process of
+// horizon, pause and registration to a new name, and updates the cause of its outbox messages. Stop every process of
 // both names first. Afterwards no release starts under the old name, unless it sets inbox.Config.ReplacesKey.
 //
 // It is one transaction, so an interruption changes nothing. The role needs the privileges of a consumer, and
-// delete on inbox_horizons.
+// delete on inbox_horizons. The pause stays behind with r.Tenant, and if the role may not read inbox_pauses.
 //
 // If both names have a key, the finished row that expires last stays. If both have parked a message, a dead
 // letter takes precedence over a retry, and otherwise the earlier row stays. The horizon becomes the higher of the two.
+// Of two pauses, the one that ends last stays.
 //
 // The error wraps inbox.ErrNotFound if From has nothing to move, and inbox.ErrInFlight if a process is running.
 // It is also an error if r.Merge or r.Stopped is needed, if the key definitions differ, or if both names have an
@@ -50,7 +51,10 @@ func (a *Admin) RenameConsumer(ctx context.Context, r RenameRequest) (done Repai
 		err = errors.New("the names must differ")
 	default:
 		args := map[string]string{"from": r.From, "to": r.To, "tenant": r.Tenant, "renamed": names.Renamed(r.To)}
-		done, err = a.repair(ctx, r.DryRun, args, func(tx *repair) error { return (&rename{tx, r}).run(ctx) })
+		var pauses bool
+		if _, pauses, err = a.pauses(ctx); err == nil {
+			done, err = a.repair(ctx, r.DryRun, args, func(tx *repair) error { return (&rename{tx, r, pauses}).run(ctx) })
+		}
 	}
 	if err != nil {
 		return done, fmt.Errorf("inboxadmin: rename consumer %q to %q: %w", r.From, r.To, err)
@@ -63,6 +67,7 @@ func (a *Admin) RenameConsumer(ctx context.Context, r RenameRequest) (done Repai
 type rename struct {
 	*repair
 	RenameRequest
+	pauses bool // the table inbox_pauses can be read
 }
 
 func (r *rename) run(ctx context.Context) error {
@@ -90,6 +95,7 @@ func (r *rename) run(ctx context.Context) error {
 	r.moveRegistration(ctx)
 	r.moveMessages(ctx)
 	r.moveHorizon(ctx)
+	r.movePause(ctx)
 	// A process may have registered just before the lock.
 	if r.running(ctx) || !r.dryRun && (r.any(ctx, `@inbox`+r.old()) || r.any(ctx, `@inbox_parked`+r.old())) {
 		return errRunning
@@ -233,6 +239,17 @@ func (r *rename) moveMessages(ctx context.Context) {
 	if r.outbox {
 		r.write(ctx, `update @inbox_outbox as o set consumer = :to`+r.where())
 	}
+}
+
+// movePause moves an operator's pause. The reports of processes expire by themselves.
+func (r *rename) movePause(ctx context.Context) {
+	const old = ` where o.worker = '' and o.consumer = :from`
+	if !r.pauses || r.Tenant != "" || !r.any(ctx, `@inbox_pauses as o`+old) {
+		return
+	}
+	r.write(ctx, `delete from @inbox_pauses as n where n.worker = '' and n.consumer = :to and n.until is not null
+  and exists (select 1 from @inbox_pauses as o`+old+` and (o.until is null or o.until > n.until))`)
+	r.move(ctx, "inbox_pauses", old, `n.worker = ''`)
 }
 
 // moveHorizon gives the new name a horizon that covers what either name has purged.

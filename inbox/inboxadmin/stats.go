@@ -40,6 +40,11 @@ type Stats struct {
 	// consumer, on tables without an outbox, or if the database role may not read it.
 	Outbox        []driver.OutboxBacklog
 	OutboxCounted bool
+	// Pauses are those of the selected consumers, and without a selection also of destinations: the operators'
+	// and those that processes report. PausesRead is false on tables older than migrations.FlowVersion, and if
+	// the database role may not read inbox_pauses.
+	Pauses     []driver.Pause
+	PausesRead bool
 }
 
 // PurgeStats is the progress of the purge. Before the first purge, Worker and the times are zero.
@@ -86,6 +91,7 @@ func (a *Admin) Stats(ctx context.Context, consumer string) (Stats, error) {
 	stats, err := r.read(ctx, []statsPart{
 		{"keys", r.readKeys}, {"expired keys", r.readExpired}, {"parked messages", r.readParked}, {"running instances", r.readInstances},
 		{"recently handled keys", r.readRates}, {"size", r.readSize}, {"purge's progress", r.readPurge}, {"outbox", r.readOutbox},
+		{"pauses", r.readPauses},
 	})
 	if err == nil && consumer != "" && r.consumers[consumer] == nil {
 		return Stats{}, fmt.Errorf("inboxadmin: consumer %q: %w", consumer, inbox.ErrNotFound)

@@ -1,0 +1,164 @@
+package inboxadmin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/names"
+	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
+	"github.com/ackafter/ackafter/internal/sqlstate"
+)
+
+const maxPauseNote = 500
+
+var errNoPauses = fmt.Errorf("the store keeps no pauses: %w", errors.ErrUnsupported)
+
+// Pause stores a pause of a consumer, and returns it. The consumer's processes start no handler from at most 5 s
+// later, also after a restart. Running handlers finish. Processes of earlier releases ignore the pause, and so does
+// the Idempotency-Key middleware.
+//
+// The pause ends after length, or with zero at Resume. A negative length is an error. note says who pauses and
+// why, in at most 500 bytes, and may be empty. A second call replaces the end and the note.
+//
+// If the consumer has never run, the error wraps inbox.ErrNotFound and names those that have. The error of each
+// method for pauses wraps inbox.ErrSchemaVersion if the tables are older than migrations.FlowVersion, and
+// errors.ErrUnsupported if the store is no driver.Pauser.
+func (a *Admin) Pause(ctx context.Context, consumer string, length time.Duration, note string) (p driver.Pause, err error) {
+	if err = cmp.Or(names.CheckConsumer(consumer), a.checkPause(length, note)); err == nil {
+		err = a.requireConsumer(ctx, consumer)
+	}
+	if err == nil {
+		p, err = a.pauser.SavePause(ctx, driver.Pause{Consumer: consumer, Reason: driver.PauseOperator, Note: note}, length)
+	}
+	if err != nil {
+		return driver.Pause{}, fmt.Errorf("inboxadmin: pause consumer %q: %w", consumer, err)
+	}
+	return p, nil
+}
+
+// Resume ends the pause that Pause has stored, and reports whether there was one. It does not end a pause
+// that a process has begun by itself. Its errors are those of Pause.
+func (a *Admin) Resume(ctx context.Context, consumer string) (wasPaused bool, err error) {
+	if err = cmp.Or(names.CheckConsumer(consumer), a.checkPause(0, "")); err == nil {
+		wasPaused, err = a.pauser.EndPause(ctx, driver.Pause{Consumer: consumer})
+	}
+	if err == nil && !wasPaused {
+		err = a.requireConsumer(ctx, consumer)
+	}
+	if err != nil {
+		return false, fmt.Errorf("inboxadmin: resume consumer %q: %w", consumer, err)
+	}
+	return wasPaused, nil
+}
+
+// PauseOutbox is Pause for an outbox destination. Its messages are still added, and wait in the table.
+//
+// Destinations are not registered, so any valid name can be paused. unknown reports that the outbox has neither a
+// message nor a relay's lease with that name, which may then be misspelled.
+func (a *Admin) PauseOutbox(ctx context.Context, name string, length time.Duration, note string) (p driver.Pause, unknown bool, err error) {
+	if err = cmp.Or(checkDestination(name), a.checkPause(length, note)); err == nil {
+		unknown, err = a.unknownDestination(ctx, name)
+	}
+	if err == nil {
+		p, err = a.pauser.SavePause(ctx, driver.Pause{Destination: name, Reason: driver.PauseOperator, Note: note}, length)
+	}
+	if err != nil {
+		return driver.Pause{}, false, fmt.Errorf("inboxadmin: pause destination %q: %w", name, err)
+	}
+	return p, unknown, nil
+}
+
+// ResumeOutbox is Resume for an outbox destination. An unknown name is not an error.
+func (a *Admin) ResumeOutbox(ctx context.Context, name string) (wasPaused bool, err error) {
+	if err = cmp.Or(checkDestination(name), a.checkPause(0, "")); err == nil {
+		wasPaused, err = a.pauser.EndPause(ctx, driver.Pause{Destination: name})
+	}
+	if err != nil {
+		return false, fmt.Errorf("inboxadmin: resume destination %q: %w", name, err)
+	}
+	return wasPaused, nil
+}
+
+func (a *Admin) checkPause(length time.Duration, note string) error {
+	switch {
+	case a.pauser == nil:
+		return errNoPauses
+	case length < 0:
+		return fmt.Errorf("length: %v: must not be negative", length)
+	case len(note) > maxPauseNote:
+		return fmt.Errorf("note: has %d bytes, at most %d are allowed", len(note), maxPauseNote)
+	case !utf8.ValidString(note) || strings.ContainsRune(note, 0):
+		return errors.New("note: must be valid UTF-8 without NUL")
+	}
+	return nil
+}
+
+// checkDestination refuses a name that package outbox refuses too.
+func checkDestination(name string) error {
+	switch {
+	case name == "" || len(name) > names.MaxBytes:
+		return fmt.Errorf("destination: has %d bytes, must have from 1 to %d", len(name), names.MaxBytes)
+	case !utf8.ValidString(name) || strings.ContainsFunc(name, unicode.IsControl) || name != strings.TrimSpace(name):
+		return errors.New("destination: must be UTF-8 without control characters or surrounding spaces")
+	}
+	return nil
+}
+
+// requireConsumer returns an error unless the consumer has run with this database.
+func (a *Admin) requireConsumer(ctx context.Context, name string) error {
+	all, err := a.Consumers(ctx)
+	if err != nil {
+		return err
+	}
+	var known []string
+	for _, c := range all {
+		if c.Name == name {
+			return nil
+		}
+		known = append(known, strconv.Quote(c.Name))
+	}
+	if len(known) == 0 {
+		return fmt.Errorf("%w: no consumer has run with this database", inbox.ErrNotFound)
+	}
+	return fmt.Errorf("%w: the consumers of this database are %s", inbox.ErrNotFound, strings.Join(known, ", "))
+}
+
+// unknownDestination reports whether the outbox can be read and has no trace of a destination.
+func (a *Admin) unknownDestination(ctx context.Context, name string) (unknown bool, err error) {
+	// Each of the two conditions on retry_at has its index.
+	err = sqlstore.WrapNoOutbox(a.queryRow(ctx, `select not exists (select 1 from @inbox_outbox_leases where destination = $1)
+  and not exists (select 1 from @inbox_outbox where destination = $1 and retry_at is null)
+  and not exists (select 1 from @inbox_outbox where destination = $1 and retry_at is not null)`, name).Scan(&unknown))
+	if outboxUnused(err) {
+		return false, nil
+	}
+	return unknown, err
+}
+
+// pauses returns all pauses. read is false if the tables have none or the role may not read them.
+func (a *Admin) pauses(ctx context.Context) (all []driver.Pause, read bool, err error) {
+	if a.pauser == nil {
+		return nil, false, nil
+	}
+	all, err = a.pauser.Pauses(ctx, true)
+	if errors.Is(err, inbox.ErrSchemaVersion) || errors.Is(err, inbox.ErrNoSchema) || sqlstate.IsDenied(err) {
+		return nil, false, nil
+	}
+	return all, err == nil, err
+}
+
+func (r *statsReader) readPauses(ctx context.Context) (err error) {
+	r.stats.Pauses, r.stats.PausesRead, err = r.admin.pauses(ctx)
+	r.stats.Pauses = slices.DeleteFunc(r.stats.Pauses, func(p driver.Pause) bool { return r.only != "" && p.Consumer != r.only })
+	return err
+}
