@@ -50,6 +50,7 @@ required: preview the selection with --dry-run first.` + outboxChangeHelp,
   ackafter outbox discard --destination orders --refused --dry-run
   ackafter outbox discard --destination orders --refused --yes`,
 	}))
+	outbox.AddCommand(p.outboxPauseCommands()...)
 	return outbox
 }
 

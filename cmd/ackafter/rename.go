@@ -12,8 +12,8 @@ import (
 	"github.com/ackafter/ackafter/internal/display"
 )
 
-const renameHelp = `Move a consumer's keys, parked messages, pipeline steps, horizon and registration to a new
-name. Under a new name alone, every key is new and duplicates run again. The Kafka group or
+const renameHelp = `Move a consumer's keys, parked messages, pipeline steps, horizon, pause and registration to a
+new name. Under a new name alone, every key is new and duplicates run again. The Kafka group or
 the queue keeps its name.
 
 Stop every process of both names first. The command refuses while one has a heartbeat or a

@@ -61,6 +61,7 @@ func (p *program) rootCommand() *cobra.Command {
 	flags.DurationVar(&p.timeout, "timeout", defaultTimeout, "time limit of the command, or of each database call in commands that work in batches; must be positive")
 	root.AddCommand(p.migrateCommand(), p.checkCommand(), p.showCommand(), p.deadCommand(), p.purgeCommand(), p.statsCommand(), p.forgetCommand(), p.versionCommand())
 	root.AddCommand(p.replayCommand(), p.pipelineCommand(), p.horizonCommand(), p.outboxCommand(), p.consumerCommand(), p.uiCommand())
+	root.AddCommand(p.pauseCommands()...)
 	p.completeConsumers(root)
 	return root
 }

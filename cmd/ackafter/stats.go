@@ -17,6 +17,7 @@ purged yet, messages handled in the last minute and hour, parked, waiting and de
 messages, conflicts, the age of the oldest, and running instances. --partitions adds
 each source partition's horizon: how far its keys have been purged. Without --consumer,
 it also shows the outbox's backlog by destination, if the database role may read it.
+Paused consumers and destinations are listed with the reason and the start of each pause.
 
 Above a million rows in PostgreSQL, key counts are estimated from a sample and marked
 with "~". All other figures are exact. Recent activity is available only for consumers
@@ -70,6 +71,7 @@ type stats struct {
 	Consumers []consumerStats `json:"consumers"`
 	Horizons  []horizon       `json:"horizons,omitempty"`
 	Outbox    []outboxStats   `json:"outbox"` // null: not counted
+	Pauses    []pauseEntry    `json:"pauses"` // null: not read
 }
 
 type outboxStats struct {

@@ -36,6 +36,12 @@ func (s *statsView) data() any {
 	for _, b := range s.Outbox {
 		data.Outbox = append(data.Outbox, outboxStats{b.Destination, b.Messages, b.Refused, jsonTime(b.Oldest)})
 	}
+	if s.PausesRead {
+		data.Pauses = []pauseEntry{}
+	}
+	for i := range s.Pauses {
+		data.Pauses = append(data.Pauses, newPauseEntry(&s.Pauses[i]))
+	}
 	return data
 }
 
@@ -50,6 +56,7 @@ func (s *statsView) text(w io.Writer) {
 	} else {
 		_, _ = fmt.Fprintln(w, "purge: none yet")
 	}
+	s.writePauses(w)
 	if len(s.Consumers) == 0 {
 		_, _ = fmt.Fprintln(w, "\nNo consumer has a key or a parked message in this database.")
 		s.writeHorizons(w)

@@ -1,0 +1,217 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/display"
+)
+
+const pauseHelp = `Pause a consumer in all its processes. Within 5 s they start no more handlers. Running
+handlers finish. Messages wait in order and use no attempts, but THE BROKER STILL DELETES
+THOSE THAT OUTLAST ITS RETENTION OR TTL. The Idempotency-Key middleware is not paused.
+The exit code is 3 if the consumer has never run.`
+
+const outboxPauseHelp = `Pause the relays of an outbox destination. Within 5 s they send no more messages. New
+messages are still added, and wait in the table. Destinations are not registered, so any
+name is accepted; the output warns if the outbox has no trace of it.`
+
+const storedPauseHelp = `
+
+The pause outlasts restarts. It ends after --for, or when you resume. A second pause replaces
+its end and its note. "ackafter stats" shows it. It needs migration 9, and PROCESSES OF
+EARLIER RELEASES IGNORE IT. The command writes a JSON audit line to standard error.`
+
+const resumeHelp = ` Work continues within 5 s. If there is no
+such pause, the command says so and succeeds. It writes a JSON audit line to standard error.`
+
+func (p *program) pauseCommands() []*cobra.Command {
+	return []*cobra.Command{
+		p.pauseCommand(&cobra.Command{
+			Use: "pause CONSUMER", Short: "Pause a consumer in all its processes", Long: pauseHelp + storedPauseHelp,
+			Example: "  ackafter pause billing --for 1h --note 'jo: the bank is down for maintenance'",
+			Args:    arguments("CONSUMER"),
+		}, consumerTarget),
+		p.resumeCommand(&cobra.Command{
+			Use: "resume CONSUMER", Short: "End the pause of a consumer",
+			Long: `End the pause of "ackafter pause".` + resumeHelp + `
+A pause for a failing dependency ends by itself, not by this command. The exit code is 3 if
+the consumer has never run.`,
+			Example: "  ackafter resume billing",
+			Args:    arguments("CONSUMER"),
+		}, consumerTarget),
+	}
+}
+
+func (p *program) outboxPauseCommands() []*cobra.Command {
+	return []*cobra.Command{
+		p.pauseCommand(&cobra.Command{
+			Use: "pause DESTINATION", Short: "Stop sending to a destination", Long: outboxPauseHelp + storedPauseHelp,
+			Example: "  ackafter outbox pause orders --for 30m --note 'jo: broker upgrade'",
+			Args:    arguments("DESTINATION"),
+		}, destinationTarget),
+		p.resumeCommand(&cobra.Command{
+			Use: "resume DESTINATION", Short: "End the pause of a destination",
+			Long:    `End the pause of "ackafter outbox pause".` + resumeHelp,
+			Example: "  ackafter outbox resume orders",
+			Args:    arguments("DESTINATION"),
+		}, destinationTarget),
+	}
+}
+
+// pauseTarget names a consumer or a destination.
+type pauseTarget struct {
+	Consumer    string `json:"consumer,omitempty"`
+	Destination string `json:"destination,omitempty"`
+}
+
+func consumerTarget(name string) pauseTarget    { return pauseTarget{Consumer: name} }
+func destinationTarget(name string) pauseTarget { return pauseTarget{Destination: name} }
+
+func (t pauseTarget) String() string {
+	if t.Destination != "" {
+		return "destination " + display.Printable(t.Destination)
+	}
+	return "consumer " + display.Printable(t.Consumer)
+}
+
+// pauseCommand completes command as "pause" or "outbox pause".
+func (p *program) pauseCommand(command *cobra.Command, target func(name string) pauseTarget) *cobra.Command {
+	length := command.Flags().Duration("for", 0, "end the pause after this `duration`, such as 90m (default: only resume ends it)")
+	note := command.Flags().String("note", "", "`text` that says who pauses and why, without personal data")
+	command.RunE = func(command *cobra.Command, args []string) error {
+		switch {
+		case command.Flags().Changed("for") && *length <= 0:
+			return usagef("--for %v: must be positive", *length)
+		case len(*note) > maxNote:
+			return usagef("--note: must have at most %d bytes", maxNote)
+		}
+		line := pauseLine{Event: command.CommandPath(), pauseTarget: target(args[0]), Note: strings.TrimSpace(*note)}
+		return p.withInbox(command.Context(), func(ctx context.Context, db *database, now time.Time) (err error) {
+			var saved driver.Pause
+			v := pausedView{now: now}
+			if line.Destination != "" {
+				saved, v.Unknown, err = db.admin.PauseOutbox(ctx, line.Destination, *length, line.Note)
+			} else {
+				saved, err = db.admin.Pause(ctx, line.Consumer, *length, line.Note)
+			}
+			v.pauseEntry, line.Until = newPauseEntry(&saved), jsonTime(saved.Until)
+			return p.reportPause(line, now, v, err)
+		})
+	}
+	return command
+}
+
+// resumeCommand completes command as "resume" or "outbox resume".
+func (p *program) resumeCommand(command *cobra.Command, target func(name string) pauseTarget) *cobra.Command {
+	command.RunE = func(command *cobra.Command, args []string) error {
+		v := resumedView{pauseTarget: target(args[0])}
+		return p.withInbox(command.Context(), func(ctx context.Context, db *database, now time.Time) (err error) {
+			if v.Destination != "" {
+				v.WasPaused, err = db.admin.ResumeOutbox(ctx, v.Destination)
+			} else {
+				v.WasPaused, err = db.admin.Resume(ctx, v.Consumer)
+			}
+			return p.reportPause(pauseLine{Event: command.CommandPath(), pauseTarget: v.pauseTarget}, now, v, err)
+		})
+	}
+	return command
+}
+
+// pauseLine is the audit line of a pause or a resume.
+type pauseLine struct {
+	Time  time.Time `json:"time"`
+	Event string    `json:"event"`
+	pauseTarget
+	Until    *time.Time `json:"until,omitempty"`
+	Note     string     `json:"note,omitempty"`
+	Complete bool       `json:"complete"`
+}
+
+// reportPause shows the result. A failure gets an audit line too, because a commit without an answer may have happened.
+func (p *program) reportPause(line pauseLine, now time.Time, v view, err error) error {
+	if errors.Is(err, inbox.ErrNotFound) {
+		return &notFoundError{err.Error()}
+	}
+	line.Time, line.Complete = now.UTC(), err == nil
+	auditErr := p.writeAudit(line)
+	if err == nil {
+		err = p.show(v)
+	}
+	return errors.Join(err, auditErr)
+}
+
+// pauseEntry is a driver.Pause as JSON.
+type pauseEntry struct {
+	pauseTarget
+	Reason driver.PauseReason `json:"reason"`
+	Worker string             `json:"worker,omitempty"`
+	Note   string             `json:"note"`
+	Since  *time.Time         `json:"since"`
+	Until  *time.Time         `json:"until"` // null: no end is set
+}
+
+func newPauseEntry(p *driver.Pause) pauseEntry {
+	return pauseEntry{pauseTarget{p.Consumer, p.Destination}, p.Reason, p.Worker, p.Note, jsonTime(p.Since), jsonTime(p.Until)}
+}
+
+// pausedView is what "pause" and "outbox pause" show.
+type pausedView struct {
+	pauseEntry
+	Unknown bool `json:"unknown_destination,omitempty"`
+	now     time.Time
+}
+
+func (v pausedView) data() any { return v }
+
+func (v pausedView) text(w io.Writer) {
+	end := "it is resumed"
+	if v.Until != nil {
+		end = display.Moment(*v.Until, v.now)
+	}
+	_, _ = fmt.Fprintf(w, "paused %s until %s\n", v.pauseTarget, end)
+	if v.Unknown {
+		_, _ = fmt.Fprintln(w, "The outbox has no message and no relay's lease for this destination: check its name.")
+	}
+}
+
+// resumedView is what "resume" and "outbox resume" show.
+type resumedView struct {
+	pauseTarget
+	WasPaused bool `json:"was_paused"`
+}
+
+func (v resumedView) data() any { return v }
+
+func (v resumedView) text(w io.Writer) {
+	if v.WasPaused {
+		_, _ = fmt.Fprintln(w, "resumed", v.pauseTarget)
+	} else {
+		_, _ = fmt.Fprintln(w, v.pauseTarget, "was not paused by an operator")
+	}
+}
+
+func (s *statsView) writePauses(w io.Writer) {
+	if len(s.Pauses) == 0 {
+		return
+	}
+	_, _ = fmt.Fprintln(w)
+	type row = driver.Pause
+	writeColumns(w, s.Pauses, []tableColumn[row]{
+		{"PAUSED", false, func(r *row) string { return pauseTarget{r.Consumer, r.Destination}.String() }},
+		{"REASON", false, func(r *row) string { return string(r.Reason) }},
+		{"PROCESS", false, func(r *row) string { return cmp.Or(r.Worker, "all") }},
+		{"SINCE", false, func(r *row) string { return display.Moment(r.Since, s.now) }},
+		{"UNTIL", true, func(r *row) string { return display.Moment(r.Until, s.now) }},
+		{"NOTE", true, func(r *row) string { return r.Note }},
+	})
+}
