@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -36,19 +37,19 @@ type channel struct {
 	consumer int    // number of consumers so far
 	prefetch int    // of the consumer
 	began    time.Time
-	idle     time.Time // start of the current pause; zero while consuming
-	unsent   int       // acks that the sender failed to send
+	unsent   int // acks that the sender failed to send
 	sent     burst
 
-	// pauseAfter delays the next channel until Receive is called.
-	pauseAfter bool
+	announced   bool        // OnConsuming has been called
+	prefetching atomic.Bool // there is a consumer, and it is not one for a single message
+	arrived     atomic.Bool // the consumer for a single message has got it
 }
 
-// openChannel opens a channel, declares the queue and starts a consumer.
+// openChannel opens a channel, declares the queue, and starts a consumer if Receive waits.
 func (s *Source) openChannel(ctx context.Context, conn *connection) (*channel, error) {
 	s.epochs++
 	c := &channel{
-		src: s, id: s.epochs, conn: conn, began: time.Now(),
+		src: s, id: s.epochs, conn: conn, began: time.Now(), prefetch: s.window.size(),
 		ended: make(chan struct{}, 1), broken: make(chan error, 1), kicked: make(chan struct{}, 1), stopSend: make(chan struct{}),
 	}
 	err := conn.call(ctx, func() (err error) {
@@ -67,7 +68,7 @@ func (s *Source) openChannel(ctx context.Context, conn *connection) (*channel, e
 		c.abandon(ctx)
 		return nil, explain(err, stepDeclare)
 	}
-	if err := c.consume(ctx); err != nil {
+	if err := c.start(ctx); err != nil {
 		c.abandon(ctx)
 		return nil, err
 	}
@@ -82,10 +83,14 @@ func (c *channel) abandon(ctx context.Context) {
 	c.pumps.Wait()
 }
 
-// consume starts a consumer.
-func (c *channel) consume(ctx context.Context) error {
+// consume starts a consumer. If single, it is for one message, and follow cancels it when that has arrived.
+func (c *channel) consume(ctx context.Context, single bool) error {
 	c.prefetch = c.src.window.size()
-	if err := c.conn.call(ctx, func() error { return c.ch.Qos(c.prefetch, 0, false) }); err != nil {
+	prefetch := c.prefetch
+	if single {
+		prefetch = 1
+	}
+	if err := c.conn.call(ctx, func() error { return c.ch.Qos(prefetch, 0, false) }); err != nil {
 		return fmt.Errorf("set the prefetch: %w", explain(err, stepConsume))
 	}
 	var arguments amqp.Table
@@ -105,19 +110,25 @@ func (c *channel) consume(ctx context.Context) error {
 	if c.src.reading.IsZero() {
 		c.src.reading = time.Now().Add(-time.Second) // Allow for clock skew and AMQP's whole seconds.
 	}
-	c.tag, c.idle = tag, time.Time{}
-	c.pumps.Go(func() { c.pump(deliveries) })
+	c.tag = tag
+	c.prefetching.Store(!single)
+	c.arrived.Store(false)
+	c.pumps.Go(func() { c.pump(deliveries, single) })
 	return nil
 }
 
 // pump moves deliveries from the client library into inflight.
-func (c *channel) pump(deliveries <-chan amqp.Delivery) {
+func (c *channel) pump(deliveries <-chan amqp.Delivery, single bool) {
 	for d := range deliveries {
 		if err := unpackTable(&d); err != nil {
 			c.src.log.Warn("rabbitmq: some headers of a message cannot be decoded; it is delivered with their bytes in one header",
 				"id", d.MessageId, "header", headerUndecoded, "error", err)
 		}
 		c.inflight.add(c.entry(&d))
+		if single {
+			c.arrived.Store(true)
+			adapter.Notify(c.src.wanted)
+		}
 	}
 	adapter.Notify(c.ended)
 }
@@ -196,6 +207,7 @@ func (c *channel) cancel() error {
 	}
 	tag := c.tag
 	c.tag = ""
+	c.prefetching.Store(false)
 	if err := c.conn.call(c.src.life.Running, func() error { return c.ch.Cancel(tag, false) }); err != nil {
 		return fmt.Errorf("cancel the consumer: %w", err)
 	}

@@ -86,11 +86,16 @@ type Config struct {
 	// timeout.
 	//
 	// After half of AckTimeout, the source requeues waiting messages and recalls delivered
-	// ones (broker.Delivery.Recall). If nobody is calling Receive, as during a database
-	// outage, it also stops consuming until the next call. A handler that runs longer than
+	// ones (broker.Delivery.Recall). A handler that runs longer than
 	// AckTimeout still hits the timeout, and its message is redelivered. The broker then
 	// closes the channel. Since RabbitMQ 4.3 a quorum queue cancels the consumer instead, and
 	// the source nacks its messages, which does not count towards the delivery limit.
+	//
+	// If nobody has called Receive for a quarter of AckTimeout, as while the consumer is
+	// paused, the source stops consuming until the next call. It stops taking messages from a
+	// queue sooner, after 10 s, if the last call was canceled. If the limit of the calls has
+	// dropped to 1 for a quarter of AckTimeout, it fetches one message per call, except with
+	// Lanes or a Stream.
 	//
 	// With Lanes or a Stream, the source keeps the order by first waiting for all deliveries
 	// to be settled, for up to nine tenths of AckTimeout. It then requeues all waiting

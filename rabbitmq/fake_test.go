@@ -2,6 +2,7 @@ package rabbitmq_test
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -176,6 +177,10 @@ func (c *fakeConn) method(channel uint16, method int, p []byte) error {
 	case confirmSelect:
 		c.send(channel, confirmSelectOk)
 	case basicConsume:
+		if bytes.Contains(p, []byte("x-priority")) {
+			c.send(channel, channelClose, short(406), shortString("PRECONDITION_FAILED - invalid arg 'x-priority'"), short(60), short(20))
+			return nil
+		}
 		_, rest := readShortString(p[2:])
 		c.tag, _ = readShortString(rest)
 		c.broker.consumer, c.channel = c, channel

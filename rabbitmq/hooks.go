@@ -25,8 +25,8 @@ type ConsumingEvent struct {
 	Prefetch int
 }
 
-// OnConsuming is called at the start of every epoch, when a pause ends, and when
-// Prefetch changes.
+// OnConsuming is called at the start of every epoch outside a pause, when the source prefetches again after
+// a pause, and when Prefetch changes.
 type OnConsuming interface {
 	OnConsuming(ctx context.Context, e ConsumingEvent)
 }

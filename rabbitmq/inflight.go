@@ -29,7 +29,6 @@ type inflight struct {
 
 	mu        sync.Mutex
 	state     inflightState
-	paused    bool     // the consumer is canceled because Receive is not being called
 	queue     []*entry // not yet delivered, by tag
 	lanes     map[string]*lane
 	nacked    adapter.LaneQueue[*entry]
@@ -107,8 +106,6 @@ func (in *inflight) add(e *entry) {
 	switch {
 	case in.offsets != nil && !in.offsets.add(e):
 		in.queueReply(e, &in.acks) // A stream resends the acked start of a chunk.
-	case in.paused:
-		in.queueReply(e, &in.nacks) // It was in transit when the consumer was canceled.
 	default:
 		in.queue = append(in.queue, e)
 		in.wake()
@@ -208,7 +205,7 @@ func (in *inflight) ack(e *entry) error {
 }
 
 // nack holds an entry for redelivery, ahead of the later ones of its lane. It requeues the entry at
-// the broker instead if the entry is too old or the source is paused.
+// the broker instead if the entry is too old.
 func (in *inflight) nack(e *entry, delay time.Duration) error {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -219,9 +216,6 @@ func (in *inflight) nack(e *entry, delay time.Duration) error {
 	switch {
 	case in.state != open:
 		return nil // Closing the channel requeues it.
-	case in.paused:
-		in.queueReply(e, &in.nacks)
-		return nil
 	case e.recalled() && now.Sub(e.pushed) >= in.limit/2: // Ordered entries are recalled only while draining.
 		in.old++
 		in.queueReply(e, &in.nacks)
@@ -275,8 +269,8 @@ func (in *inflight) aged(now time.Time) bool {
 	return false
 }
 
-// giveBack recalls old deliveries and requeues old undelivered entries. During a pause it requeues
-// all undelivered ones. It does nothing if messages are ordered.
+// giveBack recalls old deliveries and requeues old undelivered entries. It does nothing if messages
+// are ordered.
 func (in *inflight) giveBack(now time.Time) (recalled, returned int) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -292,7 +286,7 @@ func (in *inflight) giveBack(now time.Time) (recalled, returned int) {
 		switch {
 		case e.isOut && age >= in.limit && !e.recalled():
 			recalled++
-		case !e.isOut && (in.paused || age >= in.limit/2):
+		case !e.isOut && age >= in.limit/2:
 			// Include those of half the age, which would otherwise follow one by one.
 			in.drop(e)
 			in.queueReply(e, &in.nacks)
@@ -329,11 +323,11 @@ func (in *inflight) drop(e *entry) {
 	}
 }
 
-// pause records the start or the end of a pause.
-func (in *inflight) pause(on bool) {
+// buffered reports whether an entry waits for its first delivery.
+func (in *inflight) buffered() bool {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	in.paused = on
+	return len(in.queue) > 0
 }
 
 // drain stops delivering and recalls the deliveries in progress. The returned channel is closed when

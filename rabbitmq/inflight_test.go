@@ -337,26 +337,6 @@ func TestInflightAges(t *testing.T) {
 	})
 }
 
-func TestInflightGivesBackWhilePaused(t *testing.T) {
-	t.Parallel()
-	l := newTestInflight(Config{})
-	push(l, 1, "")
-	push(l, 2, "")
-	out, _ := l.take(1)
-	l.pause(true)
-	push(l, 3, "")
-	if _, returned := l.giveBack(time.Now()); returned != 1 {
-		t.Errorf("returned %d, want the one that waits", returned)
-	}
-	_ = out[0].Nack(t.Context(), 0)
-	if n := l.tookBack(); n != 0 {
-		t.Errorf("took back %d, want 0: a pause does not say that too many are fetched", n)
-	}
-	if s := l.settlements(); !slices.Equal(s.requeue, []uint64{1, 2, 3}) {
-		t.Errorf("settlements %+v, want all to be put back", s)
-	}
-}
-
 func TestInflightDrains(t *testing.T) {
 	t.Parallel()
 	l := newTestInflight(Config{Lanes: LaneQueue})

@@ -31,58 +31,40 @@ type Source struct {
 
 	life       *adapter.SourceLifecycle
 	running    sync.WaitGroup
-	wanted     chan struct{} // signals that Receive was called during a pause
+	wanted     chan struct{} // signals that the consumer may no longer fit the demand
+	waits      atomic.Bool   // Receive has found nothing to deliver
 	starvedLog sync.Once     // logs that the prefetch is too small
 
 	// Only the supervisor's goroutine uses these.
-	epochs  int64     // channels so far
-	reading time.Time // when the first consumer started; zero: not yet
+	epochs   int64     // channels so far
+	reading  time.Time // when the first consumer started; zero: not yet
+	pausedAt time.Time // when the current pause began; zero: there is none
 
-	mu        sync.Mutex
-	current   *channel // nil between channels
-	down      error    // why there is no channel
-	blocked   string   // why the broker blocks the connection; empty: it does not
-	receivers int      // calls of Receive that wait
-	received  time.Time
-	paused    bool // the source does not consume until Receive is called
-	flushErr  error
+	mu       sync.Mutex
+	current  *channel  // nil between channels
+	down     error     // why there is no channel
+	blocked  string    // why the broker blocks the connection; empty: it does not
+	limit    int       // of the call of Receive in progress; 0: there is none
+	received time.Time // when Receive last returned
+	canceled bool      // its context had ended
+	bulk     time.Time // when a call with a limit above 1 last returned; zero: never
+	paused   bool      // the source does not consume until Receive is called
+	flushErr error
 }
 
 var _ broker.Source = (*Source)(nil)
 
 // Receive waits for messages and returns from 1 to limit deliveries; see broker.Source. LaneBy describes
-// the lanes.
+// the lanes. The source takes no message from a queue before the first call. Config.AckTimeout describes
+// what it does when the calls stop.
 //
 // After Close it returns broker.ErrClosed. It returns ErrNoQueue according to Config.OnQueueDeleted, and
 // ErrNotAMQP, ErrLogin, ErrVHost, ErrForbidden, ErrLocked and ErrMismatch once they have lasted for 30
 // s. These errors are final. A limit below 1 is an error that is not final.
 func (s *Source) Receive(ctx context.Context, limit int) ([]*broker.Delivery, error) {
-	s.receives(1)
-	defer s.receives(-1)
+	s.beginReceive(limit)
+	defer func() { s.endReceive(ctx.Err() != nil) }()
 	return s.life.Receive(ctx, limit, s.take)
-}
-
-// receives adds n to the number of calls of Receive in progress, and ends a pause.
-func (s *Source) receives(n int) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.receivers += n
-	s.received = time.Now()
-	if n > 0 && s.paused {
-		adapter.Notify(s.wanted)
-	}
-}
-
-// tryPause pauses the source if Receive has not been called for idle, and reports whether it did.
-// The next Receive signals wanted.
-func (s *Source) tryPause(now time.Time, idle time.Duration) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.receivers > 0 || now.Sub(s.received) < idle {
-		return false
-	}
-	s.paused = true
-	return true
 }
 
 func (s *Source) take(limit int) ([]*broker.Delivery, time.Time) {
@@ -90,9 +72,17 @@ func (s *Source) take(limit int) ([]*broker.Delivery, time.Time) {
 	c := s.current
 	s.mu.Unlock()
 	if c == nil {
+		s.waits.Store(true)
 		return nil, time.Time{}
 	}
+	s.waits.Store(false) // First, or follow could see an empty buffer and a call that still waits.
 	deliveries, due := c.inflight.take(limit)
+	if len(deliveries) == 0 {
+		s.waits.Store(true)
+		if !c.prefetching.Load() {
+			adapter.Notify(s.wanted)
+		}
+	}
 	if len(deliveries) == 0 && due.IsZero() && c.inflight.stats().out >= s.cfg.Prefetch {
 		s.counters.starved.Add(1)
 		s.starvedLog.Do(func() {
@@ -130,7 +120,7 @@ func (s *Source) Position() (offset int64, known bool) {
 // enter makes c the current channel.
 func (s *Source) enter(c *channel) {
 	s.mu.Lock()
-	s.current, s.down, s.paused = c, nil, false
+	s.current, s.down = c, nil
 	s.mu.Unlock()
 	s.counters.epochs.Add(1)
 	s.life.Wake()
@@ -160,6 +150,7 @@ func (s *Source) setFlushError(err error) {
 
 // consuming reports that the channel has a new consumer.
 func (c *channel) consuming() {
+	c.announced = true
 	event := ConsumingEvent{Epoch: c.id, Host: c.conn.host, Prefetch: c.prefetch}
 	c.src.log.Info("rabbitmq: consuming", "epoch", c.id, "host", event.Host, "prefetch", c.prefetch)
 	adapter.Emit(c.src.cfg.Hooks, OnConsuming.OnConsuming, event)
@@ -192,20 +183,6 @@ func (s *Source) recalled(recalled, returned int) {
 	s.counters.returned.Add(int64(returned))
 	s.log.Warn("rabbitmq: messages have been unacked for half of AckTimeout and are requeued", "recalled", recalled, "returned", returned)
 	adapter.Emit(s.cfg.Hooks, OnRecall.OnRecall, RecallEvent{Recalled: recalled, Returned: returned})
-}
-
-// pausing reports the start or the end of a pause.
-func (s *Source) pausing(on bool, lasted time.Duration) {
-	s.mu.Lock()
-	s.paused = on
-	s.mu.Unlock()
-	if on {
-		s.counters.pauses.Add(1)
-		s.log.Warn("rabbitmq: Receive is not being called: consuming pauses")
-	} else {
-		s.log.Info("rabbitmq: Receive was called: consuming resumes", "after", lasted.Round(time.Millisecond))
-	}
-	adapter.Emit(s.cfg.Hooks, OnPause.OnPause, PauseEvent{Paused: on, For: lasted})
 }
 
 // alarm reports that the broker blocks the connection.

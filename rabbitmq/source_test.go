@@ -104,7 +104,6 @@ func TestSilentDeath(t *testing.T) {
 	}
 	t.Logf("a dead connection was noticed after %v", time.Since(began))
 	next(l, ev.consuming)
-	l.eventually("the broker notices, too", func() bool { return s.Stats().Waiting == 3 })
 	l.ack(l.receive(s, 3)...)
 
 	n.cut()
@@ -205,6 +204,8 @@ func TestDeletedQueueIsWaitedFor(t *testing.T) {
 			ev := newEvents()
 			s := l.open(&rabbitmq.Config{Hooks: []rabbitmq.Hook{ev}, OnQueueDeleted: rabbitmq.QueueDeletedWait, MaxBackoff: 200 * time.Millisecond, Declare: row.declare})
 			next(l, ev.consuming)
+			l.publish(0, 1)
+			l.ack(l.receive(s, 1)...)
 			if _, err := l.ch.QueueDelete(l.queue, false, false, false); err != nil {
 				t.Fatal(err)
 			}
@@ -386,7 +387,7 @@ func TestAgesOfWhatIsOut(t *testing.T) {
 	l.ack(slow)
 	l.publish(1, 16)
 	ds := <-later
-	go func() { later <- l.receive(s, 1) }()
+	go func() { ds, _ := s.Receive(t.Context(), 16); later <- ds }()
 	for _, d := range ds {
 		<-d.Recall
 	}

@@ -17,7 +17,7 @@ type counters struct {
 
 // Stats is a snapshot of a source's state and its totals since Open.
 type Stats struct {
-	// Consuming reports whether there is a channel with a consumer.
+	// Consuming reports whether there is a channel and the source is not paused.
 	Consuming bool
 	// Paused reports that the source has stopped consuming because Receive is not being called.
 	Paused bool
@@ -95,17 +95,12 @@ func (s *Source) Health() error {
 		return fmt.Errorf("rabbitmq: %w", broker.ErrClosed)
 	}
 	s.mu.Lock()
-	c, down, blocked, paused := s.current, s.down, s.blocked, s.paused
+	down, blocked := s.down, s.blocked
 	s.mu.Unlock()
 	err := s.life.Err()
 	errs := []error{err}
-	switch {
-	case err != nil:
-	case c != nil || paused:
-	case down != nil:
+	if err == nil && down != nil {
 		errs = append(errs, fmt.Errorf("rabbitmq: not consuming: %w", down))
-	default:
-		errs = append(errs, errors.New("rabbitmq: not consuming"))
 	}
 	if blocked != "" {
 		errs = append(errs, fmt.Errorf("rabbitmq: the broker has an alarm: %s", blocked))

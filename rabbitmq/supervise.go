@@ -71,9 +71,6 @@ func (s *Source) supervise(l link) {
 				break
 			}
 			if err == nil { // The source ended the channel on purpose.
-				if c.pauseAfter {
-					s.awaitReceiver()
-				}
 				continue
 			}
 		} else if l, err = s.establish(s.life.Open, l); err == nil || s.life.Closed() {
@@ -100,17 +97,6 @@ func (s *Source) supervise(l link) {
 			s.setFlushError(err)
 		}
 	}
-}
-
-// awaitReceiver waits until Receive is called or the source closes.
-func (s *Source) awaitReceiver() {
-	began := time.Now()
-	s.pausing(true, 0)
-	select {
-	case <-s.wanted:
-	case <-s.life.Open.Done():
-	}
-	s.pausing(false, time.Since(began))
 }
 
 // refusal fails the source if a final error has lasted long enough, and reports whether it did.
@@ -143,7 +129,11 @@ func (s *Source) refusal(err error, since *time.Time) bool {
 // the first is an error. When it returns, its goroutines have ended and unsettled deliveries are
 // lost.
 func (c *channel) run() error {
-	c.consuming()
+	if c.src.pausedAt.IsZero() {
+		c.consuming()
+	}
+	follow := time.NewTicker(followEvery)
+	defer follow.Stop()
 	var tick <-chan time.Time
 	if c.inflight.limit > 0 {
 		t := time.NewTicker(c.src.cfg.lookEvery)
@@ -166,9 +156,13 @@ func (c *channel) run() error {
 			}
 		case err = <-c.broken:
 		case <-c.src.wanted:
-			err = c.resume()
+			replace, err = c.follow(time.Now())
+		case now := <-follow.C:
+			replace, err = c.follow(now)
 		case now := <-tick:
-			replace, err = c.checkAges(now)
+			if replace, err = c.follow(now); err == nil && !replace {
+				replace, err = c.checkAges(now)
+			}
 		}
 		if err == nil && !replace {
 			continue
@@ -206,75 +200,39 @@ func (c *channel) end(cause error) error {
 	return c.finish(cause, false)
 }
 
-// resume consumes again after a pause.
-func (c *channel) resume() error {
-	if c.idle.IsZero() {
-		return nil
-	}
-	since := c.idle
-	c.inflight.pause(false)
-	if err := c.consume(c.src.life.Running); err != nil {
-		return err
-	}
-	c.src.pausing(false, time.Since(since))
-	c.consuming()
-	return nil
-}
-
 // checkAges returns deliveries to the broker before they reach its consumer timeout, and adjusts the
 // prefetch. replace means that the channel must be closed to return them.
 func (c *channel) checkAges(now time.Time) (replace bool, err error) {
-	if back := c.inflight.tookBack(); back > 0 && c.idle.IsZero() {
+	if back := c.inflight.tookBack(); back > 0 && c.src.pausedAt.IsZero() {
 		c.src.recalled(0, back)
-		if c.src.window.shrink(now) {
+		if c.prefetching.Load() && c.src.window.shrink(now) {
 			return false, c.reconsume()
 		}
 	}
 	if !c.inflight.aged(now) {
-		if c.idle.IsZero() && c.src.window.grow(now, 2*c.inflight.limit) {
+		if c.prefetching.Load() && c.src.window.grow(now, 2*c.inflight.limit) {
 			return false, c.reconsume()
 		}
 		return false, nil
 	}
-	received := !c.src.tryPause(now, c.inflight.limit/2)
 	if c.inflight.ordered {
-		return c.drain(now, received)
-	}
-	if !received && c.idle.IsZero() {
-		if err := c.pause(); err != nil {
-			return false, err
-		}
+		return c.drain(now)
 	}
 	recalled, returned := c.inflight.giveBack(now)
 	c.src.recalled(recalled, returned)
-	if received && returned > 0 && c.src.window.shrink(now) {
+	if c.prefetching.Load() && returned > 0 && c.src.window.shrink(now) {
 		return false, c.reconsume()
 	}
 	return false, nil
 }
 
-// pause cancels the consumer until Receive is called.
-func (c *channel) pause() error {
-	// Messages that still arrive are requeued at once.
-	c.inflight.pause(true)
-	if err := c.cancel(); err != nil {
-		return err
-	}
-	c.idle = time.Now()
-	c.src.pausing(true, 0)
-	return nil
-}
-
 // reconsume restarts the consumer, because the broker applies a new prefetch only to new consumers.
 // Deliveries in progress stay valid.
 func (c *channel) reconsume() error {
-	if c.tag == "" {
-		return nil
-	}
 	if err := c.cancel(); err != nil {
 		return err
 	}
-	if err := c.consume(c.src.life.Running); err != nil {
+	if err := c.consume(c.src.life.Running, false); err != nil {
 		return err
 	}
 	c.consuming()
@@ -282,12 +240,12 @@ func (c *channel) reconsume() error {
 }
 
 // drain recalls all deliveries and waits for them. Closing the channel then requeues the unacked
-// ones in order. If Receive is not being called, the next channel waits for it.
+// ones in order. The next channel has no consumer until Receive waits.
 //
 // The consumer stays until then. Canceling a single active consumer would activate another one,
 // which would get later messages first. The prefetch stays too, because a quorum queue puts requeued
 // messages behind those that were requeued earlier and not yet redelivered.
-func (c *channel) drain(now time.Time, received bool) (replace bool, err error) {
+func (c *channel) drain(now time.Time) (replace bool, err error) {
 	st := c.inflight.stats()
 	c.src.recalled(st.out, st.waiting)
 	drained := c.inflight.drain()
@@ -305,6 +263,6 @@ func (c *channel) drain(now time.Time, received bool) (replace bool, err error) 
 	case refusal := <-c.closed:
 		return false, channelError(refusal)
 	}
-	c.pauseAfter = !received
+	c.src.setPaused(c.src.demand(time.Now()).idle)
 	return true, nil
 }

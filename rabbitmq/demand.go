@@ -1,0 +1,161 @@
+package rabbitmq
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/ackafter/ackafter/internal/adapter"
+)
+
+const (
+	// canceledGrace is how long a consumer stays after the last call of Receive was canceled, as at the start of a
+	// pause. While it stays, it takes what other paused processes give back when they are restarted.
+	canceledGrace = 10 * time.Second
+	followEvery   = time.Second
+)
+
+// demand is what the calls of Receive ask of the source. Each requeue counts towards a quorum queue's
+// delivery limit, so the source takes no messages that it would only requeue.
+//
+// The demand drops after a quarter of AckTimeout, and messages are requeued after half of it. So the paused
+// processes of a consumer have all stopped consuming when one of them requeues what it has held since then.
+type demand struct {
+	waits    bool // a call has found nothing to deliver
+	idle     bool // there are no calls
+	canceled bool // the last one was canceled a while ago
+	single   bool // their limit has dropped to 1, as for the probes of a paused consumer
+}
+
+// beginReceive records a call of Receive, which ends a pause.
+func (s *Source) beginReceive(limit int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.limit = limit
+	if s.paused {
+		adapter.Notify(s.wanted)
+	}
+}
+
+func (s *Source) endReceive(canceled bool) {
+	s.waits.Store(false)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.received, s.canceled = time.Now(), canceled
+	if s.limit > 1 {
+		s.bulk = s.received
+	}
+	s.limit = 0
+}
+
+func (s *Source) demand(now time.Time) demand {
+	d := demand{waits: s.waits.Load()}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	d.canceled = s.limit == 0 && s.canceled && s.cfg.Stream == nil && now.Sub(s.received) >= canceledGrace
+	after := s.cfg.AckTimeout / 4
+	if after <= 0 {
+		return d // Without a timeout no message is requeued for its age.
+	}
+	d.idle = s.limit == 0 && now.Sub(s.received) >= after
+	// Ordered messages need a constant prefetch, see channel.drain.
+	ordered := s.cfg.Lanes != LaneNone || s.cfg.Stream != nil
+	d.single = !ordered && s.limit <= 1 && !s.bulk.IsZero() && now.Sub(s.bulk) >= after
+	return d
+}
+
+// setPaused reports the start or the end of a pause, if it is one.
+func (s *Source) setPaused(on bool) {
+	if on != s.pausedAt.IsZero() {
+		return
+	}
+	s.mu.Lock()
+	s.paused = on
+	s.mu.Unlock()
+	event := PauseEvent{Paused: on}
+	if on {
+		s.pausedAt = time.Now()
+		s.counters.pauses.Add(1)
+		s.log.Warn("rabbitmq: Receive is not being called: consuming pauses")
+	} else {
+		event.For, s.pausedAt = time.Since(s.pausedAt), time.Time{}
+		s.log.Info("rabbitmq: Receive was called: consuming resumes", "after", event.For.Round(time.Millisecond))
+	}
+	adapter.Emit(s.cfg.Hooks, OnPause.OnPause, event)
+}
+
+// start starts the consumer of a new channel if it is needed, and otherwise checks that it could.
+func (c *channel) start(ctx context.Context) error {
+	d := c.src.demand(time.Now())
+	// A stream counts no deliveries, and its first consumer fixes where the source begins.
+	if d.waits || c.src.cfg.Stream != nil && c.src.pausedAt.IsZero() {
+		return c.consume(ctx, d.single)
+	}
+	if err := c.conn.call(ctx, func() error { return tryConsume(c.conn, c.src.queue) }); err != nil {
+		return fmt.Errorf("consume from queue %q: %w", c.src.queue, explain(err, stepConsume))
+	}
+	return nil
+}
+
+// tryConsume returns the error with which the broker would refuse a consumer, and takes no message. AMQP has
+// no request for that. But RabbitMQ checks the permission before the arguments, so it answers a consumer with an
+// invalid argument by one error or the other.
+func tryConsume(conn *connection, queue string) error {
+	ch, err := conn.Channel()
+	if err != nil {
+		return err
+	}
+	defer func() { _ = ch.Close() }() // After a refusal it is closed already.
+	q, err := ch.QueueDeclarePassive(queue, false, false, false, false, nil)
+	if err != nil {
+		return err
+	}
+	arguments := amqp.Table{"x-priority": "ackafter only checks its permission"}
+	if q.Consumers == 1 && q.Messages == 0 {
+		// Only a valid request shows whether that consumer is exclusive. It also keeps an auto-delete queue alive.
+		arguments = nil
+	}
+	if err := ch.Qos(1, 0, false); err != nil {
+		return err
+	}
+	_, err = ch.Consume(queue, "", false, false, false, false, arguments)
+	if refusal, ok := errors.AsType[*amqp.Error](err); ok && refusal.Code == amqp.PreconditionFailed {
+		return nil
+	}
+	return err
+}
+
+// follow starts or cancels the consumer according to the demand. replace means that the channel must be closed
+// instead. Messages that have arrived stay until checkAges requeues them.
+func (c *channel) follow(now time.Time) (replace bool, err error) {
+	buffered := c.inflight.buffered() // before the demand, see Source.take
+	d := c.src.demand(now)
+	unwanted := d.idle || d.canceled
+	if c.tag != "" && unwanted && c.inflight.ordered {
+		// A cancel would let later messages overtake those that are here or in transit.
+		replace = c.inflight.stats().oldest.IsZero()
+		c.src.setPaused(replace && d.idle)
+		return replace, nil
+	}
+	if c.tag != "" && (unwanted || d.single == c.prefetching.Load() || c.arrived.Load()) {
+		if err := c.cancel(); err != nil {
+			return false, err
+		}
+		adapter.Notify(c.src.wanted) // The demand may have changed meanwhile.
+		return false, nil
+	}
+	c.src.setPaused(d.idle)
+	if c.tag != "" || !d.waits || buffered {
+		return false, nil
+	}
+	if err := c.consume(c.src.life.Running, d.single); err != nil {
+		return false, err
+	}
+	if !d.single && (c.consumer > 1 || !c.announced) {
+		c.consuming()
+	}
+	return false, nil
+}
