@@ -117,18 +117,25 @@ func (c *channel) consume(ctx context.Context, single bool) error {
 	return nil
 }
 
-// pump moves deliveries from the client library into inflight.
+// pump moves deliveries from the client library into inflight. A single message waits until its consumer is
+// canceled. An earlier ack would make the broker send the next one, which the cancel then requeues.
 func (c *channel) pump(deliveries <-chan amqp.Delivery, single bool) {
+	var kept []*entry
 	for d := range deliveries {
 		if err := unpackTable(&d); err != nil {
 			c.src.log.Warn("rabbitmq: some headers of a message cannot be decoded; it is delivered with their bytes in one header",
 				"id", d.MessageId, "header", headerUndecoded, "error", err)
 		}
-		c.inflight.add(c.entry(&d))
-		if single {
-			c.arrived.Store(true)
-			adapter.Notify(c.src.wanted)
+		if !single {
+			c.inflight.add(c.entry(&d))
+			continue
 		}
+		kept = append(kept, c.entry(&d))
+		c.arrived.Store(true)
+		adapter.Notify(c.src.wanted)
+	}
+	for _, e := range kept {
+		c.inflight.add(e)
 	}
 	adapter.Notify(c.ended)
 }

@@ -94,7 +94,8 @@ func (c *channel) start(ctx context.Context) error {
 	if d.waits || c.src.cfg.Stream != nil && c.src.pausedAt.IsZero() {
 		return c.consume(ctx, d.single)
 	}
-	if err := c.conn.call(ctx, func() error { return tryConsume(c.conn, c.src.queue) }); err != nil {
+	checkLock := !c.inflight.ordered && c.src.counters.epochs.Load() == 0
+	if err := c.conn.call(ctx, func() error { return tryConsume(c.conn, c.src.queue, checkLock) }); err != nil {
 		return fmt.Errorf("consume from queue %q: %w", c.src.queue, explain(err, stepConsume))
 	}
 	return nil
@@ -103,7 +104,10 @@ func (c *channel) start(ctx context.Context) error {
 // tryConsume returns the error with which the broker would refuse a consumer, and takes no message. AMQP has
 // no request for that. But RabbitMQ checks the permission before the arguments, so it answers a consumer with an
 // invalid argument by one error or the other.
-func tryConsume(conn *connection, queue string) error {
+//
+// Only a valid request shows that another consumer is exclusive. With checkLock it makes one if the queue seems
+// empty. That can requeue a message which has just arrived, so ordered sources must not ask for it.
+func tryConsume(conn *connection, queue string, checkLock bool) error {
 	ch, err := conn.Channel()
 	if err != nil {
 		return err
@@ -114,8 +118,7 @@ func tryConsume(conn *connection, queue string) error {
 		return err
 	}
 	arguments := amqp.Table{"x-priority": "ackafter only checks its permission"}
-	if q.Consumers == 1 && q.Messages == 0 {
-		// Only a valid request shows whether that consumer is exclusive. It also keeps an auto-delete queue alive.
+	if checkLock && q.Consumers == 1 && q.Messages == 0 { // The other consumer keeps an auto-delete queue alive.
 		arguments = nil
 	}
 	if err := ch.Qos(1, 0, false); err != nil {

@@ -23,8 +23,8 @@ import (
 // Config, and for ErrNoQueue, ErrLogin, ErrVHost, ErrForbidden, ErrLocked and ErrMismatch. It does so
 // for ErrNotAMQP or an unverifiable certificate only if every address fails in one of these two ways.
 //
-// Open takes no message from a queue. So if the queue has both an exclusive consumer and a backlog,
-// ErrLocked comes from Receive instead.
+// Open takes no message from a queue. So with a backlog or with Config.Lanes, ErrLocked for another
+// client's exclusive consumer comes from Receive instead.
 //
 // ctx applies only to Open. The caller must close the source.
 func Open(ctx context.Context, urls []string, queue string, cfg *Config) (*Source, error) {
