@@ -191,6 +191,10 @@ func (q *Queue[T]) signal() {
 	if len(q.ready) > 0 {
 		q.hasReady.Broadcast()
 	}
+	q.signalRoom()
+}
+
+func (q *Queue[T]) signalRoom() {
 	if _, enough := q.room(); enough {
 		q.hasRoom.Broadcast()
 	}

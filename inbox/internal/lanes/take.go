@@ -18,7 +18,7 @@ func (q *Queue[T]) Take(ctx context.Context, limit func() int) []*Item[T] {
 			return q.take(limit())
 		}
 		q.takers++
-		q.signal()
+		q.signalRoom() // Other takers would find no lane either.
 		q.wait(ctx, q.hasReady)
 		q.takers--
 	}
