@@ -105,14 +105,12 @@ func TestRabbitDeliveryLimitOutlastsOutage(t *testing.T) {
 	const messages, limit = 50, 3
 	length := time.Duration(sized(15, 120)) * time.Second
 	rows := []struct {
-		name    string
-		timeout time.Duration
-		// Messages go back once. If the consumer's pause begins during a call of Receive, the source
-		// sees a receiver and consumes on until that call returns, so they go back twice.
-		least, most int
-		line        *rabbitLine
-		run         *rabbitRun
-	}{{name: "kept", timeout: 0}, {name: "given back", timeout: 4 * time.Second, least: 1, most: 2}}
+		name     string
+		timeout  time.Duration
+		requeues int
+		line     *rabbitLine
+		run      *rabbitRun
+	}{{name: "kept", timeout: 0}, {name: "given back", timeout: 4 * time.Second, requeues: 1}}
 	for i := range rows {
 		row := &rows[i]
 		row.line = newRabbitLineTo(t, newDatabase(t, own.Address, row.name), server, "quorum", amqp.Table{"x-delivery-limit": limit})
@@ -128,10 +126,10 @@ func TestRabbitDeliveryLimitOutlastsOutage(t *testing.T) {
 	<-time.After(time.Until(down.Add(length))) // This is how long the database is down.
 	for _, row := range rows {
 		eventually(t, 20*time.Second, row.name+": the broker has all messages", row.line.has(messages))
-		if n := row.line.counts(); n.Stats.Ack != 1 || n.Stats.Redeliver > row.most*messages {
+		if n := row.line.counts(); n.Stats.Ack != 1 || n.Stats.Redeliver > row.requeues*messages {
 			t.Errorf("%s: the broker counts %+v, want none acked", row.name, n)
 		}
-		if st := row.run.source.Stats(); st.Paused != (row.least > 0) || st.Epochs != 1 || st.AckTimeouts != 0 {
+		if st := row.run.source.Stats(); st.Paused != (row.requeues > 0) || st.Epochs != 1 || st.AckTimeouts != 0 {
 			t.Errorf("%s: %+v", row.name, st)
 		}
 	}
@@ -145,8 +143,8 @@ func TestRabbitDeliveryLimitOutlastsOutage(t *testing.T) {
 			t.Errorf("%s: %d attempts have failed", row.name, n)
 		}
 		t.Logf("%s: the broker counts %+v; %+v", row.name, n.Stats, row.run.source.Stats())
-		if again := n.Stats.Redeliver; again < row.least*messages || again > row.most*messages {
-			t.Errorf("%s: %d messages came again, want %d to %d", row.name, again, row.least*messages, row.most*messages)
+		if again := n.Stats.Redeliver; again != row.requeues*messages {
+			t.Errorf("%s: %d messages came again, want %d", row.name, again, row.requeues*messages)
 		}
 		row.line.empty()
 	}

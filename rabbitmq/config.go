@@ -93,7 +93,7 @@ type Config struct {
 	//
 	// If nobody has called Receive for a quarter of AckTimeout, as while the consumer is
 	// paused, the source stops consuming until the next call. It stops taking messages from a
-	// queue sooner, after 10 s, if the last call was canceled. If the limit of the calls has
+	// queue sooner, after 10 s, in an operator's pause. If the limit of the calls has
 	// dropped to 1 for a quarter of AckTimeout, it fetches one message per call, except with
 	// Lanes or a Stream.
 	//

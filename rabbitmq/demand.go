@@ -12,8 +12,9 @@ import (
 )
 
 const (
-	// canceledGrace is how long a consumer stays after the last call of Receive was canceled, as at the start of a
-	// pause. While it stays, it takes what other paused processes give back when they are restarted.
+	// canceledGrace is how long a consumer stays after an operator's pause has canceled Receive. While it stays, it
+	// takes what other paused processes give back when they are restarted. It does not apply to a database outage,
+	// because a short one must not delete an auto-delete queue.
 	canceledGrace = 10 * time.Second
 	followEvery   = time.Second
 )
@@ -26,7 +27,7 @@ const (
 type demand struct {
 	waits    bool // a call has found nothing to deliver
 	idle     bool // there are no calls
-	canceled bool // the last one was canceled a while ago
+	canceled bool // an operator's pause canceled the last one a while ago
 	single   bool // their limit has dropped to 1, as for the probes of a paused consumer
 }
 

@@ -13,6 +13,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/operatorpause"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/rabbitmq"
 )
@@ -59,10 +60,10 @@ func (l *lab) consumers() int {
 // pauseWhileReceiving lets the sources wait on an empty queue, and cancels their calls as a pause does.
 func (l *lab) pauseWhileReceiving(all []*rabbitmq.Source) {
 	l.Helper()
-	working, pause := context.WithCancel(l.Context())
+	working, pause := context.WithCancelCause(l.Context())
 	var receivers sync.WaitGroup
 	defer receivers.Wait()
-	defer pause()
+	defer pause(operatorpause.Err)
 	for _, s := range all {
 		receivers.Go(func() { _, _ = s.Receive(working, 100) })
 	}

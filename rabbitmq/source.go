@@ -13,6 +13,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/internal/adapter"
+	"github.com/ackafter/ackafter/internal/operatorpause"
 )
 
 // Source receives messages from a queue. It implements broker.Source. Create it with Open. Only one
@@ -46,7 +47,7 @@ type Source struct {
 	blocked  string    // why the broker blocks the connection; empty: it does not
 	limit    int       // of the call of Receive in progress; 0: there is none
 	received time.Time // when Receive last returned
-	canceled bool      // its context had ended
+	canceled bool      // an operator's pause had ended it
 	bulk     time.Time // when a call with a limit above 1 last returned; zero: never
 	paused   bool      // the source does not consume until Receive is called
 	flushErr error
@@ -63,7 +64,7 @@ var _ broker.Source = (*Source)(nil)
 // s. These errors are final. A limit below 1 is an error that is not final.
 func (s *Source) Receive(ctx context.Context, limit int) ([]*broker.Delivery, error) {
 	s.beginReceive(limit)
-	defer func() { s.endReceive(ctx.Err() != nil) }()
+	defer func() { s.endReceive(errors.Is(context.Cause(ctx), operatorpause.Err)) }()
 	return s.life.Receive(ctx, limit, s.take)
 }
 

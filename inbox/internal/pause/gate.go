@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/operatorpause"
 	"github.com/ackafter/ackafter/internal/retry"
 )
 
@@ -169,14 +170,23 @@ func (g *Gate) UntilPause(ctx context.Context) (context.Context, context.CancelF
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.database.down || g.operator != nil {
-		return context.WithTimeout(ctx, receiveGrace)
+		return context.WithTimeoutCause(ctx, receiveGrace, g.receiveCause())
 	}
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := context.WithCancelCause(ctx)
 	stop := context.AfterFunc(g.running, func() {
 		retry.Sleep(ctx, receiveGrace)
-		cancel()
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		cancel(g.receiveCause())
 	})
-	return ctx, func() { stop(); cancel() }
+	return ctx, func() { stop(); cancel(nil) }
+}
+
+func (g *Gate) receiveCause() error {
+	if g.operator != nil {
+		return operatorpause.Err
+	}
+	return nil
 }
 
 // Ticket admits one transaction. Pass it to Start before each handler, and at the end to Done.
