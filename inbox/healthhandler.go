@@ -115,12 +115,13 @@ type laneAnswer struct {
 }
 
 type outboxAnswer struct {
-	Destination   string  `json:"destination"`
-	Messages      int64   `json:"messages"`
-	Refused       int64   `json:"refused"`
-	OldestSeconds float64 `json:"oldest_seconds,omitempty"`
-	Failing       bool    `json:"failing"`
-	Error         string  `json:"error,omitempty"`
+	Destination   string       `json:"destination"`
+	Messages      int64        `json:"messages"`
+	Refused       int64        `json:"refused"`
+	OldestSeconds float64      `json:"oldest_seconds,omitempty"`
+	Failing       bool         `json:"failing"`
+	Pause         *pauseAnswer `json:"pause,omitempty"`
+	Error         string       `json:"error,omitempty"`
 }
 
 type handlerAnswer struct {
@@ -181,6 +182,9 @@ func consumerHealth(h Health, details bool) consumerAnswer {
 	}
 	for _, d := range h.Outbox {
 		one := outboxAnswer{Destination: d.Destination, Messages: d.Messages, Refused: d.Refused, OldestSeconds: secondsSince(d.Oldest), Failing: d.Err != nil}
+		if d.Pause != nil {
+			one.Pause = new(newPauseAnswer(*d.Pause, details))
+		}
 		if details {
 			one.Error = text(d.Err)
 		}

@@ -67,6 +67,8 @@ type Lag struct {
 // states are the instruments that are asked when they are collected.
 type states struct {
 	runs, ready, paused            metric.Int64ObservableGauge
+	postponed                      metric.Int64ObservableGauge
+	pauseAge, postponedOldest      metric.Float64ObservableGauge
 	inFlight, inFlightSize         metric.Int64ObservableGauge
 	inFlightOldest                 metric.Float64ObservableGauge
 	handlersRunning, handlersStuck metric.Int64ObservableGauge
@@ -94,6 +96,9 @@ func (s *states) create(m metric.Meter) error {
 	s.runs = number("ackafter.inbox.runs", "{run}", "Calls of Run that are in progress.")
 	s.ready = number("ackafter.inbox.ready", "{consumer}", "1 when the consumer is ready, else 0.")
 	s.paused = number("ackafter.inbox.paused", "{consumer}", "1 while receiving is stopped because the database cannot be used, else 0.")
+	s.pauseAge = age("ackafter.inbox.pause.age", "Time since the consumer was paused, by reason; 0 without such a pause.")
+	s.postponed = number("ackafter.inbox.postponed.messages", "{message}", "Messages that this process has postponed and that still wait.")
+	s.postponedOldest = age("ackafter.inbox.postponed.oldest", "Time since the oldest of them was first postponed.")
 	s.inFlight = number("ackafter.inbox.in_flight.messages", "{message}", "Deliveries that were received and are not settled.")
 	s.inFlightSize = number("ackafter.inbox.in_flight.size", "By", "Size of the deliveries that were received and are not settled.")
 	s.inFlightOldest = age("ackafter.inbox.in_flight.oldest", "Age of the oldest delivery that is not settled, since it was received.")
@@ -135,6 +140,9 @@ func (t *Telemetry) Watch(consumers ...inbox.HealthReporter) (stop func() error,
 				t.observeOutbox(o, &h)
 				continue
 			}
+			t.observePauses(o, &h)
+			o.ObserveInt64(s.postponed, int64(h.Postponed), with)
+			o.ObserveFloat64(s.postponedOldest, age(h.PostponedSince), with)
 			stuck := int64(0)
 			for _, r := range h.Handlers {
 				stuck += flag(r.Stuck || r.LeftBehind)
@@ -146,8 +154,19 @@ func (t *Telemetry) Watch(consumers ...inbox.HealthReporter) (stop func() error,
 			o.ObserveInt64(s.handlersStuck, stuck, with)
 		}
 		return nil
-	}, s.runs, s.ready, s.paused, s.inFlight, s.inFlightSize, s.inFlightOldest, s.handlersRunning, s.handlersStuck,
+	}, s.runs, s.ready, s.paused, s.pauseAge, s.postponed, s.postponedOldest, s.inFlight, s.inFlightSize, s.inFlightOldest, s.handlersRunning, s.handlersStuck,
 		s.outboxMessages, s.outboxRefused, s.outboxOldest, s.outboxFailing, s.outboxPaused, s.outboxPublished)
+}
+
+// observePauses reports every reason, so that the series of a pause that has ended drops to 0.
+func (t *Telemetry) observePauses(o metric.Observer, h *inbox.Health) {
+	ages := map[inbox.PauseReason]float64{inbox.PauseDatabase: 0, inbox.PauseOperator: 0, inbox.PauseDependency: 0, inbox.PauseBreaker: 0}
+	for _, p := range h.Pauses {
+		ages[p.Reason] = age(p.Since)
+	}
+	for reason, seconds := range ages {
+		o.ObserveFloat64(t.states.pauseAge, seconds, metric.WithAttributes(attrConsumer.String(h.Consumer), attrReason.String(string(reason))))
+	}
 }
 
 // countTimeout bounds the count of parked messages at a collection.

@@ -148,20 +148,26 @@ func TestWatch(t *testing.T) {
 	stop, err := r.Watch(
 		fixed{Consumer: "billing", State: inbox.StateRunning, Runs: 2, InFlight: 7, InFlightBytes: 700, OldestInFlight: hour,
 			Handlers: []inbox.RunningHandler{{MessageKey: "anna", Stuck: true}, {MessageKey: "anna"}, {LeftBehind: true}}},
-		fixed{Consumer: "mail", State: inbox.StateRunning, Runs: 1, Paused: true},
+		fixed{Consumer: "mail", State: inbox.StateRunning, Runs: 1, Paused: true, Postponed: 4, PostponedSince: hour,
+			Pauses: []inbox.Pause{{Reason: inbox.PauseOperator, Since: hour}}},
 	)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for name, want := range map[string][2]float64{
 		"runs": {2, 1}, "ready": {1, 0}, "paused": {0, 1}, "in_flight.messages": {7, 0}, "in_flight.size": {700, 0},
-		"handlers.running": {3, 0}, "handlers.stuck": {2, 0},
+		"handlers.running": {3, 0}, "handlers.stuck": {2, 0}, "postponed.messages": {0, 4},
 	} {
 		r.want(t, "ackafter.inbox."+name, map[string]float64{"consumer=billing": want[0], "consumer=mail": want[1]})
 	}
 	series, _ := r.collect(t)
-	if age := series["ackafter.inbox.in_flight.oldest{consumer=billing}"]; age < 3600 || age > 3660 {
-		t.Errorf("the oldest is %v s old, want an hour", age)
+	for name, want := range map[string]float64{
+		"in_flight.oldest{consumer=billing}": 3600, "postponed.oldest{consumer=mail}": 3600,
+		"pause.age{consumer=mail,reason=operator}": 3600, "pause.age{consumer=mail,reason=breaker}": 0,
+	} {
+		if age, ok := series["ackafter.inbox."+name]; !ok || age < want || age > want+60 {
+			t.Errorf("%s is %v s (reported: %v), want %v", name, age, ok, want)
+		}
 	}
 	for range 2 {
 		if err := stop(); err != nil {
