@@ -26,12 +26,11 @@ import (
 // the broker, and closes src. It returns nil after such a stop, and if someone else closes src.
 //
 // While the database or the broker is unreachable, Run pauses and resumes by itself; PauseReason lists the
-// other pauses. It returns an
-// error only for a problem that needs an operator: missing or outdated tables (ErrNoSchema,
-// ErrSchemaVersion), a changed key function (*KeyDefinitionError), a source that cannot continue,
-// or a conflict under ConflictFail (ErrConflict). If the database rejects the first login, does
-// not exist, or does not support the inbox's SQL, Run returns that error after 15 to 30 s. A
-// consumer that has worked before waits instead.
+// other pauses. It returns an error only for a problem that needs an operator: missing or outdated
+// tables (ErrNoSchema, ErrSchemaVersion), a changed key function (*KeyDefinitionError), a source that
+// cannot continue, or a conflict under ConflictFail (ErrConflict). If the database rejects the first
+// login, does not exist, or does not support the inbox's SQL, Run returns that error after 15 to 30 s.
+// A consumer that has worked before waits instead.
 //
 // Run always closes src, because a source sends its last acks in Close. If Close fails, Run logs
 // it, and those messages may come again.

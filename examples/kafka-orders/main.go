@@ -101,9 +101,10 @@ func run(ctx context.Context) error {
 		return err
 	}
 	consumer, err := inbox.New(store, *group, keyfunc.JSON("orderId", "eventType"), inbox.JSON(book), &inbox.Config{
-		Workers:   *workers,
-		BatchSize: *batch,
-		Retention: 7 * 24 * time.Hour,
+		Workers:        *workers,
+		BatchSize:      *batch,
+		Retention:      7 * 24 * time.Hour,
+		CircuitBreaker: true,
 	})
 	if err != nil {
 		return err
