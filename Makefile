@@ -128,7 +128,7 @@ newest-events:
 rabbitmq-events:
 	@status=0; \
 	$(call GO_TEST,.) $(TESTFLAGS) ./rabbitmq/... || status=1; \
-	$(call GO_TEST,integration_test) -run Rabbit $(TESTFLAGS) . || status=1; \
+	$(call GO_TEST,integration_test) -run 'Rabbit|TestShop/RabbitMQ' $(TESTFLAGS) . || status=1; \
 	exit $$status
 
 # -p 1: these tests crash nodes and read the cluster's counters.

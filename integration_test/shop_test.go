@@ -13,7 +13,7 @@ import (
 )
 
 // A trouble opens the shop, and checks that Health names the cause and that unaffected parts go on. It
-// then removes the cause. Only the rolling restart restarts a process.
+// then removes the cause. No trouble needs a restart to end.
 var troubles = []struct {
 	name  string
 	quick bool
@@ -28,6 +28,10 @@ var troubles = []struct {
 	{"a backlog with retries", false, backlogWithRetries},
 	{"a failing hot key", false, failingHotKey},
 	{"a rolling restart", false, rollingRestart},
+	{"every handler fails", false, everyHandlerFails},
+	{"a paused webhook and outbox", false, pausedWebhookAndOutbox},
+	{"a long pause on RabbitMQ", false, longPauseOnRabbitMQ},
+	{"a long pause on SQS", false, longPauseOnSQS},
 }
 
 // All parts run in one process, on one pool and on default settings.

@@ -34,11 +34,13 @@ type shop struct {
 	*testing.T
 	program string
 	// Set these before open. An empty database is a new one on the shared PostgreSQL, and a nil topic a
-	// new one on the shared Kafka. With SQLite the topic is in memory.
+	// new one on the shared Kafka, unless queue names another broker. With SQLite the topic is in memory.
 	database string
 	topic    *topic
+	queue    struct{ broker, name string }
 	flags    []string
 
+	command   string // ackafter, once it is built
 	db        *sql.DB
 	client    *http.Client
 	instances []*shopInstance
@@ -62,10 +64,17 @@ func (s *shop) open(instances, customers int) {
 	}
 	driver, dsn, args := "sqlite", inboxsql.SQLiteDSN(s.database), []string{"-database", s.database}
 	if strings.Contains(s.database, "://") {
-		if s.topic == nil {
+		if s.topic == nil && s.queue.name == "" {
 			s.topic = newTopic(s.T, servers.Kafka(s), 3)
 		}
-		driver, dsn, args = "pgx", s.database, append(args, "-brokers", s.topic.brokers[0], "-topic", s.topic.name)
+		if s.topic != nil {
+			s.queue.broker, s.queue.name = s.topic.brokers[0], s.topic.name
+		}
+		driver, dsn, args = "pgx", s.database, append(args, "-brokers", s.queue.broker, "-topic", s.queue.name)
+	}
+	env := []string{"WEBHOOK_SECRET=whsec_" + base64.StdEncoding.EncodeToString([]byte(shopSecret))}
+	for name, value := range sqsEnvironment {
+		env = append(env, name+"="+value)
 	}
 	s.db = orFatal(sql.Open(driver, dsn))(s)
 	s.db.SetMaxIdleConns(0) // A new connection follows a switchover.
@@ -75,7 +84,7 @@ func (s *shop) open(instances, customers int) {
 		i.process = &process{
 			t: s.T, path: s.program, log: filepath.Join(s.TempDir(), "shop.log"),
 			args:  append(append([]string{"-listen", i.api, "-admin", i.admin}, args...), s.flags...),
-			env:   []string{"WEBHOOK_SECRET=whsec_" + base64.StdEncoding.EncodeToString([]byte(shopSecret))},
+			env:   env,
 			ready: func(int) bool { status, _ := s.get(i.admin, "/readyz"); return status == http.StatusOK },
 		}
 		s.instances = append(s.instances, i)

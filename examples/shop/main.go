@@ -23,11 +23,13 @@ import (
 	"os"
 	"os/signal"
 	"syscall"
+	"time"
 )
 
 type config struct {
 	database, brokers, topic string
 	pool                     int
+	lease                    time.Duration
 	listen, admin            string
 	secret                   string
 }
@@ -37,8 +39,9 @@ func main() {
 	cfg := config{secret: cmp.Or(os.Getenv("WEBHOOK_SECRET"), rand.Text())}
 	flag.StringVar(&cfg.database, "database", "shop.db", "PostgreSQL URL, or SQLite file")
 	flag.IntVar(&cfg.pool, "pool", 10, "most connections to the database")
-	flag.StringVar(&cfg.brokers, "brokers", "", "Kafka brokers, separated by commas; empty: a topic in memory")
-	flag.StringVar(&cfg.topic, "topic", "orders", "Kafka topic, and the name of its consumer group")
+	flag.StringVar(&cfg.brokers, "brokers", "", "Kafka brokers or RabbitMQ URLs, separated by commas, or the URL of an SQS endpoint; empty: a topic in memory")
+	flag.StringVar(&cfg.topic, "topic", "orders", "queue, or Kafka topic and the name of its consumer group")
+	flag.DurationVar(&cfg.lease, "lease", 0, "RabbitMQ's consumer timeout, or the visibility timeout for SQS; 0: the default")
 	flag.StringVar(&cfg.listen, "listen", "localhost:8080", "address of the API and the webhook")
 	flag.StringVar(&cfg.admin, "admin", "localhost:8081", "address of the dashboard, metrics and probes, which have no authentication")
 	flag.Parse()

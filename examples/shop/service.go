@@ -36,8 +36,10 @@ func run(ctx context.Context, cfg config) error {
 	hooks := []inbox.Hook{telemetry}
 	box := must(outbox.New(store, nil))
 	keys := must(idempotency.New(store, "api", nil))
-	payments := must(inbox.New(store, "payments", webhook.Key(), takePayment(box), &inbox.Config{Hooks: hooks}))
-	ledger := must(inbox.New(store, "ledger", eventKey, inbox.Router(eventType, routes), &inbox.Config{Hooks: hooks, Filter: routes.Filter(eventType)}))
+	payments := must(inbox.New(store, "payments", webhook.Key(), takePayment(box), &inbox.Config{Hooks: hooks, CircuitBreaker: true}))
+	ledger := must(inbox.New(store, "ledger", eventKey, inbox.Router(eventType, routes), &inbox.Config{
+		Hooks: hooks, CircuitBreaker: true, Filter: routes.Filter(eventType),
+	}))
 	events := newTopic(cfg)
 	must(telemetry.Watch(ledger, payments, box))
 	must(telemetry.WatchParked("ledger", inboxotel.CountParked(store, "ledger")))

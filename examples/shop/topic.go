@@ -13,6 +13,8 @@ import (
 	"github.com/ackafter/ackafter/inbox/inboxotel"
 	"github.com/ackafter/ackafter/kafka"
 	"github.com/ackafter/ackafter/outbox"
+	"github.com/ackafter/ackafter/rabbitmq"
+	"github.com/ackafter/ackafter/sqs"
 )
 
 // topic carries the shop's events from the outbox to the ledger.
@@ -22,39 +24,65 @@ type topic interface {
 	lag() []inboxotel.Lag
 }
 
+// newTopic chooses the broker by the form of its address.
 func newTopic(cfg config) topic {
-	if cfg.brokers == "" {
+	addresses := strings.Split(cfg.brokers, ",")
+	switch {
+	case cfg.brokers == "":
 		return memoryTopic{memory.New("orders", nil)}
+	case strings.HasPrefix(cfg.brokers, "amqp"):
+		return &brokerTopic{
+			openSource: func(ctx context.Context) (broker.Source, error) {
+				return rabbitmq.Open(ctx, addresses, cfg.topic, &rabbitmq.Config{AckTimeout: cfg.lease})
+			},
+			openPublisher: func(ctx context.Context) (broker.Publisher, error) {
+				return rabbitmq.OpenPublisher(ctx, addresses, "", &rabbitmq.PublisherConfig{RoutingKey: cfg.topic})
+			},
+		}
+	case strings.Contains(cfg.brokers, "://"):
+		return &brokerTopic{
+			openSource: func(ctx context.Context) (broker.Source, error) {
+				return sqs.Open(ctx, cfg.topic, &sqs.Config{Endpoint: cfg.brokers, VisibilityTimeout: cfg.lease})
+			},
+			openPublisher: func(ctx context.Context) (broker.Publisher, error) {
+				return sqs.OpenPublisher(ctx, cfg.topic, &sqs.PublisherConfig{Endpoint: cfg.brokers})
+			},
+		}
 	}
-	return &kafkaTopic{brokers: strings.Split(cfg.brokers, ","), name: cfg.topic}
+	return &brokerTopic{
+		openSource: func(ctx context.Context) (broker.Source, error) {
+			return kafka.Open(ctx, addresses, cfg.topic, []string{cfg.topic}, nil)
+		},
+		openPublisher: func(ctx context.Context) (broker.Publisher, error) {
+			return kafka.OpenPublisher(ctx, addresses, cfg.topic, nil)
+		},
+	}
 }
 
-// kafkaTopic connects in the background, so the API starts while Kafka is down.
-type kafkaTopic struct {
-	brokers []string
-	name    string
-	source  atomic.Pointer[kafka.Source]
+// brokerTopic connects in the background, so the API starts while the broker is down.
+type brokerTopic struct {
+	openSource    func(context.Context) (broker.Source, error)
+	openPublisher func(context.Context) (broker.Publisher, error)
+	kafka         atomic.Pointer[kafka.Source] // Only Kafka's source knows its lag.
 }
 
-func (t *kafkaTopic) publisher() broker.Publisher {
-	return outbox.Opener(func(ctx context.Context) (broker.Publisher, error) {
-		return kafka.OpenPublisher(ctx, t.brokers, t.name, nil)
-	})
-}
+func (t *brokerTopic) publisher() broker.Publisher { return outbox.Opener(t.openPublisher) }
 
-func (t *kafkaTopic) consume(ctx context.Context, consumer *inbox.Consumer[*sql.Tx]) error {
-	source, err := kafka.Open(ctx, t.brokers, t.name, []string{t.name}, nil) // It waits for a broker.
+func (t *brokerTopic) consume(ctx context.Context, consumer *inbox.Consumer[*sql.Tx]) error {
+	source, err := t.openSource(ctx) // It waits for the broker.
 	if err != nil && ctx.Err() != nil {
 		return nil //nolint:nilerr // The service was stopped meanwhile.
 	} else if err != nil {
 		return err
 	}
-	t.source.Store(source)
+	if source, ok := source.(*kafka.Source); ok {
+		t.kafka.Store(source)
+	}
 	return consumer.Run(ctx, source)
 }
 
-func (t *kafkaTopic) lag() (lags []inboxotel.Lag) {
-	if source := t.source.Load(); source != nil {
+func (t *brokerTopic) lag() (lags []inboxotel.Lag) {
+	if source := t.kafka.Load(); source != nil {
 		for _, p := range source.Stats().Partitions {
 			lags = append(lags, inboxotel.Lag{Source: fmt.Sprintf("kafka:%s/%d", p.Topic, p.Partition), Messages: p.Lag, Oldest: p.Oldest})
 		}

@@ -1,0 +1,112 @@
+package integration_test
+
+import (
+	"fmt"
+	"net/http"
+	"syscall"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/ackafter/ackafter/integration_test/servers"
+)
+
+// operate runs the ackafter command on the shop's database.
+func (s *shop) operate(args ...string) string {
+	s.Helper()
+	if s.command == "" {
+		s.command = build(s.T, "cmd/ackafter")
+	}
+	return mustRun(s.T, s.command, append(args, "--database", s.database)...)
+}
+
+// allShow waits until each instance is ready and its Health has the text.
+func (s *shop) allShow(text string) {
+	s.Helper()
+	for _, i := range s.instances {
+		eventually(s, shopPatience, "an instance is ready and shows "+text, func() bool {
+			status, page := s.get(i.admin, "/health")
+			return status == http.StatusOK && holds(page, text)
+		})
+	}
+}
+
+// A constraint stands for a bad deployment. The breaker keeps the messages from using their attempts.
+func everyHandlerFails(s *shop) {
+	s.open(2, 4)
+	s.progress(byConsumer)
+	s.exec("alter table ledger add constraint broken check (cents < 0) not valid")
+	s.shows("/health", "the circuit breaker has tripped", `"problems":[]`)
+	eventually(s, shopPatience, "stats shows the pause", func() bool { return holds(s.operate("stats"), "breaker") })
+	s.progress(byAPI, byWebhook)
+	if n := s.count("inbox_parked where state = 'dead'"); n > 0 {
+		s.Errorf("%d dead letters", n)
+	}
+	s.exec("alter table ledger drop constraint broken")
+}
+
+func pausedWebhookAndOutbox(s *shop) {
+	s.open(2, 4)
+	s.progress(byConsumer)
+	s.operate("outbox", "pause", "events")
+	s.allShow(`"pause":{"reason":"operator"`)
+	records := s.topic.records()
+	s.progress(byAPI, byWebhook, "inbox_outbox")
+	s.operate("pause", "payments")
+	s.allShow("an operator has paused it")
+	eventually(s, shopPatience, "webhooks are refused", func() bool { return s.refusals.Load() > 0 })
+	if more := s.topic.records() - records; more > 0 {
+		s.Errorf("%d messages were published during the pause", more)
+	}
+	s.operate("resume", "payments")
+	s.operate("outbox", "resume", "events")
+}
+
+// shopLease is how long the broker lends a message in the long pauses.
+const shopLease = 4 * time.Second
+
+// longPause pauses the ledger for ten leases, and restarts the instances meanwhile. The ledger is slow, so the
+// instances hold messages when the pause begins. finish shows that the broker has dropped none.
+func longPause(s *shop) {
+	s.flags = []string{"-lease", shopLease.String()}
+	s.open(2, 4)
+	restore := s.slowDown("ledger", 500*time.Millisecond)
+	s.progress(byConsumer)
+	s.operate("pause", "ledger", "--note", "a test")
+	end := time.After(10 * shopLease)
+	s.allShow("an operator has paused it")
+	restore()
+	s.progress(byAPI, byWebhook)
+	<-time.After(2 * shopLease)
+	booked := s.count("ledger")
+	for _, i := range s.instances {
+		if err := i.end(syscall.SIGTERM); err != nil {
+			s.Errorf("an instance stopped with %v", err)
+		}
+		s.start(i)
+	}
+	s.closing.Store(true)
+	s.customers.Wait()
+	<-end // This is the length of the pause.
+	s.allShow("an operator has paused it")
+	if more := s.count("ledger") - booked; more > 0 {
+		s.Errorf("%d events were booked during the pause", more)
+	}
+	s.operate("resume", "ledger")
+	s.closing.Store(false)
+	s.customers.Go(s.buy)
+}
+
+func longPauseOnRabbitMQ(s *shop) {
+	own, server := servers.OwnRabbitMQ(s.T)
+	own.Control(s.T, "eval", fmt.Sprintf("application:set_env(rabbit, consumer_timeout, %d), application:set_env(rabbit, channel_tick_interval, 500).", shopLease.Milliseconds()))
+	s.queue.broker, s.queue.name = server.URL, newRabbitQueue(s.T, server, "quorum", amqp.Table{"x-delivery-limit": 3}, nil).queue
+	longPause(s)
+}
+
+func longPauseOnSQS(s *shop) {
+	dead := newSQSQueue(s.T, false, nil)
+	q := newSQSQueue(s.T, false, map[string]string{"RedrivePolicy": fmt.Sprintf(`{"deadLetterTargetArn":%q,"maxReceiveCount":3}`, dead.arn())})
+	s.queue.broker, s.queue.name = q.address, q.name
+	longPause(s)
+}
