@@ -19,7 +19,8 @@ var errNoScheduler = fmt.Errorf("outbox: the store cannot schedule messages: %w"
 //
 // The message holds nothing up until it is due. Then a relay appends it to its lane, within about
 // Config.PollInterval. Scheduled messages of a lane keep the order of their times, and with equal times that of
-// the calls. A time that has passed is due at the commit. Scheduling an id again adds a second message.
+// the calls. A time that has passed is due at the commit, but a later Add can still overtake it. Scheduling an id
+// again adds a second message.
 //
 // The errors are those of Add. A time outside the years 1970 to 9999, such as the zero time, is ErrInvalid. The
 // error wraps inbox.ErrNoSchema if the tables are older than version 9, and errors.ErrUnsupported if the store
@@ -29,7 +30,7 @@ func (o *Outbox[Tx]) Schedule(ctx context.Context, tx Tx, at time.Time, m Messag
 	if !ok {
 		return "", errNoScheduler
 	}
-	if year := at.UTC().Year(); year < 1970 || year > 9999 {
+	if at.UTC().Year() < 1970 || at.Add(time.Microsecond-1).UTC().Year() > 9999 { // The store rounds up.
 		return "", inbox.Permanent(fmt.Errorf("outbox: schedule: %w: the time %v must be in the years 1970 to 9999", ErrInvalid, at))
 	}
 	from := cause.From(ctx)

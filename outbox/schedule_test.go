@@ -190,6 +190,7 @@ func TestScheduleRefusesBadInput(t *testing.T) {
 	for name, err := range map[string]error{
 		"zero time":      second(tx.schedule(ctx, time.Time{}, order("A", ""))),
 		"distant time":   second(tx.schedule(ctx, time.Unix(1<<50, 0), order("A", ""))),
+		"rounded up":     second(tx.schedule(ctx, time.Date(10000, 1, 1, 0, 0, 0, -1, time.UTC), order("A", ""))),
 		"no destination": second(tx.schedule(ctx, time.Now(), outbox.Message{})),
 		"no id":          second(tx.cancel(ctx, "", "")),
 		"NUL in tenant":  second(tx.cancel(ctx, "a\x00", "id")),

@@ -71,6 +71,11 @@ func TestMoment(t *testing.T) {
 			t.Errorf("%v: got %s, want %s", d, got, want)
 		}
 	}
+	for years, want := range map[int]string{7000: "in 7000y", -500: "500y ago"} {
+		if got := Distance(pinned.AddDate(years, 0, 0), pinned); got != want {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	}
 	if got := Moment(time.Time{}, pinned); got != "" {
 		t.Errorf("no time: %q", got)
 	}

@@ -2,6 +2,7 @@ package display
 
 import (
 	"fmt"
+	"math"
 	"time"
 )
 
@@ -19,6 +20,12 @@ func Moment(t, now time.Time) string {
 // Distance formats t relative to now, in the largest unit that fits: "3m ago", "in 6d", "now".
 func Distance(t, now time.Time) string {
 	d := now.Sub(t)
+	if d.Abs() == math.MaxInt64 { // A Duration holds 292 years.
+		if years := t.Year() - now.Year(); years > 0 {
+			return fmt.Sprintf("in %dy", years)
+		}
+		return fmt.Sprintf("%dy ago", now.Year()-t.Year())
+	}
 	if d.Abs() < time.Second {
 		return "now"
 	}
