@@ -33,8 +33,11 @@ func (c *Consumer[Tx]) newGate() *pause.Gate {
 func (c *Consumer[Tx]) judge(ctx context.Context, t *task, err error) error {
 	err = c.applyClassify(ctx, t, err)
 	asked, _ := RetryDelay(err)
-	delay, failure := pause.MaxProbeDelay, pause.Failure{Key: t.claim.Key, Err: err, Start: t.start, First: t.failures == 0}
+	delay, failure := pause.MaxProbeDelay, pause.Failure{Key: t.claim.Key, Err: err, Start: t.start, First: t.failures == 0, Request: t.delivery == nil}
 	switch {
+	case isUnresolvedOutage(err):
+		c.gate.DependencyDown(failure, asked)
+		return err
 	case IsPermanent(err):
 		return err
 	case isOutage(err):
@@ -47,6 +50,12 @@ func (c *Consumer[Tx]) judge(ctx context.Context, t *task, err error) error {
 		return err
 	}
 	return &retryAfterError{err: err, after: max(delay, asked), free: true, pause: true}
+}
+
+// isUnresolvedOutage reports whether an outage has left a pipeline's call with an unknown outcome. That message
+// needs an operator, and without a pause so would all others.
+func isUnresolvedOutage(err error) bool {
+	return errors.Is(err, ErrNeedsReconciliation) && isOutage(err)
 }
 
 // failuresWith returns how many attempts the message has used after it failed with err.
@@ -90,7 +99,7 @@ func (tx *transaction[Tx]) verdict(err *txError) pause.Verdict {
 		}
 	}
 	switch res := &tx.tasks[0].result; { // A probe has one message.
-	case IsPermanent(res.err):
+	case IsPermanent(res.err) && !isUnresolvedOutage(res.err):
 	case tx.failed, err != nil && err.stage != stageBegin:
 		return pause.Failed
 	case res.reason == ReasonWaiting:
@@ -100,18 +109,15 @@ func (tx *transaction[Tx]) verdict(err *txError) pause.Verdict {
 }
 
 // admitRequest takes a call of Process through the gate. It waits for the rate limit, but not for a pause.
-func (c *Consumer[Tx]) admitRequest(ctx context.Context) (pause.Ticket, error) {
-	for {
-		if n, ticket := c.gate.Admit(pause.Request, 1); n > 0 {
-			return ticket, nil
-		}
-		if p := c.gate.Refusal(); p != nil {
-			return pause.Ticket{}, pausedError(p)
-		}
-		if !c.gate.Wait(ctx, pause.Request) {
-			return pause.Ticket{}, fmt.Errorf("wait for the rate limit: %w", context.Cause(ctx))
-		}
+func (c *Consumer[Tx]) admitRequest(ctx context.Context, key Key) (pause.Ticket, error) {
+	ticket, refusal, err := c.gate.AdmitRequest(ctx, key)
+	switch {
+	case err != nil:
+		return ticket, fmt.Errorf("wait for the rate limit: %w", err)
+	case refusal != nil:
+		return ticket, pausedError(refusal)
 	}
+	return ticket, nil
 }
 
 func pausedError(p *Pause) error {

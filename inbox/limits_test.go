@@ -128,3 +128,24 @@ func TestWorkersPerTenant(t *testing.T) {
 		f.wantOrder()
 	})
 }
+
+// No caller waits for longer than the line in front of it takes.
+func TestRateLimitServesProcessInOrder(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet(newRig(t))
+		f.run(1, write, inbox.Config{RateLimit: 5})
+		var callers sync.WaitGroup
+		for caller := range 15 {
+			callers.Go(func() {
+				for i := range 20 {
+					begun := time.Now()
+					if _, err := f.instances[0].Process(t.Context(), message(fmt.Sprint(caller, "-", i), "")); err != nil || time.Since(begun) > 3500*time.Millisecond {
+						t.Errorf("after %v: %v", time.Since(begun), err)
+					}
+				}
+			})
+		}
+		callers.Wait()
+	})
+}

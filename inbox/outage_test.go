@@ -296,3 +296,45 @@ func TestParkAPostponedMessage(t *testing.T) {
 		}
 	})
 }
+
+// A partner repeats twelve bad events just before each good one.
+func TestBreakerWithRepeatedPoisonRequests(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet(newRig(t))
+		f.run(1, func(ctx context.Context, tx *fakeTx, m *inbox.Message) error {
+			if strings.HasPrefix(m.MessageKey, "bad") {
+				return errors.New("poison")
+			}
+			return write(ctx, tx, m)
+		}, inbox.Config{CircuitBreaker: true})
+		for round := range 20 {
+			for i := range 12 {
+				_, _ = f.instances[0].Process(t.Context(), message(fmt.Sprint("bad", i), ""))
+			}
+			// The two bad events after the tenth have not run yet, so each takes a probe.
+			if _, err := f.instances[0].Process(t.Context(), message(fmt.Sprint("good", round), "")); err != nil && round > 2 {
+				t.Errorf("round %d: %v", round, err)
+			}
+			<-time.After(5 * time.Second)
+		}
+	})
+}
+
+// Too few messages are left to trip a new breaker, so the process relies on its predecessor's report.
+func TestBreakerAfterARestart(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet(newRig(t))
+		if _, err := f.pauses.SavePause(t.Context(), driver.Pause{Consumer: "billing", Worker: "instance 0", Reason: inbox.PauseBreaker}, 30*time.Second); err != nil {
+			t.Fatal(err)
+		}
+		f.down.Store(true)
+		keys := f.backlog("order", 3, 3)
+		f.run(1, f.call, inbox.Config{CircuitBreaker: true, Retry: inbox.Retry{MaxAttempts: 1}})
+		<-time.After(time.Minute)
+		f.down.Store(false)
+		<-time.After(time.Minute)
+		f.wantEffects(keys...)
+	})
+}

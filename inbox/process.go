@@ -56,7 +56,7 @@ func (c *Consumer[Tx]) Process(ctx context.Context, m *broker.Message) (Result, 
 	var handlers handlerPool
 	var unknown error // the ErrCommitUnknown of an earlier try
 	for try := 1; ; try++ {
-		ticket, err := c.admitRequest(ctx)
+		ticket, err := c.admitRequest(ctx, t.claim.Key)
 		if err != nil {
 			return Result{Key: t.claim.Key}, c.notHandled(ctx, t, errors.Join(unknown, err))
 		}

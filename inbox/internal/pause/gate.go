@@ -42,6 +42,8 @@ type Gate struct {
 	// paused is true while there is a reason, so that the checks take no lock in normal work.
 	paused atomic.Bool
 	store  storeSync
+	// requests is a lock for the call of Process that waits for the rate limit. A channel keeps the others in order.
+	requests chan struct{}
 
 	mu       sync.Mutex
 	changed  chan struct{}   // closed and replaced when a wait may have become shorter
@@ -56,7 +58,7 @@ type Gate struct {
 
 // New returns a Gate that is open.
 func New(cfg Config) *Gate {
-	g := &Gate{cfg: cfg, changed: make(chan struct{}), rate: newRateLimit(cfg.Rate)}
+	g := &Gate{cfg: cfg, changed: make(chan struct{}), requests: make(chan struct{}, 1), rate: newRateLimit(cfg.Rate)}
 	g.store.lock = make(chan struct{}, 1)
 	g.running, g.stop = context.WithCancel(context.Background())
 	return g
@@ -71,7 +73,7 @@ const (
 	Receive             // taking messages from the source
 	Lease               // taking messages from the parked table
 	Handle              // a transaction of a worker
-	Request             // a call of Process, which finds out for itself whether the database works
+	request             // a call of Process, which finds out for itself whether the database works
 )
 
 // indefinitely is a wait that only a change of state ends.
@@ -124,8 +126,7 @@ func (g *Gate) Allows(w Work) bool {
 	return g.delay(w) <= 0
 }
 
-// Wait waits until w may start. It returns false if ctx has ended. A Request waits only for the rate limit;
-// ask Refusal afterwards.
+// Wait waits until w may start. It returns false if ctx has ended. A request waits only for the rate limit.
 //
 // When a pause for the database ends, all that waited get a turn, even if the next pause has begun. Otherwise
 // one message or job that keeps failing would starve the others, whose success shows that the database works.
@@ -133,9 +134,9 @@ func (g *Gate) Wait(ctx context.Context, w Work) bool {
 	for waitsFor := 0; !g.unrestricted(); {
 		g.mu.Lock()
 		delay, changed := g.delay(w), g.changed
-		if w == Request && g.refusal() != nil {
+		if w == request && g.refusal() != nil {
 			delay = 0
-		} else if d := &g.database; w != Request && d.down && (waitsFor == 0 || waitsFor == d.pauses) {
+		} else if d := &g.database; w != request && d.down && (waitsFor == 0 || waitsFor == d.pauses) {
 			delay, waitsFor = indefinitely, d.pauses
 		}
 		g.mu.Unlock()
@@ -146,15 +147,42 @@ func (g *Gate) Wait(ctx context.Context, w Work) bool {
 	return ctx.Err() == nil
 }
 
-// Refusal returns the pause that keeps a Request from starting now, or nil.
-func (g *Gate) Refusal() *driver.Pause {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return g.refusal()
+// AdmitRequest is Admit for a call of Process. Calls wait for the rate limit in the order of their arrival. It
+// returns the pause that refuses the call, or the cause with which ctx has ended, if any.
+func (g *Gate) AdmitRequest(ctx context.Context, key driver.Key) (Ticket, *driver.Pause, error) {
+	if g.unrestricted() {
+		return Ticket{}, nil, nil
+	}
+	if refusal := g.refuseRepeat(key); refusal != nil {
+		return Ticket{}, refusal, nil
+	}
+	if g.rate != nil {
+		select {
+		case g.requests <- struct{}{}:
+			defer func() { <-g.requests }()
+		case <-ctx.Done():
+			return Ticket{}, nil, context.Cause(ctx)
+		}
+	}
+	for {
+		if n, ticket := g.Admit(request, 1); n > 0 {
+			return ticket, nil, nil
+		}
+		g.mu.Lock()
+		refusal := g.refusal()
+		g.mu.Unlock()
+		if refusal != nil {
+			return Ticket{}, refusal, nil
+		}
+		if !g.Wait(ctx, request) {
+			return Ticket{}, nil, context.Cause(ctx)
+		}
+	}
 }
 
+// refusal returns the pause that keeps a request from starting now, or nil. The caller holds g.mu.
 func (g *Gate) refusal() *driver.Pause {
-	if g.operator == nil && g.outage.delay(Request) > 0 {
+	if g.operator == nil && g.outage.delay(request) > 0 {
 		return new(g.describeOutage())
 	}
 	return g.operator
@@ -198,7 +226,7 @@ type Ticket struct {
 }
 
 // Admit returns how many of n messages may enter a transaction now, which is 0 if it has to wait. w is Handle
-// or Request. Admit never waits, logs or calls out, so the caller may hold locks.
+// or request. Admit never waits, logs or calls out, so the caller may hold locks.
 func (g *Gate) Admit(w Work, n int) (int, Ticket) {
 	if g.unrestricted() {
 		return n, Ticket{}

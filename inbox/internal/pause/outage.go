@@ -102,10 +102,11 @@ func (g *Gate) beginOutage(reason driver.PauseReason, cause error) bool {
 
 // Failure is a failed attempt.
 type Failure struct {
-	Key   driver.Key
-	Err   error
-	Start time.Time // of the attempt
-	First bool      // no attempt of the message has failed before
+	Key     driver.Key
+	Err     error
+	Start   time.Time // of the attempt
+	First   bool      // no attempt of the message has failed before
+	Request bool      // it was a call of Process
 }
 
 // Verdict is what a transaction shows about the handler's dependencies.

@@ -75,7 +75,8 @@ func (g *Gate) sync(ctx context.Context, timeout time.Duration) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	all, err := g.cfg.Store.Pauses(ctx, g.suspectsOutage())
+	// A process that starts may replace one whose breaker was open.
+	all, err := g.cfg.Store.Pauses(ctx, !s.known && g.cfg.Breaker || g.suspectsOutage())
 	interval := syncInterval
 	switch {
 	case err == nil:
