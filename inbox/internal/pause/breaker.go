@@ -77,6 +77,9 @@ func (g *Gate) Failed(f Failure) (open bool) {
 	open = following || len(g.breaker.failing) == breakerFailures || g.outage.reason == driver.PauseBreaker
 	began := open && g.beginOutage(driver.PauseBreaker, f.Err)
 	g.mu.Unlock()
+	if began || !open {
+		g.syncSoon()
+	}
 	if began {
 		g.cfg.Log.Warn("inbox: the circuit breaker has tripped; the consumer pauses", slog.Any("error", f.Err))
 	}

@@ -59,7 +59,7 @@ type Gate struct {
 // New returns a Gate that is open.
 func New(cfg Config) *Gate {
 	g := &Gate{cfg: cfg, changed: make(chan struct{}), requests: make(chan struct{}, 1), rate: newRateLimit(cfg.Rate)}
-	g.store.lock = make(chan struct{}, 1)
+	g.store.lock, g.store.failed = make(chan struct{}, 1), make(chan struct{}, 1)
 	g.running, g.stop = context.WithCancel(context.Background())
 	return g
 }

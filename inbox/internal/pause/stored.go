@@ -15,6 +15,8 @@ import (
 const (
 	// syncInterval is how often a process reads the stored pauses.
 	syncInterval = 2 * time.Second
+	// minSyncInterval is the time between two reads that failures have asked for.
+	minSyncInterval = 200 * time.Millisecond
 	// syncTimeout limits that in the background. A request waits only for syncInterval.
 	syncTimeout = 10 * time.Second
 	// refusedInterval replaces syncInterval after the database has refused the query, as for a missing privilege.
@@ -27,6 +29,7 @@ const (
 // storeSync is the state of the exchange with the store.
 type storeSync struct {
 	watchers atomic.Int32
+	failed   chan struct{} // wakes Watch
 	// lock guards the other fields. A context can end the wait for it.
 	lock     chan struct{}
 	known    bool // a read has had an answer
@@ -39,8 +42,16 @@ type storeSync struct {
 func (g *Gate) Watch(ctx context.Context) {
 	g.store.watchers.Add(1)
 	defer g.store.watchers.Add(-1)
-	for retry.Sleep(ctx, syncInterval) && g.Wait(ctx, Job) {
-		_ = g.sync(ctx, syncTimeout) // The loop itself reports an outage.
+	for retry.Sleep(ctx, minSyncInterval) && retry.SleepOrWake(ctx, syncInterval-minSyncInterval, g.store.failed) && g.Wait(ctx, Job) {
+		_ = g.sync(ctx, syncTimeout, true) // The loop itself reports an outage.
+	}
+}
+
+// syncSoon lets the breakers of several processes learn of each other before the first retries have used many attempts.
+func (g *Gate) syncSoon() {
+	select {
+	case g.store.failed <- struct{}{}:
+	default:
 	}
 }
 
@@ -50,10 +61,10 @@ func (g *Gate) Refresh(ctx context.Context) error {
 	if g.store.watchers.Load() > 0 {
 		return nil
 	}
-	return g.sync(ctx, syncInterval)
+	return g.sync(ctx, syncInterval, false)
 }
 
-func (g *Gate) sync(ctx context.Context, timeout time.Duration) error {
+func (g *Gate) sync(ctx context.Context, timeout time.Duration, evenIfRecent bool) error {
 	if g.Paused() {
 		g.endIdleOutage()
 	}
@@ -67,7 +78,7 @@ func (g *Gate) sync(ctx context.Context, timeout time.Duration) error {
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
-	if s.known && time.Now().Before(s.nextRead) {
+	if s.known && time.Now().Before(s.nextRead) && (!evenIfRecent || s.refused) {
 		return nil
 	}
 	if !s.known {
