@@ -164,7 +164,7 @@ func TestBreakerStaysClosed(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				f := newFleet(newRig(t))
-				for _, i := range rand.New(rand.NewPCG(1, 2)).Perm(c.good + c.bad) { //nolint:gosec // G404: a seeded test.
+				for _, i := range rand.New(rand.NewPCG(1, 2)).Perm(c.good + c.bad) {
 					f.publish(fmt.Sprint(map[bool]string{true: "good", false: "poison"}[i < c.good], i))
 				}
 				f.run(1, func(ctx context.Context, tx *fakeTx, m *inbox.Message) error {
