@@ -59,6 +59,9 @@ func (b *outboxBench) sendDue(ctx context.Context, samples, behind int) (latenci
 	if err == nil {
 		_, err = b.admin.Exec(ctx, "vacuum analyze")
 	}
+	if err == nil {
+		_, err = b.admin.Exec(ctx, "checkpoint") // Otherwise the samples would wait for the writes above.
+	}
 	if err != nil {
 		return nil, err
 	}
