@@ -42,7 +42,7 @@ func (term *terminal) contents() (all string) {
 	return all
 }
 
-// wantColocated checks that all five tables are in the group of table.
+// wantColocated checks that all distributed tables are in the group of table.
 func (term *terminal) wantColocated(table string) {
 	term.t.Helper()
 	got := term.value(`select count(*) from pg_dist_partition where logicalrelid = any ('{` + strings.Join(migrate.Distributed, ",") + `}'::regclass[])
@@ -87,7 +87,8 @@ func TestCitusDistributeStoredKeys(t *testing.T) {
 	t.Parallel()
 	owner, app := ownedInbox(t, "postgres-v7.sql")
 	owner.exec(`insert into inbox_starts (tenant, consumer, message_key) values ('acme', 'other', 'K')`,
-		`insert into inbox_outbox (destination, lane, message_id, created_at) values ('orders', 1, 'm', now())`)
+		`insert into inbox_outbox (destination, lane, message_id, created_at) values ('orders', 1, 'm', now())`,
+		`insert into inbox_scheduled (destination, lane, message_id, created_at, due_at) values ('orders', 1, 's', now(), now() + interval '1 day')`)
 	before := owner.contents()
 	app.run("migrate", "distribute", "--colocate-with", "shops").expect(t, exitFailure, "42501")
 	owner.run("migrate", "distribute", "--colocate-with", "shops").expect(t, exitOK,
@@ -109,7 +110,7 @@ func TestCitusDistributeStoredKeys(t *testing.T) {
 
 	owner.run("migrate", "status").expect(t, exitOK)
 	owner.run("migrate", "up").expect(t, exitOK, "already")
-	owner.run("migrate", "down", "--yes").expect(t, exitOK, "dropped the inbox tables", "1 unpublished outbox message")
+	owner.run("migrate", "down", "--yes").expect(t, exitOK, "dropped the inbox tables", "2 unpublished outbox messages")
 	if left := owner.value(`select count(*) from pg_class where relnamespace = (select oid from pg_namespace where nspname = current_schema()) and relname like 'inbox%'`); left != "0" {
 		t.Errorf("%s relations are left", left)
 	}
