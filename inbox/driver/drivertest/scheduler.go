@@ -147,6 +147,10 @@ func cancelScheduled[Tx any](s *storeSuite[Tx]) {
 	s.own(func(tx Tx) error {
 		return errors.Join(cancel(tx, "zeta", "kept", false), cancel(tx, "acme", "cancelled", true), cancel(tx, "acme", "cancelled", false))
 	})
+	// After this call the store knows whether it is sharded.
+	if due, err := store.PollScheduled(s.ctx, []string{"orders"}); err != nil || len(due) != 1 {
+		s.Fatalf("due destinations: %q, %v", due, err)
+	}
 	rest, rollback := []string{"kept", "behind", "other lane"}, errors.New("roll back")
 	if err := s.Own(s.ctx, func(tx Tx) error {
 		err := cancel(tx, "acme", "kept", true)
