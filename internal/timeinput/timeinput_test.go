@@ -1,0 +1,48 @@
+package timeinput_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/ackafter/ackafter/internal/timeinput"
+)
+
+const day = 24 * time.Hour
+
+func TestDuration(t *testing.T) {
+	t.Parallel()
+	for text, want := range map[string]time.Duration{
+		"0": 0, "-1s": -time.Second, "250ms": 250 * time.Millisecond, "168h0m0s": 7 * day, "7d": 7 * day, "7D": 7 * day, "1.5d": 36 * time.Hour,
+		"1d12h": 36 * time.Hour, " 1 day, 12 hours\r\n": 36 * time.Hour, "90 mins": 90 * time.Minute, "2w": 14 * day, "1y": 365 * day, "2\u00a0h": 2 * time.Hour,
+	} {
+		if got, err := timeinput.Duration(text); got != want || err != nil {
+			t.Errorf("%q: %v, %v; want %v", text, got, err, want)
+		}
+	}
+	for _, text := range []string{"", "7", "d", "1M", "1 month", "1,5h", "7d!", "300y", "99999999999999999999d", "1ds"} {
+		if got, err := timeinput.Duration(text); err == nil {
+			t.Errorf("%q is accepted as %v", text, got)
+		}
+	}
+}
+
+func TestParse(t *testing.T) {
+	t.Parallel()
+	at := time.Date(2026, 12, 25, 10, 0, 0, 0, time.UTC)
+	now, midnight := at.Add(day).In(time.FixedZone("east", 15*3600)), at.Add(-10*time.Hour)
+	for text, want := range map[string]time.Time{
+		"": {}, "2026-12-25T10:00:00Z": at, "2026-12-25 10:00:00 UTC": at, "2026-12-25 10:00:00 UTC (1d ago)": at, "2026-12-25T10:00:00.000Z": at,
+		"2026-12-25 11:00:00+01": at, "2026-12-25 10:00": at, "2026-12-25T10:00": at, " 2026-12-25  10:00:00\r": at, "2026-12-25": midnight,
+		"24h": at, "1d": at, "1d ago": at, "1 day ago": at, "now": now, "Yesterday": midnight, "today": midnight.Add(day),
+	} {
+		if got, err := timeinput.Parse(text); err != nil || !got.At(now).Equal(want) || got.IsSet() == want.IsZero() {
+			t.Errorf("%q: %v, %v; want %v", text, got.At(now), err, want)
+		}
+	}
+	// The order of day and month, the unit of a number and the offset of a zone's name would be guesses.
+	for _, text := range []string{" ", "01/02/2026", "1766656800", "2026-12-25 10:00 CST", "2026-02-30", "10:00", "0s", "-1h", "0001-01-01", "in 5m"} {
+		if got, err := timeinput.Parse(text); err == nil {
+			t.Errorf("%q is accepted as %v", text, got.At(now))
+		}
+	}
+}
