@@ -55,6 +55,25 @@ type Lender interface {
 	Lends() time.Duration
 }
 
+// Describer is an optional interface of a [Source] or a [Publisher], found by type assertion. Consumers and relays
+// store its result with their heartbeat, for operators. A wrapper should forward it.
+type Describer interface {
+	// Describe may query the broker, obeys ctx, and may be called concurrently. It leaves out what it cannot
+	// find out.
+	Describe(ctx context.Context) Description
+}
+
+// Description says what a source reads or a publisher writes to.
+type Description struct {
+	// Endpoints names the topics, queues or exchanges, as in "kafka:orders". It has no address or secret.
+	Endpoints []string
+	// Group is the source's consumer group. It is empty for a queue.
+	Group string
+	// Lag counts the messages that are not acked: with a Group, those of this member's partitions, and otherwise
+	// those of the queue. Negative: unknown, as for a publisher.
+	Lag int64
+}
+
 // Errors of this package. Test with errors.Is.
 var (
 	// ErrClosed is returned by Source.Receive after Source.Close.

@@ -154,6 +154,9 @@ func (p *Publisher) connect(ctx context.Context) (*outlet, error) {
 
 func (p *Publisher) checkExchange(ch *amqp.Channel) error {
 	switch {
+	case p.exchange == "" && p.cfg.CheckQueue && p.cfg.RoutingKey != "":
+		_, err := ch.QueueDeclarePassive(p.cfg.RoutingKey, true, false, false, false, nil)
+		return err
 	case p.exchange == "":
 		return nil
 	case p.cfg.ExchangeType == "":

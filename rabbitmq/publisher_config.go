@@ -72,6 +72,11 @@ type PublisherConfig struct {
 	// then lost. Default false: ErrUnroutable.
 	AllowUnroutable bool
 
+	// CheckQueue makes each connection check that the queue named by RoutingKey exists, so that OpenPublisher
+	// returns ErrNoQueue if it does not. It has an effect only with the default exchange and a RoutingKey.
+	// Default false: only Publish finds out.
+	CheckQueue bool
+
 	// MaxMessageBytes limits the size of a body. Keep it at or below the broker's
 	// max_message_size: a larger message is sent before it is refused, and costs a new
 	// connection. Default 16 MiB, as in RabbitMQ 4. More than 512 MiB is an error.

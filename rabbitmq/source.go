@@ -29,6 +29,7 @@ type Source struct {
 	window     *window
 	offsets    *progress   // of a stream; nil for a queue
 	counts     atomic.Bool // the broker counts deliveries
+	asking     atomic.Bool // see askForReady
 
 	life       *adapter.SourceLifecycle
 	running    sync.WaitGroup

@@ -112,6 +112,12 @@ func (s *Source) Revoke() int {
 	return lost
 }
 
+// Describe implements broker.Describer. The lag counts the ready messages and those in flight.
+func (s *Source) Describe(context.Context) broker.Description {
+	st := s.queue.Stats()
+	return broker.Description{Endpoints: []string{"memory:" + s.queue.name}, Lag: int64(st.Ready + st.InFlight)}
+}
+
 // Health returns nil, and an error that wraps broker.ErrClosed after Close.
 func (s *Source) Health() error {
 	q := s.queue

@@ -1,0 +1,38 @@
+package sqs
+
+import (
+	"context"
+	"strconv"
+
+	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
+	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
+
+	"github.com/ackafter/ackafter/broker"
+)
+
+var (
+	_ broker.Describer = (*Source)(nil)
+	_ broker.Describer = (*Publisher)(nil)
+)
+
+// Describe implements broker.Describer. It sends one GetQueueAttributes request. The lag is SQS's estimate of the
+// visible messages and of those that any consumer holds.
+func (s *Source) Describe(ctx context.Context) broker.Description {
+	d := broker.Description{Endpoints: []string{s.name}, Lag: -1}
+	counts := []types.QueueAttributeName{types.QueueAttributeNameApproximateNumberOfMessages, types.QueueAttributeNameApproximateNumberOfMessagesNotVisible}
+	response, err := s.client.GetQueueAttributes(ctx, &awssqs.GetQueueAttributesInput{QueueUrl: &s.url, AttributeNames: counts})
+	if err != nil {
+		return d
+	}
+	for _, name := range counts {
+		if n, err := strconv.ParseInt(response.Attributes[string(name)], 10, 64); err == nil {
+			d.Lag = max(d.Lag, 0) + n
+		}
+	}
+	return d
+}
+
+// Describe implements broker.Describer. It names the queue, and makes no request.
+func (p *Publisher) Describe(context.Context) broker.Description {
+	return broker.Description{Endpoints: []string{"sqs:" + p.queue.name}, Lag: -1}
+}
