@@ -30,9 +30,9 @@ type boundary struct {
 // These are the packages that a key function, a store and the loop link.
 var (
 	keyLayer    = []string{"broker", "keyfunc", "internal/jsontext", "internal/schemaheader"}
-	driverLayer = slices.Concat(keyLayer, []string{"inbox/driver", "inbox/internal/...", "internal/retry", "internal/sqlstate", "internal/outsidewindow", "internal/connbudget", "internal/operatorpause"})
+	driverLayer = slices.Concat(keyLayer, []string{"inbox/driver", "inbox/internal/...", "internal/retry", "internal/sqlstate", "internal/outsidewindow", "internal/connbudget", "internal/operatorpause", "internal/process"})
 	storeLayer  = slices.Concat(driverLayer, []string{"internal/tableversion", "internal/migrate", "migrations"})
-	inboxLayer  = slices.Concat(driverLayer, []string{"inbox", "fingerprint", "internal/cause", "internal/nilptr", "internal/timestamp", "internal/findings"})
+	inboxLayer  = slices.Concat(driverLayer, []string{"inbox", "fingerprint", "internal/cause", "internal/nilptr", "internal/timestamp", "internal/findings", "internal/heartbeat"})
 	adminLayer  = slices.Concat(inboxLayer, storeLayer, []string{"pipeline/..."})
 )
 
@@ -49,7 +49,7 @@ var boundaries = []boundary{
 	{[]string{"inbox/driver", "inbox/internal/..."}, driverLayer, "the store interfaces and the background jobs do not know the loop"},
 	{[]string{"inbox"}, inboxLayer, "the loop drives any source into any store and knows none of them"},
 	{[]string{"inbox/inboxadmin"}, adminLayer, "a program that embeds it chooses the store"},
-	{[]string{"inbox/inboxui"}, slices.Concat(adminLayer, []string{"inbox/inboxadmin", "internal/display"}), "the dashboard presents inboxadmin and knows no store"},
+	{[]string{"inbox/inboxui"}, slices.Concat(adminLayer, []string{"inbox/inboxadmin", "internal/display", "internal/timeinput"}), "the dashboard presents inboxadmin and knows no store"},
 	{[]string{"inbox/inboxotel/..."}, inboxLayer, "telemetry knows no store and no broker's client"},
 	{[]string{"pipeline/..."}, inboxLayer, "whoever writes a pipeline chooses the database and the broker"},
 	{[]string{"outbox/..."}, slices.Concat(inboxLayer, []string{"internal/relayed"}), "whoever publishes chooses the database and the brokers"},
@@ -58,6 +58,8 @@ var boundaries = []boundary{
 	{[]string{"migrations/..."}, nil, "plain SQL for any tool"},
 	{[]string{"internal/schemaheader"}, []string{"broker"}, "keyfunc and kafka both use it"},
 	{[]string{"internal/findings"}, driverLayer, "the consumer, the command and the dashboard share it"},
+	{[]string{"internal/heartbeat"}, driverLayer, "the loop, the outbox and inboxadmin share it"},
+	{[]string{"internal/timeinput"}, []string{"internal/timestamp"}, "it accepts every time that a message may have"},
 	{[]string{"internal/cause"}, []string{"broker"}, "the loop, the middleware and the outbox share it"},
 	{[]string{"internal/kafka/..."}, []string{"broker"}, "the Kafka protocol code knows only messages"},
 	{[]string{"internal/adapter"}, []string{"broker", "internal/retry"}, "every adapter links it"},

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/internal/findings"
+	"github.com/ackafter/ackafter/internal/heartbeat"
 	"github.com/ackafter/ackafter/internal/outsidewindow"
 )
 
@@ -51,7 +52,7 @@ const (
 
 // Check looks for settings of the database and the consumer that weaken the guarantee or can
 // stall the consumer, including a pooler and missing privileges. It changes nothing and takes at
-// most 10 s. The findings are sorted, worst first; docs/operations.md lists the codes.
+// most 10 s. The findings are sorted, worst first; docs/deploying.md lists the codes.
 //
 // An error means that Check could not query the database. It still returns the findings about the
 // consumer's own settings.
@@ -68,6 +69,10 @@ func (c *Consumer[Tx]) Check(ctx context.Context) ([]Finding, error) {
 	}
 	advised, err := c.advise(ctx, false)
 	found = append(found, WithStoreError(advised, storeErr)...)
+	if store, ok := c.store.(driver.InstanceRecorder); ok && storeErr == nil {
+		instances, _ := store.Instances(ctx, c.name) // The table and its grant are optional.
+		found = append(found, heartbeat.Findings(instances)...)
+	}
 	findings.Accept(found, c.cfg.AcceptFindings)
 	SortFindings(found)
 	return found, err
@@ -125,7 +130,7 @@ func storeFinding(err error) Finding {
 	case errors.Is(err, ErrNoSchema):
 		f.Code, f.Advice = "tables_missing", "Create the tables: ackafter migrate up."
 	case errors.Is(err, ErrSchemaVersion):
-		f.Code, f.Advice = "tables_version", "Migrate the tables or upgrade this release: see ackafter migrate status and docs/operations.md."
+		f.Code, f.Advice = "tables_version", "Migrate the tables or upgrade this release: see ackafter migrate status and docs/deploying.md."
 	}
 	return f
 }

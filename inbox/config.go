@@ -11,6 +11,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/names"
+	"github.com/ackafter/ackafter/internal/process"
 )
 
 // The defaults of Config.Retention and Parking.DeadRetention.
@@ -417,7 +418,7 @@ func (c *Config) withDefaults(poolSize, batchSize int) *Config {
 	d.Parking.setDefaults(d.HandlerTimeout)
 	d.Purge.setDefaults(&d)
 	if d.Worker == "" {
-		d.Worker = names.DefaultWorker()
+		d.Worker = process.Name()
 	}
 	if d.Logger == nil {
 		d.Logger = slog.Default()

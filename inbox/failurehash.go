@@ -11,8 +11,8 @@ import (
 const failureText = 2000
 
 // varying matches the parts of an error that differ between failures with one cause: quoted text,
-// and words with a digit, such as ids, times and counts.
-var varying = regexp.MustCompile(`"[^"]*"|'[^']*'|` + "`[^`]*`" + `|[\pL\pN_.:+-]*\pN[\pL\pN_.:+-]*`)
+// e-mail addresses, and words with a digit, such as ids, times and counts.
+var varying = regexp.MustCompile(`"[^"]*"|'[^']*'|` + "`[^`]*`" + `|[\pL\pN_.%+-]+@[\pL\pN_.:-]+|[\pL\pN_.:+-]*\pN[\pL\pN_.:+-]*`)
 
 // failureOf returns a hash that is the same for similar failures.
 func failureOf(reason Reason, err error) string {

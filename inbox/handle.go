@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/handlerwatch"
 	"github.com/ackafter/ackafter/inbox/internal/job"
 )
@@ -101,6 +102,9 @@ func (tx *transaction[Tx]) handle(ctx context.Context, group []*task) error {
 	}
 	for i, t := range group {
 		t.result = result{kind: resultDone, outcome: FirstAttempt, ran: true, value: messages[i].result, skipped: skipped}
+		if recorder, ok := tx.batch.(driver.SkipRecorder); ok && skip {
+			recorder.Skipped(t.index, skipped)
+		}
 	}
 	return nil
 }
@@ -155,7 +159,7 @@ func (c *Consumer[Tx]) invoke(ctx context.Context, handlers *handlerPool, tx Tx,
 	handlers.start(func() {
 		err := errGoexit // unless the handler returns
 		defer func() {
-			c.health.handlerEnded(running)
+			c.health.handlerEnded(running, err == nil)
 			done <- err
 		}()
 		err = protect(func() error { return c.handler(ctx, tx, messages) })

@@ -59,6 +59,10 @@ type Health struct {
 	// SourceThrottled means that a quota of the broker slows a source down.
 	SourceThrottled bool
 
+	// OtherGroup is a group in which another live process reads the same topic under this consumer's name, or
+	// empty. Each message then runs in only one of the groups. It needs migration 10.
+	OtherGroup string
+
 	// NoValidKey means that a Run has received at least 20 messages and none had a valid key.
 	// They become dead letters while the lag stays low, so check the key function.
 	NoValidKey bool
@@ -121,6 +125,9 @@ type OutboxHealth struct {
 	Throttled bool
 	// Pause is the operator's pause of the destination, or nil. It leaves the outbox ready.
 	Pause *driver.Pause
+	// OtherTarget is where another live relay sends this destination, if that differs from this one's target.
+	// Each message then reaches only one of them. It needs migration 10.
+	OtherTarget string
 }
 
 // State summarizes a consumer's Runs.
@@ -227,7 +234,7 @@ func (h Health) Warnings() []string {
 			stuck++
 		}
 	}
-	all := h.flowWarnings()
+	all := append(h.flowWarnings(), h.clashWarnings()...)
 	if stuck > 0 {
 		all = append(all, fmt.Sprintf("%d handlers are stuck", stuck))
 	}

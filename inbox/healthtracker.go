@@ -16,6 +16,7 @@ import (
 // healthTracker collects what Consumer.Health reports. It is safe for concurrent use.
 type healthTracker struct {
 	lastSuccess   atomic.Int64 // in Unix nanoseconds; 0: none
+	lastProgress  atomic.Int64 // likewise, without the messages that failed
 	poolFullSince atomic.Int64 // likewise
 	outside       outsidewindow.Watch
 	ignored       ignoredMessages
@@ -27,6 +28,7 @@ type healthTracker struct {
 	err       error
 	handlers  map[*RunningHandler]struct{}
 	slowest   time.Duration // of the runs of the handler
+	slowestOK time.Duration // of those that succeeded
 	lastError time.Time
 	errorKind ErrorKind
 }
@@ -37,6 +39,8 @@ type runHealth struct {
 	queue    *lanes.Queue[*task]
 	source   broker.Source
 	lends    time.Duration // see broker.Lender; 0: unknown
+
+	otherGroup atomic.Pointer[string] // see Health.OtherGroup
 
 	sawValidKey bool // only noteKey uses it
 	invalidKeys atomic.Int64
@@ -102,11 +106,24 @@ func (t *healthTracker) handlerAbandoned(h *RunningHandler) {
 	h.LeftBehind = true
 }
 
-func (t *healthTracker) handlerEnded(h *RunningHandler) {
+func (t *healthTracker) handlerEnded(h *RunningHandler, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.handlers, h)
-	t.slowest = max(t.slowest, time.Since(h.Since))
+	took := time.Since(h.Since)
+	if t.slowest = max(t.slowest, took); ok {
+		t.slowestOK = max(t.slowestOK, took)
+	}
+}
+
+// progress returns when a message last succeeded, or zero, and the longest time that a successful handler took.
+func (t *healthTracker) progress() (last time.Time, slowest time.Duration) {
+	if n := t.lastProgress.Load(); n != 0 {
+		last = time.Unix(0, n)
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return last, t.slowestOK
 }
 
 // lease returns the shortest time that a source waits for an ack (zero if none says), and the
@@ -122,7 +139,13 @@ func (t *healthTracker) lease() (shortest, slowest time.Duration) {
 	return shortest, t.slowest
 }
 
-func (t *healthTracker) succeeded() { t.lastSuccess.Store(time.Now().UnixNano()) }
+// finished notes a message's outcome. progress is false if it was parked or is dead.
+func (t *healthTracker) finished(progress bool) {
+	now := time.Now().UnixNano()
+	if t.lastSuccess.Store(now); progress {
+		t.lastProgress.Store(now)
+	}
+}
 
 func (t *healthTracker) failed(kind ErrorKind) {
 	t.mu.Lock()
@@ -186,6 +209,9 @@ func (r *runHealth) fill(h *Health) {
 			limit = "Parking.MaxWaiting or MaxWaitingBytes"
 		}
 		h.BlockedLanes = append(h.BlockedLanes, BlockedLane{Lane: l.Lane, Limit: limit, Messages: l.Items, Since: l.Since})
+	}
+	if group := r.otherGroup.Load(); group != nil && *group != "" {
+		h.OtherGroup = *group
 	}
 	h.NoValidKey = h.NoValidKey || r.invalidKeys.Load() >= manyInvalidKeys
 	if source, ok := r.source.(broker.HealthReporter); ok && r.stopping.Err() == nil { // A stop closes the source.

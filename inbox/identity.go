@@ -3,7 +3,6 @@ package inbox
 import (
 	"cmp"
 	"context"
-	"encoding/hex"
 	"regexp"
 	"slices"
 	"strconv"
@@ -11,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/inbox/internal/column"
 	"github.com/ackafter/ackafter/internal/cause"
 )
 
@@ -38,10 +38,8 @@ func keylessID(m *broker.Message) string {
 	}
 	h := cause.Hash(parts...)
 	h.Write([]byte(id)) // It has no length, as in the names that are already stored.
-	return "invalid:" + hex.EncodeToString(h.Sum(nil)[:16])
+	return column.Keyless(h.Sum(nil))
 }
-
-var keylessPattern = regexp.MustCompile(`^invalid:[0-9a-f]{32}$`)
 
 // isWebhook reports whether m's id is a partner's event id. That identifies the event, while its headers
 // and parts of its body change when the partner resends it.

@@ -34,6 +34,9 @@ func (r *runner[Tx]) startJobs() {
 	if r.guard != nil {
 		start(func() { r.guard.Heartbeat(r.soft) })
 	}
+	if store, ok := c.store.(driver.InstanceRecorder); ok {
+		start(func() { r.report(store) })
+	}
 	if c.parker != nil && cfg.Parking.Poll > 0 {
 		r.startPoller()
 		if cfg.Parking.DeadRetention > 0 {

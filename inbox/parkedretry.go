@@ -64,7 +64,7 @@ func (c *Consumer[Tx]) newParkedTask(row *driver.ParkedRecord, d *broker.Deliver
 	if row.Reason == ReasonPostponed {
 		t.postponedAt = row.ParkedAt
 	}
-	if row.Reason == ReasonInvalidKey || keylessPattern.MatchString(row.MessageKey) {
+	if row.Reason == ReasonInvalidKey || column.IsKeyless(row.MessageKey) {
 		t.claim, t.keyErr = c.derive(m)
 	} else {
 		t.claim = c.newClaim(m)
@@ -87,9 +87,24 @@ func (c *Consumer[Tx]) newParkedTask(row *driver.ParkedRecord, d *broker.Deliver
 				t.claim.MessageKey = full
 			}
 		}
+		if _, corrected := m.Headers.Get(HeaderCorrected); corrected {
+			c.checkCorrected(t, row)
+		}
 	}
 	t.claim.Lane, t.claim.Parked = row.Lane, row.Lease
 	return t
+}
+
+// HeaderCorrected marks a parked message whose body an operator has replaced, see inboxadmin.Admin.Correct.
+const HeaderCorrected = "ackafter-corrected"
+
+var errCorrectedKey = errors.New("inbox: the corrected body has another key or tenant: correct it again, or publish it as a new message")
+
+// checkCorrected keeps a corrected body from running under the key of another message. Its own would still be new.
+func (c *Consumer[Tx]) checkCorrected(t *task, row *driver.ParkedRecord) {
+	if own, _ := c.derive(row.Message); own.Tenant != row.Tenant || column.Key(own.MessageKey) != row.MessageKey {
+		t.keyErr, t.mustPark = nil, deadLetter(ReasonPermanent, errCorrectedKey)
+	}
 }
 
 // finishParked reports to the poller what became of one of its messages.

@@ -87,7 +87,8 @@ func retryDeadLetter(o *operator) {
 
 	o.click("main button", "Retry").titled("4711|paid").shows("Retried 1 message.")
 	eventually(o.t, time.Minute, "the consumer handles the retried message", func() bool { return o.rig.rows("inbox_parked") == 1 })
-	o.click("[role=status] a", "Reload").titled("4711|paid").shows("Handled", "billing-7f9c").lacks("Dead letter:", "Retried")
+	o.click("[role=status] a", "Reload").titled("4711|paid").shows("Handled", "billing-7f9c").
+		shows("Retried by ada", "card declined").lacks("Dead letter:", "Retried 1")
 	o.rig.deliver(orderEvent("4711", "paid"))
 	o.rig.wantRows("booked where message_key = '4711|paid'", 1)
 	o.rig.wantRows("booked", 1)
@@ -98,7 +99,7 @@ func discardGroup(o *operator) {
 	o.rig.deliver(orderEvent("1", "paid", "error", "test order"), orderEvent("2", "paid", "error", "test order"),
 		orderEvent("3", "paid", "error", "card declined"))
 	o.open("?view=failures").shows("test order", "card declined")
-	o.click("a.button", "Discard").shows("Discard 2 messages?", "test order") // The largest group is the first.
+	o.click("td a.button", "Discard").shows("Discard 2 messages?", "test order") // The largest group is the first.
 	o.fill("input[name=note]", "load test")
 	o.click("main button", "Discard").shows("Discarded 2 messages.", "card declined").lacks("test order")
 	o.click(".tabs a", "Discarded").shows("ada: load test")
@@ -183,12 +184,13 @@ func tourMarkup(o *operator) {
 
 	o.click("nav a", "Search").showsMarkup("consumer", "definition")
 	fields := []string{"q", "consumer", "tenant"}
+	typed := map[string]string{"q": markup("typed-q"), "consumer": markup("consumer"), "tenant": markup("typed-tenant")}
 	for _, name := range fields {
-		o.fill("input[name="+name+"]", markup("typed-"+name))
+		o.fill("input[name="+name+"]", typed[name])
 	}
 	o.pressEnter().shows("No key begins with " + markup("typed-q"))
 	for _, name := range fields {
-		if got := evaluate[string](o.tab, `name => document.forms[0][name].value`, name); got != markup("typed-"+name) {
+		if got := evaluate[string](o.tab, `name => document.forms[0][name].value`, name); got != typed[name] {
 			o.t.Errorf("after the search, the field %s has %q", name, got)
 		}
 	}

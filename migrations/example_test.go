@@ -31,6 +31,7 @@ func ExampleGoose() {
 	// 0007_replays.sql
 	// 0008_outbox.sql
 	// 0009_flow.sql
+	// 0010_oncall.sql
 }
 
 // The plain files are named for golang-migrate and run in psql as they are.
@@ -61,6 +62,8 @@ func ExamplePostgres() {
 	// 0008_outbox.up.sql
 	// 0009_flow.down.sql
 	// 0009_flow.up.sql
+	// 0010_oncall.down.sql
+	// 0010_oncall.up.sql
 }
 
 // Without any migration tool, a new database gets its tables from one text.

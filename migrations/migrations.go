@@ -34,7 +34,7 @@ import (
 
 // Version is the newest version of the tables that this release knows: the
 // number of the last file.
-const Version = 9
+const Version = 10
 
 // MinVersion is the oldest version of the tables that this release runs on.
 // Migrations after it are additive: only a feature that uses one requires it,
@@ -46,6 +46,9 @@ const OutboxVersion = 8
 
 // FlowVersion is the migration that stored pauses and scheduled outbox messages need.
 const FlowVersion = 9
+
+// OnCallVersion is the migration that the reports of instances and the stored actions of operators need.
+const OnCallVersion = 10
 
 // GooseTable is where "ackafter migrate" and the stores' Migrate record their
 // versions, in goose's form. It is not goose's default, which may be in use for your own

@@ -115,6 +115,13 @@ func (t *healthTracker) database(ctx context.Context, caller string, err error) 
 	}
 }
 
+// clashes notes another relay's target for a destination, or "".
+func (t *healthTracker) clashes(name, target string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.destination(name).OtherTarget = target
+}
+
 // published notes that a destination's broker has confirmed some messages.
 func (t *healthTracker) published(ctx context.Context, name string, confirmed int) {
 	t.mu.Lock()

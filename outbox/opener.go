@@ -60,6 +60,7 @@ func (s *sender) open(ctx context.Context, o Opener) {
 		}
 		if err == nil {
 			s.publisher, s.opened = p, true
+			s.target.Store(&p)
 			return
 		}
 	}

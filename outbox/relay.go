@@ -81,6 +81,9 @@ func (r *relay) run(ctx context.Context, publishers map[string]broker.Publisher)
 	if r.schedule != nil {
 		running.Go(func() { r.moveDue(ctx, senders) })
 	}
+	if store, ok := r.store.(driver.InstanceRecorder); ok {
+		running.Go(func() { r.report(ctx, store, senders) })
+	}
 	return r.poll(ctx, maps.Clone(senders), &running)
 }
 
@@ -97,6 +100,7 @@ func (r *relay) newSenders(publishers map[string]broker.Publisher) (map[string]*
 			return nil, fmt.Errorf("outbox: run: the publisher of destination %q is nil", name)
 		}
 		senders[name] = newSender(r, name, p)
+		senders[name].target.Store(&p)
 	}
 	return senders, nil
 }

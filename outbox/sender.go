@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strconv"
+	"sync/atomic"
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
@@ -32,7 +33,8 @@ type sender struct {
 	opened      bool // the publisher comes from an Opener
 	log         *slog.Logger
 	policy      *policy
-	due         dueLanes // which the mover also uses
+	due         dueLanes                         // which the mover also uses
+	target      atomic.Pointer[broker.Publisher] // publisher, for the heartbeat
 }
 
 func newSender(r *relay, destination string, p broker.Publisher) *sender {

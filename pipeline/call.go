@@ -90,6 +90,9 @@ func Call[T, DB any](ctx context.Context, run *Run[DB], name string, fn func(ctx
 	}
 	defer func() { run.end(&x, err) }()
 	if x.Status == driver.StepDone {
+		if err := checkResolved[T](ctx, run, &x); err != nil {
+			return result, err
+		}
 		return stored[T](&x)
 	}
 	if _, err := rendered(name, result); err != nil {

@@ -37,6 +37,25 @@ type leasing[Tx any] struct {
 
 var _ inbox.Store[*Run[any]] = (*leasing[any])(nil)
 
+// forLoop returns s with the optional interfaces of its store that Store does not require.
+func (s *leasing[Tx]) forLoop() inbox.Store[*Run[Tx]] {
+	pauser, ok := s.Store.(driver.Pauser)
+	if !ok {
+		return s
+	}
+	type pausing struct {
+		*leasing[Tx]
+		driver.Pauser
+	}
+	if recorder, ok := s.Store.(driver.InstanceRecorder); ok {
+		return struct {
+			pausing
+			driver.InstanceRecorder
+		}{pausing{s, pauser}, recorder}
+	}
+	return pausing{s, pauser}
+}
+
 // errNoTx is returned by the methods that would use a run as a transaction.
 var errNoTx = errors.New("pipeline: a run is not a transaction: claim keys inside a step, with the store itself")
 
@@ -114,11 +133,12 @@ type batch[Tx any] struct {
 	entries []inbox.Entry
 	o       driver.BeginOptions
 
-	run    *Run[Tx]
-	done   bool // the key is to be finished
-	result []byte
-	end    driver.Batch[Tx] // in which the message is parked
-	over   atomic.Bool
+	run     *Run[Tx]
+	done    bool // the key is to be finished
+	result  []byte
+	skipped string
+	end     driver.Batch[Tx] // in which the message is parked
+	over    atomic.Bool
 }
 
 func (b *batch[Tx]) Entries() []inbox.Entry { return b.entries }
@@ -146,6 +166,9 @@ func (b *batch[Tx]) Finish(_ context.Context, _ int, ok bool, result []byte) err
 	b.done, b.result = ok, result
 	return nil
 }
+
+// Skipped implements driver.SkipRecorder.
+func (b *batch[Tx]) Skipped(_ int, reason string) { b.skipped = reason }
 
 // Park implements driver.Batch.
 func (b *batch[Tx]) Park(ctx context.Context, i int, p driver.Parked) (err error) {
@@ -188,7 +211,14 @@ func (b *batch[Tx]) finish(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return record(ctx, end, &driver.Step{Result: b.result})
+	defer end.Abort()
+	if err := end.Finish(ctx, 0, true, b.result); err != nil {
+		return err
+	}
+	if recorder, ok := end.(driver.SkipRecorder); ok && b.skipped != "" {
+		recorder.Skipped(0, b.skipped)
+	}
+	return end.Commit(ctx)
 }
 
 // Abort implements driver.Batch. If the handler still runs, Abort leaves the lease to expire.

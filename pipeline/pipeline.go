@@ -92,14 +92,7 @@ func New[Tx any](store Store[Tx], name string, key keyfunc.Func, handler Handler
 		s.retired[name] = true
 	}
 	s.unfinished = unfinished(&in)
-	var forLoop inbox.Store[*Run[Tx]] = s
-	if pauser, ok := store.(driver.Pauser); ok {
-		forLoop = struct {
-			*leasing[Tx]
-			driver.Pauser
-		}{s, pauser}
-	}
-	consumer, err := inbox.New(forLoop, name, key, s.handle(handler), &in)
+	consumer, err := inbox.New(s.forLoop(), name, key, s.handle(handler), &in)
 	if err != nil {
 		return nil, fmt.Errorf("pipeline: %w", err)
 	}

@@ -1,10 +1,13 @@
 package pipeline
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -29,12 +32,39 @@ type Outcome struct {
 // running is open too.
 func IsOpen(x *driver.Step) bool { return x.Kind == kindCall && x.Status == driver.StepStarted }
 
-// Resolve records the outcome of an open call, so that its run can continue. The run's message is a
-// dead letter, which the caller must then retry with driver.ParkedAdmin.RetryParked. "ackafter
+// notHappened begins the error of a call that an operator has resolved so. One that has happened is done and has an
+// error, which a call that succeeds does not.
+const notHappened = "an operator has recorded that it did not happen"
+
+// CanResolve reports whether Resolve accepts a step of an unfinished run: it is open, or an operator has resolved it and
+// the run has recorded nothing since. steps are all recorded steps of the run.
+func CanResolve(steps []driver.Step, name string) bool {
+	i := slices.IndexFunc(steps, func(x driver.Step) bool { return x.Name == name })
+	return i >= 0 && (IsOpen(&steps[i]) || isUnused(&steps[i], steps))
+}
+
+// isUnused reports whether x is an operator's outcome on which no other step can depend.
+func isUnused(x *driver.Step, steps []driver.Step) bool {
+	resolved := x.Status == driver.StepDone && x.Error != "" || x.Status == driver.StepFailed && strings.HasPrefix(x.Error, notHappened)
+	if x.Kind != kindCall || !resolved {
+		return false
+	}
+	for _, other := range steps {
+		if other.Name != x.Name && (other.FinishedAt.IsZero() && !other.StartedAt.Before(x.StartedAt) || !other.FinishedAt.Before(x.FinishedAt)) {
+			return false
+		}
+	}
+	return true
+}
+
+// Resolve records the outcome of an open call, so that its run can continue. It also corrects an outcome that the run has
+// not used yet; see CanResolve. If the result does not fit the step's type, the run stops for an operator again.
+//
+// The run's message is a dead letter, which the caller must then retry with driver.ParkedAdmin.RetryParked. "ackafter
 // pipeline resolve" does both.
 //
-// The error wraps inbox.ErrNotFound if the key has no unfinished run, or if step is not open; it then
-// names the open steps. It wraps inbox.ErrInFlight if the run is in progress.
+// The error wraps inbox.ErrNotFound if the key has no unfinished run, or if CanResolve refuses step; it then
+// names the open steps. It wraps inbox.ErrInFlight if the run is in progress. A refusal changes nothing.
 func Resolve[Tx any](ctx context.Context, store Store[Tx], key inbox.Key, step string, o Outcome) error {
 	if err := resolve(ctx, store, key, step, o); err != nil {
 		return fmt.Errorf("pipeline: resolve step %q: %w", step, err)
@@ -56,11 +86,14 @@ func resolve[Tx any](ctx context.Context, store Store[Tx], key inbox.Key, step s
 	if row.Status != inbox.StatusProcessing {
 		return fmt.Errorf("%w: the run of this key is finished", inbox.ErrNotFound)
 	}
+	if _, err := resolvable(ctx, store, key, step); err != nil { // Acquire counts as an attempt.
+		return err
+	}
 	var retention time.Duration // for ever, or no shorter than now
 	if !row.ExpiresAt.IsZero() {
 		retention = max(time.Until(row.ExpiresAt), inbox.DefaultDeadRetention) + margin
 	}
-	l, e, err := store.Acquire(ctx, driver.Claim{Key: key, Fingerprint: row.Fingerprint, Worker: "resolve", Retention: retention},
+	l, e, err := store.Acquire(ctx, driver.Claim{Key: key, Fingerprint: row.Fingerprint, Worker: row.Worker, Retention: retention},
 		driver.BeginOptions{LockTimeout: lockTimeout, IgnoreParked: true, IgnoreHorizon: true}, resolveLease)
 	if err != nil {
 		return err
@@ -69,28 +102,86 @@ func resolve[Tx any](ctx context.Context, store Store[Tx], key inbox.Key, step s
 		return fmt.Errorf("%w: the run of this key is finished", inbox.ErrNotFound)
 	}
 	defer func() { err = errors.Join(err, store.GiveUp(ctx, l)) }()
-	steps, err := store.Steps(ctx, key)
+	x, err := resolvable(ctx, store, key, step)
 	if err != nil {
 		return err
 	}
-	i := slices.IndexFunc(steps, func(x driver.Step) bool { return x.Name == step && IsOpen(&x) })
-	if i < 0 {
-		var names []string
-		for i := range steps {
-			if IsOpen(&steps[i]) {
-				names = append(names, steps[i].Name)
-			}
-		}
-		return fmt.Errorf("%w: no such step waits to be resolved; those that do: %s", inbox.ErrNotFound, strings.Join(names, ", "))
-	}
-	x := steps[i]
-	x.Status, x.Result = driver.StepFailed, nil
+	cause := cmp.Or(strings.TrimPrefix(x.Error, notHappened+": "), "there was no answer")
+	x.Status, x.Result, x.Error = driver.StepFailed, nil, notHappened+": "+cause
 	if o.Happened {
-		x.Status, x.Result = driver.StepDone, o.Result
+		x.Status, x.Result, x.Error = driver.StepDone, o.Result, cause
 	}
 	b, err := store.Resume(ctx, l, driver.ResumeOptions{LockTimeout: lockTimeout, Step: &x})
 	if err != nil {
 		return err
 	}
 	return record(ctx, b, &x)
+}
+
+// resolvable reads a step that CanResolve accepts.
+func resolvable[Tx any](ctx context.Context, store Store[Tx], key inbox.Key, step string) (driver.Step, error) {
+	steps, err := store.Steps(ctx, key)
+	if err != nil {
+		return driver.Step{}, err
+	}
+	var open []string
+	for i := range steps {
+		if steps[i].Name == step && CanResolve(steps, step) {
+			return steps[i], nil
+		} else if IsOpen(&steps[i]) {
+			open = append(open, steps[i].Name)
+		}
+	}
+	return driver.Step{}, fmt.Errorf("%w: no such step waits to be resolved, or the run has used its outcome; the steps that wait: %s",
+		inbox.ErrNotFound, cmp.Or(strings.Join(open, ", "), "none"))
+}
+
+// checkResolved opens a completed call again if an operator's result does not fit T and the run has not used it.
+func checkResolved[T, DB any](ctx context.Context, run *Run[DB], x *driver.Step) error {
+	if x.Error == "" || x.Result == nil || !isUnused(x, run.recorded()) {
+		return nil
+	}
+	misfit := fits[T](x.Result)
+	if misfit == nil {
+		return nil
+	}
+	next := *x
+	next.Status, next.Result = driver.StepStarted, nil
+	next.Error = fmt.Sprintf("the result that an operator recorded does not fit %v: %v", reflect.TypeFor[T](), misfit)
+	if err := run.save(ctx, &next); err != nil {
+		return err
+	}
+	*x = next
+	return unresolved(x, errors.New(next.Error))
+}
+
+// fits returns an error unless result decodes into a T. An unknown field counts as a misspelled one if a field of T stays zero.
+func fits[T any](result []byte) error {
+	var v T
+	if err := json.Unmarshal(result, &v); err != nil || !hasZeroField(reflect.ValueOf(&v)) {
+		return err
+	}
+	strict := json.NewDecoder(bytes.NewReader(result))
+	strict.DisallowUnknownFields()
+	return strict.Decode(new(T))
+}
+
+func hasZeroField(v reflect.Value) bool {
+	switch v = reflect.Indirect(v); v.Kind() {
+	case reflect.Pointer:
+		return hasZeroField(v)
+	case reflect.Struct:
+		for field, value := range v.Fields() {
+			if (field.IsExported() || field.Anonymous) && (value.IsZero() || hasZeroField(value)) {
+				return true
+			}
+		}
+	case reflect.Slice, reflect.Array, reflect.Map:
+		for _, value := range v.Seq2() {
+			if hasZeroField(value) {
+				return true
+			}
+		}
+	}
+	return false
 }

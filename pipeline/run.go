@@ -91,6 +91,19 @@ func (r *Run[Tx]) load(ctx context.Context) error {
 	return nil
 }
 
+// recorded returns copies of the recorded steps, including the start of an undo.
+func (r *Run[Tx]) recorded() (all []driver.Step) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, x := range r.steps {
+		all = append(all, *x)
+	}
+	if r.failure != nil {
+		all = append(all, *r.failure)
+	}
+	return all
+}
+
 // hold extends the lease in a goroutine until release, which waits for that goroutine. held ends if
 // the lease is lost.
 func (r *Run[Tx]) hold(ctx context.Context) (held context.Context, release func()) {

@@ -3,8 +3,10 @@ package main
 import (
 	"fmt"
 	"io/fs"
+	"maps"
 	"net/url"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
@@ -43,9 +45,15 @@ type address struct {
 	source string
 }
 
+// connectionString matches the beginning of libpq's other form, "host=db dbname=shop".
+var connectionString = regexp.MustCompile(`^\s*(host|hostaddr|port|dbname|database|user|password|passfile|service|sslmode|application_name|connect_timeout)\s*=`)
+
 // parseAddress parses a database URL. Its errors are usage errors and never hold
 // any part of a password.
 func parseAddress(raw, schema string) (*address, error) {
+	if connectionString.MatchString(raw) {
+		return parsePostgres(raw, schema)
+	}
 	scheme, rest, _ := strings.Cut(raw, ":")
 	scheme = strings.ToLower(scheme)
 	switch scheme {
@@ -110,12 +118,17 @@ func parseSQLiteURI(raw string) (*address, error) {
 }
 
 func parsePostgres(raw, schema string) (*address, error) {
-	if misplacedAt(raw) {
+	isURL := !connectionString.MatchString(raw)
+	if isURL && misplacedAt(raw) {
 		return nil, usagef("the database URL cannot be used: %s", adviceEncode)
 	}
 	config, err := pgxpool.ParseConfig(raw)
-	if err != nil {
+	if err != nil && isURL {
 		return nil, usagef("the database URL cannot be used: %s", parseFailure(raw, err))
+	}
+	// The rest of a password with an unquoted space would become the name of a setting, which errors print.
+	if err != nil || !isURL && !areSettings(config.ConnConfig.RuntimeParams) {
+		return nil, usagef("the connection string cannot be used: it must be name=value pairs with valid values, and single quotes around a value with spaces")
 	}
 	c := config.ConnConfig
 	if schema != "" {
@@ -133,6 +146,10 @@ func parsePostgres(raw, schema string) (*address, error) {
 		label += fmt.Sprintf(", schema %q", schema)
 	}
 	return &address{dialect: dialectPostgres, label: label, schema: schema, postgres: config}, nil
+}
+
+func areSettings(params map[string]string) bool {
+	return !slices.ContainsFunc(slices.Collect(maps.Keys(params)), func(name string) bool { return strings.ContainsAny(name, " \t\r\n") })
 }
 
 // misplacedAt reports whether an unescaped character in the password ended the host part early.

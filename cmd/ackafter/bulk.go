@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/display"
@@ -47,7 +48,10 @@ func (p *program) applyBulk(ctx context.Context, req inboxadmin.BulkRequest, s *
 		r := &bulkRun{p: p, db: db, req: req, limiter: limiter{p: p, rate: rate}, progressDue: p.progressTimer()}
 		req.Intercept, req.AfterBatch = r.intercept, r.reportProgress
 		v := &bulkView{action: req.Action, dryRun: req.DryRun, rate: rate, now: now}
-		v.result, err = db.admin.Apply(ctx, req)
+		v.result, err = p.actingUnless(ctx, req.DryRun, db, req.Note).Apply(ctx, req)
+		if err == nil && req.DryRun && v.result.Count > 0 {
+			v.preview, err = timed(ctx, p, func(ctx context.Context) (inboxadmin.Preview, error) { return db.admin.Preview(ctx, req) })
+		}
 		v.stopped = err != nil
 		return errors.Join(p.show(v), r.exitError(ctx, v.result, err))
 	})
@@ -121,6 +125,7 @@ func (r *bulkRun) exitError(ctx context.Context, result inboxadmin.BulkResult, e
 type bulkView struct {
 	action          inboxadmin.Action
 	result          inboxadmin.BulkResult
+	preview         inboxadmin.Preview // of a dry run
 	dryRun, stopped bool
 	rate            rate
 	now             time.Time
@@ -153,18 +158,45 @@ func (v *bulkView) skipped() []skipped {
 
 func (v *bulkView) data() any {
 	data := struct {
-		Action  string        `json:"action"`
-		DryRun  bool          `json:"dry_run"`
-		Count   int           `json:"count"`
-		Skipped []skipped     `json:"passed_over"`
-		Last    *int64        `json:"last_id"`
-		Stopped bool          `json:"stopped"`
-		Groups  []parkedGroup `json:"groups,omitempty"`
-	}{pastTense[v.action], v.dryRun, v.result.Count, v.skipped(), nil, v.stopped, newParkedGroups(v.result.Groups)}
+		Action  string          `json:"action"`
+		DryRun  bool            `json:"dry_run"`
+		Count   int             `json:"count"`
+		Skipped []skipped       `json:"passed_over"`
+		Last    *int64          `json:"last_id"`
+		Stopped bool            `json:"stopped"`
+		Groups  []parkedGroup   `json:"groups,omitempty"`
+		Errors  []distinctError `json:"errors,omitempty"`
+	}{pastTense[v.action], v.dryRun, v.result.Count, v.skipped(), nil, v.stopped, newParkedGroups(v.result.Groups), nil}
+	for _, e := range v.preview.Errors {
+		data.Errors = append(data.Errors, distinctError(e))
+	}
 	if v.result.LastID > 0 {
 		data.Last = &v.result.LastID
 	}
 	return data
+}
+
+// distinctError is an inboxadmin.DistinctError as JSON.
+type distinctError struct {
+	Consumer string       `json:"consumer"`
+	Reason   inbox.Reason `json:"reason"`
+	Error    string       `json:"error"`
+	Varies   bool         `json:"varies"`
+	Count    int          `json:"count"`
+}
+
+// writeErrors lists the distinct errors, if the groups show only some of them.
+func (v *bulkView) writeErrors(w io.Writer) {
+	all := v.preview.Errors
+	if len(all) <= len(v.result.Groups) {
+		return
+	}
+	_, _ = fmt.Fprintf(w, "The selected messages have %d distinct errors:\n", len(all))
+	t := newTable(w)
+	for _, e := range all[:min(len(all), groupLimit)] {
+		t.row("  "+display.Grouped(int64(e.Count)), e.Consumer, display.Shortened(e.Error, 2*errorLimit))
+	}
+	t.flush()
 }
 
 // groupLimit is how many groups a dry run shows.
@@ -178,6 +210,7 @@ func (v *bulkView) text(w io.Writer) {
 	if groups := v.result.Groups; len(groups) > 0 {
 		slices.SortStableFunc(groups, func(a, b driver.ParkedGroup) int { return b.Count - a.Count })
 		writeGroups(w, groups, groupLimit, v.now)
+		v.writeErrors(w)
 	}
 	_, _ = fmt.Fprintf(w, "%s %s", what, counted(int64(count), "message"))
 	if v.dryRun && v.rate > 0 && count > 0 {

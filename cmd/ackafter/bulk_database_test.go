@@ -51,7 +51,10 @@ func TestDeadListFilters(t *testing.T) {
 		}
 		o := term.run("dead", "list", "--group", "--limit", "1")
 		o.expect(t, exitOK, "3      ", "4 more groups are not shown: raise --limit")
-		term.run("dead", "list", "--group", "--consumer", "nobody").expect(t, exitOK, "no parked messages in state dead")
+		term.run("dead", "list", "--group", "--tenant", "nobody").expect(t, exitOK, "no parked messages in state dead")
+		o = term.run("dead", "list", "--consumer", "biling")
+		o.expect(t, exitNotFound, "no such consumer", `"billing", "search", "shipping"`)
+		o.lacks(t, "no parked messages")
 		var groups struct {
 			Groups []struct {
 				Count   int

@@ -45,7 +45,7 @@ func TestRetryProgress(t *testing.T) {
 	term, _ := onFake(t, parkedRows(120, nil)...)
 	o := term.run("dead", "retry", "--all", "--rate", "10/s")
 	o.expect(t, exitOK, "retried 120 messages\n", "retried 51 of about 120, up to id 51\n", "retried 101 of about 120, up to id 101\n")
-	o = term.run("dead", "retry", "--consumer", "nobody")
+	o = term.run("dead", "retry", "--tenant", "nobody")
 	o.expect(t, exitNotFound, "retried 0 messages", "nothing to retry")
 }
 
@@ -243,7 +243,7 @@ func TestWhen(t *testing.T) {
 		"2026-03-09T10:00:00+02:00": time.Date(2026, 3, 9, 8, 0, 0, 0, time.UTC),
 	} {
 		w, err := parseTimeFlag("since", text)
-		if got := w.at(pinned); err != nil || !got.Equal(want) {
+		if got := w.At(pinned); err != nil || !got.Equal(want) {
 			t.Errorf("%q: %v, %v", text, got, err)
 		}
 	}

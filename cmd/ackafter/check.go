@@ -22,7 +22,7 @@ const checkHelp = `Report problems that weaken the exactly-once guarantee or can
 settings (durability, timeouts, standbys, a connection pooler, privileges, missing keys),
 tables of the wrong version, and renamed consumers. On Citus it also checks how the tables are
 distributed, and the settings of each worker. The command changes nothing.
-docs/operations.md explains each code.
+docs/deploying.md explains each code.
 
 With a SOURCE (kafka:TOPIC or sqs:QUEUE), it compares the consumer's retention with the
 broker's, because the broker can redeliver a message for as long as it keeps it. The broker
@@ -72,8 +72,8 @@ func (p *program) checkCommand() *cobra.Command {
 	b.flags(command)
 	flags := command.Flags()
 	flags.StringVar(&f.advice.Consumer, "consumer", "", "also check the parked messages and the retention of this `consumer` (default: none)")
-	flags.DurationVar(&f.advice.HandlerTimeout, "handler-timeout", defaultHandlerTimeout, "HandlerTimeout of the service; 0 or less: none")
-	flags.DurationVar(&f.repeats, "repeats", 0, "how long a sender may resend a message (default: unknown)")
+	durationFlag(flags, &f.advice.HandlerTimeout, "handler-timeout", defaultHandlerTimeout, "HandlerTimeout of the service; 0 or less: none")
+	durationFlag(flags, &f.repeats, "repeats", 0, "how long a sender may resend a message (default: unknown)")
 	flags.StringSliceVar(&f.accept, "accept", nil, "report findings with these `codes` as info, such as fsync (default: none)")
 	flags.BoolVar(&f.strict, "strict", false, "exit with code 1 on warnings too")
 	return command

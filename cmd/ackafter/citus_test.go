@@ -83,7 +83,7 @@ func onSharedTables(t *testing.T) *terminal {
 	term.t = t
 	term.exec(`delete from inbox; delete from inbox_steps; delete from inbox_starts; delete from inbox_replays; delete from inbox_outbox`,
 		`delete from inbox_scheduled; delete from inbox_pauses; select setval('inbox_scheduled_id_seq', 1, false)`,
-		`truncate inbox_parked, inbox_consumers, inbox_horizons, inbox_runs, inbox_marks, inbox_purges, inbox_rereads, inbox_outbox_leases restart identity`,
+		`truncate inbox_parked, inbox_consumers, inbox_horizons, inbox_runs, inbox_marks, inbox_purges, inbox_rereads, inbox_outbox_leases, inbox_instances, inbox_actions restart identity`,
 		`insert into inbox_purges default values; select setval('inbox_outbox_id_seq', 1, false)`)
 	return &term
 }
@@ -101,7 +101,8 @@ func TestCitusCommands(t *testing.T) {
 		"show matches": TestShowMatches, "stats": TestStats, "ui": TestUI, "tenants": testSeveralTenants,
 		"undo": TestUndo, "undo unfinished": TestUndoOfUnfinishedWork, "rename": TestRename, "rename tenant": TestRenameTenant,
 		"rename running": TestRenameOfARunningConsumer, "rename merges": TestRenameMerges, "rename lanes": TestRenameMergesLanes,
-		"repairs of a pipeline": TestRepairsOfAPipeline, "scheduled": TestScheduledMessages,
+		"repairs of a pipeline": TestRepairsOfAPipeline, "scheduled": TestScheduledMessages, "actions": TestActions,
+		"states": TestStatesAndClashes, "forget near": TestForgetIsTruthful, "event id": TestShowFindsAWebhookByItsEventID,
 	} {
 		t.Run(name, test)
 	}

@@ -41,14 +41,14 @@ type purgingStore[Tx any] interface {
 }
 
 // attach sets the fields of db that depend on the store's transaction type.
-func attach[Tx any](db *database, store purgingStore[Tx], clock func() time.Time) (err error) {
+func attach[Tx any](db *database, store purgingStore[Tx], p *program) (err error) {
 	db.store = store
 	db.newPlanner = func(name string, key keyfunc.Func, cfg *inbox.Config) (planner, error) {
 		return inbox.New(store, name, key, func(context.Context, Tx, *inbox.Message) error {
 			return errors.New("a plan must not handle messages")
 		}, cfg)
 	}
-	db.admin, err = inboxadmin.New(store, db.sql, &inboxadmin.Config{Schema: db.schema, Clock: clock})
+	db.admin, err = inboxadmin.New(store, db.sql, &inboxadmin.Config{Schema: db.schema, Clock: p.now, ActionRetention: p.actionRetention})
 	return err
 }
 
@@ -77,7 +77,7 @@ func (p *program) openPostgres(ctx context.Context, db *database) (err error) {
 	if err != nil {
 		return err
 	}
-	return attach(db, store, p.now)
+	return attach(db, store, p)
 }
 
 // openSQLite does not create a missing file: see makeFile.
@@ -96,9 +96,9 @@ func (p *program) openSQLite(ctx context.Context, db *database) (err error) {
 		return err
 	}
 	if p.wrapStore != nil {
-		return attach(db, p.wrapStore(store), p.now)
+		return attach(db, p.wrapStore(store), p)
 	}
-	return attach(db, store, p.now)
+	return attach(db, store, p)
 }
 
 // makeFile creates the SQLite file if it is missing. SQLite treats an empty file as an empty database.

@@ -24,7 +24,7 @@ func (p *program) deadCommand() *cobra.Command {
 		Args:  cobra.ArbitraryArgs,
 		RunE:  needsCommand,
 	}
-	dead.AddCommand(p.deadListCommand(), p.deadShowCommand(), p.deadRetryCommand(), p.deadDiscardCommand(), p.deadExportCommand())
+	dead.AddCommand(p.deadListCommand(), p.deadShowCommand(), p.deadRetryCommand(), p.deadCorrectCommand(), p.deadDiscardCommand(), p.deadExportCommand())
 	return dead
 }
 
@@ -43,8 +43,8 @@ func (p *program) deadListCommand() *cobra.Command {
 more than --limit, the last line shows how to continue. An empty list is not an error.
 
 --group counts messages by failure instead, most frequent first. Errors belong to the same
-failure if they differ only in numbers, ids and quoted text. --failure selects such a group,
-here and in "dead retry", "dead discard" and "dead export".
+failure if they differ only in numbers, ids, e-mail addresses and quoted text.
+--failure selects such a group, here and in "dead retry", "dead discard" and "dead export".
 
 --all lists every state: messages that wait for a retry (NEXT shows when it is due), that wait
 behind another message of their lane, that are in progress (LEASED shows when the lease
@@ -103,12 +103,13 @@ func (p *program) listParked(ctx context.Context, db *database, filter driver.Pa
 
 func (p *program) deadShowCommand() *cobra.Command {
 	var body bool
+	var file string
 	command := &cobra.Command{
 		Use:   "show ID",
 		Short: "Show a parked message",
 		Long: `Show a parked message by its id from "ackafter dead list". The body, headers and broker key
-may contain customer data, so they are shown only with --body. The lane is always shown,
-although it is named after the broker key and may contain such data too.
+may contain customer data, so they are shown only with --body. So is the lane, which is named
+after the broker key, except in the JSON output.
 
 The exit code is 3 if there is no such message.`,
 		Example: `  ackafter dead show 4711
@@ -124,6 +125,9 @@ The exit code is 3 if there is no such message.`,
 				if errors.Is(err, inbox.ErrNotFound) {
 					return &notFoundError{fmt.Sprintf("there is no parked message %d: it may have been handled or discarded", id)}
 				}
+				if err == nil && file != "" {
+					err = saveBody(file, row)
+				}
 				if err != nil {
 					return err
 				}
@@ -132,6 +136,7 @@ The exit code is 3 if there is no such message.`,
 		},
 	}
 	command.Flags().BoolVar(&body, "body", false, "show body, headers and broker key too")
+	command.Flags().StringVar(&file, "save-body", "", "write the bytes of the body to a new `file`, for \"dead correct\"")
 	return command
 }
 

@@ -52,10 +52,10 @@ and colocationid = (select colocationid from pg_dist_partition where logicalreli
 	}
 }
 
-// grantAsDocumented runs the grants of docs/operations.md.
+// grantAsDocumented runs the grants of docs/deploying.md.
 func (term *terminal) grantAsDocumented(role string) {
 	term.t.Helper()
-	document, err := os.ReadFile(operationsPath)
+	document, err := os.ReadFile(deployingPath)
 	noError(term.t, err)
 	grants := regexp.MustCompile(`(?m)^    grant [^;]+;`).FindAllString(string(document), -1)
 	term.ddl(strings.ReplaceAll(strings.Join(grants, ""), " to app;", " to "+role+";"))
@@ -146,9 +146,9 @@ func TestCitusDistributeStoredOutbox(t *testing.T) {
 func TestCitusMigrateDistributedTables(t *testing.T) {
 	t.Parallel()
 	term := onDistributed(t)
-	term.ddl(downFile(t, "0009_flow"))
+	term.ddl(downFile(t, "0010_oncall") + downFile(t, "0009_flow"))
 	term.wantFindings()
-	term.run("migrate", "up").expect(t, exitOK, "from version 8 to 9")
+	term.run("migrate", "up").expect(t, exitOK, "from version 8 to 10")
 	term.wantColocated("shops")
 	term.wantFindings()
 }
@@ -173,7 +173,7 @@ select create_distributed_table('copied', 'shop', shard_count => 2, colocate_wit
 	term.run("migrate", "distribute", "--timeout", "1ns").expect(t, exitFailure, "timed out")
 	term.exec("table plain", "update inbox_schema set applied = 7")
 	term.run("migrate", "distribute", "--colocate-with", "shops").expect(t, exitFailure, "version 7", "ackafter migrate up")
-	term.exec("update inbox_schema set applied = 9")
+	term.exec("update inbox_schema set applied = 10")
 
 	// A table that cannot be moved leaves the others as they were.
 	term.ddl(`select create_distributed_table('inbox_replays', 'consumer', shard_count => 2, colocate_with => 'none')`)
@@ -213,7 +213,7 @@ func TestCitusDistributeAfterManualWork(t *testing.T) {
 	term.wantColocated("inbox_outbox")
 	term.createDistributed("shops", `text collate "C"`)
 	term.run("migrate", "distribute", "--colocate-with", "shops").expect(t, exitFailure, "identity column", "down files from migration 9 back to 8")
-	term.ddl(downFile(t, "0009_flow"))
+	term.ddl(downFile(t, "0010_oncall") + downFile(t, "0009_flow"))
 	term.ddl(downFile(t, "0008_outbox"))
 	term.must("migrate", "up")
 	term.must("migrate", "distribute", "--colocate-with", "shops")

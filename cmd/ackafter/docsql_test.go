@@ -18,7 +18,7 @@ import (
 	"github.com/ackafter/ackafter/migrations"
 )
 
-// The SQL that docs/operations.md shows outside Go code. Each has a test below.
+// The SQL that docs/operations.md and deploying.md show outside Go code. Each has a test below.
 var (
 	docGrants  = regexp.MustCompile(`(?m)^    grant [^;]+;`)
 	docIndex   = regexp.MustCompile("create index [^`]+")
@@ -27,11 +27,14 @@ var (
 
 func documentedSQL(t *testing.T, pattern *regexp.Regexp) string {
 	t.Helper()
-	document, err := os.ReadFile(operationsPath)
-	noError(t, err)
-	found := pattern.FindAllString(string(document), -1)
+	var found []string
+	for _, path := range []string{operationsPath, deployingPath} {
+		document, err := os.ReadFile(path)
+		noError(t, err)
+		found = append(found, pattern.FindAllString(string(document), -1)...)
+	}
 	if len(found) == 0 {
-		t.Fatalf("%s has no %s", operationsPath, pattern)
+		t.Fatalf("the documents have no %s", pattern)
 	}
 	return strings.Join(found, "\n")
 }
@@ -48,7 +51,7 @@ func TestDocumentsHaveNoOtherSQL(t *testing.T) {
 		text, err := os.ReadFile(page)
 		noError(t, err)
 		text = goCode.ReplaceAll(text, nil)
-		if page == operationsPath {
+		if page == operationsPath || page == deployingPath {
 			for _, tested := range []*regexp.Regexp{docGrants, docIndex, docOffsets} {
 				text = tested.ReplaceAll(text, nil)
 			}

@@ -56,7 +56,7 @@ func TestExport(t *testing.T) {
 	if len(lines) != 3 || *lines[0].Content.Body.Text != "secret\n" || *lines[1].Content.Body.Base64 != "c2VjcmV0/w==" || lines[0].Content.Headers[0].Name != "trace" {
 		t.Errorf("%+v", lines)
 	}
-	if out := term.must("dead", "export", "--consumer", "nobody"); out != "" {
+	if out := term.must("dead", "export", "--tenant", "nobody"); out != "" {
 		t.Errorf("an export of nothing: %q", out)
 	}
 }

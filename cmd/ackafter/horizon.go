@@ -37,7 +37,7 @@ func (p *program) horizonCommand() *cobra.Command {
 				return usagef("--consumer and --source are required")
 			}
 			return p.withOpenInbox(command.Context(), func(ctx context.Context, db *database, _ time.Time) error {
-				err := p.withTimeout(ctx, func(ctx context.Context) error { return db.admin.ResetHorizon(ctx, v.Consumer, v.Source) })
+				err := p.withTimeout(ctx, func(ctx context.Context) error { return p.acting(ctx, db, "").ResetHorizon(ctx, v.Consumer, v.Source) })
 				if errors.Is(err, inbox.ErrNotFound) {
 					return &notFoundError{fmt.Sprintf("consumer %q has no horizon for source %q: see ackafter stats --partitions", v.Consumer, v.Source)}
 				}

@@ -9,7 +9,10 @@ import (
 	"time"
 )
 
-const operationsPath = "../../docs/operations.md"
+const (
+	operationsPath = "../../docs/operations.md"
+	deployingPath  = "../../docs/deploying.md"
+)
 
 // shop fills the database with what docs/operations.md tells of.
 func shop(t *testing.T, term *terminal) {
@@ -161,7 +164,7 @@ func TestDocumentedCommands(t *testing.T) {
 	t.Parallel()
 	found := 0
 	for _, path := range []string{
-		operationsPath, "../../docs/getting-started.md", "../../docs/retention.md", "../../docs/kafka.md", "../../docs/rabbitmq.md",
+		operationsPath, deployingPath, "../../docs/getting-started.md", "../../docs/retention.md", "../../docs/kafka.md", "../../docs/rabbitmq.md",
 	} {
 		document, err := os.ReadFile(path)
 		if err != nil {

@@ -140,9 +140,9 @@ func (p *program) outboxChangeCommand(action inboxadmin.Action, command *cobra.C
 			return usagef("discarding by filter requires --yes; preview it with --dry-run first")
 		}
 		return p.withInbox(command.Context(), func(ctx context.Context, db *database, _ time.Time) error {
-			n, err := change(db.admin, ctx, r)
+			n, err := change(p.actingUnless(ctx, r.DryRun, db, ""), ctx, r)
 			if err == nil {
-				err = p.show(&outboxChangedView{Action: pastTense[action], DryRun: r.DryRun, Count: n})
+				err = p.show(&changedView{Action: pastTense[action], DryRun: r.DryRun, Count: n})
 			}
 			if err == nil && n == 0 {
 				return &notFoundError{"nothing to " + string(action)}
@@ -153,16 +153,16 @@ func (p *program) outboxChangeCommand(action inboxadmin.Action, command *cobra.C
 	return command
 }
 
-// outboxChangedView is what "outbox retry" and "outbox discard" show.
-type outboxChangedView struct {
+// changedView is what "outbox retry", "outbox discard" and "dead correct" show.
+type changedView struct {
 	Action string `json:"action"`
 	DryRun bool   `json:"dry_run"`
 	Count  int    `json:"count"`
 }
 
-func (v *outboxChangedView) data() any { return v }
+func (v *changedView) data() any { return v }
 
-func (v *outboxChangedView) text(w io.Writer) {
+func (v *changedView) text(w io.Writer) {
 	what := v.Action
 	if v.DryRun {
 		what = "would be " + what + ":"

@@ -198,7 +198,9 @@ func writeParked(w io.Writer, r *driver.ParkedRecord, now time.Time, withBody bo
 	t.field("copied", display.Moment(r.CopiedAt, now))
 	t.field("copy due", copyTime(r, now))
 	t.field("by worker", r.Worker)
-	t.field("lane", r.Lane)
+	if withBody {
+		t.field("lane", r.Lane)
+	}
 	t.field("from", display.Place(m.Source, m.Position.String()))
 	t.field("message id", m.ID)
 	t.field("message time", display.Moment(m.Time, now))

@@ -86,7 +86,8 @@ func (t pauseTarget) String() string {
 
 // pauseCommand completes command as "pause" or "outbox pause".
 func (p *program) pauseCommand(command *cobra.Command, target func(name string) pauseTarget) *cobra.Command {
-	length := command.Flags().Duration("for", 0, "end the pause after this `duration`, such as 90m (default: only resume ends it)")
+	length := new(time.Duration)
+	durationFlag(command.Flags(), length, "for", 0, "end the pause after this `duration`, such as 90m (default: only resume ends it)")
 	note := command.Flags().String("note", "", "`text` that says who pauses and why, without personal data")
 	command.RunE = func(command *cobra.Command, args []string) error {
 		switch {
@@ -100,9 +101,9 @@ func (p *program) pauseCommand(command *cobra.Command, target func(name string) 
 			var saved driver.Pause
 			v := pausedView{now: now}
 			if line.Destination != "" {
-				saved, v.Unknown, err = db.admin.PauseOutbox(ctx, line.Destination, *length, line.Note)
+				saved, v.Unknown, err = p.acting(ctx, db, line.Note).PauseOutbox(ctx, line.Destination, *length, line.Note)
 			} else {
-				saved, err = db.admin.Pause(ctx, line.Consumer, *length, line.Note)
+				saved, err = p.acting(ctx, db, line.Note).Pause(ctx, line.Consumer, *length, line.Note)
 			}
 			v.pauseEntry, line.Until = newPauseEntry(&saved), jsonTime(saved.Until)
 			return p.reportPause(line, now, v, err)
@@ -117,9 +118,9 @@ func (p *program) resumeCommand(command *cobra.Command, target func(name string)
 		v := resumedView{pauseTarget: target(args[0])}
 		return p.withInbox(command.Context(), func(ctx context.Context, db *database, now time.Time) (err error) {
 			if v.Destination != "" {
-				v.WasPaused, err = db.admin.ResumeOutbox(ctx, v.Destination)
+				v.WasPaused, err = p.acting(ctx, db, "").ResumeOutbox(ctx, v.Destination)
 			} else {
-				v.WasPaused, err = db.admin.Resume(ctx, v.Consumer)
+				v.WasPaused, err = p.acting(ctx, db, "").Resume(ctx, v.Consumer)
 			}
 			return p.reportPause(pauseLine{Event: command.CommandPath(), pauseTarget: v.pauseTarget}, now, v, err)
 		})

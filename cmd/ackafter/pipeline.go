@@ -33,6 +33,8 @@ print the correlation id that it received. Then pass one of:
   --not-happened     the call had no effect, so the step runs again
 
 The message is retried with all its attempts, and the run resumes after its completed steps.
+Run the command again to correct an outcome, until the run has recorded a later step or has
+finished. If the result does not fit the type, the run stops and the call is open again.
 --consumer is required if several consumers have an unfinished run with the key.
 
 The exit code is 3 if there is no such run or step.`
@@ -140,7 +142,7 @@ func (p *program) pipelineResolveCommand() *cobra.Command {
 }
 
 func (p *program) resolve(ctx context.Context, db *database, f inboxadmin.KeyFilter, step string, o pipeline.Outcome) error {
-	resolved, err := db.admin.Resolve(ctx, f, step, o)
+	resolved, err := p.acting(ctx, db, "").Resolve(ctx, f, step, o)
 	count, wrongCount := errors.AsType[*inboxadmin.RunCountError](err)
 	switch {
 	case wrongCount && count.Runs == 0:
@@ -177,7 +179,7 @@ func (v *resolvedView) text(w io.Writer) {
 	if v.Retried > 0 {
 		_, _ = fmt.Fprintln(w, "The run resumes when its consumer next polls for due messages.")
 	} else {
-		_, _ = fmt.Fprintln(w, "The message is not a dead letter: the run resumes when it is redelivered.")
+		_, _ = fmt.Fprintln(w, "The message is not a dead letter: the run resumes at its next attempt or delivery, unless it was discarded.")
 	}
 }
 

@@ -40,7 +40,7 @@ func TestPipeline(t *testing.T) {
 			term.run(append([]string{"pipeline", "resolve", "A2", "charge"}, args...)...).expect(t, exitUsage, "--")
 		}
 		term.run("pipeline", "resolve", "A1", "charge", "--happened").expect(t, exitNotFound, "no unfinished run")
-		term.run("pipeline", "resolve", "A2", "reserve", "--happened").expect(t, exitNotFound, "those that do: charge")
+		term.run("pipeline", "resolve", "A2", "reserve", "--happened").expect(t, exitNotFound, "the steps that wait: charge")
 		term.run("pipeline", "resolve", "A2", "charge", "--happened", "--result", `{"id":"ch_2"}`).expect(t, exitOK, "step charge has happened", "The run resumes")
 		term.run("pipeline", "list").expect(t, exitOK, "no call needs reconciliation")
 		term.run("pipeline", "show", "A2").expect(t, exitOK, `"id": "ch_2"`)

@@ -5,12 +5,15 @@ import (
 	"cmp"
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
 	"io"
 	"os"
 	"time"
 
+	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
+	"github.com/ackafter/ackafter/internal/display"
 )
 
 // program is one invocation of the command: its standard streams and global flags.
@@ -30,10 +33,19 @@ type program struct {
 	// wrapStore replaces the SQLite store, for tests.
 	wrapStore func(*inboxsql.Store) purgingStore[*sql.Tx]
 
-	databaseURL string
-	schema      string
-	json        bool
-	timeout     time.Duration
+	databaseURL     string
+	schema          string
+	json            bool
+	timeout         time.Duration
+	user            string
+	actionRetention time.Duration
+
+	// consumer is the value of a --consumer that selects rows. If the database does not know it, unknownConsumer
+	// replaces the command's text and its result. Scripts still get their JSON.
+	consumer        string
+	unknownConsumer error
+	// warnings follow the text output. Standard error is kept for audit lines.
+	warnings []string
 }
 
 // run runs the command line with args (without the program's name) and returns
@@ -50,6 +62,9 @@ func (p *program) run(ctx context.Context, args []string) int {
 	root.SetOut(p.stdout)
 	root.SetErr(p.stderr)
 	command, err := root.ExecuteContextC(ctx)
+	if p.unknownConsumer != nil && (err == nil || exitCode(err) == exitNotFound) {
+		err = p.unknownConsumer
+	}
 	if err == nil {
 		return exitOK
 	}
@@ -73,13 +88,15 @@ type view interface {
 func (p *program) show(v view) error {
 	var b bytes.Buffer
 	if p.json {
-		encoder := newJSONEncoder(&b)
-		encoder.SetIndent("", "  ")
-		if err := encoder.Encode(v.data()); err != nil {
+		if err := newJSONEncoder(&b).Encode(v.data()); err != nil {
 			return fmt.Errorf("encode the output: %w", err)
 		}
-	} else {
+		b = *bytes.NewBuffer(display.PrettyJSON(b.Bytes()))
+	} else if p.unknownConsumer == nil {
 		v.text(&b)
+		for _, warning := range p.warnings {
+			b.WriteString(display.Printable(warning) + "\n")
+		}
 	}
 	if _, err := p.stdout.Write(b.Bytes()); err != nil {
 		return fmt.Errorf("write the output: %w", err)
@@ -111,7 +128,7 @@ func (p *program) withAddress(ctx context.Context, address *address, do func(con
 // withInbox is withDatabase for commands that need usable tables. do gets the database's time.
 func (p *program) withInbox(ctx context.Context, do func(context.Context, *database, time.Time) error) error {
 	return p.withDatabase(ctx, func(ctx context.Context, db *database) error {
-		now, err := db.checkedNow(ctx)
+		now, err := p.checkInbox(ctx, db)
 		if err != nil {
 			return err
 		}
@@ -132,7 +149,7 @@ func (p *program) withOpenInbox(ctx context.Context, do func(context.Context, *d
 	)
 	err = p.withTimeout(ctx, func(ctx context.Context) (err error) {
 		if db, err = p.openDatabase(ctx, address); err == nil {
-			now, err = db.checkedNow(ctx)
+			now, err = p.checkInbox(ctx, db)
 		}
 		return err
 	})
@@ -143,6 +160,18 @@ func (p *program) withOpenInbox(ctx context.Context, do func(context.Context, *d
 		return err
 	}
 	return do(ctx, db, now)
+}
+
+// checkInbox checks the tables and --consumer, and returns the database's time.
+func (p *program) checkInbox(ctx context.Context, db *database) (time.Time, error) {
+	now, err := db.checkedNow(ctx)
+	if err != nil || p.consumer == "" {
+		return now, err
+	}
+	if err = db.admin.CheckConsumer(ctx, p.consumer); errors.Is(err, inbox.ErrNotFound) {
+		p.unknownConsumer, err = &notFoundError{err.Error()}, nil
+	}
+	return now, err
 }
 
 // withTimeout calls do with a context that ends after --timeout. If the timeout or a signal made do fail,

@@ -67,8 +67,8 @@ func (p *program) purgeCommand() *cobra.Command {
 	}
 	flags := command.Flags()
 	flags.IntVar(&f.limit, "limit", inbox.DefaultPurgeLimit, "maximum rows per step; each step is one transaction")
-	flags.DurationVar(&f.grace, "grace", inbox.DefaultPurgeGrace, "delay from a key's expiry to its recording, and from then to its deletion; must be longer than any transaction that writes to the inbox")
-	flags.DurationVar(&f.pause, "pause", 10*time.Millisecond, "minimum pause between steps; the pause is also at least as long as the last step")
+	durationFlag(flags, &f.grace, "grace", inbox.DefaultPurgeGrace, "delay from a key's expiry to its recording, and from then to its deletion; must be longer than any transaction that writes to the inbox")
+	durationFlag(flags, &f.pause, "pause", 10*time.Millisecond, "minimum pause between steps; the pause is also at least as long as the last step")
 	flags.BoolVar(&f.wait, "wait", false, "continue until every key that had expired at the start is deleted")
 	flags.BoolVar(&f.dryRun, "dry-run", false, "only count the expired keys, by consumer")
 	return command

@@ -42,6 +42,8 @@ type record struct {
 	Steps []step `json:"steps,omitempty"`
 	// ResultBase64 replaces Result if the result is not JSON.
 	ResultBase64 []byte `json:"result_base64,omitempty"`
+	Skipped      string `json:"skipped,omitempty"`
+	HTTPStatus   int    `json:"http_status,omitempty"`
 }
 
 func newRecord(r *inboxadmin.KeyRecord, now time.Time, full bool) record {
@@ -51,6 +53,7 @@ func newRecord(r *inboxadmin.KeyRecord, now time.Time, full bool) record {
 		EventTime: jsonTime(r.EventTime), Attempts: r.Attempts, ExpiresAt: jsonTime(r.ExpiresAt), Expired: expired(r, now),
 		TraceID: r.TraceID, Fingerprint: hex.EncodeToString(r.Fingerprint), Position: jsonPosition(r.Position),
 		Behind: r.Covered && expired(r, now), Replays: newReplays(r.Replays), Steps: newSteps(r.Steps, full),
+		Skipped: r.Skipped, HTTPStatus: r.HTTPStatus(),
 	}
 	if r.Result != nil {
 		n := len(r.Result)
@@ -82,6 +85,7 @@ func writeRecord(w io.Writer, r *inboxadmin.KeyRecord, now time.Time, full bool)
 	} else {
 		line("handled", display.Moment(r.ProcessedAt, now))
 	}
+	line("outcome", outcomeOf(r))
 	line("by worker", r.Worker)
 	line("from", display.Place(r.Source, r.Position.String()))
 	line("message id", r.MessageID)
@@ -103,6 +107,16 @@ func writeRecord(w io.Writer, r *inboxadmin.KeyRecord, now time.Time, full bool)
 	line("result", resultSize(r.Result)+":")
 	t.flush()
 	_, _ = fmt.Fprintln(w, indented(display.Block(display.PrettyJSON(r.Result)), "    "))
+}
+
+// outcomeOf returns a skip with its reason, or the status of an HTTP response. It is empty for other keys.
+func outcomeOf(r *inboxadmin.KeyRecord) string {
+	if status := r.HTTPStatus(); status != 0 {
+		return fmt.Sprint("answered ", status)
+	} else if r.Skipped != "" {
+		return "skipped: " + r.Skipped
+	}
+	return ""
 }
 
 // owner names the consumer and tenant of a key.

@@ -30,12 +30,18 @@ func (c *confirmation) addFlags(command *cobra.Command) {
 }
 
 func (c *confirmation) check() error {
-	switch c.note = strings.TrimSpace(c.note); {
-	case c.yes && c.dryRun:
+	if c.yes && c.dryRun {
 		return usagef("--yes cannot be used with --dry-run")
-	case c.yes && c.note == "":
+	}
+	return checkNote(&c.note, c.yes)
+}
+
+// checkNote trims and checks the value of --note.
+func checkNote(note *string, required bool) error {
+	switch *note = strings.TrimSpace(*note); {
+	case required && *note == "":
 		return usagef("--note is required: state who makes the change, and why")
-	case len(c.note) > maxNote:
+	case len(*note) > maxNote:
 		return usagef("--note: must have at most %d bytes", maxNote)
 	}
 	return nil

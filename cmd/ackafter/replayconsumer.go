@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -13,6 +14,7 @@ import (
 	"github.com/ackafter/ackafter/eventtime"
 	bodies "github.com/ackafter/ackafter/fingerprint"
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
@@ -154,13 +156,44 @@ func (c *planFlags) newPlanner(ctx context.Context, p *program, db *database) (*
 	if err != nil {
 		return nil, err
 	}
-	return &consumerPlanner{planner: planner, definition: definition}, nil
+	reports, _ := timed(ctx, p, func(ctx context.Context) ([]driver.Instance, error) { return db.admin.Instances(ctx, c.consumer) })
+	return &consumerPlanner{planner: planner, definition: definition, notes: c.compare(reports)}, nil
+}
+
+// compare returns warnings about the settings in which the plan may differ from the consumer's newest instance.
+func (c *planFlags) compare(reports []driver.Instance) (notes []string) {
+	var unchecked []string
+	for _, s := range []struct {
+		name, flag, wrong string
+		given             bool
+	}{
+		{"Tenant", "--tenant", "handled messages count as new", c.tenant != ""},
+		{"Fingerprint", "--fingerprint", "duplicates count as conflicts", c.fingerprint != fingerprintBody},
+		{"EventTime", "--event-time", "the count outside the window is wrong", c.eventTime != ""},
+	} {
+		switch has := len(reports) > 0 && slices.Contains(reports[len(reports)-1].Settings, s.name); {
+		case len(reports) == 0 && !s.given:
+			unchecked = append(unchecked, s.flag)
+		case has && !s.given:
+			notes = append(notes, fmt.Sprintf("WARNING: the consumer sets Config.%s, which is Go code. Pass %s: without it, %s.", s.name, s.flag, s.wrong))
+		case len(reports) > 0 && !has && s.given:
+			notes = append(notes, fmt.Sprintf("WARNING: the consumer does not set Config.%s. With %s, %s.", s.name, s.flag, s.wrong))
+		}
+	}
+	if len(unchecked) > 0 {
+		notes = append(notes, "No instance has reported the consumer's settings. If it does not use the defaults, these counts need "+strings.Join(unchecked, ", ")+".")
+	}
+	if len(reports) > 0 && slices.Contains(reports[len(reports)-1].Settings, "Filter") {
+		notes = append(notes, "The consumer sets Config.Filter, which this command cannot apply. It counts filtered messages as new; consumer.Plan in the service does not.")
+	}
+	return notes
 }
 
 // consumerPlanner is a planner with the key definition that it uses.
 type consumerPlanner struct {
 	planner
 	definition string
+	notes      []string // about its settings
 }
 
 func (c *planFlags) definition(ctx context.Context, db *database) (string, error) {

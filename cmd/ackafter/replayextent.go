@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/timeinput"
 	"github.com/ackafter/ackafter/kafka"
 	"github.com/ackafter/ackafter/rabbitmq"
 	"github.com/ackafter/ackafter/sqs"
@@ -25,7 +26,7 @@ type rangeFlags struct {
 	idle        time.Duration
 	plainBodies bool
 
-	from, to     timeFlag
+	from, to     timeinput.Time
 	first, until offsets
 }
 
@@ -41,12 +42,12 @@ const defaultIdle = 5 * time.Second
 func newRangeFlags(command *cobra.Command) *rangeFlags {
 	s := new(rangeFlags)
 	flags := command.Flags()
-	flags.StringVar(&s.fromTime, "from-time", "", "start at this `time`: an age (90m, 36h, 7d) or RFC 3339 (default: the oldest message)")
+	flags.StringVar(&s.fromTime, "from-time", "", "start at this `time`: an age (90m, 7d), a date or a time (default: the oldest message)")
 	flags.StringVar(&s.toTime, "to-time", "", "end before this `time`, in the format of --from-time (default: the end when the command starts)")
 	flags.StringVar(&s.fromOffset, "from-offset", "", "start at this `offset` (in a file: line), or read only the listed partitions: 0=4711,3=12")
 	flags.StringVar(&s.toOffset, "to-offset", "", "end before this `offset`, in the format of --from-offset")
 	flags.IntVar(&s.limit, "limit", 0, "maximum `number` of messages (default: no limit; 10000 for an SQS queue)")
-	flags.DurationVar(&s.idle, "idle", defaultIdle, "stop reading a stream or queue after this long without a message; at least 2s")
+	durationFlag(flags, &s.idle, "idle", defaultIdle, "stop reading a stream or queue after this long without a message; at least 2s")
 	flags.BoolVar(&s.plainBodies, "plain-bodies", false, "each line of the file is the JSON body of a message, as kcat writes them")
 	return s
 }
@@ -130,8 +131,8 @@ func parseOffsets(flag, value string) (offsets, error) {
 }
 
 // bound converts a time or offsets to a position in a topic.
-func bound(at timeFlag, o offsets, src endpoint, now time.Time) kafka.Bound {
-	b := kafka.Bound{Time: at.at(now), Offsets: o.each}
+func bound(at timeinput.Time, o offsets, src endpoint, now time.Time) kafka.Bound {
+	b := kafka.Bound{Time: at.At(now), Offsets: o.each}
 	if o.set && o.each == nil {
 		b.Offsets = map[int32]int64{src.partition: o.one}
 	}
@@ -218,8 +219,8 @@ func (s *rangeFlags) openStream(ctx context.Context, b *brokers, src endpoint, n
 	switch {
 	case s.first.set:
 		begin.Start, begin.Offset = rabbitmq.StreamOffset, s.first.one
-	case s.from.set:
-		begin.Start, begin.Time = rabbitmq.StreamTimestamp, s.from.at(now)
+	case s.from.IsSet():
+		begin.Start, begin.Time = rabbitmq.StreamTimestamp, s.from.At(now)
 	}
 	source, err := rabbitmq.Open(ctx, urls, src.name, &rabbitmq.Config{ClientID: "ackafter-replay", Stream: begin, Logger: b.p.logger()})
 	if err != nil {

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bufio"
 	"bytes"
 	"context"
 	"errors"
@@ -124,10 +123,16 @@ func (r *fileRange) next() (*broker.Delivery, error) {
 	if r.lines == nil {
 		r.lines = newLineReader(r.file)
 	}
-	for r.line+1 < r.until && r.lines.Scan() {
+	for r.line+1 < r.until {
+		raw, err := r.lines.next()
+		if errors.Is(err, io.EOF) {
+			break
+		} else if err != nil {
+			return nil, fmt.Errorf("%s, line %d: %w", r.path, r.line+1, err)
+		}
 		r.line++
-		r.done.Add(int64(len(r.lines.Bytes())) + 1)
-		text, err := r.lines.line()
+		r.done.Add(int64(len(raw)))
+		text, err := r.lines.check(raw)
 		if r.line < r.first || err == nil && len(bytes.TrimSpace(text)) == 0 {
 			continue
 		}
@@ -145,12 +150,6 @@ func (r *fileRange) next() (*broker.Delivery, error) {
 		d := broker.NewDelivery(neverLost, m, "", noSettler{})
 		d.Tag = fileLine(r.line)
 		return d, nil
-	}
-	switch err := r.lines.Err(); {
-	case errors.Is(err, bufio.ErrTooLong):
-		return nil, fmt.Errorf("%s, line %d: is longer than %d bytes", r.path, r.line+1, maxLine)
-	case err != nil:
-		return nil, fmt.Errorf("read %s: %w", r.path, err)
 	}
 	r.done.Store(max(r.total.Load(), r.done.Load()))
 	r.total.Store(r.done.Load())

@@ -106,8 +106,9 @@ func FuzzReplayLine(f *testing.F) {
 	f.Add([]byte{})
 	f.Fuzz(func(t *testing.T, data []byte) {
 		testenv.BoundAllocation(t, 500*len(data), func() {
-			for lines := newLineReader(bytes.NewReader(data)); lines.Scan(); {
-				if line, err := lines.line(); err == nil {
+			lines := newLineReader(bytes.NewReader(data))
+			for raw, err := lines.next(); err == nil; raw, err = lines.next() {
+				if line, err := lines.check(raw); err == nil {
 					_, _ = parseExported(line)
 				}
 			}

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"errors"
+	"fmt"
 	"io"
 	"unicode/utf8"
 
@@ -12,40 +13,72 @@ import (
 	"github.com/ackafter/ackafter/internal/jsontext"
 )
 
-// maxLine is the longest line of a replay file, in bytes.
-const maxLine = 256 << 20
+const (
+	// maxLine is the longest line of a replay file, in bytes.
+	maxLine = 256 << 20
+	// lineChunk is how much of a line is read at once.
+	lineChunk = 64 << 10
+)
+
+var (
+	errLongLine = fmt.Errorf("is longer than %d bytes", maxLine)
+	errZeroByte = errors.New("holds a zero byte, as in UTF-32 or binary data: convert the file to UTF-8")
+)
 
 // lineReader reads the lines of a file in UTF-8 or UTF-16.
 type lineReader struct {
-	*bufio.Scanner
+	text  *bufio.Reader
 	utf16 bool
 }
 
 func newLineReader(file io.Reader) *lineReader {
-	buffered := bufio.NewReader(file)
-	head, _ := buffered.Peek(2) // An error comes again with the first read.
-	var text io.Reader = buffered
-	r := &lineReader{}
+	r := &lineReader{text: bufio.NewReaderSize(file, lineChunk)}
+	head, _ := r.text.Peek(2) // An error comes again with the first read.
 	// JSON starts with ASCII, so a zero byte shows UTF-16 without a byte order mark.
+	order := unicode.LittleEndian
 	switch {
 	case len(head) < 2:
 	case string(head) == "\xff\xfe" || head[1] == 0:
-		text, r.utf16 = unicode.UTF16(unicode.LittleEndian, unicode.IgnoreBOM).NewDecoder().Reader(buffered), true
+		r.utf16 = true
 	case string(head) == "\xfe\xff" || head[0] == 0:
-		text, r.utf16 = unicode.UTF16(unicode.BigEndian, unicode.IgnoreBOM).NewDecoder().Reader(buffered), true
+		order, r.utf16 = unicode.BigEndian, true
 	}
-	r.Scanner = bufio.NewScanner(text)
-	r.Buffer(nil, maxLine)
+	if r.utf16 {
+		r.text = bufio.NewReaderSize(unicode.UTF16(order, unicode.IgnoreBOM).NewDecoder().Reader(r.text), lineChunk)
+	}
 	return r
 }
 
-// line returns the current line in UTF-8. Any line may start with a byte order mark, as
+// next returns the next line with its end, or io.EOF. It is valid until the next call. A line is kept in chunks
+// until it is complete, so one that is refused costs at most maxLine of memory.
+func (r *lineReader) next() ([]byte, error) {
+	var chunks [][]byte
+	for size := 0; ; {
+		chunk, err := r.text.ReadSlice('\n')
+		switch size += len(chunk); {
+		case size > maxLine:
+			return nil, errLongLine
+		case errors.Is(err, bufio.ErrBufferFull) && bytes.IndexByte(chunk, 0) >= 0:
+			return nil, errZeroByte
+		case errors.Is(err, bufio.ErrBufferFull):
+			chunks = append(chunks, bytes.Clone(chunk))
+		case err != nil && (size == 0 || !errors.Is(err, io.EOF)):
+			return nil, err
+		case chunks == nil:
+			return chunk, nil
+		default:
+			return bytes.Join(append(chunks, chunk), nil), nil
+		}
+	}
+}
+
+// check returns a line of next as UTF-8 without its end. Any line may start with a byte order mark, as
 // in files that were concatenated.
-func (r *lineReader) line() ([]byte, error) {
-	line := jsontext.TrimBOM(r.Bytes())
+func (r *lineReader) check(line []byte) ([]byte, error) {
+	line = jsontext.TrimBOM(bytes.TrimSuffix(bytes.TrimSuffix(line, []byte("\n")), []byte("\r")))
 	switch {
 	case bytes.IndexByte(line, 0) >= 0:
-		return nil, errors.New("holds a zero byte, as in UTF-32 or binary data: convert the file to UTF-8")
+		return nil, errZeroByte
 	case !utf8.Valid(line):
 		return nil, errors.New("is not UTF-8: convert the file, for example with iconv -f CP1252 -t UTF-8")
 	case r.utf16 && bytes.ContainsRune(line, utf8.RuneError):

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -20,6 +21,7 @@ The command changes no offset, key or message. SQS does count each read as a rec
 
 Keys are derived with the consumer's stored key definition. The database does not store
 --fingerprint, --tenant and --event-time, so pass them unless the consumer uses the defaults.
+The output warns about a flag that is missing or superfluous, if an instance has reported.
 A key that is defined in Go code cannot be derived here: call
 consumer.Plan(ctx, source, nil) in the service.
 
@@ -99,7 +101,7 @@ func (p *program) plan(ctx context.Context, planner *consumerPlanner, r *replayS
 	if report == nil {
 		return nil, err
 	}
-	return &planView{report: report, definition: planner.definition, parts: r.parts, notes: r.allNotes(), samples: samples}, err
+	return &planView{report: report, definition: planner.definition, parts: r.parts, notes: slices.Concat(planner.notes, r.allNotes()), samples: samples}, err
 }
 
 // progressLine formats a command's progress.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/internal/display"
+	"github.com/ackafter/ackafter/internal/timeinput"
 	"github.com/ackafter/ackafter/kafka"
 )
 
@@ -35,7 +36,7 @@ type rewind struct {
 	b           *brokers
 	src         endpoint
 	group       string
-	to          timeFlag
+	to          timeinput.Time
 	offset      offsets
 	dryRun, yes bool
 	noPlan      bool
@@ -80,7 +81,7 @@ func (p *program) replayRewindCommand(b *brokers) *cobra.Command {
 	}
 	flags := command.Flags()
 	flags.StringVar(&r.group, "group", "", "the consumer `group` (required)")
-	flags.StringVar(&toTime, "to-time", "", "rewind to the first message at or after this `time`: an age (90m, 36h, 7d) or RFC 3339")
+	flags.StringVar(&toTime, "to-time", "", "rewind to the first message at or after this `time`: an age (90m, 7d), a date or a time")
 	flags.StringVar(&toOffset, "to-offset", "", "rewind to this `offset`, or to per-partition offsets: 0=4711,3=12")
 	flags.BoolVar(&r.dryRun, "dry-run", false, "only show what would be done")
 	flags.BoolVar(&r.yes, "yes", false, "do not ask for confirmation")
@@ -94,7 +95,7 @@ func (r *rewind) check() error {
 	switch {
 	case r.group == "":
 		return usagef("--group: must not be empty")
-	case r.to.set == r.offset.set:
+	case r.to.IsSet() == r.offset.set:
 		return usagef("pass either --to-time or --to-offset")
 	case r.offset.set && r.offset.each == nil && r.src.partition < 0:
 		return usagef("a single offset needs a partition: name one (%s/0), or pass 0=4711,1=88", r.src.text)

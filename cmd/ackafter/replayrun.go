@@ -90,7 +90,7 @@ func (p *program) replayRunCommand(b *brokers) *cobra.Command {
 	flags := command.Flags()
 	flags.StringVar(&target, "to", "", "`target` of the copies (required)")
 	flags.StringVar(&pace, "rate", "", "maximum `rate` of messages: 50/s, 100/m, 20/h (default: no limit)")
-	flags.BoolVar(&dryRun, "dry-run", false, "read everything and publish nothing")
+	flags.BoolVar(&dryRun, "dry-run", false, "read everything and check the target, but publish nothing")
 	s = newRangeFlags(command)
 	return command
 }
@@ -106,16 +106,15 @@ func (r *replayRun) run(ctx context.Context, b *brokers, s *rangeFlags) (err err
 			return err
 		}
 	}
-	var to broker.Publisher
-	if !r.dryRun {
-		publisher, err := timed(ctx, r.program, func(ctx context.Context) (closingPublisher, error) { return b.openPublisher(ctx, r.to) })
-		if err != nil {
-			return err
-		}
-		defer func() { err = errors.Join(err, r.close(ctx, publisher.Close)) }()
-		to = publisher
+	publisher, err := timed(ctx, r.program, func(ctx context.Context) (closingPublisher, error) { return b.openPublisher(ctx, r.to, r.dryRun) })
+	if err != nil {
+		return err
 	}
-	return r.end(ctx, r.copy(ctx, to))
+	defer func() { err = errors.Join(err, r.close(ctx, publisher.Close)) }()
+	if r.dryRun {
+		return r.end(ctx, r.copy(ctx, nil))
+	}
+	return r.end(ctx, r.copy(ctx, publisher))
 }
 
 // close calls a Close method within --timeout, even after a signal.
@@ -216,7 +215,7 @@ type closingPublisher interface {
 }
 
 // openPublisher opens a target. After an error, the publisher must not be used.
-func (b *brokers) openPublisher(ctx context.Context, to endpoint) (closingPublisher, error) {
+func (b *brokers) openPublisher(ctx context.Context, to endpoint, dryRun bool) (closingPublisher, error) {
 	switch to.kind {
 	case onKafka:
 		addresses, cfg, err := b.kafkaSettings()
@@ -233,7 +232,7 @@ func (b *brokers) openPublisher(ctx context.Context, to endpoint) (closingPublis
 	}
 	cfg, exchange := &rabbitmq.PublisherConfig{ClientID: "ackafter-replay", Logger: b.p.logger()}, to.name
 	if to.kind == onRabbitMQ {
-		cfg.RoutingKey, exchange = to.name, ""
+		cfg.RoutingKey, cfg.CheckQueue, exchange = to.name, dryRun, "" // A real run finds out with its first message.
 	}
 	return rabbitmq.OpenPublisher(ctx, urls, exchange, cfg)
 }

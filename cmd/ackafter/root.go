@@ -4,12 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/ackafter/ackafter/inbox/inboxadmin"
 )
 
 // environmentURL is the variable that supplies the default of --database.
@@ -23,17 +26,21 @@ dashboard.
 
 The database comes from --database or ` + environmentURL + `:
   postgres://user:password@host:port/database    PostgreSQL, with any option of pgx (?sslmode=...)
+  'host=db user=app dbname=shop'                 PostgreSQL, as a connection string
   sqlite:path/to/file.db                         a SQLite file
   file:path/to/file.db?...                       a SQLite file, as a SQLite URI
 Prefer the variable when the URL holds a password: other users of the machine can
 see command lines. PGPASSWORD and ~/.pgpass work too. No command prints a
 password.
 
+A duration is written like 30s, 90m, 1h30m or 7d. A time is an age (90m, "2 days ago"), a date,
+or a date and a time, as the commands print it or in RFC 3339. Without an offset it is UTC.
+
 Exit codes:
   0  success
   1  failure: the database is unreachable, the tables are missing or have the wrong version, ...
   2  invalid command line
-  3  not found: no such key, no such parked message, nothing to retry or to discard`
+  3  not found: no such key, consumer or parked message, nothing to retry or to discard`
 
 const rootExample = `  export ` + environmentURL + `=postgres://app@db.internal/shop
   ackafter migrate up
@@ -48,7 +55,7 @@ func (p *program) rootCommand() *cobra.Command {
 		Long:              rootHelp,
 		Example:           rootExample,
 		Args:              cobra.ArbitraryArgs,
-		RunE:              needsCommand,
+		RunE:              p.runRoot,
 		SilenceErrors:     true,
 		SilenceUsage:      true,
 		PersistentPreRunE: func(command *cobra.Command, _ []string) error { return p.checkFlags(command) },
@@ -58,12 +65,22 @@ func (p *program) rootCommand() *cobra.Command {
 	flags.StringVar(&p.databaseURL, "database", "", "`URL` of the database (default: $"+environmentURL+")")
 	flags.StringVar(&p.schema, "schema", "", "PostgreSQL `schema` of the tables (default: the first of search_path)")
 	flags.BoolVar(&p.json, "json", false, "print JSON")
-	flags.DurationVar(&p.timeout, "timeout", defaultTimeout, "time limit of the command, or of each database call in commands that work in batches; must be positive")
+	durationFlag(flags, &p.timeout, "timeout", defaultTimeout, "time limit of the command, or of each database call in commands that work in batches; must be positive")
+	flags.StringVar(&p.user, "user", "", "`name` that is stored with a change (default: $"+environmentUser+", or the system's user)")
+	durationFlag(flags, &p.actionRetention, "action-retention", inboxadmin.DefaultActionRetention, "how long the record of a change is kept; must be positive")
+	root.Flags().Bool("version", false, `print the version, like "ackafter version"`)
 	root.AddCommand(p.migrateCommand(), p.checkCommand(), p.showCommand(), p.deadCommand(), p.purgeCommand(), p.statsCommand(), p.forgetCommand(), p.versionCommand())
-	root.AddCommand(p.replayCommand(), p.pipelineCommand(), p.horizonCommand(), p.outboxCommand(), p.consumerCommand(), p.uiCommand())
+	root.AddCommand(p.replayCommand(), p.pipelineCommand(), p.horizonCommand(), p.outboxCommand(), p.consumerCommand(), p.uiCommand(), p.actionsCommand())
 	root.AddCommand(p.pauseCommands()...)
 	p.completeConsumers(root)
 	return root
+}
+
+func (p *program) runRoot(command *cobra.Command, args []string) error {
+	if command.Flags().Changed("version") && len(args) == 0 {
+		return p.showVersion()
+	}
+	return needsCommand(command, args)
 }
 
 // completeConsumers completes --consumer from the database, in command and its subcommands.
@@ -93,6 +110,13 @@ func (p *program) completeConsumers(command *cobra.Command) {
 func (p *program) checkFlags(command *cobra.Command) error {
 	if p.timeout <= 0 {
 		return usagef("--timeout %v: must be positive", p.timeout)
+	}
+	if p.actionRetention <= 0 {
+		return usagef("--action-retention %v: must be positive", p.actionRetention)
+	}
+	// The other commands with this flag treat an unknown name themselves.
+	if f := command.Flags().Lookup("consumer"); f != nil && !slices.Contains([]string{"check", "plan", "rewind", "reset", "stats"}, command.Name()) {
+		p.consumer = f.Value.String()
 	}
 	var err error
 	command.Flags().Visit(func(f *pflag.Flag) {

@@ -93,7 +93,7 @@ func TestUsageErrors(t *testing.T) {
 		"dead list --after -1":                     "--after -1: must not be negative",
 		"dead list --all --state dead":             "--all cannot be used with --state",
 		"dead list --group --after 1":              "--after cannot be used with --group",
-		"dead list --since yesterday":              `--since "yesterday": must be an age (90m, 36h, 7d) or a time`,
+		"dead list --since soon":                   `--since "soon": must be an age (90m, 36h, 7d) or a time`,
 		"dead list --since -1h":                    `--since "-1h": must be an age`,
 		"dead list --since 0s":                     `--since "0s": must be an age`,
 		"dead list --before 200000d":               `--before "200000d": must be an age`,
@@ -258,7 +258,7 @@ func TestVersion(t *testing.T) {
 	t.Parallel()
 	var b strings.Builder
 	newVersionView(nil).text(&b)
-	if want := "ackafter unknown\ntables version 9\n"; b.String() != want {
+	if want := "ackafter unknown\ntables version 10\n"; b.String() != want {
 		t.Errorf("got %q, want %q", b.String(), want)
 	}
 	b.Reset()
@@ -266,8 +266,8 @@ func TestVersion(t *testing.T) {
 		GoVersion: "go1.26.0", Main: debug.Module{Version: "v0.1.0"},
 		Settings: []debug.BuildSetting{{Key: "vcs.revision", Value: "abc"}, {Key: "vcs.modified", Value: "true"}},
 	}).text(&b)
-	if want := "ackafter v0.1.0\nrevision abc, with changes\nbuilt with go1.26.0\ntables version 9\n"; b.String() != want {
+	if want := "ackafter v0.1.0\nrevision abc, with changes\nbuilt with go1.26.0\ntables version 10\n"; b.String() != want {
 		t.Errorf("got %q, want %q", b.String(), want)
 	}
-	(&terminal{t: t}).run("version").expect(t, exitOK, "ackafter ", "tables version 9")
+	(&terminal{t: t}).run("version").expect(t, exitOK, "ackafter ", "tables version 10")
 }

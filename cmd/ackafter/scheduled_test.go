@@ -51,12 +51,12 @@ func TestVersion8Tables(t *testing.T) {
 	t.Parallel()
 	onBoth(t, func(t *testing.T, term *terminal) {
 		backlog(term)
-		term.exec(downFile(t, "0009_flow"))
+		term.exec(downFile(t, "0010_oncall"), downFile(t, "0009_flow"))
 		term.run("outbox", "list", "--scheduled").expect(t, exitFailure, "needs version 9", "run `ackafter migrate up`")
 		term.run("check").lacks(t, "tables_", "inbox_scheduled", "inbox_pauses")
 		term.run("forget", "A1|paid", "--note", "jo", "--yes").expect(t, exitOK, "erased: 1 outbox message")
 		term.run("migrate", "down").expect(t, exitFailure, "3 unpublished outbox messages")
-		term.run("migrate", "up").expect(t, exitOK, "from version 8 to 9")
+		term.run("migrate", "up").expect(t, exitOK, "from version 8 to 10")
 	})
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/timeinput"
 )
 
 // anyState is the --state of all parked messages.
@@ -34,7 +35,7 @@ type selection struct {
 	// states are the values that --state accepts.
 	states []string
 
-	from, until timeFlag
+	from, until timeinput.Time
 }
 
 // selectFlags adds the flags to command. The first of states is the default of
@@ -45,12 +46,12 @@ func selectFlags(command *cobra.Command, limit int, limitHelp string, states ...
 	flags.StringVar(&s.consumer, "consumer", "", "only this `consumer` (default: all)")
 	flags.StringVar(&s.tenant, "tenant", "", "only this `tenant` (default: all)")
 	flags.StringVar(&s.key, "key", "", "only this message `key` (default: all)")
-	flags.StringVar(&s.lane, "lane", "", "only this `lane`, as printed by \"dead show\" (default: all)")
+	flags.StringVar(&s.lane, "lane", "", "only this `lane`, as printed by \"dead show --body\" (default: all)")
 	flags.StringVar(&s.state, "state", states[0], "only in this `state`: "+strings.Join(states, ", "))
 	flags.StringVar(&s.reason, "reason", "", "only for this `reason`: "+quotedList(reasons)+" (default: all)")
 	flags.StringVar(&s.failure, "failure", "", "only this `failure`, as printed by \"dead list --group\" (default: all)")
 	flags.StringVar(&s.text, "error", "", "only messages whose error contains this `text` (default: all)")
-	flags.StringVar(&s.since, "since", "", "only messages parked at this `time` or later: an age (90m, 36h, 7d) or RFC 3339 (default: all)")
+	flags.StringVar(&s.since, "since", "", "only messages parked at this `time` or later: an age (90m, 7d), a date or a time (default: all)")
 	flags.StringVar(&s.before, "before", "", "only messages parked before this `time`, in the format of --since (default: all)")
 	flags.IntVar(&s.limit, "limit", limit, limitHelp)
 	flags.Int64Var(&s.after, "after", 0, "continue after this `id`")
@@ -92,48 +93,12 @@ func (s *selection) check() (err error) {
 func (s *selection) filter(now time.Time) driver.ParkedFilter {
 	f := driver.ParkedFilter{
 		Consumer: s.consumer, Tenant: s.tenant, MessageKey: s.key, Lane: s.lane, State: driver.ParkedState(s.state), Reason: inbox.Reason(s.reason),
-		Failure: s.failure, Error: s.text, Since: s.from.at(now), Before: s.until.at(now), After: s.after,
+		Failure: s.failure, Error: s.text, Since: s.from.At(now), Before: s.until.At(now), After: s.after,
 	}
 	if s.state == anyState {
 		f.State = ""
 	}
 	return f
-}
-
-// timeFlag is an absolute time or an age. The zero value means unset.
-type timeFlag struct {
-	time time.Time
-	ago  time.Duration
-	set  bool
-}
-
-func (w timeFlag) at(now time.Time) time.Time {
-	if w.set && w.time.IsZero() {
-		return now.Add(-w.ago)
-	}
-	return w.time
-}
-
-// parseTimeFlag parses a flag's value. An empty value means unset.
-func parseTimeFlag(flag, value string) (timeFlag, error) {
-	if value == "" {
-		return timeFlag{}, nil
-	}
-	if t, err := time.Parse(time.RFC3339, value); err == nil {
-		return timeFlag{time: t, set: true}, nil
-	}
-	d, err := time.ParseDuration(value)
-	if days, isDays := strings.CutSuffix(value, "d"); isDays {
-		const day, maxDays = 24 * time.Hour, int(math.MaxInt64 / (24 * time.Hour))
-		var n int
-		if n, err = strconv.Atoi(days); err == nil && n <= maxDays {
-			d = time.Duration(n) * day
-		}
-	}
-	if err != nil || d <= 0 {
-		return timeFlag{}, usagef("--%s %q: must be an age (90m, 36h, 7d) or a time (%s)", flag, value, "2026-01-31T08:00:00Z")
-	}
-	return timeFlag{ago: d, set: true}, nil
 }
 
 // parseIDs parses the ids of parked messages.

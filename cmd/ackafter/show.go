@@ -14,7 +14,7 @@ import (
 
 const showHelp = `Show how a message key was first handled: by which consumer and worker, when, from
 which source position, and with what result. The key's parked messages and dead letters
-are listed too.
+are listed too, and so are the actions of operators. A webhook is also found by its event id.
 
 KEY is the business key as stored. Its parts are joined by "|", and a "|" or "\" inside
 a part is escaped with "\", so quote it for the shell. By default the command searches all
@@ -88,9 +88,15 @@ func (p *program) showKey(ctx context.Context, db *database, f inboxadmin.KeyFil
 	if err != nil {
 		return err
 	}
-	v := &keyView{key: f.MessageKey, records: history.Records, parked: history.Parked, similar: history.Similar, now: now, full: full}
+	if events := history.Similar.Keys; history.Similar.Match == inboxadmin.MatchEvent && len(events) == 1 {
+		f.MessageKey = events[0].MessageKey
+		if history, err = db.admin.History(ctx, f); err != nil {
+			return err
+		}
+	}
+	v := &keyView{key: f.MessageKey, records: history.Records, parked: history.Parked, actions: history.Actions, running: history.Running, similar: history.Similar, now: now, full: full}
 	switch {
-	case len(v.records)+len(v.parked) > 0:
+	case v.known():
 		return p.show(v)
 	case len(v.similar.Keys) == 0:
 		return p.showNothing(ctx, db, f, v, "no record of the key "+searched(f)+": it was never handled, or it expired and was purged")

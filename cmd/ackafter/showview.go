@@ -19,10 +19,15 @@ type keyView struct {
 	key     string
 	records []inboxadmin.KeyRecord
 	parked  []driver.ParkedRecord
+	actions []inboxadmin.PastAction
+	running []inboxadmin.RunningKey
 	similar inboxadmin.SearchResult
 	now     time.Time
 	full    bool
 }
+
+// known reports whether the inbox has anything about the key itself.
+func (v *keyView) known() bool { return len(v.records)+len(v.parked)+len(v.actions)+len(v.running) > 0 }
 
 func (v *keyView) data() any {
 	data := struct {
@@ -31,7 +36,12 @@ func (v *keyView) data() any {
 		Parked  []parkedEntry `json:"parked"`
 		Matches []keyMatch    `json:"matches,omitempty"`
 		More    bool          `json:"more_matches,omitempty"`
-	}{v.key, []record{}, []parkedEntry{}, newKeyMatches(v.similar), hasMore(v.similar)}
+		Actions []pastAction  `json:"actions,omitempty"`
+		Running []runningKey  `json:"running,omitempty"`
+	}{v.key, []record{}, []parkedEntry{}, newKeyMatches(v.similar), hasMore(v.similar), newPastActions(v.actions, v.full), nil}
+	for _, r := range v.running {
+		data.Running = append(data.Running, runningKey{r.Consumer, r.Tenant, r.MessageKey, jsonTime(r.Since)})
+	}
 	for i := range v.records {
 		data.Records = append(data.Records, newRecord(&v.records[i], v.now, v.full))
 	}
@@ -42,8 +52,9 @@ func (v *keyView) data() any {
 }
 
 func (v *keyView) text(w io.Writer) {
-	if len(v.records)+len(v.parked) > 0 {
+	if v.known() {
 		v.history(w)
+		v.writeActions(w)
 		if len(v.similar.Keys) > 0 {
 			_, _ = fmt.Fprint(w, "\nkeys with further parts\n")
 		}
@@ -59,6 +70,9 @@ func (v *keyView) text(w io.Writer) {
 // history writes what is known about the key itself.
 func (v *keyView) history(w io.Writer) {
 	_, _ = fmt.Fprintf(w, "key %s\n", display.Printable(v.key))
+	for _, r := range v.running {
+		_, _ = fmt.Fprintf(w, "\n%s was running it at the last heartbeat of %s, since %s\n", display.Printable(owner(r.Key)), display.Printable(r.Worker), display.Moment(r.Since, v.now))
+	}
 	switch {
 	case len(v.records) == 0:
 		_, _ = fmt.Fprintln(w, "\nNo consumer has handled it.")
@@ -88,6 +102,19 @@ func (v *keyView) history(w io.Writer) {
 	if len(v.parked) > 0 {
 		_, _ = fmt.Fprint(w, "\nparked messages with this key\n")
 		writeParkedTable(w, v.parked, v.now)
+	}
+}
+
+func (v *keyView) writeActions(w io.Writer) {
+	if len(v.actions) == 0 {
+		return
+	}
+	_, _ = fmt.Fprint(w, "\nactions of operators\n")
+	writeActions(w, v.actions, v.now, false)
+	for i := range v.actions {
+		if x := &v.actions[i]; x.Original != nil && v.full {
+			_, _ = fmt.Fprintf(w, "body of message %d before the correction by %s:\n%s\n", x.ParkedID, display.Printable(x.User), indented(display.Block(x.Original), "    "))
+		}
 	}
 }
 
@@ -129,6 +156,8 @@ func (v *keyView) table(w io.Writer) {
 		handled := display.Moment(r.ProcessedAt, v.now)
 		if r.Status == inbox.StatusProcessing {
 			handled = "in progress since " + handled
+		} else if outcome := outcomeOf(r); outcome != "" {
+			handled += ", " + display.Shortened(outcome, errorLimit)
 		}
 		row(r.Consumer, r.Tenant, handled, r.Worker, display.Place(r.Source, r.Position.String()), strconv.Itoa(r.Attempts),
 			replayCount(r.Replays), resultSize(r.Result), v.parkedOf(r.Key), window(r, v.now))

@@ -1,9 +1,9 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -18,6 +18,10 @@ messages, conflicts, the age of the oldest, and running instances. --partitions 
 each source partition's horizon: how far its keys have been purged. Without --consumer,
 it also shows the outbox's backlog by destination, if the database role may read it.
 Paused consumers and destinations are listed with the reason and the start of each pause.
+
+STATE is working, idle, lagging, stuck, paused or down. It comes from the heartbeats of
+Consumer.Run, with the lag and the oldest running keys, and needs version 10 of the tables.
+It can be 10 s old, and a crash shows after 30 s.
 
 Above a million rows in PostgreSQL, key counts are estimated from a sample and marked
 with "~". All other figures are exact. Recent activity is available only for consumers
@@ -50,7 +54,7 @@ func (p *program) statsCommand() *cobra.Command {
 func (p *program) showStats(ctx context.Context, db *database, consumer string, partitions bool, now time.Time) error {
 	stats, err := db.admin.Stats(ctx, consumer)
 	if errors.Is(err, inbox.ErrNotFound) {
-		return &notFoundError{fmt.Sprintf("no consumer %q has ever run with this database", consumer)}
+		return &notFoundError{cmp.Or(db.admin.CheckConsumer(ctx, consumer), err).Error()}
 	}
 	v := &statsView{Stats: stats, partitions: partitions, now: now}
 	if err == nil && partitions {
@@ -72,6 +76,7 @@ type stats struct {
 	Horizons  []horizon       `json:"horizons,omitempty"`
 	Outbox    []outboxStats   `json:"outbox"` // null: not counted
 	Pauses    []pauseEntry    `json:"pauses"` // null: not read
+	Relays    []instance      `json:"relays"`
 }
 
 type outboxStats struct {
@@ -106,14 +111,15 @@ type consumerStats struct {
 	OutsideWindow    int64      `json:"outside_window"`
 	Duplicates       int64      `json:"duplicates_of_parked"`
 	OldestParked     *time.Time `json:"oldest_parked"`
+	consumerState
 }
 
-func newConsumerStats(c *inboxadmin.ConsumerStats) consumerStats {
+func newConsumerStats(c *inboxadmin.ConsumerStats, state inboxadmin.ConsumerState) consumerStats {
 	j := consumerStats{
 		Consumer: c.Name, KeyDefinition: c.KeyDefinition, LastSeen: jsonTime(c.LastSeen), Instances: c.Instances,
 		Keys: c.Keys, Expired: c.Expired, OldestExpiry: jsonTime(c.OldestExpiry),
 		Retry: c.Retry, Waiting: c.Waiting, Dead: c.Dead, Conflicts: c.Conflicts, OutsideWindow: c.OutsideWindow,
-		Duplicates: c.Duplicates, OldestParked: jsonTime(c.OldestParked),
+		Duplicates: c.Duplicates, OldestParked: jsonTime(c.OldestParked), consumerState: newConsumerState(&state),
 	}
 	if c.Registered && c.Retention >= 0 {
 		j.RetentionSeconds = new(c.Retention.Seconds())

@@ -56,7 +56,7 @@ func TestStats(t *testing.T) {
 		if one := term.must("stats", "--consumer", "mailer"); strings.Contains(one, "billing") || !strings.Contains(one, "inbox: 1 keys") {
 			t.Error(one)
 		}
-		term.run("stats", "--consumer", "search").expect(t, exitNotFound, `no consumer "search" has ever run`)
+		term.run("stats", "--consumer", "search").expect(t, exitNotFound, `no such consumer`)
 	})
 }
 

@@ -21,11 +21,11 @@ type statsView struct {
 
 func (s *statsView) data() any {
 	data := stats{
-		Rows: s.Keys, Estimated: s.Estimated, Bytes: s.Bytes, Consumers: []consumerStats{},
+		Rows: s.Keys, Estimated: s.Estimated, Bytes: s.Bytes, Consumers: []consumerStats{}, Relays: newInstances(s.Relays),
 		Purge: purgeStats{jsonTime(s.Purge.RecordedTo), s.Purge.Pending, s.Purge.Worker, jsonTime(s.Purge.UpdatedAt)},
 	}
 	for i := range s.Consumers {
-		data.Consumers = append(data.Consumers, newConsumerStats(&s.Consumers[i]))
+		data.Consumers = append(data.Consumers, newConsumerStats(&s.Consumers[i], s.States[s.Consumers[i].Name]))
 	}
 	for _, h := range s.horizons {
 		data.Horizons = append(data.Horizons, horizon{h.Consumer, h.Source, jsonPosition(h.Position), jsonTime(h.EventTime), jsonTime(h.UpdatedAt)})
@@ -56,6 +56,7 @@ func (s *statsView) text(w io.Writer) {
 	} else {
 		_, _ = fmt.Fprintln(w, "purge: none yet")
 	}
+	s.writeStates(w)
 	s.writePauses(w)
 	if len(s.Consumers) == 0 {
 		_, _ = fmt.Fprintln(w, "\nNo consumer has a key or a parked message in this database.")
@@ -106,6 +107,7 @@ func (s *statsView) writeHorizons(w io.Writer) {
 }
 
 func (s *statsView) writeOutbox(w io.Writer) {
+	defer s.writeRelays(w)
 	if len(s.Outbox) == 0 {
 		return
 	}

@@ -19,7 +19,7 @@ import (
 )
 
 const uiHelp = `Serve a web dashboard for the database, and print its URL. It shows each consumer's
-traffic and backlog, finds keys by their beginning, and shows their history. By default it
+state and backlog, finds keys by their beginning, and shows their history. By default it
 changes nothing and hides message bodies, headers and results. It always shows keys, tenants
 and error texts.
 
@@ -49,6 +49,7 @@ const (
 
 // uiFlags are the flags of "ui".
 type uiFlags struct {
+	allowCorrections         bool
 	listen                   string
 	hosts, accept            []string
 	allowActions, showBodies bool
@@ -65,9 +66,15 @@ func (p *program) uiCommand() *cobra.Command {
   ` + environmentUsers + `="$(cat users.txt)" ackafter ui --listen :8484 --host inbox.example.com`,
 		Args: arguments(),
 		RunE: func(command *cobra.Command, _ []string) error {
+			if f.allowCorrections && (!f.allowActions || !f.showBodies) {
+				return usagef("--allow-corrections needs --allow-actions and --show-bodies")
+			}
 			access, err := newUIAccess(f.listen, f.hosts, p.getenv(environmentUsers))
 			if err != nil {
 				return err
+			}
+			if access.operator != "" {
+				access.operator = p.userName()
 			}
 			return p.withOpenInbox(command.Context(), func(ctx context.Context, db *database, _ time.Time) error {
 				return p.runUI(ctx, db.admin, access, p.uiConfig(command, &f))
@@ -76,7 +83,8 @@ func (p *program) uiCommand() *cobra.Command {
 	}
 	flags := command.Flags()
 	flags.StringVar(&f.listen, "listen", "127.0.0.1:8484", "`address` to listen on, as HOST:PORT; port 0 selects a free one")
-	flags.BoolVar(&f.allowActions, "allow-actions", false, "let users retry and discard parked messages and resolve pipeline calls")
+	flags.BoolVar(&f.allowActions, "allow-actions", false, "let users retry and discard messages, resolve pipeline calls, and pause and resume")
+	flags.BoolVar(&f.allowCorrections, "allow-corrections", false, "let users edit the body of a dead letter; needs --allow-actions and --show-bodies")
 	flags.BoolVar(&f.showBodies, "show-bodies", false, "show message bodies, headers and stored results")
 	flags.StringSliceVar(&f.accept, "accept", nil, "report findings with these `codes` as info, such as fsync (default: none)")
 	flags.StringArrayVar(&f.hosts, "host", nil, "also accept requests for this host `name`; may be repeated")
@@ -85,7 +93,7 @@ func (p *program) uiCommand() *cobra.Command {
 
 // uiConfig returns the dashboard's settings. The default of --timeout is too long for a page that people reload.
 func (p *program) uiConfig(command *cobra.Command, f *uiFlags) inboxui.Config {
-	cfg := inboxui.Config{AllowActions: f.allowActions, ShowBodies: f.showBodies, AcceptFindings: f.accept, Logger: jsonLogger(p.stderr)}
+	cfg := inboxui.Config{AllowActions: f.allowActions, AllowCorrections: f.allowCorrections, ShowBodies: f.showBodies, AcceptFindings: f.accept, Logger: jsonLogger(p.stderr)}
 	if command.Flags().Changed("timeout") {
 		cfg.Timeout = p.timeout
 	}

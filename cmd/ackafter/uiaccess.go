@@ -92,7 +92,7 @@ func parseHost(host string) (string, error) {
 // parseUsers names a wrong entry only by its number: any part of it may belong to a password.
 func parseUsers(text string) (users [][sha256.Size]byte, err error) {
 	numbers := map[string]int{}
-	for i, entry := range strings.Fields(text) {
+	for i, entry := range strings.Fields(strings.ReplaceAll(text, "\uFEFF", "")) { // An editor may have added a byte order mark.
 		name, password, _ := strings.Cut(entry, ":")
 		switch {
 		case name == "" || password == "":

@@ -16,6 +16,8 @@ func (p *program) undo(ctx context.Context, f *forgetFlags, keys []string) error
 		return usagef("--undo needs KEY and --consumer")
 	case f.keys:
 		return usagef("--undo cannot be used with --keys")
+	case f.prefix:
+		return usagef("--undo cannot be used with --prefix")
 	}
 	if err := f.check(); err != nil {
 		return err
@@ -28,7 +30,7 @@ func (p *program) undo(ctx context.Context, f *forgetFlags, keys []string) error
 		line.KeyHashes = append(line.KeyHashes, keyHash(key))
 	}
 	return p.withInbox(ctx, func(ctx context.Context, db *database, now time.Time) error {
-		done, err := db.admin.Undo(ctx, inboxadmin.UndoRequest{Consumer: f.consumer, Tenant: f.tenant, MessageKeys: keys, DryRun: !f.yes})
+		done, err := p.actingUnless(ctx, !f.yes, db, f.note).Undo(ctx, inboxadmin.UndoRequest{Consumer: f.consumer, Tenant: f.tenant, MessageKeys: keys, DryRun: !f.yes})
 		return p.reportRepair(&f.confirmation, &line, now, undoneView{newRepairedView(done, f.yes)}, err)
 	})
 }

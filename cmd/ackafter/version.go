@@ -16,11 +16,13 @@ func (p *program) versionCommand() *cobra.Command {
 		Short:   "Print the version of this program and of its table schema",
 		Example: "  ackafter version\n  ackafter version --json",
 		Args:    arguments(),
-		RunE: func(*cobra.Command, []string) error {
-			info, _ := debug.ReadBuildInfo()
-			return p.show(newVersionView(info))
-		},
+		RunE:    func(*cobra.Command, []string) error { return p.showVersion() },
 	}
+}
+
+func (p *program) showVersion() error {
+	info, _ := debug.ReadBuildInfo()
+	return p.show(newVersionView(info))
 }
 
 // versionView is what "version" shows.

@@ -110,6 +110,12 @@ type Sealer interface {
 	Sealed() bool
 }
 
+// SkipRecorder is implemented by batches that store why a handler skipped its message, for operators.
+type SkipRecorder interface {
+	// Skipped makes Commit store reason with the key of entry i, which was finished with ok.
+	Skipped(i int, reason string)
+}
+
 // Chainer is implemented by batches that can begin the next transaction in the round trip of
 // their COMMIT.
 type Chainer[Tx any] interface {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/internal/names"
+	"github.com/ackafter/ackafter/internal/process"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
@@ -60,7 +61,7 @@ type ClaimOption func(*Claim)
 // NewClaim turns the arguments of Store.Claim or Store.SaveResult into a Claim with defaults.
 // The error names the invalid argument and never contains the key.
 func NewClaim(consumer, key string, opts ...ClaimOption) (Claim, error) {
-	c := Claim{Key: Key{Consumer: consumer, MessageKey: key}, Attempt: 1, Retention: DefaultRetention, Worker: names.DefaultWorker()}
+	c := Claim{Key: Key{Consumer: consumer, MessageKey: key}, Attempt: 1, Retention: DefaultRetention, Worker: process.Name()}
 	for _, o := range opts {
 		if o != nil {
 			o(&c)

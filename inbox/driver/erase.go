@@ -5,8 +5,8 @@ import (
 	"errors"
 )
 
-// Eraser is implemented by stores that can erase personal data: stored results, the bodies,
-// headers and error texts of parked messages, and unpublished outbox messages.
+// Eraser is implemented by stores that can erase personal data: stored results and steps, the bodies,
+// headers and error texts of parked messages, their copies in stored actions, and unpublished outbox messages.
 type Eraser interface {
 	// Erase erases up to r.Limit rows of each kind, each kind in its own transaction. Call it until
 	// Left is false. It does not see uncommitted claims.
@@ -23,6 +23,10 @@ type EraseRequest struct {
 	// MessageKey is the key's full text, of any length.
 	MessageKey string
 
+	// Prefix also selects the keys that have further parts after MessageKey, as "4711|paid" has after "4711".
+	// MessageKey must then have at most 124 bytes.
+	Prefix bool
+
 	Tenant, Consumer string
 
 	// Keys also deletes the keys and the parked rows. A message that comes again then counts as new,
@@ -37,11 +41,16 @@ type EraseRequest struct {
 	Limit int
 }
 
+// maxPrefix and a separator stay readable in the stored form of a long key.
+const maxPrefix = 124
+
 // Validate returns an error that names the invalid field.
 func (r *EraseRequest) Validate() error {
 	switch {
 	case r.MessageKey == "" && r.Tenant == "":
 		return errors.New("fields MessageKey and Tenant: one of them must be set")
+	case r.Prefix && (r.MessageKey == "" || len(r.MessageKey) > maxPrefix):
+		return errors.New("field MessageKey: must have 1 to 124 bytes with Prefix")
 	case r.Limit < 1:
 		return errors.New("field Limit: must be at least 1")
 	}
@@ -50,7 +59,7 @@ func (r *EraseRequest) Validate() error {
 
 // OutboxFilter selects the outbox messages that r erases: those of the tenant, or that the key caused.
 func (r *EraseRequest) OutboxFilter() OutboxFilter {
-	return OutboxFilter{Key: Key{Tenant: r.Tenant, Consumer: r.Consumer, MessageKey: r.MessageKey}}
+	return OutboxFilter{Key: Key{Tenant: r.Tenant, Consumer: r.Consumer, MessageKey: r.MessageKey}, Prefix: r.Prefix}
 }
 
 // Erased is the result of Eraser.Erase.
@@ -59,10 +68,14 @@ type Erased struct {
 	Keys    int // deleted keys or, if there was none, other rows about them
 	Parked  int // erased parked messages
 	Outbox  int // deleted outbox messages
+	Steps   int // erased steps of pipelines
+	Actions int // stored actions of operators whose error and original body were erased, or that were deleted
 
 	// OutboxDenied means that the outbox or its scheduled messages were skipped, because the database role may
 	// not read them.
 	OutboxDenied bool
+	// ActionsDenied means the same for the stored actions and the reports of instances.
+	ActionsDenied bool
 
 	// Busy is how many parked messages and keys were skipped because they are in progress.
 	Busy int

@@ -150,6 +150,8 @@ type OutboxFilter struct {
 	BrokerKey []byte
 	// Key is the tenant, and the consumer and key of the causing message. Empty parts match every row.
 	Key
+	// Prefix applies to Key.MessageKey as in EraseRequest.
+	Prefix bool
 	// Refused selects the messages that the broker has refused at least once.
 	Refused bool
 	// Scheduled selects the rows that a Scheduler has not moved yet, instead of the others. They have ids of

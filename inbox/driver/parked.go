@@ -29,7 +29,7 @@ type Parked struct {
 	Error string
 
 	// Failure groups similar failures. It is a hash of the reason and of the error without its
-	// numbers, ids and quoted parts. It is empty for a message that has not failed.
+	// numbers, ids, e-mail addresses and quoted parts. It is empty for a message that has not failed.
 	Failure string
 
 	// Attempts is how many attempts have failed.

@@ -22,6 +22,9 @@ type Activity struct {
 	// Handled has the counts by consumer. A registered consumer is missing only if its keys cannot be
 	// counted: it keeps them for ever, and the table has more than ReadLimit rows.
 	Handled map[string][]int64
+	// Failed counts the messages that were parked after a failure in each interval and still are, among the newest
+	// ReadLimit parked ones. A consumer without any is missing.
+	Failed map[string][]int64
 }
 
 // Activity counts the keys that were handled in the last period, in up to 60 intervals. It counts only
@@ -50,31 +53,43 @@ func (a *Admin) activity(ctx context.Context, period time.Duration) (v Activity,
 		return v, err
 	}
 	covered := max(now.Sub(recent.since), 0)
-	v = Activity{Step: roundStep(covered), Shortened: covered < period, Handled: map[string][]int64{}}
+	v = Activity{Step: roundStep(covered), Shortened: covered < period, Handled: map[string][]int64{}, Failed: map[string][]int64{}}
 	v.Intervals = int(covered / v.Step)
 	v.Start = now.Truncate(v.Step).Add(-time.Duration(v.Intervals-1) * v.Step).UTC()
 	for consumer := range recent.retentions {
 		v.Handled[consumer] = make([]int64, v.Intervals)
 	}
 	where, args := recent.condition(a, a.timeArg(v.Start), v.Step.Microseconds())
-	interval := `cast(floor(date_part('epoch', i.processed_at - $1) * 1000000 / cast($2 as bigint)) as bigint)`
-	if a.sqlite {
-		interval = `(i.processed_at - $1) / $2`
+	count := func(counts map[string][]int64, includes func(consumer string) bool) func(*sql.Rows) error {
+		return func(rows *sql.Rows) error {
+			var consumer string
+			var i, n int64
+			if err := rows.Scan(&consumer, &i, &n); err != nil || i >= int64(v.Intervals) || !includes(consumer) {
+				return err
+			}
+			if counts[consumer] == nil {
+				counts[consumer] = make([]int64, v.Intervals)
+			}
+			counts[consumer][i] = n
+			return nil
+		}
 	}
-	err = a.query(ctx, `select i.consumer, `+interval+`, count(*) from @inbox as i
-where (`+where+`) and i.processed_at >= $1 and i.status = 'done' group by 1, 2`, func(rows *sql.Rows) error {
-		var consumer string
-		var i, n int64
-		if err := rows.Scan(&consumer, &i, &n); err != nil || i >= int64(v.Intervals) || !recent.includes(consumer) {
-			return err
-		}
-		if v.Handled[consumer] == nil {
-			v.Handled[consumer] = make([]int64, v.Intervals)
-		}
-		v.Handled[consumer][i] = n
-		return nil
-	}, args...)
-	return v, err
+	if err = a.query(ctx, `select i.consumer, `+a.interval("i.processed_at")+`, count(*) from @inbox as i
+where (`+where+`) and i.processed_at >= $1 and i.status = 'done' group by 1, 2`, count(v.Handled, recent.includes), args...); err != nil {
+		return v, err
+	}
+	return v, a.query(ctx, `select p.consumer, `+a.interval("p.parked_at")+`, count(*)
+from (select consumer, parked_at, state, attempts from @inbox_parked order by id desc limit $3) as p
+where p.parked_at >= $1 and (p.state = 'dead' or p.state = 'retry' and p.attempts > 0) group by 1, 2`,
+		count(v.Failed, func(string) bool { return true }), a.timeArg(v.Start), v.Step.Microseconds(), ReadLimit)
+}
+
+// interval returns the number of the interval that has the time in a column. They begin at $1 and last $2 microseconds.
+func (a *Admin) interval(column string) string {
+	if a.sqlite {
+		return `(` + column + ` - $1) / $2`
+	}
+	return `cast(floor(date_part('epoch', ` + column + ` - $1) * 1000000 / cast($2 as bigint)) as bigint)`
 }
 
 // roundStep returns the shortest round duration that divides period into at most maxIntervals.

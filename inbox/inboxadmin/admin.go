@@ -30,19 +30,27 @@ type Config struct {
 	// Clock replaces the database's clock in Now and the methods that compare with it, for tests.
 	// It may be called concurrently. Nil: the database's clock.
 	Clock func() time.Time
+
+	// ActionRetention is how long the actions that this Admin stores are kept; see Admin.As. Zero selects
+	// DefaultActionRetention. Negative is an error.
+	ActionRetention time.Duration
 }
 
 // Admin operates on the inbox tables of one database. Its methods may be called concurrently, also
 // while consumers run. They return when their context ends, so give it a deadline. Their errors
 // wrap those of the store or the database driver. An Admin holds nothing that needs closing.
 type Admin struct {
-	store   operatorStore
-	outbox  outboxStore   // nil if the store has none
-	pauser  driver.Pauser // likewise
-	db      *sql.DB
-	sqlite  bool
-	dialect *sqlstore.Dialect
-	cfg     Config
+	store     operatorStore
+	outbox    outboxStore             // nil if the store has none
+	pauser    driver.Pauser           // likewise
+	instances driver.InstanceRecorder // likewise
+	pool      sqlstore.DB             // the store's; nil if a wrapper hides it
+	db        *sql.DB
+	sqlite    bool
+	dialect   *sqlstore.Dialect
+	cfg       Config
+	// user and note are the arguments of As.
+	user, note string
 
 	// resolve is pipeline.Resolve on the store, which keeps Tx out of Admin's type.
 	resolve func(ctx context.Context, key inbox.Key, step string, o pipeline.Outcome) error
@@ -83,11 +91,18 @@ func New[Tx any](store inbox.Store[Tx], db *sql.DB, cfg *Config) (*Admin, error)
 	a := &Admin{store: full, db: db}
 	a.outbox, _ = store.(outboxStore)
 	a.pauser, _ = store.(driver.Pauser)
+	a.instances, _ = store.(driver.InstanceRecorder)
+	if s, ok := store.(sqlstore.Embedder); ok {
+		a.pool = sqlstore.DBOf(s)
+	}
 	a.resolve = func(ctx context.Context, key inbox.Key, step string, o pipeline.Outcome) error {
 		return pipeline.Resolve(ctx, full, key, step, o)
 	}
 	if cfg != nil {
 		a.cfg = *cfg
+	}
+	if a.cfg.ActionRetention < 0 {
+		return nil, fmt.Errorf("inboxadmin: config: ActionRetention = %v: must not be negative", a.cfg.ActionRetention)
 	}
 	// Of the two supported databases, only SQLite has a single writer.
 	if s, ok := store.(driver.SingleWriter); ok {

@@ -81,8 +81,10 @@ func testStats(t *testing.T, r rig) {
 	stats, err := r.Stats(t.Context(), "stats")
 	noError(t, err)
 	consumer := inboxadmin.Consumer{Name: "stats", KeyDefinition: "json:id;v1", Retention: day, LastSeen: r.start.UTC()}
+	beating := consumer
+	beating.LastSeen = r.ago(-time.Minute).UTC()
 	equal(t, "stats", stats, inboxadmin.Stats{PausesRead: true, Keys: 3, Bytes: max(stats.Bytes, 1), Consumers: []inboxadmin.ConsumerStats{{
-		Consumer: consumer, Registered: true, Instances: 1, Keys: 3, Expired: 1, OldestExpiry: r.ago(day).UTC(),
+		Consumer: beating, Registered: true, Instances: 1, Keys: 3, Expired: 1, OldestExpiry: r.ago(day).UTC(),
 		LastMinute: 1, LastHour: 2, Dead: 1, Conflicts: 1, OldestParked: r.ago(time.Hour).UTC(),
 	}}})
 	consumers, err := r.Consumers(t.Context())

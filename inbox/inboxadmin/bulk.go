@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
@@ -42,6 +43,17 @@ type BulkRequest struct {
 	// Limit is the maximum number of messages, not counting those that are skipped for their state or
 	// reason. Zero or negative: no limit.
 	Limit int
+
+	// Through leaves out the messages with a higher id. Unlike Limit, it selects no others if the request is repeated.
+	// See Preview.LastID. Zero: no limit.
+	Through int64
+
+	// Shown is when an operator saw the selection, by Admin.Now. Messages that have been retried or have failed since are left
+	// out, so a repeated request does not retry them twice. Zero: none is left out.
+	Shown time.Time
+
+	// KeepOutsideWindow makes Retry treat dead letters that are outside the window like conflicts; see SkipConflict.
+	KeepOutsideWindow bool
 
 	// DryRun only counts and groups the messages.
 	DryRun bool
@@ -96,6 +108,8 @@ const (
 	// inspect first. Retry skips them unless the request names their ids or sets Filter.Reason.
 	SkipConflict       SkipReason = "conflict"
 	SkipEffectsUnknown SkipReason = "effects unknown"
+	// SkipOutsideWindow is the same for BulkRequest.KeepOutsideWindow.
+	SkipOutsideWindow SkipReason = "outside window"
 )
 
 // normalize sorts a copy of the ids, and checks the fields that Apply and Estimate both use.
@@ -127,6 +141,8 @@ func (r *BulkRequest) skipReason(state driver.ParkedState, reason inbox.Reason) 
 		return SkipConflict
 	case reason == inbox.ReasonEffectsUnknown:
 		return SkipEffectsUnknown
+	case reason == inbox.ReasonOutsideWindow && r.KeepOutsideWindow:
+		return SkipOutsideWindow
 	}
 	return ""
 }

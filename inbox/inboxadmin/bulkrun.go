@@ -1,12 +1,14 @@
 package inboxadmin
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 )
 
 // pageSize is the maximum number of rows that Apply reads or changes at once.
@@ -14,11 +16,12 @@ const pageSize = 500
 
 // bulkRun is the state of one call of Apply.
 type bulkRun struct {
-	admin  *Admin
-	req    BulkRequest
-	now    time.Time
-	taken  int // messages that count towards Limit
-	result BulkResult
+	admin   *Admin
+	req     BulkRequest
+	now     time.Time
+	records bool // the actions are stored
+	taken   int  // messages that count towards Limit
+	result  BulkResult
 }
 
 func newBulkRun(a *Admin, r BulkRequest) *bulkRun {
@@ -34,7 +37,9 @@ func newBulkRun(a *Admin, r BulkRequest) *bulkRun {
 
 func (b *bulkRun) run(ctx context.Context) error {
 	err := b.req.Intercept(ctx, 0, func(ctx context.Context) (err error) {
-		b.now, err = b.admin.Now(ctx)
+		if b.now, err = b.admin.Now(ctx); err == nil && !b.req.DryRun {
+			b.records, err = b.admin.records(ctx)
+		}
 		return err
 	})
 	switch {
@@ -90,13 +95,17 @@ func (b *bulkRun) list(ctx context.Context, f driver.ParkedFilter) (rows []drive
 	return rows, err
 }
 
-// applyPage applies the action to the rows that are not skipped. done reports that Limit left one out.
+// applyPage applies the action to the rows that are not skipped. done reports that Limit or Through left one out.
 func (b *bulkRun) applyPage(ctx context.Context, rows []driver.ParkedRecord) (done bool, err error) {
 	var batch []int64
 	for i := range rows {
 		row := &rows[i]
+		if b.req.Through > 0 && row.ID > b.req.Through {
+			return true, b.applyBatch(ctx, batch)
+		}
 		reason := b.req.skipReason(row.State, row.Reason)
-		if reason == "" && b.req.DryRun && row.LeasedUntil.After(b.now) {
+		shown := b.req.Shown
+		if changed := !shown.IsZero() && !cmp.Or(row.Died, row.UpdatedAt).Before(shown); reason == "" && (changed || b.req.DryRun && row.LeasedUntil.After(b.now)) {
 			reason = SkipBusy
 		}
 		if reason != "" {
@@ -129,11 +138,7 @@ func (b *bulkRun) applyBatch(ctx context.Context, ids []int64) error {
 	changed, called := 0, false
 	err := b.req.Intercept(ctx, len(ids), func(ctx context.Context) (err error) {
 		called = true
-		if b.req.Action == Retry {
-			changed, err = b.admin.store.RetryParked(ctx, ids)
-		} else {
-			changed, err = b.admin.store.DiscardParked(ctx, ids, b.req.Note)
-		}
+		changed, err = b.change(ctx, ids)
 		return err
 	})
 	if err != nil && called {
@@ -152,12 +157,46 @@ func (b *bulkRun) applyBatch(ctx context.Context, ids []int64) error {
 	return b.req.AfterBatch(ctx, sofar)
 }
 
-func (b *bulkRun) skip(reason SkipReason, n int) {
-	if i := slices.IndexFunc(b.result.Skipped, func(s Skipped) bool { return s.Reason == reason }); i >= 0 {
-		b.result.Skipped[i].Count += n
-	} else if n > 0 {
-		b.result.Skipped = append(b.result.Skipped, Skipped{Reason: reason, Count: n})
+// change applies the action to a batch, and returns how many messages it has changed.
+func (b *bulkRun) change(ctx context.Context, ids []int64) (int, error) {
+	a, r := b.admin, &b.req
+	if plain := !b.records && (r.Shown.IsZero() || a.pool == nil); plain && r.Action == Retry {
+		return a.store.RetryParked(ctx, ids)
+	} else if plain {
+		return a.store.DiscardParked(ctx, ids, r.Note)
 	}
+	var locked []int64
+	err := a.write(ctx, func(run sqlstore.Runner) (err error) {
+		if locked, err = sqlstore.LockParked(ctx, run, ids, r.Action == Retry, r.Shown); err != nil || len(locked) == 0 {
+			return err
+		}
+		writes := []sqlstore.Statement{sqlstore.RetryRows(locked, nil)}
+		if r.Action == Discard {
+			writes = sqlstore.DiscardRows(locked, r.Note, nil)
+		}
+		if b.records {
+			writes = slices.Insert(writes, 0, a.recordParked(string(r.Action), locked, false))
+		}
+		if b.records && r.Action == Discard { // A discard deletes the body, also an earlier one.
+			writes = append(writes, sqlstore.Statement{SQL: `update @inbox_actions set original = null where original is not null and parked_id {in-ids $1}
+  and message_key {in select p.message_key from @inbox_parked as p where p.id {in-ids $1}}`, Args: []any{sqlstore.IDList(locked)}})
+		}
+		return run(ctx, writes...)
+	})
+	return len(locked), err
+}
+
+func (b *bulkRun) skip(reason SkipReason, n int) {
+	b.result.Skipped = addSkipped(b.result.Skipped, reason, n)
+}
+
+func addSkipped(all []Skipped, reason SkipReason, n int) []Skipped {
+	if i := slices.IndexFunc(all, func(s Skipped) bool { return s.Reason == reason }); i >= 0 {
+		all[i].Count += n
+	} else if n > 0 {
+		all = append(all, Skipped{Reason: reason, Count: n})
+	}
+	return all
 }
 
 // addToGroup counts a row of a dry run.

@@ -3,11 +3,17 @@ package inboxadmin
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
+	"strconv"
+	"strings"
 	"time"
 
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/column"
 	"github.com/ackafter/ackafter/inbox/internal/names"
+	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 )
 
 // Consumer is the registration that a consumer stored when it started.
@@ -17,7 +23,7 @@ type Consumer struct {
 	KeyDefinition string
 	// Retention is how long it keeps keys. Negative: for ever.
 	Retention time.Duration
-	// LastSeen is when one of its processes last started or stopped.
+	// LastSeen is when one of its processes last started or stopped. In Stats, heartbeats count too.
 	LastSeen time.Time
 }
 
@@ -41,3 +47,52 @@ func (a *Admin) Consumers(ctx context.Context) ([]Consumer, error) {
 	}
 	return all, nil
 }
+
+// CheckConsumer returns nil if a consumer has run with this database, or has keys or parked messages in it. Otherwise the
+// error wraps inbox.ErrNotFound and names those that have run. For an unknown name it may read all keys.
+func (a *Admin) CheckConsumer(ctx context.Context, name string) error {
+	unknown := a.requireConsumer(ctx, name)
+	if !errors.Is(unknown, inbox.ErrNotFound) {
+		return unknown
+	}
+	parked, err := a.store.ListParked(ctx, driver.ParkedFilter{Consumer: name, Limit: 1})
+	used := len(parked) > 0
+	if err == nil && !used { // Store.Claim needs no registration.
+		err = a.queryRow(ctx, `select exists (select 1 from @inbox where consumer = $1)`, sqlstore.Text(name)).Scan(&used)
+	}
+	if err != nil || used {
+		return err
+	}
+	return unknown
+}
+
+// requireConsumer returns an error unless the consumer has run with this database.
+func (a *Admin) requireConsumer(ctx context.Context, name string) error {
+	all, err := a.Consumers(ctx)
+	if err != nil {
+		return err
+	}
+	var known []string
+	for _, c := range all {
+		if c.Name == name {
+			return nil
+		}
+		known = append(known, strconv.Quote(c.Name))
+	}
+	return &unknownConsumerError{name, known}
+}
+
+// unknownConsumerError matches inbox.ErrNotFound.
+type unknownConsumerError struct {
+	name  string
+	known []string // quoted
+}
+
+func (e *unknownConsumerError) Error() string {
+	if len(e.known) == 0 {
+		return fmt.Sprintf("no such consumer %q: no consumer has run with this database", e.name)
+	}
+	return fmt.Sprintf("no such consumer %q: the consumers of this database are %s", e.name, strings.Join(e.known, ", "))
+}
+
+func (e *unknownConsumerError) Is(target error) bool { return target == inbox.ErrNotFound }

@@ -11,11 +11,12 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/column"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
+	"github.com/ackafter/ackafter/internal/heartbeat"
 	"github.com/ackafter/ackafter/internal/outsidewindow"
 )
 
-// Findings checks the database's settings, the inbox tables, and whether a source's messages are
-// mostly refused as outside the window. It changes nothing. The most severe findings come first.
+// Findings checks the database's settings, the inbox tables, whether a source's messages are mostly refused as
+// outside the window, and whether processes use one name for different things. It changes nothing. The most severe findings come first.
 //
 // With an error it also returns the findings so far, for example with inbox.ErrNoSchema. They are
 // nil only if it could not read the settings.
@@ -29,7 +30,9 @@ func (a *Admin) Findings(ctx context.Context, r driver.AdviceRequest) ([]inbox.F
 	if err = tablesErr; err == nil {
 		var refused []inbox.Finding
 		refused, err = a.refusedSources(ctx, r.Consumer)
-		found = append(found, refused...)
+		instances, _ := a.Instances(ctx, "") // The table and its grant are optional.
+		instances = slices.DeleteFunc(instances, func(i driver.Instance) bool { return r.Consumer != "" && i.Consumer != "" && i.Consumer != r.Consumer })
+		found = append(append(found, refused...), heartbeat.Findings(instances)...)
 	}
 	inbox.SortFindings(found)
 	return found, err

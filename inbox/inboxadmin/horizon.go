@@ -33,6 +33,8 @@ func (a *Admin) ResetHorizon(ctx context.Context, consumer, source string) error
 	n, err := result.RowsAffected()
 	if err == nil && n == 0 {
 		return fmt.Errorf("inboxadmin: horizon of consumer %q for source %q: %w", consumer, source, inbox.ErrNotFound)
+	} else if err != nil {
+		return err
 	}
-	return err
+	return a.record(ctx, PastAction{Action: "horizon reset", Key: inbox.Key{Consumer: consumer}, Detail: source})
 }

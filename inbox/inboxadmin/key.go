@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"context"
 	"database/sql"
+	"encoding/json"
 	"fmt"
 	"math"
 	"slices"
+	"strings"
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
@@ -36,6 +38,10 @@ type KeyHistory struct {
 	// Similar is what Search finds for an unknown key. For a known key it has the keys with further
 	// parts, such as "4711|paid" for "4711".
 	Similar SearchResult
+	// Actions has the key's 100 newest stored actions, oldest first. It is empty if they cannot be read.
+	Actions []PastAction
+	// Running lists the processes that were handling it at their last heartbeat, unless it has been finished since.
+	Running []RunningKey
 }
 
 // KeyRecord is a row of the inbox table with its related rows.
@@ -45,11 +51,22 @@ type KeyRecord struct {
 	Steps []driver.Step
 	// Replays counts the duplicates that arrived after the key was handled.
 	Replays driver.Replays
+	// Skipped is the reason of the handler's inbox.Skip, or empty. Earlier releases did not store it.
+	Skipped string
 	// Covered reports that the horizon of its source has passed the row's position or event time.
 	Covered bool
 	// Shortened reports that the key was looked up by the shortened form in which keys of more than
 	// 512 bytes are stored. Steps and Replays are then empty, and Resolve cannot find the run.
 	Shortened bool
+}
+
+// HTTPStatus returns the status of the response that the Idempotency-Key middleware stored, or 0.
+func (r *KeyRecord) HTTPStatus() int {
+	var response struct{ Status int }
+	if kind, _, _ := strings.Cut(r.Source, ":"); kind != "http" || json.Unmarshal(r.Result, &response) != nil {
+		return 0
+	}
+	return response.Status
 }
 
 // History looks up a message key. An unknown or purged key has an empty history, and is no error.
@@ -77,6 +94,9 @@ func (a *Admin) History(ctx context.Context, f KeyFilter) (h KeyHistory, err err
 	if err := a.addRelated(ctx, f.Consumer, h.Records); err != nil {
 		return KeyHistory{}, err
 	}
+	if err := a.addOnCall(ctx, f, &h); err != nil {
+		return KeyHistory{}, err
+	}
 	match := matchLonger
 	if len(h.Records)+len(h.Parked) == 0 {
 		match = MatchBest
@@ -88,6 +108,29 @@ func (a *Admin) History(ctx context.Context, f KeyFilter) (h KeyHistory, err err
 		h.Similar.Match = MatchParts
 	}
 	return h, nil
+}
+
+// addOnCall fills the fields of h whose tables may be missing.
+func (a *Admin) addOnCall(ctx context.Context, f KeyFilter, h *KeyHistory) (err error) {
+	h.Actions, err = a.Actions(ctx, ActionFilter{Key: inbox.Key{Tenant: f.Tenant, Consumer: f.Consumer, MessageKey: f.MessageKey}})
+	if slices.Reverse(h.Actions); err != nil && !isUnavailable(err) {
+		return err
+	}
+	instances, err := a.Instances(ctx, f.Consumer)
+	if err != nil && !isUnavailable(err) {
+		return err
+	}
+	h.Running = slices.DeleteFunc(runningKeys(instances), func(k RunningKey) bool {
+		finished := func(r KeyRecord) bool {
+			return r.Tenant == k.Tenant && r.Consumer == k.Consumer && r.Status == inbox.StatusDone
+		}
+		failed := func(p driver.ParkedRecord) bool {
+			return p.Key == k.Key && p.UpdatedAt.After(k.Since) && p.LeasedUntil.IsZero()
+		}
+		return k.MessageKey != column.Stored(f.MessageKey) || f.Tenant != "" && k.Tenant != f.Tenant ||
+			slices.ContainsFunc(h.Records, finished) || slices.ContainsFunc(h.Parked, failed)
+	})
+	return nil
 }
 
 // addRelated fills the fields of records that come from other tables.
@@ -123,11 +166,12 @@ func (a *Admin) lookUp(ctx context.Context, f KeyFilter) (records []KeyRecord, s
 		if search, err = a.startSearch(ctx, SearchRequest{Text: form, Consumer: f.Consumer, Tenant: f.Tenant}); err != nil {
 			return nil, nil, err
 		}
-		err = search.readKeys(ctx, matchExact, sqlstore.RowColumns, limit, func(rows *sql.Rows) error {
+		err = search.readKeys(ctx, matchExact, sqlstore.RowColumns+`, `+sqlstore.SkipReason, limit, func(rows *sql.Rows) error {
 			var row sqlstore.Row
-			err := rows.Scan(row.Dest()...)
+			var skipped sql.NullString
+			err := rows.Scan(row.Dest(&skipped)...)
 			row.MessageKey = f.MessageKey
-			records = append(records, KeyRecord{Record: row.Record, Shortened: form != own})
+			records = append(records, KeyRecord{Record: row.Record, Skipped: skipped.String, Shortened: form != own})
 			return err
 		})
 		if err != nil {

@@ -76,20 +76,22 @@ func (r *OutboxRequest) Validate() error {
 // RetryOutbox makes the selected messages that wait for their next attempt due now, in one
 // transaction, and returns their number. Its errors are those of r.Validate and ListOutbox.
 func (a *Admin) RetryOutbox(ctx context.Context, r OutboxRequest) (int, error) {
-	return a.changeOutbox(ctx, r, outboxStore.RetryOutbox, true)
+	return a.changeOutbox(ctx, r, Retry)
 }
 
 // DiscardOutbox deletes the selected messages in one transaction, and returns their number. They are
 // never published, unless a relay has already read them. The messages behind them in their lanes
 // continue. Its errors are those of r.Validate and ListOutbox.
 func (a *Admin) DiscardOutbox(ctx context.Context, r OutboxRequest) (int, error) {
-	return a.changeOutbox(ctx, r, outboxStore.DiscardOutbox, false)
+	return a.changeOutbox(ctx, r, Discard)
 }
 
-type outboxChange func(outboxStore, context.Context, driver.OutboxFilter, int) (int, error)
-
-// changeOutbox applies change, or counts its rows. onlyWaiting says that it needs a RetryAt.
-func (a *Admin) changeOutbox(ctx context.Context, r OutboxRequest, change outboxChange, onlyWaiting bool) (n int, err error) {
+// changeOutbox applies an action, or counts its rows.
+func (a *Admin) changeOutbox(ctx context.Context, r OutboxRequest, action Action) (n int, err error) {
+	change, onlyWaiting := outboxStore.DiscardOutbox, action == Retry
+	if action == Retry {
+		change = outboxStore.RetryOutbox
+	}
 	if r.Limit <= 0 {
 		r.Limit = math.MaxInt
 	}
@@ -99,7 +101,17 @@ func (a *Admin) changeOutbox(ctx context.Context, r OutboxRequest, change outbox
 	case a.lacksOutbox(&r.Filter):
 		return 0, errNoOutbox
 	case !r.DryRun:
-		return change(a.outbox, ctx, r.Filter, r.Limit)
+		if n, err = change(a.outbox, ctx, r.Filter, r.Limit); err != nil || n == 0 {
+			return n, err
+		}
+		past := PastAction{Action: "outbox " + string(action), Key: r.Filter.Key, Destination: r.Filter.Destination, Detail: fmt.Sprint("messages: ", n)}
+		if r.Filter.Scheduled {
+			past.Detail = "scheduled " + past.Detail
+		}
+		if len(r.Filter.IDs) > 0 {
+			past.Detail += fmt.Sprint(", of the ids ", r.Filter.IDs)
+		}
+		return n, a.record(ctx, past)
 	}
 	const page = 20_000 // Large, because each page may scan the table.
 	for {

@@ -5,9 +5,11 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/column"
+	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 )
 
 // ListParked returns one page of parked messages in id order, without bodies and headers. For the
@@ -40,28 +42,36 @@ type Failures struct {
 // Failures is GroupParked with a bounded cost: it groups only the newest ReadLimit messages in a state.
 // An empty consumer means all. limit is the maximum number of groups; zero or negative: 100. An empty
 // or unknown state is an error.
-func (a *Admin) Failures(ctx context.Context, consumer string, state driver.ParkedState, limit int) (f Failures, err error) {
+func (a *Admin) Failures(ctx context.Context, consumer string, state driver.ParkedState, limit int) (Failures, error) {
+	return a.FailuresOf(ctx, driver.ParkedFilter{Consumer: consumer, State: state, Limit: limit})
+}
+
+// FailuresOf is Failures for the messages that a filter selects. Its Limit is the maximum number of groups.
+func (a *Admin) FailuresOf(ctx context.Context, filter driver.ParkedFilter) (f Failures, err error) {
+	state := filter.State
 	if state == "" {
 		return f, errors.New("inboxadmin: State: must be set")
 	}
 	if err := checkState(state); err != nil {
 		return f, err
 	}
-	limit = pageLimit(limit)
+	filter.State = ""
+	where, args := sqlstore.ParkedCondition(&filter, nil, time.Time{})
+	rows, groups := fmt.Sprint("$", len(args)+1), fmt.Sprint("$", len(args)+2)
 	// The state is a literal, so that a cached plan can use a partial index. checkState has checked it.
 	err = a.query(ctx, `select g.failure, g.consumer, g.reason, coalesce((select p.error from @inbox_parked as p where p.id = g.last_id), ''),
-  g.n, g.first_at, g.last_at, g.total >= $2, g.group_count > $3
+  g.n, g.first_at, g.last_at, g.total >= `+rows+`, g.group_count > `+groups+`
 from (select failure, consumer, reason, count(*) as n, min(parked_at) as first_at, max(parked_at) as last_at, max(id) as last_id,
     sum(count(*)) over () as total, count(*) over () as group_count
-  from (select id, failure, consumer, reason, parked_at from @inbox_parked where state = '`+string(state)+`' and `+selectedConsumer+`
-    order by id desc limit $2) as newest
-  group by failure, consumer, reason order by n desc, last_id desc limit $3) as g
+  from (select id, failure, consumer, reason, parked_at from @inbox_parked as p where state = '`+string(state)+`' and `+where+`
+    order by id desc limit `+rows+`) as newest
+  group by failure, consumer, reason order by n desc, last_id desc limit `+groups+`) as g
 order by g.n desc, g.last_id desc`, func(rows *sql.Rows) error {
 		g := driver.ParkedGroup{State: state}
 		err := rows.Scan(&g.Failure, &g.Consumer, &g.Reason, &g.Error, &g.Count, (*column.Time)(&g.First), (*column.Time)(&g.Last), &f.Capped, &f.More)
 		f.Groups = append(f.Groups, g)
 		return err
-	}, consumer, int64(ReadLimit), int64(limit))
+	}, append(args, int64(ReadLimit), int64(pageLimit(filter.Limit)))...)
 	if err != nil {
 		return Failures{}, fmt.Errorf("inboxadmin: group the parked messages: %w", err)
 	}

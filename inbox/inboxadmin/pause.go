@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 	"unicode"
@@ -16,7 +15,6 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/names"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
-	"github.com/ackafter/ackafter/internal/sqlstate"
 )
 
 const maxPauseNote = 500
@@ -43,7 +41,7 @@ func (a *Admin) Pause(ctx context.Context, consumer string, length time.Duration
 	if err != nil {
 		return driver.Pause{}, fmt.Errorf("inboxadmin: pause consumer %q: %w", consumer, err)
 	}
-	return p, nil
+	return p, a.recordPause(ctx, &p)
 }
 
 // Resume ends the pause that Pause has stored, and reports whether there was one. It does not end a pause
@@ -58,7 +56,10 @@ func (a *Admin) Resume(ctx context.Context, consumer string) (wasPaused bool, er
 	if err != nil {
 		return false, fmt.Errorf("inboxadmin: resume consumer %q: %w", consumer, err)
 	}
-	return wasPaused, nil
+	if wasPaused {
+		err = a.record(ctx, PastAction{Action: "resume", Key: inbox.Key{Consumer: consumer}})
+	}
+	return wasPaused, err
 }
 
 // PauseOutbox is Pause for an outbox destination. Its messages are still added, and wait in the table.
@@ -75,7 +76,7 @@ func (a *Admin) PauseOutbox(ctx context.Context, name string, length time.Durati
 	if err != nil {
 		return driver.Pause{}, false, fmt.Errorf("inboxadmin: pause destination %q: %w", name, err)
 	}
-	return p, unknown, nil
+	return p, unknown, a.recordPause(ctx, &p)
 }
 
 // ResumeOutbox is Resume for an outbox destination. An unknown name is not an error.
@@ -86,7 +87,18 @@ func (a *Admin) ResumeOutbox(ctx context.Context, name string) (wasPaused bool, 
 	if err != nil {
 		return false, fmt.Errorf("inboxadmin: resume destination %q: %w", name, err)
 	}
-	return wasPaused, nil
+	if wasPaused {
+		err = a.record(ctx, PastAction{Action: "resume", Destination: name})
+	}
+	return wasPaused, err
+}
+
+func (a *Admin) recordPause(ctx context.Context, p *driver.Pause) error {
+	action := PastAction{Action: "pause", Key: inbox.Key{Consumer: p.Consumer}, Destination: p.Destination}
+	if !p.Until.IsZero() {
+		action.Detail = "until " + p.Until.UTC().Format(time.RFC3339)
+	}
+	return a.record(ctx, action)
 }
 
 func (a *Admin) checkPause(length time.Duration, note string) error {
@@ -114,25 +126,6 @@ func checkDestination(name string) error {
 	return nil
 }
 
-// requireConsumer returns an error unless the consumer has run with this database.
-func (a *Admin) requireConsumer(ctx context.Context, name string) error {
-	all, err := a.Consumers(ctx)
-	if err != nil {
-		return err
-	}
-	var known []string
-	for _, c := range all {
-		if c.Name == name {
-			return nil
-		}
-		known = append(known, strconv.Quote(c.Name))
-	}
-	if len(known) == 0 {
-		return fmt.Errorf("%w: no consumer has run with this database", inbox.ErrNotFound)
-	}
-	return fmt.Errorf("%w: the consumers of this database are %s", inbox.ErrNotFound, strings.Join(known, ", "))
-}
-
 // unknownDestination reports whether the outbox can be read and has no trace of a destination.
 func (a *Admin) unknownDestination(ctx context.Context, name string) (unknown bool, err error) {
 	// Each of the two conditions on retry_at has its index.
@@ -151,7 +144,7 @@ func (a *Admin) pauses(ctx context.Context) (all []driver.Pause, read bool, err 
 		return nil, false, nil
 	}
 	all, err = a.pauser.Pauses(ctx, true)
-	if errors.Is(err, inbox.ErrSchemaVersion) || errors.Is(err, inbox.ErrNoSchema) || sqlstate.IsDenied(err) {
+	if isUnavailable(err) {
 		return nil, false, nil
 	}
 	return all, err == nil, err

@@ -3,6 +3,7 @@ package inboxadmin
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -38,7 +39,11 @@ func (a *Admin) OpenCalls(ctx context.Context, consumer string, limit int) ([]Op
 	if err != nil {
 		return nil, err
 	}
-	err = a.query(ctx, a.callsOfStoppedRuns(), func(rows *sql.Rows) error {
+	citus, err := a.distributed(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("inboxadmin: list the open calls: %w", err)
+	}
+	err = a.query(ctx, a.callsOfStoppedRuns(citus), func(rows *sql.Rows) error {
 		c := OpenCall{Step: driver.Step{Kind: "call", Status: driver.StepStarted}}
 		x := &c.Step
 		err := rows.Scan(&c.Tenant, &c.Consumer, &c.MessageKey, &x.Name, &x.Error, &x.Attempts, &x.CorrelationID, (*column.Time)(&x.StartedAt))
@@ -53,10 +58,13 @@ func (a *Admin) OpenCalls(ctx context.Context, consumer string, limit int) ([]Op
 
 // callsOfStoppedRuns has scalar subqueries, so that the planner looks up only the runs of open calls.
 // An index of open calls would slow down every step. Citus runs s on the shards, and the rest on the coordinator.
-func (a *Admin) callsOfStoppedRuns() string {
-	tenant := a.bytewise("s.tenant")
+func (a *Admin) callsOfStoppedRuns(citus bool) string {
+	tenant, steps := a.bytewise("s.tenant"), `@inbox_steps`
+	if !a.sqlite && !citus { // Otherwise PostgreSQL estimates a look-up for every step, and spends most of the time compiling the plan.
+		steps = `(select * from @inbox_steps where status = 'started' offset 0)`
+	}
 	return `with s as materialized (
-  select tenant, consumer, message_key, step, error, attempts, correlation_id, started_at from @inbox_steps as c
+  select tenant, consumer, message_key, step, error, attempts, correlation_id, started_at from ` + steps + ` as c
   where status = 'started' and kind = 'call' and ` + selectedConsumer + `
     and (select i.status = 'processing' and (i.lease_until is null or i.lease_until <= $2) from @inbox as i
       where i.tenant = c.tenant and i.consumer = c.consumer and i.message_key = c.message_key))
@@ -121,7 +129,7 @@ func (e *RunCountError) Error() string {
 // Is reports whether target is inbox.ErrNotFound and no run matched.
 func (e *RunCountError) Is(target error) bool { return e.Runs == 0 && target == inbox.ErrNotFound }
 
-// Resolve records the outcome of an open call and retries the run's dead letter. It returns a
+// Resolve records or corrects the outcome of a call, and retries the run's dead letter. It returns a
 // *RunCountError or the errors of pipeline.Resolve. If only the retry fails, the outcome stays
 // recorded: retry the dead letter with Apply.
 func (a *Admin) Resolve(ctx context.Context, f KeyFilter, step string, o pipeline.Outcome) (Resolved, error) {
@@ -143,17 +151,24 @@ func (a *Admin) ResolveRun(ctx context.Context, key inbox.Key, step string, o pi
 	if err := a.resolve(ctx, r.Key, step, o); err != nil {
 		return Resolved{}, err
 	}
+	action := PastAction{Action: "resolve", Key: key, Detail: "step " + step + " has not happened"}
+	if o.Happened {
+		action.Detail = "step " + step + " has happened"
+	}
+	recordErr := a.record(ctx, action)
 	parked, err := a.store.ListParked(ctx, driver.ParkedFilter{
-		MessageKey: r.MessageKey, Consumer: r.Consumer, Tenant: r.Tenant, State: driver.ParkedDead, Reason: inbox.ReasonNeedsReconciliation,
+		MessageKey: r.MessageKey, Consumer: r.Consumer, Tenant: r.Tenant, State: driver.ParkedDead,
 	})
+	// A wrong outcome may have made the run fail before it was corrected.
+	reasons := []inbox.Reason{inbox.ReasonNeedsReconciliation, inbox.ReasonPermanent, inbox.ReasonAttempts}
 	var ids []int64
 	for i := range parked {
-		if parked[i].Tenant == r.Tenant { // An empty tenant in the filter matches all tenants.
+		if parked[i].Tenant == r.Tenant && slices.Contains(reasons, parked[i].Reason) { // An empty tenant in the filter matches all tenants.
 			ids = append(ids, parked[i].ID)
 		}
 	}
 	if err == nil && len(ids) > 0 {
 		r.Retried, err = a.store.RetryParked(ctx, ids)
 	}
-	return r, err
+	return r, errors.Join(err, recordErr)
 }

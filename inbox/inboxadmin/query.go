@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
@@ -44,6 +45,26 @@ func (a *Admin) withRows(ctx context.Context, template string, args []any, read 
 	return read(rows)
 }
 
+// read is a sqlstore.Runner for queries.
+func (a *Admin) read(ctx context.Context, queries ...sqlstore.Statement) error {
+	for _, st := range queries {
+		if err := a.withRows(ctx, st.SQL, st.Args, func(rows *sql.Rows) error { return st.Read(rows) }); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// write calls do in a transaction of the store, and again after a transient error.
+func (a *Admin) write(ctx context.Context, do func(sqlstore.Runner) error) error {
+	if a.pool == nil {
+		return fmt.Errorf("the store's wrapper does not embed it: %w", errors.ErrUnsupported)
+	}
+	return a.pool.Call(ctx, "write", func(ctx context.Context) error {
+		return sqlstore.Retry(ctx, func() error { return a.pool.Transact(ctx, do) })
+	})
+}
+
 func (a *Admin) queryRow(ctx context.Context, template string, args ...any) *sql.Row {
 	return a.db.QueryRowContext(ctx, a.dialect.Expand(template), args...)
 }
@@ -71,14 +92,7 @@ func (a *Admin) bytewise(tenant string) string {
 
 // distributed reports whether Citus has distributed the tables. It asks the database until they exist.
 func (a *Admin) distributed(ctx context.Context) (bool, error) {
-	err := a.dialect.Detect(ctx, func(ctx context.Context, statements ...sqlstore.Statement) error {
-		for _, st := range statements {
-			if err := a.withRows(ctx, st.SQL, st.Args, func(rows *sql.Rows) error { return st.Read(rows) }); err != nil {
-				return err
-			}
-		}
-		return nil
-	})
+	err := a.dialect.Detect(ctx, a.read)
 	return a.dialect.IsCitus(), err
 }
 

@@ -7,6 +7,7 @@ import (
 	"strconv"
 
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/names"
 )
 
@@ -53,13 +54,17 @@ func (a *Admin) RenameConsumer(ctx context.Context, r RenameRequest) (done Repai
 		args := map[string]string{"from": r.From, "to": r.To, "tenant": r.Tenant, "renamed": names.Renamed(r.To)}
 		var pauses bool
 		if _, pauses, err = a.pauses(ctx); err == nil {
-			done, err = a.repair(ctx, r.DryRun, args, func(tx *repair) error { return (&rename{tx, r, pauses}).run(ctx) })
+			actions := !r.DryRun && a.CheckActions(ctx) == nil
+			done, err = a.repair(ctx, r.DryRun, args, func(tx *repair) error { return (&rename{tx, r, pauses, actions}).run(ctx) })
 		}
 	}
 	if err != nil {
 		return done, fmt.Errorf("inboxadmin: rename consumer %q to %q: %w", r.From, r.To, err)
 	}
-	return done, nil
+	if r.DryRun {
+		return done, nil
+	}
+	return done, a.record(ctx, PastAction{Action: "rename", Key: inbox.Key{Tenant: r.Tenant, Consumer: r.To}, Detail: "from " + r.From})
 }
 
 // rename is the transaction of one RenameConsumer. In its statements, o is a row of the old name and n one
@@ -67,7 +72,8 @@ func (a *Admin) RenameConsumer(ctx context.Context, r RenameRequest) (done Repai
 type rename struct {
 	*repair
 	RenameRequest
-	pauses bool // the table inbox_pauses can be read
+	pauses  bool // the table inbox_pauses can be read
+	actions bool // the table inbox_actions can be changed
 }
 
 func (r *rename) run(ctx context.Context) error {
@@ -96,6 +102,9 @@ func (r *rename) run(ctx context.Context) error {
 	r.moveMessages(ctx)
 	r.moveHorizon(ctx)
 	r.movePause(ctx)
+	if r.actions {
+		r.write(ctx, `update @inbox_actions as o set consumer = :to`+r.where())
+	}
 	// A process may have registered just before the lock.
 	if r.running(ctx) || !r.dryRun && (r.any(ctx, `@inbox`+r.old()) || r.any(ctx, `@inbox_parked`+r.old())) {
 		return errRunning
@@ -153,12 +162,12 @@ func (r *rename) checkNames(ctx context.Context) error {
 }
 
 var errRunning = fmt.Errorf("%w: a process of one of the names is running: stop it; after a crash, wait %v and until its leases end",
-	inbox.ErrInFlight, heartbeatTimeout)
+	inbox.ErrInFlight, driver.InstanceTimeout)
 
 // running reports whether either name has a recent heartbeat.
 func (r *rename) running(ctx context.Context) bool {
 	return r.any(ctx, `@inbox_runs where consumer in (:from, :to)
-  and beat_at > {now} - {interval `+strconv.FormatInt(heartbeatTimeout.Microseconds(), 10)+`}`)
+  and beat_at > {now} - {interval `+strconv.FormatInt(driver.InstanceTimeout.Microseconds(), 10)+`}`)
 }
 
 // checkStopped refuses while a process could handle a moved key again under the old name.

@@ -46,7 +46,7 @@ type scope struct {
 
 // has reports whether the scope has a key for a match other than MatchParts.
 func (c scope) has(match Match) bool {
-	return match == MatchPrefix || match == matchExact && c.exact || match == matchLonger && c.longer
+	return match == MatchPrefix || match == matchSpaced || match == matchExact && c.exact || match == matchLonger && c.longer
 }
 
 // split returns the matches of which m consists, in key order. Each is one range of keys.
@@ -62,6 +62,8 @@ func (s *keySearch) keyRange(match Match) (from, to string) {
 	switch match {
 	case matchExact:
 		return s.Text, s.Text + smallest
+	case matchSpaced:
+		return s.Text + smallest, s.Text + "!"
 	case matchLonger:
 		return s.Text + separator, s.Text + afterSeparator
 	}

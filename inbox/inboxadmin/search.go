@@ -2,15 +2,13 @@ package inboxadmin
 
 import (
 	"context"
-	"database/sql"
 	"fmt"
-	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/internal/column"
-	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 )
 
 // Match says how a key must begin with the text of a search.
@@ -26,6 +24,14 @@ const (
 	// MatchPrefix finds keys that begin with the text: "4711" also finds "47110|paid".
 	MatchPrefix Match = "prefix"
 
+	// MatchEvent finds the keys of webhook.Key by their event id, and has no further pages. MatchBest falls back to it.
+	MatchEvent Match = "event"
+	// MatchNear finds the keys that the text may be meant for, and has no further pages. It ignores white space around
+	// the text. It is MatchParts with the keys that continue with white space, or else MatchEvent.
+	MatchNear Match = "near"
+
+	// matchSpaced finds keys that continue with white space or a control character.
+	matchSpaced Match = "spaced"
 	// The two halves of MatchParts.
 	matchExact  Match = "exact"
 	matchLonger Match = "longer"
@@ -49,7 +55,7 @@ type SearchRequest struct {
 // SearchResult is one page of keys, ordered by tenant, consumer and key.
 type SearchResult struct {
 	Keys []FoundKey
-	// Match is MatchParts or MatchPrefix.
+	// Match is that of the request, or what MatchBest chose.
 	Match Match
 	// Next is the last of Keys if there are more, and zero otherwise.
 	Next inbox.Key
@@ -73,11 +79,14 @@ type FoundKey struct {
 // primary key once for each tenant and consumer, and its time depends on their number and not on that
 // of the keys. It reads all parked messages. Set r.Tenant to avoid both.
 //
-// On Citus it reads all keys of r.Tenant, or of all tenants if that is empty. With both r.Tenant and
+// MatchEvent reads all keys of the webhooks' consumers. On Citus, Search reads all keys of r.Tenant, or of all tenants if that is empty. With both r.Tenant and
 // r.Consumer, it reads only those that match.
 func (a *Admin) Search(ctx context.Context, r SearchRequest) (SearchResult, error) {
-	if r.Match != MatchBest && r.Match != MatchParts && r.Match != MatchPrefix {
-		return SearchResult{}, fmt.Errorf("inboxadmin: Match = %q: must be empty, parts or prefix", r.Match)
+	if !slices.Contains([]Match{MatchBest, MatchParts, MatchPrefix, MatchEvent, MatchNear}, r.Match) {
+		return SearchResult{}, fmt.Errorf("inboxadmin: Match = %q: must be empty, parts, prefix, event or near", r.Match)
+	}
+	if r.Match == MatchNear {
+		r.Text = strings.TrimSpace(r.Text)
 	}
 	r.Text = column.Stored(r.Text)
 	s, err := a.startSearch(ctx, r)
@@ -89,24 +98,48 @@ func (a *Admin) Search(ctx context.Context, r SearchRequest) (SearchResult, erro
 
 // page returns the first keys that match.
 func (s *keySearch) page(ctx context.Context, match Match, limit int) (SearchResult, error) {
-	if match == MatchBest {
-		if result, err := s.page(ctx, MatchParts, limit); err != nil || len(result.Keys) > 0 {
-			return result, err
-		}
-		match = MatchPrefix
-	}
 	limit = pageLimit(limit)
+	switch match {
+	case MatchEvent:
+		return s.findEvents(ctx, limit)
+	case MatchBest:
+		return s.firstFound(ctx, limit, MatchParts, MatchPrefix)
+	case MatchNear:
+		return s.near(ctx, limit)
+	}
 	found, err := s.readBothTables(ctx, match, limit+1)
 	if err != nil {
 		return SearchResult{}, fmt.Errorf("inboxadmin: search the keys: %w", err)
 	}
-	result := SearchResult{Match: match, Keys: slices.SortedFunc(maps.Values(found), func(a, b FoundKey) int {
-		return sqlstore.Key(a.Key).Compare(sqlstore.Key(b.Key))
-	})}
+	result := SearchResult{Match: match, Keys: inKeyOrder(found)}
 	if len(result.Keys) > limit {
 		result.Keys, result.Next = result.Keys[:limit], result.Keys[limit-1].Key
 	}
 	return result, nil
+}
+
+// firstFound returns the first page with a key, of the matches and then of MatchEvent. Otherwise it returns the
+// last match's.
+func (s *keySearch) firstFound(ctx context.Context, limit int, matches ...Match) (result SearchResult, err error) {
+	for _, match := range matches {
+		if result, err = s.page(ctx, match, limit); err != nil || len(result.Keys) > 0 {
+			return result, err
+		}
+	}
+	if events, err := s.findEvents(ctx, limit); err != nil || len(events.Keys) > 0 {
+		return events, err
+	}
+	return result, nil
+}
+
+func (s *keySearch) near(ctx context.Context, limit int) (SearchResult, error) {
+	spaced, err := s.page(ctx, matchSpaced, limit)
+	if err != nil {
+		return SearchResult{}, err
+	}
+	result, err := s.firstFound(ctx, limit, MatchParts)
+	keys := append(result.Keys, spaced.Keys...)
+	return SearchResult{Match: MatchNear, Keys: keys[:min(len(keys), limit)]}, err
 }
 
 // readBothTables merges the first keys of the parked table and of the inbox table.
@@ -115,23 +148,10 @@ func (s *keySearch) readBothTables(ctx context.Context, match Match, limit int) 
 	if s.impossible {
 		return found, nil
 	}
-	err := s.admin.query(ctx, `select i.tenant, i.consumer, i.message_key, max(i.parked_at), count(*) filter (where i.state in ('retry', 'waiting')),
-  count(*) filter (where i.state = 'dead'), count(*) filter (where i.state = 'discarded')
-from @inbox_parked as i where `+s.inAnyScope()+` group by 1, 2, 3 order by 1, 2, 3 limit $10`, func(rows *sql.Rows) error {
-		var k FoundKey
-		err := rows.Scan(&k.Tenant, &k.Consumer, &k.MessageKey, (*column.Time)(&k.At), &k.Pending, &k.Dead, &k.Discarded)
-		found[k.Key] = k
-		return err
-	}, s.scanArgs(s.After, match, limit)...)
+	err := s.admin.query(ctx, `select `+foundParked+` from @inbox_parked as i where `+s.inAnyScope()+` group by 1, 2, 3 order by 1, 2, 3 limit $10`,
+		scanParked(found), s.scanArgs(s.After, match, limit)...)
 	if err != nil {
 		return nil, err
 	}
-	return found, s.readKeys(ctx, match, `i.tenant, i.consumer, i.message_key, i.status, i.processed_at`, limit, func(rows *sql.Rows) error {
-		var k FoundKey
-		err := rows.Scan(&k.Tenant, &k.Consumer, &k.MessageKey, &k.Status, (*column.Time)(&k.At))
-		parked := found[k.Key]
-		k.Pending, k.Dead, k.Discarded = parked.Pending, parked.Dead, parked.Discarded
-		found[k.Key] = k
-		return err
-	})
+	return found, s.readKeys(ctx, match, foundKeys, limit, scanKey(found))
 }

@@ -17,10 +17,8 @@ import (
 // MaxCount is where the counts that name it stop, so that they do not scan a large table.
 const MaxCount = 1_000_000
 
-const (
-	sampleRows       = 200_000          // read to estimate the keys of a large table
-	heartbeatTimeout = 30 * time.Second // after which an instance no longer counts as running
-)
+// sampleRows are read to estimate the keys of a large table.
+const sampleRows = 200_000
 
 // Stats describes the size and use of the inbox. It is not one snapshot: several queries fill it.
 type Stats struct {
@@ -45,6 +43,12 @@ type Stats struct {
 	// the database role may not read inbox_pauses.
 	Pauses     []driver.Pause
 	PausesRead bool
+	// States has the selected consumers that have a state or a report.
+	States map[string]ConsumerState
+	// Relays has the last report of each relay for each of its destinations, unless a consumer is selected.
+	Relays []driver.Instance
+	// InstancesErr is why the reports of instances cannot be read, as for Admin.Instances, or nil.
+	InstancesErr error
 }
 
 // PurgeStats is the progress of the purge. Before the first purge, Worker and the times are zero.
@@ -89,9 +93,9 @@ type ConsumerStats struct {
 func (a *Admin) Stats(ctx context.Context, consumer string) (Stats, error) {
 	r := &statsReader{admin: a, only: consumer}
 	stats, err := r.read(ctx, []statsPart{
-		{"keys", r.readKeys}, {"expired keys", r.readExpired}, {"parked messages", r.readParked}, {"running instances", r.readInstances},
+		{"keys", r.readKeys}, {"expired keys", r.readExpired}, {"parked messages", r.readParked},
 		{"recently handled keys", r.readRates}, {"size", r.readSize}, {"purge's progress", r.readPurge}, {"outbox", r.readOutbox},
-		{"pauses", r.readPauses},
+		{"pauses", r.readPauses}, {"running instances", r.readInstances},
 	})
 	if err == nil && consumer != "" && r.consumers[consumer] == nil {
 		return Stats{}, fmt.Errorf("inboxadmin: consumer %q: %w", consumer, inbox.ErrNotFound)
@@ -261,17 +265,6 @@ func earlier(sofar, t time.Time) time.Time {
 		return t
 	}
 	return sofar
-}
-
-func (r *statsReader) readInstances(ctx context.Context) error {
-	return r.admin.query(ctx, `select consumer, count(*) from @inbox_runs
-		where beat_at > $2 and `+selectedConsumer+` group by consumer`, func(rows *sql.Rows) error {
-		var name string
-		var n int64
-		err := rows.Scan(&name, &n)
-		r.consumer(name).Instances = n
-		return err
-	}, r.only, r.admin.timeArg(r.now.Add(-heartbeatTimeout)))
 }
 
 func (r *statsReader) readSize(ctx context.Context) error {

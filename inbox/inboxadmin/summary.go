@@ -17,6 +17,11 @@ type Summary struct {
 	Purge         PurgeStats
 	Outbox        []driver.OutboxBacklog
 	OutboxCounted bool
+	// These are those of Stats too.
+	States       map[string]ConsumerState
+	Pauses       []driver.Pause
+	Relays       []driver.Instance
+	InstancesErr error
 
 	// These report that there are ReadLimit or more expired keys, pending parked messages, dead letters
 	// or outbox messages. The counts and ages of that kind are then lower bounds.
@@ -27,13 +32,15 @@ type Summary struct {
 func (a *Admin) Summary(ctx context.Context) (Summary, error) {
 	r := &summaryReader{statsReader: statsReader{admin: a}}
 	stats, err := r.read(ctx, []statsPart{
-		{"expired keys", r.readFirstExpired}, {"parked messages", r.readSomeParked}, {"running instances", r.readInstances},
+		{"expired keys", r.readFirstExpired}, {"parked messages", r.readSomeParked}, {"pauses", r.readPauses}, {"running instances", r.readInstances},
 		{"purge's progress", r.readPurge}, {"outbox", r.readSomeOutbox},
 	})
 	if err != nil {
 		return Summary{}, err
 	}
 	r.summary.Consumers, r.summary.Purge = stats.Consumers, stats.Purge
+	r.summary.States = stats.States
+	r.summary.Pauses, r.summary.Relays, r.summary.InstancesErr = stats.Pauses, stats.Relays, stats.InstancesErr
 	return r.summary, nil
 }
 

@@ -52,7 +52,7 @@ func TestSummaries(t *testing.T) {
 		want := map[string][]int64{"billing": make([]int64, 60), "idle": make([]int64, 60), "unregistered": make([]int64, 60)}
 		want["billing"][59], want["billing"][49], want["unregistered"][59] = 2, 1, 1
 		equal(t, "activity", activity, inboxadmin.Activity{
-			Start: r.start.Truncate(time.Minute).Add(-59 * time.Minute).UTC(), Step: time.Minute, Intervals: 60, Handled: want,
+			Start: r.start.Truncate(time.Minute).Add(-59 * time.Minute).UTC(), Step: time.Minute, Intervals: 60, Handled: want, Failed: map[string][]int64{},
 		})
 
 		summary, err := r.Summary(t.Context())

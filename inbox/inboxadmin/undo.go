@@ -52,7 +52,14 @@ func (a *Admin) Undo(ctx context.Context, r UndoRequest) (Repaired, error) {
 	if err != nil {
 		return done, fmt.Errorf("inboxadmin: undo keys of consumer %q: %w", r.Consumer, err)
 	}
-	return done, nil
+	if r.DryRun {
+		return done, nil
+	}
+	actions := make([]PastAction, len(keys))
+	for i, key := range keys {
+		actions[i] = PastAction{Action: "undo", Key: inbox.Key{Tenant: r.Tenant, Consumer: r.Consumer, MessageKey: key}}
+	}
+	return done, a.record(ctx, actions...)
 }
 
 func (r *UndoRequest) validate() error {

@@ -24,6 +24,7 @@ type batch struct {
 
 	kept     []bool // Commit keeps the claim
 	results  [][]byte
+	skips    sqlstore.Skips
 	reparked []bool    // the message came from the parked table and was parked again
 	waiting  []laneKey // the lanes in which messages were parked as waiting
 
@@ -216,6 +217,9 @@ func (b *batch) finish(ctx context.Context, i int, ok bool, result []byte) error
 // Sealed implements driver.Sealer. A failed run's settings are rolled back with its savepoint, but
 // those of a successful run would apply to the next one.
 func (b *batch) Sealed() bool { return b.sealed }
+
+// Skipped implements driver.SkipRecorder.
+func (b *batch) Skipped(i int, reason string) { b.skips.Add(b.set.keys[i], reason) }
 
 func (b *batch) keep(i int, ok bool, result []byte) {
 	b.kept[i], b.results[i] = ok, nil

@@ -111,6 +111,7 @@ func (b *batch) queueEnd(q *pgx.Batch) {
 	case b.kept[0]:
 		b.store.queueAll(q, b.set.resumed.Succeed(b.results[0])...)
 	}
+	b.store.queueAll(q, b.skips.Statements()...)
 	if _, unguard := b.store.guard(); b.guarded {
 		b.store.queue(q, unguard)
 	}

@@ -36,11 +36,12 @@ type batch struct {
 	parked      []bool          // by entry: its message was parked
 	waiting     []driver.Parked // the consumers and lanes of messages that were parked as waiting
 	results     [][]byte        // by entry
-	run         *run            // nil between runs
-	broken      error           // why the batch cannot commit
-	noSavepoint bool            // the next run needs no savepoint, see single.go
-	undone      bool            // such a run failed, and the transaction was rolled back
-	holdsWork   bool            // a run was kept, with its locks
+	skips       sqlstore.Skips
+	run         *run  // nil between runs
+	broken      error // why the batch cannot commit
+	noSavepoint bool  // the next run needs no savepoint, see single.go
+	undone      bool  // such a run failed, and the transaction was rolled back
+	holdsWork   bool  // a run was kept, with its locks
 	ended       atomic.Bool
 }
 
@@ -52,6 +53,13 @@ var (
 // Sealed implements driver.Sealer. A failed run's settings are rolled back with its savepoint, but
 // those of a successful run would apply to the next one.
 func (b *batch) Sealed() bool { return b.s.sealed }
+
+// Skipped implements driver.SkipRecorder.
+func (b *batch) Skipped(i int, reason string) {
+	if n := slices.IndexFunc(b.claims, func(c claim) bool { return c.entry == i }); n >= 0 {
+		b.skips.Add(sqlstore.ClaimKey(&b.claims[n].Claim), reason)
+	}
+}
 
 // newBatch takes a connection from the pool. An error frees the slot.
 func (s *Store) newBatch(ctx context.Context, slot connbudget.Slot, cs []claim, o driver.BeginOptions) (*batch, error) {
@@ -344,6 +352,9 @@ func (b *batch) commit(ctx context.Context) error {
 // settle writes what precedes COMMIT.
 func (b *batch) settle(ctx context.Context) error {
 	if err := b.keepHorizons(ctx); err != nil {
+		return err
+	}
+	if err := b.exec(ctx, b.skips.Statements()...); err != nil {
 		return err
 	}
 	switch {

@@ -25,7 +25,8 @@ func TestRetryAndDiscard(t *testing.T) {
 		v := s.open(t, inboxui.Config{AllowActions: true})
 
 		v.get("?view=message&id=1").click("Retry…").shows(ok, "Retry 1 message?", "0|paid").submit().
-			shows(ok, "Retried 1 message.", "0|paid", "Parked for another attempt").click("Reload").lacks("Retried")
+			shows(ok, "Retried 1 message.", "0|paid", "Parked for another attempt").click("Reload").lacks("Retried 1").
+			shows(ok, "Retried by ann", "Earlier failure permanent error", "charge 0 failed")
 		v.logged(`msg="inboxui: action finished" user=ann action=retry consumer=billing tenant="" message_key=0|paid parked_id=1 changed=1`)
 		v.get("?view=failures").click("Retry…").shows(ok, "Retry 3 messages?").submit("limit", "1").shows(ok, "Retried 1 message.", "charge 3 failed 2")
 
@@ -118,7 +119,7 @@ func TestResolveCallOfRequest(t *testing.T) {
 
 		form.submit("outcome", "happened").shows(http.StatusNotFound, "not open")
 		v.get("?view=calls").shows(ok, "No pipeline call is waiting")
-		v.get("?view=key&key=k1|POST|/pay").shows(ok, "Handled", "over HTTP are not counted")
+		v.get("?view=key&key=k1|POST|/pay").shows(ok, "Answered 20", "over HTTP are not counted")
 		v.logged("user=ann action=resolve consumer=payments", "step=charge happened=true changed=1", "inboxui: action failed")
 		if strings.Contains(v.log.String(), "secret") {
 			t.Errorf("the log has a result:\n%s", v.log)

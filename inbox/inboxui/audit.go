@@ -23,6 +23,17 @@ func (r *request) logAction(ctx context.Context, action string, attrs ...any) (f
 	}
 }
 
+// logged is logAction around a function that returns the number of its changes.
+func (r *request) logged(ctx context.Context, action string, attrs []any, do func() (int, error)) error {
+	finished := r.logAction(ctx, action, attrs...)
+	n, err := do()
+	if err != nil {
+		n = 0
+	}
+	finished(n, err)
+	return err
+}
+
 func keyAttrs(k inbox.Key) []any {
 	return []any{slog.String("consumer", k.Consumer), slog.String("tenant", k.Tenant), slog.String("message_key", k.MessageKey)}
 }
@@ -40,7 +51,18 @@ func (r *request) notice() string {
 	switch r.query.Get("done") {
 	case "retry":
 		text = "Retried " + display.Plural(changed, "message") + ". A running instance picks up retries at its next poll."
-	case "discard":
+	case "outbox-retry":
+		text = "Retried " + display.Plural(changed, "message") + ". A relay sends them at its next poll."
+	case "correct":
+		return "Corrected the body and retried the message. A running instance picks it up at its next poll."
+	case "pause":
+		return "Paused. The processes stop within 5 s."
+	case "resume":
+		if changed == 0 {
+			return "No operator had paused it."
+		}
+		return "Resumed. The processes continue within 5 s."
+	case "discard", "outbox-discard":
 		text = "Discarded " + display.Plural(changed, "message") + "."
 	case "resolve":
 		if changed == 0 {
@@ -49,6 +71,9 @@ func (r *request) notice() string {
 		return "Recorded the outcome and retried the dead letter. A running instance continues the run at its next poll."
 	default:
 		return ""
+	}
+	if changed == 0 {
+		text += " An earlier click may have done it already."
 	}
 	if skipped, err := positive(r.query, "skipped"); err == nil {
 		text += " Skipped " + display.Grouped(skipped) + " that had changed or were running."

@@ -61,18 +61,26 @@ func getResolve(ctx context.Context, r *request) (response, error) {
 	if err != nil {
 		return nil, err
 	}
-	v := resolution{Key: k, Step: step, Event: r.stepEvent(x, true), Target: r.here("attempt", strconv.Itoa(x.Attempts))}
+	v := resolution{Key: k, Step: step, Event: r.stepEvent(x, true), Target: r.here("attempt", strconv.Itoa(x.Attempts), "resolved", resolvedAt(x))}
 	return page{template: "resolve", title: "Resolve " + step, data: v}, nil
 }
 
-// openStep reads an open call.
+// resolvedAt identifies the outcome that a user corrects. It is empty for an open call.
+func resolvedAt(x *driver.Step) string {
+	if pipeline.IsOpen(x) {
+		return ""
+	}
+	return decimal(x.FinishedAt.UnixMicro())
+}
+
+// openStep reads a call that can be resolved.
 func (r *request) openStep(ctx context.Context, k inbox.Key, step string) (*driver.Step, error) {
 	steps, err := r.admin.Steps(ctx, k)
 	if err != nil {
 		return nil, err
 	}
-	i := slices.IndexFunc(steps, func(x driver.Step) bool { return x.Name == step && pipeline.IsOpen(&x) })
-	if i < 0 {
+	i := slices.IndexFunc(steps, func(x driver.Step) bool { return x.Name == step })
+	if !pipeline.CanResolve(steps, step) {
 		return nil, errNotOpen
 	}
 	return &steps[i], nil
@@ -102,10 +110,13 @@ func postResolve(ctx context.Context, r *request) (string, error) {
 		if err != nil {
 			return err
 		}
+		if resolvedAt(x) != r.query.Get("resolved") {
+			return errNotOpen
+		}
 		if strconv.Itoa(x.Attempts) != r.query.Get("attempt") {
 			return failf(http.StatusConflict, "The call was made again after you opened the form, so nothing was changed. Check its outcome again.")
 		}
-		resolved, err = r.admin.ResolveRun(ctx, k, step, o)
+		resolved, err = r.admin.As(r.user, "").ResolveRun(ctx, k, step, o)
 		return err
 	})
 	changed := 0

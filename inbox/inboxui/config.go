@@ -14,16 +14,20 @@ const DefaultTimeout = 5 * time.Second
 
 // Config configures a dashboard. A nil *Config selects all defaults. New copies it.
 type Config struct {
-	// AllowActions lets users retry and discard parked messages and resolve pipeline calls. It
-	// requires User. Default: the dashboard is read-only.
+	// AllowActions lets users retry and discard parked and outbox messages, resolve pipeline calls, and pause
+	// and resume. It requires User. Default: the dashboard is read-only.
 	AllowActions bool
 
-	// User returns the name of the authenticated user who sent a request. The name goes into the log
-	// of each action and into the note of a discarded message. An empty name makes the dashboard
+	// AllowCorrections also lets users edit the body of a dead letter and retry it; see inboxadmin.Admin.Correct.
+	// It requires AllowActions and ShowBodies. Default false.
+	AllowCorrections bool
+
+	// User returns the name of the authenticated user who sent a request. The name is logged and
+	// stored with each action, and goes into the note of a discarded message. An empty name makes the dashboard
 	// read-only for that request. User may be called concurrently.
 	User func(r *http.Request) string
 
-	// ShowBodies shows the bodies, headers and broker keys of parked messages, stored results, and the
+	// ShowBodies shows the bodies, headers, broker keys and lanes of parked messages, stored results, and the
 	// requests and results of pipeline steps. Default: only their sizes.
 	ShowBodies bool
 
@@ -54,6 +58,8 @@ func (c *Config) withDefaults() (Config, error) {
 	switch {
 	case full.AllowActions && full.User == nil:
 		return Config{}, errors.New("inboxui: config: User: must be set with AllowActions, so that the log says who acted")
+	case full.AllowCorrections && (!full.AllowActions || !full.ShowBodies):
+		return Config{}, errors.New("inboxui: config: AllowCorrections: requires AllowActions and ShowBodies")
 	case full.Timeout < 0:
 		return Config{}, fmt.Errorf("inboxui: config: Timeout = %v: must not be negative", full.Timeout)
 	}

@@ -5,120 +5,169 @@ import (
 	"log/slog"
 	"math"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 	"unicode/utf8"
 
+	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/display"
 	"github.com/ackafter/ackafter/internal/sqlstate"
 )
 
-// maxNote limits the note of a discard, in characters.
-const maxNote = 500
+const (
+	// maxNote limits a note, in characters.
+	maxNote = 500
+	// maxErrors is how many distinct errors a confirmation lists.
+	maxErrors = 50
+)
 
 // confirmation is the data of the template "confirm".
 type confirmation struct {
+	inboxadmin.Preview
 	Discard bool
 	Verb    string
-	Count   int64
-	// Sample is the message, or the oldest of the group. It is nil for an empty group.
+	// Sample is the message, if there is only one id.
 	Sample *driver.ParkedRecord
-	Single bool
+	ByID   bool
+	Advice []string
+	// OtherErrors counts the distinct errors that Errors leaves out.
+	OtherErrors int64
 	// Target is where the form posts to, and Back where its user came from.
 	Target, Back string
-	MaxNote      int
 }
 
-// bulkRequest returns the action and the messages that the URL names: one id, or a group.
-func (r *request) bulkRequest() (req inboxadmin.BulkRequest, err error) {
-	req.Action = inboxadmin.Action(r.query.Get("action"))
-	if req.Action != inboxadmin.Retry && req.Action != inboxadmin.Discard {
-		return req, failf(http.StatusBadRequest, `The parameter "action" must be retry or discard.`)
+// action returns the parameter "action".
+func (r *request) action() (inboxadmin.Action, error) {
+	action := inboxadmin.Action(r.query.Get("action"))
+	if action != inboxadmin.Retry && action != inboxadmin.Discard {
+		return action, failf(http.StatusBadRequest, `The parameter "action" must be retry or discard.`)
 	}
-	if r.query.Has("id") {
-		id, err := positive(r.query, "id")
-		req.IDs = []int64{id}
+	return action, nil
+}
+
+// bulkRequest returns the action and the messages that the URL names, as they were at the time shown.
+func (r *request) bulkRequest(shown time.Time) (req inboxadmin.BulkRequest, err error) {
+	req.Shown, req.KeepOutsideWindow = shown, true
+	if req.Action, err = r.action(); err != nil {
 		return req, err
 	}
-	req.Filter, _, err = r.parkedFilter()
-	if err == nil && (req.Filter.Consumer == "" || req.Filter.Reason == "") { // A truncated URL must not select more.
-		err = failf(http.StatusBadRequest, `An action needs the parameter "id", or "consumer" and "reason".`)
+	if r.query.Has("id") {
+		if slices.ContainsFunc(parkedFilters, func(name string) bool { return r.query.Get(name) != "" }) {
+			return req, failf(http.StatusBadRequest, `The parameter "id" cannot be combined with a filter.`)
+		}
+		req.IDs, err = r.ids()
+		return req, err
 	}
-	return req, err
+	if req.Filter, _, err = r.parkedFilter(shown); err != nil {
+		return req, err
+	}
+	if (req.Filter.Consumer == "" || req.Filter.Reason == "") && r.query.Get("all") == "" { // A truncated URL must not select more.
+		return req, failf(http.StatusBadRequest, `Select at least one message. An action needs the parameter "id", or "consumer" and "reason", or "all".`)
+	}
+	for name := range r.query {
+		if r.query.Has("all") && !slices.Contains(parkedFilters, name) && !slices.Contains([]string{"view", "action", "all", "before", "count"}, name) {
+			return req, failf(http.StatusBadRequest, "This page has no filter %q. Its filters are: %s.", name, strings.Join(parkedFilters, ", "))
+		}
+	}
+	if req.Filter.Before.IsZero() || req.Filter.Before.After(shown) {
+		req.Filter.Before = shown
+	}
+	return req, nil
 }
 
+// getConfirm puts the time and the count into the form's URL. No message can join the selection afterwards, so if
+// the count is the same, so are the messages.
 func getConfirm(ctx context.Context, r *request) (response, error) {
-	req, err := r.bulkRequest()
+	if before, err := positive(r.query, "before"); r.query.Has("before") && (err != nil || before < r.now.AddDate(-1, 0, 0).UnixMicro()) {
+		return nil, failf(http.StatusBadRequest, `This page has no filter "before". Use "until".`) // Only the form's own URL has it.
+	}
+	req, err := r.bulkRequest(r.now)
 	if err != nil {
 		return nil, err
 	}
-	v := confirmation{Verb: "Retry", Single: req.IDs != nil, MaxNote: maxNote}
+	v := confirmation{Verb: "Retry", ByID: req.IDs != nil, Back: r.filtered("messages")}
 	if v.Discard = req.Action == inboxadmin.Discard; v.Discard {
 		v.Verb = "Discard"
 	}
-	count := v.countGroup
-	if v.Single {
-		count = v.countMessage
+	if len(req.IDs) == 1 {
+		if v.Sample, err = r.parkedMessage(ctx); err != nil {
+			return nil, err
+		}
+		v.Back = messageLink("message", v.Sample.ID)
 	}
-	if err := count(ctx, r, req); err != nil {
+	if v.Preview, err = r.admin.Preview(ctx, req); err != nil {
 		return nil, err
 	}
-	return page{template: "confirm", title: v.Verb + " " + display.Plural(v.Count, "message"), data: v}, nil
+	if v.Sample != nil && v.Sample.LeasedUntil.After(r.now) {
+		v.Count = 0
+	}
+	for _, e := range v.Errors {
+		if advice := adviceFor(e.Reason); advice != "" && !slices.Contains(v.Advice, advice) {
+			v.Advice = append(v.Advice, advice)
+		}
+	}
+	if len(v.Errors) > maxErrors {
+		v.Errors, v.OtherErrors = v.Errors[:maxErrors], int64(len(v.Errors)-maxErrors)
+	}
+	shown := decimal(r.now.UnixMicro())
+	if v.Discard && v.Sample != nil && v.Sample.State != driver.ParkedDead {
+		shown = "" // An operator must be able to discard a message that keeps failing.
+	}
+	v.Target = r.here("before", shown, "count", decimal(int64(v.Count)))
+	return page{template: "confirm", title: v.Verb + " " + display.Plural(int64(v.Count), "message"), data: v}, nil
 }
 
-func (v *confirmation) countMessage(ctx context.Context, r *request, req inboxadmin.BulkRequest) (err error) {
-	if v.Sample, err = r.parkedMessage(ctx); err != nil {
-		return err
+// SkippedText says why an action leaves messages alone.
+func (confirmation) SkippedText(s inboxadmin.Skipped) string {
+	count := display.Plural(int64(s.Count), "message")
+	if adviceFor(inbox.Reason(s.Reason)) != "" {
+		return "Left out: " + count + " with the reason “" + string(s.Reason) + "”. A retry could run them twice, so retry their group separately."
 	}
-	req.DryRun = true
-	result, err := r.admin.Apply(ctx, req)
-	v.Count, v.Target, v.Back = int64(result.Count), r.here(), messageLink("message", v.Sample.ID)
-	return err
-}
-
-// countGroup puts the time of the count into the form's URL, so that the action leaves out messages
-// that are parked while the user reads the confirmation.
-func (v *confirmation) countGroup(ctx context.Context, r *request, req inboxadmin.BulkRequest) error {
-	req.Filter.Before = r.now
-	n, err := r.admin.Estimate(ctx, req)
-	if err != nil {
-		return err
-	}
-	req.Filter.Limit = 1
-	oldest, err := r.admin.ListParked(ctx, req.Filter)
-	if len(oldest) > 0 {
-		v.Sample = &oldest[0]
-	}
-	v.Count, v.Target, v.Back = int64(n), r.here("before", decimal(r.now.UnixMicro())), groupLink("messages", groupOf(&req.Filter))
-	return err
+	return "Left out: " + count + " in the state " + string(s.Reason) + "."
 }
 
 func postConfirm(ctx context.Context, r *request) (string, error) {
-	req, err := r.confirmedRequest()
+	req, note, err := r.confirmedRequest()
 	if err != nil {
 		return "", err
 	}
 	f := &req.Filter
-	next := link("failures", "state", string(f.State))
+	next := r.filtered("failures", "state", string(f.State))
+	if !r.query.Has("all") { // The group may be gone.
+		next = r.filtered("failures", "state", string(f.State), "reason", "", "failure", "")
+	}
 	selection := []any{slog.String("consumer", f.Consumer), slog.String("state", string(f.State)), slog.String("reason", string(f.Reason)),
 		slog.String("failure", f.Failure), slog.Int("limit", req.Limit)}
-	if req.IDs != nil {
-		var p *driver.ParkedRecord
-		if err := r.withDatabase(ctx, func(ctx context.Context) (err error) {
-			p, err = r.parkedMessage(ctx)
-			return err
-		}); err != nil {
-			return "", err
+	for _, name := range []string{"tenant", "key", "error", "since", "until"} {
+		if value := r.query.Get(name); value != "" {
+			selection = append(selection, slog.String("filter_"+name, value))
 		}
-		next, selection = keyLink(p.Key), append(keyAttrs(p.Key), slog.Int64("parked_id", p.ID))
+	}
+	switch {
+	case len(req.IDs) > 1:
+		selection = []any{slog.Any("parked_ids", req.IDs)}
+	case len(req.IDs) == 1:
+		err = r.withDatabase(ctx, func(ctx context.Context) error {
+			p, err := r.parkedMessage(ctx)
+			if err == nil {
+				next, selection = keyLink(p.Key), append(keyAttrs(p.Key), slog.Int64("parked_id", p.ID))
+			}
+			return err
+		})
+	default:
+		err = r.withDatabase(ctx, func(ctx context.Context) error { return r.fixOldest(ctx, &req) })
+	}
+	if err != nil {
+		return "", err
 	}
 	if req.Note != "" {
 		selection = append(selection, slog.String("note", req.Note))
 	}
 	finished := r.logAction(ctx, string(req.Action), selection...)
-	result, err := r.admin.Apply(ctx, req)
+	result, err := r.admin.As(r.user, note).Apply(ctx, req)
 	finished(result.Count, err)
 	if err != nil {
 		failure := r.explain(err)
@@ -130,35 +179,63 @@ func postConfirm(ctx context.Context, r *request) (string, error) {
 	}
 	skipped := 0
 	for _, s := range result.Skipped {
-		skipped += s.Count
+		if adviceFor(inbox.Reason(s.Reason)) == "" { // The confirmation has named the others.
+			skipped += s.Count
+		}
 	}
 	return withNotice(next, string(req.Action), result.Count, skipped), nil
 }
 
+// fixOldest fixes the last message of a request for only the oldest ones. It refuses if the selection has
+// changed, because a repeated request would then take the next ones.
+func (r *request) fixOldest(ctx context.Context, req *inboxadmin.BulkRequest) error {
+	shown, _ := positive(r.query, "count") // Zero in the URLs of earlier releases.
+	if int64(req.Limit) >= shown {
+		return nil
+	}
+	now, err := r.admin.Preview(ctx, *req)
+	if err == nil && int64(now.Count) != shown {
+		return failf(http.StatusConflict, "The selection has changed since you confirmed it, perhaps by an earlier click, so this request changed nothing. Check what is left.")
+	}
+	req.Through = now.LastID
+	return err
+}
+
 // confirmedRequest is bulkRequest with the fields of the posted form.
-func (r *request) confirmedRequest() (inboxadmin.BulkRequest, error) {
-	req, err := r.bulkRequest()
-	if err != nil {
-		return req, err
+func (r *request) confirmedRequest() (req inboxadmin.BulkRequest, note string, err error) {
+	var shown time.Time
+	if !r.query.Has("id") || r.query.Has("before") {
+		before, err := positive(r.query, "before")
+		if err != nil {
+			return req, "", err
+		}
+		shown = time.UnixMicro(before)
+	}
+	if req, err = r.bulkRequest(shown); err != nil {
+		return req, "", err
 	}
 	req.Intercept = func(ctx context.Context, _ int, call func(context.Context) error) error {
 		return r.withDatabase(ctx, call)
 	}
+	if note, err = r.note(req.Action == inboxadmin.Discard); err != nil {
+		return req, "", err
+	}
 	if req.Action == inboxadmin.Discard {
-		note := strings.TrimSpace(r.form.Get("note"))
-		if note == "" || utf8.RuneCountInString(note) > maxNote {
-			return req, failf(http.StatusBadRequest, "Say why you discard the messages, in at most %d characters. Nothing was changed.", maxNote)
-		}
 		req.Note = r.user + ": " + note
 	}
 	if req.IDs != nil {
-		return req, nil
-	}
-	before, err := positive(r.query, "before")
-	if err != nil {
-		return req, err
+		return req, note, nil
 	}
 	limit, err := positive(r.form, "limit")
-	req.Filter.Before, req.Limit = time.UnixMicro(before), int(min(limit, math.MaxInt32))
-	return req, err
+	req.Limit = int(min(limit, math.MaxInt32))
+	return req, note, err
+}
+
+// note returns the form's field "note".
+func (r *request) note(required bool) (string, error) {
+	note := strings.TrimSpace(r.form.Get("note"))
+	if required && note == "" || utf8.RuneCountInString(note) > maxNote {
+		return "", failf(http.StatusBadRequest, "Say why, in at most %d characters. Nothing was changed.", maxNote)
+	}
+	return note, nil
 }

@@ -3,9 +3,6 @@ package inboxui
 import (
 	"bytes"
 	"encoding/hex"
-	"encoding/json"
-	"errors"
-	"io"
 	"unicode/utf8"
 
 	"github.com/ackafter/ackafter/internal/display"
@@ -15,8 +12,6 @@ const (
 	// maxShownText and maxShownBinary are how many bytes of a body a page shows.
 	maxShownText   = 16 << 10
 	maxShownBinary = 512
-	// maxIndent is the deepest JSON that is indented. Indenting multiplies the size by the depth.
-	maxIndent = 20
 )
 
 // content is a body, a result or a header's value, prepared for a page.
@@ -42,9 +37,7 @@ func (r *request) content(label string, b []byte) *content {
 		c.Text = hex.Dump(b[:min(len(b), maxShownBinary)])
 		return c
 	}
-	if isShallowJSON(b) {
-		b = display.PrettyJSON(b) // It copies numbers as they are written.
-	}
+	b = display.PrettyJSON(b) // It copies numbers as they are written.
 	if c.Cut = len(b) > limit; c.Cut {
 		for !utf8.RuneStart(b[limit]) {
 			limit--
@@ -53,23 +46,4 @@ func (r *request) content(label string, b []byte) *content {
 	}
 	c.Text = display.Block(b)
 	return c
-}
-
-// isShallowJSON reports whether b is JSON that is nested at most maxIndent deep.
-func isShallowJSON(b []byte) bool {
-	tokens := json.NewDecoder(bytes.NewReader(b))
-	tokens.UseNumber()
-	for depth := 0; depth <= maxIndent; {
-		token, err := tokens.Token()
-		if err != nil {
-			return errors.Is(err, io.EOF)
-		}
-		switch token {
-		case json.Delim('['), json.Delim('{'):
-			depth++
-		case json.Delim(']'), json.Delim('}'):
-			depth--
-		}
-	}
-	return false
 }

@@ -1,6 +1,8 @@
 package inboxui
 
 import (
+	"fmt"
+	"net/http"
 	"regexp"
 	"slices"
 	"strconv"
@@ -27,6 +29,7 @@ type event struct {
 	ParkedID int64 // of the message that it is about, if any
 	Actions  actionLinks
 	OpenCall string // the name of the step, if a user can resolve it
+	Resolved bool   // an operator has, and can correct that
 }
 
 // fact is a named value. Templates omit one with an empty value.
@@ -44,12 +47,18 @@ func (r *request) recordEvents(k *inboxadmin.KeyRecord) []event {
 		first.Title, first.Tone = "Started, and still running", "warn"
 	case k.Status == inbox.StatusProcessing:
 		first.Title, first.Tone = "Started, and stopped before the end", "warn"
+	case k.HTTPStatus() != 0:
+		if first.Title = fmt.Sprint("Answered ", k.HTTPStatus(), " ", http.StatusText(k.HTTPStatus())); k.HTTPStatus() >= http.StatusBadRequest {
+			first.Tone = "warn"
+		}
+	case k.Skipped != "":
+		first.Title, first.Tone = "Skipped: "+k.Skipped, ""
 	case k.Attempts > 1:
 		first.Title = "Handled at attempt " + strconv.Itoa(k.Attempts)
 	}
 	var events []event
 	for i := range k.Steps {
-		events = append(events, r.stepEvent(&k.Steps[i], k.Status == inbox.StatusProcessing && !running))
+		events = append(events, r.stepEvent(&k.Steps[i], k.Status == inbox.StatusProcessing && !running && pipeline.CanResolve(k.Steps, k.Steps[i].Name)))
 	}
 	if k.Status == inbox.StatusProcessing { // Decides the order of events with the same time.
 		events = slices.Insert(events, 0, first)
@@ -68,7 +77,7 @@ func (r *request) recordEvents(k *inboxadmin.KeyRecord) []event {
 	return events
 }
 
-func (r *request) stepEvent(x *driver.Step, stopped bool) event {
+func (r *request) stepEvent(x *driver.Step, resolvable bool) event {
 	e := event{
 		At: x.StartedAt, Title: "Step " + x.Name, Error: x.Error,
 		Facts:    []fact{{"Kind", x.Kind}, {"Attempts", strconv.Itoa(x.Attempts)}, {"Correlation id", x.CorrelationID}},
@@ -76,7 +85,7 @@ func (r *request) stepEvent(x *driver.Step, stopped bool) event {
 	}
 	took := fact{"Took", x.FinishedAt.Sub(x.StartedAt).Round(time.Millisecond).String()}
 	switch {
-	case x.Status == driver.StepDone && x.Kind == "call" && x.Error != "": // A call that succeeds clears its error.
+	case x.Status == driver.StepDone && x.Kind == "call" && x.Error != "": // A call that succeeds has no error.
 		e.Title, e.Tone, took = e.Title+": an operator recorded that it happened", "good", fact{"Recorded", display.Moment(x.FinishedAt, r.now)}
 	case x.Status == driver.StepDone:
 		e.Title, e.Tone, e.Folded = e.Title+": done", "good", true
@@ -88,8 +97,8 @@ func (r *request) stepEvent(x *driver.Step, stopped bool) event {
 	if !x.FinishedAt.IsZero() {
 		e.Facts = append(e.Facts, took)
 	}
-	if stopped && pipeline.IsOpen(x) {
-		e.OpenCall = x.Name
+	if resolvable {
+		e.OpenCall, e.Resolved = x.Name, !pipeline.IsOpen(x)
 	}
 	return e
 }

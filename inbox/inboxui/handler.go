@@ -65,23 +65,38 @@ func New(admin *inboxadmin.Admin, cfg *Config) (http.Handler, error) {
 type view struct {
 	// section is the entry of the navigation that it belongs to.
 	section string
+	// filters are those of allFilters that it obeys.
+	filters []string
 	// get reads what the page shows.
 	get func(ctx context.Context, r *request) (response, error)
 	// post performs an action and returns the URL to continue at. It is nil for a read-only view.
 	post func(ctx context.Context, r *request) (string, error)
 }
 
+var (
+	keyFilters    = []string{"consumer", "tenant", "key"}
+	outboxFilters = append([]string{"state", "destination", "id"}, keyFilters...)
+	oneMessage    = []string{"id"}
+	pauseFilters  = []string{"consumer", "destination"}
+)
+
 var views = map[string]view{
-	"":         {section: "overview", get: getOverview},
-	"search":   {section: "search", get: getSearch},
-	"key":      {section: "search", get: getKey},
-	"failures": {section: "failures", get: getFailures},
-	"messages": {section: "failures", get: getMessages},
-	"message":  {section: "failures", get: getMessage},
-	"body":     {section: "failures", get: getBody},
-	"confirm":  {section: "failures", get: getConfirm, post: postConfirm},
-	"calls":    {section: "calls", get: getCalls},
-	"resolve":  {section: "calls", get: getResolve, post: postResolve},
+	"":               {"overview", []string{"consumer"}, getOverview, nil},
+	"pause":          {"overview", pauseFilters, getPause, postPause},
+	"resume":         {"overview", pauseFilters, getPause, postResume},
+	"search":         {"search", []string{"consumer", "tenant"}, getSearch, nil},
+	"key":            {"search", keyFilters, getKey, nil},
+	"failures":       {"failures", parkedFilters, getFailures, nil},
+	"messages":       {"failures", parkedFilters, getMessages, nil},
+	"message":        {"failures", oneMessage, getMessage, nil},
+	"body":           {"failures", oneMessage, getBody, nil},
+	"correct":        {"failures", oneMessage, getCorrect, postCorrect},
+	"confirm":        {"failures", append([]string{"id", "before"}, parkedFilters...), getConfirm, postConfirm},
+	"calls":          {"calls", []string{"consumer"}, getCalls, nil},
+	"resolve":        {"calls", keyFilters, getResolve, postResolve},
+	"outbox":         {"outbox", outboxFilters, getOutbox, nil},
+	"outbox-confirm": {"outbox", outboxFilters, getOutboxConfirm, postOutboxConfirm},
+	"actions":        {"actions", append([]string{"destination", "since", "until"}, keyFilters...), getActions, nil},
 }
 
 // response is a page or a download.
@@ -126,11 +141,13 @@ func (r *request) serve(ctx context.Context, w http.ResponseWriter) error {
 	}
 	v, known := views[name]
 	r.section = v.section
-	switch {
+	switch filterErr := r.checkFilters(v); {
 	case !known:
 		return failf(http.StatusNotFound, "The dashboard has no such page.")
 	case v.post != nil && !r.mayAct():
 		return failf(http.StatusForbidden, "The dashboard is read-only. Actions need Config.AllowActions and a signed-in user, or ackafter ui --allow-actions.")
+	case filterErr != nil:
+		return filterErr
 	case method == http.MethodPost && v.post != nil:
 		return r.act(ctx, w, v)
 	case !reads:
@@ -140,6 +157,9 @@ func (r *request) serve(ctx context.Context, w http.ResponseWriter) error {
 	var result response
 	err := r.withDatabase(ctx, func(ctx context.Context) (err error) {
 		if err := r.admin.Check(ctx); err != nil {
+			return err
+		}
+		if err := r.checkConsumer(ctx); err != nil {
 			return err
 		}
 		if r.now, err = r.admin.Now(ctx); err == nil {
@@ -206,11 +226,11 @@ func (d *dashboard) explain(err error) *statusError {
 	case errors.Is(err, context.DeadlineExceeded):
 		e.status = http.StatusGatewayTimeout
 		e.Text = fmt.Sprintf("The database did not answer within %v. Try again, or narrow the page to a tenant or a consumer.", d.cfg.Timeout)
-	case errors.Is(err, inbox.ErrNoSchema):
+	case errors.Is(err, inbox.ErrNoSchema), errors.Is(err, inbox.ErrSchemaVersion):
 		e.status, e.Text = http.StatusServiceUnavailable, "The inbox tables are missing or too old. Check the database URL and inboxadmin.Config.Schema, or run ackafter migrate up."
 	case sqlstate.IsDenied(err):
 		e.status, e.Text = http.StatusForbidden, "The dashboard's database role lacks a privilege. Pages need select on the inbox tables, "+
-			"retrying and discarding need update on inbox_parked, and resolving needs the service's grants."
+			"retrying and discarding need update on inbox_parked, and the other actions need the service's grants."
 	}
 	return e
 }

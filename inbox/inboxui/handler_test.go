@@ -49,7 +49,8 @@ func TestErrorPages(t *testing.T) {
 	}
 	v.get("?view=other").shows(http.StatusNotFound, "no such page")
 	v.get("?view=message&id=7").shows(http.StatusNotFound, "no parked message 7")
-	v.get("?view=resolve&consumer=c&key=k&step=s").shows(http.StatusNotFound, "not open")
+	s.handle(t, event("1", "paid"))
+	v.get("?view=resolve&consumer=billing&key=k&step=s").shows(http.StatusNotFound, "not open")
 	v.get("?view=search&q="+strings.Repeat("x", 70_000)).shows(http.StatusRequestURITooLong, "longer than")
 	v.send(http.MethodPost, "", nil).shows(http.StatusMethodNotAllowed)
 	for _, query := range []string{"", "?view=other", "?view=style", "?view=icon"} {

@@ -7,10 +7,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
 )
 
@@ -24,6 +22,10 @@ type keyHistory struct {
 	More      bool
 	// Found has longer keys that begin with Key.
 	Found []inboxadmin.FoundKey
+	// Behind names the consumers that may not have reached the message, with their states.
+	Behind []string
+	// OfEvent means that Found has the webhooks with Key as their event id.
+	OfEvent bool
 }
 
 // timeline is the history of a key in one tenant and consumer.
@@ -48,13 +50,19 @@ func getKey(ctx context.Context, r *request) (response, error) {
 	if err != nil {
 		return nil, err
 	}
-	v := keyHistory{Key: f.MessageKey, More: history.More, Found: history.Similar.Keys}
+	v := keyHistory{Key: f.MessageKey, More: history.More, Found: history.Similar.Keys, OfEvent: history.Similar.Match == inboxadmin.MatchEvent}
 	for i := range history.Records {
 		record := &history.Records[i]
 		v.Timelines = append(v.Timelines, &timeline{Key: record.Key, Record: record, Events: r.recordEvents(record)})
 	}
 	for i := range history.Parked {
-		v.addParked(&history.Parked[i], r.now)
+		v.add(history.Parked[i].Key, parkedEvent(&history.Parked[i], r.now))
+	}
+	for _, k := range history.Running {
+		v.add(k.Key, event{At: k.Since, Title: "Running at the last heartbeat", Tone: "warn", Facts: []fact{{"Instance", k.Worker}}})
+	}
+	for i := range history.Actions {
+		v.add(history.Actions[i].Key, r.actionEvent(&history.Actions[i]))
 	}
 	for _, t := range v.Timelines {
 		slices.SortStableFunc(t.Events, func(a, b event) int { return a.At.Compare(b.At) })
@@ -62,8 +70,22 @@ func getKey(ctx context.Context, r *request) (response, error) {
 	p := page{template: "key", title: f.MessageKey, data: &v}
 	if len(v.Timelines) == 0 {
 		p.status = http.StatusNotFound
+		states, err := r.admin.States(ctx)
+		v.Behind = r.consumersBehind(states)
+		return p, err
 	}
 	return p, nil
+}
+
+// consumersBehind names the selected consumers that do not keep up, with their states.
+func (r *request) consumersBehind(states map[string]inboxadmin.ConsumerState) (behind []string) {
+	for name, s := range states {
+		if stateTones[s.State] != "good" && name == cmp.Or(r.query.Get("consumer"), name) {
+			behind = append(behind, name+" is "+string(s.State))
+		}
+	}
+	slices.Sort(behind)
+	return behind
 }
 
 // firstPart matches a key up to its first separator that is not escaped.
@@ -72,13 +94,16 @@ var firstPart = regexp.MustCompile(`(?s)^(?:\\.|[^|])+`)
 // FirstPart returns the text to search for the other events of the same entity.
 func (v *keyHistory) FirstPart() string { return cmp.Or(firstPart.FindString(v.Key), v.Key) }
 
-func (v *keyHistory) addParked(p *driver.ParkedRecord, now time.Time) {
-	i := slices.IndexFunc(v.Timelines, func(t *timeline) bool { return t.Tenant == p.Tenant && t.Consumer == p.Consumer })
-	if i < 0 && v.More {
-		return // Its record may be among those left out, and the timeline would suggest that it never ran.
+// add puts an event on the timeline of its tenant and consumer. An action on all consumers goes on each that it covers.
+func (v *keyHistory) add(k inbox.Key, e event) {
+	added := false
+	for _, t := range v.Timelines {
+		if t.Tenant == k.Tenant && t.Consumer == k.Consumer || k.Consumer == "" && t.Tenant == cmp.Or(k.Tenant, t.Tenant) {
+			t.Events, added = append(t.Events, e), true
+		}
 	}
-	if i < 0 {
-		i, v.Timelines = len(v.Timelines), append(v.Timelines, &timeline{Key: p.Key})
+	// With More, its record may be among those left out, and the timeline would suggest that it never ran.
+	if !added && !v.More && k.Consumer != "" {
+		v.Timelines = append(v.Timelines, &timeline{Key: k, Events: []event{e}})
 	}
-	v.Timelines[i].Events = append(v.Timelines[i].Events, parkedEvent(p, now))
 }

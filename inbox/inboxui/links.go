@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/driver"
 )
 
 // Every link is only a query, so that the browser keeps the path under which the dashboard is mounted.
@@ -48,11 +47,6 @@ func keyLink(k inbox.Key) string {
 }
 
 func messageLink(view string, id int64) string { return link(view, "id", decimal(id)) }
-
-// groupLink returns the URL of a view of the parked messages with one failure.
-func groupLink(view string, g driver.ParkedGroup) string {
-	return link(view, "state", string(g.State), "consumer", g.Consumer, "reason", string(g.Reason), "failure", g.Failure)
-}
 
 func resolveLink(k inbox.Key, step string) string {
 	return link("resolve", "key", k.MessageKey, "consumer", k.Consumer, "tenant", k.Tenant, "step", step)

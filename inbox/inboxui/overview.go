@@ -12,6 +12,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/display"
 	"github.com/ackafter/ackafter/internal/findings"
+	"github.com/ackafter/ackafter/internal/timeinput"
 )
 
 // periods are the lengths of the chart that a user can choose.
@@ -25,9 +26,10 @@ var restrictions = []string{"privileges", "read_only", "standby"}
 // overview is the data of the template "overview".
 type overview struct {
 	inboxadmin.Summary
-	Cards   []consumerCard
-	Periods []string
-	Period  string
+	Cards        []*consumerCard
+	Destinations []destination
+	Periods      []string
+	Period       string
 	// Shortened is how much time the charts cover, if that is less than Period.
 	Shortened  string
 	Findings   []inbox.Finding
@@ -35,18 +37,33 @@ type overview struct {
 	Restricted bool // a consumer could not run on the dashboard's connection
 	// The page is still useful if one of these parts fails.
 	ChartError, FindingsError *statusError
+	// NoStates is why the states of instances are unknown, or empty.
+	NoStates string
 }
 
 // consumerCard is the part of the overview for one consumer.
 type consumerCard struct {
 	inboxadmin.ConsumerStats
+	inboxadmin.ConsumerState
 	Pending int64
 	Chart   *chart // nil if its keys cannot be counted
+	Pause   pauseState
 }
+
+// stateTones are the CSS classes of the states.
+var stateTones = map[driver.WorkState]string{
+	driver.Working: "good", driver.Idle: "good", driver.Lagging: "warn", driver.Paused: "warn", driver.Stuck: "bad", driver.Down: "bad",
+}
+
+// Tone returns the CSS class of the card's state.
+func (c *consumerCard) Tone() string { return stateTones[c.State] }
+
+// Behind reports whether the card shows its running keys without a click.
+func (c *consumerCard) Behind() bool { return c.State == driver.Stuck || c.State == driver.Lagging }
 
 func getOverview(ctx context.Context, r *request) (response, error) {
 	v := overview{Periods: periods, Period: cmp.Or(r.query.Get("period"), defaultPeriod)}
-	period, err := time.ParseDuration(v.Period)
+	period, err := timeinput.Duration(v.Period)
 	if err != nil || !slices.Contains(periods, v.Period) {
 		return nil, failf(http.StatusBadRequest, `The parameter "period" must be one of %v.`, periods)
 	}
@@ -67,7 +84,16 @@ func getOverview(ctx context.Context, r *request) (response, error) {
 	}
 	slices.SortFunc(v.Consumers, func(a, b inboxadmin.ConsumerStats) int { return cmp.Compare(a.Name, b.Name) })
 	for _, c := range v.Consumers {
-		v.Cards = append(v.Cards, consumerCard{ConsumerStats: c, Pending: c.Retry + c.Waiting, Chart: newChart(&activity, c.Name)})
+		card := &consumerCard{ConsumerStats: c, ConsumerState: v.States[c.Name], Pending: c.Retry + c.Waiting, Chart: newChart(&activity, c.Name)}
+		card.Pause = r.pauseState(pauseTarget{Consumer: c.Name}, v.Pauses)
+		// The Idempotency-Key middleware obeys no pause, and sends no heartbeat.
+		card.Pause.Pausable = card.Pause.Pausable && (card.State != "" || c.Instances > 0)
+		if c.Name == cmp.Or(r.query.Get("consumer"), c.Name) {
+			v.Cards = append(v.Cards, card)
+		}
+	}
+	if v.Destinations = r.destinations(&v.Summary); v.InstancesErr != nil {
+		v.NoStates = v.InstancesErr.Error()
 	}
 	if v.Findings, err = r.admin.Findings(ctx, driver.AdviceRequest{}); err != nil {
 		v.FindingsError = r.explain(err)
@@ -81,36 +107,4 @@ func getOverview(ctx context.Context, r *request) (response, error) {
 	inbox.SortFindings(v.Findings)
 	v.Unsafe = slices.ContainsFunc(v.Findings, func(f inbox.Finding) bool { return f.Severity == inbox.SeverityError })
 	return page{template: "overview", title: "Overview", data: v, refresh: r.query.Get("refresh") != ""}, nil
-}
-
-// chart is a bar chart. Its SVG is one unit wide for each bar, and chartHeight units high.
-type chart struct {
-	Bars        []bar
-	Total, Peak int64
-	Step, Span  time.Duration
-}
-
-const chartHeight = 100
-
-type bar struct {
-	Top, Height int64
-	Count       int64
-	Start       time.Time
-}
-
-func newChart(a *inboxadmin.Activity, consumer string) *chart {
-	counts := a.Handled[consumer]
-	if len(counts) == 0 {
-		return nil
-	}
-	c := &chart{Peak: slices.Max(counts), Step: a.Step, Span: a.Step * time.Duration(len(counts))}
-	for i, n := range counts {
-		b := bar{Count: n, Start: a.Start.Add(time.Duration(i) * a.Step)}
-		if n > 0 {
-			b.Height = max(n*chartHeight/c.Peak, 2) // A single message stays visible.
-		}
-		b.Top = chartHeight - b.Height
-		c.Bars, c.Total = append(c.Bars, b), c.Total+n
-	}
-	return c
 }

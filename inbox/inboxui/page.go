@@ -63,7 +63,7 @@ func parseTemplates() (*template.Template, error) {
 		"place":  display.Place,
 		"clock":  func(t time.Time) string { return t.UTC().Format(display.MomentLayout) },
 
-		"link": link, "extend": extend, "keyLink": keyLink, "messageLink": messageLink, "groupLink": groupLink, "resolveLink": resolveLink,
+		"link": link, "extend": extend, "keyLink": keyLink, "messageLink": messageLink, "resolveLink": resolveLink,
 		"advice": adviceFor,
 	}).ParseFS(templateFiles, "templates/*.html")
 }
@@ -112,10 +112,18 @@ func (f *frame) Here(pairs ...string) string { return f.r.here(pairs...) }
 type moment struct{ Machine, Absolute, Relative string }
 
 // At formats a time. It returns nil for the zero time.
-func (f *frame) At(t time.Time) *moment {
+func (f *frame) At(t time.Time) *moment { return f.r.moment(t) }
+
+func (r *request) moment(t time.Time) *moment {
 	if t.IsZero() {
 		return nil
 	}
 	t = t.UTC()
-	return &moment{t.Format("2006-01-02T15:04:05.000Z"), t.Format(display.MomentLayout), display.Distance(t, f.Now)}
+	return &moment{t.Format("2006-01-02T15:04:05.000Z"), t.Format(display.MomentLayout), display.Distance(t, r.now)}
 }
+
+// field is the argument of the template "field".
+type field struct{ Label, Name, Value string }
+
+// Field returns the input for a parameter of the page's URL.
+func (f *frame) Field(label, name string) field { return field{label, name, f.Param(name)} }

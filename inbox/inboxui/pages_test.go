@@ -45,7 +45,8 @@ func TestWhatHappenedToAnOrder(t *testing.T) {
 			shows(ok, "2 duplicates skipped", "kafka:replay/0").shows(ok, "Conflict", "Differing fields changed: card; added: coupon")
 		found.click("4711|shipped").shows(ok, "Dead letter: permanent error", "no such address", "no record of handling").
 			click("Search all keys that begin with 4711").shows(ok, "4711|paid", "4711|shipped")
-		v.get("?view=search&q=4711&consumer=mailer").shows(ok, "No key begins with 4711", "billing json:order,event")
+		v.get("?view=search&q=4711&consumer=biling").shows(http.StatusNotFound, "no such consumer", `"billing"`)
+		v.get("?view=search&q=4711&tenant=zeta").shows(ok, "No key begins with 4711", "billing json:order,event")
 		v.get("?view=key&key=4711").shows(http.StatusNotFound, "There is no record of this key", "4711|paid", "4711|shipped")
 	})
 }

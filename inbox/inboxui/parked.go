@@ -1,7 +1,6 @@
 package inboxui
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -51,19 +50,6 @@ func tabOf(state driver.ParkedState) (stateTab, bool) {
 	return stateTabs[max(i, 0)], i >= 0
 }
 
-// parkedFilter returns the parked messages that the URL selects. The default state is dead.
-func (r *request) parkedFilter() (driver.ParkedFilter, stateTab, error) {
-	f := driver.ParkedFilter{
-		State:    cmp.Or(driver.ParkedState(r.query.Get("state")), driver.ParkedDead),
-		Consumer: r.query.Get("consumer"), Reason: inbox.Reason(r.query.Get("reason")), Failure: r.query.Get("failure"),
-	}
-	tab, known := tabOf(f.State)
-	if !known {
-		return f, tab, failf(http.StatusBadRequest, `The parameter "state" must be dead, retry, waiting or discarded.`)
-	}
-	return f, tab, nil
-}
-
 // failures is the data of the template "failures".
 type failures struct {
 	inboxadmin.Failures
@@ -73,12 +59,13 @@ type failures struct {
 }
 
 func getFailures(ctx context.Context, r *request) (response, error) {
-	f, tab, err := r.parkedFilter()
+	f, tab, err := r.parkedFilter(r.now)
 	if err != nil {
 		return nil, err
 	}
 	v := failures{Tab: tab, Tabs: stateTabs, ReadLimit: inboxadmin.ReadLimit}
-	if v.Failures, err = r.admin.Failures(ctx, f.Consumer, f.State, 2*pageSize); err != nil {
+	f.Limit = 2 * pageSize
+	if v.Failures, err = r.admin.FailuresOf(ctx, f); err != nil {
 		return nil, err
 	}
 	return page{template: "failures", title: tab.Title, data: v}, nil
@@ -93,7 +80,7 @@ type messages struct {
 }
 
 func getMessages(ctx context.Context, r *request) (response, error) {
-	f, tab, err := r.parkedFilter()
+	f, tab, err := r.parkedFilter(r.now)
 	if err == nil && r.query.Has("after") {
 		f.After, err = positive(r.query, "after")
 	}
@@ -139,6 +126,7 @@ type message struct {
 	Headers []*content
 	// OtherHeaders counts those that Headers leaves out.
 	OtherHeaders int64
+	Correctable  bool
 }
 
 func getMessage(ctx context.Context, r *request) (response, error) {
@@ -147,10 +135,13 @@ func getMessage(ctx context.Context, r *request) (response, error) {
 		return nil, err
 	}
 	m := p.Message
-	v := message{ParkedRecord: p, Event: parkedEvent(p, r.now), Body: r.content("Body", m.Body)}
+	v := message{ParkedRecord: p, Event: parkedEvent(p, r.now), Body: r.content("Body", m.Body), Correctable: r.correctable(p)}
 	v.Event.Facts = append(v.Event.Facts, fact{"Parked", display.Moment(p.ParkedAt, r.now)}, fact{"Sent", display.Moment(m.Time, r.now)},
-		fact{"Event time", display.Moment(p.EventTime, r.now)}, fact{"Lane", p.Lane}, fact{"Copied", display.Moment(p.CopiedAt, r.now)})
+		fact{"Event time", display.Moment(p.EventTime, r.now)}, fact{"Copied", display.Moment(p.CopiedAt, r.now)})
 	v.Event.Contents = []*content{r.content("Broker key", m.Key)}
+	if p.Lane != "" { // It is named after the broker key.
+		v.Event.Contents = append(v.Event.Contents, r.content("Lane", []byte(p.Lane)))
+	}
 	if r.cfg.ShowBodies { // The names of headers are hidden too.
 		for _, h := range m.Headers[:min(len(m.Headers), maxHeaders)] {
 			v.Headers = append(v.Headers, r.content(h.Name, append([]byte{}, h.Value...)))

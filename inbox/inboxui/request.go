@@ -56,8 +56,8 @@ func (r *request) parseForm(w http.ResponseWriter) error {
 
 // checkTexts rejects values that a text column cannot hold.
 func checkTexts(values url.Values) error {
-	for name := range values {
-		if v := values.Get(name); !utf8.ValidString(v) || strings.ContainsRune(v, 0) {
+	for name, all := range values {
+		if v := strings.Join(all, " "); !utf8.ValidString(v) || strings.ContainsRune(v, 0) {
 			return failf(http.StatusBadRequest, "The parameter %q must be valid UTF-8 without NUL.", name)
 		}
 	}
@@ -71,4 +71,16 @@ func positive(values url.Values, name string) (int64, error) {
 		return 0, failf(http.StatusBadRequest, "The parameter %q must be a positive number.", name)
 	}
 	return n, nil
+}
+
+// ids parses all values of the parameter "id".
+func (r *request) ids() (ids []int64, err error) {
+	for _, text := range r.query["id"] {
+		id, err := positive(url.Values{"id": {text}}, "id")
+		if err != nil {
+			return nil, err
+		}
+		ids = append(ids, id)
+	}
+	return ids, nil
 }

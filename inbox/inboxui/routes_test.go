@@ -11,7 +11,6 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxui"
 	"github.com/ackafter/ackafter/keyfunc"
 	"github.com/ackafter/ackafter/pipeline"
 )
@@ -30,7 +29,7 @@ func TestReleasedRoutes(t *testing.T) {
 	s.leaveCallOpen(t, "acme", "1")
 	first, err := s.admin.GetParked(t.Context(), 1)
 	noError(t, err)
-	v := s.open(t, inboxui.Config{AllowActions: true, ShowBodies: true})
+	v := s.open(t, everything)
 
 	const (
 		group = "&state=dead&consumer=billing&reason=permanent+error"
@@ -73,6 +72,18 @@ func TestReleasedRoutes(t *testing.T) {
 		{"?view=calls", "gateway timeout", ""},
 		{"?view=calls&consumer=billing", "Open calls of", "gateway timeout"},
 		{call, "gateway timeout", ""},
+		{"?view=failures&error=card", "no such card", "no such address"},
+		{"?view=failures&key=3%7Cpaid", "no such address", "no such card"},
+		{"?view=failures&tenant=acme", "acme", "no such card"},
+		{"?view=failures&since=2200-01-01", "2200-01-01", "no such card"},
+		{"?view=failures&until=2020-01-01", "2020-01-01", "no such card"},
+		{"?view=confirm&action=retry&id=1&id=2", "Retry 2 messages?", ""},
+		{"?view=confirm&action=retry&all=1", "Retry 2 messages?", ""},
+		{"?view=correct&id=2", "no such address", ""},
+		{"?view=pause&consumer=billing", "Pause", ""},
+		{"?view=outbox", "<h1>Outbox", ""},
+		{"?view=outbox&state=scheduled", "No message is scheduled", ""},
+		{"?view=actions", "<h1>Actions", ""},
 		{"?view=style", "color", "<html"},
 		{"?view=icon", "<svg", "<html"},
 	} {

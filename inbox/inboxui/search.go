@@ -1,8 +1,11 @@
 package inboxui
 
 import (
+	"cmp"
 	"context"
+	"maps"
 	"net/http"
+	"slices"
 	"strings"
 
 	"github.com/ackafter/ackafter/inbox"
@@ -16,6 +19,9 @@ type search struct {
 	Next      inbox.Key
 	Text      string
 	Consumers []inboxadmin.Consumer
+	// Running has the keys with that beginning whose handlers run, and Behind is as in keyHistory.
+	Running []inboxadmin.RunningKey
+	Behind  []string
 }
 
 func getSearch(ctx context.Context, r *request) (response, error) {
@@ -40,5 +46,26 @@ func getSearch(ctx context.Context, r *request) (response, error) {
 	if v.Consumers, err = r.admin.Consumers(ctx); err != nil {
 		return nil, err
 	}
+	if err := v.addStates(ctx, r); err != nil {
+		return nil, err
+	}
 	return page{template: "search", title: strings.TrimSpace("Search " + v.Text), data: v}, nil
+}
+
+// addStates adds what the heartbeats know of keys that have no row yet.
+func (v *search) addStates(ctx context.Context, r *request) error {
+	if v.Text == "" {
+		return nil
+	}
+	states, err := r.admin.States(ctx)
+	for _, name := range slices.Sorted(maps.Keys(states)) {
+		for _, k := range states[name].Running {
+			listed := slices.ContainsFunc(v.Found, func(f inboxadmin.FoundKey) bool { return f.Key == k.Key })
+			if !listed && strings.HasPrefix(k.MessageKey, v.Text) && k.Consumer == cmp.Or(r.query.Get("consumer"), name) && k.Tenant == cmp.Or(r.query.Get("tenant"), k.Tenant) {
+				v.Running = append(v.Running, k)
+			}
+		}
+	}
+	v.Behind = r.consumersBehind(states)
+	return err
 }

@@ -139,8 +139,8 @@ func TestOutboxMigrationIsAdditive(t *testing.T) {
 	})
 }
 
-// So does migration 9.
-func TestFlowMigrationIsAdditive(t *testing.T) {
+// So do migrations 9 and 10.
+func TestLaterMigrationsAreAdditive(t *testing.T) {
 	t.Parallel()
 	onEveryStore(t, func(t *testing.T, d target) {
 		p := provider(t, d.db, d.dialect, d.files)
@@ -151,7 +151,11 @@ func TestFlowMigrationIsAdditive(t *testing.T) {
 				t.Errorf("version and applied: %q, want %q; tables %q", got, versions, tables)
 			}
 		}
-		if _, err := p.UpTo(t.Context(), 9); err != nil {
+		if _, err := p.UpTo(t.Context(), 10); err != nil {
+			t.Fatal(err)
+		}
+		want("7 10", true)
+		if _, err := p.DownTo(t.Context(), 9); err != nil {
 			t.Fatal(err)
 		}
 		want("7 9", true)

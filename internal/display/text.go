@@ -65,13 +65,34 @@ func Block(b []byte) string {
 	return strings.Join(lines, "\n")
 }
 
-// PrettyJSON returns b indented when it is JSON, else as it is.
+// maxIndent is the deepest JSON that is indented. Indenting multiplies the size by the depth.
+const maxIndent = 20
+
+// PrettyJSON returns b indented if it is JSON that is nested at most 20 deep, and otherwise as it is.
 func PrettyJSON(b []byte) []byte {
 	var out bytes.Buffer
-	if json.Indent(&out, b, "", "  ") != nil {
+	if !isShallow(b) || json.Indent(&out, b, "", "  ") != nil {
 		return b
 	}
 	return out.Bytes()
+}
+
+func isShallow(b []byte) bool {
+	depth, inString := 0, false
+	for i := 0; i < len(b) && depth <= maxIndent; i++ {
+		switch c := b[i]; {
+		case c == '\\':
+			i++
+		case c == '"':
+			inString = !inString
+		case inString:
+		case c == '[' || c == '{':
+			depth++
+		case c == ']' || c == '}':
+			depth--
+		}
+	}
+	return depth <= maxIndent
 }
 
 // Place joins a source and a position in it.

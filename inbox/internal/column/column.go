@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
+	"regexp"
 	"strings"
 	"unicode/utf8"
 
@@ -128,3 +129,11 @@ func DecodeHeaders(b []byte) (broker.Headers, error) {
 	}
 	return h, nil
 }
+
+var keyless = regexp.MustCompile(`^invalid:[0-9a-f]{32}$`)
+
+// Keyless returns the name of a parked message without a valid key, from a hash that identifies it.
+func Keyless(hash []byte) string { return "invalid:" + hex.EncodeToString(hash[:16]) }
+
+// IsKeyless reports whether key is the name of a parked message that had no valid key.
+func IsKeyless(key string) bool { return keyless.MatchString(key) }

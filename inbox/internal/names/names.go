@@ -4,7 +4,6 @@ package names
 import (
 	"errors"
 	"fmt"
-	"os"
 	"strings"
 	"unicode/utf8"
 )
@@ -36,13 +35,4 @@ func check(field, name string) error {
 		return fmt.Errorf("inbox: %s: must not contain a NUL", field)
 	}
 	return nil
-}
-
-// DefaultWorker returns "host:pid".
-func DefaultWorker() string {
-	host, err := os.Hostname()
-	if err != nil {
-		host = "unknown"
-	}
-	return fmt.Sprintf("%s:%d", host, os.Getpid())
 }

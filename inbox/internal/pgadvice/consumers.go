@@ -48,7 +48,7 @@ func Renamed(ctx context.Context, s Session, expand func(string) string, r drive
 		found = append(found, driver.Finding{
 			Code: "renamed", Severity: driver.SeverityWarning, Setting: "consumer " + n.New, Value: fmt.Sprintf("%s was last seen %v ago", n.Old, ago),
 			Meaning: fmt.Sprintf("%q reads what %q read, and began when that one ended. If it is the same consumer with a new name, redelivered messages run again, because the name is part of every key.", n.New, n.Old),
-			Advice:  "Carry the keys over: docs/operations.md, A renamed consumer. If they are different consumers, ignore this: the warning ends when the old one's keys expire.",
+			Advice:  "Carry the keys over: docs/deploying.md, Renaming a consumer. If they are different consumers, ignore this: the warning ends when the old one's keys expire.",
 		})
 	}
 	return found, nil

@@ -1,6 +1,12 @@
 package sqlstore
 
-import "strconv"
+import (
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/ackafter/ackafter/inbox/driver"
+)
 
 // condition builds a WHERE clause from the fields that an operator has set. Leaving out the other
 // fields lets the planner use an index.
@@ -38,4 +44,39 @@ func (c *condition) messageKey(name, key string) {
 		first, second := keyForms(key)
 		c.and(name + " in (" + c.arg(first) + ", " + c.arg(second) + ")")
 	}
+}
+
+// messageKeys is messageKey. With prefix it also matches the keys that have further parts.
+func (c *condition) messageKeys(name, key string, prefix bool) {
+	if !prefix || key == "" || !Storable(key) {
+		c.messageKey(name, key)
+		return
+	}
+	key = strings.TrimSuffix(key, "|")
+	c.and("(" + name + " = " + c.arg(key) + " or " + name + " >= " + c.arg(key+"|") + " and " + name + " < " + c.arg(key+"}") + ")")
+}
+
+// between matches a time from since and before before. A zero time is no limit.
+func (c *condition) between(name string, since, before time.Time) {
+	if !since.IsZero() {
+		c.and(name + " >= {time " + c.arg(Micros(since)) + "}")
+	}
+	if !before.IsZero() {
+		c.and(name + " < {time " + c.arg(Micros(before)) + "}")
+	}
+}
+
+// ActionCondition returns the condition on inbox_actions for the fields of inboxadmin.ActionFilter.
+func ActionCondition(k driver.Key, destination string, since, before time.Time, belowID int64) (sql string, args []any) {
+	c := newCondition()
+	c.and("expires_at > {now}")
+	c.equal("tenant", k.Tenant)
+	c.equal("consumer", k.Consumer)
+	c.messageKey("message_key", k.MessageKey)
+	c.equal("destination", destination)
+	c.between("acted_at", since, before)
+	if belowID > 0 {
+		c.and("id < " + c.arg(belowID))
+	}
+	return c.sql, c.args
 }

@@ -19,9 +19,34 @@ func (s *Store) RetryParked(ctx context.Context, ids []int64) (int, error) {
 		return 0, nil
 	}
 	return call(ctx, s, "retry parked messages", func(ctx context.Context) (int, error) {
-		return s.update(ctx, `update @inbox_parked set `+retryNow+` where id {in select p.id from @inbox_parked as p
-  where p.id {in-ids $1} and p.state in ('dead', 'retry') and `+notLeased+` order by p.id {lock p}}`, IDList(ids))
+		var n int
+		err := s.write(ctx, RetryRows(ids, &n))
+		return n, err
 	})
+}
+
+// RetryRows returns the statement of RetryParked. n receives its result, and may be nil.
+func RetryRows(ids []int64, n *int) Statement {
+	return statement(`update @inbox_parked set `+retryNow+` where id {in select p.id from @inbox_parked as p
+  where p.id {in-ids $1} and p.state in ('dead', 'retry') and `+notLeased+` order by p.id {lock p}}`, IDList(ids)).Count(n)
+}
+
+// LockParked locks those of the rows that a retry or a discard would change, and returns their ids. Unless
+// unchangedSince is zero, it leaves out the rows that have changed since.
+func LockParked(ctx context.Context, run Runner, ids []int64, retry bool, unchangedSince time.Time) ([]int64, error) {
+	where, args := ParkedCondition(&driver.ParkedFilter{}, ids, unchangedSince)
+	if retry {
+		where += ` and p.state <> 'waiting'`
+	}
+	return query(ctx, run, statement(`select p.id from @inbox_parked as p where `+where+` and p.state <> 'discarded' and `+notLeased+`
+order by p.id {lock p}`, args...), func(id *int64) []any { return []any{id} })
+}
+
+// LockDeadLetter locks a row, and reports whether it is still the dead letter that was read.
+func LockDeadLetter(ctx context.Context, run Runner, row *driver.ParkedRecord) (found bool, err error) {
+	err = run(ctx, statement(`select p.id from @inbox_parked as p where p.id = $1 and p.state = 'dead' and `+diedAt+` = {time $2} and `+notLeased+` {lock p}`,
+		row.ID, Micros(row.Died)).scanIfAny(&found, new(int64)))
+	return found, err
 }
 
 // RedriveParked implements [driver.Redriver].
@@ -57,14 +82,17 @@ func (s *Store) DiscardParked(ctx context.Context, ids []int64, note string) (in
 	if len(ids) == 0 {
 		return 0, nil
 	}
-	return call(ctx, s, "discard parked messages", func(ctx context.Context) (int, error) { return s.discard(ctx, ids, note) })
+	return call(ctx, s, "discard parked messages", func(ctx context.Context) (n int, err error) {
+		err = s.write(ctx, DiscardRows(ids, note, &n)...)
+		return n, err
+	})
 }
 
-func (s *Store) discard(ctx context.Context, ids []int64, note string) (n int, err error) {
+// DiscardRows returns the statements of DiscardParked. n receives its result, and may be nil.
+func DiscardRows(ids []int64, note string, n *int) []Statement {
 	rows := IDList(ids)
 	// wakeSuccessors comes first, because discardRows erases the lanes.
-	err = s.write(ctx, statement(wakeSuccessors, rows), statement(discardRows, rows, column.Text(note, maxError)).Count(&n))
-	return n, err
+	return []Statement{statement(wakeSuccessors, rows), statement(discardRows, rows, column.Text(note, maxError)).Count(n)}
 }
 
 // PurgeDead implements [driver.Parker]. A limit below 1 deletes nothing.

@@ -32,6 +32,7 @@ var macros = map[string]struct{ postgres, sqlite string }{
 
 	"empty":    {`''::bytea`, `x''`},
 	"bytes":    {`ARG::bytea`, `ARG`},
+	"json":     {`(ARG)::text::jsonb`, `ARG`},
 	"unhex":    {`decode(ARG, 'hex')`, `unhex(ARG)`},
 	"strpos":   {`strpos(ARG)`, `instr(ARG)`},
 	"greatest": {`greatest(ARG)`, `max(ARG)`}, // SQLite returns NULL if any value is NULL.

@@ -6,7 +6,115 @@ import (
 	"errors"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/migrations"
 )
+
+// What Erase changes, as conditions on rows i of inbox and s of inbox_steps. CountErasable has the same ones.
+const (
+	// inProgress is true if the key has a live lease.
+	inProgress = `(i.status = 'processing' and i.lease_until is not null and i.lease_until > {now})`
+
+	// stepsAtRest is true if the step's key is not in progress.
+	stepsAtRest = `not exists (select 1 from @inbox as i
+  where i.tenant = s.tenant and i.consumer = s.consumer and i.message_key = s.message_key and ` + inProgress + `)`
+
+	keyHasData    = `(i.result is not null or i.result_meta is not null)`
+	stepHasData   = `(s.request is not null or s.result is not null or s.error <> '')`
+	actionHasData = `(error <> '' or original is not null)`
+	actionHasKey  = `message_key <> ''`
+)
+
+// erasure is an EraseRequest as SQL.
+type erasure struct {
+	*driver.EraseRequest
+	// The columns of where have no alias, so it applies to the innermost table of each statement.
+	where condition
+	// These select the rows with something to erase. Each ends with where.
+	keys, steps, parked, actions string
+}
+
+func newErasure(r *driver.EraseRequest) *erasure {
+	where := newCondition()
+	where.equal("tenant", r.Tenant)
+	where.equal("consumer", r.Consumer)
+	where.messageKeys("message_key", r.MessageKey, r.Prefix)
+	e := &erasure{EraseRequest: r, where: *where, keys: `not ` + inProgress, steps: stepsAtRest, parked: notLeased, actions: actionHasKey}
+	if !r.Keys {
+		e.keys += ` and ` + keyHasData
+		e.steps += ` and ` + stepHasData
+		e.parked += ` and p.state <> 'discarded'`
+		e.actions = actionHasData
+	}
+	for _, rows := range []*string{&e.keys, &e.steps, &e.parked, &e.actions} {
+		*rows += ` and ` + where.sql
+	}
+	return e
+}
+
+func (e *erasure) count(table, rows string, n *int) Statement {
+	return statement(`select count(*) from `+table+` where `+rows, e.where.args...).scan(n)
+}
+
+func (e *erasure) countBusy(n *int) Statement {
+	return statement(`select (select count(*) from @inbox_parked where `+e.where.sql+` and lease_until > {now})
+  + (select count(*) from @inbox as i where `+e.where.sql+` and `+inProgress+`)`, e.where.args...).scan(n)
+}
+
+// countOutbox counts unpublished messages. A service without an outbox may lack its table or its privileges.
+func (e *erasure) countOutbox(ctx context.Context, run Runner, f *driver.OutboxFilter, done *driver.Erased) (n int, err error) {
+	where := outboxCondition(f)
+	err = run(ctx, statement(`select count(*) from `+outboxTable(f)+` where `+where.sql, where.args...).scan(&n))
+	denied := HasState(err, InsufficientPrivilege)
+	if done.OutboxDenied = done.OutboxDenied || denied; denied || errors.Is(WrapNoOutbox(err), driver.ErrNoSchema) {
+		return 0, nil
+	}
+	return n, err
+}
+
+// outboxFilters are in the order in which a row passes the tables, so that one that a relay moves meanwhile is found.
+func (e *erasure) outboxFilters() []*driver.OutboxFilter {
+	scheduled, due := e.OutboxFilter(), e.OutboxFilter()
+	scheduled.Scheduled = true
+	return []*driver.OutboxFilter{&scheduled, &due}
+}
+
+// countActions counts the actions of operators. readable is false without their table or the privilege to read it.
+func (e *erasure) countActions(ctx context.Context, run Runner, done *driver.Erased) (readable bool, err error) {
+	if err = requireVersion(ctx, run, migrations.OnCallVersion); err == nil {
+		err = run(ctx, e.count(`@inbox_actions`, e.actions, &done.Actions))
+	}
+	if done.ActionsDenied = HasState(err, InsufficientPrivilege); done.ActionsDenied || errors.Is(err, driver.ErrSchemaVersion) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+// CountErasable returns what Erase would report over all its calls. It changes nothing.
+func CountErasable(ctx context.Context, run Runner, r *driver.EraseRequest) (found driver.Erased, err error) {
+	e := newErasure(r)
+	var keys, replays, starts int
+	counts := []Statement{
+		e.count(`@inbox as i`, e.keys, &keys), e.count(`@inbox_steps as s`, e.steps, &found.Steps),
+		e.count(`@inbox_parked as p`, e.parked, &found.Parked), e.countBusy(&found.Busy),
+	}
+	if r.Keys {
+		counts = append(counts, e.count(`@inbox_replays`, e.where.sql, &replays), e.count(`@inbox_starts`, e.where.sql, &starts))
+	}
+	if err := run(ctx, counts...); err != nil {
+		return found, err
+	}
+	if found.Results = keys; r.Keys {
+		found.Results, found.Keys = 0, cmp.Or(keys, max(found.Steps, replays, starts))
+	}
+	for _, f := range e.outboxFilters() {
+		n, err := e.countOutbox(ctx, run, f, &found)
+		if found.Outbox += n; err != nil {
+			return found, err
+		}
+	}
+	_, err = e.countActions(ctx, run, &found)
+	return found, err
+}
 
 // Erase implements [driver.Eraser].
 func (s *Store) Erase(ctx context.Context, r driver.EraseRequest) (done driver.Erased, err error) {
@@ -14,131 +122,113 @@ func (s *Store) Erase(ctx context.Context, r driver.EraseRequest) (done driver.E
 		if err := r.Validate(); err != nil {
 			return err
 		}
-		done, err = s.erase(ctx, &r)
-		return err
+		e, keys := newErasure(&r), s.eraseResults
+		if r.Keys {
+			keys = s.deleteKeys
+		}
+		done = driver.Erased{}
+		// Parked messages come first, so that none of them runs and stores a result afterwards.
+		for _, erase := range []func(context.Context, *erasure, *driver.Erased) error{s.eraseParked, keys, s.eraseOutbox, s.eraseActions} {
+			if err := erase(ctx, e, &done); err != nil {
+				return err
+			}
+		}
+		done.Left = done.Left || done.Parked == r.Limit || done.Results == r.Limit
+		return s.db.Read(ctx, e.countBusy(&done.Busy))
 	})
 	return done, err
 }
 
-func (s *Store) erase(ctx context.Context, r *driver.EraseRequest) (done driver.Erased, err error) {
-	// The columns have no alias, so the condition applies to the innermost table of each statement.
-	where := newCondition()
-	where.equal("tenant", r.Tenant)
-	where.equal("consumer", r.Consumer)
-	where.messageKey("message_key", r.MessageKey)
-
-	// Parked messages come first, so that none of them runs and stores a result afterwards.
-	if done.Parked, err = s.eraseParked(ctx, r, *where); err != nil {
-		return done, err
-	}
-	if r.Keys {
-		done.Keys, done.Left, err = s.deleteKeys(ctx, r.Limit, *where)
-	} else {
-		done.Results, err = s.eraseResults(ctx, r.Limit, *where)
-	}
-	if err != nil {
-		return done, err
-	}
-	for _, scheduled := range []bool{true, false} { // In this order, a row that a relay moves meanwhile is found.
-		f := r.OutboxFilter()
-		f.Scheduled = scheduled
-		n, denied, err := s.eraseOutbox(ctx, &f, r.Limit)
-		if err != nil {
-			return done, err
-		}
-		done.Outbox, done.OutboxDenied, done.Left = done.Outbox+n, done.OutboxDenied || denied, done.Left || n == r.Limit
-	}
-	done.Left = done.Left || done.Parked == r.Limit || done.Results == r.Limit
-	err = s.db.Read(ctx, statement(`select (select count(*) from @inbox_parked where `+where.sql+` and lease_until > {now})
-  + (select count(*) from @inbox as i where `+where.sql+` and `+inProgress+`)`, where.args...).scan(&done.Busy))
-	return done, err
-}
-
-const (
-	// inProgress is true if row i of table inbox has a live lease.
-	inProgress = `(i.status = 'processing' and i.lease_until is not null and i.lease_until > {now})`
-
-	// stepsAtRest is true if the key of step s is not in progress.
-	stepsAtRest = `not exists (select 1 from @inbox as i
-  where i.tenant = s.tenant and i.consumer = s.consumer and i.message_key = s.message_key and ` + inProgress + `)`
-)
-
-// eraseParked discards parked messages. With r.Keys it also deletes their rows.
-func (s *Store) eraseParked(ctx context.Context, r *driver.EraseRequest, where condition) (int, error) {
-	if !r.Keys {
-		where.and(`p.state <> 'discarded'`)
-	}
-	sql := `select p.id from @inbox_parked as p where ` + where.sql + ` and ` + notLeased + ` order by p.id limit ` + where.arg(r.Limit)
+// eraseParked discards parked messages. With e.Keys it also deletes their rows.
+func (s *Store) eraseParked(ctx context.Context, e *erasure, done *driver.Erased) error {
+	where := e.where
+	sql := `select p.id from @inbox_parked as p where ` + e.parked + ` order by p.id limit ` + where.arg(e.Limit)
 	ids, err := query(ctx, s.db.Read, statement(sql, where.args...), func(id *int64) []any { return []any{id} })
 	if err != nil || len(ids) == 0 {
-		return 0, err
+		return err
 	}
-	n, err := s.discard(ctx, ids, r.Note)
-	if err != nil || !r.Keys {
-		return n, err
+	if err = s.write(ctx, DiscardRows(ids, e.Note, &done.Parked)...); err == nil && e.Keys {
+		done.Parked, err = s.update(ctx, `delete from @inbox_parked where id {in-ids $1} and state = 'discarded'`, IDList(ids))
 	}
-	return s.update(ctx, `delete from @inbox_parked where id {in-ids $1} and state = 'discarded'`, IDList(ids))
+	return err
 }
 
-// eraseOutbox deletes unpublished messages. A service without an outbox may lack its table or its
-// privileges. But a role that sees matching rows and cannot delete them gets an error.
-func (s *Store) eraseOutbox(ctx context.Context, f *driver.OutboxFilter, limit int) (n int, denied bool, err error) {
-	where := outboxCondition(f)
-	found, err := exists(ctx, s.db.Read, `from `+outboxTable(f)+` where `+where.sql, where.args...)
-	denied = HasState(err, InsufficientPrivilege)
-	if denied || errors.Is(WrapNoOutbox(err), driver.ErrNoSchema) {
-		return 0, denied, nil
+// eraseOutbox deletes unpublished messages. A role that sees matching rows and cannot delete them gets an error.
+func (s *Store) eraseOutbox(ctx context.Context, e *erasure, done *driver.Erased) error {
+	for _, f := range e.outboxFilters() {
+		n, err := e.countOutbox(ctx, s.db.Read, f, done)
+		if n > 0 {
+			n, err = s.discardOutbox(ctx, f, e.Limit)
+		}
+		if err != nil {
+			return err
+		}
+		done.Outbox, done.Left = done.Outbox+n, done.Left || n == e.Limit
 	}
-	if found {
-		n, err = s.discardOutbox(ctx, f, limit)
-	}
-	return n, false, err
+	return nil
 }
 
-// changeKeys applies an UPDATE or DELETE of inbox as i to up to limit rows that are not in progress.
-func (s *Store) changeKeys(ctx context.Context, change string, limit int, where condition) (int, error) {
-	sql := `with l as materialized (select i.tenant, i.consumer, i.message_key from @inbox as i where ` + where.sql + ` and not ` + inProgress + `
-  order by i.tenant, i.consumer, i.message_key limit ` + where.arg(limit) + ` {lock-across i})
-` + change + ` where (tenant, consumer, message_key) in (select * from l) {route ` + where.sql + ` and not ` + inProgress + `}`
+// eraseActions erases what the actions of operators hold of messages. It also clears the running keys of all
+// instances; a live one reports its own again.
+func (s *Store) eraseActions(ctx context.Context, e *erasure, done *driver.Erased) error {
+	readable, err := e.countActions(ctx, s.db.Read, done)
+	if !readable {
+		return err
+	}
+	change := `update @inbox_actions set error = '', original = null where `
+	if e.Keys {
+		change = `delete from @inbox_actions where `
+	}
+	if done.Actions > 0 {
+		if done.Actions, err = s.update(ctx, change+e.actions, e.where.args...); err != nil {
+			return err
+		}
+	}
+	_, err = s.update(ctx, `update @inbox_instances set running = '[]' where running <> '[]'`)
+	if done.ActionsDenied = HasState(err, InsufficientPrivilege); done.ActionsDenied {
+		return nil
+	}
+	return err
+}
+
+// changeKeys applies an UPDATE or DELETE of inbox as i to up to e.Limit rows.
+func (s *Store) changeKeys(ctx context.Context, change string, e *erasure) (int, error) {
+	where := e.where
+	sql := `with l as materialized (select i.tenant, i.consumer, i.message_key from @inbox as i where ` + e.keys + `
+  order by i.tenant, i.consumer, i.message_key limit ` + where.arg(e.Limit) + ` {lock-across i})
+` + change + ` where (tenant, consumer, message_key) in (select * from l) {route ` + e.keys + `}`
 	return s.update(ctx, sql, where.args...)
 }
 
 // eraseResults erases the results of keys, the data of their steps, and the lanes of discarded rows.
-func (s *Store) eraseResults(ctx context.Context, limit int, where condition) (int, error) {
-	withResult := where
-	withResult.and(`(i.result is not null or i.result_meta is not null)`)
-	n, err := s.changeKeys(ctx, `update @inbox as i set result = null, result_meta = null`, limit, withResult)
-	if err != nil {
-		return 0, err
+func (s *Store) eraseResults(ctx context.Context, e *erasure, done *driver.Erased) (err error) {
+	if done.Results, err = s.changeKeys(ctx, `update @inbox as i set result = null, result_meta = null`, e); err != nil {
+		return err
 	}
-	for _, sql := range []string{
-		`update @inbox_steps as s set request = null, result = null, error = '' where ` + stepsAtRest,
-		`update @inbox_parked set lane = {empty} where state = 'discarded' and lane <> {empty}`,
-	} {
-		if _, err := s.update(ctx, sql+` and `+where.sql, where.args...); err != nil {
-			return n, err
-		}
+	if done.Steps, err = s.update(ctx, `update @inbox_steps as s set request = null, result = null, error = '' where `+e.steps, e.where.args...); err != nil {
+		return err
 	}
-	return n, nil
+	_, err = s.update(ctx, `update @inbox_parked set lane = {empty} where state = 'discarded' and lane <> {empty} and `+e.where.sql, e.where.args...)
+	return err
 }
 
-// deleteKeys deletes keys with their steps, replays and crash marks. n is driver.Erased.Keys.
-func (s *Store) deleteKeys(ctx context.Context, limit int, where condition) (n int, left bool, err error) {
-	keys, err := s.changeKeys(ctx, `delete from @inbox as i`, limit, where)
-	if err != nil {
-		return 0, false, err
+// deleteKeys deletes keys with their steps, replays and crash marks.
+func (s *Store) deleteKeys(ctx context.Context, e *erasure, done *driver.Erased) (err error) {
+	if done.Keys, err = s.changeKeys(ctx, `delete from @inbox as i`, e); err != nil {
+		return err
 	}
-	others := 0
-	for _, sql := range []string{
-		`delete from @inbox_steps as s where ` + stepsAtRest + ` and `,
-		`delete from @inbox_replays where `,
-		`delete from @inbox_starts where `,
-	} {
-		deleted, err := s.update(ctx, sql+where.sql, where.args...)
+	done.Left = done.Keys == e.Limit
+	if done.Steps, err = s.update(ctx, `delete from @inbox_steps as s where `+e.steps, e.where.args...); err != nil {
+		return err
+	}
+	others := done.Steps
+	for _, table := range []string{`@inbox_replays`, `@inbox_starts`} {
+		deleted, err := s.update(ctx, `delete from `+table+` where `+e.where.sql, e.where.args...)
 		if err != nil {
-			return keys, keys == limit, err
+			return err
 		}
 		others = max(others, deleted)
 	}
-	return cmp.Or(keys, others), keys == limit, nil
+	done.Keys = cmp.Or(done.Keys, others)
+	return nil
 }

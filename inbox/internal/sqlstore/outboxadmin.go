@@ -23,7 +23,7 @@ func outboxCondition(f *driver.OutboxFilter) *condition {
 	where.equal("o.destination", f.Destination)
 	where.equal("o.tenant", f.Tenant)
 	where.equal("o.consumer", f.Consumer)
-	where.messageKey("o.message_key", f.MessageKey)
+	where.messageKeys("o.message_key", f.MessageKey, f.Prefix)
 	if len(f.IDs) > 0 {
 		where.and("o.id {in-ids " + where.arg(IDList(f.IDs)) + "}")
 	}

@@ -3,6 +3,7 @@ package sqlstore
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/driver"
@@ -176,11 +177,23 @@ func filterParked(f *driver.ParkedFilter) *condition {
 	if f.Lane != "" {
 		c.and("p.lane = " + c.arg(column.Lane(f.Lane)))
 	}
-	if !f.Since.IsZero() {
-		c.and("p.parked_at >= {time " + c.arg(Micros(f.Since)) + "}")
-	}
-	if !f.Before.IsZero() {
-		c.and("p.parked_at < {time " + c.arg(Micros(f.Before)) + "}")
-	}
+	c.between("p.parked_at", f.Since, f.Before)
 	return c
+}
+
+// changedAt is when row p got its state or had its last attempt.
+const changedAt = `(case when ` + isDeadOrDiscarded + ` then ` + diedAt + ` else p.updated_at end)`
+
+// ParkedCondition returns the condition on row p of inbox_parked for a filter without its Limit, for ids unless there are
+// none, and for rows that have not changed since a time unless it is zero.
+func ParkedCondition(f *driver.ParkedFilter, ids []int64, unchangedSince time.Time) (sql string, args []any) {
+	c := filterParked(f)
+	if f.After > 0 {
+		c.and("p.id > " + c.arg(f.After))
+	}
+	if len(ids) > 0 {
+		c.and("p.id {in-ids " + c.arg(IDList(ids)) + "}")
+	}
+	c.between(changedAt, time.Time{}, unchangedSince)
+	return c.sql, c.args
 }

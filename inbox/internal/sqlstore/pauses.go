@@ -2,8 +2,6 @@ package sqlstore
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
@@ -28,31 +26,9 @@ func withoutExpiry(p driver.Pause) driver.Pause {
 	return p
 }
 
-// requireFlow returns an error unless the migration for pauses and scheduled messages has run. Consumers and
-// relays poll these tables, and a failing statement would fill the server's log.
-func (s *Store) requireFlow(ctx context.Context, feature string) error {
-	if s.hasFlow.Load() {
-		return nil
-	}
-	err := requireVersion(ctx, s.db.Read, migrations.FlowVersion)
-	if v, ok := errors.AsType[*driver.SchemaVersionError](err); ok && v.Have < v.Need {
-		return fmt.Errorf("%s needs migration %d: %w", feature, v.Need, err)
-	}
-	s.hasFlow.Store(err == nil)
-	return err
-}
-
-// callFlow is call for statements on the tables of that migration.
+// callFlow is callSince for the tables of pauses and scheduled messages.
 func callFlow[T any](ctx context.Context, s *Store, op, feature string, fn func(ctx context.Context) (T, error)) (T, error) {
-	return call(ctx, s, op, func(ctx context.Context) (result T, err error) {
-		if err := s.requireFlow(ctx, feature); err != nil {
-			return result, err
-		}
-		if result, err = fn(ctx); err != nil {
-			s.hasFlow.Store(false) // The migration may have been undone.
-		}
-		return result, err
-	})
+	return callSince(ctx, s, migrations.FlowVersion, op, feature, fn)
 }
 
 // Pauses implements [driver.Pauser].

@@ -2,6 +2,7 @@ package sqlstore
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/ackafter/ackafter/inbox/driver"
@@ -24,6 +25,32 @@ func requireVersion(ctx context.Context, run Runner, need int) error {
 	err := have.Require(need)
 	if !found {
 		return fmt.Errorf("%w: %w", driver.ErrNoSchema, err)
+	}
+	return err
+}
+
+// callSince is call for statements on the tables of a migration that may not have run. Consumers and relays poll
+// such tables, and a failing statement would fill the server's log.
+func callSince[T any](ctx context.Context, s *Store, version int, op, feature string, fn func(ctx context.Context) (T, error)) (T, error) {
+	return call(ctx, s, op, func(ctx context.Context) (result T, err error) {
+		if s.applied.Load() < int64(version) {
+			if err := RequireMigration(ctx, s.db.Read, version, feature); err != nil {
+				return result, err
+			}
+			s.applied.Store(int64(version))
+		}
+		if result, err = fn(ctx); err != nil {
+			s.applied.Store(0) // The migration may have been undone.
+		}
+		return result, err
+	})
+}
+
+// RequireMigration returns an error that names the feature and wraps driver.ErrSchemaVersion, unless its migration has run.
+func RequireMigration(ctx context.Context, run Runner, version int, feature string) error {
+	err := requireVersion(ctx, run, version)
+	if v, ok := errors.AsType[*driver.SchemaVersionError](err); ok && v.Have < v.Need {
+		return fmt.Errorf("%s needs migration %d: %w", feature, v.Need, err)
 	}
 	return err
 }

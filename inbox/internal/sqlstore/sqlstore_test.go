@@ -54,6 +54,7 @@ func TestStoreExportsOnlyDriverMethods(t *testing.T) {
 		driver.CrashCounter
 		driver.Eraser
 		driver.Inspector
+		driver.InstanceRecorder
 		driver.OutboxAdmin
 		driver.OutboxQueue
 		driver.ParkedAdmin

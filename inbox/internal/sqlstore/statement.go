@@ -1,9 +1,6 @@
 package sqlstore
 
-import (
-	"context"
-	"encoding/json"
-)
+import "context"
 
 // Statement is one SQL statement and the destination of its result.
 type Statement struct {
@@ -79,11 +76,7 @@ func List[T any](items []T, columns func(T) []any) string {
 	for i, item := range items {
 		rows[i] = columns(item)
 	}
-	text, err := json.Marshal(rows)
-	if err != nil {
-		panic(err) // Strings and integers always marshal.
-	}
-	return string(text)
+	return jsonText(rows)
 }
 
 // IDList encodes the argument of an {in-ids} macro.

@@ -48,7 +48,7 @@ type Store struct {
 	db    DB
 	turns *turns.Turns
 
-	hasFlow atomic.Bool // see requireFlow
+	applied atomic.Int64 // a migration that has run, see callSince
 }
 
 // New returns a Store on db. The caller notes in t the lanes in which it parks waiting messages.
@@ -59,6 +59,7 @@ var _ interface {
 	driver.CrashCounter
 	driver.Eraser
 	driver.Inspector
+	driver.InstanceRecorder
 	driver.OutboxAdmin
 	driver.OutboxQueue
 	driver.ParkedAdmin
@@ -71,6 +72,14 @@ var _ interface {
 	driver.ScheduleQueue
 	driver.Sharder
 } = (*Store)(nil)
+
+// Embedder is implemented by the stores that embed a Store, and by their wrappers that embed them.
+type Embedder interface{ database() DB }
+
+func (s *Store) database() DB { return s.db }
+
+// DBOf returns the pool of a store, for inboxadmin's transactions. On SQLite they then take turns with the consumers'.
+func DBOf(store Embedder) DB { return store.database() }
 
 // Sharded implements [driver.Sharder]. It is true on Citus, once a call has found the distributed tables.
 func (s *Store) Sharded() bool { return s.db.Dialect().IsCitus() }

@@ -1,0 +1,176 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strconv"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/display"
+	"github.com/ackafter/ackafter/internal/sqlstate"
+)
+
+// environmentUser is the variable that supplies the default of --user.
+const environmentUser = "ACKAFTER_USER"
+
+const actionsHelp = `List who changed what with this command or the dashboard, newest first. An action on
+several keys or parked messages has a line for each. EARLIER FAILURE is how a retried, corrected
+or discarded message had failed. "ackafter show KEY" lists the actions on one key too.
+
+The name is that of --user, or of the dashboard's user. Actions need version 10 of the tables,
+and are kept for --action-retention. "ackafter forget" erases what they hold of a message.`
+
+// acting returns the Admin for a change, which stores it with the user's name. If it cannot, a warning says why.
+func (p *program) acting(ctx context.Context, db *database, note string) *inboxadmin.Admin {
+	err := p.withTimeout(ctx, db.admin.CheckActions)
+	if errors.Is(err, inbox.ErrSchemaVersion) || sqlstate.IsDenied(err) {
+		p.warnings = append(p.warnings, fmt.Sprintf("Your name was not stored with this action: %v", err))
+	}
+	return db.admin.As(p.userName(), note)
+}
+
+func (p *program) userName() string {
+	return cmp.Or(p.user, p.getenv(environmentUser), p.getenv("SUDO_USER"), systemUser())
+}
+
+// actingUnless is acting, except for a dry run.
+func (p *program) actingUnless(ctx context.Context, dryRun bool, db *database, note string) *inboxadmin.Admin {
+	if dryRun {
+		return db.admin
+	}
+	return p.acting(ctx, db, note)
+}
+
+func (p *program) actionsCommand() *cobra.Command {
+	var (
+		f             inboxadmin.ActionFilter
+		since, before string
+	)
+	command := &cobra.Command{
+		Use:   "actions",
+		Short: "List who retried, discarded, resolved, paused or erased what",
+		Long:  actionsHelp,
+		Example: `  ackafter actions --since 2h
+  ackafter actions --consumer billing --key 'A1|paid' --json`,
+		Args: arguments(),
+		RunE: func(command *cobra.Command, _ []string) error {
+			from, fromErr := parseTimeFlag("since", since)
+			until, untilErr := parseTimeFlag("before", before)
+			if err := cmp.Or(fromErr, untilErr); err != nil {
+				return err
+			}
+			if f.Limit < 1 || f.Limit > maxLimit {
+				return usagef("--limit %d: must be from 1 to %d", f.Limit, maxLimit)
+			}
+			return p.withInbox(command.Context(), func(ctx context.Context, db *database, now time.Time) error {
+				f.Since, f.Before = from.At(now), until.At(now)
+				actions, err := db.admin.Actions(ctx, f)
+				if err != nil {
+					return err
+				}
+				return p.show(&actionsView{actions: actions, now: now, more: len(actions) == f.Limit})
+			})
+		},
+	}
+	flags := command.Flags()
+	flags.StringVar(&f.Consumer, "consumer", "", "only this `consumer` (default: all)")
+	flags.StringVar(&f.Tenant, "tenant", "", "only this `tenant` (default: all)")
+	flags.StringVar(&f.MessageKey, "key", "", "only this message `key` (default: all)")
+	flags.StringVar(&f.Destination, "destination", "", "only this outbox `destination` (default: all)")
+	flags.StringVar(&since, "since", "", "only actions at this `time` or later: an age (90m, 7d), a date or a time (default: all)")
+	flags.StringVar(&before, "before", "", "only actions before this `time`, in the format of --since (default: all)")
+	flags.Int64Var(&f.BelowID, "below", 0, "continue below this `id`")
+	flags.IntVar(&f.Limit, "limit", 100, fmt.Sprintf("maximum `number` of rows, from 1 to %d", maxLimit))
+	return command
+}
+
+// actionsView is what "actions" shows.
+type actionsView struct {
+	actions []inboxadmin.PastAction
+	now     time.Time
+	more    bool
+}
+
+// pastAction is an inboxadmin.PastAction as JSON.
+type pastAction struct {
+	ID          int64        `json:"id"`
+	Time        *time.Time   `json:"time"`
+	User        string       `json:"user"`
+	Action      string       `json:"action"`
+	Note        string       `json:"note"`
+	Detail      string       `json:"detail"`
+	Consumer    string       `json:"consumer,omitempty"`
+	Tenant      string       `json:"tenant,omitempty"`
+	MessageKey  string       `json:"message_key,omitempty"`
+	Destination string       `json:"destination,omitempty"`
+	ParkedID    int64        `json:"parked_id,omitempty"`
+	Reason      inbox.Reason `json:"reason,omitempty"`
+	Error       string       `json:"error,omitempty"`
+	Attempts    int          `json:"attempts,omitempty"`
+	// Original is set only with "show --full".
+	Original *content `json:"original_body,omitempty"`
+}
+
+func newPastActions(actions []inboxadmin.PastAction, bodies bool) []pastAction {
+	all := make([]pastAction, len(actions))
+	for i := range actions {
+		x := &actions[i]
+		all[i] = pastAction{
+			x.ID, jsonTime(x.At), x.User, x.Action, x.Note, x.Detail, x.Consumer, x.Tenant, x.MessageKey, x.Destination, x.ParkedID, x.Reason, x.Error, x.Attempts, nil,
+		}
+		if bodies {
+			all[i].Original = newContent(x.Original)
+		}
+	}
+	return all
+}
+
+func (v *actionsView) data() any {
+	return struct {
+		Actions []pastAction `json:"actions"`
+	}{newPastActions(v.actions, false)}
+}
+
+func (v *actionsView) text(w io.Writer) {
+	if len(v.actions) == 0 {
+		_, _ = fmt.Fprintln(w, "no actions")
+		return
+	}
+	writeActions(w, v.actions, v.now, true)
+	if v.more {
+		_, _ = fmt.Fprintf(w, "There may be more: --below %d\n", v.actions[len(v.actions)-1].ID)
+	}
+}
+
+func writeActions(w io.Writer, actions []inboxadmin.PastAction, now time.Time, withKeys bool) {
+	type row = inboxadmin.PastAction
+	writeColumns(w, actions, []tableColumn[row]{
+		{"WHEN", false, func(x *row) string { return display.Moment(x.At, now) }},
+		{"USER", false, func(x *row) string { return x.User }},
+		{"ACTION", false, func(x *row) string { return x.Action }},
+		{"CONSUMER", true, func(x *row) string { return x.Consumer }},
+		{"TENANT", true, func(x *row) string { return x.Tenant }},
+		{"KEY", true, func(x *row) string {
+			if !withKeys {
+				return ""
+			}
+			return display.Shortened(x.MessageKey, keyLimit)
+		}},
+		{"DESTINATION", true, func(x *row) string { return x.Destination }},
+		{"DETAIL", true, func(x *row) string { return display.Shortened(x.Detail, 2*errorLimit) }},
+		{"NOTE", true, func(x *row) string { return x.Note }},
+		{"EARLIER FAILURE", true, func(x *row) string {
+			if x.ParkedID == 0 {
+				return ""
+			}
+			return string(x.Reason) + ", attempt " + strconv.Itoa(x.Attempts) + ": " + display.Shortened(x.Error, 2*errorLimit)
+		}},
+	})
+}

@@ -1,0 +1,105 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/driver"
+)
+
+const deadCorrectHelp = `Replace the body of one dead letter with the bytes of FILE, or of standard input for "-",
+and retry it. Only this consumer gets the new body. The original stays with the stored action:
+"ackafter show KEY --full" prints it. This needs version 10 of the tables.
+
+The message keeps its key, so a redelivery of the original does not run. The new body must have
+the same key and tenant, unless the original had no valid key. A pipeline keeps the steps and
+requests that it has recorded.
+
+The exit code is 3 if there is no such message.`
+
+// maxCorrection limits a corrected body, in bytes.
+const maxCorrection = 16 << 20
+
+func (p *program) deadCorrectCommand() *cobra.Command {
+	var note string
+	command := &cobra.Command{
+		Use:   "correct ID FILE",
+		Short: "Retry a dead letter with a corrected body",
+		Long:  deadCorrectHelp,
+		Example: `  ackafter dead show 4711 --save-body body.json
+  ackafter dead correct 4711 body.json --note 'currency was misspelled'`,
+		Args: arguments("ID", "FILE"),
+		RunE: func(command *cobra.Command, args []string) error {
+			id, err := parseID(args[0])
+			if err != nil {
+				return err
+			}
+			if err := checkNote(&note, true); err != nil {
+				return err
+			}
+			body, err := p.readCorrection(args[1])
+			if err != nil {
+				return err
+			}
+			return p.withInbox(command.Context(), func(ctx context.Context, db *database, _ time.Time) error {
+				row, err := db.admin.GetParked(ctx, id)
+				if errors.Is(err, inbox.ErrNotFound) {
+					return &notFoundError{fmt.Sprintf("there is no parked message %d: it may have been handled", id)}
+				}
+				if err == nil {
+					err = p.acting(ctx, db, note).Correct(ctx, row, body)
+				}
+				if err != nil {
+					return err
+				}
+				return p.show(&changedView{Action: "corrected and retried", Count: 1})
+			})
+		},
+	}
+	command.Flags().StringVar(&note, "note", "", "`text` that says why, without personal data (required)")
+	return command
+}
+
+// readCorrection reads a body as it is, because it may be binary.
+func (p *program) readCorrection(path string) ([]byte, error) {
+	input := p.stdin
+	if path != "-" {
+		f, err := os.Open(path) //nolint:gosec // G304: the user names the file.
+		if err != nil {
+			return nil, fmt.Errorf("open the body: %w", err)
+		}
+		defer func() { _ = f.Close() }()
+		input = f
+	}
+	switch body, err := io.ReadAll(io.LimitReader(input, maxCorrection+1)); {
+	case err != nil:
+		return nil, fmt.Errorf("read the body: %w", err)
+	case len(body) == 0 || len(body) > maxCorrection:
+		return nil, usagef("FILE %q: must have from 1 to %d bytes", path, maxCorrection)
+	default:
+		return body, nil
+	}
+}
+
+// saveBody writes a message's body to a file that does not exist yet, so that it cannot replace an edited one.
+func saveBody(path string, row *driver.ParkedRecord) error {
+	if row.State == driver.ParkedDiscarded {
+		return fmt.Errorf("message %d was discarded, so it has no body", row.ID)
+	}
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600) //nolint:gosec // G304: the user names the file.
+	if err == nil {
+		_, err = f.Write(row.Message.Body)
+		err = errors.Join(err, f.Close())
+	}
+	if err != nil {
+		return fmt.Errorf("save the body: %w", err)
+	}
+	return nil
+}

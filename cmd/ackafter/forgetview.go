@@ -1,0 +1,136 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/display"
+)
+
+// audit writes the audit line to standard error.
+func (p *program) audit(r driver.EraseRequest, v *forgottenView, now time.Time, complete bool) error {
+	line := struct {
+		Time          time.Time `json:"time"`
+		Event         string    `json:"event"`
+		KeyHash       string    `json:"key_sha256,omitempty"`
+		Prefix        bool      `json:"prefix,omitempty"`
+		Tenant        string    `json:"tenant,omitempty"`
+		Consumer      string    `json:"consumer,omitempty"`
+		Note          string    `json:"note"`
+		Results       int       `json:"results"`
+		Keys          int       `json:"keys"`
+		Parked        int       `json:"parked"`
+		Outbox        int       `json:"outbox"`
+		Denied        bool      `json:"outbox_denied,omitempty"`
+		Complete      bool      `json:"complete"`
+		Steps         int       `json:"steps"`
+		Actions       int       `json:"actions"`
+		ActionsDenied bool      `json:"actions_denied,omitempty"`
+		Near          int       `json:"near_keys,omitempty"`
+	}{
+		Time: now.UTC(), Event: "ackafter forget", Prefix: r.Prefix, Tenant: r.Tenant, Consumer: r.Consumer, Note: r.Note,
+		Results: v.Results, Keys: v.Keys, Parked: v.Parked, Outbox: v.Outbox, Denied: v.OutboxDenied, Complete: complete,
+		Steps: v.Steps, Actions: v.Actions, ActionsDenied: v.ActionsDenied, Near: len(v.Near),
+	}
+	if r.MessageKey != "" {
+		line.KeyHash = keyHash(r.MessageKey)
+	}
+	return p.writeAudit(line)
+}
+
+// forgottenView is what "forget" shows.
+type forgottenView struct {
+	Done    bool `json:"done"` // false in a dry run
+	Results int  `json:"results"`
+	Keys    int  `json:"keys"`
+	Parked  int  `json:"parked"`
+	Busy    int  `json:"busy"`
+	Outbox  int  `json:"outbox"`
+
+	OutboxDenied bool `json:"outbox_denied"`
+
+	Steps         int  `json:"steps"`
+	Actions       int  `json:"actions"`
+	ActionsDenied bool `json:"actions_denied,omitempty"`
+	// Near lists up to nearKeys keys that the command does not cover, but may be meant.
+	Near []string `json:"near_keys,omitempty"`
+
+	dryRun, keys, anyTenant bool
+}
+
+const nearKeys = 20
+
+// findNear sets Near.
+func (v *forgottenView) findNear(ctx context.Context, db *database, r driver.EraseRequest) error {
+	found, err := db.admin.Search(ctx, inboxadmin.SearchRequest{Text: r.MessageKey, Consumer: r.Consumer, Tenant: r.Tenant, Match: inboxadmin.MatchNear})
+	for _, k := range found.Keys {
+		covered := k.MessageKey == r.MessageKey || r.Prefix && strings.HasPrefix(k.MessageKey, strings.TrimSuffix(r.MessageKey, "|")+"|")
+		if !covered && len(r.MessageKey) <= maxStoredKey && len(v.Near) < nearKeys && !slices.Contains(v.Near, k.MessageKey) {
+			v.Near = append(v.Near, k.MessageKey)
+		}
+	}
+	return err
+}
+
+// maxStoredKey is the longest key that a search returns as it is.
+const maxStoredKey = 512
+
+func (v *forgottenView) add(e driver.Erased) {
+	v.Results, v.Keys, v.Parked, v.Busy = v.Results+e.Results, v.Keys+e.Keys, v.Parked+e.Parked, e.Busy
+	v.Outbox, v.OutboxDenied = v.Outbox+e.Outbox, e.OutboxDenied
+	v.Steps, v.Actions, v.ActionsDenied = v.Steps+e.Steps, v.Actions+e.Actions, e.ActionsDenied
+}
+
+func (v *forgottenView) total() int {
+	return v.Results + v.Keys + v.Parked + v.Outbox + v.Steps + v.Actions
+}
+
+// errIfEmpty returns a notFoundError if there was nothing to erase.
+func (v *forgottenView) errIfEmpty(key string) error {
+	switch {
+	case v.total()+v.Busy > 0:
+		return nil
+	case len(v.Near) > 0:
+		return &notFoundError{fmt.Sprintf("nothing to erase for exactly %q, but there are keys such as %q", key, v.Near[0])}
+	}
+	return &notFoundError{"nothing to erase" + escapeHint(key)}
+}
+
+func (v *forgottenView) data() any {
+	v.Done = !v.dryRun
+	return v
+}
+
+func (v *forgottenView) text(w io.Writer) {
+	verb := "erased"
+	if v.dryRun {
+		verb = "would be erased"
+	}
+	if v.keys {
+		_, _ = fmt.Fprintf(w, "%s: %s with stored results, %s\n", verb, display.Plural(int64(v.Keys), "key"), display.Plural(int64(v.Parked), "parked message"))
+	} else {
+		_, _ = fmt.Fprintf(w, "%s: %s, %s\n", verb, display.Plural(int64(v.Results), "result"), display.Plural(int64(v.Parked), "parked message"))
+	}
+	line := func(applies bool, text string) {
+		if applies {
+			_, _ = fmt.Fprintln(w, text)
+		}
+	}
+	line(v.Steps > 0, verb+": "+display.Plural(int64(v.Steps), "pipeline step"))
+	line(v.Actions > 0, verb+": the errors and bodies in "+display.Plural(int64(v.Actions), "stored action"))
+	line(v.Outbox > 0, verb+": "+display.Plural(int64(v.Outbox), "outbox message")+", which will then never be published")
+	line(v.OutboxDenied, outboxSkipped)
+	line(v.ActionsDenied, "The stored actions or the running keys of instances were skipped: this role lacks a grant on inbox_actions or inbox_instances.")
+	line(v.dryRun && v.Busy > 0, "in progress, and not erased until then: "+display.Plural(int64(v.Busy), "message"))
+	line(len(v.Near) > 0, "Not covered, but similar: "+quotedList(v.Near)+". Pass one of them, or --prefix for the keys with further parts.")
+	line(v.keys && v.Keys+v.Parked > 0,
+		"A duplicate of a deleted key counts as new and runs.\nIf it is behind the horizon, it becomes a dead letter, which \"ackafter dead retry\" runs.")
+	line(v.dryRun && v.keys && v.anyTenant && v.Keys+v.Parked > 0, "This covers the key of every tenant. To run one tenant's message again, use --undo.")
+	line(v.dryRun && v.total() > 0, "Nothing was changed: pass --yes and --note to erase.")
+}

@@ -1,0 +1,95 @@
+package driver
+
+import (
+	"context"
+	"slices"
+	"time"
+)
+
+// InstanceTimeout is how long an Instance counts as live after its last heartbeat.
+const InstanceTimeout = 30 * time.Second
+
+// InstanceRecorder is implemented by stores that keep what processes report about themselves. Its methods may be
+// called concurrently. Their errors wrap ErrSchemaVersion if migration 10 has not run.
+type InstanceRecorder interface {
+	// SaveInstances stores a heartbeat of each instance in one transaction. It replaces the one with the same
+	// Consumer, Destination and ID, and sets Started and Beat itself.
+	//
+	// With sweep, it also deletes the instances of these names that have stopped or have had no heartbeat for an
+	// hour, all that have had none for 30 days, and the expired actions of operators.
+	SaveInstances(ctx context.Context, instances []Instance, sweep bool) error
+
+	// Instances returns the instances of a consumer, or with an empty name all, including relays. They are ordered
+	// by consumer, destination and start.
+	Instances(ctx context.Context, consumer string) ([]Instance, error)
+}
+
+// Instance is the last report of a Run of a consumer, or of a relay for one destination. A store returns its times
+// by the database's clock.
+type Instance struct {
+	// Consumer or Destination names what it serves. The other one is empty.
+	Consumer, Destination string
+	// ID is unique among all Runs, and Worker names the process.
+	ID, Worker string
+
+	// Started and Beat are its first and last heartbeat. Stopped reports a clean stop at Beat. Live means that
+	// it has not stopped, and that Beat is within InstanceTimeout. The store sets Live.
+	Started, Beat time.Time
+	Stopped, Live bool
+
+	// Endpoints and Group are those of broker.Description, for a consumer's source or a destination's publisher.
+	Endpoints []string
+	Group     string
+
+	// The other fields are set only for a consumer.
+
+	// State is Idle, Working, Lagging or Stuck, and has lasted from Since.
+	State WorkState
+	Since time.Time
+	// Lag is that of broker.Description. InFlight counts the messages that the instance holds.
+	Lag      int64
+	InFlight int
+	// Running lists up to 20 handlers of its process, oldest first.
+	Running []RunningKey
+	// Settings names those of Tenant, Fingerprint, EventTime and Filter that its inbox.Config has.
+	Settings []string
+}
+
+// RunningKey is a key whose handler was running at a heartbeat.
+type RunningKey struct {
+	// MessageKey is in its stored form.
+	Tenant, MessageKey string
+	Since              time.Time
+}
+
+// WorkState says whether a consumer keeps up. The values are stored and do not change between releases.
+type WorkState string
+
+// The states. An instance reports one of the first four.
+const (
+	// Idle: it holds no message, and has finished none since its last heartbeat.
+	Idle WorkState = "idle"
+	// Working: it keeps up.
+	Working WorkState = "working"
+	// Lagging: it makes progress, but has held a message for 15 s, or two heartbeats in a row found a lag of 1,000.
+	Lagging WorkState = "lagging"
+	// Stuck: a handler has passed its timeout, or it has messages and none has succeeded for 15 s. That time
+	// is at least twice its slowest successful handler, and twice the interval of its rate limit.
+	Stuck WorkState = "stuck"
+	// Paused: see Pause.
+	Paused WorkState = "paused"
+	// Down: every instance has stopped, or has lost its heartbeat.
+	Down WorkState = "down"
+)
+
+// Clashes reports whether two live instances use one name for different things: a consumer reads the same endpoint in
+// two groups, or a destination has two targets. Each of them then gets only a part of the messages.
+func (i *Instance) Clashes(other *Instance) bool {
+	switch {
+	case !i.Live || !other.Live || i.Consumer != other.Consumer || i.Destination != other.Destination:
+		return false
+	case i.Destination != "":
+		return len(i.Endpoints) > 0 && len(other.Endpoints) > 0 && !slices.Equal(i.Endpoints, other.Endpoints)
+	}
+	return i.Group != other.Group && slices.ContainsFunc(i.Endpoints, func(e string) bool { return slices.Contains(other.Endpoints, e) })
+}

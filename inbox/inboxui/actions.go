@@ -1,0 +1,48 @@
+package inboxui
+
+import (
+	"context"
+
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/inboxadmin"
+)
+
+// actions is the data of the template "past actions".
+type actions struct {
+	Rows []inboxadmin.PastAction
+	Next string // the id below which the next page begins, if there is one
+}
+
+func getActions(ctx context.Context, r *request) (_ response, err error) {
+	q := r.query
+	f := inboxadmin.ActionFilter{
+		Key: inbox.Key{Tenant: q.Get("tenant"), Consumer: q.Get("consumer"), MessageKey: q.Get("key")}, Destination: q.Get("destination"), Limit: pageSize + 1,
+	}
+	if f.Since, f.Before, err = r.period(r.now); err == nil && q.Has("below") {
+		f.BelowID, err = positive(q, "below")
+	}
+	if err != nil {
+		return nil, err
+	}
+	var v actions
+	if v.Rows, err = r.admin.Actions(ctx, f); len(v.Rows) > pageSize {
+		v.Rows, v.Next = v.Rows[:pageSize], decimal(v.Rows[pageSize-1].ID)
+	}
+	return page{template: "past actions", title: "Actions", data: v}, err
+}
+
+// actionTitles begin the events of a key's timeline.
+var actionTitles = map[string]string{
+	"retry": "Retried", "discard": "Discarded", "correct": "Corrected and retried", "resolve": "Resolved", "forget": "Erased", "undo": "Undone",
+}
+
+func (r *request) actionEvent(x *inboxadmin.PastAction) event {
+	title, known := actionTitles[x.Action]
+	if !known {
+		title = x.Action
+	}
+	return event{
+		At: x.At, Title: title + " by " + x.User, Error: x.Error, Contents: []*content{r.content("Original body", x.Original)},
+		Facts: []fact{{"Note", x.Note}, {"Detail", x.Detail}, {"Earlier failure", string(x.Reason)}, {"Failed attempts", unlessZero(x.Attempts)}},
+	}
+}

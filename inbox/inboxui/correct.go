@@ -1,0 +1,82 @@
+package inboxui
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"log/slog"
+	"net/http"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/inboxadmin"
+)
+
+// maxCorrected is the largest body that the form takes. Its encoding must fit maxForm.
+const maxCorrected = 128 << 10
+
+// correction is the data of the template "correct".
+type correction struct {
+	*driver.ParkedRecord
+	Body string
+	// Target is where the form posts to. It names the failure that the user has seen.
+	Target string
+}
+
+// correctable reports whether the form can edit a message without changing other bytes. A browser rewrites line ends.
+func (r *request) correctable(p *driver.ParkedRecord) bool {
+	body := p.Message.Body
+	return r.cfg.AllowCorrections && p.State == driver.ParkedDead && p.Reason != inbox.ReasonConflict && len(body) <= maxCorrected &&
+		utf8.Valid(body) && !bytes.ContainsAny(body, "\x00\r")
+}
+
+// messageToCorrect reads the message that the URL names.
+func (r *request) messageToCorrect(ctx context.Context) (*driver.ParkedRecord, error) {
+	if !r.cfg.AllowCorrections {
+		return nil, failf(http.StatusForbidden, "Corrections are off. They need Config.AllowCorrections, or ackafter ui --allow-corrections.")
+	}
+	p, err := r.parkedMessage(ctx)
+	if err == nil && !r.correctable(p) {
+		err = failf(http.StatusConflict, "This message is no dead letter, is a conflict, or has a body that the form cannot edit: "+
+			"binary, with carriage returns, or larger than 128 KiB. For such a body, use ackafter dead correct.")
+	}
+	return p, err
+}
+
+func getCorrect(ctx context.Context, r *request) (response, error) {
+	p, err := r.messageToCorrect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	v := correction{ParkedRecord: p, Body: string(p.Message.Body), Target: r.here("died", decimal(p.Died.UnixMicro()))}
+	return page{template: "correct", title: "Correct message " + decimal(p.ID), data: v}, nil
+}
+
+func postCorrect(ctx context.Context, r *request) (next string, err error) {
+	note, err := r.note(true)
+	if err != nil {
+		return "", err
+	}
+	body := []byte(strings.ReplaceAll(r.form.Get("body"), "\r\n", "\n"))
+	err = r.withDatabase(ctx, func(ctx context.Context) error {
+		p, err := r.messageToCorrect(ctx)
+		switch {
+		case err != nil:
+			return err
+		case decimal(p.Died.UnixMicro()) != r.query.Get("died"):
+			return failf(http.StatusConflict, "The message was retried after you opened the form, so nothing was changed. Open it again.")
+		case len(body) == 0 || bytes.Equal(body, p.Message.Body):
+			return failf(http.StatusBadRequest, "The body is empty or unchanged, so nothing was changed.")
+		}
+		next = withNotice(keyLink(p.Key), "correct", 1, 0)
+		return r.logged(ctx, "correct", append(keyAttrs(p.Key), slog.Int64("parked_id", p.ID)), func() (int, error) {
+			return 1, r.admin.As(r.user, note).Correct(ctx, p, body)
+		})
+	})
+	if errors.Is(err, inboxadmin.ErrNotCorrectable) {
+		return "", &statusError{status: http.StatusConflict, Text: "The correction was refused, so nothing was changed. Go back to edit it.", Detail: err.Error()}
+	}
+	return next, err
+}

@@ -1,0 +1,174 @@
+package inboxui
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/display"
+)
+
+// outboxTab is a value of the outbox page's parameter "state".
+type outboxTab struct{ State, Title, Empty string }
+
+var outboxTabs = []outboxTab{
+	{"", "Unpublished", "No message is waiting to be published."},
+	{"refused", "Refused", "The broker has refused no message."},
+	{"scheduled", "Scheduled", "No message is scheduled."},
+}
+
+// destination is a row of the template "destinations".
+type destination struct {
+	driver.OutboxBacklog
+	Pause pauseState
+	// Targets are those of its live relays. Without one, Down is when the last relay had a heartbeat, or nil.
+	Relays  int64
+	Targets string
+	Down    *moment
+}
+
+// destinations returns those that have messages, a relay or a pause, or only the one that the URL names.
+func (r *request) destinations(s *inboxadmin.Summary) (all []destination) {
+	backlogs := map[string]driver.OutboxBacklog{}
+	for i := range s.Relays {
+		backlogs[s.Relays[i].Destination] = driver.OutboxBacklog{}
+	}
+	for i := range s.Pauses {
+		backlogs[s.Pauses[i].Destination] = driver.OutboxBacklog{}
+	}
+	for _, b := range s.Outbox {
+		backlogs[b.Destination] = b
+	}
+	for _, name := range slices.Sorted(maps.Keys(backlogs)) {
+		if name == "" || name != cmp.Or(r.query.Get("destination"), name) {
+			continue
+		}
+		d := destination{OutboxBacklog: backlogs[name], Pause: r.pauseState(pauseTarget{Destination: name}, s.Pauses)}
+		d.Destination = name
+		var targets []string
+		for n := range s.Relays {
+			if i := &s.Relays[n]; i.Destination == name && i.Live {
+				d.Relays, targets = d.Relays+1, append(targets, i.Endpoints...)
+			} else if i.Destination == name {
+				d.Down = r.moment(i.Beat)
+			}
+		}
+		d.Targets = strings.Join(slices.Compact(slices.Sorted(slices.Values(targets))), ", ")
+		all = append(all, d)
+	}
+	return all
+}
+
+// outboxPage is the data of the template "outbox".
+type outboxPage struct {
+	Destinations []destination
+	OutboxCapped bool
+	Tab          outboxTab
+	Tabs         []outboxTab
+	Rows         []driver.OutboxRecord
+	Next         string // the id after which the next page begins, if there is one
+}
+
+// outboxFilter returns the outbox messages that the URL selects. The key is that of the causing message.
+func (r *request) outboxFilter() (f driver.OutboxFilter, tab outboxTab, err error) {
+	q := r.query
+	i := slices.IndexFunc(outboxTabs, func(t outboxTab) bool { return t.State == q.Get("state") })
+	if i < 0 {
+		return f, tab, failf(http.StatusBadRequest, `The parameter "state" must be empty, refused or scheduled.`)
+	}
+	tab = outboxTabs[i]
+	f = driver.OutboxFilter{
+		Destination: q.Get("destination"), Refused: tab.State == "refused", Scheduled: tab.State == "scheduled",
+		Key: inbox.Key{Tenant: q.Get("tenant"), Consumer: q.Get("consumer"), MessageKey: q.Get("key")},
+	}
+	f.IDs, err = r.ids()
+	return f, tab, err
+}
+
+func getOutbox(ctx context.Context, r *request) (response, error) {
+	f, tab, err := r.outboxFilter()
+	if err == nil && r.query.Has("after") {
+		f.AfterID, err = positive(r.query, "after")
+	}
+	if err != nil {
+		return nil, err
+	}
+	v := outboxPage{Tab: tab, Tabs: outboxTabs}
+	if v.Rows, err = r.admin.ListOutbox(ctx, f, pageSize+1); err != nil {
+		return nil, err
+	}
+	if len(v.Rows) > pageSize {
+		v.Rows, v.Next = v.Rows[:pageSize], decimal(v.Rows[pageSize-1].ID)
+	}
+	summary, err := r.admin.Summary(ctx)
+	v.Destinations, v.OutboxCapped = r.destinations(&summary), summary.OutboxCapped
+	return page{template: "outbox", title: "Outbox", data: v}, err
+}
+
+// outboxRequest returns the action and the messages that the URL names. A discard takes only ids, because another
+// message can come to match a filter at any time.
+func (r *request) outboxRequest() (action inboxadmin.Action, req inboxadmin.OutboxRequest, err error) {
+	if action, err = r.action(); err != nil {
+		return action, req, err
+	}
+	if req.Filter, _, err = r.outboxFilter(); err == nil && len(req.Filter.IDs) == 0 && (action == inboxadmin.Discard || r.query.Get("all") == "") {
+		err = failf(http.StatusBadRequest, "Select at least one message. To discard by a filter, use ackafter outbox discard.")
+	}
+	req.Filter.Refused = req.Filter.Refused || action == inboxadmin.Retry
+	return action, req, err
+}
+
+// outboxConfirmation is the data of the template "outbox confirm".
+type outboxConfirmation struct {
+	Discard bool
+	Count   int64
+	// Rows are the first of the messages.
+	Rows []driver.OutboxRecord
+}
+
+func getOutboxConfirm(ctx context.Context, r *request) (response, error) {
+	action, req, err := r.outboxRequest()
+	if err != nil {
+		return nil, err
+	}
+	v, count, verb := outboxConfirmation{Discard: action == inboxadmin.Discard}, r.admin.RetryOutbox, "Retry "
+	if req.DryRun = true; v.Discard {
+		count, verb = r.admin.DiscardOutbox, "Discard "
+	}
+	n, err := count(ctx, req)
+	if v.Count = int64(n); err == nil {
+		v.Rows, err = r.admin.ListOutbox(ctx, req.Filter, max(pageSize, len(req.Filter.IDs)))
+	}
+	return page{template: "outbox confirm", title: verb + display.Plural(v.Count, "outbox message"), data: v}, err
+}
+
+func postOutboxConfirm(ctx context.Context, r *request) (string, error) {
+	action, req, err := r.outboxRequest()
+	if err != nil {
+		return "", err
+	}
+	note, err := r.note(action == inboxadmin.Discard)
+	if err != nil {
+		return "", err
+	}
+	admin := r.admin.As(r.user, note)
+	change, n := admin.RetryOutbox, 0
+	if action == inboxadmin.Discard {
+		change = admin.DiscardOutbox
+	}
+	selection := []any{slog.String("destination", req.Filter.Destination), slog.Any("ids", req.Filter.IDs), slog.Bool("scheduled", req.Filter.Scheduled)}
+	err = r.withDatabase(ctx, func(ctx context.Context) error {
+		return r.logged(ctx, "outbox "+string(action), selection, func() (_ int, err error) {
+			n, err = change(ctx, req)
+			return n, err
+		})
+	})
+	return withNotice(link("outbox", "state", r.query.Get("state")), "outbox-"+string(action), n, max(len(req.Filter.IDs)-n, 0)), err
+}

@@ -1,0 +1,43 @@
+package sqlstore
+
+import (
+	"slices"
+
+	"github.com/ackafter/ackafter/inbox/internal/column"
+)
+
+// SkipReason is the text of the reason that Skips stored for row i of table inbox, or NULL.
+const SkipReason = `i.result_meta ->> 'skipped'`
+
+// Skips collects the skipped keys of a batch, see driver.SkipRecorder.
+type Skips []skipped
+
+// skipped is one statement. Citus can route it, because it has one tenant.
+type skipped struct {
+	tenant, consumer, reason string
+	keys                     []string
+}
+
+// Add notes a key of the batch.
+func (s *Skips) Add(k Key, reason string) {
+	i := slices.IndexFunc(*s, func(g skipped) bool { return g.tenant == k.Tenant && g.consumer == k.Consumer && g.reason == reason })
+	if i < 0 {
+		i, *s = len(*s), append(*s, skipped{tenant: k.Tenant, consumer: k.Consumer, reason: reason})
+	}
+	(*s)[i].keys = append((*s)[i].keys, k.MessageKey)
+}
+
+// Statements returns the writes that store the reasons.
+func (s Skips) Statements() (writes []Statement) {
+	const set = `update @inbox as i set result_meta = {json $4} where `
+	for _, g := range s {
+		meta := jsonText(map[string]string{"skipped": column.Text(g.reason, maxText)})
+		if len(g.keys) == 1 {
+			writes = append(writes, statement(set+IsKey, g.tenant, g.consumer, g.keys[0], meta))
+			continue
+		}
+		writes = append(writes, statement(set+`i.tenant = $1 and i.consumer = $2 and i.message_key {in select t.k from {list $3 k text} as t}`,
+			g.tenant, g.consumer, List(g.keys, func(k string) []any { return []any{k} }), meta))
+	}
+	return writes
+}

@@ -1,0 +1,195 @@
+// Package heartbeat stores what a consumer's Run or a relay reports about itself, and finds other processes that
+// use its name for something else.
+package heartbeat
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"log/slog"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/retry"
+	"github.com/ackafter/ackafter/internal/sqlstate"
+)
+
+const (
+	// Interval is the time between two heartbeats. The first ones come sooner, because sources and publishers
+	// connect after the start.
+	Interval      = 10 * time.Second
+	firstInterval = 2 * time.Second
+	// deniedInterval replaces Interval while the role lacks a privilege. Each try is an error in the server's log.
+	deniedInterval = time.Minute
+	sweepInterval  = time.Hour
+
+	describeTimeout = 3 * time.Second
+	// saveTimeout outlasts a slow handler that holds SQLite's write lock.
+	saveTimeout = driver.InstanceTimeout
+	stopTimeout = 2 * time.Second
+)
+
+// Reporter sends the heartbeats of one Run.
+type Reporter struct {
+	Store  driver.InstanceRecorder
+	Worker string
+	Log    *slog.Logger
+	// Package begins the log messages.
+	Package string
+	// Describe returns at least one instance, without ID and Worker. Several must be a relay's destinations.
+	Describe func(ctx context.Context) []driver.Instance
+	// OnClash gets what another process has in place of an instance's group or target, and "" when that ends.
+	OnClash func(own *driver.Instance, other string)
+	// DatabaseIsDown keeps an outage from delaying the stop.
+	DatabaseIsDown func() bool
+
+	id      string
+	swept   time.Time
+	saved   []driver.Instance // by the last heartbeat that succeeded
+	clashes map[string]string // by destination
+	denied  bool
+}
+
+// Run sends heartbeats until ctx ends, and then records the stop.
+func (r *Reporter) Run(ctx context.Context) {
+	r.id, r.clashes = rand.Text(), map[string]string{}
+	for interval := firstInterval; ctx.Err() == nil; interval = min(2*interval, Interval) {
+		started := time.Now()
+		switch err := r.beat(ctx); {
+		case sqlstate.IsDenied(err):
+			if interval = deniedInterval; !r.denied {
+				r.log(ctx, slog.LevelWarn, "this role lacks the grant on inbox_instances, so the dashboard and `ackafter stats` lack the state of this process", err)
+			}
+			r.denied = true
+		case err != nil && ctx.Err() == nil && !errors.Is(err, driver.ErrSchemaVersion):
+			r.log(ctx, slog.LevelDebug, "reporting the state of this process failed", err) // The caller reports an outage.
+		}
+		retry.Sleep(ctx, max(interval-time.Since(started), time.Second))
+	}
+	r.stop(ctx)
+}
+
+func (r *Reporter) beat(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, saveTimeout)
+	defer cancel()
+	if r.saved == nil { // Do not query the broker for a report that cannot be stored.
+		if _, err := r.Store.Instances(ctx, r.id); err != nil {
+			return err
+		}
+	}
+	describeCtx, described := context.WithTimeout(ctx, describeTimeout)
+	own := r.Describe(describeCtx)
+	described()
+	for i := range own {
+		own[i].ID, own[i].Worker, own[i].Live = r.id, r.Worker, true
+	}
+	sweep := r.swept.IsZero() || time.Since(r.swept) > sweepInterval
+	err := r.Store.SaveInstances(ctx, own, sweep)
+	if err == nil || errors.Is(err, context.Canceled) { // A stop may have interrupted it after its commit.
+		r.saved = own
+	}
+	if err != nil {
+		return err
+	}
+	if sweep {
+		r.swept = time.Now()
+	}
+	if !slices.ContainsFunc(own, func(i driver.Instance) bool { return i.Group != "" || i.Destination != "" }) {
+		return nil // It cannot clash.
+	}
+	all, err := r.Store.Instances(ctx, own[0].Consumer)
+	if err != nil {
+		return err
+	}
+	for i := range own {
+		r.compare(ctx, &own[i], all)
+	}
+	return nil
+}
+
+// compare reports a change in what own clashes with.
+func (r *Reporter) compare(ctx context.Context, own *driver.Instance, all []driver.Instance) {
+	var other string
+	i := slices.IndexFunc(all, func(o driver.Instance) bool { return own.Clashes(&o) })
+	if i >= 0 {
+		other = identity(&all[i])
+	}
+	if other == r.clashes[own.Destination] {
+		return
+	}
+	r.clashes[own.Destination] = other
+	r.OnClash(own, other)
+	if i >= 0 {
+		f := finding(own, &all[i])
+		r.Log.LogAttrs(ctx, slog.LevelWarn, r.Package+": check", //nolint:sloglint // The packages are constants.
+			slog.String("code", f.Code), slog.String("severity", string(f.Severity)), slog.String("setting", f.Setting),
+			slog.String("value", f.Value), slog.String("meaning", f.Meaning), slog.String("advice", f.Advice))
+	}
+}
+
+func (r *Reporter) stop(ctx context.Context) {
+	for i := range r.saved {
+		own := &r.saved[i]
+		if own.Stopped, own.Running = true, nil; r.clashes[own.Destination] != "" {
+			r.OnClash(own, "")
+		}
+	}
+	if r.saved == nil || r.DatabaseIsDown() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
+	defer cancel()
+	if err := r.Store.SaveInstances(ctx, r.saved, false); err != nil {
+		r.log(ctx, slog.LevelDebug, "reporting the stop of this process failed", err)
+	}
+}
+
+func (r *Reporter) log(ctx context.Context, level slog.Level, text string, err error) {
+	r.Log.LogAttrs(ctx, level, r.Package+": "+text, slog.Any("error", err)) //nolint:sloglint // The callers' texts are constants.
+}
+
+// Describe returns the description of a source or a publisher, which need not have one.
+func Describe[T any](ctx context.Context, endpoint T) broker.Description {
+	if d, ok := any(endpoint).(broker.Describer); ok {
+		return d.Describe(ctx)
+	}
+	return broker.Description{Lag: -1}
+}
+
+// identity returns the group of a consumer's instance, or the target of a destination's.
+func identity(i *driver.Instance) string {
+	if i.Destination != "" {
+		return strings.Join(i.Endpoints, ", ")
+	}
+	return i.Group
+}
+
+// finding describes two instances that clash.
+func finding(a, b *driver.Instance) driver.Finding {
+	f := driver.Finding{Severity: driver.SeverityWarning, Value: identity(a) + " on " + a.Worker + ", and " + identity(b) + " on " + b.Worker}
+	if a.Destination != "" {
+		f.Code, f.Setting = "shared_destination", "targets of destination "+a.Destination
+		f.Meaning = "Relays share one outbox table, so each message goes to only one of these targets."
+		f.Advice = "Give each target a destination name of its own, or give each service its own tables."
+		return f
+	}
+	f.Code, f.Setting = "shared_consumer", "groups of consumer "+a.Consumer
+	f.Meaning = "Both groups get every message, but they share the consumer's keys, so each message runs in only one of them."
+	f.Advice = "Give each service a consumer name of its own. This is harmless if both are the same service, as during a change of its group."
+	return f
+}
+
+// Findings returns one finding for each name under which instances clash.
+func Findings(all []driver.Instance) (found []driver.Finding) {
+	for i := range all {
+		if n := slices.IndexFunc(all[i:], func(o driver.Instance) bool { return all[i].Clashes(&o) }); n >= 0 {
+			if f := finding(&all[i], &all[i+n]); !slices.ContainsFunc(found, func(o driver.Finding) bool { return o.Setting == f.Setting }) {
+				found = append(found, f)
+			}
+		}
+	}
+	return found
+}
