@@ -3,6 +3,10 @@ package integration_test
 import (
 	"fmt"
 	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
 	"syscall"
 	"time"
 
@@ -92,6 +96,8 @@ func longPause(s *shop) {
 	if more := s.count("ledger") - booked; more > 0 {
 		s.Errorf("%d events were booked during the pause", more)
 	}
+	waiting := regexp.MustCompile(`"state": "paused",\s+"state_since": "[^"]+",\s+"lag": [1-9]\d+`)
+	eventually(s, shopPatience, "stats shows the queue's backlog", func() bool { return waiting.MatchString(s.operate("stats", "--consumer", "ledger", "--json")) })
 	s.operate("resume", "ledger")
 	s.closing.Store(false)
 	s.customers.Go(s.buy)
@@ -102,6 +108,16 @@ func longPauseOnRabbitMQ(s *shop) {
 	own.Control(s.T, "eval", fmt.Sprintf("application:set_env(rabbit, consumer_timeout, %d), application:set_env(rabbit, channel_tick_interval, 500).", shopLease.Milliseconds()))
 	s.queue.broker, s.queue.name = server.URL, newRabbitQueue(s.T, server, "quorum", amqp.Table{"x-delivery-limit": 3}, nil).queue
 	longPause(s)
+
+	file := filepath.Join(s.TempDir(), "one.jsonl")
+	if err := os.WriteFile(file, []byte("{}\n"), 0o600); err != nil {
+		s.Fatal(err)
+	}
+	dryRun := []string{"replay", "run", "file:" + file, "--plain-bodies", "--dry-run", "--rabbitmq-url", server.URL, "--to"}
+	s.operate(append(dryRun, "rabbitmq:"+s.queue.name)...)
+	if out, err := exec.CommandContext(s.Context(), s.command, append(dryRun, "rabbitmq:missing")...).CombinedOutput(); err == nil || !holds(string(out), "no queue 'missing'") {
+		s.Errorf("a dry run to a missing queue: %v, %s", err, out)
+	}
 }
 
 func longPauseOnSQS(s *shop) {
