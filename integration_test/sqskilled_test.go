@@ -24,6 +24,9 @@ func TestSQSOrdersKilled(t *testing.T) {
 	for name, fifo := range sqsKinds {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
+			if fifo {
+				testenv.FullOnly(t)
+			}
 			seed := uint64(time.Now().UnixNano())
 			stream, err := orders.Generate(orders.Config{Events: sized(testenv.Size(400, 3_000), 50_000), Repeats: 0.2, Seed: seed})
 			if err != nil {
@@ -40,7 +43,7 @@ func TestSQSOrdersKilled(t *testing.T) {
 			b.start()
 			kills := testenv.Size(3, 5)
 			if fifo {
-				kills = sized(testenv.Size(1, 2), 5) // After each, groups wait for the end of a lease.
+				kills = sized(2, 5) // After each, groups wait for the end of a lease.
 			}
 			b.kill(rand.New(rand.NewPCG(seed, 0)), kills, nil)
 			if err := <-sent; err != nil {

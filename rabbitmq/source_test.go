@@ -14,6 +14,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/rabbitmq"
 )
 
@@ -563,6 +564,7 @@ func TestReconnectsLeaveNothing(t *testing.T) { //nolint:paralleltest // it coun
 // The broker's own timeout, lowered: a handler that is slower loses its delivery and
 // is told why; the others are not touched.
 func TestAckTimeoutOfTheBroker(t *testing.T) { //nolint:paralleltest // it changes the broker for a moment
+	testenv.FullOnly(t)
 	l := newLab(t).declare("quorum", nil)
 	ev := newEvents()
 	// Channels that are opened now have it.
@@ -594,6 +596,7 @@ func TestAckTimeoutOfTheBroker(t *testing.T) { //nolint:paralleltest // it chang
 // With the right AckTimeout, deep prefetch and handlers that are slow together, the
 // broker's timeout never strikes.
 func TestAckTimeoutIsAvoided(t *testing.T) { //nolint:paralleltest // it changes the broker for a moment
+	testenv.FullOnly(t)
 	l := newLab(t).declare("quorum", nil)
 	l.ctl("eval", "application:set_env(rabbit, consumer_timeout, 6000).")
 	s := l.open(&rabbitmq.Config{AckTimeout: 6 * time.Second, Prefetch: 100})
