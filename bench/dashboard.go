@@ -188,6 +188,11 @@ func pageLookups(server *httptest.Server, o *dashboardOptions, order int) []look
 		pageLookup(server, "messages of a group", "view=messages"+group, ">0|refunded<"),
 		pageLookup(server, "message", "view=message&id=1", ">0|refunded<", "xxxxx"),
 		pageLookup(server, "confirmation of a group", "view=confirm&action=retry"+group, "Retry "+display.Plural(inGroup, "message")+"?"),
+		pageLookup(server, "failures, by error text", "view=failures&error=currency", "attempts exhausted"),
+		pageLookup(server, "confirmation of all", "view=confirm&action=discard&all=1", "Discard "+display.Plural(int64(o.dead+1), "message")+"?"),
+		pageLookup(server, "outbox", "view=outbox", "invoices", "out/1<"),
+		pageLookup(server, "actions", "view=actions", "operator"),
+		pageLookup(server, "actions of a tenant", "view=actions&tenant=tenant-0", "operator"),
 		pageLookup(server, "open calls", "view=calls", "call-of-stopped-message", "call-of-stopped-request"),
 		pageLookup(server, "resolve form", "view=resolve&tenant=tenant-0&consumer=checkout&key=stopped-request&step=charge", "call-of-stopped-request"),
 	}

@@ -17,7 +17,7 @@ func TestDashboard(t *testing.T) {
 	if err := measureDashboard(t.Context(), addresses{postgres: servers.PostgresDurable(t)}, &o, &table, t.Output()); err != nil {
 		t.Fatal(err)
 	}
-	if rows, want := strings.Count(table.String(), "x\n"), testenv.Size(17, 20); rows != want || !strings.Contains(table.String(), " 1.000x\n") {
+	if rows, want := strings.Count(table.String(), "x\n"), testenv.Size(22, 25); rows != want || !strings.Contains(table.String(), " 1.000x\n") {
 		t.Errorf("%d rows, want %d with the scan as baseline:\n%s", rows, want, &table)
 	}
 }

@@ -34,6 +34,8 @@ select 'tenant-' || n % {tenants}, 'billing', n || '|refunded', sha256(i::text::
   10, 'kafka:old/' || i % 8, i, convert_to(repeat('x', 500), 'UTF8'), t, t
 from (select i, (i - 1) * ({keys} / 5) / {dead} as n, now() - interval '5 days' * (1 - i::float8 / {dead}) as t
   from generate_series(1::bigint, {dead}) i) f`},
+	{"actions", `insert into inbox_actions (acted_at, expires_at, actor, action, note, detail, tenant, consumer, message_key, destination, parked_id, reason, error)
+select parked_at, now() + interval '90 days', 'operator', 'retry', '', '', tenant, consumer, message_key, '', id, reason, error from inbox_parked`},
 	{"steps", `insert into inbox_steps (tenant, consumer, message_key, step, kind, status, started_at, finished_at)
 select tenant, consumer, message_key, s, 'call', 'done', processed_at, processed_at
 from inbox, unnest(array['reserve', 'charge']) s where consumer = 'checkout'`},

@@ -171,10 +171,8 @@ func (b *outboxBench) drain(ctx context.Context, c drainCase) (result childResul
 	if err := c.relay.load(ctx, b.admin, t.name, backlog(c.messages, c.oneKey)); err != nil {
 		return result, fmt.Errorf("load the backlog: %w", err)
 	}
-	for _, statement := range []string{"vacuum analyze", "checkpoint"} {
-		if _, err := b.admin.Exec(ctx, statement); err != nil {
-			return result, fmt.Errorf("%s: %w", statement, err)
-		}
+	if err := b.settle(ctx); err != nil {
+		return result, err
 	}
 	if c.child {
 		result, err = runChild(ctx, childJob{Relay: true, Postgres: b.url, Brokers: b.brokers, Topic: t.name, Events: c.messages})
@@ -209,4 +207,14 @@ func (b *outboxBench) keepDeadRows(ctx context.Context, rows int) (release func(
 		return nil, fmt.Errorf("make dead rows: %w", err)
 	}
 	return release, nil
+}
+
+// settle keeps a measurement from waiting for the writes that loaded its tables.
+func (b *outboxBench) settle(ctx context.Context) error {
+	for _, statement := range []string{"vacuum analyze", "checkpoint"} {
+		if _, err := b.admin.Exec(ctx, statement); err != nil {
+			return fmt.Errorf("%s: %w", statement, err)
+		}
+	}
+	return nil
 }

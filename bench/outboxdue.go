@@ -57,10 +57,7 @@ func (b *outboxBench) sendDue(ctx context.Context, samples, behind int) (latenci
 		err = loadOutbox(ctx, b.admin, "", backlog(behind, false))
 	}
 	if err == nil {
-		_, err = b.admin.Exec(ctx, "vacuum analyze")
-	}
-	if err == nil {
-		_, err = b.admin.Exec(ctx, "checkpoint") // Otherwise the samples would wait for the writes above.
+		err = b.settle(ctx)
 	}
 	if err != nil {
 		return nil, err
