@@ -212,7 +212,7 @@ func TestCitusDistributeAfterManualWork(t *testing.T) {
 	term.must("migrate", "distribute")
 	term.wantColocated("inbox_outbox")
 	term.createDistributed("shops", `text collate "C"`)
-	term.run("migrate", "distribute", "--colocate-with", "shops").expect(t, exitFailure, "identity column", "down files from migration 9 back to 8")
+	term.run("migrate", "distribute", "--colocate-with", "shops").expect(t, exitFailure, "identity column", "down files from migration 10 back to 8")
 	term.ddl(downFile(t, "0010_oncall") + downFile(t, "0009_flow"))
 	term.ddl(downFile(t, "0008_outbox"))
 	term.must("migrate", "up")
