@@ -202,7 +202,7 @@ func (o *onCall) erasure() {
 func (o *onCall) killed() {
 	i := o.shop.instances[0]
 	_ = i.end(syscall.SIGKILL)
-	o.reloadUntil("?consumer=ledger", "down since").shows("0 live instances")
+	o.reloadUntil("?consumer=ledger", "down since", "0 live instances") // The relay alone would show the first text.
 	o.open("")
 	o.picture("down")
 	o.resize(390)
@@ -230,9 +230,12 @@ func sharedNames(s *shop) {
 	other.shows("/health", "another relay sends", s.topic.name)
 	eventually(s, shopPatience, "the second group notices", func() bool { return mailer.Health().OtherGroup == s.topic.name })
 	found := orFatal(mailer.Check(ctx))(s)
-	if log := s.instances[0].tail(); !holds(log, "shared_consumer", "shared_destination") || !holds(fmt.Sprint(found), "shared_consumer") {
-		s.Errorf("the findings are %v, and the log is\n%s", found, log)
+	if !holds(fmt.Sprint(found), "shared_consumer") {
+		s.Errorf("the findings are %v", found)
 	}
+	eventually(s, shopPatience, "the log has both warnings", func() bool {
+		return holds(string(orFatal(os.ReadFile(s.instances[0].log))(s)), "shared_consumer", "shared_destination")
+	})
 	stop()
 	running.Wait()
 	if err := other.instances[0].end(syscall.SIGTERM); err != nil {
