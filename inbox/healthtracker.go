@@ -139,7 +139,8 @@ func (t *healthTracker) lease() (shortest, slowest time.Duration) {
 	return shortest, t.slowest
 }
 
-// finished notes a message's outcome. progress is false if it was parked or is dead.
+// finished notes a message's outcome. progress is false if it was parked or is dead, and for a filtered one, which
+// is acked even while every handler hangs.
 func (t *healthTracker) finished(progress bool) {
 	now := time.Now().UnixNano()
 	if t.lastSuccess.Store(now); progress {

@@ -112,6 +112,20 @@ func TestReportedStates(t *testing.T) {
 	})
 }
 
+func TestFilteredMessagesAreNoProgress(t *testing.T) {
+	t.Parallel()
+	hangs := func(m *broker.Message) (bool, error) { return strings.Contains(string(m.Body), "1h_"), nil }
+	withReports(t, inbox.Config{Workers: 8, Filter: hangs}, func(f *fleet, store *reportingStore) {
+		f.backlog("1h_", 200, 200)
+		var reports []driver.Instance
+		for range 60 {
+			f.publish("filtered")
+			reports = append(reports, store.after(time.Second)...)
+		}
+		wantStates(f.t, reports[1:], driver.Working, driver.Stuck)
+	})
+}
+
 func TestSlowWorkIsNotStuck(t *testing.T) {
 	t.Parallel()
 	withReports(t, inbox.Config{HandlerTimeout: time.Hour, Filter: func(*broker.Message) (bool, error) { return true, nil }}, func(f *fleet, store *reportingStore) {
