@@ -55,13 +55,11 @@ func TestIncidents(t *testing.T) { //nolint:paralleltest // See TestDashboard.
 }
 
 // reloadUntil opens a page until it shows the texts.
-func (o *onCall) reloadUntil(query string, texts ...string) (p *shownPage) {
+func (o *onCall) reloadUntil(query string, texts ...string) {
 	o.t.Helper()
 	eventually(o.t, shopPatience, fmt.Sprintf("%q shows %q", query, texts), func() bool {
-		p = o.open(query)
-		return holds(p.Text, texts...)
+		return holds(o.open(query).Text, texts...)
 	})
-	return p
 }
 
 func (o *onCall) picture(name string) {
