@@ -142,7 +142,7 @@ func (r *rabbitLine) checkSlowHandler(c *rabbitRun, began time.Time) {
 
 // 200 messages are fetched, and what their handlers take together is far beyond
 // what the broker waits for each of them: it never has to close the channel, and
-// messages go back a few times at most, until as many are fetched as can be handled
+// messages go back once, after which only as many are fetched as can be handled
 // in time. It begins now; the returned function waits for the end.
 func rabbitDeepPrefetch(t *testing.T, server *servers.RabbitMQServer) (check func()) {
 	t.Helper()
@@ -172,7 +172,6 @@ func rabbitDeepPrefetch(t *testing.T, server *servers.RabbitMQServer) (check fun
 }
 
 func (r *rabbitLine) checkDeepPrefetch(c *rabbitRun, began time.Time, returned []int) {
-	const most = 6
 	t, messages := r.T, len(returned)
 	t.Helper()
 	eventually(t, 2*time.Minute, "all are done", func() bool { return r.effects() == messages })
@@ -190,8 +189,8 @@ func (r *rabbitLine) checkDeepPrefetch(c *rabbitRun, began time.Time, returned [
 	if st.AckTimeouts != 0 || st.Epochs != 1 || st.Lost != 0 {
 		t.Errorf("%+v, want no ack timeout, one channel, nothing lost", st)
 	}
-	if highest > most || highest == 0 || st.Prefetch >= messages {
-		t.Errorf("a message went back %d times, want 1 to %d; %d are fetched", highest, most, st.Prefetch)
+	if highest != 1 || st.Prefetch >= messages {
+		t.Errorf("a message went back %d times, want once; %d are fetched", highest, st.Prefetch)
 	}
 	if n := c.count(inbox.FirstAttempt); n != messages || len(c.outcomes) != messages || c.attempts() != 0 {
 		t.Errorf("%d first attempts among %d outcomes, %d failed attempts", n, len(c.outcomes), c.attempts())

@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"net/url"
+	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -167,4 +169,52 @@ func newDatabase(t *testing.T, server, name string) string {
 	}
 	u.Path = "/" + name
 	return u.String()
+}
+
+// Each process fetches many times what its handlers finish in half of the ack timeout, and the queue drops a
+// message at its sixth requeue.
+func TestRabbitDeliveryLimitOutlastsSlowHandlers(t *testing.T) {
+	t.Parallel()
+	testenv.FullOnly(t)
+	const processes, messages = 3, 400
+	r := newRabbitLineTo(t, servers.Postgres(t), servers.RabbitMQ(t), "quorum", amqp.Table{"x-delivery-limit": 5})
+	var slow atomic.Bool
+	slow.Store(true)
+	var runs []*rabbitRun
+	for range processes {
+		runs = append(runs, r.start(func(ctx context.Context, tx pgx.Tx, m *inbox.Message) error {
+			if slow.Load() {
+				<-time.After(250 * time.Millisecond) // the handler's work
+			}
+			return effect(ctx, tx, m)
+		}, &inbox.Config{Workers: 2}, &rabbitmq.Config{AckTimeout: 2 * time.Second}))
+	}
+	r.publish(0, messages)
+	eventually(t, time.Minute, "half are done", func() bool { return r.effects() >= messages/2 })
+	returned := int64(0)
+	for _, run := range runs {
+		returned += run.source.Stats().Returned
+	}
+	if returned == 0 || returned > messages*5/2 {
+		t.Errorf("%d requeues of %d messages, want one or two for most of them", returned, messages)
+	}
+
+	slow.Store(false)
+	eventually(t, time.Minute, "all are done", func() bool { return r.effects() == messages })
+	sent := messages
+	eventually(t, time.Minute, "all fetch their whole prefetch again", func() bool {
+		if !slices.ContainsFunc(runs, func(run *rabbitRun) bool { return run.source.Stats().Prefetch < 200 }) {
+			return true
+		}
+		if r.effects() == sent {
+			r.publish(sent, 100)
+			sent += 100
+		}
+		return false
+	})
+	eventually(t, time.Minute, "the rest is done", func() bool { return r.effects() == sent })
+	for _, run := range runs {
+		run.stop(t)
+	}
+	onceEach(t, r.pool, sent)
 }

@@ -76,8 +76,9 @@ type Config struct {
 	// message. It should cover the consumer's Workers times BatchSize. A low value spreads a
 	// queue more evenly over processes. Default 200. A value outside 1 to 65535 is an error.
 	//
-	// If messages wait for half of AckTimeout, the source lowers the prefetch count for a
-	// while. It does not with Lanes, where that would break the order.
+	// If messages wait for half of AckTimeout, the source lowers the prefetch count to what
+	// the handlers finish in an eighth of it, and raises it again when they are faster. It
+	// does not with Lanes, where that would break the order.
 	Prefetch int
 
 	// AckTimeout must match the broker's consumer_timeout, which AMQP does not report. The

@@ -144,7 +144,11 @@ func (c *channel) follow(now time.Time) (replace bool, err error) {
 		c.src.setPaused(replace && d.idle)
 		return replace, nil
 	}
-	if c.tag != "" && (unwanted || d.single == c.prefetching.Load() || c.arrived.Load()) {
+	held := c.inflight.ages(now)
+	c.src.window.grow(held.oldest)
+	window := c.src.window.size()
+	// The broker applies a new prefetch only to a new consumer.
+	if c.tag != "" && (unwanted || d.single == c.prefetching.Load() || c.arrived.Load() || !d.single && c.prefetch != window) {
 		if err := c.cancel(); err != nil {
 			return false, err
 		}
@@ -152,7 +156,8 @@ func (c *channel) follow(now time.Time) (replace bool, err error) {
 		return false, nil
 	}
 	c.src.setPaused(d.idle)
-	if c.tag != "" || !d.waits || buffered {
+	// A new consumer gets a whole window besides the messages of earlier ones.
+	if c.tag != "" || !d.waits || buffered || !d.single && held.others > window {
 		return false, nil
 	}
 	if err := c.consume(c.src.life.Running, d.single); err != nil {

@@ -37,7 +37,6 @@ type inflight struct {
 	tags      tracker
 	acks      []uint64      // tags to ack
 	nacks     []uint64      // tags to requeue
-	old       int           // recalled entries that were requeued since the last tookBack
 	recall    chan struct{} // of the next deliveries
 	drained   chan struct{}
 	isDrained bool
@@ -81,7 +80,7 @@ func (e *entry) recalled() bool {
 
 func newInflight(settler broker.Settler, cfg *Config, offsets *progress, wake, kick func()) *inflight {
 	l := &inflight{
-		settler: settler, ordered: cfg.Lanes != LaneNone || offsets != nil, limit: max(cfg.AckTimeout, 0) / 2, offsets: offsets,
+		settler: settler, ordered: cfg.Lanes != LaneNone || offsets != nil, limit: ageLimit(cfg), offsets: offsets,
 		wake: wake, kick: kick, lanes: make(map[string]*lane),
 		recall: make(chan struct{}), drained: make(chan struct{}),
 	}
@@ -204,8 +203,8 @@ func (in *inflight) ack(e *entry) error {
 	return nil
 }
 
-// nack holds an entry for redelivery, ahead of the later ones of its lane. It requeues the entry at
-// the broker instead if the entry is too old.
+// nack holds an entry for redelivery, ahead of the later ones of its lane. An old entry that was
+// recalled is not delivered again, and waits for requeueOld.
 func (in *inflight) nack(e *entry, delay time.Duration) error {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -216,9 +215,7 @@ func (in *inflight) nack(e *entry, delay time.Duration) error {
 	switch {
 	case in.state != open:
 		return nil // Closing the channel requeues it.
-	case e.recalled() && now.Sub(e.pushed) >= in.limit/2: // Ordered entries are recalled only while draining.
-		in.old++
-		in.queueReply(e, &in.nacks)
+	case e.recalled() && in.isOld(e, now): // Ordered entries are recalled only while draining.
 		return nil
 	}
 	e.due = time.Time{}
@@ -248,66 +245,6 @@ func (in *inflight) settle(e *entry) error {
 	}
 	in.leaveLane(e)
 	return nil
-}
-
-// aged reports whether an entry is older than limit and has not been recalled.
-func (in *inflight) aged(now time.Time) bool {
-	in.mu.Lock()
-	defer in.mu.Unlock()
-	if in.state != open || in.limit == 0 {
-		return false
-	}
-	for _, t := range in.tags.open() {
-		switch e := t.entry; {
-		case e == nil: // unknown or done
-		case now.Sub(e.pushed) < in.limit:
-			return false // All later entries are younger.
-		case !e.isOut || !e.recalled():
-			return true
-		}
-	}
-	return false
-}
-
-// giveBack recalls old deliveries and requeues old undelivered entries. It does nothing if messages
-// are ordered.
-func (in *inflight) giveBack(now time.Time) (recalled, returned int) {
-	in.mu.Lock()
-	defer in.mu.Unlock()
-	if in.state != open || in.ordered {
-		return 0, 0
-	}
-	for _, t := range slices.Clone(in.tags.open()) {
-		e := t.entry
-		if e == nil {
-			continue
-		}
-		age := now.Sub(e.pushed)
-		switch {
-		case e.isOut && age >= in.limit && !e.recalled():
-			recalled++
-		case !e.isOut && age >= in.limit/2:
-			// Include those of half the age, which would otherwise follow one by one.
-			in.drop(e)
-			in.queueReply(e, &in.nacks)
-			returned++
-		}
-	}
-	if recalled > 0 {
-		// This recalls all deliveries. Young ones that are nacked are redelivered at once.
-		close(in.recall)
-		in.recall = make(chan struct{})
-	}
-	return recalled, returned
-}
-
-// tookBack returns how many recalled entries were requeued since the last call.
-func (in *inflight) tookBack() int {
-	in.mu.Lock()
-	defer in.mu.Unlock()
-	n := in.old
-	in.old = 0
-	return n
 }
 
 // drop removes an undelivered entry.

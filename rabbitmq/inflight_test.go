@@ -130,7 +130,8 @@ func TestInflightTellsTheBrokerTheTruth(t *testing.T) {
 							o.entry.pushed = o.entry.pushed.Add(-l.limit)
 						}
 					}
-					l.giveBack(time.Now())
+					l.requeueOld(time.Now())
+					l.recallOld(time.Now())
 				}
 				b.hear(l.settlements())
 			}
@@ -291,48 +292,41 @@ func TestInflightAges(t *testing.T) {
 		l := newTestInflight(Config{AckTimeout: time.Minute})
 		push(l, 1, "") // will be out and old
 		push(l, 2, "") // will wait and be old
-		old, _ := l.take(1)
-		<-time.After(10 * time.Second)
-		push(l, 3, "") // will wait and be not young any more
-		<-time.After(10 * time.Second)
-		push(l, 4, "") // will be out and young
-		push(l, 5, "") // will wait and be young
+		<-time.After(20 * time.Second)
+		push(l, 3, "") // will be out and young
+		push(l, 4, "") // will wait and be young
+		out, _ := l.take(3)
+		_ = out[1].Nack(t.Context(), time.Hour)
 		<-time.After(10*time.Second - time.Nanosecond)
-		if l.aged(time.Now()) {
-			t.Error("aged before half of the ack timeout")
+		if now := time.Now(); l.ages(now).overdue || l.requeueOld(now)+l.recallOld(now) > 0 {
+			t.Error("a message is old before half of the ack timeout")
 		}
-		_ = old[0].Nack(t.Context(), 0)
-		old, _ = l.take(1)
-		waiting, _ := l.take(2) // 2 and 3
-		for _, d := range waiting {
-			_ = d.Nack(t.Context(), time.Hour)
-		}
-		young, _ := l.take(1) // 4
 		<-time.After(time.Nanosecond)
-		if !l.aged(time.Now()) {
-			t.Fatal("not aged after half of the ack timeout")
+		now := time.Now()
+		if got, want := l.ages(now), (ages{others: 4, oldest: 30 * time.Second, overdue: true}); got != want {
+			t.Errorf("ages %+v, want %+v", got, want)
 		}
-		recalled, returned := l.giveBack(time.Now())
-		if recalled != 1 || returned != 2 {
-			t.Errorf("recalled %d and returned %d, want 1 and 2", recalled, returned)
+		if got := [3]int{l.requeueOld(now), l.recallOld(now), l.recallOld(now)}; got != [3]int{1, 1, 0} {
+			t.Errorf("requeued, recalled, and recalled again: %v, want 1, 1 and 0", got)
 		}
-		if s := l.settlements(); !slices.Equal(s.requeue, []uint64{2, 3}) {
-			t.Errorf("settlements %+v, want 2 and 3 to be put back", s)
+		if s := l.settlements(); !slices.Equal(s.requeue, []uint64{2}) {
+			t.Errorf("settlements %+v, want that 2 is requeued", s)
 		}
-		if !old[0].Recalled() || !young[0].Recalled() || l.aged(time.Now()) {
-			t.Error("want both recalled, once")
+		if got, want := l.ages(now), (ages{running: 2, others: 1, oldest: 10 * time.Second}); got != want {
+			t.Errorf("ages %+v after the recall, want %+v", got, want)
 		}
-		_ = old[0].Nack(t.Context(), 0)
-		_ = young[0].Nack(t.Context(), 0)
-		if n := [2]int{l.tookBack(), l.tookBack()}; n != [2]int{1, 0} {
-			t.Errorf("took back %v, want the old one, once", n)
-		}
-		if s := l.settlements(); !slices.Equal(s.requeue, []uint64{1}) {
-			t.Errorf("settlements %+v, want the old one to be put back and the young one not", s)
+		_ = out[0].Nack(t.Context(), 0)
+		_ = out[2].Nack(t.Context(), 0)
+		if s := l.settlements(); len(s.requeue) > 0 {
+			t.Errorf("settlements %+v, want none while the consumer could get the message back", s)
 		}
 		got, _ := l.take(5)
-		if !slices.Equal(tags(got), []uint64{4, 5}) || got[0].Recalled() {
-			t.Errorf("took %v, recalled %v; want 4 and 5, not recalled", tags(got), got[0].Recalled())
+		if !slices.Equal(tags(got), []uint64{3, 4}) || got[0].Recalled() {
+			t.Errorf("took %v, recalled %v; want 3 and 4, not recalled", tags(got), got[0].Recalled())
+		}
+		l.requeueOld(now)
+		if s := l.settlements(); !slices.Equal(s.requeue, []uint64{1}) {
+			t.Errorf("settlements %+v, want that the old one is requeued", s)
 		}
 	})
 }

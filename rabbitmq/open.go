@@ -55,7 +55,7 @@ func Open(ctx context.Context, urls []string, queue string, cfg *Config) (*Sourc
 func newSource(addresses []address, queue string, cfg *Config) *Source {
 	s := &Source{
 		queue: queue, name: "rabbitmq:" + queue,
-		cfg: cfg, log: cfg.Logger.With("queue", queue), window: newWindow(cfg.Prefetch),
+		cfg: cfg, log: cfg.Logger.With("queue", queue), window: newWindow(cfg),
 		wanted: make(chan struct{}, 1), received: time.Now(),
 	}
 	s.dialer = &dialer{

@@ -25,6 +25,7 @@ func (c *channel) Ack(_ context.Context, d *broker.Delivery) error {
 		c.stale(e)
 		return fmt.Errorf("rabbitmq: ack %s: %w", d.Message.ID, err)
 	}
+	c.src.window.acked(time.Now(), e.pushed)
 	return nil
 }
 

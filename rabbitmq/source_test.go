@@ -326,8 +326,9 @@ func TestAges(t *testing.T) {
 	}
 	<-slow.Recall
 	l.ack(slow)
-	if e := next(l, ev.consuming); e.Prefetch != 8 || e.Epoch != 1 {
-		t.Errorf("consuming %+v, want half of the prefetch on the same channel", e)
+	l.ack(l.receive(s, 1)...)
+	if e := next(l, ev.consuming); e.Prefetch >= 8 || e.Epoch != 1 {
+		t.Errorf("consuming %+v, want a prefetch of the few that were finished in time, on the same channel", e)
 	}
 }
 
@@ -406,8 +407,8 @@ func TestAgesOfWhatIsOut(t *testing.T) {
 	if e := next(l, ev.recall); e.Recalled != 0 || e.Returned != 15 {
 		t.Errorf("recall %+v, want 15 that were given back", e)
 	}
-	if e := next(l, ev.consuming); e.Prefetch != 8 || e.Epoch != 1 {
-		t.Errorf("consuming %+v, want half of the prefetch on the same channel", e)
+	if e := next(l, ev.consuming); e.Prefetch != 1 || e.Epoch != 1 {
+		t.Errorf("consuming %+v, want a prefetch of the one that runs, on the same channel", e)
 	}
 	l.ack(ds[0])
 	<-later

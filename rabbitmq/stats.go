@@ -26,8 +26,8 @@ type Stats struct {
 	// Blocked is the broker's reason for blocking this connection, or empty. RabbitMQ notifies only
 	// connections that publish, which a source's does not.
 	Blocked string
-	// Prefetch is the current prefetch count. It is below Config.Prefetch for a while after messages
-	// were recalled because of their age.
+	// Prefetch is the current prefetch count. It is below Config.Prefetch after messages were
+	// requeued because of their age, until the handlers are faster.
 	Prefetch int
 	Waiting  int           // messages that are buffered and not yet delivered
 	InFlight int           // deliveries in progress

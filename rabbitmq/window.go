@@ -1,21 +1,29 @@
 package rabbitmq
 
 import (
+	"slices"
 	"sync"
 	"time"
 )
 
-// window is the current prefetch count. It is Config.Prefetch, or less for a while after messages were
-// recalled because of their age.
+// window is the current prefetch count. It is Config.Prefetch until messages are requeued because of their age.
+// Then it is what the process finishes within target, so that they are not requeued again. Its methods may be
+// called concurrently.
 type window struct {
-	most int
+	most   int
+	target time.Duration // from a message's arrival to its ack; 0: the window never changes
 
-	mu      sync.Mutex
-	now     int
-	changed time.Time
+	mu    sync.Mutex
+	now   int
+	late  []time.Time // the last acks that missed the target, at most as many as most
+	quick int         // acks within the target since the last late one or change
 }
 
-func newWindow(most int) *window { return &window{most: most, now: most} }
+// newWindow sets the target to a quarter of the age at which a message is requeued. That leaves room for doubling
+// the window, after which the process briefly holds both the old window and the new one.
+func newWindow(cfg *Config) *window {
+	return &window{most: cfg.Prefetch, now: cfg.Prefetch, target: ageLimit(cfg) / 4}
+}
 
 func (w *window) size() int {
 	w.mu.Lock()
@@ -23,24 +31,35 @@ func (w *window) size() int {
 	return w.now
 }
 
-// shrink halves the window and reports whether it changed.
-func (w *window) shrink(now time.Time) bool {
+// acked records the ack of a message.
+func (w *window) acked(now, arrived time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.changed = now
-	before := w.now
-	w.now = max(w.now/2, 1)
-	return w.now != before
+	if w.target == 0 || now.Sub(arrived) < w.target {
+		w.quick++
+		return
+	}
+	w.quick = 0
+	w.late = append(w.late[max(len(w.late)+1-w.most, 0):], now)
 }
 
-// grow doubles the window if it has been unchanged for after, and reports whether it did.
-func (w *window) grow(now time.Time, after time.Duration) bool {
+// shrink sets the window to the number of late acks within target, or of running handlers if that is higher.
+// Quick acks do not count: they are of messages that overtook the waiting ones, such as another tenant's.
+// If there are neither, the handlers are not the cause, as in a pause, and the window stays.
+func (w *window) shrink(now time.Time, running int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.now == w.most || now.Sub(w.changed) < after {
-		return false
+	earlier, _ := slices.BinarySearchFunc(w.late, now.Add(-w.target), time.Time.Compare)
+	if n := max(len(w.late)-earlier, running); n > 0 {
+		w.now, w.quick = min(n, w.most), 0
 	}
-	w.changed = now
-	w.now = min(w.now*2, w.most)
-	return true
+}
+
+// grow doubles the window after a whole window of quick acks, unless a message has already waited for target.
+func (w *window) grow(waited time.Duration) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.quick >= w.now && waited < w.target {
+		w.now, w.quick = min(w.now*2, w.most), 0
+	}
 }
