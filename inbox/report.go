@@ -9,6 +9,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/column"
 	"github.com/ackafter/ackafter/internal/heartbeat"
+	"github.com/ackafter/ackafter/internal/timestamp"
 )
 
 // The limits of driver.WorkState and driver.Instance.
@@ -41,8 +42,8 @@ func (r *runner[Tx]) describe(ctx context.Context, state *workState) driver.Inst
 		s.patience = max(s.patience, time.Duration(min(2/c.cfg.RateLimit, 1e9)*float64(time.Second)))
 	}
 	for _, h := range c.Health().Handlers {
-		if s.oldest = earliest(s.oldest, h.Since); h.Stuck {
-			s.overdue = earliest(s.overdue, h.Since)
+		if s.oldest = timestamp.Earliest(s.oldest, h.Since); h.Stuck {
+			s.overdue = timestamp.Earliest(s.overdue, h.Since)
 		}
 		if len(i.Running) < reportedKeys {
 			i.Running = append(i.Running, driver.RunningKey{Tenant: h.Tenant, MessageKey: column.Key(h.MessageKey), Since: h.Since})
@@ -92,7 +93,7 @@ func (w *workState) next(s *workSample) (driver.WorkState, time.Time) {
 	if s.oldest.IsZero() {
 		w.waiting = time.Time{}
 	} else { // Messages that time out are parked and replaced by younger ones, which is no progress.
-		w.waiting = latest(latest(earliest(w.waiting, s.oldest), s.progress), w.resumed)
+		w.waiting = timestamp.Latest(timestamp.Latest(timestamp.Earliest(w.waiting, s.oldest), s.progress), w.resumed)
 	}
 	state, since := driver.Idle, now
 	switch {
@@ -101,7 +102,7 @@ func (w *workState) next(s *workSample) (driver.WorkState, time.Time) {
 	case !s.overdue.IsZero():
 		state, since = driver.Stuck, s.overdue
 	case !s.oldest.IsZero() && now.Sub(s.oldest) >= s.patience:
-		state, since = driver.Lagging, latest(s.oldest, w.resumed)
+		state, since = driver.Lagging, timestamp.Latest(s.oldest, w.resumed)
 	case s.lag >= largeLag && w.behind:
 		state, since = driver.Lagging, w.sampled
 	case !s.oldest.IsZero() || s.progress.After(w.sampled):
@@ -114,21 +115,6 @@ func (w *workState) next(s *workSample) (driver.WorkState, time.Time) {
 	}
 	w.sampled, w.paused, w.behind = now, s.paused, s.lag >= largeLag
 	return w.state, w.since
-}
-
-// earliest and latest ignore a zero time.
-func earliest(a, b time.Time) time.Time {
-	if a.IsZero() || !b.IsZero() && b.Before(a) {
-		return b
-	}
-	return a
-}
-
-func latest(a, b time.Time) time.Time {
-	if b.After(a) {
-		return b
-	}
-	return a
 }
 
 // clashWarnings returns the warnings about names that other processes use for something else.

@@ -13,6 +13,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 	"github.com/ackafter/ackafter/internal/heartbeat"
 	"github.com/ackafter/ackafter/internal/outsidewindow"
+	"github.com/ackafter/ackafter/internal/timestamp"
 )
 
 // Findings checks the database's settings, the inbox tables, whether a source's messages are mostly refused as
@@ -57,7 +58,7 @@ func (a *Admin) refusedSources(ctx context.Context, consumer string) (found []in
 where n = $3`, func(rows *sql.Rows) error {
 		var s refusedSource
 		err := rows.Scan(&s.consumer, &s.source, (*column.Time)(&s.since))
-		sources, oldest = append(sources, s), earlier(oldest, s.since)
+		sources, oldest = append(sources, s), timestamp.Earliest(oldest, s.since)
 		return err
 	}, consumer, string(inbox.ReasonOutsideWindow), outsidewindow.Many, ReadLimit)
 	if err == nil && len(sources) > 0 {

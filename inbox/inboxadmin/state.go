@@ -13,6 +13,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/column"
+	"github.com/ackafter/ackafter/internal/timestamp"
 )
 
 // ConsumerState says whether a consumer keeps up, from the heartbeats of its instances and its pauses. It can be 10 s
@@ -124,7 +125,7 @@ func (c *ConsumerState) derive(stats *ConsumerStats, lastBeat time.Time, pauses 
 	}
 	for n := range c.Reports {
 		i := &c.Reports[n]
-		if lastBeat = later(lastBeat, i.Beat); i.Live {
+		if lastBeat = timestamp.Latest(lastBeat, i.Beat); i.Live {
 			live = append(live, i)
 		}
 	}
@@ -132,13 +133,13 @@ func (c *ConsumerState) derive(stats *ConsumerStats, lastBeat time.Time, pauses 
 	if stats.Instances == 0 && !lastBeat.IsZero() {
 		c.State, c.Since = driver.Down, lastBeat
 	}
-	stats.LastSeen = later(stats.LastSeen, lastBeat)
+	stats.LastSeen = timestamp.Latest(stats.LastSeen, lastBeat)
 	for _, i := range live {
 		switch worse := slices.Index(severities, i.State) - slices.Index(severities, c.State); {
 		case worse > 0, worse == 0 && i.State == driver.Idle && i.Since.After(c.Since):
 			c.State, c.Since = i.State, i.Since
 		case worse == 0 && i.State != driver.Idle:
-			c.Since = earlier(c.Since, i.Since)
+			c.Since = timestamp.Earliest(c.Since, i.Since)
 		}
 	}
 	c.Running = runningKeys(c.Reports)
@@ -170,11 +171,4 @@ func totalLag(live []*driver.Instance) (total int64, known bool) {
 		total += lag
 	}
 	return total, known
-}
-
-func later(a, b time.Time) time.Time {
-	if b.After(a) {
-		return b
-	}
-	return a
 }

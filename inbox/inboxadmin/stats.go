@@ -12,6 +12,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/column"
+	"github.com/ackafter/ackafter/internal/timestamp"
 )
 
 // MaxCount is where the counts that name it stop, so that they do not scan a large table.
@@ -250,21 +251,13 @@ func (r *statsReader) countParked(ctx context.Context, from string, args ...any)
 		case inbox.ReasonOutsideWindow:
 			c.OutsideWindow += n
 		}
-		c.OldestParked = earlier(c.OldestParked, g.First)
+		c.OldestParked = timestamp.Earliest(c.OldestParked, g.First)
 		if g.State != driver.ParkedDead {
-			c.OldestPending = earlier(c.OldestPending, g.First)
+			c.OldestPending = timestamp.Earliest(c.OldestPending, g.First)
 		}
 		return nil
 	}, args...)
 	return total, err
-}
-
-// earlier returns the earlier of two times. A zero sofar means that there is none yet.
-func earlier(sofar, t time.Time) time.Time {
-	if sofar.IsZero() || t.Before(sofar) {
-		return t
-	}
-	return sofar
 }
 
 func (r *statsReader) readSize(ctx context.Context) error {

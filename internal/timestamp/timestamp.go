@@ -1,4 +1,4 @@
-// Package timestamp reads RFC 3339 times and their common variants, and recognizes placeholders for "no time".
+// Package timestamp reads RFC 3339 times and their common variants, compares optional times, and recognizes placeholders for "no time".
 package timestamp
 
 import (

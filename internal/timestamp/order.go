@@ -1,0 +1,19 @@
+package timestamp
+
+import "time"
+
+// Earliest returns the earlier of two times. It ignores a zero time.
+func Earliest(a, b time.Time) time.Time {
+	if a.IsZero() || !b.IsZero() && b.Before(a) {
+		return b
+	}
+	return a
+}
+
+// Latest returns the later of two times.
+func Latest(a, b time.Time) time.Time {
+	if b.After(a) {
+		return b
+	}
+	return a
+}
