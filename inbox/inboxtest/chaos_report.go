@@ -10,7 +10,7 @@ import (
 // The limits of the search for a shorter schedule.
 const (
 	shrinkTries = 300
-	shrinkTime  = 10 * time.Second
+	shrinkTime  = time.Minute
 )
 
 // report returns the report for a seed that failed.
