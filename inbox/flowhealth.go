@@ -4,6 +4,8 @@ import (
 	"maps"
 	"sync"
 	"time"
+
+	"github.com/ackafter/ackafter/internal/timestamp"
 )
 
 const (
@@ -76,8 +78,6 @@ func (p *postponedMessages) fill(h *Health) {
 	p.sweep()
 	h.Postponed = len(p.waiting)
 	for _, w := range p.waiting {
-		if h.PostponedSince.IsZero() || w.since.Before(h.PostponedSince) {
-			h.PostponedSince = w.since
-		}
+		h.PostponedSince = timestamp.Earliest(h.PostponedSince, w.since)
 	}
 }

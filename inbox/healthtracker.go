@@ -11,6 +11,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/internal/lanes"
 	"github.com/ackafter/ackafter/internal/outsidewindow"
+	"github.com/ackafter/ackafter/internal/timestamp"
 )
 
 // healthTracker collects what Consumer.Health reports. It is safe for concurrent use.
@@ -201,8 +202,8 @@ func (r *runHealth) fill(h *Health) {
 	items, bytes := r.queue.Held()
 	h.InFlight += items
 	h.InFlightBytes += bytes
-	if since, ok := r.queue.Oldest(); ok && (h.OldestInFlight.IsZero() || since.Before(h.OldestInFlight)) {
-		h.OldestInFlight = since
+	if since, ok := r.queue.Oldest(); ok {
+		h.OldestInFlight = timestamp.Earliest(h.OldestInFlight, since)
 	}
 	for _, l := range r.queue.Stalled() {
 		limit := "Config.MaxInFlight or MaxInFlightBytes"

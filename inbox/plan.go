@@ -10,6 +10,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/timestamp"
 )
 
 // The defaults of PlanConfig.
@@ -365,12 +366,7 @@ func (p *planner[Tx]) count(t *task, e Entry) {
 		r.Last[m.Source] = m.Position
 	}
 	if at := t.claim.EventTime; !at.IsZero() {
-		if r.First.IsZero() || at.Before(r.First) {
-			r.First = at
-		}
-		if at.After(r.Until) {
-			r.Until = at
-		}
+		r.First, r.Until = timestamp.Earliest(r.First, at), timestamp.Latest(r.Until, at)
 	}
 	outcome := p.outcome(t, e)
 	r.Counts[outcome]++
