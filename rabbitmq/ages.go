@@ -11,8 +11,8 @@ func ageLimit(cfg *Config) time.Duration { return max(cfg.AckTimeout, 0) / 2 }
 // checkAges returns messages to the broker before they reach its consumer timeout. replace means that the
 // channel must be closed to return them.
 //
-// Each requeue counts towards a quorum queue's delivery limit. So it cancels the consumer first, which would get
-// the messages back at once, and follow starts another one with a window that the handlers can finish.
+// Each requeue counts towards a quorum queue's delivery limit. The broker would send the messages straight back to
+// this consumer, so checkAges cancels it first. The method follow then starts one with a smaller prefetch.
 func (c *channel) checkAges(now time.Time) (replace bool, err error) {
 	held := c.inflight.ages(now)
 	if c.inflight.ordered {

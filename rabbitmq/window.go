@@ -43,7 +43,8 @@ func (w *window) acked(now, arrived time.Time) {
 	w.late = append(w.late[max(len(w.late)+1-w.most, 0):], now)
 }
 
-// shrink sets the window to the number of late acks within target, or of running handlers if that is higher.
+// shrink sets the window to what the handlers have finished in the last period of length target, counting only
+// late acks, or to the number of running handlers if that is higher.
 // Quick acks do not count: they are of messages that overtook the waiting ones, such as another tenant's.
 // If there are neither, the handlers are not the cause, as in a pause, and the window stays.
 func (w *window) shrink(now time.Time, running int) {
