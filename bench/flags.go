@@ -18,7 +18,7 @@ func parse(args []string, messages io.Writer) (o options, err error) {
 	flags := flag.NewFlagSet("bench", flag.ContinueOnError)
 	flags.SetOutput(messages)
 	flags.IntVar(&o.events, "events", 40_000, "messages in the topic")
-	flags.IntVar(&o.reps, "reps", 5, "repetitions; the median counts")
+	flags.IntVar(&o.reps, "reps", 7, "repetitions; the median counts")
 	flags.StringVar(&only, "only", "", "contestants to run, separated by commas, of: "+strings.Join(names, ", ")+"; default all")
 	flags.DurationVar(&o.latency, "latency", 10*time.Second, "how long latency is measured, each time; 0: not at all")
 	flags.DurationVar(&o.rtt, "rtt", 0, "how much longer a round trip to PostgreSQL takes, as over a network; not where memory is measured")

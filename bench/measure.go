@@ -165,6 +165,10 @@ func (b *bench) runPass(ctx context.Context, c chain, p pass, t *topic, change f
 	if err != nil {
 		return nil, err
 	}
+	cpuBefore, err := b.database.serverCPU(ctx)
+	if err != nil {
+		return nil, err
+	}
 	runtime.GC()
 	stopBystander := startBystander(consuming, b.database.admin, j)
 	if err := errors.Join(p.consume(consuming, j), stopBystander()); err != nil {
@@ -174,7 +178,11 @@ func (b *bench) runPass(ctx context.Context, c chain, p pass, t *topic, change f
 	if err != nil {
 		return nil, err
 	}
-	j.meter.wal = after - before
+	cpuAfter, err := b.database.serverCPU(ctx)
+	if err != nil {
+		return nil, err
+	}
+	j.meter.wal, j.meter.serverCPU = after-before, cpuAfter-cpuBefore
 	return j, b.check(ctx, c, j, j.meter.seen.Load())
 }
 

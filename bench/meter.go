@@ -31,7 +31,9 @@ type meter struct {
 	latencies []time.Duration
 	counted   time.Time
 
-	wal int64 // bytes that the server wrote during the pass; set at its end
+	// What the server has used during the pass; set at its end.
+	wal       int64 // bytes
+	serverCPU time.Duration
 }
 
 // sample is what the process has used up to a moment.
@@ -91,6 +93,8 @@ type figures struct {
 	// CPUMicros is the CPU time of this process for one message, in
 	// microseconds; 0 where the system does not say.
 	CPUMicros float64 `json:"cpu_us_per_message"`
+	// ServerCPUMicros is the same for all processes of PostgreSQL; 0 unless they run on this Linux machine.
+	ServerCPUMicros float64 `json:"server_cpu_us_per_message"`
 	// Allocs and AllocBytes are the allocations for one message.
 	Allocs     float64 `json:"allocs_per_message"`
 	AllocBytes float64 `json:"alloc_bytes_per_message"`
@@ -116,10 +120,11 @@ func (m *meter) figures() (figures, bool) {
 	}
 	return figures{
 		PerSecond: messages / elapsed, Seconds: elapsed, PerTransaction: messages / float64(m.txs),
-		CPUMicros:  float64((m.end.cpu - m.first.cpu).Microseconds()) / messages,
-		Allocs:     float64(m.end.objects-m.first.objects) / messages,
-		AllocBytes: float64(m.end.bytes-m.first.bytes) / messages,
-		WALBytes:   float64(m.wal) / float64(m.want),
+		CPUMicros:       float64((m.end.cpu - m.first.cpu).Microseconds()) / messages,
+		ServerCPUMicros: float64(m.serverCPU.Microseconds()) / float64(m.want),
+		Allocs:          float64(m.end.objects-m.first.objects) / messages,
+		AllocBytes:      float64(m.end.bytes-m.first.bytes) / messages,
+		WALBytes:        float64(m.wal) / float64(m.want),
 
 		RunsPerEffect: float64(m.runs.Load()) / float64(m.want), Deadlocks: m.deadlocks.Load(), BystanderMillis: m.bystander.Seconds() * 1e3,
 	}, true

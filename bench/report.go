@@ -58,6 +58,9 @@ type result struct {
 	// divided by those of the baseline in the same repetition; 0 when the
 	// baseline was not run.
 	Ratio float64 `json:"ratio"`
+	// LowestRatio and HighestRatio are the range of those ratios.
+	LowestRatio  float64 `json:"lowest_ratio"`
+	HighestRatio float64 `json:"highest_ratio"`
 	// Raw is the name of the pass with the same SQL without the framework, and
 	// RawRatio the ratio to it; empty and 0 when there is none.
 	Raw      string    `json:"raw,omitempty"`
@@ -125,6 +128,7 @@ func (r *report) conclude(contestants []chain) {
 			Seconds:         median(over(func(f figures) float64 { return f.Seconds })),
 			PerTransaction:  median(over(func(f figures) float64 { return f.PerTransaction })),
 			CPUMicros:       median(over(func(f figures) float64 { return f.CPUMicros })),
+			ServerCPUMicros: median(over(func(f figures) float64 { return f.ServerCPUMicros })),
 			Allocs:          median(over(func(f figures) float64 { return f.Allocs })),
 			AllocBytes:      median(over(func(f figures) float64 { return f.AllocBytes })),
 			WALBytes:        median(over(func(f figures) float64 { return f.WALBytes })),
@@ -134,24 +138,27 @@ func (r *report) conclude(contestants []chain) {
 		for _, f := range of.Runs {
 			of.Median.Deadlocks += f.Deadlocks
 		}
-		of.Ratio, of.RawRatio = r.ratio(rates, of.Baseline), r.ratio(rates, of.Raw)
+		if ratios := r.ratios(rates, of.Baseline); ratios != nil {
+			of.Ratio, of.LowestRatio, of.HighestRatio = median(ratios), slices.Min(ratios), slices.Max(ratios)
+		}
+		of.RawRatio = median(r.ratios(rates, of.Raw))
 	}
 	r.concludeLatency()
 }
 
-// ratio returns the median of the ratios to another pass's rates; 0 when that
+// ratios returns the ratios to another pass's rates; nil when that
 // was not run. Neighbours in time see the same machine: their ratio is steadier
 // than that of two medians.
-func (r *report) ratio(rates []float64, to string) float64 {
+func (r *report) ratios(rates []float64, to string) []float64 {
 	base := r.result(to)
 	if base == nil {
-		return 0
+		return nil
 	}
 	ratios := make([]float64, len(rates))
 	for i, rate := range rates {
 		ratios[i] = rate / base.Runs[i].PerSecond
 	}
-	return median(ratios)
+	return ratios
 }
 
 // median returns the middle, or the mean of the two in the middle.
@@ -175,14 +182,14 @@ func (r *report) writeTable(w io.Writer) error {
 		fmt.Fprintf(&b, "a round trip to PostgreSQL takes %v longer than it does\n", r.RTT)
 	}
 	b.WriteString("\n")
-	const row = "%-30s %9s %9s %9s %8s %8s %8s %10s %10s %10s %9s\n"
-	fmt.Fprintf(&b, row, "contestant", "msg/s", "slowest", "fastest", "vs loop", "vs raw", "msgs/tx", "CPU/msg", "allocs/msg", "bytes/msg", "WAL/msg")
+	const row = "%-30s %9s %9s %9s %8s %11s %8s %8s %10s %10s %10s %10s %9s\n"
+	fmt.Fprintf(&b, row, "contestant", "msg/s", "slowest", "fastest", "vs loop", "range", "vs raw", "msgs/tx", "CPU/msg", "server CPU", "allocs/msg", "bytes/msg", "WAL/msg")
 	for _, of := range r.Results {
-		fmt.Fprintf(&b, row, of.Title, whole(of.Median.PerSecond), whole(of.Slowest), whole(of.Fastest), times(of.Ratio), times(of.RawRatio),
+		fmt.Fprintf(&b, row, of.Title, whole(of.Median.PerSecond), whole(of.Slowest), whole(of.Fastest), times(of.Ratio), of.ratioRange(), times(of.RawRatio),
 			strconv.FormatFloat(of.Median.PerTransaction, 'f', 1, 64),
-			fmt.Sprintf("%.1f us", of.Median.CPUMicros), whole(of.Median.Allocs), whole(of.Median.AllocBytes), whole(of.Median.WALBytes))
+			micro(of.Median.CPUMicros), micro(of.Median.ServerCPUMicros), whole(of.Median.Allocs), whole(of.Median.AllocBytes), whole(of.Median.WALBytes))
 	}
-	b.WriteString("\nvs: of the same repetition, on the same input; CPU, allocations: of this process; WAL: of the server\n")
+	b.WriteString("\nvs: of the same repetition, on the same input; CPU, allocations: of this process; server CPU, WAL: of PostgreSQL\n")
 	if r.Repeated > 0 {
 		fmt.Fprintf(&b, "%d passes of contestants other than ackafter had wrong effects and were repeated\n", r.Repeated)
 	}
@@ -248,6 +255,21 @@ func times(ratio float64) string {
 		return "-"
 	}
 	return fmt.Sprintf("%.2fx", ratio)
+}
+
+func (r *result) ratioRange() string {
+	if r.Ratio <= 0 {
+		return "-"
+	}
+	return fmt.Sprintf("%.2f-%.2f", r.LowestRatio, r.HighestRatio)
+}
+
+// micro shows a CPU time; 0 is unknown.
+func micro(v float64) string {
+	if v <= 0 {
+		return "-"
+	}
+	return fmt.Sprintf("%.1f us", v)
 }
 
 func milli(v float64) string { return fmt.Sprintf("%.1f ms", v) }

@@ -36,8 +36,8 @@ func TestRatioIsOfTheSameRepetition(t *testing.T) {
 		t.Errorf("the first result is %s, want the order of the contestants", r.Results[0].Name)
 	}
 	got := r.result("batch")
-	if got.Ratio != 4 || got.Median.PerSecond != 400 || got.Slowest != 30 || got.Fastest != 4100 {
-		t.Errorf("result %+v, want ratio 4, median 400, from 30 to 4100", got)
+	if got.Ratio != 4 || got.LowestRatio != 3 || got.HighestRatio != 4.1 || got.Median.PerSecond != 400 || got.Slowest != 30 || got.Fastest != 4100 {
+		t.Errorf("result %+v, want ratio 4 (3 to 4.1), median 400, from 30 to 4100", got)
 	}
 }
 
