@@ -20,7 +20,7 @@ func (tx *transaction[Tx]) planClaims() {
 	if len(tx.tasks) > 1 {
 		leaders = make(map[Key]*task, len(tx.tasks))
 	}
-	tx.claims, tx.unclaimed = make([]driver.Claim, 0, len(tx.tasks)), nil
+	tx.claims, tx.unclaimed = slices.Grow(tx.one.claims[:0], len(tx.tasks)), nil
 	for _, t := range tx.tasks {
 		t.result, t.index, t.leader = result{}, -1, nil
 		switch leader := leaders[t.claim.Key]; {

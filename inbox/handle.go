@@ -6,12 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"runtime/debug"
-	"slices"
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/handlerwatch"
-	"github.com/ackafter/ackafter/inbox/internal/job"
 )
 
 // abandonGrace is how long the loop waits for a handler whose context has ended.
@@ -47,21 +45,21 @@ func (r handlerRun) errWithCause() error {
 
 // handle runs the handler for a group: one message, or the whole set of a bulk handler.
 func (tx *transaction[Tx]) handle(ctx context.Context, group []*task) error {
-	startCtx, cancel := context.WithTimeout(ctx, job.StatementTimeout)
-	handlerTx, err := tx.batch.Start(startCtx, group[0].index)
-	cancel()
+	handlerTx, err := tx.batch.Start(tx.contexts.statement.next(), group[0].index)
 	if err != nil {
 		return &txError{stage: stageHandler, err: err}
 	}
 	messages := newMessages(group)
-	handlerCtx, stop := untilLost(ctx, group)
-	defer stop()
+	handlerCtx := tx.contexts.loss.start(group)
+	defer tx.contexts.loss.stop()
 	handlerCtx, ended := tx.c.onHandle(tx.c.withCause(handlerCtx, handlerTx, messages), messages)
 	var rolledBack error // why, for the hooks
-	defer func() { ended(rolledBack) }()
+	defer func() { ended.call(rolledBack) }()
 
 	handlerCtx, returned := handlerwatch.Start(handlerCtx, tx.c.store)
-	run := tx.c.invoke(handlerCtx, tx.handlers, handlerTx, messages)
+	handlerCtx, cancel := tx.c.handlerContext(handlerCtx)
+	defer cancel() // Only after Finish: drivers close the connection if the context of open rows ends.
+	run := tx.invoke(handlerCtx, handlerTx, messages)
 	if run.abandoned {
 		rolledBack = run.err
 		tx.batch.Abort()
@@ -81,8 +79,7 @@ func (tx *transaction[Tx]) handle(ctx context.Context, group []*task) error {
 		rolledBack = run.errWithCause()
 	}
 
-	finishCtx, cancel := context.WithTimeout(ctx, job.StatementTimeout)
-	defer cancel()
+	finishCtx := tx.contexts.statement.next()
 	err = tx.batch.Finish(finishCtx, group[0].index, ok, messages[0].result)
 	switch {
 	case errors.Is(err, ErrYielded): // The store reports a lock timeout even if the handler replaced the error.
@@ -129,53 +126,32 @@ func newMessages(tasks []*task) []*Message {
 	return pointers
 }
 
-// untilLost returns a context that also ends when one of the deliveries is lost.
-func untilLost(ctx context.Context, tasks []*task) (_ context.Context, stop func()) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	var watched []<-chan struct{} // The deliveries of a partition share a context.
-	var unwatch []func() bool
-	for _, t := range tasks {
-		if t.delivery == nil || slices.Contains(watched, t.delivery.Context().Done()) {
-			continue
-		}
-		watched = append(watched, t.delivery.Context().Done())
-		unwatch = append(unwatch, context.AfterFunc(t.delivery.Context(), func() { cancel(errLost) }))
-	}
-	return ctx, func() {
-		for _, stop := range unwatch {
-			stop()
-		}
-		cancel(nil)
-	}
-}
-
 // invoke runs the handler in another goroutine, so that the loop can abandon a handler that ignores
 // its context.
-func (c *Consumer[Tx]) invoke(ctx context.Context, handlers *handlerPool, tx Tx, messages []*Message) handlerRun {
-	ctx, cancel := c.handlerContext(ctx)
-	defer cancel()
+func (tx *transaction[Tx]) invoke(ctx context.Context, handlerTx Tx, messages []*Message) handlerRun {
+	c, done := tx.c, tx.contexts.returned
 	running := c.health.handlerStarted(messages)
-	done := make(chan error, 1)
-	handlers.start(func() {
+	tx.handlers.start(func() {
 		err := errGoexit // unless the handler returns
 		defer func() {
 			c.health.handlerEnded(running, err == nil)
 			done <- err
 		}()
-		err = protect(func() error { return c.handler(ctx, tx, messages) })
+		err = protect(func() error { return c.handler(ctx, handlerTx, messages) })
 	})
+	var err error
 	select {
-	case err := <-done:
-		return handlerRun{err: err, cause: context.Cause(ctx)}
+	case err = <-done:
 	case <-ctx.Done():
+		select {
+		case err = <-done:
+		case <-time.After(abandonGrace):
+			c.health.handlerAbandoned(running)
+			tx.contexts.returned = make(chan error, 1) // This handler's late result must not pass for the next one's.
+			return handlerRun{err: context.Cause(ctx), cause: context.Cause(ctx), abandoned: true}
+		}
 	}
-	select {
-	case err := <-done:
-		return handlerRun{err: err, cause: context.Cause(ctx)}
-	case <-time.After(abandonGrace):
-		c.health.handlerAbandoned(running)
-		return handlerRun{err: context.Cause(ctx), cause: context.Cause(ctx), abandoned: true}
-	}
+	return handlerRun{err: err, cause: context.Cause(ctx)}
 }
 
 func (c *Consumer[Tx]) handlerContext(ctx context.Context) (context.Context, context.CancelFunc) {

@@ -164,10 +164,9 @@ func notify[H Hook, Event any](ctx context.Context, hooks []Hook, method func(H,
 	}
 }
 
-// onHandle calls the OnHandle hooks. It returns the handler's context, and a function to call
+// onHandle calls the OnHandle hooks. It returns the handler's context, and the functions to call
 // after the run.
-func (c *Consumer[Tx]) onHandle(ctx context.Context, ms []*Message) (run context.Context, ended func(err error)) {
-	var ends []func(error)
+func (c *Consumer[Tx]) onHandle(ctx context.Context, ms []*Message) (run context.Context, ends handleEnds) {
 	for _, h := range c.cfg.Hooks {
 		h, ok := h.(OnHandle)
 		if !ok {
@@ -181,9 +180,13 @@ func (c *Consumer[Tx]) onHandle(ctx context.Context, ms []*Message) (run context
 			ends = append(ends, end)
 		}
 	}
-	return ctx, func(err error) {
-		for _, end := range slices.Backward(ends) {
-			end(err)
-		}
+	return ctx, ends
+}
+
+type handleEnds []func(err error)
+
+func (ends handleEnds) call(err error) {
+	for _, end := range slices.Backward(ends) {
+		end(err)
 	}
 }

@@ -25,7 +25,7 @@ func (r *runner[Tx]) settle(tx *transaction[Tx], err *txError) {
 	switch {
 	case err == nil:
 		r.laneLimit.committed(tx.tasks, tx.countsLanes)
-		r.committed(tx.items)
+		r.committed(tx)
 		r.batchSize.Committed(tx.sample())
 	case err.stage == stageBegin && errors.Is(err, connbudget.ErrBusy): // The worker keeps its place in the queue.
 		for _, it := range tx.items {
@@ -39,9 +39,17 @@ func (r *runner[Tx]) settle(tx *transaction[Tx], err *txError) {
 }
 
 // committed applies the results of a committed transaction.
-func (r *runner[Tx]) committed(items []*item) {
+func (r *runner[Tx]) committed(tx *transaction[Tx]) {
+	if tx.worker != nil {
+		r.applyResults(tx.worker.acks.next(), tx.items)
+		return
+	}
 	ctx, cancel := r.ackContext()
 	defer cancel()
+	r.applyResults(ctx, tx.items)
+}
+
+func (r *runner[Tx]) applyResults(ctx context.Context, items []*item) {
 	for _, it := range items {
 		switch t := it.Value; t.result.kind {
 		case resultDone:

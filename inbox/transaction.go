@@ -28,6 +28,7 @@ type transaction[Tx any] struct {
 	c        *Consumer[Tx]
 	tasks    []*task
 	handlers *handlerPool
+	contexts *txContexts // the worker's, or else run makes them
 
 	// canPark is false in Process, which reports failures to its caller instead.
 	canPark bool
@@ -60,6 +61,11 @@ type transaction[Tx any] struct {
 	waiting laneSet          // lanes in which a message was parked as ParkedWaiting
 	opened  time.Time
 	event   BatchEvent
+
+	one struct { // saves allocations for one message
+		tasks  [1]*task
+		claims [1]driver.Claim
+	}
 }
 
 // laneSet is a set of lanes. Its zero value is empty.
@@ -99,6 +105,10 @@ func (e *txError) Unwrap() error { return e.err }
 
 // run claims, handles and commits. It returns nil or a *txError. Handlers get ctx.
 func (tx *transaction[Tx]) run(ctx context.Context) error {
+	if tx.contexts == nil {
+		tx.contexts = newTxContexts(ctx)
+		defer tx.contexts.close()
+	}
 	tx.event = BatchEvent{Consumer: tx.c.name, Size: len(tx.tasks)}
 	if tx.batchSize != nil {
 		tx.event.Limit = tx.batchSize.Size()
@@ -132,7 +142,7 @@ func (tx *transaction[Tx]) execute(ctx context.Context) error {
 		return err
 	}
 
-	err = tx.commit(ctx)
+	err = tx.commit(tx.contexts.commit.next())
 	tx.event.Commit = time.Since(commitStart)
 	if err != nil {
 		for _, t := range tx.tasks {
@@ -272,9 +282,6 @@ func (tx *transaction[Tx]) park(ctx context.Context, t *task, r *parkRequest) er
 // commit commits. If a message was handled alone, the next one's transaction may begin in the same
 // round trip.
 func (tx *transaction[Tx]) commit(ctx context.Context) error {
-	// Nothing may cancel a COMMIT: its outcome would be unknown for no reason.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), commitTimeout)
-	defer cancel()
 	chainer, ok := tx.batch.(driver.Chainer[Tx])
 	if !ok || tx.worker == nil || len(tx.tasks) != 1 || !tx.tasks[0].result.ran || tx.countsLanes && !tx.worker.r.laneLimit.exact() {
 		return tx.batch.Commit(ctx)

@@ -103,12 +103,13 @@ func (r *runner[Tx]) culpritFailed(it *item) {
 	r.countFailure(it, res)
 	ctx, cancel := r.ackContext()
 	defer cancel()
-	if err := r.transact(r.asWorker(ctx), r.newTransaction(it)); err != nil {
+	tx := r.newTransaction(it)
+	if err := r.transact(r.asWorker(ctx), tx); err != nil {
 		r.singleFailed(it, err)
 		return
 	}
 	it.Keep = false
-	r.committed([]*item{it})
+	r.committed(tx)
 }
 
 // ambiguousFailure handles a failure that the database or the message may have caused.

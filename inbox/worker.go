@@ -26,13 +26,22 @@ type worker[Tx any] struct {
 	next *transaction[Tx]
 	// replays counts the messages in a row that had been handled before.
 	replays int
+	acks    reusedTimeout
+	// claimNext is takeNext. Making the method value for each message would allocate.
+	claimNext func() []driver.Claim
 }
 
 // run takes, transacts and settles messages until Run stops.
 func (w *worker[Tx]) run() {
 	r := w.r
 	ctx := r.asWorker(r.hard)
+	contexts := newTxContexts(ctx)
+	defer contexts.close()
+	w.acks = reusedTimeout{parent: context.WithoutCancel(r.hard), limit: r.c.cfg.AckTimeout}
+	defer w.acks.close()
+	w.claimNext = w.takeNext
 	for tx := w.take(); tx != nil; tx = w.take() {
+		tx.contexts = contexts
 		if len(tx.items) > 1 && !tx.lookupOnly && slices.ContainsFunc(tx.tasks, r.isCrashSuspect) {
 			r.c.gate.Done(tx.ticket, pause.Inconclusive)
 			r.runOneByOne(tx.items, nil, false)
@@ -86,15 +95,16 @@ func (w *worker[Tx]) countReplays(tasks []*task) {
 }
 
 func (r *runner[Tx]) newTransaction(items ...*item) *transaction[Tx] {
-	tasks := make([]*task, len(items))
-	for i, it := range items {
-		tasks[i] = it.Value
-	}
-	return &transaction[Tx]{
-		c: r.c, items: items, tasks: tasks, handlers: &r.handlers, canPark: true,
+	tx := &transaction[Tx]{
+		c: r.c, items: items, handlers: &r.handlers, canPark: true,
 		stopping: r.soft.Done(), batchSize: r.batchSize, longWaits: r.longWaits,
-		countsLanes: r.laneLimit.exact() || r.laneLimit.due(tasks),
 	}
+	tx.tasks = slices.Grow(tx.one.tasks[:0], len(items))
+	for _, it := range items {
+		tx.tasks = append(tx.tasks, it.Value)
+	}
+	tx.countsLanes = r.laneLimit.exact() || r.laneLimit.due(tx.tasks)
+	return tx
 }
 
 // transact runs one transaction.
@@ -195,13 +205,8 @@ func (r *runner[Tx]) finish(items []*item) {
 //
 //nolint:contextcheck // The queue watches each delivery's own context.
 func (w *worker[Tx]) commitAndBegin(ctx context.Context, batch driver.Chainer[Tx], o driver.BeginOptions) error {
-	var next *transaction[Tx]
-	begun, err := batch.CommitAndBegin(ctx, o, func() []driver.Claim {
-		if next = w.takeNext(); next == nil {
-			return nil
-		}
-		return next.claims
-	})
+	begun, err := batch.CommitAndBegin(ctx, o, w.claimNext)
+	next := w.next
 	if next == nil {
 		return err
 	}
@@ -209,17 +214,17 @@ func (w *worker[Tx]) commitAndBegin(ctx context.Context, batch driver.Chainer[Tx
 		next.batch = begun(ctx)
 	}
 	if next.batch != nil && err == nil {
-		w.next = next
 		return nil
 	}
+	w.next = nil
 	next.abort() // Handling the failed commit may need the connection.
 	w.putBack(next.items)
 	return err
 }
 
-// takeNext takes one waiting message for commitAndBegin. It returns nil if there is
+// takeNext takes one waiting message as w.next, and returns its claim. It returns nil if there is
 // none, or if the message needs more than an ordinary first attempt.
-func (w *worker[Tx]) takeNext() *transaction[Tx] {
+func (w *worker[Tx]) takeNext() []driver.Claim {
 	r := w.r
 	if r.soft.Err() != nil || r.c.gate.Paused() || r.c.cfg.RateLimit > 0 || r.batchSize.Size() > 1 {
 		return nil
@@ -234,7 +239,8 @@ func (w *worker[Tx]) takeNext() *transaction[Tx] {
 		w.putBack(items)
 		return nil
 	}
-	return tx
+	w.next = tx
+	return tx.claims
 }
 
 // putBack returns an unprocessed message to the head of the queue.
