@@ -21,6 +21,7 @@ type batch struct {
 
 	pooled    pooledConn
 	savepoint savepoint
+	tx        pgx.Tx // only for large objects; nil until a handler asks for them
 
 	kept     []bool // Commit keeps the claim
 	results  [][]byte

@@ -8,20 +8,15 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/pgsql"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 )
 
-const (
-	// maxBegins limits how often one call begins its transaction.
-	maxBegins = 8
-	// maxRounds limits how often one transaction claims keys again whose rows vanish or expire.
-	maxRounds = 8
-)
-
-var errRowsChanging = fmt.Errorf("%w: the rows of the keys kept changing", driver.ErrInFlight)
+// maxBegins limits how often one call begins its transaction.
+const maxBegins = 8
 
 // Begin implements [driver.Store].
 func (s *Store) Begin(ctx context.Context, claims []driver.Claim, o driver.BeginOptions) (driver.Batch[pgx.Tx], error) {
@@ -73,7 +68,7 @@ const (
 	needsProbes
 	// notAllDone: resolveDuplicates has ended the transaction, but a key is not done.
 	notAllDone
-	// rowsChanging: the rows of the keys changed in each of maxRounds rounds.
+	// rowsChanging: the rows of the keys changed in each of sqlstore.MaxRounds rounds.
 	rowsChanging
 )
 
@@ -91,7 +86,7 @@ func (s *Store) open(ctx context.Context, conn *pgx.Conn, set *claimSet, o drive
 			return g, nil
 		}
 		if try == maxBegins || !g.mayRestart(reason, err) {
-			return nil, beginError(ctx, marked(conn, cmp.Or(err, errRowsChanging)))
+			return nil, beginError(ctx, marked(conn, cmp.Or(err, sqlstore.ErrRowsChanging)))
 		}
 		keepOpen = keepOpen || reason == notAllDone
 		undo(ctx, conn)
@@ -122,10 +117,10 @@ func beginError(ctx context.Context, err error) error {
 type transaction struct {
 	store   *Store
 	conn    *pgx.Conn
-	tx      pgx.Tx    // only for large objects
 	since   time.Time // when the connection left the pool
 	set     *claimSet
 	options driver.BeginOptions
+	level   string // the isolation level that the server reports
 
 	entries  []driver.Entry
 	inserted []bool              // this transaction inserted the key's row
@@ -144,11 +139,13 @@ type begin struct {
 	transaction
 
 	deadline      time.Time
-	unread        int           // results between those of BEGIN and the timeouts
-	keepOpen      bool          // do not use resolveDuplicates
-	fixedSnapshot bool          // the claims expect REPEATABLE READ or SERIALIZABLE
-	level         string        // the isolation level that the server reports
-	checked       pgsql.Checked // if single
+	timeouts      [2]pgtype.Int8 // the arguments of sqlLimitClaim
+	timeoutArgs   [2]any         // point to them
+	unread        int            // the number of sqlstore.Dialect.FirstStatements
+	saved         bool           // the server has the result of pgsql.SaveSession
+	keepOpen      bool           // do not use resolveDuplicates
+	fixedSnapshot bool           // the claims expect REPEATABLE READ or SERIALIZABLE
+	checked       *pgsql.Checked // if single
 
 	parked map[int]parkedRow // by claim: parked rows whose duplicate is not counted yet
 	lanes  map[laneKey]*laneState
@@ -179,59 +176,67 @@ func (s *Store) newBegin(conn *pgx.Conn, set *claimSet, o driver.BeginOptions, d
 	return g
 }
 
-// queueDurable follows BEGIN. It returns the number of results to read.
-func (s *Store) queueDurable(q *pgx.Batch) int {
-	if !s.Sharded() {
-		return 0
-	}
-	s.queue(q, sqlstore.DurableWorkers)
-	return 1
-}
-
 // queueTimeouts limits the wait for other transactions to the time that is left.
-func (g *begin) queueTimeouts(q *pgx.Batch) {
-	q.Queue(sqlSetTimeouts, milliseconds(max(time.Until(g.deadline), time.Millisecond)), milliseconds(max(g.options.IdleTimeout, 0)))
+func (g *begin) queueTimeouts(q *roundTrip) {
+	wait, idle := pgsql.Timeouts(time.Until(g.deadline), g.options.IdleTimeout)
+	g.timeouts = [2]pgtype.Int8{{Int64: wait, Valid: true}, {Int64: idle, Valid: true}}
+	sql := sqlSaveAndLimit
+	if g.saved {
+		sql = sqlLimitClaim
+	}
+	g.timeoutArgs = [2]any{&g.timeouts[0], &g.timeouts[1]}
+	q.Queue(sql, g.timeoutArgs[:]...)
 }
 
-func (g *begin) readTimeouts(r *reader) { r.row(nil, &g.level, &g.replicated) }
+// queueStart queues what lies between BEGIN and the claims.
+func (g *begin) queueStart(q *roundTrip) {
+	g.queueTimeouts(q)
+	first := g.store.sql.FirstStatements(g.guarded)
+	q.queueTexts(first)
+	g.unread = len(first)
+}
 
-// milliseconds formats d for a timeout setting, rounded up.
-func milliseconds(d time.Duration) string {
-	return strconv.FormatInt((d + time.Millisecond - 1).Milliseconds(), 10)
+func (g *begin) readStart(r *reader) {
+	if g.saved {
+		g.replicated = r.exec().RowsAffected() == 1
+	} else {
+		r.row(nil, &g.level, &g.replicated)
+	}
+	g.saved = true
+	r.execs(g.unread)
+}
+
+// waitSetting formats a wait for lock_timeout or statement_timeout.
+func waitSetting(d time.Duration) string {
+	wait, _ := pgsql.Timeouts(d, 0)
+	return strconv.FormatInt(wait, 10)
 }
 
 // claimAll is the first round trip. It begins the transaction and claims all keys. For Resume it
 // locks the leased key instead.
 func (g *begin) claimAll(ctx context.Context) error {
-	q := &pgx.Batch{}
+	q := &roundTrip{}
+	q.Queue(g.store.sqlBegin)
 	if g.single {
 		g.queueSingle(q)
-		r := newReader(g.conn.SendBatch(ctx, q))
+		r := q.send(ctx, g.conn)
+		r.exec()
 		g.readSingle(r)
 		return r.close()
 	}
-	q.BeginTx(pgx.TxOptions{IsoLevel: g.store.isolation})
-	g.unread = g.store.queueDurable(q)
-	g.queueTimeouts(q)
-	if guard, _ := g.store.guard(); g.guarded {
-		g.store.queue(q, guard)
-	}
+	g.queueStart(q)
 	var sent sentClaims
 	if g.set.resumed != nil {
 		g.store.queue(q, sqlstore.LockLease, g.set.resumed.Args()...)
 	} else {
 		sent = g.queueClaims(q, g.set.order, g.set.fromParked)
 	}
-	q.Queue(sqlRestoreTimeouts)
+	q.Queue(sqlEndClaim)
 	q.Queue(sqlSavepoint)
-	r := newReader(g.conn.SendBatch(ctx, q))
+	r := q.send(ctx, g.conn)
 	defer r.skip()
-	g.tx = r.results.Tx()
-	r.execs(1 + g.unread)
-	g.readTimeouts(r)
-	if g.guarded {
-		r.exec()
-	}
+	r.exec()
+	g.readStart(r)
 	if g.set.resumed != nil {
 		r.rows(func() { g.entries[0].Outcome = driver.FirstAttempt }, nil)
 	}
@@ -251,7 +256,7 @@ type sentClaims struct {
 
 // queueClaims queues the claims of some keys and their checks. All stores lock keys before parked
 // rows. The horizons must be read after the keys, see sqlstore's horizon.go.
-func (g *begin) queueClaims(q *pgx.Batch, of, fromParked []int) sentClaims {
+func (g *begin) queueClaims(q *roundTrip, of, fromParked []int) sentClaims {
 	sent := sentClaims{of: of, fromParked: fromParked}
 	if len(of) == 0 {
 		return sent
@@ -266,11 +271,15 @@ func (g *begin) queueClaims(q *pgx.Batch, of, fromParked []int) sentClaims {
 }
 
 // queueInsert queues the insert of the keys, and returns sentClaims.probes.
-func (g *begin) queueInsert(q *pgx.Batch, of []int) (probes int) {
+func (g *begin) queueInsert(q *roundTrip, of []int) (probes int) {
 	probed := g.fixedSnapshot && !g.options.IgnoreParked
 	switch {
 	case g.store.Sharded():
-		sql, args := g.store.single.ClaimMany(g.set.rowArgs(of...))
+		var rows []any
+		for _, i := range of {
+			rows = append(rows, g.set.rowArgs(i)...)
+		}
+		sql, args := g.store.single.ClaimMany(rows)
 		if q.Queue(sql, args...); probed {
 			g.store.queue(q, sqlProbe, g.set.fingerprintArgs(of)...)
 			probes++
@@ -288,7 +297,7 @@ func (g *begin) queueInsert(q *pgx.Batch, of []int) (probes int) {
 }
 
 // queueChecks queues the reads of parked rows, lanes and horizons.
-func (g *begin) queueChecks(q *pgx.Batch, sent *sentClaims) {
+func (g *begin) queueChecks(q *roundTrip, sent *sentClaims) {
 	of := sent.of
 	sent.lanes = g.lanesOf(of)
 	one := len(of) == 1 && len(g.entries) == 1

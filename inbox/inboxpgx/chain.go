@@ -7,14 +7,11 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 )
 
-// maxKept limits how long a worker keeps one connection. The pool checks and retires only the
-// connections that it holds.
-const maxKept = time.Second
-
-// CommitAndBegin implements driver.Chainer. It sends the next BEGIN and claim in the same pgx batch as
-// COMMIT, which saves a single message one of its round trips. If COMMIT fails, the server skips the
+// CommitAndBegin implements driver.Chainer. It sends the next claim in the same pgx batch as COMMIT AND
+// CHAIN, which saves a single message one of its round trips. If COMMIT fails, the server skips the
 // claim. If the claim fails, the commit stands. In both cases the caller falls back to Store.Begin.
 //
 // The ack of the committed message waits for the claim, so callers pass a short LockTimeout. The next
@@ -27,7 +24,7 @@ func (b *batch) CommitAndBegin(ctx context.Context, o driver.BeginOptions, claim
 	if next == nil || b.enter(idle) != nil {
 		return nil, b.Commit(ctx)
 	}
-	q := b.commitStatements()
+	q := b.commitStatements(sqlChain)
 	n := q.Len()
 	next.queueSingle(q)
 	r := b.send(ctx, q)
@@ -58,7 +55,7 @@ func (b *batch) CommitAndBegin(ctx context.Context, o driver.BeginOptions, claim
 // A pool with acquire or release hooks must see every message, because they may set a tenant.
 func (b *batch) mayKeepConn() bool {
 	s := b.store
-	if s.hooked || s.describes || !b.single || b.rolledBack || b.deallocated || time.Since(b.since) > maxKept {
+	if s.hooked || s.describes || !b.single || b.rolledBack || b.deallocated || time.Since(b.since) > sqlstore.MaxChained {
 		return false
 	}
 	use := s.pool.Stat()
@@ -72,7 +69,7 @@ func (b *batch) next(claims []driver.Claim, o driver.BeginOptions) *begin {
 		return nil
 	}
 	g := b.store.newBegin(b.conn, set, o, time.Now().Add(o.LockTimeout))
-	g.since = b.since
+	g.since, g.level, g.saved = b.since, b.level, !b.sealed // A handler's SET may have changed the session.
 	// A new partition is recorded in a transaction of its own.
 	if !g.single || len(b.store.newPartitions(claims, o)) > 0 {
 		return nil

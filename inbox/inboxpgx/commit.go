@@ -64,9 +64,9 @@ func (b *batch) commitError(tag pgconn.CommandTag, err error) error {
 // sendEnd sends commitStatements. Without arguments they go as one simple query, which
 // does not depend on prepared statements.
 func (b *batch) sendEnd(ctx context.Context) (pgconn.CommandTag, error) {
-	q := b.commitStatements()
+	q := b.commitStatements(sqlCommit)
 	if !slices.ContainsFunc(q.QueuedQueries, func(q *pgx.QueuedQuery) bool { return len(q.Arguments) > 0 }) {
-		tag, err := b.conn.Exec(ctx, strings.Join(texts(q), ";\n"))
+		tag, err := b.conn.Exec(ctx, strings.Join(texts(&q.Batch), ";\n"))
 		return tag, marked(b.conn, err)
 	}
 	n := q.Len()
@@ -75,31 +75,29 @@ func (b *batch) sendEnd(ctx context.Context) (pgconn.CommandTag, error) {
 	return tag, b.closeReader(r)
 }
 
-// commitStatements returns COMMIT and what precedes it.
-func (b *batch) commitStatements() *pgx.Batch {
-	q, own := &pgx.Batch{QueuedQueries: make([]*pgx.QueuedQuery, 0, 8)}, &pgx.Batch{}
+// commitStatements returns commit and what precedes it.
+func (b *batch) commitStatements(commit string) *roundTrip {
+	q := &roundTrip{}
 	b.savepoint.queueRelease(q)
 	if b.savepoint.limitsWaits {
 		q.Queue(b.store.sql.LimitLockWaits(sqlstore.CommitLockTimeout))
 	}
-	if b.queueEnd(own); own.Len() > 0 || b.sealed {
-		q.Queue(pgsql.UseSession)
-		q.QueuedQueries = append(q.QueuedQueries, own.QueuedQueries...)
-		q.Queue(pgsql.UseHandler)
+	n := q.Len()
+	if b.queueEnd(q); q.Len() > n || b.sealed {
+		q.insert(n, pgsql.UseSession)
+		q.Queue(sqlUseHandlerForCommit)
 	} else {
-		q.Queue("select " + pgsql.Durable)
+		q.Queue(sqlBeforeCommit)
 	}
 	if b.savepoint.limitsWaits {
-		for _, text := range b.store.sql.CheckDeferred() {
-			q.Queue(text)
-		}
+		q.queueTexts(b.store.sql.CheckDeferred())
 	}
-	q.Queue(sqlCommit)
+	q.Queue(commit)
 	return q
 }
 
 // queueEnd queues the inbox's writes that precede COMMIT.
-func (b *batch) queueEnd(q *pgx.Batch) {
+func (b *batch) queueEnd(q *roundTrip) {
 	switch {
 	case b.startLease != nil:
 		b.queueReplaced(q, nil)
@@ -112,26 +110,13 @@ func (b *batch) queueEnd(q *pgx.Batch) {
 		b.store.queueAll(q, b.set.resumed.Succeed(b.results[0])...)
 	}
 	b.store.queueAll(q, b.skips.Statements()...)
-	if _, unguard := b.store.guard(); b.guarded {
-		b.store.queue(q, unguard)
-	}
-	if b.store.Sharded() {
-		q.Queue(b.store.sql.KeepAtomic())
-	}
-	if b.replicated {
-		switch {
-		case b.store.Sharded():
-			q.Queue(pgsql.EmitForStandby)
-		case !b.guarded && !slices.ContainsFunc(b.entries, driver.Entry.Claimed): // It may only have read.
-			b.store.queue(q, pgsql.AddStandbyRow)
-			b.store.queue(q, pgsql.RemoveStandbyRow)
-		}
-		q.Queue(sqlWaitForStandby)
-	}
+	q.queueTexts(b.store.sql.LastStatements(sqlstore.Ending{
+		Guarded: b.guarded, OnlyRead: !slices.ContainsFunc(b.entries, driver.Entry.Claimed), Replicated: b.replicated,
+	}))
 }
 
 // queueOutcomes releases unfinished claims, stores results, and deletes the parked rows of handled messages.
-func (b *batch) queueOutcomes(q *pgx.Batch) {
+func (b *batch) queueOutcomes(q *roundTrip) {
 	var released, stored, unparked []int
 	var values [][]byte
 	var fromParked []int64

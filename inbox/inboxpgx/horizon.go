@@ -19,7 +19,7 @@ func (s *Store) registerPartitions(ctx context.Context, conn *pgx.Conn, claims [
 	if len(missing) == 0 {
 		return nil
 	}
-	setTimeout := sqlstore.Statement{SQL: "select set_config('lock_timeout', $1::text, true)", Args: []any{milliseconds(o.LockTimeout)}}
+	setTimeout := sqlstore.Statement{SQL: "select set_config('lock_timeout', $1::text, true)", Args: []any{waitSetting(o.LockTimeout)}}
 	err := sqlstore.Retry(ctx, func() error {
 		defer undo(ctx, conn)
 		return s.runner(conn)(ctx, s.inTransaction(setTimeout, sqlstore.RegisterPartitions(missing))...)
@@ -39,7 +39,7 @@ func (s *Store) newPartitions(claims []driver.Claim, o driver.BeginOptions) []pa
 }
 
 // queueHorizons queues the read of the horizons that apply to some claims, and reports whether there are any.
-func (g *begin) queueHorizons(q *pgx.Batch, of []int) bool {
+func (g *begin) queueHorizons(q *roundTrip, of []int) bool {
 	if g.options.IgnoreHorizon {
 		return false
 	}
@@ -100,7 +100,7 @@ func (g *begin) readReplaced(r *reader, expired []int) {
 
 // queueReplaced restores the expired rows of released claims, so that their messages do not count as
 // new. For the claims that are kept, it raises the horizons instead.
-func (b *batch) queueReplaced(q *pgx.Batch, released []int) {
+func (b *batch) queueReplaced(q *roundTrip, released []int) {
 	var restored []string
 	var lost []driver.Horizon
 	for i, row := range b.replaced {

@@ -19,7 +19,7 @@ func (g *begin) isAbandoned(i int, row *sqlstore.Row) bool {
 
 // takeOver locks the row of a claim whose lease has expired, unless another process was faster.
 func (g *begin) takeOver(ctx context.Context, i int) (taken bool, err error) {
-	err = g.send(ctx, func(q *pgx.Batch) { g.store.queue(q, sqlstore.LockAbandoned, g.set.keys[i].Args()...) }, func(r *reader) {
+	err = g.send(ctx, func(q *roundTrip) { g.store.queue(q, sqlstore.LockAbandoned, g.set.keys[i].Args()...) }, func(r *reader) {
 		r.rows(func() { taken = true }, &g.leases)
 	})
 	if err != nil || !taken {

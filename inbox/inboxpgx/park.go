@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/ackafter/ackafter/inbox/driver"
@@ -62,17 +61,17 @@ func (b *batch) park(ctx context.Context, i int, p driver.Parked) error {
 // sendPark writes the parked row, in a new transaction if the batch has none open.
 func (b *batch) sendPark(ctx context.Context, p *driver.Parked) (pgconn.CommandTag, error) {
 	if b.rolledBack {
-		if err := execSimple(ctx, b.conn, b.store.sqlBegin+"; select "+pgsql.SaveSession); err != nil {
+		if err := execSimple(ctx, b.conn, b.store.sqlBegin+"; select "+pgsql.SaveSession+", "+pgsql.EndClaim); err != nil {
 			return pgconn.CommandTag{}, err
 		}
 	}
-	q := &pgx.Batch{}
+	q := &roundTrip{}
 	b.savepoint.queueRelease(q) // Otherwise a later run's failure would undo the parked row.
 	q.Queue(pgsql.UseSession)
 	b.store.queueAll(q, sqlstore.Park(p))
 	n := q.Len()
 	b.store.queueAll(q, b.store.sql.WithPark(p)...)
-	q.Queue(pgsql.UseHandler)
+	q.Queue(sqlUseHandler)
 	r := b.send(ctx, q)
 	tag := r.execs(n)
 	return tag, b.closeReader(r)

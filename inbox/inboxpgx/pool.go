@@ -109,12 +109,12 @@ func readResult(rows pgx.Rows, st sqlstore.Statement) (err error) {
 }
 
 // queue adds a template to a round trip.
-func (s *Store) queue(q *pgx.Batch, template string, args ...any) {
+func (s *Store) queue(q *roundTrip, template string, args ...any) {
 	q.Queue(s.sql.Expand(template), args...)
 }
 
 // queueAll adds statements to a round trip. The caller reads their results.
-func (s *Store) queueAll(q *pgx.Batch, statements ...sqlstore.Statement) {
+func (s *Store) queueAll(q *roundTrip, statements ...sqlstore.Statement) {
 	for _, st := range statements {
 		s.queue(q, st.SQL, st.Args...)
 	}

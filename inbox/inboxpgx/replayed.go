@@ -66,12 +66,12 @@ func (s *Store) replayed(ctx context.Context, conn *pgx.Conn, set *claimSet, o d
 
 // replays reads the rows and reports whether all are replays.
 func (g *begin) replays(ctx context.Context) bool {
-	q := &pgx.Batch{}
+	q := &roundTrip{}
 	plan := "force_generic_plan"
 	if g.store.Sharded() {
 		plan = "auto" // Citus needs the tenants to plan.
 	}
-	q.Queue(sqlPrepareRead, milliseconds(max(time.Until(g.deadline), time.Millisecond)), plan)
+	q.Queue(sqlPrepareRead, waitSetting(time.Until(g.deadline)), plan)
 	switch {
 	case !g.options.Brief:
 		g.queueStored(q, g.set.order)
@@ -80,7 +80,7 @@ func (g *begin) replays(ctx context.Context) bool {
 	default:
 		g.store.queue(q, sqlReplayed, g.set.keyArgs(g.set.order)...)
 	}
-	r := newReader(g.conn.SendBatch(ctx, q))
+	r := q.send(ctx, g.conn)
 	defer r.skip()
 	var ignored string
 	var waits bool

@@ -3,8 +3,6 @@ package inboxpgx
 import (
 	"context"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 )
@@ -34,7 +32,7 @@ func (g *begin) resolveAll(ctx context.Context) (restart, error) {
 		return g.resolveDuplicates(ctx, open)
 	}
 	for round := 0; len(open) > 0 || len(g.parked) > 0; round++ {
-		if round == maxRounds {
+		if round == sqlstore.MaxRounds {
 			return rowsChanging, nil
 		}
 		var err error
@@ -49,10 +47,10 @@ func (g *begin) resolveAll(ctx context.Context) (restart, error) {
 // resolveDuplicates reads the rows of a batch that claimed no key, and rolls back in the same round
 // trip. Usually all keys are done, so there is nothing to commit.
 func (g *begin) resolveDuplicates(ctx context.Context, open []int) (restart, error) {
-	q := &pgx.Batch{}
+	q := &roundTrip{}
 	g.queueStored(q, open)
 	q.Queue(sqlRollback)
-	r := newReader(g.conn.SendBatch(ctx, q))
+	r := q.send(ctx, g.conn)
 	defer r.skip()
 	found := g.readStored(r, open)
 	r.exec()
@@ -71,7 +69,7 @@ func (g *begin) resolveDuplicates(ctx context.Context, open []int) (restart, err
 }
 
 // queueStored queues the read of the rows of some keys.
-func (g *begin) queueStored(q *pgx.Batch, of []int) {
+func (g *begin) queueStored(q *roundTrip, of []int) {
 	if len(of) == 1 {
 		g.store.queue(q, sqlStoredOne, g.set.keys[of[0]].Args()...)
 		return
@@ -102,7 +100,7 @@ func (g *begin) resolve(ctx context.Context, open []int) ([]int, error) {
 		}
 	}
 	var found map[int]*sqlstore.Row
-	err := g.send(ctx, func(q *pgx.Batch) {
+	err := g.send(ctx, func(q *roundTrip) {
 		if len(open) > 0 {
 			g.queueStored(q, open)
 		}
@@ -168,7 +166,7 @@ func (g *begin) claimAgain(ctx context.Context, again, expired []int, conflicts 
 		delete(g.parked, i) // queueClaims reads it again.
 	}
 	var sent sentClaims
-	err := g.send(ctx, func(q *pgx.Batch) {
+	err := g.send(ctx, func(q *roundTrip) {
 		g.queueDuplicates(q, conflicts)
 		if len(expired) > 0 {
 			g.store.queue(q, sqlDeleteExpired, g.set.keyArgs(expired)...)
@@ -192,7 +190,7 @@ func (g *begin) claimAgain(ctx context.Context, again, expired []int, conflicts 
 }
 
 // queueDuplicates counts a duplicate for each parked row. rows maps their ids to claims.
-func (g *begin) queueDuplicates(q *pgx.Batch, rows map[int64]int) {
+func (g *begin) queueDuplicates(q *roundTrip, rows map[int64]int) {
 	if len(rows) == 0 {
 		return
 	}
@@ -216,18 +214,18 @@ func (g *begin) readDuplicates(r *reader, rows map[int64]int) {
 }
 
 // send is a further round trip of the claim. It runs outside of the savepoint, with the lock timeout.
-func (g *begin) send(ctx context.Context, queue func(q *pgx.Batch), read func(r *reader)) error {
-	q := &pgx.Batch{}
+func (g *begin) send(ctx context.Context, queue func(q *roundTrip), read func(r *reader)) error {
+	q := &roundTrip{}
 	if !g.single {
 		q.Queue(sqlRelease)
 	}
 	g.queueTimeouts(q)
 	queue(q)
-	q.Queue(sqlRestoreTimeouts)
+	q.Queue(sqlEndClaim)
 	if !g.single {
 		q.Queue(sqlSavepoint)
 	}
-	r := newReader(g.conn.SendBatch(ctx, q))
+	r := q.send(ctx, g.conn)
 	defer r.skip()
 	if !g.single {
 		r.exec()

@@ -1,9 +1,50 @@
 package inboxpgx
 
 import (
+	"cmp"
+	"context"
+	"slices"
+
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 )
+
+// roundTrip is a pgx.Batch that takes one allocation for a single message's statements and their reader.
+type roundTrip struct {
+	pgx.Batch
+	reader   reader
+	queries  [5]pgx.QueuedQuery
+	pointers [5]*pgx.QueuedQuery
+}
+
+// Queue adds a statement.
+func (q *roundTrip) Queue(sql string, args ...any) {
+	n := q.Len()
+	if n >= len(q.queries) {
+		q.Batch.Queue(sql, args...)
+		return
+	}
+	q.queries[n] = pgx.QueuedQuery{SQL: sql, Arguments: args}
+	q.QueuedQueries = append(q.pointers[:n], &q.queries[n])
+}
+
+func (q *roundTrip) queueTexts(all []string) {
+	for _, sql := range all {
+		q.Queue(sql)
+	}
+}
+
+// insert adds a statement before the one at index i.
+func (q *roundTrip) insert(i int, sql string) {
+	q.Queue(sql)
+	last := q.Len() - 1
+	q.QueuedQueries = slices.Insert(q.QueuedQueries[:last], i, q.QueuedQueries[last])
+}
+
+func (q *roundTrip) send(ctx context.Context, conn *pgx.Conn) *reader {
+	q.reader.results = conn.SendBatch(ctx, &q.Batch)
+	return &q.reader
+}
 
 // reader reads the results of one round trip in order. It keeps the first error, and skips all later
 // results.
@@ -11,8 +52,6 @@ type reader struct {
 	results pgx.BatchResults
 	err     error
 }
-
-func newReader(results pgx.BatchResults) *reader { return &reader{results: results} }
 
 // exec reads a result and ignores its rows.
 func (r *reader) exec() pgconn.CommandTag {
@@ -41,15 +80,23 @@ func (r *reader) row(dest ...any) {
 
 // rows scans each row of a result into dest, and then calls each.
 func (r *reader) rows(each func(), dest ...any) {
+	r.query(func(rows pgx.Rows) error {
+		_, err := pgx.ForEachRow(rows, dest, func() error { each(); return nil })
+		return err
+	})
+}
+
+// query passes the rows of a result to read, and closes them.
+func (r *reader) query(read func(pgx.Rows) error) {
 	if r.err != nil {
 		return
 	}
 	rows, err := r.results.Query()
-	if err != nil {
-		r.err = err
-		return
+	if err == nil {
+		err = read(rows)
 	}
-	_, r.err = pgx.ForEachRow(rows, dest, func() error { each(); return nil })
+	rows.Close()
+	r.err = cmp.Or(err, rows.Err())
 }
 
 // skip discards the remaining results.

@@ -27,10 +27,11 @@ type savepoint struct {
 	limitsWaits bool
 
 	// plan resets the following fields for each run.
-	pending      []string // statements that set the savepoint, until they are sent
-	pendingLimit bool     // they also set lock_timeout
-	optional     bool     // the message is alone in its transaction, see single.go
-	err          error    // why the savepoint could not be set; the batch is unusable
+	pending      []string  // statements that set the savepoint, until they are sent
+	texts        [3]string // backs pending
+	pendingLimit bool      // they also set lock_timeout
+	optional     bool      // the message is alone in its transaction, see single.go
+	err          error     // why the savepoint could not be set; the batch is unusable
 }
 
 type savepointState int
@@ -48,7 +49,7 @@ func (s *savepoint) plan(optional bool, lockTimeout time.Duration) {
 	if s.state == clean && !s.pendingLimit {
 		return
 	}
-	s.pending = make([]string, 0, 3)
+	s.pending = s.texts[:0]
 	if s.state != absent {
 		s.pending = append(s.pending, sqlRelease)
 	}
@@ -80,12 +81,12 @@ func (s *savepoint) ensure(ctx context.Context) error {
 // sendWith sends the pending statements and a handler's statement in one round trip. The next result
 // is the handler's.
 func (s *savepoint) sendWith(ctx context.Context, sql string, args []any) (pgx.BatchResults, error) {
-	q := &pgx.Batch{}
+	q := &roundTrip{}
 	for _, text := range s.pending {
 		q.Queue(text)
 	}
 	q.Queue(sql, slices.Clone(args)...)
-	r := newReader(s.conn.SendBatch(ctx, q))
+	r := q.send(ctx, s.conn)
 	if r.execs(len(s.pending)); r.err != nil {
 		r.skip()
 	}
@@ -139,7 +140,7 @@ func (s *savepoint) rollBackAll(ctx context.Context) error {
 }
 
 // queueRelease adds the release to a round trip, if the savepoint exists.
-func (s *savepoint) queueRelease(q *pgx.Batch) {
+func (s *savepoint) queueRelease(q *roundTrip) {
 	if s.state != absent {
 		q.Queue(sqlRelease)
 	}

@@ -3,7 +3,6 @@ package inboxpgx
 import (
 	"context"
 	"fmt"
-	"slices"
 
 	"github.com/jackc/pgx/v5"
 
@@ -22,7 +21,7 @@ const preparedKey = "ackafter inboxpgx prepared"
 // pgx prepares the new statements of a batch before it runs the first one, so
 // pgsql.UseSession inside the batch comes too late for them. The first time, send
 // therefore switches settings in a round trip of its own.
-func (b *batch) send(ctx context.Context, q *pgx.Batch) *reader {
+func (b *batch) send(ctx context.Context, q *roundTrip) *reader {
 	data := b.conn.PgConn().CustomData()
 	prepared, _ := data[preparedKey].(map[string]bool)
 	if prepared == nil {
@@ -35,16 +34,16 @@ func (b *batch) send(ctx context.Context, q *pgx.Batch) *reader {
 		prepared[query.SQL] = true
 	}
 	if !isNew {
-		return newReader(b.conn.SendBatch(ctx, q))
+		return q.send(ctx, b.conn)
 	}
 	if err := execSimple(ctx, b.conn, pgsql.UseSession); err != nil {
 		if sqlstore.HasState(err, pgsql.StateReplaced) {
 			err = fmt.Errorf("%w: %w", driver.ErrTxEnded, err)
 		}
-		return newReader(pgx.FailedBatchResults(q, &unsentError{err}))
+		return &reader{results: pgx.FailedBatchResults(&q.Batch, &unsentError{err})}
 	}
-	q.QueuedQueries = slices.Insert(q.QueuedQueries, 0, &pgx.QueuedQuery{SQL: pgsql.UseHandler})
-	r := newReader(b.conn.SendBatch(ctx, q))
+	q.insert(0, sqlUseHandler)
+	r := q.send(ctx, b.conn)
 	r.exec()
 	return r
 }

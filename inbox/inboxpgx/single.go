@@ -7,9 +7,11 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/partitions"
+	"github.com/ackafter/ackafter/inbox/internal/pgsql"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 )
 
@@ -20,24 +22,25 @@ import (
 // The store still sets the savepoint before anything that could hide a COMMIT: Conn, large objects,
 // and statements for which pgsql.NeedsSavepoint is true.
 
-// queueSingle queues BEGIN, the timeouts, the claim and the check.
-func (g *begin) queueSingle(q *pgx.Batch) {
-	q.Queue(g.store.sqlBegin)
-	g.unread = g.store.queueDurable(q)
-	g.queueTimeouts(q)
-	q.Queue(g.store.single.Claim, g.set.rowArgs(0)...)
-	check, args := g.store.single.Check(&g.set.claims[0], g.options.Order)
+// queueSingle queues what follows BEGIN: the timeouts, the claim and the check.
+func (g *begin) queueSingle(q *roundTrip) {
+	g.queueStart(q)
+	row := g.set.rowArgs(0)
+	q.Queue(g.store.single.Claim, row...)
+	check, args := g.store.single.Check(&g.set.claims[0], row, g.options.Order)
 	q.Queue(check, args...)
 }
 
 // readSingle reads the results of queueSingle.
 func (g *begin) readSingle(r *reader) {
-	r.execs(1 + g.unread)
-	g.readTimeouts(r)
+	g.readStart(r)
 	if r.exec().RowsAffected() == 1 {
 		g.entries[0], g.inserted[0] = driver.Entry{Outcome: driver.FirstAttempt}, true
 	}
-	r.row(g.checked.Dest()...)
+	r.query(func(rows pgx.Rows) (err error) {
+		g.checked, err = pgsql.ScanChecked(rows)
+		return err
+	})
 }
 
 // resolveSingle completes the entry. That takes a round trip only if the check found
@@ -50,19 +53,30 @@ func (g *begin) resolveSingle(ctx context.Context) error {
 		return nil
 	}
 	sent := sentClaims{of: g.set.order}
-	return g.send(ctx, func(q *pgx.Batch) { g.queueChecks(q, &sent) }, func(r *reader) { g.readChecks(r, sent) })
+	return g.send(ctx, func(q *roundTrip) { g.queueChecks(q, &sent) }, func(r *reader) { g.readChecks(r, sent) })
 }
 
-// rowArgs are the parameters of pgsql.Single.Claim, for each of some claims.
-func (c *claimSet) rowArgs(of ...int) (args []any) {
-	for _, i := range of {
-		k, cl := c.keys[i], &c.claims[i]
-		args = append(args,
-			k.Tenant, k.Consumer, k.MessageKey, cl.Fingerprint, sqlstore.Text(cl.MessageID), sqlstore.Text(cl.Source),
-			sqlstore.Position(cl.Position), toTime(cl.EventTime), sqlstore.Text(cl.Worker), sqlstore.Text(cl.TraceID),
-			sqlstore.Int32(cl.Attempt), sqlstore.Retention(partitions.Retention(cl)))
+// rowArgs are the parameters of pgsql.Single.Claim for claim i. They point into one struct of pgx's own
+// types, because any other value costs an allocation or two.
+func (c *claimSet) rowArgs(i int) []any {
+	k, cl := c.keys[i], &c.claims[i]
+	text := func(s string) pgtype.Text { return pgtype.Text{String: s, Valid: true} }
+	retention := inMicroseconds(partitions.Retention(cl))
+	r := &struct {
+		tenant, consumer, key, id, source, worker, trace pgtype.Text
+		position, attempts, retention                    pgtype.Int8
+		eventTime                                        pgtype.Timestamptz
+		args                                             [12]any
+	}{
+		tenant: text(k.Tenant), consumer: text(k.Consumer), key: text(k.MessageKey), id: text(sqlstore.Text(cl.MessageID)),
+		source: text(sqlstore.Text(cl.Source)), worker: text(sqlstore.Text(cl.Worker)), trace: text(sqlstore.Text(cl.TraceID)),
+		position:  pgtype.Int8{Int64: cl.Position.Offset, Valid: cl.Position.Known},
+		attempts:  pgtype.Int8{Int64: int64(sqlstore.Int32(cl.Attempt)), Valid: true},
+		retention: pgtype.Int8{Int64: retention, Valid: retention > 0},
+		eventTime: pgtype.Timestamptz{Time: cl.EventTime, Valid: sqlstore.StorableTime(cl.EventTime)},
 	}
-	return args
+	r.args = [...]any{&r.tenant, &r.consumer, &r.key, cl.Fingerprint, &r.id, &r.source, &r.position, &r.eventTime, &r.worker, &r.trace, &r.attempts, &r.retention}
+	return r.args[:]
 }
 
 // undoSingle rolls back a single message's run together with its claim.
@@ -92,7 +106,7 @@ func (b *batch) reclaim(ctx context.Context) error {
 		undo(ctx, b.conn)
 		return fmt.Errorf("claim again: %w: the outcome is now %q", driver.ErrInFlight, g.entries[0].Outcome)
 	}
-	b.tx, b.replicated, b.replaced = g.tx, g.replicated, g.replaced
+	b.level, b.replicated, b.replaced = g.level, g.replicated, g.replaced
 	b.single, b.claimUndone, b.rolledBack, b.inserted[0], b.savepoint = g.single, false, false, true, g.savepoint()
 	return nil
 }

@@ -14,18 +14,26 @@ const (
 	sqlRelease    = "release savepoint " + sqltext.Savepoint
 	sqlRollbackTo = "rollback to savepoint " + sqltext.Savepoint
 	sqlCommit     = "commit"
+	sqlChain      = "commit and chain"
 	sqlRollback   = "rollback"
 )
 
-// sqlSetTimeouts saves the session's settings, and sets the lock timeout $1 and the idle timeout $2.
-// It also returns the isolation level, and whether COMMIT waits for a standby.
-var sqlSetTimeouts = `select num_nulls(` + pgsql.SaveSession + `,
-  set_config('lock_timeout', $1::text, true), set_config('statement_timeout', $1::text, true),
-  set_config('idle_in_transaction_session_timeout', $2::text, true), ` + pgsql.Durable + `),
+var (
+	limitClaim = pgsql.LimitClaim("$1::bigint::text", "$2::bigint::text")
+	// sqlLimitClaim returns a row if COMMIT waits for a standby.
+	sqlLimitClaim = pgsql.Evaluate(limitClaim) + ` or ` + pgsql.Replicated
+	// sqlSaveAndLimit first saves the session's settings. It returns the isolation level, and whether COMMIT
+	// waits for a standby.
+	sqlSaveAndLimit = `select num_nulls(` + pgsql.SaveSession + `, ` + limitClaim + `, ` + pgsql.Durable + `),
   current_setting('transaction_isolation'), ` + pgsql.Replicated
 
+	sqlUseHandler          = pgsql.Evaluate(pgsql.UseHandler)
+	sqlBeforeCommit        = pgsql.Evaluate(pgsql.BeforeCommit)
+	sqlUseHandlerForCommit = pgsql.Evaluate(pgsql.UseHandler + `, ` + pgsql.BeforeCommit)
+)
+
 const (
-	sqlRestoreTimeouts = `select ` + pgsql.RestoreTimeouts
+	sqlEndClaim = `select ` + pgsql.EndClaim
 
 	// sqlPrepareRead precedes a read outside of a transaction, and applies until the end of the round
 	// trip. It sets the timeout $1. $2 is the plan_cache_mode. Except on Citus it forces a cached plan,
@@ -33,23 +41,7 @@ const (
 	sqlPrepareRead = `select set_config('lock_timeout', $1::text, true), set_config('statement_timeout', $1::text, true),
   set_config('plan_cache_mode', $2::text, true), set_config('enable_seqscan', 'off', true),
   set_config('enable_hashjoin', 'off', true), set_config('enable_mergejoin', 'off', true), ` + pgsql.Replicated
-
-	// sqlWaitForStandby keeps a timeout from ending the wait for a standby, because COMMIT would still
-	// report success.
-	sqlWaitForStandby = `select set_config('statement_timeout', '0', true)`
-
-	// The guard row violates a deferred foreign key, so a handler's COMMIT fails while it exists.
-	sqlGuard   = `insert into @inbox_guard (id) values (pg_current_xact_id()::text::bigint)`
-	sqlUnguard = `delete from @inbox_guard where id = pg_current_xact_id()::text::bigint`
 )
-
-// guard returns the statements that set and remove the guard.
-func (s *Store) guard() (set, remove string) {
-	if s.Sharded() {
-		return sqlstore.OpenGuard, sqlstore.CloseGuard
-	}
-	return sqlGuard, sqlUnguard
-}
 
 const (
 	// keys is the table t of the keys $1 to $3, numbered by n. If all keys have the same tenant or

@@ -11,7 +11,6 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/inbox/internal/column"
 	"github.com/ackafter/ackafter/inbox/internal/pgsql"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 	"github.com/ackafter/ackafter/inbox/internal/sqltext"
@@ -46,8 +45,9 @@ type batch struct {
 }
 
 var (
-	_ driver.Batch[*sql.Tx] = (*batch)(nil)
-	_ driver.Sealer         = (*batch)(nil)
+	_ driver.Batch[*sql.Tx]   = (*batch)(nil)
+	_ driver.Chainer[*sql.Tx] = (*batch)(nil)
+	_ driver.Sealer           = (*batch)(nil)
 )
 
 // Sealed implements driver.Sealer. A failed run's settings are rolled back with its savepoint, but
@@ -68,14 +68,17 @@ func (s *Store) newBatch(ctx context.Context, slot connbudget.Slot, cs []claim, 
 		slot.Leave()
 		return nil, err
 	}
-	session.before = o.BeforeStatement
+	return s.batchOn(session, slot, cs, o), nil
+}
+
+func (s *Store) batchOn(session *session, slot connbudget.Slot, cs []claim, o driver.BeginOptions) *batch {
 	return &batch{
 		store: s, s: session, slot: slot, claims: cs, options: o,
 		entries: make([]driver.Entry, len(cs)),
 		done:    make([]bool, len(cs)),
 		parked:  make([]bool, len(cs)),
 		results: make([][]byte, len(cs)),
-	}, nil
+	}
 }
 
 // Entries returns the outcome of each claim, in the caller's order. The caller must not change the
@@ -132,7 +135,7 @@ func (b *batch) start(ctx context.Context, i int) (*sql.Tx, error) {
 	if err != nil {
 		return nil, b.fail(err)
 	}
-	b.run, r.unsaved = r, b.noSavepoint
+	b.run, r.unsaved, r.before = r, b.noSavepoint, b.options.BeforeStatement
 	if b.s.limited {
 		r.locks = pgsql.WatchLocks(b.options.YieldAfter)
 	}
@@ -292,7 +295,7 @@ func (b *batch) writeParked(ctx context.Context, p driver.Parked) error {
 	if p.Message != nil {
 		m = *p.Message
 	}
-	p.Message, m.Time, p.EventTime = &m, portableTime(m.Time), portableTime(p.EventTime)
+	p.Message, m.Time, p.EventTime = &m, sqlstore.PortableTime(m.Time), sqlstore.PortableTime(p.EventTime)
 	var n int
 	err := b.exec(ctx, append(b.store.sql.WithPark(&p), sqlstore.Park(&p).Count(&n))...)
 	if err == nil && n == 0 && p.Lease.ID != 0 {
@@ -304,108 +307,6 @@ func (b *batch) writeParked(ctx context.Context, p driver.Parked) error {
 // exec runs statements of the store in the batch's transaction.
 func (b *batch) exec(ctx context.Context, statements ...sqlstore.Statement) error {
 	return b.store.runner(b.s.own)(ctx, statements...)
-}
-
-// Commit deletes the claims of unfinished entries and commits, see driver.Batch.
-func (b *batch) Commit(ctx context.Context) error {
-	if !b.ended.CompareAndSwap(false, true) {
-		return fmt.Errorf("inboxsql: commit: the batch has already ended: %w", driver.ErrNotCommitted)
-	}
-	ctx, cancel := b.store.withTimeout(ctx, 0)
-	defer cancel()
-	err := b.commit(ctx)
-	if err != nil {
-		err = fmt.Errorf("inboxsql: commit: %w", b.store.timedOut(ctx, err))
-	}
-	b.s.cancelRuns()
-	<-b.s.sem
-	b.cleanUp(ctx)
-	if err == nil {
-		for _, p := range b.waiting {
-			// The rows before it may have finished while this one was still invisible.
-			b.store.turns.Note(p.Consumer, column.Lane(p.Lane))
-		}
-	}
-	return err
-}
-
-func (b *batch) commit(ctx context.Context) error {
-	err := b.broken
-	if err == nil && b.run != nil {
-		err = fmt.Errorf("the run of entry %d has not been finished", b.run.entry)
-	}
-	if err == nil && b.undone {
-		return nil
-	}
-	if err == nil && b.s.limited {
-		err = b.s.exec(ctx, b.store.sql.LimitLockWaits(sqlstore.CommitLockTimeout))
-	}
-	if err == nil {
-		err = b.settle(ctx)
-	}
-	if err != nil {
-		return fmt.Errorf("%w: %w", driver.ErrNotCommitted, err)
-	}
-	return b.store.d.commit(ctx, b.s)
-}
-
-// settle writes what precedes COMMIT.
-func (b *batch) settle(ctx context.Context) error {
-	if err := b.keepHorizons(ctx); err != nil {
-		return err
-	}
-	if err := b.exec(ctx, b.skips.Statements()...); err != nil {
-		return err
-	}
-	switch {
-	case b.startLease != nil:
-		return b.exec(ctx, b.startLease...)
-	case b.resumed == nil:
-		return b.settleClaims(ctx)
-	case b.parked[0]:
-		return b.exec(ctx, b.resumed.GiveUp()...)
-	case b.done[0]:
-		return b.exec(ctx, b.resumed.Succeed(b.results[0])...)
-	}
-	return nil
-}
-
-// settleClaims releases unfinished claims, stores results, and deletes the parked rows of handled messages.
-func (b *batch) settleClaims(ctx context.Context) error {
-	d, q := b.store.d, b.s.own
-	var undone, parked, fromParked, saved []claim
-	var results [][]byte
-	for _, c := range b.claims {
-		isLeased := c.Parked.ID != 0
-		switch e := b.entries[c.entry]; {
-		case !e.Claimed():
-			if handled := e.Outcome == driver.Replay || e.Outcome == driver.Conflict; handled && isLeased && !b.parked[c.entry] {
-				fromParked = append(fromParked, c)
-			}
-		case !b.done[c.entry]:
-			undone = append(undone, c)
-		default:
-			if isLeased {
-				fromParked = append(fromParked, c)
-			}
-			if b.options.IgnoreParked {
-				parked = append(parked, c)
-			}
-			if r := b.results[c.entry]; r != nil {
-				saved, results = append(saved, c), append(results, r)
-			}
-		}
-	}
-	if err := b.releaseClaims(ctx, undone); err != nil {
-		return err
-	}
-	if err := d.save(ctx, q, saved, results); err != nil {
-		return err
-	}
-	if err := d.unlease(ctx, q, fromParked); err != nil {
-		return err
-	}
-	return d.unpark(ctx, q, parked)
 }
 
 // Abort rolls back without waiting for a running handler. The handler's transaction refuses further

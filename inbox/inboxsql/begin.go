@@ -3,7 +3,6 @@ package inboxsql
 import (
 	"context"
 	"database/sql"
-	"errors"
 	"fmt"
 	"time"
 
@@ -76,11 +75,16 @@ func (s *Store) begin(ctx context.Context, cs []claim, o driver.BeginOptions, de
 	return b, nil
 }
 
-// open begins the transaction and claims the keys.
-func (b *batch) open(ctx context.Context, deadline time.Time) error {
+// until returns the batch's options with the time that is left for its keys.
+func (b *batch) until(deadline time.Time) driver.BeginOptions {
 	o := b.options
 	o.LockTimeout = max(time.Until(deadline), time.Millisecond)
-	if err := b.store.d.open(ctx, b.s, o); err != nil {
+	return o
+}
+
+// open begins the transaction and claims the keys.
+func (b *batch) open(ctx context.Context, deadline time.Time) error {
+	if err := b.store.d.open(ctx, b.s, b.until(deadline)); err != nil {
 		return err
 	}
 	return b.claimAll(ctx, deadline)
@@ -92,11 +96,10 @@ func (b *batch) claimAll(ctx context.Context, deadline time.Time) error {
 	pending := b.claims
 	for round := 0; len(pending) > 0; round++ {
 		if round > 0 {
-			left := time.Until(deadline)
-			if left <= 0 {
-				return fmt.Errorf("%w: other transactions keep changing the row of a key", driver.ErrInFlight)
+			if round == sqlstore.MaxRounds || !time.Now().Before(deadline) {
+				return sqlstore.ErrRowsChanging
 			}
-			if err := b.store.d.setLockTimeout(ctx, b.s, left); err != nil {
+			if err := b.store.d.limitWaits(ctx, b.s, b.until(deadline)); err != nil {
 				return err
 			}
 		}
@@ -105,6 +108,11 @@ func (b *batch) claimAll(ctx context.Context, deadline time.Time) error {
 			return err
 		}
 	}
+	return b.checkClaims(ctx, deadline)
+}
+
+// checkClaims completes the entries from the horizons and the parked table.
+func (b *batch) checkClaims(ctx context.Context, deadline time.Time) error {
 	if ok, err := b.checkSingle(ctx, deadline); ok || err != nil {
 		return err
 	}
@@ -175,91 +183,4 @@ func (b *batch) claimRound(ctx context.Context, cs []claim) (again []claim, err 
 		again = append(again, c)
 	}
 	return again, nil
-}
-
-// Claim claims a key in the caller's transaction, see inbox.Store. Config.Timeout does not apply, so
-// the caller limits the wait.
-//
-// On SQLite the transaction should begin as a writer, as it does with SQLiteDSN (_txlock=immediate). A
-// transaction that has read first may be unable to write. The error then also wraps inbox.ErrInFlight,
-// and the caller must restart the transaction.
-func (s *Store) Claim(ctx context.Context, tx *sql.Tx, consumer, key string, opts ...driver.ClaimOption) (driver.Entry, error) {
-	if tx == nil {
-		return driver.Entry{}, errors.New("inboxsql: claim: tx: must not be nil")
-	}
-	c, err := driver.NewClaim(consumer, key, opts...)
-	if err != nil {
-		return driver.Entry{}, fmt.Errorf("inboxsql: claim: %w", err)
-	}
-	sorted, err := sortedClaims([]driver.Claim{c})
-	if err != nil {
-		return driver.Entry{}, fmt.Errorf("inboxsql: claim: %w", err)
-	}
-	e, err := s.claim(ctx, tx, sorted)
-	if err != nil {
-		err = s.d.explain(ctx, tx, marked(err))
-		if s.d.lockTimedOut(err) && ctx.Err() == nil {
-			err = fmt.Errorf("%w: %w", driver.ErrInFlight, err)
-		}
-		return driver.Entry{}, fmt.Errorf("inboxsql: claim: %w", err)
-	}
-	return e, nil
-}
-
-func (s *Store) claim(ctx context.Context, tx *sql.Tx, cs []claim) (driver.Entry, error) {
-	if err := s.sql.Detect(ctx, s.runner(tx)); err != nil {
-		return driver.Entry{}, err
-	}
-	claimed := func(replaced *driver.Record) (driver.Entry, error) {
-		behind, err := sqlstore.CheckHorizon(ctx, s.runner(tx), &cs[0].Claim, sqlstore.HorizonOf(replaced))
-		return driver.Entry{Outcome: driver.FirstAttempt, Behind: behind}, err
-	}
-	for {
-		taken, err := s.d.take(ctx, tx, cs)
-		if err != nil {
-			return driver.Entry{}, err
-		}
-		if taken[0] {
-			return claimed(nil)
-		}
-		rows, err := s.d.read(ctx, tx, cs)
-		if err != nil {
-			return driver.Entry{}, err
-		}
-		switch row := rows[0]; {
-		case row == nil: // It was deleted meanwhile.
-		case row.Expired:
-			renewed, err := s.d.renew(ctx, tx, cs)
-			if err != nil {
-				return driver.Entry{}, err
-			}
-			if renewed[0] {
-				return claimed(&row.Record)
-			}
-		case row.Status == driver.StatusProcessing:
-			return driver.Entry{}, row.LeasedError()
-		default:
-			return row.Entry(&cs[0].Claim), nil
-		}
-	}
-}
-
-// SaveResult stores a result with a key that was claimed in tx by Claim, see
-// inbox.Store.
-func (s *Store) SaveResult(ctx context.Context, tx *sql.Tx, consumer, key string, result []byte, opts ...driver.ClaimOption) error {
-	if tx == nil {
-		return errors.New("inboxsql: save result: tx: must not be nil")
-	}
-	c, err := driver.NewClaim(consumer, key, opts...)
-	if err != nil {
-		return fmt.Errorf("inboxsql: save result: %w", err)
-	}
-	var n int
-	switch err := s.runner(tx)(ctx, sqlstore.SetResult(sqlstore.StoredKey(c.Key), result).Count(&n)); {
-	case err != nil:
-		return fmt.Errorf("inboxsql: save result: %w", s.d.explain(ctx, tx, marked(err)))
-	case n == 0:
-		return fmt.Errorf("inboxsql: save result of consumer %q: the key: %w", consumer, driver.ErrNotFound)
-	}
-	return nil
 }

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/partitions"
@@ -15,7 +14,8 @@ import (
 type claim struct {
 	driver.Claim
 	key   sqlstore.Key
-	entry int // its index in the batch's entries
+	entry int   // its index in the batch's entries
+	args  []any // see rowArgs
 
 	forLease bool // it takes over a claim whose lease has expired
 }
@@ -41,14 +41,3 @@ func sortedClaims(cs []driver.Claim) ([]claim, error) {
 	}
 	return sorted, nil
 }
-
-// portableTime returns t, or the zero time outside of the years that all drivers can read back.
-func portableTime(t time.Time) time.Time {
-	if y := t.Year(); y < 1 || y > 9999 {
-		return time.Time{}
-	}
-	return t
-}
-
-// eventMicros returns the claim's event time as it is stored; nil if it is unknown.
-func (c *claim) eventMicros() *int64 { return sqlstore.Micros(portableTime(c.EventTime)) }

@@ -2,7 +2,6 @@ package inboxsql
 
 import (
 	"context"
-	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
@@ -36,11 +35,11 @@ type dialect interface {
 	// open begins a transaction, inserts the guard row, and limits the wait for locks.
 	open(ctx context.Context, s *session, o driver.BeginOptions) error
 
-	// setLockTimeout limits the wait for locks again, for a further statement of the claim.
-	setLockTimeout(ctx context.Context, s *session, left time.Duration) error
+	// limitWaits limits the wait for locks again, for a further statement of the claim.
+	limitWaits(ctx context.Context, s *session, o driver.BeginOptions) error
 
-	// restoreTimeouts gives the handlers the session's own timeouts.
-	restoreTimeouts(ctx context.Context, q querier) error
+	// endClaim gives the handlers the session's own timeouts.
+	endClaim(ctx context.Context, q querier) error
 
 	// commit deletes the guard row and commits. The error wraps driver.ErrNotCommitted or
 	// driver.ErrCommitUnknown.
@@ -59,7 +58,7 @@ type dialect interface {
 	leased(ctx context.Context, q querier, cs []claim) ([]bool, error)
 
 	// parked returns what the parked table has for the claims' keys and lanes. It includes
-	// restoreTimeouts. The rows in own are the batch's, and do not hold back its other leased rows.
+	// endClaim. The rows in own are the batch's, and do not hold back its other leased rows.
 	parked(ctx context.Context, q querier, cs []claim, own []int64, o driver.Order) ([]parkedState, error)
 
 	// drop deletes the keys.

@@ -6,16 +6,14 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/partitions"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 )
 
 // registerPartitions gives a horizon to the partitions that this process has not seen yet. It commits
 // that before the batch begins. The caller holds the writer.
 func (s *Store) registerPartitions(ctx context.Context, cs []claim, o driver.BeginOptions, deadline time.Time) error {
-	if o.IgnoreHorizon {
-		return nil
-	}
-	missing := s.partitions.Missing(len(cs), func(i int) *driver.Claim { return &cs[i].Claim })
+	missing := s.newPartitions(cs, o)
 	if len(missing) == 0 {
 		return nil
 	}
@@ -30,6 +28,13 @@ func (s *Store) registerPartitions(ctx context.Context, cs []claim, o driver.Beg
 	}
 	s.partitions.Add(missing)
 	return nil
+}
+
+func (s *Store) newPartitions(cs []claim, o driver.BeginOptions) []partitions.Partition {
+	if o.IgnoreHorizon {
+		return nil
+	}
+	return s.partitions.Missing(len(cs), func(i int) *driver.Claim { return &cs[i].Claim })
 }
 
 // checkHorizons sets Entry.Behind. It must follow the claims, see sqlstore's horizon.go.

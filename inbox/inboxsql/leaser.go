@@ -95,7 +95,7 @@ func (s *Store) resume(ctx context.Context, c driver.LeasedClaim, o driver.Resum
 		err = driver.ErrLeaseLost
 	}
 	if err == nil {
-		err = s.d.restoreTimeouts(ctx, b.s.own)
+		err = s.d.endClaim(ctx, b.s.own)
 	}
 	if err != nil {
 		b.abort(ctx)

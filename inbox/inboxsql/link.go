@@ -75,10 +75,10 @@ func (l *link) prelude(ctx context.Context, query string) error {
 
 // callHook calls driver.BeginOptions.BeforeStatement for a handler's statement.
 func (l *link) callHook(query string) error {
-	if l.run == nil || l.s.before == nil {
+	if l.run == nil || l.run.before == nil {
 		return nil
 	}
-	return l.s.before(query)
+	return l.run.before(query)
 }
 
 // statementContext returns the context for a statement. For a handler's statement, cancelRuns also

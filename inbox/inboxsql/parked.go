@@ -27,7 +27,7 @@ func (b *batch) checkParked(ctx context.Context, deadline time.Time) error {
 		}
 	}
 	if len(cs) == 0 {
-		if err := d.restoreTimeouts(ctx, q); err != nil {
+		if err := d.endClaim(ctx, q); err != nil {
 			return err
 		}
 		return b.releaseClaims(ctx, release)
@@ -71,7 +71,7 @@ func (b *batch) countDuplicates(ctx context.Context, cs []claim, states []parked
 		return nil, nil
 	}
 	d, q := b.store.d, b.s.own
-	if err := d.setLockTimeout(ctx, b.s, max(time.Until(deadline), time.Millisecond)); err != nil {
+	if err := d.limitWaits(ctx, b.s, b.until(deadline)); err != nil {
 		return nil, err
 	}
 	counted := make(map[int64]driver.ParkedState, len(ids))
@@ -87,7 +87,7 @@ func (b *batch) countDuplicates(ctx context.Context, cs []claim, states []parked
 	if err != nil {
 		return nil, err
 	}
-	return counted, d.restoreTimeouts(ctx, q)
+	return counted, d.endClaim(ctx, q)
 }
 
 // checkLeases locks the parked rows that claims come from. It returns the ids of the rows whose leases

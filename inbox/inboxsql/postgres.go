@@ -7,8 +7,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strconv"
 	"strings"
-	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/column"
@@ -59,94 +59,67 @@ func (postgres) explain(_ context.Context, _ querier, err error) error {
 	return sqlstore.WrapNoSchema(err)
 }
 
-// open begins, sets the timeouts and inserts the guard row in one round trip. statement_timeout limits
-// the total wait for the keys, because lock_timeout restarts for each lock.
+// open takes one round trip.
 func (d postgres) open(ctx context.Context, s *session, o driver.BeginOptions) error {
-	var b strings.Builder
-	b.WriteString("begin")
+	text := "begin"
 	if d.level != "" {
-		b.WriteString(" isolation level " + d.level)
+		text += " isolation level " + d.level
 	}
-	b.WriteString("; select " + pgsql.SaveSession + ", " + setTimeouts(o.LockTimeout))
-	if o.IdleTimeout > 0 {
-		b.WriteString(", " + setTimeout("idle_in_transaction_session_timeout", o.IdleTimeout))
-	}
-	b.WriteString(";")
-	guard := "insert into @inbox_guard (id) values (txid_current())"
-	if d.IsCitus() {
-		guard = sqlstore.OpenGuard
-		b.WriteString(d.Expand(sqlstore.DurableWorkers) + ";")
-	}
+	text += ";" + pgsql.Evaluate(pgsql.SaveSession+", "+limitClaim(o)) + ";" + script(d.FirstStatements(!s.unguarded))
 	if s.pgdriver {
-		b.WriteString(checkClientConnection)
-	}
-	if !s.unguarded {
-		b.WriteString(d.Expand(guard))
+		text += checkClientConnection
 	}
 	s.open = true // It may fail half-way.
-	return d.explain(ctx, nil, s.exec(ctx, b.String()))
+	return d.explain(ctx, nil, s.exec(ctx, text))
 }
 
-// postgresDurable makes COMMIT wait for the disk, and for a synchronous standby. No timeout may end
-// that wait, or COMMIT would report success all the same.
-const postgresDurable = `select ` + pgsql.Durable + `, case when current_setting('synchronous_standby_names') <> ''
-	then set_config('statement_timeout', '0', true) end;`
-
-// setTimeouts returns the expressions that limit the wait for locks.
-func setTimeouts(d time.Duration) string {
-	return setTimeout("lock_timeout", d) + ", " + setTimeout("statement_timeout", d)
+func limitClaim(o driver.BeginOptions) string {
+	wait, idle := pgsql.Timeouts(o.LockTimeout, o.IdleTimeout)
+	return pgsql.LimitClaim("'"+strconv.FormatInt(wait, 10)+"'", "'"+strconv.FormatInt(idle, 10)+"'")
 }
 
-// setTimeout never sets zero, which means no limit. Citus might pass SET LOCAL on to the workers, where
-// the timeout would stay in force for the handlers.
-func setTimeout(name string, d time.Duration) string {
-	return fmt.Sprintf("set_config('%s', '%d', true)", name, max(d.Milliseconds(), 1))
-}
+// script ends each statement with a semicolon.
+func script(statements []string) string { return strings.Join(append(statements, ""), ";") }
 
-func (postgres) restoreTimeouts(ctx context.Context, q querier) error {
-	_, err := q.ExecContext(ctx, "select "+pgsql.RestoreTimeouts)
+func (postgres) endClaim(ctx context.Context, q querier) error {
+	_, err := q.ExecContext(ctx, "select "+pgsql.EndClaim)
 	return err
 }
 
-func (postgres) setLockTimeout(ctx context.Context, s *session, left time.Duration) error {
-	return s.exec(ctx, "select "+setTimeouts(left))
+func (postgres) limitWaits(ctx context.Context, s *session, o driver.BeginOptions) error {
+	return s.exec(ctx, pgsql.Evaluate(limitClaim(o)))
 }
 
-// commit deletes the guard row and commits in one round trip. If the guard row is missing, the handler
-// has ended the transaction. A division by zero then prevents the commit of whatever is open now.
+// commit takes one round trip.
 func (d postgres) commit(ctx context.Context, s *session) error {
 	if err := ctx.Err(); err != nil {
 		return fmt.Errorf("%w: %w", driver.ErrNotCommitted, err)
 	}
-	var before string
-	if !s.unguarded || s.sealed || d.IsCitus() {
-		before = s.settings.useSession()
+	if err := s.exec(ctx, d.beforeCommit(s, "")+"commit"); err != nil {
+		return d.commitError(s, err)
 	}
-	switch {
-	case d.IsCitus():
-		if before += d.KeepAtomic() + ";"; !s.unguarded {
-			before += sqlstore.CloseGuard + ";"
-		}
-	case !s.unguarded:
-		before += d.Expand(`with g as (delete from @inbox_guard where id = txid_current() returning 1) select 1 / count(*) from g;`)
+	s.open = false
+	return nil
+}
+
+// beforeCommit returns the statements that precede COMMIT. more continues the list pgsql.BeforeCommit.
+func (d postgres) beforeCommit(s *session, more string) string {
+	text := script(d.LastStatements(sqlstore.Ending{Guarded: !s.unguarded, OnlyRead: s.settings == untouched, Replicated: true}))
+	if text != "" || s.sealed {
+		text = s.settings.useSession() + text
 	}
-	var write string
-	switch {
-	case d.IsCitus():
-		write = pgsql.EmitForStandby + ";"
-	case s.unguarded && s.settings == untouched: // It may only have read.
-		write = d.Expand(pgsql.AddStandbyRow + ";" + pgsql.RemoveStandbyRow + ";")
-	}
-	var check string
+	text += s.settings.useHandler() + pgsql.Evaluate(pgsql.BeforeCommit+more) + ";"
 	if s.limited {
-		check = strings.Join(d.CheckDeferred(), ";") + ";"
+		text += script(d.CheckDeferred())
 	}
-	err := s.exec(ctx, before+write+s.settings.useHandler()+postgresDurable+check+"commit")
+	return text
+}
+
+// commitError turns an error of COMMIT or beforeCommit into that of driver.Batch.Commit.
+func (d postgres) commitError(s *session, err error) error {
+	verified := !s.unguarded || s.sealed || d.IsCitus() // A statement has checked that the transaction is still the claim's.
 	switch state := sqlstate.Of(err); {
-	case err == nil:
-		s.open = false
-		return nil
-	case (state == pgsql.StateReplaced || state == sqlstore.UndefinedCursor) && before != "":
+	case verified && (state == pgsql.StateReplaced || state == sqlstore.UndefinedCursor):
 		return fmt.Errorf("%w: %w: %w", driver.ErrNotCommitted, driver.ErrTxEnded, err)
 	case state == "" || leavesUnknown(state) || d.WorkerMayHaveCommitted(err):
 		return fmt.Errorf("%w: %w", driver.ErrCommitUnknown, err)
@@ -188,7 +161,7 @@ func document(cs []claim, results [][]byte) (string, error) {
 		c := &cs[i]
 		rows[i] = claimRow{
 			I: i, T: c.Tenant, C: c.Consumer, K: c.key.MessageKey, F: hexOrNull(c.Fingerprint), M: c.MessageID, S: c.Source,
-			P: sqlstore.Position(c.Position), E: c.eventMicros(), W: c.Worker, R: c.TraceID, A: c.Attempt,
+			P: sqlstore.Position(c.Position), E: sqlstore.Micros(sqlstore.PortableTime(c.EventTime)), W: c.Worker, R: c.TraceID, A: c.Attempt,
 			X: sqlstore.Retention(c.Retention), L: hex.EncodeToString(column.Lane(c.Lane)), Q: c.Parked.ID, O: c.Parked.Token,
 		}
 		if results != nil {

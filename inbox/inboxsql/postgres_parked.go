@@ -51,7 +51,7 @@ func (d postgres) parked(ctx context.Context, q querier, cs []claim, own []int64
 }
 
 const (
-	selectParked   = `select current_setting('transaction_isolation'), ` + pgsql.RestoreTimeouts + `, c.i, coalesce(p.id, 0), coalesce(p.state, ''), `
+	selectParked   = `select current_setting('transaction_isolation'), ` + pgsql.EndClaim + `, c.i, coalesce(p.id, 0), coalesce(p.state, ''), `
 	withParked     = ` left join @inbox_parked as p on ` + sameParked
 	parkedOfKeys   = selectParked + `false, 0, 0 from ` + postgresRows + withParked
 	inLane         = `from @inbox_parked as h where h.consumer = c.c and h.lane {is-lane decode(c.l, 'hex')} and h.lane <> ''`

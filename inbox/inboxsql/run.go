@@ -12,8 +12,9 @@ import (
 type run struct {
 	entry  int // its index in the batch
 	tx     *sql.Tx
-	cancel context.CancelFunc // ends tx
-	closed chan struct{}      // closed when database/sql is done with it
+	cancel context.CancelFunc     // ends tx
+	before func(sql string) error // see driver.BeginOptions; may be nil
+	closed chan struct{}          // closed when database/sql is done with it
 
 	over    bool                   // it refuses all statements
 	failed  *driver.StatementError // the first statement that failed

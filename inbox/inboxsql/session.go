@@ -6,6 +6,7 @@ import (
 	sqldriver "database/sql/driver"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -14,7 +15,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 )
 
-// session is one connection of the user's pool, held for one transaction.
+// session is one connection of the user's pool, held for one transaction or a chain of them.
 //
 // *sql.Tx is a concrete type, so the store cannot wrap it to refuse Commit. It wraps the driver
 // instead. Each run gets a *sql.Tx of an inner *sql.DB, whose connections (type link) all use the
@@ -35,7 +36,8 @@ type session struct {
 	inner      *sql.DB
 	own        *sql.Conn // for the store's own statements
 	runs       []*run
-	before     func(sql string) error // see driver.BeginOptions; may be nil
+	since      time.Time // when the connection left the pool
+	text       []byte    // a buffer for commitAndClaim
 
 	unguarded bool // the transaction has no guard row, see single.go
 	limited   bool // lock_timeout is BeginOptions.YieldAfter
@@ -73,6 +75,7 @@ func borrow(ctx context.Context, db *sql.DB, autoRollback bool) (*session, error
 		released:     make(chan error, 1),
 		returned:     make(chan struct{}),
 		autoRollback: autoRollback,
+		since:        time.Now(),
 	}
 	s.runsCtx, s.cancelRuns = context.WithCancel(context.Background())
 	handed := make(chan sqldriver.Conn, 1)
@@ -159,6 +162,19 @@ func (s *session) awaitRuns() {
 	}
 }
 
+// chained resets the state of the previous transaction. It keeps the runs that awaitRuns has to wait for.
+func (s *session) chained() {
+	s.settings, s.limited = untouched, false
+	s.runs = slices.DeleteFunc(s.runs, func(r *run) bool {
+		select {
+		case <-r.closed:
+			return true
+		default:
+			return false
+		}
+	})
+}
+
 // lock waits for the session's lock. A free lock wins over an ended context.
 func (s *session) lock(ctx context.Context) error {
 	select {
@@ -179,35 +195,51 @@ func (s *session) unlock() { s.sem <- struct{}{} }
 // exec runs SQL of the store that has no arguments. Several statements in one text take one round
 // trip, if the driver supports that.
 func (s *session) exec(ctx context.Context, query string) error {
+	_, err := s.send(ctx, query)
+	return err
+}
+
+// count is exec, and returns the number of rows of the last statement.
+func (s *session) count(ctx context.Context, query string) (int64, error) {
+	return affected(s.send(ctx, query))
+}
+
+func (s *session) send(ctx context.Context, query string) (sqldriver.Result, error) {
 	if err := s.lock(ctx); err != nil {
-		return err
+		return nil, err
 	}
 	defer s.unlock()
 	if s.lost != nil {
-		return s.lost
+		return nil, s.lost
 	}
-	return s.checkError(ctx, s.execLocked(ctx, query), false)
+	result, err := s.sendLocked(ctx, query)
+	return result, s.checkError(ctx, err, false)
 }
 
 // execLocked is exec for a caller that holds the lock. It does not call checkError.
 func (s *session) execLocked(ctx context.Context, query string) error {
+	_, err := s.sendLocked(ctx, query)
+	return err
+}
+
+func (s *session) sendLocked(ctx context.Context, query string) (sqldriver.Result, error) {
 	if err := ctx.Err(); err != nil {
-		return err
+		return nil, err
 	}
 	ctx, stop := s.watch(s.ownContext(ctx))
 	defer stop()
 	if x, ok := s.raw.(sqldriver.ExecerContext); ok {
-		_, err := x.ExecContext(ctx, query, nil)
+		result, err := x.ExecContext(ctx, query, nil)
 		if !errors.Is(err, sqldriver.ErrSkip) {
-			return err
+			return result, err
 		}
 	}
 	st, err := prepare(ctx, s.raw, query)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	_, err = stmtExec(ctx, st, nil)
-	return errors.Join(err, st.Close())
+	result, err := stmtExec(ctx, st, nil)
+	return result, errors.Join(err, st.Close())
 }
 
 // ownContext returns the context for a statement of the store. Inside a SQLite transaction it cannot
@@ -265,7 +297,7 @@ func (s *session) detectRollback(ctx context.Context, cause error) {
 		return
 	}
 	s.open = false
-	s.lost = fmt.Errorf("the database rolled the transaction returned:%w", marked(cause))
+	s.lost = fmt.Errorf("the database rolled the transaction back: %w", marked(cause))
 	if err := s.execLocked(ctx, "rollback"); err != nil {
 		s.open = true // The cleanup rolls back again, or closes the connection.
 	}

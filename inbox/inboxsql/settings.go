@@ -26,5 +26,5 @@ func (f *inForce) useHandler() string {
 	if *f = handlers; was != sessions {
 		return ""
 	}
-	return pgsql.UseHandler + ";"
+	return pgsql.Evaluate(pgsql.UseHandler) + ";"
 }

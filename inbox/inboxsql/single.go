@@ -28,14 +28,14 @@ func (d postgres) takeSingle(ctx context.Context, q querier, c *claim) ([]bool, 
 
 // rowArgs are the parameters of pgsql.Single.Claim.
 func (c *claim) rowArgs() []any {
-	var eventTime *time.Time
-	if !portableTime(c.EventTime).IsZero() {
-		// lib/pq sends nanoseconds, which the server would round. Batches truncate.
-		truncated := c.EventTime.Truncate(time.Microsecond)
-		eventTime = &truncated
+	const eventTime = 7
+	if c.args == nil {
+		c.args = sqlstore.ClaimArgs(&c.Claim, c.Retention)
+		if micros, _ := c.args[eventTime].(*int64); micros != nil {
+			c.args[eventTime] = time.UnixMicro(*micros).UTC()
+		}
 	}
-	return c.key.Args(bytesOrNull(c.Fingerprint), c.MessageID, c.Source,
-		sqlstore.Position(c.Position), eventTime, c.Worker, c.TraceID, c.Attempt, sqlstore.Retention(c.Retention))
+	return c.args
 }
 
 // checkSingle completes the entry of a new key with one query, and reports whether that
@@ -45,15 +45,19 @@ func (b *batch) checkSingle(ctx context.Context, deadline time.Time) (ok bool, e
 		return false, nil
 	}
 	c := &b.claims[0].Claim
-	query, args := b.store.single.Check(c, b.options.Order)
-	var checked pgsql.Checked
-	if err := b.s.own.QueryRowContext(ctx, query, args...).Scan(checked.Dest()...); err != nil {
+	query, args := b.store.single.Check(c, b.claims[0].rowArgs(), b.options.Order)
+	var checked *pgsql.Checked
+	err = readRows(ctx, b.s.own, query, args, func(rows sqlstore.Rows) (err error) {
+		checked, err = pgsql.ScanChecked(rows)
+		return err
+	})
+	if err != nil {
 		return false, err
 	}
 	if b.entries[0].Behind, ok = checked.Behind(c, b.options.IgnoreHorizon); ok {
 		return true, nil
 	}
-	return false, b.store.d.setLockTimeout(ctx, b.s, time.Until(deadline))
+	return false, b.store.d.limitWaits(ctx, b.s, b.until(deadline))
 }
 
 // undoSingle rolls back a run together with its claim.

@@ -8,7 +8,6 @@ import (
 	"net/url"
 	"path/filepath"
 	"strings"
-	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
@@ -169,9 +168,9 @@ func (d sqlite) open(ctx context.Context, s *session, o driver.BeginOptions) err
 	return nil
 }
 
-func (sqlite) restoreTimeouts(context.Context, querier) error { return nil }
+func (sqlite) endClaim(context.Context, querier) error { return nil }
 
-func (sqlite) setLockTimeout(context.Context, *session, time.Duration) error { return nil }
+func (sqlite) limitWaits(context.Context, *session, driver.BeginOptions) error { return nil }
 
 // commit ignores the end of ctx. It never waits for another transaction, and an interrupted COMMIT
 // would have an unknown outcome.
@@ -248,40 +247,26 @@ func fingerprintArgs(c *claim) []any {
 	return c.key.Args(sqlstore.NotNull(c.Fingerprint))
 }
 
-// rowArgs are the columns of a claim that the caller gives.
-func rowArgs(c *claim) []any {
-	return c.key.Args(bytesOrNull(c.Fingerprint), c.MessageID, c.Source, sqlstore.Position(c.Position),
-		c.eventMicros(), c.Worker, c.TraceID, c.Attempt, sqlstore.Retention(c.Retention))
-}
+func claimArgs(_ int, c *claim) []any { return sqlstore.ClaimArgs(&c.Claim, c.Retention) }
 
 func (d sqlite) take(ctx context.Context, q querier, cs []claim) ([]bool, error) {
-	return d.each(ctx, q, `
-		insert into inbox (tenant, consumer, message_key, fingerprint, message_id, source, position,
-			event_time, worker, trace_id, attempts, processed_at, expires_at)
-		values ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, {now}, {now} + $12)
-		on conflict (tenant, consumer, message_key) do nothing`, cs, func(_ int, c *claim) []any { return rowArgs(c) })
+	return d.each(ctx, q, sqlstore.InsertClaim, cs, claimArgs)
 }
 
 func (d sqlite) renew(ctx context.Context, q querier, cs []claim) ([]bool, error) {
-	return d.each(ctx, q, `
-		update inbox as i set status = 'done', fingerprint = $4, message_id = $5, source = $6, position = $7,
-			event_time = $8, worker = $9, trace_id = $10, attempts = $11, result = null, result_meta = null,
-			processed_at = {now}, expires_at = {now} + $12, lease_until = null, token = null
-		where tenant = $1 and consumer = $2 and message_key = $3 and `+sqlstore.IsExpired,
-		cs, func(_ int, c *claim) []any { return rowArgs(c) })
+	return d.each(ctx, q, sqlstore.RenewClaim, cs, claimArgs)
 }
 
 func (d sqlite) read(ctx context.Context, q querier, cs []claim) ([]*sqlstore.Row, error) {
 	rows := make([]*sqlstore.Row, len(cs))
-	err := d.eachRow(ctx, q, `select `+sqlstore.RowColumns+` from inbox as i where tenant = $1 and consumer = $2 and message_key = $3`,
-		cs, keyArgs, func(i int, row *sql.Row) error {
-			stored := new(sqlstore.Row)
-			if err := row.Scan(stored.Dest()...); err != nil {
-				return err
-			}
-			stored.MessageKey, rows[i] = cs[i].MessageKey, stored
-			return nil
-		})
+	err := d.eachRow(ctx, q, sqlstore.SelectRow, cs, keyArgs, func(i int, row *sql.Row) error {
+		stored := new(sqlstore.Row)
+		if err := row.Scan(stored.Dest()...); err != nil {
+			return err
+		}
+		stored.MessageKey, rows[i] = cs[i].MessageKey, stored
+		return nil
+	})
 	return rows, err
 }
 

@@ -47,6 +47,7 @@ type Store struct {
 	single       *pgsql.Single     // nil for SQLite
 	timeout      time.Duration
 	singleWriter bool
+	noChaining   bool
 	budget       *connbudget.Budget
 	standby      sqlstore.Standby
 	openFailed   atomic.Int64 // when the driver last failed to connect, in Unix nanoseconds
@@ -87,6 +88,12 @@ type Config struct {
 	// handler's statements, or Claim and SaveResult, which run in the caller's transaction.
 	// Default: 30 s. Negative means no limit.
 	Timeout time.Duration
+
+	// NoChaining returns the connection to the pool after each message. By default a busy worker on
+	// PostgreSQL keeps it for up to a second, and sends the next claim in the text of its COMMIT, which
+	// saves two round trips. Set it if the driver must reset the session after each message, or if
+	// message keys must not appear in logged or traced SQL. SQLite ignores it.
+	NoChaining bool
 }
 
 const defaultTimeout = 30 * time.Second
@@ -120,7 +127,7 @@ func NewWithConfig(db *sql.DB, cfg *Config) (*Store, error) {
 			return nil, err
 		}
 	}
-	s := &Store{db: db, timeout: max(c.Timeout, 0), budget: connbudget.Of(db)}
+	s := &Store{db: db, timeout: max(c.Timeout, 0), noChaining: c.NoChaining, budget: connbudget.Of(db)}
 	s.shared, s.standby.Drop = sqlstore.New(sharedPool{s}, &s.turns), s.dropIdle
 	switch c.Dialect {
 	case SQLite:
@@ -206,8 +213,8 @@ func (s *Store) check(ctx context.Context, conn *sql.Conn) error {
 
 // withTimeout limits ctx to Config.Timeout plus the allowed wait for locks.
 func (s *Store) withTimeout(ctx context.Context, lock time.Duration) (context.Context, context.CancelFunc) {
-	if s.timeout == 0 {
-		return context.WithCancel(ctx)
+	if deadline, ok := ctx.Deadline(); s.timeout == 0 || ok && time.Until(deadline) < lock+s.timeout {
+		return ctx, func() {}
 	}
 	return context.WithTimeoutCause(ctx, lock+s.timeout, errTimeout)
 }

@@ -4,7 +4,8 @@ package pgsql
 var (
 	// ReadIdentity returns the three settings of identity, and then those that SaveSession found. These
 	// are empty in a transaction that the inbox has not begun.
-	ReadIdentity = `select ` + each(`current_setting('NAME')`, identity) + `, ` + each(`coalesce(current_setting('ackafter.NAME', true), '')`, identity)
+	ReadIdentity = `select ` + each(`current_setting('NAME')`, identity) + `, ` +
+		each(`case current_setting('ackafter.claimed', true) when 'on' then current_setting('ackafter.session_NAME', true) else '' end`, identity)
 
 	// SetIdentity takes three such values and sets them until the transaction ends.
 	SetIdentity = `select ` + each(setTo("$1"), identity[:1]) + `, ` + each(setTo("$2"), identity[1:2]) + `, ` + each(setTo("$3"), identity[2:])

@@ -1,35 +1,51 @@
 // Package pgsql holds the PostgreSQL statements that both stores send around a handler.
 //
-// All state lives in transaction-local settings named ackafter.*, so the statements need
-// no round trips of their own and work behind a pooler. They rely on PostgreSQL
-// evaluating a select list from left to right.
+// The statements keep their state on the server, in settings named ackafter.*, so they need no round
+// trips of their own. They change the settings of PostgreSQL only until the transaction ends, and so work
+// behind a pooler. They rely on PostgreSQL evaluating a list of expressions from left to right.
 package pgsql
 
-import "strings"
+import (
+	"strings"
+	"time"
+)
 
 // Expressions for a select list.
 const (
 	// Durable overrules synchronous_commit = off, which could lose an acked message. All
 	// other values wait for the disk at least.
 	Durable = `case current_setting('synchronous_commit') when 'off' then set_config('synchronous_commit', 'on', true) end`
+	// BeforeCommit makes COMMIT wait for the disk and for a synchronous standby, whatever a handler has set.
+	// No timeout may end that wait, because COMMIT would still report success.
+	BeforeCommit = Durable + `,
+  case when current_setting('synchronous_standby_names') <> '' then set_config('statement_timeout', '0', true) end`
 	// Replicated is true if COMMIT waits for a standby.
 	Replicated = `current_setting('synchronous_standby_names') <> '' and current_setting('synchronous_commit') <> 'local'`
-	// RestoreTimeouts gives the handler the timeouts that SaveSession found.
-	// It evaluates to false, so it can start a chain of ORs.
-	RestoreTimeouts = `num_nulls(set_config('lock_timeout', current_setting('ackafter.lock_timeout'), true),
-  set_config('statement_timeout', current_setting('ackafter.statement_timeout'), true)) > 0`
+	// EndClaim gives the handler the timeouts that SaveSession found, and marks the transaction as the
+	// inbox's. It evaluates to false, so it can start a chain of ORs.
+	EndClaim = `num_nulls(set_config('lock_timeout', current_setting('ackafter.session_lock_timeout'), true),
+  set_config('statement_timeout', current_setting('ackafter.session_statement_timeout'), true),
+  set_config('ackafter.claimed', 'on', true)) < 0`
 )
 
-// A COMMIT waits for a standby only if its transaction has written. These templates write for one that
-// has only read, because a row that it found may not be replicated yet.
-const (
-	// AddStandbyRow and RemoveStandbyRow use the guard table, and so need no further privilege.
-	AddStandbyRow    = `insert into @inbox_guard (id) select txid_current() where ` + Replicated
-	RemoveStandbyRow = `delete from @inbox_guard where id = txid_current_if_assigned() and ` + Replicated
-	// EmitForStandby is for Citus, where a guard row would force a two-phase commit. Unlike CASE, the
-	// block needs the privilege for the function only if it calls it.
-	EmitForStandby = `do $$ begin if ` + Replicated + ` then perform pg_logical_emit_message(true, 'ackafter', ''); end if; end $$`
-)
+// Evaluate returns a statement that evaluates a list of expressions and returns no row.
+func Evaluate(list string) string { return `select where num_nulls(` + list + `) < 0` }
+
+// LimitClaim returns the expressions that limit the claim's wait for other transactions until EndClaim, and
+// how long the transaction may be idle. Both arguments are SQL for the results of Timeouts as text.
+//
+// statement_timeout limits the total wait, because lock_timeout restarts for each lock. Citus might pass
+// SET LOCAL on to the workers, where it would stay in force for the handlers.
+func LimitClaim(wait, idle string) string {
+	return `set_config('lock_timeout', ` + wait + `, true), set_config('statement_timeout', ` + wait + `, true),
+  set_config('idle_in_transaction_session_timeout', ` + idle + `, true)`
+}
+
+// Timeouts returns the values for LimitClaim in milliseconds. The wait is never 0, which means no limit.
+func Timeouts(wait, idle time.Duration) (waitMillis, idleMillis int64) {
+	const roundUp = time.Millisecond - 1
+	return max((wait + roundUp).Milliseconds(), 1), max((idle + roundUp).Milliseconds(), 0)
+}
 
 // StateReplaced is division_by_zero, which statements raise on purpose when they find
 // themselves in another transaction than the one that claimed the keys.
@@ -40,22 +56,23 @@ const StateReplaced = "22012"
 var identity = []string{"session_authorization", "role", "search_path"}
 
 var (
-	// SaveSession is a list of text expressions that record the session's settings.
-	SaveSession = each(`set_config('ackafter.NAME', current_setting('NAME'), true)`, append(identity, "lock_timeout", "statement_timeout"))
+	// SaveSession is a list of expressions that copy the session's settings. The copies outlast COMMIT, so
+	// a transaction that begins with COMMIT AND CHAIN need not make them again. Every other one must: the
+	// application may have changed the settings, and a pooler may have chosen another session.
+	SaveSession = each(`set_config('ackafter.session_NAME', current_setting('NAME'), false)`, append(identity, "lock_timeout", "statement_timeout"))
 
 	// UseSession precedes the inbox's statements after a handler has run. It switches to
 	// the settings that SaveSession found. It changes them for the session, so that a
 	// handler's SET without LOCAL does not break the next claim on this connection. If the
 	// handler has replaced the transaction, it fails with StateReplaced.
-	UseSession = `select 1 / length(current_setting('ackafter.role')), ` +
+	UseSession = Evaluate(`1 / length(current_setting('ackafter.claimed')), ` +
 		each(`set_config('ackafter.handler_NAME', current_setting('NAME'), true)`, identity) + `, ` +
-		each(`case when current_setting('NAME') <> current_setting('ackafter.NAME') then set_config('NAME', current_setting('ackafter.NAME'), false) end`, identity) + `,
-  set_config('statement_timeout', current_setting('ackafter.statement_timeout'), true)`
+		each(`case when current_setting('NAME') <> current_setting('ackafter.session_NAME') then set_config('NAME', current_setting('ackafter.session_NAME'), false) end`, identity) + `,
+  set_config('statement_timeout', current_setting('ackafter.session_statement_timeout'), true)`)
 
-	// UseHandler follows those statements and switches back until the transaction ends:
-	// the handler's deferred triggers run at COMMIT and expect its settings.
-	UseHandler = `select ` + Durable + `, ` +
-		each(`case when current_setting('NAME') <> current_setting('ackafter.handler_NAME') then set_config('NAME', current_setting('ackafter.handler_NAME'), true) end`, identity)
+	// UseHandler is the list of expressions that follows those statements. It switches back until the
+	// transaction ends: the handler's deferred triggers run at COMMIT and expect its settings.
+	UseHandler = each(`case when current_setting('NAME') <> current_setting('ackafter.handler_NAME') then set_config('NAME', current_setting('ackafter.handler_NAME'), true) end`, identity)
 )
 
 func each(expression string, names []string) string {

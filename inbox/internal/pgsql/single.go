@@ -24,8 +24,9 @@ type Single struct {
 }
 
 const (
-	claimArgs = 12
-	claimRow  = `($%d::text, $%d::text, $%d::text, $%d::bytea, $%d::text, $%d::text, $%d::bigint, $%d::timestamptz,
+	claimArgs  = 12
+	onConflict = "\non conflict (tenant, consumer, message_key) do nothing"
+	claimRow   = `($%d::text, $%d::text, $%d::text, $%d::bytea, $%d::text, $%d::text, $%d::bigint, $%d::timestamptz,
   $%d::text, $%d::text, $%d::integer, clock_timestamp() + $%d::bigint * interval '1 microsecond')`
 )
 
@@ -38,7 +39,7 @@ func claimRows(n int) string {
 		}
 		rows[i] = fmt.Sprintf(claimRow, numbers...)
 	}
-	return strings.Join(rows, ", ") + "\non conflict (tenant, consumer, message_key) do nothing"
+	return strings.Join(rows, ", ") + onConflict
 }
 
 // ClaimMany is Claim for several keys, whose arguments follow each other in args. It returns the keys that
@@ -59,13 +60,15 @@ func NewSingle(prefix string) Single {
 	key := `exists (select` + parked + `x.tenant = $1::text and x.message_key = $3::text)`
 	// With EXISTS and a few long lanes, the planner expects an early match and scans the table.
 	inLane := func(states string) string {
-		return ` or (select x.lane = $5::bytea` + parked + `x.lane >= $5::bytea and x.lane <> '' and ` + states + ` order by x.lane limit 1) is true`
+		return ` or (select x.lane = $7::bytea` + parked + `x.lane >= $7::bytea and x.lane <> '' and ` + states + ` order by x.lane limit 1) is true`
 	}
 	lane, blocked := inLane(`x.state in ('retry', 'waiting')`), inLane(`x.state = 'dead'`)
+	// The last line keeps back a horizon that cannot cover the message, see driver.Horizon.Covers.
 	check := func(found string) string {
-		return `select ` + RestoreTimeouts + ` or current_setting('transaction_isolation') in ('repeatable read', 'serializable') or ` + found + `,
-  h.source is not null, h.position, h.event_time, coalesce(h.updated_at, now())
-from (select) one left join ` + prefix + `inbox_horizons h on h.consumer = $2::text and h.source = $4::text`
+		return `select c.parked, h.source is not null, h.position, h.event_time, coalesce(h.updated_at, now())
+from (select ` + EndClaim + ` or current_setting('transaction_isolation') in ('repeatable read', 'serializable') or ` + found + ` as parked offset 0) c
+left join ` + prefix + `inbox_horizons h on h.consumer = $2::text and h.source = $4::text
+where c.parked or h.source is null or h.position >= $5::bigint or h.event_time >= coalesce($6::timestamptz, '-infinity')`
 	}
 	insert := `insert into ` + prefix + `inbox (tenant, consumer, message_key, fingerprint, message_id, source, position, event_time,
   worker, trace_id, attempts, expires_at)
@@ -76,12 +79,13 @@ values `
 	}
 }
 
-// Check returns the query that follows Claim; its row is a Checked. It has to be a
-// statement of its own, to see what was parked or purged while the claim waited. It also
-// restores the session's timeouts.
-func (s *Single) Check(c *driver.Claim, order driver.Order) (query string, args []any) {
-	partition, _ := partitions.Of(c)
-	args = append(make([]any, 0, 5), c.Tenant, c.Consumer, column.Key(c.MessageKey), partition.Source)
+// Check returns the query that follows Claim and includes EndClaim. row are the arguments of Claim. The query
+// usually returns no row: nothing then keeps the message from running. Otherwise its row is a Checked.
+//
+// It has to be a statement of its own, to see what was parked or purged while the claim waited.
+func (s *Single) Check(c *driver.Claim, row []any, order driver.Order) (query string, args []any) {
+	const tenant, consumer, key, source, position, eventTime = 0, 1, 2, 5, 6, 7
+	args = append(make([]any, 0, 7), row[tenant], row[consumer], row[key], row[source], row[position], row[eventTime])
 	switch {
 	case !order.Keep || c.Lane == "":
 		return s.checkKey, args
@@ -91,7 +95,7 @@ func (s *Single) Check(c *driver.Claim, order driver.Order) (query string, args 
 	return s.checkLane, append(args, column.Lane(c.Lane))
 }
 
-// Checked is the result of Check.
+// Checked is the row of Check. Nil stands for no row.
 type Checked struct {
 	maybeParked bool // for the key or the lane; or the snapshot is too old to tell
 	hasHorizon  bool
@@ -100,9 +104,16 @@ type Checked struct {
 	updatedAt   time.Time
 }
 
-// Dest returns the arguments for Scan.
-func (r *Checked) Dest() []any {
-	return []any{&r.maybeParked, &r.hasHorizon, &r.position, &r.eventTime, &r.updatedAt}
+// ScanChecked reads the result of Check. The caller closes rows and checks their error.
+func ScanChecked(rows interface {
+	Next() bool
+	Scan(dest ...any) error
+}) (r *Checked, err error) {
+	for err == nil && rows.Next() {
+		r = new(Checked)
+		err = rows.Scan(&r.maybeParked, &r.hasHorizon, &r.position, &r.eventTime, &r.updatedAt)
+	}
+	return r, err
 }
 
 // Behind returns inbox.Entry.Behind for c. If ok is false, the check was not enough: the
@@ -110,6 +121,8 @@ func (r *Checked) Dest() []any {
 func (r *Checked) Behind(c *driver.Claim, ignoreHorizon bool) (behind *driver.Horizon, ok bool) {
 	partition, placed := partitions.Of(c)
 	switch {
+	case r == nil:
+		return nil, true
 	case r.maybeParked:
 		return nil, false
 	case !placed || ignoreHorizon:

@@ -72,32 +72,32 @@ func (d *Dialect) IsCitus() bool { return d.citus.Load() }
 // MakeDurable returns the template that makes a PostgreSQL transaction's commit durable.
 func (d *Dialect) MakeDurable() string {
 	if d.IsCitus() {
-		return DurableWorkers
+		return durableWorkers
 	}
 	return "select " + pgsql.Durable
 }
 
 // Statements of a transaction on Citus.
 const (
-	// DurableWorkers is pgsql.Durable for the workers.
-	DurableWorkers = `{on-workers set local synchronous_commit = on}`
+	// durableWorkers is pgsql.Durable for the workers.
+	durableWorkers = `{on-workers set local synchronous_commit = on}`
 
-	// OpenGuard replaces the guard row, which would be a write on the coordinator. COMMIT runs the query
-	// of an open cursor WITH HOLD, and this one fails. CloseGuard precedes the store's own COMMIT.
-	OpenGuard  = `declare ackafter_guard cursor with hold for select ('the inbox ends this transaction, not handler ' || pg_backend_pid())::integer`
-	CloseGuard = `close ackafter_guard`
+	// openGuard replaces the guard row, which would be a write on the coordinator. COMMIT runs the query
+	// of an open cursor WITH HOLD, and this one fails. closeGuard precedes the store's own COMMIT.
+	openGuard  = `declare ackafter_guard cursor with hold for select ('the inbox ends this transaction, not handler ' || pg_backend_pid())::integer`
+	closeGuard = `close ackafter_guard`
 
 	// useTwoPhase deletes no row. A write to a Citus table on the coordinator makes Citus commit the
 	// transaction in two phases. Otherwise it commits a single worker first, and then the coordinator.
 	useTwoPhase = `delete from @inbox_guard where id = 0`
 )
 
-// KeepAtomic returns the SQL that precedes COMMIT on Citus. It runs useTwoPhase if the handler has written to
+// keepAtomic returns the SQL that precedes COMMIT on Citus. It runs useTwoPhase if the handler has written to
 // an ordinary table of the coordinator, because a crash could otherwise commit the claim without that write.
 //
 // A parked row should be deleted after the worker's commit, so that the next message of its lane sees
 // this one's writes. If a crash leaves the row, its next attempt is a replay.
-func (d *Dialect) KeepAtomic() string {
+func (d *Dialect) keepAtomic() string {
 	body := d.Expand(`begin if pg_current_xact_id_if_assigned() is not null then
   if exists (select from pg_locks as l join pg_class as c on c.oid = l.relation
     where l.pid = pg_backend_pid() and l.mode <> 'AccessShareLock' and c.relkind = 'r' and c.relname <> 'inbox_parked'

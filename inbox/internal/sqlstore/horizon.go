@@ -85,9 +85,9 @@ func (set HorizonSet) Behind(c *driver.Claim, replaced *driver.Horizon) *driver.
 	return nil
 }
 
-// CheckHorizon returns driver.Entry.Behind for a key that was claimed in the caller's transaction.
+// checkHorizon returns driver.Entry.Behind for a key that was claimed in the caller's transaction.
 // It also registers a new partition there, because the pool may have no second connection.
-func CheckHorizon(ctx context.Context, run Runner, c *driver.Claim, replaced *driver.Horizon) (*driver.Horizon, error) {
+func checkHorizon(ctx context.Context, run Runner, c *driver.Claim, replaced *driver.Horizon) (*driver.Horizon, error) {
 	p, known := partitions.Of(c)
 	if !known {
 		return nil, nil

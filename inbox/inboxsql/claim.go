@@ -1,0 +1,44 @@
+package inboxsql
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
+)
+
+// Claim claims a key in the caller's transaction, see inbox.Store. Config.Timeout does not apply, so
+// the caller limits the wait.
+//
+// On SQLite the transaction should begin as a writer, as it does with SQLiteDSN (_txlock=immediate). A
+// transaction that has read first may be unable to write. The error then also wraps inbox.ErrInFlight,
+// and the caller must restart the transaction.
+func (s *Store) Claim(ctx context.Context, tx *sql.Tx, consumer, key string, opts ...driver.ClaimOption) (driver.Entry, error) {
+	if tx == nil {
+		return driver.Entry{}, errors.New("inboxsql: claim: tx: must not be nil")
+	}
+	e, err := sqlstore.Claim(ctx, s.sql, s.runner(tx), consumer, key, opts)
+	if err != nil {
+		err = s.d.explain(ctx, tx, marked(err))
+		if s.d.lockTimedOut(err) && ctx.Err() == nil {
+			err = fmt.Errorf("%w: %w", driver.ErrInFlight, err)
+		}
+		return driver.Entry{}, fmt.Errorf("inboxsql: claim: %w", err)
+	}
+	return e, nil
+}
+
+// SaveResult stores a result with a key that was claimed in tx by Claim, see
+// inbox.Store.
+func (s *Store) SaveResult(ctx context.Context, tx *sql.Tx, consumer, key string, result []byte, opts ...driver.ClaimOption) error {
+	if tx == nil {
+		return errors.New("inboxsql: save result: tx: must not be nil")
+	}
+	if err := sqlstore.SaveResult(ctx, s.runner(tx), consumer, key, result, opts); err != nil {
+		return fmt.Errorf("inboxsql: save result: %w", s.d.explain(ctx, tx, marked(err)))
+	}
+	return nil
+}

@@ -1,0 +1,114 @@
+package inboxsql
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/column"
+	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
+)
+
+// Commit deletes the claims of unfinished entries and commits, see driver.Batch.
+func (b *batch) Commit(ctx context.Context) error {
+	_, err := b.end(ctx, func(ctx context.Context) (bool, error) { return false, b.store.d.commit(ctx, b.s) })
+	return err
+}
+
+// end settles the entries and calls commit. It releases the connection, unless commit has chained another transaction.
+func (b *batch) end(ctx context.Context, commit func(context.Context) (chained bool, err error)) (chained bool, err error) {
+	if !b.ended.CompareAndSwap(false, true) {
+		return false, fmt.Errorf("inboxsql: commit: the batch has already ended: %w", driver.ErrNotCommitted)
+	}
+	ctx, cancel := b.store.withTimeout(ctx, 0)
+	defer cancel()
+	if err = b.settle(ctx); err != nil {
+		err = fmt.Errorf("%w: %w", driver.ErrNotCommitted, err)
+	} else if !b.undone {
+		chained, err = commit(ctx)
+	}
+	if err = b.store.timedOut(ctx, err); !chained {
+		b.s.cancelRuns()
+		<-b.s.sem
+		b.cleanUp(ctx)
+	}
+	if err != nil {
+		return false, fmt.Errorf("inboxsql: commit: %w", err)
+	}
+	for _, p := range b.waiting {
+		// The rows before it may have finished while this one was still invisible.
+		b.store.turns.Note(p.Consumer, column.Lane(p.Lane))
+	}
+	return chained, nil
+}
+
+// settle writes what precedes COMMIT.
+func (b *batch) settle(ctx context.Context) error {
+	switch {
+	case b.broken != nil:
+		return b.broken
+	case b.run != nil:
+		return fmt.Errorf("the run of entry %d has not been finished", b.run.entry)
+	case b.undone:
+		return nil
+	case b.s.limited:
+		if err := b.s.exec(ctx, b.store.sql.LimitLockWaits(sqlstore.CommitLockTimeout)); err != nil {
+			return err
+		}
+	}
+	if err := b.keepHorizons(ctx); err != nil {
+		return err
+	}
+	if err := b.exec(ctx, b.skips.Statements()...); err != nil {
+		return err
+	}
+	switch {
+	case b.startLease != nil:
+		return b.exec(ctx, b.startLease...)
+	case b.resumed == nil:
+		return b.settleClaims(ctx)
+	case b.parked[0]:
+		return b.exec(ctx, b.resumed.GiveUp()...)
+	case b.done[0]:
+		return b.exec(ctx, b.resumed.Succeed(b.results[0])...)
+	}
+	return nil
+}
+
+// settleClaims releases unfinished claims, stores results, and deletes the parked rows of handled messages.
+func (b *batch) settleClaims(ctx context.Context) error {
+	d, q := b.store.d, b.s.own
+	var undone, parked, fromParked, saved []claim
+	var results [][]byte
+	for _, c := range b.claims {
+		isLeased := c.Parked.ID != 0
+		switch e := b.entries[c.entry]; {
+		case !e.Claimed():
+			if handled := e.Outcome == driver.Replay || e.Outcome == driver.Conflict; handled && isLeased && !b.parked[c.entry] {
+				fromParked = append(fromParked, c)
+			}
+		case !b.done[c.entry]:
+			undone = append(undone, c)
+		default:
+			if isLeased {
+				fromParked = append(fromParked, c)
+			}
+			if b.options.IgnoreParked {
+				parked = append(parked, c)
+			}
+			if r := b.results[c.entry]; r != nil {
+				saved, results = append(saved, c), append(results, r)
+			}
+		}
+	}
+	if err := b.releaseClaims(ctx, undone); err != nil {
+		return err
+	}
+	if err := d.save(ctx, q, saved, results); err != nil {
+		return err
+	}
+	if err := d.unlease(ctx, q, fromParked); err != nil {
+		return err
+	}
+	return d.unpark(ctx, q, parked)
+}

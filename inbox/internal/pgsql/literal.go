@@ -1,0 +1,68 @@
+package pgsql
+
+import (
+	"encoding/hex"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// AppendClaim appends Claim with its arguments as literals, because a text of several statements can have
+// no parameters. An argument is nil, a string, a []byte, an int64, an *int64 or a time.Time.
+func (s *Single) AppendClaim(sql []byte, args []any) ([]byte, error) {
+	sql = append(append(sql, s.insert...), '(')
+	for i, arg := range args {
+		if i > 0 {
+			sql = append(sql, ", "...)
+		}
+		if i == claimArgs-1 {
+			sql = append(sql, "clock_timestamp() + interval '1 microsecond' * "...)
+		}
+		var err error
+		if sql, err = appendLiteral(sql, arg); err != nil {
+			return nil, err
+		}
+	}
+	return append(sql, "::float8)"+onConflict...), nil
+}
+
+func appendLiteral(sql []byte, value any) ([]byte, error) {
+	switch v := value.(type) {
+	case nil:
+	case string:
+		return appendText(sql, v), nil
+	case []byte:
+		return appendBytes(sql, v), nil
+	case int64:
+		return appendInt(sql, v), nil
+	case *int64:
+		if v != nil {
+			return appendInt(sql, *v), nil
+		}
+	case time.Time:
+		return v.UTC().AppendFormat(sql, "'2006-01-02 15:04:05.000000Z'"), nil
+	default:
+		return nil, fmt.Errorf("a %T has no literal", value)
+	}
+	return append(sql, "null"...), nil
+}
+
+// appendText escapes nothing, because the meaning of escapes depends on the session's settings. It sends a text
+// with any special character in hex, and has the server convert it as it would convert a parameter.
+func appendText(sql []byte, text string) []byte {
+	special := func(r rune) bool { return r < ' ' || r > '~' || strings.ContainsRune(`'\$?;`, r) }
+	if strings.ContainsFunc(text, special) {
+		return append(appendBytes(append(sql, "convert_from("...), []byte(text)), ", pg_client_encoding())"...)
+	}
+	return append(append(append(sql, '\''), text...), '\'')
+}
+
+func appendBytes(sql, b []byte) []byte {
+	return append(hex.AppendEncode(append(sql, `E'\\x`...), b), '\'')
+}
+
+// appendInt quotes the number, so that it gets the type of its column without a cast.
+func appendInt(sql []byte, n int64) []byte {
+	return append(strconv.AppendInt(append(sql, '\''), n, 10), '\'')
+}
