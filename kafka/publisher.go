@@ -119,6 +119,10 @@ func (p *Publisher) check(ctx context.Context, settled bool) error {
 // after Close (ErrPublisherClosed). Every other error is a *PublishError that lists the unconfirmed
 // messages. It wraps the cause: ctx's error, ErrTooLarge, ErrForbidden, ErrNoTopic, ErrPublisherClosed or
 // the broker's error.
+//
+// An inbox drops a record that is stored late as a duplicate, but other readers and compaction see
+// it as the newest. To make that rare, Publish probes an idle connection before it writes records
+// to it.
 func (p *Publisher) Publish(ctx context.Context, messages ...*broker.Message) error {
 	ctx, end, err := p.life.Begin(ctx, p.cfg.PublishTimeout)
 	if err != nil {

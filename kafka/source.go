@@ -16,6 +16,10 @@ import (
 // Source receives messages from topics as a member of a consumer group. It implements broker.Source.
 // Create it with Open. Only one goroutine at a time may call Receive; all other methods may be called
 // concurrently.
+//
+// Message.Time is the record's timestamp, or zero for a placeholder such as -1 or 0. If the record
+// has the header ackafter-created (RFC 3339, UTC), the source takes the time from that header and
+// removes it, except on a topic with LogAppendTime.
 type Source struct {
 	brokers []string
 	name    string // of the group

@@ -79,6 +79,15 @@ type Config struct {
 	// If messages wait for half of AckTimeout, the source lowers the prefetch count to what
 	// the handlers finish in an eighth of it, and raises it again when they are faster. It
 	// does not with Lanes, where that would break the order.
+	//
+	// To lower the count, the source cancels its consumer and starts another. The broker deletes an
+	// auto-delete queue if that was its last consumer. Slow handlers cost a message one or two
+	// redeliveries, rarely three, and one more for each process that starts meanwhile.
+	//
+	// A process that starts during a stored pause takes no message. With Lanes, the probes of a paused
+	// consumer keep the whole Prefetch. The source then requeues a message every half AckTimeout until
+	// the probes reach it: at most twice with the defaults and a probe every 5 s. If probes are slower
+	// or AckTimeout is shorter, lower Prefetch.
 	Prefetch int
 
 	// AckTimeout must match the broker's consumer_timeout, which AMQP does not report. The

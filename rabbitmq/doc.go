@@ -53,4 +53,10 @@
 // On a quorum queue, Delivery.Attempt counts all deliveries. It comes from x-acquired-count
 // since RabbitMQ 4.3, and from x-delivery-count before. Classic queues do not count
 // deliveries.
+//
+// A header that the source cannot decode does not stop its message. After a field that is cut off
+// or has an unknown type, the remaining bytes go into the header ackafter-undecoded, and the source
+// logs a warning. A table or array that has such a field, or is nested more than 100 deep, arrives
+// as its bytes. The source accepts the broker's frame_max. A timestamp of 0, or another
+// placeholder, gives a zero Time.
 package rabbitmq

@@ -208,6 +208,15 @@ func (p *Publisher) alarm(b amqp.Blocking) {
 // resets the connection, which discards the bytes that are still in the socket. Concurrent calls then
 // resend their unconfirmed messages. A message can still be stored later if it had completely left this
 // host, or if it was written just before the broker reported an alarm.
+//
+// Publish probes an idle connection before it writes to it. Each retry for a full queue puts
+// another copy into the message's other queues. A message that the broker refuses for its size or
+// reply-to fails with broker.ErrRejected.
+//
+// In an outbox's message, CC and BCC are further routing keys, and a valid expiration is a whole
+// number of milliseconds from 0 to ten years. A Source drops a user id in the header table, so that
+// the login cannot be forged. Headers copied from a message of the default exchange can lack both
+// signs of a received message.
 func (p *Publisher) Publish(ctx context.Context, messages ...*broker.Message) error {
 	ctx, end, err := p.life.Begin(ctx, p.cfg.PublishTimeout)
 	if err != nil {

@@ -103,6 +103,9 @@ func OpenPublisher(ctx context.Context, queue string, cfg *PublisherConfig) (*Pu
 // lists the unconfirmed messages. It wraps the cause: ctx's error, SQS's error for a message, or
 // ErrNoQueue, ErrForbidden or ErrLogin, which are not retried. Nothing more is sent after Publish
 // returns.
+//
+// A body that is not text is sent as base64. In an outbox's message, the caller's headers get
+// attributes first, then ackafter-id, the trace context and ackafter-cause.
 func (p *Publisher) Publish(ctx context.Context, messages ...*broker.Message) error {
 	ctx, end, err := p.life.Begin(ctx, p.cfg.PublishTimeout)
 	if err != nil {
