@@ -33,7 +33,7 @@ func bill(ctx context.Context, store *inboxsql.Store, orders broker.Source, invo
 		if _, err := tx.ExecContext(ctx, `insert into charges (order_id) values ($1)`, m.MessageKey); err != nil {
 			return err
 		}
-		return box.Add(ctx, tx, outbox.Message{Destination: "invoices", Key: []byte(m.MessageKey), Body: m.Body})
+		return box.Add(ctx, tx, outbox.Message{Destination: "events", Key: []byte(m.MessageKey), Body: m.Body})
 	}
 	consumer, err := inbox.New(store, "billing", keyfunc.JSON("orderId"), charge, nil)
 	if err != nil {
@@ -44,7 +44,7 @@ func bill(ctx context.Context, store *inboxsql.Store, orders broker.Source, invo
 	relayed := make(chan error, 1)
 	go func() {
 		defer stop()
-		relayed <- box.Run(ctx, map[string]broker.Publisher{"invoices": invoices})
+		relayed <- box.Run(ctx, map[string]broker.Publisher{"events": invoices})
 	}()
 	err = consumer.Run(ctx, orders)
 	stop()

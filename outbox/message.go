@@ -73,6 +73,15 @@ type Message struct {
 	// run that share these. So it is the same if that message is handled again after a restore. It is
 	// random in any other transaction, and if the causing message has no position, id or time. A
 	// message with a derived id gets a random SQS deduplication id, which its resends keep.
+	//
+	// A derived id also depends on the consumer's name and the tenant. The earlier messages of the run
+	// include those of a savepoint that rolled back.
+	//
+	// A later event that reuses an expired key gets new ids. To tell it from a duplicate, Add uses the
+	// first of these that the causing message has: a HeaderID that is a UUID of version 7; a webhook's
+	// event id and time; a time from inbox.Config.EventTime; a position; or its id and timestamp
+	// together with its fingerprint. In the last two cases, a copy from "ackafter replay run" counts
+	// as its original.
 	ID string
 
 	// Tenant is stored with the row, so that it can be listed and erased by tenant. It is not sent.

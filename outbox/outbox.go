@@ -46,6 +46,10 @@ func New[Tx any](store driver.OutboxStore[Tx], cfg *Config) (*Outbox[Tx], error)
 // If a message is invalid or too large, Add stores none. The error then names the message and the
 // rule, wraps ErrInvalid or ErrTooLarge, and is inbox.Permanent. Any other error is the database's, and
 // tx must be rolled back. It wraps inbox.ErrNoSchema if the tables are older than version 8.
+//
+// On PostgreSQL, reading a handler's role and search_path takes one round trip per call, and that
+// role needs no grant on the outbox. In the application's own transaction, Add uses the current
+// settings.
 func (o *Outbox[Tx]) Add(ctx context.Context, tx Tx, messages ...Message) error {
 	if len(messages) == 0 {
 		return nil

@@ -53,6 +53,11 @@ func (o *Outbox[Tx]) Schedule(ctx context.Context, tx Tx, at time.Time, m Messag
 // the race with a relay is a serialization failure instead.
 //
 // An invalid tenant or id, or an empty id, is ErrInvalid and inbox.Permanent. The other errors are those of Schedule.
+//
+// A due message joins its lane even at a paused destination, and Cancel then returns false.
+//
+// Keep tx short after Cancel. Until it ends, the due messages of that lane wait, and a thousand of
+// them also hold up other lanes. On Citus, one of them does.
 func (o *Outbox[Tx]) Cancel(ctx context.Context, tx Tx, tenant, id string) (cancelled bool, err error) {
 	store, ok := o.store.(driver.Scheduler[Tx])
 	if !ok {
