@@ -76,5 +76,6 @@ func TestReadme(t *testing.T) {
 func TestPagesQuoteExamples(t *testing.T) {
 	t.Parallel()
 	testenv.RequireDocCode(t, "../docs/getting-started.md", "../examples/kafka-orders/main.go", "filter_test.go")
-	testenv.RequireDocCode(t, "../docs/telemetry.md", "../examples/shop/service.go")
+	testenv.RequireDocCode(t, "../docs/telemetry.md", "../examples/shop/service.go", "../examples/shop/topic.go")
+	testenv.RequireDocCode(t, "../docs/deploying.md", "migrations/database_test.go")
 }

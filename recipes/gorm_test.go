@@ -13,6 +13,8 @@ import (
 	"gorm.io/gorm/logger"
 
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/inboxsql"
+	"github.com/ackafter/ackafter/outbox"
 )
 
 type Charge struct {
@@ -30,7 +32,7 @@ func gormTx(ctx context.Context, db *gorm.DB, tx *sql.Tx) *gorm.DB {
 	return session
 }
 
-func openGORM(t *testing.T, b billingDB, prepare bool) (*gorm.DB, inbox.Store[*sql.Tx]) {
+func openGORM(t *testing.T, b billingDB, prepare bool) (*gorm.DB, *inboxsql.Store) {
 	t.Helper()
 	db, err := gorm.Open(postgres.Open(b.url), &gorm.Config{Logger: logger.Discard, PrepareStmt: prepare})
 	if err != nil {
@@ -83,6 +85,47 @@ func TestGORMTransactionsAndAssociations(t *testing.T) {
 			return nested.Create(&Charge{OrderID: o.ID, Fees: []Charge{{OrderID: o.ID}}}).Error
 		})
 	})
+}
+
+// createCharge commits a charge together with its outbox message.
+func createCharge(ctx context.Context, db *gorm.DB, box *outbox.Outbox[*sql.Tx], charge *Charge) error {
+	return db.WithContext(ctx).Transaction(func(session *gorm.DB) error {
+		conn := session.Statement.ConnPool
+		if prepared, ok := conn.(*gorm.PreparedStmtTX); ok {
+			conn = prepared.Tx
+		}
+		if err := session.Create(charge).Error; err != nil {
+			return err
+		}
+		return box.Add(ctx, conn.(*sql.Tx), outbox.Message{Destination: "charges", Body: []byte(charge.OrderID)})
+	})
+}
+
+func TestGORMOutbox(t *testing.T) {
+	t.Parallel()
+	for _, prepare := range []bool{false, true} {
+		t.Run(fmt.Sprint("PrepareStmt=", prepare), func(t *testing.T) {
+			t.Parallel()
+			b := newBillingDB(t)
+			db, store := openGORM(t, b, prepare)
+			box, err := outbox.New(store, nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			// The second charge fails at COMMIT, after its message was added.
+			b.exec(t, "alter table charges add unique (order_id) deferrable initially deferred")
+			if err := createCharge(t.Context(), db, box, &Charge{OrderID: "A1"}); err != nil {
+				t.Fatal(err)
+			}
+			if err := createCharge(t.Context(), db, box, &Charge{OrderID: "A1"}); err == nil || !strings.Contains(err.Error(), "23505") {
+				t.Errorf("the second charge: %v, want a unique violation", err)
+			}
+			b.requireCharges(t, map[string]int{"A1": 1})
+			if n := b.count(t, "select count(*) from inbox_outbox"); n != 1 {
+				t.Errorf("%d outbox messages, want 1", n)
+			}
+		})
+	}
 }
 
 func TestGORMMisuse(t *testing.T) {
