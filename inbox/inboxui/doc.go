@@ -7,5 +7,38 @@
 // http.StripPrefix. The pages use no JavaScript and load nothing from other servers.
 //
 // By default it changes nothing and hides message bodies, headers and results. It always shows keys,
-// tenants, lanes and error texts.
+// tenants, message ids and error texts.
+//
+// # Safety
+//
+// Actions are POST requests, and http.CrossOriginProtection refuses those from other sites. The
+// Content-Security-Policy allows no script, no frame and no other server. Pages escape control
+// characters in stored text. They show the first 16 KiB of a body, or 512 bytes of a binary one as
+// hex, and offer a parked message's body as a download.
+//
+// An action changes only the confirmed messages, and only once. It leaves out those that have
+// failed or were retried since, unless it discards a single message that is being retried.
+// It has no rate limit. Outbox
+// messages can be discarded only by selecting them. Each action logs "inboxui: action started" with
+// the attributes user and action and the selected messages, and then "inboxui: action finished" or
+// "inboxui: action failed", which add the attribute changed.
+//
+// # Links and limits
+//
+// The URL of a key's page is ?view=key&key=KEY, and that of a search is ?view=search&q=TEXT. A time
+// filter takes an age, a date, or a time as pages print it. The first 125 bytes find a key of more
+// than 512 bytes, but its steps and duplicates need the full key.
+//
+// A timeline shows the last error only until the message succeeds. Retrying a dead letter resets
+// its number of attempts, and resolving a call adds one. A conflict names its differing fields only
+// with fingerprint.JSON, Fields or Without. The charts have the limits of
+// inboxadmin.Admin.Activity, and in a large inbox they omit consumers that only call Store.Claim.
+//
+// # Load on the database
+//
+// The dashboard adds no index and no write to the handling of messages, and uses at most two
+// connections. The overview reads at most 200,000 rows for each figure, and marks a larger backlog
+// with ≥. The page of dead letters reads the newest 200,000 of a state, but a confirmation reads
+// the errors of all that it selects. The page of open calls reads all pipeline steps. For a search,
+// see inboxadmin.Admin.Search.
 package inboxui
