@@ -39,6 +39,7 @@ type Event struct {
 	// ID is the partner's id of the event. It must be the same whenever the event is
 	// sent again, and no other event may have it. An Event with no ID, but with a Reply or a
 	// ReplyHeader, is an endpoint challenge: it is answered at once and does not reach the consumer.
+	// So a Verifier that sets Reply must return an error for an event that lacks its id.
 	ID string
 
 	// Reply is the body of the 200 response, by default as text/plain. An event gets it after it was
