@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/compat"
 )
 
 // planClaims chooses the keys to claim, each at most once. A second message with the same key and
@@ -96,6 +97,21 @@ func (tx *transaction[Tx]) shouldRun(ctx context.Context, t *task) (bool, error)
 		return false, tx.seenBefore(ctx, t, e)
 	}
 	return false, &txError{stage: stageHandler, err: fmt.Errorf("inbox: the store returned a claim with the unknown outcome %q", e.Outcome)}
+}
+
+// resolveConflict turns a Conflict into a Replay if the stored row is of another delivery of
+// the same event. It returns every other entry unchanged.
+func (c *Consumer[Tx]) resolveConflict(t *task, e Entry) Entry {
+	if e.Outcome != Conflict {
+		return e
+	}
+	for sum := range compat.EquivalentFingerprints(t.message, c.cfg.Fingerprint) {
+		if bytes.Equal(sum, e.Stored.Fingerprint) {
+			e.Outcome = Replay
+			break
+		}
+	}
+	return e
 }
 
 // commitDeletesRow reports whether Commit deletes t's parked row unless it is parked again. Such a

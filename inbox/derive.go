@@ -10,6 +10,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/compat"
 	"github.com/ackafter/ackafter/inbox/internal/names"
 	"github.com/ackafter/ackafter/internal/timestamp"
 	"github.com/ackafter/ackafter/keyfunc"
@@ -60,7 +61,7 @@ func (c *Consumer[Tx]) deriveTenant(m *broker.Message, claim *driver.Claim) erro
 	if c.cfg.Tenant == nil {
 		return nil
 	}
-	tenant, err := readOrPayload(m, c.cfg.Tenant)
+	tenant, err := compat.ReadOrPayload(m, c.cfg.Tenant)
 	if err != nil {
 		return fmt.Errorf("inbox: tenant: %w", err)
 	}
@@ -84,7 +85,7 @@ func (c *Consumer[Tx]) deriveTimeAndFingerprint(m *broker.Message, claim *driver
 		claim.Fingerprint = sum[:]
 		return nil
 	}
-	if claim.Fingerprint, err = readOrPayload(m, c.cfg.Fingerprint); err != nil {
+	if claim.Fingerprint, err = compat.ReadOrPayload(m, c.cfg.Fingerprint); err != nil {
 		return fmt.Errorf("inbox: fingerprint: %w", err)
 	}
 	if len(claim.Fingerprint) > maxFingerprint {
@@ -95,13 +96,13 @@ func (c *Consumer[Tx]) deriveTimeAndFingerprint(m *broker.Message, claim *driver
 }
 
 func (c *Consumer[Tx]) messageKey(m *broker.Message) (string, error) {
-	return readOrPayload(m, func(m *broker.Message) (string, error) { return keyfunc.Derive(c.key, m) })
+	return compat.ReadOrPayload(m, func(m *broker.Message) (string, error) { return keyfunc.Derive(c.key, m) })
 }
 
 // eventTime applies Config.EventTime, which must be set. It returns the zero time for a placeholder. The
 // broker's time does not replace it: that would move the horizon past events that are still on their way.
 func (c *Consumer[Tx]) eventTime(m *broker.Message) (time.Time, error) {
-	at, err := readOrPayload(m, c.cfg.EventTime)
+	at, err := compat.ReadOrPayload(m, c.cfg.EventTime)
 	if errors.Is(err, timestamp.ErrPlaceholder) || err == nil && timestamp.IsPlaceholder(at) {
 		return time.Time{}, nil
 	}

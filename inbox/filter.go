@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/inbox/internal/compat"
 )
 
 // errFiltered is the keyErr of a message that Config.Filter has rejected.
@@ -19,7 +20,7 @@ func (c *Consumer[Tx]) applyFilter(m *broker.Message) error {
 	}
 	var accepted bool
 	err := protect(func() (err error) {
-		accepted, err = readOrPayload(m, c.cfg.Filter)
+		accepted, err = compat.ReadOrPayload(m, c.cfg.Filter)
 		return err
 	})
 	switch {

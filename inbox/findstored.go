@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/compat"
 )
 
 const (
@@ -52,7 +53,7 @@ func (c *Consumer[Tx]) findStored(ctx context.Context, t *task, fingerprints [][
 // likelyFingerprints returns t's own fingerprint, followed by the most likely equivalent ones.
 func (c *Consumer[Tx]) likelyFingerprints(t *task) [][]byte {
 	all := [][]byte{t.claim.Fingerprint}
-	for sum := range c.equivalentFingerprints(t.message) {
+	for sum := range compat.EquivalentFingerprints(t.message, c.cfg.Fingerprint) {
 		if all = append(all, sum); len(all) == maxPeeked {
 			break
 		}

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/ackafter/ackafter/inbox/internal/compat"
 	"github.com/ackafter/ackafter/internal/jsontext"
 )
 
@@ -50,7 +51,7 @@ func JSON[T, Tx any](fn func(ctx context.Context, tx Tx, m *Message, v T) error)
 		if len(m.Body) == 0 {
 			return Permanent(fmt.Errorf("inbox: decode body as %T: the message has no body", v))
 		}
-		body := cmp.Or(formPayload(&m.Message), &m.Message).Body
+		body := cmp.Or(compat.FormPayload(&m.Message), &m.Message).Body
 		if err := json.Unmarshal(jsontext.TrimBOM(body), &v); err != nil {
 			return Permanent(fmt.Errorf("inbox: decode body as %T: %w", v, withoutValue(err)))
 		}

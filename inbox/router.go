@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/inbox/internal/compat"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
@@ -34,7 +35,7 @@ func Router[Tx any](eventType keyfunc.Func, routes Routes[Tx]) Handler[Tx] {
 	routes = maps.Clone(routes)
 	reader := &typeReader{definition: eventType.Definition()}
 	return func(ctx context.Context, tx Tx, m *Message) error {
-		name, err := readOrPayload(&m.Message, eventType.Key)
+		name, err := compat.ReadOrPayload(&m.Message, eventType.Key)
 		if reader.note(m, err); err != nil {
 			name = ""
 		}
@@ -84,7 +85,7 @@ func (r Routes[Tx]) Filter(eventType keyfunc.Func) func(m *broker.Message) (bool
 		if isNil(eventType) {
 			return false, errors.New("the function that reads the event type is nil")
 		}
-		name, err := readOrPayload(m, eventType.Key)
+		name, err := compat.ReadOrPayload(m, eventType.Key)
 		switch {
 		case err == nil:
 			h, _ := r.find(name)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/compat"
 	"github.com/ackafter/ackafter/inbox/internal/crashguard"
 	"github.com/ackafter/ackafter/inbox/internal/lanes"
 )
@@ -165,4 +166,14 @@ func (t *task) parkedRow(r *parkRequest) driver.Parked {
 		p.Error += "\n" + string(panicked.Stack)
 	}
 	return p
+}
+
+// switchToPayload makes later calls of the handler get the form payload as the body, if err
+// shows that the handler expects JSON. It reports whether it switched, which it does only once.
+func (t *task) switchToPayload(err error) bool {
+	if t.payload != nil {
+		return false
+	}
+	t.payload = compat.PayloadForRetry(t.message, err)
+	return t.payload != nil
 }

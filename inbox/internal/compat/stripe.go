@@ -1,7 +1,6 @@
-package inbox
+package compat
 
 import (
-	"bytes"
 	"crypto/sha256"
 	"encoding/json"
 	"iter"
@@ -17,9 +16,6 @@ import (
 // fingerprint cannot leave it out: existing rows, and older processes on the same database,
 // use the SHA-256 of the whole body. So the consumer computes the fingerprints that the body
 // would have with other values of the counter, and compares those.
-//
-// This is here and not in package webhook because RunParked needs it too, in processes that
-// have no webhook.Handler and for rows that an older version parked.
 
 const (
 	stripeCounter = "pending_webhooks"
@@ -31,12 +27,12 @@ const (
 // withoutStripeCounter is the Config.Fingerprint that Stripe consumers used to need.
 var withoutStripeCounter = fingerprint.Must(fingerprint.Without(stripeCounter))
 
-// equivalentFingerprints yields the fingerprints that other deliveries of m's event may be
-// stored under, the most likely first. It yields none unless m is a Stripe webhook and the
-// consumer uses the default fingerprint.
-func (c *Consumer[Tx]) equivalentFingerprints(m *broker.Message) iter.Seq[[]byte] {
+// EquivalentFingerprints yields the fingerprints that other deliveries of m's event may be
+// stored under, the most likely first. It yields none unless m is a Stripe webhook and
+// configured, the consumer's Config.Fingerprint, is nil.
+func EquivalentFingerprints(m *broker.Message, configured func(*broker.Message) ([]byte, error)) iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
-		if c.cfg.Fingerprint != nil || !strings.HasPrefix(m.Source, "webhook:") {
+		if configured != nil || !strings.HasPrefix(m.Source, "webhook:") {
 			return
 		}
 		if _, signed := m.Headers.Get("stripe-signature"); !signed {
@@ -56,21 +52,6 @@ func (c *Consumer[Tx]) equivalentFingerprints(m *broker.Message) iter.Seq[[]byte
 			}
 		}
 	}
-}
-
-// resolveConflict turns a Conflict into a Replay if the stored row is of another delivery of
-// the same event. It returns every other entry unchanged.
-func (c *Consumer[Tx]) resolveConflict(t *task, e Entry) Entry {
-	if e.Outcome != Conflict {
-		return e
-	}
-	for sum := range c.equivalentFingerprints(t.message) {
-		if bytes.Equal(sum, e.Stored.Fingerprint) {
-			e.Outcome = Replay
-			break
-		}
-	}
-	return e
 }
 
 // cutMember returns the bytes before and after the value of a top-level member of a JSON object.

@@ -1,4 +1,4 @@
-package inbox
+package compat
 
 import (
 	"bytes"
@@ -16,9 +16,9 @@ import (
 // the body as received first, and the JSON only after it has failed on the form. Stored
 // bodies, and the keys and fingerprints computed from the form, stay the same.
 
-// formPayload returns a copy of m whose body is the JSON in the form field "payload". It
+// FormPayload returns a copy of m whose body is the JSON in the form field "payload". It
 // returns nil if m is not such a form.
-func formPayload(m *broker.Message) *broker.Message {
+func FormPayload(m *broker.Message) *broker.Message {
 	if !bytes.HasPrefix(m.Body, []byte("payload=")) {
 		return nil
 	}
@@ -37,36 +37,34 @@ func formPayload(m *broker.Message) *broker.Message {
 	return &decoded
 }
 
-// readOrPayload returns read(m). If that fails and m has a form payload, it reads the payload.
-func readOrPayload[T any](m *broker.Message, read func(*broker.Message) (T, error)) (T, error) {
+// ReadOrPayload returns read(m). If that fails and m has a form payload, it reads the payload.
+func ReadOrPayload[T any](m *broker.Message, read func(*broker.Message) (T, error)) (T, error) {
 	v, err := read(m)
 	if err == nil {
 		return v, nil
 	}
-	if decoded := formPayload(m); decoded != nil {
+	if decoded := FormPayload(m); decoded != nil {
 		return read(decoded)
 	}
 	return v, err
 }
 
-// switchToPayload makes later runs of the handler get the form payload as the body, if err
-// shows that the handler passed the form to encoding/json. It reports whether it switched.
-func (t *task) switchToPayload(err error) bool {
-	if t.payload != nil {
-		return false
-	}
-	decoded := formPayload(t.message)
+// PayloadForRetry returns FormPayload(m) if err, a handler's error, shows that the handler passed
+// the form to encoding/json. Otherwise it returns nil.
+func PayloadForRetry(m *broker.Message, err error) *broker.Message {
+	decoded := FormPayload(m)
 	if decoded == nil {
-		return false
+		return nil
 	}
 	var syntax *json.SyntaxError
 	if errors.As(err, &syntax) {
 		err = syntax
 	}
-	// Only the text names the character, and it survives a handler that formats with %v.
+	// The error's type is not enough. A handler that formats the error with %v drops the type.
+	// And only the text names the character, which tells the form from other invalid JSON, such
+	// as an HTML page from a service that the handler called.
 	if !strings.Contains(err.Error(), "invalid character 'p' looking for beginning of value") {
-		return false
+		return nil
 	}
-	t.payload = decoded
-	return true
+	return decoded
 }
