@@ -22,8 +22,8 @@ import (
 //	$3  the lane after which the walk resumes
 //	$4  the maximum number of steps of the walk
 //	$5  whether dead letters block their lanes
-//	$6  the hot lanes, in which this process has recently seen a change
-//	$7  1 if due lanes take precedence over hot lanes, else 0
+//	$6  the lanes that this process has recently changed
+//	$7  1 if due lanes take precedence over changed lanes, else 0
 
 // dueIfFirst returns the new next_attempt_at of row p: at for a waiting row that is the first of its
 // lane, infinity for another waiting row, and the old value for all other rows.
@@ -55,12 +55,12 @@ const (
 
 // The queries return rows of (kind, id, lane, n, wait), ordered by kind and n.
 const (
-	kindNext     = "next"     // wait is the time until the next retry is due
-	kindNoLane   = "no-lane"  // a row whose lane does not matter
-	kindNear     = "near"     // a row of a hot or due lane
-	kindBusy     = "busy"     // a hot lane whose first row is leased or can be leased
-	kindWalk     = "walk"     // a step of the walk that found a row to lease
-	kindWalkStop = "walkstop" // a step of the walk that found a row that cannot be leased
+	kindNext         = "next"           // wait is the time until the next retry is due
+	kindNoLane       = "no-lane"        // a row whose lane does not matter
+	kindChangedOrDue = "changed-or-due" // a row of a changed or due lane
+	kindBusy         = "busy"           // a changed lane whose first row is leased or can be leased
+	kindWalk         = "walk"           // a step of the walk that found a row to lease
+	kindWalkStop     = "walkstop"       // a step of the walk that found a row that cannot be leased
 
 	noWait = `cast(null as bigint)`
 
@@ -78,22 +78,22 @@ const findUnordered = `with due (id, at) as (
 union all select '` + kindNoLane + `', id, {empty}, row_number() over (order by at, id), ` + noWait + ` from due
 order by kind, n limit $2 + 1`
 
-// withNear reads the hot lanes and the lanes with a due row, alternating between the two. It follows
+// withChangedOrDue reads the changed lanes and the lanes with a due row, alternating between the two. It follows
 // each lane from its first row up to the first one that cannot run.
-var withNear = `due (lane, at) as materialized (select p.lane, ` + dueAt + ` ` + pendingInLane + andDue + ` limit ` + strconv.Itoa(turns.Due) + `),
-candidates (lane, n, hot) as (
+var withChangedOrDue = `due (lane, at) as materialized (select p.lane, ` + dueAt + ` ` + pendingInLane + andDue + ` limit ` + strconv.Itoa(turns.MaxDue) + `),
+candidates (lane, n, changed) as (
   select {unhex t.lane}, 2 * t.n + $7, 1 from {list $6 lane text} as t
   union all select lane, 2 * row_number() over (order by min(at), lane) + 1 - $7, 0 from due group by lane),
-firsts (lane, n, hot, id) as materialized (
-  select l.lane, l.n, l.hot, (` + laneRows + ` and q.lane {is-lane l.lane} order by q.lane, q.id limit 1)
-  from (select lane, min(n) as n, max(hot) as hot from candidates group by lane) as l),
-heads (lane, n, hot, id, can_run, leased) as materialized (
-  select f.lane, f.n, f.hot, p.id, ` + canRun + `, not ` + notLeased + ` from firsts as f join @inbox_parked as p on p.id = f.id
+firsts (lane, n, changed, id) as materialized (
+  select l.lane, l.n, l.changed, (` + laneRows + ` and q.lane {is-lane l.lane} order by q.lane, q.id limit 1)
+  from (select lane, min(n) as n, max(changed) as changed from candidates group by lane) as l),
+heads (lane, n, changed, id, can_run, leased) as materialized (
+  select f.lane, f.n, f.changed, p.id, ` + canRun + `, not ` + notLeased + ` from firsts as f join @inbox_parked as p on p.id = f.id
   where p.id {in select firsts.id from firsts}),
-near (lane, n, id, can_run, place) as (
+changed_or_due (lane, n, id, can_run, place) as (
   select * from (select lane, n, id, can_run, 1 from heads where can_run = 1 order by n limit $2) as h
   union all
-  select c.lane, c.n, p.id, ` + canRun + `, c.place + 1 from near as c
+  select c.lane, c.n, p.id, ` + canRun + `, c.place + 1 from changed_or_due as c
   join @inbox_parked as p on p.id = ` + nextInLane + `
   where c.can_run = 1 and c.place < $2)`
 
@@ -113,18 +113,18 @@ func withWalk(needed, inRange string) string {
 
 const selectWalk = `select case can_run when 1 then '` + kindWalk + `' else '` + kindWalkStop + `' end, id, lane, step, ` + noWait + ` from walk`
 
-// walkNeeded is true if withNear may miss a lane: rows are waiting, or more are due than it reads.
-var walkNeeded = `((select count(*) from due) >= ` + strconv.Itoa(turns.Due) + ` or exists (select 1 ` + pendingInLane + andWaiting + `))`
+// walkNeeded is true if withChangedOrDue may miss a lane: rows are waiting, or more are due than it reads.
+var walkNeeded = `((select count(*) from due) >= ` + strconv.Itoa(turns.MaxDue) + ` or exists (select 1 ` + pendingInLane + andWaiting + `))`
 
 // findOrdered keeps the order of lanes. Its walk covers the lanes after $3.
-var findOrdered = `with recursive ` + withNear + `,
+var findOrdered = `with recursive ` + withChangedOrDue + `,
 ` + withWalk(walkNeeded, `q.lane > $3`) + `
 ` + selectNext + `
 union all select '` + kindNoLane + `', id, {empty}, row_number() over (order by at, id), ` + noWait + `
   from (select p.id, ` + dueAt + ` as at ` + pendingNoLane + andDue + ` limit $2) as a
-union all select '` + kindNear + `', id, lane, row_number() over (order by n, id), ` + noWait + `
-  from (select id, lane, n from near where can_run = 1 order by n, id limit $2) as b
-union all select '` + kindBusy + `', 0, lane, n, ` + noWait + ` from heads where hot = 1 and (can_run = 1 or leased)
+union all select '` + kindChangedOrDue + `', id, lane, row_number() over (order by n, id), ` + noWait + `
+  from (select id, lane, n from changed_or_due where can_run = 1 order by n, id limit $2) as b
+union all select '` + kindBusy + `', 0, lane, n, ` + noWait + ` from heads where changed = 1 and (can_run = 1 or leased)
 union all ` + selectWalk + `
 order by kind, n`
 
@@ -140,21 +140,21 @@ type dueRows struct {
 }
 
 // findDue returns up to one row more than r.Limit of each kind, which shows whether rows are left.
-func (s *Store) findDue(ctx context.Context, r *driver.LeaseRequest, look *turns.Look) (dueRows, error) {
+func (s *Store) findDue(ctx context.Context, r *driver.LeaseRequest, q *turns.Query) (dueRows, error) {
 	limit := r.Limit + 1
 	if !r.Order.Keep {
 		found, err := s.search(ctx, statement(findUnordered, r.Consumer, limit))
 		found.Walk.Ended = true
 		return found, err
 	}
-	hot := List(look.Hot, func(lane []byte) []any { return []any{hex.EncodeToString(lane)} })
-	after, dueFirst := NotNull(look.After), 0
-	if look.DueFirst {
+	changed := List(q.Changed, func(lane []byte) []any { return []any{hex.EncodeToString(lane)} })
+	after, dueFirst := NotNull(q.After), 0
+	if q.DueFirst {
 		dueFirst = 1
 	}
-	found, err := s.search(ctx, statement(findOrdered, r.Consumer, limit, after, look.Steps, r.Order.BlockedByDead, hot, dueFirst))
-	found.Walk.Ended = found.Walk.Steps < look.Steps && len(found.Walk.Rows) < limit
-	rest := look.Rest(&found.Found)
+	found, err := s.search(ctx, statement(findOrdered, r.Consumer, limit, after, q.Steps, r.Order.BlockedByDead, changed, dueFirst))
+	found.Walk.Ended = found.Walk.Steps < q.Steps && len(found.Walk.Rows) < limit
+	rest := q.Rest(&found.Found)
 	if err != nil || rest == nil {
 		return found, err
 	}
@@ -179,9 +179,9 @@ func (s *Store) search(ctx context.Context, st Statement) (found dueRows, err er
 		case kindNext:
 			found.next = r.wait
 		case kindNoLane:
-			found.Loose = append(found.Loose, r.ID)
-		case kindNear:
-			found.Near = append(found.Near, r.Row)
+			found.NoLane = append(found.NoLane, r.ID)
+		case kindChangedOrDue:
+			found.ChangedOrDue = append(found.ChangedOrDue, r.Row)
 		case kindBusy:
 			found.Busy = append(found.Busy, r.Lane)
 		case kindWalk:

@@ -34,18 +34,18 @@ func (s *Store) Lease(ctx context.Context, r driver.LeaseRequest) (driver.Leased
 			return leased, err
 		}
 		r.Limit = min(r.Limit, maxLeased)
-		look := s.turns.Begin(r.Consumer)
-		found, err := s.findDue(ctx, &r, &look)
+		q := s.turns.Begin(r.Consumer)
+		found, err := s.findDue(ctx, &r, &q)
 		if err != nil {
-			s.turns.Failed(&look)
+			s.turns.Failed(&q)
 			return leased, err
 		}
-		rows, left, walking := s.turns.End(&look, &found.Found, r.Limit)
+		rows, left, walking := s.turns.End(&q, &found.Found, r.Limit)
 		switch leased.Next = found.next; {
 		case left:
 			leased.Next = 0
-		case walking && (leased.Next < 0 || leased.Next > turns.Pause):
-			leased.Next = turns.Pause
+		case walking && (leased.Next < 0 || leased.Next > turns.WalkInterval):
+			leased.Next = turns.WalkInterval
 		}
 		if len(rows) > 0 {
 			leased.Rows, err = s.leaseRows(ctx, &r, rows)

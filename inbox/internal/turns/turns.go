@@ -1,12 +1,15 @@
 // Package turns chooses which due parked messages a store leases. It keeps any kind of message from
-// starving, and limits the work of each call.
+// starving, and limits the work of each poll. A poll is one call of the store's Lease.
 //
 // An index finds messages without a lane by their due time. In a lane only the first message can run,
-// and those that wait have no due time. A call finds lanes in two ways:
+// and those that wait have no due time. A poll finds lanes in two ways:
 //
-//   - Near lanes have a due message, or are hot: this process has recently seen them change.
-//   - The walk visits all lanes with messages, a part of them in each call. It finds the rest, such
-//     as a waiting message whose predecessor was finished by a process that then died.
+//   - It looks up the lanes that have a due message, and those that this process has recently changed.
+//   - The walk visits all lanes with messages, some in each poll, and keeps a cursor. It finds the rest,
+//     such as a waiting message whose predecessor was finished by a process that then died.
+//
+// The walk alone would be too slow. It reads at most maxSteps rows and then waits for WalkInterval, so
+// among 100,000 delayed lanes a due message could wait for 100 seconds.
 package turns
 
 import (
@@ -17,19 +20,19 @@ import (
 )
 
 const (
-	// Due is how many messages of lanes that are due one call looks at. When there are
-	// so many, there may be more, and the walk is needed.
-	Due = 100
-	// Pause is the time until a walk goes on that has not come to its end.
-	Pause = time.Second
+	// MaxDue is how many due messages in lanes one poll reads. A poll that finds this many
+	// may have missed others, so it also walks.
+	MaxDue = 100
+	// WalkInterval is the longest wait for the next poll while a walk is unfinished.
+	WalkInterval = time.Second
 
-	maxSteps = 1000 // of the walk in one call: looks into an index
-	minSteps = 10   // when calls fail, as they do when the database is slow
-	maxLooks = 50   // hot lanes that one call looks at
-	maxHot   = 1000 // hot lanes of a consumer; the walk finds what is left out
+	maxSteps          = 1000 // index lookups of the walk in one poll
+	minSteps          = 10   // Failed lowers the steps no further
+	maxChangedPerPoll = 50   // changed lanes that one poll checks
+	maxChanged        = 1000 // changed lanes kept per consumer; the walk finds the others
 )
 
-// Turns is what a store remembers of its calls. The zero value is ready. All methods
+// Turns is what a store remembers between polls. The zero value is ready. All methods
 // may be called concurrently.
 type Turns struct {
 	mu        sync.Mutex
@@ -37,17 +40,17 @@ type Turns struct {
 }
 
 type consumer struct {
-	calls int
-	after []byte // the lane after which the walk goes on
-	steps int
-	hot   *list.List // of *hotLane, the longest not looked at first
-	lanes map[string]*list.Element
-	notes int
+	polls   int
+	after   []byte // the cursor: the walk resumes after this lane
+	steps   int
+	changed *list.List // of *changedLane, in the order in which polls will check them
+	lanes   map[string]*list.Element
+	changes int // counts the calls of markChanged
 }
 
-type hotLane struct {
-	lane string
-	note int
+type changedLane struct {
+	lane       string
+	lastChange int // consumer.changes after the lane's latest change
 }
 
 // Row is a message that can be leased. Lane is empty for none.
@@ -56,24 +59,25 @@ type Row struct {
 	Lane []byte
 }
 
-// Look is what one call has to look at.
-type Look struct {
-	Hot      [][]byte // lanes to look at
-	DueFirst bool     // lanes that are due come before the hot ones
-	After    []byte   // the walk's: the lane that it begins after; empty at the first one
-	Steps    int      // of the walk, at most
+// Query tells the store what to read in one poll.
+type Query struct {
+	Changed  [][]byte // the changed lanes to check
+	DueFirst bool     // due lanes take precedence over changed ones
+	After    []byte   // the walk resumes after this lane; empty starts it at the first lane
+	Steps    int      // the maximum number of steps of the walk
 
 	consumer string
-	notes    int // as they were
-	calls    int
+	changes  int // consumer.changes when the poll began
+	polls    int
 }
 
-// Found is what a call has found: of each kind up to one more than its limit.
+// Found is the result of a Query. Each kind has up to one row more than the poll's limit, which
+// shows whether rows are left.
 type Found struct {
-	Loose []int64  // without a lane
-	Near  []Row    // of the hot and the due lanes, lane by lane, each in its order
-	Busy  [][]byte // the hot lanes whose first message can be leased, or is leased
-	Walk  Walk
+	NoLane       []int64  // the ids of rows without a lane
+	ChangedOrDue []Row    // the rows of changed and due lanes, lane by lane, each in its order
+	Busy         [][]byte // the changed lanes whose first message can be leased, or is leased
+	Walk         Walk
 }
 
 // Walk is what the walk has found.
@@ -84,31 +88,30 @@ type Walk struct {
 	Ended bool   // it came to the last lane, or was not needed
 }
 
-// Begin begins a call.
-func (t *Turns) Begin(name string) Look {
+// Begin starts a poll for the named consumer. The store runs the query, and then polls End or Failed.
+func (t *Turns) Begin(name string) Query {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	c := t.of(name)
-	c.calls++
-	l := Look{consumer: name, After: c.after, Steps: c.steps, notes: c.notes, calls: c.calls, DueFirst: c.calls&1 == 0}
-	for e := c.hot.Front(); e != nil && len(l.Hot) < maxLooks; e = e.Next() {
-		l.Hot = append(l.Hot, []byte(e.Value.(*hotLane).lane))
+	c.polls++
+	q := Query{consumer: name, After: c.after, Steps: c.steps, changes: c.changes, polls: c.polls, DueFirst: c.polls&1 == 0}
+	for e := c.changed.Front(); e != nil && len(q.Changed) < maxChangedPerPoll; e = e.Next() {
+		q.Changed = append(q.Changed, []byte(e.Value.(*changedLane).lane))
 	}
-	return l
+	return q
 }
 
-// Rest returns what is left of the look after a walk that began in the middle and came
-// to the last lane: the lanes up to where it began. It returns nil when there is
-// nothing to do.
-func (l *Look) Rest(f *Found) *Look {
+// Rest returns the query that wraps a walk around to the first lane. It returns nil unless the
+// walk began in the middle, reached the last lane and has steps left.
+func (q *Query) Rest(f *Found) *Query {
 	w := &f.Walk
-	if len(l.After) == 0 || !w.Ended || w.Steps >= l.Steps {
+	if len(q.After) == 0 || !w.Ended || w.Steps >= q.Steps {
 		return nil
 	}
-	return &Look{Steps: l.Steps - w.Steps}
+	return &Query{Steps: q.Steps - w.Steps}
 }
 
-// Join adds the rest of a walk.
+// Join appends the result of the query that Rest returned.
 func (w *Walk) Join(rest *Walk) {
 	w.Rows, w.Ended = append(w.Rows, rest.Rows...), rest.Ended
 	w.Steps += rest.Steps
@@ -117,11 +120,11 @@ func (w *Walk) Join(rest *Walk) {
 	}
 }
 
-// of returns what is known of a consumer. t.mu is held.
+// of returns a consumer's state, which it creates on first use. The caller holds t.mu.
 func (t *Turns) of(name string) *consumer {
 	c := t.consumers[name]
 	if c == nil {
-		c = &consumer{steps: maxSteps, hot: list.New(), lanes: map[string]*list.Element{}}
+		c = &consumer{steps: maxSteps, changed: list.New(), lanes: map[string]*list.Element{}}
 		if t.consumers == nil {
 			t.consumers = map[string]*consumer{}
 		}
@@ -130,89 +133,91 @@ func (t *Turns) of(name string) *consumer {
 	return c
 }
 
-// Failed ends a call that has failed: the next one does less, from the same place on.
-func (t *Turns) Failed(l *Look) {
+// Failed ends a poll whose query failed. The database may be slow, so the next poll walks half as
+// many steps, from the same cursor.
+func (t *Turns) Failed(q *Query) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	c := t.of(l.consumer)
+	c := t.of(q.consumer)
 	c.steps = max(c.steps/2, minSteps)
 }
 
-// Note makes a lane hot: something has happened in it that may let a message go on.
+// Note makes a poll check this lane without waiting for the walk. That is the next poll, unless
+// many lanes have changed. A store polls it after a commit that may have unblocked the lane.
 func (t *Turns) Note(name string, lane []byte) {
 	if len(lane) == 0 {
 		return
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.of(name).note(string(lane))
+	t.of(name).markChanged(string(lane))
 }
 
-func (c *consumer) note(lane string) {
-	c.notes++
+func (c *consumer) markChanged(lane string) {
+	c.changes++
 	if e := c.lanes[lane]; e != nil {
-		e.Value.(*hotLane).note = c.notes
-		c.hot.MoveToBack(e)
+		e.Value.(*changedLane).lastChange = c.changes
+		c.changed.MoveToBack(e)
 		return
 	}
-	c.lanes[lane] = c.hot.PushBack(&hotLane{lane, c.notes})
-	if c.hot.Len() > maxHot {
-		c.forget(c.hot.Front())
+	c.lanes[lane] = c.changed.PushBack(&changedLane{lane, c.changes})
+	if c.changed.Len() > maxChanged {
+		c.forget(c.changed.Front())
 	}
 }
 
 func (c *consumer) forget(e *list.Element) {
-	delete(c.lanes, e.Value.(*hotLane).lane)
-	c.hot.Remove(e)
+	delete(c.lanes, e.Value.(*changedLane).lane)
+	c.changed.Remove(e)
 }
 
-// End ends a call: it returns the rows to lease, at most limit, whether some that were
-// found are left out, and whether the walk has to go on.
-func (t *Turns) End(l *Look, f *Found, limit int) (rows []Row, left, walking bool) {
+// End ends a poll and moves the cursor. It returns at most limit rows to lease, whether it left out
+// rows that the poll found, and whether the walk is unfinished.
+func (t *Turns) End(q *Query, f *Found, limit int) (rows []Row, left, walking bool) {
 	known := map[string]bool{}
-	for _, r := range f.Near {
+	for _, r := range f.ChangedOrDue {
 		known[string(r.Lane)] = true
 	}
-	far := slices.DeleteFunc(slices.Clone(f.Walk.Rows), func(r Row) bool { return known[string(r.Lane)] })
-	loose, laned := share(limit, len(f.Loose), len(f.Near)+len(far), l.calls&1 == 0)
-	nNear, nFar := share(laned, len(f.Near), len(far), l.calls&2 == 0)
-	for _, id := range f.Loose[:loose] {
+	walked := slices.DeleteFunc(slices.Clone(f.Walk.Rows), func(r Row) bool { return known[string(r.Lane)] })
+	nNoLane, nInLane := share(limit, len(f.NoLane), len(f.ChangedOrDue)+len(walked), q.polls&1 == 0)
+	nChangedOrDue, nWalked := share(nInLane, len(f.ChangedOrDue), len(walked), q.polls&2 == 0)
+	for _, id := range f.NoLane[:nNoLane] {
 		rows = append(rows, Row{ID: id, Lane: []byte{}})
 	}
-	rows = append(append(rows, f.Near[:nNear]...), far[:nFar]...)
+	rows = append(append(rows, f.ChangedOrDue[:nChangedOrDue]...), walked[:nWalked]...)
 
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	c := t.of(l.consumer)
+	c := t.of(q.consumer)
 	c.steps = min(c.steps*2, maxSteps)
 	switch {
-	case nFar == len(far) && f.Walk.Ended:
+	case nWalked == len(walked) && f.Walk.Ended:
 		c.after = nil
-	case nFar == len(far):
+	case nWalked == len(walked):
 		c.after, walking = f.Walk.Last, true
-	case nFar > 0:
-		c.after = far[nFar-1].Lane
+	case nWalked > 0:
+		c.after = walked[nWalked-1].Lane
 	}
 	busy := map[string]bool{}
 	for _, lane := range f.Busy {
 		busy[string(lane)] = true
 	}
-	for _, lane := range l.Hot {
+	for _, lane := range q.Changed {
 		e := c.lanes[string(lane)]
 		switch {
-		case e == nil || e.Value.(*hotLane).note > l.notes: // Something has happened meanwhile.
+		case e == nil || e.Value.(*changedLane).lastChange > q.changes: // The query may have missed a change during the poll.
 		case busy[string(lane)]:
-			c.hot.MoveToBack(e)
+			c.changed.MoveToBack(e)
 		default:
 			c.forget(e)
 		}
 	}
 	for _, r := range rows {
 		if len(r.Lane) > 0 {
-			c.note(string(r.Lane))
+			c.markChanged(string(r.Lane))
 		}
 	}
-	return rows, len(rows) < len(f.Loose)+len(f.Near)+len(far), walking
+	return rows, len(rows) < len(f.NoLane)+len(f.ChangedOrDue)+len(walked), walking
 }
 
 // share divides a limit between two kinds of rows, of which there are a and b: each

@@ -30,12 +30,12 @@ func TestEveryKindHasItsShare(t *testing.T) {
 		var s turns.Turns
 		seen := map[int64]int{}
 		for range 8 {
-			look := s.Begin("c")
+			q := s.Begin("c")
 			found := turns.Found{
-				Loose: []int64{1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1},
-				Near:  rows("n", 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2), Walk: turns.Walk{Rows: rows("w", 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3)},
+				NoLane:       []int64{1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1},
+				ChangedOrDue: rows("n", 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2), Walk: turns.Walk{Rows: rows("w", 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3)},
 			}
-			got, left, _ := s.End(&look, &found, limit)
+			got, left, _ := s.End(&q, &found, limit)
 			if len(got) != limit || !left {
 				t.Errorf("limit %d: %d rows, left %v", limit, len(got), left)
 			}
@@ -48,8 +48,8 @@ func TestEveryKindHasItsShare(t *testing.T) {
 		}
 	}
 	var s turns.Turns
-	look := s.Begin("c")
-	got, left, walking := s.End(&look, &turns.Found{Loose: []int64{1}, Near: rows("n", 2, 3), Walk: turns.Walk{Rows: append(rows("n", 2), rows("w", 4)...), Ended: true}}, 4)
+	q := s.Begin("c")
+	got, left, walking := s.End(&q, &turns.Found{NoLane: []int64{1}, ChangedOrDue: rows("n", 2, 3), Walk: turns.Walk{Rows: append(rows("n", 2), rows("w", 4)...), Ended: true}}, 4)
 	if left || walking || !slices.Equal(ids(got), []int64{1, 2, 3, 4}) {
 		t.Errorf("%v, left %v, walking %v", ids(got), left, walking)
 	}
@@ -62,15 +62,15 @@ func TestWalkGoesOn(t *testing.T) {
 	var s turns.Turns
 	step := func(after string, w turns.Walk, limit int) (walking bool) {
 		t.Helper()
-		look := s.Begin("c")
-		if string(look.After) != after {
-			t.Errorf("the walk begins after %q, want %q", look.After, after)
+		q := s.Begin("c")
+		if string(q.After) != after {
+			t.Errorf("the walk begins after %q, want %q", q.After, after)
 		}
-		_, _, walking = s.End(&look, &turns.Found{Walk: w}, limit)
+		_, _, walking = s.End(&q, &turns.Found{Walk: w}, limit)
 		return walking
 	}
 	if !step("", turns.Walk{Steps: 1000, Last: []byte("d")}, 2) {
-		t.Error("the walk has not ended, and nobody says so")
+		t.Error("the walk has not ended, but End does not report that")
 	}
 	failed := s.Begin("c")
 	s.Failed(&failed)
@@ -82,9 +82,9 @@ func TestWalkGoesOn(t *testing.T) {
 		t.Errorf("%d steps after a failure", slower.Steps)
 	}
 	for range 20 {
-		look := s.Begin("c")
-		if s.Failed(&look); look.Steps < 10 {
-			t.Errorf("%d steps", look.Steps)
+		q := s.Begin("c")
+		if s.Failed(&q); q.Steps < 10 {
+			t.Errorf("%d steps", q.Steps)
 		}
 	}
 	step("d", turns.Walk{Rows: slices.Concat(rows("e", 1), rows("f", 2), rows("g", 3)), Last: []byte("g")}, 2)
@@ -92,17 +92,17 @@ func TestWalkGoesOn(t *testing.T) {
 		t.Error("the walk goes on after its end")
 	}
 	step("", turns.Walk{Ended: true}, 2)
-	if look := s.Begin("other"); len(look.After) != 0 || look.Steps != 1000 {
-		t.Errorf("another consumer: %+v", look)
+	if q := s.Begin("other"); len(q.After) != 0 || q.Steps != 1000 {
+		t.Errorf("another consumer: %+v", q)
 	}
 }
 
 func TestRestOfAWalk(t *testing.T) {
 	t.Parallel()
-	look := turns.Look{After: []byte("d"), Steps: 100}
+	q := turns.Query{After: []byte("d"), Steps: 100}
 	ended := turns.Found{Walk: turns.Walk{Steps: 40, Ended: true, Last: []byte("z")}}
-	rest := look.Rest(&ended)
-	if rest == nil || rest.Steps != 60 || len(rest.Hot) != 0 {
+	rest := q.Rest(&ended)
+	if rest == nil || rest.Steps != 60 || len(rest.Changed) != 0 {
 		t.Fatalf("rest: %+v", rest)
 	}
 	ended.Walk.Join(&turns.Walk{Rows: rows("a", 1), Steps: 60, Last: []byte("b")})
@@ -113,58 +113,58 @@ func TestRestOfAWalk(t *testing.T) {
 		after string
 		walk  turns.Walk
 	}{{"", turns.Walk{Ended: true}}, {"d", turns.Walk{Steps: 40}}, {"d", turns.Walk{Ended: true, Steps: 100}}} {
-		l := turns.Look{After: []byte(c.after), Steps: 100}
+		l := turns.Query{After: []byte(c.after), Steps: 100}
 		if rest := l.Rest(&turns.Found{Walk: c.walk}); rest != nil {
 			t.Errorf("%+v: rest %+v", c, rest)
 		}
 	}
 }
 
-// Lanes from which rows are leased, and those that somebody notes, are looked at until
-// nothing of theirs can go on; one that is noted during the call stays.
-func TestHotLanes(t *testing.T) {
+// Polls check a lane that has changed, or had rows leased, until none of its rows can run.
+// A lane that changes during a poll stays on the list.
+func TestChangedLanes(t *testing.T) {
 	t.Parallel()
 	var s turns.Turns
-	hot := func() (lanes []string) {
-		look := s.Begin("c")
-		for _, lane := range look.Hot {
+	changed := func() (lanes []string) {
+		q := s.Begin("c")
+		for _, lane := range q.Changed {
 			lanes = append(lanes, string(lane))
 		}
 		return lanes
 	}
 	end := func(f turns.Found, during string) {
-		look := s.Begin("c")
+		q := s.Begin("c")
 		s.Note("c", []byte(during))
 		f.Walk.Ended = true
-		s.End(&look, &f, 10)
+		s.End(&q, &f, 10)
 	}
-	end(turns.Found{Loose: []int64{1}, Near: rows("a", 2, 3), Walk: turns.Walk{Rows: rows("b", 4)}}, "")
+	end(turns.Found{NoLane: []int64{1}, ChangedOrDue: rows("a", 2, 3), Walk: turns.Walk{Rows: rows("b", 4)}}, "")
 	s.Note("c", nil)
 	s.Note("c", []byte("x"))
-	if got := hot(); !slices.Equal(got, []string{"a", "b", "x"}) {
-		t.Errorf("hot: %q", got)
+	if got := changed(); !slices.Equal(got, []string{"a", "b", "x"}) {
+		t.Errorf("changed: %q", got)
 	}
 	end(turns.Found{Busy: [][]byte{[]byte("a")}}, "x")
-	if got := hot(); !slices.Equal(got, []string{"x", "a"}) {
-		t.Errorf("hot: %q", got)
+	if got := changed(); !slices.Equal(got, []string{"x", "a"}) {
+		t.Errorf("changed: %q", got)
 	}
 	end(turns.Found{}, "")
-	if got := hot(); len(got) != 0 {
-		t.Errorf("hot: %q", got)
+	if got := changed(); len(got) != 0 {
+		t.Errorf("changed: %q", got)
 	}
 	for i := range 1500 {
 		s.Note("c", []byte(fmt.Sprint(i)))
 	}
 	seen := map[string]bool{}
 	for range 100 {
-		look := s.Begin("c")
-		if len(look.Hot) > 50 {
-			t.Fatalf("%d lanes in one look", len(look.Hot))
+		q := s.Begin("c")
+		if len(q.Changed) > 50 {
+			t.Fatalf("%d lanes in one query", len(q.Changed))
 		}
-		for _, lane := range look.Hot {
+		for _, lane := range q.Changed {
 			seen[string(lane)] = true
 		}
-		s.End(&look, &turns.Found{Busy: look.Hot, Walk: turns.Walk{Ended: true}}, 10)
+		s.End(&q, &turns.Found{Busy: q.Changed, Walk: turns.Walk{Ended: true}}, 10)
 	}
 	if len(seen) != 1000 || !seen["1499"] {
 		t.Errorf("%d lanes came to their turn, want the last 1000", len(seen))
