@@ -7,42 +7,43 @@ import (
 )
 
 const (
-	// maxFirst is the size beyond which the first response on a connection is
-	// taken for nonsense.
+	// maxFirst is the largest plausible size of the first response on a connection.
 	maxFirst = 1 << 20
 	// firstHead is the size and the correlation id of a response.
 	firstHead = 8
 	sizeHead  = 4
 )
 
-// guarded is a connection on which no response is handed out whose size makes no
-// sense, nor a first one that is not to the first request. The library trusts
-// them: what it makes of the bytes of another kind of server takes gigabytes and
-// minutes, or is a panic. It is read by one goroutine at a time, and written to by
-// one.
-type guarded struct {
+// checkedConn rejects a response with an implausible length. It also rejects a first response
+// whose correlation id is not that of the first request. kafka-go trusts what it reads, so the
+// bytes of another kind of server can make it allocate gigabytes, work for minutes or panic.
+//
+// One goroutine at a time may read, and one may write.
+type checkedConn struct {
 	net.Conn
 	request  [12]byte // the head of the first request; its last part is the correlation id
-	written  int      // bytes of it
-	answered bool     // the first response has begun well
+	written  int      // how many bytes of request are filled
+	answered bool     // the head of the first response was valid
 
-	head []byte // of the response that begins
-	left int    // bytes of the response behind it
+	head []byte // the part of the next response's head that has arrived
+	left int    // unread bytes of the current response
 	err  error
 }
 
-func guard(nc net.Conn) net.Conn { return &guarded{Conn: nc, head: make([]byte, 0, firstHead)} }
+func newCheckedConn(nc net.Conn) net.Conn {
+	return &checkedConn{Conn: nc, head: make([]byte, 0, firstHead)}
+}
 
 // Write implements net.Conn.
-func (c *guarded) Write(b []byte) (int, error) {
+func (c *checkedConn) Write(b []byte) (int, error) {
 	if c.written < len(c.request) {
 		c.written += copy(c.request[c.written:], b)
 	}
 	return c.Conn.Write(b)
 }
 
-// Read implements net.Conn. What comes together with a bad head is not handed out.
-func (c *guarded) Read(b []byte) (int, error) {
+// Read implements net.Conn. It drops all bytes of a read that contains an invalid head.
+func (c *checkedConn) Read(b []byte) (int, error) {
 	if c.err != nil {
 		return 0, c.err
 	}
@@ -62,7 +63,7 @@ func (c *guarded) Read(b []byte) (int, error) {
 		c.head = append(c.head, rest[:more]...)
 		rest = rest[more:]
 		if len(c.head) == want {
-			if c.err = c.judge(); c.err != nil {
+			if c.err = c.checkHead(); c.err != nil {
 				return 0, c.err
 			}
 		}
@@ -70,9 +71,9 @@ func (c *guarded) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// judge looks at what there is of a head, and begins with what is behind it when
-// it is complete.
-func (c *guarded) judge() error {
+// checkHead validates the part of the head that has arrived. Once the head is complete, it
+// sets c.left, so that Read passes the body through.
+func (c *checkedConn) checkHead() error {
 	size := int32(binary.BigEndian.Uint32(c.head))
 	least, most := 0, maxResponse
 	if !c.answered {

@@ -75,12 +75,12 @@ type pieces struct {
 func (p pieces) Read(b []byte) (int, error)  { return p.from.Read(b[:min(1, len(b))]) }
 func (p pieces) Write(b []byte) (int, error) { return len(b), nil }
 
-func TestGuardFollowsResponses(t *testing.T) {
+func TestCheckedConnFollowsResponses(t *testing.T) {
 	t.Parallel()
 	const request = "\x00\x00\x00\x0a\x00\x12\x00\x00\x00\x00\x00\x07\x00\x00"
 	const good = "\x00\x00\x00\x06\x00\x00\x00\x07ab" + "\x00\x00\x00\x00" + "\x00\x20\x00\x00" // a later one may be of 2 MiB
 	for name, says := range map[string]string{"good": good, "bad": good + strings.Repeat("x", 2<<20) + "\xff\xff\xff\xff"} {
-		c := guard(pieces{from: strings.NewReader(says)})
+		c := newCheckedConn(pieces{from: strings.NewReader(says)})
 		if _, err := io.WriteString(c, request[:9]); err != nil {
 			t.Fatal(err)
 		}
