@@ -2,10 +2,15 @@ package wire_test
 
 import (
 	"bytes"
+	"context"
 	"encoding/binary"
 	"net"
+	"sync/atomic"
 	"testing"
+	"time"
 
+	kafkago "github.com/segmentio/kafka-go"
+	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/ackafter/ackafter/internal/kafka/wire"
@@ -68,6 +73,59 @@ func TestGroupConn(t *testing.T) {
 		if !bytes.Equal(in, kept) {
 			t.Fatal("the caller's bytes were changed")
 		}
+	}
+}
+
+// GroupConn corrects only the request versions that it knows. Here kafka-go writes the requests,
+// so that make test-newest fails if a new release of it gets past the corrections.
+func TestGroupConnCorrectsKafkaGo(t *testing.T) {
+	t.Parallel()
+	cluster, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(1, "orders"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer cluster.Close()
+	var sawMetadata, sawSubscription atomic.Bool
+	cluster.Control(func(request kmsg.Request) (kmsg.Response, error, bool) {
+		switch r := request.(type) {
+		case *kmsg.MetadataRequest:
+			sawMetadata.Store(true)
+			if r.Version < 4 || r.AllowAutoTopicCreation { // Earlier versions cannot forbid it.
+				t.Errorf("Metadata v%d allows the broker to create topics", r.Version)
+			}
+		case *kmsg.JoinGroupRequest:
+			for _, p := range r.Protocols {
+				sawSubscription.Store(true)
+				var subscription kmsg.ConsumerMemberMetadata
+				if err := subscription.ReadFrom(p.Metadata); err != nil || !bytes.Equal(subscription.AppendTo(nil), p.Metadata) {
+					t.Errorf("JoinGroup v%d: the fields of subscription %x do not match its version: %v", r.Version, p.Metadata, err)
+				}
+			}
+		}
+		return nil, nil, false
+	})
+	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
+		nc, err := new(net.Dialer).DialContext(ctx, network, address)
+		if err != nil {
+			return nil, err
+		}
+		return wire.GroupConn(nc), nil
+	}
+	group, err := kafkago.NewConsumerGroup(kafkago.ConsumerGroupConfig{
+		ID: "billing", Brokers: cluster.ListenAddrs(), Topics: []string{"orders"},
+		Dialer: &kafkago.Dialer{ClientID: "test", DialFunc: dial}, Timeout: time.Minute,
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer group.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	if _, err := group.Next(ctx); err != nil {
+		t.Fatal(err)
+	}
+	if !sawMetadata.Load() || !sawSubscription.Load() {
+		t.Errorf("the broker saw Metadata: %v, a subscription: %v; want both", sawMetadata.Load(), sawSubscription.Load())
 	}
 }
 
