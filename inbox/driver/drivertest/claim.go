@@ -24,7 +24,7 @@ func claimRules[Tx any]() []storeRule[Tx] {
 		{name: "scopes", run: scopes[Tx]},
 		{name: "no claims", run: noClaims[Tx]},
 		{name: "long keys", run: longKeys[Tx]},
-		{name: "odd texts", run: oddTexts[Tx]},
+		{name: "invalid metadata does not fail a claim", run: oddTexts[Tx]},
 		{name: "retention", run: retention[Tx]},
 		{name: "results", run: results[Tx]},
 		{name: "large batch", run: largeBatch[Tx]},

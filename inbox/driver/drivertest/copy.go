@@ -12,12 +12,12 @@ import (
 // copyRules are the rules of driver.Copier, see StoreHarness.Copying.
 func copyRules[Tx any]() []storeRule[Tx] {
 	return []storeRule[Tx]{
-		{name: "copies are wanted with the dead letter", run: copyWanted[Tx]},
-		{name: "copies are leased to one", levels: true, run: copyLeasedToOne[Tx]},
+		{name: "dead letter parked with Copy needs a copy", run: copyWanted[Tx]},
+		{name: "each copy is leased to one caller", levels: true, run: copyLeasedToOne[Tx]},
 		{name: "copy lease runs out", run: copyLeaseRunsOut[Tx]},
 		{name: "copies ended and postponed", run: copyEnded[Tx]},
 		{name: "copies in order and within limits", run: copyOrder[Tx]},
-		{name: "copy of a message that was seen to", run: copyAfterOperator[Tx]},
+		{name: "no copy after a retry, discard or purge", run: copyAfterOperator[Tx]},
 		{name: "copy of a message that died again", run: copyDiedAgain[Tx]},
 		{name: "copy of a row that is locked", run: copyLocked[Tx]},
 	}
@@ -85,7 +85,7 @@ func (s *storeSuite[Tx]) wantCopy(key string, wanted, made bool) {
 	}
 	rows, err := s.inspector().ListParked(s.ctx, driver.ParkedFilter{MessageKey: key})
 	if err != nil || len(rows) != 1 || !rows[0].CopyAt.Equal(r.CopyAt) || !rows[0].CopiedAt.Equal(r.CopiedAt) {
-		s.Errorf("%s: ListParked says something else than GetParked: %+v, %v", key, rows, err)
+		s.Errorf("%s: ListParked and GetParked differ: %+v, %v", key, rows, err)
 	}
 }
 
@@ -331,7 +331,7 @@ func copyDiedAgain[Tx any](s *storeSuite[Tx]) {
 func copyLocked[Tx any](s *storeSuite[Tx]) {
 	s.copier()
 	if s.h.OneWriter {
-		s.Skip("one writer at a time: nobody can lease while another transaction is open")
+		s.Skip("the database has one writer: leasing waits for any open transaction")
 	}
 	s.parkAll(copied("k1", ""), copied("k2", ""))
 	b := s.begin(claim("k1"), claim("new")) // Counting the duplicate locks the row.

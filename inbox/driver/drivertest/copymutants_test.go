@@ -52,9 +52,9 @@ func copyMutants() map[string]mutant {
 		return mutantStore{copy: copyMutant{postpone: do}}
 	}
 	return map[string]mutant{
-		"copies all that dies": {parks(func(p *driver.Parked) { p.Copy = true }), []string{"copies are wanted with the dead letter", "copy of a message that died again"}},
+		"copies all that dies": {parks(func(p *driver.Parked) { p.Copy = true }), []string{"dead letter parked with Copy needs a copy", "copy of a message that died again"}},
 		"copies nothing": {parks(func(p *driver.Parked) { p.Copy = false }), []string{
-			"copies are wanted with the dead letter", "copies are leased to one", "copy of a message that died again", "copy of a row that is locked",
+			"dead letter parked with Copy needs a copy", "each copy is leased to one caller", "copy of a message that died again", "copy of a row that is locked",
 		}},
 		"leases copies to everybody": {leases(func(ctx context.Context, c driver.Copier, r driver.CopyRequest) ([]driver.ParkedRecord, error) {
 			rows, err := c.LeaseCopies(ctx, r)
@@ -62,7 +62,7 @@ func copyMutants() map[string]mutant {
 				err = errors.Join(err, c.PostponeCopies(ctx, []driver.Lease{row.Lease}, 0))
 			}
 			return rows, err
-		}), []string{"copies are leased to one", "copy lease runs out", "copies in order and within limits"}},
+		}), []string{"each copy is leased to one caller", "copy lease runs out", "copies in order and within limits"}},
 		"leases copies for ever":   {asks(func(r *driver.CopyRequest) { r.For = time.Hour }), []string{"copy lease runs out"}},
 		"leases copies for anyone": {asks(func(r *driver.CopyRequest) { r.Consumer = "shipping" }), []string{"copies in order and within limits"}},
 		"leases copies unbounded":  {asks(func(r *driver.CopyRequest) { r.Limit = 1000 }), []string{"copies in order and within limits"}},
@@ -72,14 +72,14 @@ func copyMutants() map[string]mutant {
 				rows[i].Message.Body = nil
 			}
 			return rows, err
-		}), []string{"copies are wanted with the dead letter"}},
+		}), []string{"dead letter parked with Copy needs a copy"}},
 		"leases copies backwards": {leases(func(ctx context.Context, c driver.Copier, r driver.CopyRequest) ([]driver.ParkedRecord, error) {
 			rows, err := c.LeaseCopies(ctx, r)
 			slices.Reverse(rows)
 			return rows, err
 		}), []string{"copies ended and postponed"}},
 		"ends no copy": {mutantStore{copy: copyMutant{end: func(context.Context, *mutantStore, []driver.Lease) error { return nil }}},
-			[]string{"copies ended and postponed", "copy lease runs out", "copy of a message that was seen to"}},
+			[]string{"copies ended and postponed", "copy lease runs out", "no copy after a retry, discard or purge"}},
 		"ends any lease of a copy": {mutantStore{copy: copyMutant{end: func(ctx context.Context, m *mutantStore, leases []driver.Lease) error {
 			for _, l := range leases {
 				if r, err := m.GetParked(ctx, l.ID); err == nil && !r.CopyAt.IsZero() {
@@ -96,8 +96,8 @@ func copyMutants() map[string]mutant {
 		"postpones for ever": {postpones(func(ctx context.Context, c driver.Copier, leases []driver.Lease, _ time.Duration) error {
 			return c.PostponeCopies(ctx, leases, time.Hour)
 		}), []string{"copies ended and postponed"}},
-		"retries keep their wish": {mutantStore{feed: feedMutant{retry: func(ctx context.Context, u driver.ParkedAdmin, ids []int64) (int, error) {
+		"retries keep their wish": {mutantStore{parking: parkingMutant{retry: func(ctx context.Context, u driver.ParkedAdmin, ids []int64) (int, error) {
 			return len(ids), nil // Still dead: it would be copied.
-		}}}, []string{"copy of a message that was seen to"}},
+		}}}, []string{"no copy after a retry, discard or purge"}},
 	}
 }

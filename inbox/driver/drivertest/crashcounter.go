@@ -12,11 +12,11 @@ import (
 // crashCounterRules are the rules of driver.CrashCounter, see StoreHarness.Marking.
 func crashCounterRules[Tx any]() []storeRule[Tx] {
 	return []storeRule[Tx]{
-		{name: "beats", run: beats[Tx]},
-		{name: "marks", run: marks[Tx]},
-		{name: "marks of many", levels: true, run: marksOfMany[Tx]},
-		{name: "no mark for what is done", run: noMarkForDone[Tx]},
-		{name: "old marks", run: oldMarks[Tx]},
+		{name: "heartbeats", run: beats[Tx]},
+		{name: "crash marks", run: marks[Tx]},
+		{name: "concurrent crash marks", levels: true, run: marksOfMany[Tx]},
+		{name: "no crash mark for a handled key", run: noMarkForDone[Tx]},
+		{name: "crash marks expire", run: oldMarks[Tx]},
 	}
 }
 

@@ -15,7 +15,7 @@ func eraseRules[Tx any]() []storeRule[Tx] {
 		{name: "erase a key itself", run: eraseKeyItself[Tx]},
 		{name: "erase a tenant", run: eraseTenant[Tx]},
 		{name: "erase outbox messages", run: eraseOutbox[Tx]},
-		{name: "erase needs to be told what", run: eraseNothing[Tx]},
+		{name: "erase rejects an incomplete request", run: eraseNothing[Tx]},
 	}
 }
 

@@ -20,7 +20,7 @@ var features = map[string]struct {
 	mutants func() map[string]mutant
 }{
 	"Copying":   {drivertest.CopyRules[pgx.Tx], copyMutants},
-	"Parking":   {drivertest.ParkingRules[pgx.Tx], feedMutants},
+	"Parking":   {drivertest.ParkingRules[pgx.Tx], parkingMutants},
 	"Purging":   {drivertest.PurgeRules[pgx.Tx], purgeMutants},
 	"Recording": {drivertest.ReplayRules[pgx.Tx], replayMutants},
 }

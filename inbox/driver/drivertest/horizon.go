@@ -19,7 +19,7 @@ func horizonRules[Tx any]() []storeRule[Tx] {
 		{name: "expired row survives a claim given up", levels: true, run: expiredSurvives[Tx]},
 		{name: "expired row of another partition", run: expiredElsewhere[Tx]},
 		{name: "parked messages have no horizon", run: parkedBypass[Tx]},
-		{name: "behind in an own transaction", run: behindInOwn[Tx]},
+		{name: "behind the horizon in the caller's transaction", run: behindInOwn[Tx]},
 		{name: "message dated ahead", run: datedAhead[Tx]},
 		{name: "horizon in the future", run: futureHorizon[Tx]},
 		{name: "re-created topic", run: recreatedTopic[Tx]},

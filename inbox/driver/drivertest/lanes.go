@@ -14,9 +14,9 @@ func laneRules[Tx any]() []storeRule[Tx] {
 		{name: "lane held by a parked message", levels: true, run: laneHeld[Tx]},
 		{name: "lane full", run: laneFull[Tx]},
 		{name: "lane and dead letters", run: laneAndDead[Tx]},
-		{name: "lane of fed messages", run: laneOfLeased[Tx]},
+		{name: "lane of leased rows", run: laneOfLeased[Tx]},
 		{name: "lane in order", run: laneInOrder[Tx]},
-		{name: "lane blocked while it is fed", run: laneBlockedByDead[Tx]},
+		{name: "no row behind a dead letter is leased", run: laneBlockedByDead[Tx]},
 		{name: "lane without order", run: laneWithoutOrder[Tx]},
 		{name: "many lanes", run: manyLanes[Tx]},
 	}

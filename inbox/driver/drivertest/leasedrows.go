@@ -16,14 +16,14 @@ import (
 // leasedRowRules are the rules about batches with messages that are leased from the parked table.
 func leasedRowRules[Tx any]() []storeRule[Tx] {
 	return []storeRule[Tx]{
-		{name: "fed message succeeds", levels: true, run: leasedSucceeds[Tx]},
-		{name: "fed message fails", run: leasedFails[Tx]},
-		{name: "fed message parked again", levels: true, run: leasedParkedAgain[Tx]},
-		{name: "fed message parked without a claim", run: leasedWithoutClaim[Tx]},
-		{name: "fed message done meanwhile", levels: true, run: leasedAlreadyDone[Tx]},
-		{name: "fed message conflicts", run: leasedConflict[Tx]},
-		{name: "fed message gone", run: leasedGone[Tx]},
-		{name: "fed long names", run: leasedLongNames[Tx]},
+		{name: "leased row succeeds", levels: true, run: leasedSucceeds[Tx]},
+		{name: "leased row fails", run: leasedFails[Tx]},
+		{name: "leased row parked again", levels: true, run: leasedParkedAgain[Tx]},
+		{name: "leased row parked without a claim", run: leasedWithoutClaim[Tx]},
+		{name: "leased row whose key is already handled", levels: true, run: leasedAlreadyDone[Tx]},
+		{name: "leased row conflicts", run: leasedConflict[Tx]},
+		{name: "leased row that is deleted or has another token", run: leasedGone[Tx]},
+		{name: "leased row with a long key and lane", run: leasedLongNames[Tx]},
 	}
 }
 
@@ -120,7 +120,7 @@ func leasedParkedAgain[Tx any](s *storeSuite[Tx]) {
 		s.Errorf("the row was not changed: %+v", r.Parked)
 	}
 	if r = s.row("k2"); r.State != driver.ParkedDead || r.Died.IsZero() || !r.NextAttempt.IsZero() || !r.LeasedUntil.IsZero() || string(r.Message.Body) != "body of k2" {
-		s.Errorf("a fed message that died: %+v", r)
+		s.Errorf("a leased row that died: %+v", r)
 	}
 	s.wantRow(claim("k1").Key, false)
 	s.wantClaim(claim("k1"), inbox.WasParked)

@@ -99,11 +99,11 @@ func leaseMutants() map[string]mutant {
 			[]string{"lease a claim"}},
 		"has no fence": {leases(leaseMutant{resuming: "update inbox set token = %d where status = 'processing'"}), []string{"take a lease over", "give a lease up"}},
 		"loses leases that have run out": {leases(leaseMutant{resuming: "update inbox set token = -%d where lease_until is null and token is not null"}),
-			[]string{"late but not taken over", "a transaction holds the lease"}},
+			[]string{"expired lease is valid until it is taken over", "a transaction holds the lease"}},
 		"keeps the old result": {leases(leaseMutant{acquired: "update inbox set result = 'old'"}), []string{"lease an expired key"}},
 		"keeps what failed under a lease": {leases(leaseMutant{batch: mutantBatch{finish: func(ctx context.Context, b batch, i int, _ bool, result []byte) error {
 			return b.Finish(ctx, i, true, result)
-		}}}), []string{"runs under a lease", "a step that failed leaves nothing"}},
+		}}}), []string{"failed handler keeps the lease of its key", "a step that failed leaves nothing"}},
 		"commits nothing under a lease": {leases(leaseMutant{batch: mutantBatch{commit: func(_ context.Context, b batch) error { b.Abort(); return nil }}}),
 			[]string{"finish under a lease", "steps are recorded with their work", "park under a lease"}},
 		"finishes what the handler has ended": {leases(leaseMutant{acquired: "update inbox set status = 'done'"}),

@@ -79,7 +79,7 @@ type mutantStore struct {
 	replays replayMutant
 	lease   leaseMutant
 	purge   purgeMutant
-	feed    feedMutant
+	parking parkingMutant
 	copy    copyMutant
 	begin   func(ctx context.Context, s store, cs []driver.Claim, o driver.BeginOptions) (batch, error)
 	own     func(ctx context.Context, s store, tx pgx.Tx, consumer, key string, opts []inbox.ClaimOption) (inbox.Entry, error)
@@ -295,7 +295,7 @@ func mutants() map[string]mutant {
 			return b.Commit(ctx)
 		}}), []string{"scopes", "failed run", "bulk run", "race winner fails", "handler ends the transaction in a batch"}},
 		"runs replays":               {says(inbox.Replay, inbox.FirstAttempt), []string{"replay and conflict", "entries in order", "race winner commits"}},
-		"runs parked messages":       {says(inbox.Dead, inbox.FirstAttempt), []string{"duplicates of parked messages", "twin of a message being parked"}},
+		"runs parked messages":       {says(inbox.Dead, inbox.FirstAttempt), []string{"duplicates of parked messages", "duplicate of a message being parked"}},
 		"takes conflicts as replays": {says(inbox.Conflict, inbox.Replay), []string{"replay and conflict", "entries in order"}},
 		"forgets why":                {says(inbox.WasParked, inbox.Dead), []string{"duplicates of parked messages"}},
 		"mixes entries up": {with(mutantBatch{entries: func(es []inbox.Entry) []inbox.Entry {
@@ -313,12 +313,12 @@ func mutants() map[string]mutant {
 		"no fingerprint":    {claimsDo(func(c *driver.Claim) { c.Fingerprint = nil }), []string{"replay and conflict", "first claim"}},
 		"keeps for ever":    {claimsDo(func(c *driver.Claim) { c.Retention = 0 }), []string{"retention", "race for an expired key", "first claim"}},
 		"keeps for an hour": {claimsDo(func(c *driver.Claim) { c.Retention = time.Hour }), []string{"retention"}},
-		"waits too long":    {asks(func(_ []driver.Claim, o *driver.BeginOptions) { o.LockTimeout *= 20 }), []string{"in flight is bounded as a whole"}},
+		"waits too long":    {asks(func(_ []driver.Claim, o *driver.BeginOptions) { o.LockTimeout *= 20 }), []string{"LockTimeout limits the total wait of a batch"}},
 		"never waits":       {asks(func(_ []driver.Claim, o *driver.BeginOptions) { o.LockTimeout = time.Millisecond }), []string{"race winner commits", "race winner rolls back"}},
 		"always runs parked messages": {asks(func(_ []driver.Claim, o *driver.BeginOptions) { o.IgnoreParked = true }),
 			[]string{"duplicates of parked messages", "park a conflict"}},
-		"never runs parked messages": {asks(func(_ []driver.Claim, o *driver.BeginOptions) { o.IgnoreParked = false }), []string{"parked messages run on request"}},
-		"bounds the handler":         {inRun("set local lock_timeout = '100ms'"), []string{"bounds end before the handler"}},
+		"never runs parked messages": {asks(func(_ []driver.Claim, o *driver.BeginOptions) { o.IgnoreParked = false }), []string{"parked messages run with IgnoreParked"}},
+		"bounds the handler":         {inRun("set local lock_timeout = '100ms'"), []string{"LockTimeout does not apply to the handler"}},
 		"no guard":                   {inRun("delete from inbox_guard"), []string{"handler ends the transaction in a batch"}},
 		"keeps what failed": {with(mutantBatch{finish: func(ctx context.Context, b batch, i int, _ bool, result []byte) error {
 			return b.Finish(ctx, i, true, result)
@@ -354,7 +354,7 @@ func mutants() map[string]mutant {
 				_ = b.Finish(ctx, i, true, nil)
 			}
 			return err
-		}}), []string{"park under the claim", "twin of a message being parked"}},
+		}}), []string{"park under the claim", "duplicate of a message being parked"}},
 		"parks half": {with(mutantBatch{park: func(ctx context.Context, b batch, i int, p driver.Parked) error {
 			p.Lane, p.Attempts = "", 0
 			return b.Park(ctx, i, p)
@@ -381,10 +381,10 @@ func mutants() map[string]mutant {
 				err = b.Finish(ctx, 0, true, nil)
 			}
 			return e, errors.Join(err, b.Commit(ctx))
-		}}, []string{"claim in an own transaction"}},
+		}}, []string{"claim in the caller's transaction"}},
 		"claims anything": {mutantStore{own: func(context.Context, store, pgx.Tx, string, string, []inbox.ClaimOption) (inbox.Entry, error) {
 			return inbox.Entry{Outcome: inbox.FirstAttempt}, nil
-		}}, []string{"claim in an own transaction", "claim in an own transaction: invalid input", "claim in an own transaction: race"}},
+		}}, []string{"claim in the caller's transaction", "claim in the caller's transaction: invalid input", "claim in the caller's transaction: race"}},
 		"saves nothing":        {mutantStore{save: func() error { return nil }}, []string{"save result"}},
 		"finds nothing":        {mutantStore{look: func(*inbox.Record, error) (*inbox.Record, error) { return nil, inbox.ErrNotFound }}, []string{"first claim", "lookup and find"}},
 		"absence is no error":  {mutantStore{look: func(r *inbox.Record, _ error) (*inbox.Record, error) { return r, nil }}, []string{"lookup and find"}},
@@ -404,7 +404,7 @@ func TestRunStoreNoticesMutants(t *testing.T) {
 	testenv.FullOnly(t)
 	url := pgtest.URL(t, pgtest.Postgres)
 	all := mutants()
-	maps.Copy(all, feedMutants())
+	maps.Copy(all, parkingMutants())
 	maps.Copy(all, copyMutants())
 	maps.Copy(all, purgeMutants())
 	maps.Copy(all, leaseMutants())

@@ -12,10 +12,10 @@ import (
 
 func ownerRules[Tx any]() []storeRule[Tx] {
 	return []storeRule[Tx]{
-		{name: "claim in an own transaction", run: ownClaim[Tx]},
-		{name: "claim in an own transaction: invalid input", run: ownClaimInvalid[Tx]},
-		{name: "claim in an own transaction: race", levels: true, run: ownClaimRace[Tx]},
-		{name: "claim in an own transaction: expired", run: ownClaimExpired[Tx]},
+		{name: "claim in the caller's transaction", run: ownClaim[Tx]},
+		{name: "claim in the caller's transaction: invalid input", run: ownClaimInvalid[Tx]},
+		{name: "claim in the caller's transaction: race", levels: true, run: ownClaimRace[Tx]},
+		{name: "claim in the caller's transaction: expired", run: ownClaimExpired[Tx]},
 		{name: "save result", run: saveResult[Tx]},
 		{name: "lookup and find", run: lookupAndFind[Tx]},
 		{name: "check", run: check[Tx]},

@@ -20,9 +20,9 @@ func parkRules[Tx any]() []storeRule[Tx] {
 		{name: "park under the claim", run: parkUnderClaim[Tx]},
 		{name: "park keeps everything", run: parkKeepsEverything[Tx]},
 		{name: "duplicates of parked messages", run: duplicatesOfParked[Tx]},
-		{name: "parked messages run on request", run: ignoreParked[Tx]},
+		{name: "parked messages run with IgnoreParked", run: ignoreParked[Tx]},
 		{name: "park a conflict", run: parkConflict[Tx]},
-		{name: "twin of a message being parked", levels: true, run: duplicateWhileParking[Tx]},
+		{name: "duplicate of a message being parked", levels: true, run: duplicateWhileParking[Tx]},
 		{name: "list parked", run: listParked[Tx]},
 	}
 }
@@ -151,7 +151,7 @@ func parkKeepsEverything[Tx any](s *storeSuite[Tx]) {
 		s.Fatal(err)
 	}
 	if m := got.Message; m.Body != nil || m.Key == nil || m.Position.Known || !m.Time.IsZero() || len(m.Headers) != 0 {
-		s.Errorf("a message without anything comes back as %+v", m)
+		s.Errorf("an empty message comes back as %+v", m)
 	}
 	if _, err := in.GetParked(s.ctx, rows[1].ID+1000); !errors.Is(err, inbox.ErrNotFound) {
 		s.Errorf("GetParked of no row: %v, want ErrNotFound", err)

@@ -105,7 +105,7 @@ func discardParked[Tx any](s *storeSuite[Tx]) {
 			s.Errorf("%s: body %q, headers %v, key %q, lane %q, error %q", k, r.Message.Body, r.Message.Headers, r.Message.Key, r.Lane, r.Error)
 		}
 		if r.Message.ID != "id of "+k || r.Fingerprint == nil {
-			s.Errorf("%s: what is not the message's content is gone: %+v", k, r)
+			s.Errorf("%s: the row lost its metadata: %+v", k, r)
 		}
 		b := s.beginWith(keepingOrder(), inLane(k, "l1"))
 		s.want(b, 0, inbox.Dead)
@@ -179,7 +179,7 @@ func groupParked[Tx any](s *storeSuite[Tx]) {
 		s.Errorf("filtered: %+v, %v; want one group of 3", got, err)
 	}
 	if got, err = u.GroupParked(s.ctx, driver.ParkedFilter{Consumer: "nobody"}); err != nil || len(got) != 0 {
-		s.Errorf("of nobody: %+v, %v", got, err)
+		s.Errorf("GroupParked of an unknown consumer: %+v, %v", got, err)
 	}
 }
 

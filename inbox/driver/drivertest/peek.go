@@ -16,7 +16,7 @@ func peekRules[Tx any]() []storeRule[Tx] {
 		{name: "peek tells what a claim would", levels: true, run: peekPredicts[Tx]},
 		{name: "peek tells what is behind", run: peekBehind[Tx]},
 		{name: "peek changes nothing", run: peekChangesNothing[Tx]},
-		{name: "peek waits for nobody", levels: true, run: peekWaitsForNobody[Tx]},
+		{name: "peek does not wait for locks", levels: true, run: peekWaitsForNobody[Tx]},
 		{name: "stored key definition", run: storedDefinition[Tx]},
 	}
 }
@@ -139,7 +139,7 @@ func peekBehind[Tx any](s *storeSuite[Tx]) {
 		}
 	}
 	if h := s.horizon("billing", "copies"); h.Source != "" {
-		s.Errorf("a look has recorded the partition: %+v", h)
+		s.Errorf("Peek recorded the partition: %+v", h)
 	}
 	for i, c := range cs {
 		b := s.begin(c)

@@ -16,10 +16,10 @@ func purgeRules[Tx any]() []storeRule[Tx] {
 	return []storeRule[Tx]{
 		{name: "purge what is past its window", run: purgePast[Tx]},
 		{name: "purge in small steps", run: purgeSteps[Tx]},
-		{name: "mark before delete", run: markBeforeDelete[Tx]},
+		{name: "purge raises the horizon before it deletes", run: markBeforeDelete[Tx]},
 		{name: "horizons only rise", run: horizonsRise[Tx]},
 		{name: "one purger at a time", run: onePurger[Tx]},
-		{name: "purge passes by what is locked", run: purgeLocked[Tx]},
+		{name: "purge skips locked rows", run: purgeLocked[Tx]},
 		{name: "purge of an expiry that was changed", run: purgeChanged[Tx]},
 		{name: "expiry edge", levels: true, run: expiryEdge[Tx]},
 	}
@@ -275,14 +275,14 @@ func onePurger[Tx any](s *storeSuite[Tx]) {
 func purgeLocked[Tx any](s *storeSuite[Tx]) {
 	s.purger()
 	if s.h.OneWriter {
-		s.Skip("one writer: nobody else has a lock")
+		s.Skip("the database has one writer: no other transaction can hold a lock")
 	}
 	s.handled(from("orders", 1), from("orders", 2), from("orders", 3))
 	s.pause(20 * time.Millisecond)
 	b := s.begin(from("orders", 2))
 	s.want(b, 0, inbox.FirstAttempt)
 	if n := s.purge(); n != 2 {
-		s.Errorf("%d rows were deleted, want the 2 that nobody has locked", n)
+		s.Errorf("%d rows were deleted, want the 2 unlocked ones", n)
 	}
 	b.Abort()
 	s.wantRow(from("orders", 2).Key, true)

@@ -62,8 +62,8 @@ func purgeMutants() map[string]mutant {
 	return map[string]mutant{
 		"purges nothing": {mutantStore{purge: purgeMutant{step: func(context.Context, *mutantStore, driver.PurgeRequest) (driver.PurgeStep, error) {
 			return driver.PurgeStep{Wait: -1}, nil
-		}}}, []string{"purge what is past its window", "purge in small steps", "mark before delete", "horizons only rise", "behind the horizon"}},
-		"purges at once":           {steps(func(r *driver.PurgeRequest) { r.Grace = 0 }), []string{"mark before delete"}},
+		}}}, []string{"purge what is past its window", "purge in small steps", "purge raises the horizon before it deletes", "horizons only rise", "behind the horizon"}},
+		"purges at once":           {steps(func(r *driver.PurgeRequest) { r.Grace = 0 }), []string{"purge raises the horizon before it deletes"}},
 		"purges without a limit":   {steps(func(r *driver.PurgeRequest) { r.Limit = 1000 }), []string{"purge in small steps"}},
 		"purges with everybody":    {steps(func(r *driver.PurgeRequest) { r.Worker = "" }), []string{"one purger at a time"}},
 		"purges what is in work":   {also("delete from inbox where status = 'processing'"), []string{"purge what is past its window"}},
@@ -74,7 +74,7 @@ func purgeMutants() map[string]mutant {
 		}}}, []string{"purge of an expiry that was changed", "behind the horizon", "new and known partitions"}},
 		"purges keys dated ahead": {also("delete from inbox where event_time > clock_timestamp()"), []string{"message dated ahead"}},
 		"records future times":    {also("update inbox_horizons set event_time = '2100-01-01'"), []string{"message dated ahead", "horizon in the future"}},
-		"waits for rows":          {also("update inbox set worker = worker"), []string{"purge passes by what is locked"}},
+		"waits for rows":          {also("update inbox set worker = worker"), []string{"purge skips locked rows"}},
 		"horizons fall":           {also("update inbox_horizons set position = position - 1"), []string{"horizons only rise", "purge what is past its window"}},
 		"hides horizons":          {mutantStore{purge: purgeMutant{horizons: func([]inbox.Horizon) []inbox.Horizon { return nil }}}, []string{"purge what is past its window", "partitions of a new consumer"}},
 		"nobody behind":           {behind(func(e *inbox.Entry) { e.Behind = nil }), []string{"behind the horizon", "new and known partitions", "expired row is its own horizon", "expired row survives a claim given up"}},
@@ -94,7 +94,7 @@ func purgeMutants() map[string]mutant {
 			e, err := s.Claim(ctx, tx, consumer, key, opts...)
 			e.Behind = nil
 			return e, err
-		}}, []string{"behind in an own transaction"}},
+		}}, []string{"behind the horizon in the caller's transaction"}},
 	}
 }
 

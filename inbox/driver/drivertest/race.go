@@ -17,10 +17,10 @@ func raceRules[Tx any]() []storeRule[Tx] {
 		{name: "race winner rolls back", levels: true, run: winnerRollsBack[Tx]},
 		{name: "race winner fails", levels: true, run: winnerFails[Tx]},
 		{name: "race for an expired key", levels: true, run: raceForExpired[Tx]},
-		{name: "race crowd", levels: true, run: crowd[Tx]},
+		{name: "race of many claims for one key", levels: true, run: crowd[Tx]},
 		{name: "in flight", levels: true, run: inFlight[Tx]},
-		{name: "in flight is bounded as a whole", run: boundedAsAWhole[Tx]},
-		{name: "bounds end before the handler", run: boundsEnd[Tx]},
+		{name: "LockTimeout limits the total wait of a batch", run: boundedAsAWhole[Tx]},
+		{name: "LockTimeout does not apply to the handler", run: boundsEnd[Tx]},
 		{name: "shuffled batches", levels: true, run: shuffledBatches[Tx]},
 		{name: "ended context", run: endedContext[Tx]},
 		{name: "ended context while waiting", run: endedWhileWaiting[Tx]},
@@ -213,7 +213,7 @@ func inFlight[Tx any](s *storeSuite[Tx]) {
 // key in time.
 func boundedAsAWhole[Tx any](s *storeSuite[Tx]) {
 	if s.h.OneWriter {
-		s.Skip("the database has one writer: there are no four holders")
+		s.Skip("the database has one writer: four transactions cannot hold keys at once")
 	}
 	const n, step = 5, 400 * time.Millisecond
 	var keys []string

@@ -56,14 +56,14 @@ func replayMutants() map[string]mutant {
 		}})
 	}
 	return map[string]mutant{
-		"forgets where the first was":   {first(func(r *inbox.Record) { r.Source = "" }), []string{"replays know where the first was"}},
-		"forgets the first position":    {first(func(r *inbox.Record) { r.Position = broker.Position{} }), []string{"replays know where the first was"}},
-		"forgets when the first was":    {first(func(r *inbox.Record) { r.ProcessedAt = time.Time{} }), []string{"replays know where the first was"}},
-		"records no replays of keys":    {saves(func(r *driver.ReplayReport) { r.Keys = nil }), []string{"replays from elsewhere", "replays go with their keys", "replays without their key are erased"}},
-		"records no parts":              {saves(func(r *driver.ReplayReport) { r.Rereads = nil }), []string{"partitions read again", "replays that did not fit", "rereads go after the window"}},
-		"mixes consumers up":            {saves(func(r *driver.ReplayReport) { r.Consumer = "billing" }), []string{"replays from elsewhere"}},
-		"keeps parts for ever":          {saves(func(r *driver.ReplayReport) { r.Retention = 0 }), []string{"rereads go after the window"}},
-		"keeps parts for a moment":      {saves(func(r *driver.ReplayReport) { r.Retention = time.Millisecond }), []string{"rereads go after the window"}},
+		"forgets where the first was":   {first(func(r *inbox.Record) { r.Source = "" }), []string{"replays report the position of the first message"}},
+		"forgets the first position":    {first(func(r *inbox.Record) { r.Position = broker.Position{} }), []string{"replays report the position of the first message"}},
+		"forgets when the first was":    {first(func(r *inbox.Record) { r.ProcessedAt = time.Time{} }), []string{"replays report the position of the first message"}},
+		"records no replays of keys":    {saves(func(r *driver.ReplayReport) { r.Keys = nil }), []string{"replays from another position", "replays are deleted with their keys", "replays without their key are erased"}},
+		"records no parts":              {saves(func(r *driver.ReplayReport) { r.Rereads = nil }), []string{"partitions read again", "replays that did not fit", "reread ranges expire after the retention"}},
+		"mixes consumers up":            {saves(func(r *driver.ReplayReport) { r.Consumer = "billing" }), []string{"replays from another position"}},
+		"keeps parts for ever":          {saves(func(r *driver.ReplayReport) { r.Retention = 0 }), []string{"reread ranges expire after the retention"}},
+		"keeps parts for a moment":      {saves(func(r *driver.ReplayReport) { r.Retention = time.Millisecond }), []string{"reread ranges expire after the retention"}},
 		"counts parts twice":            {parts(func(p *driver.Reread) { id++; p.ID = id }), []string{"partitions read again"}},
 		"counts what was handled later": {parts(func(p *driver.Reread) { p.HandledTo = p.HandledTo.Add(time.Hour) }), []string{"partitions read again"}},
 		"never says at least": {mutantStore{replays: replayMutant{find: func(_ *inbox.Record, found driver.Replays) driver.Replays {
@@ -73,6 +73,6 @@ func replayMutants() map[string]mutant {
 		"counts for what follows": {mutantStore{replays: replayMutant{find: func(_ *inbox.Record, found driver.Replays) driver.Replays {
 			found.Count++
 			return found
-		}}}, []string{"replays go with their keys", "replays from elsewhere"}},
+		}}}, []string{"replays are deleted with their keys", "replays from another position"}},
 	}
 }

@@ -11,12 +11,12 @@ import (
 
 func replayRules[Tx any]() []storeRule[Tx] {
 	return []storeRule[Tx]{
-		{name: "replays know where the first was", run: replaysKnowFirst[Tx]},
-		{name: "replays from elsewhere", run: replaysFromElsewhere[Tx]},
+		{name: "replays report the position of the first message", run: replaysKnowFirst[Tx]},
+		{name: "replays from another position", run: replaysFromElsewhere[Tx]},
 		{name: "partitions read again", run: partitionsReadAgain[Tx]},
 		{name: "replays that did not fit", run: replaysMissed[Tx]},
-		{name: "replays go with their keys", run: replaysGo[Tx]},
-		{name: "rereads go after the window", run: rereadsGo[Tx]},
+		{name: "replays are deleted with their keys", run: replaysGo[Tx]},
+		{name: "reread ranges expire after the retention", run: rereadsGo[Tx]},
 		{name: "replays without their key are erased", run: replaysWithoutKey[Tx]},
 	}
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 )
 
-// feedMutant is what a mutantStore does wrongly with parked messages.
-type feedMutant struct {
+// parkingMutant is what a mutantStore does wrongly with parked messages.
+type parkingMutant struct {
 	lease   func(ctx context.Context, p driver.Parker, r driver.LeaseRequest) (driver.Leased, error)
 	release func(ctx context.Context, p driver.Parker, leases []driver.Lease) error
 	purge   func(ctx context.Context, p driver.Parker, age time.Duration, blocked bool, limit int) (int, error)
@@ -24,61 +24,61 @@ type feedMutant struct {
 }
 
 func (m *mutantStore) Lease(ctx context.Context, r driver.LeaseRequest) (driver.Leased, error) {
-	if m.feed.lease == nil {
+	if m.parking.lease == nil {
 		return m.Parker.Lease(ctx, r)
 	}
-	return m.feed.lease(ctx, m.Parker, r)
+	return m.parking.lease(ctx, m.Parker, r)
 }
 
 func (m *mutantStore) Release(ctx context.Context, leases []driver.Lease) error {
-	if m.feed.release == nil {
+	if m.parking.release == nil {
 		return m.Parker.Release(ctx, leases)
 	}
-	return m.feed.release(ctx, m.Parker, leases)
+	return m.parking.release(ctx, m.Parker, leases)
 }
 
 func (m *mutantStore) PurgeDead(ctx context.Context, consumer string, age time.Duration, blocked bool, limit int) (int, error) {
-	if m.feed.purge == nil {
+	if m.parking.purge == nil {
 		return m.Parker.PurgeDead(ctx, consumer, age, blocked, limit)
 	}
-	return m.feed.purge(ctx, m.Parker, age, blocked, limit)
+	return m.parking.purge(ctx, m.Parker, age, blocked, limit)
 }
 
 func (m *mutantStore) RetryParked(ctx context.Context, ids []int64) (int, error) {
-	if m.feed.retry == nil {
+	if m.parking.retry == nil {
 		return m.ParkedAdmin.RetryParked(ctx, ids)
 	}
-	return m.feed.retry(ctx, m.ParkedAdmin, ids)
+	return m.parking.retry(ctx, m.ParkedAdmin, ids)
 }
 
 func (m *mutantStore) DiscardParked(ctx context.Context, ids []int64, note string) (int, error) {
-	if m.feed.discard == nil {
+	if m.parking.discard == nil {
 		return m.ParkedAdmin.DiscardParked(ctx, ids, note)
 	}
-	return m.feed.discard(ctx, m.ParkedAdmin, ids, note)
+	return m.parking.discard(ctx, m.ParkedAdmin, ids, note)
 }
 
 func (m *mutantStore) GroupParked(ctx context.Context, f driver.ParkedFilter) ([]driver.ParkedGroup, error) {
-	if m.feed.list != nil {
-		m.feed.list(&f)
+	if m.parking.list != nil {
+		m.parking.list(&f)
 	}
 	gs, err := m.ParkedAdmin.GroupParked(ctx, f)
-	if m.feed.group != nil {
-		gs = m.feed.group(gs)
+	if m.parking.group != nil {
+		gs = m.parking.group(gs)
 	}
 	return gs, err
 }
 
 func (m *mutantStore) ListParked(ctx context.Context, f driver.ParkedFilter) ([]driver.ParkedRecord, error) {
-	if m.feed.list != nil {
-		m.feed.list(&f)
+	if m.parking.list != nil {
+		m.parking.list(&f)
 	}
 	return m.Inspector.ListParked(ctx, f)
 }
 
 // requests makes a store that leases something else than it is asked for.
 func requests(change func(r *driver.LeaseRequest)) mutantStore {
-	return mutantStore{feed: feedMutant{lease: func(ctx context.Context, p driver.Parker, r driver.LeaseRequest) (driver.Leased, error) {
+	return mutantStore{parking: parkingMutant{lease: func(ctx context.Context, p driver.Parker, r driver.LeaseRequest) (driver.Leased, error) {
 		change(&r)
 		return p.Lease(ctx, r)
 	}}}
@@ -86,7 +86,7 @@ func requests(change func(r *driver.LeaseRequest)) mutantStore {
 
 // leases makes a store that says something else about what it has leased.
 func leases(change func(l *driver.Leased)) mutantStore {
-	return mutantStore{feed: feedMutant{lease: func(ctx context.Context, p driver.Parker, r driver.LeaseRequest) (driver.Leased, error) {
+	return mutantStore{parking: parkingMutant{lease: func(ctx context.Context, p driver.Parker, r driver.LeaseRequest) (driver.Leased, error) {
 		l, err := p.Lease(ctx, r)
 		change(&l)
 		return l, err
@@ -117,7 +117,7 @@ func parks(change func(p *driver.Parked)) mutantStore {
 }
 
 func lists(change func(f *driver.ParkedFilter)) mutantStore {
-	return mutantStore{feed: feedMutant{list: change}}
+	return mutantStore{parking: parkingMutant{list: change}}
 }
 
 // greedy leases everything and gives back what is not of the lowest lanes.
@@ -136,35 +136,35 @@ func greedy(ctx context.Context, p driver.Parker, r driver.LeaseRequest) (driver
 	return l, errors.Join(err, p.Release(ctx, back))
 }
 
-// feedMutants are stores that feed messages back wrongly, keep no order, or do not
-// do what a person wants.
-func feedMutants() map[string]mutant {
+// parkingMutants are stores that lease the wrong rows, ignore the order of lanes, or
+// mishandle an operator's request.
+func parkingMutants() map[string]mutant {
 	all := map[string]mutant{
-		"leases to everybody": {mutantStore{feed: feedMutant{lease: func(ctx context.Context, p driver.Parker, r driver.LeaseRequest) (driver.Leased, error) {
+		"leases to everybody": {mutantStore{parking: parkingMutant{lease: func(ctx context.Context, p driver.Parker, r driver.LeaseRequest) (driver.Leased, error) {
 			l, err := p.Lease(ctx, r)
 			for _, row := range l.Rows {
 				err = errors.Join(err, p.Release(ctx, []driver.Lease{row.Lease}))
 			}
 			return l, err
-		}}}, []string{"lease excludes others", "fed message succeeds", "fed message fails"}},
-		"leases to nobody":      {leases(func(l *driver.Leased) { l.Rows = nil }), []string{"parked messages come when they are due", "many lease at once"}},
-		"leases without limit":  {requests(func(r *driver.LeaseRequest) { r.Limit = 1000 }), []string{"lease limit and consumer", "lane in order"}},
-		"leases for billing":    {requests(func(r *driver.LeaseRequest) { r.Consumer = "billing" }), []string{"lease limit and consumer"}},
-		"leases for long":       {requests(func(r *driver.LeaseRequest) { r.For = time.Hour }), []string{"lease runs out", "lease excludes others"}},
-		"feeds without order":   {requests(func(r *driver.LeaseRequest) { r.Order.Keep = false }), []string{"lane in order", "lane blocked while it is fed", "fed message that somebody has locked"}},
-		"feeds in order always": {requests(func(r *driver.LeaseRequest) { r.Order.Keep = true }), []string{"lane without order"}},
-		"feeds past the dead":   {requests(func(r *driver.LeaseRequest) { r.Order.BlockedByDead = false }), []string{"lane in order", "lane blocked while it is fed"}},
-		"feeds the lowest lane": {mutantStore{feed: feedMutant{lease: greedy}}, []string{"many lanes"}},
-		"feeds backwards":       {leases(func(l *driver.Leased) { slices.Reverse(l.Rows) }), []string{"lane in order", "many lease at once"}},
-		"feeds without bodies": {leases(func(l *driver.Leased) {
+		}}}, []string{"lease excludes others", "leased row succeeds", "leased row fails"}},
+		"leases to nobody":       {leases(func(l *driver.Leased) { l.Rows = nil }), []string{"parked messages come when they are due", "concurrent calls of Lease"}},
+		"leases without limit":   {requests(func(r *driver.LeaseRequest) { r.Limit = 1000 }), []string{"lease limit and consumer", "lane in order"}},
+		"leases for billing":     {requests(func(r *driver.LeaseRequest) { r.Consumer = "billing" }), []string{"lease limit and consumer"}},
+		"leases for long":        {requests(func(r *driver.LeaseRequest) { r.For = time.Hour }), []string{"lease runs out", "lease excludes others"}},
+		"leases without order":   {requests(func(r *driver.LeaseRequest) { r.Order.Keep = false }), []string{"lane in order", "no row behind a dead letter is leased", "leased row that another transaction has locked"}},
+		"leases in order always": {requests(func(r *driver.LeaseRequest) { r.Order.Keep = true }), []string{"lane without order"}},
+		"leases past the dead":   {requests(func(r *driver.LeaseRequest) { r.Order.BlockedByDead = false }), []string{"lane in order", "no row behind a dead letter is leased"}},
+		"leases the lowest lane": {mutantStore{parking: parkingMutant{lease: greedy}}, []string{"many lanes"}},
+		"leases backwards":       {leases(func(l *driver.Leased) { slices.Reverse(l.Rows) }), []string{"lane in order", "concurrent calls of Lease"}},
+		"leases without bodies": {leases(func(l *driver.Leased) {
 			for i := range l.Rows {
 				l.Rows[i].Message.Body = nil
 			}
 		}), []string{"parked messages come when they are due"}},
 		"does not know the next": {leases(func(l *driver.Leased) { l.Next = -1 }), []string{"parked messages come when they are due", "lease limit and consumer", "lane in order"}},
 		"always says next":       {leases(func(l *driver.Leased) { l.Next = 0 }), []string{"parked messages come when they are due", "lease excludes others"}},
-		"releases nothing": {mutantStore{feed: feedMutant{release: func(context.Context, driver.Parker, []driver.Lease) error { return nil }}},
-			[]string{"lease released", "live message while its lane is freed"}},
+		"releases nothing": {mutantStore{parking: parkingMutant{release: func(context.Context, driver.Parker, []driver.Lease) error { return nil }}},
+			[]string{"lease released", "new message while the last parked row of its lane finishes"}},
 		"releases at Commit": {mutantStore{begin: func(ctx context.Context, s store, cs []driver.Claim, o driver.BeginOptions) (batch, error) {
 			b, err := s.Begin(ctx, cs, o)
 			if err != nil {
@@ -177,9 +177,9 @@ func feedMutants() map[string]mutant {
 				}
 				return err
 			}}, nil
-		}}, []string{"fed message fails"}},
+		}}, []string{"leased row fails"}},
 
-		"never comes to the last lane": {mutantStore{feed: feedMutant{lease: func(ctx context.Context, p driver.Parker, r driver.LeaseRequest) (driver.Leased, error) {
+		"never comes to the last lane": {mutantStore{parking: parkingMutant{lease: func(ctx context.Context, p driver.Parker, r driver.LeaseRequest) (driver.Leased, error) {
 			l, err := p.Lease(ctx, r)
 			var back []driver.Lease
 			l.Rows = slices.DeleteFunc(l.Rows, func(r driver.ParkedRecord) bool {
@@ -189,47 +189,47 @@ func feedMutants() map[string]mutant {
 				return r.Lane == "z"
 			})
 			return l, errors.Join(err, p.Release(ctx, back))
-		}}}, []string{"due behind many lanes", "waiting behind many lanes", "given up before one that waits"}},
+		}}}, []string{"due behind many lanes", "waiting behind many lanes", "lane resumes after its first row is discarded or released"}},
 		"does not know leases": {claimsDo(func(c *driver.Claim) { c.Parked = driver.Lease{} }), []string{
-			"fed message succeeds", "fed message done meanwhile", "duplicate while its message is fed", "fed message parked without a claim",
+			"leased row succeeds", "leased row whose key is already handled", "duplicate of a leased row", "leased row parked without a claim",
 		}},
 		"takes leases as a wish": {asks(func(cs []driver.Claim, o *driver.BeginOptions) {
 			for i := range cs {
 				o.IgnoreParked = o.IgnoreParked || cs[i].Parked.ID != 0
 				cs[i].Parked = driver.Lease{}
 			}
-		}), []string{"fed message done meanwhile", "fed message gone", "lease runs out", "fed message and a run on request"}},
+		}), []string{"leased row whose key is already handled", "leased row that is deleted or has another token", "lease runs out", "leased row that is also claimed with IgnoreParked"}},
 		"nothing is gone": {entriesDo(func(e *inbox.Entry) {
 			if e.Gone {
 				*e = inbox.Entry{Outcome: inbox.FirstAttempt}
 			}
-		}), []string{"lease runs out", "lease released", "fed message gone", "fed message parked again", "fed message and a run on request"}},
-		"conflicts of fed ones are replays": {says(inbox.Conflict, inbox.Replay), []string{"fed message conflicts"}},
-		"parked ones run":                   {says(inbox.WasParked, inbox.FirstAttempt), []string{"duplicate while its message is fed", "twin and its lane while a message is being parked"}},
+		}), []string{"lease runs out", "lease released", "leased row that is deleted or has another token", "leased row parked again", "leased row that is also claimed with IgnoreParked"}},
+		"conflicts of leased rows are replays": {says(inbox.Conflict, inbox.Replay), []string{"leased row conflicts"}},
+		"parked ones run":                      {says(inbox.WasParked, inbox.FirstAttempt), []string{"duplicate of a leased row", "duplicate and successor of a message being parked"}},
 		"nothing is held": {entriesDo(func(e *inbox.Entry) { e.Held = false }), []string{
-			"lane held by a parked message", "lane of fed messages", "twin and its lane while a message is being parked", "live message while its lane is freed", "parking storm",
+			"lane held by a parked message", "lane of leased rows", "duplicate and successor of a message being parked", "new message while the last parked row of its lane finishes", "parking storm",
 		}},
-		"everything is held":     {entriesDo(func(e *inbox.Entry) { e.Held = e.Claimed() }), []string{"fed message succeeds", "lane held by a parked message"}},
+		"everything is held":     {entriesDo(func(e *inbox.Entry) { e.Held = e.Claimed() }), []string{"leased row succeeds", "lane held by a parked message"}},
 		"nothing is full":        {entriesDo(func(e *inbox.Entry) { e.Full = false }), []string{"lane full"}},
 		"held is full":           {entriesDo(func(e *inbox.Entry) { e.Full = e.Held }), []string{"lane full"}},
-		"no lanes":               {claimsDo(func(c *driver.Claim) { c.Lane = "" }), []string{"lane held by a parked message", "fed long names"}},
-		"cuts lanes":             {claimsDo(func(c *driver.Claim) { c.Lane = c.Lane[:min(len(c.Lane), 100)] }), []string{"fed long names"}},
-		"order always":           {orders(func(o *driver.Order) { o.Keep = true }), []string{"lane held by a parked message", "lane full", "lane of fed messages"}},
-		"dead ones hold nothing": {orders(func(o *driver.Order) { o.BlockedByDead = false }), []string{"lane and dead letters", "lane of fed messages"}},
+		"no lanes":               {claimsDo(func(c *driver.Claim) { c.Lane = "" }), []string{"lane held by a parked message", "leased row with a long key and lane"}},
+		"cuts lanes":             {claimsDo(func(c *driver.Claim) { c.Lane = c.Lane[:min(len(c.Lane), 100)] }), []string{"leased row with a long key and lane"}},
+		"order always":           {orders(func(o *driver.Order) { o.Keep = true }), []string{"lane held by a parked message", "lane full", "lane of leased rows"}},
+		"dead ones hold nothing": {orders(func(o *driver.Order) { o.BlockedByDead = false }), []string{"lane and dead letters", "lane of leased rows"}},
 		"dead ones hold always":  {orders(func(o *driver.Order) { o.BlockedByDead = true }), []string{"lane and dead letters"}},
 		"no bound of rows":       {orders(func(o *driver.Order) { o.MaxWaiting = 0 }), []string{"lane full"}},
 		"no bound of bytes":      {orders(func(o *driver.Order) { o.MaxWaitingBytes = 0 }), []string{"lane full"}},
 
-		"parks for now":           {parks(func(p *driver.Parked) { p.After = 0 }), []string{"parked messages come when they are due", "fed message parked again"}},
-		"parks without a failure": {parks(func(p *driver.Parked) { p.Failure = "" }), []string{"fed message parked again", "group parked", "filter parked"}},
-		"parks without the lease": {parks(func(p *driver.Parked) { p.Lease = driver.Lease{} }), []string{"fed message parked again", "fed message parked without a claim", "lease runs out", "fed message conflicts"}},
-		"parks all as dead":       {parks(func(p *driver.Parked) { p.State = driver.ParkedDead }), []string{"fed message parked again", "lane held by a parked message", "retry without a time"}},
+		"parks for now":           {parks(func(p *driver.Parked) { p.After = 0 }), []string{"parked messages come when they are due", "leased row parked again"}},
+		"parks without a failure": {parks(func(p *driver.Parked) { p.Failure = "" }), []string{"leased row parked again", "group parked", "filter parked"}},
+		"parks without the lease": {parks(func(p *driver.Parked) { p.Lease = driver.Lease{} }), []string{"leased row parked again", "leased row parked without a claim", "lease runs out", "leased row conflicts"}},
+		"parks all as dead":       {parks(func(p *driver.Parked) { p.State = driver.ParkedDead }), []string{"leased row parked again", "lane held by a parked message", "retry without a time"}},
 		"parks with any lease": {with(mutantBatch{park: func(ctx context.Context, b batch, i int, p driver.Parked) error {
 			if err := b.Park(ctx, i, p); !errors.Is(err, inbox.ErrNotFound) {
 				return err
 			}
 			return nil
-		}}), []string{"lease runs out", "fed message parked without a claim"}},
+		}}), []string{"lease runs out", "leased row parked without a claim"}},
 
 		"lists any failure": {lists(func(f *driver.ParkedFilter) { f.Failure = "" }), []string{"filter parked", "group parked"}},
 		"lists any lane":    {lists(func(f *driver.ParkedFilter) { f.Lane = "" }), []string{"filter parked"}},
@@ -250,20 +250,20 @@ func feedMutants() map[string]mutant {
 // undertakeMutants are stores that do not do what a person wants.
 func undertakeMutants() map[string]mutant {
 	retries := func(do func(ctx context.Context, u driver.ParkedAdmin, ids []int64) (int, error)) mutantStore {
-		return mutantStore{feed: feedMutant{retry: do}}
+		return mutantStore{parking: parkingMutant{retry: do}}
 	}
 	discards := func(do func(ctx context.Context, u driver.ParkedAdmin, ids []int64, note string) (int, error)) mutantStore {
-		return mutantStore{feed: feedMutant{discard: do}}
+		return mutantStore{parking: parkingMutant{discard: do}}
 	}
 	purges := func(change func(age *time.Duration, blocked *bool, limit *int)) mutantStore {
-		return mutantStore{feed: feedMutant{purge: func(ctx context.Context, p driver.Parker, age time.Duration, blocked bool, limit int) (int, error) {
+		return mutantStore{parking: parkingMutant{purge: func(ctx context.Context, p driver.Parker, age time.Duration, blocked bool, limit int) (int, error) {
 			change(&age, &blocked, &limit)
 			return p.PurgeDead(ctx, "billing", age, blocked, limit)
 		}}}
 	}
 	return map[string]mutant{
 		"retries nothing": {retries(func(_ context.Context, _ driver.ParkedAdmin, ids []int64) (int, error) { return min(len(ids), 2), nil }),
-			[]string{"retry parked", "lane blocked while it is fed"}},
+			[]string{"retry parked", "no row behind a dead letter is leased"}},
 		"counts all retries": {retries(func(ctx context.Context, u driver.ParkedAdmin, ids []int64) (int, error) {
 			_, err := u.RetryParked(ctx, ids)
 			return len(ids), err
@@ -275,7 +275,7 @@ func undertakeMutants() map[string]mutant {
 		"discards without a note": {discards(func(ctx context.Context, u driver.ParkedAdmin, ids []int64, _ string) (int, error) {
 			return u.DiscardParked(ctx, ids, "")
 		}), []string{"discard parked"}},
-		"groups the smallest first": {mutantStore{feed: feedMutant{group: func(gs []driver.ParkedGroup) []driver.ParkedGroup {
+		"groups the smallest first": {mutantStore{parking: parkingMutant{group: func(gs []driver.ParkedGroup) []driver.ParkedGroup {
 			slices.Reverse(gs)
 			return gs
 		}}}, []string{"group parked"}},

@@ -15,12 +15,12 @@ import (
 // retryRaceRules are the rules about races between live and leased messages.
 func retryRaceRules[Tx any]() []storeRule[Tx] {
 	return []storeRule[Tx]{
-		{name: "duplicate while its message is fed", levels: true, run: duplicateOfLeased[Tx]},
-		{name: "twin and its lane while a message is being parked", levels: true, run: duplicateAndLane[Tx]},
-		{name: "live message while its lane is freed", levels: true, run: liveWhileFreed[Tx]},
-		{name: "fed message and a run on request", levels: true, run: leasedAndRequested[Tx]},
-		{name: "fed message that somebody has locked", run: leasedLocked[Tx]},
-		{name: "many lease at once", run: manyLease[Tx]},
+		{name: "duplicate of a leased row", levels: true, run: duplicateOfLeased[Tx]},
+		{name: "duplicate and successor of a message being parked", levels: true, run: duplicateAndLane[Tx]},
+		{name: "new message while the last parked row of its lane finishes", levels: true, run: liveWhileFreed[Tx]},
+		{name: "leased row that is also claimed with IgnoreParked", levels: true, run: leasedAndRequested[Tx]},
+		{name: "leased row that another transaction has locked", run: leasedLocked[Tx]},
+		{name: "concurrent calls of Lease", run: manyLease[Tx]},
 		{name: "parking storm", levels: true, run: parkingStorm[Tx], timeout: 3 * ruleTimeout},
 	}
 }
@@ -217,13 +217,13 @@ func leasedAndRequested[Tx any](s *storeSuite[Tx]) {
 func leasedLocked[Tx any](s *storeSuite[Tx]) {
 	s.parker()
 	if s.h.OneWriter {
-		s.Skip("the database has one writer: whoever leases waits for it")
+		s.Skip("the database has one writer: leasing waits for any open transaction")
 	}
 	s.parkAll(retry("a1", "a", 0), waits("a2", "a"), waits("b1", "b"))
 	rows := s.leaseBriefly("a1", "a2", "b1")
 	b := s.beginLeased(rows[0])
 	if b.Entries()[0].Gone {
-		s.Skip("a lease that has run out and that nobody took is over in this store")
+		s.Skip("this store ends an expired lease even if no other process took it over")
 	}
 	s.work(b, 0, "a1", nil)
 	s.pause(20 * time.Millisecond)

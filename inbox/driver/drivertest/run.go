@@ -17,7 +17,7 @@ func runRules[Tx any]() []storeRule[Tx] {
 		{name: "swallowed error", run: swallowedError[Tx]},
 		{name: "failed statement reported", run: reportedError[Tx]},
 		{name: "denied statement", run: deniedStatement[Tx]},
-		{name: "dead tx", run: deadTx[Tx]},
+		{name: "Tx refuses statements after Finish", run: deadTx[Tx]},
 		{name: "abort", run: abort[Tx]},
 		{name: "abort under a handler", run: abortUnderHandler[Tx]},
 		{name: "isolation of work", run: isolationOfWork[Tx]},

@@ -12,7 +12,7 @@ func turnRules[Tx any]() []storeRule[Tx] {
 	return []storeRule[Tx]{
 		{name: "due behind many lanes", run: dueBehindMany[Tx], timeout: 3 * ruleTimeout},
 		{name: "waiting behind many lanes", run: waitingBehindMany[Tx], timeout: 3 * ruleTimeout},
-		{name: "given up before one that waits", run: givenUpBeforeWaiting[Tx], timeout: 3 * ruleTimeout},
+		{name: "lane resumes after its first row is discarded or released", run: givenUpBeforeWaiting[Tx], timeout: 3 * ruleTimeout},
 		{name: "retry without a time", run: retryWithoutTime[Tx]},
 	}
 }
