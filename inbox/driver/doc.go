@@ -10,8 +10,13 @@
 //   - [Copier] and [Redriver] track copies of dead letters on a broker.
 //   - [ReplayRecorder] counts how often keys came again.
 //   - [Leaser] holds a claim across several transactions.
-//   - [Inspector], [Peeker], [ParkedAdmin], [Eraser] and [Advisor] serve operators.
+//   - [Pauser] stores pauses, and [InstanceRecorder] what processes report about themselves.
+//   - [OutboxStore] stores outgoing messages for package outbox. A relay reads them through [OutboxQueue].
+//   - [Scheduler] keeps outgoing messages until they are due. A relay moves them through [ScheduleQueue].
+//   - [Inspector], [Peeker], [ParkedAdmin], [OutboxAdmin], [Eraser] and [Advisor] serve operators.
 //   - [PoolSizer], [SingleWriter] and [Sharder] describe the database.
+//
+// A batch may also implement [Sealer], [SkipRecorder] and [Chainer].
 //
 // The stores inboxpgx and inboxsql implement all that apply to them. drivertest.RunStore tests a
 // store against the rules in this package.

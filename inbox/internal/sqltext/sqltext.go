@@ -2,8 +2,11 @@
 // It reads the syntax of PostgreSQL and SQLite, but only far enough to find where statements
 // begin.
 //
-// The scan lets a store refuse a COMMIT with a clear error. It is not the last safeguard: the
-// stores also detect an ended transaction by their savepoint and their guard row.
+// The scan lets a store refuse a handler's COMMIT before it reaches the database. In a batch, the
+// store's savepoint and guard row also catch a COMMIT that the scan misses. By default, however, a
+// PostgreSQL transaction holds one new message and begins with neither, so only the scan prevents
+// the COMMIT. There the store sets its savepoint just before a text that could hide one, to detect
+// it afterwards; see pgsql.NeedsSavepoint.
 package sqltext
 
 import (
@@ -11,7 +14,7 @@ import (
 	"sync"
 )
 
-// Savepoint is the name of the savepoint that the stores set before a handler runs.
+// Savepoint is the name of the savepoint with which a store undoes one handler's work.
 const Savepoint = "ackafter_run"
 
 // Effects describes an SQL text of any number of statements.
