@@ -178,6 +178,7 @@ func TestDocumentedCommands(t *testing.T) {
 			found++
 			command, _, _ = strings.Cut(command, " #")
 			command, _, _ = strings.Cut(strings.TrimSpace(command), " > ")
+			command = strings.Replace(command, "--dir ", "--dir '"+t.TempDir()+"'/", 1) // Keep its files out of the source tree.
 			o := onSQLite(t).run(words(command)...)
 			if o.code == exitUsage {
 				t.Errorf("%s: ackafter %s\n%s", path, command, o.stderr)
