@@ -36,7 +36,7 @@ func Key(key string) string {
 		cut--
 	}
 	sum := sha256.Sum256([]byte(key))
-	return key[:cut] + mark + hex.EncodeToString(sum[:])
+	return key[:cut] + hashSeparator + hex.EncodeToString(sum[:])
 }
 
 // Stored is Key for a key that may have been read from a table. It treats any key of up to 512 bytes
@@ -68,15 +68,15 @@ func LaneText(lane string) string {
 		return lane
 	}
 	sum := sha256.Sum256([]byte(lane))
-	return lane[:prefix] + mark + hex.EncodeToString(sum[:])
+	return lane[:prefix] + hashSeparator + hex.EncodeToString(sum[:])
 }
 
-// mark separates the prefix from the hash.
-const mark = "…sha256:"
+// hashSeparator separates the prefix from the hash.
+const hashSeparator = "…sha256:"
 
 func looksHashed(key string) bool {
 	const sum = 2 * sha256.Size
-	return len(key) >= len(mark)+sum && key[len(key)-sum-len(mark):len(key)-sum] == mark
+	return len(key) >= len(hashSeparator)+sum && key[len(key)-sum-len(hashSeparator):len(key)-sum] == hashSeparator
 }
 
 // Text makes s storable in a text column: valid UTF-8, without NUL, and at most limit bytes.

@@ -61,7 +61,7 @@ type facts struct {
 	RoleLimit      int          `json:"role_limit"`
 	DatabaseLimit  int          `json:"database_limit"`
 	Now            int64        `json:"now"` // microseconds since 1970
-	Guards         int          `json:"guards"`
+	GuardTriggers  int          `json:"guards"`
 	Idle           int64        `json:"idle"` // this and the following timeouts are in milliseconds
 	IdleSession    int64        `json:"idle_session"`
 	Statement      int64        `json:"statement"`

@@ -226,8 +226,8 @@ func aboutTables(f *facts, store *Store) Findings {
 	l.Add(len(schemas) > 1, driver.SeverityError, "tables_apart", "search_path", f.SearchPath,
 		"The inbox's tables are found in several schemas: "+strings.Join(slices.Sorted(maps.Keys(schemas)), ", ")+".", "Set Config.Schema, and drop the tables that are not used.")
 	const checks = 2 // A foreign key has one trigger for inserts and one for updates.
-	guarded := slices.ContainsFunc(f.Tables, func(t tableFacts) bool { return t.Name == "inbox_guard" && t.Schema != "" })
-	l.Add(guarded && f.Guards < checks, driver.SeverityWarning, "guard", "inbox_guard", "no enforced deferred foreign key",
+	hasGuardTable := slices.ContainsFunc(f.Tables, func(t tableFacts) bool { return t.Name == "inbox_guard" && t.Schema != "" })
+	l.Add(hasGuardTable && f.GuardTriggers < checks, driver.SeverityWarning, "guard", "inbox_guard", "no enforced deferred foreign key",
 		"The guard against a handler that commits by itself is off: what it wrote may stay without its key.",
 		"Enable the table's triggers, or create the foreign key as the migrations do.")
 	return l

@@ -10,8 +10,8 @@ import (
 // aboutProduct reports servers that only speak PostgreSQL's protocol. version is the result of version().
 func aboutProduct(version string) Findings {
 	var l Findings
-	for mark, name := range map[string]string{"CockroachDB": "CockroachDB", "-YB-": "YugabyteDB"} {
-		l.Add(strings.Contains(version, mark), driver.SeverityError, "server_version", "version()", name,
+	for substring, name := range map[string]string{"CockroachDB": "CockroachDB", "-YB-": "YugabyteDB"} {
+		l.Add(strings.Contains(version, substring), driver.SeverityError, "server_version", "version()", name,
 			name+" is not supported. The inbox relies on PostgreSQL's locks, deferred constraints and catalogs, and is not tested without them.",
 			"Use PostgreSQL. To grow beyond one server, use Citus: docs/scaling.md.")
 	}

@@ -19,7 +19,7 @@ on conflict (consumer, run_id) do update set beat_at = excluded.beat_at`, consum
 	})
 }
 
-// EndRuns implements [driver.CrashCounter]. It also deletes up to 1,000 expired marks.
+// EndRuns implements [driver.CrashCounter]. It also deletes up to 1,000 expired crash marks.
 func (s *Store) EndRuns(ctx context.Context, consumer string, ids ...string) error {
 	if len(ids) == 0 {
 		return nil

@@ -149,7 +149,7 @@ func KeepHorizons(lost []driver.Horizon) []Statement {
 	if len(lost) == 0 {
 		return nil
 	}
-	// Processes of the first release cache horizons until a mark is added. This mark matches no row.
+	// Processes of the first release cache horizons until a purge mark is added. This mark matches no row.
 	never := time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC)
 	return []Statement{raiseHorizons(lost), addMark(never, never)}
 }

@@ -103,7 +103,7 @@ func (p *purge) step(ctx context.Context) (step driver.PurgeStep, err error) {
 
 // work does the first of these that has something to do: delete, mark, sweep.
 func (p *purge) work(ctx context.Context) (step driver.PurgeStep, err error) {
-	var m mark
+	var m purgeMark
 	err = p.run(ctx,
 		statement(`select id, expires_at, upto from @inbox_marks where seen_at <= {now} - {interval $1} order by id limit 1`, p.grace).
 			scanIfAny(&step.Left, &m.id, (*column.Time)(&m.first), (*column.Time)(&m.last)),
@@ -139,8 +139,8 @@ func (p *purge) untilNext(ctx context.Context) (time.Duration, error) {
 	return min(untilDelete, untilMark), err
 }
 
-// mark is a row of inbox_marks: a range of expiry times that includes both ends.
-type mark struct {
+// purgeMark is a row of inbox_marks: a range of expiry times that includes both ends.
+type purgeMark struct {
 	id          int64
 	first, last time.Time
 }

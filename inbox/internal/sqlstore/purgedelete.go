@@ -46,7 +46,7 @@ where i.tenant = any($1::text[]) and i.expires_at = {time t.expiry} and `+purgea
 }
 
 // delete deletes the next rows of m, and m itself after the last one. It leaves locked rows to sweep.
-func (p *purge) delete(ctx context.Context, m mark) (deleted int, err error) {
+func (p *purge) delete(ctx context.Context, m purgeMark) (deleted int, err error) {
 	parts, read, err := p.route(ctx, statement(`from @inbox as i
   where i.expires_at >= {time $1} and i.expires_at <= {time $2} and `+purgeable+` and `+isCovered+`
   order by i.expires_at limit $3`, Micros(m.first), Micros(m.last), p.limit))
