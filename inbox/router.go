@@ -7,6 +7,7 @@ import (
 	"maps"
 	"regexp"
 	"sync/atomic"
+	"unicode/utf8"
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/internal/compat"
@@ -55,14 +56,15 @@ func Router[Tx any](eventType keyfunc.Func, routes Routes[Tx]) Handler[Tx] {
 }
 
 var (
-	typeName   = regexp.MustCompile(`^[\pL\pN_.:/#|\\ -]{1,100}$`)
+	typeName   = regexp.MustCompile(`^[\pL\pN_.:/#|\\ -]+$`) // A limit on the length would take 2 MB in this form.
 	longNumber = regexp.MustCompile(`\d{9}`)
 )
 
 // describeType names an event type for errors and logs. It leaves out a value that may be personal data,
 // such as an address or a card number.
 func describeType(name string) string {
-	if !typeName.MatchString(name) || longNumber.MatchString(name) {
+	const longest = 100
+	if utf8.RuneCountInString(name) > longest || !typeName.MatchString(name) || longNumber.MatchString(name) {
 		return "an event type that does not look like a name"
 	}
 	return fmt.Sprintf("the event type %q", name)

@@ -27,7 +27,7 @@ const (
 	defaultWatchInterval     = 10 * time.Second
 	defaultLagInterval       = 10 * time.Second
 	defaultMaxAhead          = 10_000
-	defaultBufferBytes       = 6 << 20
+	defaultBufferBytes       = 2 << 20
 	defaultFetchBytes        = 1 << 20
 	defaultFetchWait         = time.Second
 
@@ -158,7 +158,7 @@ type Config struct {
 
 	// BufferBytes limits the uncompressed size of records that are fetched but not yet
 	// delivered. The partitions get equal shares, and each may exceed its share by one batch.
-	// Delivered records do not count. Default 6 MiB. Negative is an error.
+	// Delivered records do not count. Default 2 MiB. Negative is an error.
 	BufferBytes int
 
 	// FetchBytes is the most that one fetch requests from one partition, as sent on the wire.

@@ -19,7 +19,7 @@ func TestConfigDefaults(t *testing.T) {
 			d.CloseTimeout != 10*time.Second || d.MaxBackoff != 5*time.Second || d.HeartbeatInterval != 3*time.Second ||
 			d.SessionTimeout != 30*time.Second || d.RebalanceTimeout != time.Minute || d.DrainTimeout != 30*time.Second ||
 			d.CommitInterval != time.Second || d.CommitCount != 1000 || d.WatchInterval != 10*time.Second || d.LagInterval != 10*time.Second ||
-			d.MaxAhead != 10_000 || d.BufferBytes != 6<<20 || d.FetchBytes != 1<<20 || d.FetchWait != time.Second ||
+			d.MaxAhead != 10_000 || d.BufferBytes != 2<<20 || d.FetchBytes != 1<<20 || d.FetchWait != time.Second ||
 			d.Start != StartEarliest || d.Isolation != ReadCommitted || d.Lanes != LaneByKey || d.Framing != FramingNone || d.OnGap != GapContinue ||
 			d.OnReset != ResetStop || d.Dial == nil || d.Logger == nil {
 			t.Errorf("%s: a default differs from its comment: %+v", name, d)

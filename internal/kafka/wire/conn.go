@@ -42,7 +42,6 @@ type Conn struct {
 	broken error
 	lastID int32
 	muted  time.Time // until when the broker reads no request, after a Fetch
-	buf    []byte    // of responses
 }
 
 // Address returns the broker's address.
@@ -103,8 +102,7 @@ func (c *Conn) exchange(ctx context.Context, wait time.Duration, f func() error)
 	return err
 }
 
-// raw sends a request body that was encoded here and returns the body of the
-// response, which is valid until the next request.
+// raw sends a request body that was encoded here and returns the body of the response.
 func (c *Conn) raw(key protocol.ApiKey, version int16, flexible bool, body []byte) ([]byte, error) {
 	c.lastID++
 	head := make([]byte, 0, 32+len(c.clientID))
@@ -129,34 +127,33 @@ func (c *Conn) raw(key protocol.ApiKey, version int16, flexible bool, body []byt
 	if id := int32(binary.BigEndian.Uint32(prefix[4:])); id != c.lastID || size < 4 || size > maxResponse {
 		return nil, fmt.Errorf("not a response to this request: size %d, correlation id %d, want %d", size, id, c.lastID)
 	}
-	if err := c.fill(int(size) - 4); err != nil {
+	response, err := c.read(int(size) - 4)
+	if err != nil {
 		return nil, err
 	}
-	r := &reader{b: c.buf}
+	r := &reader{b: response}
 	if flexible {
 		r.skipTags()
 	}
 	return r.b, r.err
 }
 
-// fill reads n bytes into the buffer, which grows to no more than is needed, and beyond
-// maxTrusted only while they come.
-func (c *Conn) fill(n int) error {
-	c.buf = c.buf[:0]
-	for len(c.buf) < n {
-		at := len(c.buf)
-		if more := min(n-at, max(at, maxTrusted)); at+more > cap(c.buf) {
-			c.buf = append(make([]byte, 0, at+more), c.buf...)
-		}
-		c.buf = c.buf[:min(n, cap(c.buf))]
-		if _, err := io.ReadFull(c.pc, c.buf[at:]); err != nil {
+// read reads n bytes. Beyond maxTrusted it allocates only as they arrive. The connection keeps no buffer,
+// because each partition has a connection, and most of them are waiting.
+func (c *Conn) read(n int) (b []byte, _ error) {
+	for len(b) < n {
+		at := len(b)
+		grown := make([]byte, at+min(n-at, max(at, maxTrusted)))
+		copy(grown, b)
+		b = grown
+		if _, err := io.ReadFull(c.pc, b[at:]); err != nil {
 			if errors.Is(err, io.EOF) {
 				err = io.ErrUnexpectedEOF
 			}
-			return err
+			return b[:at], err
 		}
 	}
-	return nil
+	return b, nil
 }
 
 // negotiate asks the broker which versions of the requests it knows.

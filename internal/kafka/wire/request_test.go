@@ -49,14 +49,13 @@ func TestResponseBuffer(t *testing.T) {
 		}
 		_ = theirs.Close()
 	}()
-	for _, want := range []struct{ n, room int }{{1000, 1000}, {900, 1000}, {len(sent), len(sent)}, {1001, len(sent)}} {
-		if err := c.fill(want.n); err != nil || !bytes.Equal(c.buf, sent[:want.n]) || cap(c.buf) != want.room {
-			t.Errorf("%d bytes: got %d in %d, %v", want.n, len(c.buf), cap(c.buf), err)
+	for _, n := range []int{1000, 900, len(sent), 1001} {
+		if got, err := c.read(n); err != nil || !bytes.Equal(got, sent[:n]) || cap(got) != n {
+			t.Errorf("%d bytes: got %d in %d, %v", n, len(got), cap(got), err)
 		}
 	}
-	c.buf = nil
-	if err := c.fill(maxResponse); !errors.Is(err, io.ErrUnexpectedEOF) || cap(c.buf) > maxTrusted {
-		t.Errorf("%d bytes of room for what did not come, %v", cap(c.buf), err)
+	if got, err := c.read(maxResponse); !errors.Is(err, io.ErrUnexpectedEOF) || cap(got) > maxTrusted {
+		t.Errorf("%d bytes of room for what did not come, %v", cap(got), err)
 	}
 }
 
