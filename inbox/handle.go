@@ -108,7 +108,14 @@ func (tx *transaction[Tx]) handle(ctx context.Context, group []*task) error {
 
 // newMessages returns the arguments for one run of the handler.
 func newMessages(tasks []*task) []*Message {
-	pointers, values := make([]*Message, len(tasks)), make([]Message, len(tasks))
+	one := new(struct { // saves an allocation for one message
+		pointers [1]*Message
+		values   [1]Message
+	})
+	pointers, values := one.pointers[:], one.values[:]
+	if len(tasks) > 1 {
+		pointers, values = make([]*Message, len(tasks)), make([]Message, len(tasks))
+	}
 	for i, t := range tasks {
 		values[i] = Message{
 			Message:    *cmp.Or(t.payload, t.message),

@@ -23,7 +23,7 @@ const secondWait = time.Second
 func (s *Store) Advise(ctx context.Context, r driver.AdviceRequest) ([]driver.Finding, error) {
 	found, err := s.advise(ctx, r)
 	if err != nil {
-		return found, fmt.Errorf("inboxpgx: advise: %w", sqlstore.WrapNoSchema(markedByPool(err)))
+		return found, fmt.Errorf("inboxpgx: advise: %w", sqlstore.WrapNoSchema(wrapPoolError(err)))
 	}
 	return found, nil
 }

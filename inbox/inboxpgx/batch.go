@@ -39,11 +39,12 @@ type batch struct {
 
 	mu    sync.Mutex
 	phase phase
-	run   *run // nil between runs
+	run   *handlerTx // nil between runs
 
 	one struct { // saves allocations for one claim
 		kept, reparked [1]bool
 		results        [1][]byte
+		run            handlerTx // only the first: a handler may keep its pgx.Tx
 	}
 }
 
@@ -63,10 +64,10 @@ var errEnded = errors.New("the batch has ended")
 // cancelTimeout limits the request that cancels the statement of an abandoned handler.
 const cancelTimeout = time.Second
 
-func newBatch(pooled pooledConn, g *begin) *batch {
-	b := &batch{transaction: g.transaction, pooled: pooled, savepoint: g.savepoint()}
-	b.guarded, b.single = g.guarded && !g.rolledBack, g.single && !g.rolledBack
-	if n := len(g.entries); n == 1 {
+func newBatch(pooled pooledConn, a *claimAttempt) *batch {
+	b := &batch{transaction: a.transaction, pooled: pooled, savepoint: a.savepoint()}
+	b.guarded, b.single = a.guarded && !a.rolledBack, a.single && !a.rolledBack
+	if n := len(a.entries); n == 1 {
 		b.kept, b.reparked, b.results = b.one.kept[:], b.one.reparked[:], b.one.results[:]
 	} else {
 		b.kept, b.reparked, b.results = make([]bool, n), make([]bool, n), make([][]byte, n)
@@ -74,12 +75,12 @@ func newBatch(pooled pooledConn, g *begin) *batch {
 	return b
 }
 
-// savepoint returns the savepoint as the begin has left it.
-func (g *begin) savepoint() savepoint {
-	if g.rolledBack || g.single {
-		return savepoint{conn: g.conn, sql: g.store.sql, state: absent}
+// savepoint returns the savepoint as the claimAttempt has left it.
+func (a *claimAttempt) savepoint() savepoint {
+	if a.rolledBack || a.single {
+		return savepoint{conn: a.conn, sql: a.store.sql, state: absent}
 	}
-	return savepoint{conn: g.conn, sql: g.store.sql, state: clean}
+	return savepoint{conn: a.conn, sql: a.store.sql, state: clean}
 }
 
 // enter reserves the connection for one method call.
@@ -100,7 +101,7 @@ func (b *batch) enter(from phase) error {
 
 // leave frees the connection, or passes it to the run if there is one. It keeps the phase if Abort has
 // ended the batch meanwhile.
-func (b *batch) leave(to phase, run *run) {
+func (b *batch) leave(to phase, run *handlerTx) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.phase == busy {
@@ -157,7 +158,11 @@ func (b *batch) start(ctx context.Context, i int) (pgx.Tx, error) {
 		lockTimeout = b.options.YieldAfter
 	}
 	b.savepoint.plan(b.single && !b.kept[i], lockTimeout)
-	run := &run{batch: b, conn: b.conn, savepoint: &b.savepoint, index: i, ctx: ctx}
+	run := &b.one.run
+	if run.batch != nil {
+		run = new(handlerTx)
+	}
+	run.batch, run.conn, run.savepoint, run.index, run.ctx = b, b.conn, &b.savepoint, i, ctx
 	run.locks, run.whole = pgsql.WatchLocks(lockTimeout), pgsql.WatchLocks(lockTimeout)
 	run.whole.Sending()
 	b.leave(running, run)
@@ -231,10 +236,10 @@ func (b *batch) keep(i int, ok bool, result []byte) {
 
 // endRun keeps or undoes the writes of a closed run.
 //
-// A handler that panicked is undone like any other, and the connection stays in use. run.close has
+// A handler that panicked is undone like any other, and the connection stays in use. handlerTx.close has
 // closed what the handler left open, and the protocol reports the transaction's status. Closing the
 // connection would cost the other messages their work.
-func (b *batch) endRun(ctx context.Context, run *run, ok bool) (err error) {
+func (b *batch) endRun(ctx context.Context, run *handlerTx, ok bool) (err error) {
 	pg, sp := b.conn.PgConn(), &b.savepoint
 	switch {
 	case sp.err != nil:

@@ -46,17 +46,17 @@ func (s *Store) begin(ctx context.Context, set *claimSet, o driver.BeginOptions)
 	}
 	since := time.Now()
 	deadline := since.Add(o.LockTimeout)
-	if g := s.replayed(ctx, conn.raw(), set, o, deadline); g != nil {
-		return newBatch(conn, g), nil
+	if a := s.replayed(ctx, conn.raw(), set, o, deadline); a != nil {
+		return newBatch(conn, a), nil
 	}
-	g, err := s.open(ctx, conn.raw(), set, o, deadline)
+	a, err := s.open(ctx, conn.raw(), set, o, deadline)
 	if err != nil {
 		releaseConn(ctx, conn)
 		return nil, err
 	}
-	g.since = since
-	s.replays.note(set.claims, g.rolledBack)
-	return newBatch(conn, g), nil
+	a.since = since
+	s.replays.note(set.claims, a.rolledBack)
+	return newBatch(conn, a), nil
 }
 
 // restart is a reason to roll back and begin again although no statement has failed.
@@ -74,19 +74,19 @@ const (
 
 // open begins a transaction and claims the keys, in up to maxBegins tries. After an error the caller
 // must roll back.
-func (s *Store) open(ctx context.Context, conn *pgx.Conn, set *claimSet, o driver.BeginOptions, deadline time.Time) (*begin, error) {
+func (s *Store) open(ctx context.Context, conn *pgx.Conn, set *claimSet, o driver.BeginOptions, deadline time.Time) (*claimAttempt, error) {
 	keepOpen := false
 	for try := 1; ; try++ {
-		g := s.newBegin(conn, set, o, deadline)
-		g.keepOpen = keepOpen
-		reason, err := noRestart, g.claimAll(ctx)
+		a := s.newAttempt(conn, set, o, deadline)
+		a.keepOpen = keepOpen
+		reason, err := noRestart, a.claimAll(ctx)
 		if err != nil {
 			forgetPrepared(conn)
-		} else if reason, err = g.resolveAll(ctx); err == nil && reason == noRestart {
-			return g, nil
+		} else if reason, err = a.resolveAll(ctx); err == nil && reason == noRestart {
+			return a, nil
 		}
-		if try == maxBegins || !g.mayRestart(reason, err) {
-			return nil, beginError(ctx, marked(conn, cmp.Or(err, sqlstore.ErrRowsChanging)))
+		if try == maxBegins || !a.mayRestart(reason, err) {
+			return nil, beginError(ctx, wrapIfConnLost(conn, cmp.Or(err, sqlstore.ErrRowsChanging)))
 		}
 		keepOpen = keepOpen || reason == notAllDone
 		undo(ctx, conn)
@@ -94,12 +94,12 @@ func (s *Store) open(ctx context.Context, conn *pgx.Conn, set *claimSet, o drive
 }
 
 // mayRestart reports whether another try can help. Contention is retried only until the deadline.
-func (g *begin) mayRestart(reason restart, err error) bool {
+func (a *claimAttempt) mayRestart(reason restart, err error) bool {
 	switch {
-	case g.conn.IsClosed():
+	case a.conn.IsClosed():
 		return false
 	case reason == rowsChanging, sqlstore.IsConflict(err):
-		return time.Now().Before(g.deadline)
+		return time.Now().Before(a.deadline)
 	}
 	return reason != noRestart || sqlstore.IsTransient(err)
 }
@@ -112,7 +112,7 @@ func beginError(ctx context.Context, err error) error {
 	return sqlstore.WrapNoSchema(err)
 }
 
-// transaction is the state that a begin builds and a batch continues with. Slices and maps are
+// transaction is the state that a claimAttempt builds and a batch continues with. Slices and maps are
 // indexed like the claims.
 type transaction struct {
 	store   *Store
@@ -134,8 +134,8 @@ type transaction struct {
 	rolledBack bool // no transaction is open on the server
 }
 
-// begin is one try to open a transaction and claim the keys.
-type begin struct {
+// claimAttempt is one try to open a transaction and claim the keys.
+type claimAttempt struct {
 	transaction
 
 	deadline      time.Time
@@ -161,49 +161,49 @@ type parkedRow struct {
 	state driver.ParkedState
 }
 
-func (s *Store) newBegin(conn *pgx.Conn, set *claimSet, o driver.BeginOptions, deadline time.Time) *begin {
-	g := &begin{transaction: transaction{store: s, conn: conn, set: set, options: o}, deadline: deadline, fixedSnapshot: s.fixedSnapshot.Load()}
+func (s *Store) newAttempt(conn *pgx.Conn, set *claimSet, o driver.BeginOptions, deadline time.Time) *claimAttempt {
+	a := &claimAttempt{transaction: transaction{store: s, conn: conn, set: set, options: o}, deadline: deadline, fixedSnapshot: s.fixedSnapshot.Load()}
 	n := len(set.claims)
-	if g.entries, g.inserted = g.one.entries[:], g.one.inserted[:]; n != 1 {
-		g.entries, g.inserted = make([]driver.Entry, n), make([]bool, n)
+	if a.entries, a.inserted = a.one.entries[:], a.one.inserted[:]; n != 1 {
+		a.entries, a.inserted = make([]driver.Entry, n), make([]bool, n)
 	}
 	if len(set.fromParked) > 0 {
-		g.locked = make([]bool, n)
+		a.locked = make([]bool, n)
 	}
-	g.guarded = n > 1 || set.resumed != nil
+	a.guarded = n > 1 || set.resumed != nil
 	// A parked message needs a savepoint, because its row must stay locked if the handler fails.
-	g.single = n == 1 && !g.guarded && len(set.fromParked) == 0 && !g.fixedSnapshot
-	return g
+	a.single = n == 1 && !a.guarded && len(set.fromParked) == 0 && !a.fixedSnapshot
+	return a
 }
 
 // queueTimeouts limits the wait for other transactions to the time that is left.
-func (g *begin) queueTimeouts(q *roundTrip) {
-	wait, idle := pgsql.Timeouts(time.Until(g.deadline), g.options.IdleTimeout)
-	g.timeouts = [2]pgtype.Int8{{Int64: wait, Valid: true}, {Int64: idle, Valid: true}}
+func (a *claimAttempt) queueTimeouts(q *roundTrip) {
+	wait, idle := pgsql.Timeouts(time.Until(a.deadline), a.options.IdleTimeout)
+	a.timeouts = [2]pgtype.Int8{{Int64: wait, Valid: true}, {Int64: idle, Valid: true}}
 	sql := sqlSaveAndLimit
-	if g.saved {
+	if a.saved {
 		sql = sqlLimitClaim
 	}
-	g.timeoutArgs = [2]any{&g.timeouts[0], &g.timeouts[1]}
-	q.Queue(sql, g.timeoutArgs[:]...)
+	a.timeoutArgs = [2]any{&a.timeouts[0], &a.timeouts[1]}
+	q.Queue(sql, a.timeoutArgs[:]...)
 }
 
 // queueStart queues what lies between BEGIN and the claims.
-func (g *begin) queueStart(q *roundTrip) {
-	g.queueTimeouts(q)
-	first := g.store.sql.FirstStatements(g.guarded)
+func (a *claimAttempt) queueStart(q *roundTrip) {
+	a.queueTimeouts(q)
+	first := a.store.sql.FirstStatements(a.guarded)
 	q.queueTexts(first)
-	g.unread = len(first)
+	a.unread = len(first)
 }
 
-func (g *begin) readStart(r *reader) {
-	if g.saved {
-		g.replicated = r.exec().RowsAffected() == 1
+func (a *claimAttempt) readStart(r *reader) {
+	if a.saved {
+		a.replicated = r.exec().RowsAffected() == 1
 	} else {
-		r.row(nil, &g.level, &g.replicated)
+		r.row(nil, &a.level, &a.replicated)
 	}
-	g.saved = true
-	r.execs(g.unread)
+	a.saved = true
+	r.execs(a.unread)
 }
 
 // waitSetting formats a wait for lock_timeout or statement_timeout.
@@ -214,33 +214,33 @@ func waitSetting(d time.Duration) string {
 
 // claimAll is the first round trip. It begins the transaction and claims all keys. For Resume it
 // locks the leased key instead.
-func (g *begin) claimAll(ctx context.Context) error {
+func (a *claimAttempt) claimAll(ctx context.Context) error {
 	q := &roundTrip{}
-	q.Queue(g.store.sqlBegin)
-	if g.single {
-		g.queueSingle(q)
-		r := q.send(ctx, g.conn)
+	q.Queue(a.store.sqlBegin)
+	if a.single {
+		a.queueSingle(q)
+		r := q.send(ctx, a.conn)
 		r.exec()
-		g.readSingle(r)
+		a.readSingle(r)
 		return r.close()
 	}
-	g.queueStart(q)
+	a.queueStart(q)
 	var sent sentClaims
-	if g.set.resumed != nil {
-		g.store.queue(q, sqlstore.LockLease, g.set.resumed.Args()...)
+	if a.set.resumed != nil {
+		a.store.queue(q, sqlstore.LockLease, a.set.resumed.Args()...)
 	} else {
-		sent = g.queueClaims(q, g.set.order, g.set.fromParked)
+		sent = a.queueClaims(q, a.set.order, a.set.fromParked)
 	}
 	q.Queue(sqlEndClaim)
 	q.Queue(sqlSavepoint)
-	r := q.send(ctx, g.conn)
+	r := q.send(ctx, a.conn)
 	defer r.skip()
 	r.exec()
-	g.readStart(r)
-	if g.set.resumed != nil {
-		r.rows(func() { g.entries[0].Outcome = driver.FirstAttempt }, nil)
+	a.readStart(r)
+	if a.set.resumed != nil {
+		r.rows(func() { a.entries[0].Outcome = driver.FirstAttempt }, nil)
 	}
-	g.readClaims(r, sent)
+	a.readClaims(r, sent)
 	r.execs(2)
 	return r.close()
 }
@@ -256,99 +256,99 @@ type sentClaims struct {
 
 // queueClaims queues the claims of some keys and their checks. All stores lock keys before parked
 // rows. The horizons must be read after the keys, see sqlstore's horizon.go.
-func (g *begin) queueClaims(q *roundTrip, of, fromParked []int) sentClaims {
+func (a *claimAttempt) queueClaims(q *roundTrip, of, fromParked []int) sentClaims {
 	sent := sentClaims{of: of, fromParked: fromParked}
 	if len(of) == 0 {
 		return sent
 	}
-	sent.probes = g.queueInsert(q, of)
+	sent.probes = a.queueInsert(q, of)
 	if len(fromParked) > 0 {
-		ids, tokens := g.set.leases()
-		g.store.queue(q, sqlLockParked, ids, tokens)
+		ids, tokens := a.set.leases()
+		a.store.queue(q, sqlLockParked, ids, tokens)
 	}
-	g.queueChecks(q, &sent)
+	a.queueChecks(q, &sent)
 	return sent
 }
 
 // queueInsert queues the insert of the keys, and returns sentClaims.probes.
-func (g *begin) queueInsert(q *roundTrip, of []int) (probes int) {
-	probed := g.fixedSnapshot && !g.options.IgnoreParked
+func (a *claimAttempt) queueInsert(q *roundTrip, of []int) (probes int) {
+	probed := a.fixedSnapshot && !a.options.IgnoreParked
 	switch {
-	case g.store.Sharded():
+	case a.store.Sharded():
 		var rows []any
 		for _, i := range of {
-			rows = append(rows, g.set.rowArgs(i)...)
+			rows = append(rows, a.set.rowArgs(i)...)
 		}
-		sql, args := g.store.single.ClaimMany(rows)
+		sql, args := a.store.single.ClaimMany(rows)
 		if q.Queue(sql, args...); probed {
-			g.store.queue(q, sqlProbe, g.set.fingerprintArgs(of)...)
+			a.store.queue(q, sqlProbe, a.set.fingerprintArgs(of)...)
 			probes++
 		}
 	case probed:
-		g.store.queue(q, sqlClaimAndProbe, g.set.claimArgs(of)...)
+		a.store.queue(q, sqlClaimAndProbe, a.set.claimArgs(of)...)
 	default:
-		g.store.queue(q, sqlClaim, g.set.claimArgs(of)...)
+		a.store.queue(q, sqlClaim, a.set.claimArgs(of)...)
 	}
 	if probed {
-		g.store.queue(q, sqlUnprobe, g.set.keyArgs(of)...)
+		a.store.queue(q, sqlUnprobe, a.set.keyArgs(of)...)
 		probes++
 	}
 	return probes
 }
 
 // queueChecks queues the reads of parked rows, lanes and horizons.
-func (g *begin) queueChecks(q *roundTrip, sent *sentClaims) {
+func (a *claimAttempt) queueChecks(q *roundTrip, sent *sentClaims) {
 	of := sent.of
-	sent.lanes = g.lanesOf(of)
-	one := len(of) == 1 && len(g.entries) == 1
+	sent.lanes = a.lanesOf(of)
+	one := len(of) == 1 && len(a.entries) == 1
 	switch {
 	case len(sent.lanes) > 0 && one:
-		g.store.queue(q, sqlParkedAndLaneOne, append(g.set.oneArgs(0), g.oneLaneArgs(sent.lanes[0])...)...)
+		a.store.queue(q, sqlParkedAndLaneOne, append(a.set.oneArgs(0), a.oneLaneArgs(sent.lanes[0])...)...)
 	case len(sent.lanes) > 0:
-		g.store.queue(q, sqlParkedAndLanes, append(g.set.fingerprintArgs(of), g.laneArgs(sent.lanes)...)...)
-	case g.options.IgnoreParked:
+		a.store.queue(q, sqlParkedAndLanes, append(a.set.fingerprintArgs(of), a.laneArgs(sent.lanes)...)...)
+	case a.options.IgnoreParked:
 	case one:
-		g.store.queue(q, sqlParkedOne, g.set.oneArgs(0)...)
+		a.store.queue(q, sqlParkedOne, a.set.oneArgs(0)...)
 	default:
-		g.store.queue(q, sqlParked, g.set.fingerprintArgs(of)...)
+		a.store.queue(q, sqlParked, a.set.fingerprintArgs(of)...)
 	}
-	sent.horizons = g.queueHorizons(q, of)
+	sent.horizons = a.queueHorizons(q, of)
 }
 
-func (g *begin) readClaims(r *reader, sent sentClaims) {
+func (a *claimAttempt) readClaims(r *reader, sent sentClaims) {
 	of := sent.of
 	if len(of) == 0 {
 		return
 	}
 	var k sqlstore.Key
 	r.rows(func() {
-		if i, ok := g.set.find(k); ok {
-			g.entries[i], g.inserted[i] = driver.Entry{Outcome: driver.FirstAttempt}, true
+		if i, ok := a.set.find(k); ok {
+			a.entries[i], a.inserted[i] = driver.Entry{Outcome: driver.FirstAttempt}, true
 		}
 	}, &k.Tenant, &k.Consumer, &k.MessageKey)
 	r.execs(sent.probes)
-	g.readLocks(r, sent.fromParked)
-	g.readChecks(r, sent)
+	a.readLocks(r, sent.fromParked)
+	a.readChecks(r, sent)
 }
 
-func (g *begin) readChecks(r *reader, sent sentClaims) {
+func (a *claimAttempt) readChecks(r *reader, sent sentClaims) {
 	of := sent.of
 	var n int
 	var p parkedRow
 	found := func() {
 		i := of[n-1]
-		if !g.options.IgnoreParked && !g.entries[i].Gone && p.id != g.set.claims[i].Parked.ID {
-			if g.parked == nil {
-				g.parked = map[int]parkedRow{}
+		if !a.options.IgnoreParked && !a.entries[i].Gone && p.id != a.set.claims[i].Parked.ID {
+			if a.parked == nil {
+				a.parked = map[int]parkedRow{}
 			}
-			g.parked[i] = p
+			a.parked[i] = p
 		}
 	}
 	switch {
 	case len(sent.lanes) > 0:
-		g.readLanes(r, sent.lanes, found, &n, &p)
-	case !g.options.IgnoreParked:
+		a.readLanes(r, sent.lanes, found, &n, &p)
+	case !a.options.IgnoreParked:
 		r.rows(found, &n, &p.id, &p.state)
 	}
-	g.readHorizons(r, sent)
+	a.readHorizons(r, sent)
 }

@@ -17,7 +17,7 @@ import (
 // The ack of the committed message waits for the claim, so callers pass a short LockTimeout. The next
 // transaction stays open during that ack and its hooks.
 func (b *batch) CommitAndBegin(ctx context.Context, o driver.BeginOptions, claims func() []driver.Claim) (begun func(context.Context) driver.Batch[pgx.Tx], err error) {
-	var next *begin
+	var next *claimAttempt
 	if b.mayKeepConn() {
 		next = b.next(claims(), o)
 	}
@@ -32,7 +32,7 @@ func (b *batch) CommitAndBegin(ctx context.Context, o driver.BeginOptions, claim
 	commitErr := r.err
 	next.readSingle(r)
 	claimErr := b.closeReader(r)
-	err = b.commitError(tag, marked(b.conn, commitErr))
+	err = b.commitError(tag, wrapIfConnLost(b.conn, commitErr))
 	if !b.end() {
 		return nil, err
 	}
@@ -62,17 +62,17 @@ func (b *batch) mayKeepConn() bool {
 	return use.AcquiredConns() < use.MaxConns() && !s.budget.Wanted()
 }
 
-// next returns the begin for claims, or nil if they need Store.Begin.
-func (b *batch) next(claims []driver.Claim, o driver.BeginOptions) *begin {
+// next returns the claimAttempt for claims, or nil if they need Store.Begin.
+func (b *batch) next(claims []driver.Claim, o driver.BeginOptions) *claimAttempt {
 	set, err := newClaimSet(claims)
 	if err != nil || o.LockTimeout <= 0 {
 		return nil
 	}
-	g := b.store.newBegin(b.conn, set, o, time.Now().Add(o.LockTimeout))
-	g.since, g.level, g.saved = b.since, b.level, !b.sealed // A handler's SET may have changed the session.
+	a := b.store.newAttempt(b.conn, set, o, time.Now().Add(o.LockTimeout))
+	a.since, a.level, a.saved = b.since, b.level, !b.sealed // A handler's SET may have changed the session.
 	// A new partition is recorded in a transaction of its own.
-	if !g.single || len(b.store.newPartitions(claims, o)) > 0 {
+	if !a.single || len(b.store.newPartitions(claims, o)) > 0 {
 		return nil
 	}
-	return g
+	return a
 }

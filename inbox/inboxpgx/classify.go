@@ -75,8 +75,8 @@ type lostError struct{ err error }
 func (e *lostError) Error() string { return e.err.Error() }
 func (e *lostError) Unwrap() error { return e.err }
 
-// marked returns err as a lostError if the connection is closed.
-func marked(conn *pgx.Conn, err error) error {
+// wrapIfConnLost returns err as a lostError if the connection is closed.
+func wrapIfConnLost(conn *pgx.Conn, err error) error {
 	if err == nil || !conn.IsClosed() || unencodable(err) {
 		return err
 	}
@@ -91,9 +91,9 @@ func unencodable(err error) bool {
 		!errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) && !errors.Is(err, pgconn.ErrConnClosed)
 }
 
-// markedByPool is marked for a caller that no longer has the connection. It treats every error as a
+// wrapPoolError is wrapIfConnLost for a caller that no longer has the connection. It treats every error as a
 // lost connection, except those of the server and of the context.
-func markedByPool(err error) error {
+func wrapPoolError(err error) error {
 	var pg *pgconn.PgError
 	if err == nil || errors.Is(err, pgx.ErrNoRows) || errors.As(err, &pg) || sqlstore.IsContextError(err) {
 		return err

@@ -23,7 +23,7 @@ func (b *batch) Commit(ctx context.Context) error {
 	}
 	for _, l := range b.waiting {
 		// The rows before it may have finished while this one was still invisible.
-		b.store.turns.Note(l.consumer, column.Lane(l.lane))
+		b.store.turns.MarkChanged(l.consumer, column.Lane(l.lane))
 	}
 	return nil
 }
@@ -61,13 +61,14 @@ func (b *batch) commitError(tag pgconn.CommandTag, err error) error {
 	return fmt.Errorf("%w: %w", driver.ErrCommitUnknown, err)
 }
 
-// sendEnd sends commitStatements. Without arguments they go as one simple query, which
-// does not depend on prepared statements.
+// sendEnd sends commitStatements. A handler may have dropped the prepared statements, so without arguments
+// they go as one simple query. A batch takes the risk if it has seen no sign of that: after a failure its
+// messages run one by one.
 func (b *batch) sendEnd(ctx context.Context) (pgconn.CommandTag, error) {
 	q := b.commitStatements(sqlCommit)
-	if !slices.ContainsFunc(q.QueuedQueries, func(q *pgx.QueuedQuery) bool { return len(q.Arguments) > 0 }) {
+	if (b.single || b.sealed || b.deallocated) && !slices.ContainsFunc(q.QueuedQueries, func(q *pgx.QueuedQuery) bool { return len(q.Arguments) > 0 }) {
 		tag, err := b.conn.Exec(ctx, strings.Join(texts(&q.Batch), ";\n"))
-		return tag, marked(b.conn, err)
+		return tag, wrapIfConnLost(b.conn, err)
 	}
 	n := q.Len()
 	r := b.send(ctx, q)

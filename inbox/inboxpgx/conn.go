@@ -40,7 +40,7 @@ func (s *Store) acquire(ctx context.Context) (pooledConn, error) {
 	}
 	if err := s.sql.Detect(ctx, s.runner(conn)); err != nil {
 		defer releaseConn(ctx, conn)
-		return pooledConn{}, marked(conn.raw(), err)
+		return pooledConn{}, wrapIfConnLost(conn.raw(), err)
 	}
 	return conn, nil
 }

@@ -15,9 +15,9 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/pgsql"
 )
 
-// run is the pgx.Tx of one run of a handler. It refuses to end the transaction, and refuses all
+// handlerTx is the pgx.Tx of one run of a handler. It refuses to end the transaction, and refuses all
 // calls after the run.
-type run struct {
+type handlerTx struct {
 	batch *batch
 	conn  *pgx.Conn
 	index int
@@ -41,7 +41,7 @@ type run struct {
 	locks     pgsql.LockWatch
 }
 
-var _ pgx.Tx = (*run)(nil)
+var _ pgx.Tx = (*handlerTx)(nil)
 
 // closer is rows or batch results that the handler may leave open.
 type closer interface{ finish() }
@@ -56,7 +56,7 @@ var (
 const unknownSQL = "(sent on the connection itself, text not known)"
 
 // enter reserves the connection for one call.
-func (r *run) enter() error {
+func (r *handlerTx) enter() error {
 	if r.dead.Load() {
 		return errDead
 	}
@@ -72,7 +72,7 @@ func (r *run) enter() error {
 
 // enterToSend is enter for calls that send a statement. It fails while rows are open, because pgx
 // would then break the connection.
-func (r *run) enterToSend() error {
+func (r *handlerTx) enterToSend() error {
 	if err := r.enter(); err != nil {
 		return err
 	}
@@ -85,12 +85,12 @@ func (r *run) enterToSend() error {
 }
 
 // leave frees the connection, records the statement's result, and returns its error.
-func (r *run) leave(sql string, err error) error {
+func (r *handlerTx) leave(sql string, err error) error {
 	defer r.mu.Unlock()
 	return r.note(sql, err)
 }
 
-func (r *run) note(sql string, err error) error {
+func (r *handlerTx) note(sql string, err error) error {
 	r.used = true
 	pg := r.conn.PgConn()
 	r.locks.Received(err, !pg.IsBusy())
@@ -101,11 +101,11 @@ func (r *run) note(sql string, err error) error {
 	case err != nil && r.failed == nil:
 		r.failed = &driver.StatementError{SQL: sql, Err: err}
 	}
-	return marked(r.conn, err)
+	return wrapIfConnLost(r.conn, err)
 }
 
 // refuse records an attempt to end the transaction.
-func (r *run) refuse(sql, word string) error {
+func (r *handlerTx) refuse(sql, word string) error {
 	if r.dead.Load() {
 		return errDead
 	}
@@ -113,7 +113,7 @@ func (r *run) refuse(sql, word string) error {
 }
 
 // deny records that the store did not send a statement because of err.
-func (r *run) deny(sql string, err error) error {
+func (r *handlerTx) deny(sql string, err error) error {
 	if !r.mu.TryLock() {
 		return err
 	}
@@ -125,7 +125,7 @@ func (r *run) deny(sql string, err error) error {
 }
 
 // callHook calls driver.BeginOptions.BeforeStatement.
-func (r *run) callHook(sql string) error {
+func (r *handlerTx) callHook(sql string) error {
 	if r.batch.options.BeforeStatement == nil || r.dead.Load() {
 		return nil
 	}
@@ -136,7 +136,7 @@ func (r *run) callHook(sql string) error {
 }
 
 // allow returns an error for a statement that the handler must not send, and records its effects.
-func (r *run) allow(sql string) error {
+func (r *handlerTx) allow(sql string) error {
 	effects := r.batch.store.effects.Scan(sql)
 	if effects.Control != "" {
 		return r.refuse(sql, effects.Control)
@@ -152,7 +152,7 @@ func (r *run) allow(sql string) error {
 
 // close ends the run, and closes what the handler left open. It returns an error if a goroutine of the
 // handler still uses the connection.
-func (r *run) close() error {
+func (r *handlerTx) close() error {
 	if !r.mu.TryLock() {
 		r.dead.Store(true)
 		return errInUse
@@ -167,17 +167,17 @@ func (r *run) close() error {
 }
 
 // touched reports whether a statement may have reached the server.
-func (r *run) touched() bool { return r.used || r.usedConn.Load() }
+func (r *handlerTx) touched() bool { return r.used || r.usedConn.Load() }
 
 // yields reports whether a lock timeout of the batch may have changed the work of the closed run.
-func (r *run) yields() bool {
+func (r *handlerTx) yields() bool {
 	r.whole.Received(nil, true)
 	return r.locks.Yields() || r.usedConn.Load() && r.whole.Yields()
 }
 
 // failure returns why the run has failed even if the handler reports success, or nil. aborted says that
 // the server has aborted the transaction.
-func (r *run) failure(aborted bool) error {
+func (r *handlerTx) failure(aborted bool) error {
 	switch {
 	case aborted && r.failed != nil:
 		return r.failed
@@ -190,7 +190,7 @@ func (r *run) failure(aborted bool) error {
 }
 
 // Exec implements pgx.Tx.
-func (r *run) Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error) {
+func (r *handlerTx) Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error) {
 	sql, args, err := r.rewrite(ctx, sql, args)
 	if err == nil {
 		err = r.allow(sql)
@@ -202,7 +202,7 @@ func (r *run) Exec(ctx context.Context, sql string, args ...any) (pgconn.Command
 }
 
 // exec runs a statement that was allowed.
-func (r *run) exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error) {
+func (r *handlerTx) exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error) {
 	if err := r.enterToSend(); err != nil {
 		return pgconn.CommandTag{}, err
 	}
@@ -220,7 +220,7 @@ func (r *run) exec(ctx context.Context, sql string, args ...any) (pgconn.Command
 }
 
 // Query implements pgx.Tx.
-func (r *run) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error) {
+func (r *handlerTx) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error) {
 	sql, args, err := r.rewrite(ctx, sql, args)
 	if err == nil {
 		err = r.allow(sql)
@@ -246,13 +246,13 @@ func (r *run) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, err
 }
 
 // QueryRow implements pgx.Tx.
-func (r *run) QueryRow(ctx context.Context, sql string, args ...any) pgx.Row {
+func (r *handlerTx) QueryRow(ctx context.Context, sql string, args ...any) pgx.Row {
 	out, _ := r.Query(ctx, sql, args...)
 	return row{out}
 }
 
 // SendBatch implements pgx.Tx.
-func (r *run) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
+func (r *handlerTx) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
 	for _, q := range b.QueuedQueries {
 		var err error
 		if q.SQL, q.Arguments, err = r.rewrite(ctx, q.SQL, q.Arguments); err == nil {
@@ -278,7 +278,7 @@ func (r *run) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
 }
 
 // CopyFrom implements pgx.Tx.
-func (r *run) CopyFrom(ctx context.Context, table pgx.Identifier, columns []string, source pgx.CopyFromSource) (int64, error) {
+func (r *handlerTx) CopyFrom(ctx context.Context, table pgx.Identifier, columns []string, source pgx.CopyFromSource) (int64, error) {
 	sql := "copy " + table.Sanitize() + " from stdin"
 	if err := r.callHook(sql); err != nil {
 		return 0, err
@@ -295,7 +295,7 @@ func (r *run) CopyFrom(ctx context.Context, table pgx.Identifier, columns []stri
 }
 
 // Prepare implements pgx.Tx.
-func (r *run) Prepare(ctx context.Context, name, sql string) (*pgconn.StatementDescription, error) {
+func (r *handlerTx) Prepare(ctx context.Context, name, sql string) (*pgconn.StatementDescription, error) {
 	if err := r.allow(sql); err != nil {
 		return nil, err
 	}
@@ -312,7 +312,7 @@ func (r *run) Prepare(ctx context.Context, name, sql string) (*pgconn.StatementD
 
 // LargeObjects implements pgx.Tx. Its statements bypass the run, so the store sees their effect on the
 // transaction only when the run ends.
-func (r *run) LargeObjects() pgx.LargeObjects {
+func (r *handlerTx) LargeObjects() pgx.LargeObjects {
 	if r.Conn() == nil {
 		return closedTx().LargeObjects()
 	}
@@ -323,7 +323,7 @@ func (r *run) LargeObjects() pgx.LargeObjects {
 }
 
 // openTx returns the open transaction as a pgx.Tx.
-func (r *run) openTx() pgx.Tx {
+func (r *handlerTx) openTx() pgx.Tx {
 	if err := r.enterToSend(); err != nil {
 		return closedTx()
 	}
@@ -349,7 +349,7 @@ func closedTx() pgx.Tx {
 
 // Conn implements pgx.Tx. It returns nil after the run, because another transaction may then use the
 // connection.
-func (r *run) Conn() *pgx.Conn {
+func (r *handlerTx) Conn() *pgx.Conn {
 	if r.dead.Load() {
 		return nil
 	}
@@ -367,13 +367,13 @@ func (r *run) Conn() *pgx.Conn {
 }
 
 // Commit implements pgx.Tx; it is refused.
-func (r *run) Commit(context.Context) error { return r.refuse("commit", "commit") }
+func (r *handlerTx) Commit(context.Context) error { return r.refuse("commit", "commit") }
 
 // Rollback implements pgx.Tx; it is refused.
-func (r *run) Rollback(context.Context) error { return r.refuse("rollback", "rollback") }
+func (r *handlerTx) Rollback(context.Context) error { return r.refuse("rollback", "rollback") }
 
 // Begin implements pgx.Tx: a nested transaction on a savepoint.
-func (r *run) Begin(ctx context.Context) (pgx.Tx, error) {
+func (r *handlerTx) Begin(ctx context.Context) (pgx.Tx, error) {
 	if err := r.enterToSend(); err != nil {
 		return nil, err
 	}
@@ -392,7 +392,7 @@ func (r *run) Begin(ctx context.Context) (pgx.Tx, error) {
 
 // rewrite applies the handler's query rewriter, so that the store scans the text that reaches the
 // server. It leaves named arguments to pgx, because they only replace names with numbers.
-func (r *run) rewrite(ctx context.Context, sql string, args []any) (string, []any, error) {
+func (r *handlerTx) rewrite(ctx context.Context, sql string, args []any) (string, []any, error) {
 	var options []any
 	var rewriter pgx.QueryRewriter
 	rest := args

@@ -25,7 +25,7 @@ func (s *Store) registerPartitions(ctx context.Context, conn *pgx.Conn, claims [
 		return s.runner(conn)(ctx, s.inTransaction(setTimeout, sqlstore.RegisterPartitions(missing))...)
 	})
 	if err != nil {
-		return beginError(ctx, marked(conn, fmt.Errorf("record source partitions: %w", err)))
+		return beginError(ctx, wrapIfConnLost(conn, fmt.Errorf("record source partitions: %w", err)))
 	}
 	s.partitions.Add(missing)
 	return nil
@@ -39,13 +39,13 @@ func (s *Store) newPartitions(claims []driver.Claim, o driver.BeginOptions) []pa
 }
 
 // queueHorizons queues the read of the horizons that apply to some claims, and reports whether there are any.
-func (g *begin) queueHorizons(q *roundTrip, of []int) bool {
-	if g.options.IgnoreHorizon {
+func (a *claimAttempt) queueHorizons(q *roundTrip, of []int) bool {
+	if a.options.IgnoreHorizon {
 		return false
 	}
 	var all []partitions.Partition
 	for _, i := range of {
-		if p, known := partitions.Of(&g.set.claims[i]); known && !slices.Contains(all, p) {
+		if p, known := partitions.Of(&a.set.claims[i]); known && !slices.Contains(all, p) {
 			all = append(all, p)
 		}
 	}
@@ -56,12 +56,12 @@ func (g *begin) queueHorizons(q *roundTrip, of []int) bool {
 	for i, p := range all {
 		consumers[i], sources[i] = p.Consumer, p.Source
 	}
-	g.store.queue(q, sqlHorizons, consumers, sources)
+	a.store.queue(q, sqlHorizons, consumers, sources)
 	return true
 }
 
 // readHorizons reads the result of queueHorizons and sets Entry.Behind.
-func (g *begin) readHorizons(r *reader, sent sentClaims) {
+func (a *claimAttempt) readHorizons(r *reader, sent sentClaims) {
 	if !sent.horizons {
 		return
 	}
@@ -72,8 +72,8 @@ func (g *begin) readHorizons(r *reader, sent sentClaims) {
 		found[partitions.Partition{Consumer: h.Consumer, Source: h.Source}] = new(h)
 	}, sqlstore.HorizonDest(&h, &h.Consumer, &h.UpdatedAt)...)
 	for _, i := range sent.of {
-		if e := &g.entries[i]; e.Claimed() {
-			e.Behind = found.Behind(&g.set.claims[i], g.replaced[i].horizon)
+		if e := &a.entries[i]; e.Claimed() {
+			e.Behind = found.Behind(&a.set.claims[i], a.replaced[i].horizon)
 		}
 	}
 }
@@ -85,17 +85,17 @@ type replacedRow struct {
 }
 
 // readReplaced reads the result of sqlDeleteExpired.
-func (g *begin) readReplaced(r *reader, expired []int) {
+func (a *claimAttempt) readReplaced(r *reader, expired []int) {
 	if len(expired) == 0 {
 		return
 	}
-	if g.replaced == nil {
-		g.replaced = map[int]replacedRow{}
+	if a.replaced == nil {
+		a.replaced = map[int]replacedRow{}
 	}
 	var n int
 	var h driver.Horizon
 	var row string
-	r.rows(func() { g.replaced[expired[n-1]] = replacedRow{new(h), row} }, sqlstore.HorizonDest(&h, &h.Consumer, &row, &n)...)
+	r.rows(func() { a.replaced[expired[n-1]] = replacedRow{new(h), row} }, sqlstore.HorizonDest(&h, &h.Consumer, &row, &n)...)
 }
 
 // queueReplaced restores the expired rows of released claims, so that their messages do not count as

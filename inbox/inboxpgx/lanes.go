@@ -28,28 +28,28 @@ func (c *claimSet) leases() (ids, tokens []int64) {
 }
 
 // readLocks reads the result of sqlLockParked. A claim whose row was not locked is Gone.
-func (g *begin) readLocks(r *reader, fromParked []int) {
+func (a *claimAttempt) readLocks(r *reader, fromParked []int) {
 	if len(fromParked) == 0 {
 		return
 	}
 	var n int
-	r.rows(func() { g.locked[fromParked[n-1]] = true }, &n)
+	r.rows(func() { a.locked[fromParked[n-1]] = true }, &n)
 	for _, i := range fromParked {
-		if !g.locked[i] {
-			g.entries[i] = driver.Entry{Gone: true}
+		if !a.locked[i] {
+			a.entries[i] = driver.Entry{Gone: true}
 		}
 	}
 }
 
 // lanesOf returns the distinct lanes of some claims; nil unless lanes keep their order.
-func (g *begin) lanesOf(of []int) []laneKey {
-	if !g.options.Order.Keep {
+func (a *claimAttempt) lanesOf(of []int) []laneKey {
+	if !a.options.Order.Keep {
 		return nil
 	}
 	var lanes []laneKey
 	seen := map[laneKey]bool{}
 	for _, i := range of {
-		c := &g.set.claims[i]
+		c := &a.set.claims[i]
 		if c.Lane == "" {
 			continue
 		}
@@ -62,31 +62,31 @@ func (g *begin) lanesOf(of []int) []laneKey {
 }
 
 // laneArgs are the parameters $5 to $10 of sqlParkedAndLanes.
-func (g *begin) laneArgs(of []laneKey) []any {
+func (a *claimAttempt) laneArgs(of []laneKey) []any {
 	consumers, lanes, most := make([]string, len(of)), make([][]byte, len(of)), make([]*int64, len(of))
 	live := map[laneKey]bool{}
-	for i := range g.set.claims {
-		if c := &g.set.claims[i]; c.Lane != "" && c.Parked.ID == 0 {
+	for i := range a.set.claims {
+		if c := &a.set.claims[i]; c.Lane != "" && c.Parked.ID == 0 {
 			live[laneOf(c)] = true
 		}
 	}
 	for n, k := range of {
-		consumers[n], lanes[n], most[n] = k.consumer, []byte(k.lane), g.countTo(live[k])
+		consumers[n], lanes[n], most[n] = k.consumer, []byte(k.lane), a.countTo(live[k])
 	}
-	ids, tokens := g.set.leases()
-	return []any{consumers, lanes, g.options.Order.BlockedByDead, ids, tokens, most}
+	ids, tokens := a.set.leases()
+	return []any{consumers, lanes, a.options.Order.BlockedByDead, ids, tokens, most}
 }
 
 // oneLaneArgs are the parameters $5 to $8 of sqlParkedAndLaneOne.
-func (g *begin) oneLaneArgs(lane laneKey) []any {
-	own := g.set.claims[0].Parked.ID
-	return []any{[]byte(lane.lane), g.options.Order.BlockedByDead, own, g.countTo(own == 0)}
+func (a *claimAttempt) oneLaneArgs(lane laneKey) []any {
+	own := a.set.claims[0].Parked.ID
+	return []any{[]byte(lane.lane), a.options.Order.BlockedByDead, own, a.countTo(own == 0)}
 }
 
 // countTo returns how many waiting rows of a lane to count; nil for all. Only a message from a broker
 // (live) needs to know whether the lane is full.
-func (g *begin) countTo(live bool) *int64 {
-	switch o := g.options.Order; {
+func (a *claimAttempt) countTo(live bool) *int64 {
+	switch o := a.options.Order; {
 	case !live, o.MaxWaiting <= 0 && o.MaxWaitingBytes <= 0:
 		return new(int64)
 	case o.MaxWaiting > 0:
@@ -97,12 +97,12 @@ func (g *begin) countTo(live bool) *int64 {
 
 // readLanes reads the result of sqlParkedAndLanes. It calls found for the parked row of a key. A row
 // without a state describes a lane.
-func (g *begin) readLanes(r *reader, of []laneKey, found func(), n *int, p *parkedRow) {
-	if g.lanes == nil {
-		g.lanes = make(map[laneKey]*laneState, len(of))
+func (a *claimAttempt) readLanes(r *reader, of []laneKey, found func(), n *int, p *parkedRow) {
+	if a.lanes == nil {
+		a.lanes = make(map[laneKey]*laneState, len(of))
 	}
 	for _, k := range of {
-		g.lanes[k] = &laneState{}
+		a.lanes[k] = &laneState{}
 	}
 	var waiting, bytes int64
 	r.rows(func() {
@@ -110,30 +110,30 @@ func (g *begin) readLanes(r *reader, of []laneKey, found func(), n *int, p *park
 			found()
 			return
 		}
-		l := g.lanes[of[*n-1]]
+		l := a.lanes[of[*n-1]]
 		l.first, l.waiting, l.bytes = p.id, waiting, bytes
 	}, n, &p.id, &p.state, &waiting, &bytes)
 }
 
 // hold marks the claimed entries that must not run now.
-func (g *begin) hold() {
-	if len(g.lanes) == 0 {
+func (a *claimAttempt) hold() {
+	if len(a.lanes) == 0 {
 		return
 	}
-	for _, i := range g.set.fromParked {
-		if l := g.lanes[laneOf(&g.set.claims[i])]; l != nil && g.locked[i] {
+	for _, i := range a.set.fromParked {
+		if l := a.lanes[laneOf(&a.set.claims[i])]; l != nil && a.locked[i] {
 			l.own = true
 		}
 	}
-	for i := range g.entries {
-		c, e := &g.set.claims[i], &g.entries[i]
-		l := g.lanes[laneOf(c)]
+	for i := range a.entries {
+		c, e := &a.set.claims[i], &a.entries[i]
+		l := a.lanes[laneOf(c)]
 		switch {
 		case !e.Claimed() || c.Lane == "" || l == nil:
 		case c.Parked.ID != 0:
 			e.Held = l.first != 0 && l.first < c.Parked.ID
 		case l.first != 0 || l.own:
-			o := g.options.Order
+			o := a.options.Order
 			e.Held = true
 			e.Full = o.MaxWaiting > 0 && l.waiting >= int64(o.MaxWaiting) || o.MaxWaitingBytes > 0 && l.bytes >= o.MaxWaitingBytes
 			if !e.Full {

@@ -12,20 +12,20 @@ import (
 )
 
 // isAbandoned reports whether Acquire may take over row: its lease has expired, and the message is the same.
-func (g *begin) isAbandoned(i int, row *sqlstore.Row) bool {
-	return g.set.forLease && row.Status == driver.StatusProcessing && row.LeaseLeft <= 0 &&
-		!sqlstore.Conflicts(g.set.claims[i].Fingerprint, row.Fingerprint)
+func (a *claimAttempt) isAbandoned(i int, row *sqlstore.Row) bool {
+	return a.set.forLease && row.Status == driver.StatusProcessing && row.LeaseLeft <= 0 &&
+		!sqlstore.Conflicts(a.set.claims[i].Fingerprint, row.Fingerprint)
 }
 
 // takeOver locks the row of a claim whose lease has expired, unless another process was faster.
-func (g *begin) takeOver(ctx context.Context, i int) (taken bool, err error) {
-	err = g.send(ctx, func(q *roundTrip) { g.store.queue(q, sqlstore.LockAbandoned, g.set.keys[i].Args()...) }, func(r *reader) {
-		r.rows(func() { taken = true }, &g.leases)
+func (a *claimAttempt) takeOver(ctx context.Context, i int) (taken bool, err error) {
+	err = a.send(ctx, func(q *roundTrip) { a.store.queue(q, sqlstore.LockAbandoned, a.set.keys[i].Args()...) }, func(r *reader) {
+		r.rows(func() { taken = true }, &a.leases)
 	})
 	if err != nil || !taken {
 		return false, err
 	}
-	g.entries[i] = driver.Entry{Outcome: driver.FirstAttempt}
+	a.entries[i] = driver.Entry{Outcome: driver.FirstAttempt}
 	return true, nil
 }
 
@@ -86,10 +86,10 @@ func (s *Store) resume(ctx context.Context, c driver.LeasedClaim, o driver.Resum
 		return nil, err
 	}
 	options := driver.BeginOptions{LockTimeout: o.LockTimeout, IdleTimeout: o.IdleTimeout, BeforeStatement: o.BeforeStatement}
-	g, err := s.open(ctx, conn.raw(), set, options, time.Now().Add(o.LockTimeout))
+	a, err := s.open(ctx, conn.raw(), set, options, time.Now().Add(o.LockTimeout))
 	if err != nil {
 		releaseConn(ctx, conn)
 		return nil, err
 	}
-	return newBatch(conn, g), nil
+	return newBatch(conn, a), nil
 }

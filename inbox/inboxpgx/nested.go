@@ -10,7 +10,7 @@ import (
 
 // nested is a nested transaction of a handler, on a savepoint of its own.
 type nested struct {
-	run    *run
+	run    *handlerTx
 	name   string
 	closed atomic.Bool
 }
@@ -104,9 +104,9 @@ func (n *nested) LargeObjects() pgx.LargeObjects {
 func (n *nested) Conn() *pgx.Conn { return n.run.Conn() }
 
 // Contains reports whether the statements of tx commit with this run. The outbox asks, see cause.Container.
-func (r *run) Contains(tx any) bool {
+func (r *handlerTx) Contains(tx any) bool {
 	switch tx := tx.(type) {
-	case *run:
+	case *handlerTx:
 		return tx == r
 	case *nested:
 		return tx.run == r

@@ -37,7 +37,7 @@ func (k knownStatements) has(sql string, args []any) bool {
 }
 
 // rememberStatement records a statement that has succeeded. The caller holds r.mu.
-func (r *run) rememberStatement(sql string, args []any) {
+func (r *handlerTx) rememberStatement(sql string, args []any) {
 	if len(sql) > maxKnownText || r.savepoint.optional {
 		return
 	}
@@ -58,7 +58,7 @@ func (r *run) rememberStatement(sql string, args []any) {
 }
 
 // canPiggyback reports whether the savepoint is due and can be sent with this statement.
-func (r *run) canPiggyback(sql string, args []any) bool {
+func (r *handlerTx) canPiggyback(sql string, args []any) bool {
 	if !r.savepoint.due() || r.savepoint.err != nil || r.conn.PgConn().IsBusy() || r.batch.store.describes {
 		return false
 	}
@@ -72,7 +72,7 @@ func (r *run) canPiggyback(sql string, args []any) bool {
 	return known.has(sql, args)
 }
 
-func (r *run) execWithSavepoint(ctx context.Context, sql string, args []any) (pgconn.CommandTag, error) {
+func (r *handlerTx) execWithSavepoint(ctx context.Context, sql string, args []any) (pgconn.CommandTag, error) {
 	results, err := r.savepoint.sendWith(ctx, sql, args)
 	if err != nil {
 		return pgconn.CommandTag{}, err
@@ -81,7 +81,7 @@ func (r *run) execWithSavepoint(ctx context.Context, sql string, args []any) (pg
 	return tag, cmp.Or(err, results.Close())
 }
 
-func (r *run) queryWithSavepoint(ctx context.Context, sql string, args []any) (pgx.Rows, pgx.BatchResults, error) {
+func (r *handlerTx) queryWithSavepoint(ctx context.Context, sql string, args []any) (pgx.Rows, pgx.BatchResults, error) {
 	results, err := r.savepoint.sendWith(ctx, sql, args)
 	if err != nil {
 		return nil, nil, err

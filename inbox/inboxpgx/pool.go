@@ -60,7 +60,7 @@ func (p sharedPool) withConn(ctx context.Context, fn func(run sqlstore.Runner) e
 	if err = fn(p.s.runner(conn)); err != nil {
 		forgetPrepared(conn.raw())
 	}
-	return marked(conn.raw(), err)
+	return wrapIfConnLost(conn.raw(), err)
 }
 
 func (s *Store) beginDurable() []sqlstore.Statement {

@@ -50,55 +50,55 @@ func (r *replays) note(claims []driver.Claim, replay bool) {
 // It returns nil if the store has to claim after all: an entry is no replay, a message comes from the
 // parked table, or COMMIT must wait for a standby. After an error it also returns nil, and the claim
 // reports the error.
-func (s *Store) replayed(ctx context.Context, conn *pgx.Conn, set *claimSet, o driver.BeginOptions, deadline time.Time) *begin {
+func (s *Store) replayed(ctx context.Context, conn *pgx.Conn, set *claimSet, o driver.BeginOptions, deadline time.Time) *claimAttempt {
 	if len(set.fromParked) > 0 || s.replays.streak(set.claims).Load() < s.replays.after {
 		return nil
 	}
-	g := s.newBegin(conn, set, o, deadline)
-	g.rolledBack = true
-	if !g.replays(ctx) {
+	a := s.newAttempt(conn, set, o, deadline)
+	a.rolledBack = true
+	if !a.replays(ctx) {
 		s.replays.note(set.claims, false)
 		undo(ctx, conn)
 		return nil
 	}
-	return g
+	return a
 }
 
 // replays reads the rows and reports whether all are replays.
-func (g *begin) replays(ctx context.Context) bool {
+func (a *claimAttempt) replays(ctx context.Context) bool {
 	q := &roundTrip{}
 	plan := "force_generic_plan"
-	if g.store.Sharded() {
+	if a.store.Sharded() {
 		plan = "auto" // Citus needs the tenants to plan.
 	}
-	q.Queue(sqlPrepareRead, waitSetting(time.Until(g.deadline)), plan)
+	q.Queue(sqlPrepareRead, waitSetting(time.Until(a.deadline)), plan)
 	switch {
-	case !g.options.Brief:
-		g.queueStored(q, g.set.order)
-	case len(g.set.order) == 1:
-		g.store.queue(q, sqlReplayedOne, g.set.keys[0].Args()...)
+	case !a.options.Brief:
+		a.queueStored(q, a.set.order)
+	case len(a.set.order) == 1:
+		a.store.queue(q, sqlReplayedOne, a.set.keys[0].Args()...)
 	default:
-		g.store.queue(q, sqlReplayed, g.set.keyArgs(g.set.order)...)
+		a.store.queue(q, sqlReplayed, a.set.keyArgs(a.set.order)...)
 	}
-	r := q.send(ctx, g.conn)
+	r := q.send(ctx, a.conn)
 	defer r.skip()
 	var ignored string
 	var waits bool
 	r.row(&ignored, &ignored, &ignored, &ignored, &ignored, &ignored, &waits)
-	if g.options.Brief {
-		g.readReplayed(r)
+	if a.options.Brief {
+		a.readReplayed(r)
 	} else {
-		for i, row := range g.readStored(r, g.set.order) {
+		for i, row := range a.readStored(r, a.set.order) {
 			if !row.Expired && row.Status == driver.StatusDone {
-				g.replay(i, &row.Record)
+				a.replay(i, &row.Record)
 			}
 		}
 	}
 	if r.close() != nil || waits {
 		return false
 	}
-	for i := range g.entries {
-		if g.entries[i].Outcome != driver.Replay {
+	for i := range a.entries {
+		if a.entries[i].Outcome != driver.Replay {
 			return false
 		}
 	}
@@ -106,28 +106,28 @@ func (g *begin) replays(ctx context.Context) bool {
 }
 
 // readReplayed reads the result of sqlReplayed: the rows that are done and unexpired.
-func (g *begin) readReplayed(r *reader) {
-	records := make([]driver.Record, len(g.entries))
+func (a *claimAttempt) readReplayed(r *reader) {
+	records := make([]driver.Record, len(a.entries))
 	var n int
 	var fingerprint []byte
 	var at time.Time
 	var source pgtype.DriverBytes
 	var position pgtype.Int8
 	r.rows(func() {
-		i := g.set.order[n-1]
-		c, x := &g.set.claims[i], &records[i]
+		i := a.set.order[n-1]
+		c, x := &a.set.claims[i], &records[i]
 		x.Key, x.Status, x.Fingerprint, x.ProcessedAt = c.Key, driver.StatusDone, fingerprint, at.UTC()
 		x.Position = broker.Position{Offset: position.Int64, Known: position.Valid}
 		if x.Source = c.Source; c.Source != string(source) { // Nearly always it is the same.
 			x.Source = string(source)
 		}
-		g.replay(i, x)
+		a.replay(i, x)
 	}, &n, &fingerprint, &at, &source, &position)
 }
 
 // replay makes entry i a Replay, unless the fingerprints differ.
-func (g *begin) replay(i int, stored *driver.Record) {
-	if !sqlstore.Conflicts(g.set.claims[i].Fingerprint, stored.Fingerprint) {
-		g.entries[i] = driver.Entry{Outcome: driver.Replay, Stored: stored}
+func (a *claimAttempt) replay(i int, stored *driver.Record) {
+	if !sqlstore.Conflicts(a.set.claims[i].Fingerprint, stored.Fingerprint) {
+		a.entries[i] = driver.Entry{Outcome: driver.Replay, Stored: stored}
 	}
 }

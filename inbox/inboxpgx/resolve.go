@@ -8,51 +8,51 @@ import (
 )
 
 // resolveAll completes the entries after the first round trip. New keys need no further one.
-func (g *begin) resolveAll(ctx context.Context) (restart, error) {
+func (a *claimAttempt) resolveAll(ctx context.Context) (restart, error) {
 	switch {
-	case g.set.resumed != nil && !g.entries[0].Claimed():
+	case a.set.resumed != nil && !a.entries[0].Claimed():
 		return noRestart, driver.ErrLeaseLost
-	case g.set.resumed != nil:
+	case a.set.resumed != nil:
 		return noRestart, nil
-	case (g.level == "repeatable read" || g.level == "serializable") && !g.fixedSnapshot && !g.options.IgnoreParked:
-		g.store.fixedSnapshot.Store(true)
+	case (a.level == "repeatable read" || a.level == "serializable") && !a.fixedSnapshot && !a.options.IgnoreParked:
+		a.store.fixedSnapshot.Store(true)
 		return needsProbes, nil
-	case g.single:
-		if err := g.resolveSingle(ctx); err != nil {
+	case a.single:
+		if err := a.resolveSingle(ctx); err != nil {
 			return noRestart, err
 		}
 	}
 	var open []int
-	for i := range g.entries {
-		if !g.entries[i].Claimed() && !g.entries[i].Gone {
+	for i := range a.entries {
+		if !a.entries[i].Claimed() && !a.entries[i].Gone {
 			open = append(open, i)
 		}
 	}
-	if len(open) > 0 && len(open) == len(g.entries) && len(g.parked) == 0 && len(g.set.fromParked) == 0 && !g.keepOpen && !g.replicated {
-		return g.resolveDuplicates(ctx, open)
+	if len(open) > 0 && len(open) == len(a.entries) && len(a.parked) == 0 && len(a.set.fromParked) == 0 && !a.keepOpen && !a.replicated {
+		return a.resolveDuplicates(ctx, open)
 	}
-	for round := 0; len(open) > 0 || len(g.parked) > 0; round++ {
+	for round := 0; len(open) > 0 || len(a.parked) > 0; round++ {
 		if round == sqlstore.MaxRounds {
 			return rowsChanging, nil
 		}
 		var err error
-		if open, err = g.resolve(ctx, open); err != nil {
+		if open, err = a.resolve(ctx, open); err != nil {
 			return noRestart, err
 		}
 	}
-	g.hold()
+	a.hold()
 	return noRestart, nil
 }
 
 // resolveDuplicates reads the rows of a batch that claimed no key, and rolls back in the same round
 // trip. Usually all keys are done, so there is nothing to commit.
-func (g *begin) resolveDuplicates(ctx context.Context, open []int) (restart, error) {
+func (a *claimAttempt) resolveDuplicates(ctx context.Context, open []int) (restart, error) {
 	q := &roundTrip{}
-	g.queueStored(q, open)
+	a.queueStored(q, open)
 	q.Queue(sqlRollback)
-	r := q.send(ctx, g.conn)
+	r := q.send(ctx, a.conn)
 	defer r.skip()
-	found := g.readStored(r, open)
+	found := a.readStored(r, open)
 	r.exec()
 	if err := r.close(); err != nil {
 		return noRestart, err
@@ -62,29 +62,29 @@ func (g *begin) resolveDuplicates(ctx context.Context, open []int) (restart, err
 		if row == nil || row.Expired || row.Status != driver.StatusDone {
 			return notAllDone, nil
 		}
-		g.entries[i] = row.Entry(&g.set.claims[i])
+		a.entries[i] = row.Entry(&a.set.claims[i])
 	}
-	g.rolledBack = true
+	a.rolledBack = true
 	return noRestart, nil
 }
 
 // queueStored queues the read of the rows of some keys.
-func (g *begin) queueStored(q *roundTrip, of []int) {
+func (a *claimAttempt) queueStored(q *roundTrip, of []int) {
 	if len(of) == 1 {
-		g.store.queue(q, sqlStoredOne, g.set.keys[of[0]].Args()...)
+		a.store.queue(q, sqlStoredOne, a.set.keys[of[0]].Args()...)
 		return
 	}
-	g.store.queue(q, sqlStored, g.set.keyArgs(of)...)
+	a.store.queue(q, sqlStored, a.set.keyArgs(of)...)
 }
 
 // readStored reads the rows of some keys, by index.
-func (g *begin) readStored(r *reader, of []int) map[int]*sqlstore.Row {
+func (a *claimAttempt) readStored(r *reader, of []int) map[int]*sqlstore.Row {
 	found := make(map[int]*sqlstore.Row, len(of))
 	var row sqlstore.Row
 	var n int
 	r.rows(func() {
 		i := of[n-1]
-		row.MessageKey = g.set.claims[i].MessageKey
+		row.MessageKey = a.set.claims[i].MessageKey
 		found[i] = new(row)
 	}, row.Dest(&n)...)
 	return found
@@ -92,24 +92,24 @@ func (g *begin) readStored(r *reader, of []int) map[int]*sqlstore.Row {
 
 // resolve decides the outcome of the keys that were not claimed (open), and of those with a parked
 // row. It returns the keys that need another round.
-func (g *begin) resolve(ctx context.Context, open []int) ([]int, error) {
+func (a *claimAttempt) resolve(ctx context.Context, open []int) ([]int, error) {
 	claimedParked := map[int64]int{}
-	for i, p := range g.parked {
-		if g.entries[i].Claimed() {
+	for i, p := range a.parked {
+		if a.entries[i].Claimed() {
 			claimedParked[p.id] = i
 		}
 	}
 	var found map[int]*sqlstore.Row
-	err := g.send(ctx, func(q *roundTrip) {
+	err := a.send(ctx, func(q *roundTrip) {
 		if len(open) > 0 {
-			g.queueStored(q, open)
+			a.queueStored(q, open)
 		}
-		g.queueDuplicates(q, claimedParked)
+		a.queueDuplicates(q, claimedParked)
 	}, func(r *reader) {
 		if len(open) > 0 {
-			found = g.readStored(r, open)
+			found = a.readStored(r, open)
 		}
-		g.readDuplicates(r, claimedParked)
+		a.readDuplicates(r, claimedParked)
 	})
 	if err != nil {
 		return nil, err
@@ -123,8 +123,8 @@ func (g *begin) resolve(ctx context.Context, open []int) ([]int, error) {
 			again = append(again, i)
 		case row.Expired:
 			again, expired = append(again, i), append(expired, i)
-		case g.isAbandoned(i, row):
-			taken, err := g.takeOver(ctx, i)
+		case a.isAbandoned(i, row):
+			taken, err := a.takeOver(ctx, i)
 			if err != nil {
 				return nil, err
 			}
@@ -132,23 +132,23 @@ func (g *begin) resolve(ctx context.Context, open []int) ([]int, error) {
 				again = append(again, i)
 			}
 		default:
-			if err := g.decide(i, row, conflicts); err != nil {
+			if err := a.decide(i, row, conflicts); err != nil {
 				return nil, err
 			}
 		}
 	}
-	return g.claimAgain(ctx, again, expired, conflicts)
+	return a.claimAgain(ctx, again, expired, conflicts)
 }
 
 // decide gives an entry the outcome of a stored row.
-func (g *begin) decide(i int, row *sqlstore.Row, conflicts map[int64]int) error {
-	if row.Status != driver.StatusDone && (!g.set.forLease || row.LeaseLeft > 0) {
+func (a *claimAttempt) decide(i int, row *sqlstore.Row, conflicts map[int64]int) error {
+	if row.Status != driver.StatusDone && (!a.set.forLease || row.LeaseLeft > 0) {
 		return row.LeasedError()
 	}
-	g.entries[i] = row.Entry(&g.set.claims[i])
-	if g.entries[i].Outcome == driver.Replay {
-		delete(g.parked, i)
-	} else if p, ok := g.parked[i]; ok {
+	a.entries[i] = row.Entry(&a.set.claims[i])
+	if a.entries[i].Outcome == driver.Replay {
+		delete(a.parked, i)
+	} else if p, ok := a.parked[i]; ok {
 		conflicts[p.id] = i
 	}
 	return nil
@@ -156,33 +156,33 @@ func (g *begin) decide(i int, row *sqlstore.Row, conflicts map[int64]int) error 
 
 // claimAgain deletes expired rows and claims their keys again. It also counts the conflicts that are
 // parked. It returns the keys that it could not claim.
-func (g *begin) claimAgain(ctx context.Context, again, expired []int, conflicts map[int64]int) ([]int, error) {
+func (a *claimAttempt) claimAgain(ctx context.Context, again, expired []int, conflicts map[int64]int) ([]int, error) {
 	if len(again) == 0 && len(conflicts) == 0 {
 		return nil, nil
 	}
-	g.set.sort(again)
-	g.set.sort(expired)
+	a.set.sort(again)
+	a.set.sort(expired)
 	for _, i := range again {
-		delete(g.parked, i) // queueClaims reads it again.
+		delete(a.parked, i) // queueClaims reads it again.
 	}
 	var sent sentClaims
-	err := g.send(ctx, func(q *roundTrip) {
-		g.queueDuplicates(q, conflicts)
+	err := a.send(ctx, func(q *roundTrip) {
+		a.queueDuplicates(q, conflicts)
 		if len(expired) > 0 {
-			g.store.queue(q, sqlDeleteExpired, g.set.keyArgs(expired)...)
+			a.store.queue(q, sqlDeleteExpired, a.set.keyArgs(expired)...)
 		}
-		sent = g.queueClaims(q, again, nil)
+		sent = a.queueClaims(q, again, nil)
 	}, func(r *reader) {
-		g.readDuplicates(r, conflicts)
-		g.readReplaced(r, expired)
-		g.readClaims(r, sent)
+		a.readDuplicates(r, conflicts)
+		a.readReplaced(r, expired)
+		a.readClaims(r, sent)
 	})
 	if err != nil {
 		return nil, err
 	}
 	var open []int
 	for _, i := range again {
-		if !g.entries[i].Claimed() {
+		if !a.entries[i].Claimed() {
 			open = append(open, i)
 		}
 	}
@@ -190,7 +190,7 @@ func (g *begin) claimAgain(ctx context.Context, again, expired []int, conflicts 
 }
 
 // queueDuplicates counts a duplicate for each parked row. rows maps their ids to claims.
-func (g *begin) queueDuplicates(q *roundTrip, rows map[int64]int) {
+func (a *claimAttempt) queueDuplicates(q *roundTrip, rows map[int64]int) {
 	if len(rows) == 0 {
 		return
 	}
@@ -198,36 +198,36 @@ func (g *begin) queueDuplicates(q *roundTrip, rows map[int64]int) {
 	for id := range rows {
 		ids = append(ids, id)
 	}
-	g.store.queue(q, sqlCountDuplicates, ids)
+	a.store.queue(q, sqlCountDuplicates, ids)
 }
 
 // readDuplicates sets the outcome of the parked duplicates. If a row is gone, its entry stays unchanged.
-func (g *begin) readDuplicates(r *reader, rows map[int64]int) {
+func (a *claimAttempt) readDuplicates(r *reader, rows map[int64]int) {
 	if len(rows) == 0 {
 		return
 	}
 	var p parkedRow
-	r.rows(func() { g.entries[rows[p.id]] = driver.Entry{Outcome: sqlstore.ParkedOutcome(p.state)} }, &p.id, &p.state)
+	r.rows(func() { a.entries[rows[p.id]] = driver.Entry{Outcome: sqlstore.ParkedOutcome(p.state)} }, &p.id, &p.state)
 	for _, i := range rows {
-		delete(g.parked, i)
+		delete(a.parked, i)
 	}
 }
 
 // send is a further round trip of the claim. It runs outside of the savepoint, with the lock timeout.
-func (g *begin) send(ctx context.Context, queue func(q *roundTrip), read func(r *reader)) error {
+func (a *claimAttempt) send(ctx context.Context, queue func(q *roundTrip), read func(r *reader)) error {
 	q := &roundTrip{}
-	if !g.single {
+	if !a.single {
 		q.Queue(sqlRelease)
 	}
-	g.queueTimeouts(q)
+	a.queueTimeouts(q)
 	queue(q)
 	q.Queue(sqlEndClaim)
-	if !g.single {
+	if !a.single {
 		q.Queue(sqlSavepoint)
 	}
-	r := q.send(ctx, g.conn)
+	r := q.send(ctx, a.conn)
 	defer r.skip()
-	if !g.single {
+	if !a.single {
 		r.exec()
 	}
 	r.exec()

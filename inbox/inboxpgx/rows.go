@@ -10,7 +10,7 @@ import (
 
 // rows wraps the rows of a handler's query. The run records their error, and closes them when it ends.
 type rows struct {
-	run  *run
+	run  *handlerTx
 	in   pgx.Rows // nil when err is set from the start
 	sql  string
 	args []any
@@ -70,7 +70,7 @@ func (s *rows) Err() error {
 	if s.in == nil || s.err != nil {
 		return s.err
 	}
-	return marked(s.run.conn, s.in.Err())
+	return wrapIfConnLost(s.run.conn, s.in.Err())
 }
 
 // CommandTag implements pgx.Rows.
@@ -170,7 +170,7 @@ func (r row) Scan(dest ...any) error {
 
 // batchResults are the results of a run's pgx.Batch.
 type batchResults struct {
-	run   *run
+	run   *handlerTx
 	in    pgx.BatchResults
 	batch *pgx.Batch
 	at    int // the query whose result is being read
@@ -180,7 +180,7 @@ type batchResults struct {
 var _ pgx.BatchResults = (*batchResults)(nil)
 
 // newBatchResults prepares the batch so that each result can be traced to its query.
-func newBatchResults(r *run, b *pgx.Batch) *batchResults {
+func newBatchResults(r *handlerTx, b *pgx.Batch) *batchResults {
 	s := &batchResults{run: r, batch: b}
 	for i, q := range b.QueuedQueries {
 		fn := q.Fn

@@ -17,7 +17,7 @@ import (
 // savepoint tracks the savepoint that separates one run of a handler from the rest of its batch.
 // While the savepoint exists, it also proves that no handler has replaced the transaction.
 //
-// A run's savepoint is set lazily, before the run's first statement. During a run, run.mu guards it.
+// A run's savepoint is set lazily, before the run's first statement. During a run, handlerTx.mu guards it.
 type savepoint struct {
 	conn  *pgx.Conn
 	sql   *sqlstore.Dialect
@@ -99,7 +99,7 @@ func (s *savepoint) sent(err error) error {
 	case err == nil:
 		s.pending, s.state, s.limitsWaits = nil, clean, s.limitsWaits || s.pendingLimit
 	case s.conn.IsClosed() || s.conn.PgConn().TxStatus() != 'T':
-		s.err = savepointError(marked(s.conn, err))
+		s.err = savepointError(wrapIfConnLost(s.conn, err))
 		return s.err
 	}
 	return err // If the transaction is intact after an error, pgx has sent nothing.
@@ -157,5 +157,5 @@ func savepointError(err error) error {
 // execSimple sends statements without arguments in the simple protocol.
 func execSimple(ctx context.Context, conn *pgx.Conn, sql string) error {
 	_, err := conn.PgConn().Exec(ctx, sql).ReadAll()
-	return marked(conn, err)
+	return wrapIfConnLost(conn, err)
 }

@@ -57,7 +57,7 @@ func (b *batch) closeReader(r *reader) error {
 	if err != nil {
 		forgetPrepared(b.conn)
 	}
-	return marked(b.conn, err)
+	return wrapIfConnLost(b.conn, err)
 }
 
 // unsentError is why send did not send its statements.

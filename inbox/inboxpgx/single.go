@@ -23,37 +23,37 @@ import (
 // and statements for which pgsql.NeedsSavepoint is true.
 
 // queueSingle queues what follows BEGIN: the timeouts, the claim and the check.
-func (g *begin) queueSingle(q *roundTrip) {
-	g.queueStart(q)
-	row := g.set.rowArgs(0)
-	q.Queue(g.store.single.Claim, row...)
-	check, args := g.store.single.Check(&g.set.claims[0], row, g.options.Order)
+func (a *claimAttempt) queueSingle(q *roundTrip) {
+	a.queueStart(q)
+	row := a.set.rowArgs(0)
+	q.Queue(a.store.single.Claim, row...)
+	check, args := a.store.single.Check(&a.set.claims[0], row, a.options.Order)
 	q.Queue(check, args...)
 }
 
 // readSingle reads the results of queueSingle.
-func (g *begin) readSingle(r *reader) {
-	g.readStart(r)
+func (a *claimAttempt) readSingle(r *reader) {
+	a.readStart(r)
 	if r.exec().RowsAffected() == 1 {
-		g.entries[0], g.inserted[0] = driver.Entry{Outcome: driver.FirstAttempt}, true
+		a.entries[0], a.inserted[0] = driver.Entry{Outcome: driver.FirstAttempt}, true
 	}
 	r.query(func(rows pgx.Rows) (err error) {
-		g.checked, err = pgsql.ScanChecked(rows)
+		a.checked, err = pgsql.ScanChecked(rows)
 		return err
 	})
 }
 
 // resolveSingle completes the entry. That takes a round trip only if the check found
 // something.
-func (g *begin) resolveSingle(ctx context.Context) error {
-	if behind, ok := g.checked.Behind(&g.set.claims[0], g.options.IgnoreHorizon); ok {
-		if g.entries[0].Claimed() {
-			g.entries[0].Behind = behind
+func (a *claimAttempt) resolveSingle(ctx context.Context) error {
+	if behind, ok := a.checked.Behind(&a.set.claims[0], a.options.IgnoreHorizon); ok {
+		if a.entries[0].Claimed() {
+			a.entries[0].Behind = behind
 		}
 		return nil
 	}
-	sent := sentClaims{of: g.set.order}
-	return g.send(ctx, func(q *roundTrip) { g.queueChecks(q, &sent) }, func(r *reader) { g.readChecks(r, sent) })
+	sent := sentClaims{of: a.set.order}
+	return a.send(ctx, func(q *roundTrip) { a.queueChecks(q, &sent) }, func(r *reader) { a.readChecks(r, sent) })
 }
 
 // rowArgs are the parameters of pgsql.Single.Claim for claim i. They point into one struct of pgx's own
@@ -66,7 +66,7 @@ func (c *claimSet) rowArgs(i int) []any {
 		tenant, consumer, key, id, source, worker, trace pgtype.Text
 		position, attempts, retention                    pgtype.Int8
 		eventTime                                        pgtype.Timestamptz
-		args                                             [12]any
+		args                                             [12 + 7]any // with room for pgsql.Single.Check
 	}{
 		tenant: text(k.Tenant), consumer: text(k.Consumer), key: text(k.MessageKey), id: text(sqlstore.Text(cl.MessageID)),
 		source: text(sqlstore.Text(cl.Source)), worker: text(sqlstore.Text(cl.Worker)), trace: text(sqlstore.Text(cl.TraceID)),
@@ -75,8 +75,7 @@ func (c *claimSet) rowArgs(i int) []any {
 		retention: pgtype.Int8{Int64: retention, Valid: retention > 0},
 		eventTime: pgtype.Timestamptz{Time: cl.EventTime, Valid: sqlstore.StorableTime(cl.EventTime)},
 	}
-	r.args = [...]any{&r.tenant, &r.consumer, &r.key, cl.Fingerprint, &r.id, &r.source, &r.position, &r.eventTime, &r.worker, &r.trace, &r.attempts, &r.retention}
-	return r.args[:]
+	return append(r.args[:0], &r.tenant, &r.consumer, &r.key, cl.Fingerprint, &r.id, &r.source, &r.position, &r.eventTime, &r.worker, &r.trace, &r.attempts, &r.retention)
 }
 
 // undoSingle rolls back a single message's run together with its claim.
@@ -97,16 +96,16 @@ func (b *batch) reclaim(ctx context.Context) error {
 	case !b.rolledBack:
 		return errors.New("its claim was rolled back")
 	}
-	g, err := b.store.open(ctx, b.conn, b.set, b.options, time.Now().Add(b.options.LockTimeout))
+	a, err := b.store.open(ctx, b.conn, b.set, b.options, time.Now().Add(b.options.LockTimeout))
 	if err != nil {
 		undo(ctx, b.conn)
 		return fmt.Errorf("claim again: %w", err)
 	}
-	if !g.entries[0].Claimed() {
+	if !a.entries[0].Claimed() {
 		undo(ctx, b.conn)
-		return fmt.Errorf("claim again: %w: the outcome is now %q", driver.ErrInFlight, g.entries[0].Outcome)
+		return fmt.Errorf("claim again: %w: the outcome is now %q", driver.ErrInFlight, a.entries[0].Outcome)
 	}
-	b.level, b.replicated, b.replaced = g.level, g.replicated, g.replaced
-	b.single, b.claimUndone, b.rolledBack, b.inserted[0], b.savepoint = g.single, false, false, true, g.savepoint()
+	b.level, b.replicated, b.replaced = a.level, a.replicated, a.replaced
+	b.single, b.claimUndone, b.rolledBack, b.inserted[0], b.savepoint = a.single, false, false, true, a.savepoint()
 	return nil
 }

@@ -36,7 +36,7 @@ func (s *Store) beginWithRetries(ctx context.Context, wait time.Duration, open f
 	ctx, cancel := s.withTimeout(ctx, wait)
 	defer cancel()
 	if err := s.detectDialect(ctx); err != nil {
-		return nil, s.failed(ctx, marked(err))
+		return nil, s.failed(ctx, wrapIfConnLost(err))
 	}
 	deadline := time.Now().Add(wait)
 	for {

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/inbox/internal/pgsql"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 )
 
@@ -66,8 +65,8 @@ func (b *batch) mayKeepConn() bool {
 func (d postgres) commitAndClaim(ctx context.Context, s *session, c *claim, o driver.BeginOptions) (claimed bool, err error) {
 	token := strconv.FormatUint(rand.Uint64(), 10) //nolint:gosec // It only has to differ from earlier tokens.
 	text := append(s.text[:0], d.beforeCommit(s, ", set_config('ackafter.committed', '"+token+"', false)")...)
-	text = append(append(text, "commit and chain;"...), pgsql.Evaluate(limitClaim(o))...)
-	text = append(append(text, ';'), script(d.FirstStatements(false))...)
+	text = append(append(text, "commit and chain;"...), d.limitClaim(o)...)
+	text = append(text, script(d.FirstStatements(false))...)
 	if s.text, err = d.single.AppendClaim(text, c.rowArgs()); err != nil {
 		return false, fmt.Errorf("%w: %w", driver.ErrNotCommitted, err)
 	}

@@ -22,7 +22,7 @@ func (s *Store) Claim(ctx context.Context, tx *sql.Tx, consumer, key string, opt
 	}
 	e, err := sqlstore.Claim(ctx, s.sql, s.runner(tx), consumer, key, opts)
 	if err != nil {
-		err = s.d.explain(ctx, tx, marked(err))
+		err = s.d.explain(ctx, tx, wrapIfConnLost(err))
 		if s.d.lockTimedOut(err) && ctx.Err() == nil {
 			err = fmt.Errorf("%w: %w", driver.ErrInFlight, err)
 		}
@@ -38,7 +38,7 @@ func (s *Store) SaveResult(ctx context.Context, tx *sql.Tx, consumer, key string
 		return errors.New("inboxsql: save result: tx: must not be nil")
 	}
 	if err := sqlstore.SaveResult(ctx, s.runner(tx), consumer, key, result, opts); err != nil {
-		return fmt.Errorf("inboxsql: save result: %w", s.d.explain(ctx, tx, marked(err)))
+		return fmt.Errorf("inboxsql: save result: %w", s.d.explain(ctx, tx, wrapIfConnLost(err)))
 	}
 	return nil
 }

@@ -25,7 +25,7 @@ func (s *Store) Classify(err error) driver.Class {
 		return driver.ClassMessage
 	case errors.Is(err, driver.ErrInFlight), errors.Is(err, connbudget.ErrBusy):
 		return driver.ClassContention
-	case errors.Is(err, driver.ErrCommitUnknown), isMarked(err):
+	case errors.Is(err, driver.ErrCommitUnknown), isUnavailable(err):
 		return driver.ClassUnavailable
 	}
 	return s.d.classify(err)
@@ -37,15 +37,15 @@ type unavailableError struct{ err error }
 func (e *unavailableError) Error() string { return e.err.Error() }
 func (e *unavailableError) Unwrap() error { return e.err }
 
-// marked wraps err in an unavailableError if the connection was lost. err must come from the driver.
-func marked(err error) error {
-	if err == nil || isMarked(err) || !connectionLost(err) || sqlstore.IsContextError(err) {
+// wrapIfConnLost wraps err in an unavailableError if the connection was lost. err must come from the driver.
+func wrapIfConnLost(err error) error {
+	if err == nil || isUnavailable(err) || !connectionLost(err) || sqlstore.IsContextError(err) {
 		return err
 	}
 	return &unavailableError{err}
 }
 
-func isMarked(err error) bool {
+func isUnavailable(err error) bool {
 	var e *unavailableError
 	return errors.As(err, &e)
 }

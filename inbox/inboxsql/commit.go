@@ -37,7 +37,7 @@ func (b *batch) end(ctx context.Context, commit func(context.Context) (chained b
 	}
 	for _, p := range b.waiting {
 		// The rows before it may have finished while this one was still invisible.
-		b.store.turns.Note(p.Consumer, column.Lane(p.Lane))
+		b.store.turns.MarkChanged(p.Consumer, column.Lane(p.Lane))
 	}
 	return chained, nil
 }

@@ -24,7 +24,7 @@ func (s *Store) registerPartitions(ctx context.Context, cs []claim, o driver.Beg
 		if !time.Now().Before(deadline) && ctx.Err() == nil {
 			err = fmt.Errorf("%w: %w", driver.ErrInFlight, err)
 		}
-		return fmt.Errorf("record source partitions: %w", s.d.explain(ctx, s.db, marked(err)))
+		return fmt.Errorf("record source partitions: %w", s.d.explain(ctx, s.db, wrapIfConnLost(err)))
 	}
 	s.partitions.Add(missing)
 	return nil

@@ -61,12 +61,12 @@ func TestClassifyWhatTheStoreSaw(t *testing.T) {
 			if got := s.Classify(fmt.Errorf("elsewhere: %w", err)); got != driver.ClassMessage {
 				t.Errorf("%v, not from this database: class %d, want ClassMessage", err, got)
 			}
-			if got := s.Classify(fmt.Errorf("here: %w", marked(err))); got != driver.ClassUnavailable {
+			if got := s.Classify(fmt.Errorf("here: %w", wrapIfConnLost(err))); got != driver.ClassUnavailable {
 				t.Errorf("%v, from this database: class %d, want ClassUnavailable", err, got)
 			}
 		}
 		for _, err := range []error{context.Canceled, fmt.Errorf("x: %w", context.DeadlineExceeded), errors.New("x"), codeError(5), sql.ErrNoRows} {
-			if got := s.Classify(marked(err)); got != driver.ClassMessage {
+			if got := s.Classify(wrapIfConnLost(err)); got != driver.ClassMessage {
 				t.Errorf("%v: class %d, want ClassMessage", err, got)
 			}
 		}

@@ -31,7 +31,7 @@ func (s *Store) call(ctx context.Context, op string, fn func(ctx context.Context
 	ctx, cancel := s.withTimeout(ctx, 0)
 	defer cancel()
 	if err := fn(ctx); err != nil {
-		return fmt.Errorf("inboxsql: %s: %w", op, s.failed(ctx, s.d.explain(ctx, s.db, marked(err))))
+		return fmt.Errorf("inboxsql: %s: %w", op, s.failed(ctx, s.d.explain(ctx, s.db, wrapIfConnLost(err))))
 	}
 	return nil
 }

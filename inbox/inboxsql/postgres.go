@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"strconv"
 	"strings"
 
 	"github.com/ackafter/ackafter/inbox/driver"
@@ -65,7 +64,7 @@ func (d postgres) open(ctx context.Context, s *session, o driver.BeginOptions) e
 	if d.level != "" {
 		text += " isolation level " + d.level
 	}
-	text += ";" + pgsql.Evaluate(pgsql.SaveSession+", "+limitClaim(o)) + ";" + script(d.FirstStatements(!s.unguarded))
+	text += ";" + pgsql.Evaluate(pgsql.SaveSession) + ";" + d.limitClaim(o) + script(d.FirstStatements(!s.unguarded))
 	if s.pgdriver {
 		text += checkClientConnection
 	}
@@ -73,9 +72,8 @@ func (d postgres) open(ctx context.Context, s *session, o driver.BeginOptions) e
 	return d.explain(ctx, nil, s.exec(ctx, text))
 }
 
-func limitClaim(o driver.BeginOptions) string {
-	wait, idle := pgsql.Timeouts(o.LockTimeout, o.IdleTimeout)
-	return pgsql.LimitClaim("'"+strconv.FormatInt(wait, 10)+"'", "'"+strconv.FormatInt(idle, 10)+"'")
+func (d postgres) limitClaim(o driver.BeginOptions) string {
+	return pgsql.LimitClaimText(o.LockTimeout, o.IdleTimeout, d.IsCitus())
 }
 
 // script ends each statement with a semicolon.
@@ -86,8 +84,8 @@ func (postgres) endClaim(ctx context.Context, q querier) error {
 	return err
 }
 
-func (postgres) limitWaits(ctx context.Context, s *session, o driver.BeginOptions) error {
-	return s.exec(ctx, pgsql.Evaluate(limitClaim(o)))
+func (d postgres) limitWaits(ctx context.Context, s *session, o driver.BeginOptions) error {
+	return s.exec(ctx, d.limitClaim(o))
 }
 
 // commit takes one round trip.

@@ -263,7 +263,7 @@ func (s *session) checkError(ctx context.Context, err error, busy bool) error {
 	}
 	ctx = context.WithoutCancel(ctx)
 	s.detectRollback(ctx, err)
-	if err = marked(err); isMarked(err) || sqlstore.IsContextError(err) || hasCode(err) || busy || s.closedAfter != nil || s.alive(ctx) {
+	if err = wrapIfConnLost(err); isUnavailable(err) || sqlstore.IsContextError(err) || hasCode(err) || busy || s.closedAfter != nil || s.alive(ctx) {
 		return err
 	}
 	return &unavailableError{err}
@@ -297,7 +297,7 @@ func (s *session) detectRollback(ctx context.Context, cause error) {
 		return
 	}
 	s.open = false
-	s.lost = fmt.Errorf("the database rolled the transaction back: %w", marked(cause))
+	s.lost = fmt.Errorf("the database rolled the transaction back: %w", wrapIfConnLost(cause))
 	if err := s.execLocked(ctx, "rollback"); err != nil {
 		s.open = true // The cleanup rolls back again, or closes the connection.
 	}

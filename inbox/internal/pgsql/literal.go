@@ -12,19 +12,22 @@ import (
 // no parameters. An argument is nil, a string, a []byte, an int64, an *int64 or a time.Time.
 func (s *Single) AppendClaim(sql []byte, args []any) ([]byte, error) {
 	sql = append(append(sql, s.insert...), '(')
-	for i, arg := range args {
-		if i > 0 {
-			sql = append(sql, ", "...)
-		}
-		if i == claimArgs-1 {
-			sql = append(sql, "clock_timestamp() + interval '1 microsecond' * "...)
-		}
+	for _, arg := range args[:claimArgs-1] {
 		var err error
 		if sql, err = appendLiteral(sql, arg); err != nil {
 			return nil, err
 		}
+		sql = append(sql, ", "...)
 	}
-	return append(sql, "::float8)"+onConflict...), nil
+	retention, ok := args[claimArgs-1].(*int64)
+	switch {
+	case !ok:
+		return nil, fmt.Errorf("the retention is a %T", args[claimArgs-1])
+	case retention == nil:
+		return append(sql, "null)"+onConflict...), nil
+	}
+	sql = strconv.AppendInt(append(sql, "clock_timestamp() + interval '"...), *retention, 10)
+	return append(sql, " microseconds')"+onConflict...), nil
 }
 
 func appendLiteral(sql []byte, value any) ([]byte, error) {

@@ -6,6 +6,7 @@
 package pgsql
 
 import (
+	"strconv"
 	"strings"
 	"time"
 )
@@ -17,8 +18,7 @@ const (
 	Durable = `case current_setting('synchronous_commit') when 'off' then set_config('synchronous_commit', 'on', true) end`
 	// BeforeCommit makes COMMIT wait for the disk and for a synchronous standby, whatever a handler has set.
 	// No timeout may end that wait, because COMMIT would still report success.
-	BeforeCommit = Durable + `,
-  case when current_setting('synchronous_standby_names') <> '' then set_config('statement_timeout', '0', true) end`
+	BeforeCommit = Durable + `, set_config('statement_timeout', '0', true)`
 	// Replicated is true if COMMIT waits for a standby.
 	Replicated = `current_setting('synchronous_standby_names') <> '' and current_setting('synchronous_commit') <> 'local'`
 	// EndClaim gives the handler the timeouts that SaveSession found, and marks the transaction as the
@@ -34,11 +34,21 @@ func Evaluate(list string) string { return `select where num_nulls(` + list + `)
 // LimitClaim returns the expressions that limit the claim's wait for other transactions until EndClaim, and
 // how long the transaction may be idle. Both arguments are SQL for the results of Timeouts as text.
 //
-// statement_timeout limits the total wait, because lock_timeout restarts for each lock. Citus might pass
-// SET LOCAL on to the workers, where it would stay in force for the handlers.
+// statement_timeout limits the total wait, because lock_timeout restarts for each lock.
 func LimitClaim(wait, idle string) string {
 	return `set_config('lock_timeout', ` + wait + `, true), set_config('statement_timeout', ` + wait + `, true),
   set_config('idle_in_transaction_session_timeout', ` + idle + `, true)`
+}
+
+// LimitClaimText is LimitClaim as statements without parameters. The server need not plan SET LOCAL. But
+// Citus might pass it on to the workers, where it would stay in force for the handlers.
+func LimitClaimText(wait, idle time.Duration, citus bool) string {
+	waitMillis, idleMillis := Timeouts(wait, idle)
+	w, i := strconv.FormatInt(waitMillis, 10), strconv.FormatInt(idleMillis, 10)
+	if citus {
+		return Evaluate(LimitClaim("'"+w+"'", "'"+i+"'")) + ";"
+	}
+	return "set local lock_timeout = " + w + "; set local statement_timeout = " + w + "; set local idle_in_transaction_session_timeout = " + i + ";"
 }
 
 // Timeouts returns the values for LimitClaim in milliseconds. The wait is never 0, which means no limit.

@@ -79,13 +79,14 @@ values `
 	}
 }
 
-// Check returns the query that follows Claim and includes EndClaim. row are the arguments of Claim. The query
+// Check returns the query that follows Claim and includes EndClaim. row are the arguments of Claim, and args
+// use their spare capacity. The query
 // usually returns no row: nothing then keeps the message from running. Otherwise its row is a Checked.
 //
 // It has to be a statement of its own, to see what was parked or purged while the claim waited.
 func (s *Single) Check(c *driver.Claim, row []any, order driver.Order) (query string, args []any) {
 	const tenant, consumer, key, source, position, eventTime = 0, 1, 2, 5, 6, 7
-	args = append(make([]any, 0, 7), row[tenant], row[consumer], row[key], row[source], row[position], row[eventTime])
+	args = append(row[len(row):], row[tenant], row[consumer], row[key], row[source], row[position], row[eventTime])
 	switch {
 	case !order.Keep || c.Lane == "":
 		return s.checkKey, args

@@ -142,9 +142,9 @@ func (t *Turns) Failed(q *Query) {
 	c.steps = max(c.steps/2, minSteps)
 }
 
-// Note makes a poll check this lane without waiting for the walk. That is the next poll, unless
+// MarkChanged makes a poll check this lane without waiting for the walk. That is the next poll, unless
 // many lanes have changed. A store polls it after a commit that may have unblocked the lane.
-func (t *Turns) Note(name string, lane []byte) {
+func (t *Turns) MarkChanged(name string, lane []byte) {
 	if len(lane) == 0 {
 		return
 	}

@@ -134,13 +134,13 @@ func TestChangedLanes(t *testing.T) {
 	}
 	end := func(f turns.Found, during string) {
 		q := s.Begin("c")
-		s.Note("c", []byte(during))
+		s.MarkChanged("c", []byte(during))
 		f.Walk.Ended = true
 		s.End(&q, &f, 10)
 	}
 	end(turns.Found{NoLane: []int64{1}, ChangedOrDue: rows("a", 2, 3), Walk: turns.Walk{Rows: rows("b", 4)}}, "")
-	s.Note("c", nil)
-	s.Note("c", []byte("x"))
+	s.MarkChanged("c", nil)
+	s.MarkChanged("c", []byte("x"))
 	if got := changed(); !slices.Equal(got, []string{"a", "b", "x"}) {
 		t.Errorf("changed: %q", got)
 	}
@@ -153,7 +153,7 @@ func TestChangedLanes(t *testing.T) {
 		t.Errorf("changed: %q", got)
 	}
 	for i := range 1500 {
-		s.Note("c", []byte(fmt.Sprint(i)))
+		s.MarkChanged("c", []byte(fmt.Sprint(i)))
 	}
 	seen := map[string]bool{}
 	for range 100 {
