@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/driver"
 )
 
 // A slow claim times out as if its key were held. Every message runs all the same, as long as
@@ -43,4 +44,33 @@ func TestSlowClaims(t *testing.T) {
 			}
 		}
 	}
+}
+
+// Retries get every second turn of the workers. Those that wait for held keys must not use up the workers' time.
+func TestHeldKeysLeaveTimeForOthers(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const held, free = 100, 200
+		r := newRig(t)
+		var ids []string
+		var claims []driver.Claim
+		for i := range held + free {
+			ids = append(ids, fmt.Sprintf("lane%d-1", i))
+			claims = append(claims, driver.Claim{Key: inbox.Key{Consumer: "billing", MessageKey: ids[i]}})
+		}
+		holder, err := r.store.Begin(t.Context(), claims[:held], driver.BeginOptions{LockTimeout: time.Second})
+		if err != nil {
+			t.Fatal(err)
+		}
+		r.publish(ids[:held]...)
+		r.start(write, &inbox.Config{Workers: 2, Retry: inbox.Retry{MaxBackoff: time.Second}})
+		<-time.After(10 * time.Minute) // Each has had its first, long wait.
+		r.publish(ids[held:]...)
+		<-time.After(10 * time.Second)
+		r.wantEffects(ids[held:]...)
+		holder.Abort()
+		r.drain()
+		_ = r.end()
+		r.wantEffects(ids...)
+	})
 }

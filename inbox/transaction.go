@@ -20,6 +20,9 @@ const (
 	beginMargin = 10 * time.Second
 	// shortKeyWait is how long a claim waits for its keys while other messages wait for the claim.
 	shortKeyWait = 200 * time.Millisecond
+	// retryKeyWait is enough to find that a key has become free. Retries get every second turn, so a longer
+	// wait for held keys would set the pace of all other messages.
+	retryKeyWait = 20 * time.Millisecond
 )
 
 // transaction claims and handles some messages in one database transaction. It sets the result of
@@ -155,9 +158,8 @@ func (tx *transaction[Tx]) execute(ctx context.Context) error {
 
 func (tx *transaction[Tx]) begin(ctx context.Context) error {
 	wait, timeouts := tx.c.cfg.LockTimeout, tx.tasks[0].keyWaits
-	if len(tx.tasks) > 1 || tx.splitFromBatch || timeouts > 0 {
-		// One held key must not delay a whole batch, which runs one by one instead. A message
-		// that has waited before comes back with a growing delay, and need not occupy a worker.
+	if len(tx.tasks) > 1 || tx.splitFromBatch {
+		// One held key must not delay a whole batch, which runs one by one instead.
 		wait = min(wait, shortKeyWait)
 	}
 	if len(tx.tasks) == 1 && timeouts > 0 {
@@ -169,6 +171,7 @@ func (tx *transaction[Tx]) begin(ctx context.Context) error {
 			const maxDoublings = 30 // This exceeds any LockTimeout, and does not overflow.
 			wait = min(tx.c.cfg.LockTimeout, shortKeyWait<<min(timeouts, maxDoublings))
 		default:
+			wait = min(wait, retryKeyWait)
 		}
 	}
 	if tx.duplicate {
