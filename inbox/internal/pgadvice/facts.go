@@ -268,8 +268,8 @@ func FindPooler(ctx context.Context, a, b Session) (p Pooler, err error) {
 	err = a.Scan(ctx, backend, nil, &first)
 	if err == nil {
 		err = b.Within(ctx, func() error {
-			// While b holds its backend, a must use another one.
-			if err := b.Scan(ctx, backend, nil, &other); err != nil {
+			// If b has got the backend of a, the pooler may have no other, and a would wait for b.
+			if err := b.Scan(ctx, backend, nil, &other); err != nil || other == first {
 				return err
 			}
 			return a.Scan(ctx, backend, nil, &second)

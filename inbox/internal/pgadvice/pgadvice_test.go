@@ -87,13 +87,14 @@ func TestFindPooler(t *testing.T) {
 		want pgadvice.Pooler
 		err  error
 	}{
-		"none":                      {a: server{pids: []int{1, 1}}, b: server{pids: []int{2}}},
-		"shares":                    {a: server{pids: []int{1, 2}}, b: server{pids: []int{1}}, want: shared},
-		"shares, busy":              {a: server{pids: []int{1, 3}}, b: server{pids: []int{2}}, want: shared},
-		"refuses":                   {a: server{pids: []int{1}}, b: server{refuse: stateError("08P01")}, want: refused},
-		"loses prepared statements": {a: server{pids: []int{1}, fail: stateError("26000")}, want: mixed},
-		"mixes prepared statements": {a: server{pids: []int{1}}, b: server{pids: []int{1}, fail: stateError("42P05")}, want: mixed},
-		"is gone":                   {a: server{pids: []int{1}, fail: errGone}, err: errGone},
+		"none":                       {a: server{pids: []int{1, 1}}, b: server{pids: []int{2}}},
+		"shares":                     {a: server{pids: []int{1, 2}}, b: server{pids: []int{1}}, want: shared},
+		"shares its only connection": {a: server{pids: []int{1}}, b: server{pids: []int{1}}, want: shared}, // A second query of a gets no response.
+		"shares, busy":               {a: server{pids: []int{1, 3}}, b: server{pids: []int{2}}, want: shared},
+		"refuses":                    {a: server{pids: []int{1}}, b: server{refuse: stateError("08P01")}, want: refused},
+		"loses prepared statements":  {a: server{pids: []int{1}, fail: stateError("26000")}, want: mixed},
+		"mixes prepared statements":  {a: server{pids: []int{1}}, b: server{pids: []int{1}, fail: stateError("42P05")}, want: mixed},
+		"is gone":                    {a: server{pids: []int{1}, fail: errGone}, err: errGone},
 	} {
 		got, err := pgadvice.FindPooler(t.Context(), &c.a, &c.b)
 		if got != c.want || !errors.Is(err, c.err) {
