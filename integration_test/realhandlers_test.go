@@ -44,6 +44,10 @@ func TestRealHandlers(t *testing.T) {
 			_, err := tx.Exec(ctx, query, args...)
 			return err
 		},
+		leaveOpen: func(ctx context.Context, tx pgx.Tx, query string) error {
+			_, err := tx.Query(ctx, query) //nolint:sqlclosecheck // The store has to close them.
+			return err
+		},
 	}.test)
 	t.Run("inboxsql", storeKind[*sql.Tx]{
 		newStore: func(t testing.TB, pool *pgxpool.Pool) (pipelines.Store[*sql.Tx], error) {
@@ -55,12 +59,17 @@ func TestRealHandlers(t *testing.T) {
 			_, err := tx.ExecContext(ctx, query, args...)
 			return err
 		},
+		leaveOpen: func(ctx context.Context, tx *sql.Tx, query string) error {
+			_, err := tx.QueryContext(ctx, query) //nolint:sqlclosecheck,rowserrcheck // The store has to close them.
+			return err
+		},
 	}.test)
 }
 
 type storeKind[Tx any] struct {
-	newStore func(testing.TB, *pgxpool.Pool) (pipelines.Store[Tx], error)
-	exec     func(ctx context.Context, tx Tx, query string, args ...any) error
+	newStore  func(testing.TB, *pgxpool.Pool) (pipelines.Store[Tx], error)
+	exec      func(ctx context.Context, tx Tx, query string, args ...any) error
+	leaveOpen func(ctx context.Context, tx Tx, query string) error
 }
 
 func (k storeKind[Tx]) test(t *testing.T) {
@@ -72,6 +81,21 @@ func (k storeKind[Tx]) test(t *testing.T) {
 	t.Run("caught lock timeouts", k.caughtLockTimeouts)
 	t.Run("slow statements", k.slowStatements)
 	t.Run("search_path", k.searchPath)
+	t.Run("large result left open", k.largeResultLeftOpen)
+}
+
+func (k storeKind[Tx]) largeResultLeftOpen(t *testing.T) {
+	t.Parallel()
+	const messages = 5
+	pool, store := k.open(t)
+	var runs atomic.Int64
+	k.consume(t, pool, store, messages, inbox.Config{}, func(ctx context.Context, tx Tx, _ *inbox.Message) error {
+		runs.Add(1)
+		return k.leaveOpen(ctx, tx, "select repeat('x', 1000) from generate_series(1, 10000)")
+	})
+	if runs.Load() != messages {
+		t.Errorf("%d runs for %d messages", runs.Load(), messages)
+	}
 }
 
 func (k storeKind[Tx]) open(t testing.TB) (*pgxpool.Pool, pipelines.Store[Tx]) {

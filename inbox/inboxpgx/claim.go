@@ -15,10 +15,14 @@ import (
 //
 // An error of the server, such as a serialization failure or a lock timeout, aborts tx.
 func (s *Store) Claim(ctx context.Context, tx pgx.Tx, consumer, key string, opts ...driver.ClaimOption) (driver.Entry, error) {
+	c, err := driver.NewClaim(consumer, key, opts...)
+	if err != nil {
+		return driver.Entry{}, fmt.Errorf("inboxpgx: claim: %w", err)
+	}
 	if tx == nil {
 		return driver.Entry{}, errors.New("inboxpgx: claim: tx must not be nil")
 	}
-	e, err := sqlstore.Claim(ctx, s.sql, s.runner(tx), consumer, key, opts)
+	e, err := sqlstore.Claim(ctx, s.sql, s.runner(tx), c)
 	if err != nil {
 		return driver.Entry{}, fmt.Errorf("inboxpgx: claim: %w", claimError(err))
 	}

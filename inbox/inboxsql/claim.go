@@ -20,7 +20,11 @@ func (s *Store) Claim(ctx context.Context, tx *sql.Tx, consumer, key string, opt
 	if tx == nil {
 		return driver.Entry{}, errors.New("inboxsql: claim: tx: must not be nil")
 	}
-	e, err := sqlstore.Claim(ctx, s.sql, s.runner(tx), consumer, key, opts)
+	c, err := driver.NewClaim(consumer, key, opts...)
+	if err != nil {
+		return driver.Entry{}, fmt.Errorf("inboxsql: claim: %w", err)
+	}
+	e, err := sqlstore.Claim(ctx, s.sql, s.runner(tx), c)
 	if err != nil {
 		err = s.d.explain(ctx, tx, wrapIfConnLost(err))
 		if s.d.lockTimedOut(err) && ctx.Err() == nil {

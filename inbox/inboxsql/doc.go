@@ -52,6 +52,8 @@
 // The guard row uses a deferred constraint. So a handler in a batch must not execute "set
 // constraints all immediate". Name the constraints instead.
 //
+// A busy worker keeps its connection for several messages, see [Config.NoChaining].
+//
 // Behind a pooler in transaction mode, set pgx's default_query_exec_mode to exec or simple_protocol.
 //
 // With pgdriver, set ReadTimeout (default 10 s) above the consumer's HandlerTimeout. A statement

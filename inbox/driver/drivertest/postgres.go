@@ -21,6 +21,9 @@ func postgresRules[Tx any]() []storeRule[Tx] {
 	}
 }
 
+// createSwitch creates a function that changes a setting where the store cannot see it.
+const createSwitch = `create function switch(name text, value text) returns text language sql as 'select set_config(name, value, true)'`
+
 func (s *storeSuite[Tx]) needPostgres() {
 	if !s.h.PostgreSQL {
 		s.Skip("the database is not PostgreSQL")
@@ -38,7 +41,7 @@ func (s *storeSuite[Tx]) succeed(b driver.Batch[Tx], i int, statements ...string
 // transaction on the connection.
 func handlerSettings[Tx any](s *storeSuite[Tx]) {
 	s.needPostgres()
-	s.outside(`create function switch(name text, value text) returns text language sql as 'select set_config(name, value, true)'`)
+	s.outside(createSwitch)
 	for n, set := range []string{
 		"select switch('search_path', 'nowhere')", "set local search_path = nowhere", "set search_path = nowhere",
 		"select switch('role', 'pg_monitor')", "set local role pg_monitor", "set role pg_monitor",
@@ -70,7 +73,7 @@ func handlerSettings[Tx any](s *storeSuite[Tx]) {
 // if a function of the handler turned that off.
 func settingsAtCommit[Tx any](s *storeSuite[Tx]) {
 	s.needPostgres()
-	s.outside(`create function switch(name text, value text) returns text language sql as 'select set_config(name, value, true)'`)
+	s.outside(createSwitch)
 	s.outside(`create function verify() returns trigger language plpgsql as $$ begin
 		assert current_setting('search_path') = 'tenant_a', 'search_path';
 		assert current_setting('synchronous_commit') <> 'off', 'synchronous_commit';

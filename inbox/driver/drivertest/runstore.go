@@ -164,6 +164,7 @@ func storeRules[Tx any]() []storeRule[Tx] {
 		schedulerRules[Tx](), retryRules[Tx](), leasedRowRules[Tx](), laneRules[Tx](), turnRules[Tx](), retryRaceRules[Tx](), parkedAdminRules[Tx](),
 		crashCounterRules[Tx](), copyRules[Tx](), purgeRules[Tx](), eraseRules[Tx](), horizonRules[Tx](), replayRules[Tx](),
 		peekRules[Tx](), leaseRules[Tx](), stepRules[Tx](), postgresRules[Tx](), ownerRules[Tx](), pauseRules[Tx](), instanceRules[Tx](),
+		chainRules[Tx](),
 	)
 }
 

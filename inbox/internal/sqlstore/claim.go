@@ -52,11 +52,7 @@ func PortableTime(t time.Time) time.Time {
 }
 
 // Claim implements driver.Store.Claim. run uses the caller's transaction.
-func Claim(ctx context.Context, d *Dialect, run Runner, consumer, key string, opts []driver.ClaimOption) (driver.Entry, error) {
-	c, err := driver.NewClaim(consumer, key, opts...)
-	if err != nil {
-		return driver.Entry{}, err
-	}
+func Claim(ctx context.Context, d *Dialect, run Runner, c driver.Claim) (driver.Entry, error) {
 	if err := d.Detect(ctx, run); err != nil {
 		return driver.Entry{}, err
 	}
@@ -75,7 +71,7 @@ func Claim(ctx context.Context, d *Dialect, run Runner, consumer, key string, op
 		if err := run(ctx, statement(SelectRow, ClaimKey(&c).Args()...).scanIfAny(&found, row.Dest()...)); err != nil {
 			return driver.Entry{}, err
 		}
-		switch row.MessageKey = key; {
+		switch row.MessageKey = c.MessageKey; {
 		case !found: // It was deleted meanwhile.
 			write, replaced = InsertClaim, nil
 		case row.Expired:

@@ -8,7 +8,7 @@ import (
 )
 
 // commitStatement matches SQL in which one statement is COMMIT.
-var commitStatement = regexp.MustCompile(`(?i)(^|;)\s*commit\s*(;|$)`)
+var commitStatement = regexp.MustCompile(`(?i)(^|;)\s*commit(\s+and\s+chain)?\s*(;|$)`)
 
 // commitFinder follows the unencrypted messages of one PostgreSQL client.
 type commitFinder struct {

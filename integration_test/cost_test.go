@@ -1,0 +1,104 @@
+package integration_test
+
+import (
+	"context"
+	"database/sql"
+	"slices"
+	"sync"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/jackc/pgx/v5/stdlib"
+
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/inboxpgx"
+	"github.com/ackafter/ackafter/inbox/inboxsql"
+	"github.com/ackafter/ackafter/integration_test/servers"
+	"github.com/ackafter/ackafter/internal/testutil/pgtest"
+)
+
+const costQuery = "select $1::text"
+
+// cost is what the inbox sends on a connection between two handlers. A text of several statements counts as one.
+type cost struct{ roundTrips, statements int }
+
+// costTracer collects the cost before each costQuery.
+type costTracer struct {
+	mu    sync.Mutex
+	since map[*pgx.Conn]cost
+	costs []cost
+}
+
+func (c *costTracer) note(conn *pgx.Conn, statements int, isHandler bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	was := c.since[conn]
+	if c.since[conn] = (cost{was.roundTrips + 1, was.statements + statements}); isHandler {
+		c.costs, c.since[conn] = append(c.costs, was), cost{}
+	}
+}
+
+func (c *costTracer) TraceQueryStart(ctx context.Context, conn *pgx.Conn, data pgx.TraceQueryStartData) context.Context {
+	c.note(conn, 1, data.SQL == costQuery)
+	return ctx
+}
+
+func (c *costTracer) TraceBatchStart(ctx context.Context, conn *pgx.Conn, data pgx.TraceBatchStartData) context.Context {
+	c.note(conn, data.Batch.Len(), false)
+	return ctx
+}
+
+func (*costTracer) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData)     {}
+func (*costTracer) TraceBatchQuery(context.Context, *pgx.Conn, pgx.TraceBatchQueryData) {}
+func (*costTracer) TraceBatchEnd(context.Context, *pgx.Conn, pgx.TraceBatchEndData)     {}
+
+// The median message of a backlog costs what docs/performance.md says.
+func TestCostOfAMessage(t *testing.T) {
+	t.Parallel()
+	const messages = 200
+	onPgx := func(t *testing.T, pool *pgxpool.Pool) {
+		store, err := inboxpgx.New(pool)
+		if err != nil {
+			t.Fatal(err)
+		}
+		storeKind[pgx.Tx]{}.consume(t, pool, store, messages, inbox.Config{}, func(ctx context.Context, tx pgx.Tx, m *inbox.Message) error {
+			_, err := tx.Exec(ctx, costQuery, m.MessageKey)
+			return err
+		})
+	}
+	onSQL := func(cfg *inboxsql.Config, open func(*pgxpool.Pool) *sql.DB) func(*testing.T, *pgxpool.Pool) {
+		return func(t *testing.T, pool *pgxpool.Pool) {
+			db := open(pool)
+			defer func() { _ = db.Close() }()
+			store, err := inboxsql.NewWithConfig(db, cfg)
+			if err != nil {
+				t.Fatal(err)
+			}
+			storeKind[*sql.Tx]{}.consume(t, pool, store, messages, inbox.Config{}, func(ctx context.Context, tx *sql.Tx, m *inbox.Message) error {
+				_, err := tx.ExecContext(ctx, costQuery, m.MessageKey)
+				return err
+			})
+		}
+	}
+	ownPool := func(pool *pgxpool.Pool) *sql.DB { return stdlib.OpenDB(*pool.Config().ConnConfig) }
+	for name, test := range map[string]struct {
+		consume func(*testing.T, *pgxpool.Pool)
+		want    cost
+	}{
+		"inboxpgx":               {onPgx, cost{1, 5}},
+		"inboxsql":               {onSQL(nil, ownPool), cost{2, 2}},
+		"inboxsql, NoChaining":   {onSQL(&inboxsql.Config{NoChaining: true}, ownPool), cost{4, 4}},
+		"inboxsql on a pgx pool": {onSQL(nil, func(pool *pgxpool.Pool) *sql.DB { return stdlib.OpenDBFromPool(pool) }), cost{4, 4}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			tracer := &costTracer{since: map[*pgx.Conn]cost{}}
+			test.consume(t, pgtest.Schema(t, servers.Postgres(t)).Pool(t, func(c *pgxpool.Config) { c.MaxConns, c.ConnConfig.Tracer = 12, tracer }))
+			slices.SortFunc(tracer.costs, func(a, b cost) int { return a.roundTrips - b.roundTrips })
+			if got := tracer.costs[messages/2]; got != test.want {
+				t.Errorf("a message costs %+v, want %+v", got, test.want)
+			}
+		})
+	}
+}
