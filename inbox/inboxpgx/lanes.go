@@ -3,6 +3,7 @@ package inboxpgx
 import (
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/column"
+	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 )
 
 // laneKey is a lane in its stored form.
@@ -133,9 +134,7 @@ func (a *claimAttempt) hold() {
 		case c.Parked.ID != 0:
 			e.Held = l.first != 0 && l.first < c.Parked.ID
 		case l.first != 0 || l.own:
-			o := a.options.Order
-			e.Held = true
-			e.Full = o.MaxWaiting > 0 && l.waiting >= int64(o.MaxWaiting) || o.MaxWaitingBytes > 0 && l.bytes >= o.MaxWaitingBytes
+			e.Held, e.Full = true, sqlstore.IsLaneFull(a.options.Order, l.waiting, l.bytes)
 			if !e.Full {
 				l.waiting++ // It will be parked.
 			}

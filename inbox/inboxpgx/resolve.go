@@ -2,6 +2,8 @@ package inboxpgx
 
 import (
 	"context"
+	"maps"
+	"slices"
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
@@ -191,14 +193,9 @@ func (a *claimAttempt) claimAgain(ctx context.Context, again, expired []int, con
 
 // queueDuplicates counts a duplicate for each parked row. rows maps their ids to claims.
 func (a *claimAttempt) queueDuplicates(q *roundTrip, rows map[int64]int) {
-	if len(rows) == 0 {
-		return
+	if len(rows) > 0 {
+		a.store.queue(q, sqlstore.CountDuplicates, sqlstore.IDList(slices.Collect(maps.Keys(rows))))
 	}
-	ids := make([]int64, 0, len(rows))
-	for id := range rows {
-		ids = append(ids, id)
-	}
-	a.store.queue(q, sqlCountDuplicates, ids)
 }
 
 // readDuplicates sets the outcome of the parked duplicates. If a row is gone, its entry stays unchanged.

@@ -162,11 +162,6 @@ cross join lateral (select count(*) as n, coalesce(sum(z.size), 0)::bigint as by
     select octet_length(p.body) as size ` + inOneLane + ` and ` + sqlstore.IsPending + ` and p.state = 'waiting' limit (select $8::bigint)) z) w`
 	inOneLane = `from @inbox_parked p where p.consumer = $2::text and p.lane {is-lane (select $5::bytea)} and p.lane <> ''`
 
-	// sqlCountDuplicates counts a delivery for each of the parked rows $1.
-	sqlCountDuplicates = `with l as (select id from @inbox_parked where id = any($1::bigint[]) order by id for update)
-update @inbox_parked p set duplicates = p.duplicates + 1, updated_at = clock_timestamp()
-from l where p.id = l.id returning p.id, p.state`
-
 	// sqlLockParked locks the rows whose leases, $1 and $2, still hold.
 	sqlLockParked = `select t.n from unnest($1::bigint[], $2::bigint[]) with ordinality as t(id, token, n)
 join @inbox_parked p on p.id = t.id and p.token = t.token and p.lease_until is not null

@@ -130,8 +130,7 @@ func (b *batch) claimRound(ctx context.Context, cs []claim) (again []claim, err 
 	if err != nil {
 		return nil, err
 	}
-	var rest, expired []claim
-	var old []*driver.Record // of expired
+	var rest []claim
 	for i, c := range cs {
 		if !taken[i] {
 			rest = append(rest, c)
@@ -147,40 +146,39 @@ func (b *batch) claimRound(ctx context.Context, cs []claim) (again []claim, err 
 		return nil, err
 	}
 	for i, c := range rest {
+		decided := true
 		switch row := rows[i]; {
 		case row == nil:
-			again = append(again, c)
+			decided = false
 		case row.Expired:
-			expired, old = append(expired, c), append(old, &row.Record)
+			decided, err = b.renew(ctx, &c, &row.Record)
 		case row.Status == driver.StatusProcessing && (!c.forLease || row.LeaseLeft > 0):
-			return nil, row.LeasedError()
+			err = row.LeasedError()
 		case row.Status == driver.StatusProcessing && row.Entry(&c.Claim).Outcome == driver.Replay:
-			if taken, err := b.takeOver(ctx, &c); err != nil {
-				return nil, err
-			} else if !taken {
-				again = append(again, c)
-			}
+			decided, err = b.takeOver(ctx, &c)
 		default:
 			b.entries[c.entry] = row.Entry(&c.Claim)
 		}
-	}
-	if len(expired) == 0 {
-		return again, nil
-	}
-	renewed, err := d.renew(ctx, q, expired)
-	if err != nil {
-		return nil, err
-	}
-	for i, c := range expired {
-		if renewed[i] {
-			b.entries[c.entry] = driver.Entry{Outcome: driver.FirstAttempt}
-			if b.replaced == nil {
-				b.replaced = map[int]*driver.Record{}
-			}
-			b.replaced[c.entry] = old[i]
-			continue
+		if err != nil {
+			return nil, err
 		}
-		again = append(again, c)
+		if !decided {
+			again = append(again, c)
+		}
 	}
 	return again, nil
+}
+
+// renew replaces the expired row of a key, unless another transaction was faster.
+func (b *batch) renew(ctx context.Context, c *claim, expired *driver.Record) (bool, error) {
+	var n int
+	err := b.exec(ctx, sqlstore.Statement{SQL: sqlstore.RenewClaim, Args: sqlstore.ClaimArgs(&c.Claim, c.Retention), Affected: &n})
+	if err != nil || n == 0 {
+		return false, err
+	}
+	if b.replaced == nil {
+		b.replaced = map[int]*driver.Record{}
+	}
+	b.entries[c.entry], b.replaced[c.entry] = driver.Entry{Outcome: driver.FirstAttempt}, expired
+	return true, nil
 }

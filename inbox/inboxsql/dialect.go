@@ -48,9 +48,6 @@ type dialect interface {
 	// take inserts the keys that do not exist, and reports which.
 	take(ctx context.Context, q querier, cs []claim) ([]bool, error)
 
-	// renew replaces the rows that have expired, and reports which.
-	renew(ctx context.Context, q querier, cs []claim) ([]bool, error)
-
 	// read returns the stored rows; nil for a key without one.
 	read(ctx context.Context, q querier, cs []claim) ([]*sqlstore.Row, error)
 

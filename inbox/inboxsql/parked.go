@@ -75,15 +75,13 @@ func (b *batch) countDuplicates(ctx context.Context, cs []claim, states []parked
 		return nil, err
 	}
 	counted := make(map[int64]driver.ParkedState, len(ids))
-	err := scanAll(ctx, q, d.Expand(`update @inbox_parked set duplicates = duplicates + 1, updated_at = {now}
-		where id {in select p.id from @inbox_parked as p where p.id {in-ids $1} order by p.id {lock p}} returning id, state`),
-		func(rows sqlstore.Rows) error {
-			var id int64
-			var state driver.ParkedState
-			err := rows.Scan(&id, &state)
-			counted[id] = state
-			return err
-		}, sqlstore.IDList(ids))
+	err := scanAll(ctx, q, d.Expand(sqlstore.CountDuplicates), func(rows sqlstore.Rows) error {
+		var id int64
+		var state driver.ParkedState
+		err := rows.Scan(&id, &state)
+		counted[id] = state
+		return err
+	}, sqlstore.IDList(ids))
 	if err != nil {
 		return nil, err
 	}
@@ -132,8 +130,7 @@ func (b *batch) holdBack(cs []claim, states []parkedState, held []int) {
 			continue // It is already parked.
 		}
 		l := lane{c.Consumer, c.Lane}
-		e.Full = b.options.Order.MaxWaiting > 0 && p.waiting+ahead[l] >= b.options.Order.MaxWaiting ||
-			b.options.Order.MaxWaitingBytes > 0 && p.bytes >= b.options.Order.MaxWaitingBytes
+		e.Full = sqlstore.IsLaneFull(b.options.Order, int64(p.waiting+ahead[l]), p.bytes)
 		if !e.Full {
 			ahead[l]++
 		}

@@ -254,25 +254,6 @@ func (d postgres) take(ctx context.Context, q querier, cs []claim) ([]bool, erro
 		returning tenant, consumer, message_key`, cs, scan)
 }
 
-// renew locks the rows in order first, as take does.
-func (d postgres) renew(ctx context.Context, q querier, cs []claim) ([]bool, error) {
-	scan, renewed := changedKeys(cs)
-	return renewed, d.query(ctx, q, `
-		with c as materialized (select * from `+postgresRows+`),
-		l as materialized (
-			select i.tenant, i.consumer, i.message_key
-			from c join @inbox as i on `+sameKey+`
-			where `+sqlstore.IsExpired+`
-			order by c.i
-			{lock-across i})
-		update @inbox as i set status = 'done', fingerprint = decode(c.f, 'hex'), message_id = c.m, source = c.s, position = c.p,
-			event_time = {time c.e}, worker = c.w, trace_id = c.r, attempts = c.a, result = null, result_meta = null,
-			processed_at = {now}, expires_at = {utc {utc {now}} + {interval c.x}}, lease_until = null, token = null
-		from c, l
-		where `+sameKey+` and l.tenant = c.t and l.consumer = c.c and l.message_key = c.k and `+sqlstore.IsExpired+`
-		returning i.tenant, i.consumer, i.message_key`, cs, scan, d.tenants(cs)...)
-}
-
 func (d postgres) read(ctx context.Context, q querier, cs []claim) ([]*sqlstore.Row, error) {
 	all := make([]*sqlstore.Row, len(cs))
 	err := d.query(ctx, q, `select `+sqlstore.RowColumns+`, c.i from `+postgresRows+` join @inbox as i on `+sameKey, cs, func(rows sqlstore.Rows) error {

@@ -247,14 +247,8 @@ func fingerprintArgs(c *claim) []any {
 	return c.key.Args(sqlstore.NotNull(c.Fingerprint))
 }
 
-func claimArgs(_ int, c *claim) []any { return sqlstore.ClaimArgs(&c.Claim, c.Retention) }
-
 func (d sqlite) take(ctx context.Context, q querier, cs []claim) ([]bool, error) {
-	return d.each(ctx, q, sqlstore.InsertClaim, cs, claimArgs)
-}
-
-func (d sqlite) renew(ctx context.Context, q querier, cs []claim) ([]bool, error) {
-	return d.each(ctx, q, sqlstore.RenewClaim, cs, claimArgs)
+	return d.each(ctx, q, sqlstore.InsertClaim, cs, func(_ int, c *claim) []any { return sqlstore.ClaimArgs(&c.Claim, c.Retention) })
 }
 
 func (d sqlite) read(ctx context.Context, q querier, cs []claim) ([]*sqlstore.Row, error) {

@@ -33,6 +33,15 @@ where ` + IsKey + ` and ` + IsExpired
 	SelectRow = `select ` + RowColumns + ` from @inbox as i where ` + IsKey
 )
 
+// CountDuplicates counts a delivery for each parked row in the IDList $1, and returns their ids and states.
+const CountDuplicates = `update @inbox_parked set duplicates = duplicates + 1, updated_at = {now}
+where id {in select p.id from @inbox_parked as p where p.id {in-ids $1} order by p.id {lock p}} returning id, state`
+
+// IsLaneFull returns driver.Entry.Full for a lane with so many waiting rows and bytes.
+func IsLaneFull(o driver.Order, waiting, bytes int64) bool {
+	return o.MaxWaiting > 0 && waiting >= int64(o.MaxWaiting) || o.MaxWaitingBytes > 0 && bytes >= o.MaxWaitingBytes
+}
+
 // ClaimArgs returns the columns of a claim in their stored form. retention is partitions.Retention.
 func ClaimArgs(c *driver.Claim, retention time.Duration) []any {
 	var fingerprint any // Some drivers send a nil slice as an empty value.
