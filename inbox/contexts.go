@@ -62,8 +62,9 @@ func (t *reusedTimeout) close() {
 type lossWatch struct {
 	parent context.Context
 
-	ctx     context.Context // nil at first, and after a loss
+	ctx     context.Context // nil at first, and after it has ended
 	cancel  func()
+	grace   *time.Timer       // calls cancel
 	watched []<-chan struct{} // The deliveries of a partition share a context.
 	unwatch []func() bool
 }
@@ -73,6 +74,7 @@ func (w *lossWatch) start(tasks []*task) context.Context {
 	if w.ctx == nil {
 		ctx, cancel := context.WithCancelCause(w.parent)
 		w.ctx, w.cancel = ctx, func() { cancel(errLost) }
+		w.grace = nil
 	}
 	for _, t := range tasks {
 		if t.delivery != nil && !slices.Contains(w.watched, t.delivery.Context().Done()) {
@@ -81,6 +83,18 @@ func (w *lossWatch) start(tasks []*task) context.Context {
 		}
 	}
 	return w.ctx
+}
+
+// endAfter also ends the context if call takes longer than d.
+func (w *lossWatch) endAfter(d time.Duration, call func()) {
+	if w.grace == nil {
+		w.grace = time.AfterFunc(d, w.cancel)
+	} else {
+		w.grace.Reset(d)
+	}
+	if call(); !w.grace.Stop() {
+		w.ctx = nil
+	}
 }
 
 func (w *lossWatch) stop() {

@@ -15,6 +15,10 @@ import (
 // abandonGrace is how long the loop waits for a handler whose context has ended.
 const abandonGrace = time.Second
 
+// openRowsGrace is how long a handler's context lasts while the store closes the rows that the handler has
+// left open. When the context of open rows ends, drivers close the connection.
+const openRowsGrace = 3 * time.Second
+
 // These and ErrHandlerTimeout are the causes with which a handler's context ends.
 var (
 	errHardStop = errors.New("inbox: shutting down")
@@ -44,6 +48,8 @@ func (r handlerRun) errWithCause() error {
 }
 
 // handle runs the handler for a group: one message, or the whole set of a bulk handler.
+//
+//nolint:contextcheck // tx.contexts derive from ctx.
 func (tx *transaction[Tx]) handle(ctx context.Context, group []*task) error {
 	handlerTx, err := tx.batch.Start(tx.contexts.statement.next(), group[0].index)
 	if err != nil {
@@ -58,7 +64,7 @@ func (tx *transaction[Tx]) handle(ctx context.Context, group []*task) error {
 
 	handlerCtx, returned := handlerwatch.Start(handlerCtx, tx.c.store)
 	handlerCtx, cancel := tx.c.handlerContext(handlerCtx)
-	defer cancel() // Only after Finish: drivers close the connection if the context of open rows ends.
+	defer cancel()
 	run := tx.invoke(handlerCtx, handlerTx, messages)
 	if run.abandoned {
 		rolledBack = run.err
@@ -80,7 +86,7 @@ func (tx *transaction[Tx]) handle(ctx context.Context, group []*task) error {
 	}
 
 	finishCtx := tx.contexts.statement.next()
-	err = tx.batch.Finish(finishCtx, group[0].index, ok, messages[0].result)
+	tx.contexts.loss.endAfter(openRowsGrace, func() { err = tx.batch.Finish(finishCtx, group[0].index, ok, messages[0].result) })
 	switch {
 	case errors.Is(err, ErrYielded): // The store reports a lock timeout even if the handler replaced the error.
 		rolledBack, tx.event.Yielded = err, true

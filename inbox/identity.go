@@ -65,14 +65,13 @@ func (c *Consumer[Tx]) withCause(ctx context.Context, tx Tx, messages []*Message
 	case slices.ContainsFunc(messages, func(other *Message) bool { return other.Tenant != m.Tenant }):
 		from.Tenant = ""
 	}
-	from.Run = cause.NewRun(tx, func(tenant, key string) (cause.Origin, bool) {
+	return cause.WithRun(ctx, from, tx, func(tenant, key string) (cause.Origin, bool) {
 		i := slices.IndexFunc(messages, func(m *Message) bool { return m.MessageKey == key && m.Tenant == tenant })
 		if i < 0 {
 			return cause.Origin{}, false
 		}
 		return c.origin(messages[i])
 	})
-	return cause.With(ctx, from)
 }
 
 // origin identifies a message by its key and by what a later event with that key does not share. It uses

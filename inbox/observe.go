@@ -159,7 +159,10 @@ func (c *Consumer[Tx]) onPause(cause error, length time.Duration) {
 func notify[H Hook, Event any](ctx context.Context, hooks []Hook, method func(H, context.Context, Event), e Event) {
 	for _, hook := range hooks {
 		if h, ok := hook.(H); ok {
-			method(h, context.WithoutCancel(ctx), e)
+			if ctx.Done() != nil {
+				ctx = context.WithoutCancel(ctx)
+			}
+			method(h, ctx, e)
 		}
 	}
 }

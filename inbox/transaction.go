@@ -117,7 +117,7 @@ func (tx *transaction[Tx]) run(ctx context.Context) error {
 		tx.event.Limit = tx.batchSize.Size()
 	}
 	tx.event.Err = tx.execute(ctx)
-	notify(ctx, tx.c.cfg.Hooks, OnBatch.OnBatch, tx.event)
+	notify(tx.contexts.commit.parent, tx.c.cfg.Hooks, OnBatch.OnBatch, tx.event) //nolint:contextcheck // It is ctx without its end.
 	return tx.event.Err
 }
 
@@ -145,7 +145,7 @@ func (tx *transaction[Tx]) execute(ctx context.Context) error {
 		return err
 	}
 
-	err = tx.commit(tx.contexts.commit.next())
+	err = tx.commit(tx.contexts.commit.next()) //nolint:contextcheck // tx.contexts derive from ctx.
 	tx.event.Commit = time.Since(commitStart)
 	if err != nil {
 		for _, t := range tx.tasks {

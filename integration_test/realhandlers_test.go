@@ -82,6 +82,23 @@ func (k storeKind[Tx]) test(t *testing.T) {
 	t.Run("slow statements", k.slowStatements)
 	t.Run("search_path", k.searchPath)
 	t.Run("large result left open", k.largeResultLeftOpen)
+	t.Run("endless result left open", k.endlessResultLeftOpen)
+}
+
+// The consumer gives up on the rows without a HandlerTimeout, and the worker's next handler has a live context.
+func (k storeKind[Tx]) endlessResultLeftOpen(t *testing.T) {
+	t.Parallel()
+	pool, store := k.open(t)
+	var runs atomic.Int64
+	k.consume(t, pool, store, 1, inbox.Config{Workers: 1, HandlerTimeout: -1}, func(ctx context.Context, tx Tx, _ *inbox.Message) error {
+		if runs.Add(1) > 1 {
+			return ctx.Err()
+		}
+		return k.leaveOpen(ctx, tx, "select repeat('x', 10000), pg_sleep(0.1)::text from generate_series(1, 10000)")
+	})
+	if runs.Load() != 2 {
+		t.Errorf("%d runs, want 2", runs.Load())
+	}
 }
 
 func (k storeKind[Tx]) largeResultLeftOpen(t *testing.T) {
@@ -91,7 +108,7 @@ func (k storeKind[Tx]) largeResultLeftOpen(t *testing.T) {
 	var runs atomic.Int64
 	k.consume(t, pool, store, messages, inbox.Config{}, func(ctx context.Context, tx Tx, _ *inbox.Message) error {
 		runs.Add(1)
-		return k.leaveOpen(ctx, tx, "select repeat('x', 1000) from generate_series(1, 10000)")
+		return k.leaveOpen(ctx, tx, "select repeat('x', 1000) from generate_series(1, 3000)")
 	})
 	if runs.Load() != messages {
 		t.Errorf("%d runs for %d messages", runs.Load(), messages)

@@ -82,7 +82,7 @@ func TestStatements(t *testing.T) {
 
 // What a message alone costs the process, from its arrival to its COMMIT.
 func TestAllocations(t *testing.T) { //nolint:paralleltest // AllocsPerRun counts what others allocate
-	const most = 260 // It takes some 215.
+	const most = 240 // It takes some 200.
 	db := pgtest.Schema(t, pgtest.URL(t, pgtest.Postgres))
 	pool := db.Pool(t, func(c *pgxpool.Config) { c.MaxConns = 1 })
 	r := &rig{t, db, pool, pgxharness.NewStore(t, pool, "")}

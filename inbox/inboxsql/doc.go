@@ -54,7 +54,8 @@
 //
 // A busy worker keeps its connection for several messages, see [Config.NoChaining].
 //
-// Behind a pooler in transaction mode, set pgx's default_query_exec_mode to exec or simple_protocol.
+// Behind a pooler in transaction mode, set pgx's default_query_exec_mode to exec or simple_protocol, or
+// lib/pq's binary_parameters to yes.
 //
 // With pgdriver, set ReadTimeout (default 10 s) above the consumer's HandlerTimeout. A statement
 // that takes longer counts as a lost connection. pgdriver cannot cancel a statement, so the store

@@ -30,11 +30,6 @@ type Run struct {
 	added map[[sha256.Size]byte]uint64
 }
 
-// NewRun returns a run in the transaction tx. origin identifies one of the run's messages.
-func NewRun(tx any, origin func(tenant, messageKey string) (Origin, bool)) *Run {
-	return &Run{tx: tx, origin: origin}
-}
-
 // BeginStep moves the run to a new transaction of a pipeline step, and restarts the numbering.
 func (r *Run) BeginStep(name string, tx any) {
 	if r == nil {

@@ -173,7 +173,7 @@ func chainedSettings[Tx any](s *storeSuite[Tx]) {
 		for _, result := range [][]byte{nil, []byte("result")} {
 			s.start(b, 0, note, set)
 			s.finishRun(b, 0, result)
-			b = s.chain(b, claim(fmt.Sprint(n, result)))
+			b = s.chain(b, claim(fmt.Sprint(n, len(result))))
 		}
 	}
 	s.wantCount(1, "select count(distinct note) from effects")
