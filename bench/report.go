@@ -58,9 +58,7 @@ type result struct {
 	// divided by those of the baseline in the same repetition; 0 when the
 	// baseline was not run.
 	Ratio float64 `json:"ratio"`
-	// LowestRatio and HighestRatio are the range of those ratios.
-	LowestRatio  float64 `json:"lowest_ratio"`
-	HighestRatio float64 `json:"highest_ratio"`
+	ratioRange
 	// Raw is the name of the pass with the same SQL without the framework, and
 	// RawRatio the ratio to it; empty and 0 when there is none.
 	Raw      string    `json:"raw,omitempty"`
@@ -139,7 +137,7 @@ func (r *report) conclude(contestants []chain) {
 			of.Median.Deadlocks += f.Deadlocks
 		}
 		if ratios := r.ratios(rates, of.Baseline); ratios != nil {
-			of.Ratio, of.LowestRatio, of.HighestRatio = median(ratios), slices.Min(ratios), slices.Max(ratios)
+			of.Ratio, of.ratioRange = median(ratios), rangeOf(ratios)
 		}
 		of.RawRatio = median(r.ratios(rates, of.Raw))
 	}
@@ -185,7 +183,7 @@ func (r *report) writeTable(w io.Writer) error {
 	const row = "%-30s %9s %9s %9s %8s %11s %8s %8s %10s %10s %10s %10s %9s\n"
 	fmt.Fprintf(&b, row, "contestant", "msg/s", "slowest", "fastest", "vs loop", "range", "vs raw", "msgs/tx", "CPU/msg", "server CPU", "allocs/msg", "bytes/msg", "WAL/msg")
 	for _, of := range r.Results {
-		fmt.Fprintf(&b, row, of.Title, whole(of.Median.PerSecond), whole(of.Slowest), whole(of.Fastest), times(of.Ratio), of.ratioRange(), times(of.RawRatio),
+		fmt.Fprintf(&b, row, of.Title, whole(of.Median.PerSecond), whole(of.Slowest), whole(of.Fastest), times(of.Ratio), of.rangeText(), times(of.RawRatio),
 			strconv.FormatFloat(of.Median.PerTransaction, 'f', 1, 64),
 			micro(of.Median.CPUMicros), micro(of.Median.ServerCPUMicros), whole(of.Median.Allocs), whole(of.Median.AllocBytes), whole(of.Median.WALBytes))
 	}
@@ -257,8 +255,16 @@ func times(ratio float64) string {
 	return fmt.Sprintf("%.2fx", ratio)
 }
 
-func (r *result) ratioRange() string {
-	if r.Ratio <= 0 {
+// ratioRange is the range of a ratio over the repetitions.
+type ratioRange struct {
+	LowestRatio  float64 `json:"lowest_ratio"`
+	HighestRatio float64 `json:"highest_ratio"`
+}
+
+func rangeOf(ratios []float64) ratioRange { return ratioRange{slices.Min(ratios), slices.Max(ratios)} }
+
+func (r ratioRange) rangeText() string {
+	if r.HighestRatio <= 0 {
 		return "-"
 	}
 	return fmt.Sprintf("%.2f-%.2f", r.LowestRatio, r.HighestRatio)

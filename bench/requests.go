@@ -253,10 +253,10 @@ func (r *requestReport) writeTable(w io.Writer) error {
 	var b strings.Builder
 	r.write(&b)
 	fmt.Fprintf(&b, "%d clients over HTTP, one INSERT a request\n\n", workers)
-	const row = "%-8s %11s %9s   %s\n"
+	const row = "%-8s %11s %16s   %s\n"
 	fmt.Fprintf(&b, row, "way", "requests/s", "vs without", "")
 	for _, of := range r.Results {
-		fmt.Fprintf(&b, row, of.Name, whole(of.PerSecond), times(of.Ratio), of.What)
+		fmt.Fprintf(&b, row, of.Name, whole(of.PerSecond), times(of.Ratio)+" "+of.rangeText(), of.What)
 	}
 	if _, err := io.WriteString(w, b.String()); err != nil {
 		return fmt.Errorf("write the report: %w", err)

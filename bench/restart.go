@@ -117,10 +117,10 @@ func (r *restartReport) writeTable(w io.Writer) error {
 	var b strings.Builder
 	r.write(&b)
 	fmt.Fprintf(&b, "new messages a second in the first %g s after a restart with a backlog\n\n", r.Seconds)
-	const row = "%-22s %12s %14s %8s\n"
+	const row = "%-22s %12s %14s %16s\n"
 	fmt.Fprintf(&b, row, "handler", "clean stop", "after kill -9", "ratio")
 	for _, of := range r.Results {
-		fmt.Fprintf(&b, row, fmt.Sprintf("%v call, then insert", of.Call), whole(of.Clean.PerSecond), whole(of.Killed.PerSecond), times(of.Killed.Ratio))
+		fmt.Fprintf(&b, row, fmt.Sprintf("%v call, then insert", of.Call), whole(of.Clean.PerSecond), whole(of.Killed.PerSecond), times(of.Killed.Ratio)+" "+of.Killed.rangeText())
 	}
 	_, err := io.WriteString(w, b.String())
 	return err

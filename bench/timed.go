@@ -22,7 +22,7 @@ func parseTimed(command string, args []string, messages io.Writer) (o timedOptio
 	flags := flag.NewFlagSet("bench "+command, flag.ContinueOnError)
 	flags.SetOutput(messages)
 	flags.DurationVar(&o.time, "time", 3*time.Second, "how long is measured, each time")
-	flags.IntVar(&o.reps, "reps", 5, "repetitions; the median counts")
+	flags.IntVar(&o.reps, "reps", 7, "repetitions; the median counts")
 	flags.BoolVar(&o.json, "json", false, "print JSON instead of a table")
 	flags.StringVar(&o.file, "o", "", "write the JSON into this file as well")
 	if err := flags.Parse(args); err != nil {
@@ -82,8 +82,9 @@ type rates struct {
 	// PerSecond is the median of Runs.
 	PerSecond float64 `json:"per_second"`
 	// Ratio is the median of the ratios to the first way in the same repetition.
-	Ratio float64   `json:"ratio"`
-	Runs  []float64 `json:"runs"`
+	Ratio float64 `json:"ratio"`
+	ratioRange
+	Runs []float64 `json:"runs"`
 }
 
 // takeTurns measures all ways in each repetition, which begins with another one each time.
@@ -103,7 +104,7 @@ func takeTurns(ways []*rates, reps int, measure func(way int) (float64, error)) 
 		for i, rate := range of.Runs {
 			ratios = append(ratios, rate/ways[0].Runs[i])
 		}
-		of.PerSecond, of.Ratio = median(of.Runs), median(ratios)
+		of.PerSecond, of.Ratio, of.ratioRange = median(of.Runs), median(ratios), rangeOf(ratios)
 	}
 	return nil
 }
