@@ -63,10 +63,11 @@ func (b *batch) commitError(tag pgconn.CommandTag, err error) error {
 
 // sendEnd sends commitStatements. A handler may have dropped the prepared statements, so without arguments
 // they go as one simple query. A batch takes the risk if it has seen no sign of that: after a failure its
-// messages run one by one.
+// messages run one by one. If pgx describes every statement first, the simple query also saves round trips.
 func (b *batch) sendEnd(ctx context.Context) (pgconn.CommandTag, error) {
 	q := b.commitStatements(sqlCommit)
-	if (b.single || b.sealed || b.deallocated) && !slices.ContainsFunc(q.QueuedQueries, func(q *pgx.QueuedQuery) bool { return len(q.Arguments) > 0 }) {
+	if (b.single || b.sealed || b.deallocated || b.store.describes) &&
+		!slices.ContainsFunc(q.QueuedQueries, func(q *pgx.QueuedQuery) bool { return len(q.Arguments) > 0 }) {
 		tag, err := b.conn.Exec(ctx, strings.Join(texts(&q.Batch), ";\n"))
 		return tag, wrapIfConnLost(b.conn, err)
 	}

@@ -73,7 +73,7 @@ func (d postgres) open(ctx context.Context, s *session, o driver.BeginOptions) e
 }
 
 func (d postgres) limitClaim(o driver.BeginOptions) string {
-	return pgsql.LimitClaimText(o.LockTimeout, o.IdleTimeout, d.IsCitus())
+	return pgsql.LimitClaimText(o.LockTimeout, o.IdleTimeout, d.HasCitus())
 }
 
 // script ends each statement with a semicolon.

@@ -42,8 +42,8 @@ var citusMacros = map[string]string{
 // isDistributed finds the trigger that Citus puts on its tables. Citus's own catalog would make the
 // query fail on other servers.
 const isDistributed = `select t.oid is not null, exists (select from pg_trigger as g
-  where g.tgrelid = t.oid and g.tgfoid = to_regproc('pg_catalog.citus_truncate_trigger'))
-from (select to_regclass($1::text)::oid as oid) as t`
+  where g.tgrelid = t.oid and g.tgfoid = t.proc), t.proc is not null
+from (select to_regclass($1::text)::oid as oid, to_regproc('pg_catalog.citus_truncate_trigger')::oid as proc) as t`
 
 // Detect finds out whether Citus has distributed the tables. Call it before Expand. Once it has found the
 // tables, it sends nothing until Forget.
@@ -51,11 +51,12 @@ func (d *Dialect) Detect(ctx context.Context, run Runner) error {
 	if d.Detected() {
 		return nil
 	}
-	var exists, citus bool
-	if err := run(ctx, statement(isDistributed, d.prefix+"inbox").scan(&exists, &citus)); err != nil || !exists {
+	var exists, citus, extension bool
+	if err := run(ctx, statement(isDistributed, d.prefix+"inbox").scan(&exists, &citus, &extension)); err != nil || !exists {
 		return err
 	}
 	d.citus.Store(citus)
+	d.extension.Store(extension)
 	d.detected.Store(true)
 	return nil
 }
@@ -68,6 +69,10 @@ func (d *Dialect) Forget() { d.detected.Store(false) }
 
 // IsCitus reports the result of Detect.
 func (d *Dialect) IsCitus() bool { return d.citus.Load() }
+
+// HasCitus reports whether Detect has found the extension. A handler's tables may then be distributed even if
+// the inbox is not.
+func (d *Dialect) HasCitus() bool { return d.extension.Load() }
 
 // MakeDurable returns the template that makes a PostgreSQL transaction's commit durable.
 func (d *Dialect) MakeDurable() string {

@@ -91,7 +91,7 @@ type Dialect struct {
 	sqlite bool
 	prefix string
 
-	detected, citus atomic.Bool // see Detect
+	detected, citus, extension atomic.Bool // see Detect
 
 	mu       sync.RWMutex
 	expanded map[expansion]string
