@@ -2,7 +2,7 @@ package main
 
 import (
 	"bytes"
-	"strings"
+	"regexp"
 	"testing"
 	"time"
 
@@ -20,8 +20,9 @@ func TestRequests(t *testing.T) {
 			t.Errorf("result %+v", of)
 		}
 	}
+	ratioAndRange := regexp.MustCompile(`\dx [\d.]+-[\d.]+   `)
 	var table bytes.Buffer
-	if err := r.writeTable(&table); err != nil || strings.Count(table.String(), "x   ") != len(requestWays) {
+	if err := r.writeTable(&table); err != nil || len(ratioAndRange.FindAllString(table.String(), -1)) != len(requestWays) {
 		t.Errorf("table (error %v):\n%s", err, &table)
 	}
 }
