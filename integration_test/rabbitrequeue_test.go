@@ -99,8 +99,7 @@ func TestRabbitPoison(t *testing.T) {
 // The database is down for longer than the ack timeout, and the queue drops a message that is
 // requeued four times. No message is lost, whether the consumer holds the messages or has to
 // requeue them.
-func TestRabbitDeliveryLimitOutlastsOutage(t *testing.T) {
-	t.Parallel()
+func TestRabbitDeliveryLimitOutlastsOutage(t *testing.T) { //nolint:paralleltest // A stall of two seconds, as beside TestChaos, causes further requeues.
 	testenv.FullOnly(t)
 	own := servers.OwnPostgres(t)
 	server := servers.RabbitMQ(t)
@@ -173,8 +172,7 @@ func newDatabase(t *testing.T, server, name string) string {
 
 // Each process fetches many times what its handlers finish in half of the ack timeout, and the queue drops a
 // message at its sixth requeue.
-func TestRabbitDeliveryLimitOutlastsSlowHandlers(t *testing.T) {
-	t.Parallel()
+func TestRabbitDeliveryLimitOutlastsSlowHandlers(t *testing.T) { //nolint:paralleltest // A stall of a second, as beside TestChaos, causes further requeues.
 	testenv.FullOnly(t)
 	const processes, messages = 3, 400
 	r := newRabbitLineTo(t, servers.Postgres(t), servers.RabbitMQ(t), "quorum", amqp.Table{"x-delivery-limit": 5})
