@@ -63,7 +63,7 @@ func NewSingle(prefix string) Single {
 		return ` or (select x.lane = $7::bytea` + parked + `x.lane >= $7::bytea and x.lane <> '' and ` + states + ` order by x.lane limit 1) is true`
 	}
 	lane, blocked := inLane(`x.state in ('retry', 'waiting')`), inLane(`x.state = 'dead'`)
-	// The last line keeps back a horizon that cannot cover the message, see driver.Horizon.Covers.
+	// The WHERE clause omits a horizon that cannot cover the message, see driver.Horizon.Covers.
 	check := func(found string) string {
 		return `select c.parked, h.source is not null, h.position, h.event_time, coalesce(h.updated_at, now())
 from (select ` + EndClaim + ` or current_setting('transaction_isolation') in ('repeatable read', 'serializable') or ` + found + ` as parked offset 0) c
@@ -79,9 +79,9 @@ values `
 	}
 }
 
-// Check returns the query that follows Claim and includes EndClaim. row are the arguments of Claim, and args
-// use their spare capacity. The query
-// usually returns no row: nothing then keeps the message from running. Otherwise its row is a Checked.
+// Check returns the query that follows Claim and includes EndClaim. The query usually returns no row, which
+// means that the message may run. Otherwise its row is a Checked. The parameter row holds the arguments of
+// Claim, and args uses its spare capacity.
 //
 // It has to be a statement of its own, to see what was parked or purged while the claim waited.
 func (s *Single) Check(c *driver.Claim, row []any, order driver.Order) (query string, args []any) {
