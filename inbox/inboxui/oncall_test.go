@@ -78,6 +78,20 @@ func TestStates(t *testing.T) {
 	})
 }
 
+func TestSearchMatchesRunningKeysLikeStoredOnes(t *testing.T) {
+	t.Parallel()
+	onBoth(t, func(t *testing.T, s *shop) {
+		s.handle(t, event("47", "paid"))
+		noError(t, s.store.SaveInstances(t.Context(), []driver.Instance{{
+			Consumer: "billing", ID: "a", State: driver.Working,
+			Running: []driver.RunningKey{{MessageKey: "47"}, {MessageKey: "47|paid"}, {MessageKey: "47|shipped"}, {MessageKey: "470|paid"}},
+		}}, false))
+		v := s.open(t, everything)
+		v.get("?view=search&q=47").shows(ok, "47 was running", "47|shipped was running").lacks("470|paid", "47|paid was running").
+			click("Show all that begin with this text").shows(ok, "470|paid was running", "47|shipped was running")
+	})
+}
+
 func TestOneActionForOneCause(t *testing.T) {
 	t.Parallel()
 	onBoth(t, func(t *testing.T, s *shop) {

@@ -19,7 +19,7 @@ type search struct {
 	Next      inbox.Key
 	Text      string
 	Consumers []inboxadmin.Consumer
-	// Running has the keys with that beginning whose handlers run, and Behind is as in keyHistory.
+	// Running has the matching keys whose handlers run, and Behind is as in keyHistory.
 	Running []inboxadmin.RunningKey
 	Behind  []string
 }
@@ -61,11 +61,17 @@ func (v *search) addStates(ctx context.Context, r *request) error {
 	for _, name := range slices.Sorted(maps.Keys(states)) {
 		for _, k := range states[name].Running {
 			listed := slices.ContainsFunc(v.Found, func(f inboxadmin.FoundKey) bool { return f.Key == k.Key })
-			if !listed && strings.HasPrefix(k.MessageKey, v.Text) && k.Consumer == cmp.Or(r.query.Get("consumer"), name) && k.Tenant == cmp.Or(r.query.Get("tenant"), k.Tenant) {
+			if !listed && v.matches(k.MessageKey) && k.Consumer == cmp.Or(r.query.Get("consumer"), name) && k.Tenant == cmp.Or(r.query.Get("tenant"), k.Tenant) {
 				v.Running = append(v.Running, k)
 			}
 		}
 	}
 	v.Behind = r.consumersBehind(states)
 	return err
+}
+
+// matches reports whether a key begins with the text in the way that the found keys do.
+func (v *search) matches(key string) bool {
+	rest, ok := strings.CutPrefix(key, v.Text)
+	return ok && (v.Match != string(inboxadmin.MatchParts) || rest == "" || rest[0] == '|')
 }
