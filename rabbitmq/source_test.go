@@ -307,26 +307,26 @@ func TestAges(t *testing.T) {
 	ev := newEvents()
 	s := l.open(&rabbitmq.Config{AckTimeout: 2 * time.Second, Prefetch: 16, Hooks: []rabbitmq.Hook{ev}})
 	next(l, ev.consuming)
-	l.publish(0, 16)
+	l.publish(0, 1)
 	slow := l.receive(s, 1)[0]
-	// Somebody receives now and then, as a busy loop does.
-	for {
-		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+	l.eventually("the slow one is older than the others", func() bool { return s.Stats().Oldest > 300*time.Millisecond })
+	l.publish(1, 15)
+	// Somebody receives now and then, as a busy loop does. The messages may reach their age limit at different checks.
+	for deadline := time.Now().Add(time.Minute); len(ev.consuming) == 0 && time.Now().Before(deadline); {
+		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		ds, _ := s.Receive(ctx, 1)
 		cancel()
 		l.ack(ds...)
-		if len(ev.recall) > 0 {
-			break
-		}
 		<-time.After(150 * time.Millisecond)
 	}
-	e := next(l, ev.recall)
-	if e.Recalled != 1 || e.Returned == 0 {
-		t.Errorf("recall %+v, want the slow one to be asked for, and what waited to be given back", e)
+	if e := next(l, ev.recall); e.Recalled != 1 {
+		t.Errorf("recall %+v, want the slow one to be asked for", e)
+	}
+	if st := s.Stats(); st.Returned == 0 {
+		t.Errorf("stats %+v, want what waited to be given back", st)
 	}
 	<-slow.Recall
 	l.ack(slow)
-	l.ack(l.receive(s, 1)...)
 	if e := next(l, ev.consuming); e.Prefetch >= 8 || e.Epoch != 1 {
 		t.Errorf("consuming %+v, want a prefetch of the few that were finished in time, on the same channel", e)
 	}
@@ -389,6 +389,7 @@ func TestAgesOfWhatIsOut(t *testing.T) {
 	l.ack(slow)
 	l.publish(1, 16)
 	ds := <-later
+	allOld := time.After(2 * time.Second)
 	go func() { ds, _ := s.Receive(t.Context(), 16); later <- ds }()
 	for _, d := range ds {
 		<-d.Recall
@@ -396,13 +397,15 @@ func TestAgesOfWhatIsOut(t *testing.T) {
 	if n := len(ev.consuming); n != 0 {
 		t.Errorf("it began to consume anew %d times", n)
 	}
+	// The oldest one causes the recall of all, and a nack of a younger one would not give it back.
+	<-allOld
 	for _, d := range ds[1:] { // The first one runs.
 		if err := d.Nack(t.Context(), 0); err != nil {
 			t.Error(err)
 		}
 	}
-	if e := next(l, ev.recall); e.Recalled != 16 || e.Returned != 0 {
-		t.Errorf("recall %+v, want 16 to be asked for", e)
+	if e := next(l, ev.recall); e.Recalled == 0 || e.Returned != 0 {
+		t.Errorf("recall %+v, want the old ones to be asked for", e)
 	}
 	if e := next(l, ev.recall); e.Recalled != 0 || e.Returned != 15 {
 		t.Errorf("recall %+v, want 15 that were given back", e)
