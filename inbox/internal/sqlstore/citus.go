@@ -25,6 +25,7 @@ var citusMacros = map[string]string{
 	"time": `{utc timestamp 'epoch' + (ARG)::bigint / 1000000 * interval '1 second' + {interval (ARG)::bigint % 1000000}}`,
 
 	"route":           `and ARG`,
+	"server-start":    `concat({micros pg_postmaster_start_time()}, ' ', pg_last_wal_replay_lsn())`,
 	"unsharded":       `(select * from ARG)`,
 	"lock-across":     ``,
 	"try-lock-across": ``,

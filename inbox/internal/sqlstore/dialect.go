@@ -57,6 +57,8 @@ var macros = map[string]struct{ postgres, sqlite string }{
 	"try-lock-across": {`{try-lock ARG}`, ``},
 	// A further condition that only Citus needs.
 	"route": {``, ``},
+	// On Citus, a text that changes whenever the coordinator starts, recovers from a crash or is replaced.
+	"server-start": {`''`, `''`},
 	// A table of Citus's coordinator, in a subquery that refers to a sharded one.
 	"unsharded": {`ARG`, `ARG`},
 
@@ -92,6 +94,7 @@ type Dialect struct {
 	prefix string
 
 	detected, citus, extension atomic.Bool // see Detect
+	advanced                   sync.Map    // by table: the {server-start} for which skipUsedIDs has run
 
 	mu       sync.RWMutex
 	expanded map[expansion]string

@@ -64,29 +64,35 @@ func (in outboxInsert) statements(rows []driver.OutboxRecord, args func(*driver.
 
 // AddOutbox implements driver.OutboxStore.AddOutbox. run uses the caller's transaction.
 func AddOutbox(ctx context.Context, d *Dialect, run Runner, rows []driver.OutboxRecord) error {
-	return asSession(ctx, d, run, insertAdded.statements(rows, func(r *driver.OutboxRecord) []any { return insertedArgs(r, column.Key(r.MessageKey)) })...)
+	inserts := insertAdded.statements(rows, func(r *driver.OutboxRecord) []any { return insertedArgs(r, column.Key(r.MessageKey)) })
+	return asSession(ctx, d, run, "inbox_outbox", inserts...)
 }
 
+var readSession = pgsql.ReadIdentity + `, {server-start}`
+
 // asSession runs statements in the caller's transaction. In a handler's, they have the role and search_path
-// of the session, like the inbox's own.
+// of the session, like the inbox's own. into names the table into which they insert, if any.
 //
 // The settings are read in a round trip of their own: a function can change them unseen, drivers prepare a
 // statement before they run an earlier one, and a needless set_config would end the batch.
-func asSession(ctx context.Context, d *Dialect, run Runner, statements ...Statement) error {
-	var handler, session [3]string
-	if !d.sqlite {
-		st := statement(pgsql.ReadIdentity).scan(&handler[0], &handler[1], &handler[2], &session[0], &session[1], &session[2])
-		if err := run(ctx, st); err != nil {
-			return err
-		}
-	}
-	if session[0] == "" || handler == session {
+func asSession(ctx context.Context, d *Dialect, run Runner, into string, statements ...Statement) error {
+	if d.sqlite {
 		return run(ctx, statements...)
 	}
-	if err := run(ctx, statement(pgsql.SetIdentity, session[0], session[1], session[2])); err != nil {
+	var handler, session [3]string
+	var start string
+	err := run(ctx, statement(readSession).scan(&handler[0], &handler[1], &handler[2], &session[0], &session[1], &session[2], &start))
+	if err == nil && session[0] != "" && handler != session {
+		err = run(ctx, statement(pgsql.SetIdentity, session[0], session[1], session[2]))
+		statements = append(statements, statement(pgsql.SetIdentity, handler[0], handler[1], handler[2]))
+	}
+	if err == nil && into != "" {
+		err = d.skipUsedIDs(ctx, run, into, start)
+	}
+	if err != nil {
 		return err
 	}
-	return run(ctx, append(statements, statement(pgsql.SetIdentity, handler[0], handler[1], handler[2]))...)
+	return run(ctx, statements...)
 }
 
 // WrapNoOutbox adds driver.ErrNoSchema and the remedy to an error about a missing outbox table.

@@ -35,14 +35,14 @@ func scheduledDest(r *driver.OutboxRecord) []any {
 // AddScheduled implements driver.Scheduler.AddScheduled, as AddOutbox does its method.
 func AddScheduled(ctx context.Context, d *Dialect, run Runner, r *driver.OutboxRecord) error {
 	due := r.DueAt.Add(time.Microsecond - 1).UnixMicro() // Rounding down would send it early.
-	return asSession(ctx, d, run, statement(`insert into @inbox_scheduled (`+insertedColumns+`, due_at)
+	return asSession(ctx, d, run, "inbox_scheduled", statement(`insert into @inbox_scheduled (`+insertedColumns+`, due_at)
 values ($1, $2, $3, $4, $5, $6, $7, $8, $9, {now}, {time $10})`, append(insertedArgs(r, column.Key(r.MessageKey)), due)...))
 }
 
 // CancelScheduled implements driver.Scheduler.CancelScheduled. It races with a move for the row's lock.
 func CancelScheduled(ctx context.Context, d *Dialect, run Runner, tenant, messageID string) (bool, error) {
 	var n int
-	err := asSession(ctx, d, run, statement(`delete from @inbox_scheduled {indexed-by inbox_scheduled_message}
+	err := asSession(ctx, d, run, "", statement(`delete from @inbox_scheduled {indexed-by inbox_scheduled_message}
 where tenant = $1 and message_id = $2`, tenant, messageID).Count(&n))
 	return n > 0 && err == nil, err
 }
@@ -64,7 +64,7 @@ func (s *Store) MoveScheduled(ctx context.Context, destination string, limit int
 			return s.db.Transact(ctx, func(run Runner) (err error) {
 				ids, err := lockDue(ctx, run, destination, limit)
 				if moved = nil; err == nil && len(ids) > 0 {
-					moved, err = move(ctx, run, ids)
+					moved, err = move(ctx, s.db.Dialect(), run, ids)
 				}
 				return err
 			})
@@ -100,7 +100,10 @@ func lockDue(ctx context.Context, run Runner, destination string, limit int) (id
 }
 
 // move inserts into the outbox only what its own DELETE returns.
-func move(ctx context.Context, run Runner, ids []int64) ([]driver.OutboxRecord, error) {
+func move(ctx context.Context, d *Dialect, run Runner, ids []int64) ([]driver.OutboxRecord, error) {
+	if err := d.skipUsedIDs(ctx, run, "inbox_outbox", ""); err != nil {
+		return nil, err
+	}
 	rows, err := query(ctx, run, statement(`delete from @inbox_scheduled where id {in-ids $1}
 returning id, lane, tenant, consumer, message_key, destination, message_id, broker_key, created_at, due_at, headers, body`, IDList(ids)),
 		func(r *driver.OutboxRecord) []any {
