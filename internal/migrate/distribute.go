@@ -207,7 +207,7 @@ begin
   create sequence TABLE_id_seq;
   execute format('alter sequence TABLE_id_seq owner to %s', (select relowner::regrole from pg_class where oid = 'TABLE'::regclass));
   alter sequence TABLE_id_seq owned by TABLE.id;
-  perform setval('TABLE_id_seq', last, false);
+  perform setval('TABLE_id_seq', greatest(last - 1, 1), last > 1);
   grant usage on sequence TABLE_id_seq to public;
   alter table TABLE alter id set default nextval('TABLE_id_seq');
 end $$`
