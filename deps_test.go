@@ -45,7 +45,7 @@ var boundaries = []boundary{
 	{[]string{"inbox/inboxtest/...", "inbox/driver/drivertest"}, slices.Concat(inboxLayer, []string{"broker/..."}), "whoever tests a store or a handler chooses the database"},
 	{[]string{"inbox/inboxpgx/..."}, storeLayer, "one store does not link another, nor the loop or a broker"},
 	{[]string{"inbox/inboxsql/..."}, storeLayer, "one store does not link another, nor the loop or a broker"},
-	{[]string{"inbox/internal/sqlstore", "internal/tableversion", "internal/migrate"}, storeLayer, "both stores use them, so they link neither"},
+	{[]string{"inbox/internal/sqlstore", "inbox/internal/dialect/...", "internal/tableversion", "internal/migrate"}, storeLayer, "both stores use them, so they link neither"},
 	{[]string{"inbox/internal/compat"}, slices.Concat(keyLayer, []string{"fingerprint"}), "its rules depend only on the message"},
 	{[]string{"inbox/driver", "inbox/internal/..."}, driverLayer, "the store interfaces and the background jobs do not know the loop"},
 	{[]string{"inbox"}, inboxLayer, "the loop drives any source into any store and knows none of them"},

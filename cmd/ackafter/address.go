@@ -1,8 +1,8 @@
 package main
 
 import (
+	"context"
 	"fmt"
-	"io/fs"
 	"maps"
 	"net/url"
 	"regexp"
@@ -13,18 +13,19 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/ackafter/ackafter/inbox/inboxsql"
-	"github.com/ackafter/ackafter/migrations"
+	"github.com/ackafter/ackafter/internal/migrate"
 )
 
-// dialect names a kind of database and its migration files.
+// dialect is a kind of database.
 type dialect struct {
-	name  string
-	files func() fs.FS
+	name       string
+	migrations func(schema string) migrate.Dialect
+	open       func(*program, context.Context, *database) error
 }
 
 var (
-	dialectPostgres = &dialect{name: "postgres", files: migrations.Postgres}
-	dialectSQLite   = &dialect{name: "sqlite", files: migrations.SQLite}
+	dialectPostgres = &dialect{"postgres", func(schema string) migrate.Dialect { return migrate.Postgres{Schema: schema} }, (*program).openPostgres}
+	dialectSQLite   = &dialect{"sqlite", func(string) migrate.Dialect { return migrate.SQLite{} }, (*program).openSQLite}
 )
 
 // address is a parsed database URL.

@@ -54,11 +54,8 @@ func attach[Tx any](db *database, store purgingStore[Tx], p *program) (err error
 
 // openDatabase connects to the database at a.
 func (p *program) openDatabase(ctx context.Context, a *address) (*database, error) {
-	db, open := &database{address: a}, p.openSQLite
-	if a.postgres != nil {
-		open = p.openPostgres
-	}
-	if err := open(ctx, db); err != nil {
+	db := &database{address: a}
+	if err := a.open(p, ctx, db); err != nil {
 		db.close()
 		return nil, err
 	}
@@ -103,7 +100,7 @@ func (p *program) openSQLite(ctx context.Context, db *database) (err error) {
 
 // makeFile creates the SQLite file if it is missing. SQLite treats an empty file as an empty database.
 func (a *address) makeFile() error {
-	if a.postgres != nil {
+	if a.path == "" {
 		return nil
 	}
 	f, err := os.OpenFile(a.path, os.O_RDWR|os.O_CREATE, 0o600)
@@ -115,7 +112,7 @@ func (a *address) makeFile() error {
 
 // migrator reads the version of the inbox tables and migrates them.
 func (db *database) migrator() migrate.Database {
-	return migrate.Database{Connect: migrate.FromDB(db.sql), SQLite: db.pool == nil, Schema: db.schema}
+	return migrate.Database{Connect: migrate.FromDB(db.sql), Dialect: db.migrations(db.schema)}
 }
 
 func (db *database) close() {

@@ -61,7 +61,7 @@ func (p *program) migrateSQL(f sqlFlags) error {
 	if err != nil {
 		return err
 	}
-	files := d.files()
+	files := d.migrations(p.schema).Files()
 	switch f.format {
 	case "plain", "golang-migrate":
 	case "goose":

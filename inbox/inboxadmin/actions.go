@@ -3,7 +3,6 @@ package inboxadmin
 import (
 	"cmp"
 	"context"
-	"database/sql"
 	"errors"
 	"fmt"
 	"time"
@@ -154,7 +153,7 @@ func (a *Admin) Actions(ctx context.Context, f ActionFilter) (all []PastAction, 
 	}
 	if err = a.requireActions(ctx); err == nil {
 		err = a.query(ctx, fmt.Sprintf(`select id, acted_at, actor, note, action, detail, tenant, consumer, message_key, destination,
-  parked_id, reason, error, attempts, %s from @inbox_actions where %s order by id desc limit $%d`, original, where, len(args)+1), func(rows *sql.Rows) error {
+  parked_id, reason, error, attempts, %s from @inbox_actions where %s order by id desc limit $%d`, original, where, len(args)+1), func(rows sqlstore.Rows) error {
 			var x PastAction
 			err := rows.Scan(&x.ID, (*column.Time)(&x.At), &x.User, &x.Note, &x.Action, &x.Detail, &x.Tenant, &x.Consumer, &x.MessageKey, &x.Destination,
 				&x.ParkedID, &x.Reason, &x.Error, &x.Attempts, &x.Original)

@@ -2,9 +2,10 @@ package inboxadmin
 
 import (
 	"context"
-	"database/sql"
 	"fmt"
 	"time"
+
+	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 )
 
 // maxIntervals is how many intervals an Activity has at most.
@@ -59,9 +60,9 @@ func (a *Admin) activity(ctx context.Context, period time.Duration) (v Activity,
 	for consumer := range recent.retentions {
 		v.Handled[consumer] = make([]int64, v.Intervals)
 	}
-	where, args := recent.condition(a, a.timeArg(v.Start), v.Step.Microseconds())
-	count := func(counts map[string][]int64, includes func(consumer string) bool) func(*sql.Rows) error {
-		return func(rows *sql.Rows) error {
+	where, args := recent.condition(v.Start, v.Step.Microseconds())
+	count := func(counts map[string][]int64, includes func(consumer string) bool) func(sqlstore.Rows) error {
+		return func(rows sqlstore.Rows) error {
 			var consumer string
 			var i, n int64
 			if err := rows.Scan(&consumer, &i, &n); err != nil || i >= int64(v.Intervals) || !includes(consumer) {
@@ -74,22 +75,14 @@ func (a *Admin) activity(ctx context.Context, period time.Duration) (v Activity,
 			return nil
 		}
 	}
-	if err = a.query(ctx, `select i.consumer, `+a.interval("i.processed_at")+`, count(*) from @inbox as i
+	if err = a.query(ctx, `select i.consumer, {interval-number i.processed_at}, count(*) from @inbox as i
 where (`+where+`) and i.processed_at >= $1 and i.status = 'done' group by 1, 2`, count(v.Handled, recent.includes), args...); err != nil {
 		return v, err
 	}
-	return v, a.query(ctx, `select p.consumer, `+a.interval("p.parked_at")+`, count(*)
+	return v, a.query(ctx, `select p.consumer, {interval-number p.parked_at}, count(*)
 from (select consumer, parked_at, state, attempts from @inbox_parked order by id desc limit $3) as p
 where p.parked_at >= $1 and (p.state = 'dead' or p.state = 'retry' and p.attempts > 0) group by 1, 2`,
-		count(v.Failed, func(string) bool { return true }), a.timeArg(v.Start), v.Step.Microseconds(), ReadLimit)
-}
-
-// interval returns the number of the interval that has the time in a column. They begin at $1 and last $2 microseconds.
-func (a *Admin) interval(column string) string {
-	if a.sqlite {
-		return `(` + column + ` - $1) / $2`
-	}
-	return `cast(floor(date_part('epoch', ` + column + ` - $1) * 1000000 / cast($2 as bigint)) as bigint)`
+		count(v.Failed, func(string) bool { return true }), v.Start, v.Step.Microseconds(), ReadLimit)
 }
 
 // roundStep returns the shortest round duration that divides period into at most maxIntervals.

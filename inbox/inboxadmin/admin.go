@@ -8,6 +8,7 @@
 package inboxadmin
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -16,6 +17,9 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/column"
+	"github.com/ackafter/ackafter/inbox/internal/dialect"
+	"github.com/ackafter/ackafter/inbox/internal/dialect/registry"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 	"github.com/ackafter/ackafter/internal/nilptr"
 	"github.com/ackafter/ackafter/pipeline"
@@ -46,8 +50,7 @@ type Admin struct {
 	instances driver.InstanceRecorder // likewise
 	pool      sqlstore.DB             // the store's; nil if a wrapper hides it
 	db        *sql.DB
-	sqlite    bool
-	dialect   *sqlstore.Dialect
+	dialect   dialect.Dialect
 	cfg       Config
 	// user and note are the arguments of As.
 	user, note string
@@ -104,17 +107,22 @@ func New[Tx any](store inbox.Store[Tx], db *sql.DB, cfg *Config) (*Admin, error)
 	if a.cfg.ActionRetention < 0 {
 		return nil, fmt.Errorf("inboxadmin: config: ActionRetention = %v: must not be negative", a.cfg.ActionRetention)
 	}
-	// Of the two supported databases, only SQLite has a single writer.
-	if s, ok := store.(driver.SingleWriter); ok {
-		a.sqlite = s.SingleWriter()
-	}
-	if a.sqlite && a.cfg.Schema != "" {
-		return nil, fmt.Errorf("inboxadmin: config: Schema = %s: SQLite has no schemas", a.cfg.Schema)
-	}
-	if a.dialect = sqlstore.Postgres(a.cfg.Schema); a.sqlite {
-		a.dialect = sqlstore.SQLite()
+	var err error
+	if a.dialect, err = registry.New(a.dialectName(), dialect.Options{Schema: a.cfg.Schema}); err != nil {
+		return nil, fmt.Errorf("inboxadmin: %w", err)
 	}
 	return a, nil
+}
+
+// dialectName asks the store, unless a wrapper hides that.
+func (a *Admin) dialectName() string {
+	if a.pool != nil {
+		return a.pool.Dialect().Name
+	}
+	if s, ok := a.store.(driver.SingleWriter); ok && s.SingleWriter() {
+		return "sqlite"
+	}
+	return cmp.Or(registry.OfDriver(a.db), "postgres")
 }
 
 // Now returns the database's time. Compare stored times with it, not with the local clock.
@@ -122,13 +130,13 @@ func (a *Admin) Now(ctx context.Context) (now time.Time, err error) {
 	switch {
 	case a.cfg.Clock != nil:
 		return a.cfg.Clock(), nil
-	case a.sqlite: // SQLite runs in this process.
+	case a.dialect.SQL().Embedded:
 		return time.Now(), nil
 	}
-	if err := a.db.QueryRowContext(ctx, "select clock_timestamp()").Scan(&now); err != nil {
+	if err := a.run(ctx, statement(`select {now}`).Scan((*column.Time)(&now))); err != nil {
 		return now, fmt.Errorf("inboxadmin: read the database's clock: %w", err)
 	}
-	return now, nil
+	return now.Local(), nil
 }
 
 // Check verifies that the tables exist and have a supported version. It returns the errors of the

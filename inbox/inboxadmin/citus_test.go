@@ -33,7 +33,7 @@ func newSchema(t *testing.T) pgtest.DB {
 	_, err := db.ExecContext(t.Context(), fmt.Sprintf(`select pg_advisory_xact_lock(%d); create table orders (tenant text collate "en-x-icu");
 select create_distributed_table('orders', 'tenant', shard_count => 4, colocate_with => 'none')`, migrate.Lock))
 	noError(t, err)
-	_, err = migrate.Database{Connect: migrate.FromDB(db)}.Distribute(t.Context(), "orders")
+	_, err = migrate.Database{Connect: migrate.FromDB(db), Dialect: migrate.Postgres{}}.Distribute(t.Context(), "orders")
 	noError(t, err)
 	return schema
 }

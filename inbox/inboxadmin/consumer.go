@@ -2,7 +2,6 @@ package inboxadmin
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"fmt"
 	"strconv"
@@ -32,7 +31,7 @@ type Consumer struct {
 func (a *Admin) Consumers(ctx context.Context) ([]Consumer, error) {
 	var all []Consumer
 	err := a.query(ctx, `select consumer, key_definition, coalesce(retention_us, -1), last_seen_at from @inbox_consumers order by consumer`,
-		func(rows *sql.Rows) error {
+		func(rows sqlstore.Rows) error {
 			var c Consumer
 			var microseconds int64
 			err := rows.Scan(&c.Name, &c.KeyDefinition, &microseconds, (*column.Time)(&c.LastSeen))
@@ -58,7 +57,7 @@ func (a *Admin) CheckConsumer(ctx context.Context, name string) error {
 	parked, err := a.store.ListParked(ctx, driver.ParkedFilter{Consumer: name, Limit: 1})
 	used := len(parked) > 0
 	if err == nil && !used { // Store.Claim needs no registration.
-		err = a.queryRow(ctx, `select exists (select 1 from @inbox where consumer = $1)`, sqlstore.Text(name)).Scan(&used)
+		err = a.run(ctx, statement(`select exists (select 1 from @inbox where consumer = $1)`, sqlstore.Text(name)).Scan(&used))
 	}
 	if err != nil || used {
 		return err

@@ -2,7 +2,6 @@ package inboxadmin
 
 import (
 	"context"
-	"database/sql"
 	"maps"
 	"slices"
 
@@ -53,8 +52,8 @@ const (
 	foundKeys = `i.tenant, i.consumer, i.message_key, i.status, i.processed_at`
 )
 
-func scanParked(found map[inbox.Key]FoundKey) func(*sql.Rows) error {
-	return func(rows *sql.Rows) error {
+func scanParked(found map[inbox.Key]FoundKey) func(sqlstore.Rows) error {
+	return func(rows sqlstore.Rows) error {
 		var k FoundKey
 		err := rows.Scan(&k.Tenant, &k.Consumer, &k.MessageKey, (*column.Time)(&k.At), &k.Pending, &k.Dead, &k.Discarded)
 		found[k.Key] = k
@@ -63,8 +62,8 @@ func scanParked(found map[inbox.Key]FoundKey) func(*sql.Rows) error {
 }
 
 // scanKey follows scanParked.
-func scanKey(found map[inbox.Key]FoundKey) func(*sql.Rows) error {
-	return func(rows *sql.Rows) error {
+func scanKey(found map[inbox.Key]FoundKey) func(sqlstore.Rows) error {
+	return func(rows sqlstore.Rows) error {
 		var k FoundKey
 		err := rows.Scan(&k.Tenant, &k.Consumer, &k.MessageKey, &k.Status, (*column.Time)(&k.At))
 		parked := found[k.Key]

@@ -2,11 +2,11 @@ package inboxadmin
 
 import (
 	"context"
-	"database/sql"
 	"fmt"
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/internal/column"
+	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 )
 
 // ExpiredKeys counts the keys of a consumer that have expired and wait for the purge.
@@ -24,7 +24,7 @@ func (a *Admin) Expired(ctx context.Context) ([]ExpiredKeys, error) {
 	if err != nil {
 		return nil, err
 	}
-	all, err := a.countExpired(ctx, firstExpired, a.timeArg(now), MaxCount)
+	all, err := a.countExpired(ctx, firstExpired, now, MaxCount)
 	if err != nil {
 		return nil, fmt.Errorf("inboxadmin: count the expired keys: %w", err)
 	}
@@ -36,7 +36,7 @@ const firstExpired = `(select consumer, expires_at from @inbox where expires_at 
 
 // countExpired groups the keys that the SQL text from selects.
 func (a *Admin) countExpired(ctx context.Context, from string, args ...any) (all []ExpiredKeys, err error) {
-	err = a.query(ctx, `select consumer, count(*), min(expires_at) from `+from+` group by consumer order by consumer`, func(rows *sql.Rows) error {
+	err = a.query(ctx, `select consumer, count(*), min(expires_at) from `+from+` group by consumer order by consumer`, func(rows sqlstore.Rows) error {
 		var e ExpiredKeys
 		err := rows.Scan(&e.Consumer, &e.Count, (*column.Time)(&e.Oldest))
 		all = append(all, e)

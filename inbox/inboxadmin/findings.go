@@ -2,7 +2,6 @@ package inboxadmin
 
 import (
 	"context"
-	"database/sql"
 	"fmt"
 	"slices"
 	"time"
@@ -55,7 +54,7 @@ func (a *Admin) refusedSources(ctx context.Context, consumer string) (found []in
   select consumer, source, parked_at, row_number() over (partition by consumer, source order by id desc) as n
   from (select id, consumer, source, parked_at from @inbox_parked where state = 'dead' and reason = $2 and `+selectedConsumer+`
     order by id desc limit $4) as newest) as refused
-where n = $3`, func(rows *sql.Rows) error {
+where n = $3`, func(rows sqlstore.Rows) error {
 		var s refusedSource
 		err := rows.Scan(&s.consumer, &s.source, (*column.Time)(&s.since))
 		sources, oldest = append(sources, s), timestamp.Earliest(oldest, s.since)
@@ -87,12 +86,12 @@ func (a *Admin) withFewRuns(ctx context.Context, sources []refusedSource, oldest
 		return nil, err
 	}
 	list := sqlstore.List(sources, func(s refusedSource) []any { return []any{s.consumer, s.source, s.since.UnixMicro()} })
-	where, args := recent.condition(a, list, outsidewindow.Many)
+	where, args := recent.condition(list, outsidewindow.Many)
 	recovered := map[[2]string]bool{}
 	err = a.query(ctx, `with r as materialized (select t.consumer, t.source, {time t.since} as since from {list $1 consumer text, source text, since bigint} as t)
 select r.consumer, r.source from @inbox as i cross join r
 where (`+where+`) and i.consumer = r.consumer and i.source = r.source and i.processed_at >= r.since
-group by r.consumer, r.source having count(*) >= $2`, func(rows *sql.Rows) error {
+group by r.consumer, r.source having count(*) >= $2`, func(rows sqlstore.Rows) error {
 		var consumer, source string
 		err := rows.Scan(&consumer, &source)
 		recovered[[2]string{consumer, source}] = true

@@ -21,20 +21,18 @@ func (a *Admin) Horizons(ctx context.Context, consumer string) ([]inbox.Horizon,
 func (a *Admin) ResetHorizon(ctx context.Context, consumer, source string) error {
 	const where = " where consumer = $1 and source = $2"
 	// The positions go first, so that a concurrent purge cannot restore the horizon from them.
-	_, err := a.exec(ctx, "update @inbox set position = null"+where+" and position is not null", consumer, source)
+	err := a.run(ctx, statement("update @inbox set position = null"+where+" and position is not null", consumer, source))
 	if err != nil {
 		return fmt.Errorf("inboxadmin: clear the positions of the keys: %w", err)
 	}
 	// The row stays. Without it, the horizon of the whole consumer would apply.
-	result, err := a.exec(ctx, "update @inbox_horizons set position = null, event_time = null"+where, consumer, source)
+	var n int
+	err = a.run(ctx, statement("update @inbox_horizons set position = null, event_time = null"+where, consumer, source).Count(&n))
 	if err != nil {
 		return fmt.Errorf("inboxadmin: clear the horizon: %w", err)
 	}
-	n, err := result.RowsAffected()
-	if err == nil && n == 0 {
+	if n == 0 {
 		return fmt.Errorf("inboxadmin: horizon of consumer %q for source %q: %w", consumer, source, inbox.ErrNotFound)
-	} else if err != nil {
-		return err
 	}
 	return a.record(ctx, PastAction{Action: "horizon reset", Key: inbox.Key{Consumer: consumer}, Detail: source})
 }

@@ -166,7 +166,7 @@ func (a *Admin) lookUp(ctx context.Context, f KeyFilter) (records []KeyRecord, s
 		if search, err = a.startSearch(ctx, SearchRequest{Text: form, Consumer: f.Consumer, Tenant: f.Tenant}); err != nil {
 			return nil, nil, err
 		}
-		err = search.readKeys(ctx, matchExact, sqlstore.RowColumns+`, `+sqlstore.SkipReason, limit, func(rows *sql.Rows) error {
+		err = search.readKeys(ctx, matchExact, sqlstore.RowColumns+`, `+sqlstore.SkipReason, limit, func(rows sqlstore.Rows) error {
 			var row sqlstore.Row
 			var skipped sql.NullString
 			err := rows.Scan(row.Dest(&skipped)...)

@@ -2,7 +2,6 @@ package inboxadmin
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"fmt"
 	"time"
@@ -66,7 +65,7 @@ from (select failure, consumer, reason, count(*) as n, min(parked_at) as first_a
   from (select id, failure, consumer, reason, parked_at from @inbox_parked as p where state = '`+string(state)+`' and `+where+`
     order by id desc limit `+rows+`) as newest
   group by failure, consumer, reason order by n desc, last_id desc limit `+groups+`) as g
-order by g.n desc, g.last_id desc`, func(rows *sql.Rows) error {
+order by g.n desc, g.last_id desc`, func(rows sqlstore.Rows) error {
 		g := driver.ParkedGroup{State: state}
 		err := rows.Scan(&g.Failure, &g.Consumer, &g.Reason, &g.Error, &g.Count, (*column.Time)(&g.First), (*column.Time)(&g.Last), &f.Capped, &f.More)
 		f.Groups = append(f.Groups, g)

@@ -129,9 +129,9 @@ func checkDestination(name string) error {
 // unknownDestination reports whether the outbox can be read and has no trace of a destination.
 func (a *Admin) unknownDestination(ctx context.Context, name string) (unknown bool, err error) {
 	// Each of the two conditions on retry_at has its index.
-	err = sqlstore.WrapNoOutbox(a.queryRow(ctx, `select not exists (select 1 from @inbox_outbox_leases where destination = $1)
+	err = sqlstore.WrapNoOutbox(a.run(ctx, statement(`select not exists (select 1 from @inbox_outbox_leases where destination = $1)
   and not exists (select 1 from @inbox_outbox where destination = $1 and retry_at is null)
-  and not exists (select 1 from @inbox_outbox where destination = $1 and retry_at is not null)`, name).Scan(&unknown))
+  and not exists (select 1 from @inbox_outbox where destination = $1 and retry_at is not null)`, name).Scan(&unknown)))
 	if outboxUnused(err) {
 		return false, nil
 	}

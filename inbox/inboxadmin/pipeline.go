@@ -2,7 +2,6 @@ package inboxadmin
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"fmt"
 	"slices"
@@ -10,6 +9,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/column"
+	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 	"github.com/ackafter/ackafter/pipeline"
 )
 
@@ -39,17 +39,16 @@ func (a *Admin) OpenCalls(ctx context.Context, consumer string, limit int) ([]Op
 	if err != nil {
 		return nil, err
 	}
-	citus, err := a.distributed(ctx)
-	if err != nil {
+	if _, err := a.distributed(ctx); err != nil {
 		return nil, fmt.Errorf("inboxadmin: list the open calls: %w", err)
 	}
-	err = a.query(ctx, a.callsOfStoppedRuns(citus), func(rows *sql.Rows) error {
+	err = a.query(ctx, callsOfStoppedRuns, func(rows sqlstore.Rows) error {
 		c := OpenCall{Step: driver.Step{Kind: "call", Status: driver.StepStarted}}
 		x := &c.Step
 		err := rows.Scan(&c.Tenant, &c.Consumer, &c.MessageKey, &x.Name, &x.Error, &x.Attempts, &x.CorrelationID, (*column.Time)(&x.StartedAt))
 		calls = append(calls, c)
 		return err
-	}, consumer, a.timeArg(now), limit)
+	}, consumer, now, limit)
 	if err != nil {
 		return nil, fmt.Errorf("inboxadmin: list the open calls: %w", err)
 	}
@@ -58,21 +57,15 @@ func (a *Admin) OpenCalls(ctx context.Context, consumer string, limit int) ([]Op
 
 // callsOfStoppedRuns has scalar subqueries, so that the planner looks up only the runs of open calls.
 // An index of open calls would slow down every step. Citus runs s on the shards, and the rest on the coordinator.
-func (a *Admin) callsOfStoppedRuns(citus bool) string {
-	tenant, steps := a.bytewise("s.tenant"), `@inbox_steps`
-	if !a.sqlite && !citus { // Otherwise PostgreSQL estimates a look-up for every step, and spends most of the time compiling the plan.
-		steps = `(select * from @inbox_steps where status = 'started' offset 0)`
-	}
-	return `with s as materialized (
-  select tenant, consumer, message_key, step, error, attempts, correlation_id, started_at from ` + steps + ` as c
+const callsOfStoppedRuns = `with s as materialized (
+  select tenant, consumer, message_key, step, error, attempts, correlation_id, started_at from {started-steps} as c
   where status = 'started' and kind = 'call' and ` + selectedConsumer + `
     and (select i.status = 'processing' and (i.lease_until is null or i.lease_until <= $2) from @inbox as i
       where i.tenant = c.tenant and i.consumer = c.consumer and i.message_key = c.message_key))
 select * from s
 where (select count(*) from @inbox_parked as p
-    where p.tenant = ` + tenant + ` and p.consumer = s.consumer and p.message_key = s.message_key) = 0
-order by s.started_at, ` + tenant + `, s.consumer, s.message_key limit $3`
-}
+    where p.tenant = {bytewise s.tenant} and p.consumer = s.consumer and p.message_key = s.message_key) = 0
+order by s.started_at, {bytewise s.tenant}, s.consumer, s.message_key limit $3`
 
 func (a *Admin) callsOfDeadLetters(ctx context.Context, consumer string, limit int) ([]OpenCall, error) {
 	parked, err := a.store.ListParked(ctx, driver.ParkedFilter{

@@ -3,7 +3,6 @@ package inboxadmin
 import (
 	"cmp"
 	"context"
-	"database/sql"
 	"fmt"
 	"slices"
 	"strings"
@@ -59,7 +58,7 @@ func (a *Admin) Preview(ctx context.Context, r BulkRequest) (p Preview, err erro
 	var texts []errorText
 	where, args := sqlstore.ParkedCondition(&r.Filter, r.IDs, r.Shown)
 	err = a.query(ctx, `select p.consumer, p.state, p.reason, p.failure, p.error, count(*) from @inbox_parked as p where `+where+`
-group by p.consumer, p.state, p.reason, p.failure, p.error order by min(p.id)`, func(rows *sql.Rows) error {
+group by p.consumer, p.state, p.reason, p.failure, p.error order by min(p.id)`, func(rows sqlstore.Rows) error {
 		var t errorText
 		var state driver.ParkedState
 		err := rows.Scan(&t.Consumer, &state, &t.Reason, &t.failure, &t.Error, &t.Count)
@@ -80,7 +79,8 @@ group by p.consumer, p.state, p.reason, p.failure, p.error order by min(p.id)`, 
 func (a *Admin) lastWithinLimit(ctx context.Context, r *BulkRequest) (last int64, err error) {
 	where, args := sqlstore.ParkedCondition(&r.Filter, r.IDs, r.Shown)
 	taken := 0
-	err = a.withRows(ctx, `select p.id, p.state, p.reason from @inbox_parked as p where `+where+` order by p.id`, args, func(rows *sql.Rows) error {
+	query := statement(`select p.id, p.state, p.reason from @inbox_parked as p where `+where+` order by p.id`, args...)
+	query.Read = func(rows sqlstore.Rows) error {
 		for taken < r.Limit && rows.Next() {
 			var row driver.ParkedRecord
 			if err := rows.Scan(&row.ID, &row.State, &row.Reason); err != nil {
@@ -91,7 +91,8 @@ func (a *Admin) lastWithinLimit(ctx context.Context, r *BulkRequest) (last int64
 			}
 		}
 		return nil
-	})
+	}
+	err = a.read(ctx, query)
 	return last, err
 }
 

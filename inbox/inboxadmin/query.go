@@ -2,11 +2,10 @@ package inboxadmin
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"fmt"
-	"time"
 
+	"github.com/ackafter/ackafter/inbox/internal/dialect"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 )
 
@@ -22,37 +21,25 @@ func pageLimit(limit int) int {
 	return min(limit, MaxCount)
 }
 
-// The statements of this package are templates of sqlstore.Dialect.
+// The statements of this package are templates of sqlstore.Dialect. The dialect converts a time.Time among their arguments.
 
 // query runs a statement and calls scan for each row.
-func (a *Admin) query(ctx context.Context, template string, scan func(*sql.Rows) error, args ...any) error {
-	return a.withRows(ctx, template, args, func(rows *sql.Rows) error {
-		for rows.Next() {
-			if err := scan(rows); err != nil {
-				return err
-			}
-		}
-		return nil
-	})
+func (a *Admin) query(ctx context.Context, template string, scan func(sqlstore.Rows) error, args ...any) error {
+	return a.read(ctx, statement(template, args...).Each(scan))
 }
 
-func (a *Admin) withRows(ctx context.Context, template string, args []any, read func(*sql.Rows) error) (err error) {
-	rows, err := a.db.QueryContext(ctx, a.dialect.Expand(template), args...)
-	if err != nil {
-		return sqlstore.WrapNoSchema(err)
-	}
-	defer func() { err = errors.Join(err, rows.Err(), rows.Close()) }()
-	return read(rows)
+func statement(template string, args ...any) sqlstore.Statement {
+	return sqlstore.Statement{SQL: template, Args: args}
 }
 
 // read is a sqlstore.Runner for queries.
 func (a *Admin) read(ctx context.Context, queries ...sqlstore.Statement) error {
-	for _, st := range queries {
-		if err := a.withRows(ctx, st.SQL, st.Args, func(rows *sql.Rows) error { return st.Read(rows) }); err != nil {
-			return err
-		}
-	}
-	return nil
+	return sqlstore.WrapNoSchema(a.run(ctx, queries...))
+}
+
+// run is a sqlstore.Runner on the pool, which commits each statement by itself.
+func (a *Admin) run(ctx context.Context, statements ...sqlstore.Statement) error {
+	return dialect.Runner(a.dialect.SQL(), a.db)(ctx, statements...)
 }
 
 // write calls do in a transaction of the store, and again after a transient error.
@@ -65,56 +52,8 @@ func (a *Admin) write(ctx context.Context, do func(sqlstore.Runner) error) error
 	})
 }
 
-func (a *Admin) queryRow(ctx context.Context, template string, args ...any) *sql.Row {
-	return a.db.QueryRowContext(ctx, a.dialect.Expand(template), args...)
-}
-
-func (a *Admin) exec(ctx context.Context, template string, args ...any) (sql.Result, error) {
-	return a.db.ExecContext(ctx, a.dialect.Expand(template), args...)
-}
-
-// timeArg returns t as the database stores it.
-func (a *Admin) timeArg(t time.Time) any {
-	if a.sqlite {
-		return t.UnixMicro()
-	}
-	return t
-}
-
-// bytewise makes a tenant column compare byte by byte. On Citus it has the collation of the user's tables.
-// Elsewhere this changes nothing, not even the plan.
-func (a *Admin) bytewise(tenant string) string {
-	if a.sqlite {
-		return tenant
-	}
-	return tenant + ` collate "C"`
-}
-
 // distributed reports whether Citus has distributed the tables. It asks the database until they exist.
 func (a *Admin) distributed(ctx context.Context) (bool, error) {
-	err := a.dialect.Detect(ctx, a.read)
-	return a.dialect.IsCitus(), err
-}
-
-// estimateShards adds up the estimates of the shards of table $1, with one connection to each node. The
-// coordinator's own estimate is that of an empty table.
-const estimateShards = `select coalesce(sum(n.result::double precision) filter (where n.success), 0)
-from pg_class as t, run_command_on_all_nodes(format('select coalesce(sum(greatest(c.reltuples, 0)), 0) from pg_dist_shard as s
-  join pg_class as c on c.oid = to_regclass(shard_name(s.logicalrelid, s.shardid)) where s.logicalrelid = %L::regclass',
-  format('%s.%I', t.relnamespace::regnamespace, t.relname))) as n
-where t.oid = to_regclass($1)`
-
-// estimateKeys returns the planner's estimate of the rows of table inbox. It is zero or negative if
-// there is none, as on SQLite.
-func (a *Admin) estimateKeys(ctx context.Context) (rows float64, err error) {
-	citus, err := a.distributed(ctx)
-	if err != nil || a.sqlite {
-		return 0, err
-	}
-	estimate := `select coalesce(max(reltuples), 0) from pg_class where oid = to_regclass($1)`
-	if citus {
-		estimate = estimateShards
-	}
-	err = a.queryRow(ctx, estimate, a.dialect.Prefix()+"inbox").Scan(&rows)
-	return rows, err
+	err := a.dialect.SQL().Detect(ctx, a.read)
+	return a.dialect.SQL().IsCitus(), err
 }

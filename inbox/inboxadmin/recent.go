@@ -3,8 +3,6 @@ package inboxadmin
 import (
 	"cmp"
 	"context"
-	"database/sql"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -34,7 +32,7 @@ type recentKeys struct {
 // needed to select at most ReadLimit keys for each retention.
 func (a *Admin) recentKeys(ctx context.Context, since, now time.Time) (*recentKeys, error) {
 	r := &recentKeys{since: since, now: now, retentions: map[string]time.Duration{}}
-	err := a.queryRow(ctx, `select not exists (select 1 from @inbox limit 1 offset $1)`, ReadLimit).Scan(&r.whole)
+	err := a.run(ctx, statement(`select not exists (select 1 from @inbox limit 1 offset $1)`, ReadLimit).Scan(&r.whole))
 	if err != nil {
 		return nil, err
 	}
@@ -52,13 +50,13 @@ func (a *Admin) recentKeys(ctx context.Context, since, now time.Time) (*recentKe
 	}
 	for _, retention := range r.distinctRetentions() {
 		var cutoff time.Time
-		err := a.queryRow(ctx, `select expires_at from @inbox where expires_at >= $1 and expires_at <= $2 order by expires_at desc limit 1 offset $3`,
-			a.timeArg(r.since.Add(retention)), a.timeArg(now.Add(retention).Add(expirySlack)), ReadLimit).Scan((*column.Time)(&cutoff))
-		switch {
-		case err == nil:
-			r.since = cutoff.Add(-retention).Add(time.Microsecond)
-		case !errors.Is(err, sql.ErrNoRows):
+		err := a.run(ctx, statement(`select expires_at from @inbox where expires_at >= $1 and expires_at <= $2 order by expires_at desc limit 1 offset $3`,
+			r.since.Add(retention), now.Add(retention).Add(expirySlack), ReadLimit).Scan((*column.Time)(&cutoff)))
+		if err != nil {
 			return nil, err
+		}
+		if !cutoff.IsZero() {
+			r.since = cutoff.Add(-retention).Add(time.Microsecond)
 		}
 	}
 	return r, nil
@@ -72,13 +70,13 @@ func (r *recentKeys) distinctRetentions() []time.Duration {
 func (r *recentKeys) includes(consumer string) bool { return r.whole || r.retentions[consumer] > 0 }
 
 // condition returns the condition on row i of table inbox, and args followed by its own arguments.
-func (r *recentKeys) condition(a *Admin, args ...any) (string, []any) {
+func (r *recentKeys) condition(args ...any) (string, []any) {
 	if r.whole {
 		return "true", args
 	}
 	var ranges []string
 	for _, retention := range r.distinctRetentions() {
-		args = append(args, a.timeArg(r.since.Add(retention)), a.timeArg(r.now.Add(retention).Add(expirySlack)))
+		args = append(args, r.since.Add(retention), r.now.Add(retention).Add(expirySlack))
 		ranges = append(ranges, fmt.Sprintf("i.expires_at >= $%d and i.expires_at <= $%d", len(args)-1, len(args)))
 	}
 	return cmp.Or(strings.Join(ranges, " or "), "false"), args

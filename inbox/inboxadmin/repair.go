@@ -1,13 +1,14 @@
 package inboxadmin
 
 import (
+	"cmp"
 	"context"
-	"database/sql"
 	"fmt"
 	"regexp"
 	"slices"
 	"strconv"
 
+	"github.com/ackafter/ackafter/inbox/internal/dialect"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 	"github.com/ackafter/ackafter/internal/sqlstate"
 )
@@ -31,12 +32,11 @@ type Repaired struct {
 // its queries find nothing.
 type repair struct {
 	Repaired
-	dialect *sqlstore.Dialect
-	tx      *sql.Tx
-	dryRun  bool
-	outbox  []string          // the tables of outbox messages that can be used, in the order in which a row passes them
-	args    map[string]string // the values of :name in the statements
-	err     error
+	send   sqlstore.Runner
+	dryRun bool
+	outbox []string          // the tables of outbox messages that can be used, in the order in which a row passes them
+	args   map[string]string // the values of :name in the statements
+	err    error
 }
 
 // repair calls do in one durable transaction, and commits unless do or a statement fails. A dry run
@@ -45,46 +45,40 @@ func (a *Admin) repair(ctx context.Context, dryRun bool, args map[string]string,
 	if _, err := a.distributed(ctx); err != nil {
 		return Repaired{}, err
 	}
-	r := &repair{dialect: a.dialect, dryRun: dryRun, args: args}
+	r := &repair{dryRun: dryRun, args: args}
 	var err error
 	for _, table := range []string{"@inbox_scheduled", "@inbox_outbox"} {
-		if err = sqlstore.WrapNoOutbox(a.queryRow(ctx, `select count(*) from `+table+` where false`).Scan(new(int))); err == nil {
+		if err = sqlstore.WrapNoOutbox(a.run(ctx, statement(`select count(*) from `+table+` where false`).Scan(new(int)))); err == nil {
 			r.outbox = append(r.outbox, table)
 		} else if !outboxUnused(err) {
 			return Repaired{}, err
 		}
 		r.OutboxDenied = r.OutboxDenied || sqlstate.IsDenied(err)
 	}
-	options, first := &sql.TxOptions{Isolation: sql.LevelReadCommitted}, a.dialect.MakeDurable()
-	if a.sqlite {
-		options, first = &sql.TxOptions{ReadOnly: dryRun}, `delete from inbox_guard where false` // It takes the write lock.
-	}
-	if r.tx, err = a.db.BeginTx(ctx, options); err != nil {
-		return Repaired{}, err
-	}
-	defer func() { _ = r.tx.Rollback() }() // After Commit it does nothing.
-	r.write(ctx, first)
-	err = do(r)
+	committing := false
+	err = a.dialect.Transact(ctx, a.db, dryRun, func(tx dialect.Querier) error {
+		r.send = dialect.Runner(a.dialect.SQL(), tx)
+		err := do(r)
+		err = cmp.Or(r.err, err) // After r.err, do has judged empty results.
+		committing = err == nil && !dryRun
+		return err
+	})
 	switch {
-	case r.err != nil: // It comes first, because do has then judged empty results.
-		return Repaired{}, r.err
-	case err != nil:
-		return Repaired{}, err
-	case dryRun:
+	case err == nil:
 		return r.Repaired, nil
-	}
-	if err := r.tx.Commit(); err != nil {
+	case committing:
 		return Repaired{}, fmt.Errorf("commit, which may have happened; a dry run shows whether it has: %w", err)
 	}
-	return r.Repaired, nil
+	return Repaired{}, err
 }
 
 // namedArgument matches :name in a template, before its macros are expanded.
 var namedArgument = regexp.MustCompile(`:[a-z]+`)
 
-// bind returns the SQL and the arguments of a template. Arguments have names, because the statements
+// bind returns the statement of a template. Arguments have names, because the statements
 // share their conditions and PostgreSQL refuses an unused argument.
-func (r *repair) bind(template string) (query string, args []any) {
+func (r *repair) bind(template string) sqlstore.Statement {
+	var args []any
 	var used []string
 	template = namedArgument.ReplaceAllStringFunc(template, func(name string) string {
 		if !slices.Contains(used, name) {
@@ -92,15 +86,14 @@ func (r *repair) bind(template string) (query string, args []any) {
 		}
 		return "cast($" + strconv.Itoa(slices.Index(used, name)+1) + " as text)"
 	})
-	return r.dialect.Expand(template), args
+	return statement(template, args...)
 }
 
 // write runs statements, except in a dry run.
 func (r *repair) write(ctx context.Context, templates ...string) {
 	for _, template := range templates {
 		if r.err == nil && !r.dryRun {
-			query, args := r.bind(template)
-			_, r.err = r.tx.ExecContext(ctx, query, args...)
+			r.err = r.send(ctx, r.bind(template))
 		}
 	}
 }
@@ -108,8 +101,7 @@ func (r *repair) write(ctx context.Context, templates ...string) {
 // read scans the only row of a query.
 func (r *repair) read(ctx context.Context, template string, dest any) {
 	if r.err == nil {
-		query, args := r.bind(template)
-		r.err = r.tx.QueryRowContext(ctx, query, args...).Scan(dest)
+		r.err = r.send(ctx, r.bind(template).Scan(dest))
 	}
 }
 

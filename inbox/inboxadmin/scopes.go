@@ -95,7 +95,7 @@ func (s *keySearch) visitScopes(ctx context.Context) error {
 		s.unvisited = &s.After
 		return err
 	}
-	keys, err := s.admin.estimateKeys(ctx)
+	keys, err := s.admin.dialect.SQL().EstimateKeys(ctx, s.admin.read)
 	if err != nil {
 		return err
 	}
@@ -107,7 +107,9 @@ func (s *keySearch) visitScopes(ctx context.Context) error {
 	if s.Match == MatchPrefix { // Each scope adds a key, except perhaps that of After. One more shows a next page.
 		enough = pageLimit(s.Limit) + 2
 	}
-	return s.admin.query(ctx, s.visitSQL(), func(rows *sql.Rows) error {
+	visit := sqlstore.Visit(s.Consumer != "", cmp.Or(s.Tenant, s.After.Tenant), cmp.Or(s.Consumer, s.After.Consumer), s.Tenant, smallest, limit,
+		s.Text, afterPrefix(s.Text), s.Text+separator, s.Text+afterSeparator, enough)
+	return s.admin.read(ctx, visit.Each(func(rows sqlstore.Rows) error {
 		var c scope
 		var first sql.NullString
 		var n int
@@ -121,36 +123,7 @@ func (s *keySearch) visitScopes(ctx context.Context) error {
 			s.unvisited = &inbox.Key{Tenant: c.tenant, Consumer: c.consumer + smallest}
 		}
 		return nil
-	}, cmp.Or(s.Tenant, s.After.Tenant), cmp.Or(s.Consumer, s.After.Consumer), s.Tenant, smallest, limit,
-		s.Text, afterPrefix(s.Text), s.Text+separator, s.Text+afterSeparator, enough)
-}
-
-// visitSQL returns a query that starts at the scope ($1, $2), stays in tenant $3 unless that is empty,
-// and visits up to $5 scopes. It returns up to $10 of them: those with a key from $6 to $7, and the last if
-// it reaches $5. They come in the order of the recursion; ORDER BY would keep PostgreSQL from stopping early.
-func (s *keySearch) visitSQL() string {
-	// Both databases seek with ">=" on a row. With ">", SQLite would step through the scope's keys.
-	consumer, later := `i.consumer`, `(i.tenant, i.consumer) >= (w.tenant, w.consumer || cast($4 as text))`
-	if s.Consumer != "" {
-		consumer, later = `w.consumer`, `i.tenant >= w.tenant || cast($4 as text)`
-	}
-	next := `from @inbox as i where ` + later + ` order by i.tenant, i.consumer limit 1`
-	start := `cast($1 as text) collate "C", cast($2 as text) collate "C"`
-	step := `x.tenant, x.consumer, w.n + 1 from w, lateral (select i.tenant, ` + consumer + ` ` + next + `) as x`
-	if s.admin.sqlite { // It has no lateral join. Past the last scope, the tenant is NULL.
-		start = `$1, $2`
-		step = `(select i.tenant ` + next + `), (select ` + consumer + ` ` + next + `), w.n + 1 from w`
-	}
-	const inScope = `from @inbox as i where i.tenant = w.tenant and i.consumer = w.consumer`
-	const selected = `w.tenant is not null and ($3 = '' or w.tenant = $3)`
-	return `with recursive w (tenant, consumer, n) as (select ` + start + `, 1
-  union all select ` + step + ` where ` + selected + ` and w.n < $5),
-visited as materialized (select w.tenant, w.consumer, w.n,
-    (select i.message_key ` + inScope + ` and i.message_key >= $6 and i.message_key < $7 order by i.message_key limit 1) as first_key
-  from w where ` + selected + `)
-select w.tenant, w.consumer, w.n, w.first_key,
-  (select i.message_key ` + inScope + ` and i.message_key >= $8 and i.message_key < $9 order by i.message_key limit 1) is not null
-from visited as w where w.first_key is not null or w.n = $5 limit $10`
+	}))
 }
 
 // inAnyScope returns the condition of a scan on row i, for the arguments of scanArgs. A tenant has a
@@ -161,7 +134,7 @@ func (s *keySearch) inAnyScope() string {
 		tenant = `i.tenant = $4`
 	}
 	return `(i.message_key >= $6 and i.message_key < $7 or i.message_key >= $8 and i.message_key < $9)
-  and (` + s.admin.bytewise("i.tenant") + `, i.consumer, i.message_key) > ($1, $2, $3) and ` + tenant + ` and ($5 = '' or i.consumer = $5)`
+  and ({bytewise i.tenant}, i.consumer, i.message_key) > ($1, $2, $3) and ` + tenant + ` and ($5 = '' or i.consumer = $5)`
 }
 
 // scanArgs returns the arguments of inAnyScope, and the limit as $10.
@@ -173,8 +146,8 @@ func (s *keySearch) scanArgs(after inbox.Key, match Match, limit int) []any {
 }
 
 // readKeys calls scan with the columns of the first limit rows of table inbox that match, in key order.
-func (s *keySearch) readKeys(ctx context.Context, match Match, columns string, limit int, scan func(*sql.Rows) error) error {
-	count := func(rows *sql.Rows) error {
+func (s *keySearch) readKeys(ctx context.Context, match Match, columns string, limit int, scan func(sqlstore.Rows) error) error {
+	count := func(rows sqlstore.Rows) error {
 		limit--
 		return scan(rows)
 	}
@@ -200,7 +173,7 @@ order by i.message_key limit $5`, count, c.tenant, c.consumer, from, to, limit)
 	}
 	order := `i.consumer, i.message_key`
 	if s.Tenant == "" {
-		order = s.admin.bytewise("i.tenant") + `, ` + order
+		order = `{bytewise i.tenant}, ` + order
 	}
 	return s.admin.query(ctx, selection+s.inAnyScope()+` order by `+order+` limit $10`, count, s.scanArgs(*s.unvisited, match, limit)...)
 }

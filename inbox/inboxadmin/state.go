@@ -3,7 +3,6 @@ package inboxadmin
 import (
 	"cmp"
 	"context"
-	"database/sql"
 	"errors"
 	"fmt"
 	"slices"
@@ -13,6 +12,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/column"
+	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 	"github.com/ackafter/ackafter/internal/timestamp"
 )
 
@@ -79,14 +79,14 @@ func (a *Admin) States(ctx context.Context) (map[string]ConsumerState, error) {
 func (r *statsReader) readInstances(ctx context.Context) error {
 	lastBeats := map[string]time.Time{}
 	err := r.admin.query(ctx, `select consumer, count(*) filter (where beat_at > $2), max(beat_at) from @inbox_runs
-		where `+selectedConsumer+` group by consumer`, func(rows *sql.Rows) error {
+		where `+selectedConsumer+` group by consumer`, func(rows sqlstore.Rows) error {
 		var name string
 		var n int64
 		var last time.Time
 		err := rows.Scan(&name, &n, (*column.Time)(&last))
 		r.consumer(name).Instances, lastBeats[name] = n, last
 		return err
-	}, r.only, r.admin.timeArg(r.now.Add(-driver.InstanceTimeout)))
+	}, r.only, r.now.Add(-driver.InstanceTimeout))
 	if err != nil {
 		return err
 	}

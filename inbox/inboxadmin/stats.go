@@ -2,7 +2,6 @@ package inboxadmin
 
 import (
 	"context"
-	"database/sql"
 	"fmt"
 	"maps"
 	"slices"
@@ -12,6 +11,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/column"
+	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 	"github.com/ackafter/ackafter/internal/timestamp"
 )
 
@@ -158,7 +158,7 @@ func (r *statsReader) consumer(name string) *ConsumerStats {
 
 func (r *statsReader) readKeys(ctx context.Context) error {
 	a := r.admin
-	rows, err := a.estimateKeys(ctx)
+	rows, err := a.dialect.SQL().EstimateKeys(ctx, a.read)
 	if err != nil {
 		return err
 	}
@@ -167,11 +167,7 @@ func (r *statsReader) readKeys(ctx context.Context) error {
 		factor, r.stats.Estimated = rows/sampleRows, true
 		from, args = "@inbox tablesample system (cast($2 as double precision))", append(args, 100/factor)
 	}
-	groups := "consumer"
-	if a.sqlite { // In the order of the primary key, it need not sort the table.
-		groups = "tenant, consumer"
-	}
-	return a.query(ctx, `select consumer, count(*) from `+from+` where `+selectedConsumer+` group by `+groups, func(rows *sql.Rows) error {
+	return a.query(ctx, `select consumer, count(*) from `+from+` where `+selectedConsumer+` group by {by-consumer}`, func(rows sqlstore.Rows) error {
 		var name string
 		var n int64
 		err := rows.Scan(&name, &n)
@@ -183,7 +179,7 @@ func (r *statsReader) readKeys(ctx context.Context) error {
 }
 
 func (r *statsReader) readExpired(ctx context.Context) error {
-	all, err := r.admin.countExpired(ctx, `@inbox where expires_at <= $2 and `+selectedConsumer, r.only, r.admin.timeArg(r.now))
+	all, err := r.admin.countExpired(ctx, `@inbox where expires_at <= $2 and `+selectedConsumer, r.only, r.now)
 	for _, e := range all {
 		c := r.consumer(e.Consumer)
 		c.Expired, c.OldestExpiry = e.Count, e.Oldest
@@ -198,7 +194,7 @@ var farFuture = time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC)
 // readRates finds recent keys by their expiry, because processed_at has no index.
 func (r *statsReader) readRates(ctx context.Context) error {
 	a := r.admin
-	statement := `select count(*) from (select 1 from @inbox
+	recent := `select count(*) from (select 1 from @inbox
 		where expires_at > $1 and expires_at <= $4 and processed_at > $2 and consumer = $3 limit ` + strconv.Itoa(MaxCount) + `) recent`
 	for _, c := range r.consumers {
 		if c.Retention <= 0 {
@@ -210,7 +206,7 @@ func (r *statsReader) readRates(ctx context.Context) error {
 		}
 		for period, count := range map[time.Duration]*int64{time.Minute: &c.LastMinute, time.Hour: &c.LastHour} {
 			since := r.now.Add(-period)
-			if err := a.queryRow(ctx, statement, a.timeArg(since.Add(c.Retention)), a.timeArg(since), c.Name, a.timeArg(until)).Scan(count); err != nil {
+			if err := a.run(ctx, statement(recent, since.Add(c.Retention), since, c.Name, until).Scan(count)); err != nil {
 				return err
 			}
 		}
@@ -226,7 +222,7 @@ func (r *statsReader) readParked(ctx context.Context) error {
 // countParked adds the parked messages that the SQL text from selects, and returns their number.
 func (r *statsReader) countParked(ctx context.Context, from string, args ...any) (total int64, err error) {
 	err = r.admin.query(ctx, `select consumer, state, reason, count(*), coalesce(sum(duplicates), 0), min(parked_at)
-		from `+from+` group by consumer, state, reason`, func(rows *sql.Rows) error {
+		from `+from+` group by consumer, state, reason`, func(rows sqlstore.Rows) error {
 		var g driver.ParkedGroup
 		var n, duplicates int64
 		if err := rows.Scan(&g.Consumer, &g.State, &g.Reason, &n, &duplicates, (*column.Time)(&g.First)); err != nil {
@@ -260,26 +256,14 @@ func (r *statsReader) countParked(ctx context.Context, from string, args ...any)
 	return total, err
 }
 
-func (r *statsReader) readSize(ctx context.Context) error {
-	a := r.admin
-	if a.sqlite {
-		return a.queryRow(ctx, `select page_count * page_size from pragma_page_count, pragma_page_size`).Scan(&r.stats.Bytes)
-	}
-	citus, err := a.distributed(ctx)
-	if err != nil {
-		return err
-	}
-	size := `select pg_total_relation_size(to_regclass($1))`
-	if citus {
-		size = `select citus_total_relation_size(to_regclass($1))`
-	}
-	return a.queryRow(ctx, size, a.dialect.Prefix()+"inbox").Scan(&r.stats.Bytes)
+func (r *statsReader) readSize(ctx context.Context) (err error) {
+	r.stats.Bytes, err = r.admin.dialect.SQL().MeasureKeys(ctx, r.admin.read)
+	return err
 }
 
 func (r *statsReader) readPurge(ctx context.Context) error {
 	a, p := r.admin, &r.stats.Purge
-	err := a.queryRow(ctx, `select marked_to, worker, updated_at, (select count(*) from @inbox_marks) from @inbox_purges`).
-		Scan((*column.Time)(&p.RecordedTo), &p.Worker, (*column.Time)(&p.UpdatedAt), &p.Pending)
+	err := a.run(ctx, statement(`select marked_to, worker, updated_at, (select count(*) from @inbox_marks) from @inbox_purges`).Scan((*column.Time)(&p.RecordedTo), &p.Worker, (*column.Time)(&p.UpdatedAt), &p.Pending))
 	if p.Worker == "" { // The migration inserts the row with placeholder times.
 		*p = PurgeStats{Pending: p.Pending}
 	}

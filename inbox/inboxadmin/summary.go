@@ -2,7 +2,6 @@ package inboxadmin
 
 import (
 	"context"
-	"database/sql"
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/column"
@@ -51,7 +50,7 @@ type summaryReader struct {
 }
 
 func (r *summaryReader) readFirstExpired(ctx context.Context) error {
-	all, err := r.admin.countExpired(ctx, firstExpired, r.admin.timeArg(r.now), ReadLimit)
+	all, err := r.admin.countExpired(ctx, firstExpired, r.now, ReadLimit)
 	var total int64
 	for _, e := range all {
 		c := r.consumer(e.Consumer)
@@ -80,7 +79,7 @@ func (r *summaryReader) readSomeOutbox(ctx context.Context) error {
 	var total int64
 	err := r.admin.query(ctx, `select destination, count(*), count(*) filter (where attempts > 0), min(created_at)
 from (select destination, attempts, created_at from @inbox_outbox limit $1) as some_rows
-group by destination order by destination`, func(rows *sql.Rows) error {
+group by destination order by destination`, func(rows sqlstore.Rows) error {
 		var b driver.OutboxBacklog
 		err := rows.Scan(&b.Destination, &b.Messages, &b.Refused, (*column.Time)(&b.Oldest))
 		s.Outbox, total = append(s.Outbox, b), total+b.Messages

@@ -23,7 +23,7 @@ func (s *Store) Migrate(ctx context.Context) error {
 		conn, err := s.pool.Acquire(ctx)
 		return migrateConn{conn}, err
 	}
-	if err := (migrate.Database{Connect: connect, Schema: s.schema}).Ensure(ctx); err != nil {
+	if err := (migrate.Database{Connect: connect, Dialect: migrate.Postgres{Schema: s.schema}}).Ensure(ctx); err != nil {
 		return fmt.Errorf("inboxpgx: migrate: %w", err)
 	}
 	return nil

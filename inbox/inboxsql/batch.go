@@ -11,6 +11,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/dialect"
 	"github.com/ackafter/ackafter/inbox/internal/pgsql"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 	"github.com/ackafter/ackafter/inbox/internal/sqltext"
@@ -22,7 +23,7 @@ type batch struct {
 	slot     connbudget.Slot
 	store    *Store
 	s        *session
-	claims   []claim // in key order
+	claims   []dialect.Claim // in key order
 	entries  []driver.Entry
 	options  driver.BeginOptions
 	replaced map[int]*driver.Record // by entry: the expired row that its claim replaced
@@ -52,18 +53,18 @@ var (
 
 // Sealed implements driver.Sealer. A failed run's settings are rolled back with its savepoint, but
 // those of a successful run would apply to the next one.
-func (b *batch) Sealed() bool { return b.s.sealed }
+func (b *batch) Sealed() bool { return b.s.Sealed }
 
 // Skipped implements driver.SkipRecorder.
 func (b *batch) Skipped(i int, reason string) {
-	if n := slices.IndexFunc(b.claims, func(c claim) bool { return c.entry == i }); n >= 0 {
+	if n := slices.IndexFunc(b.claims, func(c dialect.Claim) bool { return c.Entry == i }); n >= 0 {
 		b.skips.Add(sqlstore.ClaimKey(&b.claims[n].Claim), reason)
 	}
 }
 
 // newBatch takes a connection from the pool. An error frees the slot.
-func (s *Store) newBatch(ctx context.Context, slot connbudget.Slot, cs []claim, o driver.BeginOptions) (*batch, error) {
-	session, err := borrow(ctx, s.db, s.SingleWriter())
+func (s *Store) newBatch(ctx context.Context, slot connbudget.Slot, cs []dialect.Claim, o driver.BeginOptions) (*batch, error) {
+	session, err := borrow(ctx, s.db, s.d)
 	if err != nil {
 		slot.Leave()
 		return nil, err
@@ -71,7 +72,7 @@ func (s *Store) newBatch(ctx context.Context, slot connbudget.Slot, cs []claim, 
 	return s.batchOn(session, slot, cs, o), nil
 }
 
-func (s *Store) batchOn(session *session, slot connbudget.Slot, cs []claim, o driver.BeginOptions) *batch {
+func (s *Store) batchOn(session *session, slot connbudget.Slot, cs []dialect.Claim, o driver.BeginOptions) *batch {
 	return &batch{
 		store: s, s: session, slot: slot, claims: cs, options: o,
 		entries: make([]driver.Entry, len(cs)),
@@ -128,7 +129,8 @@ func (b *batch) start(ctx context.Context, i int) (*sql.Tx, error) {
 	if err := b.reclaim(ctx); err != nil {
 		return nil, err
 	}
-	if err := b.prelude(ctx); err != nil {
+	limited, err := b.prelude(ctx)
+	if err != nil {
 		return nil, b.fail(b.store.timedOut(ctx, err))
 	}
 	r, err := b.s.begin(ctx, i)
@@ -136,27 +138,23 @@ func (b *batch) start(ctx context.Context, i int) (*sql.Tx, error) {
 		return nil, b.fail(err)
 	}
 	b.run, r.unsaved, r.before = r, b.noSavepoint, b.options.BeforeStatement
-	if b.s.limited {
+	if limited {
 		r.locks = pgsql.WatchLocks(b.options.YieldAfter)
 	}
 	return r.tx, nil
 }
 
-// prelude sends what precedes a run. The lock timeout is set outside the savepoint, so
-// that it outlives a run that fails.
-func (b *batch) prelude(ctx context.Context) error {
-	var text string
-	if !b.store.SingleWriter() {
-		text = b.s.settings.useHandler()
-		if b.holdsWork && !b.s.limited && b.options.YieldAfter > 0 {
-			text += b.store.sql.LimitLockWaits(b.options.YieldAfter) + ";"
-			b.s.limited = true
-		}
+// prelude sends what precedes a run, and reports whether BeginOptions.YieldAfter limits its lock waits.
+func (b *batch) prelude(ctx context.Context) (limited bool, err error) {
+	var yieldAfter time.Duration
+	if b.holdsWork {
+		yieldAfter = b.options.YieldAfter
 	}
+	text, limited := b.s.tx.BeforeRun(yieldAfter)
 	if b.noSavepoint {
-		return nil
+		return limited, nil
 	}
-	return b.s.exec(ctx, text+"savepoint "+sqltext.Savepoint)
+	return limited, b.s.Exec(ctx, text+"savepoint "+sqltext.Savepoint)
 }
 
 // Finish ends the run that Start began, see driver.Batch.
@@ -207,7 +205,7 @@ func (b *batch) endRun(ctx context.Context, ok bool) error {
 	}
 	if b.s.lost != nil {
 		// Nothing was committed, because the session refused all later statements.
-		if b.store.d.classify(b.s.lost) == driver.ClassMessage && !sqlstore.IsContextError(b.s.lost) {
+		if b.store.d.Classify(b.s.lost) == driver.ClassMessage && !sqlstore.IsContextError(b.s.lost) {
 			return b.fail(fmt.Errorf("%w: %w", driver.ErrTxEnded, b.s.lost))
 		}
 		return b.fail(b.s.lost)
@@ -216,13 +214,13 @@ func (b *batch) endRun(ctx context.Context, ok bool) error {
 		if r.unsaved {
 			return nil
 		}
-		return b.s.exec(ctx, query)
+		return b.s.Exec(ctx, query)
 	}
 	yielded := r.locks.Yields()
 	if ok && r.failed == nil && !yielded {
 		err := endSavepoint("release savepoint " + sqltext.Savepoint)
 		if err == nil {
-			b.s.sealed = b.s.sealed || r.resets || b.noSavepoint && !r.unsaved
+			b.s.Sealed = b.s.Sealed || r.resets || b.noSavepoint && !r.unsaved
 			b.noSavepoint, b.holdsWork = false, true
 			return nil
 		}
@@ -249,9 +247,7 @@ func (b *batch) endRun(ctx context.Context, ok bool) error {
 // savepointGone adds driver.ErrTxEnded if the run's savepoint no longer exists. The handler has then
 // ended the transaction, and its later statements ran in autocommit mode.
 func (b *batch) savepointGone(err error) error {
-	const generic = 1
-	code, isSQLite := sqliteCode(err)
-	if isSQLite && code == generic || sqlstore.HasState(err, sqlstore.UndefinedSavepoint, sqlstore.NoActiveTransaction) {
+	if b.store.d.LostSavepoint(err) {
 		return fmt.Errorf("%w: %w", driver.ErrTxEnded, err)
 	}
 	return err

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/dialect"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 )
 
@@ -46,14 +47,14 @@ func (s *Store) beginWithRetries(ctx context.Context, wait time.Duration, open f
 			return b, nil
 		case sqlstore.IsConflict(err) && ctx.Err() == nil && time.Now().Before(deadline):
 			continue // Above READ COMMITTED, losing the race for a key aborts the transaction.
-		case s.d.lockTimedOut(err) && ctx.Err() == nil:
+		case s.d.LockTimedOut(err) && ctx.Err() == nil:
 			err = fmt.Errorf("%w: %w", driver.ErrInFlight, err)
 		}
 		return nil, s.failed(ctx, err)
 	}
 }
 
-func (s *Store) begin(ctx context.Context, cs []claim, o driver.BeginOptions, deadline time.Time) (*batch, error) {
+func (s *Store) begin(ctx context.Context, cs []dialect.Claim, o driver.BeginOptions, deadline time.Time) (*batch, error) {
 	slot, deadline, err := s.awaitTurn(ctx, deadline)
 	if err != nil {
 		return nil, err
@@ -66,8 +67,8 @@ func (s *Store) begin(ctx context.Context, cs []claim, o driver.BeginOptions, de
 	if err != nil {
 		return nil, err
 	}
-	b.noSavepoint = s.isSingle(cs)
-	b.s.unguarded = b.noSavepoint
+	b.noSavepoint = b.isSingle(cs)
+	b.s.Single = b.noSavepoint
 	if err := b.open(ctx, deadline); err != nil {
 		b.abort(ctx)
 		return nil, err
@@ -84,7 +85,7 @@ func (b *batch) until(deadline time.Time) driver.BeginOptions {
 
 // open begins the transaction and claims the keys.
 func (b *batch) open(ctx context.Context, deadline time.Time) error {
-	if err := b.store.d.open(ctx, b.s, b.until(deadline)); err != nil {
+	if err := b.s.tx.Begin(ctx, b.until(deadline)); err != nil {
 		return err
 	}
 	return b.claimAll(ctx, deadline)
@@ -99,7 +100,7 @@ func (b *batch) claimAll(ctx context.Context, deadline time.Time) error {
 			if round == sqlstore.MaxRounds || !time.Now().Before(deadline) {
 				return sqlstore.ErrRowsChanging
 			}
-			if err := b.store.d.limitWaits(ctx, b.s, b.until(deadline)); err != nil {
+			if err := b.s.tx.LimitWaits(ctx, b.until(deadline)); err != nil {
 				return err
 			}
 		}
@@ -124,24 +125,23 @@ func (b *batch) checkClaims(ctx context.Context, deadline time.Time) error {
 
 // claimRound tries once to claim each key. It returns the claims to try again, because another
 // transaction changed their rows meanwhile.
-func (b *batch) claimRound(ctx context.Context, cs []claim) (again []claim, err error) {
-	d, q := b.store.d, b.s.own
-	taken, err := d.take(ctx, q, cs)
+func (b *batch) claimRound(ctx context.Context, cs []dialect.Claim) (again []dialect.Claim, err error) {
+	taken, err := b.s.tx.Take(ctx, cs)
 	if err != nil {
 		return nil, err
 	}
-	var rest []claim
+	var rest []dialect.Claim
 	for i, c := range cs {
 		if !taken[i] {
 			rest = append(rest, c)
 			continue
 		}
-		b.entries[c.entry] = driver.Entry{Outcome: driver.FirstAttempt}
+		b.entries[c.Entry] = driver.Entry{Outcome: driver.FirstAttempt}
 	}
 	if len(rest) == 0 {
 		return nil, nil
 	}
-	rows, err := d.read(ctx, q, rest)
+	rows, err := b.s.tx.Read(ctx, rest)
 	if err != nil {
 		return nil, err
 	}
@@ -152,12 +152,12 @@ func (b *batch) claimRound(ctx context.Context, cs []claim) (again []claim, err 
 			decided = false
 		case row.Expired:
 			decided, err = b.renew(ctx, &c, &row.Record)
-		case row.Status == driver.StatusProcessing && (!c.forLease || row.LeaseLeft > 0):
+		case row.Status == driver.StatusProcessing && (!c.ForLease || row.LeaseLeft > 0):
 			err = row.LeasedError()
 		case row.Status == driver.StatusProcessing && row.Entry(&c.Claim).Outcome == driver.Replay:
 			decided, err = b.takeOver(ctx, &c)
 		default:
-			b.entries[c.entry] = row.Entry(&c.Claim)
+			b.entries[c.Entry] = row.Entry(&c.Claim)
 		}
 		if err != nil {
 			return nil, err
@@ -170,7 +170,7 @@ func (b *batch) claimRound(ctx context.Context, cs []claim) (again []claim, err 
 }
 
 // renew replaces the expired row of a key, unless another transaction was faster.
-func (b *batch) renew(ctx context.Context, c *claim, expired *driver.Record) (bool, error) {
+func (b *batch) renew(ctx context.Context, c *dialect.Claim, expired *driver.Record) (bool, error) {
 	var n int
 	err := b.exec(ctx, sqlstore.Statement{SQL: sqlstore.RenewClaim, Args: sqlstore.ClaimArgs(&c.Claim, c.Retention), Affected: &n})
 	if err != nil || n == 0 {
@@ -179,6 +179,6 @@ func (b *batch) renew(ctx context.Context, c *claim, expired *driver.Record) (bo
 	if b.replaced == nil {
 		b.replaced = map[int]*driver.Record{}
 	}
-	b.entries[c.entry], b.replaced[c.entry] = driver.Entry{Outcome: driver.FirstAttempt}, expired
+	b.entries[c.Entry], b.replaced[c.Entry] = driver.Entry{Outcome: driver.FirstAttempt}, expired
 	return true, nil
 }

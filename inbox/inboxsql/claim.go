@@ -26,8 +26,8 @@ func (s *Store) Claim(ctx context.Context, tx *sql.Tx, consumer, key string, opt
 	}
 	e, err := sqlstore.Claim(ctx, s.sql, s.runner(tx), c)
 	if err != nil {
-		err = s.d.explain(ctx, tx, wrapIfConnLost(err))
-		if s.d.lockTimedOut(err) && ctx.Err() == nil {
+		err = s.d.Explain(ctx, tx, wrapIfConnLost(err))
+		if s.d.LockTimedOut(err) && ctx.Err() == nil {
 			err = fmt.Errorf("%w: %w", driver.ErrInFlight, err)
 		}
 		return driver.Entry{}, fmt.Errorf("inboxsql: claim: %w", err)
@@ -42,7 +42,7 @@ func (s *Store) SaveResult(ctx context.Context, tx *sql.Tx, consumer, key string
 		return errors.New("inboxsql: save result: tx: must not be nil")
 	}
 	if err := sqlstore.SaveResult(ctx, s.runner(tx), consumer, key, result, opts); err != nil {
-		return fmt.Errorf("inboxsql: save result: %w", s.d.explain(ctx, tx, wrapIfConnLost(err)))
+		return fmt.Errorf("inboxsql: save result: %w", s.d.Explain(ctx, tx, wrapIfConnLost(err)))
 	}
 	return nil
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"io"
 	"net"
-	"strings"
 	"syscall"
 
 	"github.com/ackafter/ackafter/inbox/driver"
@@ -28,7 +27,7 @@ func (s *Store) Classify(err error) driver.Class {
 	case errors.Is(err, driver.ErrCommitUnknown), isUnavailable(err):
 		return driver.ClassUnavailable
 	}
-	return s.d.classify(err)
+	return s.d.Classify(err)
 }
 
 // unavailableError marks an error as an outage of this store's database.
@@ -52,7 +51,7 @@ func isUnavailable(err error) bool {
 
 // hasCode reports whether err is a response of the database.
 func hasCode(err error) bool {
-	_, isSQLite := sqliteCode(err)
+	_, isSQLite := sqlstate.SQLiteCode(err)
 	return isSQLite || sqlstate.Of(err) != ""
 }
 
@@ -72,28 +71,4 @@ func connectionLost(err error) bool {
 	}
 	var operation *net.OpError
 	return errors.As(err, &operation)
-}
-
-// sqliteCode returns the extended result code of a SQLite driver's error. It checks the type's
-// package, because other errors also have a Code method.
-func sqliteCode(err error) (int, bool) {
-	for err != nil {
-		if c, ok := err.(interface{ Code() int }); ok && strings.Contains(packageOf(err), "sqlite") {
-			return c.Code(), true
-		}
-		switch u := err.(type) { //nolint:errorlint // This is a walk along the chain.
-		case interface{ Unwrap() error }:
-			err = u.Unwrap()
-		case interface{ Unwrap() []error }:
-			for _, e := range u.Unwrap() {
-				if code, ok := sqliteCode(e); ok {
-					return code, true
-				}
-			}
-			return 0, false
-		default:
-			return 0, false
-		}
-	}
-	return 0, false
 }

@@ -6,12 +6,12 @@ import (
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/column"
-	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
+	"github.com/ackafter/ackafter/inbox/internal/dialect"
 )
 
 // Commit deletes the claims of unfinished entries and commits, see driver.Batch.
 func (b *batch) Commit(ctx context.Context) error {
-	_, err := b.end(ctx, func(ctx context.Context) (bool, error) { return false, b.store.d.commit(ctx, b.s) })
+	_, err := b.end(ctx, func(ctx context.Context) (bool, error) { return false, b.s.tx.Commit(ctx) })
 	return err
 }
 
@@ -51,10 +51,9 @@ func (b *batch) settle(ctx context.Context) error {
 		return fmt.Errorf("the run of entry %d has not been finished", b.run.entry)
 	case b.undone:
 		return nil
-	case b.s.limited:
-		if err := b.s.exec(ctx, b.store.sql.LimitLockWaits(sqlstore.CommitLockTimeout)); err != nil {
-			return err
-		}
+	}
+	if err := b.s.tx.EndRuns(ctx); err != nil {
+		return err
 	}
 	if err := b.keepHorizons(ctx); err != nil {
 		return err
@@ -77,17 +76,16 @@ func (b *batch) settle(ctx context.Context) error {
 
 // settleClaims releases unfinished claims, stores results, and deletes the parked rows of handled messages.
 func (b *batch) settleClaims(ctx context.Context) error {
-	d, q := b.store.d, b.s.own
-	var undone, parked, fromParked, saved []claim
+	var undone, parked, fromParked, saved []dialect.Claim
 	var results [][]byte
 	for _, c := range b.claims {
 		isLeased := c.Parked.ID != 0
-		switch e := b.entries[c.entry]; {
+		switch e := b.entries[c.Entry]; {
 		case !e.Claimed():
-			if handled := e.Outcome == driver.Replay || e.Outcome == driver.Conflict; handled && isLeased && !b.parked[c.entry] {
+			if handled := e.Outcome == driver.Replay || e.Outcome == driver.Conflict; handled && isLeased && !b.parked[c.Entry] {
 				fromParked = append(fromParked, c)
 			}
-		case !b.done[c.entry]:
+		case !b.done[c.Entry]:
 			undone = append(undone, c)
 		default:
 			if isLeased {
@@ -96,7 +94,7 @@ func (b *batch) settleClaims(ctx context.Context) error {
 			if b.options.IgnoreParked {
 				parked = append(parked, c)
 			}
-			if r := b.results[c.entry]; r != nil {
+			if r := b.results[c.Entry]; r != nil {
 				saved, results = append(saved, c), append(results, r)
 			}
 		}
@@ -104,11 +102,11 @@ func (b *batch) settleClaims(ctx context.Context) error {
 	if err := b.releaseClaims(ctx, undone); err != nil {
 		return err
 	}
-	if err := d.save(ctx, q, saved, results); err != nil {
+	if err := b.s.tx.Save(ctx, saved, results); err != nil {
 		return err
 	}
-	if err := d.unlease(ctx, q, fromParked); err != nil {
+	if err := b.s.tx.Unlease(ctx, fromParked); err != nil {
 		return err
 	}
-	return d.unpark(ctx, q, parked)
+	return b.s.tx.Unpark(ctx, parked)
 }

@@ -18,7 +18,7 @@ import (
 func (s *Store) awaitTurn(ctx context.Context, deadline time.Time) (slot connbudget.Slot, _ time.Time, err error) {
 	start := time.Now()
 	switch {
-	case !s.singleWriter:
+	case !s.SingleWriter():
 		slot, err = s.budget.Enter(ctx, s.PoolSize())
 	case connbudget.IsBackground(ctx): // With its short wait for keys, a worker might never get its turn.
 		slot, err = s.budget.EnterWriter(ctx, time.Time{})
@@ -32,7 +32,7 @@ func (s *Store) awaitTurn(ctx context.Context, deadline time.Time) (slot connbud
 // awaitWriter waits until no store of this *sql.DB has a write open on SQLite. This wait is fair and
 // cheap, whereas SQLite's own wait polls.
 func (s *Store) awaitWriter(ctx context.Context, deadline time.Time) (connbudget.Slot, error) {
-	if !s.singleWriter {
+	if !s.SingleWriter() {
 		return connbudget.Slot{}, nil
 	}
 	slot, err := s.budget.EnterWriter(ctx, deadline)

@@ -6,13 +6,14 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/dialect"
 	"github.com/ackafter/ackafter/inbox/internal/partitions"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 )
 
 // registerPartitions gives a horizon to the partitions that this process has not seen yet. It commits
 // that before the batch begins. The caller holds the writer.
-func (s *Store) registerPartitions(ctx context.Context, cs []claim, o driver.BeginOptions, deadline time.Time) error {
+func (s *Store) registerPartitions(ctx context.Context, cs []dialect.Claim, o driver.BeginOptions, deadline time.Time) error {
 	missing := s.newPartitions(cs, o)
 	if len(missing) == 0 {
 		return nil
@@ -24,13 +25,13 @@ func (s *Store) registerPartitions(ctx context.Context, cs []claim, o driver.Beg
 		if !time.Now().Before(deadline) && ctx.Err() == nil {
 			err = fmt.Errorf("%w: %w", driver.ErrInFlight, err)
 		}
-		return fmt.Errorf("record source partitions: %w", s.d.explain(ctx, s.db, wrapIfConnLost(err)))
+		return fmt.Errorf("record source partitions: %w", s.d.Explain(ctx, s.db, wrapIfConnLost(err)))
 	}
 	s.partitions.Add(missing)
 	return nil
 }
 
-func (s *Store) newPartitions(cs []claim, o driver.BeginOptions) []partitions.Partition {
+func (s *Store) newPartitions(cs []dialect.Claim, o driver.BeginOptions) []partitions.Partition {
 	if o.IgnoreHorizon {
 		return nil
 	}
@@ -44,14 +45,14 @@ func (b *batch) checkHorizons(ctx context.Context) error {
 	}
 	var claimed []*driver.Claim
 	for i := range b.claims {
-		if c := &b.claims[i]; b.entries[c.entry].Claimed() {
+		if c := &b.claims[i]; b.entries[c.Entry].Claimed() {
 			claimed = append(claimed, &c.Claim)
 		}
 	}
 	horizons, err := sqlstore.ReadHorizons(ctx, b.store.runner(b.s.own), claimed)
 	for i := range b.claims {
-		if c := &b.claims[i]; b.entries[c.entry].Claimed() {
-			b.entries[c.entry].Behind = horizons.Behind(&c.Claim, sqlstore.HorizonOf(b.replaced[c.entry]))
+		if c := &b.claims[i]; b.entries[c.Entry].Claimed() {
+			b.entries[c.Entry].Behind = horizons.Behind(&c.Claim, sqlstore.HorizonOf(b.replaced[c.Entry]))
 		}
 	}
 	return err
@@ -61,8 +62,8 @@ func (b *batch) checkHorizons(ctx context.Context) error {
 func (b *batch) keepHorizons(ctx context.Context) error {
 	var lost []driver.Horizon
 	for i := range b.claims {
-		if c := &b.claims[i]; b.done[c.entry] {
-			lost = sqlstore.LostHorizon(lost, &c.Claim, sqlstore.HorizonOf(b.replaced[c.entry]))
+		if c := &b.claims[i]; b.done[c.Entry] {
+			lost = sqlstore.LostHorizon(lost, &c.Claim, sqlstore.HorizonOf(b.replaced[c.Entry]))
 		}
 	}
 	return b.exec(ctx, sqlstore.KeepHorizons(lost)...)
@@ -75,22 +76,22 @@ const restoreRow = `update @inbox as i set status = $4, fingerprint = $5, messag
 
 // releaseClaims deletes the rows of claims. If a claim replaced an expired row, it restores that row,
 // so that the old message does not count as new.
-func (b *batch) releaseClaims(ctx context.Context, cs []claim) error {
+func (b *batch) releaseClaims(ctx context.Context, cs []dialect.Claim) error {
 	if b.leases > 0 {
 		return nil // The claim was taken over, and its row is unchanged.
 	}
-	var inserted []claim
+	var inserted []dialect.Claim
 	for _, c := range cs {
-		r := b.replaced[c.entry]
+		r := b.replaced[c.Entry]
 		if r == nil {
 			inserted = append(inserted, c)
 			continue
 		}
-		args := c.key.Args(string(r.Status), r.Fingerprint, r.MessageID, r.Source, sqlstore.Position(r.Position), sqlstore.Micros(r.EventTime),
+		args := c.Stored.Args(string(r.Status), r.Fingerprint, r.MessageID, r.Source, sqlstore.Position(r.Position), sqlstore.Micros(r.EventTime),
 			r.Worker, r.TraceID, r.Attempts, r.Result, sqlstore.Micros(r.ProcessedAt), sqlstore.Micros(r.ExpiresAt))
 		if err := b.exec(ctx, sqlstore.Statement{SQL: restoreRow, Args: args}); err != nil {
 			return err
 		}
 	}
-	return b.store.d.drop(ctx, b.s.own, inserted)
+	return b.s.tx.Drop(ctx, inserted)
 }

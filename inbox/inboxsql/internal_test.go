@@ -31,9 +31,19 @@ type codeError int
 func (e codeError) Error() string { return "rpc" }
 func (e codeError) Code() int     { return int(e) }
 
+// storeOf returns a store without a database.
+func storeOf(t *testing.T, name Dialect) *Store {
+	t.Helper()
+	d, err := (&Config{Dialect: name}).dialectOf(nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return &Store{d: d}
+}
+
 func TestClassifyPostgreSQL(t *testing.T) {
 	t.Parallel()
-	s := &Store{d: postgres{}}
+	s := storeOf(t, PostgreSQL)
 	for state, want := range map[stateError]driver.Class{
 		"40001": driver.ClassContention, "40P01": driver.ClassContention, "55P03": driver.ClassContention,
 		"08006": driver.ClassUnavailable, "57P01": driver.ClassUnavailable, "57P03": driver.ClassUnavailable,
@@ -55,8 +65,8 @@ func TestClassifyWhatTheStoreSaw(t *testing.T) {
 		sqldriver.ErrBadConn, sql.ErrConnDone, io.EOF, io.ErrUnexpectedEOF, net.ErrClosed, syscall.ECONNREFUSED,
 		&net.OpError{Op: "read", Err: errors.New("x")},
 	}
-	for _, d := range []dialect{sqlite{}, postgres{}} {
-		s := &Store{d: d}
+	for _, d := range []Dialect{SQLite, PostgreSQL} {
+		s := storeOf(t, d)
 		for _, err := range lost {
 			if got := s.Classify(fmt.Errorf("elsewhere: %w", err)); got != driver.ClassMessage {
 				t.Errorf("%v, not from this database: class %d, want ClassMessage", err, got)
@@ -161,8 +171,11 @@ func TestSQLiteDSN(t *testing.T) {
 		if err != nil || filepath.Base(file) != name || mode != "wal" {
 			t.Errorf("file %q: opened %q in mode %q, %v", name, file, mode, err)
 		}
-		got, err := readSettings(t.Context(), db)
-		if want := (settings{foreignKeys: 1, synchronous: 2, busyTimeout: 5000}); err != nil || got != want {
+		type settings struct{ foreignKeys, synchronous, busyTimeout, fullFsync int }
+		var got settings
+		err = errors.Join(db.QueryRowContext(t.Context(), "pragma fullfsync").Scan(&got.fullFsync),
+			db.QueryRowContext(t.Context(), "select * from pragma_foreign_keys, pragma_synchronous, pragma_busy_timeout").Scan(&got.foreignKeys, &got.synchronous, &got.busyTimeout))
+		if want := (settings{foreignKeys: 1, synchronous: 2, busyTimeout: 5000, fullFsync: 1}); err != nil || got != want {
 			t.Errorf("file %q: settings %+v, %v; want %+v", name, got, err, want)
 		}
 		if err := db.Close(); err != nil {
@@ -188,7 +201,7 @@ func TestSortedClaims(t *testing.T) {
 	}
 	var got []int
 	for _, c := range sorted {
-		got = append(got, c.entry)
+		got = append(got, c.Entry)
 	}
 	if want := []int{7, 4, 5, 6, 3, 2, 1, 0}; !slices.Equal(got, want) {
 		t.Errorf("order %v, want %v", got, want)

@@ -3,11 +3,11 @@ package inboxsql
 import (
 	"context"
 	"database/sql"
-	"errors"
 	"fmt"
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/dialect"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 )
 
@@ -28,7 +28,7 @@ func (s *Store) claimForLease(ctx context.Context, c driver.Claim, o driver.Begi
 	if err != nil {
 		return l, e, err
 	}
-	sorted[0].forLease = true
+	sorted[0].ForLease = true
 	b, err := s.beginWithRetries(ctx, o.LockTimeout, func(ctx context.Context, deadline time.Time) (*batch, error) {
 		return s.begin(ctx, sorted, o, deadline)
 	})
@@ -46,16 +46,13 @@ func (s *Store) claimForLease(ctx context.Context, c driver.Claim, o driver.Begi
 }
 
 // takeOver locks the row of a claim whose lease has expired, unless another process was faster.
-func (b *batch) takeOver(ctx context.Context, c *claim) (taken bool, err error) {
-	err = b.s.own.QueryRowContext(ctx, b.store.d.Expand(sqlstore.LockAbandoned), c.key.Args()...).Scan(&b.leases)
-	if errors.Is(err, sql.ErrNoRows) {
-		return false, nil
-	}
-	if err == nil {
+func (b *batch) takeOver(ctx context.Context, c *dialect.Claim) (taken bool, err error) {
+	err = b.exec(ctx, sqlstore.Statement{SQL: sqlstore.LockAbandoned, Args: c.Stored.Args()}.ScanIfAny(&taken, &b.leases))
+	if taken = taken && err == nil; taken {
 		b.leases = max(b.leases, 1)
-		b.entries[c.entry] = driver.Entry{Outcome: driver.FirstAttempt}
+		b.entries[c.Entry] = driver.Entry{Outcome: driver.FirstAttempt}
 	}
-	return err == nil, err
+	return taken, err
 }
 
 // Resume implements [driver.Leaser].
@@ -88,14 +85,15 @@ func (s *Store) resume(ctx context.Context, c driver.LeasedClaim, o driver.Resum
 	b.options.LockTimeout = max(time.Until(deadline), time.Millisecond)
 	b.entries[0].Outcome = driver.FirstAttempt
 	b.resumed = &sqlstore.Resumed{Claim: c, Step: o.Step}
-	if err = s.d.open(ctx, b.s, b.options); err == nil {
-		err = b.s.own.QueryRowContext(ctx, s.d.Expand(sqlstore.LockLease), b.resumed.Args()...).Scan(new(int))
+	var held bool
+	if err = b.s.tx.Begin(ctx, b.options); err == nil {
+		err = b.exec(ctx, sqlstore.Statement{SQL: sqlstore.LockLease, Args: b.resumed.Args()}.ScanIfAny(&held, new(int)))
 	}
-	if errors.Is(err, sql.ErrNoRows) {
+	if err == nil && !held {
 		err = driver.ErrLeaseLost
 	}
 	if err == nil {
-		err = s.d.endClaim(ctx, b.s.own)
+		err = b.s.tx.EndClaim(ctx)
 	}
 	if err != nil {
 		b.abort(ctx)

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/ackafter/ackafter/inbox/internal/pgsql"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 	"github.com/ackafter/ackafter/inbox/internal/sqltext"
 	"github.com/ackafter/ackafter/internal/sqlstate"
@@ -62,10 +61,10 @@ func (l *link) do(ctx context.Context, query string, call func(ctx context.Conte
 // prelude sends what has to precede a query.
 func (l *link) prelude(ctx context.Context, query string) error {
 	if l.run == nil {
-		if text := l.s.settings.useSession(); text != "" {
+		if text := l.s.tx.BeforeOwn(); text != "" {
 			return l.s.execLocked(ctx, text)
 		}
-	} else if l.run.unsaved && pgsql.NeedsSavepoint(query) {
+	} else if l.run.unsaved && l.s.single.NeedsSavepoint(query) {
 		err := l.s.execLocked(ctx, "savepoint "+sqltext.Savepoint)
 		l.run.unsaved = err != nil
 		return err

@@ -7,32 +7,32 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/dialect"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 )
 
 // checkParked completes the entries from the parked table: lost leases, parked duplicates and blocked
 // lanes. It follows the claims, because nobody else can park the message of a claimed key.
 func (b *batch) checkParked(ctx context.Context, deadline time.Time) error {
-	d, q := b.store.d, b.s.own
 	own, release, err := b.checkLeases(ctx)
 	if err != nil {
 		return err
 	}
-	var cs []claim
+	var cs []dialect.Claim
 	for _, c := range b.claims {
-		e := b.entries[c.entry]
+		e := b.entries[c.Entry]
 		ordered := b.options.Order.Keep && c.Lane != "" && e.Claimed()
 		if ordered || !b.options.IgnoreParked && (e.Claimed() || e.Outcome == driver.Conflict) {
 			cs = append(cs, c)
 		}
 	}
 	if len(cs) == 0 {
-		if err := d.endClaim(ctx, q); err != nil {
+		if err := b.s.tx.EndClaim(ctx); err != nil {
 			return err
 		}
 		return b.releaseClaims(ctx, release)
 	}
-	states, err := d.parked(ctx, q, cs, own, b.options.Order)
+	states, err := b.s.tx.Parked(ctx, cs, own, b.options.Order)
 	if err != nil {
 		return err
 	}
@@ -42,15 +42,15 @@ func (b *batch) checkParked(ctx context.Context, deadline time.Time) error {
 	}
 	var held []int // indexes in cs
 	for i, c := range cs {
-		e := &b.entries[c.entry]
-		state, isParked := counted[states[i].id]
+		e := &b.entries[c.Entry]
+		state, isParked := counted[states[i].ID]
 		switch {
 		case isParked:
 			if e.Claimed() {
 				release = append(release, c)
 			}
 			*e = driver.Entry{Outcome: sqlstore.ParkedOutcome(state)}
-		case states[i].held && e.Claimed():
+		case states[i].Held && e.Claimed():
 			held = append(held, i)
 		}
 	}
@@ -60,38 +60,37 @@ func (b *batch) checkParked(ctx context.Context, deadline time.Time) error {
 
 // countDuplicates counts this delivery in the rows of messages that are parked, and returns their
 // states by id. It omits a row that was deleted while it waited for the lock.
-func (b *batch) countDuplicates(ctx context.Context, cs []claim, states []parkedState, deadline time.Time) (map[int64]driver.ParkedState, error) {
+func (b *batch) countDuplicates(ctx context.Context, cs []dialect.Claim, states []dialect.Parked, deadline time.Time) (map[int64]driver.ParkedState, error) {
 	var ids []int64
 	for i, p := range states {
-		if p.id != 0 && p.id != cs[i].Parked.ID && !b.options.IgnoreParked {
-			ids = append(ids, p.id)
+		if p.ID != 0 && p.ID != cs[i].Parked.ID && !b.options.IgnoreParked {
+			ids = append(ids, p.ID)
 		}
 	}
 	if len(ids) == 0 {
 		return nil, nil
 	}
-	d, q := b.store.d, b.s.own
-	if err := d.limitWaits(ctx, b.s, b.until(deadline)); err != nil {
+	if err := b.s.tx.LimitWaits(ctx, b.until(deadline)); err != nil {
 		return nil, err
 	}
 	counted := make(map[int64]driver.ParkedState, len(ids))
-	err := scanAll(ctx, q, d.Expand(sqlstore.CountDuplicates), func(rows sqlstore.Rows) error {
+	err := b.exec(ctx, sqlstore.CountDuplicatesOf(ids).Each(func(rows sqlstore.Rows) error {
 		var id int64
 		var state driver.ParkedState
 		err := rows.Scan(&id, &state)
 		counted[id] = state
 		return err
-	}, sqlstore.IDList(ids))
+	}))
 	if err != nil {
 		return nil, err
 	}
-	return counted, d.endClaim(ctx, q)
+	return counted, b.s.tx.EndClaim(ctx)
 }
 
 // checkLeases locks the parked rows that claims come from. It returns the ids of the rows whose leases
 // still hold, and the claims to release because their leases are lost.
-func (b *batch) checkLeases(ctx context.Context) (own []int64, release []claim, err error) {
-	var cs []claim
+func (b *batch) checkLeases(ctx context.Context) (own []int64, release []dialect.Claim, err error) {
+	var cs []dialect.Claim
 	for _, c := range b.claims {
 		if c.Parked.ID != 0 {
 			cs = append(cs, c)
@@ -100,7 +99,7 @@ func (b *batch) checkLeases(ctx context.Context) (own []int64, release []claim, 
 	if len(cs) == 0 {
 		return nil, nil, nil
 	}
-	holds, err := b.store.d.leased(ctx, b.s.own, cs)
+	holds, err := b.s.tx.Leased(ctx, cs)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -109,28 +108,28 @@ func (b *batch) checkLeases(ctx context.Context) (own []int64, release []claim, 
 			own = append(own, c.Parked.ID)
 			continue
 		}
-		if b.entries[c.entry].Claimed() {
+		if b.entries[c.Entry].Claimed() {
 			release = append(release, c)
 		}
-		b.entries[c.entry] = driver.Entry{Gone: true}
+		b.entries[c.Entry] = driver.Entry{Gone: true}
 	}
 	return own, release, nil
 }
 
 // holdBack sets Held and Full in the caller's order. Each message that will be parked counts toward
 // its lane's limit.
-func (b *batch) holdBack(cs []claim, states []parkedState, held []int) {
+func (b *batch) holdBack(cs []dialect.Claim, states []dialect.Parked, held []int) {
 	type lane struct{ consumer, lane string }
 	ahead := map[lane]int{}
-	slices.SortFunc(held, func(i, j int) int { return cmp.Compare(cs[i].entry, cs[j].entry) })
+	slices.SortFunc(held, func(i, j int) int { return cmp.Compare(cs[i].Entry, cs[j].Entry) })
 	for _, i := range held {
-		c, p, e := &cs[i], &states[i], &b.entries[cs[i].entry]
+		c, p, e := &cs[i], &states[i], &b.entries[cs[i].Entry]
 		e.Held = true
 		if c.Parked.ID != 0 {
 			continue // It is already parked.
 		}
 		l := lane{c.Consumer, c.Lane}
-		e.Full = sqlstore.IsLaneFull(b.options.Order, int64(p.waiting+ahead[l]), p.bytes)
+		e.Full = sqlstore.IsLaneFull(b.options.Order, int64(p.Waiting+ahead[l]), p.Bytes)
 		if !e.Full {
 			ahead[l]++
 		}

@@ -14,14 +14,6 @@ import (
 // This file holds the workarounds for bun's pgdriver. Unlike pgx and lib/pq, it ignores a
 // canceled context, sends no cancel request, and does not track the state of its connection.
 
-const pgdriverPackage = "uptrace/bun/driver/pgdriver"
-
-// checkClientConnection makes the server abort a running statement, and so release the
-// transaction's locks, within a second after the client has closed the socket. Servers on
-// Windows reject the setting.
-const checkClientConnection = `select set_config('client_connection_check_interval', '1s', true)
-	where current_setting('client_connection_check_interval') = '0' and version() !~* 'windows|visual c|msvc|mingw';`
-
 // interruptGrace is how long a statement may continue after its context has ended. It
 // saves the connection if the response has already arrived, as for rows left open.
 const interruptGrace = 100 * time.Millisecond

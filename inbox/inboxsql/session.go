@@ -12,7 +12,10 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/dialect"
+	"github.com/ackafter/ackafter/inbox/internal/dialect/registry"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
+	"github.com/ackafter/ackafter/internal/sqlstate"
 )
 
 // session is one connection of the user's pool, held for one transaction or a chain of them.
@@ -24,7 +27,10 @@ import (
 //
 // The cost is that Tx.Stmt rejects statements that were prepared on the user's *sql.DB.
 type session struct {
-	raw sqldriver.Conn
+	dialect.Session
+	tx     dialect.Tx
+	single dialect.SingleTx // tx, if it is one
+	raw    sqldriver.Conn
 	// sem holds a token while the session is unlocked. The lock guards raw and the mutable fields
 	// below. It is a channel, so that a context can end the wait.
 	sem chan struct{}
@@ -37,22 +43,13 @@ type session struct {
 	own        *sql.Conn // for the store's own statements
 	runs       []*run
 	since      time.Time // when the connection left the pool
-	text       []byte    // a buffer for commitAndClaim
-
-	unguarded bool // the transaction has no guard row, see single.go
-	limited   bool // lock_timeout is BeginOptions.YieldAfter
-	sealed    bool // a handler has sent SET, set_config, or text that may hide them
-	settings  inForce
 
 	pgdriver    bool                  // raw needs the workarounds in pgdriver.go
 	interrupted atomic.Pointer[error] // the context's error, after watch has closed raw
 	closedAfter error                 // the error, other than a network error, that made pgdriver close raw
 
-	// autoRollback is true for SQLite, which may roll back after a failed statement and then continue
-	// in autocommit mode.
-	autoRollback bool
-	open         bool  // a transaction may be open
-	lost         error // why the database ended the transaction
+	embedded bool  // see sqlstore.Syntax
+	lost     error // why the database ended the transaction
 }
 
 // ErrRefused is returned to a handler that tries to begin or end a transaction, by a method of its
@@ -65,17 +62,17 @@ var (
 )
 
 // borrow takes a connection out of the pool.
-func borrow(ctx context.Context, db *sql.DB, autoRollback bool) (*session, error) {
+func borrow(ctx context.Context, db *sql.DB, d dialect.Dialect) (*session, error) {
 	conn, err := db.Conn(ctx)
 	if err != nil {
 		return nil, connectError(ctx, err)
 	}
 	s := &session{
-		sem:          make(chan struct{}, 1),
-		released:     make(chan error, 1),
-		returned:     make(chan struct{}),
-		autoRollback: autoRollback,
-		since:        time.Now(),
+		sem:      make(chan struct{}, 1),
+		released: make(chan error, 1),
+		returned: make(chan struct{}),
+		embedded: d.SQL().Embedded,
+		since:    time.Now(),
 	}
 	s.runsCtx, s.cancelRuns = context.WithCancel(context.Background())
 	handed := make(chan sqldriver.Conn, 1)
@@ -85,7 +82,7 @@ func borrow(ctx context.Context, db *sql.DB, autoRollback bool) (*session, error
 	case <-s.returned:
 		return nil, &unavailableError{sqldriver.ErrBadConn}
 	}
-	s.pgdriver = strings.HasSuffix(packageOf(s.raw), pgdriverPackage)
+	s.pgdriver = strings.HasSuffix(sqlstate.PackageOf(s.raw), registry.PGDriver)
 	s.unlock()
 	s.inner = sql.OpenDB(connector{s})
 	s.inner.SetMaxIdleConns(-1)
@@ -93,6 +90,9 @@ func borrow(ctx context.Context, db *sql.DB, autoRollback bool) (*session, error
 		s.release(true)
 		return nil, fmt.Errorf("get a connection: %w", err)
 	}
+	s.Own, s.Send, s.CannotCancel = s.own, s.send, s.pgdriver
+	s.tx = d.Attach(&s.Session)
+	s.single, _ = s.tx.(dialect.SingleTx)
 	return s, nil
 }
 
@@ -162,9 +162,8 @@ func (s *session) awaitRuns() {
 	}
 }
 
-// chained resets the state of the previous transaction. It keeps the runs that awaitRuns has to wait for.
+// chained forgets the runs of earlier transactions, except those that awaitRuns has to wait for.
 func (s *session) chained() {
-	s.settings, s.limited = untouched, false
 	s.runs = slices.DeleteFunc(s.runs, func(r *run) bool {
 		select {
 		case <-r.closed:
@@ -192,19 +191,8 @@ func (s *session) lock(ctx context.Context) error {
 
 func (s *session) unlock() { s.sem <- struct{}{} }
 
-// exec runs SQL of the store that has no arguments. Several statements in one text take one round
-// trip, if the driver supports that.
-func (s *session) exec(ctx context.Context, query string) error {
-	_, err := s.send(ctx, query)
-	return err
-}
-
-// count is exec, and returns the number of rows of the last statement.
-func (s *session) count(ctx context.Context, query string) (int64, error) {
-	return affected(s.send(ctx, query))
-}
-
-func (s *session) send(ctx context.Context, query string) (sqldriver.Result, error) {
+// send implements dialect.Session.Send.
+func (s *session) send(ctx context.Context, query string) (sql.Result, error) {
 	if err := s.lock(ctx); err != nil {
 		return nil, err
 	}
@@ -216,7 +204,7 @@ func (s *session) send(ctx context.Context, query string) (sqldriver.Result, err
 	return result, s.checkError(ctx, err, false)
 }
 
-// execLocked is exec for a caller that holds the lock. It does not call checkError.
+// execLocked is Exec for a caller that holds the lock. It does not call checkError.
 func (s *session) execLocked(ctx context.Context, query string) error {
 	_, err := s.sendLocked(ctx, query)
 	return err
@@ -246,7 +234,7 @@ func (s *session) sendLocked(ctx context.Context, query string) (sqldriver.Resul
 // be canceled: those statements never wait, and making them interruptible would cost more than running
 // them.
 func (s *session) ownContext(ctx context.Context) context.Context {
-	if s.autoRollback && s.open {
+	if s.embedded && s.Open {
 		return context.WithoutCancel(ctx)
 	}
 	return ctx
@@ -272,7 +260,7 @@ func (s *session) checkError(ctx context.Context, err error, busy bool) error {
 // alive pings the connection after an ambiguous error. It sends an empty statement, which the server
 // accepts in any state of a transaction.
 func (s *session) alive(ctx context.Context) bool {
-	if s.autoRollback {
+	if s.embedded {
 		return true // SQLite has no connection to lose.
 	}
 	ctx, cancel := context.WithTimeout(ctx, aliveTimeout)
@@ -284,32 +272,21 @@ func (s *session) alive(ctx context.Context) bool {
 // aliveTimeout limits the ping.
 const aliveTimeout = time.Second
 
-// detectRollback sets lost if SQLite has rolled back the transaction because of cause. SQLite does
-// that after a full disk, an I/O error, an interrupted write or a ROLLBACK conflict clause. Later
-// statements would run in autocommit mode, and write effects without a key.
-//
-// The test is BEGIN, which fails harmlessly inside a transaction.
+// detectRollback sets lost if the database has rolled back the transaction because of cause. Later
+// statements would write effects without a key.
 func (s *session) detectRollback(ctx context.Context, cause error) {
-	if !s.autoRollback || !s.open || s.lost != nil {
-		return
-	}
-	if s.execLocked(ctx, "begin") != nil {
-		return
-	}
-	s.open = false
-	s.lost = fmt.Errorf("the database rolled the transaction back: %w", wrapIfConnLost(cause))
-	if err := s.execLocked(ctx, "rollback"); err != nil {
-		s.open = true // The cleanup rolls back again, or closes the connection.
+	if s.Open && s.lost == nil && s.tx.RolledBack(ctx, s.execLocked, cause) {
+		s.lost = fmt.Errorf("the database rolled the transaction back: %w", wrapIfConnLost(cause))
 	}
 }
 
 // rollback ends the transaction, and reports whether the connection is reusable. The caller holds the
 // lock.
 func (s *session) rollback(ctx context.Context) (reuse bool) {
-	if !s.open {
+	if !s.Open {
 		return true
 	}
-	s.open = false
+	s.Open = false
 	return s.execLocked(ctx, "rollback") == nil
 }
 

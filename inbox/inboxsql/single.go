@@ -6,36 +6,16 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/inbox/internal/pgsql"
-	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
+	"github.com/ackafter/ackafter/inbox/internal/dialect"
 )
 
-// On PostgreSQL, a transaction with one message has no guard row and no savepoint, because it holds
-// no other work to protect. A failed run therefore rolls back its claim too, and Park claims the key
-// again. The store still sets the savepoint before a statement for which pgsql.NeedsSavepoint is true.
+// A transaction with one new message may have no savepoint, see dialect.SingleTx. A failed run then rolls back
+// its claim too, and Park claims the key again.
 
 // isSingle reports whether claims get such a transaction. A parked message does not: its
 // row has to stay locked when the handler fails.
-func (s *Store) isSingle(cs []claim) bool {
-	return s.single != nil && len(cs) == 1 && cs[0].Parked.ID == 0 && !cs[0].forLease
-}
-
-// takeSingle is take for one claim.
-func (d postgres) takeSingle(ctx context.Context, q querier, c *claim) ([]bool, error) {
-	n, err := affected(q.ExecContext(ctx, d.single.Claim, c.rowArgs()...))
-	return []bool{n == 1}, d.explain(ctx, q, err)
-}
-
-// rowArgs are the parameters of pgsql.Single.Claim.
-func (c *claim) rowArgs() []any {
-	const eventTime = 7
-	if c.args == nil {
-		c.args = sqlstore.ClaimArgs(&c.Claim, c.Retention)
-		if micros, _ := c.args[eventTime].(*int64); micros != nil {
-			c.args[eventTime] = time.UnixMicro(*micros).UTC()
-		}
-	}
-	return c.args
+func (b *batch) isSingle(cs []dialect.Claim) bool {
+	return b.s.single != nil && len(cs) == 1 && cs[0].Parked.ID == 0 && !cs[0].ForLease
 }
 
 // checkSingle completes the entry of a new key with one query, and reports whether that
@@ -44,28 +24,18 @@ func (b *batch) checkSingle(ctx context.Context, deadline time.Time) (ok bool, e
 	if !b.noSavepoint || !b.entries[0].Claimed() || len(b.replaced) > 0 {
 		return false, nil
 	}
-	c := &b.claims[0].Claim
-	query, args := b.store.single.Check(c, b.claims[0].rowArgs(), b.options.Order)
-	var checked *pgsql.Checked
-	err = readRows(ctx, b.s.own, query, args, func(rows sqlstore.Rows) (err error) {
-		checked, err = pgsql.ScanChecked(rows)
-		return err
-	})
-	if err != nil {
-		return false, err
+	if b.entries[0].Behind, ok, err = b.s.single.CheckSingle(ctx, &b.claims[0], b.options); ok || err != nil {
+		return ok, err
 	}
-	if b.entries[0].Behind, ok = checked.Behind(c, b.options.IgnoreHorizon); ok {
-		return true, nil
-	}
-	return false, b.store.d.limitWaits(ctx, b.s, b.until(deadline))
+	return false, b.s.tx.LimitWaits(ctx, b.until(deadline))
 }
 
 // undoSingle rolls back a run together with its claim.
 func (b *batch) undoSingle(ctx context.Context) error {
-	if err := b.s.exec(ctx, "rollback"); err != nil {
+	if err := b.s.Exec(ctx, "rollback"); err != nil {
 		return err
 	}
-	b.undone, b.s.open, b.s.settings = true, false, untouched
+	b.undone, b.s.Open = true, false
 	return nil
 }
 
@@ -80,7 +50,7 @@ func (b *batch) reclaim(ctx context.Context) error {
 	b.undone, b.replaced = false, nil
 	err := b.open(ctx, time.Now().Add(b.options.LockTimeout))
 	switch {
-	case b.store.d.lockTimedOut(err):
+	case b.store.d.LockTimedOut(err):
 		return b.fail(fmt.Errorf("claim again: %w: %w", driver.ErrInFlight, err))
 	case err != nil:
 		return b.fail(fmt.Errorf("claim again: %w", b.store.timedOut(ctx, err)))

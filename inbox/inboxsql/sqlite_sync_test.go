@@ -48,19 +48,3 @@ func TestSQLiteSyncFinding(t *testing.T) {
 		})
 	}
 }
-
-func TestSQLiteFullFsync(t *testing.T) {
-	t.Parallel()
-	db, err := sql.Open("sqlite", SQLiteDSN(filepath.Join(t.TempDir(), "inbox.db")))
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = db.Close() })
-	facts := sqliteFacts{file: "inbox.db", journal: "wal"}
-	if found := facts.judgeSync("darwin"); len(found) != 1 || found[0].Code != "fullfsync" || len(facts.judgeSync("linux")) != 0 {
-		t.Errorf("without fullfsync, found %+v on macOS and %+v on Linux", found, facts.judgeSync("linux"))
-	}
-	if err := db.QueryRowContext(t.Context(), "pragma fullfsync").Scan(&facts.fullFsync); err != nil || len(facts.judgeSync("darwin")) != 0 {
-		t.Errorf("with SQLiteDSN, fullfsync is %d, %v", facts.fullFsync, err)
-	}
-}

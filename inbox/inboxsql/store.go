@@ -5,13 +5,12 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/dialect"
 	"github.com/ackafter/ackafter/inbox/internal/partitions"
-	"github.com/ackafter/ackafter/inbox/internal/pgsql"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 	"github.com/ackafter/ackafter/inbox/internal/turns"
 	"github.com/ackafter/ackafter/internal/connbudget"
@@ -41,18 +40,16 @@ import (
 type Store struct {
 	*shared
 
-	db           *sql.DB
-	d            dialect
-	sql          *sqlstore.Dialect // that of d
-	single       *pgsql.Single     // nil for SQLite
-	timeout      time.Duration
-	singleWriter bool
-	noChaining   bool
-	budget       *connbudget.Budget
-	standby      sqlstore.Standby
-	openFailed   atomic.Int64 // when the driver last failed to connect, in Unix nanoseconds
-	turns        turns.Turns
-	partitions   partitions.Set // those that this process has registered
+	db         *sql.DB
+	d          dialect.Dialect
+	sql        *sqlstore.Dialect // that of d
+	timeout    time.Duration
+	noChaining bool
+	budget     *connbudget.Budget
+	standby    sqlstore.Standby
+	openFailed atomic.Int64 // when the driver last failed to connect, in Unix nanoseconds
+	turns      turns.Turns
+	partitions partitions.Set // those that this process has registered
 }
 
 // shared keeps the name of the embedded field unexported.
@@ -121,44 +118,13 @@ func NewWithConfig(db *sql.DB, cfg *Config) (*Store, error) {
 	if c.Timeout == 0 {
 		c.Timeout = defaultTimeout
 	}
-	if c.Dialect == "" {
-		var err error
-		if c.Dialect, err = detect(db); err != nil {
-			return nil, err
-		}
+	d, err := c.dialectOf(db)
+	if err != nil {
+		return nil, fmt.Errorf("inboxsql: %w", err)
 	}
-	s := &Store{db: db, timeout: max(c.Timeout, 0), noChaining: c.NoChaining, budget: connbudget.Of(db)}
+	s := &Store{db: db, d: d, sql: d.SQL(), timeout: max(c.Timeout, 0), noChaining: c.NoChaining, budget: connbudget.Of(db)}
 	s.shared, s.standby.Drop = sqlstore.New(sharedPool{s}, &s.turns), s.dropIdle
-	switch c.Dialect {
-	case SQLite:
-		if c.Schema != "" {
-			return nil, configError("Schema", c.Schema, "SQLite has no schemas")
-		}
-		if c.Isolation != sql.LevelDefault && c.Isolation != sql.LevelSerializable {
-			return nil, configError("Isolation", c.Isolation, "SQLite is always serializable")
-		}
-		s.sql = sqlstore.SQLite()
-		s.d = sqlite{s.sql}
-		s.singleWriter = true
-	case PostgreSQL:
-		if bad := !sqlstore.Storable(c.Schema); bad || c.Schema != "" && strings.TrimSpace(c.Schema) == "" {
-			return nil, configError("Schema", fmt.Sprintf("%q", c.Schema), "must be the name of a schema: UTF-8 without NUL, not blank")
-		}
-		level, ok := postgresLevels[c.Isolation]
-		if !ok {
-			return nil, configError("Isolation", c.Isolation,
-				"must be the default, Read Committed, Repeatable Read, Snapshot or Serializable")
-		}
-		d := newPostgres(c.Schema, level)
-		s.d, s.sql, s.single = d, d.Dialect, d.single
-	default:
-		return nil, configError("Dialect", fmt.Sprintf("%q", c.Dialect), "must be SQLite or PostgreSQL")
-	}
 	return s, nil
-}
-
-func configError(field string, value any, rule string) error {
-	return fmt.Errorf("inboxsql: config: %s = %v: %s", field, value, rule)
 }
 
 // PoolSize returns how many batches can be open at once, which is the limit set by db.SetMaxOpenConns.
@@ -170,14 +136,14 @@ func configError(field string, value any, rule string) error {
 // transaction would wait for itself.
 func (s *Store) PoolSize() int {
 	n := s.db.Stats().MaxOpenConnections
-	if n == 0 && s.singleWriter {
+	if n == 0 && s.SingleWriter() {
 		return 1
 	}
 	return n
 }
 
 // SingleWriter implements driver.SingleWriter: it is true for SQLite.
-func (s *Store) SingleWriter() bool { return s.singleWriter }
+func (s *Store) SingleWriter() bool { return s.sql.Embedded }
 
 // ExpectRequests makes the consumers on this pool leave one more connection, so that a call of Process
 // does not wait for their handlers. The first such call has the same effect, and so have RunParked and
@@ -202,7 +168,7 @@ func (s *Store) detectDialect(ctx context.Context) error {
 
 // check needs a connection, because the settings belong to one.
 func (s *Store) check(ctx context.Context, conn *sql.Conn) error {
-	if err := s.d.check(ctx, conn); err != nil {
+	if err := s.d.Check(ctx, conn); err != nil {
 		return err
 	}
 	if err := sqlstore.CheckVersion(ctx, s.runner(conn)); err != nil {

@@ -19,7 +19,7 @@ var Distributed = []string{"inbox", "inbox_steps", "inbox_starts", "inbox_replay
 // colocateWith names a table, as in SQL, that is distributed by a text column. If it is empty, tables
 // that are not distributed yet join the others, or else Citus's default group for text.
 func (d Database) Distribute(ctx context.Context, colocateWith string) (changed []string, err error) {
-	if d.SQLite {
+	if _, ok := d.Dialect.(Postgres); !ok {
 		return nil, errors.New("only PostgreSQL with Citus can distribute tables")
 	}
 	target, err := d.findTarget(ctx, colocateWith)
@@ -77,7 +77,7 @@ where t.oid = to_regclass(`+literal(table)+`)`, &l.name, &l.column, &l.typ, &l.c
 // findTarget checks the cluster and returns the layout of the user's table; zero for none. It looks in
 // the connection's search_path first, because that table need not be in the inbox's schema.
 func (d Database) findTarget(ctx context.Context, table string) (target layout, err error) {
-	for _, in := range []Database{{Connect: d.Connect}, d} {
+	for _, in := range []Database{{Connect: d.Connect, Dialect: Postgres{}}, d} {
 		err = in.transact(ctx, false, func(c Conn) error {
 			if err := checkCluster(ctx, c); err != nil || table == "" {
 				return err

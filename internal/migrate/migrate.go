@@ -10,7 +10,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"strings"
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
@@ -19,9 +18,6 @@ import (
 	"github.com/ackafter/ackafter/internal/tableversion"
 	"github.com/ackafter/ackafter/migrations"
 )
-
-// Lock is the PostgreSQL advisory lock of all migrations in a database.
-const Lock int64 = 0x61636b6166746572 // "ackafter"
 
 const (
 	lockPoll       = 100 * time.Millisecond
@@ -34,8 +30,25 @@ var errLocked = errors.New("another migration is running in this database")
 // Database is where the tables are.
 type Database struct {
 	Connect func(ctx context.Context) (Conn, error)
-	SQLite  bool   // false: PostgreSQL
-	Schema  string // empty: search_path decides
+	Dialect Dialect
+}
+
+// Dialect holds the steps that differ between databases.
+type Dialect interface {
+	// Files returns the migrations.
+	Files() fs.FS
+	// begin begins a transaction. With exclusive it also takes the lock of migrations.
+	begin(ctx context.Context, c Conn, exclusive bool) error
+	// busy reports whether a transaction failed for a lock other than errLocked, and should be repeated.
+	busy(err error) bool
+	// countSchemaTables returns a query that counts the tables named inbox_schema.
+	countSchemaTables() string
+	// split returns the parts of a script that Conn.Exec gets one by one.
+	split(script string) []string
+	// up calls run, which runs the file of a version, and adds what the file cannot do.
+	up(ctx context.Context, c Conn, version int, run func() error) error
+	// gooseColumns defines migrations.GooseTable.
+	gooseColumns() string
 }
 
 // Version returns the version of the tables: zero if there are none. It takes no lock.
@@ -64,16 +77,8 @@ func (d Database) Up(ctx context.Context) (from int, err error) {
 				return err
 			}
 			have.Applied++
-			if err := d.createSchema(ctx, c); err != nil {
+			if err := d.Dialect.up(ctx, c, have.Applied, func() error { return d.run(ctx, c, have.Applied, "up") }); err != nil {
 				return err
-			}
-			if err := d.run(ctx, c, have.Applied, "up"); err != nil {
-				return err
-			}
-			if have.Applied == migrations.FlowVersion && !d.SQLite {
-				if err := distributeLikeInbox(ctx, c, "inbox_scheduled"); err != nil {
-					return err
-				}
 			}
 			return d.record(ctx, c, have.Applied)
 		})
@@ -138,13 +143,15 @@ func (d Database) CountRows(ctx context.Context, version, limit int) (keys, park
 // transact runs do in a transaction, with the lock if exclusive is set. It polls for the lock,
 // because a waiting statement would hold up "create index concurrently".
 func (d Database) transact(ctx context.Context, exclusive bool, do func(Conn) error) error {
-	for waited := false; ; waited = true {
+	for waited := false; ; {
 		err := d.tryTransact(ctx, exclusive, do)
-		locked := errors.Is(err, errLocked) || d.SQLite && err != nil && strings.Contains(err.Error(), "database is locked")
-		switch {
-		case err != nil && ctx.Err() != nil && (locked || waited) && !d.SQLite:
+		locked := errors.Is(err, errLocked)
+		switch waited = waited || locked; {
+		case err == nil:
+			return nil
+		case ctx.Err() != nil && waited:
 			return fmt.Errorf("%w: %w", errLocked, ctx.Err())
-		case !locked:
+		case !locked && !d.Dialect.busy(err):
 			return err
 		}
 		if !retry.Sleep(ctx, lockPoll) {
@@ -164,7 +171,7 @@ func (d Database) tryTransact(ctx context.Context, exclusive bool, do func(Conn)
 		defer cancel()
 		c.Release(ctx, committed || c.Exec(ctx, "rollback") == nil)
 	}()
-	if err := d.begin(ctx, c, exclusive); err != nil {
+	if err := d.Dialect.begin(ctx, c, exclusive); err != nil {
 		return err
 	}
 	if err := do(c); err != nil {
@@ -175,41 +182,9 @@ func (d Database) tryTransact(ctx context.Context, exclusive bool, do func(Conn)
 	return err
 }
 
-func (d Database) begin(ctx context.Context, c Conn, exclusive bool) error {
-	switch {
-	case d.SQLite && exclusive:
-		return c.Exec(ctx, "begin immediate")
-	case d.SQLite:
-		return c.Exec(ctx, "begin")
-	}
-	// At a higher level, the snapshot would be older than the lock.
-	begin := "begin isolation level read committed"
-	if d.Schema != "" {
-		begin += "; set local search_path to " + d.quotedSchema()
-	}
-	if err := c.Exec(ctx, begin); err != nil || !exclusive {
-		return err
-	}
-	var taken int
-	if err := c.Scan(ctx, fmt.Sprintf("select pg_try_advisory_xact_lock(%d)::int", Lock), &taken); err != nil {
-		return err
-	}
-	if taken == 0 {
-		return errLocked
-	}
-	return nil
-}
-
-func (d Database) quotedSchema() string { return `"` + strings.ReplaceAll(d.Schema, `"`, `""`) + `"` }
-
 func (d Database) version(ctx context.Context, c Conn) (have tableversion.State, err error) {
-	// to_regclass could answer from a cache that is older than the lock.
-	exists := "select count(*) from pg_class where relname = 'inbox_schema' and pg_table_is_visible(oid)"
-	if d.SQLite {
-		exists = "select count(*) from sqlite_master where type = 'table' and name = 'inbox_schema'"
-	}
 	var n int
-	if err = c.Scan(ctx, exists, &n); err == nil && n > 0 {
+	if err = c.Scan(ctx, d.Dialect.countSchemaTables(), &n); err == nil && n > 0 {
 		err = c.Scan(ctx, tableversion.Query("inbox_schema"), &have.Breaking, &have.Applied)
 	}
 	if err != nil {
@@ -219,29 +194,9 @@ func (d Database) version(ctx context.Context, c Conn) (have tableversion.State,
 	return have, nil
 }
 
-// createSchema creates Schema if the session cannot see it. "if not exists" would need the right to
-// create even when the schema exists.
-func (d Database) createSchema(ctx context.Context, c Conn) error {
-	if d.Schema == "" {
-		return nil
-	}
-	var n int
-	err := c.Scan(ctx, "select count(current_schema())", &n)
-	if err == nil && n == 0 {
-		err = c.Exec(ctx, "create schema "+d.quotedSchema())
-	}
-	if err != nil {
-		return fmt.Errorf("schema %q is missing or the user may not use it: create it: %w", d.Schema, err)
-	}
-	return nil
-}
-
 // run runs the file of a version; direction is "up" or "down".
 func (d Database) run(ctx context.Context, c Conn, version int, direction string) error {
-	files := migrations.Postgres()
-	if d.SQLite {
-		files = migrations.SQLite()
-	}
+	files := d.Dialect.Files()
 	names, _ := fs.Glob(files, fmt.Sprintf("%04d_*.%s.sql", version, direction)) // The pattern is valid.
 	if len(names) != 1 {
 		return fmt.Errorf("version %d has %d %s files", version, len(names), direction)
@@ -257,10 +212,7 @@ func (d Database) run(ctx context.Context, c Conn, version int, direction string
 }
 
 func (d Database) execScript(ctx context.Context, c Conn, script string) error {
-	if d.SQLite {
-		return c.Exec(ctx, script)
-	}
-	for _, statement := range statements(script) {
+	for _, statement := range d.Dialect.split(script) {
 		if err := c.Exec(ctx, statement); err != nil {
 			return err
 		}
@@ -270,19 +222,13 @@ func (d Database) execScript(ctx context.Context, c Conn, script string) error {
 
 // record makes goose's table list the versions up to version, so that goose can continue from there.
 func (d Database) record(ctx context.Context, c Conn, version int) error {
-	columns := "id integer primary key generated by default as identity, version_id bigint not null, " +
-		"is_applied boolean not null, tstamp timestamp not null default now()"
-	if d.SQLite {
-		columns = "id integer primary key autoincrement, version_id integer not null, " +
-			"is_applied integer not null, tstamp timestamp default (datetime('now'))"
-	}
 	const table = migrations.GooseTable
-	script := fmt.Sprintf("create table if not exists %[1]s (%[2]s); delete from %[1]s where version_id > %[3]d", table, columns, version)
+	script := fmt.Sprintf("create table if not exists %[1]s (%[2]s); delete from %[1]s where version_id > %[3]d", table, d.Dialect.gooseColumns(), version)
 	for v := 0; v <= version; v++ {
 		script += fmt.Sprintf("; insert into %[1]s (version_id, is_applied) select %[2]d, true "+
 			"where not exists (select 1 from %[1]s where version_id = %[2]d)", table, v)
 	}
-	if err := c.Exec(ctx, script); err != nil {
+	if err := d.execScript(ctx, c, script); err != nil {
 		return fmt.Errorf("write table %s: %w", table, err)
 	}
 	return nil

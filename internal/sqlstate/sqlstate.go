@@ -1,4 +1,4 @@
-// Package sqlstate reads the SQLSTATE of a PostgreSQL error without importing a driver.
+// Package sqlstate reads the code of a database's error without importing a driver.
 package sqlstate
 
 import "errors"

@@ -9,7 +9,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 )
 
-// The checks in this file read only the inbox's tables, so they also serve SQLite. Their queries are
+// The checks in this file read only the inbox's tables, so they serve every database. Their queries are
 // templates, and expand is sqlstore.Dialect.Expand.
 
 // renamed finds each consumer that began after another one with the same sources and key definition
@@ -29,7 +29,7 @@ where (cast($1 as text) = '' or n.consumer = $1)
 order by o.consumer, n.consumer limit 20) x`
 
 // Renamed warns of consumers that seem to have been renamed.
-func Renamed(ctx context.Context, s Session, expand func(string) string, r driver.AdviceRequest) (Findings, error) {
+func Renamed(ctx context.Context, s Scanner, expand func(string) string, r driver.AdviceRequest) (Findings, error) {
 	var text string
 	if err := s.Scan(ctx, expand(renamed), []any{r.Consumer}, &text); err != nil {
 		return nil, err
@@ -65,7 +65,7 @@ const countOverdue = `select count(*) from (select 1 from @inbox_parked where co
   and coalesce(next_attempt_at, parked_at) < {now} - {interval $2} and (lease_until is null or lease_until < {now}) limit $3) x`
 
 // Overdue warns of parked messages that should have run long ago. It skips a consumer that is starting.
-func Overdue(ctx context.Context, s Session, expand func(string) string, r driver.AdviceRequest) (Findings, error) {
+func Overdue(ctx context.Context, s Scanner, expand func(string) string, r driver.AdviceRequest) (Findings, error) {
 	if r.Consumer == "" || r.Starting {
 		return nil, nil
 	}

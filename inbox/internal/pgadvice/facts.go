@@ -15,10 +15,15 @@ import (
 
 // Session is one connection to the server.
 type Session interface {
-	// Scan runs a query for one row, with parameters as $1.
-	Scan(ctx context.Context, sql string, args []any, dest ...any) error
+	Scanner
 	// Within calls do in a transaction, which is rolled back.
 	Within(ctx context.Context, do func() error) error
+}
+
+// Scanner is the part of a Session that the checks for every database need.
+type Scanner interface {
+	// Scan runs a query for one row, with parameters as $1.
+	Scan(ctx context.Context, sql string, args []any, dest ...any) error
 }
 
 // Store describes the store that requests the advice.

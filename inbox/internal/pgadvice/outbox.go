@@ -11,11 +11,8 @@ import (
 // unpublishedAfter is the age at which an outbox message causes a finding.
 const unpublishedAfter = time.Minute
 
-// Queries that tell whether a table exists and may be read. They take its name.
-const (
-	postgresHasOutbox = `select coalesce(has_table_privilege(to_regclass($1::text), 'select'), false)`
-	SQLiteHasOutbox   = `select count(*) > 0 from sqlite_master where type = 'table' and name = ?1`
-)
+// postgresHasOutbox tells whether the table $1 exists and may be read.
+const postgresHasOutbox = `select coalesce(has_table_privilege(to_regclass($1::text), 'select'), false)`
 
 // The rows to look at. The first rows of inbox_outbox are roughly the oldest.
 const (
@@ -27,7 +24,7 @@ const (
 
 // Unpublished warns of outbox messages that should have been sent long ago, unless their destination is paused.
 // It skips a service that is starting, whose relay may be about to send them.
-func Unpublished(ctx context.Context, s Session, expand func(string) string, hasTable string, r driver.AdviceRequest) (Findings, error) {
+func Unpublished(ctx context.Context, s Scanner, expand func(string) string, hasTable string, r driver.AdviceRequest) (Findings, error) {
 	if r.Starting {
 		return nil, nil
 	}

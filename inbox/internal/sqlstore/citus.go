@@ -26,6 +26,7 @@ var citusMacros = map[string]string{
 
 	"route":           `and ARG`,
 	"server-start":    `concat({micros pg_postmaster_start_time()}, ' ', pg_last_wal_replay_lsn())`,
+	"started-steps":   `@inbox_steps`,
 	"unsharded":       `(select * from ARG)`,
 	"lock-across":     ``,
 	"try-lock-across": ``,
@@ -53,7 +54,7 @@ func (d *Dialect) Detect(ctx context.Context, run Runner) error {
 		return nil
 	}
 	var exists, citus, extension bool
-	if err := run(ctx, statement(isDistributed, d.prefix+"inbox").scan(&exists, &citus, &extension)); err != nil || !exists {
+	if err := run(ctx, statement(isDistributed, d.prefix+"inbox").Scan(&exists, &citus, &extension)); err != nil || !exists {
 		return err
 	}
 	d.citus.Store(citus)
@@ -63,7 +64,7 @@ func (d *Dialect) Detect(ctx context.Context, run Runner) error {
 }
 
 // Detected reports whether Detect has nothing to do.
-func (d *Dialect) Detected() bool { return d.sqlite || d.detected.Load() }
+func (d *Dialect) Detected() bool { return !d.mayDistribute || d.detected.Load() }
 
 // Forget makes the next Detect ask the database again.
 func (d *Dialect) Forget() { d.detected.Store(false) }

@@ -27,7 +27,7 @@ func (d *Dialect) skipUsedIDs(ctx context.Context, run Runner, table, start stri
 		return err
 	}
 	if start == "" {
-		if err := run(ctx, statement(`select {server-start}`).scan(&start)); err != nil {
+		if err := run(ctx, statement(`select {server-start}`).Scan(&start)); err != nil {
 			return err
 		}
 	}
@@ -35,11 +35,11 @@ func (d *Dialect) skipUsedIDs(ctx context.Context, run Runner, table, start stri
 		return nil
 	}
 	var allowed bool
-	if err := run(ctx, statement(mayAdvance, d.prefix+table).scan(&allowed)); err != nil || !allowed {
+	if err := run(ctx, statement(mayAdvance, d.prefix+table).Scan(&allowed)); err != nil || !allowed {
 		return err
 	}
 	var last int64
-	err := run(ctx, statement(`select coalesce(max(id), 0) from @`+table+ofCoordinator).scan(&last))
+	err := run(ctx, statement(`select coalesce(max(id), 0) from @`+table+ofCoordinator).Scan(&last))
 	if err == nil && last > 0 {
 		err = run(ctx, statement(advance, d.prefix+table, last))
 	}

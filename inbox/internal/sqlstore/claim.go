@@ -37,6 +37,9 @@ where ` + IsKey + ` and ` + IsExpired
 const CountDuplicates = `update @inbox_parked set duplicates = duplicates + 1, updated_at = {now}
 where id {in select p.id from @inbox_parked as p where p.id {in-ids $1} order by p.id {lock p}} returning id, state`
 
+// CountDuplicatesOf returns CountDuplicates with its argument.
+func CountDuplicatesOf(ids []int64) Statement { return statement(CountDuplicates, IDList(ids)) }
+
 // IsLaneFull returns driver.Entry.Full for a lane with so many waiting rows and bytes.
 func IsLaneFull(o driver.Order, waiting, bytes int64) bool {
 	return o.MaxWaiting > 0 && waiting >= int64(o.MaxWaiting) || o.MaxWaitingBytes > 0 && bytes >= o.MaxWaitingBytes
@@ -44,11 +47,7 @@ func IsLaneFull(o driver.Order, waiting, bytes int64) bool {
 
 // ClaimArgs returns the columns of a claim in their stored form. retention is partitions.Retention.
 func ClaimArgs(c *driver.Claim, retention time.Duration) []any {
-	var fingerprint any // Some drivers send a nil slice as an empty value.
-	if c.Fingerprint != nil {
-		fingerprint = c.Fingerprint
-	}
-	return ClaimKey(c).Args(fingerprint, Text(c.MessageID), Text(c.Source), Position(c.Position), Micros(PortableTime(c.EventTime)),
+	return ClaimKey(c).Args(BytesOrNull(c.Fingerprint), Text(c.MessageID), Text(c.Source), Position(c.Position), Micros(PortableTime(c.EventTime)),
 		Text(c.Worker), Text(c.TraceID), int64(Int32(c.Attempt)), Retention(retention))
 }
 
@@ -77,7 +76,7 @@ func Claim(ctx context.Context, d *Dialect, run Runner, c driver.Claim) (driver.
 			return driver.Entry{Outcome: driver.FirstAttempt, Behind: behind}, err
 		}
 		row, found := new(Row), false
-		if err := run(ctx, statement(SelectRow, ClaimKey(&c).Args()...).scanIfAny(&found, row.Dest()...)); err != nil {
+		if err := run(ctx, statement(SelectRow, ClaimKey(&c).Args()...).ScanIfAny(&found, row.Dest()...)); err != nil {
 			return driver.Entry{}, err
 		}
 		switch row.MessageKey = c.MessageKey; {

@@ -53,7 +53,7 @@ func (s *Store) MarkStart(ctx context.Context, c driver.Claim) (int, error) {
 			return 0, err
 		}
 		args := ClaimKey(&c).Args(NotNull(c.Fingerprint), Text(c.Worker))
-		err = s.write(ctx, statement(markStart, args...).scan(&marks))
+		err = s.write(ctx, statement(markStart, args...).Scan(&marks))
 		return marks, err
 	})
 }

@@ -45,7 +45,7 @@ order by p.id {lock p}`, args...), func(id *int64) []any { return []any{id} })
 // LockDeadLetter locks a row, and reports whether it is still the dead letter that was read.
 func LockDeadLetter(ctx context.Context, run Runner, row *driver.ParkedRecord) (found bool, err error) {
 	err = run(ctx, statement(`select p.id from @inbox_parked as p where p.id = $1 and p.state = 'dead' and `+diedAt+` = {time $2} and `+notLeased+` {lock p}`,
-		row.ID, Micros(row.Died)).scanIfAny(&found, new(int64)))
+		row.ID, Micros(row.Died)).ScanIfAny(&found, new(int64)))
 	return found, err
 }
 

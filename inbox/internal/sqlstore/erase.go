@@ -52,18 +52,18 @@ func newErasure(r *driver.EraseRequest) *erasure {
 }
 
 func (e *erasure) count(table, rows string, n *int) Statement {
-	return statement(`select count(*) from `+table+` where `+rows, e.where.args...).scan(n)
+	return statement(`select count(*) from `+table+` where `+rows, e.where.args...).Scan(n)
 }
 
 func (e *erasure) countBusy(n *int) Statement {
 	return statement(`select (select count(*) from @inbox_parked where `+e.where.sql+` and lease_until > {now})
-  + (select count(*) from @inbox as i where `+e.where.sql+` and `+inProgress+`)`, e.where.args...).scan(n)
+  + (select count(*) from @inbox as i where `+e.where.sql+` and `+inProgress+`)`, e.where.args...).Scan(n)
 }
 
 // countOutbox counts unpublished messages. A service without an outbox may lack its table or its privileges.
 func (e *erasure) countOutbox(ctx context.Context, run Runner, f *driver.OutboxFilter, done *driver.Erased) (n int, err error) {
 	where := outboxCondition(f)
-	err = run(ctx, statement(`select count(*) from `+outboxTable(f)+` where `+where.sql, where.args...).scan(&n))
+	err = run(ctx, statement(`select count(*) from `+outboxTable(f)+` where `+where.sql, where.args...).Scan(&n))
 	denied := HasState(err, InsufficientPrivilege)
 	if done.OutboxDenied = done.OutboxDenied || denied; denied || errors.Is(WrapNoOutbox(err), driver.ErrNoSchema) {
 		return 0, nil

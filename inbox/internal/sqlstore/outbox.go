@@ -76,12 +76,9 @@ var readSession = pgsql.ReadIdentity + `, {server-start}`
 // The settings are read in a round trip of their own: a function can change them unseen, drivers prepare a
 // statement before they run an earlier one, and a needless set_config would end the batch.
 func asSession(ctx context.Context, d *Dialect, run Runner, into string, statements ...Statement) error {
-	if d.sqlite {
-		return run(ctx, statements...)
-	}
 	var handler, session [3]string
 	var start string
-	err := run(ctx, statement(readSession).scan(&handler[0], &handler[1], &handler[2], &session[0], &session[1], &session[2], &start))
+	err := run(ctx, statement(readSession).named(ReadIdentity).Scan(&handler[0], &handler[1], &handler[2], &session[0], &session[1], &session[2], &start))
 	if err == nil && session[0] != "" && handler != session {
 		err = run(ctx, statement(pgsql.SetIdentity, session[0], session[1], session[2]))
 		statements = append(statements, statement(pgsql.SetIdentity, handler[0], handler[1], handler[2]))
@@ -217,7 +214,7 @@ where destination = $1 and retry_at is not null and attempts > 0
   and retry_at <= (select coalesce((select o.retry_at `+dueRefusals+`$1 order by o.retry_at limit 1 offset $2), {start}))`, destination, limit)
 		scan := collect(statement(`select o.id, o.lane, `+outboxSize+` `+queuedRows+`$1 and not `+laneIsHeld+` order by o.id limit $2`, destination, limit),
 			&entries, func(e *driver.OutboxEntry) []any { return []any{&e.ID, &e.Lane, &e.Size} })
-		if !s.db.Dialect().sqlite {
+		if !s.db.Dialect().Embedded {
 			err = s.write(ctx, statement(`{read-by-index}`), release, scan)
 			return entries, err
 		}

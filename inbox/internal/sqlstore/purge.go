@@ -77,7 +77,7 @@ func (p *purge) step(ctx context.Context) (step driver.PurgeStep, err error) {
 	var locked bool
 	err = p.run(ctx, statement(`{read-by-index}`),
 		statement(`select coalesce(p.worker <> $1 and p.busy_until > {now}, false), p.marked_to from @inbox_purges as p {try-lock p}`, p.worker).
-			scanIfAny(&locked, &step.Busy, (*column.Time)(&p.markedTo)))
+			ScanIfAny(&locked, &step.Busy, (*column.Time)(&p.markedTo)))
 	if err != nil || step.Busy {
 		return step, err
 	}
@@ -106,7 +106,7 @@ func (p *purge) work(ctx context.Context) (step driver.PurgeStep, err error) {
 	var m purgeMark
 	err = p.run(ctx,
 		statement(`select id, expires_at, upto from @inbox_marks where seen_at <= {now} - {interval $1} order by id limit 1`, p.grace).
-			scanIfAny(&step.Left, &m.id, (*column.Time)(&m.first), (*column.Time)(&m.last)),
+			ScanIfAny(&step.Left, &m.id, (*column.Time)(&m.first), (*column.Time)(&m.last)),
 		statement(`update @inbox_marks set seen_at = {now} where seen_at is null`))
 	if err != nil {
 		return step, err
@@ -132,7 +132,7 @@ func (p *purge) untilNext(ctx context.Context) (time.Duration, error) {
 	var untilDelete, untilMark time.Duration
 	err := p.run(ctx, statement(`select {micros (select min(m.seen_at) from @inbox_marks as m) - {now}} + $2,
   {micros (select min(i.expires_at) from @inbox as i where `+isUnmarked+`) - {now}} + $2`, Micros(p.markedTo), p.grace).
-		scan((*waitColumn)(&untilDelete), (*waitColumn)(&untilMark)))
+		Scan((*waitColumn)(&untilDelete), (*waitColumn)(&untilMark)))
 	if untilDelete < 0 || untilMark < 0 {
 		return max(untilDelete, untilMark), err
 	}
@@ -154,7 +154,7 @@ func (p *purge) mark(ctx context.Context) (marked int, err error) {
 	var last time.Time
 	err = p.run(ctx, statement(`select max(s.expires_at) from (select i.expires_at from @inbox as i
   where `+isUnmarked+` and i.expires_at <= {start} - {interval $2} and `+purgeable+` order by i.expires_at limit $3) as s`,
-		Micros(p.markedTo), p.grace, p.limit).scan((*column.Time)(&last)))
+		Micros(p.markedTo), p.grace, p.limit).Scan((*column.Time)(&last)))
 	if err != nil || last.IsZero() {
 		return 0, err
 	}
@@ -208,7 +208,7 @@ where i.expires_at <= coalesce((select min(m.expires_at) from @inbox_marks as m)
 order by i.expires_at limit $2`, Micros(p.markedTo), p.sweepLimit()))
 	for _, rows := range passed {
 		var expiry time.Time
-		if err := p.run(ctx, statement(`select i.expires_at `+rows.SQL+` {try-lock i}`, rows.Args...).scan((*column.Time)(&expiry))); err != nil {
+		if err := p.run(ctx, statement(`select i.expires_at `+rows.SQL+` {try-lock i}`, rows.Args...).Scan((*column.Time)(&expiry))); err != nil {
 			return false, err
 		}
 		if !expiry.IsZero() && (!found || !expiry.After(p.markedTo)) {

@@ -53,9 +53,9 @@ func (p *purge) delete(ctx context.Context, m purgeMark) (deleted int, err error
 	if err != nil {
 		return 0, err
 	}
-	cascade := p.cascadePostgres
-	if p.sql.sqlite {
-		cascade = p.cascadeSQLite
+	cascade := p.cascadeOnServer
+	if !p.sql.WritesInWith {
+		cascade = p.cascadeOnClient
 	}
 	var next time.Time
 	for _, rows := range parts {
@@ -82,18 +82,18 @@ returning tenant, consumer, message_key, expires_at`, rows.Args...))
 const ofDeleted = ` where (tenant, consumer, message_key) in (select d.tenant, d.consumer, d.message_key from d)
   {route tenant = any($1::text[])}`
 
-// cascadePostgres runs the DELETE keys, and deletes the steps and replays of the keys that it
+// cascadeOnServer runs the DELETE keys, and deletes the steps and replays of the keys that it
 // returns. It reports their number and their latest expiry.
-func (p *purge) cascadePostgres(ctx context.Context, keys Statement) (deleted int, last time.Time, err error) {
+func (p *purge) cascadeOnServer(ctx context.Context, keys Statement) (deleted int, last time.Time, err error) {
 	err = p.run(ctx, statement(`with d as (`+keys.SQL+`),
 steps as (delete from @inbox_steps`+ofDeleted+`), replays as (delete from @inbox_replays`+ofDeleted+`)
-select count(*), max(expires_at) from d`, keys.Args...).scan(&deleted, (*column.Time)(&last)))
+select count(*), max(expires_at) from d`, keys.Args...).Scan(&deleted, (*column.Time)(&last)))
 	return deleted, last, err
 }
 
-// cascadeSQLite is cascadePostgres without DELETE in a WITH clause, so the keys pass through the
+// cascadeOnClient is cascadeOnServer without DELETE in a WITH clause, so the keys pass through the
 // client. On PostgreSQL that would make the purge a third slower.
-func (p *purge) cascadeSQLite(ctx context.Context, keys Statement) (deleted int, last time.Time, err error) {
+func (p *purge) cascadeOnClient(ctx context.Context, keys Statement) (deleted int, last time.Time, err error) {
 	rows, err := query(ctx, p.run, keys, expiringDest)
 	if err != nil || len(rows) == 0 {
 		return 0, last, err

@@ -19,7 +19,7 @@ func CheckVersion(ctx context.Context, run Runner) error {
 func requireVersion(ctx context.Context, run Runner, need int) error {
 	var have tableversion.State
 	var found bool
-	if err := run(ctx, statement(tableversion.Query("@inbox_schema")).scanIfAny(&found, &have.Breaking, &have.Applied)); err != nil {
+	if err := run(ctx, statement(tableversion.Query("@inbox_schema")).ScanIfAny(&found, &have.Breaking, &have.Applied)); err != nil {
 		return err
 	}
 	err := have.Require(need)
@@ -74,7 +74,7 @@ func (s *Store) Register(ctx context.Context, r driver.Registration) error {
 		// The upsert locks the row even if it changes nothing, so the query finds it.
 		err = s.write(ctx,
 			statement(registerConsumer, r.Consumer, r.KeyDefinition, Retention(r.Retention), r.Replaces),
-			statement(selectKeyDefinition, r.Consumer).scan(&stored))
+			statement(selectKeyDefinition, r.Consumer).Scan(&stored))
 		return stored, err
 	})
 	if err == nil && stored != r.KeyDefinition {

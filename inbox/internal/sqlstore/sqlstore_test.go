@@ -3,6 +3,7 @@ package sqlstore_test
 import (
 	"reflect"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/ackafter/ackafter/inbox/driver"
@@ -12,9 +13,13 @@ import (
 func TestExpand(t *testing.T) {
 	t.Parallel()
 	const template = `select {greatest {interval $1}, 0}, {unknown} from @inbox as i {lock i}`
+	other := &sqlstore.Syntax{
+		Macros:  map[string]string{"greatest": "max(ARG)", "interval": "(ARG)", "lock": ""},
+		Respell: strings.NewReplacer("$", "?").Replace,
+	}
 	for d, want := range map[*sqlstore.Dialect]string{
-		sqlstore.SQLite():     `select max((?1), 0), {unknown} from inbox as i `,
-		sqlstore.Postgres(""): `select greatest((($1)::bigint * interval '1 microsecond'), 0), {unknown} from inbox as i for update of i`,
+		sqlstore.NewDialect(other): `select max((?1), 0), {unknown} from inbox as i `,
+		sqlstore.Postgres(""):      `select greatest((($1)::bigint * interval '1 microsecond'), 0), {unknown} from inbox as i for update of i`,
 	} {
 		for range 2 { // The second result comes from the cache.
 			if got := d.Expand(template); got != want {

@@ -6,6 +6,8 @@ import "context"
 type Statement struct {
 	// SQL is a template for Dialect.Expand.
 	SQL string
+	// Name, if set, lets a Syntax replace the statement.
+	Name Name
 	// Args are the values of $1, $2 and so on. A nil pointer or a nil []byte is NULL.
 	Args []any
 	// Read, if set, consumes the rows. A retry calls it again. The caller of Read closes the
@@ -26,17 +28,36 @@ type Runner func(ctx context.Context, statements ...Statement) error
 
 func statement(sql string, args ...any) Statement { return Statement{SQL: sql, Args: args} }
 
+// named returns st with a Name.
+func (st Statement) named(name Name) Statement {
+	st.Name = name
+	return st
+}
+
+// Each returns st with a function to call for each row.
+func (st Statement) Each(scan func(Rows) error) Statement {
+	st.Read = func(rows Rows) error {
+		for rows.Next() {
+			if err := scan(rows); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	return st
+}
+
 // Count returns st with n as the destination for the number of changed rows.
 func (st Statement) Count(n *int) Statement {
 	st.Affected = n
 	return st
 }
 
-// scan returns st with destinations for its first row. Without a row they stay unchanged.
-func (st Statement) scan(dest ...any) Statement { return st.scanIfAny(new(bool), dest...) }
+// Scan returns st with destinations for its first row. Without a row they stay unchanged.
+func (st Statement) Scan(dest ...any) Statement { return st.ScanIfAny(new(bool), dest...) }
 
-// scanIfAny is scan, and also reports whether there was a row.
-func (st Statement) scanIfAny(found *bool, dest ...any) Statement {
+// ScanIfAny is Scan, and also reports whether there was a row.
+func (st Statement) ScanIfAny(found *bool, dest ...any) Statement {
 	st.Read = func(rows Rows) error {
 		if *found = rows.Next(); !*found {
 			return nil

@@ -5,7 +5,7 @@
 // the database through [DB]. For shared writes inside a handler's transaction, functions such as
 // [Park] and [KeepHorizons] return a [Statement] that the store sends itself.
 //
-// Each statement is a template that serves PostgreSQL, Citus and SQLite, see [Dialect].
+// Each statement is a template that serves every database, see [Dialect] and [Syntax].
 //
 // Processes of different releases share a database during an upgrade. To avoid deadlocks, all of
 // them lock keys in the order of [Key.Compare], parked rows by id and after their keys, and
@@ -126,14 +126,14 @@ func (s *Store) update(ctx context.Context, sql string, args ...any) (n int, err
 // exists reports whether the FROM and WHERE clauses select a row. Periodic jobs ask before they
 // write, so that an idle consumer never waits for SQLite's write lock.
 func exists(ctx context.Context, run Runner, fromWhere string, args ...any) (found bool, err error) {
-	err = run(ctx, statement(`select exists (select 1 `+fromWhere+`)`, args...).scan(&found))
+	err = run(ctx, statement(`select exists (select 1 `+fromWhere+`)`, args...).Scan(&found))
 	return found, err
 }
 
 // readOne scans the first row of a query, or returns driver.ErrNotFound.
 func (s *Store) readOne(ctx context.Context, st Statement, dest ...any) error {
 	var found bool
-	err := s.db.Read(ctx, st.scanIfAny(&found, dest...))
+	err := s.db.Read(ctx, st.ScanIfAny(&found, dest...))
 	if err == nil && !found {
 		return driver.ErrNotFound
 	}

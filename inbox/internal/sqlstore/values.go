@@ -82,6 +82,14 @@ func NotNull(b []byte) []byte {
 	return b
 }
 
+// BytesOrNull returns an untyped nil for nil, because some drivers send a nil slice as an empty value.
+func BytesOrNull(b []byte) any {
+	if b == nil {
+		return nil
+	}
+	return b
+}
+
 // Position returns the stored form of p; nil if it is unknown.
 func Position(p broker.Position) *int64 {
 	if !p.Known {

@@ -62,7 +62,7 @@ func (d DB) Distribute(tb testing.TB) {
 	_, err := db.ExecContext(ctx, inTurn(d.URL)+`create table `+Tenants+` (tenant text primary key);
 select create_distributed_table('`+Tenants+`', 'tenant', shard_count => 4, colocate_with => 'none')`)
 	if err == nil {
-		_, err = migrate.Database{Connect: migrate.FromDB(db)}.Distribute(ctx, Tenants)
+		_, err = migrate.Database{Connect: migrate.FromDB(db), Dialect: migrate.Postgres{}}.Distribute(ctx, Tenants)
 	}
 	if err != nil {
 		tb.Fatalf("pgtest: distribute: %v", err)

@@ -1,4 +1,4 @@
-package inboxsql
+package sqlite
 
 import (
 	"github.com/ackafter/ackafter/inbox/driver"
@@ -7,7 +7,7 @@ import (
 
 // judgeSync finds the settings under which synchronous=FULL does not make a commit survive a power cut on
 // the operating system goos. Earlier releases accepted them, so settings.validate does too.
-func (f *sqliteFacts) judgeSync(goos string) (found pgadvice.Findings) {
+func (f *facts) judgeSync(goos string) (found pgadvice.Findings) {
 	const full = 2
 	if f.file == "" {
 		return nil

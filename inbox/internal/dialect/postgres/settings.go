@@ -1,4 +1,4 @@
-package inboxsql
+package postgres
 
 import "github.com/ackafter/ackafter/inbox/internal/pgsql"
 
@@ -6,7 +6,7 @@ import "github.com/ackafter/ackafter/inbox/internal/pgsql"
 type inForce int
 
 const (
-	untouched inForce = iota // no handler has run; always so on SQLite
+	untouched inForce = iota // no handler has run
 	handlers
 	sessions // the handler's are saved
 )

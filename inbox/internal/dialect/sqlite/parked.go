@@ -1,4 +1,4 @@
-package inboxsql
+package sqlite
 
 import (
 	"context"
@@ -9,35 +9,36 @@ import (
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/column"
+	"github.com/ackafter/ackafter/inbox/internal/dialect"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 )
 
-func leaseArgs(c *claim) []any { return []any{c.Parked.ID, c.Parked.Token} }
+func leaseArgs(c *dialect.Claim) []any { return []any{c.Parked.ID, c.Parked.Token} }
 
-func (d sqlite) leased(ctx context.Context, q querier, cs []claim) ([]bool, error) {
+func (t *tx) Leased(ctx context.Context, cs []dialect.Claim) ([]bool, error) {
 	holds := make([]bool, len(cs))
-	err := d.eachRow(ctx, q, `select true from inbox_parked where id = $1 and token = $2 and lease_until is not null`,
+	err := t.eachRow(ctx, `select true from inbox_parked where id = $1 and token = $2 and lease_until is not null`,
 		cs, leaseArgs, func(i int, row *sql.Row) error { return row.Scan(&holds[i]) })
 	return holds, err
 }
 
-func (d sqlite) parked(ctx context.Context, q querier, cs []claim, own []int64, o driver.Order) ([]parkedState, error) {
-	states := make([]parkedState, len(cs))
+func (t *tx) Parked(ctx context.Context, cs []dialect.Claim, own []int64, o driver.Order) ([]dialect.Parked, error) {
+	states := make([]dialect.Parked, len(cs))
 	var some bool // Usually nothing is parked.
-	if err := q.QueryRowContext(ctx, `select exists (select 1 from inbox_parked)`).Scan(&some); err != nil || !some {
+	if err := t.Own.QueryRowContext(ctx, `select exists (select 1 from inbox_parked)`).Scan(&some); err != nil || !some {
 		return states, err
 	}
-	err := d.eachRow(ctx, q, `select id, state from inbox_parked
+	err := t.eachRow(ctx, `select id, state from inbox_parked
 		where tenant = $1 and consumer = $2 and message_key = $3 and fingerprint = $4`,
-		cs, fingerprintArgs, func(i int, row *sql.Row) error { return row.Scan(&states[i].id, &states[i].state) })
+		cs, fingerprintArgs, func(i int, row *sql.Row) error { return row.Scan(&states[i].ID, &states[i].State) })
 	if err == nil && o.Keep {
-		err = d.lanes(ctx, q, cs, own, o, states)
+		err = t.lanes(ctx, cs, own, o, states)
 	}
 	return states, err
 }
 
-// sqliteLane describes the parked rows of one lane.
-type sqliteLane struct {
+// lane describes the parked rows of one lane.
+type lane struct {
 	first   int64 // the row that holds it; 0 for none
 	other   int64 // the first one that is not the batch's own
 	waiting int
@@ -45,7 +46,7 @@ type sqliteLane struct {
 }
 
 // lanes reads the state of all the claims' lanes in one query.
-func (d sqlite) lanes(ctx context.Context, q querier, cs []claim, own []int64, o driver.Order, states []parkedState) error {
+func (t *tx) lanes(ctx context.Context, cs []dialect.Claim, own []int64, o driver.Order, states []dialect.Parked) error {
 	var names [][2]string // consumer, and lane in hex
 	places := map[[2]string]int{}
 	for i := range cs {
@@ -56,7 +57,7 @@ func (d sqlite) lanes(ctx context.Context, q querier, cs []claim, own []int64, o
 			}
 		}
 	}
-	lanes, err := d.readLanes(ctx, q, names, own, o)
+	lanes, err := t.readLanes(ctx, names, own, o)
 	if err != nil {
 		return err
 	}
@@ -67,20 +68,20 @@ func (d sqlite) lanes(ctx context.Context, q querier, cs []claim, own []int64, o
 		}
 		l := lanes[places[laneName(c)]]
 		if c.Parked.ID != 0 {
-			states[i].held = l.other != 0 && l.other < c.Parked.ID
+			states[i].Held = l.other != 0 && l.other < c.Parked.ID
 			continue
 		}
-		states[i].held, states[i].waiting, states[i].bytes = l.first != 0, l.waiting, l.bytes
+		states[i].Held, states[i].Waiting, states[i].Bytes = l.first != 0, l.waiting, l.bytes
 	}
 	return nil
 }
 
-func laneName(c *claim) [2]string {
+func laneName(c *dialect.Claim) [2]string {
 	return [2]string{c.Consumer, hex.EncodeToString(column.Lane(c.Lane))}
 }
 
-func (d sqlite) readLanes(ctx context.Context, q querier, names [][2]string, own []int64, o driver.Order) (lanes []sqliteLane, err error) {
-	lanes = make([]sqliteLane, len(names))
+func (t *tx) readLanes(ctx context.Context, names [][2]string, own []int64, o driver.Order) (lanes []lane, err error) {
+	lanes = make([]lane, len(names))
 	if len(names) == 0 {
 		return lanes, nil
 	}
@@ -105,7 +106,7 @@ func (d sqlite) readLanes(ctx context.Context, q querier, names [][2]string, own
 		}
 		texts[i] = string(text)
 	}
-	err = scanAll(ctx, q, d.Expand(`
+	err = dialect.ScanAll(ctx, t.Own, t.Expand(`
 		with n (i, consumer, lane) as materialized (select key, value ->> 0, unhex(value ->> 1) from json_each($1)),
 		f (i, consumer, lane, first, other, dead) as materialized (select i, consumer, lane,
 			coalesce((select p.id`+inLane+`in ('retry', 'waiting') order by p.id limit 1), 0),
@@ -114,7 +115,7 @@ func (d sqlite) readLanes(ctx context.Context, q querier, names [][2]string, own
 		select i, first, other, dead, `+number+`, `+size+` from f as n`), func(rows sqlstore.Rows) error {
 		var i int
 		var dead int64
-		var l sqliteLane
+		var l lane
 		if err := rows.Scan(&i, &l.first, &l.other, &dead, &l.waiting, &l.bytes); err != nil {
 			return err
 		}
@@ -133,15 +134,15 @@ func earlier(a, b int64) int64 {
 	return a
 }
 
-func (d sqlite) unpark(ctx context.Context, q querier, cs []claim) error {
-	_, err := d.each(ctx, q, `delete from inbox_parked
+func (t *tx) Unpark(ctx context.Context, cs []dialect.Claim) error {
+	_, err := t.each(ctx, `delete from inbox_parked
 		where tenant = $1 and consumer = $2 and message_key = $3 and fingerprint = $4`,
-		cs, func(_ int, c *claim) []any { return fingerprintArgs(c) })
+		cs, func(_ int, c *dialect.Claim) []any { return fingerprintArgs(c) })
 	return err
 }
 
-func (d sqlite) unlease(ctx context.Context, q querier, cs []claim) error {
-	_, err := d.each(ctx, q, `delete from inbox_parked where id = $1 and token = $2`,
-		cs, func(_ int, c *claim) []any { return leaseArgs(c) })
+func (t *tx) Unlease(ctx context.Context, cs []dialect.Claim) error {
+	_, err := t.each(ctx, `delete from inbox_parked where id = $1 and token = $2`,
+		cs, func(_ int, c *dialect.Claim) []any { return leaseArgs(c) })
 	return err
 }

@@ -1,4 +1,4 @@
-package inboxsql
+package postgres
 
 import (
 	"context"
@@ -6,14 +6,15 @@ import (
 	"strings"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/dialect"
 	"github.com/ackafter/ackafter/inbox/internal/pgsql"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 )
 
-func (d postgres) leased(ctx context.Context, q querier, cs []claim) ([]bool, error) {
+func (t *tx) Leased(ctx context.Context, cs []dialect.Claim) ([]bool, error) {
 	holds := make([]bool, len(cs))
-	err := d.query(ctx, q, `
-		select c.i from `+postgresRows+` join @inbox_parked as p on p.id = c.q and p.token = c.o
+	err := t.query(ctx, `
+		select c.i from `+claimRows+` join @inbox_parked as p on p.id = c.q and p.token = c.o
 		where p.lease_until is not null order by p.id for update of p`, cs, func(rows sqlstore.Rows) error {
 		var i int
 		if err := rows.Scan(&i); err != nil {
@@ -25,27 +26,27 @@ func (d postgres) leased(ctx context.Context, q querier, cs []claim) ([]bool, er
 	return holds, err
 }
 
-// parked needs its own statement after take, and thus its own snapshot. A duplicate may have waited
+// Parked needs its own statement after take, and thus its own snapshot. A duplicate may have waited
 // for a claim whose message was then parked, and it must see that row. Only READ COMMITTED gives each
 // statement a new snapshot. For the other levels, see probeParked.
-func (d postgres) parked(ctx context.Context, q querier, cs []claim, own []int64, o driver.Order) ([]parkedState, error) {
-	states := make([]parkedState, len(cs))
+func (t *tx) Parked(ctx context.Context, cs []dialect.Claim, own []int64, o driver.Order) ([]dialect.Parked, error) {
+	states := make([]dialect.Parked, len(cs))
 	var level string
 	query, more := parkedOfKeys, []any(nil)
 	if o.Keep {
 		query, more = parkedOfLanes(o), append(more, idArray(own))
 	}
-	err := d.query(ctx, q, query, cs, func(rows sqlstore.Rows) error {
+	err := t.query(ctx, query, cs, func(rows sqlstore.Rows) error {
 		var i int
-		var p parkedState
-		if err := rows.Scan(&level, new(bool), &i, &p.id, &p.state, &p.held, &p.waiting, &p.bytes); err != nil {
+		var p dialect.Parked
+		if err := rows.Scan(&level, new(bool), &i, &p.ID, &p.State, &p.Held, &p.Waiting, &p.Bytes); err != nil {
 			return err
 		}
 		states[i] = p
 		return nil
 	}, more...)
 	if err == nil && (level == "repeatable read" || level == "serializable") {
-		err = d.probeParked(ctx, q, cs, states)
+		err = t.probeParked(ctx, cs, states)
 	}
 	return states, err
 }
@@ -53,9 +54,9 @@ func (d postgres) parked(ctx context.Context, q querier, cs []claim, own []int64
 const (
 	selectParked   = `select current_setting('transaction_isolation'), ` + pgsql.EndClaim + `, c.i, coalesce(p.id, 0), coalesce(p.state, ''), `
 	withParked     = ` left join @inbox_parked as p on ` + sameParked
-	parkedOfKeys   = selectParked + `false, 0, 0 from ` + postgresRows + withParked
+	parkedOfKeys   = selectParked + `false, 0, 0 from ` + claimRows + withParked
 	inLane         = `from @inbox_parked as h where h.consumer = c.c and h.lane {is-lane decode(c.l, 'hex')} and h.lane <> ''`
-	waitingInLanes = `with c as materialized (select * from ` + postgresRows + `),
+	waitingInLanes = `with c as materialized (select * from ` + claimRows + `),
 		w as materialized (
 			select c.c, c.l, w.n, w.b
 			from (select distinct c.c, c.l from c where c.l is not null and c.q is null) as c
@@ -84,7 +85,7 @@ func parkedOfLanes(o driver.Order) string {
 		held = isHeldOrBlocked
 	}
 	if o.MaxWaiting <= 0 && o.MaxWaitingBytes <= 0 {
-		return selectParked + held + `, 0, 0 from ` + postgresRows + withParked
+		return selectParked + held + `, 0, 0 from ` + claimRows + withParked
 	}
 	return waitingInLanes + selectParked + held + `, coalesce(w.n, 0), coalesce(w.b, 0) from c` + withParked + withWaiting
 }
@@ -106,31 +107,31 @@ func idArray(ids []int64) string {
 // probeParked raises a serialization failure if a claim has a parked row that the transaction's
 // snapshot does not show. It inserts and deletes such rows, because the unique constraint sees all
 // rows.
-func (d postgres) probeParked(ctx context.Context, q querier, cs []claim, states []parkedState) error {
-	var free []claim
+func (t *tx) probeParked(ctx context.Context, cs []dialect.Claim, states []dialect.Parked) error {
+	var free []dialect.Claim
 	for i, p := range states {
-		if p.id == 0 {
+		if p.ID == 0 {
 			free = append(free, cs[i])
 		}
 	}
 	if len(free) == 0 {
 		return nil
 	}
-	err := d.run(ctx, q, `
+	err := t.run(ctx, `
 		insert into @inbox_parked (tenant, consumer, message_key, fingerprint, state, reason)
-		select c.t, c.c, c.k, coalesce(decode(c.f, 'hex'), ''), 'waiting', '' from `+postgresRows+` order by c.i
+		select c.t, c.c, c.k, coalesce(decode(c.f, 'hex'), ''), 'waiting', '' from `+claimRows+` order by c.i
 		on conflict (tenant, consumer, message_key, fingerprint) do nothing`, free, nil)
 	if err != nil {
 		return err
 	}
-	return d.unpark(ctx, q, free)
+	return t.Unpark(ctx, free)
 }
 
-func (d postgres) unpark(ctx context.Context, q querier, cs []claim) error {
-	return d.run(ctx, q, `delete from @inbox_parked as p using `+postgresRows+`
+func (t *tx) Unpark(ctx context.Context, cs []dialect.Claim) error {
+	return t.run(ctx, `delete from @inbox_parked as p using `+claimRows+`
 		where `+sameParked, cs, nil)
 }
 
-func (d postgres) unlease(ctx context.Context, q querier, cs []claim) error {
-	return d.run(ctx, q, `delete from @inbox_parked as p using `+postgresRows+` where p.id = c.q and p.token = c.o`, cs, nil)
+func (t *tx) Unlease(ctx context.Context, cs []dialect.Claim) error {
+	return t.run(ctx, `delete from @inbox_parked as p using `+claimRows+` where p.id = c.q and p.token = c.o`, cs, nil)
 }

@@ -1,0 +1,51 @@
+// Package dialect defines what inboxsql and inboxadmin need to know about a database. Each folder below it
+// implements [Dialect] for one database, and package registry lists them.
+package dialect
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
+	"github.com/ackafter/ackafter/internal/migrate"
+)
+
+// Options are the fields of inboxsql.Config that a dialect interprets.
+type Options struct {
+	Schema    string
+	Isolation sql.IsolationLevel
+}
+
+// OptionError returns the error for a field of Options.
+func OptionError[T any](field string, value T, rule string) error {
+	return fmt.Errorf("config: %s = %v: %s", field, value, rule)
+}
+
+// Dialect is one kind of database. Its methods may be called concurrently.
+type Dialect interface {
+	// SQL expands and replaces the shared statements.
+	SQL() *sqlstore.Dialect
+	// Migrations returns how package migrate treats the database.
+	Migrations() migrate.Dialect
+
+	// Check returns an error if the settings of a connection are unsafe.
+	Check(ctx context.Context, conn Querier) error
+	// Advise implements driver.Advisor. conn is a connection of db.
+	Advise(ctx context.Context, db *sql.DB, conn *sql.Conn, r driver.AdviceRequest) ([]driver.Finding, error)
+
+	// Transact implements sqlstore.DB.Transact. With readOnly it need not be durable, and takes no write lock.
+	Transact(ctx context.Context, db *sql.DB, readOnly bool, fn func(Querier) error) error
+	// Attach returns the handlers' transactions on a session.
+	Attach(s *Session) Tx
+
+	// Explain adds driver.ErrNoSchema to err if the tables are missing.
+	Explain(ctx context.Context, q Querier, err error) error
+	// LockTimedOut reports whether a statement gave up waiting for a lock.
+	LockTimedOut(err error) bool
+	// LostSavepoint reports whether a statement failed because its savepoint does not exist.
+	LostSavepoint(err error) bool
+	// Classify is driver.Store.Classify for an error that the database returned.
+	Classify(err error) driver.Class
+}

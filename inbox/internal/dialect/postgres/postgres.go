@@ -1,0 +1,80 @@
+// Package postgres is the dialect of PostgreSQL. The SQL that inboxpgx needs too is in packages sqlstore and pgsql.
+package postgres
+
+import (
+	"context"
+	"database/sql"
+	"strconv"
+	"strings"
+
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/dialect"
+	"github.com/ackafter/ackafter/inbox/internal/pgsql"
+	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
+	"github.com/ackafter/ackafter/internal/migrate"
+	"github.com/ackafter/ackafter/internal/sqlstate"
+)
+
+type postgres struct {
+	*sqlstore.Dialect
+	schema string
+	level  string // of isolation; empty for the database's default
+	single pgsql.Single
+}
+
+var levels = map[sql.IsolationLevel]string{
+	sql.LevelDefault:        "",
+	sql.LevelReadCommitted:  "read committed",
+	sql.LevelRepeatableRead: "repeatable read",
+	sql.LevelSnapshot:       "repeatable read",
+	sql.LevelSerializable:   "serializable",
+}
+
+// New returns the dialect, or an error that names an invalid option.
+func New(o dialect.Options) (dialect.Dialect, error) {
+	if !sqlstore.Storable(o.Schema) || o.Schema != "" && strings.TrimSpace(o.Schema) == "" {
+		return nil, dialect.OptionError("Schema", strconv.Quote(o.Schema), "must be the name of a schema: UTF-8 without NUL, not blank")
+	}
+	level, ok := levels[o.Isolation]
+	if !ok {
+		return nil, dialect.OptionError("Isolation", o.Isolation, "must be the default, Read Committed, Repeatable Read, Snapshot or Serializable")
+	}
+	d := sqlstore.Postgres(o.Schema)
+	return &postgres{Dialect: d, schema: o.Schema, level: level, single: pgsql.NewSingle(d.Prefix())}, nil
+}
+
+func (d *postgres) SQL() *sqlstore.Dialect { return d.Dialect }
+
+func (d *postgres) Migrations() migrate.Dialect { return migrate.Postgres{Schema: d.schema} }
+
+func (*postgres) Check(context.Context, dialect.Querier) error { return nil }
+
+func (d *postgres) Transact(ctx context.Context, db *sql.DB, readOnly bool, fn func(dialect.Querier) error) error {
+	var first string
+	if !readOnly {
+		first = d.Expand(d.MakeDurable())
+	}
+	return dialect.Transact(ctx, db, &sql.TxOptions{Isolation: sql.LevelReadCommitted}, first, fn)
+}
+
+func (d *postgres) Attach(s *dialect.Session) dialect.Tx { return &tx{postgres: d, Session: s} }
+
+func (*postgres) LostSavepoint(err error) bool {
+	return sqlstore.HasState(err, sqlstore.UndefinedSavepoint, sqlstore.NoActiveTransaction)
+}
+
+func (*postgres) Explain(_ context.Context, _ dialect.Querier, err error) error {
+	return sqlstore.WrapNoSchema(err)
+}
+
+func (*postgres) LockTimedOut(err error) bool { return sqlstore.IsLockTimeout(err) }
+
+func (*postgres) Classify(err error) driver.Class {
+	// database/sql returns the errors of a new connection like those of a statement.
+	const invalidAuthorization, noDatabase = "28", "3D000"
+	state := sqlstate.Of(err)
+	if strings.HasPrefix(state, invalidAuthorization) || state == noDatabase {
+		return driver.ClassUnavailable
+	}
+	return sqlstore.Classify(state)
+}

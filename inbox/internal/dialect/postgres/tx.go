@@ -1,0 +1,127 @@
+package postgres
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/dialect"
+	"github.com/ackafter/ackafter/inbox/internal/pgsql"
+	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
+	"github.com/ackafter/ackafter/internal/sqlstate"
+)
+
+// tx implements dialect.Tx.
+type tx struct {
+	*postgres
+	*dialect.Session
+
+	settings inForce
+	limited  bool   // lock_timeout is BeginOptions.YieldAfter
+	row      []any  // the rowArgs of the last key that was claimed alone
+	text     []byte // a buffer for CommitAndClaim
+}
+
+// checkClientConnection makes the server abort a running statement, and so release the
+// transaction's locks, within a second after the client has closed the socket. Servers on
+// Windows reject the setting.
+const checkClientConnection = `select set_config('client_connection_check_interval', '1s', true)
+	where current_setting('client_connection_check_interval') = '0' and version() !~* 'windows|visual c|msvc|mingw';`
+
+// Begin takes one round trip.
+func (t *tx) Begin(ctx context.Context, o driver.BeginOptions) error {
+	text := "begin"
+	if t.level != "" {
+		text += " isolation level " + t.level
+	}
+	text += ";" + pgsql.Evaluate(pgsql.SaveSession) + ";" + t.limitClaim(o) + script(t.FirstStatements(!t.Single))
+	if t.CannotCancel {
+		text += checkClientConnection
+	}
+	t.settings, t.limited = untouched, false
+	t.Open = true // It may fail half-way.
+	return t.Explain(ctx, nil, t.Exec(ctx, text))
+}
+
+func (t *tx) limitClaim(o driver.BeginOptions) string {
+	return pgsql.LimitClaimText(o.LockTimeout, o.IdleTimeout, t.HasCitus())
+}
+
+// script ends each statement with a semicolon.
+func script(statements []string) string { return strings.Join(append(statements, ""), ";") }
+
+func (t *tx) EndClaim(ctx context.Context) error {
+	_, err := t.Own.ExecContext(ctx, "select "+pgsql.EndClaim)
+	return err
+}
+
+func (t *tx) LimitWaits(ctx context.Context, o driver.BeginOptions) error {
+	return t.Exec(ctx, t.limitClaim(o))
+}
+
+// BeforeRun sets the lock timeout outside the savepoint, so that it outlives a run that fails.
+func (t *tx) BeforeRun(yieldAfter time.Duration) (text string, limited bool) {
+	text = t.settings.useHandler()
+	if !t.limited && yieldAfter > 0 {
+		text += t.LimitLockWaits(yieldAfter) + ";"
+		t.limited = true
+	}
+	return text, t.limited
+}
+
+func (t *tx) BeforeOwn() string { return t.settings.useSession() }
+
+// RolledBack is false, because PostgreSQL refuses further statements by itself.
+func (*tx) RolledBack(context.Context, func(context.Context, string) error, error) bool { return false }
+
+func (t *tx) EndRuns(ctx context.Context) error {
+	if !t.limited {
+		return nil
+	}
+	return t.Exec(ctx, t.LimitLockWaits(sqlstore.CommitLockTimeout))
+}
+
+// Commit takes one round trip.
+func (t *tx) Commit(ctx context.Context) error {
+	if err := ctx.Err(); err != nil {
+		return fmt.Errorf("%w: %w", driver.ErrNotCommitted, err)
+	}
+	if err := t.Exec(ctx, t.beforeCommit("")+"commit"); err != nil {
+		return t.commitError(err)
+	}
+	t.Open = false
+	return nil
+}
+
+// beforeCommit returns the statements that precede COMMIT. more continues the list pgsql.BeforeCommit.
+func (t *tx) beforeCommit(more string) string {
+	text := script(t.LastStatements(sqlstore.Ending{Guarded: !t.Single, OnlyRead: t.settings == untouched, Replicated: true}))
+	if text != "" || t.Sealed {
+		text = t.settings.useSession() + text
+	}
+	text += t.settings.useHandler() + pgsql.Evaluate(pgsql.BeforeCommit+more) + ";"
+	if t.limited {
+		text += script(t.CheckDeferred())
+	}
+	return text
+}
+
+// commitError turns an error of COMMIT or beforeCommit into that of driver.Batch.Commit.
+func (t *tx) commitError(err error) error {
+	verified := !t.Single || t.Sealed || t.IsCitus() // A statement has checked that the transaction is still the claim's.
+	switch state := sqlstate.Of(err); {
+	case verified && (state == pgsql.StateReplaced || state == sqlstore.UndefinedCursor):
+		return fmt.Errorf("%w: %w: %w", driver.ErrNotCommitted, driver.ErrTxEnded, err)
+	case state == "" || leavesUnknown(state) || t.WorkerMayHaveCommitted(err):
+		return fmt.Errorf("%w: %w", driver.ErrCommitUnknown, err)
+	}
+	return fmt.Errorf("%w: %w", driver.ErrNotCommitted, err)
+}
+
+// leavesUnknown reports whether COMMIT may have succeeded despite this SQLSTATE. For example, a backend
+// that is terminated while it waits for a standby has already committed.
+func leavesUnknown(state string) bool {
+	return state == sqlstore.CompletionUnknown || strings.HasPrefix(state, "08") || strings.HasPrefix(state, "57")
+}

@@ -1,0 +1,107 @@
+package dialect
+
+import (
+	"context"
+	"database/sql"
+	"time"
+
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
+)
+
+// Session is a connection that is held for one handler's transaction, or for a chain of them.
+type Session struct {
+	// Own runs the store's statements. It sends Tx.BeforeOwn first.
+	Own Querier
+	// Send runs SQL without arguments. Several statements take one round trip, if the driver allows them.
+	Send func(ctx context.Context, query string) (sql.Result, error)
+
+	Open         bool // a transaction may be open
+	Single       bool // it holds one new message, see SingleTx
+	Sealed       bool // a handler may have changed a setting
+	CannotCancel bool // the driver can interrupt a statement only by closing the connection
+}
+
+// Exec is Send without the result.
+func (s *Session) Exec(ctx context.Context, query string) error {
+	_, err := s.Send(ctx, query)
+	return err
+}
+
+// Tx runs the transactions of a Session, one at a time.
+type Tx interface {
+	Keys
+
+	// Begin begins a transaction, guards it against a handler's COMMIT, and limits the wait for locks.
+	Begin(ctx context.Context, o driver.BeginOptions) error
+	// LimitWaits limits the wait for locks again, for a further statement of the claim.
+	LimitWaits(ctx context.Context, o driver.BeginOptions) error
+	// EndClaim gives the handlers the session's own timeouts.
+	EndClaim(ctx context.Context) error
+
+	// BeforeRun returns the SQL that precedes the savepoint of a handler. yieldAfter is that of
+	// driver.BeginOptions if the transaction holds other work, and else zero. limited reports that it applies.
+	BeforeRun(yieldAfter time.Duration) (text string, limited bool)
+	// BeforeOwn returns the SQL, if any, that has to precede a statement of the store.
+	BeforeOwn() string
+	// RolledBack reports whether the database has ended the transaction because of a statement's error, and
+	// would run further statements outside of it. It may use only exec.
+	RolledBack(ctx context.Context, exec func(context.Context, string) error, cause error) bool
+
+	// EndRuns precedes the store's last writes.
+	EndRuns(ctx context.Context) error
+	// Commit commits. The error wraps driver.ErrNotCommitted or driver.ErrCommitUnknown.
+	Commit(ctx context.Context) error
+}
+
+// Keys reads and writes the rows of claims. Its methods get them in key order, and return results in that order.
+type Keys interface {
+	// Take inserts the keys that do not exist, and reports which.
+	Take(ctx context.Context, cs []Claim) ([]bool, error)
+	// Read returns the stored rows; nil for a key without one.
+	Read(ctx context.Context, cs []Claim) ([]*sqlstore.Row, error)
+	// Leased locks the parked rows that the claims come from, and reports which leases still hold.
+	Leased(ctx context.Context, cs []Claim) ([]bool, error)
+	// Parked returns what the parked table has for the claims' keys and lanes. It includes
+	// EndClaim. The rows in own are the batch's, and do not hold back its other leased rows.
+	Parked(ctx context.Context, cs []Claim, own []int64, o driver.Order) ([]Parked, error)
+
+	// Drop deletes the keys.
+	Drop(ctx context.Context, cs []Claim) error
+	// Save stores results with the keys.
+	Save(ctx context.Context, cs []Claim, results [][]byte) error
+	// Unpark deletes the parked rows with the claims' keys and fingerprints.
+	Unpark(ctx context.Context, cs []Claim) error
+	// Unlease deletes the parked rows that the claims come from.
+	Unlease(ctx context.Context, cs []Claim) error
+}
+
+// SingleTx is a Tx that saves round trips for one new message. Such a transaction has no guard and no savepoint,
+// because it holds no other work to protect.
+type SingleTx interface {
+	// CheckSingle follows the Take of a new key, and includes EndClaim. It returns driver.Entry.Behind. If ok is
+	// false, the store has to read parked rows and horizons as for a batch.
+	CheckSingle(ctx context.Context, c *Claim, o driver.BeginOptions) (behind *driver.Horizon, ok bool, err error)
+	// NeedsSavepoint reports whether the store has to set its savepoint before a handler's query after all.
+	NeedsSavepoint(query string) bool
+	// CommitAndClaim is Commit, and reports whether it has also begun a transaction and inserted the key of c.
+	CommitAndClaim(ctx context.Context, c *Claim, o driver.BeginOptions) (claimed bool, err error)
+}
+
+// Claim is a driver.Claim with its values in their stored form.
+type Claim struct {
+	driver.Claim
+	Stored   sqlstore.Key
+	Entry    int  // its index in the batch's entries
+	ForLease bool // it takes over a claim whose lease has expired
+}
+
+// Parked describes the parked rows that affect a claim.
+type Parked struct {
+	ID    int64 // of the row of its key and fingerprint; 0: there is none
+	State driver.ParkedState
+
+	Held    bool // an earlier message of its lane is there
+	Waiting int  // what waits in the lane, for a claim that is held and has no lease
+	Bytes   int64
+}

@@ -1,0 +1,100 @@
+package sqlstore
+
+import "fmt"
+
+// macros holds the expressions in which databases differ, as PostgreSQL writes them. Syntax.Macros and citusMacros
+// replace some. A template uses a macro as {name} or {name argument}. ARG stands for the argument. Macros nest.
+//
+// PostgreSQL stores times as timestamptz, the others as microseconds since 1970. The arguments of {time} and
+// {interval} are microseconds everywhere.
+var macros = map[string]string{
+	// The database's clock. {now-ceiling} rounds up one that lacks microseconds.
+	"now":         `clock_timestamp()`,
+	"now-ceiling": `{now}`,
+	// The start of the statement. Unlike {now}, PostgreSQL can look it up in an index.
+	"start":     `statement_timestamp()`,
+	"infinity":  `'infinity'::timestamptz`,
+	"-infinity": `'-infinity'::timestamptz`,
+
+	// Conversions from and to microseconds. PostgreSQL multiplies intervals in floating point, so
+	// {time} adds the seconds separately to stay exact for distant years.
+	"interval": `((ARG)::bigint * interval '1 microsecond')`,
+	"time":     `(timestamptz 'epoch' + (ARG)::bigint / 1000000 * interval '1 second' + {interval (ARG)::bigint % 1000000})`,
+	"micros":   `(extract(epoch from ARG) * 1000000)::bigint`,
+	// Converts a time to UTC, or back. Adding an interval in between does not depend on the time zone.
+	"utc": `((ARG) at time zone 'UTC')`,
+
+	"empty":    `''::bytea`,
+	"bytes":    `ARG::bytea`,
+	"json":     `(ARG)::text::jsonb`,
+	"unhex":    `decode(ARG, 'hex')`,
+	"strpos":   `strpos(ARG)`,
+	"greatest": `greatest(ARG)`, // Other databases return NULL if any value is NULL.
+	"least":    `least(ARG)`,
+
+	// Aggregates the rows into the text of a JSON array. ARG are the names and values of each object.
+	"json-objects": `coalesce(json_agg(json_build_object(ARG)), '[]')::text`,
+
+	// Conditions on parked row p, in the form in which the planner matches inbox_parked_due.
+	"no-lane":  `(p.lane = '')`,
+	"has-lane": `(p.lane = '') is false`,
+	// Compares a parked row's lane; use it with "order by lane, id". If most rows are in one lane, PostgreSQL
+	// expects an equality to match any row, and reads them all to find another lane. A range needs the index.
+	"is-lane": `between ARG and ARG`,
+
+	// Row locks on the table ARG.
+	"lock":      `for update of ARG`,
+	"try-lock":  `for update of ARG skip locked`,
+	"try-share": `for key share of ARG skip locked`,
+	// The same for rows of several tenants. Citus takes no lock, so {route} must repeat the condition.
+	"lock-across":     `{lock ARG}`,
+	"try-lock-across": `{try-lock ARG}`,
+	// A further condition that only Citus needs.
+	"route": ``,
+	// On Citus, a text that changes whenever the coordinator starts, recovers from a crash or is replaced.
+	"server-start": `''`,
+	// A table of Citus's coordinator, in a subquery that refers to a sharded one.
+	"unsharded": `ARG`,
+
+	// IN with a subquery that runs exactly once, as LIMIT with SKIP LOCKED requires.
+	"in":     `= any(array(ARG))`,
+	"in-ids": `{in select t.id from {list ARG id bigint} as t}`,
+	// Matches the rows of inbox that "select ... ARG" finds as i. On PostgreSQL it misses a row
+	// that another transaction updates during the statement.
+	"inbox-rows": `ctid {in select i.ctid ARG}`,
+
+	// A statement that makes the rest of the transaction read indexes in order and stop early,
+	// even if the statistics are stale. JIT is off because the disabled plans inflate the costs.
+	"read-by-index": `select set_config('enable_seqscan', 'off', true), set_config('enable_hashjoin', 'off', true),
+  set_config('enable_mergejoin', 'off', true), set_config('enable_bitmapscan', 'off', true),
+  set_config('enable_sort', 'off', true), set_config('jit', 'off', true)`,
+	// The counterpart for databases with hints, after a table's name.
+	"indexed-by": ``,
+
+	// Makes a tenant column compare byte by byte. On Citus it has the collation of the user's tables.
+	"bytewise": `ARG collate "C"`,
+	// The number of the interval that has the time ARG. The intervals begin at $1 and last $2 microseconds.
+	"interval-number": `cast(floor(date_part('epoch', ARG - $1) * 1000000 / cast($2 as bigint)) as bigint)`,
+	// The cheapest GROUP BY of table inbox that includes the consumer.
+	"by-consumer": `consumer`,
+	// A table that includes the started steps. With inbox_steps itself, PostgreSQL estimates a look-up for every
+	// step, and spends most of the time compiling the plan.
+	"started-steps": `(select * from @inbox_steps where status = 'started' offset 0)`,
+	// A statement that makes the server end the transaction if the client stalls, so that its locks are freed.
+	"end-if-idle": `select set_config('idle_in_transaction_session_timeout', '15s', true)`,
+}
+
+var postgresSyntax = Syntax{
+	Name: "postgres", WritesInWith: true, mayDistribute: true,
+	List: func(param string, columns []ListColumn) string {
+		return "(select " + CastElements(columns) + "n from json_array_elements(" + param + "::text::json) with ordinality as e (value, n))"
+	},
+}
+
+// CastElements returns the select list, with a trailing comma, that reads columns from the JSON array "value".
+func CastElements(columns []ListColumn) (list string) {
+	for i, c := range columns {
+		list += fmt.Sprintf("cast(value ->> %d as %s) as %s, ", i, c.Type, c.Name)
+	}
+	return list
+}
