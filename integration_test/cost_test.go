@@ -1,6 +1,7 @@
 package integration_test
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"slices"
@@ -95,7 +96,8 @@ func TestCostOfAMessage(t *testing.T) {
 			t.Parallel()
 			tracer := &costTracer{since: map[*pgx.Conn]cost{}}
 			test.consume(t, pgtest.Schema(t, servers.Postgres(t)).Pool(t, func(c *pgxpool.Config) { c.MaxConns, c.ConnConfig.Tracer = 12, tracer }))
-			slices.SortFunc(tracer.costs, func(a, b cost) int { return a.roundTrips - b.roundTrips })
+			// A connection's first COMMIT takes one more statement, so both counts decide the order.
+			slices.SortFunc(tracer.costs, func(a, b cost) int { return cmp.Or(a.roundTrips-b.roundTrips, a.statements-b.statements) })
 			if got := tracer.costs[messages/2]; got != test.want {
 				t.Errorf("a message costs %+v, want %+v", got, test.want)
 			}
