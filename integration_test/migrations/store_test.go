@@ -127,12 +127,12 @@ func TestMigrateContinuesAndKeepsRows(t *testing.T) {
 func TestFailedMigrationLeavesNothing(t *testing.T) {
 	t.Parallel()
 	onEveryStore(t, func(t *testing.T, d target) {
-		execAll(t, d.db, []byte("create table inbox_steps (mine integer)"))
+		execAll(t, d.db, []byte("create table inbox_actions (mine integer)")) // Migration 10 creates it.
 		s := d.instance()
-		if err := s.Migrate(t.Context()); err == nil || !slices.Equal(d.tables(t, d.db), []string{"inbox_steps"}) {
+		if err := s.Migrate(t.Context()); err == nil || !slices.Equal(d.tables(t, d.db), []string{"inbox_actions"}) {
 			t.Fatalf("%v, tables %q", err, d.tables(t, d.db))
 		}
-		execAll(t, d.db, []byte("drop table inbox_steps"))
+		execAll(t, d.db, []byte("drop table inbox_actions"))
 		if err := s.Migrate(t.Context()); err != nil {
 			t.Errorf("on the same connection: %v", err)
 		}

@@ -105,14 +105,15 @@ func (d Database) findTarget(ctx context.Context, table string) (target layout, 
 }
 
 func checkCluster(ctx context.Context, c Conn) error {
-	var installed, coordinator, registered bool
-	if err := c.Scan(ctx, `select exists (select from pg_extension where extname = 'citus')`, &installed); err != nil {
+	installed, err := hasCitus(ctx, c)
+	if err != nil {
 		return err
 	}
 	if !installed {
 		return errors.New("this database does not have the extension citus")
 	}
-	err := c.Scan(ctx, `select (select groupid = 0 from pg_dist_local_group), exists (select from pg_dist_node where groupid = 0)`, &coordinator, &registered)
+	var coordinator, registered bool
+	err = c.Scan(ctx, `select (select groupid = 0 from pg_dist_local_group), exists (select from pg_dist_node where groupid = 0)`, &coordinator, &registered)
 	switch {
 	case err != nil:
 		return err
@@ -214,8 +215,7 @@ end $$`
 
 // distributeLikeInbox distributes a table that a migration has just created, if table inbox is distributed.
 func distributeLikeInbox(ctx context.Context, c Conn, table string) error {
-	var citus bool
-	if err := c.Scan(ctx, `select exists (select from pg_extension where extname = 'citus')`, &citus); err != nil || !citus {
+	if citus, err := hasCitus(ctx, c); err != nil || !citus {
 		return err
 	}
 	target, err := readLayout(ctx, c, "inbox")

@@ -1,7 +1,7 @@
 // Package migrate runs the migrations for both stores and the command.
 //
-// Each migration is one transaction that takes a lock, reads the version from inbox_schema and runs
-// the next file. So any number of processes may migrate at once, also through a transaction-mode
+// Each transaction takes a lock, reads the version from inbox_schema and runs the files that come
+// next. So any number of processes may migrate at once, also through a transaction-mode
 // pooler, and can continue what another tool has begun.
 package migrate
 
@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"strings"
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
@@ -43,8 +44,8 @@ type Dialect interface {
 	busy(err error) bool
 	// countSchemaTables returns a query that counts the tables named inbox_schema.
 	countSchemaTables() string
-	// split returns the parts of a script that Conn.Exec gets one by one.
-	split(script string) []string
+	// exec runs the statements of a script.
+	exec(ctx context.Context, c Conn, script string) error
 	// up calls run, which runs the file of a version, and adds what the file cannot do.
 	up(ctx context.Context, c Conn, version int, run func() error) error
 	// gooseColumns defines migrations.GooseTable.
@@ -76,17 +77,29 @@ func (d Database) Up(ctx context.Context) (from int, err error) {
 			if have, err = d.version(ctx, c); err != nil || have.Applied >= migrations.Version {
 				return err
 			}
-			have.Applied++
-			if err := d.Dialect.up(ctx, c, have.Applied, func() error { return d.run(ctx, c, have.Applied, "up") }); err != nil {
-				return err
-			}
-			return d.record(ctx, c, have.Applied)
+			have.Applied, err = d.advance(ctx, c, have.Applied)
+			return err
 		})
 	}
 	if err != nil {
 		return from, err
 	}
 	return from, have.Require(migrations.MinVersion)
+}
+
+// advance runs the file after version from, and returns the new version. Without tables, it runs all files:
+// that blocks no consumer, and the process competes once for the lock, which all schemas share.
+func (d Database) advance(ctx context.Context, c Conn, from int) (to int, err error) {
+	to = from + 1
+	if from == 0 {
+		to = migrations.Version
+	}
+	for v := from + 1; v <= to; v++ {
+		if err := d.Dialect.up(ctx, c, v, func() error { return d.run(ctx, c, v, "up") }); err != nil {
+			return from, err
+		}
+	}
+	return to, d.record(ctx, c, to)
 }
 
 // Ensure is Up for the start of a service. If the role may not run a migration, it is enough that this
@@ -203,7 +216,7 @@ func (d Database) run(ctx context.Context, c Conn, version int, direction string
 	}
 	text, err := fs.ReadFile(files, names[0])
 	if err == nil {
-		err = d.execScript(ctx, c, string(text))
+		err = d.Dialect.exec(ctx, c, string(text))
 	}
 	if err != nil {
 		return fmt.Errorf("run %s: %w", names[0], err)
@@ -211,8 +224,9 @@ func (d Database) run(ctx context.Context, c Conn, version int, direction string
 	return nil
 }
 
-func (d Database) execScript(ctx context.Context, c Conn, script string) error {
-	for _, statement := range d.Dialect.split(script) {
+// execEach sends each statement of script by itself.
+func execEach(ctx context.Context, c Conn, script string) error {
+	for _, statement := range statements(script) {
 		if err := c.Exec(ctx, statement); err != nil {
 			return err
 		}
@@ -223,12 +237,15 @@ func (d Database) execScript(ctx context.Context, c Conn, script string) error {
 // record makes goose's table list the versions up to version, so that goose can continue from there.
 func (d Database) record(ctx context.Context, c Conn, version int) error {
 	const table = migrations.GooseTable
-	script := fmt.Sprintf("create table if not exists %[1]s (%[2]s); delete from %[1]s where version_id > %[3]d", table, d.Dialect.gooseColumns(), version)
-	for v := 0; v <= version; v++ {
-		script += fmt.Sprintf("; insert into %[1]s (version_id, is_applied) select %[2]d, true "+
-			"where not exists (select 1 from %[1]s where version_id = %[2]d)", table, v)
+	versions := []string{"select 0 as v"}
+	for v := 1; v <= version; v++ {
+		versions = append(versions, fmt.Sprint("select ", v))
 	}
-	if err := d.execScript(ctx, c, script); err != nil {
+	script := fmt.Sprintf(`create table if not exists %[1]s (%[2]s);
+delete from %[1]s where version_id > %[3]d;
+insert into %[1]s (version_id, is_applied) select v, true from (%[4]s) x where v not in (select version_id from %[1]s) order by v`,
+		table, d.Dialect.gooseColumns(), version, strings.Join(versions, " union all "))
+	if err := d.Dialect.exec(ctx, c, script); err != nil {
 		return fmt.Errorf("write table %s: %w", table, err)
 	}
 	return nil

@@ -65,10 +65,27 @@ func (Postgres) countSchemaTables() string {
 	return "select count(*) from pg_class where relname = 'inbox_schema' and pg_table_is_visible(oid)"
 }
 
-func (Postgres) split(script string) []string { return statements(script) }
+// exec splits the script only for Citus, because each round trip prolongs the migration's locks.
+func (Postgres) exec(ctx context.Context, c Conn, script string) error {
+	switch citus, err := hasCitus(ctx, c); {
+	case err != nil:
+		return err
+	case citus:
+		return execEach(ctx, c, script)
+	}
+	return c.Exec(ctx, script)
+}
+
+func hasCitus(ctx context.Context, c Conn) (installed bool, err error) {
+	err = c.Scan(ctx, `select exists (select from pg_extension where extname = 'citus')`, &installed)
+	return installed, err
+}
 
 func (d Postgres) up(ctx context.Context, c Conn, version int, run func() error) error {
-	err := d.createSchema(ctx, c)
+	var err error
+	if version == 1 {
+		err = d.createSchema(ctx, c)
+	}
 	if err == nil {
 		err = run()
 	}

@@ -27,7 +27,7 @@ func (SQLite) countSchemaTables() string {
 	return "select count(*) from sqlite_master where type = 'table' and name = 'inbox_schema'"
 }
 
-func (SQLite) split(script string) []string { return []string{script} }
+func (SQLite) exec(ctx context.Context, c Conn, script string) error { return c.Exec(ctx, script) }
 
 func (SQLite) up(_ context.Context, _ Conn, _ int, run func() error) error { return run() }
 
