@@ -105,6 +105,11 @@ var licenses = []license{
 		why:     "the PostgreSQL driver and what it needs; inboxsql leaves the driver to the user",
 	},
 	{
+		foreign: []string{"github.com/go-sql-driver/mysql", "filippo.io/edwards25519"},
+		to:      testHarnesses,
+		why:     "the MySQL driver and what it needs; inboxsql leaves the driver to the user",
+	},
+	{
 		foreign: []string{"go.opentelemetry.io/otel/sdk", "go.opentelemetry.io/otel/exporters"},
 		to:      unbound,
 		why:     "what becomes of metrics and spans is the program's choice",
@@ -134,7 +139,7 @@ var unbound = []string{"cmd/...", "examples/..."}
 var testKits = append([]string{"broker/brokertest/...", "inbox/inboxtest/...", "inbox/driver/drivertest", "internal/testutil/kafkatest"}, testHarnesses...)
 
 // testHarnesses are packages that only tests of this module import.
-var testHarnesses = []string{"internal/testutil/cutproxy", "internal/testutil/parkrace", "internal/testutil/patient", "internal/testutil/pgtest", "internal/testutil/testenv", "internal/testutil/pgxharness", "internal/testutil/windowcases"}
+var testHarnesses = []string{"internal/testutil/cutproxy", "internal/testutil/mysqltest", "internal/testutil/parkrace", "internal/testutil/patient", "internal/testutil/pgtest", "internal/testutil/testenv", "internal/testutil/pgxharness", "internal/testutil/windowcases"}
 
 // mustExist are packages without which the boundaries above guard nothing.
 var mustExist = []string{"broker", "broker/memory", "broker/brokertest", "keyfunc", "inbox", "inbox/driver", "inbox/inboxpgx", "inbox/inboxsql", "inbox/inboxtest", "inbox/inboxadmin", "inbox/inboxotel", "outbox", "pipeline", "idempotency", "kafka", "rabbitmq", "sqs", "internal/retry", "internal/adapter", "internal/keylock", "webhook", "migrations"}

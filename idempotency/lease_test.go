@@ -42,7 +42,7 @@ func TestLeaseTakenOver(t *testing.T) {
 					if writes {
 						tx, err := keys.Tx(r.Context())
 						if err == nil {
-							_, err = tx.ExecContext(r.Context(), "insert into charges (body) values ($1)", fmt.Sprint(n))
+							_, err = tx.ExecContext(r.Context(), insertCharge(t), fmt.Sprint(n))
 						}
 						if err != nil {
 							http.Error(w, err.Error(), http.StatusServiceUnavailable)

@@ -24,6 +24,7 @@ import (
 	"github.com/ackafter/ackafter/idempotency"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/internal/testutil/pgtest"
+	"github.com/ackafter/ackafter/internal/testutil/testenv"
 )
 
 func TestOnce(t *testing.T) {
@@ -726,4 +727,12 @@ func TestPurge(t *testing.T) {
 func TestCitus(t *testing.T) {
 	t.Parallel()
 	pgtest.RunOnCitus(t, TestOnce, TestConflict, TestScope, TestHandlerPanics, TestLeaseTakenOver, TestLeaseGivenUp)
+}
+
+func TestMySQL(t *testing.T) {
+	t.Parallel()
+	testenv.RunAgain(t, TestOnce, TestConflict, TestScope, TestHandlerPanics, TestLeaseTakenOver, TestLeaseGivenUp, TestInFlightStatus, TestNaturalKey)
+	if testenv.Full() {
+		testenv.RunAgain(t, TestKeys, TestWhatIsStored, TestReplayIsEqual, TestHandlerAndTransaction, TestHandlerTimeout, TestClientGone, TestWindow, TestPurge)
+	}
 }

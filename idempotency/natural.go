@@ -18,7 +18,7 @@ import (
 //		return
 //	}
 //
-// It recognizes the errors of pgx, lib/pq, bun's pgdriver and modernc.org/sqlite.
+// It recognizes the errors of pgx, lib/pq, bun's pgdriver, go-sql-driver/mysql and modernc.org/sqlite.
 func NaturalKey(w http.ResponseWriter, err error, location string) bool {
 	if !isUniqueViolation(err) {
 		return false
@@ -38,7 +38,7 @@ func isUniqueViolation(err error) bool {
 		sqliteUnique     = 2067
 		sqlitePrimaryKey = 1555
 	)
-	if state := sqlstate.Of(err); state != "" {
+	if state := sqlstate.Equivalent(err); state != "" {
 		return state == postgres
 	}
 	var code interface{ Code() int }

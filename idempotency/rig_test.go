@@ -22,6 +22,7 @@ import (
 
 	"github.com/ackafter/ackafter/idempotency"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
+	"github.com/ackafter/ackafter/internal/testutil/mysqltest"
 	"github.com/ackafter/ackafter/internal/testutil/pgtest"
 	"github.com/ackafter/ackafter/migrations"
 )
@@ -68,13 +69,16 @@ func (l *logged) String() string {
 	return l.b.String()
 }
 
-// openTables returns a database with the inbox tables: SQLite, except in TestCitus.
+// openTables returns a database with the inbox tables: SQLite, except in TestCitus and TestMySQL.
 func openTables(t *testing.T) *sql.DB {
 	t.Helper()
 	if strings.HasPrefix(t.Name(), "TestCitus") {
 		db := stdlib.OpenDBFromPool(pgtest.Schema(t, pgtest.Server(t)).Pool(t, nil))
 		t.Cleanup(func() { _ = db.Close() })
 		return db
+	}
+	if onMySQL(t) {
+		return mysqltest.Open(t, mysqltest.Migrated(t, mysqltest.Server(t)))
 	}
 	db, err := sql.Open("sqlite", inboxsql.SQLiteDSN(filepath.Join(t.TempDir(), "shop.db")))
 	if err != nil {
@@ -91,10 +95,19 @@ func openTables(t *testing.T) *sql.DB {
 	return db
 }
 
+func onMySQL(t *testing.T) bool { return strings.HasPrefix(t.Name(), "TestMySQL") }
+
+func insertCharge(t *testing.T) string {
+	if onMySQL(t) {
+		return "insert into charges (body) values (?)"
+	}
+	return "insert into charges (body) values ($1)"
+}
+
 func openStore(t *testing.T) (*sql.DB, *inboxsql.Store) {
 	t.Helper()
 	db := openTables(t)
-	if _, err := db.ExecContext(t.Context(), "create table charges (body text, number text unique)"); err != nil {
+	if _, err := db.ExecContext(t.Context(), "create table charges (body text, number varchar(100) unique)"); err != nil {
 		t.Fatal(err)
 	}
 	store, err := inboxsql.New(db)
@@ -146,7 +159,7 @@ func (s *shop) charge(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
 	}
-	if _, err := tx.ExecContext(r.Context(), "insert into charges (body) values ($1)", string(body[:min(len(body), 100)])); err != nil {
+	if _, err := tx.ExecContext(r.Context(), insertCharge(s.t), string(body[:min(len(body), 100)])); err != nil {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
 	}

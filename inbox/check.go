@@ -102,6 +102,7 @@ func (c *Consumer[Tx]) advise(ctx context.Context, starting bool) ([]Finding, er
 var explaining = []string{
 	"privileges", "pooler_prepared", "pooler_statement", "server_version",
 	"in_memory", "journal_mode", "synchronous", "foreign_keys", "query_only",
+	"table_definition", "binlog_format", "unique_checks",
 }
 
 // WithStoreError adds a finding for err, an error of Store.Check, to those of a driver.Advisor.

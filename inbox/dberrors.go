@@ -38,7 +38,7 @@ func (r *rejections) lasting(err error) bool {
 // misconfigured reports whether a working server rejects the login, the TLS settings, the
 // database's name or the inbox's SQL.
 func misconfigured(err error) bool {
-	switch sqlstate.Of(err) {
+	switch sqlstate.Equivalent(err) {
 	case "28000", "28P01", "3D000", "42501": // login refused, no such database, no privilege
 		return true
 	case "08P01": // PgBouncer uses this code for outages too, and does not translate its texts.
@@ -59,26 +59,27 @@ func misconfigured(err error) bool {
 // gives the cause.
 func tlsMismatch(err error) bool {
 	return errors.As(err, new(x509.UnknownAuthorityError)) || errors.As(err, new(x509.HostnameError)) ||
-		strings.HasSuffix(err.Error(), "server refused TLS connection") || strings.HasSuffix(err.Error(), "SSL is not enabled on the server")
+		strings.HasSuffix(err.Error(), "server refused TLS connection") || strings.HasSuffix(err.Error(), "SSL is not enabled on the server") ||
+		strings.HasSuffix(err.Error(), "server does not support TLS")
 }
 
 // unsupported reports whether the server lacks a feature, syntax, function or setting.
 func unsupported(err error) bool {
-	return slices.Contains([]string{"0A000", "42601", "42883", "42704"}, sqlstate.Of(err))
+	return slices.Contains([]string{"0A000", "42601", "42883", "42704"}, sqlstate.Equivalent(err))
 }
 
 // rejectsStatement reports whether the database rejects the inbox's own SQL, as when a privilege or
 // a column is missing. No message can cause that.
 func rejectsStatement(err error) bool {
 	const syntaxOrAccess = "42"
-	return strings.HasPrefix(sqlstate.Of(err), syntaxOrAccess) || unsupported(err)
+	return strings.HasPrefix(sqlstate.Equivalent(err), syntaxOrAccess) || unsupported(err)
 }
 
 // exhausted reports whether the database says that it is out of disk, memory or connections.
 func exhausted(err error) bool {
 	const noMemory, inputOutput, full = 7, 10, 13
 	code := sqliteCode(err)
-	return slices.Contains([]string{"53000", "53100", "53200", "53300"}, sqlstate.Of(err)) || code == noMemory || code == inputOutput || code == full
+	return slices.Contains([]string{"53000", "53100", "53200", "53300"}, sqlstate.Equivalent(err)) || code == noMemory || code == inputOutput || code == full
 }
 
 // sqliteCode returns the primary result code of an SQLite error, or 0 for another error.

@@ -15,7 +15,7 @@ import (
 // handlerFailed handles a run that returned an error. rollbackErr is the error of rolling it back.
 func (tx *transaction[Tx]) handlerFailed(ctx context.Context, group []*task, run handlerRun, rollbackErr error) error {
 	switch {
-	case tx.c.isDatabaseError(run.err):
+	case tx.c.isDatabaseError(run.err) && !errors.Is(rollbackErr, ErrTxEnded):
 		return &txError{stage: stageHandler, err: run.err}
 	case rollbackErr != nil:
 		return tx.broken(group, run, rollbackErr)
@@ -45,7 +45,7 @@ func (c *Consumer[Tx]) isDatabaseError(err error) bool {
 	case driver.ClassContention:
 		return true
 	case driver.ClassUnavailable:
-		return sqliteCode(err) != 0 || sqlstate.Of(err) != ""
+		return sqliteCode(err) != 0 || sqlstate.Equivalent(err) != ""
 	}
 	return false
 }

@@ -16,9 +16,9 @@ const (
 	downEnding = ".down.sql"
 )
 
-// Goose converts files, which is [Postgres] or [SQLite], to goose's format: one file per version
+// Goose converts files, which is [Postgres], [MySQL] or [SQLite], to goose's format: one file per version
 // (0001_inbox.sql) with an Up and a Down part. goose runs each part as a single statement, so nothing
-// is split at semicolons.
+// is split at semicolons. MySQL's parts are split, because its driver takes one statement at a time.
 //
 // The result is generated on demand, is read-only, and may be used concurrently. If files is not from
 // this package and is invalid, opening a file or listing the folder returns the error.
@@ -96,7 +96,14 @@ func (g gooseFS) content(name string) ([]byte, error) {
 	return b.Bytes(), nil
 }
 
+// oneByOne marks a file whose statements have to be sent separately.
+const oneByOne = "-- Each statement commits by itself"
+
 func writePart(b *bytes.Buffer, name string, sql []byte) {
+	if bytes.Contains(sql, []byte(oneByOne)) {
+		b.WriteString("-- +goose " + name + "\n" + string(sql))
+		return
+	}
 	b.WriteString("-- +goose " + name + "\n-- +goose StatementBegin\n")
 	b.Write(bytes.TrimRight(sql, "\r\n"))
 	// The end marker has to be a line of its own.

@@ -61,13 +61,20 @@ var postgres embed.FS
 //go:embed sqlite/*.sql
 var sqlite embed.FS
 
+//go:embed mysql/*.sql
+var mysql embed.FS
+
+// MySQL returns the up and down files for MySQL and MariaDB. They begin at version 10. golang-migrate and
+// [Script] need multiStatements=true in the DSN.
+func MySQL() fs.FS { return sub(mysql, "mysql") }
+
 // Postgres returns the up and down files for PostgreSQL.
 func Postgres() fs.FS { return sub(postgres, "postgres") }
 
 // SQLite returns the up and down files for SQLite.
 func SQLite() fs.FS { return sub(sqlite, "sqlite") }
 
-// Script concatenates the up files of [Postgres] or [SQLite], in order. The script creates the tables
+// Script concatenates the up files of [Postgres], [MySQL] or [SQLite], in order. The script creates the tables
 // in a database that has none, as in a test; it does not upgrade existing tables. The error comes from
 // reading files.
 func Script(files fs.FS) (string, error) {

@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -19,6 +20,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
+	"github.com/ackafter/ackafter/internal/testutil/mysqltest"
 	"github.com/ackafter/ackafter/internal/testutil/pgtest"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/outbox"
@@ -136,6 +138,13 @@ func onPostgres(t *testing.T, test func(t *testing.T, r *rig)) {
 
 func onEveryStore(t *testing.T, test func(t *testing.T, r *rig)) {
 	onPostgres(t, test)
+	if strings.HasPrefix(t.Name(), "TestCitus") {
+		return
+	}
+	t.Run("mysql", func(t *testing.T) {
+		t.Parallel()
+		test(t, sqlRig(t, mysqltest.Open(t, mysqltest.Empty(t, mysqltest.Server(t))+"?multiStatements=true")))
+	})
 	t.Run("sqlite", func(t *testing.T) {
 		t.Parallel()
 		test(t, sqlRig(t, openSQLite(t)))

@@ -57,7 +57,7 @@ func (r *rig) overdue() (tables []string) {
 func (r *rig) age(table string) {
 	r.t.Helper()
 	earlier := `(created_at at time zone 'UTC' - interval '75 s') at time zone 'UTC'` // Citus needs an immutable expression.
-	if strings.HasSuffix(r.t.Name(), "sqlite") {
+	if strings.HasSuffix(r.t.Name(), "sqlite") || strings.HasSuffix(r.t.Name(), "mysql") {
 		earlier = `created_at - 75000000`
 	}
 	r.exec(`update ` + table + ` set created_at = ` + earlier)

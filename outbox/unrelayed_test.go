@@ -75,11 +75,7 @@ func TestAnOldMessageIsAFinding(t *testing.T) {
 			t.Error("a finding for an empty outbox")
 		}
 		r.newBox(nil).add(order("A", "1"))
-		if strings.HasSuffix(t.Name(), "sqlite") {
-			r.exec(`update inbox_outbox set created_at = created_at - 75000000`)
-		} else {
-			r.exec(`update inbox_outbox set created_at = created_at - interval '75 s'`)
-		}
+		r.age("inbox_outbox")
 		if !found() {
 			t.Error("no finding")
 		}

@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"log/slog"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -17,9 +18,9 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
+	"github.com/ackafter/ackafter/internal/testutil/mysqltest"
 	"github.com/ackafter/ackafter/internal/testutil/pgtest"
 	"github.com/ackafter/ackafter/keyfunc"
-	"github.com/ackafter/ackafter/migrations"
 	"github.com/ackafter/ackafter/pipeline"
 
 	"github.com/ackafter/ackafter/inbox/driver"
@@ -37,22 +38,37 @@ type rig[Tx any] struct {
 }
 
 // everywhere runs a test on each kind of database.
-func everywhere(t *testing.T, onSQLite func(r *rig[*sql.Tx]), onPostgres func(r *rig[pgx.Tx])) {
+func everywhere(t *testing.T, onSQL func(r *rig[*sql.Tx]), onPostgres func(r *rig[pgx.Tx])) {
 	t.Helper()
-	t.Run("sqlite", func(t *testing.T) {
-		t.Parallel()
-		db := open(t, "sqlite", inboxsql.SQLiteDSN(filepath.Join(t.TempDir(), "inbox.db")))
-		store, err := inboxsql.New(db)
-		if err != nil {
-			t.Fatal(err)
+	for name, open := range map[string]func(*testing.T) *sql.DB{
+		"sqlite": func(t *testing.T) *sql.DB {
+			return open(t, "sqlite", inboxsql.SQLiteDSN(filepath.Join(t.TempDir(), "inbox.db")))
+		},
+		"mysql": func(t *testing.T) *sql.DB {
+			return mysqltest.Open(t, mysqltest.Empty(t, mysqltest.Server(t))+"?multiStatements=true")
+		},
+	} {
+		if strings.HasPrefix(t.Name(), "TestCitus") {
+			break
 		}
-		r := &rig[*sql.Tx]{T: t, store: store, db: db, exec: func(ctx context.Context, tx *sql.Tx, sql string) error {
-			_, err := tx.ExecContext(ctx, sql)
-			return err
-		}}
-		r.migrate(migrations.Script(migrations.SQLite()))
-		onSQLite(r)
-	})
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			db := open(t)
+			store, err := inboxsql.New(db)
+			if err == nil {
+				err = store.Migrate(t.Context())
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+			r := &rig[*sql.Tx]{T: t, store: store, db: db, exec: func(ctx context.Context, tx *sql.Tx, sql string) error {
+				_, err := tx.ExecContext(ctx, sql)
+				return err
+			}}
+			r.outside(createEffects)
+			onSQL(r)
+		})
+	}
 	t.Run("postgres", func(t *testing.T) {
 		t.Parallel()
 		address := pgtest.Schema(t, pgtest.Server(t)).Address(t)
@@ -91,15 +107,6 @@ func schema(t *testing.T) string {
 }
 
 const createEffects = "create table effects (name text not null)"
-
-func (r *rig[Tx]) migrate(script string, err error) {
-	r.Helper()
-	if err != nil {
-		r.Fatal(err)
-	}
-	r.outside(script)
-	r.outside(createEffects)
-}
 
 func (r *rig[Tx]) outside(query string) {
 	r.Helper()

@@ -17,7 +17,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	_ "github.com/go-sql-driver/mysql"
 	_ "github.com/jackc/pgx/v5/stdlib"
 	"github.com/uptrace/bun/driver/pgdriver"
 	"golang.org/x/sync/errgroup"
@@ -27,7 +26,6 @@ import (
 	"github.com/ackafter/ackafter/idempotency"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/inbox/inboxsql"
 	"github.com/ackafter/ackafter/internal/testutil/pgtest"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/keyfunc"
@@ -58,17 +56,6 @@ func execInTx(ctx context.Context, tx *sql.Tx, query string) error {
 func executing(query string) orderHandler[*sql.Tx] {
 	return func(ctx context.Context, tx *sql.Tx, _ *inbox.Message, _ Order) error {
 		return execInTx(ctx, tx, query)
-	}
-}
-
-func TestMySQLIsNotSupported(t *testing.T) {
-	t.Parallel()
-	db := openDB(t, "mysql", "app@unix("+t.TempDir()+"/none.sock)/shop")
-	for _, dialect := range []inboxsql.Dialect{"", inboxsql.PostgreSQL, "mysql"} {
-		_, err := inboxsql.NewWithConfig(db, &inboxsql.Config{Dialect: dialect})
-		if !errors.Is(err, errors.ErrUnsupported) || !strings.Contains(err.Error(), "MySQL and MariaDB are not supported") {
-			t.Errorf("Dialect %q: %v", dialect, err)
-		}
 	}
 }
 

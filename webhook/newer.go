@@ -10,7 +10,8 @@ import (
 //
 // id is a column with a unique index, changed is the column for the event's time, and columns are the
 // others. The statement takes their values in this order, from $1. It works on PostgreSQL and on
-// SQLite 3.38 or later. The names are not quoted, so they must never come from user input.
+// SQLite 3.38 or later; for MySQL see docs/mysql.md.
+// The names are not quoted, so they must never come from user input.
 //
 // The statement fails with an error that contains "the event time is missing" if the time is NULL or a
 // placeholder: an empty string, a number that is not positive, a time up to 1970-01-01 such as the zero

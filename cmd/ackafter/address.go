@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/go-sql-driver/mysql"
+
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
@@ -25,8 +27,12 @@ type dialect struct {
 
 var (
 	dialectPostgres = &dialect{"postgres", func(schema string) migrate.Dialect { return migrate.Postgres{Schema: schema} }, (*program).openPostgres}
+	dialectMySQL    = &dialect{"mysql", func(string) migrate.Dialect { return migrate.MySQL{} }, (*program).openMySQL}
 	dialectSQLite   = &dialect{"sqlite", func(string) migrate.Dialect { return migrate.SQLite{} }, (*program).openSQLite}
 )
+
+// maxConnections limits the pool of a command.
+const maxConnections = 4
 
 // address is a parsed database URL.
 type address struct {
@@ -41,6 +47,8 @@ type address struct {
 	// postgres is set for PostgreSQL only.
 	postgres *pgxpool.Config
 
+	// mysql is set for MySQL and MariaDB only.
+	mysql *mysql.Config
 	// path is the SQLite file, and source is the DSN for its driver.
 	path   string
 	source string
@@ -72,10 +80,15 @@ func parseAddress(raw, schema string) (*address, error) {
 		// sqlite:///var/x.db and sqlite://x.db are common too.
 		return sqliteAddress(strings.TrimPrefix(rest, "//"), "")
 	case "mysql", "mariadb":
-		return nil, usagef("MySQL and MariaDB are not supported: the database URL must begin with postgres://, sqlite: or file:")
+		if strings.HasPrefix(rest, "//") {
+			return parseMySQL(raw, schema)
+		}
+	}
+	if mysqlDSN.MatchString(raw) {
+		return parseMySQL(raw, schema)
 	}
 	// The error does not quote the URL, which may be a fragment that starts with the password.
-	return nil, usagef("the database URL must begin with postgres://, sqlite: or file:")
+	return nil, usagef("the database URL must begin with postgres://, mysql://, sqlite: or file:")
 }
 
 // sqliteSettings configure the command's own connections. The checks of package inboxsql require them,
@@ -141,7 +154,7 @@ func parsePostgres(raw, schema string) (*address, error) {
 		// This mode works behind a pooler, and a command gains little from prepared statements.
 		c.DefaultQueryExecMode = pgx.QueryExecModeExec
 	}
-	config.MinConns, config.MinIdleConns, config.MaxConns = 0, 0, 4
+	config.MinConns, config.MinIdleConns, config.MaxConns = 0, 0, maxConnections
 	label := fmt.Sprintf("PostgreSQL database %q at %s:%d", c.Database, c.Host, c.Port)
 	if schema != "" {
 		label += fmt.Sprintf(", schema %q", schema)

@@ -72,13 +72,16 @@ func TestParseAddressQueryMode(t *testing.T) {
 func TestParseAddressErrors(t *testing.T) {
 	t.Parallel()
 	for url, want := range map[string]string{
-		"mysql://app:hunter2@db/shop":                              "MySQL and MariaDB are not supported",
-		"mariadb://app:hunter2@db/shop":                            "MySQL and MariaDB are not supported",
-		"hunter2":                                                  "must begin with postgres://, sqlite: or file:",
+		"mysql://app:hunter2@db":                   "names no database",
+		"mysql://app:12/hunter2@db/shop":           "percent-encoded",
+		"mysql://app:12#hunter2@db/shop":           "percent-encoded",
+		"app:x/hunter2@tcp(db)":                    "must begin with",
+		"app:hunter2@tcp(db)/shop?timeout=hunter2": "options of go-sql-driver/mysql",
+		"hunter2":                                                  "must begin with postgres://, mysql://, sqlite: or file:",
 		"host=db password=hunter2 port=x":                          "name=value pairs",
 		"host=db password=a hunter2 user=app":                      "name=value pairs",
-		"app:hunter2@db/shop":                                      "must begin with postgres://, sqlite: or file:",
-		"postgres:hunter2":                                         "must begin with postgres://, sqlite: or file:",
+		"app:hunter2@db/shop":                                      "must begin with postgres://, mysql://, sqlite: or file:",
+		"postgres:hunter2":                                         "must begin with postgres://, mysql://, sqlite: or file:",
 		"postgres://app:hunter2@db:99999/shop":                     "invalid port",
 		"postgres://app:hunter2@db/shop?sslmode=bogus":             "sslmode is invalid",
 		"postgres://app:hunter2@db/shop?pool_max_conns=x":          "pool_max_conns",
@@ -116,5 +119,17 @@ func TestParseAddressErrors(t *testing.T) {
 	}
 	if _, err := parseAddress("postgres://db/shop", "a\x00b"); err == nil || !strings.Contains(err.Error(), "--schema must not contain a NUL") {
 		t.Errorf("--schema with NUL: %v", err)
+	}
+}
+
+func TestMySQLAddress(t *testing.T) {
+	t.Parallel()
+	for _, raw := range []string{
+		"mysql://app:p%40%2Fw@db/shop", "MariaDB://app:p%40%2Fw@db:3306/shop?loc=Asia/Tokyo", "app:p@/w@tcp(db)/shop?parseTime=true", "mysql://app:p@/w@tcp(db:3306)/shop",
+	} {
+		a, err := parseAddress(raw, "")
+		if err != nil || a.label != `MySQL database "shop" at db:3306` || a.mysql.User != "app" || a.mysql.Passwd != "p@/w" {
+			t.Errorf("%s: %+v, %v", raw, a, err)
+		}
 	}
 }

@@ -25,7 +25,7 @@ func (term *terminal) ids(args ...string) (all []int64) {
 
 func TestDeadListFilters(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		shop(t, term)
 		for line, want := range map[string][]int64{
 			"":                 {11, 12, 14, 15, 16, 17, 18, 31, 32, 33},
@@ -72,7 +72,7 @@ func TestDeadListFilters(t *testing.T) {
 // The commands change what they say they change, and nothing else.
 func TestRetryAndDiscard(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		shop(t, term)
 		term.run("dead", "retry", "--all", "--dry-run").expect(t, exitOK, "would be retried: 8 messages")
 		term.run("dead", "discard", "--all", "--dry-run").expect(t, exitOK, "would be discarded: 10 messages")

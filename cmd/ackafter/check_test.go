@@ -13,7 +13,7 @@ import (
 
 func TestCheck(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		term.run("check").expect(t, exitFailure, "ackafter migrate up")
 		if term.schema != "" { // There is no SQLite file yet.
 			term.run("check", "--json").expect(t, exitFailure, `"code": "tables_missing"`)
@@ -23,7 +23,7 @@ func TestCheck(t *testing.T) {
 		term.run("check", "--json").expect(t, exitFailure, `"code": "tables_version"`)
 		term.exec(fmt.Sprint("update inbox_schema set version = version + 1, applied = ", migrations.Version))
 		term.insertConsumer("billing", "json:orderId;v1")
-		if term.schema == "" {
+		if term.schema == "" && !term.isMySQL() {
 			term.exec("pragma journal_mode = delete")
 			term.run("check").expect(t, exitOK, "journal_mode", "info")
 			term.exec("pragma journal_mode = wal")
@@ -125,7 +125,7 @@ func TestCheckWindows(t *testing.T) {
 // A consumer with a new name is found, and "consumer rename" carries its keys over.
 func TestRenamedConsumer(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		term.must("migrate", "up")
 		term.insertConsumer("billing", "json:orderId;v1")
 		term.insertConsumer("charges", "json:orderId;v1")

@@ -88,7 +88,7 @@ func onSharedTables(t *testing.T) *terminal {
 	return &term
 }
 
-// The tests of the subcommands give the same output on distributed tables: see onBoth.
+// The tests of the subcommands give the same output on distributed tables: see onEachDatabase.
 func TestCitusCommands(t *testing.T) {
 	t.Parallel()
 	sharedTables <- *onDistributed(t)

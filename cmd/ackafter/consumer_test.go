@@ -17,7 +17,7 @@ import (
 // is too long to be stored as it is.
 func TestShowAfterConsumer(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		term.must("migrate", "up")
 		db := term.open()
 		defer func() { _ = db.Close() }()

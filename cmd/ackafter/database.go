@@ -26,7 +26,7 @@ import (
 type database struct {
 	*address
 	sql  *sql.DB
-	pool *pgxpool.Pool // nil for SQLite
+	pool *pgxpool.Pool // only for PostgreSQL
 
 	admin *inboxadmin.Admin
 	store driver.Purger
@@ -88,7 +88,12 @@ func (p *program) openSQLite(ctx context.Context, db *database) (err error) {
 	if err != nil {
 		return fmt.Errorf("open %s: %w", db.label, err)
 	}
-	store, err := inboxsql.New(db.sql) //nolint:contextcheck // New knows the driver and sends no query.
+	return p.attachSQL(db) //nolint:contextcheck // It knows the driver and sends no query.
+}
+
+// attachSQL is attach for a store on db.sql.
+func (p *program) attachSQL(db *database) error {
+	store, err := inboxsql.New(db.sql)
 	if err != nil {
 		return err
 	}

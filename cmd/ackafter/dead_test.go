@@ -8,7 +8,7 @@ import (
 
 func TestDeadList(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		orders(t, term)
 		term.golden("dead_list", []string{"dead", "list"}, []string{"dead", "list", "--state", "all"}, []string{"dead", "list", "--state", "retry"},
 			[]string{"dead", "list", "--consumer", "mailer"}, []string{"dead", "list", "--tenant", "acme", "--json"},
@@ -21,7 +21,7 @@ func TestDeadList(t *testing.T) {
 
 func TestDeadShow(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		orders(t, term)
 		term.golden("dead_show", []string{"dead", "show", "7"}, []string{"dead", "show", "7", "--body"}, []string{"dead", "show", "8", "--body"},
 			[]string{"dead", "show", "9", "--body"}, []string{"dead", "show", "10", "--body"}, []string{"dead", "show", "11"})
@@ -33,7 +33,7 @@ func TestDeadShow(t *testing.T) {
 // A lane is selected by its name as it is shown.
 func TestDeadListLane(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		term.must("migrate", "up")
 		for id, lane := range []string{"", "orders/1/A9", "orders/1/A9x"} {
 			term.insertParked(parkedRow{id: int64(id + 1), consumer: "billing", key: fmt.Sprint("K", id), lane: lane, state: "dead", reason: "conflict", parked: ago(time.Hour)})
@@ -48,7 +48,7 @@ func TestDeadListLane(t *testing.T) {
 // Pages follow each other without gap or overlap, to the end.
 func TestDeadListPages(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		term.must("migrate", "up")
 		for id := int64(1); id <= 7; id++ {
 			term.insertParked(parkedRow{id: id, consumer: "billing", key: fmt.Sprint("K", id), state: "dead", reason: "conflict", parked: ago(time.Hour)})

@@ -4,6 +4,7 @@ import (
 	"database/sql"
 	"fmt"
 	"net"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -68,7 +69,7 @@ func (term *terminal) insert(table string, columns []string, values ...any) {
 	if table == "inbox_parked" && term.schema != "" {
 		query = strings.Replace(query, "values", "overriding system value values", 1)
 	}
-	if _, err := term.fixtures.ExecContext(term.t.Context(), query, values...); err != nil {
+	if _, err := term.fixtures.ExecContext(term.t.Context(), term.rebind(query), values...); err != nil {
 		term.t.Fatalf("%s: %v", query, err)
 	}
 }
@@ -163,4 +164,12 @@ func silentServer(t *testing.T) (address string, accepted <-chan struct{}) {
 		<-done
 	})
 	return listener.Addr().String(), first
+}
+
+// rebind adapts the placeholders of a query, which must be in order.
+func (term *terminal) rebind(query string) string {
+	if term.isMySQL() {
+		return regexp.MustCompile(`\$\d+`).ReplaceAllString(query, "?")
+	}
+	return query
 }

@@ -9,7 +9,7 @@ import (
 
 func TestForgetKey(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		orders(t, term)
 		key := "A1|order.paid"
 		term.run("forget", key).expect(t, exitOK, "would be erased: 1 result, 1 parked message", "pass --yes")
@@ -47,7 +47,7 @@ func TestForgetKey(t *testing.T) {
 
 func TestForgetTenant(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		orders(t, term)
 		before := term.count("select count(*) from inbox where tenant = ''")
 		term.run("forget", "--tenant", "acme", "--keys").expect(t, exitOK, "1 key with stored results, 1 parked message", "counts as new and runs", "behind the horizon, it becomes a dead letter")

@@ -20,7 +20,7 @@ import (
 // commands that they name let its messages run.
 func TestHorizonReset(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		const source, n = "kafka:orders/3", 12
 		term.must("migrate", "up")
 		term.insertKey(keyRow{consumer: "billing", key: "purged", source: source, position: at(500), expires: ago(time.Hour)})

@@ -45,7 +45,8 @@ func (p *program) migrateUpCommand() *cobra.Command {
 		Long: `Create the tables, or upgrade them to the latest version that this release knows.
 
 The command changes nothing if they have that version or a later one. Each migration runs
-in a transaction. Concurrent runs are safe, for example one in every starting instance of
+in a transaction, except on MySQL, where one that was cut off can be run again.
+Concurrent runs are safe, for example one in every starting instance of
 a service: they wait for each other, and each migration runs once. A missing schema
 (--schema) or SQLite file is created.`,
 		Example: `  ackafter migrate up --database postgres://app@db.internal/shop

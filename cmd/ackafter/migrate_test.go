@@ -20,7 +20,7 @@ import (
 
 func TestMigrateUpDownUp(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		latest, need := fmt.Sprint(migrations.Version), fmt.Sprint(migrations.MinVersion)
 		for range 2 {
 			term.run("migrate", "up").expect(t, exitOK, "migrated from version 0 to "+latest)
@@ -35,7 +35,7 @@ func TestMigrateUpDownUp(t *testing.T) {
 
 func TestMigrateJSON(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		decode := func(o output, v any) {
 			t.Helper()
 			if err := json.Unmarshal([]byte(o.stdout), v); err != nil {
@@ -71,7 +71,7 @@ func TestMigrateJSON(t *testing.T) {
 
 func TestMigrateDownAsks(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		term.must("migrate", "up")
 		for _, answer := range []string{"", "no\n", "y\n", "YES\n", "\n"} {
 			term.stdin = strings.NewReader(answer)
@@ -111,7 +111,7 @@ func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
 // Any number of "migrate up" may run at once.
 func TestMigrateUpConcurrently(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		const together = 6
 		outputs := make([]output, together)
 		var wg sync.WaitGroup
@@ -129,8 +129,12 @@ func TestMigrateUpConcurrently(t *testing.T) {
 		if err := db.QueryRowContext(t.Context(), "select count(*) from "+migrations.GooseTable+" where version_id > 0").Scan(&rows); err != nil {
 			t.Fatal(err)
 		}
-		if rows != migrations.Version {
-			t.Errorf("%s has %d versions, want %d", migrations.GooseTable, rows, migrations.Version)
+		want := migrations.Version
+		if term.isMySQL() { // Its first version is 10.
+			want -= 9
+		}
+		if rows != want {
+			t.Errorf("%s has %d versions, want %d", migrations.GooseTable, rows, want)
 		}
 	})
 }
@@ -162,7 +166,7 @@ func TestMigrateUpWaits(t *testing.T) {
 // The tables may have been made and dropped by other tools.
 func TestMigrateAfterOtherTools(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		ups, downs := term.run("migrate", "sql").stdout, term.run("migrate", "sql", "--down").stdout
 		if term.schema == "" {
 			term.makeFile()
@@ -184,6 +188,9 @@ func TestMigrateAfterOtherTools(t *testing.T) {
 
 func (term *terminal) makeFile() {
 	term.t.Helper()
+	if term.isMySQL() {
+		return
+	}
 	if err := os.WriteFile(strings.TrimPrefix(term.url, "sqlite:"), nil, 0o600); err != nil {
 		term.t.Fatal(err)
 	}
@@ -192,7 +199,7 @@ func (term *terminal) makeFile() {
 // Tables of a newer release are left alone; the error says both versions.
 func TestMigrateNewerTables(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		term.must("migrate", "up")
 		term.exec("update inbox_schema set version = 99")
 		both := fmt.Sprintf("have version 99, this release needs version %d; use a newer release of ackafter", migrations.Version)
@@ -205,7 +212,7 @@ func TestMigrateNewerTables(t *testing.T) {
 // After an additive migration of a newer release, only "migrate down" refuses the tables.
 func TestMigrateAdditiveTables(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		term.must("migrate", "up")
 		term.exec("update inbox_schema set applied = 99")
 		term.run("migrate", "up").expect(t, exitOK, "already at version 99")
@@ -222,7 +229,7 @@ func TestMigrateAdditiveTables(t *testing.T) {
 
 func TestMissingTablesNameTheCommand(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		if term.schema == "" {
 			term.makeFile()
 		}

@@ -25,7 +25,7 @@ func (term *terminal) report(instances ...driver.Instance) {
 
 func TestActions(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		shop(t, term)
 		term.env = map[string]string{environmentUser: "jo"}
 		term.must("dead", "retry", "--failure", "5f0c9a2be1d34c77", "--dry-run")
@@ -62,7 +62,7 @@ func TestActions(t *testing.T) {
 
 func TestVersion9Tables(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		shop(t, term)
 		term.exec(downFile(t, "0010_oncall"))
 		term.run("dead", "retry", "11").expect(t, exitOK, "retried 1 message", "was not stored", "needs migration 10")
@@ -75,7 +75,7 @@ func TestVersion9Tables(t *testing.T) {
 
 func TestStatesAndClashes(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		shop(t, term)
 		term.insert("inbox_runs", []string{"consumer", "run_id", "started_at", "beat_at"}, "shipping", "killed", term.moment(ago(9*time.Hour)), term.moment(ago(2*time.Minute)))
 		term.run("stats").expect(t, exitOK, "shipping  down since 2026-03-10 11:58:00 UTC (2m ago)")
@@ -95,7 +95,7 @@ func TestStatesAndClashes(t *testing.T) {
 
 func TestForgetIsTruthful(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		term.must("migrate", "up")
 		for _, key := range []string{"4712|paid", "4712|shipped", "47120|paid", "88\r"} {
 			term.insertKey(keyRow{consumer: "billing", key: key, result: []byte(`1`)})
@@ -126,7 +126,7 @@ func TestForgetIsTruthful(t *testing.T) {
 
 func TestShowFindsAWebhookByItsEventID(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		term.must("migrate", "up")
 		term.insertConsumer("hooks", "header:ackafter-endpoint,ackafter-event;v1")
 		term.insertKey(keyRow{consumer: "hooks", key: "/stripe|evt_1"})

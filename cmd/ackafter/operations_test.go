@@ -87,7 +87,7 @@ func shop(t *testing.T, term *terminal) {
 // databases. -update writes it anew.
 func TestOperationsDocument(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		shop(t, term)
 		document, err := os.ReadFile(operationsPath)
 		if err != nil {

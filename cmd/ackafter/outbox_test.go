@@ -46,7 +46,7 @@ func backlog(term *terminal) {
 	}
 	db := term.open()
 	defer db.Close()
-	_, err := db.ExecContext(term.t.Context(), "update inbox_outbox set attempts = 3, error = $1, retry_at = $2 where id = 1", "too\nlarge", term.moment(ago(-time.Minute)))
+	_, err := db.ExecContext(term.t.Context(), term.rebind("update inbox_outbox set attempts = 3, error = $1, retry_at = $2 where id = 1"), "too\nlarge", term.moment(ago(-time.Minute)))
 	noError(term.t, err)
 }
 
@@ -59,7 +59,7 @@ func commandLines(lines ...string) (all [][]string) {
 
 func TestOutbox(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		backlog(term)
 		term.golden("outbox", commandLines(
 			"outbox list", "outbox list --refused", "outbox list --limit 1 --after 1", "outbox list --key A1 --destination mail",
@@ -91,7 +91,7 @@ func TestOutboxFlags(t *testing.T) {
 
 func TestOutboxInOtherCommands(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		backlog(term)
 		term.run("stats").expect(t, exitOK, "OUTBOX DESTINATION  BACKLOG  REFUSED  OLDEST\nmail                1        0        6m ago\norders              3        1        9m ago\n")
 		term.run("stats", "--json").expect(t, exitOK, `"destination": "orders"`, `"messages": 3`, `"refused": 1`, `"oldest": "2026-03-10T11:51:00Z"`)
@@ -138,7 +138,10 @@ func downFile(t *testing.T, name string) string {
 
 func TestVersion7Tables(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
+		if term.isMySQL() {
+			t.Skip("the tables of MySQL begin at version 10")
+		}
 		orders(t, term)
 		term.backToVersion7()
 		useWithoutOutbox(t, term)

@@ -9,7 +9,7 @@ import (
 
 func TestPauseAndResume(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		term.must("migrate", "up")
 		term.insertConsumer("billing", "json(id)")
 		term.run("pause", "biling").expect(t, 3, `are "billing"`)

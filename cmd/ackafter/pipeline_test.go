@@ -30,7 +30,7 @@ func charged(t *testing.T, term *terminal) {
 
 func TestPipeline(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		charged(t, term)
 		term.golden("pipeline", []string{"pipeline", "list"}, []string{"pipeline", "list", "--json"}, []string{"show", "A1"}, []string{"show", "A2", "--json"},
 			[]string{"pipeline", "show", "A1"}, []string{"pipeline", "list", "--consumer", "other"})

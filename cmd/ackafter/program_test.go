@@ -20,6 +20,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/ackafter/ackafter/inbox/inboxsql"
+	"github.com/ackafter/ackafter/internal/testutil/mysqltest"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 )
 
@@ -165,6 +166,14 @@ func onPostgres(t *testing.T) *terminal {
 	return term
 }
 
+// onMySQL returns a terminal for an empty database.
+func onMySQL(t *testing.T) *terminal {
+	t.Helper()
+	return &terminal{t: t, url: mysqltest.Empty(t, mysqltest.Server(t)), stdin: strings.NewReader("")}
+}
+
+func (term *terminal) isMySQL() bool { return mysqlDSN.MatchString(term.url) }
+
 // onPooler returns a terminal for a new database behind the PgBouncer of
 // ACKAFTER_TEST_PGBOUNCER.
 func onPooler(t *testing.T) *terminal {
@@ -191,8 +200,8 @@ func onPooler(t *testing.T) *terminal {
 	return &terminal{t: t, url: u.String(), stdin: strings.NewReader("")}
 }
 
-// onBoth runs test on both databases. Within a TestCitus test, it runs it on distributed tables instead.
-func onBoth(t *testing.T, test func(t *testing.T, term *terminal)) {
+// onEachDatabase runs test on each kind of database. Within a TestCitus test, it runs it on distributed tables instead.
+func onEachDatabase(t *testing.T, test func(t *testing.T, term *terminal)) {
 	t.Helper()
 	if strings.HasPrefix(t.Name(), "TestCitus") {
 		test(t, onSharedTables(t))
@@ -201,6 +210,11 @@ func onBoth(t *testing.T, test func(t *testing.T, term *terminal)) {
 	t.Run("sqlite", func(t *testing.T) {
 		t.Parallel()
 		test(t, onSQLite(t))
+	})
+	t.Run("mysql", func(t *testing.T) {
+		t.Parallel()
+		testenv.FullOnly(t)
+		test(t, onMySQL(t))
 	})
 	t.Run("postgres", func(t *testing.T) {
 		t.Parallel()
@@ -217,6 +231,9 @@ func (term *terminal) open() *sql.DB {
 	}
 	if term.schema != "" {
 		a.postgres.ConnConfig.RuntimeParams["search_path"] = pgx.Identifier{term.schema}.Sanitize()
+	}
+	if a.mysql != nil {
+		a.mysql.MultiStatements, a.mysql.Params = true, map[string]string{"sql_mode": "'ANSI,STRICT_ALL_TABLES'"}
 	}
 	db, err := new(program).openDatabase(context.WithoutCancel(term.t.Context()), a)
 	if err != nil {

@@ -40,7 +40,7 @@ func (term *terminal) count(query string) (n int) {
 
 func TestPurge(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		expiredOrders(t, term)
 		term.golden("purge_dry_run", []string{"purge", "--dry-run"}, []string{"purge", "--dry-run", "--json"})
 
@@ -60,7 +60,7 @@ func TestPurge(t *testing.T) {
 // With a grace one run records, and a later one deletes; --wait is both.
 func TestPurgeGrace(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		expiredOrders(t, term)
 		o := term.run("purge", "--grace", "1h", "--json")
 		var v purgeView

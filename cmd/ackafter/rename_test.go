@@ -44,6 +44,9 @@ func (term *terminal) consumerTables() []string {
 	if term.schema != "" {
 		query = `select string_agg(table_name, ' ') from information_schema.columns
 			where table_schema = current_schema() and column_name = 'consumer' and table_name !~ '_[0-9]+$'`
+	} else if term.isMySQL() {
+		query = `select group_concat(table_name separator ' ') from information_schema.columns
+			where table_schema = database() and column_name = 'consumer' and table_name <> 'inbox_guard'`
 	}
 	var names string
 	noError(term.t, term.fixtures.QueryRowContext(term.t.Context(), query).Scan(&names))
@@ -52,7 +55,7 @@ func (term *terminal) consumerTables() []string {
 
 func TestRename(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		term.must("migrate", "up")
 		term.insertConsumerRows()
 		term.service("mailer").expect(inbox.FirstAttempt, "77", "acme")
@@ -90,7 +93,7 @@ func TestRename(t *testing.T) {
 
 func TestRenameTenant(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		term.must("migrate", "up")
 		term.insertConsumerRows()
 		term.confirmed(renameBilling+" --stopped --tenant acne").expect(t, exitNotFound, `"acne"`)
@@ -106,7 +109,7 @@ func TestRenameTenant(t *testing.T) {
 
 func TestRenameOfARunningConsumer(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		term.must("migrate", "up")
 		billing, queue := term.service("billing"), memory.New("orders", nil)
 		queue.Publish(tenantOrder("acme", "77"))
@@ -134,7 +137,7 @@ func TestRenameOfARunningConsumer(t *testing.T) {
 
 func TestRenameMerges(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		term.must("migrate", "up")
 		term.insertConsumer("billing", "json:orderId;v1")
 		term.insertConsumer("charges", "json:orderId;v1")
@@ -188,7 +191,7 @@ func TestRenameMerges(t *testing.T) {
 // A merge keeps the order of a lane, and makes a message due whose predecessor is gone.
 func TestRenameMergesLanes(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		term.must("migrate", "up")
 		later := time.Now().Add(time.Hour)
 		for i, row := range []parkedRow{
@@ -241,7 +244,7 @@ func TestRepairsOnOtherTables(t *testing.T) {
 	}
 	t.Run("version 7", func(t *testing.T) {
 		t.Parallel()
-		onBoth(t, func(t *testing.T, term *terminal) {
+		onEachDatabase(t, func(t *testing.T, term *terminal) {
 			term.must("migrate", "up")
 			term.backToVersion7()
 			repair(t, term)

@@ -18,7 +18,7 @@ import (
 // A renamed pipeline goes on with its open call under the same key, and an undone one runs all steps again.
 func TestRepairsOfAPipeline(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		term.must("migrate", "up")
 		db := term.open()
 		defer db.Close()

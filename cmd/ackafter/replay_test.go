@@ -48,7 +48,7 @@ func (term *terminal) handleOrders() {
 
 func TestReplayPlanOnBoth(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		term.handleOrders()
 		term.insertParked(parkedRow{id: 1, consumer: "billing", key: "new", fingerprint: sum(`{"id":"new"}`), state: "dead", reason: "attempts exhausted"})
 		o := term.run("replay", "plan", "file:"+ordersFile(t), "--consumer", "billing")

@@ -27,6 +27,8 @@ dashboard.
 The database comes from --database or ` + environmentURL + `:
   postgres://user:password@host:port/database    PostgreSQL, with any option of pgx (?sslmode=...)
   'host=db user=app dbname=shop'                 PostgreSQL, as a connection string
+  mysql://user:password@host:port/database       MySQL or MariaDB, with driver options (?tls=true)
+  'user:password@tcp(host:port)/database'        the same, as a DSN of go-sql-driver/mysql
   sqlite:path/to/file.db                         a SQLite file
   file:path/to/file.db?...                       a SQLite file, as a SQLite URI
 Prefer the variable when the URL holds a password: other users of the machine can

@@ -26,7 +26,7 @@ func scheduledMessages(term *terminal) {
 
 func TestScheduledMessages(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		backlog(term)
 		scheduledMessages(term)
 		term.run("outbox", "list").lacks(t, "scheduled")
@@ -49,7 +49,10 @@ func TestScheduledMessages(t *testing.T) {
 
 func TestVersion8Tables(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
+		if term.isMySQL() {
+			t.Skip("the tables of MySQL begin at version 10")
+		}
 		backlog(term)
 		term.exec(downFile(t, "0010_oncall"), downFile(t, "0009_flow"))
 		term.run("outbox", "list", "--scheduled").expect(t, exitFailure, "needs version 9", "run `ackafter migrate up`")

@@ -62,7 +62,7 @@ func b64(s string) string { return base64.StdEncoding.EncodeToString([]byte(s)) 
 
 func TestShow(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		orders(t, term)
 		key := "A1|order.paid"
 		term.golden("show", []string{"show", key}, []string{"show", key, "--full"}, []string{"show", key, "--consumer", "mailer"},
@@ -80,7 +80,7 @@ func TestShow(t *testing.T) {
 // billing is younger than what was purged elsewhere.
 func TestShowBehindHorizon(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		orders(t, term)
 		horizon := func(consumer, source string, position any, eventTime time.Time) {
 			term.insert("inbox_horizons", []string{"consumer", "source", "position", "event_time", "updated_at"},
@@ -102,7 +102,7 @@ func TestShowBehindHorizon(t *testing.T) {
 // A database in which nothing has run yet.
 func TestShowEmpty(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		term.must("migrate", "up")
 		term.run("show", "K").expect(t, exitNotFound, `no record of the key "K"`, "No consumer has ever run with this database.")
 	})

@@ -13,7 +13,7 @@ import (
 
 func TestShowMatches(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		term.must("migrate", "up")
 		term.insertConsumer("billing", "json:orderId,eventType;v1")
 		term.insertKey(keyRow{consumer: "billing", key: "4711|paid", processed: ago(time.Hour)})

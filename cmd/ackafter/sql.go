@@ -47,11 +47,11 @@ func (p *program) migrateSQLCommand() *cobra.Command {
 		RunE: func(*cobra.Command, []string) error { return p.migrateSQL(f) },
 	}
 	flags := command.Flags()
-	flags.StringVar(&f.dialect, "dialect", "", "`postgres` or sqlite (default: from the database URL)")
+	flags.StringVar(&f.dialect, "dialect", "", "`postgres`, mysql or sqlite (default: from the database URL)")
 	flags.StringVar(&f.format, "format", "plain", "`plain`, goose or golang-migrate")
 	flags.StringVar(&f.dir, "dir", "", "write the files to this `directory`, creating it if needed")
 	flags.BoolVar(&f.down, "down", false, "print the down migrations, newest first")
-	complete(command, "dialect", "postgres", "sqlite")
+	complete(command, "dialect", "postgres", "mysql", "sqlite")
 	complete(command, "format", "plain", "goose", "golang-migrate")
 	return command
 }
@@ -87,17 +87,16 @@ func (p *program) migrateSQL(f sqlFlags) error {
 // dialectOf returns the dialect of the name, or that of the database URL when
 // the name is empty.
 func (p *program) dialectOf(name string) (*dialect, error) {
-	switch name {
-	case dialectPostgres.name:
-		return dialectPostgres, nil
-	case dialectSQLite.name:
-		if p.schema != "" {
+	for _, d := range []*dialect{dialectPostgres, dialectMySQL, dialectSQLite} {
+		if d.name == name && d != dialectPostgres && p.schema != "" {
 			return nil, usagef("--schema is for PostgreSQL only")
+		} else if d.name == name {
+			return d, nil
 		}
-		return dialectSQLite, nil
-	case "":
+	}
+	if name == "" {
 		if p.databaseURL == "" && p.getenv(environmentURL) == "" {
-			return nil, usagef("--dialect postgres or --dialect sqlite is missing")
+			return nil, usagef("--dialect postgres, mysql or sqlite is missing")
 		}
 		address, err := p.address()
 		if err != nil {
@@ -105,7 +104,7 @@ func (p *program) dialectOf(name string) (*dialect, error) {
 		}
 		return address.dialect, nil
 	}
-	return nil, usagef("--dialect %q: must be postgres or sqlite", name)
+	return nil, usagef("--dialect %q: must be postgres, mysql or sqlite", name)
 }
 
 func (p *program) printSQL(d *dialect, files fs.FS, down bool) error {

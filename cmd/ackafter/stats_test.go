@@ -10,7 +10,7 @@ import (
 
 func TestStats(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		orders(t, term)
 		term.exec(fmt.Sprintf("update inbox_consumers set retention_us = %d where consumer = 'billing'", (24 * time.Hour).Microseconds()))
 		for i := range 3 {
@@ -63,7 +63,7 @@ func TestStats(t *testing.T) {
 // A database in which nothing has run yet, and one that was purged.
 func TestStatsEmpty(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		term.must("migrate", "up")
 		term.run("stats", "--partitions").expect(t, exitOK, "inbox: 0 keys", "No consumer has a key")
 		term.insertKey(keyRow{consumer: "billing", key: "old", expires: ago(time.Hour)})

@@ -17,7 +17,7 @@ import (
 // The expectations are those of testdata/compat/README.md.
 func TestStoredDataVersion10(t *testing.T) {
 	t.Parallel()
-	for _, dialect := range []string{"postgres", "sqlite"} {
+	for _, dialect := range []string{"postgres", "sqlite", "mysql"} {
 		t.Run(dialect, func(t *testing.T) {
 			t.Parallel()
 			term := loadFixture(t, dialect, "v10")

@@ -19,6 +19,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
+	"github.com/ackafter/ackafter/internal/testutil/mysqltest"
 	"github.com/ackafter/ackafter/internal/testutil/pgtest"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/keyfunc"
@@ -66,9 +67,12 @@ func TestStoredDataVersion7(t *testing.T) {
 func loadFixture(t *testing.T, dialect, name string) *terminal {
 	t.Helper()
 	term := onSQLite(t)
-	if dialect == "postgres" {
+	switch dialect {
+	case "postgres":
 		term.url = pgtest.EmptyDatabase(t, pgtest.URL(t, pgtest.Postgres)).URL
-	} else {
+	case "mysql":
+		term = onMySQL(t)
+	default:
 		term.makeFile()
 	}
 	dump, err := os.ReadFile("testdata/compat/" + dialect + "-" + name + ".sql")
@@ -288,4 +292,13 @@ func (d *storedData[Tx]) httpResponse() {
 	if w := post(`{"amount":200}`); w.Code != http.StatusConflict {
 		d.t.Errorf("another body: status %d, want 409", w.Code)
 	}
+}
+
+func TestStoredKeysOnMySQL(t *testing.T) {
+	t.Parallel()
+	term := loadFixture(t, "mysql", "v10-keys")
+	term.must("migrate", "up")
+	store, err := inboxsql.New(mysqltest.Open(t, term.url))
+	noError(t, err)
+	checkStoredData(term, store)
 }

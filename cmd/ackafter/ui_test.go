@@ -78,7 +78,7 @@ func oneDeadLetter(term *terminal) {
 
 func TestUI(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		oneDeadLetter(term)
 		url, stop := term.startUI()
 		send(t.Context(), http.MethodGet, url, "", "").expect(t, http.StatusOK, "billing")

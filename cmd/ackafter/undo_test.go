@@ -88,7 +88,7 @@ func (term *terminal) confirmed(line string, more ...string) output {
 
 func TestUndo(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		term.must("migrate", "up")
 		billing, mailer, long := term.service("billing"), term.service("mailer"), strings.Repeat("0123456789", 100)
 		tenants := []string{"acme", "globex", ""}
@@ -130,7 +130,7 @@ func TestUndo(t *testing.T) {
 // Undo loses no message that only the inbox has, and lets no run repeat its completed steps by itself.
 func TestUndoOfUnfinishedWork(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, term *terminal) {
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		term.must("migrate", "up")
 		for i, row := range []parkedRow{
 			{key: "dead", state: "dead", reason: "permanent error"},
@@ -161,7 +161,7 @@ func TestUndoOfUnfinishedWork(t *testing.T) {
 // lease lets the lease of some rows end d from now.
 func (term *terminal) lease(table, where string, d time.Duration) {
 	term.t.Helper()
-	_, err := term.fixtures.ExecContext(term.t.Context(), fmt.Sprintf("update %s set lease_until = $1 where %s", table, where), term.moment(time.Now().Add(d)))
+	_, err := term.fixtures.ExecContext(term.t.Context(), fmt.Sprintf(term.rebind("update %s set lease_until = $1 where %s"), table, where), term.moment(time.Now().Add(d)))
 	noError(term.t, err)
 }
 

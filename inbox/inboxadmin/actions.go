@@ -71,8 +71,8 @@ func (a *Admin) CheckActions(ctx context.Context) error {
 	err := a.requireActions(ctx)
 	if err == nil {
 		err = a.write(ctx, func(run sqlstore.Runner) error {
-			return run(ctx, sqlstore.Statement{SQL: `insert into @inbox_actions (actor) select actor from @inbox_actions where false`},
-				sqlstore.Statement{SQL: `update @inbox_actions set original = null where false`}, sqlstore.Statement{SQL: sqlstore.PurgeActions})
+			return run(ctx, sqlstore.Statement{SQL: `insert into @inbox_actions (` + actionColumns + `) select ` + actionColumns + ` from @inbox_actions where false`},
+				sqlstore.Statement{SQL: `update @inbox_actions set original = null where false`}, sqlstore.PurgeActions)
 		})
 	}
 	if err != nil {

@@ -3,7 +3,7 @@
 // handling of keys, pauses and renames consumers, and resets horizons. The ackafter command and package
 // inboxui are built on it.
 //
-// It works with inboxpgx and inboxsql, on PostgreSQL, Citus and SQLite, and links no database driver. It
+// It works with inboxpgx and inboxsql, on PostgreSQL, Citus, MySQL and SQLite, and links no database driver. It
 // does no authorization: its results contain keys, stored results and message bodies.
 package inboxadmin
 
@@ -28,7 +28,7 @@ import (
 // Config configures an Admin. A nil *Config selects all defaults. New copies it.
 type Config struct {
 	// Schema is the PostgreSQL schema of the inbox tables. It must be the store's. By default the
-	// connection's search_path finds the tables. Any name is an error on SQLite.
+	// connection's search_path finds the tables. Any name is an error on other databases.
 	Schema string
 
 	// Clock replaces the database's clock in Now and the methods that compare with it, for tests.

@@ -21,13 +21,16 @@ func (a *Admin) Horizons(ctx context.Context, consumer string) ([]inbox.Horizon,
 func (a *Admin) ResetHorizon(ctx context.Context, consumer, source string) error {
 	const where = " where consumer = $1 and source = $2"
 	// The positions go first, so that a concurrent purge cannot restore the horizon from them.
-	err := a.run(ctx, statement("update @inbox set position = null"+where+" and position is not null", consumer, source))
+	err := a.dialect.Write(ctx, a.db, statement("update @inbox set position = null"+where+" and position is not null", consumer, source))
 	if err != nil {
 		return fmt.Errorf("inboxadmin: clear the positions of the keys: %w", err)
 	}
 	// The row stays. Without it, the horizon of the whole consumer would apply.
 	var n int
-	err = a.run(ctx, statement("update @inbox_horizons set position = null, event_time = null"+where, consumer, source).Count(&n))
+	err = a.dialect.Write(ctx, a.db, statement("update @inbox_horizons set position = null, event_time = null"+where, consumer, source))
+	if err == nil {
+		err = a.run(ctx, statement("select count(*) from @inbox_horizons"+where, consumer, source).Scan(&n))
+	}
 	if err != nil {
 		return fmt.Errorf("inboxadmin: clear the horizon: %w", err)
 	}

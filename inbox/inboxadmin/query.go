@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/ackafter/ackafter/inbox/internal/dialect"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 )
 
@@ -37,9 +36,9 @@ func (a *Admin) read(ctx context.Context, queries ...sqlstore.Statement) error {
 	return sqlstore.WrapNoSchema(a.run(ctx, queries...))
 }
 
-// run is a sqlstore.Runner on the pool, which commits each statement by itself.
+// run is read without the explanation of missing tables.
 func (a *Admin) run(ctx context.Context, statements ...sqlstore.Statement) error {
-	return dialect.Runner(a.dialect.SQL(), a.db)(ctx, statements...)
+	return a.dialect.Read(ctx, a.db, statements...)
 }
 
 // write calls do in a transaction of the store, and again after a transient error.

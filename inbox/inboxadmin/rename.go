@@ -9,6 +9,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/names"
+	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 )
 
 // RenameRequest holds the arguments of RenameConsumer.
@@ -96,7 +97,7 @@ func (r *rename) run(ctx context.Context) error {
 	r.Keys, r.Shared = r.count(ctx, `@inbox`+r.old()), r.count(ctx, both)
 	r.Parked, r.Steps = r.count(ctx, `@inbox_parked`+r.old()), r.count(ctx, `@inbox_steps`+r.old())
 	for _, table := range r.outbox {
-		r.Outbox += r.count(ctx, table+r.old())
+		r.Outbox += r.count(ctx, `@`+table+r.old())
 	}
 	r.moveRegistration(ctx)
 	r.moveMessages(ctx)
@@ -191,9 +192,10 @@ func (r *rename) checkStopped(ctx context.Context) error {
 func (r *rename) moveRegistration(ctx context.Context) {
 	if from, _ := r.definition(ctx, ":from"); from != "" {
 		r.write(ctx, `insert into @inbox_consumers as c (consumer, key_definition, retention_us, first_seen_at, last_seen_at)
-select :to, key_definition, retention_us, first_seen_at, last_seen_at from @inbox_consumers where consumer = :from
-on conflict (consumer) do update set key_definition = excluded.key_definition,
+select :to, key_definition, retention_us, first_seen_at, last_seen_at from @inbox_consumers as o where consumer = :from
+on conflict (consumer) do update set
   retention_us = case when c.key_definition = excluded.key_definition then c.retention_us else excluded.retention_us end,
+  key_definition = excluded.key_definition,
   first_seen_at = {least c.first_seen_at, excluded.first_seen_at}, last_seen_at = {greatest c.last_seen_at, excluded.last_seen_at}`)
 	}
 	if r.Tenant != "" {
@@ -208,8 +210,8 @@ on conflict (consumer) do update set key_definition = excluded.key_definition`)
 
 // move renames the rows of a table, and deletes those whose key the new name already has.
 func (r *rename) move(ctx context.Context, table, rows, same string) {
-	r.write(ctx, `delete from @`+table+` as o`+rows+` and `+twin(table, same),
-		`update @`+table+` as o set consumer = :to`+rows)
+	r.delete(ctx, table, "o", rows+` and `+twin(table, same))
+	r.write(ctx, `update @`+table+` as o set consumer = :to`+rows)
 }
 
 // caution ranks the parked row p. Of two rows of one message the higher one stays, so that a merge neither
@@ -221,32 +223,31 @@ func caution(p string) string {
 }
 
 func (r *rename) moveMessages(ctx context.Context) {
-	// replaced deletes the new name's rows of a table for whose old row of another table the condition holds.
-	replaced := func(table, by, condition string) string {
-		return `delete from @` + table + ` as n where n.consumer = :to and exists (select 1 from @` + by + r.old() + ` and ` + condition + `)`
+	// replacedBy selects the new name's rows for whose old row in a table the condition holds.
+	replacedBy := func(table, condition string) string {
+		return ` where n.consumer = :to and exists (select 1 from @` + table + r.old() + ` and ` + condition + `)`
 	}
-	r.write(ctx,
-		replaced("inbox", "inbox", sameKey+` and o.status = 'done'
-  and (n.status <> 'done' or n.expires_at is not null and (o.expires_at is null or o.expires_at > n.expires_at))`),
-		replaced("inbox_parked", "inbox_parked", sameMessage+` and (`+caution("o")+`, n.id) > (`+caution("n")+`, o.id)`))
+	r.delete(ctx, "inbox", "n", replacedBy("inbox", sameKey+` and o.status = 'done'
+  and (n.status <> 'done' or n.expires_at is not null and (o.expires_at is null or o.expires_at > n.expires_at))`))
+	r.delete(ctx, "inbox_parked", "n", replacedBy("inbox_parked", sameMessage+` and (`+caution("o")+`, n.id) > (`+caution("n")+`, o.id)`))
 	// Steps and replay counts stay with the row of their key.
 	for _, table := range []string{"inbox_steps", "inbox_replays"} {
-		r.write(ctx,
-			replaced(table, "inbox", sameKey)+` and not exists (select 1 from @inbox as i
-  where i.tenant = n.tenant and i.consumer = n.consumer and i.message_key = n.message_key)`,
-			`delete from @`+table+r.old()+` and `+twin("inbox", sameKey))
+		r.delete(ctx, table, "n", replacedBy("inbox", sameKey)+` and not exists (select 1 from @inbox as i
+  where i.tenant = n.tenant and i.consumer = n.consumer and i.message_key = n.message_key)`)
+		r.delete(ctx, table, "o", r.where()+` and `+twin("inbox", sameKey))
 	}
 	r.move(ctx, "inbox", r.where(), sameKey)
 	r.move(ctx, "inbox_parked", r.where(), sameMessage)
 	// A message may have waited for a row that was merged away. It is due now, as after a discard.
-	r.write(ctx, `update @inbox_parked as p set next_attempt_at = {now} where p.consumer = :to and p.state = 'waiting' and p.lane <> {empty}
+	r.change(ctx, sqlstore.Change{Table: "inbox_parked", As: "p", Set: `next_attempt_at = {now}`,
+		Where: `p.consumer = :to and p.state = 'waiting' and p.lane <> {empty}
   and not exists (select 1 from @inbox_parked as q
-    where q.consumer = p.consumer and q.lane = p.lane and q.lane <> {empty} and q.state in ('retry', 'waiting') and q.id < p.id)`)
+    where q.consumer = p.consumer and q.lane = p.lane and {in-lanes q} and q.id < p.id)`})
 	r.move(ctx, "inbox_steps", r.where(), sameKey+` and n.step = o.step`)
 	r.move(ctx, "inbox_replays", r.where(), sameKey)
 	r.move(ctx, "inbox_starts", r.where(), sameMessage)
 	for _, table := range r.outbox {
-		r.write(ctx, `update `+table+` as o set consumer = :to`+r.where())
+		r.write(ctx, `update @`+table+` as o set consumer = :to`+r.where())
 	}
 }
 
@@ -256,7 +257,7 @@ func (r *rename) movePause(ctx context.Context) {
 	if !r.pauses || r.Tenant != "" || !r.any(ctx, `@inbox_pauses as o`+old) {
 		return
 	}
-	r.write(ctx, `delete from @inbox_pauses as n where n.worker = '' and n.consumer = :to and n.until is not null
+	r.delete(ctx, "inbox_pauses", "n", ` where n.worker = '' and n.consumer = :to and n.until is not null
   and exists (select 1 from @inbox_pauses as o`+old+` and (o.until is null or o.until > n.until))`)
 	r.move(ctx, "inbox_pauses", old, `n.worker = ''`)
 }
@@ -269,7 +270,7 @@ select whole.consumer, other.source, whole.event_time, whole.updated_at from @in
 where whole.consumer in (:from, :to) and whole.source = '' and other.consumer in (:from, :to) and other.consumer <> whole.consumer
 on conflict (consumer, source) do nothing`
 	r.write(ctx, inherit, `insert into @inbox_horizons as h (consumer, source, position, event_time, updated_at)
-select :to, source, position, event_time, updated_at from @inbox_horizons where consumer = :from
+select :to, source, position, event_time, updated_at from @inbox_horizons as o where consumer = :from
 on conflict (consumer, source) do update set updated_at = {greatest h.updated_at, excluded.updated_at},
   position = case when h.position is null or excluded.position > h.position then excluded.position else h.position end,
   event_time = case when h.event_time is null or excluded.event_time > h.event_time then excluded.event_time else h.event_time end`)

@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/ackafter/ackafter/inbox/internal/dialect"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
@@ -47,8 +48,8 @@ func (a *Admin) repair(ctx context.Context, dryRun bool, args map[string]string,
 	}
 	r := &repair{dryRun: dryRun, args: args}
 	var err error
-	for _, table := range []string{"@inbox_scheduled", "@inbox_outbox"} {
-		if err = sqlstore.WrapNoOutbox(a.run(ctx, statement(`select count(*) from `+table+` where false`).Scan(new(int)))); err == nil {
+	for _, table := range []string{"inbox_scheduled", "inbox_outbox"} {
+		if err = sqlstore.WrapNoOutbox(a.run(ctx, statement(`select count(*) from @`+table+` where false`).Scan(new(int)))); err == nil {
 			r.outbox = append(r.outbox, table)
 		} else if !outboxUnused(err) {
 			return Repaired{}, err
@@ -59,7 +60,7 @@ func (a *Admin) repair(ctx context.Context, dryRun bool, args map[string]string,
 	err = a.dialect.Transact(ctx, a.db, dryRun, func(tx dialect.Querier) error {
 		r.send = dialect.Runner(a.dialect.SQL(), tx)
 		err := do(r)
-		err = cmp.Or(r.err, err) // After r.err, do has judged empty results.
+		err = cmp.Or(r.err, err) // A failed statement returns no rows, which may have caused do's error.
 		committing = err == nil && !dryRun
 		return err
 	})
@@ -96,6 +97,20 @@ func (r *repair) write(ctx context.Context, templates ...string) {
 			r.err = r.send(ctx, r.bind(template))
 		}
 	}
+}
+
+// change is write for a sqlstore.Change.
+func (r *repair) change(ctx context.Context, c sqlstore.Change) {
+	if r.err == nil && !r.dryRun {
+		where := r.bind(c.Where)
+		c.Where = where.SQL
+		r.err = r.send(ctx, c.With(where.Args...))
+	}
+}
+
+// delete deletes the rows of a table, with an alias, that a WHERE clause selects.
+func (r *repair) delete(ctx context.Context, table, alias, where string) {
+	r.change(ctx, sqlstore.Change{Table: table, As: alias, Where: strings.TrimPrefix(where, " where ")})
 }
 
 // read scans the only row of a query.

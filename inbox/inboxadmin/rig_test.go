@@ -16,6 +16,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
+	"github.com/ackafter/ackafter/internal/testutil/mysqltest"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 )
 
@@ -24,10 +25,10 @@ func TestMain(m *testing.M) { testenv.RunWithoutLeaks(m) }
 // rig is an Admin and a connection that writes rows for it.
 type rig struct {
 	*inboxadmin.Admin
-	db     *sql.DB
-	prefix string // of the table names
-	sqlite bool
-	start  time.Time // the Admin's clock stands at it
+	db            *sql.DB
+	prefix        string // of the table names
+	sqlite, mysql bool
+	start         time.Time // the Admin's clock stands at it
 }
 
 func newRig[Tx any](t *testing.T, store inbox.Store[Tx], db *sql.DB, schema string) rig {
@@ -83,10 +84,19 @@ func onPostgresSQL(t *testing.T) rig {
 	return newRig(t, store, db, "")
 }
 
+func onMySQL(t *testing.T) rig {
+	db := mysqltest.Open(t, mysqltest.Migrated(t, mysqltest.Server(t))+"?sql_mode=concat(@@sql_mode,%27,PIPES_AS_CONCAT%27)")
+	store, err := inboxsql.New(db)
+	noError(t, err)
+	r := newRig(t, store, db, "")
+	r.mysql = true
+	return r
+}
+
 // onEachStore runs test on a new database of each kind.
 func onEachStore(t *testing.T, test func(*testing.T, rig)) {
-	for name, open := range map[string]func(*testing.T) rig{"SQLite": onSQLite, "inboxpgx": onPgx, "inboxsql on PostgreSQL": onPostgresSQL} {
-		if name == "SQLite" && onCitus(t) {
+	for name, open := range map[string]func(*testing.T) rig{"SQLite": onSQLite, "MySQL": onMySQL, "inboxpgx": onPgx, "inboxsql on PostgreSQL": onPostgresSQL} {
+		if (name == "SQLite" || name == "MySQL") && onCitus(t) {
 			continue
 		}
 		t.Run(name, func(t *testing.T) {
@@ -111,10 +121,13 @@ func (r rig) insert(t *testing.T, table, columns string, values ...any) {
 	t.Helper()
 	var marks []string
 	for i, v := range values {
-		if at, ok := v.(time.Time); ok && r.sqlite {
+		if at, ok := v.(time.Time); ok && (r.sqlite || r.mysql) {
 			values[i] = at.UnixMicro()
 		}
 		marks = append(marks, fmt.Sprint("$", i+1))
+		if r.mysql {
+			marks[i] = "?"
+		}
 	}
 	_, err := r.db.ExecContext(t.Context(), fmt.Sprintf("insert into %s%s (%s) values (%s)", r.prefix, table, columns, strings.Join(marks, ", ")), values...)
 	noError(t, err)
@@ -146,13 +159,16 @@ func (r rig) series(t *testing.T, rows int, statement string) {
 	if r.sqlite {
 		series = fmt.Sprintf("with recursive series (n) as (select 1 union all select n + 1 from series where n < %d) ", rows)
 	}
+	if r.mysql {
+		series, statement = "", strings.Replace(statement, "from series", "from "+mysqltest.Series(rows), 1)
+	}
 	_, err := r.db.ExecContext(t.Context(), series+strings.ReplaceAll(statement, "@", r.prefix))
 	noError(t, err)
 }
 
 // timeSQL returns the SQL for the time so many microseconds after the start of the test.
 func (r rig) timeSQL(microseconds string) string {
-	if r.sqlite {
+	if r.sqlite || r.mysql {
 		return fmt.Sprintf("%d + (%s)", r.start.UnixMicro(), microseconds)
 	}
 	return fmt.Sprintf("to_timestamp(%d) + (%s) * interval '1 microsecond'", r.start.Unix(), microseconds)

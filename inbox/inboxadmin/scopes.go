@@ -107,9 +107,12 @@ func (s *keySearch) visitScopes(ctx context.Context) error {
 	if s.Match == MatchPrefix { // Each scope adds a key, except perhaps that of After. One more shows a next page.
 		enough = pageLimit(s.Limit) + 2
 	}
-	visit := sqlstore.Visit(s.Consumer != "", cmp.Or(s.Tenant, s.After.Tenant), cmp.Or(s.Consumer, s.After.Consumer), s.Tenant, smallest, limit,
-		s.Text, afterPrefix(s.Text), s.Text+separator, s.Text+afterSeparator, enough)
-	return s.admin.read(ctx, visit.Each(func(rows sqlstore.Rows) error {
+	visit := sqlstore.Visit{
+		Tenant: cmp.Or(s.Tenant, s.After.Tenant), Consumer: cmp.Or(s.Consumer, s.After.Consumer), OnlyTenant: s.Tenant, OneConsumer: s.Consumer != "",
+		From: s.Text, To: afterPrefix(s.Text), AlsoFrom: s.Text + separator, AlsoTo: s.Text + afterSeparator,
+		Smallest: smallest, MaxVisited: limit, MaxReturned: enough,
+	}
+	return s.admin.read(ctx, visit.Statement().Each(func(rows sqlstore.Rows) error {
 		var c scope
 		var first sql.NullString
 		var n int

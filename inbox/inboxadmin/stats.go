@@ -28,8 +28,8 @@ type Stats struct {
 	// Estimated means that Keys and ConsumerStats.Keys come from a sample. PostgreSQL tables with
 	// more than MaxCount rows are sampled.
 	Estimated bool
-	// Bytes is the size of the key table and its indexes on PostgreSQL, with all shards on Citus, and
-	// of the file on SQLite.
+	// Bytes is the size of the key table and its indexes, with all shards on Citus. On MySQL it comes from the
+	// server's statistics. On SQLite it is the size of the file.
 	Bytes int64
 	// Purge is the progress of the purge, which covers all consumers.
 	Purge PurgeStats

@@ -105,8 +105,8 @@ func undoKey(ctx context.Context, tx *repair, key string) error {
 	if keys > 0 { // Otherwise nothing is locked, and a row that commits now must stay.
 		tx.write(ctx, `delete from @inbox`+ofKey, `delete from @inbox_steps`+ofKey, `delete from @inbox_replays`+ofKey)
 		for _, table := range tx.outbox {
-			tx.Outbox += tx.count(ctx, table+ofKey)
-			tx.write(ctx, `delete from `+table+ofKey)
+			tx.Outbox += tx.count(ctx, `@`+table+ofKey)
+			tx.delete(ctx, table, "o", ofKey)
 		}
 	}
 	tx.write(ctx, `delete from `+discarded, `delete from @inbox_starts`+ofKey)

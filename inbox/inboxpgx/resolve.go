@@ -194,7 +194,8 @@ func (a *claimAttempt) claimAgain(ctx context.Context, again, expired []int, con
 // queueDuplicates counts a duplicate for each parked row. rows maps their ids to claims.
 func (a *claimAttempt) queueDuplicates(q *roundTrip, rows map[int64]int) {
 	if len(rows) > 0 {
-		a.store.queue(q, sqlstore.CountDuplicates, sqlstore.IDList(slices.Collect(maps.Keys(rows))))
+		st := sqlstore.CountDuplicates(slices.Collect(maps.Keys(rows)))
+		a.store.queue(q, st.SQL, st.Args...)
 	}
 }
 

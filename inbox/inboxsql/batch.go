@@ -73,6 +73,7 @@ func (s *Store) newBatch(ctx context.Context, slot connbudget.Slot, cs []dialect
 }
 
 func (s *Store) batchOn(session *session, slot connbudget.Slot, cs []dialect.Claim, o driver.BeginOptions) *batch {
+	session.Claims = cs
 	return &batch{
 		store: s, s: session, slot: slot, claims: cs, options: o,
 		entries: make([]driver.Entry, len(cs)),
@@ -205,7 +206,7 @@ func (b *batch) endRun(ctx context.Context, ok bool) error {
 	}
 	if b.s.lost != nil {
 		// Nothing was committed, because the session refused all later statements.
-		if b.store.d.Classify(b.s.lost) == driver.ClassMessage && !sqlstore.IsContextError(b.s.lost) {
+		if b.store.Classify(b.s.lost) == driver.ClassMessage && !sqlstore.IsContextError(b.s.lost) {
 			return b.fail(fmt.Errorf("%w: %w", driver.ErrTxEnded, b.s.lost))
 		}
 		return b.fail(b.s.lost)
@@ -229,7 +230,7 @@ func (b *batch) endRun(ctx context.Context, ok bool) error {
 		}
 		r.failed = &driver.StatementError{SQL: "(a statement that the handler did not see fail)", Err: err}
 	}
-	err := endSavepoint("rollback to savepoint " + sqltext.Savepoint + "; release savepoint " + sqltext.Savepoint)
+	err := endSavepoint(b.store.sql.Expand("{undo-savepoint " + sqltext.Savepoint + "}"))
 	if err == nil && b.noSavepoint {
 		err = b.undoSingle(ctx)
 	}
@@ -345,5 +346,8 @@ func (b *batch) cleanUp(ctx context.Context) {
 	reuse := b.s.rollback(ctx)
 	b.s.unlock()
 	b.s.release(reuse)
+	if !reuse && b.s.unguarded != nil {
+		b.s.unguarded.Kill(ctx, b.store.db)
+	}
 	b.slot.Leave()
 }

@@ -16,6 +16,9 @@ import (
 // On SQLite the transaction should begin as a writer, as it does with SQLiteDSN (_txlock=immediate). A
 // transaction that has read first may be unable to write. The error then also wraps inbox.ErrInFlight,
 // and the caller must restart the transaction.
+//
+// On MySQL, roll back after any error of the transaction, including inbox.ErrInFlight. A deadlock undoes the claim,
+// and the server commits later statements without it.
 func (s *Store) Claim(ctx context.Context, tx *sql.Tx, consumer, key string, opts ...driver.ClaimOption) (driver.Entry, error) {
 	if tx == nil {
 		return driver.Entry{}, errors.New("inboxsql: claim: tx: must not be nil")

@@ -14,7 +14,7 @@ import (
 	"github.com/ackafter/ackafter/internal/sqlstate"
 )
 
-// Classify implements [driver.Store]. It uses the SQLSTATE or SQLite's result code, never an error's text.
+// Classify implements [driver.Store]. It uses the error's code.
 //
 // The store marks the errors of its own lost connections, which are ClassUnavailable. A network error
 // of a handler's call to another system is ClassMessage.
@@ -52,7 +52,7 @@ func isUnavailable(err error) bool {
 // hasCode reports whether err is a response of the database.
 func hasCode(err error) bool {
 	_, isSQLite := sqlstate.SQLiteCode(err)
-	return isSQLite || sqlstate.Of(err) != ""
+	return isSQLite || sqlstate.Equivalent(err) != ""
 }
 
 func connectionLost(err error) bool {
@@ -70,5 +70,5 @@ func connectionLost(err error) bool {
 		return true
 	}
 	var operation *net.OpError
-	return errors.As(err, &operation)
+	return errors.As(err, &operation) || sqlstate.IsInvalidConn(err)
 }

@@ -48,7 +48,10 @@ func (s *Store) withConn(ctx context.Context, fn func(context.Context, *sql.Conn
 	if err != nil {
 		return connectError(ctx, err)
 	}
-	err = errors.Join(fn(ctx, conn), conn.Close())
+	return orContextError(ctx, errors.Join(fn(ctx, conn), conn.Close()))
+}
+
+func orContextError(ctx context.Context, err error) error {
 	if ctx.Err() != nil && errors.Is(err, sqldriver.ErrBadConn) {
 		return ctx.Err() // pgx reports a context that ended before the query was sent as a bad connection.
 	}

@@ -18,6 +18,9 @@ const (
 	// github.com/jackc/pgx/v5/stdlib, github.com/lib/pq or
 	// github.com/uptrace/bun/driver/pgdriver.
 	PostgreSQL Dialect = "postgres"
+	// MySQL is MySQL 8.0 or 8.4, or MariaDB 10.11, with InnoDB; the driver is
+	// github.com/go-sql-driver/mysql.
+	MySQL Dialect = "mysql"
 )
 
 func (c *Config) dialectOf(db *sql.DB) (d dialect.Dialect, err error) {

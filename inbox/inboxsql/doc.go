@@ -1,4 +1,4 @@
-// Package inboxsql stores the inbox in SQLite or PostgreSQL through database/sql. Handlers get a
+// Package inboxsql stores the inbox in SQLite, PostgreSQL, MySQL or MariaDB through database/sql. Handlers get a
 // *sql.Tx.
 //
 //	db, err := sql.Open("sqlite", inboxsql.SQLiteDSN("orders.db")) // modernc.org/sqlite
@@ -10,7 +10,7 @@
 //		}, nil)
 //
 // The package imports no driver. It supports modernc.org/sqlite, github.com/jackc/pgx/v5/stdlib,
-// github.com/lib/pq and bun's pgdriver. It does not support MySQL or MariaDB. If your program uses
+// github.com/lib/pq, bun's pgdriver and github.com/go-sql-driver/mysql. If your program uses
 // pgx directly, use package inboxpgx.
 //
 // [Store.Migrate] creates the tables. Package migrations has them as plain SQL.
@@ -23,9 +23,9 @@
 //   - Commit, Rollback and SQL that begins or ends a transaction return [ErrRefused]. The run then
 //     fails, even if the handler ignores the error. Do not write "defer tx.Rollback()".
 //   - If such a statement still reaches the database, Finish or Commit returns inbox.ErrTxEnded. In
-//     a batch, and always on SQLite, a guard row with a deferred foreign key makes that COMMIT fail.
+//     a batch on PostgreSQL, and always on SQLite, a guard row with a deferred foreign key makes that COMMIT fail.
 //   - A handler may use its own savepoints.
-//   - A failed statement fails the run, on SQLite too. If the handler ignores the error, the store
+//   - A failed statement fails the run, on every database. If the handler ignores the error, the store
 //     returns inbox.ErrSwallowed with the statement's text. To continue after an expected error,
 //     use "on conflict" or roll back to your own savepoint.
 //   - When the handler returns, the store closes its open rows and statements. The transaction
@@ -46,6 +46,12 @@
 // Every connection needs "synchronous" FULL or EXTRA for durability, and "foreign_keys" for the
 // guard row. [SQLiteDSN] sets both, and [Store.Check] reports if one is missing. Check also rejects
 // an in-memory database, because it is not durable and each connection has its own.
+//
+// # MySQL and MariaDB
+//
+// Handlers run at READ COMMITTED. Statements that commit implicitly, such as DDL, return [ErrRefused]. After a
+// deadlock the transaction refuses all statements. The store can detect a procedure's COMMIT, but cannot prevent
+// it; docs/mysql.md says what is left then.
 //
 // # PostgreSQL
 //

@@ -20,7 +20,7 @@ func (s *Store) registerPartitions(ctx context.Context, cs []dialect.Claim, o dr
 	}
 	limited, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
-	if err := s.runner(s.db)(limited, sqlstore.RegisterPartitions(missing)); err != nil {
+	if err := s.d.Write(limited, s.db, sqlstore.RegisterPartitions(missing)); err != nil {
 		// pgdriver's socket can time out before the context does.
 		if !time.Now().Before(deadline) && ctx.Err() == nil {
 			err = fmt.Errorf("%w: %w", driver.ErrInFlight, err)

@@ -35,7 +35,8 @@ func (l *link) do(ctx context.Context, query string, call func(ctx context.Conte
 		return err
 	}
 	defer l.s.unlock()
-	if err := l.refuse(query); err != nil {
+	effects, err := l.refuse(query)
+	if err != nil {
 		return err
 	}
 	if denied != nil {
@@ -45,9 +46,9 @@ func (l *link) do(ctx context.Context, query string, call func(ctx context.Conte
 	if l.run != nil {
 		l.run.locks.Sending()
 	}
-	err := ctx.Err() // Some drivers report an ended context as a bad connection.
+	err = ctx.Err() // Some drivers report an ended context as a bad connection.
 	if err == nil {
-		err = l.prelude(ctx, query)
+		err = l.prelude(ctx, query, effects)
 	}
 	if err == nil {
 		joined, done := l.statementContext(ctx)
@@ -59,17 +60,26 @@ func (l *link) do(ctx context.Context, query string, call func(ctx context.Conte
 }
 
 // prelude sends what has to precede a query.
-func (l *link) prelude(ctx context.Context, query string) error {
-	if l.run == nil {
-		if text := l.s.tx.BeforeOwn(); text != "" {
-			return l.s.execLocked(ctx, text)
+func (l *link) prelude(ctx context.Context, query string, effects sqltext.Effects) error {
+	var text string
+	switch r := l.run; {
+	case r == nil:
+		text = l.s.tx.BeforeOwn()
+	case r.unsaved && (effects.Opaque || l.s.single.NeedsSavepoint(query)):
+		if err := l.s.execLocked(ctx, "savepoint "+sqltext.Savepoint); err != nil {
+			return err
 		}
-	} else if l.run.unsaved && l.s.single.NeedsSavepoint(query) {
-		err := l.s.execLocked(ctx, "savepoint "+sqltext.Savepoint)
-		l.run.unsaved = err != nil
-		return err
+		r.unsaved, r.doomed = false, r.failed != nil
 	}
-	return nil
+	if effects.Opaque {
+		if text, l.s.lost = l.s.unguarded.BeforeOpaque(); l.s.lost != nil {
+			return l.s.lost
+		}
+	}
+	if text == "" {
+		return nil
+	}
+	return l.s.execLocked(ctx, text)
 }
 
 // callHook calls driver.BeginOptions.BeforeStatement for a handler's statement.
@@ -96,35 +106,37 @@ func (l *link) statementContext(ctx context.Context) (context.Context, func()) {
 	}
 }
 
-// refuse returns an error if a statement must not run.
-func (l *link) refuse(query string) error {
+// refuse returns an error if a statement must not run, and otherwise the effects of a handler's.
+func (l *link) refuse(query string) (effects sqltext.Effects, err error) {
 	switch {
 	case l.s.lost != nil:
-		return l.s.lost
+		return effects, l.s.lost
 	case l.run == nil:
-		return nil
+		return effects, nil
 	case l.run.over || l.s.runsCtx.Err() != nil:
-		return errRunOver
+		return effects, errRunOver
 	}
-	effects := sqltext.Scan(query)
-	var err error
-	if effects.EndsTransaction {
+	switch effects = l.s.scan(query); {
+	case effects.EndsTransaction && l.s.unguarded != nil:
+		err = fmt.Errorf("%w: on MySQL, %s may commit it or change its settings", ErrRefused, effects.Control)
+	case effects.EndsTransaction:
 		err = ErrRefused
-	} else if l.s.pgdriver {
+	case (l.s.pgdriver || l.s.unguarded != nil) && l.rowsOpen():
+		// These drivers would take the unread rows for the response. Every later response,
+		// including that to COMMIT, could then belong to the previous statement.
+		err = fmt.Errorf("inboxsql: %w", errRowsOpen)
+	case l.s.pgdriver:
 		err = l.pgdriverRefusal(effects)
 	}
-	if err != nil {
-		l.run.fail(query, err)
-		return err
-	}
-	l.run.resets = l.run.resets || effects.ChangesSettings
-	return nil
+	l.run.fail(query, err)
+	l.run.resets = l.run.resets || err == nil && effects.ChangesSettings
+	return effects, err
 }
 
 // record notes the first failed statement of a run, and returns the error for the caller. A rollback
 // to a savepoint clears the failure.
 func (l *link) record(ctx context.Context, query string, err error) error {
-	if err == nil && l.run != nil && l.run.failed != nil && sqltext.Scan(query).RollsBackToSavepoint {
+	if err == nil && l.run != nil && l.run.failed != nil && !l.run.doomed && l.s.scan(query).RollsBackToSavepoint {
 		l.run.failed = nil
 	}
 	if err != nil && ctx.Err() != nil && sqlstate.Of(err) == sqlstore.QueryCanceled {

@@ -10,7 +10,8 @@ import (
 // Migrate creates the inbox tables, or brings them to the version of this release, as "ackafter
 // migrate up" does. It creates Config.Schema if that is missing. Any number of instances may call it
 // at once, also through a transaction-mode pooler: they take turns, and each migration runs once, in
-// a transaction. If the tables are current, it only reads their version. If the role may not change
+// a transaction. On MySQL, one that was cut off runs again.
+// If the tables are current, it only reads their version. If the role may not change
 // tables that have at least migrations.MinVersion, it leaves them and returns nil.
 //
 // ctx bounds it; without a deadline the limit is ten minutes. The error wraps inbox.ErrSchemaVersion

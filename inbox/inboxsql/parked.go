@@ -74,7 +74,7 @@ func (b *batch) countDuplicates(ctx context.Context, cs []dialect.Claim, states 
 		return nil, err
 	}
 	counted := make(map[int64]driver.ParkedState, len(ids))
-	err := b.exec(ctx, sqlstore.CountDuplicatesOf(ids).Each(func(rows sqlstore.Rows) error {
+	err := b.exec(ctx, sqlstore.CountDuplicates(ids).Each(func(rows sqlstore.Rows) error {
 		var id int64
 		var state driver.ParkedState
 		err := rows.Scan(&id, &state)

@@ -72,12 +72,7 @@ func (s *session) pgdriverError(err error) error {
 
 // pgdriverRefusal returns an error for a handler's statement that must not reach pgdriver.
 func (l *link) pgdriverRefusal(effects sqltext.Effects) error {
-	switch {
-	case l.rowsOpen():
-		// pgdriver would take the unread rows for the response. Every later response,
-		// including that to COMMIT, would then belong to the previous statement.
-		return fmt.Errorf("inboxsql: %w", errRowsOpen)
-	case l.run.failed != nil && sqlstate.Of(l.run.failed.Err) != "" && !effects.RollsBackToSavepoint:
+	if l.run.failed != nil && sqlstate.Of(l.run.failed.Err) != "" && !effects.RollsBackToSavepoint {
 		// The server would respond with 25P02, on which pgdriver closes the connection.
 		// The handler's failure would then look like an outage.
 		return errAborted

@@ -37,13 +37,11 @@ func (s *Store) call(ctx context.Context, op string, fn func(ctx context.Context
 func (p sharedPool) Dialect() *sqlstore.Dialect { return p.s.sql }
 
 func (p sharedPool) Read(ctx context.Context, queries ...sqlstore.Statement) error {
-	return p.s.runner(p.s.db)(ctx, queries...)
+	return p.s.d.Read(ctx, p.s.db, queries...)
 }
 
-// Write sends a single statement in autocommit mode, with the connection's settings. database/sql
-// cannot pipeline, so a transaction would cost three more round trips.
 func (p sharedPool) Write(ctx context.Context, statements ...sqlstore.Statement) error {
-	if len(statements) > 1 {
+	if len(statements) != 1 {
 		return p.Transact(ctx, func(run sqlstore.Runner) error { return run(ctx, statements...) })
 	}
 	slot, err := p.s.awaitWriter(ctx, time.Now().Add(writerTimeout))
@@ -51,7 +49,7 @@ func (p sharedPool) Write(ctx context.Context, statements ...sqlstore.Statement)
 		return err
 	}
 	defer slot.Leave()
-	return p.s.runner(p.s.db)(ctx, statements...)
+	return p.s.d.Write(ctx, p.s.db, statements[0])
 }
 
 func (p sharedPool) Transact(ctx context.Context, fn func(run sqlstore.Runner) error) error {

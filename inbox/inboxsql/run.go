@@ -21,6 +21,7 @@ type run struct {
 	open    map[resource]struct{}  // rows and statements
 	resets  bool                   // it changed settings of the transaction
 	unsaved bool                   // its savepoint is not set yet, see single.go
+	doomed  bool                   // it failed before any savepoint, so no rollback to one clears the failure
 	locks   pgsql.LockWatch
 }
 

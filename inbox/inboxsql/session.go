@@ -15,6 +15,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/dialect"
 	"github.com/ackafter/ackafter/inbox/internal/dialect/registry"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
+	"github.com/ackafter/ackafter/inbox/internal/sqltext"
 	"github.com/ackafter/ackafter/internal/sqlstate"
 )
 
@@ -28,9 +29,10 @@ import (
 // The cost is that Tx.Stmt rejects statements that were prepared on the user's *sql.DB.
 type session struct {
 	dialect.Session
-	tx     dialect.Tx
-	single dialect.SingleTx // tx, if it is one
-	raw    sqldriver.Conn
+	tx        dialect.Tx
+	single    dialect.SingleTx    // tx, if it is one
+	unguarded dialect.UnguardedTx // likewise
+	raw       sqldriver.Conn
 	// sem holds a token while the session is unlocked. The lock guards raw and the mutable fields
 	// below. It is a channel, so that a context can end the wait.
 	sem chan struct{}
@@ -93,6 +95,7 @@ func borrow(ctx context.Context, db *sql.DB, d dialect.Dialect) (*session, error
 	s.Own, s.Send, s.CannotCancel = s.own, s.send, s.pgdriver
 	s.tx = d.Attach(&s.Session)
 	s.single, _ = s.tx.(dialect.SingleTx)
+	s.unguarded, _ = s.tx.(dialect.UnguardedTx)
 	return s, nil
 }
 
@@ -210,7 +213,7 @@ func (s *session) execLocked(ctx context.Context, query string) error {
 	return err
 }
 
-func (s *session) sendLocked(ctx context.Context, query string) (sqldriver.Result, error) {
+func (s *session) sendLocked(ctx context.Context, query string) (sql.Result, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
@@ -275,19 +278,25 @@ const aliveTimeout = time.Second
 // detectRollback sets lost if the database has rolled back the transaction because of cause. Later
 // statements would write effects without a key.
 func (s *session) detectRollback(ctx context.Context, cause error) {
-	if s.Open && s.lost == nil && s.tx.RolledBack(ctx, s.execLocked, cause) {
-		s.lost = fmt.Errorf("the database rolled the transaction back: %w", wrapIfConnLost(cause))
+	if s.Open && s.lost == nil {
+		s.lost = s.tx.RolledBack(ctx, s.sendLocked, wrapIfConnLost(cause))
 	}
 }
 
 // rollback ends the transaction, and reports whether the connection is reusable. The caller holds the
 // lock.
 func (s *session) rollback(ctx context.Context) (reuse bool) {
-	if !s.Open {
-		return true
-	}
+	reuse = !s.Open || s.execLocked(ctx, "rollback") == nil
 	s.Open = false
-	return s.execLocked(ctx, "rollback") == nil
+	return reuse && (s.unguarded == nil || s.unguarded.Restore(ctx, s.sendLocked) == nil)
+}
+
+// scan returns the effects of a handler's query.
+func (s *session) scan(query string) sqltext.Effects {
+	if s.unguarded != nil {
+		return s.unguarded.Scan(query)
+	}
+	return sqltext.Scan(query)
 }
 
 // begin makes a *sql.Tx for one run of a handler.

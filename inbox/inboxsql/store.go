@@ -17,7 +17,7 @@ import (
 )
 
 // Store is an inbox store on a *sql.DB. Its methods may be called concurrently. It needs no closing.
-// The caller closes the *sql.DB after the consumers have stopped. If PostgreSQL refuses a write as
+// The caller closes the *sql.DB after the consumers have stopped. If the server refuses a write as
 // read-only, the store closes the idle connections, so that new ones can reach the primary.
 //
 // Store has these further methods, which package driver documents:
@@ -63,7 +63,7 @@ var (
 
 // Config configures a Store. A nil *Config means all defaults. NewWithConfig copies it.
 type Config struct {
-	// Dialect is SQLite or PostgreSQL. By default NewWithConfig detects it from the driver's
+	// Dialect is SQLite, PostgreSQL or MySQL. By default NewWithConfig detects it from the driver's
 	// type. For an unknown driver it queries the database once, for at most 10 s. Any other
 	// value is an error.
 	Dialect Dialect
@@ -71,12 +71,13 @@ type Config struct {
 	// Schema is the PostgreSQL schema of the inbox tables. By default the connection's
 	// search_path finds them. Set it if you call Claim or SaveResult under another
 	// search_path, because they run with the caller's settings. A name that is blank, is not
-	// UTF-8 or contains NUL is an error. So is any name on SQLite.
+	// UTF-8 or contains NUL is an error. So is any name on SQLite and MySQL.
 	Schema string
 
 	// Isolation is the isolation level of the handlers' transactions. Default: the database's.
 	// PostgreSQL accepts sql.LevelReadCommitted, sql.LevelRepeatableRead, sql.LevelSnapshot
-	// (the same) and sql.LevelSerializable. SQLite accepts only sql.LevelSerializable. Any
+	// (the same) and sql.LevelSerializable. SQLite accepts only sql.LevelSerializable. MySQL accepts only
+	// sql.LevelReadCommitted, and uses it by default. Any
 	// other level is an error.
 	Isolation sql.IsolationLevel
 
@@ -89,7 +90,8 @@ type Config struct {
 	// NoChaining returns the connection to the pool after each message. By default a busy worker on
 	// PostgreSQL keeps it for up to a second, and sends the next claim in the text of its COMMIT, which
 	// saves two round trips. Set it if the driver must reset the session after each message, or if
-	// message keys must not appear in logged or traced SQL. SQLite ignores it.
+	// message keys must not appear in logged or traced SQL. On MySQL, chaining saves one round trip,
+	// and keys appear in the SQL either way. SQLite ignores it.
 	NoChaining bool
 }
 
@@ -101,15 +103,11 @@ func New(db *sql.DB) (*Store, error) { return NewWithConfig(db, nil) }
 // NewWithConfig returns a Store on db. The caller still owns db, and may use it for other work. A nil
 // cfg means all defaults.
 //
-// It returns an error for a nil db, an unknown dialect, a schema on SQLite, or an isolation level that
-// the database lacks. The error names the field and the rule. For a MySQL or MariaDB driver, the error
-// wraps errors.ErrUnsupported. It does not read the tables; Check does.
+// It returns an error for a nil db, an unknown dialect, a schema without PostgreSQL, or an isolation level that
+// the database lacks. The error names the field and the rule. It does not read the tables; Check does.
 func NewWithConfig(db *sql.DB, cfg *Config) (*Store, error) {
 	if db == nil {
 		return nil, errors.New("inboxsql: db: must not be nil")
-	}
-	if err := rejectMySQL(db); err != nil {
-		return nil, err
 	}
 	var c Config
 	if cfg != nil {
@@ -128,7 +126,7 @@ func NewWithConfig(db *sql.DB, cfg *Config) (*Store, error) {
 }
 
 // PoolSize returns how many batches can be open at once, which is the limit set by db.SetMaxOpenConns.
-// Without a limit it returns 0 (unlimited) for PostgreSQL and 1 for SQLite. A consumer on SQLite then
+// Without a limit it returns 0 (unlimited), or 1 for SQLite. A consumer on SQLite then
 // defaults to one worker, because more would only wait for the write lock. Set a limit to get more
 // workers anyway.
 //
@@ -151,11 +149,12 @@ func (s *Store) SingleWriter() bool { return s.sql.Embedded }
 func (s *Store) ExpectRequests() { s.budget.ExpectRequests() }
 
 // Check implements [driver.Store]. On SQLite it also checks the settings that durability and the
-// guard row need. The error says what to do. After PostgreSQL has refused a write as read-only, Check
+// guard row need, and on MySQL the product and the definitions of the tables.
+// The error says what to do. After the server has refused a write as read-only, Check
 // also fails until a write succeeds.
 func (s *Store) Check(ctx context.Context) error {
 	s.sql.Forget()
-	return sharedPool{s}.Call(ctx, "check", func(ctx context.Context) error { return s.withConn(ctx, s.check) })
+	return sharedPool{s}.Call(ctx, "check", s.check)
 }
 
 // detectDialect is sqlstore.Dialect.Detect on a connection of the pool.
@@ -166,15 +165,16 @@ func (s *Store) detectDialect(ctx context.Context) error {
 	return s.withConn(ctx, func(ctx context.Context, conn *sql.Conn) error { return s.sql.Detect(ctx, s.runner(conn)) })
 }
 
-// check needs a connection, because the settings belong to one.
-func (s *Store) check(ctx context.Context, conn *sql.Conn) error {
-	if err := s.d.Check(ctx, conn); err != nil {
-		return err
+func (s *Store) check(ctx context.Context) error {
+	pool := sharedPool{s}
+	err := s.withConn(ctx, func(ctx context.Context, conn *sql.Conn) error { return s.d.Check(ctx, conn) }) // Settings belong to a connection.
+	if err == nil {
+		err = sqlstore.CheckVersion(ctx, pool.Read)
 	}
-	if err := sqlstore.CheckVersion(ctx, s.runner(conn)); err != nil {
-		return err
+	if err == nil {
+		err = s.standby.Check(ctx, pool.Write)
 	}
-	return s.standby.Check(ctx, s.runner(conn))
+	return orContextError(ctx, err)
 }
 
 // withTimeout limits ctx to Config.Timeout plus the allowed wait for locks.

@@ -17,7 +17,7 @@ import (
 
 func TestRetryAndDiscard(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, s *shop) {
+	onEachDatabase(t, func(t *testing.T, s *shop) {
 		for i := range 4 {
 			s.fail(t, event(fmt.Sprint(i), "paid"), fmt.Errorf("charge %d failed", i))
 		}
@@ -78,7 +78,7 @@ func TestActionsAreRefused(t *testing.T) {
 // The call of an HTTP request has no dead letter.
 func TestResolveCallOfRequest(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, s *shop) {
+	onEachDatabase(t, func(t *testing.T, s *shop) {
 		keys, err := idempotency.New(s.store, "payments", &idempotency.Config{Mode: idempotency.Leased, Logger: quiet})
 		noError(t, err)
 		calls := 0

@@ -50,7 +50,7 @@ func (s *shop) runParked(t *testing.T, c *inbox.Consumer[*sql.Tx]) {
 
 func TestStates(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, s *shop) {
+	onEachDatabase(t, func(t *testing.T, s *shop) {
 		s.handle(t, event("1", "paid"))
 		s.fail(t, event("2", "paid"), errors.New("declined"))
 		v, since := s.open(t, everything), time.Now().Add(-5*time.Minute)
@@ -80,7 +80,7 @@ func TestStates(t *testing.T) {
 
 func TestSearchMatchesRunningKeysLikeStoredOnes(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, s *shop) {
+	onEachDatabase(t, func(t *testing.T, s *shop) {
 		s.handle(t, event("47", "paid"))
 		noError(t, s.store.SaveInstances(t.Context(), []driver.Instance{{
 			Consumer: "billing", ID: "a", State: driver.Working,
@@ -94,7 +94,7 @@ func TestSearchMatchesRunningKeysLikeStoredOnes(t *testing.T) {
 
 func TestOneActionForOneCause(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, s *shop) {
+	onEachDatabase(t, func(t *testing.T, s *shop) {
 		for i := range 26 {
 			s.fail(t, event(fmt.Sprint("m", i), "paid"), fmt.Errorf("no account for %c.doe@example.org", 'a'+i))
 			s.fail(t, event(fmt.Sprint("p", i), "paid"), fmt.Errorf("order %d: the partner answered %d", 100+i, 401+i/20))
@@ -120,7 +120,7 @@ func TestOneActionForOneCause(t *testing.T) {
 
 func TestADoubleClickActsOnce(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, s *shop) {
+	onEachDatabase(t, func(t *testing.T, s *shop) {
 		for i := range 10 {
 			s.fail(t, event(fmt.Sprint(i), "paid"), errors.New("declined"))
 		}
@@ -162,7 +162,7 @@ func TestNoFilterIsIgnored(t *testing.T) {
 
 func TestCorrection(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, s *shop) {
+	onEachDatabase(t, func(t *testing.T, s *shop) {
 		var ran []string
 		c, err := inbox.New(s.store, "mail", keyfunc.JSON("order"), func(_ context.Context, _ *sql.Tx, m *inbox.Message) error {
 			ran = append(ran, string(m.Body))
@@ -201,7 +201,7 @@ func TestCorrection(t *testing.T) {
 
 func TestCorrectionOfAMessageWithoutAKey(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, s *shop) {
+	onEachDatabase(t, func(t *testing.T, s *shop) {
 		broken := &broker.Message{ID: "m1", Body: []byte(`{"order":"1","evnt":"paid"}`)}
 		deliver := func() {
 			_, err := s.billing.Park(t.Context(), broken, nil)
@@ -225,7 +225,7 @@ func TestCorrectionOfAMessageWithoutAKey(t *testing.T) {
 
 func TestOutboxPage(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, s *shop) {
+	onEachDatabase(t, func(t *testing.T, s *shop) {
 		box, err := outbox.New(s.store, &outbox.Config{Logger: quiet})
 		noError(t, err)
 		tx, err := s.db.BeginTx(t.Context(), nil)
@@ -252,7 +252,7 @@ func TestOutboxPage(t *testing.T) {
 
 func TestOutcomesThatAreNoSuccess(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, s *shop) {
+	onEachDatabase(t, func(t *testing.T, s *shop) {
 		hooks, err := inbox.New(s.store, "hooks", webhook.Key(), func(context.Context, *sql.Tx, *inbox.Message) error { return inbox.Skip("a test event") }, &inbox.Config{Logger: quiet})
 		noError(t, err)
 		res, err := hooks.Process(t.Context(), &broker.Message{Headers: broker.Headers{
@@ -287,7 +287,7 @@ func TestTheLaneIsHiddenWithTheBrokerKey(t *testing.T) {
 
 func TestOnVersion9Tables(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, s *shop) {
+	onEachDatabase(t, func(t *testing.T, s *shop) {
 		s.fail(t, event("1", "paid"), errors.New("declined"))
 		for _, statement := range []string{"drop table inbox_actions", "drop table inbox_instances", "update inbox_schema set applied = 9"} {
 			_, err := s.db.ExecContext(t.Context(), statement)

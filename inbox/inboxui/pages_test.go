@@ -17,7 +17,7 @@ const ok = http.StatusOK
 
 func TestWhatHappenedToAnOrder(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, s *shop) {
+	onEachDatabase(t, func(t *testing.T, s *shop) {
 		v := s.open(t, inboxui.Config{})
 		v.get("").shows(ok, "No consumer has run", "No message is waiting to be published", "Checks", "Read-only").
 			click("Dead letters").shows(ok, "There are no dead letters").

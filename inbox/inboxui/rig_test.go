@@ -22,6 +22,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
 	"github.com/ackafter/ackafter/inbox/inboxui"
+	"github.com/ackafter/ackafter/internal/testutil/mysqltest"
 	"github.com/ackafter/ackafter/internal/testutil/pgtest"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/keyfunc"
@@ -49,6 +50,10 @@ func openPostgres(t *testing.T) *sql.DB {
 	return stdlib.OpenDBFromPool(pgtest.Schema(t, serverURL(t)).Pool(t, nil))
 }
 
+func openMySQL(t *testing.T) *sql.DB {
+	return mysqltest.Open(t, mysqltest.Empty(t, mysqltest.Server(t)))
+}
+
 // newShop takes over db. It does not create the tables.
 func newShop(t *testing.T, db *sql.DB) *shop {
 	t.Cleanup(func() { _ = db.Close() })
@@ -65,10 +70,10 @@ func newShop(t *testing.T, db *sql.DB) *shop {
 	return s
 }
 
-// onBoth runs test with new tables on SQLite and on PostgreSQL.
-func onBoth(t *testing.T, test func(*testing.T, *shop)) {
-	for name, open := range map[string]func(*testing.T) *sql.DB{"SQLite": openSQLite, "PostgreSQL": openPostgres} {
-		if name == "SQLite" && onCitus(t) {
+// onEachDatabase runs test with new tables on each kind of database.
+func onEachDatabase(t *testing.T, test func(*testing.T, *shop)) {
+	for name, open := range map[string]func(*testing.T) *sql.DB{"SQLite": openSQLite, "PostgreSQL": openPostgres, "MySQL": openMySQL} {
+		if name != "PostgreSQL" && onCitus(t) {
 			continue
 		}
 		t.Run(name, func(t *testing.T) {

@@ -171,7 +171,7 @@ func keep(started testcontainers.Container) {
 func Containers() ([]string, error) {
 	var environment []string
 	for _, s := range all {
-		if s.container == nil || os.Getenv(s.variable) != "" || s == postgres18 && !testenv.Full() {
+		if s.container == nil || os.Getenv(s.variable) != "" || (s == postgres18 || s == mySQL80 || s == mySQL84) && !testenv.Full() {
 			continue
 		}
 		address, err := s.container()

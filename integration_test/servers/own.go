@@ -58,6 +58,13 @@ func OwnStandby(t testing.TB, primary *Own) *Own {
 	}, "pgstandby")
 }
 
+// OwnMySQL starts a MySQL 8.4 with its default durability and a binary log.
+func OwnMySQL(t testing.TB) *Own {
+	t.Helper()
+	testenv.FullOnly(t)
+	return startOwn(t, &Own{server: mySQL84, pidFile: "mysql84.pid", signal: syscall.SIGKILL, env: []string{"ACKAFTER_SERVICES_FSYNC=1"}}, "mysql84")
+}
+
 // OwnKafka starts a Kafka broker.
 func OwnKafka(t testing.TB) *Own {
 	t.Helper()

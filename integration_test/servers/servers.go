@@ -53,7 +53,7 @@ var (
 	kafka           = newServer("kafka", EnvKafka, startKafka)
 	kafkaSecure     = newServer("kafkasecure", EnvKafkaSecure, nil)
 
-	all = []*server{postgres15, postgres18, postgresDurable, pgBouncer, kafka, kafkaSecure}
+	all = []*server{postgres15, postgres18, postgresDurable, pgBouncer, kafka, kafkaSecure, mariaDB, mySQL80, mySQL84}
 )
 
 func newServer(name, variable string, container starter) *server {

@@ -2,7 +2,8 @@
 //
 // Each transaction takes a lock, reads the version from inbox_schema and runs the files that come
 // next. So any number of processes may migrate at once, also through a transaction-mode
-// pooler, and can continue what another tool has begun.
+// pooler, and can continue what another tool has begun. On MySQL the lock belongs to the session, and
+// each statement commits and may be repeated.
 package migrate
 
 import (
@@ -10,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"strconv"
 	"strings"
 	"time"
 
@@ -42,8 +44,10 @@ type Dialect interface {
 	begin(ctx context.Context, c Conn, exclusive bool) error
 	// busy reports whether a transaction failed for a lock other than errLocked, and should be repeated.
 	busy(err error) bool
-	// countSchemaTables returns a query that counts the tables named inbox_schema.
-	countSchemaTables() string
+	// versionCounts returns queries that are run in order. If one counts zero, the database has no version.
+	versionCounts() []string
+	// transactional is false if begin changes the session, so that the connection must not be used again.
+	transactional() bool
 	// exec runs the statements of a script.
 	exec(ctx context.Context, c Conn, script string) error
 	// up calls run, which runs the file of a version, and adds what the file cannot do.
@@ -94,7 +98,7 @@ func (d Database) advance(ctx context.Context, c Conn, from int) (to int, err er
 	if from == 0 {
 		to = migrations.Version
 	}
-	for v := from + 1; v <= to; v++ {
+	for v := max(from+1, d.firstVersion()); v <= to; v++ {
 		if err := d.Dialect.up(ctx, c, v, func() error { return d.run(ctx, c, v, "up") }); err != nil {
 			return from, err
 		}
@@ -122,7 +126,7 @@ func (d Database) Down(ctx context.Context) error {
 		if have.Applied > migrations.Version { // This release lacks the down files.
 			return &driver.SchemaVersionError{Have: have.Applied, Need: migrations.Version}
 		}
-		for v := have.Applied; v > 0; v-- {
+		for v := have.Applied; v >= d.firstVersion(); v-- {
 			if err := d.run(ctx, c, v, "down"); err != nil {
 				return err
 			}
@@ -182,7 +186,7 @@ func (d Database) tryTransact(ctx context.Context, exclusive bool, do func(Conn)
 	defer func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 		defer cancel()
-		c.Release(ctx, committed || c.Exec(ctx, "rollback") == nil)
+		c.Release(ctx, d.Dialect.transactional() && (committed || c.Exec(ctx, "rollback") == nil))
 	}()
 	if err := d.Dialect.begin(ctx, c, exclusive); err != nil {
 		return err
@@ -196,8 +200,13 @@ func (d Database) tryTransact(ctx context.Context, exclusive bool, do func(Conn)
 }
 
 func (d Database) version(ctx context.Context, c Conn) (have tableversion.State, err error) {
-	var n int
-	if err = c.Scan(ctx, d.Dialect.countSchemaTables(), &n); err == nil && n > 0 {
+	n := 1
+	for _, query := range d.Dialect.versionCounts() {
+		if err == nil && n > 0 {
+			err = c.Scan(ctx, query, &n)
+		}
+	}
+	if err == nil && n > 0 {
 		err = c.Scan(ctx, tableversion.Query("inbox_schema"), &have.Breaking, &have.Applied)
 	}
 	if err != nil {
@@ -205,6 +214,13 @@ func (d Database) version(ctx context.Context, c Conn) (have tableversion.State,
 	}
 	have.Applied = max(have.Applied, have.Breaking) // A breaking migration may have set only its own column.
 	return have, nil
+}
+
+// firstVersion returns the number of the first file.
+func (d Database) firstVersion() int {
+	names, _ := fs.Glob(d.Dialect.Files(), "*.up.sql") // The pattern is valid, and so are the embedded names.
+	version, _ := strconv.Atoi(names[0][:4])
+	return version
 }
 
 // run runs the file of a version; direction is "up" or "down".
@@ -238,7 +254,7 @@ func execEach(ctx context.Context, c Conn, script string) error {
 func (d Database) record(ctx context.Context, c Conn, version int) error {
 	const table = migrations.GooseTable
 	versions := []string{"select 0 as v"}
-	for v := 1; v <= version; v++ {
+	for v := d.firstVersion(); v <= version; v++ {
 		versions = append(versions, fmt.Sprint("select ", v))
 	}
 	script := fmt.Sprintf(`create table if not exists %[1]s (%[2]s);

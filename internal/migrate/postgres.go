@@ -60,10 +60,12 @@ func (d Postgres) createSchema(ctx context.Context, c Conn) error {
 
 func (Postgres) busy(error) bool { return false }
 
-// countSchemaTables avoids to_regclass, which could answer from a cache that is older than the lock.
-func (Postgres) countSchemaTables() string {
-	return "select count(*) from pg_class where relname = 'inbox_schema' and pg_table_is_visible(oid)"
+// versionCounts avoids to_regclass, which could answer from a cache that is older than the lock.
+func (Postgres) versionCounts() []string {
+	return []string{"select count(*) from pg_class where relname = 'inbox_schema' and pg_table_is_visible(oid)"}
 }
+
+func (Postgres) transactional() bool { return true }
 
 // exec splits the script only for Citus, because each round trip prolongs the migration's locks.
 func (Postgres) exec(ctx context.Context, c Conn, script string) error {

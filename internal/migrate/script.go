@@ -8,7 +8,7 @@ import (
 // token matches a semicolon, a dollar quote's delimiter, or a comment, string or name that may contain either.
 var token = regexp.MustCompile(`;|\$\w*\$|--[^\n]*|(?s:/\*.*?\*/)|'[^']*'|"[^"]*"`)
 
-// statements splits a PostgreSQL migration. Citus passes some DDL on to its workers as the text that it
+// statements splits a migration. Citus passes some DDL on to its workers as the text that it
 // received, which must therefore hold nothing else. Strings must not escape a quote with a backslash.
 func statements(script string) (all []string) {
 	start, at := 0, 0

@@ -23,9 +23,11 @@ func (SQLite) begin(ctx context.Context, c Conn, exclusive bool) error {
 
 func (SQLite) busy(err error) bool { return strings.Contains(err.Error(), "database is locked") }
 
-func (SQLite) countSchemaTables() string {
-	return "select count(*) from sqlite_master where type = 'table' and name = 'inbox_schema'"
+func (SQLite) versionCounts() []string {
+	return []string{"select count(*) from sqlite_master where type = 'table' and name = 'inbox_schema'"}
 }
+
+func (SQLite) transactional() bool { return true }
 
 func (SQLite) exec(ctx context.Context, c Conn, script string) error { return c.Exec(ctx, script) }
 

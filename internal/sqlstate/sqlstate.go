@@ -1,13 +1,17 @@
 // Package sqlstate reads the code of a database's error without importing a driver.
 package sqlstate
 
-import "errors"
+import (
+	"errors"
+	"reflect"
+	"slices"
+)
 
 // InsufficientPrivilege means that the role lacks a privilege.
 const InsufficientPrivilege = "42501"
 
 // IsDenied reports whether err wraps the error InsufficientPrivilege.
-func IsDenied(err error) bool { return Of(err) == InsufficientPrivilege }
+func IsDenied(err error) bool { return Equivalent(err) == InsufficientPrivilege }
 
 // Of returns the SQLSTATE of the PostgreSQL error that err wraps, or "" if there is none.
 // It supports errors with a SQLState method (pgx, lib/pq) and those of bun's pgdriver.
@@ -27,3 +31,26 @@ func Of(err error) string {
 
 // InternalError is also what Citus sends if it loses a worker during COMMIT or a savepoint command.
 const InternalError = "XX000"
+
+// inTree reports whether match is true for err or an error that it wraps.
+func inTree(err error, match func(error) bool) bool {
+	if err == nil || match(err) {
+		return err != nil
+	}
+	if joined, ok := err.(interface{ Unwrap() []error }); ok {
+		return slices.ContainsFunc(joined.Unwrap(), func(err error) bool { return inTree(err, match) })
+	}
+	return inTree(errors.Unwrap(err), match)
+}
+
+// PackageOf returns the import path of the package that defines the type of v.
+func PackageOf(v any) string {
+	t := reflect.TypeOf(v)
+	for t != nil && t.Kind() == reflect.Pointer {
+		t = t.Elem()
+	}
+	if t == nil {
+		return ""
+	}
+	return t.PkgPath()
+}

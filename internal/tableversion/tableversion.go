@@ -23,7 +23,7 @@ type State struct {
 	Applied int
 }
 
-// Query returns a statement for PostgreSQL and SQLite that selects Breaking and
+// Query returns a statement for every database that selects Breaking and
 // Applied. table is the quoted name of inbox_schema.
 func Query(table string) string {
 	// If the table has no column "applied", the subquery resolves that name to

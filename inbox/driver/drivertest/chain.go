@@ -12,7 +12,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 )
 
-// chainRules are for driver.Chainer on PostgreSQL. A store may always decline to chain, so they also hold for
+// chainRules are for driver.Chainer on PostgreSQL and MySQL. A store may always decline to chain, so they also hold for
 // one that never does.
 func chainRules[Tx any]() []storeRule[Tx] {
 	return []storeRule[Tx]{
@@ -22,6 +22,12 @@ func chainRules[Tx any]() []storeRule[Tx] {
 		{name: "a failed commit begins no chained claim", run: chainedCommitFails[Tx]},
 		{name: "an unanswered chained commit is unknown", run: chainedCommitCut[Tx]},
 		{name: "settings in a chain", run: chainedSettings[Tx]},
+	}
+}
+
+func (s *storeSuite[Tx]) needServer() {
+	if !s.h.PostgreSQL && !s.h.MySQL {
+		s.Skip("the database is neither PostgreSQL nor MySQL")
 	}
 }
 
@@ -62,7 +68,7 @@ func (s *storeSuite[Tx]) worked(key string) driver.Batch[Tx] {
 }
 
 func chainedRow[Tx any](s *storeSuite[Tx]) {
-	s.needPostgres()
+	s.needServer()
 	for n, text := range []string{
 		"plain", "it's", `a\`, `\x41`, `'); commit; --`, "$1 ? $$", "/* é€😀", "line\nbreak\t", "null", " ", strings.Repeat("long", 200),
 	} {
@@ -93,7 +99,7 @@ func chainedRow[Tx any](s *storeSuite[Tx]) {
 }
 
 func chainedDuplicates[Tx any](s *storeSuite[Tx]) {
-	s.needPostgres()
+	s.needServer()
 	dead := claim("parked")
 	b := s.begin(dead)
 	p := driver.Parked{Key: dead.Key, Fingerprint: dead.Fingerprint, Message: &broker.Message{}, State: driver.ParkedDead, Reason: inbox.ReasonPermanent}
@@ -113,7 +119,7 @@ func chainedDuplicates[Tx any](s *storeSuite[Tx]) {
 }
 
 func chainedClaimFails[Tx any](s *storeSuite[Tx]) {
-	s.needPostgres()
+	s.needServer()
 	holder, o := s.begin(claim("held")), options()
 	o.LockTimeout = 50 * time.Millisecond
 	if next, err := s.commitAndBegin(s.worked("k"), o, claim("held")); next != nil || err != nil {
@@ -140,7 +146,7 @@ func chainedCommitFails[Tx any](s *storeSuite[Tx]) {
 }
 
 func chainedCommitCut[Tx any](s *storeSuite[Tx]) {
-	if s.needPostgres(); s.CutCommit == nil {
+	if s.needServer(); s.CutCommit == nil {
 		s.Skip("the fixture cannot cut a commit")
 	}
 	b, err := s.CutCommit(s.TB, true).Begin(s.ctx, claims("k"), options())

@@ -171,7 +171,7 @@ func oldMarks[Tx any](s *storeSuite[Tx]) {
 	m := s.crashCounter()
 	s.mark(claim("a"), 1)
 	s.mark(claim("a"), 2)
-	if s.h.OneWriter {
+	if s.h.OneWriter || s.h.MySQL {
 		s.outside("update inbox_starts set updated_at = updated_at - 605000000000")
 	} else {
 		s.outside("update inbox_starts set updated_at = now() - interval '605000 seconds'")

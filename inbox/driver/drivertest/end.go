@@ -102,6 +102,9 @@ func endsInBatch[Tx any](s *storeSuite[Tx]) {
 
 // If a deferred constraint fails, Commit returns ErrNotCommitted and the batch leaves nothing.
 func deferredConstraint[Tx any](s *storeSuite[Tx]) {
+	if s.h.MySQL {
+		s.Skip("the database has no deferred constraints")
+	}
 	s.outside("create table parent (id integer primary key)")
 	s.outside("create table child (id integer references parent (id) deferrable initially deferred)")
 	for _, keys := range [][]string{{"alone"}, {"k1", "k2"}} {

@@ -74,7 +74,11 @@ func skipsStored[Tx any](s *storeSuite[Tx]) {
 		}
 	}
 	s.commit(b)
-	s.wantCount(2, `select count(*) from inbox where result_meta ->> 'skipped' = 'test order' and message_key in ('a', 'c') and result is null`)
+	reason := `result_meta ->> 'skipped'`
+	if s.h.MySQL {
+		reason = `json_value(convert(result_meta using utf8mb4), '$.skipped')`
+	}
+	s.wantCount(2, `select count(*) from inbox where `+reason+` = 'test order' and message_key in ('a', 'c') and result is null`)
 	s.wantCount(3, `select count(*) from inbox where result_meta is not null`)
 	s.erase(driver.EraseRequest{MessageKey: "d"})
 	s.wantCount(2, `select count(*) from inbox where result_meta is not null`)

@@ -107,8 +107,8 @@ func purgePast[Tx any](s *storeSuite[Tx]) {
 	other.Consumer, tenant.Tenant = "shipping", "t1"
 	s.handled(forever, within, leased, lapsed, other, tenant, from("orders", 7), from("payments", 3))
 	hold := func(c driver.Claim, like string) {
-		s.outside("update inbox set status = 'processing', token = 1, lease_until = (select max(expires_at) from inbox where message_key = '" +
-			like + "') where message_key = '" + c.MessageKey + "'")
+		s.outside("update inbox set status = 'processing', token = 1, lease_until = (select e from (select max(expires_at) as e from inbox where message_key = '" +
+			like + "') as x) where message_key = '" + c.MessageKey + "'")
 	}
 	hold(leased, within.MessageKey)
 	hold(lapsed, from("orders", 7).MessageKey)
@@ -295,13 +295,13 @@ func purgeLocked[Tx any](s *storeSuite[Tx]) {
 func purgeChanged[Tx any](s *storeSuite[Tx]) {
 	s.purger()
 	s.handled(from("orders", 1), from("orders", 2))
-	s.outside("create table before as select expires_at from inbox where message_key = 'orders/1'")
+	s.outside("create table earlier as select expires_at from inbox where message_key = 'orders/1'")
 	s.purge()
 	for i, at := range []int64{30, 31} {
 		late := from("orders", at)
 		late.Retention = time.Hour
 		s.handled(late)
-		s.outside("update inbox set expires_at = (select expires_at from before) where message_key = '" + late.MessageKey + "'")
+		s.outside("update inbox set expires_at = (select expires_at from earlier) where message_key = '" + late.MessageKey + "'")
 		if i == 0 {
 			if n := s.purge(); n != 1 {
 				s.Errorf("%d rows were deleted, want 1", n)
@@ -320,7 +320,7 @@ func purgeChanged[Tx any](s *storeSuite[Tx]) {
 	among := from("orders", 45)
 	among.Retention = time.Hour
 	s.handled(among)
-	s.outside("update inbox set expires_at = (select max(expires_at) from inbox where message_key = 'orders/40') where message_key = 'orders/45'")
+	s.outside("update inbox set expires_at = (select e from (select max(expires_at) as e from inbox where message_key = 'orders/40') as x) where message_key = 'orders/45'")
 	if n := s.purge(); n != 3 {
 		s.Errorf("%d rows were deleted, want 3", n)
 	}

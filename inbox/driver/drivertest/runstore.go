@@ -71,6 +71,8 @@ type StoreHarness[Tx any] struct {
 	// handler changes are skipped.
 	PostgreSQL bool
 
+	// MySQL says that the database is MySQL or MariaDB. They have no deferred constraints, so that rule is skipped.
+	MySQL bool
 	// Serial runs the rules one after the other instead of in parallel.
 	Serial bool
 }

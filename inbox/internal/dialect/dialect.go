@@ -6,6 +6,7 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"strings"
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
@@ -35,6 +36,10 @@ type Dialect interface {
 	// Advise implements driver.Advisor. conn is a connection of db.
 	Advise(ctx context.Context, db *sql.DB, conn *sql.Conn, r driver.AdviceRequest) ([]driver.Finding, error)
 
+	// Read runs queries that see only committed rows.
+	Read(ctx context.Context, db *sql.DB, queries ...sqlstore.Statement) error
+	// Write runs and commits one statement.
+	Write(ctx context.Context, db *sql.DB, st sqlstore.Statement) error
 	// Transact implements sqlstore.DB.Transact. With readOnly it need not be durable, and takes no write lock.
 	Transact(ctx context.Context, db *sql.DB, readOnly bool, fn func(Querier) error) error
 	// Attach returns the handlers' transactions on a session.
@@ -48,4 +53,13 @@ type Dialect interface {
 	LostSavepoint(err error) bool
 	// Classify is driver.Store.Classify for an error that the database returned.
 	Classify(err error) driver.Class
+}
+
+// Classify is sqlstore.Classify for database/sql, which returns the errors of a new connection like those of a statement.
+func Classify(state string) driver.Class {
+	const invalidAuthorization, noDatabase = "28", "3D000"
+	if strings.HasPrefix(state, invalidAuthorization) || state == noDatabase {
+		return driver.ClassUnavailable
+	}
+	return sqlstore.Classify(state)
 }

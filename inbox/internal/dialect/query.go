@@ -114,3 +114,20 @@ type Scanner struct{ Querier }
 func (s Scanner) Scan(ctx context.Context, query string, args []any, dest ...any) error {
 	return s.QueryRowContext(ctx, query, args...).Scan(dest...)
 }
+
+// Autocommit implements a part of Dialect. It sends single statements with the connection's settings, because
+// database/sql cannot pipeline, and a transaction would cost three more round trips.
+type Autocommit struct{ *sqlstore.Dialect }
+
+// SQL implements Dialect.
+func (a Autocommit) SQL() *sqlstore.Dialect { return a.Dialect }
+
+// Read implements Dialect.
+func (a Autocommit) Read(ctx context.Context, db *sql.DB, queries ...sqlstore.Statement) error {
+	return Runner(a.Dialect, db)(ctx, queries...)
+}
+
+// Write implements Dialect.
+func (a Autocommit) Write(ctx context.Context, db *sql.DB, st sqlstore.Statement) error {
+	return runStatement(ctx, a.Dialect, db, st)
+}

@@ -7,14 +7,19 @@ import (
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
+	"github.com/ackafter/ackafter/inbox/internal/sqltext"
 )
+
+// Send runs SQL without arguments. Several statements take one round trip, if the driver allows them.
+type Send func(ctx context.Context, query string) (sql.Result, error)
 
 // Session is a connection that is held for one handler's transaction, or for a chain of them.
 type Session struct {
 	// Own runs the store's statements. It sends Tx.BeforeOwn first.
-	Own Querier
-	// Send runs SQL without arguments. Several statements take one round trip, if the driver allows them.
-	Send func(ctx context.Context, query string) (sql.Result, error)
+	Own  Querier
+	Send Send
+	// Claims are those of the transaction.
+	Claims []Claim
 
 	Open         bool // a transaction may be open
 	Single       bool // it holds one new message, see SingleTx
@@ -44,14 +49,28 @@ type Tx interface {
 	BeforeRun(yieldAfter time.Duration) (text string, limited bool)
 	// BeforeOwn returns the SQL, if any, that has to precede a statement of the store.
 	BeforeOwn() string
-	// RolledBack reports whether the database has ended the transaction because of a statement's error, and
-	// would run further statements outside of it. It may use only exec.
-	RolledBack(ctx context.Context, exec func(context.Context, string) error, cause error) bool
+	// RolledBack returns an error that wraps cause if the database may have ended the transaction because of that
+	// statement's error, and would run further statements outside of it. It may use only send.
+	RolledBack(ctx context.Context, send Send, cause error) error
 
 	// EndRuns precedes the store's last writes.
 	EndRuns(ctx context.Context) error
 	// Commit commits. The error wraps driver.ErrNotCommitted or driver.ErrCommitUnknown.
 	Commit(ctx context.Context) error
+}
+
+// UnguardedTx is a Tx on a database that neither has settings for one transaction, nor lets the store make a
+// handler's COMMIT fail. Its connection takes one statement at a time, and a closed one may go on running it.
+type UnguardedTx interface {
+	// Scan replaces sqltext.Scan.
+	Scan(query string) sqltext.Effects
+	// BeforeOpaque returns the SQL, if any, that precedes a handler's query with sqltext.Effects.Opaque. An error ends
+	// the transaction.
+	BeforeOpaque() (string, error)
+	// Restore follows the last transaction, and restores the connection's settings. It may use only send.
+	Restore(ctx context.Context, send Send) error
+	// Kill follows the closing of the connection, and tries to end its session on the server.
+	Kill(ctx context.Context, db *sql.DB)
 }
 
 // Keys reads and writes the rows of claims. Its methods get them in key order, and return results in that order.

@@ -101,7 +101,7 @@ func (g *Gate) sync(ctx context.Context, timeout time.Duration, evenIfRecent boo
 		if !s.refused {
 			g.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: reading the stored pauses failed: `ackafter pause` and `resume` do not reach this process", slog.Any("error", err))
 		}
-		if s.refused = true; sqlstate.Of(err) == sqlstate.InsufficientPrivilege {
+		if s.refused = true; sqlstate.Equivalent(err) == sqlstate.InsufficientPrivilege {
 			interval = refusedInterval
 		}
 	case !s.known:

@@ -14,7 +14,7 @@ import (
 
 // renamed finds each consumer that began after another one with the same sources and key definition
 // had stopped, while the old keys have not expired. A rolling deployment may run both for 10 minutes.
-const renamed = `select {json-objects 'old', x.old, 'new', x.new, 'ago', x.ago} from (
+const renamed = `select {json-objects 'old', {text x.old}, 'new', {text x.new}, 'ago', x.ago} from (
 select o.consumer as old, n.consumer as new, {micros {now} - o.seen} as ago
 from (select c.*, {greatest c.last_seen_at,
     coalesce((select max(r.beat_at) from @inbox_runs r where r.consumer = c.consumer), c.last_seen_at)} as seen

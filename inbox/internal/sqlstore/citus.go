@@ -128,7 +128,7 @@ func byShard[T any](ctx context.Context, d *Dialect, run Runner, items []T, tena
 		return slices.Collect(slices.Chunk(items, max(len(items), 1))), nil
 	}
 	tenants := List(items, func(item T) []any { return []any{tenant(item)} })
-	ids, err := query(ctx, run, statement(`select get_shard_id_for_distribution_column($2::text::regclass, t.tenant)
+	ids, err := Query(ctx, run, statement(`select get_shard_id_for_distribution_column($2::text::regclass, t.tenant)
 from {list $1 tenant text} as t order by t.n`, tenants, d.prefix+"inbox"), func(id *int64) []any { return []any{id} })
 	shards := map[int64][]T{}
 	for i, id := range ids {

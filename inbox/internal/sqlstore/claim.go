@@ -33,12 +33,12 @@ where ` + IsKey + ` and ` + IsExpired
 	SelectRow = `select ` + RowColumns + ` from @inbox as i where ` + IsKey
 )
 
-// CountDuplicates counts a delivery for each parked row in the IDList $1, and returns their ids and states.
-const CountDuplicates = `update @inbox_parked set duplicates = duplicates + 1, updated_at = {now}
-where id {in select p.id from @inbox_parked as p where p.id {in-ids $1} order by p.id {lock p}} returning id, state`
-
-// CountDuplicatesOf returns CountDuplicates with its argument.
-func CountDuplicatesOf(ids []int64) Statement { return statement(CountDuplicates, IDList(ids)) }
+// CountDuplicates counts a delivery for each of the parked rows, and returns their ids and states.
+func CountDuplicates(ids []int64) Statement {
+	c := changeParked(`true`, `duplicates = duplicates + 1, updated_at = {now}`)
+	c.Returning = `id, state`
+	return c.With(IDList(ids))
+}
 
 // IsLaneFull returns driver.Entry.Full for a lane with so many waiting rows and bytes.
 func IsLaneFull(o driver.Order, waiting, bytes int64) bool {
@@ -65,10 +65,11 @@ func Claim(ctx context.Context, d *Dialect, run Runner, c driver.Claim) (driver.
 		return driver.Entry{}, err
 	}
 	args := ClaimArgs(&c, partitions.Retention(&c))
-	write, replaced := InsertClaim, (*driver.Horizon)(nil)
+	insert := statement(InsertClaim, args...).named(InsertKey)
+	write, replaced := insert, (*driver.Horizon)(nil)
 	for range MaxRounds {
 		var written int
-		if err := run(ctx, statement(write, args...).Count(&written)); err != nil {
+		if err := run(ctx, write.Count(&written)); err != nil {
 			return driver.Entry{}, err
 		}
 		if written == 1 {
@@ -76,14 +77,14 @@ func Claim(ctx context.Context, d *Dialect, run Runner, c driver.Claim) (driver.
 			return driver.Entry{Outcome: driver.FirstAttempt, Behind: behind}, err
 		}
 		row, found := new(Row), false
-		if err := run(ctx, statement(SelectRow, ClaimKey(&c).Args()...).ScanIfAny(&found, row.Dest()...)); err != nil {
+		if err := run(ctx, statement(SelectRow+` {latest}`, ClaimKey(&c).Args()...).ScanIfAny(&found, row.Dest()...)); err != nil {
 			return driver.Entry{}, err
 		}
 		switch row.MessageKey = c.MessageKey; {
 		case !found: // It was deleted meanwhile.
-			write, replaced = InsertClaim, nil
+			write, replaced = insert, nil
 		case row.Expired:
-			write, replaced = RenewClaim, HorizonOf(&row.Record)
+			write, replaced = statement(RenewClaim, args...), HorizonOf(&row.Record)
 		case row.Status != driver.StatusDone:
 			return driver.Entry{}, row.LeasedError()
 		default:
@@ -101,6 +102,10 @@ func SaveResult(ctx context.Context, run Runner, consumer, key string, result []
 	}
 	var n int
 	if err := run(ctx, SetResult(StoredKey(c.Key), result).Count(&n)); err != nil || n > 0 {
+		return err
+	}
+	// MySQL does not count a row that already has the value.
+	if found, err := exists(ctx, run, `from @inbox as i where `+IsKey, StoredKey(c.Key).Args()...); err != nil || found {
 		return err
 	}
 	return fmt.Errorf("the key of consumer %q: %w", consumer, driver.ErrNotFound)

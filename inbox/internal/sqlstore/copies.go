@@ -17,13 +17,16 @@ func (s *Store) LeaseCopies(ctx context.Context, r driver.CopyRequest) ([]driver
 		if err := checkLease(r.Limit, r.For); err != nil {
 			return nil, err
 		}
-		const due = `from @inbox_parked as p where p.consumer = $1 and p.copy_at is not null and p.state = 'dead' and p.copy_at <= {start}`
-		if found, err := exists(ctx, s.db.Read, due, r.Consumer); err != nil || !found {
+		due := Change{
+			Table: "inbox_parked", As: "p", Hint: `{force-index inbox_parked_copies}`,
+			Where: `p.consumer = $1 and p.copy_at is not null and p.state = 'dead' and p.copy_at <= {start}`,
+			Lock:  "try-lock", Set: `copy_at = {now} + {interval $3}`, Returning: messageColumns,
+		}
+		if found, err := exists(ctx, s.db.Read, due.Rows(), r.Consumer); err != nil || !found {
 			return nil, err
 		}
-		rows, err := query(ctx, s.write, statement(`update @inbox_parked set copy_at = {now} + {interval $3}
-where id {in select p.id `+due+` order by p.copy_at, p.id limit $2 {try-lock p}}
-returning `+messageColumns, r.Consumer, min(r.Limit, maxLeased), max(r.For.Microseconds(), 1)), messageDest)
+		due.Order = `order by p.copy_at, p.id limit $2`
+		rows, err := Query(ctx, s.write, due.With(r.Consumer, min(r.Limit, maxLeased), max(r.For.Microseconds(), 1)), messageDest)
 		for i := range rows {
 			rows[i].Lease = driver.Lease{ID: rows[i].ID, Token: rows[i].CopyAt.UnixMicro()}
 		}
@@ -34,14 +37,14 @@ returning `+messageColumns, r.Consumer, min(r.Limit, maxLeased), max(r.For.Micro
 
 // EndCopies implements [driver.Copier].
 func (s *Store) EndCopies(ctx context.Context, leases []driver.Lease) error {
-	return s.updateLeased(ctx, "end copies", leases, withLeases+`update @inbox_parked as p
+	return s.updateLeased(ctx, "end copies", EndCopies, leases, withLeases+`update @inbox_parked as p
 set copied_at = {now}, copy_at = case when {micros p.copy_at} = l.token then null else p.copy_at end
 from l where p.id = l.id`)
 }
 
 // PostponeCopies implements [driver.Copier].
 func (s *Store) PostponeCopies(ctx context.Context, leases []driver.Lease, d time.Duration) error {
-	return s.updateLeased(ctx, "postpone copies", leases, withLeases+`update @inbox_parked as p set copy_at = {now} + {interval $2}
+	return s.updateLeased(ctx, "postpone copies", PostponeCopies, leases, withLeases+`update @inbox_parked as p set copy_at = {now} + {interval $2}
 from l where p.id = l.id and {micros p.copy_at} = l.token`, max(d, 0).Microseconds())
 }
 

@@ -24,15 +24,15 @@ func (s *Store) EndRuns(ctx context.Context, consumer string, ids ...string) err
 	if len(ids) == 0 {
 		return nil
 	}
+	const expired = `s.updated_at <= {now} - {interval $2}`
 	return s.db.Call(ctx, ofConsumer("end runs", consumer), func(ctx context.Context) error {
 		return s.write(ctx,
-			statement(`delete from @inbox_runs where consumer = $1 and run_id {in select t.id from {list $2 id text} as t}`,
+			statement(`delete from @inbox_runs where consumer = $1 and run_id {in-texts $2}`,
 				consumer, List(ids, func(id string) []any { return []any{id} })),
 			statement(`update @inbox_consumers set last_seen_at = {now} where consumer = $1`, consumer),
-			statement(`with l as materialized (select s.tenant, s.consumer, s.message_key, s.fingerprint from @inbox_starts as s
-  where s.consumer = $1 and s.updated_at <= {now} - {interval $2} limit 1000 {try-lock-across s})
-delete from @inbox_starts where (tenant, consumer, message_key, fingerprint) in (select * from l)
-  {route updated_at <= {now} - {interval $2}}`, consumer, driver.MarkRetention.Microseconds()))
+			Change{
+				Table: "inbox_starts", As: "s", Where: `s.consumer = $1 and ` + expired, Order: `limit 1000`, Lock: "try-lock-across", Route: expired,
+			}.With(consumer, driver.MarkRetention.Microseconds()))
 	})
 }
 
@@ -41,9 +41,10 @@ delete from @inbox_starts where (tenant, consumer, message_key, fingerprint) in 
 var markStart = `insert into @inbox_starts as s (tenant, consumer, message_key, fingerprint, starts, worker, updated_at)
 select cast($1 as text), cast($2 as text), cast($3 as text), {bytes $4}, 1, cast($5 as text), {now}
 where not exists (select 1 from @inbox as i where ` + IsKey + ` and i.status = 'done' and not ` + IsExpired + `)
-on conflict (tenant, consumer, message_key, fingerprint) do update set worker = excluded.worker, updated_at = excluded.updated_at,
+on conflict (tenant, consumer, message_key, fingerprint) do update set
   starts = case when excluded.updated_at - s.updated_at < {interval ` + strconv.FormatInt(driver.MarkRetention.Microseconds(), 10) + `}
-    then s.starts + 1 else 1 end
+    then s.starts + 1 else 1 end,
+  worker = excluded.worker, updated_at = excluded.updated_at
 returning starts`
 
 // MarkStart implements [driver.CrashCounter].
@@ -53,7 +54,7 @@ func (s *Store) MarkStart(ctx context.Context, c driver.Claim) (int, error) {
 			return 0, err
 		}
 		args := ClaimKey(&c).Args(NotNull(c.Fingerprint), Text(c.Worker))
-		err = s.write(ctx, statement(markStart, args...).Scan(&marks))
+		err = s.write(ctx, statement(markStart, args...).named(MarkStart).Scan(&marks))
 		return marks, err
 	})
 }

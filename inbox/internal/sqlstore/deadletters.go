@@ -27,8 +27,7 @@ func (s *Store) RetryParked(ctx context.Context, ids []int64) (int, error) {
 
 // RetryRows returns the statement of RetryParked. n receives its result, and may be nil.
 func RetryRows(ids []int64, n *int) Statement {
-	return statement(`update @inbox_parked set `+retryNow+` where id {in select p.id from @inbox_parked as p
-  where p.id {in-ids $1} and p.state in ('dead', 'retry') and `+notLeased+` order by p.id {lock p}}`, IDList(ids)).Count(n)
+	return changeParked(`p.state in ('dead', 'retry') and `+NotLeased, retryNow).With(IDList(ids)).Count(n)
 }
 
 // LockParked locks those of the rows that a retry or a discard would change, and returns their ids. Unless
@@ -38,13 +37,13 @@ func LockParked(ctx context.Context, run Runner, ids []int64, retry bool, unchan
 	if retry {
 		where += ` and p.state <> 'waiting'`
 	}
-	return query(ctx, run, statement(`select p.id from @inbox_parked as p where `+where+` and p.state <> 'discarded' and `+notLeased+`
+	return Query(ctx, run, statement(`select p.id from @inbox_parked as p {force-index primary} where `+where+` and `+IsDiscardable+`
 order by p.id {lock p}`, args...), func(id *int64) []any { return []any{id} })
 }
 
 // LockDeadLetter locks a row, and reports whether it is still the dead letter that was read.
 func LockDeadLetter(ctx context.Context, run Runner, row *driver.ParkedRecord) (found bool, err error) {
-	err = run(ctx, statement(`select p.id from @inbox_parked as p where p.id = $1 and p.state = 'dead' and `+diedAt+` = {time $2} and `+notLeased+` {lock p}`,
+	err = run(ctx, statement(`select p.id from @inbox_parked as p where p.id = $1 and p.state = 'dead' and `+diedAt+` = {time $2} and `+NotLeased+` {lock p}`,
 		row.ID, Micros(row.Died)).ScanIfAny(&found, new(int64)))
 	return found, err
 }
@@ -58,8 +57,11 @@ where p.id = $1 and p.state = 'dead' and `+diedAt+` = {time $2}`, row.ID, Micros
 }
 
 const (
+	// IsDiscardable is true if an operator can discard parked row p.
+	IsDiscardable = `p.state <> 'discarded' and ` + NotLeased
+
 	withDiscardable = `with l as materialized (select p.id, p.consumer, p.lane from @inbox_parked as p
-  where p.id {in-ids $1} and p.state <> 'discarded' and ` + notLeased + ` order by p.id {lock p})
+  where p.id {in-ids $1} and ` + IsDiscardable + ` order by p.id {lock p})
 `
 
 	// wakeSuccessors makes the rows due that will be the first of their lanes.
@@ -72,9 +74,6 @@ where state = 'waiting' and id {in select (select p.id from @inbox_parked as p
 	// dropMessage has the assignments that every discarded row gets.
 	dropMessage = `body = null, headers = null, broker_key = null,
   lane = {empty}, next_attempt_at = null, copy_at = null, lease_until = null, dead_at = {now}, updated_at = {now}`
-
-	discardRows = withDiscardable + `update @inbox_parked set state = 'discarded', error = $2, ` + dropMessage + `
-where id {in select l.id from l}`
 )
 
 // DiscardParked implements [driver.ParkedAdmin]. The note replaces the error's text.
@@ -91,8 +90,11 @@ func (s *Store) DiscardParked(ctx context.Context, ids []int64, note string) (in
 // DiscardRows returns the statements of DiscardParked. n receives its result, and may be nil.
 func DiscardRows(ids []int64, note string, n *int) []Statement {
 	rows := IDList(ids)
-	// wakeSuccessors comes first, because discardRows erases the lanes.
-	return []Statement{statement(wakeSuccessors, rows), statement(discardRows, rows, column.Text(note, maxError)).Count(n)}
+	// wakeSuccessors comes first, because the discard erases the lanes.
+	return []Statement{
+		statement(wakeSuccessors, rows).named(WakeSuccessors),
+		changeParked(IsDiscardable, `state = 'discarded', error = $2, `+dropMessage).With(rows, column.Text(note, maxError)).Count(n),
+	}
 }
 
 // PurgeDead implements [driver.Parker]. A limit below 1 deletes nothing.
@@ -101,13 +103,14 @@ func (s *Store) PurgeDead(ctx context.Context, consumer string, age time.Duratio
 		return 0, nil
 	}
 	return call(ctx, s, ofConsumer("purge dead messages", consumer), func(ctx context.Context) (int, error) {
-		const old = `from @inbox_parked as p where p.consumer = $1 and ` + isDeadOrDiscarded + ` and ` + diedAt + ` < {start} - {interval $2}
+		old := Change{Table: "inbox_parked", As: "p", Hint: `{force-index inbox_parked_dead}`, Lock: "try-lock"}
+		old.Where = `p.consumer = $1 and ` + isDeadOrDiscarded + ` and ` + diedAt + ` < {start} - {interval $2}
   and not (cast($3 as boolean) and p.state = 'dead' and p.lane <> {empty})`
 		micros := max(age, 0).Microseconds()
-		if found, err := exists(ctx, s.db.Read, old, consumer, micros, blocked); err != nil || !found {
+		if found, err := exists(ctx, s.db.Read, old.Rows(), consumer, micros, blocked); err != nil || !found {
 			return 0, err
 		}
-		return s.update(ctx, `delete from @inbox_parked where id {in select p.id `+old+` order by `+diedAt+`, p.id limit $4 {try-lock p}}`,
-			consumer, micros, blocked, Int32(limit))
+		old.Order = `order by ` + diedAt + `, p.id limit $4`
+		return s.count(ctx, old.With(consumer, micros, blocked, Int32(limit)))
 	})
 }

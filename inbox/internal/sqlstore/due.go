@@ -25,30 +25,30 @@ import (
 //	$6  the lanes that this process has recently changed
 //	$7  1 if due lanes take precedence over changed lanes, else 0
 
-// dueIfFirst returns the new next_attempt_at of row p: at for a waiting row that is the first of its
+// DueIfFirst returns the new next_attempt_at of row p: at for a waiting row that is the first of its
 // lane, infinity for another waiting row, and the old value for all other rows.
-func dueIfFirst(isFirst, at string) string {
+func DueIfFirst(isFirst, at string) string {
 	return `case when p.state <> 'waiting' or p.lane = {empty} then p.next_attempt_at when ` + isFirst + ` then ` + at + ` else {infinity} end`
 }
 
 const (
-	// isReady is true if row p can be leased, apart from its place in its lane.
-	isReady = `((p.state = 'waiting' or p.state = 'retry' and ` + dueAt + ` <= {start}) and ` + notLeased + `)`
+	// IsReady is true if row p can be leased, apart from its place in its lane.
+	IsReady = `((p.state = 'waiting' or p.state = 'retry' and ` + dueAt + ` <= {start}) and ` + NotLeased + `)`
 
 	// canRun is 1 if row p can be leased once the pending rows before it are, else 0.
-	canRun = `case when ` + isReady + ` and not (cast($5 as boolean) and exists (select 1 from @inbox_parked as d
+	canRun = `case when ` + IsReady + ` and not (cast($5 as boolean) and exists (select 1 from @inbox_parked as d
     where d.consumer = $1 and d.lane = p.lane and d.lane <> {empty} and d.state = 'dead' and d.id < p.id)) then 1 else 0 end`
 
 	// These two select from the index inbox_parked_due. It keeps rows with and without a lane apart.
-	pendingNoLane = `from @inbox_parked as p where p.consumer = $1 and {no-lane} and ` + IsPending
-	pendingInLane = `from @inbox_parked as p where p.consumer = $1 and {has-lane} and ` + IsPending
+	pendingNoLane = `from @inbox_parked as p {force-index inbox_parked_due} where p.consumer = $1 and {no-lane} and ` + IsPending
+	pendingInLane = `from @inbox_parked as p {force-index inbox_parked_due} where p.consumer = $1 and {has-lane} and ` + IsPending
 
-	andDue     = ` and ` + dueAt + ` <= {start} and ` + notLeased + ` order by ` + dueAt
+	andDue     = ` and ` + dueAt + ` <= {start} and ` + NotLeased + ` order by ` + dueAt
 	andWaiting = ` and ` + dueAt + ` = {infinity}`
 	andNext    = ` and p.state = 'retry' and ` + dueAt + ` > {start} and ` + dueAt + ` < {infinity} order by ` + dueAt + ` limit 1`
 
 	// laneRows selects from the index inbox_parked_lanes.
-	laneRows = `select q.id from @inbox_parked as q where q.consumer = $1 and q.lane <> {empty} and q.state in ('retry', 'waiting')`
+	laneRows = `select q.id from @inbox_parked as q where q.consumer = $1 and {in-lanes q}`
 	// nextInLane is the id of the row behind row c.
 	nextInLane = `(` + laneRows + ` and q.lane {is-lane c.lane} and q.id > c.id order by q.lane, q.id limit 1)`
 )
@@ -69,14 +69,14 @@ const (
   union all select * from (select ` + dueAt + ` as at ` + pendingInLane + andNext + `) as b) as w`
 )
 
-// findUnordered ignores lanes. It takes only $1 and $2.
+// findUnordered ignores lanes. It takes only $1, $2, and the number of all its rows as $3.
 const findUnordered = `with due (id, at) as (
   select * from (select p.id, ` + dueAt + ` as at ` + pendingNoLane + andDue + ` limit $2) as a
   union all select * from (select p.id, ` + dueAt + ` as at ` + pendingInLane + andDue + ` limit $2) as b
-  union all select * from (select p.id, ` + dueAt + ` as at ` + pendingInLane + andWaiting + ` and ` + isReady + ` limit $2) as c)
+  union all select * from (select p.id, ` + dueAt + ` as at ` + pendingInLane + andWaiting + ` and ` + IsReady + ` limit $2) as c)
 ` + selectNext + `
 union all select '` + kindNoLane + `', id, {empty}, row_number() over (order by at, id), ` + noWait + ` from due
-order by kind, n limit $2 + 1`
+order by kind, n limit $3`
 
 // withChangedOrDue reads the changed lanes and the lanes with a due row, alternating between the two. It follows
 // each lane from its first row up to the first one that cannot run.
@@ -88,7 +88,7 @@ firsts (lane, n, changed, id) as materialized (
   select l.lane, l.n, l.changed, (` + laneRows + ` and q.lane {is-lane l.lane} order by q.lane, q.id limit 1)
   from (select lane, min(n) as n, max(changed) as changed from candidates group by lane) as l),
 heads (lane, n, changed, id, can_run, leased) as materialized (
-  select f.lane, f.n, f.changed, p.id, ` + canRun + `, not ` + notLeased + ` from firsts as f join @inbox_parked as p on p.id = f.id
+  select f.lane, f.n, f.changed, p.id, ` + canRun + `, not ` + NotLeased + ` from firsts as f join @inbox_parked as p on p.id = f.id
   where p.id {in select firsts.id from firsts}),
 changed_or_due (lane, n, id, can_run, place) as (
   select * from (select lane, n, id, can_run, 1 from heads where can_run = 1 order by n limit $2) as h
@@ -116,12 +116,15 @@ const selectWalk = `select case can_run when 1 then '` + kindWalk + `' else '` +
 // walkNeeded is true if withChangedOrDue may miss a lane: rows are waiting, or more are due than it reads.
 var walkNeeded = `((select count(*) from due) >= ` + strconv.Itoa(turns.MaxDue) + ` or exists (select 1 ` + pendingInLane + andWaiting + `))`
 
+// selectWithoutLane takes only $1 and $2.
+const selectWithoutLane = selectNext + `
+union all select '` + kindNoLane + `', id, {empty}, row_number() over (order by at, id), ` + noWait + `
+  from (select p.id, ` + dueAt + ` as at ` + pendingNoLane + andDue + ` limit $2) as a`
+
 // findOrdered keeps the order of lanes. Its walk covers the lanes after $3.
 var findOrdered = `with recursive ` + withChangedOrDue + `,
 ` + withWalk(walkNeeded, `q.lane > $3`) + `
-` + selectNext + `
-union all select '` + kindNoLane + `', id, {empty}, row_number() over (order by at, id), ` + noWait + `
-  from (select p.id, ` + dueAt + ` as at ` + pendingNoLane + andDue + ` limit $2) as a
+` + selectWithoutLane + `
 union all select '` + kindChangedOrDue + `', id, lane, row_number() over (order by n, id), ` + noWait + `
   from (select id, lane, n from changed_or_due where can_run = 1 order by n, id limit $2) as b
 union all select '` + kindBusy + `', 0, lane, n, ` + noWait + ` from heads where changed = 1 and (can_run = 1 or leased)
@@ -143,8 +146,16 @@ type dueRows struct {
 func (s *Store) findDue(ctx context.Context, r *driver.LeaseRequest, q *turns.Query) (dueRows, error) {
 	limit := r.Limit + 1
 	if !r.Order.Keep {
-		found, err := s.search(ctx, statement(findUnordered, r.Consumer, limit))
+		found, err := s.search(ctx, statement(findUnordered, r.Consumer, limit, limit+1))
 		found.Walk.Ended = true
+		return found, err
+	}
+	if findInLanes := s.db.Dialect().FindInLanes; findInLanes != nil {
+		found, err := s.search(ctx, statement(selectWithoutLane+` order by kind, n`, r.Consumer, limit))
+		if noLane := found.NoLane; err == nil {
+			found.Found, err = findInLanes(ctx, s.db.Read, r, q)
+			found.NoLane = noLane
+		}
 		return found, err
 	}
 	changed := List(q.Changed, func(lane []byte) []any { return []any{hex.EncodeToString(lane)} })
@@ -173,7 +184,7 @@ func (s *Store) search(ctx context.Context, st Statement) (found dueRows, err er
 		n    int
 		wait time.Duration
 	}
-	results, err := query(ctx, s.db.Read, st, func(r *result) []any { return []any{&r.kind, &r.ID, &r.Lane, &r.n, (*waitColumn)(&r.wait)} })
+	results, err := Query(ctx, s.db.Read, st, func(r *result) []any { return []any{&r.kind, &r.ID, &r.Lane, &r.n, (*waitColumn)(&r.wait)} })
 	for _, r := range results {
 		switch r.kind {
 		case kindNext:

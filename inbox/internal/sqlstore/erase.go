@@ -38,7 +38,7 @@ func newErasure(r *driver.EraseRequest) *erasure {
 	where.equal("tenant", r.Tenant)
 	where.equal("consumer", r.Consumer)
 	where.messageKeys("message_key", r.MessageKey, r.Prefix)
-	e := &erasure{EraseRequest: r, where: *where, keys: `not ` + inProgress, steps: stepsAtRest, parked: notLeased, actions: actionHasKey}
+	e := &erasure{EraseRequest: r, where: *where, keys: `not ` + inProgress, steps: stepsAtRest, parked: NotLeased, actions: actionHasKey}
 	if !r.Keys {
 		e.keys += ` and ` + keyHasData
 		e.steps += ` and ` + stepHasData
@@ -63,7 +63,7 @@ func (e *erasure) countBusy(n *int) Statement {
 // countOutbox counts unpublished messages. A service without an outbox may lack its table or its privileges.
 func (e *erasure) countOutbox(ctx context.Context, run Runner, f *driver.OutboxFilter, done *driver.Erased) (n int, err error) {
 	where := outboxCondition(f)
-	err = run(ctx, statement(`select count(*) from `+outboxTable(f)+` where `+where.sql, where.args...).Scan(&n))
+	err = run(ctx, statement(`select count(*) from @`+outboxTable(f)+` as o where `+where.sql, where.args...).Scan(&n))
 	denied := HasState(err, InsufficientPrivilege)
 	if done.OutboxDenied = done.OutboxDenied || denied; denied || errors.Is(WrapNoOutbox(err), driver.ErrNoSchema) {
 		return 0, nil
@@ -143,12 +143,12 @@ func (s *Store) Erase(ctx context.Context, r driver.EraseRequest) (done driver.E
 func (s *Store) eraseParked(ctx context.Context, e *erasure, done *driver.Erased) error {
 	where := e.where
 	sql := `select p.id from @inbox_parked as p where ` + e.parked + ` order by p.id limit ` + where.arg(e.Limit)
-	ids, err := query(ctx, s.db.Read, statement(sql, where.args...), func(id *int64) []any { return []any{id} })
+	ids, err := Query(ctx, s.db.Read, statement(sql, where.args...), func(id *int64) []any { return []any{id} })
 	if err != nil || len(ids) == 0 {
 		return err
 	}
 	if err = s.write(ctx, DiscardRows(ids, e.Note, &done.Parked)...); err == nil && e.Keys {
-		done.Parked, err = s.update(ctx, `delete from @inbox_parked where id {in-ids $1} and state = 'discarded'`, IDList(ids))
+		done.Parked, err = s.update(ctx, `delete from @inbox_parked as p {force-index primary} where id {in-ids $1} and state = 'discarded'`, IDList(ids))
 	}
 	return err
 }
@@ -191,18 +191,16 @@ func (s *Store) eraseActions(ctx context.Context, e *erasure, done *driver.Erase
 	return err
 }
 
-// changeKeys applies an UPDATE or DELETE of inbox as i to up to e.Limit rows.
-func (s *Store) changeKeys(ctx context.Context, change string, e *erasure) (int, error) {
+// changeKeys applies a Change.Set to up to e.Limit rows of inbox.
+func (s *Store) changeKeys(ctx context.Context, set string, e *erasure) (int, error) {
 	where := e.where
-	sql := `with l as materialized (select i.tenant, i.consumer, i.message_key from @inbox as i where ` + e.keys + `
-  order by i.tenant, i.consumer, i.message_key limit ` + where.arg(e.Limit) + ` {lock-across i})
-` + change + ` where (tenant, consumer, message_key) in (select * from l) {route ` + e.keys + `}`
-	return s.update(ctx, sql, where.args...)
+	order := `order by i.tenant, i.consumer, i.message_key limit ` + where.arg(e.Limit)
+	return s.count(ctx, Change{Table: "inbox", As: "i", Where: e.keys, Order: order, Lock: "lock-across", Route: e.keys, Set: set}.With(where.args...))
 }
 
 // eraseResults erases the results of keys, the data of their steps, and the lanes of discarded rows.
 func (s *Store) eraseResults(ctx context.Context, e *erasure, done *driver.Erased) (err error) {
-	if done.Results, err = s.changeKeys(ctx, `update @inbox as i set result = null, result_meta = null`, e); err != nil {
+	if done.Results, err = s.changeKeys(ctx, `result = null, result_meta = null`, e); err != nil {
 		return err
 	}
 	if done.Steps, err = s.update(ctx, `update @inbox_steps as s set request = null, result = null, error = '' where `+e.steps, e.where.args...); err != nil {
@@ -214,7 +212,7 @@ func (s *Store) eraseResults(ctx context.Context, e *erasure, done *driver.Erase
 
 // deleteKeys deletes keys with their steps, replays and crash marks.
 func (s *Store) deleteKeys(ctx context.Context, e *erasure, done *driver.Erased) (err error) {
-	if done.Keys, err = s.changeKeys(ctx, `delete from @inbox as i`, e); err != nil {
+	if done.Keys, err = s.changeKeys(ctx, "", e); err != nil {
 		return err
 	}
 	done.Left = done.Keys == e.Limit

@@ -24,7 +24,8 @@ import (
 // A horizon cannot tell a purged message from one that stayed unacked for longer than the retention
 // while later ones ran. So by default the consumer keeps such a message as a dead letter.
 
-const selectHorizons = `select h.source, h.position, h.event_time, h.consumer, h.updated_at from @inbox_horizons as h`
+// SelectHorizons begins a query for QueryHorizons.
+const SelectHorizons = `select h.source, h.position, h.event_time, h.consumer, h.updated_at from @inbox_horizons as h`
 
 func horizonDest(h *driver.Horizon) []any {
 	return HorizonDest(h, &h.Consumer, (*column.Time)(&h.UpdatedAt))
@@ -38,7 +39,7 @@ func HorizonDest(h *driver.Horizon, more ...any) []any {
 // Horizons implements [driver.Purger].
 func (s *Store) Horizons(ctx context.Context, consumer string) ([]driver.Horizon, error) {
 	return call(ctx, s, ofConsumer("horizons", consumer), func(ctx context.Context) ([]driver.Horizon, error) {
-		return query(ctx, s.db.Read, statement(selectHorizons+` where h.consumer = $1 or $1 = '' order by h.consumer, h.source`, consumer), horizonDest)
+		return Query(ctx, s.db.Read, statement(SelectHorizons+` where h.consumer = $1 or $1 = '' order by h.consumer, h.source`, consumer), horizonDest)
 	})
 }
 
@@ -58,11 +59,16 @@ func ReadHorizons(ctx context.Context, run Runner, claims []*driver.Claim) (Hori
 	case 0:
 		return nil, nil
 	case 2: // One partition and its consumer.
-		st = statement(selectHorizons+` where h.consumer = $1 and h.source in ($2, '')`, wanted[0].Consumer, wanted[0].Source)
+		st = statement(SelectHorizons+` where h.consumer = $1 and h.source in ($2, '')`, wanted[0].Consumer, wanted[0].Source)
 	default:
-		st = statement(selectHorizons+` where (h.consumer, h.source) in (select t.consumer, t.source from `+partitionRows+`)`, partitionList(wanted))
+		st = statement(SelectHorizons+` where (h.consumer, h.source) in (select t.consumer, t.source from `+partitionRows+`)`, partitionList(wanted))
 	}
-	found, err := query(ctx, run, st, horizonDest)
+	return QueryHorizons(ctx, run, st)
+}
+
+// QueryHorizons returns the rows of a query with the columns of SelectHorizons.
+func QueryHorizons(ctx context.Context, run Runner, st Statement) (HorizonSet, error) {
+	found, err := Query(ctx, run, st, horizonDest)
 	set := make(HorizonSet, len(found))
 	for i, h := range found {
 		set[partitions.Partition{Consumer: h.Consumer, Source: h.Source}] = &found[i]
@@ -176,11 +182,10 @@ on conflict (consumer, source) do update set updated_at = excluded.updated_at,
 // repairHorizons moves event times out of the future, where the first release could record them.
 // The keys that it purged were handled at least one retention before it recorded them.
 func repairHorizons(ctx context.Context, read, write Runner) error {
-	const inFuture = `from @inbox_horizons as f where f.event_time > {now}`
-	if found, err := exists(ctx, read, inFuture); err != nil || !found {
+	repair := Change{Table: "inbox_horizons", As: "h", Where: `h.event_time > {now}`, Lock: "try-lock", Set: `event_time = {least h.updated_at, {start}}
+  - {interval coalesce((select c.retention_us from @inbox_consumers as c where c.consumer = h.consumer), 0)}`}
+	if found, err := exists(ctx, read, repair.Rows()); err != nil || !found {
 		return err
 	}
-	return write(ctx, statement(`update @inbox_horizons as h set event_time = {least h.updated_at, {start}}
-  - {interval coalesce((select c.retention_us from @inbox_consumers as c where c.consumer = h.consumer), 0)}
-where (h.consumer, h.source) in (select f.consumer, f.source `+inFuture+` {try-lock f})`))
+	return write(ctx, repair.With())
 }

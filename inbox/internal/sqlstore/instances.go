@@ -86,7 +86,7 @@ func (s *Store) SaveInstances(ctx context.Context, instances []driver.Instance, 
 			writes = append(writes, saveInstance(i))
 		}
 		if err = s.write(ctx, writes...); err == nil && sweep {
-			if _, err = s.update(ctx, PurgeActions); HasState(err, InsufficientPrivilege) {
+			if err = s.write(ctx, PurgeActions); HasState(err, InsufficientPrivilege) {
 				err = nil // The next action of an operator deletes them.
 			}
 		}
@@ -96,7 +96,7 @@ func (s *Store) SaveInstances(ctx context.Context, instances []driver.Instance, 
 }
 
 // PurgeActions deletes the expired actions of operators.
-const PurgeActions = `delete from @inbox_actions where id {in select a.id from @inbox_actions as a where a.expires_at <= {start} {try-lock a}}`
+var PurgeActions = Change{Table: "inbox_actions", As: "a", Where: `a.expires_at <= {start}`, Lock: "try-lock"}.With()
 
 // Instances implements [driver.InstanceRecorder].
 func (s *Store) Instances(ctx context.Context, consumer string) ([]driver.Instance, error) {
@@ -105,7 +105,7 @@ func (s *Store) Instances(ctx context.Context, consumer string) ([]driver.Instan
 		report, running string
 	}
 	return callSince(ctx, s, migrations.OnCallVersion, "read the instances", instanceFeature, func(ctx context.Context) (all []driver.Instance, err error) {
-		rows, err := query(ctx, s.db.Read, statement(`select consumer, destination, id, worker, report, running, stopped = 1,
+		rows, err := Query(ctx, s.db.Read, statement(`select consumer, destination, id, worker, report, running, stopped = 1,
   stopped = 0 and beat_at > {now} - {interval $2}, started_at, beat_at
 from @inbox_instances where $1 = '' or consumer = $1`, consumer, driver.InstanceTimeout.Microseconds()), func(r *row) []any {
 			return []any{

@@ -156,7 +156,7 @@ func (s *Store) Steps(ctx context.Context, key driver.Key) ([]driver.Step, error
   case when i.status <> 'started' then i.finished_at end,
   case when i.status = 'started' and i.finished_at is not null then {greatest {micros {now} - i.finished_at}, 1} else 0 end
 from @inbox_steps as i where `+IsKey+` order by i.started_at, i.step`, StoredKey(key).Args()...)
-		steps, err := query(ctx, s.db.Read, st, func(s *driver.Step) []any {
+		steps, err := Query(ctx, s.db.Read, st, func(s *driver.Step) []any {
 			return []any{
 				&s.Name, &s.Kind, &s.Status, (*bytesColumn)(&s.Request), (*bytesColumn)(&s.Result), &s.Error, &s.Attempts,
 				&s.CorrelationID, (*column.Time)(&s.StartedAt), (*column.Time)(&s.FinishedAt), (*durationColumn)(&s.SinceError),

@@ -27,17 +27,26 @@ var macros = map[string]string{
 	"empty":    `''::bytea`,
 	"bytes":    `ARG::bytea`,
 	"json":     `(ARG)::text::jsonb`,
+	"skipped":  `ARG ->> 'skipped'`,
 	"unhex":    `decode(ARG, 'hex')`,
 	"strpos":   `strpos(ARG)`,
 	"greatest": `greatest(ARG)`, // Other databases return NULL if any value is NULL.
 	"least":    `least(ARG)`,
 
+	// A text column as a value of {json-objects}.
+	"text": `ARG`,
 	// Aggregates the rows into the text of a JSON array. ARG are the names and values of each object.
 	"json-objects": `coalesce(json_agg(json_build_object(ARG)), '[]')::text`,
 
 	// Conditions on parked row p, in the form in which the planner matches inbox_parked_due.
 	"no-lane":  `(p.lane = '')`,
 	"has-lane": `(p.lane = '') is false`,
+	// True if the parked row ARG is in inbox_parked_lanes.
+	"in-lanes": `ARG.lane <> {empty} and ARG.state in ('retry', 'waiting')`,
+	// The indexed times of a pending and of a dead parked row p, and the indexed lane of a refused outbox row h.
+	"due-at":    `coalesce(p.next_attempt_at, p.parked_at)`,
+	"died-at":   `coalesce(p.dead_at, p.parked_at)`,
+	"held-lane": `h.lane`,
 	// Compares a parked row's lane; use it with "order by lane, id". If most rows are in one lane, PostgreSQL
 	// expects an equality to match any row, and reads them all to find another lane. A range needs the index.
 	"is-lane": `between ARG and ARG`,
@@ -57,8 +66,9 @@ var macros = map[string]string{
 	"unsharded": `ARG`,
 
 	// IN with a subquery that runs exactly once, as LIMIT with SKIP LOCKED requires.
-	"in":     `= any(array(ARG))`,
-	"in-ids": `{in select t.id from {list ARG id bigint} as t}`,
+	"in":       `= any(array(ARG))`,
+	"in-ids":   `{in select t.id from {list ARG id bigint} as t}`,
+	"in-texts": `{in select t.k from {list ARG k text} as t}`,
 	// Matches the rows of inbox that "select ... ARG" finds as i. On PostgreSQL it misses a row
 	// that another transaction updates during the statement.
 	"inbox-rows": `ctid {in select i.ctid ARG}`,
@@ -71,6 +81,11 @@ var macros = map[string]string{
 	// The counterpart for databases with hints, after a table's name.
 	"indexed-by": ``,
 
+	// Hints for a database that locks the rows that it reads. {outbox-by-id} is for queued rows.
+	"force-index":  ``,
+	"outbox-by-id": `{indexed-by inbox_outbox_queue}`,
+	// Ends a query that must see the row with which an INSERT has collided, whatever the snapshot is.
+	"latest": ``,
 	// Makes a tenant column compare byte by byte. On Citus it has the collation of the user's tables.
 	"bytewise": `ARG collate "C"`,
 	// The number of the interval that has the time ARG. The intervals begin at $1 and last $2 microseconds.
@@ -80,6 +95,8 @@ var macros = map[string]string{
 	// A table that includes the started steps. With inbox_steps itself, PostgreSQL estimates a look-up for every
 	// step, and spends most of the time compiling the plan.
 	"started-steps": `(select * from @inbox_steps where status = 'started' offset 0)`,
+	// Rolls back to a savepoint that is not needed any more.
+	"undo-savepoint": `rollback to savepoint ARG; release savepoint ARG`,
 	// A statement that makes the server end the transaction if the client stalls, so that its locks are freed.
 	"end-if-idle": `select set_config('idle_in_transaction_session_timeout', '15s', true)`,
 }

@@ -143,7 +143,7 @@ const (
 	// laneIsHeld is true if a refused row holds the lane of row o. Unlike EXISTS, it cannot become a join.
 	// On Citus it holds only the rows of its own tenant, since the others are in other shards.
 	laneIsHeld = `((select 1 from @inbox_outbox as h {indexed-by inbox_outbox_held}
-  where h.destination = o.destination and h.lane = o.lane and h.retry_at is not null {route h.tenant = o.tenant} limit 1) is not null)`
+  where h.destination = o.destination and {held-lane} = o.lane and h.retry_at is not null {route h.tenant = o.tenant} limit 1) is not null)`
 
 	// queuedRows and dueRefusals need the destination appended.
 	queuedRows  = `from @inbox_outbox as o {indexed-by inbox_outbox_queue} where o.retry_at is null and o.destination = `
@@ -183,9 +183,9 @@ func (s *Store) PollOutbox(ctx context.Context, destinations []string) ([]string
 
 // destinationsWhere returns the destinations that meet a condition.
 func (s *Store) destinationsWhere(ctx context.Context, destinations []string, condition func(destination string) string) (all []string, err error) {
-	if !s.Sharded() {
+	if !s.Sharded() && !s.db.Dialect().ConstantRanges {
 		names := List(destinations, func(name string) []any { return []any{name} })
-		return query(ctx, s.db.Read, statement(`select d.name from {list $1 name text} as d where `+condition(`d.name`), names),
+		return Query(ctx, s.db.Read, statement(`select d.name from {list $1 name text} as d where `+condition(`d.name`), names),
 			func(name *string) []any { return []any{name} })
 	}
 	for _, name := range destinations { // Citus cannot run a query on all shards for each row of a list.
@@ -209,9 +209,9 @@ func hasWork(destination string) string {
 // ScanOutbox implements [driver.OutboxQueue].
 func (s *Store) ScanOutbox(ctx context.Context, destination string, limit int) ([]driver.OutboxEntry, error) {
 	return callOutbox(ctx, s, "scan the outbox", func(ctx context.Context) (entries []driver.OutboxEntry, err error) {
-		release := statement(`update @inbox_outbox {indexed-by inbox_outbox_due} set retry_at = null
-where destination = $1 and retry_at is not null and attempts > 0
-  and retry_at <= (select coalesce((select o.retry_at `+dueRefusals+`$1 order by o.retry_at limit 1 offset $2), {start}))`, destination, limit)
+		release := Change{Table: "inbox_outbox", As: "r", Hint: `{indexed-by inbox_outbox_due}`, Set: `retry_at = null`,
+			Where: `destination = $1 and retry_at is not null and attempts > 0
+  and retry_at <= (select coalesce((select o.retry_at ` + dueRefusals + `$1 order by o.retry_at limit 1 offset $2), {start}))`}.With(destination, limit)
 		scan := collect(statement(`select o.id, o.lane, `+outboxSize+` `+queuedRows+`$1 and not `+laneIsHeld+` order by o.id limit $2`, destination, limit),
 			&entries, func(e *driver.OutboxEntry) []any { return []any{&e.ID, &e.Lane, &e.Size} })
 		if !s.db.Dialect().Embedded {
@@ -251,9 +251,9 @@ func (s *Store) LeaseOutbox(ctx context.Context, lease driver.OutboxLease, rows 
 	}
 	return callOutbox(ctx, s, "lease outbox rows", func(ctx context.Context) (b driver.OutboxBatch, err error) {
 		err = s.write(ctx, statement(`{read-by-index}`),
-			collect(statement(leaseBuckets, lease.Destination, lease.Token, IDList(buckets), lease.For.Microseconds()),
+			collect(statement(leaseBuckets, lease.Destination, lease.Token, IDList(buckets), lease.For.Microseconds()).named(LeaseBuckets),
 				&b.Buckets, func(bucket *int) []any { return []any{bucket} }),
-			collect(statement(`select `+outboxColumns+`, o.headers, o.body from @inbox_outbox as o {indexed-by inbox_outbox_queue}
+			collect(statement(`select `+outboxColumns+`, o.headers, o.body from @inbox_outbox as o {outbox-by-id}
 where `+leasedIDs+` and not `+laneIsHeld, leasedArgs(lease, ids)...), &b.Rows, func(r *driver.OutboxRecord) []any {
 				return append(outboxDest(r), (*headersColumn)(&r.Message.Headers), (*bytesColumn)(&r.Message.Body))
 			}))
@@ -267,14 +267,14 @@ where `+leasedIDs+` and not `+laneIsHeld, leasedArgs(lease, ids)...), &b.Rows, f
 func (s *Store) SettleOutbox(ctx context.Context, lease driver.OutboxLease, r driver.OutboxResult) error {
 	statements := []Statement{statement(`{read-by-index}`)}
 	if len(r.Published) > 0 {
-		statements = append(statements, statement(`delete from @inbox_outbox as o {indexed-by inbox_outbox_queue} where `+leasedIDs,
+		statements = append(statements, statement(`delete from @inbox_outbox as o {outbox-by-id} where `+leasedIDs,
 			leasedArgs(lease, r.Published)...))
 	}
 	for _, row := range append([]driver.OutboxRefusal{{ID: r.Refused, Error: r.Error, RetryIn: r.RetryIn}}, r.AlsoRefused...) {
 		if row.ID == 0 {
 			continue
 		}
-		statements = append(statements, statement(`update @inbox_outbox as o {indexed-by inbox_outbox_queue}
+		statements = append(statements, statement(`update @inbox_outbox as o {outbox-by-id}
 set attempts = o.attempts + 1, error = $6, retry_at = {now} + {interval $7} where `+leasedIDs,
 			leasedArgs(lease, []int64{row.ID}, column.Text(row.Error, maxError), row.RetryIn.Microseconds())...))
 	}

@@ -10,7 +10,7 @@ import (
 // CountOutbox implements [driver.OutboxQueue].
 func (s *Store) CountOutbox(ctx context.Context) ([]driver.OutboxBacklog, error) {
 	return callOutbox(ctx, s, "count the outbox", func(ctx context.Context) ([]driver.OutboxBacklog, error) {
-		return query(ctx, s.db.Read, statement(`select destination, count(*), count(*) filter (where attempts > 0), min(created_at)
+		return Query(ctx, s.db.Read, statement(`select destination, count(*), count(*) filter (where attempts > 0), min(created_at)
 from @inbox_outbox group by destination order by destination`), func(b *driver.OutboxBacklog) []any {
 			return []any{&b.Destination, &b.Messages, &b.Refused, (*column.Time)(&b.Oldest)}
 		})
@@ -44,9 +44,9 @@ func outboxCondition(f *driver.OutboxFilter) *condition {
 // outboxTable returns the table in which a filter selects rows.
 func outboxTable(f *driver.OutboxFilter) string {
 	if f.Scheduled {
-		return `@inbox_scheduled as o`
+		return "inbox_scheduled"
 	}
-	return `@inbox_outbox as o`
+	return "inbox_outbox"
 }
 
 // ListOutbox implements [driver.OutboxAdmin].
@@ -56,9 +56,9 @@ func (s *Store) ListOutbox(ctx context.Context, f driver.OutboxFilter, limit int
 	if f.Scheduled {
 		columns, dest = scheduledColumns, scheduledDest
 	}
-	sql := `select ` + columns + `, ` + outboxSize + ` from ` + outboxTable(&f) + ` where ` + where.sql + ` order by o.id limit ` + where.arg(max(limit, 0))
+	sql := `select ` + columns + `, ` + outboxSize + ` from @` + outboxTable(&f) + ` as o where ` + where.sql + ` order by o.id limit ` + where.arg(max(limit, 0))
 	return callOutbox(ctx, s, "list the outbox", func(ctx context.Context) ([]driver.OutboxRecord, error) {
-		return query(ctx, s.db.Read, statement(sql, where.args...), func(r *driver.OutboxRecord) []any {
+		return Query(ctx, s.db.Read, statement(sql, where.args...), func(r *driver.OutboxRecord) []any {
 			return append(dest(r), &r.Size)
 		})
 	})
@@ -72,7 +72,7 @@ func (s *Store) RetryOutbox(ctx context.Context, f driver.OutboxFilter, limit in
 	where := outboxCondition(&f)
 	where.and("o.retry_at is not null")
 	return callOutbox(ctx, s, "retry outbox rows", func(ctx context.Context) (int, error) {
-		return s.changeOutbox(ctx, outboxTable(&f), `update @inbox_outbox as o set retry_at = null`, where, limit)
+		return s.changeOutbox(ctx, outboxTable(&f), `retry_at = null`, where, limit)
 	})
 }
 
@@ -84,13 +84,11 @@ func (s *Store) DiscardOutbox(ctx context.Context, f driver.OutboxFilter, limit 
 }
 
 func (s *Store) discardOutbox(ctx context.Context, f *driver.OutboxFilter, limit int) (int, error) {
-	return s.changeOutbox(ctx, outboxTable(f), `delete from `+outboxTable(f), outboxCondition(f), limit)
+	return s.changeOutbox(ctx, outboxTable(f), "", outboxCondition(f), limit)
 }
 
-// changeOutbox applies an UPDATE or DELETE of an outboxTable to the oldest rows that match, up to limit.
-func (s *Store) changeOutbox(ctx context.Context, table, change string, where *condition, limit int) (int, error) {
-	sql := `with l as materialized (select o.tenant, o.id from ` + table + ` where ` + where.sql + `
-  order by o.id limit ` + where.arg(max(limit, 0)) + ` {lock-across o})
-` + change + ` where (tenant, id) in (select * from l) {route ` + where.sql + `}`
-	return s.update(ctx, sql, where.args...)
+// changeOutbox applies a Change.Set to the oldest rows of an outboxTable that match, up to limit.
+func (s *Store) changeOutbox(ctx context.Context, table, set string, where *condition, limit int) (int, error) {
+	order := `order by o.id limit ` + where.arg(max(limit, 0))
+	return s.count(ctx, Change{Table: table, As: "o", Where: where.sql, Order: order, Lock: "lock-across", Route: where.sql, Set: set}.With(where.args...))
 }

@@ -17,9 +17,11 @@ const (
 	IsPending = `p.state in ('retry', 'waiting')`
 
 	isDeadOrDiscarded = `p.state in ('dead', 'discarded')`
-	dueAt             = `coalesce(p.next_attempt_at, p.parked_at)`
-	diedAt            = `coalesce(p.dead_at, p.parked_at)`
-	notLeased         = `(p.lease_until is null or p.lease_until <= {start})`
+	dueAt             = `{due-at}`
+	diedAt            = `{died-at}`
+
+	// NotLeased is true unless a process is running the row.
+	NotLeased = `(p.lease_until is null or p.lease_until <= {start})`
 )
 
 // The columns of a driver.ParkedRecord. They have no alias, because SQLite's RETURNING allows none.
@@ -142,7 +144,7 @@ func (s *Store) ListParked(ctx context.Context, f driver.ParkedFilter) ([]driver
 		where := filterParked(&f)
 		sql := `select ` + parkedColumns + ` from @inbox_parked as p where ` + where.sql +
 			` and p.id > ` + where.arg(f.After) + ` order by p.id limit ` + where.arg(f.Limit)
-		return query(ctx, s.db.Read, statement(sql, where.args...), parkedDest)
+		return Query(ctx, s.db.Read, statement(sql, where.args...), parkedDest)
 	})
 }
 
@@ -156,7 +158,7 @@ from (select p.failure, p.consumer, p.state, p.reason, count(*) as n,
   from @inbox_parked as p where `+where.sql+` group by p.failure, p.consumer, p.state, p.reason) as g
 join @inbox_parked as newest on newest.id = g.last_id
 order by g.n desc, g.last_at desc, g.last_id desc`, where.args...)
-		return query(ctx, s.db.Read, st, func(g *driver.ParkedGroup) []any {
+		return Query(ctx, s.db.Read, st, func(g *driver.ParkedGroup) []any {
 			return []any{&g.Failure, &g.Consumer, &g.State, &g.Reason, &g.Error, &g.Count, (*column.Time)(&g.First), (*column.Time)(&g.Last)}
 		})
 	})

@@ -63,20 +63,20 @@ func (s *Store) Lease(ctx context.Context, r driver.LeaseRequest) (driver.Leased
 // The token includes the clock, so it increases even if a failover has lost the previous token.
 var leaseListed = `with wanted as materialized {list $1 id bigint, lane text},
 locked as materialized (select p.id from @inbox_parked as p
-  where p.id {in select wanted.id from wanted} and case when ` + isReady + ` then true else false end order by p.id {try-lock p}),
+  where p.id {in select wanted.id from wanted} and case when ` + IsReady + ` then true else false end order by p.id {try-lock p}),
 granted (parked_id, place) as materialized (select o.id, o.place from (
     select w.id, w.lane, l.id is not null as got, row_number() over lane as place, count(l.id) over lane as got_so_far
     from wanted as w left join locked as l on l.id = w.id window lane as (partition by w.lane order by w.n)) as o
   where o.got and (o.lane = '' or o.got_so_far = o.place))
 update @inbox_parked as p set lease_until = {now} + {interval $2}, worker = $3, updated_at = {now},
   token = {greatest coalesce(p.token, 0) + 1, {micros {now}}},
-  next_attempt_at = ` + dueIfFirst(`granted.place = 1`, `{now} + {interval $2}`) + `
+  next_attempt_at = ` + DueIfFirst(`granted.place = 1`, `{now} + {interval $2}`) + `
 from granted where p.id = granted.parked_id
 returning ` + messageColumns + `, token`
 
 func (s *Store) leaseRows(ctx context.Context, r *driver.LeaseRequest, due []turns.Row) ([]driver.ParkedRecord, error) {
 	wanted := List(due, func(row turns.Row) []any { return []any{row.ID, hex.EncodeToString(row.Lane)} })
-	rows, err := query(ctx, s.write, statement(leaseListed, wanted, max(r.For.Microseconds(), 1), Text(r.Worker)),
+	rows, err := Query(ctx, s.write, statement(leaseListed, wanted, max(r.For.Microseconds(), 1), Text(r.Worker)).named(LeaseParked),
 		func(row *driver.ParkedRecord) []any { return append(messageDest(row), &row.Lease.Token) })
 	for i := range rows {
 		rows[i].Lease.ID = rows[i].ID
@@ -88,22 +88,24 @@ func (s *Store) leaseRows(ctx context.Context, r *driver.LeaseRequest, due []tur
 // Release implements [driver.Parker].
 func (s *Store) Release(ctx context.Context, leases []driver.Lease) error {
 	const isFirst = `p.id = (select q.id from @inbox_parked as q
-  where q.consumer = p.consumer and q.lane {is-lane p.lane} and q.lane <> {empty} and q.state in ('retry', 'waiting') order by q.lane, q.id limit 1)`
+  where q.consumer = p.consumer and q.lane {is-lane p.lane} and {in-lanes q} order by q.lane, q.id limit 1)`
 	const held = `with l as materialized (select p.id from ` + leasedRows + `
   and p.token = t.token and p.lease_until is not null order by p.id {lock p})
 `
-	return s.updateLeased(ctx, "release parked messages", leases, held+`update @inbox_parked as p
-set lease_until = null, updated_at = {now}, next_attempt_at = `+dueIfFirst(isFirst, `{now}`)+` where p.id {in select l.id from l}`)
+	return s.updateLeased(ctx, "release parked messages", ReleaseParked, leases, held+`update @inbox_parked as p
+set lease_until = null, updated_at = {now}, next_attempt_at = `+DueIfFirst(isFirst, `{now}`)+` where p.id {in select l.id from l}`)
 }
 
 // leasedRows joins the leases $1, as t, with their rows p.
 const leasedRows = `{list $1 id bigint, token bigint} as t join @inbox_parked as p on p.id = t.id where p.id {in-ids $1}`
 
 // updateLeased writes a statement that takes leases as $1.
-func (s *Store) updateLeased(ctx context.Context, op string, leases []driver.Lease, sql string, more ...any) error {
+func (s *Store) updateLeased(ctx context.Context, op string, name Name, leases []driver.Lease, sql string, more ...any) error {
 	if len(leases) == 0 {
 		return nil
 	}
 	rows := List(leases, func(l driver.Lease) []any { return []any{l.ID, l.Token} })
-	return s.db.Call(ctx, op, func(ctx context.Context) error { return s.write(ctx, statement(sql, append([]any{rows}, more...)...)) })
+	return s.db.Call(ctx, op, func(ctx context.Context) error {
+		return s.write(ctx, statement(sql, append([]any{rows}, more...)...).named(name))
+	})
 }

@@ -38,7 +38,7 @@ func (s *Store) Pauses(ctx context.Context, ofWorkers bool) ([]driver.Pause, err
 		where += ` and worker = ''`
 	}
 	return callFlow(ctx, s, "read pauses", "a stored pause", func(ctx context.Context) ([]driver.Pause, error) {
-		all, err := query(ctx, s.db.Read, statement(`select `+pauseColumns+` from @inbox_pauses where `+where+` order by consumer, destination, worker`), pauseDest)
+		all, err := Query(ctx, s.db.Read, statement(`select `+pauseColumns+` from @inbox_pauses where `+where+` order by consumer, destination, worker`), pauseDest)
 		for i := range all {
 			all[i] = withoutExpiry(all[i])
 		}
@@ -53,7 +53,7 @@ func (s *Store) SavePause(ctx context.Context, p driver.Pause, length time.Durat
 			statement(`delete from @inbox_pauses where not `+pauseLasts),
 			statement(`insert into @inbox_pauses (`+pauseColumns+`) values ($1, $2, $3, $4, $5, {now}, {now} + {interval $6})
 on conflict (worker, consumer, destination) do update set reason = excluded.reason, note = excluded.note, until = excluded.until
-returning `+pauseColumns, Text(p.Worker), p.Consumer, p.Destination, string(p.Reason), column.Text(p.Note, maxError), Retention(length)).Scan(pauseDest(&saved)...))
+returning `+pauseColumns, Text(p.Worker), p.Consumer, p.Destination, string(p.Reason), column.Text(p.Note, maxError), Retention(length)).named(SavePause).Scan(pauseDest(&saved)...))
 		return withoutExpiry(saved), err
 	})
 }

@@ -83,7 +83,7 @@ func (p *purge) step(ctx context.Context) (step driver.PurgeStep, err error) {
 	}
 	if !locked { // Another step holds the row, or an operator has deleted it.
 		var created int
-		err = p.run(ctx, statement(`insert into @inbox_purges (updated_at) values ({now}) on conflict (only_row) do nothing`).Count(&created))
+		err = p.run(ctx, statement(`insert into @inbox_purges (updated_at) values ({now}) on conflict (only_row) do nothing`).named(CreatePurgeRow).Count(&created))
 		return driver.PurgeStep{Busy: created == 0, Left: created == 1}, err
 	}
 	if err := repairHorizons(ctx, p.run, p.run); err != nil {
@@ -164,20 +164,18 @@ func (p *purge) mark(ctx context.Context) (marked int, err error) {
 		first time.Time
 	}
 	var groups []group
-	const inRange = `from @inbox as i where ` + isUnmarked + ` and i.expires_at <= {time $2} and ` + purgeable
+	const inRange = isUnmarked + ` and i.expires_at <= {time $2} and ` + purgeable
 	// A row with an event time in the future is kept for one retention from that time. Recording
 	// the time would refuse all new messages. Capping it would let this message run again.
-	ahead, _, err := p.route(ctx, statement(inRange+` and i.event_time > {start}`, Micros(p.markedTo), Micros(last)))
+	postpone, _, err := p.change(ctx, Change{
+		Where: inRange + ` and i.event_time > {start}`,
+		Set:   `expires_at = {greatest event_time, {utc {utc event_time} + (expires_at - processed_at)}}`,
+	}, Micros(p.markedTo), Micros(last))
 	if err != nil {
 		return 0, err
 	}
-	postpone := make([]Statement, len(ahead))
-	for i, rows := range ahead {
-		postpone[i] = statement(`update @inbox set expires_at = {greatest event_time, {utc {utc event_time} + (expires_at - processed_at)}}
-where {inbox-rows `+rows.SQL+` {try-lock i}}`, rows.Args...)
-	}
 	const summarize = `select i.source, max(i.position), max(case when i.event_time <= {start} then i.event_time end),
-  i.consumer, count(*), min(i.expires_at) ` + inRange + ` group by i.consumer, i.source`
+  i.consumer, count(*), min(i.expires_at) from @inbox as i where ` + inRange + ` group by i.consumer, i.source`
 	err = p.run(ctx, append(postpone,
 		collect(statement(summarize, Micros(p.markedTo), Micros(last)), &groups, func(g *group) []any {
 			return HorizonDest(&g.Horizon, &g.Consumer, &g.rows, (*column.Time)(&g.first))
@@ -203,7 +201,7 @@ func (p *purge) sweep(ctx context.Context) (found bool, err error) {
 	if err != nil || due == 0 {
 		return false, err
 	}
-	passed, _, err := p.route(ctx, statement(`from @inbox as i
+	passed, _, err := p.route(ctx, statement(`from @inbox as i {force-index inbox_expiry}
 where i.expires_at <= coalesce((select min(m.expires_at) from @inbox_marks as m) - {interval 1}, {time $1}) and `+purgeable+`
 order by i.expires_at limit $2`, Micros(p.markedTo), p.sweepLimit()))
 	for _, rows := range passed {

@@ -30,7 +30,7 @@ func (p *purge) route(ctx context.Context, rows Statement) (parts []Statement, r
 		return []Statement{rows}, nil, nil
 	}
 	rows.SQL = `select i.tenant, i.consumer, i.message_key, i.expires_at ` + rows.SQL
-	if read, err = query(ctx, p.run, rows, expiringDest); err != nil {
+	if read, err = Query(ctx, p.run, rows, expiringDest); err != nil {
 		return nil, nil, err
 	}
 	tenant := func(r expiring) string { return r.Tenant }
@@ -45,11 +45,23 @@ where i.tenant = any($1::text[]) and i.expires_at = {time t.expiry} and `+purgea
 	return parts, read, err
 }
 
+// change is route for a Change of table inbox, which skips locked rows.
+func (p *purge) change(ctx context.Context, c Change, args ...any) (parts []Statement, read []expiring, err error) {
+	c.Table, c.As, c.Hint, c.Lock = "inbox", "i", `{force-index inbox_expiry}`, "try-lock"
+	parts, read, err = p.route(ctx, statement(c.Rows(), args...))
+	for i, rows := range parts {
+		parts[i] = c.With(rows.Args...)
+		parts[i].SQL = c.Write("", `{inbox-rows `+rows.SQL+` {try-lock i}}`)
+	}
+	return parts, read, err
+}
+
 // delete deletes the next rows of m, and m itself after the last one. It leaves locked rows to sweep.
 func (p *purge) delete(ctx context.Context, m purgeMark) (deleted int, err error) {
-	parts, read, err := p.route(ctx, statement(`from @inbox as i
-  where i.expires_at >= {time $1} and i.expires_at <= {time $2} and `+purgeable+` and `+isCovered+`
-  order by i.expires_at limit $3`, Micros(m.first), Micros(m.last), p.limit))
+	parts, read, err := p.change(ctx, Change{
+		Where: `i.expires_at >= {time $1} and i.expires_at <= {time $2} and ` + purgeable + ` and ` + isCovered,
+		Order: `order by i.expires_at limit $3`, Returning: ofKey + `, expires_at`,
+	}, Micros(m.first), Micros(m.last), p.limit)
 	if err != nil {
 		return 0, err
 	}
@@ -60,8 +72,7 @@ func (p *purge) delete(ctx context.Context, m purgeMark) (deleted int, err error
 	var next time.Time
 	for _, rows := range parts {
 		var n int
-		n, next, err = cascade(ctx, statement(`delete from @inbox where {inbox-rows `+rows.SQL+` {try-lock i}}
-returning tenant, consumer, message_key, expires_at`, rows.Args...))
+		n, next, err = cascade(ctx, rows)
 		if err != nil {
 			return 0, err
 		}
@@ -94,13 +105,13 @@ select count(*), max(expires_at) from d`, keys.Args...).Scan(&deleted, (*column.
 // cascadeOnClient is cascadeOnServer without DELETE in a WITH clause, so the keys pass through the
 // client. On PostgreSQL that would make the purge a third slower.
 func (p *purge) cascadeOnClient(ctx context.Context, keys Statement) (deleted int, last time.Time, err error) {
-	rows, err := query(ctx, p.run, keys, expiringDest)
+	rows, err := Query(ctx, p.run, keys, expiringDest)
 	if err != nil || len(rows) == 0 {
 		return 0, last, err
 	}
-	const with = `with d as {list $1 tenant text, consumer text, message_key text} `
+	const where = `(` + ofKey + `) in (select d.tenant, d.consumer, d.message_key from {list $1 tenant text, consumer text, message_key text} as d)`
 	listed := List(rows, func(r expiring) []any { return r.Args() })
 	return len(rows), latest(rows), p.run(ctx,
-		statement(with+`delete from @inbox_steps`+ofDeleted, listed),
-		statement(with+`delete from @inbox_replays`+ofDeleted, listed))
+		Change{Table: "inbox_steps", As: "x", Where: where}.With(listed),
+		Change{Table: "inbox_replays", As: "x", Where: where}.With(listed))
 }

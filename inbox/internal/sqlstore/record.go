@@ -87,7 +87,7 @@ func (s *Store) Find(ctx context.Context, messageKey string) ([]driver.Record, e
 	return call(ctx, s, "find a key", func(ctx context.Context) ([]driver.Record, error) {
 		const find = `select ` + recordColumns + ` from @inbox as i where i.message_key in ($1, $2) order by i.consumer, i.tenant`
 		first, second := keyForms(messageKey)
-		records, err := query(ctx, s.db.Read, statement(find, first, second), recordDest)
+		records, err := Query(ctx, s.db.Read, statement(find, first, second), recordDest)
 		for i := range records {
 			records[i].MessageKey = messageKey
 		}

@@ -73,7 +73,7 @@ func (s *Store) Register(ctx context.Context, r driver.Registration) error {
 		}
 		// The upsert locks the row even if it changes nothing, so the query finds it.
 		err = s.write(ctx,
-			statement(registerConsumer, r.Consumer, r.KeyDefinition, Retention(r.Retention), r.Replaces),
+			statement(registerConsumer, r.Consumer, r.KeyDefinition, Retention(r.Retention), r.Replaces).named(RegisterConsumer),
 			statement(selectKeyDefinition, r.Consumer).Scan(&stored))
 		return stored, err
 	})

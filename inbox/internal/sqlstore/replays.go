@@ -58,7 +58,7 @@ func (s *Store) saveReplays(ctx context.Context, r *driver.ReplayReport) error {
 		listed := List(keys, func(k driver.KeyReplays) []any {
 			return []any{k.Tenant, column.Key(k.MessageKey), Text(k.Source), Position(k.Position), k.Count, k.Ago.Microseconds()}
 		})
-		writes = append(writes, statement(saveKeyReplays, append([]any{listed, r.Consumer}, RouteArgs(s.db.Dialect(), keys, tenant)...)...))
+		writes = append(writes, statement(saveKeyReplays, append([]any{listed, r.Consumer}, RouteArgs(s.db.Dialect(), keys, tenant)...)...).named(SaveKeyReplays))
 	}
 	return s.write(ctx, writes...)
 }
@@ -77,7 +77,7 @@ group by r.source`
 func (s *Store) FindReplays(ctx context.Context, row *driver.Record) (driver.Replays, error) {
 	return call(ctx, s, "find replays", func(ctx context.Context) (total driver.Replays, err error) {
 		args := StoredKey(row.Key).Args(Micros(row.ProcessedAt), Text(row.Source), Position(row.Position))
-		parts, err := query(ctx, s.db.Read, statement(findReplays, args...), func(r *driver.Replays) []any {
+		parts, err := Query(ctx, s.db.Read, statement(findReplays, args...), func(r *driver.Replays) []any {
 			return []any{&r.Count, (*column.Time)(&r.LastAt), &r.Source, (*positionColumn)(&r.Position)}
 		})
 		for _, r := range parts {

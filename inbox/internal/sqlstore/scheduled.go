@@ -42,7 +42,7 @@ values ($1, $2, $3, $4, $5, $6, $7, $8, $9, {now}, {time $10})`, append(inserted
 // CancelScheduled implements driver.Scheduler.CancelScheduled. It races with a move for the row's lock.
 func CancelScheduled(ctx context.Context, d *Dialect, run Runner, tenant, messageID string) (bool, error) {
 	var n int
-	err := asSession(ctx, d, run, "", statement(`delete from @inbox_scheduled {indexed-by inbox_scheduled_message}
+	err := asSession(ctx, d, run, "", statement(`delete from @inbox_scheduled as o {indexed-by inbox_scheduled_message}
 where tenant = $1 and message_id = $2`, tenant, messageID).Count(&n))
 	return n > 0 && err == nil, err
 }
@@ -83,7 +83,7 @@ func lockDue(ctx context.Context, run Runner, destination string, limit int) (id
 	if err != nil || len(due) == 0 {
 		return nil, err
 	}
-	locked, err := query(ctx, run, statement(`select o.id from @inbox_scheduled as o where o.id {in-ids $1} order by o.id {try-lock-across o}`,
+	locked, err := Query(ctx, run, statement(`select o.id from @inbox_scheduled as o {force-index primary} where o.id {in-ids $1} order by o.id {try-lock-across o}`,
 		List(due, func(e driver.OutboxEntry) []any { return []any{e.ID} })), func(id *int64) []any { return []any{id} })
 	bytes, held := 0, map[int64]bool{}
 	for _, row := range due {
@@ -104,8 +104,8 @@ func move(ctx context.Context, d *Dialect, run Runner, ids []int64) ([]driver.Ou
 	if err := d.skipUsedIDs(ctx, run, "inbox_outbox", ""); err != nil {
 		return nil, err
 	}
-	rows, err := query(ctx, run, statement(`delete from @inbox_scheduled where id {in-ids $1}
-returning id, lane, tenant, consumer, message_key, destination, message_id, broker_key, created_at, due_at, headers, body`, IDList(ids)),
+	rows, err := Query(ctx, run, Change{Table: "inbox_scheduled", As: "o", Where: `o.id {in-ids $1}`,
+		Returning: `id, lane, tenant, consumer, message_key, destination, message_id, broker_key, created_at, due_at, headers, body`}.With(IDList(ids)),
 		func(r *driver.OutboxRecord) []any {
 			return append(scheduledDest(r), (*headersColumn)(&r.Message.Headers), (*bytesColumn)(&r.Message.Body))
 		})
@@ -135,7 +135,7 @@ where l.lane not in (select h.lane from @inbox_outbox as h {indexed-by inbox_out
 // ScanLanes implements [driver.ScheduleQueue].
 func (s *Store) ScanLanes(ctx context.Context, destination string, lanes []int64, limit int) ([]driver.OutboxEntry, error) {
 	return callOutbox(ctx, s, "scan lanes of the outbox", func(ctx context.Context) ([]driver.OutboxEntry, error) {
-		return query(ctx, s.db.Read, statement(scanLanes, destination, IDList(lanes), limit),
+		return Query(ctx, s.db.Read, statement(scanLanes, destination, IDList(lanes), limit),
 			func(e *driver.OutboxEntry) []any { return []any{&e.ID, &e.Lane, &e.Size} })
 	})
 }

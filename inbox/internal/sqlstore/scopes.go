@@ -1,19 +1,27 @@
 package sqlstore
 
-// Visit returns the statement VisitScopes, or VisitTenants for a search in one consumer. A scope is a tenant and a
-// consumer in table inbox.
-//
-// The query starts at the scope ($1, $2), stays in tenant $3 unless that is empty, and visits up to $5 scopes. $4 is
-// the smallest character. It returns up to $10 scopes: those with a key from $6 to $7, and the last if it reaches $5.
-// Each has its number, its first such key, and whether it has a key from $8 to $9.
-func Visit(oneConsumer bool, args ...any) Statement {
+// Visit searches scopes for keys. A scope is a tenant and a consumer in table inbox.
+type Visit struct {
+	Tenant, Consumer string // $1, $2: the first scope
+	OnlyTenant       string // $3; empty for all
+	OneConsumer      bool
+	Smallest         string // $4: the smallest character
+	MaxVisited       int    // $5
+	From, To         string // $6, $7: the keys to find
+	AlsoFrom, AlsoTo string // $8, $9: a second range
+	MaxReturned      int    // $10
+}
+
+// Statement returns VisitScopes, or VisitTenants for OneConsumer. Its rows are the scopes with a key to find, and the last
+// one if it reaches MaxVisited. Each has its number, its first such key, and whether it has a key in the second range.
+func (v *Visit) Statement() Statement {
 	name := VisitScopes
-	if oneConsumer {
+	if v.OneConsumer {
 		name = VisitTenants
 	}
 	return statement(ScopeWalk(name, func(consumer, next string) string {
 		return `x.tenant, x.consumer, w.n + 1 from w, lateral (select i.tenant, ` + consumer + ` ` + next + `) as x`
-	}), args...).named(name)
+	}), v.Tenant, v.Consumer, v.OnlyTenant, v.Smallest, v.MaxVisited, v.From, v.To, v.AlsoFrom, v.AlsoTo, v.MaxReturned).named(name)
 }
 
 // ScopeWalk returns the template of Visit. step selects the scope after w from the clauses next. The rows come in the

@@ -7,7 +7,7 @@ import (
 )
 
 // SkipReason is the text of the reason that Skips stored for row i of table inbox, or NULL.
-const SkipReason = `i.result_meta ->> 'skipped'`
+const SkipReason = `{skipped i.result_meta}`
 
 // Skips collects the skipped keys of a batch, see driver.SkipRecorder.
 type Skips []skipped
@@ -29,14 +29,14 @@ func (s *Skips) Add(k Key, reason string) {
 
 // Statements returns the writes that store the reasons.
 func (s Skips) Statements() (writes []Statement) {
-	const set = `update @inbox as i set result_meta = {json $4} where `
+	const set = `update @inbox as i {force-index primary} set result_meta = {json $4} where `
 	for _, g := range s {
 		meta := jsonText(map[string]string{"skipped": column.Text(g.reason, maxText)})
 		if len(g.keys) == 1 {
 			writes = append(writes, statement(set+IsKey, g.tenant, g.consumer, g.keys[0], meta))
 			continue
 		}
-		writes = append(writes, statement(set+`i.tenant = $1 and i.consumer = $2 and i.message_key {in select t.k from {list $3 k text} as t}`,
+		writes = append(writes, statement(set+`i.tenant = $1 and i.consumer = $2 and i.message_key {in-texts $3}`,
 			g.tenant, g.consumer, List(g.keys, func(k string) []any { return []any{k} }), meta))
 	}
 	return writes

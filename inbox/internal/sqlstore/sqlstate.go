@@ -14,6 +14,7 @@ import (
 const (
 	FeatureNotSupported   = "0A000" // also a cached plan whose table has changed
 	ForeignKeyViolation   = "23503"
+	ReadOnly              = "25006"
 	NoActiveTransaction   = "25P01"
 	InFailedTransaction   = "25P02"
 	UndefinedStatement    = "26000"
@@ -37,7 +38,7 @@ var classes = map[string]driver.Class{
 	LockNotAvailable:     driver.ClassContention,
 
 	"08":              driver.ClassUnavailable, // connection exception
-	"25006":           driver.ClassUnavailable, // read-only: the server is a standby
+	ReadOnly:          driver.ClassUnavailable, // read-only: the server is a standby
 	"25P03":           driver.ClassUnavailable, // idle_in_transaction_session_timeout
 	"25P04":           driver.ClassUnavailable, // transaction_timeout
 	CompletionUnknown: driver.ClassUnavailable,
@@ -57,9 +58,9 @@ func Classify(state string) driver.Class {
 	return classes[state[:min(2, len(state))]]
 }
 
-// HasState reports whether err is a PostgreSQL error with one of the SQLSTATEs.
+// HasState reports whether err has one of the SQLSTATEs, see sqlstate.Equivalent.
 func HasState(err error, states ...string) bool {
-	return err != nil && slices.Contains(states, sqlstate.Of(err))
+	return err != nil && slices.Contains(states, sqlstate.Equivalent(err))
 }
 
 // IsConflict reports whether a transaction failed only because of a concurrent one.
@@ -79,7 +80,7 @@ func IsContextError(err error) bool {
 	return errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
 }
 
-// WrapNoSchema adds driver.ErrNoSchema to a PostgreSQL error about a missing table or schema.
+// WrapNoSchema adds driver.ErrNoSchema to an error about a missing table or schema.
 func WrapNoSchema(err error) error {
 	if HasState(err, UndefinedTable, UndefinedSchema) {
 		return fmt.Errorf("%w: %w", driver.ErrNoSchema, err)

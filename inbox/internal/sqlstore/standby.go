@@ -6,8 +6,6 @@ import (
 	"time"
 )
 
-const readOnlyTransaction = "25006"
-
 // dropInterval limits how often Standby replaces a pool's connections, which may still serve the application's reads.
 const dropInterval = time.Second
 
@@ -23,7 +21,7 @@ type Standby struct {
 
 // Note takes the error of one of the store's own statements.
 func (s *Standby) Note(ctx context.Context, err error) {
-	if !HasState(err, readOnlyTransaction) {
+	if !HasState(err, ReadOnly) {
 		return
 	}
 	s.suspected.Store(true)
@@ -39,7 +37,7 @@ func (s *Standby) Check(ctx context.Context, run Runner) error {
 		return nil
 	}
 	err := run(ctx, statement(`delete from @inbox_guard where false`))
-	if !HasState(err, readOnlyTransaction) {
+	if !HasState(err, ReadOnly) {
 		s.suspected.Store(err != nil)
 	}
 	return err

@@ -8,6 +8,8 @@ type Statement struct {
 	SQL string
 	// Name, if set, lets a Syntax replace the statement.
 	Name Name
+	// Change has the parts of a statement that is named ChangeRows.
+	Change *Change
 	// Args are the values of $1, $2 and so on. A nil pointer or a nil []byte is NULL.
 	Args []any
 	// Read, if set, consumes the rows. A retry calls it again. The caller of Read closes the
@@ -84,8 +86,8 @@ func collect[T any](st Statement, all *[]T, dest func(*T) []any) Statement {
 	return st
 }
 
-// query runs st and returns its rows; nil if there are none.
-func query[T any](ctx context.Context, run Runner, st Statement, dest func(*T) []any) (all []T, err error) {
+// Query runs st and returns its rows; nil if there are none.
+func Query[T any](ctx context.Context, run Runner, st Statement, dest func(*T) []any) (all []T, err error) {
 	err = run(ctx, collect(st, &all, dest))
 	return all, err
 }

@@ -117,10 +117,15 @@ func (s *Store) write(ctx context.Context, statements ...Statement) error {
 	return Retry(ctx, func() error { return s.db.Write(ctx, statements...) })
 }
 
-// update writes one statement and returns the number of rows that it changed.
-func (s *Store) update(ctx context.Context, sql string, args ...any) (n int, err error) {
-	err = s.write(ctx, statement(sql, args...).Count(&n))
+// count writes one statement and returns the number of rows that it changed.
+func (s *Store) count(ctx context.Context, st Statement) (n int, err error) {
+	err = s.write(ctx, st.Count(&n))
 	return n, err
+}
+
+// update is count for a template.
+func (s *Store) update(ctx context.Context, sql string, args ...any) (int, error) {
+	return s.count(ctx, statement(sql, args...))
 }
 
 // exists reports whether the FROM and WHERE clauses select a row. Periodic jobs ask before they

@@ -2,6 +2,9 @@ package sqlstore
 
 import (
 	"context"
+
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/turns"
 )
 
 // Syntax describes how the SQL of a database differs from PostgreSQL's, in which the templates are written.
@@ -18,12 +21,16 @@ type Syntax struct {
 	Bind func(sql string, args []any) (string, []any)
 	// Replace holds the statements that macros cannot adapt.
 	Replace map[Name]Replacement
+	// FindInLanes, if set, replaces the recursive queries of due.go. It returns all but Found.NoLane.
+	FindInLanes func(ctx context.Context, run Runner, r *driver.LeaseRequest, q *turns.Query) (turns.Found, error)
 
 	// Embedded means that the database runs in this process. It then has the process's clock, one writer at a
 	// time, and no connection to lose.
 	Embedded bool
 	// WritesInWith means that a WITH clause may contain a DELETE.
 	WritesInWith bool
+	// ConstantRanges means that a subquery reads a range of an index only if it refers to no outer row.
+	ConstantRanges bool
 
 	mayDistribute bool // Detect has to look for Citus
 }
@@ -41,6 +48,19 @@ const (
 	MeasureKeys
 	VisitScopes
 	VisitTenants
+	ChangeRows
+	InsertKey
+	LeaseParked
+	ReleaseParked
+	WakeSuccessors
+	EndCopies
+	PostponeCopies
+	MarkStart
+	SavePause
+	RegisterConsumer
+	CreatePurgeRow
+	SaveKeyReplays
+	LeaseBuckets
 )
 
 // Replacement does the work of st with other statements. st has no Name any more.

@@ -1,5 +1,5 @@
 // Package sqltext scans a handler's SQL for statements that affect the inbox's transaction.
-// It reads the syntax of PostgreSQL and SQLite, but only far enough to find where statements
+// It reads the syntax of PostgreSQL, SQLite and MySQL, but only far enough to find where statements
 // begin.
 //
 // The scan lets a store refuse a handler's COMMIT before it reaches the database. In a batch, the
@@ -30,6 +30,8 @@ type Effects struct {
 	ChangesSettings bool
 	// Deallocates is set if the text may drop prepared statements.
 	Deallocates bool
+	// Opaque is set by ScanMySQL if the text may end the transaction without an error, as a procedure can.
+	Opaque bool
 
 	unterminated bool // the text ends inside a quote or a comment
 }

@@ -88,7 +88,7 @@ type Walk struct {
 	Ended bool   // it came to the last lane, or was not needed
 }
 
-// Begin starts a poll for the named consumer. The store runs the query, and then polls End or Failed.
+// Begin starts a poll for the named consumer. The store runs the query, and then calls End or Failed.
 func (t *Turns) Begin(name string) Query {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -143,7 +143,7 @@ func (t *Turns) Failed(q *Query) {
 }
 
 // MarkChanged makes a poll check this lane without waiting for the walk. That is the next poll, unless
-// many lanes have changed. A store polls it after a commit that may have unblocked the lane.
+// many lanes have changed. A store calls it after a commit that may have unblocked the lane.
 func (t *Turns) MarkChanged(name string, lane []byte) {
 	if len(lane) == 0 {
 		return

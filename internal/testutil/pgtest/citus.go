@@ -4,8 +4,6 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"reflect"
-	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -13,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/ackafter/ackafter/internal/migrate"
+	"github.com/ackafter/ackafter/internal/testutil/testenv"
 )
 
 // Citus names the coordinator of a cluster that the tests may crash. Only "make test-citus" has it.
@@ -38,10 +37,7 @@ func Server(tb testing.TB) string {
 func RunOnCitus(t *testing.T, tests ...func(*testing.T)) {
 	t.Helper()
 	URL(t, Citus)
-	for _, test := range tests {
-		name := runtime.FuncForPC(reflect.ValueOf(test).Pointer()).Name()
-		t.Run(name[strings.LastIndex(name, ".")+1:], test)
-	}
+	testenv.RunAgain(t, tests...)
 }
 
 // inTurn returns what precedes DDL. On Citus, concurrent DDL deadlocks even in different schemas.

@@ -8,7 +8,10 @@ import (
 	"log/slog"
 	"os"
 	"os/exec"
+	"reflect"
+	"runtime"
 	"strconv"
+	"strings"
 	"testing"
 )
 
@@ -92,5 +95,14 @@ func DefaultLogger(tb testing.TB) {
 func SetParallel(tests int) {
 	if err := flag.Set("test.parallel", strconv.Itoa(tests)); err != nil {
 		panic(err)
+	}
+}
+
+// RunAgain runs tests as subtests of t, whose name tells them which database to use.
+func RunAgain(t *testing.T, tests ...func(*testing.T)) {
+	t.Helper()
+	for _, test := range tests {
+		name := runtime.FuncForPC(reflect.ValueOf(test).Pointer()).Name()
+		t.Run(name[strings.LastIndex(name, ".")+1:], test)
 	}
 }

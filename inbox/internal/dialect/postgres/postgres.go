@@ -16,7 +16,7 @@ import (
 )
 
 type postgres struct {
-	*sqlstore.Dialect
+	dialect.Autocommit
 	schema string
 	level  string // of isolation; empty for the database's default
 	single pgsql.Single
@@ -40,10 +40,8 @@ func New(o dialect.Options) (dialect.Dialect, error) {
 		return nil, dialect.OptionError("Isolation", o.Isolation, "must be the default, Read Committed, Repeatable Read, Snapshot or Serializable")
 	}
 	d := sqlstore.Postgres(o.Schema)
-	return &postgres{Dialect: d, schema: o.Schema, level: level, single: pgsql.NewSingle(d.Prefix())}, nil
+	return &postgres{Autocommit: dialect.Autocommit{Dialect: d}, schema: o.Schema, level: level, single: pgsql.NewSingle(d.Prefix())}, nil
 }
-
-func (d *postgres) SQL() *sqlstore.Dialect { return d.Dialect }
 
 func (d *postgres) Migrations() migrate.Dialect { return migrate.Postgres{Schema: d.schema} }
 
@@ -69,12 +67,4 @@ func (*postgres) Explain(_ context.Context, _ dialect.Querier, err error) error 
 
 func (*postgres) LockTimedOut(err error) bool { return sqlstore.IsLockTimeout(err) }
 
-func (*postgres) Classify(err error) driver.Class {
-	// database/sql returns the errors of a new connection like those of a statement.
-	const invalidAuthorization, noDatabase = "28", "3D000"
-	state := sqlstate.Of(err)
-	if strings.HasPrefix(state, invalidAuthorization) || state == noDatabase {
-		return driver.ClassUnavailable
-	}
-	return sqlstore.Classify(state)
-}
+func (*postgres) Classify(err error) driver.Class { return dialect.Classify(sqlstate.Of(err)) }

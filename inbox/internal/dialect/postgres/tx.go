@@ -73,8 +73,8 @@ func (t *tx) BeforeRun(yieldAfter time.Duration) (text string, limited bool) {
 
 func (t *tx) BeforeOwn() string { return t.settings.useSession() }
 
-// RolledBack is false, because PostgreSQL refuses further statements by itself.
-func (*tx) RolledBack(context.Context, func(context.Context, string) error, error) bool { return false }
+// RolledBack is nil, because PostgreSQL refuses further statements by itself.
+func (*tx) RolledBack(context.Context, dialect.Send, error) error { return nil }
 
 func (t *tx) EndRuns(ctx context.Context) error {
 	if !t.limited {

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ackafter/ackafter/inbox/internal/dialect/mysql"
+
 	"github.com/ackafter/ackafter/inbox/internal/dialect"
 	"github.com/ackafter/ackafter/inbox/internal/dialect/postgres"
 	"github.com/ackafter/ackafter/inbox/internal/dialect/sqlite"
@@ -28,6 +30,7 @@ var dialects = []struct {
 }{
 	{"sqlite", sqlite.New, []string{"sqlite"}, `select sqlite_version()`},
 	{"postgres", postgres.New, []string{"/pgx/", "lib/pq", PGDriver}, `select current_setting('server_version_num')`},
+	{"mysql", mysql.New, []string{"go-sql-driver/mysql"}, `select @@innodb_lock_wait_timeout`},
 }
 
 // New returns the dialect with a name, or an error that names the invalid setting.
@@ -37,7 +40,7 @@ func New(name string, o dialect.Options) (dialect.Dialect, error) {
 			return d.open(o)
 		}
 	}
-	return nil, dialect.OptionError("Dialect", strconv.Quote(name), "must be SQLite or PostgreSQL")
+	return nil, dialect.OptionError("Dialect", strconv.Quote(name), "must be SQLite, PostgreSQL or MySQL")
 }
 
 // OfDriver returns the name of the dialect of a pool, or "" for an unknown driver.
@@ -66,6 +69,6 @@ func Detect(db *sql.DB) (string, error) {
 		}
 		failures = append(failures, err)
 	}
-	return "", fmt.Errorf("driver %T: cannot detect the database; only PostgreSQL and SQLite are supported, "+
+	return "", fmt.Errorf("driver %T: cannot detect the database; only PostgreSQL, MySQL, MariaDB and SQLite are supported, "+
 		"and if it is one of them, set Config.Dialect: %w", db.Driver(), errors.Join(failures...))
 }

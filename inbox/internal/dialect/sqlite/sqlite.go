@@ -13,7 +13,7 @@ import (
 	"github.com/ackafter/ackafter/internal/migrate"
 )
 
-type sqlite struct{ *sqlstore.Dialect }
+type sqlite struct{ dialect.Autocommit }
 
 // New returns the dialect, or an error that names an invalid option.
 func New(o dialect.Options) (dialect.Dialect, error) {
@@ -23,10 +23,8 @@ func New(o dialect.Options) (dialect.Dialect, error) {
 	case o.Isolation != sql.LevelDefault && o.Isolation != sql.LevelSerializable:
 		return nil, dialect.OptionError("Isolation", o.Isolation, "SQLite is always serializable")
 	}
-	return sqlite{sqlstore.NewDialect(&syntax)}, nil
+	return sqlite{dialect.Autocommit{Dialect: sqlstore.NewDialect(&syntax)}}, nil
 }
-
-func (d sqlite) SQL() *sqlstore.Dialect { return d.Dialect }
 
 func (sqlite) Migrations() migrate.Dialect { return migrate.SQLite{} }
 

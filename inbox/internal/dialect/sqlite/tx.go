@@ -56,14 +56,15 @@ func (*tx) BeforeOwn() string { return "" }
 
 func (*tx) EndRuns(context.Context) error { return nil }
 
-// RolledBack can be true after a full disk, an I/O error, an interrupted write or a ROLLBACK conflict clause.
+// RolledBack finds the rollback after a full disk, an I/O error, an interrupted write or a ROLLBACK conflict clause.
 // The test is BEGIN, which fails harmlessly inside a transaction.
-func (t *tx) RolledBack(ctx context.Context, exec func(context.Context, string) error, _ error) bool {
-	if exec(ctx, "begin") != nil {
-		return false
+func (t *tx) RolledBack(ctx context.Context, send dialect.Send, cause error) error {
+	if _, err := send(ctx, "begin"); err != nil {
+		return nil //nolint:nilerr // The transaction is still open.
 	}
-	t.Open = exec(ctx, "rollback") != nil // The cleanup then rolls back again, or closes the connection.
-	return true
+	_, err := send(ctx, "rollback")
+	t.Open = err != nil // The cleanup then rolls back again, or closes the connection.
+	return fmt.Errorf("the database rolled the transaction back: %w", cause)
 }
 
 // Commit ignores the end of ctx. It never waits for another transaction, and an interrupted COMMIT

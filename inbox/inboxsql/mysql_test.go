@@ -1,0 +1,76 @@
+package inboxsql_test
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"testing"
+
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/driver/drivertest"
+	"github.com/ackafter/ackafter/inbox/inboxsql"
+	"github.com/ackafter/ackafter/internal/testutil/cutproxy"
+	"github.com/ackafter/ackafter/internal/testutil/mysqltest"
+	"github.com/ackafter/ackafter/internal/testutil/testenv"
+)
+
+// unusualDSN has the settings that change what the server or the driver does with the same SQL.
+const unusualDSN = "?clientFoundRows=true&interpolateParams=true&multiStatements=true&parseTime=true&loc=Asia%2FTokyo&charset=latin1" +
+	"&time_zone=%27%2B05%3A00%27&sql_mode=%27ANSI,NO_BACKSLASH_ESCAPES%27&autocommit=0&completion_type=1&sql_safe_updates=1"
+
+func TestMySQL(t *testing.T) {
+	t.Parallel()
+	mysqltest.Each(t, func(t *testing.T, server string) { runOnMySQL(t, server, "") })
+}
+
+func TestMySQLWithUnusualDSN(t *testing.T) {
+	t.Parallel()
+	testenv.FullOnly(t)
+	mysqltest.Each(t, func(t *testing.T, server string) { runOnMySQL(t, server, unusualDSN) })
+}
+
+func runOnMySQL(t *testing.T, server, params string) {
+	t.Helper()
+	drivertest.RunStore(t, drivertest.StoreHarness[*sql.Tx]{
+		Open:          func(tb testing.TB, _ string) *drivertest.StoreFixture[*sql.Tx] { return openMySQL(tb, server, params) },
+		AbortsOnError: true, NamesStatement: true, DeadTx: true, MySQL: true,
+		Parking: true, Copying: true, Marking: true, Purging: true, EventTimes: true, Recording: true, Peeking: true, Leasing: true,
+	})
+}
+
+func newStore(tb testing.TB, db *sql.DB) *inboxsql.Store {
+	tb.Helper()
+	store, err := inboxsql.New(db)
+	if err != nil {
+		tb.Fatal(err)
+	}
+	return store
+}
+
+func openMySQL(tb testing.TB, server, params string) *drivertest.StoreFixture[*sql.Tx] {
+	tb.Helper()
+	dsn := mysqltest.Migrated(tb, server)
+	db := mysqltest.Open(tb, dsn+params)
+	f := fixture(newStore(tb, db), db, mysqltest.Open(tb, dsn))
+	for _, commits := range []string{
+		"truncate effects", "create table effects (id integer)", "drop table if exists missing", "alter table effects comment 'x'",
+		"analyze table effects", "lock tables effects write", "start transaction", "/*! commit */", "# why\ncommit", "set @a = 1, @@session.autocommit = 1",
+		"prepare s from 'truncate effects'", "execute immediate 'commit'", "set statement sql_mode = '' for commit", "xa start 'x'",
+	} {
+		f.Endings = append(f.Endings, sqlEnding(commits, commits))
+	}
+	f.Kill = func(ctx context.Context, tx *sql.Tx) error {
+		id, err := f.Count(ctx, tx, "select connection_id()")
+		if err != nil {
+			return err
+		}
+		return f.Outside(ctx, fmt.Sprint("kill ", id))
+	}
+	f.CutCommit = func(tb testing.TB, reached bool) inbox.Store[*sql.Tx] {
+		tb.Helper()
+		proxy := cutproxy.New(tb, mysqltest.Parse(tb, dsn).Addr)
+		proxy.CutOnRequest([]byte("\x03commit"), reached) // COM_QUERY
+		return newStore(tb, mysqltest.Open(tb, mysqltest.At(tb, dsn, proxy.Addr())+params))
+	}
+	return f
+}

@@ -1,0 +1,145 @@
+package mysql
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
+	"github.com/ackafter/ackafter/inbox/internal/turns"
+)
+
+// laneSearch is one call of findInLanes. Its queries take the consumer as $1, and Order.BlockedByDead as $2.
+type laneSearch struct {
+	run sqlstore.Runner
+	*driver.LeaseRequest
+}
+
+// laneRow is a pending row in a lane.
+type laneRow struct {
+	id     int64
+	lane   string
+	canRun bool // it can be leased once the rows before it are
+	leased bool
+}
+
+const (
+	laneRowColumns = `p.id, p.lane, ` + sqlstore.IsReady + ` and not ($2 and exists (select 1 from @inbox_parked as d force index (inbox_parked_lanes)
+  where d.consumer = $1 and d.lane_state = 2 and d.lane = p.lane and d.id < p.id)), not ` + sqlstore.NotLeased
+	pendingByLane = ` from @inbox_parked as p force index (inbox_parked_lanes) where p.consumer = $1 and p.lane_state = 1`
+	pendingByTime = ` from @inbox_parked as p force index (inbox_parked_due) where p.consumer = $1 and p.lane_state = 1`
+)
+
+func laneRowDest(r *laneRow) []any { return []any{&r.id, &r.lane, &r.canRun, &r.leased} }
+
+// findInLanes implements sqlstore.Syntax.FindInLanes. A step of its walk is the first row of a lane.
+func findInLanes(ctx context.Context, run sqlstore.Runner, r *driver.LeaseRequest, q *turns.Query) (found turns.Found, err error) {
+	s := laneSearch{run, r}
+	due, err := sqlstore.Query(ctx, run, statement(`select p.lane`+pendingByTime+` and p.due_at <= {now} and `+sqlstore.NotLeased+`
+order by p.due_at limit $2`, r.Consumer, turns.MaxDue), func(lane *[]byte) []any { return []any{lane} })
+	if err != nil {
+		return found, err
+	}
+	lanes := alternate(q.Changed, due)
+	if q.DueFirst {
+		lanes = alternate(due, q.Changed)
+	}
+	heads, err := s.firstRows(ctx, lanes, 1)
+	if err != nil {
+		return found, err
+	}
+	for _, head := range heads {
+		if head.canRun || head.leased {
+			found.Busy = append(found.Busy, []byte(head.lane))
+		}
+	}
+	if found.ChangedOrDue, err = s.follow(ctx, heads); err != nil {
+		return found, err
+	}
+	var waiting bool
+	err = run(ctx, statement(`select exists (select 1`+pendingByTime+` and p.due_at = {infinity})`, r.Consumer).Scan(&waiting))
+	if found.Walk.Ended = true; err == nil && (waiting || len(due) == turns.MaxDue) {
+		found.Walk, err = s.walk(ctx, q.After, nil, q.Steps)
+		if rest := q.Rest(&found); err == nil && rest != nil {
+			var wrapped turns.Walk
+			wrapped, err = s.walk(ctx, nil, q.After, rest.Steps)
+			found.Walk.Join(&wrapped)
+		}
+	}
+	return found, err
+}
+
+// alternate takes lanes from both lists in turn, each lane once.
+func alternate(first, second [][]byte) (lanes []string) {
+	for i := range max(len(first), len(second)) {
+		for _, from := range [][][]byte{first, second} {
+			if i < len(from) && !slices.Contains(lanes, string(from[i])) {
+				lanes = append(lanes, string(from[i]))
+			}
+		}
+	}
+	return lanes
+}
+
+// firstRows returns up to limit rows of each lane, in order.
+func (s laneSearch) firstRows(ctx context.Context, lanes []string, limit int) (all []laneRow, err error) {
+	args, places := make([][]any, len(lanes)), map[string]int{}
+	for i, lane := range lanes {
+		args[i], places[lane] = []any{s.Consumer, s.Order.BlockedByDead, lane, limit}, i
+	}
+	err = queryEach(ctx, s.run, statement(`select `+laneRowColumns+pendingByLane+` and p.lane = $3 order by p.id limit $4`).Each(func(rows sqlstore.Rows) error {
+		all = append(all, laneRow{})
+		return rows.Scan(laneRowDest(&all[len(all)-1])...)
+	}), args)
+	slices.SortFunc(all, func(a, b laneRow) int { return cmp.Or(places[a.lane]-places[b.lane], cmp.Compare(a.id, b.id)) })
+	return all, err
+}
+
+// follow returns the rows of each head's lane up to the first that cannot run, and one row more than Limit at most.
+func (s laneSearch) follow(ctx context.Context, heads []laneRow) (found []turns.Row, err error) {
+	const lanesPerQuery = 25
+	var lanes []string
+	for _, head := range heads {
+		if head.canRun {
+			lanes = append(lanes, head.lane)
+		}
+	}
+	for chunk := range slices.Chunk(lanes, lanesPerQuery) {
+		rows, err := s.firstRows(ctx, chunk, s.Limit+1-len(found))
+		if err != nil {
+			return nil, err
+		}
+		var stopped string
+		for _, row := range rows {
+			if !row.canRun || row.lane == stopped {
+				stopped = row.lane
+			} else if found = append(found, turns.Row{ID: row.id, Lane: []byte(row.lane)}); len(found) > s.Limit {
+				return found, nil
+			}
+		}
+	}
+	return found, nil
+}
+
+// walk visits the lanes after one, and up to last unless that is empty. Each query reads a part of the index, and the next
+// one skips the rest of its last lane. MariaDB would read all rows to group them by lane.
+func (s laneSearch) walk(ctx context.Context, after, last []byte, steps int) (w turns.Walk, err error) {
+	const rowsPerQuery, stepsPerQuery = 250, 25
+	var heads []laneRow
+	for w.Last = after; w.Steps < steps && !w.Ended; {
+		more, err := sqlstore.Query(ctx, s.run, statement(`select `+laneRowColumns+` from (select min(id) as id from (select p.id, p.lane`+pendingByLane+`
+  and p.lane > $3 and ($4 = '' or p.lane <= $4) order by p.lane, p.id limit $5) as part group by lane) as f
+straight_join @inbox_parked as p on p.id = f.id order by p.lane`, s.Consumer, s.Order.BlockedByDead, string(w.Last), string(last), rowsPerQuery), laneRowDest)
+		if err != nil {
+			return w, err
+		}
+		if w.Ended = len(more) == 0; !w.Ended {
+			heads, w.Steps, w.Last = append(heads, more...), w.Steps+max(len(more), stepsPerQuery), []byte(more[len(more)-1].lane)
+		}
+	}
+	if w.Rows, err = s.follow(ctx, heads); len(w.Rows) > s.Limit {
+		w.Last, w.Ended = w.Rows[s.Limit].Lane, false
+	}
+	return w, err
+}

@@ -1,0 +1,115 @@
+// Package mysql is the dialect of MySQL and MariaDB with InnoDB. It relies on no setting of the DSN.
+//
+// All transactions use READ COMMITTED, which takes almost no gap locks and gives each query a new snapshot.
+// InnoDB locks the rows that a statement reads and not only those that match, so locking statements name their index.
+package mysql
+
+import (
+	"context"
+	"database/sql"
+	sqldriver "database/sql/driver"
+	"sync/atomic"
+	"time"
+
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/dialect"
+	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
+	"github.com/ackafter/ackafter/internal/migrate"
+	"github.com/ackafter/ackafter/internal/sqlstate"
+)
+
+type mysql struct {
+	sql       *sqlstore.Dialect
+	known     atomic.Pointer[server] // see server
+	abandoned chan string            // the lock names of sessions to kill
+}
+
+// New returns the dialect, or an error that names an invalid option.
+func New(o dialect.Options) (dialect.Dialect, error) {
+	switch {
+	case o.Schema != "":
+		return nil, dialect.OptionError("Schema", o.Schema, "on MySQL the tables are in the database that the DSN names")
+	case o.Isolation != sql.LevelDefault && o.Isolation != sql.LevelReadCommitted:
+		return nil, dialect.OptionError("Isolation", o.Isolation, "on MySQL it must be the default or Read Committed, which are the same")
+	}
+	return &mysql{sql: sqlstore.NewDialect(&syntax), abandoned: make(chan string, maxAbandoned)}, nil
+}
+
+func (d *mysql) SQL() *sqlstore.Dialect { return d.sql }
+
+func (*mysql) Migrations() migrate.Dialect { return migrate.MySQL{} }
+
+func (d *mysql) Attach(s *dialect.Session) dialect.Tx { return &tx{session: d.newSession(s)} }
+
+func (d *mysql) Read(ctx context.Context, db *sql.DB, queries ...sqlstore.Statement) error {
+	read := func(q dialect.Querier) error { return dialect.Runner(d.sql, q)(ctx, queries...) }
+	switch s, err := d.server(ctx, db); {
+	case err != nil:
+		return err
+	case s.leavesTransactionsOpen() || s[s.isolationVariable()] == "READ-UNCOMMITTED":
+		return d.Transact(ctx, db, true, read)
+	}
+	return read(db)
+}
+
+// Write needs a transaction for READ COMMITTED. Without one, the server could also apply a cancelled write much later.
+func (d *mysql) Write(ctx context.Context, db *sql.DB, st sqlstore.Statement) error {
+	return d.Transact(ctx, db, false, func(q dialect.Querier) error { return dialect.Runner(d.sql, q)(ctx, st) })
+}
+
+// ownIdleTimeout ends a transaction of the store whose process has stalled.
+const ownIdleTimeout = 15 * time.Second
+
+func (d *mysql) Transact(ctx context.Context, db *sql.DB, _ bool, fn func(dialect.Querier) error) error {
+	conn, err := db.Conn(ctx)
+	if err != nil {
+		return err
+	}
+	s := d.newSession(&dialect.Session{Own: conn, Send: func(ctx context.Context, query string) (sql.Result, error) { return conn.ExecContext(ctx, query) }})
+	defer func() {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
+		defer cancel()
+		if s.Open && s.Exec(ctx, "rollback") != nil || s.Restore(ctx, s.Send) != nil {
+			_ = conn.Raw(func(any) error { return sqldriver.ErrBadConn }) // The pool then closes the connection.
+			s.Kill(ctx, db)
+		}
+		_ = conn.Close()
+	}()
+	err = s.begin(ctx, setting{"wait_timeout", seconds(ownIdleTimeout)}, setting{"sql_mode", "'STRICT_ALL_TABLES'"})
+	if err == nil {
+		err = fn(conn)
+	}
+	if err == nil {
+		err = s.Exec(ctx, "commit")
+		s.Open = err != nil
+	}
+	return err
+}
+
+// Error numbers that have no equivalent in package sqlstate, or share it with others.
+const (
+	errDuplicate   = 1062
+	errNoSavepoint = 1305
+	errNoWait      = 3572
+)
+
+func is(err error, number uint64) bool {
+	n, _ := sqlstate.MySQL(err)
+	return n == number
+}
+
+func (*mysql) Explain(_ context.Context, _ dialect.Querier, err error) error {
+	return sqlstore.WrapNoSchema(err)
+}
+
+// LockTimedOut includes deadlocks, which are normal among three claims of one key.
+func (*mysql) LockTimedOut(err error) bool {
+	return sqlstore.HasState(err, sqlstore.LockNotAvailable, sqlstore.DeadlockDetected)
+}
+
+func (*mysql) LostSavepoint(err error) bool { return is(err, errNoSavepoint) }
+
+func (*mysql) Classify(err error) driver.Class {
+	_, state := sqlstate.MySQL(err)
+	return dialect.Classify(state)
+}

@@ -1,0 +1,102 @@
+package mysql
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
+)
+
+// ofLeases updates the parked rows p of the leases t in $1.
+const ofLeases = `update {list $1 id bigint, token bigint} as t straight_join @inbox_parked as p force index (primary) on p.id = t.id `
+
+var replacements = map[sqlstore.Name]sqlstore.Replacement{
+	sqlstore.ChangeRows:     changeRows,
+	sqlstore.InsertKey:      insertKey(insertInto + `values (` + claimValues + `)`),
+	sqlstore.LeaseParked:    leaseParked,
+	sqlstore.WakeSuccessors: wakeSuccessors,
+	sqlstore.VisitScopes:    visitScopes(`tenant, consumer`),
+	sqlstore.VisitTenants:   visitScopes(`tenant`),
+	sqlstore.ReadIdentity:   sqlstore.Instead(``),
+	sqlstore.EstimateKeys:   sqlstore.Instead(``), // It would only lead to a sample, which MySQL cannot take.
+	sqlstore.MeasureKeys: sqlstore.Instead(`select data_length + index_length from information_schema.tables
+where table_schema = database() and table_name = 'inbox'`),
+
+	sqlstore.ReleaseParked: sqlstore.Instead(`update (select r.id, t.token, r.id = ` + firstInLane(`true`) + ` as is_first
+  from {list $1 id bigint, token bigint} as t straight_join @inbox_parked as r on r.id = t.id order by r.id {materialize}) as l
+straight_join @inbox_parked as p force index (primary) on p.id = l.id
+set p.lease_until = null, p.updated_at = {now}, p.next_attempt_at = ` + sqlstore.DueIfFirst(`l.is_first`, `{now}`) + `
+where p.token = l.token and p.lease_until is not null`),
+	sqlstore.EndCopies:      sqlstore.Instead(ofLeases + `set p.copied_at = {now}, p.copy_at = nullif(p.copy_at, t.token)`),
+	sqlstore.PostponeCopies: sqlstore.Instead(ofLeases + `set p.copy_at = {now} + $2 where p.copy_at = t.token`),
+
+	sqlstore.MarkStart: returning(``, `from @inbox_starts as i where `+isMessage, true),
+	sqlstore.SavePause: returning(``, `from @inbox_pauses where worker = $1 and consumer = $2 and destination = $3`, false),
+	// In the next two, the later assignments see the first one.
+	sqlstore.LeaseBuckets: returning(`insert into @inbox_outbox_leases (destination, bucket, token, lease_until)
+select $1, b.id, $2, {now} + $4 from {list $3 id integer} as b order by b.id
+on duplicate key update token = if(lease_until <= {now}, $2, token), lease_until = if(token = $2, values(lease_until), lease_until)`,
+		`from @inbox_outbox_leases where destination = $1 and token = $2 and bucket {in-ids $3}`, false),
+	sqlstore.RegisterConsumer: sqlstore.Instead(`insert into @inbox_consumers (consumer, key_definition, retention_us, first_seen_at, last_seen_at)
+values ($1, $2, $3, {now}, {now}) on duplicate key update key_definition = if(key_definition = nullif($4, ''), $2, key_definition),
+  retention_us = if(key_definition = $2, $3, retention_us), last_seen_at = if(key_definition = $2, {now}, last_seen_at)`),
+	sqlstore.CreatePurgeRow: createPurgeRow,
+
+	sqlstore.SaveKeyReplays: sqlstore.Instead(`insert into @inbox_replays (tenant, consumer, message_key, handled_at, replays, last_at, source, position)
+select i.tenant, i.consumer, i.message_key, i.processed_at, t.replays, {now} - t.ago, t.source, t.position
+from {list $1 tenant text, message_key text, source text, position bigint, replays bigint, ago bigint} as t
+straight_join @inbox as i force index (primary) on i.tenant = t.tenant and i.consumer = $2 and i.message_key = t.message_key
+where i.processed_at <= {now} - t.ago {share} skip locked
+on duplicate key update replays = values(replays) + if(handled_at = values(handled_at), @inbox_replays.replays, 0),
+  handled_at = values(handled_at), last_at = values(last_at), source = values(source), position = values(position)`),
+}
+
+// returning replaces RETURNING with a query, whose clauses from FROM on are rows. An empty write is the statement's own.
+// With ifChanged there is no row unless the write has changed one.
+func returning(write, rows string, ifChanged bool) sqlstore.Replacement {
+	return func(ctx context.Context, run sqlstore.Runner, st sqlstore.Statement) error {
+		own, columns, _ := strings.Cut(st.SQL, "\nreturning ")
+		var changed int
+		if err := run(ctx, statement(cmp.Or(write, own), st.Args...).Count(&changed)); err != nil || ifChanged && changed == 0 {
+			return err
+		}
+		st.SQL = `select ` + columns + ` ` + rows
+		return run(ctx, st)
+	}
+}
+
+// createPurgeRow reads first, because an INSERT would wait for the step that holds the row.
+func createPurgeRow(ctx context.Context, run sqlstore.Runner, st sqlstore.Statement) error {
+	var rows int
+	if err := run(ctx, statement(`select count(*) from @inbox_purges`).Scan(&rows)); err != nil || rows > 0 {
+		return err
+	}
+	return run(ctx, st)
+}
+
+// visitScopes lets the server skip from one value of the columns to the next, and then searches each scope.
+func visitScopes(columns string) sqlstore.Replacement {
+	return func(ctx context.Context, run sqlstore.Runner, st sqlstore.Statement) error {
+		consumer := `$2`
+		if strings.Contains(columns, "consumer") {
+			consumer = `consumer`
+		}
+		n := 0
+		scopes, err := sqlstore.Query(ctx, run, statement(`select tenant, `+consumer+` from @inbox force index (primary)
+where tenant >= $1 and ($3 = '' or tenant = $3) group by `+columns+` order by `+columns+` limit $5`, st.Args...), func(args *[]any) []any {
+			n++
+			scope := []any{new(string), new(string)}
+			*args = slices.Concat(st.Args, scope, []any{n})
+			return scope
+		})
+		if err != nil {
+			return err
+		}
+		const keys = ` from @inbox force index (primary) where tenant = $11 and consumer = $12 and message_key `
+		st.SQL = `select $11, $12, $13, (select min(message_key)` + keys + `>= $6 and message_key < $7),
+  exists (select 1` + keys + `>= $8 and message_key < $9) from dual where $11 > $1 or $12 >= $2`
+		return queryEach(ctx, run, st, scopes)
+	}
+}

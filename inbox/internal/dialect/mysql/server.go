@@ -1,0 +1,74 @@
+package mysql
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/ackafter/ackafter/inbox/internal/dialect"
+	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
+)
+
+// server holds variables by name, as a connection of the pool has them. It lacks those that the product lacks.
+type server map[string]string
+
+const showVariables = `show session variables where variable_name in ('version', 'version_comment', 'autocommit', 'completion_type',
+  'transaction_isolation', 'tx_isolation', 'innodb_flush_log_at_trx_commit', 'innodb_deadlock_detect', 'log_bin', 'sync_binlog',
+  'binlog_format', 'read_only', 'wsrep_on', 'unique_checks', 'max_allowed_packet', 'max_connections',
+  'group_replication_single_primary_mode')`
+
+// readServer reads the variables, and keeps them for server.
+func (d *mysql) readServer(ctx context.Context, q dialect.Querier) (server, error) {
+	s := server{}
+	err := dialect.ScanAll(ctx, q, showVariables, func(rows sqlstore.Rows) error {
+		var name, value string
+		err := rows.Scan(&name, &value)
+		s[name] = value
+		return err
+	})
+	if err == nil {
+		d.known.Store(&s)
+	}
+	return s, err
+}
+
+// server is readServer, unless that has been called.
+func (d *mysql) server(ctx context.Context, q dialect.Querier) (server, error) {
+	if s := d.known.Load(); s != nil {
+		return *s, nil
+	}
+	return d.readServer(ctx, q)
+}
+
+func (s server) isolationVariable() string {
+	if s["transaction_isolation"] == "" {
+		return "tx_isolation"
+	}
+	return "transaction_isolation"
+}
+
+// leavesTransactionsOpen reports whether an idle connection of the pool may be in a transaction.
+func (s server) leavesTransactionsOpen() bool {
+	return s["autocommit"] == "OFF" || s["completion_type"] == "CHAIN"
+}
+
+// unsupportedProduct names a product that speaks MySQL's protocol, but does not lock a key as one InnoDB does.
+func (s server) unsupportedProduct() string {
+	switch version := strings.ToLower(s["version"] + s["version_comment"]); {
+	case s["wsrep_on"] == "ON":
+		return "Galera"
+	case strings.Contains(version, "tidb"):
+		return "TiDB"
+	case strings.Contains(version, "vitess"), strings.Contains(version, "planetscale"):
+		return "Vitess"
+	case s["group_replication_single_primary_mode"] == "OFF":
+		return "Group Replication with several primaries"
+	}
+	return ""
+}
+
+func (s server) isTooOld() bool {
+	var major, minor int
+	_, _ = fmt.Sscanf(s["version"], "%d.%d", &major, &minor) // Without a number it is too old.
+	return major < 8 || major == 10 && minor < 11 && strings.Contains(s["version"], "MariaDB")
+}

@@ -1,0 +1,155 @@
+package mysql
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/dialect"
+	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
+	"github.com/ackafter/ackafter/inbox/internal/sqltext"
+)
+
+// tx implements dialect.Tx.
+type tx struct {
+	session
+	idle     time.Duration // the IdleTimeout of Begin
+	limited  bool          // the claim's lock timeouts are set
+	deadline time.Time     // of the wait for keys; zero once the transaction has tried to insert some
+	polling  bool          // see awaitKeys
+	guarded  bool          // it may have a row in inbox_guard
+	foundKey bool          // it relies on the commit of another transaction
+}
+
+var (
+	_ dialect.SingleTx    = (*tx)(nil)
+	_ dialect.UnguardedTx = (*tx)(nil)
+)
+
+// The timeouts of row locks, and of the wait behind DDL.
+const rowLockTimeout, tableLockTimeout = "innodb_lock_wait_timeout", "lock_wait_timeout"
+
+func claimSettings(o driver.BeginOptions) []setting {
+	settings := []setting{{rowLockTimeout, seconds(o.LockTimeout)}, {tableLockTimeout, seconds(o.LockTimeout)}}
+	if o.IdleTimeout > 0 {
+		settings = append(settings, setting{"wait_timeout", seconds(o.IdleTimeout)})
+	}
+	return settings
+}
+
+func (t *tx) Begin(ctx context.Context, o driver.BeginOptions) error {
+	*t = tx{session: t.session, idle: o.IdleTimeout, limited: true, deadline: time.Now().Add(o.LockTimeout)}
+	return t.begin(ctx, claimSettings(o)...)
+}
+
+func (t *tx) LimitWaits(ctx context.Context, o driver.BeginOptions) error {
+	t.limited = true
+	return t.set(ctx, claimSettings(o)...)
+}
+
+func (t *tx) EndClaim(ctx context.Context) error {
+	if !t.limited {
+		return nil
+	}
+	t.limited = false
+	return t.set(ctx, usersOwn(rowLockTimeout), usersOwn(tableLockTimeout))
+}
+
+// BeforeRun does not limit lock waits, because the shortest limit is a second.
+func (*tx) BeforeRun(time.Duration) (text string, limited bool) { return "", false }
+
+func (*tx) BeforeOwn() string { return "" }
+
+func (*tx) Scan(query string) sqltext.Effects { return sqltext.ScanMySQL(query) }
+
+// NeedsSavepoint is true for the handler's own savepoints, which must nest inside the store's. Triggers and
+// functions need none, because they can neither commit nor hide an error that has ended the transaction.
+func (*tx) NeedsSavepoint(query string) bool {
+	return strings.Contains(strings.ToLower(query), "savepoint")
+}
+
+// errNotAlone makes the consumer run the messages of a batch one by one.
+var errNotAlone = fmt.Errorf("%w: a procedure could commit the keys of other messages, so on MySQL its message has to run alone", driver.ErrInFlight)
+
+// BeforeOpaque adds the guard row, again each time because a rollback to a savepoint may have removed it. The lost
+// savepoint shows a procedure's COMMIT unless a deadlock or a crash follows. The guard row shows it then too.
+func (t *tx) BeforeOpaque() (string, error) {
+	if len(t.Claims) != 1 {
+		return "", errNotAlone
+	}
+	return t.addGuard(), nil
+}
+
+func (t *tx) addGuard() string {
+	t.guarded = true
+	text, _ := bind(`insert ignore into inbox_guard (tenant, consumer, message_key, id) values ($1, $2, $3, $4)`, t.Claims[0].Stored.Args(fragment(t.id)))
+	return text
+}
+
+// RolledBack includes the errors that end the transaction only under some settings, such as a lock wait timeout.
+func (t *tx) RolledBack(ctx context.Context, send dialect.Send, cause error) error {
+	if t.polling || t.Classify(cause) == driver.ClassMessage || is(cause, errNoWait) {
+		return nil
+	}
+	if t.guarded && t.guardIsCommitted(ctx, send) {
+		return fmt.Errorf("%w, before this error: %v", driver.ErrTxEnded, cause) //nolint:errorlint // The cause must not lead to a retry.
+	}
+	return fmt.Errorf("the transaction has failed: %w", cause)
+}
+
+func (t *tx) guardIsCommitted(ctx context.Context, send dialect.Send) bool {
+	ctx, cancel := context.WithTimeout(ctx, cleanupTimeout)
+	defer cancel()
+	if _, err := send(ctx, "rollback"); err != nil {
+		return false
+	}
+	n, _ := dialect.Affected(send(ctx, t.deleteGuard())) // The cleanup rolls this back.
+	return n > 0
+}
+
+func (t *tx) deleteGuard() string { return "delete from inbox_guard where id = " + t.id }
+
+// EndRuns deletes the guard row. Without a binary log, InnoDB shows a commit to others before it is on disk, so a replay
+// could be acked for a key that a crash then undoes. A replay therefore writes the guard row, and its COMMIT flushes both.
+func (t *tx) EndRuns(ctx context.Context) error {
+	if t.foundKey && (*t.known.Load())["log_bin"] != "ON" {
+		if err := t.Exec(ctx, t.addGuard()); err != nil {
+			return err
+		}
+	}
+	if !t.guarded {
+		return nil
+	}
+	return t.Exec(ctx, t.deleteGuard())
+}
+
+func (t *tx) Commit(ctx context.Context) error {
+	if err := ctx.Err(); err != nil {
+		return fmt.Errorf("%w: %w", driver.ErrNotCommitted, err)
+	}
+	switch err := t.Exec(ctx, "commit"); {
+	case err == nil:
+		t.Open = false
+		return nil
+	case t.Classify(err) == driver.ClassContention || sqlstore.HasState(err, sqlstore.ReadOnly):
+		return fmt.Errorf("%w: %w", driver.ErrNotCommitted, err)
+	default:
+		return fmt.Errorf("%w: %w", driver.ErrCommitUnknown, err)
+	}
+}
+
+// CommitAndClaim keeps the session's settings, and does not spend two round trips on the lock timeouts. Because of NOWAIT, the
+// claim waits on the server only behind DDL, a gap lock or a twin of the same instant. Its context then ends the session.
+func (t *tx) CommitAndClaim(ctx context.Context, c *dialect.Claim, o driver.BeginOptions) (claimed bool, err error) {
+	if err = t.Commit(ctx); err != nil || o.IdleTimeout != t.idle {
+		return false, err
+	}
+	t.Open = true
+	*t = tx{session: t.session, idle: t.idle, limited: t.limited, deadline: time.Now().Add(o.LockTimeout)}
+	ctx, cancel := context.WithDeadline(ctx, t.deadline.Add(time.Second))
+	defer cancel()
+	taken, takeErr := t.Take(ctx, []dialect.Claim{*c})
+	return takeErr == nil && taken[0], nil
+}

@@ -1,0 +1,46 @@
+package servers
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+
+	"github.com/testcontainers/testcontainers-go"
+	"github.com/testcontainers/testcontainers-go/wait"
+
+	"github.com/ackafter/ackafter/internal/testutil/mysqltest"
+)
+
+// Tests get databases on these servers from package mysqltest.
+var (
+	mariaDB = newServer("mariadb", mysqltest.MariaDB, startMySQL("mariadb:10.11"))
+	mySQL80 = newServer("mysql80", mysqltest.MySQL80, startMySQL("mysql:8.0"))
+	mySQL84 = newServer("mysql84", mysqltest.MySQL84, startMySQL("mysql:8.4"))
+)
+
+// startMySQL starts MySQL or MariaDB, with its data in memory.
+func startMySQL(image string) starter {
+	return func() (string, error) {
+		if _, err := daemonHost(); err != nil {
+			return "", err
+		}
+		ctx, cancel := context.WithTimeout(context.Background(), containerTimeout)
+		defer cancel()
+		password := rand.Text()
+		started, err := testcontainers.Run(ctx, image,
+			testcontainers.WithExposedPorts("3306/tcp"),
+			testcontainers.WithEnv(map[string]string{"MYSQL_ROOT_PASSWORD": password}),
+			testcontainers.WithTmpfs(map[string]string{"/var/lib/mysql": "rw"}),
+			testcontainers.WithCmd("--max-connections=500"),
+			// The temporary server of the first start logs port 0.
+			testcontainers.WithWaitStrategy(wait.ForLog("port: 3306 ").WithStartupTimeout(containerTimeout)))
+		if started != nil {
+			keep(started)
+		}
+		if err != nil {
+			return "", fmt.Errorf("start %s: %w", image, err)
+		}
+		address, err := started.PortEndpoint(ctx, "3306/tcp", "")
+		return "root:" + password + "@tcp(" + address + ")/", err
+	}
+}

@@ -1,0 +1,53 @@
+package migrate
+
+import (
+	"context"
+	"io/fs"
+
+	"github.com/ackafter/ackafter/internal/sqlstate"
+	"github.com/ackafter/ackafter/migrations"
+)
+
+// MySQL is the Dialect of MySQL and MariaDB.
+type MySQL struct{}
+
+// Files implements Dialect.
+func (MySQL) Files() fs.FS { return migrations.MySQL() }
+
+// begin limits the wait of DDL, because all new claims wait behind it.
+func (MySQL) begin(ctx context.Context, c Conn, exclusive bool) error {
+	err := c.Exec(ctx, "set autocommit = 1, lock_wait_timeout = 1, sql_safe_updates = 0, sql_mode = 'STRICT_ALL_TABLES,NO_ENGINE_SUBSTITUTION'")
+	if err != nil || !exclusive {
+		return err
+	}
+	var taken bool
+	err = c.Scan(ctx, "select get_lock(concat('ackafter migration ', crc32(coalesce(database(), ''))), 0) is true", &taken)
+	if err == nil && !taken {
+		return errLocked
+	}
+	return err
+}
+
+func (MySQL) transactional() bool { return false }
+
+func (MySQL) busy(err error) bool {
+	const lockNotAvailable = "55P03"
+	return sqlstate.Equivalent(err) == lockNotAvailable
+}
+
+// versionCounts allows for a migration that was cut off before its last statement.
+func (MySQL) versionCounts() []string {
+	return []string{
+		"select count(*) from information_schema.tables where table_schema = database() and table_name = 'inbox_schema'",
+		"select count(*) from inbox_schema",
+	}
+}
+
+func (MySQL) exec(ctx context.Context, c Conn, script string) error { return execEach(ctx, c, script) }
+
+func (MySQL) up(_ context.Context, _ Conn, _ int, run func() error) error { return run() }
+
+func (MySQL) gooseColumns() string {
+	return "id bigint unsigned not null auto_increment primary key, version_id bigint not null, " +
+		"is_applied boolean not null, tstamp timestamp null default now()"
+}
