@@ -50,7 +50,7 @@ test:
 
 test-full:
 	@status=0; \
-	ACKAFTER_TEST_FULL=1 $(SERVICES)/with $(MAKE) test-modules TIMEOUT=1h || status=1; \
+	ACKAFTER_TEST_FULL=1 $(SERVICES)/with $(MAKE) test-modules TIMEOUT=90m || status=1; \
 	$(MAKE) test-rabbitmq4 || status=1; \
 	$(MAKE) test-newest || status=1; \
 	exit $$status

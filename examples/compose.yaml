@@ -1,4 +1,4 @@
-# PostgreSQL and the three brokers, for the examples shop, kafka-orders, rabbitmq-orders and sqs-orders.
+# PostgreSQL, MySQL and the three brokers, for the examples shop, kafka-orders, rabbitmq-orders and sqs-orders.
 # The comment at the top of each example says how to create its topic or queue.
 #
 #   docker compose -f examples/compose.yaml up --wait
@@ -20,6 +20,19 @@ services:
       test: [CMD, pg_isready, --host, 127.0.0.1, --username, shop]
       interval: 2s
       retries: 30
+
+  mysql: # shop:shop@tcp(localhost)/shop
+    image: mysql:8.4
+    environment:
+      MYSQL_USER: shop
+      MYSQL_PASSWORD: shop
+      MYSQL_DATABASE: shop
+      MYSQL_RANDOM_ROOT_PASSWORD: "yes"
+    ports: ["127.0.0.1:3306:3306"]
+    healthcheck:
+      test: [CMD, mysqladmin, ping, --host, 127.0.0.1]
+      interval: 2s
+      retries: 60
 
   kafka: # localhost:9092, which the image advertises by default
     image: apache/kafka:4.4.0

@@ -229,7 +229,7 @@ func (m *citusMeter) measure(c *citusCluster, load citusLoad) clusterWork {
 	}
 	var transactions committed
 	queue := c.consume(load.sql, inbox.Config{BatchSize: load.batchSize, BatchTime: -1, Hooks: []inbox.Hook{&transactions}},
-		func(ctx context.Context, tx citusTx, msg *inbox.Message) error {
+		func(ctx context.Context, tx ledgerTx, msg *inbox.Message) error {
 			err := tx.exec(ctx, "insert into "+table+" (tenant, id) values ($1, $2)", msg.Tenant, msg.MessageKey)
 			if err != nil || !load.outbox {
 				return err
@@ -255,7 +255,7 @@ type citusQueue struct {
 }
 
 // consume starts a consumer that does not purge, on a new queue.
-func (c *citusCluster) consume(useSQL bool, cfg inbox.Config, handle citusHandler) citusQueue {
+func (c *citusCluster) consume(useSQL bool, cfg inbox.Config, handle ledgerHandler) citusQueue {
 	cfg.Purge.Every = -1
 	cfg.Logger = slog.New(slog.NewTextHandler(c.Output(), &slog.HandlerOptions{Level: slog.LevelError}))
 	ctx, cancel := context.WithCancel(c.Context())

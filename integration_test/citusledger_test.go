@@ -1,33 +1,16 @@
 package integration_test
 
 import (
-	"bytes"
-	"context"
-	"encoding/json"
 	"fmt"
 	"maps"
-	"math/rand/v2"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
-	"github.com/segmentio/kafka-go"
-
-	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/integration_test/servers"
 	"github.com/ackafter/ackafter/internal/testutil/pgtest"
-	"github.com/ackafter/ackafter/outbox"
-)
-
-const (
-	ledgerTenants  = 100
-	ledgerAccounts = 5 // of each tenant
-	ledgerEvents   = 50_000
-	ledgerExpiring = 2_000 // keys that each step adds for the purge
 )
 
 // Four processes, on both stores and with and without batches, book the events of 100 tenants from Kafka
@@ -71,69 +54,29 @@ type citusFault struct {
 }
 
 type citusLedger struct {
+	*testing.T
 	*citusCluster
-	random    *rand.Rand
-	in, out   *topic
-	processes []*chaosConsumer
-	victims   deck[*chaosConsumer]
-
-	events     []citusEvent // those sent so far, without duplicates
-	duplicates int
-	accounts   map[string]citusAccount // what they add up to, by lane
-}
-
-type citusAccount struct {
-	Lane                       string
-	Balance, Events, Misplaced int
+	*kafkaLedger
 }
 
 func newCitusLedger(t *testing.T) *citusLedger {
 	t.Helper()
-	c, seed := newCitus(t, pgtest.Schema), chaosSeed(t)
-	t.Logf("ACKAFTER_TEST_SEED=%d", seed)
-	brokers := servers.Kafka(t)
-	l := &citusLedger{
-		citusCluster: c, random: rand.New(rand.NewPCG(seed, 1)), accounts: map[string]citusAccount{},
-		in: newTopic(t, brokers, 8), out: newTopic(t, brokers, 1),
-	}
+	l := &citusLedger{t, newCitus(t, pgtest.Schema), newKafkaLedger(t)}
 	l.colocate("effects", "id text not null, fails boolean not null, attempt int not null")
 	l.exec("alter table effects replica identity full") // A move needs that or a primary key, which would hide a doubled effect.
 	l.colocate("accounts", `account int, balance bigint not null default 0, events int not null default 0,
 		misplaced int not null default 0, primary key (tenant, account)`)
 	l.exec("insert into accounts select 'tenant-' || t, a from generate_series(0, $1 - 1) t, generate_series(0, $2 - 1) a", ledgerTenants, ledgerAccounts)
-	for name, s := range map[string]citusSetup{
+	for name, s := range map[string]ledgerSetup{
 		"pgx": {Relay: true}, "pgx with batches": {BatchSize: 20}, "sql": {SQL: true, Relay: true}, "sql with batches": {SQL: true, BatchSize: 20},
 	} {
+		// By default a session keeps one connection per worker, and opens the others anew for each query of the relay.
+		s.Database = l.url + "&citus.max_cached_conns_per_worker=4"
 		l.startProcess(name, s)
 	}
 	slices.SortFunc(l.processes, func(a, b *chaosConsumer) int { return strings.Compare(a.name, b.name) })
 	l.victims.all = l.processes
 	return l
-}
-
-func (l *citusLedger) startProcess(name string, s citusSetup) {
-	self, err := os.Executable()
-	if err != nil {
-		l.Fatal(err)
-	}
-	dir := l.TempDir()
-	// By default a session keeps one connection per worker, and opens the others anew for each query of the relay.
-	s.Database = l.url + "&citus.max_cached_conns_per_worker=4"
-	s.Kafka, s.In, s.Out, s.Events = l.in.brokers, l.in.name, l.out.name, filepath.Join(dir, "events")
-	setup, err := json.Marshal(s)
-	if err != nil {
-		l.Fatal(err)
-	}
-	p := &chaosConsumer{name: name, events: s.Events, process: &process{
-		t: l.T, path: self, log: filepath.Join(dir, "child.log"), env: []string{"ACKAFTER_CHILD=citus", envCitus + "=" + string(setup)},
-	}}
-	l.Cleanup(func() {
-		if l.Failed() {
-			l.Logf("the end of the log of %s:\n%s", name, p.process.tail())
-		}
-	})
-	p.process.start()
-	l.processes = append(l.processes, p)
 }
 
 // step sends events, and causes the fault when a random part of them is booked. So the fault meets
@@ -153,49 +96,6 @@ func (l *citusLedger) step(step, events int, fault citusFault) {
 		step, fault.name, at, hit.Round(100*time.Millisecond), time.Since(began).Round(100*time.Millisecond), expiring, l.expiring())
 }
 
-func (l *citusLedger) groupIsWhole() bool {
-	r, err := l.in.client.DescribeGroups(l.Context(), &kafka.DescribeGroupsRequest{GroupIDs: []string{l.in.name}})
-	return err == nil && len(r.Groups) == 1 && r.Groups[0].GroupState == "Stable" && len(r.Groups[0].Members) == len(l.processes)
-}
-
-// send produces new events. One in ten is followed by a duplicate, of itself or of any earlier one.
-func (l *citusLedger) send(events int) {
-	var records []kafka.Message
-	add := func(e citusEvent) {
-		body, err := json.Marshal(e)
-		if err != nil {
-			l.Fatal(err)
-		}
-		records = append(records, kafka.Message{Key: e.lane(), Value: body, Headers: []kafka.Header{{Key: "tenant", Value: []byte(e.Tenant)}}})
-	}
-	for range events {
-		e := citusEvent{
-			Tenant: fmt.Sprint("tenant-", l.random.IntN(ledgerTenants)), Account: l.random.IntN(ledgerAccounts),
-			Amount: 1 + l.random.IntN(1000), Fails: l.random.IntN(250) == 0,
-		}
-		lane := string(e.lane())
-		a := l.accounts[lane]
-		e.ID, e.Number = fmt.Sprintf("%d-%d", e.Account, a.Events), a.Events
-		l.accounts[lane] = citusAccount{Lane: lane, Balance: a.Balance + e.Amount, Events: a.Events + 1}
-		l.events = append(l.events, e)
-		add(e)
-		if l.random.IntN(10) == 0 {
-			add([]citusEvent{e, l.events[l.random.IntN(len(l.events))]}[l.random.IntN(2)])
-			l.duplicates++
-		}
-	}
-	transport := &kafka.Transport{}
-	defer transport.CloseIdleConnections()
-	w := &kafka.Writer{
-		Addr: kafka.TCP(l.in.brokers...), Topic: l.in.name, Transport: transport, Balancer: &kafka.Hash{},
-		RequiredAcks: kafka.RequireAll, BatchSize: len(records), BatchTimeout: 10 * time.Millisecond,
-	}
-	defer w.Close()
-	if err := w.WriteMessages(l.Context(), records...); err != nil {
-		l.Fatal(err)
-	}
-}
-
 // addExpiring adds keys of another consumer that expire during the next five seconds. They have the tenants
 // and ids of live keys, and their ctids are those of live keys in other shards.
 func (l *citusLedger) addExpiring(step int) {
@@ -209,19 +109,6 @@ func (l *citusLedger) expiring() int {
 }
 
 func (l *citusLedger) booked() int { return l.count("select sum(events)::bigint from accounts") }
-
-// await waits for ok, and fails at once if a process has ended by itself.
-func (l *citusLedger) await(what string, ok func() bool) {
-	l.Helper()
-	eventually(l.T, citusPatience, what, func() bool {
-		for _, p := range l.processes {
-			if state := p.process.state(); state != nil {
-				l.Fatalf("%s ended by itself: %v", p.name, state)
-			}
-		}
-		return ok()
-	})
-}
 
 // awaitFlow returns just after one of the processes has reported an outcome, and fails if no event is left then.
 func (l *citusLedger) awaitFlow(processes ...*chaosConsumer) {
@@ -306,7 +193,7 @@ func (l *citusLedger) checkTables() {
 			l.Errorf("%s: %d keys have too many or too few rows: %.1000s", query, len(surplus), fmt.Sprint(surplus))
 		}
 	}
-	for _, a := range citusRows[citusAccount](l.citusCluster, "select tenant || '/' || account, balance, events, misplaced from accounts") {
+	for _, a := range citusRows[ledgerAccount](l.citusCluster, "select tenant || '/' || account, balance, events, misplaced from accounts") {
 		if want := l.accounts[a.Lane]; a != want {
 			l.Errorf("account %+v, want %+v", a, want)
 		}
@@ -321,86 +208,4 @@ func (l *citusLedger) checkTables() {
 			l.Errorf("%s prepared transactions on %v", left, n)
 		}
 	}
-}
-
-// checkPublished reads what the relays have published, and returns the number of records.
-func (l *citusLedger) checkPublished() int64 {
-	ctx, cancel := context.WithTimeout(l.Context(), citusPatience)
-	defer cancel()
-	end, err := l.out.end(ctx, l.out.name, 0)
-	if err != nil {
-		l.Fatal(err)
-	}
-	reader := kafka.NewReader(kafka.ReaderConfig{Brokers: l.out.brokers, Topic: l.out.name, MaxWait: 100 * time.Millisecond})
-	defer reader.Close()
-	ids, next := map[citusEvent]string{}, map[string]int{}
-	var wrong []string
-	for reader.Offset() < end {
-		m, err := reader.ReadMessage(ctx)
-		var e citusEvent
-		if err == nil {
-			err = json.Unmarshal(m.Value, &e)
-		}
-		if err != nil {
-			l.Fatal(err)
-		}
-		id := string(m.Headers[slices.IndexFunc(m.Headers, func(h kafka.Header) bool { return h.Key == outbox.HeaderID })].Value)
-		if first, repeated := ids[e]; repeated {
-			if first != id {
-				wrong = append(wrong, fmt.Sprintf("%+v has two ids", e))
-			}
-			continue
-		}
-		if want := next[string(m.Key)]; e.Number != want {
-			wrong = append(wrong, fmt.Sprintf("%+v came in place of number %d", e, want))
-		}
-		ids[e], next[string(m.Key)] = id, e.Number+1
-	}
-	for _, e := range l.events {
-		if ids[e] == "" {
-			wrong = append(wrong, fmt.Sprintf("%+v is missing", e))
-		}
-	}
-	if len(wrong) > 0 || len(ids) != len(l.events) {
-		l.Errorf("%d of %d events were published, with %d errors: %q", len(ids), len(l.events), len(wrong), wrong[:min(len(wrong), 10)])
-	}
-	return end
-}
-
-// checkAttempts reads what the processes have reported, and returns how often each thing happened.
-func (l *citusLedger) checkAttempts() map[string]int {
-	seen, used := map[string]int{}, map[string]int{}
-	for _, p := range l.processes {
-		events, err := os.ReadFile(p.events)
-		if err != nil {
-			l.Fatal(err)
-		}
-		for line := range bytes.Lines(events) {
-			var e chaosEvent
-			if err := json.Unmarshal(line, &e); err != nil {
-				l.Fatalf("%s: %v", line, err)
-			}
-			seen[e.What]++
-			failed := e.What == chaosRetry || e.What == string(inbox.WasParked) && e.Attempt > 0
-			if failed && !strings.Contains(e.Reason, errCitusWanted.Error()) {
-				used[p.name+": "+e.Reason]++
-			}
-		}
-		log, err := os.ReadFile(p.process.log)
-		if err != nil {
-			l.Fatal(err)
-		}
-		for _, bad := range []string{"outbox: the broker refused", "WARNING: DATA RACE", "fatal error:", "\npanic:"} {
-			if at := bytes.Index(log, []byte(bad)); at >= 0 {
-				l.Errorf("%s: %s", p.name, log[at:min(len(log), at+3000)])
-			}
-		}
-	}
-	for reason, n := range used {
-		l.Errorf("a fault used %d attempts in %s", n, reason)
-	}
-	if seen[string(inbox.WasParked)] == 0 || seen[chaosPause] == 0 {
-		l.Errorf("no message was parked, or no consumer noticed a crash: %v", seen)
-	}
-	return seen
 }

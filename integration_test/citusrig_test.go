@@ -2,7 +2,6 @@ package integration_test
 
 import (
 	"context"
-	"database/sql"
 	"fmt"
 	"strconv"
 	"testing"
@@ -10,16 +9,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
-	"github.com/jackc/pgx/v5/stdlib"
 
-	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxpgx"
-	"github.com/ackafter/ackafter/inbox/inboxsql"
-	"github.com/ackafter/ackafter/internal/testutil/patient"
 	"github.com/ackafter/ackafter/internal/testutil/pgtest"
-	"github.com/ackafter/ackafter/keyfunc"
-	"github.com/ackafter/ackafter/outbox"
 )
 
 // The tests named TestCitus crash nodes, change their settings and read their counters. So none of
@@ -146,83 +137,4 @@ func (c *citusCluster) crash(n citusNode) {
 		return err == nil && after != "" && after != before
 	})
 	c.pool.Reset() // Its sessions are dead, or keep dead connections to the worker.
-}
-
-// citusTx is a handler's transaction on either store.
-type citusTx struct {
-	exec func(ctx context.Context, query string, args ...any) error
-	add  func(ctx context.Context, m outbox.Message) error
-}
-
-type citusHandler func(ctx context.Context, tx citusTx, m *inbox.Message) error
-
-// citusService is a consumer and its outbox on either store.
-type citusService struct {
-	consume func(context.Context, broker.Source) error
-	relay   func(context.Context, map[string]broker.Publisher) error
-	close   func()
-}
-
-// citusConsumer is the name of every citusService.
-const citusConsumer = "ledger"
-
-// openCitusService uses inboxsql if useSQL is set. A message's key is field "id", and its tenant is header "tenant".
-func openCitusService(ctx context.Context, url string, useSQL bool, cfg inbox.Config, handle citusHandler) (*citusService, error) {
-	const connections = 8
-	config, err := pgxpool.ParseConfig(url)
-	if err != nil {
-		return nil, err
-	}
-	if useSQL {
-		db := stdlib.OpenDB(*config.ConnConfig)
-		db.SetMaxOpenConns(connections)
-		db.SetMaxIdleConns(connections)
-		store, err := inboxsql.New(db) //nolint:contextcheck // It knows this driver and asks the database nothing.
-		if err != nil {
-			return nil, err
-		}
-		return newCitusService(store, func() { _ = db.Close() }, cfg, handle, func(ctx context.Context, tx *sql.Tx, query string, args ...any) error {
-			_, err := tx.ExecContext(ctx, query, args...)
-			return err
-		})
-	}
-	config.MaxConns = connections
-	pool, err := pgxpool.NewWithConfig(ctx, config)
-	if err != nil {
-		return nil, err
-	}
-	store, err := inboxpgx.New(pool)
-	if err != nil {
-		return nil, err
-	}
-	return newCitusService(store, pool.Close, cfg, handle, func(ctx context.Context, tx pgx.Tx, query string, args ...any) error {
-		_, err := tx.Exec(ctx, query, args...)
-		return err
-	})
-}
-
-func newCitusService[Tx any](store chainStore[Tx], closeStore func(), cfg inbox.Config, handle citusHandler,
-	exec func(context.Context, Tx, string, ...any) error,
-) (*citusService, error) {
-	if cfg.BatchTime < 0 { // The test depends on which messages share a batch.
-		store = patient.Store(store)
-	}
-	box, err := outbox.New[Tx](store, &outbox.Config{PublishTimeout: chainTimeout, Logger: cfg.Logger})
-	if err != nil {
-		return nil, err
-	}
-	cfg.Tenant = func(m *broker.Message) (string, error) {
-		tenant, _ := m.Headers.Get("tenant")
-		return string(tenant), nil
-	}
-	consumer, err := inbox.New[Tx](store, citusConsumer, keyfunc.JSON("id"), func(ctx context.Context, tx Tx, m *inbox.Message) error {
-		return handle(ctx, citusTx{
-			exec: func(ctx context.Context, query string, args ...any) error { return exec(ctx, tx, query, args...) },
-			add:  func(ctx context.Context, m outbox.Message) error { return box.Add(ctx, tx, m) },
-		}, m)
-	}, &cfg)
-	if err != nil {
-		return nil, err
-	}
-	return &citusService{consume: consumer.Run, relay: box.Run, close: closeStore}, nil
 }

@@ -32,7 +32,7 @@ func TestCitusWorkersCommitDurably(t *testing.T) { //nolint:paralleltest // It c
 	for _, load := range []citusLoad{{}, {sql: true}, {batchSize: 10}, {sql: true, batchSize: 10}} {
 		c.exec("truncate effects")
 		queue := c.consume(load.sql, inbox.Config{BatchSize: load.batchSize, Retry: inbox.Retry{MaxAttempts: 1}},
-			func(ctx context.Context, tx citusTx, m *inbox.Message) error {
+			func(ctx context.Context, tx ledgerTx, m *inbox.Message) error {
 				return tx.exec(ctx, "insert into effects values ($1, $2)", m.Tenant, m.MessageKey)
 			})
 		queue.handle(4, 10)
@@ -79,7 +79,7 @@ func yieldsOnWorker(t *testing.T, c *citusCluster, useSQL bool, tenant string) b
 	}
 	var yielded atomic.Bool
 	queue := c.consume(useSQL, inbox.Config{Workers: 1, BatchSize: 10, BatchTime: -1, MaxInFlightBytes: -1, Hooks: []inbox.Hook{yields(func() { yielded.Store(true) })}},
-		func(ctx context.Context, tx citusTx, m *inbox.Message) error {
+		func(ctx context.Context, tx ledgerTx, m *inbox.Message) error {
 			return tx.exec(ctx, "update effects set attempt = attempt + $3 where tenant = $1 and id = $2", m.Tenant, m.MessageKey, m.Attempt)
 		})
 	defer queue.stop()
@@ -114,7 +114,7 @@ func TestCitusCaughtLockTimeouts(t *testing.T) { //nolint:paralleltest // Other 
 		for _, useSQL := range []bool{false, true} {
 			c.exec("update accounts set n = 0")
 			var next atomic.Int64
-			queue := c.consume(useSQL, inbox.Config{BatchSize: 10}, func(ctx context.Context, tx citusTx, m *inbox.Message) error {
+			queue := c.consume(useSQL, inbox.Config{BatchSize: 10}, func(ctx context.Context, tx ledgerTx, m *inbox.Message) error {
 				return tx.exec(ctx, statement, m.Tenant, next.Add(1)*7%11%5)
 			})
 			queue.handle(1, messages)

@@ -16,7 +16,7 @@ import (
 // a process of its own, by the value of ACKAFTER_CHILD.
 var children = map[string]func(context.Context) error{
 	"chaos":       chaosChild,
-	"citus":       citusChild,
+	"ledger":      ledgerChild,
 	"deadcopies":  deadcopiesChild,
 	"idle":        idleChild,
 	"k1":          k1Child,

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ackafter/ackafter/integration_test/servers"
 	"github.com/ackafter/ackafter/internal/testutil/cutproxy"
+	"github.com/ackafter/ackafter/internal/testutil/mysqltest"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 )
 
@@ -38,14 +39,23 @@ var troubles = []struct {
 // All parts run in one process, on one pool and on default settings.
 func TestShop(t *testing.T) {
 	t.Parallel()
+	runTroubles(t, false)
+}
+
+func TestMySQLShop(t *testing.T) {
+	t.Parallel()
+	runTroubles(t, true)
+}
+
+func runTroubles(t *testing.T, mysql bool) {
 	program := build(t, "examples/shop")
 	for _, trouble := range troubles {
 		t.Run(trouble.name, func(t *testing.T) {
 			t.Parallel()
-			if !trouble.quick {
+			if !trouble.quick || mysql && trouble.name != "a pool of 4" {
 				testenv.FullOnly(t)
 			}
-			s := &shop{T: t, program: program}
+			s := &shop{T: t, program: program, mysql: mysql}
 			trouble.run(s)
 			s.finish()
 		})
@@ -53,7 +63,9 @@ func TestShop(t *testing.T) {
 }
 
 func noTrouble(s *shop) {
-	s.database = filepath.Join(s.TempDir(), "shop.db")
+	if !s.mysql {
+		s.database = filepath.Join(s.TempDir(), "shop.db")
+	}
 	s.open(1, 2)
 	s.progress(byConsumer)
 	for _, outcome := range []string{"first_attempt", "replay", "filtered"} {
@@ -97,6 +109,10 @@ func brokerDownAtStart(s *shop) {
 // The old primary comes back as a standby before the name has moved, so the pool fills with
 // connections to it. They stay open afterwards.
 func switchover(s *shop) {
+	if s.mysql {
+		mysqlSwitchover(s)
+		return
+	}
 	old := servers.OwnPostgres(s)
 	next := servers.OwnStandby(s, old)
 	name := cutproxy.New(s, hostOf(old))
@@ -116,10 +132,33 @@ func switchover(s *shop) {
 	name.Redirect(hostOf(next))
 }
 
+// The old primary becomes read-only and keeps its connections. The name then moves to its replica.
+func mysqlSwitchover(s *shop) {
+	old, next := servers.OwnMySQL(s), servers.OwnMySQL(s)
+	primary, replica := mysqltest.Open(s, old.Address), mysqltest.Open(s, next.Address)
+	address := mysqltest.Parse(s, old.Address).Addr
+	_, port, _ := strings.Cut(address, ":")
+	mysqltest.Exec(s, primary, "create database shop")
+	mysqltest.Exec(s, replica, "set global server_id = 2",
+		"change replication source to source_host = '127.0.0.1', source_user = 'root', source_port = "+port, "start replica")
+	name := cutproxy.New(s, address)
+	s.database = mysqltest.At(s, old.Address+"shop", name.Addr())
+	s.open(1, 4)
+	s.progress(byConsumer)
+
+	mysqltest.Exec(s, primary, "set global super_read_only = on")
+	s.shows("/health", "the database cannot be used")
+	var file, position, other string
+	if err := primary.QueryRowContext(s.Context(), "show binary log status").Scan(&file, &position, &other, &other, &other); err != nil {
+		s.Fatal(err)
+	}
+	mysqltest.Exec(s, replica, "do source_pos_wait('"+file+"', "+position+")", "stop replica")
+	name.Redirect(mysqltest.Parse(s, next.Address).Addr)
+}
+
 // A slow database delays the work. Only one that does not answer is a problem for Health.
 func slowDatabase(s *shop) {
-	server := servers.OwnPostgres(s)
-	s.database = server.Address
+	server := s.ownServer()
 	s.open(1, 4)
 	restore := s.slowDown("inbox", 250*time.Millisecond)
 	s.progress(byAPI, byWebhook, byConsumer)
@@ -173,7 +212,7 @@ func failingHotKey(s *shop) {
 	}
 	arrive()
 	// The backoff can have grown to minutes, so an operator asks for the retry.
-	s.exec("update inbox_parked set next_attempt_at = now() where state = 'retry'")
+	s.exec("update inbox_parked set next_attempt_at = parked_at where state = 'retry'")
 }
 
 // Each instance is stopped while its consumer's handlers wait for a lock.

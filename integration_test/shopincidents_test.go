@@ -215,7 +215,7 @@ func sharedNames(s *shop) {
 	s.progress(byConsumer)
 	s.operate("outbox", "pause", "events") // The other relay must not get any of its messages.
 	s.allShow(`"pause":{"reason":"operator"`)
-	other := &shop{T: s.T, program: s.program, database: s.database, topic: newTopic(s.T, servers.Kafka(s), 1)}
+	other := &shop{T: s.T, program: s.program, mysql: s.mysql, database: s.database, topic: newTopic(s.T, servers.Kafka(s), 1)}
 	other.open(1, 0)
 	ctx, stop := context.WithCancel(s.Context())
 	mailer := orFatal(inbox.New(orFatal(inboxsql.New(s.db))(s), "ledger", ledgerKey, func(context.Context, *sql.Tx, *inbox.Message) error { return nil },

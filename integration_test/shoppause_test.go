@@ -39,14 +39,15 @@ func (s *shop) allShow(text string) {
 func everyHandlerFails(s *shop) {
 	s.open(2, 4)
 	s.progress(byConsumer)
-	s.exec("alter table ledger add constraint broken check (cents < 0) not valid")
+	s.exec(s.either("alter table ledger add constraint broken check (cents < 0) not valid",
+		"create trigger broken before insert on ledger for each row signal sqlstate '45000'"))
 	s.shows("/health", "the circuit breaker has tripped", `"problems":[]`)
 	eventually(s, shopPatience, "stats shows the pause", func() bool { return holds(s.operate("stats"), "breaker") })
 	s.progress(byAPI, byWebhook)
 	if n := s.count("inbox_parked where state = 'dead'"); n > 0 {
 		s.Errorf("%d dead letters", n)
 	}
-	s.exec("alter table ledger drop constraint broken")
+	s.exec(s.either("alter table ledger drop constraint broken", "drop trigger broken"))
 }
 
 func pausedWebhookAndOutbox(s *shop) {

@@ -21,6 +21,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/inboxsql"
 	"github.com/ackafter/ackafter/integration_test/servers"
 	"github.com/ackafter/ackafter/internal/retry"
+	"github.com/ackafter/ackafter/internal/testutil/mysqltest"
 	"github.com/ackafter/ackafter/kafka"
 )
 
@@ -33,6 +34,7 @@ const (
 type shop struct {
 	*testing.T
 	program string
+	mysql   bool // in place of PostgreSQL
 	// Set these before open. An empty database is a new one on the shared PostgreSQL, and a nil topic a
 	// new one on the shared Kafka, unless queue names another broker. With SQLite the topic is in memory.
 	database string
@@ -59,11 +61,13 @@ type shopInstance struct {
 // open starts instances and customers.
 func (s *shop) open(instances, customers int) {
 	s.Helper()
-	if s.database == "" {
+	if s.database == "" && s.mysql {
+		s.database = mysqltest.Empty(s, mysqltest.Server(s))
+	} else if s.database == "" {
 		s.database = servers.Postgres(s)
 	}
 	driver, dsn, args := "sqlite", inboxsql.SQLiteDSN(s.database), []string{"-database", s.database}
-	if strings.Contains(s.database, "://") {
+	if s.mysql || strings.Contains(s.database, "://") {
 		if s.topic == nil && s.queue.name == "" {
 			s.topic = newTopic(s.T, servers.Kafka(s), 3)
 		}
@@ -71,6 +75,9 @@ func (s *shop) open(instances, customers int) {
 			s.queue.broker, s.queue.name = s.topic.brokers[0], s.topic.name
 		}
 		driver, dsn, args = "pgx", s.database, append(args, "-brokers", s.queue.broker, "-topic", s.queue.name)
+	}
+	if s.mysql {
+		driver = "mysql"
 	}
 	env := []string{"WEBHOOK_SECRET=whsec_" + base64.StdEncoding.EncodeToString([]byte(shopSecret))}
 	for name, value := range sqsEnvironment {
@@ -189,6 +196,26 @@ func (s *shop) shows(path string, words ...string) {
 	})
 }
 
+// either returns the SQL for the shop's database.
+func (s *shop) either(postgres, mysql string) string {
+	if s.mysql {
+		return mysql
+	}
+	return postgres
+}
+
+// ownServer puts the shop's database on a server of its own.
+func (s *shop) ownServer() (server *servers.Own) {
+	if s.mysql {
+		server = servers.OwnMySQL(s)
+		s.database = mysqltest.Empty(s, server.Address)
+	} else {
+		server = servers.OwnPostgres(s)
+		s.database = server.Address
+	}
+	return server
+}
+
 func (s *shop) exec(statements string, args ...any) {
 	s.Helper()
 	orFatal(s.db.ExecContext(s.Context(), statements, args...))(s)
@@ -207,13 +234,17 @@ func (s *shop) count(from string) (n int) {
 func (s *shop) lock(table string) (unlock func()) {
 	s.Helper()
 	tx := orFatal(s.db.BeginTx(s.Context(), nil))(s)
-	orFatal(tx.ExecContext(s.Context(), "lock table "+table+" in exclusive mode"))(s)
+	orFatal(tx.ExecContext(s.Context(), s.either("lock table "+table+" in exclusive mode", "select count(*) from "+table+" lock in share mode")))(s)
 	return func() { _ = tx.Rollback() }
 }
 
 // slowDown makes each insert into a table take longer, until restore is called.
 func (s *shop) slowDown(table string, by time.Duration) (restore func()) {
 	s.Helper()
+	if s.mysql {
+		s.exec(fmt.Sprintf("create trigger slow before insert on %s for each row do sleep(%f)", table, by.Seconds()))
+		return func() { s.exec("drop trigger slow") }
+	}
 	const function = "create or replace function slow_%s() returns trigger language plpgsql as 'begin perform pg_sleep(%f); return new; end'"
 	s.exec(fmt.Sprintf(function, table, by.Seconds()))
 	s.exec(fmt.Sprintf("create trigger slow before insert on %s for each row execute function slow_%[1]s()", table))
@@ -240,7 +271,7 @@ func (s *shop) progress(tables ...string) {
 // arrive is called. The others have their own keys, unless key is set.
 func (s *shop) refund(n int, key string) (arrive func()) {
 	s.Helper()
-	s.exec("insert into orders select 'refund-' || i, 100 from generate_series(2, $1::int) i", n)
+	s.exec("insert into orders select concat('refund-', n), 100 from " + s.either(fmt.Sprintf("generate_series(1, %d) n", n), mysqltest.Series(n)) + " where n > 1")
 	messages := make([]*broker.Message, n)
 	for i := range messages {
 		id := fmt.Sprint("refund-", i+1)

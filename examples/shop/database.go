@@ -5,11 +5,13 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"regexp"
 	"strings"
 	"time"
 
 	_ "modernc.org/sqlite"
 
+	"github.com/go-sql-driver/mysql"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/stdlib"
 
@@ -24,6 +26,25 @@ create table if not exists payments (order_id text not null, cents bigint not nu
 create table if not exists ledger (order_id text not null, event text not null, cents bigint not null);
 create index if not exists orders_by_id on orders (order_id)`
 
+const mysqlTables = `
+create table if not exists orders (order_id varbinary(100) not null, cents bigint not null, index (order_id));
+create table if not exists payments (order_id varbinary(100) not null, cents bigint not null);
+create table if not exists ledger (order_id varbinary(100) not null, event text not null, cents bigint not null)`
+
+// dialect lets the same handlers run on each database. A real service has only one.
+type dialect struct{ mysql bool }
+
+func dialectOf(database string) dialect { return dialect{mysql: strings.Contains(database, "@tcp(")} }
+
+var placeholder = regexp.MustCompile(`\$\d`)
+
+func (d dialect) sql(query string) string {
+	if d.mysql {
+		return placeholder.ReplaceAllString(query, "?")
+	}
+	return query
+}
+
 // openDatabase opens the pool and creates the tables of the inbox and the shop.
 func openDatabase(ctx context.Context, cfg config) (*sql.DB, *inboxsql.Store, error) {
 	db, err := openPool(cfg.database)
@@ -33,8 +54,15 @@ func openDatabase(ctx context.Context, cfg config) (*sql.DB, *inboxsql.Store, er
 	db.SetMaxOpenConns(cfg.pool)
 	db.SetMaxIdleConns(cfg.pool)
 	store := must(inboxsql.New(db)) //nolint:contextcheck // It asks the driver, not the database.
-	if err = store.Migrate(ctx); err == nil {
-		_, err = db.ExecContext(ctx, tables)
+	script := tables
+	if dialectOf(cfg.database).mysql {
+		script = mysqlTables
+	}
+	err = store.Migrate(ctx)
+	for statement := range strings.SplitSeq(script, ";") {
+		if err == nil {
+			_, err = db.ExecContext(ctx, statement)
+		}
 	}
 	if err != nil {
 		return nil, nil, errors.Join(err, db.Close())
@@ -42,7 +70,17 @@ func openDatabase(ctx context.Context, cfg config) (*sql.DB, *inboxsql.Store, er
 	return db, store, nil
 }
 
+// Without connectTimeout, one unanswered login blocks the pool of database/sql for ever.
+const connectTimeout = 5 * time.Second
+
 func openPool(database string) (*sql.DB, error) {
+	if dialectOf(database).mysql {
+		connector, err := mysql.MySQLDriver{}.OpenConnector(database)
+		if err != nil {
+			return nil, err
+		}
+		return sql.OpenDB(inboxsql.WithConnectTimeout(connector, connectTimeout)), nil
+	}
 	if !strings.Contains(database, "://") {
 		return sql.Open("sqlite", inboxsql.SQLiteDSN(database))
 	}
@@ -50,7 +88,6 @@ func openPool(database string) (*sql.DB, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Without a timeout, one unanswered login blocks the pool of database/sql for ever.
-	config.ConnectTimeout = cmp.Or(config.ConnectTimeout, 5*time.Second)
+	config.ConnectTimeout = cmp.Or(config.ConnectTimeout, connectTimeout)
 	return stdlib.OpenDB(*config), nil
 }

@@ -27,9 +27,12 @@ var errInvalid = errors.New("orderId must have 1 to 100 bytes, and cents must be
 var (
 	eventKey  = keyfunc.JSON("orderId", "eventType")
 	eventType = keyfunc.JSON("eventType")
-	// The ledger's filter drops all other types, such as "placed".
-	routes = inbox.Routes[*sql.Tx]{"paid": inbox.JSON(bookPayment), "refunded": inbox.JSON(bookRefund)}
 )
+
+// routes has the ledger's handlers. Its filter drops all other types, such as "placed".
+func (d dialect) routes() inbox.Routes[*sql.Tx] {
+	return inbox.Routes[*sql.Tx]{"paid": inbox.JSON(d.bookPayment), "refunded": inbox.JSON(d.bookRefund)}
+}
 
 // publish adds e to the outbox. The events of one order keep their order.
 func publish(ctx context.Context, tx *sql.Tx, box *outbox.Outbox[*sql.Tx], e event) error {
@@ -41,7 +44,7 @@ func publish(ctx context.Context, tx *sql.Tx, box *outbox.Outbox[*sql.Tx], e eve
 }
 
 // placeOrder runs once for each Idempotency-Key.
-func placeOrder(keys *idempotency.Middleware[*sql.Tx], box *outbox.Outbox[*sql.Tx]) http.HandlerFunc {
+func (d dialect) placeOrder(keys *idempotency.Middleware[*sql.Tx], box *outbox.Outbox[*sql.Tx]) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		var e event
 		if err := json.NewDecoder(r.Body).Decode(&e); err != nil || !e.valid() {
@@ -51,7 +54,7 @@ func placeOrder(keys *idempotency.Middleware[*sql.Tx], box *outbox.Outbox[*sql.T
 		e.Type = "placed"
 		tx, err := keys.Tx(r.Context())
 		if err == nil {
-			_, err = tx.ExecContext(r.Context(), "insert into orders (order_id, cents) values ($1, $2)", e.OrderID, e.Cents)
+			_, err = tx.ExecContext(r.Context(), d.sql("insert into orders (order_id, cents) values ($1, $2)"), e.OrderID, e.Cents)
 		}
 		if err == nil {
 			err = publish(r.Context(), tx, box, e)
@@ -65,12 +68,12 @@ func placeOrder(keys *idempotency.Middleware[*sql.Tx], box *outbox.Outbox[*sql.T
 }
 
 // takePayment runs once for each webhook event of the payment provider.
-func takePayment(box *outbox.Outbox[*sql.Tx]) inbox.Handler[*sql.Tx] {
+func (d dialect) takePayment(box *outbox.Outbox[*sql.Tx]) inbox.Handler[*sql.Tx] {
 	return inbox.JSON(func(ctx context.Context, tx *sql.Tx, _ *inbox.Message, e event) error {
 		if !e.valid() {
 			return inbox.Permanent(errInvalid)
 		}
-		if _, err := tx.ExecContext(ctx, "insert into payments (order_id, cents) values ($1, $2)", e.OrderID, e.Cents); err != nil {
+		if _, err := tx.ExecContext(ctx, d.sql("insert into payments (order_id, cents) values ($1, $2)"), e.OrderID, e.Cents); err != nil {
 			return err
 		}
 		e.Type = "paid"
@@ -78,26 +81,26 @@ func takePayment(box *outbox.Outbox[*sql.Tx]) inbox.Handler[*sql.Tx] {
 	})
 }
 
-func bookPayment(ctx context.Context, tx *sql.Tx, _ *inbox.Message, e event) error {
-	return book(ctx, tx, e, e.Cents)
+func (d dialect) bookPayment(ctx context.Context, tx *sql.Tx, _ *inbox.Message, e event) error {
+	return d.book(ctx, tx, e, e.Cents)
 }
 
-func bookRefund(ctx context.Context, tx *sql.Tx, _ *inbox.Message, e event) error {
-	return book(ctx, tx, e, -e.Cents)
+func (d dialect) bookRefund(ctx context.Context, tx *sql.Tx, _ *inbox.Message, e event) error {
+	return d.book(ctx, tx, e, -e.Cents)
 }
 
 // book fails for an order that the shop does not know yet, so the consumer tries again later.
-func book(ctx context.Context, tx *sql.Tx, e event, cents int64) error {
+func (d dialect) book(ctx context.Context, tx *sql.Tx, e event, cents int64) error {
 	if !e.valid() {
 		return inbox.Permanent(errInvalid)
 	}
 	var known bool
-	if err := tx.QueryRowContext(ctx, "select exists (select 1 from orders where order_id = $1)", e.OrderID).Scan(&known); err != nil {
+	if err := tx.QueryRowContext(ctx, d.sql("select exists (select 1 from orders where order_id = $1)"), e.OrderID).Scan(&known); err != nil {
 		return err
 	}
 	if !known {
 		return errors.New("the order is unknown")
 	}
-	_, err := tx.ExecContext(ctx, "insert into ledger (order_id, event, cents) values ($1, $2, $3)", e.OrderID, e.Type, cents)
+	_, err := tx.ExecContext(ctx, d.sql("insert into ledger (order_id, event, cents) values ($1, $2, $3)"), e.OrderID, e.Type, cents)
 	return err
 }

@@ -45,7 +45,7 @@ func message(body string) *broker.Message { return &broker.Message{Body: []byte(
 func TestLedger(t *testing.T) {
 	t.Parallel()
 	db, store := newDatabase(t)
-	ledger := must(inbox.New(store, "ledger", eventKey, inbox.Router(eventType, routes), quiet))
+	ledger := must(inbox.New(store, "ledger", eventKey, inbox.Router(eventType, dialect{}.routes()), quiet))
 	balance := number(t, db, "select coalesce(sum(cents), 0) from ledger")
 
 	inboxtest.Once(t, ledger, message(`{"orderId":"A1","eventType":"paid","cents":995}`), balance)
@@ -62,7 +62,7 @@ func TestLedger(t *testing.T) {
 func TestTakePayment(t *testing.T) {
 	t.Parallel()
 	db, store := newDatabase(t)
-	payments := must(inbox.New(store, "payments", keyfunc.JSON("orderId"), takePayment(must(outbox.New(store, nil))), quiet))
+	payments := must(inbox.New(store, "payments", keyfunc.JSON("orderId"), dialect{}.takePayment(must(outbox.New(store, nil))), quiet))
 	rows := number(t, db, "select (select count(*) from payments) + (select count(*) from inbox_outbox)")
 
 	inboxtest.Once(t, payments, message(`{"orderId":"A1","cents":995}`), rows)

@@ -10,6 +10,7 @@
 // loses unhandled events. With the servers and the topic of docs/getting-started.md:
 //
 //	go run . -database postgres://shop:shop@localhost/shop -brokers localhost:9092
+//	go run . -database 'shop:shop@tcp(localhost)/shop' -brokers localhost:9092  # MySQL
 //
 // Payments go to /webhooks/payments. They are signed as in Standard Webhooks, with $WEBHOOK_SECRET.
 package main
@@ -37,7 +38,7 @@ type config struct {
 func main() {
 	// Without a secret, no signature is valid.
 	cfg := config{secret: cmp.Or(os.Getenv("WEBHOOK_SECRET"), rand.Text())}
-	flag.StringVar(&cfg.database, "database", "shop.db", "PostgreSQL URL, or SQLite file")
+	flag.StringVar(&cfg.database, "database", "shop.db", "PostgreSQL URL, MySQL DSN, or SQLite file")
 	flag.IntVar(&cfg.pool, "pool", 10, "most connections to the database")
 	flag.StringVar(&cfg.brokers, "brokers", "", "Kafka brokers or RabbitMQ URLs, separated by commas, or the URL of an SQS endpoint; empty: a topic in memory")
 	flag.StringVar(&cfg.topic, "topic", "orders", "queue, or Kafka topic and the name of its consumer group")

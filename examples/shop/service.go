@@ -36,7 +36,9 @@ func run(ctx context.Context, cfg config) error {
 	hooks := []inbox.Hook{telemetry}
 	box := must(outbox.New(store, nil))
 	keys := must(idempotency.New(store, "api", nil))
-	payments := must(inbox.New(store, "payments", webhook.Key(), takePayment(box), &inbox.Config{Hooks: hooks, CircuitBreaker: true}))
+	d := dialectOf(cfg.database)
+	routes := d.routes()
+	payments := must(inbox.New(store, "payments", webhook.Key(), d.takePayment(box), &inbox.Config{Hooks: hooks, CircuitBreaker: true}))
 	ledger := must(inbox.New(store, "ledger", eventKey, inbox.Router(eventType, routes), &inbox.Config{
 		Hooks: hooks, CircuitBreaker: true, Filter: routes.Filter(eventType),
 	}))
@@ -46,7 +48,7 @@ func run(ctx context.Context, cfg config) error {
 	must(telemetry.WatchLag("ledger", events.lag))
 
 	api := http.NewServeMux()
-	api.Handle("POST /orders", keys.Handler(placeOrder(keys, box)))
+	api.Handle("POST /orders", keys.Handler(d.placeOrder(keys, box)))
 	api.Handle("/webhooks/payments", must(webhook.Handler(payments, verifier, nil)))
 	admin := http.NewServeMux()
 	admin.Handle("/", inboxui.CheckHost(must(inboxui.New(must(inboxadmin.New(store, db, nil)), nil))))

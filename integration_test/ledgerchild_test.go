@@ -15,11 +15,12 @@ import (
 	"github.com/ackafter/ackafter/outbox"
 )
 
-const envCitus = "CHILD_CITUS"
+const envLedger = "CHILD_LEDGER"
 
-// citusSetup is what a process of the ledger is told.
-type citusSetup struct {
+// ledgerSetup is what a process of the ledger is told.
+type ledgerSetup struct {
 	SQL       bool // use inboxsql instead of inboxpgx
+	MySQL     bool
 	Relay     bool
 	BatchSize int
 	Database  string
@@ -28,8 +29,8 @@ type citusSetup struct {
 	Events    string // the file of chaosHook
 }
 
-// citusEvent is the body of a message. All tenants use the same ids.
-type citusEvent struct {
+// ledgerEvent is the body of a message. All tenants use the same ids.
+type ledgerEvent struct {
 	ID      string `json:"id"`
 	Tenant  string
 	Account int
@@ -38,15 +39,15 @@ type citusEvent struct {
 	Fails   bool // in its first attempt, after its writes
 }
 
-func (e citusEvent) lane() []byte { return fmt.Appendf(nil, "%s/%d", e.Tenant, e.Account) }
+func (e ledgerEvent) lane() []byte { return fmt.Appendf(nil, "%s/%d", e.Tenant, e.Account) }
 
-var errCitusWanted = errors.New("the event wants its first attempt to fail")
+var errWantedByEvent = errors.New("the event wants its first attempt to fail")
 
-// citusChild consumes and purges, and may relay.
-func citusChild(ctx context.Context) error {
-	var s citusSetup
-	if err := json.Unmarshal([]byte(os.Getenv(envCitus)), &s); err != nil {
-		return fmt.Errorf("%s: %w", envCitus, err)
+// ledgerChild consumes and purges, and may relay.
+func ledgerChild(ctx context.Context) error {
+	var s ledgerSetup
+	if err := json.Unmarshal([]byte(os.Getenv(envLedger)), &s); err != nil {
+		return fmt.Errorf("%s: %w", envLedger, err)
 	}
 	events, err := os.OpenFile(s.Events, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
@@ -54,12 +55,16 @@ func citusChild(ctx context.Context) error {
 	}
 	defer events.Close()
 	log := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
-	service, err := openCitusService(ctx, s.Database, s.SQL, inbox.Config{
+	open, book := openCitusService, bookCitusEvent
+	if s.MySQL {
+		open, book = openMySQLService, bookOnMySQL
+	}
+	service, err := open(ctx, s.Database, s.SQL, inbox.Config{
 		Workers: 3, BatchSize: s.BatchSize, Logger: log, Hooks: []inbox.Hook{chaosHook{events}},
 		Parking: inbox.Parking{Hold: 100 * time.Millisecond, Poll: 500 * time.Millisecond, Lease: chaosParked},
 		// The grace can be short because no message has a key that expires.
 		Purge: inbox.Purge{Every: 200 * time.Millisecond, Grace: 500 * time.Millisecond, Limit: 200},
-	}, bookCitusEvent)
+	}, book)
 	if err != nil {
 		return err
 	}
@@ -89,8 +94,8 @@ func citusChild(ctx context.Context) error {
 	return errors.Join(err, <-relayed, out.Close(context.WithoutCancel(ctx)))
 }
 
-func bookCitusEvent(ctx context.Context, tx citusTx, m *inbox.Message) error {
-	var e citusEvent
+func bookCitusEvent(ctx context.Context, tx ledgerTx, m *inbox.Message) error {
+	var e ledgerEvent
 	if err := json.Unmarshal(m.Body, &e); err != nil {
 		return inbox.Permanent(err)
 	}
@@ -105,7 +110,7 @@ func bookCitusEvent(ctx context.Context, tx citusTx, m *inbox.Message) error {
 		return err
 	}
 	if e.Fails && m.Attempt == 1 {
-		return inbox.RetryAfter(errCitusWanted, 200*time.Millisecond) // Longer than Hold, so it is parked.
+		return inbox.RetryAfter(errWantedByEvent, 200*time.Millisecond) // Longer than Hold, so it is parked.
 	}
 	return nil
 }

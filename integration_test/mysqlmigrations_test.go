@@ -1,0 +1,36 @@
+package integration_test
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/golang-migrate/migrate/v4"
+	_ "github.com/golang-migrate/migrate/v4/database/mysql"
+	"github.com/golang-migrate/migrate/v4/source/iofs"
+	"github.com/pressly/goose/v3"
+
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/inboxsql"
+	"github.com/ackafter/ackafter/internal/testutil/mysqltest"
+	"github.com/ackafter/ackafter/migrations"
+)
+
+func TestMigrationToolsOnMySQL(t *testing.T) {
+	t.Parallel()
+	dsn := mysqltest.Empty(t, mysqltest.Server(t))
+	db := mysqltest.Open(t, dsn)
+	store := orFatal(inboxsql.New(db))(t)
+	provider := orFatal(goose.NewProvider(goose.DialectMySQL, db, migrations.Goose(migrations.MySQL()), goose.WithTableName(migrations.GooseTable)))(t)
+	tool := orFatal(migrate.NewWithSourceInstance("iofs", orFatal(iofs.New(migrations.MySQL(), "."))(t), "mysql://"+dsn))(t)
+	defer tool.Close()
+	gooseUp := func() error { _, err := provider.Up(t.Context()); return err }
+	gooseDown := func() error { _, err := provider.DownTo(t.Context(), 0); return err }
+	for i, step := range []func() error{func() error { return store.Migrate(t.Context()) }, gooseDown, gooseUp, gooseDown, tool.Up, tool.Down} {
+		if err := step(); err != nil {
+			t.Fatalf("step %d: %v", i, err)
+		}
+		if err, want := store.Check(t.Context()), []error{nil, inbox.ErrNoSchema}[i%2]; !errors.Is(err, want) {
+			t.Fatalf("after step %d, Check returns %v, want %v", i, err, want)
+		}
+	}
+}
