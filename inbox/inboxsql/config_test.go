@@ -61,7 +61,7 @@ func TestConfig(t *testing.T) {
 		{"defaults", inboxsql.Config{}, ""},
 		{"dialect SQLite", inboxsql.Config{Dialect: inboxsql.SQLite}, ""},
 		{"dialect PostgreSQL", inboxsql.Config{Dialect: inboxsql.PostgreSQL}, ""},
-		{"unknown dialect", inboxsql.Config{Dialect: "mysql"}, "Dialect"},
+		{"unknown dialect", inboxsql.Config{Dialect: "oracle"}, "Dialect"},
 		{"schema with SQLite", inboxsql.Config{Schema: "x"}, "Schema"},
 		{"schema with PostgreSQL", inboxsql.Config{Dialect: inboxsql.PostgreSQL, Schema: `odd "name`}, ""},
 		{"schema with NUL", inboxsql.Config{Dialect: inboxsql.PostgreSQL, Schema: "a\x00"}, "Schema"},
