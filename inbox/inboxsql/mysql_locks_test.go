@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"database/sql"
 	"errors"
+	"sync"
 	"testing"
 	"time"
 
@@ -184,5 +185,33 @@ func TestMySQLReplayWaitsUntilTheKeyIsDurable(t *testing.T) {
 		r.must(err)
 		r.must(b.Commit(r.Context()))
 		r.wantRows(map[string]int{"effects": r.count("dual where not @@log_bin"), "inbox_guard": 0})
+	})
+}
+
+// A trigger holds the move between locking the row and deleting it, until the cancel waits.
+func TestMySQLCancelDuringAMove(t *testing.T) {
+	t.Parallel()
+	onMySQL(t, "", func(r *mysqlRig) {
+		ctx := r.Context()
+		r.exec("insert into inbox_scheduled (destination, lane, message_id, created_at, due_at) values ('orders', 1, 'a', 0, 0)",
+			"create trigger waits before delete on inbox_scheduled for each row "+lockFirst)
+		gate := r.hold(lockFirst)
+		var both sync.WaitGroup
+		defer both.Wait()
+		both.Go(func() {
+			if moved, err := r.store.MoveScheduled(ctx, "orders", 10); err != nil || len(moved) != 1 {
+				r.Errorf("moved %d rows: %v", len(moved), err)
+			}
+		})
+		r.awaitStatement("update accounts")
+		tx, err := r.db.BeginTx(ctx, nil)
+		r.must(err)
+		both.Go(func() {
+			if found, err := r.store.CancelScheduled(ctx, tx, "", "a"); errors.Join(err, tx.Commit()) != nil || found {
+				r.Errorf("cancelled: %t, %v", found, err)
+			}
+		})
+		r.awaitStatement("/*%delete%message_id")
+		r.must(gate.Rollback())
 	})
 }

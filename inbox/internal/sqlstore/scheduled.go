@@ -84,7 +84,7 @@ func lockDue(ctx context.Context, run Runner, destination string, limit int) (id
 		return nil, err
 	}
 	locked, err := Query(ctx, run, statement(`select o.id from @inbox_scheduled as o {force-index primary} where o.id {in-ids $1} order by o.id {try-lock-across o}`,
-		List(due, func(e driver.OutboxEntry) []any { return []any{e.ID} })), func(id *int64) []any { return []any{id} })
+		List(due, func(e driver.OutboxEntry) []any { return []any{e.ID} })).named(LockScheduled), func(id *int64) []any { return []any{id} })
 	bytes, held := 0, map[int64]bool{}
 	for _, row := range due {
 		if _, ours := slices.BinarySearch(locked, row.ID); !ours || held[row.Lane] {

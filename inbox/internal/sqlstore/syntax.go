@@ -61,6 +61,7 @@ const (
 	CreatePurgeRow
 	SaveKeyReplays
 	LeaseBuckets
+	LockScheduled
 )
 
 // Replacement does the work of st with other statements. st has no Name any more.

@@ -42,6 +42,9 @@ on duplicate key update token = if(lease_until <= {now}, $2, token), lease_until
 	sqlstore.RegisterConsumer: sqlstore.Instead(`insert into @inbox_consumers (consumer, key_definition, retention_us, first_seen_at, last_seen_at)
 values ($1, $2, $3, {now}, {now}) on duplicate key update key_definition = if(key_definition = nullif($4, ''), $2, key_definition),
   retention_us = if(key_definition = $2, $3, retention_us), last_seen_at = if(key_definition = $2, {now}, last_seen_at)`),
+	// A cancel locks this index before the row. In the other order, a move would deadlock with it.
+	sqlstore.LockScheduled: sqlstore.Instead(`select o.id from (select tenant, message_id, id from @inbox_scheduled where id {in-ids $1} {materialize}) as k
+straight_join @inbox_scheduled as o force index (inbox_scheduled_message) using (tenant, message_id, id) order by o.id {try-lock}`),
 	sqlstore.CreatePurgeRow: createPurgeRow,
 
 	sqlstore.SaveKeyReplays: sqlstore.Instead(`insert into @inbox_replays (tenant, consumer, message_key, handled_at, replays, last_at, source, position)
