@@ -154,7 +154,7 @@ func cancelScheduled[Tx any](s *storeSuite[Tx]) {
 	rest, rollback := []string{"kept", "behind", "other lane"}, errors.New("roll back")
 	if err := s.Own(s.ctx, func(tx Tx) error {
 		err := cancel(tx, "acme", "kept", true)
-		if sharder, ok := s.Store.(driver.Sharder); s.h.PostgreSQL && (!ok || !sharder.Sharded()) {
+		if sharder, ok := s.Store.(driver.Sharder); (s.h.PostgreSQL || s.h.MySQL) && (!ok || !sharder.Sharded()) {
 			s.wantMoved("other lane")
 			rest = rest[:2]
 		}
