@@ -90,7 +90,7 @@ type Config struct {
 	// NoChaining returns the connection to the pool after each message. By default a busy worker on
 	// PostgreSQL keeps it for up to a second, and sends the next claim in the text of its COMMIT, which
 	// saves two round trips. Set it if the driver must reset the session after each message, or if
-	// message keys must not appear in logged or traced SQL. On MySQL, chaining saves one round trip,
+	// message keys must not appear in logged or traced SQL. On MySQL, chaining saves three round trips,
 	// and keys appear in the SQL either way. SQLite ignores it.
 	NoChaining bool
 }
