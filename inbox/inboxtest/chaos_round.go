@@ -368,6 +368,9 @@ func (r *round[Tx]) runConcurrently(m *broker.Message, wait time.Duration) (join
 	join = func() { <-done }
 	timer := time.NewTimer(wait)
 	defer timer.Stop()
+	if wait == overlapWait {
+		timer.Reset(overlapStart)
+	}
 	for reached := progress(0); ; {
 		select {
 		case <-done:
@@ -403,6 +406,9 @@ const (
 	overlapWait = 100 * time.Millisecond
 	// duplicateWait is the same for a concurrent duplicate, which is always blocked.
 	duplicateWait = time.Millisecond
+	// overlapStart replaces overlapWait until the other process has its claim. It may have to connect and check the
+	// tables first, which on a busy machine would look like being blocked.
+	overlapStart = time.Second
 	// maxBlocked is the number of consecutive blocked overlaps after which Chaos assumes that the
 	// database allows only one transaction.
 	maxBlocked = 3
