@@ -1,10 +1,12 @@
-// Package broker defines the contract between ackafter's inbox and a message broker. It has only data
-// types and interfaces, and imports only the standard library.
+// Package broker defines the contract between ackafter's inbox and a message broker. It imports only the
+// standard library.
 //
 // A [Message] is plain data. A [Delivery] is one delivery of a message, which can be settled (acked or
 // nacked) once and can be lost. A [Source] is the receiving end of a broker adapter. Adapters, such as
 // the packages kafka and broker/memory, implement Source and [Settler], and package inbox calls them.
 // Package brokertest tests these rules.
+//
+// For a broker without an adapter, [NewFedSource] makes a Source of your own client.
 package broker
 
 import (

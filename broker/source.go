@@ -36,6 +36,17 @@ type HealthReporter interface {
 	Health() error
 }
 
+// Suspender is an optional interface of a [Source], found by type assertion. It lets a source tell a pause
+// from a receiver that is only busy. A wrapper should forward it.
+//
+// A consumer calls Suspend when its shutdown begins, within seconds of an operator's pause, and when another
+// pause has kept it from receiving for 30 s. An outage that it probes with messages more often does not count.
+type Suspender interface {
+	// Suspend stops fetching until the next Receive, and recalls the unsettled deliveries. It does not
+	// block, and may be called repeatedly.
+	Suspend()
+}
+
 // Keeper is an optional interface of a [Source], found by type assertion. It lets a caller compare the
 // retention of keys with the broker's retention of messages.
 type Keeper interface {

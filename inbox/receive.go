@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
@@ -16,9 +17,14 @@ import (
 // closedCheckInterval is how often a paused Run checks whether someone else has closed its source.
 const closedCheckInterval = time.Second
 
+// suspendAfter is how long a pause other than an operator's lasts before the source is suspended, which may
+// cost a rebalance and a delivery of each held message. It is longer than the time between two probes.
+const suspendAfter = 30 * time.Second
+
 // receive moves deliveries from the source into the queue until Run stops. A pause ends the Receive in
 // progress, so that the source stops fetching.
 func (r *runner[Tx]) receive() {
+	defer r.suspendSource()
 	for r.waitToReceive() {
 		ctx, cancel := r.c.gate.UntilPause(r.soft)
 		for ok := true; ok; ok = ctx.Err() == nil && !r.c.gate.Paused() {
@@ -30,6 +36,7 @@ func (r *runner[Tx]) receive() {
 
 // waitToReceive waits at the gate. It returns false when Run stops.
 func (r *runner[Tx]) waitToReceive() bool {
+	since := time.Now()
 	for r.soft.Err() == nil {
 		ctx, cancel := context.WithTimeout(r.soft, closedCheckInterval)
 		ok := r.c.gate.Wait(ctx, pause.Receive)
@@ -40,8 +47,18 @@ func (r *runner[Tx]) waitToReceive() bool {
 		if source, ok := r.src.(broker.HealthReporter); ok && errors.Is(source.Health(), broker.ErrClosed) {
 			r.softStop(broker.ErrClosed)
 		}
+		byOperator := slices.ContainsFunc(r.c.gate.Pauses(), func(p Pause) bool { return p.Reason == PauseOperator })
+		if byOperator || time.Since(since) >= suspendAfter {
+			r.suspendSource()
+		}
 	}
 	return false
+}
+
+func (r *runner[Tx]) suspendSource() {
+	if source, ok := r.src.(broker.Suspender); ok {
+		source.Suspend()
+	}
 }
 
 // receiveOnce receives as many messages as the queue has room for.

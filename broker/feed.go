@@ -1,0 +1,220 @@
+package broker
+
+import (
+	"container/list"
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+)
+
+// ErrReturned is the error of [Feed.Deliver] for a message that the broker must deliver again. It is no
+// failure of the message: do not ack it, mark its offset or send it to a poison queue. Test with errors.Is.
+var ErrReturned = errors.New("message is returned unhandled")
+
+// Feed takes the messages of one call of a [FedSource]'s receive function. Its methods may be called
+// concurrently.
+type Feed struct {
+	source *FedSource
+	ctx    context.Context // that of the receive function
+	stop   context.CancelFunc
+	calls  sync.WaitGroup // of Deliver
+	ended  chan struct{}  // closed when the receive function and all calls have returned
+
+	// source.mu guards the rest.
+	ready list.List           // the offers that Receive may take
+	lanes map[string][]*offer // only the first offer of a lane is ready or taken
+}
+
+// offer is a call of Deliver that waits. It is the Settler of its delivery.
+type offer struct {
+	feed    *Feed
+	message *Message
+	lane    string
+	result  chan error
+
+	// feed.source.mu guards the rest.
+	place    *list.Element // in feed.ready, or nil
+	recall   chan struct{} // nil until Receive takes the offer
+	recalled bool
+	answered bool
+}
+
+// Deliver hands m to the consumer and waits. Nil means that the client may ack: the database has the
+// message's work, or has the message for a retry or as a dead letter, or the consumer does not need it. A
+// handler's error never comes out of Deliver. Except for a nil m, the only error is [ErrReturned].
+//
+// When ctx or the receive function's context ends, a message that has not started is returned. For one
+// whose handler runs, Deliver still waits, so ack with a context that has not ended. The wait has no
+// limit of its own: the client must extend the message's ack deadline meanwhile.
+//
+// Messages of one lane run one at a time, in the order of the calls. An empty lane means no order. A
+// returned message takes those that wait behind it along, and the client must continue the lane with it.
+// Different lanes run in parallel only if their calls are concurrent.
+//
+// m and its bytes must not be changed or reused, even after the call.
+func (f *Feed) Deliver(ctx context.Context, m *Message, lane string) error {
+	if m == nil {
+		return errors.New("broker: deliver: message must not be nil")
+	}
+	o := &offer{feed: f, message: m, lane: lane, result: make(chan error, 1)}
+	if ctx.Err() != nil || !f.add(o) {
+		return ErrReturned
+	}
+	defer f.calls.Done()
+	select {
+	case err := <-o.result:
+		return err
+	case <-ctx.Done():
+	case <-f.ctx.Done():
+	}
+	o.withdraw()
+	select {
+	case err := <-o.result:
+		return err
+	case <-f.source.open.Done():
+		_ = o.settle(ErrReturned) // If an ack came first, it stands.
+		return <-o.result
+	}
+}
+
+// SetHealth reports a problem that the client deals with by itself, such as a lost connection. Nil reports
+// that the client works. The source's Health returns the report until the next one, the next message, or
+// the end of the receive function. SetHealth does nothing once that function's context has ended.
+func (f *Feed) SetHealth(problem error) {
+	s := f.source
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if f.ctx.Err() != nil {
+		return
+	}
+	s.reported = problem
+	s.failure = nil
+}
+
+// add queues an offer. It returns false if the feed has stopped.
+func (f *Feed) add(o *offer) bool {
+	s := f.source
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if f.ctx.Err() != nil {
+		return false
+	}
+	f.calls.Add(1)
+	s.reported = nil
+	s.failure = nil
+	if o.lane != "" {
+		f.lanes[o.lane] = append(f.lanes[o.lane], o)
+	}
+	if len(f.lanes[o.lane]) <= 1 {
+		f.setReady(o)
+	}
+	return true
+}
+
+// setReady lets Receive take an offer. The caller holds source.mu.
+func (f *Feed) setReady(o *offer) {
+	o.place = f.ready.PushBack(o)
+	f.source.wakeReceive()
+}
+
+// take returns deliveries for up to limit ready offers. The caller holds source.mu.
+func (f *Feed) take(limit int) []*Delivery {
+	if f.ctx.Err() != nil {
+		return nil
+	}
+	deliveries := make([]*Delivery, min(limit, f.ready.Len()))
+	for i := range deliveries {
+		o := f.ready.Remove(f.ready.Front()).(*offer)
+		o.place = nil
+		o.recall = f.source.recalls.get()
+		deliveries[i] = NewDelivery(f.source.open, o.message, o.lane, o)
+		deliveries[i].Recall = o.recall
+	}
+	return deliveries
+}
+
+// remove answers an offer and takes it out of its lane. The caller holds source.mu.
+func (f *Feed) remove(o *offer, result error) {
+	o.answer(result)
+	if o.lane == "" {
+		return
+	}
+	lane := f.lanes[o.lane]
+	i := slices.Index(lane, o)
+	if result == nil {
+		lane = slices.Delete(lane, i, i+1)
+	} else {
+		for _, later := range lane[i+1:] {
+			later.answer(ErrReturned) // It would overtake o.
+		}
+		lane = slices.Delete(lane, i, len(lane))
+	}
+	if len(lane) == 0 {
+		delete(f.lanes, o.lane)
+		return
+	}
+	f.lanes[o.lane] = lane
+	if i == 0 {
+		f.setReady(lane[0])
+	}
+}
+
+// answer ends the call of Deliver. The caller holds source.mu.
+func (o *offer) answer(result error) {
+	if o.place != nil {
+		o.feed.ready.Remove(o.place)
+	}
+	if o.recall != nil && !o.recalled {
+		o.feed.source.recalls.put(o.recall)
+	}
+	o.answered = true
+	o.result <- result
+}
+
+// withdraw returns the message, or asks the receiver for it. Only that knows whether the work has started.
+func (o *offer) withdraw() {
+	o.feed.source.mu.Lock()
+	defer o.feed.source.mu.Unlock()
+	switch {
+	case o.answered:
+	case o.recall == nil:
+		o.feed.remove(o, ErrReturned)
+	default:
+		o.recalled = true
+		close(o.recall)
+	}
+}
+
+func (o *offer) settle(result error) error {
+	o.feed.source.mu.Lock()
+	defer o.feed.source.mu.Unlock()
+	if o.answered {
+		return ErrLost
+	}
+	o.feed.remove(o, result)
+	return nil
+}
+
+// Ack implements Settler.
+func (o *offer) Ack(context.Context, *Delivery) error { return o.settle(nil) }
+
+// Nack implements Settler. The client decides when the message comes again.
+func (o *offer) Nack(context.Context, *Delivery, time.Duration) error { return o.settle(ErrReturned) }
+
+// recallPool holds open recall channels that no unsettled delivery uses. Each delivery needs its own, and a
+// receiver watches a channel until it is closed. Without reuse, every message would leave a goroutine behind.
+type recallPool []chan struct{}
+
+func (p *recallPool) get() chan struct{} {
+	last := len(*p) - 1
+	if last < 0 {
+		return make(chan struct{})
+	}
+	recall := (*p)[last]
+	*p = (*p)[:last]
+	return recall
+}
+
+func (p *recallPool) put(recall chan struct{}) { *p = append(*p, recall) }
