@@ -32,7 +32,7 @@ var (
 	keyLayer    = []string{"broker", "keyfunc", "internal/jsontext", "internal/schemaheader"}
 	driverLayer = slices.Concat(keyLayer, []string{"inbox/driver", "inbox/internal/...", "internal/retry", "internal/sqlstate", "internal/outsidewindow", "internal/connbudget", "internal/operatorpause", "internal/process"})
 	storeLayer  = slices.Concat(driverLayer, []string{"internal/tableversion", "internal/migrate", "internal/ownership", "migrations"})
-	inboxLayer  = slices.Concat(driverLayer, []string{"inbox", "fingerprint", "internal/cause", "internal/nilptr", "internal/timestamp", "internal/findings", "internal/abilities", "internal/heartbeat"})
+	inboxLayer  = slices.Concat(driverLayer, []string{"inbox", "fingerprint", "internal/cause", "internal/aftercommit", "internal/nilptr", "internal/timestamp", "internal/findings", "internal/abilities", "internal/heartbeat"})
 	adminLayer  = slices.Concat(inboxLayer, storeLayer, []string{"pipeline/..."})
 )
 
@@ -62,7 +62,7 @@ var boundaries = []boundary{
 	{[]string{"internal/findings"}, driverLayer, "the consumer, the command and the dashboard share it"},
 	{[]string{"internal/heartbeat"}, driverLayer, "the loop, the outbox and inboxadmin share it"},
 	{[]string{"internal/timeinput"}, []string{"internal/timestamp"}, "it accepts every time that a message may have"},
-	{[]string{"internal/cause"}, []string{"broker"}, "the loop, the middleware and the outbox share it"},
+	{[]string{"internal/cause", "internal/aftercommit"}, []string{"broker", "internal/aftercommit"}, "the loop, the middleware and the outbox share it"},
 	{[]string{"internal/kafka/..."}, []string{"broker"}, "the Kafka protocol code knows only messages"},
 	{[]string{"internal/adapter"}, []string{"broker", "internal/retry"}, "every adapter links it"},
 	{[]string{"internal/..."}, nil, "shared helpers know no broker"},

@@ -13,6 +13,8 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/internal/abilities"
+	"github.com/ackafter/ackafter/internal/aftercommit"
+	"github.com/ackafter/ackafter/internal/cause"
 	"github.com/ackafter/ackafter/internal/connbudget"
 	"github.com/ackafter/ackafter/internal/findings"
 	"github.com/ackafter/ackafter/internal/keylock"
@@ -39,6 +41,8 @@ type Middleware[Tx any] struct {
 
 	checking chan struct{} // holds a token while somebody checks
 	checked  atomic.Bool
+
+	afterCommit aftercommit.Runner
 }
 
 var bytewise = fingerprint.Body()
@@ -223,9 +227,10 @@ func (m *Middleware[Tx]) serve(e *exchange) {
 	}
 }
 
-// first runs the request that holds the key's lock, and then unlocks it.
+// first runs the request that holds the key's lock, unlocks it, and then does the work after the commit.
 func (m *Middleware[Tx]) first(e *exchange, guard *keylock.Guard[inbox.Key, record]) (end ending) {
 	e.guard = guard
+	defer func() { cause.AfterRequest(e.r.Context(), &m.afterCommit, m.cfg.Logger, e.after.Due) }()
 	defer func() { // After a panic, too.
 		found := end.found
 		if found != nil && found.answer == nil {

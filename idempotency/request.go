@@ -13,6 +13,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/aftercommit"
 	"github.com/ackafter/ackafter/internal/jsontext"
 	"github.com/ackafter/ackafter/internal/keylock"
 	"github.com/ackafter/ackafter/keyfunc"
@@ -40,6 +41,8 @@ type exchange struct {
 	guard  *keylock.Guard[inbox.Key, record] // set once the request holds its key's lock
 	claims int                               // that were tried
 	chi    chiState
+
+	after aftercommit.Work // of all attempts
 }
 
 // The parts of a message key. The client's key comes first, so that operators can find it in the

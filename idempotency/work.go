@@ -9,6 +9,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/aftercommit"
 	"github.com/ackafter/ackafter/internal/cause"
 	"github.com/ackafter/ackafter/internal/connbudget"
 )
@@ -29,6 +30,9 @@ type work[Tx any] struct {
 	entered bool                // see enter
 	claimed *driver.Claim       // the request's own, or that of its query row
 	lease   *driver.LeasedClaim // of the mode Leased, until the key is done
+
+	registered aftercommit.List
+	pending    []aftercommit.Func // what the handler had registered when it returned
 
 	mu      sync.Mutex
 	batch   driver.Batch[Tx] // nil: none is open
@@ -107,7 +111,9 @@ func (w *work[Tx]) run() {
 	ctx = context.WithValue(e.chi.restore(ctx), requestKey{}, e)
 	ctx = cause.With(ctx, cause.Cause{
 		Tenant: e.claim.Tenant, Consumer: e.claim.Consumer, MessageKey: e.claim.MessageKey, Headers: e.message.Headers,
+		After: &w.registered,
 	})
+	defer func() { w.pending = w.registered.Close(&e.after) }()
 	r := e.r.WithContext(context.WithValue(ctx, txKey[Tx]{w.m}, w))
 	r.Body, r.ContentLength, r.TransferEncoding = e.body.reader(), e.body.size, nil
 	defer func() {
@@ -150,7 +156,15 @@ func (w *work[Tx]) end(ctx context.Context) (*record, error) {
 			return nil, err
 		}
 	}
-	return w.store(ctx, rec.answer(w.m.cfg.Forget))
+	found, err := w.store(ctx, rec.answer(w.m.cfg.Forget))
+	switch {
+	case !keeps: // Only the response was stored.
+	case err == nil:
+		w.e.after.Due = append(w.e.after.Due, w.pending...)
+	case errors.Is(err, inbox.ErrCommitUnknown):
+		aftercommit.LogDropped(ctx, w.m.cfg.Logger, w.pending, err)
+	}
+	return found, err
 }
 
 // store commits the key and the response, and the handler's writes unless they were rolled back.

@@ -13,6 +13,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/names"
 	"github.com/ackafter/ackafter/inbox/internal/pause"
 	"github.com/ackafter/ackafter/internal/abilities"
+	"github.com/ackafter/ackafter/internal/aftercommit"
 	"github.com/ackafter/ackafter/internal/cause"
 	"github.com/ackafter/ackafter/keyfunc"
 )
@@ -42,6 +43,8 @@ type Consumer[Tx any] struct {
 
 	gate   *pause.Gate
 	health healthTracker
+
+	afterCommit aftercommit.Runner
 
 	// pollers has the *retrypoller.Poller of each Run as a key.
 	pollers sync.Map

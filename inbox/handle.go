@@ -10,6 +10,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox/internal/handlerwatch"
 	"github.com/ackafter/ackafter/internal/abilities"
+	"github.com/ackafter/ackafter/internal/cause"
 )
 
 // abandonGrace is how long the loop waits for a handler whose context has ended.
@@ -58,7 +59,9 @@ func (tx *transaction[Tx]) handle(ctx context.Context, group []*task) error {
 	messages := newMessages(group)
 	handlerCtx := tx.contexts.loss.start(group)
 	defer tx.contexts.loss.stop()
-	handlerCtx, ended := tx.c.onHandle(tx.c.withCause(handlerCtx, handlerTx, messages), messages)
+	handlerCtx = tx.c.withCause(handlerCtx, handlerTx, messages)
+	registered := cause.From(handlerCtx).After
+	handlerCtx, ended := tx.c.onHandle(handlerCtx, messages)
 	var rolledBack error // why, for the hooks
 	defer func() { ended.call(rolledBack) }()
 
@@ -66,6 +69,7 @@ func (tx *transaction[Tx]) handle(ctx context.Context, group []*task) error {
 	handlerCtx, cancel := tx.c.handlerContext(handlerCtx)
 	defer cancel()
 	run := tx.invoke(handlerCtx, handlerTx, messages)
+	pending := registered.Close(&tx.after)
 	if run.abandoned {
 		rolledBack = run.err
 		tx.batch.Abort()
@@ -103,6 +107,7 @@ func (tx *transaction[Tx]) handle(ctx context.Context, group []*task) error {
 			return &txError{stage: stageHandler, err: rolledBack}
 		}
 	}
+	tx.after.Pending = append(tx.after.Pending, pending...)
 	for i, t := range group {
 		t.result = result{kind: resultDone, outcome: FirstAttempt, ran: true, value: messages[i].result, skipped: skipped}
 		if skip {

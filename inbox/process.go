@@ -7,6 +7,8 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/aftercommit"
+	"github.com/ackafter/ackafter/internal/cause"
 	"github.com/ackafter/ackafter/internal/connbudget"
 )
 
@@ -53,6 +55,8 @@ func (c *Consumer[Tx]) Process(ctx context.Context, m *broker.Message) (Result, 
 	if likely := c.likelyFingerprints(t); len(likely) > 1 {
 		c.findStored(ctx, t, likely) // So that success removes an earlier delivery's parked row.
 	}
+	var due []aftercommit.Func
+	defer func(ctx context.Context) { cause.AfterRequest(ctx, &c.afterCommit, c.cfg.Logger, due) }(ctx)
 	ctx = connbudget.With(ctx, connbudget.Use{Workers: c.askedWorkers})
 	var handlers handlerPool
 	var unknown error // the ErrCommitUnknown of an earlier try
@@ -64,6 +68,7 @@ func (c *Consumer[Tx]) Process(ctx context.Context, m *broker.Message) (Result, 
 		tx := &transaction[Tx]{c: c, tasks: []*task{t}, handlers: &handlers, ticket: ticket}
 		payload := t.payload
 		err = tx.run(ctx)
+		due = append(due, tx.after.Due...)
 		be, _ := errors.AsType[*txError](err)
 		culprit := be != nil && len(be.culprits) == 1 && t.result.kind == resultFailed
 		if culprit {

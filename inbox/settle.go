@@ -36,6 +36,7 @@ func (r *runner[Tx]) settle(tx *transaction[Tx], err *txError) {
 	default:
 		r.batchFailed(tx.items, err)
 	}
+	r.runAfterCommit(tx)
 }
 
 // committed applies the results of a committed transaction.

@@ -11,6 +11,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/job"
 	"github.com/ackafter/ackafter/inbox/internal/pause"
 	"github.com/ackafter/ackafter/internal/abilities"
+	"github.com/ackafter/ackafter/internal/aftercommit"
 )
 
 const (
@@ -67,6 +68,7 @@ type transaction[Tx any] struct {
 	waiting laneSet          // lanes in which a message was parked as ParkedWaiting
 	opened  time.Time
 	event   BatchEvent
+	after   aftercommit.Work
 
 	one struct { // saves allocations for one message
 		tasks  [1]*task
@@ -150,6 +152,7 @@ func (tx *transaction[Tx]) execute(ctx context.Context) error {
 
 	err = tx.commit(tx.contexts.commit.next()) //nolint:contextcheck // tx.contexts derive from ctx.
 	tx.event.Commit = time.Since(commitStart)
+	tx.resolveAfterCommit(ctx, err)
 	if err != nil {
 		for _, t := range tx.tasks {
 			t.commitUnknown = true
@@ -289,6 +292,9 @@ func (tx *transaction[Tx]) park(ctx context.Context, t *task, r *parkRequest) er
 // commit commits. If a message was handled alone, the next one's transaction may begin in the same
 // round trip.
 func (tx *transaction[Tx]) commit(ctx context.Context) error {
+	if !tx.after.Empty() { // The next transaction would hold the connection during that work.
+		return tx.batch.Commit(ctx)
+	}
 	chainer, ok := tx.batch.(driver.Chainer[Tx])
 	if !ok || tx.worker == nil || len(tx.tasks) != 1 || !tx.tasks[0].result.ran || tx.countsLanes && !tx.worker.r.laneLimit.exact() {
 		return tx.batch.Commit(ctx)

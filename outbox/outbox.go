@@ -93,8 +93,11 @@ func (o *Outbox[Tx]) newRow(tx Tx, m *Message, way string, from cause.Cause, tra
 // because its own context stands for several messages. ctx must derive from the handler's, or the ids
 // are random. In a handler, Add continues m's trace, even with Config.TraceHeaders. m must not be nil.
 func CausedBy(ctx context.Context, m *inbox.Message) context.Context {
-	run := cause.From(ctx).Run
-	return cause.With(ctx, cause.Cause{Tenant: m.Tenant, Consumer: m.Consumer, MessageKey: m.MessageKey, Headers: m.Headers, OfSeveral: run != nil, Run: run})
+	from := cause.From(ctx)
+	return cause.With(ctx, cause.Cause{
+		Tenant: m.Tenant, Consumer: m.Consumer, MessageKey: m.MessageKey, Headers: m.Headers,
+		OfSeveral: from.Run != nil, Run: from.Run, After: from.After,
+	})
 }
 
 // KeyFunc returns the key function for a consumer of an outbox's messages. It reads HeaderID.

@@ -26,6 +26,8 @@ func Tx[T, DB any](ctx context.Context, run *Run[DB], name string, fn func(ctx c
 	if x.Status == driver.StepDone {
 		return stored[T](&x)
 	}
+	committed := false
+	defer func() { cause.From(ctx).After.EndStep(committed) }()
 	unknown := false // whether the attempt before was committed
 	err = run.retry(ctx, func() error {
 		if unknown {
@@ -34,6 +36,7 @@ func Tx[T, DB any](ctx context.Context, run *Run[DB], name string, fn func(ctx c
 				return err
 			}
 			if happened {
+				committed = true // The lease is still held, so it was the commit of this run.
 				result, err = stored[T](&x)
 				return err
 			}
@@ -42,6 +45,7 @@ func Tx[T, DB any](ctx context.Context, run *Run[DB], name string, fn func(ctx c
 		next.Status, next.Attempts = driver.StepDone, 1
 		if result, err = transact(ctx, run, &next, fn); err == nil {
 			x = next
+			committed = true
 		}
 		unknown = errors.Is(err, inbox.ErrCommitUnknown)
 		return err
@@ -80,6 +84,7 @@ func transact[T, DB any](ctx context.Context, run *Run[DB], x *driver.Step, fn f
 		return result, err
 	}
 	cause.From(ctx).Run.BeginStep(x.Name, tx)
+	cause.From(ctx).After.BeginStep()
 	if result, err = fn(ctx, tx, run.step(x)); err == nil {
 		err = context.Cause(ctx) // fn or its SQL may have caught the cancellation, and left work undone.
 	}

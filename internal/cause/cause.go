@@ -1,11 +1,12 @@
 // Package cause carries the message or request that a handler is handling in its context. The loop
-// and the HTTP middleware set it, and the outbox reads it.
+// and the HTTP middleware set it, and the outbox and inbox.AfterCommit read it.
 package cause
 
 import (
 	"context"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/aftercommit"
 )
 
 // Cause is the message or request that is being handled.
@@ -17,6 +18,8 @@ type Cause struct {
 	OfSeveral bool
 	// Run is the handler's run, or nil for a request.
 	Run *Run
+	// After collects the functions of inbox.AfterCommit. It is nil outside a handler.
+	After *aftercommit.List
 }
 
 type contextKey struct{}
@@ -38,13 +41,15 @@ func (c *carrier) Value(key any) any {
 func With(ctx context.Context, c Cause) context.Context { return &carrier{ctx, c} }
 
 // WithRun is With, and sets c.Run to a run in the transaction tx, on the database with that identity.
-// origin identifies one of the run's messages.
+// origin identifies one of the run's messages. It also sets c.After.
 func WithRun(ctx context.Context, c Cause, tx any, identity string, origin func(tenant, messageKey string) (Origin, bool)) context.Context {
 	both := &struct {
 		carrier
-		run Run
-	}{carrier{ctx, c}, Run{tx: tx, identity: identity, origin: origin}}
+		run   Run
+		after aftercommit.List
+	}{carrier: carrier{ctx, c}, run: Run{tx: tx, identity: identity, origin: origin}}
 	both.cause.Run = &both.run
+	both.cause.After = &both.after
 	return &both.carrier
 }
 
