@@ -19,7 +19,14 @@ import (
 const pauseHelp = `Pause a consumer in all its processes. Within 5 s they start no more handlers. Running
 handlers finish. Messages wait in order and use no attempts, but THE BROKER STILL DELETES
 THOSE THAT OUTLAST ITS RETENTION OR TTL. The Idempotency-Key middleware is not paused.
-The exit code is 3 if the consumer has never run.`
+The exit code is 3 if the consumer has never run.
+
+` + processWarning
+
+// processWarning is shown for every consumer, because callers of Process leave no trace in the database.
+const processWarning = `Warning: callers of Process get ErrPaused, and must keep the message themselves. A client
+that counts this as a failed delivery can drop it or send it to a poison queue, as with NATS
+MaxDeliver or on Lambda. Stop such clients during the pause. Run is not affected by this.`
 
 const outboxPauseHelp = `Pause the relays of an outbox destination. Within 5 s they send no more messages. New
 messages are still added, and wait in the table. Destinations are not registered, so any
@@ -180,6 +187,9 @@ func (v pausedView) text(w io.Writer) {
 		end = display.Moment(*v.Until, v.now)
 	}
 	_, _ = fmt.Fprintf(w, "paused %s until %s\n", v.pauseTarget, end)
+	if v.Consumer != "" {
+		_, _ = fmt.Fprintln(w, processWarning)
+	}
 	if v.Unknown {
 		_, _ = fmt.Fprintln(w, "The outbox has no message and no relay's lease for this destination: check its name.")
 	}

@@ -21,6 +21,8 @@ func TestPauseAndResume(t *testing.T) {
 		o := term.run("pause", "billing", "--note", "jo\x1b[2J")
 		o.expect(t, exitOK, "paused consumer billing until it is resumed", `"event":"ackafter pause","consumer":"billing"`, `"complete":true`)
 		o.lacks(t, "\x1b")
+		o.expect(t, exitOK, "callers of Process get ErrPaused")
+		term.run("outbox", "pause", "orders").lacks(t, "Process")
 		term.run("outbox", "pause", "orders", "--for", "1h").expect(t, exitOK, "paused destination orders until 2", "check its name")
 		term.run("outbox", "pause", "orders", "--json").expect(t, exitOK, `"until": null`, `"unknown_destination": true`)
 		term.insert("inbox_pauses", []string{"worker", "consumer", "destination", "reason", "note", "paused_at"}, "host:7", "billing", "", "breaker", "", term.moment(pinned))

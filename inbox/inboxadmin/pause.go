@@ -25,6 +25,8 @@ var errNoPauses = fmt.Errorf("the store keeps no pauses: %w", errors.ErrUnsuppor
 // later, also after a restart. Running handlers finish. Processes of earlier releases ignore the pause, and so does
 // the Idempotency-Key middleware.
 //
+// Callers of Process get inbox.ErrPaused. A client that counts it as a failed delivery can drop the message.
+//
 // The pause ends after length, or with zero at Resume. A negative length is an error. note says who pauses and
 // why, in at most 500 bytes, and may be empty. A second call replaces the end and the note.
 //
