@@ -20,6 +20,7 @@ import (
 	"github.com/ackafter/ackafter/internal/keylock"
 	"github.com/ackafter/ackafter/internal/nilptr"
 	"github.com/ackafter/ackafter/internal/retry"
+	"github.com/ackafter/ackafter/internal/unusedtx"
 )
 
 // ErrNoTx is returned by Tx if the context does not belong to a guarded request. Either the request
@@ -43,6 +44,7 @@ type Middleware[Tx any] struct {
 	checked  atomic.Bool
 
 	afterCommit aftercommit.Runner
+	unusedTx    unusedtx.Watch
 }
 
 var bytewise = fingerprint.Body()

@@ -135,11 +135,24 @@ func (w *work[Tx]) settle() (ending, error) {
 	w.over = errOver
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(w.e.r.Context()), statementTimeout)
 	defer cancel()
+	w.noteTxUse(ctx)
 	found, err := w.end(ctx)
 	if errors.Is(err, inbox.ErrTxEnded) {
 		return w.endUnknown(ctx, err), nil
 	}
 	return ending{ran: true, found: found}, err
+}
+
+// noteTxUse reports the run to the watch for handlers that ignore their transaction. The mode Leased is meant
+// for work outside it.
+func (w *work[Tx]) noteTxUse(ctx context.Context) {
+	switch watch := &w.m.unusedTx; {
+	case watch.Ended():
+	case w.started, w.m.cfg.Mode == Leased:
+		watch.End()
+	case w.e.rec.status < http.StatusBadRequest:
+		watch.Unused(ctx, w.m.cfg.Logger, w.m.name, false)
+	}
 }
 
 func (w *work[Tx]) end(ctx context.Context) (*record, error) {

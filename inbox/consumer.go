@@ -15,6 +15,7 @@ import (
 	"github.com/ackafter/ackafter/internal/abilities"
 	"github.com/ackafter/ackafter/internal/aftercommit"
 	"github.com/ackafter/ackafter/internal/cause"
+	"github.com/ackafter/ackafter/internal/unusedtx"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
@@ -45,6 +46,8 @@ type Consumer[Tx any] struct {
 	health healthTracker
 
 	afterCommit aftercommit.Runner
+	unusedTx    unusedtx.Watch
+	attendance  attendance
 
 	// pollers has the *retrypoller.Poller of each Run as a key.
 	pollers sync.Map

@@ -91,6 +91,7 @@ func (tx *transaction[Tx]) handle(ctx context.Context, group []*task) error {
 
 	finishCtx := tx.contexts.statement.next()
 	tx.contexts.loss.endAfter(openRowsGrace, func() { err = tx.batch.Finish(finishCtx, group[0].index, ok, messages[0].result) })
+	tx.noteTxUse(ctx, messages[0], run)
 	switch {
 	case errors.Is(err, ErrYielded): // The store reports a lock timeout even if the handler replaced the error.
 		rolledBack, tx.event.Yielded = err, true

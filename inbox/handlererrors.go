@@ -20,9 +20,14 @@ func Permanent(err error) error {
 
 // IsPermanent reports whether err was marked by Permanent, or is ErrNeedsReconciliation,
 // ErrRefused or ErrTxEnded.
+//
+// It is also true when Process or Park report a conflict or a message outside the window, unless they were
+// called with a handler's context. Give such an error of Process to Park, which keeps the message as a
+// dead letter. A fault of the setup, such as ErrNoSchema, is not permanent: the message can run after the repair.
 func IsPermanent(err error) bool {
 	var p *permanentError
-	return errors.As(err, &p) || errors.Is(err, ErrNeedsReconciliation) || errors.Is(err, ErrRefused) || errors.Is(err, ErrTxEnded)
+	marked := errors.As(err, &p) || errors.Is(err, errFinal)
+	return marked || errors.Is(err, ErrNeedsReconciliation) || errors.Is(err, ErrRefused) || errors.Is(err, ErrTxEnded)
 }
 
 type permanentError struct{ err error }

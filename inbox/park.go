@@ -16,7 +16,8 @@ import (
 
 // Park commits a message to the parked table instead of running it. It is for callers of Process,
 // and for those that must respond before the work is done. Any Run or RunParked of the consumer
-// then runs the message when it is due. It has no lane.
+// then runs the message when it is due. Park logs a warning if it knows of neither. The message has no
+// lane, so later ones overtake it.
 //
 // If failed is nil, the message has not been tried and is due at once. Otherwise failed is the
 // error of its first attempt, usually from Process. The message becomes a dead letter if that
@@ -36,7 +37,7 @@ import (
 // takes only dead letters.
 func (c *Consumer[Tx]) Park(ctx context.Context, m *broker.Message, failed error) (Result, error) {
 	if m == nil {
-		return Result{}, errors.New("inbox: park: message must not be nil")
+		return Result{}, asFinal(ctx, errors.New("inbox: park: message must not be nil"))
 	}
 	t := c.newTask(m, nil)
 	if t.filtered() {
@@ -125,7 +126,7 @@ func (c *Consumer[Tx]) parked(ctx context.Context, t *task, failed error) (Resul
 	case f.kind != resultDone:
 		return Result{Key: t.claim.Key}, c.notParked(errors.Join(errors.New("not stored"), context.Cause(ctx)))
 	case f.outcome == Conflict && c.cfg.OnConflict == ConflictFail:
-		return r, c.notParked(conflictOf(t, f.first))
+		return r, asFinal(ctx, c.notParked(conflictOf(t, f.first)))
 	case failed != nil && f.reason != "" && f.outcome != WasParked:
 		f.outcome = Dead // Process has already reported the conflict or the window.
 	}
@@ -135,6 +136,7 @@ func (c *Consumer[Tx]) parked(ctx context.Context, t *task, failed error) (Resul
 			poller.(*retrypoller.Poller).PollIn(f.after)
 			return true
 		})
+		c.warnIfUnattended(ctx)
 	}
 	return r, nil
 }

@@ -26,11 +26,11 @@ const processTries = 3
 //
 //   - the handler's error; IsPermanent says whether to try again
 //   - keyfunc.ErrInvalid, ErrFilter or the error of Tenant, EventTime or Fingerprint, all permanent
-//   - ErrConflict, with Outcome Conflict and First set
-//   - ErrOutsideWindow, with Outcome OutsideWindow; see OutsideWindowProcess
+//   - ErrConflict, with Outcome Conflict and First set; permanent, see IsPermanent
+//   - ErrOutsideWindow, with Outcome OutsideWindow; permanent, see OutsideWindowProcess
 //   - ErrInFlight, with Outcome InFlight; try again later
 //   - ErrPoolFull, if other handlers or the application keep all connections; try again later
-//   - ErrPaused; try again after RetryDelay
+//   - ErrPaused; try again after RetryDelay, and do not count it as a failed delivery
 //   - ErrTxEnded, if the handler ended the transaction; its effects are then unknown
 //   - ErrNoSchema, ErrSchemaVersion or a *KeyDefinitionError
 //   - the error of ctx or of the database
@@ -40,7 +40,7 @@ const processTries = 3
 // dead letter, and its success deletes the parked row.
 func (c *Consumer[Tx]) Process(ctx context.Context, m *broker.Message) (Result, error) {
 	if m == nil {
-		return Result{}, errors.New("inbox: process: message must not be nil")
+		return Result{}, asFinal(ctx, errors.New("inbox: process: message must not be nil"))
 	}
 	if err := c.prepareToRun(ctx); err != nil {
 		return Result{}, err
@@ -113,10 +113,10 @@ func (c *Consumer[Tx]) processed(ctx context.Context, t *task) (Result, error) {
 	case resultDone:
 		c.observe(ctx, t)
 		if f.outcome == Conflict && c.cfg.OnConflict != ConflictSkip {
-			return r, c.notHandled(ctx, t, conflictOf(t, f.first))
+			return r, asFinal(ctx, c.notHandled(ctx, t, conflictOf(t, f.first)))
 		}
 		if f.outcome == OutsideWindow && c.cfg.OnOutsideWindow != OutsideWindowSkip {
-			return r, c.notHandled(ctx, t, ErrOutsideWindow)
+			return r, asFinal(ctx, c.notHandled(ctx, t, ErrOutsideWindow))
 		}
 		return r, nil
 	case resultFailed:
@@ -137,6 +137,7 @@ func (c *Consumer[Tx]) notHandled(ctx context.Context, t *task, err error) error
 type processError struct {
 	consumer string
 	err      error
+	final    bool // see asFinal
 }
 
 func (e *processError) Error() string {

@@ -12,6 +12,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/internal/abilities"
 	"github.com/ackafter/ackafter/internal/connbudget"
+	"github.com/ackafter/ackafter/internal/unusedtx"
 )
 
 const (
@@ -34,6 +35,7 @@ type leasing[Tx any] struct {
 	unfinished time.Duration
 	retired    map[string]bool
 	logger     *slog.Logger
+	unusedTx   unusedtx.Watch
 }
 
 var _ inbox.Store[*Run[any]] = (*leasing[any])(nil)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/abilities"
 	"github.com/ackafter/ackafter/internal/cause"
 	"github.com/ackafter/ackafter/internal/connbudget"
 )
@@ -73,6 +74,17 @@ func (r *Run[Tx]) happened(ctx context.Context, x *driver.Step) (bool, error) {
 	return false, err
 }
 
+// noteTxUse reports a successful step to the watch for handlers that ignore their transaction.
+func (r *Run[Tx]) noteTxUse(ctx context.Context, b driver.Batch[Tx]) {
+	switch watch := &r.s.unusedTx; {
+	case watch.Ended():
+	case abilities.TxUnused(b):
+		watch.Unused(ctx, r.s.logger, r.lease.Consumer, false)
+	default:
+		watch.End()
+	}
+}
+
 func transact[T, DB any](ctx context.Context, run *Run[DB], x *driver.Step, fn func(ctx context.Context, tx DB, step Step) (T, error)) (result T, err error) {
 	b, err := run.resume(ctx, x)
 	if err != nil {
@@ -101,6 +113,7 @@ func transact[T, DB any](ctx context.Context, run *Run[DB], x *driver.Step, fn f
 	if err := b.Finish(ctx, 0, true, x.Result); err != nil {
 		return result, err
 	}
+	run.noteTxUse(ctx, b)
 	// Nothing may cancel a COMMIT: its outcome would be unknown for no reason.
 	cctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), commitTimeout)
 	defer cancel()

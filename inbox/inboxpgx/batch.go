@@ -34,6 +34,7 @@ type batch struct {
 
 	claimUndone bool // a single message's run was rolled back together with its claim
 	holdsWork   bool // a run was kept, with its locks
+	txUsed      bool // a run may have sent a statement
 	deallocated bool // a handler may have dropped prepared statements
 	sealed      bool // a handler may have changed settings, see Sealed
 
@@ -207,6 +208,7 @@ func (b *batch) finish(ctx context.Context, i int, ok bool, result []byte) error
 		return err
 	}
 	defer b.leave(idle, nil)
+	b.txUsed = b.txUsed || run.touched()
 	if err := b.endRun(ctx, run, ok); err != nil {
 		b.keep(i, false, nil)
 		return err
@@ -219,6 +221,9 @@ func (b *batch) finish(ctx context.Context, i int, ok bool, result []byte) error
 	b.keep(i, ok, result)
 	return nil
 }
+
+// TxUnused is for abilities.TxUnused.
+func (b *batch) TxUnused() bool { return !b.txUsed }
 
 // Sealed implements driver.Sealer. A failed run's settings are rolled back with its savepoint, but
 // those of a successful run would apply to the next one.

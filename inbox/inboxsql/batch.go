@@ -43,6 +43,7 @@ type batch struct {
 	undone      bool  // such a run failed, and the transaction was rolled back
 	holdsWork   bool  // a run was kept, with its locks
 	hasRun      bool  // a run has started
+	txUsed      bool  // a run has sent a statement
 	ended       atomic.Bool
 
 	// See recheck.go.
@@ -58,6 +59,9 @@ var (
 	_ driver.Chainer[*sql.Tx] = (*batch)(nil)
 	_ driver.Sealer           = (*batch)(nil)
 )
+
+// TxUnused is for abilities.TxUnused.
+func (b *batch) TxUnused() bool { return !b.txUsed }
 
 // Sealed implements driver.Sealer. A failed run's settings are rolled back with its savepoint, but
 // those of a successful run would apply to the next one. A snapshot outlasts both.
@@ -217,6 +221,7 @@ func (b *batch) endRun(ctx context.Context, ok bool) error {
 	if err := b.s.closeRun(ctx, r); err != nil {
 		return b.fail(err)
 	}
+	b.txUsed = b.txUsed || r.used
 	if b.s.lost != nil {
 		// Nothing was committed, because the session refused all later statements.
 		if b.store.Classify(b.s.lost) == driver.ClassMessage && !sqlstore.IsContextError(b.s.lost) {

@@ -45,6 +45,7 @@ func (l *link) do(ctx context.Context, query string, call func(ctx context.Conte
 		return denied
 	}
 	if l.run != nil {
+		l.run.used = true
 		l.run.locks.Sending()
 	}
 	err = ctx.Err() // Some drivers report an ended context as a bad connection.

@@ -25,6 +25,7 @@ type run struct {
 	doomed  bool                   // it failed before any savepoint, so no rollback to one clears the failure
 	locks   pgsql.LockWatch
 
+	used        bool           // it has sent a statement
 	usedSession bool           // see sqltext.Effects.OutlastsRollback
 	access      sqltext.Access // its first one
 	succeeded   bool           // the batch has kept its work

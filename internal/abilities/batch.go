@@ -27,6 +27,12 @@ func Skipped(batch any, i int, reason string) {
 	}
 }
 
+// TxUnused reports whether batch knows that none of its finished handlers has sent a statement.
+func TxUnused(batch any) bool {
+	reporter, found := search[interface{ TxUnused() bool }](batch, unwrapBatch)
+	return found && reporter.TxUnused()
+}
+
 // unwrapBatch also follows an embedded batch, because no check at the start could warn of a batch's wrapper.
 // It must not be used for driver.Chainer, which would bypass the wrapper's Commit.
 func unwrapBatch(wrapper any) any {

@@ -17,6 +17,8 @@ const (
 	abandonGrace = time.Second
 	// maxAbandoned bounds the goroutines that hanging functions can pile up.
 	maxAbandoned = 100
+	// maxLoggedKey limits a key in the log, in characters.
+	maxLoggedKey = 256
 )
 
 var (
@@ -93,7 +95,8 @@ func LogDropped(ctx context.Context, log *slog.Logger, dropped []Func, why error
 }
 
 func (f Func) attrs(err error) []slog.Attr {
-	attrs := []slog.Attr{slog.String("consumer", f.Consumer), slog.String("message_key", f.MessageKey), slog.Any("error", err)}
+	key := fmt.Sprintf("%.*s", maxLoggedKey, f.MessageKey)
+	attrs := []slog.Attr{slog.String("consumer", f.Consumer), slog.String("key", key), slog.Any("error", err)}
 	if f.Tenant != "" {
 		attrs = append(attrs, slog.String("tenant", f.Tenant))
 	}

@@ -1,0 +1,19 @@
+package inbox
+
+import (
+	"context"
+
+	"github.com/ackafter/ackafter/internal/abilities"
+)
+
+// noteTxUse reports a finished run to the watch for handlers that ignore their transaction. A run that
+// failed or skipped may have had no reason to use it.
+func (tx *transaction[Tx]) noteTxUse(ctx context.Context, m *Message, run handlerRun) {
+	switch watch := &tx.c.unusedTx; {
+	case watch.Ended():
+	case !abilities.TxUnused(tx.batch):
+		watch.End()
+	case run.err == nil:
+		watch.Unused(ctx, tx.c.cfg.Logger, tx.c.name, m.Attempt > 1)
+	}
+}

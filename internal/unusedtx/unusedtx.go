@@ -1,0 +1,35 @@
+// Package unusedtx warns of a handler that never uses its transaction. Such a handler usually writes through
+// a pool, so a retry repeats its writes and nothing fails.
+package unusedtx
+
+import (
+	"context"
+	"log/slog"
+	"sync/atomic"
+)
+
+// enough is how many successes without a statement are unlikely to be messages that needed no work.
+const enough = 20
+
+// Watch follows one handler until it uses its transaction or the warning is logged. The zero value is ready,
+// and safe for concurrent use.
+type Watch struct {
+	ended  atomic.Bool
+	unused atomic.Int64
+}
+
+// Ended reports whether further runs make no difference.
+func (w *Watch) Ended() bool { return w.ended.Load() }
+
+// End rules the warning out.
+func (w *Watch) End() { w.ended.Store(true) }
+
+// Unused counts a run that succeeded without its transaction. If it was a retry, the harm may be done, so
+// the warning comes at once.
+func (w *Watch) Unused(ctx context.Context, log *slog.Logger, consumer string, retry bool) {
+	suspicious := w.unused.Add(1) >= enough || retry
+	if suspicious && !w.ended.Swap(true) {
+		log.LogAttrs(ctx, slog.LevelWarn, "inbox: the handler has never used its transaction: a retry repeats what it writes through a pool; pass tx to its repositories, see docs/moving.md",
+			slog.String("consumer", consumer))
+	}
+}
