@@ -4,6 +4,8 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"fmt"
+	"slices"
 	"sync/atomic"
 	"testing"
 
@@ -77,6 +79,38 @@ func commitAnswerLost[Tx any](r *rig[Tx]) {
 			return r.effect(ctx, run, name)
 		})
 		r.wantEffects(name, 1)
+	}
+}
+
+// Only the try of a step that has committed gets its work after the commit.
+func TestAfterCommitWithAnswerLost(t *testing.T) {
+	t.Parallel()
+	everywhere(t, afterCommitWithAnswerLost[*sql.Tx], afterCommitWithAnswerLost[pgx.Tx])
+}
+
+func afterCommitWithAnswerLost[Tx any](r *rig[Tx]) {
+	store := r.store
+	for commits, want := range map[bool][]string{true: {"try 1", "run"}, false: {"try 2", "run"}} {
+		r.outside("delete from inbox")
+		r.store = &lossy[Tx]{Store: store, commits: commits, wanted: make(chan struct{}, 1)}
+		var called []string
+		register := func(ctx context.Context, name string) error {
+			return inbox.AfterCommit(ctx, func(context.Context) error {
+				called = append(called, name)
+				return nil
+			})
+		}
+		tries := 0
+		r.succeed(func(ctx context.Context, run *pipeline.Run[Tx], _ *inbox.Message) error {
+			_, err := pipeline.Tx(ctx, run, "reserve", func(ctx context.Context, _ Tx, _ pipeline.Step) (struct{}, error) {
+				tries++
+				return struct{}{}, register(ctx, fmt.Sprint("try ", tries))
+			})
+			return errors.Join(err, register(ctx, "run"))
+		})
+		if !slices.Equal(called, want) {
+			r.Errorf("called %q, want %q", called, want)
+		}
 	}
 }
 

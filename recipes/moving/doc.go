@@ -1,0 +1,2 @@
+// Package moving tests docs/moving.md. Its folders before and after hold one service without and with ackafter.
+package moving
