@@ -149,6 +149,7 @@ func (s *FedSource) noteEnd(f *Feed, err error, panicked any) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	wasStopped := f.ctx.Err() != nil
+	f.returned = true
 	f.stop()
 	s.reported = nil
 	s.failure = nil
@@ -238,7 +239,7 @@ func (s *FedSource) beginClose() (_ *Feed, wasOpen bool) {
 func (s *FedSource) Health() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	stable := s.feed != nil && s.feed.ctx.Err() == nil && time.Since(s.startedAt) >= stableAfter
+	stable := s.feed != nil && !s.feed.returned && time.Since(s.startedAt) >= stableAfter
 	switch {
 	case s.open.Err() != nil:
 		return ErrClosed

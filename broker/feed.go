@@ -23,8 +23,9 @@ type Feed struct {
 	ended  chan struct{}  // closed when the receive function and all calls have returned
 
 	// source.mu guards the rest.
-	ready list.List           // the offers that Receive may take
-	lanes map[string][]*offer // only the first offer of a lane is ready or taken
+	ready    list.List           // the offers that Receive may take
+	lanes    map[string][]*offer // only the first offer of a lane is ready or taken
+	returned bool                // the receive function has ended
 }
 
 // offer is a call of Deliver that waits. It is the Settler of its delivery.

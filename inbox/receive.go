@@ -24,7 +24,9 @@ const suspendAfter = 30 * time.Second
 // receive moves deliveries from the source into the queue until Run stops. A pause ends the Receive in
 // progress, so that the source stops fetching.
 func (r *runner[Tx]) receive() {
-	defer r.suspendSource()
+	if source, ok := r.src.(broker.Suspender); ok {
+		defer source.Suspend()
+	}
 	for r.waitToReceive() {
 		ctx, cancel := r.c.gate.UntilPause(r.soft)
 		for ok := true; ok; ok = ctx.Err() == nil && !r.c.gate.Paused() {
@@ -47,18 +49,26 @@ func (r *runner[Tx]) waitToReceive() bool {
 		if source, ok := r.src.(broker.HealthReporter); ok && errors.Is(source.Health(), broker.ErrClosed) {
 			r.softStop(broker.ErrClosed)
 		}
-		byOperator := slices.ContainsFunc(r.c.gate.Pauses(), func(p Pause) bool { return p.Reason == PauseOperator })
-		if byOperator || time.Since(since) >= suspendAfter {
-			r.suspendSource()
+		if source, ok := r.src.(broker.Suspender); ok && r.isLongPause(since) {
+			source.Suspend()
 		}
 	}
 	return false
 }
 
-func (r *runner[Tx]) suspendSource() {
-	if source, ok := r.src.(broker.Suspender); ok {
-		source.Suspend()
+// isLongPause reports whether a pause that has kept Run from receiving since the given time is worth
+// suspending the source.
+func (r *runner[Tx]) isLongPause(since time.Time) bool {
+	if slices.ContainsFunc(r.c.gate.Pauses(), func(p Pause) bool { return p.Reason == PauseOperator }) {
+		return true
 	}
+	if time.Since(since) < suspendAfter {
+		return false
+	}
+	// The workers may take every turn at the gate, to probe with messages that Run already holds.
+	health := r.c.Health()
+	probedLately := time.Since(health.LastSuccess) < suspendAfter || time.Since(health.LastError) < suspendAfter
+	return !r.c.gate.Probing() || !probedLately
 }
 
 // receiveOnce receives as many messages as the queue has room for.
