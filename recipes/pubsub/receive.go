@@ -1,0 +1,27 @@
+// Package pubsub is a recipe to copy: it feeds a consumer from Google Pub/Sub.
+package pubsub
+
+import (
+	"context"
+
+	"cloud.google.com/go/pubsub/v2"
+
+	"github.com/ackafter/ackafter/broker"
+)
+
+// Receive reads a subscription until ctx ends. The client extends the ack deadlines.
+func Receive(ctx context.Context, feed *broker.Feed, client *pubsub.Client, subscription string) error {
+	subscriber := client.Subscriber(subscription)
+	subscriber.ReceiveSettings.MaxOutstandingMessages = 32 // A pause returns them all.
+	return subscriber.Receive(ctx, func(ctx context.Context, msg *pubsub.Message) {
+		m := &broker.Message{ID: msg.ID, Source: "pubsub:" + subscriber.ID(), Body: msg.Data, Time: msg.PublishTime}
+		for name, value := range msg.Attributes {
+			m.Headers = append(m.Headers, broker.Header{Name: name, Value: []byte(value)})
+		}
+		if feed.Deliver(ctx, m, msg.OrderingKey) != nil {
+			msg.Nack()
+			return
+		}
+		msg.Ack()
+	})
+}
