@@ -65,10 +65,13 @@ func (r *runner[Tx]) isLongPause(since time.Time) bool {
 	if time.Since(since) < suspendAfter {
 		return false
 	}
+	if _, down := r.c.gate.Database(); down != nil {
+		return true
+	}
 	// The workers may take every turn at the gate, to probe with messages that Run already holds.
 	health := r.c.Health()
 	probedLately := time.Since(health.LastSuccess) < suspendAfter || time.Since(health.LastError) < suspendAfter
-	return !r.c.gate.Probing() || !probedLately
+	return r.c.gate.Probing() && !probedLately
 }
 
 // receiveOnce receives as many messages as the queue has room for.
