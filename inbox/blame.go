@@ -44,11 +44,11 @@ type suspicion struct {
 	failures  int   // with evidence against the message
 	successes int64 // evidence.successes at the last failure
 
-	outageFailures int // without such evidence
-	outageSince    time.Time
+	unattributed int // without such evidence
+	outageSince  time.Time
 }
 
-func (s *suspicion) any() bool { return s.failures+s.outageFailures > 0 }
+func (s *suspicion) any() bool { return s.failures+s.unattributed > 0 }
 
 // note adds a failure and says whose fault it is.
 func (s *suspicion) note(e evidence) blame {
@@ -65,10 +65,10 @@ func (s *suspicion) note(e evidence) blame {
 			return blameNobody
 		}
 	default:
-		if s.outageFailures++; s.outageFailures == 1 {
+		if s.unattributed++; s.unattributed == 1 {
 			s.outageSince = e.now
 		}
-		undecided := s.outageFailures < maxOutageFailures || e.now.Sub(s.outageSince) < maxOutageTime
+		undecided := s.unattributed < maxOutageFailures || e.now.Sub(s.outageSince) < maxOutageTime
 		if undecided && lostToOthers {
 			return blameNobody
 		}

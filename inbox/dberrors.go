@@ -93,13 +93,6 @@ func exhausted(err error) bool {
 	return slices.Contains([]string{"53000", "53100", "53200", "53300"}, sqlstate.Equivalent(err)) || code == noMemory || code == inputOutput || code == full
 }
 
-// lostRace reports whether the database has rolled a transaction back so that another one could commit.
-func lostRace(err error) bool {
-	const serializationFailure, deadlock = "40001", "40P01"
-	state := sqlstate.Equivalent(err)
-	return state == serializationFailure || state == deadlock
-}
-
 // sqliteCode returns the primary result code of an SQLite error, or 0 for another error.
 func sqliteCode(err error) int {
 	var sqlite interface{ Code() int }

@@ -11,6 +11,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/job"
 	"github.com/ackafter/ackafter/inbox/internal/pause"
 	"github.com/ackafter/ackafter/internal/retry"
+	"github.com/ackafter/ackafter/internal/sqlstate"
 )
 
 // batchFailed runs the messages of a failed batch one by one, unless the database is down.
@@ -119,12 +120,12 @@ func (r *runner[Tx]) ambiguousFailure(it *item, err *txError) {
 	successes, only := r.blame.suspect(t)
 	switch t.suspicion.note(evidence{
 		now: time.Now(), successes: successes, onlySuspect: only, claimed: err.stage != stageBegin,
-		contention: r.c.store.Classify(err) == driver.ClassContention, lostRace: lostRace(err), exhausted: exhausted(err),
+		contention: r.c.store.Classify(err) == driver.ClassContention, lostRace: sqlstate.IsLostRace(err), exhausted: exhausted(err),
 	}) {
 	case blameNobody:
 		failures := t.suspicion.failures
-		if lostRace(err) { // Lost races are no evidence against the message, but its backoff still has to grow.
-			failures += t.suspicion.outageFailures
+		if sqlstate.IsLostRace(err) { // Lost races are no evidence against the message, but its backoff still has to grow.
+			failures += t.suspicion.unattributed
 		}
 		r.retryFree(it, pause.ProbeDelay(failures), err)
 	case blameDatabase:

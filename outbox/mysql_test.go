@@ -46,7 +46,7 @@ func TestMySQLAddOfManyLargeMessages(t *testing.T) {
 	}
 }
 
-// At REPEATABLE READ the first plain read fixes the snapshot. It has to be the caller's.
+// At REPEATABLE READ the first plain read takes the snapshot. It has to be the caller's.
 func TestMySQLLeavesTheSnapshotToTheCaller(t *testing.T) {
 	t.Parallel()
 	mysqltest.Each(t, func(t *testing.T, server string) {

@@ -47,7 +47,7 @@ type batch struct {
 	ended       atomic.Bool
 
 	// See recheck.go.
-	unchecked    map[int]bool   // by entry
+	unchecked    []int          // entries
 	next         *dialect.Claim // set by CommitAndBegin
 	opened       time.Time
 	parksAtStart int64 // Store.parks when it opened

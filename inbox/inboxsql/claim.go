@@ -19,7 +19,7 @@ import (
 // and the caller must restart the transaction.
 //
 // On MySQL, roll back after any error of the transaction, including inbox.ErrInFlight. A deadlock undoes the claim,
-// and the server commits later statements without it. Claim does not fix the transaction's snapshot there. With
+// and the server commits later statements without it. Claim does not take the transaction's snapshot there. With
 // inbox.WithMessage it briefly uses a second connection if the pool has one free.
 func (s *Store) Claim(ctx context.Context, tx *sql.Tx, consumer, key string, opts ...driver.ClaimOption) (driver.Entry, error) {
 	if tx == nil {

@@ -45,7 +45,7 @@ func (r *mysqlRig) wantNoSnapshot(tx *sql.Tx) {
 	var seen int
 	r.must(tx.QueryRowContext(r.Context(), "select count(*) from effects").Scan(&seen))
 	if seen != r.count("effects") {
-		r.Error("the store has fixed the snapshot")
+		r.Error("the store has taken the snapshot")
 	}
 }
 

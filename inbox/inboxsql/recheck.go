@@ -2,6 +2,7 @@ package inboxsql
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/internal/dialect"
@@ -17,25 +18,22 @@ func (b *batch) recheck(ctx context.Context) error {
 	if b.s.preview == nil || len(b.unchecked) == 0 {
 		return nil
 	}
+	slices.Sort(b.unchecked)
 	var handled []dialect.Claim
 	for _, c := range b.claims {
-		if b.unchecked[c.Entry] {
+		if _, unchecked := slices.BinarySearch(b.unchecked, c.Entry); unchecked {
 			handled = append(handled, c)
 		}
 	}
-	clear(b.unchecked)
+	b.unchecked = b.unchecked[:0]
 	return b.s.preview.Recheck(ctx, handled, b.nextToPreview())
 }
 
 // needsRecheck notes an entry whose work is kept.
 func (b *batch) needsRecheck(i int) {
-	if b.s.preview == nil {
-		return
+	if b.s.preview != nil {
+		b.unchecked = append(b.unchecked, i)
 	}
-	if b.unchecked == nil {
-		b.unchecked = map[int]bool{}
-	}
-	b.unchecked[i] = true
 }
 
 // nextToPreview returns the claim of the chained transaction, unless this one's snapshot is likely to miss a parked row.

@@ -13,6 +13,13 @@ const InsufficientPrivilege = "42501"
 // IsDenied reports whether err wraps the error InsufficientPrivilege.
 func IsDenied(err error) bool { return Equivalent(err) == InsufficientPrivilege }
 
+// IsLostRace reports whether the database has rolled a transaction back so that another one could commit.
+func IsLostRace(err error) bool {
+	const serializationFailure, deadlock = "40001", "40P01"
+	state := Equivalent(err)
+	return state == serializationFailure || state == deadlock
+}
+
 // Of returns the SQLSTATE of the PostgreSQL error that err wraps, or "" if there is none.
 // It supports errors with a SQLState method (pgx, lib/pq) and those of bun's pgdriver.
 func Of(err error) string {

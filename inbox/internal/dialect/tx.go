@@ -83,7 +83,7 @@ type TableLockTx interface {
 	BeforeTableLock(ctx context.Context, send Send) error
 }
 
-// PreviewTx is a Tx on a database where a read of the store would fix the handler's snapshot. It may answer reads
+// PreviewTx is a Tx on a database where a read of the store would take the handler's snapshot. It may answer reads
 // from a preview, which it has made before the claim.
 type PreviewTx interface {
 	// Horizons replaces sqlstore.ReadHorizons.

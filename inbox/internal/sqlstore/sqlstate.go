@@ -65,7 +65,7 @@ func HasState(err error, states ...string) bool {
 }
 
 // IsConflict reports whether a transaction failed only because of a concurrent one.
-func IsConflict(err error) bool { return HasState(err, SerializationFailure, DeadlockDetected) }
+func IsConflict(err error) bool { return sqlstate.IsLostRace(err) }
 
 // IsTransient reports whether a transaction can be repeated at once: after a conflict, or after
 // the server has lost or invalidated a prepared statement.

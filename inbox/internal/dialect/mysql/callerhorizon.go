@@ -13,7 +13,7 @@ import (
 // caller's own transaction may hold the partition's row.
 const spareTimeout = time.Second
 
-// HorizonReader implements dialect.CallerHorizons. A plain read would fix the caller's snapshot, and in an
+// HorizonReader implements dialect.CallerHorizons. A plain read would take the caller's snapshot, and in an
 // older snapshot it would miss a purge. A locking read does neither, but makes the purge wait for the caller's
 // transaction. So the reader prefers another connection.
 func (d *mysql) HorizonReader(db *sql.DB) sqlstore.HorizonReader {

@@ -89,7 +89,7 @@ func (t *tx) readParked(ctx context.Context, cs []dialect.Claim, own []int64, o 
 	return states, nil
 }
 
-// countDuplicates skips the first step of changeRows, whose plain read would fix a handler's snapshot.
+// countDuplicates skips the first step of changeRows, whose plain read would take a handler's snapshot.
 func countDuplicates(ctx context.Context, run sqlstore.Runner, st sqlstore.Statement) error {
 	return changeKeys(ctx, run, st, decodeList(st.Args[0]))
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // Above READ COMMITTED, the store cannot look for parked rows and horizons between the claim and the handler. A plain
-// read would fix the snapshot, so a handler that then waits for a lock would not see what the lock's holder has written.
+// read would take the snapshot, so a handler that then waits for a lock would not see what the lock's holder has written.
 // A locking read of a missing row would lock a gap, and block other messages while the handler runs. So the store
 //
 //  1. reads them in an earlier transaction: the preview,
