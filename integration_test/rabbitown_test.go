@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -189,8 +190,11 @@ func (r *rabbitLine) checkDeepPrefetch(c *rabbitRun, began time.Time, returned [
 	if st.AckTimeouts != 0 || st.Epochs != 1 || st.Lost != 0 {
 		t.Errorf("%+v, want no ack timeout, one channel, nothing lost", st)
 	}
-	if highest != 1 || st.Prefetch >= messages {
-		t.Errorf("a message went back %d times, want once; %d are fetched", highest, st.Prefetch)
+	// The source requeues no message twice. But it changes its prefetch by canceling its consumer, and a quorum queue then
+	// counts a further delivery for the messages that were on their way.
+	wentBack := len(slices.DeleteFunc(slices.Clone(returned), func(n int) bool { return n == 0 }))
+	if st.Returned == 0 || st.Returned > int64(wentBack) || st.Prefetch >= messages {
+		t.Errorf("the source requeued %d messages %d times, want once each; %d are fetched", wentBack, st.Returned, st.Prefetch)
 	}
 	if n := c.count(inbox.FirstAttempt); n != messages || len(c.outcomes) != messages || c.attempts() != 0 {
 		t.Errorf("%d first attempts among %d outcomes, %d failed attempts", n, len(c.outcomes), c.attempts())
