@@ -24,6 +24,7 @@ func (tx *transaction[Tx]) planClaims() {
 	tx.claims, tx.unclaimed = slices.Grow(tx.one.claims[:0], len(tx.tasks)), nil
 	for _, t := range tx.tasks {
 		t.result, t.index, t.leader = result{}, -1, nil
+		secondKey, hasSecondKey := t.secondKey()
 		switch leader := leaders[t.claim.Key]; {
 		case t.lost() && !t.effectsUnknown():
 			t.result.kind = resultLost
@@ -33,12 +34,17 @@ func (tx *transaction[Tx]) planClaims() {
 		case t.redriven != "":
 			t.result = result{kind: resultDone, outcome: t.redriven}
 		case t.keyErr != nil:
+		case leader == nil && hasSecondKey && leaders[secondKey] != nil, leader != nil && leader.claim.Key != t.claim.Key:
+			tx.unclaimed.add(t.lane()) // A marker has one message's fingerprint, so two messages cannot share its claim.
 		case leader == nil:
 			if leaders != nil {
 				leaders[t.claim.Key] = t
 			}
-			t.index, t.claim.Attempt = len(tx.claims), t.failures+1
-			tx.claims = append(tx.claims, t.claim)
+			if leaders != nil && hasSecondKey {
+				leaders[secondKey] = t
+			}
+			t.claim.Attempt = t.failures + 1
+			tx.claims = tx.c.appendClaims(tx.claims, t)
 		case bytes.Equal(leader.claim.Fingerprint, t.claim.Fingerprint) && !t.fromParked(): // Deleting a parked row needs its own claim.
 			t.leader = leader
 		default:
@@ -82,7 +88,7 @@ func (tx *transaction[Tx]) shouldRun(ctx context.Context, t *task) (bool, error)
 		tx.withoutClaim(t)
 		return false, nil
 	}
-	e := tx.c.resolveConflict(t, tx.batch.Entries()[t.index])
+	e := tx.c.entryOf(t, tx.batch.Entries())
 	t.behind = e.Behind
 	switch {
 	case e.Gone:
@@ -200,13 +206,16 @@ func (tx *transaction[Tx]) seenBefore(ctx context.Context, t *task, e Entry) err
 		// The row may be the one that the handler committed by itself.
 		return tx.park(ctx, t, t.mustPark)
 	case t.fromParked() && e.Outcome != Replay:
+		if tx.retryIgnoringTwin(t) {
+			return nil
+		}
 		return tx.park(ctx, t, deadLetter(ReasonInvalidKey, errParkedTwice))
 	}
 	t.result = result{kind: resultDone, outcome: e.Outcome, first: e.Stored}
 	if e.Stored != nil {
 		t.result.value = e.Stored.Result
 	}
-	return nil
+	return tx.dropHandledRow(ctx, t)
 }
 
 // conflict applies Config.OnConflict.
@@ -217,7 +226,7 @@ func (tx *transaction[Tx]) conflict(ctx context.Context, t *task, first *Record)
 		tx.blocked.add(t.lane())
 	}
 	if !tx.canPark || policy == ConflictSkip || policy == ConflictFail && !t.fromParked() {
-		return nil
+		return tx.dropHandledRow(ctx, t)
 	}
 	request := deadLetter(ReasonConflict, conflictOf(t, first))
 	if policy == ConflictFail {

@@ -12,6 +12,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/names"
 	"github.com/ackafter/ackafter/internal/process"
+	"github.com/ackafter/ackafter/keyfunc"
 )
 
 // The defaults of Config.Retention and Parking.DeadRetention.
@@ -231,9 +232,21 @@ type Config struct {
 	// the process id. A name that is over 200 bytes, is not UTF-8 or contains NUL is an error.
 	Worker string
 
-	// ReplacesKey confirms a change of the key function. Set it to the stored definition,
+	// PreviousKey is the key function of the last release, while the key changes. The consumer then claims
+	// both keys of a message in one transaction, so that both releases can run and start, and a handled
+	// message stays handled. A message that conflicts under its previous key runs if an operator retries it.
+	// One that PreviousKey rejects has only its new key.
+	//
+	// Keep it until the keys of the old release are purged, and then set ReplacesKey instead; see
+	// docs/changing-the-key.md. Nil: none. Its definition must differ from that of the key function.
+	// Pipelines refuse it.
+	PreviousKey keyfunc.Func
+
+	// ReplacesKey completes a change of the key function. Set it to the stored definition,
 	// which *KeyDefinitionError names. Without it, a consumer whose definition has changed
-	// fails at startup with that error, because every key would count as new.
+	// fails at startup with that error. With it, a message that was handled only under the stored
+	// definition counts as new, and the old release can no longer start. So use PreviousKey first,
+	// beside which ReplacesKey has no effect.
 	ReplacesKey string
 
 	// Logger receives one line per outcome, and lines for events such as retries and pauses.

@@ -58,6 +58,8 @@ func TestNewRefuses(t *testing.T) {
 		{"absurd batch", small, "c", key, write, &inbox.Config{BatchSize: math.MaxInt}, []string{"BatchSize"}},
 		{"endless lock wait", small, "c", key, write, &inbox.Config{LockTimeout: -1}, []string{"LockTimeout"}},
 		{"endless ack", small, "c", key, write, &inbox.Config{AckTimeout: -1}, []string{"AckTimeout"}},
+		{"previous key is the key", small, "c", key, write, &inbox.Config{PreviousKey: key}, []string{"PreviousKey", "must differ"}},
+		{"unusable previous key", small, "c", key, write, &inbox.Config{PreviousKey: keyfunc.JSON()}, []string{"PreviousKey"}},
 		{"short retention", small, "c", key, write, &inbox.Config{Retention: time.Millisecond}, []string{"Retention", "1s"}},
 		{"backoff over its cap", small, "c", key, write, &inbox.Config{Retry: inbox.Retry{Backoff: time.Hour, MaxBackoff: time.Second}}, []string{"Retry.MaxBackoff", "1h"}},
 		{"negative cap", small, "c", key, write, &inbox.Config{Retry: inbox.Retry{MaxBackoff: -1}}, []string{"Retry.MaxBackoff"}},

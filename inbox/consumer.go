@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/keychange"
 	"github.com/ackafter/ackafter/inbox/internal/names"
 	"github.com/ackafter/ackafter/inbox/internal/pause"
 	"github.com/ackafter/ackafter/internal/abilities"
@@ -31,6 +32,8 @@ type Consumer[Tx any] struct {
 	handler BulkHandler[Tx]
 	bulk    bool
 	cfg     *Config
+	// keyChange labels the rows that are written with Config.PreviousKey.
+	keyChange keychange.ID
 	// lookupSize is how many replays may share a transaction.
 	lookupSize int
 	// askedWorkers is Config.Workers before its default.
@@ -110,6 +113,9 @@ func newConsumer[Tx any](store Store[Tx], name string, key keyfunc.Func, run Bul
 	if err := c.validate(poolSize); err != nil {
 		return nil, err
 	}
+	if err := checkPreviousKey(c.PreviousKey, key); err != nil {
+		return nil, err
+	}
 	var copier driver.Copier
 	if c.Parking.CopyDead != nil {
 		if copier = can.Copier; copier == nil {
@@ -120,6 +126,7 @@ func newConsumer[Tx any](store Store[Tx], name string, key keyfunc.Func, run Bul
 		store: store, can: can, copier: copier, name: name, key: key, handler: run, bulk: bulk, cfg: c,
 		lookupSize: lookupSize, askedWorkers: askedWorkers, preparing: make(chan struct{}, 1),
 	}
+	consumer.keyChange = keychange.To(key.Definition())
 	consumer.gate = consumer.newGate()
 	return consumer, nil
 }
@@ -173,18 +180,34 @@ func (c *Consumer[Tx]) prepare(ctx context.Context) error {
 	if err := c.store.Check(ctx); err != nil {
 		return fmt.Errorf("inbox: consumer %q: check the store: %w", c.name, err)
 	}
-	c.identity = cause.LegacyIdentity
-	err := c.store.Register(ctx, driver.Registration{
-		Consumer:      c.name,
-		KeyDefinition: c.key.Definition(),
-		Replaces:      c.cfg.ReplacesKey,
-		Retention:     c.cfg.Retention,
-		Identity:      &c.identity,
-	})
-	if err != nil {
+	if err := c.register(ctx); err != nil {
 		return fmt.Errorf("inbox: consumer %q: register: %w", c.name, err)
 	}
 	c.logFindings(ctx, c.can.StartFindings(abilities.Consumer)) // Here, so that callers of Process see it too.
 	c.ready.Store(true)
 	return nil
+}
+
+// register stores the key's definition. With Config.PreviousKey it keeps the previous one, so that the old release can start.
+func (c *Consumer[Tx]) register(ctx context.Context) error {
+	c.identity = cause.LegacyIdentity
+	r := driver.Registration{
+		Consumer:      c.name,
+		KeyDefinition: c.key.Definition(),
+		Replaces:      c.cfg.ReplacesKey,
+		Retention:     c.cfg.Retention,
+		Identity:      &c.identity,
+	}
+	if c.cfg.PreviousKey != nil {
+		previous := r
+		previous.KeyDefinition = c.cfg.PreviousKey.Definition()
+		previous.Replaces = ""
+		err := c.store.Register(ctx, previous)
+		refused, ok := errors.AsType[*KeyDefinitionError](err)
+		changeIsComplete := ok && refused.Stored == r.KeyDefinition
+		if !changeIsComplete {
+			return err
+		}
+	}
+	return c.store.Register(ctx, r)
 }

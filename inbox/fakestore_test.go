@@ -155,7 +155,7 @@ func (s *fakeStore) entry(c driver.Claim, o driver.BeginOptions) inbox.Entry {
 		return e
 	}
 	for _, p := range s.parked {
-		if p.Key == c.Key && string(p.Fingerprint) == string(c.Fingerprint) && !o.IgnoreParked && p.ID != c.Parked.ID {
+		if p.Key == c.Key && string(p.Fingerprint) == string(c.Fingerprint) && !o.IgnoreParked && p.ID != c.Parked.ID && p.ID != c.OwnRow {
 			s.dups++
 			if p.State == driver.ParkedRetry || p.State == driver.ParkedWaiting {
 				return inbox.Entry{Outcome: inbox.WasParked}

@@ -110,6 +110,11 @@ func (tx *transaction[Tx]) handle(ctx context.Context, group []*task) error {
 	}
 	tx.after.Pending = append(tx.after.Pending, pending...)
 	for i, t := range group {
+		if rolledBack = tx.keepMarker(finishCtx, t, messages[i].result); rolledBack != nil {
+			return rolledBack
+		}
+	}
+	for i, t := range group {
 		t.result = result{kind: resultDone, outcome: FirstAttempt, ran: true, value: messages[i].result, skipped: skipped}
 		if skip {
 			abilities.Skipped(tx.batch, t.index, skipped)
@@ -139,6 +144,7 @@ func newMessages(tasks []*task) []*Message {
 
 			delivered:   t.message,
 			fingerprint: t.claim.Fingerprint,
+			previous:    t.previous,
 		}
 		pointers[i] = &values[i]
 	}

@@ -79,8 +79,10 @@ func (c *Consumer[Tx]) withCause(ctx context.Context, tx Tx, messages []*Message
 // the evidence that the most duplicates have in common, and returns false if there is none. A sum
 // must never change between releases.
 func (c *Consumer[Tx]) origin(m *Message) (cause.Origin, bool) {
-	of := func(at time.Time, evidence ...string) (cause.Origin, bool) {
-		return cause.Origin{Time: at, Sum: cause.Sum(append([]string{m.Tenant, m.Consumer, m.MessageKey, millis(at)}, evidence...)...)}, true
+	of := func(at time.Time, kind string, evidence ...string) (cause.Origin, bool) {
+		unique := kind != "event time" && kind != "id"
+		parts := []string{m.Tenant, m.Consumer, c.originKey(m, unique), millis(at), kind}
+		return cause.Origin{Time: at, Sum: cause.Sum(append(parts, evidence...)...)}, true
 	}
 	d, fingerprint := m.delivered, string(m.fingerprint)
 	header := func(name, otherwise string) string {

@@ -30,6 +30,7 @@ type Message struct {
 
 	delivered   *broker.Message // as it was before the handler could change the copy
 	fingerprint []byte
+	previous    *previousKey
 	unreadType  *unreadType
 
 	result    []byte

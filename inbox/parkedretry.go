@@ -64,8 +64,10 @@ func (c *Consumer[Tx]) newParkedTask(row *driver.ParkedRecord, d *broker.Deliver
 	if row.Reason == ReasonPostponed {
 		t.postponedAt = row.ParkedAt
 	}
-	if row.Reason == ReasonInvalidKey || column.IsKeyless(row.MessageKey) {
-		t.claim, t.keyErr = c.derive(m)
+	if needsKey(row) {
+		if t.claim, t.keyErr = c.derive(m); t.keyErr == nil {
+			c.rekeyParked(t, row)
+		}
 	} else {
 		t.claim = c.newClaim(m)
 		t.claim.Key, t.claim.Fingerprint, t.claim.EventTime = row.Key, row.Fingerprint, timestamp.OrZero(row.EventTime)
@@ -76,7 +78,7 @@ func (c *Consumer[Tx]) newParkedTask(row *driver.ParkedRecord, d *broker.Deliver
 				return err
 			})
 		}
-		if column.Key(row.MessageKey) != row.MessageKey {
+		if rekeyed := c.rekeyParked(t, row); !rekeyed && column.Key(row.MessageKey) != row.MessageKey {
 			// The row has only a hash of the key, but the handler must get the same key each time.
 			switch full, err := c.messageKey(m); {
 			case err != nil:
@@ -87,12 +89,22 @@ func (c *Consumer[Tx]) newParkedTask(row *driver.ParkedRecord, d *broker.Deliver
 				t.claim.MessageKey = full
 			}
 		}
-		if _, corrected := m.Headers.Get(HeaderCorrected); corrected {
+		if isCorrected(m) {
 			c.checkCorrected(t, row)
 		}
 	}
 	t.claim.Lane, t.claim.Parked = row.Lane, row.Lease
 	return t
+}
+
+// needsKey reports whether a message was parked for lack of a usable key.
+func needsKey(row *driver.ParkedRecord) bool {
+	return row.Reason == ReasonInvalidKey || column.IsKeyless(row.MessageKey)
+}
+
+func isCorrected(m *broker.Message) bool {
+	_, corrected := m.Headers.Get(HeaderCorrected)
+	return corrected
 }
 
 // HeaderCorrected marks a parked message whose body an operator has replaced, see inboxadmin.Admin.Correct.
@@ -102,7 +114,9 @@ var errCorrectedKey = errors.New("inbox: the corrected body has another key or t
 
 // checkCorrected keeps a corrected body from running under the key of another message. Its own would still be new.
 func (c *Consumer[Tx]) checkCorrected(t *task, row *driver.ParkedRecord) {
-	if own, _ := c.derive(row.Message); own.Tenant != row.Tenant || column.Key(own.MessageKey) != row.MessageKey {
+	own, _ := c.derive(row.Message)
+	sameKey := column.Key(own.MessageKey) == row.MessageKey || t.previous != nil // rekeyParked has compared both keys.
+	if own.Tenant != row.Tenant || !sameKey {
 		t.keyErr, t.mustPark = nil, deadLetter(ReasonPermanent, errCorrectedKey)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
@@ -187,18 +188,27 @@ func (c *Consumer[Tx]) plan(ctx context.Context, source broker.Source, cfg *Plan
 	if p.report.Read == 0 && err != nil {
 		return nil, err
 	}
+	missesOldKeys := c.cfg.ReplacesKey != "" && c.cfg.PreviousKey == nil
+	if missesOldKeys && p.report.Counts[PlanNew] > 0 {
+		c.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "inbox: the key function has changed: without Config.PreviousKey, a message that was handled "+
+			"under its old key counts as new and would run again", slog.String("consumer", c.name))
+	}
 	return p.report, err
 }
 
 // checkKeyDefinition returns an error if the stored keys were made by another key function.
 func (c *Consumer[Tx]) checkKeyDefinition(ctx context.Context, p driver.Peeker) error {
+	earlier := c.cfg.ReplacesKey
+	if c.cfg.PreviousKey != nil {
+		earlier = c.cfg.PreviousKey.Definition()
+	}
 	stored, err := p.KeyDefinition(ctx, c.name)
 	switch now := c.key.Definition(); {
 	case errors.Is(err, ErrNotFound):
 		return nil // All of its messages are new.
 	case err != nil:
 		return fmt.Errorf("read the stored key definition: %w", err)
-	case stored != now && stored != c.cfg.ReplacesKey:
+	case stored != now && stored != earlier:
 		return &KeyDefinitionError{Consumer: c.name, Stored: stored, Now: now}
 	}
 	return nil
@@ -331,8 +341,7 @@ func (p *planner[Tx]) look(ctx context.Context, ds []*broker.Delivery) error {
 	for i, d := range ds {
 		t := p.c.newTask(d.Message, nil)
 		if t.index = -1; t.keyErr == nil {
-			t.index = len(claims)
-			claims = append(claims, t.claim)
+			claims = p.c.appendClaims(claims, t)
 		}
 		tasks[i] = t
 	}
@@ -349,7 +358,7 @@ func (p *planner[Tx]) look(ctx context.Context, ds []*broker.Delivery) error {
 	for _, t := range tasks {
 		var e Entry
 		if t.index >= 0 {
-			e = entries[t.index]
+			e = p.c.entryOf(t, entries)
 		}
 		p.count(t, e)
 	}

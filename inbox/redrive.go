@@ -75,6 +75,8 @@ func (r *runner[Tx]) redrive(ctx context.Context, store driver.Redriver, t *task
 		why = "its handler may have committed"
 	case row.Reason == ReasonOutsideWindow:
 		why = "it may have been handled before its key was purged"
+	case row.Reason == ReasonConflict && r.c.cfg.PreviousKey != nil:
+		why = "it may have been handled under its previous key"
 	case redrives >= maxRedrives:
 		why = "its copies have come back " + strconv.Itoa(maxRedrives) + " times"
 	case redrives != headerNumber(t.message, HeaderRedrives):

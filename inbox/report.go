@@ -32,7 +32,7 @@ func (r *runner[Tx]) report(store driver.InstanceRecorder) {
 
 func (r *runner[Tx]) describe(ctx context.Context, state *workState) driver.Instance {
 	c, source := r.c, heartbeat.Describe(ctx, r.src)
-	i := driver.Instance{Consumer: c.name, Endpoints: source.Endpoints, Group: source.Group, Lag: source.Lag, Settings: c.cfg.functions()}
+	i := driver.Instance{Consumer: c.name, Endpoints: source.Endpoints, Group: source.Group, Lag: source.Lag, Settings: c.settings()}
 	i.InFlight, _ = r.queue.Held()
 	s := workSample{lag: source.Lag, paused: c.gate.Paused(), patience: longWait}
 	s.oldest, _ = r.queue.Oldest()
@@ -51,6 +51,18 @@ func (r *runner[Tx]) describe(ctx context.Context, state *workState) driver.Inst
 	}
 	i.State, i.Since = state.next(&s)
 	return i
+}
+
+// settings returns driver.Instance.Settings.
+func (c *Consumer[Tx]) settings() []string {
+	all := c.cfg.functions()
+	switch {
+	case c.cfg.PreviousKey != nil:
+		return append(all, "Key="+c.key.Definition(), "PreviousKey="+c.cfg.PreviousKey.Definition())
+	case c.cfg.ReplacesKey != "":
+		return append(all, "ReplacesKey="+c.cfg.ReplacesKey)
+	}
+	return all
 }
 
 // functions names the functions that change what a message is. The database cannot store them.

@@ -90,7 +90,11 @@ func (r *runner[Tx]) done(ctx context.Context, it *item) {
 	case res.reason != "" && res.outcome != WasParked:
 		r.copier.Wake()
 	case res.outcome == Replay:
-		r.replays.Add(t.claim.Key, t.delivery, res.first, t.commitUnknown || t.fromParked())
+		key := t.claim.Key
+		if t.previous != nil && res.first != nil {
+			key = res.first.Key // The row may be that of the previous key.
+		}
+		r.replays.Add(key, t.delivery, res.first, t.commitUnknown || t.fromParked())
 	}
 	r.ack(ctx, t)
 	if !retried || !t.fromParked() { // A message that is parked again has no new outcome.

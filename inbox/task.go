@@ -17,8 +17,9 @@ type task struct {
 	delivery *broker.Delivery // nil outside Run
 	payload  *broker.Message  // replaces message for the handler, see switchToPayload
 
-	claim  driver.Claim
-	keyErr error // why the message has no valid key
+	claim    driver.Claim
+	keyErr   error        // why the message has no valid key
+	previous *previousKey // nil without Config.PreviousKey
 
 	// These last from one transaction to the next.
 	failures      int          // attempts used
@@ -127,6 +128,9 @@ func (t *task) lost() bool { return t.delivery != nil && t.delivery.Context().Er
 func (c *Consumer[Tx]) newTask(m *broker.Message, d *broker.Delivery) *task {
 	t := &task{message: m, delivery: d, deadLetter: c.copiedFrom(m)}
 	t.claim, t.keyErr = c.derive(m)
+	if t.keyErr == nil {
+		t.previous, t.keyErr = c.derivePrevious(m, t.claim.MessageKey)
+	}
 	t.claim.Lane = t.lane()
 	return t
 }
@@ -155,6 +159,10 @@ func (t *task) parkedRow(r *parkRequest) driver.Parked {
 		Worker:      t.claim.Worker,
 	}
 	p.MessageKey = t.storedKey()
+	retriedConflict := t.previous != nil && t.previous.overridesConflict && !t.previous.parksUnderNewKey
+	if retriedConflict && r.state == driver.ParkedRetry {
+		p.Reason = ReasonConflict // Its next attempt has to know of the operator's retry too.
+	}
 	if r.state == driver.ParkedWaiting || r.reason == ReasonStored {
 		return p // It has not failed.
 	}

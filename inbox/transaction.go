@@ -195,7 +195,11 @@ func (tx *transaction[Tx]) begin(ctx context.Context) error {
 }
 
 func (tx *transaction[Tx]) options(wait time.Duration) driver.BeginOptions {
-	o := driver.BeginOptions{LockTimeout: wait, IgnoreParked: !tx.canPark, ReportDiscarded: true, Brief: tx.canPark}
+	o := driver.BeginOptions{LockTimeout: wait, IgnoreParked: !tx.canPark, ReportDiscarded: true}
+	o.Brief = tx.canPark && tx.c.cfg.PreviousKey == nil // A brief record has no label.
+	if p := tx.tasks[0].previous; p != nil && p.ignoresTwin && len(tx.tasks) == 1 {
+		o.IgnoreParked = true
+	}
 	if timeout := tx.c.cfg.HandlerTimeout; timeout > 0 {
 		o.IdleTimeout = timeout + idleMargin
 	}
@@ -279,6 +283,11 @@ func (tx *transaction[Tx]) park(ctx context.Context, t *task, r *parkRequest) er
 	case err != nil:
 		return &txError{stage: stageHandler, err: fmt.Errorf("park: %w", err)}
 	}
+	if t.previous != nil && t.previous.parksUnderNewKey {
+		if err := tx.keepMarker(ctx, t, nil); err != nil {
+			return err
+		}
+	}
 	t.result = result{kind: resultDone, outcome: WasParked, reason: r.reason, err: r.err, after: r.after}
 	if r.state == driver.ParkedDead {
 		t.result.outcome = Dead
@@ -296,7 +305,7 @@ func (tx *transaction[Tx]) commit(ctx context.Context) error {
 		return tx.batch.Commit(ctx)
 	}
 	chainer, ok := tx.batch.(driver.Chainer[Tx])
-	if !ok || tx.worker == nil || len(tx.tasks) != 1 || !tx.tasks[0].result.ran || tx.countsLanes && !tx.worker.r.laneLimit.exact() {
+	if !ok || tx.worker == nil || len(tx.tasks) != 1 || tx.c.cfg.PreviousKey != nil || !tx.tasks[0].result.ran || tx.countsLanes && !tx.worker.r.laneLimit.exact() {
 		return tx.batch.Commit(ctx)
 	}
 	return tx.worker.commitAndBegin(ctx, chainer, tx.options(min(tx.c.cfg.LockTimeout, shortKeyWait)))

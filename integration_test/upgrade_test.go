@@ -75,6 +75,7 @@ func TestRollingUpgrade(t *testing.T) {
 			u.scheduleForLater()
 			u.addToOutbox() // These messages wait through the restart.
 			u.stop()
+			u.changeKey(all)
 			u.consumers, u.outboxes = u.start("consume", all), u.start("outbox", withOutbox)
 			u.deliver()
 			u.relay()

@@ -79,6 +79,10 @@ func New[Tx any](store Store[Tx], name string, key keyfunc.Func, handler Handler
 	if in.BatchSize > 1 {
 		return nil, fmt.Errorf("pipeline: config: Inbox.BatchSize = %d: must be 0 or 1, a pipeline has no batches", in.BatchSize)
 	}
+	if in.PreviousKey != nil {
+		return nil, errors.New("pipeline: config: Inbox.PreviousKey: must be nil: steps are stored under the key, and their idempotency keys " +
+			"derive from it, so an unfinished run would repeat its calls")
+	}
 	in.BatchSize = 1
 	c.Lease = cmp.Or(c.Lease, defaultLease)
 	if c.Lease < time.Second || c.Lease > maxLease {

@@ -296,6 +296,7 @@ func badConfigs[Tx any](r *rig[Tx]) {
 		{r.store, "", handler, nil, "consumer"},
 		{r.store, "shop", nil, nil, "handler"},
 		{r.store, "shop", handler, &pipeline.Config{Inbox: &inbox.Config{BatchSize: 2}}, "Inbox.BatchSize = 2"},
+		{r.store, "shop", handler, &pipeline.Config{Inbox: &inbox.Config{PreviousKey: keyfunc.MessageID()}}, "would repeat its calls"},
 		{r.store, "shop", handler, &pipeline.Config{Lease: time.Millisecond}, "Lease = 1ms"},
 		{r.store, "shop", handler, &pipeline.Config{Lease: -1}, "Lease = -1ns"},
 		{r.store, "shop", handler, &pipeline.Config{Lease: 25 * time.Hour}, "Lease = 25h"},

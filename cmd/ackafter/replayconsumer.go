@@ -144,6 +144,26 @@ func (c *planFlags) newPlanner(ctx context.Context, p *program, db *database) (*
 	if err != nil {
 		return nil, err
 	}
+	reports, _ := timed(ctx, p, func(ctx context.Context) ([]driver.Instance, error) { return db.admin.Instances(ctx, c.consumer) })
+	keys := reportedKeys(definition, reports)
+	key, err := c.parseKey(keys.current)
+	if err != nil {
+		return nil, err
+	}
+	if keys.previous != "" {
+		if c.cfg.PreviousKey, err = c.parseKey(keys.previous); err != nil {
+			return nil, err
+		}
+	}
+	c.cfg.Logger = slog.New(slog.DiscardHandler)
+	planner, err := db.newPlanner(c.consumer, key, &c.cfg)
+	if err != nil {
+		return nil, err
+	}
+	return &consumerPlanner{planner: planner, definition: keys.current, notes: append(c.compare(reports), keys.notes()...)}, nil
+}
+
+func (c *planFlags) parseKey(definition string) (keyfunc.Func, error) {
 	key, err := keyfunc.Parse(definition)
 	if errors.Is(err, keyfunc.ErrGoCode) {
 		return nil, fmt.Errorf("consumer %q has the key %s: %w: only the service itself can derive it: call consumer.Plan(ctx, source, nil) there", c.consumer, definition, err)
@@ -151,13 +171,7 @@ func (c *planFlags) newPlanner(ctx context.Context, p *program, db *database) (*
 	if err != nil {
 		return nil, fmt.Errorf("consumer %q has the key %s, which this release does not know: %w", c.consumer, definition, err)
 	}
-	c.cfg.Logger = slog.New(slog.DiscardHandler)
-	planner, err := db.newPlanner(c.consumer, key, &c.cfg)
-	if err != nil {
-		return nil, err
-	}
-	reports, _ := timed(ctx, p, func(ctx context.Context) ([]driver.Instance, error) { return db.admin.Instances(ctx, c.consumer) })
-	return &consumerPlanner{planner: planner, definition: definition, notes: c.compare(reports)}, nil
+	return key, nil
 }
 
 // compare returns warnings about the settings in which the plan may differ from the consumer's newest instance.

@@ -53,6 +53,10 @@ type Claim struct {
 	// Parked is the lease of the parked row that the message comes from, or zero for a message
 	// from a broker. That row does not make the entry WasParked or Dead.
 	Parked Lease
+
+	// OwnRow is for a second key of a parked message: the Parked.ID of the message's other claim in the same
+	// call. That row does not make the entry WasParked or Dead either, and Entry.Behind stays nil. Zero: none.
+	OwnRow int64
 }
 
 // ClaimOption is an option of Store.Claim and Store.SaveResult, such as inbox.WithTenant.

@@ -40,7 +40,7 @@ func (e *KeyDefinitionError) Error() string {
 	}
 	return fmt.Sprintf("inbox: consumer %q: another consumer, webhook or HTTP middleware may use this name, and each needs its own: "+
 		"the stored keys were made by %q, but this key function is %q; only if it is the same consumer and its key function has changed, "+
-		"set Config.ReplacesKey to the stored definition, and every message then counts as new",
+		"set Config.PreviousKey to the old function; once its keys are purged, set Config.ReplacesKey to the stored definition instead",
 		e.Consumer, e.Stored, e.Now)
 }
 

@@ -51,7 +51,8 @@ type Instance struct {
 	InFlight int
 	// Running lists up to 20 handlers of its process, oldest first.
 	Running []RunningKey
-	// Settings names those of Tenant, Fingerprint, EventTime and Filter that its inbox.Config has.
+	// Settings names those of Tenant, Fingerprint, EventTime and Filter that its inbox.Config has. After a change of
+	// the key function it also has "Key=" and "PreviousKey=", or "ReplacesKey=", each followed by a definition.
 	Settings []string
 }
 

@@ -114,7 +114,8 @@ func (a *Admin) correctedKey(ctx context.Context, p *driver.ParkedRecord, m *bro
 		}
 		had = column.Key(had)
 	}
-	if column.Key(key) != had {
+	original, _ := keyfunc.Derive(f, p.Message) // While the key changes, the row may have the key of the other function.
+	if column.Key(key) != had && key != original {
 		return "", fmt.Errorf("%w: the new body has the key %q, so it is another message: publish it, and discard this one", ErrNotCorrectable, key)
 	}
 	return had, nil

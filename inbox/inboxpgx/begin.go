@@ -337,7 +337,7 @@ func (a *claimAttempt) readChecks(r *reader, sent sentClaims) {
 	var p parkedRow
 	found := func() {
 		i := of[n-1]
-		if sqlstore.StopsClaim(a.options, p.state) && !a.entries[i].Gone && p.id != a.set.claims[i].Parked.ID {
+		if sqlstore.StopsClaim(a.options, p.state) && !a.entries[i].Gone && !sqlstore.IsOwnRow(&a.set.claims[i], p.id) {
 			if a.parked == nil {
 				a.parked = map[int]parkedRow{}
 			}

@@ -64,7 +64,7 @@ func (b *batch) checkParked(ctx context.Context, deadline time.Time) error {
 func (b *batch) countDuplicates(ctx context.Context, cs []dialect.Claim, states []dialect.Parked, deadline time.Time) (map[int64]driver.ParkedState, error) {
 	var ids []int64
 	for i, p := range states {
-		if p.ID != 0 && p.ID != cs[i].Parked.ID && sqlstore.StopsClaim(b.options, p.State) {
+		if p.ID != 0 && !sqlstore.IsOwnRow(&cs[i].Claim, p.ID) && sqlstore.StopsClaim(b.options, p.State) {
 			ids = append(ids, p.ID)
 		}
 	}

@@ -376,6 +376,7 @@ func (c *chaos[Tx]) consumerConfig(batchSize int, hooks ...inbox.Hook) *inbox.Co
 	cfg.BatchTime = -1
 	cfg.MaxInFlight, cfg.MaxInFlightBytes = -1, -1
 	cfg.ReplacesKey = ""
+	cfg.PreviousKey = nil
 	// Enough attempts for a message that depends on all the others.
 	cfg.Retry = inbox.Retry{MaxAttempts: c.maxAttempts(), Backoff: -1}
 	cfg.Parking = inbox.Parking{Hold: -1, Poll: -1}

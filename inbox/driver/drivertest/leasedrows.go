@@ -24,6 +24,7 @@ func leasedRowRules[Tx any]() []storeRule[Tx] {
 		{name: "leased row conflicts", run: leasedConflict[Tx]},
 		{name: "leased row that is deleted or has another token", run: leasedGone[Tx]},
 		{name: "leased row with a long key and lane", run: leasedLongNames[Tx]},
+		{name: "leased row with two keys", levels: true, run: leasedTwoKeys[Tx]},
 	}
 }
 
@@ -294,4 +295,25 @@ func leasedLongNames[Tx any](s *storeSuite[Tx]) {
 	if !bytes.Equal(rows[0].Message.Body, []byte("body of "+key)) {
 		s.Error("the body has changed")
 	}
+}
+
+// While the key function changes, a leased message is claimed under its new key and under that of its row.
+func leasedTwoKeys[Tx any](s *storeSuite[Tx]) {
+	s.parkAll(retry("old", "", 0))
+	row := s.lease("old")[0]
+	newKey, oldKey := claim("new"), claim("old")
+	newKey.Parked = row.Lease
+	oldKey.OwnRow = row.ID
+	b := s.begin(newKey, oldKey)
+	s.wantFree(b, 0)
+	s.wantFree(b, 1)
+	s.work(b, 0, "new", nil)
+	if err := b.Finish(s.ctx, 1, true, nil); err != nil {
+		s.Fatalf("keep the second key: %v", err)
+	}
+	s.commit(b)
+	s.wantParked(0)
+	s.wantEffects("new", 1)
+	s.wantClaim(claim("new"), inbox.Replay)
+	s.wantClaim(claim("old"), inbox.Replay)
 }

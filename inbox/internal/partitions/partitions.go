@@ -26,7 +26,8 @@ type Partition struct{ Consumer, Source string }
 // the claim is of a message from a broker, and its position or event time is known.
 // Without a source, Source is empty.
 func Of(c *driver.Claim) (p Partition, known bool) {
-	if c.Parked.ID != 0 || !c.Position.Known && c.EventTime.IsZero() {
+	fromParked := c.Parked.ID != 0 || c.OwnRow != 0
+	if fromParked || !c.Position.Known && c.EventTime.IsZero() {
 		return Partition{}, false
 	}
 	return Partition{c.Consumer, column.Text(c.Source, maxText)}, true

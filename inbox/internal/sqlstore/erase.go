@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"strings"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/keychange"
 	"github.com/ackafter/ackafter/migrations"
 )
 
@@ -128,7 +130,7 @@ func (s *Store) Erase(ctx context.Context, r driver.EraseRequest) (done driver.E
 		}
 		done = driver.Erased{}
 		// Parked messages come first, so that none of them runs and stores a result afterwards.
-		for _, erase := range []func(context.Context, *erasure, *driver.Erased) error{s.eraseParked, keys, s.eraseOutbox, s.eraseActions} {
+		for _, erase := range []func(context.Context, *erasure, *driver.Erased) error{s.eraseParked, s.eraseMarkers, keys, s.eraseOutbox, s.eraseActions} {
 			if err := erase(ctx, e, &done); err != nil {
 				return err
 			}
@@ -189,6 +191,42 @@ func (s *Store) eraseActions(ctx context.Context, e *erasure, done *driver.Erase
 		return nil
 	}
 	return err
+}
+
+// eraseMarkers erases the rows that the next keys to be erased have under their previous keys. They hold a copy of the
+// result, and are not counted.
+func (s *Store) eraseMarkers(ctx context.Context, e *erasure, _ *driver.Erased) error {
+	if e.MessageKey == "" {
+		return nil // The markers have the same tenant.
+	}
+	where := e.where
+	labelled := `select i.tenant, i.consumer, i.message_key, i.worker from @inbox as i where ` + e.keys +
+		` and {strpos i.worker, ` + where.arg(keychange.LabelStart) + `} > 0 order by i.tenant, i.consumer, i.message_key limit ` + where.arg(e.Limit)
+	rows, err := Query(ctx, s.db.Read, statement(labelled, where.args...), func(r *driver.Record) []any {
+		return []any{&r.Tenant, &r.Consumer, &r.MessageKey, &r.Worker}
+	})
+	if err != nil {
+		return err
+	}
+	change := Change{Table: "inbox", As: "i", Where: IsKey + ` and {strpos i.worker, $4} > 0`}
+	if !e.Keys {
+		change.Set = `result = null, result_meta = null`
+	}
+	for _, row := range rows {
+		key, label, ok := keychange.MarkerOf(row.MessageKey, row.Worker)
+		if !ok || e.selects(key) {
+			continue
+		}
+		if _, err := s.count(ctx, change.With(row.Tenant, row.Consumer, key, label)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// selects reports whether the request's prefix covers a key, whose row is then erased and counted like any other.
+func (e *erasure) selects(key string) bool {
+	return e.Prefix && strings.HasPrefix(key+"|", strings.TrimSuffix(e.MessageKey, "|")+"|")
 }
 
 // changeKeys applies a Change.Set to up to e.Limit rows of inbox.

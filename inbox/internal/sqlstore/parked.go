@@ -71,6 +71,9 @@ func StopsClaim(o driver.BeginOptions, state driver.ParkedState) bool {
 	return true
 }
 
+// IsOwnRow reports whether the message of a claim comes from the parked row with this id.
+func IsOwnRow(c *driver.Claim, id int64) bool { return id == c.Parked.ID || id == c.OwnRow }
+
 // ParkedOutcome returns the outcome of a message that has a parked row in this state.
 func ParkedOutcome(state driver.ParkedState) driver.Outcome {
 	if state == driver.ParkedDead || state == driver.ParkedDiscarded {
