@@ -239,13 +239,3 @@ func (r *relay) call(ctx context.Context, destination string, fn func(ctx contex
 func isSetupError(err error) bool {
 	return errors.Is(err, driver.ErrNoSchema) || errors.Is(err, driver.ErrSchemaVersion)
 }
-
-// outlast returns a context that ends grace after ctx does.
-func outlast(ctx context.Context, grace time.Duration) (context.Context, context.CancelFunc) {
-	longer, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	stop := context.AfterFunc(ctx, func() {
-		retry.Sleep(longer, grace)
-		cancel()
-	})
-	return longer, func() { stop(); cancel() }
-}

@@ -132,7 +132,7 @@ func (o *outcome) done(row driver.OutboxEntry) bool {
 // sendBatch leases, publishes and settles a batch. The error is the database's.
 func (s *sender) sendBatch(ctx context.Context, batch []driver.OutboxEntry) (*outcome, error) {
 	// A stop must not interrupt the lease, or the buckets could stay leased until it expires.
-	storeCtx, cancel := outlast(ctx, settleGrace)
+	storeCtx, cancel := retry.Outlast(ctx, settleGrace)
 	defer cancel()
 	lease := driver.OutboxLease{
 		Destination: s.destination, For: s.cfg.PublishTimeout * 3 / 2,
@@ -174,7 +174,7 @@ func (s *sender) sendBatch(ctx context.Context, batch []driver.OutboxEntry) (*ou
 // publishWaves publishes one message of each lane at a time. A publisher may fail one message of a call
 // and accept a later one, so a call with two messages of a lane could reorder them.
 func (s *sender) publishWaves(ctx context.Context, rows []*driver.OutboxRecord, out *outcome) {
-	publishCtx, cancel := outlast(ctx, publishGrace)
+	publishCtx, cancel := retry.Outlast(ctx, publishGrace)
 	defer cancel()
 	// The last wave starts early enough to time out before the lease expires.
 	lastStart := time.Now().Add(s.cfg.PublishTimeout / 10)

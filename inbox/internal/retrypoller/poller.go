@@ -27,6 +27,9 @@ const (
 	maxLeased = 20
 	// minInterval is the time between two polls that are not urgent.
 	minInterval = 100 * time.Millisecond
+	// stopGrace is how long a poll may go on after the stop. A canceled one may still commit, and nobody would then
+	// run its rows until their leases end.
+	stopGrace = time.Second
 	// lanePrefix separates the lanes of parked messages from those of the source. A live message
 	// that waits for room in the parked table must not block the one that makes that room.
 	lanePrefix = "\x00parked\x00"
@@ -165,7 +168,9 @@ func (p *Poller) poll(ctx context.Context) error {
 	if len(expired) > 0 {
 		return nil // Our workers are too busy: let other processes lease these rows.
 	}
-	callCtx, cancel := context.WithTimeout(ctx, job.PollTimeout)
+	lasting, end := retry.Outlast(ctx, stopGrace)
+	defer end()
+	callCtx, cancel := context.WithTimeout(lasting, job.PollTimeout)
 	defer cancel()
 	leased, err := p.cfg.Store.Lease(callCtx, driver.LeaseRequest{
 		Consumer: p.cfg.Consumer, Limit: limit, For: p.cfg.Lease, Worker: p.cfg.Worker, Order: p.cfg.Order,

@@ -1,0 +1,19 @@
+package retry
+
+import (
+	"context"
+	"time"
+)
+
+// Outlast returns a context that ends grace after ctx does.
+func Outlast(ctx context.Context, grace time.Duration) (context.Context, context.CancelFunc) {
+	longer, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	stop := context.AfterFunc(ctx, func() {
+		Sleep(longer, grace)
+		cancel()
+	})
+	return longer, func() {
+		stop()
+		cancel()
+	}
+}
