@@ -25,10 +25,6 @@
 // A source that is closed before its first join has completed has no member id, so it
 // cannot leave the group. The group then waits for it until [Config.SessionTimeout].
 //
-// This client cannot read the member metadata of newer clients. If it is elected leader of
-// a mixed group, it fails that join and lets another member lead. That takes about one
-// heartbeat.
-//
 // # Failures
 //
 //   - Kafka deleted unhandled records: the source reports a gap and follows [Config.OnGap].

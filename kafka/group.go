@@ -124,6 +124,10 @@ func (g *group) serve(ctx, revoked context.Context, joined *kafkago.Generation) 
 
 // handleJoinError reports a failed attempt to join, and waits before the next.
 func (g *group) handleJoinError(ctx context.Context, err error) {
+	if errors.Is(err, kafkago.InconsistentGroupProtocol) {
+		err = fmt.Errorf("the group's members offer neither the range nor the round-robin assignor: "+
+			"first release them with range as a second balancer, or keep their client with broker.NewFedSource: %w", err)
+	}
 	g.reportError(ctx, err)
 	g.shared.take() // Discard the assignment of the failed join.
 	if errors.Is(err, kafkago.InvalidSessionTimeout) {

@@ -1,8 +1,10 @@
 package wire
 
 import (
+	"bytes"
 	"encoding/binary"
 	"net"
+	"sync/atomic"
 
 	"github.com/segmentio/kafka-go/protocol"
 )
@@ -13,12 +15,18 @@ import (
 //   - JoinGroup labels subscriptions as version 1 but writes the fields of version 0. The
 //     broker parses them in a group of the consumer protocol, and would refuse the member.
 //
-// One goroutine at a time may write to it. A request is sent once it is complete.
+// It also corrects the response to JoinGroup, see trimSubscriptions.
+//
+// One goroutine at a time may write to it, and one may read. A request is sent once it is complete.
 func GroupConn(nc net.Conn) net.Conn { return &groupConn{Conn: nc} }
 
 type groupConn struct {
 	net.Conn
-	pending []byte // an incomplete request
+	pending []byte                      // an incomplete request
+	join    atomic.Pointer[joinRequest] // the last one; kafka-go sends one at a time
+
+	arrived bytes.Buffer // an incomplete response
+	unread  []byte       // the rest of a complete one
 }
 
 // Write implements net.Conn.
@@ -30,7 +38,7 @@ func (c *groupConn) Write(b []byte) (int, error) {
 		if r.err != nil {
 			return len(b), nil //nolint:nilerr // The rest of the request comes with the next call.
 		}
-		correct(request)
+		c.correct(request)
 		if _, err := c.Conn.Write(c.pending[:len(c.pending)-len(r.b)]); err != nil {
 			return 0, err
 		}
@@ -39,15 +47,16 @@ func (c *groupConn) Write(b []byte) (int, error) {
 }
 
 // correct changes a request in place. It knows the versions that kafka-go sends.
-func correct(request []byte) {
+func (c *groupConn) correct(request []byte) {
 	r := &reader{b: request}
 	key, version := protocol.ApiKey(r.int16()), r.int16()
-	r.int32()  // correlation id
+	correlationID := r.int32()
 	r.string() // client id
 	switch {
 	case key == protocol.Metadata && 4 <= version && version <= 7:
 		request[len(request)-1] = 0 // allow_auto_topic_creation
 	case key == protocol.JoinGroup && 1 <= version && version <= 4:
+		c.join.Store(&joinRequest{correlationID, version})
 		r.string() // group
 		r.int64()  // session and rebalance timeouts
 		r.string() // member
