@@ -27,7 +27,7 @@ func feedFrom(q *memory.Queue) *broker.FedSource {
 			d := deliveries[0]
 			queued := &waitSignal{Context: ctx, waiting: make(chan struct{})}
 			calls.Go(func() {
-				if feed.Deliver(queued, d.Message, "") == nil {
+				if feed.Deliver(queued, d.Message, "") == nil { //nolint:contextcheck // It wraps ctx.
 					_ = d.Ack(settling) // The rules notice a missing ack.
 				} else {
 					_ = d.Nack(settling, 0)

@@ -38,5 +38,5 @@ func (f feeder) ConsumeClaim(session sarama.ConsumerGroupSession, claim sarama.C
 		}
 		session.MarkMessage(record, "")
 	}
-	return nil
+	return nil //nolint:nilerr // A returned record is no failure.
 }

@@ -31,7 +31,7 @@ func Receive(ctx context.Context, feed *broker.Feed, router *message.Router, sub
 	})
 	defer stop()
 
-	router.AddConsumerHandler("inbox", topic, subscriber, func(msg *message.Message) error {
+	router.AddConsumerHandler("inbox", topic, subscriber, func(msg *message.Message) error { //nolint:contextcheck // The message has its own.
 		delivering.RLock()
 		defer delivering.RUnlock()
 		m := &broker.Message{ID: msg.UUID, Source: "watermill:" + topic, Body: msg.Payload}
