@@ -145,7 +145,7 @@ func TestAfterCommitCannotHarmTheMessage(t *testing.T) {
 		"panic: no cache":   func(context.Context) error { panic("no cache") },
 		"runtime.Goexit":    func(context.Context) error { runtime.Goexit(); return nil },
 		"deadline exceeded": func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() },
-		"and still runs":    func(context.Context) error { <-time.After(time.Minute); return nil },
+		"and still runs":    func(ctx context.Context) error { <-time.After(time.Minute); return ctx.Err() },
 	} {
 		t.Run(logged, func(t *testing.T) {
 			t.Parallel()

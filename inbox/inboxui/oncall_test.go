@@ -246,7 +246,6 @@ func TestOutboxPage(t *testing.T) {
 		discard.submit("note", "cancelled").shows(ok, "Discarded 1 message.", "No message is scheduled")
 		s.wantCount(t, 2, "inbox_outbox")
 		page.click("Pause…").submit().shows(ok, "Paused.", "An operator paused it").submit().shows(ok, "Resumed.").lacks("An operator paused it")
-		v.get("?view=pause&consumer=billing").shows(ok, "Callers of", "failed delivery")
 		v.get("?view=actions").shows(ok, "resume", "pause", "outbox discard scheduled messages: 1", "cancelled", "outbox retry")
 	})
 }

@@ -81,6 +81,7 @@ func TestReleasedRoutes(t *testing.T) {
 		{"?view=confirm&action=retry&all=1", "Retry 2 messages?", ""},
 		{"?view=correct&id=2", "no such address", ""},
 		{"?view=pause&consumer=billing", "Pause", ""},
+		{"?view=pause&consumer=billing", "counts it as a failed delivery", ""},
 		{"?view=outbox", "<h1>Outbox", ""},
 		{"?view=outbox&state=scheduled", "No message is scheduled", ""},
 		{"?view=actions", "<h1>Actions", ""},

@@ -42,7 +42,7 @@ func TestMain(m *testing.M) {
 	if r := os.Getenv(releaseVariable); r != "" {
 		if err := serve(release(r), os.Args[1], strings.Split(os.Args[2], ","), os.Args[3]); err != nil {
 			fmt.Fprintln(os.Stderr, err)
-			os.Exit(1)
+			os.Exit(1) //nolint:forbidigo // This is the main function of the child.
 		}
 		return
 	}
