@@ -8,6 +8,7 @@ import (
 	kafkago "github.com/segmentio/kafka-go"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/kafka/consume"
 )
 
 // maxBatchRecords limits a batch, because the broker refuses all of it if it refuses one record.
@@ -31,12 +32,12 @@ func (c *PublisherConfig) newRecords(messages []*broker.Message) ([]kafkago.Mess
 		r := &records[i]
 		r.Key, r.Value, r.Time = m.Key, m.Body, stamp
 		for _, h := range m.Headers {
-			if h.Name != headerCreated { // A forwarded one would replace this message's time.
+			if h.Name != consume.HeaderCreated { // A forwarded one would replace this message's time.
 				r.Headers = append(r.Headers, kafkago.Header{Key: h.Name, Value: h.Value})
 			}
 		}
 		if created != nil {
-			r.Headers = append(r.Headers, kafkago.Header{Key: headerCreated, Value: created})
+			r.Headers = append(r.Headers, kafkago.Header{Key: consume.HeaderCreated, Value: created})
 		}
 		if recordBytes(r) > c.MaxMessageBytes {
 			return nil, fmt.Errorf("message %d: %w: PublisherConfig.MaxMessageBytes allows %d bytes", i, ErrTooLarge, c.MaxMessageBytes)

@@ -12,8 +12,11 @@ import (
 	kafkago "github.com/segmentio/kafka-go"
 	"github.com/segmentio/kafka-go/protocol"
 
+	"github.com/ackafter/ackafter/internal/kafka/consume"
 	"github.com/ackafter/ackafter/internal/kafka/wire"
 )
+
+type topicPartition = consume.TopicPartition
 
 // cluster finds brokers. It caches the latest metadata, and keeps one connection to the last broker that
 // responded. Its methods may be called concurrently.
@@ -85,14 +88,14 @@ func (c *cluster) leader(ctx context.Context, tp topicPartition, since time.Time
 	if err != nil {
 		return "", err
 	}
-	topic, ok := m.Topics[tp.topic]
+	topic, ok := m.Topics[tp.Topic]
 	if !ok {
-		return "", fmt.Errorf("topic %q: %w", tp.topic, kafkago.UnknownTopicOrPartition)
+		return "", fmt.Errorf("topic %q: %w", tp.Topic, kafkago.UnknownTopicOrPartition)
 	}
 	if topic.Err != nil {
-		return "", fmt.Errorf("topic %q: %w", tp.topic, topic.Err)
+		return "", fmt.Errorf("topic %q: %w", tp.Topic, topic.Err)
 	}
-	id, ok := topic.Leaders[tp.id]
+	id, ok := topic.Leaders[tp.ID]
 	if !ok {
 		return "", fmt.Errorf("partition %s: %w", tp, kafkago.UnknownTopicOrPartition)
 	}

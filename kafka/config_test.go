@@ -161,38 +161,6 @@ func TestCredentialsAreAskedAgain(t *testing.T) {
 	}
 }
 
-func TestTopicIDs(t *testing.T) {
-	t.Parallel()
-	ids := newTopicIDs()
-	if ids.see("orders", [16]byte{}) || ids.note("orders") != "" {
-		t.Error("no id is an id")
-	}
-	if ids.see("orders", [16]byte{1}) {
-		t.Error("the first id is a re-creation")
-	}
-	first := ids.note("orders")
-	if got := ids.owner("orders", first); got != ours {
-		t.Errorf("own note: %v", got)
-	}
-	for _, note := range []string{"", "somebody's", "topic-id=xx", "topic-id=00"} {
-		if got := ids.owner("orders", note); got != unknown {
-			t.Errorf("note %q: %v", note, got)
-		}
-	}
-	if got := ids.owner("refunds", first); got != unknown {
-		t.Errorf("topic without an id: %v", got)
-	}
-	if !ids.see("orders", [16]byte{2}) {
-		t.Error("another id is no re-creation")
-	}
-	if ids.see("orders", [16]byte{1}) || ids.see("orders", [16]byte{2}) {
-		t.Error("a broker that lags behind makes a re-creation")
-	}
-	if got := ids.owner("orders", first); got != theirs {
-		t.Errorf("note of the topic that is gone: %v", got)
-	}
-}
-
 // spy is a hook.
 type spy struct{}
 

@@ -16,6 +16,7 @@ import (
 	"github.com/segmentio/kafka-go/protocol/offsetcommit"
 	"github.com/segmentio/kafka-go/protocol/offsetfetch"
 
+	"github.com/ackafter/ackafter/internal/kafka/consume"
 	"github.com/ackafter/ackafter/internal/kafka/wire"
 )
 
@@ -132,7 +133,7 @@ func (c *coordinator) committed(ctx context.Context, tps []topicPartition) (map[
 			if epochs {
 				o.epoch = p.ComittedLeaderEpoch
 			}
-			offsets[topicPartition{t.Name, p.PartitionIndex}] = o
+			offsets[topicPartition{Topic: t.Name, ID: p.PartitionIndex}] = o
 		}
 	}
 	for _, tp := range tps {
@@ -145,16 +146,16 @@ func (c *coordinator) committed(ctx context.Context, tps []topicPartition) (map[
 
 // commit sends offsets, fenced by m, and stores each result in its item. It returns nil only if all were
 // accepted.
-func (c *coordinator) commit(ctx context.Context, m membership, items []commitItem) error {
+func (c *coordinator) commit(ctx context.Context, m membership, items []consume.CommitItem) error {
 	const broker = -1
-	index := make(map[topicPartition]*commitItem, len(items))
+	index := make(map[topicPartition]*consume.CommitItem, len(items))
 	parts := make(map[string][]offsetcommit.RequestPartition)
 	for i := range items {
-		tp := items[i].part.topicPartition
+		tp := items[i].Part.TopicPartition
 		index[tp] = &items[i]
-		parts[tp.topic] = append(parts[tp.topic], offsetcommit.RequestPartition{
-			PartitionIndex: tp.id, CommittedOffset: items[i].offset,
-			CommittedLeaderEpoch: items[i].epoch, CommittedMetadata: items[i].run.note,
+		parts[tp.Topic] = append(parts[tp.Topic], offsetcommit.RequestPartition{
+			PartitionIndex: tp.ID, CommittedOffset: items[i].Offset,
+			CommittedLeaderEpoch: items[i].Epoch, CommittedMetadata: items[i].Run.Note,
 		})
 	}
 	req := &offsetcommit.Request{GroupID: c.group, GenerationID: m.generation, MemberID: m.member, RetentionTimeMs: broker}
@@ -165,13 +166,13 @@ func (c *coordinator) commit(ctx context.Context, m membership, items []commitIt
 	_, err := c.roundTrip(ctx, req, func(msg protocol.Message) (worst int16) {
 		for _, t := range msg.(*offsetcommit.Response).Topics {
 			for _, p := range t.Partitions {
-				it := index[topicPartition{t.Name, p.PartitionIndex}]
+				it := index[topicPartition{Topic: t.Name, ID: p.PartitionIndex}]
 				if it == nil {
 					continue
 				}
 				answered++
 				if p.ErrorCode != 0 {
-					it.err = kafkago.Error(p.ErrorCode)
+					it.Err = kafkago.Error(p.ErrorCode)
 					worst = p.ErrorCode
 				}
 			}
@@ -181,7 +182,7 @@ func (c *coordinator) commit(ctx context.Context, m membership, items []commitIt
 	switch {
 	case err != nil && answered == 0:
 		for i := range items {
-			items[i].err = err
+			items[i].Err = err
 		}
 	case answered != len(items):
 		err = fmt.Errorf("the response covers %d of %d partitions", answered, len(items))
@@ -225,7 +226,14 @@ func (c *coordinator) leave(ctx context.Context, member string) error {
 func byTopic(tps []topicPartition) map[string][]int32 {
 	m := make(map[string][]int32)
 	for _, tp := range tps {
-		m[tp.topic] = append(m[tp.topic], tp.id)
+		m[tp.Topic] = append(m[tp.Topic], tp.ID)
 	}
 	return m
+}
+
+// isOver reports whether err means that the member's generation has ended.
+func isOver(err error) bool {
+	return errors.Is(err, kafkago.IllegalGeneration) ||
+		errors.Is(err, kafkago.UnknownMemberId) ||
+		errors.Is(err, kafkago.FencedInstanceID)
 }

@@ -102,7 +102,7 @@ type ResetError struct {
 func (e *ResetError) Error() string {
 	where := e.Topic
 	if e.Partition >= 0 {
-		where = topicPartition{e.Topic, e.Partition}.String()
+		where = topicPartition{Topic: e.Topic, ID: e.Partition}.String()
 	}
 	text := fmt.Sprintf("kafka: %s: %s", where, e.Reason)
 	if e.Offset >= 0 {

@@ -9,21 +9,8 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/internal/adapter"
+	"github.com/ackafter/ackafter/internal/kafka/consume"
 )
-
-func TestLateAcksCount(t *testing.T) {
-	t.Parallel()
-	var l staleAckLog
-	now := time.Now()
-	for i, tc := range []struct {
-		after time.Duration
-		want  int
-	}{{0, 1}, {0, 0}, {time.Second, 0}, {adapter.LogInterval, 3}, {adapter.LogInterval, 0}, {2 * adapter.LogInterval, 2}} {
-		if got := l.note(now.Add(tc.after)); got != tc.want {
-			t.Errorf("ack %d: %d to log, want %d", i, got, tc.want)
-		}
-	}
-}
 
 // Each pause that is logged has a line for its end; one that follows soon is not
 // logged.
@@ -33,7 +20,7 @@ func TestPauseLog(t *testing.T) {
 		log := &strings.Builder{}
 		f := &fetcher{
 			src:  &Source{log: slog.New(slog.NewTextHandler(log, nil))},
-			part: &partition{topicPartition: topicPartition{"orders", 3}},
+			part: &consume.Partition{TopicPartition: topicPartition{Topic: "orders", ID: 3}},
 		}
 		pause := func() {
 			f.logPause(t.Context(), PauseEvent{Paused: true, For: pauseNotice})

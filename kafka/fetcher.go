@@ -10,6 +10,7 @@ import (
 	"github.com/segmentio/kafka-go/protocol/listoffsets"
 
 	"github.com/ackafter/ackafter/internal/adapter"
+	"github.com/ackafter/ackafter/internal/kafka/consume"
 	"github.com/ackafter/ackafter/internal/kafka/wire"
 	"github.com/ackafter/ackafter/internal/retry"
 )
@@ -34,7 +35,7 @@ var errStopped = errors.New("stopped by policy")
 type fetcher struct {
 	src      *Source
 	gen      *generation
-	part     *partition
+	part     *consume.Partition
 	start    start
 	started  bool
 	ours     bool          // the fetched records belong to the topic's current id
@@ -64,12 +65,12 @@ type start struct {
 	agrees    int64 // if cut, the offset up to which the log matches the fetched records
 }
 
-func newFetcher(gen *generation, p *partition, at start) *fetcher {
+func newFetcher(gen *generation, p *consume.Partition, at start) *fetcher {
 	return &fetcher{
 		src: gen.src, gen: gen, part: p, start: at, epoch: -1, restarts: make(chan struct{}, 1),
 		size:    fetchSize{most: gen.src.cfg.FetchBytes, share: gen.share, expand: guessExpand},
 		backoff: retry.Backoff{Most: gen.src.cfg.MaxBackoff},
-		retries: newRetryLog(gen.src.log.With("partition", p.topicPartition.String()), "fetch"),
+		retries: newRetryLog(gen.src.log.With("partition", p.TopicPartition.String()), "fetch"),
 	}
 }
 
@@ -122,7 +123,7 @@ func (f *fetcher) step(ctx context.Context) error {
 		f.checked = true
 	}
 	res, err := conn.Fetch(ctx, &wire.FetchRequest{
-		Topic: f.part.topic, Partition: f.part.id, Offset: next,
+		Topic: f.part.Topic, Partition: f.part.ID, Offset: next,
 		MaxBytes:  int32(size), //nolint:gosec // at most maxFetchBytes
 		MaxMemory: free, MaxWait: f.src.cfg.FetchWait, Room: f.records,
 		Committed: f.src.cfg.Isolation == ReadCommitted,
@@ -142,19 +143,19 @@ func (f *fetcher) step(ctx context.Context) error {
 	if res.Err != nil {
 		return res.Err
 	}
-	records := make([]*record, len(res.Records))
+	records := make([]*consume.Record, len(res.Records))
 	for i := range res.Records {
 		f.src.cfg.Framing.strip(&res.Records[i])
-		records[i] = f.part.newRecord(&res.Records[i])
+		records[i] = f.part.NewRecord(&res.Records[i])
 	}
 	f.keepBuffer(res.Records)
 	f.size.learn(res.Wire, res.Memory, res.Cut)
 	f.beyond = nil
 	if res.Epoch >= 0 && res.Epoch != f.epoch {
 		f.epoch = res.Epoch
-		f.gen.inflight.setEpoch(f.part, res.Epoch)
+		f.gen.inflight.SetEpoch(f.part, res.Epoch)
 	}
-	f.gen.inflight.add(f.part, records, res.Next, res.HighWatermark)
+	f.gen.inflight.Add(f.part, records, res.Next, res.HighWatermark)
 	return nil
 }
 
@@ -171,7 +172,7 @@ func (f *fetcher) keepBuffer(records []wire.Record) {
 
 // begin finds the start offset and starts the partition there.
 func (f *fetcher) begin(ctx context.Context) error {
-	note := f.src.ids.note(f.part.topic)
+	note := f.src.ids.Note(f.part.Topic)
 	offset, committed := f.start.committed, f.start.committed
 	f.epoch, f.ours = f.start.epoch, true
 	switch {
@@ -183,7 +184,7 @@ func (f *fetcher) begin(ctx context.Context) error {
 			return err
 		}
 		var when int64 = earliest
-		if f.src.cfg.Start == StartLatest && !f.start.foreign && !f.src.ids.added(f.part.topicPartition) {
+		if f.src.cfg.Start == StartLatest && !f.start.foreign && !f.src.ids.Added(f.part.TopicPartition) {
 			when = latest
 		}
 		if offset, err = f.listOffset(ctx, conn, when, f.src.cfg.Isolation); err != nil {
@@ -193,10 +194,10 @@ func (f *fetcher) begin(ctx context.Context) error {
 	default:
 		f.ours = f.start.ours
 	}
-	f.gen.inflight.begin(f.part, offset, committed, note)
-	f.gen.inflight.setEpoch(f.part, f.epoch)
+	f.gen.inflight.Begin(f.part, offset, committed, note)
+	f.gen.inflight.SetEpoch(f.part, f.epoch)
 	if !f.ours {
-		f.gen.inflight.renote(f.part) // Store the topic id even if no record is acked, to detect a re-creation.
+		f.gen.inflight.Renote(f.part) // Store the topic id even if no record is acked, to detect a re-creation.
 	}
 	f.started, f.checked = true, f.epoch < 0
 	return nil
@@ -206,7 +207,7 @@ func (f *fetcher) begin(ctx context.Context) error {
 // election or a lost disk it may not. New records then reuse their offsets, so only the leader epoch
 // shows the loss.
 func (f *fetcher) checkTruncation(ctx context.Context, conn *wire.Conn, next int64) error {
-	end, err := conn.EpochEnd(ctx, f.part.topic, f.part.id, f.epoch)
+	end, err := conn.EpochEnd(ctx, f.part.Topic, f.part.ID, f.epoch)
 	if err != nil || end < 0 || end >= next {
 		return err
 	}
@@ -216,12 +217,12 @@ func (f *fetcher) checkTruncation(ctx context.Context, conn *wire.Conn, next int
 	if err != nil {
 		return err
 	}
-	topic := m.Topics[f.part.topic]
+	topic := m.Topics[f.part.Topic]
 	if topic.Err != nil {
 		return topic.Err
 	}
-	current := f.src.ids.current(f.part.topic)
-	reset := ResetError{Topic: f.part.topic, Partition: f.part.id, Reason: ResetCut, Offset: next, End: end}
+	current := f.src.ids.Current(f.part.Topic)
+	reset := ResetError{Topic: f.part.Topic, Partition: f.part.ID, Reason: ResetCut, Offset: next, End: end}
 	again := start{committed: f.start.committed, epoch: -1, foreign: true}
 	switch {
 	case topic.ID != current && f.src.cfg.WatchInterval > 0:
@@ -252,7 +253,7 @@ func (f *fetcher) outOfRange(ctx context.Context, conn *wire.Conn, offset int64)
 	switch {
 	case offset < first:
 		f.beyond = nil
-		return f.gap(ctx, GapError{Topic: f.part.topic, Partition: f.part.id, From: offset, To: first})
+		return f.gap(ctx, GapError{Topic: f.part.Topic, Partition: f.part.ID, From: offset, To: first})
 	case offset > last:
 		return f.beyondEnd(ctx, offset, last)
 	}
@@ -264,13 +265,13 @@ func (f *fetcher) gap(ctx context.Context, gap GapError) error {
 	f.src.counters.gapOffsets.Add(gap.Count())
 	f.src.incident.Record(&gap)
 	f.src.log.ErrorContext(ctx, "kafka: messages were deleted before they were handled",
-		"partition", f.part.topicPartition.String(), "from", gap.From, "to", gap.To, "count", gap.Count())
+		"partition", f.part.TopicPartition.String(), "from", gap.From, "to", gap.To, "count", gap.Count())
 	adapter.Emit(f.src.cfg.Hooks, OnGap.OnGap, gap)
 	if f.src.cfg.OnGap == GapStop {
 		f.src.life.Fail(&gap)
 		return errStopped
 	}
-	f.gen.inflight.skip(f.part, gap.To)
+	f.gen.inflight.Skip(f.part, gap.To)
 	return nil
 }
 
@@ -281,7 +282,7 @@ func (f *fetcher) beyondEnd(ctx context.Context, offset, last int64) error {
 		return fmt.Errorf("offset %d is beyond the end of the log, %d: %w", offset, last, kafkago.OffsetOutOfRange)
 	}
 	f.beyond = nil
-	reset := ResetError{Topic: f.part.topic, Partition: f.part.id, Reason: ResetBeyondEnd, Offset: offset, End: last}
+	reset := ResetError{Topic: f.part.Topic, Partition: f.part.ID, Reason: ResetBeyondEnd, Offset: offset, End: last}
 	if !f.src.reset(ctx, reset) {
 		return errStopped
 	}
@@ -297,8 +298,8 @@ const (
 )
 
 func (f *fetcher) listOffset(ctx context.Context, conn *wire.Conn, when int64, isolation Isolation) (int64, error) {
-	offsets, err := listOffsets(ctx, conn, []topicPartition{f.part.topicPartition}, when, isolation)
-	return offsets[f.part.topicPartition], err
+	offsets, err := listOffsets(ctx, conn, []topicPartition{f.part.TopicPartition}, when, isolation)
+	return offsets[f.part.TopicPartition], err
 }
 
 // listOffsets returns the first or last offsets of partitions that conn's broker leads. If some
@@ -322,7 +323,7 @@ func listOffsets(ctx context.Context, conn *wire.Conn, tps []topicPartition, whe
 	offsets := make(map[topicPartition]int64, len(tps))
 	for _, t := range res.(*listoffsets.Response).Topics {
 		for _, p := range t.Partitions {
-			tp := topicPartition{t.Topic, p.Partition}
+			tp := topicPartition{Topic: t.Topic, ID: p.Partition}
 			if p.ErrorCode != 0 {
 				err = fmt.Errorf("find the ends of the log of %s: %w", tp, kafkago.Error(p.ErrorCode))
 				continue
@@ -341,7 +342,7 @@ func listOffsets(ctx context.Context, conn *wire.Conn, tps []topicPartition, whe
 // waitRoom waits until the buffer has memory bytes free. It returns the next offset and the free
 // space. ok is false if ctx ends or a restart is requested.
 func (f *fetcher) waitRoom(ctx context.Context, memory int) (next int64, free int, ok bool) {
-	if next, free, ok = f.gen.inflight.position(f.part, f.gen.share, memory); ok {
+	if next, free, ok = f.gen.inflight.Position(f.part, f.gen.share, memory); ok {
 		return next, free, true
 	}
 	began := time.Now()
@@ -357,23 +358,23 @@ func (f *fetcher) waitRoom(ctx context.Context, memory int) (next int64, free in
 		case <-f.restarts:
 			f.requestRestart() // for step
 			return 0, 0, false
-		case <-f.part.room:
+		case <-f.part.Room:
 		case <-notice.C:
 			paused = true
-			f.notePause(ctx, PauseEvent{Topic: f.part.topic, Partition: f.part.id, Paused: true, For: time.Since(began)})
+			f.notePause(ctx, PauseEvent{Topic: f.part.Topic, Partition: f.part.ID, Paused: true, For: time.Since(began)})
 		case <-idle.C:
 			f.disconnect() // The broker would close it without notice.
 		}
-		next, free, ok = f.gen.inflight.position(f.part, f.gen.share, memory)
+		next, free, ok = f.gen.inflight.Position(f.part, f.gen.share, memory)
 	}
 	if paused {
-		f.notePause(ctx, PauseEvent{Topic: f.part.topic, Partition: f.part.id, For: time.Since(began)})
+		f.notePause(ctx, PauseEvent{Topic: f.part.Topic, Partition: f.part.ID, For: time.Since(began)})
 	}
 	return next, free, true
 }
 
 func (f *fetcher) notePause(ctx context.Context, e PauseEvent) {
-	f.gen.inflight.setFetchStatus(f.part, nil, e.Paused)
+	f.gen.inflight.SetFetchStatus(f.part, nil, e.Paused)
 	f.logPause(ctx, e)
 	adapter.Emit(f.src.cfg.Hooks, OnPause.OnPause, e)
 }
@@ -381,7 +382,7 @@ func (f *fetcher) notePause(ctx context.Context, e PauseEvent) {
 // logPause logs the start and end of a pause, at most once per LogInterval. A partition with a slow
 // handler pauses often.
 func (f *fetcher) logPause(ctx context.Context, e PauseEvent) {
-	name := f.part.topicPartition.String()
+	name := f.part.TopicPartition.String()
 	switch {
 	case e.Paused && time.Since(f.pauseAt) >= adapter.LogInterval:
 		f.pauseAt, f.pauseLogged = time.Now(), true
@@ -397,7 +398,7 @@ func (f *fetcher) connect(ctx context.Context) (*wire.Conn, error) {
 	if f.conn != nil {
 		return f.conn, nil
 	}
-	address, err := f.src.cluster.leader(ctx, f.part.topicPartition, f.stale)
+	address, err := f.src.cluster.leader(ctx, f.part.TopicPartition, f.stale)
 	if err != nil {
 		return nil, err
 	}
@@ -416,8 +417,8 @@ func (f *fetcher) disconnect() {
 func (f *fetcher) recovered(ctx context.Context) {
 	f.backoff.Reset()
 	if f.retries.Failures() > 0 {
-		f.gen.inflight.setFetchStatus(f.part, nil, false)
-		f.src.reconnected(ctx, &f.retries, f.part.topicPartition.String())
+		f.gen.inflight.SetFetchStatus(f.part, nil, false)
+		f.src.reconnected(ctx, &f.retries, f.part.TopicPartition.String())
 	}
 }
 
@@ -427,10 +428,10 @@ func (f *fetcher) handleError(ctx context.Context, err error) {
 	f.disconnect()
 	f.stale = time.Now()
 	f.src.counters.fetchErrors.Add(1)
-	f.gen.inflight.setFetchStatus(f.part, err, false)
+	f.gen.inflight.SetFetchStatus(f.part, err, false)
 	n := f.retries.Failed(ctx, err)
-	adapter.Emit(f.src.cfg.Hooks, OnReconnect.OnReconnect, ReconnectEvent{What: f.part.topicPartition.String(), Attempt: n, Err: err})
+	adapter.Emit(f.src.cfg.Hooks, OnReconnect.OnReconnect, ReconnectEvent{What: f.part.TopicPartition.String(), Attempt: n, Err: err})
 	if errors.Is(err, kafkago.TopicAuthorizationFailed) && f.retries.Duration() > accessGrace {
-		f.src.life.Fail(fmt.Errorf("kafka: topic %q: %w to read: %w", f.part.topic, ErrForbidden, err))
+		f.src.life.Fail(fmt.Errorf("kafka: topic %q: %w to read: %w", f.part.Topic, ErrForbidden, err))
 	}
 }

@@ -88,7 +88,7 @@ func FuzzFraming(f *testing.F) {
 				string(id) != fmt.Sprint(binary.BigEndian.Uint32(value[1:])) {
 				t.Fatalf("framing %d: %x became %x with id %s", framing, value, r.Value, id)
 			}
-			if taken := len(value) - len(r.Value); framing == FramingConfluent && taken != framingPrefix {
+			if taken := len(value) - len(r.Value); framing == FramingConfluent && taken != 5 {
 				t.Fatalf("%d bytes of %x were taken", taken, value)
 			}
 		}

@@ -12,6 +12,7 @@ import (
 	kafkago "github.com/segmentio/kafka-go"
 
 	"github.com/ackafter/ackafter/internal/adapter"
+	"github.com/ackafter/ackafter/internal/kafka/consume"
 	"github.com/ackafter/ackafter/internal/retry"
 )
 
@@ -20,8 +21,8 @@ import (
 type generation struct {
 	src       *Source
 	id        membership
-	inflight  *inflight
-	committer *committer
+	inflight  *consume.Inflight
+	committer *consume.Committer
 	commits   adapter.RetryLog // used by the committer's goroutine
 	fetchers  []*fetcher
 	share     int            // each partition's part of Config.BufferBytes
@@ -54,11 +55,11 @@ func assignment(joined *kafkago.Generation) []topicPartition {
 	var tps []topicPartition
 	for topic, ps := range joined.Assignments {
 		for _, p := range ps {
-			tps = append(tps, topicPartition{topic, int32(p.ID)}) //nolint:gosec // it was one on the wire
+			tps = append(tps, topicPartition{Topic: topic, ID: int32(p.ID)}) //nolint:gosec // it was one on the wire
 		}
 	}
 	slices.SortFunc(tps, func(a, b topicPartition) int {
-		return cmp.Or(cmp.Compare(a.topic, b.topic), cmp.Compare(a.id, b.id))
+		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.ID, b.ID))
 	})
 	return tps
 }
@@ -70,18 +71,20 @@ func newGeneration(s *Source, joined *kafkago.Generation, tps []topicPartition) 
 		share:   max(s.cfg.BufferBytes/max(len(tps), 1), 1),
 		commits: newRetryLog(s.log, "commit offsets"),
 	}
-	gen.committer = &committer{
-		interval: s.cfg.CommitInterval, backoff: retry.Backoff{Most: s.cfg.MaxBackoff}, kicked: make(chan struct{}, 1),
-		send: func(ctx context.Context, items []commitItem) error {
+	gen.committer = &consume.Committer{
+		Interval: s.cfg.CommitInterval, Backoff: retry.Backoff{Most: s.cfg.MaxBackoff}, Kicked: make(chan struct{}, 1),
+		Send: func(ctx context.Context, items []consume.CommitItem) error {
 			return s.coordinator.commit(ctx, gen.id, items)
 		},
-		failed: gen.commitFailed,
-		done:   gen.commitSucceeded,
+		IsFinal: isOver,
+		Failed:  gen.commitFailed,
+		Done:    gen.commitSucceeded,
 	}
-	gen.inflight = newInflight(s.cfg, s.life.Wake, gen.committer.kick, s.staleAck)
-	gen.committer.inflight = gen.inflight
+	options := consume.Options{MaxAhead: s.cfg.MaxAhead, CommitCount: s.cfg.CommitCount, PartitionLanes: s.cfg.Lanes == LaneByPartition}
+	gen.inflight = consume.NewInflight(options, s.life.Wake, gen.committer.Kick, s.staleAck)
+	gen.committer.Inflight = gen.inflight
 	for _, tp := range tps {
-		gen.inflight.assign(tp)
+		gen.inflight.Assign(tp)
 	}
 	return gen
 }
@@ -102,7 +105,7 @@ func (gen *generation) run(ctx, revoked context.Context) { //nolint:contextcheck
 	commits, stopCommits := context.WithCancel(gen.src.life.Running)
 	defer stopCommits()
 	wg.Go(func() {
-		if err := gen.committer.run(commits, gen.src.life.Running); err != nil {
+		if err := gen.committer.Run(commits, gen.src.life.Running); err != nil {
 			gen.src.log.WarnContext(commits, "kafka: the group's generation is over", "generation", gen.id.generation, "error", err)
 			gen.over.signal()
 		}
@@ -115,14 +118,14 @@ func (gen *generation) run(ctx, revoked context.Context) { //nolint:contextcheck
 	}
 	stop()
 	began := time.Now()
-	drained := gen.inflight.drain()
+	drained := gen.inflight.Drain()
 	stopBeats := make(chan struct{})
 	var beats sync.WaitGroup
 	beats.Go(func() { gen.keepAlive(stopBeats) })
 	gen.waitDrained(ctx, drained)
 	// From here on acks are refused, so the last commit includes every ack that
 	// was accepted.
-	lost := gen.inflight.end()
+	lost := gen.inflight.End()
 	drain := time.Since(began)
 	stopCommits()
 	wg.Wait()
@@ -169,7 +172,7 @@ func (gen *generation) work(ctx context.Context) {
 	}
 	gen.assigned(ctx)
 	var wg sync.WaitGroup
-	for i, p := range gen.inflight.partitions {
+	for i, p := range gen.inflight.Partitions {
 		gen.fetchers = append(gen.fetchers, newFetcher(gen, p, starts[i]))
 	}
 	for _, f := range gen.fetchers {
@@ -194,9 +197,9 @@ func (gen *generation) work(ctx context.Context) {
 // prepare returns where each partition starts, and the partition count of each topic. It retries
 // until ctx ends.
 func (gen *generation) prepare(ctx context.Context) ([]start, map[string]int, error) {
-	tps := make([]topicPartition, len(gen.inflight.partitions))
-	for i, p := range gen.inflight.partitions {
-		tps[i] = p.topicPartition
+	tps := make([]topicPartition, len(gen.inflight.Partitions))
+	for i, p := range gen.inflight.Partitions {
+		tps[i] = p.TopicPartition
 	}
 	wait := retry.Backoff{Most: gen.src.cfg.MaxBackoff}
 	retries := newRetryLog(gen.src.log, "read the group's offsets")
@@ -239,7 +242,7 @@ func (gen *generation) lookUp(ctx context.Context, tps []topicPartition) ([]star
 	for _, name := range gen.src.topics {
 		topic := m.Topics[name]
 		partitions[name] = len(topic.Leaders)
-		if topic.Err == nil && gen.src.ids.see(name, topic.ID) {
+		if topic.Err == nil && gen.src.ids.See(name, topic.ID) {
 			gen.recreated = append(gen.recreated, name)
 		}
 	}
@@ -254,13 +257,13 @@ func (gen *generation) lookUp(ctx context.Context, tps []topicPartition) ([]star
 	for i, tp := range tps {
 		c := committed[tp]
 		starts[i] = start{committed: c.offset, epoch: c.epoch}
-		switch gen.src.ids.owner(tp.topic, c.note) {
-		case ours:
+		switch gen.src.ids.Owner(tp.Topic, c.note) {
+		case consume.Ours:
 			starts[i].ours = true
-		case theirs:
+		case consume.Theirs:
 			starts[i].foreign = c.offset >= 0
-		case unknown:
-			starts[i].foreign = slices.Contains(gen.recreated, tp.topic)
+		case consume.Unknown:
+			starts[i].foreign = slices.Contains(gen.recreated, tp.Topic)
 		}
 	}
 	return starts, partitions, nil
@@ -272,7 +275,7 @@ func (gen *generation) resetForeign(ctx context.Context, tps []topicPartition, s
 		if !s.foreign {
 			continue
 		}
-		e := ResetError{Topic: tps[i].topic, Partition: tps[i].id, Reason: ResetRecreated, Offset: s.committed, End: -1}
+		e := ResetError{Topic: tps[i].Topic, Partition: tps[i].ID, Reason: ResetRecreated, Offset: s.committed, End: -1}
 		if !gen.src.reset(ctx, e) {
 			return errStopped
 		}
@@ -283,7 +286,7 @@ func (gen *generation) resetForeign(ctx context.Context, tps []topicPartition, s
 // restart restarts the partitions of a topic at their earliest offsets.
 func (gen *generation) restart(topic string) {
 	for _, f := range gen.fetchers {
-		if f.part.topic == topic {
+		if f.part.Topic == topic {
 			f.requestRestart()
 		}
 	}
@@ -306,7 +309,7 @@ func (gen *generation) waitDrained(ctx context.Context, drained <-chan struct{})
 // RebalanceTimeout, because the member still has to join.
 func (gen *generation) lastCommit(began time.Time) error {
 	if gen.over.given() { // The coordinator would refuse the commit.
-		if len(gen.inflight.uncommitted()) > 0 {
+		if len(gen.inflight.Uncommitted()) > 0 {
 			return errGenerationOver
 		}
 		return nil
@@ -314,8 +317,8 @@ func (gen *generation) lastCommit(began time.Time) error {
 	left := time.Until(began.Add(gen.src.cfg.RebalanceTimeout - gen.src.cfg.HeartbeatInterval))
 	ctx, cancel := context.WithTimeout(gen.src.life.Running, max(min(left/2, gen.src.cfg.RequestTimeout), adapter.MinTimeout))
 	defer cancel()
-	gen.committer.backoff.Reset()
-	if err := gen.committer.flush(ctx, ctx); err != nil {
+	gen.committer.Backoff.Reset()
+	if err := gen.committer.Flush(ctx, ctx); err != nil {
 		return fmt.Errorf("commit offsets: %w", err)
 	}
 	return nil
@@ -332,7 +335,7 @@ func (gen *generation) commitLate(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, gen.src.cfg.RequestTimeout)
 	defer cancel()
-	if gen.committer.flush(ctx, ctx) == nil {
+	if gen.committer.Flush(ctx, ctx) == nil {
 		gen.src.mu.Lock()
 		gen.src.flushErr = nil
 		gen.src.mu.Unlock()

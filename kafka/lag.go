@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/internal/adapter"
+	"github.com/ackafter/ackafter/internal/kafka/consume"
 	"github.com/ackafter/ackafter/internal/kafka/wire"
 )
 
@@ -46,7 +47,7 @@ func (m *lagMeter) run(ctx context.Context) {
 		if m.src.cfg.LagInterval > idleConn {
 			m.keep(nil) // The broker would close them without notice.
 		}
-		for _, p := range m.gen.inflight.stats() {
+		for _, p := range m.gen.inflight.Stats() {
 			e := LagEvent{
 				Topic: p.Topic, Partition: p.Partition, Lag: p.Lag,
 				Committed: p.Committed, End: p.End, EndAt: p.EndAt, Oldest: p.Oldest,
@@ -64,9 +65,9 @@ func (m *lagMeter) refresh(ctx context.Context) error {
 		err     error
 	}
 	var failed error
-	asked := make(map[string][]*partition)
-	for _, p := range m.gen.inflight.staleEnds(time.Now().Add(-m.src.cfg.LagInterval / 2)) {
-		address, err := m.src.cluster.leader(ctx, p.topicPartition, m.stale)
+	asked := make(map[string][]*consume.Partition)
+	for _, p := range m.gen.inflight.StaleEnds(time.Now().Add(-m.src.cfg.LagInterval / 2)) {
+		address, err := m.src.cluster.leader(ctx, p.TopicPartition, m.stale)
 		if err != nil {
 			failed = err
 			continue
@@ -98,7 +99,7 @@ func (m *lagMeter) refresh(ctx context.Context) error {
 }
 
 // ask asks one leader, and returns the connection if it can be used again.
-func (m *lagMeter) ask(ctx context.Context, conn *wire.Conn, address string, parts []*partition) (*wire.Conn, error) {
+func (m *lagMeter) ask(ctx context.Context, conn *wire.Conn, address string, parts []*consume.Partition) (*wire.Conn, error) {
 	if conn == nil {
 		var err error
 		if conn, err = m.src.cluster.dialer.Connect(ctx, address); err != nil {
@@ -107,12 +108,12 @@ func (m *lagMeter) ask(ctx context.Context, conn *wire.Conn, address string, par
 	}
 	tps := make([]topicPartition, len(parts))
 	for i, p := range parts {
-		tps[i] = p.topicPartition
+		tps[i] = p.TopicPartition
 	}
 	ends, err := listOffsets(ctx, conn, tps, latest, ReadUncommitted)
 	for _, p := range parts {
-		if end, ok := ends[p.topicPartition]; ok {
-			m.gen.inflight.setEnd(p, end)
+		if end, ok := ends[p.TopicPartition]; ok {
+			m.gen.inflight.SetEnd(p, end)
 		}
 	}
 	if err != nil {

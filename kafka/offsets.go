@@ -13,6 +13,7 @@ import (
 	"github.com/segmentio/kafka-go/protocol/describegroups"
 	"github.com/segmentio/kafka-go/protocol/offsetcommit"
 
+	"github.com/ackafter/ackafter/internal/kafka/consume"
 	"github.com/ackafter/ackafter/internal/kafka/wire"
 )
 
@@ -156,7 +157,7 @@ func (g *Group) Offsets(ctx context.Context, to Bound, partitions ...int32) ([]G
 		if c, ok := committed[tp]; ok {
 			at = c.offset
 		}
-		offsets[i] = GroupOffset{Partition: tp.id, Committed: at, Start: e.first, End: e.end, Place: e.from, Gone: e.gone}
+		offsets[i] = GroupOffset{Partition: tp.ID, Committed: at, Start: e.first, End: e.end, Place: e.from, Gone: e.gone}
 	}
 	return offsets, nil
 }
@@ -182,7 +183,7 @@ func (g *Group) Move(ctx context.Context, offsets map[int32]int64) error {
 	if err != nil {
 		return fmt.Errorf("kafka: move the group's offsets: %w", err)
 	}
-	if err := g.commit(ctx, offsets, topicNote(m.Topics[g.topic].ID)); err != nil {
+	if err := g.commit(ctx, offsets, consume.TopicNote(m.Topics[g.topic].ID)); err != nil {
 		return fmt.Errorf("kafka: move the group's offsets: %w", err)
 	}
 	return nil

@@ -15,6 +15,7 @@ import (
 	kafkago "github.com/segmentio/kafka-go"
 
 	"github.com/ackafter/ackafter/internal/adapter"
+	"github.com/ackafter/ackafter/internal/kafka/consume"
 	"github.com/ackafter/ackafter/internal/kafka/wire"
 )
 
@@ -66,7 +67,7 @@ func newSource(brokers []string, group string, topics []string, cfg *Config) *So
 	s := &Source{
 		brokers: brokers, name: group, topics: topics, cfg: cfg, log: cfg.Logger.With("group", group),
 		dialer: wire.NewDialer(cfg.wire()), groupDialer: wire.NewDialer(cfg.wire()),
-		ids: newTopicIDs(),
+		ids: consume.NewTopicIDs(),
 	}
 	s.cluster = newCluster(s.dialer, brokers, topics)
 	s.coordinator = newCoordinator(s.cluster, group)
@@ -185,8 +186,8 @@ func (s *Source) check(ctx context.Context, settled bool) error {
 		return err
 	}
 	for _, name := range s.topics {
-		s.ids.see(name, m.Topics[name].ID)
-		s.ids.opened(name, len(m.Topics[name].Leaders))
+		s.ids.See(name, m.Topics[name].ID)
+		s.ids.Opened(name, len(m.Topics[name].Leaders))
 		if err := s.checkRead(ctx, name, m); err != nil {
 			return err
 		}

@@ -13,6 +13,7 @@ import (
 	kafkago "github.com/segmentio/kafka-go"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/kafka/consume"
 	"github.com/ackafter/ackafter/internal/kafka/wire"
 	"github.com/ackafter/ackafter/internal/retry"
 )
@@ -138,7 +139,7 @@ func (r *Range) find(ctx context.Context, span *Span, settled bool) error {
 	total := int64(0)
 	for _, tp := range tps {
 		e := ends[tp]
-		r.parts = append(r.parts, RangePart{Partition: tp.id, From: e.from, To: e.to, Gone: e.gone})
+		r.parts = append(r.parts, RangePart{Partition: tp.ID, From: e.from, To: e.to, Gone: e.gone})
 		total += e.to - e.from
 	}
 	r.total.Store(total)
@@ -222,11 +223,11 @@ func (r *Range) take(limit int) []*broker.Delivery {
 	n := min(limit, len(r.pending))
 	ds := make([]*broker.Delivery, n)
 	part := &r.parts[r.at]
-	lane := partitionLane(r.topic, part.Partition)
+	lane := consume.PartitionLane(r.topic, part.Partition)
 	for i, m := range r.pending[:n] {
 		l := lane
 		if r.cfg.Lanes == LaneByKey {
-			l = string(appendKeyLane(nil, lane, m.Key))
+			l = string(consume.AppendKeyLane(nil, lane, m.Key))
 		}
 		ds[i] = broker.NewDelivery(neverLost, m, l, noSettler{})
 	}
@@ -294,14 +295,14 @@ func (r *Range) step(ctx context.Context) error {
 
 // keep buffers the fetched records for Receive.
 func (r *Range) keep(res *wire.FetchResult, part *RangePart) {
-	name := partitionLane(r.topic, part.Partition)
+	name := consume.PartitionLane(r.topic, part.Partition)
 	for i := range res.Records {
 		rec := &res.Records[i]
 		if rec.Offset >= part.To {
 			break
 		}
 		r.cfg.Framing.strip(rec)
-		restoreTime(rec)
+		consume.RestoreTime(rec)
 		r.pending = append(r.pending, &broker.Message{
 			ID: name + "/" + strconv.FormatInt(rec.Offset, 10), Source: "kafka:" + name,
 			Position: broker.At(rec.Offset), Key: rec.Key, Headers: rec.Headers, Body: rec.Value, Time: rec.Time,
@@ -322,7 +323,7 @@ func (r *Range) keep(res *wire.FetchResult, part *RangePart) {
 // outOfRange skips to the current start of the log, whose oldest records may have been deleted
 // meanwhile.
 func (r *Range) outOfRange(ctx context.Context, conn *wire.Conn, part *RangePart) error {
-	tp := topicPartition{r.topic, part.Partition}
+	tp := topicPartition{Topic: r.topic, ID: part.Partition}
 	first, err := listOffsets(ctx, conn, []topicPartition{tp}, earliest, r.cfg.Isolation)
 	if err != nil {
 		return err
@@ -342,7 +343,7 @@ func (r *Range) connect(ctx context.Context) (*wire.Conn, error) {
 	if r.conn != nil {
 		return r.conn, nil
 	}
-	address, err := r.cluster.leader(ctx, topicPartition{r.topic, r.parts[r.at].Partition}, r.stale)
+	address, err := r.cluster.leader(ctx, topicPartition{Topic: r.topic, ID: r.parts[r.at].Partition}, r.stale)
 	if err != nil {
 		return nil, err
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/internal/adapter"
+	"github.com/ackafter/ackafter/internal/kafka/consume"
 )
 
 // assigned reports that the generation has read its offsets and starts to fetch.
@@ -36,9 +37,9 @@ func (gen *generation) revoked(ctx context.Context, lost int, drain time.Duratio
 }
 
 func (gen *generation) names() []TopicPartition {
-	names := make([]TopicPartition, len(gen.inflight.partitions))
-	for i, p := range gen.inflight.partitions {
-		names[i] = TopicPartition{Topic: p.topic, Partition: p.id}
+	names := make([]TopicPartition, len(gen.inflight.Partitions))
+	for i, p := range gen.inflight.Partitions {
+		names[i] = TopicPartition{Topic: p.Topic, Partition: p.ID}
 	}
 	return names
 }
@@ -46,7 +47,7 @@ func (gen *generation) names() []TopicPartition {
 func partitionNames(tps []TopicPartition) []string {
 	names := make([]string, len(tps))
 	for i, tp := range tps {
-		names[i] = topicPartition{tp.Topic, tp.Partition}.String()
+		names[i] = topicPartition{Topic: tp.Topic, ID: tp.Partition}.String()
 	}
 	return names
 }
@@ -66,12 +67,12 @@ func (s *Source) reset(ctx context.Context, e ResetError) bool {
 }
 
 // staleAck reports an ack or nack of a lost delivery.
-func (s *Source) staleAck(r *record) {
+func (s *Source) staleAck(r *consume.Record) {
 	s.counters.staleAcks.Add(1)
-	e := StaleAckEvent{Topic: r.part.topic, Partition: r.part.id, Offset: r.message.Position.Offset}
-	if n := s.staleLog.note(time.Now()); n > 0 {
+	e := StaleAckEvent{Topic: r.Part.Topic, Partition: r.Part.ID, Offset: r.Message.Position.Offset}
+	if n := s.staleLog.Note(time.Now()); n > 0 {
 		s.log.Info("kafka: acks came too late and were dropped; their messages will be redelivered",
-			"count", n, "partition", r.part.topicPartition.String(), "offset", e.Offset)
+			"count", n, "partition", r.Part.TopicPartition.String(), "offset", e.Offset)
 	}
 	adapter.Emit(s.cfg.Hooks, OnStaleAck.OnStaleAck, e)
 }

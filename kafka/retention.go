@@ -4,14 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strconv"
-	"strings"
 	"time"
 
 	kafkago "github.com/segmentio/kafka-go"
 	"github.com/segmentio/kafka-go/protocol/describeconfigs"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/kafka/consume"
 )
 
 var (
@@ -19,12 +18,8 @@ var (
 	_ broker.Keeper = (*Range)(nil)
 )
 
-// The topic settings that control retention.
-const (
-	cleanupPolicy   = "cleanup.policy"
-	retentionTime   = "retention.ms"
-	resourceOfTopic = 2
-)
+// resourceOfTopic is the resource type of a topic in DescribeConfigs.
+const resourceOfTopic = 2
 
 // Keeps implements broker.Keeper. It returns the longest retention.ms of the topics, and ignores size
 // limits. A topic that is only compacted keeps records for ever. Without the permission DescribeConfigs
@@ -42,7 +37,7 @@ func (c *cluster) keeps(ctx context.Context) (time.Duration, error) {
 	req := new(describeconfigs.Request)
 	for _, topic := range c.topics {
 		req.Resources = append(req.Resources, describeconfigs.RequestResource{
-			ResourceType: resourceOfTopic, ResourceName: topic, ConfigNames: []string{cleanupPolicy, retentionTime},
+			ResourceType: resourceOfTopic, ResourceName: topic, ConfigNames: []string{consume.CleanupPolicy, consume.RetentionTime},
 		})
 	}
 	res, err := c.request(ctx, req)
@@ -74,16 +69,5 @@ func topicKeeps(topic *describeconfigs.ResponseResource) (time.Duration, error) 
 	for _, entry := range topic.ConfigEntries {
 		values[entry.ConfigName] = entry.ConfigValue
 	}
-	if policy, ok := values[cleanupPolicy]; ok && !strings.Contains(policy, "delete") {
-		return -1, nil
-	}
-	n, err := strconv.ParseInt(values[retentionTime], 10, 64)
-	if err != nil {
-		return 0, fmt.Errorf("%s: %w", retentionTime, err)
-	}
-	const most = int64(1<<63-1) / int64(time.Millisecond)
-	if n < 0 || n > most {
-		return -1, nil
-	}
-	return time.Duration(n) * time.Millisecond, nil
+	return consume.Retention(values)
 }

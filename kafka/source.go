@@ -9,6 +9,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/internal/adapter"
+	"github.com/ackafter/ackafter/internal/kafka/consume"
 	"github.com/ackafter/ackafter/internal/kafka/wire"
 	"github.com/ackafter/ackafter/internal/retry"
 )
@@ -31,11 +32,11 @@ type Source struct {
 	groupDialer *wire.Dialer
 	cluster     *cluster
 	coordinator *coordinator
-	ids         *topicIDs
+	ids         *consume.TopicIDs
 	counters    counters
 	incident    adapter.LastIncident // the last gap or reset
 	throttle    retry.Throttle
-	staleLog    staleAckLog
+	staleLog    consume.StaleAckLog
 
 	life    *adapter.SourceLifecycle
 	running sync.WaitGroup
@@ -68,7 +69,7 @@ func (s *Source) take(limit int) ([]*broker.Delivery, time.Time) {
 	if gen == nil {
 		return nil, time.Time{}
 	}
-	return gen.inflight.take(limit)
+	return gen.inflight.Take(limit)
 }
 
 // Close stops receiving, commits the acked offsets, leaves the group, and waits for the source's

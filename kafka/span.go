@@ -60,27 +60,27 @@ func (s *Span) of(topic string, m *wire.Metadata) ([]topicPartition, error) {
 	var tps []topicPartition
 	if s != nil && len(s.Partitions) > 0 {
 		for _, id := range s.Partitions {
-			tps = append(tps, topicPartition{topic, id})
+			tps = append(tps, topicPartition{Topic: topic, ID: id})
 		}
 	} else {
 		for id := range leaders {
-			tps = append(tps, topicPartition{topic, id})
+			tps = append(tps, topicPartition{Topic: topic, ID: id})
 		}
 	}
 	asked := slices.Clone(tps)
 	if s != nil {
 		for _, b := range []Bound{s.From, s.To} {
 			for id := range b.Offsets {
-				asked = append(asked, topicPartition{topic, id})
+				asked = append(asked, topicPartition{Topic: topic, ID: id})
 			}
 		}
 	}
 	for _, tp := range asked {
-		if _, ok := leaders[tp.id]; !ok {
-			return nil, fmt.Errorf("topic %q has no partition %d: %w", topic, tp.id, ErrNoPartition)
+		if _, ok := leaders[tp.ID]; !ok {
+			return nil, fmt.Errorf("topic %q has no partition %d: %w", topic, tp.ID, ErrNoPartition)
 		}
 	}
-	slices.SortFunc(tps, func(a, b topicPartition) int { return int(a.id) - int(b.id) })
+	slices.SortFunc(tps, func(a, b topicPartition) int { return int(a.ID) - int(b.ID) })
 	return tps, nil
 }
 
@@ -156,7 +156,7 @@ func (s *Span) endsAt(ctx context.Context, c *cluster, address string, tps []top
 // place returns the bound's offset in a partition. found has the broker's offsets for b.Time, end is the
 // end of the log, and none is the result if the bound is not set.
 func (b *Bound) place(tp topicPartition, found map[topicPartition]int64, end, none int64) int64 {
-	if offset, ok := b.Offsets[tp.id]; ok {
+	if offset, ok := b.Offsets[tp.ID]; ok {
 		return offset
 	}
 	if b.Time.IsZero() {

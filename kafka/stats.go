@@ -83,32 +83,12 @@ func (s *Source) Stats() Stats {
 	s.mu.Unlock()
 	if gen != nil {
 		st.Generation, st.Member = gen.id.generation, gen.id.member
-		st.Partitions = gen.inflight.stats()
+		st.Partitions = []PartitionStats{}
+		for _, p := range gen.inflight.Stats() {
+			st.Partitions = append(st.Partitions, PartitionStats(p))
+		}
 	}
 	return st
-}
-
-func (in *inflight) stats() []PartitionStats {
-	in.mu.Lock()
-	defer in.mu.Unlock()
-	all := make([]PartitionStats, len(in.partitions))
-	for i, p := range in.partitions {
-		st := PartitionStats{
-			Topic: p.topic, Partition: p.id, Committed: p.committed, Position: -1, End: p.end, Lag: -1,
-			Waiting: p.waiting, Bytes: p.bytes, InFlight: p.out, Paused: p.paused, Err: p.fetchErr,
-		}
-		if p.run != nil {
-			st.Position, st.EndAt = p.tracker.next, p.endAt
-			if made := p.tracker.oldest(); made != 0 {
-				st.Oldest = time.UnixMilli(made)
-			}
-			if p.end >= 0 {
-				st.Lag = max(p.end-p.tracker.committable(), 0)
-			}
-		}
-		all[i] = st
-	}
-	return all
 }
 
 // Throttled reports whether a broker has paused fetching in the last ten seconds because of a quota. That is
@@ -140,9 +120,9 @@ func (s *Source) Health() error {
 		errs = append(errs, fmt.Errorf("kafka: offsets were not committed: %w", commitErr))
 	}
 	if gen != nil {
-		for _, p := range gen.inflight.stats() {
+		for _, p := range gen.inflight.Stats() {
 			if p.Err != nil {
-				errs = append(errs, fmt.Errorf("kafka: partition %s: %w", topicPartition{p.Topic, p.Partition}, p.Err))
+				errs = append(errs, fmt.Errorf("kafka: partition %s: %w", topicPartition{Topic: p.Topic, ID: p.Partition}, p.Err))
 			}
 		}
 	}

@@ -55,7 +55,7 @@ func (w *watcher) check(ctx context.Context, name string, topic wire.Topic) (rej
 	if errors.Is(topic.Err, kafkago.UnknownTopicOrPartition) {
 		w.unknown[name]++
 		if w.unknown[name] == deletedChecks {
-			w.gen.inflight.setGone(name, true)
+			w.gen.inflight.SetGone(name, true)
 			w.src.reset(ctx, ResetError{Topic: name, Partition: -1, Reason: ResetDeleted, Offset: -1, End: -1})
 		}
 		return false
@@ -64,8 +64,8 @@ func (w *watcher) check(ctx context.Context, name string, topic wire.Topic) (rej
 		return false
 	}
 	w.unknown[name] = 0
-	w.gen.inflight.setGone(name, false)
-	if w.src.ids.see(name, topic.ID) {
+	w.gen.inflight.SetGone(name, false)
+	if w.src.ids.See(name, topic.ID) {
 		if !w.src.reset(ctx, ResetError{Topic: name, Partition: -1, Reason: ResetRecreated, Offset: -1, End: -1}) {
 			return false
 		}

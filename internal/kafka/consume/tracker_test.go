@@ -1,4 +1,4 @@
-package kafka
+package consume
 
 import (
 	"math/rand/v2"

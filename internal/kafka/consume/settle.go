@@ -1,4 +1,4 @@
-package kafka
+package consume
 
 import (
 	"context"
@@ -11,14 +11,14 @@ import (
 
 // A partition settles its own deliveries.
 var (
-	_ broker.Settler         = (*partition)(nil)
-	_ broker.RefusalObserver = (*partition)(nil)
+	_ broker.Settler         = (*Partition)(nil)
+	_ broker.RefusalObserver = (*Partition)(nil)
 )
 
 // Ack implements broker.Settler. It sends nothing and ignores ctx. The next commit includes the offset,
 // at the latest when the generation ends or the source closes.
-func (p *partition) Ack(_ context.Context, d *broker.Delivery) error {
-	r := d.Tag.(*record)
+func (p *Partition) Ack(_ context.Context, d *broker.Delivery) error {
+	r := d.Tag.(*Record)
 	if err := p.inflight.ack(r); err != nil {
 		p.inflight.stale(r)
 		return fmt.Errorf("kafka: ack %s: %w", d.Message.ID, err)
@@ -27,8 +27,8 @@ func (p *partition) Ack(_ context.Context, d *broker.Delivery) error {
 }
 
 // Nack implements broker.Settler.
-func (p *partition) Nack(_ context.Context, d *broker.Delivery, delay time.Duration) error {
-	r := d.Tag.(*record)
+func (p *Partition) Nack(_ context.Context, d *broker.Delivery, delay time.Duration) error {
+	r := d.Tag.(*Record)
 	if err := p.inflight.nack(r, delay); err != nil {
 		p.inflight.stale(r)
 		return fmt.Errorf("kafka: nack %s: %w", d.Message.ID, err)
@@ -37,8 +37,8 @@ func (p *partition) Nack(_ context.Context, d *broker.Delivery, delay time.Durat
 }
 
 // Refused implements broker.RefusalObserver.
-func (p *partition) Refused(d *broker.Delivery, err error) {
+func (p *Partition) Refused(d *broker.Delivery, err error) {
 	if errors.Is(err, broker.ErrLost) {
-		p.inflight.stale(d.Tag.(*record))
+		p.inflight.stale(d.Tag.(*Record))
 	}
 }

@@ -1,4 +1,4 @@
-package kafka
+package consume
 
 import (
 	"cmp"
@@ -8,14 +8,14 @@ import (
 	"github.com/ackafter/ackafter/internal/adapter"
 )
 
-// partitionLane names the lane of records without a key: "orders/3".
-func partitionLane(topic string, partition int32) string {
+// PartitionLane names the lane of records without a key: "orders/3".
+func PartitionLane(topic string, partition int32) string {
 	return topic + "/" + strconv.Itoa(int(partition))
 }
 
-// appendKeyLane appends the name of a key's lane to b: "orders/3/A1", see adapter.LaneName. A
+// AppendKeyLane appends the name of a key's lane to b: "orders/3/A1", see adapter.LaneName. A
 // nil key goes to the partition's lane, an empty one does not.
-func appendKeyLane(b []byte, partitionLane string, key []byte) []byte {
+func AppendKeyLane(b []byte, partitionLane string, key []byte) []byte {
 	if key == nil {
 		return append(b, partitionLane...)
 	}
@@ -23,19 +23,19 @@ func appendKeyLane(b []byte, partitionLane string, key []byte) []byte {
 }
 
 // lane holds the unsettled records of one key or partition.
-type lane = adapter.Lane[*record]
+type lane = adapter.Lane[*Record]
 
 // Compare implements adapter.Item.
-func (r *record) Compare(other *record) int { return cmp.Compare(r.seq, other.seq) }
+func (r *Record) Compare(other *Record) int { return cmp.Compare(r.seq, other.seq) }
 
 // Due implements adapter.Item.
-func (r *record) Due() time.Time { return r.due }
+func (r *Record) Due() time.Time { return r.due }
 
 // maxSpare is how many empty lanes a partition keeps for reuse, to save an allocation per record.
 const maxSpare = 256
 
-// lane returns the named lane, and adds it if it is missing. The caller holds inflight.mu.
-func (p *partition) lane(name string) *lane {
+// lane returns the named lane, and adds it if it is missing. The caller holds Inflight.mu.
+func (p *Partition) lane(name string) *lane {
 	l := p.lanes[name]
 	if l != nil {
 		return l
@@ -49,8 +49,8 @@ func (p *partition) lane(name string) *lane {
 	return l
 }
 
-// removeLane removes an empty lane. The caller holds inflight.mu.
-func (p *partition) removeLane(name string, l *lane) {
+// removeLane removes an empty lane. The caller holds Inflight.mu.
+func (p *Partition) removeLane(name string, l *lane) {
 	delete(p.lanes, name)
 	if len(p.spare) < maxSpare {
 		*l = lane{}

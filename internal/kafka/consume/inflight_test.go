@@ -1,4 +1,4 @@
-package kafka
+package consume
 
 import (
 	"errors"
@@ -15,19 +15,19 @@ import (
 // desk is an inflight without a broker.
 type desk struct {
 	t *testing.T
-	*inflight
+	*Inflight
 	kicks, wakes int
 	stale        []int64
 }
 
-func newDesk(t *testing.T, cfg Config, partitions int) *desk {
+func newDesk(t *testing.T, cfg Options, partitions int) *desk {
 	t.Helper()
 	d := &desk{t: t}
-	d.inflight = newInflight(&cfg, func() { d.wakes++ }, func() { d.kicks++ }, func(r *record) {
-		d.stale = append(d.stale, r.message.Position.Offset)
+	d.Inflight = NewInflight(cfg, func() { d.wakes++ }, func() { d.kicks++ }, func(r *Record) {
+		d.stale = append(d.stale, r.Message.Position.Offset)
 	})
 	for i := range partitions {
-		d.begin(d.assign(topicPartition{"orders", int32(i)}), 0, -1, "")
+		d.Begin(d.Assign(TopicPartition{"orders", int32(i)}), 0, -1, "")
 	}
 	return d
 }
@@ -35,24 +35,24 @@ func newDesk(t *testing.T, cfg Config, partitions int) *desk {
 // fetch adds records with the given keys ("" for none), from the next offset on.
 func (d *desk) fetch(partition int, keys ...string) {
 	d.t.Helper()
-	p := d.partitions[partition]
+	p := d.Partitions[partition]
 	next := p.tracker.next
-	var records []*record
+	var records []*Record
 	for _, k := range keys {
 		r := &wire.Record{Offset: next, Value: []byte("v")}
 		if k != "" {
 			r.Key = []byte(k)
 		}
-		records = append(records, p.newRecord(r))
+		records = append(records, p.NewRecord(r))
 		next++
 	}
-	d.add(p, records, next, next)
+	d.Add(p, records, next, next)
 }
 
 // offers takes everything there is and returns the ids.
 func (d *desk) offers(limit int) []*broker.Delivery {
 	d.t.Helper()
-	ds, _ := d.take(limit)
+	ds, _ := d.Take(limit)
 	return ds
 }
 
@@ -81,27 +81,27 @@ func (d *desk) settle(err error) {
 // committable returns what would be committed, by partition.
 func (d *desk) committable() map[string]int64 {
 	m := make(map[string]int64)
-	for _, it := range d.uncommitted() {
-		m[it.part.topicPartition.String()] = it.offset
+	for _, it := range d.Uncommitted() {
+		m[it.Part.TopicPartition.String()] = it.Offset
 	}
 	return m
 }
 
 func TestInflightTakesByTurns(t *testing.T) {
 	t.Parallel()
-	d := newDesk(t, Config{}, 3)
+	d := newDesk(t, Options{}, 3)
 	d.fetch(0, "a", "b", "c")
 	d.fetch(2, "d")
 	d.expect(d.offers(3), "orders/0/0", "orders/2/0", "orders/0/1")
 	d.expect(d.offers(3), "orders/0/2")
-	if ds, due := d.take(1); ds != nil || !due.IsZero() {
+	if ds, due := d.Take(1); ds != nil || !due.IsZero() {
 		t.Errorf("got %v and %v, want nothing", ids(ds), due)
 	}
 }
 
 func TestInflightCommitsContiguously(t *testing.T) {
 	t.Parallel()
-	d := newDesk(t, Config{CommitCount: 2}, 1)
+	d := newDesk(t, Options{CommitCount: 2}, 1)
 	if got := d.committable()["orders/0"]; got != 0 || d.kicks != 1 {
 		t.Errorf("the first position is not up for commit: %d, %d kicks", got, d.kicks)
 	}
@@ -120,18 +120,18 @@ func TestInflightCommitsContiguously(t *testing.T) {
 		t.Errorf("committable is %d, want 2", got)
 	}
 	d.settle(ds[2].Ack(t.Context()))
-	items := d.uncommitted()
-	if len(items) != 1 || items[0].offset != 4 {
+	items := d.Uncommitted()
+	if len(items) != 1 || items[0].Offset != 4 {
 		t.Fatalf("got %+v, want offset 4", items)
 	}
-	items[0].err = errors.New("refused")
+	items[0].Err = errors.New("refused")
 	d.wasCommitted(items)
 	if got := d.committable()["orders/0"]; got != 4 {
 		t.Error("an offset that was refused counts as committed")
 	}
-	items[0].err = nil
+	items[0].Err = nil
 	d.wasCommitted(items)
-	if len(d.uncommitted()) != 0 {
+	if len(d.Uncommitted()) != 0 {
 		t.Error("a committed offset is up for commit again")
 	}
 }
@@ -139,13 +139,13 @@ func TestInflightCommitsContiguously(t *testing.T) {
 // Only marks came: the commit that makes the lag 0 must not wait for a record.
 func TestInflightCommitsMarks(t *testing.T) {
 	t.Parallel()
-	d := newDesk(t, Config{}, 1)
+	d := newDesk(t, Options{}, 1)
 	kicks := d.kicks
-	d.add(d.partitions[0], nil, 2, 2)
+	d.Add(d.Partitions[0], nil, 2, 2)
 	if got := d.committable()["orders/0"]; got != 2 || d.kicks != kicks+1 {
 		t.Errorf("committable is %d with %d kicks, want 2 and %d", got, d.kicks, kicks+1)
 	}
-	d.add(d.partitions[0], nil, 2, 2)
+	d.Add(d.Partitions[0], nil, 2, 2)
 	if d.kicks != kicks+1 {
 		t.Error("a fetch that brings nothing asks for a commit")
 	}
@@ -155,7 +155,7 @@ func TestInflightCommitsMarks(t *testing.T) {
 // that died of it; what came later was not, until it is handed out.
 func TestInflightKnowsWhatIsFresh(t *testing.T) {
 	t.Parallel()
-	d := newDesk(t, Config{}, 1)
+	d := newDesk(t, Options{}, 1)
 	attempts := func(want ...int) []*broker.Delivery {
 		t.Helper()
 		var got []int
@@ -168,11 +168,11 @@ func TestInflightKnowsWhatIsFresh(t *testing.T) {
 		}
 		return ds
 	}
-	p := d.partitions[0]
-	record := func(offset int64) []*record { return []*record{p.newRecord(&wire.Record{Offset: offset})} }
-	d.add(p, record(0), 1, 2) // The log ends at 2.
-	d.add(p, record(1), 2, 3)
-	d.add(p, record(2), 3, 4)
+	p := d.Partitions[0]
+	record := func(offset int64) []*Record { return []*Record{p.NewRecord(&wire.Record{Offset: offset})} }
+	d.Add(p, record(0), 1, 2) // The log ends at 2.
+	d.Add(p, record(1), 2, 3)
+	d.Add(p, record(2), 3, 4)
 	ds := attempts(0, 0, 1)
 	for _, delivery := range ds {
 		d.settle(delivery.Nack(t.Context(), 0))
@@ -181,16 +181,16 @@ func TestInflightKnowsWhatIsFresh(t *testing.T) {
 		d.settle(delivery.Ack(t.Context()))
 	}
 
-	d.begin(p, 3, 3, "") // as the next generation does
-	d.add(p, record(3), 4, 4)
-	d.add(p, record(4), 5, 5)
+	d.Begin(p, 3, 3, "") // as the next generation does
+	d.Add(p, record(3), 4, 4)
+	d.Add(p, record(4), 5, 5)
 	attempts(0, 1)
 }
 
 func TestInflightNack(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		d := newDesk(t, Config{}, 1)
+		d := newDesk(t, Options{}, 1)
 		d.fetch(0, "a", "b", "a", "b")
 		ds := d.offers(3) // a b a
 		d.settle(ds[2].Nack(t.Context(), 0))
@@ -200,7 +200,7 @@ func TestInflightNack(t *testing.T) {
 		d.fetch(0, "a")
 		d.settle(ds[0].Nack(t.Context(), time.Minute))
 		d.expect(d.offers(10), "orders/0/3")
-		if ds, due := d.take(1); ds != nil || !due.IsZero() {
+		if ds, due := d.Take(1); ds != nil || !due.IsZero() {
 			t.Errorf("got %v, due %v, while a later record of the lane is out", ids(ds), due)
 		}
 	})
@@ -209,7 +209,7 @@ func TestInflightNack(t *testing.T) {
 func TestInflightNackDelay(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		d := newDesk(t, Config{}, 1)
+		d := newDesk(t, Options{}, 1)
 		d.fetch(0, "a", "a", "a", "b")
 		ds := d.offers(3)
 		wakes := d.wakes
@@ -220,7 +220,7 @@ func TestInflightNackDelay(t *testing.T) {
 			t.Error("Receive is not woken")
 		}
 		d.expect(d.offers(10), "orders/0/3")
-		if _, due := d.take(1); !due.Equal(time.Now().Add(time.Minute)) {
+		if _, due := d.Take(1); !due.Equal(time.Now().Add(time.Minute)) {
 			t.Errorf("due at %v, want in a minute", due)
 		}
 		if got := d.committable()["orders/0"]; got != 0 {
@@ -237,19 +237,19 @@ func TestInflightNackDelay(t *testing.T) {
 		if got := d.committable()["orders/0"]; got != 3 {
 			t.Errorf("committable is %d, want 3", got)
 		}
-		if len(d.partitions[0].lanes) != 1 { // b is out
-			t.Errorf("%d lanes are kept, want 1", len(d.partitions[0].lanes))
+		if len(d.Partitions[0].lanes) != 1 { // b is out
+			t.Errorf("%d lanes are kept, want 1", len(d.Partitions[0].lanes))
 		}
 	})
 }
 
 func TestInflightMaxAhead(t *testing.T) {
 	t.Parallel()
-	d := newDesk(t, Config{MaxAhead: 3}, 1)
+	d := newDesk(t, Options{MaxAhead: 3}, 1)
 	d.fetch(0, "a", "b", "c", "d", "e")
 	ds := d.offers(10)
 	d.expect(ds, "orders/0/0", "orders/0/1", "orders/0/2")
-	if _, _, ok := d.position(d.partitions[0], 1<<20, 1); ok {
+	if _, _, ok := d.Position(d.Partitions[0], 1<<20, 1); ok {
 		t.Error("there is room beyond MaxAhead")
 	}
 	d.settle(ds[1].Ack(t.Context()))
@@ -260,7 +260,7 @@ func TestInflightMaxAhead(t *testing.T) {
 		t.Errorf("who waits for something to take was woken %d times, want once", d.wakes)
 	}
 	d.expect(d.offers(10), "orders/0/3", "orders/0/4")
-	if _, _, ok := d.position(d.partitions[0], 1<<20, 1); ok {
+	if _, _, ok := d.Position(d.Partitions[0], 1<<20, 1); ok {
 		t.Error("there is room beyond MaxAhead")
 	}
 	if d.told() {
@@ -275,7 +275,7 @@ func TestInflightMaxAhead(t *testing.T) {
 // told tells whether the first fetcher was told that there is room since the last time.
 func (d *desk) told() bool {
 	select {
-	case <-d.partitions[0].room:
+	case <-d.Partitions[0].Room:
 		return true
 	default:
 		return false
@@ -286,15 +286,15 @@ func (d *desk) told() bool {
 // record that is handed out or done.
 func TestInflightTellsOfRoom(t *testing.T) {
 	t.Parallel()
-	d := newDesk(t, Config{}, 1)
-	p := d.partitions[0]
+	d := newDesk(t, Options{}, 1)
+	p := d.Partitions[0]
 	d.fetch(0, "a", "b", "c", "d")
 	each := p.bytes / 4
 	d.settle(d.offers(1)[0].Ack(t.Context()))
 	if d.told() {
 		t.Error("told without having asked")
 	}
-	if _, _, ok := d.position(p, 4*each, 3*each); ok {
+	if _, _, ok := d.Position(p, 4*each, 3*each); ok {
 		t.Fatal("there is room for 3 of 4 with 3")
 	}
 	d.settle(d.offers(1)[0].Ack(t.Context()))
@@ -313,9 +313,9 @@ func TestInflightTellsOfRoom(t *testing.T) {
 
 func TestInflightRoom(t *testing.T) {
 	t.Parallel()
-	d := newDesk(t, Config{}, 1)
-	p := d.partitions[0]
-	room := func() bool { _, _, ok := d.position(p, 1000, 600); return ok }
+	d := newDesk(t, Options{}, 1)
+	p := d.Partitions[0]
+	room := func() bool { _, _, ok := d.Position(p, 1000, 600); return ok }
 	if !room() {
 		t.Error("no room when empty")
 	}
@@ -332,7 +332,7 @@ func TestInflightRoom(t *testing.T) {
 	if room() {
 		t.Error("what is given back takes no room")
 	}
-	d.drain()
+	d.Drain()
 	if p.bytes != 0 || p.waiting != 0 {
 		t.Errorf("%d bytes, %d records after draining", p.bytes, p.waiting)
 	}
@@ -340,7 +340,7 @@ func TestInflightRoom(t *testing.T) {
 
 func TestInflightDrain(t *testing.T) {
 	t.Parallel()
-	d := newDesk(t, Config{}, 2)
+	d := newDesk(t, Options{}, 2)
 	d.fetch(0, "a", "b", "c", "d")
 	d.fetch(1, "x")
 	ds := d.offers(4) // 0/0, 1/0, 0/1, 0/2
@@ -348,7 +348,7 @@ func TestInflightDrain(t *testing.T) {
 	if ds[0].Recalled() {
 		t.Error("recalled before draining")
 	}
-	drained := d.drain()
+	drained := d.Drain()
 	if !ds[0].Recalled() || !ds[3].Recalled() || ds[0].Context().Err() != nil {
 		t.Error("draining does not ask for what is out, or takes it away")
 	}
@@ -368,26 +368,26 @@ func TestInflightDrain(t *testing.T) {
 	default:
 		t.Fatal("not drained with nothing out")
 	}
-	if d.drain() != drained {
+	if d.Drain() != drained {
 		t.Error("drain is not the same twice")
 	}
 	got := d.committable()
 	if got["orders/0"] != 1 || got["orders/1"] != 0 {
 		t.Errorf("committable is %v, want 1 and 0", got)
 	}
-	if lost := d.end(); lost != 0 {
+	if lost := d.End(); lost != 0 {
 		t.Errorf("%d lost, want 0", lost)
 	}
 }
 
 func TestInflightEnd(t *testing.T) {
 	t.Parallel()
-	d := newDesk(t, Config{}, 1)
+	d := newDesk(t, Options{}, 1)
 	d.fetch(0, "a", "b", "c", "d")
 	ds := d.offers(4)
 	d.settle(ds[0].Ack(t.Context()))
-	d.drain()
-	if lost := d.end(); lost != 3 {
+	d.Drain()
+	if lost := d.End(); lost != 3 {
 		t.Errorf("%d lost, want 3", lost)
 	}
 	for _, x := range ds {
@@ -396,10 +396,10 @@ func TestInflightEnd(t *testing.T) {
 		}
 	}
 	// Directly too: the delivery may have looked at its context before.
-	if err := d.partitions[0].Ack(t.Context(), ds[1]); !errors.Is(err, broker.ErrLost) {
+	if err := d.Partitions[0].Ack(t.Context(), ds[1]); !errors.Is(err, broker.ErrLost) {
 		t.Errorf("ack: got %v, want ErrLost", err)
 	}
-	if err := d.partitions[0].Nack(t.Context(), ds[2], 0); !errors.Is(err, broker.ErrLost) {
+	if err := d.Partitions[0].Nack(t.Context(), ds[2], 0); !errors.Is(err, broker.ErrLost) {
 		t.Errorf("nack: got %v, want ErrLost", err)
 	}
 	if err := ds[3].Ack(t.Context()); !errors.Is(err, broker.ErrLost) {
@@ -414,16 +414,16 @@ func TestInflightEnd(t *testing.T) {
 	if got := d.committable()["orders/0"]; got != 1 {
 		t.Errorf("committable is %d, want 1", got)
 	}
-	d.begin(d.partitions[0], 0, -1, "")
+	d.Begin(d.Partitions[0], 0, -1, "")
 	d.fetch(0, "x")
 	d.expect(d.offers(10))
 }
 
 func TestInflightBeginsAnew(t *testing.T) {
 	t.Parallel()
-	d := newDesk(t, Config{}, 2)
-	p := d.partitions[0]
-	d.begin(p, 1000, 1000, "old")
+	d := newDesk(t, Options{}, 2)
+	p := d.Partitions[0]
+	d.Begin(p, 1000, 1000, "old")
 	if _, ok := d.committable()["orders/0"]; ok {
 		t.Error("an offset that the group has is committed again")
 	}
@@ -432,10 +432,10 @@ func TestInflightBeginsAnew(t *testing.T) {
 	ds := d.offers(3) // 0/1000, 1/0, 0/1001
 	d.settle(ds[2].Nack(t.Context(), 0))
 	d.settle(ds[0].Ack(t.Context()))
-	stale := d.uncommitted()
-	d.begin(p, 0, -1, "new")
+	stale := d.Uncommitted()
+	d.Begin(p, 0, -1, "new")
 	d.wasCommitted(stale)
-	if it := d.uncommitted(); len(it) != 1 || it[0].offset != 0 || it[0].run.note != "new" {
+	if it := d.Uncommitted(); len(it) != 1 || it[0].Offset != 0 || it[0].Run.Note != "new" {
 		t.Errorf("up for commit is %+v, want offset 0", it)
 	}
 	d.expect(d.offers(10))
@@ -448,12 +448,12 @@ func TestInflightBeginsAnew(t *testing.T) {
 
 func TestInflightSkips(t *testing.T) {
 	t.Parallel()
-	d := newDesk(t, Config{}, 1)
-	p := d.partitions[0]
-	d.begin(p, 100, 100, "")
+	d := newDesk(t, Options{}, 1)
+	p := d.Partitions[0]
+	d.Begin(p, 100, 100, "")
 	d.fetch(0, "a")
 	ds := d.offers(1)
-	d.skip(p, 500)
+	d.Skip(p, 500)
 	if got := d.committable(); len(got) != 0 {
 		t.Errorf("committable is %v while 100 is out", got)
 	}
@@ -465,14 +465,14 @@ func TestInflightSkips(t *testing.T) {
 
 func TestInflightLanesByPartition(t *testing.T) {
 	t.Parallel()
-	d := newDesk(t, Config{Lanes: LaneByPartition}, 1)
+	d := newDesk(t, Options{PartitionLanes: true}, 1)
 	d.fetch(0, "a", "")
 	for i, x := range d.offers(2) {
 		if x.Lane != "orders/0" {
 			t.Errorf("lane %d is %q", i, x.Lane)
 		}
 	}
-	d = newDesk(t, Config{}, 1)
+	d = newDesk(t, Options{}, 1)
 	d.fetch(0, "a", "")
 	ds := d.offers(2)
 	if ds[0].Lane != "orders/0/a" || ds[1].Lane != "orders/0" {
@@ -482,12 +482,12 @@ func TestInflightLanesByPartition(t *testing.T) {
 
 func TestInflightStats(t *testing.T) {
 	t.Parallel()
-	d := newDesk(t, Config{}, 1)
-	p := d.assign(topicPartition{"orders", 1})
-	d.setFetchStatus(p, errors.New("no leader"), false)
+	d := newDesk(t, Options{}, 1)
+	p := d.Assign(TopicPartition{"orders", 1})
+	d.SetFetchStatus(p, errors.New("no leader"), false)
 	d.fetch(0, "a", "b", "c")
 	d.settle(d.offers(2)[0].Ack(t.Context()))
-	st := d.inflight.stats()
+	st := d.Inflight.Stats()
 	if s := st[0]; s.Lag != 2 || s.Position != 3 || s.End != 3 || s.Waiting != 1 || s.InFlight != 1 || s.Bytes == 0 || s.Committed != -1 {
 		t.Errorf("partition 0: %+v", s)
 	}
@@ -499,17 +499,17 @@ func TestInflightStats(t *testing.T) {
 // What a record costs from the answer to a fetch to its ack: its record with the
 // message, the text of its id and its lane, the delivery, and what holds one of each.
 func TestInflightAllocations(t *testing.T) { //nolint:paralleltest // AllocsPerRun counts what others allocate
-	d := newDesk(t, Config{}, 1)
-	p := d.partitions[0]
+	d := newDesk(t, Options{}, 1)
+	p := d.Partitions[0]
 	key, body := []byte("A1"), []byte("v")
 	per := testing.AllocsPerRun(100, func() {
 		const n = 50
-		records, next := make([]*record, n), p.tracker.next
+		records, next := make([]*Record, n), p.tracker.next
 		for i := range records {
 			key[1]++
-			records[i] = p.newRecord(&wire.Record{Offset: next + int64(i), Key: key, Value: body})
+			records[i] = p.NewRecord(&wire.Record{Offset: next + int64(i), Key: key, Value: body})
 		}
-		d.add(p, records, next+n, next+n)
+		d.Add(p, records, next+n, next+n)
 		for _, one := range d.offers(n) {
 			if err := one.Ack(t.Context()); err != nil {
 				t.Fatal(err)
@@ -524,14 +524,14 @@ func TestInflightAllocations(t *testing.T) { //nolint:paralleltest // AllocsPerR
 func BenchmarkInflight(b *testing.B) {
 	for _, keys := range []int{1, 100} {
 		b.Run(fmt.Sprintf("keys=%d", keys), func(b *testing.B) {
-			l := newInflight(&Config{}, func() {}, func() {}, func(*record) {})
-			p := l.assign(topicPartition{"orders", 0})
-			l.begin(p, 0, -1, "")
+			l := NewInflight(Options{}, func() {}, func() {}, func(*Record) {})
+			p := l.Assign(TopicPartition{"orders", 0})
+			l.Begin(p, 0, -1, "")
 			b.ReportAllocs()
 			for i := 0; b.Loop(); i++ {
-				r := p.newRecord(&wire.Record{Offset: int64(i), Key: []byte{byte(i % keys)}, Value: []byte("v")})
-				l.add(p, []*record{r}, int64(i+1), int64(i+1))
-				ds, _ := l.take(1)
+				r := p.NewRecord(&wire.Record{Offset: int64(i), Key: []byte{byte(i % keys)}, Value: []byte("v")})
+				l.Add(p, []*Record{r}, int64(i+1), int64(i+1))
+				ds, _ := l.Take(1)
 				if err := ds[0].Ack(b.Context()); err != nil {
 					b.Fatal(err)
 				}

@@ -1,4 +1,4 @@
-package kafka
+package consume
 
 import (
 	"context"
@@ -8,28 +8,27 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/internal/adapter"
-	"github.com/ackafter/ackafter/internal/kafka/wire"
 )
 
-// inflight tracks the records of one generation from their fetch to the commit of their offsets. It
+// Inflight tracks the records of one generation from their fetch to the commit of their offsets. It
 // does no I/O. Its methods may be called concurrently.
 //
 // It starts open. While draining, it delivers nothing but accepts acks. When it is over, unsettled
 // deliveries are lost.
-type inflight struct {
-	maxAhead    int64 // 0: no limit
-	commitCount int   // 0: never kick
-	lanes       LaneBy
+type Inflight struct {
+	maxAhead       int64 // 0: no limit
+	commitCount    int   // 0: never kick
+	partitionLanes bool
 
 	wake  func()        // a record may be deliverable
 	kick  func()        // commit now
-	stale func(*record) // a lost delivery was acked or nacked
+	stale func(*Record) // a lost delivery was acked or nacked
 
 	mu         sync.Mutex
 	state      inflightState
-	partitions []*partition
+	Partitions []*Partition
 	turn       int // round-robin position in partitions
-	nacked     adapter.LaneQueue[*record]
+	nacked     adapter.LaneQueue[*Record]
 	out        int           // deliveries in progress
 	acked      int           // since the last commit
 	recall     chan struct{} // closed when draining begins
@@ -45,24 +44,24 @@ const (
 	over
 )
 
-// topicPartition names a partition.
-type topicPartition struct {
-	topic string
-	id    int32
+// TopicPartition names a partition.
+type TopicPartition struct {
+	Topic string
+	ID    int32
 }
 
-func (tp topicPartition) String() string { return tp.topic + "/" + strconv.Itoa(int(tp.id)) }
+func (tp TopicPartition) String() string { return tp.Topic + "/" + strconv.Itoa(int(tp.ID)) }
 
-// partition is an assigned partition. inflight.mu guards it.
-type partition struct {
-	topicPartition
+// Partition is an assigned partition. Inflight.mu guards it.
+type Partition struct {
+	TopicPartition
 	name     string // of its lane
 	source   string // Message.Source
-	inflight *inflight
+	inflight *Inflight
 
-	run       *run // nil until the start offset is known
+	run       *Run // nil until the start offset is known
 	tracker   tracker
-	queue     []*record // fetched and not yet delivered, by offset
+	queue     []*Record // fetched and not yet delivered, by offset
 	lanes     map[string]*lane
 	spare     []*lane       // empty, for reuse
 	bytes     int           // size of the queued and held records
@@ -73,7 +72,7 @@ type partition struct {
 	end       int64         // the high watermark; -1 if unknown
 	fresh     int64         // the high watermark at the first fetch: later records were never delivered
 	endAt     time.Time     // when the broker reported end
-	room      chan struct{} // signals that want is available
+	Room      chan struct{} // signals that want is available
 	want      room          // what the fetcher waits for
 	fetchErr  error         // why the last fetch failed
 	paused    bool
@@ -81,56 +80,65 @@ type partition struct {
 	unnoted   bool // the committed offset lacks the run's note
 }
 
-// run is a period in which a partition's offsets only grow. It ends with the generation, or when the
+// Run is a period in which a partition's offsets only grow. It ends with the generation, or when the
 // partition restarts.
-type run struct {
+type Run struct {
 	ctx    context.Context
 	cancel context.CancelFunc
-	note   string // metadata of its commits
-	over   bool   // guarded by inflight.mu
+	Note   string // metadata of its commits
+	over   bool   // guarded by Inflight.mu
 }
 
-func newRun(note string) *run {
-	r := &run{note: note}
+func newRun(note string) *Run {
+	r := &Run{Note: note}
 	r.ctx, r.cancel = context.WithCancel(context.Background())
 	return r
 }
 
-// record is a fetched record.
-type record struct {
-	message broker.Message
+// Record is a fetched record.
+type Record struct {
+	Message broker.Message
 	lane    string
 	size    int
-	part    *partition
-	run     *run
+	Part    *Partition
+	run     *Run
 	seq     int64
 	due     time.Time // the earliest redelivery; zero: at once
 	fresh   bool      // it was never delivered, here or elsewhere
 }
 
-func newInflight(cfg *Config, wake, kick func(), stale func(*record)) *inflight {
-	return &inflight{
-		maxAhead: int64(cfg.MaxAhead), commitCount: cfg.CommitCount, lanes: cfg.Lanes,
+// Options configure an Inflight. The fields follow those of kafka.Config.
+type Options struct {
+	MaxAhead       int  // 0: no limit
+	CommitCount    int  // 0: acks request no commit
+	PartitionLanes bool // one lane per partition, not per key
+}
+
+// NewInflight returns an Inflight without partitions. It calls wake when a record may be deliverable,
+// and kick to request a commit; both must not block. It calls stale for an ack or nack of a lost delivery.
+func NewInflight(cfg Options, wake, kick func(), stale func(*Record)) *Inflight {
+	return &Inflight{
+		maxAhead: int64(cfg.MaxAhead), commitCount: cfg.CommitCount, partitionLanes: cfg.PartitionLanes,
 		wake: wake, kick: kick, stale: stale,
 		recall: make(chan struct{}), drained: make(chan struct{}),
 	}
 }
 
-// assign adds a partition. It must be called before the other methods.
-func (in *inflight) assign(tp topicPartition) *partition {
-	name := partitionLane(tp.topic, tp.id)
-	p := &partition{
-		topicPartition: tp, name: name, source: "kafka:" + name, inflight: in,
-		lanes: make(map[string]*lane), committed: -1, epoch: -1, end: -1, room: make(chan struct{}, 1),
+// Assign adds a partition. It must be called before the other methods.
+func (in *Inflight) Assign(tp TopicPartition) *Partition {
+	name := PartitionLane(tp.Topic, tp.ID)
+	p := &Partition{
+		TopicPartition: tp, name: name, source: "kafka:" + name, inflight: in,
+		lanes: make(map[string]*lane), committed: -1, epoch: -1, end: -1, Room: make(chan struct{}, 1),
 	}
-	in.partitions = append(in.partitions, p)
+	in.Partitions = append(in.Partitions, p)
 	return p
 }
 
-// begin starts a new run of a partition at offset, and loses the deliveries of the previous one.
+// Begin starts a new run of a partition at offset, and loses the deliveries of the previous one.
 // committed is the group's offset. If it is -1, offset is committed even if no record arrives. note
 // is the metadata of the commits.
-func (in *inflight) begin(p *partition, offset, committed int64, note string) {
+func (in *Inflight) Begin(p *Partition, offset, committed int64, note string) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	in.drop(p)
@@ -147,39 +155,39 @@ func (in *inflight) begin(p *partition, offset, committed int64, note string) {
 	}
 }
 
-// setEpoch records the leader epoch of the last fetched record. Commits include it, so that the next
+// SetEpoch records the leader epoch of the last fetched record. Commits include it, so that the next
 // owner can detect a truncated log.
-func (in *inflight) setEpoch(p *partition, epoch int32) {
+func (in *Inflight) SetEpoch(p *Partition, epoch int32) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	p.epoch = epoch
 }
 
-// renote commits the partition's offset again, with the run's note. It is for an offset that another
+// Renote commits the partition's offset again, with the run's note. It is for an offset that another
 // client committed without one.
-func (in *inflight) renote(p *partition) {
+func (in *Inflight) Renote(p *Partition) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	if p.run != nil && p.run.note != "" {
+	if p.run != nil && p.run.Note != "" {
 		p.unnoted = true
 		in.kick()
 	}
 }
 
-// add queues fetched records. next is the offset to fetch next, and end is the high watermark.
-func (in *inflight) add(p *partition, records []*record, next, end int64) {
+// Add queues fetched records. next is the offset to fetch next, and end is the high watermark.
+func (in *Inflight) Add(p *Partition, records []*Record, next, end int64) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if in.state != open || p.run == nil {
 		return
 	}
 	for _, r := range records {
-		seq, ok := p.tracker.add(r.message.Position.Offset, unixMilli(r.message.Time))
+		seq, ok := p.tracker.add(r.Message.Position.Offset, unixMilli(r.Message.Time))
 		if !ok {
 			continue
 		}
-		r.part, r.run, r.seq = p, p.run, seq
-		r.fresh = p.end >= 0 && r.message.Position.Offset >= p.fresh
+		r.Part, r.run, r.seq = p, p.run, seq
+		r.fresh = p.end >= 0 && r.Message.Position.Offset >= p.fresh
 		p.queue = append(p.queue, r)
 		p.bytes += r.size
 		p.waiting++
@@ -205,12 +213,12 @@ func unixMilli(t time.Time) int64 {
 	return t.UnixMilli()
 }
 
-// staleEnds returns the started partitions whose end was last reported before since.
-func (in *inflight) staleEnds(since time.Time) []*partition {
+// StaleEnds returns the started partitions whose end was last reported before since.
+func (in *Inflight) StaleEnds(since time.Time) []*Partition {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	var stale []*partition
-	for _, p := range in.partitions {
+	var stale []*Partition
+	for _, p := range in.Partitions {
 		if p.run != nil && p.endAt.Before(since) {
 			stale = append(stale, p)
 		}
@@ -218,8 +226,8 @@ func (in *inflight) staleEnds(since time.Time) []*partition {
 	return stale
 }
 
-// setEnd records the end of the log of a partition that is not being fetched.
-func (in *inflight) setEnd(p *partition, end int64) {
+// SetEnd records the end of the log of a partition that is not being fetched.
+func (in *Inflight) SetEnd(p *Partition, end int64) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if p.run != nil {
@@ -227,9 +235,9 @@ func (in *inflight) setEnd(p *partition, end int64) {
 	}
 }
 
-// take delivers up to limit records: first nacked ones that are due, then from each partition in
+// Take delivers up to limit records: first nacked ones that are due, then from each partition in
 // turn. If there is none, it returns when one will be due, or zero.
-func (in *inflight) take(limit int) ([]*broker.Delivery, time.Time) {
+func (in *Inflight) Take(limit int) ([]*broker.Delivery, time.Time) {
 	now := time.Now()
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -237,7 +245,7 @@ func (in *inflight) take(limit int) ([]*broker.Delivery, time.Time) {
 		return nil, time.Time{}
 	}
 	waiting := 0
-	for _, p := range in.partitions {
+	for _, p := range in.Partitions {
 		waiting += p.waiting
 	}
 	if waiting == 0 {
@@ -251,8 +259,8 @@ func (in *inflight) take(limit int) ([]*broker.Delivery, time.Time) {
 		}
 		deliveries = append(deliveries, in.handOut(r))
 	}
-	for idle := 0; len(deliveries) < limit && idle < len(in.partitions); in.turn++ {
-		if r := in.dequeue(in.partitions[in.turn%len(in.partitions)]); r != nil {
+	for idle := 0; len(deliveries) < limit && idle < len(in.Partitions); in.turn++ {
+		if r := in.dequeue(in.Partitions[in.turn%len(in.Partitions)]); r != nil {
 			deliveries = append(deliveries, in.handOut(r))
 			idle = 0
 		} else {
@@ -267,7 +275,7 @@ func (in *inflight) take(limit int) ([]*broker.Delivery, time.Time) {
 
 // dequeue returns the next fetched record that may be delivered, or nil. It holds back records whose
 // lane has a nacked one.
-func (in *inflight) dequeue(p *partition) *record {
+func (in *Inflight) dequeue(p *Partition) *Record {
 	for len(p.queue) > 0 && !in.tooFarAhead(p) {
 		r := p.queue[0]
 		p.queue[0] = nil
@@ -283,19 +291,19 @@ func (in *inflight) dequeue(p *partition) *record {
 }
 
 // tooFarAhead reports whether Config.MaxAhead holds back the next queued record.
-func (in *inflight) tooFarAhead(p *partition) bool {
+func (in *Inflight) tooFarAhead(p *Partition) bool {
 	return in.maxAhead > 0 && len(p.queue) > 0 && p.tracker.ahead(p.queue[0].seq) >= in.maxAhead
 }
 
 // handOut makes the delivery of a record that its lane already counts as in progress.
-func (in *inflight) handOut(r *record) *broker.Delivery {
-	p := r.part
+func (in *Inflight) handOut(r *Record) *broker.Delivery {
+	p := r.Part
 	p.bytes -= r.size
 	p.waiting--
 	p.out++
 	in.out++
 	in.madeRoom(p)
-	d := broker.NewDelivery(r.run.ctx, &r.message, r.lane, p)
+	d := broker.NewDelivery(r.run.ctx, &r.Message, r.lane, p)
 	d.Recall, d.Tag = in.recall, r
 	if r.fresh {
 		r.fresh, d.Attempt = false, 1
@@ -304,16 +312,16 @@ func (in *inflight) handOut(r *record) *broker.Delivery {
 }
 
 // ack marks a record as done.
-func (in *inflight) ack(r *record) error {
+func (in *Inflight) ack(r *Record) error {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if err := in.settle(r); err != nil {
 		return err
 	}
-	held := in.tooFarAhead(r.part)
-	r.part.tracker.done(r.seq)
-	in.madeRoom(r.part)
-	if held && !in.tooFarAhead(r.part) {
+	held := in.tooFarAhead(r.Part)
+	r.Part.tracker.done(r.seq)
+	in.madeRoom(r.Part)
+	if held && !in.tooFarAhead(r.Part) {
 		in.wake() // No further fetch may arrive to wake Receive.
 	}
 	in.acked++
@@ -325,7 +333,7 @@ func (in *inflight) ack(r *record) error {
 }
 
 // nack holds a record for redelivery, ahead of the later ones of its lane.
-func (in *inflight) nack(r *record, delay time.Duration) error {
+func (in *Inflight) nack(r *Record, delay time.Duration) error {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if err := in.settle(r); err != nil {
@@ -338,7 +346,7 @@ func (in *inflight) nack(r *record, delay time.Duration) error {
 	if delay > 0 {
 		r.due = time.Now().Add(delay)
 	}
-	p := r.part
+	p := r.Part
 	in.nacked.Hold(p.lane(r.lane), r)
 	p.bytes += r.size
 	p.waiting++
@@ -347,11 +355,11 @@ func (in *inflight) nack(r *record, delay time.Duration) error {
 }
 
 // settle ends a delivery. It returns broker.ErrLost if its run is over.
-func (in *inflight) settle(r *record) error {
+func (in *Inflight) settle(r *Record) error {
 	if r.run.over {
 		return broker.ErrLost
 	}
-	p := r.part
+	p := r.Part
 	p.out--
 	in.out--
 	in.noteDrained()
@@ -373,7 +381,7 @@ type room struct {
 }
 
 // hasRoom reports whether a partition can take another fetch. The caller holds in.mu.
-func (in *inflight) hasRoom(p *partition, r room) bool {
+func (in *Inflight) hasRoom(p *Partition, r room) bool {
 	if in.maxAhead > 0 && int64(p.tracker.size()) >= in.maxAhead {
 		return false
 	}
@@ -381,17 +389,17 @@ func (in *inflight) hasRoom(p *partition, r room) bool {
 }
 
 // madeRoom wakes the fetcher if the space that it waits for is free. The caller holds in.mu.
-func (in *inflight) madeRoom(p *partition) {
+func (in *Inflight) madeRoom(p *Partition) {
 	if p.want.share == 0 || !in.hasRoom(p, p.want) {
 		return
 	}
 	p.want = room{}
-	adapter.Notify(p.room)
+	adapter.Notify(p.Room)
 }
 
-// position returns the next offset to fetch and the free part of share. ok reports whether size more
+// Position returns the next offset to fetch and the free part of share. ok reports whether size more
 // bytes fit; if not, p.room signals when they do. An empty partition always has room.
-func (in *inflight) position(p *partition, share, size int) (next int64, free int, ok bool) {
+func (in *Inflight) Position(p *Partition, share, size int) (next int64, free int, ok bool) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	next, free = p.tracker.next, max(share-p.bytes, 1)
@@ -402,17 +410,17 @@ func (in *inflight) position(p *partition, share, size int) (next int64, free in
 	return next, free, ok
 }
 
-// skip moves a partition past a gap.
-func (in *inflight) skip(p *partition, to int64) {
+// Skip moves a partition past a gap.
+func (in *Inflight) Skip(p *Partition, to int64) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	p.tracker.advance(to)
 	in.kick()
 }
 
-// drain stops delivering and recalls the deliveries in progress. The returned channel is closed when
+// Drain stops delivering and recalls the deliveries in progress. The returned channel is closed when
 // all are settled.
-func (in *inflight) drain() <-chan struct{} {
+func (in *Inflight) Drain() <-chan struct{} {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if in.state != open {
@@ -420,7 +428,7 @@ func (in *inflight) drain() <-chan struct{} {
 	}
 	in.state = draining
 	close(in.recall)
-	for _, p := range in.partitions {
+	for _, p := range in.Partitions {
 		in.drop(p)
 	}
 	in.noteDrained()
@@ -428,20 +436,20 @@ func (in *inflight) drain() <-chan struct{} {
 }
 
 // noteDrained closes drained after the last delivery is settled.
-func (in *inflight) noteDrained() {
+func (in *Inflight) noteDrained() {
 	if in.state == draining && in.out == 0 && !in.isDrained {
 		in.isDrained = true
 		close(in.drained)
 	}
 }
 
-// end loses the deliveries in progress and returns their number.
-func (in *inflight) end() int {
+// End loses the deliveries in progress and returns their number.
+func (in *Inflight) End() int {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	lost := in.out
 	in.state = over
-	for _, p := range in.partitions {
+	for _, p := range in.Partitions {
 		in.drop(p)
 		in.lose(p)
 	}
@@ -449,7 +457,7 @@ func (in *inflight) end() int {
 }
 
 // drop forgets a partition's undelivered records. Its next owner fetches them again.
-func (in *inflight) drop(p *partition) {
+func (in *Inflight) drop(p *Partition) {
 	p.queue = nil
 	p.bytes, p.waiting = 0, 0
 	for _, ln := range p.lanes {
@@ -458,7 +466,7 @@ func (in *inflight) drop(p *partition) {
 }
 
 // lose ends the partition's run, so that its deliveries can no longer be settled.
-func (in *inflight) lose(p *partition) {
+func (in *Inflight) lose(p *Partition) {
 	if p.run == nil || p.run.over {
 		return
 	}
@@ -470,86 +478,59 @@ func (in *inflight) lose(p *partition) {
 	in.noteDrained()
 }
 
-// commitItem is an offset to commit, and the result.
-type commitItem struct {
-	part   *partition
-	run    *run
-	offset int64
-	epoch  int32 // -1 when unknown
-	err    error // the broker's answer for this partition
+// CommitItem is an offset to commit, and the result.
+type CommitItem struct {
+	Part   *Partition
+	Run    *Run
+	Offset int64
+	Epoch  int32 // -1 when unknown
+	Err    error // the broker's answer for this partition
 }
 
-// uncommitted returns the offsets that have moved since they were committed.
-func (in *inflight) uncommitted() []commitItem {
+// Uncommitted returns the offsets that have moved since they were committed.
+func (in *Inflight) Uncommitted() []CommitItem {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	in.acked = 0
-	var items []commitItem
-	for _, p := range in.partitions {
+	var items []CommitItem
+	for _, p := range in.Partitions {
 		if p.run == nil || p.gone {
 			continue
 		}
 		if offset := p.tracker.committable(); offset != p.committed || p.unnoted {
-			items = append(items, commitItem{part: p, run: p.run, offset: offset, epoch: p.epoch})
+			items = append(items, CommitItem{Part: p, Run: p.run, Offset: offset, Epoch: p.epoch})
 		}
 	}
 	return items
 }
 
 // wasCommitted records the items without an error as committed.
-func (in *inflight) wasCommitted(items []commitItem) {
+func (in *Inflight) wasCommitted(items []CommitItem) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	for _, it := range items {
-		if it.err == nil && it.run == it.part.run {
-			it.part.committed, it.part.unnoted = it.offset, false
+		if it.Err == nil && it.Run == it.Part.run {
+			it.Part.committed, it.Part.unnoted = it.Offset, false
 		}
 	}
 }
 
-// setGone records whether a topic is deleted. Its offsets are then not committed, because the commit
+// SetGone records whether a topic is deleted. Its offsets are then not committed, because the commit
 // would fail for ever and delay rebalances and Close.
-func (in *inflight) setGone(topic string, gone bool) {
+func (in *Inflight) SetGone(topic string, gone bool) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	for _, p := range in.partitions {
-		if p.topic == topic && p.gone != gone {
+	for _, p := range in.Partitions {
+		if p.Topic == topic && p.gone != gone {
 			p.gone = gone
 			in.kick()
 		}
 	}
 }
 
-// setFetchStatus records a fetcher's state for Stats and Health.
-func (in *inflight) setFetchStatus(p *partition, fetchErr error, paused bool) {
+// SetFetchStatus records a fetcher's state for Stats and Health.
+func (in *Inflight) SetFetchStatus(p *Partition, fetchErr error, paused bool) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	p.fetchErr, p.paused = fetchErr, paused
-}
-
-// newRecord converts a fetched record. It needs no lock.
-func (p *partition) newRecord(r *wire.Record) *record {
-	restoreTime(r)
-	var few [256]byte
-	names := append(append(few[:0], p.name...), '/')
-	names = strconv.AppendInt(names, r.Offset, 10)
-	end := len(names)
-	if p.inflight.lanes == LaneByKey {
-		names = appendKeyLane(names, p.name, r.Key)
-	}
-	id, lane := string(names), p.name
-	if p.inflight.lanes == LaneByKey {
-		id, lane = id[:end], id[end:]
-	}
-	rec := &record{lane: lane, size: r.Size()}
-	rec.message = broker.Message{
-		ID:       id,
-		Source:   p.source,
-		Position: broker.At(r.Offset),
-		Key:      r.Key,
-		Headers:  r.Headers,
-		Body:     r.Value,
-		Time:     r.Time,
-	}
-	return rec
 }

@@ -1,4 +1,4 @@
-package kafka
+package consume
 
 // tracker records which records of a partition are done, and so which offset may be committed. Records
 // are added in offset order, possibly with gaps, and finish in any order. It is not safe for concurrent

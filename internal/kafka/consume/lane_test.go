@@ -1,4 +1,4 @@
-package kafka
+package consume
 
 import (
 	"bytes"
@@ -8,12 +8,12 @@ import (
 )
 
 func keyLane(partitionLane string, key []byte) string {
-	return string(appendKeyLane(nil, partitionLane, key))
+	return string(AppendKeyLane(nil, partitionLane, key))
 }
 
 func TestLaneNames(t *testing.T) {
 	t.Parallel()
-	p := partitionLane("orders", 3)
+	p := PartitionLane("orders", 3)
 	long := bytes.Repeat([]byte("x"), 201)
 	for _, tc := range []struct {
 		key  []byte
@@ -41,7 +41,7 @@ func TestLaneNames(t *testing.T) {
 // Two keys never share a lane, and a lane's name can be logged and stored.
 func TestLaneNamesDiffer(t *testing.T) {
 	t.Parallel()
-	p := partitionLane("orders", 3)
+	p := PartitionLane("orders", 3)
 	differ := func(a, b []byte) bool {
 		return bytes.Equal(a, b) == (keyLane(p, a) == keyLane(p, b))
 	}

@@ -1,4 +1,4 @@
-package kafka
+package consume
 
 import (
 	"context"
@@ -14,6 +14,8 @@ import (
 	"github.com/ackafter/ackafter/internal/retry"
 )
 
+var finalErrors = []error{kafkago.IllegalGeneration, kafkago.UnknownMemberId, kafkago.FencedInstanceID}
+
 // fakeGroup is the coordinator's side of commits.
 type fakeGroup struct {
 	mu       sync.Mutex
@@ -23,10 +25,10 @@ type fakeGroup struct {
 	failures []int
 }
 
-func newCommitter(d *desk, g *fakeGroup) *committer {
-	c := &committer{
-		inflight: d.inflight, interval: time.Second, backoff: retry.Backoff{Most: 5 * time.Second}, kicked: make(chan struct{}, 1),
-		send: func(ctx context.Context, items []commitItem) error {
+func newCommitter(d *desk, g *fakeGroup) *Committer {
+	c := &Committer{
+		Inflight: d.Inflight, Interval: time.Second, Backoff: retry.Backoff{Most: 5 * time.Second}, Kicked: make(chan struct{}, 1),
+		Send: func(ctx context.Context, items []CommitItem) error {
 			g.mu.Lock()
 			defer g.mu.Unlock()
 			g.requests++
@@ -38,17 +40,18 @@ func newCommitter(d *desk, g *fakeGroup) *committer {
 				err, g.answers = g.answers[0], g.answers[1:]
 			}
 			for i := range items {
-				items[i].err = err
-				if err == nil && items[i].part.id == 0 {
-					g.offsets = append(g.offsets, items[i].offset)
+				items[i].Err = err
+				if err == nil && items[i].Part.ID == 0 {
+					g.offsets = append(g.offsets, items[i].Offset)
 				}
 			}
 			return err
 		},
-		failed: func(attempt int, _ error) { g.failures = append(g.failures, attempt) },
-		done:   func() {},
+		Failed:  func(attempt int, _ error) { g.failures = append(g.failures, attempt) },
+		IsFinal: func(err error) bool { return slices.Contains(finalErrors, err) },
+		Done:    func() {},
 	}
-	d.inflight.kick = c.kick
+	d.Inflight.kick = c.Kick
 	return c
 }
 
@@ -69,12 +72,12 @@ func ackNext(d *desk) {
 func TestCommitterByTime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		d := newDesk(t, Config{}, 1)
+		d := newDesk(t, Options{}, 1)
 		g := &fakeGroup{}
 		c := newCommitter(d, g)
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error)
-		go func() { done <- c.run(ctx, t.Context()) }()
+		go func() { done <- c.Run(ctx, t.Context()) }()
 		for range 3 {
 			for range 100 {
 				ackNext(d)
@@ -99,12 +102,12 @@ func TestCommitterByTime(t *testing.T) {
 func TestCommitterTriesAgain(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		d := newDesk(t, Config{CommitCount: 1}, 1)
+		d := newDesk(t, Options{CommitCount: 1}, 1)
 		g := &fakeGroup{answers: []error{kafkago.NotCoordinatorForGroup, kafkago.RequestTimedOut, errors.New("connection reset")}}
 		c := newCommitter(d, g)
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error)
-		go func() { done <- c.run(ctx, t.Context()) }()
+		go func() { done <- c.Run(ctx, t.Context()) }()
 		began := time.Now()
 		ackNext(d)
 		synctest.Wait()
@@ -127,7 +130,7 @@ func TestCommitterTriesAgain(t *testing.T) {
 		if took < 300*time.Millisecond || took > time.Second {
 			t.Errorf("three failures took %v, want a growing time between attempts", took)
 		}
-		if c.backoff.Tries() != 0 {
+		if c.Backoff.Tries() != 0 {
 			t.Error("the time between attempts does not begin anew")
 		}
 	})
@@ -135,13 +138,13 @@ func TestCommitterTriesAgain(t *testing.T) {
 
 func TestCommitterGenerationOver(t *testing.T) {
 	t.Parallel()
-	for _, over := range []error{kafkago.IllegalGeneration, kafkago.UnknownMemberId, kafkago.FencedInstanceID} {
+	for _, over := range finalErrors {
 		synctest.Test(t, func(t *testing.T) {
-			d := newDesk(t, Config{CommitCount: 1}, 1)
+			d := newDesk(t, Options{CommitCount: 1}, 1)
 			g := &fakeGroup{answers: []error{over}}
 			c := newCommitter(d, g)
-			c.kick()
-			if err := c.run(t.Context(), t.Context()); !errors.Is(err, over) {
+			c.Kick()
+			if err := c.Run(t.Context(), t.Context()); !errors.Is(err, over) {
 				t.Errorf("got %v, want %v", err, over)
 			}
 			if g.requests != 1 {
@@ -154,17 +157,17 @@ func TestCommitterGenerationOver(t *testing.T) {
 func TestCommitterFlush(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		d := newDesk(t, Config{}, 1)
+		d := newDesk(t, Options{}, 1)
 		g := &fakeGroup{answers: []error{kafkago.RebalanceInProgress}}
 		c := newCommitter(d, g)
 		ackNext(d)
-		if err := c.flush(t.Context(), t.Context()); err != nil {
+		if err := c.Flush(t.Context(), t.Context()); err != nil {
 			t.Error(err)
 		}
 		if want := []int64{1}; !slices.Equal(g.offsets, want) {
 			t.Errorf("committed %v, want %v", g.offsets, want)
 		}
-		if err := c.flush(t.Context(), t.Context()); err != nil || g.requests != 2 {
+		if err := c.Flush(t.Context(), t.Context()); err != nil || g.requests != 2 {
 			t.Errorf("flush of nothing: %v, %d requests, want 2", err, g.requests)
 		}
 
@@ -176,7 +179,7 @@ func TestCommitterFlush(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		g.requests = 0
-		if err := c.flush(ctx, ctx); !errors.Is(err, kafkago.GroupLoadInProgress) {
+		if err := c.Flush(ctx, ctx); !errors.Is(err, kafkago.GroupLoadInProgress) {
 			t.Errorf("got %v, want the reason", err)
 		}
 		if g.requests > 30 {

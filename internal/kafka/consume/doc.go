@@ -1,0 +1,9 @@
+// Package consume holds what the Kafka sources of the packages kafka and kafkafranz share, so that a
+// service can switch between them. It makes no requests.
+//
+//   - [Partition.NewRecord], [Framing] and [RestoreTime] turn a record into a message and its lane.
+//   - [Inflight] follows each record from its fetch to the commit of its offset, which [Committer] sends.
+//   - [TopicIDs] writes and reads the note that is committed with an offset.
+//
+// kafkafranz is a module of its own, and users may build it with a later version of this package.
+package consume
