@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/internal/adapter"
+	"github.com/ackafter/ackafter/internal/kafka/consume"
 )
 
 // pkg prefixes errors and log messages.
@@ -19,15 +20,7 @@ const pkg adapter.Name = "kafka"
 // The defaults of Config.
 const (
 	defaultHeartbeatInterval = 3 * time.Second
-	defaultSessionTimeout    = 30 * time.Second
 	defaultRebalanceTimeout  = 60 * time.Second
-	defaultDrainTimeout      = 30 * time.Second
-	defaultCommitInterval    = time.Second
-	defaultCommitCount       = 1000
-	defaultWatchInterval     = 10 * time.Second
-	defaultLagInterval       = 10 * time.Second
-	defaultMaxAhead          = 10_000
-	defaultBufferBytes       = 2 << 20
 	defaultFetchBytes        = 1 << 20
 	defaultFetchWait         = time.Second
 
@@ -237,8 +230,9 @@ const (
 	// topic, so after a deletion the next source begins at Config.Start.
 	ResetStop ResetPolicy = iota
 	// ResetRestart reports the reset and continues at the earliest offset. In a truncated log
-	// it continues at the point of truncation, if the brokers have topic ids (Kafka 2.8 and
-	// later). Unsettled deliveries are lost. The source waits for a deleted topic to return.
+	// it continues at the point of truncation or at an earlier unacked record, if the brokers
+	// have topic ids (Kafka 2.8 and later). Unsettled deliveries are lost.
+	// The source waits for a deleted topic to return.
 	ResetRestart
 )
 
@@ -258,16 +252,16 @@ func (c *Config) withDefaults() *Config {
 	adapter.Default(&d.RequestTimeout, adapter.DefaultRequestTimeout)
 	adapter.Default(&d.CloseTimeout, adapter.DefaultCloseTimeout)
 	adapter.Default(&d.MaxBackoff, adapter.DefaultMaxBackoff)
-	adapter.Default(&d.SessionTimeout, defaultSessionTimeout)
+	adapter.Default(&d.SessionTimeout, consume.DefaultSessionTimeout)
 	adapter.Default(&d.HeartbeatInterval, min(defaultHeartbeatInterval, max(d.SessionTimeout/3, adapter.MinTimeout)))
 	adapter.Default(&d.RebalanceTimeout, defaultRebalanceTimeout)
-	adapter.Default(&d.DrainTimeout, min(defaultDrainTimeout, d.RebalanceTimeout/2))
-	adapter.Default(&d.CommitInterval, defaultCommitInterval)
-	adapter.Default(&d.CommitCount, defaultCommitCount)
-	adapter.Default(&d.WatchInterval, defaultWatchInterval)
-	adapter.Default(&d.LagInterval, defaultLagInterval)
-	adapter.Default(&d.MaxAhead, defaultMaxAhead)
-	adapter.Default(&d.BufferBytes, defaultBufferBytes)
+	adapter.Default(&d.DrainTimeout, min(consume.DefaultDrainTimeout, d.RebalanceTimeout/2))
+	adapter.Default(&d.CommitInterval, consume.DefaultCommitInterval)
+	adapter.Default(&d.CommitCount, consume.DefaultCommitCount)
+	adapter.Default(&d.WatchInterval, consume.DefaultWatchInterval)
+	adapter.Default(&d.LagInterval, consume.DefaultLagInterval)
+	adapter.Default(&d.MaxAhead, consume.DefaultMaxAhead)
+	adapter.Default(&d.BufferBytes, consume.DefaultBufferBytes)
 	adapter.Default(&d.FetchBytes, defaultFetchBytes)
 	adapter.Default(&d.FetchWait, defaultFetchWait)
 	for _, off := range []*time.Duration{&d.DrainTimeout, &d.CommitInterval, &d.WatchInterval, &d.LagInterval} {

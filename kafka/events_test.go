@@ -23,7 +23,7 @@ func TestPauseLog(t *testing.T) {
 			part: &consume.Partition{TopicPartition: topicPartition{Topic: "orders", ID: 3}},
 		}
 		pause := func() {
-			f.logPause(t.Context(), PauseEvent{Paused: true, For: pauseNotice})
+			f.logPause(t.Context(), PauseEvent{Paused: true, For: consume.PauseNotice})
 			<-time.After(time.Second)
 			f.logPause(t.Context(), PauseEvent{For: time.Second})
 		}

@@ -15,18 +15,8 @@ import (
 	"github.com/ackafter/ackafter/internal/retry"
 )
 
-const (
-	// pauseNotice is how long a partition waits for buffer space before it reports a pause.
-	pauseNotice = 5 * time.Second
-	// idleConn is how long an unused connection stays open.
-	idleConn = time.Minute
-	// accessGrace is how long a denied permission is retried, because an operator may be editing ACLs.
-	accessGrace = 30 * time.Second
-	// An offset counts as beyond the end of the log after endConfirm and endChecks checks. A new
-	// leader may briefly report an earlier end than its predecessor.
-	endConfirm = 5 * time.Second
-	endChecks  = 3
-)
+// idleConn is how long an unused connection stays open.
+const idleConn = time.Minute
 
 // errStopped ends a fetcher because of Config.OnGap or OnReset. Receive returns the cause.
 var errStopped = errors.New("stopped by policy")
@@ -177,7 +167,9 @@ func (f *fetcher) begin(ctx context.Context) error {
 	f.epoch, f.ours = f.start.epoch, true
 	switch {
 	case f.start.cut:
-		offset, committed, f.epoch = f.start.agrees, -1, -1
+		offset = f.gen.inflight.RestartOffset(f.part, f.start.agrees)
+		committed = -1
+		f.epoch = -1
 	case offset < 0 || f.start.foreign:
 		conn, err := f.connect(ctx)
 		if err != nil {
@@ -278,7 +270,7 @@ func (f *fetcher) gap(ctx context.Context, gap GapError) error {
 // beyondEnd applies Config.OnReset once the offset has stayed beyond the end of the log.
 func (f *fetcher) beyondEnd(ctx context.Context, offset, last int64) error {
 	f.beyond = append(f.beyond, time.Now())
-	if len(f.beyond) < endChecks || time.Since(f.beyond[0]) < endConfirm {
+	if len(f.beyond) < consume.EndChecks || time.Since(f.beyond[0]) < consume.EndConfirm {
 		return fmt.Errorf("offset %d is beyond the end of the log, %d: %w", offset, last, kafkago.OffsetOutOfRange)
 	}
 	f.beyond = nil
@@ -346,7 +338,7 @@ func (f *fetcher) waitRoom(ctx context.Context, memory int) (next int64, free in
 		return next, free, true
 	}
 	began := time.Now()
-	notice := time.NewTimer(pauseNotice)
+	notice := time.NewTimer(consume.PauseNotice)
 	defer notice.Stop()
 	idle := time.NewTimer(idleConn)
 	defer idle.Stop()
@@ -431,7 +423,7 @@ func (f *fetcher) handleError(ctx context.Context, err error) {
 	f.gen.inflight.SetFetchStatus(f.part, err, false)
 	n := f.retries.Failed(ctx, err)
 	adapter.Emit(f.src.cfg.Hooks, OnReconnect.OnReconnect, ReconnectEvent{What: f.part.TopicPartition.String(), Attempt: n, Err: err})
-	if errors.Is(err, kafkago.TopicAuthorizationFailed) && f.retries.Duration() > accessGrace {
+	if errors.Is(err, kafkago.TopicAuthorizationFailed) && f.retries.Duration() > consume.AccessGrace {
 		f.src.life.Fail(fmt.Errorf("kafka: topic %q: %w to read: %w", f.part.Topic, ErrForbidden, err))
 	}
 }

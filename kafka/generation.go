@@ -209,7 +209,7 @@ func (gen *generation) prepare(ctx context.Context) ([]start, map[string]int, er
 		if err == nil && slices.ContainsFunc(starts, func(s start) bool { return s.foreign }) {
 			// A lagging broker may report an old topic id.
 			foreign = append(foreign, time.Now())
-			if len(foreign) < endChecks || time.Since(foreign[0]) < endConfirm {
+			if len(foreign) < consume.EndChecks || time.Since(foreign[0]) < consume.EndConfirm {
 				err = errors.New("the offsets may belong to a topic that was re-created")
 			}
 		}
@@ -222,7 +222,7 @@ func (gen *generation) prepare(ctx context.Context) ([]start, map[string]int, er
 		}
 		retries.Failed(ctx, err)
 		gen.src.setGroupError(err)
-		if retries.Duration() > accessGrace {
+		if retries.Duration() > consume.AccessGrace {
 			if denied := gen.src.forbidden(ctx, err); denied != nil {
 				gen.src.life.Fail(denied)
 			}

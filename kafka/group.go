@@ -10,6 +10,7 @@ import (
 	kafkago "github.com/segmentio/kafka-go"
 
 	"github.com/ackafter/ackafter/internal/adapter"
+	"github.com/ackafter/ackafter/internal/kafka/consume"
 	"github.com/ackafter/ackafter/internal/kafka/wire"
 	"github.com/ackafter/ackafter/internal/retry"
 )
@@ -126,7 +127,7 @@ func (g *group) serve(ctx, revoked context.Context, joined *kafkago.Generation) 
 func (g *group) handleJoinError(ctx context.Context, err error) {
 	if errors.Is(err, kafkago.InconsistentGroupProtocol) {
 		err = fmt.Errorf("the group's members offer neither the range nor the round-robin assignor: "+
-			"first release them with range as a second balancer, or keep their client with broker.NewFedSource: %w", err)
+			"first release them with range as a second balancer, or use the source of package kafkafranz: %w", err)
 	}
 	g.reportError(ctx, err)
 	g.shared.take() // Discard the assignment of the failed join.
@@ -147,7 +148,7 @@ func (g *group) handleJoinError(ctx context.Context, err error) {
 func (g *group) reportError(ctx context.Context, err error) {
 	n := g.retries.Failed(ctx, err)
 	g.src.setGroupError(err)
-	if g.retries.Duration() > accessGrace {
+	if g.retries.Duration() > consume.AccessGrace {
 		if denied := g.src.forbidden(ctx, err); denied != nil {
 			g.src.life.Fail(denied)
 		}

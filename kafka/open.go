@@ -19,10 +19,6 @@ import (
 	"github.com/ackafter/ackafter/internal/kafka/wire"
 )
 
-// newTopicGrace is how long a topic may be unknown before it counts as missing. A new topic takes a
-// moment to reach all brokers.
-const newTopicGrace = 3 * time.Second
-
 // Open joins a consumer group and returns a Source for the topics.
 //
 // brokers are the addresses ("host:port", default port 9092) of some of the cluster's brokers, and the
@@ -151,7 +147,7 @@ func topicRule(name string) string {
 }
 
 // retryOpen calls check until it succeeds, fails with a final error, or ctx ends. settled tells check
-// that newTopicGrace has passed, so that an unknown topic counts as missing.
+// that consume.NewTopicGrace has passed, so that an unknown topic counts as missing.
 func retryOpen(ctx context.Context, log *slog.Logger, brokers []string, maxBackoff time.Duration, check func(ctx context.Context, settled bool) error) error {
 	retries, began, topicLogged := newRetryLog(log, "open"), time.Now(), false
 	final := func(err error) bool { return isFinal(err) && !errors.Is(err, kafkago.UnknownTopicOrPartition) }
@@ -160,10 +156,10 @@ func retryOpen(ctx context.Context, log *slog.Logger, brokers []string, maxBacko
 			retries.Failed(ctx, err, "brokers", brokers)
 		} else if !topicLogged {
 			topicLogged = true
-			log.InfoContext(ctx, "kafka: a topic is missing; it may be new", "error", err, "wait", newTopicGrace)
+			log.InfoContext(ctx, "kafka: a topic is missing; it may be new", "error", err, "wait", consume.NewTopicGrace)
 		}
 	}
-	err := adapter.RetryOpen(ctx, maxBackoff, final, onRetry, func() error { return check(ctx, time.Since(began) > newTopicGrace) })
+	err := adapter.RetryOpen(ctx, maxBackoff, final, onRetry, func() error { return check(ctx, time.Since(began) > consume.NewTopicGrace) })
 	if err != nil {
 		return fmt.Errorf("kafka: open: %w", err)
 	}

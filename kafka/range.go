@@ -202,7 +202,7 @@ func (r *Range) Receive(ctx context.Context, limit int) ([]*broker.Delivery, err
 // have lasted.
 func (r *Range) final(err error, lasts time.Duration) error {
 	switch {
-	case errors.Is(err, kafkago.UnknownTopicOrPartition) && lasts > newTopicGrace:
+	case errors.Is(err, kafkago.UnknownTopicOrPartition) && lasts > consume.NewTopicGrace:
 		return fmt.Errorf("%w: %q: %w", ErrNoTopic, r.topic, err)
 	case errors.Is(err, kafkago.TopicAuthorizationFailed):
 		return fmt.Errorf("topic %q: %w to read: %w", r.topic, ErrForbidden, err)

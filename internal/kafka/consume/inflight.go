@@ -10,11 +10,12 @@ import (
 	"github.com/ackafter/ackafter/internal/adapter"
 )
 
-// Inflight tracks the records of one generation from their fetch to the commit of their offsets. It
+// Inflight tracks the records of assigned partitions from their fetch to the commit of their offsets. It
 // does no I/O. Its methods may be called concurrently.
 //
 // It starts open. While draining, it delivers nothing but accepts acks. When it is over, unsettled
-// deliveries are lost.
+// deliveries are lost. That suits an eager group, with one Inflight per generation. In a cooperative group
+// it stays open, and partitions come and go: see Adopt.
 type Inflight struct {
 	maxAhead       int64 // 0: no limit
 	commitCount    int   // 0: never kick
@@ -26,14 +27,15 @@ type Inflight struct {
 
 	mu         sync.Mutex
 	state      inflightState
-	Partitions []*Partition
-	turn       int // round-robin position in partitions
+	Partitions []*Partition // Others may read it only if they never call Adopt.
+	turn       int          // round-robin position in partitions
 	nacked     adapter.LaneQueue[*Record]
 	out        int           // deliveries in progress
 	acked      int           // since the last commit
 	recall     chan struct{} // closed when draining begins
 	drained    chan struct{}
 	isDrained  bool
+	blocked    *blockedPoll // nil unless a poll waits for room
 }
 
 type inflightState int
@@ -70,7 +72,7 @@ type Partition struct {
 	committed int64         // the last committed offset; -1 if unknown
 	epoch     int32         // leader epoch of the last fetched record; -1 if unknown
 	end       int64         // the high watermark; -1 if unknown
-	fresh     int64         // the high watermark at the first fetch: later records were never delivered
+	fresh     int64         // the first high watermark of the run: later records were never delivered
 	endAt     time.Time     // when the broker reported end
 	Room      chan struct{} // signals that want is available
 	want      room          // what the fetcher waits for
@@ -78,6 +80,9 @@ type Partition struct {
 	paused    bool
 	gone      bool // its topic was deleted, so commits would fail
 	unnoted   bool // the committed offset lacks the run's note
+
+	recall  chan struct{} // Delivery.Recall
+	drained chan struct{} // nil until Revoke; closed when no delivery is in progress
 }
 
 // Run is a period in which a partition's offsets only grow. It ends with the generation, or when the
@@ -130,6 +135,7 @@ func (in *Inflight) Assign(tp TopicPartition) *Partition {
 	p := &Partition{
 		TopicPartition: tp, name: name, source: "kafka:" + name, inflight: in,
 		lanes: make(map[string]*lane), committed: -1, epoch: -1, end: -1, Room: make(chan struct{}, 1),
+		recall: in.recall,
 	}
 	in.Partitions = append(in.Partitions, p)
 	return p
@@ -178,7 +184,7 @@ func (in *Inflight) Renote(p *Partition) {
 func (in *Inflight) Add(p *Partition, records []*Record, next, end int64) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	if in.state != open || p.run == nil {
+	if !in.delivers(p) || p.run == nil {
 		return
 	}
 	for _, r := range records {
@@ -194,10 +200,7 @@ func (in *Inflight) Add(p *Partition, records []*Record, next, end int64) {
 	}
 	before := p.tracker.committable()
 	p.tracker.advance(next)
-	if p.end < 0 {
-		p.fresh = max(end, p.tracker.next)
-	}
-	p.end, p.endAt = max(end, p.tracker.next), time.Now()
+	p.setEnd(end)
 	if len(records) > 0 {
 		in.wake()
 	} else if p.tracker.committable() != before {
@@ -231,8 +234,17 @@ func (in *Inflight) SetEnd(p *Partition, end int64) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if p.run != nil {
-		p.end, p.endAt = max(end, p.tracker.next), time.Now()
+		p.setEnd(end)
 	}
+}
+
+func (p *Partition) setEnd(end int64) {
+	end = max(end, p.tracker.next)
+	if p.end < 0 {
+		p.fresh = end
+	}
+	p.end = end
+	p.endAt = time.Now()
 }
 
 // Take delivers up to limit records: first nacked ones that are due, then from each partition in
@@ -267,6 +279,7 @@ func (in *Inflight) Take(limit int) ([]*broker.Delivery, time.Time) {
 			idle++
 		}
 	}
+	in.unblockPoll()
 	if len(deliveries) == 0 {
 		return nil, in.nacked.NextDue()
 	}
@@ -304,7 +317,8 @@ func (in *Inflight) handOut(r *Record) *broker.Delivery {
 	in.out++
 	in.madeRoom(p)
 	d := broker.NewDelivery(r.run.ctx, &r.Message, r.lane, p)
-	d.Recall, d.Tag = in.recall, r
+	d.Recall = p.recall
+	d.Tag = r
 	if r.fresh {
 		r.fresh, d.Attempt = false, 1
 	}
@@ -339,7 +353,7 @@ func (in *Inflight) nack(r *Record, delay time.Duration) error {
 	if err := in.settle(r); err != nil {
 		return err
 	}
-	if in.state != open {
+	if !in.delivers(r.Part) {
 		return nil // Its offset is not committed, so it will be redelivered.
 	}
 	r.due = time.Time{}
@@ -362,6 +376,7 @@ func (in *Inflight) settle(r *Record) error {
 	p := r.Part
 	p.out--
 	in.out--
+	p.noteDrained()
 	in.noteDrained()
 	if ln := p.lanes[r.lane]; ln != nil {
 		in.nacked.Settle(ln, r)
@@ -463,6 +478,7 @@ func (in *Inflight) drop(p *Partition) {
 	for _, ln := range p.lanes {
 		in.nacked.DropAll(ln)
 	}
+	in.unblockPoll()
 }
 
 // lose ends the partition's run, so that its deliveries can no longer be settled.
@@ -475,57 +491,8 @@ func (in *Inflight) lose(p *Partition) {
 	in.out -= p.out
 	p.out = 0
 	clear(p.lanes)
+	p.noteDrained()
 	in.noteDrained()
-}
-
-// CommitItem is an offset to commit, and the result.
-type CommitItem struct {
-	Part   *Partition
-	Run    *Run
-	Offset int64
-	Epoch  int32 // -1 when unknown
-	Err    error // the broker's answer for this partition
-}
-
-// Uncommitted returns the offsets that have moved since they were committed.
-func (in *Inflight) Uncommitted() []CommitItem {
-	in.mu.Lock()
-	defer in.mu.Unlock()
-	in.acked = 0
-	var items []CommitItem
-	for _, p := range in.Partitions {
-		if p.run == nil || p.gone {
-			continue
-		}
-		if offset := p.tracker.committable(); offset != p.committed || p.unnoted {
-			items = append(items, CommitItem{Part: p, Run: p.run, Offset: offset, Epoch: p.epoch})
-		}
-	}
-	return items
-}
-
-// wasCommitted records the items without an error as committed.
-func (in *Inflight) wasCommitted(items []CommitItem) {
-	in.mu.Lock()
-	defer in.mu.Unlock()
-	for _, it := range items {
-		if it.Err == nil && it.Run == it.Part.run {
-			it.Part.committed, it.Part.unnoted = it.Offset, false
-		}
-	}
-}
-
-// SetGone records whether a topic is deleted. Its offsets are then not committed, because the commit
-// would fail for ever and delay rebalances and Close.
-func (in *Inflight) SetGone(topic string, gone bool) {
-	in.mu.Lock()
-	defer in.mu.Unlock()
-	for _, p := range in.Partitions {
-		if p.Topic == topic && p.gone != gone {
-			p.gone = gone
-			in.kick()
-		}
-	}
 }
 
 // SetFetchStatus records a fetcher's state for Stats and Health.

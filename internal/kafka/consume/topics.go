@@ -91,18 +91,22 @@ const (
 // Owner interprets the metadata of a committed offset.
 func (t *TopicIDs) Owner(topic, note string) Owner {
 	current := t.Current(topic)
-	text, ok := strings.CutPrefix(note, notePrefix)
-	if !ok || current == (wire.TopicID{}) {
+	id := NotedID(note)
+	switch {
+	case id == (wire.TopicID{}) || current == (wire.TopicID{}):
 		return Unknown
-	}
-	var id wire.TopicID
-	b, err := hex.DecodeString(text)
-	if err != nil || len(b) != len(id) {
-		return Unknown
-	}
-	copy(id[:], b)
-	if id == current {
+	case id == current:
 		return Ours
 	}
 	return Theirs
+}
+
+// NotedID returns the topic id in the metadata of a committed offset; zero if there is none.
+func NotedID(note string) wire.TopicID {
+	text, ok := strings.CutPrefix(note, notePrefix)
+	id, err := hex.DecodeString(text)
+	if !ok || err != nil || len(id) != len(wire.TopicID{}) {
+		return wire.TopicID{}
+	}
+	return wire.TopicID(id)
 }

@@ -1,0 +1,71 @@
+package consume
+
+// CommitItem is an offset to commit, and the result.
+type CommitItem struct {
+	Part   *Partition
+	Run    *Run
+	Offset int64
+	Epoch  int32 // -1 when unknown
+	Err    error // the broker's answer for this partition
+}
+
+// Uncommitted returns the offsets that have moved since they were committed.
+func (in *Inflight) Uncommitted() []CommitItem {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	in.acked = 0
+	var items []CommitItem
+	for _, p := range in.Partitions {
+		if p.needsCommit() {
+			items = append(items, CommitItem{Part: p, Run: p.run, Offset: p.tracker.committable(), Epoch: p.epoch})
+		}
+	}
+	return items
+}
+
+// wasCommitted records the items without an error as committed.
+func (in *Inflight) wasCommitted(items []CommitItem) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	for _, it := range items {
+		if it.Err == nil && it.Run == it.Part.run {
+			it.Part.committed, it.Part.unnoted = it.Offset, false
+		}
+	}
+}
+
+// SetGone records whether a topic is deleted. Its offsets are then not committed, because the commit
+// would fail for ever and delay rebalances and Close.
+func (in *Inflight) SetGone(topic string, gone bool) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	for _, p := range in.Partitions {
+		if p.Topic == topic && p.gone != gone {
+			p.gone = gone
+			in.kick()
+		}
+	}
+}
+
+// Next returns the offset after the last fetched record.
+func (in *Inflight) Next(p *Partition) int64 {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	return p.tracker.next
+}
+
+// RestartOffset returns where a partition restarts after its log was truncated at cut. A restart loses the
+// unacked records, so those before the cut must be fetched again.
+func (in *Inflight) RestartOffset(p *Partition, cut int64) int64 {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	return min(cut, p.tracker.committable())
+}
+
+// needsCommit reports whether the group's offset is out of date. The caller holds Inflight.mu.
+func (p *Partition) needsCommit() bool {
+	if p.run == nil || p.gone {
+		return false
+	}
+	return p.tracker.committable() != p.committed || p.unnoted
+}

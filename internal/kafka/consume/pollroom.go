@@ -1,0 +1,56 @@
+package consume
+
+// blockedPoll is a caller of PollRoom that waits.
+type blockedPoll struct {
+	limit int
+	done  chan struct{}
+}
+
+// PollRoom limits the undelivered records to about limit bytes, for one caller that polls all partitions
+// together. If wait is not nil, the caller must not poll, and asks again when it is closed.
+//
+// Otherwise the caller polls all but the full partitions. Their records wait behind a slow or nacked one,
+// and must not keep the other partitions from being fetched.
+func (in *Inflight) PollRoom(limit int) (full map[*Partition]bool, wait <-chan struct{}) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	bytes, deliverable := in.buffered()
+	if bytes < limit {
+		return nil, nil
+	}
+	if deliverable {
+		in.blocked = &blockedPoll{limit: limit, done: make(chan struct{})}
+		return nil, in.blocked.done
+	}
+	full = make(map[*Partition]bool)
+	share := max(limit/len(in.Partitions), 1)
+	for _, p := range in.Partitions {
+		if p.bytes >= share {
+			full[p] = true
+		}
+	}
+	return full, nil
+}
+
+// buffered returns the size of the undelivered records, and whether Take can dequeue one. The caller
+// holds in.mu.
+func (in *Inflight) buffered() (bytes int, deliverable bool) {
+	for _, p := range in.Partitions {
+		bytes += p.bytes
+		if len(p.queue) > 0 && !in.tooFarAhead(p) {
+			deliverable = true
+		}
+	}
+	return bytes, deliverable
+}
+
+// unblockPoll ends the wait of PollRoom if its reason is gone. The caller holds in.mu.
+func (in *Inflight) unblockPoll() {
+	if in.blocked == nil {
+		return
+	}
+	if bytes, deliverable := in.buffered(); bytes < in.blocked.limit || !deliverable {
+		close(in.blocked.done)
+		in.blocked = nil
+	}
+}
