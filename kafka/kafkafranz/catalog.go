@@ -1,0 +1,113 @@
+package kafkafranz
+
+import (
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/ackafter/ackafter/internal/kafka/consume"
+	"github.com/ackafter/ackafter/internal/kafka/wire"
+	"github.com/ackafter/ackafter/kafka"
+)
+
+// catalog is what a source knows of its topics. It outlasts the clients. Its methods may be called
+// concurrently.
+type catalog struct {
+	ids *consume.TopicIDs
+
+	mu      sync.Mutex
+	atOpen  map[string]int // partitions by topic
+	watched map[string]*watchedTopic
+}
+
+type watchedTopic struct {
+	partitions   int       // 0 until a broker has described it, and after its deletion
+	missingSince time.Time // zero if the last check found it
+	deleted      bool
+}
+
+// topicChange is the result of a check of one topic.
+type topicChange struct {
+	reset       kafka.ResetReason // empty: none
+	resized     bool
+	undescribed bool // no broker has described it yet, so its id is unknown
+}
+
+func newCatalog() *catalog {
+	return &catalog{ids: consume.NewTopicIDs(), atOpen: make(map[string]int), watched: make(map[string]*watchedTopic)}
+}
+
+// open records the topics that exist at Open, and watches the named ones.
+func (c *catalog) open(topics map[string]topicInfo, names []string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for name, topic := range topics {
+		c.atOpen[name] = topic.partitions
+	}
+	for _, name := range names {
+		c.ids.See(name, topics[name].id)
+		c.watched[name] = &watchedTopic{partitions: topics[name].partitions}
+	}
+}
+
+// existedAtOpen reports whether a partition can have records from before Open.
+func (c *catalog) existedAtOpen(tp consume.TopicPartition) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return int(tp.ID) < c.atOpen[tp.Topic]
+}
+
+// watch adds a topic, unless it is watched already.
+func (c *catalog) watch(name string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.watched[name] == nil {
+		c.watched[name] = &watchedTopic{}
+	}
+}
+
+// names returns the watched topics, sorted.
+func (c *catalog) names() []string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.Sorted(maps.Keys(c.watched))
+}
+
+func (c *catalog) namesByID() map[wire.TopicID]string {
+	names := make(map[wire.TopicID]string)
+	for _, name := range c.names() {
+		names[c.ids.Current(name)] = name
+	}
+	return names
+}
+
+// update records a broker's description of a watched topic. The topic counts as deleted when it has been
+// missing for longer than grace, because a broker that just started may not know it yet.
+func (c *catalog) update(name string, now topicInfo, grace time.Duration) topicChange {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	known := c.watched[name]
+	if errors.Is(now.err, kerr.UnknownTopicOrPartition) && !known.deleted {
+		if known.missingSince.IsZero() {
+			known.missingSince = time.Now()
+		} else if time.Since(known.missingSince) > grace {
+			*known = watchedTopic{deleted: true}
+			delete(c.atOpen, name)
+			return topicChange{reset: kafka.ResetDeleted}
+		}
+	}
+	if now.err != nil {
+		return topicChange{undescribed: known.partitions == 0 && !known.deleted}
+	}
+	change := topicChange{resized: now.partitions != known.partitions}
+	*known = watchedTopic{partitions: now.partitions}
+	if c.ids.See(name, now.id) {
+		delete(c.atOpen, name)
+		change.reset = kafka.ResetRecreated
+	}
+	return change
+}

@@ -1,0 +1,49 @@
+package kafkafranz
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// clientHooks learn of the trouble that the client does not report in a poll.
+type clientHooks struct {
+	src      *Source
+	failures *failures
+}
+
+var (
+	_ kgo.HookBrokerConnect    = clientHooks{}
+	_ kgo.HookBrokerThrottle   = clientHooks{}
+	_ kgo.HookGroupManageError = clientHooks{}
+)
+
+// OnBrokerConnect implements kgo.HookBrokerConnect. err includes a refused login.
+func (h clientHooks) OnBrokerConnect(meta kgo.BrokerMetadata, _ time.Duration, _ net.Conn, err error) {
+	switch {
+	case meta.NodeID < 0: // A seed broker leads no partition.
+	case err != nil:
+		h.failures.failed(brokerSubject(meta.NodeID), err)
+	default:
+		h.failures.succeeded(brokerSubject(meta.NodeID))
+	}
+}
+
+// OnBrokerThrottle implements kgo.HookBrokerThrottle.
+func (h clientHooks) OnBrokerThrottle(_ kgo.BrokerMetadata, pause time.Duration, _ bool) {
+	if pause > 0 && h.src.throttle.Note(pause) {
+		h.src.log.Warn("kafkafranz: the broker throttles the client because of a quota", "pause", pause)
+	}
+}
+
+// OnGroupManageError implements kgo.HookGroupManageError.
+func (h clientHooks) OnGroupManageError(err error) {
+	h.failures.failed(groupSubject, err)
+	if errors.Is(err, kerr.InvalidSessionTimeout) {
+		h.src.life.Fail(fmt.Errorf("kafkafranz: the broker does not allow the value of kgo.SessionTimeout: %w", err))
+	}
+}

@@ -1,0 +1,32 @@
+package kafkafranz
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+var (
+	errUnanswered = errors.New("the broker's response leaves it out")
+	errEvicted    = errors.New("the group has evicted this member")
+)
+
+func isAny(err error, targets ...error) bool {
+	return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
+}
+
+// isInterruption reports whether the source or the client has ended the call itself.
+func isInterruption(err error) bool { return isAny(err, context.Canceled, kgo.ErrClientClosed) }
+
+// isFenced reports whether a commit was refused for its member id or generation.
+func isFenced(err error) bool {
+	return isAny(err, errEvicted, kerr.UnknownMemberID, kerr.FencedInstanceID, kerr.IllegalGeneration, kerr.StaleMemberEpoch, kerr.FencedMemberEpoch)
+}
+
+// isRebalance reports whether a commit may only have coincided with a new generation.
+func isRebalance(err error) bool {
+	return isAny(err, kerr.RebalanceInProgress, kerr.IllegalGeneration, kerr.StaleMemberEpoch)
+}

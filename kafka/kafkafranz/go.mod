@@ -1,0 +1,23 @@
+module github.com/ackafter/ackafter/kafka/kafkafranz
+
+go 1.26.0
+
+// This applies only in the checkout. Users get at least the version below, which must exist.
+replace github.com/ackafter/ackafter => ../../
+
+require (
+	github.com/ackafter/ackafter v0.0.0-20261230142449-773fdc0c3f79
+	// The source relies on the order of this version's group callbacks.
+	github.com/twmb/franz-go v1.22.3
+	github.com/twmb/franz-go/pkg/kmsg v1.15.1
+)
+
+require (
+	github.com/klauspost/compress v1.20.3 // indirect
+	github.com/pierrec/lz4/v4 v4.1.33 // indirect
+	github.com/segmentio/kafka-go v0.4.49 // indirect
+	github.com/xdg-go/pbkdf2 v1.0.0 // indirect
+	github.com/xdg-go/scram v1.3.0 // indirect
+	github.com/xdg-go/stringprep v1.0.4 // indirect
+	golang.org/x/text v0.41.0 // indirect
+)

@@ -1,0 +1,139 @@
+package kafkafranz
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/ackafter/ackafter/internal/kafka/consume"
+	"github.com/ackafter/ackafter/kafka"
+)
+
+const (
+	// retryDelay is the longest wait before the source repeats a failed commit, query or fetch.
+	retryDelay = time.Second
+	// leavePatience is how long the client gets to leave the group by itself.
+	leavePatience = time.Second
+)
+
+// member is one client and its partitions. It has three goroutines: the poller, the committer and the
+// watcher. The client calls the callbacks in rebalance.go and resume.go from its own.
+type member struct {
+	src      *Source
+	client   *kgo.Client
+	inflight *consume.Inflight
+	commits  *commits
+	failures *failures
+
+	active      context.Context    // ends when the source closes or needs a new client
+	retire      context.CancelFunc // ends active
+	abortClient context.CancelFunc
+	watchNow    chan struct{} // signals that the watcher has work
+	joined      atomic.Bool
+	owner       atomic.Pointer[string] // the member id under which the partitions were assigned
+
+	releasing  sync.Mutex // held throughout release, and taken before polls
+	releaseErr error      // of the last commit of the last release
+
+	polls      pollLock // guards partitions and their fields
+	partitions map[consume.TopicPartition]*partition
+}
+
+// newMember creates a client and makes it the source's current one. Unless the topics are patterns, it joins
+// the group only in run.
+func newMember(s *Source) (*member, error) {
+	m := &member{
+		src:        s,
+		failures:   newFailures(s),
+		watchNow:   make(chan struct{}, 1),
+		partitions: make(map[consume.TopicPartition]*partition),
+	}
+	m.owner.Store(new(string))
+	m.active, m.retire = context.WithCancel(s.life.Open)
+	m.commits = newCommits(m)
+	options := consume.Options{MaxAhead: s.cfg.MaxAhead, CommitCount: s.cfg.CommitCount, PartitionLanes: s.cfg.Lanes == kafka.LaneByPartition}
+	m.inflight = consume.NewInflight(options, s.life.Wake, m.commits.Kick, s.reportStaleAck)
+	m.commits.Inflight = m.inflight
+
+	var patterns []string
+	if s.patterns {
+		patterns = s.topics
+	}
+	var clientCtx context.Context
+	clientCtx, m.abortClient = context.WithCancel(s.life.Running)
+	_, err := kgo.NewClient(slices.Concat(s.opts, []kgo.Opt{
+		kgo.WithContext(clientCtx),
+		kgo.WithHooks(clientHooks{src: s, failures: m.failures}, onNewClient(func(client *kgo.Client) { m.client = client })),
+		kgo.ConsumerGroup(s.group),
+		kgo.ConsumeTopics(patterns...),
+		kgo.DisableAutoCommit(),
+		kgo.ConsumeResetOffset(kgo.NoResetOffset()),
+		kgo.KeepControlRecords(), // The committed offset must pass the markers of transactions.
+		kgo.OnPartitionsAssigned(m.onAssigned),
+		kgo.OnPartitionsRevoked(m.onRevoked),
+		kgo.OnPartitionsLost(m.onLost),
+		kgo.OnOffsetsFetched(m.onOffsetsFetched),
+		kgo.AdjustFetchOffsetsFn(m.resume),
+	})...)
+	if err != nil {
+		return nil, err
+	}
+	s.member.Store(m)
+	return m, nil
+}
+
+// run consumes until active ends. Then it commits, leaves the group and closes the client.
+func (m *member) run() error {
+	defer m.abortClient()
+	m.client.AddConsumeTopics(m.src.topics...)
+	committing, stopCommits := context.WithCancel(m.src.life.Running)
+	var wg sync.WaitGroup
+	wg.Go(func() { _ = m.commits.Run(committing, committing) }) // No error is final.
+	wg.Go(func() { m.watch(m.active) })
+	newPoller(m).run(m.active)
+
+	m.joined.Store(false)
+	commitErr := m.release(everyPartition, m.src.cfg.DrainTimeout)
+	stopCommits()
+	wg.Wait()
+	leaveErr := m.leave(m.src.life.Running)
+	m.client.Close()
+	return errors.Join(commitErr, leaveErr)
+}
+
+// leave leaves the group. The client would first finish a join, which lasts as long as the drain of any
+// other member. If the process ended meanwhile, its partitions would wait for the session timeout.
+func (m *member) leave(ctx context.Context) error {
+	patience, stop := context.WithTimeout(ctx, leavePatience)
+	defer stop()
+	if m.client.LeaveGroupContext(patience) == nil {
+		return nil
+	}
+	defer m.abortClient()
+	id, _ := m.client.GroupMetadata()
+	if id == "" || m.src.instanceID != nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, m.src.cfg.RequestTimeout)
+	defer cancel()
+	req := kmsg.NewPtrLeaveGroupRequest()
+	req.Group = m.src.group
+	req.MemberID = id
+	req.Members = []kmsg.LeaveGroupRequestMember{{MemberID: id}}
+	res, err := req.RequestWith(ctx, m.client)
+	if err == nil {
+		err = kerr.ErrorForCode(res.ErrorCode)
+	}
+	if err != nil && !errors.Is(err, kerr.UnknownMemberID) {
+		return fmt.Errorf("leave the group: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,124 @@
+package kafkafranz
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/ackafter/ackafter/internal/adapter"
+	"github.com/ackafter/ackafter/internal/kafka/consume"
+)
+
+// defaultOptions come before the user's, which override them. The comment of Open lists them.
+func defaultOptions() []kgo.Opt {
+	return []kgo.Opt{
+		kgo.ClientID(adapter.DefaultClientID),
+		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
+		// Range is what package kafka and most other clients offer.
+		kgo.Balancers(kgo.CooperativeStickyBalancer(), kgo.RangeBalancer()),
+		kgo.SessionTimeout(consume.DefaultSessionTimeout),
+		// A moving partition waits until every member has learned of the rebalance from a heartbeat.
+		kgo.HeartbeatInterval(time.Second),
+		// Then it waits for the end of the new owner's current fetch.
+		kgo.FetchMaxWait(500 * time.Millisecond),
+		kgo.FetchMaxBytes(1 << 20),
+		// One fetch of a backlog should have the lanes of several partitions.
+		kgo.FetchMaxPartitionBytes(128 << 10),
+		kgo.MetadataMinAge(time.Second),
+	}
+}
+
+// refusedOptions would take the offsets out of the source's hands, or would silently have no effect.
+var refusedOptions = []struct {
+	names  []string
+	reason string
+}{
+	{[]string{"GreedyAutoCommit", "AutoCommitInterval"}, "automatic commits include unhandled records; set Config.CommitInterval"},
+	{[]string{"AutoCommitMarks", "AutoCommitCallback"}, "the source commits the acked records itself"},
+	{[]string{"ConsumeResetOffset", "ConsumeStartOffset", "AdjustFetchOffsetsFn"}, "it can skip unhandled records; set Config.Start, OnGap and OnReset"},
+	{[]string{"OnPartitionsAssigned", "OnPartitionsRevoked", "OnPartitionsLost", "OnOffsetsFetched"}, "the source needs this callback; use Config.Hooks"},
+	{[]string{"BlockRebalanceOnPoll"}, "it would stop all partitions while one drains"},
+	{[]string{"ConsumerGroup", "ConsumeTopics"}, "it differs from the argument of Open"},
+}
+
+// settings are the values of options that the source needs to know.
+type settings struct {
+	rebalanceTimeout time.Duration
+	isolation        int8
+	patterns         bool    // the topics are regular expressions
+	instanceID       *string // nil unless the member is static
+}
+
+// readOptions returns the settings, or an error that names a refused option.
+func readOptions(brokers []string, group string, topics []string, opts []kgo.Opt) (settings, error) {
+	base := append(defaultOptions(), kgo.SeedBrokers(brokers...), kgo.ConsumerGroup(group), kgo.ConsumeTopics(topics...))
+	all := slices.Clone(base)
+	for i, opt := range opts {
+		switch opt.(type) {
+		case nil:
+			return settings{}, fmt.Errorf("opts[%d] is nil", i)
+		case kgo.ConsumerOpt, kgo.GroupOpt: // The user's hooks and logins must not see the clients of optionValues.
+			all = append(all, opt)
+		}
+	}
+	unset, err := optionValues(base)
+	if err != nil {
+		return settings{}, err
+	}
+	values, err := optionValues(all)
+	if err != nil {
+		return settings{}, err
+	}
+	for _, refused := range refusedOptions {
+		for _, name := range refused.names {
+			if !reflect.DeepEqual(values[name], unset[name]) {
+				return settings{}, fmt.Errorf("the option kgo.%s is not allowed: %s", name, refused.reason)
+			}
+		}
+	}
+	s := settings{
+		rebalanceTimeout: values["RebalanceTimeout"].(time.Duration),
+		isolation:        values["FetchIsolationLevel"].(int8),
+		patterns:         values["ConsumeRegex"].(bool),
+	}
+	if id := values["InstanceID"].(string); id != "" {
+		s.instanceID = &id
+	}
+	return s, nil
+}
+
+// optionValues returns the values that readOptions needs, by name. Only a client can tell them, so it
+// creates one that connects to nothing.
+func optionValues(opts []kgo.Opt) (map[string]any, error) {
+	names := []string{"RebalanceTimeout", "FetchIsolationLevel", "ConsumeRegex", "InstanceID"}
+	for _, refused := range refusedOptions {
+		names = append(names, refused.names...)
+	}
+	values := make(map[string]any)
+	read := onNewClient(func(client *kgo.Client) {
+		for _, name := range names {
+			values[name] = client.OptValue(name)
+		}
+	})
+	ended, cancel := context.WithCancel(context.Background())
+	cancel()
+	offline := kgo.Dialer(func(context.Context, string, string) (net.Conn, error) { return nil, ended.Err() })
+	const mostReadBytes = 1 << 30 // The user's limit is not among opts, and must not be below kgo.FetchMaxBytes.
+	client, err := kgo.NewClient(append(opts, kgo.WithContext(ended), offline, kgo.WithHooks(read), kgo.BrokerMaxReadBytes(mostReadBytes))...)
+	if err != nil {
+		return nil, err
+	}
+	client.Close()
+	return values, nil
+}
+
+// onNewClient is called before the client fills in its default callbacks and starts its goroutines.
+type onNewClient func(*kgo.Client)
+
+// OnNewClient implements kgo.HookNewClient.
+func (f onNewClient) OnNewClient(client *kgo.Client) { f(client) }

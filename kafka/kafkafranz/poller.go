@@ -1,0 +1,146 @@
+package kafkafranz
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/ackafter/ackafter/internal/adapter"
+	"github.com/ackafter/ackafter/internal/kafka/consume"
+)
+
+// resumeCheck is how often the poller looks whether a paused partition can be fetched again.
+const resumeCheck = 50 * time.Millisecond
+
+// poller moves records from the client to inflight.
+//
+// While the buffer is full it does not poll. It pauses single partitions only if they cannot deliver, because
+// the client discards what it has fetched for them, and resumes them only with its next fetch.
+type poller struct {
+	*member
+	paused map[consume.TopicPartition]bool // in the client, where a pause outlasts the assignment
+}
+
+func newPoller(m *member) *poller {
+	return &poller{member: m, paused: make(map[consume.TopicPartition]bool)}
+}
+
+// run polls until ctx ends.
+func (l *poller) run(ctx context.Context) {
+	for ctx.Err() == nil {
+		l.step(ctx)
+	}
+}
+
+// step polls once, or waits for buffer space.
+func (l *poller) step(ctx context.Context) {
+	ctx, interrupt := context.WithCancel(ctx)
+	defer interrupt()
+	l.polls.lockInterruptible(interrupt)
+	defer l.polls.Unlock()
+
+	full, wait := l.inflight.PollRoom(l.src.cfg.BufferBytes)
+	for _, p := range l.partitions {
+		l.reportPause(p, wait != nil || full[p.Partition])
+	}
+	if wait != nil {
+		select {
+		case <-wait:
+		case <-ctx.Done():
+		case <-time.After(consume.PauseNotice):
+		}
+		return
+	}
+	if l.updatePauses(full) {
+		defer time.AfterFunc(resumeCheck, interrupt).Stop()
+	}
+	fetches := l.client.PollFetches(ctx)
+	// Errors come first: the client reports a truncation after the records that follow it.
+	fetches.EachError(l.handleError)
+	fetches.EachPartition(l.store)
+}
+
+// updatePauses pauses the partitions that must not be fetched and resumes the others. It reports whether
+// any is paused.
+func (l *poller) updatePauses(full map[*consume.Partition]bool) (anyPaused bool) {
+	now := time.Now()
+	pause := make(map[string][]int32)
+	resume := make(map[string][]int32)
+	for tp, p := range l.partitions {
+		wanted := !p.acceptsRecords() || full[p.Partition] || now.Before(p.retryAt)
+		switch {
+		case wanted && !l.paused[tp]:
+			pause[tp.Topic] = append(pause[tp.Topic], tp.ID)
+			l.paused[tp] = true
+		case !wanted && l.paused[tp]:
+			resume[tp.Topic] = append(resume[tp.Topic], tp.ID)
+			delete(l.paused, tp)
+		}
+		anyPaused = anyPaused || wanted
+	}
+	if len(pause) > 0 {
+		l.client.PauseFetchPartitions(pause)
+	}
+	if len(resume) > 0 {
+		l.client.ResumeFetchPartitions(resume)
+	}
+	return anyPaused
+}
+
+// handleError takes an error of a poll. The client has already dropped those that it retries itself.
+func (l *poller) handleError(topic string, id int32, err error) {
+	_, fromGroup := errors.AsType[*kgo.ErrGroupSession](err) // OnGroupManageError or a commit reports it.
+	if fromGroup || isInterruption(err) {
+		return
+	}
+	if topic == "" {
+		l.failures.failed(fetchSubject, err)
+		return
+	}
+	p := l.partitions[consume.TopicPartition{Topic: topic, ID: id}]
+	if p == nil || !p.acceptsRecords() {
+		return // The watcher finds the errors of whole topics.
+	}
+	if loss, ok := errors.AsType[*kgo.ErrDataLoss](err); ok {
+		p.state = truncated
+		p.cut = loss.ResetTo
+		adapter.Notify(l.watchNow)
+		return
+	}
+	p.retryAt = time.Now().Add(retryDelay) // The client would fetch again at once.
+	if errors.Is(err, kerr.OffsetOutOfRange) {
+		p.state = outOfRange
+		adapter.Notify(l.watchNow)
+		return
+	}
+	l.failures.failed(partitionSubject(ofFetch, p.TopicPartition), err)
+}
+
+// store adds the records of one partition. They may come together with an error, and the client does not
+// return them again.
+func (l *poller) store(fetched kgo.FetchTopicPartition) {
+	p := l.partitions[consume.TopicPartition{Topic: fetched.Topic, ID: fetched.Partition}]
+	if p == nil || !p.acceptsRecords() || len(fetched.Records) == 0 {
+		return
+	}
+	records := make([]*consume.Record, 0, len(fetched.Records))
+	for _, r := range fetched.Records {
+		if !r.Attrs.IsControl() {
+			record := copyRecord(r)
+			consume.Framing(l.src.cfg.Framing).Strip(&record)
+			records = append(records, p.NewRecord(&record))
+		}
+	}
+	last := fetched.Records[len(fetched.Records)-1]
+	l.inflight.SetEpoch(p.Partition, last.LeaderEpoch)
+	l.inflight.Add(p.Partition, records, last.Offset+1, fetched.HighWatermark)
+	p.state = fetching
+	p.beyondEnd = suspicion{}
+	if fetched.Err == nil {
+		l.failures.succeeded(partitionSubject(ofFetch, p.TopicPartition))
+		l.failures.succeeded(partitionSubject(ofLeader, p.TopicPartition))
+	}
+}

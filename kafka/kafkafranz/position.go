@@ -1,0 +1,125 @@
+package kafkafranz
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/ackafter/ackafter/internal/kafka/consume"
+	"github.com/ackafter/ackafter/kafka"
+)
+
+// logRange is what a partition's leader has said of its log.
+type logRange struct {
+	start    int64
+	end      int64
+	readable int64 // the end at the client's isolation level
+}
+
+// unpositioned returns the partitions that wait for the watcher.
+func (m *member) unpositioned() []*consume.Partition {
+	m.polls.Lock()
+	defer m.polls.Unlock()
+	var parts []*consume.Partition
+	for _, p := range m.partitions {
+		if p.needsPosition() {
+			parts = append(parts, p.Partition)
+		}
+	}
+	return parts
+}
+
+// position moves parts to where they continue. Those whose leaders do not answer stay as they are.
+func (m *member) position(ctx context.Context, parts []*consume.Partition) {
+	starts := m.listOffsets(ctx, parts, earliest, readUncommitted)
+	ends := m.listOffsets(ctx, slices.Collect(maps.Keys(starts)), latest, readUncommitted)
+	readable := m.listOffsets(ctx, slices.Collect(maps.Keys(ends)), latest, m.src.isolation)
+	// The log of a re-created topic must not pass for one with a gap or a truncation.
+	if len(readable) == 0 || m.checkTopics(ctx) != nil {
+		return
+	}
+	m.polls.Lock()
+	defer m.polls.Unlock()
+	if ctx.Err() != nil {
+		return
+	}
+	seeks := make(map[string]map[int32]kgo.EpochOffset)
+	for part := range readable {
+		p := m.partitions[part.TopicPartition]
+		if p == nil || p.Partition != part {
+			continue // It was revoked meanwhile.
+		}
+		if !m.move(ctx, p, logRange{start: starts[part], end: ends[part], readable: readable[part]}) {
+			continue
+		}
+		m.inflight.SetEnd(part, ends[part])
+		p.state = fetching
+		p.retryAt = time.Time{}
+		p.beyondEnd = suspicion{}
+		if seeks[p.Topic] == nil {
+			seeks[p.Topic] = make(map[int32]kgo.EpochOffset)
+		}
+		seeks[p.Topic][p.ID] = kgo.EpochOffset{Epoch: -1, Offset: m.inflight.Next(part)}
+	}
+	m.client.SetOffsets(seeks)
+}
+
+// move applies the policies to a partition. It reports whether its position in inflight has changed.
+func (m *member) move(ctx context.Context, p *partition, log logRange) bool {
+	switch p.state {
+	case needsEarliest:
+		m.begin(p, log.start)
+		return true
+	case needsLatest:
+		m.begin(p, log.readable)
+		return true
+	case truncated:
+		offset := log.start // Without a topic id, the log may be that of another topic.
+		if p.ours {
+			offset = m.inflight.RestartOffset(p.Partition, p.cut)
+		}
+		return m.reset(ctx, p, kafka.ResetCut, p.cut, offset)
+	case outOfRange:
+		return m.moveIntoRange(ctx, p, log)
+	}
+	return false
+}
+
+// moveIntoRange is move for a position that a fetch did not find in the log.
+func (m *member) moveIntoRange(ctx context.Context, p *partition, log logRange) bool {
+	switch next := m.inflight.Next(p.Partition); {
+	case next < log.start:
+		if !m.src.reportGap(ctx, kafka.GapError{Topic: p.Topic, Partition: p.ID, From: next, To: log.start}) {
+			p.state = stopped
+			return false
+		}
+		m.inflight.SetEpoch(p.Partition, -1) // The old epoch may end before the new offset, as in a truncated log.
+		m.inflight.Skip(p.Partition, log.start)
+		return true
+	case next > log.end:
+		return p.beyondEnd.confirm() && m.reset(ctx, p, kafka.ResetBeyondEnd, log.end, log.start)
+	}
+	p.state = fetching // The log has moved meanwhile.
+	p.beyondEnd = suspicion{}
+	return false
+}
+
+// reset applies Config.OnReset, and reports whether the partition has restarted at offset.
+func (m *member) reset(ctx context.Context, p *partition, reason kafka.ResetReason, end, offset int64) bool {
+	if !m.src.reportReset(ctx, kafka.ResetError{Topic: p.Topic, Partition: p.ID, Reason: reason, Offset: m.inflight.Next(p.Partition), End: end}) {
+		p.state = stopped
+		return false
+	}
+	m.begin(p, offset)
+	return true
+}
+
+// begin starts a partition at an offset that is not the group's, and has it committed.
+func (m *member) begin(p *partition, offset int64) {
+	note := m.src.catalog.ids.Note(p.Topic)
+	p.ours = note != ""
+	m.inflight.Begin(p.Partition, offset, -1, note)
+}

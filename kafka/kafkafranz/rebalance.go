@@ -1,0 +1,128 @@
+package kafkafranz
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/ackafter/ackafter/internal/kafka/consume"
+	"github.com/ackafter/ackafter/kafka"
+)
+
+// onAssigned is called after every rebalance with the new partitions, before the client reads their offsets.
+func (m *member) onAssigned(ctx context.Context, _ *kgo.Client, added map[string][]int32) {
+	m.polls.Lock()
+	defer m.polls.Unlock()
+	if len(m.partitions) > 0 && m.wasEvicted() {
+		// If it is a join that reveals the eviction, the client takes a new id and keeps its positions.
+		// Others may have owned the partitions meanwhile, so a commit could move their offsets back.
+		m.src.log.WarnContext(ctx, "kafkafranz: the group has evicted this member")
+		m.retire()
+	}
+	if m.active.Err() != nil {
+		return
+	}
+	memberID, _ := m.client.GroupMetadata()
+	m.owner.Store(&memberID)
+	var adopted []*consume.Partition
+	for topic, ids := range added {
+		m.src.catalog.watch(topic)
+		for _, id := range ids {
+			tp := consume.TopicPartition{Topic: topic, ID: id}
+			if m.partitions[tp] == nil {
+				p := m.inflight.Adopt(tp)
+				m.partitions[tp] = &partition{Partition: p}
+				adopted = append(adopted, p)
+			}
+		}
+	}
+	m.joined.Store(true)
+	if len(adopted) == 0 { // Otherwise reading their offsets may still fail.
+		m.failures.succeeded(groupSubject)
+	}
+	m.reportAssigned(ctx, adopted)
+}
+
+// onRevoked is called when the client has stopped fetching partitions. Heartbeats continue until it returns.
+func (m *member) onRevoked(_ context.Context, _ *kgo.Client, revoked map[string][]int32) {
+	if len(revoked) == 0 {
+		return
+	}
+	isRevoked := func(tp consume.TopicPartition) bool { return slices.Contains(revoked[tp.Topic], tp.ID) }
+	_ = m.release(isRevoked, m.src.cfg.DrainTimeout) // It reports its error.
+}
+
+// onLost is called when the membership has failed. The client then drops all partitions, also those that
+// it does not list because it was about to revoke them.
+func (m *member) onLost(context.Context, *kgo.Client, map[string][]int32) {
+	m.joined.Store(false)
+	_ = m.release(everyPartition, 0) // It reports its error.
+}
+
+func everyPartition(consume.TopicPartition) bool { return true }
+
+// wasEvicted reports whether the client has lost the member id under which it got its partitions.
+func (m *member) wasEvicted() bool {
+	id, _ := m.client.GroupMetadata()
+	return id != *m.owner.Load()
+}
+
+// release gives up the selected partitions. It recalls their deliveries, waits for them up to drainTimeout,
+// and commits. It returns the error of that commit, or of the previous one if nothing is selected.
+func (m *member) release(selected func(consume.TopicPartition) bool, drainTimeout time.Duration) error {
+	m.releasing.Lock()
+	defer m.releasing.Unlock()
+	parts := m.detach(selected)
+	if len(parts) == 0 {
+		return m.releaseErr
+	}
+	if m.wasEvicted() {
+		drainTimeout = 0
+	}
+	began := time.Now()
+	event := kafka.RevokedEvent{Lost: m.drain(parts, drainTimeout)}
+	event.Drain = time.Since(began)
+	// The member needs the other half of the remaining time to join again.
+	event.Err = m.commits.await(parts, min((m.src.rebalanceTimeout-event.Drain)/2, m.src.cfg.RequestTimeout))
+	for _, p := range parts {
+		m.inflight.Remove(p)
+		m.failures.forget(p.TopicPartition)
+	}
+	m.reportRevoked(m.src.life.Running, parts, event)
+	m.releaseErr = event.Err
+	return event.Err
+}
+
+// detach takes the selected partitions from the poller and the watcher.
+func (m *member) detach(selected func(consume.TopicPartition) bool) []*consume.Partition {
+	m.polls.Lock()
+	defer m.polls.Unlock()
+	var parts []*consume.Partition
+	for tp, p := range m.partitions {
+		if selected(tp) {
+			parts = append(parts, p.Partition)
+			delete(m.partitions, tp)
+		}
+	}
+	return parts
+}
+
+// drain recalls the deliveries of parts, and loses those that are unsettled after timeout or at Close.
+func (m *member) drain(parts []*consume.Partition, timeout time.Duration) (lost int) {
+	ctx, cancel := context.WithTimeout(m.src.life.Open, timeout)
+	defer cancel()
+	drained := make([]<-chan struct{}, len(parts))
+	for i, p := range parts {
+		drained[i] = m.inflight.Revoke(p)
+	}
+	for i, p := range parts {
+		select {
+		case <-drained[i]:
+		case <-ctx.Done():
+		}
+		lost += m.inflight.Lose(p)
+	}
+	return lost
+}

@@ -1,0 +1,130 @@
+package kafkafranz
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/ackafter/ackafter/internal/adapter"
+	"github.com/ackafter/ackafter/internal/kafka/consume"
+	"github.com/ackafter/ackafter/internal/kafka/wire"
+	"github.com/ackafter/ackafter/internal/retry"
+	"github.com/ackafter/ackafter/kafka"
+)
+
+// groupOffsets are offsets by topic and partition. A negative one means that the group has none.
+type groupOffsets = map[string]map[int32]kgo.Offset
+
+// onOffsetsFetched keeps the notes of the group's offsets for resume, which the client calls next. An error
+// makes the client join again. By itself it would never fetch a partition whose offset it failed to read.
+func (m *member) onOffsetsFetched(ctx context.Context, _ *kgo.Client, res *kmsg.OffsetFetchResponse) error {
+	// The response may have only the ids of the topics.
+	names, err := m.awaitTopics(ctx)
+	if err != nil {
+		return err
+	}
+	m.polls.Lock()
+	defer m.polls.Unlock()
+	for _, topic := range res.Groups[0].Topics {
+		name := cmp.Or(topic.Topic, names[topic.TopicID])
+		for _, offset := range topic.Partitions {
+			tp := consume.TopicPartition{Topic: name, ID: offset.Partition}
+			if err := kerr.ErrorForCode(offset.ErrorCode); err != nil {
+				return fmt.Errorf("read the group's offset of %s: %w", tp, err)
+			}
+			if p := m.partitions[tp]; p != nil && offset.Metadata != nil {
+				p.note = *offset.Metadata
+			}
+		}
+	}
+	return nil
+}
+
+// awaitTopics brings the catalog up to date, and returns the names of its topics by id. It retries until ctx
+// ends, which is at the next rebalance.
+func (m *member) awaitTopics(ctx context.Context) (map[wire.TopicID]string, error) {
+	backoff := retry.Backoff{Most: retryDelay}
+	for {
+		err := m.checkTopics(ctx)
+		if err == nil {
+			return m.src.catalog.namesByID(), nil
+		}
+		m.failures.failed(groupSubject, err)
+		if !backoff.Sleep(ctx) {
+			return nil, ctx.Err()
+		}
+	}
+}
+
+// resume starts new partitions at the group's offsets, and returns where the client begins to fetch.
+func (m *member) resume(ctx context.Context, offsets groupOffsets) (groupOffsets, error) {
+	backoff := retry.Backoff{Most: retryDelay}
+	var foreign suspicion
+	for m.hasForeignOffsets() && !foreign.confirm() {
+		backoff.Sleep(ctx)
+		if _, err := m.awaitTopics(ctx); err != nil {
+			return nil, err
+		}
+	}
+	m.polls.Lock()
+	defer m.polls.Unlock()
+	for topic, ofTopic := range offsets {
+		for id, offset := range ofTopic {
+			p := m.partitions[consume.TopicPartition{Topic: topic, ID: id}]
+			if p == nil || m.active.Err() != nil {
+				delete(ofTopic, id)
+				continue
+			}
+			ofTopic[id] = m.resumePartition(ctx, p, offset)
+		}
+	}
+	m.failures.succeeded(groupSubject)
+	adapter.Notify(m.watchNow)
+	return offsets, nil
+}
+
+// hasForeignOffsets reports whether a new partition's offset belongs to a deleted topic of the same name.
+func (m *member) hasForeignOffsets() bool {
+	m.polls.Lock()
+	defer m.polls.Unlock()
+	for _, p := range m.partitions {
+		if p.state == assigned && m.src.catalog.ids.Owner(p.Topic, p.note) == consume.Theirs {
+			return true
+		}
+	}
+	return false
+}
+
+// resumePartition returns the client's position. One without a usable offset stays paused until the watcher
+// has set its position, so that a missing leader does not delay the other partitions.
+func (m *member) resumePartition(ctx context.Context, p *partition, offset kgo.Offset) kgo.Offset {
+	committed := offset.EpochOffset()
+	owner := m.src.catalog.ids.Owner(p.Topic, p.note)
+	switch {
+	case p.state != assigned: // The client assigns a topic again that it has matched anew.
+	case committed.Offset < 0:
+		p.state = needsEarliest
+		if m.src.cfg.Start == kafka.StartLatest && m.src.catalog.existedAtOpen(p.TopicPartition) {
+			p.state = needsLatest
+		}
+	case owner == consume.Theirs:
+		p.state = stopped
+		if m.src.reportReset(ctx, kafka.ResetError{Topic: p.Topic, Partition: p.ID, Reason: kafka.ResetRecreated, Offset: committed.Offset, End: -1}) {
+			p.state = needsEarliest
+		}
+	default:
+		p.state = fetching
+		p.ours = owner == consume.Ours
+		m.inflight.Begin(p.Partition, committed.Offset, committed.Offset, m.src.catalog.ids.Note(p.Topic))
+		m.inflight.SetEpoch(p.Partition, committed.Epoch)
+		if !p.ours {
+			m.inflight.Renote(p.Partition)
+		}
+		return offset // With its epoch, the client checks the log for a truncation.
+	}
+	return kgo.NewOffset().At(m.inflight.Next(p.Partition))
+}

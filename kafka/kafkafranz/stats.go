@@ -1,0 +1,94 @@
+package kafkafranz
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/kafka/consume"
+	"github.com/ackafter/ackafter/kafka"
+)
+
+var (
+	_ broker.HealthReporter = (*Source)(nil)
+	_ broker.Describer      = (*Source)(nil)
+)
+
+// Stats returns the current statistics. With the group protocol of KIP-848, Generation is the member's
+// epoch. It makes no request.
+func (s *Source) Stats() kafka.Stats {
+	s.mu.Lock()
+	st := s.totals
+	s.mu.Unlock()
+	m := s.member.Load()
+	st.Joined = m.joined.Load()
+	st.Member, st.Generation = m.client.GroupMetadata()
+	for _, p := range m.inflight.Stats() {
+		tp := consume.TopicPartition{Topic: p.Topic, ID: p.Partition}
+		leader, _, _ := m.client.PartitionLeader(tp.Topic, tp.ID) // The watcher reports a missing leader.
+		p.Err = m.failures.first(brokerSubject(leader), partitionSubject(ofFetch, tp), partitionSubject(ofLeader, tp), fetchSubject)
+		st.Joined = st.Joined && p.Position >= 0
+		st.Partitions = append(st.Partitions, kafka.PartitionStats(p))
+	}
+	slices.SortFunc(st.Partitions, func(a, b kafka.PartitionStats) int {
+		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
+	})
+	return st
+}
+
+// Throttled reports whether a broker has paused the client in the last ten seconds because of a quota. That
+// is no error of Health.
+func (s *Source) Throttled() bool { return s.throttle.Recent() }
+
+// Health returns nil if the source works. Otherwise the error lists every problem: the source is closed,
+// has failed permanently or is not in the group, a partition cannot be fetched, offsets cannot be
+// committed, or there was a gap or a reset in the last ten minutes. The failed fetch of a partition without
+// new records is listed for about half a minute. Lag is not an error. Health makes no request.
+func (s *Source) Health() error {
+	if s.life.Closed() {
+		return fmt.Errorf("kafkafranz: %w", broker.ErrClosed)
+	}
+	m := s.member.Load()
+	st := s.Stats()
+	final := s.life.Err()
+	errs := []error{final}
+	if err := m.failures.first(groupSubject); err != nil {
+		errs = append(errs, fmt.Errorf("kafkafranz: not in the group: %w", err))
+	} else if !st.Joined {
+		errs = append(errs, errors.New("kafkafranz: joining the group"))
+	}
+	if err := m.commits.failure.Load(); err != nil && m.inflight.HasUncommitted() {
+		errs = append(errs, fmt.Errorf("kafkafranz: offsets were not committed: %w", *err))
+	}
+	for _, p := range st.Partitions {
+		if p.Err != nil {
+			errs = append(errs, fmt.Errorf("kafkafranz: partition %s/%d: %w", p.Topic, p.Partition, p.Err))
+		}
+	}
+	if age, incident := s.incident.Recent(); incident != nil && final == nil {
+		errs = append(errs, fmt.Errorf("%v ago: %w", age, incident))
+	}
+	return errors.Join(errs...)
+}
+
+// Describe implements broker.Describer. The lag is the sum of those in Stats that are known. With patterns,
+// it names the topics that the source has been assigned. It makes no request.
+func (s *Source) Describe(context.Context) broker.Description {
+	st := s.Stats()
+	d := broker.Description{Group: s.group, Lag: -1}
+	if st.Joined && len(st.Partitions) == 0 {
+		d.Lag = 0
+	}
+	for _, p := range st.Partitions {
+		if p.Lag >= 0 {
+			d.Lag = max(d.Lag, 0) + p.Lag
+		}
+	}
+	for _, topic := range s.catalog.names() {
+		d.Endpoints = append(d.Endpoints, "kafka:"+topic)
+	}
+	return d
+}
