@@ -22,6 +22,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/integration_test/kafkasource"
 	"github.com/ackafter/ackafter/integration_test/servers"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 )
@@ -41,9 +42,34 @@ const chaosPatience = 5 * time.Second
 func TestChaos(t *testing.T) {
 	t.Parallel()
 	testenv.FullOnly(t)
+	runChaos(t, func(seed uint64) []*chaosParty {
+		return []*chaosParty{
+			{name: "kafka", broker: newChaosKafka(t, "chaos-kafka", kafkasource.KafkaGo), rate: 50, stream: newChaosStream(seed, 11, "chaos-kafka", 50)},
+			// Without lanes, handlers compete for the rows of accounts.
+			{name: "rabbitmq", broker: newChaosRabbit(t), rate: 50, stream: newChaosStream(seed, 12, "chaos-rabbitmq", 20)},
+			{name: "sqs", broker: newChaosSQS(t), rate: 30, stream: newChaosStream(seed, 13, "chaos-sqs", sqsGroups)},
+		}
+	})
+}
+
+// The same faults for the source of package kafkafranz, with both group protocols.
+func TestFranzChaos(t *testing.T) { //nolint:paralleltest // Beside TestChaos it would overload the machine.
+	testenv.FullOnly(t)
+	runChaos(t, func(seed uint64) (parties []*chaosParty) {
+		for i, kind := range kafkasource.OnFranz {
+			consumer := "chaos-" + string(kind)
+			stream := newChaosStream(seed, 11+i, consumer, 50)
+			parties = append(parties, &chaosParty{name: string(kind), broker: newChaosKafka(t, consumer, kind), rate: 50, stream: stream})
+		}
+		return parties
+	})
+}
+
+func runChaos(t *testing.T, parties func(seed uint64) []*chaosParty) {
+	t.Helper()
 	seed := chaosSeed(t)
 	t.Logf("ACKAFTER_TEST_SEED=%d", seed)
-	c := newChaos(t, seed)
+	c := newChaos(t, seed, parties(seed))
 	stop, sent := make(chan struct{}), make(chan error, len(c.parties))
 	for _, p := range c.parties {
 		go func() { sent <- p.stream.produce(t.Context(), stop, p.rate, p.broker) }()
@@ -131,18 +157,12 @@ type chaosConsumer struct {
 	ended []error // how it ended by itself
 }
 
-func newChaos(t *testing.T, seed uint64) *chaos {
+func newChaos(t *testing.T, seed uint64, parties []*chaosParty) *chaos {
 	t.Helper()
-	c := &chaos{T: t, own: servers.OwnPostgres(t)}
+	c := &chaos{T: t, own: servers.OwnPostgres(t), parties: parties}
 	c.pool = openPool(t, c.own.Address)
 	if _, err := c.pool.Exec(t.Context(), chaosTables); err != nil {
 		t.Fatal(err)
-	}
-	c.parties = []*chaosParty{
-		{name: "kafka", broker: newChaosKafka(t, "chaos-kafka"), rate: 50, stream: newChaosStream(seed, 11, "chaos-kafka", 50)},
-		// Without lanes, handlers compete for the rows of accounts.
-		{name: "rabbitmq", broker: newChaosRabbit(t), rate: 50, stream: newChaosStream(seed, 12, "chaos-rabbitmq", 20)},
-		{name: "sqs", broker: newChaosSQS(t), rate: 30, stream: newChaosStream(seed, 13, "chaos-sqs", sqsGroups)},
 	}
 	self, err := os.Executable()
 	if err != nil {

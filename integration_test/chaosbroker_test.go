@@ -18,6 +18,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 	kafkago "github.com/segmentio/kafka-go"
 
+	"github.com/ackafter/ackafter/integration_test/kafkasource"
 	"github.com/ackafter/ackafter/integration_test/servers"
 )
 
@@ -43,13 +44,14 @@ type chaosKafka struct {
 	*topic
 	own      *servers.Own
 	consumer string
+	source   kafkasource.Kind
 	traffic  *traffic
 }
 
-func newChaosKafka(t *testing.T, consumer string) *chaosKafka {
+func newChaosKafka(t *testing.T, consumer string, source kafkasource.Kind) *chaosKafka {
 	t.Helper()
 	own := servers.OwnKafka(t)
-	k := &chaosKafka{topic: newTopic(t, []string{own.Address}, 6), own: own, consumer: consumer}
+	k := &chaosKafka{topic: newTopic(t, []string{own.Address}, 6), own: own, consumer: consumer, source: source}
 	k.traffic = &traffic{writer: &kafkago.Writer{
 		Addr: kafkago.TCP(own.Address), Topic: k.name, Balancer: &kafkago.Hash{}, RequiredAcks: kafkago.RequireAll,
 		BatchTimeout: 5 * time.Millisecond, WriteTimeout: 3 * time.Second, ReadTimeout: 3 * time.Second,
@@ -68,6 +70,7 @@ func (k *chaosKafka) address() string { return k.own.Address }
 
 func (k *chaosKafka) describe(s *chaosSetup) {
 	s.Broker, s.Addresses, s.Name = "kafka", k.brokers, k.name
+	s.Source = k.source
 }
 
 func (k *chaosKafka) send(ctx context.Context, messages []chaosMessage) error {

@@ -18,6 +18,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
+	"github.com/ackafter/ackafter/integration_test/kafkasource"
 	"github.com/ackafter/ackafter/kafka"
 	"github.com/ackafter/ackafter/keyfunc"
 	"github.com/ackafter/ackafter/rabbitmq"
@@ -63,6 +64,7 @@ const (
 // chaosSetup is what a consumer process is told.
 type chaosSetup struct {
 	Broker    string
+	Source    kafkasource.Kind // for Kafka
 	Consumer  string
 	Worker    string
 	Addresses []string
@@ -170,7 +172,7 @@ func (s *chaosSetup) dial(ctx context.Context, network, address string) (net.Con
 func (s *chaosSetup) open(ctx context.Context, log *slog.Logger) (src broker.Source, err error) {
 	switch s.Broker {
 	case "kafka":
-		src, err = kafka.Open(ctx, s.Addresses, s.Consumer, []string{s.Name}, &kafka.Config{
+		src, err = s.Source.Open(ctx, s.Addresses, s.Consumer, []string{s.Name}, &kafka.Config{
 			Dial: s.dial, DialTimeout: 2 * time.Second, RequestTimeout: 3 * time.Second, SessionTimeout: chaosSession, Logger: log,
 		})
 	case "rabbitmq":

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
+	"github.com/ackafter/ackafter/integration_test/kafkasource"
 	"github.com/ackafter/ackafter/integration_test/servers"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/kafka"
@@ -22,8 +24,8 @@ import (
 // faultPartitions is how many partitions the topic of the fault tests has.
 const faultPartitions = 6
 
-// Two members of a group, with the default configuration, on a cluster of three
-// brokers whose brokers are stopped, killed and restarted under load. After each
+// A group of two members for each source and group protocol, with the default configuration, on a
+// cluster of three brokers whose brokers are stopped, killed and restarted under load. After each
 // fault consuming goes on by itself, nothing is lost, nothing is doubled,
 // committed offsets never go back, and in the end nothing is left to do.
 func TestBrokerFaults(t *testing.T) { //nolint:paralleltest // It measures times, and the machine is small.
@@ -82,58 +84,71 @@ func TestBrokerFaults(t *testing.T) { //nolint:paralleltest // It measures times
 
 // faults is a cluster under load.
 type faults struct {
-	t        *testing.T
-	cluster  *servers.Cluster
-	topic    *topic
+	t       *testing.T
+	cluster *servers.Cluster
+	topic   *topic
+	traffic *traffic
+	groups  []*faultGroup
+}
+
+// faultGroup is a consumer group with a database of its own. All have one coordinator, because the
+// cluster's log of offsets has one partition.
+type faultGroup struct {
+	kind     kafkasource.Kind
+	name     string
 	pool     *pgxpool.Pool
-	traffic  *traffic
 	progress *progress
 	members  []func() error
-	sources  []*kafka.Source
+	sources  []kafkasource.Source
 }
 
 func newFaults(t *testing.T) *faults {
 	t.Helper()
-	f := &faults{t: t, pool: openPool(t, servers.Postgres(t)), cluster: servers.Kafka3(t), progress: newProgress()}
-	if _, err := f.pool.Exec(t.Context(), "create table effects (key text not null)"); err != nil {
-		t.Fatal(err)
-	}
+	f := &faults{t: t, cluster: servers.Kafka3(t)}
 	f.topic = newCopiedTopic(t, f.cluster.Brokers, faultPartitions, 3)
 	f.traffic = &traffic{brokers: f.cluster.Brokers, topic: f.topic.name}
-	for range 2 {
-		f.member()
+	for _, kind := range kafkasource.All {
+		g := &faultGroup{kind: kind, name: f.topic.name + "-" + string(kind), pool: openPool(t, servers.Postgres(t)), progress: newProgress()}
+		if _, err := g.pool.Exec(t.Context(), "create table effects (key text not null)"); err != nil {
+			t.Fatal(err)
+		}
+		for range 2 {
+			f.member(g)
+		}
+		eventually(t, time.Minute, g.name+" uses its protocol", func() bool { return kind.StableMembers(t.Context(), f.cluster.Brokers, g.name) == 2 })
+		f.groups = append(f.groups, g)
 	}
 	return f
 }
 
 // member starts a consumer.
-func (f *faults) member() {
+func (f *faults) member(g *faultGroup) {
 	f.t.Helper()
-	log := slog.New(slog.NewTextHandler(f.t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))
-	store, err := inboxpgx.New(f.pool)
+	log := slog.New(slog.NewTextHandler(f.t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})).With("kind", g.kind)
+	store, err := inboxpgx.New(g.pool)
 	if err != nil {
 		f.t.Fatal(err)
 	}
-	c, err := inbox.New(store, f.topic.name, keyfunc.JSON("id"), effect, &inbox.Config{Workers: 2, Logger: log, Hooks: []inbox.Hook{f.progress}})
+	c, err := inbox.New(store, f.topic.name, keyfunc.JSON("id"), effect, &inbox.Config{Workers: 2, Logger: log, Hooks: []inbox.Hook{g.progress}})
 	if err != nil {
 		f.t.Fatal(err)
 	}
 	opening, cancel := context.WithTimeout(f.t.Context(), time.Minute)
 	defer cancel()
-	src, err := kafka.Open(opening, f.cluster.Brokers, f.topic.name, []string{f.topic.name}, &kafka.Config{Logger: log})
+	src, err := g.kind.Open(opening, f.cluster.Brokers, g.name, []string{f.topic.name}, &kafka.Config{Logger: log})
 	if err != nil {
 		f.t.Fatal(err)
 	}
 	ctx, stop := context.WithCancel(f.t.Context())
 	done := make(chan error, 1)
 	go func() { done <- c.Run(ctx, src) }()
-	f.sources = append(f.sources, src)
+	g.sources = append(g.sources, src)
 	end := sync.OnceValue(func() error {
 		stop()
 		return <-done
 	})
 	f.t.Cleanup(func() { _ = end() })
-	f.members = append(f.members, end)
+	g.members = append(g.members, end)
 }
 
 // inject lets the cluster suffer a fault under load.
@@ -142,13 +157,17 @@ func (f *faults) inject(name string, fault func(*testing.T)) {
 	ok := f.t.Run(name, func(t *testing.T) {
 		f.traffic.start(f.t.Context())
 		eventually(t, time.Minute, "the load is worked on", f.passed(time.Now()))
-		f.progress.longest()
+		for _, g := range f.groups {
+			g.progress.longest()
+		}
 		fault(t)
 		n := f.traffic.end(t)
-		eventually(t, time.Minute, "lag 0", func() bool { return f.topic.lag(f.topic.name) == 0 })
-		t.Logf("longest pause %v; so far %d messages, %d writes repeated, outcomes %s", f.progress.longest().Round(time.Millisecond), n, f.traffic.failed.Load(), f.progress.counts())
-		onceEach(t, f.pool, n)
-		f.reports(t)
+		for _, g := range f.groups {
+			eventually(t, time.Minute, g.name+" has lag 0", func() bool { return f.topic.lag(g.name) == 0 })
+			t.Logf("%s: longest pause %v; so far %d messages, %d writes repeated, outcomes %s", g.kind, g.progress.longest().Round(time.Millisecond), n, f.traffic.failed.Load(), g.progress.counts())
+			onceEach(t, g.pool, n)
+			g.reports(t)
+		}
 	})
 	if !ok {
 		f.t.FailNow()
@@ -158,7 +177,8 @@ func (f *faults) inject(name string, fault func(*testing.T)) {
 // passed returns a check whether messages that are made after a time are done, of
 // every partition.
 func (f *faults) passed(at time.Time) func() bool {
-	return func() bool { return f.progress.beyond(at, faultPartitions) }
+	isBehind := func(g *faultGroup) bool { return !g.progress.beyond(at, faultPartitions) }
+	return func() bool { return !slices.ContainsFunc(f.groups, isBehind) }
 }
 
 // resumed waits until messages of every partition are done that were made after
@@ -233,7 +253,7 @@ func (f *faults) coordinator(t *testing.T) (id int) {
 	eventually(t, time.Minute, "the group has a coordinator", func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
-		r, err := f.topic.client.FindCoordinator(ctx, &kafkago.FindCoordinatorRequest{Key: f.topic.name, KeyType: kafkago.CoordinatorKeyTypeConsumer})
+		r, err := f.topic.client.FindCoordinator(ctx, &kafkago.FindCoordinatorRequest{Key: f.groups[0].name, KeyType: kafkago.CoordinatorKeyTypeConsumer})
 		if err != nil || r.Error != nil {
 			return false
 		}
@@ -244,9 +264,9 @@ func (f *faults) coordinator(t *testing.T) (id int) {
 }
 
 // reports checks what the members say of themselves after a fault.
-func (f *faults) reports(t *testing.T) {
+func (g *faultGroup) reports(t *testing.T) {
 	t.Helper()
-	for i, src := range f.sources {
+	for i, src := range g.sources {
 		eventually(t, time.Minute, fmt.Sprintf("member %d is healthy: %v", i, src.Health()), func() bool { return src.Health() == nil })
 		s := src.Stats()
 		t.Logf("member %d: generation %d, %d partitions, %d lost, %d stale acks, %d commit errors, %d fetch errors", i, s.Generation, len(s.Partitions), s.Lost, s.StaleAcks, s.CommitErrors, s.FetchErrors)
@@ -259,10 +279,12 @@ func (f *faults) reports(t *testing.T) {
 // stop ends the members.
 func (f *faults) stop() {
 	f.t.Helper()
-	for i, stop := range f.members {
-		if err := stop(); err != nil {
-			f.t.Errorf("member %d: Run = %v", i, err)
+	for _, g := range f.groups {
+		for i, stop := range g.members {
+			if err := stop(); err != nil {
+				f.t.Errorf("%s, member %d: Run = %v", g.kind, i, err)
+			}
 		}
+		f.topic.checkOffsets(g.name)
 	}
-	f.topic.checkOffsets(f.topic.name)
 }

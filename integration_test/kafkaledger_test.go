@@ -16,6 +16,7 @@ import (
 	"github.com/segmentio/kafka-go"
 
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/integration_test/kafkasource"
 	"github.com/ackafter/ackafter/integration_test/servers"
 	"github.com/ackafter/ackafter/outbox"
 )
@@ -62,6 +63,7 @@ func (l *kafkaLedger) startProcess(name string, s ledgerSetup) {
 	}
 	dir := l.TempDir()
 	s.Kafka, s.In, s.Out, s.Events = l.in.brokers, l.in.name, l.out.name, filepath.Join(dir, "events")
+	s.Source = kafkasource.Of(l)
 	setup, err := json.Marshal(s)
 	if err != nil {
 		l.Fatal(err)
@@ -79,8 +81,7 @@ func (l *kafkaLedger) startProcess(name string, s ledgerSetup) {
 }
 
 func (l *kafkaLedger) groupIsWhole() bool {
-	r, err := l.in.client.DescribeGroups(l.Context(), &kafka.DescribeGroupsRequest{GroupIDs: []string{l.in.name}})
-	return err == nil && len(r.Groups) == 1 && r.Groups[0].GroupState == "Stable" && len(r.Groups[0].Members) == len(l.processes)
+	return kafkasource.Of(l).StableMembers(l.Context(), l.in.brokers, l.in.name) == len(l.processes)
 }
 
 // send produces new events. One in ten is followed by a duplicate, of itself or of any earlier one.

@@ -13,6 +13,7 @@ import (
 	kafkago "github.com/segmentio/kafka-go"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/integration_test/kafkasource"
 	"github.com/ackafter/ackafter/integration_test/servers"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/kafka"
@@ -98,6 +99,12 @@ func TestKafkaProducerQuota(t *testing.T) {
 	}
 }
 
+func TestFranzConsumerQuota(t *testing.T) {
+	t.Parallel()
+	testenv.FullOnly(t)
+	t.Run(string(kafkasource.Franz), TestKafkaConsumerQuota)
+}
+
 func TestKafkaConsumerQuota(t *testing.T) {
 	t.Parallel()
 	n := testenv.Size(130, 200)
@@ -110,7 +117,7 @@ func TestKafkaConsumerQuota(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 
-	source, err := kafka.Open(ctx, tp.brokers, tp.name, []string{tp.name}, &kafka.Config{ClientID: tp.name, Logger: testenv.Logger(t)})
+	source, err := kafkasource.Of(t).Open(ctx, tp.brokers, tp.name, []string{tp.name}, &kafka.Config{ClientID: tp.name, Logger: testenv.Logger(t)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -139,6 +146,9 @@ func TestKafkaConsumerQuota(t *testing.T) {
 		t.Error("the source does not report the quota")
 	}
 
+	if kafkasource.Of(t) != kafkasource.KafkaGo {
+		return
+	}
 	// A range must not take empty responses for the end of the log.
 	all, err := kafka.OpenRange(ctx, tp.brokers, tp.name, nil, &kafka.Config{ClientID: tp.name, Logger: testenv.Logger(t)})
 	if err != nil {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/integration_test/kafkasource"
 	"github.com/ackafter/ackafter/kafka"
 	"github.com/ackafter/ackafter/outbox"
 )
@@ -27,6 +28,7 @@ type ledgerSetup struct {
 	BatchSize int
 	Database  string
 	Kafka     []string
+	Source    kafkasource.Kind
 	In, Out   string // topics
 	Events    string // the file of chaosHook
 }
@@ -77,7 +79,7 @@ func ledgerChild(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	in, err := kafka.Open(ctx, s.Kafka, s.In, []string{s.In}, &kafka.Config{
+	in, err := s.Source.Open(ctx, s.Kafka, s.In, []string{s.In}, &kafka.Config{
 		SessionTimeout: chainTimeout, HeartbeatInterval: chainTimeout / 10, MaxBackoff: time.Second, Logger: log,
 	})
 	if err != nil {

@@ -12,11 +12,15 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/integration_test/kafkasource"
 	"github.com/ackafter/ackafter/integration_test/servers"
 	"github.com/ackafter/ackafter/internal/sqlstate"
 	"github.com/ackafter/ackafter/internal/testutil/mysqltest"
+	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/outbox"
 )
+
+const fullLedgerSteps = 50
 
 // Three processes, two with batches, book events from Kafka and pass them on through the outbox. Some handlers deadlock
 // and ignore the error. Each step kills a process while it books, three also kill the server, and the purge deletes
@@ -27,14 +31,25 @@ func TestMySQLLedger(t *testing.T) { //nolint:paralleltest // It needs the whole
 	for name, start := range map[string]func(testing.TB) *servers.Own{"MySQL": servers.OwnMySQL, "MariaDB": servers.OwnMariaDB} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			runMySQLLedger(t, start(t))
+			runMySQLLedger(t, start(t), fullLedgerSteps)
 		})
 	}
 }
 
-func runMySQLLedger(t *testing.T, server *servers.Own) {
+// The same ledger on the source of package kafkafranz, with one crash of the server.
+func TestFranzLedger(t *testing.T) { //nolint:paralleltest // It needs the whole machine.
+	testenv.FullOnly(t)
+	for _, kind := range kafkasource.OnFranz {
+		t.Run(string(kind), func(t *testing.T) {
+			t.Parallel()
+			runMySQLLedger(t, servers.OwnMariaDB(t), sized(12, fullLedgerSteps))
+		})
+	}
+}
+
+func runMySQLLedger(t *testing.T, server *servers.Own, steps int) {
 	t.Helper()
-	const steps, eventsPerStep, expiring = 50, 500, 200
+	const eventsPerStep, expiring = 500, 200
 	dsn, l := mysqltest.Migrated(t, server.Address), newKafkaLedger(t)
 	db := mysqltest.Open(t, dsn)
 	db.SetMaxIdleConns(0)
@@ -90,7 +105,7 @@ select concat('tenant-', n %% %d), 'retired', concat(%d, '-', n), 'kafka:retired
 			t.Errorf("%d rows in %s, want %d", got, from, want)
 		}
 	}
-	if ignored == 0 {
+	if ignored == 0 && steps == fullLedgerSteps { // A shorter run may meet none.
 		t.Error("no handler met a deadlock")
 	}
 	t.Logf("%d events, %d duplicates, %d ignored deadlocks, %d published; %v", len(l.events), l.duplicates, ignored, l.checkPublished(), l.checkAttempts())

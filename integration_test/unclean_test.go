@@ -11,6 +11,7 @@ import (
 	kafkago "github.com/segmentio/kafka-go"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/integration_test/kafkasource"
 	"github.com/ackafter/ackafter/integration_test/servers"
 	"github.com/ackafter/ackafter/kafka"
 )
@@ -52,54 +53,73 @@ func TestUncleanElection(t *testing.T) { //nolint:paralleltest // It breaks the 
 			t.Fatal(err)
 		}
 	}
-	events := make(resetEvents, 10)
-	src, err := kafka.Open(t.Context(), cluster.Brokers, tp.name, []string{tp.name}, &kafka.Config{
-		OnReset: kafka.ResetRestart, CommitInterval: 50 * time.Millisecond, Hooks: []kafka.Hook{events}, Logger: log,
-	})
-	if err != nil {
-		t.Fatal(err)
+	var readers []*resetReader
+	for _, kind := range kafkasource.All {
+		r := &resetReader{group: tp.name + "-" + string(kind), events: make(resetEvents, 10), seen: make(map[string]bool)}
+		r.source = orFatal(kind.Open(t.Context(), cluster.Brokers, r.group, []string{tp.name}, &kafka.Config{
+			OnReset: kafka.ResetRestart, CommitInterval: 50 * time.Millisecond, Hooks: []kafka.Hook{r.events}, Logger: log,
+		}))(t)
+		defer func() { _ = r.source.Close(context.WithoutCancel(t.Context())) }()
+		readers = append(readers, r)
 	}
-	defer func() { _ = src.Close(context.WithoutCancel(t.Context())) }()
-	seen := make(map[string]bool)
-	receive := func(n int) {
+	consume := func(n int) {
 		t.Helper()
-		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-		defer cancel()
-		for len(seen) < n {
-			ds, err := src.Receive(ctx, 100)
-			if err != nil {
-				t.Fatalf("%d of %d messages: %v", len(seen), n, err)
-			}
-			for _, d := range ds {
-				if err := d.Ack(ctx); err == nil {
-					seen[string(d.Message.Body)] = true
-				} else if !errors.Is(err, broker.ErrLost) {
-					t.Fatal(err)
-				}
-			}
+		for _, r := range readers {
+			r.receive(t, n)
+			eventually(t, time.Minute, r.group+" has committed all", func() bool { return tp.lag(r.group) == 0 })
 		}
 	}
 	publish(0, 5)
-	receive(5)
+	consume(5)
 	cluster.Stop(t, 2)
 	publish(5, 5) // only broker 1 has these
-	receive(10)
-	eventually(t, time.Minute, "all is committed", func() bool { return tp.lag(tp.name) == 0 })
+	consume(10)
 	cluster.Kill(t, 1)
 	cluster.Start(t, 2)
 	publish(100, 10) // the offsets 5 to 14
 
-	select {
-	case e := <-events:
-		if e.Reason != kafka.ResetCut || e.Offset != 10 || e.End != 5 {
-			t.Errorf("event is %+v, want that the log was cut back from 10 to 5", e)
+	for _, r := range readers {
+		select {
+		case e := <-r.events:
+			if e.Reason != kafka.ResetCut || e.Offset != 10 || e.End != 5 {
+				t.Errorf("%s: event is %+v, want that the log was cut back from 10 to 5", r.group, e)
+			}
+		case <-time.After(2 * time.Minute):
+			t.Errorf("%s: nothing was noticed within 2 minutes", r.group)
 		}
-	case <-time.After(2 * time.Minute):
-		t.Error("nothing was noticed within 2 minutes")
 	}
-	receive(20)
-	eventually(t, time.Minute, "lag 0", func() bool { return tp.lag(tp.name) == 0 })
-	if len(events) > 0 {
-		t.Errorf("another event: %+v", <-events)
+	consume(20)
+	for _, r := range readers {
+		if len(r.events) > 0 {
+			t.Errorf("%s: another event: %+v", r.group, <-r.events)
+		}
+	}
+}
+
+// resetReader is a source in a group of its own.
+type resetReader struct {
+	group  string
+	source broker.Source
+	events resetEvents
+	seen   map[string]bool
+}
+
+// receive acks messages until it has seen n different ones in all.
+func (r *resetReader) receive(t *testing.T, n int) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+	for len(r.seen) < n {
+		ds, err := r.source.Receive(ctx, 100)
+		if err != nil {
+			t.Fatalf("%s: %d of %d messages: %v", r.group, len(r.seen), n, err)
+		}
+		for _, d := range ds {
+			if err := d.Ack(ctx); err == nil {
+				r.seen[string(d.Message.Body)] = true
+			} else if !errors.Is(err, broker.ErrLost) {
+				t.Fatal(err)
+			}
+		}
 	}
 }

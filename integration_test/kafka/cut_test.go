@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/integration_test/kafkasource"
 
 	"github.com/ackafter/ackafter/kafka"
 )
@@ -36,7 +37,7 @@ func cutBack(c *kfake.Cluster, end int64) {
 // epochs reveal it.
 func TestLogIsCutBack(t *testing.T) {
 	t.Parallel()
-	setup := func(t *testing.T, policy kafka.ResetPolicy) (*kfake.Cluster, *kafka.Source, *spy, *broker.Delivery) {
+	setup := func(t *testing.T, policy kafka.ResetPolicy) (*kfake.Cluster, kafkasource.Source, *spy, *broker.Delivery) {
 		c := newFake(t, kfake.NumBrokers(2), kfake.SeedTopics(1, "orders"))
 		if err := c.MoveTopicPartition("orders", 0, 0); err != nil {
 			t.Fatal(err)
@@ -249,5 +250,22 @@ func TestCutBackWithoutTopicIDs(t *testing.T) {
 	}
 	if ds := receive(t, s, 10); ds[0].Message.Position != broker.At(0) {
 		t.Errorf("begins at %s, want 0", ds[0].Message.Position)
+	}
+}
+
+// The records before the cut are still in the log, and were not handled.
+func TestCutKeepsEarlierUnackedRecords(t *testing.T) {
+	t.Parallel()
+	c := newFake(t, kfake.NumBrokers(2), kfake.SeedTopics(1, "orders"))
+	must(t, c.MoveTopicPartition("orders", 0, 0))
+	produce(t, producer(t, c), numbered("orders", 0, 10)...)
+	cfg := quick(t)
+	cfg.OnReset = kafka.ResetRestart
+	s := openSource(t, c, []string{"orders"}, cfg)
+	ack(t, receive(t, s, 10)[:3]...)
+	cutBack(c, 6)
+	must(t, c.MoveTopicPartition("orders", 0, 1))
+	if got := receive(t, s, 1)[0].Message.Position.Offset; got != 3 {
+		t.Errorf("continues at %d, want the first unacked record, 3", got)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ackafter/ackafter/integration_test/kafkasource"
 	"github.com/ackafter/ackafter/kafka"
 )
 
@@ -35,7 +36,10 @@ func TestRealDrainOutlivesSession(t *testing.T) {
 	other := *cfg
 	other.Hooks = nil
 	second := l.open(&other)
-	<-ds[0].Recall
+	select { // A cooperative group moves only one.
+	case <-ds[0].Recall:
+	case <-ds[1].Recall:
+	}
 	<-time.After(8 * time.Second)
 	l.ack(ds...)
 	e := <-ends
@@ -56,7 +60,7 @@ func TestRealDrainOutlivesSession(t *testing.T) {
 	if n := first.Stats().StaleAcks; n != 0 {
 		t.Errorf("%d acks were dropped", n)
 	}
-	for _, s := range []*kafka.Source{first, second} {
+	for _, s := range []kafkasource.Source{first, second} {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		if again, err := s.Receive(ctx, 10); err == nil {
 			t.Errorf("got %q again", bodies(again))

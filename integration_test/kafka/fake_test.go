@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/integration_test/kafkasource"
 
 	"github.com/ackafter/ackafter/kafka"
 )
@@ -83,11 +84,11 @@ func (l logTo) Write(b []byte) (int, error) {
 }
 
 // openSource opens a source that is closed with the test.
-func openSource(t *testing.T, c *kfake.Cluster, topics []string, cfg *kafka.Config) *kafka.Source {
+func openSource(t *testing.T, c *kfake.Cluster, topics []string, cfg *kafka.Config, opts ...kgo.Opt) kafkasource.Source {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
-	s, err := open(ctx, c.ListenAddrs(), "billing", topics, cfg)
+	s, err := open(ctx, kafkasource.Of(t), c.ListenAddrs(), "billing", topics, cfg, opts...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -165,5 +166,12 @@ func receiveNothing(t *testing.T, s broker.Source) {
 	defer cancel()
 	if ds, err := s.Receive(ctx, 10); err == nil {
 		t.Fatalf("got %q, want nothing", values(ds))
+	}
+}
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/integration_test/kafkasource"
 
 	"github.com/ackafter/ackafter/kafka"
 )
@@ -83,7 +84,7 @@ func (e *effects) work(s broker.Source) {
 
 // worker is a source with somebody who works for it.
 type worker struct {
-	source *kafka.Source
+	source kafkasource.Source
 	ended  chan struct{}
 }
 
@@ -499,7 +500,7 @@ func TestRefusedSessionTimeout(t *testing.T) {
 	c := newFake(t, kfake.SeedTopics(1, "orders"), kfake.GroupMinSessionTimeout(10*time.Second))
 	s := openSource(t, c, []string{"orders"}, quick(t))
 	_, err := s.Receive(t.Context(), 1)
-	if !errors.Is(err, kafkago.InvalidSessionTimeout) {
+	if !errors.Is(err, kafkago.InvalidSessionTimeout) && !errors.Is(err, kerr.InvalidSessionTimeout) {
 		t.Errorf("got %v, want the broker's refusal", err)
 	}
 }

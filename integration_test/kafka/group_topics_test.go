@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/ackafter/ackafter/integration_test/kafkasource"
 	"github.com/ackafter/ackafter/kafka"
 )
 
@@ -32,7 +33,8 @@ func TestDeletedTopicStaysDeleted(t *testing.T) {
 		rebalance(c)
 		e := await(t, events.assigned)
 		want := []kafka.TopicPartition{{Topic: "orders", Partition: 0}, {Topic: "orders", Partition: 1}}
-		if !slices.Equal(e.Partitions, want) {
+		keptAll := kafkasource.Of(t) == kafkasource.Franz && len(e.Partitions) == 0 // It names only new ones.
+		if !keptAll && !slices.Equal(e.Partitions, want) {
 			t.Errorf("assigned %v, want %v", e.Partitions, want)
 		}
 	}

@@ -20,6 +20,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/broker/brokertest"
+	"github.com/ackafter/ackafter/integration_test/kafkasource"
 	"github.com/ackafter/ackafter/internal/testutil/kafkatest"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/kafka"
@@ -207,11 +208,11 @@ func (l testLog) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-func (l *lab) open(cfg *kafka.Config) *kafka.Source {
+func (l *lab) open(cfg *kafka.Config) kafkasource.Source {
 	l.Helper()
 	ctx, cancel := context.WithTimeout(l.Context(), 30*time.Second)
 	defer cancel()
-	s, err := kafka.Open(ctx, l.brokers, l.group, []string{l.topic}, cfg)
+	s, err := kafkasource.Of(l).Open(ctx, l.brokers, l.group, []string{l.topic}, cfg)
 	if err != nil {
 		l.Fatal(err)
 	}
@@ -219,14 +220,14 @@ func (l *lab) open(cfg *kafka.Config) *kafka.Source {
 	return s
 }
 
-func (l *lab) close(s *kafka.Source) {
+func (l *lab) close(s kafkasource.Source) {
 	l.Helper()
 	if err := s.Close(l.Context()); err != nil {
 		l.Fatal(err)
 	}
 }
 
-func (l *lab) receive(s *kafka.Source, n int) []*broker.Delivery {
+func (l *lab) receive(s kafkasource.Source, n int) []*broker.Delivery {
 	l.Helper()
 	ctx, cancel := context.WithTimeout(l.Context(), 60*time.Second)
 	defer cancel()
@@ -278,7 +279,7 @@ func realQueue(l *lab) brokertest.Queue {
 	isCut := false
 	lose := func(ctx context.Context, source broker.Source) error {
 		member := kmsg.NewLeaveGroupRequestMember()
-		member.MemberID = source.(*kafka.Source).Stats().Member
+		member.MemberID = source.(kafkasource.Source).Stats().Member
 		req := kmsg.NewPtrLeaveGroupRequest()
 		req.Group, req.Members = l.group, []kmsg.LeaveGroupRequestMember{member}
 		_, err := req.RequestWith(ctx, l.client)
@@ -293,7 +294,7 @@ func realQueue(l *lab) brokertest.Queue {
 			cfg.Logger = slog.New(slog.DiscardHandler)
 			cfg.DrainTimeout, cfg.Dial, cfg.MaxBackoff = 1500*time.Millisecond, n.dial, time.Second
 			cfg.DialTimeout, cfg.RequestTimeout = 2*time.Second, 2*time.Second
-			s, err := kafka.Open(ctx, l.brokers, l.group, []string{l.topic}, cfg)
+			s, err := kafkasource.Of(l).Open(ctx, l.brokers, l.group, []string{l.topic}, cfg)
 			if err != nil {
 				return nil, err
 			}
@@ -313,7 +314,10 @@ func realQueue(l *lab) brokertest.Queue {
 			return nil
 		},
 		Lose: lose,
-		Recall: func(context.Context, broker.Source) error {
+		Recall: func(ctx context.Context, _ broker.Source) error {
+			if kafkasource.Of(l) == kafkasource.Franz848 {
+				return l.displace(ctx)
+			}
 			l.visit()
 			return nil
 		},
@@ -716,7 +720,7 @@ func TestRealRebalance(t *testing.T) {
 		return len(done)
 	}
 	var workers sync.WaitGroup
-	start := func(cfg *kafka.Config) *kafka.Source {
+	start := func(cfg *kafka.Config) kafkasource.Source {
 		s := l.open(cfg)
 		workers.Go(func() {
 			for {

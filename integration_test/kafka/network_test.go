@@ -7,6 +7,9 @@ import (
 	"net"
 	"sync"
 
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/ackafter/ackafter/integration_test/kafkasource"
 	"github.com/ackafter/ackafter/kafka"
 )
 
@@ -83,20 +86,20 @@ func (c *cuttable) restore() error {
 // networks holds the *cuttable of each source that open has returned.
 var networks sync.Map
 
-// open is kafka.Open on a network of the source's own.
-func open(ctx context.Context, brokers []string, group string, topics []string, cfg *kafka.Config) (*kafka.Source, error) {
+// open opens a source on a network of its own.
+func open(ctx context.Context, kind kafkasource.Kind, brokers []string, group string, topics []string, cfg *kafka.Config, opts ...kgo.Opt) (kafkasource.Source, error) {
 	own := *cmp.Or(cfg, &kafka.Config{})
 	network := &cuttable{next: own.Dial}
 	own.Dial = network.dial
-	s, err := kafka.Open(ctx, brokers, group, topics, &own)
+	s, err := kind.Open(ctx, brokers, group, topics, &own, opts...)
 	networks.Store(s, network)
 	return s, err
 }
 
-func networkOf(s *kafka.Source) *cuttable {
+func networkOf(s kafkasource.Source) *cuttable {
 	network, _ := networks.Load(s)
 	return network.(*cuttable)
 }
 
 // crash has the effect of the end of a source's process: it sends nothing more.
-func crash(s *kafka.Source) { networkOf(s).cut() }
+func crash(s kafkasource.Source) { networkOf(s).cut() }

@@ -6,6 +6,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/ackafter/ackafter/integration_test/kafkasource"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/kafka"
 )
@@ -26,7 +27,7 @@ func TestRebalancesDuringAPause(t *testing.T) {
 	cfg.BufferBytes, cfg.FetchBytes = 32<<10, 16<<10
 	other := *cfg
 	cfg.Hooks = []kafka.Hook{events}
-	settled := func(s *kafka.Source, partitions int) {
+	settled := func(s kafkasource.Source, partitions int) {
 		t.Helper()
 		eventually(t, "it is healthy and has stopped fetching", func() bool {
 			all := s.Stats().Partitions

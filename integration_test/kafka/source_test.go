@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/integration_test/kafkasource"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 
 	"github.com/ackafter/ackafter/kafka"
@@ -187,7 +188,7 @@ func TestQuietPartition(t *testing.T) {
 
 func TestGap(t *testing.T) {
 	t.Parallel()
-	setup := func(t *testing.T, policy kafka.GapPolicy) (*kfake.Cluster, *kafka.Source, *spy) {
+	setup := func(t *testing.T, policy kafka.GapPolicy) (*kfake.Cluster, kafkasource.Source, *spy) {
 		c := newFake(t, kfake.SeedTopics(1, "orders"))
 		p := producer(t, c)
 		produce(t, p, numbered("orders", 0, 60)...)
@@ -251,7 +252,7 @@ func TestGap(t *testing.T) {
 // The offset is beyond the end of the log, and nothing else reveals a change.
 func TestBeyondEnd(t *testing.T) {
 	t.Parallel()
-	setup := func(t *testing.T, policy kafka.ResetPolicy) (*kfake.Cluster, *kafka.Source, *spy) {
+	setup := func(t *testing.T, policy kafka.ResetPolicy) (*kfake.Cluster, kafkasource.Source, *spy) {
 		c := newFake(t, kfake.SeedTopics(1, "orders"))
 		commitOffset(t, c, 1000)
 		produce(t, producer(t, c), numbered("orders", 0, 10)...)
@@ -318,7 +319,7 @@ func commitOffset(t *testing.T, c *kfake.Cluster, offset int64) {
 // alone do not reveal it.
 func TestTopicCreatedAnew(t *testing.T) {
 	t.Parallel()
-	setup := func(t *testing.T, policy kafka.ResetPolicy) (*kfake.Cluster, *kafka.Source, *spy, *broker.Delivery) {
+	setup := func(t *testing.T, policy kafka.ResetPolicy) (*kfake.Cluster, kafkasource.Source, *spy, *broker.Delivery) {
 		c := newFake(t, kfake.SeedTopics(1, "orders"))
 		produce(t, producer(t, c), numbered("orders", 0, 5)...)
 		events := newSpy()

@@ -15,6 +15,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/broker/brokertest"
+	"github.com/ackafter/ackafter/integration_test/kafkasource"
 
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/kafka"
@@ -59,7 +60,7 @@ func (q *conformance) setup(t testing.TB) brokertest.Queue {
 	}
 	return brokertest.Queue{
 		Open: func(ctx context.Context) (broker.Source, error) {
-			return open(ctx, q.cluster.ListenAddrs(), group, []string{topic}, &kafka.Config{
+			return open(ctx, kafkasource.KafkaGo, q.cluster.ListenAddrs(), group, []string{topic}, &kafka.Config{
 				HeartbeatInterval: 100 * time.Millisecond,
 				SessionTimeout:    2 * time.Second,
 				RebalanceTimeout:  4 * time.Second,
@@ -87,7 +88,7 @@ func (q *conformance) setup(t testing.TB) brokertest.Queue {
 		Lose:   rebalance,
 		Recall: rebalance,
 		Crash: func(_ context.Context, source broker.Source) error {
-			crash(source.(*kafka.Source))
+			crash(source.(kafkasource.Source))
 			return nil
 		},
 		Cut: func(context.Context) (func() error, error) {
