@@ -15,6 +15,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/integration_test/orders"
 	"github.com/ackafter/ackafter/kafka"
+	"github.com/ackafter/ackafter/kafka/kafkafranz"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
@@ -89,9 +90,20 @@ func consumeInBulk(batchSize int, handler inbox.BulkHandler[pgx.Tx]) func(contex
 	}
 }
 
+// onFranz makes a contestant use the source of package kafkafranz.
+func onFranz(consume func(context.Context, *job) error) func(context.Context, *job) error {
+	return func(ctx context.Context, j *job) error {
+		j.franz = true
+		return consume(ctx, j)
+	}
+}
+
 func (j *job) source(ctx context.Context) (broker.Source, error) {
 	if j.queue != nil {
 		return j.queue.source(ctx)
+	}
+	if j.franz {
+		return kafkafranz.Open(ctx, j.topic.brokers, j.group, []string{j.topic.name}, &kafkafranz.Config{Logger: silent})
 	}
 	return kafka.Open(ctx, j.topic.brokers, j.group, []string{j.topic.name}, &kafka.Config{Logger: silent, SessionTimeout: j.sessionTimeout})
 }

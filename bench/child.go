@@ -90,7 +90,7 @@ func consumeAsChild(ctx context.Context, description string, out io.Writer) erro
 	j := &job{topic: t, group: of.Group, pool: pool, meter: m}
 	if of.For > 0 {
 		runs, err := consumeFor(ctx, p, j, &of)
-		return errors.Join(err, json.NewEncoder(out).Encode(childResult{Seen: runs}))
+		return errors.Join(err, json.NewEncoder(out).Encode(childResult{Seen: runs, Peak: peakMemory()}))
 	}
 	if err := p.consume(ctx, j); err != nil {
 		return err

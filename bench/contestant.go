@@ -48,6 +48,7 @@ type job struct {
 	handler        handler
 	servers        addresses
 	queue          queue         // nil: the topic is consumed
+	franz          bool          // the Kafka source is that of package kafkafranz
 	sessionTimeout time.Duration // of the Kafka adapter; 0: its default
 
 	// begin is called once by whoever consumes when messages may come; nil:
@@ -101,6 +102,12 @@ func chains() []chain {
 		}},
 		{keys: "inbox", passes: []pass{
 			{name: "bulk-queued", title: "ackafter bulk, one pgx.Batch", baseline: "loop", consume: consumeInBulk(0, bookQueued)},
+		}},
+		{keys: "inbox", passes: []pass{
+			{name: "franz-single", title: "kafkafranz, default", baseline: "single", consume: onFranz(consumeSingly(0))},
+		}},
+		{keys: "inbox", passes: []pass{
+			{name: "franz-bulk", title: "kafkafranz, bulk", baseline: "bulk", consume: onFranz(consumeInBulk(0, bookAll))},
 		}},
 	}
 	for _, h := range handlers() {

@@ -57,12 +57,16 @@ func main() {
 func command(ctx context.Context, args []string, out, messages io.Writer) error {
 	if len(args) > 0 {
 		switch args[0] {
+		case "backlog":
+			return commandTimed(ctx, args[0], args[1:], out, messages, measureBacklog, scriptPostgres, scriptKafka)
 		case "dashboard":
 			return commandDashboard(ctx, args[1:], out, messages)
 		case "http":
 			return commandTimed(ctx, args[0], args[1:], out, messages, measureRequests, scriptPostgres)
 		case "outbox":
 			return commandOutbox(ctx, args[1:], out, messages)
+		case "rolling":
+			return commandTimed(ctx, args[0], args[1:], out, messages, measureRolling, scriptPostgres, scriptKafka)
 		case "restart":
 			return commandTimed(ctx, args[0], args[1:], out, messages, measureRestarts, scriptPostgres, scriptKafka)
 		}

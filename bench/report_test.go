@@ -57,9 +57,9 @@ func TestOrderOfResults(t *testing.T) {
 	for _, of := range r.Results {
 		got = append(got, of.Name)
 	}
-	if !slices.Equal(got[:15], []string{
+	if !slices.Equal(got[:17], []string{
 		"loop", "watermill", "raw-single", "single", "raw-batch", "batch", "raw-bulk", "bulk", "raw-bulk500", "bulk500", "bulk-queued",
-		"single-replay", "raw-replay", "batch-replay", "stock-loop",
+		"single-replay", "raw-replay", "batch-replay", "franz-single", "franz-bulk", "stock-loop",
 	}) {
 		t.Errorf("order %q", got)
 	}

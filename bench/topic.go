@@ -54,6 +54,11 @@ func makeTopic(ctx context.Context, brokers []string, name string, events, size 
 }
 
 func makeEmptyTopic(ctx context.Context, brokers []string, name string) (*topic, error) {
+	return makeWideTopic(ctx, brokers, name, partitions)
+}
+
+// makeWideTopic makes an empty topic with any number of partitions. Its lag cannot be read.
+func makeWideTopic(ctx context.Context, brokers []string, name string, partitions int) (*topic, error) {
 	t := openTopic(brokers, name)
 	r, err := t.client.CreateTopics(ctx, &kafka.CreateTopicsRequest{Topics: []kafka.TopicConfig{{
 		Topic: name, NumPartitions: partitions, ReplicationFactor: 1,
