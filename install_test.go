@@ -1,8 +1,11 @@
 package ackafter_test
 
 import (
+	"errors"
+	"fmt"
 	"os"
 	"os/exec"
+	"path"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -24,20 +27,56 @@ import (
 )
 `
 
+const franzProgram = `package user
+
+import (
+	"context"
+
+	"github.com/ackafter/ackafter/kafka/kafkafranz"
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+func open(ctx context.Context, brokers []string) (*kafkafranz.Source, error) {
+	%s
+	return source, err
+}
+`
+
+const goGet = `(?m)^    go get (.+)$`
+
 // go get records checksums only for the packages that it is given, and the root package imports nothing.
 func TestReadmeInstallsAndBuilds(t *testing.T) {
 	t.Parallel()
-	const goGet = `(?m)^    go get (.+)$`
 	packages := findInPage(t, "README.md", goGet)
 	if other := findInPage(t, "docs/getting-started.md", goGet); other != packages {
 		t.Errorf("Getting started installs %s, and the README %s", other, packages)
 	}
+	installAndBuild(t, packages, readmeProgram+findInPage(t, "README.md", "(?s)```go\n(.*?)```"), ".")
+}
+
+func TestKafkaFranzInstallsAndBuilds(t *testing.T) {
+	t.Parallel()
+	const folder = "kafka/kafkafranz"
+	if _, err := os.Stat(folder); errors.Is(err, os.ErrNotExist) {
+		t.Skip("the published module does not contain " + folder)
+	}
+	// Its replace directive does not apply to users.
+	if version := findInPage(t, folder+"/go.mod", `(?m)^\t`+module+` (\S+)`); version == "v0.0.0" || strings.HasSuffix(version, "-000000000000") {
+		t.Errorf("%s requires the root module at %s, which nobody can download", folder, version)
+	}
+	program := fmt.Sprintf(franzProgram, findInPage(t, "docs/kafka.md", `(?m)^(.*:= kafkafranz\.Open.*)$`))
+	installAndBuild(t, findInPage(t, "docs/kafka.md", goGet), program, ".", folder)
+}
+
+// installAndBuild builds a program outside the checkout, after go get of packages. folders are our modules
+// that it needs.
+func installAndBuild(t *testing.T, packages, program string, folders ...string) {
+	t.Helper()
 	root, err := os.Getwd()
 	if err != nil {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
-	program := readmeProgram + findInPage(t, "README.md", "(?s)```go\n(.*?)```")
 	if err := os.WriteFile(filepath.Join(dir, "user.go"), []byte(program), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -53,10 +92,14 @@ func TestReadmeInstallsAndBuilds(t *testing.T) {
 		return strings.TrimSpace(string(out))
 	}
 	// The module cache serves as the proxy, so that no published release takes the place of this tree.
-	run(root, "mod", "download")
+	for _, folder := range folders {
+		run(folder, "mod", "download")
+	}
 	env = append(env, "GOSUMDB=off", "GOPROXY=file://"+filepath.ToSlash(run(root, "env", "GOMODCACHE"))+"/cache/download")
 	run(dir, "mod", "init", "example.com/user")
-	run(dir, "mod", "edit", "-replace", "github.com/ackafter/ackafter="+root)
+	for _, folder := range folders {
+		run(dir, "mod", "edit", "-replace", path.Join(module, folder)+"="+filepath.Join(root, folder))
+	}
 	run(dir, append([]string{"get"}, strings.Fields(packages)...)...)
 	run(dir, "build", ".")
 }
