@@ -160,6 +160,33 @@ func TestServerRestart(t *testing.T) {
 	}
 }
 
+func TestRedeliveryWithoutKeyIsOneDeadLetter(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	ctx, source := r.source(t)
+	store, pool := feedtest.Store(t)
+	consumer, err := inbox.New(store, "billing", keyfunc.JSON("id"), func(context.Context, pgx.Tx, *inbox.Message) error { return nil },
+		&inbox.Config{Logger: testenv.Logger(t)})
+	feedtest.Must(t, err)
+	m := &broker.Message{Key: []byte("a"), Body: []byte("{}")}
+	for i := range 20 {
+		m.Headers = append(m.Headers, broker.Header{Name: "h" + strconv.Itoa(i), Value: []byte("v")})
+	}
+	feedtest.Must(t, r.publisher.Publish(ctx, m))
+	for range 2 {
+		got, err := source.Receive(ctx, 1)
+		feedtest.Must(t, err)
+		_, err = consumer.Park(ctx, got[0].Message, nil)
+		feedtest.Must(t, err)
+		feedtest.Must(t, got[0].Nack(ctx, 0))
+	}
+	var n int
+	feedtest.Must(t, pool.QueryRow(ctx, "select count(*) from inbox_parked").Scan(&n))
+	if n != 1 {
+		t.Errorf("%d dead letters, want 1", n)
+	}
+}
+
 func TestOutbox(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)

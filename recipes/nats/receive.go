@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -53,8 +55,8 @@ func deliver(ctx context.Context, feed *broker.Feed, msg jetstream.Msg, ackWait 
 		Body:   msg.Data(),
 		Time:   meta.Timestamp,
 	}
-	for name, values := range msg.Headers() {
-		for _, value := range values {
+	for _, name := range slices.Sorted(maps.Keys(msg.Headers())) {
+		for _, value := range msg.Headers()[name] {
 			m.Headers = append(m.Headers, broker.Header{Name: name, Value: []byte(value)})
 		}
 	}

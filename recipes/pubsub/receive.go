@@ -3,6 +3,8 @@ package pubsub
 
 import (
 	"context"
+	"maps"
+	"slices"
 
 	"cloud.google.com/go/pubsub/v2"
 
@@ -15,8 +17,8 @@ func Receive(ctx context.Context, feed *broker.Feed, client *pubsub.Client, subs
 	subscriber.ReceiveSettings.MaxOutstandingMessages = 32 // A pause returns them all.
 	return subscriber.Receive(ctx, func(ctx context.Context, msg *pubsub.Message) {
 		m := &broker.Message{ID: msg.ID, Source: "pubsub:" + subscriber.ID(), Body: msg.Data, Time: msg.PublishTime}
-		for name, value := range msg.Attributes {
-			m.Headers = append(m.Headers, broker.Header{Name: name, Value: []byte(value)})
+		for _, name := range slices.Sorted(maps.Keys(msg.Attributes)) {
+			m.Headers = append(m.Headers, broker.Header{Name: name, Value: []byte(msg.Attributes[name])})
 		}
 		if feed.Deliver(ctx, m, msg.OrderingKey) != nil {
 			msg.Nack()

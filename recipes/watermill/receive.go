@@ -4,6 +4,8 @@ package watermill
 import (
 	"context"
 	"errors"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -35,8 +37,8 @@ func Receive(ctx context.Context, feed *broker.Feed, router *message.Router, sub
 		delivering.RLock()
 		defer delivering.RUnlock()
 		m := &broker.Message{ID: msg.UUID, Source: "watermill:" + topic, Body: msg.Payload}
-		for name, value := range msg.Metadata {
-			m.Headers = append(m.Headers, broker.Header{Name: name, Value: []byte(value)})
+		for _, name := range slices.Sorted(maps.Keys(msg.Metadata)) {
+			m.Headers = append(m.Headers, broker.Header{Name: name, Value: []byte(msg.Metadata[name])})
 		}
 		if err := feed.Deliver(msg.Context(), m, msg.Metadata.Get("key")); err != nil {
 			return err
