@@ -33,6 +33,7 @@ func (feeder) Cleanup(sarama.ConsumerGroupSession) error { return nil }
 
 func (f feeder) ConsumeClaim(session sarama.ConsumerGroupSession, claim sarama.ConsumerGroupClaim) error {
 	for record := range claim.Messages() {
+		session.MarkOffset(record.Topic, record.Partition, record.Offset, "") // A new group has no offset to come back to.
 		if f.feed.Deliver(session.Context(), Message(record), Lane(record)) != nil {
 			break // Marking a later record would skip this one.
 		}

@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/IBM/sarama"
+
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/kafka"
@@ -60,6 +62,34 @@ func TestRebalanceReturnsAHeldRecord(t *testing.T) {
 	feedtest.Must(t, held.Nack(ctx, 0))
 	if id := next().Message.ID; id != held.Message.ID {
 		t.Errorf("got %s after the rebalance, want %s again", id, held.Message.ID)
+	}
+}
+
+// By sarama's default, a partition without a committed offset starts at its end at every join.
+func TestFirstRecordOfANewGroupComesAgain(t *testing.T) {
+	t.Parallel()
+	topic := saramatest.NewTopic(t)
+	config := saramatest.Config()
+	config.Consumer.Offsets.Initial = sarama.OffsetNewest
+	b := topic.Broker(func(ctx context.Context, feed *broker.Feed) error {
+		return Receive(ctx, feed, topic.Brokers, topic.Name, []string{topic.Name}, config)
+	})
+	receiveAndReturn := func() string {
+		source := broker.NewFedSource(b.Receive, nil)
+		defer func() { feedtest.Must(t, source.Close(t.Context())) }()
+		var got []*broker.Delivery
+		feedtest.Until(t, "a record comes", func() bool {
+			feedtest.Must(t, b.Publish(t.Context(), "k", nil))
+			ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+			defer cancel()
+			got, _ = source.Receive(ctx, 1)
+			return len(got) > 0
+		})
+		return got[0].Message.ID
+	}
+	first := receiveAndReturn()
+	if again := receiveAndReturn(); again != first {
+		t.Errorf("got %s after the restart, want %s again", again, first)
 	}
 }
 
