@@ -95,6 +95,8 @@ func (tx *transaction[Tx]) shouldRun(ctx context.Context, t *task) (bool, error)
 		t.result.kind = resultLost
 		tx.blocked.add(t.lane())
 		return false, nil
+	case e.Outcome == FirstAttempt && t.mustPark == nil && tx.cannotStopOriginal(t):
+		return false, tx.park(ctx, t, deadLetter(ReasonPermanent, errCorrectedBehindMarker))
 	case e.Outcome == FirstAttempt:
 		return tx.claimed(ctx, t, e)
 	case e.Outcome == Conflict:

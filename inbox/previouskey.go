@@ -154,6 +154,19 @@ func (c *Consumer[Tx]) entryOf(t *task, entries []Entry) Entry {
 	return old
 }
 
+// cannotStopOriginal reports whether t is a corrected message whose previous key has a row of the new release. If the
+// correction has changed the new key, a redelivery of the original would pass that row and run too.
+func (tx *transaction[Tx]) cannotStopOriginal(t *task) bool {
+	if t.previous == nil || !t.previous.unlabelled || t.previous.index < 0 {
+		return false
+	}
+	old := tx.batch.Entries()[t.previous.index]
+	return old.Stored != nil && tx.c.keyChange.Wrote(old.Stored.Worker)
+}
+
+var errCorrectedBehindMarker = errors.New("inbox: another message has taken the previous key, so the original could run too: " +
+	"publish the corrected body as a new message, and discard this one")
+
 // keepMarker makes the transaction commit t's claim of its previous key, if it holds that. The old release
 // returns result for a replay.
 func (tx *transaction[Tx]) keepMarker(ctx context.Context, t *task, result []byte) error {

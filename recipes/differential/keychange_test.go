@@ -38,6 +38,7 @@ func TestKeyChange(t *testing.T) {
 			"outbox ids":                        keepsOutboxIDs,
 			"forget":                            forgetsMarker,
 			"corrections under both keys, undo": correctsAndUndoes,
+			"a correction behind a marker":      refusesCorrectionBehindMarker,
 		} {
 			t.Run(name, func(t *testing.T) {
 				r.reset(t)
@@ -269,4 +270,29 @@ func correctsAndUndoes(r *keyRig) {
 	_, err = admin.Undo(r.Context(), inboxadmin.UndoRequest{Consumer: "billing", MessageKeys: []string{"8-paid"}})
 	must(r.T, err)
 	r.wantOutcome(r.changing(), other, inbox.FirstAttempt)
+}
+
+// The correction changes the new key, and the previous key is taken. So no key would stop the original.
+func refusesCorrectionBehindMarker(r *keyRig) {
+	admin, err := inboxadmin.New(r.store, r.d.admin, nil)
+	must(r.T, err)
+	changing := func() release { return r.release(keyfunc.JSON("id", "text"), inbox.Config{PreviousKey: oldKey}) }
+	original := event(1, "7", "shipped", "typo")
+	r.fail = reject
+	r.run(r.old(), original)
+	r.fail = nil
+	r.run(changing(), paid)
+	must(r.T, admin.As("operator", "typo").Correct(r.Context(), r.deadLetters()[0], shipped.Body))
+	r.run(changing())
+	r.run(changing(), original)
+	r.wantRuns(1, 0)
+
+	dead := r.deadLetters()
+	if len(dead) != 1 || !strings.Contains(dead[0].Error, "publish") {
+		r.Fatalf("dead letters: %+v", dead)
+	}
+	_, err = admin.Apply(r.Context(), inboxadmin.BulkRequest{Action: inboxadmin.Discard, IDs: []int64{dead[0].ID}, Note: "published again"})
+	must(r.T, err)
+	r.run(changing(), shipped, original)
+	r.wantRuns(1, 1)
 }
