@@ -22,7 +22,7 @@ const (
 
 // findStored looks up t's key with each of the fingerprints, without waiting for a lock, and
 // returns Replay, WasParked or Dead for a match. t then takes the matching fingerprint, so that
-// its claim finds the same parked row.
+// its claim finds the same parked row. Under a previous key, only parked rows match.
 //
 // It returns "" if it finds nothing or the look-up fails. The claim that follows is correct
 // without it, and reports the database's errors.
@@ -31,9 +31,14 @@ func (c *Consumer[Tx]) findStored(ctx context.Context, t *task, fingerprints [][
 	if peeker == nil || t.keyErr != nil {
 		return ""
 	}
-	claims := make([]driver.Claim, len(fingerprints))
-	for i, sum := range fingerprints {
-		claims[i] = driver.Claim{Key: t.claim.Key, Fingerprint: sum}
+	claims := make([]driver.Claim, 0, len(fingerprints))
+	for _, sum := range fingerprints {
+		claims = append(claims, driver.Claim{Key: t.claim.Key, Fingerprint: sum})
+	}
+	if previous, ok := t.secondKey(); ok {
+		for _, sum := range fingerprints {
+			claims = append(claims, driver.Claim{Key: previous, Fingerprint: sum})
+		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, peekTimeout)
 	defer cancel()
@@ -42,8 +47,10 @@ func (c *Consumer[Tx]) findStored(ctx context.Context, t *task, fingerprints [][
 		return ""
 	}
 	for _, outcome := range []Outcome{Replay, WasParked, Dead} {
-		if i := slices.IndexFunc(entries, func(e Entry) bool { return e.Outcome == outcome }); i >= 0 {
-			t.claim.Fingerprint = fingerprints[i]
+		i := slices.IndexFunc(entries, func(e Entry) bool { return e.Outcome == outcome })
+		mayBeMarker := outcome == Replay && i >= len(fingerprints)
+		if i >= 0 && !mayBeMarker {
+			t.claim.Fingerprint = claims[i].Fingerprint
 			return outcome
 		}
 	}

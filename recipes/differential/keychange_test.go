@@ -39,6 +39,7 @@ func TestKeyChange(t *testing.T) {
 			"forget":                            forgetsMarker,
 			"corrections under both keys, undo": correctsAndUndoes,
 			"a correction behind a marker":      refusesCorrectionBehindMarker,
+			"a discarded Stripe event":          keepsStripeEventDiscarded,
 		} {
 			t.Run(name, func(t *testing.T) {
 				r.reset(t)
@@ -295,4 +296,26 @@ func refusesCorrectionBehindMarker(r *keyRig) {
 	must(r.T, err)
 	r.run(changing(), shipped, original)
 	r.wantRuns(1, 1)
+}
+
+// Stripe changes a counter in the body when it sends an event again.
+func keepsStripeEventDiscarded(r *keyRig) {
+	delivery := func(counter string) *broker.Message {
+		m := event(0, "7", "paid", "")
+		m.Source = "webhook:/stripe"
+		m.Headers = append(m.Headers, broker.Header{Name: "stripe-signature", Value: []byte("t=1")})
+		m.Body = []byte(`{"id":"7","pending_webhooks":` + counter + `}`)
+		return m
+	}
+	_, err := r.old().Park(r.Context(), delivery("2"), errRejected)
+	must(r.T, err)
+	mysqltest.Exec(r.T, r.d.admin, "update inbox_parked set state = 'discarded'")
+	r.wantOutcome(r.changing(), delivery("1"), inbox.Dead)
+
+	// A marker with the same fingerprint does not make Park drop another event.
+	r.wantOutcome(r.changing(), event(1, "8", "paid", ""), inbox.FirstAttempt)
+	_, err = r.changing().Park(r.Context(), event(2, "8", "sent", ""), nil)
+	must(r.T, err)
+	r.run(r.changing())
+	r.wantRuns(0, 1, 1)
 }
