@@ -146,8 +146,5 @@ func conflictOf(t *task, first *Record) error {
 	if d, ok := fingerprint.Compare(e.Stored, e.Fingerprint, t.message); ok {
 		e.Difference = &d
 	}
-	if previous, ok := t.secondKey(); ok && first.Key == previous {
-		return fmt.Errorf("%w; the conflict is with the previous key: retry the message only if it is another event", e)
-	}
-	return e
+	return withRetryAdvice(e, t, first)
 }

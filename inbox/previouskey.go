@@ -10,6 +10,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/column"
 	"github.com/ackafter/ackafter/inbox/internal/compat"
+	"github.com/ackafter/ackafter/inbox/internal/keychange"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
@@ -135,7 +136,7 @@ func (c *Consumer[Tx]) entryOf(t *task, entries []Entry) Entry {
 	if t.previous == nil {
 		return own
 	}
-	if own.Stored != nil && c.keyChange.IsMarker(own.Stored.Worker) {
+	if isMarker(own.Stored) && c.keyChange.Wrote(own.Stored.Worker) {
 		own.Outcome = Conflict // Its new key is the previous key of another event, even if their bodies are equal.
 	}
 	if !own.Claimed() || t.previous.index < 0 {
@@ -148,10 +149,26 @@ func (c *Consumer[Tx]) entryOf(t *task, entries []Entry) Entry {
 		return own
 	case old.Stored != nil && c.keyChange.Wrote(old.Stored.Worker):
 		return own
+	case isMarker(old.Stored):
+		return old // A change that was rolled back may have handled the message under a key that nobody can derive now.
 	case t.previous.overridesConflict && old.Outcome != Replay:
 		return own
 	}
 	return old
+}
+
+func isMarker(row *Record) bool { return row != nil && keychange.IsMarker(row.Worker) }
+
+// withRetryAdvice adds to the error of a conflict under the previous key what a retry would do.
+func withRetryAdvice(conflict error, t *task, first *Record) error {
+	switch previous, ok := t.secondKey(); {
+	case !ok || first.Key != previous:
+		return conflict
+	case isMarker(first):
+		return fmt.Errorf("%w; a change to another key function has marked the previous key, and may have handled the message: "+
+			"a retry does not run it while that marker exists", conflict)
+	}
+	return fmt.Errorf("%w; the conflict is with the previous key: a retry runs the message, so retry it only if its event was not handled", conflict)
 }
 
 // cannotStopOriginal reports whether t is a corrected message whose previous key has a row of the new release. If the

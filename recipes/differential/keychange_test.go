@@ -35,6 +35,7 @@ func TestKeyChange(t *testing.T) {
 			"a message without a previous key":  runsWithoutPreviousKey,
 			"a second change":                   changesTwice,
 			"an expired key of the old release": seesExpiredOldKey,
+			"another function after a rollback": refusesRetryAfterAbandonedChange,
 			"outbox ids":                        keepsOutboxIDs,
 			"forget":                            forgetsMarker,
 			"corrections under both keys, undo": correctsAndUndoes,
@@ -115,7 +116,7 @@ func runsRetriedConflict(r *keyRig) {
 	r.run(r.changing(), paid, shipped, refunded)
 	r.wantRuns(1, 0, 0)
 	dead := r.deadLetters()
-	if len(dead) != 2 || !strings.Contains(dead[1].Error, "only if it is another event") {
+	if len(dead) != 2 || !strings.Contains(dead[1].Error, "only if its event was not handled") {
 		r.Fatalf("dead letters: %+v", dead)
 	}
 	r.fail = func(m *inbox.Message) error {
@@ -197,6 +198,18 @@ func changesTwice(r *keyRig) {
 	_, err := r.release(keyfunc.Header("n"), inbox.Config{PreviousKey: oldKey}).Process(r.Context(), paid)
 	if !errors.As(err, new(*inbox.KeyDefinitionError)) {
 		r.Errorf("with the wrong previous key: %v", err)
+	}
+}
+
+func refusesRetryAfterAbandonedChange(r *keyRig) {
+	r.run(r.changing(), paid, shipped)
+	other := r.release(keyfunc.Header("n"), inbox.Config{PreviousKey: oldKey})
+	r.run(other, paid, shipped)
+	r.retry(r.deadLetters()...)
+	r.run(other)
+	r.wantRuns(1, 1)
+	if dead := r.deadLetters(); len(dead) != 1 || !strings.Contains(dead[0].Error, "another key function") {
+		r.Errorf("dead letters: %+v", dead)
 	}
 }
 

@@ -193,6 +193,7 @@ func parkingMutants() map[string]mutant {
 		"does not know leases": {claimsDo(func(c *driver.Claim) { c.Parked = driver.Lease{} }), []string{
 			"leased row succeeds", "leased row whose key is already handled", "duplicate of a leased row", "leased row parked without a claim",
 		}},
+		"ignores the own row of a second key": {claimsDo(func(c *driver.Claim) { c.OwnRow = 0 }), []string{"leased row with two keys"}},
 		"takes leases as a wish": {asks(func(cs []driver.Claim, o *driver.BeginOptions) {
 			for i := range cs {
 				o.IgnoreParked = o.IgnoreParked || cs[i].Parked.ID != 0

@@ -48,10 +48,10 @@ func (id ID) Wrote(worker string) bool {
 	return found == id
 }
 
-// IsMarker reports whether the row with this worker is a marker of the change.
-func (id ID) IsMarker(worker string) bool {
-	found, rest := split(worker)
-	return found == id && strings.HasPrefix(rest, markerRow)
+// IsMarker reports whether the row with this worker is a marker of any change.
+func IsMarker(worker string) bool {
+	_, rest := split(worker)
+	return strings.HasPrefix(rest, markerRow)
 }
 
 // MarkerOf returns the stored key and the label of the marker that may have been written together with a row.
