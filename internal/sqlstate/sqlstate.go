@@ -2,6 +2,7 @@
 package sqlstate
 
 import (
+	"cmp"
 	"errors"
 	"reflect"
 	"slices"
@@ -22,7 +23,22 @@ func IsLostRace(err error) bool {
 
 // Of returns the SQLSTATE of the PostgreSQL error that err wraps, or "" if there is none.
 // It supports errors with a SQLState method (pgx, lib/pq) and those of bun's pgdriver.
+//
+// Of several joined errors it prefers one that does not merely follow from an aborted transaction.
 func Of(err error) string {
+	const inFailedTransaction = "25P02"
+	state := first(err)
+	if state != inFailedTransaction {
+		return state
+	}
+	inTree(err, func(err error) bool {
+		state = cmp.Or(first(err), state)
+		return state != inFailedTransaction
+	})
+	return state
+}
+
+func first(err error) string {
 	var coded interface{ SQLState() string }
 	if errors.As(err, &coded) {
 		return coded.SQLState()

@@ -26,6 +26,8 @@ func TestOf(t *testing.T) {
 		want string
 	}{
 		{nil, ""},
+		{errors.Join(methodError("25P02"), io.EOF), "25P02"},
+		{errors.Join(methodError("25P02"), methodError("40001")), "40001"},
 		{errors.New("duplicate key (SQLSTATE 23505)"), ""},
 		{fmt.Errorf("insert: %w", methodError("23505")), "23505"},
 		{errors.Join(io.EOF, fieldError{'S': "ERROR", 'C': "40P01"}), "40P01"},
