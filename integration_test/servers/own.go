@@ -180,6 +180,9 @@ func FreeAddress(t testing.TB) string {
 	return net.JoinHostPort("127.0.0.1", port)
 }
 
+// givenPorts has the ports that lowPort has tried. One stays free until its server starts, and while that is down.
+var givenPorts sync.Map
+
 // lowPort returns a free port that the kernel gives to nobody by itself: clients
 // that connect to it again and again while the server is down could otherwise get
 // it, and be connected to themselves.
@@ -188,6 +191,9 @@ func lowPort(ctx context.Context) (string, error) {
 	var last error
 	for range 100 {
 		port := strconv.Itoa(first + rand.IntN(ports))
+		if _, given := givenPorts.LoadOrStore(port, true); given {
+			continue
+		}
 		listener, err := new(net.ListenConfig).Listen(ctx, "tcp", net.JoinHostPort("127.0.0.1", port))
 		if err == nil {
 			return port, listener.Close()

@@ -169,7 +169,14 @@ func (r *keyRig) runUntil(c release, done func() bool, messages []*broker.Messag
 
 func (r *keyRig) count(rows string) (n int) {
 	r.Helper()
-	must(r.T, r.d.admin.QueryRowContext(r.Context(), "select count(*) from "+rows).Scan(&n))
+	var options sql.TxOptions
+	if onServer(r.d) {
+		options.Isolation = readCommitted // At SERIALIZABLE, this read could fail beside a running consumer.
+	}
+	tx, err := r.d.admin.BeginTx(r.Context(), &options)
+	must(r.T, err)
+	defer func() { _ = tx.Rollback() }()
+	must(r.T, tx.QueryRowContext(r.Context(), "select count(*) from "+rows).Scan(&n))
 	return n
 }
 

@@ -252,6 +252,7 @@ func boundsEnd[Tx any](s *storeSuite[Tx]) {
 	s.outside("create table accounts (id integer primary key, n integer)")
 	s.outside("insert into accounts values (1, 0)")
 	o := options()
+	o.LockTimeout = 2 * time.Second // The handler outwaits it, and pgdriver gives up on a response after 10 s.
 	b := s.beginWith(o, claims("k1", "k2")...)
 	tx := s.start(b, 0)
 	locked, release := make(chan struct{}), make(chan struct{})
