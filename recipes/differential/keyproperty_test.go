@@ -11,6 +11,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 )
 
@@ -109,12 +110,21 @@ func (h *history) deliver() {
 		}
 		processes.Go(func() {
 			if _, failed := c.Process(h.Context(), messages[0]); failed != nil {
-				if _, err := c.Park(h.Context(), messages[0], failed); err != nil {
-					h.Error(err)
-				}
+				h.park(c, messages[0], failed)
 			}
 			h.runUntil(c, func() bool { return true }, messages[1:])
 		})
+	}
+}
+
+// park calls Park again after contention, as a caller has to before it acks.
+func (h *history) park(c release, m *broker.Message, failed error) {
+	_, err := c.Park(h.Context(), m, failed)
+	for h.store.Classify(err) == driver.ClassContention {
+		_, err = c.Park(h.Context(), m, failed)
+	}
+	if err != nil {
+		h.Error(err)
 	}
 }
 
