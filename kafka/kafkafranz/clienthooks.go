@@ -24,6 +24,9 @@ var (
 
 // OnBrokerConnect implements kgo.HookBrokerConnect. err includes a refused login.
 func (h clientHooks) OnBrokerConnect(meta kgo.BrokerMetadata, _ time.Duration, _ net.Conn, err error) {
+	if err != nil && !isInterruption(err) {
+		h.failures.connect.Store(&err)
+	}
 	switch {
 	case meta.NodeID < 0: // A seed broker leads no partition.
 	case err != nil:

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -47,7 +48,8 @@ func partitionSubject(kind subjectKind, tp consume.TopicPartition) subject {
 // failures keeps a member's current failures for Health, and reports them to the log and the hooks. Its
 // methods may be called concurrently.
 type failures struct {
-	src *Source
+	src     *Source
+	connect atomic.Pointer[error] // of the last failed connection or login, to any broker
 
 	mu      sync.Mutex
 	current map[subject]*failure

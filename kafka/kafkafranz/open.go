@@ -107,10 +107,15 @@ func (m *member) awaitCluster(ctx context.Context) error {
 	retries := pkg.RetryLog(m.src.log, "open")
 	onRetry := func(err error) { retries.Failed(ctx, err) }
 	return adapter.RetryOpen(ctx, adapter.DefaultMaxBackoff, isFinal, onRetry, func() error {
-		if err := m.checkTopicAccess(ctx); err != nil {
-			return err
+		err := m.checkTopicAccess(ctx)
+		if err == nil {
+			err = m.checkGroupAccess(ctx)
 		}
-		return m.checkGroupAccess(ctx)
+		// The client retries a dropped login until the deadline, and then returns only the context's error.
+		if cause := m.failures.connect.Swap(nil); cause != nil && errors.Is(err, context.DeadlineExceeded) {
+			return fmt.Errorf("%w; connecting failed (check the address, TLS and SASL): %w", err, *cause)
+		}
+		return err
 	})
 }
 
