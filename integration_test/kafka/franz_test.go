@@ -29,13 +29,15 @@ func TestFranz(t *testing.T) {
 		TestNewPartitions, TestLeadersMove, TestRefusedSessionTimeout, TestLag,
 		onlyMovingPartitionsDrain, drainTimeoutLosesMovingPartitions, closeDuringAnotherDrain, evictionAtJoin,
 		backlogIsBounded, stuckPartitionStopsNoOther, patterns, staticMember, outageShowsInHealth, unreadableOffsetIsRetried,
+		deletedMatchHasNoRetention,
 	)
 }
 
 func TestFranzSlowly(t *testing.T) {
 	t.Parallel()
 	testenv.FullOnly(t)
-	onFranz(t, kafkasource.Franz, TestBeyondEnd, TestCreatedAnewIsNotCutBack, TestRebalanceWhileMessagesFlow, lastingDenial, pauseIsReported)
+	onFranz(t, kafkasource.Franz, TestBeyondEnd, TestCreatedAnewIsNotCutBack, TestRebalanceWhileMessagesFlow, lastingDenial, pauseIsReported,
+		closeReleasesInstanceID)
 }
 
 func TestFranzOnRealBroker(t *testing.T) {

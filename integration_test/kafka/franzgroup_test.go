@@ -166,7 +166,7 @@ func patterns(t *testing.T) {
 	produce(t, p, &kgo.Record{Topic: "orders-eu"})
 	cfg := quick(t)
 	cfg.Start = kafka.StartLatest
-	s := openSource(t, c, []string{"^orders-"}, cfg, kgo.ConsumeRegex(), kgo.MetadataMaxAge(time.Second))
+	s := openSource(t, c, []string{"^orders-"}, cfg, kgo.ConsumeRegex())
 	awaitCommitted(t, c, "orders-eu", 0, 1)
 	must(t, c.CreateTopic("orders-us", 1, nil))
 	produce(t, p, &kgo.Record{Topic: "refunds"}, &kgo.Record{Topic: "orders-us"})
@@ -174,5 +174,43 @@ func patterns(t *testing.T) {
 	awaitCommitted(t, c, "orders-us", 0, 1)
 	if got := s.Describe(t.Context()).Endpoints; !slices.Equal(got, []string{"kafka:orders-eu", "kafka:orders-us"}) {
 		t.Errorf("endpoints are %q", got)
+	}
+}
+
+func deletedMatchHasNoRetention(t *testing.T) {
+	t.Parallel()
+	c := newFake(t, kfake.SeedTopics(1, "orders-eu"))
+	must(t, c.CreateTopic("orders-us", 1, map[string]string{"retention.ms": "3600000"}))
+	cfg := quick(t)
+	cfg.OnReset = kafka.ResetRestart
+	s := openSource(t, c, []string{"^orders-"}, cfg, kgo.ConsumeRegex())
+	awaitCommitted(t, c, "orders-eu", 0, 0)
+	awaitCommitted(t, c, "orders-us", 0, 0)
+	must(t, c.DeleteTopic("orders-eu"))
+	eventually(t, "Keeps is that of the remaining topic", func() bool {
+		keeps, err := s.Keeps(t.Context())
+		return err == nil && keeps == time.Hour
+	})
+}
+
+// Kafka refuses a static member's leave without the instance id. The fake is made to do the same.
+func closeReleasesInstanceID(t *testing.T) {
+	t.Parallel()
+	c := newFake(t, kfake.SeedTopics(1, "orders"))
+	var released atomic.Bool
+	c.ControlKey(int16(kmsg.ConsumerGroupHeartbeat), func(req kmsg.Request) (kmsg.Response, error, bool) {
+		c.KeepControl()
+		beat := req.(*kmsg.ConsumerGroupHeartbeatRequest)
+		leaves := beat.MemberEpoch == -2
+		released.CompareAndSwap(false, leaves && beat.InstanceID != nil)
+		res := req.ResponseKind().(*kmsg.ConsumerGroupHeartbeatResponse)
+		res.ErrorCode = kerr.InvalidRequest.Code
+		return res, nil, leaves && beat.InstanceID == nil
+	})
+	s := openSource(t, c, []string{"orders"}, patient(t), kgo.ServerSideBalancer(), kgo.InstanceID("pod-0"))
+	awaitCommitted(t, c, "orders", 0, 0)
+	must(t, s.Close(t.Context()))
+	if !released.Load() {
+		t.Error("Close has not released the instance id")
 	}
 }

@@ -77,6 +77,14 @@ func (c *catalog) names() []string {
 	return slices.Sorted(maps.Keys(c.watched))
 }
 
+// existing is names without the deleted topics.
+func (c *catalog) existing() []string {
+	names := c.names()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.DeleteFunc(names, func(name string) bool { return c.watched[name].deleted })
+}
+
 func (c *catalog) namesByID() map[wire.TopicID]string {
 	names := make(map[wire.TopicID]string)
 	for _, name := range c.names() {

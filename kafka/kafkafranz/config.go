@@ -59,7 +59,7 @@ type Config struct {
 
 	// WatchInterval is how often the source checks for new partitions and for deleted or re-created
 	// topics, updates the lag and calls OnLag hooks. Default 10 s. A value outside 10 ms to 24 hours is
-	// an error.
+	// an error. With kgo.ConsumeRegex, each check also lists all topics of the cluster to find new ones.
 	WatchInterval time.Duration
 
 	// MaxAhead is how many records of a partition may be delivered beyond its first unacked record.

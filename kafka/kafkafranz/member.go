@@ -119,8 +119,11 @@ func (m *member) leave(ctx context.Context) error {
 	}
 	defer m.abortClient()
 	id, _ := m.client.GroupMetadata()
-	if id == "" || m.src.instanceID != nil {
+	if id == "" {
 		return nil
+	}
+	if m.src.instanceID != nil {
+		return m.releaseInstanceID(ctx, id)
 	}
 	ctx, cancel := context.WithTimeout(ctx, m.src.cfg.RequestTimeout)
 	defer cancel()
@@ -134,6 +137,30 @@ func (m *member) leave(ctx context.Context) error {
 	}
 	if err != nil && !errors.Is(err, kerr.UnknownMemberID) {
 		return fmt.Errorf("leave the group: %w", err)
+	}
+	return nil
+}
+
+// releaseInstanceID lets the successor of a static member of a KIP-848 group join before the session times
+// out. The client's own request lacks the instance id, so Kafka refuses it.
+func (m *member) releaseInstanceID(ctx context.Context, memberID string) error {
+	if !m.client.OptValue(kgo.ServerSideBalancer).(bool) {
+		return nil
+	}
+	const staticLeaveEpoch = -2
+	ctx, cancel := context.WithTimeout(ctx, m.src.cfg.RequestTimeout)
+	defer cancel()
+	req := kmsg.NewPtrConsumerGroupHeartbeatRequest()
+	req.Group = m.src.group
+	req.MemberID = memberID
+	req.MemberEpoch = staticLeaveEpoch
+	req.InstanceID = m.src.instanceID
+	res, err := req.RequestWith(ctx, m.client)
+	if err == nil {
+		err = kerr.ErrorForCode(res.ErrorCode)
+	}
+	if err != nil && !isAny(err, kerr.UnknownMemberID, kerr.FencedInstanceID, kerr.GroupIDNotFound) {
+		return fmt.Errorf("release the instance id: %w", err)
 	}
 	return nil
 }

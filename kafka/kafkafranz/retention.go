@@ -16,13 +16,13 @@ import (
 
 var _ broker.Keeper = (*Source)(nil)
 
-// Keeps implements broker.Keeper, as kafka.Source.Keeps does, for the topics that Describe names. Without the
-// permission DescribeConfigs on each, the error is kafka.ErrForbidden.
+// Keeps implements broker.Keeper, as kafka.Source.Keeps does, for the topics that Describe names and that are
+// not deleted. Without the permission DescribeConfigs on each, the error is kafka.ErrForbidden.
 func (s *Source) Keeps(ctx context.Context) (time.Duration, error) {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
 	defer cancel()
 	req := kmsg.NewPtrDescribeConfigsRequest()
-	for _, topic := range s.catalog.names() {
+	for _, topic := range s.catalog.existing() {
 		req.Resources = append(req.Resources, kmsg.DescribeConfigsRequestResource{
 			ResourceType: kmsg.ConfigResourceTypeTopic,
 			ResourceName: topic,

@@ -29,6 +29,9 @@ func (m *member) watch(ctx context.Context) {
 			again = time.After(retryDelay)
 		}
 		if periodic {
+			if m.src.patterns {
+				m.client.ForceMetadataRefresh() // By itself the client looks for new topics every five minutes.
+			}
 			if err := m.checkTopics(ctx); err != nil {
 				m.src.log.DebugContext(ctx, "kafkafranz: reading topic metadata failed", "error", err)
 			}
