@@ -53,7 +53,7 @@ var boundaries = []boundary{
 	{[]string{"inbox/inboxui"}, slices.Concat(adminLayer, []string{"inbox/inboxadmin", "internal/display", "internal/timeinput"}), "the dashboard presents inboxadmin and knows no store"},
 	{[]string{"inbox/inboxotel/..."}, inboxLayer, "telemetry knows no store and no broker's client"},
 	{[]string{"pipeline/..."}, inboxLayer, "whoever writes a pipeline chooses the database and the broker"},
-	{[]string{"outbox/..."}, slices.Concat(inboxLayer, []string{"internal/relayed"}), "whoever publishes chooses the database and the brokers"},
+	{[]string{"outbox/..."}, slices.Concat(inboxLayer, []string{"internal/adapter"}), "whoever publishes chooses the database and the brokers"},
 	{[]string{"idempotency/..."}, slices.Concat(inboxLayer, []string{"internal/keylock"}), "a service chooses its database, and a client needs none"},
 	{[]string{"webhook/..."}, slices.Concat(inboxLayer, []string{"eventtime", "internal/timestamp", "internal/keylock"}), "webhooks go into any store"},
 	{[]string{"migrations/..."}, []string{"internal/ownership"}, "plain SQL for any tool"},

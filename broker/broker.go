@@ -56,6 +56,11 @@ type Message struct {
 	// RetainFromNow is for publishers. It asks that the broker keeps the message for its whole retention,
 	// however old Time is. Only Kafka needs it; see its Publisher.Publish. Sources leave it false.
 	RetainFromNow bool
+
+	// FromOutbox is for publishers. An outbox's relay sets it. The relay does its own retries, and the
+	// messages of one of its calls need no order. So if all messages of a call have it, Publish should
+	// return after one attempt, although it may ignore the field. Sources leave it false.
+	FromOutbox bool
 }
 
 // Size estimates the message's memory in bytes: body, key, headers and a fixed overhead for the message

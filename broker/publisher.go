@@ -24,7 +24,8 @@ type Publisher interface {
 var ErrRejected = errors.New("the broker rejects the message")
 
 // PartialError is an optional interface of an error of Publisher.Publish. It spares the caller from
-// resending the messages that the broker has confirmed. Find it with errors.As.
+// resending the messages that the broker has confirmed. Find it with errors.As. A wrapper that reorders
+// messages, or sends them to several publishers, must not pass on the PartialError of one of them.
 type PartialError interface {
 	error
 	// Unconfirmed returns the indexes of the messages that may not be stored. All others are confirmed.

@@ -2,6 +2,7 @@ package integration_test
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -284,6 +285,28 @@ func TestOutboxRabbitMQEventWithoutSubscriber(t *testing.T) {
 	r.run(closing(openEvents(t.Context(), []string{r.url}, r.q.queue))(r.T))
 	r.awaitEmpty()
 	if got := r.drain(); len(got) != 1 || len(got["paid"]) != 1 {
+		t.Errorf("the queue has %v", got)
+	}
+}
+
+// rebuilding is a wrapper that copies only some fields of a message.
+type rebuilding struct{ *rabbitmq.Publisher }
+
+func (p rebuilding) Publish(ctx context.Context, messages ...*broker.Message) error {
+	copies := make([]*broker.Message, len(messages))
+	for i, m := range messages {
+		copies[i] = &broker.Message{ID: m.ID, Key: m.Key, Headers: m.Headers, Body: m.Body}
+	}
+	return p.Publisher.Publish(ctx, copies...)
+}
+
+func TestOutboxRabbitMQRebuiltMessageKeepsItsRoutes(t *testing.T) {
+	t.Parallel()
+	r := newRabbitOutbox(t, servers.RabbitMQ(t))
+	r.commit(routed("nobody", "cc", "CC", "ok"))
+	r.run(rebuilding{closing(rabbitmq.OpenPublisher(t.Context(), []string{r.url}, r.q.queue, nil))(t)})
+	r.awaitEmpty()
+	if got := r.drain(); len(got["cc"]) != 1 {
 		t.Errorf("the queue has %v", got)
 	}
 }

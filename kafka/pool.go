@@ -3,6 +3,7 @@ package kafka
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"time"
 
@@ -10,7 +11,6 @@ import (
 
 	"github.com/ackafter/ackafter/internal/adapter"
 	"github.com/ackafter/ackafter/internal/kafka/wire"
-	"github.com/ackafter/ackafter/internal/relayed"
 )
 
 // connsPerBroker limits a publisher's connections to one broker, and so its concurrent requests.
@@ -53,8 +53,15 @@ type idleConnection struct {
 	trusted time.Time // until when it may be used without a probe
 }
 
+// throttledError means that a request was not sent, because the broker has asked for a pause.
+type throttledError struct{ wait time.Duration }
+
+func (e *throttledError) Error() string {
+	return fmt.Sprintf("the broker throttles this client for another %v", e.wait.Round(time.Millisecond))
+}
+
 // use calls request with a connection on which the broker has just answered. It closes the connection
-// unless the broker answers the request too. During a pause it returns a *relayed.ThrottledError: the broker
+// unless the broker answers the request too. During a pause it returns a *throttledError: the broker
 // mutes only the connection that it answered, but the quota is the client's.
 func (p *pool) use(ctx context.Context, request func(*wire.Conn) (throttle time.Duration, err error)) error {
 	select {
@@ -67,7 +74,7 @@ func (p *pool) use(ctx context.Context, request func(*wire.Conn) (throttle time.
 	wait := time.Until(p.throttled)
 	p.mu.Unlock()
 	if wait > 0 {
-		return &relayed.ThrottledError{Wait: wait}
+		return &throttledError{wait: wait}
 	}
 	conn, err := p.take(ctx)
 	if err != nil {

@@ -1,11 +1,9 @@
 package kafka
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 
@@ -14,8 +12,6 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/internal/adapter"
 	"github.com/ackafter/ackafter/internal/kafka/wire"
-	"github.com/ackafter/ackafter/internal/relayed"
-	"github.com/ackafter/ackafter/internal/retry"
 )
 
 // metadataAge is how long a publisher may take to notice new partitions.
@@ -29,9 +25,8 @@ const metadataAge = 5 * time.Second
 // empty key share a partition if they have the same Lane. A message with a nil key and no Lane
 // goes to any partition. Delivery is at least once, so readers must tolerate duplicates.
 //
-// Each call of Publish sends its own requests, over at most 16 connections per broker. Calls
-// share no batch, so pass many messages to one call for throughput. kafka-go's Writer is not
-// used, because it keeps sending after its caller has given up.
+// It has at most 16 connections per broker. Calls that arrive during a request to their partition share
+// the next one. kafka-go's Writer is not used, because it keeps sending after its caller has given up.
 type Publisher struct {
 	topic   string
 	cfg     *PublisherConfig
@@ -40,9 +35,10 @@ type Publisher struct {
 	pools   *pools
 	life    *adapter.PublisherLifecycle
 
-	mu     sync.Mutex
-	failed time.Time // when an attempt last failed; older metadata must be refreshed
-	logged time.Time // when a failure was last logged
+	mu      sync.Mutex
+	writers map[int32]*partitionWriter
+	failed  time.Time // when an attempt last failed; older metadata must be refreshed
+	logged  time.Time // when a failure was last logged
 }
 
 var _ broker.Publisher = (*Publisher)(nil)
@@ -70,7 +66,7 @@ func OpenPublisher(ctx context.Context, brokers []string, topic string, cfg *Pub
 	options := cfg.wire()
 	options.Dial = adapter.DiscardOnClose(options.Dial)
 	p := &Publisher{
-		topic: topic, cfg: cfg, dialer: wire.NewDialer(options),
+		topic: topic, cfg: cfg, dialer: wire.NewDialer(options), writers: map[int32]*partitionWriter{},
 		life: adapter.NewPublisherLifecycle(pkg, ErrPublisherClosed),
 	}
 	p.cluster, p.pools = newCluster(p.dialer, brokers, []string{topic}), newPools(p.dialer)
@@ -108,12 +104,13 @@ func (p *Publisher) check(ctx context.Context, settled bool) error {
 //
 // Messages of one partition are written in order, and none after one that has failed. Temporary failures
 // are retried until ctx ends, for at most PublisherConfig.PublishTimeout. Publish also waits out the pauses
-// that a broker with a quota asks for. For an outbox's relay it leaves both the pauses, and the retries
-// of records that may be stored, to the relay.
+// that a broker with a quota asks for. Messages with FromOutbox get one attempt, and share no request with
+// other calls.
 //
 // Nothing is sent after Publish returns: it resets the connection of an unanswered request, which
 // discards the bytes that are still in the socket. Only a request that had completely left this host can
-// be stored later, by a stalled broker or through a stalled proxy.
+// be stored later, by a stalled broker or through a stalled proxy. If other calls share the request, Publish
+// first waits up to 100 ms for the answer, because they have to resend their messages otherwise.
 //
 // Publish sends nothing if a message is nil or exceeds PublisherConfig.MaxMessageBytes (ErrTooLarge), or
 // after Close (ErrPublisherClosed). Every other error is a *PublishError that lists the unconfirmed
@@ -136,121 +133,17 @@ func (p *Publisher) Publish(ctx context.Context, messages ...*broker.Message) er
 	ctx, cancel := context.WithTimeout(ctx, p.cfg.PublishTimeout) // It also caps a later deadline.
 	defer cancel()
 
-	result := &PublishError{Topic: p.topic, Of: len(messages)}
-	for i, err := range p.publish(ctx, messages, records) {
-		if err != nil {
-			result.Failed, result.Err = append(result.Failed, i), cmp.Or(result.Err, err)
-		}
-	}
-	if result.Err != nil {
-		return result
+	call := &publishCall{pub: p, messages: messages, records: records}
+	loop := adapter.PublishLoop{MaxBackoff: p.cfg.MaxBackoff, RequestTimeout: p.cfg.RequestTimeout}
+	if failed, err := loop.Run(ctx, messages, call.attempt); len(failed) > 0 {
+		return &PublishError{Topic: p.topic, Failed: failed, Of: len(messages), Err: err}
 	}
 	return nil
 }
 
-// publish writes the records of messages, all partitions at once, and returns the error of each.
-func (p *Publisher) publish(ctx context.Context, messages []*broker.Message, records []kafkago.Message) []error {
-	if len(messages) == 0 {
-		return nil
-	}
-	var partitions int
-	if err := p.persist(ctx, func(_ *wire.Metadata, leaders map[int32]int32) error {
-		partitions = len(leaders)
-		return nil
-	}); err != nil {
-		return slices.Repeat([]error{err}, len(messages))
-	}
-	errs := make([]error, len(messages))
-	var writing sync.WaitGroup
-	for partition, batches := range p.cfg.split(messages, records, partitions) {
-		writing.Go(func() {
-			var err error
-			for _, b := range batches {
-				if err == nil {
-					err = p.write(ctx, partition, b)
-				}
-				for _, i := range b.indexes {
-					errs[i] = err
-				}
-			}
-		})
-	}
-	writing.Wait()
-	return errs
-}
-
-// write sends a batch to its partition's leader until that confirms or refuses it, or ctx ends.
-func (p *Publisher) write(ctx context.Context, partition int32, b *batch) error {
-	return p.persist(ctx, func(m *wire.Metadata, leaders map[int32]int32) error {
-		leader, exists := leaders[partition]
-		if !exists {
-			return fmt.Errorf("%w: %q has no partition %d: it was re-created, or PublisherConfig.Partitioner is wrong", ErrNoTopic, p.topic, partition)
-		}
-		address, known := m.Brokers[leader]
-		if !known {
-			return fmt.Errorf("partition %d: %w", partition, kafkago.LeaderNotAvailable)
-		}
-		return p.pools.of(address).use(ctx, func(conn *wire.Conn) (time.Duration, error) {
-			throttle, err := conn.Produce(ctx, p.topic, partition, kafkago.Compression(p.cfg.Compression), b.records) //nolint:gosec // validated
-			if err != nil && mayBeStored(err) {
-				err = unsureError{err}
-			}
-			return throttle, err
-		})
-	})
-}
-
-// unsureError is the failure of a request whose records may be in the log.
-type unsureError struct{ error }
-
-func (e unsureError) Unwrap() error { return e.error }
-
-func mayBeStored(err error) bool {
-	code, answered := errors.AsType[kafkago.Error](err)
-	return !answered || code == kafkago.RequestTimedOut || code == kafkago.NotEnoughReplicasAfterAppend
-}
-
-// persist calls attempt with the topic's metadata until it succeeds, a retry is pointless, or ctx ends.
-// leaders is not empty.
-func (p *Publisher) persist(ctx context.Context, attempt func(m *wire.Metadata, leaders map[int32]int32) error) error {
-	var last error
-	for wait := (retry.Backoff{Most: p.cfg.MaxBackoff}); ctx.Err() == nil; wait.Sleep(ctx) {
-		m, err := p.metadata(ctx)
-		if err == nil {
-			err = attempt(m, m.Topics[p.topic].Leaders)
-		}
-		if err == nil {
-			return nil
-		}
-		if errors.Is(ctx.Err(), context.Canceled) {
-			break
-		}
-		if pause, throttled := errors.AsType[*relayed.ThrottledError](err); throttled {
-			if relayed.Is(ctx) {
-				return err
-			}
-			last = err
-			wait.Reset()
-			retry.Sleep(ctx, pause.Wait)
-			continue
-		}
-		err = p.reason(err)
-		p.noteFailure(ctx, err)
-		if code, refused := errors.AsType[kafkago.Error](err); isFinal(err) || refused && !code.Temporary() {
-			return err
-		}
-		if _, unsure := errors.AsType[unsureError](err); unsure && relayed.Is(ctx) {
-			return err
-		}
-		if last == nil || !retry.Ended(ctx) {
-			last = err
-		}
-	}
-	if last == nil {
-		return context.Cause(ctx)
-	}
-	return fmt.Errorf("%w; last: %v", context.Cause(ctx), last) //nolint:errorlint // The cause is the end of ctx.
-}
+// RequestTimeout returns PublisherConfig.RequestTimeout or its default. An outbox's relay waits that long
+// for Publish; see outbox.Config.PublishTimeout.
+func (p *Publisher) RequestTimeout() time.Duration { return p.cfg.RequestTimeout }
 
 // metadata returns recent metadata in which the topic has partitions.
 func (p *Publisher) metadata(ctx context.Context) (*wire.Metadata, error) {

@@ -47,7 +47,7 @@ type PublisherConfig struct {
 	RequestTimeout time.Duration
 
 	// PublishTimeout limits Publish, even if its context has a later deadline. The publisher
-	// retries temporary failures until then. Default 30 s.
+	// retries temporary failures until then. Default 30 s, or RequestTimeout if that is longer.
 	PublishTimeout time.Duration
 
 	// CloseTimeout limits Publisher.Close when its context has no deadline. Default 10 s.
@@ -126,7 +126,7 @@ func (c *PublisherConfig) withDefaults() *PublisherConfig {
 	adapter.Default(&d.ClientID, adapter.DefaultClientID)
 	adapter.Default(&d.DialTimeout, adapter.DefaultDialTimeout)
 	adapter.Default(&d.RequestTimeout, adapter.DefaultRequestTimeout)
-	adapter.Default(&d.PublishTimeout, adapter.DefaultPublishTimeout)
+	adapter.Default(&d.PublishTimeout, adapter.PublishTimeoutFor(d.RequestTimeout))
 	adapter.Default(&d.CloseTimeout, adapter.DefaultCloseTimeout)
 	adapter.Default(&d.MaxBackoff, adapter.DefaultMaxBackoff)
 	adapter.Default(&d.MaxMessageBytes, defaultMaxMessageBytes)

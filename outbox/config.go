@@ -61,14 +61,19 @@ type Config struct {
 	PollInterval time.Duration
 
 	// PublishTimeout limits one call of Publish. A batch's lease lasts 1.5 times as long, so that is
-	// how long the batch and its buckets wait after a crash. Default 10 s. More than an hour is an error.
+	// how long the batch and its buckets wait after a crash. More than an hour is an error.
+	//
+	// Default 10 s, or the publisher's own limit if that is longer. The relay asks the publisher's method
+	// RequestTimeout() time.Duration, which those of this module have. If a wrapper hides their method, the
+	// relay learns the limit from the first failure.
 	PublishTimeout time.Duration
 
 	// Logger receives the relay's log. Keys, headers and bodies are never logged. Nil: slog.Default().
 	Logger *slog.Logger
 }
 
-// withDefaults returns a copy of c with every default filled in.
+// withDefaults returns a copy of c with every default filled in but that of PublishTimeout, which depends on
+// the publisher.
 func (c *Config) withDefaults() Config {
 	var d Config
 	if c != nil {
@@ -77,7 +82,6 @@ func (c *Config) withDefaults() Config {
 	d.MaxMessageBytes = cmp.Or(d.MaxMessageBytes, defaultMaxMessageBytes)
 	d.BatchSize = cmp.Or(d.BatchSize, defaultBatchSize)
 	d.PollInterval = cmp.Or(d.PollInterval, defaultPollInterval)
-	d.PublishTimeout = cmp.Or(d.PublishTimeout, defaultPublishTimeout)
 	d.Logger = cmp.Or(d.Logger, slog.Default())
 	return d
 }

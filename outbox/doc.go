@@ -25,15 +25,14 @@
 // # Failures
 //
 // During a broker's outage the relay retries with pauses of up to 5 s. The errors are in the log
-// and in Health, not in the rows. If the broker throttles, the relay pauses the destination for as
-// long as Kafka asks, or up to a second for SQS, and sends no duplicate.
+// and in Health, not in the rows. If only a part of the broker fails or throttles, such as a Kafka
+// partition, only its lanes wait. Throttling causes no duplicate.
 //
 // A refusal concerns one message: it is too large, invalid or unroutable, its topic is missing, or
 // its RabbitMQ queue is full. A message that keeps failing without a refusal can hold up its
 // destination for [Config.PublishTimeout] in each attempt, so its retries start after about a
 // minute. The adapters leave retries to the relay, so each attempt makes at most one copy. The
-// exceptions are a change of leader on Kafka, and a channel that RabbitMQ closes because of another
-// message.
+// exception is a channel that RabbitMQ closes because of another message.
 //
 // Every 10 s an idle relay tries an update that changes no row. If PostgreSQL is read-only, as
 // after a switchover, the relay is not ready and the store drops the pool's connections. The

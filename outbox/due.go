@@ -126,6 +126,7 @@ func (s *sender) sendDue(ctx context.Context) error {
 		return err
 	})
 	scanTime := time.Since(started)
+	rows = slices.DeleteFunc(rows, func(row driver.OutboxEntry) bool { return s.delayed.has(row.Lane) })
 	defer func() { s.due.rest(time.Since(started) + restPerScan*scanTime) }()
 	for p, until := newPass(rows), time.Now().Add(maxPassTime); err == nil && s.active(ctx) && time.Now().Before(until); {
 		batch := p.next(s.policy.limit)

@@ -122,19 +122,21 @@ func (t *healthTracker) clashes(name, target string) {
 	t.destination(name).OtherTarget = target
 }
 
-// published notes that a destination's broker has confirmed some messages.
-func (t *healthTracker) published(ctx context.Context, name string, confirmed int) {
+// published notes that a destination's broker has confirmed some messages. The destination keeps its
+// error while other lanes fail.
+func (t *healthTracker) published(ctx context.Context, name string, confirmed int, othersFail bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	d := t.destination(name)
-	if d.Err != nil {
+	if d.Err != nil && !othersFail {
+		d.Err = nil
 		t.log.LogAttrs(ctx, slog.LevelInfo, "outbox: publishing works again", slog.String("destination", name))
 	}
-	d.Err, d.Published = nil, d.Published+int64(confirmed)
+	d.Published += int64(confirmed)
 	t.state.LastSuccess = time.Now()
 }
 
-// unavailable notes an outage of a destination's broker.
+// unavailable notes an outage of a destination's broker, or of a part of it.
 func (t *healthTracker) unavailable(ctx context.Context, name string, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

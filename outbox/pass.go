@@ -65,12 +65,13 @@ func (p *pass) remove(batch []driver.OutboxEntry, match func(driver.OutboxEntry)
 	}
 }
 
-// splitWave returns the first row of each lane, and the others. Rows that were refused before share no
-// wave with new ones, because a refusal can cost the confirms of its neighbours.
-func splitWave(rows []*driver.OutboxRecord) (wave, rest []*driver.OutboxRecord) {
+// splitWave returns the first row of each lane, and the others. Rows that have failed before share no
+// wave with new ones, because a failure can cost the confirms of its neighbours.
+func splitWave(rows []*driver.OutboxRecord, delayed *delayedLanes) (wave, rest []*driver.OutboxRecord) {
 	seen := make(map[int64]bool, len(rows))
 	for _, row := range rows {
-		if seen[row.Lane] || (row.Attempts > 0) != (rows[0].Attempts > 0) {
+		likeFirst := (row.Attempts > 0) == (rows[0].Attempts > 0) && delayed.has(row.Lane) == delayed.has(rows[0].Lane)
+		if seen[row.Lane] || !likeFirst {
 			rest = append(rest, row)
 		} else {
 			wave = append(wave, row)

@@ -30,8 +30,10 @@ const (
 // policy chooses a destination's batch size, and tells a refused message from an outage.
 type policy struct {
 	cfg *Config
-	// limit is the size of the next batch. It drops to 1 after a failure and doubles with each success.
-	// That finds a refused message, probes a broker that is down, and suits a slow one.
+	// timeout limits the calls of Publish for the current batch.
+	timeout time.Duration
+	// limit is the size of the next batch. It drops to 1 after an unexplained failure and doubles with each
+	// success. That finds a refused message, probes a broker that is down, and suits a slow one.
 	limit   int
 	backoff retry.Backoff
 
@@ -55,30 +57,45 @@ func (p *policy) succeeded(took time.Duration) {
 // answered notes that the broker has confirmed messages, or has refused them one by one.
 func (p *policy) answered(took time.Duration) {
 	p.backoff.Reset()
-	if took < p.cfg.PublishTimeout/4 {
+	if took < p.timeout/4 {
 		p.limit = min(2*p.limit, p.cfg.BatchSize)
 	}
 }
 
-// failed judges the unconfirmed rows of a call. The delay is the destination's pause.
+// failed judges the rows of a call whose failure is unexplained. The delay is the destination's pause.
 func (p *policy) failed(rows []*driver.OutboxRecord, err error, took time.Duration) (verdict, time.Duration) {
 	if p.limit = 1; len(rows) > 1 {
 		return sendSingly, 0
 	}
-	row := rows[0]
+	if p.atFault(rows[0], err) {
+		return refused, 0
+	}
+	return outage, p.backoff.Next()
+}
+
+// atFault notes that a row has failed alone, and reports whether to count that as a refusal.
+func (p *policy) atFault(row *driver.OutboxRecord, err error) bool {
 	before, suspect := p.suspects[row.ID]
 	// Without ErrRejected, the message is at fault if it fails as it did when it was refused, or if it
 	// fails before and after another one succeeds.
 	if errors.Is(err, broker.ErrRejected) || !p.down() && (row.Attempts > 0 && row.Error == err.Error() || suspect && before < p.successes) {
 		delete(p.suspects, row.ID)
 		p.backoff.Reset()
-		return refused, 0
+		return true
 	}
 	if len(p.suspects) >= scanLimit {
 		clear(p.suspects)
 	}
 	p.suspects[row.ID] = p.successes
-	return outage, p.backoff.Next()
+	return false
+}
+
+// unanswered notes a call with messages that may be stored. If the broker has confirmed nothing, or was too
+// slow for the batch, a smaller one causes fewer duplicates.
+func (p *policy) unanswered(confirmed int, took time.Duration) {
+	if confirmed == 0 || took >= p.timeout {
+		p.limit = max(1, confirmed/2)
+	}
 }
 
 // retryDelay returns the delay of a message that was refused after so many earlier attempts.

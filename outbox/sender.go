@@ -1,20 +1,18 @@
 package outbox
 
 import (
+	"cmp"
 	"context"
-	"errors"
-	"fmt"
 	"log/slog"
 	"math"
 	"math/rand/v2"
 	"slices"
-	"strconv"
 	"sync/atomic"
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/relayed"
+	"github.com/ackafter/ackafter/internal/adapter"
 	"github.com/ackafter/ackafter/internal/retry"
 )
 
@@ -23,6 +21,8 @@ const (
 	// pass may also last passPerScan times as long as its scan did.
 	maxPassTime = time.Second
 	passPerScan = 10
+	// maxThrottlePause limits the pause of a whole destination for a quota, which may be that of one broker.
+	maxThrottlePause = time.Second
 )
 
 // sender publishes the messages of one destination. Only one goroutine uses it at a time.
@@ -35,6 +35,9 @@ type sender struct {
 	policy      *policy
 	due         dueLanes                         // which the mover also uses
 	target      atomic.Pointer[broker.Publisher] // publisher, for the heartbeat
+	delayed     delayedLanes
+
+	requestTimeout time.Duration // as the publisher has reported it with a failure
 }
 
 func newSender(r *relay, destination string, p broker.Publisher) *sender {
@@ -76,14 +79,18 @@ func (s *sender) sendPass(ctx context.Context) (more bool, err error) {
 		}
 	}
 	var rows []driver.OutboxEntry
+	limit := s.delayed.scanLimit()
 	started := time.Now()
 	if err := s.call(ctx, s.destination, func(ctx context.Context) (err error) {
-		rows, err = s.store.ScanOutbox(ctx, s.destination, scanLimit)
+		rows, err = s.store.ScanOutbox(ctx, s.destination, limit)
 		return err
 	}); err != nil {
 		return false, err
 	}
 	scanTime := time.Since(started)
+	scanIsFull := len(rows) == limit
+	rows = s.delayed.filter(rows, s.policy.limit)
+	more = scanIsFull && s.delayed.scanLimit() > limit
 	p, until := newPass(rows), time.Now().Add(max(maxPassTime, passPerScan*scanTime))
 	for s.active(ctx) {
 		batch := p.next(s.policy.limit)
@@ -92,6 +99,7 @@ func (s *sender) sendPass(ctx context.Context) (more bool, err error) {
 			// Many deleted or held rows make a scan slow. Rest as long as it took, to limit the database's load.
 			if !more {
 				retry.Sleep(ctx, scanTime)
+				more = s.awaitRetry(ctx)
 			}
 			break
 		}
@@ -102,7 +110,7 @@ func (s *sender) sendPass(ctx context.Context) (more bool, err error) {
 		}
 		s.health.database(ctx, s.destination, nil)
 		p.remove(batch, out.done)
-		more = more || out.missing || len(rows) == scanLimit && (len(out.Published) > 0 || out.Refused != 0)
+		more = more || out.missing || scanIsFull && (len(out.Published) > 0 || out.Refused != 0)
 		switch {
 		case out.pause > 0:
 			// The pass goes on with another lane, in case the fault is the message's.
@@ -112,6 +120,15 @@ func (s *sender) sendPass(ctx context.Context) (more bool, err error) {
 		}
 	}
 	return more, nil
+}
+
+// awaitRetry reports whether the pass has left rows of delayed lanes. It then waits until their next retry,
+// or until it is time to look for new messages.
+func (s *sender) awaitRetry(ctx context.Context) bool {
+	if len(s.delayed.lanes) == 0 {
+		return s.delayed.rows > 0
+	}
+	return retry.Sleep(ctx, min(time.Until(s.delayed.retryAt), s.cfg.PollInterval))
 }
 
 // outcome is what became of a batch.
@@ -134,8 +151,9 @@ func (s *sender) sendBatch(ctx context.Context, batch []driver.OutboxEntry) (*ou
 	// A stop must not interrupt the lease, or the buckets could stay leased until it expires.
 	storeCtx, cancel := retry.Outlast(ctx, settleGrace)
 	defer cancel()
+	s.policy.timeout = s.publishTimeout()
 	lease := driver.OutboxLease{
-		Destination: s.destination, For: s.cfg.PublishTimeout * 3 / 2,
+		Destination: s.destination, For: s.policy.timeout * 3 / 2,
 		Token: 1 + rand.Int64N(math.MaxInt64), //nolint:gosec // G404: it only has to be unique.
 	}
 	expires := time.Now().Add(lease.For)
@@ -177,84 +195,88 @@ func (s *sender) publishWaves(ctx context.Context, rows []*driver.OutboxRecord, 
 	publishCtx, cancel := retry.Outlast(ctx, publishGrace)
 	defer cancel()
 	// The last wave starts early enough to time out before the lease expires.
-	lastStart := time.Now().Add(s.cfg.PublishTimeout / 10)
+	lastStart := time.Now().Add(s.policy.timeout / 10)
 	for first := true; len(rows) > 0 && s.active(ctx) && (first || time.Now().Before(lastStart)); first = false {
 		var wave []*driver.OutboxRecord
-		wave, rows = splitWave(rows)
+		wave, rows = splitWave(rows, &s.delayed)
 		started := time.Now()
 		result := s.publish(publishCtx, wave)
 		took := time.Since(started)
 		for _, row := range result.confirmed {
-			out.Published, out.published[row.ID] = append(out.Published, row.ID), true
+			out.Published = append(out.Published, row.ID)
+			out.published[row.ID] = true
+			s.delayed.confirmed(row.Lane)
 		}
 		if len(result.confirmed) > 0 {
-			s.health.published(ctx, s.destination, len(result.confirmed))
+			s.health.published(ctx, s.destination, len(result.confirmed), s.delayed.failing())
+			if outageHasEnded := s.policy.backoff.Tries() > 1; outageHasEnded {
+				s.delayed.retryNow()
+			}
 			s.policy.succeeded(took)
 		}
 		if len(result.refused) > 0 {
 			s.policy.answered(took)
 			s.refuse(ctx, result.refused, took, out)
-			rows = slices.DeleteFunc(rows, func(row *driver.OutboxRecord) bool { return out.stopped[row.Lane] })
 		}
-		if len(result.failed) > 0 {
-			if publishCtx.Err() == nil {
-				s.failed(ctx, result, took, out)
-			}
+		if publishCtx.Err() != nil {
 			return
 		}
-	}
-}
-
-// published is the result of a call of Publish.
-type published struct {
-	confirmed []*driver.OutboxRecord
-	refused   []refusal              // the publisher has named the reason for each
-	failed    []*driver.OutboxRecord // all others
-	err       error
-}
-
-type refusal struct {
-	*driver.OutboxRecord
-	reason error
-}
-
-// publish makes one call of Publish.
-func (s *sender) publish(ctx context.Context, rows []*driver.OutboxRecord) (result published) {
-	ctx, cancel := context.WithTimeout(relayed.Mark(ctx), s.cfg.PublishTimeout)
-	defer cancel()
-	messages := make([]*broker.Message, len(rows))
-	for i, row := range rows {
-		m := outgoing(row, &s.cfg)
-		// The row stores only a hash of its lane, and may have waited for longer than the broker's retention.
-		m.Lane, m.RetainFromNow = strconv.FormatInt(row.Lane, 16), true
-		messages[i] = m
-	}
-	defer func() {
-		if p := recover(); p != nil {
-			result = published{failed: rows, err: fmt.Errorf("the publisher panicked: %v", p)}
+		if len(result.delayed) > 0 {
+			s.delay(ctx, result, took, out)
 		}
-	}()
-	if result.err = s.publisher.Publish(ctx, messages...); result.err == nil {
-		return published{confirmed: rows}
-	}
-	if partial, ok := errors.AsType[broker.PartialError](result.err); ok {
-		unconfirmed := partial.Unconfirmed()
-		named, _ := errors.AsType[*relayed.RefusedError](result.err)
-		for i, row := range rows {
-			switch {
-			case !slices.Contains(unconfirmed, i):
-				result.confirmed = append(result.confirmed, row)
-			case named != nil && named.Reasons[i] != nil:
-				result.refused = append(result.refused, refusal{row, named.Reasons[i]})
-			default:
-				result.failed = append(result.failed, row)
-			}
+		if len(result.failed) > 0 {
+			s.failed(ctx, result, took, out)
+			return
+		}
+		if out.pause > 0 {
+			return
+		}
+		if len(result.confirmed) < len(wave) {
+			rows = slices.DeleteFunc(rows, func(row *driver.OutboxRecord) bool { return out.stopped[row.Lane] })
 		}
 	}
-	if len(result.failed) == 0 && len(result.refused) == 0 {
-		return published{failed: rows, err: result.err}
+}
+
+// delay makes the lanes with a temporary failure wait. The whole destination pauses only if the call shows
+// a new outage: the broker has answered for no message, and these lanes were not known to fail.
+func (s *sender) delay(ctx context.Context, result published, took time.Duration, out *outcome) {
+	first := result.delayed[0]
+	isRetry := s.delayed.has(first.row.Lane)
+	// A message can itself break the connection, or be too large to arrive in time.
+	failedAlone := len(result.delayed)+len(result.failed)+len(result.refused) == 1
+	if failedAlone && first.Status == adapter.Unsure && s.policy.atFault(first.row, result.err) {
+		s.refuse(ctx, []refusal{{first.row, result.err}}, took, out)
+		return
 	}
-	return result
+	var throttle time.Duration
+	var failing, unsure bool
+	for _, f := range result.delayed {
+		out.stopped[f.row.Lane] = true
+		s.delayed.add(f.row.Lane, f.Result)
+		if f.Status == adapter.Throttled {
+			throttle = cmp.Or(f.Wait, retry.HalfJitter(maxThrottlePause))
+		} else {
+			failing = true
+		}
+		unsure = unsure || f.Status == adapter.Unsure
+	}
+	if throttle > 0 {
+		s.health.throttled(ctx, s.destination, throttle)
+	}
+	if failing {
+		s.delayed.rest(took)
+		s.health.unavailable(ctx, s.destination, result.err)
+	}
+	if unsure && !isRetry {
+		s.policy.unanswered(len(result.confirmed), took)
+	}
+	switch answered := len(result.confirmed)+len(result.refused) > 0; {
+	case answered, isRetry:
+	case failing:
+		out.pause = s.policy.backoff.Next()
+	default:
+		out.pause = min(throttle, maxThrottlePause)
+	}
 }
 
 // failed applies the policy to the failed rows of a call of Publish.
@@ -262,10 +284,8 @@ func (s *sender) failed(ctx context.Context, result published, took time.Duratio
 	if len(result.refused) > 0 {
 		return // The error is about those. The next call shows what is wrong with the others.
 	}
-	if pause, throttled := errors.AsType[*relayed.ThrottledError](result.err); throttled {
-		out.pause = pause.Wait
-		s.health.throttled(ctx, s.destination, pause.Wait)
-		return
+	for _, row := range result.failed {
+		s.delayed.forget(row.Lane)
 	}
 	row := result.failed[0]
 	switch verdict, delay := s.policy.failed(result.failed, result.err, took); verdict {
@@ -281,6 +301,7 @@ func (s *sender) failed(ctx context.Context, result published, took time.Duratio
 // refuse makes rows use an attempt and hold their lanes.
 func (s *sender) refuse(ctx context.Context, rows []refusal, took time.Duration, out *outcome) {
 	for _, row := range rows {
+		s.delayed.forget(row.Lane)
 		r := driver.OutboxRefusal{ID: row.ID, Error: row.reason.Error(), RetryIn: retryDelay(row.Attempts, took)}
 		if out.stopped[row.Lane] = true; out.Refused == 0 {
 			out.Refused, out.Error, out.RetryIn = r.ID, r.Error, r.RetryIn

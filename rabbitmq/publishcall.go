@@ -3,28 +3,42 @@ package rabbitmq
 import (
 	"context"
 	"errors"
-	"maps"
-	"slices"
 
-	"github.com/ackafter/ackafter/internal/relayed"
+	"github.com/ackafter/ackafter/internal/adapter"
 )
 
 // publishCall is the state of one call of Publish.
 type publishCall struct {
-	items   []*item
-	relayed bool // the caller is an outbox's relay
-
-	left    []int         // indexes of the items to send, ascending
-	refused map[int]error // by index
-	unsure  bool          // an item was written, and the connection ended before its confirm
+	pub   *Publisher
+	items []*item
 }
 
-// round sends the items that are left and waits for their results. It returns the last error of those that
-// are still left. That is nil if they can be sent again at once.
-func (c *publishCall) round(ctx context.Context, o *outlet) (err error) {
-	for _, n := range c.left {
+// attempt sends the items that are left. The broker does not say which message made it close a channel, so
+// in that case the attempt goes on until it has found the message.
+func (c *publishCall) attempt(ctx context.Context, a adapter.Attempt) {
+	a.Results.Set(a.Left, adapter.Result{})
+	for {
+		o, err := c.pub.reach(ctx)
+		if err != nil {
+			for _, n := range a.Left {
+				setFailure(&a.Results[n], err)
+			}
+			return
+		}
+		c.write(ctx, o, a.Left)
+		if a.Left = c.await(o, a); len(a.Left) == 0 || ctx.Err() != nil {
+			return
+		}
+	}
+}
+
+// write hands items to the outlet.
+func (c *publishCall) write(ctx context.Context, o *outlet, indexes []int) {
+	for _, n := range indexes {
 		it := c.items[n]
-		it.done, it.number, it.returned = make(chan error, 1), 0, nil
+		it.done = make(chan error, 1)
+		it.number = 0
+		it.returned = nil
 		select {
 		case o.items <- it:
 		case <-o.dead:
@@ -33,38 +47,44 @@ func (c *publishCall) round(ctx context.Context, o *outlet) (err error) {
 			it.done <- ctx.Err()
 		}
 	}
-	c.left = slices.DeleteFunc(c.left, func(n int) bool {
-		it := c.items[n]
-		written, outcome := o.await(it)
+}
+
+// await records the results of the items. It returns those to send again at once, because the broker has
+// closed the channel for one of them.
+func (c *publishCall) await(o *outlet, a adapter.Attempt) (again []int) {
+	mustWait := false
+	for _, n := range a.Left {
+		result := &a.Results[n]
+		written, outcome := o.await(c.items[n])
+		if written {
+			result.Status = adapter.Unsure // Even a nacked message can be in some of its queues.
+		}
 		_, refused := errors.AsType[*messageError](outcome)
 		switch {
 		case outcome == nil:
-			return true
-		case refused || c.relayed && errors.Is(outcome, ErrRefused):
-			c.refused[n] = outcome
-			return true
-		case blame(outcome) != nil: // The broker does not say which message made it close the channel.
-			it.suspect = written
+			*result = adapter.Result{Status: adapter.Confirmed}
+		case refused, a.FromOutbox && errors.Is(outcome, ErrRefused):
+			*result = adapter.Result{Status: adapter.Refused, Err: outcome}
+		case blame(outcome) != nil:
+			c.items[n].suspect = written
+			result.Err = errClosedForMessage
+			again = append(again, n)
 		default:
-			c.unsure, err = c.unsure || written, explain(outcome, stepPublish)
+			setFailure(result, explain(outcome, stepPublish))
+			mustWait = true
 		}
-		return false
-	})
-	return err
+	}
+	if mustWait {
+		return nil // The others must not overtake that item.
+	}
+	return again
 }
 
-// result returns the error of Publish. err is why items are left.
-func (c *publishCall) result(exchange string, err error) error {
-	failed := slices.Sorted(maps.Keys(c.refused))
-	if len(failed) > 0 {
-		err = c.refused[failed[0]]
-		if c.relayed {
-			err = &relayed.RefusedError{Err: err, Reasons: c.refused}
-		}
-	}
-	if failed = append(failed, c.left...); len(failed) == 0 {
-		return nil
-	}
-	slices.Sort(failed)
-	return &PublishError{Exchange: exchange, Failed: failed, Of: len(c.items), Err: err}
+// errClosedForMessage replaces the broker's reason, which can quote another message's key.
+var errClosedForMessage = errors.New("the broker closed the channel because of a message")
+
+// setFailure records err, and keeps whether the message may be stored.
+func setFailure(result *adapter.Result, err error) {
+	result.Err = err
+	result.Final = isFinal(err)
 }

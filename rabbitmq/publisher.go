@@ -6,13 +6,12 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/internal/adapter"
-	"github.com/ackafter/ackafter/internal/relayed"
-	"github.com/ackafter/ackafter/internal/retry"
 )
 
 // Publisher sends messages to one exchange: copies of dead letters, an outbox's messages, or test
@@ -194,7 +193,7 @@ func (p *Publisher) alarm(b amqp.Blocking) {
 // others again. They get no duplicates if the cause was its size or reply-to. For other
 // causes, those before it can be stored twice.
 //
-// An outbox's relay does its own retries. For it, Publish resends neither a nacked message nor one whose
+// For messages with FromOutbox, Publish resends neither a nacked message nor one whose
 // connection broke. It also sends HeaderUserID, HeaderExpiration, CC and BCC, unless HeaderExchange or
 // a counter of the broker shows that the headers were copied from a received message. A user id other
 // than the login, and an expiration that the broker would refuse, go into the header table.
@@ -224,58 +223,31 @@ func (p *Publisher) Publish(ctx context.Context, messages ...*broker.Message) er
 	}
 	defer end()
 
-	c := &publishCall{relayed: relayed.Is(ctx), refused: map[int]error{}}
+	call := &publishCall{pub: p}
 	for i, m := range messages {
-		publishing, key, err := p.cfg.newPublishing(m, c.relayed)
+		publishing, key, err := p.cfg.newPublishing(m, m != nil && isFromOutbox(m))
 		if err != nil {
 			return fmt.Errorf("rabbitmq: publish: message %d: %w", i, err)
 		}
-		c.items, c.left = append(c.items, &item{Publishing: publishing, key: key, ctx: ctx}), append(c.left, i)
+		call.items = append(call.items, &item{Publishing: publishing, key: key, ctx: ctx})
 	}
-	return c.result(p.exchange, p.publish(ctx, c))
-}
-
-// publish sends items until none is left, or returns why it gave up.
-func (p *Publisher) publish(ctx context.Context, c *publishCall) error {
-	wait := retry.Backoff{Most: p.cfg.MaxBackoff}
-	var last error // the reason for the last retry
-	for len(c.left) > 0 {
-		before := len(c.left)
-		o, err := p.reach(ctx)
-		if err == nil {
-			err = c.round(ctx, o)
-		}
-		if len(c.left) < before {
-			wait.Reset()
-		}
-		switch {
-		case err == nil:
-			continue
-		case isFinal(err):
-			return err
-		case retry.Ended(ctx):
-		case c.relayed && c.unsure:
-			return err
-		default:
-			last = err
-		}
-		if ctx.Err() != nil || !wait.Sleep(ctx) {
-			return p.ending(ctx, last)
-		}
+	loop := adapter.PublishLoop{MaxBackoff: p.cfg.MaxBackoff, RequestTimeout: p.cfg.RequestTimeout}
+	if failed, err := loop.Run(ctx, messages, call.attempt); len(failed) > 0 {
+		return &PublishError{Exchange: p.exchange, Failed: failed, Of: len(messages), Err: p.withAlarm(err)}
 	}
 	return nil
 }
 
-// ending returns the error of a Publish whose context has ended.
-func (p *Publisher) ending(ctx context.Context, last error) error {
-	err := context.Cause(ctx)
+// RequestTimeout returns PublisherConfig.RequestTimeout or its default. An outbox's relay waits that long
+// for Publish; see outbox.Config.PublishTimeout.
+func (p *Publisher) RequestTimeout() time.Duration { return p.cfg.RequestTimeout }
+
+// withAlarm adds the broker's alarm to err, if there is one.
+func (p *Publisher) withAlarm(err error) error {
 	if o := p.currentOutlet(); o != nil {
 		if why, blocked := o.blocked(); blocked {
 			return fmt.Errorf("%w; the broker blocks publishers because it has an alarm: %s", err, why)
 		}
-	}
-	if last != nil {
-		return fmt.Errorf("%w; last: %w", err, last)
 	}
 	return err
 }

@@ -17,8 +17,9 @@ func TestPublisherConformance(t *testing.T) {
 		Setup: func(t testing.TB) brokertest.Outlet { return newOutlet(t, url) },
 		// A routing key has at most 255 bytes and is never nil, a body neither; a header
 		// that was published several times is read as a list.
-		Without: []brokertest.Feature{brokertest.Keys, brokertest.NilKey, brokertest.NilBody, brokertest.RepeatedHeaders},
-		Timing:  brokertest.Timing{Wait: 60 * time.Second, Prompt: 10 * time.Second},
+		Without:    []brokertest.Feature{brokertest.Keys, brokertest.NilKey, brokertest.NilBody, brokertest.RepeatedHeaders},
+		OneAttempt: true,
+		Timing:     brokertest.Timing{Wait: 60 * time.Second, Prompt: 10 * time.Second},
 	})
 }
 

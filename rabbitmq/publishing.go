@@ -13,6 +13,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/cause"
 )
 
 // maxShort is the maximum length of an AMQP short string.
@@ -50,6 +51,15 @@ func withLogin(p amqp.Publishing, login string) amqp.Publishing {
 		delete(p.Headers, HeaderUserID)
 	}
 	return p
+}
+
+// isFromOutbox reports whether a relay sends m. It also recognizes a message that a user's wrapper has
+// rebuilt without FromOutbox, which would otherwise miss the queues of its CC and BCC.
+func isFromOutbox(m *broker.Message) bool {
+	_, hasOutboxID := m.Headers.Get(cause.HeaderID)
+	copiedByInbox := m.RetainFromNow && m.DeduplicationID == ""
+	rebuilt := hasOutboxID && m.Source == "" && !copiedByInbox
+	return m.FromOutbox || rebuilt
 }
 
 // newPublishing converts a message and returns its routing key. fromOutbox means that it is a new message,

@@ -2,23 +2,20 @@ package sqs
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
-	"slices"
 	"strconv"
 	"sync"
 	"time"
 
-	"github.com/aws/aws-sdk-go-v2/aws"
-	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/internal/adapter"
-	"github.com/ackafter/ackafter/internal/relayed"
-	"github.com/ackafter/ackafter/internal/retry"
 )
+
+// unsharedRequests is the number of requests in progress from which further calls of Publish share theirs.
+const unsharedRequests = 16
 
 // Publisher sends messages to one queue: copies of dead letters, an outbox's messages, or test data.
 // Create it with OpenPublisher. Its methods may be called concurrently.
@@ -30,7 +27,8 @@ type Publisher struct {
 	client   PublisherClient
 	release  func() // closes the client's connections
 
-	life *adapter.PublisherLifecycle
+	life     *adapter.PublisherLifecycle
+	combiner adapter.Combiner[*item]
 
 	mu      sync.Mutex
 	failure error // of the last request; nil if it succeeded
@@ -75,6 +73,10 @@ func OpenPublisher(ctx context.Context, queue string, cfg *PublisherConfig) (*Pu
 	if n, err := strconv.Atoi(attributes[string(types.QueueAttributeNameMaximumMessageSize)]); err == nil && n > 0 {
 		p.maxBytes = min(p.maxBytes, n)
 	}
+	p.combiner = adapter.Combiner[*item]{
+		Slots: unsharedRequests, MaxItems: maxBatch, MaxBytes: cfg.MaxMessageBytes,
+		Send: func(ctx context.Context, items []*item) adapter.Results { return p.request(ctx, items) },
+	}
 	p.life = adapter.NewPublisherLifecycle(pkg, ErrPublisherClosed)
 	return p, nil
 }
@@ -95,8 +97,12 @@ func OpenPublisher(ctx context.Context, queue string, cfg *PublisherConfig) (*Pu
 // throttling, are retried until ctx ends, or for PublisherConfig.PublishTimeout if ctx has no deadline.
 // A retry can create a duplicate on a standard queue. A FIFO queue drops duplicates for 5 minutes
 // (PublisherConfig.DeduplicationID). If SQS accepts only part of a request, the other messages are
-// resent after that part. One refused message does not stop the others. An outbox's relay does its own
-// retries, so for it neither Publish nor the SDK repeats a request.
+// resent after that part. One refused message does not stop the others. For messages with FromOutbox,
+// neither Publish nor the SDK repeats a request.
+//
+// While 16 requests are in progress, further calls share requests, which have the context values of one
+// of them. If ctx ends during such a request, Publish waits up to 100 ms and then cancels it. The other
+// calls resend their messages.
 //
 // Publish sends nothing if a message is nil, too large (ErrTooLarge) or does not fit SQS (ErrUnsendable,
 // ErrTooManyHeaders), or after Close (ErrPublisherClosed). Every other error is a *PublishError that
@@ -113,157 +119,24 @@ func (p *Publisher) Publish(ctx context.Context, messages ...*broker.Message) er
 	}
 	defer end()
 
-	s := &publishCall{pub: p, items: make([]*item, len(messages)), wait: retry.Backoff{Most: p.cfg.MaxBackoff}}
+	call := &publishCall{pub: p}
 	for i, m := range messages {
 		it, err := p.cfg.newItem(m, p.queue.fifo(), p.maxBytes)
 		if err != nil {
 			return fmt.Errorf("sqs: publish: message %d: %w", i, err)
 		}
-		s.items[i] = it
+		call.add(it)
 	}
-	for next := 0; next < len(messages); {
-		some := s.nextBatch(next)
-		next += len(some)
-		if !s.send(ctx, some) {
-			for ; next < len(messages); next++ {
-				s.failed = append(s.failed, next)
-			}
-		}
+	loop := adapter.PublishLoop{MaxBackoff: p.cfg.MaxBackoff, RequestTimeout: p.cfg.RequestTimeout}
+	if failed, err := loop.Run(ctx, messages, call.attempt); len(failed) > 0 {
+		return &PublishError{Queue: p.queue.name, Failed: failed, Of: len(messages), Err: err}
 	}
-	if len(s.failed) == 0 {
-		return nil
-	}
-	slices.Sort(s.failed)
-	return &PublishError{Queue: p.queue.name, Failed: s.failed, Of: len(messages), Err: s.reason}
+	return nil
 }
 
-// publishCall is the state of one call of Publish.
-type publishCall struct {
-	pub    *Publisher
-	items  []*item
-	wait   retry.Backoff
-	failed []int // indexes into items
-	reason error // the first failure
-}
-
-// nextBatch returns the indexes, from first on, of the items that fit into one request.
-func (s *publishCall) nextBatch(first int) []int {
-	var indexes []int
-	size := 0
-	for i := first; i < len(s.items) && len(indexes) < maxBatch; i++ {
-		if size += s.items[i].size; size > s.pub.cfg.MaxMessageBytes && len(indexes) > 0 {
-			break
-		}
-		indexes = append(indexes, i)
-	}
-	return indexes
-}
-
-func (s *publishCall) fail(err error, indexes ...int) {
-	s.failed = append(s.failed, indexes...)
-	if s.reason == nil {
-		s.reason = err
-	}
-}
-
-// send retries one batch until each message is confirmed or refused. It returns false if Publish must
-// stop.
-func (s *publishCall) send(ctx context.Context, left []int) bool {
-	var last error // the reason for the last retry
-	for len(left) > 0 {
-		if ctx.Err() != nil {
-			return s.end(ctx, last, left)
-		}
-		again, err := s.request(ctx, left)
-		switch {
-		case len(again) == 0:
-			return true
-		case isFinal(err):
-			s.fail(err, again...)
-			return false
-		case !isTemporary(err) && len(left) > 1: // One message may be the cause, so send each alone.
-			for i, index := range left {
-				if !s.send(ctx, []int{index}) {
-					s.failed = append(s.failed, left[i+1:]...)
-					return false
-				}
-			}
-			return true
-		case !isTemporary(err):
-			s.fail(err, again...)
-			return true
-		case relayed.Is(ctx):
-			s.fail(forRelay(err), again...)
-			return false
-		case !retry.Ended(ctx):
-			last = err // A request that ctx interrupted says nothing about SQS.
-		}
-		if len(again) < len(left) {
-			s.wait.Reset()
-		}
-		left = again
-		if !s.wait.Sleep(ctx) {
-			return s.end(ctx, last, left)
-		}
-	}
-	return true
-}
-
-// forRelay marks throttling as a pause. SQS does not say for how long.
-func forRelay(err error) error {
-	code := errorCode(err)
-	if entry, ok := errors.AsType[*entryError](err); ok {
-		code = entry.code
-	}
-	if !throttleCode(code) {
-		return err
-	}
-	return fmt.Errorf("%w: %w", &relayed.ThrottledError{Wait: retry.HalfJitter(time.Second)}, err)
-}
-
-// end fails the remaining messages because ctx has ended.
-func (s *publishCall) end(ctx context.Context, last error, left []int) bool {
-	err := context.Cause(ctx)
-	if last != nil {
-		err = fmt.Errorf("%w; last: %w", err, last)
-	}
-	s.fail(err, left...)
-	return false
-}
-
-// request sends one batch. It returns the indexes to retry and the reason, and records the messages that
-// SQS refuses permanently.
-func (s *publishCall) request(ctx context.Context, indexes []int) (again []int, err error) {
-	in := &awssqs.SendMessageBatchInput{QueueUrl: &s.pub.queue.url}
-	for i, index := range indexes {
-		entry := s.items[index].SendMessageBatchRequestEntry
-		entry.Id = entryID(i)
-		in.Entries = append(in.Entries, entry)
-	}
-	limited, cancel := context.WithTimeout(ctx, s.pub.cfg.RequestTimeout)
-	defer cancel()
-	var options []func(*awssqs.Options)
-	if relayed.Is(ctx) {
-		options = append(options, func(o *awssqs.Options) { o.Retryer = aws.NopRetryer{} })
-	}
-	response, err := s.pub.client.SendMessageBatch(limited, in, options...)
-	if err = explainTo(sender, err); err != nil {
-		s.pub.record(ctx, err)
-		return indexes, err
-	}
-	results := batchResults(len(indexes), response.Successful, response.Failed, func(e types.SendMessageBatchResultEntry) *string { return e.Id })
-	for i, index := range indexes {
-		switch refused, ok := errors.AsType[*entryError](results[i]); {
-		case results[i] == nil:
-		case ok && refused.permanent():
-			s.fail(refused, index)
-		default:
-			again, err = append(again, index), results[i]
-		}
-	}
-	s.pub.record(ctx, err)
-	return again, err
-}
+// RequestTimeout returns PublisherConfig.RequestTimeout or its default. An outbox's relay waits that long
+// for Publish; see outbox.Config.PublishTimeout.
+func (p *Publisher) RequestTimeout() time.Duration { return p.cfg.RequestTimeout }
 
 // record keeps a request's result for Health and the retry log.
 func (p *Publisher) record(ctx context.Context, err error) {

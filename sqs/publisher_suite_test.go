@@ -27,8 +27,9 @@ func TestPublisherConformance(t *testing.T) {
 			brokertest.RunPublisher(t, brokertest.PublisherHarness{
 				Setup: func(t testing.TB) brokertest.Outlet { return newOutlet(t, address, row.fifo) },
 				// An empty key is none, and SQS sets the time.
-				Without: append(row.without, brokertest.NilKey, brokertest.Times),
-				Timing:  brokertest.Timing{Quiet: 500 * time.Millisecond, Wait: 60 * time.Second, Prompt: 10 * time.Second},
+				Without:    append(row.without, brokertest.NilKey, brokertest.Times),
+				OneAttempt: true,
+				Timing:     brokertest.Timing{Quiet: 500 * time.Millisecond, Wait: 60 * time.Second, Prompt: 10 * time.Second},
 			})
 		})
 	}

@@ -21,6 +21,10 @@ type PublisherHarness struct {
 	// BinaryBody, EmptyBody, NilBody, Times, Closing and Cut; others are an error. Default: none.
 	Without []Feature
 
+	// OneAttempt declares that Publish does not retry messages with FromOutbox. The suite then requires an
+	// error within Timing.Wait while the broker is cut off. Default false: Publish may wait for its ctx.
+	OneAttempt bool
+
 	// Timing sets the suite's timeouts. The zero value means the defaults.
 	Timing Timing
 }
@@ -74,6 +78,7 @@ var publisherRules = []publisherRule{
 	{"21-close-while-publishing", []Feature{Closing, Cut}, closeWhilePublishing},
 	{"22-publish-ends-with-ctx", []Feature{Cut}, publishEndsWithCtx},
 	{"23-publish-survives-cut", []Feature{Cut}, publishSurvivesCut},
+	{"24-outbox-during-cut", []Feature{Cut}, outboxDuringCut},
 }
 
 func onRig(check func(*rig)) func(*publisherRig) { return func(r *publisherRig) { check(r.rig) } }
@@ -101,7 +106,7 @@ func (h PublisherHarness) run(t testing.TB, rule publisherRule) {
 		t.Fatal(err)
 		return
 	}
-	r := &publisherRig{rig: &rig{tb: t, timing: h.Timing, without: h.Without}, outlet: o}
+	r := &publisherRig{rig: &rig{tb: t, timing: h.Timing, without: h.Without}, outlet: o, oneAttempt: h.OneAttempt}
 	r.publisher = r.openPublisher()
 	r.queue = Queue{Open: o.Source, Publish: r.publisher.Publish}
 	rule.check(r)

@@ -169,6 +169,20 @@ func publishes(f func(ctx context.Context, p *faultyPublisher, messages []*broke
 	return wrong{publish: f}
 }
 
+// failsWith makes a publisher return err in place of its own errors.
+func failsWith(err error) wrong {
+	return publishes(func(ctx context.Context, p *faultyPublisher, ms []*broker.Message) error {
+		if p.right(ctx, ms) != nil {
+			return err
+		}
+		return nil
+	})
+}
+
+type firstFailedError struct{ error }
+
+func (firstFailedError) Unconfirmed() []int { return []int{0} }
+
 var publisherSabotages = []struct {
 	name    string
 	catches []string
@@ -271,6 +285,9 @@ var publisherSabotages = []struct {
 		}
 		return nil
 	})},
+	{"retries for the outbox", []string{"24"}, `want one attempt`, wrong{}},
+	{"takes an outage for a rejection", []string{"24"}, `no rejection`, failsWith(broker.ErrRejected)},
+	{"confirms in an outage", []string{"24"}, `want both`, failsWith(firstFailedError{errBroken})},
 	{"gives up at once", []string{"23"}, `want it to wait`, publishes(func(ctx context.Context, p *faultyPublisher, ms []*broker.Message) error {
 		p.mu.Lock()
 		down := p.down
@@ -304,7 +321,7 @@ func TestBrokenPublisherIsCaught(t *testing.T) {
 	}
 	for _, s := range publisherSabotages {
 		for _, r := range publisherRules {
-			result := checkPublisher(t, PublisherHarness{Setup: s.wrong.setup, Timing: Timing{Wait: 5 * time.Second}}, r)
+			result := checkPublisher(t, PublisherHarness{Setup: s.wrong.setup, OneAttempt: true, Timing: Timing{Wait: 5 * time.Second}}, r)
 			number, _, _ := strings.Cut(r.name, "-")
 			if !slices.Contains(s.catches, number) {
 				continue

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 
 	"github.com/ackafter/ackafter/broker"
@@ -12,8 +13,9 @@ import (
 // publisherRig drives one publisher for one rule.
 type publisherRig struct {
 	*rig
-	outlet    Outlet
-	publisher broker.Publisher
+	outlet     Outlet
+	publisher  broker.Publisher
+	oneAttempt bool
 }
 
 // closer is a source, or a publisher that holds connections.
@@ -233,4 +235,36 @@ func publishSurvivesCut(r *publisherRig) {
 	}
 	r.publish(message("k", "m2"))
 	r.ackAtLeast(r.open(), "m0", "m1", "m2")
+}
+
+// Rule 24: an outbox's relay can rely on the error of an outage. It is no rejection and confirms no
+// message, and nothing is sent afterwards. With OneAttempt it comes before ctx ends.
+func outboxDuringCut(r *publisherRig) {
+	fromOutbox := func(body string) *broker.Message {
+		m := message(body, body)
+		m.FromOutbox = true
+		return m
+	}
+	r.publish(message("k", "m0"))
+	restore := r.cut("Outlet.Cut", r.outlet.Cut)
+	limit := r.timing.Quiet
+	if r.oneAttempt {
+		limit = r.timing.Wait
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), limit)
+	defer cancel()
+	err := r.try(ctx, fromOutbox("late0"), fromOutbox("late1"))
+	switch partial, isPartial := errors.AsType[broker.PartialError](err); {
+	case err == nil:
+		r.Errorf("Publish returned nil, though the broker could not be reached")
+	case errors.Is(err, broker.ErrRejected):
+		r.Errorf("Publish returned %v, but an outage is no rejection", err)
+	case isPartial && !slices.Equal(slices.Sorted(slices.Values(partial.Unconfirmed())), []int{0, 1}):
+		r.Errorf("the unconfirmed messages are %v, want both", partial.Unconfirmed())
+	case r.oneAttempt && ctx.Err() != nil:
+		r.Errorf("Publish waited until its ctx ended, want one attempt for messages with FromOutbox")
+	}
+	restore()
+	r.publish(message("k", "m1"))
+	r.arrived("Publish had given up before the broker came back", "m0", "m1")
 }

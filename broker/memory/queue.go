@@ -115,7 +115,9 @@ func (q *Queue) Publish(messages ...*broker.Message) {
 		}
 		c := clone(m)
 		records[i] = record{message: c, lane: q.laneOf(c)}
-		c.Lane, c.RetainFromNow = "", false
+		c.Lane = ""
+		c.RetainFromNow = false
+		c.FromOutbox = false
 	}
 	now := time.Now()
 

@@ -21,7 +21,7 @@ func TestPublisherConformance(t *testing.T) {
 	t.Parallel()
 	c := newFake(t)
 	o := &outlets{cluster: c}
-	brokertest.RunPublisher(t, brokertest.PublisherHarness{Setup: o.setup})
+	brokertest.RunPublisher(t, brokertest.PublisherHarness{Setup: o.setup, OneAttempt: true})
 }
 
 type outlets struct {

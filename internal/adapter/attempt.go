@@ -1,0 +1,181 @@
+package adapter
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/retry"
+)
+
+// Status is what one attempt to publish did with a message.
+type Status int
+
+// The statuses. The zero value is NotSent, so a message without a result is never taken for confirmed.
+const (
+	NotSent   Status = iota // The broker has not stored it.
+	Confirmed               // The broker has stored it.
+	Refused                 // The broker blames this message.
+	Unsure                  // The broker may have stored it, so a retry can create a duplicate.
+	Throttled               // The broker has not stored it, and asks for a pause.
+)
+
+// Result is an adapter's report on one message.
+type Result struct {
+	Status Status
+	// Err is the reason, unless Status is Confirmed.
+	Err error
+	// Final means that repeating the request is pointless, although this message may not be the cause: a
+	// permission is missing, or the broker has refused the request as a whole.
+	Final bool
+	// Wait is the rest of the pause for Throttled, or zero if the broker does not say.
+	Wait time.Duration
+}
+
+// Temporary reports whether the message has failed, and the same attempt may succeed later.
+func (r Result) Temporary() bool { return r.Status != Confirmed && r.Status != Refused && !r.Final }
+
+// Following returns the result of a message that was held back because of the failure r.
+func (r Result) Following() Result {
+	r.Final = !r.Temporary()
+	if r.Status != Throttled {
+		r.Status = NotSent
+	}
+	return r
+}
+
+// Results holds a Result for each message of a call or a request.
+type Results []Result
+
+// Repeat returns r as the result of n messages.
+func (r Result) Repeat(n int) Results { return slices.Repeat(Results{r}, n) }
+
+// Set gives the messages with these indexes the result r.
+func (rs Results) Set(indexes []int, r Result) {
+	for _, i := range indexes {
+		rs[i] = r
+	}
+}
+
+// Unconfirmed returns the indexes of the messages that have failed, in ascending order.
+func (rs Results) Unconfirmed() (indexes []int) {
+	for i, r := range rs {
+		if r.Status != Confirmed {
+			indexes = append(indexes, i)
+		}
+	}
+	return indexes
+}
+
+// reason returns the first permanent failure, or else the first failure. failed is not empty.
+func (rs Results) reason(failed []int) error {
+	permanent := slices.IndexFunc(failed, func(i int) bool { return !rs[i].Temporary() })
+	return rs[failed[max(permanent, 0)]].Err
+}
+
+// AttemptError gives the outbox's relay the results of its attempt. As part of the error of Publish, it
+// passes through a user's wrapper.
+type AttemptError struct {
+	Err     error
+	Results Results
+	// RequestTimeout is how long the publisher would wait for an answer.
+	RequestTimeout time.Duration
+}
+
+// Error implements error.
+func (e *AttemptError) Error() string { return e.Err.Error() }
+
+// Unwrap returns Err.
+func (e *AttemptError) Unwrap() error { return e.Err }
+
+// Attempt is one try to send the messages of a call that are left.
+type Attempt struct {
+	// Left holds the indexes of these messages, in ascending order. It is not empty.
+	Left []int
+	// Results has an element for each message of the call. The adapter sets those of Left.
+	Results Results
+	// FromOutbox means that no attempt follows, and that the messages are of different lanes.
+	FromOutbox bool
+	// MayShare allows requests that are shared with other calls. Only a first attempt has it, so other
+	// callers can interrupt a call at most once.
+	MayShare bool
+}
+
+// PublishLoop decides for all adapters which messages are sent again, and when.
+type PublishLoop struct {
+	MaxBackoff     time.Duration
+	RequestTimeout time.Duration
+}
+
+// Run calls try until no message has a temporary failure, or ctx ends. It returns the indexes of the
+// unconfirmed messages and the reason. If all messages are FromOutbox it makes one attempt, and the reason is
+// an *AttemptError. try must send nothing after it has returned.
+func (l PublishLoop) Run(ctx context.Context, messages []*broker.Message, try func(context.Context, Attempt)) (failed []int, reason error) {
+	a := Attempt{Results: make(Results, len(messages))}
+	a.Left = a.Results.Unconfirmed()
+	a.FromOutbox = !slices.ContainsFunc(messages, func(m *broker.Message) bool { return !m.FromOutbox })
+	a.MayShare = !a.FromOutbox
+	backoff := retry.Backoff{Most: l.MaxBackoff}
+	var last error // the reason for the last retry
+	for len(a.Left) > 0 && ctx.Err() == nil {
+		try(ctx, a)
+		a.MayShare = false
+		before := len(a.Left)
+		a.Left = slices.DeleteFunc(a.Left, func(i int) bool { return !a.Results[i].Temporary() })
+		if len(a.Left) == 0 {
+			break
+		}
+		if last == nil || !retry.Ended(ctx) { // A request that ctx interrupted says little about the broker.
+			last = a.Results[a.Left[0]].Err
+		}
+		if a.FromOutbox {
+			break
+		}
+		if len(a.Left) < before {
+			backoff.Reset()
+		}
+		retry.Sleep(ctx, a.delay(&backoff))
+	}
+	if ctx.Err() != nil {
+		err := endedError(ctx, last)
+		for _, i := range a.Left {
+			a.Results[i].Err = err
+		}
+	}
+	if failed = a.Results.Unconfirmed(); len(failed) == 0 {
+		return nil, nil
+	}
+	if reason = a.Results.reason(failed); a.FromOutbox {
+		reason = &AttemptError{Err: reason, Results: a.Results, RequestTimeout: l.RequestTimeout}
+	}
+	return failed, reason
+}
+
+// delay returns the time until one of the messages that are left may be sent again.
+func (a Attempt) delay(backoff *retry.Backoff) time.Duration {
+	wait := a.Results[a.Left[0]].Wait
+	for _, i := range a.Left {
+		wait = min(wait, a.Results[i].Wait)
+	}
+	if wait > 0 {
+		return wait
+	}
+	return backoff.Next()
+}
+
+// endedError explains a call whose context has ended. last is its last failure, if any.
+func endedError(ctx context.Context, last error) error {
+	saysNothing := last == nil || errors.Is(last, context.Canceled) || errors.Is(ctx.Err(), last)
+	if saysNothing {
+		return context.Cause(ctx)
+	}
+	return fmt.Errorf("%w; last: %w", context.Cause(ctx), last)
+}
+
+// PublishTimeoutFor returns the default PublishTimeout, which leaves a slow request time to finish.
+func PublishTimeoutFor(requestTimeout time.Duration) time.Duration {
+	return max(DefaultPublishTimeout, requestTimeout)
+}

@@ -1,0 +1,136 @@
+package adapter
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+)
+
+// sharedGrace is how long a call whose context has ended waits for a shared request before it cancels
+// that. Canceling makes the other calls send their messages again.
+const sharedGrace = 100 * time.Millisecond
+
+// Combiner lets concurrent calls share requests. While Slots requests are in progress, further calls gather
+// in one request, which starts when a slot is free or the request is full. Do may be called concurrently.
+type Combiner[T any] struct {
+	Slots int
+	// MaxItems and MaxBytes limit a shared request.
+	MaxItems, MaxBytes int
+	// Send makes one request, with a timeout of its own, and returns a result for each item. It must send
+	// nothing after it has returned. A shared request has the context values of one of its calls.
+	Send func(ctx context.Context, items []T) Results
+
+	mu      sync.Mutex
+	running int
+	waiting []*share[T]
+}
+
+// share is one call's part of a request.
+type share[T any] struct {
+	ctx   context.Context
+	items []T
+	bytes int
+	done  chan Results
+
+	// These are set when the request starts.
+	cancel context.CancelFunc
+	shared bool
+}
+
+// Do sends items in order and in one request, and returns their results. None is sent after it has returned.
+func (c *Combiner[T]) Do(ctx context.Context, items []T, bytes int) Results {
+	s := c.join(ctx, items, bytes)
+	if s == nil {
+		defer c.finish()
+		return c.Send(ctx, items)
+	}
+	var results Results
+	select {
+	case results = <-s.done:
+	case <-ctx.Done():
+		results = c.leave(s)
+	}
+	if !s.shared || !results[0].Final {
+		return results
+	}
+	// Another call's message may be the cause.
+	if err := ctx.Err(); err != nil {
+		return Result{Status: results[0].Status, Err: err}.Repeat(len(items))
+	}
+	return c.Send(ctx, items)
+}
+
+// join adds a call to the next request, or takes a free slot and returns nil.
+func (c *Combiner[T]) join(ctx context.Context, items []T, bytes int) *share[T] {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.running < c.Slots {
+		c.running++
+		return nil
+	}
+	s := &share[T]{ctx: ctx, items: items, bytes: bytes, done: make(chan Results, 1)}
+	count := len(items)
+	for _, other := range c.waiting {
+		count += len(other.items)
+		bytes += other.bytes
+	}
+	if count > c.MaxItems || bytes > c.MaxBytes {
+		c.start()
+	}
+	c.waiting = append(c.waiting, s)
+	return s
+}
+
+// leave withdraws a call whose context has ended. If its request has started, leave ends it.
+func (c *Combiner[T]) leave(s *share[T]) Results {
+	c.mu.Lock()
+	c.waiting = slices.DeleteFunc(c.waiting, func(other *share[T]) bool { return other == s })
+	c.mu.Unlock()
+	switch {
+	case s.cancel == nil:
+		return Result{Err: s.ctx.Err()}.Repeat(len(s.items))
+	case s.shared:
+		defer time.AfterFunc(sharedGrace, s.cancel).Stop()
+	default:
+		s.cancel()
+	}
+	return <-s.done
+}
+
+// finish frees the slot of a request.
+func (c *Combiner[T]) finish() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.running--; c.running < c.Slots {
+		c.start()
+	}
+}
+
+// start sends the waiting calls' items, in a goroutine for which they all wait. The caller holds c.mu.
+//
+//nolint:contextcheck,nolintlint // The context is that of a waiting call. This silences contextcheck in callers.
+func (c *Combiner[T]) start() {
+	shares := c.waiting
+	if len(shares) == 0 {
+		return
+	}
+	c.waiting = nil
+	c.running++
+	ctx, cancel := context.WithCancel(context.WithoutCancel(shares[0].ctx))
+	var items []T
+	for _, s := range shares {
+		s.cancel = cancel
+		s.shared = len(shares) > 1
+		items = append(items, s.items...)
+	}
+	go func() {
+		results := c.Send(ctx, items)
+		cancel()
+		c.finish()
+		for _, s := range shares {
+			s.done <- results[:len(s.items)]
+			results = results[len(s.items):]
+		}
+	}()
+}

@@ -1,0 +1,144 @@
+package outbox
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/adapter"
+	"github.com/ackafter/ackafter/internal/retry"
+)
+
+const (
+	// maxDelayedRows is how many rows of delayed lanes a scan lists in addition, to reach the rows behind them.
+	maxDelayedRows = 200_000
+	// retriesPerRecovery is how many more lanes the next pass retries for each one that has recovered.
+	retriesPerRecovery = 4
+)
+
+// delayedLanes holds the lanes of a destination whose first message has failed for a temporary reason, such
+// as a partition without a leader. They share one backoff, so the rate of retries does not grow with their
+// number. Nothing is stored: the messages are not refused, and another relay may be able to send them.
+type delayedLanes struct {
+	lanes     map[int64]laneFailure
+	failures  int64 // so far
+	rows      int   // of these lanes, in the last scan
+	recovered int   // lanes, since the last retries were chosen
+	backoff   retry.Backoff
+	retryAt   time.Time
+}
+
+type laneFailure struct {
+	number int64          // orders the lanes by their last failure
+	status adapter.Status // stays Unsure once it has been
+}
+
+func (d *delayedLanes) has(lane int64) bool {
+	_, found := d.lanes[lane]
+	return found
+}
+
+// failing reports whether a lane waits for another reason than throttling.
+func (d *delayedLanes) failing() bool {
+	for _, f := range d.lanes {
+		if f.status != adapter.Throttled {
+			return true
+		}
+	}
+	return false
+}
+
+// add delays a lane, and puts it behind the others.
+func (d *delayedLanes) add(lane int64, result adapter.Result) {
+	if len(d.lanes) == 0 {
+		*d = delayedLanes{lanes: map[int64]laneFailure{}, backoff: retry.Backoff{Most: maxOutageDelay}}
+		d.retryAt = time.Now().Add(d.backoff.Next())
+	}
+	if result.Wait > 0 && result.Wait < time.Until(d.retryAt) {
+		d.retryAt = time.Now().Add(result.Wait)
+	}
+	if d.lanes[lane].status == adapter.Unsure {
+		result.Status = adapter.Unsure
+	}
+	d.failures++
+	d.lanes[lane] = laneFailure{number: d.failures, status: result.Status}
+}
+
+// rest postpones the retries after a failed call, so that slow failures leave time for the other lanes.
+func (d *delayedLanes) rest(took time.Duration) {
+	if until := time.Now().Add(min(took, maxOutageDelay)); until.After(d.retryAt) {
+		d.retryAt = until
+	}
+}
+
+// forget ends the delay of a lane whose message has failed in another way.
+func (d *delayedLanes) forget(lane int64) { delete(d.lanes, lane) }
+
+// confirmed ends the delay of a lane, if it has one. The others are then retried at once.
+func (d *delayedLanes) confirmed(lane int64) {
+	if d.has(lane) {
+		d.forget(lane)
+		d.recovered++
+		d.retryNow()
+	}
+}
+
+// retryNow ends the backoff.
+func (d *delayedLanes) retryNow() {
+	d.backoff.Reset()
+	d.retryAt = time.Time{}
+}
+
+// scanLimit returns the limit for the next scan.
+func (d *delayedLanes) scanLimit() int { return scanLimit + min(d.rows, maxDelayedRows) }
+
+// filter removes the rows of delayed lanes from a scan, except the first rows of those to retry now. It
+// forgets the lanes that have no rows any more.
+func (d *delayedLanes) filter(rows []driver.OutboxEntry, batchSize int) []driver.OutboxEntry {
+	if d.rows = 0; len(d.lanes) == 0 {
+		return rows
+	}
+	var firsts []driver.OutboxEntry
+	scanned := make(map[int64]laneFailure, len(d.lanes))
+	for _, row := range rows {
+		if failure, delayed := d.lanes[row.Lane]; delayed {
+			d.rows++
+			if _, seen := scanned[row.Lane]; !seen {
+				scanned[row.Lane] = failure
+				firsts = append(firsts, row)
+			}
+		}
+	}
+	d.lanes = scanned
+	retried := d.chooseRetries(firsts, batchSize)
+	return slices.DeleteFunc(rows, func(row driver.OutboxEntry) bool { return d.has(row.Lane) && !retried[row.ID] })
+}
+
+// chooseRetries returns the ids of the rows to retry now, which are those that have waited longest. Until
+// lanes recover that is one batch, with at most one message that a retry can duplicate.
+func (d *delayedLanes) chooseRetries(firsts []driver.OutboxEntry, batchSize int) map[int64]bool {
+	if time.Now().Before(d.retryAt) {
+		return nil
+	}
+	d.retryAt = time.Now().Add(d.backoff.Next())
+	earned := retriesPerRecovery * d.recovered
+	d.recovered = 0
+	slices.SortFunc(firsts, func(a, b driver.OutboxEntry) int { return cmp.Compare(d.lanes[a.Lane].number, d.lanes[b.Lane].number) })
+	chosen := map[int64]bool{}
+	var bytes, unsure int
+	for _, row := range firsts {
+		batchIsFull := len(chosen) >= batchSize || bytes >= maxBatchBytes
+		if batchIsFull && len(chosen) >= earned {
+			break
+		}
+		if d.lanes[row.Lane].status == adapter.Unsure {
+			if unsure++; unsure > max(1, earned) {
+				continue
+			}
+		}
+		chosen[row.ID] = true
+		bytes += row.Size
+	}
+	return chosen
+}

@@ -1,0 +1,114 @@
+package outbox
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/adapter"
+)
+
+// published is the result of a call of Publish.
+type published struct {
+	confirmed []*driver.OutboxRecord
+	refused   []refusal              // the publisher has named the reason for each
+	delayed   []temporaryFailure     // the publisher expects a later attempt to succeed
+	failed    []*driver.OutboxRecord // all others
+	err       error
+}
+
+type refusal struct {
+	*driver.OutboxRecord
+	reason error
+}
+
+type temporaryFailure struct {
+	row *driver.OutboxRecord
+	adapter.Result
+}
+
+// publish makes one call of Publish.
+func (s *sender) publish(ctx context.Context, rows []*driver.OutboxRecord) (result published) {
+	ctx, cancel := context.WithTimeout(ctx, s.policy.timeout)
+	defer cancel()
+	messages := make([]*broker.Message, len(rows))
+	for i, row := range rows {
+		m := outgoing(row, &s.cfg)
+		m.Lane = strconv.FormatInt(row.Lane, 16) // The row stores only a hash of its lane.
+		m.RetainFromNow = true                   // It may have waited for longer than the broker's retention.
+		m.FromOutbox = true
+		messages[i] = m
+	}
+	defer func() {
+		if p := recover(); p != nil {
+			result = published{failed: rows, err: fmt.Errorf("the publisher panicked: %v", p)}
+		}
+	}()
+	if result.err = s.publisher.Publish(ctx, messages...); result.err == nil {
+		return published{confirmed: rows}
+	}
+	if attempt, ok := errors.AsType[*adapter.AttemptError](result.err); ok {
+		s.requestTimeout = attempt.RequestTimeout
+	}
+	for i, r := range resultsOf(result.err, len(rows)) {
+		switch {
+		case r.Status == adapter.Confirmed:
+			result.confirmed = append(result.confirmed, rows[i])
+		case r.Status == adapter.Refused:
+			result.refused = append(result.refused, refusal{rows[i], r.Err})
+		case r.Temporary():
+			result.delayed = append(result.delayed, temporaryFailure{rows[i], r})
+		default:
+			result.failed = append(result.failed, rows[i])
+		}
+	}
+	return result
+}
+
+// resultsOf returns what the error of Publish says about each of n messages. A failure that the publisher
+// does not explain is Final, which leaves it to policy.failed.
+func resultsOf(err error, n int) adapter.Results {
+	results := adapter.Result{Status: adapter.Unsure, Err: err, Final: true}.Repeat(n)
+	partial, ok := errors.AsType[broker.PartialError](err)
+	if !ok {
+		return results
+	}
+	unconfirmed := partial.Unconfirmed()
+	if attempt, ok := errors.AsType[*adapter.AttemptError](err); ok && slices.Equal(attempt.Results.Unconfirmed(), unconfirmed) {
+		if len(attempt.Results) != n {
+			return results // A wrapper has split or filtered the call, so the indexes are those of other messages.
+		}
+		return attempt.Results
+	}
+	if !slices.ContainsFunc(unconfirmed, func(i int) bool { return i >= 0 && i < n }) {
+		return results
+	}
+	for i := range results {
+		if !slices.Contains(unconfirmed, i) {
+			results[i] = adapter.Result{Status: adapter.Confirmed}
+		}
+	}
+	return results
+}
+
+// publishTimeout returns the limit for a call of Publish. See Config.PublishTimeout.
+func (s *sender) publishTimeout() time.Duration {
+	if s.cfg.PublishTimeout > 0 {
+		return s.cfg.PublishTimeout
+	}
+	return min(max(defaultPublishTimeout, s.requestTimeout, requestTimeoutOf(s.publisher)), longestDuration)
+}
+
+// requestTimeoutOf returns how long p waits for its broker, or zero if it does not say.
+func requestTimeoutOf(p broker.Publisher) time.Duration {
+	defer func() { _ = recover() }() // A wrapper may embed a nil publisher until its first Publish.
+	if timed, ok := p.(interface{ RequestTimeout() time.Duration }); ok {
+		return timed.RequestTimeout()
+	}
+	return 0
+}
