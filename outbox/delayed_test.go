@@ -165,13 +165,16 @@ func TestTheRelayWaitsAsLongAsItsPublisher(t *testing.T) {
 			p := &reporting{status: adapter.Confirmed, delay: 12 * time.Second}
 			b.add(numbered(5, 5)...)
 			want := 0
+			wait := 13 * time.Second
 			if hidden {
+				testenv.FullOnly(t)
+				wait = 80 * time.Second
 				want = 5 // The relay learns the timeout from the first call.
 				b.start(publisherFunc(p.Publish))
 			} else {
 				b.start(p)
 			}
-			r.backlogAfter(80*time.Second, 0)
+			r.backlogAfter(wait, 0)
 			if duplicates := checkFirstInOrder(t, p.all(), 5); duplicates != want {
 				t.Errorf("%d duplicates, want %d", duplicates, want)
 			}
