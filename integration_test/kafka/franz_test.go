@@ -29,7 +29,7 @@ func TestFranz(t *testing.T) {
 		TestNewPartitions, TestLeadersMove, TestRefusedSessionTimeout, TestLag,
 		onlyMovingPartitionsDrain, drainTimeoutLosesMovingPartitions, closeDuringAnotherDrain, evictionAtJoin,
 		backlogIsBounded, stuckPartitionStopsNoOther, patterns, staticMember, outageShowsInHealth, unreadableOffsetIsRetried,
-		deletedMatchHasNoRetention,
+		deletedMatchHasNoRetention, joinDuringOpenStartsAtLatest,
 	)
 }
 
@@ -37,7 +37,7 @@ func TestFranzSlowly(t *testing.T) {
 	t.Parallel()
 	testenv.FullOnly(t)
 	onFranz(t, kafkasource.Franz, TestBeyondEnd, TestCreatedAnewIsNotCutBack, TestRebalanceWhileMessagesFlow, lastingDenial, pauseIsReported,
-		closeReleasesInstanceID)
+		closeReleasesInstanceID, slowStaticCloseWithoutKIP848)
 }
 
 func TestFranzOnRealBroker(t *testing.T) {

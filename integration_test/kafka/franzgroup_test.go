@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/integration_test/kafkasource"
@@ -213,4 +214,51 @@ func closeReleasesInstanceID(t *testing.T) {
 	if !released.Load() {
 		t.Error("Close has not released the instance id")
 	}
+}
+
+// With patterns the client joins by itself. Here it reads its offsets before Open has seen the topics.
+func joinDuringOpenStartsAtLatest(t *testing.T) {
+	t.Parallel()
+	c := newFake(t, kfake.SeedTopics(1, "orders"))
+	produce(t, producer(t, c), numbered("orders", 0, 3)...)
+	var fetched, resumed atomic.Bool
+	c.ControlKey(int16(kmsg.OffsetFetch), func(kmsg.Request) (kmsg.Response, error, bool) {
+		fetched.Store(true)
+		return nil, nil, false
+	})
+	c.ControlKey(int16(kmsg.Metadata), func(req kmsg.Request) (kmsg.Response, error, bool) {
+		c.KeepControl()
+		query := req.(*kmsg.MetadataRequest)
+		resumed.CompareAndSwap(false, fetched.Load() && len(query.Topics) > 0)
+		fromOpen := query.Topics == nil && !query.AllowAutoTopicCreation
+		return nil, errors.New("the connection is lost"), fromOpen && !resumed.Load()
+	})
+	cfg := patient(t)
+	cfg.Start = kafka.StartLatest
+	marksClientQueries := kgo.AllowAutoTopicCreation()
+	openSource(t, c, []string{"^orders"}, cfg, kgo.ConsumeRegex(), marksClientQueries)
+	eventually(t, "the start is committed", func() bool { return committed(c, "orders", 0) >= 0 })
+	if got := committed(c, "orders", 0); got != 3 {
+		t.Errorf("starts at %d, want 3", got)
+	}
+}
+
+// Without KIP-848 the client falls back to the classic protocol, in which a static member does not leave.
+func slowStaticCloseWithoutKIP848(t *testing.T) {
+	t.Parallel()
+	c := newFake(t, kfake.SeedTopics(1, "orders"), kfake.MaxVersions(kversion.V3_4_0()))
+	s := openSource(t, c, []string{"orders"}, patient(t), kgo.ServerSideBalancer(), kgo.InstanceID("pod-0"))
+	awaitCommitted(t, c, "orders", 0, 0)
+	var joining atomic.Bool
+	c.ControlKey(int16(kmsg.JoinGroup), func(kmsg.Request) (kmsg.Response, error, bool) {
+		joining.Store(true)
+		return nil, nil, true // never answered
+	})
+	c.ControlKey(int16(kmsg.Heartbeat), func(req kmsg.Request) (kmsg.Response, error, bool) {
+		res := req.ResponseKind().(*kmsg.HeartbeatResponse)
+		res.ErrorCode = kerr.RebalanceInProgress.Code
+		return res, nil, true
+	})
+	eventually(t, "the member joins again", joining.Load)
+	must(t, s.Close(t.Context()))
 }

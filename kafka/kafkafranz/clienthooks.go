@@ -4,21 +4,25 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// clientHooks learn of the trouble that the client does not report in a poll.
+// clientHooks learn what the client does not report in a poll.
 type clientHooks struct {
 	src      *Source
 	failures *failures
+	classic  *atomic.Bool
 }
 
 var (
 	_ kgo.HookBrokerConnect    = clientHooks{}
 	_ kgo.HookBrokerThrottle   = clientHooks{}
+	_ kgo.HookBrokerWrite      = clientHooks{}
 	_ kgo.HookGroupManageError = clientHooks{}
 )
 
@@ -40,6 +44,14 @@ func (h clientHooks) OnBrokerConnect(meta kgo.BrokerMetadata, _ time.Duration, _
 func (h clientHooks) OnBrokerThrottle(_ kgo.BrokerMetadata, pause time.Duration, _ bool) {
 	if pause > 0 && h.src.throttle.Note(pause) {
 		h.src.log.Warn("kafkafranz: the broker throttles the client because of a quota", "pause", pause)
+	}
+}
+
+// OnBrokerWrite implements kgo.HookBrokerWrite. Only the requests show the group protocol, because the client
+// ignores kgo.ServerSideBalancer if the broker or the first balancer does not support it.
+func (h clientHooks) OnBrokerWrite(_ kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, _ error) {
+	if kmsg.Key(key) == kmsg.JoinGroup {
+		h.classic.Store(true)
 	}
 }
 

@@ -37,6 +37,8 @@ type member struct {
 	retire      context.CancelFunc // ends active
 	abortClient context.CancelFunc
 	watchNow    chan struct{} // signals that the watcher has work
+	started     chan struct{} // closed by run, so after the checks of Open
+	classic     atomic.Bool   // the client uses the group protocol from before KIP-848
 	joined      atomic.Bool
 	owner       atomic.Pointer[string] // the member id under which the partitions were assigned
 
@@ -54,6 +56,7 @@ func newMember(s *Source) (*member, error) {
 		src:        s,
 		failures:   newFailures(s),
 		watchNow:   make(chan struct{}, 1),
+		started:    make(chan struct{}),
 		partitions: make(map[consume.TopicPartition]*partition),
 	}
 	m.owner.Store(new(string))
@@ -71,7 +74,7 @@ func newMember(s *Source) (*member, error) {
 	clientCtx, m.abortClient = context.WithCancel(s.life.Running)
 	_, err := kgo.NewClient(slices.Concat(s.opts, []kgo.Opt{
 		kgo.WithContext(clientCtx),
-		kgo.WithHooks(clientHooks{src: s, failures: m.failures}, onNewClient(func(client *kgo.Client) { m.client = client })),
+		kgo.WithHooks(clientHooks{src: s, failures: m.failures, classic: &m.classic}, onNewClient(func(client *kgo.Client) { m.client = client })),
 		kgo.ConsumerGroup(s.group),
 		kgo.ConsumeTopics(patterns...),
 		kgo.DisableAutoCommit(),
@@ -93,6 +96,7 @@ func newMember(s *Source) (*member, error) {
 // run consumes until active ends. Then it commits, leaves the group and closes the client.
 func (m *member) run() error {
 	defer m.abortClient()
+	close(m.started)
 	m.client.AddConsumeTopics(m.src.topics...)
 	committing, stopCommits := context.WithCancel(m.src.life.Running)
 	var wg sync.WaitGroup
@@ -144,7 +148,7 @@ func (m *member) leave(ctx context.Context) error {
 // releaseInstanceID lets the successor of a static member of a KIP-848 group join before the session times
 // out. The client's own request lacks the instance id, so Kafka refuses it.
 func (m *member) releaseInstanceID(ctx context.Context, memberID string) error {
-	if !m.client.OptValue(kgo.ServerSideBalancer).(bool) {
+	if m.classic.Load() {
 		return nil
 	}
 	const staticLeaveEpoch = -2

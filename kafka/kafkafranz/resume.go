@@ -62,6 +62,11 @@ func (m *member) awaitTopics(ctx context.Context) (map[wire.TopicID]string, erro
 
 // resume starts new partitions at the group's offsets, and returns where the client begins to fetch.
 func (m *member) resume(ctx context.Context, offsets groupOffsets) (groupOffsets, error) {
+	select {
+	case <-m.started: // With patterns the client can get here before Open has recorded which partitions exist.
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
 	backoff := retry.Backoff{Most: retryDelay}
 	var foreign suspicion
 	for m.hasForeignOffsets() && !foreign.confirm() {
