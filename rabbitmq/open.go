@@ -26,6 +26,9 @@ import (
 // Open takes no message from a queue. So with a backlog or with Config.Lanes, ErrLocked for another
 // client's exclusive consumer comes from Receive instead.
 //
+// Without Config.Declare, Open logs a warning if the queue is auto-delete. That check needs the configure
+// permission and a second connection, for at most Config.RequestTimeout. Its failure is not an error.
+//
 // ctx applies only to Open. The caller must close the source.
 func Open(ctx context.Context, urls []string, queue string, cfg *Config) (*Source, error) {
 	addresses, err := parseAddresses(urls)
@@ -49,6 +52,7 @@ func Open(ctx context.Context, urls []string, queue string, cfg *Config) (*Sourc
 		return nil, err
 	}
 	s.running.Go(func() { s.supervise(l) }) //nolint:contextcheck // The source outlives ctx.
+	s.warnIfAutoDelete(ctx, l.conn.host)
 	return s, nil
 }
 
