@@ -5,6 +5,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"time"
 
 	"cloud.google.com/go/pubsub/v2"
 
@@ -15,6 +16,8 @@ import (
 func Receive(ctx context.Context, feed *broker.Feed, client *pubsub.Client, subscription string) error {
 	subscriber := client.Subscriber(subscription)
 	subscriber.ReceiveSettings.MaxOutstandingMessages = 32 // A pause returns them all.
+	// A message that is in transit when the client stops blocks its ordering key for so long. The default is a minute.
+	subscriber.ReceiveSettings.MaxDurationPerAckExtension = 10 * time.Second
 	return subscriber.Receive(ctx, func(ctx context.Context, msg *pubsub.Message) {
 		m := &broker.Message{ID: msg.ID, Source: "pubsub:" + subscriber.ID(), Body: msg.Data, Time: msg.PublishTime}
 		for _, name := range slices.Sorted(maps.Keys(msg.Attributes)) {
