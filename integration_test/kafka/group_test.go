@@ -434,6 +434,12 @@ func TestCommitAfterOutage(t *testing.T) {
 	t.Parallel()
 	c := newFake(t, kfake.SeedTopics(1, "orders"))
 	produce(t, producer(t, c), numbered("orders", 0, 2)...)
+	// A new group commits its start at once, and that commit could take the ack along.
+	earlier := openSource(t, c, []string{"orders"}, quick(t))
+	eventually(t, "the start is committed", func() bool { return committed(c, "orders", 0) == 0 })
+	if err := earlier.Close(t.Context()); err != nil {
+		t.Fatal(err)
+	}
 	network := &cuttable{}
 	events := newSpy()
 	cfg := quick(t)

@@ -35,6 +35,17 @@ func (c *counted) Close() error {
 	return c.Conn.Close()
 }
 
+// Write waits for a cut in progress. Otherwise a client that has noticed it could use a connection that is still open.
+func (c *counted) Write(p []byte) (int, error) {
+	c.of.mu.Lock()
+	isCut := c.of.isCut
+	c.of.mu.Unlock()
+	if isCut {
+		return 0, &net.OpError{Op: "write", Net: "tcp", Err: net.ErrClosed}
+	}
+	return c.Conn.Write(p)
+}
+
 var errCut = errors.New("the network is cut")
 
 func (c *cuttable) dial(ctx context.Context, network, address string) (net.Conn, error) {
