@@ -1,7 +1,7 @@
 // Package connbudget shares a database pool between all consumers, webhooks, requests and pipelines of a
 // process, whichever store they use.
 //
-// A transaction takes a slot before its connection, first come, first served. There is one slot less than
+// A transaction takes a slot before its connection; owner.go says who is next. There is one slot less than
 // the pool has connections, so that a handler can always get a second connection. Statements that run no
 // handler take no slot: they hold the free connection only briefly. SQLite's write lock is a budget of one.
 package connbudget
@@ -43,6 +43,8 @@ type Budget struct {
 	background share
 	requests   bool
 	writer     writerLoad
+	owners     []*owner
+	regrant    bool // a timer will call grant
 }
 
 type share struct {
@@ -52,7 +54,8 @@ type share struct {
 
 type waiter struct {
 	user    *user // nil without With
-	brief   bool  // see Brief
+	owner   *owner
+	brief   bool // see Brief
 	ticket  uint64
 	granted chan struct{}
 }
@@ -105,7 +108,7 @@ func (b *Budget) Enter(ctx context.Context, size int) (Slot, error) {
 
 // enter waits until the given time, or by default as Enter does.
 func (b *Budget) enter(ctx context.Context, u *user, size int, until time.Time) (Slot, error) {
-	w := b.join(u, size, isBrief(ctx))
+	o, w := b.join(u, size, isBrief(ctx))
 	if w != nil {
 		if err := b.await(ctx, w, until); err != nil {
 			return Slot{}, err
@@ -115,11 +118,11 @@ func (b *Budget) enter(ctx context.Context, u *user, size int, until time.Time) 
 		u.ticket.Store(0)
 		u.holds.Store(b)
 	}
-	return Slot{b, u}, nil
+	return Slot{b, u, o, time.Now()}, nil
 }
 
-// join takes a slot and returns nil, or joins the queue.
-func (b *Budget) join(u *user, size int, brief bool) *waiter {
+// join takes a slot and returns no waiter, or joins the queue.
+func (b *Budget) join(u *user, size int, brief bool) (*owner, *waiter) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.size = size
@@ -129,16 +132,18 @@ func (b *Budget) join(u *user, size int, brief bool) *waiter {
 			b.background.asked = max(b.background.asked, u.use.Workers)
 		}
 	}
-	if b.grant(); b.take(u) {
-		return nil
+	o := b.ownerOf(u)
+	b.grant()
+	if b.take(u, o) {
+		return o, nil
 	}
-	w := &waiter{user: u, brief: brief, ticket: tickets.Add(1), granted: make(chan struct{})}
+	w := &waiter{user: u, owner: o, brief: brief, ticket: tickets.Add(1), granted: make(chan struct{})}
 	if u != nil && !u.ticket.CompareAndSwap(0, w.ticket) {
 		w.ticket = u.ticket.Load()
 	}
 	i, _ := slices.BinarySearchFunc(b.waiting, w, (*waiter).compare)
 	b.waiting = slices.Insert(b.waiting, i, w)
-	return w
+	return o, w
 }
 
 func (b *Budget) await(ctx context.Context, w *waiter, until time.Time) error {
@@ -168,29 +173,43 @@ func (b *Budget) await(ctx context.Context, w *waiter, until time.Time) error {
 }
 
 // take takes a slot for u if one is free. The caller holds b.mu.
-func (b *Budget) take(u *user) bool {
+func (b *Budget) take(u *user, o *owner) bool {
 	background := u != nil && u.use.Background
+	free := max(b.size-1, b.all.asked, 1) - b.all.used
+	if background && b.requests {
+		free = min(free, max(b.size-2, b.background.asked, 1)-b.background.used)
+	}
 	switch {
-	case b.size == writerSize && !b.writer.take(b.all.used, u != nil),
-		b.all.used >= max(b.size-1, b.all.asked, 1),
-		background && b.requests && b.background.used >= max(b.size-2, b.background.asked, 1):
+	case b.size == writerSize && !b.writer.take(b.all.used, u != nil), free <= 0:
+		return false
+	case free <= b.keptFrom(o):
+		b.grantLater()
 		return false
 	case background:
 		b.background.used++
 	}
 	b.all.used++
+	o.slots++
+	o.keeps = false
 	return true
 }
 
-// grant gives the free slots to those who have waited longest. The caller holds b.mu.
+// grant gives the free slots to those who wait. The caller holds b.mu.
 func (b *Budget) grant() {
-	b.waiting = slices.DeleteFunc(b.waiting, func(w *waiter) bool {
-		taken := b.take(w.user)
-		if taken {
+	for granted := true; granted && len(b.waiting) > 0; {
+		granted = b.grantOne()
+	}
+}
+
+func (b *Budget) grantOne() bool {
+	for _, w := range b.candidates() {
+		if b.take(w.user, w.owner) {
 			close(w.granted)
+			b.waiting = slices.DeleteFunc(b.waiting, func(other *waiter) bool { return other == w })
+			return true
 		}
-		return taken
-	})
+	}
+	return false
 }
 
 // Wanted reports whether somebody waits for a slot.
@@ -202,8 +221,10 @@ func (b *Budget) Wanted() bool {
 
 // Slot is the right to have a transaction open. The zero Slot is not counted.
 type Slot struct {
-	b    *Budget
-	user *user
+	b     *Budget
+	user  *user
+	owner *owner
+	since time.Time
 }
 
 // Leave returns the slot. Call it once, after the pool has the connection back.
@@ -218,6 +239,7 @@ func (s Slot) Leave() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.all.used--
+	s.owner.leave(s.since)
 	if s.user != nil && s.user.use.Background {
 		b.background.used--
 	}

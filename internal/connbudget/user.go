@@ -7,6 +7,8 @@ import (
 
 // Use describes who opens transactions under a context.
 type Use struct {
+	// Owner names the consumer. Each has a share of the pool for its workers, and one for its requests.
+	Owner string
 	// Background means that no client waits for the result, as for a consumer's worker.
 	Background bool
 	// Workers is how many concurrent transactions the application has asked for, or 0 by default. The

@@ -1,0 +1,103 @@
+package connbudget
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"time"
+)
+
+const (
+	// keepFor is how long a consumer's slot is not lent. It bridges the gap between two of its messages: a slow
+	// handler that borrowed the slot there would set the pace.
+	keepFor = 100 * time.Millisecond
+	// usageHalfLife is how quickly past use stops counting.
+	usageHalfLife = 2 * time.Second
+	// forgetAfter is when an owner without slots may be removed.
+	forgetAfter = time.Hour
+)
+
+// owner is the workers or the requests of one consumer. A free slot goes to the owner that has the fewest. Among
+// equals it goes to the one that has used the least time lately, which shares a pool with fewer slots than owners.
+// Budget.mu guards the fields.
+type owner struct {
+	name       string
+	background bool
+
+	slots int
+	left  time.Time // when it last returned one
+	keeps bool      // it has a claim on that slot for keepFor
+	usage float64   // in seconds, at that time
+}
+
+// ownerOf finds or adds the owner of u. The caller holds b.mu.
+func (b *Budget) ownerOf(u *user) *owner {
+	var use Use
+	if u != nil && b.size != writerSize {
+		use = u.use
+	}
+	for _, o := range b.owners {
+		if o.name == use.Owner && o.background == use.Background {
+			return o
+		}
+	}
+	b.owners = slices.DeleteFunc(b.owners, func(o *owner) bool { return o.slots == 0 && time.Since(o.left) > forgetAfter })
+	o := &owner{name: use.Owner, background: use.Background, left: time.Now()}
+	b.owners = append(b.owners, o)
+	return o
+}
+
+// leave returns a slot that was taken at the given time.
+func (o *owner) leave(taken time.Time) {
+	now := time.Now()
+	o.usage = o.usageAt(now) + min(now.Sub(taken), usageHalfLife).Seconds()
+	o.left = now
+	o.keeps = o.background
+	o.slots--
+}
+
+func (o *owner) usageAt(now time.Time) float64 {
+	return o.usage * math.Exp2(-float64(now.Sub(o.left))/float64(usageHalfLife))
+}
+
+// keptFrom counts the free slots that the borrower has to leave to owners with fewer slots. The caller holds b.mu.
+func (b *Budget) keptFrom(borrower *owner) (n int) {
+	for _, o := range b.owners {
+		if o.keeps && o.slots < borrower.slots && time.Since(o.left) < keepFor {
+			n++
+		}
+	}
+	return n
+}
+
+// grantLater lends the kept slots if their owners have not come back. The caller holds b.mu.
+func (b *Budget) grantLater() {
+	if b.regrant {
+		return
+	}
+	b.regrant = true
+	time.AfterFunc(keepFor, func() {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		b.regrant = false
+		b.grant()
+	})
+}
+
+// candidates returns the waiters that may get the next slot, best first. The caller holds b.mu.
+func (b *Budget) candidates() []*waiter {
+	if b.size == writerSize { // Background jobs need this lock too, and cannot wait for long.
+		return b.waiting
+	}
+	var firsts []*waiter // of each owner
+	for _, w := range b.waiting {
+		if !slices.ContainsFunc(firsts, func(first *waiter) bool { return first.owner == w.owner }) {
+			firsts = append(firsts, w)
+		}
+	}
+	now := time.Now()
+	slices.SortStableFunc(firsts, func(x, y *waiter) int {
+		return cmp.Or(cmp.Compare(x.owner.slots, y.owner.slots), cmp.Compare(x.owner.usageAt(now), y.owner.usageAt(now)))
+	})
+	return firsts
+}
