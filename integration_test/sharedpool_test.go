@@ -322,12 +322,18 @@ func TestSilentServerIsNoFullPool(t *testing.T) {
 			for range 8 {
 				application.Go(func() { _ = p.exec(t.Context(), "select 1") })
 			}
+			namesSetting := false
 			for range 5 {
 				ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
-				if err := processID(ctx, c, "k"); err == nil || errors.Is(err, inbox.ErrPoolFull) {
+				err := processID(ctx, c, "k")
+				if err == nil || errors.Is(err, inbox.ErrPoolFull) {
 					t.Errorf("beside the application's attempts: %v", err)
 				}
+				namesSetting = namesSetting || strings.Contains(fmt.Sprint(err), "connect_timeout")
 				cancel()
+			}
+			if name == "sql" && !namesSetting {
+				t.Error("no error names connect_timeout")
 			}
 		})
 	}

@@ -79,8 +79,17 @@ func (s *Store) begin(ctx context.Context, cs []dialect.Claim, o driver.BeginOpt
 // until returns the batch's options with the time that is left for its keys.
 func (b *batch) until(deadline time.Time) driver.BeginOptions {
 	o := b.options
-	o.LockTimeout = max(time.Until(deadline), time.Millisecond)
+	o.LockTimeout = timeLeft(deadline, o.LockTimeout)
 	return o
+}
+
+// timeLeft returns the time until deadline, rounded up to a quarter of the whole wait. It goes into the text of a
+// statement, and each different text takes an entry of pg_stat_statements.
+func timeLeft(deadline time.Time, whole time.Duration) time.Duration {
+	const parts = 4
+	step := max(whole/parts, time.Millisecond)
+	left := (time.Until(deadline) + step - 1).Truncate(step)
+	return max(min(left, whole), step)
 }
 
 // open begins the transaction and claims the keys.

@@ -68,13 +68,26 @@ func (s *Store) failed(ctx context.Context, err error) error {
 		s.openFailed.Store(time.Now().UnixNano())
 	}
 	// database/sql counts an attempt to connect as a connection in use, so a silent server fills the pool too.
-	if !errors.Is(err, context.DeadlineExceeded) || time.Since(time.Unix(0, s.openFailed.Load())) < openFailureLasts {
+	if !errors.Is(err, context.DeadlineExceeded) {
 		return s.timedOut(ctx, err)
 	}
+	if time.Since(time.Unix(0, s.openFailed.Load())) < openFailureLasts {
+		return s.timedOut(ctx, s.withLoginAdvice(err))
+	}
 	if use := s.db.Stats(); use.MaxOpenConnections > 0 && use.InUse >= use.MaxOpenConnections {
-		return &unavailableError{connbudget.Full(use.MaxOpenConnections, err)}
+		return &unavailableError{s.withLoginAdvice(connbudget.Full(use.MaxOpenConnections, err))}
 	}
 	return s.timedOut(ctx, err)
+}
+
+// withLoginAdvice names the setting without which database/sql waits for a login for ever. The store cannot tell
+// such a login from a connection in use.
+func (s *Store) withLoginAdvice(err error) error {
+	if s.SingleWriter() {
+		return err
+	}
+	return fmt.Errorf("%w (a login that gets no answer blocks the pool, unless the connection string has connect_timeout, "+
+		"or the connector has inboxsql.WithConnectTimeout)", err)
 }
 
 const (

@@ -83,7 +83,7 @@ func (s *Store) resume(ctx context.Context, c driver.LeasedClaim, o driver.Resum
 	if err != nil {
 		return nil, err
 	}
-	b.options.LockTimeout = max(time.Until(deadline), time.Millisecond)
+	b.options.LockTimeout = timeLeft(deadline, o.LockTimeout)
 	b.entries[0].Outcome = driver.FirstAttempt
 	b.resumed = &sqlstore.Resumed{Claim: c, Step: o.Step}
 	var held bool
