@@ -30,7 +30,7 @@ type boundary struct {
 // These are the packages that a key function, a store and the loop link.
 var (
 	keyLayer    = []string{"broker", "keyfunc", "internal/jsontext", "internal/schemaheader"}
-	driverLayer = slices.Concat(keyLayer, []string{"inbox/driver", "inbox/internal/...", "internal/retry", "internal/sqlstate", "internal/outsidewindow", "internal/connbudget", "internal/operatorpause", "internal/process"})
+	driverLayer = slices.Concat(keyLayer, []string{"inbox/driver", "inbox/internal/...", "internal/retry", "internal/sqlstate", "internal/outsidewindow", "internal/connbudget", "internal/sourceflow", "internal/process"})
 	storeLayer  = slices.Concat(driverLayer, []string{"internal/tableversion", "internal/migrate", "internal/ownership", "migrations"})
 	inboxLayer  = slices.Concat(driverLayer, []string{"inbox", "fingerprint", "internal/cause", "internal/aftercommit", "internal/unusedtx", "internal/nilptr", "internal/timestamp", "internal/findings", "internal/abilities", "internal/heartbeat"})
 	adminLayer  = slices.Concat(inboxLayer, storeLayer, []string{"pipeline/..."})
@@ -66,6 +66,7 @@ var boundaries = []boundary{
 	{[]string{"internal/kafka/consume"}, []string{"broker", "internal/kafka/wire", "internal/adapter", "internal/retry", "internal/schemaheader", "internal/timestamp"}, "both Kafka sources share it"},
 	{[]string{"internal/kafka/..."}, []string{"broker"}, "the Kafka protocol code knows only messages"},
 	{[]string{"internal/adapter"}, []string{"broker", "internal/retry"}, "every adapter links it"},
+	{[]string{"internal/sourceflow"}, []string{"broker"}, "the loop and an adapter share it"},
 	{[]string{"internal/..."}, nil, "shared helpers know no broker"},
 	{[]string{"kafka/..."}, adapterLayer, adapterRule},
 	{[]string{"rabbitmq/..."}, adapterLayer, adapterRule},

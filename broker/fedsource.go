@@ -62,7 +62,7 @@ type FedSource struct {
 // for its calls of Deliver, sends its acks and gives all other messages back to the broker.
 //
 // The source calls receive when the consumer asks for messages, so not during a pause. ctx ends at shutdown
-// and for a long pause (see [Suspender]), after which the source calls receive again. Calls never overlap.
+// and for a long pause (see [FedSource.SetFlow]), after which the source calls receive again. Calls never overlap.
 //
 // If receive returns before ctx ends, even with nil, the source logs that, reports it in Health, and calls
 // it again after 100 ms to 5 s. If receive panics or is nil, Receive fails, which ends the consumer's Run
@@ -184,8 +184,12 @@ func (s *FedSource) retire(f *Feed) {
 	s.wakeReceive()
 }
 
-// Suspend implements [Suspender]. It ends the receive function's context.
-func (s *FedSource) Suspend() {
+// SetFlow implements [FlowFollower]. FlowOutage, FlowPaused and FlowStopping end the receive function's context and
+// recall the unsettled deliveries. The next Receive starts the function again.
+func (s *FedSource) SetFlow(flow Flow) {
+	if flow == FlowNormal || flow == FlowProbing {
+		return
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.feed != nil {

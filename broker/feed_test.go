@@ -201,7 +201,7 @@ func TestFeedHealth(t *testing.T) {
 		r.is(r.source.Health(), errUnreachable)
 		<-time.After(time.Minute)
 		r.is(r.source.Health(), nil)
-		r.source.Suspend()
+		r.source.SetFlow(broker.FlowPaused)
 		r.is(r.source.Health(), nil)
 	})
 }

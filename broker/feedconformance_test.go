@@ -62,7 +62,7 @@ func TestFedSourceConformance(t *testing.T) {
 				Open:    func(context.Context) (broker.Source, error) { return feedFrom(q), nil },
 				Publish: q.Publisher().Publish,
 				Recall: func(_ context.Context, source broker.Source) error {
-					source.(broker.Suspender).Suspend()
+					source.(broker.FlowFollower).SetFlow(broker.FlowPaused)
 					return nil
 				},
 			}

@@ -36,16 +36,30 @@ type HealthReporter interface {
 	Health() error
 }
 
-// Suspender is an optional interface of a [Source], found by type assertion. It lets a source tell a pause
+// FlowFollower is an optional interface of a [Source], found by type assertion. It lets a source tell a pause
 // from a receiver that is only busy. A wrapper should forward it.
-//
-// A consumer calls Suspend when its shutdown begins, within seconds of an operator's pause, and when another
-// pause has kept it from receiving for 30 s. An outage that it probes with messages more often does not count.
-type Suspender interface {
-	// Suspend stops fetching until the next Receive, and recalls the unsettled deliveries. It does not
-	// block, and may be called repeatedly.
-	Suspend()
+type FlowFollower interface {
+	// SetFlow tells the source the consumer's state, within seconds of a change. It must not block. It is called
+	// repeatedly with the same value, and never concurrently with itself.
+	SetFlow(Flow)
 }
+
+// Flow says whether a consumer takes messages.
+type Flow int
+
+// The flows.
+const (
+	// FlowNormal: the consumer receives whenever it has room. A source begins with this.
+	FlowNormal Flow = iota
+	// FlowProbing: the consumer is paused, and receives single messages to test a dependency.
+	FlowProbing
+	// FlowOutage: an outage has kept the consumer from receiving for 30 s.
+	FlowOutage
+	// FlowPaused: an operator has paused the consumer. A deployment often follows.
+	FlowPaused
+	// FlowStopping: the consumer finishes its running handlers, and then closes the source.
+	FlowStopping
+)
 
 // Keeper is an optional interface of a [Source], found by type assertion. It lets a caller compare the
 // retention of keys with the broker's retention of messages.

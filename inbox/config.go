@@ -88,7 +88,8 @@ type Config struct {
 	// CircuitBreaker treats it as an Outage when ten different messages fail their first attempt and none
 	// succeeds meanwhile. Until a probe succeeds, failures use no attempts. Errors marked by Permanent or Postpone
 	// do not count, and neither does Skip. Each process has its own breaker. One failure is enough to trip it
-	// while that of another process is open. Default: false.
+	// while that of another process is open. The failures may be the messages' own, so new messages probe
+	// only 25 ms apart at first. An operator's resume closes the breaker for a minute. Default: false.
 	CircuitBreaker bool
 
 	// BatchSize is the maximum number of messages in one transaction. By default each handler
@@ -123,10 +124,10 @@ type Config struct {
 	HandlerTimeout time.Duration
 
 	// LockTimeout limits the wait for a key that another transaction holds. Run then retries
-	// the message later without using an attempt. A batch waits only 200 ms and then runs its
-	// messages one by one. A message whose claim has timed out also waits 200 ms, doubled for
-	// each timeout up to LockTimeout; at most half of the workers, or one, take such a longer
-	// wait at once. The time of the claim's own statements counts as waiting. Default: 5 s.
+	// the message later without using an attempt. So that other lanes go on, Run waits less: 1 s
+	// at first, 200 ms for a batch, and 25 ms once a claim has timed out. Only some retries wait
+	// longer, up to LockTimeout. The time of the claim's own statements counts as waiting, so
+	// the waits grow on a slow database. Default: 5 s.
 	// Less than 1 ms, including negative, or more than 20 days is an error.
 	LockTimeout time.Duration
 
@@ -180,7 +181,7 @@ type Config struct {
 	//
 	// An error or a panic makes the message a dead letter (ErrFilter, ReasonInvalidKey). If a dead
 	// letter without a key is retried and then rejected, the consumer discards it. Parked messages
-	// with a key are not filtered again.
+	// with a key are not filtered again. For an error that will pass, return Outage.
 	Filter func(m *broker.Message) (bool, error)
 
 	// Fingerprint returns the value that distinguishes a duplicate from a conflict. Nil means

@@ -64,11 +64,11 @@ func ExampleOutage() {
 	}
 	for _, body := range []string{`{"orderId":"A1"}`, `{"orderId":"A2"}`} {
 		_, err := consumer.Process(context.Background(), &broker.Message{Body: []byte(body)})
-		fmt.Println("failed:", err != nil, "refused:", errors.Is(err, inbox.ErrPaused))
+		fmt.Println("failed:", err != nil, "pauses:", len(consumer.Health().Pauses))
 	}
 	fmt.Println(consumer.Health().Pauses[0].Reason)
 	// Output:
-	// failed: true refused: false
-	// failed: true refused: true
+	// failed: true pauses: 0
+	// failed: true pauses: 1
 	// dependency
 }

@@ -98,7 +98,11 @@ func (s *fakeStore) Lease(_ context.Context, q driver.LeaseRequest) (driver.Leas
 	s.leases++
 	now, blocked, answer := time.Now(), map[string]bool{}, driver.Leased{Next: -1}
 	slices.SortFunc(s.parked, func(a, b *driver.ParkedRecord) int { return int(a.ID - b.ID) })
-	for _, r := range s.parked {
+	rows := s.parked
+	if !slices.ContainsFunc(rows, func(r *driver.ParkedRecord) bool { return r.Lane != "" }) { // The real stores begin with the longest due.
+		rows = slices.SortedStableFunc(slices.Values(rows), func(a, b *driver.ParkedRecord) int { return a.NextAttempt.Compare(b.NextAttempt) })
+	}
+	for _, r := range rows {
 		lane := r.Lane
 		if !q.Order.Keep {
 			lane = ""

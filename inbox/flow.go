@@ -1,6 +1,7 @@
 package inbox
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,8 +14,8 @@ import (
 )
 
 const (
-	// maxOutageDelay limits the wait of the message that has started a pause. The wait grows with the message's
-	// age, so a message that alone reports an outage pauses the others only now and then.
+	// maxOutageDelay limits the wait of a message that reports an unconfirmed outage. The wait grows with the
+	// message's age, so a message that alone reports an outage pauses the others only now and then.
 	maxOutageDelay = 30 * time.Second
 	// operatorRetryDelay is when a caller of Process should try again during an operator's pause, at the latest.
 	operatorRetryDelay = time.Minute
@@ -24,6 +25,7 @@ func (c *Consumer[Tx]) newGate() *pause.Gate {
 	return pause.New(pause.Config{
 		Consumer: c.name, Worker: c.cfg.Worker, Log: c.cfg.Logger.With(slog.String("consumer", c.name)), OnDatabase: c.onPause,
 		Store: c.can.Pauser, Classify: c.store.Classify, Breaker: c.cfg.CircuitBreaker, Rate: c.cfg.RateLimit,
+		HandlersRun: c.health.handlersRun,
 	})
 }
 
@@ -32,23 +34,37 @@ func (c *Consumer[Tx]) newGate() *pause.Gate {
 func (c *Consumer[Tx]) judge(ctx context.Context, t *task, err error) error {
 	err = explainForeignStatement(c.applyClassify(ctx, t, err))
 	asked, _ := RetryDelay(err)
-	delay, failure := pause.MaxProbeDelay, pause.Failure{Key: t.claim.Key, Err: err, Start: t.start, First: t.failures == 0, Request: t.delivery == nil}
+	failure := pause.Failure{
+		Key: t.claim.Key, Err: err, Start: t.start,
+		First: t.failures == 0, Request: t.delivery == nil, Postponed: !t.postponedAt.IsZero(), Unresolved: isUnresolvedOutage(err),
+	}
+	delay := pause.MaxProbeDelay
 	switch {
-	case isUnresolvedOutage(err):
+	case failure.Unresolved:
 		c.gate.DependencyDown(failure, asked)
 		return err
 	case IsPermanent(err):
 		return err
 	case isOutage(err):
-		if c.gate.DependencyDown(failure, asked) {
-			delay = min(max(t.waited(), time.Second), maxOutageDelay)
+		if confirmed := c.gate.DependencyDown(failure, asked); !confirmed {
+			return Postpone(err, cmp.Or(asked, t.outageDelay()))
 		}
 	case isPostponed(err):
 		return err
 	case !c.gate.Failed(failure):
 		return err
+	case !failure.Request: // It should be due when the breaker closes, to show whether the failure was its own.
+		delay = min(max(t.waited(), retry.MinBackoff), delay)
 	}
 	return &retryAfterError{err: err, after: max(delay, asked), free: true, pause: true}
+}
+
+// outageDelay returns the wait of a message whose outage no probe has confirmed.
+func (t *task) outageDelay() time.Duration {
+	if t.delivery == nil {
+		return time.Second // Process does not know the message's age.
+	}
+	return min(t.waited(), maxOutageDelay)
 }
 
 // isUnresolvedOutage reports whether an outage has left a pipeline's call with an unknown outcome. That message
@@ -84,7 +100,7 @@ func (c *Consumer[Tx]) nextRun(t *task, err error) (_ *parkRequest, delay time.D
 		t.postponedAt = time.Now()
 	}
 	c.health.postponed.note(t.claim.Key, t.postponedAt, delay)
-	if park {
+	if park && !t.awaitsKey() { // A row needs a key.
 		return &parkRequest{state: driver.ParkedRetry, reason: ReasonPostponed, err: err, after: delay}, delay
 	}
 	return nil, delay
@@ -92,19 +108,51 @@ func (c *Consumer[Tx]) nextRun(t *task, err error) (_ *parkRequest, delay time.D
 
 // verdict returns what the finished transaction shows about the handler's dependencies. err is its error.
 func (tx *transaction[Tx]) verdict(err *txError) pause.Verdict {
+	success := pause.Inconclusive
 	for _, t := range tx.tasks {
-		if err == nil && t.result.outcome == FirstAttempt && t.result.skipped == "" {
-			return pause.Succeeded
+		if err != nil || t.result.outcome != FirstAttempt || t.result.skipped != "" {
+			continue
 		}
+		if !t.postponedAt.IsZero() {
+			return pause.Recovered
+		}
+		success = pause.Succeeded
+	}
+	if success == pause.Succeeded {
+		return success
 	}
 	switch res := &tx.tasks[0].result; { // A probe has one message.
 	case IsPermanent(res.err) && !isUnresolvedOutage(res.err):
 	case tx.failed, err != nil && err.stage != stageBegin:
-		return pause.Failed
+		return tx.tasks[0].failureVerdict()
 	case res.reason == ReasonWaiting:
 		return pause.Held
 	}
 	return pause.Inconclusive
+}
+
+func (t *task) failureVerdict() pause.Verdict {
+	switch {
+	case t.row == nil:
+		return pause.Failed
+	case t.row.Reason == ReasonStored:
+		return pause.FailedStored
+	}
+	return pause.FailedAgain
+}
+
+// chooseNextProbe makes the next probe differ from one that has failed, which may be poison. Such messages often
+// arrive together, and fill the parked table.
+func (r *runner[Tx]) chooseNextProbe(v pause.Verdict) {
+	if !r.c.gate.Probing() {
+		return
+	}
+	switch v {
+	case pause.Failed, pause.FailedStored, pause.FailedAgain:
+		r.returnParked(func(*task) bool { return true })
+		r.queue.PickAtRandom()
+		r.poller.PollIn(0) // The gate decides when.
+	}
 }
 
 // admitRequest takes a call of Process through the gate. It waits for the rate limit, but not for a pause.

@@ -32,10 +32,17 @@ func (h Health) flowWarnings() (all []string) {
 			all = append(all, "paused since "+p.Since.UTC().Format(time.RFC3339)+": "+text)
 		}
 	}
+	if h.PauseNearWindow {
+		all = append(all, "the pause has lasted for half of the window (Config.Retention): a waiting duplicate can run again once its key has expired")
+	}
 	if h.Postponed > 0 && time.Since(h.PostponedSince) > postponedTooLong {
 		all = append(all, "a message has been postponed for more than ten minutes: see `ackafter dead list --state retry --reason postponed`")
 	}
 	return all
+}
+
+func (c *Consumer[Tx]) isNearWindow(p Pause) bool {
+	return c.cfg.Retention > 0 && time.Since(p.Since) >= c.cfg.Retention/2
 }
 
 // postponedMessages tracks the messages that this process has postponed. It is safe for concurrent use.

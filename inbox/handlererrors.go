@@ -55,10 +55,13 @@ func Postpone(err error, d time.Duration) error {
 	return &retryAfterError{err: err, after: max(d, retry.MinBackoff), free: true}
 }
 
-// Outage marks an error which shows that a dependency of all messages is down. The failure uses no attempt,
-// and this process pauses the consumer. It then runs one message after 1, 2 and 4 s and every 5 s from
-// there on, and resumes when one succeeds. If err is marked by RetryAfter, no message runs before that
-// delay has passed. Permanent overrules Outage. Outage(nil) is nil.
+// Outage marks an error which shows that a dependency of all messages is down. The failure uses no attempt.
+// If the next attempt reports an outage too, and none succeeds meanwhile, this process pauses the consumer. It
+// then runs one message after 0.1, 1, 2 and 4 s and every 5 s from there on, and resumes when one succeeds. If
+// err is marked by RetryAfter, the pause begins at once, and no message runs before that delay has passed.
+//
+// The key function, Filter, Tenant, EventTime and Fingerprint may return Outage or Postpone too. The message
+// then waits in its lane, unacked. Permanent overrules Outage. Outage(nil) is nil.
 func Outage(err error) error {
 	if err == nil {
 		return nil

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
@@ -40,6 +41,9 @@ type Health struct {
 
 	// Pauses lists every reason for which the consumer is paused, including that one.
 	Pauses []Pause
+	// PauseNearWindow means that a pause has lasted for half of Config.Retention. Keys expire during a pause
+	// too, and a waiting duplicate of an expired key runs again.
+	PauseNearWindow bool
 
 	// Postponed counts the messages, up to 1000, that this process has postponed and that still wait.
 	// PostponedSince is when the oldest of them began to wait, or zero.
@@ -292,6 +296,7 @@ func (c *Consumer[Tx]) Health() Health {
 		h.Pauses = []Pause{{Consumer: c.name, Worker: c.cfg.Worker, Reason: PauseDatabase, Note: cause.Error(), Since: since}}
 	}
 	h.Pauses = append(h.Pauses, c.gate.Pauses()...)
+	h.PauseNearWindow = slices.ContainsFunc(h.Pauses, c.isNearWindow)
 	return h
 }
 

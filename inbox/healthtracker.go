@@ -117,6 +117,17 @@ func (t *healthTracker) handlerEnded(h *RunningHandler, ok bool) {
 	}
 }
 
+func (t *healthTracker) handlersRun() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for h := range t.handlers {
+		if !h.LeftBehind {
+			return true
+		}
+	}
+	return false
+}
+
 // progress returns when a message last succeeded, or zero, and the longest time that a successful handler took.
 func (t *healthTracker) progress() (last time.Time, slowest time.Duration) {
 	if n := t.lastProgress.Load(); n != 0 {

@@ -55,9 +55,16 @@ func TestOutageOfAnHour(t *testing.T) {
 					t.Errorf("the store has the reports %+v", reports)
 				}
 				all, probes := f.callsSince(steady)
+				least := 5 * time.Second
+				if reason == inbox.PauseBreaker {
+					least = 25 * time.Millisecond
+				}
+				if most := n + 3*(2000+int(length/(5*time.Second))); probes > most {
+					t.Errorf("%d probes, want at most %d", probes, most)
+				}
 				for _, times := range all {
 					for i := 1; i < len(times); i++ {
-						if gap := times[i].Sub(times[i-1]); gap < 5*time.Second {
+						if gap := times[i].Sub(times[i-1]); gap < least {
 							t.Fatalf("two probes of one instance within %v", gap)
 						}
 					}
@@ -220,7 +227,7 @@ func TestOutageWaitsAsLongAsAsked(t *testing.T) {
 
 func TestProcessDuringAnOutage(t *testing.T) {
 	t.Parallel()
-	forBothOutages(t, func(t *testing.T, f *fleet, _ inbox.PauseReason, cfg inbox.Config) {
+	forBothOutages(t, func(t *testing.T, f *fleet, reason inbox.PauseReason, cfg inbox.Config) {
 		c := f.add(f.call, cfg)
 		f.down.Store(true)
 		for i := range 600 {
@@ -230,7 +237,12 @@ func TestProcessDuringAnOutage(t *testing.T) {
 			}
 			<-time.After(100 * time.Millisecond)
 		}
-		if _, n := f.callsSince(time.Time{}); n < 10 || n > 25 {
+		least, most := 10, 25
+		if reason == inbox.PauseBreaker { // It only guesses, so new messages probe.
+			least = 400
+			most = 600
+		}
+		if _, n := f.callsSince(time.Time{}); n < least || n > most {
 			t.Errorf("%d calls in a minute", n)
 		}
 		f.down.Store(false)

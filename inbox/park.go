@@ -22,7 +22,8 @@ import (
 // If failed is nil, the message has not been tried and is due at once. Otherwise failed is the
 // error of its first attempt, usually from Process. The message becomes a dead letter if that
 // error is permanent, ErrConflict or ErrOutsideWindow, or if Retry.MaxAttempts is 1. Otherwise it
-// is due after the delay of Retry. An error of Postpone, Outage or a pause uses no attempt. A message without a valid key always becomes a dead letter.
+// is due after the delay of Retry. An error of Postpone, Outage or a pause uses no attempt. A message
+// without a valid key becomes a dead letter, but if the key function reports an Outage, Park returns that.
 //
 // Park claims the key first, and sets only Outcome and Key in the Result. Outcome is WasParked or
 // Dead, also if the message was already parked. It is Replay if the message has been handled, and
@@ -43,6 +44,9 @@ func (c *Consumer[Tx]) Park(ctx context.Context, m *broker.Message, failed error
 	if t.filtered() {
 		return c.reportFiltered(ctx, t), nil
 	}
+	if t.awaitsKey() {
+		return Result{Key: t.claim.Key}, c.notParked(keyUnavailable(t.keyErr))
+	}
 	t.start = time.Now()
 	var stored Outcome
 	if likely := c.likelyFingerprints(t); failed == nil || len(likely) > 1 {
@@ -59,7 +63,7 @@ func (c *Consumer[Tx]) Park(ctx context.Context, m *broker.Message, failed error
 	if t.mustPark.state != driver.ParkedDead && c.can.Parker == nil {
 		return Result{Key: t.claim.Key}, fmt.Errorf("inbox: consumer %q: park: %T cannot retry parked messages (driver.Parker)", c.name, c.store)
 	}
-	ctx = connbudget.With(ctx, connbudget.Use{Workers: c.askedWorkers})
+	ctx = connbudget.With(ctx, connbudget.Use{Owner: c.name, Workers: c.askedWorkers})
 	var handlers handlerPool // No handler runs.
 	for try := 1; ; try++ {
 		tx := &transaction[Tx]{c: c, tasks: []*task{t}, handlers: &handlers, canPark: true, duplicate: duplicate}

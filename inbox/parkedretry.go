@@ -60,7 +60,7 @@ var errShortKey = errors.New("inbox: the message's key is stored in a short form
 // function may have changed. A message that was parked without a key is filtered and gets one now.
 func (c *Consumer[Tx]) newParkedTask(row *driver.ParkedRecord, d *broker.Delivery) *task {
 	m := row.Message
-	t := &task{message: m, delivery: d, failures: row.Attempts}
+	t := &task{message: m, delivery: d, row: row, failures: row.Attempts}
 	if row.Reason == ReasonPostponed {
 		t.postponedAt = row.ParkedAt
 	}
@@ -78,7 +78,7 @@ func (c *Consumer[Tx]) newParkedTask(row *driver.ParkedRecord, d *broker.Deliver
 				return err
 			})
 		}
-		if rekeyed := c.rekeyParked(t, row); !rekeyed && column.Key(row.MessageKey) != row.MessageKey {
+		if rekeyed := c.rekeyParked(t, row); !rekeyed && !t.awaitsKey() && column.Key(row.MessageKey) != row.MessageKey {
 			// The row has only a hash of the key, but the handler must get the same key each time.
 			switch full, err := c.messageKey(m); {
 			case err != nil:
@@ -89,7 +89,7 @@ func (c *Consumer[Tx]) newParkedTask(row *driver.ParkedRecord, d *broker.Deliver
 				t.claim.MessageKey = full
 			}
 		}
-		if isCorrected(m) {
+		if isCorrected(m) && !t.awaitsKey() {
 			c.checkCorrected(t, row)
 		}
 	}
@@ -114,7 +114,11 @@ var errCorrectedKey = errors.New("inbox: the corrected body has another key or t
 
 // checkCorrected keeps a corrected body from running under the key of another message. Its own would still be new.
 func (c *Consumer[Tx]) checkCorrected(t *task, row *driver.ParkedRecord) {
-	own, _ := c.derive(row.Message)
+	own, err := c.derive(row.Message)
+	if isTemporary(err) {
+		t.keyErr = err
+		return
+	}
 	sameKey := column.Key(own.MessageKey) == row.MessageKey || t.previous != nil // rekeyParked has compared both keys.
 	if own.Tenant != row.Tenant || !sameKey {
 		t.keyErr, t.mustPark = nil, deadLetter(ReasonPermanent, errCorrectedKey)

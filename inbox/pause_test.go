@@ -11,6 +11,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/sourceflow"
 )
 
 func TestOperatorsPause(t *testing.T) {
@@ -138,6 +139,52 @@ func TestPauseEndsReceive(t *testing.T) {
 					t.Error(err)
 				}
 			})
+		})
+	}
+}
+
+// following keeps the flow that it was last told.
+type following struct {
+	broker.Source
+	flow atomic.Int64
+}
+
+func (s *following) SetFlow(flow broker.Flow) { s.flow.Store(int64(flow)) }
+
+func (s *following) Receive(ctx context.Context, limit int) ([]*broker.Delivery, error) {
+	sourceflow.Register(ctx, s)
+	return s.Source.Receive(ctx, limit)
+}
+
+func TestSourceIsToldOfPauses(t *testing.T) {
+	t.Parallel()
+	for _, wrapped := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newFleet(newRig(t))
+			follower := &following{Source: f.queue.Source()}
+			var source broker.Source = follower
+			if wrapped {
+				source = struct{ broker.Source }{follower}
+			}
+			want := func(flow broker.Flow) {
+				t.Helper()
+				<-time.After(15 * time.Second)
+				if got := broker.Flow(follower.flow.Load()); got != flow {
+					t.Errorf("wrapped %v: the flow is %d, want %d", wrapped, got, flow)
+				}
+			}
+			ctx, stop := context.WithCancel(t.Context())
+			c := f.add(f.call, outageConfigs[inbox.PauseDependency])
+			go func() { _ = c.Run(ctx, source) }()
+			f.down.Store(true)
+			f.backlog("order", 50, 50)
+			want(broker.FlowProbing)
+			f.down.Store(false)
+			want(broker.FlowNormal)
+			_, _ = f.pauses.SavePause(ctx, byOperator, 0)
+			want(broker.FlowPaused)
+			stop()
+			want(broker.FlowStopping)
 		})
 	}
 }

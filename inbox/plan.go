@@ -340,7 +340,11 @@ func (p *planner[Tx]) look(ctx context.Context, ds []*broker.Delivery) error {
 	var claims []driver.Claim
 	for i, d := range ds {
 		t := p.c.newTask(d.Message, nil)
-		if t.index = -1; t.keyErr == nil {
+		if t.awaitsKey() {
+			return keyUnavailable(t.keyErr)
+		}
+		t.index = -1
+		if t.keyErr == nil {
 			claims = p.c.appendClaims(claims, t)
 		}
 		tasks[i] = t

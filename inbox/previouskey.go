@@ -57,7 +57,7 @@ func (c *Consumer[Tx]) derivePrevious(m *broker.Message, newKey string) (*previo
 		return nil, nil
 	}
 	key, err := compat.ReadOrPayload(m, func(m *broker.Message) (string, error) { return keyfunc.Derive(c.cfg.PreviousKey, m) })
-	if isOutage(err) {
+	if isOutage(err) || isPostponed(err) {
 		return nil, fmt.Errorf("inbox: derive previous key: %w", err)
 	}
 	// After any other error the old release cannot have handled the message. Nor can it run a parked row that has
@@ -72,10 +72,17 @@ func (c *Consumer[Tx]) rekeyParked(t *task, row *driver.ParkedRecord) bool {
 		return false
 	}
 	newKey, err := c.messageKey(t.message)
+	if isTemporary(err) {
+		t.keyErr = err
+	}
 	if err != nil {
 		return false
 	}
 	p, err := c.derivePrevious(t.message, newKey)
+	if isTemporary(err) {
+		t.keyErr = err
+		return false
+	}
 	if err != nil {
 		t.mustPark = deadLetter(ReasonPermanent, err)
 		return false

@@ -26,6 +26,7 @@ const processTries = 3
 //
 //   - the handler's error; IsPermanent says whether to try again
 //   - keyfunc.ErrInvalid, ErrFilter or the error of Tenant, EventTime or Fingerprint, all permanent
+//   - an Outage or Postpone of one of those functions; try again after RetryDelay
 //   - ErrConflict, with Outcome Conflict and First set; permanent, see IsPermanent
 //   - ErrOutsideWindow, with Outcome OutsideWindow; permanent, see OutsideWindowProcess
 //   - ErrInFlight, with Outcome InFlight; try again later
@@ -49,6 +50,9 @@ func (c *Consumer[Tx]) Process(ctx context.Context, m *broker.Message) (Result, 
 	if t.filtered() {
 		return c.reportFiltered(ctx, t), nil
 	}
+	if t.awaitsKey() {
+		return Result{Key: t.claim.Key}, c.notHandled(ctx, t, keyUnavailable(t.keyErr))
+	}
 	if t.keyErr != nil {
 		return Result{Key: t.claim.Key}, c.notHandled(ctx, t, Permanent(t.keyErr))
 	}
@@ -57,7 +61,7 @@ func (c *Consumer[Tx]) Process(ctx context.Context, m *broker.Message) (Result, 
 	}
 	var due []aftercommit.Func
 	defer func(ctx context.Context) { cause.AfterRequest(ctx, &c.afterCommit, c.cfg.Logger, due) }(ctx)
-	ctx = connbudget.With(ctx, connbudget.Use{Workers: c.askedWorkers})
+	ctx = connbudget.With(ctx, connbudget.Use{Owner: c.name, Workers: c.askedWorkers})
 	var handlers handlerPool
 	var unknown error // the ErrCommitUnknown of an earlier try
 	for try := 1; ; try++ {

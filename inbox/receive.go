@@ -17,19 +17,19 @@ import (
 // closedCheckInterval is how often a paused Run checks whether someone else has closed its source.
 const closedCheckInterval = time.Second
 
-// suspendAfter is how long a pause other than an operator's lasts before the source is suspended, which may
+// longOutage is how long a pause other than an operator's lasts before it is a broker.FlowOutage, which may
 // cost a rebalance and a delivery of each held message. It is longer than the time between two probes.
-const suspendAfter = 30 * time.Second
+const longOutage = 30 * time.Second
 
 // receive moves deliveries from the source into the queue until Run stops. A pause ends the Receive in
 // progress, so that the source stops fetching.
 func (r *runner[Tx]) receive() {
-	if source, ok := r.src.(broker.Suspender); ok {
-		defer source.Suspend()
-	}
+	following := r.followers.Start(r.soft, r.src)
+	defer r.followers.Set(broker.FlowStopping)
 	for r.waitToReceive() {
-		ctx, cancel := r.c.gate.UntilPause(r.soft)
+		ctx, cancel := r.c.gate.UntilPause(following)
 		for ok := true; ok; ok = ctx.Err() == nil && !r.c.gate.Paused() {
+			r.followers.Set(r.flow(time.Now()))
 			r.receiveOnce(ctx)
 		}
 		cancel()
@@ -49,20 +49,31 @@ func (r *runner[Tx]) waitToReceive() bool {
 		if source, ok := r.src.(broker.HealthReporter); ok && errors.Is(source.Health(), broker.ErrClosed) {
 			r.softStop(broker.ErrClosed)
 		}
-		if source, ok := r.src.(broker.Suspender); ok && r.isLongPause(since) {
-			source.Suspend()
-		}
+		r.followers.Set(r.flow(since))
 	}
 	return false
 }
 
-// isLongPause reports whether a pause that has kept Run from receiving since the given time is worth
-// suspending the source.
-func (r *runner[Tx]) isLongPause(since time.Time) bool {
-	if slices.ContainsFunc(r.c.gate.Pauses(), func(p Pause) bool { return p.Reason == PauseOperator }) {
-		return true
+// flow returns what to tell the source, if Run has not been able to receive since the given time.
+func (r *runner[Tx]) flow(since time.Time) broker.Flow {
+	gate := r.c.gate
+	switch {
+	case !gate.Paused():
+		return broker.FlowNormal
+	case slices.ContainsFunc(gate.Pauses(), func(p Pause) bool { return p.Reason == PauseOperator }):
+		return broker.FlowPaused
+	case r.isLongOutage(since):
+		return broker.FlowOutage
+	case gate.Probing():
+		return broker.FlowProbing
 	}
-	if time.Since(since) < suspendAfter {
+	return broker.FlowNormal
+}
+
+// isLongOutage reports whether an outage that has kept Run from receiving since the given time is worth
+// stopping the source.
+func (r *runner[Tx]) isLongOutage(since time.Time) bool {
+	if time.Since(since) < longOutage {
 		return false
 	}
 	if _, down := r.c.gate.Database(); down != nil {
@@ -70,7 +81,7 @@ func (r *runner[Tx]) isLongPause(since time.Time) bool {
 	}
 	// The workers may take every turn at the gate, to probe with messages that Run already holds.
 	health := r.c.Health()
-	probedLately := time.Since(health.LastSuccess) < suspendAfter || time.Since(health.LastError) < suspendAfter
+	probedLately := time.Since(health.LastSuccess) < longOutage || time.Since(health.LastError) < longOutage
 	return r.c.gate.Probing() && !probedLately
 }
 
@@ -82,8 +93,12 @@ func (r *runner[Tx]) receiveOnce(ctx context.Context) {
 	}
 	if gate := r.c.gate; gate.Probing() {
 		// Brokers limit how long and how often they lend a message, so take only the one that a probe needs now.
-		if room = 1; r.queue.HasReady() || !gate.Allows(pause.Receive) {
-			retry.Sleep(ctx, retry.MinBackoff)
+		room = 1
+		if !gate.Allows(pause.Receive) {
+			return
+		}
+		if r.queue.HasReady() {
+			retry.Sleep(ctx, pause.QuickProbeDelay)
 			return
 		}
 	}
@@ -104,9 +119,17 @@ func (r *runner[Tx]) receiveOnce(ctx context.Context) {
 // enqueue queues new deliveries, except those that the filter rejects.
 func (r *runner[Tx]) enqueue(deliveries []*broker.Delivery) {
 	incoming := make([]lanes.Incoming[*task], 0, len(deliveries))
+	var unavailable error
 	for _, d := range deliveries {
-		t := r.c.newTask(d.Message, d)
+		var t *task
+		if unavailable == nil {
+			t = r.c.newTask(d.Message, d)
+		} else { // Each further call could wait for a timeout. The workers derive these keys.
+			t = &task{message: d.Message, delivery: d, deadLetter: r.c.copiedFrom(d.Message), claim: r.c.newClaim(d.Message), keyErr: unavailable}
+		}
 		switch {
+		case t.awaitsKey():
+			unavailable = t.keyErr
 		case t.filtered() && t.deadLetter == 0:
 			r.ackFiltered(t)
 			continue

@@ -18,6 +18,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/replaylog"
 	"github.com/ackafter/ackafter/inbox/internal/retrypoller"
 	"github.com/ackafter/ackafter/internal/retry"
+	"github.com/ackafter/ackafter/internal/sourceflow"
 )
 
 // Run receives messages from src and handles them until ctx ends. It then starts no new message,
@@ -47,7 +48,7 @@ func (c *Consumer[Tx]) Run(ctx context.Context, src broker.Source) (err error) {
 	defer softStop(nil)
 	r := &runner[Tx]{c: c, src: src, soft: soft, softStop: softStop, hard: hard, batchSize: batchsize.New(c.cfg.BatchSize)}
 	r.laneLimit.parking = &c.cfg.Parking
-	r.longWaits = make(chan struct{}, max(c.cfg.Workers/2, 1))
+	r.keyWait.limit = c.cfg.LockTimeout
 	r.log = c.cfg.Logger.With(slog.String("consumer", c.name))
 	r.queue = c.newQueue()
 	r.health = &runHealth{stopping: soft, queue: r.queue, source: src}
@@ -125,7 +126,8 @@ type runner[Tx any] struct {
 
 	queue      *lanes.Queue[*task]
 	batchSize  *batchsize.Controller
-	longWaits  chan struct{} // see transaction.begin
+	keyWait    keyWaitPolicy
+	followers  sourceflow.Followers
 	blame      blameTracker
 	rejections rejections
 	health     *runHealth

@@ -7,7 +7,6 @@ import (
 	"log/slog"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/inbox/internal/pause"
 	"github.com/ackafter/ackafter/internal/connbudget"
 	"github.com/ackafter/ackafter/internal/retry"
 )
@@ -15,12 +14,7 @@ import (
 // settle acks the messages of a transaction, or decides when they run again.
 func (r *runner[Tx]) settle(tx *transaction[Tx], err *txError) {
 	verdict := tx.verdict(err)
-	if verdict == pause.Failed && r.c.gate.Probing() {
-		// The next probe should differ from this message, which may be poison. Those often arrive together, and
-		// fill the parked table.
-		r.returnParked(func(*task) bool { return true })
-		r.queue.PickAtRandom()
-	}
+	r.chooseNextProbe(verdict)
 	r.c.gate.Done(tx.ticket, verdict)
 	switch {
 	case err == nil:
@@ -28,15 +22,25 @@ func (r *runner[Tx]) settle(tx *transaction[Tx], err *txError) {
 		r.committed(tx)
 		r.batchSize.Committed(tx.sample())
 	case err.stage == stageBegin && errors.Is(err, connbudget.ErrBusy): // The worker keeps its place in the queue.
-		for _, it := range tx.items {
-			it.Keep, it.Alone, it.Front = true, len(tx.items) == 1, true
-		}
+		keepInFront(tx.items)
+	case err.stage == stageBegin && r.c.gate.AtConnectionLimit(err):
+		tx.connectionRefused = true
+		keepInFront(tx.items)
 	case len(tx.items) == 1:
 		r.singleFailed(tx.items[0], err)
 	default:
 		r.batchFailed(tx.items, err)
 	}
 	r.runAfterCommit(tx)
+}
+
+// keepInFront leaves messages that got no connection to the next free worker.
+func keepInFront(items []*item) {
+	for _, it := range items {
+		it.Keep = true
+		it.Alone = len(items) == 1
+		it.Front = true
+	}
 }
 
 // committed applies the results of a committed transaction.

@@ -14,8 +14,9 @@ import (
 // task is one message in the loop.
 type task struct {
 	message  *broker.Message
-	delivery *broker.Delivery // nil outside Run
-	payload  *broker.Message  // replaces message for the handler, see switchToPayload
+	delivery *broker.Delivery     // nil outside Run
+	row      *driver.ParkedRecord // nil unless it comes from the parked table
+	payload  *broker.Message      // replaces message for the handler, see switchToPayload
 
 	claim    driver.Claim
 	keyErr   error        // why the message has no valid key

@@ -20,11 +20,6 @@ const (
 	commitTimeout = 30 * time.Second
 	// beginMargin is how long Begin may take beyond its wait for keys.
 	beginMargin = 10 * time.Second
-	// shortKeyWait is how long a claim waits for its keys while other messages wait for the claim.
-	shortKeyWait = 200 * time.Millisecond
-	// retryKeyWait is enough to find that a key has become free. Retries get every second turn, so a longer
-	// wait for held keys would set the pace of all other messages.
-	retryKeyWait = 20 * time.Millisecond
 )
 
 // transaction claims and handles some messages in one database transaction. It sets the result of
@@ -49,6 +44,8 @@ type transaction[Tx any] struct {
 	ticket  pause.Ticket
 	refused bool // the gate has kept a handler from starting after all
 	failed  bool // an attempt has failed
+	// connectionRefused: see pause.Gate.AtConnectionLimit.
+	connectionRefused bool
 	// sealedEarly: a claimed message could not run, see driver.Sealer. Smaller batches would claim fewer keys in vain.
 	sealedEarly bool
 
@@ -56,8 +53,8 @@ type transaction[Tx any] struct {
 	items     []*item         // of tasks
 	stopping  <-chan struct{} // closed when no further handler may start
 	batchSize *batchsize.Controller
-	longWaits chan struct{} // has an element for each worker whose wait for a key has grown
-	worker    *worker[Tx]   // may begin its next transaction with this COMMIT
+	keyWait   *keyWaitPolicy
+	worker    *worker[Tx] // may begin its next transaction with this COMMIT
 
 	// planClaims sets these.
 	claims    []driver.Claim
@@ -163,30 +160,15 @@ func (tx *transaction[Tx]) execute(ctx context.Context) error {
 }
 
 func (tx *transaction[Tx]) begin(ctx context.Context) error {
-	wait, timeouts := tx.c.cfg.LockTimeout, tx.tasks[0].keyWaits
-	if len(tx.tasks) > 1 || tx.splitFromBatch {
-		// One held key must not delay a whole batch, which runs one by one instead.
-		wait = min(wait, shortKeyWait)
-	}
-	if len(tx.tasks) == 1 && timeouts > 0 {
-		// A slow database causes the same timeout as a held key. So the wait grows until the claim
-		// has enough time, but only on some of the workers: the others stay free for other keys.
-		select {
-		case tx.longWaits <- struct{}{}:
-			defer func() { <-tx.longWaits }()
-			const maxDoublings = 30 // This exceeds any LockTimeout, and does not overflow.
-			wait = min(tx.c.cfg.LockTimeout, shortKeyWait<<min(timeouts, maxDoublings))
-		default:
-			wait = min(wait, retryKeyWait)
-		}
-	}
-	if tx.duplicate {
-		wait = min(wait, duplicateWait)
-	}
+	start := time.Now()
+	wait := tx.chooseKeyWait()
 	beginCtx, cancel := context.WithTimeout(ctx, wait+beginMargin)
 	defer cancel()
 	batch, err := tx.c.store.Begin(beginCtx, tx.claims, tx.options(wait))
 	tx.c.notePool(ctx, err)
+	if tx.keyWait != nil && len(tx.tasks) == 1 {
+		tx.keyWait.note(wait, time.Since(start), err)
+	}
 	if err != nil {
 		return &txError{stage: stageBegin, err: err, timedOut: beginCtx.Err() != nil && ctx.Err() == nil}
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/crashguard"
 	"github.com/ackafter/ackafter/inbox/internal/pause"
 	"github.com/ackafter/ackafter/internal/connbudget"
+	"github.com/ackafter/ackafter/internal/retry"
 )
 
 const (
@@ -26,7 +27,9 @@ type worker[Tx any] struct {
 	next *transaction[Tx]
 	// replays counts the messages in a row that had been handled before.
 	replays int
-	acks    reusedTimeout
+	// refusals counts the connections in a row that the server has refused.
+	refusals int
+	acks     reusedTimeout
 	// claimNext is takeNext. Making the method value for each message would allocate.
 	claimNext func() []driver.Claim
 }
@@ -42,7 +45,7 @@ func (w *worker[Tx]) run() {
 	w.claimNext = w.takeNext
 	for tx := w.take(); tx != nil; tx = w.take() {
 		tx.contexts = contexts
-		if len(tx.items) > 1 && !tx.lookupOnly && slices.ContainsFunc(tx.tasks, r.isCrashSuspect) {
+		if r.mustSplit(tx) {
 			r.c.gate.Done(tx.ticket, pause.Inconclusive)
 			r.runOneByOne(tx.items, nil, false)
 		} else {
@@ -50,12 +53,32 @@ func (w *worker[Tx]) run() {
 		}
 		w.countReplays(tx.tasks)
 		r.finish(tx.items)
+		w.backOffIfRefused(tx)
 	}
+}
+
+// mustSplit reports whether a batch has a message that needs a transaction of its own.
+func (r *runner[Tx]) mustSplit(tx *transaction[Tx]) bool {
+	if len(tx.tasks) == 1 {
+		return false
+	}
+	hasSuspect := !tx.lookupOnly && slices.ContainsFunc(tx.tasks, r.isCrashSuspect)
+	return hasSuspect || slices.ContainsFunc(tx.tasks, (*task).awaitsKey)
+}
+
+// backOffIfRefused leaves the messages to the workers that have a connection, if the server has refused this one.
+func (w *worker[Tx]) backOffIfRefused(tx *transaction[Tx]) {
+	if !tx.connectionRefused {
+		w.refusals = 0
+		return
+	}
+	w.refusals++
+	retry.Sleep(w.r.soft, pause.ProbeDelay(w.refusals))
 }
 
 // asWorker returns the context under which one worker takes its turns at the pool.
 func (r *runner[Tx]) asWorker(ctx context.Context) context.Context {
-	return connbudget.With(ctx, connbudget.Use{Background: true, Workers: r.c.askedWorkers})
+	return connbudget.With(ctx, connbudget.Use{Owner: r.c.name, Background: true, Workers: r.c.askedWorkers})
 }
 
 // take waits for messages and returns their transaction; nil when Run stops.
@@ -97,7 +120,7 @@ func (w *worker[Tx]) countReplays(tasks []*task) {
 func (r *runner[Tx]) newTransaction(items ...*item) *transaction[Tx] {
 	tx := &transaction[Tx]{
 		c: r.c, items: items, handlers: &r.handlers, canPark: true,
-		stopping: r.soft.Done(), batchSize: r.batchSize, longWaits: r.longWaits,
+		stopping: r.soft.Done(), batchSize: r.batchSize, keyWait: &r.keyWait,
 	}
 	tx.tasks = slices.Grow(tx.one.tasks[:0], len(items))
 	for _, it := range items {
@@ -110,6 +133,9 @@ func (r *runner[Tx]) newTransaction(items ...*item) *transaction[Tx] {
 // transact runs one transaction.
 func (r *runner[Tx]) transact(ctx context.Context, tx *transaction[Tx]) *txError {
 	defer tx.abort()
+	if tx.tasks[0].awaitsKey() && !tx.deriveAgain(ctx) {
+		return nil
+	}
 	err := r.redriveAll(ctx, tx.tasks)
 	if err == nil {
 		err = r.runGuarded(ctx, tx)
@@ -227,6 +253,9 @@ func (w *worker[Tx]) commitAndBegin(ctx context.Context, batch driver.Chainer[Tx
 func (w *worker[Tx]) takeNext() []driver.Claim {
 	r := w.r
 	if r.soft.Err() != nil || r.c.gate.Paused() || r.c.cfg.RateLimit > 0 || r.batchSize.Size() > 1 {
+		return nil
+	}
+	if r.keyWait.keysAreHeld() { // The ack of the committed message would wait for the claim.
 		return nil
 	}
 	items := r.queue.TakeNext()

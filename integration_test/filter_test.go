@@ -81,7 +81,7 @@ func TestWaitForNewRelease(t *testing.T) {
 	}
 	eventType, routes := keyfunc.JSON("eventType"), inbox.Routes[pgx.Tx]{}
 	routes[""] = func(context.Context, pgx.Tx, *inbox.Message) error {
-		return inbox.RetryAfter(errors.New("this release does not know the event type"), 5*time.Minute)
+		return inbox.Postpone(errors.New("this release does not know the event type"), 5*time.Minute)
 	}
 	process := func() (inbox.Result, error) {
 		c, err := inbox.New(store, "billing", eventType, inbox.Router(eventType, routes), &inbox.Config{Filter: routes.Filter(eventType)})

@@ -8,63 +8,76 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/internal/adapter"
 )
 
 const (
-	// canceledGrace is how long a consumer stays after an operator's pause has canceled Receive. While it stays, it
+	// operatorGrace is how long a consumer stays in an operator's pause. While it stays, it
 	// takes what other paused processes give back when they are restarted. It does not apply to a database outage,
 	// because a short one must not delete an auto-delete queue.
-	canceledGrace = 10 * time.Second
+	operatorGrace = 10 * time.Second
 	followEvery   = time.Second
 )
 
-// demand is what the calls of Receive ask of the source. Each requeue counts towards a quorum queue's
+// demand is what the calls of Receive and SetFlow ask of the source. Each requeue counts towards a quorum queue's
 // delivery limit, so the source takes no messages that it would only requeue.
 //
 // The demand drops after a quarter of AckTimeout, and messages are requeued after half of it. So the paused
 // processes of a consumer have all stopped consuming when one of them requeues what it has held since then.
 type demand struct {
-	waits    bool // a call has found nothing to deliver
-	idle     bool // there are no calls
-	canceled bool // an operator's pause canceled the last one a while ago
-	single   bool // their limit has dropped to 1, as for the probes of a paused consumer
+	waits  bool // a call has found nothing to deliver
+	idle   bool // there are no calls
+	paused bool // an operator paused the consumer a while ago
+	single bool // the consumer has only been probing for a while
+}
+
+// SetFlow implements [broker.FlowFollower]. The source stops consuming 10 s into an operator's pause. After a quarter
+// of Config.AckTimeout in an outage, it fetches the probes one by one.
+func (s *Source) SetFlow(flow broker.Flow) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if flow == s.flow {
+		return
+	}
+	if s.flow == broker.FlowNormal {
+		s.flowSince = time.Now()
+	}
+	s.flow = flow
 }
 
 // beginReceive records a call of Receive, which ends a pause.
-func (s *Source) beginReceive(limit int) {
+func (s *Source) beginReceive() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.limit = limit
+	s.receiving = true
 	if s.paused {
 		adapter.Notify(s.wanted)
 	}
 }
 
-func (s *Source) endReceive(canceled bool) {
+func (s *Source) endReceive() {
 	s.waits.Store(false)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.received, s.canceled = time.Now(), canceled
-	if s.limit > 1 {
-		s.bulk = s.received
-	}
-	s.limit = 0
+	s.receiving = false
+	s.received = time.Now()
 }
 
 func (s *Source) demand(now time.Time) demand {
 	d := demand{waits: s.waits.Load()}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	d.canceled = s.limit == 0 && s.canceled && s.cfg.Stream == nil && now.Sub(s.received) >= canceledGrace
+	d.paused = !s.receiving && s.flow == broker.FlowPaused && s.cfg.Stream == nil && now.Sub(s.flowSince) >= operatorGrace
 	after := s.cfg.AckTimeout / 4
 	if after <= 0 {
 		return d // Without a timeout no message is requeued for its age.
 	}
-	d.idle = s.limit == 0 && now.Sub(s.received) >= after
+	d.idle = !s.receiving && now.Sub(s.received) >= after
 	// Ordered messages need a constant prefetch, see channel.drain.
 	ordered := s.cfg.Lanes != LaneNone || s.cfg.Stream != nil
-	d.single = !ordered && s.limit <= 1 && !s.bulk.IsZero() && now.Sub(s.bulk) >= after
+	inOutage := s.flow == broker.FlowProbing || s.flow == broker.FlowOutage
+	d.single = !ordered && inOutage && now.Sub(s.flowSince) >= after
 	return d
 }
 
@@ -137,7 +150,7 @@ func tryConsume(conn *connection, queue string, checkLock bool) error {
 func (c *channel) follow(now time.Time) (replace bool, err error) {
 	buffered := c.inflight.buffered() // before the demand, see Source.take
 	d := c.src.demand(now)
-	unwanted := d.idle || d.canceled
+	unwanted := d.idle || d.paused
 	if c.tag != "" && unwanted && c.inflight.ordered {
 		// A cancel would let later messages overtake those that are here or in transit.
 		replace = c.inflight.stats().oldest.IsZero()

@@ -13,7 +13,6 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/internal/operatorpause"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/rabbitmq"
 )
@@ -60,12 +59,15 @@ func (l *lab) consumers() int {
 // pauseWhileReceiving lets the sources wait on an empty queue, and cancels their calls as a pause does.
 func (l *lab) pauseWhileReceiving(all []*rabbitmq.Source) {
 	l.Helper()
-	working, pause := context.WithCancelCause(l.Context())
+	working, pause := context.WithCancel(l.Context())
 	var receivers sync.WaitGroup
 	defer receivers.Wait()
-	defer pause(operatorpause.Err)
+	defer pause()
 	for _, s := range all {
-		receivers.Go(func() { _, _ = s.Receive(working, 100) })
+		receivers.Go(func() {
+			_, _ = s.Receive(working, 100)
+			s.SetFlow(broker.FlowPaused)
+		})
 	}
 	l.eventually("all consume", func() bool { return l.consumers() == len(all) })
 }
@@ -129,6 +131,7 @@ func TestPauseOfManyProcesses(t *testing.T) {
 			n.cut()
 			n.restore()
 			l.eventually("it has a new channel", func() bool { st := all[0].Stats(); return st.Epoch > epochs && st.Paused })
+			all[0].SetFlow(broker.FlowNormal)
 			l.finish(all[0], 0, messages, 1, lanes != rabbitmq.LaneNone)
 		})
 	}
@@ -158,6 +161,7 @@ func TestRollingRestartDuringAPause(t *testing.T) {
 				l.close(s)
 				all[i] = l.open(&rabbitmq.Config{Lanes: lanes})
 			}
+			all[0].SetFlow(broker.FlowNormal)
 			l.finish(all[0], 0, messages, 1, lanes != rabbitmq.LaneNone)
 		})
 	}
@@ -172,6 +176,7 @@ func TestProbesFetchOneMessage(t *testing.T) {
 	s := l.open(&rabbitmq.Config{AckTimeout: 2 * time.Second})
 	l.nothing(s)
 	l.publish(0, messages)
+	s.SetFlow(broker.FlowProbing)
 	for range probes {
 		d := l.receive(s, 1)[0]
 		<-time.After(200 * time.Millisecond) // the probe
@@ -185,6 +190,7 @@ func TestProbesFetchOneMessage(t *testing.T) {
 	}
 	// A call with a limit of 1 does not wait for the delivery before it.
 	l.ack(l.receive(s, 1)[0], l.receive(s, 1)[0])
+	s.SetFlow(broker.FlowNormal)
 	l.finish(s, probes+2, probes+4, 1, false)
 	l.eventually("it prefetches again", func() bool { return s.Stats().Waiting > 100 })
 	l.finish(s, probes+4, messages, 1, false)
@@ -199,6 +205,7 @@ func TestProbesKeepTheOrder(t *testing.T) {
 	s := l.open(&rabbitmq.Config{AckTimeout: 4 * time.Second, Prefetch: 15, Lanes: rabbitmq.LaneQueue})
 	l.nothing(s)
 	l.publish(0, messages)
+	s.SetFlow(broker.FlowProbing)
 	for i := range probes {
 		l.finish(s, i, i+1, 2, true)
 		<-time.After(200 * time.Millisecond) // until the next probe

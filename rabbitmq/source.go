@@ -13,7 +13,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/internal/adapter"
-	"github.com/ackafter/ackafter/internal/operatorpause"
+	"github.com/ackafter/ackafter/internal/sourceflow"
 )
 
 // Source receives messages from a queue. It implements broker.Source. Create it with Open. Only one
@@ -42,16 +42,16 @@ type Source struct {
 	reading  time.Time // when the first consumer started; zero: not yet
 	pausedAt time.Time // when the current pause began; zero: there is none
 
-	mu       sync.Mutex
-	current  *channel  // nil between channels
-	down     error     // why there is no channel
-	blocked  string    // why the broker blocks the connection; empty: it does not
-	limit    int       // of the call of Receive in progress; 0: there is none
-	received time.Time // when Receive last returned
-	canceled bool      // an operator's pause had ended it
-	bulk     time.Time // when a call with a limit above 1 last returned; zero: never
-	paused   bool      // the source does not consume until Receive is called
-	flushErr error
+	mu        sync.Mutex
+	current   *channel  // nil between channels
+	down      error     // why there is no channel
+	blocked   string    // why the broker blocks the connection; empty: it does not
+	receiving bool      // a call of Receive is in progress
+	received  time.Time // when Receive last returned
+	flow      broker.Flow
+	flowSince time.Time // when it last changed from FlowNormal
+	paused    bool      // the source does not consume until Receive is called
+	flushErr  error
 }
 
 var _ broker.Source = (*Source)(nil)
@@ -64,8 +64,9 @@ var _ broker.Source = (*Source)(nil)
 // ErrNotAMQP, ErrLogin, ErrVHost, ErrForbidden, ErrLocked and ErrMismatch once they have lasted for 30
 // s. These errors are final. A limit below 1 is an error that is not final.
 func (s *Source) Receive(ctx context.Context, limit int) ([]*broker.Delivery, error) {
-	s.beginReceive(limit)
-	defer func() { s.endReceive(errors.Is(context.Cause(ctx), operatorpause.Err)) }()
+	sourceflow.Register(ctx, s)
+	s.beginReceive()
+	defer s.endReceive()
 	return s.life.Receive(ctx, limit, s.take)
 }
 

@@ -51,8 +51,9 @@ func (p *program) pauseCommands() []*cobra.Command {
 		p.resumeCommand(&cobra.Command{
 			Use: "resume CONSUMER", Short: "End the pause of a consumer",
 			Long: `End the pause of "ackafter pause".` + resumeHelp + `
-A pause for a failing dependency ends by itself, not by this command. The exit code is 3 if
-the consumer has never run.`,
+It also ends the pauses for a dependency and for the circuit breaker. The breaker then stays
+closed for a minute, in which FAILURES USE ATTEMPTS. The exit code is 3 if the consumer has
+never run.`,
 			Example: "  ackafter resume billing",
 			Args:    arguments("CONSUMER"),
 		}, consumerTarget),

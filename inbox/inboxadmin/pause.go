@@ -14,6 +14,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/names"
+	"github.com/ackafter/ackafter/inbox/internal/pause"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 )
 
@@ -46,11 +47,19 @@ func (a *Admin) Pause(ctx context.Context, consumer string, length time.Duration
 	return p, a.recordPause(ctx, &p)
 }
 
-// Resume ends the pause that Pause has stored, and reports whether there was one. It does not end a pause
-// that a process has begun by itself. Its errors are those of Pause.
+// Resume ends the pause that Pause has stored, and those that the consumer's processes have reported for a dependency
+// or the circuit breaker. It reports whether there was any. Its errors are those of Pause.
+//
+// If a breaker was open, the breakers stay closed for a minute, in which failures use attempts. A dependency that
+// still reports inbox.Outage pauses the consumer again. Processes of earlier releases keep their own pauses.
 func (a *Admin) Resume(ctx context.Context, consumer string) (wasPaused bool, err error) {
 	if err = cmp.Or(names.CheckConsumer(consumer), a.checkPause(0, "")); err == nil {
 		wasPaused, err = a.can.Pauser.EndPause(ctx, driver.Pause{Consumer: consumer})
+	}
+	if err == nil {
+		var requested bool
+		requested, err = pause.RequestResume(ctx, a.can.Pauser, consumer)
+		wasPaused = wasPaused || requested
 	}
 	if err == nil && !wasPaused {
 		err = a.requireConsumer(ctx, consumer)
@@ -149,7 +158,7 @@ func (a *Admin) pauses(ctx context.Context) (all []driver.Pause, read bool, err 
 	if isUnavailable(err) {
 		return nil, false, nil
 	}
-	return all, err == nil, err
+	return slices.DeleteFunc(all, pause.IsResumeRequest), err == nil, err
 }
 
 func (r *statsReader) readPauses(ctx context.Context) (err error) {

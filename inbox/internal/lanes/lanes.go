@@ -81,9 +81,10 @@ type Item[T any] struct {
 	// Full says that the delay is for a limit outside of the queue, see Stalled.
 	Full bool
 
-	due  bool // it has waited elsewhere, or for a delay
-	lane *lane[T]
-	size int64
+	due   bool // it has waited elsewhere, or for a delay
+	lane  *lane[T]
+	size  int64
+	group string // when it was taken; the worker may change the value
 
 	since      time.Time
 	prev, next *Item[T]

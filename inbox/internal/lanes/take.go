@@ -76,10 +76,15 @@ func (q *Queue[T]) countWorker(it *Item[T], n int) {
 	if q.Group == nil {
 		return
 	}
-	if group := q.Group(it.Value); group != "" {
-		if q.working[group] += n; q.working[group] == 0 {
-			delete(q.working, group)
-		}
+	if n > 0 {
+		it.group = q.Group(it.Value)
+	}
+	if it.group == "" {
+		return
+	}
+	q.working[it.group] += n
+	if q.working[it.group] == 0 {
+		delete(q.working, it.group)
 	}
 }
 

@@ -17,6 +17,9 @@ const (
 	maxFailedRequests = 1000
 	// repeatDelay is how long other messages have to become the probe, before a request that has failed may.
 	repeatDelay = probeWindow / 2
+	// overruledFor is how long the breaker stays closed after an operator's resume. It is limited, because the
+	// operator may be wrong too.
+	overruledFor = time.Minute
 )
 
 // breaker holds the failures since the last success.
@@ -26,6 +29,12 @@ type breaker struct {
 	failing     []driver.Key // the messages whose first attempt has failed
 	// otherUntil is how long the last report counts that the breaker of another process is open.
 	otherUntil time.Time
+	// The messages that a pause has postponed trip the breaker again, in case the dependency was back only briefly. If
+	// they keep failing between successes of others, they are poison, and no longer count.
+	postponedFailed bool // since the last success
+	refutations     int  // successes that followed such a failure
+	// closedUntil is the end of overruledFor. It outlasts a reset.
+	closedUntil time.Time
 	// requests holds the messages that have failed in Process, which counts no attempts. It outlasts a reset.
 	requests map[driver.Key]bool
 }
@@ -54,7 +63,40 @@ func (g *Gate) refuseRepeat(key driver.Key) *driver.Pause {
 }
 
 func (b *breaker) reset() {
-	b.lastSuccess, b.lastErr, b.failing, b.otherUntil = time.Now(), nil, b.failing[:0], time.Time{}
+	b.lastSuccess = time.Now()
+	b.lastErr = nil
+	b.failing = b.failing[:0]
+	b.otherUntil = time.Time{}
+	b.postponedFailed = false
+}
+
+func (b *breaker) succeeded(v Verdict) {
+	switch {
+	case v == Recovered:
+		b.refutations = 0
+	case b.postponedFailed:
+		b.refutations++
+	}
+	b.reset()
+}
+
+// count notes a failure. Slow failures that end after a backlog's last success are no evidence, nor are retries of
+// poison messages.
+func (b *breaker) count(f Failure) {
+	b.postponedFailed = b.postponedFailed || f.Postponed
+	if f.Start.Before(b.lastSuccess) {
+		return
+	}
+	b.lastErr = f.Err
+	refuted := b.refutations >= breakerFailures
+	isPoison := f.Postponed && refuted
+	if !f.First || isPoison || len(b.failing) == breakerFailures || slices.Contains(b.failing, f.Key) {
+		return
+	}
+	b.failing = append(b.failing, f.Key)
+	if len(b.failing) == breakerFailures && refuted { // New messages have tripped it, so this may be a real outage.
+		b.refutations = 0
+	}
 }
 
 // Failed counts a failure that the handler has not explained. It reports whether the breaker is open, so that
@@ -64,15 +106,14 @@ func (g *Gate) Failed(f Failure) (open bool) {
 		return false
 	}
 	g.mu.Lock()
+	if time.Now().Before(g.breaker.closedUntil) {
+		g.mu.Unlock()
+		return false
+	}
 	if f.Request {
 		f.First = g.breaker.noteRequest(f.Key)
 	}
-	// Slow failures that end after a backlog's last success are no evidence, nor are retries of poison messages.
-	if b := &g.breaker; !f.Start.Before(b.lastSuccess) {
-		if b.lastErr = f.Err; f.First && len(b.failing) < breakerFailures && !slices.Contains(b.failing, f.Key) {
-			b.failing = append(b.failing, f.Key)
-		}
-	}
+	g.breaker.count(f)
 	following := g.breaker.lastErr != nil && time.Now().Before(g.breaker.otherUntil)
 	open = following || len(g.breaker.failing) == breakerFailures || g.outage.reason == driver.PauseBreaker
 	began := open && g.beginOutage(driver.PauseBreaker, f.Err)
@@ -86,11 +127,11 @@ func (g *Gate) Failed(f Failure) (open bool) {
 	return open
 }
 
-// suspectsOutage reports whether the breaker is closed although the last message has failed.
-func (g *Gate) suspectsOutage() bool {
+// hasFailures reports whether there is an outage, or the breaker has counted the last message as failed.
+func (g *Gate) hasFailures() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.breaker.lastErr != nil && g.outage.reason == ""
+	return g.breaker.lastErr != nil || g.outage.isActive()
 }
 
 // followBreakers trips the breaker on suspicion if that of another process is open. A process that gets few

@@ -91,6 +91,7 @@ func (g *Gate) remind(err error) {
 // Committed ends the database's pause and outage, if there is one.
 func (g *Gate) Committed() {
 	g.mu.Lock()
+	g.limit.first = time.Time{}
 	d := &g.database
 	if d.failures == 0 {
 		g.mu.Unlock()

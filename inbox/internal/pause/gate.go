@@ -2,6 +2,7 @@
 // transaction. Each reason to wait has a file:
 //
 //   - database.go: the database is unavailable. Everything waits.
+//     connlimit.go tells that from a server that only refuses further connections.
 //   - stored.go: an operator has paused the consumer.
 //   - outage.go: a dependency is down. Single messages probe.
 //   - breaker.go: so many messages fail that it counts as an outage.
@@ -17,7 +18,6 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/operatorpause"
 	"github.com/ackafter/ackafter/internal/retry"
 )
 
@@ -28,6 +28,8 @@ type Config struct {
 	Log *slog.Logger
 	// OnDatabase gets the cause when an outage of the database begins, and nil and its length when it ends.
 	OnDatabase func(cause error, length time.Duration)
+	// HandlersRun reports whether a handler of the consumer runs now.
+	HandlersRun func() bool
 	// Store is nil if the consumer's store keeps no pauses. Classify is that store's.
 	Store    driver.Pauser
 	Classify func(error) driver.Class
@@ -41,7 +43,9 @@ type Gate struct {
 	cfg Config
 	// paused is true while there is a reason, so that the checks take no lock in normal work.
 	paused atomic.Bool
-	store  storeSync
+	// firstOutage is the time of the first failure marked as an outage since the last success, or nil.
+	firstOutage atomic.Pointer[time.Time]
+	store       storeSync
 	// requests is a lock for the call of Process that waits for the rate limit. A channel keeps the others in order.
 	requests chan struct{}
 
@@ -50,6 +54,7 @@ type Gate struct {
 	running  context.Context // ends and is replaced when a pause begins
 	stop     context.CancelFunc
 	database databaseOutage
+	limit    connectionLimit
 	operator *driver.Pause
 	outage   outage
 	breaker  breaker
@@ -198,23 +203,17 @@ func (g *Gate) UntilPause(ctx context.Context) (context.Context, context.CancelF
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.database.down || g.operator != nil {
-		return context.WithTimeoutCause(ctx, receiveGrace, g.receiveCause())
+		return context.WithTimeout(ctx, receiveGrace)
 	}
-	ctx, cancel := context.WithCancelCause(ctx)
+	ctx, cancel := context.WithCancel(ctx)
 	stop := context.AfterFunc(g.running, func() {
 		retry.Sleep(ctx, receiveGrace)
-		g.mu.Lock()
-		defer g.mu.Unlock()
-		cancel(g.receiveCause())
+		cancel()
 	})
-	return ctx, func() { stop(); cancel(nil) }
-}
-
-func (g *Gate) receiveCause() error {
-	if g.operator != nil {
-		return operatorpause.Err
+	return ctx, func() {
+		stop()
+		cancel()
 	}
-	return nil
 }
 
 // Ticket admits one transaction. Pass it to Start before each handler, and at the end to Done.
@@ -263,9 +262,12 @@ func (g *Gate) Start(t Ticket) bool {
 
 // Done takes the result of an admitted transaction.
 func (g *Gate) Done(t Ticket, v Verdict) {
-	if v == Succeeded && g.cfg.Breaker {
+	if v.isSuccess() && g.firstOutage.Load() != nil {
+		g.firstOutage.Store(nil)
+	}
+	if v.isSuccess() && g.cfg.Breaker {
 		g.mu.Lock()
-		g.breaker.reset()
+		g.breaker.succeeded(v)
 		g.mu.Unlock()
 	}
 	if t.turn != 0 {
@@ -287,7 +289,7 @@ func (g *Gate) Pauses() (all []driver.Pause) {
 	if g.operator != nil {
 		all = append(all, *g.operator)
 	}
-	if g.outage.reason != "" && !g.outage.isIdle() {
+	if g.outage.isReported() && !g.outage.isIdle() {
 		all = append(all, g.describeOutage())
 	}
 	return all

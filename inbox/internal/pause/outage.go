@@ -9,8 +9,14 @@ import (
 )
 
 const (
-	// firstProbeDelay doubles up to MaxProbeDelay.
-	firstProbeDelay = time.Second
+	// firstProbeDelay is short, because two failures in a row also happen by chance.
+	firstProbeDelay = 100 * time.Millisecond
+	// slowProbeDelay follows a probe that has reported the outage again. It doubles up to MaxProbeDelay.
+	slowProbeDelay = time.Second
+	// QuickProbeDelay follows a probe whose failure may be the message's own, so that the probes pass a run of
+	// poison messages. Each probe can park a message, so the delay doubles after every quickProbesPerStep.
+	QuickProbeDelay    = 25 * time.Millisecond
+	quickProbesPerStep = 2000
 	// headStart is how long one origin of probes, the source or the parked table, has before the other.
 	// The source usually goes first: all parked messages may be poison.
 	headStart = time.Second
@@ -21,14 +27,21 @@ const (
 
 // outage is a pause for a dependency of the handler.
 type outage struct {
-	reason   driver.PauseReason // empty if there is none
-	cause    error
-	since    time.Time
-	ended    time.Time // the previous one
-	failures int       // of probes; they also count for an outage that begins just after this one
+	reason       driver.PauseReason // empty if there is none
+	cause        error
+	since        time.Time
+	ended        time.Time // the previous one
+	wasConfirmed bool      // the previous one
+	// unreported: the dependency has asked for a short wait, and no probe has failed. A rate limit causes many of these.
+	unreported bool
+
+	probeStarted  bool // since the last confirmation
+	confirmations int  // probes that have reported the outage again
+	quickProbes   int
 	// nextProbe is when a probe may start, and nextLease when the parked table is asked for one.
 	nextProbe, nextLease time.Time
-	notBefore            time.Time // what the dependency has asked for
+	parkedTurn           time.Time // when the parked table last had the head start
+	notBefore            time.Time // the end of the backoff, or of the wait that the dependency has asked for
 }
 
 func (o *outage) delay(w Work) time.Duration {
@@ -41,24 +54,71 @@ func (o *outage) delay(w Work) time.Duration {
 	return time.Until(o.nextProbe)
 }
 
-func (o *outage) isIdle() bool { return o.reason != "" && time.Since(o.nextProbe) > probeWindow }
+func (o *outage) isActive() bool   { return o.reason != "" }
+func (o *outage) isReported() bool { return o.isActive() && !o.unreported }
+func (o *outage) isIdle() bool     { return o.isActive() && time.Since(o.nextProbe) > probeWindow }
 
 func (o *outage) probeIn(d time.Duration) {
 	o.nextProbe = time.Now().Add(max(d, time.Until(o.notBefore)))
-	o.nextLease = o.nextProbe.Add(headStart)
+	o.nextLease = o.nextProbe
+	if !o.unreported {
+		o.nextLease = o.nextProbe.Add(headStart)
+	}
+}
+
+// probeParkedNext gives the parked table the head start.
+func (o *outage) probeParkedNext() {
+	o.probeIn(headStart)
+	o.nextLease = o.nextProbe.Add(-headStart)
+	o.parkedTurn = time.Now()
+}
+
+// waitAtLeast delays all probes.
+func (o *outage) waitAtLeast(d time.Duration) {
+	o.notBefore = time.Now().Add(max(d, time.Until(o.notBefore)))
+	o.probeIn(time.Until(o.nextProbe))
 }
 
 // beginProbe reports whether there is an outage to probe.
 func (o *outage) beginProbe() bool {
-	if o.reason != "" {
+	if o.isActive() {
+		o.probeStarted = true
 		o.probeIn(probeWindow)
 	}
-	return o.reason != ""
+	return o.isActive()
 }
 
-func (o *outage) backOff() {
-	o.failures++
-	o.probeIn(retry.Step(o.failures, firstProbeDelay, MaxProbeDelay))
+// confirm takes the evidence that the outage lasts.
+func (o *outage) confirm() {
+	o.probeStarted = false
+	o.unreported = false
+	o.confirmations++
+	o.waitAtLeast(retry.Step(o.confirmations, slowProbeDelay, MaxProbeDelay))
+}
+
+// scheduleProbe follows a probe that has not succeeded.
+func (o *outage) scheduleProbe(v Verdict) {
+	isGuess := o.reason == driver.PauseBreaker
+	switch {
+	case v == Inconclusive, v == Held && o.unreported:
+		o.probeIn(0)
+		return
+	case v == Held && !isGuess: // Further messages of the source would only be parked as well.
+		o.probeParkedNext()
+		return
+	}
+	o.probeIn(retry.Step(1+o.quickProbes/quickProbesPerStep, QuickProbeDelay, MaxProbeDelay))
+	o.quickProbes++
+	switch {
+	case !isGuess:
+	case v == FailedStored, v == FailedAgain && o.quickProbes < quickProbesPerStep: // Good messages may be parked behind it.
+		o.nextLease = o.nextProbe
+	case v == FailedAgain:
+		o.nextLease = o.nextProbe.Add(MaxProbeDelay)
+		o.parkedTurn = time.Now()
+	case time.Since(o.parkedTurn) >= MaxProbeDelay:
+		o.probeParkedNext()
+	}
 }
 
 func (g *Gate) describeOutage() driver.Pause {
@@ -66,36 +126,64 @@ func (g *Gate) describeOutage() driver.Pause {
 	return driver.Pause{Consumer: g.cfg.Consumer, Worker: g.cfg.Worker, Reason: o.reason, Note: o.cause.Error(), Since: o.since}
 }
 
-// DependencyDown pauses the consumer, for at least the given time. It reports whether the pause is new.
-func (g *Gate) DependencyDown(f Failure, atLeast time.Duration) bool {
+// DependencyDown takes a failure that the handler has called an outage. The consumer pauses if the dependency has
+// asked for a wait, or if an attempt that started after such a failure fails too, and none has succeeded meanwhile.
+// It reports whether a probe has confirmed the outage.
+func (g *Gate) DependencyDown(f Failure, asked time.Duration) (confirmed bool) {
 	g.mu.Lock()
 	if f.Start.Before(g.outage.ended) { // A later message has succeeded meanwhile.
-		g.mu.Unlock()
-		return false
+		defer g.mu.Unlock()
+		return g.outage.wasConfirmed
 	}
-	g.outage.notBefore = time.Now().Add(max(atLeast, time.Until(g.outage.notBefore)))
-	began := g.beginOutage(driver.PauseDependency, f.Err)
-	if !began && g.outage.nextProbe.Before(g.outage.notBefore) {
-		g.outage.probeIn(0)
-	}
+	wasReported := g.outage.isReported()
+	g.weighOutage(f, asked)
+	isNews := g.outage.isReported() && !wasReported
+	confirmed = g.outage.confirmations > 0
 	g.mu.Unlock()
-	if began {
+	if isNews {
 		g.cfg.Log.Warn("inbox: a dependency is down; the consumer pauses", slog.Any("error", f.Err))
 	}
-	return began
+	return confirmed
+}
+
+// weighOutage is DependencyDown under g.mu.
+func (g *Gate) weighOutage(f Failure, asked time.Duration) {
+	o := &g.outage
+	first := g.firstOutage.Load()
+	isRepeated := first != nil && !f.Start.Before(*first)
+	switch {
+	case o.isActive():
+		o.cause = f.Err
+		if o.probeStarted && !f.Start.Before(o.since) {
+			o.confirm()
+		}
+	case f.Unresolved:
+		g.beginOutage(driver.PauseDependency, f.Err)
+		o.confirm()
+	case asked > 0:
+		g.beginOutage(driver.PauseDependency, f.Err)
+		o.unreported = true
+	case isRepeated:
+		g.beginOutage(driver.PauseDependency, f.Err)
+	default:
+		g.firstOutage.CompareAndSwap(nil, new(time.Now()))
+		return
+	}
+	if asked > MaxProbeDelay {
+		o.unreported = false
+	}
+	o.waitAtLeast(asked)
 }
 
 // beginOutage reports whether the outage is new. The caller holds g.mu.
 func (g *Gate) beginOutage(reason driver.PauseReason, cause error) bool {
 	o := &g.outage
-	if o.cause = cause; o.reason != "" {
+	o.cause = cause
+	if o.isActive() {
 		return false
 	}
-	if time.Since(o.ended) > MaxProbeDelay {
-		o.failures = 0
-	}
-	o.reason, o.since = reason, time.Now()
-	o.backOff()
+	*o = outage{reason: reason, cause: cause, since: time.Now(), ended: o.ended, parkedTurn: time.Now()}
+	o.probeIn(firstProbeDelay)
 	g.update(true)
 	return true
 }
@@ -107,6 +195,10 @@ type Failure struct {
 	Start   time.Time // of the attempt
 	First   bool      // no attempt of the message has failed before
 	Request bool      // it was a call of Process
+	// Postponed: the message has failed before without using an attempt, as in a pause.
+	Postponed bool
+	// Unresolved: the message now needs an operator, so further evidence is expensive.
+	Unresolved bool
 }
 
 // Verdict is what a transaction shows about the handler's dependencies.
@@ -118,30 +210,38 @@ const (
 	Inconclusive Verdict = iota
 	// Held: no handler ran, because the message is behind a parked one.
 	Held
-	// Failed: the handler failed.
+	// Failed: the handler failed for a message from the source or from Process.
 	Failed
+	// FailedStored: the handler failed for a parked message that had never run.
+	FailedStored
+	// FailedAgain: the handler failed for any other parked message.
+	FailedAgain
 	// Succeeded: the handler's work is committed.
 	Succeeded
+	// Recovered is Succeeded for a message that had been postponed.
+	Recovered
 )
+
+func (v Verdict) isSuccess() bool { return v == Succeeded || v == Recovered }
 
 // probed takes the result of a probe.
 func (g *Gate) probed(v Verdict) {
-	if v == Succeeded {
-		g.endOutage("inbox: a probe has succeeded; the consumer resumes", func(o *outage) bool { return o.reason != "" })
+	if v.isSuccess() {
+		g.endOutage("inbox: a probe has succeeded; the consumer resumes", (*outage).isActive)
 		return
+	}
+	if v != Inconclusive && v != Held {
+		g.endRequestedWait()
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	switch o := &g.outage; v {
-	case Failed:
-		o.backOff()
-	case Held: // Further messages of the source would only be parked as well.
-		o.probeIn(headStart)
-		o.nextLease = o.nextProbe.Add(-headStart)
-	default:
-		o.probeIn(0)
-	}
+	g.outage.scheduleProbe(v)
 	g.update(false)
+}
+
+// endRequestedWait ends an unreported outage whose probe has failed for another reason.
+func (g *Gate) endRequestedWait() {
+	g.endOutage("", func(o *outage) bool { return o.unreported && time.Until(o.notBefore) <= 0 })
 }
 
 // endIdleOutage ends an outage for which there has been no message to probe with.
@@ -149,17 +249,20 @@ func (g *Gate) endIdleOutage() {
 	g.endOutage("inbox: no message is left to probe with; the consumer resumes", (*outage).isIdle)
 }
 
+// endOutage ends an outage that meets the condition, and logs text if the outage was reported.
 func (g *Gate) endOutage(text string, when func(*outage) bool) {
 	g.mu.Lock()
-	o := &g.outage
-	if !when(o) {
+	last := g.outage
+	if !when(&last) {
 		g.mu.Unlock()
 		return
 	}
-	length := time.Since(o.since)
-	o.reason, o.cause, o.ended, o.notBefore = "", nil, time.Now(), time.Time{}
+	g.outage = outage{ended: time.Now(), wasConfirmed: last.confirmations > 0}
+	g.firstOutage.Store(nil)
 	g.breaker.reset()
 	g.update(false)
 	g.mu.Unlock()
-	g.cfg.Log.Info(text, slog.Duration("paused", length)) //nolint:sloglint // The callers' texts are constants.
+	if last.isReported() {
+		g.cfg.Log.Info(text, slog.Duration("paused", time.Since(last.since))) //nolint:sloglint // The callers' texts are constants.
+	}
 }

@@ -35,6 +35,7 @@ type storeSync struct {
 	known    bool // a read has had an answer
 	refused  bool
 	nextRead time.Time
+	resumed  time.Time // the Since of the last request to resume
 	reported time.Time // zero if the store has no report of this process
 }
 
@@ -86,13 +87,14 @@ func (g *Gate) sync(ctx context.Context, timeout time.Duration, evenIfRecent boo
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	// A process that starts may replace one whose breaker was open.
-	all, err := g.cfg.Store.Pauses(ctx, !s.known && g.cfg.Breaker || g.suspectsOutage())
+	mayReplaceOpenBreaker := !s.known && g.cfg.Breaker
+	all, err := g.cfg.Store.Pauses(ctx, mayReplaceOpenBreaker || g.hasFailures())
 	interval := syncInterval
 	switch {
 	case err == nil:
 		s.refused = false
 		g.setOperator(all)
+		g.obeyResume(all)
 		g.followBreakers(all)
 		g.report(ctx)
 	case errors.Is(err, driver.ErrSchemaVersion): // The tables are older than pauses.
@@ -137,7 +139,10 @@ func (g *Gate) setOperator(all []driver.Pause) {
 // personal data. The caller holds the lock of g.store.
 func (g *Gate) report(ctx context.Context) {
 	g.mu.Lock()
-	own := driver.Pause{Consumer: g.cfg.Consumer, Worker: g.cfg.Worker, Reason: g.outage.reason}
+	own := driver.Pause{Consumer: g.cfg.Consumer, Worker: g.cfg.Worker}
+	if g.outage.isReported() {
+		own.Reason = g.outage.reason
+	}
 	g.mu.Unlock()
 	var err error
 	switch s := &g.store; {

@@ -72,6 +72,7 @@ type Poller struct {
 	lastPoll  time.Time
 	paused    bool  // the poller has paused the loop
 	successes int64 // of the loop at that time
+	refused   bool  // the server has refused it a connection
 	failures  job.FailureLog
 }
 
@@ -182,8 +183,9 @@ func (p *Poller) poll(ctx context.Context) error {
 		p.failed(ctx, err, callCtx.Err() != nil)
 		return nil
 	}
-	if p.paused {
+	if p.paused || p.refused {
 		p.paused = false
+		p.refused = false
 		p.cfg.Gate.Committed()
 	}
 	p.failures.Note(ctx, p.cfg.Env, nil)
@@ -204,6 +206,11 @@ func (p *Poller) poll(ctx context.Context) error {
 // failed handles a failed poll. An outage pauses the loop, unless the loop has committed since the
 // poller last paused it.
 func (p *Poller) failed(ctx context.Context, err error, timedOut bool) {
+	if p.cfg.Gate.AtConnectionLimit(err) {
+		p.refused = true
+		p.PollIn(retry.HalfJitter(2 * minInterval))
+		return
+	}
 	successes := p.cfg.Loop.Successes()
 	down := p.cfg.DB.Classify(err) == driver.ClassUnavailable || timedOut && !job.Responds(ctx, p.cfg.DB)
 	if !down || p.paused && successes != p.successes || ctx.Err() != nil {

@@ -1,0 +1,72 @@
+package inbox
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/ackafter/ackafter/inbox/internal/pause"
+)
+
+// This file handles a message whose key cannot be derived for now, as when a schema registry is down. Without a key
+// it cannot be parked. So it waits in its lane, and a worker derives the key again before each transaction.
+
+// isTemporary reports whether a user's function has said that its error will pass.
+func isTemporary(err error) bool {
+	if err == nil || IsPermanent(err) {
+		return false
+	}
+	return isOutage(err) || isPostponed(err)
+}
+
+func (t *task) awaitsKey() bool { return isTemporary(t.keyErr) }
+
+// deriveAgain reports whether the transaction's only message can go on. Otherwise it sets the message's result.
+func (tx *transaction[Tx]) deriveAgain(ctx context.Context) bool {
+	t := tx.tasks[0]
+	t.start = time.Now()
+	t.result = result{}
+	switch {
+	case t.lost():
+		t.result.kind = resultLost
+		return false
+	case t.recalled():
+		return false
+	}
+	var derived *task
+	if t.row != nil {
+		derived = tx.c.newParkedTask(t.row, t.delivery)
+	} else {
+		derived = tx.c.newTask(t.message, t.delivery)
+	}
+	if derived.awaitsKey() {
+		tx.failed = true
+		t.result = result{kind: resultFailed, err: tx.c.judge(ctx, t, derived.keyErr)}
+		return false
+	}
+	tx.c.health.postponed.forget(t.claim.Key)
+	t.claim = derived.claim
+	t.keyErr = derived.keyErr
+	t.previous = derived.previous
+	t.mustPark = derived.mustPark
+	if t.filtered() && !t.fromParked() {
+		t.redriven = Filtered
+	}
+	return true
+}
+
+// keyUnavailable returns the error of Process and Park for such a message. It leaves out keyfunc.ErrInvalid and
+// ErrFilter, which callers take as final.
+func keyUnavailable(keyErr error) error {
+	var cause error
+	delay := pause.MaxProbeDelay
+	if asked, ok := errors.AsType[*retryAfterError](keyErr); ok {
+		cause = asked.err
+		delay = asked.after
+	}
+	if outage, ok := errors.AsType[*outageError](keyErr); ok {
+		cause = outage
+	}
+	return Postpone(fmt.Errorf("derive key: %w", cause), delay)
+}

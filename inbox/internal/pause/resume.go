@@ -1,0 +1,60 @@
+package pause
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/ackafter/ackafter/inbox/driver"
+)
+
+// An operator ends the pauses that processes have begun by a request: a short-lived row among their reports. Deleting
+// the reports would not do, because a process could not tell that from their expiry. Earlier releases' processes
+// ignore the row. Its worker and reason are a stored format.
+const (
+	resumeWorker                      = "(all)"
+	resumeReason   driver.PauseReason = "resuming"
+	resumeLifetime                    = 5 * syncInterval
+)
+
+// IsResumeRequest reports whether a stored row is such a request, and not a pause.
+func IsResumeRequest(p driver.Pause) bool { return p.Reason == resumeReason }
+
+// RequestResume asks the processes of a consumer to end their own pauses. It reports whether any has reported one.
+func RequestResume(ctx context.Context, store driver.Pauser, consumer string) (bool, error) {
+	all, err := store.Pauses(ctx, true)
+	if err != nil {
+		return false, err
+	}
+	request := driver.Pause{Consumer: consumer, Worker: resumeWorker, Reason: resumeReason}
+	for _, p := range all {
+		isReport := p.Consumer == consumer && p.Worker != "" && !IsResumeRequest(p)
+		if isReport && request.Note != string(driver.PauseBreaker) {
+			request.Note = string(p.Reason) // The operator overrules the breaker only if one is open.
+		}
+	}
+	if request.Note == "" {
+		return false, nil
+	}
+	if _, err := store.EndPause(ctx, request); err != nil { // So that this request gets a Since of its own.
+		return false, err
+	}
+	_, err = store.SavePause(ctx, request, resumeLifetime)
+	return err == nil, err
+}
+
+// obeyResume applies a new request among the stored rows. The caller holds the lock of g.store.
+func (g *Gate) obeyResume(all []driver.Pause) {
+	i := slices.IndexFunc(all, func(p driver.Pause) bool { return p.Consumer == g.cfg.Consumer && IsResumeRequest(p) })
+	if i < 0 || all[i].Since.Equal(g.store.resumed) {
+		return
+	}
+	g.store.resumed = all[i].Since
+	if all[i].Note == string(driver.PauseBreaker) {
+		g.mu.Lock()
+		g.breaker.closedUntil = time.Now().Add(overruledFor)
+		g.breaker.reset()
+		g.mu.Unlock()
+	}
+	g.endOutage("inbox: an operator has ended the pause; the consumer resumes", (*outage).isActive)
+}

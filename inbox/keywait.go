@@ -1,0 +1,99 @@
+package inbox
+
+import (
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/ackafter/ackafter/internal/retry"
+)
+
+const (
+	// firstKeyWait is how long a claim waits while no key is known to be held. A healthy claim is hardly ever that slow.
+	firstKeyWait = time.Second
+	// shortKeyWait is how long a claim waits for its keys while other messages wait for the claim.
+	shortKeyWait = 200 * time.Millisecond
+	// minKeyWait is enough to find that a key is free.
+	minKeyWait = 25 * time.Millisecond
+	// heldKeysFor is how long a timeout counts as a sign that further keys are held.
+	heldKeysFor = 30 * time.Second
+	// claimTimeFactor: a claim gets at least so many times the duration of the last successful one.
+	claimTimeFactor = 4
+	// longWaitShare: long waits that time out take at most one part in so many of one worker's time.
+	longWaitShare = 5
+)
+
+// keyWaitPolicy decides how long the workers of one Run wait for a key. It is safe for concurrent use.
+//
+// A worker that waits for a held key delays all lanes, so waits are short once a claim has timed out. But a slow
+// database causes the same timeout. So a retry now and then gets a long wait, and its success lengthens all waits.
+type keyWaitPolicy struct {
+	limit time.Duration // Config.LockTimeout
+
+	mu        sync.Mutex
+	heldUntil time.Time
+	claimTime time.Duration // of the last successful claim, or 0
+	nextLong  time.Time     // when a retry may have a long wait
+}
+
+// chooseKeyWait returns how long the transaction's claim waits for other transactions.
+func (tx *transaction[Tx]) chooseKeyWait() time.Duration {
+	limit := tx.c.cfg.LockTimeout
+	first := tx.tasks[0]
+	switch {
+	case tx.duplicate:
+		return min(limit, duplicateWait)
+	case len(tx.tasks) > 1: // One held key must not delay a whole batch, which runs one by one instead.
+		return min(limit, shortKeyWait)
+	case tx.keyWait == nil, first.effectsUnknown():
+		return limit
+	case tx.splitFromBatch && first.keyWaits == 0:
+		return min(tx.keyWait.choose(0), shortKeyWait)
+	case tx.c.can.SingleWriter(): // No other message could run meanwhile.
+		return limit
+	}
+	return tx.keyWait.choose(first.keyWaits)
+}
+
+// choose returns the wait of a message whose claim has timed out so many times.
+func (p *keyWaitPolicy) choose(timeouts int) time.Duration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	now := time.Now()
+	wait := firstKeyWait
+	if timeouts > 0 || now.Before(p.heldUntil) {
+		wait = minKeyWait
+	}
+	for wait < claimTimeFactor*p.claimTime {
+		wait *= 2 // Few different values make few different statements.
+	}
+	if timeouts > 0 && !now.Before(p.nextLong) {
+		long := retry.Step(timeouts+1, shortKeyWait, p.limit)
+		p.nextLong = now.Add(longWaitShare * long)
+		wait = max(wait, long)
+	}
+	return min(wait, p.limit)
+}
+
+// note takes the result of a claim that was allowed wait.
+func (p *keyWaitPolicy) note(wait, took time.Duration, err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	switch {
+	case err == nil:
+		p.claimTime = took
+		if took > shortKeyWait { // Long waits are of use.
+			p.nextLong = time.Time{}
+		}
+	case !errors.Is(err, ErrInFlight), took < wait/2: // A pipeline's lease refuses a claim without a wait.
+	case wait >= min(shortKeyWait, p.limit) && wait > p.claimTime: // A shorter wait may time out by chance.
+		p.heldUntil = time.Now().Add(heldKeysFor)
+		p.claimTime = 0
+	}
+}
+
+func (p *keyWaitPolicy) keysAreHeld() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return time.Now().Before(p.heldUntil)
+}

@@ -1,0 +1,58 @@
+// Package sourceflow finds the sources that the loop has to tell of a pause.
+//
+// A wrapper that was written before broker.FlowFollower hides that interface. On RabbitMQ a pause would then use up
+// the messages' delivery limit. So that source also registers through the context of Receive, which wrappers pass on.
+package sourceflow
+
+import (
+	"context"
+	"slices"
+	"sync"
+
+	"github.com/ackafter/ackafter/broker"
+)
+
+// Followers holds the sources of one Run. The zero value is ready for Start.
+type Followers struct {
+	direct broker.FlowFollower
+
+	mu      sync.Mutex
+	wrapped []broker.FlowFollower
+}
+
+type contextKey struct{}
+
+// Start returns the context for the source's Receive.
+func (f *Followers) Start(ctx context.Context, source broker.Source) context.Context {
+	if direct, ok := source.(broker.FlowFollower); ok {
+		f.direct = direct
+		return ctx
+	}
+	return context.WithValue(ctx, contextKey{}, f)
+}
+
+// Register adds a source, which must be a pointer, to the Run that calls its Receive through a wrapper, if any.
+func Register(ctx context.Context, source broker.FlowFollower) {
+	f, ok := ctx.Value(contextKey{}).(*Followers)
+	if !ok {
+		return
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if !slices.Contains(f.wrapped, source) {
+		f.wrapped = append(f.wrapped, source)
+	}
+}
+
+// Set calls SetFlow of each source.
+func (f *Followers) Set(flow broker.Flow) {
+	if f.direct != nil {
+		f.direct.SetFlow(flow)
+		return
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, source := range f.wrapped {
+		source.SetFlow(flow)
+	}
+}
