@@ -202,3 +202,33 @@ func TestAWrapperThatSplitsACallLosesNothing(t *testing.T) {
 		checkFirstInOrder(t, p.all(), 8)
 	})
 }
+
+func TestAWrapperThatReordersOrFansOutLosesNothing(t *testing.T) {
+	t.Parallel()
+	inScaledTime(t, "reversed", func(t *testing.T, r *rig) {
+		b := r.newBox(nil)
+		p := &reporting{prefix: "key-3"}
+		b.add(numbered(8, 8)...)
+		b.start(publisherFunc(func(ctx context.Context, messages ...*broker.Message) error {
+			defer p.repaired.Store(true)
+			slices.Reverse(messages)
+			return p.Publish(ctx, messages...)
+		}))
+		r.backlogAfter(time.Second, 0)
+		checkFirstInOrder(t, p.all(), 8)
+	})
+	inScaledTime(t, "two publishers", func(t *testing.T, r *rig) {
+		b := r.newBox(nil)
+		first := &reporting{prefix: "key-3"}
+		second := &reporting{prefix: "key-5"}
+		b.add(numbered(8, 8)...)
+		b.start(publisherFunc(func(ctx context.Context, messages ...*broker.Message) error {
+			defer first.repaired.Store(true)
+			defer second.repaired.Store(true)
+			return errors.Join(first.Publish(ctx, messages...), second.Publish(ctx, messages...))
+		}))
+		r.backlogAfter(time.Second, 0)
+		checkFirstInOrder(t, first.all(), 8)
+		checkFirstInOrder(t, second.all(), 8)
+	})
+}

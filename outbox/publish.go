@@ -37,12 +37,14 @@ func (s *sender) publish(ctx context.Context, rows []*driver.OutboxRecord) (resu
 	ctx, cancel := context.WithTimeout(ctx, s.policy.timeout)
 	defer cancel()
 	messages := make([]*broker.Message, len(rows))
+	ids := make([]string, len(rows))
 	for i, row := range rows {
 		m := outgoing(row, &s.cfg)
 		m.Lane = strconv.FormatInt(row.Lane, 16) // The row stores only a hash of its lane.
 		m.RetainFromNow = true                   // It may have waited for longer than the broker's retention.
 		m.FromOutbox = true
 		messages[i] = m
+		ids[i] = m.ID
 	}
 	defer func() {
 		if p := recover(); p != nil {
@@ -55,7 +57,7 @@ func (s *sender) publish(ctx context.Context, rows []*driver.OutboxRecord) (resu
 	if attempt, ok := errors.AsType[*adapter.AttemptError](result.err); ok {
 		s.requestTimeout = attempt.RequestTimeout
 	}
-	for i, r := range resultsOf(result.err, len(rows)) {
+	for i, r := range resultsOf(result.err, ids) {
 		switch {
 		case r.Status == adapter.Confirmed:
 			result.confirmed = append(result.confirmed, rows[i])
@@ -70,18 +72,19 @@ func (s *sender) publish(ctx context.Context, rows []*driver.OutboxRecord) (resu
 	return result
 }
 
-// resultsOf returns what the error of Publish says about each of n messages. A failure that the publisher
-// does not explain is Final, which leaves it to policy.failed.
-func resultsOf(err error, n int) adapter.Results {
+// resultsOf returns what the error of Publish says about the messages with these ids. A failure that the
+// publisher does not explain is Final, which leaves it to policy.failed.
+func resultsOf(err error, ids []string) adapter.Results {
+	n := len(ids)
 	results := adapter.Result{Status: adapter.Unsure, Err: err, Final: true}.Repeat(n)
 	partial, ok := errors.AsType[broker.PartialError](err)
-	if !ok {
+	if !ok || joinsPartialError(err) {
 		return results
 	}
 	unconfirmed := partial.Unconfirmed()
 	if attempt, ok := errors.AsType[*adapter.AttemptError](err); ok && slices.Equal(attempt.Results.Unconfirmed(), unconfirmed) {
-		if len(attempt.Results) != n {
-			return results // A wrapper has split or filtered the call, so the indexes are those of other messages.
+		if !slices.EqualFunc(attempt.Messages, ids, func(m *broker.Message, id string) bool { return m.ID == id }) {
+			return results // A wrapper has split, filtered or reordered the call, so the indexes are those of other messages.
 		}
 		return attempt.Results
 	}
@@ -94,6 +97,20 @@ func resultsOf(err error, n int) adapter.Results {
 		}
 	}
 	return results
+}
+
+// joinsPartialError reports whether err joins a PartialError with other errors, as a wrapper around several publishers
+// does. What one of them has confirmed may have failed at another.
+func joinsPartialError(err error) bool {
+	switch e := err.(type) { //nolint:errorlint // It walks the tree itself.
+	case broker.PartialError:
+		return false
+	case interface{ Unwrap() error }:
+		return joinsPartialError(e.Unwrap())
+	case interface{ Unwrap() []error }:
+		return len(e.Unwrap()) > 1 || slices.ContainsFunc(e.Unwrap(), joinsPartialError)
+	}
+	return false
 }
 
 // publishTimeout returns the limit for a call of Publish. See Config.PublishTimeout.

@@ -81,6 +81,8 @@ func (rs Results) reason(failed []int) error {
 type AttemptError struct {
 	Err     error
 	Results Results
+	// Messages are those to which Results refers. A wrapper may have changed their order.
+	Messages []*broker.Message
 	// RequestTimeout is how long the publisher would wait for an answer.
 	RequestTimeout time.Duration
 }
@@ -149,7 +151,7 @@ func (l PublishLoop) Run(ctx context.Context, messages []*broker.Message, try fu
 		return nil, nil
 	}
 	if reason = a.Results.reason(failed); a.FromOutbox {
-		reason = &AttemptError{Err: reason, Results: a.Results, RequestTimeout: l.RequestTimeout}
+		reason = &AttemptError{Err: reason, Results: a.Results, Messages: slices.Clone(messages), RequestTimeout: l.RequestTimeout}
 	}
 	return failed, reason
 }
