@@ -247,8 +247,8 @@ func TestCredentialsAreFresh(t *testing.T) {
 	next(l, ev.consuming)
 	mu.Lock()
 	defer mu.Unlock()
-	if asked < 2 {
-		t.Errorf("asked %d times, want at least 2", asked)
+	if asked < 3 {
+		t.Errorf("asked %d times, want twice by Open and again for the reconnect", asked)
 	}
 	if err := s.Health(); err != nil {
 		t.Error(err)
