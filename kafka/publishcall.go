@@ -55,10 +55,16 @@ type recentFailure struct {
 	until  time.Time
 }
 
+// partitionWriters holds the writers of the partitions that a Publisher has used.
+type partitionWriters struct {
+	mu          sync.Mutex
+	byPartition map[int32]*partitionWriter
+}
+
 func (p *Publisher) writer(partition int32) *partitionWriter {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.writers[partition] == nil {
+	p.writers.mu.Lock()
+	defer p.writers.mu.Unlock()
+	if p.writers.byPartition[partition] == nil {
 		w := &partitionWriter{pub: p, partition: partition}
 		w.combiner = adapter.Combiner[kafkago.Message]{
 			Slots: 1, MaxItems: maxBatchRecords, MaxBytes: p.cfg.MaxMessageBytes,
@@ -66,9 +72,9 @@ func (p *Publisher) writer(partition int32) *partitionWriter {
 				return w.write(ctx, records).Repeat(len(records))
 			},
 		}
-		p.writers[partition] = w
+		p.writers.byPartition[partition] = w
 	}
-	return p.writers[partition]
+	return p.writers.byPartition[partition]
 }
 
 // writeAll writes those of the batches that are left in order, and none after one that fails.

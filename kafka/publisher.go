@@ -34,11 +34,11 @@ type Publisher struct {
 	cluster *cluster
 	pools   *pools
 	life    *adapter.PublisherLifecycle
+	writers *partitionWriters // a pointer keeps Publisher comparable
 
-	mu      sync.Mutex
-	writers map[int32]*partitionWriter
-	failed  time.Time // when an attempt last failed; older metadata must be refreshed
-	logged  time.Time // when a failure was last logged
+	mu     sync.Mutex
+	failed time.Time // when an attempt last failed; older metadata must be refreshed
+	logged time.Time // when a failure was last logged
 }
 
 var _ broker.Publisher = (*Publisher)(nil)
@@ -66,7 +66,7 @@ func OpenPublisher(ctx context.Context, brokers []string, topic string, cfg *Pub
 	options := cfg.wire()
 	options.Dial = adapter.DiscardOnClose(options.Dial)
 	p := &Publisher{
-		topic: topic, cfg: cfg, dialer: wire.NewDialer(options), writers: map[int32]*partitionWriter{},
+		topic: topic, cfg: cfg, dialer: wire.NewDialer(options), writers: &partitionWriters{byPartition: map[int32]*partitionWriter{}},
 		life: adapter.NewPublisherLifecycle(pkg, ErrPublisherClosed),
 	}
 	p.cluster, p.pools = newCluster(p.dialer, brokers, []string{topic}), newPools(p.dialer)
