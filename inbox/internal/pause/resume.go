@@ -2,7 +2,6 @@ package pause
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
@@ -20,16 +19,28 @@ const (
 // IsResumeRequest reports whether a stored row is such a request, and not a pause.
 func IsResumeRequest(p driver.Pause) bool { return p.Reason == resumeReason }
 
-// RequestResume asks the processes of a consumer to end their own pauses. It reports whether any has reported one.
+// findResumeRequest returns the consumer's request among the stored rows, or the zero value.
+func findResumeRequest(all []driver.Pause, consumer string) driver.Pause {
+	for _, p := range all {
+		if p.Consumer == consumer && IsResumeRequest(p) {
+			return p
+		}
+	}
+	return driver.Pause{}
+}
+
+// RequestResume asks the processes of a consumer to end their own pauses. It reports false, and does nothing, if
+// they have reported none that is newer than a pending request.
 func RequestResume(ctx context.Context, store driver.Pauser, consumer string) (bool, error) {
 	all, err := store.Pauses(ctx, true)
 	if err != nil {
 		return false, err
 	}
 	request := driver.Pause{Consumer: consumer, Worker: resumeWorker, Reason: resumeReason}
+	pending := findResumeRequest(all, consumer)
 	for _, p := range all {
-		isReport := p.Consumer == consumer && p.Worker != "" && !IsResumeRequest(p)
-		if isReport && request.Note != string(driver.PauseBreaker) {
+		isNewReport := p.Consumer == consumer && p.Worker != "" && p.Since.After(pending.Since)
+		if isNewReport && request.Note != string(driver.PauseBreaker) {
 			request.Note = string(p.Reason) // The operator overrules the breaker only if one is open.
 		}
 	}
@@ -45,12 +56,12 @@ func RequestResume(ctx context.Context, store driver.Pauser, consumer string) (b
 
 // obeyResume applies a new request among the stored rows. The caller holds the lock of g.store.
 func (g *Gate) obeyResume(all []driver.Pause) {
-	i := slices.IndexFunc(all, func(p driver.Pause) bool { return p.Consumer == g.cfg.Consumer && IsResumeRequest(p) })
-	if i < 0 || all[i].Since.Equal(g.store.resumed) {
+	request := findResumeRequest(all, g.cfg.Consumer)
+	if !IsResumeRequest(request) || request.Since.Equal(g.store.resumed) {
 		return
 	}
-	g.store.resumed = all[i].Since
-	if all[i].Note == string(driver.PauseBreaker) {
+	g.store.resumed = request.Since
+	if request.Note == string(driver.PauseBreaker) {
 		g.mu.Lock()
 		g.breaker.closedUntil = time.Now().Add(overruledFor)
 		g.breaker.reset()
