@@ -96,8 +96,8 @@ func TestRabbitDoubleAckOnTheWire(t *testing.T) {
 			if e := c.ends[0]; e.Lost != 2 || !says(e.Err, "unknown delivery tag") {
 				t.Errorf("ended %+v, want two that are lost by a double ack", e)
 			}
-			if n := wire.dials.Load(); n != 1 {
-				t.Errorf("%d connections, want 1", n)
+			if n := wire.dials.Load(); n != 2 {
+				t.Errorf("%d connections, want the source's and that of the check for auto-delete", n)
 			}
 			onceEach(t, r.pool, 3)
 			if n := c.attempts(); n != 0 || runs.Load() != 5 {

@@ -18,7 +18,7 @@ import (
 	"github.com/ackafter/ackafter/pipeline"
 )
 
-// A run has one attempt, and its call fails once.
+// A run has one attempt, and its call fails twice. The second Outage begins a pause.
 func TestWaitingUsesNoAttempt(t *testing.T) {
 	t.Parallel()
 	refused := &net.OpError{Op: "dial", Net: "tcp", Err: syscall.ECONNREFUSED}
@@ -59,7 +59,8 @@ func waitsWithoutAttempt[Tx any](r *rig[Tx], c waitCase) {
 			return err
 		}
 		_, err := pipeline.Call(ctx, run, "charge", func(context.Context, pipeline.Step) (string, error) {
-			if pauses = append(pauses, consumer.Health().Pauses); len(pauses) == 1 {
+			pauses = append(pauses, consumer.Health().Pauses)
+			if len(pauses) <= 2 {
 				return "", c.err
 			}
 			return "charged", nil
@@ -87,7 +88,7 @@ func waitsWithoutAttempt[Tx any](r *rig[Tx], c waitCase) {
 		r.Error(err)
 	}
 	r.wantEffects("reserve", 1)
-	if len(pauses) != 2 || (len(pauses[1]) == 1 && pauses[1][0].Reason == inbox.PauseDependency) != c.pauses {
+	if len(pauses) != 3 || len(pauses[1]) != 0 || (len(pauses[2]) == 1 && pauses[2][0].Reason == inbox.PauseDependency) != c.pauses {
 		r.Errorf("the pauses at each call: %+v", pauses)
 	}
 }
