@@ -144,15 +144,12 @@ func (t *task) failureVerdict() pause.Verdict {
 // chooseNextProbe makes the next probe differ from one that has failed, which may be poison. Such messages often
 // arrive together, and fill the parked table.
 func (r *runner[Tx]) chooseNextProbe(v pause.Verdict) {
-	if !r.c.gate.Probing() {
+	if !v.IsFailure() || !r.c.gate.Probing() {
 		return
 	}
-	switch v {
-	case pause.Failed, pause.FailedStored, pause.FailedAgain:
-		r.returnParked(func(*task) bool { return true })
-		r.queue.PickAtRandom()
-		r.poller.PollIn(0) // The gate decides when.
-	}
+	r.returnParked(func(*task) bool { return true })
+	r.queue.PickAtRandom()
+	r.poller.PollIn(0) // The poller still waits at the gate until a parked message may probe.
 }
 
 // admitRequest takes a call of Process through the gate. It waits for the rate limit, but not for a pause.

@@ -19,7 +19,7 @@ const (
 	heldKeysFor = 30 * time.Second
 	// claimTimeFactor: a claim gets at least so many times the duration of the last successful one.
 	claimTimeFactor = 4
-	// longWaitShare: long waits that time out take at most one part in so many of one worker's time.
+	// longWaitShare: long waits that time out take at most 1/longWaitShare of one worker's time.
 	longWaitShare = 5
 )
 
@@ -82,7 +82,7 @@ func (p *keyWaitPolicy) note(wait, took time.Duration, err error) {
 	switch {
 	case err == nil:
 		p.claimTime = took
-		if took > shortKeyWait { // Long waits are of use.
+		if took > shortKeyWait { // The database may be slow, so the next retry may wait long too.
 			p.nextLong = time.Time{}
 		}
 	case !errors.Is(err, ErrInFlight), took < wait/2: // A pipeline's lease refuses a claim without a wait.

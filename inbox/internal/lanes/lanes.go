@@ -84,7 +84,7 @@ type Item[T any] struct {
 	due   bool // it has waited elsewhere, or for a delay
 	lane  *lane[T]
 	size  int64
-	group string // when it was taken; the worker may change the value
+	group string // the result of Queue.Group at Take, which may differ at Finish
 
 	since      time.Time
 	prev, next *Item[T]

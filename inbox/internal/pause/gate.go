@@ -99,7 +99,7 @@ func (g *Gate) delay(w Work) time.Duration {
 
 // update publishes a change of state. began says that a pause has begun. The caller holds g.mu.
 func (g *Gate) update(began bool) {
-	g.paused.Store(g.database.down || g.operator != nil || g.outage.reason != "")
+	g.paused.Store(g.database.down || g.operator != nil || g.outage.isActive())
 	close(g.changed)
 	g.changed = make(chan struct{})
 	if began {
@@ -121,7 +121,7 @@ func (g *Gate) Probing() bool {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.outage.reason != ""
+	return g.outage.isActive()
 }
 
 // Allows reports whether w may start now, if Wait has let it pass the database's pause.
@@ -251,7 +251,7 @@ func (g *Gate) Start(t Ticket) bool {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.operator != nil || g.outage.reason != "" && !t.Probe {
+	if g.operator != nil || g.outage.isActive() && !t.Probe {
 		return false
 	}
 	if g.rate.release(t.turn) {

@@ -222,6 +222,9 @@ const (
 	Recovered
 )
 
+// IsFailure reports whether the handler failed.
+func (v Verdict) IsFailure() bool { return v == Failed || v == FailedStored || v == FailedAgain }
+
 func (v Verdict) isSuccess() bool { return v == Succeeded || v == Recovered }
 
 // probed takes the result of a probe.
@@ -230,7 +233,7 @@ func (g *Gate) probed(v Verdict) {
 		g.endOutage("inbox: a probe has succeeded; the consumer resumes", (*outage).isActive)
 		return
 	}
-	if v != Inconclusive && v != Held {
+	if v.IsFailure() {
 		g.endRequestedWait()
 	}
 	g.mu.Lock()
