@@ -24,8 +24,9 @@ type Publisher interface {
 var ErrRejected = errors.New("the broker rejects the message")
 
 // PartialError is an optional interface of an error of Publisher.Publish. It spares the caller from
-// resending the messages that the broker has confirmed. Find it with errors.As. A wrapper that reorders
-// messages, or sends them to several publishers, must not pass on the PartialError of one of them.
+// resending the messages that the broker has confirmed. Find it with errors.As. It must describe the whole
+// call, so a wrapper that reorders messages or has several publishers cannot pass on that of your own publisher.
+// It may pass on those of the packages kafka, rabbitmq and sqs to an outbox's relay, which verifies them.
 type PartialError interface {
 	error
 	// Unconfirmed returns the indexes of the messages that may not be stored. All others are confirmed.

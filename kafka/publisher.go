@@ -134,7 +134,7 @@ func (p *Publisher) Publish(ctx context.Context, messages ...*broker.Message) er
 	defer cancel()
 
 	call := &publishCall{pub: p, messages: messages, records: records}
-	loop := adapter.PublishLoop{MaxBackoff: p.cfg.MaxBackoff, RequestTimeout: p.cfg.RequestTimeout}
+	loop := adapter.PublishLoop{Publisher: p, MaxBackoff: p.cfg.MaxBackoff, RequestTimeout: p.cfg.RequestTimeout}
 	if failed, err := loop.Run(ctx, messages, call.attempt); len(failed) > 0 {
 		return &PublishError{Topic: p.topic, Failed: failed, Of: len(messages), Err: err}
 	}

@@ -34,8 +34,9 @@ func (*reporting) RequestTimeout() time.Duration { return time.Minute }
 func (p *reporting) Publish(ctx context.Context, messages ...*broker.Message) error {
 	p.calls.Add(1)
 	affected := func(m *broker.Message) bool { return !p.repaired.Load() && strings.HasPrefix(string(m.Key), p.prefix) }
-	failed, err := adapter.PublishLoop{RequestTimeout: p.RequestTimeout()}.Run(ctx, messages, func(ctx context.Context, a adapter.Attempt) {
-		for i, m := range messages {
+	failed, err := adapter.PublishLoop{Publisher: p, RequestTimeout: p.RequestTimeout()}.Run(ctx, messages, func(ctx context.Context, a adapter.Attempt) {
+		for _, i := range a.Left {
+			m := messages[i]
 			a.Results[i] = adapter.Result{Status: adapter.Confirmed}
 			if affected(m) {
 				a.Results[i] = adapter.Result{Status: p.status, Err: errDown}
@@ -230,5 +231,67 @@ func TestAWrapperThatReordersOrFansOutLosesNothing(t *testing.T) {
 		r.backlogAfter(time.Second, 0)
 		checkFirstInOrder(t, first.all(), 8)
 		checkFirstInOrder(t, second.all(), 8)
+	})
+}
+
+func TestAWrapperThatStopsAtTheFirstFailureLosesNothing(t *testing.T) {
+	t.Parallel()
+	for name, keepsContext := range map[string]bool{"with the relay's context": true, "with its own context": false} {
+		inScaledTime(t, name, func(t *testing.T, r *rig) {
+			b := r.newBox(nil)
+			first := &reporting{prefix: "key-3"}
+			second := &reporting{prefix: "key-5"}
+			b.add(numbered(8, 8)...)
+			b.start(publisherFunc(func(ctx context.Context, messages ...*broker.Message) error {
+				if !keepsContext {
+					ctx = t.Context() //nolint:contextcheck // This wrapper drops the context.
+				}
+				if err := first.Publish(ctx, messages...); err != nil {
+					return err
+				}
+				return second.Publish(ctx, messages...)
+			}))
+			r.backlogAfter(time.Millisecond, 2)
+			checkFirstInOrder(t, second.all(), 6)
+			if duplicates := checkFirstInOrder(t, first.all(), 7); keepsContext && duplicates > 0 {
+				t.Errorf("%d duplicates", duplicates)
+			}
+			first.repaired.Store(true)
+			second.repaired.Store(true)
+			r.backlogAfter(time.Second, 0)
+			checkFirstInOrder(t, first.all(), 8)
+			checkFirstInOrder(t, second.all(), 8)
+		})
+	}
+	// The publisher has confirmed an id, but for the other copy.
+	inScaledTime(t, "two copies in changing order", func(t *testing.T, r *rig) {
+		b := r.newBox(nil)
+		p := &reporting{prefix: "key-3"}
+		routes := []string{"/a", "/b"}
+		b.add(numbered(8, 8)...)
+		b.start(publisherFunc(func(ctx context.Context, messages ...*broker.Message) error {
+			defer p.repaired.Store(true)
+			slices.Reverse(routes)
+			for _, route := range routes {
+				var copies []*broker.Message
+				for _, m := range messages {
+					routed := *m
+					routed.Key = []byte(string(m.Key) + route)
+					copies = append(copies, &routed)
+				}
+				if err := p.Publish(ctx, copies...); err != nil {
+					return err
+				}
+			}
+			return nil
+		}))
+		r.backlogAfter(time.Second, 0)
+		keys := map[string]bool{}
+		for _, m := range p.all() {
+			keys[string(m.Key)] = true
+		}
+		if len(keys) != 16 {
+			t.Errorf("%d of 16 copies have arrived", len(keys))
+		}
 	})
 }

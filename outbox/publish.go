@@ -32,8 +32,39 @@ type temporaryFailure struct {
 	adapter.Result
 }
 
-// publish makes one call of Publish.
-func (s *sender) publish(ctx context.Context, rows []*driver.OutboxRecord) (result published) {
+// publish sends rows. If a wrapper around our publishers fails in part, it gets the confirmed messages
+// again, until it confirms them itself. See adapter.Receipts.
+func (s *sender) publish(ctx context.Context, rows []*driver.OutboxRecord) published {
+	// The further calls need time even after a timeout, and must end within the lease.
+	ctx, cancel := context.WithTimeout(ctx, s.policy.timeout+s.policy.timeout/5)
+	defer cancel()
+	receipts := adapter.NewReceipts(s.publisher)
+	var total published
+	for len(rows) > 0 {
+		result := s.callPublisher(receipts.NextCall(ctx), rows)
+		total.addFailures(result)
+		mayHaveStoppedEarly := result.err != nil && receipts.Wrapped(result.err)
+		if !mayHaveStoppedEarly && !receipts.Ambiguous() {
+			total.confirmed = result.confirmed
+			break
+		}
+		rows = result.confirmed
+	}
+	return total
+}
+
+// addFailures adds all but the confirmed rows of a call.
+func (p *published) addFailures(call published) {
+	p.refused = append(p.refused, call.refused...)
+	p.delayed = append(p.delayed, call.delayed...)
+	p.failed = append(p.failed, call.failed...)
+	if p.err == nil || len(call.failed) > 0 { // The other rows have reasons of their own.
+		p.err = call.err
+	}
+}
+
+// callPublisher makes one call of Publish. If it fails, at least one row is not confirmed.
+func (s *sender) callPublisher(ctx context.Context, rows []*driver.OutboxRecord) (result published) {
 	ctx, cancel := context.WithTimeout(ctx, s.policy.timeout)
 	defer cancel()
 	messages := make([]*broker.Message, len(rows))

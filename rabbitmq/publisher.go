@@ -231,7 +231,7 @@ func (p *Publisher) Publish(ctx context.Context, messages ...*broker.Message) er
 		}
 		call.items = append(call.items, &item{Publishing: publishing, key: key, ctx: ctx})
 	}
-	loop := adapter.PublishLoop{MaxBackoff: p.cfg.MaxBackoff, RequestTimeout: p.cfg.RequestTimeout}
+	loop := adapter.PublishLoop{Publisher: p, MaxBackoff: p.cfg.MaxBackoff, RequestTimeout: p.cfg.RequestTimeout}
 	if failed, err := loop.Run(ctx, messages, call.attempt); len(failed) > 0 {
 		return &PublishError{Exchange: p.exchange, Failed: failed, Of: len(messages), Err: p.withAlarm(err)}
 	}

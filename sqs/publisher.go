@@ -127,7 +127,7 @@ func (p *Publisher) Publish(ctx context.Context, messages ...*broker.Message) er
 		}
 		call.add(it)
 	}
-	loop := adapter.PublishLoop{MaxBackoff: p.cfg.MaxBackoff, RequestTimeout: p.cfg.RequestTimeout}
+	loop := adapter.PublishLoop{Publisher: p, MaxBackoff: p.cfg.MaxBackoff, RequestTimeout: p.cfg.RequestTimeout}
 	if failed, err := loop.Run(ctx, messages, call.attempt); len(failed) > 0 {
 		return &PublishError{Queue: p.queue.name, Failed: failed, Of: len(messages), Err: err}
 	}

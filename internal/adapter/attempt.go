@@ -108,6 +108,8 @@ type Attempt struct {
 
 // PublishLoop decides for all adapters which messages are sent again, and when.
 type PublishLoop struct {
+	// Publisher is a pointer that identifies the caller in Receipts.
+	Publisher      broker.Publisher
 	MaxBackoff     time.Duration
 	RequestTimeout time.Duration
 }
@@ -117,6 +119,10 @@ type PublishLoop struct {
 // an *AttemptError. try must send nothing after it has returned.
 func (l PublishLoop) Run(ctx context.Context, messages []*broker.Message, try func(context.Context, Attempt)) (failed []int, reason error) {
 	a := Attempt{Results: make(Results, len(messages))}
+	if receipts, ok := ctx.Value(receiptsKey{}).(*Receipts); ok {
+		receipts.skip(l.Publisher, messages, a.Results)
+		defer receipts.record(l.Publisher, messages, a.Results)
+	}
 	a.Left = a.Results.Unconfirmed()
 	a.FromOutbox = !slices.ContainsFunc(messages, func(m *broker.Message) bool { return !m.FromOutbox })
 	a.MayShare = !a.FromOutbox
