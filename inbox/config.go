@@ -127,7 +127,8 @@ type Config struct {
 	// the message later without using an attempt. So that other lanes go on, Run waits less: 1 s
 	// at first, 200 ms for a batch, and 25 ms once a claim has timed out. Only some retries wait
 	// longer, up to LockTimeout. The time of the claim's own statements counts as waiting, so
-	// the waits grow on a slow database. Default: 5 s.
+	// the waits grow on a slow database. Run reports a failure only once a message has waited
+	// for LockTimeout in all. Default: 5 s.
 	// Less than 1 ms, including negative, or more than 20 days is an error.
 	LockTimeout time.Duration
 

@@ -243,6 +243,29 @@ func TestHeldKeysDelayOnlyTheirLanes(t *testing.T) {
 	}
 }
 
+// The claims time out, although the keys are free again well within LockTimeout.
+func TestABriefStallIsNoFailure(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet(newRig(t))
+		var claims []driver.Claim
+		for _, key := range f.backlog("order", 300, 300) {
+			claims = append(claims, driver.Claim{Key: inbox.Key{Consumer: "billing", MessageKey: key}})
+		}
+		holder, err := f.store.Begin(t.Context(), claims, driver.BeginOptions{LockTimeout: time.Second})
+		if err != nil {
+			t.Fatal(err)
+		}
+		f.run(1, write, inbox.Config{})
+		<-time.After(3 * time.Second)
+		holder.Abort()
+		f.timeUntil(len(claims), 3*time.Second)
+		if h := f.instances[0].Health(); !h.LastError.IsZero() {
+			t.Errorf("a message has failed: %s", h.LastErrorKind)
+		}
+	})
+}
+
 type tooManyConnectionsError struct{}
 
 func (tooManyConnectionsError) Error() string    { return "too many connections" }

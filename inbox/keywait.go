@@ -21,6 +21,10 @@ const (
 	claimTimeFactor = 4
 	// longWaitShare: long waits that time out take at most 1/longWaitShare of one worker's time.
 	longWaitShare = 5
+	// longWaitGrowth: a long wait is at most so many times the previous one.
+	longWaitGrowth = 4
+	// retrySpacing is the mean time between one worker's retries of held keys, which leaves it half of its time.
+	retrySpacing = 2 * minKeyWait
 )
 
 // keyWaitPolicy decides how long the workers of one Run wait for a key. It is safe for concurrent use.
@@ -34,6 +38,8 @@ type keyWaitPolicy struct {
 	heldUntil time.Time
 	claimTime time.Duration // of the last successful claim, or 0
 	nextLong  time.Time     // when a retry may have a long wait
+	lastLong  time.Duration // the previous long wait
+	lastRetry time.Time     // the latest time that retryDelay has assigned
 }
 
 // chooseKeyWait returns how long the transaction's claim waits for other transactions.
@@ -69,6 +75,8 @@ func (p *keyWaitPolicy) choose(timeouts int) time.Duration {
 	}
 	if timeouts > 0 && !now.Before(p.nextLong) {
 		long := retry.Step(timeouts+1, shortKeyWait, p.limit)
+		long = min(long, longWaitGrowth*max(p.lastLong, shortKeyWait))
+		p.lastLong = long
 		p.nextLong = now.Add(longWaitShare * long)
 		wait = max(wait, long)
 	}
@@ -90,6 +98,36 @@ func (p *keyWaitPolicy) note(wait, took time.Duration, err error) {
 		p.heldUntil = time.Now().Add(heldKeysFor)
 		p.claimTime = 0
 	}
+}
+
+// retryDelay returns the least delay for the retry of a claim that has timed out. Without it, the retries of many held
+// keys would occupy the workers.
+func (p *keyWaitPolicy) retryDelay(workers int, longest time.Duration) time.Duration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	now := time.Now()
+	next := p.lastRetry.Add(retrySpacing / time.Duration(workers))
+	delay := min(max(next.Sub(now), 0), longest)
+	p.lastRetry = now.Add(delay)
+	return delay
+}
+
+// retryClaim schedules another run of a message whose key is held, or whose claim was slow. That never uses an
+// attempt. The end of a shortened wait is no failure until the message has waited for LockTimeout in all.
+func (r *runner[Tx]) retryClaim(it *item, err *txError) {
+	t := it.Value
+	if t.keyWaits == 0 {
+		t.keyWaitFrom = time.Now().Add(-err.shortWait)
+	}
+	t.keyWaits++
+	it.Delay = retry.Delay(t.keyWaits, max(r.c.cfg.Retry.Backoff, retry.MinBackoff), r.longestWait())
+	if err.shortWait > 0 {
+		it.Delay = max(it.Delay, r.keyWait.retryDelay(r.c.cfg.Workers, r.longestWait()))
+		if time.Since(t.keyWaitFrom) < r.c.cfg.LockTimeout {
+			return
+		}
+	}
+	r.retryFree(it, it.Delay, err)
 }
 
 func (p *keyWaitPolicy) keysAreHeld() bool {

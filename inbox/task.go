@@ -25,6 +25,7 @@ type task struct {
 	// These last from one transaction to the next.
 	failures      int          // attempts used
 	keyWaits      int          // times that its own claim timed out
+	keyWaitFrom   time.Time    // when the first of these claims began
 	laneFull      int          // times that the parked table had no room in its lane
 	alone         bool         // the next transaction must have only this message
 	mustPark      *parkRequest // the next claim parks the message instead of running it

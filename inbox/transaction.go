@@ -102,7 +102,9 @@ type txError struct {
 	stage    stage
 	culprits []*task // the messages whose handler caused the failure
 	timedOut bool    // the database did not respond in time
-	err      error
+	// shortWait is set if the claim timed out after a wait shorter than Config.LockTimeout.
+	shortWait time.Duration
+	err       error
 }
 
 func (e *txError) Error() string { return e.err.Error() }
@@ -165,12 +167,18 @@ func (tx *transaction[Tx]) begin(ctx context.Context) error {
 	beginCtx, cancel := context.WithTimeout(ctx, wait+beginMargin)
 	defer cancel()
 	batch, err := tx.c.store.Begin(beginCtx, tx.claims, tx.options(wait))
+	took := time.Since(start)
 	tx.c.notePool(ctx, err)
 	if tx.keyWait != nil && len(tx.tasks) == 1 {
-		tx.keyWait.note(wait, time.Since(start), err)
+		tx.keyWait.note(wait, took, err)
 	}
 	if err != nil {
-		return &txError{stage: stageBegin, err: err, timedOut: beginCtx.Err() != nil && ctx.Err() == nil}
+		failure := &txError{stage: stageBegin, err: err, timedOut: beginCtx.Err() != nil && ctx.Err() == nil}
+		hasWaited := errors.Is(err, ErrInFlight) && took >= wait/2
+		if hasWaited && wait < tx.c.cfg.LockTimeout {
+			failure.shortWait = wait
+		}
+		return failure
 	}
 	tx.batch = batch
 	return nil

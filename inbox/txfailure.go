@@ -62,9 +62,7 @@ func (r *runner[Tx]) singleFailed(it *item, err *txError) {
 	case slices.Contains(err.culprits, t) && t.result.kind == resultFailed:
 		r.culpritFailed(it)
 	case err.stage == stageBegin && (errors.Is(err, ErrInFlight) || r.c.store.Classify(err) == driver.ClassContention):
-		// Another transaction holds the key, or the database is slow. That never uses an attempt.
-		t.keyWaits++
-		r.retryFree(it, retry.Delay(t.keyWaits, max(r.c.cfg.Retry.Backoff, retry.MinBackoff), r.longestWait()), err)
+		r.retryClaim(it, err)
 	case t.mustPark != nil:
 		t.suspicion.failures++
 		r.retryFree(it, retry.Delay(t.suspicion.failures, retry.MinBackoff, r.longestWait()), err)
