@@ -140,6 +140,11 @@ func newTopicOf(t *testing.T, brokers []string, config kafka.TopicConfig) *topic
 		}
 		return true
 	})
+	// The brokers learn of the topic after the controller has answered, and the shared connections later still.
+	eventually(t, time.Minute, "the topic is known", func() bool {
+		r, err := tp.client.Metadata(t.Context(), &kafka.MetadataRequest{Topics: []string{tp.name}})
+		return err == nil && len(r.Topics) == 1 && r.Topics[0].Error == nil
+	})
 	return tp
 }
 

@@ -150,13 +150,21 @@ func TestMigrateUpWaits(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = conn.Close() }()
-	// The lock is the database's: other tests would take it too, so this one
-	// has a database of its own in a schema of a fresh name, and is short.
+	// The lock is the database's, and other tests wait for it, so this one holds it briefly.
 	if _, err := conn.ExecContext(t.Context(), "select pg_advisory_lock($1)", migrate.Lock); err != nil {
 		t.Fatal(err)
 	}
-	term.run("migrate", "up", "--timeout", "300ms").expect(t, exitFailure,
-		"timed out after 300ms (--timeout)", "another migration is running in this database")
+	// The timeout also covers connecting, and the command can name the lock only if it gets that far.
+	for timeout := 300 * time.Millisecond; ; timeout *= 2 {
+		result := term.run("migrate", "up", "--timeout", timeout.String())
+		result.expect(t, exitFailure, "timed out after "+timeout.String()+" (--timeout)")
+		if strings.Contains(result.stderr, "another migration is running in this database") {
+			break
+		}
+		if timeout > 9*time.Second {
+			t.Fatalf("the error does not name the lock: %s", result.stderr)
+		}
+	}
 	if _, err := conn.ExecContext(t.Context(), "select pg_advisory_unlock($1)", migrate.Lock); err != nil {
 		t.Fatal(err)
 	}
