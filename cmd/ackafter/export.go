@@ -17,6 +17,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/internal/display"
+	"github.com/ackafter/ackafter/internal/timestamp"
 )
 
 const deadExportHelp = `Write parked messages as JSON lines, oldest first. Each line has the fields of
@@ -28,7 +29,7 @@ The command reads in pages, so an export can have any size. A signal (Ctrl-C) st
 between two messages, and the output shows how to continue. --timeout applies to each
 database call.
 
-An empty export is not an error.`
+It leaves out messages that are parked after it starts. An empty export is not an error.`
 
 func (p *program) deadExportCommand() *cobra.Command {
 	var (
@@ -98,6 +99,7 @@ func newExporter(w io.Writer, bodies bool) *exporter {
 // run writes the selected messages in id order. It reads them in pages, so memory stays bounded.
 func (e *exporter) run(ctx context.Context, p *program, db *database, s *selection, now time.Time) error {
 	f := s.filter(now)
+	f.Before = timestamp.Earliest(f.Before, now.Add(time.Microsecond))
 	for left := cmp.Or(s.limit, math.MaxInt); left > 0; left -= f.Limit {
 		f.Limit = min(left, pageSize)
 		rows, err := timed(ctx, p, func(ctx context.Context) ([]driver.ParkedRecord, error) { return db.admin.ListParked(ctx, f) })

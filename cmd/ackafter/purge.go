@@ -23,8 +23,8 @@ The purge has two phases, so that a message whose key is gone is not mistaken fo
 It first records the positions and event times of expired keys as the horizon, and deletes
 the keys --grace later. One run deletes the keys that were recorded long enough ago, and
 records the rest. Run it again after the grace period, or pass --wait to continue until
-every key that had expired at the start is deleted. Unexpired keys and parked messages
-are never deleted.
+every key that had expired at the start is deleted. Keys that expire while it runs are left
+to the next purge. Unexpired keys and parked messages are never deleted.
 
 Only one process purges at a time. If another purge is in progress, the command reports it
 and exits. --timeout applies to each step. A signal (Ctrl-C) stops it between two steps.`
@@ -79,46 +79,68 @@ const (
 	maxPurgeGrace = 20 * 24 * time.Hour
 )
 
-// purge runs steps until no work is left.
+// purgeRun is one run of "purge".
+type purgeRun struct {
+	*program
+	store driver.Purger
+	flags purgeFlags
+	view  purgeView
+}
+
 func (p *program) purge(ctx context.Context, db *database, f purgeFlags) error {
 	started := p.clock()
-	reported := started
-	request := driver.PurgeRequest{Limit: f.limit, Grace: f.grace, Worker: purgeWorker()}
-	v := purgeView{}
-	for {
-		began := p.clock()
-		step, err := timed(ctx, p, func(ctx context.Context) (driver.PurgeStep, error) { return db.store.Purge(ctx, request) })
-		if err != nil {
-			return errors.Join(err, p.show(v.ended(p.clock().Sub(started), true)))
-		}
-		v.Deleted, v.Recorded, v.Busy = v.Deleted+step.Deleted, v.Recorded+step.Marked, step.Busy
-		v.next = step.Wait
-		if step.Busy {
-			v.next = -1
+	r := &purgeRun{program: p, store: db.store, flags: f}
+	err := r.round(ctx, started.Add(-f.grace))
+	// The second round records the keys that were in their grace period at the start, and the third deletes them.
+	for range 2 {
+		workIsDue := r.view.next >= 0 && r.view.next <= f.grace
+		if err != nil || !f.wait || !workIsDue {
 			break
 		}
-		pause := max(f.pause, p.clock().Sub(began))
-		if !step.Left {
-			// Keys that had expired at the start are deleted two grace periods later.
-			end := started.Add(2*f.grace + time.Second)
-			if !f.wait || step.Wait < 0 || !p.clock().Before(end) {
-				break
-			}
-			pause = max(pause, min(step.Wait, end.Sub(p.clock())))
-		}
-		if p.clock().Sub(reported) >= progressEvery || !step.Left {
-			reported = p.clock()
-			waiting := ""
-			if !step.Left {
-				waiting = "; waiting " + display.Span(pause) + " for the grace period"
-			}
-			_, _ = fmt.Fprintf(p.stderr, "deleted %s, recorded %s%s\n", display.Grouped(int64(v.Deleted)), display.Grouped(int64(v.Recorded)), waiting)
-		}
-		if err := p.wait(ctx, pause); err != nil {
-			return errors.Join(fmt.Errorf("interrupted: %w", err), p.show(v.ended(p.clock().Sub(started), true)))
+		r.progress("; waiting " + display.Span(f.grace) + " for the grace period")
+		if err = r.pause(ctx, f.grace+clockMargin); err == nil {
+			err = r.round(ctx, started)
 		}
 	}
-	return p.show(v.ended(p.clock().Sub(started), false))
+	return errors.Join(err, p.show(r.view.ended(p.clock().Sub(started), err != nil)))
+}
+
+// clockMargin allows for a database's clock that is coarser or slower than this process's.
+const clockMargin = 100 * time.Millisecond
+
+// round runs steps until no work is left on the keys that expired up to a time.
+func (r *purgeRun) round(ctx context.Context, expiredBy time.Time) error {
+	request := driver.PurgeRequest{Limit: r.flags.limit, Grace: r.flags.grace, Worker: purgeWorker()}
+	progressDue := r.progressTimer()
+	for {
+		began := r.clock()
+		request.MinAge = began.Sub(expiredBy)
+		step, err := timed(ctx, r.program, func(ctx context.Context) (driver.PurgeStep, error) { return r.store.Purge(ctx, request) })
+		if err != nil {
+			return err
+		}
+		r.view.add(step)
+		if step.Busy || !step.Left {
+			return nil
+		}
+		if progressDue() {
+			r.progress("")
+		}
+		if err := r.pause(ctx, max(r.flags.pause, r.clock().Sub(began))); err != nil {
+			return err
+		}
+	}
+}
+
+func (r *purgeRun) pause(ctx context.Context, d time.Duration) error {
+	if err := r.wait(ctx, d); err != nil {
+		return fmt.Errorf("interrupted: %w", err)
+	}
+	return nil
+}
+
+func (r *purgeRun) progress(suffix string) {
+	_, _ = fmt.Fprintf(r.stderr, "deleted %s, recorded %s%s\n", display.Grouped(int64(r.view.Deleted)), display.Grouped(int64(r.view.Recorded)), suffix)
 }
 
 // purgeWorker returns the name under which this process purges.
@@ -141,6 +163,15 @@ type purgeView struct {
 	NextSeconds *float64 `json:"next_seconds"`
 
 	took, next time.Duration
+}
+
+func (v *purgeView) add(step driver.PurgeStep) {
+	v.Deleted += step.Deleted
+	v.Recorded += step.Marked
+	v.Busy, v.next = step.Busy, step.Wait
+	if step.Busy {
+		v.next = -1
+	}
 }
 
 func (v *purgeView) ended(took time.Duration, interrupted bool) *purgeView {
@@ -167,6 +198,8 @@ func (v *purgeView) text(w io.Writer) {
 		_, _ = fmt.Fprintln(w, "The purge stopped early; run it again to continue.")
 	case v.NextSeconds == nil:
 		_, _ = fmt.Fprintln(w, "No other key will expire.")
+	case v.next == 0:
+		_, _ = fmt.Fprintln(w, "More keys have expired since the start.")
 	default:
 		_, _ = fmt.Fprintf(w, "More work is due in %s.\n", display.Span(v.next))
 	}

@@ -44,6 +44,11 @@ type PurgeRequest struct {
 	// Worker names the caller, and may be empty. After a step that left work, other workers get Busy
 	// for some seconds.
 	Worker string
+
+	// MinAge, if positive, keeps a step from recording keys that expired less than this long ago, and from
+	// reporting them as Left. Under steady traffic another key has expired by each step. So a caller that repeats
+	// steps while Left passes Grace plus the time since its first one. It never shortens Grace.
+	MinAge time.Duration
 }
 
 // PurgeStep is the result of Purger.Purge.

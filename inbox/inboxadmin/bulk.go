@@ -36,7 +36,7 @@ type BulkRequest struct {
 	IDs []int64
 
 	// Filter selects the messages. Its State is required, so that an empty request cannot select
-	// everything. Its Limit is ignored. A zero Before means the start of the call, which leaves out
+	// everything. Its Limit is ignored. A zero or future Before means the start of the call, which leaves out
 	// messages that are parked while it runs.
 	Filter driver.ParkedFilter
 

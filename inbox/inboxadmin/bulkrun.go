@@ -49,7 +49,7 @@ func (b *bulkRun) run(ctx context.Context) error {
 		return b.runIDs(ctx)
 	}
 	f := b.req.Filter
-	if f.Before.IsZero() {
+	if f.Before.IsZero() || f.Before.After(b.now) {
 		f.Before = b.now
 	}
 	for {

@@ -55,6 +55,7 @@ func (s *Store) Purge(ctx context.Context, r driver.PurgeRequest) (driver.PurgeS
 		err = Retry(ctx, func() error {
 			return s.db.Transact(ctx, func(run Runner) (err error) {
 				p := purge{run: run, sql: s.db.Dialect(), worker: Text(r.Worker), grace: r.Grace.Microseconds(), limit: int(Int32(r.Limit))}
+				p.minAge = r.MinAge.Microseconds()
 				step, err = p.step(ctx)
 				return err
 			})
@@ -69,6 +70,7 @@ type purge struct {
 	sql      *Dialect
 	worker   string
 	grace    int64 // microseconds
+	minAge   int64 // microseconds
 	limit    int
 	markedTo time.Time // rows that expire up to this time are marked; zero: none
 }
@@ -115,6 +117,7 @@ func (p *purge) work(ctx context.Context) (step driver.PurgeStep, err error) {
 		step.Deleted, err = p.delete(ctx, m)
 		return step, err
 	}
+	markedBefore := p.markedTo
 	if step.Marked, err = p.mark(ctx); err != nil || step.Marked > 0 {
 		step.Left = true
 		return step, err
@@ -122,21 +125,22 @@ func (p *purge) work(ctx context.Context) (step driver.PurgeStep, err error) {
 	if step.Left, err = p.sweep(ctx); err != nil || step.Left {
 		return step, err
 	}
-	step.Wait, err = p.untilNext(ctx)
-	step.Left = step.Wait == 0
+	untilDelete, untilMark, err := p.untilNext(ctx)
+	step.Wait = min(untilDelete, untilMark)
+	if step.Wait < 0 {
+		step.Wait = max(untilDelete, untilMark)
+	}
+	reachedMinAge := p.minAge > 0 && p.markedTo.Equal(markedBefore)
+	step.Left = untilDelete == 0 || untilMark == 0 && !reachedMinAge
 	return step, err
 }
 
-// untilNext returns the time until a step can delete or mark again; negative if no row will expire.
-func (p *purge) untilNext(ctx context.Context) (time.Duration, error) {
-	var untilDelete, untilMark time.Duration
-	err := p.run(ctx, statement(`select {micros (select min(m.seen_at) from @inbox_marks as m) - {now}} + $2,
+// untilNext returns the times until a step can delete and mark again. Each is negative if there is no such row.
+func (p *purge) untilNext(ctx context.Context) (untilDelete, untilMark time.Duration, err error) {
+	err = p.run(ctx, statement(`select {micros (select min(m.seen_at) from @inbox_marks as m) - {now}} + $2,
   {micros (select min(i.expires_at) from @inbox as i where `+isUnmarked+`) - {now}} + $2`, Micros(p.markedTo), p.grace).
 		Scan((*waitColumn)(&untilDelete), (*waitColumn)(&untilMark)))
-	if untilDelete < 0 || untilMark < 0 {
-		return max(untilDelete, untilMark), err
-	}
-	return min(untilDelete, untilMark), err
+	return untilDelete, untilMark, err
 }
 
 // purgeMark is a row of inbox_marks: a range of expiry times that includes both ends.
@@ -154,7 +158,7 @@ func (p *purge) mark(ctx context.Context) (marked int, err error) {
 	var last time.Time
 	err = p.run(ctx, statement(`select max(s.expires_at) from (select i.expires_at from @inbox as i
   where `+isUnmarked+` and i.expires_at <= {start} - {interval $2} and `+purgeable+` order by i.expires_at limit $3) as s`,
-		Micros(p.markedTo), p.grace, p.limit).Scan((*column.Time)(&last)))
+		Micros(p.markedTo), max(p.grace, p.minAge), p.limit).Scan((*column.Time)(&last)))
 	if err != nil || last.IsZero() {
 		return 0, err
 	}
