@@ -3,6 +3,7 @@ package driver
 import (
 	"context"
 	"errors"
+	"time"
 )
 
 // Eraser is implemented by stores that can erase personal data: stored results and steps, the bodies,
@@ -39,6 +40,10 @@ type EraseRequest struct {
 
 	// Limit is the maximum number of rows of each kind, at least 1.
 	Limit int
+
+	// Before lets a store leave out the keys, parked messages and outbox messages from this time on, by the database's
+	// clock. Repeated calls then end under steady traffic. Zero: none is left out.
+	Before time.Time
 }
 
 // maxPrefix and a separator stay readable in the stored form of a long key.
@@ -82,4 +87,8 @@ type Erased struct {
 
 	// Left means that more can be erased now.
 	Left bool
+
+	// OpenCalls is how many pipeline calls of the keys had an unknown outcome. An erasure removes their requests and
+	// their messages, so resolve them first. A repeated call may count them again.
+	OpenCalls int
 }

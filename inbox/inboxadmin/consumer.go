@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/column"
 	"github.com/ackafter/ackafter/inbox/internal/names"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
@@ -48,19 +47,16 @@ func (a *Admin) Consumers(ctx context.Context) ([]Consumer, error) {
 }
 
 // CheckConsumer returns nil if a consumer has run with this database, or has keys or parked messages in it. Otherwise the
-// error wraps inbox.ErrNotFound and names those that have run. For an unknown name it may read all keys.
+// error wraps inbox.ErrNotFound and names those that have run. For an unknown name its cost is that of Search.
 func (a *Admin) CheckConsumer(ctx context.Context, name string) error {
 	unknown := a.requireConsumer(ctx, name)
 	if !errors.Is(unknown, inbox.ErrNotFound) {
 		return unknown
 	}
-	parked, err := a.store.ListParked(ctx, driver.ParkedFilter{Consumer: name, Limit: 1})
-	used := len(parked) > 0
-	if err == nil && !used { // Store.Claim needs no registration.
-		err = a.run(ctx, statement(`select exists (select 1 from @inbox where consumer = $1)`, sqlstore.Text(name)).Scan(&used))
-	}
-	if err != nil || used {
-		return err
+	for _, table := range []string{"inbox_parked", "inbox"} { // Store.Claim needs no registration.
+		if used, err := a.findScopes(ctx, table, inbox.Key{Consumer: name}, 1); err != nil || len(used) > 0 {
+			return err
+		}
 	}
 	return unknown
 }

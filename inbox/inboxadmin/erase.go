@@ -7,7 +7,6 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 )
 
 // Erase erases personal data of a key or a tenant, up to r.Limit rows of each kind. Call it until the
@@ -33,7 +32,7 @@ func (a *Admin) Erase(ctx context.Context, r driver.EraseRequest) (driver.Erased
 	return done, a.record(ctx, action)
 }
 
-// CountErasable returns what Erase would report over all its calls. It changes nothing and ignores r.Limit. It
+// CountErasable returns what Erase would report over all its calls. It changes nothing and ignores r.Limit and r.Before. It
 // returns an error if r has neither MessageKey nor Tenant.
 func (a *Admin) CountErasable(ctx context.Context, r driver.EraseRequest) (found driver.Erased, err error) {
 	r.Limit = MaxCount
@@ -41,7 +40,7 @@ func (a *Admin) CountErasable(ctx context.Context, r driver.EraseRequest) (found
 		_, err = a.distributed(ctx)
 	}
 	if err == nil {
-		found, err = sqlstore.CountErasable(ctx, a.read, &r)
+		found, err = a.dialect.SQL().CountErasable(ctx, a.read, &r)
 	}
 	if err != nil {
 		return driver.Erased{}, fmt.Errorf("inboxadmin: count erasable rows: %w", err)

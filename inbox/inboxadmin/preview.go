@@ -56,7 +56,10 @@ func (a *Admin) Preview(ctx context.Context, r BulkRequest) (p Preview, err erro
 		}
 	}
 	var texts []errorText
-	where, args := sqlstore.ParkedCondition(&r.Filter, r.IDs, r.Shown)
+	where, args, err := a.dialect.SQL().ParkedCondition(ctx, a.read, &r.Filter, r.IDs, r.Shown)
+	if err != nil {
+		return Preview{}, fmt.Errorf("inboxadmin: preview the parked messages: %w", err)
+	}
 	err = a.query(ctx, `select p.consumer, p.state, p.reason, p.failure, p.error, count(*) from @inbox_parked as p where `+where+`
 group by p.consumer, p.state, p.reason, p.failure, p.error order by min(p.id)`, func(rows sqlstore.Rows) error {
 		var t errorText
@@ -77,7 +80,10 @@ group by p.consumer, p.state, p.reason, p.failure, p.error order by min(p.id)`, 
 }
 
 func (a *Admin) lastWithinLimit(ctx context.Context, r *BulkRequest) (last int64, err error) {
-	where, args := sqlstore.ParkedCondition(&r.Filter, r.IDs, r.Shown)
+	where, args, err := a.dialect.SQL().ParkedCondition(ctx, a.read, &r.Filter, r.IDs, r.Shown)
+	if err != nil {
+		return 0, err
+	}
 	taken := 0
 	query := statement(`select p.id, p.state, p.reason from @inbox_parked as p where `+where+` order by p.id`, args...)
 	query.Read = func(rows sqlstore.Rows) error {

@@ -17,13 +17,7 @@ import (
 // Citus cannot run that recursion across shards, so there a search scans the tenant, or every shard.
 
 const (
-	// rowsPerScope is how many rows a scan reads in the time that visiting one scope takes.
-	rowsPerScope = 200
-	// Bounds of the number of scopes after which a search scans the rest of the table instead.
-	minScopes, maxScopes = 1000, 100_000
-
-	// smallest is the first character that a text can hold, so s + smallest is the successor of s.
-	smallest = "\x01"
+	smallest = sqlstore.Smallest
 	// separator joins the parts of a key, and afterSeparator is the next character.
 	separator, afterSeparator = "|", "}"
 )
@@ -36,6 +30,8 @@ type keySearch struct {
 	scopes     []scope // those with a key that begins with Text, in order
 	// unvisited, if it is not nil, is the key after which the scopes were not visited.
 	unvisited *inbox.Key
+	// parked has the scopes with such a key in inbox_parked.
+	parked []sqlstore.Scope
 }
 
 // scope is a tenant and consumer with a key that begins with the text.
@@ -84,33 +80,37 @@ func (a *Admin) startSearch(ctx context.Context, r SearchRequest) (*keySearch, e
 	if s.impossible {
 		return s, nil
 	}
-	if err := s.visitScopes(ctx); err != nil {
+	var err error
+	s.parked, err = a.findScopes(ctx, "inbox_parked", inbox.Key{Tenant: r.Tenant, Consumer: r.Consumer, MessageKey: r.Text}, sqlstore.AllScopes)
+	if err == nil {
+		err = s.visitScopes(ctx)
+	}
+	if err != nil {
 		return nil, fmt.Errorf("inboxadmin: search the tenants and consumers: %w", err)
 	}
 	return s, nil
 }
 
+// findScopes returns the scopes in which a table has a key that begins with k.MessageKey. Empty fields of k match all.
+func (a *Admin) findScopes(ctx context.Context, table string, k inbox.Key, enough int) ([]sqlstore.Scope, error) {
+	keys := sqlstore.KeyRange{Tenant: k.Tenant, Consumer: k.Consumer, From: k.MessageKey, To: afterPrefix(k.MessageKey)}
+	return a.dialect.SQL().FindScopes(ctx, a.read, table, keys, enough)
+}
+
 func (s *keySearch) visitScopes(ctx context.Context) error {
-	if citus, err := s.admin.distributed(ctx); err != nil || citus {
+	limit, err := s.admin.dialect.SQL().VisitLimit(ctx, s.admin.read, "inbox")
+	if err != nil || limit == 0 {
 		s.unvisited = &s.After
 		return err
 	}
-	keys, err := s.admin.dialect.SQL().EstimateKeys(ctx, s.admin.read)
-	if err != nil {
-		return err
-	}
-	limit := maxScopes
-	if keys > 0 {
-		limit = max(minScopes, min(int(keys/rowsPerScope), maxScopes))
-	}
-	enough := maxScopes
+	enough := sqlstore.AllScopes
 	if s.Match == MatchPrefix { // Each scope adds a key, except perhaps that of After. One more shows a next page.
 		enough = pageLimit(s.Limit) + 2
 	}
 	visit := sqlstore.Visit{
 		Tenant: cmp.Or(s.Tenant, s.After.Tenant), Consumer: cmp.Or(s.Consumer, s.After.Consumer), OnlyTenant: s.Tenant, OneConsumer: s.Consumer != "",
 		From: s.Text, To: afterPrefix(s.Text), AlsoFrom: s.Text + separator, AlsoTo: s.Text + afterSeparator,
-		Smallest: smallest, MaxVisited: limit, MaxReturned: enough,
+		Table: "inbox", MaxVisited: limit, MaxReturned: enough,
 	}
 	return s.admin.read(ctx, visit.Statement().Each(func(rows sqlstore.Rows) error {
 		var c scope

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/internal/column"
+	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 )
 
 // Match says how a key must begin with the text of a search.
@@ -77,9 +78,9 @@ type FoundKey struct {
 //
 // No index begins with the key, because it would slow down every claim. So Search looks into the
 // primary key once for each tenant and consumer, and its time depends on their number and not on that
-// of the keys. It reads all parked messages. Set r.Tenant to avoid both.
+// of the keys. Set r.Tenant to avoid that. MatchEvent also looks once for each endpoint.
 //
-// MatchEvent reads all keys of the webhooks' consumers. On Citus, Search reads all keys of r.Tenant, or of all tenants if that is empty. With both r.Tenant and
+// On Citus, Search reads all keys of r.Tenant, or of all tenants if that is empty. With both r.Tenant and
 // r.Consumer, it reads only those that match.
 func (a *Admin) Search(ctx context.Context, r SearchRequest) (SearchResult, error) {
 	if !slices.Contains([]Match{MatchBest, MatchParts, MatchPrefix, MatchEvent, MatchNear}, r.Match) {
@@ -148,10 +149,18 @@ func (s *keySearch) readBothTables(ctx context.Context, match Match, limit int) 
 	if s.impossible {
 		return found, nil
 	}
-	err := s.admin.query(ctx, `select `+foundParked+` from @inbox_parked as i where `+s.inAnyScope()+` group by 1, 2, 3 order by 1, 2, 3 limit $10`,
-		scanParked(found), s.scanArgs(s.After, match, limit)...)
-	if err != nil {
-		return nil, err
+	for _, part := range match.split() {
+		if len(s.parked) == 0 {
+			break
+		}
+		from, to := s.keyRange(part)
+		inScopes, args := sqlstore.InScopes(s.parked, sqlstore.Key(s.After).Args(from, to, limit)...)
+		// As a plain condition, the comparison of rows could become the range that the index is read by.
+		err := s.admin.query(ctx, `select `+foundParked+` from @inbox_parked as i where `+inScopes+` and i.message_key >= $4 and i.message_key < $5
+  and case when (i.tenant, i.consumer, i.message_key) > ($1, $2, $3) then 1 end = 1 group by 1, 2, 3 order by 1, 2, 3 limit $6`, scanParked(found), args...)
+		if err != nil {
+			return nil, err
+		}
 	}
 	return found, s.readKeys(ctx, match, foundKeys, limit, scanKey(found))
 }

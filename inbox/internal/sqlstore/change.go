@@ -17,6 +17,8 @@ type Change struct {
 	Set string
 	// Returning lists columns without the alias.
 	Returning string
+	// InChunks allows several calls of Statement.Read, each with some of the returned rows.
+	InChunks bool
 }
 
 const ofKey = "tenant, consumer, message_key"

@@ -1,6 +1,7 @@
 package sqlstore
 
 import (
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -55,6 +56,13 @@ func (c *condition) messageKeys(name, key string, prefix bool) {
 	key = strings.TrimSuffix(key, "|")
 	c.and("(" + name + " = " + c.arg(key) + " or " + name + " >= " + c.arg(key+"|") + " and " + name + " < " + c.arg(key+"}") + ")")
 }
+
+// keyRange matches the message keys from one text and before another.
+func (c *condition) keyRange(from, to string) {
+	c.and("message_key >= " + c.arg(from) + " and message_key < " + c.arg(to))
+}
+
+func (c *condition) clone() *condition { return &condition{sql: c.sql, args: slices.Clone(c.args)} }
 
 // between matches a time from since and before before. A zero time is no limit.
 func (c *condition) between(name string, since, before time.Time) {

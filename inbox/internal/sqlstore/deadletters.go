@@ -33,12 +33,14 @@ func RetryRows(ids []int64, n *int) Statement {
 // LockParked locks those of the rows that a retry or a discard would change, and returns their ids. Unless
 // unchangedSince is zero, it leaves out the rows that have changed since.
 func LockParked(ctx context.Context, run Runner, ids []int64, retry bool, unchangedSince time.Time) ([]int64, error) {
-	where, args := ParkedCondition(&driver.ParkedFilter{}, ids, unchangedSince)
+	where := newCondition()
+	where.and("p.id {in-ids " + where.arg(IDList(ids)) + "}")
+	where.between(changedAt, time.Time{}, unchangedSince)
 	if retry {
-		where += ` and p.state <> 'waiting'`
+		where.and(`p.state <> 'waiting'`)
 	}
-	return Query(ctx, run, statement(`select p.id from @inbox_parked as p {force-index primary} where `+where+` and `+IsDiscardable+`
-order by p.id {lock p}`, args...), func(id *int64) []any { return []any{id} })
+	return Query(ctx, run, statement(`select p.id from @inbox_parked as p {force-index primary} where `+where.sql+` and `+IsDiscardable+`
+order by p.id {lock p}`, where.args...), func(id *int64) []any { return []any{id} })
 }
 
 // LockDeadLetter locks a row, and reports whether it is still the dead letter that was read.

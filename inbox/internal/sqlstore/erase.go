@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/keychange"
@@ -23,24 +24,57 @@ const (
 	keyHasData    = `(i.result is not null or i.result_meta is not null)`
 	stepHasData   = `(s.request is not null or s.result is not null or s.error <> '')`
 	actionHasData = `(error <> '' or original is not null)`
-	actionHasKey  = `message_key <> ''`
+	actionHasKey  = `(message_key <> '' or error <> '')`
+
+	// IsOpenCall is true if a step is a call whose outcome is unknown.
+	IsOpenCall = `status = 'started' and kind = 'call'`
 )
 
 // erasure is an EraseRequest as SQL.
 type erasure struct {
-	*driver.EraseRequest
+	driver.EraseRequest
 	// The columns of where have no alias, so it applies to the innermost table of each statement.
 	where condition
 	// These select the rows with something to erase. Each ends with where.
 	keys, steps, parked, actions string
 }
 
-func newErasure(r *driver.EraseRequest) *erasure {
-	where := newCondition()
-	where.equal("tenant", r.Tenant)
-	where.equal("consumer", r.Consumer)
-	where.messageKeys("message_key", r.MessageKey, r.Prefix)
-	e := &erasure{EraseRequest: r, where: *where, keys: `not ` + inProgress, steps: stepsAtRest, parked: NotLeased, actions: actionHasKey}
+// keyedTables have an index for Dialect.narrow. A retry moves a message from the first to the second, so the other
+// order could miss it in both.
+var keyedTables = []string{"inbox_parked", "inbox", "inbox_steps", "inbox_replays", "inbox_starts"}
+
+// planErasure returns the whole request, and for keyedTables the parts of which it consists. Each part is one range of
+// keys, because a planner may read a whole scope for a condition with OR.
+func (d *Dialect) planErasure(ctx context.Context, run Runner, r *driver.EraseRequest) (whole *erasure, parts []*erasure, err error) {
+	scoped := newCondition()
+	scoped.equal("tenant", r.Tenant)
+	scoped.equal("consumer", r.Consumer)
+	all := scoped.clone()
+	all.messageKeys("message_key", r.MessageKey, r.Prefix)
+	whole = newErasure(r, all)
+
+	k := driver.Key{Tenant: r.Tenant, Consumer: r.Consumer, MessageKey: r.MessageKey}
+	if r.Prefix {
+		k.MessageKey = strings.TrimSuffix(k.MessageKey, "|")
+	}
+	if k.MessageKey == "" || !Storable(k.MessageKey) {
+		return whole, []*erasure{newErasure(r, all)}, nil
+	}
+	if err := d.narrow(ctx, run, scoped, k, r.Prefix, keyedTables...); err != nil {
+		return nil, nil, err
+	}
+	exact := scoped.clone()
+	exact.messageKey("message_key", k.MessageKey)
+	parts = []*erasure{newErasure(r, exact)}
+	if r.Prefix {
+		scoped.keyRange(k.MessageKey+"|", k.MessageKey+"}")
+		parts = append(parts, newErasure(r, scoped))
+	}
+	return whole, parts, nil
+}
+
+func newErasure(r *driver.EraseRequest, where *condition) *erasure {
+	e := &erasure{EraseRequest: *r, where: *where, keys: `not ` + inProgress, steps: stepsAtRest, parked: NotLeased, actions: actionHasKey}
 	if !r.Keys {
 		e.keys += ` and ` + keyHasData
 		e.steps += ` and ` + stepHasData
@@ -55,6 +89,18 @@ func newErasure(r *driver.EraseRequest) *erasure {
 
 func (e *erasure) count(table, rows string, n *int) Statement {
 	return statement(`select count(*) from `+table+` where `+rows, e.where.args...).Scan(n)
+}
+
+// older returns e.keys or e.parked, limited to the rows whose time in a column is before e.Before.
+func (e *erasure) older(rows, column string) *condition {
+	where := e.where.clone()
+	where.sql = rows
+	where.between(column, time.Time{}, e.Before)
+	return where
+}
+
+func (e *erasure) countOpenCalls(n *int) Statement {
+	return e.count(`@inbox_steps as s`, IsOpenCall+` and `+stepsAtRest+` and `+e.where.sql, n)
 }
 
 func (e *erasure) countBusy(n *int) Statement {
@@ -91,22 +137,48 @@ func (e *erasure) countActions(ctx context.Context, run Runner, done *driver.Era
 	return err == nil, err
 }
 
-// CountErasable returns what Erase would report over all its calls. It changes nothing.
-func CountErasable(ctx context.Context, run Runner, r *driver.EraseRequest) (found driver.Erased, err error) {
-	e := newErasure(r)
+// countKeyed counts what e would erase in keyedTables.
+func (e *erasure) countKeyed(ctx context.Context, run Runner) (found driver.Erased, err error) {
 	var keys, replays, starts int
 	counts := []Statement{
 		e.count(`@inbox as i`, e.keys, &keys), e.count(`@inbox_steps as s`, e.steps, &found.Steps),
-		e.count(`@inbox_parked as p`, e.parked, &found.Parked), e.countBusy(&found.Busy),
+		e.count(`@inbox_parked as p`, e.parked, &found.Parked), e.countBusy(&found.Busy), e.countOpenCalls(&found.OpenCalls),
 	}
-	if r.Keys {
+	if e.Keys {
 		counts = append(counts, e.count(`@inbox_replays`, e.where.sql, &replays), e.count(`@inbox_starts`, e.where.sql, &starts))
 	}
 	if err := run(ctx, counts...); err != nil {
 		return found, err
 	}
-	if found.Results = keys; r.Keys {
+	if found.Results = keys; e.Keys {
 		found.Results, found.Keys = 0, cmp.Or(keys, max(found.Steps, replays, starts))
+	}
+	return found, nil
+}
+
+// addKeyed adds the result of a part.
+func addKeyed(sum *driver.Erased, part driver.Erased) {
+	sum.Results += part.Results
+	sum.Keys += part.Keys
+	sum.Parked += part.Parked
+	sum.Steps += part.Steps
+	sum.Busy += part.Busy
+	sum.OpenCalls += part.OpenCalls
+	sum.Left = sum.Left || part.Left
+}
+
+// CountErasable returns what Erase would report over all its calls, without r.Before. It changes nothing.
+func (d *Dialect) CountErasable(ctx context.Context, run Runner, r *driver.EraseRequest) (found driver.Erased, err error) {
+	e, parts, err := d.planErasure(ctx, run, r)
+	if err != nil {
+		return found, err
+	}
+	for _, part := range parts {
+		counted, err := part.countKeyed(ctx, run)
+		if err != nil {
+			return found, err
+		}
+		addKeyed(&found, counted)
 	}
 	for _, f := range e.outboxFilters() {
 		n, err := e.countOutbox(ctx, run, f, &found)
@@ -124,27 +196,54 @@ func (s *Store) Erase(ctx context.Context, r driver.EraseRequest) (done driver.E
 		if err := r.Validate(); err != nil {
 			return err
 		}
-		e, keys := newErasure(&r), s.eraseResults
-		if r.Keys {
-			keys = s.deleteKeys
+		whole, parts, err := s.db.Dialect().planErasure(ctx, s.db.Read, &r)
+		if err != nil {
+			return err
 		}
 		done = driver.Erased{}
-		// Parked messages come first, so that none of them runs and stores a result afterwards.
-		for _, erase := range []func(context.Context, *erasure, *driver.Erased) error{s.eraseParked, s.eraseMarkers, keys, s.eraseOutbox, s.eraseActions} {
-			if err := erase(ctx, e, &done); err != nil {
+		for _, part := range parts {
+			if part.Limit -= max(done.Results, done.Keys, done.Parked); part.Limit < 1 {
+				done.Left = true
+				break
+			}
+			erased, err := s.eraseKeyed(ctx, part)
+			addKeyed(&done, erased)
+			if err != nil {
 				return err
 			}
 		}
-		done.Left = done.Left || done.Parked == r.Limit || done.Results == r.Limit
-		return s.db.Read(ctx, e.countBusy(&done.Busy))
+		if err := s.eraseOutbox(ctx, whole, &done); err != nil {
+			return err
+		}
+		return s.eraseActions(ctx, whole, &done)
 	})
+	return done, err
+}
+
+// eraseKeyed erases a part in keyedTables.
+func (s *Store) eraseKeyed(ctx context.Context, e *erasure) (done driver.Erased, err error) {
+	if err := s.db.Read(ctx, e.countOpenCalls(&done.OpenCalls)); err != nil {
+		return done, err
+	}
+	keys := s.eraseResults
+	if e.Keys {
+		keys = s.deleteKeys
+	}
+	// Parked messages come first, so that none of them runs and stores a result afterwards.
+	for _, erase := range []func(context.Context, *erasure, *driver.Erased) error{s.eraseParked, s.eraseMarkers, keys} {
+		if err := erase(ctx, e, &done); err != nil {
+			return done, err
+		}
+	}
+	done.Left = done.Left || done.Parked == e.Limit || done.Results == e.Limit
+	err = s.db.Read(ctx, e.countBusy(&done.Busy))
 	return done, err
 }
 
 // eraseParked discards parked messages. With e.Keys it also deletes their rows.
 func (s *Store) eraseParked(ctx context.Context, e *erasure, done *driver.Erased) error {
-	where := e.where
-	sql := `select p.id from @inbox_parked as p where ` + e.parked + ` order by p.id limit ` + where.arg(e.Limit)
+	where := e.older(e.parked, "p.parked_at")
+	sql := `select p.id from @inbox_parked as p where ` + where.sql + ` order by p.id limit ` + where.arg(e.Limit)
 	ids, err := Query(ctx, s.db.Read, statement(sql, where.args...), func(id *int64) []any { return []any{id} })
 	if err != nil || len(ids) == 0 {
 		return err
@@ -160,7 +259,10 @@ func (s *Store) eraseOutbox(ctx context.Context, e *erasure, done *driver.Erased
 	for _, f := range e.outboxFilters() {
 		n, err := e.countOutbox(ctx, s.db.Read, f, done)
 		if n > 0 {
-			n, err = s.discardOutbox(ctx, f, e.Limit)
+			where := outboxCondition(f)
+			where.between("o.created_at", time.Time{}, e.Before)
+			discard := changeOutbox(f, "", where, e.Limit)
+			n, err = s.count(ctx, discard.With(where.args...))
 		}
 		if err != nil {
 			return err
@@ -199,8 +301,8 @@ func (s *Store) eraseMarkers(ctx context.Context, e *erasure, _ *driver.Erased) 
 	if e.MessageKey == "" {
 		return nil // The markers have the same tenant.
 	}
-	where := e.where
-	labelled := `select i.tenant, i.consumer, i.message_key, i.worker from @inbox as i where ` + e.keys +
+	where := e.older(e.keys, "i.processed_at")
+	labelled := `select i.tenant, i.consumer, i.message_key, i.worker from @inbox as i where ` + where.sql +
 		` and {strpos i.worker, ` + where.arg(keychange.LabelStart) + `} > 0 order by i.tenant, i.consumer, i.message_key limit ` + where.arg(e.Limit)
 	rows, err := Query(ctx, s.db.Read, statement(labelled, where.args...), func(r *driver.Record) []any {
 		return []any{&r.Tenant, &r.Consumer, &r.MessageKey, &r.Worker}
@@ -231,9 +333,9 @@ func (e *erasure) selects(key string) bool {
 
 // changeKeys applies a Change.Set to up to e.Limit rows of inbox.
 func (s *Store) changeKeys(ctx context.Context, set string, e *erasure) (int, error) {
-	where := e.where
+	where := e.older(e.keys, "i.processed_at")
 	order := `order by i.tenant, i.consumer, i.message_key limit ` + where.arg(e.Limit)
-	return s.count(ctx, Change{Table: "inbox", As: "i", Where: e.keys, Order: order, Lock: "lock-across", Route: e.keys, Set: set}.With(where.args...))
+	return s.count(ctx, Change{Table: "inbox", As: "i", Where: where.sql, Order: order, Lock: "lock-across", Route: where.sql, Set: set}.With(where.args...))
 }
 
 // eraseResults erases the results of keys, the data of their steps, and the lanes of discarded rows.

@@ -51,16 +51,27 @@ func outboxTable(f *driver.OutboxFilter) string {
 
 // ListOutbox implements [driver.OutboxAdmin].
 func (s *Store) ListOutbox(ctx context.Context, f driver.OutboxFilter, limit int) ([]driver.OutboxRecord, error) {
-	where := outboxCondition(&f)
+	return callOutbox(ctx, s, "list the outbox", func(ctx context.Context) ([]driver.OutboxRecord, error) {
+		return ReadOutbox(ctx, s.db.Read, &f, limit, false)
+	})
+}
+
+// ReadOutbox is the query of ListOutbox. With bodies it also reads the headers and bodies.
+func ReadOutbox(ctx context.Context, run Runner, f *driver.OutboxFilter, limit int, bodies bool) ([]driver.OutboxRecord, error) {
+	where := outboxCondition(f)
 	columns, dest := outboxColumns+`, o.retry_at is null and `+laneIsHeld, func(r *driver.OutboxRecord) []any { return append(outboxDest(r), &r.Held) }
 	if f.Scheduled {
 		columns, dest = scheduledColumns, scheduledDest
 	}
-	sql := `select ` + columns + `, ` + outboxSize + ` from @` + outboxTable(&f) + ` as o where ` + where.sql + ` order by o.id limit ` + where.arg(max(limit, 0))
-	return callOutbox(ctx, s, "list the outbox", func(ctx context.Context) ([]driver.OutboxRecord, error) {
-		return Query(ctx, s.db.Read, statement(sql, where.args...), func(r *driver.OutboxRecord) []any {
-			return append(dest(r), &r.Size)
-		})
+	if bodies {
+		columns += `, o.headers, o.body`
+	}
+	sql := `select ` + columns + `, ` + outboxSize + ` from @` + outboxTable(f) + ` as o where ` + where.sql + ` order by o.id limit ` + where.arg(max(limit, 0))
+	return Query(ctx, run, statement(sql, where.args...), func(r *driver.OutboxRecord) []any {
+		if bodies {
+			return append(dest(r), (*headersColumn)(&r.Message.Headers), (*bytesColumn)(&r.Message.Body), &r.Size)
+		}
+		return append(dest(r), &r.Size)
 	})
 }
 
@@ -69,26 +80,67 @@ func (s *Store) RetryOutbox(ctx context.Context, f driver.OutboxFilter, limit in
 	if f.Scheduled {
 		return 0, nil // None has a RetryAt.
 	}
-	where := outboxCondition(&f)
-	where.and("o.retry_at is not null")
-	return callOutbox(ctx, s, "retry outbox rows", func(ctx context.Context) (int, error) {
-		return s.changeOutbox(ctx, outboxTable(&f), `retry_at = null`, where, limit)
-	})
+	return s.applyToOutbox(ctx, "retry outbox rows", &OutboxAction{Filter: f, Limit: limit, Retry: true})
 }
 
 // DiscardOutbox implements [driver.OutboxAdmin].
 func (s *Store) DiscardOutbox(ctx context.Context, f driver.OutboxFilter, limit int) (int, error) {
-	return callOutbox(ctx, s, "discard outbox rows", func(ctx context.Context) (int, error) {
-		return s.discardOutbox(ctx, &f, limit)
-	})
+	return s.applyToOutbox(ctx, "discard outbox rows", &OutboxAction{Filter: f, Limit: limit})
 }
 
-func (s *Store) discardOutbox(ctx context.Context, f *driver.OutboxFilter, limit int) (int, error) {
-	return s.changeOutbox(ctx, outboxTable(f), "", outboxCondition(f), limit)
+func (s *Store) applyToOutbox(ctx context.Context, op string, x *OutboxAction) (int, error) {
+	change, args := x.change()
+	return callOutbox(ctx, s, op, func(ctx context.Context) (int, error) { return s.count(ctx, change.With(args...)) })
 }
 
-// changeOutbox applies a Change.Set to the oldest rows of an outboxTable that match, up to limit.
-func (s *Store) changeOutbox(ctx context.Context, table, set string, where *condition, limit int) (int, error) {
+// OutboxAction is an operator's retry or discard of outbox rows. Scheduled rows cannot be retried.
+type OutboxAction struct {
+	Filter driver.OutboxFilter
+	Limit  int
+	Retry  bool
+}
+
+func (x *OutboxAction) condition() *condition {
+	where := outboxCondition(&x.Filter)
+	if x.Retry {
+		where.and("o.retry_at is not null")
+	}
+	return where
+}
+
+func (x *OutboxAction) change() (Change, []any) {
+	where, set := x.condition(), ""
+	if x.Retry {
+		set = `retry_at = null`
+	}
+	change := changeOutbox(&x.Filter, set, where, x.Limit)
+	return change, where.args
+}
+
+// Count returns how many rows Apply would change.
+func (x *OutboxAction) Count(ctx context.Context, run Runner) (n int, err error) {
+	where := x.condition()
+	err = run(ctx, statement(`select count(*) from @`+outboxTable(&x.Filter)+` as o where `+where.sql, where.args...).Scan(&n))
+	return min(n, x.Limit), WrapNoOutbox(err)
+}
+
+// Apply changes the rows, and passes each to changed with its Key, Destination, Attempts and Error.
+func (x *OutboxAction) Apply(ctx context.Context, run Runner, changed func(*driver.OutboxRecord)) error {
+	change, args := x.change()
+	change.Returning, change.InChunks = ofKey+`, destination, attempts, error`, true
+	if x.Filter.Scheduled {
+		change.Returning = ofKey + `, destination, 0, cast('' as text)`
+	}
+	return WrapNoOutbox(run(ctx, change.With(args...).Each(func(rows Rows) error {
+		var r driver.OutboxRecord
+		err := rows.Scan(&r.Tenant, &r.Consumer, &r.MessageKey, &r.Destination, &r.Attempts, &r.Error)
+		changed(&r)
+		return err
+	})))
+}
+
+// changeOutbox returns the Change of the oldest rows that match, up to limit. It adds an argument to where.
+func changeOutbox(f *driver.OutboxFilter, set string, where *condition, limit int) Change {
 	order := `order by o.id limit ` + where.arg(max(limit, 0))
-	return s.count(ctx, Change{Table: table, As: "o", Where: where.sql, Order: order, Lock: "lock-across", Route: where.sql, Set: set}.With(where.args...))
+	return Change{Table: outboxTable(f), As: "o", Where: where.sql, Order: order, Lock: "lock-across", Route: where.sql, Set: set}
 }

@@ -155,7 +155,10 @@ func (s *Store) ListParked(ctx context.Context, f driver.ParkedFilter) ([]driver
 		f.Limit = defaultLimit
 	}
 	return call(ctx, s, "list parked messages", func(ctx context.Context) ([]driver.ParkedRecord, error) {
-		where := filterParked(&f)
+		where, err := s.db.Dialect().filterParked(ctx, s.db.Read, &f)
+		if err != nil {
+			return nil, err
+		}
 		sql := `select ` + parkedColumns + ` from @inbox_parked as p where ` + where.sql +
 			` and p.id > ` + where.arg(f.After) + ` order by p.id limit ` + where.arg(f.Limit)
 		return Query(ctx, s.db.Read, statement(sql, where.args...), parkedDest)
@@ -165,7 +168,10 @@ func (s *Store) ListParked(ctx context.Context, f driver.ParkedFilter) ([]driver
 // GroupParked implements [driver.ParkedAdmin]. It reads every row that the filter selects.
 func (s *Store) GroupParked(ctx context.Context, f driver.ParkedFilter) ([]driver.ParkedGroup, error) {
 	return call(ctx, s, "group parked messages", func(ctx context.Context) ([]driver.ParkedGroup, error) {
-		where := filterParked(&f)
+		where, err := s.db.Dialect().filterParked(ctx, s.db.Read, &f)
+		if err != nil {
+			return nil, err
+		}
 		st := statement(`select g.failure, g.consumer, g.state, g.reason, newest.error, g.n, g.first_at, g.last_at
 from (select p.failure, p.consumer, p.state, p.reason, count(*) as n,
     min(p.parked_at) as first_at, max(p.parked_at) as last_at, max(p.id) as last_id
@@ -179,7 +185,7 @@ order by g.n desc, g.last_at desc, g.last_id desc`, where.args...)
 }
 
 // filterParked returns the condition of f on row p.
-func filterParked(f *driver.ParkedFilter) *condition {
+func (d *Dialect) filterParked(ctx context.Context, run Runner, f *driver.ParkedFilter) (*condition, error) {
 	c := newCondition()
 	c.equal("p.consumer", f.Consumer)
 	c.equal("p.tenant", f.Tenant)
@@ -194,7 +200,7 @@ func filterParked(f *driver.ParkedFilter) *condition {
 		c.and("p.lane = " + c.arg(column.Lane(f.Lane)))
 	}
 	c.between("p.parked_at", f.Since, f.Before)
-	return c
+	return c, d.narrow(ctx, run, c, driver.Key{Tenant: f.Tenant, Consumer: f.Consumer, MessageKey: f.MessageKey}, false, "inbox_parked")
 }
 
 // changedAt is when row p got its state or had its last attempt.
@@ -202,8 +208,8 @@ const changedAt = `(case when ` + isDeadOrDiscarded + ` then ` + diedAt + ` else
 
 // ParkedCondition returns the condition on row p of inbox_parked for a filter without its Limit, for ids unless there are
 // none, and for rows that have not changed since a time unless it is zero.
-func ParkedCondition(f *driver.ParkedFilter, ids []int64, unchangedSince time.Time) (sql string, args []any) {
-	c := filterParked(f)
+func (d *Dialect) ParkedCondition(ctx context.Context, run Runner, f *driver.ParkedFilter, ids []int64, unchangedSince time.Time) (sql string, args []any, err error) {
+	c, err := d.filterParked(ctx, run, f)
 	if f.After > 0 {
 		c.and("p.id > " + c.arg(f.After))
 	}
@@ -211,5 +217,5 @@ func ParkedCondition(f *driver.ParkedFilter, ids []int64, unchangedSince time.Ti
 		c.and("p.id {in-ids " + c.arg(IDList(ids)) + "}")
 	}
 	c.between(changedAt, time.Time{}, unchangedSince)
-	return c.sql, c.args
+	return c.sql, c.args, err
 }

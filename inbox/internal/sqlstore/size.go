@@ -4,6 +4,9 @@ import (
 	"context"
 )
 
+// estimateRows is the planner's estimate for table $1.
+const estimateRows = `select coalesce(max(reltuples), 0) from pg_class where oid = to_regclass($1)`
+
 // estimateShards adds up the estimates of the shards of table $1, with one connection to each node. The
 // coordinator's own estimate is that of an empty table.
 const estimateShards = `select coalesce(sum(n.result::double precision) filter (where n.success), 0)
@@ -14,7 +17,7 @@ where t.oid = to_regclass($1)`
 
 // EstimateKeys returns the planner's estimate of the rows of table inbox. It is zero or negative if there is none.
 func (d *Dialect) EstimateKeys(ctx context.Context, run Runner) (rows float64, err error) {
-	err = d.measure(ctx, run, EstimateKeys, `select coalesce(max(reltuples), 0) from pg_class where oid = to_regclass($1)`, estimateShards, &rows)
+	err = d.measure(ctx, run, EstimateKeys, estimateRows, estimateShards, &rows)
 	return rows, err
 }
 

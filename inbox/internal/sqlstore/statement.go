@@ -10,6 +10,8 @@ type Statement struct {
 	Name Name
 	// Change has the parts of a statement that is named ChangeRows.
 	Change *Change
+	// Visit has those of VisitScopes.
+	Visit *Visit
 	// Args are the values of $1, $2 and so on. A nil pointer or a nil []byte is NULL.
 	Args []any
 	// Read, if set, consumes the rows. A retry calls it again. The caller of Read closes the
@@ -104,3 +106,6 @@ func List[T any](items []T, columns func(T) []any) string {
 
 // IDList encodes the argument of an {in-ids} macro.
 func IDList(ids []int64) string { return List(ids, func(id int64) []any { return []any{id} }) }
+
+// TextList encodes the argument of an {in-texts} macro.
+func TextList(texts []string) string { return List(texts, func(s string) []any { return []any{s} }) }

@@ -47,7 +47,6 @@ const (
 	EstimateKeys
 	MeasureKeys
 	VisitScopes
-	VisitTenants
 	ChangeRows
 	InsertKey
 	CountParkedDuplicates

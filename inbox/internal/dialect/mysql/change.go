@@ -25,7 +25,15 @@ func changeRows(ctx context.Context, run sqlstore.Runner, st sqlstore.Statement)
 	if err != nil {
 		return err
 	}
-	return changeKeys(ctx, run, st, keys)
+	if !c.InChunks {
+		return changeKeys(ctx, run, st, keys)
+	}
+	for chunk := range slices.Chunk(keys, keysPerStatement) {
+		if err := changeKeys(ctx, run, st, chunk); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func skipsLocked(c *sqlstore.Change) bool { return strings.HasPrefix(c.Lock, "try-") }

@@ -17,8 +17,7 @@ var replacements = map[sqlstore.Name]sqlstore.Replacement{
 	sqlstore.InsertKey:      insertKey(insertInto + `values (` + claimValues + `)`),
 	sqlstore.LeaseParked:    leaseParked,
 	sqlstore.WakeSuccessors: wakeSuccessors,
-	sqlstore.VisitScopes:    visitScopes(`tenant, consumer`),
-	sqlstore.VisitTenants:   visitScopes(`tenant`),
+	sqlstore.VisitScopes:    visitScopes,
 	sqlstore.ReadIdentity:   sqlstore.Instead(``),
 	sqlstore.EstimateKeys:   sqlstore.Instead(``), // It would only lead to a sample, which MySQL cannot take.
 	sqlstore.MeasureKeys: sqlstore.Instead(`select data_length + index_length from information_schema.tables
@@ -80,27 +79,30 @@ func createPurgeRow(ctx context.Context, run sqlstore.Runner, st sqlstore.Statem
 	return run(ctx, st)
 }
 
-// visitScopes lets the server skip from one value of the columns to the next, and then searches each scope.
-func visitScopes(columns string) sqlstore.Replacement {
-	return func(ctx context.Context, run sqlstore.Runner, st sqlstore.Statement) error {
-		consumer := `$2`
-		if strings.Contains(columns, "consumer") {
-			consumer = `consumer`
-		}
-		n := 0
-		scopes, err := sqlstore.Query(ctx, run, statement(`select tenant, `+consumer+` from @inbox force index (primary)
-where tenant >= $1 and ($3 = '' or tenant = $3) group by `+columns+` order by `+columns+` limit $5`, st.Args...), func(args *[]any) []any {
-			n++
-			scope := []any{new(string), new(string)}
-			*args = slices.Concat(st.Args, scope, []any{n})
-			return scope
-		})
-		if err != nil {
-			return err
-		}
-		const keys = ` from @inbox force index (primary) where tenant = $11 and consumer = $12 and message_key `
-		st.SQL = `select $11, $12, $13, (select min(message_key)` + keys + `>= $6 and message_key < $7),
-  exists (select 1` + keys + `>= $8 and message_key < $9) from dual where $11 > $1 or $12 >= $2`
-		return queryEach(ctx, run, st, scopes)
+// visitScopes lets the server skip from one scope to the next, and then searches each.
+func visitScopes(ctx context.Context, run sqlstore.Runner, st sqlstore.Statement) error {
+	columns, consumer := `tenant, consumer`, `consumer`
+	if st.Visit.OneConsumer {
+		columns, consumer = `tenant`, `$2`
 	}
+	index := `primary`
+	if st.Visit.Table == "inbox_parked" {
+		index = `inbox_parked_message`
+	}
+	from := ` from @` + st.Visit.Table + ` force index (` + index + `)`
+	n := 0
+	scopes, err := sqlstore.Query(ctx, run, statement(`select tenant, `+consumer+from+`
+where tenant >= $1 and ($3 = '' or tenant = $3) group by `+columns+` order by `+columns+` limit $5`, st.Args...), func(args *[]any) []any {
+		n++
+		scope := []any{new(string), new(string)}
+		*args = slices.Concat(st.Args, scope, []any{n})
+		return scope
+	})
+	if err != nil {
+		return err
+	}
+	keys := from + ` where tenant = $11 and consumer = $12 and message_key `
+	st.SQL = `select $11, $12, $13, (select min(message_key)` + keys + `>= $6 and message_key < $7),
+  exists (select 1` + keys + `>= $8 and message_key < $9) from dual where $11 > $1 or $12 >= $2`
+	return queryEach(ctx, run, st, scopes)
 }

@@ -1,6 +1,7 @@
 package sqlite
 
 import (
+	"context"
 	"strings"
 	"time"
 
@@ -25,9 +26,13 @@ var syntax = sqlstore.Syntax{
 		sqlstore.ReadIdentity: sqlstore.Instead(``),
 		sqlstore.EstimateKeys: sqlstore.Instead(``),
 		sqlstore.MeasureKeys:  sqlstore.Instead(`select page_count * page_size from pragma_page_count, pragma_page_size`),
-		sqlstore.VisitScopes:  sqlstore.Instead(sqlstore.ScopeWalk(sqlstore.VisitScopes, nextScope)),
-		sqlstore.VisitTenants: sqlstore.Instead(sqlstore.ScopeWalk(sqlstore.VisitTenants, nextScope)),
+		sqlstore.VisitScopes:  visitScopes,
 	},
+}
+
+func visitScopes(ctx context.Context, run sqlstore.Runner, st sqlstore.Statement) error {
+	st.SQL = st.Visit.Walk(nextScope)
+	return run(ctx, st)
 }
 
 // nextScope does without a lateral join. Past the last scope, the tenant is NULL.
