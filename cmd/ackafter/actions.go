@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"time"
 
@@ -20,9 +21,10 @@ import (
 // environmentUser is the variable that supplies the default of --user.
 const environmentUser = "ACKAFTER_USER"
 
-const actionsHelp = `List who changed what with this command or the dashboard, newest first. An action on
-several keys or parked messages has a line for each. EARLIER FAILURE is how a retried, corrected
-or discarded message had failed. "ackafter show KEY" lists the actions on one key too.
+const actionsHelp = `List who changed what with this command, the dashboard or package inboxadmin, newest first.
+An action on several keys or messages has one line with their COUNT, and --of ID lists them.
+EARLIER FAILURE is how a retried, corrected or discarded message had failed.
+"ackafter show KEY" lists the actions on one key too.
 
 The name is that of --user, or of the dashboard's user. Actions need version 10 of the tables,
 and are kept for --action-retention. "ackafter forget" erases what they hold of a message.`
@@ -33,7 +35,18 @@ func (p *program) acting(ctx context.Context, db *database, note string) *inboxa
 	if errors.Is(err, inbox.ErrSchemaVersion) || sqlstate.IsDenied(err) {
 		p.warnings = append(p.warnings, fmt.Sprintf("Your name was not stored with this action: %v", err))
 	}
-	return db.admin.As(p.userName(), note)
+	return db.admin.As(p.userName(), cmp.Or(note, p.note))
+}
+
+// addNoteFlags adds an optional --note to the commands that store an action and have no such flag of their own.
+func (p *program) addNoteFlags(command *cobra.Command) {
+	storesAction := slices.Contains([]string{"retry", "discard", "resolve", "reset", "resume"}, command.Name())
+	if storesAction && command.Flags().Lookup("note") == nil {
+		command.Flags().StringVar(&p.note, "note", "", "`text` that says why, without personal data")
+	}
+	for _, sub := range command.Commands() {
+		p.addNoteFlags(sub)
+	}
 }
 
 func (p *program) userName() string {
@@ -75,6 +88,9 @@ func (p *program) actionsCommand() *cobra.Command {
 				if err != nil {
 					return err
 				}
+				if len(actions) == 0 {
+					p.warnOfNear(ctx, db, f.Key)
+				}
 				return p.show(&actionsView{actions: actions, now: now, more: len(actions) == f.Limit})
 			})
 		},
@@ -86,6 +102,7 @@ func (p *program) actionsCommand() *cobra.Command {
 	flags.StringVar(&f.Destination, "destination", "", "only this outbox `destination` (default: all)")
 	flags.StringVar(&since, "since", "", "only actions at this `time` or later: an age (90m, 7d), a date or a time (default: all)")
 	flags.StringVar(&before, "before", "", "only actions before this `time`, in the format of --since (default: all)")
+	flags.Int64Var(&f.PartsOf, "of", 0, "list the keys or messages of the action with this `id`")
 	flags.Int64Var(&f.BelowID, "below", 0, "continue below this `id`")
 	flags.IntVar(&f.Limit, "limit", 100, fmt.Sprintf("maximum `number` of rows, from 1 to %d", maxLimit))
 	return command
@@ -114,6 +131,7 @@ type pastAction struct {
 	Reason      inbox.Reason `json:"reason,omitempty"`
 	Error       string       `json:"error,omitempty"`
 	Attempts    int          `json:"attempts,omitempty"`
+	Count       int          `json:"count"`
 	// Original is set only with "show --full".
 	Original *content `json:"original_body,omitempty"`
 }
@@ -123,7 +141,7 @@ func newPastActions(actions []inboxadmin.PastAction, bodies bool) []pastAction {
 	for i := range actions {
 		x := &actions[i]
 		all[i] = pastAction{
-			x.ID, jsonTime(x.At), x.User, x.Action, x.Note, x.Detail, x.Consumer, x.Tenant, x.MessageKey, x.Destination, x.ParkedID, x.Reason, x.Error, x.Attempts, nil,
+			x.ID, jsonTime(x.At), x.User, x.Action, x.Note, x.Detail, x.Consumer, x.Tenant, x.MessageKey, x.Destination, x.ParkedID, x.Reason, x.Error, x.Attempts, x.Count, nil,
 		}
 		if bodies {
 			all[i].Original = newContent(x.Original)
@@ -155,6 +173,12 @@ func writeActions(w io.Writer, actions []inboxadmin.PastAction, now time.Time, w
 		{"WHEN", false, func(x *row) string { return display.Moment(x.At, now) }},
 		{"USER", false, func(x *row) string { return x.User }},
 		{"ACTION", false, func(x *row) string { return x.Action }},
+		{"COUNT", true, func(x *row) string {
+			if x.Count == 1 {
+				return ""
+			}
+			return fmt.Sprintf("%s (--of %d)", display.Grouped(int64(x.Count)), x.ID)
+		}},
 		{"CONSUMER", true, func(x *row) string { return x.Consumer }},
 		{"TENANT", true, func(x *row) string { return x.Tenant }},
 		{"KEY", true, func(x *row) string {
@@ -167,10 +191,10 @@ func writeActions(w io.Writer, actions []inboxadmin.PastAction, now time.Time, w
 		{"DETAIL", true, func(x *row) string { return display.Shortened(x.Detail, 2*errorLimit) }},
 		{"NOTE", true, func(x *row) string { return x.Note }},
 		{"EARLIER FAILURE", true, func(x *row) string {
-			if x.ParkedID == 0 {
+			if x.ParkedID == 0 && x.Attempts == 0 {
 				return ""
 			}
-			return string(x.Reason) + ", attempt " + strconv.Itoa(x.Attempts) + ": " + display.Shortened(x.Error, 2*errorLimit)
+			return cmp.Or(string(x.Reason), "refused") + ", attempt " + strconv.Itoa(x.Attempts) + ": " + display.Shortened(x.Error, 2*errorLimit)
 		}},
 	})
 }

@@ -110,7 +110,7 @@ func (r *bulkRun) exitError(ctx context.Context, result inboxadmin.BulkResult, e
 	}
 	switch {
 	case err == nil && result.Count == 0:
-		return &notFoundError{"nothing to " + string(r.req.Action)}
+		return &notFoundError{"nothing to " + string(r.req.Action) + r.p.nearHint(ctx, r.db, filteredKey(&r.req.Filter))}
 	case err == nil || result.LastID == 0:
 		return err
 	}
@@ -166,7 +166,8 @@ func (v *bulkView) data() any {
 		Stopped bool            `json:"stopped"`
 		Groups  []parkedGroup   `json:"groups,omitempty"`
 		Errors  []distinctError `json:"errors,omitempty"`
-	}{pastTense[v.action], v.dryRun, v.result.Count, v.skipped(), nil, v.stopped, newParkedGroups(v.result.Groups), nil}
+		Calls   int             `json:"open_calls,omitempty"`
+	}{pastTense[v.action], v.dryRun, v.result.Count, v.skipped(), nil, v.stopped, newParkedGroups(v.result.Groups), nil, v.result.OpenCalls}
 	for _, e := range v.preview.Errors {
 		data.Errors = append(data.Errors, distinctError(e))
 	}
@@ -220,4 +221,5 @@ func (v *bulkView) text(w io.Writer) {
 	for _, s := range v.skipped() {
 		_, _ = fmt.Fprintf(w, "skipped %s: %s\n", display.Grouped(int64(s.Count)), s.Why)
 	}
+	writeOpenCalls(w, v.result.OpenCalls, v.dryRun)
 }

@@ -93,9 +93,13 @@ func saveBody(path string, row *driver.ParkedRecord) error {
 	if row.State == driver.ParkedDiscarded {
 		return fmt.Errorf("message %d was discarded, so it has no body", row.ID)
 	}
+	return writeBody(path, row.Message.Body)
+}
+
+func writeBody(path string, body []byte) error {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600) //nolint:gosec // G304: the user names the file.
 	if err == nil {
-		_, err = f.Write(row.Message.Body)
+		_, err = f.Write(body)
 		err = errors.Join(err, f.Close())
 	}
 	if err != nil {

@@ -98,6 +98,9 @@ func (p *program) listParked(ctx context.Context, db *database, filter driver.Pa
 		v.next = rows[limit-1].ID
 	}
 	v.rows = rows
+	if len(rows) == 0 {
+		v.near = p.warnOfNear(ctx, db, filteredKey(&filter))
+	}
 	return p.show(v)
 }
 
@@ -146,13 +149,15 @@ type parkedListView struct {
 	filter driver.ParkedFilter
 	now    time.Time
 	next   int64 // the id for --after; 0 on the last page
+	near   []string
 }
 
 func (v *parkedListView) data() any {
 	data := struct {
 		Parked []parkedEntry `json:"parked"`
 		Next   *int64        `json:"next_after"`
-	}{Parked: []parkedEntry{}}
+		Near   []string      `json:"near_keys,omitempty"`
+	}{Parked: []parkedEntry{}, Near: v.near}
 	for i := range v.rows {
 		data.Parked = append(data.Parked, newParkedEntry(&v.rows[i]))
 	}

@@ -119,6 +119,12 @@ func (e *exporter) run(ctx context.Context, p *program, db *database, s *selecti
 			break
 		}
 	}
+	if e.count > 0 {
+		return nil
+	}
+	if keys := p.near(ctx, db, filteredKey(&f)); len(keys) > 0 {
+		_, _ = fmt.Fprintln(p.stderr, nearText(keys))
+	}
 	return nil
 }
 

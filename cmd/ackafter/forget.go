@@ -30,8 +30,11 @@ KEY is the business key as stored; see "ackafter show --help". Without --yes, or
 --dry-run, the command only counts. When it erases, it writes a JSON audit line to standard
 error with the time, the --note, the tenant or the key's SHA-256, and the counts.
 
+Resolve a pipeline call of unknown outcome first, because its request and its message are
+erased too. The dry run counts such calls.
+
 Brokers, logs and backups are not affected. The exit code is 3 if there was nothing to
-erase. It is 1 if a message was in progress: run the command again.
+erase. It is 1 if a message was in progress, or if many arrived meanwhile: run the command again.
 
 --undo is for messages that were handled wrongly, so that a replay runs them again. Revert
 their writes first. It takes one or more KEYs of exactly one --consumer and one --tenant;
@@ -108,6 +111,9 @@ func (f *forgetFlags) request(args []string) (r driver.EraseRequest, err error) 
 // errBusy sets the exit code if the erasure is incomplete.
 var errBusy = errors.New("some messages are in progress and were not erased: run the command again")
 
+// errStillWritten does the same if new rows arrive faster than they are erased.
+var errStillWritten = errors.New("the data from before the start is erased, but consumers keep storing more: stop those messages, and run the command again")
+
 func (p *program) forget(ctx context.Context, db *database, f forgetFlags, r driver.EraseRequest, now time.Time) error {
 	v := &forgottenView{dryRun: !f.yes, keys: f.keys, anyTenant: f.tenant == ""}
 	if err := p.withTimeout(ctx, func(ctx context.Context) error { return v.findNear(ctx, db, r) }); err != nil {
@@ -118,32 +124,29 @@ func (p *program) forget(ctx context.Context, db *database, f forgetFlags, r dri
 		if err != nil {
 			return err
 		}
-		v.add(erasable)
+		v.set(erasable)
 		if err := p.show(v); err != nil {
 			return err
 		}
 		return v.errIfEmpty(r.MessageKey)
 	}
-	admin := p.acting(ctx, db, r.Note)
-	for left := true; left; {
-		err := ctx.Err()
-		if err == nil {
-			err = p.withTimeout(context.WithoutCancel(ctx), func(ctx context.Context) error {
-				done, err := admin.Erase(ctx, r)
-				v.add(done)
-				left = done.Left
-				return err
-			})
+	done, err := p.acting(ctx, db, r.Note).EraseAll(ctx, r, func(ctx context.Context, call func(context.Context) error) error {
+		if err := ctx.Err(); err != nil {
+			return err
 		}
-		if err != nil {
-			return errors.Join(err, p.audit(r, v, now, false), p.show(v))
-		}
+		return p.withTimeout(context.WithoutCancel(ctx), call)
+	})
+	v.set(done)
+	switch {
+	case err != nil:
+	case done.Busy > 0:
+		err = errBusy
+	case done.Left:
+		err = errStillWritten
 	}
-	if err := errors.Join(p.audit(r, v, now, v.Busy == 0 && p.unknownConsumer == nil && (v.total() > 0 || len(v.Near) == 0)), p.show(v)); err != nil {
+	mayBeMisspelled := p.unknownConsumer != nil || v.total() == 0 && len(v.Near) > 0
+	if err := errors.Join(err, p.audit(r, v, now, err == nil && !mayBeMisspelled), p.show(v)); err != nil {
 		return err
-	}
-	if v.Busy > 0 {
-		return errBusy
 	}
 	return v.errIfEmpty(r.MessageKey)
 }

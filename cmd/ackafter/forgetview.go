@@ -58,6 +58,7 @@ type forgottenView struct {
 	Steps         int  `json:"steps"`
 	Actions       int  `json:"actions"`
 	ActionsDenied bool `json:"actions_denied,omitempty"`
+	OpenCalls     int  `json:"open_calls,omitempty"`
 	// Near lists up to nearKeys keys that the command does not cover, but may be meant.
 	Near []string `json:"near_keys,omitempty"`
 
@@ -81,10 +82,11 @@ func (v *forgottenView) findNear(ctx context.Context, db *database, r driver.Era
 // maxStoredKey is the longest key that a search returns as it is.
 const maxStoredKey = 512
 
-func (v *forgottenView) add(e driver.Erased) {
-	v.Results, v.Keys, v.Parked, v.Busy = v.Results+e.Results, v.Keys+e.Keys, v.Parked+e.Parked, e.Busy
-	v.Outbox, v.OutboxDenied = v.Outbox+e.Outbox, e.OutboxDenied
-	v.Steps, v.Actions, v.ActionsDenied = v.Steps+e.Steps, v.Actions+e.Actions, e.ActionsDenied
+func (v *forgottenView) set(e driver.Erased) {
+	v.Results, v.Keys, v.Parked, v.Busy = e.Results, e.Keys, e.Parked, e.Busy
+	v.Outbox, v.OutboxDenied = e.Outbox, e.OutboxDenied
+	v.Steps, v.OpenCalls = e.Steps, e.OpenCalls
+	v.Actions, v.ActionsDenied = e.Actions, e.ActionsDenied
 }
 
 func (v *forgottenView) total() int {
@@ -132,5 +134,6 @@ func (v *forgottenView) text(w io.Writer) {
 	line(v.keys && v.Keys+v.Parked > 0,
 		"A duplicate of a deleted key counts as new and runs.\nIf it is behind the horizon, it becomes a dead letter, which \"ackafter dead retry\" runs.")
 	line(v.dryRun && v.keys && v.anyTenant && v.Keys+v.Parked > 0, "This covers the key of every tenant. To run one tenant's message again, use --undo.")
+	writeOpenCalls(w, v.OpenCalls, v.dryRun)
 	line(v.dryRun && v.total() > 0, "Nothing was changed: pass --yes and --note to erase.")
 }

@@ -17,6 +17,9 @@ func (p *program) groupParked(ctx context.Context, db *database, filter driver.P
 	if err != nil {
 		return err
 	}
+	if len(groups) == 0 {
+		p.warnOfNear(ctx, db, filteredKey(&filter))
+	}
 	return p.show(&groupsView{groups: groups, limit: limit, filter: filter, now: now})
 }
 

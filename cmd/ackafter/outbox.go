@@ -40,7 +40,7 @@ func (p *program) outboxCommand() *cobra.Command {
 		Args:  cobra.ArbitraryArgs,
 		RunE:  needsCommand,
 	}
-	outbox.AddCommand(p.outboxListCommand(), p.outboxChangeCommand(inboxadmin.Retry, &cobra.Command{
+	outbox.AddCommand(p.outboxListCommand(), p.outboxShowCommand(), p.outboxChangeCommand(inboxadmin.Retry, &cobra.Command{
 		Short: "Send refused messages again now",
 		Long:  "Make refused messages due now. A relay sends them when it next polls." + outboxChangeHelp,
 		Example: `  ackafter outbox retry 4711
@@ -49,7 +49,8 @@ func (p *program) outboxCommand() *cobra.Command {
 		Short: "Delete unpublished messages",
 		Long: `Delete unpublished messages permanently. THEY ARE NEVER PUBLISHED, unless a relay has
 already read them. The messages behind them in their lanes continue. Without ids, --yes is
-required: preview the selection with --dry-run first.` + outboxChangeHelp,
+required: preview the selection with --dry-run first. To keep a copy, run
+"ackafter outbox show ID --save-body FILE" or "ackafter outbox list --bodies --json" first.` + outboxChangeHelp,
 		Example: `  ackafter outbox discard 4711
   ackafter outbox discard --destination orders --refused --dry-run
   ackafter outbox discard --destination orders --refused --yes`,
@@ -92,6 +93,7 @@ func (p *program) outboxListCommand() *cobra.Command {
 	request := outboxFlags(command, true)
 	limit := command.Flags().Int("limit", 100, fmt.Sprintf("maximum `number` of rows, from 1 to %d", maxLimit))
 	after := command.Flags().Int64("after", 0, "continue after this `id`")
+	bodies := command.Flags().Bool("bodies", false, "include bodies and headers; requires --json")
 	command.RunE = func(command *cobra.Command, args []string) error {
 		r, err := request(args)
 		switch r.Filter.AfterID = *after; {
@@ -99,15 +101,21 @@ func (p *program) outboxListCommand() *cobra.Command {
 			return err
 		case *limit < 1 || *limit > maxLimit:
 			return usagef("--limit %d: must be from 1 to %d", *limit, maxLimit)
+		case *bodies && !p.json:
+			return usagef("--bodies requires --json")
 		case *after < 0:
 			return usagef("--after %d: must not be negative", *after)
 		}
 		return p.withInbox(command.Context(), func(ctx context.Context, db *database, now time.Time) error {
-			rows, err := db.admin.ListOutbox(ctx, r.Filter, *limit+1) // The extra row shows whether there is another page.
+			list := db.admin.ListOutbox
+			if *bodies {
+				list = db.admin.ReadOutbox
+			}
+			rows, err := list(ctx, r.Filter, *limit+1) // The extra row shows whether there is another page.
 			if err != nil {
 				return err
 			}
-			v := &outboxListView{rows: rows, now: now}
+			v := &outboxListView{rows: rows, now: now, bodies: *bodies}
 			if len(rows) > *limit {
 				v.rows, v.next = rows[:*limit], &rows[*limit-1].ID
 			}
@@ -172,9 +180,10 @@ func (v *changedView) text(w io.Writer) {
 
 // outboxListView is what "outbox list" shows.
 type outboxListView struct {
-	rows []driver.OutboxRecord
-	now  time.Time
-	next *int64 // the id for --after; nil on the last page
+	rows   []driver.OutboxRecord
+	now    time.Time
+	next   *int64 // the id for --after; nil on the last page
+	bodies bool
 }
 
 // outboxEntry is a row of the outbox as JSON.
@@ -192,6 +201,19 @@ type outboxEntry struct {
 	Cause       string     `json:"cause_key"`
 	Error       string     `json:"error"`
 	DueAt       *time.Time `json:"due_at,omitempty"`
+	// Content is set only with --body or --bodies.
+	Content *parkedContent `json:"content,omitempty"`
+}
+
+func newOutboxEntry(r *driver.OutboxRecord, withBody bool) outboxEntry {
+	e := outboxEntry{
+		r.ID, r.Destination, r.Tenant, newContent(r.Message.Key), r.Message.ID, outboxState(r), r.Attempts,
+		jsonTime(r.RetryAt), jsonTime(r.Message.Time), r.Consumer, r.MessageKey, r.Error, jsonTime(r.DueAt), nil,
+	}
+	if withBody {
+		e.Content = newParkedContent(&r.Message)
+	}
+	return e
 }
 
 func outboxState(r *driver.OutboxRecord) string {
@@ -212,11 +234,7 @@ func (v *outboxListView) data() any {
 		Next     *int64        `json:"next_after"`
 	}{[]outboxEntry{}, v.next}
 	for i := range v.rows {
-		r := &v.rows[i]
-		data.Messages = append(data.Messages, outboxEntry{
-			r.ID, r.Destination, r.Tenant, newContent(r.Message.Key), r.Message.ID, outboxState(r), r.Attempts,
-			jsonTime(r.RetryAt), jsonTime(r.Message.Time), r.Consumer, r.MessageKey, r.Error, jsonTime(r.DueAt),
-		})
+		data.Messages = append(data.Messages, newOutboxEntry(&v.rows[i], v.bodies))
 	}
 	return data
 }

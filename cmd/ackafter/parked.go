@@ -77,14 +77,18 @@ func newParkedEntry(r *driver.ParkedRecord) parkedEntry {
 func newParkedMessage(r *driver.ParkedRecord, withBody bool) parkedMessage {
 	m := messageOf(r)
 	p := parkedMessage{parkedEntry: newParkedEntry(r), BodyBytes: len(m.Body), HeaderCount: len(m.Headers)}
-	if !withBody {
-		return p
-	}
-	p.Content = &parkedContent{BrokerKey: newContent(m.Key), Headers: []parkedHeader{}, Body: newContent(m.Body)}
-	for _, h := range m.Headers {
-		p.Content.Headers = append(p.Content.Headers, parkedHeader{h.Name, newContent(h.Value)})
+	if withBody {
+		p.Content = newParkedContent(m)
 	}
 	return p
+}
+
+func newParkedContent(m *broker.Message) *parkedContent {
+	c := &parkedContent{BrokerKey: newContent(m.Key), Headers: []parkedHeader{}, Body: newContent(m.Body)}
+	for _, h := range m.Headers {
+		c.Headers = append(c.Headers, parkedHeader{h.Name, newContent(h.Value)})
+	}
+	return c
 }
 
 // messageOf returns the message of r; an empty one when r has none.

@@ -146,13 +146,17 @@ func (p *program) resolve(ctx context.Context, db *database, f inboxadmin.KeyFil
 	count, wrongCount := errors.AsType[*inboxadmin.RunCountError](err)
 	switch {
 	case wrongCount && count.Runs == 0:
-		return &notFoundError{"there is no unfinished run of this key" + escapeHint(f.MessageKey)}
+		near := p.nearHint(ctx, db, inbox.Key{Tenant: f.Tenant, Consumer: f.Consumer, MessageKey: f.MessageKey})
+		return &notFoundError{"there is no unfinished run of this key" + escapeHint(f.MessageKey) + near}
 	case wrongCount:
 		return usagef("there are %d unfinished runs of this key: pass --consumer and --tenant", count.Runs)
 	case errors.Is(err, inbox.ErrNotFound):
 		return &notFoundError{err.Error()}
 	case err != nil:
 		return err
+	}
+	if o.Happened && o.Result == nil {
+		p.warnings = append(p.warnings, "Without --result, the run continues with the zero value of the step's result.")
 	}
 	return p.show(&resolvedView{Consumer: resolved.Consumer, Key: f.MessageKey, Step: step, Happened: o.Happened, Retried: resolved.Retried})
 }
@@ -229,4 +233,17 @@ func (v *openCallsView) text(w io.Writer) {
 			c.Step, display.Moment(*c.StartedAt, v.now), c.CorrelationID, display.Shortened(c.Error, errorLimit))
 	}
 	t.flush()
+}
+
+// writeOpenCalls warns that a change covers calls whose outcome is unknown.
+func writeOpenCalls(w io.Writer, calls int, dryRun bool) {
+	if calls == 0 {
+		return
+	}
+	advice := "Ask the system that was called whether it took effect."
+	if dryRun {
+		advice = `Resolve it first: see "ackafter pipeline resolve --help".`
+	}
+	_, _ = fmt.Fprintf(w, "Warning: this covers %s of unknown outcome. Such a call can vanish from \"ackafter pipeline list\" and Open calls.\n%s\n",
+		display.Plural(int64(calls), "open call"), advice)
 }

@@ -38,6 +38,7 @@ type program struct {
 	json            bool
 	timeout         time.Duration
 	user            string
+	note            string // see addNoteFlags
 	actionRetention time.Duration
 
 	// consumer is the value of a --consumer that selects rows. If the database does not know it, unknownConsumer

@@ -82,6 +82,7 @@ type repairCounts struct {
 	Outbox       int  `json:"outbox"`
 	Shared       int  `json:"shared_keys,omitempty"`
 	OutboxDenied bool `json:"outbox_denied"`
+	OpenCalls    int  `json:"open_calls,omitempty"`
 }
 
 // repairView is the output of a repair.
@@ -132,6 +133,7 @@ func (v repairedView) summarize(w io.Writer, verb, parked string) {
 const outboxSkipped = "The outbox was skipped: this role may not read inbox_outbox or inbox_scheduled. That matters only if a service uses that table."
 
 func (v repairedView) notes(w io.Writer) {
+	writeOpenCalls(w, v.OpenCalls, !v.Done)
 	if v.OutboxDenied {
 		_, _ = fmt.Fprintln(w, outboxSkipped)
 	}

@@ -76,6 +76,7 @@ func (p *program) rootCommand() *cobra.Command {
 	root.AddCommand(p.replayCommand(), p.pipelineCommand(), p.horizonCommand(), p.outboxCommand(), p.consumerCommand(), p.uiCommand(), p.actionsCommand())
 	root.AddCommand(p.pauseCommands()...)
 	p.completeConsumers(root)
+	p.addNoteFlags(root)
 	return root
 }
 
@@ -127,7 +128,7 @@ func (p *program) checkFlags(command *cobra.Command) error {
 			err = checkText("--"+f.Name+":", f.Value.String())
 		}
 	})
-	return err
+	return errors.Join(err, checkNote(&p.note, false))
 }
 
 // checkText checks an argument or a flag's value. An empty value usually comes from an unset shell

@@ -73,6 +73,7 @@ func jsonViews() map[string][]view {
 		"migrate up":         {&migratedView{}},
 		"outbox discard":     {&changedView{}},
 		"outbox list":        {&outboxListView{}},
+		"outbox show":        {&outboxMessageView{}},
 		"outbox pause":       {pausedView{}},
 		"outbox resume":      {resumedView{}},
 		"pause":              {pausedView{}},

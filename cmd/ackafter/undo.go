@@ -2,10 +2,12 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"time"
 
+	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
 )
 
@@ -31,6 +33,9 @@ func (p *program) undo(ctx context.Context, f *forgetFlags, keys []string) error
 	}
 	return p.withInbox(ctx, func(ctx context.Context, db *database, now time.Time) error {
 		done, err := p.actingUnless(ctx, !f.yes, db, f.note).Undo(ctx, inboxadmin.UndoRequest{Consumer: f.consumer, Tenant: f.tenant, MessageKeys: keys, DryRun: !f.yes})
+		if errors.Is(err, inbox.ErrNotFound) && len(keys) == 1 {
+			err = fmt.Errorf("%w%s", err, p.nearHint(ctx, db, inbox.Key{Tenant: f.tenant, Consumer: f.consumer, MessageKey: keys[0]}))
+		}
 		return p.reportRepair(&f.confirmation, &line, now, undoneView{newRepairedView(done, f.yes)}, err)
 	})
 }

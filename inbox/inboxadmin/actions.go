@@ -5,11 +5,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/internal/column"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
+	"github.com/ackafter/ackafter/internal/process"
 	"github.com/ackafter/ackafter/internal/sqlstate"
 	"github.com/ackafter/ackafter/migrations"
 )
@@ -17,8 +21,9 @@ import (
 // DefaultActionRetention is the default of Config.ActionRetention.
 const DefaultActionRetention = 90 * 24 * time.Hour
 
-// PastAction is a stored change by an operator; see Admin.As. An action on several keys or parked messages has
-// one for each.
+// PastAction is a stored change by an operator; see Admin.As. An action on several keys or messages has a part
+// for each. As a whole, it has the ID and the time of its last part, no earlier failure, and those fields of Key
+// and Destination in which its parts agree.
 type PastAction struct {
 	ID int64
 	At time.Time
@@ -38,6 +43,10 @@ type PastAction struct {
 	Attempts int
 	// Original is the body that a correction replaced. It is read only for a filter with a MessageKey.
 	Original []byte
+
+	// Count is how many of its parts match the filter: the messages that it retried or discarded, or the keys that it
+	// undid. Other actions have one part, and their numbers in Detail.
+	Count int
 }
 
 // ActionFilter selects past actions. A field with its zero value matches all.
@@ -50,12 +59,18 @@ type ActionFilter struct {
 	BelowID int64
 	// Limit is the maximum number of actions. Zero or negative: 100.
 	Limit int
+	// PartsOf is the ID of an action whose parts are returned singly. A MessageKey also selects single parts.
+	PartsOf int64
 }
 
 // As returns an Admin on the same database that stores each of its changes with the user's name and a note,
-// which may be empty. With an empty user it stores nothing, like the Admin that New returns.
+// which may be empty. With an empty user it stores nothing.
 //
-// A change of parked messages and its record commit together. Other changes are recorded afterwards; if that fails,
+// The Admin that New returns stores its changes under the name of the program and its process, unless the store is
+// wrapped: a recorded change of parked messages bypasses the wrapper's methods. Without a note, that of the request is stored.
+//
+// A change of parked messages, or of an unwrapped store's outbox, and its record commit together.
+// Other changes are recorded afterwards; if that fails,
 // the error says that the change was made. If CheckActions returns one of the errors that it names, changes are
 // made without a record.
 func (a *Admin) As(user, note string) *Admin {
@@ -101,68 +116,97 @@ func (a *Admin) records(ctx context.Context) (bool, error) {
 	return false, nil
 }
 
-// actionValues are the first six of actionColumns, for the arguments of actionArgs.
+// programUser is the user of an Admin without As.
+func programUser() string {
+	path, _ := os.Executable() // Without it, the process still says who acted.
+	return sqlstore.Text("program " + filepath.Base(path) + " on " + process.Name())
+}
+
+// actionValues are the first six of actionColumns, for the arguments of actionRecord.args.
 const (
 	actionColumns = `acted_at, expires_at, actor, note, action, detail, tenant, consumer, message_key, destination`
-	actionValues  = `{now}, {now} + {interval $1}, cast($2 as text), cast($3 as text), cast($4 as text), cast($5 as text)`
+	actionValues  = `{now}, {time $1}, cast($2 as text), cast($3 as text), cast($4 as text), cast($5 as text)`
 )
 
-func (a *Admin) actionArgs(action, detail string, more ...any) []any {
-	retention := cmp.Or(a.cfg.ActionRetention, DefaultActionRetention)
-	return append([]any{retention.Microseconds(), a.user, a.note, action, sqlstore.Text(detail)}, more...)
+// actionRecord writes the rows of one action, in any number of transactions. The rows belong together by their
+// user, their action and the microsecond of their expiry, which has an index.
+type actionRecord struct {
+	expires                    time.Time
+	user, note, action, detail string
 }
 
-// record stores changes that were made, if a records.
-func (a *Admin) record(ctx context.Context, actions ...PastAction) error {
-	ok, err := a.records(ctx)
-	if ok {
-		var inserts []sqlstore.Statement
-		for i := range actions {
-			x := &actions[i]
-			inserts = append(inserts, sqlstore.Statement{
-				SQL:  `insert into @inbox_actions (` + actionColumns + `) values (` + actionValues + `, $6, $7, $8, $9)`,
-				Args: a.actionArgs(x.Action, x.Detail, sqlstore.Text(x.Tenant), sqlstore.Text(x.Consumer), sqlstore.Text(column.Stored(x.MessageKey)), sqlstore.Text(x.Destination)),
-			})
-		}
-		err = a.write(ctx, func(run sqlstore.Runner) error { return run(ctx, inserts...) })
+// newRecord begins the record of the Action, Detail and Note of x. It returns nil unless a records.
+func (a *Admin) newRecord(ctx context.Context, x *PastAction) (*actionRecord, error) {
+	if ok, err := a.records(ctx); !ok {
+		return nil, err
 	}
+	return a.requiredRecord(ctx, x)
+}
+
+// requiredRecord is newRecord for a caller who has checked that actions can be stored.
+func (a *Admin) requiredRecord(ctx context.Context, x *PastAction) (*actionRecord, error) {
+	now, err := a.databaseNow(ctx)
 	if err != nil {
-		return fmt.Errorf("inboxadmin: the change was made, but its record may be missing: %w", err)
+		return nil, err
 	}
-	return nil
+	retention := cmp.Or(a.cfg.ActionRetention, DefaultActionRetention)
+	return &actionRecord{expires: now.Add(retention), user: a.user, note: cmp.Or(a.note, x.Note), action: x.Action, detail: x.Detail}, nil
 }
 
-// recordParked returns the statement that stores an action on parked messages. It must precede their change.
-func (a *Admin) recordParked(action string, ids []int64, keepBody bool) sqlstore.Statement {
+func (r *actionRecord) args(rows string) []any {
+	return []any{r.expires.UnixMicro(), r.user, sqlstore.Text(r.note), r.action, sqlstore.Text(r.detail), rows}
+}
+
+// insert returns the statements that store the Key, Destination, Error and Attempts of parts.
+func (r *actionRecord) insert(parts ...PastAction) (inserts []sqlstore.Statement) {
+	text := sqlstore.Text
+	for chunk := range slices.Chunk(parts, pageSize) {
+		rows := sqlstore.List(chunk, func(x PastAction) []any {
+			return []any{text(x.Tenant), text(x.Consumer), text(column.Stored(x.MessageKey)), text(x.Destination), text(x.Error), x.Attempts}
+		})
+		inserts = append(inserts, statement(`insert into @inbox_actions (`+actionColumns+`, error, attempts)
+select `+actionValues+`, t.tenant, t.consumer, t.message_key, t.destination, t.failure, t.attempts
+from {list $6 tenant text, consumer text, message_key text, destination text, failure text, attempts integer} as t order by t.n`, r.args(rows)...))
+	}
+	return inserts
+}
+
+// insertParked returns the statement that stores a part for each parked message. It must precede their change.
+func (r *actionRecord) insertParked(ids []int64, keepBody bool) sqlstore.Statement {
 	original := `null`
 	if keepBody {
 		original = `coalesce(p.body, {empty})`
 	}
-	return sqlstore.Statement{SQL: `insert into @inbox_actions (` + actionColumns + `, parked_id, reason, error, attempts, original)
-select ` + actionValues + `, p.tenant, p.consumer, p.message_key, '', p.id, p.reason, p.error, p.attempts, ` + original + `
-from @inbox_parked as p where p.id {in-ids $6} order by p.id`, Args: a.actionArgs(action, "", sqlstore.IDList(ids))}
+	return statement(`insert into @inbox_actions (`+actionColumns+`, parked_id, reason, error, attempts, original)
+select `+actionValues+`, p.tenant, p.consumer, p.message_key, '', p.id, p.reason, p.error, p.attempts, `+original+`
+from @inbox_parked as p where p.id {in-ids $6} order by p.id`, r.args(sqlstore.IDList(ids))...)
 }
 
-// Actions returns the stored actions that have not expired, newest first. The error wraps inbox.ErrSchemaVersion if
-// the tables are older than migrations.OnCallVersion.
-func (a *Admin) Actions(ctx context.Context, f ActionFilter) (all []PastAction, err error) {
-	where, args := sqlstore.ActionCondition(f.Key, f.Destination, f.Since, f.Before, f.BelowID)
-	original := `null`
-	if f.MessageKey != "" {
-		original = `original`
+// setDetail returns the statement that replaces the detail of the stored parts.
+func (r *actionRecord) setDetail(detail string) sqlstore.Statement {
+	return statement(`update @inbox_actions set detail = $4 where expires_at = {time $1} and actor = $2 and action = $3`,
+		r.expires.UnixMicro(), r.user, r.action, sqlstore.Text(detail))
+}
+
+// record stores an action that was done, if a records. Its Action, Detail and Note are those of the first part.
+func (a *Admin) record(ctx context.Context, parts ...PastAction) error {
+	_, err := a.storeRecord(ctx, parts...)
+	return err
+}
+
+// storeRecord is record, and also returns the result of newRecord.
+func (a *Admin) storeRecord(ctx context.Context, parts ...PastAction) (*actionRecord, error) {
+	r, err := a.newRecord(ctx, &parts[0])
+	if r != nil {
+		err = a.write(ctx, func(run sqlstore.Runner) error { return run(ctx, r.insert(parts...)...) })
 	}
-	if err = a.requireActions(ctx); err == nil {
-		err = a.query(ctx, fmt.Sprintf(`select id, acted_at, actor, note, action, detail, tenant, consumer, message_key, destination,
-  parked_id, reason, error, attempts, %s from @inbox_actions where %s order by id desc limit $%d`, original, where, len(args)+1), func(rows sqlstore.Rows) error {
-			var x PastAction
-			err := rows.Scan(&x.ID, (*column.Time)(&x.At), &x.User, &x.Note, &x.Action, &x.Detail, &x.Tenant, &x.Consumer, &x.MessageKey, &x.Destination,
-				&x.ParkedID, &x.Reason, &x.Error, &x.Attempts, &x.Original)
-			all = append(all, x)
-			return err
-		}, append(args, pageLimit(f.Limit))...)
-	}
+	return r, unrecorded(err)
+}
+
+// unrecorded explains an error of a record that follows its change.
+func unrecorded(err error) error {
 	if err != nil {
-		return nil, fmt.Errorf("inboxadmin: list the actions: %w", err)
+		return fmt.Errorf("inboxadmin: the change was made, but its record may be missing: %w", err)
 	}
-	return all, nil
+	return nil
 }

@@ -13,6 +13,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
@@ -54,6 +55,7 @@ type Admin struct {
 	cfg     Config
 	// user and note are the arguments of As.
 	user, note string
+	wrapped    bool // the store is not one of inboxpgx or inboxsql itself
 
 	// resolve is pipeline.Resolve on the store, which keeps Tx out of Admin's type.
 	resolve func(ctx context.Context, key inbox.Key, step string, o pipeline.Outcome) error
@@ -93,6 +95,10 @@ func New[Tx any](store inbox.Store[Tx], db *sql.DB, cfg *Config) (*Admin, error)
 	}
 	full := abilities.Join(store)
 	a := &Admin{store: full, can: abilities.Of(store), db: db}
+	// Importing the stores' types would link pgx.
+	if a.wrapped = !slices.Contains([]string{"*inboxpgx.Store", "*inboxsql.Store"}, fmt.Sprintf("%T", store)); !a.wrapped {
+		a.user = programUser()
+	}
 	a.outbox, _ = abilities.Find[outboxStore](store)
 	if s, ok := abilities.Find[sqlstore.Embedder](store); ok {
 		a.pool = sqlstore.DBOf(s)
@@ -126,10 +132,15 @@ func (a *Admin) dialectName() string {
 
 // Now returns the database's time. Compare stored times with it, not with the local clock.
 func (a *Admin) Now(ctx context.Context) (now time.Time, err error) {
-	switch {
-	case a.cfg.Clock != nil:
+	if a.cfg.Clock != nil {
 		return a.cfg.Clock(), nil
-	case a.dialect.SQL().Embedded:
+	}
+	return a.databaseNow(ctx)
+}
+
+// databaseNow ignores Config.Clock.
+func (a *Admin) databaseNow(ctx context.Context) (now time.Time, err error) {
+	if a.dialect.SQL().Embedded {
 		return time.Now(), nil
 	}
 	if err := a.run(ctx, statement(`select {now}`).Scan((*column.Time)(&now))); err != nil {

@@ -83,6 +83,9 @@ type BulkResult struct {
 	LastID int64
 	// Groups summarizes the Count messages of a dry run, in the order of their lowest ids.
 	Groups []driver.ParkedGroup
+	// OpenCalls is how many messages that Discard selected have a call of unknown outcome. Admin.OpenCalls does not list
+	// the call of a discarded message.
+	OpenCalls int
 }
 
 // Skipped counts messages that Admin.Apply left alone for one reason.
@@ -124,6 +127,32 @@ func (r *BulkRequest) normalize() error {
 		return errors.New("inboxadmin: IDs and Filter: only one of them may be set")
 	}
 	return checkState(r.Filter.State)
+}
+
+// selection describes the filter for the stored action. It leaves out the texts that can hold personal data.
+func (r *BulkRequest) selection() string {
+	f := &r.Filter
+	var parts []string
+	add := func(isSet bool, text string) {
+		if isSet {
+			parts = append(parts, text)
+		}
+	}
+	add(f.State != "", "state: "+string(f.State))
+	add(f.Reason != "", "reason: "+string(f.Reason))
+	add(f.Failure != "", "failure: "+f.Failure)
+	add(!f.Since.IsZero(), "since "+f.Since.UTC().Format(time.RFC3339))
+	add(f.Error != "", "by error text")
+	add(f.Lane != "", "by lane")
+	return strings.Join(parts, ", ")
+}
+
+// lostCalls returns BulkResult.OpenCalls for so many messages with a reason.
+func (r *BulkRequest) lostCalls(reason inbox.Reason, messages int) int {
+	if r.Action == Discard && reason == inbox.ReasonNeedsReconciliation {
+		return messages
+	}
+	return 0
 }
 
 // skipReason returns why the action does not apply to a message, or "" if it does.

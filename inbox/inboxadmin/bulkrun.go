@@ -16,12 +16,12 @@ const pageSize = 500
 
 // bulkRun is the state of one call of Apply.
 type bulkRun struct {
-	admin   *Admin
-	req     BulkRequest
-	now     time.Time
-	records bool // the actions are stored
-	taken   int  // messages that count towards Limit
-	result  BulkResult
+	admin  *Admin
+	req    BulkRequest
+	now    time.Time
+	record *actionRecord // nil if the action is not stored
+	taken  int           // messages that count towards Limit
+	result BulkResult
 }
 
 func newBulkRun(a *Admin, r BulkRequest) *bulkRun {
@@ -38,7 +38,7 @@ func newBulkRun(a *Admin, r BulkRequest) *bulkRun {
 func (b *bulkRun) run(ctx context.Context) error {
 	err := b.req.Intercept(ctx, 0, func(ctx context.Context) (err error) {
 		if b.now, err = b.admin.Now(ctx); err == nil && !b.req.DryRun {
-			b.records, err = b.admin.records(ctx)
+			b.record, err = b.admin.newRecord(ctx, &PastAction{Action: string(b.req.Action), Detail: b.req.selection(), Note: b.req.Note})
 		}
 		return err
 	})
@@ -116,6 +116,7 @@ func (b *bulkRun) applyPage(ctx context.Context, rows []driver.ParkedRecord) (do
 			return true, b.applyBatch(ctx, batch)
 		}
 		b.taken++
+		b.result.OpenCalls += b.req.lostCalls(row.Reason, 1)
 		if b.req.DryRun {
 			b.addToGroup(row)
 			continue
@@ -160,7 +161,7 @@ func (b *bulkRun) applyBatch(ctx context.Context, ids []int64) error {
 // change applies the action to a batch, and returns how many messages it has changed.
 func (b *bulkRun) change(ctx context.Context, ids []int64) (int, error) {
 	a, r := b.admin, &b.req
-	if plain := !b.records && (r.Shown.IsZero() || a.pool == nil); plain && r.Action == Retry {
+	if plain := b.record == nil && (r.Shown.IsZero() || a.pool == nil); plain && r.Action == Retry {
 		return a.store.RetryParked(ctx, ids)
 	} else if plain {
 		return a.store.DiscardParked(ctx, ids, r.Note)
@@ -174,10 +175,10 @@ func (b *bulkRun) change(ctx context.Context, ids []int64) (int, error) {
 		if r.Action == Discard {
 			writes = sqlstore.DiscardRows(locked, r.Note, nil)
 		}
-		if b.records {
-			writes = slices.Insert(writes, 0, a.recordParked(string(r.Action), locked, false))
+		if b.record != nil {
+			writes = slices.Insert(writes, 0, b.record.insertParked(locked, false))
 		}
-		if b.records && r.Action == Discard { // A discard deletes the body, also an earlier one.
+		if b.record != nil && r.Action == Discard { // A discard deletes the body, also an earlier one.
 			writes = append(writes, sqlstore.Statement{SQL: `update @inbox_actions set original = null where original is not null and parked_id {in-ids $1}
   and message_key {in select p.message_key from @inbox_parked as p where p.id {in-ids $1}}`, Args: []any{sqlstore.IDList(locked)}})
 		}

@@ -41,7 +41,7 @@ func (a *Admin) Correct(ctx context.Context, p *driver.ParkedRecord, body []byte
 
 func (a *Admin) correct(ctx context.Context, p *driver.ParkedRecord, body []byte) error {
 	switch {
-	case a.user == "":
+	case a.user == "" || a.user == programUser():
 		return errors.New("a correction needs a user: call As")
 	case p.State != driver.ParkedDead:
 		return fmt.Errorf("%w: it is no dead letter", ErrNotCorrectable)
@@ -60,6 +60,10 @@ func (a *Admin) correct(ctx context.Context, p *driver.ParkedRecord, body []byte
 	if err := a.CheckActions(ctx); err != nil {
 		return err
 	}
+	record, err := a.requiredRecord(ctx, &PastAction{Action: "correct"})
+	if err != nil {
+		return err
+	}
 	ids := []int64{p.ID}
 	return a.write(ctx, func(run sqlstore.Runner) error {
 		if ok, err := sqlstore.LockDeadLetter(ctx, run, p); err != nil {
@@ -67,7 +71,7 @@ func (a *Admin) correct(ctx context.Context, p *driver.ParkedRecord, body []byte
 		} else if !ok {
 			return fmt.Errorf("%w: it has changed since it was read", ErrNotCorrectable)
 		}
-		statements := []sqlstore.Statement{a.recordParked("correct", ids, true), sqlstore.RetryRows(ids, nil), {
+		statements := []sqlstore.Statement{record.insertParked(ids, true), sqlstore.RetryRows(ids, nil), {
 			SQL: `update @inbox_parked set body = $2, headers = $3 where id = $1`, Args: []any{p.ID, sqlstore.NotNull(body), column.EncodeHeaders(m.Headers)},
 		}}
 		if column.IsKeyless(p.MessageKey) {

@@ -3,25 +3,99 @@ package inboxadmin
 import (
 	"context"
 	"crypto/sha256"
+	"errors"
 	"fmt"
+	"time"
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 )
 
 // Erase erases personal data of a key or a tenant, up to r.Limit rows of each kind. Call it until the
-// result's Left is false. It returns an error for a request that r.Validate rejects.
+// result's Left is false, or use EraseAll. It returns an error for a request that r.Validate rejects.
 //
-// With As, each call that erases something stores an action. With r.Keys, that has only the SHA-256 of the key.
+// Each call that erases something stores an action; see As. With r.Keys, that has only the SHA-256 of the key.
 func (a *Admin) Erase(ctx context.Context, r driver.EraseRequest) (driver.Erased, error) {
-	done, err := a.store.Erase(ctx, r)
-	if err != nil || done.Results+done.Keys+done.Parked+done.Outbox+done.Steps+done.Actions == 0 {
-		return done, err
+	run := eraseRun{admin: a, req: r}
+	err := run.batch(ctx)
+	return run.total, err
+}
+
+// EraseAll repeats Erase until all that was stored at its start is erased, and stores one action. It ignores r.Before.
+// The result's Left means that consumers have stored more than one batch meanwhile, which remains.
+//
+// intercept wraps each database call, for example to add a timeout, and may be nil. With an error, EraseAll also
+// returns what it has erased.
+func (a *Admin) EraseAll(ctx context.Context, r driver.EraseRequest, intercept func(ctx context.Context, call func(context.Context) error) error) (driver.Erased, error) {
+	if intercept == nil {
+		intercept = func(ctx context.Context, call func(context.Context) error) error { return call(ctx) }
 	}
-	action := PastAction{Action: "forget", Key: inbox.Key{Tenant: r.Tenant, Consumer: r.Consumer, MessageKey: r.MessageKey}}
+	r.Before = time.Time{}
+	run := eraseRun{admin: a, req: r}
+	err := intercept(ctx, run.batch)
+	if err != nil || !run.total.Left {
+		return run.total, err
+	}
+	err = intercept(ctx, func(ctx context.Context) (err error) {
+		run.req.Before, err = a.databaseNow(ctx)
+		return err
+	})
+	for err == nil && run.total.Left {
+		err = intercept(ctx, run.batch)
+	}
+	if err == nil { // A parked message may have run between two batches.
+		run.req.Before = time.Time{}
+		err = intercept(ctx, run.batch)
+	}
+	return run.total, err
+}
+
+// eraseRun is the state of one call of Erase or EraseAll.
+type eraseRun struct {
+	admin  *Admin
+	req    driver.EraseRequest
+	total  driver.Erased
+	record *actionRecord // nil until it is stored
+}
+
+// batch erases some rows, and stores the action with the counts so far.
+func (e *eraseRun) batch(ctx context.Context) error {
+	done, eraseErr := e.admin.store.Erase(ctx, e.req)
+	e.add(done)
+	if done.Results+done.Keys+done.Parked+done.Outbox+done.Steps+done.Actions == 0 {
+		return eraseErr
+	}
+	var err error
+	if action := e.action(); e.record == nil {
+		e.record, err = e.admin.storeRecord(ctx, action)
+	} else {
+		err = unrecorded(e.admin.write(ctx, func(run sqlstore.Runner) error { return run(ctx, e.record.setDetail(action.Detail)) }))
+	}
+	return errors.Join(eraseErr, err)
+}
+
+func (e *eraseRun) add(done driver.Erased) {
+	done.Results += e.total.Results
+	done.Keys += e.total.Keys
+	done.Parked += e.total.Parked
+	done.Outbox += e.total.Outbox
+	done.Steps += e.total.Steps
+	done.Actions += e.total.Actions
+	done.OpenCalls = max(done.OpenCalls, e.total.OpenCalls)
+	e.total = done
+}
+
+// byPrefix ends the stored detail of a "forget" with a prefix.
+const byPrefix = ", by prefix"
+
+func (e *eraseRun) action() PastAction {
+	r, done := &e.req, &e.total
+	action := PastAction{Action: "forget", Note: r.Note, Key: inbox.Key{Tenant: r.Tenant, Consumer: r.Consumer, MessageKey: r.MessageKey}}
 	action.Detail = fmt.Sprintf("results: %d, keys: %d, parked: %d, steps: %d, outbox: %d, actions: %d", done.Results, done.Keys, done.Parked, done.Steps, done.Outbox, done.Actions)
+	action.Detail += openCallsDetail(done.OpenCalls)
 	if r.Prefix {
-		action.Detail += ", by prefix"
+		action.Detail += byPrefix
 	}
 	if r.Keys {
 		action.Action, action.MessageKey = "forget keys", ""
@@ -29,7 +103,14 @@ func (a *Admin) Erase(ctx context.Context, r driver.EraseRequest) (driver.Erased
 	if r.Keys && r.MessageKey != "" {
 		action.Detail += fmt.Sprintf(", of the key with the SHA-256 %x", sha256.Sum256([]byte(r.MessageKey)))
 	}
-	return done, a.record(ctx, action)
+	return action
+}
+
+func openCallsDetail(n int) string {
+	if n == 0 {
+		return ""
+	}
+	return fmt.Sprint(", open calls: ", n)
 }
 
 // CountErasable returns what Erase would report over all its calls. It changes nothing and ignores r.Limit and r.Before. It

@@ -38,7 +38,8 @@ type KeyHistory struct {
 	// Similar is what Search finds for an unknown key. For a known key it has the keys with further
 	// parts, such as "4711|paid" for "4711".
 	Similar SearchResult
-	// Actions has the key's 100 newest stored actions, oldest first. It is empty if they cannot be read.
+	// Actions has the key's 100 newest stored actions, oldest first, with the erasures of its tenant or prefix.
+	// It is empty if they cannot be read.
 	Actions []PastAction
 	// Running lists the processes that were handling it at their last heartbeat, unless it has been finished since.
 	Running []RunningKey
@@ -112,8 +113,7 @@ func (a *Admin) History(ctx context.Context, f KeyFilter) (h KeyHistory, err err
 
 // addOnCall fills the fields of h whose tables may be missing.
 func (a *Admin) addOnCall(ctx context.Context, f KeyFilter, h *KeyHistory) (err error) {
-	h.Actions, err = a.Actions(ctx, ActionFilter{Key: inbox.Key{Tenant: f.Tenant, Consumer: f.Consumer, MessageKey: f.MessageKey}})
-	if slices.Reverse(h.Actions); err != nil && !isUnavailable(err) {
+	if h.Actions, err = a.actionsOnKey(ctx, f, h); err != nil && !isUnavailable(err) {
 		return err
 	}
 	instances, err := a.Instances(ctx, f.Consumer)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 	"github.com/ackafter/ackafter/internal/sqlstate"
 )
 
@@ -41,6 +42,20 @@ func (a *Admin) ListOutbox(ctx context.Context, f driver.OutboxFilter, limit int
 		return nil, errNoOutbox
 	}
 	return a.outbox.ListOutbox(ctx, f, limit)
+}
+
+// ReadOutbox is ListOutbox with bodies and headers. It holds them all in memory, so keep limit small.
+func (a *Admin) ReadOutbox(ctx context.Context, f driver.OutboxFilter, limit int) (rows []driver.OutboxRecord, err error) {
+	if a.lacksOutbox(&f) {
+		return nil, errNoOutbox
+	}
+	if _, err = a.distributed(ctx); err == nil {
+		rows, err = sqlstore.ReadOutbox(ctx, a.run, &f, limit, true)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("inboxadmin: read the outbox: %w", sqlstore.WrapNoOutbox(err))
+	}
+	return rows, nil
 }
 
 // CountOutbox returns the backlog of each destination that has unpublished messages, by name. It reads
@@ -88,44 +103,70 @@ func (a *Admin) DiscardOutbox(ctx context.Context, r OutboxRequest) (int, error)
 
 // changeOutbox applies an action, or counts its rows.
 func (a *Admin) changeOutbox(ctx context.Context, r OutboxRequest, action Action) (n int, err error) {
-	change, onlyWaiting := outboxStore.DiscardOutbox, action == Retry
-	if action == Retry {
-		change = outboxStore.RetryOutbox
-	}
-	if r.Limit <= 0 {
-		r.Limit = math.MaxInt
+	x := &sqlstore.OutboxAction{Filter: r.Filter, Limit: r.Limit, Retry: action == Retry}
+	if x.Limit <= 0 {
+		x.Limit = math.MaxInt
 	}
 	switch err := r.Validate(); {
 	case err != nil:
 		return 0, err
 	case a.lacksOutbox(&r.Filter):
 		return 0, errNoOutbox
-	case !r.DryRun:
-		if n, err = change(a.outbox, ctx, r.Filter, r.Limit); err != nil || n == 0 {
-			return n, err
+	case x.Retry && r.Filter.Scheduled: // None waits after a refusal.
+		return 0, nil
+	case r.DryRun:
+		if n, err = x.Count(ctx, a.run); err != nil {
+			return 0, fmt.Errorf("inboxadmin: count outbox messages: %w", err)
 		}
-		past := PastAction{Action: "outbox " + string(action), Key: r.Filter.Key, Destination: r.Filter.Destination, Detail: fmt.Sprint("messages: ", n)}
-		if r.Filter.Scheduled {
-			past.Detail = "scheduled " + past.Detail
-		}
-		if len(r.Filter.IDs) > 0 {
-			past.Detail += fmt.Sprint(", of the ids ", r.Filter.IDs)
-		}
-		return n, a.record(ctx, past)
+		return n, nil
 	}
-	const page = 20_000 // Large, because each page may scan the table.
-	for {
-		rows, err := a.outbox.ListOutbox(ctx, r.Filter, page)
-		if err != nil {
-			return 0, err
-		}
-		for i := range rows {
-			if r.Filter.AfterID = rows[i].ID; !onlyWaiting || !rows[i].RetryAt.IsZero() {
-				n++
-			}
-		}
-		if len(rows) < page || n >= r.Limit {
-			return min(n, r.Limit), nil
-		}
+	past := PastAction{Action: "outbox " + string(action), Key: r.Filter.Key, Destination: r.Filter.Destination}
+	record, err := a.newRecord(ctx, &past)
+	if err != nil {
+		return 0, err
 	}
+	if record != nil && !a.wrapped {
+		return a.changeAndRecord(ctx, x, record)
+	}
+	change := a.outbox.DiscardOutbox
+	if x.Retry {
+		change = a.outbox.RetryOutbox
+	}
+	if n, err = change(ctx, x.Filter, x.Limit); err != nil || n == 0 || record == nil {
+		return n, err
+	}
+	past.Detail = outboxDetail(&x.Filter, n)
+	return n, a.record(ctx, past)
+}
+
+// changeAndRecord applies an action, and stores a part for each message under the key that caused it.
+func (a *Admin) changeAndRecord(ctx context.Context, x *sqlstore.OutboxAction, record *actionRecord) (int, error) {
+	var parts []PastAction
+	err := a.write(ctx, func(run sqlstore.Runner) error {
+		parts = nil
+		err := x.Apply(ctx, run, func(r *driver.OutboxRecord) {
+			parts = append(parts, PastAction{Key: r.Key, Destination: r.Destination, Error: r.Error, Attempts: r.Attempts})
+		})
+		if err != nil || len(parts) == 0 {
+			return err
+		}
+		record.detail = outboxDetail(&x.Filter, len(parts))
+		return run(ctx, record.insert(parts...)...)
+	})
+	if err != nil {
+		return 0, err
+	}
+	return len(parts), nil
+}
+
+func outboxDetail(f *driver.OutboxFilter, messages int) string {
+	const maxIDs = 10 // Each part repeats them.
+	detail := fmt.Sprint("messages: ", messages)
+	if f.Scheduled {
+		detail = "scheduled " + detail
+	}
+	if len(f.IDs) > 0 && len(f.IDs) <= maxIDs {
+		detail += fmt.Sprint(", of the ids ", f.IDs)
+	}
+	return detail
 }

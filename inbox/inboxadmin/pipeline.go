@@ -148,6 +148,9 @@ func (a *Admin) ResolveRun(ctx context.Context, key inbox.Key, step string, o pi
 	if o.Happened {
 		action.Detail = "step " + step + " has happened"
 	}
+	if o.Happened && len(o.Result) == 0 {
+		action.Detail += ", with an empty result"
+	}
 	recordErr := a.record(ctx, action)
 	parked, err := a.store.ListParked(ctx, driver.ParkedFilter{
 		MessageKey: r.MessageKey, Consumer: r.Consumer, Tenant: r.Tenant, State: driver.ParkedDead,

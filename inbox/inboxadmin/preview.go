@@ -22,6 +22,8 @@ type Preview struct {
 	Errors []DistinctError
 	// LastID is the id of the last message within the request's Limit. It is zero without a Limit.
 	LastID int64
+	// OpenCalls is that of BulkResult.
+	OpenCalls int
 }
 
 // DistinctError counts messages with the same error. Words that differ in many of them, such as ids, are
@@ -69,6 +71,7 @@ group by p.consumer, p.state, p.reason, p.failure, p.error order by min(p.id)`, 
 			p.Skipped = addSkipped(p.Skipped, reason, t.Count)
 		} else {
 			texts, p.Count = append(texts, t), p.Count+t.Count
+			p.OpenCalls += r.lostCalls(t.Reason, t.Count)
 		}
 		return err
 	}, args...)

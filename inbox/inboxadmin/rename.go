@@ -65,7 +65,7 @@ func (a *Admin) RenameConsumer(ctx context.Context, r RenameRequest) (done Repai
 	if r.DryRun {
 		return done, nil
 	}
-	return done, a.record(ctx, PastAction{Action: "rename", Key: inbox.Key{Tenant: r.Tenant, Consumer: r.To}, Detail: "from " + r.From})
+	return done, a.record(ctx, PastAction{Action: "rename", Key: inbox.Key{Tenant: r.Tenant, Consumer: r.To}, Detail: "from " + r.From + ", " + done.detail()})
 }
 
 // rename is the transaction of one RenameConsumer. In its statements, o is a row of the old name and n one

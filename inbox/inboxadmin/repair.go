@@ -27,6 +27,14 @@ type Repaired struct {
 	// OutboxDenied means that the outbox or its scheduled messages were skipped, because the database role may
 	// not read them.
 	OutboxDenied bool
+
+	// OpenCalls is how many of Undo's Steps are calls whose outcome is unknown. A replay makes them again.
+	OpenCalls int
+}
+
+// detail returns the counts for the stored action.
+func (r *Repaired) detail() string {
+	return fmt.Sprintf("keys: %d, parked: %d, steps: %d, outbox: %d", r.Keys, r.Parked, r.Steps, r.Outbox) + openCallsDetail(r.OpenCalls)
 }
 
 // repair is the transaction of one Undo or RenameConsumer. After an error its methods do nothing, and

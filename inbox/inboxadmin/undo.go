@@ -57,7 +57,7 @@ func (a *Admin) Undo(ctx context.Context, r UndoRequest) (Repaired, error) {
 	}
 	actions := make([]PastAction, len(keys))
 	for i, key := range keys {
-		actions[i] = PastAction{Action: "undo", Key: inbox.Key{Tenant: r.Tenant, Consumer: r.Consumer, MessageKey: key}}
+		actions[i] = PastAction{Action: "undo", Detail: done.detail(), Key: inbox.Key{Tenant: r.Tenant, Consumer: r.Consumer, MessageKey: key}}
 	}
 	return done, a.record(ctx, actions...)
 }
@@ -102,6 +102,7 @@ func undoKey(ctx context.Context, tx *repair, key string) error {
 		return fmt.Errorf("%w: its run is unfinished: let it finish, or discard its message first", inbox.ErrInFlight)
 	}
 	tx.Keys, tx.Parked, tx.Steps = tx.Keys+keys, tx.Parked+dropped, tx.Steps+tx.count(ctx, `@inbox_steps`+ofKey)
+	tx.OpenCalls += tx.count(ctx, `@inbox_steps`+ofKey+` and `+sqlstore.IsOpenCall)
 	if keys > 0 { // Otherwise nothing is locked, and a row that commits now must stay.
 		tx.write(ctx, `delete from @inbox`+ofKey, `delete from @inbox_steps`+ofKey, `delete from @inbox_replays`+ofKey)
 		for _, table := range tx.outbox {

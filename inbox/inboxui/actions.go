@@ -21,6 +21,9 @@ func getActions(ctx context.Context, r *request) (_ response, err error) {
 	if f.Since, f.Before, err = r.period(r.now); err == nil && q.Has("below") {
 		f.BelowID, err = positive(q, "below")
 	}
+	if err == nil && q.Has("of") {
+		f.PartsOf, err = positive(q, "of")
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -28,12 +31,13 @@ func getActions(ctx context.Context, r *request) (_ response, err error) {
 	if v.Rows, err = r.admin.Actions(ctx, f); len(v.Rows) > pageSize {
 		v.Rows, v.Next = v.Rows[:pageSize], decimal(v.Rows[pageSize-1].ID)
 	}
-	return page{template: "past actions", title: "Actions", data: v}, err
+	return page{template: "past actions", title: "Actions", data: v, near: r.nearKeys(ctx, len(v.Rows))}, err
 }
 
 // actionTitles begin the events of a key's timeline.
 var actionTitles = map[string]string{
 	"retry": "Retried", "discard": "Discarded", "correct": "Corrected and retried", "resolve": "Resolved", "forget": "Erased", "undo": "Undone",
+	"outbox retry": "Outbox message retried", "outbox discard": "Outbox message discarded",
 }
 
 func (r *request) actionEvent(x *inboxadmin.PastAction) event {
@@ -43,6 +47,6 @@ func (r *request) actionEvent(x *inboxadmin.PastAction) event {
 	}
 	return event{
 		At: x.At, Title: title + " by " + x.User, Error: x.Error, Contents: []*content{r.content("Original body", x.Original)},
-		Facts: []fact{{"Note", x.Note}, {"Detail", x.Detail}, {"Earlier failure", string(x.Reason)}, {"Failed attempts", unlessZero(x.Attempts)}},
+		Facts: []fact{{"Note", x.Note}, {"Destination", x.Destination}, {"Detail", x.Detail}, {"Earlier failure", string(x.Reason)}, {"Failed attempts", unlessZero(x.Attempts)}},
 	}
 }

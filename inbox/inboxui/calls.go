@@ -91,6 +91,11 @@ func postResolve(ctx context.Context, r *request) (string, error) {
 	if err != nil {
 		return "", err
 	}
+	note, err := r.note(false)
+	if err != nil {
+		return "", err
+	}
+	empty := r.form.Get("empty") != ""
 	outcome, result := r.form.Get("outcome"), strings.TrimSpace(r.form.Get("result"))
 	o := pipeline.Outcome{Happened: outcome == "happened"}
 	switch {
@@ -98,6 +103,8 @@ func postResolve(ctx context.Context, r *request) (string, error) {
 		return "", failf(http.StatusBadRequest, "Choose whether the call happened. Nothing was changed.")
 	case result != "" && !o.Happened:
 		return "", failf(http.StatusBadRequest, "Only a call that happened has a result. Nothing was changed; go back and clear it.")
+	case result != "" && empty:
+		return "", failf(http.StatusBadRequest, "Enter a result or choose an empty one, not both. Nothing was changed.")
 	case result != "" && !json.Valid([]byte(result)):
 		return "", failf(http.StatusBadRequest, "The result must be JSON, so a text needs double quotes. Nothing was changed; go back and correct it.")
 	case result != "":
@@ -116,7 +123,10 @@ func postResolve(ctx context.Context, r *request) (string, error) {
 		if strconv.Itoa(x.Attempts) != r.query.Get("attempt") {
 			return failf(http.StatusConflict, "The call was made again after you opened the form, so nothing was changed. Check its outcome again.")
 		}
-		resolved, err = r.admin.As(r.user, "").ResolveRun(ctx, k, step, o)
+		if lacksResult := o.Happened && result == "" && !empty; lacksResult {
+			return failf(http.StatusBadRequest, "Enter the result of the call, or choose an empty result. Nothing was changed; go back and complete the form.")
+		}
+		resolved, err = r.admin.As(r.user, note).ResolveRun(ctx, k, step, o)
 		return err
 	})
 	changed := 0

@@ -28,7 +28,7 @@ type Config struct {
 	User func(r *http.Request) string
 
 	// ShowBodies shows the bodies, headers, broker keys and lanes of parked messages, stored results, and the
-	// requests and results of pipeline steps. Default: only their sizes.
+	// requests and results of pipeline steps. It also offers the bodies of outbox messages as files. Default: only their sizes.
 	ShowBodies bool
 
 	// Timeout limits the database queries of one page together, and each batch of an action. When it

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/timeinput"
 )
 
@@ -45,6 +46,24 @@ func (r *request) checkConsumer(ctx context.Context) error {
 		return &statusError{status: http.StatusNotFound, Text: "There is no such consumer.", Detail: err.Error()}
 	}
 	return err
+}
+
+// nearKeys returns the keys that the filter "key" may be meant for, if the page has no rows. It is only a hint, so
+// an error gives none.
+func (r *request) nearKeys(ctx context.Context, rows int) (keys []string) {
+	if rows > 0 {
+		return nil
+	}
+	q := r.query
+	found, _ := r.admin.Search(ctx, inboxadmin.SearchRequest{
+		Text: q.Get("key"), Consumer: q.Get("consumer"), Tenant: q.Get("tenant"), Match: inboxadmin.MatchNear, Limit: pageSize,
+	})
+	for _, k := range found.Keys {
+		if k.MessageKey != q.Get("key") && !slices.Contains(keys, k.MessageKey) {
+			keys = append(keys, k.MessageKey)
+		}
+	}
+	return keys
 }
 
 // period returns the times of the parameters "since" and "until". Ages count back from now.

@@ -95,6 +95,7 @@ var views = map[string]view{
 	"calls":          {"calls", []string{"consumer"}, getCalls, nil},
 	"resolve":        {"calls", keyFilters, getResolve, postResolve},
 	"outbox":         {"outbox", outboxFilters, getOutbox, nil},
+	"outbox-body":    {"outbox", []string{"id", "state"}, getOutboxBody, nil},
 	"outbox-confirm": {"outbox", outboxFilters, getOutboxConfirm, postOutboxConfirm},
 	"actions":        {"actions", append([]string{"destination", "since", "until"}, keyFilters...), getActions, nil},
 }

@@ -62,7 +62,7 @@ func getKey(ctx context.Context, r *request) (response, error) {
 		v.add(k.Key, event{At: k.Since, Title: "Running at the last heartbeat", Tone: "warn", Facts: []fact{{"Instance", k.Worker}}})
 	}
 	for i := range history.Actions {
-		v.add(history.Actions[i].Key, r.actionEvent(&history.Actions[i]))
+		v.addAction(&history.Actions[i], r.actionEvent(&history.Actions[i]))
 	}
 	for _, t := range v.Timelines {
 		slices.SortStableFunc(t.Events, func(a, b event) int { return a.At.Compare(b.At) })
@@ -94,11 +94,25 @@ var firstPart = regexp.MustCompile(`(?s)^(?:\\.|[^|])+`)
 // FirstPart returns the text to search for the other events of the same entity.
 func (v *keyHistory) FirstPart() string { return cmp.Or(firstPart.FindString(v.Key), v.Key) }
 
-// add puts an event on the timeline of its tenant and consumer. An action on all consumers goes on each that it covers.
+// addAction is add, except for an erasure. Its empty tenant or consumer means all, so it goes on each timeline that it covers.
+func (v *keyHistory) addAction(x *inboxadmin.PastAction, e event) {
+	added := false
+	for _, t := range v.Timelines {
+		covered := t.Tenant == cmp.Or(x.Tenant, t.Tenant) && t.Consumer == cmp.Or(x.Consumer, t.Consumer)
+		if covered && (x.Action == "forget" || x.Consumer == "") {
+			t.Events, added = append(t.Events, e), true
+		}
+	}
+	if !added {
+		v.add(x.Key, e)
+	}
+}
+
+// add puts an event on the timeline of its tenant and consumer.
 func (v *keyHistory) add(k inbox.Key, e event) {
 	added := false
 	for _, t := range v.Timelines {
-		if t.Tenant == k.Tenant && t.Consumer == k.Consumer || k.Consumer == "" && t.Tenant == cmp.Or(k.Tenant, t.Tenant) {
+		if t.Tenant == k.Tenant && t.Consumer == k.Consumer {
 			t.Events, added = append(t.Events, e), true
 		}
 	}

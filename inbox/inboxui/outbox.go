@@ -109,7 +109,26 @@ func getOutbox(ctx context.Context, r *request) (response, error) {
 	}
 	summary, err := r.admin.Summary(ctx)
 	v.Destinations, v.OutboxCapped = r.destinations(&summary), summary.OutboxCapped
-	return page{template: "outbox", title: "Outbox", data: v}, err
+	return page{template: "outbox", title: "Outbox", data: v, near: r.nearKeys(ctx, len(v.Rows))}, err
+}
+
+func getOutboxBody(ctx context.Context, r *request) (response, error) {
+	if !r.cfg.ShowBodies {
+		return nil, errBodiesHidden
+	}
+	id, idErr := positive(r.query, "id")
+	f, _, err := r.outboxFilter()
+	if err := cmp.Or(idErr, err); err != nil {
+		return nil, err
+	}
+	rows, err := r.admin.ReadOutbox(ctx, f, 1)
+	if err != nil {
+		return nil, err
+	}
+	if len(rows) == 0 {
+		return nil, failf(http.StatusNotFound, "There is no outbox message %d. It has been published or discarded.", id)
+	}
+	return download{"outbox-" + decimal(id), rows[0].Message.Body}, nil
 }
 
 // outboxRequest returns the action and the messages that the URL names. A discard takes only ids, because another

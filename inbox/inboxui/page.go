@@ -75,6 +75,7 @@ type page struct {
 	title    string
 	data     any // the type that the template expects
 	refresh  bool
+	near     []string // see nearKeys
 }
 
 // frame is the argument of the templates: a page's data and what all pages share.
@@ -84,14 +85,15 @@ type frame struct {
 	Title, Section, User, Asset string
 	Notice                      string
 	Now                         time.Time
-	MayAct, Refresh             bool
+	MayAct, Refresh, ShowBodies bool
+	Near                        []string
 }
 
 func (p page) write(w http.ResponseWriter, r *request) error {
 	var b bytes.Buffer
 	err := r.templates.ExecuteTemplate(&b, p.template, &frame{
 		r: r, Data: p.data, Title: p.title, Section: r.section, User: r.user, Asset: assetVersion,
-		Notice: r.notice(), Now: r.now, MayAct: r.mayAct(), Refresh: p.refresh,
+		Notice: r.notice(), Now: r.now, MayAct: r.mayAct(), Refresh: p.refresh, ShowBodies: r.cfg.ShowBodies, Near: p.near,
 	})
 	if err != nil {
 		return fmt.Errorf("render the page: %w", err)

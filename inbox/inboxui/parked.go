@@ -68,7 +68,7 @@ func getFailures(ctx context.Context, r *request) (response, error) {
 	if v.Failures, err = r.admin.FailuresOf(ctx, f); err != nil {
 		return nil, err
 	}
-	return page{template: "failures", title: tab.Title, data: v}, nil
+	return page{template: "failures", title: tab.Title, data: v, near: r.nearKeys(ctx, len(v.Groups))}, nil
 }
 
 // messages is the data of the template "messages".
@@ -95,7 +95,7 @@ func getMessages(ctx context.Context, r *request) (response, error) {
 	if len(v.Rows) > pageSize {
 		v.Rows, v.Next = v.Rows[:pageSize], decimal(v.Rows[pageSize-1].ID)
 	}
-	return page{template: "messages", title: tab.Title, data: v}, nil
+	return page{template: "messages", title: tab.Title, data: v, near: r.nearKeys(ctx, len(v.Rows))}, nil
 }
 
 func groupOf(f *driver.ParkedFilter) driver.ParkedGroup {
@@ -151,21 +151,29 @@ func getMessage(ctx context.Context, r *request) (response, error) {
 	return page{template: "message", title: "Message " + decimal(p.ID), data: v}, nil
 }
 
-// download is a parked message's body as a file. The browser never renders it.
-type download struct{ *driver.ParkedRecord }
+// download is a message's body as a file. The browser never renders it.
+type download struct {
+	name string
+	body []byte
+}
+
+var errBodiesHidden = failf(http.StatusForbidden, "Bodies are hidden. They need Config.ShowBodies, or ackafter ui --show-bodies.")
 
 func getBody(ctx context.Context, r *request) (response, error) {
 	if !r.cfg.ShowBodies {
-		return nil, failf(http.StatusForbidden, "Bodies are hidden. They need Config.ShowBodies, or ackafter ui --show-bodies.")
+		return nil, errBodiesHidden
 	}
 	p, err := r.parkedMessage(ctx)
-	return download{p}, err
+	if err != nil {
+		return nil, err
+	}
+	return download{"message-" + decimal(p.ID), p.Message.Body}, nil
 }
 
 func (d download) write(w http.ResponseWriter, _ *request) error {
 	w.Header().Set("Content-Type", "application/octet-stream")
-	w.Header().Set("Content-Disposition", fmt.Sprintf(`attachment; filename="message-%d.bin"`, d.ID))
-	_, _ = w.Write(d.Message.Body) // It fails only if the client has gone.
+	w.Header().Set("Content-Disposition", fmt.Sprintf(`attachment; filename="%s.bin"`, d.name))
+	_, _ = w.Write(d.body) // It fails only if the client has gone.
 	return nil
 }
 

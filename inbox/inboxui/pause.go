@@ -66,7 +66,11 @@ func postPause(ctx context.Context, r *request) (string, error) {
 }
 
 func postResume(ctx context.Context, r *request) (string, error) {
-	admin := r.admin.As(r.user, "")
+	note, err := r.note(false)
+	if err != nil {
+		return "", err
+	}
+	admin := r.admin.As(r.user, note)
 	return r.changePause(ctx, "resume", func(ctx context.Context, t pauseTarget) (bool, error) {
 		if t.Destination != "" {
 			return admin.ResumeOutbox(ctx, t.Destination)

@@ -77,7 +77,7 @@ func (c *condition) between(name string, since, before time.Time) {
 // ActionCondition returns the condition on inbox_actions for the fields of inboxadmin.ActionFilter.
 func ActionCondition(k driver.Key, destination string, since, before time.Time, belowID int64) (sql string, args []any) {
 	c := newCondition()
-	c.and("expires_at > {now}")
+	c.and("expires_at > {now-ceiling}")
 	c.equal("tenant", k.Tenant)
 	c.equal("consumer", k.Consumer)
 	c.messageKey("message_key", k.MessageKey)

@@ -68,6 +68,7 @@ var macros = map[string]string{
 	// IN with a subquery that runs exactly once, as LIMIT with SKIP LOCKED requires.
 	"in":       `= any(array(ARG))`,
 	"in-ids":   `{in select t.id from {list ARG id bigint} as t}`,
+	"in-times": `{in select {time t.id} from {list ARG id bigint} as t}`,
 	"in-texts": `{in select t.k from {list ARG k text} as t}`,
 	// Matches the rows of inbox that "select ... ARG" finds as i. On PostgreSQL it misses a row
 	// that another transaction updates during the statement.

@@ -43,7 +43,7 @@ var macros = map[string]string{
 	"lock":     `for update`,
 	"try-lock": `for update skip locked`,
 
-	"in": `in (ARG)`, "in-ids": `in (...ARG)`, "in-texts": `in (...ARG)`,
+	"in": `in (ARG)`, "in-ids": `in (...ARG)`, "in-texts": `in (...ARG)`, "in-times": `in (...ARG)`,
 	"indexed-by": `force index (ARG)`, "force-index": `force index (ARG)`, "outbox-by-id": `force index (primary)`,
 	"by-consumer":   `tenant, consumer`,
 	"started-steps": `@inbox_steps`,

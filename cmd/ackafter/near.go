@@ -1,0 +1,51 @@
+package main
+
+import (
+	"context"
+	"slices"
+
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/inboxadmin"
+)
+
+// near returns the other keys that k.MessageKey may be meant for, those with dead letters first. It is only a hint
+// for a command that found nothing, so an error gives none.
+func (p *program) near(ctx context.Context, db *database, k inbox.Key) (keys []string) {
+	found, _ := timed(ctx, p, func(ctx context.Context) (inboxadmin.SearchResult, error) {
+		return db.admin.Search(ctx, inboxadmin.SearchRequest{Text: k.MessageKey, Consumer: k.Consumer, Tenant: k.Tenant, Match: inboxadmin.MatchNear})
+	})
+	slices.SortStableFunc(found.Keys, func(a, b inboxadmin.FoundKey) int { return b.Dead - a.Dead })
+	for _, other := range found.Keys {
+		isOther := other.MessageKey != k.MessageKey && len(k.MessageKey) <= maxStoredKey
+		if isOther && len(keys) < nearKeys && !slices.Contains(keys, other.MessageKey) {
+			keys = append(keys, other.MessageKey)
+		}
+	}
+	return keys
+}
+
+func nearText(keys []string) string {
+	return "The key must match exactly. Similar keys: " + quotedList(keys)
+}
+
+// warnOfNear names the result of near after the text output, and returns it.
+func (p *program) warnOfNear(ctx context.Context, db *database, k inbox.Key) []string {
+	keys := p.near(ctx, db, k)
+	if len(keys) > 0 {
+		p.warnings = append(p.warnings, nearText(keys))
+	}
+	return keys
+}
+
+// nearHint returns a further line for an error, or "".
+func (p *program) nearHint(ctx context.Context, db *database, k inbox.Key) string {
+	if keys := p.near(ctx, db, k); len(keys) > 0 {
+		return "\n" + nearText(keys)
+	}
+	return ""
+}
+
+func filteredKey(f *driver.ParkedFilter) inbox.Key {
+	return inbox.Key{Tenant: f.Tenant, Consumer: f.Consumer, MessageKey: f.MessageKey}
+}
