@@ -102,6 +102,7 @@ func TestCitusCommands(t *testing.T) {
 		"undo": TestUndo, "undo unfinished": TestUndoOfUnfinishedWork, "rename": TestRename, "rename tenant": TestRenameTenant,
 		"rename running": TestRenameOfARunningConsumer, "rename merges": TestRenameMerges, "rename lanes": TestRenameMergesLanes,
 		"repairs of a pipeline": TestRepairsOfAPipeline, "scheduled": TestScheduledMessages, "actions": TestActions,
+		"records": TestEveryActionLeavesOneRecord, "open calls": TestChangesWarnOfOpenCalls, "outbox bodies": TestOutboxBodiesCanBeSaved,
 		"states": TestStatesAndClashes, "forget near": TestForgetIsTruthful, "event id": TestShowFindsAWebhookByItsEventID,
 	} {
 		t.Run(name, test)

@@ -123,3 +123,14 @@ func (o output) must(t *testing.T) string {
 	o.expect(t, exitOK)
 	return o.stdout
 }
+
+func TestExportEndsWithTheMessagesOfItsStart(t *testing.T) {
+	t.Parallel()
+	term := onSQLite(t)
+	term.must("migrate", "up")
+	term.insertParked(parkedRow{id: 1, consumer: "shop", key: "earlier", state: "dead", reason: "permanent error"})
+	term.insertParked(parkedRow{id: 2, consumer: "shop", key: "later", state: "dead", reason: "permanent error", parked: pinned.AddDate(0, 0, 1)})
+	o := term.run("dead", "export", "--before", "2200-01-01")
+	o.expect(t, exitOK, "earlier")
+	o.lacks(t, "later")
+}

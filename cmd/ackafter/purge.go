@@ -93,8 +93,8 @@ func (p *program) purge(ctx context.Context, db *database, f purgeFlags) error {
 	err := r.round(ctx, started.Add(-f.grace))
 	// The second round records the keys that were in their grace period at the start, and the third deletes them.
 	for range 2 {
-		workIsDue := r.view.next >= 0 && r.view.next <= f.grace
-		if err != nil || !f.wait || !workIsDue {
+		keysRemain := r.view.next >= 0
+		if err != nil || !f.wait || !keysRemain {
 			break
 		}
 		r.progress("; waiting " + display.Span(f.grace) + " for the grace period")

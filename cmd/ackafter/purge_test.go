@@ -148,3 +148,30 @@ func TestPurgeFlags(t *testing.T) {
 		}
 	}
 }
+
+// expiringStore lets another key expire before each step.
+type expiringStore struct {
+	keeper
+	term  *terminal
+	steps int
+}
+
+func (s *expiringStore) Purge(ctx context.Context, r driver.PurgeRequest) (driver.PurgeStep, error) {
+	if s.steps++; s.steps > 100 {
+		return driver.PurgeStep{}, errors.New("the purge does not end")
+	}
+	s.term.insertKey(keyRow{consumer: "busy", key: fmt.Sprint(s.steps), expires: time.Now().Add(-r.Grace - time.Millisecond)}) //nolint:contextcheck // It uses the test's.
+	return s.keeper.Purge(ctx, r)
+}
+
+func TestPurgeEndsWhileKeysExpire(t *testing.T) {
+	t.Parallel()
+	for _, args := range commandLines("purge --grace 0s", "purge --grace 50ms --wait") {
+		term := onSQLite(t)
+		expiredOrders(t, term)
+		term.insertKey(keyRow{consumer: "billing", key: "old, but within the grace", expires: time.Now().Add(-2 * time.Millisecond)})
+		term.watch = func(store keeper) keeper { return &expiringStore{keeper: store, term: term} }
+		term.run(args...).expect(t, exitOK)
+		term.wantRows(0, "message_key like 'old%'", "inbox")
+	}
+}

@@ -18,7 +18,8 @@ type Activity struct {
 	Step      time.Duration
 	Intervals int
 	// Shortened reports that the intervals cover less than the requested period, because more than
-	// ReadLimit keys were handled in it. Intervals is zero if they were all handled in the last second.
+	// ReadLimit keys were handled in it, or 60,000 in a PostgreSQL table of more than MaxCount rows.
+	// Intervals is zero if they were all handled in the last second.
 	Shortened bool
 	// Handled has the counts by consumer. A registered consumer is missing only if its keys cannot be
 	// counted: it keeps them for ever, and the table has more than ReadLimit rows.

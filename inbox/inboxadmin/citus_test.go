@@ -44,6 +44,9 @@ func TestCitusAdmin(t *testing.T) {
 	t.Run("admin", TestAdmin)
 	t.Run("search", TestSearchAgreesWithModel)
 	t.Run("many tenants", TestSearchAmongManyTenants)
+	t.Run("bulk actions", TestBulkActionIsListedOnce)
+	t.Run("erasure under traffic", TestEraseAllEndsUnderTraffic)
+	t.Run("one key in many tenants", TestOneKeyInManyTenants)
 	t.Run("summaries", TestSummaries)
 	t.Run("large tables", TestSummariesOfLargeTables)
 }

@@ -281,9 +281,8 @@ func sumOfCounters(t *testing.T, conn *sql.Conn, query string) (total int) {
 func onPostgresSession(t *testing.T) rig {
 	r := onPostgresSQL(t)
 	r.db.SetMaxIdleConns(1)
-	noError(t, errorOf(r.db.ExecContext(t.Context(), `do $$ declare name text; begin
-  for name in select tablename from pg_tables where schemaname = current_schema() loop
-    execute format('alter table %I set (autovacuum_enabled = off, parallel_workers = 0)', name);
-  end loop; end $$`)))
+	for _, table := range []string{"inbox", "inbox_parked", "inbox_steps", "inbox_replays", "inbox_starts", "inbox_actions"} {
+		noError(t, errorOf(r.db.ExecContext(t.Context(), "alter table "+table+" set (autovacuum_enabled = off, parallel_workers = 0)")))
+	}
 	return r
 }

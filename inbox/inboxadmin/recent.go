@@ -16,6 +16,9 @@ import (
 // A key expires later if its event time is ahead of the database's clock.
 const expirySlack = time.Minute
 
+// largeTableLimit replaces ReadLimit in a table of more than MaxCount keys, which may not fit the cache.
+const largeTableLimit = 60_000
+
 // recentKeys selects recently handled keys at a bounded cost. The time of handling has no index. So a
 // small table is read whole, and a large one through the index of expiry: a key expires its consumer's
 // retention after it was handled.
@@ -32,7 +35,12 @@ type recentKeys struct {
 // needed to select at most ReadLimit keys for each retention.
 func (a *Admin) recentKeys(ctx context.Context, since, now time.Time) (*recentKeys, error) {
 	r := &recentKeys{since: since, now: now, retentions: map[string]time.Duration{}}
-	err := a.run(ctx, statement(`select not exists (select 1 from @inbox limit 1 offset $1)`, ReadLimit).Scan(&r.whole))
+	keys, err := a.dialect.SQL().EstimateKeys(ctx, a.read)
+	limit := largeTableLimit
+	if err == nil && keys <= MaxCount {
+		limit = ReadLimit
+		err = a.run(ctx, statement(`select not exists (select 1 from @inbox limit 1 offset $1)`, limit).Scan(&r.whole))
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -51,7 +59,7 @@ func (a *Admin) recentKeys(ctx context.Context, since, now time.Time) (*recentKe
 	for _, retention := range r.distinctRetentions() {
 		var cutoff time.Time
 		err := a.run(ctx, statement(`select expires_at from @inbox where expires_at >= $1 and expires_at <= $2 order by expires_at desc limit 1 offset $3`,
-			r.since.Add(retention), now.Add(retention).Add(expirySlack), ReadLimit).Scan((*column.Time)(&cutoff)))
+			r.since.Add(retention), now.Add(retention).Add(expirySlack), limit).Scan((*column.Time)(&cutoff)))
 		if err != nil {
 			return nil, err
 		}

@@ -19,7 +19,7 @@ import (
 const MaxCount = 1_000_000
 
 // sampleRows are read to estimate the keys of a large table.
-const sampleRows = 200_000
+const sampleRows = 50_000
 
 // Stats describes the size and use of the inbox. It is not one snapshot: several queries fill it.
 type Stats struct {

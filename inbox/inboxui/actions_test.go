@@ -126,3 +126,28 @@ func TestResolveCallOfRequest(t *testing.T) {
 		}
 	})
 }
+
+func TestPagesGuardAgainstSlips(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, openSQLite(t))
+	noError(t, s.store.Migrate(t.Context()))
+	s.fail(t, event("4803", "paid"), errors.New("no such card"))
+	s.fail(t, event("4804", "paid"), errors.New("no such card"))
+	s.leaveCallOpen(t, "", "1")
+	v := s.open(t, everything)
+
+	for _, view := range []string{"failures", "messages"} {
+		v.get("?key=4803&view="+view).shows(ok, "Similar keys").click("4803|paid").shows(ok, "no such card").lacks("Similar keys")
+	}
+
+	v.get("?view=confirm&action=discard&all=1").lacks("unknown outcome")
+	_, err := s.db.ExecContext(t.Context(), "update inbox_parked set reason = 'needs reconciliation' where id = 1")
+	noError(t, err)
+	v.get("?view=confirm&action=discard&all=1").shows(ok, "1 open call of unknown outcome").submit("limit", "2", "note", "test")
+	v.get("?view=actions").shows(ok, "discard 2 messages").lacks("4803|paid").click("2 messages").shows(ok, "4804|paid", "4803|paid")
+
+	form := v.get("?view=calls").click("Resolve")
+	form.submit("outcome", "happened", "result", " ").shows(http.StatusBadRequest, "choose an empty result")
+	form.submit("outcome", "happened", "result", "1", "empty", "on").shows(http.StatusBadRequest, "not both")
+	form.submit("outcome", "happened", "empty", "on").shows(ok, "Recorded the outcome", "with an empty result")
+}

@@ -85,6 +85,7 @@ func TestReleasedRoutes(t *testing.T) {
 		{"?view=outbox", "<h1>Outbox", ""},
 		{"?view=outbox&state=scheduled", "No message is scheduled", ""},
 		{"?view=actions", "<h1>Actions", ""},
+		{"?view=actions&of=1", "parts of one action", ""},
 		{"?view=style", "color", "<html"},
 		{"?view=icon", "<svg", "<html"},
 	} {

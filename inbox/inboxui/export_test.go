@@ -1,0 +1,6 @@
+package inboxui
+
+import "maps"
+
+// ViewNames yields the values of the parameter "view".
+var ViewNames = maps.Keys(views)
