@@ -9,7 +9,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -26,23 +25,27 @@ import (
 
 // dashboardOptions are the flags of the subcommand dashboard.
 type dashboardOptions struct {
-	keys, tenants, dead, reps int
-	commands                  bool
+	keys                []int64
+	tenants, dead, reps int
+	commands            bool
 }
 
 func parseDashboard(args []string, messages io.Writer) (o dashboardOptions, err error) {
 	flags := flag.NewFlagSet("bench dashboard", flag.ContinueOnError)
 	flags.SetOutput(messages)
-	flags.IntVar(&o.keys, "keys", 10_000_000, "keys in the inbox")
-	flags.IntVar(&o.tenants, "tenants", 10_000, "tenants; each uses all three consumers")
+	keys := flags.String("keys", "1e6,1e7", "keys in each inbox, separated by commas")
+	flags.IntVar(&o.tenants, "tenants", 0, "tenants; each uses all three consumers")
 	flags.IntVar(&o.dead, "dead", 100_000, "dead letters")
 	flags.IntVar(&o.reps, "reps", 5, "repetitions")
 	flags.BoolVar(&o.commands, "commands", true, "also build and measure the command ackafter")
 	if err := flags.Parse(args); err != nil {
 		return o, err
 	}
-	if min(o.tenants, o.dead) < 1 || o.keys/keysPerOrder < o.tenants {
-		return o, fmt.Errorf("-tenants and -dead must be positive, and -keys at least %d times -tenants", keysPerOrder)
+	if o.keys, err = parseCounts("-keys", *keys, 100, maxRows); err != nil {
+		return o, err
+	}
+	if o.tenants < 0 || o.dead < 1 || slices.Min(o.keys)/keysPerOrder < int64(o.tenants) {
+		return o, fmt.Errorf("-dead must be positive, -tenants not negative, and -keys at least %d times -tenants", keysPerOrder)
 	}
 	return o, errors.Join(noArguments(flags), checkReps(o.reps))
 }
@@ -64,80 +67,128 @@ func commandDashboard(ctx context.Context, args []string, out, messages io.Write
 type lookup struct {
 	title string
 	run   func(ctx context.Context) error
+	// once means that it is not repeated, because it reads all keys or leaves nothing to do.
+	once bool
+}
+
+// largeInbox is a database of one size, and the milliseconds of each lookup in each repetition.
+type largeInbox struct {
+	*database
+	keys    int64
+	lookups []lookup
+	took    [][]float64
 }
 
 func measureDashboard(ctx context.Context, s addresses, o *dashboardOptions, out, messages io.Writer) error {
-	d, err := makeDatabase(ctx, s.postgres, "bench_"+randomName())
+	folder, err := os.MkdirTemp("", "ackafter-bench-")
 	if err != nil {
 		return err
 	}
-	defer d.drop(ctx)
-	machine, err := conditionsOf(ctx, d)
-	if err != nil {
-		return err
-	}
-	server, stop, err := serveDashboard(d)
-	if err != nil {
-		return err
-	}
-	defer stop()
-	order := min(4711, o.keys/keysPerOrder-1)
-	lookups := append([]lookup{scanLookup(d, order)}, pageLookups(server, o, order)...)
+	defer func() { _ = os.RemoveAll(folder) }()
+	program := filepath.Join(folder, "ackafter")
 	if o.commands {
-		folder, err := os.MkdirTemp("", "ackafter-bench-")
-		if err != nil {
-			return err
-		}
-		defer func() { _ = os.RemoveAll(folder) }()
-		program := filepath.Join(folder, "ackafter")
 		if err := buildCommand(ctx, program, messages); err != nil {
 			return err
 		}
-		lookups = append(lookups, commandLookups(program, d.url, order)...)
 	}
-	if err := fillDashboard(ctx, d, o, messages); err != nil {
+	order := int(min(4711, slices.Min(o.keys)/keysPerOrder/2))
+	var inboxes []*largeInbox
+	for _, keys := range o.keys {
+		d, err := makeDatabase(ctx, s.postgres, "bench_"+randomName())
+		if err != nil {
+			return err
+		}
+		defer d.drop(ctx)
+		server, stop, err := serveDashboard(d)
+		if err != nil {
+			return err
+		}
+		defer stop()
+		lookups := append([]lookup{scanLookup(d, order)}, pageLookups(server, o, order)...)
+		if o.commands {
+			lookups = append(lookups, commandLookups(program, d.url, o, order)...)
+		}
+		inboxes = append(inboxes, &largeInbox{d, keys, lookups, make([][]float64, len(lookups))})
+	}
+	machine, err := conditionsOf(ctx, inboxes[0].database)
+	if err != nil {
 		return err
 	}
-	took, err := timeLookups(ctx, lookups, o.reps)
-	if err != nil {
+	for _, in := range inboxes {
+		if err := fillDashboard(ctx, in.database, o, in.keys, messages); err != nil {
+			return err
+		}
+	}
+	if err := timeLookups(ctx, inboxes, o.reps); err != nil {
 		return err
 	}
 	machine.LoadAfter = load()
 	var b strings.Builder
 	machine.write(&b)
-	fmt.Fprintf(&b, "%d keys, %d tenants, %d dead letters, %d repetitions\n\n", o.keys, o.tenants, o.dead, o.reps)
-	const row = "%-34s %12s %12s %12s %9s\n"
-	fmt.Fprintf(&b, row, "case", "first", "median", "maximum", "vs scan")
-	for i, l := range lookups {
-		ratio := fmt.Sprintf("%.3fx", median(took[i])/median(took[0]))
-		fmt.Fprintf(&b, row, l.title, milli(took[i][0]), milli(median(took[i])), milli(slices.Max(took[i])), ratio)
-	}
+	fmt.Fprintf(&b, "%d tenants, %d dead letters, %d repetitions\n\n", o.tenants, o.dead, o.reps)
+	writeLookups(&b, inboxes)
 	_, err = io.WriteString(out, b.String())
 	return err
 }
 
-// timeLookups returns the milliseconds of each lookup in each repetition, which begins with another one each time.
-func timeLookups(ctx context.Context, lookups []lookup, reps int) ([][]float64, error) {
-	took := make([][]float64, len(lookups))
+// writeLookups writes the median and the maximum at each size, and the last size's median divided by the first's.
+func writeLookups(w io.Writer, inboxes []*largeInbox) {
+	first, last := inboxes[0], inboxes[len(inboxes)-1]
+	fmt.Fprintf(w, "%-40s", "case")
+	for _, in := range inboxes {
+		fmt.Fprintf(w, " %16s %12s", display.Plural(in.keys, "key"), "maximum")
+	}
+	fmt.Fprintf(w, " %8s\n", "growth")
+	for i, l := range first.lookups {
+		fmt.Fprintf(w, "%-40s", l.title)
+		for _, in := range inboxes {
+			fmt.Fprintf(w, " %16s %12s", milli(median(in.took[i])), milli(slices.Max(in.took[i])))
+		}
+		fmt.Fprintf(w, " %7.2fx\n", median(last.took[i])/median(first.took[i]))
+	}
+}
+
+// timeLookups lets the sizes take turns, so that a change of the machine's load affects them alike.
+func timeLookups(ctx context.Context, inboxes []*largeInbox, reps int) error {
 	for rep := range reps {
-		for turn := range lookups {
-			i := (rep + turn) % len(lookups)
-			ctx, cancel := context.WithTimeout(ctx, stepTimeout)
-			start := time.Now()
-			err := lookups[i].run(ctx)
-			took[i] = append(took[i], time.Since(start).Seconds()*1000)
-			cancel()
-			if err != nil {
-				return nil, fmt.Errorf("%s: %w", lookups[i].title, err)
+		for i, l := range inboxes[0].lookups {
+			if l.once && rep < reps-1 {
+				continue
+			}
+			for turn := range inboxes {
+				in := inboxes[(rep+turn)%len(inboxes)]
+				if err := in.time(ctx, i); err != nil {
+					return fmt.Errorf("%s with %d keys: %w", l.title, in.keys, err)
+				}
 			}
 		}
 	}
-	return took, nil
+	return nil
+}
+
+func (in *largeInbox) time(ctx context.Context, i int) error {
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+	if _, err := in.admin.Exec(ctx, restoreTargets); err != nil {
+		return fmt.Errorf("restore the rows to change: %w", err)
+	}
+	start := time.Now()
+	err := in.lookups[i].run(ctx)
+	in.took[i] = append(in.took[i], time.Since(start).Seconds()*1000)
+	return err
+}
+
+// tenantOf is the SQL function tenant_of.
+func (o *dashboardOptions) tenantOf(order int) string {
+	if o.tenants == 0 {
+		return ""
+	}
+	return fmt.Sprint("tenant-", order%o.tenants)
 }
 
 // scanLookup is the baseline: how one would look for a key without knowing its tenant.
 func scanLookup(d *database, order int) lookup {
-	return lookup{"count(*) where message_key = KEY", func(ctx context.Context) error {
+	return lookup{title: "count(*) where message_key = KEY", once: true, run: func(ctx context.Context) error {
 		var n int
 		err := d.admin.QueryRow(ctx, `select count(*) from inbox where message_key = $1`, fmt.Sprint(order, "|paid")).Scan(&n)
 		if err == nil && n != 2 {
@@ -158,7 +209,7 @@ func serveDashboard(d *database) (server *httptest.Server, stop func(), err erro
 	admin, err := inboxadmin.New(store, db, nil)
 	if err == nil {
 		handler, err = inboxui.New(admin, &inboxui.Config{
-			AllowActions: true, ShowBodies: true, User: func(*http.Request) string { return "bench" }, Timeout: stepTimeout,
+			AllowActions: true, ShowBodies: true, AllowCorrections: true, User: func(*http.Request) string { return "bench" }, Timeout: stepTimeout,
 		})
 	}
 	if err != nil {
@@ -169,7 +220,7 @@ func serveDashboard(d *database) (server *httptest.Server, stop func(), err erro
 }
 
 func pageLookups(server *httptest.Server, o *dashboardOptions, order int) []lookup {
-	id, tenant := strconv.Itoa(order), fmt.Sprint("&tenant=tenant-", order%o.tenants)
+	id, tenant := strconv.Itoa(order), "&tenant="+o.tenantOf(order)
 	search, key := "view=search&q=", "view=key&key="+id+"%7Cpaid"
 	group := "&state=dead&consumer=billing&reason=attempts+exhausted&failure=0000000000000001"
 	inGroup := int64(o.dead+failureKinds-1) / failureKinds
@@ -177,7 +228,7 @@ func pageLookups(server *httptest.Server, o *dashboardOptions, order int) []look
 		pageLookup(server, "overview, 1h", "period=1h", "</b> handled", "invoices"),
 		pageLookup(server, "overview, 24h", "period=24h", "</b> handled", "invoices"),
 		pageLookup(server, "search, hit", search+id, ">"+id+"|paid<", ">"+id+"|shipped<"),
-		pageLookup(server, "search, miss", search+strconv.Itoa(o.keys), "No key begins with"),
+		pageLookup(server, "search, miss", search+"unknown", "No key begins with"),
 		pageLookup(server, "search, one character", search+id[:1], ">"+id[:1]+"|paid<"),
 		pageLookup(server, "search, one character as prefix", search+id[:1]+"&match=prefix", `class="key"`),
 		pageLookup(server, "search, with consumer", search+id+"&consumer=shipping", ">"+id+"|shipped<"),
@@ -189,17 +240,24 @@ func pageLookups(server *httptest.Server, o *dashboardOptions, order int) []look
 		pageLookup(server, "message", "view=message&id=1", ">0|refunded<", "xxxxx"),
 		pageLookup(server, "confirmation of a group", "view=confirm&action=retry"+group, "Retry "+display.Plural(inGroup, "message")+"?"),
 		pageLookup(server, "failures, by error text", "view=failures&error=currency", "attempts exhausted"),
-		pageLookup(server, "confirmation of all", "view=confirm&action=discard&all=1", "Discard "+display.Plural(int64(o.dead+1), "message")+"?"),
+		pageLookup(server, "confirmation of all", "view=confirm&action=discard&all=1", "Discard "+display.Plural(int64(o.dead+2), "message")+"?"),
 		pageLookup(server, "outbox", "view=outbox", "invoices", "out/1<"),
-		pageLookup(server, "actions", "view=actions", "operator"),
-		pageLookup(server, "actions of a tenant", "view=actions&tenant=tenant-0", "operator"),
+		pageLookup(server, "actions", "view=actions", "<b>retry"),
+		pageLookup(server, "actions of a tenant", "view=actions&tenant="+o.tenantOf(0), "<b>retry"),
+		pageLookup(server, "messages of a key", "view=messages&key=0%7Crefunded", ">0|refunded<"),
+		pageLookup(server, "body", "view=body&id=1", "xxxxx"),
+		pageLookup(server, "correction form", "view=correct&id=1", "xxxxx"),
+		pageLookup(server, "pause form", "view=pause&consumer=billing", "Pause"),
+		pageLookup(server, "resume form", "view=resume&consumer=billing", "Resume"),
+		pageLookup(server, "outbox confirmation", "view=outbox-confirm&action=discard&id=1", "Discard 1 outbox message"),
+		pageLookup(server, "outbox body", "view=outbox-body&id=1", "xxxxx"),
 		pageLookup(server, "open calls", "view=calls", "call-of-stopped-message", "call-of-stopped-request"),
-		pageLookup(server, "resolve form", "view=resolve&tenant=tenant-0&consumer=checkout&key=stopped-request&step=charge", "call-of-stopped-request"),
+		pageLookup(server, "resolve form", "view=resolve&tenant="+o.tenantOf(0)+"&consumer=checkout&key=stopped-request&step=charge", "call-of-stopped-request"),
 	}
 }
 
 func pageLookup(server *httptest.Server, title, query string, want ...string) lookup {
-	return lookup{title, func(ctx context.Context) error {
+	return lookup{title: title, run: func(ctx context.Context) error {
 		request, err := http.NewRequestWithContext(ctx, http.MethodGet, server.URL+"/?"+query, nil)
 		if err != nil {
 			return err
@@ -228,36 +286,4 @@ func checkAnswer(text string, code, wantCode int, want []string) error {
 		}
 	}
 	return nil
-}
-
-// buildCommand builds ackafter in its own module, so that it has the dependencies that users get.
-func buildCommand(ctx context.Context, program string, messages io.Writer) error {
-	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
-	defer cancel()
-	var root strings.Builder
-	err := runScript(ctx, "go", &root, messages, "list", "-m", "-f", "{{.Dir}}", "github.com/ackafter/ackafter")
-	if err != nil {
-		return err
-	}
-	return runScript(ctx, "go", nil, messages, "-C", strings.TrimSpace(root.String()), "build", "-o", program, "./cmd/ackafter")
-}
-
-func commandLookups(program, url string, order int) []lookup {
-	command := func(title string, exit int, want string, args ...string) lookup {
-		return lookup{title, func(ctx context.Context) error {
-			process := exec.CommandContext(ctx, program, append(args, "--timeout", stepTimeout.String())...)
-			process.Env = append(os.Environ(), "ACKAFTER_DATABASE_URL="+url)
-			output, err := process.CombinedOutput()
-			if process.ProcessState == nil {
-				return err
-			}
-			return checkAnswer(string(output), process.ProcessState.ExitCode(), exit, []string{want})
-		}}
-	}
-	id := strconv.Itoa(order)
-	return []lookup{
-		command("ackafter show KEY", 0, "worker:1", "show", id+"|paid"),
-		command("ackafter show BEGINNING", 3, id+"|shipped", "show", id),
-		command("ackafter stats", 0, "checkout", "stats"),
-	}
 }

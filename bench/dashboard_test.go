@@ -12,13 +12,13 @@ import (
 
 func TestDashboard(t *testing.T) {
 	t.Parallel()
-	o := dashboardOptions{keys: 503, tenants: 7, dead: 120, reps: 2, commands: testenv.Full()}
+	o := dashboardOptions{keys: []int64{503, 1000}, tenants: 7, dead: 120, reps: 1, commands: testenv.Full()}
 	var table strings.Builder
 	if err := measureDashboard(t.Context(), addresses{postgres: servers.PostgresDurable(t)}, &o, &table, t.Output()); err != nil {
 		t.Fatal(err)
 	}
-	if rows, want := strings.Count(table.String(), "x\n"), testenv.Size(22, 25); rows != want || !strings.Contains(table.String(), " 1.000x\n") {
-		t.Errorf("%d rows, want %d with the scan as baseline:\n%s", rows, want, &table)
+	if rows, want := strings.Count(table.String(), "x\n"), testenv.Size(29, 29+len(timedCommands)); rows != want || !strings.Contains(table.String(), "1,000 keys") {
+		t.Errorf("%d rows, want %d at two sizes:\n%s", rows, want, &table)
 	}
 }
 
@@ -33,7 +33,7 @@ func TestDashboardRefusesWrongAnswers(t *testing.T) {
 
 func TestDashboardRefusesWrongFlags(t *testing.T) {
 	t.Parallel()
-	for _, args := range []string{"-keys 49 -tenants 10", "-tenants 0", "-dead 0", "-reps 0", "extra"} {
+	for _, args := range []string{"-keys 499 -tenants 100", "-keys 1e6,x", "-tenants -1", "-dead 0", "-reps 0", "extra"} {
 		if _, err := parseDashboard(strings.Fields(args), io.Discard); err == nil {
 			t.Errorf("%s was accepted", args)
 		}
