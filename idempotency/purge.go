@@ -35,18 +35,25 @@ func (m *Middleware[Tx]) Purge(ctx context.Context) error {
 		// Longer than any transaction of a request.
 		Grace: max(inbox.DefaultPurgeGrace, m.cfg.HandlerTimeout+beginMargin+2*statementTimeout),
 	}
+	var roundStart time.Time // A round lasts while steps leave work.
+	inRound := false
 	for {
 		begun := time.Now()
+		if !inRound {
+			roundStart = begun
+		}
+		r.MinAge = r.Grace + begun.Sub(roundStart)
 		step, err := func() (driver.PurgeStep, error) {
 			ctx, cancel := context.WithTimeout(ctx, statementTimeout)
 			defer cancel()
 			return p.Purge(ctx, r)
 		}()
+		inRound = err == nil && step.Left && !step.Busy
 		wait := purgeEvery
 		switch {
 		case err != nil && ctx.Err() == nil:
 			m.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "idempotency: expired keys cannot be purged", slog.String("consumer", m.name), slog.Any("error", err))
-		case step.Left && !step.Busy:
+		case inRound:
 			wait = max(purgePause, time.Since(begun)) // Half of one connection's time at most.
 		}
 		if !retry.Sleep(ctx, wait) {

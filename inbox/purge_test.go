@@ -218,6 +218,7 @@ func (s *purgingStore) Purge(ctx context.Context, r driver.PurgeRequest) (driver
 	if s.requests == nil {
 		s.requests = map[driver.PurgeRequest]bool{}
 	}
+	r.MinAge = 0 // It grows from step to step.
 	s.steps, s.requests[r] = append(s.steps, time.Now()), true
 	if s.takes > 0 {
 		select {

@@ -8,10 +8,11 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 )
 
-// Purge deletes expired keys until none is due or ctx ends. The next call continues its work.
+// Purge deletes the keys that are due at its start, or until ctx ends. The next call continues its work.
 func Purge(ctx context.Context, store driver.Purger, grace time.Duration) error {
+	start := time.Now()
 	for {
-		step, err := store.Purge(ctx, driver.PurgeRequest{Limit: inbox.DefaultPurgeLimit, Grace: grace})
+		step, err := store.Purge(ctx, driver.PurgeRequest{Limit: inbox.DefaultPurgeLimit, Grace: grace, MinAge: grace + time.Since(start)})
 		finished := step.Busy || !step.Left
 		if err != nil || finished {
 			return err
