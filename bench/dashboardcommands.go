@@ -62,7 +62,7 @@ var timedCommands = []struct {
 	{title: "check", flags: "--json", want: "findings"},
 	{title: "migrate status", want: "version"},
 	{title: "migrate up", want: "version"},
-	{title: "replay plan", flags: "- --consumer shipping", want: "shipping"},
+	{title: "replay plan", flags: "- --plain-bodies --consumer shipping", want: "shipping"},
 	{title: "purge --dry-run", want: "EXPIRED"},
 	{title: "purge", flags: "--grace 0s", want: "deleted", once: true},
 	{title: "horizon reset", flags: "--consumer billing --source kafka:old/0", want: "cleared", once: true},
