@@ -12,7 +12,8 @@ var (
 )
 
 // Describe implements broker.Describer. It asks the broker for the queue's ready messages, and adds those that
-// the source holds. The lag of a stream is unknown.
+// the source holds. The lag of a stream is unknown. So is that of a queue with neither messages nor consumers,
+// because a quorum queue without a leader gives the same answer.
 func (s *Source) Describe(ctx context.Context) broker.Description {
 	d := broker.Description{Endpoints: []string{s.name}, Lag: -1}
 	if ready := s.askForReady(); ready != nil {
@@ -45,11 +46,44 @@ func (s *Source) askForReady() <-chan int {
 			return
 		}
 		q, err := ch.QueueDeclarePassive(s.queue, true, false, false, false, nil)
-		if _ = ch.Close(); err == nil {
+		_ = ch.Close()
+		if err != nil {
+			return
+		}
+		counted := q.Messages > 0 || q.Consumers > 0
+		s.noteCount(counted)
+		if counted {
 			ready <- q.Messages
 		}
 	})
 	return ready
+}
+
+// unansweredCounts counts the answers in a row in which the queue did not know the source's own consumer.
+type unansweredCounts struct {
+	n        int
+	activity int64 // Source.activity at those answers
+}
+
+// activity changes with each sign that the queue works.
+func (s *Source) activity() int64 { return s.counters.acks.Load() + s.counters.epochs.Load() }
+
+func (s *Source) noteCount(counted bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch activity := s.activity(); {
+	case counted, s.paused:
+		s.unanswered = unansweredCounts{}
+	case activity != s.unanswered.activity:
+		s.unanswered = unansweredCounts{n: 1, activity: activity}
+	default:
+		s.unanswered.n++
+	}
+}
+
+// lacksLeader needs two answers, because one may have overtaken the consumer's start. The caller holds s.mu.
+func (s *Source) lacksLeader() bool {
+	return s.unanswered.n > 1 && s.unanswered.activity == s.activity()
 }
 
 // Describe implements broker.Describer. It names the exchange and a fixed routing key, and makes no request.

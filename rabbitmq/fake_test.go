@@ -22,6 +22,7 @@ type fakeBroker struct {
 	mu         sync.Mutex
 	bodies     []string // of the queue
 	acked      int
+	consumers  uint32   // as a declare reports them
 	nacked     []uint64 // delivery tags
 	properties []byte   // of deliveries
 	conns      map[net.Conn]bool
@@ -171,7 +172,7 @@ func (c *fakeConn) method(channel uint16, method int, p []byte) error {
 			c.send(channel, channelClose, short(404), shortString("NOT_FOUND - no queue '"+name+"' in vhost '/'"), short(50), short(10))
 			return nil
 		}
-		c.send(channel, queueDeclareOk, shortString(name), long(0), long(0))
+		c.send(channel, queueDeclareOk, shortString(name), long(0), binary.BigEndian.AppendUint32(nil, c.broker.consumers))
 	case basicQos:
 		c.send(channel, basicQosOk)
 	case confirmSelect:

@@ -42,16 +42,17 @@ type Source struct {
 	reading  time.Time // when the first consumer started; zero: not yet
 	pausedAt time.Time // when the current pause began; zero: there is none
 
-	mu        sync.Mutex
-	current   *channel  // nil between channels
-	down      error     // why there is no channel
-	blocked   string    // why the broker blocks the connection; empty: it does not
-	receiving bool      // a call of Receive is in progress
-	received  time.Time // when Receive last returned
-	flow      broker.Flow
-	flowSince time.Time // when it last changed from FlowNormal
-	paused    bool      // the source does not consume until Receive is called
-	flushErr  error
+	mu         sync.Mutex
+	current    *channel  // nil between channels
+	down       error     // why there is no channel
+	blocked    string    // why the broker blocks the connection; empty: it does not
+	receiving  bool      // a call of Receive is in progress
+	received   time.Time // when Receive last returned
+	flow       broker.Flow
+	flowSince  time.Time // when it last changed from FlowNormal
+	unanswered unansweredCounts
+	paused     bool // the source does not consume until Receive is called
+	flushErr   error
 }
 
 var _ broker.Source = (*Source)(nil)

@@ -87,20 +87,23 @@ func (s *Source) Stats() Stats {
 var _ broker.HealthReporter = (*Source)(nil)
 
 // Health returns nil if the source works. Otherwise the error lists every problem: the source is closed,
-// has failed permanently or is not connected, the queue is gone, the broker has an alarm, or its ack
-// timeout expired in the last ten minutes. Neither a backlog nor an idle receiver is an error. Health
-// may be called concurrently and does not wait for the broker.
+// has failed permanently or is not connected, the queue is gone, Describe has found it without a leader, the
+// broker has an alarm, or its ack timeout expired in the last ten minutes. Neither a backlog nor an idle
+// receiver is an error. Health may be called concurrently and does not wait for the broker.
 func (s *Source) Health() error {
 	if s.life.Closed() {
 		return fmt.Errorf("rabbitmq: %w", broker.ErrClosed)
 	}
 	s.mu.Lock()
-	down, blocked := s.down, s.blocked
+	down, blocked, noLeader := s.down, s.blocked, s.lacksLeader()
 	s.mu.Unlock()
 	err := s.life.Err()
 	errs := []error{err}
 	if err == nil && down != nil {
 		errs = append(errs, fmt.Errorf("rabbitmq: not consuming: %w", down))
+	}
+	if noLeader {
+		errs = append(errs, errors.New("rabbitmq: the queue does not count this consumer: it may have no leader"))
 	}
 	if blocked != "" {
 		errs = append(errs, fmt.Errorf("rabbitmq: the broker has an alarm: %s", blocked))
