@@ -32,7 +32,7 @@ var (
 	keyLayer    = []string{"broker", "keyfunc", "internal/jsontext", "internal/schemaheader"}
 	driverLayer = slices.Concat(keyLayer, []string{"inbox/driver", "inbox/internal/...", "internal/retry", "internal/sqlstate", "internal/outsidewindow", "internal/connbudget", "internal/sourceflow", "internal/process"})
 	storeLayer  = slices.Concat(driverLayer, []string{"internal/tableversion", "internal/migrate", "internal/ownership", "migrations"})
-	inboxLayer  = slices.Concat(driverLayer, []string{"inbox", "fingerprint", "internal/cause", "internal/aftercommit", "internal/unusedtx", "internal/nilptr", "internal/timestamp", "internal/findings", "internal/abilities", "internal/heartbeat"})
+	inboxLayer  = slices.Concat(driverLayer, []string{"inbox", "fingerprint", "internal/cause", "internal/aftercommit", "internal/unusedtx", "internal/nilptr", "internal/timestamp", "internal/findings", "internal/abilities", "internal/heartbeat", "internal/workstate", "internal/survived"})
 	adminLayer  = slices.Concat(inboxLayer, storeLayer, []string{"pipeline/..."})
 )
 
@@ -60,12 +60,12 @@ var boundaries = []boundary{
 	{[]string{"internal/schemaheader"}, []string{"broker"}, "keyfunc and kafka both use it"},
 	{[]string{"internal/abilities"}, slices.Concat(driverLayer, []string{"internal/nilptr"}), "everything that takes a store shares it"},
 	{[]string{"internal/findings"}, driverLayer, "the consumer, the command and the dashboard share it"},
-	{[]string{"internal/heartbeat"}, driverLayer, "the loop, the outbox and inboxadmin share it"},
+	{[]string{"internal/heartbeat", "internal/workstate"}, slices.Concat(driverLayer, []string{"internal/workstate", "internal/timestamp"}), "the loop, the outbox and inboxadmin share them"},
 	{[]string{"internal/timeinput"}, []string{"internal/timestamp"}, "it accepts every time that a message may have"},
 	{[]string{"internal/cause", "internal/aftercommit"}, []string{"broker", "internal/aftercommit"}, "the loop, the middleware and the outbox share it"},
-	{[]string{"internal/kafka/consume"}, []string{"broker", "internal/kafka/wire", "internal/adapter", "internal/retry", "internal/schemaheader", "internal/timestamp"}, "both Kafka sources share it"},
+	{[]string{"internal/kafka/consume"}, []string{"broker", "internal/kafka/wire", "internal/adapter", "internal/survived", "internal/retry", "internal/schemaheader", "internal/timestamp"}, "both Kafka sources share it"},
 	{[]string{"internal/kafka/..."}, []string{"broker"}, "the Kafka protocol code knows only messages"},
-	{[]string{"internal/adapter"}, []string{"broker", "internal/retry"}, "every adapter links it"},
+	{[]string{"internal/adapter"}, []string{"broker", "internal/retry", "internal/survived"}, "every adapter links it"},
 	{[]string{"internal/sourceflow"}, []string{"broker"}, "the loop and an adapter share it"},
 	{[]string{"internal/..."}, nil, "shared helpers know no broker"},
 	{[]string{"kafka/..."}, adapterLayer, adapterRule},

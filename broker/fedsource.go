@@ -24,6 +24,12 @@ const (
 
 var errEndedEarly = errors.New("it returned before its context ended")
 
+// pastError is a failure that seems to be over. It has the mark of internal/survived, which this package does not import.
+type pastError struct{ error }
+
+func (e pastError) Unwrap() error { return e.error }
+func (pastError) Survived()       {}
+
 // FeedConfig configures a [FedSource]. A nil *FeedConfig means all defaults.
 type FeedConfig struct {
 	// Endpoint tells operators what the client reads, as in "nats:ORDERS". It must have no secret.
@@ -50,6 +56,7 @@ type FedSource struct {
 	startedAt    time.Time
 	restartAt    time.Time
 	restartDelay time.Duration
+	failsAfter   time.Duration // how long the last call of receive took to fail; 0 if it was stable
 	recalls      recallPool
 	reported     error // by SetHealth
 	failure      error // of an earlier call of receive
@@ -165,7 +172,9 @@ func (s *FedSource) noteEnd(f *Feed, err error, panicked any) error {
 		}
 		return s.stopErr
 	}
-	if time.Since(s.startedAt) >= stableAfter {
+	s.failsAfter = time.Since(s.startedAt)
+	if s.failsAfter >= stableAfter {
+		s.failsAfter = 0
 		s.restartDelay = 0
 	}
 	s.restartDelay = min(max(2*s.restartDelay, minRestartDelay), maxRestartDelay)
@@ -243,14 +252,20 @@ func (s *FedSource) beginClose() (_ *Feed, wasOpen bool) {
 func (s *FedSource) Health() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	stable := s.feed != nil && !s.feed.returned && time.Since(s.startedAt) >= stableAfter
+	runs := s.feed != nil && !s.feed.returned
+	stable := runs && time.Since(s.startedAt) >= stableAfter
+	outlastsFailedCall := runs && time.Since(s.startedAt) >= s.failsAfter+2*maxRestartDelay
 	switch {
 	case s.open.Err() != nil:
 		return ErrClosed
 	case s.fatal != nil:
 		return s.fatal
 	case s.failure != nil && !stable:
-		return fmt.Errorf("broker: the receive function failed: %w", s.failure)
+		err := fmt.Errorf("broker: the receive function failed: %w", s.failure)
+		if outlastsFailedCall {
+			return pastError{err}
+		}
+		return err
 	}
 	return s.reported
 }

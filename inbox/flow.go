@@ -33,6 +33,9 @@ func (c *Consumer[Tx]) newGate() *pause.Gate {
 // is part of one, the result postpones the message.
 func (c *Consumer[Tx]) judge(ctx context.Context, t *task, err error) error {
 	err = explainForeignStatement(c.applyClassify(ctx, t, err))
+	if !isPostponed(err) && !isOutage(err) {
+		c.health.noteFailure(t, err)
+	}
 	asked, _ := RetryDelay(err)
 	failure := pause.Failure{
 		Key: t.claim.Key, Err: err, Start: t.start,

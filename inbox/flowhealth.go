@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/internal/timestamp"
+	"github.com/ackafter/ackafter/internal/workstate"
 )
 
 const (
@@ -20,7 +21,7 @@ const (
 
 // pauseTexts describes the pauses that leave a consumer ready.
 var pauseTexts = map[PauseReason]string{
-	PauseOperator:   "an operator has paused it",
+	PauseOperator:   workstate.ByOperator,
 	PauseDependency: "a dependency of the handler is down",
 	PauseBreaker:    "the circuit breaker has tripped",
 }

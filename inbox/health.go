@@ -10,6 +10,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/internal/outsidewindow"
+	"github.com/ackafter/ackafter/internal/workstate"
 )
 
 const (
@@ -17,6 +18,8 @@ const (
 	stuckAfter = 10 * time.Minute
 	// lateAfter is the age at which an outbox's oldest message causes a warning.
 	lateAfter = time.Minute
+	// purgeLateAfter is how long the purge may be behind without a warning.
+	purgeLateAfter = 30 * time.Minute
 )
 
 // Health is a snapshot of a consumer's state. HealthHandler serves it to probes. Its keys and
@@ -28,6 +31,13 @@ type Health struct {
 	// State summarizes the consumer's Runs, and Runs is how many are in progress.
 	State State
 	Runs  int
+
+	// Work says whether work gets done: it is the worst state of the Runs, or of an outbox's destinations. The
+	// metrics and the heartbeats report the same. Before the first Run it is zero, unless calls of Process are failing.
+	Work driver.WorkStatus
+
+	// Endpoints names what the Runs read, as of their last heartbeats. See broker.Description.
+	Endpoints []string
 
 	// Err is the error of the last Run that failed. A new Run resets it.
 	Err error
@@ -44,6 +54,9 @@ type Health struct {
 	// PauseNearWindow means that a pause has lasted for half of Config.Retention. Keys expire during a pause
 	// too, and a waiting duplicate of an expired key runs again.
 	PauseNearWindow bool
+	// PausesUnreadable means that the database refuses to read inbox_pauses, usually for a missing grant. An
+	// operator's pause then does not reach this process.
+	PausesUnreadable bool
 
 	// Postponed counts the messages, up to 1000, that this process has postponed and that still wait.
 	// PostponedSince is when the oldest of them began to wait, or zero.
@@ -53,6 +66,11 @@ type Health struct {
 	// PoolFullSince is when a message first got no connection in time (ErrPoolFull), or zero if one
 	// has got a connection since.
 	PoolFullSince time.Time
+	// AtConnectionLimit means that the database server has refused a connection for its limit in the last minute.
+	AtConnectionLimit bool
+
+	// PurgeBehindSince is since when each purge step of this process has failed or left a backlog, or zero.
+	PurgeBehindSince time.Time
 
 	// BlockedLanes lists the lanes that have reached a limit, oldest first. Their messages stay in
 	// memory, and Run stops receiving when these fill Config.MaxInFlight.
@@ -121,6 +139,8 @@ type BlockedLane struct {
 type OutboxHealth struct {
 	// OutboxBacklog counts the unpublished messages of all processes, as of the last count.
 	driver.OutboxBacklog
+	// Work is the state of this process's relay. It is zero if that has no publisher for the destination.
+	Work driver.WorkStatus
 	// Published is how many messages this Run has published.
 	Published int64
 	// Err is why this process cannot publish, or nil.
@@ -218,7 +238,7 @@ func (h Health) Problems() []string {
 	case h.Paused && errors.Is(h.PauseErr, ErrPoolFull):
 		all = append(all, ErrPoolFull.Error())
 	case h.Paused:
-		all = append(all, "the database cannot be used")
+		all = append(all, workstate.NoDatabase)
 	}
 	if h.SourceErr != nil {
 		all = append(all, "a source is failing")
@@ -238,7 +258,7 @@ func (h Health) Warnings() []string {
 			stuck++
 		}
 	}
-	all := append(h.flowWarnings(), h.clashWarnings()...)
+	all := slices.Concat(h.flowWarnings(), h.clashWarnings(), h.workWarnings())
 	if stuck > 0 {
 		all = append(all, fmt.Sprintf("%d handlers are stuck", stuck))
 	}
@@ -290,13 +310,21 @@ func (c *Consumer[Tx]) Health() Health {
 	if bound <= 0 {
 		bound = stuckAfter
 	}
-	c.health.fill(&h, bound, c.ready.Load())
+	runs := c.health.fill(&h, bound, c.ready.Load())
 	if since, cause := c.gate.Database(); cause != nil && h.Runs > 0 {
 		h.Paused, h.PausedSince, h.PauseErr = true, since, cause
 		h.Pauses = []Pause{{Consumer: c.name, Worker: c.cfg.Worker, Reason: PauseDatabase, Note: cause.Error(), Since: since}}
 	}
 	h.Pauses = append(h.Pauses, c.gate.Pauses()...)
 	h.PauseNearWindow = slices.ContainsFunc(h.Pauses, c.isNearWindow)
+	h.PausesUnreadable = c.gate.Unreadable()
+	h.AtConnectionLimit = c.gate.RecentlyAtLimit()
+	if h.State == StateIdle {
+		h.Work, _ = c.health.failures.Status(failingReason)
+	}
+	for _, r := range runs {
+		h.Work = workstate.Worse(h.Work, c.workStatus(&h, r))
+	}
 	return h
 }
 

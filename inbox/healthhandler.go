@@ -5,6 +5,8 @@ import (
 	"net/http"
 	"path"
 	"time"
+
+	"github.com/ackafter/ackafter/inbox/driver"
 )
 
 // maxShown is how many of the oldest running handlers and blocked lanes a response lists.
@@ -66,6 +68,8 @@ type consumerAnswer struct {
 	Consumer         string          `json:"consumer"`
 	State            State           `json:"state"`
 	Runs             int             `json:"runs"`
+	Work             workAnswer      `json:"work,omitzero"`
+	PausesUnreadable bool            `json:"pauses_unreadable,omitempty"`
 	Paused           bool            `json:"paused"`
 	PausedSeconds    float64         `json:"paused_seconds,omitempty"`
 	Pauses           []pauseAnswer   `json:"pauses,omitempty"`
@@ -88,6 +92,22 @@ type consumerAnswer struct {
 	Error       string `json:"error,omitempty"`
 	PauseError  string `json:"pause_error,omitempty"`
 	SourceError string `json:"source_error,omitempty"`
+}
+
+type workAnswer struct {
+	State   driver.WorkState `json:"state"`
+	Seconds float64          `json:"seconds"`
+	Reason  string           `json:"reason,omitempty"`
+
+	Error string `json:"error,omitempty"`
+}
+
+func newWorkAnswer(s driver.WorkStatus, details bool) workAnswer {
+	a := workAnswer{State: s.State, Seconds: max(secondsSince(s.Since), 0), Reason: s.Reason}
+	if details {
+		a.Error = s.Error
+	}
+	return a
 }
 
 type pauseAnswer struct {
@@ -116,6 +136,7 @@ type laneAnswer struct {
 
 type outboxAnswer struct {
 	Destination   string       `json:"destination"`
+	Work          workAnswer   `json:"work,omitzero"`
 	Messages      int64        `json:"messages"`
 	Refused       int64        `json:"refused"`
 	OldestSeconds float64      `json:"oldest_seconds,omitempty"`
@@ -156,7 +177,7 @@ func answer(consumers []HealthReporter, details bool) healthAnswer {
 
 func consumerHealth(h Health, details bool) consumerAnswer {
 	c := consumerAnswer{
-		Consumer: h.Consumer, State: h.State, Runs: h.Runs,
+		Consumer: h.Consumer, State: h.State, Runs: h.Runs, Work: newWorkAnswer(h.Work, details), PausesUnreadable: h.PausesUnreadable,
 		Paused: h.Paused, PausedSeconds: secondsSince(h.PausedSince),
 		Postponed: h.Postponed, PostponedSeconds: secondsSince(h.PostponedSince),
 		InFlight: h.InFlight, InFlightBytes: h.InFlightBytes, OldestSeconds: secondsSince(h.OldestInFlight),
@@ -182,6 +203,7 @@ func consumerHealth(h Health, details bool) consumerAnswer {
 	}
 	for _, d := range h.Outbox {
 		one := outboxAnswer{Destination: d.Destination, Messages: d.Messages, Refused: d.Refused, OldestSeconds: secondsSince(d.Oldest), Failing: d.Err != nil}
+		one.Work = newWorkAnswer(d.Work, details)
 		if d.Pause != nil {
 			one.Pause = new(newPauseAnswer(*d.Pause, details))
 		}

@@ -9,9 +9,11 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/lanes"
 	"github.com/ackafter/ackafter/internal/outsidewindow"
 	"github.com/ackafter/ackafter/internal/timestamp"
+	"github.com/ackafter/ackafter/internal/workstate"
 )
 
 // healthTracker collects what Consumer.Health reports. It is safe for concurrent use.
@@ -22,11 +24,13 @@ type healthTracker struct {
 	outside       outsidewindow.Watch
 	ignored       ignoredMessages
 	postponed     postponedMessages
+	failures      workstate.Failures[Key]
 
 	mu        sync.Mutex
 	runs      []*runHealth
 	ran       bool
 	err       error
+	ended     driver.WorkStatus // since the last Run has returned
 	handlers  map[*RunningHandler]struct{}
 	slowest   time.Duration // of the runs of the handler
 	slowestOK time.Duration // of those that succeeded
@@ -41,7 +45,10 @@ type runHealth struct {
 	source   broker.Source
 	lends    time.Duration // see broker.Lender; 0: unknown
 
-	otherGroup atomic.Pointer[string] // see Health.OtherGroup
+	otherGroup  atomic.Pointer[string] // see Health.OtherGroup
+	endpoints   atomic.Pointer[[]string]
+	purgeBehind atomic.Pointer[time.Time]
+	work        workState
 
 	sawValidKey bool // only noteKey uses it
 	invalidKeys atomic.Int64
@@ -77,6 +84,7 @@ func (t *healthTracker) runEnded(r *runHealth, err error) {
 	if err != nil {
 		t.err = err
 	}
+	t.ended = workstate.Ended(t.err)
 }
 
 // runContext returns the context of the oldest Run, for a hook whose event concerns all of them.
@@ -166,11 +174,14 @@ func (t *healthTracker) failed(kind ErrorKind) {
 	t.lastError, t.errorKind = time.Now(), kind
 }
 
-// fill sets the fields of h. prepared says that the consumer has checked its tables.
-func (t *healthTracker) fill(h *Health, stuckAfter time.Duration, prepared bool) {
+// fill sets the fields of h, and returns the Runs. prepared says that the consumer has checked its tables.
+func (t *healthTracker) fill(h *Health, stuckAfter time.Duration, prepared bool) []*runHealth {
 	t.mu.Lock()
 	runs, ran := slices.Clone(t.runs), t.ran
 	h.Err, h.LastError, h.LastErrorKind = t.err, t.lastError, t.errorKind
+	if len(runs) == 0 {
+		h.Work = t.ended
+	}
 	for running := range t.handlers {
 		h.Handlers = append(h.Handlers, *running)
 	}
@@ -207,6 +218,23 @@ func (t *healthTracker) fill(h *Health, stuckAfter time.Duration, prepared bool)
 	default:
 		h.State = StateRunning
 	}
+	return runs
+}
+
+func (r *runHealth) sourceErr() error {
+	if source, ok := r.source.(broker.HealthReporter); ok && r.stopping.Err() == nil { // A stop closes the source.
+		return source.Health()
+	}
+	return nil
+}
+
+// notePurge takes the result of a purge step.
+func (r *runHealth) notePurge(behind bool) {
+	if behind {
+		r.purgeBehind.CompareAndSwap(nil, new(time.Now()))
+	} else {
+		r.purgeBehind.Store(nil)
+	}
 }
 
 func (r *runHealth) fill(h *Health) {
@@ -227,8 +255,12 @@ func (r *runHealth) fill(h *Health) {
 		h.OtherGroup = *group
 	}
 	h.NoValidKey = h.NoValidKey || r.invalidKeys.Load() >= manyInvalidKeys
-	if source, ok := r.source.(broker.HealthReporter); ok && r.stopping.Err() == nil { // A stop closes the source.
-		h.SourceErr = errors.Join(h.SourceErr, source.Health())
+	h.SourceErr = errors.Join(h.SourceErr, r.sourceErr())
+	if endpoints := r.endpoints.Load(); endpoints != nil {
+		h.Endpoints = append(h.Endpoints, *endpoints...)
+	}
+	if since := r.purgeBehind.Load(); since != nil {
+		h.PurgeBehindSince = timestamp.Earliest(h.PurgeBehindSince, *since)
 	}
 	if source, ok := r.source.(interface{ Throttled() bool }); ok && source.Throttled() {
 		h.SourceThrottled = true

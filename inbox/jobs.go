@@ -34,8 +34,10 @@ func (r *runner[Tx]) startJobs() {
 	if r.guard != nil {
 		start(func() { r.guard.Heartbeat(r.soft) })
 	}
+	stateChanged := make(chan struct{}, 1)
+	start(func() { r.watchState(stateChanged) })
 	if store := c.can.InstanceRecorder; store != nil {
-		start(func() { r.report(store) })
+		start(func() { r.report(store, stateChanged) })
 	}
 	if c.can.Parker != nil && cfg.Parking.Poll > 0 {
 		r.startPoller()
@@ -60,6 +62,7 @@ func (r *runner[Tx]) startJobs() {
 	if c.can.Purger != nil && cfg.Purge.Every > 0 {
 		keys := purger.Keys{
 			Env: r.env(), Store: c.can.Purger, Every: cfg.Purge.Every, Limit: cfg.Purge.Limit, Grace: cfg.Purge.Grace, MinPause: cfg.Purge.Pause,
+			OnBacklog: r.health.notePurge,
 			OnStep: func(step driver.PurgeStep, took time.Duration, err error) {
 				notify(r.hard, cfg.Hooks, OnPurge.OnPurge, PurgeEvent{
 					Consumer: c.name, Recorded: step.Marked, Deleted: step.Deleted, Took: took, Left: step.Left && !step.Busy, Err: err,

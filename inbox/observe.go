@@ -13,6 +13,7 @@ import (
 // observe reports the outcome of a message to the health tracker, the log and the hooks.
 func (c *Consumer[Tx]) observe(ctx context.Context, t *task) {
 	c.health.finished(t.result.outcome != WasParked && t.result.outcome != Dead && t.result.outcome != Filtered)
+	c.health.noteOutcome(t)
 	if !t.postponedAt.IsZero() && t.result.finished() {
 		c.health.postponed.forget(t.claim.Key)
 	}

@@ -89,7 +89,12 @@ func (c *Consumer[Tx]) Run(ctx context.Context, src broker.Source) (err error) {
 	if !r.handlers.stop(abandonGrace) {
 		r.log.LogAttrs(ctx, slog.LevelError, "inbox: stopped while a handler that ignores its context still runs")
 	}
-	if fatal, ok := errors.AsType[*fatalError](context.Cause(soft)); ok {
+	return r.failure()
+}
+
+// failure returns the error that has stopped Run, or nil.
+func (r *runner[Tx]) failure() error {
+	if fatal, ok := errors.AsType[*fatalError](context.Cause(r.soft)); ok {
 		return fatal.err
 	}
 	return nil

@@ -12,6 +12,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/internal/retry"
+	"github.com/ackafter/ackafter/internal/workstate"
 )
 
 // unrelayedAfter is the age at which messages for a destination without a publisher are logged.
@@ -35,6 +36,10 @@ type destinationState struct {
 	logged   bool // that it has old messages and no publisher
 	opening  bool // Err is that of its Opener
 	throttle retry.Throttle
+
+	errSince    time.Time // the start of Err
+	confirmedAt time.Time
+	refusals    workstate.Failures[int64] // by row
 }
 
 func newHealthTracker(log *slog.Logger, p *pauses) *healthTracker {
@@ -47,9 +52,14 @@ func (t *healthTracker) snapshot() inbox.Health {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	h := t.state
+	h.PausesUnreadable = t.pauses.denied.Load()
 	for _, name := range slices.Sorted(maps.Keys(t.destinations)) {
 		d := t.destinations[name]
 		d.Throttled, d.Pause = d.throttle.Recent(), t.pauses.of(name)
+		if d.relayed {
+			d.Work = workstate.Continue(d.Work, d.status(&h))
+			h.Work = workstate.Worse(h.Work, d.Work)
+		}
 		h.Outbox = append(h.Outbox, d.OutboxHealth)
 	}
 	return h
@@ -81,6 +91,7 @@ func (t *healthTracker) stop(err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.state, t.destinations = inbox.Health{Consumer: t.state.Consumer, State: inbox.StateStopped, Err: err}, map[string]*destinationState{}
+	t.state.Work = workstate.Ended(err)
 	if err != nil {
 		t.state.State = inbox.StateFailed
 	}
@@ -132,6 +143,8 @@ func (t *healthTracker) published(ctx context.Context, name string, confirmed in
 		d.Err = nil
 		t.log.LogAttrs(ctx, slog.LevelInfo, "outbox: publishing works again", slog.String("destination", name))
 	}
+	d.confirmedAt = time.Now()
+	d.refusals.Succeeded()
 	d.Published += int64(confirmed)
 	t.state.LastSuccess = time.Now()
 }
@@ -142,9 +155,17 @@ func (t *healthTracker) unavailable(ctx context.Context, name string, err error)
 	defer t.mu.Unlock()
 	d := t.destination(name)
 	if d.Err == nil {
+		d.errSince = time.Now()
 		t.log.LogAttrs(ctx, slog.LevelWarn, "outbox: publishing failed; retrying", slog.String("destination", name), slog.Any("error", err))
 	}
 	d.Err = err
+}
+
+// refused notes that a destination's broker has refused a row.
+func (t *healthTracker) refused(name string, row *driver.OutboxRecord, err error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.destination(name).refusals.Failed(row.ID, row.Attempts == 0, err.Error(), err)
 }
 
 // throttled notes that a destination's broker has asked for a pause.
@@ -163,6 +184,7 @@ func (t *healthTracker) opened(ctx context.Context, name string, err error) {
 	d := t.destination(name)
 	switch {
 	case err != nil && !d.opening:
+		d.errSince = time.Now()
 		t.log.LogAttrs(ctx, slog.LevelWarn, "outbox: opening the publisher failed; retrying", slog.String("destination", name), slog.Any("error", err))
 	case err == nil && d.opening:
 		t.log.LogAttrs(ctx, slog.LevelInfo, "outbox: the publisher is open", slog.String("destination", name))
@@ -195,6 +217,7 @@ func (t *healthTracker) counted(ctx context.Context, backlog []driver.OutboxBack
 	}
 	for name, d := range t.destinations {
 		if d.Messages == 0 && !d.opening {
+			d.refusals.Succeeded()
 			d.Err = nil // Another relay has sent the messages, or an operator has discarded them.
 			if !d.relayed {
 				delete(t.destinations, name)

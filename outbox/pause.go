@@ -27,6 +27,7 @@ type pauses struct {
 	log     *slog.Logger
 	resumed chan struct{}
 	known   atomic.Pointer[map[string]driver.Pause] // by destination
+	denied  atomic.Bool                             // the last read lacked a privilege
 
 	reading  sync.Mutex
 	deniedAt time.Time
@@ -77,10 +78,12 @@ func (p *pauses) read(ctx context.Context) error {
 			p.log.LogAttrs(ctx, slog.LevelWarn, "outbox: this role lacks a grant, so this process does not see pauses", slog.Any("error", err))
 		}
 		p.deniedAt = time.Now()
+		p.denied.Store(true)
 		return nil
 	} else if err != nil && !isSetupError(err) {
 		return err
 	}
+	p.denied.Store(false)
 	now := map[string]driver.Pause{}
 	for _, pause := range all {
 		if pause.Destination != "" {

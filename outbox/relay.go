@@ -86,8 +86,14 @@ func (r *relay) run(ctx context.Context, publishers map[string]broker.Publisher)
 	if r.schedule != nil {
 		running.Go(func() { r.moveDue(ctx, senders) })
 	}
+	polled := make(chan struct{})
+	defer close(polled)
+	failure := func() error {
+		<-polled
+		return err
+	}
 	if store := r.can.InstanceRecorder; store != nil {
-		running.Go(func() { r.report(ctx, store, senders) })
+		running.Go(func() { r.report(ctx, store, senders, failure) })
 	}
 	return r.poll(ctx, maps.Clone(senders), &running)
 }

@@ -2,27 +2,56 @@ package outbox
 
 import (
 	"context"
-	"maps"
-	"slices"
+	"time"
 
+	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/internal/heartbeat"
 	"github.com/ackafter/ackafter/internal/process"
+	"github.com/ackafter/ackafter/internal/workstate"
 )
 
-// report sends the heartbeats with the target of each destination, until ctx ends.
-func (r *relay) report(ctx context.Context, store driver.InstanceRecorder, senders map[string]*sender) {
+// report sends the heartbeats with the state and the target of each destination, until ctx ends.
+func (r *relay) report(ctx context.Context, store driver.InstanceRecorder, senders map[string]*sender, failure func() error) {
 	reporter := heartbeat.Reporter{
-		Store: store, Worker: process.Name(), Log: r.cfg.Logger, Package: "outbox",
+		Store: store, Worker: process.Name(), Log: r.cfg.Logger, Package: "outbox", Failure: failure,
 		DatabaseIsDown: func() bool { return r.health.snapshot().Paused },
 		OnClash:        func(own *driver.Instance, target string) { r.health.clashes(own.Destination, target) },
 		Describe: func(ctx context.Context) (all []driver.Instance) {
-			for _, name := range slices.Sorted(maps.Keys(senders)) {
-				target := heartbeat.Describe(ctx, *senders[name].target.Load())
-				all = append(all, driver.Instance{Destination: name, Endpoints: target.Endpoints, Lag: -1})
+			h := r.health.snapshot()
+			for _, d := range h.Outbox {
+				s, relayed := senders[d.Destination]
+				if !relayed {
+					continue
+				}
+				target := heartbeat.Describe(ctx, *s.target.Load())
+				i := driver.Instance{Destination: d.Destination, Endpoints: target.Endpoints, Lag: -1}
+				i.Pause = workstate.PauseReport(d.Pause != nil, h.PausesUnreadable)
+				workstate.Set(&i, d.Work)
+				all = append(all, i)
 			}
 			return all
 		},
 	}
 	reporter.Run(ctx)
+}
+
+// status derives the state of a relayed destination. h is that of the relay.
+func (d *destinationState) status(h *inbox.Health) driver.WorkStatus {
+	failing, _ := d.refusals.Status("the broker refuses every message")
+	switch {
+	case workstate.Lasted(h.PausedSince, workstate.LongWait):
+		return workstate.New(driver.Disconnected, h.PausedSince, workstate.NoDatabase, h.PauseErr)
+	case d.Pause != nil:
+		return workstate.New(driver.Paused, d.Pause.Since, workstate.ByOperator, nil)
+	case d.Err != nil && workstate.Lasted(d.errSince, workstate.BrokerGrace):
+		return workstate.New(driver.Disconnected, d.errSince, "it cannot publish to the broker", d.Err)
+	case failing.State != "":
+		return failing
+	case workstate.Lasted(d.Oldest, unrelayedAfter):
+		return workstate.New(driver.Lagging, d.Oldest, "messages have waited for more than a minute", d.Err)
+	case d.Messages > 0, time.Since(d.confirmedAt) <= workstate.IdleAfter:
+		return workstate.New(driver.Working, time.Now(), "", nil)
+	}
+	return workstate.New(driver.Idle, time.Now(), "", nil)
 }

@@ -302,6 +302,7 @@ func (s *sender) failed(ctx context.Context, result published, took time.Duratio
 func (s *sender) refuse(ctx context.Context, rows []refusal, took time.Duration, out *outcome) {
 	for _, row := range rows {
 		s.delayed.forget(row.Lane)
+		s.health.refused(s.destination, row.OutboxRecord, row.reason)
 		r := driver.OutboxRefusal{ID: row.ID, Error: row.reason.Error(), RetryIn: retryDelay(row.Attempts, took)}
 		if out.stopped[row.Lane] = true; out.Refused == 0 {
 			out.Refused, out.Error, out.RetryIn = r.ID, r.Error, r.RetryIn

@@ -32,7 +32,7 @@ type Instance struct {
 	// ID is unique among all Runs, and Worker names the process.
 	ID, Worker string
 
-	// Started and Beat are its first and last heartbeat. Stopped reports a clean stop at Beat. Live means that
+	// Started and Beat are its first and last heartbeat. Stopped reports that Run ended at Beat. Live means that
 	// it has not stopped, and that Beat is within InstanceTimeout. The store sets Live.
 	Started, Beat time.Time
 	Stopped, Live bool
@@ -41,11 +41,16 @@ type Instance struct {
 	Endpoints []string
 	Group     string
 
+	// State, Since, Reason and Error are its WorkStatus. A relay of an older release has none. After a stop, State
+	// is Down if Run returned an error, and otherwise the last one. Eraser.Erase clears Error.
+	State         WorkState
+	Since         time.Time
+	Reason, Error string
+	// Pause says whether it follows an operator's pause. It is empty for older releases.
+	Pause PauseReport
+
 	// The other fields are set only for a consumer.
 
-	// State is Idle, Working, Lagging or Stuck, and has lasted from Since.
-	State WorkState
-	Since time.Time
 	// Lag is that of broker.Description. InFlight counts the messages that the instance holds.
 	Lag      int64
 	InFlight int
@@ -63,12 +68,32 @@ type RunningKey struct {
 	Since              time.Time
 }
 
-// WorkState says whether a consumer keeps up. The values are stored and do not change between releases.
+// PauseReport is what an instance knows of an operator's pause. The values are stored.
+type PauseReport string
+
+// The reports.
+const (
+	PauseUnseen     PauseReport = "unseen"     // it has read no pause
+	PauseObeyed     PauseReport = "obeyed"     // it has paused
+	PauseUnreadable PauseReport = "unreadable" // the database refuses its reads of inbox_pauses
+)
+
+// WorkStatus is a state with its start and its cause. The zero value means unknown.
+type WorkStatus struct {
+	State WorkState
+	Since time.Time
+	// Reason explains the state to a person, and may be empty. It holds no keys and no errors.
+	Reason string
+	// Error is up to 500 bytes of the error behind the state, or empty. It may hold personal data.
+	Error string
+}
+
+// WorkState says whether a consumer or a relay gets work done. The values are stored and do not change between releases.
 type WorkState string
 
-// The states. An instance reports one of the first four.
+// The states. A release may add others.
 const (
-	// Idle: it holds no message, and has finished none since its last heartbeat.
+	// Idle: it holds no message, and has finished none for 10 s.
 	Idle WorkState = "idle"
 	// Working: it keeps up.
 	Working WorkState = "working"
@@ -79,8 +104,17 @@ const (
 	Stuck WorkState = "stuck"
 	// Paused: see Pause.
 	Paused WorkState = "paused"
-	// Down: every instance has stopped, or has lost its heartbeat.
+	// Failing: three new messages, or ten of any age, have failed since the last success, the first at least 15 s
+	// ago. It ends with a success, or 15 minutes after the last failure.
+	Failing WorkState = "failing"
+	// Disconnected: its source or publisher has failed for 45 s, or its database for 15 s.
+	Disconnected WorkState = "disconnected"
+	// Down: no instance runs, and the last one has lost its heartbeat or ended with an error.
 	Down WorkState = "down"
+	// Stopped: no instance runs, and the last one stopped cleanly.
+	Stopped WorkState = "stopped"
+	// Retired: an operator has retired the consumer's name, and it has not run since.
+	Retired WorkState = "retired"
 )
 
 // Clashes reports whether two live instances use one name for different things: a consumer reads the same endpoint in

@@ -3,6 +3,8 @@ package adapter
 import (
 	"sync/atomic"
 	"time"
+
+	"github.com/ackafter/ackafter/internal/survived"
 )
 
 // incidentWindow is how long Health reports an incident.
@@ -27,5 +29,5 @@ func (l *LastIncident) Recent() (age time.Duration, err error) {
 	if i == nil || time.Since(i.at) > incidentWindow {
 		return 0, nil
 	}
-	return time.Since(i.at).Round(time.Second), i.err
+	return time.Since(i.at).Round(time.Second), survived.Mark(i.err)
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/internal/retry"
 	"github.com/ackafter/ackafter/internal/sqlstate"
+	"github.com/ackafter/ackafter/internal/workstate"
 )
 
 const (
@@ -45,6 +46,10 @@ type Reporter struct {
 	OnClash func(own *driver.Instance, other string)
 	// DatabaseIsDown keeps an outage from delaying the stop.
 	DatabaseIsDown func() bool
+	// Failure returns the error with which the Run ends, or nil. It is called at the stop.
+	Failure func() error
+	// Changed asks for an early heartbeat. It may be nil.
+	Changed <-chan struct{}
 
 	id      string
 	swept   time.Time
@@ -67,7 +72,7 @@ func (r *Reporter) Run(ctx context.Context) {
 		case err != nil && ctx.Err() == nil && !errors.Is(err, driver.ErrSchemaVersion):
 			r.log(ctx, slog.LevelDebug, "reporting the state of this process failed", err) // The caller reports an outage.
 		}
-		retry.Sleep(ctx, max(interval-time.Since(started), time.Second))
+		retry.SleepOrWake(ctx, max(interval-time.Since(started), time.Second), r.Changed)
 	}
 	r.stop(ctx)
 }
@@ -133,6 +138,10 @@ func (r *Reporter) compare(ctx context.Context, own *driver.Instance, all []driv
 func (r *Reporter) stop(ctx context.Context) {
 	for i := range r.saved {
 		own := &r.saved[i]
+		own.Reason, own.Error = "", ""
+		if err := r.Failure(); err != nil {
+			workstate.Set(own, workstate.Ended(err))
+		}
 		if own.Stopped, own.Running = true, nil; r.clashes[own.Destination] != "" {
 			r.OnClash(own, "")
 		}

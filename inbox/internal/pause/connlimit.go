@@ -49,3 +49,10 @@ func (g *Gate) AtConnectionLimit(err error) bool {
 	}
 	return mayWork
 }
+
+// RecentlyAtLimit reports whether the server has refused a connection in the last minute.
+func (g *Gate) RecentlyAtLimit() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return time.Since(g.limit.last) <= limitForgotten
+}

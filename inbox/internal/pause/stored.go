@@ -29,11 +29,11 @@ const (
 // storeSync is the state of the exchange with the store.
 type storeSync struct {
 	watchers atomic.Int32
+	refused  atomic.Bool
 	failed   chan struct{} // wakes Watch
 	// lock guards the other fields. A context can end the wait for it.
 	lock     chan struct{}
 	known    bool // a read has had an answer
-	refused  bool
 	nextRead time.Time
 	resumed  time.Time // the Since of the last request to resume
 	reported time.Time // zero if the store has no report of this process
@@ -47,6 +47,9 @@ func (g *Gate) Watch(ctx context.Context) {
 		_ = g.sync(ctx, syncTimeout, true) // The loop itself reports an outage.
 	}
 }
+
+// Unreadable reports whether the database refuses to read the stored pauses.
+func (g *Gate) Unreadable() bool { return g.store.refused.Load() }
 
 // syncSoon lets the breakers of several processes learn of each other before the first retries have used many attempts.
 func (g *Gate) syncSoon() {
@@ -79,7 +82,7 @@ func (g *Gate) sync(ctx context.Context, timeout time.Duration, evenIfRecent boo
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
-	if s.known && time.Now().Before(s.nextRead) && (!evenIfRecent || s.refused) {
+	if s.known && time.Now().Before(s.nextRead) && (!evenIfRecent || s.refused.Load()) {
 		return nil
 	}
 	if !s.known {
@@ -92,7 +95,7 @@ func (g *Gate) sync(ctx context.Context, timeout time.Duration, evenIfRecent boo
 	interval := syncInterval
 	switch {
 	case err == nil:
-		s.refused = false
+		s.refused.Store(false)
 		g.setOperator(all)
 		g.obeyResume(all)
 		g.followBreakers(all)
@@ -100,10 +103,10 @@ func (g *Gate) sync(ctx context.Context, timeout time.Duration, evenIfRecent boo
 	case errors.Is(err, driver.ErrSchemaVersion): // The tables are older than pauses.
 		g.setOperator(nil)
 	case ctx.Err() == nil && g.cfg.Classify(err) == driver.ClassMessage:
-		if !s.refused {
+		if !s.refused.Swap(true) {
 			g.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: reading the stored pauses failed: `ackafter pause` and `resume` do not reach this process", slog.Any("error", err))
 		}
-		if s.refused = true; sqlstate.Equivalent(err) == sqlstate.InsufficientPrivilege {
+		if sqlstate.Equivalent(err) == sqlstate.InsufficientPrivilege {
 			interval = refusedInterval
 		}
 	case !s.known:

@@ -35,6 +35,8 @@ type Keys struct {
 
 	// OnStep is called after each step that changed something or failed.
 	OnStep func(step driver.PurgeStep, took time.Duration, err error)
+	// OnBacklog is called after every step, with whether it failed or left work to this process.
+	OnBacklog func(behind bool)
 }
 
 // Run purges until ctx ends. A failure does not pause the loop, whose own claims notice an outage.
@@ -64,6 +66,7 @@ func (k Keys) Run(ctx context.Context) {
 		if step.Marked+step.Deleted > 0 || err != nil {
 			k.OnStep(step, took, err)
 		}
+		k.OnBacklog(err != nil || k.leavesBacklog(step))
 		failures.Note(ctx, k.Env, err)
 		if deleted += step.Deleted; deleted > 0 && err == nil && (step.Busy || !step.Left) {
 			k.Log.LogAttrs(ctx, slog.LevelDebug, "inbox: expired keys purged", slog.Int("keys", deleted))
@@ -71,6 +74,13 @@ func (k Keys) Run(ctx context.Context) {
 		}
 		delay = k.delayAfter(step, took, err)
 	}
+}
+
+// leavesBacklog reports whether this process has yet to catch up. Left alone does not say that: it stays true while
+// keys keep expiring.
+func (k Keys) leavesBacklog(step driver.PurgeStep) bool {
+	recordedTheNewest := step.Marked > 0 && step.Marked < k.Limit
+	return step.Left && !step.Busy && !recordedTheNewest
 }
 
 // delayAfter returns the time until the next step. While work is left it is at least as long as the

@@ -33,13 +33,24 @@ type (
 		Lag       int64            `json:"lag"`
 		InFlight  int              `json:"in_flight,omitempty"`
 		Settings  []string         `json:"settings,omitempty"`
+		// NewState replaces State, which keeps a value that older releases know.
+		NewState driver.WorkState   `json:"new_state,omitempty"`
+		Reason   string             `json:"reason,omitempty"`
+		Pause    driver.PauseReport `json:"pause,omitempty"`
 	}
 	storedRunning struct {
 		Tenant string `json:"tenant,omitempty"`
 		Key    string `json:"key"`
 		Age    int64  `json:"ms"`
+		// An entry with Error is no handler. Instance.Error is stored here because every release erases this column.
+		Error string `json:"error,omitempty"`
 	}
 )
+
+// olderStates has the nearest state that release 1fefff1 accepts from an instance. It ignores any other.
+var olderStates = map[driver.WorkState]driver.WorkState{
+	driver.Paused: driver.Idle, driver.Failing: driver.Stuck, driver.Disconnected: driver.Stuck, driver.Down: driver.Stuck,
+}
 
 func ageOf(t time.Time) int64 {
 	if t.IsZero() {
@@ -59,12 +70,21 @@ func jsonText[T any](v T) string {
 func saveInstance(i *driver.Instance) Statement {
 	running, stopped := []storedRunning{}, 0
 	for _, r := range i.Running {
-		running = append(running, storedRunning{r.Tenant, r.MessageKey, ageOf(r.Since)})
+		running = append(running, storedRunning{Tenant: r.Tenant, Key: r.MessageKey, Age: ageOf(r.Since)})
+	}
+	if i.Error != "" {
+		running = append(running, storedRunning{Key: "(" + string(i.State) + ")", Age: ageOf(i.Since), Error: i.Error})
 	}
 	if i.Stopped {
 		stopped = 1
 	}
-	report := storedReport{i.Endpoints, i.Group, i.State, ageOf(i.Since), i.Lag, i.InFlight, i.Settings}
+	report := storedReport{
+		Endpoints: i.Endpoints, Group: i.Group, State: i.State, StateAge: ageOf(i.Since), Lag: i.Lag, InFlight: i.InFlight,
+		Settings: i.Settings, Reason: i.Reason, Pause: i.Pause,
+	}
+	if older, isNew := olderStates[i.State]; isNew {
+		report.State, report.NewState = older, i.State
+	}
 	return statement(`insert into @inbox_instances (consumer, destination, id, worker, report, running, stopped, started_at, beat_at)
 values ($1, $2, $3, $4, $5, $6, $7, {now}, {now})
 on conflict (consumer, destination, id) do update
@@ -133,9 +153,14 @@ func decodeInstance(i *driver.Instance, reportText, runningText string) error {
 		return err
 	}
 	before := func(ms int64) time.Time { return i.Beat.Add(-time.Duration(ms) * time.Millisecond) }
-	i.Endpoints, i.Group, i.State, i.Since = report.Endpoints, report.Group, report.State, before(report.StateAge)
+	i.Endpoints, i.Group, i.State, i.Since = report.Endpoints, report.Group, cmp.Or(report.NewState, report.State), before(report.StateAge)
 	i.Lag, i.InFlight, i.Settings = report.Lag, report.InFlight, report.Settings
+	i.Reason, i.Pause = report.Reason, report.Pause
 	for _, r := range running {
+		if r.Error != "" {
+			i.Error = r.Error
+			continue
+		}
 		i.Running = append(i.Running, driver.RunningKey{Tenant: r.Tenant, MessageKey: r.Key, Since: before(r.Age)})
 	}
 	return nil

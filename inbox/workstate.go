@@ -1,0 +1,181 @@
+package inbox
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/survived"
+	"github.com/ackafter/ackafter/internal/timestamp"
+	"github.com/ackafter/ackafter/internal/workstate"
+)
+
+const (
+	// largeLag is the lag of driver.Lagging.
+	largeLag = 1000
+
+	failingReason = "every message fails"
+)
+
+// workSample is the situation of a Run at one moment. A zero time means none.
+type workSample struct {
+	health    *Health
+	sourceErr error
+	oldest    time.Time // since when it has held a message or run a handler
+	overdue   time.Time // the start of the oldest handler that has passed its timeout
+	progress  time.Time // when a message last succeeded
+	paused    bool
+	patience  time.Duration // how long it may take until a message succeeds
+
+	failing  driver.WorkStatus // zero unless every message fails
+	timesOut bool              // most of those failures are timeouts
+}
+
+// workStatus updates and returns the state of a Run.
+func (c *Consumer[Tx]) workStatus(h *Health, r *runHealth) driver.WorkStatus {
+	progress, slowest := c.health.progress()
+	failing, kind := c.health.failures.Status(failingReason)
+	s := workSample{
+		health: h, sourceErr: r.sourceErr(), progress: progress, paused: c.gate.Paused(), patience: max(workstate.LongWait, 2*slowest),
+		failing: failing, timesOut: kind == string(KindTimeout),
+	}
+	if c.cfg.RateLimit > 0 {
+		s.patience = max(s.patience, time.Duration(min(2/c.cfg.RateLimit, 1e9)*float64(time.Second)))
+	}
+	s.oldest, _ = r.queue.Oldest()
+	for _, running := range h.Handlers {
+		s.oldest = timestamp.Earliest(s.oldest, running.Since)
+		if running.Stuck {
+			s.overdue = timestamp.Earliest(s.overdue, running.Since)
+		}
+	}
+	return r.work.next(&s)
+}
+
+// noteFailure counts a failed attempt towards driver.Failing.
+func (t *healthTracker) noteFailure(m *task, err error) {
+	kind := string(KindTimeout)
+	if !errors.Is(err, ErrHandlerTimeout) {
+		kind = failureOf("", err)
+	}
+	key := m.claim.Key
+	key.MessageKey = m.storedKey()
+	t.failures.Failed(key, m.failures == 0, kind, err)
+}
+
+// noteOutcome takes a success, or a failure in which no handler ran. A replay shows nothing about the handler.
+func (t *healthTracker) noteOutcome(m *task) {
+	switch res := &m.result; {
+	case res.outcome == FirstAttempt:
+		t.failures.Succeeded()
+	case res.reason == ReasonWaiting:
+		t.failures.Held(m.claim.Key)
+	case res.reason == ReasonInvalidKey, res.reason == ReasonOutsideWindow, res.reason == ReasonEffectsUnknown:
+		t.noteFailure(m, cmp.Or(res.err, errors.New(string(res.reason))))
+	}
+}
+
+// workState derives the state of a Run from consecutive samples. It is safe for concurrent use.
+type workState struct {
+	mu         sync.Mutex
+	status     driver.WorkStatus
+	waiting    time.Time // since when every sample has found work, and none has succeeded
+	resumed    time.Time // the last sample in a pause or the first after it
+	paused     bool
+	sourceDown time.Time // since when every sample has found the source failing
+	largeLag   time.Time // since when every heartbeat has found a large lag
+	behind     bool      // more than one has
+}
+
+func (w *workState) noteLag(lag int64) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.behind = lag >= largeLag && !w.largeLag.IsZero()
+	w.largeLag = sinceWhen(lag >= largeLag, w.largeLag)
+}
+
+// sinceWhen returns the start of a condition, given its start at the last sample. Zero: it does not hold.
+func sinceWhen(holds bool, since time.Time) time.Time {
+	if !holds {
+		return time.Time{}
+	}
+	return timestamp.Earliest(since, time.Now())
+}
+
+func (w *workState) next(s *workSample) driver.WorkStatus {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if s.paused || w.paused {
+		w.resumed = time.Now()
+	}
+	w.paused = s.paused
+	w.sourceDown = sinceWhen(survived.Ongoing(s.sourceErr), w.sourceDown)
+	if s.oldest.IsZero() {
+		w.waiting = time.Time{}
+	} else { // Messages that time out are parked and replaced by younger ones, which is no progress.
+		w.waiting = timestamp.Latest(timestamp.Latest(timestamp.Earliest(w.waiting, s.oldest), s.progress), w.resumed)
+	}
+	w.status = workstate.Continue(w.status, w.derive(s))
+	return w.status
+}
+
+// derive prefers a cause to its effects.
+func (w *workState) derive(s *workSample) driver.WorkStatus {
+	h := s.health
+	noDatabase := workstate.Lasted(h.PausedSince, workstate.LongWait)
+	noProgress := workstate.Lasted(w.waiting, s.patience)
+	hangs := noProgress && s.timesOut
+	pause, breaker := cmp.Or(h.pause(PauseOperator), h.pause(PauseDependency)), h.pause(PauseBreaker)
+	switch {
+	case noDatabase && errors.Is(h.PauseErr, ErrPoolFull):
+		return workstate.New(driver.Stuck, h.PausedSince, ErrPoolFull.Error(), nil)
+	case noDatabase:
+		return workstate.New(driver.Disconnected, h.PausedSince, workstate.NoDatabase, h.PauseErr)
+	case pause != nil: // A source that is not polled can keep an old error.
+		return workstate.New(driver.Paused, pause.Since, pauseTexts[pause.Reason], nil)
+	case workstate.Lasted(w.sourceDown, workstate.BrokerGrace):
+		return workstate.New(driver.Disconnected, w.sourceDown, "it cannot read from the broker", s.sourceErr)
+	case s.failing.State != "" && !hangs:
+		return s.failing
+	case breaker != nil:
+		return workstate.New(driver.Paused, breaker.Since, pauseTexts[PauseBreaker], nil)
+	case noProgress:
+		return workstate.New(driver.Stuck, w.waiting, "it holds messages, and none succeeds", nil)
+	case !s.overdue.IsZero():
+		return workstate.New(driver.Stuck, s.overdue, "a handler has passed its timeout", nil)
+	case workstate.Lasted(s.oldest, s.patience):
+		return workstate.New(driver.Lagging, timestamp.Latest(s.oldest, w.resumed), "messages wait in the process", nil)
+	case w.behind:
+		return workstate.New(driver.Lagging, w.largeLag, "messages wait at the broker", nil)
+	case !s.oldest.IsZero(), time.Since(s.progress) <= workstate.IdleAfter:
+		return workstate.New(driver.Working, time.Now(), "", nil)
+	case w.status.State == driver.Working && !s.progress.IsZero():
+		return workstate.New(driver.Idle, s.progress, "", nil)
+	}
+	return workstate.New(driver.Idle, time.Now(), "", nil)
+}
+
+// pause returns the pause with a reason, or nil.
+func (h Health) pause(reason PauseReason) *Pause {
+	if i := slices.IndexFunc(h.Pauses, func(p Pause) bool { return p.Reason == reason }); i >= 0 {
+		return &h.Pauses[i]
+	}
+	return nil
+}
+
+// workWarnings returns the warnings about the state, the purge and the database's limits.
+func (h Health) workWarnings() (all []string) {
+	if h.Work.State == driver.Failing && len(h.Outbox) == 0 {
+		all = append(all, "failing since "+h.Work.Since.UTC().Format(time.RFC3339)+": "+h.Work.Reason)
+	}
+	if h.AtConnectionLimit {
+		all = append(all, "the database refuses further connections: raise its limit, or make the pool smaller")
+	}
+	if workstate.Lasted(h.PurgeBehindSince, purgeLateAfter) {
+		all = append(all, "the purge has failed or had a backlog for half an hour")
+	}
+	return all
+}

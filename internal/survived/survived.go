@@ -1,0 +1,27 @@
+// Package survived marks the errors that a source's Health still lists although the source works again.
+package survived
+
+import (
+	"slices"
+)
+
+type pastError struct{ error }
+
+func (e pastError) Unwrap() error { return e.error }
+func (pastError) Survived()       {}
+
+// Mark wraps err, which must not be nil, and keeps its text.
+func Mark(err error) error { return pastError{err} }
+
+// Ongoing reports whether err, or any error that it joins, is not marked.
+func Ongoing(err error) bool {
+	switch e := err.(type) { //nolint:errorlint // It walks the tree itself.
+	case nil, interface{ Survived() }:
+		return false
+	case interface{ Unwrap() []error }:
+		return slices.ContainsFunc(e.Unwrap(), Ongoing)
+	case interface{ Unwrap() error }:
+		return e.Unwrap() == nil || Ongoing(e.Unwrap())
+	}
+	return true
+}

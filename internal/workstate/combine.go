@@ -1,0 +1,104 @@
+package workstate
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/timestamp"
+)
+
+// ObeyWithin is the time after which the heartbeats of a process show that it obeys a pause.
+const ObeyWithin = 30 * time.Second
+
+// OperatorPause returns the operator's pause of a consumer or a destination, or nil.
+func OperatorPause(all []driver.Pause, consumer, destination string) *driver.Pause {
+	for i := range all {
+		if p := &all[i]; p.Consumer == consumer && p.Destination == destination && p.Worker == "" {
+			return p
+		}
+	}
+	return nil
+}
+
+// OfLive combines the live instances of one name. pause is the operator's, or nil. notPaused names the
+// processes that have not confirmed it.
+func OfLive(reports []driver.Instance, pause *driver.Pause) (status driver.WorkStatus, notPaused []string) {
+	var paused driver.WorkStatus
+	for n := range reports {
+		switch i := &reports[n]; {
+		case !i.Live:
+		case pause == nil:
+			status = Worse(status, Of(i))
+		case obeys(i, pause):
+			paused = New(driver.Paused, pause.Since, ByOperator, nil)
+		default:
+			status = Worse(status, Of(i))
+			notPaused = append(notPaused, i.Worker)
+		}
+	}
+	if pause != nil && notPaused == nil {
+		return paused, nil
+	}
+	slices.Sort(notPaused)
+	return status, slices.Compact(notPaused)
+}
+
+func obeys(i *driver.Instance, pause *driver.Pause) bool {
+	if i.Pause != "" {
+		return i.Pause == driver.PauseObeyed || i.Reason == ByOperator
+	}
+	// Release 1fefff1 follows pauses, but does not say so.
+	stillWorks := i.State == driver.Working && i.Beat.Sub(pause.Since) > ObeyWithin
+	return !stillWorks
+}
+
+// OfEnded returns the status of a name without a live instance: that of the last one. lastBeat is its last
+// heartbeat of any kind.
+func OfEnded(reports []driver.Instance, lastBeat time.Time) driver.WorkStatus {
+	for n := range reports {
+		if i := &reports[n]; !i.Beat.Before(lastBeat) {
+			return Of(i)
+		}
+	}
+	return Lost(lastBeat)
+}
+
+// Destination is the combined state of a destination's relays.
+type Destination struct {
+	driver.WorkStatus
+	Name      string
+	Live      int64
+	Targets   []string // of the live ones
+	NotPaused []string
+	Reports   []driver.Instance
+}
+
+// Destinations combines the reports of relays. The result is ordered by name.
+func Destinations(relays []driver.Instance, pauses []driver.Pause) (all []Destination) {
+	byName := map[string][]driver.Instance{}
+	for _, i := range relays {
+		byName[i.Destination] = append(byName[i.Destination], i)
+	}
+	for _, name := range slices.Sorted(maps.Keys(byName)) {
+		d := Destination{Name: name, Reports: byName[name]}
+		var lastBeat time.Time
+		for _, i := range d.Reports {
+			lastBeat = timestamp.Latest(lastBeat, i.Beat)
+			if i.Live {
+				d.Live++
+				d.Targets = append(d.Targets, i.Endpoints...)
+			}
+		}
+		slices.Sort(d.Targets)
+		d.Targets = slices.Compact(d.Targets)
+		if d.Live > 0 {
+			d.WorkStatus, d.NotPaused = OfLive(d.Reports, OperatorPause(pauses, "", name))
+		} else {
+			d.WorkStatus = OfEnded(d.Reports, lastBeat)
+		}
+		all = append(all, d)
+	}
+	return all
+}
