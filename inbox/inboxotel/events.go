@@ -16,6 +16,7 @@ func (t *Telemetry) place(source string) (p place, partition string) {
 // OnOutcome counts a message that is done with.
 func (t *Telemetry) OnOutcome(ctx context.Context, e inbox.OutcomeEvent) {
 	p, _ := t.place(e.Message.Source)
+	t.startSourceCounters(ctx, e.Consumer, p)
 	t.events.consumedMessages.Add(ctx, 1, t.labels.of(set{consumer: e.Consumer, place: p, kind: ofMessage}))
 	t.events.outcomes.Add(ctx, 1, t.labels.of(set{consumer: e.Consumer, place: p, kind: ofOutcome, a: string(e.Outcome)}))
 	t.events.messageDuration.Record(ctx, e.Duration.Seconds(), t.labels.of(set{consumer: e.Consumer, kind: ofDuration, a: string(e.Outcome)}))

@@ -10,6 +10,8 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/workstate"
 )
 
 // TraceHeaders returns the trace context of ctx as headers, sorted by name, for
@@ -29,6 +31,7 @@ func (t *Telemetry) observeOutbox(o metric.Observer, h *inbox.Health) {
 	type total struct {
 		messages, refused, published, failing, paused int64
 		oldest                                        float64
+		work                                          driver.WorkStatus
 	}
 	totals := map[string]total{}
 	for _, d := range h.Outbox {
@@ -37,11 +40,13 @@ func (t *Telemetry) observeOutbox(o metric.Observer, h *inbox.Health) {
 		totals[to.destination] = total{
 			sum.messages + d.Messages, sum.refused + d.Refused, sum.published + d.Published,
 			max(sum.failing, flag(d.Err != nil)), max(sum.paused, flag(d.Pause != nil)), max(sum.oldest, age(d.Oldest)),
+			workstate.Worse(sum.work, d.Work),
 		}
 	}
 	s := &t.states
 	for destination, sum := range totals {
 		with := metric.WithAttributes(attrConsumer.String(h.Consumer), attrDestination.String(destination))
+		observeState(o, s.outboxWork, sum.work.State, attrConsumer.String(h.Consumer), attrDestination.String(destination))
 		o.ObserveInt64(s.outboxMessages, sum.messages, with)
 		o.ObserveInt64(s.outboxRefused, sum.refused, with)
 		o.ObserveFloat64(s.outboxOldest, sum.oldest, with)

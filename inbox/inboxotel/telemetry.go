@@ -55,12 +55,13 @@ type Config struct {
 // Telemetry is a hook of one or several consumers. Its methods may be called
 // concurrently.
 type Telemetry struct {
-	cfg    Config
-	tracer trace.Tracer
-	meter  metric.Meter
-	events instruments
-	states states
-	labels labels
+	cfg     Config
+	tracer  trace.Tracer
+	meter   metric.Meter
+	events  instruments
+	states  states
+	labels  labels
+	started startedCounters
 }
 
 var _ interface {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/workstate"
 )
 
 // Parked is what the parked table holds for a consumer.
@@ -66,6 +67,8 @@ type Lag struct {
 
 // states are the instruments that are asked when they are collected.
 type states struct {
+	work, outboxWork               metric.Int64ObservableGauge
+	purgeBehind                    metric.Float64ObservableGauge
 	runs, ready, paused            metric.Int64ObservableGauge
 	postponed                      metric.Int64ObservableGauge
 	pauseAge, postponedOldest      metric.Float64ObservableGauge
@@ -93,6 +96,9 @@ func (s *states) create(m metric.Meter) error {
 		errs = append(errs, named(name, err))
 		return g
 	}
+	s.work = number("ackafter.inbox.state", "{consumer}", "1 for the consumer's state in this process, 0 for the other states.")
+	s.outboxWork = number("ackafter.outbox.state", "{destination}", "1 for the state of this process's relay, 0 for the other states.")
+	s.purgeBehind = age("ackafter.inbox.purge.behind", "Time for which each purge step has failed or left a backlog.")
 	s.runs = number("ackafter.inbox.runs", "{run}", "Calls of Run that are in progress.")
 	s.ready = number("ackafter.inbox.ready", "{consumer}", "1 when the consumer is ready, else 0.")
 	s.paused = number("ackafter.inbox.paused", "{consumer}", "1 while receiving is stopped because the database cannot be used, else 0.")
@@ -119,9 +125,9 @@ func (s *states) create(m metric.Meter) error {
 	return errors.Join(append(errs, named(published, err))...)
 }
 
-// Watch reports how consumers stand: Runs, readiness, pauses, what is in flight, and
+// Watch reports how consumers stand: state, Runs, readiness, pauses, what is in flight, and
 // handlers that run or are stuck. Consumers are told apart by their names. Neither
-// databases nor brokers are asked.
+// databases nor brokers are asked. It also starts their counters at zero.
 //
 // It also takes an outbox.Outbox. While its relay runs or its messages wait, Watch reports each
 // destination's backlog and published messages instead of what is in flight and handlers.
@@ -129,7 +135,7 @@ func (s *states) create(m metric.Meter) error {
 // stop ends it and may be called more than once. The error is the meter provider's.
 func (t *Telemetry) Watch(consumers ...inbox.HealthReporter) (stop func() error, err error) {
 	s := &t.states
-	return t.register(func(_ context.Context, o metric.Observer) error {
+	return t.register(func(ctx context.Context, o metric.Observer) error {
 		for _, c := range consumers {
 			h := c.Health()
 			with := metric.WithAttributeSet(attribute.NewSet(attrConsumer.String(h.Consumer)))
@@ -140,6 +146,9 @@ func (t *Telemetry) Watch(consumers ...inbox.HealthReporter) (stop func() error,
 				t.observeOutbox(o, &h)
 				continue
 			}
+			t.startCounters(ctx, &h)
+			observeState(o, s.work, h.Work.State, attrConsumer.String(h.Consumer))
+			o.ObserveFloat64(s.purgeBehind, age(h.PurgeBehindSince), with)
 			t.observePauses(o, &h)
 			o.ObserveInt64(s.postponed, int64(h.Postponed), with)
 			o.ObserveFloat64(s.postponedOldest, age(h.PostponedSince), with)
@@ -155,7 +164,14 @@ func (t *Telemetry) Watch(consumers ...inbox.HealthReporter) (stop func() error,
 		}
 		return nil
 	}, s.runs, s.ready, s.paused, s.pauseAge, s.postponed, s.postponedOldest, s.inFlight, s.inFlightSize, s.inFlightOldest, s.handlersRunning, s.handlersStuck,
-		s.outboxMessages, s.outboxRefused, s.outboxOldest, s.outboxFailing, s.outboxPaused, s.outboxPublished)
+		s.work, s.outboxWork, s.purgeBehind, s.outboxMessages, s.outboxRefused, s.outboxOldest, s.outboxFailing, s.outboxPaused, s.outboxPublished)
+}
+
+// observeState reports every state, so that no series vanishes at a change.
+func observeState(o metric.Observer, gauge metric.Int64ObservableGauge, now driver.WorkState, attrs ...attribute.KeyValue) {
+	for _, state := range workstate.Order {
+		o.ObserveInt64(gauge, flag(state == now), metric.WithAttributes(attrs...), metric.WithAttributes(attrState.String(string(state))))
+	}
 }
 
 // observePauses reports every reason, so that the series of a pause that has ended drops to 0.

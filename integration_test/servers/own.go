@@ -100,6 +100,13 @@ func OwnSQS(t testing.TB) *Own {
 	return startOwn(t, &Own{server: elasticMQ, pidFile: "elasticmq.pid", signal: syscall.SIGKILL}, "elasticmq")
 }
 
+// OwnPrometheus starts a Prometheus with a configuration file. Its address is a URL.
+func OwnPrometheus(t testing.TB, config string) *Own {
+	t.Helper()
+	testenv.FullOnly(t)
+	return startOwn(t, &Own{server: prometheus, pidFile: "prometheus.pid", signal: syscall.SIGKILL, env: []string{"ACKAFTER_PROMETHEUS_CONFIG=" + config}}, "prometheus")
+}
+
 // ownMu makes one start at a time: they share what is downloaded.
 var ownMu sync.Mutex
 

@@ -49,6 +49,7 @@ var (
 	postgres18      = newServer("pg18", EnvPostgres18, startPostgres("postgres:18", false))
 	postgresDurable = newServer("pgdurable", EnvPostgresDurable, startPostgres("postgres:15", true))
 	postgresStandby = newServer("pgstandby", "ACKAFTER_TEST_POSTGRES_STANDBY", nil)
+	prometheus      = newServer("prometheus", "ACKAFTER_TEST_PROMETHEUS", nil)
 	pgBouncer       = newServer("pgbouncer", EnvPgBouncer, nil)
 	kafka           = newServer("kafka", EnvKafka, startKafka)
 	kafkaSecure     = newServer("kafkasecure", EnvKafkaSecure, nil)

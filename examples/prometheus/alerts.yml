@@ -1,0 +1,127 @@
+# Alerts for the metrics of inboxotel, under the names that OpenTelemetry's Prometheus exporter gives them.
+# They need Telemetry.Watch, and a scrape at least once a minute. See docs/telemetry.md.
+groups:
+  - name: ackafter
+    rules:
+      # It also fires when the series vanish. Silence it for a consumer that you have removed or that scales to zero.
+      - alert: AckafterNotRunning
+        expr: |
+          (
+            max by (job, ackafter_consumer) (max_over_time(ackafter_inbox_runs[24h])) > 0
+            unless max by (job, ackafter_consumer) (ackafter_inbox_runs) > 0
+          ) or (
+            max by (job, ackafter_consumer) (max_over_time(ackafter_inbox_runs[24h]))
+            unless max by (job, ackafter_consumer) (ackafter_inbox_runs)
+          )
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: No process runs {{ $labels.ackafter_consumer }}, or none can be scraped.
+          runbook_url: https://github.com/ackafter/ackafter/blob/main/docs/operations.md#no-instance-runs
+
+      - alert: AckafterBrokerLost
+        expr: |
+          max by (job, ackafter_consumer) (
+            ackafter_inbox_state{ackafter_state="disconnected"} == 1
+            unless ignoring (ackafter_state) ackafter_inbox_paused == 1
+          )
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: Consumer {{ $labels.ackafter_consumer }} cannot read from its broker.
+          runbook_url: https://github.com/ackafter/ackafter/blob/main/docs/operations.md#the-broker-is-unreachable
+
+      # A database that answers probes but refuses writes ends the pause again and again.
+      - alert: AckafterDatabaseLost
+        expr: |
+          max by (job, ackafter_consumer) (max_over_time(ackafter_inbox_paused[2m])) == 1
+        for: 4m
+        labels:
+          severity: critical
+        annotations:
+          summary: The database of {{ $labels.ackafter_consumer }} cannot be used.
+          runbook_url: https://github.com/ackafter/ackafter/blob/main/docs/operations.md#the-database-is-unreachable
+
+      - alert: AckafterHandlersFailing
+        expr: |
+          max by (job, ackafter_consumer) (ackafter_inbox_state{ackafter_state="failing"}) == 1
+          or max by (job, ackafter_consumer) (ackafter_inbox_pause_age_seconds{ackafter_reason=~"breaker|dependency"}) > 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: Every message of consumer {{ $labels.ackafter_consumer }} fails.
+          runbook_url: https://github.com/ackafter/ackafter/blob/main/docs/operations.md#every-message-fails
+
+      # The second part finds a counter that rose before its first scrape. The third needs WatchParked, and keeps
+      # the alert until the dead letters are retried or discarded.
+      - alert: AckafterDeadLetters
+        expr: |
+          max by (job, ackafter_consumer) (increase(ackafter_inbox_dead_letters_total[10m])) > 0
+          or max by (job, ackafter_consumer) (
+            ackafter_inbox_dead_letters_total unless last_over_time(ackafter_inbox_dead_letters_total[1h] offset 10m)
+          ) > 0
+          or max by (job, ackafter_consumer) (ackafter_inbox_parked_messages{ackafter_state="dead"}) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: Consumer {{ $labels.ackafter_consumer }} has dead letters.
+          runbook_url: https://github.com/ackafter/ackafter/blob/main/docs/operations.md#dead-letters
+
+      - alert: AckafterStuck
+        expr: |
+          max by (job, ackafter_consumer) (ackafter_inbox_state{ackafter_state="stuck"}) == 1
+          or max by (job, ackafter_consumer) (ackafter_inbox_handlers_stuck) > 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: Consumer {{ $labels.ackafter_consumer }} is stuck.
+          runbook_url: https://github.com/ackafter/ackafter/blob/main/docs/operations.md#a-consumer-falls-behind
+
+      - alert: AckafterLagging
+        expr: |
+          max by (job, ackafter_consumer) (ackafter_inbox_state{ackafter_state="lagging"}) == 1
+          or max by (job, ackafter_consumer) (ackafter_inbox_parked_oldest_seconds) > 3600
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Messages of consumer {{ $labels.ackafter_consumer }} wait too long.
+          runbook_url: https://github.com/ackafter/ackafter/blob/main/docs/operations.md#a-consumer-falls-behind
+
+      - alert: AckafterPauseForgotten
+        expr: |
+          max by (job, ackafter_consumer) (ackafter_inbox_pause_age_seconds{ackafter_reason="operator"}) > 0
+          or max by (job, messaging_destination_name) (ackafter_outbox_paused) == 1
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: An operator has paused {{ $labels.ackafter_consumer }}{{ $labels.messaging_destination_name }} and not resumed it.
+          runbook_url: https://github.com/ackafter/ackafter/blob/main/docs/operations.md#a-pause-lasts-or-is-ignored
+
+      - alert: AckafterOutboxStalled
+        expr: |
+          (
+            max by (job, messaging_destination_name) (ackafter_outbox_state{ackafter_state=~"disconnected|failing"}) == 1
+            or max by (job, messaging_destination_name) (ackafter_outbox_oldest_seconds) > 180
+          ) unless max by (job, messaging_destination_name) (ackafter_outbox_paused) == 1
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: Messages for {{ $labels.messaging_destination_name }} are not published.
+          runbook_url: https://github.com/ackafter/ackafter/blob/main/docs/operations.md#outbox-messages
+
+      - alert: AckafterPurgeBehind
+        expr: |
+          max by (job) (ackafter_inbox_purge_behind_seconds) > 0
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: The purge fails or does not keep up.
+          runbook_url: https://github.com/ackafter/ackafter/blob/main/docs/operations.md#the-purge-falls-behind

@@ -1,0 +1,238 @@
+# promtool test rules alerts_test.yml
+rule_files: [alerts.yml]
+evaluation_interval: 1m
+tests:
+  - name: the series vanishes and returns
+    interval: 1m
+    input_series:
+      - series: ackafter_inbox_runs{job="shop",instance="a",ackafter_consumer="ledger"}
+        values: 1x5 stale _x20 1x5
+    promql_expr_test:
+      - expr: &firing count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 8m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 20m
+        exp_samples: [{labels: '{alertname="AckafterNotRunning"}', value: 1}]
+      - expr: *firing
+        eval_time: 30m
+        exp_samples: []
+
+  - name: a restarted process waits for its broker
+    interval: 1m
+    input_series:
+      - series: ackafter_inbox_runs{job="shop",instance="a",ackafter_consumer="ledger"}
+        values: 1x5 0x20
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 20m
+        exp_samples: [{labels: '{alertname="AckafterNotRunning"}', value: 1}]
+
+  - name: a caller of Process has no Run, and then vanishes
+    interval: 1m
+    input_series:
+      - series: ackafter_inbox_runs{job="shop",instance="a",ackafter_consumer="ledger"}
+        values: 0x20 stale
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 20m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="AckafterNotRunning"}', value: 1}]
+
+  - name: a deployment replaces the instance
+    interval: 1m
+    input_series:
+      - series: ackafter_inbox_runs{job="shop",instance="a",ackafter_consumer="ledger"}
+        values: 1x5 0 stale
+      - series: ackafter_inbox_runs{job="shop",instance="b",ackafter_consumer="ledger"}
+        values: _x8 0 1x20
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 9m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 20m
+        exp_samples: []
+
+  - name: a lost broker
+    interval: 1m
+    input_series:
+      - series: ackafter_inbox_state{job="shop",instance="a",ackafter_consumer="ledger",ackafter_state="disconnected"}
+        values: 0 1x5 0x5
+      - series: ackafter_inbox_paused{job="shop",instance="a",ackafter_consumer="ledger"}
+        values: 0x12
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 2m
+        exp_samples: [{labels: '{alertname="AckafterBrokerLost"}', value: 1}]
+      - expr: *firing
+        eval_time: 8m
+        exp_samples: []
+
+  - name: a lost database is no lost broker
+    interval: 1m
+    input_series:
+      - series: ackafter_inbox_state{job="shop",instance="a",ackafter_consumer="ledger",ackafter_state="disconnected"}
+        values: 0 1x8 0x5
+      - series: ackafter_inbox_paused{job="shop",instance="a",ackafter_consumer="ledger"}
+        values: 0 1x8 0x5
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 8m
+        exp_samples: [{labels: '{alertname="AckafterDatabaseLost"}', value: 1}]
+      - expr: *firing
+        eval_time: 14m
+        exp_samples: []
+
+  - name: a brief failover
+    interval: 1m
+    input_series:
+      - series: ackafter_inbox_paused{job="shop",instance="a",ackafter_consumer="ledger"}
+        values: 0 1 0x8
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 3m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 5m
+        exp_samples: []
+
+  - name: failing handlers
+    interval: 1m
+    input_series:
+      - series: ackafter_inbox_state{job="shop",instance="a",ackafter_consumer="ledger",ackafter_state="failing"}
+        values: 1x5 0x5
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 4m
+        exp_samples: [{labels: '{alertname="AckafterHandlersFailing"}', value: 1}]
+      - expr: *firing
+        eval_time: 8m
+        exp_samples: []
+
+  - name: a dependency is down
+    interval: 1m
+    input_series:
+      - series: ackafter_inbox_pause_age_seconds{job="shop",instance="a",ackafter_consumer="ledger",ackafter_reason="dependency"}
+        values: 0+60x9
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 5m
+        exp_samples: [{labels: '{alertname="AckafterHandlersFailing"}', value: 1}]
+
+  - name: the first dead letter
+    interval: 1m
+    input_series:
+      - series: ackafter_inbox_dead_letters_total{job="shop",instance="a",ackafter_consumer="ledger"}
+        values: 0x20 1x20
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 20m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 21m
+        exp_samples: [{labels: '{alertname="AckafterDeadLetters"}', value: 1}]
+      - expr: *firing
+        eval_time: 35m
+        exp_samples: []
+
+  - name: dead letters before the first scrape, and later a gap
+    interval: 1m
+    input_series:
+      - series: ackafter_inbox_dead_letters_total{job="shop",instance="a",ackafter_consumer="ledger"}
+        values: 9x20 stale _x15 9x20
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 1m
+        exp_samples: [{labels: '{alertname="AckafterDeadLetters"}', value: 1}]
+      - expr: *firing
+        eval_time: 15m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 40m
+        exp_samples: []
+
+  - name: dead letters wait for an operator
+    interval: 1m
+    input_series:
+      - series: ackafter_inbox_parked_messages{job="shop",instance="a",ackafter_consumer="ledger",ackafter_state="dead"}
+        values: 2x30 0x5
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="AckafterDeadLetters"}', value: 1}]
+      - expr: *firing
+        eval_time: 32m
+        exp_samples: []
+
+  - name: a stuck handler
+    interval: 1m
+    input_series:
+      - series: ackafter_inbox_state{job="shop",instance="a",ackafter_consumer="ledger",ackafter_state="stuck"}
+        values: 1x5 0x5
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 4m
+        exp_samples: [{labels: '{alertname="AckafterStuck"}', value: 1}]
+      - expr: *firing
+        eval_time: 8m
+        exp_samples: []
+
+  - name: a short and a long backlog
+    interval: 1m
+    input_series:
+      - series: ackafter_inbox_state{job="shop",instance="a",ackafter_consumer="ledger",ackafter_state="lagging"}
+        values: 1x5 0 1x20
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 5m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 25m
+        exp_samples: [{labels: '{alertname="AckafterLagging"}', value: 1}]
+
+  - name: a paused destination is not stalled
+    interval: 1m
+    input_series:
+      - series: ackafter_outbox_paused{job="shop",instance="a",ackafter_consumer="ledger",messaging_destination_name="events"}
+        values: 1x40
+      - series: ackafter_outbox_oldest_seconds{job="shop",instance="a",ackafter_consumer="ledger",messaging_destination_name="events"}
+        values: 0+60x40
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 20m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 35m
+        exp_samples: [{labels: '{alertname="AckafterPauseForgotten"}', value: 1}]
+
+  - name: a destination without a relay
+    interval: 1m
+    input_series:
+      - series: ackafter_outbox_oldest_seconds{job="shop",instance="a",ackafter_consumer="ledger",messaging_destination_name="events"}
+        values: 0+60x10 0x5
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 9m
+        exp_samples: [{labels: '{alertname="AckafterOutboxStalled"}', value: 1}]
+      - expr: *firing
+        eval_time: 12m
+        exp_samples: []
+
+  - name: the purge
+    interval: 1m
+    input_series:
+      - series: ackafter_inbox_purge_behind_seconds{job="shop",instance="a",ackafter_consumer="ledger"}
+        values: 0+60x40 0x5
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 20m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 35m
+        exp_samples: [{labels: '{alertname="AckafterPurgeBehind"}', value: 1}]
+      - expr: *firing
+        eval_time: 42m
+        exp_samples: []

@@ -1,0 +1,79 @@
+package inboxotel
+
+import (
+	"context"
+	"sync"
+
+	"github.com/ackafter/ackafter/inbox"
+)
+
+// Prometheus sees no increase in a series that begins above zero. So each counter is created before its first event,
+// as far as its labels can be known.
+
+var (
+	outcomes    = []inbox.Outcome{inbox.FirstAttempt, inbox.Replay, inbox.Conflict, inbox.InFlight, inbox.OutsideWindow, inbox.WasParked, inbox.Dead, inbox.Filtered}
+	deadReasons = []inbox.Reason{
+		inbox.ReasonAttempts, inbox.ReasonPermanent, inbox.ReasonInvalidKey, inbox.ReasonConflict, inbox.ReasonOutsideWindow,
+		inbox.ReasonEffectsUnknown, inbox.ReasonNeedsReconciliation, inbox.ReasonProcessDied,
+	}
+)
+
+// startedCounters has the consumers and places whose counters exist. It is safe for concurrent use.
+type startedCounters struct {
+	mu   sync.RWMutex
+	sets map[set]bool
+}
+
+// add reports whether s is new. Concurrent calls may both say so.
+func (c *startedCounters) add(s set) bool {
+	c.mu.RLock()
+	known := c.sets[s]
+	c.mu.RUnlock()
+	if known {
+		return false
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.sets == nil {
+		c.sets = map[set]bool{}
+	}
+	c.sets[s] = true
+	return true
+}
+
+// startCounters creates the counters of a consumer that runs.
+func (t *Telemetry) startCounters(ctx context.Context, h *inbox.Health) {
+	for _, endpoint := range h.Endpoints {
+		p, _ := t.place(endpoint)
+		t.startSourceCounters(ctx, h.Consumer, p)
+	}
+	plain := set{consumer: h.Consumer, kind: ofConsumer}
+	if h.Work.State == "" || !t.started.add(plain) {
+		return
+	}
+	failed := t.labels.of(set{consumer: h.Consumer, kind: ofPause, a: other})
+	t.events.purgedKeys.Add(ctx, 0, t.labels.of(plain))
+	t.events.pauseTime.Add(ctx, 0, t.labels.of(plain))
+	t.events.yields.Add(ctx, 0, t.labels.of(plain))
+	t.events.deadCopies.Add(ctx, 0, t.labels.of(plain))
+	t.events.deadCopies.Add(ctx, 0, failed)
+	t.events.pauses.Add(ctx, 0, failed)
+}
+
+// startSourceCounters creates the counters that name a source.
+func (t *Telemetry) startSourceCounters(ctx context.Context, consumer string, p place) {
+	plain := set{consumer: consumer, place: p, kind: ofConsumer}
+	if !t.started.add(plain) {
+		return
+	}
+	t.events.skips.Add(ctx, 0, t.labels.of(plain))
+	t.events.staleAcks.Add(ctx, 0, t.labels.of(plain))
+	t.events.consumedMessages.Add(ctx, 0, t.labels.of(set{consumer: consumer, place: p, kind: ofMessage}))
+	t.events.retries.Add(ctx, 0, t.labels.of(set{consumer: consumer, place: p, kind: ofRetry, a: other, b: "true"}))
+	for _, outcome := range outcomes {
+		t.events.outcomes.Add(ctx, 0, t.labels.of(set{consumer: consumer, place: p, kind: ofOutcome, a: string(outcome)}))
+	}
+	for _, reason := range deadReasons {
+		t.events.deadLetters.Add(ctx, 0, t.labels.of(set{consumer: consumer, place: p, kind: ofDeath, a: string(reason)}))
+	}
+}
