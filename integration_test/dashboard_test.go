@@ -32,6 +32,7 @@ func TestDashboard(t *testing.T) { //nolint:paralleltest // Beside the crash tes
 		{"retry", plain, retryDeadLetter},
 		{"discard", plain, discardGroup},
 		{"other origin", plain, postFromOtherOrigin},
+		{"states", plain, tourStates},
 		{"dark", plain, preferDark},
 		{"markup on a phone", marked, tourMarkup},
 	}
@@ -41,7 +42,7 @@ func TestDashboard(t *testing.T) { //nolint:paralleltest // Beside the crash tes
 		path  string   // With a trailing slash, it is stripped.
 		quick []string // the tasks that make test runs
 	}{
-		{"postgres under a prefix", postgresDashboard, "/ops/inbox/", []string{"search", "retry", "markup on a phone"}},
+		{"postgres under a prefix", postgresDashboard, "/ops/inbox/", []string{"search", "retry", "states", "markup on a phone"}},
 		{"postgres at an exact path", postgresDashboard, "/admin/inbox", nil},
 		{"sqlite under a prefix", sqliteDashboard, "/ops/inbox/", nil},
 	} {
@@ -242,6 +243,9 @@ const inspectPage = `() => {
 		}
 	}
 	if (getComputedStyle(document.body).margin !== "0px") flaws.push("the stylesheet is not applied");
+	for (const cell of document.querySelectorAll("td[data-label]")) {
+		if (cell.checkVisibility() && cell.offsetHeight < parseFloat(getComputedStyle(cell).fontSize)) flaws.push("the next line overprints " + cell.dataset.label);
+	}
 	if (!logo?.naturalWidth) flaws.push("the logo is not loaded");
 	if (root.scrollWidth > root.clientWidth) flaws.push(root.scrollWidth + " px of content scroll in " + root.clientWidth);
 	return {URL: location.href, Title: document.title, Text: document.body.innerText, Flaws: flaws, Alert: !!document.querySelector("[role=alert]")};

@@ -62,7 +62,7 @@ func (o *onCall) reloadUntil(query string, texts ...string) {
 	})
 }
 
-func (o *onCall) picture(name string) {
+func (o *operator) picture(name string) {
 	o.t.Helper()
 	image := inTab(o.tab, "take a picture", func(ctx context.Context) ([]byte, error) { return chromedp.Run(ctx, chromedp.FullScreenshot(100)) })
 	if err := os.WriteFile(filepath.Join(o.t.ArtifactDir(), name+".png"), image, 0o600); err != nil {
@@ -79,13 +79,13 @@ func (o *onCall) replace(selector, text string) {
 
 func (o *onCall) stuck() {
 	unlock := o.shop.lock("ledger")
-	o.reloadUntil("?consumer=ledger", "stuck since", "Running at the last heartbeat", "lag", "kafka:")
+	o.reloadUntil("?consumer=ledger", "stuck for", "Running at the last heartbeat", "lag", "kafka:")
 	o.open("")
 	o.picture("stuck")
 	o.click("details a.key", "|paid").shows("Running at the last heartbeat")
 	o.picture("running key")
 	unlock()
-	o.reloadUntil("?consumer=ledger", "working since")
+	o.reloadUntil("?consumer=ledger", "working for")
 }
 
 func (o *onCall) dependencyIsDown() {
@@ -94,7 +94,8 @@ func (o *onCall) dependencyIsDown() {
 	o.fill("input[name=for]", "2h")
 	o.fill("input[name=note]", "the payment API is down")
 	o.picture("pause")
-	o.click("main button", "Pause").shows("paused since", "the payment API is down")
+	o.click("main button", "Pause").shows("the payment API is down")
+	o.reloadUntil("?consumer=ledger", "paused for")
 	o.picture("paused")
 	o.shop.allShow("an operator has paused it")
 	o.click("main button", "Resume").shows("Resumed.")
@@ -200,7 +201,7 @@ func (o *onCall) erasure() {
 func (o *onCall) killed() {
 	i := o.shop.instances[0]
 	_ = i.end(syscall.SIGKILL)
-	o.reloadUntil("?consumer=ledger", "down since", "0 live instances") // The relay alone would show the first text.
+	o.reloadUntil("?consumer=ledger", "down for", "0 live instances") // The relay alone would show the first text.
 	o.open("")
 	o.picture("down")
 	o.resize(390)

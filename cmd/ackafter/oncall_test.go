@@ -84,7 +84,7 @@ func TestStatesAndClashes(t *testing.T) {
 			driver.Instance{Consumer: "billing", ID: "b", Endpoints: []string{"sqs:orders"}, State: driver.Idle, Lag: 199},
 			driver.Instance{Destination: "events", ID: "c", Endpoints: []string{"kafka:a"}}, driver.Instance{Destination: "events", ID: "d", Endpoints: []string{"kafka:b"}},
 		)
-		term.run("stats").expect(t, exitOK, "stuck since", " 200  A7|paid", "events    kafka:a")
+		term.run("stats").expect(t, exitOK, "stuck since", " 200      A7|paid", "events    kafka:a")
 		term.run("stats", "--json").expect(t, exitOK, `"state": "stuck"`, `"lag": 200`)
 		term.run("show", "A7|paid").expect(t, exitOK, "consumer billing was running it")
 		o := term.run("check", "--strict")

@@ -35,8 +35,9 @@ name is accepted; the output warns if the outbox has no trace of it.`
 const storedPauseHelp = `
 
 The pause outlasts restarts. It ends after --for, or when you resume. A second pause replaces
-its end and its note. "ackafter stats" shows it. It needs migration 9, and PROCESSES OF
-EARLIER RELEASES IGNORE IT. The command writes a JSON audit line to standard error.`
+its end and its note. "ackafter stats" shows it, and names the processes that have not
+confirmed it. It needs migration 9, and PROCESSES OF EARLIER RELEASES IGNORE IT, as do those
+that may not read inbox_pauses. The command writes a JSON audit line to standard error.`
 
 const resumeHelp = ` Work continues within 5 s. If there is no
 such pause, the command says so and succeeds. It writes a JSON audit line to standard error.`
@@ -92,6 +93,17 @@ func (t pauseTarget) String() string {
 	return "consumer " + display.Printable(t.Consumer)
 }
 
+// unreachable names the live processes that cannot read pauses.
+func (t pauseTarget) unreachable(ctx context.Context, db *database) (workers []string) {
+	reports, _ := db.admin.Instances(ctx, t.Consumer) // The table and its grant are optional.
+	for _, i := range reports {
+		if i.Live && i.Destination == t.Destination && i.Pause == driver.PauseUnreadable {
+			workers = append(workers, i.Worker)
+		}
+	}
+	return workers
+}
+
 // pauseCommand completes command as "pause" or "outbox pause".
 func (p *program) pauseCommand(command *cobra.Command, target func(name string) pauseTarget) *cobra.Command {
 	length := new(time.Duration)
@@ -112,6 +124,9 @@ func (p *program) pauseCommand(command *cobra.Command, target func(name string) 
 				saved, v.Unknown, err = p.acting(ctx, db, line.Note).PauseOutbox(ctx, line.Destination, *length, line.Note)
 			} else {
 				saved, err = p.acting(ctx, db, line.Note).Pause(ctx, line.Consumer, *length, line.Note)
+			}
+			if err == nil {
+				v.IgnoredBy = line.unreachable(ctx, db)
 			}
 			v.pauseEntry, line.Until = newPauseEntry(&saved), jsonTime(saved.Until)
 			return p.reportPause(line, now, v, err)
@@ -176,8 +191,9 @@ func newPauseEntry(p *driver.Pause) pauseEntry {
 // pausedView is what "pause" and "outbox pause" show.
 type pausedView struct {
 	pauseEntry
-	Unknown bool `json:"unknown_destination,omitempty"`
-	now     time.Time
+	Unknown   bool     `json:"unknown_destination,omitempty"`
+	IgnoredBy []string `json:"ignored_by,omitempty"`
+	now       time.Time
 }
 
 func (v pausedView) data() any { return v }
@@ -188,6 +204,9 @@ func (v pausedView) text(w io.Writer) {
 		end = display.Moment(*v.Until, v.now)
 	}
 	_, _ = fmt.Fprintf(w, "paused %s until %s\n", v.pauseTarget, end)
+	if len(v.IgnoredBy) > 0 {
+		_, _ = fmt.Fprintln(w, "WARNING: these processes may not read inbox_pauses, and go on working:", display.Printable(strings.Join(v.IgnoredBy, ", ")))
+	}
 	if v.Consumer != "" {
 		_, _ = fmt.Fprintln(w, processWarning)
 	}

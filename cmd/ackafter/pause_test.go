@@ -62,6 +62,7 @@ func TestRoleWithoutPauses(t *testing.T) {
 	term := &terminal{t: t, url: address.String(), schema: owner.schema}
 
 	term.run("stats", "--json").expect(t, exitOK, `"pauses": null`, `"consumer": "billing"`)
+	term.run("check", "--accept", weakServer).expect(t, exitOK, "pause_grant", "may not read inbox_pauses")
 	term.run("pause", "billing").expect(t, exitFailure, "42501", `"complete":false`)
 	term.run("consumer", "rename", "billing", "charges", "--note", "jo", "--yes").expect(t, exitOK, "moved")
 }

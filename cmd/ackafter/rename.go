@@ -62,12 +62,12 @@ func (p *program) consumerCommand() *cobra.Command {
 	c.addFlags(rename)
 	consumer := &cobra.Command{
 		Use:   "consumer",
-		Short: "Rename a consumer",
+		Short: "Rename or retire a consumer",
 		Long:  "A consumer's name is part of each of its keys. \"ackafter stats\" lists the consumers.",
 		Args:  cobra.ArbitraryArgs,
 		RunE:  needsCommand,
 	}
-	consumer.AddCommand(rename)
+	consumer.AddCommand(rename, p.retireCommand())
 	return consumer
 }
 

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,7 +22,7 @@ import (
 // planFlags holds the flags that name a plan's consumer, and its settings that the database does not
 // store.
 type planFlags struct {
-	consumer                       string
+	consumer, like                 string
 	fingerprint, tenant, eventTime string
 	samples                        int
 
@@ -45,6 +46,7 @@ func newPlanFlags(command *cobra.Command, consumerHelp string) *planFlags {
 	c := new(planFlags)
 	flags := command.Flags()
 	flags.StringVar(&c.consumer, "consumer", "", consumerHelp)
+	flags.StringVar(&c.like, "like", "", "for a new name: take the key definition of this `consumer` (default: its own)")
 	flags.StringVar(&c.fingerprint, "fingerprint", fingerprintBody, "the consumer's `fingerprint`: body, json, fields:PATH,PATH, without:PATH,PATH, or none if it uses a custom one")
 	flags.StringVar(&c.tenant, "tenant", "", "`definition` of the tenant, when the consumer has tenants: header:tenant, json:tenant")
 	flags.StringVar(&c.eventTime, "event-time", "", "the consumer's event `time`, when it has one: json:PATH, header:NAME (with ;seconds, ;millis or ;micros, else RFC 3339), cloudevents, original; add ;or-broker for eventtime.OrBroker")
@@ -144,7 +146,7 @@ func (c *planFlags) newPlanner(ctx context.Context, p *program, db *database) (*
 	if err != nil {
 		return nil, err
 	}
-	reports, _ := timed(ctx, p, func(ctx context.Context) ([]driver.Instance, error) { return db.admin.Instances(ctx, c.consumer) })
+	reports, _ := timed(ctx, p, func(ctx context.Context) ([]driver.Instance, error) { return db.admin.Instances(ctx, c.model()) })
 	keys := reportedKeys(definition, reports)
 	key, err := c.parseKey(keys.current)
 	if err != nil {
@@ -162,6 +164,9 @@ func (c *planFlags) newPlanner(ctx context.Context, p *program, db *database) (*
 	}
 	return &consumerPlanner{planner: planner, definition: keys.current, notes: append(c.compare(reports), keys.notes()...)}, nil
 }
+
+// model returns the consumer whose stored settings apply.
+func (c *planFlags) model() string { return cmp.Or(c.like, c.consumer) }
 
 func (c *planFlags) parseKey(definition string) (keyfunc.Func, error) {
 	key, err := keyfunc.Parse(definition)
@@ -216,13 +221,13 @@ func (c *planFlags) definition(ctx context.Context, db *database) (string, error
 		return "", err
 	}
 	for _, one := range all {
-		if one.Name == c.consumer {
+		if one.Name == c.model() {
 			return one.KeyDefinition, nil
 		}
 	}
-	text := fmt.Sprintf("no consumer %q has ever run with this database", c.consumer)
+	text := fmt.Sprintf("no consumer %q has ever run with this database", c.model())
 	if len(all) > 0 {
-		text += "; known consumers: " + quotedList(consumerNames(all))
+		text += "; known consumers: " + quotedList(consumerNames(all)) + "; for a new name, pass one of them to --like"
 	}
 	return "", &notFoundError{text}
 }

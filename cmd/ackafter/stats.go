@@ -19,8 +19,9 @@ each source partition's horizon: how far its keys have been purged. Without --co
 it also shows the outbox's backlog by destination, if the database role may read it.
 Paused consumers and destinations are listed with the reason and the start of each pause.
 
-STATE is working, idle, lagging, stuck, paused or down. It comes from the heartbeats of
-Consumer.Run, with the lag and the oldest running keys, and needs version 10 of the tables.
+STATE is working, idle, lagging, paused, stuck, failing, disconnected, down, stopped or
+retired. It comes from the heartbeats of consumers and relays, with its reason, the lag and
+the oldest running keys, and needs version 10 of the tables.
 It can be 10 s old, and a crash shows after 30 s.
 
 Above a million rows in PostgreSQL, key counts are estimated from a sample and marked
@@ -77,6 +78,8 @@ type stats struct {
 	Outbox    []outboxStats   `json:"outbox"` // null: not counted
 	Pauses    []pauseEntry    `json:"pauses"` // null: not read
 	Relays    []instance      `json:"relays"`
+
+	Destinations []destinationState `json:"destinations"`
 }
 
 type outboxStats struct {

@@ -27,6 +27,7 @@ func (s *statsView) data() any {
 	for i := range s.Consumers {
 		data.Consumers = append(data.Consumers, newConsumerStats(&s.Consumers[i], s.States[s.Consumers[i].Name]))
 	}
+	data.Destinations = newDestinationStates(&s.Stats)
 	for _, h := range s.horizons {
 		data.Horizons = append(data.Horizons, horizon{h.Consumer, h.Source, jsonPosition(h.Position), jsonTime(h.EventTime), jsonTime(h.UpdatedAt)})
 	}

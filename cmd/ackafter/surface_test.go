@@ -56,6 +56,7 @@ func jsonViews() map[string][]view {
 	return map[string][]view{
 		"check":              {checkView{}},
 		"consumer rename":    {renamedView{}},
+		"consumer retire":    {retiredView{}},
 		"forget --undo":      {undoneView{}},
 		"dead discard":       {&bulkView{}},
 		"actions":            {&actionsView{}},

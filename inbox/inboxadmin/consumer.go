@@ -24,6 +24,8 @@ type Consumer struct {
 	Retention time.Duration
 	// LastSeen is when one of its processes last started or stopped. In Stats, heartbeats count too.
 	LastSeen time.Time
+	// Retired means that no process has started or stopped since Admin.RetireConsumer, which clears LastSeen.
+	Retired bool
 }
 
 // Consumers returns the consumers that have run with this database, ordered by name. It leaves out the
@@ -36,6 +38,9 @@ func (a *Admin) Consumers(ctx context.Context) ([]Consumer, error) {
 			var microseconds int64
 			err := rows.Scan(&c.Name, &c.KeyDefinition, &microseconds, (*column.Time)(&c.LastSeen))
 			c.Retention = time.Duration(microseconds) * time.Microsecond
+			if c.LastSeen.Equal(names.RetiredAt) {
+				c.Retired, c.LastSeen = true, time.Time{}
+			}
 			if _, renamed := names.RenamedTo(c.KeyDefinition); !renamed {
 				all = append(all, c)
 			}

@@ -1,6 +1,7 @@
 package inboxadmin
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -16,7 +17,8 @@ import (
 )
 
 // Findings checks the database's settings, the inbox tables, whether a source's messages are mostly refused as
-// outside the window, and whether processes use one name for different things. It changes nothing. The most severe findings come first.
+// outside the window, whether processes use one name for different things, and the states of consumers and relays. It
+// changes nothing. The most severe findings come first.
 //
 // With an error it also returns the findings so far, for example with inbox.ErrNoSchema. They are
 // nil only if it could not read the settings.
@@ -33,6 +35,8 @@ func (a *Admin) Findings(ctx context.Context, r driver.AdviceRequest) ([]inbox.F
 		instances, _ := a.Instances(ctx, "") // The table and its grant are optional.
 		instances = slices.DeleteFunc(instances, func(i driver.Instance) bool { return r.Consumer != "" && i.Consumer != "" && i.Consumer != r.Consumer })
 		found = append(append(found, refused...), heartbeat.Findings(instances)...)
+		states, statesErr := a.stateFindings(ctx, r.Consumer)
+		found, err = append(found, states...), cmp.Or(err, statesErr)
 	}
 	inbox.SortFindings(found)
 	return found, err

@@ -14,22 +14,36 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/column"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 	"github.com/ackafter/ackafter/internal/timestamp"
+	"github.com/ackafter/ackafter/internal/workstate"
 )
 
 // ConsumerState says whether a consumer keeps up, from the heartbeats of its instances and its pauses. It can be 10 s
 // old, and a crash shows after driver.InstanceTimeout.
 type ConsumerState struct {
-	// State is Down, else Paused, else the worst that a live instance reports, and has lasted from Since. It is empty if
-	// no instance reports, as for the Idempotency-Key middleware and for processes of older releases.
+	// State is the worst that a live instance reports, and has lasted from Since. An operator's pause counts only once
+	// all of them obey it. Without a live instance it is Stopped, Down or Retired. It is empty if no instance reports,
+	// as for the Idempotency-Key middleware and for processes of older releases.
 	State driver.WorkState
 	Since time.Time
-	// Lag counts the messages that wait at the brokers or in the instances. It is valid if LagKnown.
+	// Reason and Error are those of driver.WorkStatus.
+	Reason, Error string
+	// ParkedDue means that the consumer is Stopped while parked messages are due.
+	ParkedDue bool
+	// NotPaused names the live processes that have not confirmed an operator's pause.
+	NotPaused []string
+	// Lag counts the messages that wait at the brokers or in the instances. It is valid if LagKnown, which needs a
+	// figure for each queue and from each member of a group.
 	Lag      int64
 	LagKnown bool
 	// Running lists the oldest keys of the live instances, oldest first.
 	Running []RunningKey
 	// Reports are the last ones of its instances, including lost and stopped ones.
 	Reports []driver.Instance
+}
+
+// Status returns the first four fields.
+func (c ConsumerState) Status() driver.WorkStatus {
+	return driver.WorkStatus{State: c.State, Since: c.Since, Reason: c.Reason, Error: c.Error}
 }
 
 // RunningKey is a key whose handler was running at the last heartbeat of a live process.
@@ -70,9 +84,14 @@ func (a *Admin) Instances(ctx context.Context, consumer string) ([]driver.Instan
 
 // States returns Stats.States for all consumers. It reads only small tables.
 func (a *Admin) States(ctx context.Context) (map[string]ConsumerState, error) {
-	r := &statsReader{admin: a}
-	stats, err := r.read(ctx, []statsPart{{"pauses", r.readPauses}, {"running instances", r.readInstances}})
+	stats, err := a.readStates(ctx, "")
 	return stats.States, err
+}
+
+// readStates returns the part of Stats that comes from pauses and heartbeats.
+func (a *Admin) readStates(ctx context.Context, consumer string) (Stats, error) {
+	r := &statsReader{admin: a, only: consumer}
+	return r.read(ctx, []statsPart{{"pauses", r.readPauses}, {"running instances", r.readInstances}})
 }
 
 // readInstances follows readPauses. It also reads the heartbeats of crash detection, which older tables and releases have too.
@@ -104,6 +123,9 @@ func (r *statsReader) readInstances(ctx context.Context) error {
 		if state.derive(c, lastBeats[name], r.stats.Pauses); state.State == "" && state.Reports == nil {
 			continue
 		}
+		if err := r.addParked(ctx, name, &state); err != nil {
+			return err
+		}
 		if r.stats.States == nil {
 			r.stats.States = map[string]ConsumerState{}
 		}
@@ -112,8 +134,18 @@ func (r *statsReader) readInstances(ctx context.Context) error {
 	return nil
 }
 
-// severities orders the states of instances.
-var severities = []driver.WorkState{driver.Idle, driver.Working, driver.Lagging, driver.Stuck}
+// addParked looks for due messages of a consumer that does not run. They also bring back a retired name.
+func (r *statsReader) addParked(ctx context.Context, name string, c *ConsumerState) error {
+	if c.State != driver.Stopped && c.State != driver.Retired {
+		return nil
+	}
+	err := r.admin.run(ctx, statement(`select exists (select 1 from @inbox_parked as p where p.consumer = $1 and `+sqlstore.IsPending+`
+  and p.state = 'retry' and coalesce(p.next_attempt_at, p.parked_at) <= $2)`, name, r.now).Scan(&c.ParkedDue))
+	if c.ParkedDue {
+		c.State, c.Reason = driver.Stopped, "parked messages are due, and no instance runs them"
+	}
+	return err
+}
 
 // derive sets the state from the reports, and adds them to the counts of stats. lastBeat is the consumer's last heartbeat for crash detection, or zero.
 func (c *ConsumerState) derive(stats *ConsumerStats, lastBeat time.Time, pauses []driver.Pause) {
@@ -130,27 +162,27 @@ func (c *ConsumerState) derive(stats *ConsumerStats, lastBeat time.Time, pauses 
 		}
 	}
 	stats.Instances = max(stats.Instances, int64(len(live)))
-	if stats.Instances == 0 && !lastBeat.IsZero() {
-		c.State, c.Since = driver.Down, lastBeat
-	}
 	stats.LastSeen = timestamp.Latest(stats.LastSeen, lastBeat)
-	for _, i := range live {
-		switch worse := slices.Index(severities, i.State) - slices.Index(severities, c.State); {
-		case worse > 0, worse == 0 && i.State == driver.Idle && i.Since.After(c.Since):
-			c.State, c.Since = i.State, i.Since
-		case worse == 0 && i.State != driver.Idle:
-			c.Since = timestamp.Earliest(c.Since, i.Since)
-		}
-	}
 	c.Running = runningKeys(c.Reports)
 	c.Lag, c.LagKnown = totalLag(live)
-	for i := range pauses {
-		switch p := &pauses[i]; {
-		case p.Consumer != stats.Name || c.State == driver.Down:
-		case c.State != driver.Paused || p.Since.Before(c.Since):
-			c.State, c.Since = driver.Paused, p.Since
+
+	var status driver.WorkStatus
+	switch {
+	case len(live) > 0:
+		status, c.NotPaused = workstate.OfLive(c.Reports, workstate.OperatorPause(pauses, stats.Name, ""))
+	case stats.Instances > 0: // They run, but do not report.
+	case !lastBeat.IsZero():
+		status = workstate.OfEnded(c.Reports, lastBeat)
+	case stats.Retired:
+		status.State = driver.Retired
+	}
+	for _, p := range pauses { // Older releases, and callers of Process, report their own pauses only there.
+		reported := p.Consumer == stats.Name && p.Worker != ""
+		if reported && status.State != driver.Paused && status.State != driver.Stopped {
+			status = workstate.Worse(status, driver.WorkStatus{State: driver.Paused, Since: p.Since})
 		}
 	}
+	c.State, c.Since, c.Reason, c.Error = status.State, status.Since, status.Reason, status.Error
 }
 
 // totalLag adds up the members of groups, and counts each queue once.
@@ -158,16 +190,23 @@ func totalLag(live []*driver.Instance) (total int64, known bool) {
 	queues := map[string]int64{}
 	for _, i := range live {
 		switch queue := strings.Join(i.Endpoints, ","); {
-		case i.Lag < 0:
+		case i.Lag < 0 && queue == "" && i.Group == "": // RunParked has no source.
 			continue
-		case i.Group != "":
-			total += i.Lag
+		case i.Group == "":
+			if most, seen := queues[queue]; !seen || i.Lag > most {
+				queues[queue] = i.Lag
+			}
+		case i.Lag < 0:
+			return 0, false
 		default:
-			queues[queue] = max(queues[queue], i.Lag)
+			total += i.Lag
 		}
 		known = true
 	}
 	for _, lag := range queues {
+		if lag < 0 {
+			return 0, false
+		}
 		total += lag
 	}
 	return total, known

@@ -131,6 +131,7 @@ func adviceCases() []adviceCase {
 		{name: "renamed, all names", sql: renaming("", "2 days"), code: "renamed", severity: inbox.SeverityWarning},
 		{name: "renamed, the other one", sql: renaming("", "2 days"), request: driver.AdviceRequest{Consumer: "old"}, code: "renamed", without: true},
 		{name: "renamed long ago", sql: renaming("", "8 days"), code: "renamed", without: true},
+		{name: "a retired name", sql: renaming("update inbox_consumers set last_seen_at = to_timestamp(1), retention_us = null where consumer = 'old'", "2 days"), code: "renamed", without: true},
 		{name: "two subscribers", sql: renaming("insert into inbox_runs (consumer, run_id) values ('old', 'r')", "2 days"), code: "renamed", without: true},
 		{name: "other sources", sql: renaming("update inbox_horizons set source = 'kafka:mails/0' where consumer = 'new' and source <> ''", "2 days"), code: "renamed", without: true},
 		{name: "other keys", sql: renaming("update inbox_consumers set key_definition = 'json:id;v1' where consumer = 'new'", "2 days"), code: "renamed", without: true},

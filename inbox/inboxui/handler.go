@@ -84,6 +84,7 @@ var views = map[string]view{
 	"":               {"overview", []string{"consumer"}, getOverview, nil},
 	"pause":          {"overview", pauseFilters, getPause, postPause},
 	"resume":         {"overview", pauseFilters, getPause, postResume},
+	"retire":         {"overview", []string{"consumer"}, getRetire, postRetire},
 	"search":         {"search", []string{"consumer", "tenant"}, getSearch, nil},
 	"key":            {"search", keyFilters, getKey, nil},
 	"failures":       {"failures", parkedFilters, getFailures, nil},

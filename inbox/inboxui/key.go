@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
 )
 
@@ -80,7 +81,8 @@ func getKey(ctx context.Context, r *request) (response, error) {
 // consumersBehind names the selected consumers that do not keep up, with their states.
 func (r *request) consumersBehind(states map[string]inboxadmin.ConsumerState) (behind []string) {
 	for name, s := range states {
-		if stateTones[s.State] != "good" && name == cmp.Or(r.query.Get("consumer"), name) {
+		mayBeBehind := stateTones[s.State] != "good" && s.State != "" && s.State != driver.Retired
+		if mayBeBehind && name == cmp.Or(r.query.Get("consumer"), name) {
 			behind = append(behind, name+" is "+string(s.State))
 		}
 	}

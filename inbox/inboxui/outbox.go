@@ -13,6 +13,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/display"
+	"github.com/ackafter/ackafter/internal/workstate"
 )
 
 // outboxTab is a value of the outbox page's parameter "state".
@@ -27,18 +28,19 @@ var outboxTabs = []outboxTab{
 // destination is a row of the template "destinations".
 type destination struct {
 	driver.OutboxBacklog
-	Pause pauseState
-	// Targets are those of its live relays. Without one, Down is when the last relay had a heartbeat, or nil.
-	Relays  int64
+	Pause   pauseState
+	Relays  workstate.Destination
 	Targets string
-	Down    *moment
+	Shown   shownState
 }
 
 // destinations returns those that have messages, a relay or a pause, or only the one that the URL names.
 func (r *request) destinations(s *inboxadmin.Summary) (all []destination) {
 	backlogs := map[string]driver.OutboxBacklog{}
-	for i := range s.Relays {
-		backlogs[s.Relays[i].Destination] = driver.OutboxBacklog{}
+	relays := map[string]workstate.Destination{}
+	for _, d := range workstate.Destinations(s.Relays, s.Pauses) {
+		backlogs[d.Name] = driver.OutboxBacklog{}
+		relays[d.Name] = d
 	}
 	for i := range s.Pauses {
 		backlogs[s.Pauses[i].Destination] = driver.OutboxBacklog{}
@@ -52,17 +54,12 @@ func (r *request) destinations(s *inboxadmin.Summary) (all []destination) {
 		}
 		d := destination{OutboxBacklog: backlogs[name], Pause: r.pauseState(pauseTarget{Destination: name}, s.Pauses)}
 		d.Destination = name
-		var targets []string
-		for n := range s.Relays {
-			if i := &s.Relays[n]; i.Destination == name && i.Live {
-				d.Relays, targets = d.Relays+1, append(targets, i.Endpoints...)
-			} else if i.Destination == name {
-				d.Down = r.moment(i.Beat)
-			}
-		}
-		d.Targets = strings.Join(slices.Compact(slices.Sorted(slices.Values(targets))), ", ")
+		d.Relays = relays[name]
+		d.Targets = strings.Join(d.Relays.Targets, ", ")
+		d.Shown = r.showState(d.Relays.WorkStatus, d.Messages > 0, d.Relays.NotPaused)
 		all = append(all, d)
 	}
+	slices.SortStableFunc(all, func(a, b destination) int { return workstate.TroubleFirst(a.Relays.WorkStatus, b.Relays.WorkStatus) })
 	return all
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/ackafter/ackafter/internal/display"
 	"github.com/ackafter/ackafter/internal/findings"
 	"github.com/ackafter/ackafter/internal/timeinput"
+	"github.com/ackafter/ackafter/internal/workstate"
 )
 
 // periods are the lengths of the chart that a user can choose.
@@ -27,6 +28,7 @@ var restrictions = []string{"privileges", "read_only", "standby"}
 type overview struct {
 	inboxadmin.Summary
 	Cards        []*consumerCard
+	Retired      []inboxadmin.ConsumerStats // these have no card
 	Destinations []destination
 	Periods      []string
 	Period       string
@@ -45,21 +47,35 @@ type overview struct {
 type consumerCard struct {
 	inboxadmin.ConsumerStats
 	inboxadmin.ConsumerState
-	Pending int64
-	Chart   *chart // nil if its keys cannot be counted
-	Pause   pauseState
+	Pending   int64
+	Chart     *chart // nil if its keys cannot be counted
+	Pause     pauseState
+	Shown     shownState
+	Processes []shownInstance
 }
 
-// stateTones are the CSS classes of the states.
-var stateTones = map[driver.WorkState]string{
-	driver.Working: "good", driver.Idle: "good", driver.Lagging: "warn", driver.Paused: "warn", driver.Stuck: "bad", driver.Down: "bad",
+// Retirable reports whether the card offers to retire the name.
+func (c *consumerCard) Retirable() bool {
+	return c.Registered && c.Instances == 0 && c.State != driver.Retired
 }
 
-// Tone returns the CSS class of the card's state.
-func (c *consumerCard) Tone() string { return stateTones[c.State] }
+// Behind reports whether the card shows its running keys and instances without a click.
+func (c *consumerCard) Behind() bool {
+	return c.State == driver.Stuck || c.State == driver.Lagging || len(c.NotPaused) > 0
+}
 
-// Behind reports whether the card shows its running keys without a click.
-func (c *consumerCard) Behind() bool { return c.State == driver.Stuck || c.State == driver.Lagging }
+func (r *request) newCard(c inboxadmin.ConsumerStats, s *inboxadmin.Summary, activity *chart) *consumerCard {
+	card := &consumerCard{ConsumerStats: c, ConsumerState: s.States[c.Name], Pending: c.Retry + c.Waiting, Chart: activity}
+	card.Shown = r.showState(card.Status(), card.ParkedDue, card.NotPaused)
+	card.Pause = r.pauseState(pauseTarget{Consumer: c.Name}, s.Pauses)
+	// The Idempotency-Key middleware obeys no pause, and sends no heartbeat.
+	mayObey := card.State != "" || c.Instances > 0 || card.Pause.ByOperator
+	card.Pause.Pausable = card.Pause.Pausable && mayObey
+	for _, i := range card.Reports {
+		card.Processes = append(card.Processes, shownInstance{i, r.showState(workstate.Of(&i), false, nil)})
+	}
+	return card
+}
 
 func getOverview(ctx context.Context, r *request) (response, error) {
 	v := overview{Periods: periods, Period: cmp.Or(r.query.Get("period"), defaultPeriod)}
@@ -84,14 +100,17 @@ func getOverview(ctx context.Context, r *request) (response, error) {
 	}
 	slices.SortFunc(v.Consumers, func(a, b inboxadmin.ConsumerStats) int { return cmp.Compare(a.Name, b.Name) })
 	for _, c := range v.Consumers {
-		card := &consumerCard{ConsumerStats: c, ConsumerState: v.States[c.Name], Pending: c.Retry + c.Waiting, Chart: newChart(&activity, c.Name)}
-		card.Pause = r.pauseState(pauseTarget{Consumer: c.Name}, v.Pauses)
-		// The Idempotency-Key middleware obeys no pause, and sends no heartbeat.
-		card.Pause.Pausable = card.Pause.Pausable && (card.State != "" || c.Instances > 0)
-		if c.Name == cmp.Or(r.query.Get("consumer"), c.Name) {
-			v.Cards = append(v.Cards, card)
+		switch selected := r.query.Get("consumer"); {
+		case selected == "" && v.States[c.Name].State == driver.Retired:
+			v.Retired = append(v.Retired, c)
+		case selected == "" || selected == c.Name:
+			v.Cards = append(v.Cards, r.newCard(c, &v.Summary, newChart(&activity, c.Name)))
 		}
 	}
+	slices.SortStableFunc(v.Cards, func(a, b *consumerCard) int {
+		withDeadLettersFirst := cmp.Compare(min(b.Dead, 1), min(a.Dead, 1))
+		return cmp.Or(workstate.TroubleFirst(a.Status(), b.Status()), withDeadLettersFirst)
+	})
 	if v.Destinations = r.destinations(&v.Summary); v.InstancesErr != nil {
 		v.NoStates = v.InstancesErr.Error()
 	}

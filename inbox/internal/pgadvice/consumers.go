@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/names"
 )
 
 // The checks in this file read only the inbox's tables, so they serve every database. Their queries are
@@ -21,7 +22,7 @@ from (select c.*, {greatest c.last_seen_at,
   from @inbox_consumers c) o
 join @inbox_consumers n on n.consumer <> o.consumer and n.key_definition = o.key_definition
   and n.first_seen_at > o.first_seen_at and n.first_seen_at > o.seen - {interval 10 * 60 * 1000000}
-where (cast($1 as text) = '' or n.consumer = $1)
+where (cast($1 as text) = '' or n.consumer = $1) and o.last_seen_at <> {time cast($2 as bigint)}
   and (o.retention_us is null or o.seen > {now} - {interval o.retention_us})
   and not exists (select 1 from @inbox_runs r where r.consumer = o.consumer and r.beat_at > {now} - {interval 60 * 1000000})
   and exists (select 1 from @inbox_horizons a join @inbox_horizons b on b.source = a.source
@@ -31,24 +32,24 @@ order by o.consumer, n.consumer limit 20) x`
 // Renamed warns of consumers that seem to have been renamed.
 func Renamed(ctx context.Context, s Scanner, expand func(string) string, r driver.AdviceRequest) (Findings, error) {
 	var text string
-	if err := s.Scan(ctx, expand(renamed), []any{r.Consumer}, &text); err != nil {
+	if err := s.Scan(ctx, expand(renamed), []any{r.Consumer, names.RetiredAt.UnixMicro()}, &text); err != nil {
 		return nil, err
 	}
-	var names []struct {
+	var pairs []struct {
 		Old string `json:"old"`
 		New string `json:"new"`
 		Ago int64  `json:"ago"` // microseconds since the old one was seen
 	}
-	if err := json.Unmarshal([]byte(text), &names); err != nil {
+	if err := json.Unmarshal([]byte(text), &pairs); err != nil {
 		return nil, fmt.Errorf("read the names of consumers: %w", err)
 	}
 	var found Findings
-	for _, n := range names {
+	for _, n := range pairs {
 		ago := (time.Duration(n.Ago) * time.Microsecond).Round(time.Second)
 		found = append(found, driver.Finding{
 			Code: "renamed", Severity: driver.SeverityWarning, Setting: "consumer " + n.New, Value: fmt.Sprintf("%s was last seen %v ago", n.Old, ago),
 			Meaning: fmt.Sprintf("%q reads what %q read, and began when that one ended. If it is the same consumer with a new name, redelivered messages run again, because the name is part of every key.", n.New, n.Old),
-			Advice:  "Carry the keys over: docs/deploying.md, Renaming a consumer. If they are different consumers, ignore this: the warning ends when the old one's keys expire.",
+			Advice:  "Carry the keys over: docs/deploying.md, Renaming a consumer. If they are different consumers, run `ackafter consumer retire` on the old one, or wait until its keys expire.",
 		})
 	}
 	return found, nil

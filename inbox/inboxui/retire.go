@@ -1,0 +1,52 @@
+package inboxui
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net/http"
+	"strings"
+
+	"github.com/ackafter/ackafter/inbox"
+)
+
+func (r *request) consumerToRetire() (string, error) {
+	name := r.query.Get("consumer")
+	if name == "" {
+		return "", failf(http.StatusBadRequest, `The parameter "consumer" is required.`)
+	}
+	return name, nil
+}
+
+func getRetire(_ context.Context, r *request) (response, error) {
+	name, err := r.consumerToRetire()
+	return page{template: "retire", title: "Retire " + name}, err
+}
+
+func postRetire(ctx context.Context, r *request) (string, error) {
+	name, err := r.consumerToRetire()
+	if err != nil {
+		return "", err
+	}
+	note := strings.TrimSpace(r.form.Get("note"))
+	if len(note) > maxPauseNote {
+		return "", failf(http.StatusBadRequest, "The note must have at most %d bytes. Nothing was changed.", maxPauseNote)
+	}
+	n := 0
+	err = r.withDatabase(ctx, func(ctx context.Context) error {
+		return r.logged(ctx, "retire", []any{slog.String("consumer", name)}, func() (int, error) {
+			changed, err := r.admin.As(r.user, note).RetireConsumer(ctx, name)
+			if changed {
+				n = 1
+			}
+			return n, err
+		})
+	})
+	switch {
+	case errors.Is(err, inbox.ErrNotFound):
+		return "", &statusError{status: http.StatusNotFound, Text: "There is no such consumer.", Detail: err.Error()}
+	case errors.Is(err, inbox.ErrInFlight):
+		return "", &statusError{status: http.StatusConflict, Text: "The consumer is in use. Nothing was changed.", Detail: err.Error()}
+	}
+	return withNotice(link(""), "retire", n, 0), err
+}

@@ -1,0 +1,46 @@
+package inboxui
+
+import (
+	"strings"
+
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/display"
+	"github.com/ackafter/ackafter/internal/workstate"
+)
+
+// stateTones are the CSS classes of the states. A clean stop has none.
+var stateTones = map[driver.WorkState]string{
+	driver.Working: "good", driver.Idle: "good", driver.Lagging: "warn", driver.Paused: "warn",
+	driver.Stuck: "bad", driver.Failing: "bad", driver.Disconnected: "bad", driver.Down: "bad",
+}
+
+// shownState is the argument of the templates "state" and "state cause".
+type shownState struct {
+	State, Tone   string
+	For           *moment // its Relative is a length of time
+	Reason, Error string
+	NotPaused     string
+}
+
+// shownInstance is a line in the list of a consumer's instances.
+type shownInstance struct {
+	driver.Instance
+	Shown shownState
+}
+
+// showState formats a status. workIsDue says that messages wait for an instance.
+func (r *request) showState(s driver.WorkStatus, workIsDue bool, notPaused []string) shownState {
+	shown := shownState{State: string(s.State), Tone: stateTones[s.State], For: r.moment(s.Since), Error: s.Error, NotPaused: strings.Join(notPaused, ", ")}
+	if shown.For != nil {
+		shown.For.Relative = display.Span(max(r.now.Sub(s.Since), 0))
+	}
+	if s.Reason != "" && s.State != driver.Paused { // The template "pauses" explains that state.
+		shown.Reason = strings.ToUpper(s.Reason[:1]) + s.Reason[1:]
+	}
+	leftBehind := s.State == driver.Stopped && workIsDue
+	disobeys := len(notPaused) > 0 && !workstate.IsTrouble(s.State)
+	if leftBehind || disobeys {
+		shown.Tone = "warn"
+	}
+	return shown
+}
