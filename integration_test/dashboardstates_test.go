@@ -44,7 +44,7 @@ func tourStates(o *operator) {
 			"not confirmed by host:1", "may not read inbox_pauses", "It cannot publish").showsMarkup("error")
 		got := evaluate[[]string](o.tab, `() => [...document.querySelectorAll(".cards .heading, tbody tr")].
 			map(e => e.querySelector("h2, a").innerText + " " + e.querySelector(".badge").classList.item(1)).filter(s => !s.startsWith("billing"))`)
-		if want := []string{"shipping bad", "mail bad", "archive null", "search warn", "events bad", "audit null"}; !slices.Equal(got, want) {
+		if want := []string{"shipping bad", "mail bad", "search warn", "archive null", "events bad", "audit null"}; !slices.Equal(got, want) {
 			o.t.Errorf("the order and the colors are %q, want %q", got, want)
 		}
 		o.picture("states on a " + screen.name)

@@ -108,8 +108,9 @@ func getOverview(ctx context.Context, r *request) (response, error) {
 		}
 	}
 	slices.SortStableFunc(v.Cards, func(a, b *consumerCard) int {
+		ignoredPausesFirst := cmp.Compare(len(b.NotPaused), len(a.NotPaused))
 		withDeadLettersFirst := cmp.Compare(min(b.Dead, 1), min(a.Dead, 1))
-		return cmp.Or(workstate.TroubleFirst(a.Status(), b.Status()), withDeadLettersFirst)
+		return cmp.Or(workstate.TroubleFirst(a.Status(), b.Status()), ignoredPausesFirst, withDeadLettersFirst)
 	})
 	if v.Destinations = r.destinations(&v.Summary); v.InstancesErr != nil {
 		v.NoStates = v.InstancesErr.Error()
