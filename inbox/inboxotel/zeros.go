@@ -18,37 +18,49 @@ var (
 	}
 )
 
-// startedCounters has the consumers and places whose counters exist. It is safe for concurrent use.
+// maxStarted limits the pairs of a consumer and a source with counters at zero. The SDK keeps 2,000 series of an
+// instrument by default, and the zeros must leave room for real counts.
+const maxStarted = 100
+
+// startedCounters has the watched consumers, and the sources whose counters exist. It is safe for concurrent use.
 type startedCounters struct {
-	mu   sync.RWMutex
-	sets map[set]bool
+	mu      sync.RWMutex
+	watched map[string]bool
+	sources map[set]bool
 }
 
-// add reports whether s is new. Concurrent calls may both say so.
+func (c *startedCounters) watch(consumer string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.watched == nil {
+		c.watched, c.sources = map[string]bool{}, map[set]bool{}
+	}
+	c.watched[consumer] = true
+}
+
+// add reports whether to start the counters of a source. Concurrent calls may both say so.
 func (c *startedCounters) add(s set) bool {
 	c.mu.RLock()
-	known := c.sets[s]
+	wanted := c.watched[s.consumer] && !c.sources[s] && len(c.sources) < maxStarted
 	c.mu.RUnlock()
-	if known {
+	if !wanted {
 		return false
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.sets == nil {
-		c.sets = map[set]bool{}
-	}
-	c.sets[s] = true
+	c.sources[s] = true
 	return true
 }
 
 // startCounters creates the counters of a consumer that runs.
 func (t *Telemetry) startCounters(ctx context.Context, h *inbox.Health) {
+	t.started.watch(h.Consumer)
 	for _, endpoint := range h.Endpoints {
 		p, _ := t.place(endpoint)
 		t.startSourceCounters(ctx, h.Consumer, p)
 	}
 	plain := set{consumer: h.Consumer, kind: ofConsumer}
-	if h.Work.State == "" || !t.started.add(plain) {
+	if h.Work.State == "" {
 		return
 	}
 	failed := t.labels.of(set{consumer: h.Consumer, kind: ofPause, a: other})

@@ -30,7 +30,6 @@ type rig struct {
 	reader *sdkmetric.ManualReader
 	spans  *tracetest.InMemoryExporter
 	tracer *sdktrace.TracerProvider
-	zeros  bool // collect includes the consumers' counters that are still zero
 }
 
 func newRig(t testing.TB, cfg inboxotel.Config) *rig {
@@ -61,9 +60,7 @@ func (r *rig) collect(t testing.TB) (series map[string]float64, units map[string
 			switch d := m.Data.(type) {
 			case metricdata.Sum[int64]:
 				for _, p := range d.DataPoints {
-					if p.Value > 0 || r.zeros || strings.Contains(m.Name, "outbox") {
-						add(p.Attributes, float64(p.Value))
-					}
+					add(p.Attributes, float64(p.Value))
 				}
 			case metricdata.Sum[float64]:
 				for _, p := range d.DataPoints {

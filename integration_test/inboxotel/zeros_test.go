@@ -1,6 +1,7 @@
 package inboxotel_test
 
 import (
+	"fmt"
 	"testing"
 
 	"github.com/ackafter/ackafter/inbox"
@@ -11,10 +12,10 @@ import (
 func TestSeriesStartAtZero(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, inboxotel.Config{})
-	r.zeros = true
-	if _, err := r.Watch(fixed{Consumer: "billing", Endpoints: []string{"kafka:orders"}, Work: driver.WorkStatus{State: driver.Idle}}); err != nil {
+	if _, err := r.Watch(fixed{Consumer: "mail"}, fixed{Consumer: "billing", Endpoints: []string{"kafka:orders"}, Work: driver.WorkStatus{State: driver.Idle}}); err != nil {
 		t.Fatal(err)
 	}
+	r.collect(t)
 	r.OnOutcome(t.Context(), inbox.OutcomeEvent{Consumer: "mail", Message: from("sqs:mail"), Outcome: inbox.FirstAttempt})
 	series, _ := r.collect(t)
 	for name, want := range map[string]float64{
@@ -28,5 +29,20 @@ func TestSeriesStartAtZero(t *testing.T) {
 		if got, ok := series["ackafter.inbox."+name]; !ok || got != want {
 			t.Errorf("%s is %v (there: %t), want %v", name, got, ok, want)
 		}
+	}
+}
+
+func TestZerosLeaveRoomForCounts(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, inboxotel.Config{MaxDestinations: -1})
+	if _, err := r.Watch(fixed{Consumer: "mail"}); err != nil {
+		t.Fatal(err)
+	}
+	r.collect(t)
+	for i := range 500 {
+		r.OnOutcome(t.Context(), inbox.OutcomeEvent{Consumer: "mail", Message: from(fmt.Sprint("sqs:", i)), Outcome: inbox.Replay})
+	}
+	if series, _ := r.collect(t); series["ackafter.inbox.outcomes{consumer=mail,destination.name=499,outcome=replay,system=aws_sqs}"] != 1 {
+		t.Error("the last source has no series of its own")
 	}
 }
