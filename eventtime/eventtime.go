@@ -113,7 +113,8 @@ func isStructured(m *broker.Message) bool {
 func OrBroker(f Func) Func {
 	return func(m *broker.Message) (time.Time, error) {
 		t, err := f(m)
-		if errors.Is(err, ErrMissing) || err == nil && timestamp.IsPlaceholder(t) {
+		isPlaceholder := err == nil && timestamp.IsPlaceholder(t)
+		if errors.Is(err, ErrMissing) || isPlaceholder {
 			return m.Time, nil
 		}
 		return t, err

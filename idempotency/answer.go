@@ -114,8 +114,9 @@ func headersToStore(now, outer http.Header, forget []string) http.Header {
 	kept := http.Header{}
 	for name, values := range now {
 		before, was := outer[name]
-		if was && slices.Equal(values, before) || strings.HasPrefix(name, http.TrailerPrefix) ||
-			slices.Contains(hopHeaders, name) || slices.ContainsFunc(forget, func(f string) bool { return strings.EqualFold(f, name) }) {
+		unchanged := was && slices.Equal(values, before)
+		forgotten := slices.ContainsFunc(forget, func(f string) bool { return strings.EqualFold(f, name) })
+		if unchanged || strings.HasPrefix(name, http.TrailerPrefix) || slices.Contains(hopHeaders, name) || forgotten {
 			continue
 		}
 		kept[name] = values

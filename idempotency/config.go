@@ -258,7 +258,9 @@ func (c *Config) validate(pool int) error {
 	}
 	for i, h := range c.Hooks {
 		_, outcomes := h.(inbox.OnOutcome)
-		if _, retries := h.(inbox.OnRetry); nilptr.Is(h) || !outcomes && !retries {
+		_, retries := h.(inbox.OnRetry)
+		neverCalled := !outcomes && !retries
+		if nilptr.Is(h) || neverCalled {
 			return configError(fmt.Sprintf("Hooks[%d]", i), fmt.Sprintf("%T", h), "must be an inbox.OnOutcome or inbox.OnRetry")
 		}
 	}

@@ -56,7 +56,9 @@ func unquote(s string) (string, bool) {
 		case '"':
 			return b.String(), i == len(s)-1
 		case '\\':
-			if i++; i == len(s) || s[i] != '"' && s[i] != '\\' {
+			i++
+			validEscape := i < len(s) && (s[i] == '"' || s[i] == '\\')
+			if !validEscape {
 				return "", false
 			}
 			b.WriteByte(s[i])

@@ -24,7 +24,7 @@ const (
 func readAhead(response *http.Response) (*http.Response, error) {
 	var timeout <-chan time.Time
 	switch length := response.ContentLength; {
-	case length == 0 || length > maxReadAhead || length < 0 && isStream(response):
+	case length == 0, length > maxReadAhead, length < 0 && isStream(response):
 		return response, nil
 	case length < 0:
 		timeout = time.After(streamAfter)

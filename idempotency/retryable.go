@@ -31,7 +31,10 @@ func isRetryable(response *http.Response, err error, repeated bool) bool {
 		return true
 	case http.StatusConflict:
 		// The IETF draft and Stripe answer a bare 409 while the first request is in progress.
-		return hasRetryAfter || repeated && !isFinalConflict(response)
+		if hasRetryAfter {
+			return true
+		}
+		return repeated && !isFinalConflict(response)
 	case http.StatusLocked:
 		return hasRetryAfter
 	case http.StatusAccepted:

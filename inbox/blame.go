@@ -110,7 +110,9 @@ func (b *blameTracker) committed(t *task) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	delete(b.suspects, t)
-	if outcome := t.result.outcome; outcome == FirstAttempt || outcome != Replay && !t.suspicion.any() {
+	outcome := t.result.outcome
+	unsuspectedWrite := outcome != Replay && !t.suspicion.any()
+	if outcome == FirstAttempt || unsuspectedWrite {
 		b.successes.Add(1)
 		clear(b.suspects)
 	}

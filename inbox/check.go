@@ -116,7 +116,8 @@ func WithStoreError(advised []Finding, err error) []Finding {
 	f := storeFinding(err)
 	if slices.ContainsFunc(advised, func(other Finding) bool {
 		// A Citus worker lacks tables that only its coordinator has.
-		return other.Code == "citus_node" || f.Code == "store" && other.Severity == SeverityError && slices.Contains(explaining, other.Code)
+		explainsStoreError := f.Code == "store" && other.Severity == SeverityError && slices.Contains(explaining, other.Code)
+		return other.Code == "citus_node" || explainsStoreError
 	}) {
 		return advised
 	}

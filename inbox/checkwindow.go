@@ -31,7 +31,8 @@ func checkWindow(ctx context.Context, retention time.Duration, src broker.Source
 	if retention == 0 {
 		retention = DefaultRetention
 	}
-	if retention < 0 || keeps == 0 || keeps > 0 && keeps <= retention {
+	windowCoversBroker := keeps > 0 && keeps <= retention
+	if retention < 0 || keeps == 0 || windowCoversBroker {
 		return nil, nil
 	}
 	long := "for ever"

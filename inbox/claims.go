@@ -146,7 +146,8 @@ func (tx *transaction[Tx]) withoutClaim(t *task) {
 // copyLeader makes t a replay if its leader has succeeded, and reports whether it did.
 func (t *task) copyLeader() bool {
 	r := &t.leader.result
-	if r.kind != resultDone || r.outcome != FirstAttempt && r.outcome != Replay {
+	keyNotStored := r.outcome != FirstAttempt && r.outcome != Replay
+	if r.kind != resultDone || keyNotStored {
 		return false
 	}
 	t.result = result{kind: resultDone, outcome: Replay, first: r.first, value: r.value}
@@ -227,7 +228,8 @@ func (tx *transaction[Tx]) conflict(ctx context.Context, t *task, first *Record)
 	if policy == ConflictFail {
 		tx.blocked.add(t.lane())
 	}
-	if !tx.canPark || policy == ConflictSkip || policy == ConflictFail && !t.fromParked() {
+	failsRun := policy == ConflictFail && !t.fromParked()
+	if !tx.canPark || policy == ConflictSkip || failsRun {
 		return tx.dropHandledRow(ctx, t)
 	}
 	request := deadLetter(ReasonConflict, conflictOf(t, first))

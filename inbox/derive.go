@@ -103,7 +103,8 @@ func (c *Consumer[Tx]) messageKey(m *broker.Message) (string, error) {
 // broker's time does not replace it: that would move the horizon past events that are still on their way.
 func (c *Consumer[Tx]) eventTime(m *broker.Message) (time.Time, error) {
 	at, err := compat.ReadOrPayload(m, c.cfg.EventTime)
-	if errors.Is(err, timestamp.ErrPlaceholder) || err == nil && timestamp.IsPlaceholder(at) {
+	isPlaceholder := err == nil && timestamp.IsPlaceholder(at)
+	if errors.Is(err, timestamp.ErrPlaceholder) || isPlaceholder {
 		return time.Time{}, nil
 	}
 	if err == nil && !storable(at) {

@@ -113,7 +113,9 @@ func (c *Consumer[Tx]) nextAttempt(t *task, failures int, err error) (_ *parkReq
 		longest, delay = after, after
 	}
 	longest, delay = max(longest, retry.Least(err)), max(delay, retry.Least(err))
-	if hold := c.cfg.Parking.Hold; t.fromParked() || c.can.Parker != nil && hold >= 0 && longest > hold {
+	hold := c.cfg.Parking.Hold
+	tooLongToHold := c.can.Parker != nil && hold >= 0 && longest > hold
+	if t.fromParked() || tooLongToHold {
 		return &parkRequest{state: driver.ParkedRetry, reason: ReasonFailed, err: err, after: delay}, delay
 	}
 	return nil, delay

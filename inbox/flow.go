@@ -98,7 +98,9 @@ func (c *Consumer[Tx]) nextRun(t *task, err error) (_ *parkRequest, delay time.D
 	e, _ := errors.AsType[*retryAfterError](err)
 	delay = max(e.after, retry.Least(err))
 	hold := c.cfg.Parking.Hold
-	park := t.fromParked() || c.can.Parker != nil && hold >= 0 && (e.pause || delay > hold-t.waited())
+	tooLongToHold := e.pause || delay > hold-t.waited()
+	shouldPark := c.can.Parker != nil && hold >= 0 && tooLongToHold
+	park := t.fromParked() || shouldPark
 	if t.postponedAt.IsZero() {
 		t.postponedAt = time.Now()
 	}

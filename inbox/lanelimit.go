@@ -42,7 +42,9 @@ type allowance struct {
 // exact reports whether every claim checks the limits.
 func (l *laneLimit) exact() bool {
 	p := l.parking
-	return p.MaxWaiting > 0 && p.MaxWaiting <= exactWaiting || p.MaxWaitingBytes > 0 && p.MaxWaitingBytes <= exactWaitingBytes
+	fewMessages := p.MaxWaiting > 0 && p.MaxWaiting <= exactWaiting
+	fewBytes := p.MaxWaitingBytes > 0 && p.MaxWaitingBytes <= exactWaitingBytes
+	return fewMessages || fewBytes
 }
 
 // due reports whether the lane of one of the tasks has used up its allowance.

@@ -312,7 +312,9 @@ func (p *planner[Tx]) receive(ctx context.Context, n int) ([]*broker.Delivery, e
 
 // full reports whether the planner holds as many messages as it may.
 func (p *planner[Tx]) full() bool {
-	return p.cfg.Held > 0 && p.held >= p.cfg.Held || p.cfg.HeldBytes > 0 && p.bytes >= p.cfg.HeldBytes
+	atMessageLimit := p.cfg.Held > 0 && p.held >= p.cfg.Held
+	atByteLimit := p.cfg.HeldBytes > 0 && p.bytes >= p.cfg.HeldBytes
+	return atMessageLimit || atByteLimit
 }
 
 func (p *planner[Tx]) progress() {

@@ -74,5 +74,6 @@ func OriginalTime(m *broker.Message) (time.Time, error) {
 // that m is a copy of. A producer's duplicates do not share such a time.
 func isBrokerTime(m *broker.Message, at time.Time) bool {
 	original, err := OriginalTime(m)
-	return at.Equal(m.Time) || err == nil && at.Equal(original)
+	isOriginalTime := err == nil && at.Equal(original)
+	return at.Equal(m.Time) || isOriginalTime
 }

@@ -254,7 +254,8 @@ func (tx *transaction[Tx]) isFull(ctx context.Context) bool {
 	if tx.event.Claimed == 0 {
 		return false
 	}
-	return tx.event.Claimed >= tx.batchSize.Size() || tx.c.cfg.BatchTime > 0 && time.Since(tx.opened) > tx.c.cfg.BatchTime
+	outOfTime := tx.c.cfg.BatchTime > 0 && time.Since(tx.opened) > tx.c.cfg.BatchTime
+	return tx.event.Claimed >= tx.batchSize.Size() || outOfTime
 }
 
 // park stores t in the parked table. It happens under the claim, so a message cannot be both parked
@@ -282,7 +283,10 @@ func (tx *transaction[Tx]) park(ctx context.Context, t *task, r *parkRequest) er
 	if r.state == driver.ParkedDead {
 		t.result.outcome = Dead
 	}
-	if order := tx.c.order(); r.state == driver.ParkedDead && order.BlockedByDead || r.state == driver.ParkedRetry && order.Keep {
+	order := tx.c.order()
+	blocksAsDead := r.state == driver.ParkedDead && order.BlockedByDead
+	blocksAsRetry := r.state == driver.ParkedRetry && order.Keep
+	if blocksAsDead || blocksAsRetry {
 		tx.blocked.add(t.lane())
 	}
 	return nil
@@ -295,7 +299,9 @@ func (tx *transaction[Tx]) commit(ctx context.Context) error {
 		return tx.batch.Commit(ctx)
 	}
 	chainer, ok := tx.batch.(driver.Chainer[Tx])
-	if !ok || tx.worker == nil || len(tx.tasks) != 1 || tx.c.cfg.PreviousKey != nil || !tx.tasks[0].result.ran || tx.countsLanes && !tx.worker.r.laneLimit.exact() {
+	ranAloneInWorker := tx.worker != nil && len(tx.tasks) == 1 && tx.tasks[0].result.ran
+	needsLaneCount := ranAloneInWorker && tx.countsLanes && !tx.worker.r.laneLimit.exact()
+	if !ok || !ranAloneInWorker || tx.c.cfg.PreviousKey != nil || needsLaneCount {
 		return tx.batch.Commit(ctx)
 	}
 	return tx.worker.commitAndBegin(ctx, chainer, tx.options(min(tx.c.cfg.LockTimeout, shortKeyWait)))

@@ -170,5 +170,6 @@ func (p *Publisher) failure(ctx context.Context, err error) adapter.Result {
 	err = p.reason(err)
 	p.noteFailure(ctx, err)
 	code, answered := errors.AsType[kafkago.Error](err)
-	return adapter.Result{Err: err, Final: isFinal(err) || answered && !code.Temporary()}
+	permanentCode := answered && !code.Temporary()
+	return adapter.Result{Err: err, Final: isFinal(err) || permanentCode}
 }

@@ -34,7 +34,8 @@ func Gzip(limit int64) Frame {
 }
 
 func gunzip(name string, body []byte, limit int64) ([]byte, error) {
-	if body[0] != 0x1f || len(body) > 1 && body[1] != 0x8b {
+	wrongSecondByte := len(body) > 1 && body[1] != 0x8b
+	if body[0] != 0x1f || wrongSecondByte {
 		return nil, missing(name, "", fmt.Sprintf("body is not gzip, which begins with 0x1f 0x8b: first byte is 0x%02x", body[0]))
 	}
 	r := gzipReaders.get()

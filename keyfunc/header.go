@@ -77,7 +77,8 @@ func (p headerPart) arity() int   { return len(p.names) }
 func findHeader(headers broker.Headers, lower string) (value []byte, found, differ bool) {
 	for i := range headers {
 		if equalASCII(headers[i].Name, lower) {
-			differ = differ || found && !bytes.Equal(value, headers[i].Value)
+			changed := found && !bytes.Equal(value, headers[i].Value)
+			differ = differ || changed
 			value, found = headers[i].Value, true
 		}
 	}

@@ -129,7 +129,8 @@ func joinPath(path, name string) string {
 
 // parseIndex returns the index that name is, else -1.
 func parseIndex(name string) int {
-	if len(name) > 9 || len(name) > 1 && name[0] == '0' {
+	leadingZero := len(name) > 1 && name[0] == '0'
+	if len(name) > 9 || leadingZero {
 		return -1
 	}
 	for _, c := range []byte(name) {
@@ -195,7 +196,7 @@ func (p *jsonPart) appendScalar(dst, value []byte) (_ []byte, rule string) {
 		return finish(dst, start)
 	case p.stringsOnly:
 		return dst, "is " + describe(c) + ", must be a string"
-	case c == '-' || '0' <= c && c <= '9':
+	case c == '-', '0' <= c && c <= '9':
 		return jsontext.AppendNumber(dst, value)
 	case c == 't' || c == 'f':
 		return append(dst, value...), ""

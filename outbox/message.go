@@ -155,7 +155,9 @@ func traceHeaders(ctx context.Context, cfg *Config, from cause.Cause) broker.Hea
 			copied = append(copied, broker.Header{Name: name, Value: from.Headers[i].Value})
 		}
 	}
-	if id := traceID(current); len(copied) == 0 || id != nil && bytes.Equal(id, traceID(copied)) {
+	id := traceID(current)
+	sameTrace := id != nil && bytes.Equal(id, traceID(copied))
+	if len(copied) == 0 || sameTrace {
 		return current
 	}
 	return copied

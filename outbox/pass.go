@@ -46,7 +46,9 @@ func (p *pass) next(limit int) (batch []driver.OutboxEntry) {
 			if ofLane[row.Lane] == maxPerLane {
 				continue
 			}
-			if bytes += row.Size; len(batch) == limit || len(batch) > 0 && bytes > maxBatchBytes {
+			bytes += row.Size
+			tooLarge := len(batch) > 0 && bytes > maxBatchBytes
+			if len(batch) == limit || tooLarge {
 				return batch
 			}
 			ofLane[row.Lane]++

@@ -78,7 +78,10 @@ func (p *policy) atFault(row *driver.OutboxRecord, err error) bool {
 	before, suspect := p.suspects[row.ID]
 	// Without ErrRejected, the message is at fault if it fails as it did when it was refused, or if it
 	// fails before and after another one succeeds.
-	if errors.Is(err, broker.ErrRejected) || !p.down() && (row.Attempts > 0 && row.Error == err.Error() || suspect && before < p.successes) {
+	failsAsBefore := row.Attempts > 0 && row.Error == err.Error()
+	othersSucceeded := suspect && before < p.successes
+	singledOut := !p.down() && (failsAsBefore || othersSucceeded)
+	if errors.Is(err, broker.ErrRejected) || singledOut {
 		delete(p.suspects, row.ID)
 		p.backoff.Reset()
 		return true

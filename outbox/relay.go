@@ -107,7 +107,9 @@ func (r *relay) newSenders(publishers map[string]broker.Publisher) (map[string]*
 		if err := checkDestination(name); err != nil {
 			return nil, fmt.Errorf("outbox: run: a destination's name: %w", err)
 		}
-		if o, isOpener := p.(Opener); nilptr.Is(p) || isOpener && o == nil {
+		o, isOpener := p.(Opener)
+		isNilOpener := isOpener && o == nil
+		if nilptr.Is(p) || isNilOpener {
 			return nil, fmt.Errorf("outbox: run: the publisher of destination %q is nil", name)
 		}
 		senders[name] = newSender(r, name, p)

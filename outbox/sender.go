@@ -110,7 +110,8 @@ func (s *sender) sendPass(ctx context.Context) (more bool, err error) {
 		}
 		s.health.database(ctx, s.destination, nil)
 		p.remove(batch, out.done)
-		more = more || out.missing || scanIsFull && (len(out.Published) > 0 || out.Refused != 0)
+		madeRoomInScan := scanIsFull && (len(out.Published) > 0 || out.Refused != 0)
+		more = more || out.missing || madeRoomInScan
 		switch {
 		case out.pause > 0:
 			// The pass goes on with another lane, in case the fault is the message's.

@@ -65,7 +65,8 @@ func (e *notHappenedError) Unwrap() error { return e.err }
 // hasNotHappened reports whether err proves that the call had no effect.
 func hasNotHappened(err error) bool {
 	var n *notHappenedError
-	return errors.As(err, &n) || inbox.IsPermanent(err) && !errors.Is(err, inbox.ErrNeedsReconciliation)
+	refused := inbox.IsPermanent(err) && !errors.Is(err, inbox.ErrNeedsReconciliation)
+	return errors.As(err, &n) || refused
 }
 
 // Call runs a step that calls another service, such as a payment gateway. It commits a record with

@@ -33,7 +33,10 @@ func (r *Run[Tx]) awaitRequest(ctx context.Context, x *driver.Step, inFlight tim
 		}
 	}
 	left := inFlight + clockStep - x.SinceError
-	if left <= 0 || left <= shortWait && retry.Sleep(ctx, left) {
+	if left <= 0 {
+		return nil
+	}
+	if left <= shortWait && retry.Sleep(ctx, left) {
 		return nil
 	}
 	r.delayNextAttempt(left)

@@ -45,12 +45,16 @@ func CanResolve(steps []driver.Step, name string) bool {
 
 // isUnused reports whether x is an operator's outcome on which no other step can depend.
 func isUnused(x *driver.Step, steps []driver.Step) bool {
-	resolved := x.Status == driver.StepDone && x.Error != "" || x.Status == driver.StepFailed && strings.HasPrefix(x.Error, notHappened)
+	resolvedAsHappened := x.Status == driver.StepDone && x.Error != ""
+	resolvedAsNotHappened := x.Status == driver.StepFailed && strings.HasPrefix(x.Error, notHappened)
+	resolved := resolvedAsHappened || resolvedAsNotHappened
 	if x.Kind != kindCall || !resolved {
 		return false
 	}
 	for _, other := range steps {
-		if other.Name != x.Name && (other.FinishedAt.IsZero() && !other.StartedAt.Before(x.StartedAt) || !other.FinishedAt.Before(x.FinishedAt)) {
+		openSince := other.FinishedAt.IsZero() && !other.StartedAt.Before(x.StartedAt)
+		finishedSince := !other.FinishedAt.Before(x.FinishedAt)
+		if other.Name != x.Name && (openSince || finishedSince) {
 			return false
 		}
 	}
@@ -76,7 +80,8 @@ func resolve[Tx any](ctx context.Context, store Store[Tx], key inbox.Key, step s
 	if o.Happened && o.Result == nil {
 		o.Result = json.RawMessage("null")
 	}
-	if o.Happened != (o.Result != nil) || o.Happened && !json.Valid(o.Result) {
+	invalidResult := o.Happened && !json.Valid(o.Result)
+	if o.Happened != (o.Result != nil) || invalidResult {
 		return errors.New("the result must be JSON, and only a call that has happened has one")
 	}
 	row, err := store.Lookup(ctx, key)

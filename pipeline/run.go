@@ -284,7 +284,8 @@ func (r *Run[Tx]) resume(ctx context.Context, x *driver.Step) (driver.Batch[Tx],
 func (r *Run[Tx]) retry(ctx context.Context, do func() error) error {
 	for try := 1; ; try++ {
 		err := do()
-		again := errors.Is(err, inbox.ErrCommitUnknown) || r.s.Classify(err) == driver.ClassContention && !errors.Is(err, inbox.ErrLeaseLost)
+		contended := r.s.Classify(err) == driver.ClassContention && !errors.Is(err, inbox.ErrLeaseLost)
+		again := errors.Is(err, inbox.ErrCommitUnknown) || contended
 		if err == nil || !again || try == tries || ctx.Err() != nil {
 			return err
 		}

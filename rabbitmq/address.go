@@ -33,7 +33,8 @@ func parseAddresses(urls []string) ([]address, error) {
 	for i, text := range urls {
 		bad := func(rule string) error { return fmt.Errorf("urls[%d]: %s", i, rule) }
 		u, err := url.Parse(text)
-		if err != nil || u.Scheme != "amqp" && u.Scheme != "amqps" || u.Hostname() == "" || u.Fragment != "" || strings.Count(u.EscapedPath(), "/") > 1 {
+		isAMQP := err == nil && (u.Scheme == "amqp" || u.Scheme == "amqps")
+		if !isAMQP || u.Hostname() == "" || u.Fragment != "" || strings.Count(u.EscapedPath(), "/") > 1 {
 			return nil, bad(urlRule)
 		}
 		if u.RawQuery != "" {

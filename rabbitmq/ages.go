@@ -86,7 +86,8 @@ func (in *inflight) ages(now time.Time) ages {
 		default:
 			a.others++
 			a.oldest = max(a.oldest, now.Sub(e.pushed))
-			a.overdue = a.overdue || !e.isOut && in.isOld(e, now)
+			waitedTooLong := !e.isOut && in.isOld(e, now)
+			a.overdue = a.overdue || waitedTooLong
 		}
 	}
 	return a

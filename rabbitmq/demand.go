@@ -105,7 +105,8 @@ func (s *Source) setPaused(on bool) {
 func (c *channel) start(ctx context.Context) error {
 	d := c.src.demand(time.Now())
 	// A stream counts no deliveries, and its first consumer fixes where the source begins.
-	if d.waits || c.src.cfg.Stream != nil && c.src.pausedAt.IsZero() {
+	unpausedStream := c.src.cfg.Stream != nil && c.src.pausedAt.IsZero()
+	if d.waits || unpausedStream {
 		return c.consume(ctx, d.single)
 	}
 	checkLock := !c.inflight.ordered && c.src.counters.epochs.Load() == 0
@@ -161,7 +162,9 @@ func (c *channel) follow(now time.Time) (replace bool, err error) {
 	c.src.window.grow(held.oldest)
 	window := c.src.window.size()
 	// The broker applies a new prefetch only to a new consumer.
-	if c.tag != "" && (unwanted || d.single == c.prefetching.Load() || c.arrived.Load() || !d.single && c.prefetch != window) {
+	wrongMode := d.single == c.prefetching.Load()
+	wrongPrefetch := !d.single && c.prefetch != window
+	if c.tag != "" && (unwanted || wrongMode || c.arrived.Load() || wrongPrefetch) {
 		if err := c.cancel(); err != nil {
 			return false, err
 		}
@@ -170,7 +173,8 @@ func (c *channel) follow(now time.Time) (replace bool, err error) {
 	}
 	c.src.setPaused(d.idle)
 	// A new consumer gets a whole window besides the messages of earlier ones.
-	if c.tag != "" || !d.waits || buffered || !d.single && held.others > window {
+	windowIsFull := !d.single && held.others > window
+	if c.tag != "" || !d.waits || buffered || windowIsFull {
 		return false, nil
 	}
 	if err := c.consume(c.src.life.Running, d.single); err != nil {

@@ -212,6 +212,6 @@ func isFinalAt(err error) bool {
 // not acked in time.
 func isAckTimeout(err error) bool {
 	var refusal *amqp.Error
-	return errors.Is(err, errConsumerTimeout) || errors.As(err, &refusal) && refusal.Server && refusal.Code == amqp.PreconditionFailed &&
-		strings.Contains(refusal.Reason, "timed out")
+	closedForTimeout := errors.As(err, &refusal) && refusal.Server && refusal.Code == amqp.PreconditionFailed && strings.Contains(refusal.Reason, "timed out")
+	return errors.Is(err, errConsumerTimeout) || closedForTimeout
 }

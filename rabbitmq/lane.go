@@ -37,7 +37,8 @@ func LaneByHeader(name string) LaneBy { return LaneBy(laneByHeader + name) }
 
 func (l LaneBy) valid() bool {
 	name, byHeader := strings.CutPrefix(string(l), laneByHeader)
-	return l == LaneNone || l == LaneQueue || l == LaneByRoutingKey || byHeader && name != ""
+	namesHeader := byHeader && name != ""
+	return l == LaneNone || l == LaneQueue || l == LaneByRoutingKey || namesHeader
 }
 
 // laneOf returns a delivery's lane: "QUEUE", "QUEUE/ROUTING-KEY" or "QUEUE/VALUE". It is empty for no

@@ -191,7 +191,8 @@ func (o *outlet) prepare(it *item, p *amqp.Publishing) error {
 	}
 	// A channel that the broker closes loses the confirms of stored messages, which are then sent again.
 	// So a message that may cause this waits for them.
-	if it.suspect || len(it.Body) > o.largest || p.UserId != "" && p.UserId != o.user || doubtful(p) {
+	otherUser := p.UserId != "" && p.UserId != o.user
+	if it.suspect || len(it.Body) > o.largest || otherUser || doubtful(p) {
 		if err := o.drain(it.ctx); err != nil {
 			return err
 		}

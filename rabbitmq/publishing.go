@@ -87,8 +87,9 @@ func (c *PublisherConfig) newPublishing(m *broker.Message, fromOutbox bool) (p a
 	}
 	republished := !fromOutbox || slices.ContainsFunc(m.Headers, addedOnDelivery)
 	for _, h := range m.Headers {
+		staleInstruction := republished && isInstruction(h.Name)
 		switch {
-		case addedOnDelivery(h) || republished && isInstruction(h.Name) || setProperty(&p, h):
+		case addedOnDelivery(h) || staleInstruction || setProperty(&p, h):
 		case len(h.Name) > maxShort:
 			return p, "", fmt.Errorf("%w: a header's name has %d bytes, at most %d are allowed", ErrTooLarge, len(h.Name), maxShort)
 		default:
@@ -163,7 +164,8 @@ func setProperty(p *amqp.Publishing, h broker.Header) bool {
 		HeaderContentType: &p.ContentType, HeaderContentEncoding: &p.ContentEncoding, HeaderCorrelationID: &p.CorrelationId,
 		HeaderReplyTo: &p.ReplyTo, HeaderType: &p.Type, HeaderAppID: &p.AppId, HeaderExpiration: &p.Expiration,
 	}[h.Name]
-	if property == nil || *property != "" || len(h.Value) == 0 || len(h.Value) > maxShort || h.Name == HeaderExpiration && !isExpiration(h.Value) {
+	badExpiration := h.Name == HeaderExpiration && !isExpiration(h.Value)
+	if property == nil || *property != "" || len(h.Value) == 0 || len(h.Value) > maxShort || badExpiration {
 		return false
 	}
 	*property = string(h.Value)

@@ -70,7 +70,8 @@ func parseURL(text string) (address, error) {
 		return address{}, fmt.Errorf("%w: URL of a queue: %s; it must be https://HOST/ACCOUNT/NAME", ErrMalformed, why)
 	}
 	u, err := url.Parse(text)
-	if err != nil || u.Scheme != "https" && u.Scheme != "http" || u.Host == "" {
+	isHTTP := err == nil && (u.Scheme == "https" || u.Scheme == "http")
+	if !isHTTP || u.Host == "" {
 		return bad("is not an http(s) URL with a host")
 	}
 	if u.User != nil || u.RawQuery != "" || u.Fragment != "" {
@@ -114,7 +115,10 @@ func checkName(name string) error {
 		return fmt.Errorf("has %d characters, at most %d are allowed", len(name), maxName)
 	}
 	for _, c := range base {
-		allowed := c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' || c == '-' || c == '_'
+		isLower := c >= 'a' && c <= 'z'
+		isUpper := c >= 'A' && c <= 'Z'
+		isDigit := c >= '0' && c <= '9'
+		allowed := isLower || isUpper || isDigit || c == '-' || c == '_'
 		if !allowed {
 			return fmt.Errorf("has %q: letters, digits, - and _ are allowed, and .fifo at the end", c)
 		}

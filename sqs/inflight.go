@@ -111,7 +111,9 @@ func (in *inflight) add(entries []*entry, now time.Time) (lost []*entry) {
 		e.seq, e.state = in.next, waiting
 		in.leased(e, now)
 		in.byID[e.id] = e
-		if ln := in.lanes[e.lane]; ln != nil && len(ln.held) > 0 || in.closing {
+		ln := in.lanes[e.lane]
+		behindHeld := ln != nil && len(ln.held) > 0
+		if behindHeld || in.closing {
 			in.hold(e, now)
 			continue
 		}

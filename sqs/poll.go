@@ -120,8 +120,9 @@ func (p *poller) failed(err error) time.Duration {
 	attempt := p.retries.Failed(p.src.life.Running, err)
 	adapter.Emit(p.src.cfg.Hooks, OnReceiveError.OnReceiveError, ReceiveErrorEvent{Attempt: attempt, Err: err})
 	p.reportQueueGone(err)
+	awaitsQueue := errors.Is(err, ErrNoQueue) && p.src.cfg.OnQueueDeleted == QueueDeletedWait
 	switch {
-	case !isFinal(err) || errors.Is(err, ErrNoQueue) && p.src.cfg.OnQueueDeleted == QueueDeletedWait:
+	case !isFinal(err) || awaitsQueue:
 		p.failingSince = time.Time{}
 	case p.failingSince.IsZero():
 		p.failingSince = time.Now()

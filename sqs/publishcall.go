@@ -64,7 +64,8 @@ func stopsAttempt(results adapter.Results, fromOutbox bool) (failure adapter.Res
 	for _, r := range results {
 		_, ofEntry := errors.AsType[*entryError](r.Err)
 		onlyItsLane := fromOutbox && ofEntry && !allThrottled
-		if isFinal(r.Err) || r.Temporary() && !onlyItsLane {
+		delaysOthers := r.Temporary() && !onlyItsLane
+		if isFinal(r.Err) || delaysOthers {
 			return r, true
 		}
 	}

@@ -145,7 +145,8 @@ func checkRegionAndEndpoint(region, endpoint string) error {
 		return nil
 	}
 	u, err := url.Parse(endpoint)
-	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" {
+	isHTTP := err == nil && (u.Scheme == "https" || u.Scheme == "http")
+	if !isHTTP || u.Host == "" {
 		return pkg.ConfigError("Endpoint", "...", "must be a URL http(s)://host:port")
 	}
 	return nil

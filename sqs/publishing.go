@@ -157,7 +157,9 @@ func (c *PublisherConfig) setGroup(it *item, m *broker.Message, fifo bool, r *re
 	switch {
 	case c.Group != nil:
 		name = c.Group(m)
-		if name == "" && fifo || name != "" && !isID(name) {
+		missing := name == "" && fifo
+		invalid := name != "" && !isID(name)
+		if missing || invalid {
 			return fmt.Errorf("%w: the group that PublisherConfig.Group returned: it must have 1 to %d printable ASCII characters without spaces", ErrUnsendable, maxID)
 		}
 	case name == "" && fifo && m.Lane != "":

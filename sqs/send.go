@@ -91,14 +91,16 @@ func (s *Source) requestDelete(acks []ackWork) []error {
 // it may have caused the failure.
 func (s *Source) deleted(a ackWork, err error, wait time.Duration) {
 	r, batched := errors.AsType[*entryError](err)
+	entryRefused := batched && r.permanent()
+	requestRefused := err != nil && isFinal(err) && !isTemporary(err)
 	switch {
 	case err == nil:
 		if s.inflight.finishAck(a) {
 			s.counters.acks.Add(1)
 		}
-	case batched && staleCode(r.code) || !batched && isStale(err):
+	case batched && staleCode(r.code), !batched && isStale(err):
 		s.refused(a, true, err)
-	case (batched && r.permanent() || isFinal(err) && !isTemporary(err)) && a.tries+1 >= maxFaults:
+	case (entryRefused || requestRefused) && a.tries+1 >= maxFaults:
 		s.refused(a, false, err)
 	default:
 		s.log.Debug("sqs: a delete failed and will be retried", "id", a.id, "error", err, "attempt", a.tries+1)

@@ -140,7 +140,8 @@ func (s *standard) version() string {
 func parseStandard(value, public string) (symmetric, asymmetric [][]byte) {
 	for item := range strings.SplitSeq(value, " ") {
 		version, text, _ := strings.Cut(item, ",")
-		if version != "v1" && version != public || len(symmetric)+len(asymmetric) == maxSignatures {
+		unknownVersion := version != "v1" && version != public
+		if unknownVersion || len(symmetric)+len(asymmetric) == maxSignatures {
 			continue
 		}
 		switch s, err := base64.StdEncoding.DecodeString(text); {

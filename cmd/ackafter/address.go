@@ -141,7 +141,8 @@ func parsePostgres(raw, schema string) (*address, error) {
 		return nil, usagef("the database URL cannot be used: %s", parseFailure(raw, err))
 	}
 	// The rest of a password with an unquoted space would become the name of a setting, which errors print.
-	if err != nil || !isURL && !areSettings(config.ConnConfig.RuntimeParams) {
+	usable := err == nil && (isURL || areSettings(config.ConnConfig.RuntimeParams))
+	if !usable {
 		return nil, usagef("the connection string cannot be used: it must be name=value pairs with valid values, and single quotes around a value with spaces")
 	}
 	c := config.ConnConfig
@@ -176,7 +177,8 @@ func misplacedAt(raw string) bool {
 	}
 	authority, rest := rest[:end], rest[end:]
 	path, _, _ := strings.Cut(rest, "?")
-	return strings.Contains(path, "@") || !strings.Contains(authority, "@") && strings.Contains(rest, "@")
+	onlyAfterHost := !strings.Contains(authority, "@") && strings.Contains(rest, "@")
+	return strings.Contains(path, "@") || onlyAfterHost
 }
 
 const adviceEncode = "it is malformed; in user and password every character like / ? # @ : % or a space " +

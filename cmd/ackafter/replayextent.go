@@ -77,7 +77,9 @@ func (s *rangeFlags) check(command *cobra.Command, src endpoint) (err error) {
 	}
 	switch src.kind {
 	case onKafka:
-		if src.partition < 0 && (s.first.set && s.first.each == nil || s.until.set && s.until.each == nil) {
+		singleFirst := s.first.set && s.first.each == nil
+		singleUntil := s.until.set && s.until.each == nil
+		if src.partition < 0 && (singleFirst || singleUntil) {
 			return usagef("a single offset needs a partition: name one (%s/0), or pass 0=4711,1=88", src.text)
 		}
 	case onRabbitMQ:

@@ -133,7 +133,8 @@ func (r *fileRange) next() (*broker.Delivery, error) {
 		r.line++
 		r.done.Add(int64(len(raw)))
 		text, err := r.lines.check(raw)
-		if r.line < r.first || err == nil && len(bytes.TrimSpace(text)) == 0 {
+		isBlank := err == nil && len(bytes.TrimSpace(text)) == 0
+		if r.line < r.first || isBlank {
 			continue
 		}
 		var m *broker.Message

@@ -145,7 +145,8 @@ func quotedList[S ~string](all []S) string {
 // checkLimit checks a --limit without an upper bound. The default of zero means no limit, but an
 // explicit zero is an error.
 func checkLimit(command *cobra.Command, limit int) error {
-	if limit < 0 || limit == 0 && command.Flags().Changed("limit") {
+	explicitZero := limit == 0 && command.Flags().Changed("limit")
+	if limit < 0 || explicitZero {
 		return usagef("--limit %d: must be positive", limit)
 	}
 	return nil

@@ -24,7 +24,8 @@ func (s *keySearch) findEvents(ctx context.Context, limit int) (SearchResult, er
 	}
 	found := map[inbox.Key]FoundKey{}
 	for _, c := range consumers {
-		if c.KeyDefinition != webhookKey || s.Consumer != "" && s.Consumer != c.Name {
+		otherConsumer := s.Consumer != "" && s.Consumer != c.Name
+		if c.KeyDefinition != webhookKey || otherConsumer {
 			continue
 		}
 		for _, table := range []eventTable{

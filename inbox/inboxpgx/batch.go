@@ -216,7 +216,8 @@ func (b *batch) finish(ctx context.Context, i int, ok bool, result []byte) error
 	if ok && (run.resets.Load() || run.usedConn.Load()) {
 		b.sealed = true
 	}
-	b.holdsWork = b.holdsWork || ok && run.touched()
+	keptWork := ok && run.touched()
+	b.holdsWork = b.holdsWork || keptWork
 	b.deallocated = b.deallocated || run.deallocates.Load()
 	b.keep(i, ok, result)
 	return nil

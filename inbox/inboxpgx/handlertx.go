@@ -192,7 +192,10 @@ func (r *handlerTx) touched() bool { return r.used || r.usedConn.Load() }
 // yields reports whether a lock timeout of the batch may have changed the work of the closed run.
 func (r *handlerTx) yields() bool {
 	r.whole.Received(nil, true)
-	return r.locks.Yields() || r.usedConn.Load() && r.whole.Yields()
+	if r.locks.Yields() {
+		return true
+	}
+	return r.usedConn.Load() && r.whole.Yields()
 }
 
 // failure returns why the run has failed even if the handler reports success, or nil. aborted says that

@@ -46,7 +46,9 @@ func (r *handlerTx) rememberStatement(sql string, args []any) {
 	if known.has(sql, args) {
 		return
 	}
-	if _, ok := known[sql]; known == nil || !ok && len(known) >= maxKnown {
+	_, ok := known[sql]
+	noRoom := !ok && len(known) >= maxKnown
+	if known == nil || noRoom {
 		known = knownStatements{}
 		data[knownKey] = known
 	}

@@ -239,7 +239,8 @@ func (b *batch) endRun(ctx context.Context, ok bool) error {
 	if ok && r.failed == nil && !yielded {
 		err := endSavepoint("release savepoint " + sqltext.Savepoint)
 		if err == nil {
-			b.s.Sealed = b.s.Sealed || r.resets || b.noSavepoint && !r.unsaved
+			lacksSavepoint := b.noSavepoint && !r.unsaved
+			b.s.Sealed = b.s.Sealed || r.resets || lacksSavepoint
 			b.noSavepoint, b.holdsWork = false, true
 			r.succeeded = true
 			return nil

@@ -151,7 +151,8 @@ func (l *link) refuse(query string) (effects sqltext.Effects, err error) {
 		err = l.pgdriverRefusal(effects)
 	}
 	l.run.fail(query, err)
-	l.run.resets = l.run.resets || err == nil && effects.ChangesSettings
+	changesSettings := err == nil && effects.ChangesSettings
+	l.run.resets = l.run.resets || changesSettings
 	l.run.usedSession = l.run.usedSession || effects.OutlastsRollback
 	return effects, err
 }

@@ -61,7 +61,9 @@ func (s *session) pgdriverError(err error) error {
 	if s.closedAfter != nil {
 		return fmt.Errorf("pgdriver closed the connection after an earlier error: %w", s.closedAfter)
 	}
-	if state := sqlstate.Of(err); state == sqlstore.QueryCanceled || state == "" && !sqlstore.IsContextError(err) {
+	state := sqlstate.Of(err)
+	connectionFailed := state == "" && !sqlstore.IsContextError(err)
+	if state == sqlstore.QueryCanceled || connectionFailed {
 		_ = s.raw.Close() // The statement's error is the one to report.
 		if !connectionLost(err) {
 			s.closedAfter = err

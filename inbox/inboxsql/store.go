@@ -183,7 +183,9 @@ func (s *Store) check(ctx context.Context) error {
 
 // withTimeout limits ctx to Config.Timeout plus the allowed wait for locks.
 func (s *Store) withTimeout(ctx context.Context, lock time.Duration) (context.Context, context.CancelFunc) {
-	if deadline, ok := ctx.Deadline(); s.timeout == 0 || ok && time.Until(deadline) < lock+s.timeout {
+	deadline, ok := ctx.Deadline()
+	endsSooner := ok && time.Until(deadline) < lock+s.timeout
+	if s.timeout == 0 || endsSooner {
 		return ctx, func() {}
 	}
 	return context.WithTimeoutCause(ctx, lock+s.timeout, errTimeout)

@@ -18,7 +18,8 @@ func CheckHost(next http.Handler, names ...string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		host := (&url.URL{Host: r.Host}).Hostname()
 		address, err := netip.ParseAddr(host)
-		if err == nil && address.IsLoopback() || slices.ContainsFunc(names, func(name string) bool { return strings.EqualFold(name, host) }) {
+		isLoopback := err == nil && address.IsLoopback()
+		if isLoopback || slices.ContainsFunc(names, func(name string) bool { return strings.EqualFold(name, host) }) {
 			next.ServeHTTP(w, r)
 			return
 		}

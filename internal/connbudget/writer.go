@@ -31,7 +31,8 @@ func (b *Budget) EnterWriter(ctx context.Context, until time.Time) (Slot, error)
 
 // take reports whether the lock can be taken, and records that it is.
 func (l *writerLoad) take(holders int, handler bool) bool {
-	if holders > 0 || l.paused && handler {
+	mustYield := l.paused && handler
+	if holders > 0 || mustYield {
 		return false
 	}
 	now := time.Now()

@@ -6,5 +6,6 @@ import "reflect"
 // Is reports whether v is nil or holds a nil pointer.
 func Is(v any) bool {
 	r := reflect.ValueOf(v)
-	return v == nil || r.Kind() == reflect.Pointer && r.IsNil()
+	holdsNil := r.Kind() == reflect.Pointer && r.IsNil()
+	return v == nil || holdsNil
 }

@@ -51,5 +51,6 @@ func SleepOrWake(ctx context.Context, d time.Duration, wake <-chan struct{}) boo
 // out by that deadline before ctx.Err is set; its error then says nothing about the broker.
 func Ended(ctx context.Context) bool {
 	deadline, ok := ctx.Deadline()
-	return ctx.Err() != nil || ok && !time.Now().Before(deadline)
+	pastDeadline := ok && !time.Now().Before(deadline)
+	return ctx.Err() != nil || pastDeadline
 }

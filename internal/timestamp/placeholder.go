@@ -30,8 +30,9 @@ func IsPlaceholder(t time.Time) bool {
 	}
 	end := time.Date(10_000, time.January, 1, 0, 0, 0, 0, time.UTC)
 	since := t.Sub(time.Unix(0, 0))
-	return since <= 0 || since == time.Second || since <= westmost && since%zoneStep == 0 ||
-		!t.Before(end.Add(-24*time.Hour-eastmost)) && !t.After(end.Add(westmost))
+	isLocalEpoch := since <= westmost && since%zoneStep == 0
+	isLastDay := !t.Before(end.Add(-24*time.Hour-eastmost)) && !t.After(end.Add(westmost))
+	return since <= 0 || since == time.Second || isLocalEpoch || isLastDay
 }
 
 // OrZero returns t, or the zero time if t is a placeholder.
@@ -55,7 +56,9 @@ var placeholderText = regexp.MustCompile(`^(?i:` +
 // placeholder needs no offset, and no time of day.
 func IsPlaceholderText(text string) bool {
 	text = strings.TrimSpace(text)
-	if n, err := strconv.ParseFloat(text, 64); err == nil && n <= 0 || placeholderText.MatchString(text) {
+	n, err := strconv.ParseFloat(text, 64)
+	notPositive := err == nil && n <= 0
+	if notPositive || placeholderText.MatchString(text) {
 		return true
 	}
 	for _, missing := range [...]string{"", "Z", "T00:00Z"} {

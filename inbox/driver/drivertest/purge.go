@@ -149,7 +149,8 @@ func purgeSteps[Tx any](s *storeSuite[Tx]) {
 	marked, deleted, steps := 0, 0, 0
 	for ; steps < 100; steps++ {
 		step := s.step(driver.PurgeRequest{Limit: 10})
-		if step.Deleted > 10 || step.Deleted > 0 && step.Marked > 0 {
+		deletedAndMarked := step.Deleted > 0 && step.Marked > 0
+		if step.Deleted > 10 || deletedAndMarked {
 			s.Fatalf("a step of 10 rows: %+v", step)
 		}
 		marked, deleted = marked+step.Marked, deleted+step.Deleted

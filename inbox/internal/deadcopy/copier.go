@@ -153,7 +153,9 @@ func (c *Copier) publish(ctx, grace context.Context, rows []driver.ParkedRecord,
 	}
 	unexplained := 0 // failures that may be an outage
 	for _, row := range single {
-		if ctx.Err() != nil || time.Until(leasedUntil) < c.cfg.Timeout || len(r.copied) == 0 && unexplained >= maxFailuresInARow {
+		leaseEndsSoon := time.Until(leasedUntil) < c.cfg.Timeout
+		brokerSeemsDown := len(r.copied) == 0 && unexplained >= maxFailuresInARow
+		if ctx.Err() != nil || leaseEndsSoon || brokerSeemsDown {
 			r.skipped = append(r.skipped, row.Lease)
 			continue
 		}
@@ -195,7 +197,8 @@ func (c *Copier) rescheduleFailed(ctx context.Context, r round) (outageDelay tim
 			f = &failure{copied: c.copied}
 			c.failed[row.ID] = f
 		}
-		rejected := errors.Is(row.err, broker.ErrRejected) || len(r.copied) > 0 && c.downRounds == 0 || f.rejections > 0 || f.copied != c.copied
+		brokerWorks := len(r.copied) > 0 && c.downRounds == 0
+		rejected := errors.Is(row.err, broker.ErrRejected) || brokerWorks || f.rejections > 0 || f.copied != c.copied
 		f.copied = c.copied
 		if !rejected {
 			if outage = append(outage, row.Lease); len(outage) == 1 {

@@ -52,7 +52,10 @@ func Responds(ctx context.Context, db Database) bool {
 	ctx, cancel := context.WithTimeout(ctx, ProbeTimeout)
 	defer cancel()
 	err := db.Check(ctx)
-	return err == nil || ctx.Err() == nil && db.Classify(err) != driver.ClassUnavailable
+	if err == nil {
+		return true
+	}
+	return ctx.Err() == nil && db.Classify(err) != driver.ClassUnavailable
 }
 
 // IsSetupError reports whether err needs a migration or a change of configuration, so that

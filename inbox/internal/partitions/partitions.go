@@ -27,7 +27,8 @@ type Partition struct{ Consumer, Source string }
 // Without a source, Source is empty.
 func Of(c *driver.Claim) (p Partition, known bool) {
 	fromParked := c.Parked.ID != 0 || c.OwnRow != 0
-	if fromParked || !c.Position.Known && c.EventTime.IsZero() {
+	hasNoPlace := !c.Position.Known && c.EventTime.IsZero()
+	if fromParked || hasNoPlace {
 		return Partition{}, false
 	}
 	return Partition{c.Consumer, column.Text(c.Source, maxText)}, true

@@ -251,7 +251,8 @@ func (g *Gate) Start(t Ticket) bool {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.operator != nil || g.outage.isActive() && !t.Probe {
+	heldByOutage := g.outage.isActive() && !t.Probe
+	if g.operator != nil || heldByOutage {
 		return false
 	}
 	if g.rate.release(t.turn) {

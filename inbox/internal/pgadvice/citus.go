@@ -84,7 +84,8 @@ func aboutCitus(ctx context.Context, s Session, f *facts, store *Store, r driver
 	l.Add(true, driver.SeverityInfo, "citus", "citus", fmt.Sprintf("version %s, workers: %d", f.Citus, c.Workers),
 		"This is the coordinator of a Citus cluster, and the inbox is "+state+".", "See docs/scaling.md.")
 	l = slices.Concat(l, aboutShapes(&c, f, store, sharded), aboutColocation(&c, sharded))
-	if c.Workers == 0 || !sharded && c.Apart == 0 || pooler.Refuses {
+	nothingDistributed := !sharded && c.Apart == 0
+	if c.Workers == 0 || nothingDistributed || pooler.Refuses {
 		return l, nil
 	}
 	workers, err := aboutWorkers(ctx, s, r)

@@ -212,8 +212,12 @@ func (p *Poller) failed(ctx context.Context, err error, timedOut bool) {
 		return
 	}
 	successes := p.cfg.Loop.Successes()
-	down := p.cfg.DB.Classify(err) == driver.ClassUnavailable || timedOut && !job.Responds(ctx, p.cfg.DB)
-	if !down || p.paused && successes != p.successes || ctx.Err() != nil {
+	down := p.cfg.DB.Classify(err) == driver.ClassUnavailable
+	if !down && timedOut {
+		down = !job.Responds(ctx, p.cfg.DB)
+	}
+	othersSucceed := p.paused && successes != p.successes
+	if !down || othersSucceed || ctx.Err() != nil {
 		p.failures.Note(ctx, p.cfg.Env, err)
 		return
 	}

@@ -42,7 +42,9 @@ func CountDuplicates(ids []int64) Statement {
 
 // IsLaneFull returns driver.Entry.Full for a lane with so many waiting rows and bytes.
 func IsLaneFull(o driver.Order, waiting, bytes int64) bool {
-	return o.MaxWaiting > 0 && waiting >= int64(o.MaxWaiting) || o.MaxWaitingBytes > 0 && bytes >= o.MaxWaitingBytes
+	atMessageLimit := o.MaxWaiting > 0 && waiting >= int64(o.MaxWaiting)
+	atByteLimit := o.MaxWaitingBytes > 0 && bytes >= o.MaxWaitingBytes
+	return atMessageLimit || atByteLimit
 }
 
 // ClaimArgs returns the columns of a claim in their stored form. retention is partitions.Retention.

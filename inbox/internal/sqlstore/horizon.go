@@ -146,7 +146,8 @@ func HorizonOf(r *driver.Record) *driver.Horizon {
 // LostHorizon appends replaced, the horizon of an expired row or nil, to lost. It skips a horizon
 // that the new row of claim c covers.
 func LostHorizon(lost []driver.Horizon, c *driver.Claim, replaced *driver.Horizon) []driver.Horizon {
-	if replaced == nil || !replaced.Position.Known && replaced.EventTime.IsZero() {
+	hasPlace := replaced != nil && (replaced.Position.Known || !replaced.EventTime.IsZero())
+	if !hasPlace {
 		return lost
 	}
 	row := driver.Horizon{Source: Text(c.Source), Position: c.Position, EventTime: c.EventTime}

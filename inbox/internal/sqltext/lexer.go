@@ -29,7 +29,8 @@ func (t token) is(keywords ...string) bool {
 
 // names reports whether t is the lower-case name, quoted or not.
 func (t token) names(name string) bool {
-	return t.is(name) || t.kind == identifier && len(t.text) == len(name)+2 && t.text[1:len(name)+1] == name
+	isQuotedName := t.kind == identifier && len(t.text) == len(name)+2 && t.text[1:len(name)+1] == name
+	return t.is(name) || isQuotedName
 }
 
 func (t token) isSymbol(c byte) bool { return t.kind == symbol && t.text[0] == c }

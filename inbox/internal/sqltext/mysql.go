@@ -32,7 +32,8 @@ func ScanMySQL(sql string) (e Effects) {
 	e.OutlastsRollback = e.OutlastsRollback || l.usesSession
 	// Where a string ends depends on sql_mode, and whether a comment is code depends on the server's version.
 	_, rest, _ := strings.Cut(sql, ";")
-	e.Opaque = e.Opaque || l.conditional || strings.TrimSpace(rest) != "" && (strings.Contains(sql, `\'`) || strings.Contains(sql, `\"`))
+	dependsOnEscapes := strings.TrimSpace(rest) != "" && (strings.Contains(sql, `\'`) || strings.Contains(sql, `\"`))
+	e.Opaque = e.Opaque || l.conditional || dependsOnEscapes
 	return e
 }
 

@@ -93,9 +93,11 @@ func (e *Effects) scanStatement(l *lexer) (h head) {
 		case t.kind == literal:
 			// A string can be code: the body of DO, or an argument of a function that executes it.
 			e.Deallocates = e.Deallocates || containsFold(t.text, "deallocate")
-			e.ChangesSettings = e.ChangesSettings || h[0].is("do") && containsFold(t.text, "set_config")
+			blockSetsConfig := h[0].is("do") && containsFold(t.text, "set_config")
+			e.ChangesSettings = e.ChangesSettings || blockSetsConfig
 		case inBody:
-			inBody = !t.is("end") || !previous.isSymbol(';') && !previous.is("atomic")
+			midStatement := !previous.isSymbol(';') && !previous.is("atomic")
+			inBody = !t.is("end") || midStatement
 		case previous.is("begin"):
 			inBody = h.startsBody(t)
 		}
@@ -107,7 +109,8 @@ func (e *Effects) scanStatement(l *lexer) (h head) {
 // PostgreSQL function or of an SQLite trigger.
 func (h *head) startsBody(t token) bool {
 	isTrigger := h[1].is("trigger") || h[2].is("trigger")
-	return h[0].is("create") && (t.is("atomic") || isTrigger && t.is("select", "insert", "update", "delete", "replace", "with", "values"))
+	startsTriggerBody := isTrigger && t.is("select", "insert", "update", "delete", "replace", "with", "values")
+	return h[0].is("create") && (t.is("atomic") || startsTriggerBody)
 }
 
 // control returns Effects.Control and Effects.EndsTransaction for one statement.

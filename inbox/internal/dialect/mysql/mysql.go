@@ -71,7 +71,8 @@ func (d *mysql) Transact(ctx context.Context, db *sql.DB, _ bool, fn func(dialec
 	defer func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 		defer cancel()
-		if s.Open && s.Exec(ctx, "rollback") != nil || s.Restore(ctx, s.Send) != nil {
+		rollbackFailed := s.Open && s.Exec(ctx, "rollback") != nil
+		if rollbackFailed || s.Restore(ctx, s.Send) != nil {
 			_ = conn.Raw(func(any) error { return sqldriver.ErrBadConn }) // The pool then closes the connection.
 			s.Kill(ctx, db)
 		}

@@ -62,7 +62,9 @@ func returning(write, rows string, ifChanged bool) sqlstore.Replacement {
 	return func(ctx context.Context, run sqlstore.Runner, st sqlstore.Statement) error {
 		own, columns, _ := strings.Cut(st.SQL, "\nreturning ")
 		var changed int
-		if err := run(ctx, statement(cmp.Or(write, own), st.Args...).Count(&changed)); err != nil || ifChanged && changed == 0 {
+		err := run(ctx, statement(cmp.Or(write, own), st.Args...).Count(&changed))
+		nothingToReturn := ifChanged && changed == 0
+		if err != nil || nothingToReturn {
 			return err
 		}
 		st.SQL = `select ` + columns + ` ` + rows

@@ -79,5 +79,6 @@ func (s server) unsupportedProduct() string {
 func (s server) isTooOld() bool {
 	var major, minor int
 	_, _ = fmt.Sscanf(s["version"], "%d.%d", &major, &minor) // Without a number it is too old.
-	return major < 8 || major == 10 && minor < 11 && strings.Contains(s["version"], "MariaDB")
+	isOldMariaDB := major == 10 && minor < 11 && strings.Contains(s["version"], "MariaDB")
+	return major < 8 || isOldMariaDB
 }

@@ -32,7 +32,8 @@ var levels = map[sql.IsolationLevel]string{
 
 // New returns the dialect, or an error that names an invalid option.
 func New(o dialect.Options) (dialect.Dialect, error) {
-	if !sqlstore.Storable(o.Schema) || o.Schema != "" && strings.TrimSpace(o.Schema) == "" {
+	isBlank := o.Schema != "" && strings.TrimSpace(o.Schema) == ""
+	if !sqlstore.Storable(o.Schema) || isBlank {
 		return nil, dialect.OptionError("Schema", strconv.Quote(o.Schema), "must be the name of a schema: UTF-8 without NUL, not blank")
 	}
 	level, ok := levels[o.Isolation]

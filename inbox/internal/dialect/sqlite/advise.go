@@ -63,7 +63,8 @@ type facts struct {
 func (f *facts) judge() (found pgadvice.Findings) {
 	const full = 2
 	const dsn = "Open the database with inboxsql.SQLiteDSN."
-	fragile := f.journal == "off" || f.journal == "memory" && f.file != ""
+	fileWithoutJournal := f.journal == "memory" && f.file != ""
+	fragile := f.journal == "off" || fileWithoutJournal
 	found.Add(f.file == "", driver.SeverityError, "in_memory", "file", "none",
 		"The database is in memory: nothing in it is durable, and every connection has a separate database.", "Use a file.")
 	found.Add(fragile, driver.SeverityError, "journal_mode", "journal_mode", f.journal,

@@ -128,7 +128,8 @@ func (t *tx) readLanes(ctx context.Context, names [][2]string, own []int64, o dr
 
 // earlier is the lower of two ids that may be 0, for none.
 func earlier(a, b int64) int64 {
-	if a == 0 || b != 0 && b < a {
+	bIsEarlier := b != 0 && b < a
+	if a == 0 || bIsEarlier {
 		return b
 	}
 	return a
