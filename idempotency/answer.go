@@ -75,8 +75,8 @@ func (a *answer) replay(w http.ResponseWriter, docs string) {
 		body = []byte(a.Text)
 	}
 	if a.NotKept && hasBody(a.Status) {
-		p := newProblem(a.Status, CodeNotKept, "The request was carried out before",
-			"It is not carried out again. Its answer was too long to keep, or was sent while it was made.")
+		p := newProblem(a.Status, CodeNotKept, "Request already processed",
+			"The request was not repeated. Its response was not stored, because it was too large or was streamed.")
 		body = p.body(docs)
 		h.Set("Content-Type", problemType)
 		for _, name := range []string{"Content-Disposition", "Content-Encoding", "Content-Range", "Etag"} {
@@ -93,7 +93,7 @@ func send(w http.ResponseWriter, status int, body []byte) {
 	}
 	w.WriteHeader(status)
 	if len(body) > 0 {
-		_, _ = w.Write(body) // A client that is gone gets the answer when it asks again.
+		_, _ = w.Write(body) // A client that has disconnected retries.
 	}
 }
 

@@ -136,7 +136,7 @@ func ExampleNaturalKey() {
 	fmt.Println(send(h, "/orders", "A-1"))
 	// Output:
 	// 201
-	// 409 {"type":"about:blank","title":"It exists already","status":409,"code":"already_exists","existing":"/orders/A-1"}
+	// 409 {"type":"about:blank","title":"Resource already exists","status":409,"code":"already_exists","existing":"/orders/A-1"}
 }
 
 // Who changes what has been changed since gets 412.

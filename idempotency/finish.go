@@ -84,7 +84,7 @@ func (m *Middleware[Tx]) refuse(e *exchange, p *problem, err error) {
 // conflict is the response to a key that was used with another request. It names the fields that
 // differ, if they are known, and never a value.
 func (m *Middleware[Tx]) conflict(e *exchange, first *record) *problem {
-	detail := "The first request stands. Send another one under a key of its own."
+	detail := "The first request is unaffected. Use a new key for a different request."
 	d, named := fingerprint.Compare(first.fingerprint, e.fingerprintFor(first), &broker.Message{Body: e.body.memory})
 	switch {
 	case named && e.body.sum == nil:
@@ -92,7 +92,7 @@ func (m *Middleware[Tx]) conflict(e *exchange, first *record) *problem {
 	case !first.inQueryRow:
 		detail += " The query or the body differs."
 	}
-	return newProblem(m.cfg.Conflict, CodeConflict, "The idempotency key was used with another request", detail)
+	return newProblem(m.cfg.Conflict, CodeConflict, "Idempotency key reused with a different request", detail)
 }
 
 // maxAskAgain is the longest Retry-After. A request with a long lease may still finish soon.
@@ -104,8 +104,8 @@ func (m *Middleware[Tx]) inFlight(err error) ending {
 	if leased := (*inbox.LeasedError)(nil); errors.As(err, &leased) {
 		after = min(leased.Left, maxAskAgain)
 	}
-	return ending{err: err, problem: newProblem(m.cfg.InFlight, CodeInFlight, "The request is being carried out",
-		"Ask again with the same key for its answer.").after(after)}
+	return ending{err: err, problem: newProblem(m.cfg.InFlight, CodeInFlight, "Request in progress",
+		"Retry with the same key to get the response.").after(after)}
 }
 
 // failed is the response to a request that could not be handled.
@@ -114,10 +114,10 @@ func (m *Middleware[Tx]) failed(err error) ending {
 	case errors.Is(err, inbox.ErrCommitUnknown), errors.Is(err, inbox.ErrLeaseLost), errors.Is(err, inbox.ErrHandlerTimeout), errors.Is(err, errBusy),
 		errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled),
 		errors.Is(err, inbox.ErrNoSchema), errors.Is(err, inbox.ErrSchemaVersion), m.store.Classify(err) != driver.ClassMessage:
-		return ending{err: err, problem: newProblem(http.StatusServiceUnavailable, CodeUnavailable, "The request could not be carried out now",
-			"Send it again with the same key: it is carried out once.").after(time.Second)}
+		return ending{err: err, problem: newProblem(http.StatusServiceUnavailable, CodeUnavailable, "Service temporarily unavailable",
+			"Retry with the same key. The request will be processed only once.").after(time.Second)}
 	}
-	return ending{err: err, problem: newProblem(http.StatusInternalServerError, CodeFailed, "The request failed", "Nothing of it was kept.")}
+	return ending{err: err, problem: newProblem(http.StatusInternalServerError, CodeFailed, "Request failed", "No changes were saved.")}
 }
 
 // report logs a request's outcome and calls the hooks. first is the request whose response it got.

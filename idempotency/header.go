@@ -20,17 +20,17 @@ func readKey(h http.Header, name string) (key, rule string) {
 		return "", ""
 	}
 	if len(values) > 1 {
-		return "", "is there more than once"
+		return "", "appears more than once"
 	}
 	key = strings.Trim(values[0], " \t")
 	if strings.HasPrefix(key, `"`) {
 		var ok bool
 		if key, ok = unquote(key); !ok {
-			return "", "begins with a quote and is not one quoted string"
+			return "", "begins with a quote but is not one quoted string"
 		}
 	} else if strings.Contains(key, ",") {
 		// A proxy also joins two headers with a comma.
-		return "", "holds a comma: put it into quotes, or send one key"
+		return "", "contains a comma: quote the key, or send only one"
 	}
 	switch {
 	case strings.Trim(key, " ") == "":
@@ -38,7 +38,7 @@ func readKey(h http.Header, name string) (key, rule string) {
 	case len(key) > MaxKey:
 		return "", "is longer than 255 bytes"
 	case !isPrintable(key):
-		return "", "holds other characters than visible ASCII"
+		return "", "contains characters other than visible ASCII"
 	}
 	return key, ""
 }

@@ -26,7 +26,7 @@ func NaturalKey(w http.ResponseWriter, err error, location string) bool {
 	if location != "" {
 		w.Header().Set("Location", location)
 	}
-	p := newProblem(http.StatusConflict, CodeExists, "It exists already", "")
+	p := newProblem(http.StatusConflict, CodeExists, "Resource already exists", "")
 	p.Existing = location
 	p.write(w, noDocs)
 	return true
@@ -56,8 +56,8 @@ func IfMatch(w http.ResponseWriter, r *http.Request, etag string) bool {
 	wanted := strings.Join(r.Header.Values("If-Match"), ",")
 	switch {
 	case strings.TrimSpace(wanted) == "":
-		newProblem(http.StatusPreconditionRequired, CodeVersionMissing, "The version is needed",
-			"Send the ETag of what you have read in the header If-Match.").write(w, noDocs)
+		newProblem(http.StatusPreconditionRequired, CodeVersionMissing, "Missing If-Match header",
+			"Send the ETag of the resource in the If-Match header.").write(w, noDocs)
 		return false
 	case etag != "" && (strings.TrimSpace(wanted) == "*" || hasTag(wanted, etag)):
 		return true
@@ -65,8 +65,8 @@ func IfMatch(w http.ResponseWriter, r *http.Request, etag string) bool {
 	if etag != "" {
 		w.Header().Set("ETag", etag)
 	}
-	newProblem(http.StatusPreconditionFailed, CodeVersion, "There is another version by now",
-		"Read it: if your change is in it, an earlier attempt has worked.").write(w, noDocs)
+	newProblem(http.StatusPreconditionFailed, CodeVersion, "Resource has changed",
+		"Fetch the resource again. If it contains your change, an earlier attempt succeeded.").write(w, noDocs)
 	return false
 }
 

@@ -41,7 +41,7 @@ type problem struct {
 
 const (
 	problemType = "application/problem+json"
-	noDocs      = "about:blank" // what RFC 9457 has for a type that says nothing
+	noDocs      = "about:blank" // the default type of RFC 9457
 )
 
 func newProblem(status int, code, title, detail string) *problem {
@@ -63,12 +63,12 @@ func (p *problem) write(w http.ResponseWriter, docs string) {
 	}
 	h.Set("Content-Type", problemType)
 	w.WriteHeader(p.Status)
-	_, _ = w.Write(p.body(docs)) // A client that is gone gets the answer when it asks again.
+	_, _ = w.Write(p.body(docs)) // A client that has disconnected retries.
 }
 
 // body encodes it.
 func (p *problem) body(docs string) []byte {
 	p.Type = docs
-	body, _ := json.Marshal(p) // Texts and a number: there is nothing to fail.
+	body, _ := json.Marshal(p) // Strings and an int cannot fail.
 	return body
 }

@@ -91,11 +91,11 @@ func (m *Middleware[Tx]) read(e *exchange) (*problem, error) {
 	key, rule := readKey(e.r.Header, m.cfg.Header)
 	switch {
 	case rule != "":
-		return newProblem(http.StatusBadRequest, CodeInvalid, "The idempotency key cannot be used",
+		return newProblem(http.StatusBadRequest, CodeInvalid, "Invalid idempotency key",
 			fmt.Sprintf("The header %s %s.", m.cfg.Header, rule)), errors.New("the key cannot be used")
 	case key == "" && !m.cfg.Optional && (e.r.Method == http.MethodPost || e.r.Method == http.MethodPatch):
-		return newProblem(http.StatusBadRequest, CodeMissing, "An idempotency key is needed",
-			fmt.Sprintf("Send a key in the header %s that is new for every operation and the same for every attempt at it.", m.cfg.Header)), errors.New("there is no key")
+		return newProblem(http.StatusBadRequest, CodeMissing, "Missing idempotency key",
+			fmt.Sprintf("Send the header %s. Use a new key for each operation, and the same key for its retries.", m.cfg.Header)), errors.New("there is no key")
 	}
 	tenant := ""
 	if m.cfg.Tenant != nil {
@@ -104,7 +104,7 @@ func (m *Middleware[Tx]) read(e *exchange) (*problem, error) {
 			err = errors.New("it is empty")
 		}
 		if err != nil {
-			return newProblem(http.StatusForbidden, CodeTenant, "It is not known whose request this is", ""), fmt.Errorf("tenant: %w", err)
+			return newProblem(http.StatusForbidden, CodeTenant, "Unknown tenant", ""), fmt.Errorf("tenant: %w", err)
 		}
 	}
 	var err error
@@ -120,7 +120,7 @@ func (m *Middleware[Tx]) read(e *exchange) (*problem, error) {
 	}
 	e.sentKey = key
 	if err := m.makeClaims(e, tenant); err != nil {
-		return newProblem(http.StatusBadRequest, CodeInvalid, "The idempotency key cannot be used", "Its request has an address or a tenant that no key can be made of."), err
+		return newProblem(http.StatusBadRequest, CodeInvalid, "Invalid idempotency key", "The path or the tenant of the request cannot be stored with the key."), err
 	}
 	return nil, nil
 }
@@ -180,11 +180,11 @@ func bodyProblem(err error) *problem {
 	var local *localError
 	switch {
 	case errors.As(err, &long):
-		return newProblem(http.StatusRequestEntityTooLarge, CodeTooLarge, "The body is too long", fmt.Sprintf("At most %d bytes are taken.", long.Limit))
+		return newProblem(http.StatusRequestEntityTooLarge, CodeTooLarge, "Request body too large", fmt.Sprintf("The limit is %d bytes.", long.Limit))
 	case errors.Is(err, errConsumed), errors.As(err, &local):
-		return newProblem(http.StatusInternalServerError, CodeFailed, "The request could not be read", "Nothing was carried out.")
+		return newProblem(http.StatusInternalServerError, CodeFailed, "Unreadable request body", "The request was not processed.")
 	}
-	return newProblem(http.StatusBadRequest, CodeBody, "The body did not come whole", "Nothing was carried out.")
+	return newProblem(http.StatusBadRequest, CodeBody, "Incomplete request body", "The request was not processed.")
 }
 
 // fingerprint returns the fingerprint of a body. If Config.Fingerprint refuses the body, it hashes the

@@ -15,7 +15,7 @@ import (
 )
 
 // errConsumed is the program's fault, not the partner's.
-var errConsumed = errors.New("the body is not there as it was received: something in front of webhook.Handler " +
+var errConsumed = errors.New("the original body is missing: something in front of webhook.Handler " +
 	"(a middleware, ParseForm) has read or changed it; the handler must come first, or get a body that can be read once more")
 
 // readBody reads the body as it was received, once.
@@ -47,7 +47,7 @@ func decoded(r *http.Request, body []byte, limit int64) ([]byte, error) {
 		return body, nil
 	case "gzip", "x-gzip":
 	default:
-		return nil, refuse(http.StatusUnsupportedMediaType, errors.New("the body is compressed with something other than gzip"))
+		return nil, refuse(http.StatusUnsupportedMediaType, errors.New("unsupported Content-Encoding: only gzip is accepted"))
 	}
 	z, err := gzip.NewReader(bytes.NewReader(body))
 	if err == nil {

@@ -147,7 +147,7 @@ func accept(w http.ResponseWriter, event Event, outcome inbox.Outcome) {
 func (e *endpoint) receive(w http.ResponseWriter, r *http.Request) (Event, []byte, error) {
 	if r.Method != http.MethodPost {
 		w.Header().Set("Allow", http.MethodPost)
-		return Event{}, nil, refuse(http.StatusMethodNotAllowed, errors.New("webhooks are sent by POST"))
+		return Event{}, nil, refuse(http.StatusMethodNotAllowed, errors.New("the method must be POST"))
 	}
 	body, err := readBody(w, r, e.cfg.MaxBody)
 	if err != nil {
@@ -258,7 +258,7 @@ func (e *endpoint) refuse(w http.ResponseWriter, r *http.Request, endpoint strin
 	errors.As(err, &answer)
 	level := slog.LevelWarn
 	if answer.status == http.StatusInternalServerError {
-		level = slog.LevelError // A person has to mend the program.
+		level = slog.LevelError // This is a bug in the receiving program.
 	}
 	attrs := []slog.Attr{slog.String("endpoint", endpoint), slog.Int("status", answer.status), slog.Any("error", answer.err)}
 	if m != nil {
@@ -271,7 +271,7 @@ func (e *endpoint) refuse(w http.ResponseWriter, r *http.Request, endpoint strin
 	text := http.StatusText(answer.status)
 	switch answer.status {
 	case http.StatusBadRequest, http.StatusRequestEntityTooLarge, http.StatusUnsupportedMediaType:
-		text = fmt.Sprintf("%s: %v", text, answer.err) // The partner can mend it.
+		text = fmt.Sprintf("%s: %v", text, answer.err) // The sender can fix these errors.
 	}
 	http.Error(w, text, answer.status)
 }

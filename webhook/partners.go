@@ -65,7 +65,7 @@ func parseStripe(value string) (at string, signatures [][]byte, _ error) {
 	for item := range strings.SplitSeq(value, ",") {
 		switch name, v, _ := strings.Cut(strings.TrimSpace(item), "="); {
 		case name == "t" && at != "":
-			return "", nil, errors.New("the header Stripe-Signature has two times")
+			return "", nil, errors.New("the header Stripe-Signature has two timestamps")
 		case name == "t":
 			at = v
 		case name == "v1" && len(signatures) < maxSignatures:
@@ -75,7 +75,7 @@ func parseStripe(value string) (at string, signatures [][]byte, _ error) {
 		}
 	}
 	if at == "" {
-		return "", nil, errors.New("the header Stripe-Signature has no time")
+		return "", nil, errors.New("the header Stripe-Signature has no timestamp")
 	}
 	return at, signatures, nil
 }

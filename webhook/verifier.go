@@ -69,7 +69,7 @@ const (
 	maxSignatures = 16
 )
 
-var errSignature = errors.New("no signature of the body by one of the secrets")
+var errSignature = errors.New("no signature matches the body and a configured secret")
 
 // scheme is a Verifier of this package.
 type scheme struct {
