@@ -247,21 +247,21 @@ func (a *claimAttempt) claimAll(ctx context.Context) error {
 
 // sentClaims describes the results that queueClaims leaves to read.
 type sentClaims struct {
-	of         []int // the claims
-	probes     int   // the number of statements that insert and delete probes after the claim
-	fromParked []int // the claims whose parked rows are locked
-	lanes      []laneKey
-	horizons   bool
+	claimIndexes []int
+	probes       int   // the number of statements that insert and delete probes after the claim
+	fromParked   []int // the claims whose parked rows are locked
+	lanes        []laneKey
+	horizons     bool
 }
 
 // queueClaims queues the claims of some keys and their checks. All stores lock keys before parked
 // rows. The horizons must be read after the keys, see sqlstore's horizon.go.
-func (a *claimAttempt) queueClaims(q *roundTrip, of, fromParked []int) sentClaims {
-	sent := sentClaims{of: of, fromParked: fromParked}
-	if len(of) == 0 {
+func (a *claimAttempt) queueClaims(q *roundTrip, claimIndexes, fromParked []int) sentClaims {
+	sent := sentClaims{claimIndexes: claimIndexes, fromParked: fromParked}
+	if len(claimIndexes) == 0 {
 		return sent
 	}
-	sent.probes = a.queueInsert(q, of)
+	sent.probes = a.queueInsert(q, claimIndexes)
 	if len(fromParked) > 0 {
 		ids, tokens := a.set.leases()
 		a.store.queue(q, sqlLockParked, ids, tokens)
@@ -271,26 +271,26 @@ func (a *claimAttempt) queueClaims(q *roundTrip, of, fromParked []int) sentClaim
 }
 
 // queueInsert queues the insert of the keys, and returns sentClaims.probes.
-func (a *claimAttempt) queueInsert(q *roundTrip, of []int) (probes int) {
+func (a *claimAttempt) queueInsert(q *roundTrip, claimIndexes []int) (probes int) {
 	probed := a.fixedSnapshot && !a.options.IgnoreParked
 	switch {
 	case a.store.Sharded():
 		var rows []any
-		for _, i := range of {
+		for _, i := range claimIndexes {
 			rows = append(rows, a.set.rowArgs(i)...)
 		}
 		sql, args := a.store.single.ClaimMany(rows)
 		if q.Queue(sql, args...); probed {
-			a.store.queue(q, sqlProbe, a.set.fingerprintArgs(of)...)
+			a.store.queue(q, sqlProbe, a.set.fingerprintArgs(claimIndexes)...)
 			probes++
 		}
 	case probed:
-		a.store.queue(q, sqlClaimAndProbe, a.set.claimArgs(of)...)
+		a.store.queue(q, sqlClaimAndProbe, a.set.claimArgs(claimIndexes)...)
 	default:
-		a.store.queue(q, sqlClaim, a.set.claimArgs(of)...)
+		a.store.queue(q, sqlClaim, a.set.claimArgs(claimIndexes)...)
 	}
 	if probed {
-		a.store.queue(q, sqlUnprobe, a.set.keyArgs(of)...)
+		a.store.queue(q, sqlUnprobe, a.set.keyArgs(claimIndexes)...)
 		probes++
 	}
 	return probes
@@ -298,26 +298,26 @@ func (a *claimAttempt) queueInsert(q *roundTrip, of []int) (probes int) {
 
 // queueChecks queues the reads of parked rows, lanes and horizons.
 func (a *claimAttempt) queueChecks(q *roundTrip, sent *sentClaims) {
-	of := sent.of
-	sent.lanes = a.lanesOf(of)
-	one := len(of) == 1 && len(a.entries) == 1
+	claimIndexes := sent.claimIndexes
+	sent.lanes = a.lanesOf(claimIndexes)
+	one := len(claimIndexes) == 1 && len(a.entries) == 1
 	switch {
 	case len(sent.lanes) > 0 && one:
 		a.store.queue(q, sqlParkedAndLaneOne, append(a.set.oneArgs(0), a.oneLaneArgs(sent.lanes[0])...)...)
 	case len(sent.lanes) > 0:
-		a.store.queue(q, sqlParkedAndLanes, append(a.set.fingerprintArgs(of), a.laneArgs(sent.lanes)...)...)
+		a.store.queue(q, sqlParkedAndLanes, append(a.set.fingerprintArgs(claimIndexes), a.laneArgs(sent.lanes)...)...)
 	case !sqlstore.ReadsParked(a.options):
 	case one:
 		a.store.queue(q, sqlParkedOne, a.set.oneArgs(0)...)
 	default:
-		a.store.queue(q, sqlParked, a.set.fingerprintArgs(of)...)
+		a.store.queue(q, sqlParked, a.set.fingerprintArgs(claimIndexes)...)
 	}
-	sent.horizons = a.queueHorizons(q, of)
+	sent.horizons = a.queueHorizons(q, claimIndexes)
 }
 
 func (a *claimAttempt) readClaims(r *reader, sent sentClaims) {
-	of := sent.of
-	if len(of) == 0 {
+	claimIndexes := sent.claimIndexes
+	if len(claimIndexes) == 0 {
 		return
 	}
 	var k sqlstore.Key
@@ -332,11 +332,11 @@ func (a *claimAttempt) readClaims(r *reader, sent sentClaims) {
 }
 
 func (a *claimAttempt) readChecks(r *reader, sent sentClaims) {
-	of := sent.of
+	claimIndexes := sent.claimIndexes
 	var n int
 	var p parkedRow
 	found := func() {
-		i := of[n-1]
+		i := claimIndexes[n-1]
 		if sqlstore.StopsClaim(a.options, p.state) && !a.entries[i].Gone && !sqlstore.IsOwnRow(&a.set.claims[i], p.id) {
 			if a.parked == nil {
 				a.parked = map[int]parkedRow{}

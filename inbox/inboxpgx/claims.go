@@ -61,26 +61,26 @@ func (c *claimSet) find(k sqlstore.Key) (int, bool) {
 }
 
 // sort brings some of the claims into claiming order.
-func (c *claimSet) sort(of []int) {
-	slices.SortFunc(of, func(a, b int) int { return c.keys[a].Compare(c.keys[b]) })
+func (c *claimSet) sort(claimIndexes []int) {
+	slices.SortFunc(claimIndexes, func(a, b int) int { return c.keys[a].Compare(c.keys[b]) })
 }
 
 // keyArgs are the parameters $1 to $3 of statements over keys.
-func (c *claimSet) keyArgs(of []int) []any {
-	tenants, consumers, keys := make([]string, len(of)), make([]string, len(of)), make([]string, len(of))
-	for n, i := range of {
+func (c *claimSet) keyArgs(claimIndexes []int) []any {
+	tenants, consumers, keys := make([]string, len(claimIndexes)), make([]string, len(claimIndexes)), make([]string, len(claimIndexes))
+	for n, i := range claimIndexes {
 		tenants[n], consumers[n], keys[n] = c.keys[i].Tenant, c.keys[i].Consumer, c.keys[i].MessageKey
 	}
 	return []any{common(tenants), common(consumers), keys}
 }
 
 // fingerprintArgs are keyArgs and the fingerprints as $4.
-func (c *claimSet) fingerprintArgs(of []int) []any {
-	fingerprints := make([][]byte, len(of))
-	for n, i := range of {
+func (c *claimSet) fingerprintArgs(claimIndexes []int) []any {
+	fingerprints := make([][]byte, len(claimIndexes))
+	for n, i := range claimIndexes {
 		fingerprints[n] = c.claims[i].Fingerprint
 	}
-	return append(c.keyArgs(of), fingerprints)
+	return append(c.keyArgs(claimIndexes), fingerprints)
 }
 
 // oneArgs are the parameters $1 to $4 of statements over one key.
@@ -89,18 +89,18 @@ func (c *claimSet) oneArgs(i int) []any {
 }
 
 // claimArgs are the parameters of the claim statements.
-func (c *claimSet) claimArgs(of []int) []any {
-	n := len(of)
+func (c *claimSet) claimArgs(claimIndexes []int) []any {
+	n := len(claimIndexes)
 	ids, sources, positions, times := make([]string, n), make([]string, n), make([]*int64, n), make([]*time.Time, n)
 	workers, traces, attempts, kept := make([]string, n), make([]string, n), make([]int32, n), make([]int64, n)
-	for j, i := range of {
+	for j, i := range claimIndexes {
 		cl := &c.claims[i]
 		ids[j], sources[j] = sqlstore.Text(cl.MessageID), sqlstore.Text(cl.Source)
 		workers[j], traces[j] = sqlstore.Text(cl.Worker), sqlstore.Text(cl.TraceID)
 		positions[j], times[j] = sqlstore.Position(cl.Position), toTime(cl.EventTime)
 		attempts[j], kept[j] = sqlstore.Int32(cl.Attempt), inMicroseconds(partitions.Retention(cl))
 	}
-	return append(c.fingerprintArgs(of), ids, sources, positions, times, common(workers), common(traces), common(attempts), common(kept))
+	return append(c.fingerprintArgs(claimIndexes), ids, sources, positions, times, common(workers), common(traces), common(attempts), common(kept))
 }
 
 // common returns one element if all are equal, else all.

@@ -160,11 +160,8 @@ func (b *batch) queueOutcomes(q *roundTrip) {
 
 // leavesParked reports whether Commit deletes the parked row that entry i comes from.
 func (b *batch) leavesParked(i int) bool {
-	if b.locked == nil || !b.locked[i] || b.reparked[i] {
-		return false
-	}
-	outcome := b.entries[i].Outcome
-	return b.kept[i] || outcome == driver.Replay || outcome == driver.Conflict
+	holdsRow := b.locked != nil && b.locked[i]
+	return holdsRow && sqlstore.LeavesParked(b.entries[i], b.kept[i], b.reparked[i])
 }
 
 // notCommitted reports whether COMMIT certainly failed: it was not sent, or the server responded with

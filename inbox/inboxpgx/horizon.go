@@ -39,12 +39,12 @@ func (s *Store) newPartitions(claims []driver.Claim, o driver.BeginOptions) []pa
 }
 
 // queueHorizons queues the read of the horizons that apply to some claims, and reports whether there are any.
-func (a *claimAttempt) queueHorizons(q *roundTrip, of []int) bool {
+func (a *claimAttempt) queueHorizons(q *roundTrip, claimIndexes []int) bool {
 	if a.options.IgnoreHorizon {
 		return false
 	}
 	var all []partitions.Partition
-	for _, i := range of {
+	for _, i := range claimIndexes {
 		if p, known := partitions.Of(&a.set.claims[i]); known && !slices.Contains(all, p) {
 			all = append(all, p)
 		}
@@ -71,7 +71,7 @@ func (a *claimAttempt) readHorizons(r *reader, sent sentClaims) {
 		h.UpdatedAt = h.UpdatedAt.UTC()
 		found[partitions.Partition{Consumer: h.Consumer, Source: h.Source}] = new(h)
 	}, sqlstore.HorizonDest(&h, &h.Consumer, &h.UpdatedAt)...)
-	for _, i := range sent.of {
+	for _, i := range sent.claimIndexes {
 		if e := &a.entries[i]; e.Claimed() {
 			e.Behind = found.Behind(&a.set.claims[i], a.replaced[i].horizon)
 		}

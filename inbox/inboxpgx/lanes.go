@@ -13,10 +13,9 @@ func laneOf(c *driver.Claim) laneKey { return laneKey{c.Consumer, column.LaneTex
 
 // laneState describes the parked rows that block a lane.
 type laneState struct {
-	first   int64 // the id of the first parked row that the batch has not leased
-	own     bool  // the batch has leased a row of the lane
-	waiting int64 // the number of waiting rows
-	bytes   int64 // the size of their bodies
+	sqlstore.LaneLoad
+	first         int64 // the id of the first parked row that the batch has not leased
+	leasedByBatch bool  // the batch has leased a row of the lane
 }
 
 // leases are the ids and tokens of the claims that come from the parked table.
@@ -43,13 +42,13 @@ func (a *claimAttempt) readLocks(r *reader, fromParked []int) {
 }
 
 // lanesOf returns the distinct lanes of some claims; nil unless lanes keep their order.
-func (a *claimAttempt) lanesOf(of []int) []laneKey {
+func (a *claimAttempt) lanesOf(claimIndexes []int) []laneKey {
 	if !a.options.Order.Keep {
 		return nil
 	}
 	var lanes []laneKey
 	seen := map[laneKey]bool{}
-	for _, i := range of {
+	for _, i := range claimIndexes {
 		c := &a.set.claims[i]
 		if c.Lane == "" {
 			continue
@@ -63,30 +62,30 @@ func (a *claimAttempt) lanesOf(of []int) []laneKey {
 }
 
 // laneArgs are the parameters $5 to $10 of sqlParkedAndLanes.
-func (a *claimAttempt) laneArgs(of []laneKey) []any {
-	consumers, lanes, most := make([]string, len(of)), make([][]byte, len(of)), make([]*int64, len(of))
+func (a *claimAttempt) laneArgs(keys []laneKey) []any {
+	consumers, lanes, countLimits := make([]string, len(keys)), make([][]byte, len(keys)), make([]*int64, len(keys))
 	live := map[laneKey]bool{}
 	for i := range a.set.claims {
 		if c := &a.set.claims[i]; c.Lane != "" && c.Parked.ID == 0 {
 			live[laneOf(c)] = true
 		}
 	}
-	for n, k := range of {
-		consumers[n], lanes[n], most[n] = k.consumer, []byte(k.lane), a.countTo(live[k])
+	for n, k := range keys {
+		consumers[n], lanes[n], countLimits[n] = k.consumer, []byte(k.lane), a.countLimit(live[k])
 	}
 	ids, tokens := a.set.leases()
-	return []any{consumers, lanes, a.options.Order.BlockedByDead, ids, tokens, most}
+	return []any{consumers, lanes, a.options.Order.BlockedByDead, ids, tokens, countLimits}
 }
 
 // oneLaneArgs are the parameters $5 to $8 of sqlParkedAndLaneOne.
 func (a *claimAttempt) oneLaneArgs(lane laneKey) []any {
-	own := a.set.claims[0].Parked.ID
-	return []any{[]byte(lane.lane), a.options.Order.BlockedByDead, own, a.countTo(own == 0)}
+	parkedID := a.set.claims[0].Parked.ID
+	return []any{[]byte(lane.lane), a.options.Order.BlockedByDead, parkedID, a.countLimit(parkedID == 0)}
 }
 
-// countTo returns how many waiting rows of a lane to count; nil for all. Only a message from a broker
+// countLimit returns how many waiting rows of a lane to count; nil for all. Only a message from a broker
 // (live) needs to know whether the lane is full.
-func (a *claimAttempt) countTo(live bool) *int64 {
+func (a *claimAttempt) countLimit(live bool) *int64 {
 	switch o := a.options.Order; {
 	case !live, o.MaxWaiting <= 0 && o.MaxWaitingBytes <= 0:
 		return new(int64)
@@ -98,11 +97,11 @@ func (a *claimAttempt) countTo(live bool) *int64 {
 
 // readLanes reads the result of sqlParkedAndLanes. It calls found for the parked row of a key. A row
 // without a state describes a lane.
-func (a *claimAttempt) readLanes(r *reader, of []laneKey, found func(), n *int, p *parkedRow) {
+func (a *claimAttempt) readLanes(r *reader, keys []laneKey, found func(), n *int, p *parkedRow) {
 	if a.lanes == nil {
-		a.lanes = make(map[laneKey]*laneState, len(of))
+		a.lanes = make(map[laneKey]*laneState, len(keys))
 	}
-	for _, k := range of {
+	for _, k := range keys {
 		a.lanes[k] = &laneState{}
 	}
 	var waiting, bytes int64
@@ -111,8 +110,8 @@ func (a *claimAttempt) readLanes(r *reader, of []laneKey, found func(), n *int, 
 			found()
 			return
 		}
-		l := a.lanes[of[*n-1]]
-		l.first, l.waiting, l.bytes = p.id, waiting, bytes
+		l := a.lanes[keys[*n-1]]
+		l.first, l.Waiting, l.Bytes = p.id, waiting, bytes
 	}, n, &p.id, &p.state, &waiting, &bytes)
 }
 
@@ -123,7 +122,7 @@ func (a *claimAttempt) hold() {
 	}
 	for _, i := range a.set.fromParked {
 		if l := a.lanes[laneOf(&a.set.claims[i])]; l != nil && a.locked[i] {
-			l.own = true
+			l.leasedByBatch = true
 		}
 	}
 	for i := range a.entries {
@@ -133,11 +132,8 @@ func (a *claimAttempt) hold() {
 		case !e.Claimed() || c.Lane == "" || l == nil:
 		case c.Parked.ID != 0:
 			e.Held = l.first != 0 && l.first < c.Parked.ID
-		case l.first != 0 || l.own:
-			e.Held, e.Full = true, sqlstore.IsLaneFull(a.options.Order, l.waiting, l.bytes)
-			if !e.Full {
-				l.waiting++ // It will be parked.
-			}
+		case l.first != 0 || l.leasedByBatch:
+			l.Hold(e, a.options.Order)
 		}
 	}
 }

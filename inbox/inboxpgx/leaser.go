@@ -11,12 +11,6 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 )
 
-// isAbandoned reports whether Acquire may take over row: its lease has expired, and the message is the same.
-func (a *claimAttempt) isAbandoned(i int, row *sqlstore.Row) bool {
-	return a.set.forLease && row.Status == driver.StatusProcessing && row.LeaseLeft <= 0 &&
-		!sqlstore.Conflicts(a.set.claims[i].Fingerprint, row.Fingerprint)
-}
-
 // takeOver locks the row of a claim whose lease has expired, unless another process was faster.
 func (a *claimAttempt) takeOver(ctx context.Context, i int) (taken bool, err error) {
 	err = a.send(ctx, func(q *roundTrip) { a.store.queue(q, sqlstore.LockAbandoned, a.set.keys[i].Args()...) }, func(r *reader) {

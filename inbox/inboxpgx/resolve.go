@@ -71,21 +71,21 @@ func (a *claimAttempt) resolveDuplicates(ctx context.Context, open []int) (resta
 }
 
 // queueStored queues the read of the rows of some keys.
-func (a *claimAttempt) queueStored(q *roundTrip, of []int) {
-	if len(of) == 1 {
-		a.store.queue(q, sqlStoredOne, a.set.keys[of[0]].Args()...)
+func (a *claimAttempt) queueStored(q *roundTrip, claimIndexes []int) {
+	if len(claimIndexes) == 1 {
+		a.store.queue(q, sqlStoredOne, a.set.keys[claimIndexes[0]].Args()...)
 		return
 	}
-	a.store.queue(q, sqlStored, a.set.keyArgs(of)...)
+	a.store.queue(q, sqlStored, a.set.keyArgs(claimIndexes)...)
 }
 
 // readStored reads the rows of some keys, by index.
-func (a *claimAttempt) readStored(r *reader, of []int) map[int]*sqlstore.Row {
-	found := make(map[int]*sqlstore.Row, len(of))
+func (a *claimAttempt) readStored(r *reader, claimIndexes []int) map[int]*sqlstore.Row {
+	found := make(map[int]*sqlstore.Row, len(claimIndexes))
 	var row sqlstore.Row
 	var n int
 	r.rows(func() {
-		i := of[n-1]
+		i := claimIndexes[n-1]
 		row.MessageKey = a.set.claims[i].MessageKey
 		found[i] = new(row)
 	}, row.Dest(&n)...)
@@ -120,12 +120,14 @@ func (a *claimAttempt) resolve(ctx context.Context, open []int) ([]int, error) {
 	conflicts := map[int64]int{}
 	for _, i := range open {
 		row := found[i]
-		switch {
-		case row == nil:
+		switch sqlstore.StateOfRow(row, &a.set.claims[i], a.set.forLease) {
+		case sqlstore.RowMissing:
 			again = append(again, i)
-		case row.Expired:
+		case sqlstore.RowExpired:
 			again, expired = append(again, i), append(expired, i)
-		case a.isAbandoned(i, row):
+		case sqlstore.RowLeased:
+			return nil, row.LeasedError()
+		case sqlstore.RowAbandoned:
 			taken, err := a.takeOver(ctx, i)
 			if err != nil {
 				return nil, err
@@ -133,27 +135,21 @@ func (a *claimAttempt) resolve(ctx context.Context, open []int) ([]int, error) {
 			if !taken {
 				again = append(again, i)
 			}
-		default:
-			if err := a.decide(i, row, conflicts); err != nil {
-				return nil, err
-			}
+		case sqlstore.RowDecides:
+			a.decide(i, row, conflicts)
 		}
 	}
 	return a.claimAgain(ctx, again, expired, conflicts)
 }
 
 // decide gives an entry the outcome of a stored row.
-func (a *claimAttempt) decide(i int, row *sqlstore.Row, conflicts map[int64]int) error {
-	if row.Status != driver.StatusDone && (!a.set.forLease || row.LeaseLeft > 0) {
-		return row.LeasedError()
-	}
+func (a *claimAttempt) decide(i int, row *sqlstore.Row, conflicts map[int64]int) {
 	a.entries[i] = row.Entry(&a.set.claims[i])
 	if a.entries[i].Outcome == driver.Replay {
 		delete(a.parked, i)
 	} else if p, ok := a.parked[i]; ok {
 		conflicts[p.id] = i
 	}
-	return nil
 }
 
 // claimAgain deletes expired rows and claims their keys again. It also counts the conflicts that are

@@ -52,7 +52,7 @@ func (a *claimAttempt) resolveSingle(ctx context.Context) error {
 		}
 		return nil
 	}
-	sent := sentClaims{of: a.set.order}
+	sent := sentClaims{claimIndexes: a.set.order}
 	return a.send(ctx, func(q *roundTrip) { a.queueChecks(q, &sent) }, func(r *reader) { a.readChecks(r, sent) })
 }
 

@@ -156,16 +156,17 @@ func (b *batch) claimRound(ctx context.Context, cs []dialect.Claim) (again []dia
 	}
 	for i, c := range rest {
 		decided := true
-		switch row := rows[i]; {
-		case row == nil:
+		row := rows[i]
+		switch sqlstore.StateOfRow(row, &c.Claim, c.ForLease) {
+		case sqlstore.RowMissing:
 			decided = false
-		case row.Expired:
+		case sqlstore.RowExpired:
 			decided, err = b.renew(ctx, &c, &row.Record)
-		case row.Status == driver.StatusProcessing && (!c.ForLease || row.LeaseLeft > 0):
+		case sqlstore.RowLeased:
 			err = row.LeasedError()
-		case row.Status == driver.StatusProcessing && row.Entry(&c.Claim).Outcome == driver.Replay:
+		case sqlstore.RowAbandoned:
 			decided, err = b.takeOver(ctx, &c)
-		default:
+		case sqlstore.RowDecides:
 			b.entries[c.Entry] = row.Entry(&c.Claim)
 		}
 		if err != nil {

@@ -7,6 +7,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/column"
 	"github.com/ackafter/ackafter/inbox/internal/dialect"
+	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 )
 
 // Commit deletes the claims of unfinished entries and commits, see driver.Batch.
@@ -85,18 +86,16 @@ func (b *batch) settleClaims(ctx context.Context) error {
 	var undone, parked, fromParked, saved []dialect.Claim
 	var results [][]byte
 	for _, c := range b.claims {
-		isLeased := c.Parked.ID != 0
-		switch e := b.entries[c.Entry]; {
+		e := b.entries[c.Entry]
+		succeeded := e.Claimed() && b.done[c.Entry]
+		if c.Parked.ID != 0 && sqlstore.LeavesParked(e, succeeded, b.parked[c.Entry]) {
+			fromParked = append(fromParked, c)
+		}
+		switch {
 		case !e.Claimed():
-			if handled := e.Outcome == driver.Replay || e.Outcome == driver.Conflict; handled && isLeased && !b.parked[c.Entry] {
-				fromParked = append(fromParked, c)
-			}
-		case !b.done[c.Entry]:
+		case !succeeded:
 			undone = append(undone, c)
 		default:
-			if isLeased {
-				fromParked = append(fromParked, c)
-			}
 			if b.options.IgnoreParked {
 				parked = append(parked, c)
 			}

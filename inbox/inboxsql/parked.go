@@ -122,18 +122,18 @@ func (b *batch) checkLeases(ctx context.Context) (own []int64, release []dialect
 // its lane's limit.
 func (b *batch) holdBack(cs []dialect.Claim, states []dialect.Parked, held []int) {
 	type lane struct{ consumer, lane string }
-	ahead := map[lane]int{}
+	loads := map[lane]*sqlstore.LaneLoad{}
 	slices.SortFunc(held, func(i, j int) int { return cmp.Compare(cs[i].Entry, cs[j].Entry) })
 	for _, i := range held {
 		c, p, e := &cs[i], &states[i], &b.entries[cs[i].Entry]
-		e.Held = true
-		if c.Parked.ID != 0 {
-			continue // It is already parked.
+		if c.Parked.ID != 0 { // It is already parked, so it needs no room.
+			e.Held = true
+			continue
 		}
 		l := lane{c.Consumer, c.Lane}
-		e.Full = sqlstore.IsLaneFull(b.options.Order, int64(p.Waiting+ahead[l]), p.Bytes)
-		if !e.Full {
-			ahead[l]++
+		if loads[l] == nil {
+			loads[l] = &sqlstore.LaneLoad{Waiting: int64(p.Waiting), Bytes: p.Bytes}
 		}
+		loads[l].Hold(e, b.options.Order)
 	}
 }

@@ -40,13 +40,6 @@ func CountDuplicates(ids []int64) Statement {
 	return c.With(IDList(ids)).named(CountParkedDuplicates)
 }
 
-// IsLaneFull returns driver.Entry.Full for a lane with so many waiting rows and bytes.
-func IsLaneFull(o driver.Order, waiting, bytes int64) bool {
-	atMessageLimit := o.MaxWaiting > 0 && waiting >= int64(o.MaxWaiting)
-	atByteLimit := o.MaxWaitingBytes > 0 && bytes >= o.MaxWaitingBytes
-	return atMessageLimit || atByteLimit
-}
-
 // ClaimArgs returns the columns of a claim in their stored form. retention is partitions.Retention.
 func ClaimArgs(c *driver.Claim, retention time.Duration) []any {
 	return ClaimKey(c).Args(BytesOrNull(c.Fingerprint), Text(c.MessageID), Text(c.Source), Position(c.Position), Micros(PortableTime(c.EventTime)),
