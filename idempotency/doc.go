@@ -7,14 +7,23 @@
 // A [Middleware] claims the request's key in the transaction that the handler gets. It
 // stores the response with the key, commits, and only then sends the response.
 //
-//	keys, err := idempotency.New(store, "payments", nil)     // any inbox.Store
-//	mux.Handle("POST /payments", keys.Handler(http.HandlerFunc(pay)))
-//
-//	func pay(w http.ResponseWriter, r *http.Request) {
-//		tx, err := keys.Tx(r.Context())                      // pgx.Tx or *sql.Tx, as in the store
-//		...
+//	keys, err := idempotency.New(store, "payments", nil) // any store of the inbox; nil = defaults
+//	if err != nil {
+//		return nil, err
+//	}
+//	pay := func(w http.ResponseWriter, r *http.Request) {
+//		tx, err := keys.Tx(r.Context()) // do not commit it
+//		if err == nil {
+//			_, err = tx.Exec(r.Context(), "insert into payments (order_id) values ($1)", r.PathValue("order"))
+//		}
+//		if err != nil {
+//			http.Error(w, "try again", http.StatusServiceUnavailable)
+//			return
+//		}
 //		w.WriteHeader(http.StatusCreated)
 //	}
+//	mux := http.NewServeMux()
+//	mux.Handle("POST /orders/{order}/payments", keys.Handler(http.HandlerFunc(pay)))
 //
 // The handler's status decides what is kept. A handler that writes nothing responds with
 // 200.

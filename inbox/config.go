@@ -65,8 +65,8 @@ type Config struct {
 	// All consumers, webhooks, middlewares and pipelines of a process take turns at a pool, and
 	// together leave one connection for a handler's own queries on it. If the pool also serves
 	// requests, consumers leave one more for those. A value that you set overrides both, and
-	// also applies to Process: at the pool's size, a handler that needs a second connection
-	// can block until its timeout.
+	// does so for Process too: at the pool's size, a handler that needs a second connection
+	// can block until its timeout. Workers does not limit the number of concurrent calls of Process.
 	//
 	// Default: 4, or the pool size minus one if that is less, but at least 1. A value that is
 	// negative, above the pool size or above 1000 is an error.

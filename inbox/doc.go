@@ -7,6 +7,20 @@
 // The table's primary key decides between concurrent duplicates. If the key is
 // already stored, the message is a replay and the handler does not run.
 //
+//	charge := func(ctx context.Context, tx pgx.Tx, m *inbox.Message) error {
+//		_, err := tx.Exec(ctx, `insert into charges (message_key, body) values ($1, $2)`, m.MessageKey, m.Body)
+//		return err
+//	}
+//	consumer, err := inbox.New(store, "billing", keyfunc.JSON("orderId", "eventType"), charge, nil) // nil = defaults
+//	if err != nil {
+//		return err
+//	}
+//	source, err := kafka.Open(ctx, brokers, "billing", []string{topic}, nil)
+//	if err != nil {
+//		return err
+//	}
+//	return consumer.Run(ctx, source) // returns nil when ctx ends
+//
 // # Entry points
 //
 //   - [Consumer.Run] consumes a source. It orders, retries and acks the messages.
@@ -24,6 +38,7 @@
 //
 // # Terms
 //
+//   - To claim a key is to insert it in the handler's transaction. A rollback frees it.
 //   - A lane is a sequence of messages that run one at a time and in order, such as
 //     the records with one key in a Kafka partition.
 //   - A parked message waits in the database for a later attempt. The consumer has

@@ -1,9 +1,24 @@
 // Package outbox publishes messages if and only if a database transaction commits.
 //
 // [Outbox.Add] stores messages in the transaction of a handler, an HTTP request, a pipeline step or
-// the application. [Outbox.Run] is the relay: it sends them to a [broker.Publisher], and deletes each
-// row after the broker has confirmed it. A crash in between sends the message again with the same id,
-// so the receiving inbox uses [KeyFunc] or a business key to handle it once.
+// the application. Here box comes from [New]:
+//
+//	charge := func(ctx context.Context, tx *sql.Tx, m *inbox.Message) error {
+//		if _, err := tx.ExecContext(ctx, `insert into charges (order_id) values ($1)`, m.MessageKey); err != nil {
+//			return err
+//		}
+//		return box.Add(ctx, tx, outbox.Message{Destination: "events", Key: []byte(m.MessageKey), Body: m.Body})
+//	}
+//
+// [Outbox.Run] is the relay. It sends the messages of each destination to a [broker.Publisher]:
+//
+//	events := outbox.Opener(func(ctx context.Context) (broker.Publisher, error) {
+//		return kafka.OpenPublisher(ctx, brokers, topic, cfg)
+//	})
+//	return box.Run(ctx, map[string]broker.Publisher{"events": events})
+//
+// The relay deletes each row after the broker has confirmed it. A crash in between sends the message again
+// with the same id, so the receiving inbox uses [KeyFunc] or a business key to handle it once.
 //
 // [Outbox.Schedule] stores a message that is sent later, and [Outbox.Cancel] withdraws it.
 //

@@ -3,6 +3,25 @@
 // crash or an error, the next attempt skips the completed steps. docs/pipelines.md is the
 // guide.
 //
+//	checkout := func(ctx context.Context, run *pipeline.Run[*sql.Tx], m *inbox.Message) error {
+//		_, err := pipeline.Tx(ctx, run, "reserve", func(ctx context.Context, tx *sql.Tx, step pipeline.Step) (struct{}, error) {
+//			_, err := tx.ExecContext(ctx, "insert into reservations values ($1, $2)", step.Key, m.MessageKey)
+//			return struct{}{}, err
+//		})
+//		if err != nil {
+//			return err
+//		}
+//		_, err = pipeline.Call(ctx, run, "charge", func(ctx context.Context, step pipeline.Step) (string, error) {
+//			return charge(ctx, step.Key, step.Request)
+//		}, &pipeline.CallOptions[string]{
+//			Request:   m.Body,
+//			Reconcile: findCharge, // asks the gateway for step.Key
+//			InFlight:  2 * time.Minute,
+//		})
+//		return err
+//	}
+//	consumer, err := pipeline.New(store, "checkout", keyfunc.JSON("orderId"), checkout, nil)
+//
 // A handler is ordinary sequential Go. [New] turns it into a consumer, and [Do] runs it in
 // an HTTP request with an Idempotency-Key. Each step has a name and one of three kinds:
 //

@@ -176,46 +176,20 @@ func (p *Publisher) alarm(b amqp.Blocking) {
 // Publish sends persistent messages and returns when the broker has confirmed them. They are then in
 // every bound queue, and on disk if the queue is durable.
 //
-// The routing key is the message's Key, unless PublisherConfig.RoutingKey is set. ID becomes the
-// message-id, which is random if ID is empty and a hash if ID exceeds 255 bytes. Time becomes the
-// timestamp. Headers such as HeaderContentType become properties. The others go into the header table:
-// text as strings, other values as bytes, and repeated names as a list. HeaderUserID, HeaderExpiration,
-// HeaderExchange, CC, BCC and the broker's own counters are omitted, so that a received message can be
-// republished. Source and Position are not sent. A nil body becomes an empty one. The caller must not
-// change the messages until Publish returns.
+// docs/rabbitmq.md shows how fields and headers are sent. The caller must not change the messages until
+// Publish returns.
 //
 // Messages are sent in order. Temporary failures, such as a broken connection or a full queue
 // (ErrRefused), are retried until ctx ends, or for PublisherConfig.PublishTimeout if ctx has no
 // deadline. A retry can create a duplicate, as can a repeated Publish. One refused message does not stop
-// the others.
-//
-// If the broker closes the channel because of one message, Publish finds that message and sends the
-// others again. They get no duplicates if the cause was its size or reply-to. For other
-// causes, those before it can be stored twice.
-//
-// For messages with FromOutbox, Publish resends neither a nacked message nor one whose
-// connection broke. It also sends HeaderUserID, HeaderExpiration, CC and BCC, unless HeaderExchange or
-// a counter of the broker shows that the headers were copied from a received message. A user id other
-// than the login, and an expiration that the broker would refuse, go into the header table.
+// the others. Messages with FromOutbox are not retried.
 //
 // Publish sends nothing if a message is nil or too large (ErrTooLarge), or after Close
 // (ErrPublisherClosed). Every other error is a *PublishError that lists the unconfirmed messages. It
 // wraps the cause: ErrUnroutable, ErrTooLarge, ErrForbidden, ErrNoExchange, the broker's error, or ctx's
 // error, which also ends the wait during an alarm.
 //
-// Nothing is sent after Publish returns: if it gives up on a message that is written and unconfirmed, it
-// resets the connection, which discards the bytes that are still in the socket. Concurrent calls then
-// resend their unconfirmed messages. A message can still be stored later if it had completely left this
-// host, or if it was written just before the broker reported an alarm.
-//
-// Publish probes an idle connection before it writes to it. Each retry for a full queue puts
-// another copy into the message's other queues. A message that the broker refuses for its size or
-// reply-to fails with broker.ErrRejected.
-//
-// In an outbox's message, CC and BCC are further routing keys, and a valid expiration is a whole
-// number of milliseconds from 0 to ten years. A Source drops a user id in the header table, so that
-// the login cannot be forged. Headers copied from a message of the default exchange can lack both
-// signs of a received message.
+// Nothing is sent after Publish returns. Publish may be called concurrently.
 func (p *Publisher) Publish(ctx context.Context, messages ...*broker.Message) error {
 	ctx, end, err := p.life.Begin(ctx, p.cfg.PublishTimeout)
 	if err != nil {

@@ -2,6 +2,22 @@
 // gets a 2xx in time. This package sends the 2xx only after the handler's writes are
 // committed together with the event's id.
 //
+//	consumer, err := inbox.New(store, "payments", webhook.Key(), handler, nil)
+//	if err != nil {
+//		return nil, err
+//	}
+//	verifier, err := webhook.Stripe(secret)
+//	if err != nil {
+//		return nil, err
+//	}
+//	endpoint, err := webhook.Handler(consumer, verifier, nil)
+//	if err != nil {
+//		return nil, err
+//	}
+//	mux.Handle("/webhooks/stripe", endpoint)
+//
+// Some process must also call consumer.RunParked, which runs stored events and deletes expired keys.
+//
 // A [Verifier] checks a request's signature and identifies its event. Use
 // [StandardWebhooks], [Stripe], [GitHub], [Shopify] or [Slack], or implement your own.
 // [Handler] connects a Verifier to an inbox.Consumer whose key function is [Key]. If the

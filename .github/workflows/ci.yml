@@ -35,3 +35,22 @@ jobs:
         run: make test-full
         env:
           ACKAFTER_TEST_REQUIRE: "1"
+
+  # The pinned linter may not understand a newer Go, so this job runs only go vet and the tests.
+  stable:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version: stable
+          cache-dependency-path: "**/go.sum"
+      - name: Allow Chromium's sandbox
+        run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
+      - run: make vet test
+        env:
+          ACKAFTER_TEST_REQUIRE: "1"

@@ -10,7 +10,9 @@ import (
 
 var goBlock = regexp.MustCompile("(?s)```go\n(.*?)```")
 
-// RequireDocCode fails the test unless the Markdown file page has Go code blocks and each of
+var commentBlock = regexp.MustCompile("(?m)((?:^//\t.*\n)+)")
+
+// RequireDocCode fails the test unless page, a Markdown file or a doc.go, has Go code blocks and each of
 // them stands in one of the source files. Indentation and blank lines do not count.
 func RequireDocCode(t testing.TB, page string, sources ...string) {
 	t.Helper()
@@ -25,12 +27,16 @@ func RequireDocCode(t testing.TB, page string, sources ...string) {
 	for _, name := range sources {
 		code = append(code, trimLines(read(name)))
 	}
-	blocks := goBlock.FindAllStringSubmatch(read(page), -1)
+	pattern := goBlock
+	if strings.HasSuffix(page, ".go") {
+		pattern = commentBlock
+	}
+	blocks := pattern.FindAllStringSubmatch(read(page), -1)
 	if len(blocks) == 0 {
 		t.Fatalf("%s has no Go code", page)
 	}
 	for _, block := range blocks {
-		want := trimLines(block[1])
+		want := trimLines(strings.ReplaceAll(block[1], "//\t", ""))
 		if !slices.ContainsFunc(code, func(source string) bool { return strings.Contains(source, want) }) {
 			t.Errorf("this code of %s is in none of %q:\n%s", page, sources, block[1])
 		}
