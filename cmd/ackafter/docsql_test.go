@@ -28,7 +28,6 @@ import (
 // The SQL that docs/operations.md and deploying.md show outside Go code. Each has a test below.
 var (
 	docGrants  = regexp.MustCompile(`(?m)^    grant [^;]+ to app;`)
-	docIndex   = regexp.MustCompile("create index [^`]+")
 	docOffsets = regexp.MustCompile(`(?s)    select regexp_replace.*?;\n`)
 
 	docMySQLGrants  = regexp.MustCompile(`(?m)^    grant [^;]+ to 'app'@'%';`)
@@ -63,7 +62,7 @@ func TestDocumentsHaveNoOtherSQL(t *testing.T) {
 		noError(t, err)
 		text = goCode.ReplaceAll(text, nil)
 		if page == operationsPath || page == deployingPath {
-			for _, tested := range []*regexp.Regexp{docGrants, docIndex, docOffsets, docMySQLGrants, docMySQLKill, docMySQLOffsets} {
+			for _, tested := range []*regexp.Regexp{docGrants, docOffsets, docMySQLGrants, docMySQLKill, docMySQLOffsets} {
 				text = tested.ReplaceAll(text, nil)
 			}
 		}
@@ -97,7 +96,7 @@ func TestDocumentedGrants(t *testing.T) {
 	charges.expect(inbox.Replay, "77", "globex")
 }
 
-func TestDocumentedIndex(t *testing.T) {
+func TestMigrationAcceptsAnExistingIndex(t *testing.T) {
 	t.Parallel()
 	// It has its own database, because CONCURRENTLY waits for the transactions of all other schemas.
 	term := &terminal{t: t, url: pgtest.EmptyDatabase(t, pgtest.URL(t, pgtest.Postgres)).URL, schema: "public"}
@@ -111,7 +110,7 @@ func TestDocumentedIndex(t *testing.T) {
 	for _, tenant := range []string{"acme", "globex"} {
 		term.insertKey(keyRow{tenant: tenant, consumer: "billing", key: "77", expires: pinned})
 	}
-	term.exec(documentedSQL(t, docIndex))
+	term.exec("create index concurrently inbox_expiry on inbox (expires_at) where expires_at is not null")
 	term.run("migrate", "up").expect(t, exitOK, "from version 3")
 	term.wantRows(1, "schemaname = current_schema() and tablename = 'inbox' and indexdef like '%expires_at%'", "pg_indexes")
 	term.wantRows(2, "true", "inbox")
