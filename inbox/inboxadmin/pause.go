@@ -105,7 +105,7 @@ func (a *Admin) ResumeOutbox(ctx context.Context, name string) (wasPaused bool, 
 }
 
 func (a *Admin) recordPause(ctx context.Context, p *driver.Pause) error {
-	action := PastAction{Action: "pause", Key: inbox.Key{Consumer: p.Consumer}, Destination: p.Destination}
+	action := PastAction{Action: "pause", Note: p.Note, Key: inbox.Key{Consumer: p.Consumer}, Destination: p.Destination}
 	if !p.Until.IsZero() {
 		action.Detail = "until " + p.Until.UTC().Format(time.RFC3339)
 	}

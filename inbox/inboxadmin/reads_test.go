@@ -138,6 +138,7 @@ func otherCases(r rig, tenant string) []readCase {
 		{"States", func(ctx context.Context) error { return errorOf(r.States(ctx)) }},
 		{"Pause", func(ctx context.Context) error { return errorOf(r.Pause(ctx, "billing", 0, "")) }},
 		{"Resume", func(ctx context.Context) error { return errorOf(r.Resume(ctx, "billing")) }},
+		{"RetireConsumer", func(ctx context.Context) error { return errorOf(r.RetireConsumer(ctx, "hooks")) }},
 		{"PauseOutbox", func(ctx context.Context) error {
 			_, _, err := r.PauseOutbox(ctx, "mail", 0, "")
 			return err
