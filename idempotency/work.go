@@ -161,7 +161,7 @@ func (w *work[Tx]) end(ctx context.Context) (*record, error) {
 	if !keeps && !w.m.cfg.remembers(rec) {
 		return nil, w.undo(ctx)
 	}
-	if err := w.begin(connbudget.Brief(ctx)); err != nil { // The handler has returned.
+	if err := w.begin(connbudget.WithoutHandler(ctx)); err != nil { // The handler has returned.
 		return nil, err
 	}
 	if !keeps && w.started {

@@ -202,18 +202,18 @@ func (c *Consumer[Tx]) ownFindings() []Finding {
 // checkAtStart logs the findings, once per consumer. Run neither waits for it nor fails because
 // of it.
 func (r *runner[Tx]) checkAtStart() {
-	if r.soft.Err() != nil || !r.c.advised.CompareAndSwap(false, true) {
+	if r.receiveCtx.Err() != nil || !r.c.advised.CompareAndSwap(false, true) {
 		return
 	}
-	ctx, cancel := context.WithTimeout(r.soft, startCheckTimeout)
+	ctx, cancel := context.WithTimeout(r.receiveCtx, startCheckTimeout)
 	defer cancel()
 	window, windowErr := checkWindow(ctx, r.c.cfg.Retention, r.src, r.c.cfg.OnOutsideWindow)
 	advised, err := r.c.advise(ctx, true)
 	logged := r.c.can.StartFindings(abilities.Consumer) // by prepare
 	advised = slices.DeleteFunc(slices.Clone(advised), func(f Finding) bool { return slices.Contains(logged, f) })
-	r.c.logFindings(r.soft, slices.Concat(r.c.ownFindings(), window, advised))
+	r.c.logFindings(r.receiveCtx, slices.Concat(r.c.ownFindings(), window, advised))
 	if err := errors.Join(windowErr, err); err != nil {
-		r.c.cfg.Logger.LogAttrs(r.soft, slog.LevelDebug, "inbox: the settings could not be checked",
+		r.c.cfg.Logger.LogAttrs(r.receiveCtx, slog.LevelDebug, "inbox: the settings could not be checked",
 			slog.String("consumer", r.c.name), slog.Any("error", err))
 	}
 }

@@ -165,7 +165,7 @@ func (tx *transaction[Tx]) claimed(ctx context.Context, t *task, e Entry) (bool,
 	case t.recalled(), tx.waiting[t.lane()] && !e.Held:
 		tx.blocked.add(t.lane())
 	case tx.isFull(ctx):
-		tx.postpone(t)
+		tx.carryOver(t)
 	case outside: // This comes before Held, because nobody checks the horizon of a parked message.
 		t.result = result{kind: resultDone, outcome: OutsideWindow}
 		if tx.canPark && tx.c.cfg.OnOutsideWindow != OutsideWindowSkip {
@@ -176,7 +176,7 @@ func (tx *transaction[Tx]) claimed(ctx context.Context, t *task, e Entry) (bool,
 			return true, nil
 		}
 		tx.refused = true
-		tx.postpone(t)
+		tx.carryOver(t)
 	case t.fromParked():
 		// If an earlier row of its lane is in this transaction, it can run in the next one.
 		if !tx.hasEarlierInLane(t) {
@@ -252,8 +252,8 @@ func (tx *transaction[Tx]) parkKeepingOutcome(ctx context.Context, t *task, r *p
 	return err
 }
 
-// postpone leaves t, and the rest of its lane, for the next transaction.
-func (tx *transaction[Tx]) postpone(t *task) {
-	t.result.postponed = true
+// carryOver leaves t, and the rest of its lane, for the next transaction.
+func (tx *transaction[Tx]) carryOver(t *task) {
+	t.result.carriedOver = true
 	tx.blocked.add(t.lane())
 }

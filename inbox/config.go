@@ -62,7 +62,7 @@ const (
 type Config struct {
 	// Workers is the number of concurrent transactions. Each holds one connection.
 	//
-	// All consumers, webhooks, middlewares and pipelines of a process take turns at a pool, and
+	// All consumers, webhooks, middlewares and pipelines of a process share a pool, and
 	// together leave one connection for a handler's own queries on it. If the pool also serves
 	// requests, consumers leave one more for those. A value that you set overrides both, and
 	// does so for Process too: at the pool's size, a handler that needs a second connection

@@ -66,7 +66,7 @@ func (tx *transaction[Tx]) rolledBack(ctx context.Context, group []*task, run ha
 	case len(group) > 1:
 		return &txError{stage: stageHandler, err: run.err}
 	case group[0].switchToPayload(run.err):
-		tx.postpone(group[0])
+		tx.carryOver(group[0])
 		return nil
 	}
 	return tx.attemptFailed(ctx, group[0], run.errWithCause())

@@ -95,7 +95,7 @@ func (tx *transaction[Tx]) handle(ctx context.Context, group []*task) error {
 	switch {
 	case errors.Is(err, ErrYielded): // The store reports a lock timeout even if the handler replaced the error.
 		rolledBack, tx.event.Yielded = err, true
-		tx.postpone(group[0])
+		tx.carryOver(group[0])
 		return nil
 	case !ok:
 		return tx.handlerFailed(ctx, group, run, err)

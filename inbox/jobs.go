@@ -29,10 +29,10 @@ func (r *runner[Tx]) newCrashGuard() *crashguard.Guard {
 func (r *runner[Tx]) startJobs() {
 	c, cfg, start := r.c, r.c.cfg, r.goroutines.Go
 	start(r.checkAtStart)
-	start(func() { c.gate.ProbeDatabase(r.soft, r.probeDatabase) })
-	start(func() { c.gate.Watch(r.soft) })
+	start(func() { c.gate.ProbeDatabase(r.receiveCtx, r.probeDatabase) })
+	start(func() { c.gate.Watch(r.receiveCtx) })
 	if r.guard != nil {
-		start(func() { r.guard.Heartbeat(r.soft) })
+		start(func() { r.guard.Heartbeat(r.receiveCtx) })
 	}
 	stateChanged := make(chan struct{}, 1)
 	start(func() { r.watchState(stateChanged) })
@@ -43,41 +43,41 @@ func (r *runner[Tx]) startJobs() {
 		r.startPoller()
 		if cfg.Parking.DeadRetention > 0 {
 			dead := purger.DeadLetters{Env: r.env(), Store: c.can.Parker, Retention: cfg.Parking.DeadRetention, KeepBlocking: c.order().BlockedByDead}
-			start(func() { dead.Run(r.soft) })
+			start(func() { dead.Run(r.receiveCtx) })
 		}
 	}
 	if c.copier != nil && cfg.Parking.Poll > 0 {
 		r.copier = deadcopy.New(deadcopy.Config{
 			Env: r.env(), Store: c.copier, Publish: c.publishCopies, Interval: cfg.Parking.Poll, Timeout: cfg.AckTimeout,
 			OnRound: func(copied, failed int, err error) {
-				notify(r.hard, cfg.Hooks, OnDeadCopy.OnDeadCopy, DeadCopyEvent{Consumer: c.name, Copied: copied, Failed: failed, Err: err})
+				notify(r.workCtx, cfg.Hooks, OnDeadCopy.OnDeadCopy, DeadCopyEvent{Consumer: c.name, Copied: copied, Failed: failed, Err: err})
 			},
 		})
-		start(func() { r.copier.Run(r.soft, r.hard) })
+		start(func() { r.copier.Run(r.receiveCtx, r.workCtx) })
 	}
 	if store := c.can.ReplayRecorder; store != nil && cfg.RecordReplays > 0 {
 		r.replays = replaylog.New(replaylog.Config{Env: r.env(), Store: store, Interval: cfg.RecordReplays, Retention: cfg.Retention})
-		start(func() { r.replays.Run(r.soft) })
+		start(func() { r.replays.Run(r.receiveCtx) })
 	}
 	if c.can.Purger != nil && cfg.Purge.Every > 0 {
 		keys := purger.Keys{
 			Env: r.env(), Store: c.can.Purger, Every: cfg.Purge.Every, Limit: cfg.Purge.Limit, Grace: cfg.Purge.Grace, MinPause: cfg.Purge.Pause,
 			OnBacklog: r.health.notePurge,
 			OnStep: func(step driver.PurgeStep, took time.Duration, err error) {
-				notify(r.hard, cfg.Hooks, OnPurge.OnPurge, PurgeEvent{
+				notify(r.workCtx, cfg.Hooks, OnPurge.OnPurge, PurgeEvent{
 					Consumer: c.name, Recorded: step.Marked, Deleted: step.Deleted, Took: took, Left: step.Left && !step.Busy, Err: err,
 				})
 			},
 		}
-		start(func() { keys.Run(r.soft) })
+		start(func() { keys.Run(r.receiveCtx) })
 	}
 }
 
 func (r *runner[Tx]) probeDatabase() error {
-	ctx, cancel := context.WithTimeout(r.soft, job.ProbeTimeout)
+	ctx, cancel := context.WithTimeout(r.receiveCtx, job.ProbeTimeout)
 	defer cancel()
 	err := r.c.store.Check(ctx)
-	if job.IsSetupError(err) && r.soft.Err() == nil {
+	if job.IsSetupError(err) && r.receiveCtx.Err() == nil {
 		r.fail(err)
 	}
 	return err

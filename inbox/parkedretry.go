@@ -29,7 +29,7 @@ func (r *runner[Tx]) startPoller() {
 	})
 	r.c.pollers.Store(r.poller, nil)
 	r.goroutines.Go(func() {
-		if err := r.poller.Run(r.soft); err != nil {
+		if err := r.poller.Run(r.receiveCtx); err != nil {
 			r.fail(fmt.Errorf("poll for parked messages: %w", err))
 		}
 	})

@@ -28,7 +28,7 @@ func (r *runner[Tx]) watchRecalls(deliveries []*broker.Delivery) {
 			select {
 			case <-d.Recall:
 			case <-d.Context().Done(): // The source may never close the channel of a lost delivery.
-			case <-r.soft.Done():
+			case <-r.receiveCtx.Done():
 				return // The stop returns every message.
 			}
 			r.recalls.Delete(d.Recall) // This comes first, so that later deliveries get a new watcher.
@@ -41,7 +41,7 @@ func (r *runner[Tx]) watchRecalls(deliveries []*broker.Delivery) {
 // running handlers.
 func (r *runner[Tx]) nackRecalled() {
 	if tasks := r.queue.Remove((*task).recalled); len(tasks) > 0 {
-		r.log.LogAttrs(r.hard, slog.LevelDebug, "inbox: the source recalled messages that had not started", slog.Int("messages", len(tasks)))
+		r.log.LogAttrs(r.workCtx, slog.LevelDebug, "inbox: the source recalled messages that had not started", slog.Int("messages", len(tasks)))
 		r.nack(tasks)
 	}
 }

@@ -24,7 +24,7 @@ const longOutage = 30 * time.Second
 // receive moves deliveries from the source into the queue until Run stops. A pause ends the Receive in
 // progress, so that the source stops fetching.
 func (r *runner[Tx]) receive() {
-	following := r.followers.Start(r.soft, r.src)
+	following := r.followers.Start(r.receiveCtx, r.src)
 	defer r.followers.Set(broker.FlowStopping)
 	for r.waitToReceive() {
 		ctx, cancel := r.c.gate.UntilPause(following)
@@ -39,15 +39,15 @@ func (r *runner[Tx]) receive() {
 // waitToReceive waits at the gate. It returns false when Run stops.
 func (r *runner[Tx]) waitToReceive() bool {
 	since := time.Now()
-	for r.soft.Err() == nil {
-		ctx, cancel := context.WithTimeout(r.soft, closedCheckInterval)
+	for r.receiveCtx.Err() == nil {
+		ctx, cancel := context.WithTimeout(r.receiveCtx, closedCheckInterval)
 		ok := r.c.gate.Wait(ctx, pause.Receive)
 		cancel()
 		if ok {
 			return true
 		}
 		if source, ok := r.src.(broker.HealthReporter); ok && errors.Is(source.Health(), broker.ErrClosed) {
-			r.softStop(broker.ErrClosed)
+			r.stopReceiving(broker.ErrClosed)
 		}
 		r.followers.Set(r.flow(since))
 	}
@@ -110,7 +110,7 @@ func (r *runner[Tx]) receiveOnce(ctx context.Context) {
 		retry.Sleep(ctx, retry.MinBackoff) // The source breaks its contract: avoid a busy loop.
 	case ctx.Err() != nil: // If the source has failed too, it says so again.
 	case errors.Is(err, broker.ErrClosed):
-		r.softStop(err)
+		r.stopReceiving(err)
 	default:
 		r.fail(fmt.Errorf("receive: %w", err))
 	}
@@ -136,7 +136,7 @@ func (r *runner[Tx]) enqueue(deliveries []*broker.Delivery) {
 		case t.filtered(): // It is a copy, whose dead letter a worker retries.
 			t.redriven = Filtered
 		case r.health.noteKey(t.keyErr == nil):
-			r.log.LogAttrs(r.hard, slog.LevelError, "inbox: no message has had a valid key, all become dead letters: is the key function right?",
+			r.log.LogAttrs(r.workCtx, slog.LevelError, "inbox: no message has had a valid key, all become dead letters: is the key function right?",
 				slog.String("key", r.c.key.Definition()), slog.Int("messages", manyInvalidKeys), slog.Any("error", t.keyErr))
 		}
 		incoming = append(incoming, lanes.Incoming[*task]{Lane: d.Lane, Value: t, Size: d.Message.Size()})

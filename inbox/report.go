@@ -25,7 +25,7 @@ const (
 // need the database. It signals a change that an operator may be waiting for.
 func (r *runner[Tx]) watchState(changed chan<- struct{}) {
 	var last driver.WorkState
-	for retry.Sleep(r.soft, sampleInterval) {
+	for retry.Sleep(r.receiveCtx, sampleInterval) {
 		state := r.c.Health().Work.State
 		if state != driver.Paused && !workstate.IsTrouble(state) {
 			state = ""
@@ -48,7 +48,7 @@ func (r *runner[Tx]) report(store driver.InstanceRecorder, changed <-chan struct
 		Describe: func(ctx context.Context) []driver.Instance { return []driver.Instance{r.describe(ctx)} },
 		OnClash:  func(_ *driver.Instance, group string) { r.health.otherGroup.Store(&group) },
 	}
-	reporter.Run(r.soft)
+	reporter.Run(r.receiveCtx)
 }
 
 func (r *runner[Tx]) describe(ctx context.Context) driver.Instance {

@@ -42,16 +42,16 @@ func (c *Consumer[Tx]) Run(ctx context.Context, src broker.Source) (err error) {
 	if isNil(src) {
 		return errors.New("inbox: run: source must not be nil")
 	}
-	hard, hardStop := context.WithCancelCause(context.WithoutCancel(ctx))
-	defer hardStop(nil)
-	soft, softStop := context.WithCancelCause(ctx)
-	defer softStop(nil)
-	r := &runner[Tx]{c: c, src: src, soft: soft, softStop: softStop, hard: hard, batchSize: batchsize.New(c.cfg.BatchSize)}
+	workCtx, stopWork := context.WithCancelCause(context.WithoutCancel(ctx))
+	defer stopWork(nil)
+	receiveCtx, stopReceiving := context.WithCancelCause(ctx)
+	defer stopReceiving(nil)
+	r := &runner[Tx]{c: c, src: src, receiveCtx: receiveCtx, stopReceiving: stopReceiving, workCtx: workCtx, batchSize: batchsize.New(c.cfg.BatchSize)}
 	r.laneLimit.parking = &c.cfg.Parking
 	r.keyWait.limit = c.cfg.LockTimeout
 	r.log = c.cfg.Logger.With(slog.String("consumer", c.name))
 	r.queue = c.newQueue()
-	r.health = &runHealth{stopping: soft, queue: r.queue, source: src}
+	r.health = &runHealth{stopping: receiveCtx, queue: r.queue, source: src}
 	if lender, ok := src.(broker.Lender); ok {
 		r.health.lends = lender.Lends()
 	}
@@ -72,16 +72,16 @@ func (c *Consumer[Tx]) Run(ctx context.Context, src broker.Source) (err error) {
 		r.goroutines.Go((&worker[Tx]{r: r}).run)
 	}
 
-	<-soft.Done()
+	<-receiveCtx.Done()
 	if c.cfg.ShutdownTimeout > 0 {
-		grace := time.AfterFunc(c.cfg.ShutdownTimeout, func() { hardStop(errHardStop) })
+		grace := time.AfterFunc(c.cfg.ShutdownTimeout, func() { stopWork(errHardStop) })
 		defer grace.Stop()
 	} else {
 		// Not a timer of zero: in Go 1.26, two at once in a synctest bubble crash the race detector.
-		hardStop(errHardStop)
+		stopWork(errHardStop)
 	}
 	r.goroutines.Wait()
-	hardStop(errHardStop)
+	stopWork(errHardStop)
 	r.nack(r.queue.Close()) //nolint:contextcheck // It has its own deadline.
 	r.poller.Close(ctx, c.cfg.AckTimeout)
 	r.closeSource()
@@ -94,7 +94,7 @@ func (c *Consumer[Tx]) Run(ctx context.Context, src broker.Source) (err error) {
 
 // failure returns the error that has stopped Run, or nil.
 func (r *runner[Tx]) failure() error {
-	if fatal, ok := errors.AsType[*fatalError](context.Cause(r.soft)); ok {
+	if fatal, ok := errors.AsType[*fatalError](context.Cause(r.receiveCtx)); ok {
 		return fatal.err
 	}
 	return nil
@@ -125,9 +125,9 @@ type runner[Tx any] struct {
 	src broker.Source
 	log *slog.Logger // has the consumer's name
 
-	soft     context.Context // ends when the stop begins
-	softStop context.CancelCauseFunc
-	hard     context.Context // ends ShutdownTimeout later
+	receiveCtx    context.Context // ends when the stop begins
+	stopReceiving context.CancelCauseFunc
+	workCtx       context.Context // ends ShutdownTimeout later
 
 	queue      *lanes.Queue[*task]
 	batchSize  *batchsize.Controller
@@ -156,22 +156,22 @@ func (e *fatalError) Error() string { return e.err.Error() }
 
 // fail stops Run with an error.
 func (r *runner[Tx]) fail(err error) {
-	r.softStop(&fatalError{fmt.Errorf("inbox: consumer %q: %w", r.c.name, err)})
+	r.stopReceiving(&fatalError{fmt.Errorf("inbox: consumer %q: %w", r.c.name, err)})
 }
 
 // waitForDatabase checks the tables and registers the consumer, retrying while the database is
 // unavailable. It returns nil if Run stops first.
 func (r *runner[Tx]) waitForDatabase() error {
 	for n := 1; ; n++ {
-		ctx, cancel := context.WithTimeout(r.soft, job.ProbeTimeout)
+		ctx, cancel := context.WithTimeout(r.receiveCtx, job.ProbeTimeout)
 		err := r.c.prepareToRun(ctx)
 		cancel()
 		switch {
 		case err == nil:
 			r.c.gate.Committed()
-			r.guard.Start(r.soft)
+			r.guard.Start(r.receiveCtx)
 			return nil
-		case r.soft.Err() != nil:
+		case r.receiveCtx.Err() != nil:
 			return nil //nolint:nilerr // The stop has interrupted the call.
 		case job.IsSetupError(err), r.rejections.lasting(err):
 			return err
@@ -180,7 +180,7 @@ func (r *runner[Tx]) waitForDatabase() error {
 		default:
 			r.c.gate.Remind(err)
 		}
-		if !retry.Sleep(r.soft, pause.ProbeDelay(n)) {
+		if !retry.Sleep(r.receiveCtx, pause.ProbeDelay(n)) {
 			return nil
 		}
 	}
@@ -188,7 +188,7 @@ func (r *runner[Tx]) waitForDatabase() error {
 
 // ackContext returns the context for acks and nacks, which a stop does not end.
 func (r *runner[Tx]) ackContext() (context.Context, context.CancelFunc) {
-	return context.WithTimeout(context.WithoutCancel(r.hard), r.c.cfg.AckTimeout)
+	return context.WithTimeout(context.WithoutCancel(r.workCtx), r.c.cfg.AckTimeout)
 }
 
 func (r *runner[Tx]) closeSource() {

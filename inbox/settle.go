@@ -71,7 +71,7 @@ func (r *runner[Tx]) applyResults(ctx context.Context, items []*item) {
 					append(r.c.attrs(t), slog.String("lane", t.claim.Lane))...)
 			}
 		case resultPending:
-			it.Keep, it.Alone, it.Front = true, t.alone, t.result.postponed
+			it.Keep, it.Alone, it.Front = true, t.alone, t.result.carriedOver
 		}
 	}
 }
@@ -132,5 +132,5 @@ func (r *runner[Tx]) countFailure(it *item, res result) {
 		return
 	}
 	it.Delay = delay
-	r.c.onRetry(r.hard, t, !isPostponed(res.err), delay, res.err)
+	r.c.onRetry(r.workCtx, t, !isPostponed(res.err), delay, res.err)
 }

@@ -53,9 +53,9 @@ type item = lanes.Item[*task]
 // result is what a transaction did with a task. It counts only if the transaction commits.
 type result struct {
 	kind resultKind
-	// postponed is for resultPending: the transaction ended before the message had its turn.
-	postponed bool
-	ran       bool // the handler ran
+	// carriedOver is for resultPending: the transaction ended before the message could run.
+	carriedOver bool
+	ran         bool // the handler ran
 
 	outcome Outcome // for resultDone
 	first   *Record

@@ -16,7 +16,7 @@ import (
 
 // batchFailed runs the messages of a failed batch one by one, unless the database is down.
 func (r *runner[Tx]) batchFailed(items []*item, err *txError) {
-	if stopped := r.hard.Err() != nil; stopped || r.databaseIsDown(err) {
+	if stopped := r.workCtx.Err() != nil; stopped || r.databaseIsDown(err) {
 		for _, it := range items {
 			it.Keep = true
 		}
@@ -26,7 +26,7 @@ func (r *runner[Tx]) batchFailed(items []*item, err *txError) {
 		return
 	}
 	r.batchSize.Failed()
-	r.log.LogAttrs(r.hard, slog.LevelInfo, "inbox: a batch failed as a whole; its messages run one by one",
+	r.log.LogAttrs(r.workCtx, slog.LevelInfo, "inbox: a batch failed as a whole; its messages run one by one",
 		slog.Int("messages", len(items)), slog.Any("error", err))
 	var culprits []*item
 	for _, it := range items {
@@ -46,7 +46,7 @@ func (r *runner[Tx]) databaseIsDown(err *txError) bool {
 		return err.timedOut || r.c.store.Classify(err) == driver.ClassUnavailable
 	}
 	timedOut := func(t *task) bool { return errors.Is(t.result.err, ErrHandlerTimeout) || isContextError(t.result.err) }
-	return slices.ContainsFunc(err.culprits, timedOut) && !job.Responds(r.hard, r.c.store)
+	return slices.ContainsFunc(err.culprits, timedOut) && !job.Responds(r.workCtx, r.c.store)
 }
 
 // singleFailed handles the failed transaction of one message.
@@ -56,7 +56,7 @@ func (r *runner[Tx]) singleFailed(it *item, err *txError) {
 	switch {
 	case t.lost() && !t.effectsUnknown():
 		it.Keep = false
-	case r.hard.Err() != nil:
+	case r.workCtx.Err() != nil:
 	case r.databaseIsDown(err):
 		r.c.gate.DatabaseFailed(err)
 	case slices.Contains(err.culprits, t) && t.result.kind == resultFailed:
@@ -68,7 +68,7 @@ func (r *runner[Tx]) singleFailed(it *item, err *txError) {
 		r.retryFree(it, retry.Delay(t.suspicion.failures, retry.MinBackoff, r.longestWait()), err)
 	case err.stage == stageCommit && !errors.Is(err, ErrCommitUnknown) && r.c.store.Classify(err) == driver.ClassMessage:
 		// The handler has violated a deferred constraint.
-		r.countFailure(it, result{err: r.c.judge(r.hard, t, err)})
+		r.countFailure(it, result{err: r.c.judge(r.workCtx, t, err)})
 	case err.stage == stageBegin && rejectsStatement(err):
 		if r.c.health.lastSuccess.Load() == 0 && unsupported(err) && r.rejections.lasting(err) {
 			r.fail(fmt.Errorf("the database rejects the inbox's SQL: %w", err))
@@ -82,7 +82,7 @@ func (r *runner[Tx]) singleFailed(it *item, err *txError) {
 // retryFree schedules another run that uses no attempt.
 func (r *runner[Tx]) retryFree(it *item, delay time.Duration, err error) {
 	it.Delay = delay
-	r.c.onRetry(r.hard, it.Value, false, delay, err)
+	r.c.onRetry(r.workCtx, it.Value, false, delay, err)
 }
 
 // longestWait limits the delay of a message that waits through no fault of its own.
@@ -94,7 +94,7 @@ func (r *runner[Tx]) longestWait() time.Duration {
 func (r *runner[Tx]) culpritFailed(it *item) {
 	res := it.Value.result
 	if res.reason != ReasonEffectsUnknown {
-		res.err = r.c.judge(r.hard, it.Value, res.err)
+		res.err = r.c.judge(r.workCtx, it.Value, res.err)
 		r.countFailure(it, res)
 		return
 	}

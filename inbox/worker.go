@@ -37,10 +37,10 @@ type worker[Tx any] struct {
 // run takes, transacts and settles messages until Run stops.
 func (w *worker[Tx]) run() {
 	r := w.r
-	ctx := r.asWorker(r.hard)
+	ctx := r.asWorker(r.workCtx)
 	contexts := newTxContexts(ctx)
 	defer contexts.close()
-	w.acks = reusedTimeout{parent: context.WithoutCancel(r.hard), limit: r.c.cfg.AckTimeout}
+	w.acks = reusedTimeout{parent: context.WithoutCancel(r.workCtx), limit: r.c.cfg.AckTimeout}
 	defer w.acks.close()
 	w.claimNext = w.takeNext
 	for tx := w.take(); tx != nil; tx = w.take() {
@@ -73,10 +73,10 @@ func (w *worker[Tx]) backOffIfRefused(tx *transaction[Tx]) {
 		return
 	}
 	w.refusals++
-	retry.Sleep(w.r.soft, pause.ProbeDelay(w.refusals))
+	retry.Sleep(w.r.receiveCtx, pause.ProbeDelay(w.refusals))
 }
 
-// asWorker returns the context under which one worker takes its turns at the pool.
+// asWorker returns the context under which one worker takes its slots in the pool.
 func (r *runner[Tx]) asWorker(ctx context.Context) context.Context {
 	return connbudget.With(ctx, connbudget.Use{Owner: r.c.name, Background: true, Workers: r.c.askedWorkers})
 }
@@ -88,10 +88,10 @@ func (w *worker[Tx]) take() *transaction[Tx] {
 		return tx
 	}
 	r := w.r
-	for r.c.gate.Wait(r.soft, pause.Handle) {
+	for r.c.gate.Wait(r.receiveCtx, pause.Handle) {
 		var lookupOnly bool
 		var ticket pause.Ticket
-		items := r.queue.Take(r.soft, func() (n int) {
+		items := r.queue.Take(r.receiveCtx, func() (n int) {
 			n, ticket = r.c.gate.Admit(pause.Handle, r.batchSize.Size())
 			// Replays run no handler, so they can share a transaction. A look-up is no larger
 			// than the streak before it, which bounds the waste when the replays end.
@@ -120,7 +120,7 @@ func (w *worker[Tx]) countReplays(tasks []*task) {
 func (r *runner[Tx]) newTransaction(items ...*item) *transaction[Tx] {
 	tx := &transaction[Tx]{
 		c: r.c, items: items, handlers: &r.handlers, canPark: true,
-		stopping: r.soft.Done(), batchSize: r.batchSize, keyWait: &r.keyWait,
+		stopping: r.receiveCtx.Done(), batchSize: r.batchSize, keyWait: &r.keyWait,
 	}
 	tx.tasks = slices.Grow(tx.one.tasks[:0], len(items))
 	for _, it := range items {
@@ -163,10 +163,10 @@ func (r *runner[Tx]) runGuarded(ctx context.Context, tx *transaction[Tx]) error 
 	case r.guard == nil, len(tx.tasks) == 1 && t.mustPark != nil: // Parking runs no handler.
 		return tx.run(ctx)
 	case len(tx.tasks) > 1, tx.batch != nil, !r.isCrashSuspect(t):
-		return r.guard.RunShared(r.soft, func() error { return tx.run(ctx) }) //nolint:contextcheck // Only the stop ends this wait.
+		return r.guard.RunShared(r.receiveCtx, func() error { return tx.run(ctx) }) //nolint:contextcheck // Only the stop ends this wait.
 	}
 	tx.worker = nil // Removing the mark needs a connection: do not keep this one.
-	return r.guard.RunSuspect(ctx, r.soft, crashguard.Suspect{
+	return r.guard.RunSuspect(ctx, r.receiveCtx, crashguard.Suspect{
 		Message:  t.forGuard(),
 		Log:      slog.New(r.c.cfg.Logger.Handler().WithAttrs(r.c.attrs(t))),
 		Finished: t.result.finished,
@@ -195,7 +195,7 @@ func (r *runner[Tx]) runOneByOne(items, settled []*item, claimTimedOut bool) {
 		lane := it.Value.lane()
 		switch {
 		case slices.Contains(settled, it):
-		case r.soft.Err() != nil, r.c.gate.Paused(), blocked[lane]:
+		case r.receiveCtx.Err() != nil, r.c.gate.Paused(), blocked[lane]:
 			it.Keep = true
 		default:
 			n, ticket := r.c.gate.Admit(pause.Handle, 1)
@@ -205,7 +205,7 @@ func (r *runner[Tx]) runOneByOne(items, settled []*item, claimTimedOut bool) {
 			}
 			tx := r.newTransaction(it)
 			tx.splitFromBatch, tx.ticket = claimTimedOut, ticket
-			r.settle(tx, r.transact(r.asWorker(r.hard), tx))
+			r.settle(tx, r.transact(r.asWorker(r.workCtx), tx))
 		}
 		if it.Keep {
 			blocked.add(lane)
@@ -252,7 +252,7 @@ func (w *worker[Tx]) commitAndBegin(ctx context.Context, batch driver.Chainer[Tx
 // none, or if the message needs more than an ordinary first attempt.
 func (w *worker[Tx]) takeNext() []driver.Claim {
 	r := w.r
-	if r.soft.Err() != nil || r.c.gate.Paused() || r.c.cfg.RateLimit > 0 || r.batchSize.Size() > 1 {
+	if r.receiveCtx.Err() != nil || r.c.gate.Paused() || r.c.cfg.RateLimit > 0 || r.batchSize.Size() > 1 {
 		return nil
 	}
 	if r.keyWait.keysAreHeld() { // The ack of the committed message would wait for the claim.

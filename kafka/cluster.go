@@ -27,7 +27,7 @@ type cluster struct {
 	// permissions makes metadata request the topics' authorized operations too.
 	permissions bool
 
-	turn chan struct{} // a lock for conn that a context can interrupt
+	lock chan struct{} // a lock for conn that a context can interrupt
 	conn *wire.Conn
 
 	mu    sync.Mutex
@@ -36,8 +36,8 @@ type cluster struct {
 }
 
 func newCluster(dialer *wire.Dialer, seeds, topics []string) *cluster {
-	c := &cluster{dialer: dialer, seeds: seeds, topics: topics, turn: make(chan struct{}, 1)}
-	c.turn <- struct{}{}
+	c := &cluster{dialer: dialer, seeds: seeds, topics: topics, lock: make(chan struct{}, 1)}
+	c.lock <- struct{}{}
 	return c
 }
 
@@ -109,11 +109,11 @@ func (c *cluster) leader(ctx context.Context, tp topicPartition, since time.Time
 // exclusive runs f while it holds the lock for conn.
 func (c *cluster) exclusive(ctx context.Context, f func() error) error {
 	select {
-	case <-c.turn:
+	case <-c.lock:
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	defer func() { c.turn <- struct{}{} }()
+	defer func() { c.lock <- struct{}{} }()
 	return f()
 }
 

@@ -27,14 +27,14 @@ type coordinator struct {
 	cluster *cluster
 	group   string
 
-	turn chan struct{} // a lock for conn and used that a context can interrupt
+	lock chan struct{} // a lock for conn and used that a context can interrupt
 	conn *wire.Conn
 	used time.Time
 }
 
 func newCoordinator(c *cluster, group string) *coordinator {
-	co := &coordinator{cluster: c, group: group, turn: make(chan struct{}, 1)}
-	co.turn <- struct{}{}
+	co := &coordinator{cluster: c, group: group, lock: make(chan struct{}, 1)}
+	co.lock <- struct{}{}
 	return co
 }
 
@@ -49,11 +49,11 @@ type membership struct {
 // the error. If the coordinator has moved, the next request looks it up again.
 func (c *coordinator) roundTrip(ctx context.Context, req protocol.Message, code func(protocol.Message) int16) (protocol.Message, error) {
 	select {
-	case <-c.turn:
+	case <-c.lock:
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	defer func() { c.turn <- struct{}{} }()
+	defer func() { c.lock <- struct{}{} }()
 
 	if c.conn != nil && time.Since(c.used) > idleConn {
 		c.conn.Close() // The broker or a proxy may have closed it without notice.

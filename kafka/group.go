@@ -173,7 +173,7 @@ func (g *group) close(hard context.Context) error {
 		return nil
 	case <-hard.Done():
 	}
-	g.src.groupDialer.Shut()
+	g.src.groupDialer.Close()
 	<-left
 	return fmt.Errorf("leave the group: %w", context.Cause(hard))
 }

@@ -78,14 +78,14 @@ func OpenGroup(ctx context.Context, brokers []string, group, topic string, cfg *
 		return err
 	})
 	if err != nil {
-		g.dialer.Shut()
+		g.dialer.Close()
 		return nil, err
 	}
 	return g, nil
 }
 
 // Close ends the connections.
-func (g *Group) Close() { g.dialer.Shut() }
+func (g *Group) Close() { g.dialer.Close() }
 
 // Members returns the group's members, or none if the group is empty or does not exist. It fails with
 // ErrForbidden, or if the coordinator is unreachable.

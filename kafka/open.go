@@ -51,8 +51,8 @@ func Open(ctx context.Context, brokers []string, group string, topics []string, 
 	}
 	if err != nil {
 		s.life.Abort()
-		s.dialer.Shut()
-		s.groupDialer.Shut()
+		s.dialer.Close()
+		s.groupDialer.Close()
 		return nil, err
 	}
 	s.running.Go(func() { s.members.run(s.life.Open) })

@@ -50,7 +50,7 @@ type pool struct {
 
 type idleConnection struct {
 	*wire.Conn
-	trusted time.Time // until when it may be used without a probe
+	trusted time.Time // until when it may be used without a ping
 }
 
 // throttledError means that a request was not sent, because the broker has asked for a pause.
@@ -87,7 +87,7 @@ func (p *pool) use(ctx context.Context, request func(*wire.Conn) (throttle time.
 	}
 	idle := idleConnection{Conn: conn}
 	if throttle == 0 {
-		idle.trusted = time.Now().Add(adapter.ProbeAfter)
+		idle.trusted = time.Now().Add(adapter.PingAfter)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -112,7 +112,7 @@ func (p *pool) take(ctx context.Context) (*wire.Conn, error) {
 	if time.Now().Before(last.trusted) {
 		return last.Conn, nil
 	}
-	err := last.Probe(ctx)
+	err := last.Ping(ctx)
 	if err == nil {
 		return last.Conn, nil
 	}

@@ -73,7 +73,7 @@ func OpenPublisher(ctx context.Context, brokers []string, topic string, cfg *Pub
 	p.cluster.permissions = true
 	if err := retryOpen(ctx, cfg.Logger.With("topic", topic), brokers, cfg.MaxBackoff, p.check); err != nil {
 		p.life.Abort()
-		p.dialer.Shut()
+		p.dialer.Close()
 		return nil, err
 	}
 	p.cluster.permissions = false
@@ -118,7 +118,7 @@ func (p *Publisher) check(ctx context.Context, settled bool) error {
 // the broker's error.
 //
 // An inbox drops a record that is stored late as a duplicate, but other readers and compaction see
-// it as the newest. To make that rare, Publish probes an idle connection before it writes records
+// it as the newest. To make that rare, Publish pings an idle connection before it writes records
 // to it.
 func (p *Publisher) Publish(ctx context.Context, messages ...*broker.Message) error {
 	ctx, end, err := p.life.Begin(ctx, p.cfg.PublishTimeout)
@@ -196,5 +196,5 @@ func (p *Publisher) noteFailure(ctx context.Context, err error) {
 // ends, or within PublisherConfig.CloseTimeout if ctx has no deadline. Calls that are still running then
 // are canceled, and both they and Close return ErrPublisherClosed. A second Close returns nil.
 func (p *Publisher) Close(ctx context.Context) error {
-	return p.life.Close(ctx, p.cfg.CloseTimeout, func(context.Context) { p.dialer.Shut() })
+	return p.life.Close(ctx, p.cfg.CloseTimeout, func(context.Context) { p.dialer.Close() })
 }

@@ -36,8 +36,8 @@ type Range struct {
 	closing context.Context // ends with Close
 	stop    context.CancelFunc
 
-	// Only the holder of turn uses the following fields.
-	turn    chan struct{} // a lock that a context can interrupt
+	// Only the holder of lock uses the following fields.
+	lock    chan struct{} // a lock that a context can interrupt
 	at      int           // the index in parts of the current partition
 	next    int64         // the offset to fetch from; -1: the partition was not begun
 	counted int64         // the offset up to which done has been counted
@@ -91,11 +91,11 @@ func OpenRange(ctx context.Context, brokers []string, topic string, span *Span, 
 		return nil, err
 	}
 	r := &Range{
-		topic: topic, cfg: cfg, turn: make(chan struct{}, 1), next: -1,
+		topic: topic, cfg: cfg, lock: make(chan struct{}, 1), next: -1,
 		dialer: wire.NewDialer(cfg.wire()),
 		size:   fetchSize{most: cfg.FetchBytes, share: cfg.BufferBytes, expand: guessExpand},
 	}
-	r.turn <- struct{}{}
+	r.lock <- struct{}{}
 	r.cluster = newCluster(r.dialer, brokers, []string{topic})
 	r.closing, r.stop = context.WithCancel(context.Background())
 	err = retryOpen(ctx, cfg.Logger.With("topic", topic), brokers, cfg.MaxBackoff, func(ctx context.Context, settled bool) error {
@@ -103,7 +103,7 @@ func OpenRange(ctx context.Context, brokers []string, topic string, span *Span, 
 	})
 	if err != nil {
 		r.stop()
-		r.dialer.Shut()
+		r.dialer.Close()
 		return nil, err
 	}
 	return r, nil
@@ -161,11 +161,11 @@ func (r *Range) Receive(ctx context.Context, limit int) ([]*broker.Delivery, err
 		return nil, fmt.Errorf("kafka: receive: limit is %d, must be at least 1", limit)
 	}
 	select {
-	case <-r.turn:
+	case <-r.lock:
 	case <-ctx.Done():
 		return nil, fmt.Errorf("kafka: receive: %w", ctx.Err())
 	}
-	defer func() { r.turn <- struct{}{} }()
+	defer func() { r.lock <- struct{}{} }()
 	work, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(r.closing, cancel)() //nolint:contextcheck // Close ends it, too.
@@ -362,10 +362,10 @@ func (r *Range) disconnect() {
 func (r *Range) Close(context.Context) error {
 	r.closeOnce.Do(func() {
 		r.stop()
-		<-r.turn // Receive has ended.
+		<-r.lock // Receive has ended.
 		r.disconnect()
-		r.turn <- struct{}{}
-		r.dialer.Shut()
+		r.lock <- struct{}{}
+		r.dialer.Close()
 	})
 	return nil
 }

@@ -90,8 +90,8 @@ func (s *Source) Close(ctx context.Context) error {
 				leaveErr = nil
 			}
 		}
-		s.groupDialer.Shut()
-		s.dialer.Shut()
+		s.groupDialer.Close()
+		s.dialer.Close()
 
 		s.mu.Lock()
 		defer s.mu.Unlock()

@@ -32,9 +32,9 @@ const (
 	// 1/countDutyCycle of the time counting.
 	countInterval  = 10 * time.Second
 	countDutyCycle = 50
-	// probeInterval is how long a relay without work waits until it scans a destination anyway. A poll also
+	// idleScanInterval is how long a relay without work waits until it scans a destination anyway. A poll also
 	// succeeds on a standby, where nobody can add a message. A scan writes, so it makes the store notice.
-	probeInterval = 10 * time.Second
+	idleScanInterval = 10 * time.Second
 )
 
 // relay is the part of an Outbox that does not depend on the transaction type.
@@ -166,7 +166,7 @@ func (r *relay) poll(ctx context.Context, idle map[string]*sender, running *sync
 		}
 		backoff.Reset()
 		r.health.database(ctx, "", nil)
-		if len(ready) == 0 && len(asked) > 0 && time.Since(lastScan) >= probeInterval {
+		if len(ready) == 0 && len(asked) > 0 && time.Since(lastScan) >= idleScanInterval {
 			ready = asked[:1]
 		}
 		for _, name := range ready {

@@ -163,7 +163,7 @@ func (b *batch[Tx]) Skipped(_ int, reason string) { b.skipped = reason }
 // Park implements driver.Batch.
 func (b *batch[Tx]) Park(ctx context.Context, i int, p driver.Parked) (err error) {
 	if b.end == nil {
-		if b.end, err = b.s.Resume(connbudget.Brief(ctx), b.lease, b.resumeOptions()); err != nil {
+		if b.end, err = b.s.Resume(connbudget.WithoutHandler(ctx), b.lease, b.resumeOptions()); err != nil {
 			return err
 		}
 	}
@@ -197,7 +197,7 @@ func (b *batch[Tx]) Commit(ctx context.Context) error {
 
 // finish marks the key as done.
 func (b *batch[Tx]) finish(ctx context.Context) error {
-	end, err := b.s.Resume(connbudget.Brief(ctx), b.lease, b.resumeOptions())
+	end, err := b.s.Resume(connbudget.WithoutHandler(ctx), b.lease, b.resumeOptions())
 	if err != nil {
 		return err
 	}

@@ -245,13 +245,13 @@ func (r *Run[Tx]) key(x *driver.Step) string {
 }
 
 // save records a step in its own transaction. After a lost response it records the step again, which
-// is harmless. It does not wait for other handlers' turns at the pool: a call whose result is not recorded in
+// is harmless. It does not wait for other handlers' slots in the pool: a call whose result is not recorded in
 // time has an unknown outcome.
 func (r *Run[Tx]) save(ctx context.Context, x *driver.Step) error {
 	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
 	defer cancel()
 	err := r.retry(ctx, func() error {
-		b, err := r.resume(connbudget.Brief(ctx), x)
+		b, err := r.resume(connbudget.WithoutHandler(ctx), x)
 		if err != nil {
 			return err
 		}

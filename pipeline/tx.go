@@ -59,7 +59,7 @@ func Tx[T, DB any](ctx context.Context, run *Run[DB], name string, fn func(ctx c
 func (r *Run[Tx]) happened(ctx context.Context, x *driver.Step) (bool, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), commitTimeout)
 	defer cancel()
-	b, err := r.resume(connbudget.Brief(ctx), nil)
+	b, err := r.resume(connbudget.WithoutHandler(ctx), nil)
 	if err != nil {
 		return false, err
 	}

@@ -12,7 +12,7 @@ func ageLimit(cfg *Config) time.Duration { return max(cfg.AckTimeout, 0) / 2 }
 // channel must be closed to return them.
 //
 // Each requeue counts towards a quorum queue's delivery limit. The broker would send the messages straight back to
-// this consumer, so checkAges cancels it first. The method follow then starts one with a smaller prefetch.
+// this consumer, so checkAges cancels it first. The method adjustConsumer then starts one with a smaller prefetch.
 func (c *channel) checkAges(now time.Time) (replace bool, err error) {
 	held := c.inflight.ages(now)
 	if c.inflight.ordered {

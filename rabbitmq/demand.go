@@ -17,7 +17,7 @@ const (
 	// takes what other paused processes give back when they are restarted. It does not apply to a database outage,
 	// because a short one must not delete an auto-delete queue.
 	operatorGrace = 10 * time.Second
-	followEvery   = time.Second
+	adjustEvery   = time.Second
 )
 
 // demand is what the calls of Receive and SetFlow ask of the source. Each requeue counts towards a quorum queue's
@@ -146,9 +146,9 @@ func tryConsume(conn *connection, queue string, checkLock bool) error {
 	return err
 }
 
-// follow starts or cancels the consumer according to the demand. replace means that the channel must be closed
+// adjustConsumer starts or cancels the consumer according to the demand. replace means that the channel must be closed
 // instead. Messages that have arrived stay until checkAges requeues them.
-func (c *channel) follow(now time.Time) (replace bool, err error) {
+func (c *channel) adjustConsumer(now time.Time) (replace bool, err error) {
 	buffered := c.inflight.buffered() // before the demand, see Source.take
 	d := c.src.demand(now)
 	unwanted := d.idle || d.paused

@@ -18,31 +18,31 @@ type publishCall struct {
 func (c *publishCall) attempt(ctx context.Context, a adapter.Attempt) {
 	a.Results.Set(a.Left, adapter.Result{})
 	for {
-		o, err := c.pub.reach(ctx)
+		pc, err := c.pub.ensureChannel(ctx)
 		if err != nil {
 			for _, n := range a.Left {
 				setFailure(&a.Results[n], err)
 			}
 			return
 		}
-		c.write(ctx, o, a.Left)
-		if a.Left = c.await(o, a); len(a.Left) == 0 || ctx.Err() != nil {
+		c.write(ctx, pc, a.Left)
+		if a.Left = c.await(pc, a); len(a.Left) == 0 || ctx.Err() != nil {
 			return
 		}
 	}
 }
 
-// write hands items to the outlet.
-func (c *publishCall) write(ctx context.Context, o *outlet, indexes []int) {
+// write hands items to the channel.
+func (c *publishCall) write(ctx context.Context, pc *publishChannel, indexes []int) {
 	for _, n := range indexes {
 		it := c.items[n]
 		it.done = make(chan error, 1)
 		it.number = 0
 		it.returned = nil
 		select {
-		case o.items <- it:
-		case <-o.dead:
-			it.done <- o.err
+		case pc.items <- it:
+		case <-pc.dead:
+			it.done <- pc.err
 		case <-ctx.Done():
 			it.done <- ctx.Err()
 		}
@@ -51,11 +51,11 @@ func (c *publishCall) write(ctx context.Context, o *outlet, indexes []int) {
 
 // await records the results of the items. It returns those to send again at once, because the broker has
 // closed the channel for one of them.
-func (c *publishCall) await(o *outlet, a adapter.Attempt) (again []int) {
+func (c *publishCall) await(pc *publishChannel, a adapter.Attempt) (again []int) {
 	mustWait := false
 	for _, n := range a.Left {
 		result := &a.Results[n]
-		written, outcome := o.await(c.items[n])
+		written, outcome := pc.await(c.items[n])
 		if written {
 			result.Status = adapter.Unsure // Even a nacked message can be in some of its queues.
 		}

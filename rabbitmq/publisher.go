@@ -24,11 +24,11 @@ type Publisher struct {
 	dialer   *dialer
 
 	life *adapter.PublisherLifecycle
-	turn chan struct{} // a lock that a context can interrupt; its holder may replace the outlet
+	lock chan struct{} // a lock that a context can interrupt; its holder may replace the channel
 
 	mu      sync.Mutex
-	outlet  *outlet // nil: there is none
-	failure error   // of the last attempt to connect; nil if it succeeded
+	channel *publishChannel // nil: there is none
+	failure error           // of the last attempt to connect; nil if it succeeded
 	retries adapter.RetryLog
 }
 
@@ -60,16 +60,16 @@ func OpenPublisher(ctx context.Context, urls []string, exchange string, cfg *Pub
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
-	p := &Publisher{exchange: exchange, cfg: cfg, log: cfg.Logger.With("exchange", exchange), turn: make(chan struct{}, 1)}
+	p := &Publisher{exchange: exchange, cfg: cfg, log: cfg.Logger.With("exchange", exchange), lock: make(chan struct{}, 1)}
 	p.retries = pkg.RetryLog(p.log, "publish")
 	p.dialer = &dialer{
 		addresses: addresses, clientID: cfg.ClientID, tls: cfg.TLS, credentials: cfg.Credentials, dial: adapter.DiscardOnClose(cfg.Dial),
 		dialTimeout: cfg.DialTimeout, requestTimeout: cfg.RequestTimeout, heartbeat: cfg.Heartbeat, blocked: p.alarm,
 	}
-	p.turn <- struct{}{}
+	p.lock <- struct{}{}
 	p.life = adapter.NewPublisherLifecycle(pkg, ErrPublisherClosed)
 	err = adapter.RetryOpen(ctx, cfg.MaxBackoff, isFinal, nil, func() error {
-		_, err := p.reach(ctx) // reach logs its failures.
+		_, err := p.ensureChannel(ctx) // ensureChannel logs its failures.
 		return err
 	})
 	if err != nil {
@@ -78,24 +78,24 @@ func OpenPublisher(ctx context.Context, urls []string, exchange string, cfg *Pub
 	return p, nil
 }
 
-// reach returns the current outlet, and reconnects if it has failed.
-func (p *Publisher) reach(ctx context.Context) (*outlet, error) {
+// ensureChannel returns the current channel, and reconnects if it has failed.
+func (p *Publisher) ensureChannel(ctx context.Context) (*publishChannel, error) {
 	select {
-	case <-p.turn:
+	case <-p.lock:
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	defer func() { p.turn <- struct{}{} }()
-	o := p.currentOutlet()
-	if o != nil && !o.isDead() {
-		return o, nil
+	defer func() { p.lock <- struct{}{} }()
+	pc := p.currentPublishChannel()
+	if pc != nil && !pc.isDead() {
+		return pc, nil
 	}
-	if o != nil {
-		o.conn.kill()
-		o.running.Wait()
-		p.setOutlet(nil)
+	if pc != nil {
+		pc.conn.kill()
+		pc.running.Wait()
+		p.setPublishChannel(nil)
 	}
-	o, err := p.connect(ctx)
+	pc, err := p.connect(ctx)
 	attempt := p.record(ctx, err)
 	if err != nil {
 		if ctx.Err() == nil {
@@ -103,7 +103,7 @@ func (p *Publisher) reach(ctx context.Context) (*outlet, error) {
 		}
 		return nil, err
 	}
-	return o, nil
+	return pc, nil
 }
 
 // record keeps the result of an attempt to connect, and returns the number of consecutive failures.
@@ -118,37 +118,37 @@ func (p *Publisher) record(ctx context.Context, err error) int {
 	return p.retries.Failed(ctx, err, "hosts", hosts(p.dialer.addresses))
 }
 
-func (p *Publisher) currentOutlet() *outlet {
+func (p *Publisher) currentPublishChannel() *publishChannel {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.outlet
+	return p.channel
 }
 
-func (p *Publisher) setOutlet(o *outlet) {
+func (p *Publisher) setPublishChannel(pc *publishChannel) {
 	p.mu.Lock()
-	p.outlet = o
+	p.channel = pc
 	p.mu.Unlock()
 }
 
-func (p *Publisher) connect(ctx context.Context) (*outlet, error) {
+func (p *Publisher) connect(ctx context.Context) (*publishChannel, error) {
 	conn, err := p.dialer.connect(ctx)
 	if err != nil {
 		return nil, err
 	}
-	o, err := openOutlet(ctx, conn, p.exchange, !p.cfg.AllowUnroutable)
+	pc, err := openPublishChannel(ctx, conn, p.exchange, !p.cfg.AllowUnroutable)
 	if err != nil {
 		conn.kill()
 		return nil, err
 	}
-	p.setOutlet(o) // An alarm may arrive from now on.
-	if err := conn.call(ctx, func() error { return p.checkExchange(o.ch) }); err != nil {
-		p.setOutlet(nil)
+	p.setPublishChannel(pc) // An alarm may arrive from now on.
+	if err := conn.call(ctx, func() error { return p.checkExchange(pc.ch) }); err != nil {
+		p.setPublishChannel(nil)
 		conn.kill()
-		o.running.Wait()
+		pc.running.Wait()
 		return nil, fmt.Errorf("exchange %q: %w", p.exchange, explain(err, stepExchange))
 	}
-	o.start()
-	return o, nil
+	pc.start()
+	return pc, nil
 }
 
 func (p *Publisher) checkExchange(ch *amqp.Channel) error {
@@ -166,8 +166,8 @@ func (p *Publisher) checkExchange(ch *amqp.Channel) error {
 
 // alarm reports that the broker has blocked or unblocked publishing.
 func (p *Publisher) alarm(b amqp.Blocking) {
-	if o := p.currentOutlet(); o != nil {
-		o.alarm(b)
+	if pc := p.currentPublishChannel(); pc != nil {
+		pc.alarm(b)
 	}
 	p.log.Warn("rabbitmq: the broker has an alarm", "blocked", b.Active, "reason", b.Reason)
 	adapter.Emit(p.cfg.Hooks, OnBlocked.OnBlocked, BlockedEvent{Blocked: b.Active, Reason: b.Reason})
@@ -218,8 +218,8 @@ func (p *Publisher) RequestTimeout() time.Duration { return p.cfg.RequestTimeout
 
 // withAlarm adds the broker's alarm to err, if there is one.
 func (p *Publisher) withAlarm(err error) error {
-	if o := p.currentOutlet(); o != nil {
-		if why, blocked := o.blocked(); blocked {
+	if pc := p.currentPublishChannel(); pc != nil {
+		if why, blocked := pc.blocked(); blocked {
 			return fmt.Errorf("%w; the broker blocks publishers because it has an alarm: %s", err, why)
 		}
 	}
@@ -230,19 +230,19 @@ func (p *Publisher) withAlarm(err error) error {
 // may be called concurrently and does not wait for the broker.
 func (p *Publisher) Health() error {
 	p.mu.Lock()
-	o, failure := p.outlet, p.failure
+	pc, failure := p.channel, p.failure
 	p.mu.Unlock()
 	switch {
 	case p.life.Closed():
 		return fmt.Errorf("rabbitmq: %w", ErrPublisherClosed)
 	case failure != nil:
 		return fmt.Errorf("rabbitmq: not connected: %w", failure)
-	case o == nil:
+	case pc == nil:
 		return errors.New("rabbitmq: not connected")
-	case o.isDead():
-		return fmt.Errorf("rabbitmq: not connected: %w", o.err)
+	case pc.isDead():
+		return fmt.Errorf("rabbitmq: not connected: %w", pc.err)
 	}
-	if why, blocked := o.blocked(); blocked {
+	if why, blocked := pc.blocked(); blocked {
 		return fmt.Errorf("rabbitmq: the broker blocks publishers because it has an alarm: %s", why)
 	}
 	return nil
@@ -253,8 +253,8 @@ func (p *Publisher) Health() error {
 // are canceled, and both they and Close return ErrPublisherClosed. A second Close returns nil.
 func (p *Publisher) Close(ctx context.Context) error {
 	return p.life.Close(ctx, p.cfg.CloseTimeout, func(grace context.Context) {
-		if o := p.currentOutlet(); o != nil {
-			_ = o.shut(grace) // Confirmed messages are safe even if this fails.
+		if pc := p.currentPublishChannel(); pc != nil {
+			_ = pc.shut(grace) // Confirmed messages are safe even if this fails.
 		}
 	})
 }

@@ -32,8 +32,8 @@ func isInstruction(name string) bool {
 
 func isRoute(name string) bool { return name == "CC" || name == "BCC" }
 
-// doubtful reports whether the broker may close the channel because of a message's properties.
-func doubtful(p *amqp.Publishing) bool { return p.ReplyTo == "amq.rabbitmq.reply-to" }
+// mayCloseChannel reports whether the broker may close the channel because of a message's properties.
+func mayCloseChannel(p *amqp.Publishing) bool { return p.ReplyTo == "amq.rabbitmq.reply-to" }
 
 // maxExpiration is the longest expiration that the broker accepts, in milliseconds: ten years.
 const maxExpiration = 10 * 365 * 24 * 60 * 60 * 1000

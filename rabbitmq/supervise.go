@@ -132,8 +132,8 @@ func (c *channel) run() error {
 	if c.src.pausedAt.IsZero() {
 		c.consuming()
 	}
-	follow := time.NewTicker(followEvery)
-	defer follow.Stop()
+	adjust := time.NewTicker(adjustEvery)
+	defer adjust.Stop()
 	var tick <-chan time.Time
 	if c.inflight.limit > 0 {
 		t := time.NewTicker(c.src.cfg.lookEvery)
@@ -156,11 +156,11 @@ func (c *channel) run() error {
 			}
 		case err = <-c.broken:
 		case <-c.src.wanted:
-			replace, err = c.follow(time.Now())
-		case now := <-follow.C:
-			replace, err = c.follow(now)
+			replace, err = c.adjustConsumer(time.Now())
+		case now := <-adjust.C:
+			replace, err = c.adjustConsumer(now)
 		case now := <-tick:
-			if replace, err = c.follow(now); err == nil && !replace {
+			if replace, err = c.adjustConsumer(now); err == nil && !replace {
 				replace, err = c.checkAges(now)
 			}
 		}

@@ -75,9 +75,9 @@ func (f *finder) adviseName(ctx context.Context, err error, in *awssqs.GetQueueU
 	if !isFIFO {
 		other, kind = f.queue.name+fifoSuffix, "a FIFO queue"
 	}
-	probe := *in
-	probe.QueueName = &other
-	if _, probeErr := f.client.GetQueueUrl(ctx, &probe); probeErr != nil {
+	alternative := *in
+	alternative.QueueName = &other
+	if _, otherErr := f.client.GetQueueUrl(ctx, &alternative); otherErr != nil {
 		return err
 	}
 	return fmt.Errorf("there is %s %q, did you mean that?: %w", kind, other, err)

@@ -43,7 +43,7 @@ func (t *Telemetry) observeOutbox(o metric.Observer, h *inbox.Health) {
 			workstate.Worse(sum.work, d.Work),
 		}
 	}
-	s := &t.states
+	s := &t.gauges
 	for destination, sum := range totals {
 		with := metric.WithAttributes(attrConsumer.String(h.Consumer), attrDestination.String(destination))
 		observeState(o, s.outboxWork, sum.work.State, attrConsumer.String(h.Consumer), attrDestination.String(destination))

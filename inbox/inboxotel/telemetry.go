@@ -59,7 +59,7 @@ type Telemetry struct {
 	tracer  trace.Tracer
 	meter   metric.Meter
 	events  instruments
-	states  states
+	gauges  gauges
 	labels  labels
 	started startedCounters
 }
@@ -92,7 +92,7 @@ func New(cfg *Config) (*Telemetry, error) {
 	t.labels.max = t.cfg.MaxDestinations
 	t.tracer = t.cfg.TracerProvider.Tracer(scope)
 	t.meter = t.cfg.MeterProvider.Meter(scope)
-	if err := errors.Join(t.events.create(t.meter), t.states.create(t.meter)); err != nil {
+	if err := errors.Join(t.events.create(t.meter), t.gauges.create(t.meter)); err != nil {
 		return nil, fmt.Errorf("inboxotel: %w", err)
 	}
 	return t, nil

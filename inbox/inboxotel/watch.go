@@ -65,8 +65,8 @@ type Lag struct {
 	Oldest time.Time
 }
 
-// states are the instruments that are asked when they are collected.
-type states struct {
+// gauges are read at each collection.
+type gauges struct {
 	work, outboxWork               metric.Int64ObservableGauge
 	purgeBehind                    metric.Float64ObservableGauge
 	runs, ready, paused            metric.Int64ObservableGauge
@@ -84,7 +84,7 @@ type states struct {
 	outboxPublished                              metric.Int64ObservableCounter
 }
 
-func (s *states) create(m metric.Meter) error {
+func (s *gauges) create(m metric.Meter) error {
 	var errs []error
 	number := func(name, unit, description string) metric.Int64ObservableGauge {
 		g, err := m.Int64ObservableGauge(name, metric.WithUnit(unit), metric.WithDescription(description))
@@ -134,7 +134,7 @@ func (s *states) create(m metric.Meter) error {
 //
 // stop ends it and may be called more than once. The error is the meter provider's.
 func (t *Telemetry) Watch(consumers ...inbox.HealthReporter) (stop func() error, err error) {
-	s := &t.states
+	s := &t.gauges
 	return t.register(func(ctx context.Context, o metric.Observer) error {
 		for _, c := range consumers {
 			h := c.Health()
@@ -181,7 +181,7 @@ func (t *Telemetry) observePauses(o metric.Observer, h *inbox.Health) {
 		ages[p.Reason] = age(p.Since)
 	}
 	for reason, seconds := range ages {
-		o.ObserveFloat64(t.states.pauseAge, seconds, metric.WithAttributes(attrConsumer.String(h.Consumer), attrReason.String(string(reason))))
+		o.ObserveFloat64(t.gauges.pauseAge, seconds, metric.WithAttributes(attrConsumer.String(h.Consumer), attrReason.String(string(reason))))
 	}
 }
 
@@ -196,7 +196,7 @@ const countTimeout = 5 * time.Second
 //
 // stop and the error are as for Watch.
 func (t *Telemetry) WatchParked(consumer string, count func(ctx context.Context) (Parked, error)) (stop func() error, err error) {
-	s := &t.states
+	s := &t.gauges
 	return t.register(func(ctx context.Context, o metric.Observer) error {
 		ctx, cancel := context.WithTimeout(ctx, countTimeout)
 		defer cancel()
@@ -218,7 +218,7 @@ func (t *Telemetry) WatchParked(consumer string, count func(ctx context.Context)
 //
 // stop and the error are as for Watch.
 func (t *Telemetry) WatchLag(consumer string, lag func() []Lag) (stop func() error, err error) {
-	s := &t.states
+	s := &t.gauges
 	return t.register(func(_ context.Context, o metric.Observer) error {
 		for _, l := range lag() {
 			from, partition := t.place(l.Source)

@@ -64,8 +64,8 @@ type restart int
 
 const (
 	noRestart restart = iota
-	// needsProbes: the database's default isolation level needs sqlClaimAndProbe.
-	needsProbes
+	// needsSentinels: the database's default isolation level needs sqlClaimWithSentinels.
+	needsSentinels
 	// notAllDone: resolveDuplicates has ended the transaction, but a key is not done.
 	notAllDone
 	// rowsChanging: the rows of the keys changed in each of sqlstore.MaxRounds rounds.
@@ -248,7 +248,7 @@ func (a *claimAttempt) claimAll(ctx context.Context) error {
 // sentClaims describes the results that queueClaims leaves to read.
 type sentClaims struct {
 	claimIndexes []int
-	probes       int   // the number of statements that insert and delete probes after the claim
+	sentinels    int   // the number of statements that insert and delete sentinels after the claim
 	fromParked   []int // the claims whose parked rows are locked
 	lanes        []laneKey
 	horizons     bool
@@ -261,7 +261,7 @@ func (a *claimAttempt) queueClaims(q *roundTrip, claimIndexes, fromParked []int)
 	if len(claimIndexes) == 0 {
 		return sent
 	}
-	sent.probes = a.queueInsert(q, claimIndexes)
+	sent.sentinels = a.queueInsert(q, claimIndexes)
 	if len(fromParked) > 0 {
 		ids, tokens := a.set.leases()
 		a.store.queue(q, sqlLockParked, ids, tokens)
@@ -270,9 +270,9 @@ func (a *claimAttempt) queueClaims(q *roundTrip, claimIndexes, fromParked []int)
 	return sent
 }
 
-// queueInsert queues the insert of the keys, and returns sentClaims.probes.
-func (a *claimAttempt) queueInsert(q *roundTrip, claimIndexes []int) (probes int) {
-	probed := a.fixedSnapshot && !a.options.IgnoreParked
+// queueInsert queues the insert of the keys, and returns sentClaims.sentinels.
+func (a *claimAttempt) queueInsert(q *roundTrip, claimIndexes []int) (sentinels int) {
+	withSentinels := a.fixedSnapshot && !a.options.IgnoreParked
 	switch {
 	case a.store.Sharded():
 		var rows []any
@@ -280,20 +280,20 @@ func (a *claimAttempt) queueInsert(q *roundTrip, claimIndexes []int) (probes int
 			rows = append(rows, a.set.rowArgs(i)...)
 		}
 		sql, args := a.store.single.ClaimMany(rows)
-		if q.Queue(sql, args...); probed {
-			a.store.queue(q, sqlProbe, a.set.fingerprintArgs(claimIndexes)...)
-			probes++
+		if q.Queue(sql, args...); withSentinels {
+			a.store.queue(q, sqlInsertSentinels, a.set.fingerprintArgs(claimIndexes)...)
+			sentinels++
 		}
-	case probed:
-		a.store.queue(q, sqlClaimAndProbe, a.set.claimArgs(claimIndexes)...)
+	case withSentinels:
+		a.store.queue(q, sqlClaimWithSentinels, a.set.claimArgs(claimIndexes)...)
 	default:
 		a.store.queue(q, sqlClaim, a.set.claimArgs(claimIndexes)...)
 	}
-	if probed {
-		a.store.queue(q, sqlUnprobe, a.set.keyArgs(claimIndexes)...)
-		probes++
+	if withSentinels {
+		a.store.queue(q, sqlDeleteSentinels, a.set.keyArgs(claimIndexes)...)
+		sentinels++
 	}
-	return probes
+	return sentinels
 }
 
 // queueChecks queues the reads of parked rows, lanes and horizons.
@@ -326,7 +326,7 @@ func (a *claimAttempt) readClaims(r *reader, sent sentClaims) {
 			a.entries[i], a.inserted[i] = driver.Entry{Outcome: driver.FirstAttempt}, true
 		}
 	}, &k.Tenant, &k.Consumer, &k.MessageKey)
-	r.execs(sent.probes)
+	r.execs(sent.sentinels)
 	a.readLocks(r, sent.fromParked)
 	a.readChecks(r, sent)
 }

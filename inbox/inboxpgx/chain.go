@@ -51,7 +51,7 @@ func (b *batch) CommitAndBegin(ctx context.Context, o driver.BeginOptions, claim
 }
 
 // mayKeepConn reports whether the next transaction may use this connection without releasing it.
-// The pool must have another connection for hooks and the application, and nobody may wait for a turn.
+// The pool must have another connection for hooks and the application, and nobody may wait for a slot.
 // A pool with acquire or release hooks must see every message, because they may set a tenant.
 func (b *batch) mayKeepConn() bool {
 	s := b.store

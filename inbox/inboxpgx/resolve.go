@@ -18,7 +18,7 @@ func (a *claimAttempt) resolveAll(ctx context.Context) (restart, error) {
 		return noRestart, nil
 	case (a.level == "repeatable read" || a.level == "serializable") && !a.fixedSnapshot && !a.options.IgnoreParked:
 		a.store.fixedSnapshot.Store(true)
-		return needsProbes, nil
+		return needsSentinels, nil
 	case a.single:
 		if err := a.resolveSingle(ctx); err != nil {
 			return noRestart, err

@@ -77,20 +77,20 @@ order by t.n
 on conflict (tenant, consumer, message_key) do nothing
 returning tenant, consumer, message_key`
 
-	// sqlClaimAndProbe is sqlClaim for REPEATABLE READ and SERIALIZABLE, whose snapshot can miss a
-	// parked row. It inserts a probe row for each key, which raises a serialization failure if such
-	// a row exists. sqlUnprobe deletes the probes in the same round trip.
-	sqlClaimAndProbe = `with claimed as (` + sqlClaim + `),
-probed as (` + probeKeys + ` join claimed i on ` + sameKey + probeOnce + `)
+	// sqlClaimWithSentinels is sqlClaim for REPEATABLE READ and SERIALIZABLE, whose snapshot can miss a
+	// parked row. It inserts a sentinel row for each key, which raises a serialization failure if such
+	// a row exists. sqlDeleteSentinels deletes the sentinels in the same round trip.
+	sqlClaimWithSentinels = `with claimed as (` + sqlClaim + `),
+probed as (` + sentinelRows + ` join claimed i on ` + sameKey + sentinelConflict + `)
 select tenant, consumer, message_key from claimed`
-	// sqlProbe follows the claim on Citus, where the two tables are on different nodes.
-	sqlProbe = probeKeys + probeOnce
+	// sqlInsertSentinels follows the claim on Citus, where the two tables are on different nodes.
+	sqlInsertSentinels = sentinelRows + sentinelConflict
 
-	probeKeys = `insert into @inbox_parked (tenant, consumer, message_key, fingerprint, state, reason)
+	sentinelRows = `insert into @inbox_parked (tenant, consumer, message_key, fingerprint, state, reason)
   select t.tenant, t.consumer, t.message_key, coalesce(t.value, ''), 'dead', 'probe' from ` + keysAndBytes
-	probeOnce = ` order by t.n on conflict (tenant, consumer, message_key, fingerprint) do nothing`
+	sentinelConflict = ` order by t.n on conflict (tenant, consumer, message_key, fingerprint) do nothing`
 
-	sqlUnprobe = `delete from @inbox_parked i using ` + keys + ` where ` + sameKey + ` and i.reason = 'probe'`
+	sqlDeleteSentinels = `delete from @inbox_parked i using ` + keys + ` where ` + sameKey + ` and i.reason = 'probe'`
 
 	sqlStored    = `select ` + sqlstore.RowColumns + `, t.n from ` + keys + ` join @inbox i on ` + sameKey
 	sqlStoredOne = `select ` + sqlstore.RowColumns + `, 1::bigint from @inbox i where ` + sqlstore.IsKey

@@ -57,7 +57,7 @@ type Store struct {
 	describes bool // pgx asks for a description of each statement before it sends any
 	hooked    bool // the pool has acquire or release hooks
 
-	// fixedSnapshot is set at REPEATABLE READ and SERIALIZABLE, see sqlClaimAndProbe.
+	// fixedSnapshot is set at REPEATABLE READ and SERIALIZABLE, see sqlClaimWithSentinels.
 	fixedSnapshot atomic.Bool
 
 	replays    replays

@@ -55,7 +55,7 @@ func (s *Store) beginWithRetries(ctx context.Context, wait time.Duration, open f
 }
 
 func (s *Store) begin(ctx context.Context, cs []dialect.Claim, o driver.BeginOptions, deadline time.Time) (*batch, error) {
-	slot, deadline, err := s.awaitTurn(ctx, deadline)
+	slot, deadline, err := s.awaitSlot(ctx, deadline)
 	if err != nil {
 		return nil, err
 	}

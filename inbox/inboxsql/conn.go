@@ -13,14 +13,14 @@ import (
 	"github.com/ackafter/ackafter/internal/connbudget"
 )
 
-// awaitTurn waits until a batch may take a connection. It returns the deadline for the batch's keys,
+// awaitSlot waits until a batch may take a connection. It returns the deadline for the batch's keys,
 // which that wait has moved.
-func (s *Store) awaitTurn(ctx context.Context, deadline time.Time) (slot connbudget.Slot, _ time.Time, err error) {
+func (s *Store) awaitSlot(ctx context.Context, deadline time.Time) (slot connbudget.Slot, _ time.Time, err error) {
 	start := time.Now()
 	switch {
 	case !s.SingleWriter():
 		slot, err = s.budget.Enter(ctx, s.PoolSize())
-	case connbudget.IsBackground(ctx): // With its short wait for keys, a worker might never get its turn.
+	case connbudget.IsBackground(ctx): // With its short wait for keys, a worker might never get a slot.
 		slot, err = s.budget.EnterWriter(ctx, time.Time{})
 	default:
 		slot, err = s.awaitWriter(ctx, deadline)

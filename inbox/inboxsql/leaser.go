@@ -75,7 +75,7 @@ func (s *Store) resume(ctx context.Context, c driver.LeasedClaim, o driver.Resum
 		return nil, err
 	}
 	cs[0].Resumed = true
-	slot, deadline, err := s.awaitTurn(ctx, deadline)
+	slot, deadline, err := s.awaitSlot(ctx, deadline)
 	if err != nil {
 		return nil, err
 	}

@@ -59,7 +59,7 @@ func newTestDialer(t *testing.T, o wire.Options) *wire.Dialer {
 		o.RequestTimeout = 5 * time.Second
 	}
 	d := wire.NewDialer(o)
-	t.Cleanup(d.Shut)
+	t.Cleanup(d.Close)
 	return d
 }
 
@@ -311,7 +311,7 @@ func TestBlackHole(t *testing.T) {
 	}
 }
 
-func TestShut(t *testing.T) {
+func TestClose(t *testing.T) {
 	t.Parallel()
 	d := newTestDialer(t, wire.Options{RequestTimeout: time.Hour, DialTimeout: time.Hour})
 	conn, err := d.Connect(t.Context(), newCluster(t))
@@ -331,19 +331,19 @@ func TestShut(t *testing.T) {
 	for d.Open() < 2 {
 		<-time.After(time.Millisecond) // until both are under way
 	}
-	d.Shut()
+	d.Close()
 	for range 2 {
 		if err := <-ended; err == nil {
 			t.Error("no error")
 		}
 	}
-	if _, err := d.Connect(t.Context(), hole); !errors.Is(err, wire.ErrShut) {
-		t.Errorf("got %v, want ErrShut", err)
+	if _, err := d.Connect(t.Context(), hole); !errors.Is(err, wire.ErrClosed) {
+		t.Errorf("got %v, want ErrClosed", err)
 	}
 	if _, err := conn.Metadata(t.Context(), nil); err == nil {
 		t.Error("no error on a connection that is shut")
 	}
-	d.Shut()
+	d.Close()
 }
 
 // After an answer that did not come in time the connection is given up: the

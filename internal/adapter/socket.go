@@ -6,10 +6,10 @@ import (
 	"time"
 )
 
-// ProbeAfter is how long a publisher's connection may be idle before the broker must answer a request
-// on it again. Messages cannot be taken back from a stalled proxy or broker, but a probe that is stuck
-// there does no harm. Calls that follow each other directly need no probe.
-const ProbeAfter = time.Millisecond
+// PingAfter is how long a publisher's connection may be idle before the broker must answer a request
+// on it again. Messages cannot be taken back from a stalled proxy or broker, but a ping that is stuck
+// there does no harm. Calls that follow each other directly need no ping.
+const PingAfter = time.Millisecond
 
 // DialFunc is the type of an adapter's Dial setting.
 type DialFunc = func(ctx context.Context, network, address string) (net.Conn, error)

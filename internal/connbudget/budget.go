@@ -53,19 +53,19 @@ type share struct {
 }
 
 type waiter struct {
-	user    *user // nil without With
-	owner   *owner
-	brief   bool // see Brief
-	ticket  uint64
-	granted chan struct{}
+	user      *user // nil without With
+	owner     *owner
+	noHandler bool // see WithoutHandler
+	ticket    uint64
+	granted   chan struct{}
 }
 
 // compare orders the queue: brief transactions come first, and otherwise the lowest ticket.
 func (w *waiter) compare(other *waiter) int {
 	switch {
-	case w.brief == other.brief:
+	case w.noHandler == other.noHandler:
 		return cmp.Compare(w.ticket, other.ticket)
-	case w.brief:
+	case w.noHandler:
 		return -1
 	}
 	return 1
@@ -96,7 +96,7 @@ func (b *Budget) ExpectRequests() {
 // Enter waits for a slot of a pool with size connections; 0 means no limit. It leaves half of the time until
 // ctx's deadline to the transaction, and returns ErrBusy after the other half.
 //
-// It does not wait outside of With, where the application counts connections itself, under Brief, or in a
+// It does not wait outside of With, where the application counts connections itself, under WithoutHandler, or in a
 // handler that has a slot, which would wait for itself.
 func (b *Budget) Enter(ctx context.Context, size int) (Slot, error) {
 	u := userOf(ctx)
@@ -122,7 +122,7 @@ func (b *Budget) enter(ctx context.Context, u *user, size int, until time.Time) 
 }
 
 // join takes a slot and returns no waiter, or joins the queue.
-func (b *Budget) join(u *user, size int, brief bool) (*owner, *waiter) {
+func (b *Budget) join(u *user, size int, noHandler bool) (*owner, *waiter) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.size = size
@@ -137,7 +137,7 @@ func (b *Budget) join(u *user, size int, brief bool) (*owner, *waiter) {
 	if b.take(u, o) {
 		return o, nil
 	}
-	w := &waiter{user: u, owner: o, brief: brief, ticket: tickets.Add(1), granted: make(chan struct{})}
+	w := &waiter{user: u, owner: o, noHandler: noHandler, ticket: tickets.Add(1), granted: make(chan struct{})}
 	if u != nil && !u.ticket.CompareAndSwap(0, w.ticket) {
 		w.ticket = u.ticket.Load()
 	}

@@ -22,7 +22,7 @@ func TestBriefWritesGoFirst(t *testing.T) {
 		}
 		var order []int // The write lock guards it.
 		var writers sync.WaitGroup
-		for i, ctx := range []context.Context{user(), connbudget.Brief(user()), user(), connbudget.Brief(user())} {
+		for i, ctx := range []context.Context{user(), connbudget.WithoutHandler(user()), user(), connbudget.WithoutHandler(user())} {
 			writers.Go(func() {
 				slot, err := b.EnterWriter(ctx, time.Time{})
 				if err != nil {

@@ -44,13 +44,15 @@ func userOf(ctx context.Context) *user {
 	return u
 }
 
-type briefKey struct{}
+type noHandlerKey struct{}
 
-// Brief returns the context for opening a transaction that runs no handler. Such a transaction takes no slot
+// WithoutHandler returns the context for opening a transaction that runs no handler. Such a transaction takes no slot
 // of a pool, and goes to the head of the queue for SQLite's write lock. No handler may get this context.
-func Brief(ctx context.Context) context.Context { return context.WithValue(ctx, briefKey{}, true) }
+func WithoutHandler(ctx context.Context) context.Context {
+	return context.WithValue(ctx, noHandlerKey{}, true)
+}
 
-func isBrief(ctx context.Context) bool { return ctx.Value(briefKey{}) != nil }
+func isBrief(ctx context.Context) bool { return ctx.Value(noHandlerKey{}) != nil }
 
 // IsBackground reports whether ctx belongs to a Use with Background.
 func IsBackground(ctx context.Context) bool {

@@ -11,9 +11,9 @@ const writerSize = -1
 // Other writers, such as the application, poll for SQLite's lock up to 100 ms apart. They hardly ever
 // find it free beside a backlog. So handlers pause after they have held it nearly all the time.
 const (
-	writerTurn  = time.Second
-	writerPause = 110 * time.Millisecond
-	idleCredit  = 4 // Idle time counts so many times: no pause is needed below 80 % of the time.
+	maxWriterHold = time.Second
+	writerPause   = 110 * time.Millisecond
+	idleCredit    = 4 // Idle time counts so many times: no pause is needed below 80 % of the time.
 )
 
 // writerLoad measures how much the lock is held. Budget.mu guards it.
@@ -36,7 +36,7 @@ func (l *writerLoad) take(holders int, handler bool) bool {
 		return false
 	}
 	now := time.Now()
-	l.held = max(l.held-idleCredit*min(now.Sub(l.changed), writerTurn), 0)
+	l.held = max(l.held-idleCredit*min(now.Sub(l.changed), maxWriterHold), 0)
 	l.changed = now
 	return true
 }
@@ -45,7 +45,7 @@ func (l *writerLoad) take(holders int, handler bool) bool {
 func (b *Budget) leaveWriter() {
 	l, now := &b.writer, time.Now()
 	l.held, l.changed = l.held+now.Sub(l.changed), now
-	if l.held < writerTurn || l.paused {
+	if l.held < maxWriterHold || l.paused {
 		return
 	}
 	l.held, l.paused = 0, true

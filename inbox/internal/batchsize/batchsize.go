@@ -15,8 +15,8 @@ const (
 	// lowers the size by one or more, so in the long run about one handler run in growAfter
 	// is repeated at worst; more only if workers yield at the same time.
 	growAfter = 40
-	// probeAfter replaces growAfter once batches have proved useless.
-	probeAfter = 2000
+	// retryBatchesAfter replaces growAfter once batches have proved useless.
+	retryBatchesAfter = 2000
 	// slowFactor: a handler is slow when it takes this many times as long as the claim
 	// and the commit. Sharing those would save at most a quarter of the time.
 	slowFactor = 3
@@ -109,6 +109,6 @@ func (c *Controller) Failed() {
 
 func (c *Controller) shrink(size int) {
 	if c.size = max(size, 1); c.size == 1 {
-		c.wait = probeAfter
+		c.wait = retryBatchesAfter
 	}
 }

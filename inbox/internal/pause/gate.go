@@ -220,8 +220,8 @@ func (g *Gate) UntilPause(ctx context.Context) (context.Context, context.CancelF
 type Ticket struct {
 	// Probe means that the transaction tests whether an outage has ended.
 	Probe bool
-	// turn is its reservation of the rate limit, or 0.
-	turn int64
+	// reservation is its reservation of the rate limit's last token, or 0.
+	reservation int64
 }
 
 // Admit returns how many of n messages may enter a transaction now, which is 0 if it has to wait. w is Handle
@@ -239,7 +239,7 @@ func (g *Gate) Admit(w Work, n int) (int, Ticket) {
 	if t.Probe = g.outage.beginProbe(); t.Probe {
 		n = 1
 	}
-	n, t.turn = g.rate.reserve(n)
+	n, t.reservation = g.rate.reserve(n)
 	return n, t
 }
 
@@ -255,7 +255,7 @@ func (g *Gate) Start(t Ticket) bool {
 	if g.operator != nil || heldByOutage {
 		return false
 	}
-	if g.rate.release(t.turn) {
+	if g.rate.release(t.reservation) {
 		g.update(false)
 	}
 	return g.rate.take()
@@ -271,9 +271,9 @@ func (g *Gate) Done(t Ticket, v Verdict) {
 		g.breaker.succeeded(v)
 		g.mu.Unlock()
 	}
-	if t.turn != 0 {
+	if t.reservation != 0 {
 		g.mu.Lock()
-		if g.rate.release(t.turn) {
+		if g.rate.release(t.reservation) {
 			g.update(false)
 		}
 		g.mu.Unlock()

@@ -40,7 +40,7 @@ type outage struct {
 	quickProbes   int
 	// nextProbe is when a probe may start, and nextLease when the parked table is asked for one.
 	nextProbe, nextLease time.Time
-	parkedTurn           time.Time // when the parked table last had the head start
+	parkedFirstAt        time.Time // when the parked table last had the head start
 	notBefore            time.Time // the end of the backoff, or of the wait that the dependency has asked for
 }
 
@@ -70,7 +70,7 @@ func (o *outage) probeIn(d time.Duration) {
 func (o *outage) probeParkedNext() {
 	o.probeIn(headStart)
 	o.nextLease = o.nextProbe.Add(-headStart)
-	o.parkedTurn = time.Now()
+	o.parkedFirstAt = time.Now()
 }
 
 // waitAtLeast delays all probes.
@@ -115,8 +115,8 @@ func (o *outage) scheduleProbe(v Verdict) {
 		o.nextLease = o.nextProbe
 	case v == FailedAgain:
 		o.nextLease = o.nextProbe.Add(MaxProbeDelay)
-		o.parkedTurn = time.Now()
-	case time.Since(o.parkedTurn) >= MaxProbeDelay:
+		o.parkedFirstAt = time.Now()
+	case time.Since(o.parkedFirstAt) >= MaxProbeDelay:
 		o.probeParkedNext()
 	}
 }
@@ -182,7 +182,7 @@ func (g *Gate) beginOutage(reason driver.PauseReason, cause error) bool {
 	if o.isActive() {
 		return false
 	}
-	*o = outage{reason: reason, cause: cause, since: time.Now(), ended: o.ended, parkedTurn: time.Now()}
+	*o = outage{reason: reason, cause: cause, since: time.Now(), ended: o.ended, parkedFirstAt: time.Now()}
 	o.probeIn(firstProbeDelay)
 	g.update(true)
 	return true

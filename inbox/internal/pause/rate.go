@@ -20,9 +20,9 @@ const (
 // A nil *rateLimit is no limit. The callers hold Gate.mu.
 type rateLimit struct {
 	tokens *rate.Limiter
-	// The transaction with this turn expects the last token. Others would claim their keys in vain.
-	turn      int64
-	turnUntil time.Time
+	// The transaction with this reservation expects the last token. Others would claim their keys in vain.
+	reservation   int64
+	reservedUntil time.Time
 }
 
 func newRateLimit(perSecond float64) *rateLimit {
@@ -40,13 +40,13 @@ func (r *rateLimit) delay() time.Duration {
 	case missing > 0:
 		return time.Duration(math.Ceil(min(missing/float64(r.tokens.Limit()), time.Hour.Seconds()) * float64(time.Second)))
 	case missing > -1:
-		return time.Until(r.turnUntil)
+		return time.Until(r.reservedUntil)
 	}
 	return 0
 }
 
-// reserve returns for how many of n messages there are tokens, and a turn if these are the last.
-func (r *rateLimit) reserve(n int) (_ int, turn int64) {
+// reserve returns for how many of n messages there are tokens, and a reservation if these are the last.
+func (r *rateLimit) reserve(n int) (_ int, reservation int64) {
 	if r == nil {
 		return n, 0
 	}
@@ -54,17 +54,17 @@ func (r *rateLimit) reserve(n int) (_ int, turn int64) {
 	if have > n {
 		return n, 0
 	}
-	r.turn++
-	r.turnUntil = time.Now().Add(turnTime)
-	return max(have, 1), r.turn
+	r.reservation++
+	r.reservedUntil = time.Now().Add(turnTime)
+	return max(have, 1), r.reservation
 }
 
-// release reports whether it has ended a turn.
-func (r *rateLimit) release(turn int64) bool {
-	if turn == 0 || turn != r.turn || r.turnUntil.IsZero() {
+// release reports whether it has ended a reservation.
+func (r *rateLimit) release(reservation int64) bool {
+	if reservation == 0 || reservation != r.reservation || r.reservedUntil.IsZero() {
 		return false
 	}
-	r.turnUntil = time.Time{}
+	r.reservedUntil = time.Time{}
 	return true
 }
 

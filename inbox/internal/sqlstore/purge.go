@@ -40,8 +40,8 @@ const (
 	isUnmarked = `i.expires_at > coalesce({time $1}, {-infinity})`
 )
 
-// purgeTurn is how long other workers get Busy after a step that left work.
-const purgeTurn = 10 * time.Second
+// purgeLease is how long other workers get Busy after a step that left work.
+const purgeLease = 10 * time.Second
 
 // Purge implements [driver.Purger].
 func (s *Store) Purge(ctx context.Context, r driver.PurgeRequest) (driver.PurgeStep, error) {
@@ -96,7 +96,7 @@ func (p *purge) step(ctx context.Context) (step driver.PurgeStep, err error) {
 	}
 	const finish = `update @inbox_purges set worker = $1, marked_to = {time $2}, busy_until = {now} + {interval $3}, updated_at = {now}`
 	if step.Left {
-		return step, p.run(ctx, statement(finish, p.worker, Micros(p.markedTo), purgeTurn.Microseconds()))
+		return step, p.run(ctx, statement(finish, p.worker, Micros(p.markedTo), purgeLease.Microseconds()))
 	}
 	return step, p.run(ctx,
 		statement(`delete from @inbox_rereads where expires_at <= {now}`),

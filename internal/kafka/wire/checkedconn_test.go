@@ -54,7 +54,7 @@ func TestOtherServers(t *testing.T) {
 			t.Parallel()
 			began := time.Now()
 			d := NewDialer(Options{Dial: new(net.Dialer).DialContext, RequestTimeout: time.Minute, DialTimeout: time.Minute})
-			defer d.Shut()
+			defer d.Close()
 			_, err := d.Connect(t.Context(), talker(t, tt.says))
 			if err == nil || !strings.Contains(err.Error(), tt.want) {
 				t.Errorf("got %v, want %q in it", err, tt.want)

@@ -36,8 +36,8 @@ import (
 	"github.com/segmentio/kafka-go/sasl"
 )
 
-// ErrShut is returned by a Dialer, and by the connections it made, after Shut.
-var ErrShut = errors.New("connections are shut")
+// ErrClosed is returned by a Dialer, and by the connections it made, after Close.
+var ErrClosed = errors.New("connections are closed")
 
 // AuthError is a refused login. Whoever sees it need not try again with the
 // same credentials.
@@ -65,7 +65,7 @@ type Dialer struct {
 	dialTime  time.Duration
 	roundTrip time.Duration
 
-	ctx    context.Context // ends with Shut
+	ctx    context.Context // ends with Close
 	cancel context.CancelFunc
 	mu     sync.Mutex
 	open   map[*tracked]struct{}
@@ -94,9 +94,9 @@ func NewDialer(o Options) *Dialer {
 	}
 }
 
-// Shut ends all connections and refuses new ones. Requests that are running
+// Close ends all connections and refuses new ones. Requests that are running
 // return at once. It may be called more than once.
-func (d *Dialer) Shut() {
+func (d *Dialer) Close() {
 	d.cancel()
 	d.mu.Lock()
 	open := d.open
@@ -125,21 +125,21 @@ func (d *Dialer) DialContext(ctx context.Context, network, address string) (net.
 func (d *Dialer) connect(ctx context.Context, network, address string) (secured, socket net.Conn, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, d.dialTime)
 	defer cancel()
-	defer context.AfterFunc(d.ctx, cancel)() //nolint:contextcheck // Shut ends it too
+	defer context.AfterFunc(d.ctx, cancel)() //nolint:contextcheck // Close ends it too
 
 	raw, err := d.dial(ctx, network, address)
 	if err != nil {
-		return nil, nil, d.explain("connect to", address, err)
+		return nil, nil, d.wrapError("connect to", address, err)
 	}
 	nc, err := d.track(raw)
 	if err != nil {
 		_ = raw.Close()
-		return nil, nil, d.explain("connect to", address, err)
+		return nil, nil, d.wrapError("connect to", address, err)
 	}
 	secured, err = d.secure(ctx, nc, address)
 	if err != nil {
 		_ = nc.Close()
-		return nil, nil, d.explain("connect to", address, err)
+		return nil, nil, d.wrapError("connect to", address, err)
 	}
 	return secured, nc, nil
 }
@@ -153,7 +153,7 @@ func (d *Dialer) Connect(ctx context.Context, address string) (*Conn, error) {
 	c := &Conn{nc: nc, socket: socket, pc: protocol.NewConn(nc, d.clientID), clientID: d.clientID, address: address, timeout: d.roundTrip}
 	if err := c.negotiate(ctx); err != nil {
 		c.Close()
-		return nil, d.explain("talk to", address, err)
+		return nil, d.wrapError("talk to", address, err)
 	}
 	if d.mechanism == nil {
 		c.guess = "it may ask for a login by SASL"
@@ -246,20 +246,20 @@ func guess(err error, why string) error {
 	return err
 }
 
-// explain says what was tried, and puts ErrShut for what Shut brings about.
-func (d *Dialer) explain(what, address string, err error) error {
+// wrapError adds the operation and the address. After Close it wraps ErrClosed.
+func (d *Dialer) wrapError(what, address string, err error) error {
 	if d.ctx.Err() != nil {
-		err = ErrShut
+		err = ErrClosed
 	}
 	return fmt.Errorf("%s %s: %w", what, address, err)
 }
 
-// track keeps the connection so that Shut can end it.
+// track keeps the connection so that Close can end it.
 func (d *Dialer) track(nc net.Conn) (net.Conn, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.open == nil {
-		return nil, ErrShut
+		return nil, ErrClosed
 	}
 	t := &tracked{Conn: nc, dialer: d}
 	d.open[t] = struct{}{}

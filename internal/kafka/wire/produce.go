@@ -41,10 +41,10 @@ func (c *Conn) Produce(ctx context.Context, topic string, partition int32, codec
 	return throttleTime(res.ThrottleTimeMs), err
 }
 
-// Probe returns nil when the broker has answered a request that changes nothing.
-func (c *Conn) Probe(ctx context.Context) error {
+// Ping returns nil when the broker has answered a request that changes nothing.
+func (c *Conn) Ping(ctx context.Context) error {
 	if err := c.negotiate(ctx); err != nil {
-		return fmt.Errorf("probe the connection to %s: %w", c.address, err)
+		return fmt.Errorf("ping the connection to %s: %w", c.address, err)
 	}
 	return nil
 }

@@ -28,7 +28,7 @@ func (t *tx) Leased(ctx context.Context, cs []dialect.Claim) ([]bool, error) {
 
 // Parked needs its own statement after take, and thus its own snapshot. A duplicate may have waited
 // for a claim whose message was then parked, and it must see that row. Only READ COMMITTED gives each
-// statement a new snapshot. For the other levels, see probeParked.
+// statement a new snapshot. For the other levels, see detectHiddenParked.
 func (t *tx) Parked(ctx context.Context, cs []dialect.Claim, own []int64, o driver.BeginOptions) ([]dialect.Parked, error) {
 	states := make([]dialect.Parked, len(cs))
 	var level string
@@ -47,7 +47,7 @@ func (t *tx) Parked(ctx context.Context, cs []dialect.Claim, own []int64, o driv
 	}, more...)
 	fixedSnapshot := level == "repeatable read" || level == "serializable"
 	if err == nil && fixedSnapshot && !o.IgnoreParked {
-		err = t.probeParked(ctx, cs, states)
+		err = t.detectHiddenParked(ctx, cs, states)
 	}
 	return states, err
 }
@@ -105,10 +105,10 @@ func idArray(ids []int64) string {
 	return b.String()
 }
 
-// probeParked raises a serialization failure if a claim has a parked row that the transaction's
+// detectHiddenParked raises a serialization failure if a claim has a parked row that the transaction's
 // snapshot does not show. It inserts and deletes such rows, because the unique constraint sees all
 // rows.
-func (t *tx) probeParked(ctx context.Context, cs []dialect.Claim, states []dialect.Parked) error {
+func (t *tx) detectHiddenParked(ctx context.Context, cs []dialect.Claim, states []dialect.Parked) error {
 	var free []dialect.Claim
 	for i, p := range states {
 		if p.ID == 0 {

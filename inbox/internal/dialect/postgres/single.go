@@ -68,10 +68,10 @@ func (t *tx) CommitAndClaim(ctx context.Context, c *dialect.Claim, o driver.Begi
 		return inserted == 1, nil
 	}
 	if sqlstate.Of(err) != "" {
-		n, probeErr := dialect.Affected(t.Send(ctx, "rollback; select where current_setting('ackafter.committed', true) = '"+token+"'"))
-		if t.Open = probeErr != nil; n == 1 {
+		n, checkErr := dialect.Affected(t.Send(ctx, "rollback; select where current_setting('ackafter.committed', true) = '"+token+"'"))
+		if t.Open = checkErr != nil; n == 1 {
 			return false, nil
-		} else if probeErr == nil {
+		} else if checkErr == nil {
 			return false, t.commitError(err)
 		}
 	}

@@ -26,7 +26,7 @@ var dialects = []struct {
 	name    string
 	open    func(dialect.Options) (dialect.Dialect, error)
 	drivers []string // parts of their import paths
-	probe   string   // a query that only this database answers
+	detect  string   // a query that only this database answers
 }{
 	{"sqlite", sqlite.New, []string{"sqlite"}, `select sqlite_version()`},
 	{"postgres", postgres.New, []string{"/pgx/", "lib/pq", PGDriver}, `select current_setting('server_version_num')`},
@@ -63,7 +63,7 @@ func Detect(db *sql.DB) (string, error) {
 	defer cancel()
 	var failures []error
 	for _, d := range dialects {
-		err := db.QueryRowContext(ctx, d.probe).Scan(new(string))
+		err := db.QueryRowContext(ctx, d.detect).Scan(new(string))
 		if err == nil {
 			return d.name, nil
 		}

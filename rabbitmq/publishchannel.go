@@ -22,14 +22,14 @@ type item struct {
 
 	suspect bool // it was unconfirmed when the broker closed the channel because of a message
 
-	// The outlet's mutex guards these.
+	// The channel's mutex guards these.
 	number   uint64 // its sequence number; 0 until it is written
 	returned *amqp.Return
 }
 
-// outlet is an AMQP channel for publishing. One goroutine writes, so that a caller can stop waiting for
+// publishChannel is an AMQP channel for publishing. One goroutine writes, so that a caller can stop waiting for
 // a blocked broker. Another reads the confirms and returns.
-type outlet struct {
+type publishChannel struct {
 	conn      *connection
 	ch        *amqp.Channel
 	exchange  string
@@ -52,35 +52,35 @@ type outlet struct {
 	last time.Time        // of the latest confirm
 }
 
-// openOutlet opens a channel with confirms.
-func openOutlet(ctx context.Context, conn *connection, exchange string, mandatory bool) (*outlet, error) {
-	o := &outlet{
+// openPublishChannel opens a channel with confirms.
+func openPublishChannel(ctx context.Context, conn *connection, exchange string, mandatory bool) (*publishChannel, error) {
+	pc := &publishChannel{
 		conn: conn, exchange: exchange, mandatory: mandatory,
 		items: make(chan *item), drained: make(chan struct{}, 1), dead: make(chan struct{}), sent: make(map[uint64]*item),
 	}
 	err := conn.call(ctx, func() (err error) {
-		if o.ch, err = conn.Channel(); err != nil {
+		if pc.ch, err = conn.Channel(); err != nil {
 			return err
 		}
-		return o.ch.Confirm(false)
+		return pc.ch.Confirm(false)
 	})
 	if err != nil {
 		return nil, fmt.Errorf("open a channel: %w", err)
 	}
 	// The library blocks unless these channels are read. They are unbuffered, so that a message's return
 	// is seen before its confirm.
-	returns := o.ch.NotifyReturn(make(chan amqp.Return))
-	confirms := o.ch.NotifyPublish(make(chan amqp.Confirmation))
-	o.closed = o.ch.NotifyClose(make(chan *amqp.Error, 1))
-	o.running.Go(func() { o.listen(returns, confirms) })
-	return o, nil
+	returns := pc.ch.NotifyReturn(make(chan amqp.Return))
+	confirms := pc.ch.NotifyPublish(make(chan amqp.Confirmation))
+	pc.closed = pc.ch.NotifyClose(make(chan *amqp.Error, 1))
+	pc.running.Go(func() { pc.listen(returns, confirms) })
+	return pc, nil
 }
 
 // start begins to write.
-func (o *outlet) start() { o.running.Go(o.write) }
+func (pc *publishChannel) start() { pc.running.Go(pc.write) }
 
 // listen reads returns and confirms until the channel ends.
-func (o *outlet) listen(returns <-chan amqp.Return, confirms <-chan amqp.Confirmation) {
+func (pc *publishChannel) listen(returns <-chan amqp.Return, confirms <-chan amqp.Confirmation) {
 	for returns != nil || confirms != nil {
 		select {
 		case r, ok := <-returns:
@@ -88,59 +88,59 @@ func (o *outlet) listen(returns <-chan amqp.Return, confirms <-chan amqp.Confirm
 				returns = nil
 				continue
 			}
-			o.returned(&r)
+			pc.returned(&r)
 		case c, ok := <-confirms:
 			if !ok {
 				confirms = nil
 				continue
 			}
-			o.confirmed(c)
+			pc.confirmed(c)
 		}
 	}
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.err = channelError(<-o.closed)
-	if len(o.sent) > 0 {
-		_ = o.conn.raw.Close() // Their calls may return before the library has closed it.
+	pc.mu.Lock()
+	defer pc.mu.Unlock()
+	pc.err = channelError(<-pc.closed)
+	if len(pc.sent) > 0 {
+		_ = pc.conn.raw.Close() // Their calls may return before the library has closed it.
 	}
-	close(o.dead)
-	outcome := o.err
-	if len(o.sent) == 1 {
-		outcome = cmp.Or(blame(o.err), o.err)
+	close(pc.dead)
+	outcome := pc.err
+	if len(pc.sent) == 1 {
+		outcome = cmp.Or(blame(pc.err), pc.err)
 	}
-	for _, it := range o.sent {
+	for _, it := range pc.sent {
 		it.done <- outcome
 	}
-	o.sent = nil
+	pc.sent = nil
 }
 
 // returned marks an unroutable message. A return has no sequence number, but the broker responds in
 // order, so it belongs to the first item with the same id and routing key.
-func (o *outlet) returned(r *amqp.Return) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
+func (pc *publishChannel) returned(r *amqp.Return) {
+	pc.mu.Lock()
+	defer pc.mu.Unlock()
 	first := uint64(0)
-	for number, it := range o.sent {
+	for number, it := range pc.sent {
 		if it.MessageId == r.MessageId && it.key == r.RoutingKey && it.returned == nil && (first == 0 || number < first) {
 			first = number
 		}
 	}
 	if first > 0 {
-		o.sent[first].returned = r
+		pc.sent[first].returned = r
 	}
 }
 
-func (o *outlet) confirmed(c amqp.Confirmation) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	it := o.sent[c.DeliveryTag]
+func (pc *publishChannel) confirmed(c amqp.Confirmation) {
+	pc.mu.Lock()
+	defer pc.mu.Unlock()
+	it := pc.sent[c.DeliveryTag]
 	if it == nil {
 		return
 	}
-	if delete(o.sent, c.DeliveryTag); len(o.sent) == 0 {
-		adapter.Notify(o.drained)
+	if delete(pc.sent, c.DeliveryTag); len(pc.sent) == 0 {
+		adapter.Notify(pc.drained)
 	}
-	o.last = time.Now()
+	pc.last = time.Now()
 	switch {
 	case it.returned != nil:
 		it.done <- &messageError{fmt.Errorf("%w: %d %s", ErrUnroutable, it.returned.ReplyCode, it.returned.ReplyText)}
@@ -152,85 +152,85 @@ func (o *outlet) confirmed(c amqp.Confirmation) {
 }
 
 // write publishes items until the channel ends.
-func (o *outlet) write() {
+func (pc *publishChannel) write() {
 	for {
 		select {
-		case <-o.dead:
+		case <-pc.dead:
 			return
-		case it := <-o.items:
-			p := withLogin(it.Publishing, o.conn.login)
-			err := o.prepare(it, &p)
-			o.mu.Lock()
-			if o.sent == nil { // The channel has ended.
-				o.mu.Unlock()
-				it.done <- o.err
+		case it := <-pc.items:
+			p := withLogin(it.Publishing, pc.conn.login)
+			err := pc.prepare(it, &p)
+			pc.mu.Lock()
+			if pc.sent == nil { // The channel has ended.
+				pc.mu.Unlock()
+				it.done <- pc.err
 				return
 			}
 			// With the mutex held, either this sees the end of the context or await sees the item.
 			if err = cmp.Or(err, it.ctx.Err()); err != nil {
-				o.mu.Unlock()
+				pc.mu.Unlock()
 				it.done <- err
 				continue
 			}
-			number := o.ch.GetNextPublishSeqNo()
-			it.number, o.sent[number] = number, it
-			o.mu.Unlock()
-			if err := o.ch.PublishWithContext(it.ctx, o.exchange, it.key, o.mandatory, false, p); err != nil {
-				o.unsent(number, it, err)
+			number := pc.ch.GetNextPublishSeqNo()
+			it.number, pc.sent[number] = number, it
+			pc.mu.Unlock()
+			if err := pc.ch.PublishWithContext(it.ctx, pc.exchange, it.key, pc.mandatory, false, p); err != nil {
+				pc.unsent(number, it, err)
 				continue
 			}
-			o.largest, o.user = max(o.largest, len(it.Body)), cmp.Or(p.UserId, o.user)
+			pc.largest, pc.user = max(pc.largest, len(it.Body)), cmp.Or(p.UserId, pc.user)
 		}
 	}
 }
 
 // prepare waits until an item may be written as p.
-func (o *outlet) prepare(it *item, p *amqp.Publishing) error {
-	if n, most := propertyBytes(p), o.conn.Config.FrameSize-frameOverhead; most > 0 && n > most {
+func (pc *publishChannel) prepare(it *item, p *amqp.Publishing) error {
+	if n, most := propertyBytes(p), pc.conn.Config.FrameSize-frameOverhead; most > 0 && n > most {
 		return &messageError{fmt.Errorf("%w: its headers have %d bytes, the broker's frame_max allows %d", ErrTooLarge, n, most)}
 	}
 	// A channel that the broker closes loses the confirms of stored messages, which are then sent again.
 	// So a message that may cause this waits for them.
-	otherUser := p.UserId != "" && p.UserId != o.user
-	if it.suspect || len(it.Body) > o.largest || otherUser || doubtful(p) {
-		if err := o.drain(it.ctx); err != nil {
+	otherUser := p.UserId != "" && p.UserId != pc.user
+	if it.suspect || len(it.Body) > pc.largest || otherUser || mayCloseChannel(p) {
+		if err := pc.drain(it.ctx); err != nil {
 			return err
 		}
 	}
-	if err := o.writable(it.ctx); err != nil {
+	if err := pc.writable(it.ctx); err != nil {
 		return err
 	}
-	return o.probe(it.ctx)
+	return pc.ping(it.ctx)
 }
 
 // drain waits until no item is unconfirmed.
-func (o *outlet) drain(ctx context.Context) error {
+func (pc *publishChannel) drain(ctx context.Context) error {
 	for {
-		o.mu.Lock()
-		unconfirmed := len(o.sent)
-		o.mu.Unlock()
+		pc.mu.Lock()
+		unconfirmed := len(pc.sent)
+		pc.mu.Unlock()
 		if unconfirmed == 0 {
 			return nil
 		}
 		select {
-		case <-o.drained:
-		case <-o.dead:
-			return o.err
+		case <-pc.drained:
+		case <-pc.dead:
+			return pc.err
 		case <-ctx.Done():
 			return ctx.Err()
 		}
 	}
 }
 
-// probe waits for the broker to answer a request that changes nothing, if the outlet has been idle.
-func (o *outlet) probe(ctx context.Context) error {
-	o.mu.Lock()
-	idle := len(o.sent) == 0 && time.Since(o.last) > adapter.ProbeAfter
-	o.mu.Unlock()
+// ping waits for the broker to answer a request that changes nothing, if the channel has been idle.
+func (pc *publishChannel) ping(ctx context.Context) error {
+	pc.mu.Lock()
+	idle := len(pc.sent) == 0 && time.Since(pc.last) > adapter.PingAfter
+	pc.mu.Unlock()
 	if !idle {
 		return nil
 	}
-	return o.conn.call(ctx, func() error { return o.ch.Qos(0, 0, false) })
+	return pc.conn.call(ctx, func() error { return pc.ch.Qos(0, 0, false) })
 }
 
 // await returns an item's result, and whether it was written. If the item's context ends first, it makes
@@ -238,49 +238,49 @@ func (o *outlet) probe(ctx context.Context) error {
 //
 // During an alarm the connection stays. The broker has read the message already, and would hold one
 // more copy for each new connection. It also reports the end of the alarm only on this one.
-func (o *outlet) await(it *item) (written bool, outcome error) {
+func (pc *publishChannel) await(it *item) (written bool, outcome error) {
 	select {
 	case outcome = <-it.done:
 		return it.number > 0, outcome
 	case <-it.ctx.Done():
 	}
-	o.mu.Lock()
-	defer o.mu.Unlock()
+	pc.mu.Lock()
+	defer pc.mu.Unlock()
 	if len(it.done) > 0 {
 		return it.number > 0, <-it.done
 	}
-	if o.sent[it.number] == it && o.flow == nil {
-		_ = o.conn.raw.Close()
+	if pc.sent[it.number] == it && pc.flow == nil {
+		_ = pc.conn.raw.Close()
 	}
 	return it.number > 0, it.ctx.Err()
 }
 
 // unsent fails an item that could not be written. It closes the connection, unless the cause was the end
 // of the item's context.
-func (o *outlet) unsent(number uint64, it *item, err error) {
+func (pc *publishChannel) unsent(number uint64, it *item, err error) {
 	if errors.Is(err, amqp.ErrClosed) {
 		// listen fails it with the reason. Until then no other item may be written: the library has taken
 		// the number back, so the next item would replace this one in sent.
-		<-o.dead
+		<-pc.dead
 		return
 	}
-	o.mu.Lock()
-	if o.sent[number] == it {
-		delete(o.sent, number)
+	pc.mu.Lock()
+	if pc.sent[number] == it {
+		delete(pc.sent, number)
 		it.done <- err
 	}
-	o.mu.Unlock()
+	pc.mu.Unlock()
 	if it.ctx.Err() == nil || !errors.Is(err, it.ctx.Err()) {
-		_ = o.conn.raw.Close()
+		_ = pc.conn.raw.Close()
 	}
 }
 
 // writable waits until the broker has no alarm.
-func (o *outlet) writable(ctx context.Context) error {
+func (pc *publishChannel) writable(ctx context.Context) error {
 	for {
-		o.mu.Lock()
-		flow := o.flow
-		o.mu.Unlock()
+		pc.mu.Lock()
+		flow := pc.flow
+		pc.mu.Unlock()
 		if flow == nil {
 			return ctx.Err()
 		}
@@ -288,45 +288,45 @@ func (o *outlet) writable(ctx context.Context) error {
 		case <-flow:
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-o.dead:
-			return o.err
+		case <-pc.dead:
+			return pc.err
 		}
 	}
 }
 
 // alarm records the start or the end of an alarm.
-func (o *outlet) alarm(b amqp.Blocking) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
+func (pc *publishChannel) alarm(b amqp.Blocking) {
+	pc.mu.Lock()
+	defer pc.mu.Unlock()
 	switch {
-	case b.Active && o.flow == nil:
-		o.flow, o.why = make(chan struct{}), b.Reason
-	case !b.Active && o.flow != nil:
-		close(o.flow)
-		o.flow, o.why = nil, ""
+	case b.Active && pc.flow == nil:
+		pc.flow, pc.why = make(chan struct{}), b.Reason
+	case !b.Active && pc.flow != nil:
+		close(pc.flow)
+		pc.flow, pc.why = nil, ""
 	}
 }
 
 // blocked reports whether the broker has an alarm, and its reason.
-func (o *outlet) blocked() (why string, is bool) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.why, o.flow != nil
+func (pc *publishChannel) blocked() (why string, is bool) {
+	pc.mu.Lock()
+	defer pc.mu.Unlock()
+	return pc.why, pc.flow != nil
 }
 
 // isDead reports whether the channel has ended.
-func (o *outlet) isDead() bool {
+func (pc *publishChannel) isDead() bool {
 	select {
-	case <-o.dead:
+	case <-pc.dead:
 		return true
 	default:
 		return false
 	}
 }
 
-// shut ends the outlet and its connection.
-func (o *outlet) shut(ctx context.Context) error {
-	err := o.conn.shut(ctx)
-	o.running.Wait()
+// shut ends the channel and its connection.
+func (pc *publishChannel) shut(ctx context.Context) error {
+	err := pc.conn.shut(ctx)
+	pc.running.Wait()
 	return err
 }
