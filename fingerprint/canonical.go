@@ -72,7 +72,7 @@ func (r *reader) value(dst []byte, i int, t *tree, depth int) (_ []byte, next in
 }
 
 func isNumber(c byte) bool {
-	return '0' <= c && c <= '9' || c == '-' || c == '+' || c == '.' || c == 'e' || c == 'E'
+	return ('0' <= c && c <= '9') || c == '-' || c == '+' || c == '.' || c == 'e' || c == 'E'
 }
 
 // unescaped is the text of a JSON string without its quotes.

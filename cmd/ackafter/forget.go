@@ -144,7 +144,8 @@ func (p *program) forget(ctx context.Context, db *database, f forgetFlags, r dri
 	case done.Left:
 		err = errStillWritten
 	}
-	mayBeMisspelled := p.unknownConsumer != nil || v.total() == 0 && len(v.Near) > 0
+	onlyNearKeys := v.total() == 0 && len(v.Near) > 0
+	mayBeMisspelled := p.unknownConsumer != nil || onlyNearKeys
 	if err := errors.Join(err, p.audit(r, v, now, err == nil && !mayBeMisspelled), p.show(v)); err != nil {
 		return err
 	}

@@ -105,7 +105,9 @@ func (b *bulkRun) applyPage(ctx context.Context, rows []driver.ParkedRecord) (do
 		}
 		reason := b.req.skipReason(row.State, row.Reason)
 		shown := b.req.Shown
-		if changed := !shown.IsZero() && !cmp.Or(row.Died, row.UpdatedAt).Before(shown); reason == "" && (changed || b.req.DryRun && row.LeasedUntil.After(b.now)) {
+		changed := !shown.IsZero() && !cmp.Or(row.Died, row.UpdatedAt).Before(shown)
+		wouldBeBusy := b.req.DryRun && row.LeasedUntil.After(b.now)
+		if reason == "" && (changed || wouldBeBusy) {
 			reason = SkipBusy
 		}
 		if reason != "" {

@@ -127,8 +127,9 @@ func (a *Admin) addOnCall(ctx context.Context, f KeyFilter, h *KeyHistory) (err 
 		failed := func(p driver.ParkedRecord) bool {
 			return p.Key == k.Key && p.UpdatedAt.After(k.Since) && p.LeasedUntil.IsZero()
 		}
-		return k.MessageKey != column.Stored(f.MessageKey) || f.Tenant != "" && k.Tenant != f.Tenant ||
-			slices.ContainsFunc(h.Records, finished) || slices.ContainsFunc(h.Parked, failed)
+		otherKey := k.MessageKey != column.Stored(f.MessageKey)
+		otherTenant := f.Tenant != "" && k.Tenant != f.Tenant
+		return otherKey || otherTenant || slices.ContainsFunc(h.Records, finished) || slices.ContainsFunc(h.Parked, failed)
 	})
 	return nil
 }

@@ -107,7 +107,10 @@ func (r *rename) run(ctx context.Context) error {
 		r.write(ctx, `update @inbox_actions as o set consumer = :to`+r.where())
 	}
 	// A process may have registered just before the lock.
-	if r.running(ctx) || !r.dryRun && (r.any(ctx, `@inbox`+r.old()) || r.any(ctx, `@inbox_parked`+r.old())) {
+	if r.running(ctx) {
+		return errRunning
+	}
+	if !r.dryRun && (r.any(ctx, `@inbox`+r.old()) || r.any(ctx, `@inbox_parked`+r.old())) {
 		return errRunning
 	}
 	return nil

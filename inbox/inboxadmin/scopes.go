@@ -42,7 +42,9 @@ type scope struct {
 
 // has reports whether the scope has a key for a match other than MatchParts.
 func (c scope) has(match Match) bool {
-	return match == MatchPrefix || match == matchSpaced || match == matchExact && c.exact || match == matchLonger && c.longer
+	hasExact := match == matchExact && c.exact
+	hasLonger := match == matchLonger && c.longer
+	return match == MatchPrefix || match == matchSpaced || hasExact || hasLonger
 }
 
 // split returns the matches of which m consists, in key order. Each is one range of keys.

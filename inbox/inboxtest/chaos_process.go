@@ -469,7 +469,7 @@ func (b *chaosBatch[Tx]) Commit(ctx context.Context) error {
 	var last *fault
 	for _, f := range p.r.due(atCommit, b.done) {
 		isDuplicate := f.kind == commitDuplicate
-		if isDuplicate && !p.r.mayRun(f.message) || !isDuplicate && last != nil { // One is enough for a COMMIT.
+		if (isDuplicate && !p.r.mayRun(f.message)) || (!isDuplicate && last != nil) { // One is enough for a COMMIT.
 			continue
 		}
 		p.r.note("%s: FAULT: %s", p.name, p.r.c.describeFault(f))

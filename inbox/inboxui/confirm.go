@@ -234,7 +234,8 @@ func (r *request) confirmedRequest() (req inboxadmin.BulkRequest, note string, e
 // note returns the form's field "note".
 func (r *request) note(required bool) (string, error) {
 	note := strings.TrimSpace(r.form.Get("note"))
-	if required && note == "" || utf8.RuneCountInString(note) > maxNote {
+	missing := required && note == ""
+	if missing || utf8.RuneCountInString(note) > maxNote {
 		return "", failf(http.StatusBadRequest, "Say why, in at most %d characters. Nothing was changed.", maxNote)
 	}
 	return note, nil

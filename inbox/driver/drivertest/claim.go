@@ -182,7 +182,7 @@ func longKeys[Tx any](s *storeSuite[Tx]) {
 	for i, k := range keys {
 		s.want(again, i, inbox.Replay)
 		stored, found := again.Entries()[i].Stored, s.lookup(cs[i].Key)
-		if stored != nil && stored.MessageKey != k || found.MessageKey != k {
+		if (stored != nil && stored.MessageKey != k) || found.MessageKey != k {
 			s.Errorf("key %d comes back changed", i)
 		}
 		if string(found.Result) != fmt.Sprint(i, len(k)) {

@@ -313,7 +313,7 @@ func behindInOwn[Tx any](s *storeSuite[Tx]) {
 			}
 			return nil
 		})
-		if keep && err != nil || !keep && !errors.Is(err, errBack) {
+		if (keep && err != nil) || (!keep && !errors.Is(err, errBack)) {
 			s.Errorf("%s: %v", key, err)
 		}
 	}

@@ -51,7 +51,7 @@ func (s *storeSuite[Tx]) wantReplays(c driver.Claim, want driver.Replays) {
 	if err != nil {
 		s.Fatalf("FindReplays: %v", err)
 	}
-	if got.LastAt.IsZero() != (want.Count == 0) || !got.LastAt.IsZero() && time.Since(got.LastAt).Abs() > 30*time.Minute {
+	if got.LastAt.IsZero() != (want.Count == 0) || (!got.LastAt.IsZero() && time.Since(got.LastAt).Abs() > 30*time.Minute) {
 		s.Errorf("%s: came again last at %v", short(c.MessageKey), got.LastAt)
 	}
 	got.LastAt = time.Time{}

@@ -131,7 +131,8 @@ func (p *purge) work(ctx context.Context) (step driver.PurgeStep, err error) {
 		step.Wait = max(untilDelete, untilMark)
 	}
 	reachedMinAge := p.minAge > 0 && p.markedTo.Equal(markedBefore)
-	step.Left = untilDelete == 0 || untilMark == 0 && !reachedMinAge
+	canMark := untilMark == 0 && !reachedMinAge
+	step.Left = untilDelete == 0 || canMark
 	return step, err
 }
 

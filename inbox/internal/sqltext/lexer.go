@@ -101,7 +101,7 @@ func (l *lexer) quote(q byte, escapes bool) {
 // dollar reads a dollar-quoted string, and reports whether one begins here.
 func (l *lexer) dollar() bool {
 	i := l.pos + 1
-	for i < len(l.text) && (isLetter(l.text[i]) || i > l.pos+1 && isDigit(l.text[i])) {
+	for i < len(l.text) && (isLetter(l.text[i]) || (i > l.pos+1 && isDigit(l.text[i]))) {
 		i++
 	}
 	if i >= len(l.text) || l.text[i] != '$' {
@@ -159,7 +159,7 @@ func (l *lexer) skipComment() {
 }
 
 func isLetter(c byte) bool {
-	return c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c == '_' || c >= 0x80
+	return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || c == '_' || c >= 0x80
 }
 
 func isDigit(c byte) bool { return c >= '0' && c <= '9' }

@@ -45,7 +45,7 @@ func (f *commitFinder) next() (kind byte, body []byte, ok bool) {
 		return 0, nil, false
 	}
 	body, f.unread = rest[lengthSize:length], rest[length:]
-	f.started = f.started || len(body) >= 2 && binary.BigEndian.Uint16(body) == protocolMajor
+	f.started = f.started || (len(body) >= 2 && binary.BigEndian.Uint16(body) == protocolMajor)
 	return kind, body, true
 }
 
