@@ -87,7 +87,8 @@ func CloudEvents() Func {
 		}
 		var missing error
 		for _, f := range binary {
-			if t, err = f(m); !errors.Is(err, ErrMissing) {
+			t, err = f(m)
+			if !errors.Is(err, ErrMissing) {
 				return t, err
 			}
 			if !errors.Is(missing, timestamp.ErrPlaceholder) {
@@ -186,7 +187,8 @@ func (f Format) parse(text string) (t time.Time, rule string) {
 		if n, err = strconv.ParseInt(text, 10, 64); err != nil {
 			return t, "must be a whole number"
 		}
-		if t = time.UnixMicro(n); f == UnixMillis {
+		t = time.UnixMicro(n)
+		if f == UnixMillis {
 			t = time.UnixMilli(n)
 		}
 	default:
@@ -212,7 +214,8 @@ func parseSeconds(text string) (t time.Time, rule string) {
 }
 
 func within(t time.Time) (_ time.Time, rule string) {
-	if t = t.UTC(); t.Year() < firstYear || t.Year() > lastYear {
+	t = t.UTC()
+	if t.Year() < firstYear || t.Year() > lastYear {
 		return time.Time{}, "must be between the years 1970 and 9999"
 	}
 	return t, ""

@@ -111,7 +111,8 @@ func (r *reader) object(dst []byte, i int, t *tree, depth int) (_ []byte, next i
 			i = jsontext.SkipValue(r.body, i)
 		}
 		members = append(members, m)
-		if i = jsontext.SkipSpace(r.body, i); r.body[i] == ',' {
+		i = jsontext.SkipSpace(r.body, i)
+		if r.body[i] == ',' {
 			i = jsontext.SkipSpace(r.body, i+1)
 		}
 	}
@@ -138,7 +139,8 @@ func (r *reader) array(dst []byte, i int, t *tree, depth int) (_ []byte, next in
 		if dst, i, err = r.value(append(r.form.spill(dst), ','), i, t, depth+1); err != nil {
 			return nil, 0, err
 		}
-		if i = jsontext.SkipSpace(r.body, i); r.body[i] == ',' {
+		i = jsontext.SkipSpace(r.body, i)
+		if r.body[i] == ',' {
 			i = jsontext.SkipSpace(r.body, i+1)
 		}
 	}

@@ -120,7 +120,8 @@ func plainName(name string) string {
 	for i := range len(name) {
 		switch c := name[i]; {
 		case '0' <= c && c <= '9':
-			if row++; row == digits {
+			row++
+			if row == digits {
 				return "(a name)"
 			}
 			continue

@@ -43,7 +43,8 @@ func readBody(w http.ResponseWriter, r *http.Request, limit int64) (_ *requestBo
 	if b.size, err = io.Copy(head, io.LimitReader(from, maxMemory+1)); err != nil {
 		return nil, err
 	}
-	if b.memory = head.Bytes(); b.size <= maxMemory {
+	b.memory = head.Bytes()
+	if b.size <= maxMemory {
 		if b.size == 0 && r.ContentLength > 0 {
 			return nil, errConsumed
 		}

@@ -34,7 +34,8 @@ func newRecorder(w http.ResponseWriter, limit int, passes func()) *recorder {
 
 // cloned is h.Clone, but never nil.
 func cloned(h http.Header) http.Header {
-	if h = h.Clone(); h == nil {
+	h = h.Clone()
+	if h == nil {
 		h = http.Header{}
 	}
 	return h

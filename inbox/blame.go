@@ -61,11 +61,13 @@ func (s *suspicion) note(e evidence) blame {
 	switch {
 	case s.failures >= maxOwnFailures:
 	case own && !lostToOthers:
-		if s.failures++; s.failures < maxOwnFailures {
+		s.failures++
+		if s.failures < maxOwnFailures {
 			return blameNobody
 		}
 	default:
-		if s.unattributed++; s.unattributed == 1 {
+		s.unattributed++
+		if s.unattributed == 1 {
 			s.outageSince = e.now
 		}
 		undecided := s.unattributed < maxOutageFailures || e.now.Sub(s.outageSince) < maxOutageTime

@@ -118,7 +118,8 @@ func newConsumer[Tx any](store Store[Tx], name string, key keyfunc.Func, run Bul
 	}
 	var copier driver.Copier
 	if c.Parking.CopyDead != nil {
-		if copier = can.Copier; copier == nil {
+		copier = can.Copier
+		if copier == nil {
 			return nil, configError("Parking.CopyDead", fmt.Sprintf("%T", c.Parking.CopyDead), fmt.Sprintf("needs a store that keeps track of copies (driver.Copier), which %T does not", store))
 		}
 	}

@@ -92,7 +92,8 @@ func (w *lossWatch) endAfter(d time.Duration, call func()) {
 	} else {
 		w.grace.Reset(d)
 	}
-	if call(); !w.grace.Stop() {
+	call()
+	if !w.grace.Stop() {
 		w.ctx = nil
 	}
 }

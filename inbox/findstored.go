@@ -61,7 +61,8 @@ func (c *Consumer[Tx]) findStored(ctx context.Context, t *task, fingerprints [][
 func (c *Consumer[Tx]) likelyFingerprints(t *task) [][]byte {
 	all := [][]byte{t.claim.Fingerprint}
 	for sum := range compat.EquivalentFingerprints(t.message, c.cfg.Fingerprint) {
-		if all = append(all, sum); len(all) == maxPeeked {
+		all = append(all, sum)
+		if len(all) == maxPeeked {
 			break
 		}
 	}

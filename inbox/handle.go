@@ -104,13 +104,15 @@ func (tx *transaction[Tx]) handle(ctx context.Context, group []*task) error {
 		return tx.finishFailed(ctx, group, run, err)
 	}
 	for i := 1; i < len(group); i++ {
-		if rolledBack = tx.batch.Finish(finishCtx, group[i].index, true, messages[i].result); rolledBack != nil {
+		rolledBack = tx.batch.Finish(finishCtx, group[i].index, true, messages[i].result)
+		if rolledBack != nil {
 			return &txError{stage: stageHandler, err: rolledBack}
 		}
 	}
 	tx.after.Pending = append(tx.after.Pending, pending...)
 	for i, t := range group {
-		if rolledBack = tx.keepMarker(finishCtx, t, messages[i].result); rolledBack != nil {
+		rolledBack = tx.keepMarker(finishCtx, t, messages[i].result)
+		if rolledBack != nil {
 			return rolledBack
 		}
 	}

@@ -120,7 +120,8 @@ func (t *healthTracker) handlerEnded(h *RunningHandler, ok bool) {
 	defer t.mu.Unlock()
 	delete(t.handlers, h)
 	took := time.Since(h.Since)
-	if t.slowest = max(t.slowest, took); ok {
+	t.slowest = max(t.slowest, took)
+	if ok {
 		t.slowestOK = max(t.slowestOK, took)
 	}
 }
@@ -163,7 +164,8 @@ func (t *healthTracker) lease() (shortest, slowest time.Duration) {
 // is acked even while every handler hangs.
 func (t *healthTracker) finished(progress bool) {
 	now := time.Now().UnixNano()
-	if t.lastSuccess.Store(now); progress {
+	t.lastSuccess.Store(now)
+	if progress {
 		t.lastProgress.Store(now)
 	}
 }

@@ -36,7 +36,8 @@ func (c *Consumer[Tx]) observe(ctx context.Context, t *task) {
 	switch t.result.outcome {
 	case FirstAttempt:
 		c.health.outside.Note(t.claim.Source, false)
-		if e.Unplaced = c.cfg.Retention > 0 && !t.claim.Position.Known && t.claim.EventTime.IsZero(); e.Unplaced {
+		e.Unplaced = c.cfg.Retention > 0 && !t.claim.Position.Known && t.claim.EventTime.IsZero()
+		if e.Unplaced {
 			c.unplaced.Add(1)
 		}
 		e.Behind = t.behind

@@ -65,7 +65,8 @@ func (c *Consumer[Tx]) newParkedTask(row *driver.ParkedRecord, d *broker.Deliver
 		t.postponedAt = row.ParkedAt
 	}
 	if needsKey(row) {
-		if t.claim, t.keyErr = c.derive(m); t.keyErr == nil {
+		t.claim, t.keyErr = c.derive(m)
+		if t.keyErr == nil {
 			c.rekeyParked(t, row)
 		}
 	} else {

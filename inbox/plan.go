@@ -174,7 +174,8 @@ func (c *Consumer[Tx]) plan(ctx context.Context, source broker.Source, cfg *Plan
 	}
 	p := &planner[Tx]{c: c, cfg: cfg.withDefaults(), source: source}
 	defer func() { err = errors.Join(err, p.end(ctx)) }()
-	if p.peeker = c.can.Peeker; p.peeker == nil {
+	p.peeker = c.can.Peeker
+	if p.peeker == nil {
 		return nil, fmt.Errorf("%w: the store %T cannot look up claims (driver.Peeker)", errors.ErrUnsupported, c.store)
 	}
 	if err := c.store.Check(ctx); err != nil {
@@ -262,7 +263,8 @@ func (p *planner[Tx]) run(ctx context.Context) error {
 	for {
 		n := planBatch
 		if left := p.cfg.Limit - int(p.report.Read); p.cfg.Limit > 0 {
-			if n = min(n, left); n <= 0 {
+			n = min(n, left)
+			if n <= 0 {
 				return nil
 			}
 		}

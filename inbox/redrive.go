@@ -63,7 +63,8 @@ func (r *runner[Tx]) redrive(ctx context.Context, store driver.Redriver, t *task
 	if err != nil || !r.c.sameMessage(row, t) {
 		return err
 	}
-	if t.redriven = WasParked; row.State == driver.ParkedRetry || row.State == driver.ParkedWaiting {
+	t.redriven = WasParked
+	if row.State == driver.ParkedRetry || row.State == driver.ParkedWaiting {
 		return nil
 	}
 	redrives := headerNumber(row.Message, HeaderRedrives)

@@ -37,7 +37,8 @@ func Router[Tx any](eventType keyfunc.Func, routes Routes[Tx]) Handler[Tx] {
 	reader := &typeReader{definition: eventType.Definition()}
 	return func(ctx context.Context, tx Tx, m *Message) error {
 		name, err := compat.ReadOrPayload(&m.Message, eventType.Key)
-		if reader.note(m, err); err != nil {
+		reader.note(m, err)
+		if err != nil {
 			name = ""
 		}
 		h, ok := routes.find(name)

@@ -131,7 +131,8 @@ func (tx *transaction[Tx]) execute(ctx context.Context) error {
 		t.start = start
 	}
 	if tx.batch == nil {
-		if tx.planClaims(); len(tx.claims) == 0 && !tx.hasKeyless() {
+		tx.planClaims()
+		if len(tx.claims) == 0 && !tx.hasKeyless() {
 			return nil // Every message is lost, recalled or redriven.
 		}
 		if err := tx.begin(ctx); err != nil {

@@ -96,7 +96,8 @@ func (w *worker[Tx]) take() *transaction[Tx] {
 			// Replays run no handler, so they can share a transaction. A look-up is no larger
 			// than the streak before it, which bounds the waste when the replays end.
 			lookup := min(w.replays, r.c.lookupSize)
-			if lookupOnly = n > 0 && !ticket.Probe && lookup >= max(r.batchSize.Size(), lookupAfter); lookupOnly {
+			lookupOnly = n > 0 && !ticket.Probe && lookup >= max(r.batchSize.Size(), lookupAfter)
+			if lookupOnly {
 				return lookup
 			}
 			return n
@@ -264,7 +265,8 @@ func (w *worker[Tx]) takeNext() []driver.Claim {
 	}
 	tx := r.newTransaction(items...)
 	tx.worker = w
-	if tx.planClaims(); len(tx.claims) != 1 || !tx.tasks[0].fresh() || tx.countsLanes != r.laneLimit.exact() || r.isCrashSuspect(tx.tasks[0]) {
+	tx.planClaims()
+	if len(tx.claims) != 1 || !tx.tasks[0].fresh() || tx.countsLanes != r.laneLimit.exact() || r.isCrashSuspect(tx.tasks[0]) {
 		w.putBack(items)
 		return nil
 	}

@@ -334,7 +334,8 @@ func listOffsets(ctx context.Context, conn *wire.Conn, tps []topicPartition, whe
 // waitRoom waits until the buffer has memory bytes free. It returns the next offset and the free
 // space. ok is false if ctx ends or a restart is requested.
 func (f *fetcher) waitRoom(ctx context.Context, memory int) (next int64, free int, ok bool) {
-	if next, free, ok = f.gen.inflight.Position(f.part, f.gen.share, memory); ok {
+	next, free, ok = f.gen.inflight.Position(f.part, f.gen.share, memory)
+	if ok {
 		return next, free, true
 	}
 	began := time.Now()

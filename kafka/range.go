@@ -312,7 +312,8 @@ func (r *Range) keep(res *wire.FetchResult, part *RangePart) {
 	case res.Next > r.next:
 		r.next, r.empty = res.Next, 0
 	case res.HighWatermark >= part.To:
-		if r.empty++; r.empty == maxEmptyResponses {
+		r.empty++
+		if r.empty == maxEmptyResponses {
 			r.cfg.Logger.Warn("kafka: fetches return nothing before the end of the log: skipping the rest of the partition",
 				"partition", name, "from", r.next, "to", part.To)
 			r.next = part.To

@@ -209,7 +209,8 @@ func unquoteHTTP(quoted []byte) (text []byte, ok bool) {
 		case '"':
 			return text, i == len(quoted)-1
 		case '\\':
-			if i++; i == len(quoted) {
+			i++
+			if i == len(quoted) {
 				return nil, false
 			}
 		}

@@ -46,7 +46,8 @@ func (p joinPart) appendKey(dst []byte, m *broker.Message) ([]byte, error) {
 		if operand.arity() == 0 {
 			// Its number of components varies, so nest it to keep the tuple unambiguous.
 			var rule string
-			if dst, rule = finish(dst, start); rule != "" {
+			dst, rule = finish(dst, start)
+			if rule != "" {
 				return dst, invalid("join", "", rule)
 			}
 		}

@@ -174,7 +174,8 @@ func (p *jsonPart) appendKey(dst []byte, m *broker.Message) ([]byte, error) {
 			dst = append(dst, separator)
 		}
 		var rule string
-		if dst, rule = p.appendScalar(dst, body[at.start:at.end]); rule != "" {
+		dst, rule = p.appendScalar(dst, body[at.start:at.end])
+		if rule != "" {
 			return dst, invalid(p.kind, leaf.path, rule)
 		}
 	}
@@ -190,7 +191,8 @@ func (p *jsonPart) appendScalar(dst, value []byte) (_ []byte, rule string) {
 	start := len(dst)
 	switch c := value[0]; {
 	case c == '"':
-		if dst, rule = jsontext.AppendUnescaped(dst, value[1:len(value)-1]); rule != "" {
+		dst, rule = jsontext.AppendUnescaped(dst, value[1:len(value)-1])
+		if rule != "" {
 			return dst, rule
 		}
 		return finish(dst, start)

@@ -60,11 +60,13 @@ func (w *walk) object(i int, at *step) (int, fault) {
 			}
 			w.found[next.id].end = i // seen; a leaf gets its real place
 			var f fault
-			if i, f = w.value(i, next); f != (fault{}) {
+			i, f = w.value(i, next)
+			if f != (fault{}) {
 				return i, f
 			}
 		}
-		if i = jsontext.SkipSpace(w.body, i); w.body[i] == ',' {
+		i = jsontext.SkipSpace(w.body, i)
+		if w.body[i] == ',' {
 			i = jsontext.SkipSpace(w.body, i+1)
 		}
 	}
@@ -83,11 +85,13 @@ func (w *walk) array(i int, at *step) (int, fault) {
 			i = jsontext.SkipValue(w.body, i)
 		} else {
 			var f fault
-			if i, f = w.value(i, next); f != (fault{}) {
+			i, f = w.value(i, next)
+			if f != (fault{}) {
 				return i, f
 			}
 		}
-		if i = jsontext.SkipSpace(w.body, i); w.body[i] == ',' {
+		i = jsontext.SkipSpace(w.body, i)
+		if w.body[i] == ',' {
 			i = jsontext.SkipSpace(w.body, i+1)
 		}
 	}

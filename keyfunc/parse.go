@@ -99,7 +99,8 @@ func parseCall(kind string, operands []string, depth int, malformed error) (Func
 	switch kind {
 	case "join", "first":
 	case "prefix", "unwrap", "hmac":
-		if first = 1; len(operands) != 2 {
+		first = 1
+		if len(operands) != 2 {
 			return nil, malformed
 		}
 	default:
@@ -171,7 +172,8 @@ func unescape(text, keep string) string {
 	var b strings.Builder
 	for i := 0; i < len(text); i++ {
 		if text[i] == '\\' && i+1 < len(text) {
-			if i++; strings.IndexByte(keep, text[i]) >= 0 {
+			i++
+			if strings.IndexByte(keep, text[i]) >= 0 {
 				b.WriteByte('\\')
 			}
 		}

@@ -96,7 +96,8 @@ func (d *delayedLanes) scanLimit() int { return scanLimit + min(d.rows, maxDelay
 // filter removes the rows of delayed lanes from a scan, except the first rows of those to retry now. It
 // forgets the lanes that have no rows any more.
 func (d *delayedLanes) filter(rows []driver.OutboxEntry, batchSize int) []driver.OutboxEntry {
-	if d.rows = 0; len(d.lanes) == 0 {
+	d.rows = 0
+	if len(d.lanes) == 0 {
 		return rows
 	}
 	var firsts []driver.OutboxEntry
@@ -133,7 +134,8 @@ func (d *delayedLanes) chooseRetries(firsts []driver.OutboxEntry, batchSize int)
 			break
 		}
 		if d.lanes[row.Lane].status == adapter.Unsure {
-			if unsure++; unsure > max(1, earned) {
+			unsure++
+			if unsure > max(1, earned) {
 				continue
 			}
 		}

@@ -65,7 +65,8 @@ func (r *relay) moveOnce(ctx context.Context, senders map[string]*sender) (moved
 		moveCtx, cancel := context.WithTimeout(ctx, statementTimeout)
 		rows, moveErr := r.schedule.MoveScheduled(moveCtx, name, r.cfg.BatchSize)
 		cancel()
-		if err = errors.Join(err, moveErr); len(rows) == 0 {
+		err = errors.Join(err, moveErr)
+		if len(rows) == 0 {
 			continue
 		}
 		for i := range rows {

@@ -120,7 +120,8 @@ func (t *healthTracker) database(ctx context.Context, caller string, err error) 
 		t.failing[caller], h.Paused, h.PauseErr = true, true, err
 		return
 	}
-	if delete(t.failing, caller); h.Paused && len(t.failing) == 0 {
+	delete(t.failing, caller)
+	if h.Paused && len(t.failing) == 0 {
 		t.log.LogAttrs(ctx, slog.LevelInfo, "outbox: the database works again", slog.Duration("paused", time.Since(h.PausedSince)))
 		h.Paused, h.PausedSince, h.PauseErr = false, time.Time{}, nil
 	}

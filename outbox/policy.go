@@ -64,7 +64,8 @@ func (p *policy) answered(took time.Duration) {
 
 // failed judges the rows of a call whose failure is unexplained. The delay is the destination's pause.
 func (p *policy) failed(rows []*driver.OutboxRecord, err error, took time.Duration) (verdict, time.Duration) {
-	if p.limit = 1; len(rows) > 1 {
+	p.limit = 1
+	if len(rows) > 1 {
 		return sendSingly, 0
 	}
 	if p.atFault(rows[0], err) {

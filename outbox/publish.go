@@ -82,7 +82,8 @@ func (s *sender) callPublisher(ctx context.Context, rows []*driver.OutboxRecord)
 			result = published{failed: rows, err: fmt.Errorf("the publisher panicked: %v", p)}
 		}
 	}()
-	if result.err = s.publisher.Publish(ctx, messages...); result.err == nil {
+	result.err = s.publisher.Publish(ctx, messages...)
+	if result.err == nil {
 		return published{confirmed: rows}
 	}
 	if attempt, ok := errors.AsType[*adapter.AttemptError](result.err); ok {

@@ -305,7 +305,8 @@ func (s *sender) refuse(ctx context.Context, rows []refusal, took time.Duration,
 		s.delayed.forget(row.Lane)
 		s.health.refused(s.destination, row.OutboxRecord, row.reason)
 		r := driver.OutboxRefusal{ID: row.ID, Error: row.reason.Error(), RetryIn: retryDelay(row.Attempts, took)}
-		if out.stopped[row.Lane] = true; out.Refused == 0 {
+		out.stopped[row.Lane] = true
+		if out.Refused == 0 {
 			out.Refused, out.Error, out.RetryIn = r.ID, r.Error, r.RetryIn
 		} else {
 			out.AlsoRefused = append(out.AlsoRefused, r)

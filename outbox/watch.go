@@ -24,7 +24,8 @@ type watch struct {
 func (w *watch) start() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.added = true; !w.active && !w.relay.health.running() {
+	w.added = true
+	if !w.active && !w.relay.health.running() {
 		w.active = true
 		w.schedule(countInterval)
 	}
@@ -54,7 +55,8 @@ func (w *watch) count() {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.active = !empty || added || w.added; w.active {
+	w.active = !empty || added || w.added
+	if w.active {
 		w.schedule(next)
 	}
 }

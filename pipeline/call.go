@@ -185,7 +185,8 @@ func (r *Run[Tx]) happen(ctx context.Context, x *driver.Step, result any) (err e
 // then rules that out.
 func (r *Run[Tx]) fail(ctx context.Context, x *driver.Step, unsure bool, err error) {
 	next := *x
-	if next.Error = err.Error(); hasNotHappened(err) && (!unsure || inbox.IsPermanent(err)) {
+	next.Error = err.Error()
+	if hasNotHappened(err) && (!unsure || inbox.IsPermanent(err)) {
 		next.Status = driver.StepFailed
 	}
 	if saveErr := r.save(context.WithoutCancel(ctx), &next); saveErr != nil {

@@ -172,7 +172,8 @@ func fits[T any](result []byte) error {
 }
 
 func hasZeroField(v reflect.Value) bool {
-	switch v = reflect.Indirect(v); v.Kind() {
+	v = reflect.Indirect(v)
+	switch v.Kind() {
 	case reflect.Pointer:
 		return hasZeroField(v)
 	case reflect.Struct:

@@ -26,7 +26,8 @@ func (c *publishCall) attempt(ctx context.Context, a adapter.Attempt) {
 			return
 		}
 		c.write(ctx, pc, a.Left)
-		if a.Left = c.await(pc, a); len(a.Left) == 0 || ctx.Err() != nil {
+		a.Left = c.await(pc, a)
+		if len(a.Left) == 0 || ctx.Err() != nil {
 			return
 		}
 	}

@@ -137,7 +137,8 @@ func (pc *publishChannel) confirmed(c amqp.Confirmation) {
 	if it == nil {
 		return
 	}
-	if delete(pc.sent, c.DeliveryTag); len(pc.sent) == 0 {
+	delete(pc.sent, c.DeliveryTag)
+	if len(pc.sent) == 0 {
 		adapter.Notify(pc.drained)
 	}
 	pc.last = time.Now()

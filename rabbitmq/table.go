@@ -132,7 +132,8 @@ func decodeNested(kind byte, b []byte, depth int) any {
 	}
 	var array []any
 	for r := (&fieldReader{b: b}); len(r.b) > 0; {
-		if array = append(array, r.value(depth)); r.err != nil {
+		array = append(array, r.value(depth))
+		if r.err != nil {
 			return b
 		}
 	}

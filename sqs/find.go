@@ -54,7 +54,8 @@ func (f *finder) lookUp(ctx context.Context, attributes []types.QueueAttributeNa
 		if err != nil {
 			return nil, f.adviseName(ctx, explainOpen(f.who, err), in)
 		}
-		if f.queue.url = aws.ToString(response.QueueUrl); f.queue.url == "" {
+		f.queue.url = aws.ToString(response.QueueUrl)
+		if f.queue.url == "" {
 			return nil, fmt.Errorf("%w: its response has no queue URL: %s", ErrNotSQS, adviceEndpoint)
 		}
 	}

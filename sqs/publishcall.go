@@ -108,7 +108,8 @@ func (p *Publisher) request(ctx context.Context, items []*item, options ...func(
 	}
 	results := make(adapter.Results, len(items))
 	for i, failure := range batchResults(len(items), response.Successful, response.Failed, func(e types.SendMessageBatchResultEntry) *string { return e.Id }) {
-		if results[i] = entryResult(failure); results[i].Temporary() {
+		results[i] = entryResult(failure)
+		if results[i].Temporary() {
 			err = failure
 		}
 	}

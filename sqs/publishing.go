@@ -52,7 +52,8 @@ func (c *PublisherConfig) newItem(m *broker.Message, fifo bool, maxBytes int) (*
 	} else if err := it.setRest(&r); err != nil {
 		return nil, err
 	}
-	if it.size = len(*it.MessageBody); it.size <= maxBytes {
+	it.size = len(*it.MessageBody)
+	if it.size <= maxBytes {
 		for name, a := range it.MessageAttributes {
 			it.size += len(name) + len(*a.DataType) + len(aws.ToString(a.StringValue)) + len(a.BinaryValue)
 		}
@@ -241,7 +242,8 @@ func (it *item) setDeduplication(id func(*broker.Message) string, m *broker.Mess
 	text := rand.Text()
 	switch {
 	case id != nil:
-		if text = id(m); text == "" {
+		text = id(m)
+		if text == "" {
 			return nil // The queue derives the id from the body.
 		}
 		if !isID(text) {

@@ -41,7 +41,8 @@ func (p *program) applyBulk(ctx context.Context, req inboxadmin.BulkRequest, s *
 	return p.withOpenInbox(ctx, func(ctx context.Context, db *database, now time.Time) (err error) {
 		req.Limit, req.BatchSize = s.limit, rate.batch()
 		if len(req.IDs) == 0 {
-			if req.Filter = s.filter(now); req.Filter.Before.IsZero() {
+			req.Filter = s.filter(now)
+			if req.Filter.Before.IsZero() {
 				req.Filter.Before = now // Apply and Estimate must select the same messages.
 			}
 		}

@@ -41,7 +41,8 @@ func (p *program) deadDiscardCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			switch note = strings.TrimSpace(note); {
+			note = strings.TrimSpace(note)
+			switch {
 			case dryRun:
 			case note == "":
 				return usagef("--note is required: state who discards the messages, and why")

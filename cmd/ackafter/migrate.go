@@ -137,7 +137,8 @@ func (p *program) migrateDown(ctx context.Context, yes bool) error {
 		if err != nil {
 			return err
 		}
-		if dropped.From = have.Applied; dropped.From > migrations.Version {
+		dropped.From = have.Applied
+		if dropped.From > migrations.Version {
 			// This release lacks the down files of a newer one.
 			return &inbox.SchemaVersionError{Have: dropped.From, Need: migrations.Version}
 		}

@@ -96,7 +96,8 @@ func (p *program) outboxListCommand() *cobra.Command {
 	bodies := command.Flags().Bool("bodies", false, "include bodies and headers; requires --json")
 	command.RunE = func(command *cobra.Command, args []string) error {
 		r, err := request(args)
-		switch r.Filter.AfterID = *after; {
+		r.Filter.AfterID = *after
+		switch {
 		case err != nil:
 			return err
 		case *limit < 1 || *limit > maxLimit:
@@ -139,7 +140,8 @@ func (p *program) outboxChangeCommand(action inboxadmin.Action, command *cobra.C
 	command.RunE = func(command *cobra.Command, args []string) error {
 		r, err := request(args)
 		r.Limit, r.DryRun = *limit, *dryRun
-		switch err = errors.Join(err, checkLimit(command, r.Limit)); {
+		err = errors.Join(err, checkLimit(command, r.Limit))
+		switch {
 		case err != nil:
 			return err
 		case r.Validate() != nil:

@@ -169,7 +169,8 @@ func (p *program) checkInbox(ctx context.Context, db *database) (time.Time, erro
 	if err != nil || p.consumer == "" {
 		return now, err
 	}
-	if err = db.admin.CheckConsumer(ctx, p.consumer); errors.Is(err, inbox.ErrNotFound) {
+	err = db.admin.CheckConsumer(ctx, p.consumer)
+	if errors.Is(err, inbox.ErrNotFound) {
 		p.unknownConsumer, err = &notFoundError{err.Error()}, nil
 	}
 	return now, err

@@ -45,7 +45,8 @@ func (p *program) consumerCommand() *cobra.Command {
 			if err := c.check(); err != nil {
 				return err
 			}
-			if r.From, r.To, r.DryRun = args[0], args[1], !c.yes; r.From == r.To {
+			r.From, r.To, r.DryRun = args[0], args[1], !c.yes
+			if r.From == r.To {
 				return usagef("OLD and NEW must differ")
 			}
 			line := repairLine{Event: "ackafter consumer rename", Tenant: r.Tenant, Consumer: r.From, NewName: r.To}

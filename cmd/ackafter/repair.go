@@ -38,7 +38,8 @@ func (c *confirmation) check() error {
 
 // checkNote trims and checks the value of --note.
 func checkNote(note *string, required bool) error {
-	switch *note = strings.TrimSpace(*note); {
+	*note = strings.TrimSpace(*note)
+	switch {
 	case required && *note == "":
 		return usagef("--note is required: state who makes the change, and why")
 	case len(*note) > maxNote:

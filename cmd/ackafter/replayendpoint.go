@@ -141,7 +141,8 @@ func (b *brokers) kafkaTLS() (*tls.Config, error) {
 		if err != nil {
 			return nil, fmt.Errorf("read --kafka-ca: %w", err)
 		}
-		if c.RootCAs = x509.NewCertPool(); !c.RootCAs.AppendCertsFromPEM(pem) {
+		c.RootCAs = x509.NewCertPool()
+		if !c.RootCAs.AppendCertsFromPEM(pem) {
 			return nil, usagef("--kafka-ca %s: contains no PEM certificate", b.ca)
 		}
 	}

@@ -105,7 +105,8 @@ func (r *fileRange) Receive(ctx context.Context, limit int) ([]*broker.Delivery,
 			break
 		}
 		d, err := r.next() //nolint:contextcheck // Deliveries outlive the call.
-		if r.failed = err; err == nil {
+		r.failed = err
+		if err == nil {
 			ds = append(ds, d)
 		}
 	}

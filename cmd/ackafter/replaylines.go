@@ -55,7 +55,8 @@ func (r *lineReader) next() ([]byte, error) {
 	var chunks [][]byte
 	for size := 0; ; {
 		chunk, err := r.text.ReadSlice('\n')
-		switch size += len(chunk); {
+		size += len(chunk)
+		switch {
 		case size > maxLine:
 			return nil, errLongLine
 		case errors.Is(err, bufio.ErrBufferFull) && bytes.IndexByte(chunk, 0) >= 0:

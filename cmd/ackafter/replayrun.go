@@ -128,7 +128,8 @@ func (r *replayRun) copy(ctx context.Context, to broker.Publisher) error {
 	for {
 		n := r.limiter.rate.batch()
 		if r.limit > 0 {
-			if n = min(n, r.limit-int(r.view.messages)); n == 0 {
+			n = min(n, r.limit-int(r.view.messages))
+			if n == 0 {
 				return nil
 			}
 		}

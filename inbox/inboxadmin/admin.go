@@ -96,7 +96,8 @@ func New[Tx any](store inbox.Store[Tx], db *sql.DB, cfg *Config) (*Admin, error)
 	full := abilities.Join(store)
 	a := &Admin{store: full, can: abilities.Of(store), db: db}
 	// Importing the stores' types would link pgx.
-	if a.wrapped = !slices.Contains([]string{"*inboxpgx.Store", "*inboxsql.Store"}, fmt.Sprintf("%T", store)); !a.wrapped {
+	a.wrapped = !slices.Contains([]string{"*inboxpgx.Store", "*inboxsql.Store"}, fmt.Sprintf("%T", store))
+	if !a.wrapped {
 		a.user = programUser()
 	}
 	a.outbox, _ = abilities.Find[outboxStore](store)

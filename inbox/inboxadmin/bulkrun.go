@@ -123,7 +123,8 @@ func (b *bulkRun) applyPage(ctx context.Context, rows []driver.ParkedRecord) (do
 			b.addToGroup(row)
 			continue
 		}
-		if batch = append(batch, row.ID); len(batch) == b.req.BatchSize {
+		batch = append(batch, row.ID)
+		if len(batch) == b.req.BatchSize {
 			if err := b.applyBatch(ctx, batch); err != nil {
 				return false, err
 			}

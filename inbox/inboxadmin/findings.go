@@ -29,7 +29,8 @@ func (a *Admin) Findings(ctx context.Context, r driver.AdviceRequest) ([]inbox.F
 		return nil, err
 	}
 	found := append([]inbox.Finding{}, inbox.WithStoreError(advice, tablesErr)...)
-	if err = tablesErr; err == nil {
+	err = tablesErr
+	if err == nil {
 		var refused []inbox.Finding
 		refused, err = a.refusedSources(ctx, r.Consumer)
 		instances, _ := a.Instances(ctx, "") // The table and its grant are optional.

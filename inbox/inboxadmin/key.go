@@ -85,7 +85,8 @@ func (a *Admin) History(ctx context.Context, f KeyFilter) (h KeyHistory, err err
 	if err != nil {
 		return KeyHistory{}, err
 	}
-	if h.More = f.Limit > 0 && len(records) > f.Limit; h.More {
+	h.More = f.Limit > 0 && len(records) > f.Limit
+	if h.More {
 		records = records[:f.Limit]
 	}
 	slices.SortStableFunc(records, func(a, b KeyRecord) int {

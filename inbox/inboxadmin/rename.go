@@ -47,7 +47,8 @@ type RenameRequest struct {
 // It is also an error if r.Merge or r.Stopped is needed, if the key definitions differ, or if both names have an
 // unfinished run of one key.
 func (a *Admin) RenameConsumer(ctx context.Context, r RenameRequest) (done Repaired, err error) {
-	switch err = errors.Join(names.CheckConsumer(r.From), names.CheckConsumer(r.To), names.CheckTenant(r.Tenant)); {
+	err = errors.Join(names.CheckConsumer(r.From), names.CheckConsumer(r.To), names.CheckTenant(r.Tenant))
+	switch {
 	case err != nil:
 	case r.From == r.To:
 		err = errors.New("the names must differ")

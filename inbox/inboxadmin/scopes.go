@@ -121,7 +121,8 @@ func (s *keySearch) visitScopes(ctx context.Context) error {
 		if err := rows.Scan(&c.tenant, &c.consumer, &n, &first, &c.longer); err != nil {
 			return err
 		}
-		if c.exact = first.String == s.Text; first.Valid {
+		c.exact = first.String == s.Text
+		if first.Valid {
 			s.scopes = append(s.scopes, c)
 		}
 		if n == limit {

@@ -110,7 +110,8 @@ func (r *statsReader) readInstances(ctx context.Context) error {
 		return err
 	}
 	reports, err := r.admin.Instances(ctx, r.only)
-	if r.stats.InstancesErr = err; err != nil && !isUnavailable(err) {
+	r.stats.InstancesErr = err
+	if err != nil && !isUnavailable(err) {
 		return err
 	}
 	byName := map[string][]driver.Instance{}
@@ -120,7 +121,8 @@ func (r *statsReader) readInstances(ctx context.Context) error {
 	r.stats.Relays = byName[""]
 	for name, c := range r.consumers {
 		state := ConsumerState{Reports: byName[name]}
-		if state.derive(c, lastBeats[name], r.stats.Pauses); state.State == "" && state.Reports == nil {
+		state.derive(c, lastBeats[name], r.stats.Pauses)
+		if state.State == "" && state.Reports == nil {
 			continue
 		}
 		if err := r.addParked(ctx, name, &state); err != nil {
@@ -157,7 +159,8 @@ func (c *ConsumerState) derive(stats *ConsumerStats, lastBeat time.Time, pauses 
 	}
 	for n := range c.Reports {
 		i := &c.Reports[n]
-		if lastBeat = timestamp.Latest(lastBeat, i.Beat); i.Live {
+		lastBeat = timestamp.Latest(lastBeat, i.Beat)
+		if i.Live {
 			live = append(live, i)
 		}
 	}

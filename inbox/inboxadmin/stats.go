@@ -275,7 +275,8 @@ func (r *statsReader) readOutbox(ctx context.Context) (err error) {
 		return nil
 	}
 	r.stats.Outbox, err = r.admin.CountOutbox(ctx)
-	if r.stats.OutboxCounted = err == nil; outboxUnused(err) {
+	r.stats.OutboxCounted = err == nil
+	if outboxUnused(err) {
 		return nil
 	}
 	return err

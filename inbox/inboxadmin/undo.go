@@ -81,7 +81,8 @@ func undoKey(ctx context.Context, tx *repair, key string) error {
 	)
 	// The text may also be the stored form of a long key, as "ackafter dead list" prints it.
 	for _, form := range column.Forms(key) {
-		if tx.args["key"] = form; form == key || tx.any(ctx, `@inbox`+ofKey) || tx.any(ctx, `@inbox_parked`+ofKey) {
+		tx.args["key"] = form
+		if form == key || tx.any(ctx, `@inbox`+ofKey) || tx.any(ctx, `@inbox_parked`+ofKey) {
 			break
 		}
 	}

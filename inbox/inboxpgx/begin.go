@@ -164,7 +164,8 @@ type parkedRow struct {
 func (s *Store) newAttempt(conn *pgx.Conn, set *claimSet, o driver.BeginOptions, deadline time.Time) *claimAttempt {
 	a := &claimAttempt{transaction: transaction{store: s, conn: conn, set: set, options: o}, deadline: deadline, fixedSnapshot: s.fixedSnapshot.Load()}
 	n := len(set.claims)
-	if a.entries, a.inserted = a.one.entries[:], a.one.inserted[:]; n != 1 {
+	a.entries, a.inserted = a.one.entries[:], a.one.inserted[:]
+	if n != 1 {
 		a.entries, a.inserted = make([]driver.Entry, n), make([]bool, n)
 	}
 	if len(set.fromParked) > 0 {
@@ -280,7 +281,8 @@ func (a *claimAttempt) queueInsert(q *roundTrip, claimIndexes []int) (sentinels 
 			rows = append(rows, a.set.rowArgs(i)...)
 		}
 		sql, args := a.store.single.ClaimMany(rows)
-		if q.Queue(sql, args...); withSentinels {
+		q.Queue(sql, args...)
+		if withSentinels {
 			a.store.queue(q, sqlInsertSentinels, a.set.fingerprintArgs(claimIndexes)...)
 			sentinels++
 		}

@@ -85,7 +85,8 @@ func (b *batch) commitStatements(commit string) *roundTrip {
 		q.Queue(b.store.sql.LimitLockWaits(sqlstore.CommitLockTimeout))
 	}
 	n := q.Len()
-	if b.queueEnd(q); q.Len() > n || b.sealed {
+	b.queueEnd(q)
+	if q.Len() > n || b.sealed {
 		q.insert(n, pgsql.UseSession)
 		q.Queue(sqlUseHandlerForCommit)
 	} else {

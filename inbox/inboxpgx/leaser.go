@@ -47,7 +47,8 @@ func (s *Store) claimForLease(ctx context.Context, c driver.Claim, o driver.Begi
 		return l, e, err
 	}
 	defer b.Abort() //nolint:contextcheck // The rollback must also run after ctx has ended.
-	if e = b.entries[0]; e.Claimed() {
+	e = b.entries[0]
+	if e.Claimed() {
 		l, b.startLease = sqlstore.StartLease(c, b.leases, d)
 		b.kept[0] = true
 	} else if c.Parked.ID != 0 {

@@ -118,7 +118,8 @@ func (a *claimAttempt) readReplayed(r *reader) {
 		c, x := &a.set.claims[i], &records[i]
 		x.Key, x.Status, x.Fingerprint, x.ProcessedAt = c.Key, driver.StatusDone, fingerprint, at.UTC()
 		x.Position = broker.Position{Offset: position.Int64, Known: position.Valid}
-		if x.Source = c.Source; c.Source != string(source) { // Nearly always it is the same.
+		x.Source = c.Source
+		if c.Source != string(source) { // Nearly always it is the same.
 			x.Source = string(source)
 		}
 		a.replay(i, x)

@@ -87,7 +87,8 @@ func (s *savepoint) sendWith(ctx context.Context, sql string, args []any) (pgx.B
 	}
 	q.Queue(sql, slices.Clone(args)...)
 	r := q.send(ctx, s.conn)
-	if r.execs(len(s.pending)); r.err != nil {
+	r.execs(len(s.pending))
+	if r.err != nil {
 		r.skip()
 	}
 	return r.results, s.sent(r.err)

@@ -31,7 +31,8 @@ func (b *batch) end(ctx context.Context, commit func(context.Context) (chained b
 	if b.hasParked {
 		b.store.parks.Add(1)
 	}
-	if err = b.store.timedOut(ctx, err); !chained {
+	err = b.store.timedOut(ctx, err)
+	if !chained {
 		b.s.cancelRuns()
 		<-b.s.sem
 		b.cleanUp(ctx)

@@ -36,7 +36,8 @@ func (s *Store) claimForLease(ctx context.Context, c driver.Claim, o driver.Begi
 		return l, e, err
 	}
 	defer b.Abort() //nolint:contextcheck // The rollback must also run after ctx has ended.
-	if e = b.entries[0]; e.Claimed() {
+	e = b.entries[0]
+	if e.Claimed() {
 		l, b.startLease = sqlstore.StartLease(c, b.leases, d)
 		b.done[0] = true
 	} else if c.Parked.ID != 0 {
@@ -48,7 +49,8 @@ func (s *Store) claimForLease(ctx context.Context, c driver.Claim, o driver.Begi
 // takeOver locks the row of a claim whose lease has expired, unless another process was faster.
 func (b *batch) takeOver(ctx context.Context, c *dialect.Claim) (taken bool, err error) {
 	err = b.exec(ctx, sqlstore.Statement{SQL: sqlstore.LockAbandoned, Args: c.Stored.Args()}.ScanIfAny(&taken, &b.leases))
-	if taken = taken && err == nil; taken {
+	taken = taken && err == nil
+	if taken {
 		b.leases = max(b.leases, 1)
 		b.entries[c.Entry] = driver.Entry{Outcome: driver.FirstAttempt}
 	}

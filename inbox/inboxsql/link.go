@@ -90,7 +90,8 @@ func (l *link) prelude(ctx context.Context, query string, effects sqltext.Effect
 		r.unsaved, r.doomed = false, r.failed != nil
 	}
 	if effects.Opaque {
-		if text, l.s.lost = l.s.unguarded.BeforeOpaque(); l.s.lost != nil {
+		text, l.s.lost = l.s.unguarded.BeforeOpaque()
+		if l.s.lost != nil {
 			return l.s.lost
 		}
 	}
@@ -137,7 +138,8 @@ func (l *link) refuse(query string) (effects sqltext.Effects, err error) {
 	case l.run.over || l.s.runsCtx.Err() != nil:
 		return effects, errRunOver
 	}
-	switch effects = l.s.scan(query); {
+	effects = l.s.scan(query)
+	switch {
 	case effects.EndsTransaction && l.s.unguarded != nil:
 		err = fmt.Errorf("%w; on MySQL, %s may commit it or change its settings: run DDL outside of the handler, lock with SELECT ... FOR UPDATE, and %s",
 			ErrRefused, effects.Control, sqlstore.RemedyIsolation)

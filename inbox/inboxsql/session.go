@@ -256,7 +256,8 @@ func (s *session) checkError(ctx context.Context, err error, busy bool) error {
 	}
 	ctx = context.WithoutCancel(ctx)
 	s.detectRollback(ctx, err)
-	if err = wrapIfConnLost(err); isUnavailable(err) || sqlstore.IsContextError(err) || hasCode(err) || busy || s.closedAfter != nil || s.alive(ctx) {
+	err = wrapIfConnLost(err)
+	if isUnavailable(err) || sqlstore.IsContextError(err) || hasCode(err) || busy || s.closedAfter != nil || s.alive(ctx) {
 		return err
 	}
 	return &unavailableError{err}

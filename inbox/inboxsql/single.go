@@ -24,7 +24,8 @@ func (b *batch) checkSingle(ctx context.Context, deadline time.Time) (ok bool, e
 	if !b.noSavepoint || !b.entries[0].Claimed() || len(b.replaced) > 0 {
 		return false, nil
 	}
-	if b.entries[0].Behind, ok, err = b.s.single.CheckSingle(ctx, &b.claims[0], b.options); ok || err != nil {
+	b.entries[0].Behind, ok, err = b.s.single.CheckSingle(ctx, &b.claims[0], b.options)
+	if ok || err != nil {
 		return ok, err
 	}
 	return false, b.s.tx.LimitWaits(ctx, b.until(deadline))

@@ -248,7 +248,8 @@ func (run *chaosRun[Tx]) inject(f fault) error {
 	p := run.batch.p
 	other := -1
 	if f.kind == runOverlap {
-		if other = p.r.overlapping(f.other, run.batch.messages); other < 0 {
+		other = p.r.overlapping(f.other, run.batch.messages)
+		if other < 0 {
 			return nil
 		}
 	}
@@ -536,7 +537,8 @@ func newGatedSource(q *memory.Queue) *gatedSource {
 
 // Receive implements broker.Source; it is called by one goroutine.
 func (s *gatedSource) Receive(ctx context.Context, limit int) ([]*broker.Delivery, error) {
-	if s.calls++; s.calls == 1 {
+	s.calls++
+	if s.calls == 1 {
 		return s.Source.Receive(ctx, 1)
 	}
 	select {

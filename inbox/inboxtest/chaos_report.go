@@ -60,7 +60,8 @@ func (c *chaos[Tx]) shrink(s *schedule) (short *schedule, finding string, e *rou
 			if !drop(smaller) || len(smaller.entries) == 0 {
 				continue
 			}
-			if tries++; tries > shrinkTries || time.Now().After(deadline) {
+			tries++
+			if tries > shrinkTries || time.Now().After(deadline) {
 				return s, finding, e, false
 			}
 			if f, end := c.fails(smaller); f != "" {

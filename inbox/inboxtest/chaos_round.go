@@ -75,7 +75,8 @@ func (c *chaos[Tx]) play(s *schedule) *roundResult {
 		times: map[point][]int{atBegin: make([]int, n), atRun: make([]int, n), atCommit: make([]int, n)},
 		fired: make([]bool, len(s.faults)), waits: make([]int, n),
 	}
-	if r.world = c.open(tb); r.world == nil {
+	r.world = c.open(tb)
+	if r.world == nil {
 		r.end.err = errors.New("open returned no world")
 		return r.end
 	}
@@ -90,7 +91,8 @@ func (c *chaos[Tx]) play(s *schedule) *roundResult {
 	r.ctx, cancel = context.WithTimeout(c.t.Context(), c.cfg.Timeout)
 	defer cancel()
 	r.publish()
-	if r.end.err = r.run(); r.end.err != nil {
+	r.end.err = r.run()
+	if r.end.err != nil {
 		return r.end
 	}
 	r.awaitGoroutines()

@@ -86,7 +86,8 @@ func deliverConcurrently[Tx any](t TB, consumer *inbox.Consumer[Tx], m *broker.M
 			wg.Go(func() { results[i], errs[i] = consumer.Process(t.Context(), m) })
 		}
 	})
-	if results[0], errs[0] = deliverFirst(t.Context(), consumer, m, state, deliverCopies); errs[0] == nil {
+	results[0], errs[0] = deliverFirst(t.Context(), consumer, m, state, deliverCopies)
+	if errs[0] == nil {
 		deliverCopies()
 	}
 	wg.Wait()

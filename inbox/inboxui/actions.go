@@ -28,7 +28,8 @@ func getActions(ctx context.Context, r *request) (_ response, err error) {
 		return nil, err
 	}
 	var v actions
-	if v.Rows, err = r.admin.Actions(ctx, f); len(v.Rows) > pageSize {
+	v.Rows, err = r.admin.Actions(ctx, f)
+	if len(v.Rows) > pageSize {
 		v.Rows, v.Next = v.Rows[:pageSize], decimal(v.Rows[pageSize-1].ID)
 	}
 	return page{template: "past actions", title: "Actions", data: v, near: r.nearKeys(ctx, len(v.Rows))}, err

@@ -89,7 +89,8 @@ func getConfirm(ctx context.Context, r *request) (response, error) {
 		return nil, err
 	}
 	v := confirmation{Verb: "Retry", ByID: req.IDs != nil, Back: r.filtered("messages")}
-	if v.Discard = req.Action == inboxadmin.Discard; v.Discard {
+	v.Discard = req.Action == inboxadmin.Discard
+	if v.Discard {
 		v.Verb = "Discard"
 	}
 	if len(req.IDs) == 1 {

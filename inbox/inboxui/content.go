@@ -32,13 +32,15 @@ func (r *request) content(label string, b []byte) *content {
 		return c
 	}
 	limit := maxShownText
-	if c.Binary = !utf8.Valid(b) || bytes.IndexByte(b, 0) >= 0; c.Binary {
+	c.Binary = !utf8.Valid(b) || bytes.IndexByte(b, 0) >= 0
+	if c.Binary {
 		c.Cut = len(b) > maxShownBinary
 		c.Text = hex.Dump(b[:min(len(b), maxShownBinary)])
 		return c
 	}
 	b = display.PrettyJSON(b) // It copies numbers as they are written.
-	if c.Cut = len(b) > limit; c.Cut {
+	c.Cut = len(b) > limit
+	if c.Cut {
 		for !utf8.RuneStart(b[limit]) {
 			limit--
 		}

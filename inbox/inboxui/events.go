@@ -48,7 +48,8 @@ func (r *request) recordEvents(k *inboxadmin.KeyRecord) []event {
 	case k.Status == inbox.StatusProcessing:
 		first.Title, first.Tone = "Started, and stopped before the end", "warn"
 	case k.HTTPStatus() != 0:
-		if first.Title = fmt.Sprint("Answered ", k.HTTPStatus(), " ", http.StatusText(k.HTTPStatus())); k.HTTPStatus() >= http.StatusBadRequest {
+		first.Title = fmt.Sprint("Answered ", k.HTTPStatus(), " ", http.StatusText(k.HTTPStatus()))
+		if k.HTTPStatus() >= http.StatusBadRequest {
 			first.Tone = "warn"
 		}
 	case k.Skipped != "":

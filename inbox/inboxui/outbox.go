@@ -155,11 +155,13 @@ func getOutboxConfirm(ctx context.Context, r *request) (response, error) {
 		return nil, err
 	}
 	v, count, verb := outboxConfirmation{Discard: action == inboxadmin.Discard}, r.admin.RetryOutbox, "Retry "
-	if req.DryRun = true; v.Discard {
+	req.DryRun = true
+	if v.Discard {
 		count, verb = r.admin.DiscardOutbox, "Discard "
 	}
 	n, err := count(ctx, req)
-	if v.Count = int64(n); err == nil {
+	v.Count = int64(n)
+	if err == nil {
 		v.Rows, err = r.admin.ListOutbox(ctx, req.Filter, max(pageSize, len(req.Filter.IDs)))
 	}
 	return page{template: "outbox confirm", title: verb + display.Plural(v.Count, "outbox message"), data: v}, err

@@ -112,7 +112,8 @@ func getOverview(ctx context.Context, r *request) (response, error) {
 		withDeadLettersFirst := cmp.Compare(min(b.Dead, 1), min(a.Dead, 1))
 		return cmp.Or(workstate.TroubleFirst(a.Status(), b.Status()), ignoredPausesFirst, withDeadLettersFirst)
 	})
-	if v.Destinations = r.destinations(&v.Summary); v.InstancesErr != nil {
+	v.Destinations = r.destinations(&v.Summary)
+	if v.InstancesErr != nil {
 		v.NoStates = v.InstancesErr.Error()
 	}
 	if v.Findings, err = r.admin.Findings(ctx, driver.AdviceRequest{}); err != nil {

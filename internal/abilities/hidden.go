@@ -67,7 +67,8 @@ func implements[I any](t reflect.Type) bool {
 
 // fields returns the fields of a struct, or of a pointer to one, whose declared type matches.
 func fields(v reflect.Value, matches func(reflect.Type) bool) (found []reflect.Value) {
-	if v = reflect.Indirect(v); v.Kind() != reflect.Struct {
+	v = reflect.Indirect(v)
+	if v.Kind() != reflect.Struct {
 		return nil
 	}
 	for i := range v.NumField() {

@@ -153,10 +153,12 @@ func (l PublishLoop) Run(ctx context.Context, messages []*broker.Message, try fu
 			a.Results[i].Err = err
 		}
 	}
-	if failed = a.Results.Unconfirmed(); len(failed) == 0 {
+	failed = a.Results.Unconfirmed()
+	if len(failed) == 0 {
 		return nil, nil
 	}
-	if reason = a.Results.reason(failed); a.FromOutbox {
+	reason = a.Results.reason(failed)
+	if a.FromOutbox {
 		reason = &AttemptError{Err: reason, Results: a.Results, Messages: slices.Clone(messages), RequestTimeout: l.RequestTimeout}
 	}
 	return failed, reason

@@ -102,7 +102,8 @@ func (c *Combiner[T]) leave(s *share[T]) Results {
 func (c *Combiner[T]) finish() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.running--; c.running < c.Slots {
+	c.running--
+	if c.running < c.Slots {
 		c.start()
 	}
 }

@@ -128,7 +128,8 @@ func (b *Budget) join(u *user, size int, noHandler bool) (*owner, *waiter) {
 	b.size = size
 	if u != nil {
 		b.all.asked = max(b.all.asked, u.use.Workers)
-		if b.requests = b.requests || !u.use.Background; u.use.Background {
+		b.requests = b.requests || !u.use.Background
+		if u.use.Background {
 			b.background.asked = max(b.background.asked, u.use.Workers)
 		}
 	}

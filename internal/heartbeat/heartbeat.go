@@ -65,7 +65,8 @@ func (r *Reporter) Run(ctx context.Context) {
 		started := time.Now()
 		switch err := r.beat(ctx); {
 		case sqlstate.IsDenied(err):
-			if interval = deniedInterval; !r.denied {
+			interval = deniedInterval
+			if !r.denied {
 				r.log(ctx, slog.LevelWarn, "this role lacks the grant on inbox_instances, so the dashboard and `ackafter stats` lack the state of this process", err)
 			}
 			r.denied = true
@@ -142,7 +143,8 @@ func (r *Reporter) stop(ctx context.Context) {
 		if err := r.Failure(); err != nil {
 			workstate.Set(own, workstate.Ended(err))
 		}
-		if own.Stopped, own.Running = true, nil; r.clashes[own.Destination] != "" {
+		own.Stopped, own.Running = true, nil
+		if r.clashes[own.Destination] != "" {
 			r.OnClash(own, "")
 		}
 	}

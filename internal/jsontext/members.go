@@ -26,7 +26,8 @@ func Members(body []byte) iter.Seq[Member] {
 			if !yield(Member{Name: body[i+1 : nameEnd-1], Start: start, End: end}) {
 				return
 			}
-			if i = SkipSpace(body, end); body[i] == ',' {
+			i = SkipSpace(body, end)
+			if body[i] == ',' {
 				i = SkipSpace(body, i+1)
 			}
 		}

@@ -41,7 +41,8 @@ func AppendUnescaped(dst, raw []byte) (_ []byte, rule string) {
 				if len(raw) < 6 || raw[0] != '\\' || raw[1] != 'u' {
 					return dst, ruleSurrogate
 				}
-				if r = utf16.DecodeRune(r, hex4(raw[2:])); r == utf8.RuneError {
+				r = utf16.DecodeRune(r, hex4(raw[2:]))
+				if r == utf8.RuneError {
 					return dst, ruleSurrogate
 				}
 				raw = raw[6:]
@@ -157,7 +158,8 @@ func parseExponent(text []byte) (value int64) {
 		text = text[1:]
 	}
 	for _, c := range text {
-		if value = value*10 + int64(c-'0'); value > limit {
+		value = value*10 + int64(c-'0')
+		if value > limit {
 			value = limit
 		}
 	}

@@ -176,7 +176,8 @@ func (d Database) transact(ctx context.Context, exclusive bool, do func(Conn) er
 	for waited := false; ; {
 		err := d.tryTransact(ctx, exclusive, do)
 		locked := errors.Is(err, errLocked)
-		switch waited = waited || locked; {
+		waited = waited || locked
+		switch {
 		case err == nil:
 			return nil
 		case ctx.Err() != nil && waited:

@@ -40,7 +40,8 @@ func (w *Watch) Note(source string, refused bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	history, known := w.refused[source]
-	if history <<= 1; refused {
+	history <<= 1
+	if refused {
 		history |= 1
 	}
 	switch {

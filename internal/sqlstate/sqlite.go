@@ -9,7 +9,8 @@ import (
 func SQLiteCode(err error) (code int, ok bool) {
 	ok = inTree(err, func(err error) bool {
 		c, ok := err.(interface{ Code() int })
-		if ok = ok && strings.Contains(PackageOf(err), "sqlite"); ok {
+		ok = ok && strings.Contains(PackageOf(err), "sqlite")
+		if ok {
 			code = c.Code()
 		}
 		return ok

@@ -52,10 +52,12 @@ func Duration(text string) (time.Duration, error) {
 		if err != nil || !known {
 			return 0, errDuration
 		}
-		if total += n * float64(unit); total >= math.MaxInt64 {
+		total += n * float64(unit)
+		if total >= math.MaxInt64 {
 			return 0, errTooLong
 		}
-		if rest = rest[len(match[0]):]; rest == "" {
+		rest = rest[len(match[0]):]
+		if rest == "" {
 			return time.Duration(total), nil
 		}
 	}

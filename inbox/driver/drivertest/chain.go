@@ -39,7 +39,8 @@ func (s *storeSuite[Tx]) commitAndBegin(b driver.Batch[Tx], o driver.BeginOption
 	}
 	begun, err := chainer.CommitAndBegin(s.ctx, o, func() []driver.Claim { return []driver.Claim{c} })
 	if begun != nil {
-		if next = begun(s.ctx); next != nil {
+		next = begun(s.ctx)
+		if next != nil {
 			s.Cleanup(next.Abort)
 		}
 	}
@@ -75,7 +76,8 @@ func chainedRow[Tx any](s *storeSuite[Tx]) {
 		ordinary := claim("k" + text)
 		ordinary.Tenant, ordinary.MessageID, ordinary.Worker, ordinary.TraceID = text[:min(len(text), 20)], text, text, text
 		ordinary.Fingerprint = [][]byte{nil, {0, 0xff, '\'', '\\'}}[n%2]
-		if ordinary.Retention = 0; n%3 > 0 {
+		ordinary.Retention = 0
+		if n%3 > 0 {
 			ordinary.Position, ordinary.Retention = broker.At(int64(n)<<40), 400*24*time.Hour
 			ordinary.EventTime = time.Date(2001, 2, 3, 4, 5, 6, 123456789, time.FixedZone("", 5*60*60))
 		}
@@ -146,7 +148,8 @@ func chainedCommitFails[Tx any](s *storeSuite[Tx]) {
 }
 
 func chainedCommitCut[Tx any](s *storeSuite[Tx]) {
-	if s.needServer(); s.CutCommit == nil {
+	s.needServer()
+	if s.CutCommit == nil {
 		s.Skip("the fixture cannot cut a commit")
 	}
 	b, err := s.CutCommit(s.TB, true).Begin(s.ctx, claims("k"), options())

@@ -10,7 +10,8 @@ import (
 
 func (s *storeSuite[Tx]) needEventTimes() {
 	s.Helper()
-	if s.purger(); !s.h.EventTimes {
+	s.purger()
+	if !s.h.EventTimes {
 		s.Skip("the store has no rules about event times (StoreHarness.EventTimes)")
 	}
 }

@@ -33,7 +33,8 @@ func (s *storeSuite[Tx]) wantBehind(c driver.Claim, want bool) {
 	other := claim("of another message, without a source")
 	for i, o := range []driver.BeginOptions{{}, {IgnoreParked: true}, {Order: driver.Order{Keep: true}}, {IgnoreHorizon: true}} {
 		o.LockTimeout, o.IdleTimeout = lockTimeout, time.Minute
-		if c.Lane = ""; o.Order.Keep {
+		c.Lane = ""
+		if o.Order.Keep {
 			c.Lane = "lane"
 		}
 		for _, cs := range [][]driver.Claim{{c}, {other, c}} {

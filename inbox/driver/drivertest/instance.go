@@ -69,7 +69,8 @@ func skipsStored[Tx any](s *storeSuite[Tx]) {
 	}
 	for i, reason := range []string{"test order", "", "test order", "a \x00 and a \xff"} {
 		s.want(b, i, inbox.FirstAttempt)
-		if s.work(b, i, "k", nil); reason != "" {
+		s.work(b, i, "k", nil)
+		if reason != "" {
 			recorder.Skipped(i, reason)
 		}
 	}

@@ -120,7 +120,8 @@ func leasedParkedAgain[Tx any](s *storeSuite[Tx]) {
 	if r.Reason != inbox.ReasonFailed || r.Error != "failed again" || r.Failure != "f1" || r.Attempts != 5 || r.Worker != "host:2" {
 		s.Errorf("the row was not changed: %+v", r.Parked)
 	}
-	if r = s.row("k2"); r.State != driver.ParkedDead || r.Died.IsZero() || !r.NextAttempt.IsZero() || !r.LeasedUntil.IsZero() || string(r.Message.Body) != "body of k2" {
+	r = s.row("k2")
+	if r.State != driver.ParkedDead || r.Died.IsZero() || !r.NextAttempt.IsZero() || !r.LeasedUntil.IsZero() || string(r.Message.Body) != "body of k2" {
 		s.Errorf("a leased row that died: %+v", r)
 	}
 	s.wantRow(claim("k1").Key, false)

@@ -26,7 +26,8 @@ func (s *storeSuite[Tx]) savePause(p driver.Pause, length time.Duration) driver.
 	if err != nil {
 		s.Fatalf("SavePause: %v", err)
 	}
-	if p.Since, p.Until = saved.Since, saved.Until; saved != p || time.Since(saved.Since).Abs() > 30*time.Minute {
+	p.Since, p.Until = saved.Since, saved.Until
+	if saved != p || time.Since(saved.Since).Abs() > 30*time.Minute {
 		s.Errorf("SavePause returned %+v for %+v", saved, p)
 	}
 	return saved

@@ -234,7 +234,8 @@ func dueRows[Tx any](s *storeSuite[Tx]) {
 			s.Errorf("lane %q: %d rows, next in %v; want none, and at most %v", lane, len(got.Rows), got.Next, after)
 		}
 		for len(got.Rows) == 0 && s.ctx.Err() == nil {
-			if got = s.leaseWith(request()); len(got.Rows) == 0 {
+			got = s.leaseWith(request())
+			if len(got.Rows) == 0 {
 				s.pause(max(got.Next, time.Millisecond))
 			}
 		}

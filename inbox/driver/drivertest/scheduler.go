@@ -95,7 +95,8 @@ func moveScheduled[Tx any](s *storeSuite[Tx]) {
 		s.Fatalf("rows of lane 7: %+v, %v", batch.Rows, err)
 	}
 	got := batch.Rows[0]
-	if whole.Message.Time = got.Message.Time; got.Key != whole.Key || !reflect.DeepEqual(got.Message, whole.Message) || time.Since(got.Message.Time) > time.Hour/2 {
+	whole.Message.Time = got.Message.Time
+	if got.Key != whole.Key || !reflect.DeepEqual(got.Message, whole.Message) || time.Since(got.Message.Time) > time.Hour/2 {
 		s.Errorf("the row is %+v, want %+v with a recent time", got, whole)
 	}
 	s.outside("update inbox_outbox set attempts = 1, retry_at = created_at where message_id = 'first'")

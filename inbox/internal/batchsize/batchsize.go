@@ -108,7 +108,8 @@ func (c *Controller) Failed() {
 }
 
 func (c *Controller) shrink(size int) {
-	if c.size = max(size, 1); c.size == 1 {
+	c.size = max(size, 1)
+	if c.size == 1 {
 		c.wait = retryBatchesAfter
 	}
 }

@@ -31,7 +31,8 @@ func FormPayload(m *broker.Message) *broker.Message {
 		return nil
 	}
 	decoded := *m
-	if decoded.Body = []byte(form.Get("payload")); !json.Valid(decoded.Body) {
+	decoded.Body = []byte(form.Get("payload"))
+	if !json.Valid(decoded.Body) {
 		return nil
 	}
 	return &decoded

@@ -166,7 +166,8 @@ func (c *Copier) publish(ctx, grace context.Context, rows []driver.ParkedRecord,
 		case grace.Err() != nil:
 			r.skipped = append(r.skipped, row.Lease)
 		default:
-			if r.failed = append(r.failed, failedRow{row, err}); !errors.Is(err, broker.ErrRejected) {
+			r.failed = append(r.failed, failedRow{row, err})
+			if !errors.Is(err, broker.ErrRejected) {
 				unexplained++
 			}
 		}
@@ -201,12 +202,14 @@ func (c *Copier) rescheduleFailed(ctx context.Context, r round) (outageDelay tim
 		rejected := errors.Is(row.err, broker.ErrRejected) || brokerWorks || f.rejections > 0 || f.copied != c.copied
 		f.copied = c.copied
 		if !rejected {
-			if outage = append(outage, row.Lease); len(outage) == 1 {
+			outage = append(outage, row.Lease)
+			if len(outage) == 1 {
 				first = row
 			}
 			continue
 		}
-		if f.rejections++; f.rejections == 1 {
+		f.rejections++
+		if f.rejections == 1 {
 			c.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: a dead letter cannot be copied; retrying with backoff",
 				slog.Int64("dead_letter", row.ID), slog.Any("error", row.err))
 		}
@@ -218,7 +221,8 @@ func (c *Copier) rescheduleFailed(ctx context.Context, r round) (outageDelay tim
 		c.cfg.Log.LogAttrs(ctx, slog.LevelInfo, "inbox: dead letters are copied again", slog.Duration("paused", time.Since(c.downSince)))
 		c.downRounds = 0
 	case len(outage) > 0:
-		if c.downRounds++; c.downRounds == 1 {
+		c.downRounds++
+		if c.downRounds == 1 {
 			c.downSince = time.Now()
 			c.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: dead letters cannot be copied; copying pauses",
 				slog.Int64("dead_letter", first.ID), slog.Any("error", first.err))
@@ -232,7 +236,8 @@ func (c *Copier) rescheduleFailed(ctx context.Context, r round) (outageDelay tim
 // record stores that copies were confirmed. After a failure the next round tries again; if there
 // is none, the copies are published twice.
 func (c *Copier) record(ctx context.Context, copied []driver.Lease) {
-	if c.unrecorded = append(c.unrecorded, copied...); len(c.unrecorded) == 0 {
+	c.unrecorded = append(c.unrecorded, copied...)
+	if len(c.unrecorded) == 0 {
 		return
 	}
 	callCtx, cancel := c.storeContext(ctx)

@@ -277,7 +277,8 @@ func (q *Queue[T]) finishLane(l *lane[T], items []*Item[T]) {
 		q.setReady(l)
 		return
 	}
-	if kept[0].due = true; l.stalled.IsZero() {
+	kept[0].due = true
+	if l.stalled.IsZero() {
 		l.stalled = time.Now()
 	}
 	var timer *time.Timer
@@ -360,7 +361,8 @@ func (q *Queue[T]) Remove(match func(T) bool) []T {
 	}
 	for l := range q.delayed {
 		head := l.items[0]
-		if remove(l); len(l.items) == 0 || l.items[0] != head {
+		remove(l)
+		if len(l.items) == 0 || l.items[0] != head {
 			q.wake(l) // The delay was for an item that is gone.
 		}
 	}

@@ -236,7 +236,8 @@ func (g *Gate) Admit(w Work, n int) (int, Ticket) {
 		return 0, Ticket{}
 	}
 	var t Ticket
-	if t.Probe = g.outage.beginProbe(); t.Probe {
+	t.Probe = g.outage.beginProbe()
+	if t.Probe {
 		n = 1
 	}
 	n, t.reservation = g.rate.reserve(n)

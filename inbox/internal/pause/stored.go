@@ -126,7 +126,8 @@ func (g *Gate) setOperator(all []driver.Pause) {
 	}
 	g.mu.Lock()
 	before := g.operator
-	if g.operator = now; (before == nil) != (now == nil) {
+	g.operator = now
+	if (before == nil) != (now == nil) {
 		g.update(now != nil)
 	}
 	g.mu.Unlock()

@@ -41,7 +41,8 @@ func (d DeadLetters) Run(ctx context.Context) {
 		case n > 0:
 			d.Log.LogAttrs(ctx, slog.LevelInfo, "inbox: dead letters purged", slog.Int("messages", n), slog.Duration("older_than", d.Retention))
 		}
-		if delay = deadInterval; n >= deadLimit {
+		delay = deadInterval
+		if n >= deadLimit {
 			delay = deadPause
 		}
 	}

@@ -68,7 +68,8 @@ func (k Keys) Run(ctx context.Context) {
 		}
 		k.OnBacklog(err != nil || k.leavesBacklog(step))
 		failures.Note(ctx, k.Env, err)
-		if deleted += step.Deleted; deleted > 0 && err == nil && (step.Busy || !step.Left) {
+		deleted += step.Deleted
+		if deleted > 0 && err == nil && (step.Busy || !step.Left) {
 			k.Log.LogAttrs(ctx, slog.LevelDebug, "inbox: expired keys purged", slog.Int("keys", deleted))
 			deleted = 0
 		}

@@ -171,7 +171,8 @@ func (l *Log) Save(ctx context.Context) {
 	case err != nil && !l.failing:
 		l.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: replays cannot be recorded: replay counts will be too low", slog.Any("error", err))
 	}
-	if l.failing = err != nil; l.failing {
+	l.failing = err != nil
+	if l.failing {
 		l.restore(report)
 	}
 }

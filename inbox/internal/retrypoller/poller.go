@@ -263,7 +263,8 @@ func (p *Poller) forget(d *broker.Delivery) bool {
 	if d.Lane == "" {
 		return false
 	}
-	if p.perLane[d.Lane]--; p.perLane[d.Lane] > 0 {
+	p.perLane[d.Lane]--
+	if p.perLane[d.Lane] > 0 {
 		return false
 	}
 	delete(p.perLane, d.Lane)

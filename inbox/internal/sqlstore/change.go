@@ -47,7 +47,8 @@ func (c Change) Write(hint, where string) string {
 	if c.Set != "" {
 		sql = `update ` + c.Target() + ` ` + hint + ` set ` + c.Set
 	}
-	if sql += ` where ` + where; c.Returning != "" {
+	sql += ` where ` + where
+	if c.Returning != "" {
 		sql += "\nreturning " + c.Returning
 	}
 	return sql

@@ -75,7 +75,8 @@ func Claim(ctx context.Context, d *Dialect, run Runner, horizons HorizonReader, 
 		if err := run(ctx, statement(SelectRow+` {latest}`, ClaimKey(&c).Args()...).ScanIfAny(&found, row.Dest()...)); err != nil {
 			return driver.Entry{}, err
 		}
-		switch row.MessageKey = c.MessageKey; {
+		row.MessageKey = c.MessageKey
+		switch {
 		case !found: // It was deleted meanwhile.
 			write, replaced = insert, nil
 		case row.Expired:

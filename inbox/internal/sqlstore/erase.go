@@ -113,7 +113,8 @@ func (e *erasure) countOutbox(ctx context.Context, run Runner, f *driver.OutboxF
 	where := outboxCondition(f)
 	err = run(ctx, statement(`select count(*) from @`+outboxTable(f)+` as o where `+where.sql, where.args...).Scan(&n))
 	denied := HasState(err, InsufficientPrivilege)
-	if done.OutboxDenied = done.OutboxDenied || denied; denied || errors.Is(WrapNoOutbox(err), driver.ErrNoSchema) {
+	done.OutboxDenied = done.OutboxDenied || denied
+	if denied || errors.Is(WrapNoOutbox(err), driver.ErrNoSchema) {
 		return 0, nil
 	}
 	return n, err
@@ -131,7 +132,8 @@ func (e *erasure) countActions(ctx context.Context, run Runner, done *driver.Era
 	if err = requireVersion(ctx, run, migrations.OnCallVersion); err == nil {
 		err = run(ctx, e.count(`@inbox_actions`, e.actions, &done.Actions))
 	}
-	if done.ActionsDenied = HasState(err, InsufficientPrivilege); done.ActionsDenied || errors.Is(err, driver.ErrSchemaVersion) {
+	done.ActionsDenied = HasState(err, InsufficientPrivilege)
+	if done.ActionsDenied || errors.Is(err, driver.ErrSchemaVersion) {
 		return false, nil
 	}
 	return err == nil, err
@@ -150,7 +152,8 @@ func (e *erasure) countKeyed(ctx context.Context, run Runner) (found driver.Eras
 	if err := run(ctx, counts...); err != nil {
 		return found, err
 	}
-	if found.Results = keys; e.Keys {
+	found.Results = keys
+	if e.Keys {
 		found.Results, found.Keys = 0, cmp.Or(keys, max(found.Steps, replays, starts))
 	}
 	return found, nil
@@ -182,7 +185,8 @@ func (d *Dialect) CountErasable(ctx context.Context, run Runner, r *driver.Erase
 	}
 	for _, f := range e.outboxFilters() {
 		n, err := e.countOutbox(ctx, run, f, &found)
-		if found.Outbox += n; err != nil {
+		found.Outbox += n
+		if err != nil {
 			return found, err
 		}
 	}
@@ -202,7 +206,8 @@ func (s *Store) Erase(ctx context.Context, r driver.EraseRequest) (done driver.E
 		}
 		done = driver.Erased{}
 		for _, part := range parts {
-			if part.Limit -= max(done.Results, done.Keys, done.Parked); part.Limit < 1 {
+			part.Limit -= max(done.Results, done.Keys, done.Parked)
+			if part.Limit < 1 {
 				done.Left = true
 				break
 			}
@@ -289,7 +294,8 @@ func (s *Store) eraseActions(ctx context.Context, e *erasure, done *driver.Erase
 		}
 	}
 	_, err = s.update(ctx, `update @inbox_instances set running = '[]' where running <> '[]'`)
-	if done.ActionsDenied = HasState(err, InsufficientPrivilege); done.ActionsDenied {
+	done.ActionsDenied = HasState(err, InsufficientPrivilege)
+	if done.ActionsDenied {
 		return nil
 	}
 	return err

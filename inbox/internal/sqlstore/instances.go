@@ -106,7 +106,8 @@ func (s *Store) SaveInstances(ctx context.Context, instances []driver.Instance, 
 			writes = append(writes, saveInstance(i))
 		}
 		if err = s.write(ctx, writes...); err == nil && sweep {
-			if err = s.write(ctx, PurgeActions); HasState(err, InsufficientPrivilege) {
+			err = s.write(ctx, PurgeActions)
+			if HasState(err, InsufficientPrivilege) {
 				err = nil // The next action of an operator deletes them.
 			}
 		}

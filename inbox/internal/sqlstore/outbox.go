@@ -264,7 +264,8 @@ func (s *Store) LeaseOutbox(ctx context.Context, lease driver.OutboxLease, rows 
 	}
 	var ids, buckets []int64
 	for _, row := range rows {
-		if ids = append(ids, row.ID); !slices.Contains(buckets, int64(row.Bucket())) {
+		ids = append(ids, row.ID)
+		if !slices.Contains(buckets, int64(row.Bucket())) {
 			buckets = append(buckets, int64(row.Bucket()))
 		}
 	}

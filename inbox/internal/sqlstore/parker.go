@@ -41,7 +41,8 @@ func (s *Store) Lease(ctx context.Context, r driver.LeaseRequest) (driver.Leased
 			return leased, err
 		}
 		rows, left, walking := s.turns.End(&q, &found.Found, r.Limit)
-		switch leased.Next = found.next; {
+		leased.Next = found.next
+		switch {
 		case left:
 			leased.Next = 0
 		case walking && (leased.Next < 0 || leased.Next > turns.WalkInterval):

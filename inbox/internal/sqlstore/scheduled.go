@@ -63,7 +63,8 @@ func (s *Store) MoveScheduled(ctx context.Context, destination string, limit int
 		err = Retry(ctx, func() error {
 			return s.db.Transact(ctx, func(run Runner) (err error) {
 				ids, err := lockDue(ctx, run, destination, limit)
-				if moved = nil; err == nil && len(ids) > 0 {
+				moved = nil
+				if err == nil && len(ids) > 0 {
 					moved, err = move(ctx, s.db.Dialect(), run, ids)
 				}
 				return err
@@ -91,7 +92,8 @@ func lockDue(ctx context.Context, run Runner, destination string, limit int) (id
 			held[row.Lane] = true
 			continue
 		}
-		if bytes += row.Size; bytes > maxMoveBytes && len(ids) > 0 {
+		bytes += row.Size
+		if bytes > maxMoveBytes && len(ids) > 0 {
 			break
 		}
 		ids = append(ids, row.ID)

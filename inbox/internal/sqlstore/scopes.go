@@ -129,7 +129,8 @@ func (c *condition) inScopes(scopes []Scope) {
 
 func (c *condition) oneOf(name string, values []string) {
 	slices.Sort(values)
-	switch values = slices.Compact(values); len(values) {
+	values = slices.Compact(values)
+	switch len(values) {
 	case 0:
 		c.and("false")
 	case 1:

@@ -63,7 +63,8 @@ func (st Statement) Scan(dest ...any) Statement { return st.ScanIfAny(new(bool),
 // ScanIfAny is Scan, and also reports whether there was a row.
 func (st Statement) ScanIfAny(found *bool, dest ...any) Statement {
 	st.Read = func(rows Rows) error {
-		if *found = rows.Next(); !*found {
+		*found = rows.Next()
+		if !*found {
 			return nil
 		}
 		return rows.Scan(dest...)

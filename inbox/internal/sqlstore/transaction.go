@@ -52,7 +52,8 @@ type Ending struct {
 func (d *Dialect) LastStatements(e Ending) (all []string) {
 	switch {
 	case d.IsCitus():
-		if all = append(all, d.keepAtomic()); e.Guarded {
+		all = append(all, d.keepAtomic())
+		if e.Guarded {
 			all = append(all, closeGuard)
 		}
 		if e.Replicated {

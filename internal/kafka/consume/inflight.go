@@ -419,7 +419,8 @@ func (in *Inflight) Position(p *Partition, share, size int) (next int64, free in
 	defer in.mu.Unlock()
 	next, free = p.tracker.next, max(share-p.bytes, 1)
 	p.want = room{share, size}
-	if ok = in.hasRoom(p, p.want); ok {
+	ok = in.hasRoom(p, p.want)
+	if ok {
 		p.want = room{}
 	}
 	return next, free, ok

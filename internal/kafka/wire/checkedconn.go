@@ -63,7 +63,8 @@ func (c *checkedConn) Read(b []byte) (int, error) {
 		c.head = append(c.head, rest[:more]...)
 		rest = rest[more:]
 		if len(c.head) == want {
-			if c.err = c.checkHead(); c.err != nil {
+			c.err = c.checkHead()
+			if c.err != nil {
 				return 0, c.err
 			}
 		}

@@ -140,7 +140,8 @@ func (q *FetchRequest) Decode(version int16, body []byte) (*FetchResult, error) 
 				continue
 			}
 			var err error
-			if res.Throttle = throttle; res.Err == nil {
+			res.Throttle = throttle
+			if res.Err == nil {
 				err = q.fill(res)
 			}
 			return res.FetchResult, err

@@ -34,7 +34,8 @@ func (c *Conn) Produce(ctx context.Context, topic string, partition int32, codec
 		return 0, fmt.Errorf("the Produce response of %s is not about one partition", c.address)
 	}
 	if p := res.Topics[0].Partitions[0]; p.ErrorCode != 0 {
-		if err = kafkago.Error(p.ErrorCode); p.ErrorMessage != "" {
+		err = kafkago.Error(p.ErrorCode)
+		if p.ErrorMessage != "" {
 			err = fmt.Errorf("%w: %s", err, p.ErrorMessage)
 		}
 	}

@@ -14,7 +14,8 @@ func BoundAllocation(tb testing.TB, limit int, parse func()) {
 	for range 3 { // The fuzzing engine and the garbage collector can move the counter, too.
 		before := allocated()
 		parse()
-		if used = allocated() - before; float64(used) <= float64(limit)+1<<20 {
+		used = allocated() - before
+		if float64(used) <= float64(limit)+1<<20 {
 			return
 		}
 	}

@@ -49,7 +49,8 @@ func trimLines(text string) string {
 	var b strings.Builder
 	b.WriteByte('\n')
 	for line := range strings.Lines(text) {
-		if line = strings.TrimSpace(line); line != "" {
+		line = strings.TrimSpace(line)
+		if line != "" {
 			b.WriteString(line + "\n")
 		}
 	}

@@ -29,7 +29,8 @@ func (c *Cases[Tx]) Redrive(t *testing.T) {
 	var copies lastCopy
 	var consumer *inbox.Consumer[Tx]
 	handler := func(ctx context.Context, tx Tx, m *inbox.Message) error {
-		if runs.Add(1); !fixed.Load() {
+		runs.Add(1)
+		if !fixed.Load() {
 			return inbox.Permanent(errors.New("a bug"))
 		}
 		return c.Write(ctx, tx, m.MessageKey)

@@ -150,7 +150,8 @@ func (c *Cases[Tx]) purgeAll(t *testing.T) (deleted int) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if deleted += step.Deleted; !step.Left {
+		deleted += step.Deleted
+		if !step.Left {
 			return deleted
 		}
 	}

@@ -31,7 +31,8 @@ func bind(sql string, args []any) (_ string, params []any) {
 	for {
 		before, after, found := strings.Cut(sql, "$")
 		before, spread := strings.CutSuffix(before, "...")
-		if text = append(text, before...); !found {
+		text = append(text, before...)
+		if !found {
 			return string(text), params
 		}
 		sql = strings.TrimLeft(after, "0123456789")

@@ -66,7 +66,8 @@ func changeKeys(ctx context.Context, run sqlstore.Runner, st sqlstore.Statement,
 		return run(ctx, writes...)
 	}
 	read := on(`select `+c.Returning+` from `+listed+` {lock}`, locked)
-	if read.Read = st.Read; c.Set == "" {
+	read.Read = st.Read
+	if c.Set == "" {
 		return run(ctx, slices.Insert(writes, 0, read)...)
 	}
 	return run(ctx, append(writes, read)...)

@@ -59,7 +59,8 @@ order by p.due_at limit $2`, r.Consumer, turns.MaxDue), func(lane *[]byte) []any
 	}
 	var waiting bool
 	err = run(ctx, statement(`select exists (select 1`+pendingByTime+` and p.due_at = {infinity})`, r.Consumer).Scan(&waiting))
-	if found.Walk.Ended = true; err == nil && (waiting || len(due) == turns.MaxDue) {
+	found.Walk.Ended = true
+	if err == nil && (waiting || len(due) == turns.MaxDue) {
 		found.Walk, err = s.walk(ctx, q.After, nil, q.Steps)
 		if rest := q.Rest(&found); err == nil && rest != nil {
 			var wrapped turns.Walk
@@ -134,11 +135,13 @@ straight_join @inbox_parked as p on p.id = f.id order by p.lane`, s.Consumer, s.
 		if err != nil {
 			return w, err
 		}
-		if w.Ended = len(more) == 0; !w.Ended {
+		w.Ended = len(more) == 0
+		if !w.Ended {
 			heads, w.Steps, w.Last = append(heads, more...), w.Steps+max(len(more), stepsPerQuery), []byte(more[len(more)-1].lane)
 		}
 	}
-	if w.Rows, err = s.follow(ctx, heads); len(w.Rows) > s.Limit {
+	w.Rows, err = s.follow(ctx, heads)
+	if len(w.Rows) > s.Limit {
 		w.Last, w.Ended = w.Rows[s.Limit].Lane, false
 	}
 	return w, err

@@ -47,7 +47,8 @@ func leaseParked(ctx context.Context, run sqlstore.Runner, st sqlstore.Statement
 		lane := fmt.Sprint(row[1])
 		_, got := slices.BinarySearch(locked, id)
 		wasOpen, seen := open[lane]
-		if open[lane] = got && (wasOpen || !seen || lane == ""); open[lane] {
+		open[lane] = got && (wasOpen || !seen || lane == "")
+		if open[lane] {
 			granted = append(granted, id)
 		}
 		if !seen {

@@ -23,7 +23,8 @@ func (f *inForce) useSession() string {
 // useHandler returns the SQL, if any, that has to precede a handler or COMMIT.
 func (f *inForce) useHandler() string {
 	was := *f
-	if *f = handlers; was != sessions {
+	*f = handlers
+	if was != sessions {
 		return ""
 	}
 	return pgsql.Evaluate(pgsql.UseHandler) + ";"

@@ -69,7 +69,8 @@ func (t *tx) CommitAndClaim(ctx context.Context, c *dialect.Claim, o driver.Begi
 	}
 	if sqlstate.Of(err) != "" {
 		n, checkErr := dialect.Affected(t.Send(ctx, "rollback; select where current_setting('ackafter.committed', true) = '"+token+"'"))
-		if t.Open = checkErr != nil; n == 1 {
+		t.Open = checkErr != nil
+		if n == 1 {
 			return false, nil
 		} else if checkErr == nil {
 			return false, t.commitError(err)

@@ -45,7 +45,8 @@ func (d sqlite) Advise(ctx context.Context, _ *sql.DB, conn *sql.Conn, r driver.
 		found = append(found, renamed...)
 	}
 	unpublished, err := pgadvice.Unpublished(ctx, dialect.Scanner{Querier: conn}, d.Expand, hasTable, r)
-	if found = append(found, unpublished...); err != nil {
+	found = append(found, unpublished...)
+	if err != nil {
 		return found, err
 	}
 	overdue, err := pgadvice.Overdue(ctx, dialect.Scanner{Querier: conn}, d.Expand, r)
