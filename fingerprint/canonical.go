@@ -106,7 +106,8 @@ func (r *reader) object(dst []byte, i int, t *tree, depth int) (_ []byte, next i
 				return nil, 0, err
 			}
 			m.value = r.form.memberValue(dst)
-			dst, r.form = dst[:r.form.start], outer
+			dst = dst[:r.form.start]
+			r.form = outer
 		} else {
 			i = jsontext.SkipValue(r.body, i)
 		}

@@ -72,7 +72,9 @@ func readBody(w http.ResponseWriter, r *http.Request, limit int64) (_ *requestBo
 	if err != nil {
 		return nil, err
 	}
-	b.memory, b.size, b.sum = nil, b.size+rest, hash.Sum(nil)
+	b.memory = nil
+	b.size = b.size + rest
+	b.sum = hash.Sum(nil)
 	return b, nil
 }
 

@@ -43,7 +43,8 @@ func (w chiWatcher) Value(key any) any {
 	if _, ok := value.(chiContext); ok {
 		w.state.once.Do(func() {
 			if live := reflect.Indirect(reflect.ValueOf(value)); live.CanSet() {
-				w.state.live, w.state.saved = live, reflect.ValueOf(live.Interface())
+				w.state.live = live
+				w.state.saved = reflect.ValueOf(live.Interface())
 			}
 		})
 	}

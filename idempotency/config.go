@@ -186,7 +186,8 @@ func (c *Config) withDefaults(pool int) *Config {
 	var d Config
 	if c != nil {
 		d = *c
-		d.Forget, d.Hooks = slices.Clone(c.Forget), slices.Clone(c.Hooks)
+		d.Forget = slices.Clone(c.Forget)
+		d.Hooks = slices.Clone(c.Hooks)
 	}
 	if d.Header == "" {
 		d.Header = HeaderKey

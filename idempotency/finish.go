@@ -68,7 +68,9 @@ func (m *Middleware[Tx]) problem(e *exchange, end ending) {
 	case CodeUnknown:
 		m.warn(e, slog.LevelError, "idempotency: effects unknown: the handler ended the transaction", end.err)
 		event := m.event(e, inbox.Dead)
-		event.Attempt, event.Reason, event.Err = 1, inbox.ReasonEffectsUnknown, end.err
+		event.Attempt = 1
+		event.Reason = inbox.ReasonEffectsUnknown
+		event.Err = end.err
 		m.outcome(e, event)
 	default:
 		m.fail(e, slog.LevelWarn, "idempotency: request not handled", end.err)
@@ -122,7 +124,8 @@ func (m *Middleware[Tx]) failed(err error) ending {
 
 // report logs a request's outcome and calls the hooks. first is the request whose response it got.
 func (m *Middleware[Tx]) report(e *exchange, outcome inbox.Outcome, status int, first *record) {
-	ctx, event := context.WithoutCancel(e.r.Context()), m.event(e, outcome)
+	ctx := context.WithoutCancel(e.r.Context())
+	event := m.event(e, outcome)
 	level := slog.LevelInfo
 	if outcome == inbox.Conflict {
 		level = slog.LevelWarn

@@ -20,7 +20,8 @@ func formSum(contentType string, body io.Reader) []byte {
 	if err != nil || !strings.HasPrefix(kind, "multipart/") || params["boundary"] == "" {
 		return nil
 	}
-	parts, all := multipart.NewReader(body, params["boundary"]), sha256.New()
+	parts := multipart.NewReader(body, params["boundary"])
+	all := sha256.New()
 	for n := 0; n <= maxParts; n++ {
 		part, err := parts.NextRawPart()
 		if errors.Is(err, io.EOF) && n > 0 {

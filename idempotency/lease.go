@@ -91,6 +91,7 @@ func (w *work[Tx]) lend() (lease driver.LeasedClaim, err error) {
 	case w.batch != nil:
 		return lease, errors.New("the request's transaction has already begun: get it after the steps")
 	}
-	w.lent, w.lending = true, true
+	w.lent = true
+	w.lending = true
 	return *w.lease, nil
 }

@@ -98,7 +98,8 @@ func (p *prefetched) startRead() {
 
 func (p *prefetched) add(c chunk) {
 	p.head.Write(c.data)
-	p.pending, p.err = nil, c.err
+	p.pending = nil
+	p.err = c.err
 }
 
 // Read implements io.Reader.

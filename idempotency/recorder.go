@@ -56,7 +56,8 @@ func (r *recorder) writeHeader(status int) {
 	case status < 100 || status > 999:
 		panic(fmt.Sprintf("idempotency: invalid WriteHeader code %v", status)) // As net/http does, and before COMMIT.
 	case r.status == 0 && status >= 200:
-		r.status, r.sent = status, cloned(r.header)
+		r.status = status
+		r.sent = cloned(r.header)
 	}
 }
 

@@ -76,7 +76,8 @@ func (p *replay) ofFile(f file, from int64) error {
 		}
 	}
 	users.Add(1) // The one who calls end.
-	p.length, p.end = size-from, leave
+	p.length = size - from
+	p.end = leave
 	p.get = func() (io.ReadCloser, error) {
 		users.Add(1)
 		return &section{io.NewSectionReader(f, from, size-from), sync.OnceFunc(leave)}, nil
@@ -107,7 +108,8 @@ func (p *replay) request(r *http.Request) (*http.Request, error) {
 	if err != nil {
 		return nil, err
 	}
-	one.Body, one.GetBody = body, p.get
+	one.Body = body
+	one.GetBody = p.get
 	if p.once {
 		one.GetBody = nil
 	}
@@ -115,7 +117,8 @@ func (p *replay) request(r *http.Request) (*http.Request, error) {
 		one.ContentLength = p.length
 		if p.length == 0 {
 			_ = body.Close()
-			one.Body, one.GetBody = http.NoBody, nil
+			one.Body = http.NoBody
+			one.GetBody = nil
 		}
 	}
 	return one, nil

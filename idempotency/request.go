@@ -71,7 +71,8 @@ func messageKey(key, method, path, query string) (string, error) {
 	}
 	f := plainKey
 	if query != "" {
-		f, parts = queryKey, append(parts, broker.Header{Name: "query", Value: []byte(query)})
+		f = queryKey
+		parts = append(parts, broker.Header{Name: "query", Value: []byte(query)})
 	}
 	return keyfunc.Derive(f, &broker.Message{Headers: parts})
 }
@@ -127,10 +128,12 @@ func (m *Middleware[Tx]) read(e *exchange) (*problem, error) {
 
 // makeClaims sets the claim, the query row and the scope of e.
 func (m *Middleware[Tx]) makeClaims(e *exchange, tenant string) (err error) {
-	key, retention := e.sentKey, m.cfg.Retention
+	key := e.sentKey
+	retention := m.cfg.Retention
 	if key == "" {
 		// A request without a key gets a unique one, so its response is never replayed.
-		key, retention = "none-"+rand.Text(), time.Second
+		key = "none-" + rand.Text()
+		retention = time.Second
 	}
 	path, rawQuery := target(e.r)
 	newClaim := func(query string, sum []byte) (driver.Claim, error) {
@@ -142,7 +145,8 @@ func (m *Middleware[Tx]) makeClaims(e *exchange, tenant string) (err error) {
 		claim.Retention = retention
 		return claim, err
 	}
-	query, bodySum := canonicalQuery(rawQuery), m.fingerprint(e.r.Header.Get("Content-Type"), e.body)
+	query := canonicalQuery(rawQuery)
+	bodySum := m.fingerprint(e.r.Header.Get("Content-Type"), e.body)
 	if e.claim, err = newClaim("", withQuery(query, bodySum)); err != nil {
 		return err
 	}

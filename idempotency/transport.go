@@ -257,7 +257,8 @@ func (t *Transport) key(r *http.Request) (key string, fresh bool, err error) {
 	case rule != "":
 		return "", false, fmt.Errorf("idempotency: the header %s of the request %s", t.Header, rule)
 	case key == "" && isGuarded(r.Method):
-		key, fresh = NewKey(), true
+		key = NewKey()
+		fresh = true
 	}
 	if key != "" && t.QuoteKey {
 		if !isPrintable(key) {

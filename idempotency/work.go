@@ -83,7 +83,8 @@ func (w *work[Tx]) abandon() {
 
 // run calls the handler.
 func (w *work[Tx]) run() {
-	e, timeout := w.e, w.m.cfg.HandlerTimeout
+	e := w.e
+	timeout := w.m.cfg.HandlerTimeout
 	// A disconnect does not cancel the handler, unless the response is already streaming. The client
 	// retries and gets the stored response.
 	ctx, cancel := context.WithCancelCause(context.WithoutCancel(e.r.Context()))
@@ -115,7 +116,9 @@ func (w *work[Tx]) run() {
 	})
 	defer func() { w.pending = w.registered.Close(&e.after) }()
 	r := e.r.WithContext(context.WithValue(ctx, txKey[Tx]{w.m}, w))
-	r.Body, r.ContentLength, r.TransferEncoding = e.body.reader(), e.body.size, nil
+	r.Body = e.body.reader()
+	r.ContentLength = e.body.size
+	r.TransferEncoding = nil
 	defer func() {
 		if r.MultipartForm != nil { // The server does it for its own request only.
 			_ = r.MultipartForm.RemoveAll()

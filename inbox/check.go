@@ -131,9 +131,11 @@ func storeFinding(err error) Finding {
 	}
 	switch {
 	case errors.Is(err, ErrNoSchema):
-		f.Code, f.Advice = "tables_missing", "Create the tables: ackafter migrate up."
+		f.Code = "tables_missing"
+		f.Advice = "Create the tables: ackafter migrate up."
 	case errors.Is(err, ErrSchemaVersion):
-		f.Code, f.Advice = "tables_version", "Migrate the tables or upgrade this release: see ackafter migrate status and docs/deploying.md."
+		f.Code = "tables_version"
+		f.Advice = "Migrate the tables or upgrade this release: see ackafter migrate status and docs/deploying.md."
 	}
 	return f
 }

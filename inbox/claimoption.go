@@ -28,7 +28,10 @@ func WithRetention(d time.Duration) ClaimOption {
 // WithMessage stores the id, source, position, time and trace id of m with the key.
 func WithMessage(m *broker.Message) ClaimOption {
 	return func(c *driver.Claim) {
-		c.MessageID, c.Source, c.Position, c.EventTime = m.ID, m.Source, m.Position, timestamp.OrZero(m.Time)
+		c.MessageID = m.ID
+		c.Source = m.Source
+		c.Position = m.Position
+		c.EventTime = timestamp.OrZero(m.Time)
 		c.TraceID = traceID(m.Headers)
 	}
 }

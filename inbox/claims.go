@@ -21,9 +21,12 @@ func (tx *transaction[Tx]) planClaims() {
 	if len(tx.tasks) > 1 {
 		leaders = make(map[Key]*task, len(tx.tasks))
 	}
-	tx.claims, tx.unclaimed = slices.Grow(tx.one.claims[:0], len(tx.tasks)), nil
+	tx.claims = slices.Grow(tx.one.claims[:0], len(tx.tasks))
+	tx.unclaimed = nil
 	for _, t := range tx.tasks {
-		t.result, t.index, t.leader = result{}, -1, nil
+		t.result = result{}
+		t.index = -1
+		t.leader = nil
 		secondKey, hasSecondKey := t.secondKey()
 		switch leader := leaders[t.claim.Key]; {
 		case t.lost() && !t.effectsUnknown():
@@ -245,7 +248,8 @@ func (tx *transaction[Tx]) parkKeepingOutcome(ctx context.Context, t *task, r *p
 	err := tx.park(ctx, t, r)
 	if t.result.kind == resultDone {
 		if r.state != driver.ParkedDiscarded {
-			kept.reason, kept.err = t.result.reason, t.result.err
+			kept.reason = t.result.reason
+			kept.err = t.result.err
 		}
 		t.result = kept
 	}

@@ -73,7 +73,8 @@ type lossWatch struct {
 func (w *lossWatch) start(tasks []*task) context.Context {
 	if w.ctx == nil {
 		ctx, cancel := context.WithCancelCause(w.parent)
-		w.ctx, w.cancel = ctx, func() { cancel(errLost) }
+		w.ctx = ctx
+		w.cancel = func() { cancel(errLost) }
 		w.grace = nil
 	}
 	for _, t := range tasks {
@@ -104,7 +105,8 @@ func (w *lossWatch) stop() {
 			w.ctx = nil
 		}
 	}
-	w.watched, w.unwatch = w.watched[:0], w.unwatch[:0]
+	w.watched = w.watched[:0]
+	w.unwatch = w.unwatch[:0]
 }
 
 func (w *lossWatch) close() {

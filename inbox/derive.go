@@ -78,7 +78,8 @@ func (c *Consumer[Tx]) deriveTimeAndFingerprint(m *broker.Message, claim *driver
 		if err != nil {
 			return err
 		}
-		claim.EventTime, claim.StableTime = at, !isBrokerTime(m, at)
+		claim.EventTime = at
+		claim.StableTime = !isBrokerTime(m, at)
 	}
 	if c.cfg.Fingerprint == nil {
 		sum := sha256.Sum256(m.Body)

@@ -74,7 +74,8 @@ func (tx *transaction[Tx]) rolledBack(ctx context.Context, group []*task, run ha
 
 // attemptFailed parks a failed message, unless its next attempt comes soon.
 func (tx *transaction[Tx]) attemptFailed(ctx context.Context, t *task, err error) error {
-	err, tx.failed = tx.c.judge(ctx, t, err), true
+	err = tx.c.judge(ctx, t, err)
+	tx.failed = true
 	request, _ := tx.c.nextAttempt(t, t.failuresWith(err), err)
 	switch {
 	case request == nil || !tx.canPark:
@@ -110,9 +111,11 @@ func (c *Consumer[Tx]) nextAttempt(t *task, failures int, err error) (_ *parkReq
 	longest := retry.Step(failures, c.cfg.Retry.Backoff, c.cfg.Retry.MaxBackoff)
 	delay = retry.Jitter(longest)
 	if after, ok := RetryDelay(err); ok {
-		longest, delay = after, after
+		longest = after
+		delay = after
 	}
-	longest, delay = max(longest, retry.Least(err)), max(delay, retry.Least(err))
+	longest = max(longest, retry.Least(err))
+	delay = max(delay, retry.Least(err))
 	hold := c.cfg.Parking.Hold
 	tooLongToHold := c.can.Parker != nil && hold >= 0 && longest > hold
 	if t.fromParked() || tooLongToHold {
@@ -150,11 +153,13 @@ func (tx *transaction[Tx]) broken(group []*task, run handlerRun, err error) erro
 	case len(group) > 1:
 	case run.interrupted():
 		if t.lost() {
-			t.result, failed.culprits = result{kind: resultLost}, group
+			t.result = result{kind: resultLost}
+			failed.culprits = group
 		}
 	case run.cause != nil, isContextError(run.err), tx.c.isMisuse(err):
 		// The handler's timeout or its own context closed the connection, or it misused it.
-		t.result, failed.culprits = result{kind: resultFailed, ran: true, err: cmp.Or(run.errWithCause(), err)}, group
+		t.result = result{kind: resultFailed, ran: true, err: cmp.Or(run.errWithCause(), err)}
+		failed.culprits = group
 	}
 	return failed
 }

@@ -36,7 +36,8 @@ func (t *task) filtered() bool { return t.keyErr == errFiltered } //nolint:error
 
 // reportFiltered reports the outcome of a filtered message, which needs no transaction.
 func (c *Consumer[Tx]) reportFiltered(ctx context.Context, t *task) Result {
-	t.start, t.result = time.Now(), result{kind: resultDone, outcome: Filtered}
+	t.start = time.Now()
+	t.result = result{kind: resultDone, outcome: Filtered}
 	c.observe(ctx, t)
 	return Result{Key: t.claim.Key, Outcome: Filtered}
 }

@@ -80,10 +80,12 @@ func (tx *transaction[Tx]) handle(ctx context.Context, group []*task) error {
 	skipped, skip := skipReason(run.err)
 	ok := run.err == nil || skip
 	if ok && run.cause != nil { // The handler or its SQL may have caught the cancellation, and left work undone.
-		ok, run.err = false, run.cause
+		ok = false
+		run.err = run.cause
 	}
 	if err := resultError(messages); ok && err != nil {
-		ok, run.err = false, Permanent(err)
+		ok = false
+		run.err = Permanent(err)
 	}
 	if !ok {
 		rolledBack = run.errWithCause()
@@ -94,7 +96,8 @@ func (tx *transaction[Tx]) handle(ctx context.Context, group []*task) error {
 	tx.noteTxUse(ctx, messages[0], run)
 	switch {
 	case errors.Is(err, ErrYielded): // The store reports a lock timeout even if the handler replaced the error.
-		rolledBack, tx.event.Yielded = err, true
+		rolledBack = err
+		tx.event.Yielded = true
 		tx.carryOver(group[0])
 		return nil
 	case !ok:
@@ -131,9 +134,11 @@ func newMessages(tasks []*task) []*Message {
 		pointers [1]*Message
 		values   [1]Message
 	})
-	pointers, values := one.pointers[:], one.values[:]
+	pointers := one.pointers[:]
+	values := one.values[:]
 	if len(tasks) > 1 {
-		pointers, values = make([]*Message, len(tasks)), make([]Message, len(tasks))
+		pointers = make([]*Message, len(tasks))
+		values = make([]Message, len(tasks))
 	}
 	for i, t := range tasks {
 		values[i] = Message{
@@ -156,7 +161,8 @@ func newMessages(tasks []*task) []*Message {
 // invoke runs the handler in another goroutine, so that the loop can abandon a handler that ignores
 // its context.
 func (tx *transaction[Tx]) invoke(ctx context.Context, handlerTx Tx, messages []*Message) handlerRun {
-	c, done := tx.c, tx.contexts.returned
+	c := tx.c
+	done := tx.contexts.returned
 	running := c.health.handlerStarted(messages)
 	tx.handlers.start(func() {
 		err := errGoexit // unless the handler returns

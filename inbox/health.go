@@ -249,7 +249,8 @@ func (h Health) Problems() []string {
 // Warnings lists what an operator should check even if the consumer is ready. The texts hold no
 // keys and no errors.
 func (h Health) Warnings() []string {
-	stuck, left := 0, 0
+	stuck := 0
+	left := 0
 	for _, r := range h.Handlers {
 		switch {
 		case r.LeftBehind:
@@ -312,7 +313,9 @@ func (c *Consumer[Tx]) Health() Health {
 	}
 	runs := c.health.fill(&h, bound, c.ready.Load())
 	if since, cause := c.gate.Database(); cause != nil && h.Runs > 0 {
-		h.Paused, h.PausedSince, h.PauseErr = true, since, cause
+		h.Paused = true
+		h.PausedSince = since
+		h.PauseErr = cause
 		h.Pauses = []Pause{{Consumer: c.name, Worker: c.cfg.Worker, Reason: PauseDatabase, Note: cause.Error(), Since: since}}
 	}
 	h.Pauses = append(h.Pauses, c.gate.Pauses()...)

@@ -190,7 +190,10 @@ func consumerHealth(h Health, details bool) consumerAnswer {
 	for _, r := range h.Handlers[:min(len(h.Handlers), maxShown)] {
 		one := handlerAnswer{Seconds: secondsSince(r.Since), Attempt: r.Attempt, Messages: r.Messages, Stuck: r.Stuck, LeftBehind: r.LeftBehind}
 		if details {
-			one.Tenant, one.MessageKey, one.MessageID, one.Source = r.Tenant, r.MessageKey, r.MessageID, r.Source
+			one.Tenant = r.Tenant
+			one.MessageKey = r.MessageKey
+			one.MessageID = r.MessageID
+			one.Source = r.Source
 		}
 		c.Handlers = append(c.Handlers, one)
 	}
@@ -213,7 +216,9 @@ func consumerHealth(h Health, details bool) consumerAnswer {
 		c.Outbox = append(c.Outbox, one)
 	}
 	if details {
-		c.Error, c.PauseError, c.SourceError = text(h.Err), text(h.PauseErr), text(h.SourceErr)
+		c.Error = text(h.Err)
+		c.PauseError = text(h.PauseErr)
+		c.SourceError = text(h.SourceErr)
 	}
 	return c
 }

@@ -74,7 +74,9 @@ func (r *runHealth) noteKey(valid bool) bool {
 func (t *healthTracker) runStarted(r *runHealth) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.runs, t.ran, t.err = append(t.runs, r), true, nil
+	t.runs = append(t.runs, r)
+	t.ran = true
+	t.err = nil
 }
 
 func (t *healthTracker) runEnded(r *runHealth, err error) {
@@ -173,14 +175,18 @@ func (t *healthTracker) finished(progress bool) {
 func (t *healthTracker) failed(kind ErrorKind) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.lastError, t.errorKind = time.Now(), kind
+	t.lastError = time.Now()
+	t.errorKind = kind
 }
 
 // fill sets the fields of h, and returns the Runs. prepared says that the consumer has checked its tables.
 func (t *healthTracker) fill(h *Health, stuckAfter time.Duration, prepared bool) []*runHealth {
 	t.mu.Lock()
-	runs, ran := slices.Clone(t.runs), t.ran
-	h.Err, h.LastError, h.LastErrorKind = t.err, t.lastError, t.errorKind
+	runs := slices.Clone(t.runs)
+	ran := t.ran
+	h.Err = t.err
+	h.LastError = t.lastError
+	h.LastErrorKind = t.errorKind
 	if len(runs) == 0 {
 		h.Work = t.ended
 	}

@@ -62,7 +62,8 @@ func (c *Consumer[Tx]) withCause(ctx context.Context, tx Tx, messages []*Message
 	from := cause.Cause{Tenant: m.Tenant, Consumer: m.Consumer}
 	switch {
 	case len(messages) == 1:
-		from.MessageKey, from.Headers = m.MessageKey, m.Headers
+		from.MessageKey = m.MessageKey
+		from.Headers = m.Headers
 	case slices.ContainsFunc(messages, func(other *Message) bool { return other.Tenant != m.Tenant }):
 		from.Tenant = ""
 	}
@@ -84,7 +85,8 @@ func (c *Consumer[Tx]) origin(m *Message) (cause.Origin, bool) {
 		parts := []string{m.Tenant, m.Consumer, c.originKey(m, unique), millis(at), kind}
 		return cause.Origin{Time: at, Sum: cause.Sum(append(parts, evidence...)...)}, true
 	}
-	d, fingerprint := m.delivered, string(m.fingerprint)
+	d := m.delivered
+	fingerprint := string(m.fingerprint)
 	header := func(name, otherwise string) string {
 		value, _ := d.Headers.Get(name)
 		return cmp.Or(string(value), otherwise)
@@ -103,9 +105,13 @@ func (c *Consumer[Tx]) origin(m *Message) (cause.Origin, bool) {
 	if err != nil {
 		sent = d.Time
 	}
-	source, position, id := d.Source, d.Position.String(), d.ID
+	source := d.Source
+	position := d.Position.String()
+	id := d.ID
 	if IsReplay(d) && header(HeaderSource, "") != "" {
-		source, position, id = header(HeaderSource, ""), header(HeaderPosition, ""), header(HeaderMessageID, "")
+		source = header(HeaderSource, "")
+		position = header(HeaderPosition, "")
+		id = header(HeaderMessageID, "")
 	}
 	// A producer may use one id for a recurring command, and a recreated log repeats its positions.
 	// Once the key has expired, only a time tells such an event from a duplicate.

@@ -51,7 +51,8 @@ func (i *ignoredMessages) noteRouter(ctx context.Context, log *slog.Logger, m *M
 }
 
 func (i *ignoredMessages) fill(h *Health) {
-	h.Filtered, h.Skipped = i.filtered.Load(), i.skipped.Load()
+	h.Filtered = i.filtered.Load()
+	h.Skipped = i.skipped.Load()
 	h.AllIgnored = h.Filtered+h.Skipped >= manyIgnored && !i.anyWanted.Load()
 	for _, reader := range i.routers.Range {
 		if r := reader.(*typeReader); !r.hasRead.Load() {

@@ -27,7 +27,9 @@ func (r *runner[Tx]) newCrashGuard() *crashguard.Guard {
 
 // startJobs starts the background jobs, one goroutine each. They end when the stop begins.
 func (r *runner[Tx]) startJobs() {
-	c, cfg, start := r.c, r.c.cfg, r.goroutines.Go
+	c := r.c
+	cfg := r.c.cfg
+	start := r.goroutines.Go
 	start(r.checkAtStart)
 	start(func() { c.gate.ProbeDatabase(r.receiveCtx, r.probeDatabase) })
 	start(func() { c.gate.Watch(r.receiveCtx) })

@@ -44,7 +44,8 @@ type Message struct {
 // SetResult returns an error if it cannot encode v. The message then fails even if the handler
 // ignores that error.
 func (m *Message) SetResult(v any) error {
-	m.result, m.resultErr = nil, nil
+	m.result = nil
+	m.resultErr = nil
 	if v == nil {
 		return nil
 	}

@@ -71,7 +71,9 @@ func (c *Consumer[Tx]) newParkedTask(row *driver.ParkedRecord, d *broker.Deliver
 		}
 	} else {
 		t.claim = c.newClaim(m)
-		t.claim.Key, t.claim.Fingerprint, t.claim.EventTime = row.Key, row.Fingerprint, timestamp.OrZero(row.EventTime)
+		t.claim.Key = row.Key
+		t.claim.Fingerprint = row.Fingerprint
+		t.claim.EventTime = timestamp.OrZero(row.EventTime)
 		if t.claim.EventTime.IsZero() && c.cfg.EventTime != nil {
 			// The row was parked before Config.EventTime was set. It still runs if it has no time.
 			_ = protect(func() (err error) {
@@ -94,7 +96,8 @@ func (c *Consumer[Tx]) newParkedTask(row *driver.ParkedRecord, d *broker.Deliver
 			c.checkCorrected(t, row)
 		}
 	}
-	t.claim.Lane, t.claim.Parked = row.Lane, row.Lease
+	t.claim.Lane = row.Lane
+	t.claim.Parked = row.Lease
 	return t
 }
 
@@ -122,7 +125,8 @@ func (c *Consumer[Tx]) checkCorrected(t *task, row *driver.ParkedRecord) {
 	}
 	sameKey := column.Key(own.MessageKey) == row.MessageKey || t.previous != nil // rekeyParked has compared both keys.
 	if own.Tenant != row.Tenant || !sameKey {
-		t.keyErr, t.mustPark = nil, deadLetter(ReasonPermanent, errCorrectedKey)
+		t.keyErr = nil
+		t.mustPark = deadLetter(ReasonPermanent, errCorrectedKey)
 	}
 }
 

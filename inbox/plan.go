@@ -294,7 +294,8 @@ var errPlanIdle = errors.New("nothing comes")
 
 // receive returns some messages. It bounds the wait for the first one.
 func (p *planner[Tx]) receive(ctx context.Context, n int) ([]*broker.Delivery, error) {
-	waiting, cancel := ctx, context.CancelFunc(func() {})
+	waiting := ctx
+	cancel := context.CancelFunc(func() {})
 	if p.cfg.Idle > 0 && p.ranged == nil {
 		waiting, cancel = context.WithTimeoutCause(ctx, p.cfg.Idle, errPlanIdle)
 	}
@@ -375,14 +376,16 @@ func (p *planner[Tx]) look(ctx context.Context, ds []*broker.Delivery) error {
 
 // count adds a message to the report.
 func (p *planner[Tx]) count(t *task, e Entry) {
-	r, m := p.report, t.message
+	r := p.report
+	m := t.message
 	r.Read++
 	const maxSources = 10_000
 	if _, known := r.Last[m.Source]; known || len(r.Last) < maxSources {
 		r.Last[m.Source] = m.Position
 	}
 	if at := t.claim.EventTime; !at.IsZero() {
-		r.First, r.Until = timestamp.Earliest(r.First, at), timestamp.Latest(r.Until, at)
+		r.First = timestamp.Earliest(r.First, at)
+		r.Until = timestamp.Latest(r.Until, at)
 	}
 	outcome := p.outcome(t, e)
 	r.Counts[outcome]++

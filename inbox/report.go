@@ -52,7 +52,8 @@ func (r *runner[Tx]) report(store driver.InstanceRecorder, changed <-chan struct
 }
 
 func (r *runner[Tx]) describe(ctx context.Context) driver.Instance {
-	c, source := r.c, heartbeat.Describe(ctx, r.src)
+	c := r.c
+	source := heartbeat.Describe(ctx, r.src)
 	if survived.Ongoing(r.health.sourceErr()) {
 		source.Lag = -1 // It is from before the failure, or of only some partitions.
 	}

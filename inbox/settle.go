@@ -65,20 +65,26 @@ func (r *runner[Tx]) applyResults(ctx context.Context, items []*item) {
 			r.blame.forget(t)
 		case resultLaneFull:
 			t.laneFull++
-			it.Keep, it.Alone, it.Full, it.Delay = true, true, true, retry.Delay(t.laneFull, laneFullDelay, laneFullMaxDelay)
+			it.Keep = true
+			it.Alone = true
+			it.Full = true
+			it.Delay = retry.Delay(t.laneFull, laneFullDelay, laneFullMaxDelay)
 			if r.laneLimit.shouldLog(t.claim.Lane) {
 				r.c.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "inbox: the limit of messages waiting behind a parked one is reached; their lane is blocked",
 					append(r.c.attrs(t), slog.String("lane", t.claim.Lane))...)
 			}
 		case resultPending:
-			it.Keep, it.Alone, it.Front = true, t.alone, t.result.carriedOver
+			it.Keep = true
+			it.Alone = t.alone
+			it.Front = t.result.carriedOver
 		}
 	}
 }
 
 // done acks a message that is handled or parked, and reports its outcome.
 func (r *runner[Tx]) done(ctx context.Context, it *item) {
-	t, res := it.Value, &it.Value.result
+	t := it.Value
+	res := &it.Value.result
 	if res.outcome == Conflict && r.c.cfg.OnConflict == ConflictFail {
 		it.Keep = true
 		r.c.observe(ctx, t)
@@ -121,7 +127,8 @@ func (r *runner[Tx]) ack(ctx context.Context, t *task) {
 func (r *runner[Tx]) countFailure(it *item, res result) {
 	t := it.Value
 	t.failures = t.failuresWith(res.err)
-	it.Keep, it.Alone = true, true
+	it.Keep = true
+	it.Alone = true
 	if res.reason == ReasonEffectsUnknown {
 		t.mustPark = deadLetter(ReasonEffectsUnknown, res.err)
 		return

@@ -198,7 +198,8 @@ func (tx *transaction[Tx]) options(wait time.Duration) driver.BeginOptions {
 		o.Order = tx.c.order()
 	}
 	if !tx.countsLanes {
-		o.Order.MaxWaiting, o.Order.MaxWaitingBytes = 0, 0
+		o.Order.MaxWaiting = 0
+		o.Order.MaxWaitingBytes = 0
 	}
 	if len(tx.tasks) > 1 {
 		o.YieldAfter = tx.batchSize.YieldAfter()

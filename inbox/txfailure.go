@@ -52,7 +52,8 @@ func (r *runner[Tx]) databaseIsDown(err *txError) bool {
 // singleFailed handles the failed transaction of one message.
 func (r *runner[Tx]) singleFailed(it *item, err *txError) {
 	t := it.Value
-	it.Keep, it.Alone = true, true
+	it.Keep = true
+	it.Alone = true
 	switch {
 	case t.lost() && !t.effectsUnknown():
 		it.Keep = false
@@ -134,6 +135,7 @@ func (r *runner[Tx]) ambiguousFailure(it *item, err *txError) {
 			return
 		}
 		// The database rejects the claim itself, so the message is parked without a key.
-		t.keyErr, it.Delay = err, pause.MaxProbeDelay
+		t.keyErr = err
+		it.Delay = pause.MaxProbeDelay
 	}
 }

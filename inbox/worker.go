@@ -104,7 +104,9 @@ func (w *worker[Tx]) take() *transaction[Tx] {
 		})
 		if items != nil {
 			tx := r.newTransaction(items...)
-			tx.lookupOnly, tx.worker, tx.ticket = lookupOnly && len(items) > 1, w, ticket
+			tx.lookupOnly = lookupOnly && len(items) > 1
+			tx.worker = w
+			tx.ticket = ticket
 			return tx
 		}
 	}
@@ -201,11 +203,13 @@ func (r *runner[Tx]) runOneByOne(items, settled []*item, claimTimedOut bool) {
 		default:
 			n, ticket := r.c.gate.Admit(pause.Handle, 1)
 			if n == 0 {
-				it.Keep, it.Alone = true, true
+				it.Keep = true
+				it.Alone = true
 				break
 			}
 			tx := r.newTransaction(it)
-			tx.splitFromBatch, tx.ticket = claimTimedOut, ticket
+			tx.splitFromBatch = claimTimedOut
+			tx.ticket = ticket
 			r.settle(tx, r.transact(r.asWorker(r.workCtx), tx))
 		}
 		if it.Keep {
@@ -276,6 +280,7 @@ func (w *worker[Tx]) takeNext() []driver.Claim {
 
 // putBack returns an unprocessed message to the head of the queue.
 func (w *worker[Tx]) putBack(items []*item) {
-	items[0].Keep, items[0].Front = true, true
+	items[0].Keep = true
+	items[0].Front = true
 	w.r.finish(items)
 }

@@ -128,7 +128,8 @@ func (w *workState) derive(s *workSample) driver.WorkStatus {
 	noDatabase := workstate.Lasted(h.PausedSince, workstate.LongWait)
 	noProgress := workstate.Lasted(w.waiting, s.patience)
 	hangs := noProgress && s.timesOut
-	pause, breaker := cmp.Or(h.pause(PauseOperator), h.pause(PauseDependency)), h.pause(PauseBreaker)
+	pause := cmp.Or(h.pause(PauseOperator), h.pause(PauseDependency))
+	breaker := h.pause(PauseBreaker)
 	switch {
 	case noDatabase && errors.Is(h.PauseErr, ErrPoolFull):
 		return workstate.New(driver.Stuck, h.PausedSince, ErrPoolFull.Error(), nil)

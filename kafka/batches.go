@@ -23,14 +23,17 @@ type batch struct {
 
 // newRecords converts the messages of a call of Publish.
 func (c *PublisherConfig) newRecords(messages []*broker.Message) ([]kafkago.Message, error) {
-	records, now := make([]kafkago.Message, len(messages)), time.Now()
+	records := make([]kafkago.Message, len(messages))
+	now := time.Now()
 	for i, m := range messages {
 		if m == nil {
 			return nil, fmt.Errorf("message %d is nil", i)
 		}
 		stamp, created := c.timestamp(m, now)
 		r := &records[i]
-		r.Key, r.Value, r.Time = m.Key, m.Body, stamp
+		r.Key = m.Key
+		r.Value = m.Body
+		r.Time = stamp
 		for _, h := range m.Headers {
 			if h.Name != consume.HeaderCreated { // A forwarded one would replace this message's time.
 				r.Headers = append(r.Headers, kafkago.Header{Key: h.Name, Value: h.Value})
@@ -71,13 +74,16 @@ func (c *PublisherConfig) split(messages []*broker.Message, records []kafkago.Me
 			key = []byte(m.Lane)
 		}
 		id := int32(c.Partitioner.Balance(kafkago.Message{Key: key}, ids...)) //nolint:gosec // Kafka's ids have 32 bits.
-		list, size := batches[id], recordBytes(&records[i])
+		list := batches[id]
+		size := recordBytes(&records[i])
 		if n := len(list); n == 0 || len(list[n-1].records) == maxBatchRecords || list[n-1].bytes+size > c.MaxMessageBytes {
 			list = append(list, new(batch))
 			batches[id] = list
 		}
 		b := list[len(list)-1]
-		b.records, b.indexes, b.bytes = append(b.records, records[i]), append(b.indexes, i), b.bytes+size
+		b.records = append(b.records, records[i])
+		b.indexes = append(b.indexes, i)
+		b.bytes = b.bytes + size
 	}
 	return batches
 }

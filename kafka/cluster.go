@@ -46,7 +46,8 @@ func (c *cluster) metadata(ctx context.Context, since time.Time) (*wire.Metadata
 	var m *wire.Metadata
 	err := c.exclusive(ctx, func() error {
 		c.mu.Lock()
-		known, asked := c.known, c.asked
+		known := c.known
+		asked := c.asked
 		c.mu.Unlock()
 		if known != nil && !asked.Before(since) {
 			m = known
@@ -63,7 +64,8 @@ func (c *cluster) metadata(ctx context.Context, since time.Time) (*wire.Metadata
 		})
 		if err == nil {
 			c.mu.Lock()
-			c.known, c.asked = m, now
+			c.known = m
+			c.asked = now
 			c.mu.Unlock()
 		}
 		return err

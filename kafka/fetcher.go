@@ -163,8 +163,10 @@ func (f *fetcher) keepBuffer(records []wire.Record) {
 // begin finds the start offset and starts the partition there.
 func (f *fetcher) begin(ctx context.Context) error {
 	note := f.src.ids.Note(f.part.Topic)
-	offset, committed := f.start.committed, f.start.committed
-	f.epoch, f.ours = f.start.epoch, true
+	offset := f.start.committed
+	committed := f.start.committed
+	f.epoch = f.start.epoch
+	f.ours = true
 	switch {
 	case f.start.cut:
 		offset = f.gen.inflight.RestartOffset(f.part, f.start.agrees)
@@ -182,7 +184,8 @@ func (f *fetcher) begin(ctx context.Context) error {
 		if offset, err = f.listOffset(ctx, conn, when, f.src.cfg.Isolation); err != nil {
 			return err
 		}
-		committed, f.epoch = -1, -1
+		committed = -1
+		f.epoch = -1
 	default:
 		f.ours = f.start.ours
 	}
@@ -191,7 +194,8 @@ func (f *fetcher) begin(ctx context.Context) error {
 	if !f.ours {
 		f.gen.inflight.Renote(f.part) // Store the topic id even if no record is acked, to detect a re-creation.
 	}
-	f.started, f.checked = true, f.epoch < 0
+	f.started = true
+	f.checked = f.epoch < 0
 	return nil
 }
 
@@ -220,7 +224,8 @@ func (f *fetcher) checkTruncation(ctx context.Context, conn *wire.Conn, next int
 	case topic.ID != current && f.src.cfg.WatchInterval > 0:
 		return errors.New("the topic may have been re-created") // by the watcher
 	case topic.ID != current:
-		reset.Reason, reset.End = ResetRecreated, -1
+		reset.Reason = ResetRecreated
+		reset.End = -1
 	case f.ours && current != (wire.TopicID{}):
 		again = start{committed: f.start.committed, epoch: -1, cut: true, agrees: end}
 	}
@@ -378,7 +383,8 @@ func (f *fetcher) logPause(ctx context.Context, e PauseEvent) {
 	name := f.part.TopicPartition.String()
 	switch {
 	case e.Paused && time.Since(f.pauseAt) >= adapter.LogInterval:
-		f.pauseAt, f.pauseLogged = time.Now(), true
+		f.pauseAt = time.Now()
+		f.pauseLogged = true
 		f.src.log.InfoContext(ctx, "kafka: fetching is paused because the buffer is full", "partition", name)
 	case !e.Paused && f.pauseLogged:
 		f.pauseLogged = false

@@ -153,7 +153,8 @@ func (g *Group) Offsets(ctx context.Context, to Bound, partitions ...int32) ([]G
 	}
 	offsets := make([]GroupOffset, len(tps))
 	for i, tp := range tps {
-		e, at := ends[tp], int64(-1)
+		e := ends[tp]
+		at := int64(-1)
 		if c, ok := committed[tp]; ok {
 			at = c.offset
 		}

@@ -89,7 +89,8 @@ func validateBrokers(brokers []string) ([]string, error) {
 		}
 		host, port, err := net.SplitHostPort(b)
 		if err != nil {
-			host, port = strings.Trim(b, "[]"), "9092"
+			host = strings.Trim(b, "[]")
+			port = "9092"
 			if strings.Count(b, ":") == 1 {
 				return nil, bad("must be one address, host:port")
 			}
@@ -149,7 +150,9 @@ func topicRule(name string) string {
 // retryOpen calls check until it succeeds, fails with a final error, or ctx ends. settled tells check
 // that consume.NewTopicGrace has passed, so that an unknown topic counts as missing.
 func retryOpen(ctx context.Context, log *slog.Logger, brokers []string, maxBackoff time.Duration, check func(ctx context.Context, settled bool) error) error {
-	retries, began, topicLogged := newRetryLog(log, "open"), time.Now(), false
+	retries := newRetryLog(log, "open")
+	began := time.Now()
+	topicLogged := false
 	final := func(err error) bool { return isFinal(err) && !errors.Is(err, kafkago.UnknownTopicOrPartition) }
 	onRetry := func(err error) {
 		if !errors.Is(err, kafkago.UnknownTopicOrPartition) {

@@ -103,7 +103,8 @@ func (p *pool) take(ctx context.Context) (*wire.Conn, error) {
 	var last idleConnection
 	p.mu.Lock()
 	if n := len(p.idle); n > 0 {
-		last, p.idle = p.idle[n-1], p.idle[:n-1]
+		last = p.idle[n-1]
+		p.idle = p.idle[:n-1]
 	}
 	p.mu.Unlock()
 	if last.Conn == nil {

@@ -69,7 +69,8 @@ func OpenPublisher(ctx context.Context, brokers []string, topic string, cfg *Pub
 		topic: topic, cfg: cfg, dialer: wire.NewDialer(options), writers: &partitionWriters{byPartition: map[int32]*partitionWriter{}},
 		life: adapter.NewPublisherLifecycle(pkg, ErrPublisherClosed),
 	}
-	p.cluster, p.pools = newCluster(p.dialer, brokers, []string{topic}), newPools(p.dialer)
+	p.cluster = newCluster(p.dialer, brokers, []string{topic})
+	p.pools = newPools(p.dialer)
 	p.cluster.permissions = true
 	if err := retryOpen(ctx, cfg.Logger.With("topic", topic), brokers, cfg.MaxBackoff, p.check); err != nil {
 		p.life.Abort()

@@ -261,10 +261,13 @@ func (r *Range) step(ctx context.Context) error {
 	}
 	part := &r.parts[r.at]
 	if r.next < 0 {
-		r.next, r.counted = part.From, part.From
+		r.next = part.From
+		r.counted = part.From
 	}
 	if r.next >= part.To {
-		r.at, r.next, r.empty = r.at+1, -1, 0
+		r.at = r.at + 1
+		r.next = -1
+		r.empty = 0
 		r.disconnect()
 		return nil
 	}
@@ -310,7 +313,8 @@ func (r *Range) keep(res *wire.FetchResult, part *RangePart) {
 	}
 	switch {
 	case res.Next > r.next:
-		r.next, r.empty = res.Next, 0
+		r.next = res.Next
+		r.empty = 0
 	case res.HighWatermark >= part.To:
 		r.empty++
 		if r.empty == maxEmptyResponses {

@@ -12,7 +12,9 @@ import (
 // assigned reports that the generation has read its offsets and starts to fetch.
 func (gen *generation) assigned(ctx context.Context) {
 	gen.src.mu.Lock()
-	gen.src.joined, gen.src.groupErr, gen.src.commitErr = true, nil, nil
+	gen.src.joined = true
+	gen.src.groupErr = nil
+	gen.src.commitErr = nil
 	gen.src.mu.Unlock()
 	e := AssignedEvent{Generation: gen.id.generation, Member: gen.id.member, Partitions: gen.names()}
 	gen.src.log.InfoContext(ctx, "kafka: partitions assigned", "generation", e.Generation, "partitions", partitionNames(e.Partitions))

@@ -117,6 +117,8 @@ func (m *freshMechanism) of(user, password string) (sasl.Mechanism, error) {
 	if err != nil {
 		return nil, err
 	}
-	m.user, m.password, m.last = user, password, last
+	m.user = user
+	m.password = password
+	m.last = last
 	return last, nil
 }

@@ -102,7 +102,9 @@ func (s *Source) Close(ctx context.Context) error {
 // enter makes gen the current generation.
 func (s *Source) enter(gen *generation) {
 	s.mu.Lock()
-	s.current, s.joined, s.groupErr = gen, false, nil
+	s.current = gen
+	s.joined = false
+	s.groupErr = nil
 	s.mu.Unlock()
 	s.counters.rebalances.Add(1)
 }
@@ -110,7 +112,8 @@ func (s *Source) enter(gen *generation) {
 // leave clears the current generation.
 func (s *Source) leave() {
 	s.mu.Lock()
-	s.current, s.joined = nil, false
+	s.current = nil
+	s.joined = false
 	s.mu.Unlock()
 }
 

@@ -82,7 +82,8 @@ func (s *Source) Stats() Stats {
 	st.Joined = s.joined
 	s.mu.Unlock()
 	if gen != nil {
-		st.Generation, st.Member = gen.id.generation, gen.id.member
+		st.Generation = gen.id.generation
+		st.Member = gen.id.member
 		st.Partitions = []PartitionStats{}
 		for _, p := range gen.inflight.Stats() {
 			st.Partitions = append(st.Partitions, PartitionStats(p))
@@ -103,7 +104,10 @@ var _ broker.HealthReporter = (*Source)(nil)
 // error. Health may be called concurrently and does not wait for a broker.
 func (s *Source) Health() error {
 	s.mu.Lock()
-	gen, joined, groupErr, commitErr := s.current, s.joined, s.groupErr, s.commitErr
+	gen := s.current
+	joined := s.joined
+	groupErr := s.groupErr
+	commitErr := s.commitErr
 	s.mu.Unlock()
 	if s.life.Closed() {
 		return fmt.Errorf("kafka: %w", broker.ErrClosed)

@@ -79,7 +79,8 @@ func findHeader(headers broker.Headers, lower string) (value []byte, found, diff
 		if equalASCII(headers[i].Name, lower) {
 			changed := found && !bytes.Equal(value, headers[i].Value)
 			differ = differ || changed
-			value, found = headers[i].Value, true
+			value = headers[i].Value
+			found = true
 		}
 	}
 	return value, found, differ

@@ -47,7 +47,8 @@ func parseOperand(text string, depth int) (Func, error) {
 	if end < 0 {
 		end = len(text)
 	}
-	kind, rest := text[:end], text[end:]
+	kind := text[:end]
+	rest := text[end:]
 	switch {
 	case rest == "":
 		switch kind {
@@ -163,7 +164,8 @@ func splitUnescaped(text string, separator byte) []string {
 		if i < 0 {
 			return append(parts, text)
 		}
-		parts, text = append(parts, text[:i]), text[i+1:]
+		parts = append(parts, text[:i])
+		text = text[i+1:]
 	}
 }
 

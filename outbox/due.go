@@ -28,18 +28,22 @@ const (
 // moveDue moves due messages into the outbox until ctx ends. It is independent of the senders, so a backlog, an
 // outage or a pause does not delay it.
 func (r *relay) moveDue(ctx context.Context, senders map[string]*sender) {
-	backoff, logged := retry.Backoff{Most: maxOutageDelay}, false
+	backoff := retry.Backoff{Most: maxOutageDelay}
+	logged := false
 	for delay := time.Duration(0); retry.Sleep(ctx, delay); {
 		started := time.Now()
 		moved, err := r.moveOnce(ctx, senders)
 		switch took := time.Since(started); {
 		case isSetupError(err):
-			delay, err = max(r.cfg.PollInterval, pauseInterval), nil
+			delay = max(r.cfg.PollInterval, pauseInterval)
+			err = nil
 		case sqlstate.IsDenied(err):
 			if !logged {
 				r.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "outbox: this role lacks a grant, so this relay sends no scheduled messages", slog.Any("error", err))
 			}
-			delay, logged, err = deniedInterval, true, nil
+			delay = deniedInterval
+			logged = true
+			err = nil
 		case err != nil:
 			delay = backoff.Next()
 		case moved:

@@ -55,7 +55,8 @@ func (t *healthTracker) snapshot() inbox.Health {
 	h.PausesUnreadable = t.pauses.denied.Load()
 	for _, name := range slices.Sorted(maps.Keys(t.destinations)) {
 		d := t.destinations[name]
-		d.Throttled, d.Pause = d.throttle.Recent(), t.pauses.of(name)
+		d.Throttled = d.throttle.Recent()
+		d.Pause = t.pauses.of(name)
 		if d.relayed {
 			d.Work = workstate.Continue(d.Work, d.status(&h))
 			h.Work = workstate.Worse(h.Work, d.Work)
@@ -73,7 +74,8 @@ func (t *healthTracker) start(publishers map[string]broker.Publisher) bool {
 		return false
 	}
 	t.state = inbox.Health{Consumer: t.state.Consumer, State: inbox.StateStarting, Runs: 1}
-	t.destinations, t.failing = map[string]*destinationState{}, map[string]bool{}
+	t.destinations = map[string]*destinationState{}
+	t.failing = map[string]bool{}
 	for name := range publishers {
 		t.destination(name).relayed = true
 	}
@@ -90,7 +92,8 @@ func (t *healthTracker) setState(state inbox.State) {
 func (t *healthTracker) stop(err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.state, t.destinations = inbox.Health{Consumer: t.state.Consumer, State: inbox.StateStopped, Err: err}, map[string]*destinationState{}
+	t.state = inbox.Health{Consumer: t.state.Consumer, State: inbox.StateStopped, Err: err}
+	t.destinations = map[string]*destinationState{}
 	t.state.Work = workstate.Ended(err)
 	if err != nil {
 		t.state.State = inbox.StateFailed
@@ -117,13 +120,17 @@ func (t *healthTracker) database(ctx context.Context, caller string, err error) 
 			h.PausedSince = time.Now()
 			t.log.LogAttrs(ctx, slog.LevelWarn, "outbox: a database call failed; retrying", slog.Any("error", err))
 		}
-		t.failing[caller], h.Paused, h.PauseErr = true, true, err
+		t.failing[caller] = true
+		h.Paused = true
+		h.PauseErr = err
 		return
 	}
 	delete(t.failing, caller)
 	if h.Paused && len(t.failing) == 0 {
 		t.log.LogAttrs(ctx, slog.LevelInfo, "outbox: the database works again", slog.Duration("paused", time.Since(h.PausedSince)))
-		h.Paused, h.PausedSince, h.PauseErr = false, time.Time{}, nil
+		h.Paused = false
+		h.PausedSince = time.Time{}
+		h.PauseErr = nil
 	}
 }
 
@@ -190,7 +197,8 @@ func (t *healthTracker) opened(ctx context.Context, name string, err error) {
 	case err == nil && d.opening:
 		t.log.LogAttrs(ctx, slog.LevelInfo, "outbox: the publisher is open", slog.String("destination", name))
 	}
-	d.Err, d.opening = err, err != nil
+	d.Err = err
+	d.opening = err != nil
 }
 
 // running reports whether a Run is in progress.

@@ -59,7 +59,8 @@ func (s *sender) open(ctx context.Context, o Opener) {
 			s.health.opened(ctx, s.destination, err)
 		}
 		if err == nil {
-			s.publisher, s.opened = p, true
+			s.publisher = p
+			s.opened = true
 			s.target.Store(&p)
 			return
 		}

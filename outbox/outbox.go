@@ -57,7 +57,8 @@ func (o *Outbox[Tx]) Add(ctx context.Context, tx Tx, messages ...Message) error 
 	if len(messages) == 0 {
 		return nil
 	}
-	cfg, from := &o.relay.cfg, cause.From(ctx)
+	cfg := &o.relay.cfg
+	from := cause.From(ctx)
 	trace := traceHeaders(ctx, cfg, from)
 	rows := make([]driver.OutboxRecord, len(messages))
 	for i := range messages {

@@ -40,7 +40,8 @@ func newPass(rows []driver.OutboxEntry) *pass {
 func (p *pass) next(limit int) (batch []driver.OutboxEntry) {
 	buckets := slices.DeleteFunc(slices.Clone(p.buckets[:]), func(rows []driver.OutboxEntry) bool { return len(rows) == 0 })
 	slices.SortFunc(buckets, func(a, b []driver.OutboxEntry) int { return cmp.Compare(a[0].ID, b[0].ID) })
-	bytes, ofLane := 0, map[int64]int{}
+	bytes := 0
+	ofLane := map[int64]int{}
 	for _, rows := range buckets {
 		for _, row := range rows {
 			if ofLane[row.Lane] == maxPerLane {

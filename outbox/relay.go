@@ -53,7 +53,8 @@ func newRelay(store driver.OutboxQueue, cfg Config) *relay {
 	can := abilities.Of(store)
 	r := &relay{store: store, can: can, cfg: cfg, expected: newExpected(), pauses: newPauses(can.Pauser, cfg.Logger)}
 	r.schedule = can.ScheduleQueue
-	r.health, r.watch = newHealthTracker(cfg.Logger, r.pauses), &watch{relay: r}
+	r.health = newHealthTracker(cfg.Logger, r.pauses)
+	r.watch = &watch{relay: r}
 	return r
 }
 
@@ -151,7 +152,8 @@ func (r *relay) poll(ctx context.Context, idle map[string]*sender, running *sync
 	lastScan := time.Now()
 	for ctx.Err() == nil {
 		var ready []string
-		started, asked := time.Now(), slices.Sorted(maps.Keys(r.pauses.without(idle)))
+		started := time.Now()
+		asked := slices.Sorted(maps.Keys(r.pauses.without(idle)))
 		if len(asked) > 0 {
 			err := r.call(ctx, "", func(ctx context.Context) (err error) {
 				ready, err = r.store.PollOutbox(ctx, asked)

@@ -91,7 +91,8 @@ func (s *sender) sendPass(ctx context.Context) (more bool, err error) {
 	scanIsFull := len(rows) == limit
 	rows = s.delayed.filter(rows, s.policy.limit)
 	more = scanIsFull && s.delayed.scanLimit() > limit
-	p, until := newPass(rows), time.Now().Add(max(maxPassTime, passPerScan*scanTime))
+	p := newPass(rows)
+	until := time.Now().Add(max(maxPassTime, passPerScan*scanTime))
 	for s.active(ctx) {
 		batch := p.next(s.policy.limit)
 		if len(batch) == 0 {
@@ -170,13 +171,17 @@ func (s *sender) sendBatch(ctx context.Context, batch []driver.OutboxEntry) (*ou
 		return out, nil
 	}
 	s.expected.remove(leased.Rows)
-	rows, read := make([]*driver.OutboxRecord, len(leased.Rows)), make(map[int64]bool, len(batch))
+	rows := make([]*driver.OutboxRecord, len(leased.Rows))
+	read := make(map[int64]bool, len(batch))
 	for i := range leased.Rows {
-		rows[i], read[leased.Rows[i].ID] = &leased.Rows[i], true
+		rows[i] = &leased.Rows[i]
+		read[leased.Rows[i].ID] = true
 	}
 	for _, row := range batch {
 		if !read[row.ID] && slices.Contains(leased.Buckets, row.Bucket()) {
-			out.stopped[row.Lane], out.missing = true, true // The row may be refused and still unsent.
+			// The row may be refused and still unsent.
+			out.stopped[row.Lane] = true
+			out.missing = true
 		}
 	}
 	s.publishWaves(ctx, rows, out)
@@ -294,7 +299,8 @@ func (s *sender) failed(ctx context.Context, result published, took time.Duratio
 	case refused:
 		s.refuse(ctx, []refusal{{row, result.err}}, took, out)
 	case outage:
-		out.pause, out.stopped[row.Lane] = delay, true
+		out.pause = delay
+		out.stopped[row.Lane] = true
 		s.health.unavailable(ctx, s.destination, result.err)
 	}
 }
@@ -307,7 +313,9 @@ func (s *sender) refuse(ctx context.Context, rows []refusal, took time.Duration,
 		r := driver.OutboxRefusal{ID: row.ID, Error: row.reason.Error(), RetryIn: retryDelay(row.Attempts, took)}
 		out.stopped[row.Lane] = true
 		if out.Refused == 0 {
-			out.Refused, out.Error, out.RetryIn = r.ID, r.Error, r.RetryIn
+			out.Refused = r.ID
+			out.Error = r.Error
+			out.RetryIn = r.RetryIn
 		} else {
 			out.AlsoRefused = append(out.AlsoRefused, r)
 		}

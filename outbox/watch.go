@@ -43,7 +43,8 @@ func (w *watch) schedule(delay time.Duration) {
 func (w *watch) count() {
 	w.mu.Lock()
 	added := w.added // Its transaction may commit after this count.
-	w.added, w.active = false, !w.relay.health.running()
+	w.added = false
+	w.active = !w.relay.health.running()
 	active := w.active
 	w.mu.Unlock()
 	if !active {

@@ -150,7 +150,9 @@ func unresolved(x *driver.Step, err error) error {
 // intend records that a step is about to run.
 func (r *Run[Tx]) intend(ctx context.Context, x *driver.Step, request any) (err error) {
 	next := *x
-	next.Status, next.Error, next.CorrelationID = driver.StepStarted, "", r.key(x)
+	next.Status = driver.StepStarted
+	next.Error = ""
+	next.CorrelationID = r.key(x)
 	next.Attempts++
 	if b, ok := request.([]byte); ok && next.Request == nil {
 		next.Request = b
@@ -169,7 +171,8 @@ func (r *Run[Tx]) intend(ctx context.Context, x *driver.Step, request any) (err 
 // happen records that a step is complete. Nothing may cancel that.
 func (r *Run[Tx]) happen(ctx context.Context, x *driver.Step, result any) (err error) {
 	next := *x
-	next.Status, next.Error = driver.StepDone, ""
+	next.Status = driver.StepDone
+	next.Error = ""
 	if next.Result, err = rendered(x.Name, result); err != nil {
 		return err
 	}

@@ -150,7 +150,8 @@ func (b *batch[Tx]) Finish(_ context.Context, _ int, ok bool, result []byte) err
 	if err := b.run.close(ok); err != nil {
 		return err
 	}
-	b.done, b.result = ok, result
+	b.done = ok
+	b.result = result
 	return nil
 }
 

@@ -112,9 +112,13 @@ func resolve[Tx any](ctx context.Context, store Store[Tx], key inbox.Key, step s
 		return err
 	}
 	cause := cmp.Or(strings.TrimPrefix(x.Error, notHappened+": "), "there was no answer")
-	x.Status, x.Result, x.Error = driver.StepFailed, nil, notHappened+": "+cause
+	x.Status = driver.StepFailed
+	x.Result = nil
+	x.Error = notHappened + ": " + cause
 	if o.Happened {
-		x.Status, x.Result, x.Error = driver.StepDone, o.Result, cause
+		x.Status = driver.StepDone
+		x.Result = o.Result
+		x.Error = cause
 	}
 	b, err := store.Resume(ctx, l, driver.ResumeOptions{LockTimeout: lockTimeout, Step: &x})
 	if err != nil {
@@ -151,7 +155,8 @@ func checkResolved[T, DB any](ctx context.Context, run *Run[DB], x *driver.Step)
 		return nil
 	}
 	next := *x
-	next.Status, next.Result = driver.StepStarted, nil
+	next.Status = driver.StepStarted
+	next.Result = nil
 	next.Error = fmt.Sprintf("the result that an operator recorded does not fit %v: %v", reflect.TypeFor[T](), misfit)
 	if err := run.save(ctx, &next); err != nil {
 		return err

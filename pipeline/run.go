@@ -179,7 +179,8 @@ func (r *Run[Tx]) begin(name, kind string) (driver.Step, error) {
 	if r.called == nil {
 		r.called = map[string]bool{}
 	}
-	r.called[name], r.running = true, name
+	r.called[name] = true
+	r.running = name
 	return x, nil
 }
 
@@ -215,7 +216,8 @@ func (r *Run[Tx]) next(name, kind string) (driver.Step, error) {
 func (r *Run[Tx]) end(x *driver.Step, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.running, r.trouble = "", nil
+	r.running = ""
+	r.trouble = nil
 	if x != nil && x.Status != "" {
 		if r.steps == nil {
 			r.steps = map[string]*driver.Step{}

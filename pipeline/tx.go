@@ -43,7 +43,8 @@ func Tx[T, DB any](ctx context.Context, run *Run[DB], name string, fn func(ctx c
 			}
 		}
 		next := x
-		next.Status, next.Attempts = driver.StepDone, 1
+		next.Status = driver.StepDone
+		next.Attempts = 1
 		if result, err = transact(ctx, run, &next, fn); err == nil {
 			x = next
 			committed = true

@@ -29,7 +29,9 @@ const failureStep = "(failed)"
 // undone runs the compensations if err calls for them, and returns the run's error.
 func (r *Run[Tx]) undone(ctx context.Context, err error) error {
 	r.mu.Lock()
-	undos, failure, fault := r.undos, r.failure, r.fault
+	undos := r.undos
+	failure := r.failure
+	fault := r.fault
 	r.mu.Unlock()
 	if failure != nil && err == nil {
 		err = inbox.Permanent(errors.New(failure.Error)) // It has failed before.
@@ -44,7 +46,8 @@ func (r *Run[Tx]) undone(ctx context.Context, err error) error {
 		}
 	}
 	r.mu.Lock()
-	r.failure, r.undoing = failure, true
+	r.failure = failure
+	r.undoing = true
 	r.mu.Unlock()
 	for i := len(undos) - 1; i >= 0; i-- {
 		if undoErr := undos[i](ctx); undoErr != nil {

@@ -145,7 +145,8 @@ func (c *channel) entry(d *amqp.Delivery) *entry {
 	e := &entry{epoch: c.id, tag: d.DeliveryTag, lane: c.src.cfg.Lanes.laneOf(c.src.queue, d), pushed: time.Now()}
 	e.message = newMessage(d, c.src.name)
 	if offset, known := wholeNumber(d.Headers[headerStreamOffset]); known && c.src.cfg.Stream != nil {
-		e.message.ID, e.message.Position = cmp.Or(e.message.ID, streamID(c.src.queue, offset)), broker.At(offset)
+		e.message.ID = cmp.Or(e.message.ID, streamID(c.src.queue, offset))
+		e.message.Position = broker.At(offset)
 	}
 	failed, countsFailures := wholeNumber(d.Headers[headerDeliveryCount])
 	acquired, countsAll := wholeNumber(d.Headers[headerAcquiredCount])

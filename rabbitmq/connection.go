@@ -63,7 +63,8 @@ func (d *dialer) connect(ctx context.Context) (*connection, error) {
 func (d *dialer) connectTo(ctx context.Context, a address) (*connection, error) {
 	ctx, cancel := context.WithTimeout(ctx, d.dialTimeout)
 	defer cancel()
-	user, password := a.user, a.password
+	user := a.user
+	password := a.password
 	if d.credentials != nil {
 		var err error
 		if user, password, err = d.credentials(ctx); err != nil {

@@ -95,7 +95,8 @@ func (s *Source) setPaused(on bool) {
 		s.counters.pauses.Add(1)
 		s.log.Warn("rabbitmq: Receive is not being called: consuming pauses")
 	} else {
-		event.For, s.pausedAt = time.Since(s.pausedAt), time.Time{}
+		event.For = time.Since(s.pausedAt)
+		s.pausedAt = time.Time{}
 		s.log.Info("rabbitmq: Receive was called: consuming resumes", "after", event.For.Round(time.Millisecond))
 	}
 	adapter.Emit(s.cfg.Hooks, OnPause.OnPause, event)

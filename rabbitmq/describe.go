@@ -37,7 +37,8 @@ func (s *Source) askForReady() <-chan int {
 	if s.current == nil || s.offsets != nil || !s.asking.CompareAndSwap(false, true) {
 		return nil
 	}
-	conn, ready := s.current.conn, make(chan int, 1)
+	conn := s.current.conn
+	ready := make(chan int, 1)
 	conn.watch.Go(func() {
 		defer close(ready)
 		defer s.asking.Store(false)

@@ -170,11 +170,13 @@ func (in *inflight) laneOf(e *entry) *lane {
 
 // handOut makes the delivery of an entry that its lane already counts as in progress.
 func (in *inflight) handOut(e *entry) *broker.Delivery {
-	e.isOut, e.recall = true, in.recall
+	e.isOut = true
+	e.recall = in.recall
 	e.handed++
 	in.out++
 	d := broker.NewDelivery(in.ctx, e.message, e.lane, in.settler)
-	d.Recall, d.Tag = e.recall, e
+	d.Recall = e.recall
+	d.Tag = e
 	if e.attempt > 0 {
 		d.Attempt = e.attempt + e.handed - 1
 	}
@@ -298,8 +300,11 @@ func (in *inflight) end() int {
 	lost := in.out
 	in.state = over
 	in.cancel()
-	in.queue, in.lanes, in.nacked = nil, nil, adapter.LaneQueue[*entry]{}
-	in.out, in.held = 0, 0
+	in.queue = nil
+	in.lanes = nil
+	in.nacked = adapter.LaneQueue[*entry]{}
+	in.out = 0
+	in.held = 0
 	return lost
 }
 
@@ -317,7 +322,8 @@ func (in *inflight) settlements() settlements {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	s := settlements{requeue: in.nacks, acks: in.acks, count: len(in.acks)}
-	in.nacks, in.acks = nil, nil
+	in.nacks = nil
+	in.acks = nil
 	slices.Sort(s.requeue)
 	slices.Sort(s.acks)
 	// The broker refuses a tag that is already settled, so upTo must be a pending one.

@@ -129,7 +129,8 @@ func decimal(d amqp.Decimal) string {
 	digits := strconv.FormatInt(int64(d.Value), 10)
 	sign := ""
 	if digits[0] == '-' {
-		sign, digits = "-", digits[1:]
+		sign = "-"
+		digits = digits[1:]
 	}
 	if d.Scale == 0 {
 		return sign + digits

@@ -18,7 +18,8 @@ func newProgress() *progress { return &progress{next: -1} }
 func (p *progress) begin(epoch int64) int64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.epoch, p.open = epoch, tracker{}
+	p.epoch = epoch
+	p.open = tracker{}
 	return p.next
 }
 

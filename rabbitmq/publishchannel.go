@@ -174,13 +174,15 @@ func (pc *publishChannel) write() {
 				continue
 			}
 			number := pc.ch.GetNextPublishSeqNo()
-			it.number, pc.sent[number] = number, it
+			it.number = number
+			pc.sent[number] = it
 			pc.mu.Unlock()
 			if err := pc.ch.PublishWithContext(it.ctx, pc.exchange, it.key, pc.mandatory, false, p); err != nil {
 				pc.unsent(number, it, err)
 				continue
 			}
-			pc.largest, pc.user = max(pc.largest, len(it.Body)), cmp.Or(p.UserId, pc.user)
+			pc.largest = max(pc.largest, len(it.Body))
+			pc.user = cmp.Or(p.UserId, pc.user)
 		}
 	}
 }
@@ -301,10 +303,12 @@ func (pc *publishChannel) alarm(b amqp.Blocking) {
 	defer pc.mu.Unlock()
 	switch {
 	case b.Active && pc.flow == nil:
-		pc.flow, pc.why = make(chan struct{}), b.Reason
+		pc.flow = make(chan struct{})
+		pc.why = b.Reason
 	case !b.Active && pc.flow != nil:
 		close(pc.flow)
-		pc.flow, pc.why = nil, ""
+		pc.flow = nil
+		pc.why = ""
 	}
 }
 

@@ -230,7 +230,8 @@ func (p *Publisher) withAlarm(err error) error {
 // may be called concurrently and does not wait for the broker.
 func (p *Publisher) Health() error {
 	p.mu.Lock()
-	pc, failure := p.channel, p.failure
+	pc := p.channel
+	failure := p.failure
 	p.mu.Unlock()
 	switch {
 	case p.life.Closed():

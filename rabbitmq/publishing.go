@@ -47,7 +47,8 @@ func isExpiration(value []byte) bool {
 // refuses any other value there. The table is copied, because a resend can have another login.
 func withLogin(p amqp.Publishing, login string) amqp.Publishing {
 	if p.Headers[HeaderUserID] == login && login != "" && len(login) <= maxShort {
-		p.UserId, p.Headers = login, maps.Clone(p.Headers)
+		p.UserId = login
+		p.Headers = maps.Clone(p.Headers)
 		delete(p.Headers, HeaderUserID)
 	}
 	return p

@@ -124,7 +124,8 @@ func (s *Source) Position() (offset int64, known bool) {
 // enter makes c the current channel.
 func (s *Source) enter(c *channel) {
 	s.mu.Lock()
-	s.current, s.down = c, nil
+	s.current = c
+	s.down = nil
 	s.mu.Unlock()
 	s.counters.epochs.Add(1)
 	s.life.Wake()
@@ -133,7 +134,9 @@ func (s *Source) enter(c *channel) {
 // leave clears the current channel. err is why it ended.
 func (s *Source) leave(err error) {
 	s.mu.Lock()
-	s.current, s.down, s.blocked = nil, err, ""
+	s.current = nil
+	s.down = err
+	s.blocked = ""
 	s.mu.Unlock()
 }
 

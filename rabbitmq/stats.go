@@ -70,14 +70,18 @@ func (s *Source) Stats() Stats {
 	}
 	s.mu.Lock()
 	c := s.current
-	st.Paused, st.Blocked = s.paused, s.blocked
+	st.Paused = s.paused
+	st.Blocked = s.blocked
 	s.mu.Unlock()
 	if c == nil {
 		return st
 	}
-	st.Consuming, st.Epoch, st.Host = !st.Paused, c.id, c.conn.host
+	st.Consuming = !st.Paused
+	st.Epoch = c.id
+	st.Host = c.conn.host
 	l := c.inflight.stats()
-	st.Waiting, st.InFlight = l.waiting, l.out
+	st.Waiting = l.waiting
+	st.InFlight = l.out
 	if !l.oldest.IsZero() {
 		st.Oldest = time.Since(l.oldest)
 	}
@@ -95,7 +99,9 @@ func (s *Source) Health() error {
 		return fmt.Errorf("rabbitmq: %w", broker.ErrClosed)
 	}
 	s.mu.Lock()
-	down, blocked, noLeader := s.down, s.blocked, s.lacksLeader()
+	down := s.down
+	blocked := s.blocked
+	noLeader := s.lacksLeader()
 	s.mu.Unlock()
 	err := s.life.Err()
 	errs := []error{err}

@@ -48,7 +48,8 @@ type fieldReader struct {
 // take returns the next n bytes, or n zeros if there are fewer.
 func (r *fieldReader) take(n int) []byte {
 	if n > len(r.b) {
-		r.b, r.err = nil, io.ErrUnexpectedEOF
+		r.b = nil
+		r.err = io.ErrUnexpectedEOF
 		return make([]byte, n)
 	}
 	taken := r.b[:n:n]
@@ -67,7 +68,8 @@ func (r *fieldReader) short() []byte { return r.take(int(r.take(1)[0])) }
 func (r *fieldReader) long() []byte {
 	n := r.uint32()
 	if int64(n) > int64(len(r.b)) {
-		r.b, r.err = nil, io.ErrUnexpectedEOF
+		r.b = nil
+		r.err = io.ErrUnexpectedEOF
 		return nil
 	}
 	return r.take(int(n))

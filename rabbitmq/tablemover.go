@@ -63,7 +63,8 @@ func (c *tableMover) nextFrame() error {
 	if err != nil {
 		return err
 	}
-	channel, size := binary.BigEndian.Uint16(head[1:]), frameHead+int64(binary.BigEndian.Uint32(head[3:]))+1
+	channel := binary.BigEndian.Uint16(head[1:])
+	size := frameHead + int64(binary.BigEndian.Uint32(head[3:])) + 1
 	if head[0] != frameContent {
 		c.through = size
 		return nil

@@ -48,7 +48,8 @@ func (t *tracker) done(number uint64) bool {
 	if !found || open[i].done {
 		return false
 	}
-	open[i].done, open[i].entry = true, nil
+	open[i].done = true
+	open[i].entry = nil
 	t.left++
 	for t.head < len(t.entries) && t.entries[t.head].done {
 		t.upTo = t.entries[t.head].through
@@ -81,7 +82,8 @@ func (t *tracker) compact() {
 		kept++
 	}
 	clear(open[kept:])
-	t.entries, t.left = t.entries[:t.head+kept], 0
+	t.entries = t.entries[:t.head+kept]
+	t.left = 0
 }
 
 // open returns the entries from the first one that is not done.

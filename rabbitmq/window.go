@@ -52,7 +52,8 @@ func (w *window) shrink(now time.Time, running int) {
 	defer w.mu.Unlock()
 	earlier, _ := slices.BinarySearchFunc(w.late, now.Add(-w.target), time.Time.Compare)
 	if n := max(len(w.late)-earlier, running); n > 0 {
-		w.now, w.quick = min(n, w.most), 0
+		w.now = min(n, w.most)
+		w.quick = 0
 	}
 }
 
@@ -61,6 +62,7 @@ func (w *window) grow(waited time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.quick >= w.now && waited < w.target {
-		w.now, w.quick = min(w.now*2, w.most), 0
+		w.now = min(w.now*2, w.most)
+		w.quick = 0
 	}
 }

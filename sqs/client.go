@@ -56,7 +56,8 @@ func newClient(ctx context.Context, cfg clientConfig, a address) (client *awssqs
 	if err != nil {
 		return nil, nil, errorf("load the AWS configuration", err)
 	}
-	region, endpoint := cmp.Or(cfg.region, a.region, loaded.Region), cmp.Or(cfg.endpoint, a.endpoint)
+	region := cmp.Or(cfg.region, a.region, loaded.Region)
+	endpoint := cmp.Or(cfg.endpoint, a.endpoint)
 	if region == "" && endpoint != "" {
 		region = localRegion
 	}

@@ -74,7 +74,8 @@ func (f *finder) adviseName(ctx context.Context, err error, in *awssqs.GetQueueU
 	other, isFIFO := strings.CutSuffix(f.queue.name, fifoSuffix)
 	kind := "a standard queue"
 	if !isFIFO {
-		other, kind = f.queue.name+fifoSuffix, "a FIFO queue"
+		other = f.queue.name + fifoSuffix
+		kind = "a FIFO queue"
 	}
 	alternative := *in
 	alternative.QueueName = &other

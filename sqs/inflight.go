@@ -98,17 +98,21 @@ func (in *inflight) add(entries []*entry, now time.Time) (lost []*entry) {
 		case old == nil:
 		case old.state == acked:
 			// The message is handled, and only its delete was late.
-			old.handle, old.received = e.handle, e.received
+			old.handle = e.handle
+			old.received = e.received
 			continue
 		case old.state == waiting || old.state == held:
-			old.handle, old.received, old.attempt = e.handle, e.received, e.attempt
+			old.handle = e.handle
+			old.received = e.received
+			old.attempt = e.attempt
 			in.leased(old, now)
 			continue
 		default:
 			lost = append(lost, in.lose(old)...)
 		}
 		in.next++
-		e.seq, e.state = in.next, waiting
+		e.seq = in.next
+		e.state = waiting
 		in.leased(e, now)
 		in.byID[e.id] = e
 		ln := in.lanes[e.lane]
@@ -130,7 +134,8 @@ func (in *inflight) add(entries []*entry, now time.Time) (lost []*entry) {
 func (in *inflight) want(limit int, now time.Time) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	in.wanted, in.asked = limit, now
+	in.wanted = limit
+	in.asked = now
 }
 
 // demand returns how many messages to request for the waiting Receive. It is zero while maxUnsent
@@ -167,14 +172,16 @@ func (in *inflight) take(limit int) []*broker.Delivery {
 	deliveries := make([]*broker.Delivery, 0, n)
 	for _, e := range in.waiting[:n] {
 		ctx, cancel := context.WithCancel(context.Background())
-		e.state, e.cancel = out, cancel
+		e.state = out
+		e.cancel = cancel
 		in.out++
 		if e.lane != "" {
 			ln := in.laneOf(e.lane)
 			ln.out = append(ln.out, e)
 		}
 		d := broker.NewDelivery(ctx, e.message, e.lane, in.settler)
-		d.Tag, d.Attempt = e, e.attempt
+		d.Tag = e
+		d.Attempt = e.attempt
 		deliveries = append(deliveries, d)
 	}
 	in.waiting = slices.Delete(in.waiting, 0, n)
@@ -188,7 +195,8 @@ func (in *inflight) ack(e *entry, now time.Time) error {
 	if err := in.settle(e, now); err != nil {
 		return err
 	}
-	e.state, e.settled = acked, now
+	e.state = acked
+	e.settled = now
 	in.acks = append(in.acks, e)
 	in.release(e.lane)
 	if n := len(in.acks); n <= maxBatch || n%maxBatch == 0 {

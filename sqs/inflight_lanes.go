@@ -31,7 +31,8 @@ func (in *inflight) removeOut(e *entry) {
 
 // hold schedules e to return to SQS once none of its lane is in progress. e must not be in any list.
 func (in *inflight) hold(e *entry, due time.Time) {
-	e.state, e.due = held, due
+	e.state = held
+	e.due = due
 	if e.lane == "" {
 		in.queueReturn([]*entry{e})
 		return

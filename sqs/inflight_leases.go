@@ -115,11 +115,14 @@ func (in *inflight) heartbeatDone(b lease, from time.Time, err error, stale bool
 	case b.handle != b.entry.handle:
 	case b.refused && b.state == out: // Nobody will settle it again, so its lease must expire.
 	case err == nil:
-		b.until, b.beatAt, b.beatErr = from.Add(b.lasts), from.Add(in.beat), nil
+		b.until = from.Add(b.lasts)
+		b.beatAt = from.Add(in.beat)
+		b.beatErr = nil
 	case stale:
 		lost = in.drop(b.entry)
 	default:
-		b.beatAt, b.beatErr = from.Add(in.beat/4), err
+		b.beatAt = from.Add(in.beat / 4)
+		b.beatErr = err
 	}
 	in.wakeSenders()
 	return lost

@@ -124,7 +124,9 @@ func (in *inflight) finishAck(a ackWork) bool {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if a.handle != a.entry.handle {
-		a.tries, a.alone, a.next = 1, true, time.Time{}
+		a.tries = 1
+		a.alone = true
+		a.next = time.Time{}
 		in.acks = append(in.acks, a.entry)
 		return false
 	}

@@ -23,7 +23,8 @@ func Open(ctx context.Context, queue string, cfg *Config) (*Source, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
-	client, release := cfg.Client, func() {}
+	client := cfg.Client
+	release := func() {}
 	if client == nil {
 		if client, release, err = newClient(ctx, clientConfig{cfg.Region, cfg.Endpoint, cfg.RequestTimeout, 2*cfg.Pollers + 2*senders}, a); err != nil {
 			return nil, errorf("sqs: open", err)
@@ -41,7 +42,8 @@ func Open(ctx context.Context, queue string, cfg *Config) (*Source, error) {
 		release()
 		return nil, err
 	}
-	s.url, s.redrive = f.queue.url, readRedrive(attributes)
+	s.url = f.queue.url
+	s.redrive = readRedrive(attributes)
 	s.redrive.log(ctx, s.log, cfg.Heartbeat > 0)
 	s.polling, s.stopPolling = context.WithCancel(s.life.Running)
 	s.receivers.Go(s.poll)

@@ -105,7 +105,8 @@ func (p *poller) end(ended pollResult) time.Duration {
 	}
 	p.retries.Succeeded(p.src.life.Running)
 	p.backoff.Reset()
-	p.failingSince, p.queueGone = time.Time{}, false
+	p.failingSince = time.Time{}
+	p.queueGone = false
 	if ended.early {
 		return p.empty.Next()
 	}

@@ -56,7 +56,8 @@ func OpenPublisher(ctx context.Context, queue string, cfg *PublisherConfig) (*Pu
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
-	client, release := cfg.Client, func() {}
+	client := cfg.Client
+	release := func() {}
 	if client == nil {
 		if client, release, err = newClient(ctx, clientConfig{cfg.Region, cfg.Endpoint, cfg.RequestTimeout, 2 * senders}, a); err != nil {
 			return nil, errorf("sqs: open", err)

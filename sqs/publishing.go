@@ -71,11 +71,14 @@ func (it *item) setBody(body []byte, r *rest) {
 	text := string(body)
 	switch {
 	case body == nil:
-		r.Body, text = bodyNil, placeholder
+		r.Body = bodyNil
+		text = placeholder
 	case len(body) == 0:
-		r.Body, text = bodyEmpty, placeholder
+		r.Body = bodyEmpty
+		text = placeholder
 	case !isText(body):
-		r.Body, text = bodyBase64, base64.StdEncoding.EncodeToString(body)
+		r.Body = bodyBase64
+		text = base64.StdEncoding.EncodeToString(body)
 	}
 	it.MessageBody = &text
 }
@@ -88,14 +91,16 @@ var addedByOutbox = []string{"ackafter-cause", "baggage", "tracestate", "tracepa
 func (it *item) setHeaders(headers broker.Headers, r *rest) {
 	fits := make([]bool, len(headers))
 	taken := make(map[string]bool)
-	count, all := 0, r.empty()
+	count := 0
+	all := r.empty()
 	for i, h := range headers {
 		switch {
 		case isSystemHeader(h.Name):
 		case taken[h.Name] || attributeRule(h) != "":
 			all = false
 		default:
-			fits[i], taken[h.Name] = true, true
+			fits[i] = true
+			taken[h.Name] = true
 			count++
 		}
 	}

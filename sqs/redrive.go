@@ -50,7 +50,8 @@ func readRedrive(attributes map[string]string) redrive {
 		r.invalid = text
 		return r
 	}
-	r.target, r.maxReceives = policy.Target, most
+	r.target = policy.Target
+	r.maxReceives = most
 	return r
 }
 

@@ -158,7 +158,8 @@ func publishConcurrently(r *publisherRig) {
 // Rule 08: the receiver sets Source and Position, not the publisher.
 func publishLeavesSource(r *publisherRig) {
 	m := message("k", "m0")
-	m.Source, m.Position = "elsewhere:orders", broker.At(1<<40)
+	m.Source = "elsewhere:orders"
+	m.Position = broker.At(1 << 40)
 	r.publish(m)
 	source := r.open()
 	d := r.receive(source, "m0")[0]

@@ -29,7 +29,9 @@ func (p publisher) Publish(ctx context.Context, messages ...*broker.Message) err
 			return fmt.Errorf("memory: publish to %q: message %d is nil", p.queue.name, i)
 		}
 		c := *m
-		c.Source, c.Position, c.DeduplicationID = "", broker.Position{}, ""
+		c.Source = ""
+		c.Position = broker.Position{}
+		c.DeduplicationID = ""
 		copies[i] = &c
 	}
 	if err := ctx.Err(); err != nil {

@@ -183,7 +183,8 @@ func (q *Queue) Stats() Stats {
 func (q *Queue) Drained(ctx context.Context) error {
 	for {
 		q.mu.Lock()
-		stats, changed := q.stats, q.change()
+		stats := q.stats
+		changed := q.change()
 		q.mu.Unlock()
 
 		if stats.Ready == 0 && stats.InFlight == 0 {
@@ -282,7 +283,8 @@ func (q *Queue) delivery(e *entry, h *hold) *broker.Delivery {
 		lane = q.name + "/" + e.lane.name
 	}
 	d := broker.NewDelivery(h.ctx, e.message, lane, &settler{queue: q, entry: e, hold: h})
-	d.Attempt, d.Recall = e.attempt, h.recall
+	d.Attempt = e.attempt
+	d.Recall = h.recall
 	return d
 }
 

@@ -68,7 +68,8 @@ func (s *Source) Receive(ctx context.Context, limit int) ([]*broker.Delivery, er
 			q.mu.Unlock()
 			return deliveries, nil
 		}
-		changed, due := q.change(), q.nextDue(now)
+		changed := q.change()
+		due := q.nextDue(now)
 		q.mu.Unlock()
 
 		select {
@@ -154,7 +155,8 @@ func (s *Source) lose() int {
 		return 0
 	}
 	old := append(s.recalled, s.hold)
-	s.recalled, s.hold = nil, newHold()
+	s.recalled = nil
+	s.hold = newHold()
 	now := time.Now()
 	lost := 0
 	for _, h := range old {

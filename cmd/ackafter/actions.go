@@ -83,7 +83,8 @@ func (p *program) actionsCommand() *cobra.Command {
 				return usagef("--limit %d: must be from 1 to %d", f.Limit, maxLimit)
 			}
 			return p.withInbox(command.Context(), func(ctx context.Context, db *database, now time.Time) error {
-				f.Since, f.Before = from.At(now), until.At(now)
+				f.Since = from.At(now)
+				f.Before = until.At(now)
 				actions, err := db.admin.Actions(ctx, f)
 				if err != nil {
 					return err

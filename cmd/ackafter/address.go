@@ -155,7 +155,9 @@ func parsePostgres(raw, schema string) (*address, error) {
 		// This mode works behind a pooler, and a command gains little from prepared statements.
 		c.DefaultQueryExecMode = pgx.QueryExecModeExec
 	}
-	config.MinConns, config.MinIdleConns, config.MaxConns = 0, 0, maxConnections
+	config.MinConns = 0
+	config.MinIdleConns = 0
+	config.MaxConns = maxConnections
 	label := fmt.Sprintf("PostgreSQL database %q at %s:%d", c.Database, c.Host, c.Port)
 	if schema != "" {
 		label += fmt.Sprintf(", schema %q", schema)
@@ -175,7 +177,8 @@ func misplacedAt(raw string) bool {
 	if end < 0 {
 		return false
 	}
-	authority, rest := rest[:end], rest[end:]
+	authority := rest[:end]
+	rest = rest[end:]
 	path, _, _ := strings.Cut(rest, "?")
 	onlyAfterHost := !strings.Contains(authority, "@") && strings.Contains(rest, "@")
 	return strings.Contains(path, "@") || onlyAfterHost

@@ -39,7 +39,8 @@ func targets(command *cobra.Command, args []string, s *selection, all bool) (ids
 // applyBulk retries or discards messages and shows the result. A signal stops it between two batches.
 func (p *program) applyBulk(ctx context.Context, req inboxadmin.BulkRequest, s *selection, rate rate) error {
 	return p.withOpenInbox(ctx, func(ctx context.Context, db *database, now time.Time) (err error) {
-		req.Limit, req.BatchSize = s.limit, rate.batch()
+		req.Limit = s.limit
+		req.BatchSize = rate.batch()
 		if len(req.IDs) == 0 {
 			req.Filter = s.filter(now)
 			if req.Filter.Before.IsZero() {
@@ -47,7 +48,8 @@ func (p *program) applyBulk(ctx context.Context, req inboxadmin.BulkRequest, s *
 			}
 		}
 		r := &bulkRun{p: p, db: db, req: req, limiter: limiter{p: p, rate: rate}, progressDue: p.progressTimer()}
-		req.Intercept, req.AfterBatch = r.intercept, r.reportProgress
+		req.Intercept = r.intercept
+		req.AfterBatch = r.reportProgress
 		v := &bulkView{action: req.Action, dryRun: req.DryRun, rate: rate, now: now}
 		v.result, err = p.actingUnless(ctx, req.DryRun, db, req.Note).Apply(ctx, req)
 		if err == nil && req.DryRun && v.result.Count > 0 {
@@ -205,7 +207,8 @@ func (v *bulkView) writeErrors(w io.Writer) {
 const groupLimit = 100
 
 func (v *bulkView) text(w io.Writer) {
-	what, count := pastTense[v.action], v.result.Count
+	what := pastTense[v.action]
+	count := v.result.Count
 	if v.dryRun {
 		what = "would be " + what + ":"
 	}

@@ -116,7 +116,8 @@ func (p *program) check(ctx context.Context, db *database, b *brokers, f *checkF
 	}
 	if (len(f.sources) > 0 || f.repeats > 0) && db.admin.Check(ctx) == nil {
 		windows, err := p.checkWindows(ctx, db, b, f)
-		found, checkErr = append(found, windows...), cmp.Or(err, checkErr)
+		found = append(found, windows...)
+		checkErr = cmp.Or(err, checkErr)
 	}
 	findings.Accept(found, f.accept)
 	inbox.SortFindings(found)

@@ -144,7 +144,8 @@ func (e *exporter) row(ctx context.Context, p *program, db *database, listed *dr
 	if err := e.encoder.Encode(data); err != nil {
 		return fmt.Errorf("write the output: %w", err)
 	}
-	e.count, e.last = e.count+1, listed.ID
+	e.count = e.count + 1
+	e.last = listed.ID
 	return nil
 }
 

@@ -84,10 +84,16 @@ func (v *forgottenView) findNear(ctx context.Context, db *database, r driver.Era
 const maxStoredKey = 512
 
 func (v *forgottenView) set(e driver.Erased) {
-	v.Results, v.Keys, v.Parked, v.Busy = e.Results, e.Keys, e.Parked, e.Busy
-	v.Outbox, v.OutboxDenied = e.Outbox, e.OutboxDenied
-	v.Steps, v.OpenCalls = e.Steps, e.OpenCalls
-	v.Actions, v.ActionsDenied = e.Actions, e.ActionsDenied
+	v.Results = e.Results
+	v.Keys = e.Keys
+	v.Parked = e.Parked
+	v.Busy = e.Busy
+	v.Outbox = e.Outbox
+	v.OutboxDenied = e.OutboxDenied
+	v.Steps = e.Steps
+	v.OpenCalls = e.OpenCalls
+	v.Actions = e.Actions
+	v.ActionsDenied = e.ActionsDenied
 }
 
 func (v *forgottenView) total() int {

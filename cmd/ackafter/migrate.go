@@ -248,7 +248,8 @@ type droppedView struct {
 func (v *droppedView) data() any { return v }
 
 func (v *droppedView) contents() string {
-	keys, parked := counted(v.Keys, "stored key"), counted(v.Parked, "parked message")
+	keys := counted(v.Keys, "stored key")
+	parked := counted(v.Parked, "parked message")
 	if v.Outbox == 0 {
 		return keys + " and " + parked
 	}

@@ -39,7 +39,8 @@ func parseMySQL(raw, schema string) (*address, error) {
 		if err != nil || misplacedAt(raw) || u.Fragment != "" {
 			return nil, usagef("the database URL cannot be used: %s", adviceEncode)
 		}
-		user, dsn = u.User, "tcp("+net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), "3306"))+")"+cmp.Or(u.EscapedPath(), "/")+"?"+strings.ReplaceAll(u.RawQuery, "/", "%2F")
+		user = u.User
+		dsn = "tcp(" + net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), "3306")) + ")" + cmp.Or(u.EscapedPath(), "/") + "?" + strings.ReplaceAll(u.RawQuery, "/", "%2F")
 	}
 	dsn = mysqlSSLFile.ReplaceAllStringFunc(dsn, strings.NewReplacer("/", "%2F").Replace)
 	if mysqlStrict.MatchString(dsn) {

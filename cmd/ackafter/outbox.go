@@ -118,7 +118,8 @@ func (p *program) outboxListCommand() *cobra.Command {
 			}
 			v := &outboxListView{rows: rows, now: now, bodies: *bodies}
 			if len(rows) > *limit {
-				v.rows, v.next = rows[:*limit], &rows[*limit-1].ID
+				v.rows = rows[:*limit]
+				v.next = &rows[*limit-1].ID
 			}
 			return p.show(v)
 		})
@@ -129,17 +130,20 @@ func (p *program) outboxListCommand() *cobra.Command {
 // outboxChangeCommand completes command as "outbox retry" or "outbox discard".
 func (p *program) outboxChangeCommand(action inboxadmin.Action, command *cobra.Command) *cobra.Command {
 	command.Use = string(action) + " [ID...]"
-	request, flags := outboxFlags(command, action == inboxadmin.Discard), command.Flags()
+	request := outboxFlags(command, action == inboxadmin.Discard)
+	flags := command.Flags()
 	limit := flags.Int("limit", 0, "maximum `number` of messages, oldest first (default: no limit)")
 	dryRun := flags.Bool("dry-run", false, "only count the messages")
-	change, confirmed := (*inboxadmin.Admin).RetryOutbox, true
+	change := (*inboxadmin.Admin).RetryOutbox
+	confirmed := true
 	if action == inboxadmin.Discard {
 		change = (*inboxadmin.Admin).DiscardOutbox
 		flags.BoolVar(&confirmed, "yes", false, "confirm discarding by filter")
 	}
 	command.RunE = func(command *cobra.Command, args []string) error {
 		r, err := request(args)
-		r.Limit, r.DryRun = *limit, *dryRun
+		r.Limit = *limit
+		r.DryRun = *dryRun
 		err = errors.Join(err, checkLimit(command, r.Limit))
 		switch {
 		case err != nil:

@@ -62,7 +62,8 @@ type outboxMessageView struct {
 func (v *outboxMessageView) data() any { return newOutboxEntry(&v.row, v.body) }
 
 func (v *outboxMessageView) text(w io.Writer) {
-	r, t := &v.row, newTable(w)
+	r := &v.row
+	t := newTable(w)
 	t.field("id", strconv.FormatInt(r.ID, 10))
 	t.field("destination", r.Destination)
 	t.field("message id", r.Message.ID)

@@ -131,7 +131,8 @@ func writeColumns[R any](w io.Writer, rows []R, columns []tableColumn[R]) {
 	t := newTable(w)
 	table := make([][]string, 1+len(rows))
 	for _, c := range columns {
-		cells, filled := make([]string, len(rows)), !c.optional
+		cells := make([]string, len(rows))
+		filled := !c.optional
 		for i := range rows {
 			cells[i] = c.cell(&rows[i])
 			filled = filled || cells[i] != ""

@@ -128,7 +128,8 @@ func (p *program) pauseCommand(command *cobra.Command, target func(name string) 
 			if err == nil {
 				v.IgnoredBy = line.unreachable(ctx, db)
 			}
-			v.pauseEntry, line.Until = newPauseEntry(&saved), jsonTime(saved.Until)
+			v.pauseEntry = newPauseEntry(&saved)
+			line.Until = jsonTime(saved.Until)
 			return p.reportPause(line, now, v, err)
 		})
 	}
@@ -166,7 +167,8 @@ func (p *program) reportPause(line pauseLine, now time.Time, v view, err error) 
 	if errors.Is(err, inbox.ErrNotFound) {
 		return &notFoundError{err.Error()}
 	}
-	line.Time, line.Complete = now.UTC(), err == nil
+	line.Time = now.UTC()
+	line.Complete = err == nil
 	auditErr := p.writeAudit(line)
 	if err == nil {
 		err = p.show(v)

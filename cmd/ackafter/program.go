@@ -171,7 +171,8 @@ func (p *program) checkInbox(ctx context.Context, db *database) (time.Time, erro
 	}
 	err = db.admin.CheckConsumer(ctx, p.consumer)
 	if errors.Is(err, inbox.ErrNotFound) {
-		p.unknownConsumer, err = &notFoundError{err.Error()}, nil
+		p.unknownConsumer = &notFoundError{err.Error()}
+		err = nil
 	}
 	return now, err
 }

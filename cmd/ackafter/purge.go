@@ -168,14 +168,17 @@ type purgeView struct {
 func (v *purgeView) add(step driver.PurgeStep) {
 	v.Deleted += step.Deleted
 	v.Recorded += step.Marked
-	v.Busy, v.next = step.Busy, step.Wait
+	v.Busy = step.Busy
+	v.next = step.Wait
 	if step.Busy {
 		v.next = -1
 	}
 }
 
 func (v *purgeView) ended(took time.Duration, interrupted bool) *purgeView {
-	v.took, v.Seconds, v.Interrupted = took, took.Seconds(), interrupted
+	v.took = took
+	v.Seconds = took.Seconds()
+	v.Interrupted = interrupted
 	if v.next >= 0 && !interrupted {
 		next := v.next.Seconds()
 		v.NextSeconds = &next

@@ -45,7 +45,9 @@ func (p *program) consumerCommand() *cobra.Command {
 			if err := c.check(); err != nil {
 				return err
 			}
-			r.From, r.To, r.DryRun = args[0], args[1], !c.yes
+			r.From = args[0]
+			r.To = args[1]
+			r.DryRun = !c.yes
 			if r.From == r.To {
 				return usagef("OLD and NEW must differ")
 			}

@@ -97,7 +97,10 @@ type repairView interface {
 func (p *program) reportRepair(c *confirmation, line *repairLine, now time.Time, v repairView, err error) error {
 	var auditErr error
 	if c.yes {
-		line.Time, line.Note, line.repairCounts, line.Complete = now.UTC(), c.note, v.counts(), err == nil
+		line.Time = now.UTC()
+		line.Note = c.note
+		line.repairCounts = v.counts()
+		line.Complete = err == nil
 		auditErr = p.writeAudit(line)
 	}
 	switch {

@@ -27,7 +27,8 @@ type kafkaCursor struct{ next, to map[int32]int64 }
 func newKafkaCursor(parts []kafka.RangePart) *kafkaCursor {
 	c := &kafkaCursor{next: map[int32]int64{}, to: map[int32]int64{}}
 	for _, p := range parts {
-		c.next[p.Partition], c.to[p.Partition] = p.From, p.To
+		c.next[p.Partition] = p.From
+		c.to[p.Partition] = p.To
 	}
 	return c
 }

@@ -40,7 +40,9 @@ const (
 func parseEndpoint(what, text string, kinds ...endpointKind) (endpoint, error) {
 	kind, name, ok := strings.Cut(text, ":")
 	if text == "-" {
-		kind, name, ok = string(inFile), "-", true
+		kind = string(inFile)
+		name = "-"
+		ok = true
 	}
 	p := endpoint{kind: endpointKind(kind), name: name, partition: -1, text: text}
 	switch {
@@ -122,7 +124,8 @@ func (b *brokers) kafkaConfig() (*kafka.Config, error) {
 	if !slices.Contains(saslMechanisms, b.sasl) {
 		return nil, usagef("--kafka-sasl %q: must be one of %s", b.sasl, quotedList(saslMechanisms))
 	}
-	user, password := b.p.getenv(environmentKafkaUser), b.p.getenv(environmentKafkaPassword)
+	user := b.p.getenv(environmentKafkaUser)
+	password := b.p.getenv(environmentKafkaPassword)
 	if user == "" || password == "" {
 		return nil, usagef("--kafka-sasl needs %s and %s", environmentKafkaUser, environmentKafkaPassword)
 	}

@@ -220,9 +220,11 @@ func (s *rangeFlags) openStream(ctx context.Context, b *brokers, src endpoint, n
 	begin := &rabbitmq.Stream{}
 	switch {
 	case s.first.set:
-		begin.Start, begin.Offset = rabbitmq.StreamOffset, s.first.one
+		begin.Start = rabbitmq.StreamOffset
+		begin.Offset = s.first.one
 	case s.from.IsSet():
-		begin.Start, begin.Time = rabbitmq.StreamTimestamp, s.from.At(now)
+		begin.Start = rabbitmq.StreamTimestamp
+		begin.Time = s.from.At(now)
 	}
 	source, err := rabbitmq.Open(ctx, urls, src.name, &rabbitmq.Config{ClientID: "ackafter-replay", Stream: begin, Logger: b.p.logger()})
 	if err != nil {

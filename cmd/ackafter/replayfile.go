@@ -48,7 +48,8 @@ func (s *rangeFlags) openFile(p *program, src endpoint) (*replaySource, error) {
 		r.until = s.until.one
 	}
 	if src.name == "-" {
-		r.file, r.path = io.NopCloser(p.stdin), "standard input"
+		r.file = io.NopCloser(p.stdin)
+		r.path = "standard input"
 	} else {
 		f, err := os.Open(src.name)
 		if err != nil {
@@ -73,7 +74,8 @@ func (r *fileRange) check(ctx context.Context) (err error) {
 		}
 		_ = os.Remove(file.Name()) // Where the system allows it, not even a crash leaves bodies behind.
 		defer func() { _ = input.Close() }()
-		r.file, r.lines = temporaryFile{file}, newLineReader(io.TeeReader(input, file))
+		r.file = temporaryFile{file}
+		r.lines = newLineReader(io.TeeReader(input, file))
 	}
 	for err == nil {
 		_, err = r.Receive(ctx, 1)
@@ -81,7 +83,10 @@ func (r *fileRange) check(ctx context.Context) (err error) {
 	if !errors.Is(err, io.EOF) {
 		return fmt.Errorf("%w\nnothing was published", err)
 	}
-	r.lines, r.line, r.discarded, r.failed = nil, 0, 0, nil
+	r.lines = nil
+	r.line = 0
+	r.discarded = 0
+	r.failed = nil
 	r.done.Store(0)
 	_, err = file.Seek(0, io.SeekStart)
 	return err

@@ -179,7 +179,8 @@ func (f field) bytes(into *[]byte) error {
 		return nil
 	}
 	forms, err := f.object("text", "base64")
-	text, base64 := forms.get("text"), forms.get("base64")
+	text := forms.get("text")
+	base64 := forms.get("base64")
 	switch {
 	case err != nil || text.isNull() == base64.isNull():
 		return f.errorf(`must be {"text": "..."}, {"base64": "..."} or null; jq converts a JSON value with {text: tojson}`)

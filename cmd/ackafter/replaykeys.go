@@ -19,7 +19,8 @@ type planKeys struct {
 // reportedKeys completes the stored definition from the reports of instances. The newest one, which is last, decides.
 func reportedKeys(stored string, reports []driver.Instance) planKeys {
 	for i, report := range slices.Backward(reports) {
-		key, previous := reportedValue(&report, "Key"), reportedValue(&report, "PreviousKey")
+		key := reportedValue(&report, "Key")
+		previous := reportedValue(&report, "PreviousKey")
 		isNewest := i == len(reports)-1
 		if isNewest && (stored == key || stored == previous) {
 			return planKeys{current: key, previous: previous}

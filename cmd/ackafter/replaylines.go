@@ -41,7 +41,8 @@ func newLineReader(file io.Reader) *lineReader {
 	case string(head) == "\xff\xfe" || head[1] == 0:
 		r.utf16 = true
 	case string(head) == "\xfe\xff" || head[0] == 0:
-		order, r.utf16 = unicode.BigEndian, true
+		order = unicode.BigEndian
+		r.utf16 = true
 	}
 	if r.utf16 {
 		r.text = bufio.NewReaderSize(unicode.UTF16(order, unicode.IgnoreBOM).NewDecoder().Reader(r.text), lineChunk)

@@ -233,10 +233,12 @@ func newPlanSample(s *inbox.PlanSample) planSample {
 		Tenant: s.Tenant, MessageKey: s.MessageKey, MessageID: s.MessageID, Source: s.Source, Position: jsonPosition(s.Position), Time: jsonTime(s.Time),
 	}
 	if s.First != nil {
-		j.HandledAt, j.HandledBy = jsonTime(s.First.ProcessedAt), s.First.Worker
+		j.HandledAt = jsonTime(s.First.ProcessedAt)
+		j.HandledBy = s.First.Worker
 	}
 	if s.Behind != nil {
-		j.ForgottenTime, j.ForgottenPosition = jsonTime(s.Behind.EventTime), jsonPosition(s.Behind.Position)
+		j.ForgottenTime = jsonTime(s.Behind.EventTime)
+		j.ForgottenPosition = jsonPosition(s.Behind.Position)
 	}
 	if s.Err != nil {
 		j.Error = s.Err.Error()

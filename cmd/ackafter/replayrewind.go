@@ -175,7 +175,8 @@ func (r *rewind) planOf(ctx context.Context, planner *consumerPlanner, view *rew
 	for _, o := range view.offsets {
 		if back(o) > 0 {
 			part.Partitions = append(part.Partitions, o.Partition)
-			part.From.Offsets[o.Partition], part.To.Offsets[o.Partition] = o.Place, o.Committed
+			part.From.Offsets[o.Partition] = o.Place
+			part.To.Offsets[o.Partition] = o.Committed
 		}
 	}
 	source, err := timed(ctx, r.program, func(ctx context.Context) (*kafka.Range, error) { return r.b.openRange(ctx, r.src.name, part) })
@@ -246,14 +247,19 @@ func (v *rewindView) preview(w io.Writer) {
 	t := newTable(w)
 	t.row("PARTITION", "NOW", "THEN", "BACK BY", "NOTE")
 	for _, o := range v.offsets {
-		now, then, by := "none", "", ""
+		now := "none"
+		then := ""
+		by := ""
 		if o.Committed >= 0 {
-			now, then, by = display.Grouped(o.Committed), display.Grouped(o.Committed), "0"
+			now = display.Grouped(o.Committed)
+			then = display.Grouped(o.Committed)
+			by = "0"
 		}
 		var notes []string
 		switch n := back(o); {
 		case n > 0:
-			then, by = display.Grouped(o.Place), display.Grouped(n)
+			then = display.Grouped(o.Place)
+			by = display.Grouped(n)
 			if o.Gone > 0 {
 				notes = append(notes, display.Grouped(o.Gone)+" more were deleted from the topic")
 			}
@@ -311,7 +317,8 @@ func (v *rewindView) data() any {
 	for _, o := range v.offsets {
 		m := move{Partition: o.Partition, Start: o.Start, End: o.End, Gone: o.Gone}
 		if o.Committed >= 0 {
-			m.Now, m.Then = &o.Committed, &o.Committed
+			m.Now = &o.Committed
+			m.Then = &o.Committed
 		}
 		if back(o) > 0 {
 			m.Then = &o.Place

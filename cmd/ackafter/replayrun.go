@@ -231,9 +231,13 @@ func (b *brokers) openPublisher(ctx context.Context, to endpoint, dryRun bool) (
 	if err != nil {
 		return nil, err
 	}
-	cfg, exchange := &rabbitmq.PublisherConfig{ClientID: "ackafter-replay", Logger: b.p.logger()}, to.name
+	cfg := &rabbitmq.PublisherConfig{ClientID: "ackafter-replay", Logger: b.p.logger()}
+	exchange := to.name
 	if to.kind == onRabbitMQ {
-		cfg.RoutingKey, cfg.CheckQueue, exchange = to.name, dryRun, "" // A real run finds out with its first message.
+		// A real run finds out with its first message.
+		cfg.RoutingKey = to.name
+		cfg.CheckQueue = dryRun
+		exchange = ""
 	}
 	return rabbitmq.OpenPublisher(ctx, urls, exchange, cfg)
 }

@@ -128,7 +128,8 @@ func newConsumerStats(c *inboxadmin.ConsumerStats, state inboxadmin.ConsumerStat
 		j.RetentionSeconds = new(c.Retention.Seconds())
 	}
 	if c.Retention > 0 {
-		j.LastMinute, j.LastHour = &c.LastMinute, &c.LastHour
+		j.LastMinute = &c.LastMinute
+		j.LastHour = &c.LastHour
 	}
 	return j
 }

@@ -70,9 +70,11 @@ func (s *statsView) text(w io.Writer) {
 	t.row("CONSUMER", "KEYS", "EXPIRED", "LAST MINUTE", "LAST HOUR", "RETENTION", "RUNNING", "LAST SEEN")
 	for i := range s.Consumers {
 		c := &s.Consumers[i]
-		minute, hour := "-", "-"
+		minute := "-"
+		hour := "-"
 		if c.Retention > 0 {
-			minute, hour = display.Grouped(c.LastMinute), display.Grouped(c.LastHour)
+			minute = display.Grouped(c.LastMinute)
+			hour = display.Grouped(c.LastHour)
 		}
 		t.row(c.Name, s.number(c.Keys), display.Grouped(c.Expired), minute, hour, retentionText(c), display.Grouped(c.Instances), since(c.LastSeen, s.now))
 	}

@@ -35,7 +35,8 @@ func newSteps(steps []driver.Step, full bool) []step {
 			StartedAt: jsonTime(x.StartedAt), FinishedAt: jsonTime(x.FinishedAt), Error: x.Error,
 		}
 		if full {
-			s.Request, s.Result = asJSON(x.Request), asJSON(x.Result)
+			s.Request = asJSON(x.Request)
+			s.Result = asJSON(x.Result)
 		}
 		all = append(all, s)
 	}

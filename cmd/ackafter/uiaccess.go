@@ -125,7 +125,8 @@ func (a *uiAccess) user(r *http.Request) string {
 		return a.operator
 	}
 	name, password, _ := r.BasicAuth()
-	sent, matches := sha256.Sum256([]byte(name+":"+password)), 0
+	sent := sha256.Sum256([]byte(name + ":" + password))
+	matches := 0
 	for i := range a.users {
 		matches |= subtle.ConstantTimeCompare(sent[:], a.users[i][:])
 	}

@@ -49,7 +49,9 @@ func (r *Replays) Add(n int64, at time.Time, source string, position broker.Posi
 	}
 	r.Count += n
 	if at.After(r.LastAt) {
-		r.LastAt, r.Source, r.Position = at, source, position
+		r.LastAt = at
+		r.Source = source
+		r.Position = position
 	}
 }
 

@@ -101,7 +101,8 @@ func (a *Admin) wholeActions(ctx context.Context, f *ActionFilter) (all []PastAc
 			if total.isNew(f.BelowID) {
 				all = append(all, total.list(rows[i]))
 			}
-			below, skipped = rows[i].ID, ids[i]
+			below = rows[i].ID
+			skipped = ids[i]
 		}
 	}
 	return all, nil
@@ -124,11 +125,15 @@ func (t *actionTotal) isNew(belowID int64) bool {
 
 // list returns the whole action for its last row.
 func (t *actionTotal) list(x PastAction) PastAction {
-	t.listed, x.Count = true, t.count
+	t.listed = true
+	x.Count = t.count
 	if t.count == 1 {
 		return x
 	}
-	x.ParkedID, x.Reason, x.Error, x.Attempts = 0, "", "", 0
+	x.ParkedID = 0
+	x.Reason = ""
+	x.Error = ""
+	x.Attempts = 0
 	for i, field := range []*string{&x.Tenant, &x.Consumer, &x.MessageKey, &x.Destination} {
 		if !t.same[i] {
 			*field = ""

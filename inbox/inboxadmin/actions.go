@@ -75,7 +75,8 @@ type ActionFilter struct {
 // made without a record.
 func (a *Admin) As(user, note string) *Admin {
 	acting := *a
-	acting.user, acting.note = sqlstore.Text(user), sqlstore.Text(note)
+	acting.user = sqlstore.Text(user)
+	acting.note = sqlstore.Text(note)
 	return &acting
 }
 

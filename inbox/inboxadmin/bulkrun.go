@@ -138,8 +138,10 @@ func (b *bulkRun) applyBatch(ctx context.Context, ids []int64) error {
 	if len(ids) == 0 {
 		return nil
 	}
-	first, last := ids[0], ids[len(ids)-1]
-	changed, called := 0, false
+	first := ids[0]
+	last := ids[len(ids)-1]
+	changed := 0
+	called := false
 	err := b.req.Intercept(ctx, len(ids), func(ctx context.Context) (err error) {
 		called = true
 		changed, err = b.change(ctx, ids)
@@ -163,7 +165,8 @@ func (b *bulkRun) applyBatch(ctx context.Context, ids []int64) error {
 
 // change applies the action to a batch, and returns how many messages it has changed.
 func (b *bulkRun) change(ctx context.Context, ids []int64) (int, error) {
-	a, r := b.admin, &b.req
+	a := b.admin
+	r := &b.req
 	if plain := b.record == nil && (r.Shown.IsZero() || a.pool == nil); plain && r.Action == Retry {
 		return a.store.RetryParked(ctx, ids)
 	} else if plain {
@@ -221,6 +224,7 @@ func (b *bulkRun) addToGroup(r *driver.ParkedRecord) {
 		g.First = r.ParkedAt
 	}
 	if !r.ParkedAt.Before(g.Last) {
-		g.Last, g.Error = r.ParkedAt, r.Error
+		g.Last = r.ParkedAt
+		g.Error = r.Error
 	}
 }

@@ -39,7 +39,8 @@ func (a *Admin) Consumers(ctx context.Context) ([]Consumer, error) {
 			err := rows.Scan(&c.Name, &c.KeyDefinition, &microseconds, (*column.Time)(&c.LastSeen))
 			c.Retention = time.Duration(microseconds) * time.Microsecond
 			if c.LastSeen.Equal(names.RetiredAt) {
-				c.Retired, c.LastSeen = true, time.Time{}
+				c.Retired = true
+				c.LastSeen = time.Time{}
 			}
 			if _, renamed := names.RenamedTo(c.KeyDefinition); !renamed {
 				all = append(all, c)

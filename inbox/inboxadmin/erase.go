@@ -90,7 +90,8 @@ func (e *eraseRun) add(done driver.Erased) {
 const byPrefix = ", by prefix"
 
 func (e *eraseRun) action() PastAction {
-	r, done := &e.req, &e.total
+	r := &e.req
+	done := &e.total
 	action := PastAction{Action: "forget", Note: r.Note, Key: inbox.Key{Tenant: r.Tenant, Consumer: r.Consumer, MessageKey: r.MessageKey}}
 	action.Detail = fmt.Sprintf("results: %d, keys: %d, parked: %d, steps: %d, outbox: %d, actions: %d", done.Results, done.Keys, done.Parked, done.Steps, done.Outbox, done.Actions)
 	action.Detail += openCallsDetail(done.OpenCalls)
@@ -98,7 +99,8 @@ func (e *eraseRun) action() PastAction {
 		action.Detail += byPrefix
 	}
 	if r.Keys {
-		action.Action, action.MessageKey = "forget keys", ""
+		action.Action = "forget keys"
+		action.MessageKey = ""
 	}
 	if r.Keys && r.MessageKey != "" {
 		action.Detail += fmt.Sprintf(", of the key with the SHA-256 %x", sha256.Sum256([]byte(r.MessageKey)))

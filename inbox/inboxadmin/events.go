@@ -92,13 +92,15 @@ order by message_key limit 1`, scopes[0].Tenant, consumer, from).Scan(&key))
 			return nil, false, err
 		}
 		if key == "" {
-			scopes, from = scopes[1:], ""
+			scopes = scopes[1:]
+			from = ""
 			continue
 		}
 		part := firstPart.FindString(key)
 		from = strings.TrimSuffix(part, separator) + afterSeparator
 		if part == "" { // The message had no valid key.
-			part, from = key+separator, key+smallest
+			part = key + separator
+			from = key + smallest
 		}
 		all = append(all, inbox.Key{Tenant: scopes[0].Tenant, MessageKey: part})
 	}
@@ -127,7 +129,9 @@ func scanKey(found map[inbox.Key]FoundKey) func(sqlstore.Rows) error {
 		var k FoundKey
 		err := rows.Scan(&k.Tenant, &k.Consumer, &k.MessageKey, &k.Status, (*column.Time)(&k.At))
 		parked := found[k.Key]
-		k.Pending, k.Dead, k.Discarded = parked.Pending, parked.Dead, parked.Discarded
+		k.Pending = parked.Pending
+		k.Dead = parked.Dead
+		k.Discarded = parked.Discarded
 		found[k.Key] = k
 		return err
 	}

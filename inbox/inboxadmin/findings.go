@@ -37,7 +37,8 @@ func (a *Admin) Findings(ctx context.Context, r driver.AdviceRequest) ([]inbox.F
 		instances = slices.DeleteFunc(instances, func(i driver.Instance) bool { return r.Consumer != "" && i.Consumer != "" && i.Consumer != r.Consumer })
 		found = append(append(found, refused...), heartbeat.Findings(instances)...)
 		states, statesErr := a.stateFindings(ctx, r.Consumer)
-		found, err = append(found, states...), cmp.Or(err, statesErr)
+		found = append(found, states...)
+		err = cmp.Or(err, statesErr)
 	}
 	inbox.SortFindings(found)
 	return found, err
@@ -62,7 +63,8 @@ func (a *Admin) refusedSources(ctx context.Context, consumer string) (found []in
 where n = $3`, func(rows sqlstore.Rows) error {
 		var s refusedSource
 		err := rows.Scan(&s.consumer, &s.source, (*column.Time)(&s.since))
-		sources, oldest = append(sources, s), timestamp.Earliest(oldest, s.since)
+		sources = append(sources, s)
+		oldest = timestamp.Earliest(oldest, s.since)
 		return err
 	}, consumer, string(inbox.ReasonOutsideWindow), outsidewindow.Many, ReadLimit)
 	if err == nil && len(sources) > 0 {

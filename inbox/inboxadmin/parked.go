@@ -59,7 +59,8 @@ func (a *Admin) FailuresOf(ctx context.Context, filter driver.ParkedFilter) (f F
 	if err != nil {
 		return f, fmt.Errorf("inboxadmin: group the parked messages: %w", err)
 	}
-	rows, groups := fmt.Sprint("$", len(args)+1), fmt.Sprint("$", len(args)+2)
+	rows := fmt.Sprint("$", len(args)+1)
+	groups := fmt.Sprint("$", len(args)+2)
 	// The state is a literal, so that a cached plan can use a partial index. checkState has checked it.
 	err = a.query(ctx, `select g.failure, g.consumer, g.reason, coalesce((select p.error from @inbox_parked as p where p.id = g.last_id), ''),
   g.n, g.first_at, g.last_at, g.total >= `+rows+`, g.group_count > `+groups+`

@@ -70,7 +70,8 @@ group by p.consumer, p.state, p.reason, p.failure, p.error order by min(p.id)`, 
 		if reason := r.skipReason(state, t.Reason); reason != "" {
 			p.Skipped = addSkipped(p.Skipped, reason, t.Count)
 		} else {
-			texts, p.Count = append(texts, t), p.Count+t.Count
+			texts = append(texts, t)
+			p.Count = p.Count + t.Count
 			p.OpenCalls += r.lostCalls(t.Reason, t.Count)
 		}
 		return err
@@ -96,7 +97,8 @@ func (a *Admin) lastWithinLimit(ctx context.Context, r *BulkRequest) (last int64
 				return err
 			}
 			if r.skipReason(row.State, row.Reason) == "" {
-				last, taken = row.ID, taken+1
+				last = row.ID
+				taken = taken + 1
 			}
 		}
 		return nil
@@ -118,7 +120,8 @@ func distinctErrors(texts []errorText) (all []DistinctError) {
 	values := map[failure][][]string{} // by position, up to one more than fewValues
 	for i := range texts {
 		t := &texts[i]
-		f, position := failure{t.Consumer, t.failure, t.Reason}, 0
+		f := failure{t.Consumer, t.failure, t.Reason}
+		position := 0
 		seen := values[f]
 		for word := range strings.FieldsSeq(t.Error) {
 			if position == len(seen) {
@@ -135,7 +138,8 @@ func distinctErrors(texts []errorText) (all []DistinctError) {
 	for i := range texts {
 		t := &texts[i]
 		k := kind{failure: failure{t.Consumer, t.failure, t.Reason}}
-		words, seen := strings.Fields(t.Error), values[k.failure]
+		words := strings.Fields(t.Error)
+		seen := values[k.failure]
 		for position := range words {
 			if len(seen[position]) > fewValues {
 				words[position] = ""
@@ -143,9 +147,11 @@ func distinctErrors(texts []errorText) (all []DistinctError) {
 		}
 		k.words = strings.Join(words, " ")
 		if n, known := index[k]; known {
-			all[n].Count, all[n].Varies = all[n].Count+t.Count, all[n].Varies || all[n].Error != t.Error
+			all[n].Count = all[n].Count + t.Count
+			all[n].Varies = all[n].Varies || all[n].Error != t.Error
 		} else {
-			index[k], all = len(all), append(all, t.DistinctError)
+			index[k] = len(all)
+			all = append(all, t.DistinctError)
 		}
 	}
 	slices.SortStableFunc(all, func(a, b DistinctError) int { return cmp.Compare(b.Count, a.Count) })

@@ -95,8 +95,10 @@ func (r *rename) run(ctx context.Context) error {
 		return errors.New("both names have an unfinished run of the same key, whose steps cannot be merged: " +
 			"finish it under one name, or discard and undo it there")
 	}
-	r.Keys, r.Shared = r.count(ctx, `@inbox`+r.old()), r.count(ctx, both)
-	r.Parked, r.Steps = r.count(ctx, `@inbox_parked`+r.old()), r.count(ctx, `@inbox_steps`+r.old())
+	r.Keys = r.count(ctx, `@inbox`+r.old())
+	r.Shared = r.count(ctx, both)
+	r.Parked = r.count(ctx, `@inbox_parked`+r.old())
+	r.Steps = r.count(ctx, `@inbox_steps`+r.old())
 	for _, table := range r.outbox {
 		r.Outbox += r.count(ctx, `@`+table+r.old())
 	}

@@ -91,7 +91,8 @@ func (r *repair) bind(template string) sqlstore.Statement {
 	var used []string
 	template = namedArgument.ReplaceAllStringFunc(template, func(name string) string {
 		if !slices.Contains(used, name) {
-			used, args = append(used, name), append(args, r.args[name[1:]])
+			used = append(used, name)
+			args = append(args, r.args[name[1:]])
 		}
 		return "cast($" + strconv.Itoa(slices.Index(used, name)+1) + " as text)"
 	})

@@ -114,7 +114,8 @@ func (s *keySearch) page(ctx context.Context, match Match, limit int) (SearchRes
 	}
 	result := SearchResult{Match: match, Keys: inKeyOrder(found)}
 	if len(result.Keys) > limit {
-		result.Keys, result.Next = result.Keys[:limit], result.Keys[limit-1].Key
+		result.Next = result.Keys[limit-1].Key
+		result.Keys = result.Keys[:limit]
 	}
 	return result, nil
 }

@@ -103,7 +103,8 @@ func (r *statsReader) readInstances(ctx context.Context) error {
 		var n int64
 		var last time.Time
 		err := rows.Scan(&name, &n, (*column.Time)(&last))
-		r.consumer(name).Instances, lastBeats[name] = n, last
+		r.consumer(name).Instances = n
+		lastBeats[name] = last
 		return err
 	}, r.only, r.now.Add(-driver.InstanceTimeout))
 	if err != nil {
@@ -144,7 +145,8 @@ func (r *statsReader) addParked(ctx context.Context, name string, c *ConsumerSta
 	err := r.admin.run(ctx, statement(`select exists (select 1 from @inbox_parked as p where p.consumer = $1 and `+sqlstore.IsPending+`
   and p.state = 'retry' and coalesce(p.next_attempt_at, p.parked_at) <= $2)`, name, r.now).Scan(&c.ParkedDue))
 	if c.ParkedDue {
-		c.State, c.Reason = driver.Stopped, "parked messages are due, and no instance runs them"
+		c.State = driver.Stopped
+		c.Reason = "parked messages are due, and no instance runs them"
 	}
 	return err
 }
@@ -185,7 +187,10 @@ func (c *ConsumerState) derive(stats *ConsumerStats, lastBeat time.Time, pauses 
 			status = workstate.Worse(status, driver.WorkStatus{State: driver.Paused, Since: p.Since})
 		}
 	}
-	c.State, c.Since, c.Reason, c.Error = status.State, status.Since, status.Reason, status.Error
+	c.State = status.State
+	c.Since = status.Since
+	c.Reason = status.Reason
+	c.Error = status.Error
 }
 
 // totalLag adds up the members of groups, and counts each queue once.

@@ -32,7 +32,8 @@ func (a *Admin) stateFindings(ctx context.Context, consumer string) (found []inb
 		return nil, err
 	}
 	for _, c := range stats.Consumers {
-		state, subject := stats.States[c.Name], "consumer "+c.Name
+		state := stats.States[c.Name]
+		subject := "consumer " + c.Name
 		if workstate.IsTrouble(state.State) || state.ParkedDue {
 			found = append(found, stateFinding(subject, state.Status()))
 		}
@@ -101,7 +102,8 @@ func pauseFindings(subject string, pause *driver.Pause, reports []driver.Instanc
 	if denied != nil {
 		f := grantFinding(subject, strings.Join(denied, ", "))
 		if pause != nil {
-			f.Code, f.Severity = "pause_ignored", inbox.SeverityWarning
+			f.Code = "pause_ignored"
+			f.Severity = inbox.SeverityWarning
 		}
 		found = append(found, f)
 	}

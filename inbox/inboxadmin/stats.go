@@ -162,10 +162,14 @@ func (r *statsReader) readKeys(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	from, args, factor := "@inbox", []any{r.only}, 1.0
+	from := "@inbox"
+	args := []any{r.only}
+	factor := 1.0
 	if rows > MaxCount {
-		factor, r.stats.Estimated = rows/sampleRows, true
-		from, args = "@inbox tablesample system (cast($2 as double precision))", append(args, 100/factor)
+		factor = rows / sampleRows
+		r.stats.Estimated = true
+		from = "@inbox tablesample system (cast($2 as double precision))"
+		args = append(args, 100/factor)
 	}
 	return a.query(ctx, `select consumer, count(*) from `+from+` where `+selectedConsumer+` group by {by-consumer}`, func(rows sqlstore.Rows) error {
 		var name string
@@ -182,7 +186,8 @@ func (r *statsReader) readExpired(ctx context.Context) error {
 	all, err := r.admin.countExpired(ctx, `@inbox where expires_at <= $2 and `+selectedConsumer, r.only, r.now)
 	for _, e := range all {
 		c := r.consumer(e.Consumer)
-		c.Expired, c.OldestExpiry = e.Count, e.Oldest
+		c.Expired = e.Count
+		c.OldestExpiry = e.Oldest
 		c.Keys = max(c.Keys, e.Count) // The sample may have missed them.
 	}
 	return err
@@ -262,7 +267,8 @@ func (r *statsReader) readSize(ctx context.Context) (err error) {
 }
 
 func (r *statsReader) readPurge(ctx context.Context) error {
-	a, p := r.admin, &r.stats.Purge
+	a := r.admin
+	p := &r.stats.Purge
 	err := a.run(ctx, statement(`select marked_to, worker, updated_at, (select count(*) from @inbox_marks) from @inbox_purges`).Scan((*column.Time)(&p.RecordedTo), &p.Worker, (*column.Time)(&p.UpdatedAt), &p.Pending))
 	if p.Worker == "" { // The migration inserts the row with placeholder times.
 		*p = PurgeStats{Pending: p.Pending}

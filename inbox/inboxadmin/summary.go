@@ -37,9 +37,12 @@ func (a *Admin) Summary(ctx context.Context) (Summary, error) {
 	if err != nil {
 		return Summary{}, err
 	}
-	r.summary.Consumers, r.summary.Purge = stats.Consumers, stats.Purge
+	r.summary.Consumers = stats.Consumers
+	r.summary.Purge = stats.Purge
 	r.summary.States = stats.States
-	r.summary.Pauses, r.summary.Relays, r.summary.InstancesErr = stats.Pauses, stats.Relays, stats.InstancesErr
+	r.summary.Pauses = stats.Pauses
+	r.summary.Relays = stats.Relays
+	r.summary.InstancesErr = stats.InstancesErr
 	return r.summary, nil
 }
 
@@ -54,7 +57,8 @@ func (r *summaryReader) readFirstExpired(ctx context.Context) error {
 	var total int64
 	for _, e := range all {
 		c := r.consumer(e.Consumer)
-		c.Expired, c.OldestExpiry = e.Count, e.Oldest
+		c.Expired = e.Count
+		c.OldestExpiry = e.Oldest
 		total += e.Count
 	}
 	r.summary.ExpiredCapped = total == ReadLimit
@@ -82,10 +86,12 @@ from (select destination, attempts, created_at from @inbox_outbox limit $1) as s
 group by destination order by destination`, func(rows sqlstore.Rows) error {
 		var b driver.OutboxBacklog
 		err := rows.Scan(&b.Destination, &b.Messages, &b.Refused, (*column.Time)(&b.Oldest))
-		s.Outbox, total = append(s.Outbox, b), total+b.Messages
+		s.Outbox = append(s.Outbox, b)
+		total = total + b.Messages
 		return err
 	}, ReadLimit)
-	s.OutboxCounted, s.OutboxCapped = err == nil, total == ReadLimit
+	s.OutboxCounted = err == nil
+	s.OutboxCapped = total == ReadLimit
 	if outboxUnused(sqlstore.WrapNoOutbox(err)) {
 		return nil
 	}

@@ -90,7 +90,8 @@ func undoKey(ctx context.Context, tx *repair, key string) error {
 	if !tx.dryRun {
 		row += ` {lock i}`
 	}
-	keys, dropped := tx.count(ctx, `(`+row+`) as found`), tx.count(ctx, discarded)
+	keys := tx.count(ctx, `(`+row+`) as found`)
+	dropped := tx.count(ctx, discarded)
 	parked := tx.any(ctx, `@inbox_parked`+ofKey+` and state <> 'discarded'`)
 	switch {
 	case keys+dropped == 0 && parked:
@@ -102,7 +103,9 @@ func undoKey(ctx context.Context, tx *repair, key string) error {
 		// Its next attempt would repeat the completed steps.
 		return fmt.Errorf("%w: its run is unfinished: let it finish, or discard its message first", inbox.ErrInFlight)
 	}
-	tx.Keys, tx.Parked, tx.Steps = tx.Keys+keys, tx.Parked+dropped, tx.Steps+tx.count(ctx, `@inbox_steps`+ofKey)
+	tx.Keys = tx.Keys + keys
+	tx.Parked = tx.Parked + dropped
+	tx.Steps = tx.Steps + tx.count(ctx, `@inbox_steps`+ofKey)
 	tx.OpenCalls += tx.count(ctx, `@inbox_steps`+ofKey+` and `+sqlstore.IsOpenCall)
 	if keys > 0 { // Otherwise nothing is locked, and a row that commits now must stay.
 		tx.write(ctx, `delete from @inbox`+ofKey, `delete from @inbox_steps`+ofKey, `delete from @inbox_replays`+ofKey)

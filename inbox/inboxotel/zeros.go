@@ -33,7 +33,8 @@ func (c *startedCounters) watch(consumer string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.watched == nil {
-		c.watched, c.sources = map[string]bool{}, map[set]bool{}
+		c.watched = map[string]bool{}
+		c.sources = map[set]bool{}
 	}
 	c.watched[consumer] = true
 }

@@ -68,7 +68,8 @@ func (s *Store) findPooler(ctx context.Context, conn pooledConn) (pgadvice.Poole
 	}
 	defer releaseConn(ctx, second)
 	p, err := pgadvice.FindPooler(ctx, a, session{second.raw(), mode})
-	p.Present, p.Mode = true, mode.String()
+	p.Present = true
+	p.Mode = mode.String()
 	return p, err
 }
 

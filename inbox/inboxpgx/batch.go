@@ -67,11 +67,16 @@ const cancelTimeout = time.Second
 
 func newBatch(pooled pooledConn, a *claimAttempt) *batch {
 	b := &batch{transaction: a.transaction, pooled: pooled, savepoint: a.savepoint()}
-	b.guarded, b.single = a.guarded && !a.rolledBack, a.single && !a.rolledBack
+	b.guarded = a.guarded && !a.rolledBack
+	b.single = a.single && !a.rolledBack
 	if n := len(a.entries); n == 1 {
-		b.kept, b.reparked, b.results = b.one.kept[:], b.one.reparked[:], b.one.results[:]
+		b.kept = b.one.kept[:]
+		b.reparked = b.one.reparked[:]
+		b.results = b.one.results[:]
 	} else {
-		b.kept, b.reparked, b.results = make([]bool, n), make([]bool, n), make([][]byte, n)
+		b.kept = make([]bool, n)
+		b.reparked = make([]bool, n)
+		b.results = make([][]byte, n)
 	}
 	return b
 }
@@ -106,7 +111,8 @@ func (b *batch) leave(to phase, run *handlerTx) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.phase == busy {
-		b.phase, b.run = to, run
+		b.phase = to
+		b.run = run
 	}
 }
 
@@ -163,8 +169,13 @@ func (b *batch) start(ctx context.Context, i int) (pgx.Tx, error) {
 	if run.batch != nil {
 		run = new(handlerTx)
 	}
-	run.batch, run.conn, run.savepoint, run.index, run.ctx = b, b.conn, &b.savepoint, i, ctx
-	run.locks, run.whole = pgsql.WatchLocks(lockTimeout), pgsql.WatchLocks(lockTimeout)
+	run.batch = b
+	run.conn = b.conn
+	run.savepoint = &b.savepoint
+	run.index = i
+	run.ctx = ctx
+	run.locks = pgsql.WatchLocks(lockTimeout)
+	run.whole = pgsql.WatchLocks(lockTimeout)
 	run.whole.Sending()
 	b.leave(running, run)
 	return run, nil
@@ -234,7 +245,8 @@ func (b *batch) Sealed() bool { return b.sealed }
 func (b *batch) Skipped(i int, reason string) { b.skips.Add(b.set.keys[i], reason) }
 
 func (b *batch) keep(i int, ok bool, result []byte) {
-	b.kept[i], b.results[i] = ok, nil
+	b.kept[i] = ok
+	b.results[i] = nil
 	if ok {
 		b.results[i] = result
 	}
@@ -246,7 +258,8 @@ func (b *batch) keep(i int, ok bool, result []byte) {
 // closed what the handler left open, and the protocol reports the transaction's status. Closing the
 // connection would cost the other messages their work.
 func (b *batch) endRun(ctx context.Context, run *handlerTx, ok bool) (err error) {
-	pg, sp := b.conn.PgConn(), &b.savepoint
+	pg := b.conn.PgConn()
+	sp := &b.savepoint
 	switch {
 	case sp.err != nil:
 		return sp.err

@@ -79,7 +79,8 @@ func (s *Store) open(ctx context.Context, conn *pgx.Conn, set *claimSet, o drive
 	for try := 1; ; try++ {
 		a := s.newAttempt(conn, set, o, deadline)
 		a.keepOpen = keepOpen
-		reason, err := noRestart, a.claimAll(ctx)
+		reason := noRestart
+		err := a.claimAll(ctx)
 		if err != nil {
 			forgetPrepared(conn)
 		} else if reason, err = a.resolveAll(ctx); err == nil && reason == noRestart {
@@ -164,9 +165,11 @@ type parkedRow struct {
 func (s *Store) newAttempt(conn *pgx.Conn, set *claimSet, o driver.BeginOptions, deadline time.Time) *claimAttempt {
 	a := &claimAttempt{transaction: transaction{store: s, conn: conn, set: set, options: o}, deadline: deadline, fixedSnapshot: s.fixedSnapshot.Load()}
 	n := len(set.claims)
-	a.entries, a.inserted = a.one.entries[:], a.one.inserted[:]
+	a.entries = a.one.entries[:]
+	a.inserted = a.one.inserted[:]
 	if n != 1 {
-		a.entries, a.inserted = make([]driver.Entry, n), make([]bool, n)
+		a.entries = make([]driver.Entry, n)
+		a.inserted = make([]bool, n)
 	}
 	if len(set.fromParked) > 0 {
 		a.locked = make([]bool, n)
@@ -325,7 +328,8 @@ func (a *claimAttempt) readClaims(r *reader, sent sentClaims) {
 	var k sqlstore.Key
 	r.rows(func() {
 		if i, ok := a.set.find(k); ok {
-			a.entries[i], a.inserted[i] = driver.Entry{Outcome: driver.FirstAttempt}, true
+			a.entries[i] = driver.Entry{Outcome: driver.FirstAttempt}
+			a.inserted[i] = true
 		}
 	}, &k.Tenant, &k.Consumer, &k.MessageKey)
 	r.execs(sent.sentinels)

@@ -69,7 +69,10 @@ func (b *batch) next(claims []driver.Claim, o driver.BeginOptions) *claimAttempt
 		return nil
 	}
 	a := b.store.newAttempt(b.conn, set, o, time.Now().Add(o.LockTimeout))
-	a.since, a.level, a.saved = b.since, b.level, !b.sealed // A handler's SET may have changed the session.
+	// A handler's SET may have changed the session.
+	a.since = b.since
+	a.level = b.level
+	a.saved = !b.sealed
 	// A new partition is recorded in a transaction of its own.
 	if !a.single || len(b.store.newPartitions(claims, o)) > 0 {
 		return nil

@@ -29,9 +29,11 @@ type claimSet struct {
 func newClaimSet(claims []driver.Claim) (*claimSet, error) {
 	set := &claimSet{claims: claims}
 	if len(claims) == 1 {
-		set.keys, set.order = set.one.keys[:], set.one.order[:]
+		set.keys = set.one.keys[:]
+		set.order = set.one.order[:]
 	} else {
-		set.keys, set.order = make([]sqlstore.Key, len(claims)), make([]int, len(claims))
+		set.keys = make([]sqlstore.Key, len(claims))
+		set.order = make([]int, len(claims))
 		set.index = make(map[sqlstore.Key]int, len(claims))
 	}
 	for i := range claims {
@@ -42,7 +44,8 @@ func newClaimSet(claims []driver.Claim) (*claimSet, error) {
 		if first, twice := set.index[k]; twice {
 			return nil, sqlstore.SameKeyError(claims, first, i)
 		}
-		set.keys[i], set.order[i] = k, i
+		set.keys[i] = k
+		set.order[i] = i
 		if set.index != nil {
 			set.index[k] = i
 		}
@@ -67,9 +70,13 @@ func (c *claimSet) sort(claimIndexes []int) {
 
 // keyArgs are the parameters $1 to $3 of statements over keys.
 func (c *claimSet) keyArgs(claimIndexes []int) []any {
-	tenants, consumers, keys := make([]string, len(claimIndexes)), make([]string, len(claimIndexes)), make([]string, len(claimIndexes))
+	tenants := make([]string, len(claimIndexes))
+	consumers := make([]string, len(claimIndexes))
+	keys := make([]string, len(claimIndexes))
 	for n, i := range claimIndexes {
-		tenants[n], consumers[n], keys[n] = c.keys[i].Tenant, c.keys[i].Consumer, c.keys[i].MessageKey
+		tenants[n] = c.keys[i].Tenant
+		consumers[n] = c.keys[i].Consumer
+		keys[n] = c.keys[i].MessageKey
 	}
 	return []any{common(tenants), common(consumers), keys}
 }
@@ -91,14 +98,24 @@ func (c *claimSet) oneArgs(i int) []any {
 // claimArgs are the parameters of the claim statements.
 func (c *claimSet) claimArgs(claimIndexes []int) []any {
 	n := len(claimIndexes)
-	ids, sources, positions, times := make([]string, n), make([]string, n), make([]*int64, n), make([]*time.Time, n)
-	workers, traces, attempts, kept := make([]string, n), make([]string, n), make([]int32, n), make([]int64, n)
+	ids := make([]string, n)
+	sources := make([]string, n)
+	positions := make([]*int64, n)
+	times := make([]*time.Time, n)
+	workers := make([]string, n)
+	traces := make([]string, n)
+	attempts := make([]int32, n)
+	kept := make([]int64, n)
 	for j, i := range claimIndexes {
 		cl := &c.claims[i]
-		ids[j], sources[j] = sqlstore.Text(cl.MessageID), sqlstore.Text(cl.Source)
-		workers[j], traces[j] = sqlstore.Text(cl.Worker), sqlstore.Text(cl.TraceID)
-		positions[j], times[j] = sqlstore.Position(cl.Position), toTime(cl.EventTime)
-		attempts[j], kept[j] = sqlstore.Int32(cl.Attempt), inMicroseconds(partitions.Retention(cl))
+		ids[j] = sqlstore.Text(cl.MessageID)
+		sources[j] = sqlstore.Text(cl.Source)
+		workers[j] = sqlstore.Text(cl.Worker)
+		traces[j] = sqlstore.Text(cl.TraceID)
+		positions[j] = sqlstore.Position(cl.Position)
+		times[j] = toTime(cl.EventTime)
+		attempts[j] = sqlstore.Int32(cl.Attempt)
+		kept[j] = inMicroseconds(partitions.Retention(cl))
 	}
 	return append(c.fingerprintArgs(claimIndexes), ids, sources, positions, times, common(workers), common(traces), common(attempts), common(kept))
 }

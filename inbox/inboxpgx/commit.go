@@ -130,7 +130,8 @@ func (b *batch) queueOutcomes(q *roundTrip) {
 		switch {
 		case b.kept[i]:
 			if b.results[i] != nil {
-				stored, values = append(stored, i), append(values, b.results[i])
+				stored = append(stored, i)
+				values = append(values, b.results[i])
 			}
 			if b.options.IgnoreParked {
 				unparked = append(unparked, i)

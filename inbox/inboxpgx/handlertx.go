@@ -291,7 +291,8 @@ func (r *handlerTx) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResult
 	if err := r.savepoint.ensureFor(ctx, texts(b)...); err != nil {
 		return pgx.FailedBatchResults(b, r.leave("", err))
 	}
-	out, free := newBatchResults(r, b), !r.conn.PgConn().IsBusy()
+	out := newBatchResults(r, b)
+	free := !r.conn.PgConn().IsBusy()
 	out.in = r.conn.SendBatch(ctx, b)
 	if free {
 		r.open = out

@@ -52,9 +52,11 @@ func (a *claimAttempt) queueHorizons(q *roundTrip, claimIndexes []int) bool {
 	if len(all) == 0 {
 		return false
 	}
-	consumers, sources := make([]string, len(all)), make([]string, len(all))
+	consumers := make([]string, len(all))
+	sources := make([]string, len(all))
 	for i, p := range all {
-		consumers[i], sources[i] = p.Consumer, p.Source
+		consumers[i] = p.Consumer
+		sources[i] = p.Source
 	}
 	a.store.queue(q, sqlHorizons, consumers, sources)
 	return true

@@ -20,9 +20,11 @@ type laneState struct {
 
 // leases are the ids and tokens of the claims that come from the parked table.
 func (c *claimSet) leases() (ids, tokens []int64) {
-	ids, tokens = make([]int64, len(c.fromParked)), make([]int64, len(c.fromParked))
+	ids = make([]int64, len(c.fromParked))
+	tokens = make([]int64, len(c.fromParked))
 	for n, i := range c.fromParked {
-		ids[n], tokens[n] = c.claims[i].Parked.ID, c.claims[i].Parked.Token
+		ids[n] = c.claims[i].Parked.ID
+		tokens[n] = c.claims[i].Parked.Token
 	}
 	return ids, tokens
 }
@@ -63,7 +65,9 @@ func (a *claimAttempt) lanesOf(claimIndexes []int) []laneKey {
 
 // laneArgs are the parameters $5 to $10 of sqlParkedAndLanes.
 func (a *claimAttempt) laneArgs(keys []laneKey) []any {
-	consumers, lanes, countLimits := make([]string, len(keys)), make([][]byte, len(keys)), make([]*int64, len(keys))
+	consumers := make([]string, len(keys))
+	lanes := make([][]byte, len(keys))
+	countLimits := make([]*int64, len(keys))
 	live := map[laneKey]bool{}
 	for i := range a.set.claims {
 		if c := &a.set.claims[i]; c.Lane != "" && c.Parked.ID == 0 {
@@ -71,7 +75,9 @@ func (a *claimAttempt) laneArgs(keys []laneKey) []any {
 		}
 	}
 	for n, k := range keys {
-		consumers[n], lanes[n], countLimits[n] = k.consumer, []byte(k.lane), a.countLimit(live[k])
+		consumers[n] = k.consumer
+		lanes[n] = []byte(k.lane)
+		countLimits[n] = a.countLimit(live[k])
 	}
 	ids, tokens := a.set.leases()
 	return []any{consumers, lanes, a.options.Order.BlockedByDead, ids, tokens, countLimits}
@@ -111,7 +117,9 @@ func (a *claimAttempt) readLanes(r *reader, keys []laneKey, found func(), n *int
 			return
 		}
 		l := a.lanes[keys[*n-1]]
-		l.first, l.Waiting, l.Bytes = p.id, waiting, bytes
+		l.first = p.id
+		l.Waiting = waiting
+		l.Bytes = bytes
 	}, n, &p.id, &p.state, &waiting, &bytes)
 }
 
@@ -126,7 +134,8 @@ func (a *claimAttempt) hold() {
 		}
 	}
 	for i := range a.entries {
-		c, e := &a.set.claims[i], &a.entries[i]
+		c := &a.set.claims[i]
+		e := &a.entries[i]
 		l := a.lanes[laneOf(c)]
 		switch {
 		case !e.Claimed() || c.Lane == "" || l == nil:

@@ -40,7 +40,10 @@ func (b *batch) park(ctx context.Context, i int, p driver.Parked) error {
 	if err != nil {
 		return savepointError(err)
 	}
-	b.savepoint.state, b.rolledBack, b.single = absent, false, false // The parked row must survive a failed run.
+	// The parked row must survive a failed run.
+	b.savepoint.state = absent
+	b.rolledBack = false
+	b.single = false
 	if p.State == driver.ParkedWaiting && p.Lease.ID == 0 {
 		b.waiting = append(b.waiting, laneKey{p.Consumer, p.Lane})
 	}

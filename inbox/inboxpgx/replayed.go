@@ -115,8 +115,12 @@ func (a *claimAttempt) readReplayed(r *reader) {
 	var position pgtype.Int8
 	r.rows(func() {
 		i := a.set.order[n-1]
-		c, x := &a.set.claims[i], &records[i]
-		x.Key, x.Status, x.Fingerprint, x.ProcessedAt = c.Key, driver.StatusDone, fingerprint, at.UTC()
+		c := &a.set.claims[i]
+		x := &records[i]
+		x.Key = c.Key
+		x.Status = driver.StatusDone
+		x.Fingerprint = fingerprint
+		x.ProcessedAt = at.UTC()
 		x.Position = broker.Position{Offset: position.Int64, Known: position.Valid}
 		x.Source = c.Source
 		if c.Source != string(source) { // Nearly always it is the same.

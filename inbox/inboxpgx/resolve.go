@@ -124,7 +124,8 @@ func (a *claimAttempt) resolve(ctx context.Context, open []int) ([]int, error) {
 		case sqlstore.RowMissing:
 			again = append(again, i)
 		case sqlstore.RowExpired:
-			again, expired = append(again, i), append(expired, i)
+			again = append(again, i)
+			expired = append(expired, i)
 		case sqlstore.RowLeased:
 			return nil, row.LeasedError()
 		case sqlstore.RowAbandoned:

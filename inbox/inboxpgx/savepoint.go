@@ -45,7 +45,10 @@ const (
 // plan prepares for the next run. A positive lockTimeout limits the run's lock waits. It is set
 // outside of the savepoint, so that a rollback keeps it.
 func (s *savepoint) plan(optional bool, lockTimeout time.Duration) {
-	s.pending, s.pendingLimit, s.optional, s.err = nil, lockTimeout > 0 && !s.limitsWaits, optional, nil
+	s.pending = nil
+	s.pendingLimit = lockTimeout > 0 && !s.limitsWaits
+	s.optional = optional
+	s.err = nil
 	if s.state == clean && !s.pendingLimit {
 		return
 	}
@@ -98,7 +101,9 @@ func (s *savepoint) sendWith(ctx context.Context, sql string, args []any) (pgx.B
 func (s *savepoint) sent(err error) error {
 	switch {
 	case err == nil:
-		s.pending, s.state, s.limitsWaits = nil, clean, s.limitsWaits || s.pendingLimit
+		s.pending = nil
+		s.state = clean
+		s.limitsWaits = s.limitsWaits || s.pendingLimit
 	case s.conn.IsClosed() || s.conn.PgConn().TxStatus() != 'T':
 		s.err = savepointError(wrapIfConnLost(s.conn, err))
 		return s.err

@@ -35,7 +35,8 @@ func (a *claimAttempt) queueSingle(q *roundTrip) {
 func (a *claimAttempt) readSingle(r *reader) {
 	a.readStart(r)
 	if r.exec().RowsAffected() == 1 {
-		a.entries[0], a.inserted[0] = driver.Entry{Outcome: driver.FirstAttempt}, true
+		a.entries[0] = driver.Entry{Outcome: driver.FirstAttempt}
+		a.inserted[0] = true
 	}
 	r.query(func(rows pgx.Rows) (err error) {
 		a.checked, err = pgsql.ScanChecked(rows)
@@ -59,7 +60,8 @@ func (a *claimAttempt) resolveSingle(ctx context.Context) error {
 // rowArgs are the parameters of pgsql.Single.Claim for claim i. They point into one struct of pgx's own
 // types, because any other value costs an allocation or two.
 func (c *claimSet) rowArgs(i int) []any {
-	k, cl := c.keys[i], &c.claims[i]
+	k := c.keys[i]
+	cl := &c.claims[i]
 	text := func(s string) pgtype.Text { return pgtype.Text{String: s, Valid: true} }
 	retention := inMicroseconds(partitions.Retention(cl))
 	r := &struct {
@@ -83,7 +85,9 @@ func (b *batch) undoSingle(ctx context.Context) error {
 	if err := b.savepoint.rollBackAll(ctx); err != nil {
 		return err
 	}
-	b.rolledBack, b.claimUndone, b.inserted[0] = true, true, false
+	b.rolledBack = true
+	b.claimUndone = true
+	b.inserted[0] = false
 	return nil
 }
 
@@ -105,7 +109,13 @@ func (b *batch) reclaim(ctx context.Context) error {
 		undo(ctx, b.conn)
 		return fmt.Errorf("claim again: %w: the outcome is now %q", driver.ErrInFlight, a.entries[0].Outcome)
 	}
-	b.level, b.replicated, b.replaced = a.level, a.replicated, a.replaced
-	b.single, b.claimUndone, b.rolledBack, b.inserted[0], b.savepoint = a.single, false, false, true, a.savepoint()
+	b.level = a.level
+	b.replicated = a.replicated
+	b.replaced = a.replaced
+	b.single = a.single
+	b.claimUndone = false
+	b.rolledBack = false
+	b.inserted[0] = true
+	b.savepoint = a.savepoint()
 	return nil
 }

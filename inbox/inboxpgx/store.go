@@ -124,9 +124,11 @@ func NewWithConfig(pool *pgxpool.Pool, config *Config) (*Store, error) {
 		pool: pool, schema: c.Schema, isolation: c.Isolation, sql: sqlstore.Postgres(c.Schema), sqlBegin: "begin",
 		describes: pool.Config().ConnConfig.DefaultQueryExecMode == pgx.QueryExecModeDescribeExec,
 	}
-	s.poolSize, s.budget = int(pool.Stat().MaxConns()), connbudget.Of(pool)
+	s.poolSize = int(pool.Stat().MaxConns())
+	s.budget = connbudget.Of(pool)
 	s.standby.Drop = func(context.Context) { pool.Reset() }
-	s.shared, s.single = sqlstore.New(sharedPool{s}, &s.turns), pgsql.NewSingle(s.sql.Prefix())
+	s.shared = sqlstore.New(sharedPool{s}, &s.turns)
+	s.single = pgsql.NewSingle(s.sql.Prefix())
 	if c.Isolation != "" {
 		s.sqlBegin += " isolation level " + string(c.Isolation)
 	}

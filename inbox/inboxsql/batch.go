@@ -153,7 +153,9 @@ func (b *batch) start(ctx context.Context, i int) (*sql.Tx, error) {
 	if err != nil {
 		return nil, b.fail(err)
 	}
-	b.run, r.unsaved, r.before = r, b.noSavepoint, b.options.BeforeStatement
+	b.run = r
+	r.unsaved = b.noSavepoint
+	r.before = b.options.BeforeStatement
 	b.hasRun = true
 	if limited {
 		r.locks = pgsql.WatchLocks(b.options.YieldAfter)
@@ -202,7 +204,8 @@ func (b *batch) finish(ctx context.Context, i int, ok bool, result []byte) error
 		if err := b.reclaim(ctx); err != nil {
 			return err
 		}
-		b.done[i], b.results[i] = true, slices.Clone(result)
+		b.done[i] = true
+		b.results[i] = slices.Clone(result)
 		b.needsRecheck(i)
 		if result != nil && len(result) == 0 {
 			b.results[i] = []byte{}
@@ -241,7 +244,8 @@ func (b *batch) endRun(ctx context.Context, ok bool) error {
 		if err == nil {
 			lacksSavepoint := b.noSavepoint && !r.unsaved
 			b.s.Sealed = b.s.Sealed || r.resets || lacksSavepoint
-			b.noSavepoint, b.holdsWork = false, true
+			b.noSavepoint = false
+			b.holdsWork = true
 			r.succeeded = true
 			return nil
 		}
@@ -299,7 +303,8 @@ func (b *batch) Park(ctx context.Context, i int, p driver.Parked) error {
 		b.waiting = append(b.waiting, driver.Parked{Key: driver.Key{Consumer: p.Consumer}, Lane: p.Lane})
 	}
 	if i >= 0 {
-		b.done[i], b.parked[i] = false, true
+		b.done[i] = false
+		b.parked[i] = true
 	}
 	return nil
 }
@@ -316,7 +321,9 @@ func (b *batch) writeParked(ctx context.Context, p driver.Parked) error {
 	if p.Message != nil {
 		m = *p.Message
 	}
-	p.Message, m.Time, p.EventTime = &m, sqlstore.PortableTime(m.Time), sqlstore.PortableTime(p.EventTime)
+	p.Message = &m
+	m.Time = sqlstore.PortableTime(m.Time)
+	p.EventTime = sqlstore.PortableTime(p.EventTime)
 	var n int
 	err := b.exec(ctx, append(b.store.sql.WithPark(&p), sqlstore.Park(&p).Count(&n))...)
 	if err == nil && n == 0 && p.Lease.ID != 0 {

@@ -189,6 +189,7 @@ func (b *batch) renew(ctx context.Context, c *dialect.Claim, expired *driver.Rec
 	if b.replaced == nil {
 		b.replaced = map[int]*driver.Record{}
 	}
-	b.entries[c.Entry], b.replaced[c.Entry] = driver.Entry{Outcome: driver.FirstAttempt}, expired
+	b.entries[c.Entry] = driver.Entry{Outcome: driver.FirstAttempt}
+	b.replaced[c.Entry] = expired
 	return true, nil
 }

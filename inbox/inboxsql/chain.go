@@ -26,7 +26,8 @@ func (b *batch) CommitAndBegin(ctx context.Context, o driver.BeginOptions, claim
 	}
 	b.s.chained()
 	next := b.store.batchOn(b.s, b.slot, cs, o)
-	next.noSavepoint, next.entries[0].Outcome = true, driver.FirstAttempt
+	next.noSavepoint = true
+	next.entries[0].Outcome = driver.FirstAttempt
 	return func(ctx context.Context) driver.Batch[*sql.Tx] {
 		ctx, cancel := next.store.withTimeout(ctx, o.LockTimeout)
 		defer cancel()

@@ -18,8 +18,10 @@ func sortedClaims(cs []driver.Claim) ([]dialect.Claim, error) {
 		if err := sqlstore.CheckKey(c.Key); err != nil {
 			return nil, fmt.Errorf("claim %d: %w", i, err)
 		}
-		c.MessageID, c.Source = sqlstore.Text(c.MessageID), sqlstore.Text(c.Source)
-		c.Worker, c.TraceID = sqlstore.Text(c.Worker), sqlstore.Text(c.TraceID)
+		c.MessageID = sqlstore.Text(c.MessageID)
+		c.Source = sqlstore.Text(c.Source)
+		c.Worker = sqlstore.Text(c.Worker)
+		c.TraceID = sqlstore.Text(c.TraceID)
 		c.Retention = partitions.Retention(&c)
 		c.Attempt = min(c.Attempt, math.MaxInt32)
 		sorted[i] = dialect.Claim{Claim: c, Stored: sqlstore.ClaimKey(&c), Entry: i}

@@ -101,7 +101,8 @@ func (b *batch) settleClaims(ctx context.Context) error {
 				parked = append(parked, c)
 			}
 			if r := b.results[c.Entry]; r != nil {
-				saved, results = append(saved, c), append(results, r)
+				saved = append(saved, c)
+				results = append(results, r)
 			}
 		}
 	}

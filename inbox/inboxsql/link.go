@@ -87,7 +87,8 @@ func (l *link) prelude(ctx context.Context, query string, effects sqltext.Effect
 		if err := l.s.execLocked(ctx, "savepoint "+sqltext.Savepoint); err != nil {
 			return err
 		}
-		r.unsaved, r.doomed = false, r.failed != nil
+		r.unsaved = false
+		r.doomed = r.failed != nil
 	}
 	if effects.Opaque {
 		text, l.s.lost = l.s.unguarded.BeforeOpaque()

@@ -125,7 +125,9 @@ func (b *batch) holdBack(cs []dialect.Claim, states []dialect.Parked, held []int
 	loads := map[lane]*sqlstore.LaneLoad{}
 	slices.SortFunc(held, func(i, j int) int { return cmp.Compare(cs[i].Entry, cs[j].Entry) })
 	for _, i := range held {
-		c, p, e := &cs[i], &states[i], &b.entries[cs[i].Entry]
+		c := &cs[i]
+		p := &states[i]
+		e := &b.entries[cs[i].Entry]
 		if c.Parked.ID != 0 { // It is already parked, so it needs no room.
 			e.Held = true
 			continue

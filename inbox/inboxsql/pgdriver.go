@@ -27,7 +27,8 @@ func (s *session) watch(ctx context.Context) (driverCtx context.Context, stop fu
 	if !s.pgdriver {
 		return ctx, func() {}
 	}
-	finished, exited := make(chan struct{}), make(chan struct{})
+	finished := make(chan struct{})
+	exited := make(chan struct{})
 	unhook := context.AfterFunc(ctx, func() {
 		defer close(exited)
 		select {

@@ -93,7 +93,9 @@ func borrow(ctx context.Context, db *sql.DB, d dialect.Dialect) (*session, error
 		s.release(true)
 		return nil, fmt.Errorf("get a connection: %w", err)
 	}
-	s.Own, s.Send, s.CannotCancel = s.own, s.send, s.pgdriver
+	s.Own = s.own
+	s.Send = s.send
+	s.CannotCancel = s.pgdriver
 	s.tx = d.Attach(&s.Session)
 	s.single, _ = s.tx.(dialect.SingleTx)
 	s.preview, _ = s.tx.(dialect.PreviewTx)
@@ -317,7 +319,8 @@ func (s *session) begin(ctx context.Context, entry int) (*run, error) {
 		cancel()
 		return nil, err
 	}
-	r.tx, r.cancel = tx, cancel
+	r.tx = tx
+	r.cancel = cancel
 	s.runs = append(s.runs, r)
 	return r, nil
 }

@@ -36,7 +36,8 @@ func (b *batch) undoSingle(ctx context.Context) error {
 	if err := b.s.Exec(ctx, "rollback"); err != nil {
 		return err
 	}
-	b.undone, b.s.Open = true, false
+	b.undone = true
+	b.s.Open = false
 	return nil
 }
 
@@ -48,7 +49,8 @@ func (b *batch) reclaim(ctx context.Context) error {
 	}
 	ctx, cancel := b.store.withTimeout(ctx, b.options.LockTimeout)
 	defer cancel()
-	b.undone, b.replaced = false, nil
+	b.undone = false
+	b.replaced = nil
 	err := b.open(ctx, time.Now().Add(b.options.LockTimeout))
 	switch {
 	case b.store.d.LockTimedOut(err):

@@ -125,7 +125,8 @@ func NewWithConfig(db *sql.DB, cfg *Config) (*Store, error) {
 		return nil, fmt.Errorf("inboxsql: %w", err)
 	}
 	s := &Store{db: db, d: d, sql: d.SQL(), timeout: max(c.Timeout, 0), noChaining: c.NoChaining, budget: connbudget.Of(db)}
-	s.shared, s.standby.Drop = sqlstore.New(sharedPool{s}, &s.turns), s.dropIdle
+	s.shared = sqlstore.New(sharedPool{s}, &s.turns)
+	s.standby.Drop = s.dropIdle
 	return s, nil
 }
 

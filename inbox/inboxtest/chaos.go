@@ -374,7 +374,8 @@ func (c *chaos[Tx]) consumerConfig(batchSize int, hooks ...inbox.Hook) *inbox.Co
 	cfg.Workers = 1
 	cfg.BatchSize = batchSize
 	cfg.BatchTime = -1
-	cfg.MaxInFlight, cfg.MaxInFlightBytes = -1, -1
+	cfg.MaxInFlight = -1
+	cfg.MaxInFlightBytes = -1
 	cfg.ReplacesKey = ""
 	cfg.PreviousKey = nil
 	// Enough attempts for a message that depends on all the others.

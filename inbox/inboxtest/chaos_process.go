@@ -210,7 +210,8 @@ func (run *chaosRun[Tx]) before() {
 func (run *chaosRun[Tx]) statement() error {
 	run.mu.Lock()
 	run.statements++
-	n, failed := run.statements, run.failed
+	n := run.statements
+	failed := run.failed
 	run.mu.Unlock()
 	if failed != nil {
 		return failed

@@ -33,7 +33,8 @@ func (c *chaos[Tx]) report(seed uint64, s *schedule, finding string, e *roundRes
 			if !done {
 				b.WriteString("  (it may not be the shortest: looking for it took too long)\n")
 			}
-			s, e = short, shortEnd
+			s = short
+			e = shortEnd
 		} else {
 			b.WriteString("the schedule:\n")
 		}
@@ -52,7 +53,8 @@ func (c *chaos[Tx]) report(seed uint64, s *schedule, finding string, e *roundRes
 // limit first.
 func (c *chaos[Tx]) shrink(s *schedule) (short *schedule, finding string, e *roundResult, done bool) {
 	finding, e = c.fails(s)
-	tries, deadline := 0, time.Now().Add(shrinkTime)
+	tries := 0
+	deadline := time.Now().Add(shrinkTime)
 	for progress := true; progress; {
 		progress = false
 		for _, drop := range c.drops(s) {
@@ -65,7 +67,10 @@ func (c *chaos[Tx]) shrink(s *schedule) (short *schedule, finding string, e *rou
 				return s, finding, e, false
 			}
 			if f, end := c.fails(smaller); f != "" {
-				s, finding, e, progress = smaller, f, end, true
+				s = smaller
+				finding = f
+				e = end
+				progress = true
 			}
 		}
 	}

@@ -166,8 +166,10 @@ func (c *chaos[Tx]) plain() *schedule {
 
 func (s *schedule) clone() *schedule {
 	d := *s
-	d.entries, d.batches = slices.Clone(s.entries), slices.Clone(s.batches)
-	d.faults, d.absent = slices.Clone(s.faults), slices.Clone(s.absent)
+	d.entries = slices.Clone(s.entries)
+	d.batches = slices.Clone(s.batches)
+	d.faults = slices.Clone(s.faults)
+	d.absent = slices.Clone(s.absent)
 	return &d
 }
 

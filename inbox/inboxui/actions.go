@@ -30,7 +30,8 @@ func getActions(ctx context.Context, r *request) (_ response, err error) {
 	var v actions
 	v.Rows, err = r.admin.Actions(ctx, f)
 	if len(v.Rows) > pageSize {
-		v.Rows, v.Next = v.Rows[:pageSize], decimal(v.Rows[pageSize-1].ID)
+		v.Next = decimal(v.Rows[pageSize-1].ID)
+		v.Rows = v.Rows[:pageSize]
 	}
 	return page{template: "past actions", title: "Actions", data: v, near: r.nearKeys(ctx, len(v.Rows))}, err
 }

@@ -96,7 +96,8 @@ func postResolve(ctx context.Context, r *request) (string, error) {
 		return "", err
 	}
 	empty := r.form.Get("empty") != ""
-	outcome, result := r.form.Get("outcome"), strings.TrimSpace(r.form.Get("result"))
+	outcome := r.form.Get("outcome")
+	result := strings.TrimSpace(r.form.Get("result"))
 	o := pipeline.Outcome{Happened: outcome == "happened"}
 	switch {
 	case !o.Happened && outcome != "not-happened":

@@ -29,16 +29,19 @@ func newChart(a *inboxadmin.Activity, consumer string) *chart {
 	}
 	c := &chart{Bars: make([]bar, a.Intervals), Step: a.Step, Span: a.Step * time.Duration(a.Intervals)}
 	for i, n := range a.Handled[consumer] {
-		c.Bars[i].Handled.Count, c.Total = n, c.Total+n
+		c.Bars[i].Handled.Count = n
+		c.Total = c.Total + n
 	}
 	for i, n := range a.Failed[consumer] {
-		c.Bars[i].Failed.Count, c.Failed = n, c.Failed+n
+		c.Bars[i].Failed.Count = n
+		c.Failed = c.Failed + n
 	}
 	for _, b := range c.Bars {
 		c.Peak = max(c.Peak, b.Handled.Count+b.Failed.Count)
 	}
 	for i := range c.Bars {
-		b, top := &c.Bars[i], int64(chartHeight)
+		b := &c.Bars[i]
+		top := int64(chartHeight)
 		b.Start = a.Start.Add(time.Duration(i) * a.Step)
 		for _, s := range []*segment{&b.Handled, &b.Failed} {
 			if s.Count > 0 {

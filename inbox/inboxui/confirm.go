@@ -50,7 +50,8 @@ func (r *request) action() (inboxadmin.Action, error) {
 
 // bulkRequest returns the action and the messages that the URL names, as they were at the time shown.
 func (r *request) bulkRequest(shown time.Time) (req inboxadmin.BulkRequest, err error) {
-	req.Shown, req.KeepOutsideWindow = shown, true
+	req.Shown = shown
+	req.KeepOutsideWindow = true
 	if req.Action, err = r.action(); err != nil {
 		return req, err
 	}
@@ -111,7 +112,8 @@ func getConfirm(ctx context.Context, r *request) (response, error) {
 		}
 	}
 	if len(v.Errors) > maxErrors {
-		v.Errors, v.OtherErrors = v.Errors[:maxErrors], int64(len(v.Errors)-maxErrors)
+		v.OtherErrors = int64(len(v.Errors)-maxErrors)
+		v.Errors = v.Errors[:maxErrors]
 	}
 	shown := decimal(r.now.UnixMicro())
 	if v.Discard && v.Sample != nil && v.Sample.State != driver.ParkedDead {
@@ -154,7 +156,8 @@ func postConfirm(ctx context.Context, r *request) (string, error) {
 		err = r.withDatabase(ctx, func(ctx context.Context) error {
 			p, err := r.parkedMessage(ctx)
 			if err == nil {
-				next, selection = keyLink(p.Key), append(keyAttrs(p.Key), slog.Int64("parked_id", p.ID))
+				next = keyLink(p.Key)
+				selection = append(keyAttrs(p.Key), slog.Int64("parked_id", p.ID))
 			}
 			return err
 		})

@@ -44,16 +44,19 @@ func (r *request) recordEvents(k *inboxadmin.KeyRecord) []event {
 	running := k.LeasedUntil.After(r.now)
 	switch {
 	case k.Status == inbox.StatusProcessing && running:
-		first.Title, first.Tone = "Started, and still running", "warn"
+		first.Title = "Started, and still running"
+		first.Tone = "warn"
 	case k.Status == inbox.StatusProcessing:
-		first.Title, first.Tone = "Started, and stopped before the end", "warn"
+		first.Title = "Started, and stopped before the end"
+		first.Tone = "warn"
 	case k.HTTPStatus() != 0:
 		first.Title = fmt.Sprint("Answered ", k.HTTPStatus(), " ", http.StatusText(k.HTTPStatus()))
 		if k.HTTPStatus() >= http.StatusBadRequest {
 			first.Tone = "warn"
 		}
 	case k.Skipped != "":
-		first.Title, first.Tone = "Skipped: "+k.Skipped, ""
+		first.Title = "Skipped: " + k.Skipped
+		first.Tone = ""
 	case k.Attempts > 1:
 		first.Title = "Handled at attempt " + strconv.Itoa(k.Attempts)
 	}
@@ -87,19 +90,26 @@ func (r *request) stepEvent(x *driver.Step, resolvable bool) event {
 	took := fact{"Took", x.FinishedAt.Sub(x.StartedAt).Round(time.Millisecond).String()}
 	switch {
 	case x.Status == driver.StepDone && x.Kind == "call" && x.Error != "": // A call that succeeds has no error.
-		e.Title, e.Tone, took = e.Title+": an operator recorded that it happened", "good", fact{"Recorded", display.Moment(x.FinishedAt, r.now)}
+		e.Title = e.Title + ": an operator recorded that it happened"
+		e.Tone = "good"
+		took = fact{"Recorded", display.Moment(x.FinishedAt, r.now)}
 	case x.Status == driver.StepDone:
-		e.Title, e.Tone, e.Folded = e.Title+": done", "good", true
+		e.Title = e.Title + ": done"
+		e.Tone = "good"
+		e.Folded = true
 	case x.Status == driver.StepFailed:
-		e.Title, e.Tone = e.Title+": has not happened", "bad"
+		e.Title = e.Title + ": has not happened"
+		e.Tone = "bad"
 	default:
-		e.Title, e.Tone = e.Title+": started, may have happened", "warn"
+		e.Title = e.Title + ": started, may have happened"
+		e.Tone = "warn"
 	}
 	if !x.FinishedAt.IsZero() {
 		e.Facts = append(e.Facts, took)
 	}
 	if resolvable {
-		e.OpenCall, e.Resolved = x.Name, !pipeline.IsOpen(x)
+		e.OpenCall = x.Name
+		e.Resolved = !pipeline.IsOpen(x)
 	}
 	return e
 }
@@ -115,23 +125,29 @@ func parkedEvent(p *driver.ParkedRecord, now time.Time) event {
 	e.Actions = tab.Links(messageLink("confirm", p.ID), p.Reason)
 	switch {
 	case p.State == driver.ParkedDiscarded:
-		e.Title, e.Tone, e.Error = "Discarded: "+string(p.Reason), "", ""
+		e.Title = "Discarded: " + string(p.Reason)
+		e.Tone = ""
+		e.Error = ""
 		e.Facts = []fact{{"Discarded", display.Moment(p.Died, now)}, {"Note", p.Error}}
 	case p.Reason == inbox.ReasonConflict && p.State == driver.ParkedDead:
-		e.Title, e.Tone = "Conflict: another body with this key became a dead letter", "bad"
+		e.Title = "Conflict: another body with this key became a dead letter"
+		e.Tone = "bad"
 		e.Facts = []fact{{"Differing fields", "unknown; package fingerprint can name those of JSON bodies"}}
 		if match := differingFields.FindStringSubmatch(p.Error); match != nil {
-			e.Facts[0].Value, e.Error = match[1], ""
+			e.Facts[0].Value = match[1]
+			e.Error = ""
 		}
 	case p.State == driver.ParkedDead:
-		e.Title, e.Tone = "Dead letter: "+string(p.Reason), "bad"
+		e.Title = "Dead letter: " + string(p.Reason)
+		e.Tone = "bad"
 		e.Facts = []fact{{"Dead since", display.Moment(p.Died, now)}}
 	case p.LeasedUntil.After(now):
 		e.Title = "Parked, and now running"
 	case p.State == driver.ParkedWaiting:
 		e.Title = "Waiting behind an earlier message of its lane"
 	default:
-		e.Title, e.Facts = "Parked for another attempt", []fact{{"Next attempt", display.Moment(p.NextAttempt, now)}}
+		e.Title = "Parked for another attempt"
+		e.Facts = []fact{{"Next attempt", display.Moment(p.NextAttempt, now)}}
 	}
 	e.Facts = append(e.Facts, fact{"Failed attempts", unlessZero(p.Attempts)}, fact{"Duplicates", unlessZero(p.Duplicates)}, fact{"Instance", p.Worker},
 		fact{"From", display.Place(p.Message.Source, p.Message.Position.String())}, fact{"Message id", p.Message.ID})

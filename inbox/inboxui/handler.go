@@ -136,7 +136,8 @@ func (r *request) serve(ctx context.Context, w http.ResponseWriter) error {
 	if err := r.parseQuery(); err != nil {
 		return err
 	}
-	name, method := r.query.Get("view"), r.http.Method
+	name := r.query.Get("view")
+	method := r.http.Method
 	reads := method == http.MethodGet || method == http.MethodHead
 	if a, ok := assets[name]; ok && reads {
 		return a.write(w, r)
@@ -229,9 +230,11 @@ func (d *dashboard) explain(err error) *statusError {
 		e.status = http.StatusGatewayTimeout
 		e.Text = fmt.Sprintf("The database did not answer within %v. Try again, or narrow the page to a tenant or a consumer.", d.cfg.Timeout)
 	case errors.Is(err, inbox.ErrNoSchema), errors.Is(err, inbox.ErrSchemaVersion):
-		e.status, e.Text = http.StatusServiceUnavailable, "The inbox tables are missing or too old. Check the database URL and inboxadmin.Config.Schema, or run ackafter migrate up."
+		e.status = http.StatusServiceUnavailable
+		e.Text = "The inbox tables are missing or too old. Check the database URL and inboxadmin.Config.Schema, or run ackafter migrate up."
 	case sqlstate.IsDenied(err):
-		e.status, e.Text = http.StatusForbidden, "The dashboard's database role lacks a privilege. Pages need select on the inbox tables, "+
+		e.status = http.StatusForbidden
+		e.Text = "The dashboard's database role lacks a privilege. Pages need select on the inbox tables, " +
 			"retrying and discarding need update on inbox_parked, and the other actions need the service's grants."
 	}
 	return e

@@ -102,7 +102,8 @@ func (v *keyHistory) addAction(x *inboxadmin.PastAction, e event) {
 	for _, t := range v.Timelines {
 		covered := t.Tenant == cmp.Or(x.Tenant, t.Tenant) && t.Consumer == cmp.Or(x.Consumer, t.Consumer)
 		if covered && (x.Action == "forget" || x.Consumer == "") {
-			t.Events, added = append(t.Events, e), true
+			t.Events = append(t.Events, e)
+			added = true
 		}
 	}
 	if !added {
@@ -115,7 +116,8 @@ func (v *keyHistory) add(k inbox.Key, e event) {
 	added := false
 	for _, t := range v.Timelines {
 		if t.Tenant == k.Tenant && t.Consumer == k.Consumer {
-			t.Events, added = append(t.Events, e), true
+			t.Events = append(t.Events, e)
+			added = true
 		}
 	}
 	// With More, its record may be among those left out, and the timeline would suggest that it never ran.

@@ -102,10 +102,12 @@ func getOutbox(ctx context.Context, r *request) (response, error) {
 		return nil, err
 	}
 	if len(v.Rows) > pageSize {
-		v.Rows, v.Next = v.Rows[:pageSize], decimal(v.Rows[pageSize-1].ID)
+		v.Next = decimal(v.Rows[pageSize-1].ID)
+		v.Rows = v.Rows[:pageSize]
 	}
 	summary, err := r.admin.Summary(ctx)
-	v.Destinations, v.OutboxCapped = r.destinations(&summary), summary.OutboxCapped
+	v.Destinations = r.destinations(&summary)
+	v.OutboxCapped = summary.OutboxCapped
 	return page{template: "outbox", title: "Outbox", data: v, near: r.nearKeys(ctx, len(v.Rows))}, err
 }
 
@@ -154,10 +156,13 @@ func getOutboxConfirm(ctx context.Context, r *request) (response, error) {
 	if err != nil {
 		return nil, err
 	}
-	v, count, verb := outboxConfirmation{Discard: action == inboxadmin.Discard}, r.admin.RetryOutbox, "Retry "
+	v := outboxConfirmation{Discard: action == inboxadmin.Discard}
+	count := r.admin.RetryOutbox
+	verb := "Retry "
 	req.DryRun = true
 	if v.Discard {
-		count, verb = r.admin.DiscardOutbox, "Discard "
+		count = r.admin.DiscardOutbox
+		verb = "Discard "
 	}
 	n, err := count(ctx, req)
 	v.Count = int64(n)
@@ -177,7 +182,8 @@ func postOutboxConfirm(ctx context.Context, r *request) (string, error) {
 		return "", err
 	}
 	admin := r.admin.As(r.user, note)
-	change, n := admin.RetryOutbox, 0
+	change := admin.RetryOutbox
+	n := 0
 	if action == inboxadmin.Discard {
 		change = admin.DiscardOutbox
 	}

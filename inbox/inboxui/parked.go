@@ -93,7 +93,8 @@ func getMessages(ctx context.Context, r *request) (response, error) {
 		return nil, err
 	}
 	if len(v.Rows) > pageSize {
-		v.Rows, v.Next = v.Rows[:pageSize], decimal(v.Rows[pageSize-1].ID)
+		v.Next = decimal(v.Rows[pageSize-1].ID)
+		v.Rows = v.Rows[:pageSize]
 	}
 	return page{template: "messages", title: tab.Title, data: v, near: r.nearKeys(ctx, len(v.Rows))}, nil
 }

@@ -123,7 +123,8 @@ type laneHeap[T Item[T]] []*Lane[T]
 func (h laneHeap[T]) Len() int { return len(h) }
 
 func (h laneHeap[T]) Less(i, j int) bool {
-	a, b := h[i].held[0], h[j].held[0]
+	a := h[i].held[0]
+	b := h[j].held[0]
 	if order := a.Due().Compare(b.Due()); order != 0 {
 		return order < 0
 	}
@@ -132,7 +133,8 @@ func (h laneHeap[T]) Less(i, j int) bool {
 
 func (h laneHeap[T]) Swap(i, j int) {
 	h[i], h[j] = h[j], h[i]
-	h[i].position, h[j].position = i+1, j+1
+	h[i].position = i + 1
+	h[j].position = j + 1
 }
 
 func (h *laneHeap[T]) Push(x any) {

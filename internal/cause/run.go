@@ -50,7 +50,9 @@ func (r *Run) BeginStep(name string, tx any) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.tx, r.step, r.added = tx, name, nil
+	r.tx = tx
+	r.step = name
+	r.added = nil
 }
 
 // Container is a handler's transaction that has nested transactions or wrappers.

@@ -43,12 +43,15 @@ func (l *writerLoad) take(holders int, handler bool) bool {
 
 // leaveWriter starts a pause if one is due. The caller holds b.mu.
 func (b *Budget) leaveWriter() {
-	l, now := &b.writer, time.Now()
-	l.held, l.changed = l.held+now.Sub(l.changed), now
+	l := &b.writer
+	now := time.Now()
+	l.held = l.held + now.Sub(l.changed)
+	l.changed = now
 	if l.held < maxWriterHold || l.paused {
 		return
 	}
-	l.held, l.paused = 0, true
+	l.held = 0
+	l.paused = true
 	time.AfterFunc(writerPause, func() {
 		b.mu.Lock()
 		defer b.mu.Unlock()

@@ -28,10 +28,12 @@ func Bytes(n int64) string {
 	if n < unit {
 		return Grouped(n) + " B"
 	}
-	size, names := float64(n), []string{"KiB", "MiB", "GiB", "TiB"}
+	size := float64(n)
+	names := []string{"KiB", "MiB", "GiB", "TiB"}
 	i := -1
 	for size >= unit && i < len(names)-1 {
-		size, i = size/unit, i+1
+		size = size / unit
+		i = i + 1
 	}
 	return fmt.Sprintf("%.1f %s", size, names[i])
 }

@@ -78,7 +78,8 @@ func PrettyJSON(b []byte) []byte {
 }
 
 func isShallow(b []byte) bool {
-	depth, inString := 0, false
+	depth := 0
+	inString := false
 	for i := 0; i < len(b) && depth <= maxIndent; i++ {
 		switch c := b[i]; {
 		case c == '\\':

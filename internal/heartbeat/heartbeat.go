@@ -60,7 +60,8 @@ type Reporter struct {
 
 // Run sends heartbeats until ctx ends, and then records the stop.
 func (r *Reporter) Run(ctx context.Context) {
-	r.id, r.clashes = rand.Text(), map[string]string{}
+	r.id = rand.Text()
+	r.clashes = map[string]string{}
 	for interval := firstInterval; ctx.Err() == nil; interval = min(2*interval, Interval) {
 		started := time.Now()
 		switch err := r.beat(ctx); {
@@ -90,7 +91,9 @@ func (r *Reporter) beat(ctx context.Context) error {
 	own := r.Describe(describeCtx)
 	described()
 	for i := range own {
-		own[i].ID, own[i].Worker, own[i].Live = r.id, r.Worker, true
+		own[i].ID = r.id
+		own[i].Worker = r.Worker
+		own[i].Live = true
 	}
 	sweep := r.swept.IsZero() || time.Since(r.swept) > sweepInterval
 	err := r.Store.SaveInstances(ctx, own, sweep)
@@ -139,11 +142,13 @@ func (r *Reporter) compare(ctx context.Context, own *driver.Instance, all []driv
 func (r *Reporter) stop(ctx context.Context) {
 	for i := range r.saved {
 		own := &r.saved[i]
-		own.Reason, own.Error = "", ""
+		own.Reason = ""
+		own.Error = ""
 		if err := r.Failure(); err != nil {
 			workstate.Set(own, workstate.Ended(err))
 		}
-		own.Stopped, own.Running = true, nil
+		own.Stopped = true
+		own.Running = nil
 		if r.clashes[own.Destination] != "" {
 			r.OnClash(own, "")
 		}
@@ -182,12 +187,14 @@ func identity(i *driver.Instance) string {
 func finding(a, b *driver.Instance) driver.Finding {
 	f := driver.Finding{Severity: driver.SeverityWarning, Value: identity(a) + " on " + a.Worker + ", and " + identity(b) + " on " + b.Worker}
 	if a.Destination != "" {
-		f.Code, f.Setting = "shared_destination", "targets of destination "+a.Destination
+		f.Code = "shared_destination"
+		f.Setting = "targets of destination " + a.Destination
 		f.Meaning = "Relays share one outbox table, so each message goes to only one of these targets."
 		f.Advice = "Give each target a destination name of its own, or give each service its own tables."
 		return f
 	}
-	f.Code, f.Setting = "shared_consumer", "groups of consumer "+a.Consumer
+	f.Code = "shared_consumer"
+	f.Setting = "groups of consumer " + a.Consumer
 	f.Meaning = "Both groups get every message, but they share the consumer's keys, so each message runs in only one of them."
 	f.Advice = "Give each service a consumer name of its own. This is harmless if both are the same service, as during a change of its group."
 	return f

@@ -62,7 +62,8 @@ func skipPlain(b []byte, i int) int {
 	const ones, highs = 0x0101010101010101, 0x8080808080808080
 	for len(b)-i >= 8 {
 		x := binary.LittleEndian.Uint64(b[i:])
-		quote, slash := x^ones*'"', x^ones*'\\'
+		quote := x ^ ones*'"'
+		slash := x ^ ones*'\\'
 		// The high bit of a byte that is less than a space, or zero.
 		if ((x-ones*' ')&^x|(quote-ones)&^quote|(slash-ones)&^slash)&highs != 0 {
 			break

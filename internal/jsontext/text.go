@@ -87,16 +87,19 @@ func AppendNumber(dst, text []byte) (_ []byte, rule string) {
 	if negative {
 		text = text[1:]
 	}
-	whole, exponent := text, int64(0)
+	whole := text
+	exponent := int64(0)
 	if n := bytes.IndexAny(text, "eE"); n >= 0 {
-		whole, exponent = text[:n], parseExponent(text[n+1:])
+		whole = text[:n]
+		exponent = parseExponent(text[n+1:])
 	}
 	whole, fraction, _ := bytes.Cut(whole, []byte("."))
 
 	// The value is 0.DIGITS times ten to the power of point.
 	digits := decimals{whole, fraction}
 	point := int64(len(whole)) + exponent
-	first, last := 0, digits.len()
+	first := 0
+	last := digits.len()
 	for first < last && digits.at(first) == '0' {
 		first++
 		point--

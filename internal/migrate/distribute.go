@@ -236,9 +236,11 @@ func distributeLikeInbox(ctx context.Context, c Conn, table string) error {
 }
 
 func distribute(ctx context.Context, c Conn, table string, have, target layout) error {
-	with, collation := "default", `pg_catalog."default"`
+	with := "default"
+	collation := `pg_catalog."default"`
 	if target.name != "" {
-		with, collation = target.name, target.collation
+		with = target.name
+		collation = target.collation
 	}
 	script := []string{`set local citus.shard_replication_factor = 1`}
 	if have.identity {

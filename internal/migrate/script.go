@@ -11,7 +11,8 @@ var token = regexp.MustCompile(`;|\$\w*\$|--[^\n]*|(?s:/\*.*?\*/)|'[^']*'|"[^"]*
 // statements splits a migration. Citus passes some DDL on to its workers as the text that it
 // received, which must therefore hold nothing else. Strings must not escape a quote with a backslash.
 func statements(script string) (all []string) {
-	start, at := 0, 0
+	start := 0
+	at := 0
 	for {
 		span := token.FindStringIndex(script[at:])
 		if span == nil {
@@ -21,7 +22,8 @@ func statements(script string) (all []string) {
 		at += span[1]
 		switch text[0] {
 		case ';':
-			all, start = append(all, script[start:at]), at
+			all = append(all, script[start:at])
+			start = at
 		case '$':
 			body, _, _ := strings.Cut(script[at:], text)
 			at = min(at+len(body)+len(text), len(script))

@@ -52,7 +52,8 @@ func MySQL(err error) (number uint64, state string) {
 		if v.Kind() != reflect.Struct || v.Type().Name() != "MySQLError" || !v.FieldByName("Number").CanUint() {
 			return false
 		}
-		number, state = v.FieldByName("Number").Uint(), "HY000"
+		number = v.FieldByName("Number").Uint()
+		state = "HY000"
 		if field := v.FieldByName("SQLState"); field.IsValid() && !field.IsZero() {
 			state = fmt.Sprintf("%s", field)
 		}

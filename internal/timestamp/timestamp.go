@@ -28,7 +28,12 @@ func Parse(text string) (time.Time, error) {
 	if parts == nil {
 		return time.Time{}, errSyntax
 	}
-	date, clock, seconds, zone, zoneHours, zoneMinutes := parts[1], parts[2], parts[3], parts[4], parts[5], parts[6]
+	date := parts[1]
+	clock := parts[2]
+	seconds := parts[3]
+	zone := parts[4]
+	zoneHours := parts[5]
+	zoneMinutes := parts[6]
 	if zone == "" {
 		return time.Time{}, errNoOffset
 	}

@@ -90,7 +90,10 @@ func Lasted(since time.Time, d time.Duration) bool { return !since.IsZero() && t
 
 // Set puts a status into a report.
 func Set(i *driver.Instance, s driver.WorkStatus) {
-	i.State, i.Since, i.Reason, i.Error = s.State, s.Since, s.Reason, s.Error
+	i.State = s.State
+	i.Since = s.Since
+	i.Reason = s.Reason
+	i.Error = s.Error
 }
 
 // Of returns the status of a stored instance, which may have ended.

@@ -74,11 +74,15 @@ func chainedRow[Tx any](s *storeSuite[Tx]) {
 		"plain", "it's", `a\`, `\x41`, `'); commit; --`, "$1 ? $$", "/* é€😀", "line\nbreak\t", "null", " ", strings.Repeat("long", 200),
 	} {
 		ordinary := claim("k" + text)
-		ordinary.Tenant, ordinary.MessageID, ordinary.Worker, ordinary.TraceID = text[:min(len(text), 20)], text, text, text
+		ordinary.Tenant = text[:min(len(text), 20)]
+		ordinary.MessageID = text
+		ordinary.Worker = text
+		ordinary.TraceID = text
 		ordinary.Fingerprint = [][]byte{nil, {0, 0xff, '\'', '\\'}}[n%2]
 		ordinary.Retention = 0
 		if n%3 > 0 {
-			ordinary.Position, ordinary.Retention = broker.At(int64(n)<<40), 400*24*time.Hour
+			ordinary.Position = broker.At(int64(n) << 40)
+			ordinary.Retention = 400 * 24 * time.Hour
 			ordinary.EventTime = time.Date(2001, 2, 3, 4, 5, 6, 123456789, time.FixedZone("", 5*60*60))
 		}
 		chained := ordinary
@@ -89,11 +93,14 @@ func chainedRow[Tx any](s *storeSuite[Tx]) {
 		s.work(b, 0, "k", nil)
 		s.commit(b)
 
-		got, want := s.lookup(chained.Key), s.lookup(ordinary.Key)
+		got := s.lookup(chained.Key)
+		want := s.lookup(ordinary.Key)
 		if got.ExpiresAt.Sub(want.ExpiresAt).Abs() > ruleTimeout {
 			s.Errorf("%q expires at %v, want %v", text, got.ExpiresAt, want.ExpiresAt)
 		}
-		got.Consumer, got.ProcessedAt, got.ExpiresAt = want.Consumer, want.ProcessedAt, want.ExpiresAt
+		got.Consumer = want.Consumer
+		got.ProcessedAt = want.ProcessedAt
+		got.ExpiresAt = want.ExpiresAt
 		if !reflect.DeepEqual(got, want) {
 			s.Errorf("the chained row is %+v, want %+v", got, want)
 		}
@@ -122,7 +129,8 @@ func chainedDuplicates[Tx any](s *storeSuite[Tx]) {
 
 func chainedClaimFails[Tx any](s *storeSuite[Tx]) {
 	s.needServer()
-	holder, o := s.begin(claim("held")), options()
+	holder := s.begin(claim("held"))
+	o := options()
 	o.LockTimeout = 50 * time.Millisecond
 	if next, err := s.commitAndBegin(s.worked("k"), o, claim("held")); next != nil || err != nil {
 		s.Fatalf("CommitAndBegin: begun %t, %v; want only a commit", next != nil, err)

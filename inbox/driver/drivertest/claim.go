@@ -37,8 +37,13 @@ func claimRules[Tx any]() []storeRule[Tx] {
 func firstClaim[Tx any](s *storeSuite[Tx]) {
 	event := time.Date(2024, 5, 6, 7, 8, 9, 123456000, time.UTC)
 	c := claim("k1")
-	c.MessageID, c.Source, c.Position = "orders/3/4711", "kafka:orders/3", broker.At(0)
-	c.EventTime, c.Worker, c.TraceID, c.Attempt = event, "host:1", "4bf92f3577b34da6a3ce929d0e0e4736", 3
+	c.MessageID = "orders/3/4711"
+	c.Source = "kafka:orders/3"
+	c.Position = broker.At(0)
+	c.EventTime = event
+	c.Worker = "host:1"
+	c.TraceID = "4bf92f3577b34da6a3ce929d0e0e4736"
+	c.Attempt = 3
 	before := time.Now()
 	s.handle(c, []byte(`{"ok":true}`))
 	s.wantEffects("k1", 1)
@@ -181,7 +186,8 @@ func longKeys[Tx any](s *storeSuite[Tx]) {
 	again := s.begin(cs...)
 	for i, k := range keys {
 		s.want(again, i, inbox.Replay)
-		stored, found := again.Entries()[i].Stored, s.lookup(cs[i].Key)
+		stored := again.Entries()[i].Stored
+		found := s.lookup(cs[i].Key)
 		if (stored != nil && stored.MessageKey != k) || found.MessageKey != k {
 			s.Errorf("key %d comes back changed", i)
 		}
@@ -209,8 +215,13 @@ func oddTexts[Tx any](s *storeSuite[Tx]) {
 	times := []time.Time{{}, time.Unix(0, 0), time.Unix(math.MaxInt64/2, 0), time.Unix(math.MinInt64/2, 0), time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC)}
 	for i, text := range odd {
 		c := claim(fmt.Sprint("k", i))
-		c.MessageID, c.Source, c.Worker, c.TraceID = text, text, text, text
-		c.EventTime, c.Position, c.Attempt = times[i], broker.At(math.MaxInt64), math.MaxInt32
+		c.MessageID = text
+		c.Source = text
+		c.Worker = text
+		c.TraceID = text
+		c.EventTime = times[i]
+		c.Position = broker.At(math.MaxInt64)
+		c.Attempt = math.MaxInt32
 		c.Fingerprint = []byte(text)
 		s.handle(c, []byte(text))
 		s.wantClaim(c, inbox.Replay)
@@ -223,14 +234,16 @@ func oddTexts[Tx any](s *storeSuite[Tx]) {
 // A claim replaces an expired row, but only when it commits. A row without a retention never expires.
 func retention[Tx any](s *storeSuite[Tx]) {
 	brief := claim("brief")
-	brief.Retention, brief.MessageID = time.Millisecond, "old"
+	brief.Retention = time.Millisecond
+	brief.MessageID = "old"
 	s.handle(brief, []byte("old"))
 	s.pause(20 * time.Millisecond)
 	if r := s.lookup(brief.Key); r.MessageID != "old" {
 		s.Errorf("an expired row must still be found by Lookup: %+v", r)
 	}
 	later := claim("brief")
-	later.MessageID, later.Fingerprint = "new", []byte("other")
+	later.MessageID = "new"
+	later.Fingerprint = []byte("other")
 	b := s.begin(claim("x"), later, claim("a"))
 	s.want(b, 1, inbox.FirstAttempt)
 	b.Abort()

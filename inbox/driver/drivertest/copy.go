@@ -99,8 +99,10 @@ func copyWanted[Tx any](s *storeSuite[Tx]) {
 		s.leaseCopies(copyRequest(10, time.Minute))
 	}
 	gone.Abort()
-	again, queued := retry("again", "", time.Hour), waits("queued", "l1")
-	again.Copy, queued.Copy = true, true
+	again := retry("again", "", time.Hour)
+	queued := waits("queued", "l1")
+	again.Copy = true
+	queued.Copy = true
 	s.parkAll(copied("dead", "l1"), dead("not wanted", ""), again, queued)
 	// Parking a message again does not change whether it needs a copy.
 	s.parkAll(copied("not wanted", ""))
@@ -305,7 +307,8 @@ func copyDiedAgain[Tx any](s *storeSuite[Tx]) {
 		row := s.lease("k1")[0]
 		b := s.beginLeased(row)
 		p := copied("k1", "")
-		p.Lease, p.Copy = row.Lease, want
+		p.Lease = row.Lease
+		p.Copy = want
 		s.park(b, 0, p)
 		s.commit(b)
 		s.endCopies(before...) // The first copy ends late.
@@ -321,7 +324,8 @@ func copyDiedAgain[Tx any](s *storeSuite[Tx]) {
 	row := s.lease("k1")[0]
 	b := s.beginLeased(row)
 	p := retry("k1", "", time.Hour)
-	p.Lease, p.Copy = row.Lease, true
+	p.Lease = row.Lease
+	p.Copy = true
 	s.park(b, 0, p)
 	s.commit(b)
 	s.wantCopy("k1", false, true)

@@ -46,7 +46,8 @@ func (s *storeSuite[Tx]) wantRuns(runs []driver.RunRecord, ids ...string) {
 // consumer has its own.
 func beats[Tx any](s *storeSuite[Tx]) {
 	m := s.crashCounter()
-	one, two := driver.RunRecord{ID: "1", Worker: "w1", Host: "h1"}, driver.RunRecord{ID: "22", Worker: "w\x002"}
+	one := driver.RunRecord{ID: "1", Worker: "w1", Host: "h1"}
+	two := driver.RunRecord{ID: "22", Worker: "w\x002"}
 	s.wantRuns(s.beat("billing", one))
 	s.pause(300 * time.Millisecond)
 	runs := s.beat("billing", two)
@@ -96,7 +97,10 @@ func marks[Tx any](s *storeSuite[Tx]) {
 	s.crashCounter()
 	c := claim("a")
 	others := []driver.Claim{claim("b"), c, c, c, c}
-	others[1].Tenant, others[2].Consumer, others[3].Fingerprint, others[4].Fingerprint = "t", "shipping", []byte("other"), nil
+	others[1].Tenant = "t"
+	others[2].Consumer = "shipping"
+	others[3].Fingerprint = []byte("other")
+	others[4].Fingerprint = nil
 	s.mark(c, 1)
 	s.wantCount(1, "select count(*) from inbox_starts")
 	s.mark(c, 2)

@@ -91,7 +91,8 @@ func endsInBatch[Tx any](s *storeSuite[Tx]) {
 		}
 		b.Abort()
 		for _, i := range []int{0, 2} {
-			row, work := s.hasRow(claim(keys[i]).Key), s.count("select count(*) from effects where k = '"+keys[i]+"'")
+			row := s.hasRow(claim(keys[i]).Key)
+			work := s.count("select count(*) from effects where k = '" + keys[i] + "'")
 			if row != (work == 1) {
 				s.Errorf("%s: neighbour %d has a row: %v, and %d effects", e.Name, i, row, work)
 			}

@@ -29,7 +29,10 @@ func (s *storeSuite[Tx]) erase(r driver.EraseRequest) (all driver.Erased) {
 		if err != nil {
 			s.Fatalf("Erase: %v", err)
 		}
-		all.Results, all.Keys, all.Parked, all.Busy = all.Results+done.Results, all.Keys+done.Keys, all.Parked+done.Parked, done.Busy
+		all.Results = all.Results + done.Results
+		all.Keys = all.Keys + done.Keys
+		all.Parked = all.Parked + done.Parked
+		all.Busy = done.Busy
 		all.Outbox += done.Outbox
 		if !done.Left {
 			return all
@@ -42,7 +45,8 @@ func (s *storeSuite[Tx]) parkedAs(c driver.Claim) {
 	s.Helper()
 	b := s.begin(c)
 	p := retry(c.MessageKey, "", time.Hour)
-	p.Tenant, p.Consumer = c.Tenant, c.Consumer
+	p.Tenant = c.Tenant
+	p.Consumer = c.Consumer
 	s.failAndPark(b, 0, p)
 	s.commit(b)
 }
@@ -149,7 +153,8 @@ func eraseTenant[Tx any](s *storeSuite[Tx]) {
 func eraseOutbox[Tx any](s *storeSuite[Tx]) {
 	s.eraser()
 	optional[driver.OutboxAdmin](s)
-	store, long := optional[driver.OutboxStore[Tx]](s), strings.Repeat("k", 600)
+	store := optional[driver.OutboxStore[Tx]](s)
+	long := strings.Repeat("k", 600)
 	var rows []driver.OutboxRecord
 	for _, cause := range []driver.Key{
 		{Consumer: "billing", MessageKey: "K1"}, {Consumer: "billing", MessageKey: long}, {Consumer: "stays", MessageKey: "K1"},

@@ -29,7 +29,8 @@ const decades = 40 * 365 * 24 * time.Hour
 // was stored with an ordinary expiry.
 func datedAhead[Tx any](s *storeSuite[Tx]) {
 	s.needEventTimes()
-	skewed, odd := dated(2, time.Hour), dated(3, decades)
+	skewed := dated(2, time.Hour)
+	odd := dated(3, decades)
 	s.handled(from("orders", 1), skewed, odd)
 	if r := s.lookup(skewed.Key); r.ExpiresAt.Before(skewed.EventTime.Add(-time.Minute)) {
 		s.Errorf("a key dated %v expires at %v", skewed.EventTime, r.ExpiresAt)
@@ -40,7 +41,8 @@ func datedAhead[Tx any](s *storeSuite[Tx]) {
 	}
 	s.wantBehind(from("orders", 4), false)
 	s.wantBehind(from("new partition", 4), false)
-	odd.Source, odd.Position = "copies", broker.Position{}
+	odd.Source = "copies"
+	odd.Position = broker.Position{}
 	b := s.begin(skewed, odd)
 	defer b.Abort()
 	for i, e := range b.Entries() {
@@ -77,8 +79,10 @@ func recreatedTopic[Tx any](s *storeSuite[Tx]) {
 	old := from("orders", 100)
 	s.handled(old)
 	s.purge()
-	recent, late := dated(0, -time.Minute), dated(0, -40*time.Minute)
-	recent.Retention, late.Retention = time.Hour, time.Hour
+	recent := dated(0, -time.Minute)
+	late := dated(0, -40*time.Minute)
+	recent.Retention = time.Hour
+	late.Retention = time.Hour
 	s.wantBehind(recent, false)
 	s.wantBehind(late, true) // It may be a duplicate in the old topic.
 	late.StableTime = true

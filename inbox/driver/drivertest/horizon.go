@@ -32,7 +32,8 @@ func (s *storeSuite[Tx]) wantBehind(c driver.Claim, want bool) {
 	s.Helper()
 	other := claim("of another message, without a source")
 	for i, o := range []driver.BeginOptions{{}, {IgnoreParked: true}, {Order: driver.Order{Keep: true}}, {IgnoreHorizon: true}} {
-		o.LockTimeout, o.IdleTimeout = lockTimeout, time.Minute
+		o.LockTimeout = lockTimeout
+		o.IdleTimeout = time.Minute
 		c.Lane = ""
 		if o.Order.Keep {
 			c.Lane = "lane"
@@ -80,7 +81,8 @@ func behindHorizon[Tx any](s *storeSuite[Tx]) {
 	}
 	at := func(source string, position broker.Position, event time.Time) driver.Claim {
 		c := from(source, position.Offset)
-		c.Position, c.EventTime = position, event
+		c.Position = position
+		c.EventTime = event
 		return c
 	}
 	var unknown broker.Position
@@ -191,13 +193,20 @@ func ownHorizon[Tx any](s *storeSuite[Tx]) {
 func expiredSurvives[Tx any](s *storeSuite[Tx]) {
 	s.purger()
 	old := from("orders", 10)
-	old.MessageID, old.Worker, old.TraceID, old.Attempt, old.Fingerprint = "old", "w", "t", 3, []byte{0, 1, 0xff}
+	old.MessageID = "old"
+	old.Worker = "w"
+	old.TraceID = "t"
+	old.Attempt = 3
+	old.Fingerprint = []byte{0, 1, 0xff}
 	s.handle(old, []byte{0, 0xff, '\''})
 	bare := from("orders", 12)
-	bare.Fingerprint, bare.EventTime, bare.Position = nil, time.Time{}, broker.Position{}
+	bare.Fingerprint = nil
+	bare.EventTime = time.Time{}
+	bare.Position = broker.Position{}
 	s.handle(bare, nil)
 	s.pause(20 * time.Millisecond)
-	before, bareBefore := *s.lookup(old.Key), *s.lookup(bare.Key)
+	before := *s.lookup(old.Key)
+	bareBefore := *s.lookup(bare.Key)
 	later := from("orders", 11)
 	later.MessageKey = old.MessageKey
 	giveUps := map[string]func(b driver.Batch[Tx], i int){
@@ -276,7 +285,8 @@ func parkedBypass[Tx any](s *storeSuite[Tx]) {
 	s.purge()
 	c := from("orders", 9)
 	p := retry(c.MessageKey, "", 0)
-	p.Key, p.Fingerprint = c.Key, c.Fingerprint
+	p.Key = c.Key
+	p.Fingerprint = c.Fingerprint
 	s.parkAll(p)
 	leased, err := s.parker().Lease(s.ctx, driver.LeaseRequest{Consumer: "billing", Limit: 1, For: time.Minute})
 	if err != nil || len(leased.Rows) != 1 {

@@ -115,7 +115,8 @@ func laneFull[Tx any](s *storeSuite[Tx]) {
 	o := keepingOrder()
 	full := func(rows int, bytes int64) bool {
 		s.Helper()
-		o.Order.MaxWaiting, o.Order.MaxWaitingBytes = rows, bytes
+		o.Order.MaxWaiting = rows
+		o.Order.MaxWaitingBytes = bytes
 		e := s.try(o, "probe", "l1")
 		if !e.Held {
 			s.Error("the lane is not held")
@@ -137,7 +138,8 @@ func laneFull[Tx any](s *storeSuite[Tx]) {
 			s.Errorf("2 rows and 20 bytes wait, at most %d and %d may: full %v, want %v", c.rows, c.bytes, got, c.want)
 		}
 	}
-	o.Order.MaxWaiting, o.Order.MaxWaitingBytes = 4, 0
+	o.Order.MaxWaiting = 4
+	o.Order.MaxWaitingBytes = 0
 	b := s.beginWith(o, inLane("a", "l1"), inLane("b", "l1"), inLane("w1", "l1"), inLane("c", "l1"), inLane("d", "l2"))
 	s.wantHeld(b, 0, false)
 	s.wantHeld(b, 1, false)

@@ -97,9 +97,14 @@ func leasedParkedAgain[Tx any](s *storeSuite[Tx]) {
 	for i := range rows {
 		p := retry("another", "another lane", time.Hour)
 		p.Message = &broker.Message{Body: []byte("another body")}
-		p.Lease, p.Error, p.Failure, p.Attempts, p.Worker = rows[i].Lease, "failed again", "f1", 5, "host:2"
+		p.Lease = rows[i].Lease
+		p.Error = "failed again"
+		p.Failure = "f1"
+		p.Attempts = 5
+		p.Worker = "host:2"
 		if i == 1 {
-			p.State, p.Reason = driver.ParkedDead, inbox.ReasonAttempts
+			p.State = driver.ParkedDead
+			p.Reason = inbox.ReasonAttempts
 		}
 		if i == 2 {
 			s.work(b, i, "k3", nil)
@@ -140,7 +145,8 @@ func leasedWithoutClaim[Tx any](s *storeSuite[Tx]) {
 	r := s.lease("invalid:1")[0]
 	b := s.begin()
 	p := dead("invalid:1", "")
-	p.Lease, p.Reason = r.Lease, inbox.ReasonInvalidKey
+	p.Lease = r.Lease
+	p.Reason = inbox.ReasonInvalidKey
 	s.park(b, -1, p)
 	if err := b.Park(s.ctx, -1, p); !errors.Is(err, inbox.ErrNotFound) {
 		s.Errorf("Park with the lease once more: %v, want ErrNotFound", err)
@@ -164,7 +170,8 @@ func leasedWithoutClaim[Tx any](s *storeSuite[Tx]) {
 	// If the filter now rejects it, it is discarded.
 	s.parkAll(retry("invalid:3", "", 0))
 	p = dead("invalid:3", "")
-	p.Lease, p.State = s.lease("invalid:3")[0].Lease, driver.ParkedDiscarded
+	p.Lease = s.lease("invalid:3")[0].Lease
+	p.State = driver.ParkedDiscarded
 	b = s.begin()
 	s.park(b, -1, p)
 	s.commit(b)
@@ -217,7 +224,8 @@ func leasedConflict[Tx any](s *storeSuite[Tx]) {
 	s.want(b, 0, inbox.Conflict)
 	s.want(b, 1, inbox.Conflict)
 	p := dead("k2", "")
-	p.Lease, p.Reason = rows[1].Lease, inbox.ReasonConflict
+	p.Lease = rows[1].Lease
+	p.Reason = inbox.ReasonConflict
 	s.park(b, 1, p)
 	s.commit(b)
 	s.wantParked(1)
@@ -259,7 +267,8 @@ func leasedGone[Tx any](s *storeSuite[Tx]) {
 // For keys and lanes of any length, the values of a leased row find the same rows and lane as the
 // original text.
 func leasedLongNames[Tx any](s *storeSuite[Tx]) {
-	key, lane := randomText(700), randomText(9000)
+	key := randomText(700)
+	lane := randomText(9000)
 	odd := string([]byte{0, 0xff, '\'', '%'}) + "/3"
 	hashed := strings.Repeat("x", 128) + "…sha256:" + randomText(64)
 	s.parkAll(retry(key, lane, 0), retry(hashed, odd, 0))
@@ -302,7 +311,8 @@ func leasedLongNames[Tx any](s *storeSuite[Tx]) {
 func leasedTwoKeys[Tx any](s *storeSuite[Tx]) {
 	s.parkAll(retry("old", "", 0))
 	row := s.lease("old")[0]
-	newKey, oldKey := claim("new"), claim("old")
+	newKey := claim("new")
+	oldKey := claim("old")
 	newKey.Parked = row.Lease
 	oldKey.OwnRow = row.ID
 	b := s.begin(newKey, oldKey)

@@ -119,7 +119,8 @@ func ownClaimInvalid[Tx any](s *storeSuite[Tx]) {
 
 // Claim and Begin exclude each other.
 func ownClaimRace[Tx any](s *storeSuite[Tx]) {
-	claimed, release := make(chan struct{}), make(chan struct{})
+	claimed := make(chan struct{})
+	release := make(chan struct{})
 	owner := async(func() error {
 		return s.Own(s.ctx, func(tx Tx) error {
 			err := s.ownOutcome(tx, "k1", inbox.FirstAttempt)
@@ -141,7 +142,8 @@ func ownClaimRace[Tx any](s *storeSuite[Tx]) {
 // Claim replaces an expired row.
 func ownClaimExpired[Tx any](s *storeSuite[Tx]) {
 	brief := claim("k1")
-	brief.Retention, brief.MessageID = time.Millisecond, "old"
+	brief.Retention = time.Millisecond
+	brief.MessageID = "old"
 	s.handle(brief, []byte("old"))
 	s.pause(20 * time.Millisecond)
 	s.own(func(tx Tx) error { return s.ownOutcome(tx, "k1", inbox.FirstAttempt) })

@@ -132,7 +132,8 @@ func parkKeepsEverything[Tx any](s *storeSuite[Tx]) {
 	if err != nil {
 		s.Fatal(err)
 	}
-	m, want := got.Message, full.Message
+	m := got.Message
+	want := full.Message
 	if got.Key != full.Key || !bytes.Equal(got.Fingerprint, full.Fingerprint) || got.Lane != full.Lane || got.State != full.State ||
 		got.Reason != full.Reason || got.Attempts != 7 || got.Worker != "host:1" || !got.EventTime.Equal(full.EventTime) {
 		s.Errorf("parked row: %+v", got.Parked)
@@ -253,7 +254,9 @@ func listParked[Tx any](s *storeSuite[Tx]) {
 		p := parked(claim(fmt.Sprint("k", i)))
 		p.Tenant = []string{"", "t1"}[i%2]
 		if i >= 4 {
-			p.Consumer, p.State, p.Reason = "shipping", driver.ParkedRetry, inbox.ReasonConflict
+			p.Consumer = "shipping"
+			p.State = driver.ParkedRetry
+			p.Reason = inbox.ReasonConflict
 		}
 		s.park(b, -1, p)
 	}

@@ -138,7 +138,8 @@ func groupParked[Tx any](s *storeSuite[Tx]) {
 	add := func(n int, failure, text string, change func(p *driver.Parked)) {
 		for range n {
 			p := dead(fmt.Sprint("k", len(all)), "")
-			p.Failure, p.Error = failure, fmt.Sprintf("%s %d", text, len(all))
+			p.Failure = failure
+			p.Error = fmt.Sprintf("%s %d", text, len(all))
 			if change != nil {
 				change(&p)
 			}
@@ -169,7 +170,8 @@ func groupParked[Tx any](s *storeSuite[Tx]) {
 		if g.First.IsZero() || g.Last.Before(g.First) {
 			s.Errorf("group %d: from %v to %v", i, g.First, g.Last)
 		}
-		g.First, g.Last = time.Time{}, time.Time{}
+		g.First = time.Time{}
+		g.Last = time.Time{}
 		if g != want[i] {
 			s.Errorf("group %d: %+v, want %+v", i, g, want[i])
 		}
@@ -191,7 +193,8 @@ func filterParked[Tx any](s *storeSuite[Tx]) {
 	texts := []string{"connect: refused", "100% of %s_x", "a\\b 'quoted'", "Connect: REFUSED"}
 	for i, text := range texts {
 		p := dead(fmt.Sprint("k", i), "")
-		p.Error, p.Failure = text, fmt.Sprint("f", i%2)
+		p.Error = text
+		p.Failure = fmt.Sprint("f", i%2)
 		s.parkAll(p)
 		s.pause(5 * time.Millisecond)
 	}

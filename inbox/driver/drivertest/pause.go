@@ -26,7 +26,8 @@ func (s *storeSuite[Tx]) savePause(p driver.Pause, length time.Duration) driver.
 	if err != nil {
 		s.Fatalf("SavePause: %v", err)
 	}
-	p.Since, p.Until = saved.Since, saved.Until
+	p.Since = saved.Since
+	p.Until = saved.Until
 	if saved != p || time.Since(saved.Since).Abs() > 30*time.Minute {
 		s.Errorf("SavePause returned %+v for %+v", saved, p)
 	}
@@ -38,7 +39,8 @@ func (s *storeSuite[Tx]) wantPauses(ofWorkers bool, want ...driver.Pause) {
 	got, err := s.pauser().Pauses(s.ctx, ofWorkers)
 	same := func(a, b driver.Pause) bool {
 		times := a.Since.Equal(b.Since) && a.Until.Equal(b.Until)
-		a.Since, a.Until = b.Since, b.Until
+		a.Since = b.Since
+		a.Until = b.Until
 		return times && a == b
 	}
 	if err != nil || !slices.EqualFunc(got, want, same) {

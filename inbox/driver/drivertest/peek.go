@@ -71,23 +71,33 @@ func (s *storeSuite[Tx]) wantPeeked(cs []driver.Claim, outcomes []inbox.Outcome)
 // keys, and for a key that is given twice.
 func peekPredicts[Tx any](s *storeSuite[Tx]) {
 	s.peeker()
-	done, expired := claim("done"), claim("expired")
+	done := claim("done")
+	expired := claim("expired")
 	expired.Retention = time.Millisecond
 	long := claim(strings.Repeat("long ", 400))
-	tenant, shipping := claim("done of a tenant"), claim("done of shipping")
-	tenant.Tenant, shipping.Consumer = "t1", "shipping"
+	tenant := claim("done of a tenant")
+	shipping := claim("done of shipping")
+	tenant.Tenant = "t1"
+	shipping.Consumer = "shipping"
 	bare := claim("without fingerprint")
 	bare.Fingerprint = nil
-	leased, lapsed := claim("leased"), claim("lapsed")
+	leased := claim("leased")
+	lapsed := claim("lapsed")
 	s.handled(done, expired, long, tenant, shipping, bare, leased, lapsed)
 	s.outside("update inbox set status = 'processing', token = 1, lease_until = expires_at where message_key = 'leased'")
 	s.outside("update inbox set status = 'processing', token = 1, lease_until = processed_at, expires_at = processed_at where message_key = 'lapsed'")
 	s.pause(20 * time.Millisecond)
 
-	other, otherLong, plain := done, long, done
-	other.Fingerprint, otherLong.Fingerprint, plain.Fingerprint = []byte("other"), []byte("other"), nil
-	elsewhere, noTenant := shipping, tenant
-	elsewhere.Consumer, noTenant.Tenant = "billing", ""
+	other := done
+	otherLong := long
+	plain := done
+	other.Fingerprint = []byte("other")
+	otherLong.Fingerprint = []byte("other")
+	plain.Fingerprint = nil
+	elsewhere := shipping
+	noTenant := tenant
+	elsewhere.Consumer = "billing"
+	noTenant.Tenant = ""
 	cs := []driver.Claim{
 		claim("new"), done, other, plain, expired, long, otherLong, tenant, noTenant, shipping, elsewhere, bare, leased, lapsed, done, claim("new"),
 	}
@@ -98,7 +108,8 @@ func peekPredicts[Tx any](s *storeSuite[Tx]) {
 	if s.h.Parking {
 		s.parkAll(dead("dead", ""), retry("retry", "", time.Hour), waits("waits", "lane"), dead("dead and done", ""), dead("dead and conflict", ""))
 		s.outside("update inbox_parked set state = 'discarded' where message_key = 'dead and conflict'")
-		again, conflict := claim("dead and done"), claim("dead and conflict")
+		again := claim("dead and done")
+		conflict := claim("dead and conflict")
 		conflict.Fingerprint = []byte("of the row")
 		// Store.Claim handles the key and leaves its parked row.
 		s.own(func(tx Tx) error {
@@ -128,7 +139,8 @@ func peekBehind[Tx any](s *storeSuite[Tx]) {
 	s.handled(from("orders", 11))
 	s.pause(20 * time.Millisecond) // It expires.
 	bare := from("orders", 3)
-	bare.Position, bare.EventTime = broker.Position{}, time.Time{}
+	bare.Position = broker.Position{}
+	bare.EventTime = time.Time{}
 	cs := []driver.Claim{from("orders", 9), from("orders", 11), from("orders", 12), from("payments", 2), from("copies", 10), from("copies", 11), from("", 10), bare}
 	want := []bool{true, true, false, false, true, false, true, false}
 	for range 2 { // The first Peek registers no partition.

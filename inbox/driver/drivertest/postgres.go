@@ -48,7 +48,10 @@ func handlerSettings[Tx any](s *storeSuite[Tx]) {
 		"set local session authorization pg_monitor", "set local transaction_read_only = on",
 		"set local datestyle = 'German, DMY'", "set local timezone = 'Asia/Kathmandu'",
 	} {
-		alone, first, parked, left := fmt.Sprint("alone", n), fmt.Sprint("first", n), fmt.Sprint("parked", n), fmt.Sprint("left", n)
+		alone := fmt.Sprint("alone", n)
+		first := fmt.Sprint("first", n)
+		parked := fmt.Sprint("parked", n)
+		left := fmt.Sprint("left", n)
 		b := s.begin(claim(alone))
 		s.succeed(b, 0, set)
 		err := b.Commit(s.ctx)

@@ -33,7 +33,9 @@ func eventTime(position int64) time.Time {
 // from returns the claim of a message at a position of a source. Its key expires after a millisecond.
 func from(source string, position int64) driver.Claim {
 	c := claim(fmt.Sprintf("%s/%d", source, position))
-	c.Source, c.Position, c.EventTime = source, broker.At(position), eventTime(position)
+	c.Source = source
+	c.Position = broker.At(position)
+	c.EventTime = eventTime(position)
 	c.Retention = time.Millisecond
 	return c
 }
@@ -101,10 +103,16 @@ func (s *storeSuite[Tx]) wantHorizon(source string, position broker.Position, at
 // horizons. It keeps rows that are within their window, never expire or have a live lease.
 func purgePast[Tx any](s *storeSuite[Tx]) {
 	s.purger()
-	forever, within, leased, lapsed := from("orders", 20), from("orders", 21), from("orders", 22), from("orders", 23)
-	forever.Retention, within.Retention = 0, time.Hour
-	other, tenant := from("orders", 5), from("orders", 6)
-	other.Consumer, tenant.Tenant = "shipping", "t1"
+	forever := from("orders", 20)
+	within := from("orders", 21)
+	leased := from("orders", 22)
+	lapsed := from("orders", 23)
+	forever.Retention = 0
+	within.Retention = time.Hour
+	other := from("orders", 5)
+	tenant := from("orders", 6)
+	other.Consumer = "shipping"
+	tenant.Tenant = "t1"
 	s.handled(forever, within, leased, lapsed, other, tenant, from("orders", 7), from("payments", 3))
 	hold := func(c driver.Claim, like string) {
 		s.outside("update inbox set status = 'processing', token = 1, lease_until = (select e from (select max(expires_at) as e from inbox where message_key = '" +
@@ -146,14 +154,17 @@ func purgeSteps[Tx any](s *storeSuite[Tx]) {
 		s.handled(from("orders", i))
 	}
 	s.pause(20 * time.Millisecond)
-	marked, deleted, steps := 0, 0, 0
+	marked := 0
+	deleted := 0
+	steps := 0
 	for ; steps < 100; steps++ {
 		step := s.step(driver.PurgeRequest{Limit: 10})
 		deletedAndMarked := step.Deleted > 0 && step.Marked > 0
 		if step.Deleted > 10 || deletedAndMarked {
 			s.Fatalf("a step of 10 rows: %+v", step)
 		}
-		marked, deleted = marked+step.Marked, deleted+step.Deleted
+		marked = marked + step.Marked
+		deleted = deleted + step.Deleted
 		if !step.Left {
 			if step.Wait >= 0 {
 				s.Errorf("nothing is going to expire, but there will be more to do in %v", step.Wait)
@@ -209,9 +220,12 @@ func horizonsRise[Tx any](s *storeSuite[Tx]) {
 	s.purger()
 	s.handled(from("orders", 10))
 	s.purge()
-	low, late, bare := from("orders", 3), from("orders", 4), from("orders", 5)
+	low := from("orders", 3)
+	late := from("orders", 4)
+	bare := from("orders", 5)
 	late.EventTime = eventTime(50)
-	bare.EventTime, bare.Position = time.Time{}, broker.Position{}
+	bare.EventTime = time.Time{}
+	bare.Position = broker.Position{}
 	s.handled(low, bare)
 	s.purge()
 	s.wantHorizon("orders", broker.At(10), eventTime(10))
@@ -336,10 +350,12 @@ func expiryEdge[Tx any](s *storeSuite[Tx]) {
 	for round := range int64(3) {
 		key := fmt.Sprint("edge", round)
 		old := from("orders", round)
-		old.MessageKey, old.Retention = key, 50*time.Millisecond
+		old.MessageKey = key
+		old.Retention = 50 * time.Millisecond
 		s.handled(old)
 		fresh := from("orders", 1000+round)
-		fresh.MessageKey, fresh.Retention = key, time.Hour
+		fresh.MessageKey = key
+		fresh.Retention = time.Hour
 		stop := make(chan struct{})
 		purging := async(func() error {
 			for {

@@ -123,7 +123,8 @@ func (s *storeSuite[Tx]) race(n int, effects int64) {
 		outcome inbox.Outcome
 		err     error
 	}
-	start, results := make(chan struct{}), make(chan result, n)
+	start := make(chan struct{})
+	results := make(chan result, n)
 	for range n {
 		go func() {
 			<-start
@@ -255,7 +256,8 @@ func boundsEnd[Tx any](s *storeSuite[Tx]) {
 	o.LockTimeout = 2 * time.Second // The handler outwaits it, and pgdriver gives up on a response after 10 s.
 	b := s.beginWith(o, claims("k1", "k2")...)
 	tx := s.start(b, 0)
-	locked, release := make(chan struct{}), make(chan struct{})
+	locked := make(chan struct{})
+	release := make(chan struct{})
 	owner := async(func() error {
 		return s.Own(s.ctx, func(tx Tx) error {
 			err := s.Exec(s.ctx, tx, "update accounts set n = n + 1 where id = 1")

@@ -81,7 +81,8 @@ func replaysKnowFirst[Tx any](s *storeSuite[Tx]) {
 		s.commit(b)
 	}
 	other := c
-	other.Source, other.Position = "copies", broker.At(900)
+	other.Source = "copies"
+	other.Position = broker.At(900)
 	for range 2 {
 		b := s.beginWith(o, other)
 		if r := b.Entries()[0].Stored; r == nil || r.Source != "orders" || r.Position != broker.At(7) {
@@ -95,11 +96,17 @@ func replaysKnowFirst[Tx any](s *storeSuite[Tx]) {
 // is ignored.
 func replaysFromElsewhere[Tx any](s *storeSuite[Tx]) {
 	s.recorder()
-	k1, k2, tenant, long := lasting("orders", 1), lasting("orders", 2), lasting("orders", 3), lasting("orders", 4)
-	tenant.MessageKey, tenant.Tenant, long.MessageKey = k1.MessageKey, "acme", strings.Repeat("k", 600)
+	k1 := lasting("orders", 1)
+	k2 := lasting("orders", 2)
+	tenant := lasting("orders", 3)
+	long := lasting("orders", 4)
+	tenant.MessageKey = k1.MessageKey
+	tenant.Tenant = "acme"
+	long.MessageKey = strings.Repeat("k", 600)
 	s.handled(k1, k2, tenant, long)
 	last := elsewhere(k1, 1)
-	last.Source, last.Position = "queue", broker.Position{}
+	last.Source = "queue"
+	last.Position = broker.Position{}
 	s.saveReplays(driver.ReplayReport{Keys: []driver.KeyReplays{elsewhere(long, 1), elsewhere(claim("unknown"), 4), elsewhere(k1, 2)}})
 	s.saveReplays(driver.ReplayReport{Keys: []driver.KeyReplays{last}})
 	s.saveReplays(driver.ReplayReport{Consumer: "shipping", Keys: []driver.KeyReplays{elsewhere(k1, 7)}})
@@ -114,7 +121,11 @@ func replaysFromElsewhere[Tx any](s *storeSuite[Tx]) {
 // not count for other positions, other sources or keys handled later.
 func partitionsReadAgain[Tx any](s *storeSuite[Tx]) {
 	s.recorder()
-	k3, k5, k9, payment, later := lasting("orders", 3), lasting("orders", 5), lasting("orders", 9), lasting("payments", 5), lasting("orders", 4)
+	k3 := lasting("orders", 3)
+	k5 := lasting("orders", 5)
+	k9 := lasting("orders", 9)
+	payment := lasting("payments", 5)
+	later := lasting("orders", 4)
 	other := lasting("orders", 5)
 	other.Consumer = "shipping"
 	s.handled(k3, k5, k9, payment, other)
@@ -123,7 +134,8 @@ func partitionsReadAgain[Tx any](s *storeSuite[Tx]) {
 	s.handled(later)
 	s.saveReplays(driver.ReplayReport{Rereads: []driver.Reread{part}})
 	s.wantReplays(k5, driver.Replays{})
-	part.Last, part.Count = 7, 5
+	part.Last = 7
+	part.Count = 5
 	s.saveReplays(driver.ReplayReport{Rereads: []driver.Reread{part}})
 	s.wantReplays(k3, driver.Replays{Count: 1, Source: "orders", Position: broker.At(3)})
 	s.wantReplays(k5, driver.Replays{Count: 1, Source: "orders", Position: broker.At(5)})
@@ -142,7 +154,8 @@ func partitionsReadAgain[Tx any](s *storeSuite[Tx]) {
 // After replays that were only counted, the count of every earlier key is a lower bound.
 func replaysMissed[Tx any](s *storeSuite[Tx]) {
 	s.recorder()
-	before, later := lasting("orders", 1), lasting("orders", 2)
+	before := lasting("orders", 1)
+	later := lasting("orders", 2)
 	s.handled(before)
 	s.pause(5 * time.Millisecond) // The database's clock may have only milliseconds.
 	s.saveReplays(driver.ReplayReport{Rereads: []driver.Reread{{ID: 1, Count: 500}}, Keys: []driver.KeyReplays{elsewhere(before, 1)}})
@@ -155,7 +168,9 @@ func replaysMissed[Tx any](s *storeSuite[Tx]) {
 // The replays of a key are forgotten when it expires, is purged or is erased.
 func replaysGo[Tx any](s *storeSuite[Tx]) {
 	s.recorder()
-	short, purged, erased := lasting("orders", 1), from("orders", 2), lasting("orders", 3)
+	short := lasting("orders", 1)
+	purged := from("orders", 2)
+	erased := lasting("orders", 3)
 	s.handled(short, purged, erased)
 	s.saveReplays(driver.ReplayReport{Keys: []driver.KeyReplays{elsewhere(short, 5), elsewhere(purged, 1), elsewhere(erased, 1)}})
 	s.wantReplays(short, driver.Replays{Count: 5, Source: "copies", Position: broker.At(900)})
@@ -172,7 +187,8 @@ func replaysGo[Tx any](s *storeSuite[Tx]) {
 	s.wantCount(1, "select count(*) from inbox_replays")
 	s.outside("update inbox set expires_at = processed_at")
 	s.pause(5 * time.Millisecond) // The database's clock may have only milliseconds.
-	short.Position, short.EventTime = broker.At(50), eventTime(50)
+	short.Position = broker.At(50)
+	short.EventTime = eventTime(50)
 	s.handled(short)
 	s.wantReplays(short, driver.Replays{})
 	s.saveReplays(driver.ReplayReport{Keys: []driver.KeyReplays{elsewhere(short, 1)}})

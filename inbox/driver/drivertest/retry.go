@@ -25,7 +25,11 @@ func retryRules[Tx any]() []storeRule[Tx] {
 // retry returns a parked message that is due after a delay.
 func retry(key, lane string, after time.Duration) driver.Parked {
 	p := parked(claim(key))
-	p.Lane, p.State, p.Reason, p.After, p.Attempts = lane, driver.ParkedRetry, inbox.ReasonFailed, after, 4
+	p.Lane = lane
+	p.State = driver.ParkedRetry
+	p.Reason = inbox.ReasonFailed
+	p.After = after
+	p.Attempts = 4
 	p.Message = &broker.Message{
 		ID: "id of " + key, Source: "memory:q", Key: []byte("broker key"),
 		Headers: broker.Headers{{Name: "h", Value: []byte("v")}}, Body: []byte("body of " + key),
@@ -36,14 +40,17 @@ func retry(key, lane string, after time.Duration) driver.Parked {
 // waits returns a parked message that waits in its lane.
 func waits(key, lane string) driver.Parked {
 	p := retry(key, lane, 0)
-	p.State, p.Reason, p.Attempts = driver.ParkedWaiting, inbox.ReasonWaiting, 0
+	p.State = driver.ParkedWaiting
+	p.Reason = inbox.ReasonWaiting
+	p.Attempts = 0
 	return p
 }
 
 // dead returns a dead letter.
 func dead(key, lane string) driver.Parked {
 	p := retry(key, lane, 0)
-	p.State, p.Reason = driver.ParkedDead, inbox.ReasonAttempts
+	p.State = driver.ParkedDead
+	p.Reason = inbox.ReasonAttempts
 	return p
 }
 
@@ -134,7 +141,10 @@ func (s *storeSuite[Tx]) wantLeased(rows []driver.ParkedRecord, keys ...string) 
 // leasedClaim returns the claim of a leased row.
 func leasedClaim(r driver.ParkedRecord) driver.Claim {
 	c := claim(r.MessageKey)
-	c.Key, c.Fingerprint, c.Lane, c.Parked = r.Key, r.Fingerprint, r.Lane, r.Lease
+	c.Key = r.Key
+	c.Fingerprint = r.Fingerprint
+	c.Lane = r.Lane
+	c.Parked = r.Lease
 	return c
 }
 

@@ -91,7 +91,8 @@ func duplicateAndLane[Tx any](s *storeSuite[Tx]) {
 	s.parker()
 	for _, again := range []bool{false, true} {
 		lane := fmt.Sprint("lane", again)
-		k1, k2 := lane+"1", lane+"2"
+		k1 := lane + "1"
+		k2 := lane + "2"
 		var b driver.Batch[Tx]
 		p := retry(k1, lane, time.Hour)
 		if again {
@@ -129,7 +130,8 @@ func duplicateAndLane[Tx any](s *storeSuite[Tx]) {
 func liveWhileFreed[Tx any](s *storeSuite[Tx]) {
 	for _, done := range []bool{true, false} {
 		lane := fmt.Sprint("lane", done)
-		k1, k2 := lane+"1", lane+"2"
+		k1 := lane + "1"
+		k2 := lane + "2"
 		s.parkAll(retry(k1, lane, 0))
 		r := s.lease(k1)[0]
 		run := func() driver.Batch[Tx] {
@@ -455,7 +457,8 @@ func (f *laneRace[Tx]) liveOnce(ctx context.Context, c driver.Claim, fails func(
 		return err
 	}
 	defer b.Abort()
-	e, failed := b.Entries()[0], false
+	e := b.Entries()[0]
+	failed := false
 	switch {
 	case !e.Claimed():
 	case e.Held:

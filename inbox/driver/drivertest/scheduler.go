@@ -71,10 +71,15 @@ func messageIDs(rows []driver.OutboxRecord) (ids []string) {
 
 // Only the due rows of the destination move. They keep their content, and were not late before they existed.
 func moveScheduled[Tx any](s *storeSuite[Tx]) {
-	whole, mail := scheduledRow("whole", -1), scheduledRow("mail", -1)
-	whole.Lane, whole.Consumer, whole.MessageKey, mail.Destination = 7, "billing", "K1", "mail"
+	whole := scheduledRow("whole", -1)
+	mail := scheduledRow("mail", -1)
+	whole.Lane = 7
+	whole.Consumer = "billing"
+	whole.MessageKey = "K1"
+	mail.Destination = "mail"
 	whole.Message = broker.Message{ID: "whole", Key: []byte{0, 0xff}, Headers: broker.Headers{{Name: "type", Value: []byte("paid")}}, Body: []byte{}}
-	store, queue := s.schedule(whole, scheduledRow("later", 1), scheduledRow("first", -2), mail), optional[driver.OutboxQueue](s)
+	store := s.schedule(whole, scheduledRow("later", 1), scheduledRow("first", -2), mail)
+	queue := optional[driver.OutboxQueue](s)
 	if backlog, err := queue.CountOutbox(s.ctx); err != nil || len(backlog) > 0 {
 		s.Errorf("backlog %+v, %v", backlog, err)
 	}
@@ -153,7 +158,8 @@ func cancelScheduled[Tx any](s *storeSuite[Tx]) {
 	if due, err := store.PollScheduled(s.ctx, []string{"orders"}); err != nil || len(due) != 1 {
 		s.Fatalf("due destinations: %q, %v", due, err)
 	}
-	rest, rollback := []string{"kept", "behind", "other lane"}, errors.New("roll back")
+	rest := []string{"kept", "behind", "other lane"}
+	rollback := errors.New("roll back")
 	if err := s.Own(s.ctx, func(tx Tx) error {
 		err := cancel(tx, "acme", "kept", true)
 		if sharder, ok := abilities.Find[driver.Sharder](s.Store); (s.h.PostgreSQL || s.h.MySQL) && (!ok || !sharder.Sharded()) {
@@ -169,8 +175,10 @@ func cancelScheduled[Tx any](s *storeSuite[Tx]) {
 }
 
 func eraseScheduled[Tx any](s *storeSuite[Tx]) {
-	caused, stays := scheduledRow("caused", 1), scheduledRow("stays", 1)
-	caused.Key, stays.Tenant = driver.Key{Consumer: "billing", MessageKey: "K1"}, "zeta"
+	caused := scheduledRow("caused", 1)
+	stays := scheduledRow("stays", 1)
+	caused.Key = driver.Key{Consumer: "billing", MessageKey: "K1"}
+	stays.Tenant = "zeta"
 	s.schedule(caused, stays, scheduledRow("a", 1), scheduledRow("b", 1), scheduledRow("c", 1), scheduledRow("moved", -1))
 	s.wantMoved("moved")
 	for r, want := range map[driver.EraseRequest]int{{MessageKey: "K1"}: 1, {Tenant: "acme", Limit: 2}: 4} {

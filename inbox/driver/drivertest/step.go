@@ -45,7 +45,9 @@ func (s *storeSuite[Tx]) wantSteps(key inbox.Key, want ...driver.Step) []driver.
 		if x.SinceError < 0 || x.SinceError > time.Hour || (x.SinceError > 0) != (x.Status == driver.StepStarted && x.Error != "") {
 			s.Errorf("step %q (%s) with the error %q: SinceError is %v", x.Name, x.Status, x.Error, x.SinceError)
 		}
-		x.StartedAt, x.FinishedAt, x.SinceError = time.Time{}, time.Time{}, 0
+		x.StartedAt = time.Time{}
+		x.FinishedAt = time.Time{}
+		x.SinceError = 0
 		plain = append(plain, x)
 	}
 	if !reflect.DeepEqual(plain, want) {
@@ -76,7 +78,11 @@ func recordSteps[Tx any](s *storeSuite[Tx]) {
 		reserve := driver.Step{Name: "a " + short(key), Kind: "tx", Status: driver.StepDone, Result: []byte{}, Attempts: 1}
 		s.doStep(l, reserve)
 		first := s.wantSteps(l.Key, call, reserve)
-		call.Status, call.Request, call.Result, call.Attempts, call.Error = driver.StepDone, nil, []byte("ok"), 2, "timeout"
+		call.Status = driver.StepDone
+		call.Request = nil
+		call.Result = []byte("ok")
+		call.Attempts = 2
+		call.Error = "timeout"
 		s.doStep(l, call)
 		if then := s.wantSteps(l.Key, call, reserve); len(then) == 2 && len(first) == 2 && !then[0].StartedAt.Equal(first[0].StartedAt) {
 			s.Errorf("the step began at %v, and then at %v", first[0].StartedAt, then[0].StartedAt)
@@ -124,7 +130,8 @@ func forgetSteps[Tx any](s *storeSuite[Tx]) {
 		func(c driver.Claim) { s.erase(driver.EraseRequest{MessageKey: c.MessageKey, Keys: true}) },
 		func(c driver.Claim) { s.pause(20 * time.Millisecond); s.acquire(c) },
 	} {
-		c, stays := claim(fmt.Sprint("k", n)), claim(fmt.Sprint("stays", n))
+		c := claim(fmt.Sprint("k", n))
+		stays := claim(fmt.Sprint("stays", n))
 		c.Retention = time.Millisecond
 		for _, c := range []driver.Claim{c, stays} {
 			l := s.acquire(c)
@@ -148,6 +155,8 @@ func eraseSteps[Tx any](s *storeSuite[Tx]) {
 	}
 	s.erase(driver.EraseRequest{MessageKey: "k1"})
 	s.wantSteps(claim("other").Key, x)
-	x.Request, x.Result, x.Error = nil, nil, ""
+	x.Request = nil
+	x.Result = nil
+	x.Error = ""
 	s.wantSteps(claim("k1").Key, x)
 }

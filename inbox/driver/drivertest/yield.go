@@ -31,7 +31,9 @@ func yielding() driver.BeginOptions {
 func laterMessageYields[Tx any](s *storeSuite[Tx]) {
 	s.holdSharedRow()
 	for n, reaction := range []struct{ ok, recovers bool }{{false, false}, {true, false}, {false, true}, {true, true}} {
-		first, failed, later := fmt.Sprint("first", n), fmt.Sprint("failed", n), fmt.Sprint("later", n)
+		first := fmt.Sprint("first", n)
+		failed := fmt.Sprint("failed", n)
+		later := fmt.Sprint("later", n)
 		b := s.beginWith(yielding(), claims(first, failed, later)...)
 		s.work(b, 0, first, nil)
 		s.start(b, 1, "select 1")

@@ -104,7 +104,8 @@ func (c *Controller) Committed(s Sample) {
 func (c *Controller) Failed() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.size, c.wait = max(c.size/2, 1), growAfter
+	c.size = max(c.size/2, 1)
+	c.wait = growAfter
 }
 
 func (c *Controller) shrink(size int) {

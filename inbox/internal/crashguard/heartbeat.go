@@ -76,7 +76,8 @@ func (g *Guard) beat(ctx context.Context) {
 	if g.registered && !slices.ContainsFunc(runs, onTime) {
 		g.trustAfter = time.Now().Add(deadAfter)
 	}
-	g.registered, g.failing = true, false
+	g.registered = true
+	g.failing = false
 	if obsolete := g.findCrashed(ctx, runs); len(obsolete) > 0 {
 		if err := g.cfg.Store.EndRuns(ctx, g.cfg.Consumer, obsolete...); err != nil {
 			g.cfg.Log.LogAttrs(ctx, slog.LevelDebug, "inbox: the records of crashed runs could not be deleted", slog.Any("error", err))
@@ -106,7 +107,8 @@ func (g *Guard) findCrashed(ctx context.Context, runs []driver.RunRecord) (obsol
 				obsolete = append(obsolete, run.ID)
 			}
 		case run.Age > deadAfter && !now.Before(g.trustAfter), g.processIsGone(run):
-			g.dead[run.ID], g.lastCrash = now, now
+			g.dead[run.ID] = now
+			g.lastCrash = now
 			clear(g.marked)
 			g.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: an earlier run crashed: the messages that it may have been running are watched for another crash",
 				slog.String("run", run.ID), slog.String("worker", run.Worker), slog.Duration("last_sign_of_life", run.Age))

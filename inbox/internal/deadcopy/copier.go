@@ -94,7 +94,8 @@ func (c *Copier) Wake() {
 // Run copies until ctx ends. A call of Publish that is in progress then goes on until grace ends.
 func (c *Copier) Run(ctx, grace context.Context) {
 	for c.cfg.WaitForDatabase(ctx) {
-		delay, wake := c.copyDue(ctx, grace), c.wake
+		delay := c.copyDue(ctx, grace)
+		wake := c.wake
 		if c.downRounds > 0 {
 			wake = nil // A new dead letter is no reason to try the broker sooner.
 		}

@@ -95,7 +95,8 @@ type Item[T any] struct {
 func New[T any](workers int, limits Limits, end func(T) context.Context) *Queue[T] {
 	q := &Queue[T]{limits: limits, workers: max(workers, 1), end: end,
 		lanes: map[string]*lane[T]{}, delayed: map[*lane[T]]struct{}{}, working: map[string]int{}}
-	q.hasReady, q.hasRoom = sync.NewCond(&q.mu), sync.NewCond(&q.mu)
+	q.hasReady = sync.NewCond(&q.mu)
+	q.hasRoom = sync.NewCond(&q.mu)
 	return q
 }
 
@@ -173,9 +174,11 @@ func (q *Queue[T]) Room(ctx context.Context) (int, bool) {
 func (q *Queue[T]) room() (room int, enough bool) {
 	const unbounded = 1 << 20
 	const share, most = 8, 64
-	room, want := unbounded, most
+	room = unbounded
+	want := most
 	if q.limits.Items > 0 {
-		room, want = q.limits.Items-q.held, min(want, q.limits.Items/share)
+		room = q.limits.Items - q.held
+		want = min(want, q.limits.Items/share)
 	}
 	if q.limits.Bytes > 0 {
 		room = min(room, q.roomByBytes())
@@ -240,7 +243,8 @@ func (q *Queue[T]) Finish(items []*Item[T]) {
 		q.finishLane(l, items[:n])
 		if first {
 			if i := slices.Index(q.ready, l); i >= 0 {
-				front, q.ready = append(front, l), slices.Delete(q.ready, i, i+1)
+				front = append(front, l)
+				q.ready = slices.Delete(q.ready, i, i+1)
 			}
 		}
 		items = items[n:]
@@ -269,9 +273,13 @@ func (q *Queue[T]) finishLane(l *lane[T], items []*Item[T]) {
 	delay := time.Duration(0)
 	for i, it := range kept {
 		if i == 0 {
-			delay, l.full = it.Delay, it.Full
+			delay = it.Delay
+			l.full = it.Full
 		}
-		it.Keep, it.Front, it.Full, it.Delay = false, false, false, 0
+		it.Keep = false
+		it.Front = false
+		it.Full = false
+		it.Delay = 0
 	}
 	if delay <= 0 {
 		q.setReady(l)
@@ -313,7 +321,8 @@ func (q *Queue[T]) wake(l *lane[T]) {
 func (l *lane[T]) stopWaiting() {
 	l.timer.Stop()
 	l.watch()
-	l.timer, l.watch = nil, nil
+	l.timer = nil
+	l.watch = nil
 }
 
 // setReady makes a free lane ready, or forgets it when it is empty.
@@ -354,7 +363,8 @@ func (q *Queue[T]) Remove(match func(T) bool) []T {
 		})
 	}
 	ready := q.ready
-	q.ready, q.waiting = nil, 0
+	q.ready = nil
+	q.waiting = 0
 	for _, l := range ready {
 		remove(l)
 		q.setReady(l)
@@ -402,7 +412,8 @@ func (q *Queue[T]) Close() []T {
 	for _, l := range q.lanes {
 		collect(l)
 	}
-	q.ready, q.waiting = nil, 0
+	q.ready = nil
+	q.waiting = 0
 	clear(q.lanes)
 	clear(q.delayed)
 	q.hasReady.Broadcast()
@@ -455,7 +466,8 @@ func (q *Queue[T]) release(it *Item[T]) {
 	} else {
 		it.next.prev = it.prev
 	}
-	it.prev, it.next = nil, nil
+	it.prev = nil
+	it.next = nil
 }
 
 func (q *Queue[T]) broadcast() {

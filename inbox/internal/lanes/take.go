@@ -109,7 +109,8 @@ func (q *Queue[T]) take(limit int) []*Item[T] {
 		q.waiting -= len(l.items)
 		n := min(limit-len(taken), len(l.items))
 		if alone {
-			n, limit = 1, 1
+			n = 1
+			limit = 1
 			l.items[0].Alone = false
 		}
 		if i := slices.IndexFunc(l.items[:n], func(it *Item[T]) bool { return q.apart(l.items[0], it) }); i > 0 {

@@ -36,7 +36,8 @@ type databaseOutage struct {
 
 func (d *databaseOutage) countFailure(cause error) {
 	d.failures++
-	d.cause, d.nextProbe = cause, time.Now().Add(ProbeDelay(d.failures))
+	d.cause = cause
+	d.nextProbe = time.Now().Add(ProbeDelay(d.failures))
 }
 
 // DatabaseFailed starts a pause for the database, unless one is in progress.
@@ -65,7 +66,9 @@ func (g *Gate) startDatabasePause(cause error) bool {
 	d.countFailure(cause)
 	g.update(true)
 	if d.failures == 1 {
-		d.since, d.loggedAt, d.loggedErr = time.Now(), time.Now(), cause.Error()
+		d.since = time.Now()
+		d.loggedAt = time.Now()
+		d.loggedErr = cause.Error()
 		return true
 	}
 	if time.Since(d.loggedAt) >= reminderInterval {
@@ -83,7 +86,8 @@ func (g *Gate) Remind(err error) {
 
 func (g *Gate) remind(err error) {
 	if d, text := &g.database, err.Error(); text != d.loggedErr || time.Since(d.loggedAt) >= reminderInterval {
-		d.loggedErr, d.loggedAt = text, time.Now()
+		d.loggedErr = text
+		d.loggedAt = time.Now()
 		g.cfg.Log.Warn("inbox: the database still cannot be used", slog.Any("error", err), slog.Duration("paused", time.Since(d.since)))
 	}
 }
@@ -98,7 +102,8 @@ func (g *Gate) Committed() {
 		return
 	}
 	length := time.Since(d.since)
-	d.failures, d.down = 0, false
+	d.failures = 0
+	d.down = false
 	g.update(false)
 	g.mu.Unlock()
 	g.cfg.Log.Info("inbox: the database can be used again; receiving resumes", slog.Duration("paused", length))
@@ -120,7 +125,9 @@ func (g *Gate) Database() (since time.Time, cause error) {
 func (g *Gate) ProbeDatabase(ctx context.Context, check func() error) {
 	for ctx.Err() == nil {
 		g.mu.Lock()
-		d, changed, running := g.database, g.changed, g.running
+		d := g.database
+		changed := g.changed
+		running := g.running
 		g.mu.Unlock()
 		switch delay := time.Until(d.nextProbe); {
 		case !d.down:

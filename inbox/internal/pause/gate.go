@@ -64,7 +64,8 @@ type Gate struct {
 // New returns a Gate that is open.
 func New(cfg Config) *Gate {
 	g := &Gate{cfg: cfg, changed: make(chan struct{}), requests: make(chan struct{}, 1), rate: newRateLimit(cfg.Rate)}
-	g.store.lock, g.store.failed = make(chan struct{}, 1), make(chan struct{}, 1)
+	g.store.lock = make(chan struct{}, 1)
+	g.store.failed = make(chan struct{}, 1)
 	g.running, g.stop = context.WithCancel(context.Background())
 	return g
 }
@@ -138,11 +139,13 @@ func (g *Gate) Allows(w Work) bool {
 func (g *Gate) Wait(ctx context.Context, w Work) bool {
 	for waitsFor := 0; !g.unrestricted(); {
 		g.mu.Lock()
-		delay, changed := g.delay(w), g.changed
+		delay := g.delay(w)
+		changed := g.changed
 		if w == request && g.refusal() != nil {
 			delay = 0
 		} else if d := &g.database; w != request && d.down && (waitsFor == 0 || waitsFor == d.pauses) {
-			delay, waitsFor = indefinitely, d.pauses
+			delay = indefinitely
+			waitsFor = d.pauses
 		}
 		g.mu.Unlock()
 		if delay <= 0 || !retry.SleepOrWake(ctx, delay, changed) {

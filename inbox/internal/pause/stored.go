@@ -112,7 +112,8 @@ func (g *Gate) sync(ctx context.Context, timeout time.Duration, evenIfRecent boo
 	case !s.known:
 		return err
 	}
-	s.known, s.nextRead = true, time.Now().Add(interval)
+	s.known = true
+	s.nextRead = time.Now().Add(interval)
 	return nil
 }
 

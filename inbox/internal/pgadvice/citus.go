@@ -129,7 +129,8 @@ func aboutShapes(c *cluster, f *facts, store *Store, sharded bool) Findings {
 			l.Add(applies, driver.SeverityError, "citus_tables", t.Name, value,
 				"The stores' statements do not work with this table as it is on Citus: they can fail, or commit apart from the handler's writes.", advice)
 		}
-		perKey, guard := slices.Contains(store.Distributed, t.Name), t.Name == "inbox_guard" || t.Name == "inbox_guard_target"
+		perKey := slices.Contains(store.Distributed, t.Name)
+		guard := t.Name == "inbox_guard" || t.Name == "inbox_guard_target"
 		switch {
 		case !perKey && !guard:
 			ours := slices.Contains([]string{"inbox_outbox_leases", "inbox_pauses", "inbox_instances", "inbox_actions"}, t.Name) ||

@@ -203,9 +203,13 @@ func aboutTables(f *facts, store *Store) Findings {
 			"The role cannot use the table.", "grant usage on schema "+t.Schema+" to the service's role.")
 		l.Add(t.Lacks != "", driver.SeverityError, "privileges", name, "lacks "+t.Lacks,
 			"The role lacks privileges that a consumer needs.", "grant "+t.Lacks+" on "+name+" to the service's role.")
-		severity, doubled, emptied := driver.SeverityError, "Nothing keeps keys unique: either duplicates run, or every claim fails.", "its keys and messages are gone then."
+		severity := driver.SeverityError
+		doubled := "Nothing keeps keys unique: either duplicates run, or every claim fails."
+		emptied := "its keys and messages are gone then."
 		if t.Name == "inbox_replays" || t.Name == "inbox_rereads" {
-			severity, doubled, emptied = driver.SeverityWarning, "Replays cannot be recorded: ackafter show counts too few. Messages are handled as usual.", "ackafter show then counts too few replays."
+			severity = driver.SeverityWarning
+			doubled = "Replays cannot be recorded: ackafter show counts too few. Messages are handled as usual."
+			emptied = "ackafter show then counts too few replays."
 		}
 		l.Add(t.Unique != "", severity, "unique", name, "nothing keeps ("+t.Unique+") unique",
 			doubled+" A restored dump may lack its indexes.", "Remove duplicate rows, then create the primary key or constraint as the migrations do.")

@@ -44,7 +44,8 @@ func LimitClaim(wait, idle string) string {
 // Citus might pass it on to the workers, where it would stay in force for the handlers.
 func LimitClaimText(wait, idle time.Duration, citus bool) string {
 	waitMillis, idleMillis := Timeouts(wait, idle)
-	w, i := strconv.FormatInt(waitMillis, 10), strconv.FormatInt(idleMillis, 10)
+	w := strconv.FormatInt(waitMillis, 10)
+	i := strconv.FormatInt(idleMillis, 10)
 	if citus {
 		return Evaluate(LimitClaim("'"+w+"'", "'"+i+"'")) + ";"
 	}

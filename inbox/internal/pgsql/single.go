@@ -32,7 +32,8 @@ const (
 
 // claimRows returns the rest of an INSERT of n claims.
 func claimRows(n int) string {
-	rows, numbers := make([]string, n), make([]any, claimArgs)
+	rows := make([]string, n)
+	numbers := make([]any, claimArgs)
 	for i := range rows {
 		for j := range numbers {
 			numbers[j] = i*claimArgs + j + 1
@@ -62,7 +63,8 @@ func NewSingle(prefix string) Single {
 	inLane := func(states string) string {
 		return ` or (select x.lane = $7::bytea` + parked + `x.lane >= $7::bytea and x.lane <> '' and ` + states + ` order by x.lane limit 1) is true`
 	}
-	lane, blocked := inLane(`x.state in ('retry', 'waiting')`), inLane(`x.state = 'dead'`)
+	lane := inLane(`x.state in ('retry', 'waiting')`)
+	blocked := inLane(`x.state = 'dead'`)
 	// The WHERE clause omits a horizon that cannot cover the message, see driver.Horizon.Covers.
 	check := func(found string) string {
 		return `select c.parked, h.source is not null, h.position, h.event_time, coalesce(h.updated_at, now())

@@ -106,14 +106,17 @@ func (l *Log) addToRange(a assignment, offset int64, handled time.Time) {
 		return
 	case r == nil || r.closed:
 		r = l.newRange(a)
-		r.First, r.Last = offset, offset
+		r.First = offset
+		r.Last = offset
 	}
-	r.First, r.Last = min(r.First, offset), max(r.Last, offset)
+	r.First = min(r.First, offset)
+	r.Last = max(r.Last, offset)
 	if handled.After(r.HandledTo) {
 		r.HandledTo = handled
 	}
 	r.Count++
-	r.last, r.changed = time.Now(), true
+	r.last = time.Now()
+	r.changed = true
 }
 
 func (l *Log) addToKey(key driver.Key, m *broker.Message) {
@@ -127,7 +130,9 @@ func (l *Log) addToKey(key driver.Key, m *broker.Message) {
 		l.keys[key] = k
 	}
 	k.Count++
-	k.Source, k.Position, k.last = m.Source, m.Position, time.Now()
+	k.Source = m.Source
+	k.Position = m.Position
+	k.last = time.Now()
 }
 
 func (l *Log) countOnly(n int64) {
@@ -136,7 +141,8 @@ func (l *Log) countOnly(n int64) {
 		r = l.newRange(assignment{})
 	}
 	r.Count += n
-	r.last, r.changed = time.Now(), true
+	r.last = time.Now()
+	r.changed = true
 }
 
 func (l *Log) newRange(a assignment) *replayRange {
@@ -184,7 +190,8 @@ func (l *Log) takeReport() driver.ReplayReport {
 	for a, r := range l.ranges {
 		switch {
 		case r.changed:
-			r.changed, r.Ago = false, time.Since(r.last)
+			r.changed = false
+			r.Ago = time.Since(r.last)
 			report.Rereads = append(report.Rereads, r.Reread)
 		case a.isLost():
 			delete(l.ranges, a)

@@ -221,7 +221,8 @@ func (p *Poller) failed(ctx context.Context, err error, timedOut bool) {
 		p.failures.Note(ctx, p.cfg.Env, err)
 		return
 	}
-	p.paused, p.successes = true, successes
+	p.paused = true
+	p.successes = successes
 	p.PollIn(0)
 	p.cfg.Gate.DatabaseFailed(err)
 }

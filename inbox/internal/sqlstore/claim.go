@@ -61,7 +61,8 @@ func Claim(ctx context.Context, d *Dialect, run Runner, horizons HorizonReader, 
 	}
 	args := ClaimArgs(&c, partitions.Retention(&c))
 	insert := statement(InsertClaim, args...).named(InsertKey)
-	write, replaced := insert, (*driver.Horizon)(nil)
+	write := insert
+	replaced := (*driver.Horizon)(nil)
 	for range MaxRounds {
 		var written int
 		if err := run(ctx, write.Count(&written)); err != nil {
@@ -71,16 +72,19 @@ func Claim(ctx context.Context, d *Dialect, run Runner, horizons HorizonReader, 
 			behind, err := checkHorizon(ctx, run, horizons, &c, replaced)
 			return driver.Entry{Outcome: driver.FirstAttempt, Behind: behind}, err
 		}
-		row, found := new(Row), false
+		row := new(Row)
+		found := false
 		if err := run(ctx, statement(SelectRow+` {latest}`, ClaimKey(&c).Args()...).ScanIfAny(&found, row.Dest()...)); err != nil {
 			return driver.Entry{}, err
 		}
 		row.MessageKey = c.MessageKey
 		switch {
 		case !found: // It was deleted meanwhile.
-			write, replaced = insert, nil
+			write = insert
+			replaced = nil
 		case row.Expired:
-			write, replaced = statement(RenewClaim, args...), HorizonOf(&row.Record)
+			write = statement(RenewClaim, args...)
+			replaced = HorizonOf(&row.Record)
 		case row.Status != driver.StatusDone:
 			return driver.Entry{}, row.LeasedError()
 		default:

@@ -57,7 +57,8 @@ func (d *Dialect) Expand(template string) string {
 	}
 	sql = template
 	for previous := ""; sql != previous; {
-		previous, sql = sql, innermostMacro.ReplaceAllStringFunc(sql, func(macro string) string { return d.expandMacro(macro, key.citus) })
+		previous = sql
+		sql = innermostMacro.ReplaceAllStringFunc(sql, func(macro string) string { return d.expandMacro(macro, key.citus) })
 	}
 	if d.Respell != nil {
 		sql = d.Respell(sql)
@@ -72,7 +73,8 @@ func (d *Dialect) Expand(template string) string {
 // expandMacro leaves an unknown macro unchanged, so that the database reports it.
 func (d *Dialect) expandMacro(text string, citus bool) string {
 	parts := innermostMacro.FindStringSubmatch(text)
-	name, arg := parts[1], parts[2]
+	name := parts[1]
+	arg := parts[2]
 	if name == "list" {
 		return d.expandList(arg)
 	}

@@ -159,7 +159,8 @@ func (s *Store) findDue(ctx context.Context, r *driver.LeaseRequest, q *turns.Qu
 		return found, err
 	}
 	changed := List(q.Changed, func(lane []byte) []any { return []any{hex.EncodeToString(lane)} })
-	after, dueFirst := NotNull(q.After), 0
+	after := NotNull(q.After)
+	dueFirst := 0
 	if q.DueFirst {
 		dueFirst = 1
 	}
@@ -199,7 +200,8 @@ func (s *Store) search(ctx context.Context, st Statement) (found dueRows, err er
 			found.Walk.Rows = append(found.Walk.Rows, r.Row)
 		}
 		if (r.kind == kindWalk || r.kind == kindWalkStop) && r.n > found.Walk.Steps {
-			found.Walk.Steps, found.Walk.Last = r.n, r.Lane
+			found.Walk.Steps = r.n
+			found.Walk.Last = r.Lane
 		}
 	}
 	return found, err

@@ -122,7 +122,8 @@ func (e *erasure) countOutbox(ctx context.Context, run Runner, f *driver.OutboxF
 
 // outboxFilters are in the order in which a row passes the tables, so that one that a relay moves meanwhile is found.
 func (e *erasure) outboxFilters() []*driver.OutboxFilter {
-	scheduled, due := e.OutboxFilter(), e.OutboxFilter()
+	scheduled := e.OutboxFilter()
+	due := e.OutboxFilter()
 	scheduled.Scheduled = true
 	return []*driver.OutboxFilter{&scheduled, &due}
 }
@@ -154,7 +155,8 @@ func (e *erasure) countKeyed(ctx context.Context, run Runner) (found driver.Eras
 	}
 	found.Results = keys
 	if e.Keys {
-		found.Results, found.Keys = 0, cmp.Or(keys, max(found.Steps, replays, starts))
+		found.Results = 0
+		found.Keys = cmp.Or(keys, max(found.Steps, replays, starts))
 	}
 	return found, nil
 }
@@ -272,7 +274,8 @@ func (s *Store) eraseOutbox(ctx context.Context, e *erasure, done *driver.Erased
 		if err != nil {
 			return err
 		}
-		done.Outbox, done.Left = done.Outbox+n, done.Left || n == e.Limit
+		done.Outbox = done.Outbox + n
+		done.Left = done.Left || n == e.Limit
 	}
 	return nil
 }

@@ -68,7 +68,8 @@ func jsonText[T any](v T) string {
 }
 
 func saveInstance(i *driver.Instance) Statement {
-	running, stopped := []storedRunning{}, 0
+	running := []storedRunning{}
+	stopped := 0
 	for _, r := range i.Running {
 		running = append(running, storedRunning{Tenant: r.Tenant, Key: r.MessageKey, Age: ageOf(r.Since)})
 	}
@@ -83,7 +84,8 @@ func saveInstance(i *driver.Instance) Statement {
 		Settings: i.Settings, Reason: i.Reason, Pause: i.Pause,
 	}
 	if older, isNew := olderStates[i.State]; isNew {
-		report.State, report.NewState = older, i.State
+		report.NewState = i.State
+		report.State = older
 	}
 	return statement(`insert into @inbox_instances (consumer, destination, id, worker, report, running, stopped, started_at, beat_at)
 values ($1, $2, $3, $4, $5, $6, $7, {now}, {now})
@@ -154,9 +156,15 @@ func decodeInstance(i *driver.Instance, reportText, runningText string) error {
 		return err
 	}
 	before := func(ms int64) time.Time { return i.Beat.Add(-time.Duration(ms) * time.Millisecond) }
-	i.Endpoints, i.Group, i.State, i.Since = report.Endpoints, report.Group, cmp.Or(report.NewState, report.State), before(report.StateAge)
-	i.Lag, i.InFlight, i.Settings = report.Lag, report.InFlight, report.Settings
-	i.Reason, i.Pause = report.Reason, report.Pause
+	i.Endpoints = report.Endpoints
+	i.Group = report.Group
+	i.State = cmp.Or(report.NewState, report.State)
+	i.Since = before(report.StateAge)
+	i.Lag = report.Lag
+	i.InFlight = report.InFlight
+	i.Settings = report.Settings
+	i.Reason = report.Reason
+	i.Pause = report.Pause
 	for _, r := range running {
 		if r.Error != "" {
 			i.Error = r.Error

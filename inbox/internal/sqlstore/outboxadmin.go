@@ -59,9 +59,11 @@ func (s *Store) ListOutbox(ctx context.Context, f driver.OutboxFilter, limit int
 // ReadOutbox is the query of ListOutbox. With bodies it also reads the headers and bodies.
 func ReadOutbox(ctx context.Context, run Runner, f *driver.OutboxFilter, limit int, bodies bool) ([]driver.OutboxRecord, error) {
 	where := outboxCondition(f)
-	columns, dest := outboxColumns+`, o.retry_at is null and `+laneIsHeld, func(r *driver.OutboxRecord) []any { return append(outboxDest(r), &r.Held) }
+	columns := outboxColumns + `, o.retry_at is null and ` + laneIsHeld
+	dest := func(r *driver.OutboxRecord) []any { return append(outboxDest(r), &r.Held) }
 	if f.Scheduled {
-		columns, dest = scheduledColumns, scheduledDest
+		columns = scheduledColumns
+		dest = scheduledDest
 	}
 	if bodies {
 		columns += `, o.headers, o.body`
@@ -109,7 +111,8 @@ func (x *OutboxAction) condition() *condition {
 }
 
 func (x *OutboxAction) change() (Change, []any) {
-	where, set := x.condition(), ""
+	where := x.condition()
+	set := ""
 	if x.Retry {
 		set = `retry_at = null`
 	}
@@ -127,7 +130,8 @@ func (x *OutboxAction) Count(ctx context.Context, run Runner) (n int, err error)
 // Apply changes the rows, and passes each to changed with its Key, Destination, Attempts and Error.
 func (x *OutboxAction) Apply(ctx context.Context, run Runner, changed func(*driver.OutboxRecord)) error {
 	change, args := x.change()
-	change.Returning, change.InChunks = ofKey+`, destination, attempts, error`, true
+	change.Returning = ofKey + `, destination, attempts, error`
+	change.InChunks = true
 	if x.Filter.Scheduled {
 		change.Returning = ofKey + `, destination, 0, cast('' as text)`
 	}

@@ -71,7 +71,8 @@ func (s *Store) peekOutcomes(ctx context.Context, claims []driver.Claim) ([]driv
 	}
 	expired := map[int]*driver.Horizon{}
 	for _, r := range rows {
-		i, row := r.n-1, &r.value
+		i := r.n - 1
+		row := &r.value
 		row.MessageKey = claims[i].MessageKey
 		switch {
 		case row.Expired:

@@ -215,7 +215,8 @@ order by i.expires_at limit $2`, Micros(p.markedTo), p.sweepLimit()))
 			return false, err
 		}
 		if !expiry.IsZero() && (!found || !expiry.After(p.markedTo)) {
-			found, p.markedTo = true, expiry.Add(-time.Microsecond)
+			found = true
+			p.markedTo = expiry.Add(-time.Microsecond)
 		}
 	}
 	return found, err

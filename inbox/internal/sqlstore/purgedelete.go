@@ -47,7 +47,10 @@ where i.tenant = any($1::text[]) and i.expires_at = {time t.expiry} and `+purgea
 
 // change is route for a Change of table inbox, which skips locked rows.
 func (p *purge) change(ctx context.Context, c Change, args ...any) (parts []Statement, read []expiring, err error) {
-	c.Table, c.As, c.Hint, c.Lock = "inbox", "i", `{force-index inbox_expiry}`, "try-lock"
+	c.Table = "inbox"
+	c.As = "i"
+	c.Hint = `{force-index inbox_expiry}`
+	c.Lock = "try-lock"
 	parts, read, err = p.route(ctx, statement(c.Rows(), args...))
 	for i, rows := range parts {
 		parts[i] = c.With(rows.Args...)

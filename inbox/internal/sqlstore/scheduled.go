@@ -86,7 +86,8 @@ func lockDue(ctx context.Context, run Runner, destination string, limit int) (id
 	}
 	locked, err := Query(ctx, run, statement(`select o.id from @inbox_scheduled as o {force-index primary} where o.id {in-ids $1} order by o.id {try-lock-across o}`,
 		List(due, func(e driver.OutboxEntry) []any { return []any{e.ID} })).named(LockScheduled), func(id *int64) []any { return []any{id} })
-	bytes, held := 0, map[int64]bool{}
+	bytes := 0
+	held := map[int64]bool{}
 	for _, row := range due {
 		if _, ours := slices.BinarySearch(locked, row.ID); !ours || held[row.Lane] {
 			held[row.Lane] = true
@@ -119,7 +120,8 @@ func move(ctx context.Context, d *Dialect, run Runner, ids []int64) ([]driver.Ou
 		return append(insertedArgs(r, r.MessageKey), max(r.DueAt.UnixMicro(), r.Message.Time.UnixMicro()))
 	})
 	for i := range rows {
-		rows[i].Message.Headers, rows[i].Message.Body = nil, nil
+		rows[i].Message.Headers = nil
+		rows[i].Message.Body = nil
 	}
 	return rows, run(ctx, inserts...)
 }

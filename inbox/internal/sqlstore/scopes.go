@@ -166,9 +166,11 @@ func (v *Visit) Statement() Statement {
 // order of the recursion; ORDER BY would keep PostgreSQL from stopping early.
 func (v *Visit) Walk(step func(consumer, next string) string) string {
 	// PostgreSQL and SQLite seek with ">=" on a row. With ">", SQLite would step through the scope's keys.
-	consumer, later := `i.consumer`, `(i.tenant, i.consumer) >= (w.tenant, w.consumer || cast($4 as text))`
+	consumer := `i.consumer`
+	later := `(i.tenant, i.consumer) >= (w.tenant, w.consumer || cast($4 as text))`
 	if v.OneConsumer {
-		consumer, later = `w.consumer`, `i.tenant >= w.tenant || cast($4 as text)`
+		consumer = `w.consumer`
+		later = `i.tenant >= w.tenant || cast($4 as text)`
 	}
 	next := `from @` + v.Table + ` as i where ` + later + ` order by i.tenant, i.consumer limit 1`
 	inScope := `from @` + v.Table + ` as i where i.tenant = w.tenant and i.consumer = w.consumer`

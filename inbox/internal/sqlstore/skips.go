@@ -22,7 +22,8 @@ type skipped struct {
 func (s *Skips) Add(k Key, reason string) {
 	i := slices.IndexFunc(*s, func(g skipped) bool { return g.tenant == k.Tenant && g.consumer == k.Consumer && g.reason == reason })
 	if i < 0 {
-		i, *s = len(*s), append(*s, skipped{tenant: k.Tenant, consumer: k.Consumer, reason: reason})
+		i = len(*s)
+		*s = append(*s, skipped{tenant: k.Tenant, consumer: k.Consumer, reason: reason})
 	}
 	(*s)[i].keys = append((*s)[i].keys, k.MessageKey)
 }

@@ -25,7 +25,8 @@ func (s *Standby) Note(ctx context.Context, err error) {
 		return
 	}
 	s.suspected.Store(true)
-	last, now := s.dropped.Load(), time.Now().UnixNano()
+	last := s.dropped.Load()
+	now := time.Now().UnixNano()
 	if time.Duration(now-last).Abs() >= dropInterval && s.dropped.CompareAndSwap(last, now) {
 		s.Drop(ctx)
 	}

@@ -47,7 +47,8 @@ func (l *lexer) next() token {
 	if l.pos >= len(l.text) {
 		return token{}
 	}
-	start, kind := l.pos, literal
+	start := l.pos
+	kind := literal
 	switch c := l.text[l.pos]; {
 	case isLetter(c):
 		kind = l.word()
@@ -95,7 +96,8 @@ func (l *lexer) quote(q byte, escapes bool) {
 			return
 		}
 	}
-	l.pos, l.unterminated = len(l.text), true
+	l.pos = len(l.text)
+	l.unterminated = true
 }
 
 // dollar reads a dollar-quoted string, and reports whether one begins here.
@@ -110,7 +112,8 @@ func (l *lexer) dollar() bool {
 	tag := l.text[l.pos : i+1]
 	closing := strings.Index(l.text[i+1:], tag)
 	if closing < 0 {
-		l.pos, l.unterminated = len(l.text), true
+		l.pos = len(l.text)
+		l.unterminated = true
 		return true
 	}
 	l.pos = i + 1 + closing + len(tag)
@@ -129,7 +132,8 @@ func (l *lexer) skipSpace() {
 				l.pos += n
 				continue
 			}
-			l.pos, l.unterminated = len(l.text), true
+			l.pos = len(l.text)
+			l.unterminated = true
 		case strings.HasPrefix(rest, "/*"):
 			l.skipComment()
 		default:

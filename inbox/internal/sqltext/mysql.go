@@ -20,7 +20,8 @@ func ScanMySQL(sql string) (e Effects) {
 			first = false
 		}
 		if (setsOurs || !h.keepsMySQLTransaction()) && !e.EndsTransaction {
-			e.EndsTransaction, e.Control = true, "this statement"
+			e.EndsTransaction = true
+			e.Control = "this statement"
 			if h[0].kind == word {
 				e.Control = fmt.Sprintf("this %.20s statement", strings.ToUpper(h[0].text))
 			}
@@ -75,7 +76,8 @@ func (l *mysqlLexer) statement() (h head, setsOurs bool) {
 		switch {
 		case !h[0].is("set"):
 		case h[1].is("statement") && t.is("for"): // MariaDB's prefix for any other statement
-			h, n = head{}, -1
+			h = head{}
+			n = -1
 		default:
 			name := strings.ToLower(strings.Trim(t.text, "`\""))
 			setsOurs = setsOurs || strings.HasPrefix(name, "ackafter_") ||
@@ -89,7 +91,8 @@ func (l *mysqlLexer) next() token {
 	if l.pos >= len(l.text) {
 		return token{}
 	}
-	start, kind := l.pos, symbol
+	start := l.pos
+	kind := symbol
 	switch c := l.text[l.pos]; {
 	case isLetter(c):
 		for kind = word; l.pos < len(l.text) && (isLetter(l.text[l.pos]) || isDigit(l.text[l.pos]) || l.text[l.pos] == '$'); {
@@ -114,7 +117,8 @@ func (l *mysqlLexer) skipSpace() {
 			_, rest, _ = strings.Cut(rest, "\n")
 		case strings.HasPrefix(rest, "/*!"), strings.HasPrefix(rest, "/*M!"):
 			_, rest, _ = strings.Cut(rest, "!")
-			rest, l.conditional = strings.TrimLeft(rest, "0123456789"), true
+			rest = strings.TrimLeft(rest, "0123456789")
+			l.conditional = true
 		case l.conditional && strings.HasPrefix(rest, "*/"):
 			rest = rest[2:]
 		case strings.HasPrefix(rest, "/*"):

@@ -73,7 +73,8 @@ type head [5]token
 // anywhere in a statement.
 func (e *Effects) scanStatement(l *lexer) (h head) {
 	var previous token
-	depth, inBody := 0, false
+	depth := 0
+	inBody := false
 	for n := 0; ; n++ {
 		t := l.next()
 		if n < len(h) {

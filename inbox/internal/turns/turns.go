@@ -113,7 +113,8 @@ func (q *Query) Rest(f *Found) *Query {
 
 // Join appends the result of the query that Rest returned.
 func (w *Walk) Join(rest *Walk) {
-	w.Rows, w.Ended = append(w.Rows, rest.Rows...), rest.Ended
+	w.Rows = append(w.Rows, rest.Rows...)
+	w.Ended = rest.Ended
 	w.Steps += rest.Steps
 	if len(rest.Last) > 0 {
 		w.Last = rest.Last
@@ -194,7 +195,8 @@ func (t *Turns) End(q *Query, f *Found, limit int) (rows []Row, left, walking bo
 	case nWalked == len(walked) && f.Walk.Ended:
 		c.after = nil
 	case nWalked == len(walked):
-		c.after, walking = f.Walk.Last, true
+		c.after = f.Walk.Last
+		walking = true
 	case nWalked > 0:
 		c.after = walked[nWalked-1].Lane
 	}

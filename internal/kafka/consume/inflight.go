@@ -154,8 +154,11 @@ func (in *Inflight) Begin(p *Partition, offset, committed int64, note string) {
 	}
 	p.run = newRun(note)
 	p.tracker = newTracker(offset)
-	p.committed, p.unnoted = committed, false
-	p.epoch, p.end, p.endAt = -1, -1, time.Time{}
+	p.committed = committed
+	p.unnoted = false
+	p.epoch = -1
+	p.end = -1
+	p.endAt = time.Time{}
 	if committed != offset {
 		in.kick()
 	}
@@ -192,7 +195,9 @@ func (in *Inflight) Add(p *Partition, records []*Record, next, end int64) {
 		if !ok {
 			continue
 		}
-		r.Part, r.run, r.seq = p, p.run, seq
+		r.Part = p
+		r.run = p.run
+		r.seq = seq
 		r.fresh = p.end >= 0 && r.Message.Position.Offset >= p.fresh
 		p.queue = append(p.queue, r)
 		p.bytes += r.size
@@ -320,7 +325,8 @@ func (in *Inflight) handOut(r *Record) *broker.Delivery {
 	d.Recall = p.recall
 	d.Tag = r
 	if r.fresh {
-		r.fresh, d.Attempt = false, 1
+		r.fresh = false
+		d.Attempt = 1
 	}
 	return d
 }
@@ -417,7 +423,8 @@ func (in *Inflight) madeRoom(p *Partition) {
 func (in *Inflight) Position(p *Partition, share, size int) (next int64, free int, ok bool) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	next, free = p.tracker.next, max(share-p.bytes, 1)
+	next = p.tracker.next
+	free = max(share-p.bytes, 1)
 	p.want = room{share, size}
 	ok = in.hasRoom(p, p.want)
 	if ok {
@@ -475,7 +482,8 @@ func (in *Inflight) End() int {
 // drop forgets a partition's undelivered records. Its next owner fetches them again.
 func (in *Inflight) drop(p *Partition) {
 	p.queue = nil
-	p.bytes, p.waiting = 0, 0
+	p.bytes = 0
+	p.waiting = 0
 	for _, ln := range p.lanes {
 		in.nacked.DropAll(ln)
 	}
@@ -500,5 +508,6 @@ func (in *Inflight) lose(p *Partition) {
 func (in *Inflight) SetFetchStatus(p *Partition, fetchErr error, paused bool) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	p.fetchErr, p.paused = fetchErr, paused
+	p.fetchErr = fetchErr
+	p.paused = paused
 }

@@ -41,7 +41,8 @@ func (p *Partition) lane(name string) *lane {
 		return l
 	}
 	if n := len(p.spare); n > 0 {
-		l, p.spare = p.spare[n-1], p.spare[:n-1]
+		l = p.spare[n-1]
+		p.spare = p.spare[:n-1]
 	} else {
 		l = new(lane)
 	}

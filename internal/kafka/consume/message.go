@@ -17,7 +17,8 @@ func (p *Partition) NewRecord(r *wire.Record) *Record {
 	if !p.inflight.partitionLanes {
 		names = AppendKeyLane(names, p.name, r.Key)
 	}
-	id, lane := string(names), p.name
+	id := string(names)
+	lane := p.name
 	if !p.inflight.partitionLanes {
 		id, lane = id[:end], id[end:]
 	}

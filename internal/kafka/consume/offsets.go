@@ -29,7 +29,8 @@ func (in *Inflight) wasCommitted(items []CommitItem) {
 	defer in.mu.Unlock()
 	for _, it := range items {
 		if it.Err == nil && it.Run == it.Part.run {
-			it.Part.committed, it.Part.unnoted = it.Offset, false
+			it.Part.committed = it.Offset
+			it.Part.unnoted = false
 		}
 	}
 }

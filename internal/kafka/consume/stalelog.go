@@ -24,6 +24,7 @@ func (l *StaleAckLog) Note(now time.Time) int {
 		return 0
 	}
 	n := l.count
-	l.count, l.last = 0, now
+	l.count = 0
+	l.last = now
 	return n
 }

@@ -30,7 +30,8 @@ func (in *Inflight) Stats() []Snapshot {
 			Waiting: p.waiting, Bytes: p.bytes, InFlight: p.out, Paused: p.paused, Err: p.fetchErr,
 		}
 		if p.run != nil {
-			st.Position, st.EndAt = p.tracker.next, p.endAt
+			st.Position = p.tracker.next
+			st.EndAt = p.endAt
 			if made := p.tracker.oldest(); made != 0 {
 				st.Oldest = time.UnixMilli(made)
 			}

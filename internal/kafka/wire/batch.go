@@ -250,7 +250,8 @@ func (h *batch) record(r *reader, wanted int64) Record {
 		return rec
 	}
 	if h.attributes&appendTimeBit != 0 {
-		timestamp, rec.AppendTime = h.maxTime, true
+		timestamp = h.maxTime
+		rec.AppendTime = true
 	}
 	if timestamp >= 0 {
 		rec.Time = time.UnixMilli(timestamp)

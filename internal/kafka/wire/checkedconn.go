@@ -76,9 +76,11 @@ func (c *checkedConn) Read(b []byte) (int, error) {
 // sets c.left, so that Read passes the body through.
 func (c *checkedConn) checkHead() error {
 	size := int32(binary.BigEndian.Uint32(c.head))
-	least, most := 0, maxResponse
+	least := 0
+	most := maxResponse
 	if !c.answered {
-		least, most = sizeHead, maxFirst
+		least = sizeHead
+		most = maxFirst
 	}
 	good := int(size) >= least && int(size) <= most
 	if good && !c.answered {

@@ -66,7 +66,8 @@ func ReadEpochEnd(body []byte, topic string, partition int32) (int64, error) {
 	for range r.length() {
 		name := r.string()
 		for range r.length() {
-			code, id := r.int16(), r.int32()
+			code := r.int16()
+			id := r.int32()
 			r.int32() // the epoch that the answer is about
 			end := r.int64()
 			if name != topic || id != partition || r.err != nil {

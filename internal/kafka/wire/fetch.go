@@ -191,7 +191,11 @@ func (q *FetchRequest) fill(p partitionResponse) error {
 		p.aborted = nil // some brokers list them all the same
 	}
 	got, err := readBatches(q.Room, p.batches, q.Offset, q.MaxMemory, p.aborted)
-	p.Records, p.Epoch, p.Next = got.records, got.epoch, got.next
-	p.Wire, p.Memory, p.Cut = got.wire, got.memory, got.cut
+	p.Records = got.records
+	p.Epoch = got.epoch
+	p.Next = got.next
+	p.Wire = got.wire
+	p.Memory = got.memory
+	p.Cut = got.cut
 	return err
 }

@@ -49,7 +49,8 @@ func (c *groupConn) Write(b []byte) (int, error) {
 // correct changes a request in place. It knows the versions that kafka-go sends.
 func (c *groupConn) correct(request []byte) {
 	r := &reader{b: request}
-	key, version := protocol.ApiKey(r.int16()), r.int16()
+	key := protocol.ApiKey(r.int16())
+	version := r.int16()
 	correlationID := r.int32()
 	r.string() // client id
 	switch {

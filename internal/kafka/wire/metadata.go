@@ -99,7 +99,9 @@ func ReadMetadata(body []byte) (*Metadata, error) {
 	m := &Metadata{Brokers: make(map[int32]string), Topics: make(map[string]Topic)}
 	r.int32() // throttle time
 	for range r.compactLength() {
-		id, host, port := r.int32(), r.compactString(), r.int32()
+		id := r.int32()
+		host := r.compactString()
+		port := r.int32()
 		r.compactString() // rack
 		r.skipTags()
 		m.Brokers[id] = net.JoinHostPort(host, strconv.Itoa(int(port)))
@@ -107,7 +109,8 @@ func ReadMetadata(body []byte) (*Metadata, error) {
 	r.compactString() // cluster id
 	r.int32()         // controller
 	for range r.compactLength() {
-		code, name := r.int16(), r.compactString()
+		code := r.int16()
+		name := r.compactString()
 		t := Topic{Leaders: make(map[int32]int32)}
 		copy(t.ID[:], r.take(len(t.ID)))
 		if code != 0 {
@@ -116,7 +119,8 @@ func ReadMetadata(body []byte) (*Metadata, error) {
 		r.take(1) // internal
 		for range r.compactLength() {
 			r.int16() // the error repeats itself in the leader
-			partition, leader := r.int32(), r.int32()
+			partition := r.int32()
+			leader := r.int32()
 			r.int32() // leader epoch
 			for range 3 {
 				r.take(4 * r.compactLength()) // replicas, in sync, offline

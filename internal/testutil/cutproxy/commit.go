@@ -35,7 +35,8 @@ func (f *commitFinder) next() (kind byte, body []byte, ok bool) {
 	const lengthSize, protocolMajor = 4, 3
 	rest := f.unread
 	if f.started && len(rest) > 0 {
-		kind, rest = rest[0], rest[1:]
+		kind = rest[0]
+		rest = rest[1:]
 	}
 	if len(rest) < lengthSize {
 		return 0, nil, false
@@ -44,7 +45,8 @@ func (f *commitFinder) next() (kind byte, body []byte, ok bool) {
 	if len(rest) < length {
 		return 0, nil, false
 	}
-	body, f.unread = rest[lengthSize:length], rest[length:]
+	body = rest[lengthSize:length]
+	f.unread = rest[length:]
 	f.started = f.started || (len(body) >= 2 && binary.BigEndian.Uint16(body) == protocolMajor)
 	return kind, body, true
 }

@@ -62,7 +62,8 @@ func (p *Proxy) Dial(ctx context.Context, _, _ string) (net.Conn, error) {
 func (p *Proxy) CutOnRequest(pattern []byte, reached bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.pattern, p.reached = bytes.Clone(pattern), reached
+	p.pattern = bytes.Clone(pattern)
+	p.reached = reached
 }
 
 // CutOnCommit is CutOnRequest for the next COMMIT that a PostgreSQL client executes. Call it before
@@ -70,7 +71,8 @@ func (p *Proxy) CutOnRequest(pattern []byte, reached bool) {
 func (p *Proxy) CutOnCommit(reached bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.commit, p.reached = true, reached
+	p.commit = true
+	p.reached = reached
 }
 
 // Cuts returns how many connections CutOnRequest and CutOnCommit have broken.
@@ -129,7 +131,8 @@ func (p *Proxy) Turns() int {
 func (p *Proxy) Record() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.record, p.sent = true, nil
+	p.record = true
+	p.sent = nil
 }
 
 // Recorded returns what clients have sent since Record.
@@ -244,7 +247,9 @@ func (l *link) request(b []byte) bool {
 		l.tail = bytes.Clone(seen[max(0, len(seen)-len(p.pattern)+1):])
 	}
 	if hit {
-		p.pattern, p.commit, l.mute = nil, false, p.reached
+		p.pattern = nil
+		p.commit = false
+		l.mute = p.reached
 		p.cuts++
 	}
 	forward := !hit || l.mute
@@ -275,7 +280,8 @@ func (l *link) answer(b []byte) bool {
 	p := l.proxy
 	p.mu.Lock()
 	l.spoke = true
-	mute, dark := l.mute, p.dark
+	mute := l.mute
+	dark := p.dark
 	p.mu.Unlock()
 	switch {
 	case mute:

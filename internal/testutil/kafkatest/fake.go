@@ -31,7 +31,8 @@ var fakeProgram = sync.OnceValues(func() (string, error) {
 		return "", err
 	}
 	build := exec.CommandContext(ctx, "go", "tool", "-n", "fakekafka")
-	build.Dir, build.Stderr = filepath.Join(filepath.Dir(string(goMod)), "tools"), os.Stderr
+	build.Dir = filepath.Join(filepath.Dir(string(goMod)), "tools")
+	build.Stderr = os.Stderr
 	path, err := build.Output()
 	return strings.TrimSpace(string(path)), err
 })

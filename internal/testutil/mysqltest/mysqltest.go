@@ -68,8 +68,10 @@ func Migrated(tb testing.TB, server string) string {
 // AsUser returns dsn for a new user who may only read and write the rows of its database, and call its procedures.
 func AsUser(tb testing.TB, dsn string) string {
 	tb.Helper()
-	cfg, admin := Parse(tb, dsn), Open(tb, dsn)
-	cfg.User, cfg.Passwd = cfg.DBName, "secret"
+	cfg := Parse(tb, dsn)
+	admin := Open(tb, dsn)
+	cfg.User = cfg.DBName
+	cfg.Passwd = "secret"
 	Exec(tb, admin, "create user "+cfg.User+" identified by 'secret'", "grant select, insert, update, delete, execute on "+cfg.DBName+".* to "+cfg.User)
 	tb.Cleanup(func() { Exec(tb, admin, "drop user "+cfg.User) })
 	return cfg.FormatDSN()

@@ -81,7 +81,8 @@ func (r *Race[Tx]) Run(t *testing.T) {
 		}
 	}()
 	r.rnd = rand.New(rand.NewPCG(r.Seed, 3)) //nolint:gosec // G404: a test.
-	r.queue, r.numbers = memory.New("race", nil), map[string]int{}
+	r.queue = memory.New("race", nil)
+	r.numbers = map[string]int{}
 	processes := []*process[Tx]{r.start(ctx, t), r.start(ctx, t)}
 	for range r.Rounds {
 		r.publish(10 + r.num(20))
@@ -224,7 +225,9 @@ func (r *Race[Tx]) check(ctx context.Context, t *testing.T, ordered bool) {
 		sum := sha256.Sum256([]byte(e))
 		byPrint[string(sum[:])] = e
 	}
-	done, dead, last := map[string]int{}, map[string]int{}, map[string]int{}
+	done := map[string]int{}
+	dead := map[string]int{}
+	last := map[string]int{}
 	for _, e := range effects {
 		done[e]++
 		if l := lane(e); ordered {

@@ -34,13 +34,15 @@ func Store[S any](store S) S {
 type pgxStore struct{ *inboxpgx.Store }
 
 func (s pgxStore) Begin(ctx context.Context, claims []driver.Claim, o driver.BeginOptions) (driver.Batch[pgx.Tx], error) {
-	o.LockTimeout, o.YieldAfter = lockTimeout, yieldAfter
+	o.LockTimeout = lockTimeout
+	o.YieldAfter = yieldAfter
 	return s.Store.Begin(ctx, claims, o)
 }
 
 type sqlStore struct{ *inboxsql.Store }
 
 func (s sqlStore) Begin(ctx context.Context, claims []driver.Claim, o driver.BeginOptions) (driver.Batch[*sql.Tx], error) {
-	o.LockTimeout, o.YieldAfter = lockTimeout, yieldAfter
+	o.LockTimeout = lockTimeout
+	o.YieldAfter = yieldAfter
 	return s.Store.Begin(ctx, claims, o)
 }

@@ -47,7 +47,8 @@ func bind(sql string, args []any) (_ string, params []any) {
 		}
 		var ok bool
 		if text, ok = appendLiteral(text, arg); !ok {
-			text, params = append(text, '?'), append(params, arg)
+			text = append(text, '?')
+			params = append(params, arg)
 		}
 	}
 }
@@ -100,7 +101,8 @@ var templates = sqlstore.NewDialect(&sqlstore.Syntax{Macros: macros})
 
 // repeat joins a template for each list of arguments, of which none may be a []byte.
 func repeat(template, separator string, args [][]any) fragment {
-	parts, sql := make([]string, len(args)), templates.Expand(template)
+	parts := make([]string, len(args))
+	sql := templates.Expand(template)
 	for i := range args {
 		parts[i], _ = bind(sql, args[i])
 	}

@@ -57,7 +57,8 @@ func changeKeys(ctx context.Context, run sqlstore.Runner, st sqlstore.Statement,
 				return err
 			}
 		}
-		writes, locked = append(writes, on(write, chunk)), append(locked, chunk...)
+		writes = append(writes, on(write, chunk))
+		locked = append(locked, chunk...)
 	}
 	if st.Affected != nil {
 		*st.Affected = len(locked)
@@ -92,7 +93,8 @@ func readKeys(ctx context.Context, run sqlstore.Runner, c *sqlstore.Change, quer
 func byKeys(c *sqlstore.Change, keys [][]any) fragment {
 	var values, equal []string
 	for i, name := range strings.Split(c.Key(), ", ") {
-		values, equal = append(values, fmt.Sprintf("$%d as k%[1]d", i+1)), append(equal, fmt.Sprintf("%s.%s = k%d", c.As, name, i+1))
+		values = append(values, fmt.Sprintf("$%d as k%[1]d", i+1))
+		equal = append(equal, fmt.Sprintf("%s.%s = k%d", c.As, name, i+1))
 	}
 	if len(keys) == 0 {
 		keys = [][]any{make([]any, len(values))} // NULL matches no row.

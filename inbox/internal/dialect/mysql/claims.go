@@ -67,7 +67,10 @@ func insertKey(template string) sqlstore.Replacement {
 func (t *tx) awaitKeys(ctx context.Context, try func() error) error {
 	const firstPause, longestPause = 2 * time.Millisecond, 50 * time.Millisecond
 	t.polling = true
-	defer func() { t.polling, t.deadline = false, time.Time{} }()
+	defer func() {
+		t.polling = false
+		t.deadline = time.Time{}
+	}()
 	for pause := firstPause; ; pause = min(2*pause, longestPause) {
 		err := try()
 		left := time.Until(t.deadline)
@@ -189,7 +192,8 @@ func (t *tx) read(ctx context.Context, cs []dialect.Claim, lock string) ([]*sqls
 		if !ok {
 			return nil, errors.New("the database does not compare keys byte by byte")
 		}
-		row.MessageKey, rows[i] = cs[i].MessageKey, row
+		row.MessageKey = cs[i].MessageKey
+		rows[i] = row
 	}
 	return rows, err
 }

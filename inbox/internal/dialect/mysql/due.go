@@ -85,9 +85,11 @@ func alternate(first, second [][]byte) (lanes []string) {
 
 // firstRows returns up to limit rows of each lane, in order.
 func (s laneSearch) firstRows(ctx context.Context, lanes []string, limit int) (all []laneRow, err error) {
-	args, places := make([][]any, len(lanes)), map[string]int{}
+	args := make([][]any, len(lanes))
+	places := map[string]int{}
 	for i, lane := range lanes {
-		args[i], places[lane] = []any{s.Consumer, s.Order.BlockedByDead, lane, limit}, i
+		args[i] = []any{s.Consumer, s.Order.BlockedByDead, lane, limit}
+		places[lane] = i
 	}
 	err = queryEach(ctx, s.run, statement(`select `+laneRowColumns+pendingByLane+` and p.lane = $3 order by p.id limit $4`).Each(func(rows sqlstore.Rows) error {
 		all = append(all, laneRow{})
@@ -137,12 +139,15 @@ straight_join @inbox_parked as p on p.id = f.id order by p.lane`, s.Consumer, s.
 		}
 		w.Ended = len(more) == 0
 		if !w.Ended {
-			heads, w.Steps, w.Last = append(heads, more...), w.Steps+max(len(more), stepsPerQuery), []byte(more[len(more)-1].lane)
+			heads = append(heads, more...)
+			w.Steps = w.Steps + max(len(more), stepsPerQuery)
+			w.Last = []byte(more[len(more)-1].lane)
 		}
 	}
 	w.Rows, err = s.follow(ctx, heads)
 	if len(w.Rows) > s.Limit {
-		w.Last, w.Ended = w.Rows[s.Limit].Lane, false
+		w.Last = w.Rows[s.Limit].Lane
+		w.Ended = false
 	}
 	return w, err
 }

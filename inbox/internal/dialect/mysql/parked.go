@@ -71,7 +71,9 @@ func (t *tx) readParked(ctx context.Context, cs []dialect.Claim, own []int64, o 
 	if o.Keep {
 		query = `select $7, ` + parkedOfLane + parkedOfKey
 	}
-	states, args, ids := make([]dialect.Parked, len(cs)), make([][]any, len(cs)), sqlstore.IDList(append([]int64{0}, own...))
+	states := make([]dialect.Parked, len(cs))
+	args := make([][]any, len(cs))
+	ids := sqlstore.IDList(append([]int64{0}, own...))
 	for i := range cs {
 		id := cs[i].Parked.ID
 		args[i] = laneArgs(&cs[i], o, i, id, ids, id == 0 && (o.MaxWaiting > 0 || o.MaxWaitingBytes > 0))

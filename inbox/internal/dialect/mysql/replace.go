@@ -83,9 +83,11 @@ func createPurgeRow(ctx context.Context, run sqlstore.Runner, st sqlstore.Statem
 
 // visitScopes lets the server skip from one scope to the next, and then searches each.
 func visitScopes(ctx context.Context, run sqlstore.Runner, st sqlstore.Statement) error {
-	columns, consumer := `tenant, consumer`, `consumer`
+	columns := `tenant, consumer`
+	consumer := `consumer`
 	if st.Visit.OneConsumer {
-		columns, consumer = `tenant`, `$2`
+		columns = `tenant`
+		consumer = `$2`
 	}
 	index := `primary`
 	if st.Visit.Table == "inbox_parked" {

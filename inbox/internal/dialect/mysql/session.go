@@ -91,7 +91,8 @@ func (s *session) set(ctx context.Context, settings ...setting) error {
 	}
 	for _, v := range settings {
 		if !slices.Contains(s.saved, v.name) {
-			s.saved, parts = append(s.saved, v.name), append(parts, usersOwn(v.name).value+" = @@session."+v.name)
+			s.saved = append(s.saved, v.name)
+			parts = append(parts, usersOwn(v.name).value+" = @@session."+v.name)
 		}
 		parts = append(parts, "@@session."+v.name+" = "+v.value)
 	}

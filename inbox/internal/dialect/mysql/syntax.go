@@ -56,11 +56,13 @@ var macros = map[string]string{
 }
 
 func list(param string, columns []sqlstore.ListColumn) string {
-	values, definitions := "j.n", "n for ordinality"
+	values := "j.n"
+	definitions := "n for ordinality"
 	for i, c := range columns {
 		value := "j." + c.Name
 		if c.Type == "text" {
-			value, c.Type = "{bytes "+value+"}", "varchar(1024) character set utf8mb4"
+			value = "{bytes " + value + "}"
+			c.Type = "varchar(1024) character set utf8mb4"
 		}
 		values += ", " + value + " as " + c.Name
 		definitions += fmt.Sprintf(", %s %s path '$[%d]'", c.Name, c.Type, i)
@@ -91,7 +93,11 @@ func respell(sql string) string {
 	if parts == nil {
 		return sql
 	}
-	table, alias, rows, key, set := parts[1], parts[2], parts[3], parts[4], parts[5]
+	table := parts[1]
+	alias := parts[2]
+	rows := parts[3]
+	key := parts[4]
+	set := parts[5]
 	if alias != "" {
 		set = regexp.MustCompile(`\b`+alias+`\.`).ReplaceAllString(set, table+".")
 	}

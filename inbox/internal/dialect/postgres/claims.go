@@ -157,7 +157,8 @@ func (t *tx) Read(ctx context.Context, cs []dialect.Claim) ([]*sqlstore.Row, err
 		if err := rows.Scan(row.Dest(&i)...); err != nil {
 			return err
 		}
-		row.MessageKey, all[i] = cs[i].MessageKey, row
+		row.MessageKey = cs[i].MessageKey
+		all[i] = row
 		return nil
 	}, t.tenants(cs)...)
 	return all, err

@@ -32,9 +32,11 @@ func (t *tx) Leased(ctx context.Context, cs []dialect.Claim) ([]bool, error) {
 func (t *tx) Parked(ctx context.Context, cs []dialect.Claim, own []int64, o driver.BeginOptions) ([]dialect.Parked, error) {
 	states := make([]dialect.Parked, len(cs))
 	var level string
-	query, more := parkedOfKeys, []any(nil)
+	query := parkedOfKeys
+	more := []any(nil)
 	if o.Order.Keep {
-		query, more = parkedOfLanes(o.Order), append(more, idArray(own))
+		query = parkedOfLanes(o.Order)
+		more = append(more, idArray(own))
 	}
 	err := t.query(ctx, query, cs, func(rows sqlstore.Rows) error {
 		var i int

@@ -64,7 +64,8 @@ func (t *tx) CommitAndClaim(ctx context.Context, c *dialect.Claim, o driver.Begi
 	}
 	inserted, err := dialect.Affected(t.Send(ctx, string(t.text)))
 	if err == nil {
-		t.settings, t.limited = untouched, false
+		t.settings = untouched
+		t.limited = false
 		return inserted == 1, nil
 	}
 	if sqlstate.Of(err) != "" {

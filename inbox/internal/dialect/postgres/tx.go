@@ -40,7 +40,8 @@ func (t *tx) Begin(ctx context.Context, o driver.BeginOptions) error {
 	if t.CannotCancel {
 		text += checkClientConnection
 	}
-	t.settings, t.limited = untouched, false
+	t.settings = untouched
+	t.limited = false
 	t.Open = true // It may fail half-way.
 	return t.Explain(ctx, nil, t.Exec(ctx, text))
 }

@@ -68,7 +68,8 @@ func (t *tx) Read(ctx context.Context, cs []dialect.Claim) ([]*sqlstore.Row, err
 		if err := row.Scan(stored.Dest()...); err != nil {
 			return err
 		}
-		stored.MessageKey, rows[i] = cs[i].MessageKey, stored
+		stored.MessageKey = cs[i].MessageKey
+		rows[i] = stored
 		return nil
 	})
 	return rows, err

@@ -71,7 +71,9 @@ func (t *tx) lanes(ctx context.Context, cs []dialect.Claim, own []int64, o drive
 			states[i].Held = l.other != 0 && l.other < c.Parked.ID
 			continue
 		}
-		states[i].Held, states[i].Waiting, states[i].Bytes = l.first != 0, l.waiting, l.bytes
+		states[i].Held = l.first != 0
+		states[i].Waiting = l.waiting
+		states[i].Bytes = l.bytes
 	}
 	return nil
 }
@@ -87,7 +89,8 @@ func (t *tx) readLanes(ctx context.Context, names [][2]string, own []int64, o dr
 	}
 	const inLane = ` from inbox_parked as p where p.consumer = n.consumer and p.lane = n.lane and p.lane <> x'' and p.state `
 	const counted = `case when first then (select %s` + inLane + `in ('retry', 'waiting') and p.state = 'waiting') else 0 end`
-	number, size := fmt.Sprintf(counted, "count(*)"), fmt.Sprintf(counted, "coalesce(sum(length(p.body)), 0)")
+	number := fmt.Sprintf(counted, "count(*)")
+	size := fmt.Sprintf(counted, "coalesce(sum(length(p.body)), 0)")
 	if o.MaxWaiting <= 0 {
 		number = "0"
 	}
@@ -119,7 +122,8 @@ func (t *tx) readLanes(ctx context.Context, names [][2]string, own []int64, o dr
 		if err := rows.Scan(&i, &l.first, &l.other, &dead, &l.waiting, &l.bytes); err != nil {
 			return err
 		}
-		l.first, l.other = earlier(l.first, dead), earlier(l.other, dead)
+		l.first = earlier(l.first, dead)
+		l.other = earlier(l.other, dead)
 		lanes[i] = l
 		return nil
 	}, texts[0], texts[1])
