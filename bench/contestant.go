@@ -80,25 +80,15 @@ func chains() []chain {
 			{name: "single", title: "ackafter, default", baseline: "loop", raw: "raw-single", consume: consumeSingly(0)},
 			{name: "single-replay", title: "replay: ackafter, default", baseline: "loop-replay", consume: consumeSingly(0)},
 		}},
-		{keys: "inbox", again: 2, passes: []pass{
-			{name: "raw-batch", title: "raw SQL, batches of 50", baseline: "loop", consume: consumeRaw(defaultBatchSize, bookSavedRaw)},
-			{name: "raw-replay", title: "replay: raw SQL, batches of 50", baseline: "loop-replay", consume: consumeRaw(defaultBatchSize, bookSavedRaw)},
+		{keys: "inbox", passes: []pass{
+			{name: "batch", title: "ackafter, BatchSize 50", baseline: "loop", consume: consumeSingly(defaultBatchSize)},
+			{name: "batch-replay", title: "replay: ackafter, BatchSize 50", baseline: "loop-replay", consume: consumeSingly(defaultBatchSize)},
 		}},
 		{keys: "inbox", passes: []pass{
-			{name: "batch", title: "ackafter, BatchSize 50", baseline: "loop", raw: "raw-batch", consume: consumeSingly(defaultBatchSize)},
-			{name: "batch-replay", title: "replay: ackafter, BatchSize 50", baseline: "loop-replay", raw: "raw-replay", consume: consumeSingly(defaultBatchSize)},
-		}},
-		{keys: "inbox", again: 2, passes: []pass{
-			{name: "raw-bulk", title: "raw SQL, set-based, 50", baseline: "loop", consume: consumeRaw(defaultBatchSize, bookAllRaw)},
+			{name: "bulk", title: "ackafter bulk, default size", baseline: "loop", consume: consumeInBulk(0, bookAll)},
 		}},
 		{keys: "inbox", passes: []pass{
-			{name: "bulk", title: "ackafter bulk, default size", baseline: "loop", raw: "raw-bulk", consume: consumeInBulk(0, bookAll)},
-		}},
-		{keys: "inbox", again: 2, passes: []pass{
-			{name: "raw-bulk500", title: "raw SQL, set-based, 500", baseline: "loop", consume: consumeRaw(500, bookAllRaw)},
-		}},
-		{keys: "inbox", passes: []pass{
-			{name: "bulk500", title: "ackafter bulk, size 500", baseline: "loop", raw: "raw-bulk500", consume: consumeInBulk(500, bookAll)},
+			{name: "bulk500", title: "ackafter bulk, size 500", baseline: "loop", consume: consumeInBulk(500, bookAll)},
 		}},
 		{keys: "inbox", passes: []pass{
 			{name: "bulk-queued", title: "ackafter bulk, one pgx.Batch", baseline: "loop", consume: consumeInBulk(0, bookQueued)},

@@ -53,7 +53,6 @@ type database struct {
 	url    string // of the database
 	name   string
 	admin  *pgxpool.Pool // for everything that is not measured
-	rows   int64         // in the inbox before anything is consumed
 	rtt    time.Duration // that a round trip of a contestant takes longer
 }
 
@@ -174,17 +173,11 @@ func (d *database) settings(ctx context.Context) (version string, settings []set
 	return version, settings, nil
 }
 
-// reset empties all tables, the inbox but for the rows that it is to have.
+// reset empties all tables.
 func (d *database) reset(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
-	inbox := "truncate inbox"
-	if d.rows > 0 {
-		inbox = "delete from inbox i using bookings b where i.tenant = '' and i.consumer = '" + consumerName +
-			"' and i.message_key = b.order_id || '|' || b.event_type"
-	}
-	_, err := d.admin.Exec(ctx, inbox+`;
-truncate bookings, processed_messages, inbox_parked, inbox_consumers, inbox_horizons, inbox_runs, inbox_starts restart identity`)
+	_, err := d.admin.Exec(ctx, `truncate inbox, bookings, processed_messages, inbox_parked, inbox_consumers, inbox_horizons, inbox_runs, inbox_starts restart identity`)
 	if err != nil {
 		return fmt.Errorf("empty the tables: %w", err)
 	}
@@ -224,7 +217,6 @@ func (d *database) count(ctx context.Context, keys string) (t tally, err error) 
 	if err != nil {
 		return tally{}, fmt.Errorf("count what was written: %w", err)
 	}
-	t.keys -= int(d.rows)
 	return t, nil
 }
 

@@ -13,7 +13,7 @@ import (
 
 // parse reads the flags.
 func parse(args []string, messages io.Writer) (o options, err error) {
-	var only, rows string
+	var only string
 	names := passNames(chains())
 	flags := flag.NewFlagSet("bench", flag.ContinueOnError)
 	flags.SetOutput(messages)
@@ -23,7 +23,6 @@ func parse(args []string, messages io.Writer) (o options, err error) {
 	flags.DurationVar(&o.latency, "latency", 10*time.Second, "how long latency is measured, each time; 0: not at all")
 	flags.DurationVar(&o.rtt, "rtt", 0, "how much longer a round trip to PostgreSQL takes, as over a network; not where memory is measured")
 	flags.BoolVar(&o.memory, "memory", true, "measure the memory of consumers in processes of their own")
-	flags.StringVar(&rows, "rows", "", "measure with so many rows in the inbox, separated by commas, beside 1e5; 1e7 takes 5 GB of disk and some minutes to fill")
 	flags.BoolVar(&o.json, "json", false, "print JSON instead of a table")
 	flags.StringVar(&o.file, "o", "", "write the JSON into this file as well")
 	flags.StringVar(&o.profile, "profile", "", "write a CPU and an allocation profile of each contestant's last repetition into this folder")
@@ -43,11 +42,6 @@ func parse(args []string, messages io.Writer) (o options, err error) {
 	}
 	if o.only, err = parseNames("-only", only, names); err != nil {
 		return options{}, err
-	}
-	if rows != "" {
-		if o.rows, err = parseCounts("-rows", rows, fewRows+1, maxRows); err != nil {
-			return options{}, err
-		}
 	}
 	return o, nil
 }

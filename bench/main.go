@@ -19,6 +19,7 @@ import (
 const (
 	minEvents = 400
 	maxEvents = 5_000_000
+	maxRows   = 1_000_000_000
 	maxReps   = 1000
 )
 
@@ -33,7 +34,6 @@ type options struct {
 	latency time.Duration // for which latency is measured, each time; 0: not at all
 	rtt     time.Duration // that a round trip to PostgreSQL takes longer
 	memory  bool
-	rows    []int64 // in the inbox, to compare with few
 }
 
 func main() {

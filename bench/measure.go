@@ -70,9 +70,6 @@ func measure(ctx context.Context, s addresses, o options, contestants []chain, m
 	if err := b.measureMemory(ctx, contestants, r); err != nil {
 		return nil, err
 	}
-	if err := b.measureRows(ctx, contestants, r); err != nil {
-		return nil, err
-	}
 	r.conclude(contestants)
 	return r, nil
 }

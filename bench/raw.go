@@ -157,31 +157,3 @@ func bookEachRaw(ctx context.Context, tx pgx.Tx, fresh []rawMessage) error {
 	}
 	return nil
 }
-
-// bookSavedRaw runs the work of each message under a savepoint that is sent in
-// front of it, with the release of the one before: a round trip each.
-func bookSavedRaw(ctx context.Context, tx pgx.Tx, fresh []rawMessage) error {
-	for i, m := range fresh {
-		q := &pgx.Batch{}
-		if i > 0 {
-			q.Queue("release savepoint raw")
-		}
-		q.Queue("savepoint raw")
-		q.Queue(insertBooking, m.event.OrderID, m.event.EventType, m.event.Amount, m.event.Customer)
-		if err := tx.SendBatch(ctx, q).Close(); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// bookAllRaw is the set-based work.
-func bookAllRaw(ctx context.Context, tx pgx.Tx, fresh []rawMessage) error {
-	ids, types := make([]string, len(fresh)), make([]string, len(fresh))
-	amounts, customers := make([]int64, len(fresh)), make([]int64, len(fresh))
-	for i, m := range fresh {
-		ids[i], types[i], amounts[i], customers[i] = m.event.OrderID, m.event.EventType, m.event.Amount, m.event.Customer
-	}
-	_, err := tx.Exec(ctx, insertBookings, ids, types, amounts, customers)
-	return err
-}

@@ -20,7 +20,7 @@ func TestRawWritesTheSameRows(t *testing.T) {
   order by message_key)) from inbox`
 	seen := map[string]string{}
 	var cs []chain
-	for _, name := range []string{"single", "raw-single", "raw-batch", "raw-bulk"} {
+	for _, name := range []string{"single", "raw-single"} {
 		c, p, ok := findPass(chains(), name)
 		if !ok {
 			t.Fatalf("there is no %s", name)
@@ -45,7 +45,7 @@ func TestRawWritesTheSameRows(t *testing.T) {
 			t.Errorf("%s writes other rows than single", name)
 		}
 	}
-	if len(seen) != 4 {
-		t.Errorf("rows of %d contestants, want 4", len(seen))
+	if len(seen) != 2 {
+		t.Errorf("rows of %d contestants, want 2", len(seen))
 	}
 }

@@ -35,7 +35,6 @@ type report struct {
 
 	Latency []*latencyResult `json:"latency,omitempty"`
 	Memory  []*memoryResult  `json:"memory,omitempty"`
-	Rows    []*rowsResult    `json:"rows,omitempty"`
 }
 
 // setting is a setting of PostgreSQL.
@@ -194,7 +193,6 @@ func (r *report) writeTable(w io.Writer) error {
 	r.writeContention(&b)
 	r.writeLatency(&b)
 	r.writeMemory(&b)
-	r.writeRows(&b)
 	if _, err := io.WriteString(w, b.String()); err != nil {
 		return fmt.Errorf("write the report: %w", err)
 	}
@@ -232,18 +230,6 @@ func (r *report) writeMemory(b *strings.Builder) {
 	fmt.Fprintf(b, "\nPeak of the resident set of a process with %d workers and messages of %d bytes:\n\n", r.Workers, memoryBody)
 	for _, of := range r.Memory {
 		fmt.Fprintf(b, "%-30s %9.1f MiB\n", of.Title, of.Peak/(1<<20))
-	}
-}
-
-func (r *report) writeRows(b *strings.Builder) {
-	if len(r.Rows) == 0 {
-		return
-	}
-	b.WriteString("\nWith rows in the inbox:\n\n")
-	const row = "%-30s %12s %9s %9s %9s\n"
-	fmt.Fprintf(b, row, "contestant", "rows", "msg/s", "vs 10^5", "WAL/msg")
-	for _, of := range r.Rows {
-		fmt.Fprintf(b, row, of.Title, strconv.FormatInt(of.Rows, 10), whole(of.Rate), times(of.Ratio), whole(of.WAL))
 	}
 }
 

@@ -57,9 +57,9 @@ func TestOrderOfResults(t *testing.T) {
 	for _, of := range r.Results {
 		got = append(got, of.Name)
 	}
-	if !slices.Equal(got[:17], []string{
-		"loop", "watermill", "raw-single", "single", "raw-batch", "batch", "raw-bulk", "bulk", "raw-bulk500", "bulk500", "bulk-queued",
-		"single-replay", "raw-replay", "batch-replay", "franz-single", "franz-bulk", "stock-loop",
+	if !slices.Equal(got[:13], []string{
+		"loop", "watermill", "raw-single", "single", "batch", "bulk", "bulk500", "bulk-queued",
+		"single-replay", "batch-replay", "franz-single", "franz-bulk", "stock-loop",
 	}) {
 		t.Errorf("order %q", got)
 	}
