@@ -169,6 +169,65 @@ func TestOutageNeedsEvidenceToGoOn(t *testing.T) {
 	})
 }
 
+// The dependency is back, but only the parked messages can show that.
+func TestSteadyTrafficDoesNotHoldAPause(t *testing.T) {
+	t.Parallel()
+	errInvalid := errors.New("unknown customer")
+	traffic := map[string]error{"duplicates": nil, "invalid": inbox.Permanent(errInvalid), "postponed": inbox.Postpone(errInvalid, time.Hour)}
+	failures := map[inbox.PauseReason]error{inbox.PauseBreaker: errDependency, inbox.PauseDependency: inbox.Outage(errDependency)}
+	for name, result := range traffic {
+		for reason, failure := range failures {
+			t.Run(fmt.Sprint(name, ", ", reason), func(t *testing.T) {
+				t.Parallel()
+				synctest.Test(t, func(t *testing.T) {
+					f := newFleet(newRig(t))
+					f.run(1, func(ctx context.Context, tx *fakeTx, m *inbox.Message) error {
+						if strings.HasPrefix(m.MessageKey, "other") {
+							return result
+						}
+						if f.call(ctx, tx, m) != nil {
+							return failure
+						}
+						return nil
+					}, inbox.Config{CircuitBreaker: reason == inbox.PauseBreaker})
+					f.publish("first")
+					f.drain()
+					f.down.Store(true)
+					keys := f.backlog("order", 12, 12)
+					<-time.After(90 * time.Second)
+					f.wantPaused(reason)
+					for i := range 100 {
+						f.down.Store(i < 20)
+						if result == nil {
+							f.publish("first")
+						} else {
+							f.publish(fmt.Sprint("other", i))
+						}
+						<-time.After(300 * time.Millisecond)
+					}
+					f.wantPaused("")
+					f.wantEffects(append(keys, "first")...)
+				})
+			})
+		}
+	}
+}
+
+// Here the parked messages cannot end the pause, and the good message is behind duplicates.
+func TestParkedPoisonLeavesProbesToTheSource(t *testing.T) {
+	t.Parallel()
+	forBothOutages(t, func(_ *testing.T, f *fleet, reason inbox.PauseReason, cfg inbox.Config) {
+		f.run(1, f.call, cfg)
+		seen := f.backlog("order", 100, 100)
+		f.drain()
+		f.backlog("poison", 12, 12)
+		<-time.After(90 * time.Second)
+		f.wantPaused(reason)
+		f.publish(append(seen, "good")...)
+		f.timeUntil(len(seen)+1, 15*time.Second)
+	})
+}
+
 func TestResumeEndsTheBreakersPause(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -73,6 +73,12 @@ func (o *outage) probeParkedNext() {
 	o.parkedFirstAt = time.Now()
 }
 
+// isParkedOverdue reports whether the source has long had the head start without confirming the outage. Each probe
+// renews that head start, so steady traffic that cannot succeed would keep parked messages from ending the pause.
+func (o *outage) isParkedOverdue() bool {
+	return o.isReported() && min(time.Since(o.parkedTurn), time.Since(o.notBefore)) >= MaxProbeDelay
+}
+
 // waitAtLeast delays all probes.
 func (o *outage) waitAtLeast(d time.Duration) {
 	o.notBefore = time.Now().Add(max(d, time.Until(o.notBefore)))
@@ -100,6 +106,9 @@ func (o *outage) confirm() {
 func (o *outage) scheduleProbe(v Verdict) {
 	isGuess := o.reason == driver.PauseBreaker
 	switch {
+	case v == Inconclusive && o.isParkedOverdue():
+		o.probeParkedNext()
+		return
 	case v == Inconclusive, v == Held && o.unreported:
 		o.probeIn(0)
 		return
@@ -110,6 +119,8 @@ func (o *outage) scheduleProbe(v Verdict) {
 	o.probeIn(retry.Step(1+o.quickProbes/quickProbesPerStep, QuickProbeDelay, MaxProbeDelay))
 	o.quickProbes++
 	switch {
+	case !isGuess && o.isParkedOverdue():
+		o.probeParkedNext()
 	case !isGuess:
 	case v == FailedStored, v == FailedAgain && o.quickProbes < quickProbesPerStep: // Good messages may be parked behind it.
 		o.nextLease = o.nextProbe
