@@ -47,7 +47,7 @@ func newAnswer(status int, header http.Header, body []byte) *answer {
 
 // encode returns the stored form.
 func (a *answer) encode() []byte {
-	stored, _ := json.Marshal(a) // Texts and bytes: there is nothing to fail.
+	stored, _ := json.Marshal(a) // Encoding these types cannot fail.
 	return stored
 }
 

@@ -20,10 +20,10 @@ var errConsumed = errors.New("the body was read by a handler outside of the midd
 // the handler reads it again.
 type requestBody struct {
 	memory []byte
-	file   *os.File // what is longer than maxMemory, whole; nil for others
-	name   string   // of the file, where it has to keep one
+	file   *os.File // the whole body if it exceeds maxMemory; otherwise nil
+	name   string   // the file's name, if it could not be unlinked while open
 	size   int64
-	sum    []byte // SHA-256, of one in a file
+	sum    []byte // SHA-256 of the body, if it is in a file
 }
 
 // readBody buffers the body. One above limit is an *http.MaxBytesError; 0 means no limit.

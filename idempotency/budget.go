@@ -8,10 +8,10 @@ const reserve = 10
 // budget limits retries in proportion to the number of requests.
 type budget struct {
 	mu   sync.Mutex
-	used float64 // of the reserve
+	used float64 // how much of the reserve is spent
 }
 
-// request adds what one request earns.
+// request credits the budget with the retries that one request earns.
 func (b *budget) request(earns float64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

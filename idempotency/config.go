@@ -272,7 +272,8 @@ func configError(field string, value any, rule string) error {
 	return fmt.Errorf("idempotency: config: %s = %v: %s", field, value, rule)
 }
 
-// remembers reports whether to store a refusal. A Retry-After of the handler invites another run.
+// remembers reports whether to store an error response. By default it is not stored if the
+// handler has set Retry-After, which asks the client to try again.
 func (c *Config) remembers(rec *recorder) bool {
 	if c.Remember != nil {
 		return c.Remember(rec.status)

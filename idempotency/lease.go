@@ -17,9 +17,9 @@ const leaseMargin = abandonGrace + time.Second
 
 // acquire leases the key beyond one transaction.
 func (w *work[Tx]) acquire(ctx context.Context, o driver.BeginOptions) (*record, error) {
-	defer w.leave() // Nothing is open while the handler calls others.
+	defer w.leave() // No connection is held while the handler calls other services.
 	leased, entry, err := w.m.leaser.Acquire(ctx, *w.claimed, o, w.m.cfg.HandlerTimeout+leaseMargin)
-	if leased.Token != 0 { // Which it may be with an error, too.
+	if leased.Token != 0 { // Acquire may return a lease together with an error.
 		w.lease = &leased
 	}
 	if err != nil || entry.Claimed() {

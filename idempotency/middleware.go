@@ -40,7 +40,7 @@ type Middleware[Tx any] struct {
 	locks keylock.Map[inbox.Key, record] // of the keys in progress in this process
 	slots chan struct{}                  // a token for every request that uses a connection; nil: no limit
 
-	checking chan struct{} // holds a token while somebody checks
+	checking chan struct{} // a lock that is held while Check runs
 	checked  atomic.Bool
 
 	afterCommit aftercommit.Runner
@@ -210,9 +210,9 @@ type record struct {
 
 // ending is the result of a request.
 type ending struct {
-	ran     bool     // the handler's answer stands: exchange.rec
-	found   *record  // nil: the key stands for nothing
-	problem *problem // the answer, whatever was found, and why
+	ran     bool     // send the handler's response, which is in exchange.rec
+	found   *record  // nil: nothing is stored under the key
+	problem *problem // if set, this is the response whatever was found; err is its cause
 	err     error
 }
 
@@ -236,7 +236,7 @@ func (m *Middleware[Tx]) first(e *exchange, guard *keylock.Guard[inbox.Key, reco
 	defer func() { // After a panic, too.
 		found := end.found
 		if found != nil && found.answer == nil {
-			found = nil // The key is in work elsewhere: the next one looks again.
+			found = nil // The key is in progress elsewhere, so the next waiting request reads it again.
 		}
 		guard.Unlock(found)
 	}()

@@ -54,7 +54,7 @@ func (p *problem) after(d time.Duration) *problem {
 	return p
 }
 
-// write sends it. docs is Config.Docs.
+// write sends the problem as the response. docs is Config.Docs.
 func (p *problem) write(w http.ResponseWriter, docs string) {
 	h := w.Header()
 	h.Set("Cache-Control", "no-store")
@@ -66,7 +66,7 @@ func (p *problem) write(w http.ResponseWriter, docs string) {
 	_, _ = w.Write(p.body(docs)) // A client that has disconnected retries.
 }
 
-// body encodes it.
+// body returns the problem as JSON.
 func (p *problem) body(docs string) []byte {
 	p.Type = docs
 	body, _ := json.Marshal(p) // Strings and an int cannot fail.

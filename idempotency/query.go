@@ -14,9 +14,9 @@ import (
 
 // The query of a request counts like its body: it is part of the fingerprint, not of the key.
 //
-// The first release put the raw query into the key: KEY|POST|/path|query. That row is called the
-// query row here. A request with a query continues under its query row if one exists, so that stored
-// answers and unfinished pipelines carry over. Otherwise it writes one together with its answer, so
+// The first release put the raw query into the key: KEY|POST|/path|query. That row is called the query
+// row here. A request with a query continues under its query row if one exists, so that stored
+// responses and unfinished pipelines carry over. Otherwise it writes one together with its response, so
 // that instances of the first release replay it during a rolling upgrade or after a rollback. They
 // cannot see an unfinished request. Only one release commits the writes of Middleware.Tx, but each runs
 // its own pipeline steps; the upgrade steps in CHANGELOG.md state that limit.
@@ -62,8 +62,8 @@ func (w *work[Tx]) chooseClaim(ctx context.Context) (*driver.Claim, error) {
 // inQueryRow reports whether chooseClaim has chosen the query row.
 func (w *work[Tx]) inQueryRow() bool { return w.claimed == w.e.queryRow }
 
-// writeQueryRow stores the encoded answer in the query row, in the open transaction. The error
-// wraps inbox.ErrInFlight if an instance of the first release has taken that row meanwhile.
+// writeQueryRow stores the encoded response in the query row, in the open transaction. The error wraps
+// inbox.ErrInFlight if an instance of the first release has taken that row meanwhile.
 func (w *work[Tx]) writeQueryRow(ctx context.Context, answer []byte) error {
 	c := w.e.queryRow
 	if c == nil || w.inQueryRow() {

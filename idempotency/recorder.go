@@ -14,18 +14,18 @@ import (
 // Once a response is flushed or too long, the recorder streams it and holds back only its end.
 type recorder struct {
 	w       http.ResponseWriter
-	limit   int         // of body
-	outer   http.Header // what was there before the handler
+	limit   int         // the most body bytes to buffer
+	outer   http.Header // the headers that were set before the handler ran
 	header  http.Header // the handler's
 	sent    http.Header // header as it was when the status was written
 	status  int         // 0: not written yet
 	body    []byte
-	through bool   // the answer passes through
-	passes  func() // called once when it begins to
+	through bool   // the response is being streamed
+	passes  func() // called once when streaming begins
 	keep    bool   // Keep was called
 
-	mu   sync.Mutex // for handlers that leave somebody behind who writes
-	over bool       // the handler has returned: the answer is what it is
+	mu   sync.Mutex // a goroutine of the handler may still write after the handler has returned
+	over bool       // the handler has returned, so the response is final
 }
 
 func newRecorder(w http.ResponseWriter, limit int, passes func()) *recorder {
@@ -66,7 +66,7 @@ func (r *recorder) Write(p []byte) (int, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.over {
-		return 0, errOver // What is sent now would not be what is stored.
+		return 0, errOver // The sent response would differ from the stored one.
 	}
 	if r.status == 0 {
 		r.writeHeader(http.StatusOK)
@@ -123,7 +123,7 @@ func (r *recorder) pass() {
 	r.putHeader()
 	r.w.WriteHeader(r.status)
 	if len(r.body) > 0 {
-		_, _ = r.w.Write(r.body) // The handler's next Write tells it.
+		_, _ = r.w.Write(r.body) // The handler's next Write returns the error.
 	}
 	r.body = nil
 }

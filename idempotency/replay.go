@@ -13,7 +13,7 @@ type replay struct {
 	get    func() (io.ReadCloser, error) // nil: there is no body
 	length int64                         // -1: as the request says
 	once   bool                          // get works once
-	end    func()                        // no further attempt follows
+	end    func()                        // called after the last attempt
 }
 
 // newReplay takes over the body of r. If the body cannot be read again, it buffers up to most bytes.
@@ -75,7 +75,7 @@ func (p *replay) ofFile(f file, from int64) error {
 			_ = f.Close()
 		}
 	}
-	users.Add(1) // The one who calls end.
+	users.Add(1) // p.end releases this reference.
 	p.length = size - from
 	p.end = leave
 	p.get = func() (io.ReadCloser, error) {

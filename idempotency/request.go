@@ -39,7 +39,7 @@ type exchange struct {
 	rec  *recorder       // of the last run; nil before the first
 
 	guard  *keylock.Guard[inbox.Key, record] // set once the request holds its key's lock
-	claims int                               // that were tried
+	claims int                               // how often the key's claim was tried
 	chi    chiState
 
 	after aftercommit.Work // of all attempts
@@ -210,8 +210,8 @@ func (m *Middleware[Tx]) fingerprint(contentType string, b *requestBody) []byte 
 	return sum
 }
 
-// jsonAfterBOM reports whether package fingerprint has read body as JSON after a byte order
-// mark. The first release compared such requests byte by byte, and its stored answers must replay.
+// jsonAfterBOM reports whether package fingerprint has read body as JSON after a byte order mark. The
+// first release compared such requests byte by byte, and its stored responses must replay.
 func jsonAfterBOM(body, sum []byte) bool {
 	const mark, head, member = 0x01, 33, 4 // the released format of a JSON fingerprint
 	return len(jsontext.TrimBOM(body)) < len(body) && sum[0] == mark && len(sum) >= head && (len(sum)-head)%member == 0

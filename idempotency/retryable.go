@@ -30,7 +30,8 @@ func isRetryable(response *http.Response, err error, repeated bool) bool {
 	case http.StatusRequestTimeout, http.StatusTooEarly, http.StatusTooManyRequests:
 		return true
 	case http.StatusConflict:
-		// The IETF draft and Stripe answer a bare 409 while the first request is in progress.
+		// The IETF draft and Stripe respond with a bare 409 while the first request is in
+		// progress.
 		if hasRetryAfter {
 			return true
 		}

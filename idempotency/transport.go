@@ -95,7 +95,7 @@ type Transport struct {
 	Logger *slog.Logger
 
 	budget budget
-	shared *budget // of Do; nil: budget
+	shared *budget // set by Do; nil: use budget
 }
 
 // withDefaults returns a copy of t with every default filled in.
@@ -236,8 +236,8 @@ func retryAfter(h http.Header, now time.Time) (time.Duration, bool) {
 	return max(at.Sub(now), 0), true
 }
 
-// key returns the header value with the key of a request; "" if it needs none. fresh says that the
-// key was drawn for this call.
+// key returns the header value with the key of a request; "" if it needs none. fresh says that the key
+// was generated for this call.
 func (t *Transport) key(r *http.Request) (key string, fresh bool, err error) {
 	key, rule := readKey(r.Header, t.Header)
 	if from := r.Response; from != nil && from.Request != nil {
@@ -290,7 +290,7 @@ func (t *Transport) report(r *http.Request, key string, attempt int, wait time.D
 // drain reads the rest of a response, so that its connection can be reused.
 func drain(answer *http.Response) {
 	if answer != nil {
-		_, _ = io.CopyN(io.Discard, answer.Body, 64<<10) // A longer one costs the connection.
+		_, _ = io.CopyN(io.Discard, answer.Body, 64<<10) // With a longer body, the connection is closed instead.
 		_ = answer.Body.Close()
 	}
 }
@@ -319,6 +319,6 @@ func Do(client *http.Client, key string, r *http.Request) (*http.Response, error
 		return client.Do(r) //nolint:gosec // G704: where to is the caller's business.
 	}
 	one := *client
-	one.Transport = &Transport{Base: client.Transport, MaxAttempts: 1, MaxBody: -1} // It sees redirects.
+	one.Transport = &Transport{Base: client.Transport, MaxAttempts: 1, MaxBody: -1} // This inner Transport sets the key on redirects.
 	return (&Transport{Base: sender(one.Do), shared: &budgetOfDo}).RoundTrip(r)
 }

@@ -120,7 +120,7 @@ func (w *work[Tx]) run() {
 	r.ContentLength = e.body.size
 	r.TransferEncoding = nil
 	defer func() {
-		if r.MultipartForm != nil { // The server does it for its own request only.
+		if r.MultipartForm != nil { // net/http removes the files only for the original request, not for this copy.
 			_ = r.MultipartForm.RemoveAll()
 		}
 	}()
@@ -227,7 +227,7 @@ func (w *work[Tx]) undo(ctx context.Context) error {
 	if !w.started {
 		return nil
 	}
-	err := w.batch.Finish(ctx, 0, true, nil) // Only a run that claims success is told what failed.
+	err := w.batch.Finish(ctx, 0, true, nil) // Finish returns a failed statement's error only if the run is reported as a success.
 	w.batch.Abort()
 	if err != nil && (errors.Is(err, inbox.ErrTxEnded) || w.m.store.Classify(err) == driver.ClassContention) {
 		return err

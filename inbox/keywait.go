@@ -9,7 +9,8 @@ import (
 )
 
 const (
-	// firstKeyWait is how long a claim waits while no key is known to be held. A healthy claim is hardly ever that slow.
+	// firstKeyWait is how long a claim waits while no key is known to be held, that is, claimed by another open
+	// transaction. A healthy claim is hardly ever that slow.
 	firstKeyWait = time.Second
 	// shortKeyWait is how long a claim waits for its keys while other messages wait for the claim.
 	shortKeyWait = 200 * time.Millisecond
@@ -17,20 +18,22 @@ const (
 	minKeyWait = 25 * time.Millisecond
 	// heldKeysFor is how long a timeout counts as a sign that further keys are held.
 	heldKeysFor = 30 * time.Second
-	// claimTimeFactor: a claim gets at least so many times the duration of the last successful one.
+	// claimTimeFactor times the duration of the last successful claim is the minimum wait of a claim.
 	claimTimeFactor = 4
 	// longWaitShare: long waits that time out take at most 1/longWaitShare of one worker's time.
 	longWaitShare = 5
-	// longWaitGrowth: a long wait is at most so many times the previous one.
+	// longWaitGrowth is the largest factor by which a long wait may exceed the previous one.
 	longWaitGrowth = 4
-	// retrySpacing is the mean time between one worker's retries of held keys, which leaves it half of its time.
+	// retrySpacing is the mean time between one worker's retries of held keys, so that these retries take at most half
+	// of its time.
 	retrySpacing = 2 * minKeyWait
 )
 
 // keyWaitPolicy decides how long the workers of one Run wait for a key. It is safe for concurrent use.
 //
-// A worker that waits for a held key delays all lanes, so waits are short once a claim has timed out. But a slow
-// database causes the same timeout. So a retry now and then gets a long wait, and its success lengthens all waits.
+// A worker that waits for a key that another transaction holds delays all lanes, so waits are short once a claim has
+// timed out. But a slow database causes the same timeout. So a retry now and then gets a long wait, and its success
+// lengthens all waits.
 type keyWaitPolicy struct {
 	limit time.Duration // Config.LockTimeout
 
@@ -61,7 +64,7 @@ func (tx *transaction[Tx]) chooseKeyWait() time.Duration {
 	return tx.keyWait.choose(first.keyWaits)
 }
 
-// choose returns the wait of a message whose claim has timed out so many times.
+// choose returns the lock timeout for a message's next claim. timeouts is how often its claim has already timed out.
 func (p *keyWaitPolicy) choose(timeouts int) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -71,7 +74,7 @@ func (p *keyWaitPolicy) choose(timeouts int) time.Duration {
 		wait = minKeyWait
 	}
 	for wait < claimTimeFactor*p.claimTime {
-		wait *= 2 // Few different values make few different statements.
+		wait *= 2 // The wait is part of the SQL text, so doubling keeps the number of distinct statements small.
 	}
 	if timeouts > 0 && !now.Before(p.nextLong) {
 		long := retry.Step(timeouts+1, shortKeyWait, p.limit)
@@ -83,7 +86,7 @@ func (p *keyWaitPolicy) choose(timeouts int) time.Duration {
 	return min(wait, p.limit)
 }
 
-// note takes the result of a claim that was allowed wait.
+// note records the result of a claim. wait was its lock timeout, and took is how long it ran.
 func (p *keyWaitPolicy) note(wait, took time.Duration, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -113,7 +116,8 @@ func (p *keyWaitPolicy) retryDelay(workers int, longest time.Duration) time.Dura
 }
 
 // retryClaim schedules another run of a message whose key is held, or whose claim was slow. That never uses an
-// attempt. The end of a shortened wait is no failure until the message has waited for LockTimeout in all.
+// attempt. The timeout of a shortened wait is reported as a failure only once the message has waited for LockTimeout
+// in total.
 func (r *runner[Tx]) retryClaim(it *item, err *txError) {
 	t := it.Value
 	if t.keyWaits == 0 {

@@ -44,10 +44,10 @@ type PlanConfig struct {
 	// Default: 1,000,000. Negative: none.
 	Keys int
 
-	// Held and HeldBytes limit the messages that Plan reads from a source that is no
-	// broker.Range. Plan must hold those until its end, or they would be redelivered. At either
-	// limit it ends with PlanReport.Complete false. Defaults: 10,000 and 64 MiB. Negative: no
-	// limit.
+	// Held and HeldBytes limit the messages that Plan reads from a source that is not a
+	// broker.Range. Plan must hold these messages until it ends, or they would be redelivered. At
+	// either limit it ends with PlanReport.Complete false. Defaults: 10,000 and 64 MiB. Negative:
+	// no limit.
 	Held      int
 	HeldBytes int64
 
@@ -159,7 +159,7 @@ type PlanReport struct {
 //
 // With an error, the report has what was found so far, and is nil only if nothing was read. The
 // errors are ErrNoSchema, ErrSchemaVersion, a *KeyDefinitionError, errors.ErrUnsupported if the
-// store is no driver.Peeker, and those of the source, the database and ctx.
+// store is not a driver.Peeker, and those of the source, the database and ctx.
 func (c *Consumer[Tx]) Plan(ctx context.Context, source broker.Source, cfg *PlanConfig) (*PlanReport, error) {
 	report, err := c.plan(ctx, source, cfg)
 	if err != nil {
@@ -235,10 +235,10 @@ type planner[Tx any] struct {
 	cfg    PlanConfig
 	peeker driver.Peeker
 	source broker.Source
-	ranged broker.Range // nil when the source is none
+	ranged broker.Range // nil if the source is not a Range
 	report *PlanReport
 
-	held  int // messages of a source that is no range
+	held  int // messages held from a source that is not a Range
 	bytes int64
 
 	// seen are keys that would be new, with their fingerprints.

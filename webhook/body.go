@@ -14,13 +14,14 @@ import (
 	"github.com/ackafter/ackafter/internal/jsontext"
 )
 
-// errConsumed is the program's fault, not the partner's.
+// errConsumed means that an earlier handler has read the body. That is a bug in the receiving program,
+// not the partner's fault.
 var errConsumed = errors.New("the original body is missing: something in front of webhook.Handler " +
 	"(a middleware, ParseForm) has read or changed it; the handler must come first, or get a body that can be read once more")
 
 // readBody reads the body as it was received, once.
 func readBody(w http.ResponseWriter, r *http.Request, limit int64) ([]byte, error) {
-	if r.Body == nil { // Servers always give one.
+	if r.Body == nil { // net/http's server always sets a Body.
 		return nil, refuse(http.StatusInternalServerError, errConsumed)
 	}
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, limit))
@@ -33,8 +34,8 @@ func readBody(w http.ResponseWriter, r *http.Request, limit int64) ([]byte, erro
 	case err != nil:
 		return nil, refuse(http.StatusBadRequest, fmt.Errorf("read the body: %w", err))
 	case r.ContentLength >= 0 && r.ContentLength != int64(len(body)), r.ContentLength < 0 && len(body) == 0:
-		// The server would have reported a body that ended early. One of unknown length
-		// may be empty, but no event is.
+		// The server would have reported a body that ended early. A body of unknown length may be empty,
+		// but an event never is.
 		return nil, refuse(http.StatusInternalServerError, errConsumed)
 	}
 	return body, nil
@@ -65,7 +66,7 @@ func decoded(r *http.Request, body []byte, limit int64) ([]byte, error) {
 // checkJSON refuses a body that is declared as JSON but is not, so that the partner can fix and resend
 // it. It removes a byte order mark, which decoders do not expect.
 func checkJSON(r *http.Request, body []byte) ([]byte, error) {
-	kind, _, _ := mime.ParseMediaType(r.Header.Get("Content-Type")) // Without one it says nothing.
+	kind, _, _ := mime.ParseMediaType(r.Header.Get("Content-Type")) // Without a media type, the body is not checked.
 	if kind != "application/json" && !strings.HasSuffix(kind, "+json") {
 		return body, nil
 	}

@@ -82,7 +82,7 @@ type endpoint struct {
 	verifier Verifier
 	cfg      Config
 	key      keyfunc.Func
-	wait     time.Duration                 // for another request of the same event
+	wait     time.Duration                 // how long to wait for a running request with the same event
 	locks    keylock.Map[string, struct{}] // a partner may resend an event that is in progress
 }
 
@@ -221,7 +221,7 @@ func (e *endpoint) handle(ctx context.Context, m *broker.Message) (inbox.Outcome
 	case errors.Is(err, inbox.ErrConflict), errors.Is(err, inbox.ErrOutsideWindow):
 		return e.park(ctx, m, err)
 	case result.Key.MessageKey == "" && errors.Is(err, keyfunc.ErrInvalid) && !errors.Is(err, inbox.ErrFilter):
-		return "", refuse(http.StatusBadRequest, err) // By the consumer's own key function.
+		return "", refuse(http.StatusBadRequest, err) // The consumer's own key function has rejected the event.
 	case inbox.IsPermanent(err):
 		return e.park(ctx, m, err)
 	}

@@ -78,7 +78,7 @@ type scheme struct {
 	event   func(h http.Header, body []byte) (Event, error)
 	times   []eventtime.Func // the first that succeeds gives the event time
 	maxBody int64            // the largest body that the partner sends, if that is above the default
-	span    time.Duration    // for which the partner sends an event again by itself
+	span    time.Duration    // how long the partner may resend an event
 }
 
 // Verify implements Verifier.
@@ -173,7 +173,7 @@ func texts(partner string, secrets []string) ([][]byte, error) {
 	return keys, nil
 }
 
-// signed reports whether one of the signatures is the HMAC-SHA256 of the parts under one of the keys.
+// signed returns nil if one of the signatures is the HMAC-SHA256 of the parts under one of the keys.
 func signed(keys, signatures [][]byte, parts ...[]byte) error {
 	for _, key := range keys {
 		sum := sumOf(hmac.New(sha256.New, key), parts)

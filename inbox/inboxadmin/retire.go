@@ -54,7 +54,8 @@ func (a *Admin) retire(ctx context.Context, name string) (changed bool, err erro
 	if pending {
 		return false, inUseError("parked messages wait for it: run or discard them; `ackafter dead list --all` shows them")
 	}
-	// A process that starts meanwhile stores its heartbeats again, and they outweigh the mark.
+	// names.RetiredAt in last_seen_at marks the name as retired. A process that starts meanwhile stores its
+	// heartbeats again, and they take precedence over that value.
 	args := []any{name}
 	writes := []sqlstore.Statement{
 		{SQL: `delete from @inbox_runs where consumer = $1`, Args: args},

@@ -7,13 +7,13 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 )
 
-// place returns where a message came from, within the bound of places.
+// place parses a message's source into labels, and applies Config.MaxDestinations.
 func (t *Telemetry) place(source string) (p place, partition string) {
 	p, partition = placeOf(source)
 	return t.labels.bounded(p), partition
 }
 
-// OnOutcome counts a message that is done with.
+// OnOutcome counts a finished message.
 func (t *Telemetry) OnOutcome(ctx context.Context, e inbox.OutcomeEvent) {
 	p, _ := t.place(e.Message.Source)
 	t.startSourceCounters(ctx, e.Consumer, p)
@@ -65,7 +65,8 @@ func (t *Telemetry) OnPurge(ctx context.Context, e inbox.PurgeEvent) {
 	t.events.purgeDuration.Record(ctx, e.Took.Seconds(), t.labels.of(set{consumer: e.Consumer, kind: ofPause, a: failure}))
 }
 
-// OnDeadCopy counts copies of dead letters, and those that failed by their last error.
+// OnDeadCopy counts copies of dead letters. Failed copies are labelled with the type
+// of the last error.
 func (t *Telemetry) OnDeadCopy(ctx context.Context, e inbox.DeadCopyEvent) {
 	if e.Copied > 0 {
 		t.events.deadCopies.Add(ctx, int64(e.Copied), t.labels.of(set{consumer: e.Consumer, kind: ofPause}))

@@ -7,14 +7,16 @@ import (
 	"go.opentelemetry.io/otel/metric"
 )
 
-// Bounds of histograms. The first are those of the conventions.
+// Bucket boundaries of the histograms. durations follows OpenTelemetry's
+// semantic conventions.
 var (
 	durations   = []float64{.005, .01, .025, .05, .075, .1, .25, .5, .75, 1, 2.5, 5, 7.5, 10}
 	phases      = []float64{.0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30}
 	transaction = []float64{1, 2, 5, 10, 20, 50, 100, 200, 500, 1000}
 )
 
-// instruments are those of events.
+// instruments holds the synchronous instruments, which the hook methods update
+// at each event. See also gauges.
 type instruments struct {
 	processDuration     metric.Float64Histogram
 	consumedMessages    metric.Int64Counter
@@ -74,7 +76,7 @@ func (i *instruments) create(m metric.Meter) error {
 	return errors.Join(errs...)
 }
 
-// named says which instrument an error is about.
+// named adds the instrument's name to a non-nil error.
 func named(name string, err error) error {
 	if err == nil {
 		return nil

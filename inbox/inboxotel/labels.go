@@ -14,7 +14,7 @@ import (
 )
 
 // The attributes of metrics and spans. Those that begin with "messaging" and
-// "error" are of the semantic conventions.
+// "error" come from the semantic conventions.
 const (
 	attrSystem      = attribute.Key("messaging.system")
 	attrDestination = attribute.Key("messaging.destination.name")
@@ -37,13 +37,14 @@ const (
 	attrTenant   = attribute.Key("ackafter.tenant")
 )
 
-// other stands for what is beyond a bound, as in the conventions.
+// other replaces label values beyond a cardinality limit, as in the semantic
+// conventions.
 const other = "_OTHER"
 
-// process is the operation of a handler.
+// process is the messaging operation name for a run of the handler.
 const process = "process"
 
-// place is where a message came from.
+// place is the messaging system and the topic or queue that a message came from.
 type place struct{ system, destination string }
 
 // placeOf reads a broker.Message.Source: "kafka:orders/3", "rabbitmq:billing",
@@ -64,7 +65,7 @@ func placeOf(source string) (p place, partition string) {
 	return place{system, destination}, partition
 }
 
-// set is a combination of labels; a and b are those of one metric.
+// set is a combination of label values. The meaning of a and b depends on kind.
 type set struct {
 	consumer string
 	place    place
@@ -72,7 +73,8 @@ type set struct {
 	a, b     string
 }
 
-// kind is which labels a and b are.
+// kind selects the labels that set.a and set.b hold. They are listed beside each
+// constant.
 type kind int
 
 const (
@@ -87,18 +89,18 @@ const (
 	ofTransaction             // phase, error type
 )
 
-// labels keeps the combinations that were met, so that a message costs no new ones.
-// They are few: every part of a set is bounded.
+// labels caches the attribute sets that have been used, so that a message allocates
+// none. The cache stays small, because each field of a set has a limited number of
+// values.
 type labels struct {
-	max int // of places; negative: no bound
+	max int // the most distinct places; negative: no limit
 
 	mu     sync.RWMutex
 	places map[place]bool
 	sets   map[set]metric.MeasurementOption
 }
 
-// bounded returns the place itself, or the one that stands for all beyond the
-// bound.
+// bounded returns p, or the place "_OTHER" if p is new and the limit is reached.
 func (l *labels) bounded(p place) place {
 	l.mu.RLock()
 	known := l.places[p]
@@ -168,7 +170,8 @@ func (s set) attributes() []attribute.KeyValue {
 	return attrs
 }
 
-// errorType names an error by one of few words, which hold nothing of the message.
+// errorType returns the error.type label of an error. It has few values, and never
+// contains data from the message.
 func errorType(err error) string {
 	switch {
 	case err == nil:
@@ -205,19 +208,19 @@ func errorType(err error) string {
 	return other
 }
 
-// maxStates is how many SQLSTATEs are told apart in a process: a handler can raise
-// any that it finds in a message.
+// maxStates limits the distinct SQLSTATE labels in a process, because a handler
+// could raise codes that it takes from messages.
 const maxStates = 100
 
 var sqlStates stateSet
 
-// stateSet are the SQLSTATEs that were met.
+// stateSet holds the SQLSTATEs seen so far.
 type stateSet struct {
 	mu    sync.RWMutex
 	known map[string]bool
 }
 
-// bounded returns the state itself, or what stands for all beyond the bound.
+// bounded returns state, or "_OTHER" if state is new and maxStates is reached.
 func (s *stateSet) bounded(state string) string {
 	s.mu.RLock()
 	known := s.known[state]
@@ -237,7 +240,8 @@ func (s *stateSet) bounded(state string) string {
 	return state
 }
 
-// isSQLState tells the five letters of the SQL standard from anything else.
+// isSQLState reports whether s has the form of an SQLSTATE: five digits or capital
+// letters.
 func isSQLState(s string) bool {
 	if len(s) != 5 {
 		return false

@@ -14,8 +14,8 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 )
 
-// OnHandle starts the span of a run of the handler, and ends and times it with the
-// run. The context of the handler carries it.
+// OnHandle starts the span for a run of the handler, and returns a context that carries it.
+// The returned function ends the span and records the duration.
 func (t *Telemetry) OnHandle(ctx context.Context, e inbox.HandleEvent) (context.Context, func(err error)) {
 	from, partition := t.common(e.Messages)
 	name := process
@@ -48,7 +48,8 @@ func (t *Telemetry) OnHandle(ctx context.Context, e inbox.HandleEvent) (context.
 	}
 }
 
-// common is where all messages came from, as far as they agree.
+// common returns the system, destination and partition that all messages share. A destination
+// or partition that differs is empty, and a system that differs is "_OTHER".
 func (t *Telemetry) common(ms []*inbox.Message) (from place, partition string) {
 	from, partition = t.place(ms[0].Source)
 	for _, m := range ms[1:] {
@@ -111,7 +112,7 @@ func spanDestination(from place, ms []*inbox.Message) string {
 	return valid(name)
 }
 
-// ofMessage are the attributes of one message, on its span or its link.
+// ofMessage returns the attributes of one message, for its span or its link.
 func (t *Telemetry) ofMessage(m *inbox.Message, from place) []attribute.KeyValue {
 	var attrs []attribute.KeyValue
 	if m.ID != "" {
@@ -129,13 +130,13 @@ func (t *Telemetry) ofMessage(m *inbox.Message, from place) []attribute.KeyValue
 	return attrs
 }
 
-// valid makes a text of another's fit for export: an exporter drops all spans of a
-// request that holds invalid UTF-8.
+// valid replaces invalid UTF-8 in external text. An exporter drops all spans of a request
+// that contains any.
 func valid(s string) string { return strings.ToValidUTF8(s, "\uFFFD") }
 
-// remote returns the context in which a span starts, and the links to the contexts
-// in which its messages were made. The context of a single message becomes the
-// parent, with its baggage, when there is no span around.
+// remote returns the context in which the span starts, and links to the spans that produced
+// the messages. If there is one message and ctx has no span, the message's trace context
+// becomes the parent, with its baggage.
 func (t *Telemetry) remote(ctx context.Context, ms []*inbox.Message) (context.Context, []trace.Link) {
 	propagator := t.propagator()
 	around := trace.SpanContextFromContext(ctx).IsValid()
@@ -162,8 +163,8 @@ func (t *Telemetry) remote(ctx context.Context, ms []*inbox.Message) (context.Co
 // carrier lets a propagator read headers. A message is never written to.
 type carrier struct{ headers broker.Headers }
 
-// Get returns the first header with the name; one in the same letters is preferred,
-// as brokers keep them.
+// Get returns the first header with the name, ignoring case. It prefers an exact match,
+// because brokers preserve case.
 func (c carrier) Get(name string) string {
 	if v, ok := c.headers.Get(name); ok {
 		return string(v)

@@ -26,29 +26,29 @@ type Config struct {
 	// TracerProvider makes the spans. Nil: the global one.
 	TracerProvider trace.TracerProvider
 
-	// Propagator reads the trace context from a message's headers, and writes it in
-	// TraceHeaders. Names of headers are compared without regard to case. Nil: the
-	// global one, at the time of the message; W3C Trace Context when that reads nothing,
-	// as before otel.SetTextMapPropagator was called.
+	// Propagator reads the trace context from a message's headers, and writes it
+	// in TraceHeaders. Names of headers are compared without regard to case. Nil:
+	// the global one, at the time of the message; W3C Trace Context if the global
+	// one has no fields, as before otel.SetTextMapPropagator was called.
 	Propagator propagation.TextMapPropagator
 
 	// LinkOnly gives every run of a handler a trace of its own, with a link to its
-	// message's. Default: the run of a single message continues the message's trace,
-	// unless the context has a span already. Sets of a bulk handler are always
-	// linked.
+	// message's trace. Default: the run of a single message continues the
+	// message's trace, unless the context has a span already. The messages of a
+	// bulk handler are always linked.
 	LinkOnly bool
 
 	// MessageKeys adds the business key and the tenant to spans. They may be
-	// personal data. Default: neither is in any span. They are in no metric in any
-	// case.
+	// personal data. Default: neither is in any span. Metrics never contain them.
 	MessageKeys bool
 
 	// ErrorTexts adds the texts of handlers' errors to spans. They may quote what
-	// was in the message. Default: only the type of an error is told.
+	// was in the message. Default: only the type of an error is recorded.
 	ErrorTexts bool
 
-	// MaxDestinations bounds the topics and queues that labels and names of spans
-	// tell apart; what comes later is "_OTHER". Default 100. Negative: no bound.
+	// MaxDestinations limits the distinct topics and queues in labels and span
+	// names. Further ones are reported as "_OTHER". Default 100. Negative: no
+	// limit.
 	MaxDestinations int
 }
 
@@ -98,7 +98,7 @@ func New(cfg *Config) (*Telemetry, error) {
 	return t, nil
 }
 
-// propagator returns what reads and writes headers.
+// propagator returns Config.Propagator or its default.
 func (t *Telemetry) propagator() propagation.TextMapPropagator {
 	if t.cfg.Propagator != nil {
 		return t.cfg.Propagator

@@ -16,17 +16,17 @@ import (
 
 // Parked is what the parked table holds for a consumer.
 type Parked struct {
-	// Retry messages wait for their next attempt, Waiting ones behind another of
-	// their lane, Dead ones for a person.
+	// Retry counts the messages that wait for their next attempt, Waiting those that wait behind
+	// another message of their lane, and Dead the dead letters.
 	Retry, Waiting, Dead int64
-	// Oldest is when the oldest that is not dead was parked; zero when there is
-	// none, or when it is not known.
+	// Oldest is when the oldest message that is not dead was parked; zero when there is none, or
+	// when it is not known.
 	Oldest time.Time
 }
 
-// CountParked returns a function for Telemetry.WatchParked that asks the store, which
-// those of this module answer, for one consumer's parked messages. Discarded ones are
-// not counted. The error is the store's.
+// CountParked returns a function for Telemetry.WatchParked that counts one consumer's parked
+// messages. The stores of this module implement driver.ParkedAdmin. Discarded ones are not
+// counted. The error is the store's.
 func CountParked(store driver.ParkedAdmin, consumer string) func(ctx context.Context) (Parked, error) {
 	return func(ctx context.Context) (Parked, error) {
 		groups, err := store.GroupParked(ctx, driver.ParkedFilter{Consumer: consumer})
@@ -56,12 +56,12 @@ func CountParked(store driver.ParkedAdmin, consumer string) func(ctx context.Con
 
 // Lag is how far a consumer is behind in one partition or queue.
 type Lag struct {
-	// Source names it as broker.Message.Source does: "kafka:orders/3".
+	// Source names the partition or queue as broker.Message.Source does: "kafka:orders/3".
 	Source string
-	// Messages is how many are not done yet. Negative: unknown, and not reported.
+	// Messages is the number of unfinished messages. Negative: unknown, and not reported.
 	Messages int64
-	// Oldest is when the first of them was made; zero when there is none, or when it
-	// is not known.
+	// Oldest is when the first unfinished message was produced; zero when there is none, or when
+	// it is not known.
 	Oldest time.Time
 }
 
@@ -125,14 +125,14 @@ func (s *gauges) create(m metric.Meter) error {
 	return errors.Join(append(errs, named(published, err))...)
 }
 
-// Watch reports how consumers stand: state, Runs, readiness, pauses, what is in flight, and
-// handlers that run or are stuck. Consumers are told apart by their names. Neither
-// databases nor brokers are asked. It also starts their counters at zero.
+// Watch reports the health of consumers: state, Runs, readiness, pauses, what is in flight, and
+// handlers that run or are stuck. Consumers are told apart by their names. Watch queries
+// neither databases nor brokers. It also starts the consumers' counters at zero.
 //
 // It also takes an outbox.Outbox. While its relay runs or its messages wait, Watch reports each
 // destination's backlog and published messages instead of what is in flight and handlers.
 //
-// stop ends it and may be called more than once. The error is the meter provider's.
+// stop ends the reporting and may be called more than once. The error is the meter provider's.
 func (t *Telemetry) Watch(consumers ...inbox.HealthReporter) (stop func() error, err error) {
 	s := &t.gauges
 	return t.register(func(ctx context.Context, o metric.Observer) error {
@@ -188,11 +188,12 @@ func (t *Telemetry) observePauses(o metric.Observer, h *inbox.Health) {
 // countTimeout bounds the count of parked messages at a collection.
 const countTimeout = 5 * time.Second
 
-// WatchParked reports what count, of CountParked or your own, finds in the parked table.
-// It is called at every collection, with its context and at most 5 s, because not every
-// reader sets a limit (that of Prometheus does not), and should ask the database one cheap
-// question, on a connection that the workers do not need; one process of several may
-// do it for all. Its error goes to OpenTelemetry's error handler, and nothing is reported then.
+// WatchParked reports the numbers of parked messages that count returns. Get count from
+// CountParked, or write your own. It is called at every collection, with the collection's
+// context and a timeout of 5 s, because some readers, such as the Prometheus one, set none. It
+// should run one cheap query, on a connection that the workers do not need. One process may
+// report for all. If count fails, its error goes to OpenTelemetry's error handler and nothing
+// is reported.
 //
 // stop and the error are as for Watch.
 func (t *Telemetry) WatchParked(consumer string, count func(ctx context.Context) (Parked, error)) (stop func() error, err error) {
@@ -212,9 +213,8 @@ func (t *Telemetry) WatchParked(consumer string, count func(ctx context.Context)
 	}, s.parked, s.parkedOldest)
 }
 
-// WatchLag reports what lag returns: how far the partitions are behind that this
-// process has now. It is called at every collection and must not wait; a source's
-// Stats has the numbers.
+// WatchLag reports what lag returns: the lag of the partitions that this process currently
+// owns. lag is called at every collection and must not block; a source's Stats has the numbers.
 //
 // stop and the error are as for Watch.
 func (t *Telemetry) WatchLag(consumer string, lag func() []Lag) (stop func() error, err error) {
@@ -251,7 +251,7 @@ func flag(b bool) int64 {
 	return 0
 }
 
-// age is how long ago something was, 0 when it was not.
+// age returns the seconds since a time, or 0 for the zero time.
 func age(since time.Time) float64 {
 	if since.IsZero() {
 		return 0

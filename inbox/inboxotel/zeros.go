@@ -39,7 +39,7 @@ func (c *startedCounters) watch(consumer string) {
 	c.watched[consumer] = true
 }
 
-// add reports whether to start the counters of a source. Concurrent calls may both say so.
+// add reports whether to start the counters of a source. Concurrent calls may both return true.
 func (c *startedCounters) add(s set) bool {
 	c.mu.RLock()
 	wanted := c.watched[s.consumer] && !c.sources[s] && len(c.sources) < maxStarted

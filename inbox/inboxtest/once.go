@@ -77,10 +77,11 @@ func Once[Tx any](t TB, consumer *inbox.Consumer[Tx], m *broker.Message, state f
 func deliverConcurrently[Tx any](t TB, consumer *inbox.Consumer[Tx], m *broker.Message, state func() any) inbox.Result {
 	t.Helper()
 	var wg sync.WaitGroup
-	defer wg.Wait() // Also if state ends the test.
+	defer wg.Wait() // Wait even if state ends the test.
 	results := make([]inbox.Result, concurrentDeliveries)
 	errs := make([]error, concurrentDeliveries)
-	// The copies start when the handler has returned. Before, they could take the connections that it needs.
+	// The copies start when the handler has returned. If they started earlier, they could take the
+	// connections that it needs.
 	deliverCopies := sync.OnceFunc(func() {
 		for i := 1; i < concurrentDeliveries; i++ {
 			wg.Go(func() { results[i], errs[i] = consumer.Process(t.Context(), m) })

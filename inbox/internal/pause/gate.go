@@ -125,7 +125,7 @@ func (g *Gate) Probing() bool {
 	return g.outage.isActive()
 }
 
-// Allows reports whether w may start now, if Wait has let it pass the database's pause.
+// Allows reports whether w may start now. It ignores a pause for the database, so call Wait first.
 func (g *Gate) Allows(w Work) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -134,8 +134,9 @@ func (g *Gate) Allows(w Work) bool {
 
 // Wait waits until w may start. It returns false if ctx has ended. A request waits only for the rate limit.
 //
-// When a pause for the database ends, all that waited get a turn, even if the next pause has begun. Otherwise
-// one message or job that keeps failing would starve the others, whose success shows that the database works.
+// When a pause for the database ends, every caller that waited for it may proceed once, even if the next pause
+// has begun. Otherwise one message or job that keeps failing would starve the others, whose success shows that
+// the database works.
 func (g *Gate) Wait(ctx context.Context, w Work) bool {
 	for waitsFor := 0; !g.unrestricted(); {
 		g.mu.Lock()
@@ -197,7 +198,7 @@ func (g *Gate) refusal() *driver.Pause {
 }
 
 // receiveGrace is how long a Receive may go on after a pause has begun. A short pause then does not disturb the
-// source, and the turn that Wait gives it is long enough.
+// source, and a Receive that Wait lets through between two pauses has time to get messages.
 const receiveGrace = time.Second
 
 // UntilPause returns a context for Receive. It ends soon after the next pause begins, or soon in any case if the
@@ -223,7 +224,7 @@ func (g *Gate) UntilPause(ctx context.Context) (context.Context, context.CancelF
 type Ticket struct {
 	// Probe means that the transaction tests whether an outage has ended.
 	Probe bool
-	// reservation is its reservation of the rate limit's last token, or 0.
+	// reservation identifies the transaction's reservation of the rate limit's last token, or is 0.
 	reservation int64
 }
 
@@ -265,7 +266,7 @@ func (g *Gate) Start(t Ticket) bool {
 	return g.rate.take()
 }
 
-// Done takes the result of an admitted transaction.
+// Done records the result of an admitted transaction.
 func (g *Gate) Done(t Ticket, v Verdict) {
 	if v.isSuccess() && g.firstOutage.Load() != nil {
 		g.firstOutage.Store(nil)

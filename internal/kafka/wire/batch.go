@@ -27,8 +27,8 @@ type Record struct {
 	AppendTime bool
 }
 
-// Size returns roughly the memory that the record takes, with what the adapter
-// keeps for it (measured: 370 bytes beside key and value).
+// Size estimates the record's memory use, including the adapter's bookkeeping
+// (measured: 370 bytes in addition to key and value).
 func (r *Record) Size() int {
 	const overhead, perHeader = 384, 48
 	n := overhead + len(r.Key) + len(r.Value)
@@ -38,8 +38,8 @@ func (r *Record) Size() int {
 	return n
 }
 
-// abortedTransaction says that a producer's records from an offset on, up to
-// its next abort mark, do not count.
+// abortedTransaction identifies records to skip: those of one producer from the
+// offset first up to its next abort marker.
 type abortedTransaction struct{ producer, first int64 }
 
 // The layout of a batch of records, format 2.
@@ -48,7 +48,7 @@ const (
 	batchEpoch      = 12
 	batchMagic      = 16
 	batchCRC        = 17
-	batchAttributes = 21 // what the CRC covers begins here
+	batchAttributes = 21 // the CRC covers the bytes from here on
 	batchHead       = 61 // the records begin here
 
 	codecMask     = 0b0111
@@ -56,13 +56,13 @@ const (
 	transactional = 1 << 4
 	controlBit    = 1 << 5
 
-	// maxUnpacked is the size beyond which a compressed batch is refused.
+	// maxUnpacked is the largest accepted size of a batch after decompression.
 	maxUnpacked = 512 << 20
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// batch is a batch of records whose head has been read.
+// batch is a record batch whose header has been parsed.
 type batch struct {
 	base, last int64
 	attributes int16
@@ -73,20 +73,20 @@ type batch struct {
 	packed     []byte
 }
 
-// batches is what was read of a sequence of batches.
+// batches is the result of decoding a sequence of record batches.
 type batches struct {
 	records []Record
 	epoch   int32 // of the leader that wrote the last batch; -1 when unknown
-	next    int64 // the offset to go on from
+	next    int64 // the offset for the next fetch
 	wire    int   // bytes that were read
 	memory  int   // bytes that the records take
-	cut     int   // the size of the batch that was cut off at the end
+	cut     int   // the full size of the truncated batch at the end
 }
 
-// readBatches returns the records with offsets from wanted on, in room if it is large
-// enough, and stops after the batch with which they take more than limit bytes (0: no
-// limit). A batch that is cut off at the end is left for the next time. An error is
-// returned only when nothing could be read before it.
+// readBatches decodes the records from the offset wanted on. It reuses the slice room
+// if that is large enough. It stops after the batch that brings the records' memory
+// use to limit bytes (0: no limit). A truncated batch at the end is left for the next
+// fetch. A bad batch is an error only if nothing could be read before it.
 func readBatches(room []Record, b []byte, wanted int64, limit int, aborted []abortedTransaction) (batches, error) {
 	got := batches{records: room[:0], next: wanted, epoch: -1}
 	skip := abortedFilter{pending: aborted}
@@ -121,8 +121,8 @@ func readBatches(room []Record, b []byte, wanted int64, limit int, aborted []abo
 
 func offsetOf(b []byte) int64 { return int64(binary.BigEndian.Uint64(b)) }
 
-// readBatch appends the records of a batch that count to those before, and returns
-// its last offset.
+// readBatch appends a batch's records to before, and returns the batch's last offset.
+// It skips control records, aborted records and offsets below wanted.
 func readBatch(before []Record, b []byte, wanted int64, skip *abortedFilter) ([]Record, int64, error) {
 	h, err := parseBatch(b)
 	if err != nil {
@@ -143,7 +143,7 @@ func readBatch(before []Record, b []byte, wanted int64, skip *abortedFilter) ([]
 	return records, h.last, err
 }
 
-// parseBatch reads the head and checks the sum.
+// parseBatch parses the batch header and verifies the checksum.
 func parseBatch(b []byte) (*batch, error) {
 	if len(b) <= batchMagic {
 		return nil, errShort
@@ -175,7 +175,7 @@ func parseBatch(b []byte) (*batch, error) {
 	return h, r.err
 }
 
-// unpack returns the records' bytes.
+// unpack returns the batch's encoded records, decompressed if necessary.
 func (h *batch) unpack() ([]byte, error) {
 	kind := compress.Compression(h.attributes & codecMask)
 	if kind == compress.None {
@@ -204,7 +204,7 @@ func (h *batch) unpack() ([]byte, error) {
 	return b, nil
 }
 
-// records appends those from wanted on to those before.
+// records decodes the records from the offset wanted on, and appends them to before.
 func (h *batch) records(before []Record, wanted int64) ([]Record, error) {
 	b, err := h.unpack()
 	if err != nil {
@@ -240,8 +240,8 @@ func (h *batch) records(before []Record, wanted int64) ([]Record, error) {
 	return records, nil
 }
 
-// record reads one record. What it returns does not share the response's
-// memory: a slow message must not keep its whole batch alive.
+// record reads one record. The result does not share the response's memory: a slow
+// message must not keep its whole batch alive.
 func (h *batch) record(r *reader, wanted int64) Record {
 	r.take(1) // attributes, unused
 	timestamp := h.firstTime + r.varint()
@@ -279,8 +279,8 @@ func (h *batch) record(r *reader, wanted int64) Record {
 	return rec
 }
 
-// keep copies a nullable byte string to the end of own and returns it, and
-// own with it.
+// keep appends a nullable byte string from r to the buffer own. It returns the copy
+// and the extended buffer.
 func keep(own []byte, r *reader) (value, rest []byte) {
 	n := r.varint()
 	if n < 0 {
@@ -291,7 +291,8 @@ func keep(own []byte, r *reader) (value, rest []byte) {
 	return own[at:len(own):len(own)], own
 }
 
-// isAbort tells an abort mark from a commit mark.
+// isAbort reports whether a control batch holds an abort marker rather than a commit
+// marker.
 func (h *batch) isAbort() (bool, error) {
 	marks, err := h.records(nil, h.base)
 	if err != nil {
@@ -316,7 +317,7 @@ type abortedFilter struct {
 	active  map[int64]struct{}   // producers in an aborted transaction
 }
 
-// reach begins the transactions whose first offset is not after the batch.
+// reach activates the aborted transactions that begin before or within the batch.
 func (f *abortedFilter) reach(h *batch) {
 	if f.active == nil && len(f.pending) > 0 {
 		slices.SortFunc(f.pending, func(a, b abortedTransaction) int { return int(min(max(a.first-b.first, -1), 1)) })
@@ -328,14 +329,15 @@ func (f *abortedFilter) reach(h *batch) {
 	}
 }
 
-// covers tells whether the batch's records do not count.
+// covers reports whether the batch belongs to an aborted transaction.
 func (f *abortedFilter) covers(h *batch) bool {
 	f.reach(h)
 	_, ok := f.active[h.producer]
 	return ok && h.attributes&transactional != 0
 }
 
-// mark ends a producer's transaction.
+// mark handles a transaction marker. An abort marker ends the producer's aborted
+// transaction.
 func (f *abortedFilter) mark(h *batch, abort bool) {
 	f.reach(h)
 	if abort {

@@ -9,7 +9,7 @@ import (
 const (
 	// maxFirst is the largest plausible size of the first response on a connection.
 	maxFirst = 1 << 20
-	// firstHead is the size and the correlation id of a response.
+	// firstHead is the length of a response header: the size field and the correlation id.
 	firstHead = 8
 	sizeHead  = 4
 )
@@ -21,11 +21,11 @@ const (
 // One goroutine at a time may read, and one may write.
 type checkedConn struct {
 	net.Conn
-	request  [12]byte // the head of the first request; its last part is the correlation id
+	request  [12]byte // the header of the first request; its last part is the correlation id
 	written  int      // how many bytes of request are filled
-	answered bool     // the head of the first response was valid
+	answered bool     // the header of the first response was valid
 
-	head []byte // the part of the next response's head that has arrived
+	head []byte // the part of the next response's header that has arrived
 	left int    // unread bytes of the current response
 	err  error
 }
@@ -42,7 +42,7 @@ func (c *checkedConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// Read implements net.Conn. It drops all bytes of a read that contains an invalid head.
+// Read implements net.Conn. It drops all bytes of a read that contains an invalid header.
 func (c *checkedConn) Read(b []byte) (int, error) {
 	if c.err != nil {
 		return 0, c.err
@@ -72,7 +72,7 @@ func (c *checkedConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// checkHead validates the part of the head that has arrived. Once the head is complete, it
+// checkHead validates the part of the header that has arrived. Once the header is complete, it
 // sets c.left, so that Read passes the body through.
 func (c *checkedConn) checkHead() error {
 	size := int32(binary.BigEndian.Uint32(c.head))
@@ -95,7 +95,7 @@ func (c *checkedConn) checkHead() error {
 		c.answered = true
 		c.head = c.head[:0]
 		return nil
-	case c.head[0] == 0x15 && c.head[1] == 3: // an alert
+	case c.head[0] == 0x15 && c.head[1] == 3: // a TLS alert
 		return fmt.Errorf("it speaks TLS on this port: it began a response with %q", c.head)
 	}
 	return fmt.Errorf("it is no Kafka broker, or speaks something else on this port: it began a response with %q", c.head)

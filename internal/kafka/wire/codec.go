@@ -5,7 +5,7 @@ import (
 	"errors"
 )
 
-// errShort tells that a response ends before it is complete.
+// errShort means that a response is truncated.
 var errShort = errors.New("response is cut off")
 
 func appendString(b []byte, s string) []byte {
@@ -18,8 +18,8 @@ func appendCompactString(b []byte, s string) []byte {
 	return append(b, s...)
 }
 
-// reader takes a response apart. After the first error everything reads as
-// zero; what it returns as bytes belongs to the response.
+// reader decodes a response. After the first error, every read returns zero.
+// Returned byte slices share the response's memory.
 type reader struct {
 	b   []byte
 	err error
@@ -94,8 +94,9 @@ func (r *reader) compactString() string {
 	return string(r.bytesOf(n - 1))
 }
 
-// length reads the length of an array; null reads as 0. No array has more
-// elements than bytes that are left, so that nonsense allocates nothing.
+// length reads the length of an array; null reads as 0. A length above the
+// number of remaining bytes is an error, so a corrupt length causes no
+// allocation.
 func (r *reader) length() int {
 	n := int(r.int32())
 	if n > len(r.b) {

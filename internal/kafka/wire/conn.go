@@ -15,13 +15,13 @@ import (
 	"github.com/segmentio/kafka-go/protocol/apiversions"
 )
 
-// maxResponse is the size beyond which a response is taken for nonsense.
+// maxResponse is the largest accepted response size. A larger one is treated as corrupt.
 const maxResponse = 1 << 30
 
-// maxTrusted is how much memory is made ready for a response before it has come.
+// maxTrusted is the most memory that is allocated for a response before its bytes arrive.
 const maxTrusted = 1 << 20
 
-// ErrVersion tells that a broker is too old or too new for a request.
+// ErrVersion means that a broker is too old or too new for a request.
 var ErrVersion = errors.New("unsupported broker version")
 
 // Conn is a connection to one broker. It carries one request at a time; its
@@ -38,17 +38,17 @@ type Conn struct {
 	versions versions
 
 	mu     sync.Mutex
-	guess  string // why the broker may end the connection; empty once it has answered
+	guess  string // a hint for the error if the broker closes the connection; cleared by a successful request
 	broken error
 	lastID int32
-	muted  time.Time // until when the broker reads no request, after a Fetch
+	muted  time.Time // the end of the throttle time of the last Fetch; the broker reads no request before it
 }
 
 // Address returns the broker's address.
 func (c *Conn) Address() string { return c.address }
 
-// Version returns the version that RoundTrip uses of a request; -1 when the broker
-// does not know any that can be used.
+// Version returns the API version that RoundTrip uses for a request type, or -1 if the broker supports no
+// usable version.
 func (c *Conn) Version(key protocol.ApiKey) int16 {
 	version, err := c.versions.pick(key, 0, LibraryMax[key])
 	if err != nil {
@@ -61,7 +61,7 @@ func (c *Conn) Version(key protocol.ApiKey) int16 {
 // would block for seconds on a stalled connection.
 func (c *Conn) Close() { _ = c.socket.Close() }
 
-// RoundTrip sends a request of the library and returns its response.
+// RoundTrip sends a request that kafka-go encodes, and returns its response.
 func (c *Conn) RoundTrip(ctx context.Context, req protocol.Message) (protocol.Message, error) {
 	key := req.ApiKey()
 	var res protocol.Message
@@ -78,8 +78,7 @@ func (c *Conn) RoundTrip(ctx context.Context, req protocol.Message) (protocol.Me
 	return res, nil
 }
 
-// exchange has the connection to itself while f talks to the broker, which may
-// take wait longer than the timeout of a request.
+// exchange runs f with exclusive use of the connection. The deadline is the request timeout plus wait.
 func (c *Conn) exchange(ctx context.Context, wait time.Duration, f func() error) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -156,7 +155,7 @@ func (c *Conn) read(n int) (b []byte, _ error) {
 	return b, nil
 }
 
-// negotiate asks the broker which versions of the requests it knows.
+// negotiate asks the broker which API versions it supports.
 func (c *Conn) negotiate(ctx context.Context) error {
 	return c.exchange(ctx, 0, func() error {
 		res, err := c.pc.RoundTrip(new(apiversions.Request))
@@ -173,7 +172,7 @@ func (c *Conn) negotiate(ctx context.Context) error {
 	})
 }
 
-// versions are the ranges that a broker offers.
+// versions holds the range of versions that a broker supports for each request type.
 type versions map[protocol.ApiKey]apiversions.ApiKeyResponse
 
 func newVersions(r *apiversions.Response) versions {
@@ -184,11 +183,10 @@ func newVersions(r *apiversions.Response) versions {
 	return v
 }
 
-// LibraryMax are the requests that go through the library's encoding, and the
-// highest version that is used of each: the ones before the flexible encoding,
-// which the library does not get right for all of them. Heartbeat and LeaveGroup
-// stay at version 0: of the later ones it reads the throttle time as the error,
-// so that every answer passes for success.
+// LibraryMax lists the request types that kafka-go encodes, with the highest version to use for each.
+// These versions predate the flexible encoding, which kafka-go gets wrong for some types. Heartbeat and
+// LeaveGroup stay at version 0: in later versions kafka-go reads the throttle time as the error code, so
+// every response looks like a success.
 var LibraryMax = map[protocol.ApiKey]int16{
 	protocol.Produce:          8,
 	protocol.Metadata:         8,

@@ -39,8 +39,7 @@ import (
 // ErrClosed is returned by a Dialer, and by the connections it made, after Close.
 var ErrClosed = errors.New("connections are closed")
 
-// AuthError is a refused login. Whoever sees it need not try again with the
-// same credentials.
+// AuthError is a refused login. A retry with the same credentials will not help.
 type AuthError struct {
 	Mechanism string
 	Err       error
@@ -54,8 +53,8 @@ func (e *AuthError) Error() string {
 // Unwrap returns the broker's error.
 func (e *AuthError) Unwrap() error { return e.Err }
 
-// Dialer opens connections that are ready for requests: TLS and SASL are done.
-// It knows all connections that it made. Its methods may be called
+// Dialer opens connections that are ready for requests: TLS and SASL are done. It tracks
+// its open connections, so that Close can close them. Its methods may be called
 // concurrently.
 type Dialer struct {
 	clientID  string
@@ -79,8 +78,8 @@ type Options struct {
 	Dial      func(ctx context.Context, network, address string) (net.Conn, error)
 	// DialTimeout bounds opening a connection, TLS and SASL included.
 	DialTimeout time.Duration
-	// RequestTimeout bounds every request, in addition to what the request asks
-	// the broker to wait.
+	// RequestTimeout bounds every request, in addition to the time that the request asks the
+	// broker to wait.
 	RequestTimeout time.Duration
 }
 
@@ -103,7 +102,7 @@ func (d *Dialer) Close() {
 	d.open = nil
 	d.mu.Unlock()
 	for c := range open {
-		_ = c.Conn.Close() // nothing to tell anybody: the connection is given up
+		_ = c.Conn.Close() // The connection is discarded, so the error does not matter.
 	}
 }
 
@@ -114,8 +113,8 @@ func (d *Dialer) Open() int {
 	return len(d.open)
 }
 
-// DialContext opens a connection to a broker, TLS and SASL done, that carries
-// no request yet. It returns within DialTimeout.
+// DialContext opens a connection to a broker and completes the TLS and SASL handshakes. It
+// returns within DialTimeout.
 func (d *Dialer) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
 	nc, _, err := d.connect(ctx, network, address)
 	return nc, err
@@ -161,7 +160,7 @@ func (d *Dialer) Connect(ctx context.Context, address string) (*Conn, error) {
 	return c, nil
 }
 
-// secure does TLS and SASL, all of it within ctx.
+// secure runs the TLS and SASL handshakes within the deadline of ctx.
 func (d *Dialer) secure(ctx context.Context, nc net.Conn, address string) (net.Conn, error) {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil {
@@ -235,9 +234,9 @@ func (d *Dialer) login(ctx context.Context, nc net.Conn) error {
 	return nil
 }
 
-// guess adds to an error what it probably means, when it says that the broker
-// ended the connection or speaks something else. It may be somebody in between,
-// so it is no more than a guess.
+// guess adds the probable cause why to an error which shows that the peer closed the
+// connection or uses another protocol. The cause is not certain, because the peer may be a
+// proxy.
 func guess(err error, why string) error {
 	var other tls.RecordHeaderError
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) || errors.As(err, &other) {
@@ -266,7 +265,7 @@ func (d *Dialer) track(nc net.Conn) (net.Conn, error) {
 	return t, nil
 }
 
-// tracked is a connection that the dialer knows until it is closed.
+// tracked is a connection that stays registered with its Dialer until it is closed.
 type tracked struct {
 	net.Conn
 	dialer *Dialer
@@ -282,8 +281,8 @@ func (t *tracked) Close() error {
 // longAgo is a deadline that has passed.
 var longAgo = time.Unix(1, 0)
 
-// within runs f, which reads and writes nc, under ctx's deadline and ends it
-// when ctx ends. After an error nc is of no more use.
+// within runs f, which reads and writes nc, under ctx's deadline and interrupts f when ctx
+// ends. After an error nc must not be used again.
 func within(ctx context.Context, nc net.Conn, f func() error) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -295,7 +294,7 @@ func within(ctx context.Context, nc net.Conn, f func() error) error {
 	stop := context.AfterFunc(ctx, func() { _ = nc.SetDeadline(longAgo) })
 	err := f()
 	if !stop() && err == nil {
-		err = ctx.Err() // the deadline of the past may still hit the next user
+		err = ctx.Err() // The expired deadline could still fail the next request on nc.
 	}
 	switch {
 	case err == nil:

@@ -10,14 +10,15 @@ import (
 	"github.com/segmentio/kafka-go/protocol"
 )
 
-// EpochEnd asks a partition's leader up to which offset its log agrees with the
-// one in which the given leader epoch was the newest. -1: the leader does not
-// know, or is too old to be asked (before Kafka 2.3).
+// EpochEnd asks a partition's leader for the end offset of a leader epoch. Up
+// to that offset, the leader's log matches the log as it was in that epoch. The
+// result is -1 if the leader does not know, or does not support the request
+// (before Kafka 2.3).
 //
-// A reader whose position is beyond that offset has read what is not in the log
-// any more.
+// A reader whose position is beyond that offset has read records that have
+// since been truncated from the log.
 func (c *Conn) EpochEnd(ctx context.Context, topic string, partition, epoch int32) (int64, error) {
-	const version = 3 // 4 brought the flexible encoding; before 3 it was for brokers
+	const version = 3 // 4 introduced the flexible encoding; versions before 3 were only for brokers
 	end := int64(-1)
 	var answer kafkago.Error
 	err := c.exchange(ctx, 0, func() error {
@@ -68,7 +69,7 @@ func ReadEpochEnd(body []byte, topic string, partition int32) (int64, error) {
 		for range r.length() {
 			code := r.int16()
 			id := r.int32()
-			r.int32() // the epoch that the answer is about
+			r.int32() // leader epoch
 			end := r.int64()
 			if name != topic || id != partition || r.err != nil {
 				continue

@@ -14,14 +14,14 @@ import (
 type FetchRequest struct {
 	Topic     string
 	Partition int32
-	// Offset is the first one that is wanted.
+	// Offset is the first offset to return.
 	Offset int64
-	// MaxBytes bounds the response; one batch of records comes whatever its
-	// size. MaxWait is how long the broker waits for a first record.
+	// MaxBytes limits the response, but the broker sends the first batch whatever
+	// its size. MaxWait is how long the broker waits for a first record.
 	MaxBytes int32
 	MaxWait  time.Duration
-	// MaxMemory bounds what the records take in memory, unpacked: the batches
-	// after the one that exceeds it are left for the next fetch. 0: no bound.
+	// MaxMemory limits the memory of the decompressed records. The batches after
+	// the one that exceeds it are left for the next fetch. 0: no limit.
 	MaxMemory int
 	// Room is used for the result's Records if it is large enough; nil: none.
 	Room []Record
@@ -29,26 +29,25 @@ type FetchRequest struct {
 	Committed bool
 }
 
-// FetchResult is the answer.
+// FetchResult is the decoded response to a FetchRequest.
 type FetchResult struct {
-	// Err is what the broker says about the partition, a kafka-go Error; nil if
-	// nothing is wrong.
+	// Err is the broker's error for the partition, as a kafka-go Error, or nil.
 	Err error
 	// HighWatermark is the offset after the last replicated record. It, and
 	// LogStart, are -1 when the broker does not say.
 	HighWatermark int64
 	LogStart      int64
-	// Records are those from the wanted offset on.
+	// Records holds the records from the requested offset on.
 	Records []Record
-	// Epoch is that of the leader that wrote the last of what came; -1 when nothing
-	// came or it is unknown.
+	// Epoch is the leader epoch of the last batch that was read; -1 if there was
+	// none or the epoch is unknown.
 	Epoch int32
-	// Next is the offset to fetch from next. It is past all that came, records
-	// or not: holes that compaction left, and the marks of transactions.
+	// Next is the offset to fetch from next. It is past every batch that was
+	// read, including transaction markers and the gaps that compaction left.
 	Next int64
-	// Wire is how many bytes the records took that were read, Memory how many
-	// they take now. Cut is the size of the batch behind them of which only a part came,
-	// 0 for none.
+	// Wire is the size of the decoded batches in the response, and Memory is the
+	// size of their records in memory. Cut is the full size of a truncated batch
+	// after them, or 0.
 	Wire, Memory, Cut int
 	// Throttle is the pause that the broker asks for because of a quota. The next Fetch waits for it.
 	Throttle time.Duration
@@ -56,7 +55,7 @@ type FetchResult struct {
 	Withheld bool
 }
 
-// Fetch asks for records; they are the caller's.
+// Fetch reads records from one partition. The caller owns the returned records.
 func (c *Conn) Fetch(ctx context.Context, req *FetchRequest) (*FetchResult, error) {
 	if err := c.awaitThrottle(ctx); err != nil {
 		return nil, err
@@ -89,7 +88,7 @@ func (q *FetchRequest) Encode(version int16) []byte {
 	const noReplica, noSession, unknown = ^uint32(0), ^uint32(0), ^uint32(0)
 	b := be.AppendUint32(nil, noReplica)
 	b = be.AppendUint32(b, uint32(q.MaxWait.Milliseconds())) //nolint:gosec // at most a day
-	b = be.AppendUint32(b, 1)                                // answer with the first byte
+	b = be.AppendUint32(b, 1)                                // min bytes: respond as soon as there is data
 	b = be.AppendUint32(b, uint32(q.MaxBytes))
 	if q.Committed {
 		b = append(b, 1)
@@ -188,7 +187,7 @@ func (q *FetchRequest) decodePartition(version int16, r *reader) partitionRespon
 // fill reads the batches into the result.
 func (q *FetchRequest) fill(p partitionResponse) error {
 	if !q.Committed {
-		p.aborted = nil // some brokers list them all the same
+		p.aborted = nil // Some brokers list them even for read_uncommitted.
 	}
 	got, err := readBatches(q.Room, p.batches, q.Offset, q.MaxMemory, p.aborted)
 	p.Records = got.records

@@ -81,7 +81,7 @@ func trimSubscriptions(response []byte, join joinRequest) []byte {
 	return trimmed
 }
 
-// fieldsOfVersion0 returns a malformed subscription whole.
+// fieldsOfVersion0 cuts a subscription off after the fields of version 0. It returns a malformed one unchanged.
 func fieldsOfVersion0(subscription []byte) []byte {
 	r := &reader{b: subscription}
 	r.int16() // version, which kafka-go ignores

@@ -16,14 +16,14 @@ import (
 // to have one (before Kafka 2.8).
 type TopicID [16]byte
 
-// Topic is what the cluster says about a topic.
+// Topic is the metadata of one topic.
 type Topic struct {
 	ID TopicID
-	// Err is why nothing is known about it; an unknown topic is
-	// kafka-go's UnknownTopicOrPartition.
+	// Err is the broker's error for the topic; an unknown topic is kafka-go's
+	// UnknownTopicOrPartition.
 	Err error
-	// Leaders are the brokers to fetch the partitions from; -1 while a
-	// partition has none.
+	// Leaders maps each partition to the broker id of its leader, or to -1 while it
+	// has none.
 	Leaders map[int32]int32
 	// Operations is what this client may do with the topic, a bit for each
 	// operation of Kafka's access control lists; negative when the broker was not
@@ -31,8 +31,8 @@ type Topic struct {
 	Operations int32
 }
 
-// MayWrite tells whether records may be written to the topic. It is true when the
-// broker does not say.
+// MayWrite reports whether records may be written to the topic. It is true when
+// the broker does not say.
 func (t *Topic) MayWrite() bool {
 	const write = 4
 	return t.Operations < 0 || t.Operations&(1<<write) != 0
@@ -45,12 +45,13 @@ type Metadata struct {
 	Topics  map[string]Topic
 }
 
-// Metadata asks for the topics; it never creates one.
+// Metadata requests the metadata of the topics. It never creates a topic.
 func (c *Conn) Metadata(ctx context.Context, topics []string) (*Metadata, error) {
 	return c.metadata(ctx, topics, false)
 }
 
-// Permissions is Metadata that also asks what may be done with the topics.
+// Permissions is like Metadata, but also requests the topics' authorized
+// operations.
 func (c *Conn) Permissions(ctx context.Context, topics []string) (*Metadata, error) {
 	return c.metadata(ctx, topics, true)
 }
@@ -88,12 +89,13 @@ func MetadataRequest(version int16, topics []string, operations bool) []byte {
 		b = append(b, 0) // no authorized operations of the cluster
 	}
 	if operations {
-		return append(b, 1, 0) // those of the topics; no tagged fields
+		return append(b, 1, 0) // the topics' authorized operations; no tagged fields
 	}
 	return append(b, 0, 0)
 }
 
-// ReadMetadata decodes what all of the versions 10 to 12 begin with.
+// ReadMetadata decodes the leading fields that versions 10 to 12 of the response
+// have in common.
 func ReadMetadata(body []byte) (*Metadata, error) {
 	r := &reader{b: body}
 	m := &Metadata{Brokers: make(map[int32]string), Topics: make(map[string]Topic)}
@@ -118,7 +120,7 @@ func ReadMetadata(body []byte) (*Metadata, error) {
 		}
 		r.take(1) // internal
 		for range r.compactLength() {
-			r.int16() // the error repeats itself in the leader
+			r.int16() // error code; the leader id also shows the error
 			partition := r.int32()
 			leader := r.int32()
 			r.int32() // leader epoch

@@ -42,7 +42,7 @@ func (c *Conn) Produce(ctx context.Context, topic string, partition int32, codec
 	return throttleTime(res.ThrottleTimeMs), err
 }
 
-// Ping returns nil when the broker has answered a request that changes nothing.
+// Ping checks the connection with an ApiVersions request, which has no side effects.
 func (c *Conn) Ping(ctx context.Context) error {
 	if err := c.negotiate(ctx); err != nil {
 		return fmt.Errorf("ping the connection to %s: %w", c.address, err)

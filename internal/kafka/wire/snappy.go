@@ -23,7 +23,7 @@ func checkSnappy(data []byte) error {
 }
 
 func checkSnappyBlock(block []byte) error {
-	const maxRatio = 22 // A copy of 64 bytes takes 3.
+	const maxRatio = 22 // At best, snappy encodes 64 bytes in 3.
 	if size, _ := binary.Uvarint(block); size > maxRatio*uint64(len(block)) {
 		return errors.New("a block declares more bytes than it can hold")
 	}
