@@ -29,7 +29,8 @@ var errHandlerReturned = errors.New("inbox: after commit: the handler's run is o
 //
 // The context of fn lasts 10 s. It has the values of the context of Run, Process or the request, but not
 // those that the handler added. An error or a panic of fn is logged, and changes nothing else. A function
-// that outlasts its context by a second is left running; while 100 are, the consumer drops further ones.
+// that outlasts its context by a second is left running; while 100 such functions are running, the
+// consumer drops further ones.
 //
 // The error is ErrNoHandler if ctx is not a handler's: code that also runs elsewhere can then call fn
 // itself. It is another error if fn is nil or the handler's run is over. fn is not called after an error.

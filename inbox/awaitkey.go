@@ -12,7 +12,7 @@ import (
 // This file handles a message whose key cannot be derived for now, as when a schema registry is down. Without a key
 // it cannot be parked. So it waits in its lane, and a worker derives the key again before each transaction.
 
-// isTemporary reports whether a user's function has said that its error will pass.
+// isTemporary reports whether a user's function has marked its error as temporary, with Outage or Postpone.
 func isTemporary(err error) bool {
 	if err == nil || IsPermanent(err) {
 		return false
@@ -22,7 +22,8 @@ func isTemporary(err error) bool {
 
 func (t *task) awaitsKey() bool { return isTemporary(t.keyErr) }
 
-// deriveAgain reports whether the transaction's only message can go on. Otherwise it sets the message's result.
+// deriveAgain retries the key derivation for the transaction's only message, and reports whether the message can
+// proceed. If not, it sets the message's result.
 func (tx *transaction[Tx]) deriveAgain(ctx context.Context) bool {
 	t := tx.tasks[0]
 	t.start = time.Now()
@@ -56,8 +57,8 @@ func (tx *transaction[Tx]) deriveAgain(ctx context.Context) bool {
 	return true
 }
 
-// keyUnavailable returns the error of Process and Park for such a message. It leaves out keyfunc.ErrInvalid and
-// ErrFilter, which callers take as final.
+// keyUnavailable returns the error of Process and Park for a message whose key cannot be derived for now. It leaves
+// out keyfunc.ErrInvalid and ErrFilter, which callers take as final.
 func keyUnavailable(keyErr error) error {
 	var cause error
 	delay := pause.MaxProbeDelay

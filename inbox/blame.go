@@ -13,7 +13,8 @@ import (
 const (
 	// maxOwnFailures is how many failures with evidence against the message make it the cause.
 	maxOwnFailures = 5
-	// Without such evidence it takes maxOutageFailures, over at least maxOutageTime.
+	// Without such evidence, the message is blamed after maxOutageFailures failures that span at
+	// least maxOutageTime.
 	maxOutageFailures = 20
 	maxOutageTime     = 10 * time.Minute
 	// maxSuspectRows limits the suspicions that are kept for parked rows.
@@ -35,7 +36,7 @@ type evidence struct {
 	onlySuspect bool  // no other message has failed like this since the last success
 	claimed     bool  // the claim succeeded
 	contention  bool  // a deadlock, serialization failure or lock timeout
-	lostRace    bool  // one of the first two
+	lostRace    bool  // a deadlock or serialization failure
 	exhausted   bool  // the database says that it is out of disk, memory or connections
 }
 
@@ -54,7 +55,8 @@ func (s *suspicion) any() bool { return s.failures+s.unattributed > 0 }
 func (s *suspicion) note(e evidence) blame {
 	othersSucceeded := e.successes != s.successes
 	s.successes = e.successes
-	// Handlers that compete for the same rows often lose several times in a row, and each loss has a winner.
+	// Handlers that compete for the same rows often lose several times in a row. If other messages
+	// have succeeded meanwhile, that is ordinary contention and no evidence against this message.
 	lostToOthers := e.lostRace && othersSucceeded
 	failsAlone := e.claimed && e.onlySuspect && !e.exhausted
 	own := s.failures == 0 || othersSucceeded || e.contention || failsAlone

@@ -10,8 +10,8 @@ import (
 
 // CheckWindow returns a finding if the broker of src keeps messages longer than a consumer keeps
 // their keys. retention is Config.Retention: zero means DefaultRetention, and negative for ever.
-// It finds nothing if src is no broker.Keeper or does not know. An error means that it could not
-// query the broker.
+// It finds nothing if src is not a broker.Keeper or does not know the broker's retention. An
+// error means that it could not query the broker.
 //
 // The first Run of a consumer does this check itself. CheckWindow receives no messages and may be
 // called concurrently.

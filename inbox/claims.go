@@ -38,7 +38,7 @@ func (tx *transaction[Tx]) planClaims() {
 			t.result = result{kind: resultDone, outcome: t.redriven}
 		case t.keyErr != nil:
 		case leader == nil && hasSecondKey && leaders[secondKey] != nil, leader != nil && leader.claim.Key != t.claim.Key:
-			tx.unclaimed.add(t.lane()) // A marker has one message's fingerprint, so two messages cannot share its claim.
+			tx.unclaimed.add(t.lane()) // A marker (see previouskey.go) has one fingerprint, so two messages cannot share its claim.
 		case leader == nil:
 			if leaders != nil {
 				leaders[t.claim.Key] = t
@@ -169,7 +169,7 @@ func (tx *transaction[Tx]) claimed(ctx context.Context, t *task, e Entry) (bool,
 		tx.blocked.add(t.lane())
 	case tx.isFull(ctx):
 		tx.carryOver(t)
-	case outside: // This comes before Held, because nobody checks the horizon of a parked message.
+	case outside: // This comes before Held, because the horizon is not checked once a message is parked.
 		t.result = result{kind: resultDone, outcome: OutsideWindow}
 		if tx.canPark && tx.c.cfg.OnOutsideWindow != OutsideWindowSkip {
 			return false, tx.parkKeepingOutcome(ctx, t, deadLetter(ReasonOutsideWindow, ErrOutsideWindow))

@@ -62,11 +62,11 @@ const (
 type Config struct {
 	// Workers is the number of concurrent transactions. Each holds one connection.
 	//
-	// All consumers, webhooks, middlewares and pipelines of a process share a pool, and
-	// together leave one connection for a handler's own queries on it. If the pool also serves
-	// requests, consumers leave one more for those. A value that you set overrides both, and
-	// does so for Process too: at the pool's size, a handler that needs a second connection
-	// can block until its timeout. Workers does not limit the number of concurrent calls of Process.
+	// All consumers, webhooks, middlewares and pipelines of a process share a pool, and together
+	// leave one connection for a handler's own queries on it. If the pool also serves requests,
+	// consumers leave one more for the requests. A value that you set overrides both reserves, and
+	// does so for Process too: at the pool's size, a handler that needs a second connection can
+	// block until its timeout. Workers does not limit the number of concurrent calls of Process.
 	//
 	// Default: 4, or the pool size minus one if that is less, but at least 1. A value that is
 	// negative, above the pool size or above 1000 is an error.
@@ -182,7 +182,7 @@ type Config struct {
 	//
 	// An error or a panic makes the message a dead letter (ErrFilter, ReasonInvalidKey). If a dead
 	// letter without a key is retried and then rejected, the consumer discards it. Parked messages
-	// with a key are not filtered again. For an error that will pass, return Outage.
+	// with a key are not filtered again. For a temporary error, return Outage.
 	Filter func(m *broker.Message) (bool, error)
 
 	// Fingerprint returns the value that distinguishes a duplicate from a conflict. Nil means
@@ -244,11 +244,11 @@ type Config struct {
 	// Pipelines refuse it.
 	PreviousKey keyfunc.Func
 
-	// ReplacesKey completes a change of the key function. Set it to the stored definition,
-	// which *KeyDefinitionError names. Without it, a consumer whose definition has changed
-	// fails at startup with that error. With it, a message that was handled only under the stored
-	// definition counts as new, and the old release can no longer start. So use PreviousKey first,
-	// beside which ReplacesKey has no effect.
+	// ReplacesKey completes a change of the key function. Set it to the stored definition, which
+	// *KeyDefinitionError names. Without it, a consumer whose definition has changed fails at
+	// startup with that error. With it, a message that was handled only under the stored definition
+	// counts as new, and the old release can no longer start. So use PreviousKey first. ReplacesKey
+	// has no effect while PreviousKey is set.
 	ReplacesKey string
 
 	// Logger receives one line per outcome, and lines for events such as retries and pauses.

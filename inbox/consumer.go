@@ -36,10 +36,10 @@ type Consumer[Tx any] struct {
 	keyChange keychange.ID
 	// lookupSize is how many replays may share a transaction.
 	lookupSize int
-	// askedWorkers is Config.Workers before its default.
+	// askedWorkers is Config.Workers as the user set it, before the default is applied.
 	askedWorkers int
 
-	// preparing is a lock around prepare whose wait a context can end.
+	// preparing is the lock around prepare. It is a channel, so that a context can end the wait for it.
 	preparing chan struct{}
 	ready     atomic.Bool
 	identity  string      // of the database; set before ready

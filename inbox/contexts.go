@@ -32,7 +32,7 @@ func (c *txContexts) close() {
 	c.loss.close()
 }
 
-// reusedTimeout limits one call after another.
+// reusedTimeout gives consecutive calls a timeout. It reuses a recent context to save allocations.
 type reusedTimeout struct {
 	parent context.Context
 	limit  time.Duration
@@ -86,7 +86,7 @@ func (w *lossWatch) start(tasks []*task) context.Context {
 	return w.ctx
 }
 
-// endAfter also ends the context if call takes longer than d.
+// endAfter runs call, and cancels the handler's context if call takes longer than d.
 func (w *lossWatch) endAfter(d time.Duration, call func()) {
 	if w.grace == nil {
 		w.grace = time.AfterFunc(d, w.cancel)

@@ -92,8 +92,8 @@ func (tx *transaction[Tx]) attemptFailed(ctx context.Context, t *task, err error
 	return tx.park(ctx, t, request)
 }
 
-// nextAttempt is the retry policy. It returns how to park a message after so many failed attempts,
-// or nil if the message waits for delay in memory.
+// nextAttempt is the retry policy. It returns how to park a message with the given number of failed
+// attempts, or nil if the message waits for delay in memory.
 //
 // The message never goes back to the broker, because brokers differ: Kafka cannot requeue, RabbitMQ
 // changes the order, and SQS counts it towards the redrive limit.
@@ -124,7 +124,8 @@ func (c *Consumer[Tx]) nextAttempt(t *task, failures int, err error) (_ *parkReq
 	return nil, delay
 }
 
-// applyClassify returns what Retry.Classify makes of the error of a failed attempt.
+// applyClassify passes the error of a failed attempt through Retry.Classify, and returns the error
+// to act on.
 func (c *Consumer[Tx]) applyClassify(ctx context.Context, t *task, err error) error {
 	if _, delayed := RetryDelay(err); c.cfg.Retry.Classify == nil || IsPermanent(err) || delayed || isOutage(err) {
 		return err
@@ -157,7 +158,8 @@ func (tx *transaction[Tx]) broken(group []*task, run handlerRun, err error) erro
 			failed.culprits = group
 		}
 	case run.cause != nil, isContextError(run.err), tx.c.isMisuse(err):
-		// The handler's timeout or its own context closed the connection, or it misused it.
+		// The handler's timeout or its own context closed the connection, or the handler misused the
+		// connection.
 		t.result = result{kind: resultFailed, ran: true, err: cmp.Or(run.errWithCause(), err)}
 		failed.culprits = group
 	}

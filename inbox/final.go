@@ -10,8 +10,8 @@ import (
 // errFinal matches the errors of Process and Park that every further call for the message would return too.
 var errFinal = errors.New("inbox: final")
 
-// asFinal makes IsPermanent true for err, unless the caller is a handler. That one may pass the error on, which
-// must neither end the attempts of its own message nor start a pipeline's compensations.
+// asFinal makes IsPermanent true for err, unless the caller is a handler. A handler may return the error as its
+// own, and that must neither end the attempts of its own message nor start a pipeline's compensations.
 func asFinal(ctx context.Context, err error) error {
 	if cause.From(ctx).After != nil {
 		return err

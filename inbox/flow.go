@@ -56,7 +56,7 @@ func (c *Consumer[Tx]) judge(ctx context.Context, t *task, err error) error {
 		return err
 	case !c.gate.Failed(failure):
 		return err
-	case !failure.Request: // It should be due when the breaker closes, to show whether the failure was its own.
+	case !failure.Request: // The message should be due when the breaker closes, to show whether it caused the failure.
 		delay = min(max(t.waited(), retry.MinBackoff), delay)
 	}
 	return &retryAfterError{err: err, after: max(delay, asked), free: true, pause: true}
@@ -93,7 +93,8 @@ func (t *task) waited() time.Duration {
 }
 
 // nextRun is nextAttempt for a postponed message. Nothing limits how often that happens, but brokers limit how
-// long they lend a message. So it stays in memory for at most Parking.Hold in all, and not during a pause.
+// long a delivery may stay unacked. So the message stays in memory for at most Parking.Hold in total, and not
+// during a pause.
 func (c *Consumer[Tx]) nextRun(t *task, err error) (_ *parkRequest, delay time.Duration) {
 	e, _ := errors.AsType[*retryAfterError](err)
 	delay = max(e.after, retry.Least(err))
@@ -146,8 +147,8 @@ func (t *task) failureVerdict() pause.Verdict {
 	return pause.FailedAgain
 }
 
-// chooseNextProbe makes the next probe differ from one that has failed, which may be poison. Such messages often
-// arrive together, and fill the parked table.
+// chooseNextProbe makes the next probe use another message after a probe has failed, because that message may be
+// a poison message: one that fails every time. Such messages often arrive together, and fill the parked table.
 func (r *runner[Tx]) chooseNextProbe(v pause.Verdict) {
 	if !v.IsFailure() || !r.c.gate.Probing() {
 		return

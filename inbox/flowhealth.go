@@ -14,7 +14,7 @@ const (
 	postponedTooLong = 10 * time.Minute
 	// maxPostponed limits the postponed messages that Health knows.
 	maxPostponed = 1000
-	// postponedGrace is how long after its time a postponed message still counts. Another process has
+	// postponedGrace is how long after its due time a postponed message still counts. Another process has
 	// probably run it by then.
 	postponedGrace = time.Minute
 )

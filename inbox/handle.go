@@ -180,7 +180,7 @@ func (tx *transaction[Tx]) invoke(ctx context.Context, handlerTx Tx, messages []
 		case err = <-done:
 		case <-time.After(abandonGrace):
 			c.health.handlerAbandoned(running)
-			tx.contexts.returned = make(chan error, 1) // This handler's late result must not pass for the next one's.
+			tx.contexts.returned = make(chan error, 1) // This handler's late result must not be mistaken for the next handler's.
 			return handlerRun{err: context.Cause(ctx), cause: context.Cause(ctx), abandoned: true}
 		}
 	}

@@ -49,7 +49,7 @@ type Health struct {
 	PausedSince time.Time
 	PauseErr    error
 
-	// Pauses lists every reason for which the consumer is paused, including that one.
+	// Pauses lists every reason for which the consumer is paused, including an unavailable database.
 	Pauses []Pause
 	// PauseNearWindow means that a pause has lasted for half of Config.Retention. Keys expire during a pause
 	// too, and a waiting duplicate of an expired key runs again.
@@ -66,10 +66,12 @@ type Health struct {
 	// PoolFullSince is when a message first got no connection in time (ErrPoolFull), or zero if one
 	// has got a connection since.
 	PoolFullSince time.Time
-	// AtConnectionLimit means that the database server has refused a connection for its limit in the last minute.
+	// AtConnectionLimit means that the database server has refused a connection in the last minute
+	// because its connection limit was reached.
 	AtConnectionLimit bool
 
-	// PurgeBehindSince is since when each purge step of this process has failed or left a backlog, or zero.
+	// PurgeBehindSince is the time since which every purge step of this process has failed or left a
+	// backlog, or zero.
 	PurgeBehindSince time.Time
 
 	// BlockedLanes lists the lanes that have reached a limit, oldest first. Their messages stay in
@@ -94,8 +96,8 @@ type Health struct {
 	Filtered, Skipped int64
 	AllIgnored        bool
 
-	// UnreadableTypes lists the event type functions, by definition, with which a Router has had
-	// messages but has not read the type of any.
+	// UnreadableTypes lists the definitions of the event type functions that have failed on every
+	// message that their Router has received.
 	UnreadableTypes []string
 
 	// OutsideWindow lists the sources of which at least 10 of the last 16 messages were
@@ -131,7 +133,7 @@ type BlockedLane struct {
 	Limit string
 	// Messages is how many of its deliveries wait in memory.
 	Messages int
-	// Since is when it last moved.
+	// Since is when the lane stalled.
 	Since time.Time
 }
 
@@ -139,7 +141,8 @@ type BlockedLane struct {
 type OutboxHealth struct {
 	// OutboxBacklog counts the unpublished messages of all processes, as of the last count.
 	driver.OutboxBacklog
-	// Work is the state of this process's relay. It is zero if that has no publisher for the destination.
+	// Work is the state of this process's relay. It is zero if the relay has no publisher for the
+	// destination.
 	Work driver.WorkStatus
 	// Published is how many messages this Run has published.
 	Published int64
@@ -180,7 +183,7 @@ type ErrorKind string
 // The kinds.
 const (
 	KindMessage     ErrorKind = "message"     // the message's or its handler's own failure
-	KindPermanent   ErrorKind = "permanent"   // such a failure that no attempt can cure
+	KindPermanent   ErrorKind = "permanent"   // a failure of the message that a retry cannot fix
 	KindTimeout     ErrorKind = "timeout"     // the handler ran past its timeout
 	KindPanic       ErrorKind = "panic"       // the handler panicked
 	KindInFlight    ErrorKind = "in_flight"   // the key is held elsewhere
@@ -281,7 +284,7 @@ func (h Health) Warnings() []string {
 	for _, definition := range h.UnreadableTypes {
 		all = append(all, fmt.Sprintf("the router has not read the event type of any message with %q", definition))
 	}
-	for _, source := range h.OutsideWindow[:min(len(h.OutsideWindow), 10)] { // Probes get short answers.
+	for _, source := range h.OutsideWindow[:min(len(h.OutsideWindow), 10)] { // Keep the responses to probes short.
 		all = append(all, fmt.Sprintf("most messages of %q are refused as outside the window. %s", source, outsidewindow.Advice(h.Consumer, source)))
 	}
 	if h.SourceThrottled {
@@ -331,7 +334,7 @@ func (c *Consumer[Tx]) Health() Health {
 	return h
 }
 
-// notePool takes the result of Store.Begin, and logs when the pool has become full.
+// notePool records the result of Store.Begin, and logs when the pool has become full.
 func (c *Consumer[Tx]) notePool(ctx context.Context, err error) {
 	switch since := &c.health.poolFullSince; {
 	case err == nil && since.Load() != 0:

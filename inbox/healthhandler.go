@@ -55,7 +55,8 @@ func HealthHandler(cfg *HealthConfig, consumers ...HealthReporter) http.Handler 
 	})
 }
 
-// healthAnswer is the body of an answer. Its names do not change between releases.
+// healthAnswer is the JSON body of a health response. Its field names do not change between
+// releases.
 type healthAnswer struct {
 	Live      bool             `json:"live"`
 	Ready     bool             `json:"ready"`

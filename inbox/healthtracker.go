@@ -236,7 +236,7 @@ func (r *runHealth) sourceErr() error {
 	return nil
 }
 
-// notePurge takes the result of a purge step.
+// notePurge records the result of a purge step.
 func (r *runHealth) notePurge(behind bool) {
 	if behind {
 		r.purgeBehind.CompareAndSwap(nil, new(time.Now()))

@@ -38,7 +38,7 @@ func keylessID(m *broker.Message) string {
 		}
 	}
 	h := cause.Hash(parts...)
-	h.Write([]byte(id)) // It has no length, as in the names that are already stored.
+	h.Write([]byte(id)) // The id has no length prefix, to match the names that are already stored.
 	return column.Keyless(h.Sum(nil))
 }
 
@@ -55,8 +55,8 @@ func countsDeliveries(name string) bool {
 // millis formats a time with the precision that survives every broker and the parked table.
 func millis(t time.Time) string { return strconv.FormatInt(t.UnixMilli(), 10) }
 
-// withCause tells the outbox which message is being handled in tx. Several messages are no single cause,
-// but may share a tenant.
+// withCause tells the outbox which message is being handled in tx. A bulk handler's set has no single
+// message key, and has a tenant only if all its messages share it.
 func (c *Consumer[Tx]) withCause(ctx context.Context, tx Tx, messages []*Message) context.Context {
 	m := messages[0]
 	from := cause.Cause{Tenant: m.Tenant, Consumer: m.Consumer}
@@ -76,9 +76,10 @@ func (c *Consumer[Tx]) withCause(ctx context.Context, tx Tx, messages []*Message
 	})
 }
 
-// origin identifies a message by its key and by what a later event with that key does not share. It uses
-// the evidence that the most duplicates have in common, and returns false if there is none. A sum
-// must never change between releases.
+// origin identifies the event from which outbox ids derive. It hashes the key together with data, such as
+// an id, a time or a position, that differs for a later event with the same key. It prefers the data that
+// duplicates are most likely to share, and returns false if the message has none. The hash must never
+// change between releases.
 func (c *Consumer[Tx]) origin(m *Message) (cause.Origin, bool) {
 	of := func(at time.Time, kind string, evidence ...string) (cause.Origin, bool) {
 		unique := kind != "event time" && kind != "id"

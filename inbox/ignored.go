@@ -8,7 +8,8 @@ import (
 	"sync/atomic"
 )
 
-// manyIgnored is how many filtered or skipped messages before any other suggest a wrong filter or route.
+// manyIgnored is the threshold for a warning about a wrong filter or route: this many messages were
+// filtered or skipped, and no other message has finished.
 const manyIgnored = 20
 
 // ignoredMessages counts the messages that a consumer filters out or skips. A mistake in a filter or a

@@ -17,7 +17,8 @@ const (
 	// The store counts a lane in every claim if one of its limits is at most this low.
 	exactWaiting      = 1000
 	exactWaitingBytes = 16 << 20
-	// countsPerLimit is how often it counts a lane otherwise, until that is full.
+	// countsPerLimit is how often a lane with higher limits is counted while it grows from empty to
+	// full.
 	countsPerLimit = 16
 	// maxWatchedLanes bounds the memory of a laneLimit. A lane that it forgets is counted again.
 	maxWatchedLanes = 10_000
@@ -57,7 +58,7 @@ func (l *laneLimit) due(tasks []*task) bool {
 	})
 }
 
-// committed takes the results of a transaction. counted says that it has checked the limits.
+// committed records the results of a transaction. counted says that it has checked the limits.
 func (l *laneLimit) committed(tasks []*task, counted bool) {
 	if l.exact() {
 		return
@@ -88,7 +89,7 @@ func (l *laneLimit) committed(tasks []*task, counted bool) {
 	}
 }
 
-// set needs l.mu.
+// set stores a lane's allowance. The caller holds l.mu.
 func (l *laneLimit) set(lane string, left allowance) {
 	if l.left == nil || len(l.left) > maxWatchedLanes {
 		l.left = map[string]allowance{}

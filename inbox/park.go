@@ -32,10 +32,9 @@ import (
 // With failed == nil, Park does not wait for a running handler if the message is already stored.
 // driver.ParkedRecord.Duplicates may then miss the delivery.
 //
-// After an error nothing was stored, unless it is ErrCommitUnknown; calling Park again is always
-// safe. The error wraps ErrConflict under ConflictFail, ErrInFlight after Config.LockTimeout, or
-// one of the setup, context and database errors of Process. A store that is no driver.Parker
-// takes only dead letters.
+// After an error nothing was stored, unless it is ErrCommitUnknown; calling Park again is always safe. The error wraps
+// ErrConflict under ConflictFail, ErrInFlight after Config.LockTimeout, or one of the setup, context and database
+// errors of Process. A store that is not a driver.Parker takes only dead letters.
 func (c *Consumer[Tx]) Park(ctx context.Context, m *broker.Message, failed error) (Result, error) {
 	if m == nil {
 		return Result{}, asFinal(ctx, errors.New("inbox: park: message must not be nil"))
@@ -88,13 +87,14 @@ func (c *Consumer[Tx]) alreadyStored(ctx context.Context, t *task, outcome Outco
 	return c.parked(ctx, t, nil)
 }
 
-// parkRequestFor says how to park a message that failed with this error, or with nil has not run.
+// parkRequestFor says how to park a message that failed with this error. A nil error means that the message has not
+// run.
 func (c *Consumer[Tx]) parkRequestFor(t *task, failed error) *parkRequest {
 	if failed == nil {
 		return &parkRequest{state: driver.ParkedRetry, reason: ReasonStored}
 	}
 	if own, ok := failed.(*processError); ok { //nolint:errorlint // A further wrapper adds information.
-		failed = own.err // A dead letter reads the same, whoever parked it.
+		failed = own.err // Unwrap it, so that Park and Run store the same error text.
 	}
 	switch {
 	case errors.Is(failed, ErrConflict):

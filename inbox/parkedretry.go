@@ -116,7 +116,8 @@ const HeaderCorrected = "ackafter-corrected"
 
 var errCorrectedKey = errors.New("inbox: the corrected body has another key or tenant: correct it again, or publish it as a new message")
 
-// checkCorrected keeps a corrected body from running under the key of another message. Its own would still be new.
+// checkCorrected keeps a corrected body from running under the key of another message. The key of the corrected
+// body would stay unclaimed, so that event could run again.
 func (c *Consumer[Tx]) checkCorrected(t *task, row *driver.ParkedRecord) {
 	own, err := c.derive(row.Message)
 	if isTemporary(err) {

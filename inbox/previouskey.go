@@ -15,7 +15,8 @@ import (
 )
 
 // This file implements Config.PreviousKey. The old release knows only the previous key. The new release claims both
-// keys in one transaction, and labels its rows, see package keychange. Three rules follow from that:
+// keys in one transaction, and labels its rows, see package keychange. The row that it writes under the previous key is
+// called a marker. Three rules follow from that:
 //
 //   - A row that the old release wrote under the previous key decides as it did before.
 //   - A marker stops only the old release. For the new one, the new key decides.

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// DefaultPurgeLimit and DefaultPurgeGrace are those of Config.Purge, for others who
-// purge.
+// DefaultPurgeLimit and DefaultPurgeGrace are the defaults of Config.Purge, for other code that
+// runs a purge.
 const (
 	DefaultPurgeLimit = 1000
 	DefaultPurgeGrace = 5 * time.Minute
@@ -52,7 +52,7 @@ type Purge struct {
 	Pause time.Duration
 }
 
-// setDefaults fills in the defaults. c already has its own.
+// setDefaults fills in the defaults. The defaults of c must already be filled in.
 func (p *Purge) setDefaults(c *Config) {
 	p.Every = number(p.Every, defaultPurgeEvery, 0)
 	p.Pause = number(p.Pause, defaultPurgePause, 0)

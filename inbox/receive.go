@@ -79,7 +79,8 @@ func (r *runner[Tx]) isLongOutage(since time.Time) bool {
 	if _, down := r.c.gate.Database(); down != nil {
 		return true
 	}
-	// The workers may take every turn at the gate, to probe with messages that Run already holds.
+	// The workers may be running all probes with messages that Run already holds, so that Run never gets to
+	// receive.
 	health := r.c.Health()
 	probedLately := time.Since(health.LastSuccess) < longOutage || time.Since(health.LastError) < longOutage
 	return r.c.gate.Probing() && !probedLately
@@ -92,7 +93,8 @@ func (r *runner[Tx]) receiveOnce(ctx context.Context) {
 		return
 	}
 	if gate := r.c.gate; gate.Probing() {
-		// Brokers limit how long and how often they lend a message, so take only the one that a probe needs now.
+		// Brokers limit how long a message may stay unacked and how often it is delivered, so take only the
+		// message that a probe needs now.
 		room = 1
 		if !gate.Allows(pause.Receive) {
 			return
@@ -108,7 +110,7 @@ func (r *runner[Tx]) receiveOnce(ctx context.Context) {
 	case err == nil && len(deliveries) > 0:
 	case err == nil:
 		retry.Sleep(ctx, retry.MinBackoff) // The source breaks its contract: avoid a busy loop.
-	case ctx.Err() != nil: // If the source has failed too, it says so again.
+	case ctx.Err() != nil: // If the source has failed too, the next Receive returns its error.
 	case errors.Is(err, broker.ErrClosed):
 		r.stopReceiving(err)
 	default:

@@ -40,8 +40,8 @@ func headerNumber(m *broker.Message, name string) int64 {
 	return max(n, 0)
 }
 
-// redriveAll retries the dead letters whose copies are among tasks. Such a copy is then
-// acked without a claim, since its row stands for it.
+// redriveAll retries the dead letters whose copies are among tasks. Such a copy is then acked
+// without a claim, since the dead letter's row runs instead.
 func (r *runner[Tx]) redriveAll(ctx context.Context, tasks []*task) error {
 	store := r.c.can.Redriver
 	for _, t := range tasks {
@@ -95,8 +95,8 @@ func (r *runner[Tx]) redrive(ctx context.Context, store driver.Redriver, t *task
 	return store.RedriveParked(ctx, row, headers)
 }
 
-// sameMessage reports whether t is the row's message by today's configuration, which may have
-// been corrected since. The headers alone prove nothing: handlers may pass them on.
+// sameMessage reports whether t is the row's message under the current configuration, which
+// may have been corrected since. The headers alone prove nothing: handlers may pass them on.
 func (c *Consumer[Tx]) sameMessage(row *driver.ParkedRecord, t *task) bool {
 	if row.Consumer != c.name || row.Message == nil || !bytes.Equal(row.Message.Body, t.message.Body) {
 		return false

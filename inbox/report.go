@@ -82,7 +82,8 @@ func (c *Consumer[Tx]) settings() []string {
 	return all
 }
 
-// functions names the functions that change what a message is. The database cannot store them.
+// functions names those of Tenant, Fingerprint, EventTime and Filter that are set. The database cannot store
+// the functions themselves.
 func (c *Config) functions() (names []string) {
 	for name, set := range map[string]bool{"Tenant": c.Tenant != nil, "Fingerprint": c.Fingerprint != nil, "EventTime": c.EventTime != nil, "Filter": c.Filter != nil} {
 		if set {

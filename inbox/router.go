@@ -57,7 +57,7 @@ func Router[Tx any](eventType keyfunc.Func, routes Routes[Tx]) Handler[Tx] {
 }
 
 var (
-	typeName   = regexp.MustCompile(`^[\pL\pN_.:/#|\\ -]+$`) // A limit on the length would take 2 MB in this form.
+	typeName   = regexp.MustCompile(`^[\pL\pN_.:/#|\\ -]+$`) // A length limit inside the pattern would take 2 MB.
 	longNumber = regexp.MustCompile(`\d{9}`)
 )
 

@@ -100,8 +100,8 @@ func (r *runner[Tx]) failure() error {
 	return nil
 }
 
-// bulkShare: the workers of a bulk handler do not split up less than this fraction of a batch,
-// since a transaction for a few messages costs as much as for one.
+// bulkShare sets the smallest share, BatchSize/bulkShare, into which the workers of a bulk handler split
+// the ready messages. A transaction for a few messages costs as much as one for a single message.
 const bulkShare = 8
 
 func (c *Consumer[Tx]) newQueue() *lanes.Queue[*task] {

@@ -187,7 +187,7 @@ func (tx *transaction[Tx]) begin(ctx context.Context) error {
 
 func (tx *transaction[Tx]) options(wait time.Duration) driver.BeginOptions {
 	o := driver.BeginOptions{LockTimeout: wait, IgnoreParked: !tx.canPark, ReportDiscarded: true}
-	o.Brief = tx.canPark && tx.c.cfg.PreviousKey == nil // A brief record has no label.
+	o.Brief = tx.canPark && tx.c.cfg.PreviousKey == nil // BeginOptions.Brief omits the key-change label from stored rows.
 	if p := tx.tasks[0].previous; p != nil && p.ignoresTwin && len(tx.tasks) == 1 {
 		o.IgnoreParked = true
 	}
@@ -266,7 +266,8 @@ func (tx *transaction[Tx]) park(ctx context.Context, t *task, r *parkRequest) er
 	ctx, cancel := context.WithTimeout(ctx, job.StatementTimeout)
 	defer cancel()
 	p := t.parkedRow(r)
-	// A copy that dies as a message of its own is not copied again: that could loop.
+	// A dead letter's copy that itself becomes a dead letter is not copied again, because that could
+	// loop.
 	p.Copy = r.state == driver.ParkedDead && tx.c.copier != nil && tx.c.copiedFrom(t.message) == 0
 	switch err := tx.batch.Park(ctx, t.index, p); {
 	case t.fromParked() && errors.Is(err, ErrNotFound):

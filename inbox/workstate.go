@@ -66,7 +66,8 @@ func (t *healthTracker) noteFailure(m *task, err error) {
 	t.failures.Failed(key, m.failures == 0, kind, err)
 }
 
-// noteOutcome takes a success, or a failure in which no handler ran. A replay shows nothing about the handler.
+// noteOutcome records a success, or a failure in which no handler ran. A replay shows nothing about the
+// handler.
 func (t *healthTracker) noteOutcome(m *task) {
 	switch res := &m.result; {
 	case res.outcome == FirstAttempt:
@@ -87,7 +88,7 @@ type workState struct {
 	paused     bool
 	sourceDown time.Time // since when every sample has found the source failing
 	largeLag   time.Time // since when every heartbeat has found a large lag
-	behind     bool      // more than one has
+	behind     bool      // at least two heartbeats in a row have found a large lag
 }
 
 func (w *workState) noteLag(lag int64) {
@@ -122,7 +123,8 @@ func (w *workState) next(s *workSample) driver.WorkStatus {
 	return w.status
 }
 
-// derive prefers a cause to its effects.
+// derive returns the state for a sample. If several states apply, it prefers the cause, such as an unavailable
+// database, to its effects, such as lag.
 func (w *workState) derive(s *workSample) driver.WorkStatus {
 	h := s.health
 	noDatabase := workstate.Lasted(h.PausedSince, workstate.LongWait)

@@ -58,7 +58,7 @@ type lane[T any] struct {
 	items []*Item[T] // not taken
 	busy  bool
 	timer *time.Timer // set while the lane waits out a delay
-	watch func() bool // stops watching the head's end, while timer is set
+	watch func() bool // stops watching the first item's context; set while timer is set
 
 	stalled time.Time // when it was first delayed since it last finished an item
 	full    bool      // Item.Full of the last delay
@@ -211,8 +211,8 @@ func (q *Queue[T]) wait(ctx context.Context, c *sync.Cond) {
 	stop()
 }
 
-// roomByBytes is for how many items there is room if all are as large as the
-// largest one seen; at least one while there is any room.
+// roomByBytes returns how many more items fit if each is as large as the largest recent one. It
+// is at least 1 while any bytes are left.
 func (q *Queue[T]) roomByBytes() int {
 	left := q.limits.Bytes - q.bytes
 	switch {
@@ -325,7 +325,7 @@ func (l *lane[T]) stopWaiting() {
 	l.watch = nil
 }
 
-// setReady makes a free lane ready, or forgets it when it is empty.
+// setReady makes a free lane ready, or deletes it when it is empty.
 func (q *Queue[T]) setReady(l *lane[T]) {
 	if len(l.items) == 0 {
 		if l.name != "" {

@@ -15,7 +15,8 @@ const breakerFailures = 10
 const (
 	// maxFailedRequests limits breaker.requests.
 	maxFailedRequests = 1000
-	// repeatDelay is how long other messages have to become the probe, before a request that has failed may.
+	// repeatDelay is how long a request that has failed before must wait to become the probe, so that other messages
+	// can go first.
 	repeatDelay = probeWindow / 2
 	// overruledFor is how long the breaker stays closed after an operator's resume. It is limited, because the
 	// operator may be wrong too.
@@ -27,10 +28,10 @@ type breaker struct {
 	lastSuccess time.Time
 	lastErr     error
 	failing     []driver.Key // the messages whose first attempt has failed
-	// otherUntil is how long the last report counts that the breaker of another process is open.
+	// otherUntil is when the last report of another process's open breaker expires.
 	otherUntil time.Time
-	// The messages that a pause has postponed trip the breaker again, in case the dependency was back only briefly. If
-	// they keep failing between successes of others, they are poison, and no longer count.
+	// The messages that a pause has postponed trip the breaker again, in case the dependency was back only briefly.
+	// If they keep failing between successes of others, they are poison messages, and no longer count.
 	postponedFailed bool // since the last success
 	refutations     int  // successes that followed such a failure
 	// closedUntil is the end of overruledFor. It outlasts a reset.
@@ -52,7 +53,7 @@ func (b *breaker) noteRequest(key driver.Key) (first bool) {
 }
 
 // refuseRepeat returns the breaker's pause for a request that has failed before and may not probe yet. A sender
-// that repeats poison messages would otherwise take every probe.
+// that repeats poison messages would otherwise supply every probe.
 func (g *Gate) refuseRepeat(key driver.Key) *driver.Pause {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -99,8 +100,8 @@ func (b *breaker) count(f Failure) {
 	}
 }
 
-// Failed counts a failure that the handler has not explained. It reports whether the breaker is open, so that
-// the failure is not the message's fault.
+// Failed counts a failure that the handler has not marked with Permanent, Postpone or Outage. It reports whether
+// the breaker is open, so that the failure is not the message's fault.
 func (g *Gate) Failed(f Failure) (open bool) {
 	if !g.cfg.Breaker {
 		return false
@@ -134,9 +135,9 @@ func (g *Gate) hasFailures() bool {
 	return g.breaker.lastErr != nil || g.outage.isActive()
 }
 
-// followBreakers trips the breaker on suspicion if that of another process is open. A process that gets few
-// messages would otherwise use up the attempts of those that the others have parked. The caller holds
-// the lock of g.store.
+// followBreakers trips the breaker after a single failure if the breaker of another process is open. A process
+// that gets few messages would otherwise use up the attempts of the messages that other processes have parked. The
+// caller holds the lock of g.store.
 func (g *Gate) followBreakers(reported []driver.Pause) {
 	i := slices.IndexFunc(reported, func(p driver.Pause) bool {
 		own := p.Worker == g.cfg.Worker && g.store.known // A restarted process may have its predecessor's name.

@@ -25,7 +25,7 @@ type connectionLimit struct {
 }
 
 // AtConnectionLimit reports whether err is the refusal of a new connection while the open ones may still work. Then
-// only the caller has to wait. Otherwise it goes on to DatabaseFailed.
+// only the caller has to wait. Otherwise the caller must call DatabaseFailed.
 func (g *Gate) AtConnectionLimit(err error) bool {
 	if sqlstate.Equivalent(err) != tooManyConnections {
 		return false

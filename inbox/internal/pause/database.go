@@ -142,7 +142,7 @@ func (g *Gate) ProbeDatabase(ctx context.Context, check func() error) {
 	}
 }
 
-// probedDatabase takes the result of a probe that began during the given pause.
+// probedDatabase records the result of a probe that began during the given pause.
 func (g *Gate) probedDatabase(pause int, err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -2,7 +2,7 @@
 // transaction. Each reason to wait has a file:
 //
 //   - database.go: the database is unavailable. Everything waits.
-//     connlimit.go tells that from a server that only refuses further connections.
+//     connlimit.go distinguishes that from a server that only refuses further connections.
 //   - stored.go: an operator has paused the consumer.
 //   - outage.go: a dependency is down. Single messages probe.
 //   - breaker.go: so many messages fail that it counts as an outage.

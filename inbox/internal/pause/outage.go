@@ -17,8 +17,8 @@ const (
 	// poison messages. Each probe can park a message, so the delay doubles after every quickProbesPerStep.
 	QuickProbeDelay    = 25 * time.Millisecond
 	quickProbesPerStep = 2000
-	// headStart is how long one origin of probes, the source or the parked table, has before the other.
-	// The source usually goes first: all parked messages may be poison.
+	// headStart is the lead that one supplier of probe messages, the source or the parked table, gets over the other.
+	// The source usually goes first, because all parked messages may be poison messages.
 	headStart = time.Second
 	// probeWindow is how long a probe that hangs holds back the next one. It is also how long a pause lasts
 	// without a message to probe with, as when another process has handled them all.
@@ -30,8 +30,8 @@ type outage struct {
 	reason       driver.PauseReason // empty if there is none
 	cause        error
 	since        time.Time
-	ended        time.Time // the previous one
-	wasConfirmed bool      // the previous one
+	ended        time.Time // when the previous outage ended
+	wasConfirmed bool      // a probe had confirmed the previous outage
 	// unreported: the dependency has asked for a short wait, and no probe has failed. A rate limit causes many of these.
 	unreported bool
 
@@ -94,7 +94,7 @@ func (o *outage) beginProbe() bool {
 	return o.isActive()
 }
 
-// confirm takes the evidence that the outage lasts.
+// confirm records that the outage continues, and lengthens the delay before the next probe.
 func (o *outage) confirm() {
 	o.probeStarted = false
 	o.unreported = false
@@ -102,7 +102,7 @@ func (o *outage) confirm() {
 	o.waitAtLeast(retry.Step(o.confirmations, slowProbeDelay, MaxProbeDelay))
 }
 
-// scheduleProbe follows a probe that has not succeeded.
+// scheduleProbe sets the time of the next probe after one that has not succeeded.
 func (o *outage) scheduleProbe(v Verdict) {
 	isGuess := o.reason == driver.PauseBreaker
 	switch {
@@ -137,9 +137,9 @@ func (g *Gate) describeOutage() driver.Pause {
 	return driver.Pause{Consumer: g.cfg.Consumer, Worker: g.cfg.Worker, Reason: o.reason, Note: o.cause.Error(), Since: o.since}
 }
 
-// DependencyDown takes a failure that the handler has called an outage. The consumer pauses if the dependency has
-// asked for a wait, or if an attempt that started after such a failure fails too, and none has succeeded meanwhile.
-// It reports whether a probe has confirmed the outage.
+// DependencyDown records a failure that the handler has marked as an outage. The consumer pauses if the dependency
+// has asked for a wait, or if an attempt that started after such a failure fails too, and none has succeeded
+// meanwhile. It reports whether a probe has confirmed the outage.
 func (g *Gate) DependencyDown(f Failure, asked time.Duration) (confirmed bool) {
 	g.mu.Lock()
 	if f.Start.Before(g.outage.ended) { // A later message has succeeded meanwhile.
@@ -208,7 +208,7 @@ type Failure struct {
 	Request bool      // it was a call of Process
 	// Postponed: the message has failed before without using an attempt, as in a pause.
 	Postponed bool
-	// Unresolved: the message now needs an operator, so further evidence is expensive.
+	// Unresolved: the message now needs an operator, so the consumer pauses without waiting for a second failure.
 	Unresolved bool
 }
 
@@ -238,7 +238,7 @@ func (v Verdict) IsFailure() bool { return v == Failed || v == FailedStored || v
 
 func (v Verdict) isSuccess() bool { return v == Succeeded || v == Recovered }
 
-// probed takes the result of a probe.
+// probed records the result of a probe.
 func (g *Gate) probed(v Verdict) {
 	if v.isSuccess() {
 		g.endOutage("inbox: a probe has succeeded; the consumer resumes", (*outage).isActive)

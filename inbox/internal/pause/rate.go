@@ -10,7 +10,7 @@ import (
 const (
 	// burstTime is how much of the rate may be used at once. It makes up for late timers.
 	burstTime = 50 * time.Millisecond
-	// turnTime is how long a transaction keeps the last token to itself. Its claim may wait for a held key.
+	// turnTime is how long a transaction may reserve the last token. Its claim may wait for a held key.
 	turnTime = 200 * time.Millisecond
 )
 

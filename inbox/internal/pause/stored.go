@@ -17,7 +17,7 @@ const (
 	syncInterval = 2 * time.Second
 	// minSyncInterval is the time between two reads that failures have asked for.
 	minSyncInterval = 200 * time.Millisecond
-	// syncTimeout limits that in the background. A request waits only for syncInterval.
+	// syncTimeout limits a read in the background. A request waits only for syncInterval.
 	syncTimeout = 10 * time.Second
 	// refusedInterval replaces syncInterval after the database has refused the query, as for a missing privilege.
 	refusedInterval = time.Minute
@@ -33,7 +33,7 @@ type storeSync struct {
 	failed   chan struct{} // wakes Watch
 	// lock guards the other fields. A context can end the wait for it.
 	lock     chan struct{}
-	known    bool // a read has had an answer
+	known    bool // the database has responded to a read
 	nextRead time.Time
 	resumed  time.Time // the Since of the last request to resume
 	reported time.Time // zero if the store has no report of this process
