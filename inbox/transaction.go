@@ -187,7 +187,7 @@ func (tx *transaction[Tx]) begin(ctx context.Context) error {
 
 func (tx *transaction[Tx]) options(wait time.Duration) driver.BeginOptions {
 	o := driver.BeginOptions{LockTimeout: wait, IgnoreParked: !tx.canPark, ReportDiscarded: true}
-	o.Brief = tx.canPark && tx.c.cfg.PreviousKey == nil // BeginOptions.Brief omits the key-change label from stored rows.
+	o.Brief = tx.canPark && tx.c.cfg.PreviousKey == nil // With Brief, the store does not read the key-change label.
 	if p := tx.tasks[0].previous; p != nil && p.ignoresTwin && len(tx.tasks) == 1 {
 		o.IgnoreParked = true
 	}

@@ -17,7 +17,7 @@ const maxBatchRecords = 100
 // batch is the records of one request.
 type batch struct {
 	records []kafkago.Message
-	indexes []int // of their messages in the call of Publish
+	indexes []int // the index of each record's message in the call of Publish
 	bytes   int
 }
 
@@ -35,7 +35,7 @@ func (c *PublisherConfig) newRecords(messages []*broker.Message) ([]kafkago.Mess
 		r.Value = m.Body
 		r.Time = stamp
 		for _, h := range m.Headers {
-			if h.Name != consume.HeaderCreated { // A forwarded one would replace this message's time.
+			if h.Name != consume.HeaderCreated { // A forwarded header would override this message's time.
 				r.Headers = append(r.Headers, kafkago.Header{Key: h.Name, Value: h.Value})
 			}
 		}

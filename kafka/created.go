@@ -19,6 +19,6 @@ func (c *PublisherConfig) timestamp(m *broker.Message, now time.Time) (stamp tim
 	case !m.RetainFromNow || c.KeepTimestamps || now.Sub(m.Time) <= maxTimestampAge:
 		return m.Time, nil
 	}
-	// With a timestamp's precision, a resend has the same time as the first record.
+	// Truncate to a timestamp's precision, so that a resent record has the same time as the first.
 	return now, m.Time.UTC().Truncate(time.Millisecond).AppendFormat(nil, time.RFC3339Nano)
 }

@@ -11,7 +11,8 @@ var (
 	_ broker.Describer = (*Publisher)(nil)
 )
 
-// Describe implements broker.Describer. The lag is the sum of those in Stats that are known. It makes no request.
+// Describe implements broker.Describer. The lag is the sum of the known partition lags in Stats. It makes no
+// request.
 func (s *Source) Describe(context.Context) broker.Description {
 	st := s.Stats()
 	d := broker.Description{Group: s.name, Lag: -1}

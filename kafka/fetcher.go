@@ -222,7 +222,7 @@ func (f *fetcher) checkTruncation(ctx context.Context, conn *wire.Conn, next int
 	again := start{committed: f.start.committed, epoch: -1, foreign: true}
 	switch {
 	case topic.ID != current && f.src.cfg.WatchInterval > 0:
-		return errors.New("the topic may have been re-created") // by the watcher
+		return errors.New("the topic may have been re-created") // The watcher confirms and reports that.
 	case topic.ID != current:
 		reset.Reason = ResetRecreated
 		reset.End = -1
@@ -354,7 +354,7 @@ func (f *fetcher) waitRoom(ctx context.Context, memory int) (next int64, free in
 		case <-ctx.Done():
 			return 0, 0, false
 		case <-f.restarts:
-			f.requestRestart() // for step
+			f.requestRestart() // Put the signal back for step.
 			return 0, 0, false
 		case <-f.part.Room:
 		case <-notice.C:

@@ -60,9 +60,10 @@ func (e *throttledError) Error() string {
 	return fmt.Sprintf("the broker throttles this client for another %v", e.wait.Round(time.Millisecond))
 }
 
-// use calls request with a connection on which the broker has just answered. It closes the connection
-// unless the broker answers the request too. During a pause it returns a *throttledError: the broker
-// mutes only the connection that it answered, but the quota is the client's.
+// use calls request with a connection on which the broker has recently responded. It closes the
+// connection unless the broker responds to the request too. During a pause it returns a
+// *throttledError: the broker mutes only the connection that got the throttle time, but the quota
+// applies to the whole client.
 func (p *pool) use(ctx context.Context, request func(*wire.Conn) (throttle time.Duration, err error)) error {
 	select {
 	case p.slots <- struct{}{}:

@@ -48,8 +48,8 @@ type partitionWriter struct {
 	failed    atomic.Pointer[recentFailure]
 }
 
-// recentFailure answers a relay's attempts for as long as the failed request took. Otherwise each of the
-// relay's batches would wait for a partition that hangs.
+// recentFailure is a cached failure. A relay's attempts get it at once, for as long as the failed
+// request took. Otherwise each of the relay's batches would wait for a partition that hangs.
 type recentFailure struct {
 	result adapter.Result
 	until  time.Time
@@ -77,7 +77,7 @@ func (p *Publisher) writer(partition int32) *partitionWriter {
 	return p.writers.byPartition[partition]
 }
 
-// writeAll writes those of the batches that are left in order, and none after one that fails.
+// writeAll writes the remaining batches in order, and stops at the first failure.
 func (w *partitionWriter) writeAll(ctx context.Context, a adapter.Attempt, batches []*batch) {
 	result := adapter.Result{Status: adapter.Confirmed}
 	for _, b := range batches {
@@ -159,7 +159,7 @@ func mayBeStored(err error) bool {
 	return !answered || code == kafkago.RequestTimedOut || code == kafkago.NotEnoughReplicasAfterAppend
 }
 
-// failure notes err, and returns the result of records that it has kept out of the log.
+// failure records err, and returns the result for the records that were not written because of it.
 func (p *Publisher) failure(ctx context.Context, err error) adapter.Result {
 	if pause, throttled := errors.AsType[*throttledError](err); throttled {
 		return adapter.Result{Status: adapter.Throttled, Err: err, Wait: pause.wait}

@@ -108,10 +108,10 @@ func (p *Publisher) check(ctx context.Context, settled bool) error {
 // that a broker with a quota asks for. Messages with FromOutbox get one attempt, and share no request with
 // other calls.
 //
-// Nothing is sent after Publish returns: it resets the connection of an unanswered request, which
-// discards the bytes that are still in the socket. Only a request that had completely left this host can
-// be stored later, by a stalled broker or through a stalled proxy. If other calls share the request, Publish
-// first waits up to 100 ms for the answer, because they have to resend their messages otherwise.
+// Nothing is sent after Publish returns: it resets the connection of an unanswered request, which discards
+// the bytes that are still in the socket. Only a request that had completely left this host can be stored
+// later, by a stalled broker or through a stalled proxy. If other calls share the request, Publish first
+// waits up to 100 ms for the response, because they have to resend their messages otherwise.
 //
 // Publish sends nothing if a message is nil or exceeds PublisherConfig.MaxMessageBytes (ErrTooLarge), or
 // after Close (ErrPublisherClosed). Every other error is a *PublishError that lists the unconfirmed

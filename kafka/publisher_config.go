@@ -134,7 +134,7 @@ func (c *PublisherConfig) withDefaults() *PublisherConfig {
 	return &d
 }
 
-// wire returns what a dialer needs.
+// wire returns the options for a wire.Dialer.
 func (c *PublisherConfig) wire() wire.Options {
 	return wire.Options{
 		ClientID: c.ClientID, TLS: c.TLS, Mechanism: c.SASL.mechanism(), Dial: c.Dial,

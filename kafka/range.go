@@ -109,7 +109,7 @@ func OpenRange(ctx context.Context, brokers []string, topic string, span *Span, 
 	return r, nil
 }
 
-// wire returns what a dialer needs.
+// wire returns the options for a wire.Dialer.
 func (c *Config) wire() wire.Options {
 	return wire.Options{
 		ClientID: c.ClientID, TLS: c.TLS, Mechanism: c.SASL.mechanism(), Dial: c.Dial,

@@ -92,8 +92,8 @@ func (s *Source) Stats() Stats {
 	return st
 }
 
-// Throttled reports whether a broker has paused fetching in the last ten seconds because of a quota. That is
-// no error of Health. It may be called concurrently.
+// Throttled reports whether a broker has paused fetching in the last ten seconds because of a quota. Health
+// does not report that as an error. It may be called concurrently.
 func (s *Source) Throttled() bool { return s.throttle.Recent() }
 
 var _ broker.HealthReporter = (*Source)(nil)

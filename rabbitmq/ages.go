@@ -65,7 +65,7 @@ func (c *channel) drain(now time.Time) (replace bool, err error) {
 
 // ages describes the unsettled entries of an open inflight.
 type ages struct {
-	running int           // recalled deliveries that have not come back, so a handler has them
+	running int           // recalled deliveries that are still unsettled, so a handler has them
 	others  int           // all other entries
 	oldest  time.Duration // the age of the oldest of the others
 	overdue bool          // one that is not delivered has reached the limit

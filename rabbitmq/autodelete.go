@@ -22,8 +22,8 @@ func (s *Source) warnIfAutoDelete(ctx context.Context, host string) {
 	}
 }
 
-// isAutoDelete asks on a connection of its own, because a timeout closes the connection. So does RabbitMQ 4.3
-// when it refuses a transient queue.
+// isAutoDelete checks the queue on a connection of its own, because a timeout closes the connection. So does
+// RabbitMQ 4.3 when it refuses a transient queue.
 func (s *Source) isAutoDelete(ctx context.Context, host string) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
 	defer cancel()

@@ -18,8 +18,9 @@ func (c *channel) timedOut() bool {
 	}) == nil
 }
 
-// requeueOpen has every unsettled delivery nacked, after end. Closing the channel
-// would return them too, but that counts towards their delivery limit, and basic.nack does not.
+// requeueOpen queues a nack for every unsettled delivery. Call it after end. Closing the
+// channel would return them too, but that counts towards their delivery limit, and basic.nack
+// does not.
 func (in *inflight) requeueOpen() {
 	in.mu.Lock()
 	defer in.mu.Unlock()

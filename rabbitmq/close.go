@@ -50,8 +50,8 @@ func (c *channel) finish(cause error, graceful bool) error {
 //
 // The broker's quorum queue client (seen on 3.10) buffers acks while more than 32 are on their way
 // to the queue, and drops them when the channel closes. The broker then redelivers acked messages.
-// It does not confirm acks, but it answers a channel's requests in order. So awaitAcks makes a
-// request after the acks, and after a burst it waits for settleTime from the answer.
+// It does not confirm acks, but it responds to a channel's requests in order. So awaitAcks makes a
+// request after the acks, and after a burst it waits for settleTime from the response.
 func (c *channel) awaitAcks(ctx context.Context) error {
 	burst := c.sent.recent()
 	if c.tag != "" && !c.inflight.ordered {

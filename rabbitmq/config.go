@@ -26,7 +26,7 @@ const (
 	// minHeartbeat and maxHeartbeat: the protocol counts seconds in 16 bits.
 	minHeartbeat = time.Second
 	maxHeartbeat = time.Hour
-	// minAckTimeout leaves time to give anything back.
+	// minAckTimeout leaves the source time to requeue messages before the broker's timeout.
 	minAckTimeout = time.Second
 )
 

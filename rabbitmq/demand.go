@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	// operatorGrace is how long a consumer stays in an operator's pause. While it stays, it
-	// takes what other paused processes give back when they are restarted. It does not apply to a database outage,
-	// because a short one must not delete an auto-delete queue.
+	// operatorGrace is how long the AMQP consumer stays subscribed during an operator's pause. While subscribed, it
+	// receives the messages that other paused processes requeue when they are restarted. The limit does not apply to a
+	// database outage, because a short one must not delete an auto-delete queue.
 	operatorGrace = 10 * time.Second
 	adjustEvery   = time.Second
 )
@@ -81,7 +81,7 @@ func (s *Source) demand(now time.Time) demand {
 	return d
 }
 
-// setPaused reports the start or the end of a pause, if it is one.
+// setPaused reports the start or the end of a pause, if the state has changed.
 func (s *Source) setPaused(on bool) {
 	if on != s.pausedAt.IsZero() {
 		return
@@ -102,7 +102,7 @@ func (s *Source) setPaused(on bool) {
 	adapter.Emit(s.cfg.Hooks, OnPause.OnPause, event)
 }
 
-// start starts the consumer of a new channel if it is needed, and otherwise checks that it could.
+// start starts the consumer of a new channel if it is needed, and otherwise checks that the broker would allow one.
 func (c *channel) start(ctx context.Context) error {
 	d := c.src.demand(time.Now())
 	// A stream counts no deliveries, and its first consumer fixes where the source begins.
@@ -117,12 +117,12 @@ func (c *channel) start(ctx context.Context) error {
 	return nil
 }
 
-// tryConsume returns the error with which the broker would refuse a consumer, and takes no message. AMQP has
-// no request for that. But RabbitMQ checks the permission before the arguments, so it answers a consumer with an
-// invalid argument by one error or the other.
+// tryConsume returns the error with which the broker would refuse a consumer, and takes no message. AMQP has no
+// request for that. But RabbitMQ checks the permission before the arguments, so the error for a consumer with an
+// invalid argument shows whether the permission is missing.
 //
-// Only a valid request shows that another consumer is exclusive. With checkLock it makes one if the queue seems
-// empty. That can requeue a message which has just arrived, so ordered sources must not ask for it.
+// Only a valid request shows that another consumer is exclusive. With checkLock, tryConsume sends one if the queue
+// seems empty. That can requeue a message which has just arrived, so ordered sources must not set checkLock.
 func tryConsume(conn *connection, queue string, checkLock bool) error {
 	ch, err := conn.Channel()
 	if err != nil {

@@ -11,9 +11,9 @@ var (
 	_ broker.Describer = (*Publisher)(nil)
 )
 
-// Describe implements broker.Describer. It asks the broker for the queue's ready messages, and adds those that
-// the source holds. The lag of a stream is unknown. So is that of a queue with neither messages nor consumers,
-// because a quorum queue without a leader gives the same answer.
+// Describe implements broker.Describer. It asks the broker for the queue's ready messages, and adds those that the
+// source holds. The lag of a stream is unknown. So is that of a queue with neither messages nor consumers, because
+// a quorum queue without a leader gives the same response.
 func (s *Source) Describe(ctx context.Context) broker.Description {
 	d := broker.Description{Endpoints: []string{s.name}, Lag: -1}
 	if ready := s.askForReady(); ready != nil {
@@ -29,8 +29,8 @@ func (s *Source) Describe(ctx context.Context) broker.Description {
 }
 
 // askForReady starts a request for the number of ready messages, unless one is in progress. The request has its own
-// channel and no deadline, because neither a refusal nor a slow answer may cost the source its deliveries. It ends
-// with the connection at the latest.
+// channel and no deadline, because neither a refusal nor a slow response may close the channel that holds the
+// source's deliveries. It ends with the connection at the latest.
 func (s *Source) askForReady() <-chan int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -60,10 +60,11 @@ func (s *Source) askForReady() <-chan int {
 	return ready
 }
 
-// unansweredCounts counts the answers in a row in which the queue did not know the source's own consumer.
+// unansweredCounts counts the consecutive responses to askForReady in which the queue did not count the source's
+// own consumer.
 type unansweredCounts struct {
 	n        int
-	activity int64 // Source.activity at those answers
+	activity int64 // Source.activity at those responses
 }
 
 // activity changes with each sign that the queue works.
@@ -82,7 +83,8 @@ func (s *Source) noteCount(counted bool) {
 	}
 }
 
-// lacksLeader needs two answers, because one may have overtaken the consumer's start. The caller holds s.mu.
+// lacksLeader reports whether the queue seems to have no leader. That takes two responses without the consumer,
+// because the first may predate the consumer's start. The caller holds s.mu.
 func (s *Source) lacksLeader() bool {
 	return s.unanswered.n > 1 && s.unanswered.activity == s.activity()
 }

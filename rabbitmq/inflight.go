@@ -290,7 +290,8 @@ func (in *inflight) noteDrained() {
 	}
 }
 
-// end loses the deliveries in progress and returns their number. Earlier acks can still be sent.
+// end marks the deliveries in progress as lost and returns their number. Earlier acks can still be
+// sent.
 func (in *inflight) end() int {
 	in.mu.Lock()
 	defer in.mu.Unlock()

@@ -119,7 +119,7 @@ func text(value any) []byte {
 			return fmt.Append(nil, v)
 		}
 		return encoded
-	default: // The whole numbers.
+	default: // integers
 		return fmt.Append(nil, v)
 	}
 }
@@ -171,7 +171,7 @@ func jsonValue(value any) any {
 		return v.UTC().Format(time.RFC3339)
 	case amqp.Decimal:
 		return json.Number(decimal(v))
-	default: // nil, string, bool, the whole numbers
+	default: // nil, string, bool and integers
 		return v
 	}
 }
@@ -183,7 +183,7 @@ func jsonFloat(f float64) any {
 	return f
 }
 
-// wholeNumber reads a whole number of a header table.
+// wholeNumber converts an integer of any width from a header table.
 func wholeNumber(value any) (int64, bool) {
 	switch v := value.(type) {
 	case int64:

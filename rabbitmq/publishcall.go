@@ -84,7 +84,7 @@ func (c *publishCall) await(pc *publishChannel, a adapter.Attempt) (again []int)
 // errClosedForMessage replaces the broker's reason, which can quote another message's key.
 var errClosedForMessage = errors.New("the broker closed the channel because of a message")
 
-// setFailure records err, and keeps whether the message may be stored.
+// setFailure records err, and leaves the status, which says whether the message may be stored.
 func setFailure(result *adapter.Result, err error) {
 	result.Err = err
 	result.Final = isFinal(err)

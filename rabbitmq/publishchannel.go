@@ -101,7 +101,7 @@ func (pc *publishChannel) listen(returns <-chan amqp.Return, confirms <-chan amq
 	defer pc.mu.Unlock()
 	pc.err = channelError(<-pc.closed)
 	if len(pc.sent) > 0 {
-		_ = pc.conn.raw.Close() // Their calls may return before the library has closed it.
+		_ = pc.conn.raw.Close() // The waiting calls may return before the library closes the socket.
 	}
 	close(pc.dead)
 	outcome := pc.err
@@ -225,7 +225,7 @@ func (pc *publishChannel) drain(ctx context.Context) error {
 	}
 }
 
-// ping waits for the broker to answer a request that changes nothing, if the channel has been idle.
+// ping waits for the broker to respond to a request that changes nothing, if the channel has been idle.
 func (pc *publishChannel) ping(ctx context.Context) error {
 	pc.mu.Lock()
 	idle := len(pc.sent) == 0 && time.Since(pc.last) > adapter.PingAfter
@@ -239,8 +239,8 @@ func (pc *publishChannel) ping(ctx context.Context) error {
 // await returns an item's result, and whether it was written. If the item's context ends first, it makes
 // sure that no more of the item is sent. The item must not be used again then.
 //
-// During an alarm the connection stays. The broker has read the message already, and would hold one
-// more copy for each new connection. It also reports the end of the alarm only on this one.
+// During an alarm the connection stays open. The broker has read the message already, and would hold one more
+// copy for each new connection. It also reports the end of the alarm only on this connection.
 func (pc *publishChannel) await(it *item) (written bool, outcome error) {
 	select {
 	case outcome = <-it.done:
@@ -262,8 +262,8 @@ func (pc *publishChannel) await(it *item) (written bool, outcome error) {
 // of the item's context.
 func (pc *publishChannel) unsent(number uint64, it *item, err error) {
 	if errors.Is(err, amqp.ErrClosed) {
-		// listen fails it with the reason. Until then no other item may be written: the library has taken
-		// the number back, so the next item would replace this one in sent.
+		// listen fails the item with the reason. Until then no other item may be written: the library will reuse
+		// the sequence number, so the next item would replace this one in sent.
 		<-pc.dead
 		return
 	}

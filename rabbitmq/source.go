@@ -79,7 +79,7 @@ func (s *Source) take(limit int) ([]*broker.Delivery, time.Time) {
 		s.waits.Store(true)
 		return nil, time.Time{}
 	}
-	s.waits.Store(false) // First, or adjustConsumer could see an empty buffer and a call that still waits.
+	s.waits.Store(false) // Clear this first, or adjustConsumer could see an empty buffer and a waiting call.
 	deliveries, due := c.inflight.take(limit)
 	if len(deliveries) == 0 {
 		s.waits.Store(true)

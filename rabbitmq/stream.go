@@ -34,7 +34,7 @@ const (
 	StreamLast
 	// StreamNext begins with the next message that is written.
 	StreamNext
-	// StreamOffset begins at an offset, or after it where it does not exist.
+	// StreamOffset begins at an offset, or at the next existing offset after it.
 	StreamOffset
 	// StreamTimestamp begins at a time.
 	StreamTimestamp

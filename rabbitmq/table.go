@@ -13,7 +13,7 @@ import (
 const (
 	// headerUndecoded holds the bytes of a table from its first field that cannot be decoded.
 	headerUndecoded = "ackafter-undecoded"
-	// maxDepth limits the recursion. Tables and arrays below it stay bytes.
+	// maxDepth limits the recursion. Tables and arrays that are nested deeper stay undecoded.
 	maxDepth = 100
 	// lengthBytes is the size of the length before a table, an array or a long string.
 	lengthBytes = 4
@@ -39,7 +39,7 @@ func decodeTable(b []byte, depth int) (amqp.Table, error) {
 	return table, nil
 }
 
-// fieldReader reads AMQP's fields. After an error, its results mean nothing.
+// fieldReader reads AMQP's fields. After an error, its results are invalid.
 type fieldReader struct {
 	b   []byte
 	err error

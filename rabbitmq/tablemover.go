@@ -36,7 +36,7 @@ type tableMover struct {
 	net.Conn
 	in      *bufio.Reader
 	pending bytes.Buffer // what the library reads next
-	through int64        // bytes after those that pass unchanged
+	through int64        // the number of bytes after pending that pass through unchanged
 }
 
 func newTableMover(conn net.Conn) *tableMover {
@@ -95,8 +95,9 @@ func (c *tableMover) addFrame(kind byte, channel uint16, payload []byte) {
 	c.pending.Write(append(append(b, payload...), frameEnd))
 }
 
-// cutTable splits the payload of a frameContent into its table, with the length, and a payload without
-// it whose body is longer by that table. A message without a table gets an empty one.
+// cutTable removes the header table from the payload of a frameContent. It returns the table with its
+// length prefix, and the remaining payload, whose body size it has raised by the table's size. A message
+// without a table gets an empty one.
 func cutTable(payload []byte) (rest, table []byte, err error) {
 	r := &fieldReader{b: payload}
 	flags := binary.BigEndian.Uint16(r.take(atProperties)[atFlags:])
@@ -120,8 +121,8 @@ func cutTable(payload []byte) (rest, table []byte, err error) {
 	return rest, table, nil
 }
 
-// unpackTable gives a delivery from a tableMover its headers and its own body back. The delivery is
-// usable after an error, which is that of decodeTable.
+// unpackTable restores the headers and the body of a delivery that came through a tableMover. The
+// delivery is usable after an error, which is that of decodeTable.
 func unpackTable(d *amqp.Delivery) (err error) {
 	r := &fieldReader{b: d.Body}
 	d.Headers, err = decodeTable(r.long(), 0)

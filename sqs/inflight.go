@@ -44,7 +44,7 @@ type entryState int
 const (
 	waiting entryState = iota // buffered for Receive
 	out                       // delivered and not settled
-	held                      // to be returned once none of its lane is out
+	held                      // to be returned once no message of its lane is in progress
 	acked                     // its delete is pending
 	gone                      // no longer tracked
 )

@@ -15,7 +15,8 @@ import (
 	"github.com/ackafter/ackafter/internal/retry"
 )
 
-// pauseSpread is how far apart the processes of a consumer begin a pause.
+// pauseSpread is the most time by which the processes of a consumer are expected to differ in beginning a
+// pause.
 const pauseSpread = 5 * time.Second
 
 // keepLeases expires leases until the source is closed. It also returns buffered messages if nobody calls

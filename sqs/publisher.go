@@ -14,7 +14,8 @@ import (
 	"github.com/ackafter/ackafter/internal/adapter"
 )
 
-// unsharedRequests is the number of requests in progress from which further calls of Publish share theirs.
+// unsharedRequests is how many requests may be in progress before further calls of Publish are combined
+// into shared requests.
 const unsharedRequests = 16
 
 // Publisher sends messages to one queue: copies of dead letters, an outbox's messages, or test data.

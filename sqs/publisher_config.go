@@ -85,10 +85,10 @@ type PublisherConfig struct {
 	// ContentBasedDeduplication. It may be called concurrently, and is not used for standard
 	// queues.
 	//
-	// Nil: the message's DeduplicationID, which the outbox sets, or a hash of it if it is not
-	// a valid id. Without one, a hash of the message's ID, key, headers and body. That covers
-	// the headers so that SQS keeps the second copy of a dead letter that failed again. A
-	// message without an ID gets a random id, so two equal events stay two.
+	// Nil: the message's DeduplicationID, which the outbox sets, or a hash of it if it is not a valid id.
+	// Without one, a hash of the message's ID, key, headers and body. That covers the headers so that SQS
+	// keeps the second copy of a dead letter that failed again. A message without an ID gets a random id,
+	// so two equal events are both delivered.
 	DeduplicationID func(m *broker.Message) string
 
 	// Logger receives the publisher's log. Bodies, headers and message groups are never

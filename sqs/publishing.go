@@ -83,7 +83,8 @@ func (it *item) setBody(body []byte, r *rest) {
 	it.MessageBody = &text
 }
 
-// addedByOutbox are the headers that give their attributes to the user's, in this order.
+// addedByOutbox lists the outbox's own headers. If there are too few attributes for all headers, these
+// move to AttributeRest first, in this order.
 var addedByOutbox = []string{"ackafter-cause", "baggage", "tracestate", "traceparent", cause.HeaderID}
 
 // setHeaders turns as many headers as possible into attributes, and adds the others to r. If r is

@@ -45,8 +45,8 @@ func (s *Store) advise(ctx context.Context, r driver.AdviceRequest) ([]driver.Fi
 	}, r, pooler)
 }
 
-// findPooler compares the backend's pid with the one announced at connection time. A pooler announces
-// its own.
+// findPooler compares the backend's pid with the one announced at connection time. They differ behind
+// a pooler, which announces a pid of its own.
 func (s *Store) findPooler(ctx context.Context, conn pooledConn) (pgadvice.Pooler, error) {
 	mode := s.pool.Config().ConnConfig.DefaultQueryExecMode
 	a := session{conn.raw(), mode}

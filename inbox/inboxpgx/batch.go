@@ -45,7 +45,7 @@ type batch struct {
 	one struct { // saves allocations for one claim
 		kept, reparked [1]bool
 		results        [1][]byte
-		run            handlerTx // only the first: a handler may keep its pgx.Tx
+		run            handlerTx // used for the first run only, because a handler may keep its pgx.Tx
 	}
 }
 
@@ -197,7 +197,7 @@ func (b *batch) finish(ctx context.Context, i int, ok bool, result []byte) error
 	run := b.run
 	b.mu.Unlock()
 	if run == nil || run.index != i {
-		// Not started: part of a bulk run, or a message that was given up.
+		// Not started: part of a bulk run, or a message that the consumer has decided not to run.
 		if err := b.enter(idle); err != nil {
 			return err
 		}
@@ -254,9 +254,9 @@ func (b *batch) keep(i int, ok bool, result []byte) {
 
 // endRun keeps or undoes the writes of a closed run.
 //
-// A handler that panicked is undone like any other, and the connection stays in use. handlerTx.close has
-// closed what the handler left open, and the protocol reports the transaction's status. Closing the
-// connection would cost the other messages their work.
+// A run that panicked is rolled back like any failed run, and the connection stays in use.
+// handlerTx.close has closed what the handler left open, and the protocol reports the transaction's
+// status. Closing the connection would roll back the work of the batch's other messages.
 func (b *batch) endRun(ctx context.Context, run *handlerTx, ok bool) (err error) {
 	pg := b.conn.PgConn()
 	sp := &b.savepoint

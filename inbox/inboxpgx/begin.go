@@ -192,7 +192,7 @@ func (a *claimAttempt) queueTimeouts(q *roundTrip) {
 	q.Queue(sql, a.timeoutArgs[:]...)
 }
 
-// queueStart queues what lies between BEGIN and the claims.
+// queueStart queues the statements between BEGIN and the claims.
 func (a *claimAttempt) queueStart(q *roundTrip) {
 	a.queueTimeouts(q)
 	first := a.store.sql.FirstStatements(a.guarded)

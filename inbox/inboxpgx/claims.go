@@ -120,7 +120,8 @@ func (c *claimSet) claimArgs(claimIndexes []int) []any {
 	return append(c.fingerprintArgs(claimIndexes), ids, sources, positions, times, common(workers), common(traces), common(attempts), common(kept))
 }
 
-// common returns one element if all are equal, else all.
+// common shortens all to one element if its elements are equal. The SQL then uses that element
+// for every row.
 func common[T comparable](all []T) []T {
 	if slices.ContainsFunc(all, func(v T) bool { return v != all[0] }) {
 		return all
@@ -136,7 +137,7 @@ func inMicroseconds(d time.Duration) int64 {
 	return max(d.Microseconds(), 1)
 }
 
-// toTime returns t as it is stored; nil for an unknown or absurd time.
+// toTime returns t as it is stored; nil for a time that is unknown or cannot be stored.
 func toTime(t time.Time) *time.Time {
 	if !sqlstore.StorableTime(t) {
 		return nil

@@ -22,7 +22,7 @@ func (b *batch) Commit(ctx context.Context) error {
 		return fmt.Errorf("inboxpgx: commit: %w", err)
 	}
 	for _, l := range b.waiting {
-		// The rows before it may have finished while this one was still invisible.
+		// The lane's earlier rows may have finished before this waiting row was committed.
 		b.store.turns.MarkChanged(l.consumer, column.Lane(l.lane))
 	}
 	return nil
@@ -62,8 +62,9 @@ func (b *batch) commitError(tag pgconn.CommandTag, err error) error {
 }
 
 // sendEnd sends commitStatements. A handler may have dropped the prepared statements, so without arguments
-// they go as one simple query. A batch takes the risk if it has seen no sign of that: after a failure its
-// messages run one by one. If pgx describes every statement first, the simple query also saves round trips.
+// they go as one simple query. A batch still uses prepared statements if it has seen no sign that they were
+// dropped, because after a failure its messages run one by one. If pgx describes every statement first, the
+// simple query also saves round trips.
 func (b *batch) sendEnd(ctx context.Context) (pgconn.CommandTag, error) {
 	q := b.commitStatements(sqlCommit)
 	if (b.single || b.sealed || b.deallocated || b.store.describes) &&
@@ -77,7 +78,7 @@ func (b *batch) sendEnd(ctx context.Context) (pgconn.CommandTag, error) {
 	return tag, b.closeReader(r)
 }
 
-// commitStatements returns commit and what precedes it.
+// commitStatements returns the statements that end the transaction, with commit as the last.
 func (b *batch) commitStatements(commit string) *roundTrip {
 	q := &roundTrip{}
 	b.savepoint.queueRelease(q)

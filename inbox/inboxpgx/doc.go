@@ -34,9 +34,9 @@
 // # Round trips
 //
 // A transaction adds two round trips to the handler's: one for BEGIN and the claims, and one for the
-// results and COMMIT. The first one also checks the lanes. The store saves it for a single message
-// by sending the claim with the previous COMMIT. The worker then keeps its connection for up to a second.
-// That needs a spare connection in the pool, and a pool without acquire or release hooks.
+// results and COMMIT. The first one also checks the lanes. The store saves that round trip for a single
+// message by sending the claim with the previous COMMIT. The worker then keeps its connection for up to a
+// second. That needs a spare connection in the pool, and a pool without acquire or release hooks.
 //
 // In a batch, the store sends each savepoint with the handler's first statement. That statement must
 // be a Query, or an Exec with arguments, that has succeeded on the connection before. A pgx tracer

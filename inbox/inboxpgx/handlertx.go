@@ -32,8 +32,8 @@ type handlerTx struct {
 	accessed    atomic.Bool // see beginsWithTableLock
 	deallocates atomic.Bool // it may have dropped prepared statements
 
-	// mu guards the connection and the following fields. Callers only try it: as in pgx,
-	// concurrent use is an error.
+	// mu guards the connection and the following fields. Callers use TryLock: as in pgx, concurrent use
+	// is an error.
 	mu        sync.Mutex
 	savepoint *savepoint
 	used      bool // a statement may have reached the server

@@ -103,7 +103,8 @@ func (n *nested) LargeObjects() pgx.LargeObjects {
 // Conn implements pgx.Tx.
 func (n *nested) Conn() *pgx.Conn { return n.run.Conn() }
 
-// Contains reports whether the statements of tx commit with this run. The outbox asks, see cause.Container.
+// Contains reports whether the statements of tx commit with this run. The outbox calls it, see
+// cause.Container.
 func (r *handlerTx) Contains(tx any) bool {
 	switch tx := tx.(type) {
 	case *handlerTx:

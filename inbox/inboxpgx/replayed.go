@@ -47,9 +47,9 @@ func (r *replays) note(claims []driver.Claim, replay bool) {
 // replayed reads the rows of a batch that is expected to hold only replays. It takes one round trip,
 // and no transaction or lock. A row that is done and unexpired proves a replay, whatever happens to it later.
 //
-// It returns nil if the store has to claim after all: an entry is no replay, a message comes from the
-// parked table, or COMMIT must wait for a standby. After an error it also returns nil, and the claim
-// reports the error.
+// It returns nil if the store has to claim after all: an entry is not a replay, a message comes from the
+// parked table, or COMMIT must wait for a standby. After an error it also returns nil, and the claim reports
+// the error.
 func (s *Store) replayed(ctx context.Context, conn *pgx.Conn, set *claimSet, o driver.BeginOptions, deadline time.Time) *claimAttempt {
 	if len(set.fromParked) > 0 || s.replays.streak(set.claims).Load() < s.replays.after {
 		return nil

@@ -9,7 +9,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 )
 
-// resolveAll completes the entries after the first round trip. New keys need no further one.
+// resolveAll completes the entries after the first round trip. New keys need no further round trip.
 func (a *claimAttempt) resolveAll(ctx context.Context) (restart, error) {
 	switch {
 	case a.set.resumed != nil && !a.entries[0].Claimed():

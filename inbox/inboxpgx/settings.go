@@ -11,8 +11,8 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 )
 
-// preparedKey names the set of the inbox's statements that send has had pgx prepare on a
-// connection.
+// preparedKey is a key in a connection's CustomData. Its value is the set of statements that
+// pgx has prepared there for send.
 const preparedKey = "ackafter inboxpgx prepared"
 
 // send sends statements of the inbox after a handler has run. The caller ends with
@@ -48,7 +48,8 @@ func (b *batch) send(ctx context.Context, q *roundTrip) *reader {
 	return r
 }
 
-// forgetPrepared follows a failed round trip, after which pgx prepares its statements again.
+// forgetPrepared clears the set under preparedKey. Call it after a failed round trip,
+// because pgx then prepares its statements again.
 func forgetPrepared(conn *pgx.Conn) { delete(conn.PgConn().CustomData(), preparedKey) }
 
 // closeReader closes the reader of send.

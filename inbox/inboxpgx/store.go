@@ -159,9 +159,9 @@ func (c *Config) validate() error {
 // PoolSize returns the pool's maximum number of connections.
 func (s *Store) PoolSize() int { return s.poolSize }
 
-// ExpectRequests makes the consumers on this pool leave one more connection, so that a call of Process
-// does not wait for their handlers. The first such call has the same effect, and so have RunParked and
-// idempotency.New.
+// ExpectRequests makes the consumers on this pool leave one more connection free, so that a call of
+// Process does not wait for their handlers. The first call of Process has the same effect, and so have
+// RunParked and idempotency.New.
 func (s *Store) ExpectRequests() { s.budget.ExpectRequests() }
 
 // Check implements [driver.Store]. After a server has refused a write as read-only, it also fails until

@@ -47,7 +47,7 @@ type batch struct {
 	ended       atomic.Bool
 
 	// See recheck.go.
-	unchecked    []int          // entries
+	unchecked    []int          // indexes of the entries that need a recheck
 	next         *dialect.Claim // set by CommitAndBegin
 	opened       time.Time
 	parksAtStart int64 // Store.parks when it opened
@@ -163,7 +163,8 @@ func (b *batch) start(ctx context.Context, i int) (*sql.Tx, error) {
 	return r.tx, nil
 }
 
-// prelude sends what precedes a run, and reports whether BeginOptions.YieldAfter limits its lock waits.
+// prelude sends the statements that precede a run, and reports whether BeginOptions.YieldAfter limits
+// its lock waits.
 func (b *batch) prelude(ctx context.Context) (limited bool, err error) {
 	var yieldAfter time.Duration
 	if b.holdsWork {
@@ -216,8 +217,9 @@ func (b *batch) finish(ctx context.Context, i int, ok bool, result []byte) error
 
 // endRun keeps or undoes what the handler wrote.
 //
-// A handler that panicked is undone like any other, and the connection stays in use. closeRun has
-// closed what the handler left open. Closing the connection would cost the other messages their work.
+// A run that panicked is rolled back like any failed run, and the connection stays in use. closeRun has
+// closed what the handler left open. Closing the connection would roll back the work of the batch's
+// other messages.
 func (b *batch) endRun(ctx context.Context, ok bool) error {
 	r := b.run
 	b.run = nil

@@ -41,8 +41,8 @@ func (b *batch) CommitAndBegin(ctx context.Context, o driver.BeginOptions, claim
 
 // mayKeepConn reports whether the next transaction may use this connection without releasing it.
 //
-// After a handler's SET, the driver gets its chance to reset the session. pgdriver closes the connection if
-// the claim times out, which would hide the result of COMMIT.
+// After a handler's SET, the connection returns to the pool, so that the driver can reset the session. pgdriver
+// closes the connection if the claim times out, which would hide the result of COMMIT.
 func (b *batch) mayKeepConn() bool {
 	s := b.s
 	if b.store.noChaining || !s.Single || s.Sealed || s.pgdriver || b.undone || time.Since(s.since) > sqlstore.MaxChained {

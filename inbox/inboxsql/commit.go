@@ -41,13 +41,13 @@ func (b *batch) end(ctx context.Context, commit func(context.Context) (chained b
 		return false, fmt.Errorf("inboxsql: commit: %w", err)
 	}
 	for _, p := range b.waiting {
-		// The rows before it may have finished while this one was still invisible.
+		// The lane's earlier rows may have finished before this waiting row was committed.
 		b.store.turns.MarkChanged(p.Consumer, column.Lane(p.Lane))
 	}
 	return chained, nil
 }
 
-// settle writes what precedes COMMIT.
+// settle does the store's last writes before COMMIT.
 func (b *batch) settle(ctx context.Context) error {
 	switch {
 	case b.broken != nil:

@@ -13,8 +13,8 @@ import (
 	"github.com/ackafter/ackafter/internal/connbudget"
 )
 
-// awaitSlot waits until a batch may take a connection. It returns the deadline for the batch's keys,
-// which that wait has moved.
+// awaitSlot waits until a batch may take a connection. It returns the deadline for the batch's keys, extended by
+// that wait, except for requests on SQLite.
 func (s *Store) awaitSlot(ctx context.Context, deadline time.Time) (slot connbudget.Slot, _ time.Time, err error) {
 	start := time.Now()
 	switch {
@@ -61,7 +61,7 @@ func orContextError(ctx context.Context, err error) error {
 // openFailureLasts is how long a failed attempt to connect counts as the cause of timeouts.
 const openFailureLasts = time.Minute
 
-// failed takes the error of a call of the store, and adds what has caused a timeout.
+// failed records the error of a store call. For a timeout, it adds the probable cause.
 func (s *Store) failed(ctx context.Context, err error) error {
 	s.standby.Note(ctx, err)
 	if _, ok := errors.AsType[*openError](err); ok {
@@ -80,8 +80,8 @@ func (s *Store) failed(ctx context.Context, err error) error {
 	return s.timedOut(ctx, err)
 }
 
-// withLoginAdvice names the setting without which database/sql waits for a login for ever. The store cannot tell
-// such a login from a connection in use.
+// withLoginAdvice adds the advice to set a connect timeout. Without one, database/sql waits for a login for
+// ever, and the store cannot distinguish that login from a connection in use.
 func (s *Store) withLoginAdvice(err error) error {
 	if s.SingleWriter() {
 		return err

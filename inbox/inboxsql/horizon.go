@@ -12,7 +12,7 @@ import (
 )
 
 // registerPartitions gives a horizon to the partitions that this process has not seen yet. It commits
-// that before the batch begins. The caller holds the writer.
+// that before the batch begins. On SQLite, the caller holds the writer slot.
 func (s *Store) registerPartitions(ctx context.Context, cs []dialect.Claim, o driver.BeginOptions, deadline time.Time) error {
 	missing := s.newPartitions(cs, o)
 	if len(missing) == 0 {

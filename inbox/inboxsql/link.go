@@ -77,7 +77,7 @@ func (l *link) checkTableLock(ctx context.Context, query string) error {
 	return tx.BeforeTableLock(ctx, l.s.sendLocked)
 }
 
-// prelude sends what has to precede a query.
+// prelude sends the statements that have to precede a query.
 func (l *link) prelude(ctx context.Context, query string, effects sqltext.Effects) error {
 	var text string
 	switch r := l.run; {
@@ -126,7 +126,7 @@ func (l *link) statementContext(ctx context.Context) (context.Context, func()) {
 	}
 }
 
-// refuse returns an error if a statement must not run, and otherwise the effects of a handler's.
+// refuse returns an error if a statement must not run, and otherwise the effects of a handler's statement.
 func (l *link) refuse(query string) (effects sqltext.Effects, err error) {
 	switch {
 	case l.s.lost != nil:
@@ -147,8 +147,8 @@ func (l *link) refuse(query string) (effects sqltext.Effects, err error) {
 	case effects.EndsTransaction:
 		err = ErrRefused
 	case (l.s.pgdriver || l.s.unguarded != nil) && l.rowsOpen():
-		// These drivers would take the unread rows for the response. Every later response,
-		// including that to COMMIT, could then belong to the previous statement.
+		// These drivers would mistake the unread rows for the response. Every later response, including that to
+		// COMMIT, could then belong to the previous statement.
 		err = fmt.Errorf("inboxsql: %w", errRowsOpen)
 	case l.s.pgdriver:
 		err = l.pgdriverRefusal(effects)

@@ -8,12 +8,12 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/dialect"
 )
 
-// maxPreviewAge is the age up to which a transaction's snapshot may serve as the next message's preview. Beside
-// a slower handler, the round trips of a fresh preview do not matter.
+// maxPreviewAge is the age up to which a transaction's snapshot may serve as the next message's preview. With a slower
+// handler, the round trips of a fresh preview do not matter.
 const maxPreviewAge = 50 * time.Millisecond
 
-// recheck confirms that the messages which were handled since its last call may commit, see dialect.PreviewTx. It
-// has to precede Park, whose row it would take for that of another transaction.
+// recheck confirms that the messages which were handled since its last call may commit, see dialect.PreviewTx. It has
+// to precede Park, because it would mistake the new parked row for that of another transaction.
 func (b *batch) recheck(ctx context.Context) error {
 	if b.s.preview == nil || len(b.unchecked) == 0 {
 		return nil

@@ -27,7 +27,7 @@ type run struct {
 
 	used        bool           // it has sent a statement
 	usedSession bool           // see sqltext.Effects.OutlastsRollback
-	access      sqltext.Access // its first one
+	access      sqltext.Access // the kind of its first table access
 	succeeded   bool           // the batch has kept its work
 }
 

@@ -30,7 +30,7 @@ import (
 type session struct {
 	dialect.Session
 	tx        dialect.Tx
-	single    dialect.SingleTx    // tx, if it is one
+	single    dialect.SingleTx    // tx, if it implements this interface
 	unguarded dialect.UnguardedTx // likewise
 	preview   dialect.PreviewTx   // likewise
 	raw       sqldriver.Conn
@@ -154,9 +154,8 @@ func (s *session) release(reuse bool) {
 	<-s.returned
 }
 
-// awaitRuns waits briefly for database/sql to end its goroutines for the handlers' transactions. They
-// no longer use the connection. So it can abandon one that a handler keeps busy, for example by
-// reading Rows forever.
+// awaitRuns waits briefly for database/sql to end its goroutines for the handlers' transactions. They no longer use the
+// connection. So awaitRuns can abandon one that a handler keeps busy, for example by reading Rows forever.
 func (s *session) awaitRuns() {
 	timer := time.NewTimer(100 * time.Millisecond)
 	defer timer.Stop()
@@ -181,7 +180,7 @@ func (s *session) chained() {
 	})
 }
 
-// lock waits for the session's lock. A free lock wins over an ended context.
+// lock waits for the session's lock. If the lock is free, it succeeds even if ctx has ended.
 func (s *session) lock(ctx context.Context) error {
 	select {
 	case <-s.sem:

@@ -148,8 +148,8 @@ func (s *Store) PoolSize() int {
 // SingleWriter implements driver.SingleWriter: it is true for SQLite.
 func (s *Store) SingleWriter() bool { return s.sql.Embedded }
 
-// ExpectRequests makes the consumers on this pool leave one more connection, so that a call of Process
-// does not wait for their handlers. The first such call has the same effect, and so have RunParked and
+// ExpectRequests makes the consumers on this pool leave one more connection free, so that a call of Process
+// does not wait for their handlers. The first call of Process has the same effect, and so have RunParked and
 // idempotency.New.
 func (s *Store) ExpectRequests() { s.budget.ExpectRequests() }
 
