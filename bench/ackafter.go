@@ -19,7 +19,7 @@ import (
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
-// The work, for one event and for many.
+// The handlers' SQL, for one event and for many.
 const (
 	insertBooking  = `insert into bookings (order_id, event_type, amount, customer) values ($1, $2, $3, $4)`
 	insertBookings = `insert into bookings (order_id, event_type, amount, customer)
@@ -178,8 +178,8 @@ func (w *watch) OnRetry(_ context.Context, e inbox.RetryEvent) {
 	}
 }
 
-// problem says what did not go as it does when nothing is wrong: then other
-// work was measured than was meant.
+// problem returns an error if transactions failed or attempts were repeated, because
+// the pass then did not measure the intended work.
 func (w *watch) problem() error {
 	if first := w.first.Load(); first != nil {
 		return fmt.Errorf("%d transactions failed and %d attempts were repeated: this is not what was to be measured: %w", w.failed.Load(), w.retries.Load(), *first)

@@ -10,7 +10,7 @@ import (
 	"github.com/ackafter/ackafter/integration_test/orders"
 )
 
-// consumeByHand is the loop that people write: a reader and a goroutine for
+// consumeByHand is the typical hand-written loop: a reader and a goroutine for
 // each worker, and for each message BEGIN, the key, the work, COMMIT.
 func consumeByHand(ctx context.Context, j *job) error { return readByHand(ctx, j, j.bookByHand) }
 

@@ -60,7 +60,8 @@ func runChild(ctx context.Context, of childJob) (result childResult, err error) 
 	return result, nil
 }
 
-// consumeAsChild does what the description says and prints what it took.
+// consumeAsChild runs the childJob that description holds as JSON, and prints
+// its childResult.
 func consumeAsChild(ctx context.Context, description string, out io.Writer) error {
 	var of childJob
 	if err := json.Unmarshal([]byte(description), &of); err != nil {

@@ -6,7 +6,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 )
 
-// claim is a row of the inbox as it is written when a key is taken.
+// claim is a row of the inbox as it is written when a key is claimed.
 type claim struct {
 	key         string
 	fingerprint []byte
@@ -15,7 +15,8 @@ type claim struct {
 	at          time.Time
 }
 
-// claimSQL takes keys and returns those that were new, as the framework does for a batch.
+// claimSQL claims keys and returns those that were new, as the framework does for a
+// batch.
 const claimSQL = `insert into inbox (tenant, consumer, message_key, fingerprint, message_id, source, position, event_time,
   worker, trace_id, attempts, expires_at)
 select tenant, consumer, message_key, fingerprint, message_id, source, position, event_time,

@@ -14,15 +14,15 @@ const workers = 8
 // consumerName is the consumer under which every contestant keeps its keys.
 const consumerName = "billing"
 
-// chain is a contestant: one or more passes over the topic on the same tables,
-// which are empty before the first. A second pass therefore meets duplicates
-// only.
+// chain is a contestant, that is, one of the compared implementations. It makes one or more
+// passes over the topic on the same tables, which are empty before the first. A second pass
+// therefore gets duplicates only.
 type chain struct {
 	keys   string // its table of keys
 	passes []pass
-	// again is how often it is run once more when its effects are wrong. Readers
-	// that are not ours bring messages twice when their group is rebalanced, which
-	// a busy machine is enough for; ours have no second try.
+	// again is how often the contestant is rerun if its effects are wrong. Third-party
+	// readers redeliver messages when their group rebalances, which a busy machine can cause.
+	// ackafter's contestants are never rerun.
 	again int
 
 	handler handler
@@ -38,7 +38,7 @@ type pass struct {
 	consume  func(ctx context.Context, j *job) error
 }
 
-// job is what a pass is to consume, and where to.
+// job holds the source and the database of a pass.
 type job struct {
 	topic *topic
 	group string
@@ -51,12 +51,11 @@ type job struct {
 	franz          bool          // the Kafka source is that of package kafkafranz
 	sessionTimeout time.Duration // of the Kafka adapter; 0: its default
 
-	// begin is called once by whoever consumes when messages may come; nil:
-	// nobody waits for that.
+	// begin is called once by the consumer when it is ready for messages. It may be nil.
 	begin func()
 }
 
-// start tells that messages may come.
+// start signals that the consumer is ready for messages.
 func (j *job) start() {
 	if j.begin != nil {
 		j.begin()
@@ -154,8 +153,7 @@ func passNames(cs []chain) []string {
 	return names
 }
 
-// choose leaves out the passes that nobody asked for, but for those that an
-// asked one has to follow.
+// choose keeps the requested passes, and the earlier passes that they depend on.
 func choose(cs []chain, only []string) []chain {
 	if len(only) == 0 {
 		return cs

@@ -4,5 +4,5 @@ package main
 
 import "time"
 
-// processCPU is unknown here.
+// processCPU returns 0, because the CPU time is not available on this system.
 func processCPU() time.Duration { return 0 }

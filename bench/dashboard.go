@@ -63,7 +63,7 @@ func commandDashboard(ctx context.Context, args []string, out, messages io.Write
 	return measureDashboard(ctx, servers, &o, out, messages)
 }
 
-// lookup is something that an operator waits for. run returns an error unless the answer is the right one.
+// lookup is a page or command that an operator waits for. run returns an error unless the output is correct.
 type lookup struct {
 	title string
 	run   func(ctx context.Context) error
@@ -148,7 +148,7 @@ func writeLookups(w io.Writer, inboxes []*largeInbox) {
 	}
 }
 
-// timeLookups lets the sizes take turns, so that a change of the machine's load affects them alike.
+// timeLookups alternates between the sizes, so that a change of the machine's load affects them alike.
 func timeLookups(ctx context.Context, inboxes []*largeInbox, reps int) error {
 	for rep := range reps {
 		for i, l := range inboxes[0].lookups {
@@ -198,7 +198,8 @@ func scanLookup(d *database, order int) lookup {
 	}}
 }
 
-// serveDashboard serves it on loopback. Its Timeout is long, so that a slow page is measured and does not fail.
+// serveDashboard serves the dashboard on loopback. Its Timeout is long, so that a slow page is measured and does
+// not fail.
 func serveDashboard(d *database) (server *httptest.Server, stop func(), err error) {
 	store, err := inboxpgx.New(d.admin)
 	if err != nil {

@@ -16,8 +16,8 @@ import (
 const (
 	databaseTimeout = time.Minute
 	stepTimeout     = 15 * time.Minute
-	// checkpointTimeout is generous: a checkpoint writes all that the other
-	// databases of the server have left.
+	// checkpointTimeout is generous: a checkpoint also writes the dirty pages of
+	// the server's other databases.
 	checkpointTimeout = 5 * time.Minute
 )
 
@@ -40,20 +40,20 @@ create table processed_messages (
     primary key (consumer, message_key)
 )`
 
-// durable are the settings without which the figures say nothing, and stated
-// what else a reader has to know.
+// durable lists the settings that must be on for the figures to be meaningful.
+// stated lists further settings that the report shows.
 var (
 	durable = []string{"fsync", "synchronous_commit", "full_page_writes"}
 	stated  = []string{"wal_sync_method", "wal_level", "shared_buffers", "max_wal_size", "checkpoint_timeout", "autovacuum"}
 )
 
-// database is a database of this run's own.
+// database is a database that was created for this run.
 type database struct {
 	server string // URL
 	url    string // of the database
 	name   string
 	admin  *pgxpool.Pool // for everything that is not measured
-	rtt    time.Duration // that a round trip of a contestant takes longer
+	rtt    time.Duration // latency added to each round trip of a contestant
 }
 
 // makeDatabase makes a database with all tables.
@@ -118,7 +118,7 @@ func (d *database) drop(ctx context.Context) {
 	_ = d.onServer(context.WithoutCancel(ctx), "drop database if exists "+d.name+" with (force)")
 }
 
-// connect opens a pool with its connections made.
+// connect opens a pool and establishes all its connections.
 func (d *database) connect(ctx context.Context, connections int) (*pgxpool.Pool, error) {
 	config, err := pgxpool.ParseConfig(d.url)
 	if err != nil {
@@ -185,8 +185,8 @@ func (d *database) reset(ctx context.Context) error {
 }
 
 // settle brings the tables into the state that they have in a long-lived
-// database (statistics, hint bits), and begins a checkpoint cycle, so that none
-// falls into what is measured.
+// database (statistics, hint bits), and begins a checkpoint cycle, so that no
+// checkpoint starts during the measurement.
 func (d *database) settle(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, checkpointTimeout)
 	defer cancel()
@@ -220,7 +220,7 @@ func (d *database) count(ctx context.Context, keys string) (t tally, err error) 
 	return t, nil
 }
 
-// wal returns how many bytes of WAL the server has written since it exists.
+// wal returns how many bytes of WAL the server has written in total.
 func (d *database) wal(ctx context.Context) (n int64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
 	defer cancel()

@@ -1,7 +1,8 @@
-// Bench measures ackafter against the loop that people write by hand, against
-// watermill, and against the same SQL without any framework: one Kafka, one durable
-// PostgreSQL, all contestants in one run, several times in turn, the same messages
-// and the same work for each. What counts are the ratios.
+// Bench compares ackafter with a hand-written loop, with watermill, and with the
+// same SQL without any framework. All these contestants share one Kafka and one
+// durable PostgreSQL, and get the same messages and the same work. One run measures
+// each several times, alternating between them. The ratios matter, not the absolute
+// rates.
 //
 //	go -C bench run .
 //	go -C bench run . -events 200000 -o bench.json

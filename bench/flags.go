@@ -46,7 +46,7 @@ func parse(args []string, messages io.Writer) (o options, err error) {
 	return o, nil
 }
 
-// noArguments refuses what is behind the flags.
+// noArguments rejects positional arguments after the flags.
 func noArguments(flags *flag.FlagSet) error {
 	if flags.NArg() > 0 {
 		return fmt.Errorf("unknown argument %q: there are only flags", flags.Arg(0))
@@ -77,7 +77,7 @@ func parseNames(name, text string, known []string) ([]string, error) {
 	return found, nil
 }
 
-// parseCounts reads whole numbers that are separated by commas; 1e7 is one.
+// parseCounts parses comma-separated integers. It accepts forms such as 1e7.
 func parseCounts(name, text string, lowest, highest int64) ([]int64, error) {
 	var counts []int64
 	for n := range strings.SplitSeq(text, ",") {

@@ -14,12 +14,13 @@ import (
 
 const (
 	// scheduledHeader says when a message should have been sent, in nanoseconds
-	// since 1970. A sender that falls behind does not change it, so that a wait in
-	// front of the broker counts like any other.
+	// since 1970. A sender that falls behind does not change it, so that the
+	// sender's own delay counts as latency too.
 	scheduledHeader = "scheduled"
 	// warmUp is not counted: groups form, connections are made, plans are cached.
 	warmUp = 4 * time.Second
-	// part of the hand-written loop's maximum rate at which latency is measured.
+	// part divides the hand-written loop's maximum rate to give the rate at which
+	// latency is measured.
 	part = 4
 )
 
@@ -45,8 +46,8 @@ type latencyResult struct {
 	Runs  []latencyFigures `json:"runs"`
 }
 
-// measureLatency sends messages at a part of the hand-written loop's rate to one
-// contestant after another.
+// measureLatency sends messages at a fraction of the hand-written loop's rate to
+// one contestant after another.
 func (b *bench) measureLatency(ctx context.Context, contestants []chain, r *report) error {
 	loop := r.result("loop")
 	if b.latency <= 0 || loop == nil {
@@ -139,8 +140,8 @@ func newLatencyFigures(latencies []time.Duration, rate float64) (latencyFigures,
 	return latencyFigures{P50: at(0.5), P99: at(0.99), Max: at(1), Rate: rate}, nil
 }
 
-// send sends the messages at a rate, each when its time has come, whether the
-// broker has taken those before or not.
+// send sends each message at its scheduled time for the given rate, without
+// waiting for the broker to confirm earlier ones.
 func (t *topic) send(ctx context.Context, messages []kafka.Message, started time.Time, rate float64) error {
 	w := t.writer()
 	var mu sync.Mutex
@@ -207,7 +208,7 @@ func scheduledIn(value string) time.Time {
 	return time.Unix(0, n)
 }
 
-// concludeLatency computes what follows from the runs.
+// concludeLatency computes the medians and ratios of the runs.
 func (r *report) concludeLatency() {
 	for _, of := range r.Latency {
 		over := func(value func(latencyFigures) float64) float64 {

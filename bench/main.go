@@ -14,8 +14,8 @@ import (
 	"time"
 )
 
-// The bounds of what can be asked for. Fewer events are over before there is
-// anything to measure; more do not fit the memory of a small machine.
+// The limits of the flags. Fewer events finish too quickly to measure, and more do
+// not fit into the memory of a small machine.
 const (
 	minEvents = 400
 	maxEvents = 5_000_000
@@ -31,8 +31,8 @@ type options struct {
 	json    bool
 	profile string        // folder for profiles; "": none
 	file    string        // for the JSON, beside what is printed; "": none
-	latency time.Duration // for which latency is measured, each time; 0: not at all
-	rtt     time.Duration // that a round trip to PostgreSQL takes longer
+	latency time.Duration // duration of each latency measurement; 0: none
+	rtt     time.Duration // latency added to each round trip to PostgreSQL
 	memory  bool
 }
 
@@ -99,8 +99,8 @@ type printable interface {
 	writeJSON(w io.Writer) error
 }
 
-// output prints the table or the JSON, and writes the JSON into a file if there is
-// to be one.
+// output prints the table or the JSON, and writes the JSON into a file if one is
+// named.
 func output(p printable, asJSON bool, file string, out io.Writer) error {
 	if file != "" {
 		var b bytes.Buffer

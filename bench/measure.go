@@ -26,9 +26,9 @@ type bench struct {
 	messages io.Writer
 }
 
-// measure runs every contestant as often as asked for, in turns, and returns
-// the report. An error means that there are no figures: one contestant did not
-// do its work.
+// measure runs every contestant the requested number of times, alternating between
+// them, and returns the report. An error means that there are no figures: one
+// contestant did not do its work.
 func measure(ctx context.Context, s addresses, o options, contestants []chain, messages io.Writer) (r *report, err error) {
 	b := &bench{options: o, servers: s, smaller: map[int]*topic{}, messages: messages}
 	name := "ackafter_bench_" + randomName()
@@ -56,8 +56,7 @@ func measure(ctx context.Context, s addresses, o options, contestants []chain, m
 		}
 	}
 	for rep := range o.reps {
-		// Everybody is once first: whoever comes after another one is not always
-		// the same.
+		// Rotate the order, so that each repetition starts with another contestant.
 		for i := range chosen {
 			if err := b.run(ctx, chosen[(rep+i)%len(chosen)], rep, r); err != nil {
 				return nil, err
@@ -74,11 +73,10 @@ func measure(ctx context.Context, s addresses, o options, contestants []chain, m
 	return r, nil
 }
 
-// errWrong is the error of a pass with other effects than it should have had.
+// errWrong means that a pass did not have the expected effects.
 var errWrong = errors.New("wrong effects")
 
-// patiently does something of a contestant, and does it again as often as that one
-// is allowed to have wrong effects.
+// patiently calls do, and repeats it up to c.again times if it returns errWrong.
 func (b *bench) patiently(c chain, r *report, do func() error) error {
 	for try := 0; ; try++ {
 		err := do()
@@ -138,8 +136,8 @@ func (b *bench) pass(ctx context.Context, c chain, p pass, rep int) (f figures, 
 	return f, nil
 }
 
-// runPass runs one pass over a topic and checks its effects. change changes the
-// job before it begins; nil: nothing.
+// runPass runs one pass over a topic and checks its effects. change, if not nil,
+// adjusts the job before it begins.
 func (b *bench) runPass(ctx context.Context, c chain, p pass, t *topic, change func(*job)) (*job, error) {
 	if err := b.database.settle(ctx); err != nil {
 		return nil, err
@@ -191,8 +189,8 @@ func passLimit(events int) time.Duration {
 	return time.Minute + time.Duration(events)*5*time.Millisecond
 }
 
-// check makes sure that the contestant has done all of its work once, seen
-// messages in all.
+// check verifies that the contestant has done all of its work exactly once. seen
+// is the total number of messages that it reported.
 func (b *bench) check(ctx context.Context, c chain, j *job, seen int64) error {
 	t, err := b.database.count(ctx, c.keys)
 	if err != nil {
@@ -250,7 +248,7 @@ func (b *bench) startProfile(p pass, rep int) (stop func() error, err error) {
 }
 
 // writeAllocs writes what was allocated since the start of the program; go tool
-// pprof -diff_base takes two of them apart.
+// pprof -diff_base shows the difference between two such profiles.
 func writeAllocs(path string) error {
 	file, err := os.Create(path)
 	if err != nil {

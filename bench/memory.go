@@ -10,13 +10,13 @@ import (
 )
 
 const (
-	// childVariable makes the program a consumer in a process of its own; its
-	// value says of what.
+	// childVariable is the environment variable that makes the program run as a
+	// child process. Its value is a childJob as JSON.
 	childVariable = "ACKAFTER_BENCH_CHILD"
 	// memoryBody is the size of the messages with which memory is measured.
 	memoryBody = 1024
-	// maxMemoryEvents and maxMemoryReps bound what it takes: memory does not grow
-	// with more messages, and differs little.
+	// maxMemoryEvents and maxMemoryReps limit the duration of the measurement.
+	// Memory does not grow with more messages, and varies little between runs.
 	maxMemoryEvents = 40_000
 	maxMemoryReps   = 3
 )
@@ -72,7 +72,8 @@ func (b *bench) measureMemory(ctx context.Context, contestants []chain, r *repor
 	return nil
 }
 
-// memoryPass runs one pass in a process of its own and returns the peak of that.
+// memoryPass runs one pass in a process of its own and returns that process's
+// peak memory.
 func (b *bench) memoryPass(ctx context.Context, c chain, p pass, t *topic) (peak int64, err error) {
 	if err := errors.Join(b.database.reset(ctx), b.database.settle(ctx)); err != nil {
 		return 0, err
@@ -91,9 +92,9 @@ func (b *bench) memoryPass(ctx context.Context, c chain, p pass, t *topic) (peak
 	return result.Peak, b.check(ctx, c, j, result.Seen)
 }
 
-// peakMemory is the peak of this process's resident set in bytes; 0 where the
-// system does not tell it as Linux does. (What wait and getrusage say of a child
-// includes the parent it was forked from.)
+// peakMemory returns the peak of this process's resident set in bytes, or 0
+// without Linux's /proc. The figures of wait and getrusage would not do: for a
+// child they include the parent that it was forked from.
 func peakMemory() int64 {
 	status, err := os.ReadFile("/proc/self/status")
 	if err != nil {

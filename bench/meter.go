@@ -11,7 +11,7 @@ import (
 // calls commit after every COMMIT and done for every message that is acked.
 type meter struct {
 	want int64
-	full chan struct{} // closed when as many messages are done as there are
+	full chan struct{} // closed when all messages are done
 	seen atomic.Int64
 
 	started   chan struct{} // closed at the first commit
@@ -26,8 +26,8 @@ type meter struct {
 	last  time.Time
 	end   sample
 
-	// latencies are those of the messages that say when they should have been
-	// sent, but for those that should have been before counted.
+	// latencies holds the latency of each message with a scheduled send time,
+	// unless that time is before counted.
 	latencies []time.Duration
 	counted   time.Time
 
@@ -62,8 +62,8 @@ func (m *meter) commit(n int) {
 	m.txs++
 }
 
-// done notes a message that is done with, and when it should have been sent; the
-// zero time when it does not say.
+// done records a finished message. scheduled is when it should have been sent,
+// or zero if unknown.
 func (m *meter) done(scheduled time.Time) {
 	if !scheduled.IsZero() {
 		now := time.Now()
@@ -82,7 +82,7 @@ func (m *meter) done(scheduled time.Time) {
 	close(m.full)
 }
 
-// figures are what one pass was measured at.
+// figures are the measurements of one pass.
 type figures struct {
 	// PerSecond is the number of messages a second.
 	PerSecond float64 `json:"per_second"`
@@ -98,8 +98,8 @@ type figures struct {
 	// Allocs and AllocBytes are the allocations for one message.
 	Allocs     float64 `json:"allocs_per_message"`
 	AllocBytes float64 `json:"alloc_bytes_per_message"`
-	// WALBytes is what the server has written to its WAL during the pass, start
-	// and whatever others do there included, for one message.
+	// WALBytes is the WAL that the server wrote during the pass, per message. It
+	// includes the startup and any other activity on the server.
 	WALBytes float64 `json:"wal_bytes_per_message"`
 	// RunsPerEffect is how often the handler ran for a message; 0 where that is not counted.
 	RunsPerEffect float64 `json:"handler_runs_per_effect"`
@@ -109,8 +109,8 @@ type figures struct {
 	BystanderMillis float64 `json:"bystander_slowest_ms"`
 }
 
-// figures returns the result of a full meter, and false when everything was
-// done in one moment.
+// figures returns the result of a completed pass, or false if the pass was too
+// short to measure.
 func (m *meter) figures() (figures, bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -20,14 +20,14 @@ func dialFar(rtt time.Duration) func(ctx context.Context, network, address strin
 	}
 }
 
-// farConn is a connection on which what the other side sends arrives later.
+// farConn is a connection that delays incoming data.
 type farConn struct {
 	net.Conn
 	arrived net.Conn
 	ends    sync.WaitGroup
 }
 
-// parcel is something sent, and when it arrives.
+// parcel is delayed data and its arrival time.
 type parcel struct {
 	data []byte
 	due  time.Time

@@ -40,7 +40,7 @@ func parseOutbox(args []string, messages io.Writer) (o outboxOptions, err error)
 	return o, errors.Join(err, noArguments(flags), checkReps(o.reps))
 }
 
-// drainCase is a relay and the backlog that it finds.
+// drainCase is a relay and the backlog that it has to drain.
 type drainCase struct {
 	title     string
 	relay     contender
@@ -51,7 +51,7 @@ type drainCase struct {
 	child     bool // run the relay in its own process, and report its memory
 }
 
-// cases returns those of a part. The first is the baseline.
+// cases returns the cases of one part of the benchmark. The first is the baseline.
 func (o *outboxOptions) cases(part string) []drainCase {
 	usual := drainCase{title: "ackafter, inboxpgx", relay: pgxRelay, messages: o.messages}
 	return map[string][]drainCase{

@@ -15,7 +15,7 @@ import (
 	"github.com/ackafter/ackafter/kafka"
 )
 
-// loadScheduled replaces the scheduled messages by so many, which are due from tomorrow on.
+// loadScheduled replaces the scheduled messages with the given number of rows, which are due from tomorrow on.
 func (b *outboxBench) loadScheduled(ctx context.Context, rows int) error {
 	if _, err := b.admin.Exec(ctx, "truncate inbox_scheduled"); err != nil {
 		return err

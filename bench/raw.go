@@ -17,13 +17,13 @@ import (
 	"github.com/ackafter/ackafter/integration_test/orders"
 )
 
-// The raw contestants do by hand what the framework does, and nothing of what it
-// is for: the same rows in the same table by the same SQL in as many round trips,
-// read by the readers of the hand-written loop. They have no retries, no order
-// among keys that fail, no look at what is parked, no guard. What they reach is
-// what PostgreSQL can do with such transactions on this machine.
+// The raw contestants send the framework's SQL without the framework. They write
+// the same rows to the same table in the same number of round trips, and use the
+// readers of the hand-written loop. They have no retries, no ordering after a
+// failure, no check for parked messages and no guard row. Their rate shows what
+// PostgreSQL can do with such transactions on this machine.
 
-// boundSQL sets limits of the transaction, which every batch of ours has.
+// boundSQL sets the transaction's timeouts, as every ackafter batch does.
 const boundSQL = `select set_config('lock_timeout', $1::text, true), set_config('statement_timeout', $1::text, true),
   set_config('idle_in_transaction_session_timeout', $2::text, true)`
 
@@ -119,7 +119,7 @@ func bookRaw(ctx context.Context, j *job, messages []kafka.Message, worker strin
 	return nil
 }
 
-// readRaw reads the answers of the first round trip and returns what is new.
+// readRaw reads the results of the first round trip and returns the new messages.
 func readRaw(results pgx.BatchResults, batch []rawMessage) (fresh []rawMessage, err error) {
 	defer func() { err = errors.Join(err, results.Close()) }()
 	for range 2 {
@@ -147,8 +147,8 @@ func readRaw(results pgx.BatchResults, batch []rawMessage) (fresh []rawMessage, 
 	return fresh, nil
 }
 
-// bookEachRaw runs the work of each message under no savepoint: for transactions
-// with one.
+// bookEachRaw runs the work of each message without a savepoint. It is for
+// transactions with one message.
 func bookEachRaw(ctx context.Context, tx pgx.Tx, fresh []rawMessage) error {
 	for _, m := range fresh {
 		if _, err := tx.Exec(ctx, insertBooking, m.event.OrderID, m.event.EventType, m.event.Amount, m.event.Customer); err != nil {

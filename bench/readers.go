@@ -17,8 +17,8 @@ var errEnough = errors.New("everything is done")
 // worker until everything is done. The hand-written loop and the raw contestants
 // read like that.
 //
-// Offsets are committed in the background once a second, as ours are; a commit
-// for each message, which kafka-go does unless told otherwise, is slower.
+// Offsets are committed in the background once a second, as in ackafter; a
+// commit for each message, which kafka-go does unless told otherwise, is slower.
 func eachReader(ctx context.Context, j *job, work func(ctx context.Context, r *kafka.Reader) error) (err error) {
 	readers := make([]*kafka.Reader, workers)
 	for i := range readers {

@@ -26,7 +26,7 @@ type report struct {
 	BodyBytes  int       `json:"body_bytes"`
 	Workers    int       `json:"workers"`
 	Reps       int       `json:"reps"`
-	// RTT is how much longer a round trip to PostgreSQL took than it does.
+	// RTT is the latency that was added to each round trip to PostgreSQL.
 	RTT     time.Duration `json:"rtt_ns,omitempty"`
 	Results []*result     `json:"results"`
 	// Repeated is how many passes of other contestants had wrong effects and were
@@ -43,7 +43,7 @@ type setting struct {
 	Value string `json:"value"`
 }
 
-// result is what one pass was measured at in all repetitions.
+// result holds the measurements of one pass over all repetitions.
 type result struct {
 	Name     string `json:"name"`
 	Title    string `json:"title"`
@@ -72,7 +72,7 @@ func newReport(o options) *report {
 	}
 }
 
-// load returns the load of the machine where the system tells it as Linux does.
+// load returns the machine's load averages, or "" without Linux's /proc.
 func load() string {
 	b, err := os.ReadFile("/proc/loadavg")
 	if err != nil {
@@ -81,7 +81,7 @@ func load() string {
 	return strings.Join(strings.Fields(string(b))[:3], " ")
 }
 
-// add takes in the figures of one repetition.
+// add records the figures of one repetition.
 func (r *report) add(p pass, f figures) {
 	of := r.result(p.name)
 	if of == nil {
@@ -99,8 +99,9 @@ func (r *report) result(name string) *result {
 	return r.Results[i]
 }
 
-// conclude computes what follows from the runs: new messages first, then
-// replays, each in the order of the contestants, of which some may not have run.
+// conclude computes the medians and ratios. It sorts the results: new messages
+// first, then replays, each in the order of the contestants. Some contestants
+// may not have run.
 func (r *report) conclude(contestants []chain) {
 	r.LoadAfter = load()
 	names := passNames(contestants)
@@ -143,8 +144,8 @@ func (r *report) conclude(contestants []chain) {
 	r.concludeLatency()
 }
 
-// ratios returns the ratios to another pass's rates; nil when that
-// was not run. Neighbours in time see the same machine: their ratio is steadier
+// ratios returns the ratios to another pass's rates; nil when that was not run.
+// Runs of the same repetition see a similar load, so their ratio is steadier
 // than that of two medians.
 func (r *report) ratios(rates []float64, to string) []float64 {
 	base := r.result(to)
@@ -275,7 +276,8 @@ func orUnknown(s string) string {
 	return s
 }
 
-// writeServer writes what a reader has to know about the machine.
+// writeServer writes the versions, the load and the settings of the test
+// machine.
 func writeServer(b *strings.Builder, version string, cpus int, before, after, postgres string, settings []setting) {
 	fmt.Fprintf(b, "%s, %d CPUs, load before %s, after %s\nPostgreSQL %s:", version, cpus, orUnknown(before), orUnknown(after), postgres)
 	for _, s := range settings {

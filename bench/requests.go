@@ -22,7 +22,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 )
 
-// The ways in which a request is carried out. All run the same handler, over HTTP.
+// The modes that are benchmarked. All run the same handler, over HTTP.
 const (
 	withoutKeys = "without"
 	withAtomic  = "atomic"
@@ -37,10 +37,10 @@ var requestWays = []struct{ name, what string }{
 	{withReplays, "requests that were carried out before"},
 }
 
-// repeatedKeys are those of the replays.
+// repeatedKeys is the number of distinct keys in the replay mode.
 const repeatedKeys = 1000
 
-// requestFigures is how fast requests are carried out in one way.
+// requestFigures is the request rate of one mode.
 type requestFigures struct {
 	Name string `json:"name"`
 	What string `json:"what"`
@@ -53,7 +53,7 @@ type requestReport struct {
 	Results []*requestFigures `json:"results"`
 }
 
-// measureRequests measures all ways in turns.
+// measureRequests benchmarks each mode, alternating between them.
 func measureRequests(ctx context.Context, servers addresses, o timedOptions) (*requestReport, error) {
 	d, err := makeDatabase(ctx, servers.postgres, "ackafter_bench_"+randomName())
 	if err != nil {
@@ -93,7 +93,7 @@ func measureRequests(ctx context.Context, servers addresses, o timedOptions) (*r
 	return r, nil
 }
 
-// bookingServer books what is sent to it, on the path of each way.
+// bookingServer inserts a booking for each request. Each mode has its own path.
 type bookingServer struct {
 	pool    *pgxpool.Pool
 	server  *http.Server
@@ -134,7 +134,7 @@ func serveBookings(ctx context.Context, pool *pgxpool.Pool) (*bookingServer, err
 	}
 	go func() {
 		defer close(s.ended)
-		_ = s.server.Serve(l) // Its requests fail then.
+		_ = s.server.Serve(l) // An error shows as failed requests.
 	}()
 	return s, nil
 }
@@ -173,7 +173,8 @@ func answerBooking(w http.ResponseWriter, r *http.Request, err error) {
 	fmt.Fprintf(w, `{"status":"booked","key":%q}`, r.Header.Get(idempotency.HeaderKey))
 }
 
-// measure returns how many requests a second are carried out, and checks that each was, once.
+// measure returns the requests per second, and checks that each request was processed exactly
+// once.
 func (s *bookingServer) measure(ctx context.Context, way string, during time.Duration) (float64, error) {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()

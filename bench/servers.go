@@ -138,7 +138,7 @@ func stopServices(ctx context.Context, folder string, started []string, messages
 	if len(started) == 0 {
 		return
 	}
-	// The servers have to go after an interrupt too.
+	// Stop the servers even after an interrupt.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
 	defer cancel()
 	if err := runScript(ctx, filepath.Join(folder, "down"), nil, messages, started...); err != nil {

@@ -10,7 +10,8 @@ import (
 	"time"
 )
 
-// timedOptions are the flags of subcommands that measure some ways for a time each.
+// timedOptions are the flags of subcommands that measure several modes, each for a fixed
+// time.
 type timedOptions struct {
 	time time.Duration
 	reps int
@@ -57,7 +58,7 @@ func commandTimed[R printable](ctx context.Context, command string, args []strin
 	return output(r, o.json, o.file, out)
 }
 
-// conditions are what a reader has to know of the machine.
+// conditions describe the machine during a measurement.
 type conditions struct {
 	Go         string    `json:"go"`
 	CPUs       int       `json:"cpus"`
@@ -77,17 +78,17 @@ func (c *conditions) write(b *strings.Builder) {
 	writeServer(b, c.Go, c.CPUs, c.LoadBefore, c.LoadAfter, c.Postgres, c.Settings)
 }
 
-// rates are those of one way.
+// rates holds the measured rates of one mode.
 type rates struct {
 	// PerSecond is the median of Runs.
 	PerSecond float64 `json:"per_second"`
-	// Ratio is the median of the ratios to the first way in the same repetition.
+	// Ratio is the median of the ratios to the first mode in the same repetition.
 	Ratio float64 `json:"ratio"`
 	ratioRange
 	Runs []float64 `json:"runs"`
 }
 
-// takeTurns measures all ways in each repetition, which begins with another one each time.
+// takeTurns measures every mode in each repetition, and rotates their order.
 func takeTurns(ways []*rates, reps int, measure func(way int) (float64, error)) error {
 	for rep := range reps {
 		for i := range ways {

@@ -15,8 +15,7 @@ import (
 
 const (
 	partitions = 8
-	// bodySize is what a message's body has in bytes, give or take the digits of
-	// its numbers.
+	// bodySize is the approximate size of a message's body in bytes.
 	bodySize = 300
 	seed     = 1
 
@@ -34,8 +33,7 @@ type topic struct {
 	events, distinct int
 }
 
-// makeTopic makes the topic and fills it with messages whose bodies have so many
-// bytes.
+// makeTopic makes the topic and fills it with messages whose bodies have size bytes.
 func makeTopic(ctx context.Context, brokers []string, name string, events, size int) (*topic, error) {
 	messages, distinct, err := generate(events, size)
 	if err != nil {
@@ -73,14 +71,14 @@ func makeWideTopic(ctx context.Context, brokers []string, name string, partition
 	return t, nil
 }
 
-// openTopic is a topic that is there.
+// openTopic returns a handle for an existing topic.
 func openTopic(brokers []string, name string) *topic {
 	return &topic{name: name, brokers: brokers, client: &kafka.Client{Addr: kafka.TCP(brokers...), Timeout: kafkaTimeout, Transport: &kafka.Transport{}}}
 }
 
-// generate makes the messages. An order goes to the partition that has the
-// fewest messages at its first event, so that all partitions are equally long
-// and no contestant ends with a single one that is left over.
+// generate makes the messages. An order goes to the partition that has the fewest messages
+// at its first event, so that all partitions are equally long and no contestant finishes
+// with only one partition left to read.
 func generate(events, size int) ([]kafka.Message, int, error) {
 	stream, err := orders.Generate(orders.Config{Events: events, Seed: seed})
 	if err != nil {
@@ -239,7 +237,7 @@ func (t *topic) waitCommitted(ctx context.Context, group string) error {
 	}
 }
 
-// forget deletes a group; what is left of one does no harm.
+// forget deletes a group. It ignores errors, because a leftover group is harmless.
 func (t *topic) forget(ctx context.Context, group string) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), kafkaTimeout)
 	defer cancel()

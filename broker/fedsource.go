@@ -24,7 +24,8 @@ const (
 
 var errEndedEarly = errors.New("it returned before its context ended")
 
-// pastError is a failure that seems to be over. It has the mark of internal/survived, which this package does not import.
+// pastError is a failure that seems to be over. Its method Survived marks it for internal/survived, which this package
+// does not import.
 type pastError struct{ error }
 
 func (e pastError) Unwrap() error { return e.error }
@@ -183,7 +184,7 @@ func (s *FedSource) noteEnd(f *Feed, err error, panicked any) error {
 	return s.failure
 }
 
-// retire makes way for the next feed once f has no message left, so that a lane is never in two feeds.
+// retire lets the next feed start once f has no message left, so that a lane is never in two feeds.
 func (s *FedSource) retire(f *Feed) {
 	f.calls.Wait()
 	s.mu.Lock()

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// ErrReturned is the error of [Feed.Deliver] for a message that the broker must deliver again. It is no
+// ErrReturned is the error of [Feed.Deliver] for a message that the broker must deliver again. It is not a
 // failure of the message: do not ack it, mark its offset or send it to a poison queue. Test with errors.Is.
 var ErrReturned = errors.New("message is returned unhandled")
 
@@ -43,16 +43,16 @@ type offer struct {
 }
 
 // Deliver hands m to the consumer and waits. Nil means that the client may ack: the database has the
-// message's work, or has the message for a retry or as a dead letter, or the consumer does not need it. A
-// handler's error never comes out of Deliver. Except for a nil m, the only error is [ErrReturned].
+// message's work, or has the message for a retry or as a dead letter, or the consumer does not need it.
+// Deliver never returns a handler's error. Except for a nil m, the only error is [ErrReturned].
 //
 // When ctx or the receive function's context ends, a message that has not started is returned. For one
 // whose handler runs, Deliver still waits, so ack with a context that has not ended. The wait has no
 // limit of its own: the client must extend the message's ack deadline meanwhile.
 //
-// Messages of one lane run one at a time, in the order of the calls. An empty lane means no order. A
-// returned message takes those that wait behind it along, and the client must continue the lane with it.
-// Different lanes run in parallel only if their calls are concurrent.
+// Messages of one lane run one at a time, in the order of the calls. An empty lane means no order. If a
+// message is returned, so are the messages that wait behind it, and the client must resume the lane from the
+// first returned message. Different lanes run in parallel only if their calls are concurrent.
 //
 // m and its bytes must not be changed or reused, even after the call.
 func (f *Feed) Deliver(ctx context.Context, m *Message, lane string) error {
@@ -136,7 +136,7 @@ func (f *Feed) take(limit int) []*Delivery {
 	return deliveries
 }
 
-// remove answers an offer and takes it out of its lane. The caller holds source.mu.
+// remove completes an offer with result and takes it out of its lane. The caller holds source.mu.
 func (f *Feed) remove(o *offer, result error) {
 	o.answer(result)
 	if o.lane == "" {
@@ -174,7 +174,8 @@ func (o *offer) answer(result error) {
 	o.result <- result
 }
 
-// withdraw returns the message, or asks the receiver for it. Only that knows whether the work has started.
+// withdraw returns the message unhandled, or recalls it if the receiver has taken it. Only the receiver knows
+// whether the work has started.
 func (o *offer) withdraw() {
 	o.feed.source.mu.Lock()
 	defer o.feed.source.mu.Unlock()

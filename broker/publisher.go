@@ -18,15 +18,16 @@ type Publisher interface {
 	Publish(ctx context.Context, messages ...*Message) error
 }
 
-// ErrRejected is wrapped by an error of Publisher.Publish if sending the same messages again will fail
-// too, because one is too large or invalid, or its topic or queue does not exist. An outage or a missing
-// permission is no rejection. Test with errors.Is.
+// ErrRejected is wrapped by an error of Publisher.Publish if sending the same messages again will fail too,
+// because one is too large or invalid, or its topic or queue does not exist. An outage or a missing permission
+// is not a rejection. Test with errors.Is.
 var ErrRejected = errors.New("the broker rejects the message")
 
-// PartialError is an optional interface of an error of Publisher.Publish. It spares the caller from
-// resending the messages that the broker has confirmed. Find it with errors.As. It must describe the whole
-// call, so a wrapper that reorders messages or has several publishers cannot pass on that of your own publisher.
-// It may pass on those of the packages kafka, rabbitmq and sqs to an outbox's relay, which verifies them.
+// PartialError is an optional interface of an error of Publisher.Publish. It spares the caller from resending
+// the messages that the broker has confirmed. Find it with errors.As. It must describe the whole call, so a
+// wrapper that reorders messages or has several publishers must not return the PartialError of a custom
+// publisher. It may return the errors of the packages kafka, rabbitmq and sqs to an outbox's relay, which
+// verifies them.
 type PartialError interface {
 	error
 	// Unconfirmed returns the indexes of the messages that may not be stored. All others are confirmed.

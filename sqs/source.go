@@ -15,8 +15,8 @@ import (
 // Source receives messages from a queue. It implements broker.Source. Create it with Open. Only one
 // goroutine at a time may call Receive; all other methods may be called concurrently.
 //
-// While its consumer is paused, the source stops polling, returns what its last polls bring, and
-// extends the leases of messages in progress. Each probe receives one message.
+// While its consumer is paused, the source stops polling, returns the messages from its last polls to
+// the queue, and extends the leases of messages in progress. Each probe receives one message.
 type Source struct {
 	queue      address
 	url        string

@@ -14,7 +14,7 @@ import (
 type crew struct {
 	*rig
 	want int           // the number of messages to ack
-	all  chan struct{} // closed when they are
+	all  chan struct{} // closed when all are acked
 
 	mu     sync.Mutex
 	acked  map[string]bool // by body

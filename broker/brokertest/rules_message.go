@@ -91,7 +91,7 @@ func nilKeySurvives(r *rig) {
 	}
 }
 
-// Rule 54: headers come through; a broker may add its own.
+// Rule 54: headers are preserved; a broker may add its own.
 func headersSurvive(r *rig) {
 	want := broker.Headers{{Name: "content-type", Value: []byte("application/json")}, {Name: "trace", Value: []byte("00-abc-01")}}
 	if r.has(BinaryHeaders) {
@@ -119,7 +119,7 @@ func repeatedHeadersSurvive(r *rig) {
 	}
 }
 
-// Rule 56: a time comes through, to the second or better.
+// Rule 56: a time is preserved, to the second or better.
 func timeSurvives(r *rig) {
 	want := time.Now().Add(-time.Hour)
 	got := r.pass(&broker.Message{Key: []byte("k"), Body: []byte("m"), Time: want})[0].Time
@@ -161,7 +161,7 @@ func positionsGrow(r *rig) {
 	}
 }
 
-// Rule 58: attempts count from 1, over nacks and over sources.
+// Rule 58: attempts count from 1, across nacks and across sources.
 func attemptsCount(r *rig) {
 	r.publish(message("k", "m0"))
 	source := r.open()

@@ -238,8 +238,8 @@ func publishSurvivesCut(r *publisherRig) {
 	r.ackAtLeast(r.open(), "m0", "m1", "m2")
 }
 
-// Rule 24: an outbox's relay can rely on the error of an outage. It is no rejection and confirms no
-// message, and nothing is sent afterwards. With OneAttempt it comes before ctx ends.
+// Rule 24: an outbox's relay can rely on the error of an outage. It is not a rejection and confirms
+// no message, and nothing is sent afterwards. With OneAttempt it comes before ctx ends.
 func outboxDuringCut(r *publisherRig) {
 	fromOutbox := func(body string) *broker.Message {
 		m := message(body, body)

@@ -120,7 +120,7 @@ func receiveCtxLosesNothing(r *rig) {
 	step := 100 * time.Microsecond
 	for i := 0; len(seen) < n; i++ {
 		if i%20 == 19 && step < r.timing.Quiet/5 {
-			step *= 2 // so that a slow source gets its turn, too
+			step *= 2 // so that a slow source also has time to deliver
 		}
 		if ctx.Err() != nil {
 			r.Fatalf("only %d of %d messages came within %v: the others were lost by a Receive whose ctx ended", len(seen), n, r.timing.Wait)

@@ -21,7 +21,7 @@ type entry struct {
 func (e *entry) setIndex(i int) { e.index = i }
 func (e *entry) getIndex() int  { return e.index }
 
-// lane is an ordering domain: the messages that wait and those that are out.
+// lane is an ordering domain: the messages that wait and those that are in progress.
 //
 // Invariant: the messages in progress were delivered in order, all to one source. So a consumer that has
 // several processes them in order, and a nacked message is not redelivered while a later one is in

@@ -44,7 +44,7 @@ func newHold() *hold {
 }
 
 // Receive returns from 1 to limit deliveries, oldest first. It blocks only while no message is
-// published, due and free of its lane.
+// published, due and not blocked by its lane.
 //
 // When ctx has ended it returns ctx's error and hands out nothing. After Close
 // it returns broker.ErrClosed. A limit below 1 is an error.
@@ -101,9 +101,9 @@ func (s *Source) Recall() int {
 	return out
 }
 
-// Revoke loses all unsettled deliveries, as a rebalance or a lost connection does, and returns their
-// number. Their contexts end, settling them returns broker.ErrLost, and their messages are redelivered
-// to any source in lane order. The source keeps receiving. After Close, Revoke does nothing.
+// Revoke marks all unsettled deliveries as lost, as a rebalance or a lost connection does, and returns
+// their number. Their contexts end, settling them returns broker.ErrLost, and their messages are
+// redelivered to any source in lane order. The source keeps receiving. After Close, Revoke does nothing.
 func (s *Source) Revoke() int {
 	q := s.queue
 	q.mu.Lock()

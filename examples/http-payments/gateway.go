@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// gateway takes money. It is slow, and knows keys, as gateways do.
+// gateway simulates a payment gateway. It is slow, and supports idempotency
+// keys.
 type gateway struct {
 	mu       sync.Mutex
 	receipts map[string]string // by key
@@ -30,7 +31,7 @@ func (g *gateway) charge(ctx context.Context, key string, p payment) (receipt st
 	return g.receipts[key], nil
 }
 
-// taken is how often it has taken money.
+// taken returns the number of charges.
 func (g *gateway) taken() int {
 	g.mu.Lock()
 	defer g.mu.Unlock()

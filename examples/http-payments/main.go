@@ -1,7 +1,8 @@
 // Command http-payments shows a payment over HTTP with nothing to set up: the database is an
-// SQLite file, the gateway that takes the money a few lines in this program. A customer taps
-// three times within 800 ms, first at a server that knows no keys, then at one that does. Then an
-// answer is lost on its way. It checks its own numbers and ends with exit code 1 if one is off.
+// SQLite file, and the payment gateway is a few lines in this program. A customer taps three
+// times within 800 ms, first at a server without idempotency keys, then at one with them. Then a
+// response is lost in transit. It checks its own numbers and ends with exit code 1 if one is
+// wrong.
 //
 //	go run ./examples/http-payments
 //
@@ -48,7 +49,7 @@ type service struct {
 }
 
 // pay is the handler behind the middleware. It calls the gateway first, while no transaction is
-// open, under a key that is the same whenever this request is carried out again.
+// open, under a key that is the same in every attempt of this request.
 func (s *service) pay(w http.ResponseWriter, r *http.Request) {
 	var p payment
 	if err := json.NewDecoder(r.Body).Decode(&p); err != nil || p.Order == "" || p.Cents <= 0 {
@@ -71,7 +72,7 @@ func (s *service) pay(w http.ResponseWriter, r *http.Request) {
 	paid(w, receipt)
 }
 
-// payWithoutKeys is the handler that people write first.
+// payWithoutKeys is the naive handler, which charges for every request.
 func (s *service) payWithoutKeys(w http.ResponseWriter, r *http.Request) {
 	var p payment
 	if err := json.NewDecoder(r.Body).Decode(&p); err != nil {
@@ -127,7 +128,7 @@ func middleware(db *sql.DB, log *slog.Logger) (*idempotency.Middleware[*sql.Tx],
 	})
 }
 
-// routes are those of the service.
+// routes returns the service's HTTP handler.
 func (s *service) routes() http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("POST /payments", s.keys.Handler(http.HandlerFunc(s.pay)))
@@ -169,7 +170,7 @@ func main() {
 	}
 }
 
-// run tells the story, or serves at an address.
+// run runs the demonstration, or serves at an address.
 func run(ctx context.Context, out io.Writer, listen string) error {
 	dir, err := os.MkdirTemp("", "ackafter-http-payments-")
 	if err != nil {

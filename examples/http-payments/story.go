@@ -15,11 +15,11 @@ import (
 
 // numbers are what one row of the table shows.
 type numbers struct {
-	requests, answers int // answers: different ones
-	taken, payments   int // more than before
+	requests, answers int // answers counts distinct responses
+	taken, payments   int // the increase during this step
 }
 
-// step is one scene of the story.
+// step is one scenario of the demonstration.
 type step struct {
 	what string
 	do   func(ctx context.Context, c *customer) error
@@ -42,7 +42,7 @@ var steps = []step{
 	}, numbers{requests: 1, answers: 1}},
 }
 
-// tell serves, plays the steps and checks their numbers.
+// tell starts the server, runs the steps and checks their numbers.
 func (s *service) tell(ctx context.Context, out io.Writer) error {
 	serving, stop := context.WithCancel(ctx)
 	defer stop()
@@ -98,12 +98,12 @@ func (s *service) play(ctx context.Context, c *customer, step step) (n numbers, 
 	return n, nil
 }
 
-// customer has the client.
+// customer is the HTTP client of the demonstration.
 type customer struct {
 	server string
 
 	mu       sync.Mutex
-	lose     bool // the next answer is lost
+	lose     bool // drop the next response
 	requests int
 	answers  map[string]bool
 	last     string
@@ -149,7 +149,7 @@ func (c *customer) pay(ctx context.Context, path string, p payment) error {
 	return err
 }
 
-// RoundTrip is the network between the customer and the server.
+// RoundTrip simulates the network between the customer and the server.
 func (c *customer) RoundTrip(r *http.Request) (*http.Response, error) {
 	answer, err := http.DefaultTransport.RoundTrip(r)
 	c.mu.Lock()

@@ -37,8 +37,9 @@ type event struct {
 	Amount    int64  `json:"amount"` // in cents
 }
 
-// book is the work: one row an event. There is no unique constraint on it, and
-// no check whether the row is there: the inbox sees to that.
+// book is the handler. It inserts one row for each event. It needs no unique
+// constraint and no check for an existing row, because the inbox drops
+// duplicates.
 func book(ctx context.Context, tx pgx.Tx, m *inbox.Message, e event) error {
 	if e.Amount < 0 {
 		return inbox.Permanent(errors.New("amount is negative"))

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// gateway stands for a payment gateway that takes no idempotency keys, but finds a charge by its
-// reference. Its books are a table of their own, which no transaction of the shop touches.
+// gateway simulates a payment gateway that takes no idempotency keys, but finds a charge by its
+// reference. It records charges in its own table, which no transaction of the shop touches.
 type gateway struct {
 	db   *sql.DB
 	kill bool

@@ -4,7 +4,8 @@
 //
 //	go run ./examples/pipeline
 //
-// Kill it when the customer was charged and nobody knows, look at it, and start it again:
+// Kill it after the gateway has the charge but before the shop knows that. Then inspect the
+// order and start it again:
 //
 //	go run ./examples/pipeline -database shop.db -kill
 //	go run ./cmd/ackafter show A1 --database sqlite:shop.db
@@ -47,8 +48,8 @@ type shop struct {
 	gateway *gateway
 }
 
-// checkout is the work. It is run from its beginning until it succeeds; steps that have
-// happened return what they returned.
+// checkout is the handler. Each attempt runs it from the beginning, and completed steps return
+// their stored results.
 func (s *shop) checkout(ctx context.Context, run *pipeline.Run[*sql.Tx], _ *inbox.Message, o order) error {
 	write := func(name, query string) error {
 		_, err := pipeline.Tx(ctx, run, name, func(ctx context.Context, tx *sql.Tx, _ pipeline.Step) (struct{}, error) {

@@ -1,8 +1,8 @@
-// Command quickstart shows the promise on ten orders, with nothing to set up: a
-// queue in memory and an SQLite file. Every order is delivered three times, two
-// processes are killed on the way, everything is replayed from the beginning,
-// and one key comes with another body. It checks its own numbers and ends with
-// exit code 1 if one is off.
+// Command quickstart shows exactly-once handling on ten orders, with nothing to
+// set up: a queue in memory and an SQLite file. Every order is delivered three
+// times, two processes are killed on the way, everything is replayed from the
+// beginning, and one key comes with another body. It checks its own numbers and
+// ends with exit code 1 if one is wrong.
 //
 //	go run ./examples/quickstart
 package main
@@ -35,8 +35,8 @@ type order struct {
 	Amount    int    `json:"amount"`
 }
 
-// charge is the work. It does not check for duplicates; the table has no unique
-// constraint. That is the inbox's part.
+// charge is the handler. It does not check for duplicates; the table has no
+// unique constraint. The inbox drops duplicates.
 func charge(ctx context.Context, tx *sql.Tx, m *inbox.Message, o order) error {
 	if _, err := tx.ExecContext(ctx, "insert into charges (order_id, amount) values (?, ?)", o.OrderID, o.Amount); err != nil {
 		return err
@@ -60,7 +60,7 @@ func main() {
 	}
 }
 
-// show runs the story and prints it.
+// show runs the demonstration and prints its results.
 func show(ctx context.Context, out io.Writer) error {
 	dir, err := os.MkdirTemp("", "ackafter-quickstart-")
 	if err != nil {

@@ -18,7 +18,7 @@ type table struct {
 	out io.Writer
 	db  *sql.DB
 	off int // rows with wrong numbers
-	sum int // messages that were done with
+	sum int // finished messages
 }
 
 func (t *table) head() {

@@ -14,15 +14,16 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 )
 
-// A victim is this program again, as a process of its own that kills itself at
-// a point of the path of one order. These variables tell it where.
+// A victim is a child process of this program that kills itself at a chosen
+// point while it handles one order. These environment variables select the
+// database, the point and the order.
 const (
 	envFile  = "QUICKSTART_FILE"
 	envPoint = "QUICKSTART_POINT"
 	envOrder = "QUICKSTART_ORDER"
 )
 
-// The points.
+// The points at which a victim can crash.
 const (
 	beforeCommit = "before commit"
 	beforeAck    = "before ack"
@@ -102,7 +103,7 @@ func crash(point, orderID string) {
 	select {} // The signal is on its way.
 }
 
-// report tells the parent of a victim what happened; the parent reads lines.
+// report prints a victim's outcomes, one per line, for its parent process.
 func report(e inbox.OutcomeEvent) {
 	if os.Getenv(envFile) != "" {
 		fmt.Println(e.Outcome)

@@ -12,7 +12,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 )
 
-// text is bytes as the lines have them.
+// text is the form of a byte string in the file's JSON lines.
 type text struct {
 	Text string `json:"text"`
 }
@@ -83,8 +83,8 @@ func readDay(path string) ([]*broker.Message, error) {
 	return all, lines.Err()
 }
 
-// foreign are the ids of orders that are not in euros: what the broken handler booked
-// wrongly.
+// foreign returns the ids of the orders that are not in euros, which the broken
+// handler booked wrongly.
 func foreign(path string) (ids []string, err error) {
 	messages, err := readDay(path)
 	if err != nil {

@@ -1,6 +1,6 @@
-// Command replay shows how a day of a topic is replayed after a handler was broken and
-// mended, with nothing to set up: the topic is a file of JSON lines, the database an
-// SQLite file. It checks its own numbers and ends with exit code 1 if one is off.
+// Command replay shows how a day of a topic is replayed after a bug in a handler was fixed, with
+// nothing to set up: the topic is a file of JSON lines, the database an SQLite file. It checks its
+// own numbers and ends with exit code 1 if one is wrong.
 //
 //	go run ./examples/replay
 //
@@ -46,13 +46,12 @@ type order struct {
 	Currency string `json:"currency"`
 }
 
-// bookBroken is the work as it was released on that day: it takes every amount for
-// euros.
+// bookBroken is the handler with the bug: it books every amount as euros.
 func bookBroken(ctx context.Context, tx *sql.Tx, _ *inbox.Message, o order) error {
 	return insert(ctx, tx, o, "EUR")
 }
 
-// book is the work after the fix.
+// book is the handler after the fix.
 func book(ctx context.Context, tx *sql.Tx, _ *inbox.Message, o order) error {
 	return insert(ctx, tx, o, o.Currency)
 }
@@ -132,7 +131,7 @@ type shop struct {
 	file string
 }
 
-// day is the day on which the broken handler ran.
+// day writes the day's messages and runs the broken handler on them.
 func (s *shop) day(ctx context.Context) error {
 	if err := writeDay(s.file); err != nil {
 		return err
@@ -145,7 +144,7 @@ func (s *shop) day(ctx context.Context) error {
 	return s.check(ctx, 24, 0)
 }
 
-// plan tells what a replay would do, and does nothing.
+// plan prints what a replay would do, and changes nothing.
 func (s *shop) plan(ctx context.Context) error {
 	consumer, _, err := s.consumer(book) //nolint:contextcheck // It asks the driver, not the database.
 	if err != nil {
@@ -163,8 +162,8 @@ func (s *shop) plan(ctx context.Context) error {
 	return nil
 }
 
-// undo takes the wrong work back, and then the keys that say that it was done. That is what makes
-// these messages new, and no others. "ackafter forget --undo" does the second part from a terminal.
+// undo deletes the wrong bookings and then their keys, so that only these messages count as new
+// again. "ackafter forget --undo" does the second part from a terminal.
 func (s *shop) undo(ctx context.Context) error {
 	wrong, err := foreign(s.file)
 	if err != nil {
@@ -203,7 +202,7 @@ func (s *shop) replay(ctx context.Context) error {
 
 func (s *shop) tell(format string, args ...any) { _, _ = fmt.Fprintf(s.out, format+"\n", args...) }
 
-// check tells what is booked, and returns an error when it is not as it should be.
+// check prints the numbers of bookings, and returns an error if they are not the expected ones.
 func (s *shop) check(ctx context.Context, euros, francs int) error {
 	var eur, chf int
 	err := s.db.QueryRowContext(ctx, "select count(*) filter (where currency = 'EUR'), count(*) filter (where currency = 'CHF') from bookings").Scan(&eur, &chf)
@@ -228,7 +227,7 @@ func (s *shop) topic() (*memory.Queue, error) {
 	return q, nil
 }
 
-// consumer is the service's, with a handler.
+// consumer returns the service's consumer with the given handler.
 func (s *shop) consumer(handler func(context.Context, *sql.Tx, *inbox.Message, order) error) (*inbox.Consumer[*sql.Tx], *counter, error) {
 	store, err := inboxsql.New(s.db)
 	if err != nil {

@@ -3,7 +3,7 @@
 // is delivered, sent or redriven and whenever the process dies.
 //
 // On a server of your own that speaks SQS (ElasticMQ, LocalStack, at :9324 here; it
-// takes any key):
+// accepts any credentials):
 //
 //	docker compose -f examples/compose.yaml up --wait
 //	export AWS_ACCESS_KEY_ID=x AWS_SECRET_ACCESS_KEY=x AWS_DEFAULT_REGION=us-east-1
@@ -17,8 +17,8 @@
 //	aws sqs create-queue --queue-name orders
 //	go run ./examples/sqs-orders -database postgres://shop:shop@localhost/shop
 //
-// A FIFO queue needs nothing else than its name: -queue orders.fifo. Events of one
-// message group are booked in their order then, groups in parallel.
+// A FIFO queue needs only its name: -queue orders.fifo. Events of one message group
+// are booked in their order then, groups in parallel.
 //
 // It differs from kafka-orders in where messages come from, and in nothing else: a
 // team that moves from Kafka to SQS keeps the database and the consumer's name, and
@@ -54,8 +54,8 @@ type event struct {
 	Amount    int64  `json:"amount"` // in cents
 }
 
-// book is the work: one row an event. There is no unique constraint on it, and
-// no check whether the row is there: the inbox sees to that.
+// book is the handler. It inserts one row for each event. It needs no unique
+// constraint and no check for an existing row, because the inbox drops duplicates.
 func book(ctx context.Context, tx pgx.Tx, m *inbox.Message, e event) error {
 	if e.Amount < 0 {
 		return inbox.Permanent(errors.New("amount is negative"))

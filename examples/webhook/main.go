@@ -7,8 +7,8 @@
 //
 //	bash examples/webhook/send.sh
 //
-// That is a handful of curl lines, signed as Stripe and GitHub do it. Payments are made
-// before the answer; deployments take long, so GitHub's events are stored first.
+// That is a handful of curl lines, signed as Stripe and GitHub do it. Payments are handled
+// before the response; deployments take long, so GitHub's events are stored first.
 package main
 
 import (
@@ -45,7 +45,7 @@ type charge struct {
 	}
 }
 
-// pay is the work for a payment.
+// pay is the handler for a payment.
 func pay(ctx context.Context, tx *sql.Tx, _ *inbox.Message, c charge) error {
 	_, err := tx.ExecContext(ctx, "insert into payments (charge, amount) values ($1, $2)", c.Data.Object.ID, c.Data.Object.Amount)
 	return err
@@ -54,7 +54,7 @@ func pay(ctx context.Context, tx *sql.Tx, _ *inbox.Message, c charge) error {
 // push is what the shop reads of GitHub's events.
 type push struct{ Ref, After string }
 
-// deploy is the work for a push.
+// deploy is the handler for a push.
 func deploy(ctx context.Context, tx *sql.Tx, _ *inbox.Message, p push) error {
 	_, err := tx.ExecContext(ctx, "insert into deployments (ref, revision) values ($1, $2)", p.Ref, p.After)
 	return err
@@ -129,7 +129,7 @@ func newConsumer(store *inboxsql.Store, name string, eventType keyfunc.Func, rou
 	return inbox.New(store, name, webhook.Key(), inbox.Router(eventType, routes), &inbox.Config{Filter: routes.Filter(eventType)})
 }
 
-// endpoints joins the consumers with those who send to them. The secrets are examples; yours
+// endpoints connects each consumer to its partner's verifier. The secrets are examples; yours
 // come from the environment.
 func endpoints(payments, deployments *inbox.Consumer[*sql.Tx]) (http.Handler, error) {
 	stripe, err := webhook.Stripe("whsec_test")

@@ -384,7 +384,7 @@ func (c *chaos[Tx]) consumerConfig(batchSize int, hooks ...inbox.Hook) *inbox.Co
 	if cfg.ShutdownTimeout == 0 {
 		cfg.ShutdownTimeout = 5 * time.Second
 	}
-	cfg.AcceptFindings = append([]string{abilities.HiddenCode}, cfg.AcceptFindings...) // chaosStore hides them on purpose.
+	cfg.AcceptFindings = append([]string{abilities.HiddenCode}, cfg.AcceptFindings...) // chaosStore hides optional interfaces on purpose.
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}

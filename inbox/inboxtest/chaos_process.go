@@ -323,7 +323,7 @@ func (s *chaosStore[Tx]) Begin(ctx context.Context, claims []driver.Claim, o dri
 		if p.dead.Load() {
 			return nil, errDead
 		}
-		if faults := p.r.due(atBegin, b.messages); len(faults) > 0 { // One is enough.
+		if faults := p.r.due(atBegin, b.messages); len(faults) > 0 { // Inject only the first.
 			p.r.note("%s: FAULT: %s", p.name, p.r.c.describeFault(faults[0]))
 			if faults[0].kind == beginBusy {
 				return nil, errSerialize
@@ -471,7 +471,7 @@ func (b *chaosBatch[Tx]) Commit(ctx context.Context) error {
 	var last *fault
 	for _, f := range p.r.due(atCommit, b.done) {
 		isDuplicate := f.kind == commitDuplicate
-		if (isDuplicate && !p.r.mayRun(f.message)) || (!isDuplicate && last != nil) { // One is enough for a COMMIT.
+		if (isDuplicate && !p.r.mayRun(f.message)) || (!isDuplicate && last != nil) { // Inject at most one fault into a COMMIT.
 			continue
 		}
 		p.r.note("%s: FAULT: %s", p.name, p.r.c.describeFault(f))

@@ -346,8 +346,8 @@ func (r *round[Tx]) mayRun(i int) bool {
 	return true
 }
 
-// runConcurrently gives m to another process. It returns when that has finished, or has made no
-// progress for the time wait. join waits until it has finished.
+// runConcurrently gives m to another process. It returns when that process has finished, or has made
+// no progress for the time wait. join waits until it has finished.
 func (r *round[Tx]) runConcurrently(m *broker.Message, wait time.Duration) (join func()) {
 	p := &process[Tx]{r: r, name: "another process", progress: make(chan progress, 1)}
 	consumer, err := p.consumer(1)

@@ -122,7 +122,8 @@ var kinds = []struct {
 	commitDuplicate:   {FaultTwin, atCommit, "another process gets the message just before COMMIT"},
 }
 
-// fault is injected once, at the first opportunity from the message's time-th claim, run or commit.
+// fault is injected once, at the first opportunity from the message's nth claim, run or commit on,
+// where n is the field time.
 type fault struct {
 	kind      kind
 	message   int
