@@ -31,7 +31,7 @@ func finish(dst []byte, start int) (_ []byte, rule string) {
 	var (
 		specials int
 		visible  bool // a visible ASCII character was seen
-		wide     bool // something else than ASCII was seen
+		wide     bool // a non-ASCII byte was seen
 	)
 	for _, c := range value {
 		switch {

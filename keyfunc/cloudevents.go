@@ -9,8 +9,8 @@ import (
 	"github.com/ackafter/ackafter/internal/jsontext"
 )
 
-// CloudEvents makes the key of a CloudEvent's source and id, which together
-// name one event, and gives the same key for both modes:
+// CloudEvents builds the key from a CloudEvent's source and id, which together name one event, and
+// gives the same key for both modes:
 //
 //   - structured: a header content-type (in any case) of
 //     application/cloudevents+json, with or without parameters. source and id
@@ -21,12 +21,11 @@ import (
 //     bindings demand), or the same after "cloudEvents:" or "cloudEvents_" (AMQP).
 //     The case of names does not matter.
 //
-// A message that is neither is ErrMissing. One that is a CloudEvent, because of
-// its content-type or of one header id, source, type or specversion with such a
-// prefix, but lacks its source or id, has headers that disagree on one (also
-// under two prefixes), comes in another event format, or is a batch of events,
-// is invalid. A structured event without the content-type header is not
-// recognised: for those, JSON("source", "id") gives the same key.
+// A message that is neither is ErrMissing. A message counts as a CloudEvent because of its
+// content-type, or because it has a header id, source, type or specversion with such a prefix. It is
+// then invalid if it lacks its source or id, has headers that disagree on either (also under two
+// prefixes), uses another event format, or is a batch of events. A structured event without the
+// content-type header is not recognised: for such an event, JSON("source", "id") gives the same key.
 func CloudEvents() Func {
 	structured, err := newJSONPart("cloudevents", []string{"source", "id"}, true)
 	if err != nil {
@@ -88,10 +87,10 @@ func isStructured(headers broker.Headers) (bool, error) {
 	return structured, nil
 }
 
-// attribute is what headers say about one attribute.
+// attribute collects the headers of one CloudEvents attribute.
 type attribute struct {
 	value  []byte
-	http   bool // in the coding of the HTTP binding
+	http   bool // in the encoding of the HTTP binding
 	count  int
 	differ bool // its repeats disagree
 }
@@ -168,8 +167,8 @@ func (a *attribute) appendTo(dst []byte, name string) ([]byte, error) {
 	return dst, nil
 }
 
-// trimEventPrefix returns the attribute that a header of one of the bindings is
-// for, "" for any other header, and whether its value has the coding of HTTP.
+// trimEventPrefix returns the attribute that a header of one of the bindings is for, "" for any other
+// header, and whether its value has the encoding of the HTTP binding.
 func trimEventPrefix(header string) (attribute string, http bool) {
 	for _, prefix := range [...]string{"ce_", "ce-", "cloudevents:", "cloudevents_"} {
 		if len(header) > len(prefix) && equalASCII(header[:len(prefix)], prefix) {
@@ -179,8 +178,8 @@ func trimEventPrefix(header string) (attribute string, http bool) {
 	return "", false
 }
 
-// appendHTTPValue appends an attribute in the coding of the HTTP binding: first a
-// quoted string is taken out of its quotes, then one round of percent-decoding.
+// appendHTTPValue decodes and appends an attribute of the HTTP binding. It unquotes a quoted string,
+// and then percent-decodes once.
 func appendHTTPValue(dst, value []byte) (_ []byte, rule string) {
 	if bytes.HasPrefix(value, []byte(`"`)) {
 		var ok bool

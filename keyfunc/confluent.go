@@ -65,8 +65,8 @@ func stripConfluent(name string, body []byte) ([]byte, error) {
 }
 
 // keyBesideSchemaHeader keeps released keys stable. The first release did not know the
-// schema header, so First passed over the registry frames of a message without a prefix.
-// Where another alternative gives a key, that key stands.
+// schema header, so First skipped the registry frames of a message without a prefix. Where
+// another alternative gives a key, that key is still used.
 func (p firstPart) keyBesideSchemaHeader(dst []byte, m *broker.Message) ([]byte, bool) {
 	if _, found := schemaheader.Find(m.Headers); !found || len(m.Body) == 0 || m.Body[0] == 0 {
 		return dst, false

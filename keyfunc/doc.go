@@ -11,9 +11,9 @@
 //	keyfunc.Header("Event-Id")             // a strong id that the producer made once
 //	keyfunc.CloudEvents()                  // source and id, as the specification says
 //
-// JSON("orderId") alone would take "order A1 shipped" for a repetition of "order
-// A1 paid" and drop it. Ask of a candidate: does every producer retry send the
-// same value, and does every new event send another one?
+// JSON("orderId") alone would mistake "order A1 shipped" for a duplicate of
+// "order A1 paid" and drop it. Ask two questions about a key: does every producer
+// retry send the same value, and does every new event send another one?
 //
 // [MessageID], the broker's own id, is the last resort. It is made by the broker
 // or its client for each publication: a replayed topic, a move to another
@@ -44,9 +44,9 @@
 //     repeated on the path (names are compared after unescaping), is refused;
 //   - and a whole key is at most [MaxSize] bytes.
 //
-// Only what the key is made of is looked at. A NUL escape, invalid UTF-8 or a
-// repeated name elsewhere in the body is not this package's matter, as long as
-// the body is JSON at all: one value, with nothing but white space after it.
+// Only the parts that make up the key are validated. A NUL escape, invalid UTF-8
+// or a repeated name elsewhere in the body is ignored, as long as the body is
+// JSON: one value, with nothing but white space after it.
 //
 // # The canonical form
 //
@@ -69,8 +69,8 @@
 //   - JSON booleans: `true` and `false`.
 //
 // The JSON number 1 and the JSON string "1" are the same component, because
-// producers do switch between the two for one id. A string is not looked
-// into, though: "1.0" is another key than "1".
+// producers do switch between the two for one id. Strings are not normalized,
+// though: "1.0" and "1" are different keys.
 //
 // Join puts the components of its parts into one tuple. A part that can
 // have a varying number of components (a First over alternatives of different
@@ -79,17 +79,17 @@
 // # Definitions
 //
 // Keys are stored, and compared with keys that a later release of your program
-// derives. So each [Func] tells its Definition, a text that says what the key
-// is made of and in which version of the canonical form:
+// derives. So each [Func] has a Definition, a text that says what the key is made
+// of and in which version of the canonical form:
 //
 //	json:orderId,eventType;v1
 //	join(header:tenant|json:order.id);v1
 //	first(cloudevents|json:id);v1
 //
 // Two Funcs of this package with the same definition give the same keys. The
-// inbox stores it for each consumer. Another definition gives other keys, so
-// that everything handled before looks new: every message that comes again
-// runs again. That is why a changed definition is an error at start, unless it
-// is confirmed in the inbox's configuration. The forms of this page are fixed
+// inbox stores the definition for each consumer. Another definition gives other
+// keys, so that everything handled before looks new: every message that comes
+// again runs again. That is why a changed definition is an error at start, unless
+// it is confirmed in the inbox's configuration. The forms of this page are fixed
 // under the name v1; a change of them would be v2.
 package keyfunc

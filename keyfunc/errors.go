@@ -32,8 +32,7 @@ type Error struct {
 	// "header", "gzip".
 	Func string
 
-	// Field is the path, header or attribute. Empty when the error is about the
-	// whole.
+	// Field is the path, header or attribute. Empty when the error concerns no single field.
 	Field string
 
 	// Rule is the rule that was broken: "is blank", "is repeated".
@@ -68,7 +67,7 @@ func (e *Error) writeTo(b *strings.Builder) {
 // Unwrap returns e.Err.
 func (e *Error) Unwrap() error { return e.Err }
 
-// Is makes every Error an ErrInvalid that is not an ErrDefinition.
+// Is reports that the error matches ErrInvalid, unless it is an ErrDefinition.
 func (e *Error) Is(target error) bool {
 	return target == ErrInvalid && !errors.Is(e.Err, ErrDefinition)
 }

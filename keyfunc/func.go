@@ -96,8 +96,8 @@ func Check(key string) error {
 // part is a building block of this package's Funcs. It appends the canonical text of a tuple, so that
 // parts can be combined.
 type part interface {
-	// appendKey appends to dst. After an error, what it appended is undefined;
-	// what was in dst before is not.
+	// appendKey appends to dst. After an error, the appended bytes are undefined, but the earlier
+	// contents of dst are intact.
 	appendKey(dst []byte, m *broker.Message) ([]byte, error)
 
 	// text is the definition without the version.

@@ -58,7 +58,7 @@ func HMAC(secret []byte, f Func) Func {
 	h := &hmacPart{part: p}
 	secret = bytes.Clone(secret)
 	h.hashes.fresh = func() *keyedHash { return &keyedHash{Hash: hmac.New(sha256.New, secret)} }
-	// No key holds a NUL, so that no key has this text.
+	// No key contains a NUL, so this text cannot equal a key.
 	fingerprint := h.appendSum(nil, []byte("keyfunc\x00fingerprint of the secret"))[:8]
 	h.definition = callDefinition("hmac", "sha256-"+string(fingerprint), p.text())
 	return newFunc("hmac", h)
@@ -88,7 +88,7 @@ func (p *hmacPart) appendKey(dst []byte, m *broker.Message) ([]byte, error) {
 	return p.appendSum(dst[:start], dst[start:]), nil
 }
 
-// appendSum appends the HMAC of text, which may lie behind the end of dst, in hex.
+// appendSum appends the HMAC of text, which may lie past the end of dst, in hex.
 func (p *hmacPart) appendSum(dst, text []byte) []byte {
 	h := p.hashes.get()
 	defer p.hashes.put(h)

@@ -8,8 +8,8 @@ import (
 	"github.com/ackafter/ackafter/broker"
 )
 
-// Header makes the key of the values of the headers called names, in the order
-// of names.
+// Header builds the key from the values of the headers called names, in the
+// order of names.
 //
 // The case of ASCII letters in names does not matter, because brokers, gateways
 // and HTTP/2 change it on the way. A header may be repeated, in any spelling,

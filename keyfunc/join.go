@@ -65,9 +65,9 @@ func (p joinPart) arity() int {
 	return n
 }
 
-// Prefix puts text before the key of f, as a component of its own: Prefix("order",
-// JSON("id")) gives "order|17". Use it where keys of two kinds may meet, for
-// instance in the alternatives of a First.
+// Prefix puts text before the key of f, as a component of its own: Prefix("order", JSON("id")) gives
+// "order|17". Use it where keys of two kinds could collide, for instance in the alternatives of a
+// First.
 //
 // A text that could not be a component, or an f that does not [Validate], is a
 // construction error.

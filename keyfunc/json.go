@@ -12,15 +12,12 @@ import (
 	"github.com/ackafter/ackafter/internal/jsontext"
 )
 
-// JSON makes the key of the values at paths in a JSON body, in the order of
-// paths.
+// JSON builds the key from the values at paths in a JSON body, in the order of paths.
 //
-// A path is made of names joined by dots: "order.id". A backslash takes the
-// meaning of the next dot or backslash away: `order\.id` is one name with a dot
-// in it. A step of decimal digits (no leading zero, up to 9 of them) is an
-// index, from 0, where it meets an array, and a name where it meets an object:
-// "items.0.id". Names are compared exactly, including their case, after JSON's
-// escapes in the body are resolved.
+// A path is made of names joined by dots: "order.id". A backslash escapes the next dot or
+// backslash: `order\.id` is one name with a dot in it. A step of decimal digits (no leading zero,
+// up to 9 of them) is a zero-based index in an array, and a name in an object: "items.0.id". Names
+// are compared exactly, including their case, after JSON's escapes in the body are resolved.
 //
 // Beware: encoding/json decodes {"orderId":"A","ORDERID":"B"} into a struct's
 // orderId as "B", while the key is made of "A".
@@ -34,10 +31,9 @@ import (
 // A message without a body (nil, a tombstone) is ErrMissing; an
 // empty body is invalid.
 //
-// No paths, a blank one, an empty name ("a..b"), a backslash before anything
-// else, a path with control characters, with more than 32 steps or one that begins
-// with "$.", a path given twice, or one that goes on where another one ends
-// ("order", "order.id") is a construction error, see [Validate].
+// These are construction errors, see [Validate]: no paths, a blank path, an empty name ("a..b"), a
+// backslash before anything but a dot or backslash, control characters, more than 32 steps, a
+// leading "$.", a path given twice, and a path that extends another one ("order", "order.id").
 func JSON(paths ...string) Func {
 	p, err := newJSONPart("json", paths, false)
 	if err != nil {
@@ -127,7 +123,7 @@ func joinPath(path, name string) string {
 	return path + "." + name
 }
 
-// parseIndex returns the index that name is, else -1.
+// parseIndex returns name as an array index, or -1 if it is not one.
 func parseIndex(name string) int {
 	leadingZero := len(name) > 1 && name[0] == '0'
 	if len(name) > 9 || leadingZero {

@@ -2,9 +2,9 @@ package keyfunc
 
 import "github.com/ackafter/ackafter/internal/jsontext"
 
-// walk finds the values at the paths of a jsonPart in one pass over a body that
-// is valid: it relies on the syntax and never looks behind the end.
-// It does not decode: what is not on a path is skipped byte by byte.
+// walk finds the values at the paths of a jsonPart in one pass over a body that must be valid
+// JSON: it relies on the syntax to stay within the body. It decodes nothing, and skips values
+// that are not on a path byte by byte.
 //
 // It recurses once per step of a path, not per level of the body.
 type walk struct {
@@ -18,7 +18,7 @@ type fault struct{ path, rule string }
 // span is a value's place in the body; end is 0 for a value that is not there.
 type span struct{ start, end int }
 
-// value looks at the value that starts at i and returns the index behind it.
+// value scans the value that starts at i and returns the index after it.
 func (w *walk) value(i int, at *step) (int, fault) {
 	if len(at.next) == 0 {
 		end := jsontext.SkipValue(w.body, i)
@@ -50,7 +50,7 @@ func (w *walk) object(i int, at *step) (int, fault) {
 	for w.body[i] != '}' {
 		name := i + 1
 		end, escaped := jsontext.SkipString(w.body, i)
-		i = jsontext.SkipSpace(w.body, end) + 1 // behind the colon
+		i = jsontext.SkipSpace(w.body, end) + 1 // after the colon
 		i = jsontext.SkipSpace(w.body, i)
 		if next := at.member(w.body[name:end-1], escaped); next == nil {
 			i = jsontext.SkipValue(w.body, i)

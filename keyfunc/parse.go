@@ -136,8 +136,8 @@ func parseCall(kind string, operands []string, depth int, malformed error) (Func
 	return nil, malformed
 }
 
-// indexUnescaped returns where the first of chars is that has no backslash before it
-// and is in no parentheses; -1 when there is none.
+// indexUnescaped returns the index of the first of chars that is neither escaped nor inside
+// parentheses, or -1.
 func indexUnescaped(text, chars string) int {
 	depth := 0
 	for i := 0; i < len(text); i++ {
@@ -155,8 +155,7 @@ func indexUnescaped(text, chars string) int {
 	return -1
 }
 
-// splitUnescaped splits text at separators that have no backslash before them and are in no
-// parentheses.
+// splitUnescaped splits text at separators that are neither escaped nor inside parentheses.
 func splitUnescaped(text string, separator byte) []string {
 	var parts []string
 	for {
@@ -169,7 +168,7 @@ func splitUnescaped(text string, separator byte) []string {
 	}
 }
 
-// unescape takes the backslashes of escapeDefinition away, but for those before keep.
+// unescape removes the backslashes that escapeDefinition added, except before the characters in keep.
 func unescape(text, keep string) string {
 	var b strings.Builder
 	for i := 0; i < len(text); i++ {

@@ -9,7 +9,8 @@ import (
 
 // Frame is one layer around a message's payload: a prefix, a compression, an
 // envelope. This package has [ConfluentFrame], [ConfluentProtobufFrame] and
-// [Gzip]; own ones may be added. A Frame is pure and safe for concurrent use.
+// [Gzip]; you can implement your own. A Frame is pure and safe for concurrent
+// use.
 type Frame interface {
 	// Strip returns a copy of m without the layer. It changes neither m nor what m refers to, and the
 	// copy may share memory with m. An envelope may replace the headers and the key as well as the
@@ -17,8 +18,8 @@ type Frame interface {
 	// broken.
 	Strip(m *broker.Message) (*broker.Message, error)
 
-	// Definition names what Strip does; keys depend on it. It changes when Strip
-	// starts to give something else.
+	// Definition names what Strip does; keys depend on it. It must change when the
+	// result of Strip changes.
 	Definition() string
 }
 
@@ -77,7 +78,7 @@ func (p unwrapPart) appendKey(dst []byte, m *broker.Message) ([]byte, error) {
 func (p unwrapPart) text() string { return p.definition }
 func (p unwrapPart) arity() int   { return p.part.arity() }
 
-// layer is a Frame around the body, or the error that its constructor met.
+// layer is a Frame around the body, or its constructor's error.
 type layer struct {
 	name     string
 	err      error

@@ -14,7 +14,7 @@ import (
 const (
 	// clockStep is the resolution of SQLite's clock, by which a step can seem older than it is.
 	clockStep = time.Millisecond
-	// shortWait is the longest rest of CallOptions.InFlight that a run sleeps through. So a small
+	// shortWait is the longest remainder of CallOptions.InFlight that a run sleeps through. So a small
 	// difference between two clocks costs no attempt.
 	shortWait = 250 * time.Millisecond
 )

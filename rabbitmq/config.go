@@ -103,9 +103,9 @@ type Config struct {
 	//
 	// If nobody has called Receive for a quarter of AckTimeout, as while the consumer is
 	// paused, the source stops consuming until the next call. It stops taking messages from a
-	// queue sooner, after 10 s, in an operator's pause. If the limit of the calls has
-	// dropped to 1 for a quarter of AckTimeout, it fetches one message per call, except with
-	// Lanes or a Stream.
+	// queue sooner, after 10 s, in an operator's pause. Once an outage has paused the
+	// consumer for a quarter of AckTimeout (see Source.SetFlow), the source fetches one
+	// message per call, except with Lanes or a Stream.
 	//
 	// With Lanes or a Stream, the source keeps the order by first waiting for all deliveries
 	// to be settled, for up to nine tenths of AckTimeout. It then requeues all waiting

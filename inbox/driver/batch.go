@@ -62,11 +62,11 @@ type BeginOptions struct {
 	// dead client holds no claims. Zero: no limit.
 	IdleTimeout time.Duration
 
-	// YieldAfter limits each lock wait of a handler once the batch holds the work of an earlier
-	// one. If a wait may have timed out, Finish rolls that run back and returns ErrYielded, whatever
-	// the handler reported; the caller should then commit. SQL can catch the timeout, so this holds
-	// for every statement that took so long. No other timeout of the store may change what commits
-	// either. Zero: no limit. A database with a single writer ignores it.
+	// YieldAfter limits each lock wait of a handler once the batch holds the work of an earlier one. If
+	// a wait may have timed out, Finish rolls that run back and returns ErrYielded, whatever the
+	// handler reported; the caller should then commit. SQL can catch the timeout, so this holds for
+	// every statement that took at least YieldAfter. No other timeout of the store may change what
+	// commits either. Zero: no limit. A database with a single writer ignores it.
 	YieldAfter time.Duration
 
 	// IgnoreParked claims messages that are in the parked table instead of reporting them. Their

@@ -112,7 +112,7 @@ type Entry struct {
 	// Behind is set if the key is claimed, but a purge may have deleted an earlier row of it. It is
 	// the horizon of the message's partition, that of the consumer for a new partition, or one made
 	// from the expired row of the key. It is nil for a message from the parked table, for one with
-	// neither position nor event time, and in a store that is no Purger.
+	// neither position nor event time, and in a store that is not a Purger.
 	Behind *Horizon
 }
 

@@ -12,9 +12,9 @@ type Eraser interface {
 	// Erase erases up to r.Limit rows of each kind, each kind in its own transaction. Call it until
 	// Left is false. It does not see uncommitted claims.
 	//
-	// A store that implements OutboxAdmin also discards the outbox messages of r.OutboxFilter, so they
-	// are never published. It cannot recall one that a relay has already read. A missing outbox table
-	// is no error. A Scheduler also discards the scheduled ones.
+	// A store that implements OutboxAdmin also discards the outbox messages of r.OutboxFilter, so they are never
+	// published. It cannot recall one that a relay has already read. A missing outbox table is not an error. A
+	// Scheduler also discards the scheduled ones.
 	Erase(ctx context.Context, r EraseRequest) (Erased, error)
 }
 

@@ -37,8 +37,8 @@ type OutboxQueue interface {
 	// ready rows, up to limit, by id and from one snapshot. It ignores leases.
 	ScanOutbox(ctx context.Context, destination string, limit int) ([]OutboxEntry, error)
 
-	// LeaseOutbox leases those buckets of the rows that are free or expired, and returns them. It also
-	// returns those of the rows that are in these buckets and still ready, by id.
+	// LeaseOutbox leases the rows' buckets that are free or expired, and returns these buckets. It
+	// also returns, by id, the given rows that are in them and still ready.
 	LeaseOutbox(ctx context.Context, lease OutboxLease, rows []OutboxEntry) (OutboxBatch, error)
 
 	// SettleOutbox records a batch's result and releases its buckets, in one transaction. It skips

@@ -31,17 +31,17 @@ type Store[Tx any] interface {
 	// transaction. Later purges of other partitions then do not affect this one's horizon.
 	Begin(ctx context.Context, claims []Claim, o BeginOptions) (Batch[Tx], error)
 
-	// Claim takes a key in the caller's transaction: the key is taken if and only if that
-	// transaction commits. Do the work if the outcome is FirstAttempt; for Replay and Conflict,
-	// Entry.Stored has the row. Conflict needs inbox.WithFingerprint. With inbox.WithMessage,
-	// Entry.Behind says that a purge may have deleted the key; roll back to skip such a message.
+	// Claim claims a key in the caller's transaction: the key stays claimed if and only if that transaction
+	// commits. Do the work if the outcome is FirstAttempt; for Replay and Conflict, Entry.Stored has the
+	// row. Conflict needs inbox.WithFingerprint. With inbox.WithMessage, Entry.Behind says that a purge may
+	// have deleted the key; roll back to skip such a message.
 	//
 	// Claim waits for another transaction that holds the key until ctx ends or the transaction's
 	// own lock timeout passes, which wraps ErrInFlight. An invalid consumer or key (empty, too
 	// long, NUL, invalid UTF-8) is an error that leaves the transaction usable.
 	Claim(ctx context.Context, tx Tx, consumer, key string, opts ...ClaimOption) (Entry, error)
 
-	// SaveResult stores a result with a key that Claim took in tx. It takes any bytes, but
+	// SaveResult stores a result with a key that Claim claimed in tx. It accepts any bytes, but
 	// Record.Decode needs JSON. It returns ErrNotFound if the key does not exist.
 	SaveResult(ctx context.Context, tx Tx, consumer, key string, result []byte, opts ...ClaimOption) error
 

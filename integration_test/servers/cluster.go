@@ -63,8 +63,8 @@ func Kafka3(t testing.TB) *Cluster {
 	return c
 }
 
-// Stop ends brokers as an operator does: they hand over what they lead, as long
-// as there is somebody to hand it to.
+// Stop shuts brokers down gracefully. They hand their partitions' leadership
+// over if another broker is running.
 func (c *Cluster) Stop(t testing.TB, ids ...int) {
 	t.Helper()
 	c.run(t, "stop-node", ids...)
@@ -76,7 +76,8 @@ func (c *Cluster) Kill(t testing.TB, ids ...int) {
 	c.run(t, "kill-node", ids...)
 }
 
-// Start starts brokers and waits until they serve. It leaves alone what runs.
+// Start starts brokers and waits until they serve. It skips brokers that are
+// already running.
 func (c *Cluster) Start(t testing.TB, ids ...int) {
 	t.Helper()
 	c.run(t, "start-node", ids...)
@@ -116,7 +117,8 @@ func lockCluster(t testing.TB, home string) {
 	}
 }
 
-// flock waits for an exclusive lock, which goes with the file or the process.
+// flock waits for an exclusive lock, which is released when the file is closed
+// or the process ends.
 func flock(ctx context.Context, file *os.File) error {
 	tick := time.NewTicker(100 * time.Millisecond)
 	defer tick.Stop()

@@ -186,7 +186,7 @@ func Containers() ([]string, error) {
 // Stop ends the containers that this process started; TestMain calls it after
 // the tests. Without it testcontainers' reaper does so some seconds after the
 // end of the process, unless it is turned off. Servers from the scripts of
-// integration_test/services go on.
+// integration_test/services keep running.
 func Stop() error {
 	runningMu.Lock()
 	defer runningMu.Unlock()

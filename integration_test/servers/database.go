@@ -80,7 +80,7 @@ func execute(ctx context.Context, base *url.URL, statement string) error {
 var notInName = regexp.MustCompile(`[^a-z0-9]+`)
 
 // uniqueName makes a name from the test's, so that a database or a topic which
-// survived a killed test binary tells whose it was.
+// survived a killed test binary can be traced to its test.
 func uniqueName(test string) string {
 	const longest = 40
 	name := strings.Trim(notInName.ReplaceAllString(strings.ToLower(test), "_"), "_")

@@ -32,7 +32,7 @@ type starter func() (string, error)
 // answers: this machine lacks that way of starting a server.
 var ErrUnavailable = errors.New("servers: not available on this machine")
 
-// once makes a starter run at most once, whatever came of it.
+// once makes a starter run at most once, even if it fails.
 func once(start starter) starter { return sync.OnceValues(start) }
 
 // find returns the address of a server, or ends the test.

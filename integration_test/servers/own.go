@@ -26,7 +26,7 @@ import (
 // state folder of its own, whatever the environment says. Its address stays the
 // same. The methods are for the test's own goroutine.
 type Own struct {
-	// Address is what the environment variable of the shared one would say.
+	// Address has the same form as the shared server's environment variable.
 	Address string
 
 	server *server
@@ -36,7 +36,7 @@ type Own struct {
 	pidFile string
 	// signal makes it end as in a crash, and its data survive.
 	signal syscall.Signal
-	// env is what the script needs besides.
+	// env holds further environment variables for the script.
 	env []string
 }
 
@@ -78,8 +78,7 @@ func OwnKafka(t testing.TB) *Own {
 	return startOwn(t, &Own{server: kafka, pidFile: "kafka.pid", signal: syscall.SIGKILL}, "kafka", "kafka-controller")
 }
 
-// OwnRabbitMQ starts a RabbitMQ server; the second result is what [RabbitMQ] would
-// say of it.
+// OwnRabbitMQ starts a RabbitMQ server; the second result describes it as [RabbitMQ] does.
 func OwnRabbitMQ(t testing.TB) (*Own, *RabbitMQServer) {
 	t.Helper()
 	name := "rabbitmq" + os.Getenv("ACKAFTER_SERVICES_RABBITMQ") // as in the service script
@@ -107,7 +106,7 @@ func OwnPrometheus(t testing.TB, config string) *Own {
 	return startOwn(t, &Own{server: prometheus, pidFile: "prometheus.pid", signal: syscall.SIGKILL, env: []string{"ACKAFTER_PROMETHEUS_CONFIG=" + config}}, "prometheus")
 }
 
-// ownMu makes one start at a time: they share what is downloaded.
+// ownMu serializes the starts of servers, because they share downloaded files.
 var ownMu sync.Mutex
 
 func startOwn(t testing.TB, o *Own, ports ...string) *Own {
@@ -190,9 +189,8 @@ func FreeAddress(t testing.TB) string {
 // givenPorts has the ports that lowPort has tried. One stays free until its server starts, and while that is down.
 var givenPorts sync.Map
 
-// lowPort returns a free port that the kernel gives to nobody by itself: clients
-// that connect to it again and again while the server is down could otherwise get
-// it, and be connected to themselves.
+// lowPort returns a free port below the kernel's ephemeral range. Otherwise a client that keeps reconnecting while
+// the server is down could get that port as its local one, and connect to itself.
 func lowPort(ctx context.Context) (string, error) {
 	const first, ports = 25000, 7000
 	var last error
@@ -252,8 +250,8 @@ func (o *Own) Crash(t testing.TB) {
 	o.end(t, o.signal)
 }
 
-// Stop shuts the server down in order, and waits until it is gone. PostgreSQL ends its sessions, and
-// first sends all its log to a connected standby.
+// Stop shuts the server down gracefully, and waits until it is gone. PostgreSQL ends its sessions, and first sends
+// all its log to a connected standby.
 func (o *Own) Stop(t testing.TB) {
 	t.Helper()
 	o.end(t, syscall.SIGINT)
@@ -278,8 +276,8 @@ func (o *Own) end(t testing.TB, signal syscall.Signal) {
 	}
 }
 
-// gone tells that a process has ended, with all its threads: the last one closes what
-// it listens on. One that nobody has waited for yet is still listed, as a zombie.
+// gone reports whether a process and all its threads have ended. The last thread closes the listening sockets. A
+// process that has not been reaped yet is still listed, as a zombie.
 func gone(pid int) bool {
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
@@ -317,8 +315,8 @@ func (o *Own) pid() (int, error) {
 	return pid, nil
 }
 
-// each sends a signal to the server and to its children; the server comes first,
-// so that it makes no further ones.
+// each sends a signal to the server and to its children; the server comes first, so that it starts no further
+// children.
 func (o *Own) each(signal syscall.Signal) error {
 	pid, err := o.pid()
 	if err != nil {

@@ -66,8 +66,8 @@ func newServer(name, variable string, container starter) *server {
 }
 
 // Postgres returns the URL of a new, empty database on PostgreSQL 15, dropped at
-// the end of the test with whoever is still connected. The server is fast rather
-// than safe: a crash of it may lose what was committed.
+// the end of the test even if sessions are still connected. The server is fast
+// rather than safe: a crash of it may lose what was committed.
 func Postgres(t testing.TB) string {
 	t.Helper()
 	return freshDatabase(t, postgres15)

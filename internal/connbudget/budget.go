@@ -60,7 +60,7 @@ type waiter struct {
 	granted   chan struct{}
 }
 
-// compare orders the queue: brief transactions come first, and otherwise the lowest ticket.
+// compare orders the queue: transactions without a handler come first, and then the lowest ticket.
 func (w *waiter) compare(other *waiter) int {
 	switch {
 	case w.noHandler == other.noHandler:

@@ -8,8 +8,8 @@ import (
 )
 
 const (
-	// keepFor is how long a consumer's slot is not lent. It bridges the gap between two of its messages: a slow
-	// handler that borrowed the slot there would set the pace.
+	// keepFor is how long a returned slot stays reserved for its consumer. It covers the gap between two of its
+	// messages. If another consumer's slow handler took the slot in that gap, it would limit this consumer's rate.
 	keepFor = 100 * time.Millisecond
 	// usageHalfLife is how quickly past use stops counting.
 	usageHalfLife = 2 * time.Second
@@ -26,7 +26,7 @@ type owner struct {
 
 	slots int
 	left  time.Time // when it last returned one
-	keeps bool      // it has a claim on that slot for keepFor
+	keeps bool      // that slot is reserved for it for keepFor
 	usage float64   // in seconds, at that time
 }
 
@@ -70,7 +70,8 @@ func (b *Budget) keptFrom(borrower *owner) (n int) {
 	return n
 }
 
-// grantLater lends the kept slots if their owners have not come back. The caller holds b.mu.
+// grantLater schedules a grant of the reserved slots, in case their owners do not take them again. The caller
+// holds b.mu.
 func (b *Budget) grantLater() {
 	if b.regrant {
 		return

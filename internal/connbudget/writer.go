@@ -8,12 +8,13 @@ import (
 // writerSize is the size of a budget that stands for SQLite's write lock.
 const writerSize = -1
 
-// Other writers, such as the application, poll for SQLite's lock up to 100 ms apart. They hardly ever
-// find it free beside a backlog. So handlers pause after they have held it nearly all the time.
+// Other writers, such as the application, poll for SQLite's lock up to 100 ms apart. They hardly ever find
+// it free while a consumer works through a backlog. So handlers pause after they have held it nearly all the
+// time.
 const (
 	maxWriterHold = time.Second
 	writerPause   = 110 * time.Millisecond
-	idleCredit    = 4 // Idle time counts so many times: no pause is needed below 80 % of the time.
+	idleCredit    = 4 // The weight of idle time: no pause is needed if the lock is held less than 80 % of the time.
 )
 
 // writerLoad measures how much the lock is held. Budget.mu guards it.

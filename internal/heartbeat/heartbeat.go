@@ -42,7 +42,8 @@ type Reporter struct {
 	Package string
 	// Describe returns at least one instance, without ID and Worker. Several must be a relay's destinations.
 	Describe func(ctx context.Context) []driver.Instance
-	// OnClash gets what another process has in place of an instance's group or target, and "" when that ends.
+	// OnClash gets the differing group or target that another process uses under an instance's name, and "" when
+	// the clash ends.
 	OnClash func(own *driver.Instance, other string)
 	// DatabaseIsDown keeps an outage from delaying the stop.
 	DatabaseIsDown func() bool

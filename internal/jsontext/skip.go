@@ -2,7 +2,7 @@ package jsontext
 
 import "encoding/binary"
 
-// SkipSpace returns the index of the first byte from i that is no white space.
+// SkipSpace returns the index of the first byte from i that is not white space.
 func SkipSpace(b []byte, i int) int {
 	for i < len(b) && (b[i] == ' ' || b[i] == '\n' || b[i] == '\t' || b[i] == '\r') {
 		i++
@@ -10,8 +10,7 @@ func SkipSpace(b []byte, i int) int {
 	return i
 }
 
-// SkipString returns the index behind the string that starts at i, and whether
-// it has escapes.
+// SkipString returns the index after the string that starts at i, and whether it has escapes.
 func SkipString(b []byte, i int) (end int, escaped bool) {
 	for i = skipPlain(b, i+1); b[i] != '"'; i = skipPlain(b, i+2) {
 		escaped = true // b[i] is a backslash
@@ -19,8 +18,8 @@ func SkipString(b []byte, i int) (end int, escaped bool) {
 	return i + 1, escaped
 }
 
-// SkipValue returns the index behind the value that starts at i. It counts
-// levels instead of recursing.
+// SkipValue returns the index after the value that starts at i. It counts levels instead of
+// recursing.
 func SkipValue(b []byte, i int) int {
 	for depth := 0; ; {
 		switch b[i] {
@@ -44,8 +43,8 @@ func SkipValue(b []byte, i int) int {
 	}
 }
 
-// skipLiteral returns the index behind the number, true, false or null at i,
-// which lies in a container: something follows it.
+// skipLiteral returns the index after the number, true, false or null at i, which lies in a
+// container: something follows it.
 func skipLiteral(b []byte, i int) int {
 	for {
 		switch b[i] {

@@ -1,5 +1,5 @@
-// Package jsontext reads JSON text as it is, without replacing anything: what two
-// values have in common must not depend on how they are written.
+// Package jsontext reads JSON text as it is, without replacing anything: whether two values are
+// equal must not depend on how they are written.
 package jsontext
 
 import (
@@ -79,9 +79,9 @@ const MaxNumber = 1024
 
 const ruleNumber = "is a number of more than 1024 characters"
 
-// AppendNumber appends the exact value of a JSON number in plain decimal digits:
-// no exponent, no zeros that say nothing, no negative zero. Numbers of one value
-// have one text. It works on the digits and needs memory for the result only.
+// AppendNumber appends the exact value of a JSON number in plain decimal digits: no exponent, no
+// redundant zeros, no negative zero. Numbers of one value have one text. It works on the digits
+// and needs memory for the result only.
 func AppendNumber(dst, text []byte) (_ []byte, rule string) {
 	negative := text[0] == '-'
 	if negative {
@@ -140,7 +140,7 @@ func AppendNumber(dst, text []byte) (_ []byte, rule string) {
 	return dst, ""
 }
 
-// decimals are the digits before and behind a decimal point.
+// decimals are the digits before and after a decimal point.
 type decimals struct{ whole, fraction []byte }
 
 func (d decimals) len() int { return len(d.whole) + len(d.fraction) }
@@ -152,8 +152,8 @@ func (d decimals) at(i int) byte {
 	return d.fraction[i-len(d.whole)]
 }
 
-// parseExponent is the value of a JSON exponent, cut off where it makes no
-// difference any more: no body has that many digits to make up for it.
+// parseExponent returns the value of a JSON exponent. It caps huge values, which changes no
+// result: no body has enough digits to offset such an exponent.
 func parseExponent(text []byte) (value int64) {
 	const limit = 1 << 53
 	negative := text[0] == '-'

@@ -1,4 +1,4 @@
-// Package ownership writes the SQL that tells ackafter's tables from others of the same name.
+// Package ownership writes the SQL that distinguishes ackafter's tables from others of the same name.
 //
 // Released migrations put no mark on a table. So a table counts as ours if it has every column that its
 // migration gave it; later migrations and users may have added more. The migration files are the only list

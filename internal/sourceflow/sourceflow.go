@@ -1,4 +1,4 @@
-// Package sourceflow finds the sources that the loop has to tell of a pause.
+// Package sourceflow finds the sources that the loop has to notify of a pause.
 //
 // A wrapper that was written before broker.FlowFollower hides that interface. On RabbitMQ a pause would then use up
 // the messages' delivery limit. So that source also registers through the context of Receive, which wrappers pass on.

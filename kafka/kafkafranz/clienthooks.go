@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// clientHooks learn what the client does not report in a poll.
+// clientHooks receive the events that the client does not report in a poll.
 type clientHooks struct {
 	src      *Source
 	failures *failures

@@ -90,7 +90,7 @@ func (l *poller) updatePauses(full map[*consume.Partition]bool) (anyPaused bool)
 	return anyPaused
 }
 
-// handleError takes an error of a poll. The client has already dropped those that it retries itself.
+// handleError handles an error of a poll. The client has already dropped those that it retries itself.
 func (l *poller) handleError(topic string, id int32, err error) {
 	_, fromGroup := errors.AsType[*kgo.ErrGroupSession](err) // OnGroupManageError or a commit reports it.
 	if fromGroup || isInterruption(err) {

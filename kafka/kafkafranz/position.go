@@ -12,7 +12,7 @@ import (
 	"github.com/ackafter/ackafter/kafka"
 )
 
-// logRange is what a partition's leader has said of its log.
+// logRange holds the offsets of a partition's log, as its leader reported them.
 type logRange struct {
 	start    int64
 	end      int64
@@ -32,7 +32,8 @@ func (m *member) unpositioned() []*consume.Partition {
 	return parts
 }
 
-// position moves parts to where they continue. Those whose leaders do not answer stay as they are.
+// position moves parts to the offsets at which they continue. A partition whose leader does not
+// respond stays unchanged.
 func (m *member) position(ctx context.Context, parts []*consume.Partition) {
 	starts := m.listOffsets(ctx, parts, earliest, readUncommitted)
 	ends := m.listOffsets(ctx, slices.Collect(maps.Keys(starts)), latest, readUncommitted)

@@ -59,8 +59,8 @@ func (m *member) metadata(ctx context.Context, names []string, withPermissions b
 	return topics, nil
 }
 
-// listOffsets returns the earliest or latest offsets of the partitions whose leaders answer, and reports
-// the others as failures.
+// listOffsets returns the earliest or latest offsets of the partitions whose leaders respond, and
+// reports the others as failures.
 func (m *member) listOffsets(ctx context.Context, parts []*consume.Partition, when int64, isolation int8) map[*consume.Partition]int64 {
 	if len(parts) == 0 {
 		return nil

@@ -109,7 +109,8 @@ func (m *member) detach(selected func(consume.TopicPartition) bool) []*consume.P
 	return parts
 }
 
-// drain recalls the deliveries of parts, and loses those that are unsettled after timeout or at Close.
+// drain recalls the deliveries of parts, and marks them as lost if they are still unsettled after timeout or
+// at Close.
 func (m *member) drain(parts []*consume.Partition, timeout time.Duration) (lost int) {
 	ctx, cancel := context.WithTimeout(m.src.life.Open, timeout)
 	defer cancel()

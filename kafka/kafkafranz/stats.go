@@ -39,8 +39,8 @@ func (s *Source) Stats() kafka.Stats {
 	return st
 }
 
-// Throttled reports whether a broker has paused the client in the last ten seconds because of a quota. That
-// is no error of Health.
+// Throttled reports whether a broker has paused the client in the last ten seconds because of a quota.
+// Health does not report that as an error.
 func (s *Source) Throttled() bool { return s.throttle.Recent() }
 
 // Health returns nil if the source works. Otherwise the error lists every problem: the source is closed,
@@ -74,8 +74,8 @@ func (s *Source) Health() error {
 	return errors.Join(errs...)
 }
 
-// Describe implements broker.Describer. The lag is the sum of those in Stats that are known. With patterns,
-// it names the topics that the source has been assigned. It makes no request.
+// Describe implements broker.Describer. The lag is the sum of the known partition lags in Stats. With
+// patterns, it names the topics that the source has been assigned. It makes no request.
 func (s *Source) Describe(context.Context) broker.Description {
 	st := s.Stats()
 	d := broker.Description{Group: s.group, Lag: -1}

@@ -57,7 +57,7 @@ type Dialect interface {
 
 // ConfigAdvisor is a Dialect on which the default Options can change a handler's result.
 type ConfigAdvisor interface {
-	// ConfigFindings returns those findings of Advise, from what Check has read.
+	// ConfigFindings returns the findings of Advise that concern the Options, from the settings that Check has read.
 	ConfigFindings() []driver.Finding
 }
 

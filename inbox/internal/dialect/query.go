@@ -17,7 +17,7 @@ type Querier interface {
 	PrepareContext(ctx context.Context, query string) (*sql.Stmt, error)
 }
 
-// Runner returns a function that runs statements on q, or what d has in their place.
+// Runner returns a function that runs statements on q, or their replacements in d.
 func Runner(d *sqlstore.Dialect, q Querier) sqlstore.Runner {
 	return func(ctx context.Context, statements ...sqlstore.Statement) error {
 		for _, st := range statements {

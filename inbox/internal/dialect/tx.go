@@ -53,8 +53,8 @@ type Tx interface {
 	// statement's error, and would run further statements outside of it. It may use only send.
 	RolledBack(ctx context.Context, send Send, cause error) error
 
-	// Recoverable reports whether a handler may catch this error of its query and still commit. The database has then
-	// undone only that statement, and the error tells something about the data, as a duplicate key does.
+	// Recoverable reports whether a handler may catch this error of its query and still commit. The database has
+	// then undone only that statement, and the error is about the data, as a duplicate key does.
 	Recoverable(query string, err error) bool
 
 	// EndRuns precedes the store's last writes.

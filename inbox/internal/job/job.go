@@ -47,7 +47,7 @@ func (e Env) DatabaseIsDown() bool {
 	return cause != nil
 }
 
-// Responds reports whether the database answers a probe, even if with an error.
+// Responds reports whether the database responds to a probe, even if with an error.
 func Responds(ctx context.Context, db Database) bool {
 	ctx, cancel := context.WithTimeout(ctx, ProbeTimeout)
 	defer cancel()
@@ -88,7 +88,7 @@ type FailureLog struct {
 	failing bool
 }
 
-// Note takes the result of a call. It ignores lock contention, and errors after ctx has ended.
+// Note records the result of a call. It ignores lock contention, and errors after ctx has ended.
 //
 //nolint:sloglint // The messages are constants of the callers.
 func (l *FailureLog) Note(ctx context.Context, env Env, err error) {

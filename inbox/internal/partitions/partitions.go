@@ -34,8 +34,8 @@ func Of(c *driver.Claim) (p Partition, known bool) {
 	return Partition{c.Consumer, column.Text(c.Source, maxText)}, true
 }
 
-// Set is what was recorded. The zero value is empty. All methods may be called
-// concurrently.
+// Set holds the partitions that have been recorded. The zero value is empty. All methods
+// may be called concurrently.
 type Set struct {
 	mu   sync.RWMutex
 	seen map[Partition]struct{}

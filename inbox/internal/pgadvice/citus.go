@@ -22,7 +22,7 @@ type cluster struct {
 	ApartNames string `json:"apart_names"` // the first few
 }
 
-// tableShape is what Citus has made of a table.
+// tableShape describes how Citus has distributed a table.
 type tableShape struct {
 	Name       string `json:"name"`
 	Kind       string `json:"kind"`

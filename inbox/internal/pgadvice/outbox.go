@@ -11,7 +11,7 @@ import (
 // unpublishedAfter is the age at which an outbox message causes a finding.
 const unpublishedAfter = time.Minute
 
-// postgresHasOutbox tells whether the table $1 exists and may be read.
+// postgresHasOutbox reports whether the table $1 exists and may be read.
 const postgresHasOutbox = `select coalesce(has_table_privilege(to_regclass($1::text), 'select'), false)`
 
 // The rows to look at. The first rows of inbox_outbox are roughly the oldest.

@@ -207,8 +207,9 @@ func (l *Log) takeReport() driver.ReplayReport {
 	return report
 }
 
-// restore takes back a report that may not have been saved. Saving a range twice is harmless. The
-// counts of keys would double, so they are only counted.
+// restore re-queues a report that may not have been saved. Saving a range twice is harmless. Saving
+// a key's count twice would double it, so these replays are only added to the total, without their
+// keys.
 func (l *Log) restore(report driver.ReplayReport) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

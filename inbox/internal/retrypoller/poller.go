@@ -4,8 +4,8 @@
 // It polls, because LISTEN needs a connection of its own and does not work through a transaction
 // pooler. It polls early when the store or the loop knows that a row becomes due.
 //
-// A lease is no deadline for the handler. The handler's transaction locks the row, and the lease's
-// token fences off a late claim.
+// A lease is not a deadline for the handler. The handler's transaction locks the row, and the
+// lease's token fences off a late claim.
 package retrypoller
 
 import (

@@ -64,7 +64,7 @@ func (c *condition) keyRange(from, to string) {
 
 func (c *condition) clone() *condition { return &condition{sql: c.sql, args: slices.Clone(c.args)} }
 
-// between matches a time from since and before before. A zero time is no limit.
+// between matches a time in the interval [since, before). A zero time is no limit.
 func (c *condition) between(name string, since, before time.Time) {
 	if !since.IsZero() {
 		c.and(name + " >= {time " + c.arg(Micros(since)) + "}")

@@ -280,7 +280,7 @@ func (s *Store) eraseOutbox(ctx context.Context, e *erasure, done *driver.Erased
 	return nil
 }
 
-// eraseActions erases what the actions of operators hold of messages. It also clears the running keys of all
+// eraseActions erases the message data in the records of operators' actions. It also clears the running keys of all
 // instances; a live one reports its own again.
 func (s *Store) eraseActions(ctx context.Context, e *erasure, done *driver.Erased) error {
 	readable, err := e.countActions(ctx, s.db.Read, done)

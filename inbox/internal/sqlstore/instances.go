@@ -42,7 +42,8 @@ type (
 		Tenant string `json:"tenant,omitempty"`
 		Key    string `json:"key"`
 		Age    int64  `json:"ms"`
-		// An entry with Error is no handler. Instance.Error is stored here because every release erases this column.
+		// An entry with Error does not describe a handler. Instance.Error is stored here because every release
+		// erases this column.
 		Error string `json:"error,omitempty"`
 	}
 )

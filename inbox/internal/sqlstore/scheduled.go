@@ -19,8 +19,8 @@ const (
 
 	scheduledColumns = `o.id, o.lane, o.tenant, o.consumer, o.message_key, o.destination, o.message_id, o.broker_key, o.created_at, o.due_at`
 
-	// lockMoves makes the moves of a destination take turns. Otherwise a later row could commit first, and be
-	// sent first. No lane has this bucket.
+	// lockMoves serializes the moves of a destination. Otherwise a later row could commit first, and be sent first. No
+	// lane has this bucket.
 	lockMoves = `insert into @inbox_outbox_leases (destination, bucket, token, lease_until) values ($1, -1, 0, {-infinity})
 on conflict (destination, bucket) do update set token = 0`
 )

@@ -19,7 +19,7 @@ type Standby struct {
 	dropped   atomic.Int64 // when, in Unix nanoseconds
 }
 
-// Note takes the error of one of the store's own statements.
+// Note records the error of one of the store's own statements.
 func (s *Standby) Note(ctx context.Context, err error) {
 	if !HasState(err, ReadOnly) {
 		return

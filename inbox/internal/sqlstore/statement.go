@@ -10,7 +10,7 @@ type Statement struct {
 	Name Name
 	// Change has the parts of a statement that is named ChangeRows.
 	Change *Change
-	// Visit has those of VisitScopes.
+	// Visit has the parts of a statement that is named VisitScopes.
 	Visit *Visit
 	// Args are the values of $1, $2 and so on. A nil pointer or a nil []byte is NULL.
 	Args []any

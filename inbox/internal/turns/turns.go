@@ -222,8 +222,8 @@ func (t *Turns) End(q *Query, f *Found, limit int) (rows []Row, left, walking bo
 	return rows, len(rows) < len(f.NoLane)+len(f.ChangedOrDue)+len(walked), walking
 }
 
-// share divides a limit between two kinds of rows, of which there are a and b: each
-// gets half of it if it needs so much, and what the other does not need.
+// share divides a limit between two kinds of rows, of which there are a and b. Each kind gets up to half
+// of the limit, plus whatever the other does not need.
 func share(limit, a, b int, odd bool) (na, nb int) {
 	half := limit / 2
 	if odd {

@@ -6,7 +6,7 @@ type CommitItem struct {
 	Run    *Run
 	Offset int64
 	Epoch  int32 // -1 when unknown
-	Err    error // the broker's answer for this partition
+	Err    error // the broker's result for this partition
 }
 
 // Uncommitted returns the offsets that have moved since they were committed.

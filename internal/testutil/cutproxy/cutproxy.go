@@ -1,6 +1,5 @@
-// Package cutproxy stands between a test and a server and breaks the connection
-// in ways that only networks do: it cuts it before or after a request, swallows
-// answers, or lets nothing through any more. It is for tests.
+// Package cutproxy is a TCP proxy for tests that simulates network faults. It cuts a connection
+// before or after a request, drops responses, or blocks all traffic.
 package cutproxy
 
 import (
@@ -56,9 +55,9 @@ func (p *Proxy) Dial(ctx context.Context, _, _ string) (net.Conn, error) {
 	return new(net.Dialer).DialContext(ctx, "tcp", p.Addr())
 }
 
-// CutOnRequest breaks the next connection whose client sends pattern: with
-// reached, after the server has answered it and without the answer; else before
-// the server has the whole of it.
+// CutOnRequest breaks the next connection whose client sends pattern. With reached, it does so
+// after the server has responded, and drops the response. Otherwise it does so before the server
+// has the whole request.
 func (p *Proxy) CutOnRequest(pattern []byte, reached bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -109,25 +108,24 @@ func (p *Proxy) Refuse(on bool) {
 	}
 }
 
-// BlackHole makes the proxy swallow everything in both directions, with all
-// connections left open. What was swallowed does not come back when it is turned
-// off.
+// BlackHole makes the proxy drop all data in both directions, with all connections left open.
+// Dropped data is not delivered when it is turned off.
 func (p *Proxy) BlackHole(on bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.dark = on
 }
 
-// Turns returns how often a client spoke after the server had, over all
-// connections: the number of round trips of a protocol in which both take turns.
+// Turns returns how often a client sent data after the server had, over all connections. For a
+// request-response protocol, that is the number of round trips.
 func (p *Proxy) Turns() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.turns
 }
 
-// Record begins to keep what clients send, from nothing. It is for one connection at a
-// time: with several, what they send is mixed.
+// Record starts a new recording of what clients send. It is for one connection at a time: with
+// several, what they send is mixed.
 func (p *Proxy) Record() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -199,7 +197,7 @@ type link struct {
 	tail           []byte        // of what the client sent, to find a pattern across reads
 	commits        *commitFinder // nil unless CutOnCommit came first
 	spoke          bool          // the server was the last to speak; under proxy.mu
-	mute           bool          // the next answer is swallowed and the link cut; under proxy.mu
+	mute           bool          // drop the next response and cut the link; under proxy.mu
 }
 
 func (l *link) close() {
@@ -261,7 +259,7 @@ func (l *link) request(b []byte) bool {
 	return err == nil
 }
 
-// down forwards answers.
+// down forwards responses.
 func (l *link) down() {
 	defer l.close()
 	buf := make([]byte, 64<<10)

@@ -36,7 +36,7 @@ const (
 union select t.table_name from information_schema.columns as t where t.table_schema = database() and t.table_name in ('inbox', 'inbox_parked')
   and t.column_name in ('tenant', 'consumer', 'message_key') and t.data_type <> 'varbinary'`
 	otherEngines = tablesWhere + `t.engine in (select e.engine from information_schema.engines as e where e.transactions = 'NO') order by 1 limit 20`
-	// hasTable tells whether the user may see the table $1.
+	// hasTable reports whether the user may see the table $1.
 	hasTable = `select exists (` + tablesWhere + `t.table_name = convert($1 using utf8mb4))`
 )
 

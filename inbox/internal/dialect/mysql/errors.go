@@ -90,7 +90,8 @@ func (t *tx) RolledBack(ctx context.Context, send dialect.Send, cause error) err
 	return fmt.Errorf("the transaction has failed: %w", cause)
 }
 
-// survives reports whether the transaction goes on after an error. It asks the server if the error does not tell.
+// survives reports whether the transaction is still open after an error. It asks the server if the error does not show
+// that.
 func (t *tx) survives(ctx context.Context, send dialect.Send, cause error) bool {
 	number, _ := sqlstate.MySQL(cause)
 	switch {

@@ -45,7 +45,7 @@ func (t *tx) Leased(ctx context.Context, cs []dialect.Claim) ([]bool, error) {
 }
 
 // The parts of a query for one claim. It takes laneArgs with its index as $7, its own parked row as $8 and those
-// of the batch as $9. $10 tells whether to count what waits.
+// of the batch as $9. $10 selects whether to count the waiting rows.
 const (
 	parkedOfKey   = `, coalesce(max(i.id), 0), coalesce(max(i.state), '') from @inbox_parked as i where ` + isMessage
 	isAhead       = ` and ($8 = 0 or h.id < $8 and h.id not {in-ids $9})`

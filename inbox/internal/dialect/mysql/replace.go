@@ -56,8 +56,8 @@ on duplicate key update replays = values(replays) + if(handled_at = values(handl
   handled_at = values(handled_at), last_at = values(last_at), source = values(source), position = values(position)`),
 }
 
-// returning replaces RETURNING with a query, whose clauses from FROM on are rows. An empty write is the statement's own.
-// With ifChanged there is no row unless the write has changed one.
+// returning emulates RETURNING with a write followed by a query. rows holds the query's clauses from FROM on. If write
+// is empty, the statement's own write is used. With ifChanged, the query runs only if the write has changed a row.
 func returning(write, rows string, ifChanged bool) sqlstore.Replacement {
 	return func(ctx context.Context, run sqlstore.Runner, st sqlstore.Statement) error {
 		own, columns, _ := strings.Cut(st.SQL, "\nreturning ")

@@ -83,8 +83,8 @@ var (
 // withoutSafeUpdates turns off a setting that refuses joins, for one statement. Each server reads one of the comments.
 const withoutSafeUpdates = `/*M! set statement sql_safe_updates = 0 for */ $1 /*+ set_var(sql_safe_updates = off) */`
 
-// respell rewrites what MySQL has under other words. An assignment sees the earlier ones here, so a shared template
-// must not read a column that it has assigned.
+// respell rewrites the syntax that MySQL spells differently. An assignment sees the earlier ones here, so a shared
+// template must not read a column that it has assigned.
 func respell(sql string) string {
 	sql = filteredCount.ReplaceAllString(words.Replace(sql), `count(case when $1 then 1 end)`)
 	sql = aliasedDelete.ReplaceAllString(sql, `delete $2 $1`)

@@ -10,7 +10,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/pgadvice"
 )
 
-// hasTable tells whether the table $1 exists.
+// hasTable reports whether the table $1 exists.
 const hasTable = `select count(*) > 0 from sqlite_master where type = 'table' and name = ?1`
 
 // Advise checks the database file and the settings of one connection.
