@@ -70,7 +70,7 @@ func (b *bench) measureLatency(ctx context.Context, contestants []chain, r *repo
 			n := (rep + i) % len(chosen)
 			c, p, _ := findPass(contestants, chosen[n])
 			var f latencyFigures
-			err := b.patiently(c, r, func() (err error) {
+			err := b.retryOnWrongEffects(c, r, func() (err error) {
 				f, err = b.latencyPass(ctx, c, p, rate)
 				return err
 			})

@@ -76,8 +76,8 @@ func measure(ctx context.Context, s addresses, o options, contestants []chain, m
 // errWrong means that a pass did not have the expected effects.
 var errWrong = errors.New("wrong effects")
 
-// patiently calls do, and repeats it up to c.again times if it returns errWrong.
-func (b *bench) patiently(c chain, r *report, do func() error) error {
+// retryOnWrongEffects calls do, and repeats it up to c.again times if it returns errWrong.
+func (b *bench) retryOnWrongEffects(c chain, r *report, do func() error) error {
 	for try := 0; ; try++ {
 		err := do()
 		if try == c.again || !errors.Is(err, errWrong) {
@@ -91,7 +91,7 @@ func (b *bench) patiently(c chain, r *report, do func() error) error {
 // run runs the passes of one contestant.
 func (b *bench) run(ctx context.Context, c chain, rep int, r *report) error {
 	of := make([]figures, len(c.passes))
-	err := b.patiently(c, r, func() error {
+	err := b.retryOnWrongEffects(c, r, func() error {
 		if err := b.database.reset(ctx); err != nil {
 			return err
 		}

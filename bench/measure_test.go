@@ -84,7 +84,7 @@ func TestPatiently(t *testing.T) {
 	} {
 		r, tries := &report{}, 0
 		b := &bench{messages: t.Output()}
-		err := b.patiently(chain{again: row.again}, r, func() error {
+		err := b.retryOnWrongEffects(chain{again: row.again}, r, func() error {
 			tries++
 			return row.errs[tries-1]
 		})

@@ -51,7 +51,7 @@ func (b *bench) measureMemory(ctx context.Context, contestants []chain, r *repor
 				continue
 			}
 			var peak int64
-			err := b.patiently(c, r, func() (err error) {
+			err := b.retryOnWrongEffects(c, r, func() (err error) {
 				peak, err = b.memoryPass(ctx, c, p, t)
 				return err
 			})

@@ -55,47 +55,47 @@ func HealthHandler(cfg *HealthConfig, consumers ...HealthReporter) http.Handler 
 	})
 }
 
-// healthAnswer is the JSON body of a health response. Its field names do not change between
+// healthResponse is the JSON body of a health response. Its field names do not change between
 // releases.
-type healthAnswer struct {
-	Live      bool             `json:"live"`
-	Ready     bool             `json:"ready"`
-	Problems  []string         `json:"problems"`
-	Warnings  []string         `json:"warnings"`
-	Consumers []consumerAnswer `json:"consumers"`
+type healthResponse struct {
+	Live      bool               `json:"live"`
+	Ready     bool               `json:"ready"`
+	Problems  []string           `json:"problems"`
+	Warnings  []string           `json:"warnings"`
+	Consumers []consumerResponse `json:"consumers"`
 }
 
-type consumerAnswer struct {
-	Consumer         string          `json:"consumer"`
-	State            State           `json:"state"`
-	Runs             int             `json:"runs"`
-	Work             workAnswer      `json:"work,omitzero"`
-	PausesUnreadable bool            `json:"pauses_unreadable,omitempty"`
-	Paused           bool            `json:"paused"`
-	PausedSeconds    float64         `json:"paused_seconds,omitempty"`
-	Pauses           []pauseAnswer   `json:"pauses,omitempty"`
-	Postponed        int             `json:"postponed,omitempty"`
-	PostponedSeconds float64         `json:"postponed_seconds,omitempty"`
-	InFlight         int             `json:"in_flight"`
-	InFlightBytes    int64           `json:"in_flight_bytes"`
-	OldestSeconds    float64         `json:"oldest_seconds,omitempty"`
-	Filtered         int64           `json:"filtered,omitempty"`
-	Skipped          int64           `json:"skipped,omitempty"`
-	Running          int             `json:"running_handlers"`
-	Handlers         []handlerAnswer `json:"handlers,omitempty"`
-	LastSuccess      *time.Time      `json:"last_success,omitempty"`
-	LastError        *time.Time      `json:"last_error,omitempty"`
-	LastErrorKind    ErrorKind       `json:"last_error_kind,omitempty"`
-	PoolFull         float64         `json:"pool_full_seconds,omitempty"`
-	BlockedLanes     []laneAnswer    `json:"blocked_lanes,omitempty"`
-	Outbox           []outboxAnswer  `json:"outbox,omitempty"`
+type consumerResponse struct {
+	Consumer         string            `json:"consumer"`
+	State            State             `json:"state"`
+	Runs             int               `json:"runs"`
+	Work             workResponse      `json:"work,omitzero"`
+	PausesUnreadable bool              `json:"pauses_unreadable,omitempty"`
+	Paused           bool              `json:"paused"`
+	PausedSeconds    float64           `json:"paused_seconds,omitempty"`
+	Pauses           []pauseResponse   `json:"pauses,omitempty"`
+	Postponed        int               `json:"postponed,omitempty"`
+	PostponedSeconds float64           `json:"postponed_seconds,omitempty"`
+	InFlight         int               `json:"in_flight"`
+	InFlightBytes    int64             `json:"in_flight_bytes"`
+	OldestSeconds    float64           `json:"oldest_seconds,omitempty"`
+	Filtered         int64             `json:"filtered,omitempty"`
+	Skipped          int64             `json:"skipped,omitempty"`
+	Running          int               `json:"running_handlers"`
+	Handlers         []handlerResponse `json:"handlers,omitempty"`
+	LastSuccess      *time.Time        `json:"last_success,omitempty"`
+	LastError        *time.Time        `json:"last_error,omitempty"`
+	LastErrorKind    ErrorKind         `json:"last_error_kind,omitempty"`
+	PoolFull         float64           `json:"pool_full_seconds,omitempty"`
+	BlockedLanes     []laneResponse    `json:"blocked_lanes,omitempty"`
+	Outbox           []outboxResponse  `json:"outbox,omitempty"`
 
 	Error       string `json:"error,omitempty"`
 	PauseError  string `json:"pause_error,omitempty"`
 	SourceError string `json:"source_error,omitempty"`
 }
 
-type workAnswer struct {
+type workResponse struct {
 	State   driver.WorkState `json:"state"`
 	Seconds float64          `json:"seconds"`
 	Reason  string           `json:"reason,omitempty"`
@@ -103,15 +103,15 @@ type workAnswer struct {
 	Error string `json:"error,omitempty"`
 }
 
-func newWorkAnswer(s driver.WorkStatus, details bool) workAnswer {
-	a := workAnswer{State: s.State, Seconds: max(secondsSince(s.Since), 0), Reason: s.Reason}
+func newWorkResponse(s driver.WorkStatus, details bool) workResponse {
+	a := workResponse{State: s.State, Seconds: max(secondsSince(s.Since), 0), Reason: s.Reason}
 	if details {
 		a.Error = s.Error
 	}
 	return a
 }
 
-type pauseAnswer struct {
+type pauseResponse struct {
 	Reason  PauseReason `json:"reason"`
 	Seconds float64     `json:"seconds"`
 	Until   *time.Time  `json:"until,omitempty"`
@@ -119,15 +119,15 @@ type pauseAnswer struct {
 	Note string `json:"note,omitempty"`
 }
 
-func newPauseAnswer(p Pause, details bool) pauseAnswer {
-	a := pauseAnswer{Reason: p.Reason, Seconds: max(secondsSince(p.Since), 0), Until: known(p.Until)}
+func newPauseResponse(p Pause, details bool) pauseResponse {
+	a := pauseResponse{Reason: p.Reason, Seconds: max(secondsSince(p.Since), 0), Until: known(p.Until)}
 	if details {
 		a.Note = p.Note
 	}
 	return a
 }
 
-type laneAnswer struct {
+type laneResponse struct {
 	Limit    string  `json:"limit"`
 	Messages int     `json:"messages"`
 	Seconds  float64 `json:"seconds"`
@@ -135,18 +135,18 @@ type laneAnswer struct {
 	Lane string `json:"lane,omitempty"`
 }
 
-type outboxAnswer struct {
-	Destination   string       `json:"destination"`
-	Work          workAnswer   `json:"work,omitzero"`
-	Messages      int64        `json:"messages"`
-	Refused       int64        `json:"refused"`
-	OldestSeconds float64      `json:"oldest_seconds,omitempty"`
-	Failing       bool         `json:"failing"`
-	Pause         *pauseAnswer `json:"pause,omitempty"`
-	Error         string       `json:"error,omitempty"`
+type outboxResponse struct {
+	Destination   string         `json:"destination"`
+	Work          workResponse   `json:"work,omitzero"`
+	Messages      int64          `json:"messages"`
+	Refused       int64          `json:"refused"`
+	OldestSeconds float64        `json:"oldest_seconds,omitempty"`
+	Failing       bool           `json:"failing"`
+	Pause         *pauseResponse `json:"pause,omitempty"`
+	Error         string         `json:"error,omitempty"`
 }
 
-type handlerAnswer struct {
+type handlerResponse struct {
 	Seconds    float64 `json:"seconds"`
 	Attempt    int     `json:"attempt"`
 	Messages   int     `json:"messages"`
@@ -159,8 +159,8 @@ type handlerAnswer struct {
 	Source     string `json:"source,omitempty"`
 }
 
-func answer(consumers []HealthReporter, details bool) healthAnswer {
-	a := healthAnswer{Live: true, Ready: len(consumers) > 0, Problems: []string{}, Warnings: []string{}, Consumers: []consumerAnswer{}}
+func answer(consumers []HealthReporter, details bool) healthResponse {
+	a := healthResponse{Live: true, Ready: len(consumers) > 0, Problems: []string{}, Warnings: []string{}, Consumers: []consumerResponse{}}
 	for _, c := range consumers {
 		h := c.Health()
 		a.Live = a.Live && h.Live()
@@ -176,9 +176,9 @@ func answer(consumers []HealthReporter, details bool) healthAnswer {
 	return a
 }
 
-func consumerHealth(h Health, details bool) consumerAnswer {
-	c := consumerAnswer{
-		Consumer: h.Consumer, State: h.State, Runs: h.Runs, Work: newWorkAnswer(h.Work, details), PausesUnreadable: h.PausesUnreadable,
+func consumerHealth(h Health, details bool) consumerResponse {
+	c := consumerResponse{
+		Consumer: h.Consumer, State: h.State, Runs: h.Runs, Work: newWorkResponse(h.Work, details), PausesUnreadable: h.PausesUnreadable,
 		Paused: h.Paused, PausedSeconds: secondsSince(h.PausedSince),
 		Postponed: h.Postponed, PostponedSeconds: secondsSince(h.PostponedSince),
 		InFlight: h.InFlight, InFlightBytes: h.InFlightBytes, OldestSeconds: secondsSince(h.OldestInFlight),
@@ -186,10 +186,10 @@ func consumerHealth(h Health, details bool) consumerAnswer {
 		Running: len(h.Handlers), LastSuccess: known(h.LastSuccess), LastError: known(h.LastError), LastErrorKind: h.LastErrorKind,
 	}
 	for _, p := range h.Pauses {
-		c.Pauses = append(c.Pauses, newPauseAnswer(p, details))
+		c.Pauses = append(c.Pauses, newPauseResponse(p, details))
 	}
 	for _, r := range h.Handlers[:min(len(h.Handlers), maxShown)] {
-		one := handlerAnswer{Seconds: secondsSince(r.Since), Attempt: r.Attempt, Messages: r.Messages, Stuck: r.Stuck, LeftBehind: r.LeftBehind}
+		one := handlerResponse{Seconds: secondsSince(r.Since), Attempt: r.Attempt, Messages: r.Messages, Stuck: r.Stuck, LeftBehind: r.LeftBehind}
 		if details {
 			one.Tenant = r.Tenant
 			one.MessageKey = r.MessageKey
@@ -199,17 +199,17 @@ func consumerHealth(h Health, details bool) consumerAnswer {
 		c.Handlers = append(c.Handlers, one)
 	}
 	for _, l := range h.BlockedLanes[:min(len(h.BlockedLanes), maxShown)] {
-		one := laneAnswer{Limit: l.Limit, Messages: l.Messages, Seconds: secondsSince(l.Since)}
+		one := laneResponse{Limit: l.Limit, Messages: l.Messages, Seconds: secondsSince(l.Since)}
 		if details {
 			one.Lane = l.Lane
 		}
 		c.BlockedLanes = append(c.BlockedLanes, one)
 	}
 	for _, d := range h.Outbox {
-		one := outboxAnswer{Destination: d.Destination, Messages: d.Messages, Refused: d.Refused, OldestSeconds: secondsSince(d.Oldest), Failing: d.Err != nil}
-		one.Work = newWorkAnswer(d.Work, details)
+		one := outboxResponse{Destination: d.Destination, Messages: d.Messages, Refused: d.Refused, OldestSeconds: secondsSince(d.Oldest), Failing: d.Err != nil}
+		one.Work = newWorkResponse(d.Work, details)
 		if d.Pause != nil {
-			one.Pause = new(newPauseAnswer(*d.Pause, details))
+			one.Pause = new(newPauseResponse(*d.Pause, details))
 		}
 		if details {
 			one.Error = text(d.Err)

@@ -181,7 +181,7 @@ func (c *channel) flush() error {
 	s := c.inflight.settlements()
 	for _, tag := range s.requeue {
 		if err := c.ch.Nack(tag, false, true); err != nil {
-			return fmt.Errorf("give back: %w", err)
+			return fmt.Errorf("requeue: %w", err)
 		}
 		c.sent.note()
 	}

@@ -25,7 +25,7 @@ var (
 	ErrNoExchange = adapter.Rejection("exchange does not exist")
 
 	// ErrNotAMQP: the server does not speak AMQP 0.9.1, or it and the URL disagree about TLS.
-	ErrNotAMQP = errors.New("this is no server for AMQP 0.9.1")
+	ErrNotAMQP = errors.New("not an AMQP 0.9.1 server")
 
 	// ErrLogin: the broker refuses the user or the password.
 	ErrLogin = errors.New("login is refused")

@@ -93,9 +93,9 @@ func (s *standard) add(text string) error {
 	key, err := base64.RawStdEncoding.DecodeString(fromURLAlphabet.Replace(strings.TrimRight(strings.TrimPrefix(text, "whsec_"), "=")))
 	switch {
 	case err != nil:
-		return errors.New("is not base64 (behind its prefix)")
+		return errors.New("is not base64 (after its prefix)")
 	case len(key) == 0:
-		return errors.New("is empty behind its prefix")
+		return errors.New("is empty after its prefix")
 	case !public:
 		s.secrets = append(s.secrets, key)
 	case len(key) != ed25519.PublicKeySize:

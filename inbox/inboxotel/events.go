@@ -24,7 +24,7 @@ func (t *Telemetry) OnOutcome(ctx context.Context, e inbox.OutcomeEvent) {
 		t.events.skips.Add(ctx, 1, t.labels.of(set{consumer: e.Consumer, place: p, kind: ofConsumer}))
 	}
 	if e.Reason != "" && (e.Outcome == inbox.Dead || e.Outcome == inbox.Conflict || e.Outcome == inbox.OutsideWindow) {
-		t.events.deadLetters.Add(ctx, 1, t.labels.of(set{consumer: e.Consumer, place: p, kind: ofDeath, a: string(e.Reason)}))
+		t.events.deadLetters.Add(ctx, 1, t.labels.of(set{consumer: e.Consumer, place: p, kind: ofDeadLetter, a: string(e.Reason)}))
 	}
 }
 
@@ -47,7 +47,7 @@ func (t *Telemetry) OnStaleAck(ctx context.Context, e inbox.StaleAckEvent) {
 // OnPause counts pauses and their time.
 func (t *Telemetry) OnPause(ctx context.Context, e inbox.PauseEvent) {
 	if e.Paused {
-		t.events.pauses.Add(ctx, 1, t.labels.of(set{consumer: e.Consumer, kind: ofPause, a: errorType(e.Err)}))
+		t.events.pauses.Add(ctx, 1, t.labels.of(set{consumer: e.Consumer, kind: ofErrorType, a: errorType(e.Err)}))
 		return
 	}
 	t.events.pauseTime.Add(ctx, e.For.Seconds(), t.labels.of(set{consumer: e.Consumer, kind: ofConsumer}))
@@ -62,17 +62,17 @@ func (t *Telemetry) OnPurge(ctx context.Context, e inbox.PurgeEvent) {
 	if e.Err != nil {
 		failure = errorType(e.Err)
 	}
-	t.events.purgeDuration.Record(ctx, e.Took.Seconds(), t.labels.of(set{consumer: e.Consumer, kind: ofPause, a: failure}))
+	t.events.purgeDuration.Record(ctx, e.Took.Seconds(), t.labels.of(set{consumer: e.Consumer, kind: ofErrorType, a: failure}))
 }
 
 // OnDeadCopy counts copies of dead letters. Failed copies are labelled with the type
 // of the last error.
 func (t *Telemetry) OnDeadCopy(ctx context.Context, e inbox.DeadCopyEvent) {
 	if e.Copied > 0 {
-		t.events.deadCopies.Add(ctx, int64(e.Copied), t.labels.of(set{consumer: e.Consumer, kind: ofPause}))
+		t.events.deadCopies.Add(ctx, int64(e.Copied), t.labels.of(set{consumer: e.Consumer, kind: ofErrorType}))
 	}
 	if e.Failed > 0 {
-		t.events.deadCopies.Add(ctx, int64(e.Failed), t.labels.of(set{consumer: e.Consumer, kind: ofPause, a: errorType(e.Err)}))
+		t.events.deadCopies.Add(ctx, int64(e.Failed), t.labels.of(set{consumer: e.Consumer, kind: ofErrorType, a: errorType(e.Err)}))
 	}
 }
 

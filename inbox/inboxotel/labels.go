@@ -83,8 +83,8 @@ const (
 	ofOutcome                 // outcome
 	ofDuration                // outcome, without a place
 	ofRetry                   // error type, counted
-	ofDeath                   // reason
-	ofPause                   // error type
+	ofDeadLetter              // reason
+	ofErrorType               // error type
 	ofConsumer                // nothing
 	ofTransaction             // phase, error type
 )
@@ -158,9 +158,9 @@ func (s set) attributes() []attribute.KeyValue {
 	case ofRetry:
 		add(attrErrorType, s.a)
 		attrs = append(attrs, attrCounted.Bool(s.b != ""))
-	case ofDeath:
+	case ofDeadLetter:
 		add(attrReason, s.a)
-	case ofPause:
+	case ofErrorType:
 		add(attrErrorType, s.a)
 	case ofTransaction:
 		add(attrPhase, s.a)

@@ -64,7 +64,7 @@ func (t *Telemetry) startCounters(ctx context.Context, h *inbox.Health) {
 	if h.Work.State == "" {
 		return
 	}
-	failed := t.labels.of(set{consumer: h.Consumer, kind: ofPause, a: other})
+	failed := t.labels.of(set{consumer: h.Consumer, kind: ofErrorType, a: other})
 	t.events.purgedKeys.Add(ctx, 0, t.labels.of(plain))
 	t.events.pauseTime.Add(ctx, 0, t.labels.of(plain))
 	t.events.yields.Add(ctx, 0, t.labels.of(plain))
@@ -87,6 +87,6 @@ func (t *Telemetry) startSourceCounters(ctx context.Context, consumer string, p 
 		t.events.outcomes.Add(ctx, 0, t.labels.of(set{consumer: consumer, place: p, kind: ofOutcome, a: string(outcome)}))
 	}
 	for _, reason := range deadReasons {
-		t.events.deadLetters.Add(ctx, 0, t.labels.of(set{consumer: consumer, place: p, kind: ofDeath, a: string(reason)}))
+		t.events.deadLetters.Add(ctx, 0, t.labels.of(set{consumer: consumer, place: p, kind: ofDeadLetter, a: string(reason)}))
 	}
 }

@@ -61,7 +61,7 @@ func Once[Tx any](t TB, consumer *inbox.Consumer[Tx], m *broker.Message, state f
 		case r.Outcome != inbox.Replay:
 			t.Errorf("inboxtest: %s: the outcome is %q, want %q: does the key depend on the broker's id or position?", again.what, r.Outcome, inbox.Replay)
 		case string(r.Value) != string(first.Value):
-			t.Errorf("inboxtest: %s: the result given back is not that of the first attempt", again.what)
+			t.Errorf("inboxtest: %s: the replayed result is not that of the first attempt", again.what)
 		}
 		if state == nil {
 			continue

@@ -100,7 +100,7 @@ func (b *Budget) ExpectRequests() {
 // handler that has a slot, which would wait for itself.
 func (b *Budget) Enter(ctx context.Context, size int) (Slot, error) {
 	u := userOf(ctx)
-	if size <= 0 || u == nil || isBrief(ctx) || u.inside(b) {
+	if size <= 0 || u == nil || isWithoutHandler(ctx) || u.inside(b) {
 		return Slot{}, nil
 	}
 	return b.enter(ctx, u, size, time.Time{})
@@ -108,7 +108,7 @@ func (b *Budget) Enter(ctx context.Context, size int) (Slot, error) {
 
 // enter waits until the given time, or by default as Enter does.
 func (b *Budget) enter(ctx context.Context, u *user, size int, until time.Time) (Slot, error) {
-	o, w := b.join(u, size, isBrief(ctx))
+	o, w := b.join(u, size, isWithoutHandler(ctx))
 	if w != nil {
 		if err := b.await(ctx, w, until); err != nil {
 			return Slot{}, err

@@ -52,7 +52,7 @@ func WithoutHandler(ctx context.Context) context.Context {
 	return context.WithValue(ctx, noHandlerKey{}, true)
 }
 
-func isBrief(ctx context.Context) bool { return ctx.Value(noHandlerKey{}) != nil }
+func isWithoutHandler(ctx context.Context) bool { return ctx.Value(noHandlerKey{}) != nil }
 
 // IsBackground reports whether ctx belongs to a Use with Background.
 func IsBackground(ctx context.Context) bool {

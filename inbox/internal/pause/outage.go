@@ -76,7 +76,7 @@ func (o *outage) probeParkedNext() {
 // isParkedOverdue reports whether the source has long had the head start without confirming the outage. Each probe
 // renews that head start, so steady traffic that cannot succeed would keep parked messages from ending the pause.
 func (o *outage) isParkedOverdue() bool {
-	return o.isReported() && min(time.Since(o.parkedTurn), time.Since(o.notBefore)) >= MaxProbeDelay
+	return o.isReported() && min(time.Since(o.parkedFirstAt), time.Since(o.notBefore)) >= MaxProbeDelay
 }
 
 // waitAtLeast delays all probes.

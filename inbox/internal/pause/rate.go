@@ -10,8 +10,8 @@ import (
 const (
 	// burstTime is how much of the rate may be used at once. It makes up for late timers.
 	burstTime = 50 * time.Millisecond
-	// turnTime is how long a transaction may reserve the last token. Its claim may wait for a held key.
-	turnTime = 200 * time.Millisecond
+	// reservationTime is how long a transaction may reserve the last token. Its claim may wait for a held key.
+	reservationTime = 200 * time.Millisecond
 )
 
 // rateLimit limits the starts of handlers. A transaction begins when there is a token, but takes it only if
@@ -55,7 +55,7 @@ func (r *rateLimit) reserve(n int) (_ int, reservation int64) {
 		return n, 0
 	}
 	r.reservation++
-	r.reservedUntil = time.Now().Add(turnTime)
+	r.reservedUntil = time.Now().Add(reservationTime)
 	return max(have, 1), r.reservation
 }
 

@@ -49,15 +49,15 @@ const (
 	batchMagic      = 16
 	batchCRC        = 17
 	batchAttributes = 21 // the CRC covers the bytes from here on
-	batchHead       = 61 // the records begin here
+	batchHeaderSize = 61 // the records begin here
 
 	codecMask     = 0b0111
 	appendTimeBit = 1 << 3
 	transactional = 1 << 4
 	controlBit    = 1 << 5
 
-	// maxUnpacked is the largest accepted size of a batch after decompression.
-	maxUnpacked = 512 << 20
+	// maxDecompressed is the largest accepted size of a batch after decompression.
+	maxDecompressed = 512 << 20
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -151,7 +151,7 @@ func parseBatch(b []byte) (*batch, error) {
 	if magic := b[batchMagic]; magic != 2 {
 		return nil, fmt.Errorf("record format %d is not supported, only 2 (Kafka 0.11 and later)", magic)
 	}
-	if len(b) < batchHead {
+	if len(b) < batchHeaderSize {
 		return nil, errShort
 	}
 	want := binary.BigEndian.Uint32(b[batchCRC:])
@@ -175,8 +175,8 @@ func parseBatch(b []byte) (*batch, error) {
 	return h, r.err
 }
 
-// unpack returns the batch's encoded records, decompressed if necessary.
-func (h *batch) unpack() ([]byte, error) {
+// decompress returns the batch's encoded records, decompressed if necessary.
+func (h *batch) decompress() ([]byte, error) {
 	kind := compress.Compression(h.attributes & codecMask)
 	if kind == compress.None {
 		return h.packed, nil
@@ -191,12 +191,12 @@ func (h *batch) unpack() ([]byte, error) {
 		}
 	}
 	z := codec.NewReader(bytes.NewReader(h.packed))
-	b, err := io.ReadAll(io.LimitReader(z, maxUnpacked+1))
+	b, err := io.ReadAll(io.LimitReader(z, maxDecompressed+1))
 	if closeErr := z.Close(); err == nil {
 		err = closeErr
 	}
-	if err == nil && len(b) > maxUnpacked {
-		err = fmt.Errorf("more than %d bytes", maxUnpacked)
+	if err == nil && len(b) > maxDecompressed {
+		err = fmt.Errorf("more than %d bytes", maxDecompressed)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("decompress %s: %w", codec.Name(), err)
@@ -206,7 +206,7 @@ func (h *batch) unpack() ([]byte, error) {
 
 // records decodes the records from the offset wanted on, and appends them to before.
 func (h *batch) records(before []Record, wanted int64) ([]Record, error) {
-	b, err := h.unpack()
+	b, err := h.decompress()
 	if err != nil {
 		return nil, err
 	}

@@ -367,19 +367,19 @@ func FuzzReadBatches(f *testing.F) {
 	f.Add(encodeAll(f, b), int64(3))
 	b.attrs = int16(compress.Snappy)
 	for _, gigabytes := range []string{"\xff\xff\xff\xff\x07", "\x82SNAPPY\x00\x00\x00\x00\x01\x00\x00\x00\x01\x7f\xff\xff\xff"} {
-		f.Add(append(encodeAll(f, b)[:batchHead], gigabytes...), int64(0))
+		f.Add(append(encodeAll(f, b)[:batchHeaderSize], gigabytes...), int64(0))
 	}
 	f.Fuzz(func(t *testing.T, in []byte, wanted int64) {
 		// A right checksum, so that what is behind it is reached.
-		if len(in) >= batchHead {
+		if len(in) >= batchHeaderSize {
 			in = slices.Clone(in)
 			in[batchMagic] = 2
 			binary.BigEndian.PutUint32(in[8:], uint32(len(in)-batchPrefix))
 			binary.BigEndian.PutUint32(in[batchCRC:], crc32.Checksum(in[batchAttributes:], castagnoli))
 		}
 		limit := 10_000 * len(in)
-		if len(in) >= batchHead && compress.Compression(in[batchAttributes+1]&codecMask) >= compress.Lz4 {
-			limit += 2 * maxUnpacked // The lz4 and zstd decoders allocate the window that a frame declares.
+		if len(in) >= batchHeaderSize && compress.Compression(in[batchAttributes+1]&codecMask) >= compress.Lz4 {
+			limit += 2 * maxDecompressed // The lz4 and zstd decoders allocate the window that a frame declares.
 		}
 		var got batches
 		var err error

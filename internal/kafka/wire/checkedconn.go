@@ -63,7 +63,7 @@ func (c *checkedConn) Read(b []byte) (int, error) {
 		c.head = append(c.head, rest[:more]...)
 		rest = rest[more:]
 		if len(c.head) == want {
-			c.err = c.checkHead()
+			c.err = c.checkHeader()
 			if c.err != nil {
 				return 0, c.err
 			}
@@ -72,9 +72,9 @@ func (c *checkedConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// checkHead validates the part of the header that has arrived. Once the header is complete, it
+// checkHeader validates the part of the header that has arrived. Once the header is complete, it
 // sets c.left, so that Read passes the body through.
-func (c *checkedConn) checkHead() error {
+func (c *checkedConn) checkHeader() error {
 	size := int32(binary.BigEndian.Uint32(c.head))
 	least := 0
 	most := maxResponse
@@ -98,5 +98,5 @@ func (c *checkedConn) checkHead() error {
 	case c.head[0] == 0x15 && c.head[1] == 3: // a TLS alert
 		return fmt.Errorf("it speaks TLS on this port: it began a response with %q", c.head)
 	}
-	return fmt.Errorf("it is no Kafka broker, or speaks something else on this port: it began a response with %q", c.head)
+	return fmt.Errorf("the server is not a Kafka broker, or uses another protocol on this port: it began a response with %q", c.head)
 }

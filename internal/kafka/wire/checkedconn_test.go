@@ -40,14 +40,14 @@ func talker(t *testing.T, says string) string {
 func TestOtherServers(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct{ says, want string }{
-		"web":             {"HTTP/1.1 400 Bad Request\r\n\r\n", "no Kafka broker"},
-		"shell":           {"SSH-2.0-OpenSSH_9.2\r\n", "no Kafka broker"},
-		"telnet":          {"\xff\xfd\x18\xff\xfd\x20", "no Kafka broker"},
-		"negative size":   {"\xff\xff\xff\xff\x00\x00\x00\x01", "no Kafka broker"},
-		"database":        {"E\x00\x00\x00\x8fSFATAL\x00", "no Kafka broker"},
-		"huge size":       {"\x3f\xff\xff\xff\x00\x00\x00\x01", "no Kafka broker"},
-		"HTTP/2":          {"\x00\x00\x12\x04\x00\x00\x00\x00\x00\x00\x03\x7f\xff\xff\xff", "no Kafka broker"},
-		"foreign request": {"\x00\x00\x00\x0a\x00\x00\x00\x63\x00\x00\x7f\xff\xff\xff", "no Kafka broker"},
+		"web":             {"HTTP/1.1 400 Bad Request\r\n\r\n", "not a Kafka broker"},
+		"shell":           {"SSH-2.0-OpenSSH_9.2\r\n", "not a Kafka broker"},
+		"telnet":          {"\xff\xfd\x18\xff\xfd\x20", "not a Kafka broker"},
+		"negative size":   {"\xff\xff\xff\xff\x00\x00\x00\x01", "not a Kafka broker"},
+		"database":        {"E\x00\x00\x00\x8fSFATAL\x00", "not a Kafka broker"},
+		"huge size":       {"\x3f\xff\xff\xff\x00\x00\x00\x01", "not a Kafka broker"},
+		"HTTP/2":          {"\x00\x00\x12\x04\x00\x00\x00\x00\x00\x00\x03\x7f\xff\xff\xff", "not a Kafka broker"},
+		"foreign request": {"\x00\x00\x00\x0a\x00\x00\x00\x63\x00\x00\x7f\xff\xff\xff", "not a Kafka broker"},
 		"TLS alert":       {"\x15\x03\x03\x00\x02\x02\x46\x00", "TLS"},
 	} {
 		t.Run(name, func(t *testing.T) {

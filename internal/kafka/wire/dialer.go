@@ -210,7 +210,7 @@ func (d *Dialer) login(ctx context.Context, nc net.Conn) error {
 	switch h := res.(*saslhandshake.Response); kafkago.Error(h.ErrorCode) {
 	case 0:
 	case kafkago.IllegalSASLState:
-		return &AuthError{name, fmt.Errorf("the broker takes no login on this port: %w", kafkago.IllegalSASLState)}
+		return &AuthError{name, fmt.Errorf("the broker does not accept SASL on this port: %w", kafkago.IllegalSASLState)}
 	default:
 		return &AuthError{name, fmt.Errorf("the broker offers %q: %w", h.Mechanisms, kafkago.Error(h.ErrorCode))}
 	}
@@ -302,7 +302,7 @@ func within(ctx context.Context, nc net.Conn, f func() error) error {
 	case ctx.Err() != nil && !errors.Is(ctx.Err(), context.DeadlineExceeded):
 		return ctx.Err()
 	case ctx.Err() != nil || errors.Is(err, os.ErrDeadlineExceeded):
-		return fmt.Errorf("no answer in time: %w", context.DeadlineExceeded)
+		return fmt.Errorf("request timed out: %w", context.DeadlineExceeded)
 	}
 	return err
 }
