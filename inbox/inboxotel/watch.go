@@ -11,6 +11,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/timestamp"
 	"github.com/ackafter/ackafter/internal/workstate"
 )
 
@@ -220,13 +221,21 @@ func (t *Telemetry) WatchParked(consumer string, count func(ctx context.Context)
 func (t *Telemetry) WatchLag(consumer string, lag func() []Lag) (stop func() error, err error) {
 	s := &t.gauges
 	return t.register(func(_ context.Context, o metric.Observer) error {
+		totals := map[attribute.Set]Lag{} // Sources beyond MaxDestinations share their attributes.
 		for _, l := range lag() {
 			from, partition := t.place(l.Source)
 			attrs := []attribute.KeyValue{attrConsumer.String(consumer), attrSystem.String(from.system), attrDestination.String(from.destination)}
 			if partition != "" && from.destination != other {
 				attrs = append(attrs, attrPartition.String(partition))
 			}
-			with := metric.WithAttributes(attrs...)
+			series := attribute.NewSet(attrs...)
+			if total, shared := totals[series]; shared {
+				l = addLags(total, l)
+			}
+			totals[series] = l
+		}
+		for series, l := range totals {
+			with := metric.WithAttributeSet(series)
 			if l.Messages >= 0 {
 				o.ObserveInt64(s.lag, l.Messages, with)
 			}
@@ -234,6 +243,15 @@ func (t *Telemetry) WatchLag(consumer string, lag func() []Lag) (stop func() err
 		}
 		return nil
 	}, s.lag, s.lagOldest)
+}
+
+// addLags returns the lag of two sources. Their number of messages is unknown if that of either is.
+func addLags(a, b Lag) Lag {
+	sum := Lag{Messages: a.Messages + b.Messages, Oldest: timestamp.Earliest(a.Oldest, b.Oldest)}
+	if a.Messages < 0 || b.Messages < 0 {
+		sum.Messages = -1
+	}
+	return sum
 }
 
 func (t *Telemetry) register(callback metric.Callback, instruments ...metric.Observable) (stop func() error, err error) {

@@ -258,7 +258,7 @@ func TestWatchLag(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, inboxotel.Config{MaxDestinations: 2})
 	_, err := r.WatchLag("billing", func() []inboxotel.Lag {
-		return []inboxotel.Lag{{Source: "kafka:orders/0", Messages: 12}, {Source: "kafka:orders/1", Messages: -1}, {Source: "rabbitmq:billing"}, {Source: "kafka:late/7"}}
+		return []inboxotel.Lag{{Source: "kafka:orders/0", Messages: 12}, {Source: "kafka:orders/1", Messages: -1}, {Source: "rabbitmq:billing"}, {Source: "kafka:late/7", Messages: 3}, {Source: "kafka:late/8", Messages: 4}}
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -266,7 +266,7 @@ func TestWatchLag(t *testing.T) {
 	r.want(t, "ackafter.source.lag", map[string]float64{
 		"consumer=billing,destination.name=orders,destination.partition.id=0,system=kafka": 12,
 		"consumer=billing,destination.name=billing,system=rabbitmq":                        0,
-		"consumer=billing,destination.name=_OTHER,system=_OTHER":                           0,
+		"consumer=billing,destination.name=_OTHER,system=_OTHER":                           7,
 	})
 }
 
