@@ -61,6 +61,8 @@ func TestRelayStates(t *testing.T) {
 				t.Errorf("the error is %q", report.Error)
 			}
 			repaired.Store(true)
+			_, err := r.store.(driver.OutboxAdmin).RetryOutbox(t.Context(), driver.OutboxFilter{}, 10) // The database's clock is not scaled.
+			noError(t, err)
 			<-time.After(90 * time.Second)
 			want(driver.Idle)
 			stop()
