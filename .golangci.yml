@@ -4,7 +4,7 @@ version: "2"
 
 run:
   tests: true
-  timeout: 10m
+  timeout: 20m
   # Paths and globs below count from this file, in every module.
   relative-path-mode: cfg
 

@@ -28,10 +28,10 @@ func TestCommitAfterQuietTime(t *testing.T) {
 		eventually(t, "the offset is committed", func() bool { return kafkatest.Committed(t, c.Brokers, "billing", "orders", 0) == want })
 	}
 	commitOne(1)
-	<-s.coordinator.turn
+	<-s.coordinator.lock
 	s.coordinator.used = time.Now().Add(-2 * idleConn)
 	s.coordinator.conn.Close() // as the broker does
-	s.coordinator.turn <- struct{}{}
+	s.coordinator.lock <- struct{}{}
 	commitOne(2)
 	if n := s.Stats().CommitErrors; n != 0 {
 		t.Errorf("%d commits failed", n)

@@ -35,6 +35,7 @@ func TestStepsStayLargeUnderSteadyTraffic(t *testing.T) {
 		Keys{
 			Env:   job.Env{Log: slog.New(slog.DiscardHandler), Gate: pause.New(pause.Config{})},
 			Store: store, Every: time.Minute, Limit: 1000, Grace: time.Minute, MinPause: 10 * time.Millisecond,
+			OnBacklog: func(bool) {},
 			OnStep: func(step driver.PurgeStep, _ time.Duration, _ error) {
 				steps++
 				marked += step.Marked
