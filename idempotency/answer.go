@@ -76,7 +76,7 @@ func (a *answer) replay(w http.ResponseWriter, docs string) {
 	}
 	if a.NotKept && hasBody(a.Status) {
 		p := newProblem(a.Status, CodeNotKept, "Request already processed",
-			"The request was not repeated. Its response was not stored, because it was too large or was streamed.")
+			"The request was not repeated. Its response is not stored: it was too large, was streamed, or has been erased.")
 		body = p.body(docs)
 		h.Set("Content-Type", problemType)
 		for _, name := range []string{"Content-Disposition", "Content-Encoding", "Content-Range", "Etag"} {

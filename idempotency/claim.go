@@ -3,6 +3,7 @@ package idempotency
 import (
 	"context"
 	"fmt"
+	"net/http"
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
@@ -87,6 +88,10 @@ func (m *Middleware[Tx]) idleTimeout() time.Duration {
 func (w *work[Tx]) found(row *inbox.Record) (*record, error) {
 	r := &record{inQueryRow: w.inQueryRow(), fingerprint: row.Fingerprint, by: row.MessageID, at: row.ProcessedAt}
 	if row.Status != inbox.StatusDone {
+		return r, nil
+	}
+	if len(row.Result) == 0 { // An operator has erased the response, and its status with it.
+		r.answer = &answer{Status: http.StatusGone, NotKept: true}
 		return r, nil
 	}
 	var err error

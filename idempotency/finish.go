@@ -119,7 +119,7 @@ func (m *Middleware[Tx]) failed(err error) ending {
 		return ending{err: err, problem: newProblem(http.StatusServiceUnavailable, CodeUnavailable, "Service temporarily unavailable",
 			"Retry with the same key. The request will be processed only once.").after(time.Second)}
 	}
-	return ending{err: err, problem: newProblem(http.StatusInternalServerError, CodeFailed, "Request failed", "No changes were saved.")}
+	return ending{err: err, problem: newProblem(http.StatusInternalServerError, CodeFailed, "Request failed", "If you retry, use the same key.")}
 }
 
 // report logs a request's outcome and calls the hooks. first is the request whose response it got.

@@ -23,7 +23,7 @@ const (
 	CodeExists         = "already_exists"          // 409, of NaturalKey
 	CodeVersionMissing = "version_missing"         // 428, of IfMatch
 	CodeVersion        = "version_changed"         // 412, of IfMatch
-	CodeNotKept        = "answer_not_kept"         // the first request's status: it was handled, but its response was too long to store
+	CodeNotKept        = "answer_not_kept"         // the first request's status: it was handled, but its response was too long to store; 410 if it was erased
 )
 
 // problem is a response that does not come from a handler.
