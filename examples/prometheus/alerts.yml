@@ -1,14 +1,19 @@
 # Alerts for the metrics of inboxotel, under the names that OpenTelemetry's Prometheus exporter gives them.
-# They need Telemetry.Watch, and a scrape at least once a minute. See docs/telemetry.md.
+# They need Telemetry.Watch, Prometheus 2.42 or later, and a scrape at least once a minute. See docs/telemetry.md.
+# keep_firing_for and last_over_time keep a failed scrape from ending an alert or restarting a long wait.
 groups:
   - name: ackafter
     rules:
       # It also fires when the series vanish. Silence it for a consumer that you have removed or that scales to zero.
+      # The offset keeps the short runs of a crash loop from ending it.
       - alert: AckafterNotRunning
         expr: |
           (
             max by (job, ackafter_consumer) (max_over_time(ackafter_inbox_runs[24h])) > 0
-            unless max by (job, ackafter_consumer) (ackafter_inbox_runs) > 0
+            unless (
+              max by (job, ackafter_consumer) (ackafter_inbox_runs) > 0
+              and max by (job, ackafter_consumer) (ackafter_inbox_runs offset 1m) > 0
+            )
           ) or (
             max by (job, ackafter_consumer) (max_over_time(ackafter_inbox_runs[24h]))
             unless max by (job, ackafter_consumer) (ackafter_inbox_runs)
@@ -27,6 +32,7 @@ groups:
             unless ignoring (ackafter_state) ackafter_inbox_paused == 1
           )
         for: 1m
+        keep_firing_for: 2m
         labels:
           severity: critical
         annotations:
@@ -49,6 +55,7 @@ groups:
           max by (job, ackafter_consumer) (ackafter_inbox_state{ackafter_state="failing"}) == 1
           or max by (job, ackafter_consumer) (ackafter_inbox_pause_age_seconds{ackafter_reason=~"breaker|dependency"}) > 0
         for: 2m
+        keep_firing_for: 2m
         labels:
           severity: critical
         annotations:
@@ -63,7 +70,7 @@ groups:
           or max by (job, ackafter_consumer) (
             ackafter_inbox_dead_letters_total unless last_over_time(ackafter_inbox_dead_letters_total[1h] offset 10m)
           ) > 0
-          or max by (job, ackafter_consumer) (ackafter_inbox_parked_messages{ackafter_state="dead"}) > 0
+          or max by (job, ackafter_consumer) (last_over_time(ackafter_inbox_parked_messages{ackafter_state="dead"}[3m])) > 0
         labels:
           severity: warning
         annotations:
@@ -75,6 +82,7 @@ groups:
           max by (job, ackafter_consumer) (ackafter_inbox_state{ackafter_state="stuck"}) == 1
           or max by (job, ackafter_consumer) (ackafter_inbox_handlers_stuck) > 0
         for: 2m
+        keep_firing_for: 2m
         labels:
           severity: critical
         annotations:
@@ -83,8 +91,8 @@ groups:
 
       - alert: AckafterLagging
         expr: |
-          max by (job, ackafter_consumer) (ackafter_inbox_state{ackafter_state="lagging"}) == 1
-          or max by (job, ackafter_consumer) (ackafter_inbox_parked_oldest_seconds) > 3600
+          max by (job, ackafter_consumer) (last_over_time(ackafter_inbox_state{ackafter_state="lagging"}[3m])) == 1
+          or max by (job, ackafter_consumer) (last_over_time(ackafter_inbox_parked_oldest_seconds[3m])) > 3600
         for: 15m
         labels:
           severity: warning
@@ -94,8 +102,8 @@ groups:
 
       - alert: AckafterPauseForgotten
         expr: |
-          max by (job, ackafter_consumer) (ackafter_inbox_pause_age_seconds{ackafter_reason="operator"}) > 0
-          or max by (job, messaging_destination_name) (ackafter_outbox_paused) == 1
+          max by (job, ackafter_consumer) (last_over_time(ackafter_inbox_pause_age_seconds{ackafter_reason="operator"}[3m])) > 0
+          or max by (job, messaging_destination_name) (last_over_time(ackafter_outbox_paused[3m])) == 1
         for: 30m
         labels:
           severity: warning
@@ -110,6 +118,7 @@ groups:
             or max by (job, messaging_destination_name) (ackafter_outbox_oldest_seconds) > 180
           ) unless max by (job, messaging_destination_name) (ackafter_outbox_paused) == 1
         for: 2m
+        keep_firing_for: 2m
         labels:
           severity: critical
         annotations:
@@ -118,7 +127,7 @@ groups:
 
       - alert: AckafterPurgeBehind
         expr: |
-          max by (job) (ackafter_inbox_purge_behind_seconds) > 0
+          max by (job) (last_over_time(ackafter_inbox_purge_behind_seconds[3m])) > 0
         for: 30m
         labels:
           severity: warning

@@ -68,7 +68,7 @@ tests:
         eval_time: 2m
         exp_samples: [{labels: '{alertname="AckafterBrokerLost"}', value: 1}]
       - expr: *firing
-        eval_time: 8m
+        eval_time: 10m
         exp_samples: []
 
   - name: a lost database is no lost broker
@@ -109,7 +109,7 @@ tests:
         eval_time: 4m
         exp_samples: [{labels: '{alertname="AckafterHandlersFailing"}', value: 1}]
       - expr: *firing
-        eval_time: 8m
+        eval_time: 10m
         exp_samples: []
 
   - name: a dependency is down
@@ -177,7 +177,7 @@ tests:
         eval_time: 4m
         exp_samples: [{labels: '{alertname="AckafterStuck"}', value: 1}]
       - expr: *firing
-        eval_time: 8m
+        eval_time: 10m
         exp_samples: []
 
   - name: a short and a long backlog
@@ -218,7 +218,7 @@ tests:
         eval_time: 9m
         exp_samples: [{labels: '{alertname="AckafterOutboxStalled"}', value: 1}]
       - expr: *firing
-        eval_time: 12m
+        eval_time: 14m
         exp_samples: []
 
   - name: the purge
@@ -235,4 +235,60 @@ tests:
         exp_samples: [{labels: '{alertname="AckafterPurgeBehind"}', value: 1}]
       - expr: *firing
         eval_time: 42m
+        exp_samples: []
+
+  - name: a crash loop
+    interval: 1m
+    input_series:
+      - series: ackafter_inbox_runs{job="shop",instance="a",ackafter_consumer="ledger"}
+        values: 1x5 stale _x3 1 stale _x3 1 stale _x3 1x5
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="AckafterNotRunning"}', value: 1}
+      - expr: *firing
+        eval_time: 22m
+        exp_samples: []
+
+  - name: failed scrapes
+    interval: 1m
+    input_series:
+      - series: ackafter_inbox_state{job="shop",instance="a",ackafter_consumer="ledger",ackafter_state="disconnected"}
+        values: 1x20 stale 1x20 stale 1x5
+      - series: ackafter_inbox_state{job="shop",instance="a",ackafter_consumer="ledger",ackafter_state="failing"}
+        values: 1x20 stale 1x20 stale 1x5
+      - series: ackafter_inbox_state{job="shop",instance="a",ackafter_consumer="ledger",ackafter_state="stuck"}
+        values: 1x20 stale 1x20 stale 1x5
+      - series: ackafter_inbox_state{job="shop",instance="a",ackafter_consumer="ledger",ackafter_state="lagging"}
+        values: 1x20 stale 1x20 stale 1x5
+      - series: ackafter_inbox_parked_messages{job="shop",instance="a",ackafter_consumer="ledger",ackafter_state="dead"}
+        values: 1x20 stale 1x20 stale 1x5
+      - series: ackafter_inbox_pause_age_seconds{job="shop",instance="a",ackafter_consumer="ledger",ackafter_reason="operator"}
+        values: 1x20 stale 1x20 stale 1x5
+      - series: ackafter_outbox_state{job="shop",instance="a",ackafter_consumer="ledger",ackafter_state="failing"}
+        values: 1x20 stale 1x20 stale 1x5
+      - series: ackafter_inbox_purge_behind_seconds{job="shop",instance="a",ackafter_consumer="ledger"}
+        values: 1x20 stale 1x20 stale 1x5
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 43m
+        exp_samples:
+          - {labels: '{alertname="AckafterBrokerLost"}', value: 1}
+          - {labels: '{alertname="AckafterHandlersFailing"}', value: 1}
+          - {labels: '{alertname="AckafterStuck"}', value: 1}
+          - {labels: '{alertname="AckafterLagging"}', value: 1}
+          - {labels: '{alertname="AckafterDeadLetters"}', value: 1}
+          - {labels: '{alertname="AckafterPauseForgotten"}', value: 1}
+          - {labels: '{alertname="AckafterOutboxStalled"}', value: 1}
+          - {labels: '{alertname="AckafterPurgeBehind"}', value: 1}
+
+  - name: an instance is stuck just before it is replaced
+    interval: 1m
+    input_series:
+      - series: ackafter_inbox_state{job="shop",instance="a",ackafter_consumer="ledger",ackafter_state="stuck"}
+        values: 0x4 1 stale
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 7m
         exp_samples: []
