@@ -46,6 +46,7 @@ func TestCitusAdmin(t *testing.T) {
 	t.Run("many tenants", TestSearchAmongManyTenants)
 	t.Run("bulk actions", TestBulkActionIsListedOnce)
 	t.Run("erasure under traffic", TestEraseAllEndsUnderTraffic)
+	t.Run("erasure of parked runs", TestEraseKeepsTheStepsOfAMessageThatCanRun)
 	t.Run("one key in many tenants", TestOneKeyInManyTenants)
 	t.Run("summaries", TestSummaries)
 	t.Run("large tables", TestSummariesOfLargeTables)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/column"
 	"github.com/ackafter/ackafter/inbox/internal/keychange"
 	"github.com/ackafter/ackafter/migrations"
 )
@@ -92,10 +93,10 @@ func (e *erasure) count(table, rows string, n *int) Statement {
 }
 
 // older returns e.keys or e.parked, limited to the rows whose time in a column is before e.Before.
-func (e *erasure) older(rows, column string) *condition {
+func (e *erasure) older(rows, timeColumn string) *condition {
 	where := e.where.clone()
 	where.sql = rows
-	where.between(column, time.Time{}, e.Before)
+	where.between(timeColumn, time.Time{}, e.Before)
 	return where
 }
 
@@ -232,19 +233,57 @@ func (s *Store) eraseKeyed(ctx context.Context, e *erasure) (done driver.Erased,
 	if err := s.db.Read(ctx, e.countOpenCalls(&done.OpenCalls)); err != nil {
 		return done, err
 	}
+	// Parked messages come first, so that none of them runs and stores a result afterwards.
+	if err := s.eraseParked(ctx, e, &done); err != nil {
+		return done, err
+	}
+	// Leases are counted before and after the keys are erased, because one can end or begin meanwhile.
+	if err := s.db.Read(ctx, e.countBusy(&done.Busy)); err != nil || done.Left {
+		return done, err
+	}
+	unparked, skipped, err := e.withoutParked(ctx, s.db.Read)
+	if err != nil {
+		return done, err
+	}
 	keys := s.eraseResults
 	if e.Keys {
 		keys = s.deleteKeys
 	}
-	// Parked messages come first, so that none of them runs and stores a result afterwards.
-	for _, erase := range []func(context.Context, *erasure, *driver.Erased) error{s.eraseParked, s.eraseMarkers, keys} {
-		if err := erase(ctx, e, &done); err != nil {
+	for _, erase := range []func(context.Context, *erasure, *driver.Erased) error{s.eraseMarkers, keys} {
+		if err := erase(ctx, unparked, &done); err != nil {
 			return done, err
 		}
 	}
-	done.Left = done.Left || done.Parked == e.Limit || done.Results == e.Limit
-	err = s.db.Read(ctx, e.countBusy(&done.Busy))
+	if done.Left || done.Results == e.Limit {
+		done.Left = true
+		return done, nil
+	}
+	var busy int
+	err = s.db.Read(ctx, e.countBusy(&busy))
+	done.Busy = max(done.Busy, busy)
+	done.Left = skipped && done.Busy == 0
 	return done, err
+}
+
+// withoutParked returns e without the keys whose parked messages can still run. A pipeline would repeat the steps
+// that were deleted. skipped reports that e selects one of those messages. The keys are listed because Citus cannot
+// join inbox_parked in a write.
+func (e *erasure) withoutParked(ctx context.Context, run Runner) (rest *erasure, skipped bool, err error) {
+	var keys []string
+	parked := statement(`select message_key, parked_at from @inbox_parked where state <> 'discarded' and `+e.where.sql, e.where.args...)
+	err = run(ctx, parked.Each(func(rows Rows) error {
+		var key string
+		var at time.Time
+		err := rows.Scan(&key, (*column.Time)(&at))
+		keys = append(keys, key)
+		skipped = skipped || e.Before.IsZero() || at.Before(e.Before)
+		return err
+	}))
+	where := e.where.clone()
+	if len(keys) > 0 {
+		where.and(`not (message_key {in-texts ` + where.arg(TextList(keys)) + `})`)
+	}
+	return newErasure(&e.EraseRequest, where), skipped, err
 }
 
 // eraseParked discards parked messages. With e.Keys it also deletes their rows.
@@ -255,6 +294,7 @@ func (s *Store) eraseParked(ctx context.Context, e *erasure, done *driver.Erased
 	if err != nil || len(ids) == 0 {
 		return err
 	}
+	done.Left = len(ids) == e.Limit // A consumer can take some of them before the discard.
 	if err = s.write(ctx, DiscardRows(ids, e.Note, &done.Parked)...); err == nil && e.Keys {
 		done.Parked, err = s.update(ctx, `delete from @inbox_parked as p {force-index primary} where id {in-ids $1} and state = 'discarded'`, IDList(ids))
 	}
