@@ -44,7 +44,7 @@ func (r *runner[Tx]) watchState(changed chan<- struct{}) {
 func (r *runner[Tx]) report(store driver.InstanceRecorder, changed <-chan struct{}) {
 	reporter := heartbeat.Reporter{
 		Store: store, Worker: r.c.cfg.Worker, Log: r.log, Package: "inbox", DatabaseIsDown: r.env().DatabaseIsDown,
-		Failure: r.failure, Changed: changed,
+		Failure: r.failure, Changed: changed, OnErased: r.c.health.failures.ForgetErrors,
 		Describe: func(ctx context.Context) []driver.Instance { return []driver.Instance{r.describe(ctx)} },
 		OnClash:  func(_ *driver.Instance, group string) { r.health.otherGroup.Store(&group) },
 	}

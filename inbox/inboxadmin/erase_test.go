@@ -1,12 +1,21 @@
 package inboxadmin_test
 
 import (
+	"context"
+	"database/sql"
+	"errors"
 	"fmt"
+	"log/slog"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/broker/memory"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/heartbeat"
+	"github.com/ackafter/ackafter/keyfunc"
 )
 
 // rowsIn counts the rows of a table, which a WHERE clause may follow.
@@ -86,4 +95,46 @@ create trigger consumer after update on inbox
 			}
 		})
 	}
+}
+
+func TestHeartbeatDoesNotRestoreAnErasedError(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		store, db := openSQLite(t)
+		noError(t, store.Migrate(t.Context()))
+		r := newRig(t, store, db, "")
+		consumer, err := inbox.New(store, "mail", keyfunc.JSON("name"), func(_ context.Context, _ *sql.Tx, m *inbox.Message) error {
+			return inbox.Permanent(errors.New("no mailbox for " + m.MessageKey))
+		}, &inbox.Config{Logger: slog.New(slog.DiscardHandler)})
+		noError(t, err)
+		queue := memory.New("mail", nil)
+		ended := make(chan error, 1)
+		go func() { ended <- consumer.Run(t.Context(), queue.Source()) }()
+		t.Cleanup(func() { noError(t, <-ended) })
+		// errorAfter fails some messages, and returns the error that the following heartbeats store.
+		errorAfter := func(names ...string) string {
+			for _, name := range names {
+				queue.Publish(&broker.Message{Body: fmt.Appendf(nil, `{"name":%q}`, name)})
+				noError(t, queue.Drained(t.Context()))
+			}
+			<-time.After(3 * heartbeat.Interval)
+			synctest.Wait()
+			all, err := r.Instances(t.Context(), "mail")
+			if err != nil || len(all) != 1 || all[0].State != driver.Failing {
+				t.Fatalf("%+v, %v", all, err)
+			}
+			return all[0].Error
+		}
+		if errorAfter("A", "B", "C") == "" {
+			t.Error("the error is missing before the erasure")
+		}
+		_, err = r.EraseAll(t.Context(), driver.EraseRequest{MessageKey: "C", Limit: 10}, nil)
+		noError(t, err)
+		if text := errorAfter(); text != "" {
+			t.Errorf("after the erasure: %q", text)
+		}
+		if errorAfter("D") == "" {
+			t.Error("the error of a later failure is missing")
+		}
+	})
 }

@@ -45,6 +45,8 @@ type Reporter struct {
 	// OnClash gets the differing group or target that another process uses under an instance's name, and "" when
 	// the clash ends.
 	OnClash func(own *driver.Instance, other string)
+	// OnErased is called before Describe if an erasure has cleared the stored error of the state Failing. It may be nil.
+	OnErased func()
 	// DatabaseIsDown keeps an outage from delaying the stop.
 	DatabaseIsDown func() bool
 	// Failure returns the error with which the Run ends, or nil. It is called at the stop.
@@ -88,6 +90,9 @@ func (r *Reporter) beat(ctx context.Context) error {
 			return err
 		}
 	}
+	if err := r.checkErased(ctx); err != nil {
+		return err
+	}
 	describeCtx, described := context.WithTimeout(ctx, describeTimeout)
 	own := r.Describe(describeCtx)
 	described()
@@ -118,6 +123,19 @@ func (r *Reporter) beat(ctx context.Context) error {
 		r.compare(ctx, &own[i], all)
 	}
 	return nil
+}
+
+// checkErased keeps a heartbeat from storing an erased error again.
+func (r *Reporter) checkErased(ctx context.Context) error {
+	storedError := r.saved != nil && r.saved[0].State == driver.Failing && r.saved[0].Error != ""
+	if r.OnErased == nil || !storedError {
+		return nil
+	}
+	all, err := r.Store.Instances(ctx, r.saved[0].Consumer)
+	if slices.ContainsFunc(all, func(i driver.Instance) bool { return i.ID == r.id && i.Error == "" }) {
+		r.OnErased()
+	}
+	return err
 }
 
 // compare reports a change in what own clashes with.

@@ -60,6 +60,13 @@ func (f *Failures[K]) Failed(message K, firstAttempt bool, kind string, err erro
 	f.errors = append(f.errors, failure{kind, text})
 }
 
+// ForgetErrors drops the errors so far, which may hold personal data. The failures still count.
+func (f *Failures[K]) ForgetErrors() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.errors = nil
+}
+
 // Held notes a message that waits behind a failed one. With a single lane, no second message can fail.
 func (f *Failures[K]) Held(message K) {
 	f.mu.Lock()
