@@ -138,6 +138,9 @@ linters:
       - path: (^|/)(main|main_test)\.go$
         linters: [forbidigo]
         text: fmt\.Print|os\.Exit
+      # The manual prints this program whole. inboxsql.New only looks at the type of the driver.
+      - path: ^examples/sqlite/
+        linters: [contextcheck]
       # A table of cases is read row by row, not as one piece.
       - path: _test\.go$
         linters: [funlen]

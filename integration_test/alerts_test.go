@@ -55,7 +55,7 @@ func TestAlerts(t *testing.T) { //nolint:paralleltest // Beside other tests, a s
 	testenv.FullOnly(t)
 	program, command := build(t, "examples/shop"), build(t, "cmd/ackafter")
 	var running sync.WaitGroup // They mostly wait, so -parallel must not limit them.
-	for name, trouble := range map[string]func(*monitored){
+	for name, trouble := range map[string]func(*monitored){ //nolint:paralleltest // Goroutines run them all at once.
 		"a lost broker and a stalled outbox":                     (*monitored).lostBroker,
 		"a lost database, then a crash":                          (*monitored).lostDatabase,
 		"the first dead letter, then failing and stuck handlers": (*monitored).badHandlers,

@@ -22,7 +22,7 @@ import (
 )
 
 // Each source tells a lasting outage from a reconnect while no message arrives, also if the broker only falls silent.
-func TestEverySourceShowsALostBroker(t *testing.T) {
+func TestEverySourceShowsALostBroker(t *testing.T) { //nolint:paralleltest // It sets the environment.
 	testenv.FullOnly(t)
 	for name, value := range sqsEnvironment {
 		t.Setenv(name, value)
@@ -47,7 +47,7 @@ func TestEverySourceShowsALostBroker(t *testing.T) {
 		}
 	}
 	var running sync.WaitGroup // They mostly wait, so -parallel must not limit them.
-	for name, open := range sources {
+	for name, open := range sources { //nolint:paralleltest // Goroutines run them all at once.
 		for _, fault := range []string{"refused", "silent", "brief"} {
 			running.Go(func() {
 				t.Run(name+"/"+fault, func(t *testing.T) {

@@ -242,9 +242,9 @@ func TestAWrapperThatStopsAtTheFirstFailureLosesNothing(t *testing.T) {
 			first := &reporting{prefix: "key-3"}
 			second := &reporting{prefix: "key-5"}
 			b.add(numbered(8, 8)...)
-			b.start(publisherFunc(func(ctx context.Context, messages ...*broker.Message) error {
+			b.start(publisherFunc(func(ctx context.Context, messages ...*broker.Message) error { //nolint:contextcheck // It may drop the context.
 				if !keepsContext {
-					ctx = t.Context() //nolint:contextcheck // This wrapper drops the context.
+					ctx = t.Context()
 				}
 				if err := first.Publish(ctx, messages...); err != nil {
 					return err

@@ -120,7 +120,7 @@ func openCallsDetail(n int) string {
 func (a *Admin) CountErasable(ctx context.Context, r driver.EraseRequest) (found driver.Erased, err error) {
 	r.Limit = MaxCount
 	if err = r.Validate(); err == nil {
-		_, err = a.distributed(ctx)
+		err = a.detectCitus(ctx)
 	}
 	if err == nil {
 		found, err = a.dialect.SQL().CountErasable(ctx, a.read, &r)

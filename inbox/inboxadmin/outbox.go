@@ -49,7 +49,7 @@ func (a *Admin) ReadOutbox(ctx context.Context, f driver.OutboxFilter, limit int
 	if a.lacksOutbox(&f) {
 		return nil, errNoOutbox
 	}
-	if _, err = a.distributed(ctx); err == nil {
+	if err = a.detectCitus(ctx); err == nil {
 		rows, err = sqlstore.ReadOutbox(ctx, a.run, &f, limit, true)
 	}
 	if err != nil {

@@ -39,7 +39,7 @@ func (a *Admin) OpenCalls(ctx context.Context, consumer string, limit int) ([]Op
 	if err != nil {
 		return nil, err
 	}
-	if _, err := a.distributed(ctx); err != nil {
+	if err := a.detectCitus(ctx); err != nil {
 		return nil, fmt.Errorf("inboxadmin: list the open calls: %w", err)
 	}
 	err = a.query(ctx, callsOfStoppedRuns, func(rows sqlstore.Rows) error {

@@ -51,8 +51,5 @@ func (a *Admin) write(ctx context.Context, do func(sqlstore.Runner) error) error
 	})
 }
 
-// distributed reports whether Citus has distributed the tables. It asks the database until they exist.
-func (a *Admin) distributed(ctx context.Context) (bool, error) {
-	err := a.dialect.SQL().Detect(ctx, a.read)
-	return a.dialect.SQL().IsCitus(), err
-}
+// detectCitus lets the dialect find out whether Citus has distributed the tables. It asks the database until they exist.
+func (a *Admin) detectCitus(ctx context.Context) error { return a.dialect.SQL().Detect(ctx, a.read) }

@@ -51,7 +51,7 @@ type repair struct {
 // repair calls do in one durable transaction, and commits unless do or a statement fails. A dry run
 // sends only the queries.
 func (a *Admin) repair(ctx context.Context, dryRun bool, args map[string]string, do func(*repair) error) (Repaired, error) {
-	if _, err := a.distributed(ctx); err != nil {
+	if err := a.detectCitus(ctx); err != nil {
 		return Repaired{}, err
 	}
 	r := &repair{dryRun: dryRun, args: args}

@@ -29,8 +29,7 @@ func (c *Cases[Tx]) Redrive(t *testing.T) {
 	var copies lastCopy
 	var consumer *inbox.Consumer[Tx]
 	handler := func(ctx context.Context, tx Tx, m *inbox.Message) error {
-		runs.Add(1)
-		if !fixed.Load() {
+		if runs.Add(1); !fixed.Load() {
 			return inbox.Permanent(errors.New("a bug"))
 		}
 		return c.Write(ctx, tx, m.MessageKey)
