@@ -54,7 +54,7 @@ type monitored struct {
 func TestAlerts(t *testing.T) { //nolint:paralleltest // Beside other tests, a slow scrape would look like minutes of silence.
 	testenv.FullOnly(t)
 	program, command := build(t, "examples/shop"), build(t, "cmd/ackafter")
-	var running sync.WaitGroup // They mostly wait, so -parallel must not limit them.
+	var running sync.WaitGroup                              // They mostly wait, so -parallel must not limit them.
 	for name, trouble := range map[string]func(*monitored){ //nolint:paralleltest // Goroutines run them all at once.
 		"a lost broker and a stalled outbox":                     (*monitored).lostBroker,
 		"a lost database, then a crash":                          (*monitored).lostDatabase,

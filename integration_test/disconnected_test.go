@@ -46,7 +46,7 @@ func TestEverySourceShowsALostBroker(t *testing.T) { //nolint:paralleltest // It
 			return orFatal(kind.Open(t.Context(), topic.brokers, topic.name, []string{topic.name}, &kafka.Config{Dial: proxy.Dial, Logger: discard}))(t), proxy
 		}
 	}
-	var running sync.WaitGroup // They mostly wait, so -parallel must not limit them.
+	var running sync.WaitGroup        // They mostly wait, so -parallel must not limit them.
 	for name, open := range sources { //nolint:paralleltest // Goroutines run them all at once.
 		for _, fault := range []string{"refused", "silent", "brief"} {
 			running.Go(func() {

@@ -112,7 +112,7 @@ func getConfirm(ctx context.Context, r *request) (response, error) {
 		}
 	}
 	if len(v.Errors) > maxErrors {
-		v.OtherErrors = int64(len(v.Errors)-maxErrors)
+		v.OtherErrors = int64(len(v.Errors) - maxErrors)
 		v.Errors = v.Errors[:maxErrors]
 	}
 	shown := decimal(r.now.UnixMicro())

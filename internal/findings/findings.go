@@ -11,7 +11,7 @@ import (
 func Accept(found []driver.Finding, codes []string) {
 	for i := range found {
 		if f := &found[i]; f.Severity != driver.SeverityInfo && slices.Contains(codes, f.Code) {
-			f.Advice = "Nothing: this "+string(f.Severity)+" was accepted."
+			f.Advice = "Nothing: this " + string(f.Severity) + " was accepted."
 			f.Severity = driver.SeverityInfo
 		}
 	}
