@@ -32,15 +32,16 @@ func (s *reportingStore) SaveInstances(_ context.Context, instances []driver.Ins
 
 func (*reportingStore) Instances(context.Context, string) ([]driver.Instance, error) { return nil, nil }
 
-// after waits, and returns the reports of that time.
+// after waits, and returns the reports since the previous call. It lets a heartbeat that is due at the end of the
+// wait finish, which would otherwise race with whatever the test does next.
 func (s *reportingStore) after(d time.Duration) []driver.Instance {
-	s.mu.Lock()
-	s.reports = nil
-	s.mu.Unlock()
 	<-time.After(d)
+	synctest.Wait()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.Clone(s.reports)
+	reports := s.reports
+	s.reports = nil
+	return reports
 }
 
 // withReports runs a consumer whose handler takes as long as the start of its key says.
@@ -66,8 +67,10 @@ func withReports(t *testing.T, cfg inbox.Config, test func(f *fleet, store *repo
 		ctx, stop := context.WithCancel(t.Context())
 		done := make(chan error, 1)
 		go func() { done <- c.Run(ctx, f.queue.Source()) }()
+		store.after(0) // The test begins after the first heartbeat.
 		test(f, store)
-		if stop(); <-done != nil || !store.reports[len(store.reports)-1].Stopped {
+		stop()
+		if <-done != nil || !store.reports[len(store.reports)-1].Stopped {
 			t.Errorf("Run failed, or did not report its stop: %+v", store.reports)
 		}
 	})
@@ -122,7 +125,7 @@ func TestFilteredMessagesAreNoProgress(t *testing.T) {
 			f.publish("filtered")
 			reports = append(reports, store.after(time.Second)...)
 		}
-		wantStates(f.t, reports[1:], driver.Working, driver.Stuck)
+		wantStates(f.t, reports, driver.Working, driver.Stuck)
 	})
 }
 
