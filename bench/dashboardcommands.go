@@ -30,7 +30,7 @@ var timedCommands = []struct {
 }{
 	{title: "show KEY", want: "worker:1"},
 	{title: "show BEGINNING", want: "|shipped", exit: 3},
-	{title: "show --prefix BEGINNING", want: "|shipped"},
+	{title: "show --prefix BEGINNING", want: "|paid"},
 	{title: "show unknown", want: "no record", exit: 3},
 	{title: "show KEY --consumer unknown", want: "no such consumer", exit: 3},
 	{title: "forget TARGET --dry-run", want: "1 result"},
