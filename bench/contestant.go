@@ -73,7 +73,7 @@ func chains() []chain {
 			{name: "watermill", title: "watermill-kafka, same handler", baseline: "loop", consume: consumeWatermill},
 		}},
 		{keys: "inbox", again: 2, passes: []pass{
-			{name: "raw-single", title: "raw SQL, single", baseline: "loop", consume: consumeRaw(1, bookEachRaw)},
+			{name: "raw-single", title: "raw SQL, single", baseline: "loop", consume: consumeRaw},
 		}},
 		{keys: "inbox", passes: []pass{
 			{name: "single", title: "ackafter, default", baseline: "loop", raw: "raw-single", consume: consumeSingly(0)},

@@ -8,8 +8,7 @@ import (
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 )
 
-// The raw contestants write the rows that ours write, or they would not be their
-// limit.
+// The raw contestant is comparable with ackafter only if it writes the same rows.
 func TestRawWritesTheSameRows(t *testing.T) {
 	t.Parallel()
 	testenv.FullOnly(t)

@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"errors"
-	"fmt"
 	"sync"
 	"time"
 
@@ -14,7 +13,7 @@ import (
 var errEnough = errors.New("everything is done")
 
 // eachReader runs work with a group reader of its own in a goroutine for each
-// worker until everything is done. The hand-written loop and the raw contestants
+// worker until everything is done. The hand-written loop and the raw contestant
 // read like that.
 //
 // Offsets are committed in the background once a second, as in ackafter; a
@@ -61,33 +60,4 @@ func eachReader(ctx context.Context, j *job, work func(ctx context.Context, r *k
 		return cause
 	}
 	return nil
-}
-
-// fillTime is how long a raw contestant waits for the rest of its batch once it
-// has a message. While there is a backlog it never waits as long.
-const fillTime = 20 * time.Millisecond
-
-// fetchBatch fetches up to n messages.
-func fetchBatch(ctx context.Context, r *kafka.Reader, n int) ([]kafka.Message, error) {
-	first, err := r.FetchMessage(ctx)
-	if err != nil {
-		return nil, fmt.Errorf("fetch: %w", err)
-	}
-	if n == 1 {
-		return []kafka.Message{first}, nil
-	}
-	filling, cancel := context.WithTimeout(ctx, fillTime)
-	defer cancel()
-	messages := append(make([]kafka.Message, 0, n), first)
-	for len(messages) < n {
-		m, err := r.FetchMessage(filling)
-		if err != nil {
-			if filling.Err() != nil && ctx.Err() == nil {
-				break
-			}
-			return nil, fmt.Errorf("fetch: %w", err)
-		}
-		messages = append(messages, m)
-	}
-	return messages, nil
 }
