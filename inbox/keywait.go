@@ -96,7 +96,7 @@ func (p *keyWaitPolicy) note(wait, took time.Duration, err error) {
 		if took > shortKeyWait { // The database may be slow, so the next retry may wait long too.
 			p.nextLong = time.Time{}
 		}
-	case !errors.Is(err, ErrInFlight), took < wait/2: // A pipeline's lease refuses a claim without a wait.
+	case !keyWaitExpired(wait, took, err):
 	case wait >= min(shortKeyWait, p.limit) && wait > p.claimTime: // A shorter wait may time out by chance.
 		p.heldUntil = time.Now().Add(heldKeysFor)
 		p.claimTime = 0
@@ -138,4 +138,10 @@ func (p *keyWaitPolicy) keysAreHeld() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return time.Now().Before(p.heldUntil)
+}
+
+// keyWaitExpired reports whether a claim failed after waiting for its key. A pipeline's lease refuses a claim with the
+// same error, but at once.
+func keyWaitExpired(wait, took time.Duration, err error) bool {
+	return errors.Is(err, ErrInFlight) && took >= wait/2
 }

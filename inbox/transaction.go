@@ -175,8 +175,7 @@ func (tx *transaction[Tx]) begin(ctx context.Context) error {
 	}
 	if err != nil {
 		failure := &txError{stage: stageBegin, err: err, timedOut: beginCtx.Err() != nil && ctx.Err() == nil}
-		hasWaited := errors.Is(err, ErrInFlight) && took >= wait/2
-		if hasWaited && wait < tx.c.cfg.LockTimeout {
+		if keyWaitExpired(wait, took, err) && wait < tx.c.cfg.LockTimeout {
 			failure.shortWait = wait
 		}
 		return failure

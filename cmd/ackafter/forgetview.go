@@ -70,13 +70,10 @@ const nearKeys = 20
 // findNear sets Near.
 func (v *forgottenView) findNear(ctx context.Context, db *database, r driver.EraseRequest) error {
 	found, err := db.admin.Search(ctx, inboxadmin.SearchRequest{Text: r.MessageKey, Consumer: r.Consumer, Tenant: r.Tenant, Match: inboxadmin.MatchNear})
-	for _, k := range found.Keys {
-		byPrefix := r.Prefix && strings.HasPrefix(k.MessageKey, strings.TrimSuffix(r.MessageKey, "|")+"|")
-		covered := k.MessageKey == r.MessageKey || byPrefix
-		if !covered && len(r.MessageKey) <= maxStoredKey && len(v.Near) < nearKeys && !slices.Contains(v.Near, k.MessageKey) {
-			v.Near = append(v.Near, k.MessageKey)
-		}
+	coveredByPrefix := func(k inboxadmin.FoundKey) bool {
+		return r.Prefix && strings.HasPrefix(k.MessageKey, strings.TrimSuffix(r.MessageKey, "|")+"|")
 	}
+	v.Near = otherKeys(slices.DeleteFunc(found.Keys, coveredByPrefix), r.MessageKey)
 	return err
 }
 

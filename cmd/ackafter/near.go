@@ -11,13 +11,18 @@ import (
 
 // near returns the other keys that k.MessageKey may be meant for, those with dead letters first. It is only a hint
 // for a command that found nothing, so an error gives none.
-func (p *program) near(ctx context.Context, db *database, k inbox.Key) (keys []string) {
+func (p *program) near(ctx context.Context, db *database, k inbox.Key) []string {
 	found, _ := timed(ctx, p, func(ctx context.Context) (inboxadmin.SearchResult, error) {
 		return db.admin.Search(ctx, inboxadmin.SearchRequest{Text: k.MessageKey, Consumer: k.Consumer, Tenant: k.Tenant, Match: inboxadmin.MatchNear})
 	})
 	slices.SortStableFunc(found.Keys, func(a, b inboxadmin.FoundKey) int { return b.Dead - a.Dead })
-	for _, other := range found.Keys {
-		isOther := other.MessageKey != k.MessageKey && len(k.MessageKey) <= maxStoredKey
+	return otherKeys(found.Keys, k.MessageKey)
+}
+
+// otherKeys returns up to nearKeys distinct message keys of found that differ from key.
+func otherKeys(found []inboxadmin.FoundKey, key string) (keys []string) {
+	for _, other := range found {
+		isOther := other.MessageKey != key && len(key) <= maxStoredKey
 		if isOther && len(keys) < nearKeys && !slices.Contains(keys, other.MessageKey) {
 			keys = append(keys, other.MessageKey)
 		}
