@@ -91,11 +91,11 @@ func (w *work[Tx]) found(row *inbox.Record) (*record, error) {
 		return r, nil
 	}
 	if len(row.Result) == 0 { // An operator has erased the response, and its status with it.
-		r.answer = &answer{Status: http.StatusGone, NotKept: true}
+		r.response = &storedResponse{Status: http.StatusGone, NotKept: true}
 		return r, nil
 	}
 	var err error
-	if r.answer, err = decodeAnswer(row.Result); err != nil {
+	if r.response, err = decodeResponse(row.Result); err != nil {
 		return nil, fmt.Errorf("the stored response cannot be read: %w", err)
 	}
 	return r, nil

@@ -40,8 +40,8 @@ func (m *Middleware[Tx]) finish(e *exchange, end ending) {
 		m.report(e, inbox.Conflict, p.Status, end.found)
 		p.write(e.w, m.cfg.Docs)
 	default:
-		m.report(e, inbox.Replay, end.found.answer.Status, end.found)
-		end.found.answer.replay(e.w, m.cfg.Docs)
+		m.report(e, inbox.Replay, end.found.response.Status, end.found)
+		end.found.response.replay(e.w, m.cfg.Docs)
 	}
 }
 

@@ -203,7 +203,7 @@ func (m *Middleware[Tx]) Handler(next http.Handler) http.Handler {
 type record struct {
 	inQueryRow  bool // it is from the query row, whose fingerprint covers only the body
 	fingerprint []byte
-	answer      *answer
+	response    *storedResponse
 	by          string    // its request id
 	at          time.Time // zero: just now, by this process
 }
@@ -235,7 +235,7 @@ func (m *Middleware[Tx]) first(e *exchange, guard *keylock.Guard[inbox.Key, reco
 	defer func() { cause.AfterRequest(e.r.Context(), &m.afterCommit, m.cfg.Logger, e.after.Due) }()
 	defer func() { // After a panic, too.
 		found := end.found
-		if found != nil && found.answer == nil {
+		if found != nil && found.response == nil {
 			found = nil // The key is in progress elsewhere, so the next waiting request reads it again.
 		}
 		guard.Unlock(found)
@@ -271,7 +271,7 @@ const maxTries = 3
 
 // streaming reports whether the client has received a part of the response, which can then not be
 // replaced.
-func (e *exchange) streaming() bool { return e.rec != nil && e.rec.through }
+func (e *exchange) streaming() bool { return e.rec != nil && e.rec.streaming }
 
 // attempt claims the key and runs the handler, or finds the request that has the key.
 func (m *Middleware[Tx]) attempt(e *exchange) (ending, error) {

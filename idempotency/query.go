@@ -64,7 +64,7 @@ func (w *work[Tx]) inQueryRow() bool { return w.claimed == w.e.queryRow }
 
 // writeQueryRow stores the encoded response in the query row, in the open transaction. The error wraps
 // inbox.ErrInFlight if an instance of the first release has taken that row meanwhile.
-func (w *work[Tx]) writeQueryRow(ctx context.Context, answer []byte) error {
+func (w *work[Tx]) writeQueryRow(ctx context.Context, response []byte) error {
 	c := w.e.queryRow
 	if c == nil || w.inQueryRow() {
 		return nil
@@ -81,8 +81,8 @@ func (w *work[Tx]) writeQueryRow(ctx context.Context, answer []byte) error {
 	if !entry.Claimed() {
 		return fmt.Errorf("an instance of an older release has answered the request: %w", inbox.ErrInFlight)
 	}
-	if err := w.m.store.SaveResult(ctx, tx, c.Consumer, c.MessageKey, answer, same); err != nil {
+	if err := w.m.store.SaveResult(ctx, tx, c.Consumer, c.MessageKey, response, same); err != nil {
 		return err
 	}
-	return w.batch.Finish(ctx, 0, true, answer)
+	return w.batch.Finish(ctx, 0, true, response)
 }

@@ -13,23 +13,23 @@ import (
 // recorder is the http.ResponseWriter of one run of the handler. It buffers the response until COMMIT.
 // Once a response is flushed or too long, the recorder streams it and holds back only its end.
 type recorder struct {
-	w       http.ResponseWriter
-	limit   int         // the most body bytes to buffer
-	outer   http.Header // the headers that were set before the handler ran
-	header  http.Header // the handler's
-	sent    http.Header // header as it was when the status was written
-	status  int         // 0: not written yet
-	body    []byte
-	through bool   // the response is being streamed
-	passes  func() // called once when streaming begins
-	keep    bool   // Keep was called
+	w         http.ResponseWriter
+	limit     int         // the most body bytes to buffer
+	outer     http.Header // the headers that were set before the handler ran
+	header    http.Header // the handler's
+	sent      http.Header // header as it was when the status was written
+	status    int         // 0: not written yet
+	body      []byte
+	streaming bool
+	onStream  func() // called once when streaming begins
+	keep      bool   // Keep was called
 
 	mu   sync.Mutex // a goroutine of the handler may still write after the handler has returned
 	over bool       // the handler has returned, so the response is final
 }
 
-func newRecorder(w http.ResponseWriter, limit int, passes func()) *recorder {
-	return &recorder{w: w, limit: limit, outer: w.Header().Clone(), header: cloned(w.Header()), passes: passes}
+func newRecorder(w http.ResponseWriter, limit int, onStream func()) *recorder {
+	return &recorder{w: w, limit: limit, outer: w.Header().Clone(), header: cloned(w.Header()), onStream: onStream}
 }
 
 // cloned is h.Clone, but never nil.
@@ -74,10 +74,10 @@ func (r *recorder) Write(p []byte) (int, error) {
 	if !hasBody(r.status) {
 		return 0, http.ErrBodyNotAllowed
 	}
-	if !r.through && len(r.body)+len(p) > r.limit {
-		r.pass()
+	if !r.streaming && len(r.body)+len(p) > r.limit {
+		r.startStreaming()
 	}
-	if r.through {
+	if r.streaming {
 		return r.w.Write(p)
 	}
 	r.body = append(r.body, p...)
@@ -94,8 +94,8 @@ func (r *recorder) FlushError() error {
 	if r.status == 0 {
 		r.writeHeader(http.StatusOK)
 	}
-	if !r.through {
-		r.pass()
+	if !r.streaming {
+		r.startStreaming()
 	}
 	return http.NewResponseController(r.w).Flush()
 }
@@ -112,11 +112,11 @@ var errHijack = fmt.Errorf("idempotency: hijack: %w: the response has to wait fo
 // Hijack fails, because the recorder could neither buffer nor store what the handler sends.
 func (r *recorder) Hijack() (net.Conn, *bufio.ReadWriter, error) { return nil, nil, errHijack }
 
-// pass sends the buffered part and streams the rest.
-func (r *recorder) pass() {
-	r.through = true
-	if r.passes != nil {
-		r.passes()
+// startStreaming sends the buffered part and streams the rest.
+func (r *recorder) startStreaming() {
+	r.streaming = true
+	if r.onStream != nil {
+		r.onStream()
 	}
 	// With a Content-Length, the client would see a complete response before COMMIT.
 	r.sent.Del("Content-Length")
@@ -145,16 +145,16 @@ func (r *recorder) end() {
 	r.over = true
 }
 
-// answer returns the response to store.
-func (r *recorder) answer(forget []string) *answer {
-	a := newAnswer(r.status, headersToStore(r.sent, r.outer, forget), r.body)
-	a.NotKept = r.through
+// response returns the response to store.
+func (r *recorder) response(forget []string) *storedResponse {
+	a := newStoredResponse(r.status, headersToStore(r.sent, r.outer, forget), r.body)
+	a.NotKept = r.streaming
 	return a
 }
 
 // send sends the response if it was buffered.
 func (r *recorder) send() {
-	if r.through {
+	if r.streaming {
 		return
 	}
 	r.putHeader()

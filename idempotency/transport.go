@@ -141,7 +141,7 @@ func (t *Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	// net/http itself resends a request with a key when a reused connection breaks, so count its sends.
 	var sends atomic.Int32
 	ctx := httptrace.WithClientTrace(r.Context(), &httptrace.ClientTrace{WroteHeaders: func() { sends.Add(1) }})
-	body, err := newReplay(r, d.MaxBody)
+	body, err := newRepeatableBody(r, d.MaxBody)
 	if err != nil {
 		return nil, fmt.Errorf("idempotency: read the request's body: %w", err)
 	}
@@ -156,25 +156,25 @@ func (t *Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 		if key != "" {
 			one.Header.Set(d.Header, key)
 		}
-		answer, err := d.Base.RoundTrip(one.WithContext(ctx))
+		response, err := d.Base.RoundTrip(one.WithContext(ctx))
 		if err == nil && key != "" {
-			answer, err = readAhead(answer)
+			response, err = readAhead(response)
 		}
-		if answer != nil && answer.Request == nil {
-			answer.Request = one // A redirect finds the key there.
+		if response != nil && response.Request == nil {
+			response.Request = one // A redirect finds the key there.
 		}
 		repeated := key != "" && (!fresh || attempt > 1 || sends.Load() > 1)
-		wait, again := d.next(r.Context(), attempt, answer)
+		wait, again := d.next(r.Context(), attempt, response)
 		switch {
-		case !again || !isRetryable(answer, err, repeated):
-			return answer, err
-		case !body.again():
-			return nil, onlyOnce(answer, err)
+		case !again || !isRetryable(response, err, repeated):
+			return response, err
+		case !body.canRepeat():
+			return nil, onlyOnce(response, err)
 		case d.Budget > 0 && !d.shared.retry():
-			return answer, err
+			return response, err
 		}
-		d.report(r, key, attempt, wait, answer, err)
-		drain(answer)
+		d.report(r, key, attempt, wait, response, err)
+		drain(response)
 		if !retry.Sleep(r.Context(), wait) {
 			return nil, fmt.Errorf("idempotency: gave up after %d attempts: %w", attempt, r.Context().Err())
 		}
@@ -189,22 +189,22 @@ func (t *Transport) CloseIdleConnections() {
 }
 
 // onlyOnce returns the error of a request that needs a retry but whose body cannot be read again.
-func onlyOnce(answer *http.Response, err error) error {
+func onlyOnce(response *http.Response, err error) error {
 	if err == nil {
-		err = fmt.Errorf("the server responded %s", answer.Status)
-		drain(answer)
+		err = fmt.Errorf("the server responded %s", response.Status)
+		drain(response)
 	}
 	return fmt.Errorf("idempotency: %w: %w", ErrBody, err)
 }
 
 // next returns the delay before another attempt, and whether the limits allow one.
-func (t *Transport) next(ctx context.Context, attempt int, answer *http.Response) (time.Duration, bool) {
+func (t *Transport) next(ctx context.Context, attempt int, response *http.Response) (time.Duration, bool) {
 	if ctx.Err() != nil || attempt == t.MaxAttempts {
 		return 0, false
 	}
 	wait := retry.Jitter(retry.Step(attempt, t.Backoff, t.MaxBackoff))
-	if answer != nil {
-		if after, ok := retryAfter(answer.Header, time.Now()); ok {
+	if response != nil {
+		if after, ok := retryAfter(response.Header, time.Now()); ok {
 			if after > t.MaxRetryAfter && t.MaxRetryAfter > 0 {
 				return 0, false
 			}
@@ -274,7 +274,7 @@ func isSameHost(from, to *http.Request) bool {
 	return from.URL.Host == to.URL.Host && (from.URL.Scheme == to.URL.Scheme || to.URL.Scheme == "https")
 }
 
-func (t *Transport) report(r *http.Request, key string, attempt int, wait time.Duration, answer *http.Response, err error) {
+func (t *Transport) report(r *http.Request, key string, attempt int, wait time.Duration, response *http.Response, err error) {
 	attrs := []slog.Attr{
 		slog.String("method", r.Method), slog.String("host", r.URL.Host), slog.String("idempotency_key", key),
 		slog.Int("attempt", attempt), slog.Duration("retry_in", wait),
@@ -282,16 +282,16 @@ func (t *Transport) report(r *http.Request, key string, attempt int, wait time.D
 	if err != nil {
 		attrs = append(attrs, slog.Any("error", err))
 	} else {
-		attrs = append(attrs, slog.Int("status", answer.StatusCode))
+		attrs = append(attrs, slog.Int("status", response.StatusCode))
 	}
 	t.Logger.LogAttrs(r.Context(), slog.LevelInfo, "idempotency: attempt failed", attrs...)
 }
 
 // drain reads the rest of a response, so that its connection can be reused.
-func drain(answer *http.Response) {
-	if answer != nil {
-		_, _ = io.CopyN(io.Discard, answer.Body, 64<<10) // With a longer body, the connection is closed instead.
-		_ = answer.Body.Close()
+func drain(response *http.Response) {
+	if response != nil {
+		_, _ = io.CopyN(io.Discard, response.Body, 64<<10) // With a longer body, the connection is closed instead.
+		_ = response.Body.Close()
 	}
 }
 

@@ -172,7 +172,7 @@ func (w *work[Tx]) end(ctx context.Context) (*record, error) {
 			return nil, err
 		}
 	}
-	found, err := w.store(ctx, rec.answer(w.m.cfg.Forget))
+	found, err := w.store(ctx, rec.response(w.m.cfg.Forget))
 	switch {
 	case !keeps: // Only the response was stored.
 	case err == nil:
@@ -184,7 +184,7 @@ func (w *work[Tx]) end(ctx context.Context) (*record, error) {
 }
 
 // store commits the key and the response, and the handler's writes unless they were rolled back.
-func (w *work[Tx]) store(ctx context.Context, a *answer) (*record, error) {
+func (w *work[Tx]) store(ctx context.Context, a *storedResponse) (*record, error) {
 	encoded := a.encode()
 	if err := w.batch.Finish(ctx, 0, true, encoded); err != nil {
 		return nil, err
@@ -196,7 +196,7 @@ func (w *work[Tx]) store(ctx context.Context, a *answer) (*record, error) {
 		return nil, err
 	}
 	w.lease = nil
-	return &record{inQueryRow: w.inQueryRow(), fingerprint: w.claimed.Fingerprint, answer: a, by: w.e.message.ID}, nil
+	return &record{inQueryRow: w.inQueryRow(), fingerprint: w.claimed.Fingerprint, response: a, by: w.e.message.ID}, nil
 }
 
 // endUnknown finishes a request whose handler has ended the transaction itself. Its effects are
@@ -207,7 +207,7 @@ func (w *work[Tx]) endUnknown(ctx context.Context, cause error) ending {
 	w.batch.Abort()
 	found, err := w.again(ctx)
 	if err == nil && found == nil {
-		found, err = w.store(ctx, newAnswer(p.Status, http.Header{"Content-Type": {problemType}}, p.body(w.m.cfg.Docs)))
+		found, err = w.store(ctx, newStoredResponse(p.Status, http.Header{"Content-Type": {problemType}}, p.body(w.m.cfg.Docs)))
 	}
 	return ending{found: found, problem: p, err: errors.Join(cause, err)}
 }

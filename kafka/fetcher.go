@@ -115,7 +115,7 @@ func (f *fetcher) step(ctx context.Context) error {
 	res, err := conn.Fetch(ctx, &wire.FetchRequest{
 		Topic: f.part.Topic, Partition: f.part.ID, Offset: next,
 		MaxBytes:  int32(size), //nolint:gosec // at most maxFetchBytes
-		MaxMemory: free, MaxWait: f.src.cfg.FetchWait, Room: f.records,
+		MaxMemory: free, MaxWait: f.src.cfg.FetchWait, Buffer: f.records,
 		Committed: f.src.cfg.Isolation == ReadCommitted,
 	})
 	if err != nil {

@@ -22,16 +22,16 @@ const (
 // number. Nothing is stored: the messages are not refused, and another relay may be able to send them.
 type delayedLanes struct {
 	lanes     map[int64]laneFailure
-	failures  int64 // so far
-	rows      int   // of these lanes, in the last scan
-	recovered int   // lanes, since the last retries were chosen
+	failures  int64 // counts all failures, and numbers the lanes
+	rows      int   // how many rows of the last scan were in these lanes
+	recovered int   // how many lanes have recovered since the last retries were chosen
 	backoff   retry.Backoff
 	retryAt   time.Time
 }
 
 type laneFailure struct {
 	number int64          // orders the lanes by their last failure
-	status adapter.Status // stays Unsure once it has been
+	status adapter.Status // once it is Unsure, later failures do not change it
 }
 
 func (d *delayedLanes) has(lane int64) bool {

@@ -33,11 +33,11 @@ type healthTracker struct {
 type destinationState struct {
 	inbox.OutboxHealth
 	relayed  bool // this Run has a publisher for it
-	logged   bool // that it has old messages and no publisher
+	logged   bool // the log has warned that it has old messages and no publisher
 	opening  bool // Err is that of its Opener
 	throttle retry.Throttle
 
-	errSince    time.Time // the start of Err
+	errSince    time.Time // when Err was first set
 	confirmedAt time.Time
 	refusals    workstate.Failures[int64] // by row
 }

@@ -38,7 +38,7 @@ type policy struct {
 	backoff retry.Backoff
 
 	successes int
-	suspects  map[int64]int // by row: successes when it last failed alone
+	suspects  map[int64]int // by row id: the value of successes when the row last failed alone
 }
 
 func newPolicy(cfg *Config) *policy {

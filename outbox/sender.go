@@ -33,7 +33,7 @@ type sender struct {
 	opened      bool // the publisher comes from an Opener
 	log         *slog.Logger
 	policy      *policy
-	due         dueLanes                         // which the mover also uses
+	due         dueLanes                         // shared with the mover
 	target      atomic.Pointer[broker.Publisher] // publisher, for the heartbeat
 	delayed     delayedLanes
 
@@ -140,7 +140,7 @@ type outcome struct {
 	published map[int64]bool // by id
 	stopped   map[int64]bool // lanes of which the pass must send no more
 	missing   bool           // another relay has sent or refused some rows
-	pause     time.Duration  // to wait for the broker
+	pause     time.Duration  // how long to wait before the next call of the broker
 }
 
 // done reports whether a row leaves the pass. The row is in one of the batch's buckets.
@@ -179,7 +179,7 @@ func (s *sender) sendBatch(ctx context.Context, batch []driver.OutboxEntry) (*ou
 	}
 	for _, row := range batch {
 		if !read[row.ID] && slices.Contains(leased.Buckets, row.Bucket()) {
-			// The row may be refused and still unsent.
+			// Another relay may have recorded a refusal for the row, so the rest of its lane must wait.
 			out.stopped[row.Lane] = true
 			out.missing = true
 		}
@@ -288,7 +288,7 @@ func (s *sender) delay(ctx context.Context, result published, took time.Duration
 // failed applies the policy to the failed rows of a call of Publish.
 func (s *sender) failed(ctx context.Context, result published, took time.Duration, out *outcome) {
 	if len(result.refused) > 0 {
-		return // The error is about those. The next call shows what is wrong with the others.
+		return // The error describes the rows with a known reason. The next call shows what is wrong with the others.
 	}
 	for _, row := range result.failed {
 		s.delayed.forget(row.Lane)

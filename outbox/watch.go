@@ -17,7 +17,7 @@ type watch struct {
 
 	mu     sync.Mutex
 	active bool // the timer is set, or its function runs
-	added  bool // since the last count began
+	added  bool // Add was called since the last count began
 }
 
 // start is called after each Add.

@@ -94,13 +94,13 @@ func Call[T, DB any](ctx context.Context, run *Run[DB], name string, fn func(ctx
 		if err := checkResolved[T](ctx, run, &x); err != nil {
 			return result, err
 		}
-		return stored[T](&x)
+		return decodeResult[T](&x)
 	}
-	if _, err := rendered(name, result); err != nil {
-		return result, err // Before it has happened.
+	if _, err := encodeResult(name, result); err != nil {
+		return result, err // A result type that cannot be stored must fail before the call.
 	}
 	if o.InFlight < 0 || o.InFlight > maxInFlight {
-		return result, faulty(fmt.Errorf("pipeline: step %q: InFlight = %v: must be between 0 and %v", name, o.InFlight, maxInFlight))
+		return result, newFault(fmt.Errorf("pipeline: step %q: InFlight = %v: must be between 0 and %v", name, o.InFlight, maxInFlight))
 	}
 	unsure := x.Status == driver.StepStarted && o.Reconcile == nil
 	if x.Status == driver.StepStarted {
@@ -108,13 +108,13 @@ func Call[T, DB any](ctx context.Context, run *Run[DB], name string, fn func(ctx
 			return result, err
 		}
 	}
-	if err := run.intend(ctx, &x, o.Request); err != nil {
+	if err := run.recordStart(ctx, &x, o.Request); err != nil {
 		return result, err
 	}
 	if result, err = fn(ctx, run.step(&x)); err == nil {
-		return result, run.happen(ctx, &x, result)
+		return result, run.recordDone(ctx, &x, result)
 	}
-	run.fail(ctx, &x, unsure, err)
+	run.recordError(ctx, &x, unsure, err)
 	switch {
 	case x.Status != driver.StepStarted:
 	case !o.Keyed && o.Reconcile == nil:
@@ -138,7 +138,7 @@ func reconcile[T, DB any](ctx context.Context, run *Run[DB], x *driver.Step, o *
 		return result, false, fmt.Errorf("pipeline: step %q: reconcile: %w", x.Name, err)
 	}
 	if happened {
-		err = run.happen(ctx, x, result)
+		err = run.recordDone(ctx, x, result)
 	}
 	return result, happened, err
 }
@@ -147,8 +147,8 @@ func unresolved(x *driver.Step, err error) error {
 	return fmt.Errorf("pipeline: step %q, correlation id %s: %w, it may have happened: %w", x.Name, x.CorrelationID, inbox.ErrNeedsReconciliation, err)
 }
 
-// intend records that a step is about to run.
-func (r *Run[Tx]) intend(ctx context.Context, x *driver.Step, request any) (err error) {
+// recordStart records that a step is about to run.
+func (r *Run[Tx]) recordStart(ctx context.Context, x *driver.Step, request any) (err error) {
 	next := *x
 	next.Status = driver.StepStarted
 	next.Error = ""
@@ -158,7 +158,7 @@ func (r *Run[Tx]) intend(ctx context.Context, x *driver.Step, request any) (err 
 		next.Request = b
 	} else if request != nil && next.Request == nil {
 		if next.Request, err = json.Marshal(request); err != nil {
-			return faulty(fmt.Errorf("pipeline: step %q: its request cannot be rendered as JSON: %w", x.Name, err))
+			return newFault(fmt.Errorf("pipeline: step %q: its request cannot be rendered as JSON: %w", x.Name, err))
 		}
 	}
 	if err := r.save(ctx, &next); err != nil {
@@ -168,12 +168,12 @@ func (r *Run[Tx]) intend(ctx context.Context, x *driver.Step, request any) (err 
 	return nil
 }
 
-// happen records that a step is complete. Nothing may cancel that.
-func (r *Run[Tx]) happen(ctx context.Context, x *driver.Step, result any) (err error) {
+// recordDone records that a step is complete. It does so even if ctx has ended.
+func (r *Run[Tx]) recordDone(ctx context.Context, x *driver.Step, result any) (err error) {
 	next := *x
 	next.Status = driver.StepDone
 	next.Error = ""
-	if next.Result, err = rendered(x.Name, result); err != nil {
+	if next.Result, err = encodeResult(x.Name, result); err != nil {
 		return err
 	}
 	if err := r.save(context.WithoutCancel(ctx), &next); err != nil {
@@ -183,10 +183,10 @@ func (r *Run[Tx]) happen(ctx context.Context, x *driver.Step, result any) (err e
 	return nil
 }
 
-// fail records a step's error, and whether the call may have happened. If recording fails, the outcome
+// recordError records a step's error, and whether the call may have happened. If recording fails, the outcome
 // counts as unknown. unsure means that an earlier attempt may have succeeded; only a permanent refusal
 // then rules that out.
-func (r *Run[Tx]) fail(ctx context.Context, x *driver.Step, unsure bool, err error) {
+func (r *Run[Tx]) recordError(ctx context.Context, x *driver.Step, unsure bool, err error) {
 	next := *x
 	next.Error = err.Error()
 	if hasNotHappened(err) && (!unsure || inbox.IsPermanent(err)) {
@@ -200,6 +200,6 @@ func (r *Run[Tx]) fail(ctx context.Context, x *driver.Step, unsure bool, err err
 }
 
 func (r *Run[Tx]) log(ctx context.Context, text string, x *driver.Step, err error) {
-	r.s.logger.LogAttrs(ctx, slog.LevelWarn, text, //nolint:sloglint // The callers' texts are constants.
+	r.store.logger.LogAttrs(ctx, slog.LevelWarn, text, //nolint:sloglint // The callers' texts are constants.
 		slog.String("consumer", r.lease.Consumer), slog.String("message_key", r.lease.MessageKey), slog.String("step", x.Name), slog.Any("error", err))
 }

@@ -42,13 +42,13 @@ func Do[Tx any](ctx context.Context, h Holder[Tx], handler func(ctx context.Cont
 		if _, ok := abilities.Find[Store[Tx]](store); !ok {
 			return fmt.Errorf("pipeline: %T cannot run pipelines: it does not implement pipeline.Store", store)
 		}
-		s := &leasing[Tx]{Store: abilities.Join(store), retired: map[string]bool{}, logger: logger}
+		s := &leasingStore[Tx]{Store: abilities.Join(store), retired: map[string]bool{}, logger: logger}
 		for _, name := range retired {
 			s.retired[name] = true
 		}
-		run := &Run[Tx]{s: s, lease: lease}
+		run := &Run[Tx]{store: s, lease: lease}
 		if end, ok := ctx.Deadline(); ok {
-			run.o.IdleTimeout = max(time.Until(end), 0) + idleMargin
+			run.options.IdleTimeout = max(time.Until(end), 0) + idleMargin
 		}
 		err := run.do(ctx, handler)
 		if errors.Is(err, inbox.ErrNeedsReconciliation) {
@@ -61,13 +61,13 @@ func Do[Tx any](ctx context.Context, h Holder[Tx], handler func(ctx context.Cont
 
 // do runs a handler outside the inbox loop.
 func (r *Run[Tx]) do(ctx context.Context, handler func(ctx context.Context, run *Run[Tx]) error) error {
-	if r.lease.Attempt > 1 { // Else there can be no steps.
+	if r.lease.Attempt > 1 { // A first attempt has no recorded steps.
 		if err := r.load(ctx); err != nil {
 			return err
 		}
 	}
 	defer func() { _ = r.close(false) }() // After a panic, too.
-	err := r.undone(ctx, handler(ctx, r))
+	err := r.compensate(ctx, handler(ctx, r))
 	if err == nil {
 		err = r.close(true)
 	}

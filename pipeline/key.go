@@ -5,8 +5,8 @@ import (
 	"github.com/ackafter/ackafter/internal/cause"
 )
 
-// derive returns the key of a step: a hash in the form of a version 8 UUID. It must never change
+// deriveKey returns the key of a step: a hash in the form of a version 8 UUID. It must never change
 // between releases.
-func derive(k inbox.Key, step string) string {
+func deriveKey(k inbox.Key, step string) string {
 	return cause.UUID(8, cause.Sum("ackafter pipeline 1", k.Tenant, k.Consumer, k.MessageKey, step))
 }

@@ -25,39 +25,39 @@ const (
 	giveUpTimeout = 5 * time.Second
 )
 
-// leasing presents a run to the inbox loop as the transaction of a one-message batch. Begin
+// leasingStore presents a run to the inbox loop as the transaction of a one-message batch. Begin
 // leases the key, and Start returns the run. Commit finishes the key, or releases the lease
 // if the run failed. Pipelines thus reuse the loop's lanes, retries, parking, dead letters
 // and hooks, and the loop needs no knowledge of them.
-type leasing[Tx any] struct {
+type leasingStore[Tx any] struct {
 	Store[Tx]
-	lease      time.Duration
-	unfinished time.Duration
-	retired    map[string]bool
-	logger     *slog.Logger
-	unusedTx   unusedtx.Watch
+	lease               time.Duration
+	unfinishedRetention time.Duration
+	retired             map[string]bool
+	logger              *slog.Logger
+	unusedTx            unusedtx.Watch
 }
 
-var _ inbox.Store[*Run[any]] = (*leasing[any])(nil)
+var _ inbox.Store[*Run[any]] = (*leasingStore[any])(nil)
 
 // Unwrap gives the loop the optional interfaces of the store.
-func (s *leasing[Tx]) Unwrap() inbox.Store[Tx] { return s.Store }
+func (s *leasingStore[Tx]) Unwrap() inbox.Store[Tx] { return s.Store }
 
 // errNoTx is returned by the methods that would use a run as a transaction.
 var errNoTx = errors.New("pipeline: a run is not a transaction: claim keys inside a step, with the store itself")
 
 // Claim implements inbox.Store.
-func (s *leasing[Tx]) Claim(context.Context, *Run[Tx], string, string, ...inbox.ClaimOption) (inbox.Entry, error) {
+func (s *leasingStore[Tx]) Claim(context.Context, *Run[Tx], string, string, ...inbox.ClaimOption) (inbox.Entry, error) {
 	return inbox.Entry{}, errNoTx
 }
 
 // SaveResult implements inbox.Store.
-func (s *leasing[Tx]) SaveResult(context.Context, *Run[Tx], string, string, []byte, ...inbox.ClaimOption) error {
+func (s *leasingStore[Tx]) SaveResult(context.Context, *Run[Tx], string, string, []byte, ...inbox.ClaimOption) error {
 	return errNoTx
 }
 
 // Classify implements inbox.Store. A takeover by another process is not the message's fault.
-func (s *leasing[Tx]) Classify(err error) driver.Class {
+func (s *leasingStore[Tx]) Classify(err error) driver.Class {
 	if errors.Is(err, inbox.ErrLeaseLost) {
 		return driver.ClassContention
 	}
@@ -65,18 +65,18 @@ func (s *leasing[Tx]) Classify(err error) driver.Class {
 }
 
 // Begin implements inbox.Store.
-func (s *leasing[Tx]) Begin(ctx context.Context, claims []driver.Claim, o driver.BeginOptions) (driver.Batch[*Run[Tx]], error) {
+func (s *leasingStore[Tx]) Begin(ctx context.Context, claims []driver.Claim, o driver.BeginOptions) (driver.Batch[*Run[Tx]], error) {
 	if len(claims) == 0 {
 		return s.plain(ctx, claims, o)
 	}
 	c := claims[0]
 	window := c.Retention
-	c.Retention = s.unfinished
+	c.Retention = s.unfinishedRetention
 	lease, entry, err := s.Acquire(ctx, c, o, s.lease)
 	lease.Retention = window
 	if err != nil {
 		if errors.Is(err, inbox.ErrCommitUnknown) {
-			s.giveUp(ctx, lease) // It would be in the way of the next attempt.
+			s.giveUp(ctx, lease) // If the lease was stored, it would block the next attempt.
 		}
 		return nil, err
 	}
@@ -84,10 +84,10 @@ func (s *leasing[Tx]) Begin(ctx context.Context, claims []driver.Claim, o driver
 		// The loop may change the message's parked row, which needs a transaction.
 		return s.plain(ctx, claims, o)
 	}
-	return &batch[Tx]{s: s, lease: lease, entries: []inbox.Entry{entry}, o: o}, nil
+	return &batch[Tx]{store: s, lease: lease, entries: []inbox.Entry{entry}, options: o}, nil
 }
 
-func (s *leasing[Tx]) plain(ctx context.Context, claims []driver.Claim, o driver.BeginOptions) (driver.Batch[*Run[Tx]], error) {
+func (s *leasingStore[Tx]) plain(ctx context.Context, claims []driver.Claim, o driver.BeginOptions) (driver.Batch[*Run[Tx]], error) {
 	b, err := s.Store.Begin(ctx, claims, o)
 	if err != nil {
 		return nil, err
@@ -99,7 +99,7 @@ func (s *leasing[Tx]) plain(ctx context.Context, claims []driver.Claim, o driver
 	return plain[Tx]{b}, nil
 }
 
-func (s *leasing[Tx]) giveUp(ctx context.Context, l driver.LeasedClaim) {
+func (s *leasingStore[Tx]) giveUp(ctx context.Context, l driver.LeasedClaim) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), giveUpTimeout)
 	defer cancel()
 	if err := s.GiveUp(ctx, l); err != nil && !errors.Is(err, inbox.ErrLeaseLost) {
@@ -115,25 +115,25 @@ func (plain[Tx]) Start(context.Context, int) (*Run[Tx], error) { return nil, err
 
 // batch presents a leased claim to the loop as a transaction.
 type batch[Tx any] struct {
-	s       *leasing[Tx]
+	store   *leasingStore[Tx]
 	lease   driver.LeasedClaim
 	entries []inbox.Entry
-	o       driver.BeginOptions
+	options driver.BeginOptions
 
 	run     *Run[Tx]
-	done    bool // the key is to be finished
+	done    bool // Commit marks the key as done
 	result  []byte
 	skipped string
-	end     driver.Batch[Tx] // in which the message is parked
-	over    atomic.Bool
+	parking driver.Batch[Tx] // the transaction that parks the message, if any
+	ended   atomic.Bool
 }
 
 func (b *batch[Tx]) Entries() []inbox.Entry { return b.entries }
 
 // Start implements driver.Batch.
 func (b *batch[Tx]) Start(ctx context.Context, _ int) (*Run[Tx], error) {
-	run := &Run[Tx]{s: b.s, lease: b.lease, o: b.o}
-	if b.lease.Attempt > 1 { // Else there can be none.
+	run := &Run[Tx]{store: b.store, lease: b.lease, options: b.options}
+	if b.lease.Attempt > 1 { // A first attempt has no recorded steps.
 		if err := run.load(ctx); err != nil {
 			return nil, err
 		}
@@ -163,33 +163,33 @@ func (b *batch[Tx]) Skipped(_ int, reason string) { b.skipped = reason }
 
 // Park implements driver.Batch.
 func (b *batch[Tx]) Park(ctx context.Context, i int, p driver.Parked) (err error) {
-	if b.end == nil {
-		if b.end, err = b.s.Resume(connbudget.WithoutHandler(ctx), b.lease, b.resumeOptions()); err != nil {
+	if b.parking == nil {
+		if b.parking, err = b.store.Resume(connbudget.WithoutHandler(ctx), b.lease, b.resumeOptions()); err != nil {
 			return err
 		}
 	}
-	return b.end.Park(ctx, i, p)
+	return b.parking.Park(ctx, i, p)
 }
 
 func (b *batch[Tx]) resumeOptions() driver.ResumeOptions {
-	return driver.ResumeOptions{LockTimeout: lockTimeout, IdleTimeout: b.o.IdleTimeout, BeforeStatement: b.o.BeforeStatement}
+	return driver.ResumeOptions{LockTimeout: lockTimeout, IdleTimeout: b.options.IdleTimeout, BeforeStatement: b.options.BeforeStatement}
 }
 
 // Commit implements driver.Batch.
 func (b *batch[Tx]) Commit(ctx context.Context) error {
 	switch {
-	case !b.over.CompareAndSwap(false, true):
+	case !b.ended.CompareAndSwap(false, true):
 		return errors.New("pipeline: the batch has ended")
-	case b.end != nil:
-		return b.end.Commit(ctx)
+	case b.parking != nil:
+		return b.parking.Commit(ctx)
 	case b.done:
 		err := b.finish(ctx)
 		if err != nil && !errors.Is(err, inbox.ErrLeaseLost) {
-			b.s.giveUp(ctx, b.lease) // The next attempt need not wait for the lease to end.
+			b.store.giveUp(ctx, b.lease) // The next attempt need not wait for the lease to end.
 		}
 		return err
 	case b.entries[0].Claimed():
-		if err := b.s.GiveUp(ctx, b.lease); err != nil && !errors.Is(err, inbox.ErrLeaseLost) {
+		if err := b.store.GiveUp(ctx, b.lease); err != nil && !errors.Is(err, inbox.ErrLeaseLost) {
 			return err
 		}
 	}
@@ -198,7 +198,7 @@ func (b *batch[Tx]) Commit(ctx context.Context) error {
 
 // finish marks the key as done.
 func (b *batch[Tx]) finish(ctx context.Context) error {
-	end, err := b.s.Resume(connbudget.WithoutHandler(ctx), b.lease, b.resumeOptions())
+	end, err := b.store.Resume(connbudget.WithoutHandler(ctx), b.lease, b.resumeOptions())
 	if err != nil {
 		return err
 	}
@@ -214,20 +214,20 @@ func (b *batch[Tx]) finish(ctx context.Context) error {
 
 // Abort implements driver.Batch. If the handler still runs, Abort leaves the lease to expire.
 func (b *batch[Tx]) Abort() {
-	if !b.over.CompareAndSwap(false, true) {
+	if !b.ended.CompareAndSwap(false, true) {
 		return
 	}
-	if b.end != nil {
-		b.end.Abort()
+	if b.parking != nil {
+		b.parking.Abort()
 	}
 	if !b.entries[0].Claimed() {
 		return
 	}
 	if b.run != nil {
 		_ = b.run.close(false)
-		if !b.run.returned.Load() {
+		if !b.run.handlerReturned.Load() {
 			return
 		}
 	}
-	b.s.giveUp(context.Background(), b.lease)
+	b.store.giveUp(context.Background(), b.lease)
 }

@@ -25,14 +25,14 @@ func Once[DB any](ctx context.Context, run *Run[DB], name string, fn func(ctx co
 	if x.Status == driver.StepDone || x.Status == driver.StepStarted {
 		return nil
 	}
-	if err := run.intend(ctx, &x, nil); err != nil {
+	if err := run.recordStart(ctx, &x, nil); err != nil {
 		return err
 	}
 	err = fn(ctx, run.step(&x))
 	if err == nil {
-		return run.happen(ctx, &x, struct{}{})
+		return run.recordDone(ctx, &x, struct{}{})
 	}
-	run.fail(ctx, &x, false, err)
+	run.recordError(ctx, &x, false, err)
 	if hasNotHappened(err) {
 		return err
 	}

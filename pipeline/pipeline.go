@@ -88,14 +88,14 @@ func New[Tx any](store Store[Tx], name string, key keyfunc.Func, handler Handler
 	if c.Lease < time.Second || c.Lease > maxLease {
 		return nil, fmt.Errorf("pipeline: config: Lease = %v: must be between 1s and %v", c.Lease, maxLease)
 	}
-	s := &leasing[Tx]{Store: store, lease: c.Lease, retired: map[string]bool{}, logger: in.Logger}
+	s := &leasingStore[Tx]{Store: store, lease: c.Lease, retired: map[string]bool{}, logger: in.Logger}
 	if s.logger == nil {
 		s.logger = slog.Default()
 	}
 	for _, name := range c.Retired {
 		s.retired[name] = true
 	}
-	s.unfinished = unfinished(&in)
+	s.unfinishedRetention = unfinishedRetention(&in)
 	consumer, err := inbox.New(s, name, key, s.handle(handler), &in)
 	if err != nil {
 		return nil, fmt.Errorf("pipeline: %w", err)
@@ -103,9 +103,9 @@ func New[Tx any](store Store[Tx], name string, key keyfunc.Func, handler Handler
 	return consumer, nil
 }
 
-// unfinished returns how long the steps of an unfinished run are kept; zero means forever. They
+// unfinishedRetention returns how long the steps of an unfinished run are kept; zero means forever. They
 // outlast the message, because a dead letter can be retried until it is purged.
-func unfinished(in *inbox.Config) time.Duration {
+func unfinishedRetention(in *inbox.Config) time.Duration {
 	window := cmp.Or(in.Retention, inbox.DefaultRetention)
 	dead := cmp.Or(in.Parking.DeadRetention, inbox.DefaultDeadRetention)
 	if window < 0 || dead < 0 {
@@ -115,11 +115,11 @@ func unfinished(in *inbox.Config) time.Duration {
 }
 
 // handle adapts handler to the loop.
-func (s *leasing[Tx]) handle(handler Handler[Tx]) inbox.Handler[*Run[Tx]] {
+func (s *leasingStore[Tx]) handle(handler Handler[Tx]) inbox.Handler[*Run[Tx]] {
 	return func(ctx context.Context, run *Run[Tx], m *inbox.Message) error {
-		ctx, release := run.hold(ctx)
+		ctx, release := run.keepLease(ctx)
 		defer release()
-		err := run.undone(ctx, handler(ctx, run, m))
+		err := run.compensate(ctx, handler(ctx, run, m))
 		if err != nil && errors.Is(context.Cause(ctx), inbox.ErrLeaseLost) && !errors.Is(err, inbox.ErrLeaseLost) {
 			err = fmt.Errorf("%w: %w", inbox.ErrLeaseLost, err)
 		}

@@ -32,8 +32,8 @@ type Outcome struct {
 // running is open too.
 func IsOpen(x *driver.Step) bool { return x.Kind == kindCall && x.Status == driver.StepStarted }
 
-// notHappened begins the error of a call that an operator has resolved so. One that has happened is done and has an
-// error, which a call that succeeds does not.
+// notHappened begins the error text that Resolve stores for a call that did not happen. For one that did, Resolve
+// stores the status done together with an error text. That tells it from a call that succeeded by itself.
 const notHappened = "an operator has recorded that it did not happen"
 
 // CanResolve reports whether Resolve accepts a step of an unfinished run: it is open, or an operator has resolved it and

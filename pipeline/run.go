@@ -20,24 +20,28 @@ import (
 // Run is one attempt of a pipeline's handler, which passes it to each step. It is not a transaction;
 // only a [Tx] step has one. It ends when the handler returns. Call steps one at a time.
 type Run[Tx any] struct {
-	s     *leasing[Tx]
-	lease driver.LeasedClaim
-	o     driver.BeginOptions
+	store   *leasingStore[Tx]
+	lease   driver.LeasedClaim
+	options driver.BeginOptions
 
-	returned atomic.Bool // the handler has
+	handlerReturned atomic.Bool
 
 	mu      sync.Mutex
-	steps   map[string]*driver.Step // what is recorded
-	called  map[string]bool         // in this run
-	running string                  // the step that is
-	fault   error                   // what the handler must not ignore
-	trouble error                   // the last step's, with the database
-	missing error                   // why a step is not recorded: a run without it is not finished
-	delay   time.Duration           // the least time until the next attempt
+	steps   map[string]*driver.Step // the recorded steps, by name
+	called  map[string]bool         // the names of the steps that this attempt has reached
+	running string                  // the name of the step in progress, or empty
+	delay   time.Duration           // the minimum time until the next attempt
 	closed  bool
 
+	// fault is an error that fails the run even if the handler ignores it, and that rules out compensation.
+	fault error
+	// databaseErr is set if the last step failed because of the database.
+	databaseErr error
+	// recordErr is set if a step could not be recorded. The run then cannot succeed.
+	recordErr error
+
 	undos   []func(ctx context.Context) error
-	failure *driver.Step // why the run is being undone
+	failure *driver.Step // the record of the error that started the compensation
 	undoing bool
 }
 
@@ -68,13 +72,13 @@ const (
 
 const (
 	maxName = 200
-	// tries is how often a transaction runs without a delay after contention or a lost response.
-	tries = 5
+	// maxTries is how often a transaction runs without a delay after contention or a lost response.
+	maxTries = 5
 )
 
 // load reads the recorded steps.
 func (r *Run[Tx]) load(ctx context.Context) error {
-	steps, err := r.s.Steps(ctx, r.lease.Key)
+	steps, err := r.store.Steps(ctx, r.lease.Key)
 	if err != nil {
 		return err
 	}
@@ -104,9 +108,9 @@ func (r *Run[Tx]) recorded() (all []driver.Step) {
 	return all
 }
 
-// hold extends the lease in a goroutine until release, which waits for that goroutine. held ends if
+// keepLease extends the lease in a goroutine until release, which waits for that goroutine. held ends if
 // the lease is lost.
-func (r *Run[Tx]) hold(ctx context.Context) (held context.Context, release func()) {
+func (r *Run[Tx]) keepLease(ctx context.Context) (held context.Context, release func()) {
 	held, cancel := context.WithCancelCause(ctx)
 	done := make(chan struct{})
 	go func() {
@@ -118,14 +122,14 @@ func (r *Run[Tx]) hold(ctx context.Context) (held context.Context, release func(
 	return held, func() {
 		cancel(nil)
 		<-done
-		r.returned.Store(true)
+		r.handlerReturned.Store(true)
 	}
 }
 
 // extend extends the lease until ctx ends. It ignores temporary errors: if they last, the process that
 // takes over fences this run off.
 func (r *Run[Tx]) extend(ctx context.Context) error {
-	every := time.NewTicker(r.s.lease / 3)
+	every := time.NewTicker(r.store.lease / 3)
 	defer every.Stop()
 	for {
 		select {
@@ -133,8 +137,8 @@ func (r *Run[Tx]) extend(ctx context.Context) error {
 			return nil
 		case <-every.C:
 		}
-		ectx, cancel := context.WithTimeout(ctx, r.s.lease/3)
-		err := r.s.Extend(ectx, r.lease, r.s.lease)
+		ectx, cancel := context.WithTimeout(ctx, r.store.lease/3)
+		err := r.store.Extend(ectx, r.lease, r.store.lease)
 		cancel()
 		if errors.Is(err, inbox.ErrLeaseLost) {
 			return err
@@ -150,15 +154,15 @@ func (r *Run[Tx]) close(ok bool) error {
 	defer r.mu.Unlock()
 	r.closed = true
 	if r.running != "" && r.fault == nil {
-		r.fault = faulty(fmt.Errorf("pipeline: step %q: the handler returned while it was running: wait for it", r.running))
+		r.fault = newFault(fmt.Errorf("pipeline: step %q: the handler returned while it was running: wait for it", r.running))
 	}
 	switch {
 	case !ok:
-		return r.trouble
+		return r.databaseErr
 	case r.fault != nil:
 		return fmt.Errorf("%w: %w", inbox.ErrSwallowed, r.fault)
 	}
-	return r.missing
+	return r.recordErr
 }
 
 // begin looks up a step and marks it as running. It returns a copy, whose Attempts excludes this one.
@@ -170,7 +174,7 @@ func (r *Run[Tx]) begin(name, kind string) (driver.Step, error) {
 	}
 	x, err := r.next(name, kind)
 	if err != nil {
-		r.fault = faulty(fmt.Errorf("pipeline: step %q: %w", name, err))
+		r.fault = newFault(fmt.Errorf("pipeline: step %q: %w", name, err))
 		return driver.Step{}, r.fault
 	}
 	if r.failure != nil && !r.undoing && x.Status != driver.StepDone {
@@ -204,7 +208,7 @@ func (r *Run[Tx]) next(name, kind string) (driver.Step, error) {
 		return driver.Step{Name: name, Kind: kind}, nil
 	}
 	for other := range r.steps {
-		if !r.called[other] && !r.s.retired[other] {
+		if !r.called[other] && !r.store.retired[other] {
 			return driver.Step{}, fmt.Errorf("the run has recorded a step %q, which has not been called before this new one: "+
 				"the handler has changed since the run began, or is not deterministic (for a step that was removed see Config.Retired)", other)
 		}
@@ -217,7 +221,7 @@ func (r *Run[Tx]) end(x *driver.Step, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.running = ""
-	r.trouble = nil
+	r.databaseErr = nil
 	if x != nil && x.Status != "" {
 		if r.steps == nil {
 			r.steps = map[string]*driver.Step{}
@@ -229,10 +233,10 @@ func (r *Run[Tx]) end(x *driver.Step, err error) {
 	case err == nil:
 	case errors.As(err, &f), errors.Is(err, inbox.ErrNeedsReconciliation), errors.Is(err, inbox.ErrTxEnded):
 		r.fault = err
-	case !inbox.IsPermanent(err) && r.s.Classify(err) != driver.ClassMessage:
-		r.trouble = err
+	case !inbox.IsPermanent(err) && r.store.Classify(err) != driver.ClassMessage:
+		r.databaseErr = err
 		if x != nil && x.Kind == kindTx {
-			r.missing = err
+			r.recordErr = err
 		}
 	}
 }
@@ -243,7 +247,7 @@ func (r *Run[Tx]) step(x *driver.Step) Step {
 
 // key returns the key of a step. A key that is already recorded takes precedence.
 func (r *Run[Tx]) key(x *driver.Step) string {
-	return cmp.Or(x.CorrelationID, derive(r.lease.Key, x.Name))
+	return cmp.Or(x.CorrelationID, deriveKey(r.lease.Key, x.Name))
 }
 
 // save records a step in its own transaction. After a lost response it records the step again, which
@@ -262,7 +266,7 @@ func (r *Run[Tx]) save(ctx context.Context, x *driver.Step) error {
 	if err != nil {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.missing = err
+		r.recordErr = err
 	}
 	return err
 }
@@ -277,8 +281,8 @@ func record[Tx any](ctx context.Context, b driver.Batch[Tx], x *driver.Step) err
 }
 
 func (r *Run[Tx]) resume(ctx context.Context, x *driver.Step) (driver.Batch[Tx], error) {
-	return r.s.Resume(ctx, r.lease, driver.ResumeOptions{
-		LockTimeout: lockTimeout, IdleTimeout: r.o.IdleTimeout, BeforeStatement: r.o.BeforeStatement, Step: x,
+	return r.store.Resume(ctx, r.lease, driver.ResumeOptions{
+		LockTimeout: lockTimeout, IdleTimeout: r.options.IdleTimeout, BeforeStatement: r.options.BeforeStatement, Step: x,
 	})
 }
 
@@ -286,30 +290,30 @@ func (r *Run[Tx]) resume(ctx context.Context, x *driver.Step) (driver.Batch[Tx],
 func (r *Run[Tx]) retry(ctx context.Context, do func() error) error {
 	for try := 1; ; try++ {
 		err := do()
-		contended := r.s.Classify(err) == driver.ClassContention && !errors.Is(err, inbox.ErrLeaseLost)
+		contended := r.store.Classify(err) == driver.ClassContention && !errors.Is(err, inbox.ErrLeaseLost)
 		again := errors.Is(err, inbox.ErrCommitUnknown) || contended
-		if err == nil || !again || try == tries || ctx.Err() != nil {
+		if err == nil || !again || try == maxTries || ctx.Err() != nil {
 			return err
 		}
 	}
 }
 
-// stored decodes the result of a completed step.
-func stored[T any](x *driver.Step) (result T, err error) {
+// decodeResult decodes the result of a completed step.
+func decodeResult[T any](x *driver.Step) (result T, err error) {
 	if x.Result == nil {
-		return result, faulty(fmt.Errorf("pipeline: step %q: its result was erased", x.Name))
+		return result, newFault(fmt.Errorf("pipeline: step %q: its result was erased", x.Name))
 	}
 	if err := json.Unmarshal(x.Result, &result); err != nil {
-		return result, faulty(fmt.Errorf("pipeline: step %q: the stored result does not fit %T, which it is now: %w", x.Name, result, err))
+		return result, newFault(fmt.Errorf("pipeline: step %q: the stored result does not fit %T, which it is now: %w", x.Name, result, err))
 	}
 	return result, nil
 }
 
-// rendered encodes a result for storage.
-func rendered(name string, result any) ([]byte, error) {
+// encodeResult encodes a result for storage.
+func encodeResult(name string, result any) ([]byte, error) {
 	b, err := json.Marshal(result)
 	if err != nil {
-		return nil, faulty(fmt.Errorf("pipeline: step %q: its result cannot be stored as JSON: %w", name, err))
+		return nil, newFault(fmt.Errorf("pipeline: step %q: its result cannot be stored as JSON: %w", name, err))
 	}
 	return b, nil
 }
@@ -320,4 +324,4 @@ type faultError struct{ error }
 
 func (e *faultError) Unwrap() error { return e.error }
 
-func faulty(err error) error { return &faultError{inbox.Permanent(err)} }
+func newFault(err error) error { return &faultError{inbox.Permanent(err)} }

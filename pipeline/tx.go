@@ -25,20 +25,20 @@ func Tx[T, DB any](ctx context.Context, run *Run[DB], name string, fn func(ctx c
 	}
 	defer func() { run.end(&x, err) }()
 	if x.Status == driver.StepDone {
-		return stored[T](&x)
+		return decodeResult[T](&x)
 	}
 	committed := false
 	defer func() { cause.From(ctx).After.EndStep(committed) }()
-	unknown := false // whether the attempt before was committed
+	commitUnknown := false // the previous try lost the response to its COMMIT
 	err = run.retry(ctx, func() error {
-		if unknown {
-			happened, err := run.happened(ctx, &x)
+		if commitUnknown {
+			found, err := run.wasCommitted(ctx, &x)
 			if err != nil {
 				return err
 			}
-			if happened {
+			if found {
 				committed = true // The lease is still held, so it was the commit of this run.
-				result, err = stored[T](&x)
+				result, err = decodeResult[T](&x)
 				return err
 			}
 		}
@@ -49,23 +49,23 @@ func Tx[T, DB any](ctx context.Context, run *Run[DB], name string, fn func(ctx c
 			x = next
 			committed = true
 		}
-		unknown = errors.Is(err, inbox.ErrCommitUnknown)
+		commitUnknown = errors.Is(err, inbox.ErrCommitUnknown)
 		return err
 	})
 	return result, err
 }
 
-// happened checks whether a step committed after the response to its COMMIT was lost. That COMMIT may
+// wasCommitted checks whether a step committed after the response to its COMMIT was lost. That COMMIT may
 // still be running, and a new transaction under the lease waits for it.
-func (r *Run[Tx]) happened(ctx context.Context, x *driver.Step) (bool, error) {
+func (r *Run[Tx]) wasCommitted(ctx context.Context, x *driver.Step) (bool, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), commitTimeout)
 	defer cancel()
 	b, err := r.resume(connbudget.WithoutHandler(ctx), nil)
 	if err != nil {
 		return false, err
 	}
-	b.Abort() // Its connection may be the only one.
-	steps, err := r.s.Steps(ctx, r.lease.Key)
+	b.Abort() // The query below may need its connection.
+	steps, err := r.store.Steps(ctx, r.lease.Key)
 	for i := range steps {
 		if steps[i].Name == x.Name {
 			*x = steps[i]
@@ -77,10 +77,10 @@ func (r *Run[Tx]) happened(ctx context.Context, x *driver.Step) (bool, error) {
 
 // noteTxUse reports a successful step to the watch for handlers that ignore their transaction.
 func (r *Run[Tx]) noteTxUse(ctx context.Context, b driver.Batch[Tx]) {
-	switch watch := &r.s.unusedTx; {
+	switch watch := &r.store.unusedTx; {
 	case watch.Ended():
 	case abilities.TxUnused(b):
-		watch.Unused(ctx, r.s.logger, r.lease.Consumer, false)
+		watch.Unused(ctx, r.store.logger, r.lease.Consumer, false)
 	default:
 		watch.End()
 	}
@@ -102,7 +102,7 @@ func transact[T, DB any](ctx context.Context, run *Run[DB], x *driver.Step, fn f
 		err = context.Cause(ctx) // fn or its SQL may have caught the cancellation, and left work undone.
 	}
 	if err == nil {
-		x.Result, err = rendered(x.Name, result)
+		x.Result, err = encodeResult(x.Name, result)
 	}
 	if err != nil {
 		// The step's error takes precedence, unless the step ended the transaction.

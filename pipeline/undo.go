@@ -26,17 +26,18 @@ func (r *Run[Tx]) Undo(fn func(ctx context.Context) error) {
 // failureStep is the name under which the failure of a run is recorded.
 const failureStep = "(failed)"
 
-// undone runs the compensations if err calls for them, and returns the run's error.
-func (r *Run[Tx]) undone(ctx context.Context, err error) error {
+// compensate runs the compensations if err calls for them, and returns the run's error.
+func (r *Run[Tx]) compensate(ctx context.Context, err error) error {
 	r.mu.Lock()
 	undos := r.undos
 	failure := r.failure
 	fault := r.fault
 	r.mu.Unlock()
 	if failure != nil && err == nil {
-		err = inbox.Permanent(errors.New(failure.Error)) // It has failed before.
+		err = inbox.Permanent(errors.New(failure.Error)) // An earlier attempt began the compensation.
 	}
-	if len(undos) == 0 || fault != nil || !inbox.IsPermanent(err) || errors.Is(err, inbox.ErrRefused) {
+	needsOperator := fault != nil || errors.Is(err, inbox.ErrRefused)
+	if len(undos) == 0 || needsOperator || !inbox.IsPermanent(err) {
 		return err
 	}
 	if failure == nil {

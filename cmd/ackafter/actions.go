@@ -53,7 +53,7 @@ func (p *program) userName() string {
 	return cmp.Or(p.user, p.getenv(environmentUser), p.getenv("SUDO_USER"), systemUser())
 }
 
-// actingUnless is acting, except for a dry run.
+// actingUnless returns the result of acting, or the plain Admin for a dry run.
 func (p *program) actingUnless(ctx context.Context, dryRun bool, db *database, note string) *inboxadmin.Admin {
 	if dryRun {
 		return db.admin

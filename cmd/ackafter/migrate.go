@@ -272,7 +272,7 @@ func (v *droppedView) text(w io.Writer) {
 // countLimit caps the row counts of a large inbox.
 const countLimit = inboxadmin.MaxCount
 
-// counted is plural for a count that stops at countLimit.
+// counted is display.Plural for a count that stops at countLimit.
 func counted(n int64, thing string) string {
 	if n >= countLimit {
 		return "at least " + display.Plural(n, thing)

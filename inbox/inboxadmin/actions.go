@@ -106,7 +106,7 @@ func isUnavailable(err error) bool {
 	return errors.Is(err, inbox.ErrSchemaVersion) || errors.Is(err, inbox.ErrNoSchema) || errors.Is(err, errors.ErrUnsupported) || sqlstate.IsDenied(err)
 }
 
-// records reports whether a stores its changes.
+// records reports whether this Admin stores its changes.
 func (a *Admin) records(ctx context.Context) (bool, error) {
 	if a.user == "" {
 		return false, nil
@@ -136,7 +136,7 @@ type actionRecord struct {
 	user, note, action, detail string
 }
 
-// newRecord begins the record of the Action, Detail and Note of x. It returns nil unless a records.
+// newRecord begins the record of the Action, Detail and Note of x. It returns nil if this Admin stores no actions.
 func (a *Admin) newRecord(ctx context.Context, x *PastAction) (*actionRecord, error) {
 	if ok, err := a.records(ctx); !ok {
 		return nil, err
@@ -189,7 +189,7 @@ func (r *actionRecord) setDetail(detail string) sqlstore.Statement {
 		r.expires.UnixMicro(), r.user, r.action, sqlstore.Text(detail))
 }
 
-// record stores an action that was done, if a records. Its Action, Detail and Note are those of the first part.
+// record stores an action that was done, if this Admin stores actions. Its Action, Detail and Note are those of the first part.
 func (a *Admin) record(ctx context.Context, parts ...PastAction) error {
 	_, err := a.storeRecord(ctx, parts...)
 	return err

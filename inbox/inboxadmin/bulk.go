@@ -147,7 +147,7 @@ func (r *BulkRequest) selection() string {
 	return strings.Join(parts, ", ")
 }
 
-// lostCalls returns BulkResult.OpenCalls for so many messages with a reason.
+// lostCalls returns BulkResult.OpenCalls for a number of messages that share a reason.
 func (r *BulkRequest) lostCalls(reason inbox.Reason, messages int) int {
 	if r.Action == Discard && reason == inbox.ReasonNeedsReconciliation {
 		return messages

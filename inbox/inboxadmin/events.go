@@ -123,7 +123,7 @@ func scanParked(found map[inbox.Key]FoundKey) func(sqlstore.Rows) error {
 	}
 }
 
-// scanKey follows scanParked.
+// scanKey must be called after scanParked.
 func scanKey(found map[inbox.Key]FoundKey) func(sqlstore.Rows) error {
 	return func(rows sqlstore.Rows) error {
 		var k FoundKey

@@ -112,7 +112,7 @@ func (a *Admin) changeOutbox(ctx context.Context, r OutboxRequest, action Action
 		return 0, err
 	case a.lacksOutbox(&r.Filter):
 		return 0, errNoOutbox
-	case x.Retry && r.Filter.Scheduled: // None waits after a refusal.
+	case x.Retry && r.Filter.Scheduled: // A scheduled message has not been refused, so there is nothing to retry.
 		return 0, nil
 	case r.DryRun:
 		if n, err = x.Count(ctx, a.run); err != nil {

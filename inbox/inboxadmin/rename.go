@@ -119,7 +119,7 @@ func (r *rename) run(ctx context.Context) error {
 	return nil
 }
 
-// old follows a table that has a tenant, and selects the rows to move.
+// old is the SQL that selects the rows to move. It goes after the name of a table that has a tenant.
 func (r *rename) old() string { return ` as o` + r.where() }
 
 func (r *rename) where() string {

@@ -94,7 +94,7 @@ func (a *Admin) readStates(ctx context.Context, consumer string) (Stats, error) 
 	return r.read(ctx, []statsPart{{"pauses", r.readPauses}, {"running instances", r.readInstances}})
 }
 
-// readInstances follows readPauses. It also reads the heartbeats of crash detection, which older tables and releases have too.
+// readInstances must run after readPauses. It also reads the heartbeats of crash detection, which older tables and releases have too.
 func (r *statsReader) readInstances(ctx context.Context) error {
 	lastBeats := map[string]time.Time{}
 	err := r.admin.query(ctx, `select consumer, count(*) filter (where beat_at > $2), max(beat_at) from @inbox_runs

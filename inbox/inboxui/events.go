@@ -29,7 +29,7 @@ type event struct {
 	ParkedID int64 // of the message that it is about, if any
 	Actions  actionLinks
 	OpenCall string // the name of the step, if a user can resolve it
-	Resolved bool   // an operator has, and can correct that
+	Resolved bool   // an operator has resolved the call, and can still correct the outcome
 }
 
 // fact is a named value. Templates omit one with an empty value.

@@ -108,7 +108,7 @@ func (r *request) filtered(view string, pairs ...string) string {
 	return link(view, append(all, pairs...)...)
 }
 
-// Filtered is request.filtered.
+// Filtered makes request.filtered available to the templates.
 func (f *frame) Filtered(view string, pairs ...string) string { return f.r.filtered(view, pairs...) }
 
 // InGroup returns the URL of a view of the filtered messages with one failure.

@@ -96,7 +96,7 @@ var firstPart = regexp.MustCompile(`(?s)^(?:\\.|[^|])+`)
 // FirstPart returns the text to search for the other events of the same entity.
 func (v *keyHistory) FirstPart() string { return cmp.Or(firstPart.FindString(v.Key), v.Key) }
 
-// addAction is add, except for an erasure. Its empty tenant or consumer means all, so it goes on each timeline that it covers.
+// addAction puts an action on its timeline. An erasure with an empty tenant or consumer goes on each timeline that it covers.
 func (v *keyHistory) addAction(x *inboxadmin.PastAction, e event) {
 	added := false
 	for _, t := range v.Timelines {

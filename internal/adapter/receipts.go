@@ -17,7 +17,7 @@ import (
 //
 // Receipts is safe for concurrent use.
 type Receipts struct {
-	called broker.Publisher // by the relay; it needs no receipts
+	called broker.Publisher // the publisher that the relay calls directly, which needs no receipts
 
 	mu        sync.Mutex
 	attempts  []attemptReceipt // of the current call

@@ -47,7 +47,7 @@ func newCommits(m *member) *commits {
 	return c
 }
 
-// await has the final offsets of parts committed. Only one goroutine at a time may call it.
+// await waits until the final offsets of parts are committed. Only one goroutine at a time may call it.
 func (c *commits) await(parts []*consume.Partition, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(c.member.src.life.Running, max(timeout, adapter.MinTimeout))
 	defer cancel()
@@ -82,7 +82,7 @@ func (c *commits) send(ctx context.Context, items []consume.CommitItem) error {
 	if req.MemberID != *m.owner.Load() {
 		return errEvicted
 	}
-	// This comes after reading the generation: a partition that is not yet removed is ours in it.
+	// The generation is read first. So a partition that is not yet removed belongs to this member in that generation.
 	sent := make(map[consume.TopicPartition]*consume.CommitItem)
 	for i := range items {
 		if item := &items[i]; c.Inflight.NeedsCommit(item.Part) {

@@ -37,7 +37,7 @@ type member struct {
 	retire      context.CancelFunc // ends active
 	abortClient context.CancelFunc
 	watchNow    chan struct{} // signals that the watcher has work
-	started     chan struct{} // closed by run, so after the checks of Open
+	started     chan struct{} // run closes it, after the checks of Open have passed
 	classic     atomic.Bool   // the client uses the group protocol from before KIP-848
 	joined      atomic.Bool
 	owner       atomic.Pointer[string] // the member id under which the partitions were assigned

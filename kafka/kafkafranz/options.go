@@ -33,7 +33,7 @@ func defaultOptions() []kgo.Opt {
 	}
 }
 
-// refusedOptions would take the offsets out of the source's hands, or would silently have no effect.
+// refusedOptions would let the client choose or commit offsets, or would silently have no effect.
 var refusedOptions = []struct {
 	names  []string
 	reason string

@@ -30,7 +30,7 @@ const (
 	needsEarliest                       // it begins at the start of the log, which the watcher looks up
 	needsLatest                         // likewise, at the end
 	truncated                           // the client has found the log truncated
-	stopped                             // by Config.OnGap or OnReset
+	stopped                             // Config.OnGap or OnReset has stopped it
 )
 
 // acceptsRecords reports whether polled records continue those in inflight. Any others would make it skip

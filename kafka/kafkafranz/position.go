@@ -38,7 +38,7 @@ func (m *member) position(ctx context.Context, parts []*consume.Partition) {
 	starts := m.listOffsets(ctx, parts, earliest, readUncommitted)
 	ends := m.listOffsets(ctx, slices.Collect(maps.Keys(starts)), latest, readUncommitted)
 	readable := m.listOffsets(ctx, slices.Collect(maps.Keys(ends)), latest, m.src.isolation)
-	// The log of a re-created topic must not pass for one with a gap or a truncation.
+	// The log of a re-created topic must not be mistaken for one with a gap or a truncation.
 	if len(readable) == 0 || m.checkTopics(ctx) != nil {
 		return
 	}

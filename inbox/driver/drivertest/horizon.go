@@ -64,7 +64,7 @@ func nothingRefused[Tx any](s *storeSuite[Tx]) {
 	other := from("orders", 500)
 	other.Consumer = "shipping"
 	s.handled(other)
-	s.purge() // Of another consumer.
+	s.purge() // It deletes only another consumer's keys.
 	for _, c := range []driver.Claim{from("orders", 1), from("orders", 99), from("payments", 1), from("payments", 400), from("", 1)} {
 		s.wantBehind(c, false)
 	}

@@ -84,7 +84,7 @@ func (p *purge) delete(ctx context.Context, m purgeMark) (deleted int, err error
 	switch {
 	case max(deleted, len(read)) < p.limit:
 		return deleted, p.run(ctx, statement(`delete from @inbox_marks where id = $1`, m.id))
-	case deleted == 0: // All that route has read are locked, and it must not read them again.
+	case deleted == 0: // All rows that route selected are locked. The next step must start after them.
 		next = latest(read).Add(time.Microsecond)
 	case len(read) > 0:
 		next = latest(read)

@@ -79,7 +79,7 @@ func (d *Dialect) FindScopes(ctx context.Context, run Runner, table string, r Ke
 	return Query(ctx, run, statement(scan, where.args...), func(c *Scope) []any { return []any{&c.Tenant, &c.Consumer} })
 }
 
-// AllScopes is the argument of FindScopes for which no number is enough.
+// AllScopes makes FindScopes return every matching scope.
 const AllScopes = 1<<31 - 1
 
 // narrow adds to a condition on a key the scopes in which the tables have it, so that it can use their index. With

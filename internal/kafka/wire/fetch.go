@@ -23,8 +23,8 @@ type FetchRequest struct {
 	// MaxMemory limits the memory of the decompressed records. The batches after
 	// the one that exceeds it are left for the next fetch. 0: no limit.
 	MaxMemory int
-	// Room is used for the result's Records if it is large enough; nil: none.
-	Room []Record
+	// Buffer is used for the result's Records if it is large enough; nil: none.
+	Buffer []Record
 	// Committed leaves out the records of open and of aborted transactions.
 	Committed bool
 }
@@ -189,7 +189,7 @@ func (q *FetchRequest) fill(p partitionResponse) error {
 	if !q.Committed {
 		p.aborted = nil // Some brokers list them even for read_uncommitted.
 	}
-	got, err := readBatches(q.Room, p.batches, q.Offset, q.MaxMemory, p.aborted)
+	got, err := readBatches(q.Buffer, p.batches, q.Offset, q.MaxMemory, p.aborted)
 	p.Records = got.records
 	p.Epoch = got.epoch
 	p.Next = got.next

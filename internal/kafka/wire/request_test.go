@@ -19,14 +19,14 @@ func TestFetchAllocations(t *testing.T) { //nolint:paralleltest // AllocsPerRun 
 		b.records = append(b.records, Record{Offset: i, Key: []byte("A1"), Value: bytes.Repeat([]byte("v"), 300)})
 	}
 	body := b.encode(t)
-	q := &FetchRequest{Topic: "orders", Partition: 3, Room: make([]Record, 0, n)}
+	q := &FetchRequest{Topic: "orders", Partition: 3, Buffer: make([]Record, 0, n)}
 	per := testing.AllocsPerRun(20, func() {
 		res := partitionResponse{FetchResult: &FetchResult{}, batches: body}
 		err := q.fill(res)
 		if err != nil || len(res.Records) != n {
 			t.Fatalf("%d records, %v", len(res.Records), err)
 		}
-		if &res.Records[0] != &q.Room[:1][0] {
+		if &res.Records[0] != &q.Buffer[:1][0] {
 			t.Fatal("the room is not used")
 		}
 	}) / n

@@ -10,9 +10,9 @@ import (
 	"unicode/utf8"
 )
 
-// answer is a stored response. It is JSON, so that operators can read it; a body that is valid text is
+// storedResponse is stored as JSON, so that operators can read it; a body that is valid text is
 // stored as text, unchanged.
-type answer struct {
+type storedResponse struct {
 	Status int         `json:"status"`
 	Header http.Header `json:"header,omitempty"`
 	// Legacy holds the headers that are not valid UTF-8, which JSON would change.
@@ -23,8 +23,8 @@ type answer struct {
 	NotKept bool `json:"not_kept,omitempty"`
 }
 
-func newAnswer(status int, header http.Header, body []byte) *answer {
-	a := &answer{Status: status, Header: header}
+func newStoredResponse(status int, header http.Header, body []byte) *storedResponse {
+	a := &storedResponse{Status: status, Header: header}
 	for name, values := range header {
 		if utf8.ValidString(strings.Join(values, "")) {
 			continue
@@ -46,13 +46,13 @@ func newAnswer(status int, header http.Header, body []byte) *answer {
 }
 
 // encode returns the stored form.
-func (a *answer) encode() []byte {
+func (a *storedResponse) encode() []byte {
 	stored, _ := json.Marshal(a) // Encoding these types cannot fail.
 	return stored
 }
 
-func decodeAnswer(stored []byte) (*answer, error) {
-	a := &answer{}
+func decodeResponse(stored []byte) (*storedResponse, error) {
+	a := &storedResponse{}
 	if err := json.Unmarshal(stored, a); err != nil {
 		return nil, err
 	}
@@ -60,7 +60,7 @@ func decodeAnswer(stored []byte) (*answer, error) {
 }
 
 // replay sends the stored response with HeaderReplayed.
-func (a *answer) replay(w http.ResponseWriter, docs string) {
+func (a *storedResponse) replay(w http.ResponseWriter, docs string) {
 	h := w.Header()
 	maps.Copy(h, a.Header)
 	for name, values := range a.Legacy {

@@ -8,17 +8,17 @@ import (
 	"sync/atomic"
 )
 
-// replay gives every attempt at a request the same body.
-type replay struct {
+// repeatableBody gives every attempt at a request the same body.
+type repeatableBody struct {
 	get    func() (io.ReadCloser, error) // nil: there is no body
 	length int64                         // -1: as the request says
 	once   bool                          // get works once
 	end    func()                        // called after the last attempt
 }
 
-// newReplay takes over the body of r. If the body cannot be read again, it buffers up to most bytes.
-func newReplay(r *http.Request, most int64) (*replay, error) {
-	p := &replay{length: -1, end: func() {}}
+// newRepeatableBody takes over the body of r. If the body cannot be read again, it buffers up to limit bytes.
+func newRepeatableBody(r *http.Request, limit int64) (*repeatableBody, error) {
+	p := &repeatableBody{length: -1, end: func() {}}
 	switch {
 	case r.Body == nil || r.Body == http.NoBody:
 		return p, nil
@@ -32,14 +32,14 @@ func newReplay(r *http.Request, most int64) (*replay, error) {
 		}
 	}
 	var head bytes.Buffer
-	kept := most > 0 && r.ContentLength <= most
-	if kept {
-		if _, err := io.Copy(&head, io.LimitReader(r.Body, most+1)); err != nil {
+	mayFit := limit > 0 && r.ContentLength <= limit
+	if mayFit {
+		if _, err := io.Copy(&head, io.LimitReader(r.Body, limit+1)); err != nil {
 			_ = r.Body.Close()
 			return nil, err
 		}
 	}
-	if n := int64(head.Len()); kept && n <= most {
+	if n := int64(head.Len()); mayFit && n <= limit {
 		p.length = n
 		p.get = func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(head.Bytes())), nil }
 		return p, r.Body.Close()
@@ -54,7 +54,7 @@ func newReplay(r *http.Request, most int64) (*replay, error) {
 	return p, nil
 }
 
-// file is the part of *os.File that replay uses.
+// file is the part of *os.File that repeatableBody uses.
 type file interface {
 	io.ReadCloser
 	io.ReaderAt
@@ -63,24 +63,24 @@ type file interface {
 
 // ofFile reads a file from an offset. An attempt may still be reading when the next one starts, so
 // each has its own position. The last one closes the file.
-func (p *replay) ofFile(f file, from int64) error {
+func (p *repeatableBody) ofFile(f file, from int64) error {
 	size, err := f.Seek(0, io.SeekEnd)
 	if err != nil {
 		_ = f.Close()
 		return err
 	}
 	var users atomic.Int32
-	leave := func() {
+	release := func() {
 		if users.Add(-1) == 0 {
 			_ = f.Close()
 		}
 	}
 	users.Add(1) // p.end releases this reference.
 	p.length = size - from
-	p.end = leave
+	p.end = release
 	p.get = func() (io.ReadCloser, error) {
 		users.Add(1)
-		return &section{io.NewSectionReader(f, from, size-from), sync.OnceFunc(leave)}, nil
+		return &section{io.NewSectionReader(f, from, size-from), sync.OnceFunc(release)}, nil
 	}
 	return nil
 }
@@ -95,11 +95,11 @@ func (s *section) Close() error {
 	return nil
 }
 
-// again reports whether the body can be sent again.
-func (p *replay) again() bool { return !p.once }
+// canRepeat reports whether the body can be sent again.
+func (p *repeatableBody) canRepeat() bool { return !p.once }
 
 // request returns r for one attempt.
-func (p *replay) request(r *http.Request) (*http.Request, error) {
+func (p *repeatableBody) request(r *http.Request) (*http.Request, error) {
 	one := r.Clone(r.Context())
 	if p.get == nil {
 		return one, nil
