@@ -209,9 +209,11 @@ func (r *rig) end() error {
 // publish sends messages {"id":"ID","n":N}, the lane being the part of the id
 // before a dash.
 func (r *rig) publish(ids ...string) {
-	for _, id := range ids {
-		r.queue.Publish(message(id, ""))
+	messages := make([]*broker.Message, len(ids))
+	for i, id := range ids {
+		messages[i] = message(id, "")
 	}
+	r.queue.Publish(messages...) // With a call for each, the scheduler would decide which of them share a batch.
 }
 
 func message(id, extra string) *broker.Message {

@@ -128,7 +128,7 @@ func TestDisconnected(t *testing.T) {
 		watching(t, fmt.Sprint("a fed source that fails after ", connectTimeout), func(w *watched) {
 			w.down.Store(true)
 			w.runOn(w.fedSource(connectTimeout))
-			<-time.After(2 * time.Minute)
+			w.reports.after(2 * time.Minute)
 			wantStates(w.t, w.reports.after(5*time.Minute), driver.Disconnected)
 			w.down.Store(false)
 			w.wantAfter(2*time.Minute, driver.Idle)
