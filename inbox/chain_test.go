@@ -53,8 +53,13 @@ func (b *chainBatch) CommitAndBegin(ctx context.Context, o driver.BeginOptions, 
 func (r *rig) chain(s *chainStore, h handler, hooks ...inbox.Hook) {
 	r.t.Helper()
 	s.fakeStore = r.store
+	// The handler takes simulated time, so that the next message has been received before its COMMIT.
+	slow := func(ctx context.Context, tx *fakeTx, m *inbox.Message) error {
+		<-time.After(time.Millisecond)
+		return h(ctx, tx, m)
+	}
 	r.startBulk(func(c *inbox.Config) (*inbox.Consumer[*fakeTx], error) {
-		return inbox.New(s, "billing", keyfunc.JSON("id"), h, c)
+		return inbox.New(s, "billing", keyfunc.JSON("id"), slow, c)
 	}, &inbox.Config{Workers: 1, BatchSize: 1, Hooks: hooks})
 }
 
