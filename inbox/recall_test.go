@@ -87,7 +87,9 @@ func TestRecallEndsWaiting(t *testing.T) {
 				}
 				return nil
 			}
+			r.publish("first") // Until it knows the size of a message, the consumer receives only one.
 			r.start(write, nil)
+			r.drain()
 			synctest.Wait() // It has started, and waits for messages.
 			down = true
 			r.publish("a-1", "a-2", "b-1")

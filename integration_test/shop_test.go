@@ -84,6 +84,8 @@ func smallPool(s *shop) {
 		s.Errorf("%d requests failed", n)
 	}
 	if testenv.Full() { // Requests that wait for a lock fill the pool. The others give up after a while.
+		// Health reports a full pool when a message waits for it. The customers send none while their orders wait.
+		s.customers.Go(s.redeliverPayment)
 		unlock := s.lock("orders")
 		s.shows("/health", "pool is full")
 		unlock()

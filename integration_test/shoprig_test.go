@@ -125,17 +125,31 @@ func (s *shop) start(i *shopInstance) {
 func (s *shop) buy() {
 	for !s.closing.Load() && retry.Sleep(s.Context(), 50*time.Millisecond) {
 		id := fmt.Sprint("order-", s.sold.Add(1))
-		body := fmt.Sprintf(`{"orderId":%q,"cents":100}`, id)
 		for range 2 {
-			s.post("/orders", body, http.Header{"Idempotency-Key": {id}})
+			s.post("/orders", shopOrder(id), http.Header{"Idempotency-Key": {id}})
 		}
 		for range 2 {
-			now, mac := strconv.FormatInt(time.Now().Unix(), 10), hmac.New(sha256.New, []byte(shopSecret))
-			_, _ = io.WriteString(mac, id+"."+now+"."+body)
-			s.post("/webhooks/payments", body, http.Header{
-				"Webhook-Id": {id}, "Webhook-Timestamp": {now}, "Webhook-Signature": {"v1," + base64.StdEncoding.EncodeToString(mac.Sum(nil))},
-			})
+			s.pay(id)
 		}
+	}
+}
+
+func shopOrder(id string) string { return fmt.Sprintf(`{"orderId":%q,"cents":100}`, id) }
+
+// pay sends the payment provider's webhook for an order.
+func (s *shop) pay(id string) {
+	now := strconv.FormatInt(time.Now().Unix(), 10)
+	mac := hmac.New(sha256.New, []byte(shopSecret))
+	_, _ = io.WriteString(mac, id+"."+now+"."+shopOrder(id))
+	s.post("/webhooks/payments", shopOrder(id), http.Header{
+		"Webhook-Id": {id}, "Webhook-Timestamp": {now}, "Webhook-Signature": {"v1," + base64.StdEncoding.EncodeToString(mac.Sum(nil))},
+	})
+}
+
+// redeliverPayment repeats the webhook of the first order until the shop closes.
+func (s *shop) redeliverPayment() {
+	for !s.closing.Load() && retry.Sleep(s.Context(), 50*time.Millisecond) {
+		s.pay("order-1")
 	}
 }
 
