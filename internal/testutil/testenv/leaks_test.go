@@ -15,6 +15,10 @@ func leak(started, stop chan struct{}) {
 
 func TestLeaks(t *testing.T) { //nolint:paralleltest // It counts all goroutines.
 	const runner = "testing.(*M).Run"
+	// The goroutine of the previous test may still be exiting.
+	if left := testenv.Leaks(time.Minute, runner); len(left) > 0 {
+		t.Fatalf("before the test: %q", left)
+	}
 	started, stop := make(chan struct{}), make(chan struct{})
 	go leak(started, stop)
 	<-started
