@@ -28,17 +28,12 @@ order by n
 on conflict (tenant, consumer, message_key) do nothing
 returning message_key`
 
-// claimArgs are the parameters of claimSQL.
-func claimArgs(cs []claim, worker string) []any {
-	n := len(cs)
-	tenants, consumers, keys := make([]string, n), make([]string, n), make([]string, n)
-	fingerprints, ids, sources := make([][]byte, n), make([]string, n), make([]string, n)
-	positions, times, workers := make([]int64, n), make([]time.Time, n), make([]string, n)
-	traces, attempts, kept := make([]string, n), make([]int32, n), make([]int64, n)
-	for i, c := range cs {
-		consumers[i], keys[i], fingerprints[i] = consumerName, c.key, c.fingerprint
-		ids[i], sources[i], positions[i], times[i] = c.id, c.source, c.position, c.at
-		workers[i], attempts[i], kept[i] = worker, 1, inbox.DefaultRetention.Microseconds()
+// claimArgs returns the parameters of claimSQL for one claim.
+func claimArgs(c *claim, worker string) []any {
+	const noTenant, noTrace = "", ""
+	return []any{
+		[]string{noTenant}, []string{consumerName}, []string{c.key}, [][]byte{c.fingerprint},
+		[]string{c.id}, []string{c.source}, []int64{c.position}, []time.Time{c.at},
+		[]string{worker}, []string{noTrace}, []int32{1}, []int64{inbox.DefaultRetention.Microseconds()},
 	}
-	return []any{tenants, consumers, keys, fingerprints, ids, sources, positions, times, workers, traces, attempts, kept}
 }

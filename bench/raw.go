@@ -6,13 +6,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
 	"strconv"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/segmentio/kafka-go"
 
 	"github.com/ackafter/ackafter/integration_test/orders"
+	"github.com/ackafter/ackafter/internal/process"
 )
 
 // The raw contestant sends the framework's SQL without the framework. It writes the same rows to the same table, and
@@ -44,11 +44,7 @@ func newRawMessage(m *kafka.Message) (rawMessage, error) {
 
 // consumeRaw handles each message in a transaction of its own.
 func consumeRaw(ctx context.Context, j *job) error {
-	host, err := os.Hostname()
-	if err != nil {
-		return fmt.Errorf("raw: %w", err)
-	}
-	worker := host + ":" + strconv.Itoa(os.Getpid())
+	worker := process.Name()
 	return eachReader(ctx, j, func(ctx context.Context, r *kafka.Reader) error {
 		for {
 			m, err := r.FetchMessage(ctx)
@@ -81,7 +77,7 @@ func bookRaw(ctx context.Context, j *job, message *kafka.Message, worker string)
 	q := &pgx.Batch{}
 	q.BeginTx(pgx.TxOptions{})
 	q.Queue(boundSQL, "5000", "40000")
-	q.Queue(claimSQL, claimArgs([]claim{m.claim}, worker)...)
+	q.Queue(claimSQL, claimArgs(&m.claim, worker)...)
 	results := conn.SendBatch(ctx, q)
 	tx := results.Tx()
 	defer func() { _ = tx.Rollback(ctx) }() // After a commit it does nothing.
