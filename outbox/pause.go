@@ -4,7 +4,6 @@ import (
 	"context"
 	"log/slog"
 	"maps"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -28,13 +27,14 @@ type pauses struct {
 	resumed chan struct{}
 	known   atomic.Pointer[map[string]driver.Pause] // by destination
 	denied  atomic.Bool                             // the last read lacked a privilege
+	missed  atomic.Bool                             // see readIfMissed
 
-	reading  sync.Mutex
+	reading  chan struct{} // a lock whose wait a context can end
 	deniedAt time.Time
 }
 
 func newPauses(store driver.Pauser, log *slog.Logger) *pauses {
-	p := &pauses{store: store, log: log, resumed: make(chan struct{}, 1)}
+	p := &pauses{store: store, log: log, resumed: make(chan struct{}, 1), reading: make(chan struct{}, 1)}
 	p.known.Store(&map[string]driver.Pause{})
 	return p
 }
@@ -65,10 +65,31 @@ func (p *pauses) follow(ctx context.Context) {
 	}
 }
 
+// readIfMissed repeats a failed read, because an operator may have paused a destination while the database was
+// unreachable. If the read fails again, the last known pauses count.
+func (p *pauses) readIfMissed(ctx context.Context) {
+	if !p.missed.Load() {
+		return
+	}
+	const tries = 3 // The pool may still have broken connections.
+	ctx, cancel := context.WithTimeout(ctx, pauseInterval)
+	defer cancel()
+	for try := 0; try < tries && p.missed.Load(); try++ {
+		_ = p.read(ctx)
+	}
+	if ctx.Err() != nil {
+		p.missed.Store(false) // A locked table must not delay every batch.
+	}
+}
+
 // read updates the pauses, and keeps them after a failure. A missing migration or privilege is no error.
 func (p *pauses) read(ctx context.Context) error {
-	p.reading.Lock()
-	defer p.reading.Unlock()
+	select {
+	case p.reading <- struct{}{}:
+		defer func() { <-p.reading }()
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
 	if p.store == nil || time.Since(p.deniedAt) < deniedInterval {
 		return nil
 	}
@@ -81,8 +102,10 @@ func (p *pauses) read(ctx context.Context) error {
 		p.denied.Store(true)
 		return nil
 	} else if err != nil && !isSetupError(err) {
+		p.missed.Store(true)
 		return err
 	}
+	defer p.missed.Store(false)
 	p.denied.Store(false)
 	now := map[string]driver.Pause{}
 	for _, pause := range all {

@@ -150,6 +150,7 @@ func (o *outcome) done(row driver.OutboxEntry) bool {
 
 // sendBatch leases, publishes and settles a batch. The error is the database's.
 func (s *sender) sendBatch(ctx context.Context, batch []driver.OutboxEntry) (*outcome, error) {
+	s.pauses.readIfMissed(ctx)
 	// A stop must not interrupt the lease, or the buckets could stay leased until it expires.
 	storeCtx, cancel := retry.Outlast(ctx, settleGrace)
 	defer cancel()

@@ -63,6 +63,7 @@ func (g *Gate) startDatabasePause(cause error) bool {
 	}
 	d.down = true
 	d.pauses++
+	g.store.gaveUp.Store(false)
 	d.countFailure(cause)
 	g.update(true)
 	if d.failures == 1 {

@@ -249,8 +249,11 @@ func (g *Gate) Admit(w Work, n int) (int, Ticket) {
 }
 
 // Start reports whether a handler may start in an admitted transaction, and counts it towards the rate
-// limit. A pause may have begun since Admit.
+// limit. A pause may have begun since Admit. After a refusal, call ReadIfOutdated.
 func (g *Gate) Start(t Ticket) bool {
+	if g.store.isOutdated() {
+		return false
+	}
 	if g.unrestricted() {
 		return true
 	}

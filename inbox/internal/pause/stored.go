@@ -15,6 +15,8 @@ import (
 const (
 	// syncInterval is how often a process reads the stored pauses.
 	syncInterval = 2 * time.Second
+	// outdatedAfter is how long the last read counts while no further one succeeds.
+	outdatedAfter = 2 * syncInterval
 	// minSyncInterval is the time between two reads that failures have asked for.
 	minSyncInterval = 200 * time.Millisecond
 	// syncTimeout limits a read in the background. A request waits only for syncInterval.
@@ -28,9 +30,12 @@ const (
 
 // storeSync is the state of the exchange with the store.
 type storeSync struct {
-	watchers atomic.Int32
-	refused  atomic.Bool
-	failed   chan struct{} // wakes Watch
+	watchers   atomic.Int32
+	refused    atomic.Bool
+	failed     chan struct{}             // wakes Watch
+	readAt     atomic.Pointer[time.Time] // of the last response; nil before the first
+	unanswered atomic.Bool               // the last read got no response
+	gaveUp     atomic.Bool               // see ReadIfOutdated
 	// lock guards the other fields. A context can end the wait for it.
 	lock     chan struct{}
 	known    bool // the database has responded to a read
@@ -45,6 +50,32 @@ func (g *Gate) Watch(ctx context.Context) {
 	defer g.store.watchers.Add(-1)
 	for retry.Sleep(ctx, minSyncInterval) && retry.SleepOrWake(ctx, syncInterval-minSyncInterval, g.store.failed) && g.Wait(ctx, Job) {
 		_ = g.sync(ctx, syncTimeout, true) // The loop itself reports an outage.
+	}
+}
+
+// isOutdated reports whether an operator may have paused the consumer while this process could not read the pauses.
+func (s *storeSync) isOutdated() bool {
+	readAt := s.readAt.Load()
+	if readAt == nil || s.refused.Load() || s.gaveUp.Load() {
+		return false
+	}
+	missesReads := s.unanswered.Load() || s.watchers.Load() > 0 // Without Watch, each request has called Refresh.
+	return missesReads && time.Since(*readAt) > outdatedAfter
+}
+
+// ReadIfOutdated reads the stored pauses if Start refuses for lack of them. The caller has released its connection.
+//
+// The database has just answered a claim. If the read fails all the same, as on a locked table, the last known state
+// counts until a read succeeds or the next outage begins. So the table of pauses cannot stop a consumer.
+func (g *Gate) ReadIfOutdated(ctx context.Context) {
+	const tries = 3 // The pool may still have broken connections.
+	limited, cancel := context.WithTimeout(ctx, syncInterval)
+	defer cancel()
+	for try := 0; try < tries && g.store.isOutdated(); try++ {
+		_ = g.sync(limited, syncInterval, true)
+	}
+	if ctx.Err() == nil && g.store.isOutdated() {
+		g.store.gaveUp.Store(true)
 	}
 }
 
@@ -111,7 +142,14 @@ func (g *Gate) sync(ctx context.Context, timeout time.Duration, evenIfRecent boo
 		}
 	case !s.known:
 		return err
+	default:
+		s.unanswered.Store(true)
+		s.nextRead = time.Now().Add(interval)
+		return nil
 	}
+	s.readAt.Store(new(time.Now()))
+	s.unanswered.Store(false)
+	s.gaveUp.Store(false)
 	s.known = true
 	s.nextRead = time.Now().Add(interval)
 	return nil
