@@ -23,9 +23,12 @@ var errHandlerReturned = errors.New("inbox: after commit: the handler's run is o
 // register it after the savepoint is released.
 //
 // The functions are called in order, after the transaction's connection is released. Run calls them after
-// the ack and before the lane's next transaction, Process before it returns, and the middleware before it
+// the ack, Process before it returns, and the middleware before it
 // responds. Inside a pipeline.Tx step or a nested handler, fn depends on that commit alone, and is called
 // when the outermost handler's attempt has ended, even if it has failed.
+//
+// The lane's next message waits for fn only if the same Run gets both messages from its source, and neither is
+// parked. So evict a cache entry instead of writing it.
 //
 // The context of fn lasts 10 s. It has the values of the context of Run, Process or the request, but not
 // those that the handler added. An error or a panic of fn is logged, and changes nothing else. A function

@@ -20,8 +20,6 @@ func isTemporary(err error) bool {
 	return isOutage(err) || isPostponed(err)
 }
 
-func (t *task) awaitsKey() bool { return isTemporary(t.keyErr) }
-
 // deriveAgain retries the key derivation for the transaction's only message, and reports whether the message can
 // proceed. If not, it sets the message's result.
 func (tx *transaction[Tx]) deriveAgain(ctx context.Context) bool {
@@ -43,12 +41,12 @@ func (tx *transaction[Tx]) deriveAgain(ctx context.Context) bool {
 	}
 	if derived.awaitsKey() {
 		tx.failed = true
-		t.result = result{kind: resultFailed, err: tx.c.judge(ctx, t, derived.keyErr)}
+		t.result = result{kind: resultFailed, err: tx.c.judge(ctx, t, derived.key.err)}
 		return false
 	}
 	tx.c.health.postponed.forget(t.claim.Key)
 	t.claim = derived.claim
-	t.keyErr = derived.keyErr
+	t.key = derived.key
 	t.previous = derived.previous
 	t.mustPark = derived.mustPark
 	if t.filtered() && !t.fromParked() {

@@ -2,7 +2,6 @@ package inbox
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,102 +11,114 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/compat"
 )
 
-// planClaims chooses the keys to claim, each at most once. A second message with the same key and
-// fingerprint shares the result of the first, its leader. One with another fingerprint waits for the
-// next transaction, with the rest of its lane, so that a committed row decides the conflict.
-func (tx *transaction[Tx]) planClaims() {
-	sortParked(tx.tasks)
-	var leaders map[Key]*task
-	if len(tx.tasks) > 1 {
-		leaders = make(map[Key]*task, len(tx.tasks))
-	}
-	tx.claims = slices.Grow(tx.one.claims[:0], len(tx.tasks))
-	tx.unclaimed = nil
-	for _, t := range tx.tasks {
-		t.result = result{}
-		t.index = -1
-		t.leader = nil
-		secondKey, hasSecondKey := t.secondKey()
-		switch leader := leaders[t.claim.Key]; {
-		case t.lost() && !t.effectsUnknown():
-			t.result.kind = resultLost
-		case t.recalled():
-			tx.unclaimed.add(t.lane())
-		case tx.unclaimed[t.lane()]:
-		case t.redriven != "":
-			t.result = result{kind: resultDone, outcome: t.redriven}
-		case t.keyErr != nil:
-		case leader == nil && hasSecondKey && leaders[secondKey] != nil, leader != nil && leader.claim.Key != t.claim.Key:
-			tx.unclaimed.add(t.lane()) // A marker (see previouskey.go) has one fingerprint, so two messages cannot share its claim.
-		case leader == nil:
-			if leaders != nil {
-				leaders[t.claim.Key] = t
-			}
-			if leaders != nil && hasSecondKey {
-				leaders[secondKey] = t
-			}
-			t.claim.Attempt = t.failures + 1
-			tx.claims = tx.c.appendClaims(tx.claims, t)
-		case bytes.Equal(leader.claim.Fingerprint, t.claim.Fingerprint) && !t.fromParked(): // Deleting a parked row needs its own claim.
-			t.leader = leader
-		default:
-			tx.unclaimed.add(t.lane())
-		}
-	}
-}
-
-// sortParked sorts the parked messages of each lane, which are adjacent, by row. A row that was
-// leased again is queued behind its successors.
-func sortParked(tasks []*task) {
-	for len(tasks) > 0 {
-		n := 1
-		for n < len(tasks) && tasks[n].lane() == tasks[0].lane() {
-			n++
-		}
-		if tasks[0].fromParked() && tasks[0].lane() != "" {
-			slices.SortStableFunc(tasks[:n], func(a, b *task) int { return cmp.Compare(a.claim.Parked.ID, b.claim.Parked.ID) })
-		}
-		tasks = tasks[n:]
-	}
-}
-
-// hasKeyless reports whether a message without a valid key has to be parked.
-func (tx *transaction[Tx]) hasKeyless() bool {
-	return tx.canPark && slices.ContainsFunc(tx.tasks, func(t *task) bool { return t.keyErr != nil && t.result.kind == resultPending })
-}
-
 // shouldRun reports whether the handler is to run for t. Otherwise it sets the result, and may park
 // the message.
 func (tx *transaction[Tx]) shouldRun(ctx context.Context, t *task) (bool, error) {
-	switch {
-	case t.result.kind == resultLost, t.redriven != "", tx.blocked[t.lane()] && !tx.commitDeletesRow(t):
-		return false, nil
-	case t.filtered(): // It comes from the parked table, where it has no key that a later delivery could find.
-		t.result = result{kind: resultDone, outcome: Filtered}
-		return false, tx.parkKeepingOutcome(ctx, t, &parkRequest{state: driver.ParkedDiscarded, reason: ReasonInvalidKey, err: errFiltered})
-	case t.keyErr != nil && tx.canPark:
-		return false, tx.park(ctx, t, deadLetter(ReasonInvalidKey, t.keyErr))
-	case t.index < 0:
-		tx.withoutClaim(t)
+	if t.result.kind == resultLost || t.redriven != "" {
+		return false, nil // planClaims has decided.
+	}
+	f := facts{
+		key: t.key.state, request: t.mustPark.kind(), canPark: tx.canPark, fromParked: t.fromParked(),
+		laneStopped: tx.blocked[t.lane()] && !tx.commitDeletesRow(t),
+	}
+	var e Entry
+	if t.index >= 0 {
+		e = tx.c.entryOf(t, tx.batch.Entries())
+		t.behind = e.Behind
+		if err := tx.addClaimFacts(ctx, &f, t, e); err != nil {
+			return false, err
+		}
+	}
+	if d := decide(f); d != runHandler {
+		return false, tx.carryOut(ctx, d, t, e)
+	}
+	if !tx.c.gate.Start(tx.ticket) {
+		tx.refused = true
+		tx.carryOver(t)
 		return false, nil
 	}
-	e := tx.c.entryOf(t, tx.batch.Entries())
-	t.behind = e.Behind
+	return true, nil
+}
+
+// addClaimFacts completes f for a message whose claim has returned e.
+func (tx *transaction[Tx]) addClaimFacts(ctx context.Context, f *facts, t *task, e Entry) error {
 	switch {
 	case e.Gone:
+		f.claim = claimGone
+	case e.Outcome == Conflict:
+		f.claim = claimConflict
+	case e.Outcome == Replay, e.Outcome == Dead, e.Outcome == WasParked:
+		f.claim = claimSeen
+	case e.Outcome == FirstAttempt:
+		f.claim = claimNew
+		f.outsideWindow = e.Behind != nil && tx.c.cfg.OnOutsideWindow != OutsideWindowProcess
+		f.originalCouldRun = tx.cannotStopOriginal(t)
+		f.lost = t.lost()
+		f.recalled = t.recalled()
+		f.transactionFull = tx.isFull(ctx)
+		f.lane = tx.laneOf(t, e)
+	default:
+		return &txError{stage: stageHandler, err: fmt.Errorf("inbox: the store returned a claim with the unknown outcome %q", e.Outcome)}
+	}
+	return nil
+}
+
+func (tx *transaction[Tx]) laneOf(t *task, e Entry) laneState {
+	switch {
+	case e.Held && e.Full:
+		return laneHeldAndFull
+	case e.Held:
+		return laneHeld
+	case tx.waiting[t.lane()]:
+		return laneJustParked
+	}
+	return laneFree
+}
+
+// carryOut applies any decision but runHandler.
+func (tx *transaction[Tx]) carryOut(ctx context.Context, d decision, t *task, e Entry) error {
+	switch d {
+	case stayQueued:
+	case stopLane:
+		tx.blocked.add(t.lane())
+	case carryOver:
+		tx.sealedEarly = tx.isSealed()
+		tx.carryOver(t)
+	case followLeader:
+		tx.withoutClaim(t)
+	case dropLostDelivery:
+		t.result.kind = resultLost
+	case dropLostRow:
 		t.result.kind = resultLost
 		tx.blocked.add(t.lane())
-		return false, nil
-	case e.Outcome == FirstAttempt && t.mustPark == nil && tx.cannotStopOriginal(t):
-		return false, tx.park(ctx, t, deadLetter(ReasonPermanent, errCorrectedBehindMarker))
-	case e.Outcome == FirstAttempt:
-		return tx.claimed(ctx, t, e)
-	case e.Outcome == Conflict:
-		return false, tx.conflict(ctx, t, e.Stored)
-	case e.Outcome == Replay, e.Outcome == Dead, e.Outcome == WasParked:
-		return false, tx.seenBefore(ctx, t, e)
+	case waitForEarlierRow:
+		if !tx.hasEarlierInLane(t) { // Otherwise it can run in the next transaction.
+			t.result.kind = resultBlocked
+		}
+		tx.blocked.add(t.lane())
+	case waitForRoomInLane:
+		t.result.kind = resultLaneFull
+		tx.blocked.add(t.lane())
+	case discardFiltered: // It comes from the parked table, where it has no key that a later delivery could find.
+		t.result = result{kind: resultDone, outcome: Filtered}
+		return tx.parkKeepingOutcome(ctx, t, &parkRequest{state: driver.ParkedDiscarded, reason: ReasonInvalidKey, err: errFiltered})
+	case reportSeen:
+		return tx.seenBefore(ctx, t, e)
+	case applyConflictPolicy:
+		return tx.conflict(ctx, t, e.Stored)
+	case applyWindowPolicy:
+		return tx.outsideWindow(ctx, t)
+	case parkInvalidKey:
+		return tx.park(ctx, t, deadLetter(ReasonInvalidKey, t.key.err))
+	case parkUnsafeCorrection:
+		return tx.park(ctx, t, deadLetter(ReasonPermanent, errCorrectedBehindMarker))
+	case parkAsRequested:
+		return tx.park(ctx, t, t.mustPark)
+	case parkBehindLane:
+		tx.waiting.add(t.lane())
+		return tx.park(ctx, t, &parkRequest{state: driver.ParkedWaiting, reason: ReasonWaiting})
 	}
-	return false, &txError{stage: stageHandler, err: fmt.Errorf("inbox: the store returned a claim with the unknown outcome %q", e.Outcome)}
+	return nil
 }
 
 // resolveConflict turns a Conflict into a Replay if the stored row is of another delivery of
@@ -157,43 +168,14 @@ func (t *task) copyLeader() bool {
 	return true
 }
 
-// claimed is shouldRun for a message whose key is new.
-func (tx *transaction[Tx]) claimed(ctx context.Context, t *task, e Entry) (bool, error) {
-	outside := e.Behind != nil && tx.c.cfg.OnOutsideWindow != OutsideWindowProcess
-	switch {
-	case t.mustPark != nil && tx.canPark && (!outside || t.mustPark.reason != ReasonStored):
-		return false, tx.park(ctx, t, t.mustPark)
-	case t.lost():
-		t.result.kind = resultLost
-	case t.recalled(), tx.waiting[t.lane()] && !e.Held:
-		tx.blocked.add(t.lane())
-	case tx.isFull(ctx):
-		tx.carryOver(t)
-	case outside: // This comes before Held, because the horizon is not checked once a message is parked.
-		t.result = result{kind: resultDone, outcome: OutsideWindow}
-		if tx.canPark && tx.c.cfg.OnOutsideWindow != OutsideWindowSkip {
-			return false, tx.parkKeepingOutcome(ctx, t, deadLetter(ReasonOutsideWindow, ErrOutsideWindow))
-		}
-	case !e.Held || !tx.canPark:
-		if tx.c.gate.Start(tx.ticket) {
-			return true, nil
-		}
-		tx.refused = true
-		tx.carryOver(t)
-	case t.fromParked():
-		// If an earlier row of its lane is in this transaction, it can run in the next one.
-		if !tx.hasEarlierInLane(t) {
-			t.result.kind = resultBlocked
-		}
-		tx.blocked.add(t.lane())
-	case e.Full:
-		t.result.kind = resultLaneFull
-		tx.blocked.add(t.lane())
-	default:
-		tx.waiting.add(t.lane())
-		return false, tx.park(ctx, t, &parkRequest{state: driver.ParkedWaiting, reason: ReasonWaiting})
+// outsideWindow applies Config.OnOutsideWindow to a message that may not run.
+func (tx *transaction[Tx]) outsideWindow(ctx context.Context, t *task) error {
+	t.result = result{kind: resultDone, outcome: OutsideWindow}
+	skips := tx.c.cfg.OnOutsideWindow == OutsideWindowSkip && !t.fromParked() // An operator has asked for that message to run.
+	if !tx.canPark || skips {
+		return nil
 	}
-	return false, nil
+	return tx.parkKeepingOutcome(ctx, t, deadLetter(ReasonOutsideWindow, ErrOutsideWindow))
 }
 
 func (tx *transaction[Tx]) hasEarlierInLane(t *task) bool {

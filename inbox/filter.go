@@ -10,7 +10,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/compat"
 )
 
-// errFiltered is the keyErr of a message that Config.Filter has rejected.
+// errFiltered is the error of derive for a message that Config.Filter has rejected.
 var errFiltered = errors.New("inbox: the filter rejects the message")
 
 // applyFilter returns nil for a message that Config.Filter accepts, errFiltered, or an ErrFilter.
@@ -31,8 +31,6 @@ func (c *Consumer[Tx]) applyFilter(m *broker.Message) error {
 	}
 	return nil
 }
-
-func (t *task) filtered() bool { return t.keyErr == errFiltered } //nolint:errorlint // It is never wrapped.
 
 // reportFiltered reports the outcome of a filtered message, which needs no transaction.
 func (c *Consumer[Tx]) reportFiltered(ctx context.Context, t *task) Result {

@@ -28,7 +28,7 @@ const (
 // without it, and reports the database's errors.
 func (c *Consumer[Tx]) findStored(ctx context.Context, t *task, fingerprints [][]byte) Outcome {
 	peeker := c.can.Peeker
-	if peeker == nil || t.keyErr != nil {
+	if peeker == nil || !t.hasKey() {
 		return ""
 	}
 	claims := make([]driver.Claim, 0, len(fingerprints))

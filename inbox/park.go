@@ -28,6 +28,7 @@ import (
 // Park claims the key first, and sets only Outcome and Key in the Result. Outcome is WasParked or
 // Dead, also if the message was already parked. It is Replay if the message has been handled, and
 // Filtered if Config.Filter rejects it. For Conflict and OutsideWindow, Config.OnConflict and OnOutsideWindow apply as in Run.
+// A message outside the window is never parked for a retry, whatever failed is, unless the policy lets it run.
 //
 // With failed == nil, Park does not wait for a running handler if the message is already stored.
 // driver.ParkedRecord.Duplicates may then miss the delivery.
@@ -44,7 +45,7 @@ func (c *Consumer[Tx]) Park(ctx context.Context, m *broker.Message, failed error
 		return c.reportFiltered(ctx, t), nil
 	}
 	if t.awaitsKey() {
-		return Result{Key: t.claim.Key}, c.notParked(keyUnavailable(t.keyErr))
+		return Result{Key: t.claim.Key}, c.notParked(keyUnavailable(t.key.err))
 	}
 	t.start = time.Now()
 	var stored Outcome
@@ -101,8 +102,8 @@ func (c *Consumer[Tx]) parkRequestFor(t *task, failed error) *parkRequest {
 		return deadLetter(ReasonConflict, failed)
 	case errors.Is(failed, ErrOutsideWindow):
 		return deadLetter(ReasonOutsideWindow, failed)
-	case t.keyErr != nil:
-		return deadLetter(ReasonInvalidKey, t.keyErr)
+	case !t.hasKey():
+		return deadLetter(ReasonInvalidKey, t.key.err)
 	}
 	if isOutage(failed) && !isPostponed(failed) { // It does not come from Process.
 		asked, _ := RetryDelay(failed)

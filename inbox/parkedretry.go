@@ -65,8 +65,13 @@ func (c *Consumer[Tx]) newParkedTask(row *driver.ParkedRecord, d *broker.Deliver
 		t.postponedAt = row.ParkedAt
 	}
 	if needsKey(row) {
-		t.claim, t.keyErr = c.derive(m)
-		if t.keyErr == nil {
+		var err error
+		t.claim, err = c.derive(m)
+		t.key = statusOf(err)
+		// A row without a key does not show that its event is unhandled, and does not stop a duplicate from running.
+		reviewed := row.Reason == ReasonOutsideWindow || isCorrected(m)
+		t.claim.CheckHorizon = column.IsKeyless(row.MessageKey) && !reviewed
+		if t.hasKey() {
 			c.rekeyParked(t, row)
 		}
 	} else {
@@ -85,9 +90,9 @@ func (c *Consumer[Tx]) newParkedTask(row *driver.ParkedRecord, d *broker.Deliver
 			// The row has only a hash of the key, but the handler must get the same key each time.
 			switch full, err := c.messageKey(m); {
 			case err != nil:
-				t.keyErr = fmt.Errorf("inbox: derive key: %w", err)
+				t.key = statusOf(fmt.Errorf("inbox: derive key: %w", err))
 			case full != row.MessageKey && column.Stored(full) != row.MessageKey:
-				t.keyErr = errShortKey
+				t.key = statusOf(errShortKey)
 			default:
 				t.claim.MessageKey = full
 			}
@@ -121,12 +126,12 @@ var errCorrectedKey = errors.New("inbox: the corrected body has another key or t
 func (c *Consumer[Tx]) checkCorrected(t *task, row *driver.ParkedRecord) {
 	own, err := c.derive(row.Message)
 	if isTemporary(err) {
-		t.keyErr = err
+		t.key = statusOf(err)
 		return
 	}
 	sameKey := column.Key(own.MessageKey) == row.MessageKey || t.previous != nil // rekeyParked has compared both keys.
 	if own.Tenant != row.Tenant || !sameKey {
-		t.keyErr = nil
+		t.key = keyStatus{}
 		t.mustPark = deadLetter(ReasonPermanent, errCorrectedKey)
 	}
 }

@@ -346,10 +346,10 @@ func (p *planner[Tx]) look(ctx context.Context, ds []*broker.Delivery) error {
 	for i, d := range ds {
 		t := p.c.newTask(d.Message, nil)
 		if t.awaitsKey() {
-			return keyUnavailable(t.keyErr)
+			return keyUnavailable(t.key.err)
 		}
 		t.index = -1
-		if t.keyErr == nil {
+		if t.hasKey() {
 			claims = p.c.appendClaims(claims, t)
 		}
 		tasks[i] = t
@@ -402,7 +402,7 @@ func (p *planner[Tx]) count(t *task, e Entry) {
 	case PlanOutsideWindow:
 		s.Behind = e.Behind
 	case PlanBadKey:
-		s.Err = t.keyErr
+		s.Err = t.key.err
 	}
 	r.Samples[outcome] = append(r.Samples[outcome], s)
 }
@@ -411,7 +411,7 @@ func (p *planner[Tx]) outcome(t *task, e Entry) PlanOutcome {
 	switch {
 	case t.filtered():
 		return PlanFiltered
-	case t.keyErr != nil:
+	case !t.hasKey():
 		return PlanBadKey
 	case e.Outcome == Replay:
 		return PlanReplay

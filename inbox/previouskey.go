@@ -74,14 +74,14 @@ func (c *Consumer[Tx]) rekeyParked(t *task, row *driver.ParkedRecord) bool {
 	}
 	newKey, err := c.messageKey(t.message)
 	if isTemporary(err) {
-		t.keyErr = err
+		t.key = statusOf(err)
 	}
 	if err != nil {
 		return false
 	}
 	p, err := c.derivePrevious(t.message, newKey)
 	if isTemporary(err) {
-		t.keyErr = err
+		t.key = statusOf(err)
 		return false
 	}
 	if err != nil {

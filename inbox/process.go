@@ -51,10 +51,10 @@ func (c *Consumer[Tx]) Process(ctx context.Context, m *broker.Message) (Result, 
 		return c.reportFiltered(ctx, t), nil
 	}
 	if t.awaitsKey() {
-		return Result{Key: t.claim.Key}, c.notHandled(ctx, t, keyUnavailable(t.keyErr))
+		return Result{Key: t.claim.Key}, c.notHandled(ctx, t, keyUnavailable(t.key.err))
 	}
-	if t.keyErr != nil {
-		return Result{Key: t.claim.Key}, c.notHandled(ctx, t, Permanent(t.keyErr))
+	if !t.hasKey() {
+		return Result{Key: t.claim.Key}, c.notHandled(ctx, t, Permanent(t.key.err))
 	}
 	if likely := c.likelyFingerprints(t); len(likely) > 1 {
 		c.findStored(ctx, t, likely) // So that success removes an earlier delivery's parked row.

@@ -121,25 +121,25 @@ func (r *runner[Tx]) receiveOnce(ctx context.Context) {
 // enqueue queues new deliveries, except those that the filter rejects.
 func (r *runner[Tx]) enqueue(deliveries []*broker.Delivery) {
 	incoming := make([]lanes.Incoming[*task], 0, len(deliveries))
-	var unavailable error
+	var unavailable keyStatus
 	for _, d := range deliveries {
 		var t *task
-		if unavailable == nil {
+		if unavailable.state != keyPending {
 			t = r.c.newTask(d.Message, d)
 		} else { // Each further call could wait for a timeout. The workers derive these keys.
-			t = &task{message: d.Message, delivery: d, deadLetter: r.c.copiedFrom(d.Message), claim: r.c.newClaim(d.Message), keyErr: unavailable}
+			t = &task{message: d.Message, delivery: d, deadLetter: r.c.copiedFrom(d.Message), claim: r.c.newClaim(d.Message), key: unavailable}
 		}
 		switch {
 		case t.awaitsKey():
-			unavailable = t.keyErr
+			unavailable = t.key
 		case t.filtered() && t.deadLetter == 0:
 			r.ackFiltered(t)
 			continue
 		case t.filtered(): // It is a copy, whose dead letter a worker retries.
 			t.redriven = Filtered
-		case r.health.noteKey(t.keyErr == nil):
+		case r.health.noteKey(t.hasKey()):
 			r.log.LogAttrs(r.workCtx, slog.LevelError, "inbox: no message has had a valid key, all become dead letters: is the key function right?",
-				slog.String("key", r.c.key.Definition()), slog.Int("messages", manyInvalidKeys), slog.Any("error", t.keyErr))
+				slog.String("key", r.c.key.Definition()), slog.Int("messages", manyInvalidKeys), slog.Any("error", t.key.err))
 		}
 		incoming = append(incoming, lanes.Incoming[*task]{Lane: d.Lane, Value: t, Size: d.Message.Size()})
 	}

@@ -102,5 +102,5 @@ func (c *Consumer[Tx]) sameMessage(row *driver.ParkedRecord, t *task) bool {
 		return false
 	}
 	original, err := c.derive(row.Message)
-	return original.Key == t.claim.Key && (err == nil) == (t.keyErr == nil)
+	return original.Key == t.claim.Key && (err == nil) == t.hasKey()
 }

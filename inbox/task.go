@@ -19,7 +19,7 @@ type task struct {
 	payload  *broker.Message      // replaces message for the handler, see switchToPayload
 
 	claim    driver.Claim
-	keyErr   error        // why the message has no valid key
+	key      keyStatus
 	previous *previousKey // nil without Config.PreviousKey
 
 	// These last from one transaction to the next.
@@ -103,6 +103,18 @@ func deadLetter(reason Reason, err error) *parkRequest {
 	return &parkRequest{state: driver.ParkedDead, reason: reason, err: err}
 }
 
+// kind classifies r, which may be nil.
+func (r *parkRequest) kind() requestKind {
+	if r == nil {
+		return noRequest
+	}
+	switch r.reason {
+	case ReasonEffectsUnknown, ReasonNeedsReconciliation, ReasonOutsideWindow:
+		return reviewRequest
+	}
+	return plainRequest
+}
+
 // effectsUnknown reports whether the message's handler has ended a transaction by itself.
 func (t *task) effectsUnknown() bool {
 	return t.mustPark != nil && t.mustPark.reason == ReasonEffectsUnknown
@@ -129,17 +141,19 @@ func (t *task) lost() bool { return t.delivery != nil && t.delivery.Context().Er
 // newTask derives the claim of a message. d is nil outside Run.
 func (c *Consumer[Tx]) newTask(m *broker.Message, d *broker.Delivery) *task {
 	t := &task{message: m, delivery: d, deadLetter: c.copiedFrom(m)}
-	t.claim, t.keyErr = c.derive(m)
-	if t.keyErr == nil {
-		t.previous, t.keyErr = c.derivePrevious(m, t.claim.MessageKey)
+	var err error
+	t.claim, err = c.derive(m)
+	if err == nil {
+		t.previous, err = c.derivePrevious(m, t.claim.MessageKey)
 	}
+	t.key = statusOf(err)
 	t.claim.Lane = t.lane()
 	return t
 }
 
 // storedKey returns the business key, or the name of the parked row of a message without one.
 func (t *task) storedKey() string {
-	if t.keyErr != nil && !t.filtered() {
+	if !t.hasKey() && !t.filtered() {
 		return keylessID(t.message)
 	}
 	return t.claim.MessageKey

@@ -122,6 +122,9 @@ func (tx *transaction[Tx]) run(ctx context.Context) error {
 	}
 	tx.event.Err = tx.execute(ctx)
 	notify(tx.contexts.commit.parent, tx.c.cfg.Hooks, OnBatch.OnBatch, tx.event) //nolint:contextcheck // It is ctx without its end.
+	if tx.refused {
+		tx.c.gate.ReadIfOutdated(ctx)
+	}
 	return tx.event.Err
 }
 
@@ -245,11 +248,7 @@ func (tx *transaction[Tx]) isFull(ctx context.Context) bool {
 		return true
 	default:
 	}
-	if ctx.Err() != nil || tx.lookupOnly || tx.event.Yielded {
-		return true
-	}
-	if abilities.Sealed(tx.batch, tx.event.Claimed > 0) {
-		tx.sealedEarly = true
+	if ctx.Err() != nil || tx.lookupOnly || tx.event.Yielded || tx.isSealed() {
 		return true
 	}
 	if tx.event.Claimed == 0 {
@@ -258,6 +257,8 @@ func (tx *transaction[Tx]) isFull(ctx context.Context) bool {
 	outOfTime := tx.c.cfg.BatchTime > 0 && time.Since(tx.opened) > tx.c.cfg.BatchTime
 	return tx.event.Claimed >= tx.batchSize.Size() || outOfTime
 }
+
+func (tx *transaction[Tx]) isSealed() bool { return abilities.Sealed(tx.batch, tx.event.Claimed > 0) }
 
 // park stores t in the parked table. It happens under the claim, so a message cannot be both parked
 // and handled.

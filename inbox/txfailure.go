@@ -135,7 +135,7 @@ func (r *runner[Tx]) ambiguousFailure(it *item, err *txError) {
 			return
 		}
 		// The database rejects the claim itself, so the message is parked without a key.
-		t.keyErr = err
+		t.key = keyStatus{keyRefused, err}
 		it.Delay = pause.MaxProbeDelay
 	}
 }

@@ -183,7 +183,7 @@ func (r *runner[Tx]) runGuarded(ctx context.Context, tx *transaction[Tx]) error 
 }
 
 func (r *runner[Tx]) isCrashSuspect(t *task) bool {
-	return r.guard != nil && t.keyErr == nil && t.mustPark == nil && r.guard.Suspects(t.forGuard())
+	return r.guard != nil && t.hasKey() && t.mustPark == nil && r.guard.Suspects(t.forGuard())
 }
 
 func (t *task) forGuard() crashguard.Message {

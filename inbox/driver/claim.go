@@ -57,6 +57,10 @@ type Claim struct {
 	// OwnRow is for a second key of a parked message: the Parked.ID of the message's other claim in the same
 	// call. That row does not make the entry WasParked or Dead either, and Entry.Behind stays nil. Zero: none.
 	OwnRow int64
+
+	// CheckHorizon asks for Entry.Behind in spite of Parked and OwnRow. It is for a message that was parked before
+	// it had a key. Default false.
+	CheckHorizon bool
 }
 
 // ClaimOption is an option of Store.Claim and Store.SaveResult, such as inbox.WithTenant.
@@ -111,7 +115,7 @@ type Entry struct {
 
 	// Behind is set if the key is claimed, but a purge may have deleted an earlier row of it. It is
 	// the horizon of the message's partition, that of the consumer for a new partition, or one made
-	// from the expired row of the key. It is nil for a message from the parked table, for one with
+	// from the expired row of the key. It is nil for a message from the parked table without Claim.CheckHorizon, for one with
 	// neither position nor event time, and in a store that is not a Purger.
 	Behind *Horizon
 }

@@ -23,12 +23,13 @@ const (
 type Partition struct{ Consumer, Source string }
 
 // Of returns the partition of a claim, and whether its horizon has anything to say:
-// the claim is of a message from a broker, and its position or event time is known.
+// the message has not been checked before it was parked, and its position or event time is known.
 // Without a source, Source is empty.
 func Of(c *driver.Claim) (p Partition, known bool) {
 	fromParked := c.Parked.ID != 0 || c.OwnRow != 0
+	checkedBefore := fromParked && !c.CheckHorizon
 	hasNoPlace := !c.Position.Known && c.EventTime.IsZero()
-	if fromParked || hasNoPlace {
+	if checkedBefore || hasNoPlace {
 		return Partition{}, false
 	}
 	return Partition{c.Consumer, column.Text(c.Source, maxText)}, true

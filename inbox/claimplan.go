@@ -1,0 +1,71 @@
+package inbox
+
+import (
+	"bytes"
+	"cmp"
+	"slices"
+)
+
+// planClaims chooses the keys to claim, each at most once. A second message with the same key and
+// fingerprint shares the result of the first, its leader. One with another fingerprint waits for the
+// next transaction, with the rest of its lane, so that a committed row decides the conflict.
+func (tx *transaction[Tx]) planClaims() {
+	sortParked(tx.tasks)
+	var leaders map[Key]*task
+	if len(tx.tasks) > 1 {
+		leaders = make(map[Key]*task, len(tx.tasks))
+	}
+	tx.claims = slices.Grow(tx.one.claims[:0], len(tx.tasks))
+	tx.unclaimed = nil
+	for _, t := range tx.tasks {
+		t.result = result{}
+		t.index = -1
+		t.leader = nil
+		secondKey, hasSecondKey := t.secondKey()
+		switch leader := leaders[t.claim.Key]; {
+		case t.lost() && !t.effectsUnknown():
+			t.result.kind = resultLost
+		case t.recalled():
+			tx.unclaimed.add(t.lane())
+		case tx.unclaimed[t.lane()]:
+		case t.redriven != "":
+			t.result = result{kind: resultDone, outcome: t.redriven}
+		case !t.hasKey():
+		case leader == nil && hasSecondKey && leaders[secondKey] != nil, leader != nil && leader.claim.Key != t.claim.Key:
+			tx.unclaimed.add(t.lane()) // A marker (see previouskey.go) has one fingerprint, so two messages cannot share its claim.
+		case leader == nil:
+			if leaders != nil {
+				leaders[t.claim.Key] = t
+			}
+			if leaders != nil && hasSecondKey {
+				leaders[secondKey] = t
+			}
+			t.claim.Attempt = t.failures + 1
+			tx.claims = tx.c.appendClaims(tx.claims, t)
+		case bytes.Equal(leader.claim.Fingerprint, t.claim.Fingerprint) && !t.fromParked(): // Deleting a parked row needs its own claim.
+			t.leader = leader
+		default:
+			tx.unclaimed.add(t.lane())
+		}
+	}
+}
+
+// sortParked sorts the parked messages of each lane, which are adjacent, by row. A row that was
+// leased again is queued behind its successors.
+func sortParked(tasks []*task) {
+	for len(tasks) > 0 {
+		n := 1
+		for n < len(tasks) && tasks[n].lane() == tasks[0].lane() {
+			n++
+		}
+		if tasks[0].fromParked() && tasks[0].lane() != "" {
+			slices.SortStableFunc(tasks[:n], func(a, b *task) int { return cmp.Compare(a.claim.Parked.ID, b.claim.Parked.ID) })
+		}
+		tasks = tasks[n:]
+	}
+}
+
+// hasKeyless reports whether a message without a valid key has to be parked.
+func (tx *transaction[Tx]) hasKeyless() bool {
+	return tx.canPark && slices.ContainsFunc(tx.tasks, func(t *task) bool { return !t.hasKey() && t.result.kind == resultPending })
+}
