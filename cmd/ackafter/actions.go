@@ -23,6 +23,7 @@ const environmentUser = "ACKAFTER_USER"
 
 const actionsHelp = `List who changed what with this command, the dashboard or package inboxadmin, newest first.
 An action on several keys or messages has one line with their COUNT, and --of ID lists them.
+With --json it has a row for each of them, unless you pass --fold.
 EARLIER FAILURE is how a retried, corrected or discarded message had failed.
 "ackafter show KEY" lists the actions on one key too.
 
@@ -85,6 +86,7 @@ func (p *program) actionsCommand() *cobra.Command {
 			return p.withInbox(command.Context(), func(ctx context.Context, db *database, now time.Time) error {
 				f.Since = from.At(now)
 				f.Before = until.At(now)
+				f.Fold = f.Fold || !p.json
 				actions, err := db.admin.Actions(ctx, f)
 				if err != nil {
 					return err
@@ -104,6 +106,7 @@ func (p *program) actionsCommand() *cobra.Command {
 	flags.StringVar(&since, "since", "", "only actions at this `time` or later: an age (90m, 7d), a date or a time (default: all)")
 	flags.StringVar(&before, "before", "", "only actions before this `time`, in the format of --since (default: all)")
 	flags.Int64Var(&f.PartsOf, "of", 0, "list the keys or messages of the action with this `id`")
+	flags.BoolVar(&f.Fold, "fold", false, "with --json, give an action on several keys or messages one row")
 	flags.Int64Var(&f.BelowID, "below", 0, "continue below this `id`")
 	flags.IntVar(&f.Limit, "limit", 100, fmt.Sprintf("maximum `number` of rows, from 1 to %d", maxLimit))
 	return command

@@ -182,7 +182,7 @@ func checkRecords(t *testing.T, term *terminal, origin string) {
 		default:
 			noError(t, c.call(t.Context(), admin.As("jo", note)))
 		}
-		all, err := admin.Actions(t.Context(), inboxadmin.ActionFilter{})
+		all, err := admin.Actions(t.Context(), inboxadmin.ActionFilter{Fold: true})
 		if err != nil || len(all) != i+1 {
 			t.Fatalf("%s: %d records, want %d: %v", c.command, len(all), i+1, err)
 		}
@@ -196,6 +196,8 @@ func checkRecords(t *testing.T, term *terminal, origin string) {
 		}
 	}
 	term.run("actions").expect(t, exitOK, "2 (--of ", "refused, attempt 3: ")
+	term.run("actions", "--json").lacks(t, `"count": 2`)
+	term.run("actions", "--json", "--fold").expect(t, exitOK, `"count": 2`)
 	term.run("show", "A1|paid").expect(t, exitOK, "outbox discard")
 }
 

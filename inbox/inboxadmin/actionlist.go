@@ -14,13 +14,14 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 )
 
-// Actions returns the stored actions that have not expired, newest first. The error wraps inbox.ErrSchemaVersion if
+// Actions returns the stored actions that have not expired, newest first, with an element for each part unless
+// f.Fold is set. The error wraps inbox.ErrSchemaVersion if
 // the tables are older than migrations.OnCallVersion.
 func (a *Admin) Actions(ctx context.Context, f ActionFilter) (all []PastAction, err error) {
 	f.Limit = pageLimit(f.Limit)
-	list := a.wholeActions
-	if f.MessageKey != "" || f.PartsOf != 0 {
-		list = a.actionParts
+	list := a.actionParts
+	if f.Fold && f.MessageKey == "" && f.PartsOf == 0 {
+		list = a.wholeActions
 	}
 	if err = a.requireActions(ctx); err == nil {
 		all, err = list(ctx, &f)

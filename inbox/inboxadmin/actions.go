@@ -22,7 +22,7 @@ import (
 const DefaultActionRetention = 90 * 24 * time.Hour
 
 // PastAction is a stored change by an operator; see Admin.As. An action on several keys or messages has a part
-// for each. As a whole, it has the ID and the time of its last part, no earlier failure, and those fields of Key
+// for each. With ActionFilter.Fold, it has the ID and the time of its last part, no earlier failure, and those fields of Key
 // and Destination in which its parts agree.
 type PastAction struct {
 	ID int64
@@ -57,10 +57,13 @@ type ActionFilter struct {
 	Since, Before time.Time
 	// BelowID matches lower ids, for paging.
 	BelowID int64
-	// Limit is the maximum number of actions. Zero or negative: 100.
+	// Limit is the maximum number of elements. Zero or negative: 100.
 	Limit int
-	// PartsOf is the ID of an action whose parts are returned singly. A MessageKey also selects single parts.
+	// PartsOf is the ID of an action, or of any of its parts. It matches all parts of that action.
 	PartsOf int64
+	// Fold returns each action as a whole. MessageKey and PartsOf override it. Default false: each part is an
+	// element, with a Count of 1.
+	Fold bool
 }
 
 // As returns an Admin on the same database that stores each of its changes with the user's name and a note,

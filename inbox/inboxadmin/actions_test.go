@@ -18,6 +18,7 @@ import (
 // pagedActions lists the actions one at a time, with their counts.
 func (r rig) pagedActions(t *testing.T, f inboxadmin.ActionFilter) (all []string) {
 	t.Helper()
+	f.Fold = true
 	for f.Limit = 1; ; {
 		page, err := r.Actions(t.Context(), f)
 		noError(t, err)
@@ -47,7 +48,7 @@ select 't' || (n % 2), 'billing', n, 'dead', 'permanent error', 'no card', `+pas
 		equal(t, "of a tenant", r.pagedActions(t, inboxadmin.ActionFilter{Key: key("", "t1", "")}), []string{fmt.Sprint("retry ", n/2), "outbox discard 300"})
 		equal(t, "of a key", r.pagedActions(t, inboxadmin.ActionFilter{Key: key("", "", "7")}), []string{"retry 1"})
 
-		all, err := r.Actions(t.Context(), inboxadmin.ActionFilter{})
+		all, err := r.Actions(t.Context(), inboxadmin.ActionFilter{Fold: true})
 		if err != nil || len(all) != 4 || all[0].Key != key("billing", "", "") || !strings.HasPrefix(all[0].User, "program inboxadmin.test") {
 			t.Fatalf("%+v, %v", all, err)
 		}
@@ -55,6 +56,15 @@ select 't' || (n % 2), 'billing', n, 'dead', 'permanent error', 'no card', `+pas
 		if err != nil || len(parts) != n || parts[0].Error != "no card" {
 			t.Errorf("%d parts, %v", len(parts), err)
 		}
+
+		// By default, an export has each message.
+		rows, err := r.Actions(t.Context(), inboxadmin.ActionFilter{Limit: 3 * n})
+		if err != nil || len(rows) != n+602 || rows[1].MessageKey == "" || rows[1].Count != 1 {
+			t.Fatalf("%d rows, %v", len(rows), err)
+		}
+		siblings, err := r.Actions(t.Context(), inboxadmin.ActionFilter{PartsOf: rows[1].ID, Limit: 2 * n})
+		noError(t, err)
+		equal(t, "parts by the id of any of them", siblings, parts)
 	})
 }
 

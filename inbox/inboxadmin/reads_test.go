@@ -127,6 +127,9 @@ func otherCases(r rig, tenant string) []readCase {
 			}
 			return nil
 		}},
+		{"Actions, folded", func(ctx context.Context) error {
+			return errorOf(r.Actions(ctx, inboxadmin.ActionFilter{Limit: 10, Fold: true}))
+		}},
 		{"Actions, the first page", func(ctx context.Context) error { return errorOf(r.Actions(ctx, inboxadmin.ActionFilter{Limit: 10})) }},
 		{"Check", r.Check},
 		{"CheckActions", r.CheckActions},

@@ -17,6 +17,7 @@ func getActions(ctx context.Context, r *request) (_ response, err error) {
 	q := r.query
 	f := inboxadmin.ActionFilter{
 		Key: inbox.Key{Tenant: q.Get("tenant"), Consumer: q.Get("consumer"), MessageKey: q.Get("key")}, Destination: q.Get("destination"), Limit: pageSize + 1,
+		Fold: true,
 	}
 	if f.Since, f.Before, err = r.period(r.now); err == nil && q.Has("below") {
 		f.BelowID, err = positive(q, "below")
