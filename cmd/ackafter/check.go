@@ -25,7 +25,7 @@ distributed, and the settings of each worker. The command changes nothing.
 docs/deploying.md explains each code.
 
 It also reports the states of "ackafter stats" in which work does not get done, and processes
-that ignore a pause. Of these, only "disconnected" is an error.
+that ignore a pause. These are warnings, except that "stopped" is only information.
 
 With a SOURCE (kafka:TOPIC or sqs:QUEUE), it compares the consumer's retention with the
 broker's, because the broker can redeliver a message for as long as it keeps it. The broker
@@ -104,9 +104,8 @@ func (f *checkFlags) check(args []string) error {
 
 // These errors set the exit code after the findings are printed.
 var (
-	errFindings     = errors.New("the exactly-once guarantee does not hold with these settings")
-	errDisconnected = errors.New("a consumer or a relay is disconnected")
-	errWarnings     = errors.New("there are warnings, and --strict is set")
+	errFindings = errors.New("the exactly-once guarantee does not hold with these settings")
+	errWarnings = errors.New("there are warnings, and --strict is set")
 )
 
 func (p *program) check(ctx context.Context, db *database, b *brokers, f *checkFlags) error {
@@ -126,8 +125,6 @@ func (p *program) check(ctx context.Context, db *database, b *brokers, f *checkF
 	}
 	for _, one := range found {
 		switch {
-		case one.Severity == inbox.SeverityError && one.Code == string(driver.Disconnected):
-			return errDisconnected
 		case one.Severity == inbox.SeverityError:
 			return errFindings
 		case one.Severity == inbox.SeverityWarning && f.strict:

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"encoding/json"
 	"testing"
 	"time"
 
@@ -21,8 +22,10 @@ func TestStatsAndCheckAgree(t *testing.T) {
 		o.expect(t, exitOK, "billing is disconnected: no broker: refused", "unknown", "events is failing: all refused: too large")
 		o.lacks(t, "\x1b", "(disconnected)")
 		term.run("stats", "--json").expect(t, exitOK, `"state": "disconnected"`, `"lag": null`, `"state_error": "too large"`)
-		term.run("check", "--accept", weakServer).expect(t, exitFailure, "is disconnected", "no broker: refused", "destination events")
-		term.run("check", "--accept", weakServer+",disconnected").expect(t, exitOK, "too large")
+		term.run("check", "--accept", weakServer).expect(t, exitOK, "disconnected", "no broker: refused", "destination events", "too large")
+		if got := term.severityOf("disconnected"); got != "warning" {
+			t.Errorf("disconnected has the severity %q", got)
+		}
 		if n := term.count(`select count(*) from inbox_instances where report like '%"state":"stuck"%'`); n != 2 {
 			t.Errorf("an older release sees trouble in %d reports, want 2", n)
 		}
@@ -43,11 +46,28 @@ func TestStatsAndCheckAgree(t *testing.T) {
 		term.run("check").lacks(t, "billing", "events")
 		term.insertParked(parkedRow{id: 1, consumer: "billing", key: "2", state: "retry", reason: "attempt failed"})
 		term.run("check", "--accept", weakServer).expect(t, exitOK, "stopped", "parked messages are due")
+		if got := term.severityOf("stopped"); got != "info" {
+			t.Errorf("stopped has the severity %q", got)
+		}
 
 		other.State, other.Reason = driver.Down, "Run ended with an error"
 		term.report(other)
 		term.run("stats").expect(t, exitOK, "billing is down: Run ended with an error")
 	})
+}
+
+// severityOf returns the severity of a finding of "check", or "".
+func (term *terminal) severityOf(code string) string {
+	var out struct {
+		Findings []struct{ Code, Severity string }
+	}
+	noError(term.t, json.Unmarshal([]byte(term.run("check", "--json").stdout), &out))
+	for _, f := range out.Findings {
+		if f.Code == code {
+			return f.Severity
+		}
+	}
+	return ""
 }
 
 // weakServer has the findings about the durability of the tests' servers.

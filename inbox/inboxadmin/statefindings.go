@@ -62,6 +62,7 @@ func (a *Admin) stateFindings(ctx context.Context, consumer string) (found []inb
 	return found, nil
 }
 
+// stateFinding is never an error, so that a check does not block the deployment that repairs the state.
 func stateFinding(subject string, s driver.WorkStatus) inbox.Finding {
 	f := inbox.Finding{
 		Code: string(s.State), Severity: inbox.SeverityWarning, Setting: subject, Value: string(s.State),
@@ -73,8 +74,8 @@ func stateFinding(subject string, s driver.WorkStatus) inbox.Finding {
 	if !s.Since.IsZero() {
 		f.Value += " since " + s.Since.UTC().Format(time.RFC3339)
 	}
-	if s.State == driver.Disconnected { // The others are warnings, so that a check does not block the deployment that repairs them.
-		f.Severity = inbox.SeverityError
+	if s.State == driver.Stopped { // A deployment may stop all instances before its check.
+		f.Severity = inbox.SeverityInfo
 	}
 	return f
 }
