@@ -177,7 +177,8 @@ func (p *program) writeNew(path string, content []byte) (done string, err error)
 			return "", fmt.Errorf("read the existing file: %w", err)
 		case bytes.Equal(existing, content):
 		case bytes.Equal(ownership.Unguarded(existing), ownership.Unguarded(content)):
-			_, _ = fmt.Fprintf(p.stderr, "%s lacks the guard for tables that ackafter did not create: delete the file and run this command again\n", path)
+			_, _ = fmt.Fprintf(p.stderr, "%s lacks the guard for tables that ackafter did not create. Keep it if a database has applied it, "+
+				"and do not run it where a table of yours is named inbox or inbox_*\n", path)
 		default:
 			return "", fmt.Errorf("%s already exists and differs; it was not overwritten", path)
 		}
