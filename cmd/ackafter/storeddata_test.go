@@ -298,10 +298,13 @@ type fixtureFile struct{ dialect, name string }
 
 func (f fixtureFile) String() string { return f.dialect + "-" + f.name }
 
-// The third release stored the same messages as the first.
-func TestStoredKeysVersion10(t *testing.T) {
+// Later releases stored the same messages as the first.
+func TestStoredKeysOfLaterReleases(t *testing.T) {
 	t.Parallel()
-	for _, file := range []fixtureFile{{"postgres", "1fefff1-keys"}, {"sqlite", "1fefff1-keys"}, {"mysql", "1fefff1-keys"}, {"mysql", "v10-keys"}} {
+	for _, file := range []fixtureFile{
+		{"postgres", "1fefff1-keys"}, {"sqlite", "1fefff1-keys"}, {"mysql", "1fefff1-keys"}, {"mysql", "v10-keys"},
+		{"postgres", "48d3302-keys"}, {"sqlite", "48d3302-keys"}, {"mysql", "48d3302-keys"},
+	} {
 		t.Run(file.String(), func(t *testing.T) {
 			t.Parallel()
 			term := loadFixture(t, file.dialect, file.name)

@@ -24,7 +24,7 @@ import (
 func TestStoredOutboxIDs(t *testing.T) {
 	t.Parallel()
 	for _, dialect := range []string{"postgres", "sqlite", "mysql"} {
-		for _, file := range []string{"1fefff1-ids", "v11-ids"} {
+		for _, file := range []string{"1fefff1-ids", "v11-ids", "48d3302-ids"} {
 			t.Run(dialect+"-"+file, func(t *testing.T) {
 				t.Parallel()
 				term := loadFixture(t, dialect, file)
