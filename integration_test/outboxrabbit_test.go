@@ -28,6 +28,8 @@ type rabbitOutbox struct {
 	*outboxRig
 	q   *rabbitLine // The exchange has its queue's name.
 	url string
+
+	idsAreDropped bool // by a wrapper
 }
 
 func newRabbitOutbox(t *testing.T, server *servers.RabbitMQServer) *rabbitOutbox {
@@ -79,7 +81,11 @@ func (r *rabbitOutbox) drain() map[string][]amqp.Delivery {
 		} else if !ok {
 			return all
 		}
-		all[d.MessageId] = append(all[d.MessageId], d)
+		id := d.MessageId
+		if r.idsAreDropped {
+			id, _ = d.Headers[outbox.HeaderID].(string)
+		}
+		all[id] = append(all[id], d)
 	}
 }
 
@@ -94,6 +100,19 @@ func routed(key, id string, headers ...string) outbox.Message {
 
 func TestOutboxRabbitMQFullQueue(t *testing.T) {
 	t.Parallel()
+	for name, wrap := range map[string]func(*rabbitmq.Publisher) broker.Publisher{
+		"no wrapper":         func(p *rabbitmq.Publisher) broker.Publisher { return p },
+		"rebuilt messages":   func(p *rabbitmq.Publisher) broker.Publisher { return rebuilding{Publisher: p} },
+		"rebuilt without ID": func(p *rabbitmq.Publisher) broker.Publisher { return rebuilding{Publisher: p, dropsID: true} },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			relayBesideFullQueue(t, wrap)
+		})
+	}
+}
+
+func relayBesideFullQueue(t *testing.T, wrap func(*rabbitmq.Publisher) broker.Publisher) {
 	const n = 20
 	r := newRabbitOutbox(t, servers.RabbitMQ(t))
 	r.bind(newRabbitQueue(t, r.q.server, "classic", amqp.Table{"x-max-length": 0, "x-overflow": "reject-publish"}, nil), "#.full")
@@ -101,7 +120,10 @@ func TestOutboxRabbitMQFullQueue(t *testing.T) {
 		r.commit(routed([]string{"full", "ok.full"}[i%2], strconv.Itoa(i)))
 	}
 	r.commit(routed("ok", "healthy"))
-	r.start()
+	p := wrap(closing(rabbitmq.OpenPublisher(t.Context(), []string{r.url}, r.q.queue, nil))(t))
+	wrapper, _ := p.(rebuilding)
+	r.idsAreDropped = wrapper.dropsID
+	r.run(p)
 	rows, got := r.awaitRefused(n, 2), r.drain()
 	for _, row := range rows {
 		if !strings.Contains(row.Error, rabbitmq.ErrRefused.Error()) {
@@ -290,12 +312,18 @@ func TestOutboxRabbitMQEventWithoutSubscriber(t *testing.T) {
 }
 
 // rebuilding is a wrapper that copies only some fields of a message.
-type rebuilding struct{ *rabbitmq.Publisher }
+type rebuilding struct {
+	*rabbitmq.Publisher
+	dropsID bool
+}
 
 func (p rebuilding) Publish(ctx context.Context, messages ...*broker.Message) error {
 	copies := make([]*broker.Message, len(messages))
 	for i, m := range messages {
 		copies[i] = &broker.Message{ID: m.ID, Key: m.Key, Headers: m.Headers, Body: m.Body}
+		if p.dropsID {
+			copies[i].ID = ""
+		}
 	}
 	return p.Publisher.Publish(ctx, copies...)
 }
@@ -304,7 +332,7 @@ func TestOutboxRabbitMQRebuiltMessageKeepsItsRoutes(t *testing.T) {
 	t.Parallel()
 	r := newRabbitOutbox(t, servers.RabbitMQ(t))
 	r.commit(routed("nobody", "cc", "CC", "ok"))
-	r.run(rebuilding{closing(rabbitmq.OpenPublisher(t.Context(), []string{r.url}, r.q.queue, nil))(t)})
+	r.run(rebuilding{Publisher: closing(rabbitmq.OpenPublisher(t.Context(), []string{r.url}, r.q.queue, nil))(t)})
 	r.awaitEmpty()
 	if got := r.drain(); len(got["cc"]) != 1 {
 		t.Errorf("the queue has %v", got)

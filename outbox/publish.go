@@ -38,7 +38,7 @@ func (s *sender) publish(ctx context.Context, rows []*driver.OutboxRecord) publi
 	// The further calls need time even after a timeout, and must end within the lease.
 	ctx, cancel := context.WithTimeout(ctx, s.policy.timeout+s.policy.timeout/5)
 	defer cancel()
-	receipts := adapter.NewReceipts(s.publisher)
+	receipts := adapter.NewReceipts(s.publisher, idInHeader)
 	var total published
 	for len(rows) > 0 {
 		result := s.callPublisher(receipts.NextCall(ctx), rows)
@@ -115,7 +115,10 @@ func resultsOf(err error, ids []string) adapter.Results {
 	}
 	unconfirmed := partial.Unconfirmed()
 	if attempt, ok := errors.AsType[*adapter.AttemptError](err); ok && slices.Equal(attempt.Results.Unconfirmed(), unconfirmed) {
-		if !slices.EqualFunc(attempt.Messages, ids, func(m *broker.Message, id string) bool { return m.ID == id }) {
+		isSame := func(m *broker.Message, id string) bool {
+			return n == 1 || m.ID == id || idInHeader(m) == id // A single message has failed in any case.
+		}
+		if !slices.EqualFunc(attempt.Messages, ids, isSame) {
 			return results // A wrapper has split, filtered or reordered the call, so the indexes are those of other messages.
 		}
 		return attempt.Results
@@ -129,6 +132,12 @@ func resultsOf(err error, ids []string) adapter.Results {
 		}
 	}
 	return results
+}
+
+// idInHeader returns m's HeaderID, or "". A wrapper that builds new messages may keep it, and not their ID.
+func idInHeader(m *broker.Message) string {
+	id, _ := m.Headers.Get(HeaderID)
+	return string(id)
 }
 
 // joinsPartialError reports whether err joins a PartialError with other errors, as a wrapper around several publishers

@@ -115,16 +115,17 @@ type PublishLoop struct {
 }
 
 // Run calls try until no message has a temporary failure, or ctx ends. It returns the indexes of the
-// unconfirmed messages and the reason. If all messages are FromOutbox it makes one attempt, and the reason is
+// unconfirmed messages and the reason. For an outbox's relay it makes one attempt, and the reason is
 // an *AttemptError. try must send nothing after it has returned.
 func (l PublishLoop) Run(ctx context.Context, messages []*broker.Message, try func(context.Context, Attempt)) (failed []int, reason error) {
 	a := Attempt{Results: make(Results, len(messages))}
-	if receipts, ok := ctx.Value(receiptsKey{}).(*Receipts); ok {
+	receipts, calledByRelay := ctx.Value(receiptsKey{}).(*Receipts) // A wrapper may have rebuilt the messages without FromOutbox.
+	if calledByRelay {
 		receipts.skip(l.Publisher, messages, a.Results)
 		defer receipts.record(l.Publisher, messages, a.Results)
 	}
 	a.Left = a.Results.Unconfirmed()
-	a.FromOutbox = !slices.ContainsFunc(messages, func(m *broker.Message) bool { return !m.FromOutbox })
+	a.FromOutbox = calledByRelay || !slices.ContainsFunc(messages, func(m *broker.Message) bool { return !m.FromOutbox })
 	a.MayShare = !a.FromOutbox
 	backoff := retry.Backoff{Most: l.MaxBackoff}
 	var last error // the reason for the last retry

@@ -1,6 +1,7 @@
 package adapter
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -18,6 +19,7 @@ import (
 // Receipts is safe for concurrent use.
 type Receipts struct {
 	called broker.Publisher // the publisher that the relay calls directly, which needs no receipts
+	idOf   func(*broker.Message) string
 
 	mu        sync.Mutex
 	attempts  []attemptReceipt // of the current call
@@ -38,8 +40,11 @@ type attemptReceipt struct {
 
 type receiptsKey struct{}
 
-// NewReceipts returns empty receipts for the calls of one publisher or wrapper.
-func NewReceipts(called broker.Publisher) *Receipts { return &Receipts{called: called} }
+// NewReceipts returns empty receipts for the calls of one publisher or wrapper. idOf identifies a message whose
+// ID a wrapper has dropped.
+func NewReceipts(called broker.Publisher, idOf func(*broker.Message) string) *Receipts {
+	return &Receipts{called: called, idOf: idOf}
+}
 
 // NextCall returns the context for a call in which publishers skip what they confirmed in the previous call.
 // After an ambiguous call they skip nothing.
@@ -86,7 +91,7 @@ func (r *Receipts) skip(p broker.Publisher, messages []*broker.Message, results 
 		return
 	}
 	for i, m := range messages {
-		key := receipt{p, m.ID}
+		key := receipt{p, cmp.Or(m.ID, r.idOf(m))}
 		spent, found := r.spent[key]
 		switch {
 		case spent:
@@ -107,6 +112,6 @@ func (r *Receipts) record(p broker.Publisher, messages []*broker.Message, result
 		return
 	}
 	for i, m := range messages {
-		r.attempts = append(r.attempts, attemptReceipt{receipt{p, m.ID}, results[i].Status == Confirmed})
+		r.attempts = append(r.attempts, attemptReceipt{receipt{p, cmp.Or(m.ID, r.idOf(m))}, results[i].Status == Confirmed})
 	}
 }
