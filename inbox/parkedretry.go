@@ -69,7 +69,7 @@ func (c *Consumer[Tx]) newParkedTask(row *driver.ParkedRecord, d *broker.Deliver
 		t.claim, err = c.derive(m)
 		t.key = statusOf(err)
 		// A row without a key does not show that its event is unhandled, and does not stop a duplicate from running.
-		reviewed := row.Reason == ReasonOutsideWindow || isCorrected(m)
+		reviewed := row.Reason == ReasonOutsideWindow
 		t.claim.CheckHorizon = column.IsKeyless(row.MessageKey) && !reviewed
 		if t.hasKey() {
 			c.rekeyParked(t, row)
