@@ -29,7 +29,7 @@ func (s *Store) Begin(ctx context.Context, claims []driver.Claim, o driver.Begin
 	}
 	b, err := s.begin(ctx, set, o)
 	if err != nil {
-		s.standby.Note(ctx, err)
+		s.stale.NoteClaim(ctx, err)
 		return nil, fmt.Errorf("inboxpgx: begin: %w", err)
 	}
 	return b, nil

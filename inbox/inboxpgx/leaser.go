@@ -27,7 +27,7 @@ func (a *claimAttempt) takeOver(ctx context.Context, i int) (taken bool, err err
 func (s *Store) Acquire(ctx context.Context, c driver.Claim, o driver.BeginOptions, d time.Duration) (driver.LeasedClaim, driver.Entry, error) {
 	l, e, err := s.claimForLease(ctx, c, o, d)
 	if err != nil {
-		s.standby.Note(ctx, err)
+		s.stale.NoteClaim(ctx, err)
 		return l, driver.Entry{}, fmt.Errorf("inboxpgx: acquire a key of consumer %q: %w", c.Consumer, err)
 	}
 	return l, e, nil
@@ -61,7 +61,7 @@ func (s *Store) claimForLease(ctx context.Context, c driver.Claim, o driver.Begi
 func (s *Store) Resume(ctx context.Context, c driver.LeasedClaim, o driver.ResumeOptions) (driver.Batch[pgx.Tx], error) {
 	b, err := s.resume(ctx, c, o)
 	if err != nil {
-		s.standby.Note(ctx, err)
+		s.stale.NoteClaim(ctx, err)
 		return nil, fmt.Errorf("inboxpgx: resume: %w", err)
 	}
 	return b, nil

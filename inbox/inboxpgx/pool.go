@@ -14,15 +14,17 @@ import (
 // sharedPool implements sqlstore.DB. Read and Write take one round trip each.
 type sharedPool struct{ s *Store }
 
-func (p sharedPool) Call(ctx context.Context, op string, fn func(ctx context.Context) error) (err error) {
-	if !p.s.sql.Detected() {
-		err = p.withConn(ctx, func(sqlstore.Runner) error { return nil })
-	}
-	if err == nil {
-		err = fn(ctx)
-	}
+func (p sharedPool) Call(ctx context.Context, op string, fn func(ctx context.Context) error) error {
+	err := p.s.stale.Call(ctx, p.Read, func() error {
+		if !p.s.sql.Detected() {
+			if err := p.withConn(ctx, func(sqlstore.Runner) error { return nil }); err != nil {
+				return err
+			}
+		}
+		return fn(ctx)
+	})
 	if err != nil {
-		p.s.standby.Note(ctx, err)
+		p.s.stale.Note(ctx, err)
 		return fmt.Errorf("inboxpgx: %s: %w", op, sqlstore.WrapNoSchema(err))
 	}
 	return nil

@@ -23,7 +23,8 @@ import (
 // Store is an inbox store on PostgreSQL. Its methods may be called concurrently. It needs no closing.
 // The pool belongs to the caller, and must stay open while the store is in use. An open batch holds
 // one connection. The other methods borrow one briefly. If the server refuses a write as read-only, the
-// store resets the pool, so that new connections can reach the primary.
+// store resets the pool, so that new connections can reach the primary. It does the same if its role loses access
+// to the tables, so that new connections can use new credentials.
 //
 // Store has these further methods, which package driver documents:
 //
@@ -48,7 +49,7 @@ type Store struct {
 	pool      *pgxpool.Pool
 	poolSize  int
 	budget    *connbudget.Budget
-	standby   sqlstore.Standby
+	stale     sqlstore.StaleConns
 	schema    string // Config.Schema
 	isolation pgx.TxIsoLevel
 	sql       *sqlstore.Dialect
@@ -126,7 +127,7 @@ func NewWithConfig(pool *pgxpool.Pool, config *Config) (*Store, error) {
 	}
 	s.poolSize = int(pool.Stat().MaxConns())
 	s.budget = connbudget.Of(pool)
-	s.standby.Drop = func(context.Context) { pool.Reset() }
+	s.stale.Drop = func(context.Context) { pool.Reset() }
 	s.shared = sqlstore.New(sharedPool{s}, &s.turns)
 	s.single = pgsql.NewSingle(s.sql.Prefix())
 	if c.Isolation != "" {
@@ -173,7 +174,7 @@ func (s *Store) Check(ctx context.Context) error {
 		if err := sqlstore.CheckVersion(ctx, db.Read); err != nil {
 			return err
 		}
-		return s.standby.Check(ctx, db.Read)
+		return s.stale.Check(ctx, db.Read)
 	})
 }
 

@@ -156,6 +156,7 @@ func (b *batch) start(ctx context.Context, i int) (*sql.Tx, error) {
 	b.run = r
 	r.unsaved = b.noSavepoint
 	r.before = b.options.BeforeStatement
+	r.strict = b.store.strict
 	b.hasRun = true
 	if limited {
 		r.locks = pgsql.WatchLocks(b.options.YieldAfter)

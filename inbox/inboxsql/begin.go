@@ -50,6 +50,7 @@ func (s *Store) beginWithRetries(ctx context.Context, wait time.Duration, open f
 		case s.d.LockTimedOut(err) && ctx.Err() == nil:
 			err = fmt.Errorf("%w: %w", driver.ErrInFlight, err)
 		}
+		s.stale.NoteClaim(ctx, err)
 		return nil, s.failed(ctx, err)
 	}
 }

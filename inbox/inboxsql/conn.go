@@ -63,7 +63,7 @@ const openFailureLasts = time.Minute
 
 // failed records the error of a store call. For a timeout, it adds the probable cause.
 func (s *Store) failed(ctx context.Context, err error) error {
-	s.standby.Note(ctx, err)
+	s.stale.Note(ctx, err)
 	if _, ok := errors.AsType[*openError](err); ok {
 		s.openFailed.Store(time.Now().UnixNano())
 	}

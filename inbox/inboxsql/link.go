@@ -36,6 +36,9 @@ func (l *link) do(ctx context.Context, query string, call func(ctx context.Conte
 		return err
 	}
 	defer l.s.unlock()
+	if err := l.closeEmptyRows(ctx); err != nil {
+		return err
+	}
 	effects, err := l.refuse(query)
 	if err != nil {
 		return err
@@ -146,7 +149,7 @@ func (l *link) refuse(query string) (effects sqltext.Effects, err error) {
 			ErrRefused, effects.Control, sqlstore.RemedyIsolation)
 	case effects.EndsTransaction:
 		err = ErrRefused
-	case (l.s.pgdriver || l.s.unguarded != nil) && l.rowsOpen():
+	case l.s.missesOpenRows() && l.rowsOpen():
 		// These drivers would mistake the unread rows for the response. Every later response, including that to
 		// COMMIT, could then belong to the previous statement.
 		err = fmt.Errorf("inboxsql: %w", errRowsOpen)
@@ -189,7 +192,10 @@ func (l *link) record(ctx context.Context, query string, err error) error {
 
 // mayGoOn reports whether the run can commit after a statement with this result, as a plain transaction could.
 func (l *link) mayGoOn(query string, err error) bool {
-	return err == nil || l.s.tx.Recoverable(query, err)
+	if err == nil {
+		return true
+	}
+	return !l.run.strict && l.s.tx.Recoverable(query, err)
 }
 
 // rowsOpen reports whether the run has open rows. A PostgreSQL driver cannot run another statement

@@ -17,10 +17,12 @@ const writerTimeout = 10 * time.Second
 
 func (p sharedPool) Call(ctx context.Context, op string, fn func(ctx context.Context) error) error {
 	return p.s.call(ctx, op, func(ctx context.Context) error {
-		if err := p.s.detectDialect(ctx); err != nil {
-			return err
-		}
-		return fn(ctx)
+		return p.s.stale.Call(ctx, p.Read, func() error {
+			if err := p.s.detectDialect(ctx); err != nil {
+				return err
+			}
+			return fn(ctx)
+		})
 	})
 }
 

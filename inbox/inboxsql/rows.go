@@ -16,6 +16,7 @@ type rows struct {
 	done   func() // ends the query's context
 	names  []string
 	closed bool
+	empty  bool // closeEmptyRows has closed them
 }
 
 var (
@@ -44,6 +45,28 @@ func (r *rows) closeLocked() error {
 	return err
 }
 
+// closeEmptyRows closes the rows of a handler's statement that has no result set, such as an UPDATE that was sent by
+// Query. In a plain transaction they do not keep another statement from running. The caller holds the lock.
+func (l *link) closeEmptyRows(ctx context.Context) error {
+	if l.run == nil || !l.s.missesOpenRows() {
+		return nil
+	}
+	for open := range l.run.open {
+		r, ok := open.(*rows)
+		if !ok || len(r.raw.Columns()) > 0 {
+			continue
+		}
+		err := r.raw.Next(nil) // On PostgreSQL, a result without columns can have rows.
+		if err == io.EOF {     //nolint:errorlint // See step.
+			r.empty = true
+			l.untrack(r)
+			err = r.closeLocked()
+		}
+		return l.record(ctx, r.query, err) // No other rows can be open.
+	}
+	return nil
+}
+
 // step makes a call that advances the driver's rows, and records its error.
 func (r *rows) step(call func() error) error {
 	ctx := context.Background() // The query's context interrupts the call.
@@ -51,6 +74,9 @@ func (r *rows) step(call func() error) error {
 		return err
 	}
 	defer r.l.s.unlock()
+	if r.empty {
+		return io.EOF
+	}
 	if r.closed {
 		return errRunOver
 	}

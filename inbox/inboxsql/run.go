@@ -16,6 +16,7 @@ type run struct {
 	cancel context.CancelFunc     // ends tx
 	before func(sql string) error // see driver.BeginOptions; may be nil
 	closed chan struct{}          // closed when database/sql is done with it
+	strict bool                   // see Config.FailOnIgnoredError
 
 	over    bool                   // it refuses all statements
 	failed  *driver.StatementError // the first statement that failed

@@ -301,6 +301,9 @@ func (s *session) hasLeftovers() bool {
 	return slices.ContainsFunc(s.runs, func(r *run) bool { return r.usedSession && !r.succeeded })
 }
 
+// missesOpenRows reports whether the driver may send a statement while the rows of another are unread.
+func (s *session) missesOpenRows() bool { return s.pgdriver || s.unguarded != nil }
+
 // scan returns the effects of a handler's query.
 func (s *session) scan(query string) sqltext.Effects {
 	if s.unguarded != nil {

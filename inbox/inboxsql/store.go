@@ -18,7 +18,8 @@ import (
 
 // Store is an inbox store on a *sql.DB. Its methods may be called concurrently. It needs no closing.
 // The caller closes the *sql.DB after the consumers have stopped. If the server refuses a write as
-// read-only, the store closes the idle connections, so that new ones can reach the primary.
+// read-only, the store closes the idle connections, so that new ones can reach the primary. It does the same
+// if its role loses access to the tables, so that new connections can use new credentials.
 //
 // Store has these further methods, which package driver documents:
 //
@@ -45,8 +46,9 @@ type Store struct {
 	sql        *sqlstore.Dialect // that of d
 	timeout    time.Duration
 	noChaining bool
+	strict     bool // Config.FailOnIgnoredError
 	budget     *connbudget.Budget
-	standby    sqlstore.Standby
+	stale      sqlstore.StaleConns
 	openFailed atomic.Int64 // when the driver last failed to connect, in Unix nanoseconds
 	parks      atomic.Int64 // counts the transactions that have parked a message
 	turns      turns.Turns
@@ -97,6 +99,11 @@ type Config struct {
 	// message keys must not appear in logged or traced SQL. On MySQL, chaining saves three round trips or more,
 	// and keys appear in the SQL either way. SQLite ignores it.
 	NoChaining bool
+
+	// FailOnIgnoredError rolls a run back with inbox.ErrSwallowed if any of its statements has failed, unless the handler
+	// has rolled back to a savepoint since. PostgreSQL always does that. Default false: on MySQL and SQLite a handler may
+	// ignore an error about its data, such as a violated constraint, and its other writes commit as in a plain transaction.
+	FailOnIgnoredError bool
 }
 
 const defaultTimeout = 30 * time.Second
@@ -124,9 +131,9 @@ func NewWithConfig(db *sql.DB, cfg *Config) (*Store, error) {
 	if err != nil {
 		return nil, fmt.Errorf("inboxsql: %w", err)
 	}
-	s := &Store{db: db, d: d, sql: d.SQL(), timeout: max(c.Timeout, 0), noChaining: c.NoChaining, budget: connbudget.Of(db)}
+	s := &Store{db: db, d: d, sql: d.SQL(), timeout: max(c.Timeout, 0), noChaining: c.NoChaining, strict: c.FailOnIgnoredError, budget: connbudget.Of(db)}
 	s.shared = sqlstore.New(sharedPool{s}, &s.turns)
-	s.standby.Drop = s.dropIdle
+	s.stale.Drop = s.dropIdle
 	return s, nil
 }
 
@@ -177,7 +184,7 @@ func (s *Store) check(ctx context.Context) error {
 		err = sqlstore.CheckVersion(ctx, pool.Read)
 	}
 	if err == nil {
-		err = s.standby.Check(ctx, pool.Write)
+		err = s.stale.Check(ctx, pool.Write)
 	}
 	return orContextError(ctx, err)
 }

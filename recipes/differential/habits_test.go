@@ -1,6 +1,8 @@
 package differential_test
 
 import (
+	"context"
+	"errors"
 	"fmt"
 
 	"github.com/ackafter/ackafter/internal/sqlstate"
@@ -103,7 +105,27 @@ func postgresReadsAfterLock(d *target) bool { return onPostgres(d) && readsAfter
 
 var lockTableAndBook = inOrder(statements("lock table bookings in share row exclusive mode"), bookIfFree(countBookings))
 
+// updateByQuery sends another statement before it closes the rows of an UPDATE.
+func updateByQuery(query string, args ...any) handler {
+	return func(r *run) error {
+		result, err := r.sql.QueryContext(context.WithoutCancel(r.ctx), r.expand(query), args...)
+		if err != nil {
+			return err
+		}
+		defer result.Close()
+		if err := r.exec(book); err != nil {
+			return err
+		}
+		if result.Next() {
+			return errors.New("the UPDATE has returned a row")
+		}
+		return result.Err()
+	}
+}
+
 var guards = []habit{
+	{"update by a query", onSQLTx, updateByQuery(deposit), rows{balance: messages, bookings: messages}},
+	{"update by a prepared query", onMySQL, updateByQuery(deposit+" and 1 = ?", 1), rows{balance: messages, bookings: messages}},
 	{"count for update", locksGaps, bookIfFree(countBookings + " for update"), bookedOnce},
 	{"lock the room and count", readsAfterLock, inOrder(statements(lockRoom), bookIfFree(countBookings)), bookedOnce},
 	{"update the room and count", nil, inOrder(statements(deposit), bookIfFree(countBookings)), rows{balance: messages, bookings: rooms}},

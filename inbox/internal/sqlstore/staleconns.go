@@ -1,0 +1,119 @@
+package sqlstore
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"github.com/ackafter/ackafter/internal/sqlstate"
+)
+
+const (
+	// These limit how often StaleConns replaces a pool's connections, which may still serve the application. A missing
+	// grant can last much longer than a switchover.
+	readOnlyDropInterval = time.Second
+	deniedDropInterval   = 15 * time.Second
+	// roleCheckTimeout limits the query of roleIsRevoked.
+	roleCheckTimeout = 2 * time.Second
+)
+
+// StaleConns replaces connections that are healthy, so that no pool would replace them, but of no use: they
+// lead to a demoted primary, or their role has been revoked in favor of a new one. Its methods may be called
+// concurrently, by callers that hold no connection.
+type StaleConns struct {
+	// Drop closes the pool's connections.
+	Drop func(ctx context.Context)
+
+	readOnly  atomic.Bool  // the last write was refused
+	hadTables atomic.Bool  // a call has succeeded
+	dropped   atomic.Int64 // when, in Unix nanoseconds
+}
+
+// Note records the error of one of the store's own statements.
+func (s *StaleConns) Note(ctx context.Context, err error) {
+	if HasState(err, ReadOnly) {
+		s.readOnly.Store(true)
+		s.dropEvery(ctx, readOnlyDropInterval)
+	}
+}
+
+// NoteClaim is Note for a claim, which every role of a service must be able to make.
+func (s *StaleConns) NoteClaim(ctx context.Context, err error) {
+	s.Note(ctx, err)
+	if isInaccessible(err) && s.hadTables.Load() {
+		s.dropEvery(ctx, deniedDropInterval)
+	}
+}
+
+// Call runs a call of the store that is not a claim. read runs a query on the same pool.
+//
+// PostgreSQL hides a schema of the search path from a role that may not use it. A missing table ends Run, so Call
+// confirms that error on a new connection.
+func (s *StaleConns) Call(ctx context.Context, read Runner, call func() error) error {
+	const tries = 3 // A connection that was in use may outlast the first Drop.
+	for try := 1; ; try++ {
+		err := call()
+		if err == nil {
+			s.hadTables.Store(true)
+		}
+		if !isInaccessible(err) || !s.hadTables.Load() {
+			return err
+		}
+		revoked := roleIsRevoked(ctx, read)
+		switch {
+		case !isMissingTable(err):
+			if revoked {
+				s.dropEvery(ctx, deniedDropInterval)
+			}
+			return err
+		case try == tries:
+			s.hadTables.Store(false) // They are really gone.
+			return err
+		case revoked:
+			s.dropEvery(ctx, 0)
+		case time.Since(time.Unix(0, s.dropped.Load())) > deniedDropInterval:
+			return err // No other call has just replaced the connection, so only this table is missing.
+		}
+	}
+}
+
+func isInaccessible(err error) bool {
+	const undefinedObject = "42704" // such as the role of the session
+	return HasState(err, InsufficientPrivilege, undefinedObject) || isMissingTable(err)
+}
+
+// isMissingTable is for PostgreSQL only.
+func isMissingTable(err error) bool {
+	if explained, ok := errors.AsType[*noOutboxError](err); ok {
+		err = explained.cause
+	}
+	return err != nil && sqlstate.Of(err) == UndefinedTable
+}
+
+// roleIsRevoked distinguishes that from a missing grant or table for an optional feature.
+func roleIsRevoked(ctx context.Context, read Runner) bool {
+	ctx, cancel := context.WithTimeout(ctx, roleCheckTimeout)
+	defer cancel()
+	return isInaccessible(CheckVersion(ctx, read))
+}
+
+func (s *StaleConns) dropEvery(ctx context.Context, interval time.Duration) {
+	last := s.dropped.Load()
+	now := time.Now().UnixNano()
+	if time.Duration(now-last).Abs() >= interval && s.dropped.CompareAndSwap(last, now) {
+		s.Drop(ctx)
+	}
+}
+
+// Check tries a write if the last one was refused. Until then a store may be used to read from a standby.
+func (s *StaleConns) Check(ctx context.Context, run Runner) error {
+	if !s.readOnly.Load() {
+		return nil
+	}
+	err := run(ctx, statement(`delete from @inbox_guard where false`))
+	if !HasState(err, ReadOnly) {
+		s.readOnly.Store(err != nil)
+	}
+	return err
+}
