@@ -1,0 +1,177 @@
+package swarm
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"time"
+
+	"github.com/ackafter/ackafter/idempotency"
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/webhook"
+)
+
+// This file has both ends of the routes without a broker.
+
+// send delivers an event at least once by its route.
+func (w *world) send(e *event) {
+	w.log.Info("SEND", "event", e)
+	switch e.route {
+	case viaBroker, viaPipeline:
+		w.queues[e.route].Publish(e.message())
+	case viaWebhook:
+		w.startClient(e, (*process).callWebhook)
+	case viaHTTP:
+		w.startClient(e, (*process).callAPI)
+	case viaClaim:
+		w.startClient(e, (*process).callClaim)
+	}
+}
+
+// startClient repeats a call until its response is final and arrives.
+func (w *world) startClient(e *event, call func(*process, *event) (final bool)) {
+	w.clients.Add(1)
+	w.goroutines.Go(func() {
+		defer w.clients.Add(-1)
+		for !w.serve(func(p *process) bool { return call(p, e) }) || w.chance(lostAcks, 0.2) {
+			sleep(w.t.Context(), w.upTo(8*time.Second))
+		}
+	})
+}
+
+// callProcess is the loop of use-it-with.md.
+func (p *process) callProcess(e *event) bool {
+	result, err := p.orders.Process(p.alive, e.message())
+	if err != nil {
+		e.failures.Add(1)
+		sleep(p.alive, p.w.upTo(time.Second))
+		_, err = p.orders.Park(p.alive, e.message(), err)
+	} else if result.Outcome == inbox.Replay {
+		p.checkResult(e, result.Value)
+	}
+	if err == nil {
+		p.w.checkStored(ackFollowsCommit, e)
+	}
+	return err == nil
+}
+
+func (p *process) checkResult(e *event, result []byte) {
+	readsMarker := p.w.has(newKey) && !p.hasNewKey
+	mayBeEmpty := readsMarker || e.forgotten.Load()
+	if len(result) == 0 && mayBeEmpty {
+		return
+	}
+	if len(result) == 0 || !p.w.hasCommitted(e, decode[int](result)) {
+		p.w.violates(replayReturnsResult, e, "the result is %q", result)
+	}
+}
+
+func (p *process) callClaim(e *event) bool { return p.claim(p.alive, e) == nil }
+
+func (s *service[Tx]) claimInOwnTransaction(ctx context.Context, e *event) error {
+	ctx, cancel := context.WithTimeout(ctx, s.w.config.Purge.Grace/2)
+	defer cancel()
+	var entry inbox.Entry
+	err := s.transact(ctx, func(tx Tx) (err error) {
+		entry, err = s.store.Claim(ctx, tx, string(viaClaim), e.key, inbox.WithFingerprint([]byte(e.id())), inbox.WithMessage(e.message()))
+		if err != nil || entry.Outcome != inbox.FirstAttempt {
+			return err
+		}
+		r := s.w.newRun(e)
+		if err := s.write(ctx, tx, r); err != nil {
+			return err
+		}
+		if s.w.chance(failures, 0.2) {
+			r.failed.Store(true)
+			return errInjected
+		}
+		return nil
+	})
+	lostToRival := entry.Outcome == inbox.Conflict && e.contested.Load()
+	if err == nil && !lostToRival {
+		s.w.checkStored(writesHappenOnce, e)
+	}
+	return err
+}
+
+func (p *process) post(to http.Handler, e *event) *httptest.ResponseRecorder {
+	request := httptest.NewRequestWithContext(p.alive, http.MethodPost, "/", bytes.NewReader(e.body()))
+	request.Header.Set("Content-Type", "application/json")
+	request.Header.Set("Idempotency-Key", e.key)
+	response := httptest.NewRecorder()
+	to.ServeHTTP(response, request)
+	p.log.Info("RESPONSE", "event", e, "status", response.Code, "body", response.Body.String())
+	return response
+}
+
+// partner is a webhook.Verifier without a signature.
+type partner struct{ w *world }
+
+func (partner) Verify(*http.Request, []byte) error { return nil }
+
+func (p partner) Event(_ *http.Request, body []byte) (webhook.Event, error) {
+	e := p.w.eventOf(body)
+	return webhook.Event{ID: e.id(), Time: e.at}, nil
+}
+
+func (s *service[Tx]) newWebhook(orders *inbox.Consumer[Tx]) http.Handler {
+	return must(webhook.Handler(orders, partner{s.w}, &webhook.Config{StoreFirst: s.w.has(storeFirst), Logger: s.log}))
+}
+
+func (p *process) callWebhook(e *event) bool {
+	accepted := p.post(p.webhook, e).Code == http.StatusOK
+	if accepted {
+		p.w.checkStored(okMeansStored, e)
+	}
+	return accepted
+}
+
+// newAPI returns an endpoint that responds with the number of its run.
+func (s *service[Tx]) newAPI() http.Handler {
+	w := s.w
+	config := &idempotency.Config{Logger: s.log, HandlerTimeout: w.config.HandlerTimeout, Wait: w.scale(5 * time.Second)}
+	if w.has(leased) {
+		config.Mode = idempotency.Leased
+	}
+	keys := must(idempotency.New(s.store, string(viaHTTP), config))
+	return keys.Handler(http.HandlerFunc(func(response http.ResponseWriter, request *http.Request) {
+		r := w.newRun(w.eventOf(must(io.ReadAll(request.Body))))
+		tx, err := keys.Tx(request.Context())
+		if err == nil {
+			err = s.write(request.Context(), tx, r)
+		}
+		status := http.StatusCreated
+		switch {
+		case err != nil, w.chance(failures, 0.2):
+			status = http.StatusServiceUnavailable
+		case w.chance(failures, 0.2):
+			status = http.StatusUnprocessableEntity
+		}
+		r.failed.Store(status != http.StatusCreated)
+		response.WriteHeader(status)
+		fmt.Fprint(response, r.number)
+	}))
+}
+
+func (p *process) callAPI(e *event) bool {
+	response := p.post(p.api, e)
+	status := response.Code
+	switch {
+	case status >= http.StatusInternalServerError, response.Header().Get("Retry-After") != "":
+		return false
+	case status == http.StatusGone && e.forgotten.Load(), status == http.StatusConflict && e.contested.Load():
+		return true
+	case status == http.StatusUnprocessableEntity:
+	case status != http.StatusCreated, !p.w.hasCommitted(e, decode[int](response.Body.Bytes())):
+		p.w.violates(responseFollowsCommit, e, "the response %d %s has no commit", status, response.Body)
+	}
+	got := fmt.Sprint(status, " ", response.Body)
+	e.response.CompareAndSwap(nil, &got)
+	if first := *e.response.Load(); got != first {
+		p.w.violates(retryGetsSameResponse, e, "the responses are %s and %s", first, got)
+	}
+	return true
+}

@@ -1,0 +1,136 @@
+package swarm
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+)
+
+// feature is a part of the product or a fault that a seed turns on or off.
+type feature string
+
+var allFeatures []feature
+
+func declare(name feature) feature {
+	allFeatures = append(allFeatures, name)
+	return name
+}
+
+// Settings and parts of the product.
+var (
+	batches      = declare("batch")
+	bulk         = declare("bulk")
+	unordered    = declare("unordered")
+	deadBlock    = declare("deadblock")
+	smallLanes   = declare("smalllanes")
+	smallQueue   = declare("smallqueue")
+	breaker      = declare("breaker")
+	rateLimit    = declare("rate")
+	tenants      = declare("tenants")
+	newKey       = declare("newkey") // Config.PreviousKey
+	oldKey       = declare("oldkey") // some processes still have the previous key function
+	afterCommit  = declare("aftercommit")
+	relay        = declare("outbox")
+	scheduled    = declare("scheduled")
+	purge        = declare("purge")
+	deadCopies   = declare("copies")
+	fedSource    = declare("fed")
+	processCalls = declare("process")
+	webhooks     = declare("webhook")
+	storeFirst   = declare("storefirst")
+	requests     = declare("http")
+	leased       = declare("leased")
+	pipelines    = declare("pipeline")
+	ownClaims    = declare("claim")
+)
+
+// What producers send.
+var (
+	duplicates = declare("duplicates")
+	conflicts  = declare("conflicts")
+	badKeys    = declare("badkeys")
+	longKeys   = declare("longkey")
+	poison     = declare("poison")
+)
+
+// Faults of the user's code and its dependencies.
+var (
+	failures  = declare("fail")
+	slowness  = declare("slow")
+	deadlocks = declare("deadlock")
+	postpones = declare("postpone")
+	outage    = declare("outage")
+	keyOutage = declare("keyoutage") // no key can be derived for a while
+	keyBug    = declare("keybug")    // every key is invalid for a while
+)
+
+// Faults of processes, brokers and the database.
+var (
+	crashes      = declare("crash")
+	restarts     = declare("restart")
+	rebalances   = declare("rebalance")
+	rewinds      = declare("rewind")
+	lostAcks     = declare("lostack")
+	brokerDown   = declare("brokerdown")
+	brokenLinks  = declare("dbfault")
+	databaseDown = declare("dbdown")
+)
+
+// What operators do.
+var (
+	pauses      = declare("pause")
+	retries     = declare("retry")
+	discards    = declare("discard")
+	corrections = declare("correct")
+	erasures    = declare("forget")
+)
+
+type featureSet map[feature]bool
+
+// drawFeatures draws the same numbers whatever the flags say, so that -off changes nothing else in a seed.
+func drawFeatures(r *rand.Rand) featureSet {
+	set := featureSet{}
+	share := pick(r, 0.25, 0.5, 0.75)
+	for _, f := range allFeatures {
+		drawn := r.Float64() < share
+		set[f] = (drawn || forcedOn[f]) && !forcedOff[f]
+	}
+	for f, base := range map[feature]feature{oldKey: newKey, scheduled: relay, storeFirst: webhooks, leased: requests} {
+		set[f] = set[f] && set[base]
+	}
+	if set[unordered] {
+		set[deadBlock] = false // inbox.New refuses both.
+	}
+	if set[oldKey] && set[purge] {
+		set[conflicts] = false // changing-the-key.md: "A marker expires with the first event of its previous key."
+	}
+	return set
+}
+
+// has reports whether any of the features is on.
+func (s featureSet) has(features ...feature) bool {
+	return slices.ContainsFunc(features, func(f feature) bool { return s[f] })
+}
+
+// String implements flag.Value.
+func (s featureSet) String() string {
+	var names []string
+	for _, f := range allFeatures {
+		if s[f] {
+			names = append(names, string(f))
+		}
+	}
+	return strings.Join(names, ",")
+}
+
+// Set implements flag.Value.
+func (s featureSet) Set(names string) error {
+	for name := range strings.FieldsFuncSeq(names, func(r rune) bool { return r == ',' }) {
+		if !slices.Contains(allFeatures, feature(name)) {
+			return fmt.Errorf("%q is none of the features %v", name, allFeatures)
+		}
+		s[feature(name)] = true
+	}
+	return nil
+}

@@ -1,0 +1,59 @@
+package swarm
+
+import (
+	"os"
+	"strings"
+	"testing"
+)
+
+// rule is a sentence of the manual.
+type rule struct{ page, sentence string }
+
+var allRules []rule
+
+func promise(page, sentence string) rule {
+	allRules = append(allRules, rule{page, sentence})
+	return rule{page, sentence}
+}
+
+var (
+	writesHappenOnce     = promise("contract.md", "Writes through the handler's transaction happen exactly once")
+	ackFollowsCommit     = promise("contract.md", "The consumer acks a message only after its writes or its parked row have committed.")
+	failedRunRollsBack   = promise("contract.md", "Any other error, a panic or a timeout | Roll back")
+	firstWriteStands     = promise("contract.md", "The key has another fingerprint. The first write stands")
+	lanesKeepOrder       = promise("contract.md", "run one at a time, in delivery order")
+	deadAfterMaxAttempts = promise("contract.md", "After `Retry.MaxAttempts` failures the message becomes a **dead letter**")
+	resumesByItself      = promise("contract.md", "resumes by itself")
+	replayReturnsResult  = promise("contract.md", "`Process` returns the result stored by `m.SetResult`.")
+	runsAfterCommit      = promise("contract.md", "`fn` runs at most once, after the confirmed commit of that run")
+	parkedOrHandled      = promise("architecture.md", "a message cannot be both parked and handled")
+	pauseStopsHandlers   = promise("flow-control.md", "During a pause no handler starts")
+	pauseTakesEffect     = promise("flow-control.md", "The pause takes effect within 5 s")
+	discardStopsMessage  = promise("operations.md", "stops a redelivery from running")
+	forgetErases         = promise("operations.md", "It erases results, pipeline steps, and the bodies, headers and error texts of parked messages.")
+
+	publishesAfterCommit = promise("outbox.md", "a relay publishes it after the commit")
+	outboxKeepsOrder     = promise("outbox.md", "the broker confirms A's message before B's is first sent")
+	idIdentifiesMessage  = promise("outbox.md", "Key the next inbox on the id")
+	notSentBeforeTime    = promise("outbox.md", "a time before which the message is not sent")
+	cancelledIsNeverSent = promise("outbox.md", "If `Cancel` returns true and its transaction commits, the message is never sent.")
+
+	okMeansStored         = promise("webhooks.md", "Only a 200 says that the event is stored.")
+	responseFollowsCommit = promise("http.md", "commits the key, the writes and the response in one transaction, then sends the response")
+	retryGetsSameResponse = promise("http.md", "replays the stored response to every retry")
+
+	completedStepsAreSkipped = promise("pipelines.md", "the next attempt skips the completed steps")
+	keyedCallIsRepeatedAsIs  = promise("pipelines.md", "repeated with the same key and bytes")
+	repeatedIfNotHappened    = promise("pipelines.md", "repeated only if it did not happen")
+	onceIsNotRepeated        = promise("pipelines.md", "`Once` | not repeated")
+)
+
+func TestManualStatesEachRule(t *testing.T) {
+	t.Parallel()
+	for _, r := range allRules {
+		page := string(must(os.ReadFile("../../docs/" + r.page)))
+		if !strings.Contains(strings.Join(strings.Fields(page), " "), r.sentence) {
+			t.Errorf("%s does not say: %s", r.page, r.sentence)
+		}
+	}
+}

@@ -1,0 +1,171 @@
+package swarm
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"time"
+
+	"github.com/ackafter/ackafter/inbox/driver"
+)
+
+// run applies the schedule, ends the faults, waits until everything has drained, and checks the history.
+func (w *world) run() {
+	defer w.report()
+	w.replaceAll()
+	for step := range *stepCount {
+		r := rand.New(rand.NewPCG(w.seed, step+1))
+		w.sendNewEvents(r)
+		w.wait(pick(r, 0, time.Millisecond, 100*time.Millisecond))
+		w.act(r)
+		w.act(r)
+		w.wait(pick(r, 0, 10*time.Millisecond, 300*time.Millisecond, 300*time.Millisecond, 2*time.Second, 10*time.Second))
+	}
+	w.calm.Store(true)
+	w.log.Info("FAULT", "kind", "none from now on")
+	if w.has(oldKey) {
+		w.replaceAll()
+	}
+	drained := w.drain()
+
+	w.mu.Lock()
+	w.ended.Store(true)
+	w.mu.Unlock()
+	for _, p := range w.fleet {
+		p.retire()
+	}
+	w.goroutines.Wait()
+	w.checkHistory(drained)
+}
+
+func (w *world) replaceAll() {
+	for place := range w.fleet {
+		w.replace(place)
+	}
+}
+
+// wait lets time pass, and then replaces the processes that have crashed.
+func (w *world) wait(d time.Duration) {
+	sleep(w.t.Context(), w.scale(d))
+	for place, p := range w.fleet {
+		if p.alive.Err() != nil {
+			w.replace(place)
+		}
+	}
+}
+
+func (w *world) sendNewEvents(r *rand.Rand) {
+	needs := map[route]feature{viaWebhook: webhooks, viaHTTP: requests, viaPipeline: pipelines, viaClaim: ownClaims}
+	for range pick(r, 1, 1, 2, 8) {
+		via := pick(r, viaBroker, viaBroker, viaBroker, viaBroker, viaWebhook, viaHTTP, viaPipeline, viaClaim)
+		if !w.has(needs[via]) {
+			via = viaBroker
+		}
+		w.send(w.newEvent(r, via))
+	}
+}
+
+// act draws one action, and carries it out if its feature is on.
+func (w *world) act(r *rand.Rand) {
+	place := r.IntN(len(w.fleet))
+	lookBack := min(pick(r, 5, 100), len(w.events))
+	earlier := w.events[len(w.events)-1-r.IntN(lookBack)]
+	action := pick(r, duplicates, duplicates, duplicates, duplicates, conflicts, conflicts, processCalls, processCalls, processCalls,
+		pauses, pauses, retries, retries, retries, discards, corrections, erasures, erasures, deadCopies,
+		crashes, restarts, rebalances, rewinds, outage, keyOutage, keyBug, failures, databaseDown, brokerDown)
+	if !w.has(action) {
+		return
+	}
+	switch action {
+	case duplicates:
+		w.send(earlier)
+		w.send(earlier)
+	case conflicts:
+		earlier.contested.Store(true)
+		w.send(w.addEvent(r, earlier.subject))
+	case processCalls:
+		if earlier.route == viaBroker {
+			earlier.leftLane.Store(true)
+			w.startClient(earlier, (*process).callProcess)
+		}
+	case pauses:
+		w.pause(pick(r, string(viaBroker), string(viaBroker), string(viaPipeline), destination), w.scale(pick(r, 0, 3*time.Second, 20*time.Second)))
+	case retries:
+		w.onSomeRows(r, w.retry)
+	case discards:
+		w.onSomeRows(r, w.discard)
+	case corrections:
+		w.onSomeRows(r, w.correct)
+	case erasures:
+		w.forget(earlier)
+	case deadCopies:
+		w.redrive()
+	case crashes:
+		w.fleet[place].crash()
+	default:
+		w.disturb(r, action, place)
+	}
+}
+
+func (w *world) disturb(r *rand.Rand, fault feature, place int) {
+	p := w.fleet[place]
+	via := pick(r, viaBroker, viaBroker, viaPipeline)
+	switch fault {
+	case restarts:
+		p.log.Info("FAULT", "kind", fault)
+		w.replace(place)
+	case rebalances:
+		p.log.Info("FAULT", "kind", fault, "of", via)
+		pick(r, p.sources[via].Recall, p.sources[via].Revoke)()
+	case rewinds:
+		w.log.Info("FAULT", "kind", fault, "of", via)
+		w.queues[via].Rewind()
+	default:
+		length := w.scale(pick(r, 200*time.Millisecond, 2*time.Second, 15*time.Second))
+		w.log.Info("FAULT", "kind", fault, "length", length)
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.faultEnds[fault] = time.Now().Add(length)
+	}
+}
+
+// backlog is the work that is left.
+type backlog struct{ clients, unacked, parked, unsent int }
+
+// backlog counts in the direction in which work moves, so that it misses none.
+func (w *world) backlog() backlog {
+	left := backlog{clients: int(w.clients.Load())}
+	for _, queue := range w.queues {
+		stats := queue.Stats()
+		left.unacked += stats.Ready + stats.InFlight
+	}
+	left.parked = w.count(`select count(*) from inbox_parked where state in ('retry', 'waiting') or copy_at is not null`)
+	left.unsent = w.count(`select (select count(*) from inbox_scheduled) + (select count(*) from inbox_outbox)`)
+	return left
+}
+
+// drain reports whether the backlog has gone.
+func (w *world) drain() bool {
+	const patience = 2 * time.Minute
+	seen := map[backlog]bool{}
+	for progress := time.Now(); time.Since(progress) < patience; w.wait(2 * time.Second) {
+		if w.has(deadBlock) { // These lanes wait for an operator.
+			for _, row := range w.parked(driver.ParkedDead) {
+				pick(w.dice, w.retry, w.discard)(row)
+			}
+		}
+		left := w.backlog()
+		if left == (backlog{}) {
+			return true
+		}
+		if !seen[left] {
+			seen[left] = true
+			progress = time.Now()
+		}
+	}
+	var states []string
+	for _, p := range w.fleet {
+		states = append(states, fmt.Sprintf("%s: %+v", p.name, p.orders.Health().Work))
+	}
+	w.violates(resumesByItself, nil, "no progress for %v with %+v; %v", patience, w.backlog(), states)
+	return false
+}

@@ -1,0 +1,110 @@
+package swarm
+
+import (
+	"context"
+	"database/sql"
+	sqldriver "database/sql/driver"
+	"net"
+	"sync/atomic"
+	"syscall"
+	"testing"
+
+	"github.com/go-sql-driver/mysql"
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/jackc/pgx/v5/stdlib"
+
+	"github.com/ackafter/ackafter/inbox/inboxpgx"
+	"github.com/ackafter/ackafter/inbox/inboxsql"
+	"github.com/ackafter/ackafter/internal/testutil/mysqltest"
+	"github.com/ackafter/ackafter/internal/testutil/pgtest"
+	"github.com/ackafter/ackafter/internal/testutil/testenv"
+)
+
+var servers = []struct {
+	name string
+	open func(t *testing.T, seed uint64) backend
+}{
+	{"pgx", onPGX},
+	{"stdlib", onStdlib},
+	{"MariaDB", func(t *testing.T, seed uint64) backend { return onMySQL(t, seed, mysqltest.MariaDB) }},
+	{"MySQL", func(t *testing.T, seed uint64) backend {
+		testenv.FullOnly(t)
+		return onMySQL(t, seed, mysqltest.MySQL84)
+	}},
+}
+
+func postgres(t *testing.T) func(link) *pgxpool.Config {
+	address := pgtest.Empty(t, pgtest.Server(t)).Address(t)
+	return func(l link) *pgxpool.Config {
+		config := must(pgxpool.ParseConfig(address))
+		config.MaxConns = poolSize
+		config.ConnConfig.RuntimeParams["deadlock_timeout"] = "100ms" // It is scaled like HandlerTimeout.
+		config.ConnConfig.DialFunc = l.dial
+		return config
+	}
+}
+
+func onPGX(t *testing.T, _ uint64) backend {
+	config := postgres(t)
+	return newBackend(t, stdlib.GetConnector(*config(healthy).ConnConfig), func(l link) pool[pgx.Tx] {
+		db := must(pgxpool.NewWithConfig(t.Context(), config(l)))
+		return pool[pgx.Tx]{
+			store: must(inboxpgx.New(db)),
+			exec: func(ctx context.Context, tx pgx.Tx, statement string) error {
+				_, err := tx.Exec(ctx, statement)
+				return err
+			},
+			transact: func(ctx context.Context, work func(pgx.Tx) error) error { return pgx.BeginFunc(ctx, db, work) },
+			close:    db.Close,
+		}
+	})
+}
+
+func isolationOf(seed uint64) *inboxsql.Config {
+	levels := []sql.IsolationLevel{sql.LevelReadCommitted, sql.LevelRepeatableRead}
+	return &inboxsql.Config{Isolation: levels[seed%2]}
+}
+
+func onStdlib(t *testing.T, seed uint64) backend {
+	config := postgres(t)
+	return sqlBackend(t, isolationOf(seed), func(l link) sqldriver.Connector { return stdlib.GetConnector(*config(l).ConnConfig) })
+}
+
+func onMySQL(t *testing.T, seed uint64, variable string) backend {
+	dsn := mysqltest.Empty(t, testenv.Server(t, variable))
+	return sqlBackend(t, isolationOf(seed), func(l link) sqldriver.Connector {
+		config := mysqltest.Parse(t, dsn)
+		config.DialFunc = l.dial
+		config.Logger = &mysql.NopLogger{}
+		return must(mysql.NewConnector(config))
+	})
+}
+
+func (l link) dial(ctx context.Context, network, address string) (net.Conn, error) {
+	if l.breaks() {
+		return nil, &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}
+	}
+	conn, err := new(net.Dialer).DialContext(ctx, network, address)
+	if err != nil {
+		return nil, err
+	}
+	context.AfterFunc(l.alive, func() { conn.Close() })
+	return &socket{Conn: conn, link: l}, nil
+}
+
+// socket can break after a write, so that the response is lost.
+type socket struct {
+	net.Conn
+	link
+	writes atomic.Int32
+}
+
+func (s *socket) Write(b []byte) (int, error) {
+	n, err := s.Conn.Write(b)
+	loggedIn := s.writes.Add(1) > 2 // MySQL blocks a host after many broken logins.
+	if loggedIn && s.breaks() {
+		s.Close()
+	}
+	return n, err
+}

@@ -1,0 +1,148 @@
+package swarm
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/keyfunc"
+	"github.com/ackafter/ackafter/outbox"
+)
+
+// service is the user's code in a process. All its parts share one pool.
+type service[Tx any] struct {
+	*process
+	pool[Tx]
+	box *outbox.Outbox[Tx]
+}
+
+func (s *service[Tx]) start() {
+	if s.w.has(relay) {
+		s.startRelay()
+	}
+	if s.w.has(requests) {
+		s.api = s.newAPI()
+	}
+	if s.w.has(pipelines) {
+		s.consume(s.newPipeline(), viaPipeline)
+	}
+	orders := s.newConsumer()
+	if s.w.has(webhooks) {
+		s.webhook = s.newWebhook(orders)
+	}
+	s.orders = orders
+	s.claim = s.claimInOwnTransaction
+	s.consume(orders, viaBroker)
+}
+
+func (s *service[Tx]) newConsumer() *inbox.Consumer[Tx] {
+	config := s.w.config
+	config.Worker = s.name
+	config.Logger = s.log
+	key := keyfunc.JSON("id")
+	if s.hasNewKey {
+		config.PreviousKey = key
+		key = keyfunc.JSON("id", "type")
+	}
+	if s.w.has(bulk) {
+		return must(inbox.NewBulk(s.store, string(viaBroker), key, s.handleAll, &config))
+	}
+	handle := func(ctx context.Context, tx Tx, m *inbox.Message) error {
+		return s.handleAll(ctx, tx, []*inbox.Message{m})
+	}
+	return must(inbox.New(s.store, string(viaBroker), key, handle, &config))
+}
+
+func (s *service[Tx]) handleAll(ctx context.Context, tx Tx, messages []*inbox.Message) error {
+	s.checkNotPaused(pauseStopsHandlers, string(viaBroker), s.w.eventOf(messages[0].Body))
+	for _, m := range messages {
+		r := s.w.newRun(s.w.eventOf(m.Body))
+		if err := m.SetResult(r.number); err != nil {
+			return err
+		}
+		if err := s.write(outbox.CausedBy(ctx, m), tx, r); err != nil {
+			return err
+		}
+		if err := s.misbehave(ctx, tx, r, decode[payload](m.Body)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// write is the work of every handler. Injected failures follow it, so that each has something to roll back.
+func (s *service[Tx]) write(ctx context.Context, tx Tx, r *run) error {
+	w := s.w
+	s.log.InfoContext(ctx, "HANDLE", "event", r.event, "run", r.number)
+	if err := s.exec(ctx, tx, fmt.Sprintf("insert into effects (event, run) values (%d, %d)", r.event.number, r.number)); err != nil {
+		return err
+	}
+	if w.has(relay) {
+		if err := s.addToOutbox(ctx, tx, r); err != nil {
+			return err
+		}
+	}
+	if w.registersCallback(r) {
+		err := inbox.AfterCommit(ctx, func(context.Context) error {
+			w.checkCallback(r)
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+	}
+	if w.chance(deadlocks, 0.2) {
+		for _, id := range w.dice.Perm(2) {
+			if err := s.exec(ctx, tx, fmt.Sprint("update counters set n = n + 1 where id = ", id)); err != nil {
+				return err
+			}
+			sleep(ctx, w.upTo(100*time.Millisecond))
+		}
+	}
+	if w.chance(slowness, 0.1) {
+		sleep(ctx, w.upTo(time.Second))
+	}
+	s.mayCrash(0.005)
+	return s.alive.Err()
+}
+
+// misbehave may end a run in one of the ways that must roll it back.
+func (s *service[Tx]) misbehave(ctx context.Context, tx Tx, r *run, body payload) error {
+	w := s.w
+	// flow-control.md: an open breaker waits for a fix if the first message of every lane fails.
+	fixIsDeployed := w.calm.Load() && w.has(breaker)
+	isPoison := r.event.poison && !body.Corrected && !fixIsDeployed
+	r.failed.Store(true)
+	switch {
+	case w.during(outage):
+		return inbox.Outage(errInjected)
+	case w.chance(postpones, 0.1):
+		return inbox.Postpone(errInjected, w.upTo(4*time.Second))
+	case w.chance(failures, 0.02):
+		r.event.permanent.Store(true)
+		return inbox.Permanent(errInjected)
+	case w.chance(slowness, 0.01):
+		r.event.failures.Add(1)
+		<-ctx.Done()
+		return nil
+	case isPoison, w.during(failures), w.chance(failures, 0.15):
+		r.event.failures.Add(1)
+		return s.failAttempt(ctx, tx)
+	}
+	r.failed.Store(false)
+	return nil
+}
+
+func (s *service[Tx]) failAttempt(ctx context.Context, tx Tx) error {
+	switch s.w.dice.IntN(10) {
+	case 0:
+		panic(errInjected)
+	case 1:
+		return inbox.RetryAfter(errInjected, s.w.upTo(3*time.Second))
+	case 2:
+		_ = s.exec(ctx, tx, "delete from no_such_table") // The store must notice that.
+		return nil
+	}
+	return errInjected
+}

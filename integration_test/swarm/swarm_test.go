@@ -1,0 +1,68 @@
+package swarm
+
+import (
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ackafter/ackafter/internal/testutil/testenv"
+)
+
+var (
+	firstSeed = flag.Uint64("first", 0, "the first seed; default: 1, or a random one in make soak")
+	seedCount = flag.Int("seeds", 0, "the number of seeds for each store; the default depends on the tier")
+	stepCount = flag.Uint64("steps", 40, "the length of a schedule")
+	logFolder = flag.String("logs", "", "a folder for the whole logs of failed seeds")
+
+	forcedOn  = featureSet{}
+	forcedOff = featureSet{}
+)
+
+func TestMain(m *testing.M) {
+	flag.Var(forcedOn, "on", "features that every seed has, with commas")
+	flag.Var(forcedOff, "off", "features that no seed has, with commas")
+	testenv.SetParallel(8) // A seed on a server mostly waits, with up to 25 connections.
+	os.Exit(m.Run())
+}
+
+//nolint:paralleltest // The crash guard has one lock for the process, which two bubbles cannot share.
+func TestSwarm(t *testing.T) {
+	t.Run("SQLite", func(t *testing.T) {
+		eachSeed(t, testenv.Size(4, 200), func(t *testing.T, seed uint64) {
+			synctest.Test(t, func(t *testing.T) {
+				newWorld(t, seed, onSQLite(t)).run()
+				sleep(t.Context(), time.Minute) // A goroutine that is left after this fails the test.
+			})
+		})
+	})
+	for _, server := range servers {
+		t.Run(server.name, func(t *testing.T) {
+			t.Parallel()
+			eachSeed(t, testenv.Size(1, 8), func(t *testing.T, seed uint64) {
+				t.Parallel()
+				newWorld(t, seed, server.open(t, seed)).run()
+			})
+		})
+	}
+}
+
+func eachSeed(t *testing.T, count int, run func(t *testing.T, seed uint64)) {
+	first := uint64(1)
+	if testenv.Soak() {
+		first = rand.Uint64N(1e12)
+		count *= 10
+	}
+	if *firstSeed != 0 {
+		first = *firstSeed
+	}
+	if *seedCount != 0 {
+		count = *seedCount
+	}
+	for seed := first; seed < first+uint64(count); seed++ {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) { run(t, seed) })
+	}
+}
