@@ -1,5 +1,7 @@
-# make test       the tests of all modules, on servers that it starts and stops
-# make test-full  make test, plus matrices, mutants, storms, clusters and rolling upgrades; then
+# make test       the tests of the product, on servers that it starts and stops
+# make test-recipes  the tests of the modules recipes and bench, whose libraries take long to compile
+# make test-full  both, plus matrices, mutants, storms, clusters and rolling upgrades; then
+#                 make test-released: the last release's tests on today's code,
 #                 make test-rabbitmq4: the RabbitMQ tests again on 4.x (needs micromamba), and
 #                 make test-newest: the adapters and stores with the newest clients and drivers
 # make test-citus the tests named TestCitus, on the cluster in ACKAFTER_TEST_CITUS, which they
@@ -26,6 +28,7 @@ MAKEFLAGS += --no-print-directory
 SERVICES := integration_test/services
 # Every folder with a go.mod; "." is the published module.
 MODULES := . $(patsubst %/go.mod,%,$(wildcard */go.mod */*/go.mod))
+RECIPE_MODULES := recipes bench
 GOLANGCI_VERSION := 2.12.2
 
 # SQLite in Go was translated from C. With every access of it to memory watched, its tests take
@@ -40,20 +43,30 @@ SUITE := test-events
 TESTFLAGS ?=
 BENCHFLAGS ?=
 
-.PHONY: test test-full test-rabbitmq4 test-newest test-citus unit soak linter lint vet compat bench services services-down test-modules bench-modules \
-	compile test-events quick-events integration-events other-events newest-events rabbitmq-events citus-events \
+.PHONY: test test-recipes test-full test-released test-rabbitmq4 test-newest test-citus unit soak linter lint vet compat bench services services-down test-modules bench-modules \
+	compile test-events quick-events integration-events other-events released-events newest-events rabbitmq-events citus-events \
 	download tidy tidy-check fmt fmt-check
 
 # The tests are compiled while the servers are installed and started. cat waits for the compiler.
+COMPILE_AND_TEST = $(SERVICES)/with $(SHELL) -c 'cat <&3; $(MAKE) test-modules MODULES="$(1)" $(2)' 3< <($(MAKE) compile MODULES="$(1)")
+
 test:
-	@$(SERVICES)/with $(SHELL) -c 'cat <&3; $(MAKE) test-modules SUITE=$(if $(RACE_FLAGS),test,quick)-events' 3< <($(MAKE) compile)
+	@$(call COMPILE_AND_TEST,$(filter-out $(RECIPE_MODULES),$(MODULES)),SUITE=$(if $(RACE_FLAGS),test,quick)-events)
+
+test-recipes:
+	@$(call COMPILE_AND_TEST,$(RECIPE_MODULES),EVENTS="$(CURDIR)/bin/recipes-events.json")
 
 test-full:
 	@status=0; \
 	ACKAFTER_TEST_FULL=1 $(SERVICES)/with $(MAKE) test-modules TIMEOUT=90m || status=1; \
+	$(MAKE) test-released || status=1; \
 	$(MAKE) test-rabbitmq4 || status=1; \
 	$(MAKE) test-newest || status=1; \
 	exit $$status
+
+test-released:
+	@unset ACKAFTER_TEST_FULL ACKAFTER_TEST_SOAK ACKAFTER_TEST_CITUS; \
+	$(SERVICES)/with $(MAKE) test-modules SUITE=released-events EVENTS="$(CURDIR)/bin/released-events.json"
 
 test-rabbitmq4:
 	@unset $${!ACKAFTER_TEST_RABBITMQ@}; export ACKAFTER_SERVICES_RABBITMQ=4; \
@@ -72,10 +85,17 @@ soak:
 unit:
 	@unset $${!ACKAFTER_TEST_@}; $(MAKE) test-modules MODULES=.
 
-# Fills the build cache. The tests report whatever does not compile.
+# Fills the build cache. The tests report whatever does not compile. -v names each package that it compiles.
+# With the default GOGC, the compiler spends much of its time collecting garbage.
+compile: export GOGC ?= 400
 compile:
-	@go -C tools tool -n gotestsum >/dev/null 2>&1 || true; \
-	for module in $(MODULES); do go -C "$$module" list $(RACE_FLAGS) -deps -test -export ./... >/dev/null 2>&1 || true; done
+	@for module in $(MODULES); do \
+	  echo "compile: module $$module"; count=0; \
+	  go -C "$$module" list -v $(RACE_FLAGS) -deps -test -export ./... 2>&1 >/dev/null | while read -r package; do \
+	    (( ++count % 100 )) || echo "compile: $$count steps, now $$package"; \
+	  done || true; \
+	done >&2; \
+	go -C tools tool -n gotestsum >/dev/null 2>&1 || true
 
 # The tests of all modules on the servers that the environment names, and one report.
 test-modules:
@@ -121,6 +141,9 @@ integration-events:
 
 other-events:
 	@$(MAKE) test-events MODULES="$(filter-out . integration_test,$(MODULES))"
+
+released-events:
+	@tools/test-released $(RACE_FLAGS) -timeout $(TIMEOUT) $(TESTFLAGS)
 
 newest-events:
 	@unset ACKAFTER_TEST_CITUS; status=0; \

@@ -206,6 +206,22 @@ func TestKafkaGoIsTestedAtItsMinimum(t *testing.T) {
 	}
 }
 
+// A replace line that outlasts the root's version would make the tests run on a library that no user has.
+func TestReplacementsFollowTheRoot(t *testing.T) {
+	t.Parallel()
+	if _, err := os.Stat("integration_test"); errors.Is(err, os.ErrNotExist) {
+		t.Skip("the published module does not contain integration_test")
+	}
+	for _, file := range []string{"integration_test/go.mod", "examples/shop/go.mod"} {
+		for line := range strings.Lines(findInPage(t, file, `(?s)\nreplace \(\n(.*?)\)`)) {
+			fields := strings.Fields(line)
+			if root := findInPage(t, "go.mod", `\s`+regexp.QuoteMeta(fields[0])+` (v\S+)`); root != fields[3] {
+				t.Errorf("go.mod requires %s %s, but %s has %s", fields[0], root, file, fields[3])
+			}
+		}
+	}
+}
+
 // The check itself: one graph that is fine, and one broken link for each rule.
 func TestDependencyRuleNoticesViolations(t *testing.T) {
 	t.Parallel()

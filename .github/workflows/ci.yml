@@ -51,6 +51,6 @@ jobs:
           cache-dependency-path: "**/go.sum"
       - name: Allow Chromium's sandbox
         run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
-      - run: make vet test
+      - run: make vet test test-recipes
         env:
           ACKAFTER_TEST_REQUIRE: "1"
