@@ -40,6 +40,8 @@ func (c *publishCall) write(ctx context.Context, pc *publishChannel, indexes []i
 		it.done = make(chan error, 1)
 		it.number = 0
 		it.returned = nil
+		it.answered = false
+		it.answer = nil
 		select {
 		case pc.items <- it:
 		case <-pc.dead:

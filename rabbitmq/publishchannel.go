@@ -25,6 +25,8 @@ type item struct {
 	// The channel's mutex guards these.
 	number   uint64 // its sequence number; 0 until it is written
 	returned *amqp.Return
+	answered bool                       // the broker has acked or nacked it
+	answer   *amqp.DeferredConfirmation // which of the two; nil until the write has returned
 }
 
 // publishChannel is an AMQP channel for publishing. One goroutine writes, so that a caller can stop waiting for
@@ -133,11 +135,31 @@ func (pc *publishChannel) returned(r *amqp.Return) {
 func (pc *publishChannel) confirmed(c amqp.Confirmation) {
 	pc.mu.Lock()
 	defer pc.mu.Unlock()
-	it := pc.sent[c.DeliveryTag]
-	if it == nil {
+	if it := pc.sent[c.DeliveryTag]; it != nil {
+		it.answered = true
+		pc.finishIfAnswered(it)
+	}
+}
+
+// written follows the write of an item, whose confirm may have come already.
+func (pc *publishChannel) written(answer *amqp.DeferredConfirmation) {
+	pc.mu.Lock()
+	defer pc.mu.Unlock()
+	if it := pc.sent[answer.DeliveryTag]; it != nil {
+		it.answer = answer
+		pc.finishIfAnswered(it)
+	}
+}
+
+// finishIfAnswered sends an item's result once it is known. The caller holds the mutex.
+//
+// amqp.Confirmation.Ack cannot be used: the library reports a nacked message as acked if a later ack for several
+// messages spans it. Only its DeferredConfirmation keeps the first answer.
+func (pc *publishChannel) finishIfAnswered(it *item) {
+	if !it.answered || it.answer == nil {
 		return
 	}
-	delete(pc.sent, c.DeliveryTag)
+	delete(pc.sent, it.number)
 	if len(pc.sent) == 0 {
 		adapter.Notify(pc.drained)
 	}
@@ -145,7 +167,7 @@ func (pc *publishChannel) confirmed(c amqp.Confirmation) {
 	switch {
 	case it.returned != nil:
 		it.done <- &messageError{fmt.Errorf("%w: %d %s", ErrUnroutable, it.returned.ReplyCode, it.returned.ReplyText)}
-	case !c.Ack:
+	case !it.answer.Acked():
 		it.done <- ErrRefused
 	default:
 		it.done <- nil
@@ -161,6 +183,7 @@ func (pc *publishChannel) write() {
 		case it := <-pc.items:
 			p := withLogin(it.Publishing, pc.conn.login)
 			err := pc.prepare(it, &p)
+			number := pc.ch.GetNextPublishSeqNo() // It can wait for listen, which needs the mutex.
 			pc.mu.Lock()
 			if pc.sent == nil { // The channel has ended.
 				pc.mu.Unlock()
@@ -173,14 +196,15 @@ func (pc *publishChannel) write() {
 				it.done <- err
 				continue
 			}
-			number := pc.ch.GetNextPublishSeqNo()
 			it.number = number
 			pc.sent[number] = it
 			pc.mu.Unlock()
-			if err := pc.ch.PublishWithContext(it.ctx, pc.exchange, it.key, pc.mandatory, false, p); err != nil {
+			answer, err := pc.ch.PublishWithDeferredConfirmWithContext(it.ctx, pc.exchange, it.key, pc.mandatory, false, p)
+			if err != nil {
 				pc.unsent(number, it, err)
 				continue
 			}
+			pc.written(answer)
 			pc.largest = max(pc.largest, len(it.Body))
 			pc.user = cmp.Or(p.UserId, pc.user)
 		}
