@@ -3,7 +3,6 @@ package pipeline
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"sync/atomic"
 	"time"
@@ -82,21 +81,9 @@ func (s *leasingStore[Tx]) Begin(ctx context.Context, claims []driver.Claim, o d
 	}
 	if !entry.Claimed() && (c.Parked.ID != 0 || entry.Outcome == inbox.Conflict) {
 		// The loop may change the message's parked row, which needs a transaction.
-		return s.plain(ctx, claims, o)
+		return s.withoutLease(ctx, c, entry, o)
 	}
 	return &batch[Tx]{store: s, lease: lease, entries: []inbox.Entry{entry}, options: o}, nil
-}
-
-func (s *leasingStore[Tx]) plain(ctx context.Context, claims []driver.Claim, o driver.BeginOptions) (driver.Batch[*Run[Tx]], error) {
-	b, err := s.Store.Begin(ctx, claims, o)
-	if err != nil {
-		return nil, err
-	}
-	if len(claims) > 0 && b.Entries()[0].Claimed() {
-		b.Abort()
-		return nil, fmt.Errorf("%w: its row was deleted concurrently", inbox.ErrInFlight)
-	}
-	return plain[Tx]{b}, nil
 }
 
 func (s *leasingStore[Tx]) giveUp(ctx context.Context, l driver.LeasedClaim) {
@@ -107,11 +94,6 @@ func (s *leasingStore[Tx]) giveUp(ctx context.Context, l driver.LeasedClaim) {
 			slog.String("consumer", l.Consumer), slog.String("message_key", l.MessageKey), slog.Any("error", err))
 	}
 }
-
-// plain is a batch that runs no handler.
-type plain[Tx any] struct{ driver.Batch[Tx] }
-
-func (plain[Tx]) Start(context.Context, int) (*Run[Tx], error) { return nil, errNoTx }
 
 // batch presents a leased claim to the loop as a transaction.
 type batch[Tx any] struct {

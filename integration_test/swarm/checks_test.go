@@ -49,10 +49,10 @@ func (w *world) checkReason(e *event, row driver.ParkedRecord) {
 		hasUncountedFailures := !w.simulated || w.has(brokenLinks)
 		hasCause = hasUncountedFailures || int(e.failures.Load()) >= w.config.Retry.MaxAttempts
 	case inbox.ReasonPermanent:
-		correctedInKeyChange := e.corrected.Load() && w.has(newKey)
+		correctionWasRefused := e.corrected.Load() && w.has(newKey, keyBug)
 		lostStepResults := e.route == viaPipeline && e.forgotten.Load()
 		filterFailedInProcess := e.metKeyBug.Load() && w.has(processCalls, webhooks)
-		hasCause = e.permanent.Load() || correctedInKeyChange || lostStepResults || filterFailedInProcess
+		hasCause = e.permanent.Load() || correctionWasRefused || lostStepResults || filterFailedInProcess
 	case inbox.ReasonInvalidKey:
 		tooLongForOldRelease := e.hasLongKey() && w.has(oldKey)
 		hasCause = e.badKey || e.metKeyBug.Load() || tooLongForOldRelease
