@@ -96,6 +96,17 @@ func TestRotatedRole(t *testing.T) {
 	}
 }
 
+func TestRoleRotatedBeforeTheFirstCall(t *testing.T) {
+	t.Parallel()
+	s := newSecretStore(t)
+	pool := s.db.Pool(t, func(config *pgxpool.Config) { config.BeforeConnect = s.login })
+	orFatal(pool.Exec(t.Context(), "select 'a query of the application'"))(t)
+	old := *s.role.Load()
+	s.issue()
+	s.exec(old, "revoke all on all tables in schema SCHEMA from ROLE")
+	startPart[pgx.Tx](s, orFatal(inboxpgx.New(pool))(t), "Process")(1)
+}
+
 func (s *secretStore) rotate(revocation string, finishMessage func(n int)) {
 	finishMessage(1)
 	old := *s.role.Load()

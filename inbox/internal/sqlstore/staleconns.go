@@ -41,7 +41,7 @@ func (s *StaleConns) Note(ctx context.Context, err error) {
 // NoteClaim is Note for a claim, which every role of a service must be able to make.
 func (s *StaleConns) NoteClaim(ctx context.Context, err error) {
 	s.Note(ctx, err)
-	if isInaccessible(err) && s.hadTables.Load() {
+	if s.mayBeRevoked(err) {
 		s.dropEvery(ctx, deniedDropInterval)
 	}
 }
@@ -57,7 +57,7 @@ func (s *StaleConns) Call(ctx context.Context, read Runner, call func() error) e
 		if err == nil {
 			s.hadTables.Store(true)
 		}
-		if !isInaccessible(err) || !s.hadTables.Load() {
+		if !s.mayBeRevoked(err) {
 			return err
 		}
 		revoked := roleIsRevoked(ctx, read)
@@ -76,6 +76,14 @@ func (s *StaleConns) Call(ctx context.Context, read Runner, call func() error) e
 			return err // No other call has just replaced the connection, so only this table is missing.
 		}
 	}
+}
+
+// mayBeRevoked is false for tables that the store has never seen, because they are probably not migrated yet.
+func (s *StaleConns) mayBeRevoked(err error) bool {
+	if isMissingTable(err) {
+		return s.hadTables.Load()
+	}
+	return isInaccessible(err)
 }
 
 func isInaccessible(err error) bool {
