@@ -3,6 +3,7 @@ package swarm
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -55,7 +56,11 @@ func (s *scene) consumer(config inbox.Config) *inbox.Consumer[*sql.Tx] {
 		s.runs.Add(1)
 		return nil
 	}
-	return must(inbox.New(s.own.store, "orders", keyfunc.JSON("id"), handler, &config))
+	key := keyfunc.JSON("id")
+	if config.PreviousKey != nil {
+		key = keyfunc.JSON("id", "type")
+	}
+	return must(inbox.New(s.own.store, "orders", key, handler, &config))
 }
 
 // start runs a loop until the test ends.
@@ -88,7 +93,7 @@ func (s *scene) retryDeadLetter(reason inbox.Reason) {
 }
 
 func record(offset int64) *broker.Message {
-	return &broker.Message{Source: "kafka:orders/0", Position: broker.At(offset), Time: time.Now(), Body: fmt.Appendf(nil, `{"id":%d}`, offset)}
+	return &broker.Message{Source: "kafka:orders/0", Position: broker.At(offset), Time: time.Now(), Body: fmt.Appendf(nil, `{"id":%d,"type":"paid"}`, offset)}
 }
 
 // Whatever the error of Process was, Park must not let a purged event run again, nor hide it among ordinary dead letters.
@@ -135,6 +140,46 @@ func TestRetryWithoutKeyChecksTheHorizon(t *testing.T) {
 			s.wantRuns(1)
 			s.retryDeadLetter(inbox.ReasonOutsideWindow) // The horizon may be wrong, so the operator has the last word.
 			s.wantRuns(2)
+		})
+	}
+}
+
+// Another row takes the place of an expired one before the purge has recorded it.
+func TestReplacedRowRaisesTheHorizon(t *testing.T) {
+	t.Parallel()
+	later := func(source string) *broker.Message {
+		return &broker.Message{Source: source, Position: broker.At(2), Time: time.Now(), Body: []byte(`{"id":1,"type":"shipped"}`)}
+	}
+	changing := inbox.Config{PreviousKey: keyfunc.JSON("id")}
+	for name, replace := range map[string]func(context.Context, *scene, *broker.Message) consumer{
+		"the marker of its own dead letter": func(ctx context.Context, s *scene, m *broker.Message) consumer {
+			c := s.consumer(changing)
+			must(c.Park(ctx, m, nil))
+			return c
+		},
+		"the marker of another event": func(ctx context.Context, s *scene, m *broker.Message) consumer {
+			c := s.consumer(changing)
+			must(c.Process(ctx, later(m.Source)))
+			return c
+		},
+		"an event of another partition": func(ctx context.Context, s *scene, _ *broker.Message) consumer {
+			c := s.consumer(inbox.Config{})
+			must(c.Process(ctx, later("kafka:orders/1")))
+			sleep(ctx, inbox.DefaultRetention+time.Hour)
+			for must(s.own.store.Purge(ctx, driver.PurgeRequest{Limit: 10})).Deleted == 0 {
+				sleep(ctx, time.Minute)
+			}
+			return c
+		},
+	} {
+		inScene(t, name, func(t *testing.T, s *scene) {
+			m := record(1)
+			must(s.consumer(inbox.Config{}).Process(t.Context(), m))
+			sleep(t.Context(), inbox.DefaultRetention+time.Hour)
+			c := replace(t.Context(), s, m)
+			if result, err := c.Process(t.Context(), m); !errors.Is(err, inbox.ErrOutsideWindow) {
+				t.Errorf("the duplicate has the outcome %s, %v", result.Outcome, err)
+			}
 		})
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/column"
+	"github.com/ackafter/ackafter/inbox/internal/keychange"
 	"github.com/ackafter/ackafter/inbox/internal/partitions"
 )
 
@@ -144,14 +145,16 @@ func HorizonOf(r *driver.Record) *driver.Horizon {
 }
 
 // LostHorizon appends replaced, the horizon of an expired row or nil, to lost. It skips a horizon
-// that the new row of claim c covers.
+// that the new row of claim c stands in for: that row must stop the old message until it is purged, and then raise the
+// same horizon. A marker of a key change does not stop it.
 func LostHorizon(lost []driver.Horizon, c *driver.Claim, replaced *driver.Horizon) []driver.Horizon {
 	hasPlace := replaced != nil && (replaced.Position.Known || !replaced.EventTime.IsZero())
 	if !hasPlace {
 		return lost
 	}
 	row := driver.Horizon{Source: Text(c.Source), Position: c.Position, EventTime: c.EventTime}
-	if row.Covers(replaced.Source, replaced.Position, replaced.EventTime) {
+	standsIn := row.Source == replaced.Source && !keychange.IsMarker(c.Worker)
+	if standsIn && row.Covers(replaced.Source, replaced.Position, replaced.EventTime) {
 		return lost
 	}
 	return append(lost, *replaced)
