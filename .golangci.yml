@@ -141,6 +141,9 @@ linters:
       # The manual prints this program whole. inboxsql.New only looks at the type of the driver.
       - path: ^examples/sqlite/
         linters: [contextcheck]
+      # Its checks and its mock services must go on when the context of a crashed process has ended.
+      - path: ^integration_test/swarm/
+        linters: [contextcheck]
       # A table of cases is read row by row, not as one piece.
       - path: _test\.go$
         linters: [funlen]

@@ -304,6 +304,7 @@ type Parking struct {
 	// Lease is how long a process reserves the due messages that it has fetched. After that,
 	// another process may take them. A running message stays reserved while its transaction is
 	// open. Default: HandlerTimeout plus one minute, or ten minutes if HandlerTimeout is off.
+	// It must be longer than a claim can take, including the wait for a connection, or the message never runs.
 	// Less than a second, including negative, or more than 20 days is an error.
 	Lease time.Duration
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"sync/atomic"
 
-	"github.com/ackafter/ackafter/broker/memory"
 	"github.com/ackafter/ackafter/inbox/driver"
 )
 
@@ -14,7 +13,6 @@ type process struct {
 	*fakeStore
 	crashed atomic.Bool
 	stop    context.CancelFunc
-	src     *memory.Source
 	done    chan error
 }
 

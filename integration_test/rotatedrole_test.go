@@ -153,7 +153,7 @@ func startPart[Tx any](s *secretStore, store storeWithOutbox[Tx], part string) f
 			queue.Publish(m)
 			isDone = func() bool { return queue.Stats().Acked == n }
 		case "relay":
-			s.exec("", "insert into inbox_outbox (destination, lane, message_id, created_at) values ('events', 1, 'm', now())")
+			orFatal(s.owner.Exec(ctx, "insert into inbox_outbox (destination, lane, message_id, created_at) values ('events', 1, 'm', now())"))(t)
 			isDone = func() bool { return orFatal(s.owner.Exec(ctx, "select from inbox_outbox"))(t).RowsAffected() == 0 }
 		}
 		eventually(t, time.Minute, "the message is done", isDone)

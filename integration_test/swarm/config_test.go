@@ -20,7 +20,7 @@ func (w *world) drawConfig(r *rand.Rand) inbox.Config {
 		Purge:           inbox.Purge{Every: w.scale(5 * time.Second), Grace: max(w.scale(20*time.Second), 5*time.Second)},
 		Parking: inbox.Parking{
 			Hold:      pick(r, -1, time.Millisecond, time.Millisecond, 0),
-			Lease:     w.scale(pick(r, 10*time.Second, 40*time.Second)),
+			Lease:     max(w.scale(pick(r, 10*time.Second, 40*time.Second)), 4*time.Second), // It must outlast a claim on a busy machine.
 			Poll:      w.scale(5 * time.Second),
 			Unordered: w.has(unordered),
 		},

@@ -68,7 +68,7 @@ func (s *service[Tx]) checkout(ctx context.Context, attempt *pipeline.Run[Tx], m
 func (s *service[Tx]) charge(ctx context.Context, attempt *pipeline.Run[Tx], e *event) error {
 	w := s.w
 	book := func() {
-		w.log.Info("CHARGE", "event", e)
+		w.log.InfoContext(ctx, "CHARGE", "event", e)
 		if e.calls.charges.Add(1) > 1 {
 			w.violates(repeatedIfNotHappened, e, "it was charged again")
 		}

@@ -123,8 +123,11 @@ func (w *world) disturb(r *rand.Rand, fault feature, place int) {
 		length := w.scale(pick(r, 200*time.Millisecond, 2*time.Second, 15*time.Second))
 		w.log.Info("FAULT", "kind", fault, "length", length)
 		w.mu.Lock()
-		defer w.mu.Unlock()
 		w.faultEnds[fault] = time.Now().Add(length)
+		w.mu.Unlock()
+		if operatorReacts := fault == databaseDown && w.has(pauses); operatorReacts {
+			w.pause(pick(r, string(via), destination), 2*length)
+		}
 	}
 }
 

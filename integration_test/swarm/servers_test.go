@@ -76,6 +76,7 @@ func onMySQL(t *testing.T, seed uint64, variable string) backend {
 	return sqlBackend(t, isolationOf(seed), func(l link) sqldriver.Connector {
 		config := mysqltest.Parse(t, dsn)
 		config.DialFunc = l.dial
+		config.InterpolateParams = seed%4 < 2
 		config.Logger = &mysql.NopLogger{}
 		return must(mysql.NewConnector(config))
 	})

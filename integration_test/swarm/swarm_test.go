@@ -4,7 +4,6 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -25,8 +24,8 @@ var (
 func TestMain(m *testing.M) {
 	flag.Var(forcedOn, "on", "features that every seed has, with commas")
 	flag.Var(forcedOff, "off", "features that no seed has, with commas")
-	testenv.SetParallel(8) // A seed on a server mostly waits, with up to 25 connections.
-	os.Exit(m.Run())
+	testenv.SetParallel(6) // A seed on a server mostly waits, with up to 25 connections.
+	m.Run()
 }
 
 //nolint:paralleltest // The crash guard has one lock for the process, which two bubbles cannot share.
