@@ -85,13 +85,17 @@ soak:
 unit:
 	@unset $${!ACKAFTER_TEST_@}; $(MAKE) test-modules MODULES=.
 
+# The packages of a module that have tests. make vet compiles the others.
+TESTED = $$(go -C $(1) list -e -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' $(2) ./...)
+
 # Fills the build cache. The tests report whatever does not compile. -v names each package that it compiles.
 # With the default GOGC, the compiler spends much of its time collecting garbage.
 compile: export GOGC ?= 400
 compile:
 	@for module in $(MODULES); do \
+	  packages=$(call TESTED,"$$module"); [ -n "$$packages" ] || continue; \
 	  echo "compile: module $$module"; count=0; \
-	  go -C "$$module" list -v $(RACE_FLAGS) -deps -test -export ./... 2>&1 >/dev/null | while read -r package; do \
+	  go -C "$$module" list -v $(RACE_FLAGS) -deps -test -export $$packages 2>&1 >/dev/null | while read -r package; do \
 	    (( ++count % 100 )) || echo "compile: $$count steps, now $$package"; \
 	  done || true; \
 	done >&2; \
@@ -115,11 +119,11 @@ GO_TEST = GORACE="atexit_sleep_ms=0 $${GORACE:-}" go -C $(1) test -json $(RACE_F
 # needs half a core, and beside PostgreSQL's busy backends it answers too late to renew a lease.
 # In the second, the packages that take longest start first.
 FIRST_ROUND := ./sqs/... ./broker/... ./fingerprint/... ./kafka/... ./keyfunc/... ./inbox ./inbox/driver ./eventtime ./migrations
-SECOND_ROUND = $$(go list ./rabbitmq/... ./inbox/... ./... | grep -vxF "$$(go list $(FIRST_ROUND))")
+SECOND_ROUND = $$(echo "$(call TESTED,.,./rabbitmq/... ./inbox/... ./cmd/... ./examples/replay ./outbox ./webhook)" | grep -vxF "$$(go list $(FIRST_ROUND))")
 
 test-events:
 	@unset ACKAFTER_TEST_CITUS; status=0; for module in $(MODULES); do \
-	  packages=./...; \
+	  packages=$(call TESTED,"$$module") || status=1; [ -n "$$packages" ] || continue; \
 	  if [ "$$module" = . ]; then \
 	    $(call GO_TEST,.) $(TESTFLAGS) $(FIRST_ROUND) || status=1; \
 	    packages=$(SECOND_ROUND); \
