@@ -68,9 +68,6 @@ func (c *Consumer[Tx]) newParkedTask(row *driver.ParkedRecord, d *broker.Deliver
 		var err error
 		t.claim, err = c.derive(m)
 		t.key = statusOf(err)
-		// A row without a key does not show that its event is unhandled, and does not stop a duplicate from running.
-		reviewed := row.Reason == ReasonOutsideWindow
-		t.claim.CheckHorizon = column.IsKeyless(row.MessageKey) && !reviewed
 		if t.hasKey() {
 			c.rekeyParked(t, row)
 		}
@@ -88,10 +85,12 @@ func (c *Consumer[Tx]) newParkedTask(row *driver.ParkedRecord, d *broker.Deliver
 		}
 		if rekeyed := c.rekeyParked(t, row); !rekeyed && !t.awaitsKey() && column.Key(row.MessageKey) != row.MessageKey {
 			// The row has only a hash of the key, but the handler must get the same key each time.
-			switch full, err := c.messageKey(m); {
+			full, err := c.messageKey(m)
+			keyHasChanged := full != row.MessageKey && column.Stored(full) != row.MessageKey
+			switch {
 			case err != nil:
 				t.key = statusOf(fmt.Errorf("inbox: derive key: %w", err))
-			case full != row.MessageKey && column.Stored(full) != row.MessageKey:
+			case keyHasChanged && !wasReviewed(row):
 				t.key = statusOf(errShortKey)
 			default:
 				t.claim.MessageKey = full
@@ -103,8 +102,24 @@ func (c *Consumer[Tx]) newParkedTask(row *driver.ParkedRecord, d *broker.Deliver
 	}
 	t.claim.Lane = row.Lane
 	t.claim.Parked = row.Lease
+	t.claim.CheckHorizon = t.duplicateMayHaveRun() && !wasReviewed(row)
 	return t
 }
+
+// duplicateMayHaveRun reports whether t's parked row has let duplicates pass. If one has run and its key has
+// expired since, only the horizon shows that.
+func (t *task) duplicateMayHaveRun() bool {
+	stored := t.row.MessageKey
+	if column.IsKeyless(stored) {
+		return true
+	}
+	// A long key is parked without a marker, so it does not stop a release with another key function.
+	isLong := column.Key(stored) != stored
+	return isLong && (t.previous != nil || needsKey(t.row))
+}
+
+// wasReviewed reports whether an operator has retried the row although it may have been handled.
+func wasReviewed(row *driver.ParkedRecord) bool { return row.Reason == ReasonOutsideWindow }
 
 // needsKey reports whether a message was parked for lack of a usable key.
 func needsKey(row *driver.ParkedRecord) bool {

@@ -58,8 +58,8 @@ type Claim struct {
 	// call. That row does not make the entry WasParked or Dead either, and Entry.Behind stays nil. Zero: none.
 	OwnRow int64
 
-	// CheckHorizon asks for Entry.Behind in spite of Parked and OwnRow. It is for a message that was parked before
-	// it had a key. Default false.
+	// CheckHorizon asks for Entry.Behind in spite of Parked and OwnRow. It is for a message whose parked row has not
+	// stopped its duplicates, such as one without a key. Default false.
 	CheckHorizon bool
 }
 

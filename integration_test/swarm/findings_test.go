@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -139,6 +140,32 @@ func TestRetryWithoutKeyChecksTheHorizon(t *testing.T) {
 			s.retryDeadLetter(inbox.ReasonInvalidKey)
 			s.wantRuns(1)
 			s.retryDeadLetter(inbox.ReasonOutsideWindow) // The horizon may be wrong, so the operator has the last word.
+			s.wantRuns(2)
+		})
+	}
+}
+
+// A message with a long new key is parked without a marker, and the old release handles its duplicate.
+func TestParkedWithoutMarkerChecksTheHorizon(t *testing.T) {
+	t.Parallel()
+	for _, rolledBack := range []bool{false, true} {
+		inScene(t, fmt.Sprint("rolled back: ", rolledBack), func(t *testing.T, s *scene) {
+			old := s.consumer(inbox.Config{})
+			changing := s.consumer(inbox.Config{PreviousKey: keyfunc.JSON("id")})
+			m := record(1)
+			m.Body = fmt.Appendf(nil, `{"id":1,"type":%q}`, strings.Repeat("x", 600))
+			must(changing.Park(t.Context(), m, nil))
+			must(old.Process(t.Context(), m))
+			sleep(t.Context(), inbox.DefaultRetention+time.Hour)
+			if rolledBack {
+				s.start(old.RunParked)
+				s.wantRuns(1)
+				s.retryDeadLetter(inbox.ReasonInvalidKey)
+			} else {
+				s.start(changing.RunParked)
+			}
+			s.wantRuns(1)
+			s.retryDeadLetter(inbox.ReasonOutsideWindow)
 			s.wantRuns(2)
 		})
 	}
