@@ -99,7 +99,7 @@ compile:
 	    (( ++count % 100 )) || echo "compile: $$count steps, now $$package"; \
 	  done || true; \
 	done >&2; \
-	go -C tools tool -n gotestsum >/dev/null 2>&1 || true
+	for tool in fakekafka gotestsum; do go -C tools tool -n $$tool >/dev/null 2>&1 || true; done
 
 # The tests of all modules on the servers that the environment names, and one report.
 test-modules:

@@ -212,7 +212,7 @@ func TestReplacementsFollowTheRoot(t *testing.T) {
 	if _, err := os.Stat("integration_test"); errors.Is(err, os.ErrNotExist) {
 		t.Skip("the published module does not contain integration_test")
 	}
-	for _, file := range []string{"integration_test/go.mod", "examples/shop/go.mod"} {
+	for _, file := range []string{"integration_test/go.mod", "examples/shop/go.mod", "tools/go.mod"} {
 		for line := range strings.Lines(findInPage(t, file, `(?s)\nreplace \(\n(.*?)\)`)) {
 			fields := strings.Fields(line)
 			if root := findInPage(t, "go.mod", `\s`+regexp.QuoteMeta(fields[0])+` (v\S+)`); root != fields[3] {

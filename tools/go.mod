@@ -41,3 +41,9 @@ require (
 	golang.org/x/text v0.17.0 // indirect
 	gotest.tools/gotestsum v1.13.0 // indirect
 )
+
+// With the versions of the root module, the tests compile franz-go only once.
+replace (
+	github.com/klauspost/compress => github.com/klauspost/compress v1.20.2
+	github.com/pierrec/lz4/v4 => github.com/pierrec/lz4/v4 v4.1.22
+)
