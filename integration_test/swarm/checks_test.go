@@ -54,8 +54,7 @@ func (w *world) checkReason(e *event, row driver.ParkedRecord) {
 		filterFailedInProcess := e.metKeyBug.Load() && w.has(processCalls, webhooks)
 		hasCause = e.permanent.Load() || correctionWasRefused || lostStepResults || filterFailedInProcess
 	case inbox.ReasonInvalidKey:
-		tooLongForOldRelease := e.hasLongKey() && w.has(oldKey)
-		hasCause = e.badKey || e.metKeyBug.Load() || tooLongForOldRelease
+		hasCause = e.badKey || e.metKeyBug.Load() || w.parksWithoutMarker(e)
 	case inbox.ReasonConflict:
 		hasCause = e.contested.Load() || e.corrected.Load()
 	case inbox.ReasonOutsideWindow:
@@ -69,7 +68,7 @@ func (w *world) checkReason(e *event, row driver.ParkedRecord) {
 }
 
 func (w *world) isOrdered(e *event) bool {
-	return e.lane != "" && !w.has(unordered) && !e.leftLane.Load()
+	return e.lane != "" && !w.has(unordered) && !e.leftLane.Load() && !w.parksWithoutMarker(e)
 }
 
 // checkHistory runs after all processes have stopped.

@@ -85,7 +85,8 @@ func (e *event) String() string {
 	return strings.Join([]string{e.id(), e.key, string(e.route), e.lane}, "/")
 }
 
-func (e *event) hasLongKey() bool { return len(e.kind) > 512 }
+// parksWithoutMarker reports whether the old release cannot see the event's parked row, see "Limits" in changing-the-key.md.
+func (w *world) parksWithoutMarker(e *event) bool { return len(e.kind) > 512 && w.has(oldKey) }
 
 func (e *event) body() []byte {
 	p := payload{Number: e.number, ID: e.key, Type: e.kind}

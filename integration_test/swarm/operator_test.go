@@ -98,9 +98,8 @@ func (w *world) apply(action inboxadmin.Action, e *event, row driver.ParkedRecor
 // noteIfDiscarded requires from now on that an event does not run, if all that is left of it is a discarded row with its key.
 func (w *world) noteIfDiscarded(e *event) {
 	mayLackKey := e.badKey || e.metKeyBug.Load()
-	lacksMarker := e.hasLongKey() && w.has(oldKey) // See "Limits" in changing-the-key.md.
 	copyHasOtherBody := e.corrected.Load() && w.has(deadCopies)
-	if mayLackKey || lacksMarker || copyHasOtherBody {
+	if mayLackKey || w.parksWithoutMarker(e) || copyHasOtherBody {
 		return
 	}
 	discarded := w.count(`select count(*) from inbox_parked where message_id = '%s' and state = 'discarded'`, e.id())
