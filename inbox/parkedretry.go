@@ -115,7 +115,8 @@ func (t *task) duplicateMayHaveRun() bool {
 	}
 	// A long key is parked without a marker, so it does not stop a release with another key function.
 	isLong := column.Key(stored) != stored
-	return isLong && (t.previous != nil || needsKey(t.row))
+	_, parkedDuringChange := t.message.Headers.Get(headerNoMarker)
+	return isLong && (parkedDuringChange || t.previous != nil || needsKey(t.row))
 }
 
 // wasReviewed reports whether an operator has retried the row although it may have been handled.

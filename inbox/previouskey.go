@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/driver"
@@ -203,6 +204,20 @@ func (tx *transaction[Tx]) keepMarker(ctx context.Context, t *task, result []byt
 		return &txError{stage: stageHandler, err: fmt.Errorf("keep the previous key: %w", err)}
 	}
 	return nil
+}
+
+// headerNoMarker is on a message that was parked without a marker, because its new key is long. It outlasts
+// Config.PreviousKey, and is a stored format.
+const headerNoMarker = "ackafter-no-marker"
+
+// messageToPark returns t's message, with headerNoMarker if that applies.
+func (t *task) messageToPark() *broker.Message {
+	if t.previous == nil || t.previous.parksUnderNewKey || t.fromParked() {
+		return t.message
+	}
+	m := *t.message
+	m.Headers = append(slices.Clip(m.Headers), broker.Header{Name: headerNoMarker, Value: []byte("true")})
+	return &m
 }
 
 // retryIgnoringTwin reports whether t runs again, in a transaction that ignores other parked rows. A message with a long

@@ -164,7 +164,7 @@ func (t *task) parkedRow(r *parkRequest) driver.Parked {
 	p := driver.Parked{
 		Key:         t.claim.Key,
 		Fingerprint: t.claim.Fingerprint,
-		Message:     t.message,
+		Message:     t.messageToPark(),
 		Lane:        t.claim.Lane,
 		State:       r.state,
 		Reason:      r.reason,

@@ -54,7 +54,8 @@ func (w *world) checkReason(e *event, row driver.ParkedRecord) {
 		filterFailedInProcess := e.metKeyBug.Load() && w.has(processCalls, webhooks)
 		hasCause = e.permanent.Load() || correctionWasRefused || lostStepResults || filterFailedInProcess
 	case inbox.ReasonInvalidKey:
-		hasCause = e.badKey || e.metKeyBug.Load() || w.parksWithoutMarker(e)
+		conflictUnderBothKeys := e.contested.Load() && w.has(oldKey) // The retry of one dead letter names the other.
+		hasCause = e.badKey || e.metKeyBug.Load() || w.parksWithoutMarker(e) || conflictUnderBothKeys
 	case inbox.ReasonConflict:
 		hasCause = e.contested.Load() || e.corrected.Load()
 	case inbox.ReasonOutsideWindow:

@@ -58,7 +58,7 @@ func (s *scene) consumer(config inbox.Config) *inbox.Consumer[*sql.Tx] {
 		return nil
 	}
 	key := keyfunc.JSON("id")
-	if config.PreviousKey != nil {
+	if config.PreviousKey != nil || config.ReplacesKey != "" {
 		key = keyfunc.JSON("id", "type")
 	}
 	return must(inbox.New(s.own.store, "orders", key, handler, &config))
@@ -148,8 +148,8 @@ func TestRetryWithoutKeyChecksTheHorizon(t *testing.T) {
 // A message with a long new key is parked without a marker, and the old release handles its duplicate.
 func TestParkedWithoutMarkerChecksTheHorizon(t *testing.T) {
 	t.Parallel()
-	for _, rolledBack := range []bool{false, true} {
-		inScene(t, fmt.Sprint("rolled back: ", rolledBack), func(t *testing.T, s *scene) {
+	for _, change := range []string{"goes on", "is rolled back", "has ended"} {
+		inScene(t, "the change "+change, func(t *testing.T, s *scene) {
 			old := s.consumer(inbox.Config{})
 			changing := s.consumer(inbox.Config{PreviousKey: keyfunc.JSON("id")})
 			m := record(1)
@@ -157,11 +157,14 @@ func TestParkedWithoutMarkerChecksTheHorizon(t *testing.T) {
 			must(changing.Park(t.Context(), m, nil))
 			must(old.Process(t.Context(), m))
 			sleep(t.Context(), inbox.DefaultRetention+time.Hour)
-			if rolledBack {
+			switch change {
+			case "is rolled back":
 				s.start(old.RunParked)
 				s.wantRuns(1)
 				s.retryDeadLetter(inbox.ReasonInvalidKey)
-			} else {
+			case "has ended":
+				s.start(s.consumer(inbox.Config{ReplacesKey: keyfunc.JSON("id").Definition()}).RunParked)
+			default:
 				s.start(changing.RunParked)
 			}
 			s.wantRuns(1)
