@@ -307,7 +307,7 @@ func (tx *transaction[Tx]) commit(ctx context.Context) error {
 	if !ok || !ranAloneInWorker || tx.c.cfg.PreviousKey != nil || needsLaneCount {
 		return tx.batch.Commit(ctx)
 	}
-	return tx.worker.commitAndBegin(ctx, chainer, tx.options(min(tx.c.cfg.LockTimeout, shortKeyWait)))
+	return tx.worker.commitAndBegin(ctx, tx.items[0], chainer, tx.options(min(tx.c.cfg.LockTimeout, shortKeyWait)))
 }
 
 // abort rolls the transaction back if it is open.

@@ -23,6 +23,8 @@ const (
 // worker runs one transaction after another, in one goroutine.
 type worker[Tx any] struct {
 	r *runner[Tx]
+	// current is the item whose transaction is about to commit.
+	current *item
 	// next is the transaction that began with the last COMMIT, or nil.
 	next *transaction[Tx]
 	// replays counts the messages in a row that had been handled before.
@@ -235,8 +237,10 @@ func (r *runner[Tx]) finish(items []*item) {
 // it in the same round trip.
 //
 //nolint:contextcheck // The queue watches each delivery's own context.
-func (w *worker[Tx]) commitAndBegin(ctx context.Context, batch driver.Chainer[Tx], o driver.BeginOptions) error {
+func (w *worker[Tx]) commitAndBegin(ctx context.Context, current *item, batch driver.Chainer[Tx], o driver.BeginOptions) error {
+	w.current = current
 	begun, err := batch.CommitAndBegin(ctx, o, w.claimNext)
+	w.current = nil
 	next := w.next
 	if next == nil {
 		return err
@@ -263,7 +267,7 @@ func (w *worker[Tx]) takeNext() []driver.Claim {
 	if r.keyWait.keysAreHeld() { // The ack of the committed message would wait for the claim.
 		return nil
 	}
-	items := r.queue.TakeNext()
+	items := r.queue.TakeNext(w.current)
 	if items == nil {
 		return nil
 	}

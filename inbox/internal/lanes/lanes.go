@@ -55,8 +55,8 @@ type Queue[T any] struct {
 
 type lane[T any] struct {
 	name  string
-	items []*Item[T] // not taken
-	busy  bool
+	items []*Item[T]  // not taken
+	takes int         // that are not finished; two while a worker passes from one item to the next
 	timer *time.Timer // set while the lane waits out a delay
 	watch func() bool // stops watching the first item's context; set while timer is set
 
@@ -141,7 +141,7 @@ func (q *Queue[T]) put(in *Incoming[T], now time.Time) {
 	q.hold(it)
 	q.largest = max(q.largest-q.largest/64, it.size) // Decay, so that one huge item does not count for ever.
 	switch {
-	case l.busy, l.timer != nil:
+	case l.takes > 0, l.timer != nil:
 	case len(l.items) == 1 && in.First:
 		q.waiting++
 		q.ready = slices.Insert(q.ready, 0, l)
@@ -263,7 +263,7 @@ func (q *Queue[T]) finishLane(l *lane[T], items []*Item[T]) {
 		q.release(it)
 		l.stalled = time.Time{}
 	}
-	l.busy = false
+	l.takes--
 	if len(kept) > 0 {
 		l.items = append(kept, l.items...)
 	}
@@ -280,6 +280,9 @@ func (q *Queue[T]) finishLane(l *lane[T], items []*Item[T]) {
 		it.Front = false
 		it.Full = false
 		it.Delay = 0
+	}
+	if l.takes > 0 {
+		return
 	}
 	if delay <= 0 {
 		q.setReady(l)
@@ -377,7 +380,7 @@ func (q *Queue[T]) Remove(match func(T) bool) []T {
 		}
 	}
 	for _, l := range q.lanes {
-		if l.busy {
+		if l.takes > 0 {
 			remove(l)
 		}
 	}

@@ -146,6 +146,38 @@ func TestAloneIsNotMixed(t *testing.T) {
 	}
 }
 
+// A worker passes to the next item of its own lane, which no other worker gets meanwhile.
+func TestTakeNextInTheSameLane(t *testing.T) {
+	t.Parallel()
+	q := lanes.New(2, lanes.Limits{}, never)
+	for _, v := range []string{"a1", "a2", "a3", "a4"} {
+		q.Put("a", v, 1)
+	}
+	first := q.Take(t.Context(), upTo(1))
+	second := q.TakeNext(first[0])
+	q.Finish(first)
+	if got := values(second); got != "a2 " || q.HasReady() {
+		t.Fatalf("took %q, want a2 with its lane still taken", got)
+	}
+
+	q.Put("b", "b1", 1)
+	if got := values(q.TakeNext(second[0])); got != "b1 " {
+		t.Errorf("took %q, although another lane was waiting", got)
+	}
+
+	third := q.TakeNext(second[0])
+	third[0].Keep = true
+	q.Finish(third) // The commit of a2 has failed.
+	if q.HasReady() {
+		t.Fatal("a3 can overtake a2")
+	}
+	second[0].Keep = true
+	q.Finish(second)
+	if got := values(q.Take(t.Context(), upTo(9))); got != "a2 a3 a4 " {
+		t.Errorf("took %q, want a2 a3 a4", got)
+	}
+}
+
 // What was taken in vain is the next one again, and is lost once the queue is closed.
 func TestFront(t *testing.T) {
 	t.Parallel()
@@ -153,20 +185,20 @@ func TestFront(t *testing.T) {
 	for _, v := range []string{"a1", "a2", "b1", "c1"} {
 		q.Put(v[:1], v, 1)
 	}
-	next := q.TakeNext()
+	next := q.TakeNext(nil)
 	q.Put("a", "a3", 1)
 	next[0].Keep, next[0].Front = true, true
 	q.Finish(next)
 	if n, _ := q.Held(); n != 5 {
 		t.Errorf("holds %d items, want 5", n)
 	}
-	next = q.TakeNext()
+	next = q.TakeNext(nil)
 	if got := values(next) + values(q.Take(t.Context(), upTo(9))); got != "a1 b1 c1 " {
 		t.Errorf("took %q, want a1 b1 c1", got)
 	}
 	rest := q.Close()
 	next[0].Keep, next[0].Front = true, true
-	if q.Finish(next); !slices.Equal(rest, []string{"a2", "a3"}) || q.TakeNext() != nil {
+	if q.Finish(next); !slices.Equal(rest, []string{"a2", "a3"}) || q.TakeNext(nil) != nil {
 		t.Errorf("%q were left", rest)
 	}
 	if n, _ := q.Held(); n != 2 {

@@ -25,14 +25,33 @@ func (q *Queue[T]) Take(ctx context.Context, limit func() int) []*Item[T] {
 	return nil
 }
 
-// TakeNext takes one item without waiting. It returns nil if there is none, or if the next one is
-// marked Alone.
-func (q *Queue[T]) TakeNext() []*Item[T] {
+// TakeNext takes one item without waiting, for the worker that still has current. It returns nil if there is none, or
+// if the next one is marked Alone.
+//
+// If no lane is ready, the item may be the successor of current. So if current is to be kept, the caller must
+// first finish the new item with Keep.
+func (q *Queue[T]) TakeNext(current *Item[T]) []*Item[T] {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.closed || !q.bringToFront() || q.ready[0].items[0].Alone {
+	switch {
+	case q.closed:
+		return nil
+	case len(q.ready) == 0:
+		return q.takeSuccessor(current)
+	case !q.bringToFront() || q.ready[0].items[0].Alone:
 		return nil
 	}
+	return q.take(1)
+}
+
+// takeSuccessor stays in the group of current, so the group gets no further worker.
+func (q *Queue[T]) takeSuccessor(current *Item[T]) []*Item[T] {
+	l := current.lane
+	if len(l.items) == 0 || l.items[0].Alone || q.apart(current, l.items[0]) {
+		return nil
+	}
+	q.waiting += len(l.items)
+	q.ready = append(q.ready, l)
 	return q.take(1)
 }
 
@@ -119,7 +138,7 @@ func (q *Queue[T]) take(limit int) []*Item[T] {
 		taken = append(taken, l.items[:n]...)
 		clear(l.items[:n])
 		l.items = l.items[n:]
-		l.busy = true
+		l.takes++
 	}
 	if len(later) > 0 {
 		q.ready = append(later, q.ready...)
