@@ -88,9 +88,9 @@ func TestCostOfAMessage(t *testing.T) {
 		want    cost
 	}{
 		"inboxpgx":               {onPgx, cost{1, 5}},
-		"inboxsql":               {onSQL(nil, ownPool), cost{2, 2}},
+		"inboxsql":               {onSQL(nil, ownPool), cost{1, 1}},
 		"inboxsql, NoChaining":   {onSQL(&inboxsql.Config{NoChaining: true}, ownPool), cost{4, 4}},
-		"inboxsql on a pgx pool": {onSQL(nil, func(pool *pgxpool.Pool) *sql.DB { return stdlib.OpenDBFromPool(pool) }), cost{4, 4}},
+		"inboxsql on a pgx pool": {onSQL(nil, func(pool *pgxpool.Pool) *sql.DB { return stdlib.OpenDBFromPool(pool) }), cost{2, 2}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -129,10 +129,11 @@ type transaction struct {
 	replaced map[int]replacedRow // the expired row that it deleted
 	leases   int                 // the number of earlier leases of a claim that was taken over
 
-	single     bool // it has one message, and no savepoint; see single.go
-	guarded    bool // it has a guard row
-	replicated bool // its COMMIT waits for a standby
-	rolledBack bool // no transaction is open on the server
+	single      bool // it has one message, and no savepoint; see single.go
+	noParkedRow bool // the single message's key has none, and nobody can park a claimed key
+	guarded     bool // it has a guard row
+	replicated  bool // its COMMIT waits for a standby
+	rolledBack  bool // no transaction is open on the server
 }
 
 // claimAttempt is one try to open a transaction and claim the keys.

@@ -134,7 +134,7 @@ func (b *batch) queueOutcomes(q *roundTrip) {
 				stored = append(stored, i)
 				values = append(values, b.results[i])
 			}
-			if b.options.IgnoreParked {
+			if b.options.IgnoreParked && !b.noParkedRow {
 				unparked = append(unparked, i)
 			}
 		case b.inserted[i]:

@@ -49,6 +49,7 @@ func (a *claimAttempt) readSingle(r *reader) {
 func (a *claimAttempt) resolveSingle(ctx context.Context) error {
 	if behind, ok := a.checked.Behind(&a.set.claims[0], a.options.IgnoreHorizon); ok {
 		if a.entries[0].Claimed() {
+			a.noParkedRow = true
 			a.entries[0].Behind = behind
 		}
 		return nil
@@ -113,6 +114,7 @@ func (b *batch) reclaim(ctx context.Context) error {
 	b.replicated = a.replicated
 	b.replaced = a.replaced
 	b.single = a.single
+	b.noParkedRow = a.noParkedRow
 	b.claimUndone = false
 	b.rolledBack = false
 	b.inserted[0] = true

@@ -3,6 +3,7 @@ package inboxsql
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
 	"time"
 
@@ -45,6 +46,8 @@ func (s *Store) beginWithRetries(ctx context.Context, wait time.Duration, open f
 		switch {
 		case err == nil:
 			return b, nil
+		case errors.Is(err, dialect.ErrBeginAgain) && ctx.Err() == nil:
+			continue
 		case sqlstore.IsConflict(err) && ctx.Err() == nil && time.Now().Before(deadline):
 			continue // Above READ COMMITTED, losing the race for a key aborts the transaction.
 		case s.d.LockTimedOut(err) && ctx.Err() == nil:

@@ -112,14 +112,20 @@ func (s *Store) dropIdle(ctx context.Context) {
 	}
 }
 
-// closeInner closes the *pgx.Conn of pgx's driver. With stdlib.OpenDBFromPool, closing the driver's
-// connection only returns that to pgx's pool.
+// closeInner closes the *pgx.Conn of pgx's driver.
 func closeInner(ctx context.Context, raw any) {
-	get := reflect.ValueOf(raw).MethodByName("Conn")
-	if !get.IsValid() || get.Type().NumIn() != 0 || get.Type().NumOut() != 1 {
-		return
-	}
-	if inner, ok := reflect.TypeAssert[interface{ Close(context.Context) error }](get.Call(nil)[0]); ok {
+	if inner, ok := reflect.TypeAssert[interface{ Close(context.Context) error }](innerConn(raw)); ok {
 		_ = inner.Close(ctx) // It is closed even after an error.
 	}
+}
+
+// innerConn returns the *pgx.Conn of pgx's driver, and raw for any other. With stdlib.OpenDBFromPool, the driver's
+// connection only borrows that from pgx's pool.
+func innerConn(raw any) reflect.Value {
+	conn := reflect.ValueOf(raw)
+	get := conn.MethodByName("Conn")
+	if !get.IsValid() || get.Type().NumIn() != 0 || get.Type().NumOut() != 1 {
+		return conn
+	}
+	return get.Call(nil)[0]
 }

@@ -30,5 +30,5 @@ func (c *Config) dialectOf(db *sql.DB) (d dialect.Dialect, err error) {
 			return nil, err
 		}
 	}
-	return registry.New(name, dialect.Options{Schema: c.Schema, Isolation: c.Isolation})
+	return registry.New(name, dialect.Options{Schema: c.Schema, Isolation: c.Isolation, NoChaining: c.NoChaining})
 }

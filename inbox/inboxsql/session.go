@@ -95,6 +95,7 @@ func borrow(ctx context.Context, db *sql.DB, d dialect.Dialect) (*session, error
 	}
 	s.Own = s.own
 	s.Send = s.send
+	s.Conn = innerConn(s.raw)
 	s.CannotCancel = s.pgdriver
 	s.tx = d.Attach(&s.Session)
 	s.single, _ = s.tx.(dialect.SingleTx)

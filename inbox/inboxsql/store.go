@@ -93,11 +93,12 @@ type Config struct {
 	// Default: 30 s. Negative means no limit.
 	Timeout time.Duration
 
-	// NoChaining returns the connection to the pool after each message. By default a busy worker on
-	// PostgreSQL keeps it for up to a second, and sends the next claim in the text of its COMMIT, which
-	// saves two round trips. Set it if the driver must reset the session after each message, or if
-	// message keys must not appear in logged or traced SQL. On MySQL, chaining saves three round trips or more,
-	// and keys appear in the SQL either way. SQLite ignores it.
+	// NoChaining returns the connection to the pool after each message. By default a busy worker keeps it for up to
+	// a second, and claims the next key together with its COMMIT. Set it if the driver must reset the session after
+	// each message.
+	//
+	// On PostgreSQL it also sends keys only as parameters, and uses no SQL PREPARE, at a cost of two round trips or more.
+	// So set it if keys must not appear in logged or traced SQL. On MySQL they appear there either way. SQLite ignores it.
 	NoChaining bool
 
 	// FailOnIgnoredError rolls a run back with inbox.ErrSwallowed if any of its statements has failed, unless the handler

@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/jackc/pgx/v5/stdlib"
+	"github.com/lib/pq"
 
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
@@ -27,6 +28,8 @@ var servers = []struct {
 }{
 	{"pgx", onPGX},
 	{"stdlib", onStdlib},
+	{"pq", onPQ},
+	{"PgBouncer", behindPgBouncer},
 	{"MariaDB", func(t *testing.T, seed uint64) backend { return onMySQL(t, seed, mysqltest.MariaDB) }},
 	{"MySQL", func(t *testing.T, seed uint64) backend {
 		testenv.FullOnly(t)
@@ -34,8 +37,11 @@ var servers = []struct {
 	}},
 }
 
+// postgresAddress returns a new schema. On Citus it has distributed tables.
+func postgresAddress(t *testing.T) string { return pgtest.Schema(t, pgtest.Server(t)).Address(t) }
+
 func postgres(t *testing.T) func(link) *pgxpool.Config {
-	address := pgtest.Empty(t, pgtest.Server(t)).Address(t)
+	address := postgresAddress(t)
 	return func(l link) *pgxpool.Config {
 		config := must(pgxpool.ParseConfig(address))
 		config.MaxConns = poolSize
@@ -69,6 +75,35 @@ func isolationOf(seed uint64) *inboxsql.Config {
 func onStdlib(t *testing.T, seed uint64) backend {
 	config := postgres(t)
 	return sqlBackend(t, isolationOf(seed), func(l link) sqldriver.Connector { return stdlib.GetConnector(*config(l).ConnConfig) })
+}
+
+func onPQ(t *testing.T, seed uint64) backend {
+	testenv.FullOnly(t)
+	return throughPQ(t, seed, postgresAddress(t)+"&deadlock_timeout=100ms")
+}
+
+func behindPgBouncer(t *testing.T, seed uint64) backend {
+	testenv.FullOnly(t)
+	db := pgtest.Database(t, pgtest.URL(t, pgtest.Postgres), pgtest.URL(t, pgtest.PgBouncer))
+	return throughPQ(t, seed, db.Address(t)+"&binary_parameters=yes")
+}
+
+func throughPQ(t *testing.T, seed uint64, address string) backend {
+	return sqlBackend(t, isolationOf(seed), func(l link) sqldriver.Connector {
+		connector := must(pq.NewConnector(address))
+		connector.Dialer(pqDialer{link: l})
+		return connector
+	})
+}
+
+// pqDialer needs only DialContext, which lib/pq prefers.
+type pqDialer struct {
+	pq.Dialer
+	link
+}
+
+func (d pqDialer) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
+	return d.dial(ctx, network, address)
 }
 
 func onMySQL(t *testing.T, seed uint64, variable string) backend {

@@ -50,6 +50,17 @@ func TestSwarm(t *testing.T) {
 	}
 }
 
+func TestCitusSwarm(t *testing.T) {
+	for name, open := range map[string]func(*testing.T, uint64) backend{"pgx": onPGX, "stdlib": onStdlib} {
+		t.Run(name, func(t *testing.T) {
+			eachSeed(t, 2, func(t *testing.T, seed uint64) {
+				t.Parallel()
+				newWorld(t, seed, open(t, seed)).run()
+			})
+		})
+	}
+}
+
 func eachSeed(t *testing.T, count int, run func(t *testing.T, seed uint64)) {
 	first := uint64(1)
 	if testenv.Soak() {

@@ -1,6 +1,7 @@
 package differential_test
 
 import (
+	"cmp"
 	"database/sql"
 	"net/url"
 	"path/filepath"
@@ -8,6 +9,8 @@ import (
 	"testing"
 
 	_ "github.com/jackc/pgx/v5/stdlib"
+	_ "github.com/lib/pq"
+	_ "github.com/uptrace/bun/driver/pgdriver"
 	_ "modernc.org/sqlite"
 
 	"github.com/ackafter/ackafter/inbox/inboxsql"
@@ -32,6 +35,7 @@ type target struct {
 	name    string
 	dialect inboxsql.Dialect
 	server  string // the variable with its address
+	driver  string // of database/sql; default: the dialect's name, or pgx
 	pgx     bool   // the store is inboxpgx
 	level   sql.IsolationLevel
 	quick   sql.IsolationLevel // the level that the quick tier runs, if any
@@ -57,10 +61,15 @@ func onEachTarget(t *testing.T, test func(t *testing.T, d *target)) {
 		{name: "mysql80", dialect: inboxsql.MySQL, server: mysqltest.MySQL80},
 		{name: "inboxpgx", dialect: inboxsql.PostgreSQL, server: pgtest.Postgres, pgx: true, quick: readCommitted},
 		{name: "postgres", dialect: inboxsql.PostgreSQL, server: pgtest.Postgres},
+		{name: "pq", dialect: inboxsql.PostgreSQL, server: pgtest.Postgres, driver: "postgres", quick: readCommitted},
+		{name: "pgdriver", dialect: inboxsql.PostgreSQL, server: pgtest.Postgres, driver: "pg"},
 		{name: "sqlite", dialect: inboxsql.SQLite, quick: serializable},
 	} {
 		for _, level := range []sql.IsolationLevel{readCommitted, repeatableRead, serializable} {
 			exists := onServer(&d) || level == serializable
+			if d.driver != "" { // The level makes no difference to a driver.
+				exists = level == readCommitted
+			}
 			inTier := testenv.Full() || level == d.quick
 			if !exists || !inTier {
 				continue
@@ -114,7 +123,7 @@ func (d *target) openDB(t *testing.T) *sql.DB {
 	t.Helper()
 	driver := string(d.dialect)
 	if onPostgres(d) {
-		driver = "pgx"
+		driver = cmp.Or(d.driver, "pgx")
 	}
 	db, err := sql.Open(driver, d.dsn)
 	must(t, err)

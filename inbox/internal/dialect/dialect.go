@@ -15,8 +15,9 @@ import (
 
 // Options are the fields of inboxsql.Config that a dialect interprets.
 type Options struct {
-	Schema    string
-	Isolation sql.IsolationLevel
+	Schema     string
+	Isolation  sql.IsolationLevel
+	NoChaining bool
 }
 
 // OptionError returns the error for a field of Options.

@@ -3,6 +3,7 @@ package dialect
 import (
 	"context"
 	"database/sql"
+	"reflect"
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
@@ -18,6 +19,8 @@ type Session struct {
 	// Own runs the store's statements. It sends Tx.BeforeOwn first.
 	Own  Querier
 	Send Send
+	// Conn is the driver's connection, by which a dialect can recognize the server's session.
+	Conn reflect.Value
 	// Claims are those of the transaction.
 	Claims []Claim
 
@@ -37,7 +40,8 @@ func (s *Session) Exec(ctx context.Context, query string) error {
 type Tx interface {
 	Keys
 
-	// Begin begins a transaction, guards it against a handler's COMMIT, and limits the wait for locks.
+	// Begin begins a transaction, guards it against a handler's COMMIT, and limits the wait for locks. For a
+	// Single transaction it may also do the work of Take and CheckSingle. The error may wrap ErrBeginAgain.
 	Begin(ctx context.Context, o driver.BeginOptions) error
 	// LimitWaits limits the wait for locks again, for a further statement of the claim.
 	LimitWaits(ctx context.Context, o driver.BeginOptions) error

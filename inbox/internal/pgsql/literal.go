@@ -9,7 +9,7 @@ import (
 )
 
 // AppendClaim appends Claim with its arguments as literals, because a text of several statements can have
-// no parameters. An argument is nil, a string, a []byte, an int64, an *int64 or a time.Time.
+// no parameters. An argument is nil, a bool, a string, a []byte, an int64, an *int64 or a time.Time.
 func (s *Single) AppendClaim(sql []byte, args []any) ([]byte, error) {
 	sql = append(append(sql, s.insert...), '(')
 	for _, arg := range args[:claimArgs-1] {
@@ -33,6 +33,8 @@ func (s *Single) AppendClaim(sql []byte, args []any) ([]byte, error) {
 func appendLiteral(sql []byte, value any) ([]byte, error) {
 	switch v := value.(type) {
 	case nil:
+	case bool:
+		return strconv.AppendBool(sql, v), nil
 	case string:
 		return appendText(sql, v), nil
 	case []byte:

@@ -52,6 +52,13 @@ func LimitClaimText(wait, idle time.Duration, citus bool) string {
 	return "set local lock_timeout = " + w + "; set local statement_timeout = " + w + "; set local idle_in_transaction_session_timeout = " + i + ";"
 }
 
+// LimitPrepare limits the lock waits of the rest of a text. It sets no statement_timeout, which could also fail a
+// PREPARE that has taken effect.
+func LimitPrepare(wait time.Duration) string {
+	millis, _ := Timeouts(wait, 0)
+	return "set local lock_timeout = " + strconv.FormatInt(millis, 10) + ";"
+}
+
 // Timeouts returns the values for LimitClaim in milliseconds. The wait is never 0, which means no limit.
 func Timeouts(wait, idle time.Duration) (waitMillis, idleMillis int64) {
 	const roundUp = time.Millisecond - 1

@@ -20,8 +20,21 @@ type Single struct {
 	Claim string
 
 	insert                            string // Claim up to its row
-	checkKey, checkLane, checkBlocked string
+	reportingClaim                    *Prepared
+	checkKey, checkLane, checkBlocked check
 }
+
+// check is one test for parked rows and the horizon, in its two forms.
+type check struct {
+	query   string
+	verdict *Prepared
+}
+
+// Conditions on a horizon h, with the arguments of Check. See driver.Horizon.Covers.
+const (
+	isHorizon = `h.consumer = $2::text and h.source = $4::text`
+	mayCover  = `h.position >= $5::bigint or h.event_time >= coalesce($6::timestamptz, '-infinity')`
+)
 
 const (
 	claimArgs  = 12
@@ -65,19 +78,21 @@ func NewSingle(prefix string) Single {
 	}
 	lane := inLane(`x.state in ('retry', 'waiting')`)
 	blocked := inLane(`x.state = 'dead'`)
-	// The WHERE clause omits a horizon that cannot cover the message, see driver.Horizon.Covers.
-	check := func(found string) string {
-		return `select c.parked, h.source is not null, h.position, h.event_time, coalesce(h.updated_at, now())
-from (select ` + EndClaim + ` or current_setting('transaction_isolation') in ('repeatable read', 'serializable') or ` + found + ` as parked offset 0) c
-left join ` + prefix + `inbox_horizons h on h.consumer = $2::text and h.source = $4::text
-where c.parked or h.source is null or h.position >= $5::bigint or h.event_time >= coalesce($6::timestamptz, '-infinity')`
+	newCheck := func(found string) check {
+		maybeParked := EndClaim + ` or current_setting('transaction_isolation') in ('repeatable read', 'serializable') or ` + found
+		query := `select c.parked, h.source is not null, h.position, h.event_time, coalesce(h.updated_at, now())
+from (select ` + maybeParked + ` as parked offset 0) c
+left join ` + prefix + `inbox_horizons h on ` + isHorizon + `
+where c.parked or h.source is null or ` + mayCover
+		return check{query: query, verdict: verdictOf(prefix, maybeParked)}
 	}
 	insert := `insert into ` + prefix + `inbox (tenant, consumer, message_key, fingerprint, message_id, source, position, event_time,
   worker, trace_id, attempts, expires_at)
 values `
 	return Single{
 		Claim: insert + claimRows(1), insert: insert,
-		checkKey: check(key), checkLane: check(key + lane), checkBlocked: check(key + lane + blocked),
+		reportingClaim: newPrepared(insert + claimRows(1) + reportInsert),
+		checkKey:       newCheck(key), checkLane: newCheck(key + lane), checkBlocked: newCheck(key + lane + blocked),
 	}
 }
 
@@ -87,6 +102,11 @@ values `
 //
 // It has to be a statement of its own, to see what was parked or purged while the claim waited.
 func (s *Single) Check(c *driver.Claim, row []any, order driver.Order) (query string, args []any) {
+	check, args := s.checkFor(c, row, order)
+	return check.query, args
+}
+
+func (s *Single) checkFor(c *driver.Claim, row []any, order driver.Order) (_ check, args []any) {
 	const tenant, consumer, key, source, position, eventTime = 0, 1, 2, 5, 6, 7
 	args = append(row[len(row):], row[tenant], row[consumer], row[key], row[source], row[position], row[eventTime])
 	switch {

@@ -12,43 +12,65 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 )
 
-// The parts of check's query. They take laneArgs, with the claim's source as $7 and its index as $8. A parked row is
-// returned as a horizon without a consumer, whose source is that index.
+// The parts of check's query. They take laneArgs, with the claim's source as $7, its index as $8 and the autocommit mode as $9.
+// A parked row is returned as a horizon without a consumer. Its source is that index, or empty if the options ignore the row.
 const (
 	checkHorizons  = `(` + sqlstore.SelectHorizons + ` where h.consumer = $2 and h.source in ($7, ''))`
-	selectParked   = `(select $8, null, null, '', null`
-	checkKey       = selectParked + ` from @inbox_parked as i where ` + isMessage + `)`
-	checkDiscarded = selectParked + ` from @inbox_parked as i where ` + isMessage + ` and i.state = 'discarded')`
+	noHorizon      = `, null, null, '', null`
+	selectParked   = `(select $8` + noHorizon
+	ofMessage      = ` from @inbox_parked as i where ` + isMessage + `)`
+	checkKey       = selectParked + ofMessage
+	checkDiscarded = `(select if(i.state = 'discarded', $8, _binary'')` + noHorizon + ofMessage
+	checkIgnored   = `(select _binary''` + noHorizon + ofMessage
 	checkPending   = selectParked + pendingInLane + ` limit 1)`
 	checkDead      = selectParked + deadInLane + ` limit 1)`
 )
 
-// check reads the horizons of claims, and for each claim whether a parked row of its key or lane may matter. It
-// sends nothing if the options ask for neither.
-func (t *tx) check(ctx context.Context, cs []dialect.Claim) (horizons sqlstore.HorizonSet, hasParked []bool, err error) {
-	horizons = sqlstore.HorizonSet{}
-	hasParked = make([]bool, len(cs))
-	for parts := range slices.Chunk(checkQueries(cs, t.options), keysPerStatement) {
+// checked is the result of check.
+type checked struct {
+	horizons    sqlstore.HorizonSet
+	hasParked   []bool // by claim: a parked row of its key or lane may matter
+	noParkedRow bool   // the query has looked for the rows that IgnoreParked ignores, and found none
+}
+
+// check reads the horizons and the parked rows of claims. A row of one of the further parts counts as a parked one.
+// It sends nothing if there is nothing to ask.
+func (t *tx) check(ctx context.Context, cs []dialect.Claim, further ...string) (checked, error) {
+	asksForRows := sqlstore.ReadsParked(t.options) || len(further) > 0
+	result := checked{horizons: sqlstore.HorizonSet{}, hasParked: make([]bool, len(cs)), noParkedRow: asksForRows && t.Single && len(cs) > 0}
+	switch {
+	case !t.options.IgnoreParked:
+		further = append(further, checkKey)
+	case t.options.ReportDiscarded:
+		further = append(further, checkDiscarded)
+	case asksForRows:
+		further = append(further, checkIgnored)
+	}
+	for parts := range slices.Chunk(checkQueries(cs, t.options, further), keysPerStatement) {
 		found, err := sqlstore.QueryHorizons(ctx, t.run, statement(`$1`, fragment(strings.Join(parts, ` union all `))))
 		if err != nil {
-			return nil, nil, err
+			return checked{}, err
 		}
 		for partition, horizon := range found {
 			if partition.Consumer != "" {
-				horizons[partition] = horizon
-			} else if i, err := strconv.Atoi(partition.Source); err == nil {
-				hasParked[i] = true
+				result.horizons[partition] = horizon
+				continue
+			}
+			result.noParkedRow = false
+			if i, err := strconv.Atoi(partition.Source); err == nil {
+				result.hasParked[i] = true
 			}
 		}
 	}
-	return horizons, hasParked, nil
+	return result, nil
 }
 
-func checkQueries(cs []dialect.Claim, o driver.BeginOptions) (queries []string) {
+// checkQueries returns the parts of check's query. It adds those in ofKey for each claim.
+func checkQueries(cs []dialect.Claim, o driver.BeginOptions, ofKey []string) (queries []string) {
 	var asked []partitions.Partition
 	for i := range cs {
 		c := &cs[i]
-		args := laneArgs(c, o.Order, c.Source, strconv.Itoa(i))
+		args := laneArgs(c, o.Order, c.Source, strconv.Itoa(i), fragment("@@autocommit"))
 		add := func(template string) {
 			query, _ := bind(templates.Expand(template), args)
 			queries = append(queries, query)
@@ -58,11 +80,8 @@ func checkQueries(cs []dialect.Claim, o driver.BeginOptions) (queries []string) 
 			asked = append(asked, partition)
 			add(checkHorizons)
 		}
-		switch {
-		case !o.IgnoreParked:
-			add(checkKey)
-		case o.ReportDiscarded:
-			add(checkDiscarded)
+		for _, template := range ofKey {
+			add(template)
 		}
 		if o.Order.Keep && c.Lane != "" {
 			add(checkPending)
@@ -87,9 +106,10 @@ func (t *tx) CheckSingle(ctx context.Context, c *dialect.Claim, _ driver.BeginOp
 		}
 		return p.horizons.Behind(&c.Claim, nil), true, t.EndClaim(ctx)
 	}
-	horizons, hasParked, err := t.check(ctx, []dialect.Claim{*c})
-	if err != nil || hasParked[0] {
+	found, err := t.check(ctx, []dialect.Claim{*c})
+	if err != nil || found.hasParked[0] {
 		return nil, false, err
 	}
-	return horizons.Behind(&c.Claim, nil), true, t.EndClaim(ctx)
+	t.noParkedRow = found.noParkedRow
+	return found.horizons.Behind(&c.Claim, nil), true, t.EndClaim(ctx)
 }

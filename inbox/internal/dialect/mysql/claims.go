@@ -91,6 +91,8 @@ func (t *tx) awaitKeys(ctx context.Context, try func() error) error {
 
 func (t *tx) Take(ctx context.Context, cs []dialect.Claim) (taken []bool, err error) {
 	switch {
+	case t.inserted:
+		taken = []bool{true}
 	case t.deadline.IsZero() && t.level != readCommitted: // The preview has locked all rows, so none should change.
 		err = sqlstore.ErrRowsChanging
 	case t.deadline.IsZero():
@@ -174,12 +176,16 @@ func rowsOf(cs []dialect.Claim) fragment {
 
 func keyArgs(c *dialect.Claim) []any { return c.Stored.Args(string(c.Fingerprint)) }
 
-func (t *tx) Read(ctx context.Context, cs []dialect.Claim) ([]*sqlstore.Row, error) {
+func (t *tx) Read(ctx context.Context, cs []dialect.Claim) (rows []*sqlstore.Row, err error) {
 	t.foundKey = true
-	if t.level != readCommitted {
-		return t.locked, nil
+	rows = t.locked
+	if t.level == readCommitted {
+		if rows, err = t.read(ctx, cs, ``); err != nil {
+			return nil, err
+		}
 	}
-	return t.read(ctx, cs, ``)
+	t.isHandled = t.Single && rows[0] != nil && !rows[0].Expired
+	return rows, nil
 }
 
 func (t *tx) read(ctx context.Context, cs []dialect.Claim, lock string) ([]*sqlstore.Row, error) {

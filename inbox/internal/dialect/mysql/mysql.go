@@ -22,7 +22,8 @@ type mysql struct {
 	sql        *sqlstore.Dialect
 	configured isolation                   // empty by default, see handlerIsolation
 	known      atomic.Pointer[knownServer] // see server
-	abandoned  chan string                 // the lock names of sessions to kill
+	fast       dialect.FastPath
+	abandoned  chan string // the lock names of sessions to kill
 }
 
 // New returns the dialect, or an error that names an invalid option.

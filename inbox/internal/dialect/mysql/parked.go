@@ -97,7 +97,7 @@ func countDuplicates(ctx context.Context, run sqlstore.Runner, st sqlstore.State
 }
 
 func (t *tx) Unpark(ctx context.Context, cs []dialect.Claim) error {
-	if len(cs) == 0 {
+	if len(cs) == 0 || t.noParkedRow {
 		return nil
 	}
 	return t.run(ctx, sqlstore.Change{Table: "inbox_parked", As: "i", Where: `$1`}.With(repeat(isMessage, ` or `, argsOf(cs, keyArgs))))

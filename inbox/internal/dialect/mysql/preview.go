@@ -79,11 +79,11 @@ func (t *tx) takePreviewed(ctx context.Context, missing, stored []dialect.Claim)
 }
 
 func (t *tx) readPreview(ctx context.Context, cs []dialect.Claim) (*preview, error) {
-	horizons, hasParked, err := t.check(ctx, cs)
+	found, err := t.check(ctx, cs)
 	if err != nil {
 		return nil, err
 	}
-	p := &preview{horizons: horizons}
+	p := &preview{horizons: found.horizons}
 	fromParked := slices.DeleteFunc(slices.Clone(cs), func(c dialect.Claim) bool { return c.Parked.ID == 0 })
 	if len(fromParked) > 0 {
 		holds, err := t.Leased(ctx, fromParked)
@@ -96,7 +96,7 @@ func (t *tx) readPreview(ctx context.Context, cs []dialect.Claim) (*preview, err
 			}
 		}
 	}
-	if !slices.Contains(hasParked, true) {
+	if !slices.Contains(found.hasParked, true) {
 		return p, nil
 	}
 	states, err := t.readParked(ctx, cs, p.leased, t.options.Order)
@@ -139,19 +139,22 @@ func (t *tx) Recheck(ctx context.Context, handled []dialect.Claim, next *dialect
 	if next != nil {
 		all = append(all, *next)
 	}
-	horizons, hasParked, err := t.check(ctx, all)
+	found, err := t.check(ctx, all)
 	if err != nil {
 		return err
 	}
 	for i := range handled {
 		c := &handled[i].Claim
-		newlyBehind := horizons.Behind(c, nil) != nil && t.preview.horizons.Behind(c, nil) == nil
-		if hasParked[i] || newlyBehind {
+		newlyBehind := found.horizons.Behind(c, nil) != nil && t.preview.horizons.Behind(c, nil) == nil
+		if found.hasParked[i] || newlyBehind {
 			return errPreviewOutdated
 		}
 	}
-	if next != nil && !hasParked[len(handled)] {
-		t.nextPreview = &preview{horizons: horizons}
+	if len(handled) > 0 && found.noParkedRow {
+		t.noParkedRow = true
+	}
+	if next != nil && !found.hasParked[len(handled)] {
+		t.nextPreview = &preview{horizons: found.horizons}
 	}
 	return nil
 }

@@ -23,6 +23,11 @@ type tx struct {
 	guarded  bool      // it may have a row in inbox_guard
 	foundKey bool      // it relies on the commit of another transaction
 
+	// These are used only for a single message.
+	inserted    bool // Begin has inserted its key
+	isHandled   bool // its key has a row that has not expired, so no handler will run
+	noParkedRow bool // Unpark has nothing to delete
+
 	// These are used only above READ COMMITTED.
 	locked      []*sqlstore.Row // the rows of the keys that Take did not insert
 	preview     *preview        // nil while the store may read
@@ -39,11 +44,14 @@ var (
 const rowLockTimeout, tableLockTimeout = "innodb_lock_wait_timeout", "lock_wait_timeout"
 
 func claimSettings(o driver.BeginOptions) []setting {
-	settings := []setting{{rowLockTimeout, seconds(o.LockTimeout)}, {tableLockTimeout, seconds(o.LockTimeout)}}
-	if o.IdleTimeout > 0 {
-		settings = append(settings, setting{"wait_timeout", seconds(o.IdleTimeout)})
+	return append(idleSettings(o), setting{rowLockTimeout, seconds(o.LockTimeout)}, setting{tableLockTimeout, seconds(o.LockTimeout)})
+}
+
+func idleSettings(o driver.BeginOptions) []setting {
+	if o.IdleTimeout <= 0 {
+		return nil
 	}
-	return settings
+	return []setting{{"wait_timeout", seconds(o.IdleTimeout)}}
 }
 
 func (t *tx) Begin(ctx context.Context, o driver.BeginOptions) error {
@@ -59,16 +67,24 @@ func (t *tx) Begin(ctx context.Context, o driver.BeginOptions) error {
 			firstLevel = t.level
 		}
 	}
+	if t.mayBeginFast() {
+		if err := t.beginFast(ctx); err != nil || t.inserted {
+			return err
+		}
+	}
 	return t.begin(ctx, firstLevel, claimSettings(o)...)
 }
 
 func (t *tx) LimitWaits(ctx context.Context, o driver.BeginOptions) error {
+	if t.limited && seconds(o.LockTimeout) == seconds(t.options.LockTimeout) {
+		return nil
+	}
 	t.limited = true
 	return t.set(ctx, claimSettings(o)...)
 }
 
 func (t *tx) EndClaim(ctx context.Context) error {
-	if !t.limited {
+	if !t.limited || t.isHandled {
 		return nil
 	}
 	t.limited = false

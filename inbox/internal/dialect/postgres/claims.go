@@ -169,5 +169,8 @@ func (t *tx) Drop(ctx context.Context, cs []dialect.Claim) error {
 }
 
 func (t *tx) Save(ctx context.Context, cs []dialect.Claim, results [][]byte) error {
+	if len(cs) == 1 {
+		return dialect.Runner(t.Dialect, t.Own)(ctx, sqlstore.SetResult(cs[0].Stored, results[0]))
+	}
 	return t.run(ctx, `update @inbox as i set result = decode(c.v, 'hex') from `+claimRows+` where `+sameKey, cs, results, t.tenants(cs)...)
 }

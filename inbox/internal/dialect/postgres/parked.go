@@ -131,6 +131,9 @@ func (t *tx) detectHiddenParked(ctx context.Context, cs []dialect.Claim, states 
 }
 
 func (t *tx) Unpark(ctx context.Context, cs []dialect.Claim) error {
+	if t.noParkedRow {
+		return nil
+	}
 	return t.run(ctx, `delete from @inbox_parked as p using `+claimRows+`
 		where `+sameParked, cs, nil)
 }

@@ -20,6 +20,7 @@ type postgres struct {
 	schema string
 	level  string // of isolation; empty for the database's default
 	single pgsql.Single
+	fast   dialect.FastPath
 }
 
 var levels = map[sql.IsolationLevel]string{
@@ -41,7 +42,11 @@ func New(o dialect.Options) (dialect.Dialect, error) {
 		return nil, dialect.OptionError("Isolation", o.Isolation, "must be the default, Read Committed, Repeatable Read, Snapshot or Serializable")
 	}
 	d := sqlstore.Postgres(o.Schema)
-	return &postgres{Autocommit: dialect.Autocommit{Dialect: d}, schema: o.Schema, level: level, single: pgsql.NewSingle(d.Prefix())}, nil
+	p := &postgres{Autocommit: dialect.Autocommit{Dialect: d}, schema: o.Schema, level: level, single: pgsql.NewSingle(d.Prefix())}
+	if o.NoChaining { // Keys must stay out of the SQL text.
+		p.fast.Disable()
+	}
+	return p, nil
 }
 
 func (d *postgres) Migrations() migrate.Dialect { return migrate.Postgres{Schema: d.schema} }
@@ -56,7 +61,9 @@ func (d *postgres) Transact(ctx context.Context, db *sql.DB, readOnly bool, fn f
 	return dialect.Transact(ctx, db, &sql.TxOptions{Isolation: sql.LevelReadCommitted}, first, fn)
 }
 
-func (d *postgres) Attach(s *dialect.Session) dialect.Tx { return &tx{postgres: d, Session: s} }
+func (d *postgres) Attach(s *dialect.Session) dialect.Tx {
+	return &tx{postgres: d, Session: s, prepared: preparedNames(s.Conn)}
+}
 
 func (*postgres) LostSavepoint(err error) bool {
 	return sqlstore.HasState(err, sqlstore.UndefinedSavepoint, sqlstore.NoActiveTransaction)

@@ -18,8 +18,14 @@ var _ dialect.SingleTx = (*tx)(nil)
 
 // takeSingle is Take for one claim.
 func (t *tx) takeSingle(ctx context.Context, c *dialect.Claim) ([]bool, error) {
-	t.row = rowArgs(c)
-	n, err := dialect.Affected(t.Own.ExecContext(ctx, t.single.Claim, t.row...))
+	if t.verdict == pgsql.KeyExists {
+		t.verdict = pgsql.NoVerdict // A further round has to try again.
+		return []bool{false}, nil
+	}
+	if t.verdict != pgsql.NoVerdict {
+		return []bool{true}, nil
+	}
+	n, err := dialect.Affected(t.Own.ExecContext(ctx, t.single.Claim, rowArgs(c)...))
 	return []bool{n == 1}, sqlstore.WrapNoSchema(err)
 }
 
@@ -34,7 +40,11 @@ func rowArgs(c *dialect.Claim) []any {
 }
 
 func (t *tx) CheckSingle(ctx context.Context, c *dialect.Claim, o driver.BeginOptions) (behind *driver.Horizon, ok bool, err error) {
-	query, args := t.single.Check(&c.Claim, t.row, o.Order)
+	if t.verdict == pgsql.MayRun || t.verdict == pgsql.MaybeParked {
+		t.noParkedRow = t.verdict == pgsql.MayRun
+		return nil, t.noParkedRow, nil
+	}
+	query, args := t.single.Check(&c.Claim, rowArgs(c), o.Order)
 	var checked *pgsql.Checked
 	err = dialect.ReadRows(ctx, t.Own, query, args, func(rows sqlstore.Rows) (err error) {
 		checked, err = pgsql.ScanChecked(rows)
@@ -44,6 +54,7 @@ func (t *tx) CheckSingle(ctx context.Context, c *dialect.Claim, o driver.BeginOp
 		return nil, false, err
 	}
 	behind, ok = checked.Behind(&c.Claim, o.IgnoreHorizon)
+	t.noParkedRow = ok
 	return behind, ok, nil
 }
 
@@ -55,23 +66,34 @@ func (*tx) NeedsSavepoint(query string) bool { return pgsql.NeedsSavepoint(query
 // into a setting of the session. The token survives a rollback only if that transaction has committed.
 func (t *tx) CommitAndClaim(ctx context.Context, c *dialect.Claim, o driver.BeginOptions) (claimed bool, err error) {
 	token := strconv.FormatUint(rand.Uint64(), 10) //nolint:gosec // It only has to differ from earlier tokens.
-	text := append(t.text[:0], t.beforeCommit(", set_config('ackafter.committed', '"+token+"', false)")...)
-	text = append(append(text, "commit and chain;"...), t.limitClaim(o)...)
-	text = append(text, script(t.FirstStatements(false))...)
-	t.row = rowArgs(c)
-	if t.text, err = t.single.AppendClaim(text, t.row); err != nil {
+	text := append(t.buffer(), t.beforeCommit(", set_config('ackafter.committed', '"+token+"', false)")...)
+	text = append(text, "commit and chain;"...)
+	calls := t.fastCalls(c, o, true)
+	isFast := t.arePrepared(calls)
+	if isFast {
+		text, err = pgsql.AppendCalls(text, calls)
+	} else {
+		text = append(text, t.limitClaim(o)+script(t.FirstStatements(false))...)
+		text, err = t.single.AppendClaim(text, rowArgs(c))
+	}
+	if err != nil {
 		return false, fmt.Errorf("%w: %w", driver.ErrNotCommitted, err)
 	}
-	inserted, err := dialect.Affected(t.Send(ctx, string(t.text)))
+	rows, err := dialect.Affected(t.Send(ctx, string(text)))
 	if err == nil {
-		t.settings = untouched
-		t.limited = false
-		return inserted == 1, nil
+		t.txState = txState{}
+		if isFast {
+			return t.readVerdict(rows, nil) == nil && t.verdict != pgsql.KeyExists, nil
+		}
+		return rows == 1, nil
 	}
 	if sqlstate.Of(err) != "" {
 		n, checkErr := dialect.Affected(t.Send(ctx, "rollback; select where current_setting('ackafter.committed', true) = '"+token+"'"))
 		t.Open = checkErr != nil
 		if n == 1 {
+			if isFast {
+				t.leavesFastPath(ctx, err)
+			}
 			return false, nil
 		} else if checkErr == nil {
 			return false, t.commitError(err)

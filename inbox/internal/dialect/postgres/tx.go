@@ -18,10 +18,27 @@ type tx struct {
 	*postgres
 	*dialect.Session
 
-	settings inForce
-	limited  bool   // lock_timeout is BeginOptions.YieldAfter
-	row      []any  // the rowArgs of the last key that was claimed alone
-	text     []byte // a buffer for CommitAndClaim
+	txState
+
+	prepared map[string]bool // see preparedNames
+	text     []byte          // see buffer
+}
+
+// txState is what each transaction of a session starts without.
+type txState struct {
+	settings    inForce
+	limited     bool          // lock_timeout is BeginOptions.YieldAfter
+	verdict     pgsql.Verdict // of the fast path, until the store has read it
+	noParkedRow bool          // CheckSingle has found none for the key, and nobody can park a claimed key
+}
+
+// buffer returns empty space for the text of a claim.
+func (t *tx) buffer() []byte {
+	const usualSize = 1024
+	if t.text == nil {
+		t.text = make([]byte, 0, usualSize)
+	}
+	return t.text
 }
 
 // checkClientConnection makes the server abort a running statement, and so release the
@@ -36,12 +53,21 @@ func (t *tx) Begin(ctx context.Context, o driver.BeginOptions) error {
 	if t.level != "" {
 		text += " isolation level " + t.level
 	}
-	text += ";" + pgsql.Evaluate(pgsql.SaveSession) + ";" + t.limitClaim(o) + script(t.FirstStatements(!t.Single))
+	text += ";"
 	if t.CannotCancel {
 		text += checkClientConnection
 	}
-	t.settings = untouched
-	t.limited = false
+	t.txState = txState{}
+	var calls []pgsql.Call
+	if t.Single {
+		calls = t.fastCalls(&t.Claims[0], o, false)
+	}
+	if calls != nil {
+		if err := t.beginFast(ctx, text, calls, o); err != nil || t.verdict != pgsql.NoVerdict {
+			return err
+		}
+	}
+	text += pgsql.Evaluate(pgsql.SaveSession) + ";" + t.limitClaim(o) + script(t.FirstStatements(!t.Single))
 	t.Open = true // It may fail half-way.
 	return t.Explain(ctx, nil, t.Exec(ctx, text))
 }
