@@ -1,0 +1,244 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net/http"
+	"net/http/httptest"
+	"strconv"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/broker/memory"
+	"github.com/ackafter/ackafter/idempotency"
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/integration_test/orders"
+	"github.com/ackafter/ackafter/webhook"
+)
+
+// traffic is a way in which messages arrive.
+type traffic string
+
+const (
+	manyLanes traffic = "backlog"
+	fourLanes traffic = "lanes"
+	noBacklog traffic = "live"
+	processed traffic = "Process"
+	webhooks  traffic = "webhook"
+	requests  traffic = "HTTP"
+)
+
+var allTraffic = []traffic{manyLanes, fourLanes, noBacklog, processed, webhooks, requests}
+
+const (
+	// bookingMark is an argument of the handler's statement, and of no other.
+	bookingMark   = "booked by the handler"
+	webhookSecret = "a secret"
+)
+
+// anyService is a service with any type of transaction.
+type anyService interface {
+	// start returns a function that books new events. That returns their latencies in milliseconds, except for a backlog.
+	start(tb testing.TB, kind traffic, byHand bool) func(events int) []float64
+	setCallers(n int)
+}
+
+// service books events in a shop, with ackafter or by hand.
+type service[Tx any] struct {
+	shop
+	store    inbox.Store[Tx]
+	callers  int
+	transact func(context.Context, func(Tx) error) error
+	exec     func(ctx context.Context, tx Tx, query string, args ...any) error
+}
+
+// deliverFunc returns when a message is booked.
+type deliverFunc func(context.Context, *broker.Message) error
+
+func (s *service[Tx]) setCallers(n int) { s.callers = n }
+
+func (s *service[Tx]) start(tb testing.TB, kind traffic, byHand bool) func(int) []float64 {
+	if byHand {
+		return s.callAtOnce(tb, s.handWritten(tb, kind))
+	}
+	if kind == requests {
+		return s.callAtOnce(tb, overHTTP(tb, s.middleware(tb)))
+	}
+	handler := func(ctx context.Context, tx Tx, m *inbox.Message) error { return s.bookBody(ctx, tx, m.Body) }
+	consumer, err := inbox.New(s.store, consumerName, byOrder, handler, &inbox.Config{Workers: atOnce, Logger: silent})
+	require(tb, err)
+	switch kind {
+	case noBacklog:
+		return s.callAtOnce(tb, throughFeed(tb, consumer))
+	case processed:
+		return s.callAtOnce(tb, func(ctx context.Context, m *broker.Message) error {
+			_, err := consumer.Process(ctx, m)
+			return err
+		})
+	case webhooks:
+		verifier, err := webhook.GitHub(webhookSecret)
+		require(tb, err)
+		endpoint, err := webhook.Handler(consumer, verifier, nil)
+		require(tb, err)
+		return s.callAtOnce(tb, overHTTP(tb, endpoint))
+	default:
+		return drainBacklog(tb, consumer, kind)
+	}
+}
+
+func (s *service[Tx]) bookBody(ctx context.Context, tx Tx, body []byte) error {
+	var e orders.Event
+	if err := json.Unmarshal(body, &e); err != nil {
+		return err
+	}
+	return s.exec(ctx, tx, s.book, e.OrderID, bookingMark, e.Amount, e.Customer)
+}
+
+// handWritten sends what a hand-written inbox sends for a new key.
+func (s *service[Tx]) handWritten(tb testing.TB, kind traffic) deliverFunc {
+	deliver := func(ctx context.Context, m *broker.Message) error {
+		return s.transact(ctx, func(tx Tx) error {
+			err := errors.Join(s.exec(ctx, tx, s.claim, consumerName, m.ID), s.bookBody(ctx, tx, m.Body))
+			if err != nil || kind != requests {
+				return err
+			}
+			return s.exec(ctx, tx, s.saveResult, []byte(`{"status":"booked"}`), consumerName, m.ID)
+		})
+	}
+	if kind != webhooks && kind != requests {
+		return deliver
+	}
+	return overHTTP(tb, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body) // A part of it is no JSON.
+		if kind == webhooks && signatureOf(body) != r.Header.Get("X-Hub-Signature-256") {
+			w.WriteHeader(http.StatusUnauthorized)
+			return
+		}
+		answerBooking(w, r, deliver(r.Context(), &broker.Message{ID: r.Header.Get(idempotency.HeaderKey), Body: body}))
+	}))
+}
+
+func (s *service[Tx]) middleware(tb testing.TB) http.Handler {
+	keys, err := idempotency.New(s.store, "api", &idempotency.Config{Logger: silent})
+	require(tb, err)
+	return keys.Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body) // A part of it is no JSON.
+		tx, err := keys.Tx(r.Context())
+		if err == nil {
+			err = s.bookBody(r.Context(), tx, body)
+		}
+		answerBooking(w, r, err)
+	}))
+}
+
+func (s *service[Tx]) callAtOnce(tb testing.TB, deliver deliverFunc) func(int) []float64 {
+	return func(events int) []float64 {
+		messages := newOrders(events)
+		latencies := make([]float64, events)
+		failures := make([]error, s.callers)
+		ctx, cancel := context.WithTimeout(tb.Context(), databaseTimeout)
+		defer cancel()
+		var callers sync.WaitGroup
+		for c := range s.callers {
+			callers.Go(func() {
+				for i := c; i < events && failures[c] == nil; i += s.callers {
+					start := time.Now()
+					failures[c] = deliver(ctx, messages[i])
+					latencies[i] = time.Since(start).Seconds() * 1e3
+				}
+			})
+		}
+		callers.Wait()
+		require(tb, errors.Join(failures...))
+		return latencies
+	}
+}
+
+func newOrders(n int) []*broker.Message {
+	messages := make([]*broker.Message, n)
+	for i := range messages {
+		id := fmt.Sprintf("%016x", rand.Uint64())
+		body := fmt.Appendf(nil, `{"orderId":%q,"eventType":"paid","amount":100,"note":"%0230d"}`, id, i)
+		messages[i] = &broker.Message{ID: id, Key: []byte(id), Body: body}
+	}
+	return messages
+}
+
+func runUntilCleanup[Tx any](tb testing.TB, consumer *inbox.Consumer[Tx], source broker.Source) {
+	ended := make(chan error, 1)
+	go func() { ended <- consumer.Run(tb.Context(), source) }()
+	tb.Cleanup(func() { require(tb, <-ended) })
+}
+
+func drainBacklog[Tx any](tb testing.TB, consumer *inbox.Consumer[Tx], kind traffic) func(int) []float64 {
+	queue := memory.New("orders", nil)
+	runUntilCleanup(tb, consumer, queue.Source())
+	return func(events int) []float64 {
+		messages := newOrders(events)
+		if kind == fourLanes {
+			for i, m := range messages {
+				m.Key = []byte(strconv.Itoa(i % atOnce))
+			}
+		}
+		queue.Publish(messages...)
+		ctx, cancel := context.WithTimeout(tb.Context(), databaseTimeout)
+		defer cancel()
+		require(tb, queue.Drained(ctx))
+		return nil
+	}
+}
+
+func throughFeed[Tx any](tb testing.TB, consumer *inbox.Consumer[Tx]) deliverFunc {
+	feeds := make(chan *broker.Feed, 1)
+	runUntilCleanup(tb, consumer, broker.NewFedSource(func(ctx context.Context, feed *broker.Feed) error {
+		feeds <- feed
+		<-ctx.Done()
+		return nil
+	}, nil))
+	feed := <-feeds
+	return func(ctx context.Context, m *broker.Message) error {
+		return feed.Deliver(ctx, m, m.ID)
+	}
+}
+
+func signatureOf(body []byte) string {
+	mac := hmac.New(sha256.New, []byte(webhookSecret))
+	mac.Write(body)
+	return "sha256=" + hex.EncodeToString(mac.Sum(nil))
+}
+
+func overHTTP(tb testing.TB, handler http.Handler) deliverFunc {
+	server := httptest.NewServer(handler)
+	tb.Cleanup(server.Close)
+	client := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: atOnce}}
+	return func(ctx context.Context, m *broker.Message) error {
+		r, err := http.NewRequestWithContext(ctx, http.MethodPost, server.URL, bytes.NewReader(m.Body))
+		if err != nil {
+			return err
+		}
+		r.Header.Set("Content-Type", "application/json")
+		r.Header.Set(idempotency.HeaderKey, m.ID)
+		r.Header.Set("X-GitHub-Delivery", m.ID)
+		r.Header.Set("X-Hub-Signature-256", signatureOf(m.Body))
+		response, err := client.Do(r)
+		if err != nil {
+			return err
+		}
+		defer response.Body.Close()
+		text, err := io.ReadAll(response.Body)
+		if response.StatusCode >= http.StatusMultipleChoices {
+			return fmt.Errorf("%s: %s", response.Status, text)
+		}
+		return err
+	}
+}
