@@ -31,6 +31,7 @@ type work[Tx any] struct {
 	claimed *driver.Claim       // the request's own, or that of its query row
 	lease   *driver.LeasedClaim // of the mode Leased, until the key is done
 
+	scope      cause.Scope
 	registered aftercommit.List
 	pending    []aftercommit.Func // what the handler had registered when it returned
 
@@ -74,6 +75,7 @@ func (w *work[Tx]) abandon() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.over = inbox.ErrHandlerTimeout
+	_ = w.scope.End() // The timeout is the error to report.
 	if w.batch != nil {
 		w.batch.Abort()
 	}
@@ -112,8 +114,10 @@ func (w *work[Tx]) run() {
 	ctx = context.WithValue(e.chi.restore(ctx), requestKey{}, e)
 	ctx = cause.With(ctx, cause.Cause{
 		Tenant: e.claim.Tenant, Consumer: e.claim.Consumer, MessageKey: e.claim.MessageKey, Headers: e.message.Headers,
-		After: &w.registered,
+		After: &w.registered, Scope: &w.scope,
 	})
+	w.scope.Open = func(ctx context.Context) (any, error) { return w.open(ctx) }
+	defer func() { _ = w.scope.End() }() // settle reports the error.
 	defer func() { w.pending = w.registered.Close(&e.after) }()
 	r := e.r.WithContext(context.WithValue(ctx, txKey[Tx]{w.m}, w))
 	r.Body = e.body.reader()
@@ -136,6 +140,9 @@ func (w *work[Tx]) settle() (ending, error) {
 		return ending{}, w.over
 	}
 	w.over = errOver
+	if err := w.scope.End(); err != nil {
+		return ending{ran: true}, err
+	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(w.e.r.Context()), statementTimeout)
 	defer cancel()
 	w.noteTxUse(ctx)

@@ -64,6 +64,6 @@ func (tx *transaction[Tx]) resolveAfterCommit(ctx context.Context, err error) {
 // cannot pile up.
 func (r *runner[Tx]) runAfterCommit(tx *transaction[Tx]) {
 	if len(tx.after.Due) > 0 {
-		r.c.afterCommit.Run(cause.With(r.workCtx, cause.Cause{}), r.c.cfg.Logger, tx.after.Due)
+		r.c.afterCommit.Run(cause.With(r.workCtx, cause.Cause{Committed: true}), r.c.cfg.Logger, tx.after.Due)
 	}
 }

@@ -60,7 +60,7 @@ func (tx *transaction[Tx]) handle(ctx context.Context, group []*task) error {
 	handlerCtx := tx.contexts.loss.start(group)
 	defer tx.contexts.loss.stop()
 	handlerCtx = tx.c.withCause(handlerCtx, handlerTx, messages)
-	registered := cause.From(handlerCtx).After
+	from := cause.From(handlerCtx)
 	handlerCtx, ended := tx.c.onHandle(handlerCtx, messages)
 	var rolledBack error // why, for the hooks
 	defer func() { ended.call(rolledBack) }()
@@ -69,7 +69,8 @@ func (tx *transaction[Tx]) handle(ctx context.Context, group []*task) error {
 	handlerCtx, cancel := tx.c.handlerContext(handlerCtx)
 	defer cancel()
 	run := tx.invoke(handlerCtx, handlerTx, messages)
-	pending := registered.Close(&tx.after)
+	pending := from.After.Close(&tx.after)
+	run.err = cmp.Or(from.Scope.End(), run.err)
 	if run.abandoned {
 		rolledBack = run.err
 		tx.batch.Abort()

@@ -10,6 +10,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/cause"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
@@ -119,6 +120,7 @@ func (s *leasingStore[Tx]) handle(handler Handler[Tx]) inbox.Handler[*Run[Tx]] {
 	return func(ctx context.Context, run *Run[Tx], m *inbox.Message) error {
 		ctx, release := run.keepLease(ctx)
 		defer release()
+		ctx, _ = cause.WithScope(ctx, nil)
 		err := run.compensate(ctx, handler(ctx, run, m))
 		if err != nil && errors.Is(context.Cause(ctx), inbox.ErrLeaseLost) && !errors.Is(err, inbox.ErrLeaseLost) {
 			err = fmt.Errorf("%w: %w", inbox.ErrLeaseLost, err)

@@ -1,6 +1,7 @@
 package pipeline
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -98,7 +99,10 @@ func transact[T, DB any](ctx context.Context, run *Run[DB], x *driver.Step, fn f
 	}
 	cause.From(ctx).Run.BeginStep(x.Name, tx)
 	cause.From(ctx).After.BeginStep()
-	if result, err = fn(ctx, tx, run.step(x)); err == nil {
+	stepCtx, scope := cause.WithScope(ctx, tx)
+	defer func() { _ = scope.End() }() // After a panic, too.
+	result, err = fn(stepCtx, tx, run.step(x))
+	if err = cmp.Or(scope.End(), err); err == nil {
 		err = context.Cause(ctx) // fn or its SQL may have caught the cancellation, and left work undone.
 	}
 	if err == nil {

@@ -54,6 +54,8 @@ type LeasedClaim struct {
 	Claim
 	// Token is unique among the leases of the key.
 	Token int64
+	// Acquired is when this process took the lease. A store may leave it zero.
+	Acquired time.Time
 }
 
 // ResumeOptions configure a transaction under a leased claim. The first three fields are those of

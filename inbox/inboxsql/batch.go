@@ -1,6 +1,7 @@
 package inboxsql
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -46,6 +47,9 @@ type batch struct {
 	txUsed      bool  // a run has sent a statement
 	ended       atomic.Bool
 
+	// handlerSince is the earliest start of the current handler. That of a request or a pipeline can precede Start.
+	handlerSince time.Time
+
 	// See recheck.go.
 	unchecked    []int          // indexes of the entries that need a recheck
 	next         *dialect.Claim // set by CommitAndBegin
@@ -89,8 +93,9 @@ func (s *Store) newBatch(ctx context.Context, slot connbudget.Slot, cs []dialect
 
 func (s *Store) batchOn(session *session, slot connbudget.Slot, cs []dialect.Claim, o driver.BeginOptions) *batch {
 	session.Claims = cs
+	now := time.Now()
 	return &batch{
-		store: s, s: session, slot: slot, claims: cs, options: o, opened: time.Now(), parksAtStart: s.parks.Load(),
+		store: s, s: session, slot: slot, claims: cs, options: o, opened: now, handlerSince: now, parksAtStart: s.parks.Load(),
 		entries: make([]driver.Entry, len(cs)),
 		done:    make([]bool, len(cs)),
 		parked:  make([]bool, len(cs)),
@@ -156,7 +161,8 @@ func (b *batch) start(ctx context.Context, i int) (*sql.Tx, error) {
 	b.run = r
 	r.unsaved = b.noSavepoint
 	r.before = b.options.BeforeStatement
-	r.strict = b.store.strict
+	r.store = b.store
+	b.store.running.add(r)
 	b.hasRun = true
 	if limited {
 		r.locks = pgsql.WatchLocks(b.options.YieldAfter)
@@ -203,6 +209,9 @@ func (b *batch) finish(ctx context.Context, i int, ok bool, result []byte) error
 		return fmt.Errorf("entry %d was not started, the run of entry %d has not been finished", i, r.entry)
 	}
 	if ok && b.entries[i].Claimed() {
+		if err := b.checkUnstarted(); err != nil {
+			return err
+		}
 		if err := b.reclaim(ctx); err != nil {
 			return err
 		}
@@ -216,6 +225,19 @@ func (b *batch) finish(ctx context.Context, i int, ok bool, result []byte) error
 	return nil
 }
 
+// checkUnstarted is for a request or a pipeline that ends without having asked for this transaction. The record of a
+// pipeline's call is kept in any case, because the call has happened.
+func (b *batch) checkUnstarted() error {
+	recordsStep := b.resumed != nil && b.resumed.Step != nil
+	if b.hasRun || recordsStep {
+		return nil
+	}
+	if err := b.store.running.strayCallSince(b.handlerSince); err != nil {
+		return fmt.Errorf("%w: %w", driver.ErrSwallowed, err)
+	}
+	return nil
+}
+
 // endRun keeps or undoes what the handler wrote.
 //
 // A run that panicked is rolled back like any failed run, and the connection stays in use. closeRun has
@@ -224,6 +246,7 @@ func (b *batch) finish(ctx context.Context, i int, ok bool, result []byte) error
 func (b *batch) endRun(ctx context.Context, ok bool) error {
 	r := b.run
 	b.run = nil
+	b.store.running.remove(r)
 	if err := b.s.closeRun(ctx, r); err != nil {
 		return b.fail(err)
 	}
@@ -242,7 +265,9 @@ func (b *batch) endRun(ctx context.Context, ok bool) error {
 		return b.s.Exec(ctx, query)
 	}
 	yielded := r.locks.Yields()
-	if ok && r.failed == nil && !yielded {
+	refusal := cmp.Or(r.refusal, b.store.running.strayCallSince(b.handlerSince))
+	b.handlerSince = time.Now()
+	if ok && r.failed == nil && refusal == nil && !yielded {
 		err := endSavepoint("release savepoint " + sqltext.Savepoint)
 		if err == nil {
 			lacksSavepoint := b.noSavepoint && !r.unsaved
@@ -266,6 +291,8 @@ func (b *batch) endRun(ctx context.Context, ok bool) error {
 		return b.fail(b.savepointGone(err))
 	case yielded:
 		return driver.ErrYielded
+	case ok && refusal != nil:
+		return fmt.Errorf("%w: %w", driver.ErrSwallowed, refusal)
 	case ok:
 		return sqlstore.Swallowed(r.failed)
 	}
@@ -374,6 +401,7 @@ func (b *batch) cleanUp(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), rollbackTimeout)
 	defer cancel()
 	if r := b.run; r != nil {
+		b.store.running.remove(r)
 		b.s.closeRunLocked(ctx, r)
 		r.cancel()
 	}

@@ -33,6 +33,8 @@
 //   - Tx.Stmt rejects a statement that was prepared on the *sql.DB ("statement from different
 //     database used"). Prepare it on the transaction.
 //
+// Code that holds a *sql.DB or begins its own transactions can use [Store.JoinedDB] instead of the *sql.Tx.
+//
 // # SQLite
 //
 // SQLite allows one writing transaction at a time, so a Store runs one batch at a time, see
@@ -62,7 +64,8 @@
 // A busy worker keeps its connection for several messages, see [Config.NoChaining].
 //
 // Behind a pooler in transaction mode, set pgx's default_query_exec_mode to exec or simple_protocol, or
-// lib/pq's binary_parameters to yes.
+// lib/pq's binary_parameters to yes. The store prepares its claim by SQL on each connection. When a pooler loses or
+// refuses that, the server logs an error, and the store goes on with parameters. [Config.NoChaining] avoids the try.
 //
 // With pgdriver, set ReadTimeout (default 10 s) above the consumer's HandlerTimeout. A statement
 // that takes longer counts as a lost connection. pgdriver cannot cancel a statement, so the store

@@ -88,6 +88,9 @@ func (s *Store) resume(ctx context.Context, c driver.LeasedClaim, o driver.Resum
 	b.options.LockTimeout = timeLeft(deadline, o.LockTimeout)
 	b.entries[0].Outcome = driver.FirstAttempt
 	b.resumed = &sqlstore.Resumed{Claim: c, Step: o.Step}
+	if !c.Acquired.IsZero() {
+		b.handlerSince = c.Acquired
+	}
 	var held bool
 	if err = b.s.tx.Begin(ctx, b.options); err == nil {
 		err = b.exec(ctx, sqlstore.Statement{SQL: sqlstore.LockLease, Args: b.resumed.Args()}.ScanIfAny(&held, new(int)))

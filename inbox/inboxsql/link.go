@@ -36,6 +36,7 @@ func (l *link) do(ctx context.Context, query string, call func(ctx context.Conte
 		return err
 	}
 	defer l.s.unlock()
+	l.bufferOpenRows(ctx)
 	if err := l.closeEmptyRows(ctx); err != nil {
 		return err
 	}
@@ -48,6 +49,9 @@ func (l *link) do(ctx context.Context, query string, call func(ctx context.Conte
 		return denied
 	}
 	if l.run != nil {
+		if err := l.run.admit(ctx, query, effects); err != nil {
+			return err
+		}
 		l.run.used = true
 		l.run.locks.Sending()
 	}
@@ -139,8 +143,8 @@ func (l *link) refuse(query string) (effects sqltext.Effects, err error) {
 		return effects, l.s.lost
 	case l.run == nil:
 		return effects, nil
-	case l.run.over || l.s.runsCtx.Err() != nil:
-		return effects, errRunOver
+	case l.run.usable() != nil:
+		return effects, l.run.usable()
 	}
 	effects = l.s.scan(query)
 	switch {
@@ -195,7 +199,7 @@ func (l *link) mayGoOn(query string, err error) bool {
 	if err == nil {
 		return true
 	}
-	return !l.run.strict && l.s.tx.Recoverable(query, err)
+	return !l.run.store.strict && l.s.tx.Recoverable(query, err)
 }
 
 // rowsOpen reports whether the run has open rows. A PostgreSQL driver cannot run another statement
@@ -249,7 +253,7 @@ func (l *link) QueryContext(ctx context.Context, query string, args []sqldriver.
 	err = l.do(ctx, query, func(ctx context.Context, done func()) error {
 		r, err := x.QueryContext(ctx, query, args)
 		if err == nil {
-			result = l.newRows(r, query, done)
+			result = l.newRows(ctx, r, query, done)
 		}
 		return err
 	})

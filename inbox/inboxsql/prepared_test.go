@@ -4,7 +4,6 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
-	"log/slog"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -73,7 +72,7 @@ func (r *preparedRig) process(cfg *inboxsql.Config, query string) {
 			return err
 		}
 		return m.SetResult("done")
-	}, &inbox.Config{Logger: slog.New(slog.DiscardHandler)})
+	}, &inbox.Config{Logger: noLog})
 	if err != nil {
 		r.t.Fatal(err)
 	}

@@ -4,19 +4,22 @@ import (
 	"context"
 	sqldriver "database/sql/driver"
 	"io"
-	"reflect"
 )
 
 // rows wraps the rows of a handler's or the store's query. Drivers use the connection while rows are
 // read, so each call takes the session's lock.
 type rows struct {
-	l      *link
-	raw    sqldriver.Rows
-	query  string
-	done   func() // ends the query's context
-	names  []string
-	closed bool
-	empty  bool // closeEmptyRows has closed them
+	columnTypes
+	l        *link
+	raw      sqldriver.Rows
+	query    string
+	done     func() // ends the query's context
+	names    []string
+	joined   bool // they come from a JoinedDB, so bufferOpenRows may replace raw
+	atEnd    bool // the driver has reported the end of the current result set
+	buffered bool // it has done so, and they no longer concern the connection or the run
+	closed   bool
+	empty    bool // closeEmptyRows has closed them
 }
 
 var (
@@ -29,9 +32,14 @@ var (
 )
 
 // newRows wraps the driver's rows. The caller holds the lock.
-func (l *link) newRows(raw sqldriver.Rows, query string, done func()) sqldriver.Rows {
+func (l *link) newRows(ctx context.Context, raw sqldriver.Rows, query string, done func()) sqldriver.Rows {
 	r := &rows{l: l, raw: raw, query: query, done: done}
+	r.columnTypes = r.describe
 	l.track(r)
+	r.joined = l.run != nil && ctx.Value(joinedKey{}) != nil
+	if r.joined {
+		return r
+	}
 	return r.asDriverRows()
 }
 
@@ -57,7 +65,7 @@ func (l *link) closeEmptyRows(ctx context.Context) error {
 			continue
 		}
 		err := r.raw.Next(nil) // On PostgreSQL, a result without columns can have rows.
-		if err == io.EOF {     //nolint:errorlint // See step.
+		if isEndOfRows(err) {
 			r.empty = true
 			l.untrack(r)
 			err = r.closeLocked()
@@ -81,7 +89,8 @@ func (r *rows) step(call func() error) error {
 		return errRunOver
 	}
 	err := call()
-	if err == io.EOF { //nolint:errorlint // The end of the rows is io.EOF itself; a wrapped one is a lost connection.
+	r.atEnd = isEndOfRows(err)
+	if r.atEnd || r.buffered {
 		return err
 	}
 	return r.l.record(ctx, r.query, err)
@@ -89,7 +98,13 @@ func (r *rows) step(call func() error) error {
 
 // Next reads a row.
 func (r *rows) Next(dest []sqldriver.Value) error {
-	return r.step(func() error { return r.raw.Next(dest) })
+	return r.step(func() error {
+		err := r.raw.Next(dest)
+		if r.joined { // Another goroutine can advance the driver's rows before this row is scanned.
+			detach(dest)
+		}
+		return err
+	})
 }
 
 // Close closes the rows. Its error counts as a failure of the query.
@@ -99,6 +114,9 @@ func (r *rows) Close() error {
 		return err
 	}
 	defer r.l.s.unlock()
+	if r.buffered {
+		return r.raw.Close()
+	}
 	r.l.untrack(r)
 	return r.l.record(ctx, r.query, r.closeLocked())
 }
@@ -123,58 +141,30 @@ func (r *rows) Columns() []string {
 
 // HasNextResultSet reports whether there is another result set.
 func (r *rows) HasNextResultSet() (has bool) {
-	if n, ok := r.raw.(sqldriver.RowsNextResultSet); ok {
-		r.inspect(func() { has = n.HasNextResultSet() })
-	}
+	r.inspect(func() {
+		n, ok := r.raw.(sqldriver.RowsNextResultSet)
+		has = ok && n.HasNextResultSet()
+	})
 	return has
 }
 
 // NextResultSet advances to the next result set.
 func (r *rows) NextResultSet() error {
-	n, ok := r.raw.(sqldriver.RowsNextResultSet)
-	if !ok {
+	return r.step(func() error {
+		if n, ok := r.raw.(sqldriver.RowsNextResultSet); ok {
+			return n.NextResultSet()
+		}
 		return io.EOF
-	}
-	return r.step(n.NextResultSet)
+	})
 }
 
-// ColumnTypeScanType returns the driver's result, or else the type any.
-func (r *rows) ColumnTypeScanType(i int) reflect.Type {
-	t := reflect.TypeFor[any]()
-	if c, ok := r.raw.(sqldriver.RowsColumnTypeScanType); ok {
-		r.inspect(func() { t = c.ColumnTypeScanType(i) })
-	}
-	return t
+func (r *rows) describe(i int) columnType {
+	c := unknownColumn
+	r.inspect(func() { c = describeColumn(r.raw, i) })
+	return c
 }
 
-// ColumnTypeDatabaseTypeName returns the driver's result, or else "".
-func (r *rows) ColumnTypeDatabaseTypeName(i int) (name string) {
-	if c, ok := r.raw.(sqldriver.RowsColumnTypeDatabaseTypeName); ok {
-		r.inspect(func() { name = c.ColumnTypeDatabaseTypeName(i) })
-	}
-	return name
-}
-
-// ColumnTypeLength returns the driver's result, if it has one.
-func (r *rows) ColumnTypeLength(i int) (length int64, known bool) {
-	if c, ok := r.raw.(sqldriver.RowsColumnTypeLength); ok {
-		r.inspect(func() { length, known = c.ColumnTypeLength(i) })
-	}
-	return length, known
-}
-
-// ColumnTypeNullable returns the driver's result, if it has one.
-func (r *rows) ColumnTypeNullable(i int) (nullable, known bool) {
-	if c, ok := r.raw.(sqldriver.RowsColumnTypeNullable); ok {
-		r.inspect(func() { nullable, known = c.ColumnTypeNullable(i) })
-	}
-	return nullable, known
-}
-
-// ColumnTypePrecisionScale returns the driver's result, if it has one.
-func (r *rows) ColumnTypePrecisionScale(i int) (precision, scale int64, known bool) {
-	if c, ok := r.raw.(sqldriver.RowsColumnTypePrecisionScale); ok {
-		r.inspect(func() { precision, scale, known = c.ColumnTypePrecisionScale(i) })
-	}
-	return precision, scale, known
+// isEndOfRows is true only for io.EOF itself. A wrapped one is a lost connection.
+func isEndOfRows(err error) bool {
+	return err == io.EOF //nolint:errorlint // See above.
 }

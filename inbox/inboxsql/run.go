@@ -1,6 +1,7 @@
 package inboxsql
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 
@@ -11,12 +12,13 @@ import (
 
 // run is one run of a handler. The session's lock guards all but the first group of fields.
 type run struct {
-	entry  int // its index in the batch
-	tx     *sql.Tx
-	cancel context.CancelFunc     // ends tx
-	before func(sql string) error // see driver.BeginOptions; may be nil
-	closed chan struct{}          // closed when database/sql is done with it
-	strict bool                   // see Config.FailOnIgnoredError
+	store   *Store
+	session *session
+	entry   int // its index in the batch
+	tx      *sql.Tx
+	cancel  context.CancelFunc     // ends tx
+	before  func(sql string) error // see driver.BeginOptions; may be nil
+	closed  chan struct{}          // closed when database/sql is done with it
 
 	over    bool                   // it refuses all statements
 	failed  *driver.StatementError // the first statement that failed
@@ -25,6 +27,8 @@ type run struct {
 	unsaved bool                   // its savepoint is not set yet, see single.go
 	doomed  bool                   // it failed before any savepoint, so no rollback to one clears the failure
 	locks   pgsql.LockWatch
+	refusal error // see refuse
+	inner   innerTxs
 
 	used        bool           // it has sent a statement
 	usedSession bool           // see sqltext.Effects.OutlastsRollback
@@ -43,4 +47,21 @@ func (r *run) fail(query string, err error) {
 	if err != nil && r.failed == nil {
 		r.failed = &driver.StatementError{SQL: query, Err: err}
 	}
+}
+
+// refuse makes the run fail with err, whatever the handler does next. It returns the first such error.
+func (r *run) refuse(err error) error {
+	if r.over { // The batch reads the refusal without the lock.
+		return errRunOver
+	}
+	r.refusal = cmp.Or(r.refusal, err)
+	return r.refusal
+}
+
+// usable returns why the run accepts no statement.
+func (r *run) usable() error {
+	if r.over || r.session.runsCtx.Err() != nil {
+		return errRunOver
+	}
+	return cmp.Or(r.session.lost, r.refusal)
 }

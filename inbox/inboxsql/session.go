@@ -1,6 +1,7 @@
 package inboxsql
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	sqldriver "database/sql/driver"
@@ -315,7 +316,7 @@ func (s *session) scan(query string) sqltext.Effects {
 
 // begin makes a *sql.Tx for one run of a handler.
 func (s *session) begin(ctx context.Context, entry int) (*run, error) {
-	r := &run{entry: entry, open: map[resource]struct{}{}, closed: make(chan struct{})}
+	r := &run{session: s, entry: entry, open: map[resource]struct{}{}, closed: make(chan struct{})}
 	ctx, cancel := context.WithCancel(context.WithValue(context.WithoutCancel(ctx), runKey{}, r))
 	tx, err := s.inner.BeginTx(ctx, nil)
 	if err != nil {
@@ -343,6 +344,7 @@ func (s *session) closeRun(ctx context.Context, r *run) error {
 // closeRunLocked is the part of closeRun that needs the lock. It closes rows first, because some
 // drivers cannot close a statement while rows are open. An error from closing rows fails their query.
 func (s *session) closeRunLocked(ctx context.Context, r *run) {
+	r.refusal = cmp.Or(r.refusal, r.inner.checkEnded())
 	r.over = true
 	for c := range r.open {
 		if rows, ok := c.(*rows); ok {

@@ -35,6 +35,7 @@ func (s *stmt) Close() error {
 	}
 	defer s.l.s.unlock()
 	s.l.untrack(s)
+	s.l.bufferOpenRows(context.Background()) // Closing needs the connection.
 	return s.closeLocked()
 }
 
@@ -71,7 +72,7 @@ func (s *stmt) QueryContext(ctx context.Context, args []sqldriver.NamedValue) (r
 		}
 		r, err := stmtQuery(ctx, s.raw, args)
 		if err == nil {
-			result = s.l.newRows(r, s.query, done)
+			result = s.l.newRows(ctx, r, s.query, done)
 		}
 		return err
 	})

@@ -14,6 +14,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 	"github.com/ackafter/ackafter/inbox/internal/turns"
 	"github.com/ackafter/ackafter/internal/connbudget"
+	"github.com/ackafter/ackafter/internal/weakmap"
 )
 
 // Store is an inbox store on a *sql.DB. Its methods may be called concurrently. It needs no closing.
@@ -47,6 +48,8 @@ type Store struct {
 	timeout    time.Duration
 	noChaining bool
 	strict     bool // Config.FailOnIgnoredError
+	isolation  sql.IsolationLevel
+	running    *poolRuns
 	budget     *connbudget.Budget
 	stale      sqlstore.StaleConns
 	openFailed atomic.Int64 // when the driver last failed to connect, in Unix nanoseconds
@@ -115,11 +118,14 @@ func New(db *sql.DB) (*Store, error) { return NewWithConfig(db, nil) }
 // NewWithConfig returns a Store on db. The caller still owns db, and may use it for other work. A nil
 // cfg means all defaults.
 //
-// It returns an error for a nil db, an unknown dialect, a schema without PostgreSQL, or an isolation level that
+// It returns an error for a nil db or a JoinedDB, an unknown dialect, a schema without PostgreSQL, or an isolation level that
 // the database lacks. The error names the field and the rule. It does not read the tables; Check does.
 func NewWithConfig(db *sql.DB, cfg *Config) (*Store, error) {
 	if db == nil {
 		return nil, errors.New("inboxsql: db: must not be nil")
+	}
+	if _, isJoined := db.Driver().(joinedDriver); isJoined {
+		return nil, errors.New("inboxsql: db: must be the pool, not the result of JoinedDB")
 	}
 	var c Config
 	if cfg != nil {
@@ -133,6 +139,8 @@ func NewWithConfig(db *sql.DB, cfg *Config) (*Store, error) {
 		return nil, fmt.Errorf("inboxsql: %w", err)
 	}
 	s := &Store{db: db, d: d, sql: d.SQL(), timeout: max(c.Timeout, 0), noChaining: c.NoChaining, strict: c.FailOnIgnoredError, budget: connbudget.Of(db)}
+	s.isolation = c.Isolation
+	s.running = weakmap.Of(&runsOfPools, db)
 	s.shared = sqlstore.New(sharedPool{s}, &s.turns)
 	s.stale.Drop = s.dropIdle
 	return s, nil

@@ -42,6 +42,7 @@ type pool[Tx any] struct {
 	store    store[Tx]
 	exec     func(ctx context.Context, tx Tx, statement string) error
 	transact func(context.Context, func(Tx) error) error
+	joined   *sql.DB // nil on pgx
 	close    func()
 }
 
@@ -75,23 +76,30 @@ func sqlPool(connector sqldriver.Connector, config *inboxsql.Config) pool[*sql.T
 	db := sql.OpenDB(connector)
 	db.SetMaxOpenConns(poolSize)
 	db.SetMaxIdleConns(poolSize)
+	store := must(inboxsql.NewWithConfig(db, config))
+	joined := store.JoinedDB(nil)
 	return pool[*sql.Tx]{
-		store: must(inboxsql.NewWithConfig(db, config)),
+		store: store, joined: joined,
 		exec: func(ctx context.Context, tx *sql.Tx, statement string) error {
 			_, err := tx.ExecContext(ctx, statement)
 			return err
 		},
-		transact: func(ctx context.Context, work func(*sql.Tx) error) error {
-			tx, err := db.BeginTx(ctx, nil)
-			if err != nil {
-				return err
-			}
-			if err := work(tx); err != nil {
-				_ = tx.Rollback()
-				return err
-			}
-			return tx.Commit()
+		transact: func(ctx context.Context, work func(*sql.Tx) error) error { return transactOn(ctx, db, work) },
+		close: func() {
+			joined.Close()
+			db.Close()
 		},
-		close: func() { db.Close() },
 	}
+}
+
+func transactOn(ctx context.Context, db *sql.DB, work func(*sql.Tx) error) error {
+	tx, err := db.BeginTx(ctx, nil)
+	if err != nil {
+		return err
+	}
+	if err := work(tx); err != nil {
+		_ = tx.Rollback()
+		return err
+	}
+	return tx.Commit()
 }

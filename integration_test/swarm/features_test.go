@@ -86,6 +86,9 @@ var (
 	erasures    = declare("forget")
 )
 
+// joinedDB comes last, so that each seed keeps its other features.
+var joinedDB = declare("joined")
+
 type featureSet map[feature]bool
 
 // drawFeatures draws the same numbers whatever the flags say, so that -off changes nothing else in a seed.

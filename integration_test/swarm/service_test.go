@@ -1,7 +1,9 @@
 package swarm
 
 import (
+	"cmp"
 	"context"
+	"database/sql"
 	"fmt"
 	"time"
 
@@ -75,7 +77,7 @@ func (s *service[Tx]) handleAll(ctx context.Context, tx Tx, messages []*inbox.Me
 func (s *service[Tx]) write(ctx context.Context, tx Tx, r *run) error {
 	w := s.w
 	s.log.InfoContext(ctx, "HANDLE", "event", r.event, "run", r.number)
-	if err := s.exec(ctx, tx, fmt.Sprintf("insert into effects (event, run) values (%d, %d)", r.event.number, r.number)); err != nil {
+	if err := s.insertEffect(ctx, tx, r); err != nil {
 		return err
 	}
 	if w.has(relay) {
@@ -105,6 +107,27 @@ func (s *service[Tx]) write(ctx context.Context, tx Tx, r *run) error {
 	}
 	s.mayCrash(0.005)
 	return s.alive.Err()
+}
+
+// insertEffect may act as a repository whose first transaction rolls back.
+func (s *service[Tx]) insertEffect(ctx context.Context, tx Tx, r *run) error {
+	insert := fmt.Sprintf("insert into effects (event, run) values (%d, %d)", r.event.number, r.number)
+	canJoin := s.joined != nil && r.event.route != viaClaim
+	if !canJoin || !s.w.has(joinedDB) {
+		return s.exec(ctx, tx, insert)
+	}
+	endWith := func(result error) error {
+		return transactOn(ctx, s.joined, func(own *sql.Tx) error {
+			_, err := own.ExecContext(ctx, insert)
+			return cmp.Or(err, result)
+		})
+	}
+	if s.w.chance(joinedDB, 0.5) {
+		_ = endWith(errInjected)
+		return endWith(nil)
+	}
+	_, err := s.joined.ExecContext(ctx, insert)
+	return err
 }
 
 // misbehave may end a run in one of the ways that must roll it back.

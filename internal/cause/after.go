@@ -13,5 +13,5 @@ func AfterRequest(ctx context.Context, r *aftercommit.Runner, log *slog.Logger, 
 	if len(due) == 0 || From(ctx).After.Adopt(due) {
 		return
 	}
-	r.Run(With(context.WithoutCancel(ctx), Cause{}), log, due)
+	r.Run(With(context.WithoutCancel(ctx), Cause{Committed: true}), log, due)
 }

@@ -1,5 +1,5 @@
 // Package cause carries the message or request that a handler is handling in its context. The loop
-// and the HTTP middleware set it, and the outbox and inbox.AfterCommit read it.
+// and the HTTP middleware set it, and the outbox, inbox.AfterCommit and inboxsql's JoinedDB read it.
 package cause
 
 import (
@@ -20,6 +20,10 @@ type Cause struct {
 	Run *Run
 	// After collects the functions of inbox.AfterCommit. It is nil outside a handler.
 	After *aftercommit.List
+	// Scope is nil outside a handler.
+	Scope *Scope
+	// Committed marks the context of a function of inbox.AfterCommit.
+	Committed bool
 }
 
 type contextKey struct{}
@@ -41,15 +45,18 @@ func (c *carrier) Value(key any) any {
 func With(ctx context.Context, c Cause) context.Context { return &carrier{ctx, c} }
 
 // WithRun is With, and sets c.Run to a run in the transaction tx, on the database with that identity.
-// origin identifies one of the run's messages. It also sets c.After.
+// origin identifies one of the run's messages. It also sets c.After and c.Scope.
 func WithRun(ctx context.Context, c Cause, tx any, identity string, origin func(tenant, messageKey string) (Origin, bool)) context.Context {
 	both := &struct {
 		carrier
 		run   Run
+		scope Scope
 		after aftercommit.List
 	}{carrier: carrier{ctx, c}, run: Run{tx: tx, identity: identity, origin: origin}}
 	both.cause.Run = &both.run
 	both.cause.After = &both.after
+	both.scope.tx = tx
+	both.cause.Scope = &both.scope
 	return &both.carrier
 }
 

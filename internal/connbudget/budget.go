@@ -11,12 +11,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
-	"weak"
+
+	"github.com/ackafter/ackafter/internal/weakmap"
 )
 
 var (
@@ -72,19 +72,12 @@ func (w *waiter) compare(other *waiter) int {
 }
 
 var (
-	budgets sync.Map // by weak pointer to the pool
+	budgets weakmap.Map[Budget]
 	tickets atomic.Uint64
 )
 
 // Of returns the budget of a pool.
-func Of[Pool any](pool *Pool) *Budget {
-	key := weak.Make(pool)
-	b, known := budgets.LoadOrStore(key, new(Budget))
-	if !known {
-		runtime.AddCleanup(pool, func(key weak.Pointer[Pool]) { budgets.Delete(key) }, key)
-	}
-	return b.(*Budget)
-}
+func Of[Pool any](pool *Pool) *Budget { return weakmap.Of(&budgets, pool) }
 
 // ExpectRequests keeps a slot for requests from now on. The first request does so too.
 func (b *Budget) ExpectRequests() {

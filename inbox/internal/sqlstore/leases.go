@@ -48,7 +48,7 @@ func CheckLockTimeout(d time.Duration) error {
 // StartLease returns a new lease for d, and the statements that store it in the transaction that
 // claimed the key. earlier is the number of leases of a claim that was taken over, else 0.
 func StartLease(c driver.Claim, earlier int, d time.Duration) (driver.LeasedClaim, []Statement) {
-	l := driver.LeasedClaim{Claim: c, Token: newToken()}
+	l := driver.LeasedClaim{Claim: c, Token: newToken(), Acquired: time.Now()}
 	l.Attempt = max(c.Attempt, earlier+1)
 	k := ClaimKey(&c)
 	writes := []Statement{statement(`update @inbox as i set status = 'processing', token = $4, lease_until = {now} + {interval $5},

@@ -4,23 +4,21 @@ import (
 	"context"
 	"fmt"
 	"reflect"
-	"runtime"
 	"slices"
-	"sync"
-	"weak"
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/dialect"
 	"github.com/ackafter/ackafter/inbox/internal/pgsql"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
+	"github.com/ackafter/ackafter/internal/weakmap"
 )
 
 // The fast path sends BEGIN, the claim and its check as one text of pgsql.Prepared statements. A transaction pooler
 // loses or refuses those, and a handler can deallocate them. So only the claim uses them, which can be repeated with
 // parameters. Nothing between the handler and COMMIT does.
 
-// preparedOn maps a weak pointer to a connection to the names of its statements. It is global, because stores can share a pool.
-var preparedOn sync.Map
+// preparedOn has the names of each connection's statements. It is global, because stores can share a pool.
+var preparedOn weakmap.Map[map[string]bool]
 
 // preparedNames returns the set for a connection, which only the connection's holder may use. It returns nil
 // for a connection that cannot be recognized again.
@@ -28,15 +26,11 @@ func preparedNames(conn reflect.Value) map[string]bool {
 	if conn.Kind() != reflect.Pointer || conn.IsNil() {
 		return nil
 	}
-	address := (*byte)(conn.UnsafePointer())
-	key := weak.Make(address)
-	if names, known := preparedOn.Load(key); known {
-		return names.(map[string]bool)
+	names := weakmap.Of(&preparedOn, (*byte)(conn.UnsafePointer()))
+	if *names == nil {
+		*names = map[string]bool{}
 	}
-	names := map[string]bool{}
-	preparedOn.Store(key, names)
-	runtime.AddCleanup(address, func(key weak.Pointer[byte]) { preparedOn.Delete(key) }, key)
-	return names
+	return *names
 }
 
 // fastCalls returns the fast path's statements for c, or nil if that path is off.

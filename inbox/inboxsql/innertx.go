@@ -1,0 +1,194 @@
+package inboxsql
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
+	"github.com/ackafter/ackafter/inbox/internal/sqltext"
+)
+
+// innerTx is a transaction that a handler has begun on a JoinedDB. It is a savepoint, which its first statement sets.
+// Savepoints nest, but transactions can overlap in any order. So the run records whose writes each savepoint would
+// undo. The session's lock guards all of that.
+type innerTx struct {
+	run      *run
+	readOnly bool
+	ended    chan struct{}
+
+	savepoint  string // empty while it has none
+	firstWrite int    // the index in innerTxs.writers at which the savepoint begins
+	outermost  bool   // the savepoint was set before that of the run, see run.unsaved
+
+	held        map[string]sqltext.Usage // its statements that write or lock, by text
+	oldSnapshot bool                     // see checkSnapshot
+	hasLocked   bool
+}
+
+// innerTxs is the state of a run's inner transactions.
+type innerTxs struct {
+	stack       []*innerTx // those with a savepoint, in its order; an ended one stays while a later one is open
+	writers     []*innerTx // who has written while the stack was not empty; nil stands for a statement outside of them
+	hasSnapshot bool       // see checkSnapshot
+}
+
+var (
+	errForeignWrite = errors.New("inboxsql: the rollback of a transaction on JoinedDB would also undo a write that was made outside of it: " +
+		"make that write before the transaction begins or after it ends, and run transactions one after another")
+	errLeftOpen = errors.New("the handler has left a transaction on JoinedDB open: commit it or roll it back")
+)
+
+func (r *run) beginInner(ctx context.Context, o *sql.TxOptions) (*innerTx, error) {
+	if err := r.session.lock(ctx); err != nil {
+		return nil, err
+	}
+	defer r.session.unlock()
+	if err := r.usable(); err != nil {
+		return nil, err
+	}
+	if !r.store.provides(o.Isolation) {
+		return nil, r.refuse(fmt.Errorf("inboxsql: %w: BeginTx asks for the isolation level %v: %s", driver.ErrRefused, o.Isolation, sqlstore.RemedyIsolation))
+	}
+	return &innerTx{run: r, readOnly: o.ReadOnly, ended: make(chan struct{}), held: map[string]sqltext.Usage{}}, nil
+}
+
+// provides reports whether code that was written for a level is correct in a handler's transaction. REPEATABLE READ is
+// no substitute for READ COMMITTED, because a query that follows a lock would not see what the lock's last holder wrote.
+func (s *Store) provides(level sql.IsolationLevel) bool {
+	hasOneSnapshot := func(l sql.IsolationLevel) bool { return l == sql.LevelRepeatableRead || l == sql.LevelSnapshot }
+	if level == sql.LevelDefault || s.sql.Embedded || s.isolation == sql.LevelSerializable {
+		return true
+	}
+	return level < sql.LevelSerializable && hasOneSnapshot(level) == hasOneSnapshot(s.isolation)
+}
+
+func (t *innerTx) isOpen() bool {
+	select {
+	case <-t.ended:
+		return false
+	default:
+		return true
+	}
+}
+
+// setSavepoint precedes each statement.
+func (t *innerTx) setSavepoint(ctx context.Context) error {
+	r := t.run
+	switch {
+	case t.savepoint != "":
+		return nil
+	case r.failed != nil: // A rollback to the savepoint must not clear that failure.
+		return r.refuse(r.failed)
+	}
+	t.savepoint = "ackafter_inner_" + strconv.Itoa(len(r.inner.stack))
+	t.firstWrite = len(r.inner.writers)
+	t.outermost = r.unsaved
+	t.oldSnapshot = r.inner.hasSnapshot
+	r.inner.stack = append(r.inner.stack, t)
+	return t.send(ctx, "savepoint "+t.savepoint)
+}
+
+// send sends a statement about the savepoint. The run cannot go on after its failure.
+func (t *innerTx) send(ctx context.Context, query string) error {
+	s := t.run.session
+	if err := s.execLocked(ctx, query); err != nil {
+		return t.run.refuse(s.checkError(ctx, err, false))
+	}
+	return nil
+}
+
+// end calls commit or rollBack, and then releases the savepoints that no open transaction needs.
+func (t *innerTx) end(how func(*innerTx, context.Context) error) error {
+	r := t.run
+	if r.session.lock(r.session.runsCtx) != nil {
+		return errRunOver
+	}
+	defer r.session.unlock()
+	close(t.ended)
+	ctx, cancel := r.store.withTimeout(r.session.runsCtx, 0)
+	defer cancel()
+	l := link{s: r.session, run: r}
+	l.bufferOpenRows(ctx)
+	if err := r.usable(); err != nil || t.savepoint == "" {
+		return err
+	}
+	if l.rowsOpen() {
+		return r.refuse(fmt.Errorf("inboxsql: %w", errRowsOpen))
+	}
+	if err := how(t, ctx); err != nil {
+		return err
+	}
+	for len(r.inner.stack) > 0 {
+		last := r.inner.stack[len(r.inner.stack)-1]
+		if last.isOpen() {
+			return nil
+		}
+		if err := last.unwind(ctx, "release savepoint "+last.savepoint); err != nil {
+			return err
+		}
+	}
+	r.inner.writers = nil
+	return nil
+}
+
+func (t *innerTx) commit(context.Context) error {
+	if t.run.failed != nil {
+		return t.run.refuse(t.run.failed)
+	}
+	return nil
+}
+
+func (t *innerTx) rollBack(ctx context.Context) error {
+	r := t.run
+	switch {
+	case r.failed == nil && !t.hasWritten():
+		return nil
+	case r.failed != nil && sqlstore.IsConflict(r.failed): // The repository's own retry would keep the snapshot and the locks.
+		return r.refuse(r.failed)
+	case t.enclosesForeignWrite():
+		return r.refuse(errForeignWrite)
+	}
+	r.inner.writers = r.inner.writers[:t.firstWrite]
+	err := t.unwind(ctx, r.store.sql.Expand("{undo-savepoint "+t.savepoint+"}"))
+	if err == nil && !r.doomed {
+		r.failed = nil
+	}
+	return err
+}
+
+// unwind sends a statement that ends the savepoint, and with it all later ones.
+func (t *innerTx) unwind(ctx context.Context, query string) error {
+	r := t.run
+	if err := t.send(ctx, query); err != nil {
+		return err
+	}
+	i := slices.Index(r.inner.stack, t)
+	for _, later := range r.inner.stack[i:] {
+		later.savepoint = ""
+	}
+	r.inner.stack = r.inner.stack[:i]
+	if t.outermost && !r.unsaved { // The run's savepoint was among them. The success shows, as well as that, that nothing has committed.
+		r.unsaved = true
+		r.resets = true
+	}
+	return nil
+}
+
+func (t *innerTx) hasWritten() bool { return slices.Contains(t.run.inner.writers[t.firstWrite:], t) }
+
+func (t *innerTx) enclosesForeignWrite() bool {
+	return slices.ContainsFunc(t.run.inner.writers[t.firstWrite:], func(writer *innerTx) bool { return writer != t })
+}
+
+// checkEnded returns an error if the run would commit the writes of an open transaction.
+func (in *innerTxs) checkEnded() error {
+	if slices.ContainsFunc(in.stack, func(t *innerTx) bool { return t.isOpen() && t.hasWritten() }) {
+		return errLeftOpen
+	}
+	return nil
+}

@@ -1,0 +1,145 @@
+package inboxsql
+
+import (
+	"context"
+	"database/sql"
+	sqldriver "database/sql/driver"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/cause"
+	"github.com/ackafter/ackafter/internal/weakmap"
+)
+
+// JoinConfig configures Store.JoinedDB. A nil *JoinConfig means all defaults.
+type JoinConfig struct {
+	// PoolOutsideHandlers sends a call to the pool if its context belongs to no handler, or to a handler on
+	// another pool. Set it for repositories that other code shares. A handler's call without its context then
+	// commits by itself, and every retry repeats it; inboxtest.Once finds that.
+	//
+	// Default false: such a call returns an error. The store cannot tell which handler has dropped its context,
+	// so the attempts of all handlers that are running on the pool fail too.
+	PoolOutsideHandlers bool
+}
+
+// JoinedDB returns a *sql.DB for repositories and ORMs. Each call runs in the transaction of the handler that its
+// context belongs to, under the rules of that handler's *sql.Tx. BeginTx begins a savepoint. The handler can be that of a
+// consumer, a webhook, an idempotency.Middleware or a pipeline.Tx step, on any Store of the same pool.
+//
+// If a call cannot have the result that it has on the pool, the run fails and commits nothing, even if the handler
+// ignores the error. docs/use-it-with.md lists these cases, and the differences that remain.
+//
+// The context of an inbox.AfterCommit function uses the pool. That of a finished run, or of a pipeline outside its Tx
+// steps, gets an error. Ping, Prepare and the query for the server's version work with any context.
+//
+// The result is safe for concurrent use. It has no connections of its own, so set limits on the pool and not on it.
+// Closing it leaves the pool open.
+func (s *Store) JoinedDB(cfg *JoinConfig) *sql.DB {
+	const idle = 64 // Its connections are only a few words of memory.
+	db := sql.OpenDB(joinedDriver{store: s, usesPool: cfg != nil && cfg.PoolOutsideHandlers})
+	db.SetMaxIdleConns(idle)
+	return db
+}
+
+const remedyContext = "pass the handler's context to every call; for other code, use the pool or set JoinConfig.PoolOutsideHandlers"
+
+var (
+	errNoHandler = errors.New("inboxsql: the context of this call on JoinedDB belongs to no handler: " + remedyContext)
+	errStrayCall = errors.New("JoinedDB refused a call without a handler's context while this handler ran: " + remedyContext)
+	errOtherPool = fmt.Errorf("inboxsql: %w: the handler runs on another pool than this JoinedDB: take JoinedDB from the handler's store, "+
+		"and use the pool for another database", driver.ErrRefused)
+	errNoStep = fmt.Errorf("inboxsql: %w: a pipeline has none outside of its Tx steps: use the context that pipeline.Tx gives "+
+		"to its function, or the pool", driver.ErrRefused)
+	errPoolTx = fmt.Errorf("inboxsql: %w: this other transaction began without the handler's context: pass that to BeginTx", driver.ErrRefused)
+)
+
+// joinedDriver is the driver and the connector of a JoinedDB.
+type joinedDriver struct {
+	store    *Store
+	usesPool bool // JoinConfig.PoolOutsideHandlers
+}
+
+func (d joinedDriver) Driver() sqldriver.Driver { return d }
+
+func (d joinedDriver) Connect(context.Context) (sqldriver.Conn, error) { return d.Open("") }
+
+func (d joinedDriver) Open(string) (sqldriver.Conn, error) { return &joinedConn{driver: d}, nil }
+
+// runOf returns the run that a call joins, or nil if the call uses the pool.
+func (d joinedDriver) runOf(ctx context.Context) (*run, error) {
+	from := cause.From(ctx)
+	if from.Scope != nil {
+		return d.runInScope(ctx, from.Scope)
+	}
+	if d.usesPool || from.Committed {
+		return nil, nil
+	}
+	d.store.running.noteStrayCall()
+	return nil, errNoHandler
+}
+
+func (d joinedDriver) runInScope(ctx context.Context, scope *cause.Scope) (*run, error) {
+	tx, err := scope.Tx(ctx)
+	sqlTx, _ := tx.(*sql.Tx)
+	r := d.store.running.find(sqlTx)
+	switch {
+	case scope.HasEnded(): // This must follow find, or a run that has just ended would look like one on another pool.
+		return nil, errRunOver
+	case err != nil:
+		return nil, scope.Refuse(fmt.Errorf("inboxsql: join the handler's transaction: %w", err))
+	case tx == nil:
+		return nil, scope.Refuse(errNoStep)
+	case r == nil && !d.usesPool:
+		return nil, scope.Refuse(errOtherPool)
+	}
+	return r, nil
+}
+
+var runsOfPools weakmap.Map[poolRuns]
+
+// poolRuns holds the unfinished runs of all stores on a pool. It is safe for concurrent use.
+type poolRuns struct {
+	mu        sync.Mutex
+	byTx      map[*sql.Tx]*run
+	strayCall time.Time // when a JoinedDB last returned errNoHandler
+}
+
+func (p *poolRuns) add(r *run) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.byTx == nil {
+		p.byTx = map[*sql.Tx]*run{}
+	}
+	p.byTx[r.tx] = r
+}
+
+func (p *poolRuns) remove(r *run) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	delete(p.byTx, r.tx)
+}
+
+func (p *poolRuns) find(tx *sql.Tx) *run {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.byTx[tx]
+}
+
+func (p *poolRuns) noteStrayCall() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.strayCall = time.Now()
+}
+
+// strayCallSince returns errStrayCall if a handler that began at start may have ignored errNoHandler.
+func (p *poolRuns) strayCallSince(start time.Time) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.strayCall.Before(start) {
+		return nil
+	}
+	return errStrayCall
+}

@@ -1,0 +1,182 @@
+package inboxsql
+
+import (
+	"context"
+	"database/sql"
+	sqldriver "database/sql/driver"
+	"errors"
+	"regexp"
+
+	"github.com/ackafter/ackafter/inbox/internal/dialect"
+	"github.com/ackafter/ackafter/internal/cause"
+)
+
+// joinedConn is a connection of a JoinedDB. It passes each call to a run's *sql.Tx or to the pool.
+type joinedConn struct {
+	driver joinedDriver
+	tx     *joinedTx // nil outside a transaction
+	pooled *sql.Conn // kept while the joinedConn is in use, so that a *sql.Conn stays on one session
+}
+
+var (
+	_ sqldriver.ConnBeginTx        = (*joinedConn)(nil)
+	_ sqldriver.ConnPrepareContext = (*joinedConn)(nil)
+	_ sqldriver.ExecerContext      = (*joinedConn)(nil)
+	_ sqldriver.QueryerContext     = (*joinedConn)(nil)
+	_ sqldriver.NamedValueChecker  = (*joinedConn)(nil)
+	_ sqldriver.Pinger             = (*joinedConn)(nil)
+	_ sqldriver.Validator          = (*joinedConn)(nil)
+)
+
+// joinedTx is a transaction on a JoinedDB. It has either inner or onPool.
+type joinedTx struct {
+	conn   *joinedConn
+	inner  *innerTx
+	onPool *sql.Tx
+}
+
+// sender sends one statement.
+type sender func(context.Context, dialect.Querier) error
+
+// asksForVersion matches what ORMs send when they open.
+var asksForVersion = regexp.MustCompile(`(?i)^\s*select\s+(sqlite_)?version\(\)[\s;]*$`)
+
+// route calls send with the place where a statement has to run.
+func (c *joinedConn) route(ctx context.Context, query string, send sender) error {
+	scope := cause.From(ctx).Scope
+	switch {
+	case c.tx != nil && c.tx.inner != nil:
+		return c.tx.inner.run.sendJoined(ctx, c.tx.inner, send)
+	case c.tx != nil && scope == nil:
+		return send(ctx, c.tx.onPool)
+	case scope == nil && asksForVersion.MatchString(query):
+		return send(ctx, c.driver.store.db)
+	}
+	r, err := c.driver.runOf(ctx)
+	switch {
+	case err != nil:
+		return err
+	case r != nil && c.tx != nil:
+		return scope.Refuse(errPoolTx)
+	case r != nil:
+		return r.sendJoined(ctx, nil, send)
+	case c.tx != nil:
+		return send(ctx, c.tx.onPool)
+	}
+	return c.onPool(ctx, func() error { return send(ctx, c.pooled) })
+}
+
+// onPool sets pooled and calls use. Like the pool itself, it passes over idle connections that have broken.
+func (c *joinedConn) onPool(ctx context.Context, use func() error) (err error) {
+	if c.pooled != nil {
+		return use()
+	}
+	pool := c.driver.store.db
+	for range pool.Stats().Idle + 1 {
+		if c.pooled, err = pool.Conn(ctx); err != nil {
+			return err
+		}
+		if err = use(); !errors.Is(err, sqldriver.ErrBadConn) {
+			return err
+		}
+		c.release()
+	}
+	return err
+}
+
+func (c *joinedConn) release() {
+	if c.pooled != nil {
+		_ = c.pooled.Close() // After ErrBadConn it is already closed.
+		c.pooled = nil
+	}
+}
+
+// IsValid is called when the connection becomes idle.
+func (c *joinedConn) IsValid() bool {
+	c.release()
+	return true
+}
+
+func (c *joinedConn) Close() error {
+	c.release()
+	return nil
+}
+
+// Ping takes no second connection for a handler, or for a *sql.Conn.
+func (c *joinedConn) Ping(ctx context.Context) error {
+	if cause.From(ctx).Scope != nil {
+		_, err := c.ExecContext(ctx, "select 1", nil)
+		return err
+	}
+	return c.onPool(ctx, func() error { return c.pooled.PingContext(ctx) })
+}
+
+// CheckNamedValue leaves the conversion of arguments to the real driver.
+func (*joinedConn) CheckNamedValue(*sqldriver.NamedValue) error { return nil }
+
+func (c *joinedConn) ExecContext(ctx context.Context, query string, args []sqldriver.NamedValue) (sqldriver.Result, error) {
+	return (&joinedStmt{conn: c, query: query}).ExecContext(ctx, args)
+}
+
+func (c *joinedConn) QueryContext(ctx context.Context, query string, args []sqldriver.NamedValue) (sqldriver.Rows, error) {
+	return (&joinedStmt{conn: c, query: query}).QueryContext(ctx, args)
+}
+
+// PrepareContext reaches the database only in a transaction. Otherwise the statement's connection is not known yet.
+func (c *joinedConn) PrepareContext(ctx context.Context, query string) (sqldriver.Stmt, error) {
+	s := &joinedStmt{conn: c, query: query, preparedIn: c.tx}
+	if c.tx == nil {
+		return s, nil
+	}
+	err := c.route(ctx, query, func(ctx context.Context, q dialect.Querier) (err error) {
+		s.prepared, err = q.PrepareContext(ctx, query) //nolint:sqlclosecheck // joinedStmt.Close closes it.
+		return err
+	})
+	return s, err
+}
+
+func (c *joinedConn) Prepare(query string) (sqldriver.Stmt, error) {
+	return c.PrepareContext(context.Background(), query)
+}
+
+func (c *joinedConn) BeginTx(ctx context.Context, o sqldriver.TxOptions) (sqldriver.Tx, error) {
+	r, err := c.driver.runOf(ctx)
+	if err != nil {
+		return nil, err
+	}
+	tx := &joinedTx{conn: c}
+	options := &sql.TxOptions{Isolation: sql.IsolationLevel(o.Isolation), ReadOnly: o.ReadOnly}
+	if r != nil {
+		tx.inner, err = r.beginInner(ctx, options)
+	} else {
+		err = c.onPool(ctx, func() (err error) {
+			tx.onPool, err = c.pooled.BeginTx(ctx, options)
+			return err
+		})
+	}
+	if err != nil {
+		return nil, err
+	}
+	c.tx = tx
+	return tx, nil
+}
+
+func (c *joinedConn) Begin() (sqldriver.Tx, error) {
+	return c.BeginTx(context.Background(), sqldriver.TxOptions{})
+}
+
+func (t *joinedTx) Commit() error {
+	t.conn.tx = nil
+	if t.inner != nil {
+		return t.inner.end((*innerTx).commit)
+	}
+	return t.onPool.Commit()
+}
+
+func (t *joinedTx) Rollback() error {
+	t.conn.tx = nil
+	if t.inner != nil {
+		return t.inner.end((*innerTx).rollBack)
+	}
+	return t.onPool.Rollback()
+}

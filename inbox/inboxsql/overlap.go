@@ -1,0 +1,135 @@
+package inboxsql
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/sqltext"
+)
+
+// All calls of a handler on a JoinedDB share one session, where no lock keeps them apart and each sees the others'
+// writes. This file stands in for that isolation: a statement waits while another inner transaction holds one of its tables.
+
+// maxOverlapWait ends that wait, because the holder may be the waiting goroutine itself.
+const maxOverlapWait = 2 * time.Second
+
+var (
+	errOverlap = errors.New("inboxsql: a statement on JoinedDB uses a table that another open transaction of the handler has changed or locked: " +
+		"send it in that transaction, or after its end")
+	errReadOnly    = errors.New("inboxsql: a read-only transaction on JoinedDB cannot write: begin it without ReadOnly")
+	errOldSnapshot = fmt.Errorf("inboxsql: %w: a query that follows a lock would read the snapshot of the handler's first query, and miss what the "+
+		"lock's last holder wrote: add FOR UPDATE to it, or set Config.Isolation to another level than REPEATABLE READ", driver.ErrRefused)
+)
+
+// joinedKey marks the context of a statement that comes from a JoinedDB. Its value is the *innerTx, or a nil one.
+type joinedKey struct{}
+
+// heldError asks sendJoined to wait. The link cannot, because database/sql keeps the run's *sql.Tx locked meanwhile.
+type heldError struct{ holder *innerTx }
+
+func (heldError) Error() string { return errOverlap.Error() }
+
+// sendJoined sends a statement of a JoinedDB. owner is nil outside an inner transaction.
+func (r *run) sendJoined(ctx context.Context, owner *innerTx, send sender) error {
+	ctx = context.WithValue(ctx, joinedKey{}, owner)
+	for {
+		err := send(ctx, r.tx)
+		held, mustWait := errors.AsType[heldError](err)
+		if !mustWait {
+			return err
+		}
+		select {
+		case <-held.holder.ended:
+			continue
+		case <-ctx.Done():
+		case <-time.After(maxOverlapWait):
+		}
+		<-r.session.sem
+		err = r.refuse(errOverlap)
+		r.session.unlock()
+		return err
+	}
+}
+
+// admit checks and records a handler's statement, from a JoinedDB or from its *sql.Tx. The caller holds the lock.
+func (r *run) admit(ctx context.Context, query string, effects sqltext.Effects) error {
+	owner, joined := ctx.Value(joinedKey{}).(*innerTx)
+	mayTakeSnapshot := joined && !r.inner.hasSnapshot && r.session.preview != nil && r.session.preview.KeepsSnapshot()
+	if owner == nil && len(r.inner.stack) == 0 && !mayTakeSnapshot {
+		return nil
+	}
+	usage := sqltext.UsageOf(query, r.session.unguarded != nil)
+	if owner != nil && !owner.readOnly && usage.Reads && r.protectsPlainReads() {
+		usage.Locks = true
+	}
+	if holder := r.inner.holderOf(usage, owner); holder != nil && joined {
+		return heldError{holder}
+	}
+	if owner != nil {
+		if err := owner.admit(ctx, query, usage, effects); err != nil {
+			return err
+		}
+	}
+	if mayTakeSnapshot {
+		r.inner.hasSnapshot = isPlainRead(usage)
+	}
+	// After a failure even a query counts, because on PostgreSQL it fails through no fault of its own.
+	mustNotBeUndone := usage.MayWrite() || r.failed != nil
+	if mustNotBeUndone && len(r.inner.stack) > 0 {
+		r.inner.writers = append(r.inner.writers, owner)
+	}
+	return nil
+}
+
+// protectsPlainReads reports whether a transaction can read a row without a lock and then write it, and lose no update.
+func (r *run) protectsPlainReads() bool {
+	s := r.store
+	isMySQL := r.session.unguarded != nil
+	return s.sql.Embedded || s.isolation == sql.LevelSerializable || (s.isolation >= sql.LevelRepeatableRead && !isMySQL)
+}
+
+// holderOf returns an open transaction, other than owner, that a statement has to wait for.
+func (in *innerTxs) holderOf(usage sqltext.Usage, owner *innerTx) *innerTx {
+	for _, t := range in.stack {
+		if t == owner || !t.isOpen() {
+			continue
+		}
+		for _, held := range t.held {
+			if held.Hides(usage) {
+				return t
+			}
+		}
+	}
+	return nil
+}
+
+func (t *innerTx) admit(ctx context.Context, query string, usage sqltext.Usage, effects sqltext.Effects) error {
+	if err := t.setSavepoint(ctx); err != nil {
+		return err
+	}
+	switch {
+	case t.readOnly && usage.Changes:
+		return t.run.refuse(errReadOnly)
+	case effects.RollsBackToSavepoint && t.enclosesForeignWrite():
+		return t.run.refuse(errForeignWrite)
+	case usage.MayWrite(), usage.Locks:
+		t.held[query] = usage
+	}
+	return t.checkSnapshot(usage)
+}
+
+// checkSnapshot is for MySQL's REPEATABLE READ, where the first plain read takes the snapshot. A transaction of its own
+// that locks first reads fresh rows. It would not if the run has read before.
+func (t *innerTx) checkSnapshot(usage sqltext.Usage) error {
+	t.hasLocked = t.hasLocked || (usage.Locks && !usage.Changes)
+	if t.oldSnapshot && t.hasLocked && isPlainRead(usage) {
+		return t.run.refuse(errOldSnapshot)
+	}
+	return nil
+}
+
+func isPlainRead(u sqltext.Usage) bool { return u.Reads && !u.Changes && !u.Locks }
