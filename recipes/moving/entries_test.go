@@ -39,6 +39,8 @@ type site[Tx any] struct {
 	}
 	write func(ctx context.Context, tx Tx, id string) error
 	count func(ctx context.Context, id string) (int, error) // through the pool
+
+	joined *sql.DB // nil on inboxpgx
 }
 
 const (
@@ -53,6 +55,11 @@ func onEachStore(t *testing.T, onPgx func(*testing.T, site[pgx.Tx]), onSQL func(
 		t.Parallel()
 		onPgx(t, pgxSite(t))
 	})
+	onEachSQLStore(t, onSQL)
+}
+
+func onEachSQLStore(t *testing.T, onSQL func(*testing.T, site[*sql.Tx])) {
+	t.Helper()
 	t.Run("inboxsql", func(t *testing.T) {
 		t.Parallel()
 		onSQL(t, sqlSite(t, "pgx", pgtest.Empty(t, pgtest.URL(t, pgtest.Postgres)).Address(t)))
@@ -94,8 +101,10 @@ func sqlSite(t *testing.T, driverName, dsn string) site[*sql.Tx] {
 	store, err := inboxsql.New(db)
 	must(t, err)
 	must(t, store.Migrate(t.Context()))
+	joined := store.JoinedDB(nil)
+	t.Cleanup(func() { _ = joined.Close() })
 	return site[*sql.Tx]{
-		store: store,
+		store: store, joined: joined,
 		write: func(ctx context.Context, tx *sql.Tx, id string) error {
 			_, err := tx.ExecContext(ctx, insertEffect, id)
 			return err
