@@ -287,6 +287,8 @@ func (b *batch) endRun(ctx context.Context, ok bool) error {
 		err = b.undoSingle(ctx)
 	}
 	switch {
+	case err != nil && refusal != nil:
+		return b.fail(fmt.Errorf("%w; then: %w", refusal, b.savepointGone(err)))
 	case err != nil:
 		return b.fail(b.savepointGone(err))
 	case yielded:

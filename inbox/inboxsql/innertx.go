@@ -1,6 +1,7 @@
 package inboxsql
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -11,6 +12,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 	"github.com/ackafter/ackafter/inbox/internal/sqltext"
+	"github.com/ackafter/ackafter/internal/sqlstate"
 )
 
 // innerTx is a transaction that a handler has begun on a JoinedDB. It is a savepoint, which its first statement sets.
@@ -32,9 +34,11 @@ type innerTx struct {
 
 // innerTxs is the state of a run's inner transactions.
 type innerTxs struct {
-	stack       []*innerTx // those with a savepoint, in its order; an ended one stays while a later one is open
-	writers     []*innerTx // who has written while the stack was not empty; nil stands for a statement outside of them
-	hasSnapshot bool       // see checkSnapshot
+	stack          []*innerTx // those with a savepoint, in its order; an ended one stays while a later one is open
+	writers        []*innerTx // who has written while the stack was not empty; nil stands for a statement outside of them
+	lastSender     *innerTx   // of the latest statement, or of the one that has failed
+	temporaryOwner *innerTx   // the one that may use ON COMMIT
+	hasSnapshot    bool       // see checkSnapshot
 }
 
 var (
@@ -83,7 +87,7 @@ func (t *innerTx) setSavepoint(ctx context.Context) error {
 	case t.savepoint != "":
 		return nil
 	case r.failed != nil: // A rollback to the savepoint must not clear that failure.
-		return r.refuse(r.failed)
+		return r.refuseAfterFailure()
 	}
 	t.savepoint = "ackafter_inner_" + strconv.Itoa(len(r.inner.stack))
 	t.firstWrite = len(r.inner.writers)
@@ -136,11 +140,20 @@ func (t *innerTx) end(how func(*innerTx, context.Context) error) error {
 	return nil
 }
 
-func (t *innerTx) commit(context.Context) error {
-	if t.run.failed != nil {
-		return t.run.refuse(t.run.failed)
+// commit rolls back after an error of PostgreSQL, as that server does. The others would commit a part.
+func (t *innerTx) commit(ctx context.Context) error {
+	failed := t.run.failed
+	switch {
+	case failed == nil:
+		return nil
+	case sqlstate.Of(failed) == "":
+		return t.run.refuseAfterFailure()
 	}
-	return nil
+	return cmp.Or(t.rollBack(ctx), fmt.Errorf("inboxsql: the commit has rolled back: %w", failed))
+}
+
+func (r *run) refuseAfterFailure() error {
+	return r.refuse(fmt.Errorf("%w: the handler cannot go on: return this error", r.failed))
 }
 
 func (t *innerTx) rollBack(ctx context.Context) error {
@@ -148,8 +161,8 @@ func (t *innerTx) rollBack(ctx context.Context) error {
 	switch {
 	case r.failed == nil && !t.hasWritten():
 		return nil
-	case r.failed != nil && sqlstore.IsConflict(r.failed): // The repository's own retry would keep the snapshot and the locks.
-		return r.refuse(r.failed)
+	case r.failed != nil && !t.canUndoFailure():
+		return r.refuseAfterFailure()
 	case t.enclosesForeignWrite():
 		return r.refuse(errForeignWrite)
 	}
@@ -159,6 +172,14 @@ func (t *innerTx) rollBack(ctx context.Context) error {
 		r.failed = nil
 	}
 	return err
+}
+
+// canUndoFailure reports whether the transaction would have met the run's failure on a pool too, and a rollback
+// ends it. After a conflict, the repository's own retry would still have the handler's snapshot and locks.
+func (t *innerTx) canUndoFailure() bool {
+	failed := t.run.failed
+	comesFromStore := errors.Is(failed, driver.ErrRefused) || errors.Is(failed, errRowsOpen)
+	return t.run.inner.lastSender == t && !comesFromStore && !sqlstore.IsConflict(failed)
 }
 
 // unwind sends a statement that ends the savepoint, and with it all later ones.

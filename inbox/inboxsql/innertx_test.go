@@ -48,7 +48,10 @@ func testJoinedTransactions(t *testing.T, r *joinRig) {
 		{script: script{"db" + addTwo, "x begin", "x" + addOne}, remedy: "commit it or roll it back"},
 		{script: script{"x begin", "x" + addOne, "db select n from a", "x commit"}, remedy: "send it in that transaction"},
 		{script: script{"db delete from missing", "x begin", "x" + addOne, "x rollback", "db" + addTwo}, remedy: "missing"},
-		{script: script{"db" + addOne, "db COMMIT"}, remedy: "return nil to commit"},
+		{script: script{"x begin", "x" + addOne, "db select n from missing", "x rollback", "db" + addTwo}, remedy: "return this error"},
+		{script: script{"db select pg_advisory_lock(1)", "db" + addOne}, remedy: "pg_advisory_xact_lock"},
+		{script: script{"db select get_lock('a', 1)", "db" + addOne}, remedy: "FOR UPDATE"},
+		{script: script{"x begin", "x" + addOne, "x COMMIT", "x rollback"}, remedy: "return nil to commit"},
 	} {
 		t.Log(c.script)
 		if _, err := r.play(c.script); c.remedy != "" {
@@ -57,6 +60,20 @@ func testJoinedTransactions(t *testing.T, r *joinRig) {
 			r.wantRows(err, c.rows)
 		}
 	}
+}
+
+func TestJoinedCommitOnPostgreSQL(t *testing.T) {
+	t.Parallel()
+	r := newJoinRig(t, inboxsql.PostgreSQL, sql.LevelDefault)
+	_, err := r.play(script{"x begin", "x" + addOne, "x" + addOne, "x commit", "db" + addTwo})
+	r.wantRows(err, "2")
+
+	staged := script{"x begin", "x create temporary table if not exists staged (n int) on commit delete rows",
+		"x insert into staged values (1)", "x insert into a select sum(n) from staged", "x commit"}
+	_, err = r.play(staged)
+	r.wantRows(err, "1")
+	_, err = r.play(slices.Concat(staged, staged))
+	r.wantRefusal(err, "drop the temporary table yourself")
 }
 
 func TestJoinedTransactionOptions(t *testing.T) {

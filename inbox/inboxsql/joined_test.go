@@ -154,6 +154,31 @@ func TestJoinedWritesWhileRowsAreOpen(t *testing.T) {
 	})
 }
 
+func TestJoinedQueryWithItsOwnContext(t *testing.T) {
+	onEachDialect(t, func(t *testing.T, r *joinRig) {
+		r.wantRows(r.process(func(ctx context.Context, _ *sql.Tx) error {
+			own, cancel := context.WithCancel(ctx)
+			defer cancel()
+			_, _ = readNumbers(own, r.strict, "select 1 union all select 2", func(int) error {
+				cancel()
+				return own.Err()
+			})
+			return insertInto(ctx, r.strict, "a", 1)
+		}), "1")
+	})
+}
+
+func TestJoinedTimeout(t *testing.T) {
+	t.Parallel()
+	r := newJoinRig(t, inboxsql.PostgreSQL, sql.LevelDefault)
+	r.wantRefusal(r.process(func(ctx context.Context, _ *sql.Tx) error {
+		own, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		_, _ = r.strict.ExecContext(own, "select pg_sleep(20)")
+		return nil
+	}), "allow more time")
+}
+
 // It measures the heap, so it is not parallel.
 func TestJoinedRowsStream(t *testing.T) {
 	r := newJoinRig(t, inboxsql.PostgreSQL, sql.LevelDefault)

@@ -63,8 +63,12 @@ func (l *link) do(ctx context.Context, query string, call func(ctx context.Conte
 		err = l.prelude(ctx, query, effects)
 	}
 	if err == nil {
-		joined, done := l.statementContext(ctx)
-		if err = call(joined, done); err != nil {
+		limited, done := l.statementContext(ctx)
+		if err = call(limited, done); err != nil {
+			timedOut := errors.Is(errors.Join(err, limited.Err(), ctx.Err()), context.DeadlineExceeded)
+			if timedOut && isJoined(ctx) {
+				_ = l.run.refuse(errTimedOut) // The caller gets the driver's error.
+			}
 			done()
 		}
 	}
@@ -123,9 +127,9 @@ func (l *link) statementContext(ctx context.Context) (context.Context, func()) {
 	if l.run == nil {
 		return l.s.watch(l.s.ownContext(ctx))
 	}
-	joined, cancel := context.WithCancel(ctx)
+	limited, cancel := interruptible(ctx)
 	unhook := context.AfterFunc(l.s.runsCtx, cancel)
-	watched, stop := l.s.watch(joined)
+	watched, stop := l.s.watch(limited)
 	return watched, func() {
 		stop()
 		unhook()

@@ -1,6 +1,7 @@
 package inboxsql
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -20,6 +21,12 @@ const maxOverlapWait = 2 * time.Second
 var (
 	errOverlap = errors.New("inboxsql: a statement on JoinedDB uses a table that another open transaction of the handler has changed or locked: " +
 		"send it in that transaction, or after its end")
+	errSessionLock = fmt.Errorf("inboxsql: %w: a session's lock on JoinedDB would be released before the commit, and protect nothing: "+
+		"use SELECT ... FOR UPDATE or pg_advisory_xact_lock in a transaction", driver.ErrRefused)
+	errOnCommit = fmt.Errorf("inboxsql: %w: ON COMMIT acts only when the handler ends, so one transaction on JoinedDB can use it: "+
+		"leave it out, and drop the temporary table yourself", driver.ErrRefused)
+	errTimedOut = errors.New("inboxsql: a statement on JoinedDB has timed out, which ends the handler's transaction: " +
+		"allow more time, or send an optional query to the pool")
 	errReadOnly    = errors.New("inboxsql: a read-only transaction on JoinedDB cannot write: begin it without ReadOnly")
 	errOldSnapshot = fmt.Errorf("inboxsql: %w: a query that follows a lock would read the snapshot of the handler's first query, and miss what the "+
 		"lock's last holder wrote: add FOR UPDATE to it, or set Config.Isolation to another level than REPEATABLE READ", driver.ErrRefused)
@@ -27,6 +34,20 @@ var (
 
 // joinedKey marks the context of a statement that comes from a JoinedDB. Its value is the *innerTx, or a nil one.
 type joinedKey struct{}
+
+func isJoined(ctx context.Context) bool { return ctx.Value(joinedKey{}) != nil }
+
+// interruptible returns a context that keeps only the deadline of a joined statement. Drivers close the connection at a
+// cancellation, which on a pool is harmless, and as common as an errgroup.
+func interruptible(ctx context.Context) (context.Context, context.CancelFunc) {
+	if !isJoined(ctx) {
+		return context.WithCancel(ctx)
+	}
+	if deadline, ok := ctx.Deadline(); ok {
+		return context.WithDeadline(context.WithoutCancel(ctx), deadline)
+	}
+	return context.WithCancel(context.WithoutCancel(ctx))
+}
 
 // heldError asks sendJoined to wait. The link cannot, because database/sql keeps the run's *sql.Tx locked meanwhile.
 type heldError struct{ holder *innerTx }
@@ -58,29 +79,51 @@ func (r *run) sendJoined(ctx context.Context, owner *innerTx, send sender) error
 // admit checks and records a handler's statement, from a JoinedDB or from its *sql.Tx. The caller holds the lock.
 func (r *run) admit(ctx context.Context, query string, effects sqltext.Effects) error {
 	owner, joined := ctx.Value(joinedKey{}).(*innerTx)
-	mayTakeSnapshot := joined && !r.inner.hasSnapshot && r.session.preview != nil && r.session.preview.KeepsSnapshot()
-	if owner == nil && len(r.inner.stack) == 0 && !mayTakeSnapshot {
+	if !joined && len(r.inner.stack) == 0 {
 		return nil
 	}
 	usage := sqltext.UsageOf(query, r.session.unguarded != nil)
 	if owner != nil && !owner.readOnly && usage.Reads && r.protectsPlainReads() {
 		usage.Locks = true
 	}
-	if holder := r.inner.holderOf(usage, owner); holder != nil && joined {
-		return heldError{holder}
+	if joined {
+		if err := r.admitJoined(usage, owner); err != nil {
+			return err
+		}
 	}
 	if owner != nil {
 		if err := owner.admit(ctx, query, usage, effects); err != nil {
 			return err
 		}
 	}
-	if mayTakeSnapshot {
-		r.inner.hasSnapshot = isPlainRead(usage)
+	keepsSnapshot := r.session.preview != nil && r.session.preview.KeepsSnapshot()
+	if keepsSnapshot && isPlainRead(usage) {
+		r.inner.hasSnapshot = true
+	}
+	if r.failed == nil {
+		r.inner.lastSender = owner
 	}
 	// After a failure even a query counts, because on PostgreSQL it fails through no fault of its own.
 	mustNotBeUndone := usage.MayWrite() || r.failed != nil
 	if mustNotBeUndone && len(r.inner.stack) > 0 {
 		r.inner.writers = append(r.inner.writers, owner)
+	}
+	return nil
+}
+
+// admitJoined stops a statement that relies on a session or a commit of its own.
+func (r *run) admitJoined(usage sqltext.Usage, owner *innerTx) error {
+	if usage.SessionLock {
+		return r.refuse(errSessionLock)
+	}
+	if usage.OnCommit {
+		r.inner.temporaryOwner = cmp.Or(r.inner.temporaryOwner, owner)
+		if owner == nil || owner != r.inner.temporaryOwner {
+			return r.refuse(errOnCommit)
+		}
+	}
+	if holder := r.inner.holderOf(usage, owner); holder != nil {
+		return heldError{holder}
 	}
 	return nil
 }

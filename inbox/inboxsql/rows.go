@@ -36,7 +36,7 @@ func (l *link) newRows(ctx context.Context, raw sqldriver.Rows, query string, do
 	r := &rows{l: l, raw: raw, query: query, done: done}
 	r.columnTypes = r.describe
 	l.track(r)
-	r.joined = l.run != nil && ctx.Value(joinedKey{}) != nil
+	r.joined = l.run != nil && isJoined(ctx)
 	if r.joined {
 		return r
 	}

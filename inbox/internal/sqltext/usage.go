@@ -12,6 +12,9 @@ type Usage struct {
 	Locks   bool // it is a locking read
 	Reads   bool // its effect or result depends on existing rows
 
+	SessionLock bool // it takes a named lock that does not end with the transaction
+	OnCommit    bool // it creates a temporary table that a commit empties or drops
+
 	opaque  bool     // it may do anything to any table, as a call of a function can
 	targets []string // the names that follow FROM, INTO and the like
 	names   []string // all its names
@@ -70,6 +73,8 @@ func (u *Usage) addStatement(tokens []token) {
 	for _, t := range tokens {
 		isLockMode := t.is("update", "share") && previous.is("for", "key", "in")
 		u.Locks = u.Locks || isLockMode
+		u.SessionLock = u.SessionLock || t.is("get_lock", "pg_advisory_lock", "pg_try_advisory_lock", "pg_advisory_lock_shared", "pg_try_advisory_lock_shared")
+		u.OnCommit = u.OnCommit || (previous.is("commit") && t.is("delete", "drop"))
 		u.Reads = u.Reads || t.is("select", "update", "conflict", "ignore")
 		changes = changes || (t.is("insert", "update", "delete", "merge") && !isLockMode)
 		callsFunction = callsFunction || (t.isSymbol('(') && previous.name() != "" && !previous.is(harmless...))

@@ -151,7 +151,7 @@ func (t *tx) Take(ctx context.Context, cs []dialect.Claim) ([]bool, error) {
 
 func (t *tx) Read(ctx context.Context, cs []dialect.Claim) ([]*sqlstore.Row, error) {
 	all := make([]*sqlstore.Row, len(cs))
-	err := t.query(ctx, `select `+sqlstore.RowColumns+`, c.i from `+claimRows+` join @inbox as i on `+sameKey, cs, func(rows sqlstore.Rows) error {
+	scan := func(rows sqlstore.Rows) error {
 		var i int
 		row := new(sqlstore.Row)
 		if err := rows.Scan(row.Dest(&i)...); err != nil {
@@ -160,8 +160,11 @@ func (t *tx) Read(ctx context.Context, cs []dialect.Claim) ([]*sqlstore.Row, err
 		row.MessageKey = cs[i].MessageKey
 		all[i] = row
 		return nil
-	}, t.tenants(cs)...)
-	return all, err
+	}
+	if len(cs) == 1 {
+		return all, dialect.ScanAll(ctx, t.Own, t.Expand(`select `+sqlstore.RowColumns+`, 0 from @inbox as i where `+sqlstore.IsKey), scan, cs[0].Stored.Args()...)
+	}
+	return all, t.query(ctx, `select `+sqlstore.RowColumns+`, c.i from `+claimRows+` join @inbox as i on `+sameKey, cs, scan, t.tenants(cs)...)
 }
 
 func (t *tx) Drop(ctx context.Context, cs []dialect.Claim) error {
