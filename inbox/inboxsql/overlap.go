@@ -82,7 +82,7 @@ func (r *run) admit(ctx context.Context, query string, effects sqltext.Effects) 
 	if !joined && len(r.inner.stack) == 0 {
 		return nil
 	}
-	usage := sqltext.UsageOf(query, r.session.unguarded != nil)
+	usage := r.store.texts.UsageOf(query, r.session.unguarded != nil)
 	if owner != nil && !owner.readOnly && usage.Reads && r.protectsPlainReads() {
 		usage.Locks = true
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/dialect"
 	"github.com/ackafter/ackafter/inbox/internal/partitions"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
+	"github.com/ackafter/ackafter/inbox/internal/sqltext"
 	"github.com/ackafter/ackafter/inbox/internal/turns"
 	"github.com/ackafter/ackafter/internal/connbudget"
 	"github.com/ackafter/ackafter/internal/weakmap"
@@ -50,6 +51,7 @@ type Store struct {
 	strict     bool // Config.FailOnIgnoredError
 	isolation  sql.IsolationLevel
 	running    *poolRuns
+	texts      sqltext.Cache
 	budget     *connbudget.Budget
 	stale      sqlstore.StaleConns
 	openFailed atomic.Int64 // when the driver last failed to connect, in Unix nanoseconds

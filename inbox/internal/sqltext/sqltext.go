@@ -9,10 +9,7 @@
 // it afterwards; see pgsql.NeedsSavepoint.
 package sqltext
 
-import (
-	"strings"
-	"sync"
-)
+import "strings"
 
 // Savepoint is the name of the savepoint with which a store undoes one handler's work.
 const Savepoint = "ackafter_run"
@@ -152,37 +149,3 @@ func skip(tokens []token, optional ...string) []token {
 }
 
 func containsFold(text, lower string) bool { return strings.Contains(strings.ToLower(text), lower) }
-
-// The limits of a Cache.
-const (
-	maxCached     = 256
-	maxCachedText = 8 << 10
-)
-
-// Cache remembers the results of Scan, because most handlers send the same texts for every
-// message. The zero value is empty. It is safe for concurrent use.
-type Cache struct {
-	mu      sync.RWMutex
-	effects map[string]Effects
-}
-
-// Scan returns the effects of sql.
-func (c *Cache) Scan(sql string) Effects {
-	c.mu.RLock()
-	e, ok := c.effects[sql]
-	c.mu.RUnlock()
-	if ok {
-		return e
-	}
-	e = Scan(sql)
-	if len(sql) > maxCachedText {
-		return e
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.effects == nil || len(c.effects) >= maxCached {
-		c.effects = map[string]Effects{}
-	}
-	c.effects[sql] = e
-	return e
-}

@@ -1,0 +1,49 @@
+package sqltext
+
+import "sync"
+
+// The limits of a Cache.
+const (
+	maxCached     = 256
+	maxCachedText = 8 << 10
+)
+
+// Cache remembers results for the texts of one database, because most handlers send the same ones for every
+// message. The zero value is empty. It is safe for concurrent use.
+type Cache struct {
+	effects memo[Effects]
+	usages  memo[Usage]
+}
+
+// Scan returns the effects of sql.
+func (c *Cache) Scan(sql string) Effects { return c.effects.get(sql, Scan) }
+
+// UsageOf returns the usage of sql.
+func (c *Cache) UsageOf(sql string, isMySQL bool) Usage {
+	return c.usages.get(sql, func(sql string) Usage { return UsageOf(sql, isMySQL) })
+}
+
+type memo[T any] struct {
+	mu      sync.RWMutex
+	results map[string]T
+}
+
+func (m *memo[T]) get(sql string, compute func(string) T) T {
+	m.mu.RLock()
+	result, ok := m.results[sql]
+	m.mu.RUnlock()
+	if ok {
+		return result
+	}
+	result = compute(sql)
+	if len(sql) > maxCachedText {
+		return result
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.results == nil || len(m.results) >= maxCached {
+		m.results = map[string]T{}
+	}
+	m.results[sql] = result
+	return result
+}
