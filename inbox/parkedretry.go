@@ -100,6 +100,9 @@ func (c *Consumer[Tx]) newParkedTask(row *driver.ParkedRecord, d *broker.Deliver
 			c.checkCorrected(t, row)
 		}
 	}
+	if c.outlastedKeyChange(t) && !wasReviewed(row) {
+		t.mustPark = deadLetter(ReasonOutsideWindow, ErrOutsideWindow)
+	}
 	t.claim.Lane = row.Lane
 	t.claim.Parked = row.Lease
 	t.claim.CheckHorizon = t.duplicateMayHaveRun() && !wasReviewed(row)
@@ -115,8 +118,7 @@ func (t *task) duplicateMayHaveRun() bool {
 	}
 	// A long key is parked without a marker, so it does not stop a release with another key function.
 	isLong := column.Key(stored) != stored
-	_, parkedDuringChange := t.message.Headers.Get(headerNoMarker)
-	return isLong && (parkedDuringChange || t.previous != nil || needsKey(t.row))
+	return isLong && (t.previous != nil || needsKey(t.row))
 }
 
 // wasReviewed reports whether an operator has retried the row although it may have been handled.

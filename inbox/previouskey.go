@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/driver"
@@ -206,8 +207,8 @@ func (tx *transaction[Tx]) keepMarker(ctx context.Context, t *task, result []byt
 	return nil
 }
 
-// headerNoMarker is on a message that was parked without a marker, because its new key is long. It outlasts
-// Config.PreviousKey, and is a stored format.
+// headerNoMarker is on a message that was parked without a marker, because its new key is long. Its value is
+// the time of that. It is a stored format.
 const headerNoMarker = "ackafter-no-marker"
 
 // messageToPark returns t's message, with headerNoMarker if that applies.
@@ -216,8 +217,20 @@ func (t *task) messageToPark() *broker.Message {
 		return t.message
 	}
 	m := *t.message
-	m.Headers = append(slices.Clip(m.Headers), broker.Header{Name: headerNoMarker, Value: []byte("true")})
+	m.Headers = append(slices.Clip(m.Headers), broker.Header{Name: headerNoMarker, Value: time.Now().UTC().AppendFormat(nil, time.RFC3339Nano)})
 	return &m
+}
+
+// outlastedKeyChange reports whether the old release may have handled a duplicate of the parked t, under a key that
+// the consumer no longer claims. The old release stops a window before Config.PreviousKey is removed.
+func (c *Consumer[Tx]) outlastedKeyChange(t *task) bool {
+	value, lacksMarker := t.message.Headers.Get(headerNoMarker)
+	claimsOnlyNewKey := t.previous == nil && t.hasKey() && !needsKey(t.row)
+	if !lacksMarker || !claimsOnlyNewKey || c.cfg.OnOutsideWindow == OutsideWindowProcess {
+		return false
+	}
+	parkedAt, err := time.Parse(time.RFC3339Nano, string(value))
+	return err == nil && time.Since(parkedAt) > c.cfg.Retention
 }
 
 // retryIgnoringTwin reports whether t runs again, in a transaction that ignores other parked rows. A message with a long
