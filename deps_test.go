@@ -30,7 +30,7 @@ type boundary struct {
 // These are the packages that a key function, a store and the loop link.
 var (
 	keyLayer    = []string{"broker", "keyfunc", "internal/jsontext", "internal/schemaheader"}
-	driverLayer = slices.Concat(keyLayer, []string{"inbox/driver", "inbox/internal/...", "internal/retry", "internal/sqlstate", "internal/outsidewindow", "internal/connbudget", "internal/sourceflow", "internal/process"})
+	driverLayer = slices.Concat(keyLayer, []string{"inbox/driver", "inbox/internal/...", "internal/retry", "internal/sqlstate", "internal/outsidewindow", "internal/connbudget", "internal/weakmap", "internal/sourceflow", "internal/process"})
 	storeLayer  = slices.Concat(driverLayer, []string{"internal/tableversion", "internal/migrate", "internal/ownership", "migrations"})
 	inboxLayer  = slices.Concat(driverLayer, []string{"inbox", "fingerprint", "internal/cause", "internal/aftercommit", "internal/unusedtx", "internal/nilptr", "internal/timestamp", "internal/findings", "internal/abilities", "internal/heartbeat", "internal/workstate", "internal/survived"})
 	adminLayer  = slices.Concat(inboxLayer, storeLayer, []string{"pipeline/..."})
@@ -44,7 +44,7 @@ var boundaries = []boundary{
 	{testHarnesses, slices.Concat(inboxLayer, storeLayer, []string{"broker/...", "inbox/..."}), "test helpers link no broker's client"},
 	{[]string{"inbox/inboxtest/...", "inbox/driver/drivertest"}, slices.Concat(inboxLayer, []string{"broker/..."}), "whoever tests a store or a handler chooses the database"},
 	{[]string{"inbox/inboxpgx/..."}, storeLayer, "one store does not link another, nor the loop or a broker"},
-	{[]string{"inbox/inboxsql/..."}, storeLayer, "one store does not link another, nor the loop or a broker"},
+	{[]string{"inbox/inboxsql/..."}, slices.Concat(storeLayer, []string{"internal/cause", "internal/aftercommit"}), "one store does not link another, nor the loop or a broker"},
 	{[]string{"inbox/internal/sqlstore", "inbox/internal/dialect/...", "internal/tableversion", "internal/migrate"}, storeLayer, "both stores use them, so they link neither"},
 	{[]string{"inbox/internal/compat"}, slices.Concat(keyLayer, []string{"fingerprint"}), "its rules depend only on the message"},
 	{[]string{"inbox/driver", "inbox/internal/..."}, driverLayer, "the store interfaces and the background jobs do not know the loop"},

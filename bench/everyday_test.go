@@ -90,6 +90,8 @@ func compareCell(b *testing.B, d everydayDriver, shops [2]shop, kind traffic, rt
 }
 
 // Each cell takes the round trips that docs/performance.md states.
+//
+//nolint:paralleltest // Beside the benchmark's other tests, transactions would be too slow to chain.
 func TestEverydayRoundTrips(t *testing.T) {
 	want := map[string][]int{ // in the order of allTraffic
 		"inboxpgx": {1, 1, 2, 2, 2, 2},

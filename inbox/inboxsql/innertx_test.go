@@ -20,7 +20,10 @@ const (
 	addTwo = " insert into b values (2)"
 )
 
-func TestJoinedTransactions(t *testing.T) { onEachDialect(t, testJoinedTransactions) }
+func TestJoinedTransactions(t *testing.T) {
+	t.Parallel()
+	onEachDialect(t, testJoinedTransactions)
+}
 
 func TestCitusJoinedTransactions(t *testing.T) {
 	t.Parallel()
@@ -117,6 +120,7 @@ func TestJoinedLockThenReadOnMySQL(t *testing.T) {
 
 // On one session the row lock keeps nobody out, so the goroutines would overwrite each other's counts.
 func TestJoinedGoroutinesKeepTheirLocks(t *testing.T) {
+	t.Parallel()
 	onEachDialect(t, func(t *testing.T, r *joinRig) {
 		mysqltest.Exec(t, r.pool, "insert into a values (0)")
 		read := "select n from a for update"
@@ -146,6 +150,7 @@ func TestJoinedGoroutinesKeepTheirLocks(t *testing.T) {
 
 // Random code has the result that it has on the pool, or fails and commits nothing. Without overlap it never fails.
 func TestJoinedEqualsThePool(t *testing.T) {
+	t.Parallel()
 	onEachDialect(t, func(t *testing.T, r *joinRig) {
 		plain := r.pool
 		if r.dialect == inboxsql.MySQL { // Its handlers run at READ COMMITTED, as PostgreSQL's pool does.

@@ -24,6 +24,7 @@ import (
 )
 
 func TestJoinedCallWithoutTheContext(t *testing.T) {
+	t.Parallel()
 	onEachDialect(t, func(t *testing.T, r *joinRig) {
 		strays := 1
 		outside := t.Context()
@@ -55,7 +56,7 @@ func TestJoinedRequest(t *testing.T) {
 			request.Header.Set(idempotency.HeaderKey, "k")
 			response := httptest.NewRecorder()
 			keys.Handler(http.HandlerFunc(func(_ http.ResponseWriter, request *http.Request) {
-				_ = insertInto(contextOf(request), r.strict, "a", 1)
+				_ = insertInto(contextOf(request), r.strict, "a", 1) //nolint:contextcheck // One of the requests drops it.
 			})).ServeHTTP(response, request)
 			return response.Code
 		}
@@ -68,6 +69,7 @@ func TestJoinedRequest(t *testing.T) {
 }
 
 func TestJoinedContextsOutsideTheRun(t *testing.T) {
+	t.Parallel()
 	onEachDialect(t, func(t *testing.T, r *joinRig) {
 		var late func() error
 		r.wantRows(r.process(func(ctx context.Context, _ *sql.Tx) error {
@@ -101,6 +103,7 @@ func TestJoinedContextsOutsideTheRun(t *testing.T) {
 }
 
 func TestJoinedOutsideHandlersIsThePool(t *testing.T) {
+	t.Parallel()
 	onEachDialect(t, func(t *testing.T, r *joinRig) {
 		script{"x begin", "x" + addOne, "x rollback", "db" + addTwo}.run(t.Context(), r.shared, nil)
 		r.wantRows(nil, "2")
@@ -143,6 +146,7 @@ func TestOnceFindsADroppedContext(t *testing.T) {
 }
 
 func TestJoinedWritesWhileRowsAreOpen(t *testing.T) {
+	t.Parallel()
 	onEachDialect(t, func(t *testing.T, r *joinRig) {
 		mysqltest.Exec(t, r.pool, "insert into a values (1), (2), (3)")
 		r.wantRows(r.process(func(ctx context.Context, tx *sql.Tx) error {
@@ -155,6 +159,7 @@ func TestJoinedWritesWhileRowsAreOpen(t *testing.T) {
 }
 
 func TestJoinedQueryWithItsOwnContext(t *testing.T) {
+	t.Parallel()
 	onEachDialect(t, func(t *testing.T, r *joinRig) {
 		r.wantRows(r.process(func(ctx context.Context, _ *sql.Tx) error {
 			own, cancel := context.WithCancel(ctx)
@@ -179,7 +184,7 @@ func TestJoinedTimeout(t *testing.T) {
 	}), "allow more time")
 }
 
-// It measures the heap, so it is not parallel.
+//nolint:paralleltest // It measures the heap.
 func TestJoinedRowsStream(t *testing.T) {
 	r := newJoinRig(t, inboxsql.PostgreSQL, sql.LevelDefault)
 	count := testenv.Size(100_000, 1_000_000)

@@ -129,7 +129,7 @@ func (c *joinedConn) PrepareContext(ctx context.Context, query string) (sqldrive
 		return s, nil
 	}
 	err := c.route(ctx, query, func(ctx context.Context, q dialect.Querier) (err error) {
-		s.prepared, err = q.PrepareContext(ctx, query) //nolint:sqlclosecheck // joinedStmt.Close closes it.
+		s.prepared, err = q.PrepareContext(ctx, query)
 		return err
 	})
 	return s, err

@@ -55,7 +55,6 @@ func newJoinRig(tb testing.TB, dialect inboxsql.Dialect, level sql.IsolationLeve
 
 func onEachDialect(t *testing.T, test func(*testing.T, *joinRig)) {
 	t.Helper()
-	t.Parallel()
 	for _, dialect := range []inboxsql.Dialect{inboxsql.SQLite, inboxsql.PostgreSQL, inboxsql.MySQL} {
 		t.Run(string(dialect), func(t *testing.T) {
 			t.Parallel()

@@ -41,7 +41,7 @@ func (s *joinedStmt) ExecContext(ctx context.Context, args []sqldriver.NamedValu
 	return result, err
 }
 
-//nolint:rowserrcheck,sqlclosecheck // joinedRows does both.
+//nolint:rowserrcheck // joinedRows.Next checks it.
 func (s *joinedStmt) QueryContext(ctx context.Context, args []sqldriver.NamedValue) (sqldriver.Rows, error) {
 	r := new(joinedRows)
 	err := s.conn.route(ctx, s.query, func(ctx context.Context, q dialect.Querier) (err error) {

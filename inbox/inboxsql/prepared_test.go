@@ -44,7 +44,6 @@ func (r *preparedRig) TraceQueryEnd(_ context.Context, _ *pgx.Conn, data pgx.Tra
 
 func newPreparedRig(t *testing.T) *preparedRig {
 	t.Helper()
-	t.Parallel()
 	cfg, err := pgx.ParseConfig(pgtest.Schema(t, pgtest.URL(t, pgtest.Postgres)).Address(t))
 	if err != nil {
 		t.Fatal(err)
@@ -93,6 +92,7 @@ func (r *preparedRig) want(executed, failed int32) {
 }
 
 func TestPreparedClaimsOfSeveralStores(t *testing.T) {
+	t.Parallel()
 	r := newPreparedRig(t)
 	r.process(nil, "select")
 	r.process(nil, "select")
@@ -103,6 +103,7 @@ func TestPreparedClaimsOfSeveralStores(t *testing.T) {
 }
 
 func TestPreparedClaimsFollowTheSession(t *testing.T) {
+	t.Parallel()
 	r := newPreparedRig(t)
 	r.process(nil, "set role pg_monitor")
 	r.sent = 0
@@ -112,12 +113,14 @@ func TestPreparedClaimsFollowTheSession(t *testing.T) {
 }
 
 func TestNoChainingPreparesNothing(t *testing.T) {
+	t.Parallel()
 	r := newPreparedRig(t)
 	r.process(&inboxsql.Config{NoChaining: true}, "select")
 	r.want(0, 0)
 }
 
 func TestPreparedClaimIsDeallocated(t *testing.T) {
+	t.Parallel()
 	r := newPreparedRig(t)
 	mysqltest.Exec(t, r.db, "create function tidy() returns void language plpgsql as 'begin deallocate all; end'")
 	r.process(nil, "select tidy()")
@@ -125,8 +128,10 @@ func TestPreparedClaimIsDeallocated(t *testing.T) {
 }
 
 func TestPreparedClaimClosesTheConnection(t *testing.T) {
+	t.Parallel()
 	for verb, executed := range map[string]int32{"prepare": 0, "execute": 1} {
 		t.Run(verb, func(t *testing.T) {
+			t.Parallel()
 			r := newPreparedRig(t)
 			r.proxy.CutOnRequest([]byte(verb+" ackafter_"), false)
 			r.process(nil, "select")

@@ -7,6 +7,7 @@ import (
 )
 
 func TestFastPathReturnsAfterAnOutage(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var f FastPath
 		wantOffFor := func(d time.Duration) {
