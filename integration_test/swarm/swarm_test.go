@@ -50,6 +50,7 @@ func TestSwarm(t *testing.T) {
 	}
 }
 
+//nolint:paralleltest // The stores take turns, because each connection opens further ones to the workers.
 func TestCitusSwarm(t *testing.T) {
 	for name, open := range map[string]func(*testing.T, uint64) backend{"pgx": onPGX, "stdlib": onStdlib} {
 		t.Run(name, func(t *testing.T) {

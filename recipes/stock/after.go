@@ -16,6 +16,8 @@ import (
 )
 
 // RunAfter is the service after the move.
+//
+//nolint:contextcheck // inboxsql.New knows the driver, and asks the database nothing.
 func RunAfter(ctx context.Context, pool *sql.DB, url, queue string) error {
 	store, err := inboxsql.New(pool)
 	if err != nil {

@@ -38,7 +38,7 @@ func RunBefore(ctx context.Context, pool *sql.DB, url, queue string) error {
 			err = repository.Apply(ctx, m)
 		}
 		if err != nil {
-			slog.ErrorContext(ctx, "bad movement", "error", err)
+			slog.Default().ErrorContext(ctx, "bad movement", "error", err)
 		}
 		if err := delivery.Ack(false); err != nil {
 			return err
