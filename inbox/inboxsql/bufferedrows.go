@@ -8,7 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
+	"strings"
 )
 
 const (
@@ -87,7 +87,7 @@ func bufferRows(raw sqldriver.Rows, atEnd bool) *bufferedRows {
 
 // readSet returns io.EOF if it has read all rows.
 func (b *bufferedRows) readSet(raw sqldriver.Rows) error {
-	set := &resultSet{names: slices.Clone(raw.Columns())}
+	set := &resultSet{names: detachNames(raw.Columns())}
 	b.sets = append(b.sets, set)
 	for i := range set.names {
 		set.types = append(set.types, describeColumn(raw, i))
@@ -115,6 +115,15 @@ func detach(row []sqldriver.Value) (size int) {
 		}
 	}
 	return size + max(len(row), 1)*valueOverhead
+}
+
+// detachNames copies the names of columns, whose memory pgdriver reuses when it closes the rows.
+func detachNames(names []string) []string {
+	copies := make([]string, len(names))
+	for i, name := range names {
+		copies[i] = strings.Clone(name)
+	}
+	return copies
 }
 
 func (b *bufferedRows) Columns() []string { return b.sets[0].names }

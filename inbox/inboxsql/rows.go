@@ -135,7 +135,12 @@ func (r *rows) inspect(call func()) {
 
 // Columns returns the names of the columns.
 func (r *rows) Columns() []string {
-	r.inspect(func() { r.names = r.raw.Columns() })
+	r.inspect(func() {
+		r.names = r.raw.Columns()
+		if r.joined {
+			r.names = detachNames(r.names)
+		}
+	})
 	return r.names
 }
 

@@ -38,6 +38,8 @@ func withGORM(use func(r *run, db *gorm.DB) error) handler {
 	}
 }
 
+func gormTranslatesErrors(d *target) bool { return onServer(d) && onSQLTx(d) && d.name != "pgdriver" }
+
 var libraries = []habit{
 	{"GORM locking FirstOrCreate", locksGaps, withGORM(func(r *run, db *gorm.DB) error {
 		return db.Clauses(clause.Locking{Strength: clause.LockingStrengthUpdate}).FirstOrCreate(new(Booking), Booking{Room: r.room() + 1}).Error
@@ -45,7 +47,7 @@ var libraries = []habit{
 	{"GORM caught duplicate", onMySQL, withGORM(func(r *run, db *gorm.DB) error {
 		return unless(gorm.ErrDuplicatedKey, db.Create(&Charge{OrderID: strconv.Itoa(r.room())}).Error)
 	}), rows{charges: rooms}},
-	{"GORM nested transaction", func(d *target) bool { return onServer(d) && onSQLTx(d) }, withGORM(func(r *run, db *gorm.DB) error {
+	{"GORM nested transaction", gormTranslatesErrors, withGORM(func(r *run, db *gorm.DB) error {
 		return unless(gorm.ErrDuplicatedKey, db.Transaction(func(nested *gorm.DB) error {
 			if err := nested.Create(&Booking{Room: r.room()}).Error; err != nil {
 				return err
