@@ -193,7 +193,7 @@ func (t *innerTx) unwind(ctx context.Context, query string) error {
 		later.savepoint = ""
 	}
 	r.inner.stack = r.inner.stack[:i]
-	if t.outermost && !r.unsaved { // The run's savepoint was among them. The success shows, as well as that, that nothing has committed.
+	if t.outermost && !r.unsaved { // The run's savepoint was among them. Ours still existed, so nothing has committed.
 		r.unsaved = true
 		r.resets = true
 	}

@@ -17,7 +17,7 @@ type rows struct {
 	names    []string
 	joined   bool // they come from a JoinedDB, so bufferOpenRows may replace raw
 	atEnd    bool // the driver has reported the end of the current result set
-	buffered bool // it has done so, and they no longer concern the connection or the run
+	buffered bool // raw is a *bufferedRows, so they no longer concern the connection or the run
 	closed   bool
 	empty    bool // closeEmptyRows has closed them
 }

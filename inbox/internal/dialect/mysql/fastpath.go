@@ -13,8 +13,8 @@ import (
 // the session's settings, and the INSERT. It leaves the lock timeouts alone, because restoring them for the
 // handler would take a fourth.
 
-// fastPathLimit stands in for those timeouts, of which it is the shortest. The statements wait only behind DDL, a gap
-// lock or a twin of the same instant. After the limit the driver closes the connection.
+// fastPathLimit replaces those timeouts, and equals their minimum. The statements wait only behind DDL, a gap
+// lock or a simultaneous claim of the same key. After the limit the driver closes the connection.
 const fastPathLimit = time.Second
 
 // Further parts of check's query. They find what the fast path cannot handle: a key that exists or is held, and a

@@ -96,11 +96,11 @@ func (t *tx) readVerdict(rows int64, err error) error {
 
 // leavesFastPath turns the fast path off if parameters might avoid its error, and reports whether it did.
 func (t *tx) leavesFastPath(ctx context.Context, err error) bool {
-	const missingStatement, duplicateStatement = "26000", "42P05"
+	const duplicateStatement = "42P05"
 	switch {
 	case ctx.Err() != nil, sqlstore.IsLockTimeout(err), sqlstore.IsConflict(err):
 		return false
-	case sqlstore.HasState(err, missingStatement, duplicateStatement):
+	case sqlstore.HasState(err, sqlstore.UndefinedStatement, duplicateStatement):
 		t.fast.Disable()
 	default:
 		t.fast.Suspend()

@@ -24,11 +24,11 @@ type tx struct {
 	text     []byte          // see buffer
 }
 
-// txState is what each transaction of a session starts without.
+// txState is reset for each transaction of a session.
 type txState struct {
 	settings    inForce
 	limited     bool          // lock_timeout is BeginOptions.YieldAfter
-	verdict     pgsql.Verdict // of the fast path, until the store has read it
+	verdict     pgsql.Verdict // the result of the fast path, if it was used
 	noParkedRow bool          // CheckSingle has found none for the key, and nobody can park a claimed key
 }
 
