@@ -31,21 +31,20 @@ func TestLateAckAfterACut(t *testing.T) {
 			s := l.open(&rabbitmq.Config{Dial: n.dial, Hooks: []rabbitmq.Hook{ev}, MaxBackoff: 100 * time.Millisecond})
 			l.publish(1, 3)
 			old := l.receive(s, 3)
-			l.ack(old[0])
-			l.eventually("the ack is sent", func() bool { return s.Stats().Acks == 1 })
 			n.cut()
 			n.restore()
-			for _, d := range old[1:] {
+			for _, d := range old {
 				<-d.Context().Done()
 			}
-			again := l.receive(s, 2)
+			// The new channel reuses the delivery tags. The broker closes it if one is acked twice.
+			again := l.receive(s, 3)
 			if err := old[1].Ack(t.Context()); !errors.Is(err, broker.ErrLost) {
 				t.Errorf("late ack: %v, want %v", err, broker.ErrLost)
 			}
 			if e := next(l, ev.stale); e.Epoch != 1 || e.ID != old[1].Message.ID {
 				t.Errorf("stale ack %+v", e)
 			}
-			if e := next(l, ev.ended); e.Lost < 2 || e.Err == nil || e.AckTimeout {
+			if e := next(l, ev.ended); e.Lost != 3 || e.Err == nil || e.AckTimeout {
 				t.Errorf("ended %+v", e)
 			}
 			l.ack(again...)
