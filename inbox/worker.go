@@ -189,7 +189,8 @@ func (r *runner[Tx]) isCrashSuspect(t *task) bool {
 }
 
 func (t *task) forGuard() crashguard.Message {
-	return crashguard.Message{Claim: &t.claim, Deliveries: t.delivery.Attempt, Marks: &t.marks}
+	m := t.delivery.Message
+	return crashguard.Message{Claim: &t.claim, Deliveries: t.delivery.Attempt, InLog: m.Position.Known, Created: m.Time, Marks: &t.marks}
 }
 
 // runOneByOne runs each item in its own transaction, except those that are already settled.

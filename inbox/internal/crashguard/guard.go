@@ -85,6 +85,10 @@ type Message struct {
 	Claim *driver.Claim
 	// Deliveries is the broker's count, from 1; 0 if it does not count.
 	Deliveries int
+	// InLog says that the message has a position, so that its partition is redelivered in order.
+	InLog bool
+	// Created is the message's time, or zero.
+	Created time.Time
 	// Marks belongs to the guard. The caller keeps it with the message, starting from zero.
 	Marks *Marks
 }
@@ -122,6 +126,8 @@ func (g *Guard) Suspects(m Message) bool {
 		return false
 	case m.Claim.Parked.ID != 0, m.Deliveries > 1:
 		return true
+	case !m.InLog && !g.isAfterCrash(m.Created):
+		return true // It comes back when its ack deadline has passed, after any number of other messages.
 	}
 	// The broker does not count deliveries. What was running is among the first unhandled
 	// messages of its partition. Look further while crashes repeat.
@@ -130,6 +136,13 @@ func (g *Guard) Suspects(m Message) bool {
 		limit *= len(g.dead) * g.cfg.BatchSize
 	}
 	return g.marked[m.Claim.Source] < limit
+}
+
+// isAfterCrash reports whether a message is too new to have caused the last crash. If its clock is ahead, that is
+// wrong only until a later crash. The caller holds g.mu.
+func (g *Guard) isAfterCrash(created time.Time) bool {
+	const maxClockSkew = time.Minute
+	return created.After(g.lastCrash) && time.Until(created) < maxClockSkew
 }
 
 // RunShared calls run once no message is isolated. It returns ErrStopped if stop ends first.
