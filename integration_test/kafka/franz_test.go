@@ -30,6 +30,7 @@ func TestFranz(t *testing.T) {
 		onlyMovingPartitionsDrain, drainTimeoutLosesMovingPartitions, closeDuringAnotherDrain, evictionAtJoin,
 		backlogIsBounded, stuckPartitionStopsNoOther, patterns, staticMember, outageShowsInHealth, unreadableOffsetIsRetried,
 		deletedMatchHasNoRetention, joinDuringOpenStartsAtLatest,
+		backlogStopsNoLivePartition, wideBacklogIsBounded, smallFetchesBoundCompressedRecords, commitsWithoutTopicIDs,
 	)
 }
 

@@ -99,7 +99,7 @@ func (c *commits) send(ctx context.Context, items []consume.CommitItem) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, m.src.cfg.RequestTimeout)
 	defer cancel()
-	res, err := req.RequestWith(ctx, m.client)
+	res, err := c.request(ctx, req)
 	if err != nil {
 		return err
 	}

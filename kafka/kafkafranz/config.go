@@ -66,11 +66,13 @@ type Config struct {
 	// Default 10,000. Negative: no limit.
 	MaxAhead int
 
-	// BufferBytes is the uncompressed size of undelivered records at which the source stops polling. The
-	// last poll may exceed it by one fetch per broker, and the client holds one more. A partition that
-	// waits behind a slow or nacked record keeps its last fetch too. If each partition is one lane, allow
-	// one producer's batch per worker, or a backlog runs on fewer workers. Default 2 MiB. Negative is an
-	// error.
+	// BufferBytes is the uncompressed size of undelivered records at which the source stops fetching the
+	// partitions that have a backlog. Each partition may exceed its share by one fetch, and the client holds one
+	// more fetch for each broker. Default 2 MiB. Negative is an error.
+	//
+	// The client limits a fetch by its compressed size. So the memory for one is kgo.FetchMaxPartitionBytes for a
+	// partition, or kgo.FetchMaxBytes for a broker, times the compression ratio. It is at least one batch of the
+	// producer. Lower both options for records that compress very well.
 	BufferBytes int
 
 	// Logger receives the source's log. Keys and bodies are never logged. Nil: slog.Default(). For the

@@ -12,16 +12,31 @@ import (
 	"github.com/ackafter/ackafter/internal/kafka/consume"
 )
 
-// resumeCheck is how often the poller looks whether a paused partition can be fetched again.
-const resumeCheck = 50 * time.Millisecond
+const (
+	// resumeCheck is how often the poller looks whether a paused partition can be fetched again.
+	resumeCheck = 50 * time.Millisecond
+	// The receiver is slow if Config.BufferBytes would last it for longer than slowBuffer, which is twice the default
+	// wait of a fetch. The poller measures that over paceInterval.
+	slowBuffer   = time.Second
+	paceInterval = 250 * time.Millisecond
+)
 
 // poller moves records from the client to inflight.
 //
-// While the buffer is full it does not poll. It pauses single partitions only if they cannot deliver, because
-// the client discards what it has fetched for them, and resumes them only with its next fetch.
+// While the buffer is full, it waits for a fast receiver. Pausing partitions would starve that receiver: the client
+// discards what it has fetched for them, and resumes them only with its next fetch. For a slow receiver it pauses the
+// partitions with a backlog and polls the others, which would otherwise wait for minutes.
 type poller struct {
 	*member
 	paused map[consume.TopicPartition]bool // in the client, where a pause outlasts the assignment
+	pace   pace
+}
+
+// pace is what the poller has measured since the buffer became full.
+type pace struct {
+	since    time.Time
+	buffered int // bytes, at that time
+	slow     bool
 }
 
 func newPoller(m *member) *poller {
@@ -42,7 +57,7 @@ func (l *poller) step(ctx context.Context) {
 	l.polls.lockInterruptible(interrupt)
 	defer l.polls.Unlock()
 
-	full, wait := l.inflight.PollRoom(l.src.cfg.BufferBytes)
+	full, wait := l.room()
 	for _, p := range l.partitions {
 		l.reportPause(p, wait != nil || full[p.Partition])
 	}
@@ -50,7 +65,7 @@ func (l *poller) step(ctx context.Context) {
 		select {
 		case <-wait:
 		case <-ctx.Done():
-		case <-time.After(consume.PauseNotice):
+		case <-time.After(paceInterval):
 		}
 		return
 	}
@@ -61,6 +76,26 @@ func (l *poller) step(ctx context.Context) {
 	// Errors come first: the client reports a truncation after the records that follow it.
 	fetches.EachError(l.handleError)
 	fetches.EachPartition(l.store)
+}
+
+// room returns the partitions that the next poll must leave out, or a channel to wait for instead of polling.
+func (l *poller) room() (full map[*consume.Partition]bool, wait <-chan struct{}) {
+	limit := l.src.cfg.BufferBytes
+	full, wait = l.inflight.PollRoom(limit)
+	if wait == nil {
+		l.pace = pace{}
+		return full, nil
+	}
+	if !l.pace.slow && time.Since(l.pace.since) >= paceInterval {
+		buffered := l.inflight.BufferedBytes()
+		taken := l.pace.buffered - buffered
+		slow := !l.pace.since.IsZero() && taken <= limit/int(slowBuffer/paceInterval)
+		l.pace = pace{since: time.Now(), buffered: buffered, slow: slow}
+	}
+	if l.pace.slow {
+		return l.inflight.Backlogs(limit), nil
+	}
+	return nil, wait
 }
 
 // updatePauses pauses the partitions that must not be fetched and resumes the others. It reports whether

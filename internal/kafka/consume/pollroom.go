@@ -22,14 +22,51 @@ func (in *Inflight) PollRoom(limit int) (full map[*Partition]bool, wait <-chan s
 		in.blocked = &blockedPoll{limit: limit, done: make(chan struct{})}
 		return nil, in.blocked.done
 	}
-	full = make(map[*Partition]bool)
-	share := max(limit/len(in.Partitions), 1)
+	return in.overShare(limit), nil
+}
+
+const (
+	// maxBacklogs is how many partitions may hold more than their share of the buffer before further backlogs have to
+	// wait. It limits the memory for many partitions, and leaves enough lanes for the workers.
+	maxBacklogs = 16
+	// liveLag is the most unfetched records that count as live traffic, and not as a backlog.
+	liveLag = 100
+)
+
+// Backlogs returns the partitions to leave out, for a caller that polls although PollRoom tells it to wait.
+func (in *Inflight) Backlogs(limit int) map[*Partition]bool {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	backlogs := in.overShare(limit)
+	if len(backlogs) < maxBacklogs {
+		return backlogs
+	}
 	for _, p := range in.Partitions {
-		if p.bytes >= share {
+		isLive := p.end >= 0 && p.end-p.tracker.next <= liveLag
+		if !isLive {
+			backlogs[p] = true
+		}
+	}
+	return backlogs
+}
+
+// overShare returns the partitions that have used up their share of limit. The caller holds in.mu.
+func (in *Inflight) overShare(limit int) map[*Partition]bool {
+	full := make(map[*Partition]bool)
+	for _, p := range in.Partitions {
+		if p.bytes >= max(limit/len(in.Partitions), 1) {
 			full[p] = true
 		}
 	}
-	return full, nil
+	return full
+}
+
+// BufferedBytes returns the size of the undelivered records.
+func (in *Inflight) BufferedBytes() int {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	bytes, _ := in.buffered()
+	return bytes
 }
 
 // buffered returns the size of the undelivered records, and whether Take can dequeue one. The caller

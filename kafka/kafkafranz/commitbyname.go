@@ -1,0 +1,43 @@
+package kafkafranz
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/ackafter/ackafter/internal/kafka/wire"
+)
+
+// lastVersionWithNames is the last version of OffsetCommit that names topics. Later ones have only their ids.
+const lastVersionWithNames = 9
+
+// commitByName is a commit in a version that names its topics.
+type commitByName struct{ *kmsg.OffsetCommitRequest }
+
+func (commitByName) MaxVersion() int16 { return lastVersionWithNames }
+
+// request sends a commit. Some brokers offer a version that needs topic ids, although they report none.
+func (c *commits) request(ctx context.Context, req *kmsg.OffsetCommitRequest) (*kmsg.OffsetCommitResponse, error) {
+	lacksID := slices.ContainsFunc(req.Topics, func(t kmsg.OffsetCommitRequestTopic) bool { return t.TopicID == wire.TopicID{} })
+	if !lacksID {
+		return req.RequestWith(ctx, c.member.client)
+	}
+	// The client finds the coordinator only for its own types of requests.
+	find := kmsg.NewPtrFindCoordinatorRequest()
+	find.CoordinatorKey = req.Group
+	coordinator, err := find.RequestWith(ctx, c.member.client)
+	if err == nil {
+		err = kerr.ErrorForCode(coordinator.ErrorCode)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("find the coordinator: %w", err)
+	}
+	res, err := c.member.client.Broker(int(coordinator.NodeID)).RetriableRequest(ctx, commitByName{req})
+	if err != nil {
+		return nil, err
+	}
+	return res.(*kmsg.OffsetCommitResponse), nil
+}
