@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 
 	"github.com/ackafter/ackafter/inbox/internal/compat"
@@ -53,22 +52,8 @@ func JSON[T, Tx any](fn func(ctx context.Context, tx Tx, m *Message, v T) error)
 		}
 		body := cmp.Or(compat.FormPayload(&m.Message), &m.Message).Body
 		if err := json.Unmarshal(jsontext.TrimBOM(body), &v); err != nil {
-			return Permanent(fmt.Errorf("inbox: decode body as %T: %w", v, withoutValue(err)))
+			return Permanent(fmt.Errorf("inbox: decode body as %T: %s", v, jsontext.WithoutValue(err).Error()))
 		}
 		return fn(ctx, tx, m, v)
 	}
-}
-
-// withoutValue keeps pieces of the body out of a decoder's error, which goes
-// into logs and the parked table.
-func withoutValue(err error) error {
-	var typeErr *json.UnmarshalTypeError
-	if errors.As(err, &typeErr) {
-		return fmt.Errorf("field %q at byte %d does not fit %v", typeErr.Field, typeErr.Offset, typeErr.Type)
-	}
-	var syntaxErr *json.SyntaxError
-	if errors.As(err, &syntaxErr) {
-		return fmt.Errorf("not valid JSON at byte %d", syntaxErr.Offset)
-	}
-	return errors.New("the value was refused by its decoder")
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/jsontext"
 )
 
 // resolveLease is how long Resolve keeps other processes out of the run.
@@ -169,7 +170,7 @@ func checkResolved[T, DB any](ctx context.Context, run *Run[DB], x *driver.Step)
 func fits[T any](result []byte) error {
 	var v T
 	if err := json.Unmarshal(result, &v); err != nil || !hasZeroField(reflect.ValueOf(&v)) {
-		return err
+		return jsontext.WithoutValue(err)
 	}
 	strict := json.NewDecoder(bytes.NewReader(result))
 	strict.DisallowUnknownFields()

@@ -50,6 +50,10 @@ func resultDoesNotFit[Tx any](r *rig[Tx]) {
 		r.stops(handler, why)
 		r.stops(handler, "it may have happened")
 	}
+	r.must(r.happened(`{"id":"ch_1","cents":47.11}`))
+	if _, err := r.process(handler); err == nil || strings.Contains(err.Error(), "47.11") {
+		r.Errorf("got %v, want an error without the value", err)
+	}
 	// A further field is no mistake if none is missing, as in a response that was pasted whole.
 	r.must(r.happened(`{"id":"ch_1","cents":995,"livemode":true}`))
 	if res, err := r.process(handler); err != nil || string(res.Value) != `{"id":"ch_1","cents":995}` || len(g.keys) != 1 {

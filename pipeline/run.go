@@ -15,6 +15,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/internal/connbudget"
+	"github.com/ackafter/ackafter/internal/jsontext"
 )
 
 // Run is one attempt of a pipeline's handler, which passes it to each step. It is not a transaction;
@@ -304,7 +305,7 @@ func decodeResult[T any](x *driver.Step) (result T, err error) {
 		return result, newFault(fmt.Errorf("pipeline: step %q: its result was erased", x.Name))
 	}
 	if err := json.Unmarshal(x.Result, &result); err != nil {
-		return result, newFault(fmt.Errorf("pipeline: step %q: the stored result does not fit %T, which it is now: %w", x.Name, result, err))
+		return result, newFault(fmt.Errorf("pipeline: step %q: the stored result does not fit %T, which it is now: %w", x.Name, result, jsontext.WithoutValue(err)))
 	}
 	return result, nil
 }

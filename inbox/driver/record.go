@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/jsontext"
 )
 
 // Record is a row of the inbox table: who handled a key, when, from where and with what result.
@@ -56,7 +57,7 @@ func (r *Record) Decode(v any) error {
 		return fmt.Errorf("inbox: decode result of consumer %q: no result is stored with the key", r.Consumer)
 	}
 	if err := json.Unmarshal(r.Result, v); err != nil {
-		return fmt.Errorf("inbox: decode result of consumer %q: %w", r.Consumer, err)
+		return fmt.Errorf("inbox: decode result of consumer %q: %w", r.Consumer, jsontext.WithoutValue(err))
 	}
 	return nil
 }
