@@ -243,6 +243,11 @@ func TestOutboxPage(t *testing.T) {
 
 		v := s.open(t, inboxui.Config{AllowActions: true})
 		page := v.get("").click("Outbox").shows(ok, "mail 1 live kafka:mail 2 1", "first no such topic mail refused 3 times", "second mail held").lacks("secret", "later")
+		s.handle(t, event("A1", "paid"))
+		_, err = s.db.ExecContext(t.Context(), `update inbox_outbox set tenant_id = (select tenant_id from inbox), consumer = (select consumer from inbox),
+			message_key = 'A1|paid' where message_id = 'first'`)
+		noError(t, err)
+		v.get("?view=key&key=A1%7Cpaid").click("Unpublished and refused outbox messages").shows(ok, "first no such topic").lacks("second")
 		page.click("Retry all refused").shows(ok, "Retry 1 outbox message?", "first").lacks("second").submit().shows(ok, "Retried 1 message.")
 		page.click("Scheduled").shows(ok, "later mail scheduled due in 3h").lacks("second")
 		discard := v.get("?view=outbox-confirm&state=scheduled&action=discard&id=1").shows(ok, "never published", "later")
