@@ -32,7 +32,7 @@ var (
 	keyLayer    = []string{"broker", "keyfunc", "internal/jsontext", "internal/schemaheader"}
 	driverLayer = slices.Concat(keyLayer, []string{"inbox/driver", "inbox/internal/...", "internal/retry", "internal/sqlstate", "internal/outsidewindow", "internal/connbudget", "internal/weakmap", "internal/sourceflow", "internal/process"})
 	storeLayer  = slices.Concat(driverLayer, []string{"internal/tableversion", "internal/migrate", "internal/ownership", "migrations"})
-	inboxLayer  = slices.Concat(driverLayer, []string{"inbox", "fingerprint", "internal/cause", "internal/aftercommit", "internal/unusedtx", "internal/nilptr", "internal/timestamp", "internal/findings", "internal/abilities", "internal/heartbeat", "internal/workstate", "internal/survived"})
+	inboxLayer  = slices.Concat(driverLayer, []string{"inbox", "fingerprint", "internal/cause", "internal/aftercommit", "internal/unusedtx", "internal/nilptr", "internal/timestamp", "internal/findings", "internal/abilities", "internal/heartbeat", "internal/responses", "internal/workstate", "internal/survived"})
 	adminLayer  = slices.Concat(inboxLayer, storeLayer, []string{"pipeline/..."})
 )
 
@@ -60,7 +60,7 @@ var boundaries = []boundary{
 	{[]string{"internal/schemaheader"}, []string{"broker"}, "keyfunc and kafka both use it"},
 	{[]string{"internal/abilities"}, slices.Concat(driverLayer, []string{"internal/nilptr"}), "everything that takes a store shares it"},
 	{[]string{"internal/findings"}, driverLayer, "the consumer, the command and the dashboard share it"},
-	{[]string{"internal/heartbeat", "internal/workstate"}, slices.Concat(driverLayer, []string{"internal/workstate", "internal/timestamp"}), "the loop, the outbox and inboxadmin share them"},
+	{[]string{"internal/heartbeat", "internal/responses", "internal/workstate"}, slices.Concat(driverLayer, []string{"internal/workstate", "internal/timestamp"}), "the loop, the outbox and inboxadmin share them"},
 	{[]string{"internal/timeinput"}, []string{"internal/timestamp"}, "it accepts every time that a message may have"},
 	{[]string{"internal/cause", "internal/aftercommit"}, []string{"broker", "internal/aftercommit"}, "the loop, the middleware and the outbox share it"},
 	{[]string{"internal/kafka/consume"}, []string{"broker", "internal/kafka/wire", "internal/adapter", "internal/survived", "internal/retry", "internal/schemaheader", "internal/timestamp"}, "both Kafka sources share it"},
@@ -142,7 +142,7 @@ var unbound = []string{"cmd/...", "examples/..."}
 var testKits = append([]string{"broker/brokertest/...", "inbox/inboxtest/...", "inbox/driver/drivertest", "internal/testutil/kafkatest"}, testHarnesses...)
 
 // testHarnesses are packages that only tests of this module import.
-var testHarnesses = []string{"internal/testutil/cutproxy", "internal/testutil/mysqltest", "internal/testutil/parkrace", "internal/testutil/patient", "internal/testutil/pgtest", "internal/testutil/testenv", "internal/testutil/pgxharness", "internal/testutil/windowcases"}
+var testHarnesses = []string{"internal/testutil/cutproxy", "internal/testutil/mysqltest", "internal/testutil/parkrace", "internal/testutil/patient", "internal/testutil/pgtest", "internal/testutil/sourcetest", "internal/testutil/testenv", "internal/testutil/pgxharness", "internal/testutil/windowcases"}
 
 // mustExist are packages without which the boundaries above guard nothing.
 var mustExist = []string{"broker", "broker/memory", "broker/brokertest", "keyfunc", "inbox", "inbox/driver", "inbox/inboxpgx", "inbox/inboxsql", "inbox/inboxtest", "inbox/inboxadmin", "inbox/inboxotel", "outbox", "pipeline", "idempotency", "kafka", "rabbitmq", "sqs", "internal/retry", "internal/adapter", "internal/keylock", "webhook", "migrations"}

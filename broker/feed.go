@@ -52,7 +52,8 @@ type offer struct {
 //
 // Messages of one lane run one at a time, in the order of the calls. An empty lane means no order. If a
 // message is returned, so are the messages that wait behind it, and the client must resume the lane from the
-// first returned message. Different lanes run in parallel only if their calls are concurrent.
+// first returned message. Different lanes run in parallel only if their calls are concurrent. All sources of
+// a consumer share its lanes once a message is parked, so begin a lane with the name of the topic.
 //
 // m and its bytes must not be changed or reused, even after the call.
 func (f *Feed) Deliver(ctx context.Context, m *Message, lane string) error {

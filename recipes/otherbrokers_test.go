@@ -8,7 +8,5 @@ import (
 
 func TestOtherBrokersPage(t *testing.T) {
 	t.Parallel()
-	testenv.RequireDocCode(t, "../docs/other-brokers.md",
-		"nats/nats_test.go", "nats/receive.go", "nats/publisher.go", "pubsub/receive.go", "sarama/receive.go",
-		"watermill/receive.go", "lambda/handle.go", "lambda/purge.go")
+	testenv.RequireDocCode(t, "../docs/other-brokers.md", "nats/nats_test.go")
 }

@@ -1,6 +1,7 @@
 package nats
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"net"
@@ -41,7 +42,7 @@ func newRig(t *testing.T) *rig {
 	t.Cleanup(conn.Close)
 	r.js, err = jetstream.New(conn)
 	feedtest.Must(t, err)
-	stream, err := r.js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "ORDERS", Subjects: []string{"orders.*"}})
+	stream, err := r.js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "ORDERS", Subjects: []string{"orders.*"}, MaxMsgSize: 100 << 10})
 	feedtest.Must(t, err)
 	// MaxDeliver turns wasted deliveries into missing messages.
 	r.consumer, err = stream.CreateConsumer(t.Context(), jetstream.ConsumerConfig{Durable: "billing", MaxAckPending: 1, AckWait: ackWait, MaxDeliver: 3})
@@ -220,9 +221,13 @@ func TestPublisher(t *testing.T) {
 	r := newRig(t)
 	key := []byte("a")
 	for name, m := range map[string]*broker.Message{
-		"too large":   {Key: key, Body: make([]byte, 2<<20)},
-		"bad subject": {Key: []byte("a b")},
-		"bad header":  {Key: key, Headers: broker.Headers{{Name: "a b"}}},
+		"too large":                {Key: key, Body: make([]byte, 2<<20)},
+		"too large for the stream": {Key: key, Body: make([]byte, 200<<10)},
+		"large headers":            {Key: key, Headers: broker.Headers{{Name: "a", Value: bytes.Repeat([]byte("v"), 70<<10)}}},
+		"no stream":                {Key: []byte("a.b")},
+		"no key":                   {},
+		"bad subject":              {Key: []byte("a b")},
+		"bad header":               {Key: key, Headers: broker.Headers{{Name: "a b"}}},
 	} {
 		if err := r.publisher.Publish(t.Context(), m); !errors.Is(err, broker.ErrRejected) {
 			t.Errorf("%s: %v, want a rejection", name, err)
@@ -235,5 +240,15 @@ func TestPublisher(t *testing.T) {
 	feedtest.Must(t, err)
 	if n := stream.CachedInfo().State.Msgs; n != 2 {
 		t.Errorf("the stream has %d messages, want 2", n)
+	}
+}
+
+func TestConsumerWithoutAcksIsRefused(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	_, err := r.js.CreateConsumer(t.Context(), "ORDERS", jetstream.ConsumerConfig{Durable: "lossy", AckPolicy: jetstream.AckNonePolicy})
+	feedtest.Must(t, err)
+	if err := Receive(t.Context(), nil, r.js, "ORDERS", "lossy"); err == nil {
+		t.Error("the recipe reads it")
 	}
 }

@@ -30,8 +30,7 @@ func (p Publisher) Publish(ctx context.Context, messages ...*broker.Message) err
 			}
 		}
 		_, err := p.JetStream.PublishMsg(ctx, msg, jetstream.WithMsgID(m.DeduplicationID))
-		invalid := errors.Is(err, nats.ErrMaxPayload) || errors.Is(err, nats.ErrBadSubject) || errors.Is(err, nats.ErrBadHeaderMsg)
-		if invalid {
+		if p.isRejection(ctx, msg.Subject, err) {
 			return fmt.Errorf("%w: %w", broker.ErrRejected, err)
 		}
 		if err != nil {
@@ -39,4 +38,17 @@ func (p Publisher) Publish(ctx context.Context, messages ...*broker.Message) err
 		}
 	}
 	return nil
+}
+
+// isRejection reports whether sending the same message again would fail too. A full stream is no rejection.
+func (p Publisher) isRejection(ctx context.Context, subject string, err error) bool {
+	const messageTooLarge, headersTooLarge = 10054, 10097 // for the stream; the client has no names for them
+	if refusal, ok := errors.AsType[*jetstream.APIError](err); ok {
+		return refusal.ErrorCode == messageTooLarge || refusal.ErrorCode == headersTooLarge
+	}
+	if errors.Is(err, jetstream.ErrNoStreamResponse) { // A stream without a leader does not respond either.
+		_, err = p.JetStream.StreamNameBySubject(ctx, subject)
+		return errors.Is(err, jetstream.ErrStreamNotFound) || errors.Is(err, jetstream.ErrInvalidSubject)
+	}
+	return errors.Is(err, nats.ErrMaxPayload) || errors.Is(err, nats.ErrBadSubject) || errors.Is(err, nats.ErrBadHeaderMsg)
 }

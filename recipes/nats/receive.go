@@ -22,6 +22,9 @@ func Receive(ctx context.Context, feed *broker.Feed, js jetstream.JetStream, str
 	if err != nil {
 		return err
 	}
+	if consumer.CachedInfo().Config.AckPolicy == jetstream.AckNonePolicy {
+		return errors.New("the JetStream consumer takes no acks, so a crash would lose messages")
+	}
 	for ctx.Err() == nil {
 		if !js.Conn().IsConnected() {
 			return nats.ErrDisconnected
@@ -31,19 +34,22 @@ func Receive(ctx context.Context, feed *broker.Feed, js jetstream.JetStream, str
 		msg, err := consumer.Next(jetstream.FetchContext(fetch))
 		cancel()
 		if errors.Is(err, nats.ErrTimeout) || errors.Is(err, context.DeadlineExceeded) {
+			if _, err := consumer.Info(ctx); err != nil { // A silent server looks like an empty stream.
+				return err
+			}
 			continue
 		}
 		if err != nil {
 			return err
 		}
-		if err := deliver(ctx, feed, msg, consumer.CachedInfo().Config.AckWait); err != nil {
+		if err := deliver(ctx, feed, msg, &consumer.CachedInfo().Config); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func deliver(ctx context.Context, feed *broker.Feed, msg jetstream.Msg, ackWait time.Duration) error {
+func deliver(ctx context.Context, feed *broker.Feed, msg jetstream.Msg, config *jetstream.ConsumerConfig) error {
 	meta, err := msg.Metadata()
 	if err != nil {
 		return err
@@ -60,11 +66,15 @@ func deliver(ctx context.Context, feed *broker.Feed, msg jetstream.Msg, ackWait 
 			m.Headers = append(m.Headers, broker.Header{Name: name, Value: []byte(value)})
 		}
 	}
+	lane := meta.Stream + "/" + meta.Consumer
+	if config.MaxAckPending != 1 { // With 1, the server keeps the order across subjects.
+		lane += "/" + msg.Subject()
+	}
 	result := make(chan error, 1)
-	go func() { result <- feed.Deliver(ctx, m, msg.Subject()) }()
+	go func() { result <- feed.Deliver(ctx, m, lane) }()
 	for {
 		select {
-		case <-time.After(ackWait / 3):
+		case <-time.After(config.AckWait / 3):
 			feed.SetHealth(msg.InProgress())
 		case err := <-result:
 			if err != nil {

@@ -22,21 +22,31 @@ const (
 	ackSeconds = 10 // the least that Pub/Sub allows
 )
 
-func newFake(t *testing.T) feedtest.Broker {
-	server := pstest.NewServerWithAddress("127.0.0.1:0")
-	t.Cleanup(func() { server.Close() })
+func connect(ctx context.Context, t *testing.T, server *pstest.Server, opts ...grpc.DialOption) *pubsub.Client {
 	// With a connection and a project, the client looks for neither credentials nor a metadata server.
-	conn, err := grpc.NewClient("passthrough:///"+server.Addr, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithNoProxy())
+	conn, err := grpc.NewClient("passthrough:///"+server.Addr, append(opts, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithNoProxy())...)
 	feedtest.Must(t, err)
-	client, err := pubsub.NewClient(t.Context(), "shop", option.WithGRPCConn(conn), option.WithoutAuthentication(), option.WithTelemetryDisabled())
+	client, err := pubsub.NewClient(ctx, "shop", option.WithGRPCConn(conn), option.WithoutAuthentication(), option.WithTelemetryDisabled())
 	feedtest.Must(t, err)
 	t.Cleanup(func() { client.Close() })
-	_, err = server.GServer.CreateTopic(t.Context(), &pubsubpb.Topic{Name: topic})
+	return client
+}
+
+func newServer(t *testing.T, subscription string) *pstest.Server {
+	server := pstest.NewServerWithAddress("127.0.0.1:0")
+	t.Cleanup(func() { server.Close() })
+	_, err := server.GServer.CreateTopic(t.Context(), &pubsubpb.Topic{Name: topic})
 	feedtest.Must(t, err)
 	_, err = server.GServer.CreateSubscription(t.Context(), &pubsubpb.Subscription{
-		Name: "projects/shop/subscriptions/billing", Topic: topic, AckDeadlineSeconds: ackSeconds, EnableMessageOrdering: true,
+		Name: "projects/shop/subscriptions/" + subscription, Topic: topic, AckDeadlineSeconds: ackSeconds, EnableMessageOrdering: true,
 	})
 	feedtest.Must(t, err)
+	return server
+}
+
+func newFake(t *testing.T) feedtest.Broker {
+	server := newServer(t, "billing")
+	client := connect(t.Context(), t, server)
 	return feedtest.Broker{
 		Receive: func(ctx context.Context, feed *broker.Feed) error { return Receive(ctx, feed, client, "billing") },
 		Publish: func(_ context.Context, key string, body []byte) error {

@@ -2,6 +2,7 @@
 package sarama
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -12,7 +13,10 @@ import (
 
 // Receive is a member of the group until ctx ends.
 func Receive(ctx context.Context, feed *broker.Feed, brokers []string, groupID string, topics []string, config *sarama.Config) error {
-	group, err := sarama.NewConsumerGroup(brokers, groupID, config)
+	// A cooperative rebalance does not end the session's context, and waits until the buffered records are handled.
+	unbuffered := *cmp.Or(config, sarama.NewConfig())
+	unbuffered.ChannelBufferSize = 1
+	group, err := sarama.NewConsumerGroup(brokers, groupID, &unbuffered)
 	if err != nil {
 		return err
 	}

@@ -4,11 +4,14 @@ package watermill
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
+	"net/url"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
 
@@ -37,10 +40,11 @@ func Receive(ctx context.Context, feed *broker.Feed, router *message.Router, sub
 		delivering.RLock()
 		defer delivering.RUnlock()
 		m := &broker.Message{ID: msg.UUID, Source: "watermill:" + topic, Body: msg.Payload}
+		m.Time, _ = kafka.MessageTimestampFromCtx(msg.Context())
 		for _, name := range slices.Sorted(maps.Keys(msg.Metadata)) {
 			m.Headers = append(m.Headers, broker.Header{Name: name, Value: []byte(msg.Metadata[name])})
 		}
-		if err := feed.Deliver(msg.Context(), m, msg.Metadata.Get("key")); err != nil {
+		if err := feed.Deliver(msg.Context(), m, lane(topic, msg)); err != nil {
 			return err
 		}
 		msg.Ack()
@@ -52,4 +56,15 @@ func Receive(ctx context.Context, feed *broker.Feed, router *message.Router, sub
 	})
 	err := router.Run(subscribed)
 	return errors.Join(err, subscriber.Close())
+}
+
+// lane keeps the order of a Kafka record's key, or of its partition if it has no key. On any other broker it keeps
+// the order of the whole topic.
+func lane(topic string, msg *message.Message) string {
+	partition, fromKafka := kafka.MessagePartitionFromCtx(msg.Context())
+	if !fromKafka {
+		return topic
+	}
+	key, _ := kafka.MessageKeyFromCtx(msg.Context())
+	return fmt.Sprintf("%s/%d/%s", topic, partition, url.PathEscape(string(key)))
 }

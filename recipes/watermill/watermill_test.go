@@ -4,6 +4,7 @@ import (
 	"context"
 	"testing"
 
+	"github.com/IBM/sarama"
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -24,27 +25,36 @@ func (q unusedQueue) Publish(_ string, messages ...*message.Message) error {
 
 func (unusedQueue) Close() error { return nil }
 
-func onKafka(t *testing.T) feedtest.Broker {
-	topic := saramatest.NewTopic(t)
+func subscribe(topic *saramatest.Topic, config *sarama.Config) (*message.Router, message.Subscriber, error) {
+	router, err := message.NewRouter(message.RouterConfig{}, watermill.NopLogger{})
+	if err != nil {
+		return nil, nil, err
+	}
+	subscriber, err := kafka.NewSubscriber(kafka.SubscriberConfig{
+		Brokers:               topic.Brokers,
+		ConsumerGroup:         topic.Name,
+		Unmarshaler:           kafka.DefaultMarshaler{},
+		OverwriteSaramaConfig: config,
+	}, watermill.NopLogger{})
+	return router, subscriber, err
+}
+
+func recipe(t *testing.T, topic *saramatest.Topic, config *sarama.Config) func(context.Context, *broker.Feed) error {
 	poison, err := PoisonQueue(unusedQueue{t}, "poison")
 	feedtest.Must(t, err)
-	return topic.Broker(func(ctx context.Context, feed *broker.Feed) error {
-		router, err := message.NewRouter(message.RouterConfig{}, watermill.NopLogger{})
+	return func(ctx context.Context, feed *broker.Feed) error {
+		router, subscriber, err := subscribe(topic, config)
 		if err != nil {
 			return err
 		}
 		router.AddMiddleware(poison)
-		subscriber, err := kafka.NewSubscriber(kafka.SubscriberConfig{
-			Brokers:               topic.Brokers,
-			ConsumerGroup:         topic.Name,
-			Unmarshaler:           kafka.DefaultMarshaler{},
-			OverwriteSaramaConfig: saramatest.Config(),
-		}, watermill.NopLogger{})
-		if err != nil {
-			return err
-		}
 		return Receive(ctx, feed, router, subscriber, topic.Name)
-	})
+	}
+}
+
+func onKafka(t *testing.T) feedtest.Broker {
+	topic := saramatest.NewTopic(t)
+	return topic.Broker(recipe(t, topic, saramatest.Config()))
 }
 
 func TestPause(t *testing.T) {

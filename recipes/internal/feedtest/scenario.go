@@ -1,4 +1,5 @@
-// Package feedtest holds the scenario that every recipe for a broker.FedSource must survive.
+// Package feedtest tests how the client of a broker.FedSource stops and starts. Package sourcetest has the scenario
+// that recipes share with all sources.
 package feedtest
 
 import (

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/internal/testutil/kafkatest"
+	"github.com/ackafter/ackafter/internal/testutil/sourcetest"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/recipes/internal/feedtest"
 )
@@ -39,6 +40,14 @@ func Config() *sarama.Config {
 	return config
 }
 
+// ConfigWith is Config for a client that connects with dial.
+func ConfigWith(dial sourcetest.Dialer) *sarama.Config {
+	config := Config()
+	config.Net.Proxy.Enable = true
+	config.Net.Proxy.Dialer = dial
+	return config
+}
+
 // NewTopic creates a topic for the time of the test.
 func NewTopic(t *testing.T) *Topic {
 	topic := &Topic{Name: "recipes-" + rand.Text(), Brokers: strings.Split(testenv.Server(t, "ACKAFTER_TEST_KAFKA"), ",")}
@@ -58,14 +67,21 @@ func (t *Topic) Broker(receive func(context.Context, *broker.Feed) error) feedte
 	return feedtest.Broker{Receive: receive, Publish: t.publish, Unacked: t.unacked, AckDeadline: Config().Consumer.Group.Session.Timeout}
 }
 
-// publish also puts the key into the header "key".
+// PublishEvents sends events with their order as the key.
+func (t *Topic) PublishEvents(_ context.Context, events ...sourcetest.Event) error {
+	records := make([]*sarama.ProducerMessage, len(events))
+	for i, e := range events {
+		records[i] = &sarama.ProducerMessage{Topic: t.Name, Key: sarama.StringEncoder(e.Order), Value: sarama.ByteEncoder(e.Body())}
+	}
+	return t.producer.SendMessages(records)
+}
+
 func (t *Topic) publish(_ context.Context, key string, body []byte) error {
 	t.published++
 	_, _, err := t.producer.SendMessage(&sarama.ProducerMessage{
-		Topic:   t.Name,
-		Key:     sarama.StringEncoder(key),
-		Value:   sarama.ByteEncoder(body),
-		Headers: []sarama.RecordHeader{{Key: []byte("key"), Value: []byte(key)}},
+		Topic: t.Name,
+		Key:   sarama.StringEncoder(key),
+		Value: sarama.ByteEncoder(body),
 	})
 	return err
 }
