@@ -20,12 +20,15 @@ import (
 func (m *Middleware[Tx]) finish(e *exchange, end ending) {
 	switch {
 	case end.err != nil && e.streaming():
+		e.cause = CodeFailed
 		m.fail(e, slog.LevelWarn, "idempotency: response aborted: the transaction was rolled back, or its outcome is unknown", end.err)
 		panic(http.ErrAbortHandler)
 	case end.problem != nil:
+		e.cause = end.problem.Code
 		m.problem(e, end)
 		end.problem.write(e.w, m.cfg.Docs)
 	case end.ran && end.found == nil:
+		e.cause = causeOfRun(e.rec.status, false)
 		level := slog.LevelInfo
 		if e.rec.status >= http.StatusInternalServerError {
 			level = slog.LevelWarn
@@ -33,13 +36,16 @@ func (m *Middleware[Tx]) finish(e *exchange, end ending) {
 		m.fail(e, level, "idempotency: request rolled back", fmt.Errorf("the handler responded with %d", e.rec.status))
 		e.rec.send()
 	case end.ran:
+		e.cause = causeOfRun(e.rec.status, true)
 		m.report(e, inbox.FirstAttempt, e.rec.status, nil)
 		e.rec.send()
 	case len(end.found.fingerprint) > 0 && !bytes.Equal(end.found.fingerprint, e.fingerprintFor(end.found)):
 		p := m.conflict(e, end.found)
+		e.cause = p.Code
 		m.report(e, inbox.Conflict, p.Status, end.found)
 		p.write(e.w, m.cfg.Docs)
 	default:
+		e.cause = string(inbox.Replay)
 		m.report(e, inbox.Replay, end.found.response.Status, end.found)
 		end.found.response.replay(e.w, m.cfg.Docs)
 	}
@@ -79,6 +85,7 @@ func (m *Middleware[Tx]) problem(e *exchange, end ending) {
 
 // refuse rejects a request before its key is claimed.
 func (m *Middleware[Tx]) refuse(e *exchange, p *problem, err error) {
+	e.cause = p.Code
 	m.warn(e, slog.LevelWarn, "idempotency: request refused", err)
 	p.write(e.w, m.cfg.Docs)
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/ackafter/ackafter/internal/findings"
 	"github.com/ackafter/ackafter/internal/keylock"
 	"github.com/ackafter/ackafter/internal/nilptr"
+	"github.com/ackafter/ackafter/internal/responses"
 	"github.com/ackafter/ackafter/internal/retry"
 	"github.com/ackafter/ackafter/internal/unusedtx"
 )
@@ -45,6 +46,7 @@ type Middleware[Tx any] struct {
 
 	afterCommit aftercommit.Runner
 	unusedTx    unusedtx.Watch
+	responses   responses.Counter
 }
 
 var bytewise = fingerprint.Body()
@@ -176,7 +178,8 @@ func (m *Middleware[Tx]) Handler(next http.Handler) http.Handler {
 			return
 		}
 		r = r.WithContext(connbudget.With(r.Context(), m.use))
-		e := &exchange{w: w, r: r, next: next, begun: time.Now()}
+		e := &exchange{w: w, r: r, next: next, begun: time.Now(), cause: causeHandlerFailed}
+		defer m.count(e)
 		p, err := m.read(e)
 		if e.body != nil {
 			defer e.body.close()

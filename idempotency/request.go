@@ -43,6 +43,7 @@ type exchange struct {
 	chi    chiState
 
 	after aftercommit.Work // of all attempts
+	cause string           // of the response; a panic leaves causeHandlerFailed
 }
 
 // The parts of a message key. The client's key comes first, so that operators can find it in the

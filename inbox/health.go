@@ -10,6 +10,8 @@ import (
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/internal/outsidewindow"
+	"github.com/ackafter/ackafter/internal/responses"
+	"github.com/ackafter/ackafter/internal/survived"
 	"github.com/ackafter/ackafter/internal/workstate"
 )
 
@@ -35,6 +37,9 @@ type Health struct {
 	// Work says whether work gets done: it is the worst state of the Runs, or of an outbox's destinations. The
 	// metrics and the heartbeats report the same. Before the first Run it is zero, unless calls of Process are failing.
 	Work driver.WorkStatus
+	// FailingMessages counts the messages that have failed since the last success, or wait behind a failed one. It is
+	// zero unless they amount to driver.Failing. Run's retries do not raise it.
+	FailingMessages int
 
 	// Endpoints names what the Runs read, as of their last heartbeats. See broker.Description.
 	Endpoints []string
@@ -80,6 +85,8 @@ type Health struct {
 
 	// SourceErr is what the sources report through broker.HealthReporter, or nil.
 	SourceErr error
+	// MessagesLost means that a Kafka source has found a gap or a reset in the last ten minutes, and has continued.
+	MessagesLost bool
 	// SourceThrottled means that a quota of the broker slows a source down.
 	SourceThrottled bool
 
@@ -123,6 +130,9 @@ type Health struct {
 	// Outbox lists an outbox's destinations by name: those that it relays, and those that have a
 	// backlog. It is empty for a consumer.
 	Outbox []OutboxHealth
+
+	// HTTP lists the consumer's webhook endpoints, or the middleware, from their first response on.
+	HTTP []EndpointHealth
 }
 
 // BlockedLane is a lane that waits for a failed message and has reached a limit.
@@ -212,8 +222,8 @@ type RunningHandler struct {
 	LeftBehind bool
 }
 
-// HealthReporter reports a Health. Every Consumer and every outbox.Outbox implements it, whatever its
-// transaction type.
+// HealthReporter reports a Health. Every Consumer, outbox.Outbox and idempotency.Middleware implements it,
+// whatever its transaction type.
 type HealthReporter interface {
 	// Health does not wait and may be called concurrently.
 	Health() Health
@@ -262,7 +272,7 @@ func (h Health) Warnings() []string {
 			stuck++
 		}
 	}
-	all := slices.Concat(h.flowWarnings(), h.clashWarnings(), h.workWarnings())
+	all := slices.Concat(h.flowWarnings(), h.clashWarnings(), h.workWarnings(), h.endpointWarnings())
 	if stuck > 0 {
 		all = append(all, fmt.Sprintf("%d handlers are stuck", stuck))
 	}
@@ -325,8 +335,14 @@ func (c *Consumer[Tx]) Health() Health {
 	h.PauseNearWindow = slices.ContainsFunc(h.Pauses, c.isNearWindow)
 	h.PausesUnreadable = c.gate.Unreadable()
 	h.AtConnectionLimit = c.gate.RecentlyAtLimit()
+	h.MessagesLost = errors.Is(h.SourceErr, survived.ErrLoss)
+	for _, endpoint := range responses.Of(c).Health() {
+		h.HTTP = append(h.HTTP, EndpointHealth(endpoint))
+	}
+	failing := c.health.failures.Streak(failingReason)
+	h.FailingMessages = failing.Messages
 	if h.State == StateIdle {
-		h.Work, _ = c.health.failures.Status(failingReason)
+		h.Work = failing.WorkStatus
 	}
 	for _, r := range runs {
 		h.Work = workstate.Worse(h.Work, c.workStatus(&h, r))

@@ -59,6 +59,7 @@ func (r *runner[Tx]) describe(ctx context.Context) driver.Instance {
 	}
 	r.health.endpoints.Store(&source.Endpoints)
 	r.health.work.noteLag(source.Lag)
+	c.forgetResolvedFailures(ctx)
 	h := c.Health()
 	i := driver.Instance{Consumer: c.name, Endpoints: source.Endpoints, Group: source.Group, Lag: source.Lag, Settings: c.settings()}
 	i.InFlight, _ = r.queue.Held()

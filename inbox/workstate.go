@@ -16,8 +16,9 @@ import (
 const (
 	// largeLag is the lag of driver.Lagging.
 	largeLag = 1000
-
-	failingReason = "every message fails"
+	// unreadAfter is how long a smaller lag may last, while no message finishes, before it counts as driver.Lagging too.
+	// SQS's counts can be a minute old.
+	unreadAfter = time.Minute
 )
 
 // workSample is the situation of a Run at one moment. A zero time means none.
@@ -30,17 +31,15 @@ type workSample struct {
 	paused    bool
 	patience  time.Duration // how long it may take until a message succeeds
 
-	failing  driver.WorkStatus // zero unless every message fails
-	timesOut bool              // most of those failures are timeouts
+	failing workstate.Streak // zero unless every message fails
 }
 
 // workStatus updates and returns the state of a Run.
 func (c *Consumer[Tx]) workStatus(h *Health, r *runHealth) driver.WorkStatus {
 	progress, slowest := c.health.progress()
-	failing, kind := c.health.failures.Status(failingReason)
 	s := workSample{
 		health: h, sourceErr: r.sourceErr(), progress: progress, paused: c.gate.Paused(), patience: max(workstate.LongWait, 2*slowest),
-		failing: failing, timesOut: kind == string(KindTimeout),
+		failing: c.health.failures.Streak(failingReason),
 	}
 	if c.cfg.RateLimit > 0 {
 		s.patience = max(s.patience, time.Duration(min(2/c.cfg.RateLimit, 1e9)*float64(time.Second)))
@@ -55,30 +54,6 @@ func (c *Consumer[Tx]) workStatus(h *Health, r *runHealth) driver.WorkStatus {
 	return r.work.next(&s)
 }
 
-// noteFailure counts a failed attempt towards driver.Failing.
-func (t *healthTracker) noteFailure(m *task, err error) {
-	kind := string(KindTimeout)
-	if !errors.Is(err, ErrHandlerTimeout) {
-		kind = failureOf("", err)
-	}
-	key := m.claim.Key
-	key.MessageKey = m.storedKey()
-	t.failures.Failed(key, m.failures == 0, kind, err)
-}
-
-// noteOutcome records a success, or a failure in which no handler ran. A replay shows nothing about the
-// handler.
-func (t *healthTracker) noteOutcome(m *task) {
-	switch res := &m.result; {
-	case res.outcome == FirstAttempt:
-		t.failures.Succeeded()
-	case res.reason == ReasonWaiting:
-		t.failures.Held(m.claim.Key)
-	case res.reason == ReasonInvalidKey, res.reason == ReasonOutsideWindow, res.reason == ReasonEffectsUnknown:
-		t.noteFailure(m, cmp.Or(res.err, errors.New(string(res.reason))))
-	}
-}
-
 // workState derives the state of a Run from consecutive samples. It is safe for concurrent use.
 type workState struct {
 	mu         sync.Mutex
@@ -87,6 +62,7 @@ type workState struct {
 	resumed    time.Time // the last sample in a pause or the first after it
 	paused     bool
 	sourceDown time.Time // since when every sample has found the source failing
+	anyLag     time.Time // since when every heartbeat has found a lag
 	largeLag   time.Time // since when every heartbeat has found a large lag
 	behind     bool      // at least two heartbeats in a row have found a large lag
 }
@@ -94,6 +70,7 @@ type workState struct {
 func (w *workState) noteLag(lag int64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	w.anyLag = sinceWhen(lag > 0, w.anyLag)
 	w.behind = lag >= largeLag && !w.largeLag.IsZero()
 	w.largeLag = sinceWhen(lag >= largeLag, w.largeLag)
 }
@@ -120,6 +97,9 @@ func (w *workState) next(s *workSample) driver.WorkStatus {
 		w.waiting = timestamp.Latest(timestamp.Latest(timestamp.Earliest(w.waiting, s.oldest), s.progress), w.resumed)
 	}
 	w.status = workstate.Continue(w.status, w.derive(s))
+	if w.status.Reason == "" && s.health.refusesRequests() {
+		w.status.Reason = refusingReason // Strangers can cause this, so it must not change the state.
+	}
 	return w.status
 }
 
@@ -129,7 +109,9 @@ func (w *workState) derive(s *workSample) driver.WorkStatus {
 	h := s.health
 	noDatabase := workstate.Lasted(h.PausedSince, workstate.LongWait)
 	noProgress := workstate.Lasted(w.waiting, s.patience)
-	hangs := noProgress && s.timesOut
+	hangs := noProgress && s.failing.Kind == string(KindTimeout)
+	unreadSince := timestamp.Latest(timestamp.Latest(w.anyLag, h.LastSuccess), w.resumed)
+	unread := !w.anyLag.IsZero() && workstate.Lasted(unreadSince, max(unreadAfter, s.patience))
 	pause := cmp.Or(h.pause(PauseOperator), h.pause(PauseDependency))
 	breaker := h.pause(PauseBreaker)
 	switch {
@@ -142,7 +124,7 @@ func (w *workState) derive(s *workSample) driver.WorkStatus {
 	case workstate.Lasted(w.sourceDown, workstate.BrokerGrace):
 		return workstate.New(driver.Disconnected, w.sourceDown, "it cannot read from the broker", s.sourceErr)
 	case s.failing.State != "" && !hangs:
-		return s.failing
+		return s.failing.WorkStatus
 	case breaker != nil:
 		return workstate.New(driver.Paused, breaker.Since, pauseTexts[PauseBreaker], nil)
 	case noProgress:
@@ -153,7 +135,9 @@ func (w *workState) derive(s *workSample) driver.WorkStatus {
 		return workstate.New(driver.Lagging, timestamp.Latest(s.oldest, w.resumed), "messages wait in the process", nil)
 	case w.behind:
 		return workstate.New(driver.Lagging, w.largeLag, "messages wait at the broker", nil)
-	case !s.oldest.IsZero(), time.Since(s.progress) <= workstate.IdleAfter:
+	case unread:
+		return workstate.New(driver.Lagging, w.anyLag, "messages wait at the broker, and this process gets none", nil)
+	case !s.oldest.IsZero(), !w.anyLag.IsZero(), time.Since(s.progress) <= workstate.IdleAfter:
 		return workstate.New(driver.Working, time.Now(), "", nil)
 	case w.status.State == driver.Working && !s.progress.IsZero():
 		return workstate.New(driver.Idle, s.progress, "", nil)
@@ -173,6 +157,9 @@ func (h Health) pause(reason PauseReason) *Pause {
 func (h Health) workWarnings() (all []string) {
 	if h.Work.State == driver.Failing && len(h.Outbox) == 0 {
 		all = append(all, "failing since "+h.Work.Since.UTC().Format(time.RFC3339)+": "+h.Work.Reason)
+	}
+	if h.MessagesLost {
+		all = append(all, "the broker has deleted messages that may not have been handled: the log names their offsets")
 	}
 	if h.AtConnectionLimit {
 		all = append(all, "the database refuses further connections: raise its limit, or make the pool smaller")

@@ -27,6 +27,7 @@ type watched struct {
 	reports  *reportingStore
 	consumer *inbox.Consumer[*fakeTx]
 	problem  atomic.Pointer[error] // of troubledSource
+	lag      atomic.Int64          // likewise
 }
 
 type troubledSource struct {
@@ -34,8 +35,10 @@ type troubledSource struct {
 	w *watched
 }
 
-func (s troubledSource) Health() error                             { return *s.w.problem.Load() }
-func (troubledSource) Describe(context.Context) broker.Description { return broker.Description{Lag: 7} }
+func (s troubledSource) Health() error { return *s.w.problem.Load() }
+func (s troubledSource) Describe(context.Context) broker.Description {
+	return broker.Description{Lag: s.w.lag.Load()}
+}
 
 func watching(t *testing.T, name string, test func(w *watched)) {
 	t.Run(name, func(t *testing.T) {
@@ -101,7 +104,7 @@ func TestDisconnected(t *testing.T) {
 			}
 		}
 		w.problem.Store(new(error))
-		if last := w.wantAfter(3*time.Second, driver.Idle); last.Lag != 7 {
+		if last := w.wantAfter(3*time.Second, driver.Idle); last.Lag != 0 {
 			w.t.Errorf("%+v", last)
 		}
 	})
@@ -121,6 +124,9 @@ func TestDisconnected(t *testing.T) {
 		_, gap := incident.Recent()
 		w.problem.Store(new(errors.Join(fmt.Errorf("1s ago: %w", gap))))
 		w.staysGreen(2 * time.Minute)
+		if !w.consumer.Health().MessagesLost {
+			w.t.Error("Health does not report the gap")
+		}
 		w.problem.Store(new(errors.Join(gap, refused)))
 		w.wantAfter(time.Minute, driver.Disconnected)
 	})
@@ -151,6 +157,26 @@ func (w *watched) fedSource(connectTimeout time.Duration) broker.Source {
 		<-ctx.Done()
 		return nil
 	}, &broker.FeedConfig{Logger: slog.New(slog.DiscardHandler)})
+}
+
+func TestSmallBacklog(t *testing.T) {
+	t.Parallel()
+	watching(t, "that is not read", func(w *watched) {
+		w.runOnQueue()
+		w.lag.Store(1)
+		w.wantAfter(15*time.Second, driver.Working)
+		w.wantAfter(70*time.Second, driver.Lagging)
+		w.lag.Store(0)
+		w.wantAfter(15*time.Second, driver.Idle)
+	})
+	watching(t, "beside traffic", func(w *watched) {
+		w.runOnQueue()
+		w.lag.Store(7)
+		for i := range 10 {
+			w.publish(fmt.Sprint("order", i))
+			w.staysGreen(30 * time.Second)
+		}
+	})
 }
 
 func TestFailing(t *testing.T) {
@@ -188,6 +214,14 @@ func TestFailing(t *testing.T) {
 			if work := w.consumer.Health().Work; work.State != want {
 				w.t.Errorf("after call %d: %+v", i, work)
 			}
+		}
+	})
+	watching(t, "retries are no further messages", func(w *watched) {
+		w.runOnQueue()
+		w.backlog("poison", 30, 15)
+		w.wantAfter(3*time.Minute, driver.Failing)
+		if n := w.consumer.Health().FailingMessages; n != 30 {
+			w.t.Errorf("%d messages fail, want 30", n)
 		}
 	})
 	watching(t, "one retried message", func(w *watched) {

@@ -15,6 +15,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/ackafter/ackafter/integration_test/servers"
 	"github.com/ackafter/ackafter/internal/testutil/cutproxy"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
@@ -60,6 +63,8 @@ func TestAlerts(t *testing.T) { //nolint:paralleltest // Beside other tests, a s
 		"a lost database, then a crash":                          (*monitored).lostDatabase,
 		"the first dead letter, then failing and stuck handlers": (*monitored).badHandlers,
 		"a forgotten pause and a purge that falls behind":        (*monitored).neglect,
+		"a rotated webhook secret, then a gap":                   (*monitored).lostTraffic,
+		"strangers, and three bad messages at night":             (*monitored).noCriticalAlert,
 		"a retry, a rolling deploy and an idle hour":             (*monitored).noAlert,
 	} {
 		running.Go(func() {
@@ -117,6 +122,16 @@ const firing = `ALERTS{alertstate="firing"}`
 func (m *monitored) fires(alert string) {
 	m.Helper()
 	eventually(m, shopPatience, alert+" fires", func() bool { return slices.Contains(m.query(firing), alert) })
+}
+
+// firesWhile repeats traffic until an alert fires.
+func (m *monitored) firesWhile(alert string, traffic func()) {
+	m.Helper()
+	eventually(m, shopPatience, alert+" fires", func() bool {
+		traffic()
+		<-time.After(time.Minute / alertSpeed / 2)
+		return slices.Contains(m.query(firing), alert)
+	})
 }
 
 func (m *monitored) allClear() {
@@ -181,19 +196,14 @@ func (m *monitored) lostDatabase() {
 
 func (m *monitored) badHandlers() {
 	m.watch(1)
-	file := filepath.Join(m.TempDir(), "bad.jsonl")
-	if err := os.WriteFile(file, []byte(`{"orderId":"A1","eventType":"paid","cents":-1}`), 0o600); err != nil {
-		m.Fatal(err)
-	}
-	m.operate("replay", "run", "file:"+file, "--plain-bodies", "--brokers", m.queue.broker, "--to", "kafka:"+m.queue.name)
+	m.sendBadEvents(1)
 	m.fires("AckafterDeadLetters")
 	eventually(m, shopPatience, "the counter has risen from zero", func() bool { return len(m.query("increase(ackafter_inbox_dead_letters_total[1h]) > 0")) > 0 })
 	m.operate("dead", "discard", "1", "--note", "a test", "--yes")
 	m.allClear()
 
 	m.exec("alter table ledger add constraint broken check (cents < 0) not valid")
-	m.sell()
-	m.fires("AckafterHandlersFailing")
+	m.firesWhile("AckafterHandlersFailing", m.sell)
 	m.statsShow("ledger is failing", `constraint "broken"`)
 	m.exec("alter table ledger drop constraint broken")
 	m.allClear()
@@ -235,4 +245,76 @@ func (m *monitored) noAlert() {
 	if booked, want := m.count("ledger"), int(m.sold.Load())+1; booked != want {
 		m.Errorf("%d events are booked, want %d", booked, want)
 	}
+}
+
+// forge sends a webhook with a wrong signature.
+func (m *monitored) forge() {
+	r := orFatal(http.NewRequestWithContext(m.Context(), http.MethodPost, "http://"+m.instances[0].api+"/webhooks/payments", strings.NewReader("{}")))(m)
+	r.Header = http.Header{"Webhook-Id": {"1"}, "Webhook-Timestamp": {fmt.Sprint(time.Now().Unix())}, "Webhook-Signature": {"v1,AAAA"}}
+	if status, body := m.send(r); status != http.StatusUnauthorized {
+		m.Fatalf("a wrong signature got %d %s", status, body)
+	}
+}
+
+func (m *monitored) lostTraffic() {
+	m.watch(1)
+	m.firesWhile("AckafterRequestsRefused", m.forge)
+	m.fires("AckafterLastRequestsRefused")
+	m.shows("/readyz", `"ready":true`, "bad_signature")
+	m.shows("/", "HTTP endpoint refuses every request")
+	m.sell()
+	m.shows("/metrics", "ackafter_http_responses_total{", `"api"`, `"replay"`)
+	m.allClear()
+
+	restart := func(meanwhile func()) {
+		if err := m.instances[0].end(syscall.SIGTERM); err != nil {
+			m.Fatal(err)
+		}
+		meanwhile()
+		m.start(m.instances[0])
+	}
+	restart(func() {
+		client := orFatal(kgo.NewClient(kgo.SeedBrokers(m.queue.broker)))(m)
+		defer client.Close()
+		unread := orFatal(client.ProduceSync(m.Context(), &kgo.Record{Topic: m.queue.name}).First())(m)
+		deletion := kmsg.NewPtrDeleteRecordsRequest()
+		deletion.Topics = []kmsg.DeleteRecordsRequestTopic{{
+			Topic: unread.Topic, Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{Partition: unread.Partition, Offset: unread.Offset + 1}},
+		}}
+		orFatal(deletion.RequestWith(m.Context(), client))(m)
+	})
+	m.fires("AckafterMessagesLost")
+	restart(func() {}) // A process reports a gap for ten minutes.
+	m.allClear()
+}
+
+func (m *monitored) noCriticalAlert() {
+	m.watch(1)
+	for range 4 {
+		for range 3 {
+			m.forge()
+		}
+		m.sell()
+	}
+	m.forge()
+	eventually(m, shopPatience, "all is booked", func() bool { return m.count("ledger") == int(m.sold.Load()) })
+	m.sendBadEvents(3)
+	m.fires("AckafterLastMessagesFailed")
+	m.operate("dead", "discard", "--consumer", "ledger", "--note", "a test", "--yes")
+	m.allClear()
+	if fired := m.query(`max_over_time(ALERTS{alertstate="firing",severity="critical"}[1h])`); len(fired) > 0 {
+		m.Errorf("these alerts have fired: %q", fired)
+	}
+}
+
+func (m *monitored) sendBadEvents(n int) {
+	var lines []byte
+	for i := range n {
+		lines = fmt.Appendf(lines, `{"orderId":"A%d","eventType":"paid","cents":-1}`+"\n", i)
+	}
+	file := filepath.Join(m.TempDir(), "bad.jsonl")
+	if err := os.WriteFile(file, lines, 0o600); err != nil {
+		m.Fatal(err)
+	}
+	m.operate("replay", "run", "file:"+file, "--plain-bodies", "--brokers", m.queue.broker, "--to", "kafka:"+m.queue.name)
 }

@@ -38,7 +38,7 @@ func (r *relay) report(ctx context.Context, store driver.InstanceRecorder, sende
 
 // status derives the state of a relayed destination. h is that of the relay.
 func (d *destinationState) status(h *inbox.Health) driver.WorkStatus {
-	failing, _ := d.refusals.Status("the broker refuses every message")
+	failing := d.refusals.Streak("the broker refuses every message").WorkStatus
 	switch {
 	case workstate.Lasted(h.PausedSince, workstate.LongWait):
 		return workstate.New(driver.Disconnected, h.PausedSince, workstate.NoDatabase, h.PauseErr)

@@ -1,6 +1,7 @@
 package webhook
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/internal/keylock"
+	"github.com/ackafter/ackafter/internal/responses"
 	"github.com/ackafter/ackafter/internal/timestamp"
 	"github.com/ackafter/ackafter/keyfunc"
 )
@@ -56,7 +58,7 @@ func Key() keyfunc.Func { return keyfunc.Header(HeaderEndpoint, HeaderEvent) }
 //     500 if an earlier handler has read the body.
 //
 // Some process must run consumer.RunParked. It handles stored events and retried dead letters, and
-// purges expired keys.
+// purges expired keys. The consumer's Health counts the responses, and warns of lasting refusals.
 //
 // An error names the missing or invalid argument or field and its rule.
 func Handler[Tx any](consumer *inbox.Consumer[Tx], verifier Verifier, cfg *Config) (http.Handler, error) {
@@ -70,7 +72,7 @@ func Handler[Tx any](consumer *inbox.Consumer[Tx], verifier Verifier, cfg *Confi
 	if err := c.validate(consumer.Retention()); err != nil {
 		return nil, err
 	}
-	return &endpoint{consumer: consumer, verifier: verifier, cfg: c, key: Key(), wait: consumer.LockTimeout()}, nil
+	return &endpoint{consumer: consumer, verifier: verifier, cfg: c, key: Key(), wait: consumer.LockTimeout(), responses: responses.Of(consumer)}, nil
 }
 
 // endpoint is the http.Handler that Handler returns.
@@ -79,11 +81,12 @@ type endpoint struct {
 		Process(ctx context.Context, m *broker.Message) (inbox.Result, error)
 		Park(ctx context.Context, m *broker.Message, failed error) (inbox.Result, error)
 	}
-	verifier Verifier
-	cfg      Config
-	key      keyfunc.Func
-	wait     time.Duration                 // how long to wait for a running request with the same event
-	locks    keylock.Map[string, struct{}] // a partner may resend an event that is in progress
+	responses *responses.Counter
+	verifier  Verifier
+	cfg       Config
+	key       keyfunc.Func
+	wait      time.Duration                 // how long to wait for a running request with the same event
+	locks     keylock.Map[string, struct{}] // a partner may resend an event that is in progress
 }
 
 // refusal is a response other than 2xx.
@@ -110,7 +113,7 @@ func (e *endpoint) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if event.isChallenge() {
-		accept(w, event, "")
+		e.accept(w, r, event, "")
 		return
 	}
 	m := newMessage(r, name, event.ID, body)
@@ -123,12 +126,13 @@ func (e *endpoint) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		e.refuse(w, r, name, m, err)
 		return
 	}
-	accept(w, event, outcome)
+	e.accept(w, r, event, outcome)
 }
 
 // accept sends the 200 response. outcome is empty for a challenge. The only body is the event's Reply,
 // because some partners read a body as an instruction.
-func accept(w http.ResponseWriter, event Event, outcome inbox.Outcome) {
+func (e *endpoint) accept(w http.ResponseWriter, r *http.Request, event Event, outcome inbox.Outcome) {
+	e.count(r, responses.Response{Cause: cmp.Or(string(outcome), causeChallenge), Verdict: responses.Accepted})
 	if event.Reply != nil || event.isChallenge() {
 		w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 		w.Header().Set("X-Content-Type-Options", "nosniff")
@@ -261,9 +265,13 @@ func (e *endpoint) refuse(w http.ResponseWriter, r *http.Request, endpoint strin
 		level = slog.LevelError // This is a bug in the receiving program.
 	}
 	attrs := []slog.Attr{slog.String("endpoint", endpoint), slog.Int("status", answer.status), slog.Any("error", answer.err)}
+	var response responses.Response
+	response.Cause, response.Verdict = answer.cause()
 	if m != nil {
 		attrs = append(attrs, slog.String("event", m.ID))
+		response.Request = m.ID
 	}
+	e.count(r, response)
 	e.cfg.Logger.LogAttrs(r.Context(), level, "webhook: request refused", attrs...)
 	if answer.after > 0 {
 		w.Header().Set("Retry-After", strconv.Itoa(int(math.Ceil(answer.after.Seconds()))))

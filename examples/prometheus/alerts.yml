@@ -50,17 +50,68 @@ groups:
           summary: The database of {{ $labels.ackafter_consumer }} cannot be used.
           runbook_url: https://github.com/ackafter/ackafter/blob/main/docs/operations.md#the-database-is-unreachable
 
+      # The first part needs further messages to fail two minutes into the state, so a few bad ones only raise the
+      # warning below. The second finds a consumer that takes no more messages, because its lanes are full.
       - alert: AckafterHandlersFailing
         expr: |
-          max by (job, ackafter_consumer) (ackafter_inbox_state{ackafter_state="failing"}) == 1
-          or max by (job, ackafter_consumer) (ackafter_inbox_pause_age_seconds{ackafter_reason=~"breaker|dependency"}) > 0
-        for: 2m
+          max by (job, ackafter_consumer) (
+            ackafter_inbox_failing_messages > (ackafter_inbox_failing_messages offset 2m > 0)
+            or (ackafter_inbox_failing_messages > 0 and ackafter_inbox_in_flight_oldest_seconds > 120)
+          )
+          or max by (job, ackafter_consumer) (
+            ackafter_inbox_pause_age_seconds{ackafter_reason=~"breaker|dependency"} > 0
+            and ackafter_inbox_pause_age_seconds offset 1m > 0
+          )
+        for: 1m
         keep_firing_for: 2m
         labels:
           severity: critical
         annotations:
           summary: Every message of consumer {{ $labels.ackafter_consumer }} fails.
           runbook_url: https://github.com/ackafter/ackafter/blob/main/docs/operations.md#every-message-fails
+
+      - alert: AckafterLastMessagesFailed
+        expr: |
+          max by (job, ackafter_consumer) (ackafter_inbox_state{ackafter_state="failing"}) == 1
+        for: 5m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: The last messages of consumer {{ $labels.ackafter_consumer }} have all failed.
+          runbook_url: https://github.com/ackafter/ackafter/blob/main/docs/operations.md#every-message-fails
+
+      # As above, the refusals must continue. One burst from a stranger only raises the warning.
+      - alert: AckafterRequestsRefused
+        expr: |
+          max by (job, ackafter_consumer, ackafter_endpoint) (ackafter_http_refused > (ackafter_http_refused offset 2m > 0))
+        for: 1m
+        keep_firing_for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: Endpoint {{ $labels.ackafter_endpoint }} of {{ $labels.ackafter_consumer }} refuses every request.
+          runbook_url: https://github.com/ackafter/ackafter/blob/main/docs/operations.md#an-endpoint-refuses-every-request
+
+      - alert: AckafterLastRequestsRefused
+        expr: |
+          max by (job, ackafter_consumer, ackafter_endpoint) (ackafter_http_refused) > 0
+        for: 5m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: Endpoint {{ $labels.ackafter_endpoint }} of {{ $labels.ackafter_consumer }} has refused its last requests.
+          runbook_url: https://github.com/ackafter/ackafter/blob/main/docs/operations.md#an-endpoint-refuses-every-request
+
+      - alert: AckafterMessagesLost
+        expr: |
+          max by (job, ackafter_consumer) (max_over_time(ackafter_source_lost[10m])) == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: The broker has deleted messages that {{ $labels.ackafter_consumer }} may not have handled.
+          runbook_url: https://github.com/ackafter/ackafter/blob/main/docs/operations.md#the-broker-has-deleted-messages
 
       # The second part finds a counter that rose before its first scrape. The third needs WatchParked, and keeps
       # the alert until the dead letters are retried or discarded.

@@ -102,14 +102,86 @@ tests:
   - name: failing handlers
     interval: 1m
     input_series:
-      - series: ackafter_inbox_state{job="shop",instance="a",ackafter_consumer="ledger",ackafter_state="failing"}
-        values: 1x5 0x5
+      - series: ackafter_inbox_failing_messages{job="shop",instance="a",ackafter_consumer="ledger"}
+        values: 3+5x5 0x5
     promql_expr_test:
       - expr: *firing
         eval_time: 4m
         exp_samples: [{labels: '{alertname="AckafterHandlersFailing"}', value: 1}]
       - expr: *firing
         eval_time: 10m
+        exp_samples: []
+
+  - name: failed messages block the consumer
+    interval: 1m
+    input_series:
+      - series: ackafter_inbox_failing_messages{job="shop",instance="a",ackafter_consumer="ledger"}
+        values: 900x10
+      - series: ackafter_inbox_in_flight_oldest_seconds{job="shop",instance="a",ackafter_consumer="ledger"}
+        values: 0+60x10
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 5m
+        exp_samples: [{labels: '{alertname="AckafterHandlersFailing"}', value: 1}]
+
+  - name: three bad messages at night
+    interval: 1m
+    input_series:
+      - series: ackafter_inbox_failing_messages{job="shop",instance="a",ackafter_consumer="ledger"}
+        values: 0x2 3x15 0x5
+      - series: ackafter_inbox_state{job="shop",instance="a",ackafter_consumer="ledger",ackafter_state="failing"}
+        values: 0x2 1x15 0x5
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 5m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 12m
+        exp_samples: [{labels: '{alertname="AckafterLastMessagesFailed"}', value: 1}]
+      - expr: *firing
+        eval_time: 23m
+        exp_samples: []
+
+  - name: a rotated secret
+    interval: 1m
+    input_series:
+      - series: ackafter_http_refused{job="shop",instance="a",ackafter_consumer="ledger"}
+        values: 10+14x4 0x6
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 4m
+        exp_samples: [{labels: '{alertname="AckafterRequestsRefused"}', value: 1}]
+      - expr: *firing
+        eval_time: 10m
+        exp_samples: []
+
+  - name: one burst of bad signatures
+    interval: 1m
+    input_series:
+      - series: ackafter_http_refused{job="shop",instance="a",ackafter_consumer="ledger"}
+        values: 0x2 40 90x14 0x5
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 6m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 12m
+        exp_samples: [{labels: '{alertname="AckafterLastRequestsRefused"}', value: 1}]
+      - expr: *firing
+        eval_time: 23m
+        exp_samples: []
+
+  - name: a gap
+    interval: 1m
+    input_series:
+      - series: ackafter_source_lost{job="shop",instance="a",ackafter_consumer="ledger"}
+        values: 0 1x9 0x15
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 2m
+        exp_samples: [{labels: '{alertname="AckafterMessagesLost"}', value: 1}]
+      - expr: *firing
+        eval_time: 24m
         exp_samples: []
 
   - name: a dependency is down
@@ -256,8 +328,8 @@ tests:
     input_series:
       - series: ackafter_inbox_state{job="shop",instance="a",ackafter_consumer="ledger",ackafter_state="disconnected"}
         values: 1x20 stale 1x20 stale 1x5
-      - series: ackafter_inbox_state{job="shop",instance="a",ackafter_consumer="ledger",ackafter_state="failing"}
-        values: 1x20 stale 1x20 stale 1x5
+      - series: ackafter_inbox_failing_messages{job="shop",instance="a",ackafter_consumer="ledger"}
+        values: 3+1x20 stale 30+1x20 stale 60+1x5
       - series: ackafter_inbox_state{job="shop",instance="a",ackafter_consumer="ledger",ackafter_state="stuck"}
         values: 1x20 stale 1x20 stale 1x5
       - series: ackafter_inbox_state{job="shop",instance="a",ackafter_consumer="ledger",ackafter_state="lagging"}

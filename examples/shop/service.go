@@ -43,7 +43,7 @@ func run(ctx context.Context, cfg config) error {
 		Hooks: hooks, CircuitBreaker: true, Filter: routes.Filter(eventType),
 	}))
 	events := newTopic(cfg)
-	must(telemetry.Watch(ledger, payments, box))
+	must(telemetry.Watch(ledger, payments, box, keys))
 	must(telemetry.WatchParked("ledger", inboxotel.CountParked(store, "ledger")))
 	must(telemetry.WatchLag("ledger", events.lag))
 
@@ -53,7 +53,7 @@ func run(ctx context.Context, cfg config) error {
 	admin := http.NewServeMux()
 	admin.Handle("/", inboxui.CheckHost(must(inboxui.New(must(inboxadmin.New(store, db, nil)), nil))))
 	admin.Handle("/metrics", promhttp.Handler())
-	admin.Handle("/health", inbox.HealthHandler(nil, ledger, payments, box))
+	admin.Handle("/health", inbox.HealthHandler(nil, ledger, payments, box, keys))
 	admin.Handle("/livez", inbox.HealthHandler(nil, ledger, payments, box))
 	admin.Handle("/readyz", inbox.HealthHandler(nil, payments, box)) // The API needs no broker.
 

@@ -93,11 +93,12 @@ type WorkState string
 
 // The states. A release may add others.
 const (
-	// Idle: it holds no message, and has finished none for 10 s.
+	// Idle: it holds no message, its source reports no lag, and it has finished none for 10 s.
 	Idle WorkState = "idle"
 	// Working: it keeps up.
 	Working WorkState = "working"
 	// Lagging: it makes progress, but has held a message for 15 s, or two heartbeats in a row found a lag of 1,000.
+	// A smaller lag counts too, if it lasts while no message finishes.
 	Lagging WorkState = "lagging"
 	// Stuck: a handler has passed its timeout, or it has messages and none has succeeded for 15 s. That time
 	// is at least twice its slowest successful handler, and twice the interval of its rate limit.
@@ -105,7 +106,8 @@ const (
 	// Paused: see Pause.
 	Paused WorkState = "paused"
 	// Failing: three new messages, or ten of any age, have failed since the last success, the first at least 15 s
-	// ago. It ends with a success, or 15 minutes after the last failure.
+	// ago. It ends with a success, when those messages are discarded or handled elsewhere, or 15 minutes after the
+	// last failure.
 	Failing WorkState = "failing"
 	// Disconnected: its source or publisher has failed for 45 s, or its database for 15 s.
 	Disconnected WorkState = "disconnected"

@@ -27,6 +27,8 @@ const (
 	attrErrorType   = attribute.Key("error.type")
 
 	attrConsumer = attribute.Key("ackafter.consumer")
+	attrEndpoint = attribute.Key("ackafter.endpoint")
+	attrCause    = attribute.Key("ackafter.cause")
 	attrOutcome  = attribute.Key("ackafter.outcome")
 	attrReason   = attribute.Key("ackafter.reason")
 	attrCounted  = attribute.Key("ackafter.counted")

@@ -55,13 +55,14 @@ type Config struct {
 // Telemetry is a hook of one or several consumers. Its methods may be called
 // concurrently.
 type Telemetry struct {
-	cfg     Config
-	tracer  trace.Tracer
-	meter   metric.Meter
-	events  instruments
-	gauges  gauges
-	labels  labels
-	started startedCounters
+	cfg       Config
+	tracer    trace.Tracer
+	meter     metric.Meter
+	events    instruments
+	gauges    gauges
+	collector collector
+	labels    labels
+	started   startedCounters
 }
 
 var _ interface {

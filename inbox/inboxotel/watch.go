@@ -2,8 +2,8 @@ package inboxotel
 
 import (
 	"context"
-	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"go.opentelemetry.io/otel/attribute"
@@ -66,106 +66,70 @@ type Lag struct {
 	Oldest time.Time
 }
 
-// gauges are read at each collection.
-type gauges struct {
-	work, outboxWork               metric.Int64ObservableGauge
-	purgeBehind                    metric.Float64ObservableGauge
-	runs, ready, paused            metric.Int64ObservableGauge
-	postponed                      metric.Int64ObservableGauge
-	pauseAge, postponedOldest      metric.Float64ObservableGauge
-	inFlight, inFlightSize         metric.Int64ObservableGauge
-	inFlightOldest                 metric.Float64ObservableGauge
-	handlersRunning, handlersStuck metric.Int64ObservableGauge
-	parked, lag                    metric.Int64ObservableGauge
-	parkedOldest, lagOldest        metric.Float64ObservableGauge
-
-	outboxMessages, outboxRefused, outboxFailing metric.Int64ObservableGauge
-	outboxPaused                                 metric.Int64ObservableGauge
-	outboxOldest                                 metric.Float64ObservableGauge
-	outboxPublished                              metric.Int64ObservableCounter
-}
-
-func (s *gauges) create(m metric.Meter) error {
-	var errs []error
-	number := func(name, unit, description string) metric.Int64ObservableGauge {
-		g, err := m.Int64ObservableGauge(name, metric.WithUnit(unit), metric.WithDescription(description))
-		errs = append(errs, named(name, err))
-		return g
-	}
-	age := func(name, description string) metric.Float64ObservableGauge {
-		g, err := m.Float64ObservableGauge(name, metric.WithUnit("s"), metric.WithDescription(description))
-		errs = append(errs, named(name, err))
-		return g
-	}
-	s.work = number("ackafter.inbox.state", "{consumer}", "1 for the consumer's state in this process, 0 for the other states.")
-	s.outboxWork = number("ackafter.outbox.state", "{destination}", "1 for the state of this process's relay, 0 for the other states.")
-	s.purgeBehind = age("ackafter.inbox.purge.behind", "Time for which each purge step has failed or left a backlog.")
-	s.runs = number("ackafter.inbox.runs", "{run}", "Calls of Run that are in progress.")
-	s.ready = number("ackafter.inbox.ready", "{consumer}", "1 when the consumer is ready, else 0.")
-	s.paused = number("ackafter.inbox.paused", "{consumer}", "1 while receiving is stopped because the database cannot be used, else 0.")
-	s.pauseAge = age("ackafter.inbox.pause.age", "Time since the consumer was paused, by reason; 0 without such a pause.")
-	s.postponed = number("ackafter.inbox.postponed.messages", "{message}", "Messages that this process has postponed and that still wait.")
-	s.postponedOldest = age("ackafter.inbox.postponed.oldest", "Time since the oldest of them was first postponed.")
-	s.inFlight = number("ackafter.inbox.in_flight.messages", "{message}", "Deliveries that were received and are not settled.")
-	s.inFlightSize = number("ackafter.inbox.in_flight.size", "By", "Size of the deliveries that were received and are not settled.")
-	s.inFlightOldest = age("ackafter.inbox.in_flight.oldest", "Age of the oldest delivery that is not settled, since it was received.")
-	s.handlersRunning = number("ackafter.inbox.handlers.running", "{handler}", "Handler calls in progress.")
-	s.handlersStuck = number("ackafter.inbox.handlers.stuck", "{handler}", "Handler calls that are past their timeout or were abandoned.")
-	s.parked = number("ackafter.inbox.parked.messages", "{message}", "Messages in the parked table, by state.")
-	s.parkedOldest = age("ackafter.inbox.parked.oldest", "Age of the oldest parked message that is not dead.")
-	s.lag = number("ackafter.source.lag", "{message}", "Messages of a partition or queue that are not done.")
-	s.lagOldest = age("ackafter.source.oldest", "Age of the oldest message that is not done, since it was produced.")
-	s.outboxMessages = number("ackafter.outbox.messages", "{message}", "Messages in the outbox that are not published yet.")
-	s.outboxRefused = number("ackafter.outbox.refused", "{message}", "Messages in the outbox that the broker has refused.")
-	s.outboxOldest = age("ackafter.outbox.oldest", "Age of the oldest message in the outbox.")
-	s.outboxFailing = number("ackafter.outbox.failing", "{destination}", "1 while this process cannot publish to the destination, else 0.")
-	s.outboxPaused = number("ackafter.outbox.paused", "{destination}", "1 while an operator has paused the destination, else 0.")
-	const published = "ackafter.outbox.published"
-	var err error
-	s.outboxPublished, err = m.Int64ObservableCounter(published, metric.WithUnit("{message}"), metric.WithDescription("Messages that this process has published."))
-	return errors.Join(append(errs, named(published, err))...)
-}
-
 // Watch reports the health of consumers: state, Runs, readiness, pauses, what is in flight, and
 // handlers that run or are stuck. Consumers are told apart by their names. Watch queries
 // neither databases nor brokers. It also starts the consumers' counters at zero.
 //
 // It also takes an outbox.Outbox. While its relay runs or its messages wait, Watch reports each
-// destination's backlog and published messages instead of what is in flight and handlers.
+// destination's backlog and published messages instead of what is in flight and handlers. For a consumer's
+// webhook endpoints, and for an idempotency.Middleware, it reports the responses.
+//
+// A collection calls the functions of all Watch methods concurrently. It waits for them for 5 s, or for half of its
+// own remaining time. If one fails, panics or is late, only its metrics are missing, and OpenTelemetry's error
+// handler gets the error.
 //
 // stop ends the reporting and may be called more than once. The error is the meter provider's.
 func (t *Telemetry) Watch(consumers ...inbox.HealthReporter) (stop func() error, err error) {
-	s := &t.gauges
-	return t.register(func(ctx context.Context, o metric.Observer) error {
-		for _, c := range consumers {
+	var measurements []*measurement
+	for _, c := range consumers {
+		measurements = append(measurements, newMeasurement(fmt.Sprintf("read the health of %T", c), func(ctx context.Context) (observation, error) {
 			h := c.Health()
-			with := metric.WithAttributeSet(attribute.NewSet(attrConsumer.String(h.Consumer)))
-			o.ObserveInt64(s.runs, int64(h.Runs), with)
-			o.ObserveInt64(s.ready, flag(h.Ready()), with)
-			o.ObserveInt64(s.paused, flag(h.Paused), with)
-			if len(h.Outbox) > 0 {
-				t.observeOutbox(o, &h)
-				continue
-			}
-			t.startCounters(ctx, &h)
-			observeState(o, s.work, h.Work.State, attrConsumer.String(h.Consumer))
-			o.ObserveFloat64(s.purgeBehind, age(h.PurgeBehindSince), with)
-			t.observePauses(o, &h)
-			o.ObserveInt64(s.postponed, int64(h.Postponed), with)
-			o.ObserveFloat64(s.postponedOldest, age(h.PostponedSince), with)
-			stuck := int64(0)
-			for _, r := range h.Handlers {
-				stuck += flag(r.Stuck || r.LeftBehind)
-			}
-			o.ObserveInt64(s.inFlight, int64(h.InFlight), with)
-			o.ObserveInt64(s.inFlightSize, h.InFlightBytes, with)
-			o.ObserveFloat64(s.inFlightOldest, age(h.OldestInFlight), with)
-			o.ObserveInt64(s.handlersRunning, int64(len(h.Handlers)), with)
-			o.ObserveInt64(s.handlersStuck, stuck, with)
+			return func(o metric.Observer) { t.observeHealth(context.WithoutCancel(ctx), o, &h) }, nil
+		}))
+	}
+	return t.watch(measurements...)
+}
+
+func (t *Telemetry) observeHealth(ctx context.Context, o metric.Observer, h *inbox.Health) {
+	s := &t.gauges
+	with := metric.WithAttributeSet(attribute.NewSet(attrConsumer.String(h.Consumer)))
+	o.ObserveInt64(s.runs, int64(h.Runs), with)
+	o.ObserveInt64(s.ready, flag(h.Ready()), with)
+	o.ObserveInt64(s.paused, flag(h.Paused), with)
+	if len(h.Outbox) > 0 {
+		t.observeOutbox(o, h)
+		return
+	}
+	t.startCounters(ctx, h)
+	t.observeEndpoints(o, h)
+	if h.Work.State != "" {
+		o.ObserveInt64(s.failing, int64(h.FailingMessages), with)
+		o.ObserveInt64(s.lost, flag(h.MessagesLost), with)
+	}
+	observeState(o, s.work, h.Work.State, attrConsumer.String(h.Consumer))
+	o.ObserveFloat64(s.purgeBehind, age(h.PurgeBehindSince), with)
+	t.observePauses(o, h)
+	o.ObserveInt64(s.postponed, int64(h.Postponed), with)
+	o.ObserveFloat64(s.postponedOldest, age(h.PostponedSince), with)
+	stuck := int64(0)
+	for _, r := range h.Handlers {
+		stuck += flag(r.Stuck || r.LeftBehind)
+	}
+	o.ObserveInt64(s.inFlight, int64(h.InFlight), with)
+	o.ObserveInt64(s.inFlightSize, h.InFlightBytes, with)
+	o.ObserveFloat64(s.inFlightOldest, age(h.OldestInFlight), with)
+	o.ObserveInt64(s.handlersRunning, int64(len(h.Handlers)), with)
+	o.ObserveInt64(s.handlersStuck, stuck, with)
+}
+
+func (t *Telemetry) observeEndpoints(o metric.Observer, h *inbox.Health) {
+	for _, e := range h.HTTP {
+		with := metric.WithAttributes(attrConsumer.String(h.Consumer), attrEndpoint.String(e.Name))
+		o.ObserveInt64(t.gauges.httpRefused, int64(e.Refused), with)
+		for cause, n := range e.Responses {
+			o.ObserveInt64(t.gauges.httpResponses, n, with, metric.WithAttributes(attrCause.String(cause)))
 		}
-		return nil
-	}, s.runs, s.ready, s.paused, s.pauseAge, s.postponed, s.postponedOldest, s.inFlight, s.inFlightSize, s.inFlightOldest, s.handlersRunning, s.handlersStuck,
-		s.work, s.outboxWork, s.purgeBehind, s.outboxMessages, s.outboxRefused, s.outboxOldest, s.outboxFailing, s.outboxPaused, s.outboxPublished)
+	}
 }
 
 // observeState reports every state, so that no series vanishes at a change.
@@ -186,32 +150,24 @@ func (t *Telemetry) observePauses(o metric.Observer, h *inbox.Health) {
 	}
 }
 
-// countTimeout bounds the count of parked messages at a collection.
-const countTimeout = 5 * time.Second
-
 // WatchParked reports the numbers of parked messages that count returns. Get count from
-// CountParked, or write your own. It is called at every collection, with the collection's
-// context and a timeout of 5 s, because some readers, such as the Prometheus one, set none. It
+// CountParked, or write your own. It is called at every collection, as described for Watch. It
 // should run one cheap query, on a connection that the workers do not need. One process may
-// report for all. If count fails, its error goes to OpenTelemetry's error handler and nothing
-// is reported.
+// report for all.
 //
 // stop and the error are as for Watch.
 func (t *Telemetry) WatchParked(consumer string, count func(ctx context.Context) (Parked, error)) (stop func() error, err error) {
-	s := &t.gauges
-	return t.register(func(ctx context.Context, o metric.Observer) error {
-		ctx, cancel := context.WithTimeout(ctx, countTimeout)
-		defer cancel()
+	return t.watch(newMeasurement(fmt.Sprintf("count parked messages of consumer %q", consumer), func(ctx context.Context) (observation, error) {
 		p, err := count(ctx)
-		if err != nil {
-			return fmt.Errorf("inboxotel: count parked messages of consumer %q: %w", consumer, err)
-		}
-		for state, n := range map[driver.ParkedState]int64{driver.ParkedRetry: p.Retry, driver.ParkedWaiting: p.Waiting, driver.ParkedDead: p.Dead} {
-			o.ObserveInt64(s.parked, n, metric.WithAttributes(attrConsumer.String(consumer), attrState.String(string(state))))
-		}
-		o.ObserveFloat64(s.parkedOldest, age(p.Oldest), metric.WithAttributes(attrConsumer.String(consumer)))
-		return nil
-	}, s.parked, s.parkedOldest)
+		return func(o metric.Observer) { t.observeParked(o, consumer, p) }, err
+	}))
+}
+
+func (t *Telemetry) observeParked(o metric.Observer, consumer string, p Parked) {
+	for state, n := range map[driver.ParkedState]int64{driver.ParkedRetry: p.Retry, driver.ParkedWaiting: p.Waiting, driver.ParkedDead: p.Dead} {
+		o.ObserveInt64(t.gauges.parked, n, metric.WithAttributes(attrConsumer.String(consumer), attrState.String(string(state))))
+	}
+	o.ObserveFloat64(t.gauges.parkedOldest, age(p.Oldest), metric.WithAttributes(attrConsumer.String(consumer)))
 }
 
 // WatchLag reports what lag returns: the lag of the partitions that this process currently
@@ -219,30 +175,34 @@ func (t *Telemetry) WatchParked(consumer string, count func(ctx context.Context)
 //
 // stop and the error are as for Watch.
 func (t *Telemetry) WatchLag(consumer string, lag func() []Lag) (stop func() error, err error) {
+	return t.watch(newMeasurement(fmt.Sprintf("read the lag of consumer %q", consumer), func(context.Context) (observation, error) {
+		lags := slices.Clone(lag())
+		return func(o metric.Observer) { t.observeLags(o, consumer, lags) }, nil
+	}))
+}
+
+func (t *Telemetry) observeLags(o metric.Observer, consumer string, lags []Lag) {
 	s := &t.gauges
-	return t.register(func(_ context.Context, o metric.Observer) error {
-		totals := map[attribute.Set]Lag{} // Sources beyond MaxDestinations share their attributes.
-		for _, l := range lag() {
-			from, partition := t.place(l.Source)
-			attrs := []attribute.KeyValue{attrConsumer.String(consumer), attrSystem.String(from.system), attrDestination.String(from.destination)}
-			if partition != "" && from.destination != other {
-				attrs = append(attrs, attrPartition.String(partition))
-			}
-			series := attribute.NewSet(attrs...)
-			if total, shared := totals[series]; shared {
-				l = addLags(total, l)
-			}
-			totals[series] = l
+	totals := map[attribute.Set]Lag{} // Sources beyond MaxDestinations share their attributes.
+	for _, l := range lags {
+		from, partition := t.place(l.Source)
+		attrs := []attribute.KeyValue{attrConsumer.String(consumer), attrSystem.String(from.system), attrDestination.String(from.destination)}
+		if partition != "" && from.destination != other {
+			attrs = append(attrs, attrPartition.String(partition))
 		}
-		for series, l := range totals {
-			with := metric.WithAttributeSet(series)
-			if l.Messages >= 0 {
-				o.ObserveInt64(s.lag, l.Messages, with)
-			}
-			o.ObserveFloat64(s.lagOldest, age(l.Oldest), with)
+		series := attribute.NewSet(attrs...)
+		if total, shared := totals[series]; shared {
+			l = addLags(total, l)
 		}
-		return nil
-	}, s.lag, s.lagOldest)
+		totals[series] = l
+	}
+	for series, l := range totals {
+		with := metric.WithAttributeSet(series)
+		if l.Messages >= 0 {
+			o.ObserveInt64(s.lag, l.Messages, with)
+		}
+		o.ObserveFloat64(s.lagOldest, age(l.Oldest), with)
+	}
 }
 
 // addLags returns the lag of two sources. Their number of messages is unknown if that of either is.
@@ -252,14 +212,6 @@ func addLags(a, b Lag) Lag {
 		sum.Messages = -1
 	}
 	return sum
-}
-
-func (t *Telemetry) register(callback metric.Callback, instruments ...metric.Observable) (stop func() error, err error) {
-	r, err := t.meter.RegisterCallback(callback, instruments...)
-	if err != nil {
-		return nil, fmt.Errorf("inboxotel: watch: %w", err)
-	}
-	return r.Unregister, nil
 }
 
 func flag(b bool) int64 {

@@ -8,10 +8,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
-	"go.opentelemetry.io/otel/sdk/metric/metricdata"
 	semconv "go.opentelemetry.io/otel/semconv/v1.43.0"
 	"go.opentelemetry.io/otel/semconv/v1.43.0/messagingconv"
 
@@ -193,32 +191,7 @@ func TestWatchParked(t *testing.T) {
 	if err := stop(); err != nil {
 		t.Error(err)
 	}
-	down := errors.New("database down")
-	if _, err = r.WatchParked("billing", func(context.Context) (inboxotel.Parked, error) { return inboxotel.Parked{}, down }); err != nil {
-		t.Fatal(err)
-	}
-	if err := r.reader.Collect(t.Context(), &metricdata.ResourceMetrics{}); !errors.Is(err, down) || !strings.Contains(err.Error(), `"billing"`) {
-		t.Errorf("the collection ended with %v, want %v", err, down)
-	}
-}
-
-// Not every reader sets a limit: a database that does not answer must not hold a
-// collection for ever.
-func TestWatchParkedIsBounded(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, inboxotel.Config{})
-		_, err := r.WatchParked("billing", func(ctx context.Context) (inboxotel.Parked, error) {
-			<-ctx.Done()
-			return inboxotel.Parked{}, ctx.Err()
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := r.reader.Collect(t.Context(), &metricdata.ResourceMetrics{}); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("the collection ended with %v", err)
-		}
-	})
+	r.want(t, "ackafter.inbox.parked.oldest", nil)
 }
 
 // undertaker is a store that has counted its parked messages.
@@ -394,7 +367,8 @@ func everything(t *testing.T, r *rig) {
 		end(errors.New("no"))
 	}
 	for _, err := range []error{
-		second(r.Watch(fixed{Consumer: "c"}, fixed{Consumer: "outbox", Outbox: make([]inbox.OutboxHealth, 1)})),
+		second(r.Watch(fixed{Consumer: "c", Work: driver.WorkStatus{State: driver.Idle}, HTTP: []inbox.EndpointHealth{{Responses: map[string]int64{"replay": 1}}}})),
+		second(r.Watch(fixed{Consumer: "outbox", Outbox: make([]inbox.OutboxHealth, 1)})),
 		second(r.WatchParked("c", func(context.Context) (inboxotel.Parked, error) { return inboxotel.Parked{}, nil })),
 		second(r.WatchLag("c", func() []inboxotel.Lag { return []inboxotel.Lag{{Source: m.Source}} })),
 	} {

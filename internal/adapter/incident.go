@@ -29,5 +29,5 @@ func (l *LastIncident) Recent() (age time.Duration, err error) {
 	if i == nil || time.Since(i.at) > incidentWindow {
 		return 0, nil
 	}
-	return time.Since(i.at).Round(time.Second), survived.Mark(i.err)
+	return time.Since(i.at).Round(time.Second), survived.MarkLoss(i.err)
 }

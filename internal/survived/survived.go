@@ -2,6 +2,7 @@
 package survived
 
 import (
+	"errors"
 	"slices"
 )
 
@@ -10,8 +11,13 @@ type pastError struct{ error }
 func (e pastError) Unwrap() error { return e.error }
 func (pastError) Survived()       {}
 
-// Mark wraps err, which must not be nil, and keeps its text.
-func Mark(err error) error { return pastError{err} }
+func (pastError) Is(target error) bool { return target == ErrLoss }
+
+// ErrLoss matches the errors of MarkLoss.
+var ErrLoss = errors.New("the broker has deleted messages")
+
+// MarkLoss wraps the error of an incident in which messages may have been lost. It keeps the text.
+func MarkLoss(err error) error { return pastError{err} }
 
 // Ongoing reports whether err, or any error that it joins, is not marked.
 func Ongoing(err error) bool {

@@ -24,9 +24,14 @@ type Failures[K comparable] struct {
 
 	mu          sync.Mutex
 	first, last time.Time
-	messages    map[K]bool // up to failingAny
-	fresh       int        // those whose first attempt is among the failures
-	errors      []failure  // the newest
+	messages    map[K]*failedMessage // up to failingAny
+	further     int                  // new messages that did not fit into messages
+	errors      []failure            // the newest
+}
+
+type failedMessage struct {
+	isNew  bool // its first attempt is among the failures
+	parked bool
 }
 
 type failure struct{ kind, text string }
@@ -46,14 +51,11 @@ func (f *Failures[K]) Failed(message K, firstAttempt bool, kind string, err erro
 	f.last = time.Now()
 	if !f.active.Swap(true) {
 		f.first = f.last
-		f.messages = map[K]bool{}
-		f.fresh = 0
+		f.messages = map[K]*failedMessage{}
+		f.further = 0
 		f.errors = nil
 	}
-	if firstAttempt && !f.messages[message] {
-		f.fresh++
-	}
-	f.add(message)
+	f.add(message, failedMessage{isNew: firstAttempt})
 	if len(f.errors) == keptErrors {
 		f.errors = f.errors[1:]
 	}
@@ -73,24 +75,84 @@ func (f *Failures[K]) Held(message K) {
 	defer f.mu.Unlock()
 	if f.active.Load() {
 		f.last = time.Now()
-		f.add(message)
+		f.add(message, failedMessage{parked: true})
 	}
 }
 
-func (f *Failures[K]) add(message K) {
-	if len(f.messages) < failingAny {
-		f.messages[message] = true
+func (f *Failures[K]) add(key K, m failedMessage) {
+	switch {
+	case f.messages[key] != nil:
+	case len(f.messages) < failingAny:
+		f.messages[key] = &m
+	case m.isNew, m.parked:
+		f.further++
 	}
 }
 
-// Status returns driver.Failing with the commonest of the recent errors and its kind, or zero values.
-func (f *Failures[K]) Status(reason string) (_ driver.WorkStatus, kind string) {
+// Parked notes that a message is in the parked table, if it is among the failed ones.
+func (f *Failures[K]) Parked(message K) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	many := f.fresh >= failingNew || len(f.messages) >= failingAny
+	if m := f.messages[message]; m != nil {
+		m.parked = true
+	}
+}
+
+// ParkedMessages returns the first few parked messages while the state is driver.Failing.
+func (f *Failures[K]) ParkedMessages() (keys []K) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if !f.failing() {
+		return nil
+	}
+	for key, m := range f.messages {
+		if m.parked {
+			keys = append(keys, key)
+		}
+	}
+	return keys
+}
+
+// Resolved forgets messages that no longer need to succeed.
+func (f *Failures[K]) Resolved(messages []K) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, key := range messages {
+		delete(f.messages, key)
+	}
+	if len(f.messages) == 0 {
+		f.active.Store(false)
+	}
+}
+
+func (f *Failures[K]) failing() bool {
+	newMessages := 0
+	for _, m := range f.messages {
+		if m.isNew {
+			newMessages++
+		}
+	}
+	many := newMessages >= failingNew || len(f.messages) >= failingAny
 	current := f.active.Load() && Lasted(f.first, LongWait) && !Lasted(f.last, failingExpires)
-	if !many || !current {
-		return driver.WorkStatus{}, ""
+	return many && current
+}
+
+// Streak describes the failures since the last success.
+type Streak struct {
+	// WorkStatus is driver.Failing, with the commonest of the recent errors.
+	driver.WorkStatus
+	// Kind is the kind of that error.
+	Kind string
+	// Messages counts the messages that have failed or wait behind a failed one. A retry does not raise it.
+	Messages int
+}
+
+// Streak returns the zero value unless the failures amount to driver.Failing.
+func (f *Failures[K]) Streak(reason string) Streak {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if !f.failing() {
+		return Streak{}
 	}
 	var commonest failure
 	counts := map[string]int{}
@@ -100,5 +162,6 @@ func (f *Failures[K]) Status(reason string) (_ driver.WorkStatus, kind string) {
 			commonest = e
 		}
 	}
-	return driver.WorkStatus{State: driver.Failing, Since: f.first, Reason: reason, Error: commonest.text}, commonest.kind
+	status := driver.WorkStatus{State: driver.Failing, Since: f.first, Reason: reason, Error: commonest.text}
+	return Streak{WorkStatus: status, Kind: commonest.kind, Messages: len(f.messages) + f.further}
 }

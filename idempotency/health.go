@@ -1,0 +1,47 @@
+package idempotency
+
+import (
+	"net/http"
+
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/responses"
+)
+
+// The causes of inbox.EndpointHealth.Responses, besides the outcomes and the codes.
+const (
+	causeHandlerFailed  = "handler_failed"  // it panicked, or responded with 5xx
+	causeHandlerRefused = "handler_refused" // it responded with 4xx, and nothing was stored
+)
+
+// Health reports the responses to guarded requests, for inbox.HealthHandler and inboxotel's Watch. The middleware is
+// always live and ready: lasting refusals are a warning. Health does not use the database.
+func (m *Middleware[Tx]) Health() inbox.Health {
+	h := inbox.Health{Consumer: m.name, State: inbox.StateRunning}
+	for _, endpoint := range m.responses.Health() {
+		h.HTTP = append(h.HTTP, inbox.EndpointHealth(endpoint))
+	}
+	return h
+}
+
+// count counts the response to a request that has ended.
+func (m *Middleware[Tx]) count(e *exchange) {
+	r := responses.Response{Endpoint: m.name, Cause: e.cause, Verdict: responses.Refused, Request: e.sentKey}
+	switch e.cause {
+	case string(inbox.FirstAttempt):
+		r.Verdict = responses.Accepted
+	case string(inbox.Replay), CodeInFlight, causeHandlerRefused:
+		r.Verdict = responses.Neutral
+	}
+	m.responses.Count(r)
+}
+
+// causeOfRun returns the cause of a response that the handler has written.
+func causeOfRun(status int, stored bool) string {
+	switch {
+	case status >= http.StatusInternalServerError:
+		return causeHandlerFailed
+	case stored:
+		return string(inbox.FirstAttempt)
+	}
+	return causeHandlerRefused
+}

@@ -1,0 +1,40 @@
+package inbox
+
+import (
+	"fmt"
+	"slices"
+	"time"
+)
+
+const refusingReason = "an HTTP endpoint refuses every request"
+
+// EndpointHealth describes the responses of a webhook endpoint or of an idempotency.Middleware in this process.
+// Refusals never make a process unready, because strangers can cause them.
+type EndpointHealth struct {
+	// Name is the middleware's name. For a webhook it is webhook.Config.Endpoint, or else the pattern of its
+	// route, or else the partner's name.
+	Name string
+	// Responses counts the responses by cause: an Outcome, or why the request was refused. docs/telemetry.md
+	// lists the causes.
+	Responses map[string]int64
+	// Refused counts the requests that the endpoint has refused since it last accepted one. It is zero while they
+	// are few, and when none is recent. RefusedSince is the time of the first, and RefusedCause the commonest cause.
+	Refused      int
+	RefusedSince time.Time
+	RefusedCause string
+}
+
+func (h Health) refusesRequests() bool {
+	return slices.ContainsFunc(h.HTTP, func(e EndpointHealth) bool { return e.Refused > 0 })
+}
+
+// endpointWarnings leaves out the names of the endpoints, because a path may hold a secret.
+func (h Health) endpointWarnings() (all []string) {
+	for _, e := range h.HTTP {
+		if e.Refused > 0 {
+			all = append(all, fmt.Sprintf("%s: %d since %s, most with the cause %s",
+				refusingReason, e.Refused, e.RefusedSince.UTC().Format(time.RFC3339), e.RefusedCause))
+		}
+	}
+	return all
+}

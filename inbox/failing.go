@@ -1,0 +1,66 @@
+package inbox
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/abilities"
+)
+
+// failingReason is the reason of the state driver.Failing.
+const failingReason = "every message fails"
+
+// noteFailure counts a failed attempt towards driver.Failing.
+func (t *healthTracker) noteFailure(m *task, err error) {
+	kind := string(KindTimeout)
+	if !errors.Is(err, ErrHandlerTimeout) {
+		kind = failureOf("", err)
+	}
+	t.failures.Failed(parkedKey(m), m.failures == 0, kind, err)
+}
+
+// noteOutcome records a success, or a failure in which no handler ran. A replay shows nothing about the
+// handler.
+func (t *healthTracker) noteOutcome(m *task) {
+	res := &m.result
+	switch {
+	case res.outcome == FirstAttempt:
+		t.failures.Succeeded()
+		return
+	case res.reason == ReasonWaiting:
+		t.failures.Held(parkedKey(m))
+	case res.reason == ReasonInvalidKey, res.reason == ReasonOutsideWindow, res.reason == ReasonEffectsUnknown:
+		t.noteFailure(m, cmp.Or(res.err, errors.New(string(res.reason))))
+	}
+	if res.reason != "" {
+		t.failures.Parked(parkedKey(m))
+	}
+}
+
+// parkedKey returns the key that a message has in the parked table, even if it has no valid key.
+func parkedKey(m *task) Key {
+	key := m.claim.Key
+	key.MessageKey = m.storedKey()
+	return key
+}
+
+// forgetResolvedFailures ends the state driver.Failing when an operator has discarded the failed messages, or
+// another process has handled them.
+func (c *Consumer[Tx]) forgetResolvedFailures(ctx context.Context) {
+	store, ok := abilities.Find[driver.ParkedAdmin](c.store)
+	if !ok {
+		return
+	}
+	unresolved := func(g driver.ParkedGroup) bool { return g.State != driver.ParkedDiscarded }
+	keys := c.health.failures.ParkedMessages()
+	for _, key := range keys {
+		groups, err := store.GroupParked(ctx, driver.ParkedFilter{Consumer: c.name, Tenant: key.Tenant, MessageKey: key.MessageKey})
+		if err != nil || slices.ContainsFunc(groups, unresolved) {
+			return // The next heartbeat looks again.
+		}
+	}
+	c.health.failures.Resolved(keys)
+}

@@ -1,0 +1,130 @@
+package inboxotel
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"go.opentelemetry.io/otel"
+	"go.opentelemetry.io/otel/metric"
+)
+
+// collectTimeout limits all measurements of a collection together. Prometheus gives a scrape 10 s, and its reader
+// passes on no deadline.
+const collectTimeout = 5 * time.Second
+
+// observation passes measured values to the SDK.
+type observation func(metric.Observer)
+
+// measurement is a function of the application that a collection calls. It may fail, panic or hang.
+type measurement struct {
+	name    string
+	measure func(context.Context) (observation, error)
+	running chan struct{} // a lock, so that calls of a function that hangs do not accumulate
+}
+
+func newMeasurement(name string, measure func(context.Context) (observation, error)) *measurement {
+	return &measurement{name: name, measure: measure, running: make(chan struct{}, 1)}
+}
+
+// take calls the function, and waits for it until ctx ends.
+func (m *measurement) take(ctx context.Context) (observation, error) {
+	select {
+	case m.running <- struct{}{}:
+	case <-ctx.Done():
+		return nil, fmt.Errorf("an earlier call has not returned: %w", ctx.Err())
+	}
+	var observe observation
+	var err error
+	done := make(chan struct{})
+	go func() { // The next call of take waits for it.
+		defer close(done)
+		defer func() { <-m.running }()
+		defer func() {
+			if p := recover(); p != nil {
+				err = fmt.Errorf("it panicked: %v", p)
+			}
+		}()
+		observe, err = m.measure(ctx)
+	}()
+	select {
+	case <-done:
+		return observe, err
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+// collector takes all measurements in one callback, because the SDK calls its callbacks one after the other. It is
+// safe for concurrent use.
+type collector struct {
+	// registering is held while calling the SDK, which holds a lock of its own while it calls collect.
+	registering  sync.Mutex
+	registration metric.Registration // nil without measurements
+
+	mu           sync.Mutex
+	measurements []*measurement // a change holds both locks
+}
+
+// watch adds measurements to each collection until stop is called.
+func (t *Telemetry) watch(added ...*measurement) (stop func() error, err error) {
+	c := &t.collector
+	c.registering.Lock()
+	defer c.registering.Unlock()
+	if c.registration == nil {
+		registration, err := t.meter.RegisterCallback(c.collect, t.gauges.all...)
+		if err != nil {
+			return nil, fmt.Errorf("inboxotel: watch: %w", err)
+		}
+		c.registration = registration
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.measurements = append(c.measurements, added...)
+	return func() error { return c.remove(added) }, nil
+}
+
+func (c *collector) remove(removed []*measurement) error {
+	c.registering.Lock()
+	defer c.registering.Unlock()
+	c.mu.Lock()
+	c.measurements = slices.DeleteFunc(c.measurements, func(m *measurement) bool { return slices.Contains(removed, m) })
+	c.mu.Unlock()
+	if len(c.measurements) > 0 || c.registration == nil {
+		return nil
+	}
+	defer func() { c.registration = nil }()
+	return c.registration.Unregister()
+}
+
+// collect never fails, and returns before ctx's deadline. Otherwise a periodic reader would export nothing, not
+// even the application's own metrics.
+func (c *collector) collect(ctx context.Context, o metric.Observer) error {
+	timeout := collectTimeout
+	if deadline, ok := ctx.Deadline(); ok {
+		timeout = min(timeout, time.Until(deadline)/2)
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	c.mu.Lock()
+	measurements := slices.Clone(c.measurements)
+	c.mu.Unlock()
+
+	observations := make([]observation, len(measurements))
+	errs := make([]error, len(measurements))
+	var taking sync.WaitGroup
+	for i, m := range measurements {
+		taking.Go(func() { observations[i], errs[i] = m.take(ctx) })
+	}
+	taking.Wait()
+	for i, m := range measurements {
+		if errs[i] != nil {
+			otel.Handle(fmt.Errorf("inboxotel: %s: %w", m.name, errs[i]))
+			continue
+		}
+		observations[i](o)
+	}
+	return nil
+}

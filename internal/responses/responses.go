@@ -1,0 +1,123 @@
+// Package responses counts the responses of webhook endpoints and of the HTTP middleware. It keeps everything in
+// memory, within fixed limits, because strangers can send the requests.
+package responses
+
+import (
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ackafter/ackafter/internal/weakmap"
+	"github.com/ackafter/ackafter/internal/workstate"
+)
+
+const (
+	// lastingRefusals is how many requests an endpoint must refuse in a row before its health says so. A few are
+	// normal on a public address.
+	lastingRefusals = 10
+	// maxEndpoints limits the endpoints of one owner. Further ones share the name otherEndpoints.
+	maxEndpoints   = 100
+	otherEndpoints = "_OTHER"
+)
+
+// Verdict is what a response shows about its endpoint.
+type Verdict int
+
+// The verdicts.
+const (
+	Refused  Verdict = iota // the request is lost unless the sender repeats it
+	Accepted                // the endpoint works
+	Neutral                 // nothing, as for a wrong method
+)
+
+// Response describes one response.
+type Response struct {
+	Endpoint string
+	// Cause is one of a few constants.
+	Cause   string
+	Verdict Verdict
+	// Request is equal for the retries of a request. It is empty if it is not known.
+	Request string
+}
+
+// Health has the fields of inbox.EndpointHealth.
+type Health struct {
+	Name         string
+	Responses    map[string]int64
+	Refused      int
+	RefusedSince time.Time
+	RefusedCause string
+}
+
+// Counter counts the responses of some endpoints. The zero value is ready, and safe for concurrent use.
+type Counter struct {
+	mu        sync.Mutex
+	endpoints map[string]*endpoint
+	unnamed   int64 // numbers the requests that have no name
+}
+
+type endpoint struct {
+	byCause  map[string]int64
+	refusals workstate.Failures[request]
+}
+
+type request struct {
+	name   string
+	number int64
+}
+
+var counters weakmap.Map[Counter]
+
+// Of returns the Counter that a consumer shares with its webhook endpoints.
+func Of[Consumer any](consumer *Consumer) *Counter { return weakmap.Of(&counters, consumer) }
+
+// Count counts a response.
+func (c *Counter) Count(r Response) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	e := c.endpoint(r.Endpoint)
+	e.byCause[r.Cause]++
+	switch r.Verdict {
+	case Accepted:
+		e.refusals.Succeeded()
+	case Refused:
+		id := request{name: r.Request}
+		if r.Request == "" {
+			c.unnamed++
+			id.number = c.unnamed
+		}
+		e.refusals.Failed(id, true, r.Cause, nil)
+	case Neutral:
+	}
+}
+
+func (c *Counter) endpoint(name string) *endpoint {
+	if c.endpoints == nil {
+		c.endpoints = map[string]*endpoint{}
+	}
+	if c.endpoints[name] == nil && len(c.endpoints) >= maxEndpoints {
+		name = otherEndpoints
+	}
+	if c.endpoints[name] == nil {
+		c.endpoints[name] = &endpoint{byCause: map[string]int64{}}
+	}
+	return c.endpoints[name]
+}
+
+// Health returns the endpoints that have responded, ordered by name.
+func (c *Counter) Health() (all []Health) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, name := range slices.Sorted(maps.Keys(c.endpoints)) {
+		e := c.endpoints[name]
+		h := Health{Name: name, Responses: maps.Clone(e.byCause)}
+		if streak := e.refusals.Streak(""); streak.Messages >= lastingRefusals {
+			h.Refused = streak.Messages
+			h.RefusedSince = streak.Since
+			h.RefusedCause = streak.Kind
+		}
+		all = append(all, h)
+	}
+	return all
+}

@@ -1,0 +1,45 @@
+package webhook
+
+import (
+	"cmp"
+	"errors"
+	"net/http"
+
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/responses"
+)
+
+// The causes of inbox.EndpointHealth.Responses, besides the outcomes.
+const causeChallenge = "challenge"
+
+var causeOfStatus = map[int]string{
+	http.StatusBadRequest:            "invalid_event",
+	http.StatusUnauthorized:          "bad_signature",
+	http.StatusConflict:              string(inbox.Conflict),
+	http.StatusRequestEntityTooLarge: "body_too_large",
+	http.StatusUnsupportedMediaType:  "unsupported_encoding",
+	http.StatusInternalServerError:   "body_consumed",
+	http.StatusServiceUnavailable:    "try_again",
+}
+
+func (r *refusal) cause() (string, responses.Verdict) {
+	switch {
+	case r.status == http.StatusMethodNotAllowed:
+		return "wrong_method", responses.Neutral
+	case errors.Is(r.err, inbox.ErrInFlight):
+		return string(inbox.InFlight), responses.Neutral
+	case errors.Is(r.err, inbox.ErrPaused): // The consumer reports its pauses.
+		return "paused", responses.Neutral
+	}
+	return causeOfStatus[r.status], responses.Refused
+}
+
+// count counts a response. It does not name the endpoint by the request's path, which a stranger may choose.
+func (e *endpoint) count(r *http.Request, response responses.Response) {
+	partner := "webhook"
+	if s, ok := e.verifier.(*scheme); ok {
+		partner = s.partner
+	}
+	response.Endpoint = cmp.Or(e.cfg.Endpoint, r.Pattern, partner)
+	e.responses.Count(response)
+}
