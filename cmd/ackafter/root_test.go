@@ -3,6 +3,8 @@ package main
 import (
 	"errors"
 	"io"
+	"os"
+	"regexp"
 	"runtime/debug"
 	"strings"
 	"testing"
@@ -269,5 +271,10 @@ func TestVersion(t *testing.T) {
 	if want := "ackafter v0.1.0\nrevision abc, with changes\nbuilt with go1.26.0\ntables version 11\n"; b.String() != want {
 		t.Errorf("got %q, want %q", b.String(), want)
 	}
-	(&terminal{t: t}).run("version").expect(t, exitOK, "ackafter ", "tables version 11")
+	changelog, err := os.ReadFile("../../CHANGELOG.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	newest := regexp.MustCompile(`(?m)^## ([\d.]+)`).FindSubmatch(changelog)[1]
+	(&terminal{t: t}).run("version").expect(t, exitOK, "ackafter ", "release "+string(newest), "tables version 11")
 }

@@ -10,6 +10,9 @@ import (
 	"github.com/ackafter/ackafter/migrations"
 )
 
+// release is the number of the newest section of the changelog. The module's version only names a commit.
+const release = "0.5.0"
+
 func (p *program) versionCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:     "version",
@@ -22,12 +25,15 @@ func (p *program) versionCommand() *cobra.Command {
 
 func (p *program) showVersion() error {
 	info, _ := debug.ReadBuildInfo()
-	return p.show(newVersionView(info))
+	v := newVersionView(info)
+	v.Release = release
+	return p.show(v)
 }
 
 // versionView is what "version" shows.
 type versionView struct {
 	Version  string `json:"version"`
+	Release  string `json:"release"`
 	Revision string `json:"revision,omitempty"`
 	Modified bool   `json:"modified,omitempty"`
 	Go       string `json:"go,omitempty"`
@@ -59,6 +65,9 @@ func (v *versionView) data() any { return v }
 
 func (v *versionView) text(w io.Writer) {
 	_, _ = fmt.Fprintf(w, "ackafter %s\n", v.Version)
+	if v.Release != "" {
+		_, _ = fmt.Fprintf(w, "release %s\n", v.Release)
+	}
 	if v.Revision != "" {
 		changed := ""
 		if v.Modified {
