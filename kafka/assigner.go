@@ -16,17 +16,17 @@ import (
 type assigner struct {
 	kafkago.GroupBalancer
 	source *Source
-	shared *shared
+	last   *lastAssignment
 }
 
-// shared holds the partition counts of the last assignment that this member made as the leader.
-type shared struct {
+// lastAssignment holds the partition counts of the last assignment that this member made as the leader.
+type lastAssignment struct {
 	mu     sync.Mutex
 	counts map[string]int // partitions by topic; nil: it was not the leader
 }
 
 // take returns the counts and clears them.
-func (s *shared) take() map[string]int {
+func (s *lastAssignment) take() map[string]int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	counts := s.counts
@@ -35,7 +35,7 @@ func (s *shared) take() map[string]int {
 }
 
 // assigners returns the strategies of the library, its preferred one first.
-func (s *Source) assigners(last *shared) []kafkago.GroupBalancer {
+func (s *Source) assigners(last *lastAssignment) []kafkago.GroupBalancer {
 	return []kafkago.GroupBalancer{
 		assigner{kafkago.RangeGroupBalancer{}, s, last},
 		assigner{kafkago.RoundRobinGroupBalancer{}, s, last},
@@ -65,9 +65,9 @@ func (a assigner) AssignGroups(members []kafkago.GroupMember, partitions []kafka
 	for _, p := range partitions {
 		counts[p.Topic]++
 	}
-	a.shared.mu.Lock()
-	a.shared.counts = counts
-	a.shared.mu.Unlock()
+	a.last.mu.Lock()
+	a.last.counts = counts
+	a.last.mu.Unlock()
 	return a.GroupBalancer.AssignGroups(members, partitions)
 }
 

@@ -58,7 +58,7 @@ type start struct {
 func newFetcher(gen *generation, p *consume.Partition, at start) *fetcher {
 	return &fetcher{
 		src: gen.src, gen: gen, part: p, start: at, epoch: -1, restarts: make(chan struct{}, 1),
-		size:    fetchSize{most: gen.src.cfg.FetchBytes, share: gen.share, expand: guessExpand},
+		size:    fetchSize{most: gen.src.cfg.FetchBytes, share: gen.partitionBytes, expand: guessExpand},
 		backoff: retry.Backoff{Most: gen.src.cfg.MaxBackoff},
 		retries: newRetryLog(gen.src.log.With("partition", p.TopicPartition.String()), "fetch"),
 	}
@@ -339,7 +339,7 @@ func listOffsets(ctx context.Context, conn *wire.Conn, tps []topicPartition, whe
 // waitRoom waits until the buffer has memory bytes free. It returns the next offset and the free
 // space. ok is false if ctx ends or a restart is requested.
 func (f *fetcher) waitRoom(ctx context.Context, memory int) (next int64, free int, ok bool) {
-	next, free, ok = f.gen.inflight.Position(f.part, f.gen.share, memory)
+	next, free, ok = f.gen.inflight.Position(f.part, f.gen.partitionBytes, memory)
 	if ok {
 		return next, free, true
 	}
@@ -363,7 +363,7 @@ func (f *fetcher) waitRoom(ctx context.Context, memory int) (next int64, free in
 		case <-idle.C:
 			f.disconnect() // The broker would close it without notice.
 		}
-		next, free, ok = f.gen.inflight.Position(f.part, f.gen.share, memory)
+		next, free, ok = f.gen.inflight.Position(f.part, f.gen.partitionBytes, memory)
 	}
 	if paused {
 		f.notePause(ctx, PauseEvent{Topic: f.part.Topic, Partition: f.part.ID, For: time.Since(began)})

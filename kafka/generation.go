@@ -19,35 +19,18 @@ import (
 // generation is this member's part of one generation of the consumer group: its partitions, and the
 // goroutines that fetch, commit and watch. It ends before the member joins the group again.
 type generation struct {
-	src       *Source
-	id        membership
-	inflight  *consume.Inflight
-	committer *consume.Committer
-	commits   adapter.RetryLog // used by the committer's goroutine
-	fetchers  []*fetcher
-	share     int            // each partition's part of Config.BufferBytes
-	shared    map[string]int // partition counts that this member assigned as the leader; nil for other members
-	over      once           // the coordinator has ended the generation
-	rejoin    once           // the partitions have changed
-	recreated []string       // topics that were re-created since the last generation
-}
-
-// once is a channel that is closed at most once.
-type once struct {
-	do sync.Once
-	c  chan struct{}
-}
-
-func (o *once) signal() { o.do.Do(func() { close(o.c) }) }
-
-// given reports whether signal has been called.
-func (o *once) given() bool {
-	select {
-	case <-o.c:
-		return true
-	default:
-		return false
-	}
+	src            *Source
+	id             membership
+	inflight       *consume.Inflight
+	committer      *consume.Committer
+	commits        adapter.RetryLog // used by the committer's goroutine
+	fetchers       []*fetcher
+	partitionBytes int             // each partition's part of Config.BufferBytes
+	assignedCounts map[string]int  // partition counts that this member assigned as the leader; nil for other members
+	over           context.Context // ends when the coordinator has ended the generation
+	markOver       context.CancelFunc
+	rejoin         chan struct{} // closed when the partitions have changed
+	recreated      []string      // topics that were re-created since the last generation
 }
 
 // assignment returns the partitions of a generation, in order.
@@ -67,10 +50,11 @@ func assignment(joined *kafkago.Generation) []topicPartition {
 func newGeneration(s *Source, joined *kafkago.Generation, tps []topicPartition) *generation {
 	gen := &generation{
 		src: s, id: membership{joined.ID, joined.MemberID},
-		over: once{c: make(chan struct{})}, rejoin: once{c: make(chan struct{})},
-		share:   max(s.cfg.BufferBytes/max(len(tps), 1), 1),
-		commits: newRetryLog(s.log, "commit offsets"),
+		rejoin:         make(chan struct{}),
+		partitionBytes: max(s.cfg.BufferBytes/max(len(tps), 1), 1),
+		commits:        newRetryLog(s.log, "commit offsets"),
 	}
+	gen.over, gen.markOver = context.WithCancel(context.Background())
 	gen.committer = &consume.Committer{
 		Interval: s.cfg.CommitInterval, Backoff: retry.Backoff{Most: s.cfg.MaxBackoff}, Kicked: make(chan struct{}, 1),
 		Send: func(ctx context.Context, items []consume.CommitItem) error {
@@ -107,14 +91,14 @@ func (gen *generation) run(ctx, revoked context.Context) { //nolint:contextcheck
 	wg.Go(func() {
 		if err := gen.committer.Run(commits, gen.src.life.Running); err != nil {
 			gen.src.log.WarnContext(commits, "kafka: the group's generation is over", "generation", gen.id.generation, "error", err)
-			gen.over.signal()
+			gen.markOver()
 		}
 	})
 	select {
 	case <-ctx.Done():
 	case <-revoked.Done():
-	case <-gen.over.c:
-	case <-gen.rejoin.c:
+	case <-gen.over.Done():
+	case <-gen.rejoin:
 	}
 	stop()
 	began := time.Now()
@@ -145,7 +129,7 @@ func (gen *generation) keepAlive(stop <-chan struct{}) {
 		select {
 		case <-stop:
 			return
-		case <-gen.over.c:
+		case <-gen.over.Done():
 			return
 		case <-gen.src.life.Running.Done():
 			return
@@ -157,7 +141,7 @@ func (gen *generation) keepAlive(stop <-chan struct{}) {
 			retries.Succeeded(gen.src.life.Running)
 		case isOver(err):
 			gen.src.log.WarnContext(gen.src.life.Running, "kafka: the group has evicted this member", "generation", gen.id.generation, "error", err)
-			gen.over.signal()
+			gen.markOver()
 		case gen.src.life.Running.Err() == nil:
 			retries.Failed(gen.src.life.Running, err)
 		}
@@ -183,104 +167,15 @@ func (gen *generation) work(ctx context.Context) {
 	}
 	if gen.src.cfg.WatchInterval > 0 {
 		// A partition that was created since the assignment has no owner yet.
-		if gen.shared != nil {
-			partitions = gen.shared
+		if gen.assignedCounts != nil {
+			partitions = gen.assignedCounts
 		}
 		w := &watcher{src: gen.src, gen: gen, partitions: partitions, unknown: make(map[string]int)}
 		if w.run(ctx) {
-			gen.rejoin.signal()
+			close(gen.rejoin)
 		}
 	}
 	wg.Wait()
-}
-
-// prepare returns where each partition starts, and the partition count of each topic. It retries
-// until ctx ends.
-func (gen *generation) prepare(ctx context.Context) ([]start, map[string]int, error) {
-	tps := make([]topicPartition, len(gen.inflight.Partitions))
-	for i, p := range gen.inflight.Partitions {
-		tps[i] = p.TopicPartition
-	}
-	wait := retry.Backoff{Most: gen.src.cfg.MaxBackoff}
-	retries := newRetryLog(gen.src.log, "read the group's offsets")
-	var foreign []time.Time // times of consecutive checks that found offsets of a deleted topic
-	for {
-		starts, partitions, err := gen.lookUp(ctx, tps)
-		if err == nil && slices.ContainsFunc(starts, func(s start) bool { return s.foreign }) {
-			// A lagging broker may report an old topic id.
-			foreign = append(foreign, time.Now())
-			if len(foreign) < consume.EndChecks || time.Since(foreign[0]) < consume.EndConfirm {
-				err = errors.New("the offsets may belong to a topic that was re-created")
-			}
-		}
-		if err == nil {
-			retries.Succeeded(ctx)
-			return starts, partitions, gen.resetForeign(ctx, tps, starts)
-		}
-		if ctx.Err() != nil {
-			return nil, nil, ctx.Err()
-		}
-		retries.Failed(ctx, err)
-		gen.src.setGroupError(err)
-		if retries.Duration() > consume.AccessGrace {
-			if denied := gen.src.forbidden(ctx, err); denied != nil {
-				gen.src.life.Fail(denied)
-			}
-		}
-		if !wait.Sleep(ctx) {
-			return nil, nil, ctx.Err()
-		}
-	}
-}
-
-func (gen *generation) lookUp(ctx context.Context, tps []topicPartition) ([]start, map[string]int, error) {
-	m, err := gen.src.cluster.metadata(ctx, time.Now())
-	if err != nil {
-		return nil, nil, err
-	}
-	partitions := make(map[string]int)
-	for _, name := range gen.src.topics {
-		topic := m.Topics[name]
-		partitions[name] = len(topic.Leaders)
-		if topic.Err == nil && gen.src.ids.See(name, topic.ID) {
-			gen.recreated = append(gen.recreated, name)
-		}
-	}
-	if len(tps) == 0 {
-		return nil, partitions, nil
-	}
-	committed, err := gen.src.coordinator.committed(ctx, tps)
-	if err != nil {
-		return nil, nil, err
-	}
-	starts := make([]start, len(tps))
-	for i, tp := range tps {
-		c := committed[tp]
-		starts[i] = start{committed: c.offset, epoch: c.epoch}
-		switch gen.src.ids.Owner(tp.Topic, c.note) {
-		case consume.Ours:
-			starts[i].ours = true
-		case consume.Theirs:
-			starts[i].foreign = c.offset >= 0
-		case consume.Unknown:
-			starts[i].foreign = slices.Contains(gen.recreated, tp.Topic)
-		}
-	}
-	return starts, partitions, nil
-}
-
-// resetForeign reports the committed offsets that belong to a deleted topic of the same name.
-func (gen *generation) resetForeign(ctx context.Context, tps []topicPartition, starts []start) error {
-	for i, s := range starts {
-		if !s.foreign {
-			continue
-		}
-		e := ResetError{Topic: tps[i].Topic, Partition: tps[i].ID, Reason: ResetRecreated, Offset: s.committed, End: -1}
-		if !gen.src.reset(ctx, e) {
-			return errStopped
-		}
-	}
-	return nil
 }
 
 // restart restarts the partitions of a topic at their earliest offsets.
@@ -299,7 +194,7 @@ func (gen *generation) waitDrained(ctx context.Context, drained <-chan struct{})
 	select {
 	case <-drained:
 	case <-t.C:
-	case <-gen.over.c:
+	case <-gen.over.Done():
 	case <-ctx.Done():
 	}
 }
@@ -308,7 +203,7 @@ func (gen *generation) waitDrained(ctx context.Context, drained <-chan struct{})
 // at most a HeartbeatInterval after the rebalance. The commit gets half of the remaining
 // RebalanceTimeout, because the member still has to join.
 func (gen *generation) lastCommit(began time.Time) error {
-	if gen.over.given() { // The coordinator would refuse the commit.
+	if gen.over.Err() != nil { // The coordinator would refuse the commit.
 		if len(gen.inflight.Uncommitted()) > 0 {
 			return errGenerationOver
 		}

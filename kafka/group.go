@@ -20,7 +20,7 @@ import (
 type group struct {
 	src      *Source
 	members  *kafkago.ConsumerGroup
-	shared   *shared
+	last     *lastAssignment
 	member   string // of the last generation
 	retries  adapter.RetryLog
 	reported bool // OnReconnect was called for the current failures
@@ -31,7 +31,7 @@ type group struct {
 // joinGroup starts the membership. It uses groupDialer, so that its connections can be closed
 // separately.
 func (s *Source) joinGroup() (*group, error) {
-	last := &shared{}
+	last := &lastAssignment{}
 	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
 		nc, err := s.groupDialer.DialContext(ctx, network, address)
 		if err != nil {
@@ -54,7 +54,7 @@ func (s *Source) joinGroup() (*group, error) {
 		return nil, fmt.Errorf("kafka: join group %q: %w", s.name, err)
 	}
 	return &group{
-		src: s, members: members, shared: last,
+		src: s, members: members, last: last,
 		retries: newRetryLog(s.log, "join the group"),
 		backoff: retry.Backoff{Most: s.cfg.MaxBackoff},
 		flaps:   retry.Backoff{Most: s.cfg.MaxBackoff},
@@ -97,12 +97,12 @@ func (g *group) run(ctx context.Context) {
 // serve runs one generation. kafka-go joins the group again when it returns.
 func (g *group) serve(ctx, revoked context.Context, joined *kafkago.Generation) {
 	gen := newGeneration(g.src, joined, assignment(joined))
-	gen.shared = g.shared.take()
+	gen.assignedCounts = g.last.take()
 	g.src.enter(gen)
 	began := time.Now()
 	gen.run(ctx, revoked)
 	g.src.leave()
-	if gen.over.given() && time.Since(began) < time.Second {
+	if gen.over.Err() != nil && time.Since(began) < time.Second {
 		g.flaps.Sleep(ctx) // Avoid a hot loop if the coordinator admits the member and then refuses it.
 	} else {
 		g.flaps.Reset()
@@ -130,7 +130,7 @@ func (g *group) handleJoinError(ctx context.Context, err error) {
 			"first release them with range as a second balancer, or use the source of package kafkafranz: %w", err)
 	}
 	g.reportError(ctx, err)
-	g.shared.take() // Discard the assignment of the failed join.
+	g.last.take() // Discard the assignment of the failed join.
 	if errors.Is(err, kafkago.InvalidSessionTimeout) {
 		g.src.life.Fail(fmt.Errorf("kafka: config: SessionTimeout = %v: the broker's group.min.session.timeout.ms and group.max.session.timeout.ms do not allow it: %w", g.src.cfg.SessionTimeout, err))
 	}

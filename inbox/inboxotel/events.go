@@ -17,62 +17,54 @@ func (t *Telemetry) place(source string) (p place, partition string) {
 func (t *Telemetry) OnOutcome(ctx context.Context, e inbox.OutcomeEvent) {
 	p, _ := t.place(e.Message.Source)
 	t.startSourceCounters(ctx, e.Consumer, p)
-	t.events.consumedMessages.Add(ctx, 1, t.labels.of(set{consumer: e.Consumer, place: p, kind: ofMessage}))
-	t.events.outcomes.Add(ctx, 1, t.labels.of(set{consumer: e.Consumer, place: p, kind: ofOutcome, a: string(e.Outcome)}))
-	t.events.messageDuration.Record(ctx, e.Duration.Seconds(), t.labels.of(set{consumer: e.Consumer, kind: ofDuration, a: string(e.Outcome)}))
+	t.events.consumedMessages.Add(ctx, 1, t.labels.of(set{consumer: e.Consumer, place: p, operation: process}))
+	t.events.outcomes.Add(ctx, 1, t.labels.of(set{consumer: e.Consumer, place: p, outcome: e.Outcome}))
+	t.events.messageDuration.Record(ctx, e.Duration.Seconds(), t.labels.of(set{consumer: e.Consumer, outcome: e.Outcome}))
 	if e.Skipped != "" {
-		t.events.skips.Add(ctx, 1, t.labels.of(set{consumer: e.Consumer, place: p, kind: ofConsumer}))
+		t.events.skips.Add(ctx, 1, t.labels.of(set{consumer: e.Consumer, place: p}))
 	}
 	if e.Reason != "" && (e.Outcome == inbox.Dead || e.Outcome == inbox.Conflict || e.Outcome == inbox.OutsideWindow) {
-		t.events.deadLetters.Add(ctx, 1, t.labels.of(set{consumer: e.Consumer, place: p, kind: ofDeadLetter, a: string(e.Reason)}))
+		t.events.deadLetters.Add(ctx, 1, t.labels.of(set{consumer: e.Consumer, place: p, reason: e.Reason}))
 	}
 }
 
 // OnRetry counts a failed attempt that is followed by another one.
 func (t *Telemetry) OnRetry(ctx context.Context, e inbox.RetryEvent) {
-	counted := ""
-	if e.Counted {
-		counted = "true"
-	}
 	p, _ := t.place(e.Message.Source)
-	t.events.retries.Add(ctx, 1, t.labels.of(set{consumer: e.Consumer, place: p, kind: ofRetry, a: errorType(e.Err), b: counted}))
+	t.events.retries.Add(ctx, 1, t.labels.of(set{consumer: e.Consumer, place: p, errorType: errorType(e.Err), isRetry: true, counted: e.Counted}))
 }
 
 // OnStaleAck counts an ack that was dropped.
 func (t *Telemetry) OnStaleAck(ctx context.Context, e inbox.StaleAckEvent) {
 	p, _ := t.place(e.Message.Source)
-	t.events.staleAcks.Add(ctx, 1, t.labels.of(set{consumer: e.Consumer, place: p, kind: ofConsumer}))
+	t.events.staleAcks.Add(ctx, 1, t.labels.of(set{consumer: e.Consumer, place: p}))
 }
 
 // OnPause counts pauses and their time.
 func (t *Telemetry) OnPause(ctx context.Context, e inbox.PauseEvent) {
 	if e.Paused {
-		t.events.pauses.Add(ctx, 1, t.labels.of(set{consumer: e.Consumer, kind: ofErrorType, a: errorType(e.Err)}))
+		t.events.pauses.Add(ctx, 1, t.labels.of(set{consumer: e.Consumer, errorType: errorType(e.Err)}))
 		return
 	}
-	t.events.pauseTime.Add(ctx, e.For.Seconds(), t.labels.of(set{consumer: e.Consumer, kind: ofConsumer}))
+	t.events.pauseTime.Add(ctx, e.For.Seconds(), t.labels.of(set{consumer: e.Consumer}))
 }
 
 // OnPurge counts expired keys that were deleted, and the time of each step.
 func (t *Telemetry) OnPurge(ctx context.Context, e inbox.PurgeEvent) {
 	if e.Deleted > 0 {
-		t.events.purgedKeys.Add(ctx, int64(e.Deleted), t.labels.of(set{consumer: e.Consumer, kind: ofConsumer}))
+		t.events.purgedKeys.Add(ctx, int64(e.Deleted), t.labels.of(set{consumer: e.Consumer}))
 	}
-	failure := ""
-	if e.Err != nil {
-		failure = errorType(e.Err)
-	}
-	t.events.purgeDuration.Record(ctx, e.Took.Seconds(), t.labels.of(set{consumer: e.Consumer, kind: ofErrorType, a: failure}))
+	t.events.purgeDuration.Record(ctx, e.Took.Seconds(), t.labels.of(set{consumer: e.Consumer, errorType: errorType(e.Err)}))
 }
 
 // OnDeadCopy counts copies of dead letters. Failed copies are labelled with the type
 // of the last error.
 func (t *Telemetry) OnDeadCopy(ctx context.Context, e inbox.DeadCopyEvent) {
 	if e.Copied > 0 {
-		t.events.deadCopies.Add(ctx, int64(e.Copied), t.labels.of(set{consumer: e.Consumer, kind: ofErrorType}))
+		t.events.deadCopies.Add(ctx, int64(e.Copied), t.labels.of(set{consumer: e.Consumer}))
 	}
 	if e.Failed > 0 {
-		t.events.deadCopies.Add(ctx, int64(e.Failed), t.labels.of(set{consumer: e.Consumer, kind: ofErrorType, a: errorType(e.Err)}))
+		t.events.deadCopies.Add(ctx, int64(e.Failed), t.labels.of(set{consumer: e.Consumer, errorType: errorType(e.Err)}))
 	}
 }
 
@@ -80,8 +72,8 @@ func (t *Telemetry) OnDeadCopy(ctx context.Context, e inbox.DeadCopyEvent) {
 // out.
 func (t *Telemetry) OnBatch(ctx context.Context, e inbox.BatchEvent) {
 	failed := errorType(e.Err)
-	t.events.transactionMessages.Record(ctx, int64(e.Size), t.labels.of(set{consumer: e.Consumer, kind: ofTransaction, b: failed}))
-	consumer := t.labels.of(set{consumer: e.Consumer, kind: ofTransaction})
+	t.events.transactionMessages.Record(ctx, int64(e.Size), t.labels.of(set{consumer: e.Consumer, errorType: failed}))
+	consumer := t.labels.of(set{consumer: e.Consumer})
 	if e.Limit > 0 {
 		t.events.batchSize.Record(ctx, int64(e.Limit), consumer)
 	}
@@ -93,7 +85,7 @@ func (t *Telemetry) OnBatch(ctx context.Context, e inbox.BatchEvent) {
 		took  time.Duration
 	}{{"claim", e.Claim}, {"handlers", e.Handlers}, {"commit", e.Commit}} {
 		if part.took > 0 {
-			t.events.transactionDuration.Record(ctx, part.took.Seconds(), t.labels.of(set{consumer: e.Consumer, kind: ofTransaction, a: part.phase, b: failed}))
+			t.events.transactionDuration.Record(ctx, part.took.Seconds(), t.labels.of(set{consumer: e.Consumer, phase: part.phase, errorType: failed}))
 		}
 	}
 }

@@ -67,29 +67,18 @@ func placeOf(source string) (p place, partition string) {
 	return place{system, destination}, partition
 }
 
-// set is a combination of label values. The meaning of a and b depends on kind.
+// set is a combination of label values. Empty ones are left out.
 type set struct {
-	consumer string
-	place    place
-	kind     kind
-	a, b     string
+	consumer  string
+	place     place
+	operation string
+	outcome   inbox.Outcome
+	reason    inbox.Reason
+	phase     string
+	errorType string
+	isRetry   bool // it has the label counted
+	counted   bool
 }
-
-// kind selects the labels that set.a and set.b hold. They are listed beside each
-// constant.
-type kind int
-
-const (
-	ofRun         kind = iota // error type
-	ofMessage                 // nothing
-	ofOutcome                 // outcome
-	ofDuration                // outcome, without a place
-	ofRetry                   // error type, counted
-	ofDeadLetter              // reason
-	ofErrorType               // error type
-	ofConsumer                // nothing
-	ofTransaction             // phase, error type
-)
 
 // labels caches the attribute sets that have been used, so that a message allocates
 // none. The cache stays small, because each field of a set has a limited number of
@@ -149,25 +138,13 @@ func (s set) attributes() []attribute.KeyValue {
 	}
 	add(attrSystem, s.place.system)
 	add(attrDestination, s.place.destination)
-	switch s.kind {
-	case ofRun:
-		add(attrOperation, process)
-		add(attrErrorType, s.a)
-	case ofMessage:
-		add(attrOperation, process)
-	case ofOutcome, ofDuration:
-		add(attrOutcome, s.a)
-	case ofRetry:
-		add(attrErrorType, s.a)
-		attrs = append(attrs, attrCounted.Bool(s.b != ""))
-	case ofDeadLetter:
-		add(attrReason, s.a)
-	case ofErrorType:
-		add(attrErrorType, s.a)
-	case ofTransaction:
-		add(attrPhase, s.a)
-		add(attrErrorType, s.b)
-	case ofConsumer:
+	add(attrOperation, s.operation)
+	add(attrOutcome, string(s.outcome))
+	add(attrReason, string(s.reason))
+	add(attrPhase, s.phase)
+	add(attrErrorType, s.errorType)
+	if s.isRetry {
+		attrs = append(attrs, attrCounted.Bool(s.counted))
 	}
 	return attrs
 }

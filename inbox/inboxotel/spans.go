@@ -43,7 +43,7 @@ func (t *Telemetry) OnHandle(ctx context.Context, e inbox.HandleEvent) (context.
 			span.SetAttributes(attrErrorType.String(failed))
 			span.SetStatus(codes.Error, text)
 		}
-		t.events.processDuration.Record(ctx, time.Since(start).Seconds(), t.labels.of(set{consumer: e.Consumer, place: from, kind: ofRun, a: failed}))
+		t.events.processDuration.Record(ctx, time.Since(start).Seconds(), t.labels.of(set{consumer: e.Consumer, place: from, operation: process, errorType: failed}))
 		span.End()
 	}
 }

@@ -60,11 +60,11 @@ func (t *Telemetry) startCounters(ctx context.Context, h *inbox.Health) {
 		p, _ := t.place(endpoint)
 		t.startSourceCounters(ctx, h.Consumer, p)
 	}
-	plain := set{consumer: h.Consumer, kind: ofConsumer}
+	plain := set{consumer: h.Consumer}
 	if h.Work.State == "" {
 		return
 	}
-	failed := t.labels.of(set{consumer: h.Consumer, kind: ofErrorType, a: other})
+	failed := t.labels.of(set{consumer: h.Consumer, errorType: other})
 	t.events.purgedKeys.Add(ctx, 0, t.labels.of(plain))
 	t.events.pauseTime.Add(ctx, 0, t.labels.of(plain))
 	t.events.yields.Add(ctx, 0, t.labels.of(plain))
@@ -75,18 +75,18 @@ func (t *Telemetry) startCounters(ctx context.Context, h *inbox.Health) {
 
 // startSourceCounters creates the counters that name a source.
 func (t *Telemetry) startSourceCounters(ctx context.Context, consumer string, p place) {
-	plain := set{consumer: consumer, place: p, kind: ofConsumer}
+	plain := set{consumer: consumer, place: p}
 	if !t.started.add(plain) {
 		return
 	}
 	t.events.skips.Add(ctx, 0, t.labels.of(plain))
 	t.events.staleAcks.Add(ctx, 0, t.labels.of(plain))
-	t.events.consumedMessages.Add(ctx, 0, t.labels.of(set{consumer: consumer, place: p, kind: ofMessage}))
-	t.events.retries.Add(ctx, 0, t.labels.of(set{consumer: consumer, place: p, kind: ofRetry, a: other, b: "true"}))
+	t.events.consumedMessages.Add(ctx, 0, t.labels.of(set{consumer: consumer, place: p, operation: process}))
+	t.events.retries.Add(ctx, 0, t.labels.of(set{consumer: consumer, place: p, errorType: other, isRetry: true, counted: true}))
 	for _, outcome := range outcomes {
-		t.events.outcomes.Add(ctx, 0, t.labels.of(set{consumer: consumer, place: p, kind: ofOutcome, a: string(outcome)}))
+		t.events.outcomes.Add(ctx, 0, t.labels.of(set{consumer: consumer, place: p, outcome: outcome}))
 	}
 	for _, reason := range deadReasons {
-		t.events.deadLetters.Add(ctx, 0, t.labels.of(set{consumer: consumer, place: p, kind: ofDeadLetter, a: string(reason)}))
+		t.events.deadLetters.Add(ctx, 0, t.labels.of(set{consumer: consumer, place: p, reason: reason}))
 	}
 }
