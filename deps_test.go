@@ -30,7 +30,7 @@ type boundary struct {
 // These are the packages that a key function, a store and the loop link.
 var (
 	keyLayer    = []string{"broker", "keyfunc", "internal/jsontext", "internal/schemaheader"}
-	driverLayer = slices.Concat(keyLayer, []string{"inbox/driver", "inbox/internal/...", "internal/retry", "internal/sqlstate", "internal/outsidewindow", "internal/connbudget", "internal/weakmap", "internal/sourceflow", "internal/process"})
+	driverLayer = slices.Concat(keyLayer, []string{"inbox/driver", "inbox/internal/...", "internal/retry", "internal/sqlstate", "internal/outsidewindow", "internal/connbudget", "internal/weakmap", "internal/sourceflow", "internal/process", "internal/purgeround"})
 	storeLayer  = slices.Concat(driverLayer, []string{"internal/tableversion", "internal/migrate", "internal/ownership", "migrations"})
 	inboxLayer  = slices.Concat(driverLayer, []string{"inbox", "fingerprint", "internal/cause", "internal/aftercommit", "internal/unusedtx", "internal/nilptr", "internal/timestamp", "internal/findings", "internal/abilities", "internal/heartbeat", "internal/responses", "internal/workstate", "internal/survived"})
 	adminLayer  = slices.Concat(inboxLayer, storeLayer, []string{"pipeline/..."})
@@ -59,6 +59,7 @@ var boundaries = []boundary{
 	{[]string{"migrations/..."}, []string{"internal/ownership"}, "plain SQL for any tool"},
 	{[]string{"internal/schemaheader"}, []string{"broker"}, "keyfunc and kafka both use it"},
 	{[]string{"internal/abilities"}, slices.Concat(driverLayer, []string{"internal/nilptr"}), "everything that takes a store shares it"},
+	{[]string{"internal/purgeround"}, driverLayer, "the consumer and the middleware share it"},
 	{[]string{"internal/findings"}, driverLayer, "the consumer, the command and the dashboard share it"},
 	{[]string{"internal/heartbeat", "internal/responses", "internal/workstate"}, slices.Concat(driverLayer, []string{"internal/workstate", "internal/timestamp"}), "the loop, the outbox and inboxadmin share them"},
 	{[]string{"internal/timeinput"}, []string{"internal/timestamp"}, "it accepts every time that a message may have"},

@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/jsontext"
 	"github.com/ackafter/ackafter/internal/timestamp"
 	"github.com/ackafter/ackafter/keyfunc"
 )
@@ -142,7 +143,7 @@ func from(what string, key keyfunc.Func, format Format) (Func, error) {
 	return func(m *broker.Message) (time.Time, error) {
 		text, err := key.Key(m)
 		switch {
-		case isEmpty(err), err == nil && timestamp.IsPlaceholderText(text):
+		case errors.Is(err, jsontext.ErrNoValue), err == nil && timestamp.IsPlaceholderText(text):
 			return time.Time{}, placeholder
 		case errors.Is(err, keyfunc.ErrMissing):
 			return time.Time{}, fmt.Errorf("eventtime: %w: %w", ErrMissing, err)
@@ -158,13 +159,6 @@ func from(what string, key keyfunc.Func, format Format) (Func, error) {
 		}
 		return t, nil
 	}, nil
-}
-
-// isEmpty reports whether err is about a null or blank value. That is an invalid key, but producers
-// write it for a time that is not set.
-func isEmpty(err error) bool {
-	e, ok := errors.AsType[*keyfunc.Error](err)
-	return ok && (strings.HasPrefix(e.Rule, "is null") || e.Rule == "is blank" || e.Rule == "has no value")
 }
 
 // The years in which an event time is.

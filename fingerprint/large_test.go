@@ -34,7 +34,7 @@ func randomJSON(r *rand.Rand, depth int) string {
 // Long values are hashed in pieces, which must not show in a fingerprint.
 func TestFingerprintsOfLargeBodiesAreTheReleasedOnes(t *testing.T) {
 	t.Parallel()
-	const released = "4d9c43cd418b89a04cfb65ba94c8e83b663dd2da2b5598b2df05102ebd1b610f" // computed at a360de5
+	const released = "4d9c43cd418b89a04cfb65ba94c8e83b663dd2da2b5598b2df05102ebd1b610f" // computed by release 0.1.0
 	r, all := rand.New(rand.NewPCG(1, 2)), sha256.New()
 	for range 300 {
 		body := randomJSON(r, 4)

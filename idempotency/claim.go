@@ -20,14 +20,14 @@ var errBusy = fmt.Errorf("%w: all workers are busy", inbox.ErrPoolFull)
 
 // enter waits until a connection may be used, see Config.Workers.
 func (w *work[Tx]) enter(wait context.Context) error {
-	if w.m.slots == nil || w.entered {
+	if w.middleware.slots == nil || w.entered {
 		return nil
 	}
 	select {
-	case w.m.slots <- struct{}{}:
+	case w.middleware.slots <- struct{}{}:
 	default:
 		select {
-		case w.m.slots <- struct{}{}:
+		case w.middleware.slots <- struct{}{}:
 		case <-wait.Done():
 			return errBusy
 		}
@@ -39,15 +39,15 @@ func (w *work[Tx]) enter(wait context.Context) error {
 func (w *work[Tx]) leave() {
 	if w.entered {
 		w.entered = false
-		<-w.m.slots
+		<-w.middleware.slots
 	}
 }
 
 // claim claims the key. If an earlier request has it, claim returns that request's record.
 func (w *work[Tx]) claim(ctx context.Context) (*record, error) {
-	w.e.claims++
-	wait := lockWait * time.Duration(w.e.claims)
-	o := driver.BeginOptions{LockTimeout: wait, IdleTimeout: w.m.idleTimeout(), IgnoreParked: true, IgnoreHorizon: true}
+	w.exchange.claims++
+	wait := lockWait * time.Duration(w.exchange.claims)
+	o := driver.BeginOptions{LockTimeout: wait, IdleTimeout: w.middleware.idleTimeout(), IgnoreParked: true, IgnoreHorizon: true}
 	ctx, cancel := context.WithTimeout(ctx, wait+beginMargin)
 	defer cancel()
 	var err error
@@ -55,12 +55,12 @@ func (w *work[Tx]) claim(ctx context.Context) (*record, error) {
 		return nil, err
 	}
 	if w.inQueryRow() {
-		w.e.scope = w.claimed.MessageKey // An unfinished request keeps its RequestKey.
+		w.exchange.scope = w.claimed.MessageKey // An unfinished request keeps its RequestKey.
 	}
-	if w.m.leaser != nil {
+	if w.middleware.leaser != nil {
 		return w.acquire(ctx, o)
 	}
-	batch, err := w.m.store.Begin(ctx, []driver.Claim{*w.claimed}, o)
+	batch, err := w.middleware.store.Begin(ctx, []driver.Claim{*w.claimed}, o)
 	if err != nil {
 		return nil, err
 	}

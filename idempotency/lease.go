@@ -18,7 +18,7 @@ const leaseMargin = abandonGrace + time.Second
 // acquire leases the key beyond one transaction.
 func (w *work[Tx]) acquire(ctx context.Context, o driver.BeginOptions) (*record, error) {
 	defer w.leave() // No connection is held while the handler calls other services.
-	leased, entry, err := w.m.leaser.Acquire(ctx, *w.claimed, o, w.m.cfg.HandlerTimeout+leaseMargin)
+	leased, entry, err := w.middleware.leaser.Acquire(ctx, *w.claimed, o, w.middleware.cfg.HandlerTimeout+leaseMargin)
 	if leased.Token != 0 { // Acquire may return a lease together with an error.
 		w.lease = &leased
 	}
@@ -38,7 +38,7 @@ func (w *work[Tx]) begin(ctx context.Context) error {
 	if err := w.enter(ctx); err != nil {
 		return err
 	}
-	batch, err := w.m.leaser.Resume(ctx, *w.lease, driver.ResumeOptions{LockTimeout: beginMargin, IdleTimeout: w.m.idleTimeout()})
+	batch, err := w.middleware.leaser.Resume(ctx, *w.lease, driver.ResumeOptions{LockTimeout: beginMargin, IdleTimeout: w.middleware.idleTimeout()})
 	if err != nil {
 		return err
 	}
@@ -48,10 +48,10 @@ func (w *work[Tx]) begin(ctx context.Context) error {
 
 // giveUp releases the key for the next attempt.
 func (w *work[Tx]) giveUp() {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(w.e.r.Context()), beginMargin)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(w.exchange.r.Context()), beginMargin)
 	defer cancel()
-	if err := w.m.leaser.GiveUp(ctx, *w.lease); err != nil && !errors.Is(err, inbox.ErrLeaseLost) {
-		w.m.warn(w.e, slog.LevelWarn, "idempotency: releasing the key failed: it stays in flight until its lease expires", err)
+	if err := w.middleware.leaser.GiveUp(ctx, *w.lease); err != nil && !errors.Is(err, inbox.ErrLeaseLost) {
+		w.middleware.warn(w.exchange, slog.LevelWarn, "idempotency: releasing the key failed: it stays in flight until its lease expires", err)
 	}
 }
 

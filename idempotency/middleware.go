@@ -278,7 +278,7 @@ func (e *exchange) streaming() bool { return e.rec != nil && e.rec.streaming }
 
 // attempt claims the key and runs the handler, or finds the request that has the key.
 func (m *Middleware[Tx]) attempt(e *exchange) (ending, error) {
-	w := &work[Tx]{m: m, e: e}
+	w := &work[Tx]{middleware: m, exchange: e}
 	defer w.close()
 	if err := w.enter(e.wait); err != nil {
 		return ending{}, err

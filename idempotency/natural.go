@@ -1,7 +1,6 @@
 package idempotency
 
 import (
-	"errors"
 	"net/http"
 	"strings"
 
@@ -20,7 +19,7 @@ import (
 //
 // It recognizes the errors of pgx, lib/pq, bun's pgdriver, go-sql-driver/mysql and modernc.org/sqlite.
 func NaturalKey(w http.ResponseWriter, err error, location string) bool {
-	if !isUniqueViolation(err) {
+	if !sqlstate.IsUniqueViolation(err) {
 		return false
 	}
 	if location != "" {
@@ -30,19 +29,6 @@ func NaturalKey(w http.ResponseWriter, err error, location string) bool {
 	p.Existing = location
 	p.write(w, noDocs)
 	return true
-}
-
-func isUniqueViolation(err error) bool {
-	const (
-		postgres         = "23505"
-		sqliteUnique     = 2067
-		sqlitePrimaryKey = 1555
-	)
-	if state := sqlstate.Equivalent(err); state != "" {
-		return state == postgres
-	}
-	var code interface{ Code() int }
-	return errors.As(err, &code) && (code.Code() == sqliteUnique || code.Code() == sqlitePrimaryKey)
 }
 
 // IfMatch checks that a PATCH or DELETE names the current version in If-Match. Repeating such a

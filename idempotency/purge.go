@@ -8,6 +8,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/purgeround"
 	"github.com/ackafter/ackafter/internal/retry"
 )
 
@@ -35,25 +36,15 @@ func (m *Middleware[Tx]) Purge(ctx context.Context) error {
 		// Longer than any transaction of a request.
 		Grace: max(inbox.DefaultPurgeGrace, m.cfg.HandlerTimeout+beginMargin+2*statementTimeout),
 	}
-	var roundStart time.Time // A round lasts while steps leave work.
-	inRound := false
+	var round purgeround.Round
 	for {
 		begun := time.Now()
-		if !inRound {
-			roundStart = begun
-		}
-		r.MinAge = r.Grace + begun.Sub(roundStart)
-		step, err := func() (driver.PurgeStep, error) {
-			ctx, cancel := context.WithTimeout(ctx, statementTimeout)
-			defer cancel()
-			return p.Purge(ctx, r)
-		}()
-		inRound = err == nil && step.Left && !step.Busy
+		_, err := round.Step(ctx, p, r, statementTimeout)
 		wait := purgeEvery
 		switch {
 		case err != nil && ctx.Err() == nil:
 			m.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "idempotency: expired keys cannot be purged", slog.String("consumer", m.name), slog.Any("error", err))
-		case inRound:
+		case round.Unfinished:
 			wait = max(purgePause, time.Since(begun)) // Half of one connection's time at most.
 		}
 		if !retry.Sleep(ctx, wait) {

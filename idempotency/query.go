@@ -42,11 +42,11 @@ func withQuery(query string, body []byte) []byte {
 
 // chooseClaim returns the claim of the query row if that row exists, and the request's own otherwise.
 func (w *work[Tx]) chooseClaim(ctx context.Context) (*driver.Claim, error) {
-	e := w.e
+	e := w.exchange
 	if e.queryRow == nil {
 		return &e.claim, nil
 	}
-	row, err := w.m.store.Lookup(ctx, e.queryRow.Key)
+	row, err := w.middleware.store.Lookup(ctx, e.queryRow.Key)
 	switch {
 	case errors.Is(err, inbox.ErrNotFound):
 		return &e.claim, nil
@@ -60,12 +60,12 @@ func (w *work[Tx]) chooseClaim(ctx context.Context) (*driver.Claim, error) {
 }
 
 // inQueryRow reports whether chooseClaim has chosen the query row.
-func (w *work[Tx]) inQueryRow() bool { return w.claimed == w.e.queryRow }
+func (w *work[Tx]) inQueryRow() bool { return w.claimed == w.exchange.queryRow }
 
 // writeQueryRow stores the encoded response in the query row, in the open transaction. The error wraps
 // inbox.ErrInFlight if an instance of the first release has taken that row meanwhile.
 func (w *work[Tx]) writeQueryRow(ctx context.Context, response []byte) error {
-	c := w.e.queryRow
+	c := w.exchange.queryRow
 	if c == nil || w.inQueryRow() {
 		return nil
 	}
@@ -74,14 +74,14 @@ func (w *work[Tx]) writeQueryRow(ctx context.Context, response []byte) error {
 		return err
 	}
 	same := func(claim *driver.Claim) { *claim = *c }
-	entry, err := w.m.store.Claim(ctx, tx, c.Consumer, c.MessageKey, same)
+	entry, err := w.middleware.store.Claim(ctx, tx, c.Consumer, c.MessageKey, same)
 	if err != nil {
 		return err
 	}
 	if !entry.Claimed() {
 		return fmt.Errorf("an instance of an older release has answered the request: %w", inbox.ErrInFlight)
 	}
-	if err := w.m.store.SaveResult(ctx, tx, c.Consumer, c.MessageKey, response, same); err != nil {
+	if err := w.middleware.store.SaveResult(ctx, tx, c.Consumer, c.MessageKey, response, same); err != nil {
 		return err
 	}
 	return w.batch.Finish(ctx, 0, true, response)

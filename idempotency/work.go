@@ -24,8 +24,8 @@ const (
 
 // work is a claimed key and the request's transaction.
 type work[Tx any] struct {
-	m *Middleware[Tx]
-	e *exchange
+	middleware *Middleware[Tx]
+	exchange   *exchange
 
 	entered bool                // see enter
 	claimed *driver.Claim       // the request's own, or that of its query row
@@ -80,20 +80,20 @@ func (w *work[Tx]) abandon() {
 		w.batch.Abort()
 	}
 	w.leave()
-	w.e.guard.Unlock(nil)
+	w.exchange.guard.Unlock(nil)
 }
 
 // run calls the handler.
 func (w *work[Tx]) run() {
-	e := w.e
-	timeout := w.m.cfg.HandlerTimeout
+	e := w.exchange
+	timeout := w.middleware.cfg.HandlerTimeout
 	// A disconnect does not cancel the handler, unless the response is already streaming. The client
 	// retries and gets the stored response.
 	ctx, cancel := context.WithCancelCause(context.WithoutCancel(e.r.Context()))
 	defer cancel(nil)
 	unwatch := func() bool { return true }
 	defer func() { unwatch() }()
-	e.rec = newRecorder(e.w, w.m.cfg.MaxAnswer, func() {
+	e.rec = newRecorder(e.w, w.middleware.cfg.MaxAnswer, func() {
 		unwatch = context.AfterFunc(e.r.Context(), func() { cancel(context.Cause(e.r.Context())) })
 	})
 	if timeout > 0 {
@@ -119,7 +119,7 @@ func (w *work[Tx]) run() {
 	w.scope.Open = func(ctx context.Context) (any, error) { return w.open(ctx) }
 	defer func() { _ = w.scope.End() }() // settle reports the error.
 	defer func() { w.pending = w.registered.Close(&e.after) }()
-	r := e.r.WithContext(context.WithValue(ctx, txKey[Tx]{w.m}, w))
+	r := e.r.WithContext(context.WithValue(ctx, txKey[Tx]{w.middleware}, w))
 	r.Body = e.body.reader()
 	r.ContentLength = e.body.size
 	r.TransferEncoding = nil
@@ -143,7 +143,7 @@ func (w *work[Tx]) settle() (ending, error) {
 	if err := w.scope.End(); err != nil {
 		return ending{ran: true}, err
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(w.e.r.Context()), statementTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(w.exchange.r.Context()), statementTimeout)
 	defer cancel()
 	w.noteTxUse(ctx)
 	found, err := w.end(ctx)
@@ -156,19 +156,19 @@ func (w *work[Tx]) settle() (ending, error) {
 // noteTxUse reports the run to the watch for handlers that ignore their transaction. The mode Leased is meant
 // for work outside it.
 func (w *work[Tx]) noteTxUse(ctx context.Context) {
-	switch watch := &w.m.unusedTx; {
+	switch watch := &w.middleware.unusedTx; {
 	case watch.Ended():
-	case w.started, w.m.cfg.Mode == Leased:
+	case w.started, w.middleware.cfg.Mode == Leased:
 		watch.End()
-	case w.e.rec.status < http.StatusBadRequest:
-		watch.Unused(ctx, w.m.cfg.Logger, w.m.name, false)
+	case w.exchange.rec.status < http.StatusBadRequest:
+		watch.Unused(ctx, w.middleware.cfg.Logger, w.middleware.name, false)
 	}
 }
 
 func (w *work[Tx]) end(ctx context.Context) (*record, error) {
-	rec := w.e.rec
+	rec := w.exchange.rec
 	keeps := rec.status < http.StatusBadRequest || rec.keep
-	if !keeps && !w.m.cfg.remembers(rec) {
+	if !keeps && !w.middleware.cfg.remembers(rec) {
 		return nil, w.undo(ctx)
 	}
 	if err := w.begin(connbudget.WithoutHandler(ctx)); err != nil { // The handler has returned.
@@ -179,13 +179,13 @@ func (w *work[Tx]) end(ctx context.Context) (*record, error) {
 			return nil, err
 		}
 	}
-	found, err := w.store(ctx, rec.response(w.m.cfg.Forget))
+	found, err := w.store(ctx, rec.response(w.middleware.cfg.Forget))
 	switch {
 	case !keeps: // Only the response was stored.
 	case err == nil:
-		w.e.after.Due = append(w.e.after.Due, w.pending...)
+		w.exchange.after.Due = append(w.exchange.after.Due, w.pending...)
 	case errors.Is(err, inbox.ErrCommitUnknown):
-		aftercommit.LogDropped(ctx, w.m.cfg.Logger, w.pending, err)
+		aftercommit.LogDropped(ctx, w.middleware.cfg.Logger, w.pending, err)
 	}
 	return found, err
 }
@@ -203,7 +203,7 @@ func (w *work[Tx]) store(ctx context.Context, a *storedResponse) (*record, error
 		return nil, err
 	}
 	w.lease = nil
-	return &record{inQueryRow: w.inQueryRow(), fingerprint: w.claimed.Fingerprint, response: a, by: w.e.message.ID}, nil
+	return &record{inQueryRow: w.inQueryRow(), fingerprint: w.claimed.Fingerprint, response: a, by: w.exchange.message.ID}, nil
 }
 
 // endUnknown finishes a request whose handler has ended the transaction itself. Its effects are
@@ -214,7 +214,7 @@ func (w *work[Tx]) endUnknown(ctx context.Context, cause error) ending {
 	w.batch.Abort()
 	found, err := w.again(ctx)
 	if err == nil && found == nil {
-		found, err = w.store(ctx, newStoredResponse(p.Status, http.Header{"Content-Type": {problemType}}, p.body(w.m.cfg.Docs)))
+		found, err = w.store(ctx, newStoredResponse(p.Status, http.Header{"Content-Type": {problemType}}, p.body(w.middleware.cfg.Docs)))
 	}
 	return ending{found: found, problem: p, err: errors.Join(cause, err)}
 }
@@ -236,7 +236,7 @@ func (w *work[Tx]) undo(ctx context.Context) error {
 	}
 	err := w.batch.Finish(ctx, 0, true, nil) // Finish returns a failed statement's error only if the run is reported as a success.
 	w.batch.Abort()
-	if err != nil && (errors.Is(err, inbox.ErrTxEnded) || w.m.store.Classify(err) == driver.ClassContention) {
+	if err != nil && (errors.Is(err, inbox.ErrTxEnded) || w.middleware.store.Classify(err) == driver.ClassContention) {
 		return err
 	}
 	return nil

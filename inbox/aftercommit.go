@@ -56,7 +56,7 @@ func (tx *transaction[Tx]) resolveAfterCommit(ctx context.Context, err error) {
 	case err == nil:
 		tx.after.Committed()
 	case errors.Is(err, ErrCommitUnknown): // A later replay does not show which run has committed.
-		aftercommit.LogDropped(ctx, tx.c.cfg.Logger, tx.after.Pending, err)
+		aftercommit.LogDropped(ctx, tx.consumer.cfg.Logger, tx.after.Pending, err)
 	}
 }
 
@@ -64,6 +64,6 @@ func (tx *transaction[Tx]) resolveAfterCommit(ctx context.Context, err error) {
 // cannot pile up.
 func (r *runner[Tx]) runAfterCommit(tx *transaction[Tx]) {
 	if len(tx.after.Due) > 0 {
-		r.c.afterCommit.Run(cause.With(r.workCtx, cause.Cause{Committed: true}), r.c.cfg.Logger, tx.after.Due)
+		r.consumer.afterCommit.Run(cause.With(r.workCtx, cause.Cause{Committed: true}), r.consumer.cfg.Logger, tx.after.Due)
 	}
 }

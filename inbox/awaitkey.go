@@ -35,16 +35,16 @@ func (tx *transaction[Tx]) deriveAgain(ctx context.Context) bool {
 	}
 	var derived *task
 	if t.row != nil {
-		derived = tx.c.newParkedTask(t.row, t.delivery)
+		derived = tx.consumer.newParkedTask(t.row, t.delivery)
 	} else {
-		derived = tx.c.newTask(t.message, t.delivery)
+		derived = tx.consumer.newTask(t.message, t.delivery)
 	}
 	if derived.awaitsKey() {
 		tx.failed = true
-		t.result = result{kind: resultFailed, err: tx.c.judge(ctx, t, derived.key.err)}
+		t.result = result{kind: resultFailed, err: tx.consumer.judge(ctx, t, derived.key.err)}
 		return false
 	}
-	tx.c.health.postponed.forget(t.claim.Key)
+	tx.consumer.health.postponed.forget(t.claim.Key)
 	t.claim = derived.claim
 	t.key = derived.key
 	t.previous = derived.previous

@@ -204,19 +204,19 @@ func (c *Consumer[Tx]) ownFindings() []Finding {
 // checkAtStart logs the findings, once per consumer. Run neither waits for it nor fails because
 // of it.
 func (r *runner[Tx]) checkAtStart() {
-	if r.receiveCtx.Err() != nil || !r.c.advised.CompareAndSwap(false, true) {
+	if r.receiveCtx.Err() != nil || !r.consumer.advised.CompareAndSwap(false, true) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(r.receiveCtx, startCheckTimeout)
 	defer cancel()
-	window, windowErr := checkWindow(ctx, r.c.cfg.Retention, r.src, r.c.cfg.OnOutsideWindow)
-	advised, err := r.c.advise(ctx, true)
-	logged := r.c.can.StartFindings(abilities.Consumer) // by prepare
+	window, windowErr := checkWindow(ctx, r.consumer.cfg.Retention, r.src, r.consumer.cfg.OnOutsideWindow)
+	advised, err := r.consumer.advise(ctx, true)
+	logged := r.consumer.can.StartFindings(abilities.Consumer) // by prepare
 	advised = slices.DeleteFunc(slices.Clone(advised), func(f Finding) bool { return slices.Contains(logged, f) })
-	r.c.logFindings(r.receiveCtx, slices.Concat(r.c.ownFindings(), window, advised))
+	r.consumer.logFindings(r.receiveCtx, slices.Concat(r.consumer.ownFindings(), window, advised))
 	if err := errors.Join(windowErr, err); err != nil {
-		r.c.cfg.Logger.LogAttrs(r.receiveCtx, slog.LevelDebug, "inbox: the settings could not be checked",
-			slog.String("consumer", r.c.name), slog.Any("error", err))
+		r.consumer.cfg.Logger.LogAttrs(r.receiveCtx, slog.LevelDebug, "inbox: the settings could not be checked",
+			slog.String("consumer", r.consumer.name), slog.Any("error", err))
 	}
 }
 

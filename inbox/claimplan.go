@@ -41,7 +41,7 @@ func (tx *transaction[Tx]) planClaims() {
 				leaders[secondKey] = t
 			}
 			t.claim.Attempt = t.failures + 1
-			tx.claims = tx.c.appendClaims(tx.claims, t)
+			tx.claims = tx.consumer.appendClaims(tx.claims, t)
 		case bytes.Equal(leader.claim.Fingerprint, t.claim.Fingerprint) && !t.fromParked(): // Deleting a parked row needs its own claim.
 			t.leader = leader
 		default:

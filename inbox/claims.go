@@ -23,7 +23,7 @@ func (tx *transaction[Tx]) shouldRun(ctx context.Context, t *task) (bool, error)
 	}
 	var e Entry
 	if t.index >= 0 {
-		e = tx.c.entryOf(t, tx.batch.Entries())
+		e = tx.consumer.entryOf(t, tx.batch.Entries())
 		t.behind = e.Behind
 		if err := tx.addClaimFacts(ctx, &f, t, e); err != nil {
 			return false, err
@@ -32,7 +32,7 @@ func (tx *transaction[Tx]) shouldRun(ctx context.Context, t *task) (bool, error)
 	if d := decide(f); d != runHandler {
 		return false, tx.carryOut(ctx, d, t, e)
 	}
-	if !tx.c.gate.Start(tx.ticket) {
+	if !tx.consumer.gate.Start(tx.ticket) {
 		tx.refused = true
 		tx.carryOver(t)
 		return false, nil
@@ -51,7 +51,7 @@ func (tx *transaction[Tx]) addClaimFacts(ctx context.Context, f *facts, t *task,
 		f.claim = claimSeen
 	case e.Outcome == FirstAttempt:
 		f.claim = claimNew
-		f.outsideWindow = e.Behind != nil && tx.c.cfg.OnOutsideWindow != OutsideWindowProcess
+		f.outsideWindow = e.Behind != nil && tx.consumer.cfg.OnOutsideWindow != OutsideWindowProcess
 		f.originalCouldRun = tx.cannotStopOriginal(t)
 		f.lost = t.lost()
 		f.recalled = t.recalled()
@@ -149,7 +149,7 @@ func (tx *transaction[Tx]) commitDeletesRow(t *task) bool {
 // withoutClaim gives a duplicate its leader's result. Any other message waits, and blocks its lane.
 func (tx *transaction[Tx]) withoutClaim(t *task) {
 	switch leader := t.leader; {
-	case leader != nil && tx.c.bulk && leader.result.kind == resultPending && !tx.blocked[leader.lane()]:
+	case leader != nil && tx.consumer.bulk && leader.result.kind == resultPending && !tx.blocked[leader.lane()]:
 		// The leader has yet to run, with the whole set.
 	case leader != nil && t.copyLeader():
 	case leader != nil, tx.unclaimed[t.lane()]:
@@ -171,7 +171,7 @@ func (t *task) copyLeader() bool {
 // outsideWindow applies Config.OnOutsideWindow to a message that may not run.
 func (tx *transaction[Tx]) outsideWindow(ctx context.Context, t *task) error {
 	t.result = result{kind: resultDone, outcome: OutsideWindow}
-	skips := tx.c.cfg.OnOutsideWindow == OutsideWindowSkip && !t.fromParked() // An operator has asked for that message to run.
+	skips := tx.consumer.cfg.OnOutsideWindow == OutsideWindowSkip && !t.fromParked() // An operator has asked for that message to run.
 	if !tx.canPark || skips {
 		return nil
 	}
@@ -209,7 +209,7 @@ func (tx *transaction[Tx]) seenBefore(ctx context.Context, t *task, e Entry) err
 // conflict applies Config.OnConflict.
 func (tx *transaction[Tx]) conflict(ctx context.Context, t *task, first *Record) error {
 	t.result = result{kind: resultDone, outcome: Conflict, first: first, value: first.Result}
-	policy := tx.c.cfg.OnConflict
+	policy := tx.consumer.cfg.OnConflict
 	if policy == ConflictFail {
 		tx.blocked.add(t.lane())
 	}

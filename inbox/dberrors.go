@@ -4,7 +4,6 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -39,19 +38,14 @@ func (r *rejections) lasting(err error) bool {
 // misconfigured reports whether a working server rejects the login, the TLS settings, the
 // database's name or the inbox's SQL.
 func misconfigured(err error) bool {
-	switch sqlstate.Equivalent(err) {
-	case "28000", "28P01", "3D000", "42501": // login refused, no such database, no privilege
-		return true
-	case "08P01": // PgBouncer uses this code for outages too, and does not translate its texts.
+	state := sqlstate.Equivalent(err)
+	switch state {
+	case sqlstate.ProtocolViolation: // PgBouncer uses this code for outages too, and does not translate its texts.
 		return strings.Contains(err.Error(), "authentication failed") || strings.Contains(err.Error(), "no such database") || strings.Contains(err.Error(), "no such user")
 	case "":
-		if tlsMismatch(err) {
-			return true
-		}
+		return tlsMismatch(err) || sqlstate.IsUnusableFile(err)
 	}
-	const cannotOpen, notADatabase = 14, 26
-	code := sqliteCode(err)
-	return unsupported(err) || code == cannotOpen || code == notADatabase
+	return sqlstate.RefusesLogin(state) || sqlstate.IsDenied(err) || sqlstate.IsUnsupported(err)
 }
 
 // tlsMismatch reports whether the server's certificate is not trusted, or the server has no
@@ -64,18 +58,6 @@ func tlsMismatch(err error) bool {
 		strings.HasSuffix(err.Error(), "server does not support TLS")
 }
 
-// unsupported reports whether the server lacks a feature, syntax, function or setting.
-func unsupported(err error) bool {
-	return slices.Contains([]string{"0A000", "42601", "42883", "42704"}, sqlstate.Equivalent(err))
-}
-
-// rejectsStatement reports whether the database rejects the inbox's own SQL, as when a privilege or
-// a column is missing. No message can cause that.
-func rejectsStatement(err error) bool {
-	const syntaxOrAccess = "42"
-	return strings.HasPrefix(sqlstate.Equivalent(err), syntaxOrAccess) || unsupported(err)
-}
-
 // explainForeignStatement adds the remedy to the error of sql.Tx.Stmt. database/sql has no value for that error, and
 // returns it without calling the store.
 func explainForeignStatement(err error) error {
@@ -84,20 +66,4 @@ func explainForeignStatement(err error) error {
 		return err
 	}
 	return fmt.Errorf("%w: prepare the statement on the handler's transaction", err)
-}
-
-// exhausted reports whether the database says that it is out of disk, memory or connections.
-func exhausted(err error) bool {
-	const noMemory, inputOutput, full = 7, 10, 13
-	code := sqliteCode(err)
-	return slices.Contains([]string{"53000", "53100", "53200", "53300"}, sqlstate.Equivalent(err)) || code == noMemory || code == inputOutput || code == full
-}
-
-// sqliteCode returns the primary result code of an SQLite error, or 0 for another error.
-func sqliteCode(err error) int {
-	var sqlite interface{ Code() int }
-	if !errors.As(err, &sqlite) {
-		return 0
-	}
-	return sqlite.Code() & 0xff
 }

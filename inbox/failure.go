@@ -15,7 +15,7 @@ import (
 // handlerFailed handles a run that returned an error. rollbackErr is the error of rolling it back.
 func (tx *transaction[Tx]) handlerFailed(ctx context.Context, group []*task, run handlerRun, rollbackErr error) error {
 	switch {
-	case tx.c.isDatabaseError(run.err) && !errors.Is(rollbackErr, ErrTxEnded):
+	case tx.consumer.isDatabaseError(run.err) && !errors.Is(rollbackErr, ErrTxEnded):
 		return &txError{stage: stageHandler, err: run.err}
 	case rollbackErr != nil:
 		return tx.broken(group, run, rollbackErr)
@@ -28,7 +28,7 @@ func (tx *transaction[Tx]) finishFailed(ctx context.Context, group []*task, run 
 	switch {
 	case !errors.Is(err, ErrSwallowed):
 		return tx.broken(group, run, err)
-	case tx.c.store.Classify(err) != driver.ClassMessage:
+	case tx.consumer.store.Classify(err) != driver.ClassMessage:
 		return &txError{stage: stageHandler, err: err}
 	}
 	return tx.rolledBack(ctx, group, handlerRun{err: err, cause: run.cause})
@@ -45,7 +45,7 @@ func (c *Consumer[Tx]) isDatabaseError(err error) bool {
 	case driver.ClassContention:
 		return true
 	case driver.ClassUnavailable:
-		return sqliteCode(err) != 0 || sqlstate.Equivalent(err) != ""
+		return sqlstate.PrimaryResultCode(err) != 0 || sqlstate.Equivalent(err) != ""
 	}
 	return false
 }
@@ -74,9 +74,9 @@ func (tx *transaction[Tx]) rolledBack(ctx context.Context, group []*task, run ha
 
 // attemptFailed parks a failed message, unless its next attempt comes soon.
 func (tx *transaction[Tx]) attemptFailed(ctx context.Context, t *task, err error) error {
-	err = tx.c.judge(ctx, t, err)
+	err = tx.consumer.judge(ctx, t, err)
 	tx.failed = true
-	request, _ := tx.c.nextAttempt(t, t.failuresWith(err), err)
+	request, _ := tx.consumer.nextAttempt(t, t.failuresWith(err), err)
 	switch {
 	case request == nil || !tx.canPark:
 		t.result = result{kind: resultFailed, err: err, ran: true}
@@ -157,7 +157,7 @@ func (tx *transaction[Tx]) broken(group []*task, run handlerRun, err error) erro
 			t.result = result{kind: resultLost}
 			failed.culprits = group
 		}
-	case run.cause != nil, isContextError(run.err), tx.c.isMisuse(err):
+	case run.cause != nil, isContextError(run.err), tx.consumer.isMisuse(err):
 		// The handler's timeout or its own context closed the connection, or the handler misused the
 		// connection.
 		t.result = result{kind: resultFailed, ran: true, err: cmp.Or(run.errWithCause(), err)}

@@ -45,5 +45,5 @@ func (r *runner[Tx]) ackFiltered(t *task) {
 	ctx, cancel := r.ackContext()
 	defer cancel()
 	r.ack(ctx, t)
-	r.c.reportFiltered(ctx, t)
+	r.consumer.reportFiltered(ctx, t)
 }

@@ -150,7 +150,7 @@ func (t *task) failureVerdict() pause.Verdict {
 // chooseNextProbe makes the next probe use another message after a probe has failed, because that message may be
 // a poison message: one that fails every time. Such messages often arrive together, and fill the parked table.
 func (r *runner[Tx]) chooseNextProbe(v pause.Verdict) {
-	if !v.IsFailure() || !r.c.gate.Probing() {
+	if !v.IsFailure() || !r.consumer.gate.Probing() {
 		return
 	}
 	r.returnParked(func(*task) bool { return true })

@@ -59,14 +59,14 @@ func (tx *transaction[Tx]) handle(ctx context.Context, group []*task) error {
 	messages := newMessages(group)
 	handlerCtx := tx.contexts.loss.start(group)
 	defer tx.contexts.loss.stop()
-	handlerCtx = tx.c.withCause(handlerCtx, handlerTx, messages)
+	handlerCtx = tx.consumer.withCause(handlerCtx, handlerTx, messages)
 	from := cause.From(handlerCtx)
-	handlerCtx, ended := tx.c.onHandle(handlerCtx, messages)
+	handlerCtx, ended := tx.consumer.onHandle(handlerCtx, messages)
 	var rolledBack error // why, for the hooks
 	defer func() { ended.call(rolledBack) }()
 
-	handlerCtx, returned := handlerwatch.Start(handlerCtx, tx.c.store)
-	handlerCtx, cancel := tx.c.handlerContext(handlerCtx)
+	handlerCtx, returned := handlerwatch.Start(handlerCtx, tx.consumer.store)
+	handlerCtx, cancel := tx.consumer.handlerContext(handlerCtx)
 	defer cancel()
 	run := tx.invoke(handlerCtx, handlerTx, messages)
 	pending := from.After.Close(&tx.after)
@@ -76,7 +76,7 @@ func (tx *transaction[Tx]) handle(ctx context.Context, group []*task) error {
 		tx.batch.Abort()
 		return tx.broken(group, run, run.err)
 	}
-	tx.c.health.ignored.noteRouter(ctx, tx.c.cfg.Logger, messages[0])
+	tx.consumer.health.ignored.noteRouter(ctx, tx.consumer.cfg.Logger, messages[0])
 	returned(run.err)
 	skipped, skip := skipReason(run.err)
 	ok := run.err == nil || skip
@@ -162,7 +162,7 @@ func newMessages(tasks []*task) []*Message {
 // invoke runs the handler in another goroutine, so that the loop can abandon a handler that ignores
 // its context.
 func (tx *transaction[Tx]) invoke(ctx context.Context, handlerTx Tx, messages []*Message) handlerRun {
-	c := tx.c
+	c := tx.consumer
 	done := tx.contexts.returned
 	running := c.health.handlerStarted(messages)
 	tx.handlers.start(func() {

@@ -13,12 +13,12 @@ import (
 )
 
 func (r *runner[Tx]) env() job.Env {
-	return job.Env{Consumer: r.c.name, Worker: r.c.cfg.Worker, Log: r.log, DB: r.c.store, Gate: r.c.gate}
+	return job.Env{Consumer: r.consumer.name, Worker: r.consumer.cfg.Worker, Log: r.log, DB: r.consumer.store, Gate: r.consumer.gate}
 }
 
 func (r *runner[Tx]) newCrashGuard() *crashguard.Guard {
-	cfg := r.c.cfg
-	store := r.c.can.CrashCounter
+	cfg := r.consumer.cfg
+	store := r.consumer.can.CrashCounter
 	if store == nil || cfg.Retry.MaxCrashes <= 0 {
 		return nil
 	}
@@ -27,8 +27,8 @@ func (r *runner[Tx]) newCrashGuard() *crashguard.Guard {
 
 // startJobs starts the background jobs, one goroutine each. They end when the stop begins.
 func (r *runner[Tx]) startJobs() {
-	c := r.c
-	cfg := r.c.cfg
+	c := r.consumer
+	cfg := r.consumer.cfg
 	start := r.goroutines.Go
 	start(r.checkAtStart)
 	start(func() { c.gate.ProbeDatabase(r.receiveCtx, r.probeDatabase) })
@@ -78,7 +78,7 @@ func (r *runner[Tx]) startJobs() {
 func (r *runner[Tx]) probeDatabase() error {
 	ctx, cancel := context.WithTimeout(r.receiveCtx, job.ProbeTimeout)
 	defer cancel()
-	err := r.c.store.Check(ctx)
+	err := r.consumer.store.Check(ctx)
 	if job.IsSetupError(err) && r.receiveCtx.Err() == nil {
 		r.fail(err)
 	}

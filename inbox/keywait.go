@@ -47,7 +47,7 @@ type keyWaitPolicy struct {
 
 // chooseKeyWait returns how long the transaction's claim waits for other transactions.
 func (tx *transaction[Tx]) chooseKeyWait() time.Duration {
-	limit := tx.c.cfg.LockTimeout
+	limit := tx.consumer.cfg.LockTimeout
 	first := tx.tasks[0]
 	switch {
 	case tx.duplicate:
@@ -58,7 +58,7 @@ func (tx *transaction[Tx]) chooseKeyWait() time.Duration {
 		return limit
 	case tx.splitFromBatch && first.keyWaits == 0:
 		return min(tx.keyWait.choose(0), shortKeyWait)
-	case tx.c.can.SingleWriter(): // No other message could run meanwhile.
+	case tx.consumer.can.SingleWriter(): // No other message could run meanwhile.
 		return limit
 	}
 	return tx.keyWait.choose(first.keyWaits)
@@ -124,10 +124,10 @@ func (r *runner[Tx]) retryClaim(it *item, err *txError) {
 		t.keyWaitFrom = time.Now().Add(-err.shortWait)
 	}
 	t.keyWaits++
-	it.Delay = retry.Delay(t.keyWaits, max(r.c.cfg.Retry.Backoff, retry.MinBackoff), r.longestWait())
+	it.Delay = retry.Delay(t.keyWaits, max(r.consumer.cfg.Retry.Backoff, retry.MinBackoff), r.longestWait())
 	if err.shortWait > 0 {
-		it.Delay = max(it.Delay, r.keyWait.retryDelay(r.c.cfg.Workers, r.longestWait()))
-		if time.Since(t.keyWaitFrom) < r.c.cfg.LockTimeout {
+		it.Delay = max(it.Delay, r.keyWait.retryDelay(r.consumer.cfg.Workers, r.longestWait()))
+		if time.Since(t.keyWaitFrom) < r.consumer.cfg.LockTimeout {
 			return
 		}
 	}

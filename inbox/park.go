@@ -66,7 +66,7 @@ func (c *Consumer[Tx]) Park(ctx context.Context, m *broker.Message, failed error
 	ctx = connbudget.With(ctx, connbudget.Use{Owner: c.name, Workers: c.askedWorkers})
 	var handlers handlerPool // No handler runs.
 	for try := 1; ; try++ {
-		tx := &transaction[Tx]{c: c, tasks: []*task{t}, handlers: &handlers, canPark: true, duplicate: duplicate}
+		tx := &transaction[Tx]{consumer: c, tasks: []*task{t}, handlers: &handlers, canPark: true, duplicate: duplicate}
 		err := tx.run(ctx)
 		if err == nil {
 			break

@@ -25,9 +25,9 @@ func (c *Consumer[Tx]) order() driver.Order {
 // loop as messages from the source.
 func (r *runner[Tx]) startPoller() {
 	r.poller = retrypoller.New(retrypoller.Config{
-		Env: r.env(), Store: r.c.can.Parker, Loop: r, Order: r.c.order(), Interval: r.c.cfg.Parking.Poll, Lease: r.c.cfg.Parking.Lease,
+		Env: r.env(), Store: r.consumer.can.Parker, Loop: r, Order: r.consumer.order(), Interval: r.consumer.cfg.Parking.Poll, Lease: r.consumer.cfg.Parking.Lease,
 	})
-	r.c.pollers.Store(r.poller, nil)
+	r.consumer.pollers.Store(r.poller, nil)
 	r.goroutines.Go(func() {
 		if err := r.poller.Run(r.receiveCtx); err != nil {
 			r.fail(fmt.Errorf("poll for parked messages: %w", err))
@@ -37,9 +37,9 @@ func (r *runner[Tx]) startPoller() {
 
 // Enqueue implements retrypoller.Loop.
 func (r *runner[Tx]) Enqueue(row *driver.ParkedRecord, d *broker.Delivery) {
-	t := r.c.newParkedTask(row, d)
+	t := r.consumer.newParkedTask(row, d)
 	t.suspicion = r.blame.ofRow(row.ID)
-	r.queue.PutAll([]lanes.Incoming[*task]{{Lane: d.Lane, Value: t, Size: row.Message.Size(), Due: true, First: r.c.gate.Probing()}})
+	r.queue.PutAll([]lanes.Incoming[*task]{{Lane: d.Lane, Value: t, Size: row.Message.Size(), Due: true, First: r.consumer.gate.Probing()}})
 }
 
 // Dequeue implements retrypoller.Loop.
@@ -164,7 +164,7 @@ func (r *runner[Tx]) finishParked(it *item) {
 	case t.result.kind == resultBlocked:
 		r.poller.Return(t.delivery)
 	default:
-		r.poller.Done(t.delivery, finished && (t.result.outcome != Dead || !r.c.order().BlockedByDead))
+		r.poller.Done(t.delivery, finished && (t.result.outcome != Dead || !r.consumer.order().BlockedByDead))
 	}
 }
 

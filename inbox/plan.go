@@ -172,7 +172,7 @@ func (c *Consumer[Tx]) plan(ctx context.Context, source broker.Source, cfg *Plan
 	if isNil(source) {
 		return nil, errors.New("source: must not be nil")
 	}
-	p := &planner[Tx]{c: c, cfg: cfg.withDefaults(), source: source}
+	p := &planner[Tx]{consumer: c, cfg: cfg.withDefaults(), source: source}
 	defer func() { err = errors.Join(err, p.end(ctx)) }()
 	p.peeker = c.can.Peeker
 	if p.peeker == nil {
@@ -231,12 +231,12 @@ func (c *PlanConfig) withDefaults() PlanConfig {
 
 // planner is the state of one Plan.
 type planner[Tx any] struct {
-	c      *Consumer[Tx]
-	cfg    PlanConfig
-	peeker driver.Peeker
-	source broker.Source
-	ranged broker.Range // nil if the source is not a Range
-	report *PlanReport
+	consumer *Consumer[Tx]
+	cfg      PlanConfig
+	peeker   driver.Peeker
+	source   broker.Source
+	ranged   broker.Range // nil if the source is not a Range
+	report   *PlanReport
 
 	held  int // messages held from a source that is not a Range
 	bytes int64
@@ -254,7 +254,7 @@ type (
 func (p *planner[Tx]) begin() {
 	p.ranged, _ = p.source.(broker.Range)
 	p.report = &PlanReport{
-		Consumer: p.c.name, Counts: map[PlanOutcome]int64{}, Samples: map[PlanOutcome][]PlanSample{}, Last: map[string]broker.Position{},
+		Consumer: p.consumer.name, Counts: map[PlanOutcome]int64{}, Samples: map[PlanOutcome][]PlanSample{}, Last: map[string]broker.Position{},
 	}
 	p.seen = map[planKey]planPrint{}
 }
@@ -331,7 +331,7 @@ func (p *planner[Tx]) progress() {
 
 // end closes the source, which returns the held messages to the broker.
 func (p *planner[Tx]) end(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), p.c.cfg.AckTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), p.consumer.cfg.AckTimeout)
 	defer cancel()
 	if err := p.source.Close(ctx); err != nil {
 		return fmt.Errorf("close the source: %w", err)
@@ -344,13 +344,13 @@ func (p *planner[Tx]) look(ctx context.Context, ds []*broker.Delivery) error {
 	tasks := make([]*task, len(ds))
 	var claims []driver.Claim
 	for i, d := range ds {
-		t := p.c.newTask(d.Message, nil)
+		t := p.consumer.newTask(d.Message, nil)
 		if t.awaitsKey() {
 			return keyUnavailable(t.key.err)
 		}
 		t.index = -1
 		if t.hasKey() {
-			claims = p.c.appendClaims(claims, t)
+			claims = p.consumer.appendClaims(claims, t)
 		}
 		tasks[i] = t
 	}
@@ -367,7 +367,7 @@ func (p *planner[Tx]) look(ctx context.Context, ds []*broker.Delivery) error {
 	for _, t := range tasks {
 		var e Entry
 		if t.index >= 0 {
-			e = p.c.entryOf(t, entries)
+			e = p.consumer.entryOf(t, entries)
 		}
 		p.count(t, e)
 	}

@@ -3,10 +3,7 @@ package inbox
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"slices"
-	"time"
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/driver"
@@ -24,6 +21,8 @@ import (
 //   - A marker stops only the old release. For the new one, the new key decides.
 //   - Parking a message under its new key commits its marker too. The old release runs any parked row under the row's
 //     key, and would otherwise also run a duplicate under the previous key.
+//
+// previouskeyparked.go has the exceptions for parked messages.
 
 // previousKey is the state of a task whose consumer has a Config.PreviousKey.
 type previousKey struct {
@@ -34,9 +33,9 @@ type previousKey struct {
 	parksUnderNewKey bool
 	// overridesConflict: a conflict under the previous key does not stop it, because an operator has retried it.
 	overridesConflict bool
-	// unlabelled: the row under the previous key has to stop the new release too.
-	unlabelled bool
-	// ignoresTwin: see retryIgnoringTwin.
+	// corrected: an operator has changed the body, so the row under the previous key has to stop the new release too.
+	corrected bool
+	// ignoresTwin: each release has parked the message, and the other row must not stop this one.
 	ignoresTwin bool
 }
 
@@ -68,44 +67,6 @@ func (c *Consumer[Tx]) derivePrevious(m *broker.Message, newKey string) (*previo
 	return &previousKey{key: key, index: -1, parksUnderNewKey: column.Key(newKey) == newKey}, nil
 }
 
-// rekeyParked gives a parked message both keys, whichever of them its row has. It reports false if it has neither.
-// The row keeps its key, and so its place in the lane.
-func (c *Consumer[Tx]) rekeyParked(t *task, row *driver.ParkedRecord) bool {
-	if c.cfg.PreviousKey == nil {
-		return false
-	}
-	newKey, err := c.messageKey(t.message)
-	if isTemporary(err) {
-		t.key = statusOf(err)
-	}
-	if err != nil {
-		return false
-	}
-	p, err := c.derivePrevious(t.message, newKey)
-	if isTemporary(err) {
-		t.key = statusOf(err)
-		return false
-	}
-	if err != nil {
-		t.mustPark = deadLetter(ReasonPermanent, err)
-		return false
-	}
-	hasEitherKey := row.MessageKey == column.Key(newKey) || row.MessageKey == column.Key(p.key)
-	if !hasEitherKey && !needsKey(row) {
-		return false
-	}
-	p.parksUnderNewKey = row.MessageKey == newKey && !needsKey(row)
-	// A row under the new key has passed the check of its previous key, or it was a conflict and has been retried.
-	// Under ConflictFail, the loop itself makes a conflict due again.
-	retriedConflict := row.Reason == ReasonConflict && c.cfg.OnConflict != ConflictFail
-	p.overridesConflict = p.parksUnderNewKey || retriedConflict
-	// A correction may have changed the new key. A redelivery of the original must still be a duplicate.
-	p.unlabelled = isCorrected(t.message) && row.MessageKey == column.Key(p.key)
-	t.claim.MessageKey = newKey
-	t.previous = p
-	return true
-}
-
 // secondKey returns the previous key, if it needs a claim of its own.
 func (t *task) secondKey() (Key, bool) {
 	if t.previous == nil {
@@ -133,7 +94,7 @@ func (c *Consumer[Tx]) appendClaims(claims []driver.Claim, t *task) []driver.Cla
 	marker.Lane = ""
 	marker.Parked = driver.Lease{}
 	marker.OwnRow = t.claim.Parked.ID
-	if !t.previous.unlabelled {
+	if !t.previous.corrected {
 		marker.Worker += c.keyChange.MarkerLabel(t.claim.MessageKey)
 	}
 	t.previous.index = len(claims)
@@ -146,25 +107,36 @@ func (c *Consumer[Tx]) entryOf(t *task, entries []Entry) Entry {
 	if t.previous == nil {
 		return own
 	}
-	if isMarker(own.Stored) && c.keyChange.Wrote(own.Stored.Worker) {
+	if isMarker(own.Stored) && c.writtenByNewRelease(own.Stored) {
 		own.Outcome = Conflict // Its new key is the previous key of another event, even if their bodies are equal.
 	}
 	if !own.Claimed() || t.previous.index < 0 {
 		return own
 	}
 	old := c.resolveConflict(t, entries[t.previous.index])
-	switch {
-	case old.Claimed():
+	if old.Claimed() {
 		own.Behind = cmp.Or(own.Behind, old.Behind)
 		return own
-	case old.Stored != nil && c.keyChange.Wrote(old.Stored.Worker):
-		return own
-	case isMarker(old.Stored):
-		return old // A change that was rolled back may have handled the message under a key that nobody can derive now.
-	case t.previous.overridesConflict && old.Outcome != Replay:
-		return own
 	}
-	return old
+	if c.previousKeyDecides(t, old) {
+		return old
+	}
+	return own
+}
+
+// previousKeyDecides reports whether what holds t's previous key stops t, although its new key is free.
+func (c *Consumer[Tx]) previousKeyDecides(t *task, old Entry) bool {
+	if c.writtenByNewRelease(old.Stored) {
+		return false
+	}
+	// A change that was rolled back may have handled the message under a key that nobody can derive now.
+	ofAnotherChange := isMarker(old.Stored)
+	overridden := t.previous.overridesConflict && old.Outcome != Replay
+	return ofAnotherChange || !overridden
+}
+
+func (c *Consumer[Tx]) writtenByNewRelease(row *Record) bool {
+	return row != nil && c.keyChange.Wrote(row.Worker)
 }
 
 func isMarker(row *Record) bool { return row != nil && keychange.IsMarker(row.Worker) }
@@ -181,19 +153,6 @@ func withRetryAdvice(conflict error, t *task, first *Record) error {
 	return fmt.Errorf("%w; the conflict is with the previous key: a retry runs the message, so retry it only if its event was not handled", conflict)
 }
 
-// cannotStopOriginal reports whether t is a corrected message whose previous key has a row of the new release. If the
-// correction has changed the new key, a redelivery of the original would pass that row and run too.
-func (tx *transaction[Tx]) cannotStopOriginal(t *task) bool {
-	if t.previous == nil || !t.previous.unlabelled || t.previous.index < 0 {
-		return false
-	}
-	old := tx.batch.Entries()[t.previous.index]
-	return old.Stored != nil && tx.c.keyChange.Wrote(old.Stored.Worker)
-}
-
-var errCorrectedBehindMarker = errors.New("inbox: another message has taken the previous key, so the original could run too: " +
-	"publish the corrected body as a new message, and discard this one")
-
 // keepMarker makes the transaction commit t's claim of its previous key, if it holds that. The old release
 // returns result for a replay.
 func (tx *transaction[Tx]) keepMarker(ctx context.Context, t *task, result []byte) error {
@@ -206,61 +165,6 @@ func (tx *transaction[Tx]) keepMarker(ctx context.Context, t *task, result []byt
 	}
 	return nil
 }
-
-// headerNoMarker is on a message that was parked without a marker, because its new key is long. Its value is
-// the time of that. It is a stored format.
-const headerNoMarker = "ackafter-no-marker"
-
-// messageToPark returns t's message, with headerNoMarker if that applies.
-func (t *task) messageToPark() *broker.Message {
-	if t.previous == nil || t.previous.parksUnderNewKey || t.fromParked() {
-		return t.message
-	}
-	m := *t.message
-	m.Headers = append(slices.Clip(m.Headers), broker.Header{Name: headerNoMarker, Value: time.Now().UTC().AppendFormat(nil, time.RFC3339Nano)})
-	return &m
-}
-
-// outlastedKeyChange reports whether the old release may have handled a duplicate of the parked t, under a key that
-// the consumer no longer claims. The old release stops a window before Config.PreviousKey is removed.
-func (c *Consumer[Tx]) outlastedKeyChange(t *task) bool {
-	value, lacksMarker := t.message.Headers.Get(headerNoMarker)
-	claimsOnlyNewKey := t.previous == nil && t.hasKey() && !needsKey(t.row)
-	if !lacksMarker || !claimsOnlyNewKey || c.cfg.OnOutsideWindow == OutsideWindowProcess {
-		return false
-	}
-	parkedAt, err := time.Parse(time.RFC3339Nano, string(value))
-	return err == nil && time.Since(parkedAt) > c.cfg.Retention
-}
-
-// retryIgnoringTwin reports whether t runs again, in a transaction that ignores other parked rows. A message with a long
-// new key is parked without a marker, so each release may have parked it, and each row would stop the other. The row under the
-// previous key then runs, and its success deletes both.
-func (tx *transaction[Tx]) retryIgnoringTwin(t *task) bool {
-	if t.previous == nil || t.previous.ignoresTwin {
-		return false
-	}
-	isLong := column.Key(t.claim.MessageKey) != t.claim.MessageKey
-	twinHasNewKey := !tx.batch.Entries()[t.index].Claimed()
-	if !isLong || !twinHasNewKey {
-		return false
-	}
-	t.previous.ignoresTwin = true
-	t.alone = true
-	tx.blocked.add(t.lane())
-	return true
-}
-
-// dropHandledRow discards the parked row of a message that its previous key has stopped. Commit would leave the
-// row, because the new key was free.
-func (tx *transaction[Tx]) dropHandledRow(ctx context.Context, t *task) error {
-	if !t.fromParked() || !tx.batch.Entries()[t.index].Claimed() {
-		return nil
-	}
-	return tx.parkKeepingOutcome(ctx, t, &parkRequest{state: driver.ParkedDiscarded, reason: ReasonConflict, err: errHandledBefore})
-}
-
-var errHandledBefore = errors.New("inbox: the old release has handled the message's previous key")
 
 // originKey returns the key from which m's outbox ids derive. That is the previous key, so that both releases derive the
 // same ids, unless two events could then share them. unique says that the rest of the origin tells all events apart.

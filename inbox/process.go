@@ -69,7 +69,7 @@ func (c *Consumer[Tx]) Process(ctx context.Context, m *broker.Message) (Result, 
 		if err != nil {
 			return Result{Key: t.claim.Key}, c.notHandled(ctx, t, errors.Join(unknown, err))
 		}
-		tx := &transaction[Tx]{c: c, tasks: []*task{t}, handlers: &handlers, ticket: ticket}
+		tx := &transaction[Tx]{consumer: c, tasks: []*task{t}, handlers: &handlers, ticket: ticket}
 		payload := t.payload
 		err = tx.run(ctx)
 		due = append(due, tx.after.Due...)

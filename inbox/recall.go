@@ -52,8 +52,8 @@ func (r *runner[Tx]) nack(tasks []*task) {
 	defer cancel()
 	for _, t := range tasks {
 		if err := t.delivery.Nack(ctx, 0); err != nil && !errors.Is(err, broker.ErrLost) {
-			r.c.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "inbox: nack failed: the broker will redeliver the message",
-				append(r.c.attrs(t), slog.Any("error", err))...)
+			r.consumer.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "inbox: nack failed: the broker will redeliver the message",
+				append(r.consumer.attrs(t), slog.Any("error", err))...)
 		}
 	}
 }

@@ -27,8 +27,8 @@ func (r *runner[Tx]) receive() {
 	following := r.followers.Start(r.receiveCtx, r.src)
 	defer r.followers.Set(broker.FlowStopping)
 	for r.waitToReceive() {
-		ctx, cancel := r.c.gate.UntilPause(following)
-		for ok := true; ok; ok = ctx.Err() == nil && !r.c.gate.Paused() {
+		ctx, cancel := r.consumer.gate.UntilPause(following)
+		for ok := true; ok; ok = ctx.Err() == nil && !r.consumer.gate.Paused() {
 			r.followers.Set(r.flow(time.Now()))
 			r.receiveOnce(ctx)
 		}
@@ -41,7 +41,7 @@ func (r *runner[Tx]) waitToReceive() bool {
 	since := time.Now()
 	for r.receiveCtx.Err() == nil {
 		ctx, cancel := context.WithTimeout(r.receiveCtx, closedCheckInterval)
-		ok := r.c.gate.Wait(ctx, pause.Receive)
+		ok := r.consumer.gate.Wait(ctx, pause.Receive)
 		cancel()
 		if ok {
 			return true
@@ -56,7 +56,7 @@ func (r *runner[Tx]) waitToReceive() bool {
 
 // flow returns what to tell the source, if Run has not been able to receive since the given time.
 func (r *runner[Tx]) flow(since time.Time) broker.Flow {
-	gate := r.c.gate
+	gate := r.consumer.gate
 	switch {
 	case !gate.Paused():
 		return broker.FlowNormal
@@ -76,14 +76,14 @@ func (r *runner[Tx]) isLongOutage(since time.Time) bool {
 	if time.Since(since) < longOutage {
 		return false
 	}
-	if _, down := r.c.gate.Database(); down != nil {
+	if _, down := r.consumer.gate.Database(); down != nil {
 		return true
 	}
 	// The workers may be running all probes with messages that Run already holds, so that Run never gets to
 	// receive.
-	health := r.c.Health()
+	health := r.consumer.Health()
 	probedLately := time.Since(health.LastSuccess) < longOutage || time.Since(health.LastError) < longOutage
-	return r.c.gate.Probing() && !probedLately
+	return r.consumer.gate.Probing() && !probedLately
 }
 
 // receiveOnce receives as many messages as the queue has room for.
@@ -92,7 +92,7 @@ func (r *runner[Tx]) receiveOnce(ctx context.Context) {
 	if !ok {
 		return
 	}
-	if gate := r.c.gate; gate.Probing() {
+	if gate := r.consumer.gate; gate.Probing() {
 		// Brokers limit how long a message may stay unacked and how often it is delivered, so take only the
 		// message that a probe needs now.
 		room = 1
@@ -125,9 +125,9 @@ func (r *runner[Tx]) enqueue(deliveries []*broker.Delivery) {
 	for _, d := range deliveries {
 		var t *task
 		if unavailable.state != keyPending {
-			t = r.c.newTask(d.Message, d)
+			t = r.consumer.newTask(d.Message, d)
 		} else { // Each further call could wait for a timeout. The workers derive these keys.
-			t = &task{message: d.Message, delivery: d, deadLetter: r.c.copiedFrom(d.Message), claim: r.c.newClaim(d.Message), key: unavailable}
+			t = &task{message: d.Message, delivery: d, deadLetter: r.consumer.copiedFrom(d.Message), claim: r.consumer.newClaim(d.Message), key: unavailable}
 		}
 		switch {
 		case t.awaitsKey():
@@ -139,7 +139,7 @@ func (r *runner[Tx]) enqueue(deliveries []*broker.Delivery) {
 			t.redriven = Filtered
 		case r.health.noteKey(t.hasKey()):
 			r.log.LogAttrs(r.workCtx, slog.LevelError, "inbox: no message has had a valid key, all become dead letters: is the key function right?",
-				slog.String("key", r.c.key.Definition()), slog.Int("messages", manyInvalidKeys), slog.Any("error", t.key.err))
+				slog.String("key", r.consumer.key.Definition()), slog.Int("messages", manyInvalidKeys), slog.Any("error", t.key.err))
 		}
 		incoming = append(incoming, lanes.Incoming[*task]{Lane: d.Lane, Value: t, Size: d.Message.Size()})
 	}

@@ -43,7 +43,7 @@ func headerNumber(m *broker.Message, name string) int64 {
 // redriveAll retries the dead letters whose copies are among tasks. Such a copy is then acked
 // without a claim, since the dead letter's row runs instead.
 func (r *runner[Tx]) redriveAll(ctx context.Context, tasks []*task) error {
-	store := r.c.can.Redriver
+	store := r.consumer.can.Redriver
 	for _, t := range tasks {
 		if store == nil || t.deadLetter == 0 {
 			continue
@@ -60,7 +60,7 @@ func (r *runner[Tx]) redrive(ctx context.Context, store driver.Redriver, t *task
 	ctx, cancel := context.WithTimeout(ctx, job.StatementTimeout)
 	defer cancel()
 	row, err := store.GetParked(ctx, t.deadLetter)
-	if err != nil || !r.c.sameMessage(row, t) {
+	if err != nil || !r.consumer.sameMessage(row, t) {
 		return err
 	}
 	t.redriven = WasParked
@@ -76,7 +76,7 @@ func (r *runner[Tx]) redrive(ctx context.Context, store driver.Redriver, t *task
 		why = "its handler may have committed"
 	case row.Reason == ReasonOutsideWindow:
 		why = "it may have been handled before its key was purged"
-	case row.Reason == ReasonConflict && r.c.cfg.PreviousKey != nil:
+	case row.Reason == ReasonConflict && r.consumer.cfg.PreviousKey != nil:
 		why = "it may have been handled under its previous key"
 	case redrives >= maxRedrives:
 		why = "its copies have come back " + strconv.Itoa(maxRedrives) + " times"
@@ -85,8 +85,8 @@ func (r *runner[Tx]) redrive(ctx context.Context, store driver.Redriver, t *task
 	}
 	if why != "" {
 		t.redriven = Dead
-		r.c.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, `inbox: a copy came back, but its dead letter is not retried: use "ackafter dead retry"`,
-			append(r.c.attrs(t), slog.Int64("dead_letter", row.ID), slog.String("cause", why))...)
+		r.consumer.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, `inbox: a copy came back, but its dead letter is not retried: use "ackafter dead retry"`,
+			append(r.consumer.attrs(t), slog.Int64("dead_letter", row.ID), slog.String("cause", why))...)
 		return nil
 	}
 	headers := slices.DeleteFunc(slices.Clone(row.Message.Headers), func(h broker.Header) bool { return strings.EqualFold(h.Name, HeaderRedrives) })

@@ -26,7 +26,7 @@ const (
 func (r *runner[Tx]) watchState(changed chan<- struct{}) {
 	var last driver.WorkState
 	for retry.Sleep(r.receiveCtx, sampleInterval) {
-		state := r.c.Health().Work.State
+		state := r.consumer.Health().Work.State
 		if state != driver.Paused && !workstate.IsTrouble(state) {
 			state = ""
 		}
@@ -43,8 +43,8 @@ func (r *runner[Tx]) watchState(changed chan<- struct{}) {
 // report sends the heartbeats with the state of this Run, until the stop begins.
 func (r *runner[Tx]) report(store driver.InstanceRecorder, changed <-chan struct{}) {
 	reporter := heartbeat.Reporter{
-		Store: store, Worker: r.c.cfg.Worker, Log: r.log, Package: "inbox", DatabaseIsDown: r.env().DatabaseIsDown,
-		Failure: r.failure, Changed: changed, OnErased: r.c.health.failures.ForgetErrors,
+		Store: store, Worker: r.consumer.cfg.Worker, Log: r.log, Package: "inbox", DatabaseIsDown: r.env().DatabaseIsDown,
+		Failure: r.failure, Changed: changed, OnErased: r.consumer.health.failures.ForgetErrors,
 		Describe: func(ctx context.Context) []driver.Instance { return []driver.Instance{r.describe(ctx)} },
 		OnClash:  func(_ *driver.Instance, group string) { r.health.otherGroup.Store(&group) },
 	}
@@ -52,7 +52,7 @@ func (r *runner[Tx]) report(store driver.InstanceRecorder, changed <-chan struct
 }
 
 func (r *runner[Tx]) describe(ctx context.Context) driver.Instance {
-	c := r.c
+	c := r.consumer
 	source := heartbeat.Describe(ctx, r.src)
 	if survived.Ongoing(r.health.sourceErr()) {
 		source.Lag = -1 // It is from before the failure, or of only some partitions.

@@ -46,7 +46,7 @@ func (c *Consumer[Tx]) Run(ctx context.Context, src broker.Source) (err error) {
 	defer stopWork(nil)
 	receiveCtx, stopReceiving := context.WithCancelCause(ctx)
 	defer stopReceiving(nil)
-	r := &runner[Tx]{c: c, src: src, receiveCtx: receiveCtx, stopReceiving: stopReceiving, workCtx: workCtx, batchSize: batchsize.New(c.cfg.BatchSize)}
+	r := &runner[Tx]{consumer: c, src: src, receiveCtx: receiveCtx, stopReceiving: stopReceiving, workCtx: workCtx, batchSize: batchsize.New(c.cfg.BatchSize)}
 	r.laneLimit.parking = &c.cfg.Parking
 	r.keyWait.limit = c.cfg.LockTimeout
 	r.log = c.cfg.Logger.With(slog.String("consumer", c.name))
@@ -69,7 +69,7 @@ func (c *Consumer[Tx]) Run(ctx context.Context, src broker.Source) (err error) {
 	r.goroutines.Go(r.receive)
 	r.handlers.keep(c.cfg.Workers)
 	for range c.cfg.Workers {
-		r.goroutines.Go((&worker[Tx]{r: r}).run)
+		r.goroutines.Go((&worker[Tx]{runner: r}).run)
 	}
 
 	<-receiveCtx.Done()
@@ -121,9 +121,9 @@ func (c *Consumer[Tx]) newQueue() *lanes.Queue[*task] {
 
 // runner is the state of one Run.
 type runner[Tx any] struct {
-	c   *Consumer[Tx]
-	src broker.Source
-	log *slog.Logger // has the consumer's name
+	consumer *Consumer[Tx]
+	src      broker.Source
+	log      *slog.Logger // has the consumer's name
 
 	receiveCtx    context.Context // ends when the stop begins
 	stopReceiving context.CancelCauseFunc
@@ -156,7 +156,7 @@ func (e *fatalError) Error() string { return e.err.Error() }
 
 // fail stops Run with an error.
 func (r *runner[Tx]) fail(err error) {
-	r.stopReceiving(&fatalError{fmt.Errorf("inbox: consumer %q: %w", r.c.name, err)})
+	r.stopReceiving(&fatalError{fmt.Errorf("inbox: consumer %q: %w", r.consumer.name, err)})
 }
 
 // waitForDatabase checks the tables and registers the consumer, retrying while the database is
@@ -164,11 +164,11 @@ func (r *runner[Tx]) fail(err error) {
 func (r *runner[Tx]) waitForDatabase() error {
 	for n := 1; ; n++ {
 		ctx, cancel := context.WithTimeout(r.receiveCtx, job.ProbeTimeout)
-		err := r.c.prepareToRun(ctx)
+		err := r.consumer.prepareToRun(ctx)
 		cancel()
 		switch {
 		case err == nil:
-			r.c.gate.Committed()
+			r.consumer.gate.Committed()
 			r.guard.Start(r.receiveCtx)
 			return nil
 		case r.receiveCtx.Err() != nil:
@@ -176,9 +176,9 @@ func (r *runner[Tx]) waitForDatabase() error {
 		case job.IsSetupError(err), r.rejections.lasting(err):
 			return err
 		case n == 1:
-			r.c.gate.DatabaseFailed(err)
+			r.consumer.gate.DatabaseFailed(err)
 		default:
-			r.c.gate.Remind(err)
+			r.consumer.gate.Remind(err)
 		}
 		if !retry.Sleep(r.receiveCtx, pause.ProbeDelay(n)) {
 			return nil
@@ -188,7 +188,7 @@ func (r *runner[Tx]) waitForDatabase() error {
 
 // ackContext returns the context for acks and nacks, which a stop does not end.
 func (r *runner[Tx]) ackContext() (context.Context, context.CancelFunc) {
-	return context.WithTimeout(context.WithoutCancel(r.workCtx), r.c.cfg.AckTimeout)
+	return context.WithTimeout(context.WithoutCancel(r.workCtx), r.consumer.cfg.AckTimeout)
 }
 
 func (r *runner[Tx]) closeSource() {

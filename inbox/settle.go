@@ -15,7 +15,7 @@ import (
 func (r *runner[Tx]) settle(tx *transaction[Tx], err *txError) {
 	verdict := tx.verdict(err)
 	r.chooseNextProbe(verdict)
-	r.c.gate.Done(tx.ticket, verdict)
+	r.consumer.gate.Done(tx.ticket, verdict)
 	switch {
 	case err == nil:
 		r.laneLimit.committed(tx.tasks, tx.countsLanes)
@@ -23,7 +23,7 @@ func (r *runner[Tx]) settle(tx *transaction[Tx], err *txError) {
 		r.batchSize.Committed(tx.sample())
 	case err.stage == stageBegin && errors.Is(err, connbudget.ErrBusy): // The worker keeps its place in the queue.
 		keepInFront(tx.items)
-	case err.stage == stageBegin && r.c.gate.AtConnectionLimit(err):
+	case err.stage == stageBegin && r.consumer.gate.AtConnectionLimit(err):
 		tx.connectionRefused = true
 		keepInFront(tx.items)
 	case len(tx.items) == 1:
@@ -70,8 +70,8 @@ func (r *runner[Tx]) applyResults(ctx context.Context, items []*item) {
 			it.Full = true
 			it.Delay = retry.Delay(t.laneFull, laneFullDelay, laneFullMaxDelay)
 			if r.laneLimit.shouldLog(t.claim.Lane) {
-				r.c.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "inbox: the limit of messages waiting behind a parked one is reached; their lane is blocked",
-					append(r.c.attrs(t), slog.String("lane", t.claim.Lane))...)
+				r.consumer.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "inbox: the limit of messages waiting behind a parked one is reached; their lane is blocked",
+					append(r.consumer.attrs(t), slog.String("lane", t.claim.Lane))...)
 			}
 		case resultPending:
 			it.Keep = true
@@ -85,9 +85,9 @@ func (r *runner[Tx]) applyResults(ctx context.Context, items []*item) {
 func (r *runner[Tx]) done(ctx context.Context, it *item) {
 	t := it.Value
 	res := &it.Value.result
-	if res.outcome == Conflict && r.c.cfg.OnConflict == ConflictFail {
+	if res.outcome == Conflict && r.consumer.cfg.OnConflict == ConflictFail {
 		it.Keep = true
-		r.c.observe(ctx, t)
+		r.consumer.observe(ctx, t)
 		r.fail(fmt.Errorf("message %s: %w", t.message.ID, conflictOf(t, res.first)))
 		return
 	}
@@ -95,7 +95,7 @@ func (r *runner[Tx]) done(ctx context.Context, it *item) {
 	retried := res.retried()
 	switch {
 	case retried:
-		r.c.onRetry(ctx, t, res.reason == ReasonFailed, res.after, res.err)
+		r.consumer.onRetry(ctx, t, res.reason == ReasonFailed, res.after, res.err)
 		r.poller.PollIn(res.after)
 	case res.reason != "" && res.outcome != WasParked:
 		r.copier.Wake()
@@ -108,18 +108,18 @@ func (r *runner[Tx]) done(ctx context.Context, it *item) {
 	}
 	r.ack(ctx, t)
 	if !retried || !t.fromParked() { // A message that is parked again has no new outcome.
-		r.c.observe(ctx, t)
+		r.consumer.observe(ctx, t)
 	}
 }
 
 func (r *runner[Tx]) ack(ctx context.Context, t *task) {
 	switch err := t.delivery.Ack(ctx); {
 	case errors.Is(err, broker.ErrLost):
-		r.c.cfg.Logger.LogAttrs(ctx, slog.LevelInfo, "inbox: ack dropped: the delivery is lost, and the broker will redeliver the message", r.c.attrs(t)...)
-		notify(ctx, r.c.cfg.Hooks, OnStaleAck.OnStaleAck, StaleAckEvent{Consumer: r.c.name, Message: t.message})
+		r.consumer.cfg.Logger.LogAttrs(ctx, slog.LevelInfo, "inbox: ack dropped: the delivery is lost, and the broker will redeliver the message", r.consumer.attrs(t)...)
+		notify(ctx, r.consumer.cfg.Hooks, OnStaleAck.OnStaleAck, StaleAckEvent{Consumer: r.consumer.name, Message: t.message})
 	case err != nil:
-		r.c.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "inbox: ack failed: the message may be redelivered as a replay",
-			append(r.c.attrs(t), slog.Any("error", err))...)
+		r.consumer.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "inbox: ack failed: the message may be redelivered as a replay",
+			append(r.consumer.attrs(t), slog.Any("error", err))...)
 	}
 }
 
@@ -133,11 +133,11 @@ func (r *runner[Tx]) countFailure(it *item, res result) {
 		t.mustPark = deadLetter(ReasonEffectsUnknown, res.err)
 		return
 	}
-	request, delay := r.c.nextAttempt(t, t.failures, res.err)
+	request, delay := r.consumer.nextAttempt(t, t.failures, res.err)
 	if request != nil {
 		t.mustPark = request
 		return
 	}
 	it.Delay = delay
-	r.c.onRetry(r.workCtx, t, !isPostponed(res.err), delay, res.err)
+	r.consumer.onRetry(r.workCtx, t, !isPostponed(res.err), delay, res.err)
 }

@@ -25,7 +25,7 @@ const (
 // transaction claims and handles some messages in one database transaction. It sets the result of
 // each task, which counts if run returns nil.
 type transaction[Tx any] struct {
-	c        *Consumer[Tx]
+	consumer *Consumer[Tx]
 	tasks    []*task
 	handlers *handlerPool
 	contexts *txContexts // the worker's, or else run makes them
@@ -116,14 +116,14 @@ func (tx *transaction[Tx]) run(ctx context.Context) error {
 		tx.contexts = newTxContexts(ctx)
 		defer tx.contexts.close()
 	}
-	tx.event = BatchEvent{Consumer: tx.c.name, Size: len(tx.tasks)}
+	tx.event = BatchEvent{Consumer: tx.consumer.name, Size: len(tx.tasks)}
 	if tx.batchSize != nil {
 		tx.event.Limit = tx.batchSize.Size()
 	}
 	tx.event.Err = tx.execute(ctx)
-	notify(tx.contexts.commit.parent, tx.c.cfg.Hooks, OnBatch.OnBatch, tx.event) //nolint:contextcheck // It is ctx without its end.
+	notify(tx.contexts.commit.parent, tx.consumer.cfg.Hooks, OnBatch.OnBatch, tx.event) //nolint:contextcheck // It is ctx without its end.
 	if tx.refused {
-		tx.c.gate.ReadIfOutdated(ctx)
+		tx.consumer.gate.ReadIfOutdated(ctx)
 	}
 	return tx.event.Err
 }
@@ -170,15 +170,15 @@ func (tx *transaction[Tx]) begin(ctx context.Context) error {
 	wait := tx.chooseKeyWait()
 	beginCtx, cancel := context.WithTimeout(ctx, wait+beginMargin)
 	defer cancel()
-	batch, err := tx.c.store.Begin(beginCtx, tx.claims, tx.options(wait))
+	batch, err := tx.consumer.store.Begin(beginCtx, tx.claims, tx.options(wait))
 	took := time.Since(start)
-	tx.c.notePool(ctx, err)
+	tx.consumer.notePool(ctx, err)
 	if tx.keyWait != nil && len(tx.tasks) == 1 {
 		tx.keyWait.note(wait, took, err)
 	}
 	if err != nil {
 		failure := &txError{stage: stageBegin, err: err, timedOut: beginCtx.Err() != nil && ctx.Err() == nil}
-		if keyWaitExpired(wait, took, err) && wait < tx.c.cfg.LockTimeout {
+		if keyWaitExpired(wait, took, err) && wait < tx.consumer.cfg.LockTimeout {
 			failure.shortWait = wait
 		}
 		return failure
@@ -189,15 +189,15 @@ func (tx *transaction[Tx]) begin(ctx context.Context) error {
 
 func (tx *transaction[Tx]) options(wait time.Duration) driver.BeginOptions {
 	o := driver.BeginOptions{LockTimeout: wait, IgnoreParked: !tx.canPark, ReportDiscarded: true}
-	o.Brief = tx.canPark && tx.c.cfg.PreviousKey == nil // With Brief, the store does not read the key-change label.
+	o.Brief = tx.canPark && tx.consumer.cfg.PreviousKey == nil // With Brief, the store does not read the key-change label.
 	if p := tx.tasks[0].previous; p != nil && p.ignoresTwin && len(tx.tasks) == 1 {
 		o.IgnoreParked = true
 	}
-	if timeout := tx.c.cfg.HandlerTimeout; timeout > 0 {
+	if timeout := tx.consumer.cfg.HandlerTimeout; timeout > 0 {
 		o.IdleTimeout = timeout + idleMargin
 	}
 	if tx.canPark {
-		o.Order = tx.c.order()
+		o.Order = tx.consumer.order()
 	}
 	if !tx.countsLanes {
 		o.Order.MaxWaiting = 0
@@ -221,7 +221,7 @@ func (tx *transaction[Tx]) handleAll(ctx context.Context) error {
 			continue
 		}
 		tx.event.Claimed++
-		if tx.c.bulk {
+		if tx.consumer.bulk {
 			bulk = append(bulk, t)
 		} else if err := tx.handle(ctx, tx.tasks[i:i+1]); err != nil {
 			return err
@@ -254,7 +254,7 @@ func (tx *transaction[Tx]) isFull(ctx context.Context) bool {
 	if tx.event.Claimed == 0 {
 		return false
 	}
-	outOfTime := tx.c.cfg.BatchTime > 0 && time.Since(tx.opened) > tx.c.cfg.BatchTime
+	outOfTime := tx.consumer.cfg.BatchTime > 0 && time.Since(tx.opened) > tx.consumer.cfg.BatchTime
 	return tx.event.Claimed >= tx.batchSize.Size() || outOfTime
 }
 
@@ -268,7 +268,7 @@ func (tx *transaction[Tx]) park(ctx context.Context, t *task, r *parkRequest) er
 	p := t.parkedRow(r)
 	// A dead letter's copy that itself becomes a dead letter is not copied again, because that could
 	// loop.
-	p.Copy = r.state == driver.ParkedDead && tx.c.copier != nil && tx.c.copiedFrom(t.message) == 0
+	p.Copy = r.state == driver.ParkedDead && tx.consumer.copier != nil && tx.consumer.copiedFrom(t.message) == 0
 	switch err := tx.batch.Park(ctx, t.index, p); {
 	case t.fromParked() && errors.Is(err, ErrNotFound):
 		t.result = result{kind: resultLost}
@@ -286,7 +286,7 @@ func (tx *transaction[Tx]) park(ctx context.Context, t *task, r *parkRequest) er
 	if r.state == driver.ParkedDead {
 		t.result.outcome = Dead
 	}
-	order := tx.c.order()
+	order := tx.consumer.order()
 	blocksAsDead := r.state == driver.ParkedDead && order.BlockedByDead
 	blocksAsRetry := r.state == driver.ParkedRetry && order.Keep
 	if blocksAsDead || blocksAsRetry {
@@ -303,11 +303,11 @@ func (tx *transaction[Tx]) commit(ctx context.Context) error {
 	}
 	chainer, ok := tx.batch.(driver.Chainer[Tx])
 	ranAloneInWorker := tx.worker != nil && len(tx.tasks) == 1 && tx.tasks[0].result.ran
-	needsLaneCount := ranAloneInWorker && tx.countsLanes && !tx.worker.r.laneLimit.exact()
-	if !ok || !ranAloneInWorker || tx.c.cfg.PreviousKey != nil || needsLaneCount {
+	needsLaneCount := ranAloneInWorker && tx.countsLanes && !tx.worker.runner.laneLimit.exact()
+	if !ok || !ranAloneInWorker || tx.consumer.cfg.PreviousKey != nil || needsLaneCount {
 		return tx.batch.Commit(ctx)
 	}
-	return tx.worker.commitAndBegin(ctx, tx.items[0], chainer, tx.options(min(tx.c.cfg.LockTimeout, shortKeyWait)))
+	return tx.worker.commitAndBegin(ctx, tx.items[0], chainer, tx.options(min(tx.consumer.cfg.LockTimeout, shortKeyWait)))
 }
 
 // abort rolls the transaction back if it is open.
@@ -322,6 +322,6 @@ func (tx *transaction[Tx]) sample() batchsize.Sample {
 	e := &tx.event
 	s := batchsize.Sample{Limit: e.Limit, Taken: e.Size, Messages: e.Claimed, Yielded: e.Yielded || tx.sealedEarly, Handlers: e.Handlers, Overhead: e.Claim + e.Commit}
 	// A slow bulk handler keeps its batch size: smaller batches would only call it more often.
-	s.MayBeSlow = tx.c.bulk || tx.c.cfg.BatchTime <= 0
+	s.MayBeSlow = tx.consumer.bulk || tx.consumer.cfg.BatchTime <= 0
 	return s
 }

@@ -21,7 +21,7 @@ func (r *runner[Tx]) batchFailed(items []*item, err *txError) {
 			it.Keep = true
 		}
 		if !stopped {
-			r.c.gate.DatabaseFailed(err)
+			r.consumer.gate.DatabaseFailed(err)
 		}
 		return
 	}
@@ -30,8 +30,7 @@ func (r *runner[Tx]) batchFailed(items []*item, err *txError) {
 		slog.Int("messages", len(items)), slog.Any("error", err))
 	var culprits []*item
 	for _, it := range items {
-		t := it.Value
-		if t.result.kind == resultFailed && slices.Contains(err.culprits, t) {
+		if err.blamesHandlerOf(it.Value) {
 			r.culpritFailed(it)
 			culprits = append(culprits, it)
 		}
@@ -43,10 +42,10 @@ func (r *runner[Tx]) batchFailed(items []*item, err *txError) {
 // may have been waiting for a database that hangs, so that case needs a probe.
 func (r *runner[Tx]) databaseIsDown(err *txError) bool {
 	if err.stage == stageBegin {
-		return err.timedOut || r.c.store.Classify(err) == driver.ClassUnavailable
+		return err.timedOut || r.consumer.store.Classify(err) == driver.ClassUnavailable
 	}
 	timedOut := func(t *task) bool { return errors.Is(t.result.err, ErrHandlerTimeout) || isContextError(t.result.err) }
-	return slices.ContainsFunc(err.culprits, timedOut) && !job.Responds(r.workCtx, r.c.store)
+	return slices.ContainsFunc(err.culprits, timedOut) && !job.Responds(r.workCtx, r.consumer.store)
 }
 
 // singleFailed handles the failed transaction of one message.
@@ -54,27 +53,51 @@ func (r *runner[Tx]) singleFailed(it *item, err *txError) {
 	t := it.Value
 	it.Keep = true
 	it.Alone = true
-	switch {
-	case t.lost() && !t.effectsUnknown():
+	// The error says nothing about the message if something outside has ended the transaction.
+	if t.lost() && !t.effectsUnknown() {
 		it.Keep = false
-	case r.workCtx.Err() != nil:
-	case r.databaseIsDown(err):
-		r.c.gate.DatabaseFailed(err)
-	case slices.Contains(err.culprits, t) && t.result.kind == resultFailed:
+		return
+	}
+	if stopping := r.workCtx.Err() != nil; stopping {
+		return
+	}
+	if r.databaseIsDown(err) {
+		r.consumer.gate.DatabaseFailed(err)
+		return
+	}
+	if err.blamesHandlerOf(t) {
 		r.culpritFailed(it)
-	case err.stage == stageBegin && (errors.Is(err, ErrInFlight) || r.c.store.Classify(err) == driver.ClassContention):
+		return
+	}
+	r.ownStatementFailed(it, err)
+}
+
+func (e *txError) blamesHandlerOf(t *task) bool {
+	return t.result.kind == resultFailed && slices.Contains(e.culprits, t)
+}
+
+// ownStatementFailed handles a failed statement of the inbox, such as the claim or the COMMIT. Its cases exclude each other.
+func (r *runner[Tx]) ownStatementFailed(it *item, err *txError) {
+	t := it.Value
+	class := r.consumer.store.Classify(err)
+	runsHandler := t.mustPark == nil
+	keyIsHeld := err.stage == stageBegin && (errors.Is(err, ErrInFlight) || class == driver.ClassContention)
+	claimIsRejected := err.stage == stageBegin && !keyIsHeld && sqlstate.RejectsStatement(err)
+	violatesDeferredConstraint := err.stage == stageCommit && !errors.Is(err, ErrCommitUnknown) && class == driver.ClassMessage
+	switch {
+	case keyIsHeld:
 		r.retryClaim(it, err)
-	case t.mustPark != nil:
+	case !runsHandler && !keyIsHeld: // Parking is repeated until it succeeds.
 		t.suspicion.failures++
 		r.retryFree(it, retry.Delay(t.suspicion.failures, retry.MinBackoff, r.longestWait()), err)
-	case err.stage == stageCommit && !errors.Is(err, ErrCommitUnknown) && r.c.store.Classify(err) == driver.ClassMessage:
-		// The handler has violated a deferred constraint.
-		r.countFailure(it, result{err: r.c.judge(r.workCtx, t, err)})
-	case err.stage == stageBegin && rejectsStatement(err):
-		if r.c.health.lastSuccess.Load() == 0 && unsupported(err) && r.rejections.lasting(err) {
+	case runsHandler && violatesDeferredConstraint:
+		r.countFailure(it, result{err: r.consumer.judge(r.workCtx, t, err)})
+	case runsHandler && claimIsRejected:
+		neverWorked := r.consumer.health.lastSuccess.Load() == 0
+		if neverWorked && sqlstate.IsUnsupported(err) && r.rejections.lasting(err) {
 			r.fail(fmt.Errorf("the database rejects the inbox's SQL: %w", err))
 		}
-		r.c.gate.DatabaseFailed(err)
+		r.consumer.gate.DatabaseFailed(err)
 	default:
 		r.ambiguousFailure(it, err)
 	}
@@ -83,19 +106,19 @@ func (r *runner[Tx]) singleFailed(it *item, err *txError) {
 // retryFree schedules another run that uses no attempt.
 func (r *runner[Tx]) retryFree(it *item, delay time.Duration, err error) {
 	it.Delay = delay
-	r.c.onRetry(r.workCtx, it.Value, false, delay, err)
+	r.consumer.onRetry(r.workCtx, it.Value, false, delay, err)
 }
 
 // longestWait limits the delay of a message that waits through no fault of its own.
 func (r *runner[Tx]) longestWait() time.Duration {
-	return min(max(r.c.cfg.Retry.MaxBackoff, pause.MaxProbeDelay), 30*time.Second)
+	return min(max(r.consumer.cfg.Retry.MaxBackoff, pause.MaxProbeDelay), 30*time.Second)
 }
 
 // culpritFailed uses an attempt of a message whose handler broke the transaction.
 func (r *runner[Tx]) culpritFailed(it *item) {
 	res := it.Value.result
 	if res.reason != ReasonEffectsUnknown {
-		res.err = r.c.judge(r.workCtx, it.Value, res.err)
+		res.err = r.consumer.judge(r.workCtx, it.Value, res.err)
 		r.countFailure(it, res)
 		return
 	}
@@ -119,7 +142,7 @@ func (r *runner[Tx]) ambiguousFailure(it *item, err *txError) {
 	successes, only := r.blame.suspect(t)
 	switch t.suspicion.note(evidence{
 		now: time.Now(), successes: successes, onlySuspect: only, claimed: err.stage != stageBegin,
-		contention: r.c.store.Classify(err) == driver.ClassContention, lostRace: sqlstate.IsLostRace(err), exhausted: exhausted(err),
+		contention: r.consumer.store.Classify(err) == driver.ClassContention, lostRace: sqlstate.IsLostRace(err), exhausted: sqlstate.IsExhausted(err),
 	}) {
 	case blameNobody:
 		failures := t.suspicion.failures
@@ -128,7 +151,7 @@ func (r *runner[Tx]) ambiguousFailure(it *item, err *txError) {
 		}
 		r.retryFree(it, pause.ProbeDelay(failures), err)
 	case blameDatabase:
-		r.c.gate.DatabaseFailed(err)
+		r.consumer.gate.DatabaseFailed(err)
 	case blameMessage:
 		if err.stage != stageBegin {
 			r.countFailure(it, result{err: err})

@@ -9,11 +9,11 @@ import (
 // noteTxUse reports a finished run to the watch for handlers that ignore their transaction. A run that
 // failed or skipped may have had no reason to use it.
 func (tx *transaction[Tx]) noteTxUse(ctx context.Context, m *Message, run handlerRun) {
-	switch watch := &tx.c.unusedTx; {
+	switch watch := &tx.consumer.unusedTx; {
 	case watch.Ended():
 	case !abilities.TxUnused(tx.batch):
 		watch.End()
 	case run.err == nil:
-		watch.Unused(ctx, tx.c.cfg.Logger, tx.c.name, m.Attempt > 1)
+		watch.Unused(ctx, tx.consumer.cfg.Logger, tx.consumer.name, m.Attempt > 1)
 	}
 }

@@ -22,7 +22,7 @@ const (
 
 // worker runs one transaction after another, in one goroutine.
 type worker[Tx any] struct {
-	r *runner[Tx]
+	runner *runner[Tx]
 	// current is the item whose transaction is about to commit.
 	current *item
 	// next is the transaction that began with the last COMMIT, or nil.
@@ -38,17 +38,17 @@ type worker[Tx any] struct {
 
 // run takes, transacts and settles messages until Run stops.
 func (w *worker[Tx]) run() {
-	r := w.r
+	r := w.runner
 	ctx := r.asWorker(r.workCtx)
 	contexts := newTxContexts(ctx)
 	defer contexts.close()
-	w.acks = reusedTimeout{parent: context.WithoutCancel(r.workCtx), limit: r.c.cfg.AckTimeout}
+	w.acks = reusedTimeout{parent: context.WithoutCancel(r.workCtx), limit: r.consumer.cfg.AckTimeout}
 	defer w.acks.close()
 	w.claimNext = w.takeNext
 	for tx := w.take(); tx != nil; tx = w.take() {
 		tx.contexts = contexts
 		if r.mustSplit(tx) {
-			r.c.gate.Done(tx.ticket, pause.Inconclusive)
+			r.consumer.gate.Done(tx.ticket, pause.Inconclusive)
 			r.runOneByOne(tx.items, nil, false)
 		} else {
 			r.settle(tx, r.transact(ctx, tx))
@@ -75,12 +75,12 @@ func (w *worker[Tx]) backOffIfRefused(tx *transaction[Tx]) {
 		return
 	}
 	w.refusals++
-	retry.Sleep(w.r.receiveCtx, pause.ProbeDelay(w.refusals))
+	retry.Sleep(w.runner.receiveCtx, pause.ProbeDelay(w.refusals))
 }
 
 // asWorker returns the context under which one worker takes its slots in the pool.
 func (r *runner[Tx]) asWorker(ctx context.Context) context.Context {
-	return connbudget.With(ctx, connbudget.Use{Owner: r.c.name, Background: true, Workers: r.c.askedWorkers})
+	return connbudget.With(ctx, connbudget.Use{Owner: r.consumer.name, Background: true, Workers: r.consumer.askedWorkers})
 }
 
 // take waits for messages and returns their transaction; nil when Run stops.
@@ -89,15 +89,15 @@ func (w *worker[Tx]) take() *transaction[Tx] {
 		w.next = nil
 		return tx
 	}
-	r := w.r
-	for r.c.gate.Wait(r.receiveCtx, pause.Handle) {
+	r := w.runner
+	for r.consumer.gate.Wait(r.receiveCtx, pause.Handle) {
 		var lookupOnly bool
 		var ticket pause.Ticket
 		items := r.queue.Take(r.receiveCtx, func() (n int) {
-			n, ticket = r.c.gate.Admit(pause.Handle, r.batchSize.Size())
+			n, ticket = r.consumer.gate.Admit(pause.Handle, r.batchSize.Size())
 			// Replays run no handler, so they can share a transaction. A look-up is no larger
 			// than the streak before it, which bounds the waste when the replays end.
-			lookup := min(w.replays, r.c.lookupSize)
+			lookup := min(w.replays, r.consumer.lookupSize)
 			lookupOnly = n > 0 && !ticket.Probe && lookup >= max(r.batchSize.Size(), lookupAfter)
 			if lookupOnly {
 				return lookup
@@ -124,7 +124,7 @@ func (w *worker[Tx]) countReplays(tasks []*task) {
 
 func (r *runner[Tx]) newTransaction(items ...*item) *transaction[Tx] {
 	tx := &transaction[Tx]{
-		c: r.c, items: items, handlers: &r.handlers, canPark: true,
+		consumer: r.consumer, items: items, handlers: &r.handlers, canPark: true,
 		stopping: r.receiveCtx.Done(), batchSize: r.batchSize, keyWait: &r.keyWait,
 	}
 	tx.tasks = slices.Grow(tx.one.tasks[:0], len(items))
@@ -156,7 +156,7 @@ func (r *runner[Tx]) transact(ctx context.Context, tx *transaction[Tx]) *txError
 	case err != nil:
 		return &txError{stage: stageBegin, err: err, timedOut: errors.Is(err, context.DeadlineExceeded)}
 	case tx.batch != nil:
-		r.c.gate.Committed()
+		r.consumer.gate.Committed()
 	}
 	return nil
 }
@@ -173,7 +173,7 @@ func (r *runner[Tx]) runGuarded(ctx context.Context, tx *transaction[Tx]) error 
 	tx.worker = nil // Removing the mark needs a connection: do not keep this one.
 	return r.guard.RunSuspect(ctx, r.receiveCtx, crashguard.Suspect{
 		Message:  t.forGuard(),
-		Log:      slog.New(r.c.cfg.Logger.Handler().WithAttrs(r.c.attrs(t))),
+		Log:      slog.New(r.consumer.cfg.Logger.Handler().WithAttrs(r.consumer.attrs(t))),
 		Finished: t.result.finished,
 		Run: func(crashed error) error {
 			if crashed != nil {
@@ -201,10 +201,10 @@ func (r *runner[Tx]) runOneByOne(items, settled []*item, claimTimedOut bool) {
 		lane := it.Value.lane()
 		switch {
 		case slices.Contains(settled, it):
-		case r.receiveCtx.Err() != nil, r.c.gate.Paused(), blocked[lane]:
+		case r.receiveCtx.Err() != nil, r.consumer.gate.Paused(), blocked[lane]:
 			it.Keep = true
 		default:
-			n, ticket := r.c.gate.Admit(pause.Handle, 1)
+			n, ticket := r.consumer.gate.Admit(pause.Handle, 1)
 			if n == 0 {
 				it.Keep = true
 				it.Alone = true
@@ -261,8 +261,8 @@ func (w *worker[Tx]) commitAndBegin(ctx context.Context, current *item, batch dr
 // takeNext takes one waiting message as w.next, and returns its claim. It returns nil if there is
 // none, or if the message needs more than an ordinary first attempt.
 func (w *worker[Tx]) takeNext() []driver.Claim {
-	r := w.r
-	if r.receiveCtx.Err() != nil || r.c.gate.Paused() || r.c.cfg.RateLimit > 0 || r.batchSize.Size() > 1 {
+	r := w.runner
+	if r.receiveCtx.Err() != nil || r.consumer.gate.Paused() || r.consumer.cfg.RateLimit > 0 || r.batchSize.Size() > 1 {
 		return nil
 	}
 	if r.keyWait.keysAreHeld() { // The ack of the committed message would wait for the claim.
@@ -287,5 +287,5 @@ func (w *worker[Tx]) takeNext() []driver.Claim {
 func (w *worker[Tx]) putBack(items []*item) {
 	items[0].Keep = true
 	items[0].Front = true
-	w.r.finish(items)
+	w.runner.finish(items)
 }

@@ -17,6 +17,8 @@ const (
 // Rules for components and keys, as errors name them.
 const (
 	ruleBlank   = "is blank"
+	ruleNoValue = "has no value"
+	ruleNull    = "is null" // followed by what it must be
 	ruleNUL     = "holds a NUL character"
 	ruleUTF8    = "is not valid UTF-8"
 	ruleTooLong = "is longer than 65536 bytes"

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+
+	"github.com/ackafter/ackafter/internal/jsontext"
 )
 
 // Errors of this package. Test with errors.Is.
@@ -69,6 +71,9 @@ func (e *Error) Unwrap() error { return e.Err }
 
 // Is reports that the error matches ErrInvalid, unless it is an ErrDefinition.
 func (e *Error) Is(target error) bool {
+	if target == jsontext.ErrNoValue {
+		return e.Rule == ruleBlank || e.Rule == ruleNoValue || strings.HasPrefix(e.Rule, ruleNull)
+	}
 	return target == ErrInvalid && !errors.Is(e.Err, ErrDefinition)
 }
 

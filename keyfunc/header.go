@@ -52,7 +52,7 @@ func (p headerPart) appendKey(dst []byte, m *broker.Message) ([]byte, error) {
 		case differ:
 			return dst, invalid("header", name, "is repeated")
 		case value == nil:
-			return dst, invalid("header", name, "has no value")
+			return dst, invalid("header", name, ruleNoValue)
 		}
 		if i > 0 {
 			dst = append(dst, separator)

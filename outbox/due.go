@@ -41,7 +41,7 @@ func (r *relay) moveDue(ctx context.Context, senders map[string]*sender) {
 			if !logged {
 				r.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "outbox: this role lacks a grant, so this relay sends no scheduled messages", slog.Any("error", err))
 			}
-			delay = deniedInterval
+			delay = sqlstate.DeniedDelay
 			logged = true
 			err = nil
 		case err != nil:

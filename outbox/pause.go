@@ -12,13 +12,8 @@ import (
 	"github.com/ackafter/ackafter/internal/sqlstate"
 )
 
-const (
-	// pauseInterval is the time between two reads of the stored pauses.
-	pauseInterval = 2 * time.Second
-	// deniedInterval is the time until a statement on a table of migration 9 is tried again after the role
-	// lacked a privilege. Each try is an error in the server's log.
-	deniedInterval = time.Minute
-)
+// pauseInterval is the time between two reads of the stored pauses.
+const pauseInterval = 2 * time.Second
 
 // pauses holds the last known pauses of destinations. Its methods may be called concurrently.
 type pauses struct {
@@ -90,7 +85,7 @@ func (p *pauses) read(ctx context.Context) error {
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
-	if p.store == nil || time.Since(p.deniedAt) < deniedInterval {
+	if p.store == nil || time.Since(p.deniedAt) < sqlstate.DeniedDelay {
 		return nil
 	}
 	all, err := p.store.Pauses(ctx, false)

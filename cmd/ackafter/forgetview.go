@@ -77,9 +77,6 @@ func (v *forgottenView) findNear(ctx context.Context, db *database, r driver.Era
 	return err
 }
 
-// maxStoredKey is the longest key that a search returns as it is.
-const maxStoredKey = 512
-
 func (v *forgottenView) set(e driver.Erased) {
 	v.Results = e.Results
 	v.Keys = e.Keys

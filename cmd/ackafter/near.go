@@ -7,6 +7,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/display"
 )
 
 // near returns the other keys that k.MessageKey may be meant for, those with dead letters first. It is only a hint
@@ -21,13 +22,8 @@ func (p *program) near(ctx context.Context, db *database, k inbox.Key) []string 
 
 // otherKeys returns up to nearKeys distinct message keys of found that differ from key.
 func otherKeys(found []inboxadmin.FoundKey, key string) (keys []string) {
-	for _, other := range found {
-		isOther := other.MessageKey != key && len(key) <= maxStoredKey
-		if isOther && len(keys) < nearKeys && !slices.Contains(keys, other.MessageKey) {
-			keys = append(keys, other.MessageKey)
-		}
-	}
-	return keys
+	keys = display.OtherKeys(key, found, func(k inboxadmin.FoundKey) string { return k.MessageKey })
+	return keys[:min(len(keys), nearKeys)]
 }
 
 func nearText(keys []string) string {

@@ -13,6 +13,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/pgsql"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
+	"github.com/ackafter/ackafter/internal/sqlstate"
 )
 
 // maxBegins limits how often one call begins its transaction.
@@ -99,7 +100,7 @@ func (a *claimAttempt) mayRestart(reason restart, err error) bool {
 	switch {
 	case a.conn.IsClosed():
 		return false
-	case reason == rowsChanging, sqlstore.IsConflict(err):
+	case reason == rowsChanging, sqlstate.IsLostRace(err):
 		return time.Now().Before(a.deadline)
 	}
 	return reason != noRestart || sqlstore.IsTransient(err)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
+	"github.com/ackafter/ackafter/internal/sqlstate"
 )
 
 // Claim implements [driver.Store]. tx may be any pgx.Tx on the inbox's database, including a handler's.
@@ -30,7 +31,7 @@ func (s *Store) Claim(ctx context.Context, tx pgx.Tx, consumer, key string, opts
 }
 
 func claimError(err error) error {
-	if sqlstore.HasState(err, sqlstore.LockNotAvailable) {
+	if sqlstate.Is(err, sqlstate.LockNotAvailable) {
 		return fmt.Errorf("%w: %w", driver.ErrInFlight, err)
 	}
 	return sqlstore.WrapNoSchema(err)

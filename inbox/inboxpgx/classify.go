@@ -55,8 +55,8 @@ func (s *Store) Classify(err error) driver.Class {
 
 func classOfState(e *pgconn.PgError) driver.Class {
 	switch {
-	case e.Code == sqlstore.FeatureNotSupported && e.Routine == "RevalidateCachedQuery", // A table has changed.
-		e.Code == sqlstore.ForeignKeyViolation && e.TableName == "inbox_guard":
+	case e.Code == sqlstate.FeatureNotSupported && e.Routine == "RevalidateCachedQuery", // A table has changed.
+		e.Code == sqlstate.ForeignKeyViolation && e.TableName == "inbox_guard":
 		return driver.ClassContention
 	}
 	return sqlstore.Classify(e.Code)

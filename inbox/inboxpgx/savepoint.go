@@ -12,6 +12,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/pgsql"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
+	"github.com/ackafter/ackafter/internal/sqlstate"
 )
 
 // savepoint tracks the savepoint that separates one run of a handler from the rest of its batch.
@@ -154,7 +155,7 @@ func (s *savepoint) queueRelease(q *roundTrip) {
 
 // savepointError adds driver.ErrTxEnded if the savepoint is gone: a handler has ended the transaction.
 func savepointError(err error) error {
-	if sqlstore.HasState(err, sqlstore.UndefinedSavepoint) {
+	if sqlstate.Is(err, sqlstate.UndefinedSavepoint) {
 		return fmt.Errorf("%w: %w", driver.ErrTxEnded, err)
 	}
 	return err

@@ -8,7 +8,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/pgsql"
-	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
+	"github.com/ackafter/ackafter/internal/sqlstate"
 )
 
 // preparedKey is a key in a connection's CustomData. Its value is the set of statements that
@@ -37,7 +37,7 @@ func (b *batch) send(ctx context.Context, q *roundTrip) *reader {
 		return q.send(ctx, b.conn)
 	}
 	if err := execSimple(ctx, b.conn, pgsql.UseSession); err != nil {
-		if sqlstore.HasState(err, pgsql.StateReplaced) {
+		if sqlstate.Is(err, pgsql.StateReplaced) {
 			err = fmt.Errorf("%w: %w", driver.ErrTxEnded, err)
 		}
 		return &reader{results: pgx.FailedBatchResults(&q.Batch, &unsentError{err})}

@@ -26,13 +26,13 @@ func (s *Store) advise(ctx context.Context, r driver.AdviceRequest) (found []dri
 		return nil, connectError(ctx, err)
 	}
 	defer func() { err = errors.Join(err, conn.Close()) }()
-	return s.d.Advise(ctx, s.db, conn, r)
+	return s.dialect.Advise(ctx, s.db, conn, r)
 }
 
 // ConfigFindings returns the findings of Advise that are about Config, such as an unset Isolation on MySQL. It sends
 // no query, and is complete after a successful Check. Consumers and the HTTP middleware log them when they start.
 func (s *Store) ConfigFindings() []driver.Finding {
-	if d, ok := s.d.(dialect.ConfigAdvisor); ok {
+	if d, ok := s.dialect.(dialect.ConfigAdvisor); ok {
 		return d.ConfigFindings()
 	}
 	return nil

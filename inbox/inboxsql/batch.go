@@ -17,13 +17,14 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 	"github.com/ackafter/ackafter/inbox/internal/sqltext"
 	"github.com/ackafter/ackafter/internal/connbudget"
+	"github.com/ackafter/ackafter/internal/sqlstate"
 )
 
 // batch implements driver.Batch.
 type batch struct {
 	slot     connbudget.Slot
 	store    *Store
-	s        *session
+	session  *session
 	claims   []dialect.Claim // in key order
 	entries  []driver.Entry
 	options  driver.BeginOptions
@@ -70,8 +71,8 @@ func (b *batch) TxUnused() bool { return !b.txUsed }
 // Sealed implements driver.Sealer. A failed run's settings are rolled back with its savepoint, but
 // those of a successful run would apply to the next one. A snapshot outlasts both.
 func (b *batch) Sealed() bool {
-	hasSnapshot := b.hasRun && b.s.preview != nil && b.s.preview.KeepsSnapshot()
-	return b.s.Sealed || hasSnapshot
+	hasSnapshot := b.hasRun && b.session.preview != nil && b.session.preview.KeepsSnapshot()
+	return b.session.Sealed || hasSnapshot
 }
 
 // Skipped implements driver.SkipRecorder.
@@ -83,7 +84,7 @@ func (b *batch) Skipped(i int, reason string) {
 
 // newBatch takes a connection from the pool. An error frees the slot.
 func (s *Store) newBatch(ctx context.Context, slot connbudget.Slot, cs []dialect.Claim, o driver.BeginOptions) (*batch, error) {
-	session, err := borrow(ctx, s.db, s.d)
+	session, err := borrow(ctx, s.db, s.dialect)
 	if err != nil {
 		slot.Leave()
 		return nil, err
@@ -95,7 +96,7 @@ func (s *Store) batchOn(session *session, slot connbudget.Slot, cs []dialect.Cla
 	session.Claims = cs
 	now := time.Now()
 	return &batch{
-		store: s, s: session, slot: slot, claims: cs, options: o, opened: now, handlerSince: now, parksAtStart: s.parks.Load(),
+		store: s, session: session, slot: slot, claims: cs, options: o, opened: now, handlerSince: now, parksAtStart: s.parks.Load(),
 		entries: make([]driver.Entry, len(cs)),
 		done:    make([]bool, len(cs)),
 		parked:  make([]bool, len(cs)),
@@ -154,7 +155,7 @@ func (b *batch) start(ctx context.Context, i int) (*sql.Tx, error) {
 	if err != nil {
 		return nil, b.fail(b.store.timedOut(ctx, err))
 	}
-	r, err := b.s.begin(ctx, i)
+	r, err := b.session.begin(ctx, i)
 	if err != nil {
 		return nil, b.fail(err)
 	}
@@ -177,11 +178,11 @@ func (b *batch) prelude(ctx context.Context) (limited bool, err error) {
 	if b.holdsWork {
 		yieldAfter = b.options.YieldAfter
 	}
-	text, limited := b.s.tx.BeforeRun(yieldAfter)
+	text, limited := b.session.tx.BeforeRun(yieldAfter)
 	if b.noSavepoint {
 		return limited, nil
 	}
-	return limited, b.s.Exec(ctx, text+"savepoint "+sqltext.Savepoint)
+	return limited, b.session.Exec(ctx, text+"savepoint "+sqltext.Savepoint)
 }
 
 // Finish ends the run that Start began, see driver.Batch.
@@ -247,22 +248,22 @@ func (b *batch) endRun(ctx context.Context, ok bool) error {
 	r := b.run
 	b.run = nil
 	b.store.running.remove(r)
-	if err := b.s.closeRun(ctx, r); err != nil {
+	if err := b.session.closeRun(ctx, r); err != nil {
 		return b.fail(err)
 	}
 	b.txUsed = b.txUsed || r.used
-	if b.s.lost != nil {
+	if b.session.lost != nil {
 		// Nothing was committed, because the session refused all later statements.
-		if b.store.Classify(b.s.lost) == driver.ClassMessage && !sqlstore.IsContextError(b.s.lost) {
-			return b.fail(fmt.Errorf("%w: %w", driver.ErrTxEnded, b.s.lost))
+		if b.store.Classify(b.session.lost) == driver.ClassMessage && !sqlstore.IsContextError(b.session.lost) {
+			return b.fail(fmt.Errorf("%w: %w", driver.ErrTxEnded, b.session.lost))
 		}
-		return b.fail(b.s.lost)
+		return b.fail(b.session.lost)
 	}
 	endSavepoint := func(query string) error {
 		if r.unsaved {
 			return nil
 		}
-		return b.s.Exec(ctx, query)
+		return b.session.Exec(ctx, query)
 	}
 	yielded := r.locks.Yields()
 	refusal := cmp.Or(r.refusal, b.store.running.strayCallSince(b.handlerSince))
@@ -271,13 +272,13 @@ func (b *batch) endRun(ctx context.Context, ok bool) error {
 		err := endSavepoint("release savepoint " + sqltext.Savepoint)
 		if err == nil {
 			lacksSavepoint := b.noSavepoint && !r.unsaved
-			b.s.Sealed = b.s.Sealed || r.resets || lacksSavepoint
+			b.session.Sealed = b.session.Sealed || r.resets || lacksSavepoint
 			b.noSavepoint = false
 			b.holdsWork = true
 			r.succeeded = true
 			return nil
 		}
-		if !sqlstore.HasState(err, sqlstore.InFailedTransaction) {
+		if !sqlstate.Is(err, sqlstate.InFailedTransaction) {
 			return b.fail(b.savepointGone(err))
 		}
 		r.failed = &driver.StatementError{SQL: "(a statement that the handler did not see fail)", Err: err}
@@ -304,7 +305,7 @@ func (b *batch) endRun(ctx context.Context, ok bool) error {
 // savepointGone adds driver.ErrTxEnded if the run's savepoint no longer exists. The handler has then
 // ended the transaction, and its later statements ran in autocommit mode.
 func (b *batch) savepointGone(err error) error {
-	if b.store.d.LostSavepoint(err) {
+	if b.store.dialect.LostSavepoint(err) {
 		return fmt.Errorf("%w: %w", driver.ErrTxEnded, err)
 	}
 	return err
@@ -366,7 +367,7 @@ func (b *batch) writeParked(ctx context.Context, p driver.Parked) error {
 
 // exec runs statements of the store in the batch's transaction.
 func (b *batch) exec(ctx context.Context, statements ...sqlstore.Statement) error {
-	return b.store.runner(b.s.own)(ctx, statements...)
+	return b.store.runner(b.session.own)(ctx, statements...)
 }
 
 // Abort rolls back without waiting for a running handler. The handler's transaction refuses further
@@ -377,18 +378,18 @@ func (b *batch) abort(ctx context.Context) {
 	if !b.ended.CompareAndSwap(false, true) {
 		return
 	}
-	b.s.cancelRuns()
+	b.session.cancelRuns()
 	if b.run == nil {
-		<-b.s.sem // Without a handler, the lock is held only briefly.
+		<-b.session.sem // Without a handler, the lock is held only briefly.
 		b.cleanUp(ctx)
 		return
 	}
 	select {
-	case <-b.s.sem:
+	case <-b.session.sem:
 		b.cleanUp(ctx)
 	default: // The handler is in a statement.
 		go func() {
-			<-b.s.sem
+			<-b.session.sem
 			b.cleanUp(ctx)
 		}()
 	}
@@ -404,15 +405,15 @@ func (b *batch) cleanUp(ctx context.Context) {
 	defer cancel()
 	if r := b.run; r != nil {
 		b.store.running.remove(r)
-		b.s.closeRunLocked(ctx, r)
+		b.session.closeRunLocked(ctx, r)
 		r.cancel()
 	}
-	ended := b.s.rollback(ctx)
-	reuse := ended && !b.s.hasLeftovers()
-	b.s.unlock()
-	b.s.release(reuse)
-	if !ended && b.s.unguarded != nil {
-		b.s.unguarded.Kill(ctx, b.store.db)
+	ended := b.session.rollback(ctx)
+	reuse := ended && !b.session.hasLeftovers()
+	b.session.unlock()
+	b.session.release(reuse)
+	if !ended && b.session.unguarded != nil {
+		b.session.unguarded.Kill(ctx, b.store.db)
 	}
 	b.slot.Leave()
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/dialect"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
+	"github.com/ackafter/ackafter/internal/sqlstate"
 )
 
 // Begin opens a transaction and claims the keys in it, see inbox.Store.
@@ -48,9 +49,9 @@ func (s *Store) beginWithRetries(ctx context.Context, wait time.Duration, open f
 			return b, nil
 		case errors.Is(err, dialect.ErrBeginAgain) && ctx.Err() == nil:
 			continue
-		case sqlstore.IsConflict(err) && ctx.Err() == nil && time.Now().Before(deadline):
+		case sqlstate.IsLostRace(err) && ctx.Err() == nil && time.Now().Before(deadline):
 			continue // Above READ COMMITTED, losing the race for a key aborts the transaction.
-		case s.d.LockTimedOut(err) && ctx.Err() == nil:
+		case s.dialect.LockTimedOut(err) && ctx.Err() == nil:
 			err = fmt.Errorf("%w: %w", driver.ErrInFlight, err)
 		}
 		s.stale.NoteClaim(ctx, err)
@@ -72,7 +73,7 @@ func (s *Store) begin(ctx context.Context, cs []dialect.Claim, o driver.BeginOpt
 		return nil, err
 	}
 	b.noSavepoint = b.isSingle(cs)
-	b.s.Single = b.noSavepoint
+	b.session.Single = b.noSavepoint
 	if err := b.open(ctx, deadline); err != nil {
 		b.abort(ctx)
 		return nil, err
@@ -98,7 +99,7 @@ func timeLeft(deadline time.Time, whole time.Duration) time.Duration {
 
 // open begins the transaction and claims the keys.
 func (b *batch) open(ctx context.Context, deadline time.Time) error {
-	if err := b.s.tx.Begin(ctx, b.until(deadline)); err != nil {
+	if err := b.session.tx.Begin(ctx, b.until(deadline)); err != nil {
 		return err
 	}
 	return b.claimAll(ctx, deadline)
@@ -113,7 +114,7 @@ func (b *batch) claimAll(ctx context.Context, deadline time.Time) error {
 			if round == sqlstore.MaxRounds || !time.Now().Before(deadline) {
 				return sqlstore.ErrRowsChanging
 			}
-			if err := b.s.tx.LimitWaits(ctx, b.until(deadline)); err != nil {
+			if err := b.session.tx.LimitWaits(ctx, b.until(deadline)); err != nil {
 				return err
 			}
 		}
@@ -139,7 +140,7 @@ func (b *batch) checkClaims(ctx context.Context, deadline time.Time) error {
 // claimRound tries once to claim each key. It returns the claims to try again, because another
 // transaction changed their rows meanwhile.
 func (b *batch) claimRound(ctx context.Context, cs []dialect.Claim) (again []dialect.Claim, err error) {
-	taken, err := b.s.tx.Take(ctx, cs)
+	taken, err := b.session.tx.Take(ctx, cs)
 	if err != nil {
 		return nil, err
 	}
@@ -154,7 +155,7 @@ func (b *batch) claimRound(ctx context.Context, cs []dialect.Claim) (again []dia
 	if len(rest) == 0 {
 		return nil, nil
 	}
-	rows, err := b.s.tx.Read(ctx, rest)
+	rows, err := b.session.tx.Read(ctx, rest)
 	if err != nil {
 		return nil, err
 	}

@@ -20,12 +20,12 @@ func (b *batch) CommitAndBegin(ctx context.Context, o driver.BeginOptions, claim
 		return nil, b.Commit(ctx)
 	}
 	b.next = &cs[0]
-	claimed, err := b.end(ctx, func(ctx context.Context) (bool, error) { return b.s.single.CommitAndClaim(ctx, &cs[0], o) })
+	claimed, err := b.end(ctx, func(ctx context.Context) (bool, error) { return b.session.single.CommitAndClaim(ctx, &cs[0], o) })
 	if !claimed {
 		return nil, err
 	}
-	b.s.chained()
-	next := b.store.batchOn(b.s, b.slot, cs, o)
+	b.session.chained()
+	next := b.store.batchOn(b.session, b.slot, cs, o)
 	next.noSavepoint = true
 	next.entries[0].Outcome = driver.FirstAttempt
 	return func(ctx context.Context) driver.Batch[*sql.Tx] {
@@ -44,7 +44,7 @@ func (b *batch) CommitAndBegin(ctx context.Context, o driver.BeginOptions, claim
 // After a handler's SET, the connection returns to the pool, so that the driver can reset the session. pgdriver
 // closes the connection if the claim times out, which would hide the result of COMMIT.
 func (b *batch) mayKeepConn() bool {
-	s := b.s
+	s := b.session
 	if b.store.noChaining || !s.Single || s.Sealed || s.pgdriver || b.undone || time.Since(s.since) > sqlstore.MaxChained {
 		return false
 	}

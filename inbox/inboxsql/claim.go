@@ -30,13 +30,13 @@ func (s *Store) Claim(ctx context.Context, tx *sql.Tx, consumer, key string, opt
 		return driver.Entry{}, fmt.Errorf("inboxsql: claim: %w", err)
 	}
 	horizons := sqlstore.ReadHorizon
-	if d, ok := s.d.(dialect.CallerHorizons); ok {
+	if d, ok := s.dialect.(dialect.CallerHorizons); ok {
 		horizons = d.HorizonReader(s.db)
 	}
 	e, err := sqlstore.Claim(ctx, s.sql, s.runner(tx), horizons, c)
 	if err != nil {
-		err = s.d.Explain(ctx, tx, wrapIfConnLost(err))
-		if s.d.LockTimedOut(err) && ctx.Err() == nil {
+		err = s.dialect.Explain(ctx, tx, wrapIfConnLost(err))
+		if s.dialect.LockTimedOut(err) && ctx.Err() == nil {
 			err = fmt.Errorf("%w: %w", driver.ErrInFlight, err)
 		}
 		return driver.Entry{}, fmt.Errorf("inboxsql: claim: %w", err)
@@ -51,7 +51,7 @@ func (s *Store) SaveResult(ctx context.Context, tx *sql.Tx, consumer, key string
 		return errors.New("inboxsql: save result: tx: must not be nil")
 	}
 	if err := sqlstore.SaveResult(ctx, s.runner(tx), consumer, key, result, opts); err != nil {
-		return fmt.Errorf("inboxsql: save result: %w", s.d.Explain(ctx, tx, wrapIfConnLost(err)))
+		return fmt.Errorf("inboxsql: save result: %w", s.dialect.Explain(ctx, tx, wrapIfConnLost(err)))
 	}
 	return nil
 }

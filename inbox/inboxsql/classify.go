@@ -27,7 +27,7 @@ func (s *Store) Classify(err error) driver.Class {
 	case errors.Is(err, driver.ErrCommitUnknown), isUnavailable(err):
 		return driver.ClassUnavailable
 	}
-	return s.d.Classify(err)
+	return s.dialect.Classify(err)
 }
 
 // unavailableError marks an error as an outage of this store's database.

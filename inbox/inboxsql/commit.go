@@ -12,7 +12,7 @@ import (
 
 // Commit deletes the claims of unfinished entries and commits, see driver.Batch.
 func (b *batch) Commit(ctx context.Context) error {
-	_, err := b.end(ctx, func(ctx context.Context) (bool, error) { return false, b.s.tx.Commit(ctx) })
+	_, err := b.end(ctx, func(ctx context.Context) (bool, error) { return false, b.session.tx.Commit(ctx) })
 	return err
 }
 
@@ -33,8 +33,8 @@ func (b *batch) end(ctx context.Context, commit func(context.Context) (chained b
 	}
 	err = b.store.timedOut(ctx, err)
 	if !chained {
-		b.s.cancelRuns()
-		<-b.s.sem
+		b.session.cancelRuns()
+		<-b.session.sem
 		b.cleanUp(ctx)
 	}
 	if err != nil {
@@ -60,7 +60,7 @@ func (b *batch) settle(ctx context.Context) error {
 	if err := b.recheck(ctx); err != nil {
 		return err
 	}
-	if err := b.s.tx.EndRuns(ctx); err != nil {
+	if err := b.session.tx.EndRuns(ctx); err != nil {
 		return err
 	}
 	if err := b.keepHorizons(ctx); err != nil {
@@ -109,11 +109,11 @@ func (b *batch) settleClaims(ctx context.Context) error {
 	if err := b.releaseClaims(ctx, undone); err != nil {
 		return err
 	}
-	if err := b.s.tx.Save(ctx, saved, results); err != nil {
+	if err := b.session.tx.Save(ctx, saved, results); err != nil {
 		return err
 	}
-	if err := b.s.tx.Unlease(ctx, fromParked); err != nil {
+	if err := b.session.tx.Unlease(ctx, fromParked); err != nil {
 		return err
 	}
-	return b.s.tx.Unpark(ctx, parked)
+	return b.session.tx.Unpark(ctx, parked)
 }

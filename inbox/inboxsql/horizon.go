@@ -20,12 +20,12 @@ func (s *Store) registerPartitions(ctx context.Context, cs []dialect.Claim, o dr
 	}
 	limited, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
-	if err := s.d.Write(limited, s.db, sqlstore.RegisterPartitions(missing)); err != nil {
+	if err := s.dialect.Write(limited, s.db, sqlstore.RegisterPartitions(missing)); err != nil {
 		// pgdriver's socket can time out before the context does.
 		if !time.Now().Before(deadline) && ctx.Err() == nil {
 			err = fmt.Errorf("%w: %w", driver.ErrInFlight, err)
 		}
-		return fmt.Errorf("record source partitions: %w", s.d.Explain(ctx, s.db, wrapIfConnLost(err)))
+		return fmt.Errorf("record source partitions: %w", s.dialect.Explain(ctx, s.db, wrapIfConnLost(err)))
 	}
 	s.partitions.Add(missing)
 	return nil
@@ -59,10 +59,10 @@ func (b *batch) checkHorizons(ctx context.Context) error {
 }
 
 func (b *batch) readHorizons(ctx context.Context, claims []*driver.Claim) (sqlstore.HorizonSet, error) {
-	if b.s.preview != nil {
-		return b.s.preview.Horizons(ctx, claims)
+	if b.session.preview != nil {
+		return b.session.preview.Horizons(ctx, claims)
 	}
-	return sqlstore.ReadHorizons(ctx, b.store.runner(b.s.own), claims)
+	return sqlstore.ReadHorizons(ctx, b.store.runner(b.session.own), claims)
 }
 
 // keepHorizons records the expired rows that the kept claims have replaced.
@@ -100,5 +100,5 @@ func (b *batch) releaseClaims(ctx context.Context, cs []dialect.Claim) error {
 			return err
 		}
 	}
-	return b.s.tx.Drop(ctx, inserted)
+	return b.session.tx.Drop(ctx, inserted)
 }

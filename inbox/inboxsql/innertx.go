@@ -116,7 +116,7 @@ func (t *innerTx) end(how func(*innerTx, context.Context) error) error {
 	close(t.ended)
 	ctx, cancel := r.store.withTimeout(r.session.runsCtx, 0)
 	defer cancel()
-	l := link{s: r.session, run: r}
+	l := link{session: r.session, run: r}
 	l.bufferOpenRows(ctx)
 	if err := r.usable(); err != nil || t.savepoint == "" {
 		return err
@@ -179,7 +179,7 @@ func (t *innerTx) rollBack(ctx context.Context) error {
 func (t *innerTx) canUndoFailure() bool {
 	failed := t.run.failed
 	comesFromStore := errors.Is(failed, driver.ErrRefused) || errors.Is(failed, errRowsOpen)
-	return t.run.inner.lastSender == t && !comesFromStore && !sqlstore.IsConflict(failed)
+	return t.run.inner.lastSender == t && !comesFromStore && !sqlstate.IsLostRace(failed)
 }
 
 // unwind sends a statement that ends the savepoint, and with it all later ones.

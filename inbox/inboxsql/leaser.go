@@ -92,14 +92,14 @@ func (s *Store) resume(ctx context.Context, c driver.LeasedClaim, o driver.Resum
 		b.handlerSince = c.Acquired
 	}
 	var held bool
-	if err = b.s.tx.Begin(ctx, b.options); err == nil {
+	if err = b.session.tx.Begin(ctx, b.options); err == nil {
 		err = b.exec(ctx, sqlstore.Statement{SQL: sqlstore.LockLease, Args: b.resumed.Args()}.ScanIfAny(&held, new(int)))
 	}
 	if err == nil && !held {
 		err = driver.ErrLeaseLost
 	}
 	if err == nil {
-		err = b.s.tx.EndClaim(ctx)
+		err = b.session.tx.EndClaim(ctx)
 	}
 	if err != nil {
 		b.abort(ctx)

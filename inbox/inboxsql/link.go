@@ -15,8 +15,8 @@ import (
 // link is a connection of a session's inner database. It gives one run of a handler access to the
 // driver's connection. With a nil run, it serves the store's own statements.
 type link struct {
-	s   *session
-	run *run
+	session *session
+	run     *run
 }
 
 var (
@@ -32,10 +32,10 @@ var (
 // when the statement has finished.
 func (l *link) do(ctx context.Context, query string, call func(ctx context.Context, done func()) error) error {
 	denied := l.callHook(query) // Before the lock, because the hook may block.
-	if err := l.s.lock(ctx); err != nil {
+	if err := l.session.lock(ctx); err != nil {
 		return err
 	}
-	defer l.s.unlock()
+	defer l.session.unlock()
 	l.bufferOpenRows(ctx)
 	if err := l.closeEmptyRows(ctx); err != nil {
 		return err
@@ -77,7 +77,7 @@ func (l *link) do(ctx context.Context, query string, call func(ctx context.Conte
 
 // checkTableLock asks the dialect about a run that begins with LOCK TABLE.
 func (l *link) checkTableLock(ctx context.Context, query string) error {
-	tx, ok := l.s.tx.(dialect.TableLockTx)
+	tx, ok := l.session.tx.(dialect.TableLockTx)
 	if !ok || l.run == nil || l.run.access != sqltext.NoAccess {
 		return nil
 	}
@@ -85,7 +85,7 @@ func (l *link) checkTableLock(ctx context.Context, query string) error {
 	if l.run.access != sqltext.TableLock {
 		return nil
 	}
-	return tx.BeforeTableLock(ctx, l.s.sendLocked)
+	return tx.BeforeTableLock(ctx, l.session.sendLocked)
 }
 
 // prelude sends the statements that have to precede a query.
@@ -93,24 +93,24 @@ func (l *link) prelude(ctx context.Context, query string, effects sqltext.Effect
 	var text string
 	switch r := l.run; {
 	case r == nil:
-		text = l.s.tx.BeforeOwn()
-	case r.unsaved && (effects.Opaque || l.s.single.NeedsSavepoint(query)):
-		if err := l.s.execLocked(ctx, "savepoint "+sqltext.Savepoint); err != nil {
+		text = l.session.tx.BeforeOwn()
+	case r.unsaved && (effects.Opaque || l.session.single.NeedsSavepoint(query)):
+		if err := l.session.execLocked(ctx, "savepoint "+sqltext.Savepoint); err != nil {
 			return err
 		}
 		r.unsaved = false
 		r.doomed = r.failed != nil
 	}
 	if effects.Opaque {
-		text, l.s.lost = l.s.unguarded.BeforeOpaque()
-		if l.s.lost != nil {
-			return l.s.lost
+		text, l.session.lost = l.session.unguarded.BeforeOpaque()
+		if l.session.lost != nil {
+			return l.session.lost
 		}
 	}
 	if text == "" {
 		return nil
 	}
-	return l.s.execLocked(ctx, text)
+	return l.session.execLocked(ctx, text)
 }
 
 // callHook calls driver.BeginOptions.BeforeStatement for a handler's statement.
@@ -125,11 +125,11 @@ func (l *link) callHook(query string) error {
 // ends it.
 func (l *link) statementContext(ctx context.Context) (context.Context, func()) {
 	if l.run == nil {
-		return l.s.watch(l.s.ownContext(ctx))
+		return l.session.watch(l.session.ownContext(ctx))
 	}
 	limited, cancel := interruptible(ctx)
-	unhook := context.AfterFunc(l.s.runsCtx, cancel)
-	watched, stop := l.s.watch(limited)
+	unhook := context.AfterFunc(l.session.runsCtx, cancel)
+	watched, stop := l.session.watch(limited)
 	return watched, func() {
 		stop()
 		unhook()
@@ -140,28 +140,28 @@ func (l *link) statementContext(ctx context.Context) (context.Context, func()) {
 // refuse returns an error if a statement must not run, and otherwise the effects of a handler's statement.
 func (l *link) refuse(query string) (effects sqltext.Effects, err error) {
 	switch {
-	case l.s.lost != nil:
-		if l.run != nil && !l.run.over && l.s.unguarded != nil {
+	case l.session.lost != nil:
+		if l.run != nil && !l.run.over && l.session.unguarded != nil {
 			l.run.usedSession = true // The statement may be the cleanup for a stored function, which the scan cannot read.
 		}
-		return effects, l.s.lost
+		return effects, l.session.lost
 	case l.run == nil:
 		return effects, nil
 	case l.run.usable() != nil:
 		return effects, l.run.usable()
 	}
-	effects = l.s.scan(query)
+	effects = l.session.scan(query)
 	switch {
-	case effects.EndsTransaction && l.s.unguarded != nil:
+	case effects.EndsTransaction && l.session.unguarded != nil:
 		err = fmt.Errorf("%w; on MySQL, %s may commit it or change its settings: run DDL outside of the handler, lock with SELECT ... FOR UPDATE, and %s",
 			ErrRefused, effects.Control, sqlstore.RemedyIsolation)
 	case effects.EndsTransaction:
 		err = ErrRefused
-	case l.s.missesOpenRows() && l.rowsOpen():
+	case l.session.missesOpenRows() && l.rowsOpen():
 		// These drivers would mistake the unread rows for the response. Every later response, including that to
 		// COMMIT, could then belong to the previous statement.
 		err = fmt.Errorf("inboxsql: %w", errRowsOpen)
-	case l.s.pgdriver:
+	case l.session.pgdriver:
 		err = l.pgdriverRefusal(effects)
 	}
 	l.run.fail(query, err)
@@ -174,13 +174,13 @@ func (l *link) refuse(query string) (effects sqltext.Effects, err error) {
 // record notes the first failed statement of a run, and returns the error for the caller. A rollback
 // to a savepoint clears the failure.
 func (l *link) record(ctx context.Context, query string, err error) error {
-	if err == nil && l.run != nil && l.run.failed != nil && !l.run.doomed && l.s.scan(query).RollsBackToSavepoint {
+	if err == nil && l.run != nil && l.run.failed != nil && !l.run.doomed && l.session.scan(query).RollsBackToSavepoint {
 		l.run.failed = nil
 	}
-	if err != nil && ctx.Err() != nil && sqlstate.Of(err) == sqlstore.QueryCanceled {
+	if err != nil && ctx.Err() != nil && sqlstate.Of(err) == sqlstate.QueryCanceled {
 		err = fmt.Errorf("%w: %w", ctx.Err(), err) // lib/pq returns only the server's response to its cancel request.
 	}
-	if sqlstore.HasState(err, sqlstore.ActiveTransaction) && l.s.scan(query).Control == sqltext.SetTransaction {
+	if sqlstate.Is(err, sqlstate.ActiveTransaction) && l.session.scan(query).Control == sqltext.SetTransaction {
 		err = fmt.Errorf("%w: the claim precedes the handler: %s", err, sqlstore.RemedyIsolation)
 	}
 	open := l.rowsOpen()
@@ -191,7 +191,7 @@ func (l *link) record(ctx context.Context, query string, err error) error {
 	if busy && errors.Is(err, sqldriver.ErrBadConn) {
 		err = fmt.Errorf("inboxsql: %w (%v)", errRowsOpen, err) //nolint:errorlint // The driver's error is misleading.
 	}
-	err = l.s.checkError(ctx, err, busy)
+	err = l.session.checkError(ctx, err, busy)
 	if l.run != nil && !errors.Is(err, sqldriver.ErrSkip) && !l.mayGoOn(query, err) {
 		l.run.fail(query, err)
 	}
@@ -203,7 +203,7 @@ func (l *link) mayGoOn(query string, err error) bool {
 	if err == nil {
 		return true
 	}
-	return !l.run.store.strict && l.s.tx.Recoverable(query, err)
+	return !l.run.store.strict && l.session.tx.Recoverable(query, err)
 }
 
 // rowsOpen reports whether the run has open rows. A PostgreSQL driver cannot run another statement
@@ -235,7 +235,7 @@ func (l *link) untrack(c resource) {
 
 // ExecContext runs a statement.
 func (l *link) ExecContext(ctx context.Context, query string, args []sqldriver.NamedValue) (result sqldriver.Result, err error) {
-	x, ok := l.s.raw.(sqldriver.ExecerContext)
+	x, ok := l.session.raw.(sqldriver.ExecerContext)
 	if !ok {
 		return nil, sqldriver.ErrSkip // database/sql prepares it instead.
 	}
@@ -250,7 +250,7 @@ func (l *link) ExecContext(ctx context.Context, query string, args []sqldriver.N
 
 // QueryContext runs a query.
 func (l *link) QueryContext(ctx context.Context, query string, args []sqldriver.NamedValue) (result sqldriver.Rows, err error) {
-	x, ok := l.s.raw.(sqldriver.QueryerContext)
+	x, ok := l.session.raw.(sqldriver.QueryerContext)
 	if !ok {
 		return nil, sqldriver.ErrSkip
 	}
@@ -267,10 +267,10 @@ func (l *link) QueryContext(ctx context.Context, query string, args []sqldriver.
 // PrepareContext prepares a statement.
 func (l *link) PrepareContext(ctx context.Context, query string) (result sqldriver.Stmt, err error) {
 	err = l.do(ctx, query, func(ctx context.Context, done func()) error {
-		st, err := prepare(ctx, l.s.raw, query)
+		st, err := prepare(ctx, l.session.raw, query)
 		if err == nil {
 			done()
-			s := &stmt{l: l, raw: st, query: query}
+			s := &stmt{link: l, raw: st, query: query}
 			l.track(s)
 			result = s
 		}
@@ -286,7 +286,7 @@ func (l *link) Prepare(query string) (sqldriver.Stmt, error) {
 
 // CheckNamedValue lets the driver convert the argument types that it supports.
 func (l *link) CheckNamedValue(v *sqldriver.NamedValue) error {
-	if c, ok := l.s.raw.(sqldriver.NamedValueChecker); ok {
+	if c, ok := l.session.raw.(sqldriver.NamedValueChecker); ok {
 		return c.CheckNamedValue(v)
 	}
 	return sqldriver.ErrSkip
@@ -312,11 +312,11 @@ func (l *link) Commit() error { return l.end("(*sql.Tx).Commit()") }
 func (l *link) Rollback() error { return l.end("(*sql.Tx).Rollback()") }
 
 func (l *link) end(call string) error {
-	if err := l.s.lock(context.Background()); err != nil {
+	if err := l.session.lock(context.Background()); err != nil {
 		return err
 	}
-	defer l.s.unlock()
-	if l.run.over || l.s.runsCtx.Err() != nil {
+	defer l.session.unlock()
+	if l.run.over || l.session.runsCtx.Err() != nil {
 		return nil
 	}
 	l.run.fail(call, ErrRefused)

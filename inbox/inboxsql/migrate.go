@@ -17,7 +17,7 @@ import (
 // ctx bounds it; without a deadline the limit is ten minutes. The error wraps inbox.ErrSchemaVersion
 // if a newer release has made the tables unusable for this one.
 func (s *Store) Migrate(ctx context.Context) error {
-	if err := (migrate.Database{Connect: migrate.FromDB(s.db), Dialect: s.d.Migrations()}).Ensure(ctx); err != nil {
+	if err := (migrate.Database{Connect: migrate.FromDB(s.db), Dialect: s.dialect.Migrations()}).Ensure(ctx); err != nil {
 		return fmt.Errorf("inboxsql: migrate: %w", err)
 	}
 	return nil

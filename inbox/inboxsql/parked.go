@@ -28,12 +28,12 @@ func (b *batch) checkParked(ctx context.Context, deadline time.Time) error {
 		}
 	}
 	if len(cs) == 0 {
-		if err := b.s.tx.EndClaim(ctx); err != nil {
+		if err := b.session.tx.EndClaim(ctx); err != nil {
 			return err
 		}
 		return b.releaseClaims(ctx, release)
 	}
-	states, err := b.s.tx.Parked(ctx, cs, own, b.options)
+	states, err := b.session.tx.Parked(ctx, cs, own, b.options)
 	if err != nil {
 		return err
 	}
@@ -72,7 +72,7 @@ func (b *batch) countDuplicates(ctx context.Context, cs []dialect.Claim, states 
 		return nil, nil
 	}
 	slices.Sort(ids) // All stores lock parked rows in this order.
-	if err := b.s.tx.LimitWaits(ctx, b.until(deadline)); err != nil {
+	if err := b.session.tx.LimitWaits(ctx, b.until(deadline)); err != nil {
 		return nil, err
 	}
 	counted := make(map[int64]driver.ParkedState, len(ids))
@@ -86,7 +86,7 @@ func (b *batch) countDuplicates(ctx context.Context, cs []dialect.Claim, states 
 	if err != nil {
 		return nil, err
 	}
-	return counted, b.s.tx.EndClaim(ctx)
+	return counted, b.session.tx.EndClaim(ctx)
 }
 
 // checkLeases locks the parked rows that claims come from. It returns the ids of the rows whose leases
@@ -101,7 +101,7 @@ func (b *batch) checkLeases(ctx context.Context) (own []int64, release []dialect
 	if len(cs) == 0 {
 		return nil, nil, nil
 	}
-	holds, err := b.s.tx.Leased(ctx, cs)
+	holds, err := b.session.tx.Leased(ctx, cs)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -64,7 +64,7 @@ func (s *session) pgdriverError(err error) error {
 	}
 	state := sqlstate.Of(err)
 	connectionFailed := state == "" && !sqlstore.IsContextError(err)
-	if state == sqlstore.QueryCanceled || connectionFailed {
+	if state == sqlstate.QueryCanceled || connectionFailed {
 		_ = s.raw.Close() // The statement's error is the one to report.
 		if !connectionLost(err) {
 			s.closedAfter = err

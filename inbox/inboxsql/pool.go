@@ -10,15 +10,15 @@ import (
 )
 
 // sharedPool implements sqlstore.DB.
-type sharedPool struct{ s *Store }
+type sharedPool struct{ store *Store }
 
 // writerTimeout is how long a write outside of a batch waits for this store's batches on SQLite.
 const writerTimeout = 10 * time.Second
 
 func (p sharedPool) Call(ctx context.Context, op string, fn func(ctx context.Context) error) error {
-	return p.s.call(ctx, op, func(ctx context.Context) error {
-		return p.s.stale.Call(ctx, p.Read, func() error {
-			if err := p.s.detectDialect(ctx); err != nil {
+	return p.store.call(ctx, op, func(ctx context.Context) error {
+		return p.store.stale.Call(ctx, p.Read, func() error {
+			if err := p.store.detectDialect(ctx); err != nil {
 				return err
 			}
 			return fn(ctx)
@@ -31,36 +31,36 @@ func (s *Store) call(ctx context.Context, op string, fn func(ctx context.Context
 	ctx, cancel := s.withTimeout(ctx, 0)
 	defer cancel()
 	if err := fn(ctx); err != nil {
-		return fmt.Errorf("inboxsql: %s: %w", op, s.failed(ctx, s.d.Explain(ctx, s.db, wrapIfConnLost(err))))
+		return fmt.Errorf("inboxsql: %s: %w", op, s.failed(ctx, s.dialect.Explain(ctx, s.db, wrapIfConnLost(err))))
 	}
 	return nil
 }
 
-func (p sharedPool) Dialect() *sqlstore.Dialect { return p.s.sql }
+func (p sharedPool) Dialect() *sqlstore.Dialect { return p.store.sql }
 
 func (p sharedPool) Read(ctx context.Context, queries ...sqlstore.Statement) error {
-	return p.s.d.Read(ctx, p.s.db, queries...)
+	return p.store.dialect.Read(ctx, p.store.db, queries...)
 }
 
 func (p sharedPool) Write(ctx context.Context, statements ...sqlstore.Statement) error {
 	if len(statements) != 1 {
 		return p.Transact(ctx, func(run sqlstore.Runner) error { return run(ctx, statements...) })
 	}
-	slot, err := p.s.awaitWriter(ctx, time.Now().Add(writerTimeout))
+	slot, err := p.store.awaitWriter(ctx, time.Now().Add(writerTimeout))
 	if err != nil {
 		return err
 	}
 	defer slot.Leave()
-	return p.s.d.Write(ctx, p.s.db, statements[0])
+	return p.store.dialect.Write(ctx, p.store.db, statements[0])
 }
 
 func (p sharedPool) Transact(ctx context.Context, fn func(run sqlstore.Runner) error) error {
-	slot, err := p.s.awaitWriter(ctx, time.Now().Add(writerTimeout))
+	slot, err := p.store.awaitWriter(ctx, time.Now().Add(writerTimeout))
 	if err != nil {
 		return err
 	}
 	defer slot.Leave()
-	return p.s.d.Transact(ctx, p.s.db, false, func(q dialect.Querier) error { return fn(p.s.runner(q)) })
+	return p.store.dialect.Transact(ctx, p.store.db, false, func(q dialect.Querier) error { return fn(p.store.runner(q)) })
 }
 
 // runner returns a function that runs statements on q.

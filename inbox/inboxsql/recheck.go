@@ -15,7 +15,7 @@ const maxPreviewAge = 50 * time.Millisecond
 // recheck confirms that the messages which were handled since its last call may commit, see dialect.PreviewTx. It has
 // to precede Park, because it would mistake the new parked row for that of another transaction.
 func (b *batch) recheck(ctx context.Context) error {
-	if b.s.preview == nil || len(b.unchecked) == 0 {
+	if b.session.preview == nil || len(b.unchecked) == 0 {
 		return nil
 	}
 	slices.Sort(b.unchecked)
@@ -26,12 +26,12 @@ func (b *batch) recheck(ctx context.Context) error {
 		}
 	}
 	b.unchecked = b.unchecked[:0]
-	return b.s.preview.Recheck(ctx, handled, b.nextToPreview())
+	return b.session.preview.Recheck(ctx, handled, b.nextToPreview())
 }
 
 // needsRecheck notes an entry whose work is kept.
 func (b *batch) needsRecheck(i int) {
-	if b.s.preview != nil {
+	if b.session.preview != nil {
 		b.unchecked = append(b.unchecked, i)
 	}
 }

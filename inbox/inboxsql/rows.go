@@ -10,7 +10,7 @@ import (
 // read, so each call takes the session's lock.
 type rows struct {
 	columnTypes
-	l        *link
+	link     *link
 	raw      sqldriver.Rows
 	query    string
 	done     func() // ends the query's context
@@ -33,7 +33,7 @@ var (
 
 // newRows wraps the driver's rows. The caller holds the lock.
 func (l *link) newRows(ctx context.Context, raw sqldriver.Rows, query string, done func()) sqldriver.Rows {
-	r := &rows{l: l, raw: raw, query: query, done: done}
+	r := &rows{link: l, raw: raw, query: query, done: done}
 	r.columnTypes = r.describe
 	l.track(r)
 	r.joined = l.run != nil && isJoined(ctx)
@@ -56,7 +56,7 @@ func (r *rows) closeLocked() error {
 // closeEmptyRows closes the rows of a handler's statement that has no result set, such as an UPDATE that was sent by
 // Query. In a plain transaction they do not keep another statement from running. The caller holds the lock.
 func (l *link) closeEmptyRows(ctx context.Context) error {
-	if l.run == nil || !l.s.missesOpenRows() {
+	if l.run == nil || !l.session.missesOpenRows() {
 		return nil
 	}
 	for open := range l.run.open {
@@ -78,10 +78,10 @@ func (l *link) closeEmptyRows(ctx context.Context) error {
 // step makes a call that advances the driver's rows, and records its error.
 func (r *rows) step(call func() error) error {
 	ctx := context.Background() // The query's context interrupts the call.
-	if err := r.l.s.lock(ctx); err != nil {
+	if err := r.link.session.lock(ctx); err != nil {
 		return err
 	}
-	defer r.l.s.unlock()
+	defer r.link.session.unlock()
 	if r.empty {
 		return io.EOF
 	}
@@ -93,7 +93,7 @@ func (r *rows) step(call func() error) error {
 	if r.atEnd || r.buffered {
 		return err
 	}
-	return r.l.record(ctx, r.query, err)
+	return r.link.record(ctx, r.query, err)
 }
 
 // Next reads a row.
@@ -110,24 +110,24 @@ func (r *rows) Next(dest []sqldriver.Value) error {
 // Close closes the rows. Its error counts as a failure of the query.
 func (r *rows) Close() error {
 	ctx := context.Background()
-	if err := r.l.s.lock(ctx); err != nil {
+	if err := r.link.session.lock(ctx); err != nil {
 		return err
 	}
-	defer r.l.s.unlock()
+	defer r.link.session.unlock()
 	if r.buffered {
 		return r.raw.Close()
 	}
-	r.l.untrack(r)
-	return r.l.record(ctx, r.query, r.closeLocked())
+	r.link.untrack(r)
+	return r.link.record(ctx, r.query, r.closeLocked())
 }
 
 // inspect makes a call on the driver's rows that does not reach the database. It does nothing after
 // Close, because the driver may have reused their memory.
 func (r *rows) inspect(call func()) {
-	if err := r.l.s.lock(context.Background()); err != nil {
+	if err := r.link.session.lock(context.Background()); err != nil {
 		return
 	}
-	defer r.l.s.unlock()
+	defer r.link.session.unlock()
 	if !r.closed {
 		call()
 	}

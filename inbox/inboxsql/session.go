@@ -361,14 +361,14 @@ func (s *session) closeRunLocked(ctx context.Context, r *run) {
 }
 
 // connector makes the connections of a session's inner database.
-type connector struct{ s *session }
+type connector struct{ session *session }
 
 // runKey is the context key of the run that a connection is for.
 type runKey struct{}
 
 func (c connector) Connect(ctx context.Context) (sqldriver.Conn, error) {
 	r, _ := ctx.Value(runKey{}).(*run)
-	return &link{s: c.s, run: r}, nil
+	return &link{session: c.session, run: r}, nil
 }
 
 func (c connector) Driver() sqldriver.Driver { return innerDriver{} }

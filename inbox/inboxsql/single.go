@@ -15,7 +15,7 @@ import (
 // isSingle reports whether claims get such a transaction. A parked message does not: its
 // row has to stay locked when the handler fails.
 func (b *batch) isSingle(cs []dialect.Claim) bool {
-	return b.s.single != nil && len(cs) == 1 && cs[0].Parked.ID == 0 && !cs[0].ForLease
+	return b.session.single != nil && len(cs) == 1 && cs[0].Parked.ID == 0 && !cs[0].ForLease
 }
 
 // checkSingle completes the entry of a new key with one query, and reports whether that
@@ -24,20 +24,20 @@ func (b *batch) checkSingle(ctx context.Context, deadline time.Time) (ok bool, e
 	if !b.noSavepoint || !b.entries[0].Claimed() || len(b.replaced) > 0 {
 		return false, nil
 	}
-	b.entries[0].Behind, ok, err = b.s.single.CheckSingle(ctx, &b.claims[0], b.options)
+	b.entries[0].Behind, ok, err = b.session.single.CheckSingle(ctx, &b.claims[0], b.options)
 	if ok || err != nil {
 		return ok, err
 	}
-	return false, b.s.tx.LimitWaits(ctx, b.until(deadline))
+	return false, b.session.tx.LimitWaits(ctx, b.until(deadline))
 }
 
 // undoSingle rolls back a run together with its claim.
 func (b *batch) undoSingle(ctx context.Context) error {
-	if err := b.s.Exec(ctx, "rollback"); err != nil {
+	if err := b.session.Exec(ctx, "rollback"); err != nil {
 		return err
 	}
 	b.undone = true
-	b.s.Open = false
+	b.session.Open = false
 	return nil
 }
 
@@ -53,7 +53,7 @@ func (b *batch) reclaim(ctx context.Context) error {
 	b.replaced = nil
 	err := b.open(ctx, time.Now().Add(b.options.LockTimeout))
 	switch {
-	case b.store.d.LockTimedOut(err):
+	case b.store.dialect.LockTimedOut(err):
 		return b.fail(fmt.Errorf("claim again: %w: %w", driver.ErrInFlight, err))
 	case err != nil:
 		return b.fail(fmt.Errorf("claim again: %w", b.store.timedOut(ctx, err)))

@@ -8,7 +8,7 @@ import (
 
 // stmt wraps a prepared statement of a handler or the store.
 type stmt struct {
-	l      *link
+	link   *link
 	raw    sqldriver.Stmt
 	query  string
 	closed bool
@@ -30,12 +30,12 @@ func (s *stmt) closeLocked() error {
 
 // Close closes the statement.
 func (s *stmt) Close() error {
-	if err := s.l.s.lock(context.Background()); err != nil {
+	if err := s.link.session.lock(context.Background()); err != nil {
 		return err
 	}
-	defer s.l.s.unlock()
-	s.l.untrack(s)
-	s.l.bufferOpenRows(context.Background()) // Closing needs the connection.
+	defer s.link.session.unlock()
+	s.link.untrack(s)
+	s.link.bufferOpenRows(context.Background()) // Closing needs the connection.
 	return s.closeLocked()
 }
 
@@ -47,12 +47,12 @@ func (s *stmt) CheckNamedValue(v *sqldriver.NamedValue) error {
 	if c, ok := s.raw.(sqldriver.NamedValueChecker); ok {
 		return c.CheckNamedValue(v)
 	}
-	return s.l.CheckNamedValue(v)
+	return s.link.CheckNamedValue(v)
 }
 
 // ExecContext runs the statement.
 func (s *stmt) ExecContext(ctx context.Context, args []sqldriver.NamedValue) (result sqldriver.Result, err error) {
-	err = s.l.do(ctx, s.query, func(ctx context.Context, done func()) (err error) {
+	err = s.link.do(ctx, s.query, func(ctx context.Context, done func()) (err error) {
 		if s.closed {
 			return errRunOver
 		}
@@ -66,13 +66,13 @@ func (s *stmt) ExecContext(ctx context.Context, args []sqldriver.NamedValue) (re
 
 // QueryContext runs the statement as a query.
 func (s *stmt) QueryContext(ctx context.Context, args []sqldriver.NamedValue) (result sqldriver.Rows, err error) {
-	err = s.l.do(ctx, s.query, func(ctx context.Context, done func()) error {
+	err = s.link.do(ctx, s.query, func(ctx context.Context, done func()) error {
 		if s.closed {
 			return errRunOver
 		}
 		r, err := stmtQuery(ctx, s.raw, args)
 		if err == nil {
-			result = s.l.newRows(ctx, r, s.query, done)
+			result = s.link.newRows(ctx, r, s.query, done)
 		}
 		return err
 	})

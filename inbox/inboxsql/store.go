@@ -44,7 +44,7 @@ type Store struct {
 	*shared
 
 	db         *sql.DB
-	d          dialect.Dialect
+	dialect    dialect.Dialect
 	sql        *sqlstore.Dialect // that of d
 	timeout    time.Duration
 	noChaining bool
@@ -140,7 +140,7 @@ func NewWithConfig(db *sql.DB, cfg *Config) (*Store, error) {
 	if err != nil {
 		return nil, fmt.Errorf("inboxsql: %w", err)
 	}
-	s := &Store{db: db, d: d, sql: d.SQL(), timeout: max(c.Timeout, 0), noChaining: c.NoChaining, strict: c.FailOnIgnoredError, budget: connbudget.Of(db)}
+	s := &Store{db: db, dialect: d, sql: d.SQL(), timeout: max(c.Timeout, 0), noChaining: c.NoChaining, strict: c.FailOnIgnoredError, budget: connbudget.Of(db)}
 	s.isolation = c.Isolation
 	s.running = weakmap.Of(&runsOfPools, db)
 	s.shared = sqlstore.New(sharedPool{s}, &s.turns)
@@ -190,7 +190,7 @@ func (s *Store) detectDialect(ctx context.Context) error {
 
 func (s *Store) check(ctx context.Context) error {
 	pool := sharedPool{s}
-	err := s.withConn(ctx, func(ctx context.Context, conn *sql.Conn) error { return s.d.Check(ctx, conn) }) // Settings belong to a connection.
+	err := s.withConn(ctx, func(ctx context.Context, conn *sql.Conn) error { return s.dialect.Check(ctx, conn) }) // Settings belong to a connection.
 	if err == nil {
 		err = sqlstore.CheckVersion(ctx, pool.Read)
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/display"
 	"github.com/ackafter/ackafter/internal/timeinput"
 )
 
@@ -58,12 +59,7 @@ func (r *request) nearKeys(ctx context.Context, rows int) (keys []string) {
 	found, _ := r.admin.Search(ctx, inboxadmin.SearchRequest{
 		Text: q.Get("key"), Consumer: q.Get("consumer"), Tenant: q.Get("tenant"), Match: inboxadmin.MatchNear, Limit: pageSize,
 	})
-	for _, k := range found.Keys {
-		if k.MessageKey != q.Get("key") && !slices.Contains(keys, k.MessageKey) {
-			keys = append(keys, k.MessageKey)
-		}
-	}
-	return keys
+	return display.OtherKeys(q.Get("key"), found.Keys, func(k inboxadmin.FoundKey) string { return k.MessageKey })
 }
 
 // period returns the times of the parameters "since" and "until". Ages count back from now.

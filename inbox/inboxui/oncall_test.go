@@ -244,7 +244,7 @@ func TestOutboxPage(t *testing.T) {
 		v := s.open(t, inboxui.Config{AllowActions: true})
 		page := v.get("").click("Outbox").shows(ok, "mail 1 live kafka:mail 2 1", "first no such topic mail refused 3 times", "second mail held").lacks("secret", "later")
 		s.handle(t, event("A1", "paid"))
-		_, err = s.db.ExecContext(t.Context(), `update inbox_outbox set tenant_id = (select tenant_id from inbox), consumer = (select consumer from inbox),
+		_, err = s.db.ExecContext(t.Context(), `update inbox_outbox set tenant = (select tenant from inbox), consumer = (select consumer from inbox),
 			message_key = 'A1|paid' where message_id = 'first'`)
 		noError(t, err)
 		v.get("?view=key&key=A1%7Cpaid").click("Unpublished and refused outbox messages").shows(ok, "first no such topic").lacks("second")

@@ -23,9 +23,7 @@ const (
 	// connect after the start.
 	Interval      = 10 * time.Second
 	firstInterval = 2 * time.Second
-	// deniedInterval replaces Interval while the role lacks a privilege. Each try is an error in the server's log.
-	deniedInterval = time.Minute
-	sweepInterval  = time.Hour
+	sweepInterval = time.Hour
 
 	describeTimeout = 3 * time.Second
 	// saveTimeout outlasts a slow handler that holds SQLite's write lock.
@@ -69,7 +67,7 @@ func (r *Reporter) Run(ctx context.Context) {
 		started := time.Now()
 		switch err := r.beat(ctx); {
 		case sqlstate.IsDenied(err):
-			interval = deniedInterval
+			interval = sqlstate.DeniedDelay
 			if !r.denied {
 				r.log(ctx, slog.LevelWarn, "this role lacks the grant on inbox_instances, so the dashboard and `ackafter stats` lack the state of this process", err)
 			}

@@ -34,3 +34,6 @@ func WithoutValue(err error) error {
 	}
 	return redactedError{"the value was refused by its decoder", err}
 }
+
+// ErrNoValue matches the error of a key function for a null or blank value.
+var ErrNoValue = errors.New("the value is null or blank")

@@ -31,8 +31,7 @@ func (MySQL) begin(ctx context.Context, c Conn, exclusive bool) error {
 func (MySQL) transactional() bool { return false }
 
 func (MySQL) busy(err error) bool {
-	const lockNotAvailable = "55P03"
-	return sqlstate.Equivalent(err) == lockNotAvailable
+	return sqlstate.Equivalent(err) == sqlstate.LockNotAvailable
 }
 
 // versionCounts allows for a migration that was cut off before its last statement.

@@ -8,32 +8,18 @@ import (
 	"slices"
 )
 
-// InsufficientPrivilege means that the role lacks a privilege.
-const InsufficientPrivilege = "42501"
-
-// IsDenied reports whether err wraps the error InsufficientPrivilege.
-func IsDenied(err error) bool { return Equivalent(err) == InsufficientPrivilege }
-
-// IsLostRace reports whether the database has rolled a transaction back so that another one could commit.
-func IsLostRace(err error) bool {
-	const serializationFailure, deadlock = "40001", "40P01"
-	state := Equivalent(err)
-	return state == serializationFailure || state == deadlock
-}
-
 // Of returns the SQLSTATE of the PostgreSQL error that err wraps, or "" if there is none.
 // It supports errors with a SQLState method (pgx, lib/pq) and those of bun's pgdriver.
 //
 // Of several joined errors it prefers one that does not merely follow from an aborted transaction.
 func Of(err error) string {
-	const inFailedTransaction = "25P02"
 	state := first(err)
-	if state != inFailedTransaction {
+	if state != InFailedTransaction {
 		return state
 	}
 	inTree(err, func(err error) bool {
 		state = cmp.Or(first(err), state)
-		return state != inFailedTransaction
+		return state != InFailedTransaction
 	})
 	return state
 }
@@ -51,9 +37,6 @@ func first(err error) string {
 	}
 	return ""
 }
-
-// InternalError is also what Citus sends if it loses a worker during COMMIT or a savepoint command.
-const InternalError = "XX000"
 
 // inTree reports whether match is true for err or an error that it wraps.
 func inTree(err error, match func(error) bool) bool {

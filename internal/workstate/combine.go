@@ -49,7 +49,7 @@ func obeys(i *driver.Instance, pause *driver.Pause) bool {
 	if i.Pause != "" {
 		return i.Pause == driver.PauseObeyed || i.Reason == ByOperator
 	}
-	// Release 1fefff1 follows pauses, but does not say so.
+	// Release 0.3.0 follows pauses, but does not say so.
 	stillWorks := i.State == driver.Working && i.Beat.Sub(pause.Since) > ObeyWithin
 	return !stillWorks
 }

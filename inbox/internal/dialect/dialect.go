@@ -6,11 +6,11 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
-	"strings"
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 	"github.com/ackafter/ackafter/internal/migrate"
+	"github.com/ackafter/ackafter/internal/sqlstate"
 )
 
 // Options are the fields of inboxsql.Config that a dialect interprets.
@@ -70,8 +70,7 @@ type CallerHorizons interface {
 
 // Classify is sqlstore.Classify for database/sql, which returns the errors of a new connection like those of a statement.
 func Classify(state string) driver.Class {
-	const invalidAuthorization, noDatabase = "28", "3D000"
-	if strings.HasPrefix(state, invalidAuthorization) || state == noDatabase {
+	if sqlstate.RefusesLogin(state) {
 		return driver.ClassUnavailable
 	}
 	return sqlstore.Classify(state)

@@ -8,7 +8,6 @@ import (
 )
 
 const (
-	tooManyConnections = "53300"
 	// limitGrace is how long the server may refuse connections, while nothing works, before that is an outage.
 	limitGrace = MaxProbeDelay
 	// limitForgotten is the time without a refusal after which the next one starts a new series.
@@ -27,7 +26,7 @@ type connectionLimit struct {
 // AtConnectionLimit reports whether err is the refusal of a new connection while the open ones may still work. Then
 // only the caller has to wait. Otherwise the caller must call DatabaseFailed.
 func (g *Gate) AtConnectionLimit(err error) bool {
-	if sqlstate.Equivalent(err) != tooManyConnections {
+	if sqlstate.Equivalent(err) != sqlstate.TooManyConnections {
 		return false
 	}
 	handlersRun := g.cfg.HandlersRun()

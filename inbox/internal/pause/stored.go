@@ -21,8 +21,6 @@ const (
 	minSyncInterval = 200 * time.Millisecond
 	// syncTimeout limits a read in the background. A request waits only for syncInterval.
 	syncTimeout = 10 * time.Second
-	// refusedInterval replaces syncInterval after the database has refused the query, as for a missing privilege.
-	refusedInterval = time.Minute
 	// A process renews the report of its own pause, which expires if the process dies.
 	reportInterval = 10 * time.Second
 	reportLifetime = 3 * reportInterval
@@ -137,8 +135,8 @@ func (g *Gate) sync(ctx context.Context, timeout time.Duration, evenIfRecent boo
 		if !s.refused.Swap(true) {
 			g.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: reading the stored pauses failed: `ackafter pause` and `resume` do not reach this process", slog.Any("error", err))
 		}
-		if sqlstate.Equivalent(err) == sqlstate.InsufficientPrivilege {
-			interval = refusedInterval
+		if sqlstate.IsDenied(err) {
+			interval = sqlstate.DeniedDelay
 		}
 	case !s.known:
 		return err

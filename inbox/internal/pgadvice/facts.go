@@ -280,15 +280,10 @@ func FindPooler(ctx context.Context, a, b Session) (p Pooler, err error) {
 			return a.Scan(ctx, backend, nil, &second)
 		})
 	}
-	const (
-		noStatement = "26000"
-		thereBefore = "42P05"
-		protocol    = "08P01"
-	)
 	switch sqlstate.Of(err) {
-	case noStatement, thereBefore:
+	case sqlstate.UndefinedStatement, sqlstate.DuplicateStatement:
 		return Pooler{Present: true, Shares: true, Mixes: true}, nil
-	case protocol:
+	case sqlstate.ProtocolViolation:
 		return Pooler{Present: true, Shares: true, Refuses: true}, nil
 	}
 	if err != nil {

@@ -37,8 +37,7 @@ func (w *LockWatch) Received(err error, complete bool) {
 	if w.sent.IsZero() {
 		return
 	}
-	const lockNotAvailable = "55P03" // NOWAIT raises it at once.
-	w.yields = w.yields || time.Since(w.sent) >= w.limit || sqlstate.Of(err) == lockNotAvailable
+	w.yields = w.yields || time.Since(w.sent) >= w.limit || sqlstate.Of(err) == sqlstate.LockNotAvailable // NOWAIT raises it at once.
 	if complete {
 		w.sent = time.Time{}
 	}

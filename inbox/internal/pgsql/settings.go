@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/ackafter/ackafter/internal/sqlstate"
 )
 
 // Expressions for a select list.
@@ -67,7 +69,7 @@ func Timeouts(wait, idle time.Duration) (waitMillis, idleMillis int64) {
 
 // StateReplaced is division_by_zero, which statements raise on purpose when they find
 // themselves in another transaction than the one that claimed the keys.
-const StateReplaced = "22012"
+const StateReplaced = sqlstate.DivisionByZero
 
 // identity lists the settings that decide which tables a statement finds and may write.
 // Setting the first resets the second.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/job"
+	"github.com/ackafter/ackafter/internal/purgeround"
 	"github.com/ackafter/ackafter/internal/retry"
 )
 
@@ -47,19 +48,11 @@ func (k Keys) Run(ctx context.Context) {
 	request := driver.PurgeRequest{Limit: k.Limit, Grace: k.Grace, Worker: k.Worker + "#" + strconv.FormatUint(uint64(rand.Uint32()), 16)}
 	failures := job.FailureLog{Failed: "inbox: expired keys cannot be purged", Recovered: "inbox: expired keys are purged again"}
 	deleted := 0
-	var roundStart time.Time // A round lasts while steps leave work.
-	inRound := false
+	var round purgeround.Round
 	for delay := rand.N(k.Every); retry.Sleep(ctx, delay) && k.WaitForDatabase(ctx); {
 		start := time.Now()
-		if !inRound {
-			roundStart = start
-		}
-		request.MinAge = k.Grace + start.Sub(roundStart)
-		stepCtx, cancel := context.WithTimeout(ctx, job.StatementTimeout)
-		step, err := k.Store.Purge(stepCtx, request)
-		cancel()
+		step, err := round.Step(ctx, k.Store, request, job.StatementTimeout)
 		took := time.Since(start)
-		inRound = err == nil && step.Left && !step.Busy
 		if err != nil && ctx.Err() != nil {
 			return
 		}

@@ -116,7 +116,7 @@ end if; end`)
 // WorkerMayHaveCommitted reports whether an error in response to COMMIT leaves the outcome unknown. Citus
 // sends an ordinary error if a worker does not confirm its commit, whatever the reason.
 func (d *Dialect) WorkerMayHaveCommitted(err error) bool {
-	return d.IsCitus() && (HasState(err, sqlstate.InternalError) || Classify(sqlstate.Of(err)) == driver.ClassUnavailable)
+	return d.IsCitus() && (sqlstate.Is(err, sqlstate.InternalError) || Classify(sqlstate.Of(err)) == driver.ClassUnavailable)
 }
 
 var literalEscaper = strings.NewReplacer(`\`, `\\`, `'`, `''`)

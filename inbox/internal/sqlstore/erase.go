@@ -10,6 +10,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/column"
 	"github.com/ackafter/ackafter/inbox/internal/keychange"
+	"github.com/ackafter/ackafter/internal/sqlstate"
 	"github.com/ackafter/ackafter/migrations"
 )
 
@@ -113,7 +114,7 @@ func (e *erasure) countBusy(n *int) Statement {
 func (e *erasure) countOutbox(ctx context.Context, run Runner, f *driver.OutboxFilter, done *driver.Erased) (n int, err error) {
 	where := outboxCondition(f)
 	err = run(ctx, statement(`select count(*) from @`+outboxTable(f)+` as o where `+where.sql, where.args...).Scan(&n))
-	denied := HasState(err, InsufficientPrivilege)
+	denied := sqlstate.Is(err, sqlstate.InsufficientPrivilege)
 	done.OutboxDenied = done.OutboxDenied || denied
 	if denied || errors.Is(WrapNoOutbox(err), driver.ErrNoSchema) {
 		return 0, nil
@@ -134,7 +135,7 @@ func (e *erasure) countActions(ctx context.Context, run Runner, done *driver.Era
 	if err = requireVersion(ctx, run, migrations.OnCallVersion); err == nil {
 		err = run(ctx, e.count(`@inbox_actions`, e.actions, &done.Actions))
 	}
-	done.ActionsDenied = HasState(err, InsufficientPrivilege)
+	done.ActionsDenied = sqlstate.Is(err, sqlstate.InsufficientPrivilege)
 	if done.ActionsDenied || errors.Is(err, driver.ErrSchemaVersion) {
 		return false, nil
 	}
@@ -337,7 +338,7 @@ func (s *Store) eraseActions(ctx context.Context, e *erasure, done *driver.Erase
 		}
 	}
 	_, err = s.update(ctx, `update @inbox_instances set running = '[]' where running <> '[]'`)
-	done.ActionsDenied = HasState(err, InsufficientPrivilege)
+	done.ActionsDenied = sqlstate.Is(err, sqlstate.InsufficientPrivilege)
 	if done.ActionsDenied {
 		return nil
 	}

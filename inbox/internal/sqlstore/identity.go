@@ -6,6 +6,7 @@ import (
 	"errors"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/sqlstate"
 )
 
 // identityVersion is the migration that adds inbox_schema.outbox_identity.
@@ -26,7 +27,7 @@ func (s *Store) readIdentity(ctx context.Context, identity *string) error {
 	}
 	// The tables come from a dump without rows, and somebody has inserted only their version.
 	err = s.write(ctx, statement(`update @inbox_schema set outbox_identity = $1 where coalesce(outbox_identity, '') = ''`, rand.Text()), read)
-	if HasState(err, InsufficientPrivilege) {
+	if sqlstate.Is(err, sqlstate.InsufficientPrivilege) {
 		return nil
 	}
 	return err

@@ -10,6 +10,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/column"
+	"github.com/ackafter/ackafter/internal/sqlstate"
 	"github.com/ackafter/ackafter/migrations"
 )
 
@@ -48,7 +49,7 @@ type (
 	}
 )
 
-// olderStates has the nearest state that release 1fefff1 accepts from an instance. It ignores any other.
+// olderStates has the nearest state that release 0.3.0 accepts from an instance. It ignores any other.
 var olderStates = map[driver.WorkState]driver.WorkState{
 	driver.Paused: driver.Idle, driver.Failing: driver.Stuck, driver.Disconnected: driver.Stuck, driver.Down: driver.Stuck,
 }
@@ -110,7 +111,7 @@ func (s *Store) SaveInstances(ctx context.Context, instances []driver.Instance, 
 		}
 		if err = s.write(ctx, writes...); err == nil && sweep {
 			err = s.write(ctx, PurgeActions)
-			if HasState(err, InsufficientPrivilege) {
+			if sqlstate.Is(err, sqlstate.InsufficientPrivilege) {
 				err = nil // The next action of an operator deletes them.
 			}
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/column"
 	"github.com/ackafter/ackafter/inbox/internal/pgsql"
+	"github.com/ackafter/ackafter/internal/sqlstate"
 	"github.com/ackafter/ackafter/migrations"
 )
 
@@ -115,7 +116,7 @@ func asSession(ctx context.Context, d *Dialect, run Runner, into string, stateme
 func WrapNoOutbox(err error) error {
 	// SQLite has no code for a missing table, and does not translate its messages.
 	switch {
-	case err == nil, !HasState(err, UndefinedTable) && !noSQLiteOutbox.MatchString(err.Error()):
+	case err == nil, !sqlstate.Is(err, sqlstate.UndefinedTable) && !noSQLiteOutbox.MatchString(err.Error()):
 		return err
 	case strings.Contains(err.Error(), "inbox_scheduled"):
 		return &noOutboxError{err, "a scheduled message", migrations.FlowVersion}

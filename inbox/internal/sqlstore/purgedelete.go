@@ -63,7 +63,7 @@ func (p *purge) change(ctx context.Context, c Change, args ...any) (parts []Stat
 func (p *purge) delete(ctx context.Context, m purgeMark) (deleted int, err error) {
 	parts, read, err := p.change(ctx, Change{
 		Where: `i.expires_at >= {time $1} and i.expires_at <= {time $2} and ` + purgeable + ` and ` + isCovered,
-		Order: `order by i.expires_at limit $3`, Returning: ofKey + `, expires_at`,
+		Order: `order by i.expires_at limit $3`, Returning: `tenant, consumer, message_key, expires_at`,
 	}, Micros(m.first), Micros(m.last), p.limit)
 	if err != nil {
 		return 0, err
@@ -81,27 +81,30 @@ func (p *purge) delete(ctx context.Context, m purgeMark) (deleted int, err error
 		}
 		deleted += n
 	}
-	switch {
-	case max(deleted, len(read)) < p.limit:
+	if isLastStep := max(deleted, len(read)) < p.limit; isLastStep {
 		return deleted, p.run(ctx, statement(`delete from @inbox_marks where id = $1`, m.id))
-	case deleted == 0: // All rows that route selected are locked. The next step must start after them.
-		next = latest(read).Add(time.Microsecond)
-	case len(read) > 0:
+	}
+	if len(read) > 0 { // Each shard has reported only its own latest expiry.
 		next = latest(read)
+	}
+	if allLocked := deleted == 0; allLocked { // The next step must start after them.
+		next = next.Add(time.Microsecond)
 	}
 	return deleted, p.run(ctx, statement(`update @inbox_marks set expires_at = {time $2} where id = $1`, m.id, Micros(next)))
 }
 
-// ofDeleted selects the steps or replays of the keys in table d.
-const ofDeleted = ` where (tenant, consumer, message_key) in (select d.tenant, d.consumer, d.message_key from d)
-  {route tenant = any($1::text[])}`
+// deleteDependents continues a WITH clause whose table d has the deleted keys.
+const deleteDependents = `
+steps as (delete from @inbox_steps
+  where (tenant, consumer, message_key) in (select d.tenant, d.consumer, d.message_key from d) {route tenant = any($1::text[])}),
+replays as (delete from @inbox_replays
+  where (tenant, consumer, message_key) in (select d.tenant, d.consumer, d.message_key from d) {route tenant = any($1::text[])})
+select count(*), max(expires_at) from d`
 
 // cascadeOnServer runs the DELETE keys, and deletes the steps and replays of the keys that it
 // returns. It reports their number and their latest expiry.
 func (p *purge) cascadeOnServer(ctx context.Context, keys Statement) (deleted int, last time.Time, err error) {
-	err = p.run(ctx, statement(`with d as (`+keys.SQL+`),
-steps as (delete from @inbox_steps`+ofDeleted+`), replays as (delete from @inbox_replays`+ofDeleted+`)
-select count(*), max(expires_at) from d`, keys.Args...).Scan(&deleted, (*column.Time)(&last)))
+	err = p.run(ctx, statement(`with d as (`+keys.SQL+`),`+deleteDependents, keys.Args...).Scan(&deleted, (*column.Time)(&last)))
 	return deleted, last, err
 }
 
@@ -112,7 +115,7 @@ func (p *purge) cascadeOnClient(ctx context.Context, keys Statement) (deleted in
 	if err != nil || len(rows) == 0 {
 		return 0, last, err
 	}
-	const where = `(` + ofKey + `) in (select d.tenant, d.consumer, d.message_key from {list $1 tenant text, consumer text, message_key text} as d)`
+	const where = `(tenant, consumer, message_key) in (select d.tenant, d.consumer, d.message_key from {list $1 tenant text, consumer text, message_key text} as d)`
 	listed := List(rows, func(r expiring) []any { return r.Args() })
 	return len(rows), latest(rows), p.run(ctx,
 		Change{Table: "inbox_steps", As: "x", Where: where}.With(listed),

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/sqlstate"
 	"github.com/ackafter/ackafter/internal/tableversion"
 	"github.com/ackafter/ackafter/migrations"
 )
@@ -68,7 +69,7 @@ const selectKeyDefinition = `select key_definition from @inbox_consumers where c
 func (s *Store) Register(ctx context.Context, r driver.Registration) error {
 	stored, err := call(ctx, s, fmt.Sprintf("register consumer %q", r.Consumer), func(ctx context.Context) (stored string, err error) {
 		// The repair comes first, because it needs the previous retention.
-		if err := repairHorizons(ctx, s.db.Read, s.write); err != nil && !HasState(err, InsufficientPrivilege) {
+		if err := repairHorizons(ctx, s.db.Read, s.write); err != nil && !sqlstate.Is(err, sqlstate.InsufficientPrivilege) {
 			return "", err
 		}
 		// The upsert locks the row even if it changes nothing, so the query finds it.

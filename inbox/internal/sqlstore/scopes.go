@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"slices"
+	"strings"
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/column"
@@ -93,7 +94,7 @@ func (d *Dialect) narrow(ctx context.Context, run Runner, c *condition, k driver
 	}
 	end := Smallest
 	if prefix {
-		end = "}"
+		end = "}" // the successor of the separator "|"
 	}
 	var all []Scope
 	for _, table := range tables {
@@ -155,32 +156,36 @@ type Visit struct {
 // Statement returns VisitScopes, whose $4 is Smallest. Its rows are the scopes with a key to find, and the last
 // one if it reaches MaxVisited. Each has its number, its first such key, and whether it has a key in the second range.
 func (v *Visit) Statement() Statement {
-	walk := v.Walk(func(consumer, next string) string {
-		return `x.tenant, x.consumer, w.n + 1 from w, lateral (select i.tenant, ` + consumer + ` ` + next + `) as x`
-	})
 	args := []any{v.Tenant, v.Consumer, v.OnlyTenant, Smallest, v.MaxVisited, v.From, v.To, v.AlsoFrom, v.AlsoTo, v.MaxReturned}
-	return Statement{Name: VisitScopes, Visit: v, SQL: walk, Args: args}
+	return Statement{Name: VisitScopes, Visit: v, SQL: v.Walk(nextScope), Args: args}
 }
 
-// Walk returns the template of the statement. step selects the scope after w from the clauses next. The rows come in the
-// order of the recursion; ORDER BY would keep PostgreSQL from stopping early.
-func (v *Visit) Walk(step func(consumer, next string) string) string {
+// The template of VisitScopes, whose upper-case words Walk replaces. The rows come in the order of the recursion;
+// ORDER BY would keep PostgreSQL from stopping early.
+const (
+	visitScopes = `with recursive w (tenant, consumer, n) as (select {bytewise cast($1 as text)}, {bytewise cast($2 as text)}, 1
+  union all NEXT_SCOPE where w.tenant is not null and ($3 = '' or w.tenant = $3) and w.n < $5),
+visited as materialized (select w.tenant, w.consumer, w.n,
+    (select i.message_key from @TABLE as i where i.tenant = w.tenant and i.consumer = w.consumer
+      and i.message_key >= $6 and i.message_key < $7 order by i.message_key limit 1) as first_key
+  from w where w.tenant is not null and ($3 = '' or w.tenant = $3))
+select w.tenant, w.consumer, w.n, w.first_key,
+  (select i.message_key from @TABLE as i where i.tenant = w.tenant and i.consumer = w.consumer
+    and i.message_key >= $8 and i.message_key < $9 order by i.message_key limit 1) is not null
+from visited as w where w.first_key is not null or w.n = $5 limit $10`
+
+	nextScope = `select x.tenant, x.consumer, w.n + 1
+  from w, lateral (select i.tenant, CONSUMER from @TABLE as i where IS_LATER order by i.tenant, i.consumer limit 1) as x`
+)
+
+// Walk returns the statement with a dialect's own form of nextScope.
+func (v *Visit) Walk(next string) string {
 	// PostgreSQL and SQLite seek with ">=" on a row. With ">", SQLite would step through the scope's keys.
 	consumer := `i.consumer`
-	later := `(i.tenant, i.consumer) >= (w.tenant, w.consumer || cast($4 as text))`
+	isLater := `(i.tenant, i.consumer) >= (w.tenant, w.consumer || cast($4 as text))`
 	if v.OneConsumer {
 		consumer = `w.consumer`
-		later = `i.tenant >= w.tenant || cast($4 as text)`
+		isLater = `i.tenant >= w.tenant || cast($4 as text)`
 	}
-	next := `from @` + v.Table + ` as i where ` + later + ` order by i.tenant, i.consumer limit 1`
-	inScope := `from @` + v.Table + ` as i where i.tenant = w.tenant and i.consumer = w.consumer`
-	const selected = `w.tenant is not null and ($3 = '' or w.tenant = $3)`
-	return `with recursive w (tenant, consumer, n) as (select {bytewise cast($1 as text)}, {bytewise cast($2 as text)}, 1
-  union all select ` + step(consumer, next) + ` where ` + selected + ` and w.n < $5),
-visited as materialized (select w.tenant, w.consumer, w.n,
-    (select i.message_key ` + inScope + ` and i.message_key >= $6 and i.message_key < $7 order by i.message_key limit 1) as first_key
-  from w where ` + selected + `)
-select w.tenant, w.consumer, w.n, w.first_key,
-  (select i.message_key ` + inScope + ` and i.message_key >= $8 and i.message_key < $9 order by i.message_key limit 1) is not null
-from visited as w where w.first_key is not null or w.n = $5 limit $10`
+	return strings.NewReplacer("TABLE", v.Table, "CONSUMER", consumer, "IS_LATER", isLater).Replace(strings.Replace(visitScopes, "NEXT_SCOPE", next, 1))
 }

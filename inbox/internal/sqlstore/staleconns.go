@@ -32,7 +32,7 @@ type StaleConns struct {
 
 // Note records the error of one of the store's own statements.
 func (s *StaleConns) Note(ctx context.Context, err error) {
-	if HasState(err, ReadOnly) {
+	if sqlstate.Is(err, sqlstate.ReadOnly) {
 		s.readOnly.Store(true)
 		s.dropEvery(ctx, readOnlyDropInterval)
 	}
@@ -87,8 +87,7 @@ func (s *StaleConns) mayBeRevoked(err error) bool {
 }
 
 func isInaccessible(err error) bool {
-	const undefinedObject = "42704" // such as the role of the session
-	return HasState(err, InsufficientPrivilege, undefinedObject) || isMissingTable(err)
+	return sqlstate.Is(err, sqlstate.InsufficientPrivilege, sqlstate.UndefinedObject) || isMissingTable(err)
 }
 
 // isMissingTable is for PostgreSQL only.
@@ -96,7 +95,7 @@ func isMissingTable(err error) bool {
 	if explained, ok := errors.AsType[*noOutboxError](err); ok {
 		err = explained.cause
 	}
-	return err != nil && sqlstate.Of(err) == UndefinedTable
+	return err != nil && sqlstate.Of(err) == sqlstate.UndefinedTable
 }
 
 // roleIsRevoked distinguishes that from a missing grant or table for an optional feature.
@@ -120,7 +119,7 @@ func (s *StaleConns) Check(ctx context.Context, run Runner) error {
 		return nil
 	}
 	err := run(ctx, statement(`delete from @inbox_guard where false`))
-	if !HasState(err, ReadOnly) {
+	if !sqlstate.Is(err, sqlstate.ReadOnly) {
 		s.readOnly.Store(err != nil)
 	}
 	return err

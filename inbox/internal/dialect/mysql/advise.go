@@ -93,7 +93,7 @@ func (d *mysql) Advise(ctx context.Context, db *sql.DB, conn *sql.Conn, r driver
 	found.Add(tables != "", driver.SeverityWarning, "non_transactional", "tables", tables,
 		"A rollback does not undo writes to these tables, so a handler's writes to them can happen twice.", "Convert those that handlers write to: alter table ... engine = InnoDB.")
 	more, err := d.aboutRows(ctx, conn, r)
-	if sqlstore.HasState(err, sqlstore.UndefinedTable) { // Check reports that.
+	if sqlstate.Is(err, sqlstate.UndefinedTable) { // Check reports that.
 		err = nil
 	} else if sqlstate.IsDenied(err) {
 		more.Add(true, driver.SeverityError, "privileges", "grants", err, "The user cannot read all tables of the inbox.", "Grant it select, insert, update and delete on them.")

@@ -55,7 +55,7 @@ func (*mysql) Explain(_ context.Context, _ dialect.Querier, err error) error {
 
 // LockTimedOut includes deadlocks, which are normal among three claims of one key.
 func (*mysql) LockTimedOut(err error) bool {
-	return sqlstore.HasState(err, sqlstore.LockNotAvailable, sqlstore.DeadlockDetected)
+	return sqlstate.Is(err, sqlstate.LockNotAvailable, sqlstate.DeadlockDetected)
 }
 
 func (*mysql) LostSavepoint(err error) bool { return is(err, errNoSavepoint) }

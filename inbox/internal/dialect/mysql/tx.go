@@ -10,6 +10,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/dialect"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 	"github.com/ackafter/ackafter/inbox/internal/sqltext"
+	"github.com/ackafter/ackafter/internal/sqlstate"
 )
 
 // tx implements dialect.Tx.
@@ -155,7 +156,7 @@ func (t *tx) Commit(ctx context.Context) error {
 	switch err := t.commit(ctx); {
 	case err == nil:
 		return nil
-	case t.Classify(err) == driver.ClassContention || sqlstore.HasState(err, sqlstore.ReadOnly):
+	case t.Classify(err) == driver.ClassContention || sqlstate.Is(err, sqlstate.ReadOnly):
 		return fmt.Errorf("%w: %w", driver.ErrNotCommitted, err)
 	default:
 		return fmt.Errorf("%w: %w", driver.ErrCommitUnknown, err)

@@ -66,7 +66,7 @@ func (d *postgres) Attach(s *dialect.Session) dialect.Tx {
 }
 
 func (*postgres) LostSavepoint(err error) bool {
-	return sqlstore.HasState(err, sqlstore.UndefinedSavepoint, sqlstore.NoActiveTransaction)
+	return sqlstate.Is(err, sqlstate.UndefinedSavepoint, sqlstate.NoActiveTransaction)
 }
 
 func (*postgres) Explain(_ context.Context, _ dialect.Querier, err error) error {

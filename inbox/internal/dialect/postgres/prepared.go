@@ -10,6 +10,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/dialect"
 	"github.com/ackafter/ackafter/inbox/internal/pgsql"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
+	"github.com/ackafter/ackafter/internal/sqlstate"
 	"github.com/ackafter/ackafter/internal/weakmap"
 )
 
@@ -96,11 +97,10 @@ func (t *tx) readVerdict(rows int64, err error) error {
 
 // leavesFastPath turns the fast path off if parameters might avoid its error, and reports whether it did.
 func (t *tx) leavesFastPath(ctx context.Context, err error) bool {
-	const duplicateStatement = "42P05"
 	switch {
-	case ctx.Err() != nil, sqlstore.IsLockTimeout(err), sqlstore.IsConflict(err):
+	case ctx.Err() != nil, sqlstore.IsLockTimeout(err), sqlstate.IsLostRace(err):
 		return false
-	case sqlstore.HasState(err, sqlstore.UndefinedStatement, duplicateStatement):
+	case sqlstate.Is(err, sqlstate.UndefinedStatement, sqlstate.DuplicateStatement):
 		t.fast.Disable()
 	default:
 		t.fast.Suspend()

@@ -151,7 +151,7 @@ func (t *tx) beforeCommit(more string) string {
 func (t *tx) commitError(err error) error {
 	verified := !t.Single || t.Sealed || t.IsCitus() // A statement has checked that the transaction is still the claim's.
 	switch state := sqlstate.Of(err); {
-	case verified && (state == pgsql.StateReplaced || state == sqlstore.UndefinedCursor):
+	case verified && (state == pgsql.StateReplaced || state == sqlstate.UndefinedCursor):
 		return fmt.Errorf("%w: %w: %w", driver.ErrNotCommitted, driver.ErrTxEnded, err)
 	case state == "" || leavesUnknown(state) || t.WorkerMayHaveCommitted(err):
 		return fmt.Errorf("%w: %w", driver.ErrCommitUnknown, err)
@@ -162,5 +162,5 @@ func (t *tx) commitError(err error) error {
 // leavesUnknown reports whether COMMIT may have succeeded despite this SQLSTATE. For example, a backend
 // that is terminated while it waits for a standby has already committed.
 func leavesUnknown(state string) bool {
-	return state == sqlstore.CompletionUnknown || strings.HasPrefix(state, "08") || strings.HasPrefix(state, "57")
+	return state == sqlstate.CompletionUnknown || strings.HasPrefix(state, "08") || strings.HasPrefix(state, "57")
 }

@@ -36,9 +36,8 @@ func visitScopes(ctx context.Context, run sqlstore.Runner, st sqlstore.Statement
 }
 
 // nextScope does without a lateral join. Past the last scope, the tenant is NULL.
-func nextScope(consumer, next string) string {
-	return `(select i.tenant ` + next + `), (select ` + consumer + ` ` + next + `), w.n + 1 from w`
-}
+const nextScope = `select (select i.tenant from @TABLE as i where IS_LATER order by i.tenant, i.consumer limit 1),
+  (select CONSUMER from @TABLE as i where IS_LATER order by i.tenant, i.consumer limit 1), w.n + 1 from w`
 
 var macros = map[string]string{
 	"now":             `(cast(round(unixepoch('subsec') * 1000) as integer) * 1000)`,
