@@ -25,7 +25,8 @@ var errHandlerReturned = errors.New("inbox: after commit: the handler's run is o
 // The functions are called in order, after the transaction's connection is released. Run calls them after
 // the ack, Process before it returns, and the middleware before it
 // responds. Inside a pipeline.Tx step or a nested handler, fn depends on that commit alone, and is called
-// when the outermost handler's attempt has ended, even if it has failed.
+// when the outermost handler's attempt has ended, even if it has failed. Elsewhere in a pipeline, it is called
+// if that attempt finishes the key.
 //
 // The lane's next message waits for fn only if the same Run gets both messages from its source, and neither is
 // parked. So evict a cache entry instead of writing it.

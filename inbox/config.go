@@ -348,8 +348,8 @@ const (
 type Retry struct {
 	// MaxAttempts is the number of failed attempts after which a message becomes a dead
 	// letter. Pauses, Postpone, deadlocks and shutdowns do not use attempts. Default: 15. With
-	// the default backoff, the last attempt comes at most 34 minutes after the first, and a
-	// quarter of an hour on average. Negative means no limit.
+	// the default backoff, the last attempt comes at most 34 minutes after the first, and
+	// 17 minutes on average. Negative means no limit.
 	MaxAttempts int
 
 	// MaxCrashes is how often the process may die while a message runs alone, before that

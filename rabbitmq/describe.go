@@ -30,7 +30,8 @@ func (s *Source) Describe(ctx context.Context) broker.Description {
 
 // askForReady starts a request for the number of ready messages, unless one is in progress. The request has its own
 // channel and no deadline, because neither a refusal nor a slow response may close the channel that holds the
-// source's deliveries. It ends with the connection at the latest.
+// source's deliveries. It ends with the connection at the latest. It restarts the x-expires timer of a classic queue,
+// but on RabbitMQ 3.10 not that of a quorum queue.
 func (s *Source) askForReady() <-chan int {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -38,7 +38,7 @@ func storeOf(t *testing.T, name Dialect) *Store {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &Store{d: d}
+	return &Store{dialect: d}
 }
 
 func TestClassifyPostgreSQL(t *testing.T) {
