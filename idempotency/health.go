@@ -1,6 +1,7 @@
 package idempotency
 
 import (
+	"cmp"
 	"net/http"
 
 	"github.com/ackafter/ackafter/inbox"
@@ -25,7 +26,7 @@ func (m *Middleware[Tx]) Health() inbox.Health {
 
 // count counts the response to a request that has ended.
 func (m *Middleware[Tx]) count(e *exchange) {
-	r := responses.Response{Endpoint: m.name, Cause: e.cause, Verdict: responses.Refused, Request: e.sentKey}
+	r := responses.Response{Endpoint: cmp.Or(e.r.Pattern, m.name), Cause: e.cause, Verdict: responses.Refused, Request: e.sentKey}
 	switch e.cause {
 	case string(inbox.FirstAttempt):
 		r.Verdict = responses.Accepted

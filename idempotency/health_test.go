@@ -49,5 +49,11 @@ func TestHealthCountsResponses(t *testing.T) {
 		if got := keys.Health().HTTP[0].Responses; !maps.Equal(got, want) {
 			t.Errorf("got %v, want %v", got, want)
 		}
+		mux := http.NewServeMux()
+		mux.Handle("PUT /healthy/{id}", h)
+		ask(mux, httptest.NewRequestWithContext(t.Context(), http.MethodPut, "/healthy/1?200", nil))
+		if health := keys.Health(); health.HTTP[0].Name != "PUT /healthy/{id}" || len(health.Warnings()) == 0 {
+			t.Errorf("a healthy route hides the others: %+v", health.HTTP)
+		}
 	})
 }

@@ -11,8 +11,8 @@ const refusingReason = "an HTTP endpoint refuses every request"
 // EndpointHealth describes the responses of a webhook endpoint or of an idempotency.Middleware in this process.
 // Refusals never make a process unready, because strangers can cause them.
 type EndpointHealth struct {
-	// Name is the middleware's name. For a webhook it is webhook.Config.Endpoint, or else the pattern of its
-	// route, or else the partner's name.
+	// Name is webhook.Config.Endpoint, or else the pattern of the route that leads to it, or else the name of the
+	// partner or the middleware.
 	Name string
 	// Responses counts the responses by cause: an Outcome, or why the request was refused. docs/telemetry.md
 	// lists the causes.

@@ -10,8 +10,11 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"slices"
+	"strings"
 
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/keyfunc"
 	"github.com/ackafter/ackafter/webhook"
 )
 
@@ -42,7 +45,12 @@ func Example_manyEventsInOneRequest() {
 	defer remove()
 	type event struct{ ID, Order string }
 	handler := inbox.JSON(func(ctx context.Context, tx *sql.Tx, _ *inbox.Message, events []event) error {
+		// Two requests that claim the same events in different orders would deadlock.
+		slices.SortStableFunc(events, func(a, b event) int { return strings.Compare(a.ID, b.ID) })
 		for _, e := range events {
+			if err := keyfunc.Check(e.ID); err != nil {
+				return inbox.Permanent(err) // The request is kept as a dead letter.
+			}
 			entry, err := store.Claim(ctx, tx, "payment-events", e.ID)
 			if err != nil {
 				return err
@@ -67,15 +75,17 @@ func Example_manyEventsInOneRequest() {
 		`[{"id":"1","order":"A"},{"id":"2","order":"B"}]`,
 		`[{"id":"3","order":"C"},{"id":"2","order":"B"},{"id":"3","order":"C"}]`,
 		`[{"id":"1","order":"A"}]`,
+		`[{"id":"4","order":"D"},{"order":"E"}]`,
 	} {
 		response := httptest.NewRecorder()
 		endpoint.ServeHTTP(response, jsonRequest(ctx, body, "Signature", partner.sign([]byte(body))))
 		var charged string
 		must(db.QueryRowContext(ctx, "select group_concat(order_id) from charges").Scan(&charged))
-		fmt.Println(response.Code, charged)
+		fmt.Println(response.Header().Get(webhook.HeaderOutcome), charged)
 	}
 	// Output:
-	// 200 A,B
-	// 200 A,B,C
-	// 200 A,B,C
+	// first_attempt A,B
+	// first_attempt A,B,C
+	// first_attempt A,B,C
+	// dead A,B,C
 }

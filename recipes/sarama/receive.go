@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"time"
 
 	"github.com/IBM/sarama"
 
@@ -13,10 +14,10 @@ import (
 
 // Receive is a member of the group until ctx ends.
 func Receive(ctx context.Context, feed *broker.Feed, brokers []string, groupID string, topics []string, config *sarama.Config) error {
-	// A cooperative rebalance does not end the session's context, and waits until the buffered records are handled.
-	unbuffered := *cmp.Or(config, sarama.NewConfig())
-	unbuffered.ChannelBufferSize = 1
-	group, err := sarama.NewConsumerGroup(brokers, groupID, &unbuffered)
+	own := *cmp.Or(config, sarama.NewConfig())
+	own.ChannelBufferSize = 1                             // A cooperative rebalance waits until the buffered records are handled.
+	own.Consumer.MaxProcessingTime = 5 * time.Millisecond // Only a slower partition lets the others fetch meanwhile.
+	group, err := sarama.NewConsumerGroup(brokers, groupID, &own)
 	if err != nil {
 		return err
 	}

@@ -3,6 +3,7 @@ package watermill
 import (
 	"context"
 	"testing"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
@@ -36,7 +37,9 @@ func newQueue(t *testing.T) sourcetest.Queue {
 			return publisher.Publish(topic.Name, messages...)
 		},
 		Open: func(_ context.Context, dial sourcetest.Dialer) (broker.Source, error) {
-			return broker.NewFedSource(recipe(t, topic, saramatest.ConfigWith(dial)), nil), nil
+			config := saramatest.ConfigWith(dial)
+			config.Consumer.MaxProcessingTime = 5 * time.Millisecond // as the page advises
+			return broker.NewFedSource(recipe(t, topic, config), nil), nil
 		},
 		Plain: func(ctx context.Context, handle func([]byte) error) error {
 			router, subscriber, err := subscribe(topic, saramatest.Config())
