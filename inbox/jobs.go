@@ -36,7 +36,7 @@ func (r *runner[Tx]) startJobs() {
 	if r.guard != nil {
 		start(func() { r.guard.Heartbeat(r.receiveCtx) })
 	}
-	stateChanged := make(chan struct{}, 1)
+	stateChanged := job.NewWake()
 	start(func() { r.watchState(stateChanged) })
 	if store := c.can.InstanceRecorder; store != nil {
 		start(func() { r.report(store, stateChanged) })

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/column"
+	"github.com/ackafter/ackafter/inbox/internal/job"
 	"github.com/ackafter/ackafter/internal/heartbeat"
 	"github.com/ackafter/ackafter/internal/retry"
 	"github.com/ackafter/ackafter/internal/survived"
@@ -23,7 +24,7 @@ const (
 
 // watchState updates the state of this Run until the stop begins. It does not depend on the heartbeats, which
 // need the database. It signals a change that an operator may be waiting for.
-func (r *runner[Tx]) watchState(changed chan<- struct{}) {
+func (r *runner[Tx]) watchState(changed job.Wake) {
 	var last driver.WorkState
 	for retry.Sleep(r.receiveCtx, sampleInterval) {
 		state := r.consumer.Health().Work.State
@@ -31,10 +32,7 @@ func (r *runner[Tx]) watchState(changed chan<- struct{}) {
 			state = ""
 		}
 		if state != last {
-			select {
-			case changed <- struct{}{}:
-			default:
-			}
+			changed.Signal()
 		}
 		last = state
 	}

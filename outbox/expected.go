@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/adapter"
 )
 
 const (
@@ -41,10 +42,7 @@ func (e *expected) add(destination, id string) {
 	}
 	e.added[expectedMessage{destination, id}] = time.Now()
 	e.mu.Unlock()
-	select {
-	case e.wake <- struct{}{}:
-	default:
-	}
+	adapter.Notify(e.wake)
 }
 
 // remove forgets the messages that the relay has read.

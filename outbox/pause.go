@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/adapter"
 	"github.com/ackafter/ackafter/internal/retry"
 	"github.com/ackafter/ackafter/internal/sqlstate"
 )
@@ -117,10 +118,7 @@ func (p *pauses) read(ctx context.Context) error {
 	for name := range before {
 		if _, is := now[name]; !is {
 			p.log.LogAttrs(ctx, slog.LevelInfo, "outbox: the pause of a destination has ended", slog.String("destination", name))
-			select {
-			case p.resumed <- struct{}{}:
-			default:
-			}
+			adapter.Notify(p.resumed)
 		}
 	}
 	return nil

@@ -84,30 +84,18 @@ type set struct {
 // none. The cache stays small, because each field of a set has a limited number of
 // values.
 type labels struct {
-	max int // the most distinct places; negative: no limit
+	max    int // the most distinct places; negative: no limit
+	places boundedSet[place]
 
-	mu     sync.RWMutex
-	places map[place]bool
-	sets   map[set]metric.MeasurementOption
+	mu   sync.RWMutex
+	sets map[set]metric.MeasurementOption
 }
 
 // bounded returns p, or the place "_OTHER" if p is new and the limit is reached.
 func (l *labels) bounded(p place) place {
-	l.mu.RLock()
-	known := l.places[p]
-	l.mu.RUnlock()
-	if known {
-		return p
-	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.max >= 0 && len(l.places) >= l.max && !l.places[p] {
+	if !l.places.admit(p, l.max) {
 		return place{other, other}
 	}
-	if l.places == nil {
-		l.places = map[place]bool{}
-	}
-	l.places[p] = true
 	return p
 }
 
@@ -172,7 +160,9 @@ func errorType(err error) string {
 	case errors.Is(err, inbox.ErrCommitUnknown):
 		return "commit_unknown"
 	case isSQLState(sqlstate.Of(err)):
-		return sqlStates.bounded(sqlstate.Of(err))
+		if sqlStates.admit(sqlstate.Of(err), maxStates) {
+			return sqlstate.Of(err)
+		}
 	case errors.Is(err, inbox.ErrSwallowed):
 		return "swallowed"
 	case errors.Is(err, inbox.ErrNotCommitted):
@@ -191,32 +181,25 @@ func errorType(err error) string {
 // could raise codes that it takes from messages.
 const maxStates = 100
 
-var sqlStates stateSet
+var sqlStates boundedSet[string]
 
-// stateSet holds the SQLSTATEs seen so far.
-type stateSet struct {
-	mu    sync.RWMutex
-	known map[string]bool
+// boundedSet holds the values of a label so far. It is safe for concurrent use.
+type boundedSet[V comparable] struct {
+	mu    sync.Mutex
+	known map[V]bool
 }
 
-// bounded returns state, or "_OTHER" if state is new and maxStates is reached.
-func (s *stateSet) bounded(state string) string {
-	s.mu.RLock()
-	known := s.known[state]
-	s.mu.RUnlock()
-	if known {
-		return state
-	}
+// admit adds a value, and reports false if it is new and the set has reached limit. A negative limit means none.
+func (s *boundedSet[V]) admit(value V, limit int) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(s.known) >= maxStates && !s.known[state] {
-		return other
-	}
 	if s.known == nil {
-		s.known = map[string]bool{}
+		s.known = map[V]bool{}
 	}
-	s.known[state] = true
-	return state
+	if limit < 0 || len(s.known) < limit {
+		s.known[value] = true
+	}
+	return s.known[value]
 }
 
 // isSQLState reports whether s has the form of an SQLSTATE: five digits or capital

@@ -54,9 +54,6 @@ func (l *PublisherLifecycle) Bind(ctx context.Context) (context.Context, context
 // Abort cancels the calls in progress.
 func (l *PublisherLifecycle) Abort() { l.abort() }
 
-// Aborted reports whether Abort has been called.
-func (l *PublisherLifecycle) Aborted() bool { return l.running.Err() != nil }
-
 // Closed reports whether BeginClose has been called.
 func (l *PublisherLifecycle) Closed() bool {
 	l.mu.Lock()

@@ -40,7 +40,7 @@ func publish(t *testing.T, q Queue, events ...Event) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
-	must(t, q.Publish(ctx, events...))
+	Must(t, q.Publish(ctx, events...))
 }
 
 // requireOrder compares the events of each order.

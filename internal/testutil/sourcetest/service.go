@@ -33,7 +33,7 @@ func newService(t *testing.T, work func(context.Context, *inbox.Message, Event) 
 	s := &service{t: t, db: pgtest.Schema(t, pgtest.URL(t, pgtest.Postgres)), config: inbox.Config{Logger: testenv.Logger(t)}, work: work}
 	s.pool = s.db.Pool(t, nil)
 	_, err := s.pool.Exec(t.Context(), "create table effects (place serial, order_id text, type text, number int)")
-	must(t, err)
+	Must(t, err)
 	return s
 }
 
@@ -67,7 +67,7 @@ func (s *service) start(queues ...Queue) *process {
 	ctx, cancel := context.WithCancel(s.t.Context())
 	p := &process{cancel: cancel}
 	store, err := inboxpgx.New(s.db.Pool(s.t, func(c *pgxpool.Config) { c.ConnConfig.DialFunc = p.toDatabase.dial }))
-	must(s.t, err)
+	Must(s.t, err)
 	s.t.Cleanup(p.stop)
 	handler := inbox.JSON(func(ctx context.Context, tx pgx.Tx, m *inbox.Message, e Event) error {
 		if _, err := tx.Exec(ctx, "insert into effects (order_id, type, number) values ($1, $2, $3)", e.Order, e.Type, e.Number); err != nil {
@@ -76,12 +76,12 @@ func (s *service) start(queues ...Queue) *process {
 		return s.work(context.WithValue(ctx, processKey{}, p), m, e)
 	})
 	p.consumer, err = inbox.New(store, "billing", keyfunc.JSON("Order", "Type", "Number"), handler, &s.config)
-	must(s.t, err)
+	Must(s.t, err)
 	for _, q := range queues {
 		opening, opened := context.WithTimeout(ctx, patience)
 		source, err := q.Open(opening, p.toBroker.dial)
 		opened()
-		must(s.t, err)
+		Must(s.t, err)
 		p.runs.Go(func() {
 			if err := p.consumer.Run(ctx, source); ctx.Err() == nil {
 				s.t.Errorf("Run has ended: %v", err)
@@ -92,25 +92,25 @@ func (s *service) start(queues ...Queue) *process {
 }
 
 func (s *service) count(from string) (n int) {
-	must(s.t, s.pool.QueryRow(s.t.Context(), "select count(*) from "+from).Scan(&n))
+	Must(s.t, s.pool.QueryRow(s.t.Context(), "select count(*) from "+from).Scan(&n))
 	return n
 }
 
 // awaitEffects waits until n events are handled, requires that each has one effect, and returns them in order.
 func (s *service) awaitEffects(n int) []Event {
 	s.t.Helper()
-	until(s.t, "all events are handled", func() bool { return s.count("inbox") >= n })
+	Until(s.t, "all events are handled", func() bool { return s.count("inbox") >= n })
 	rows, _ := s.pool.Query(s.t.Context(), "select order_id, type, number from effects order by place") // CollectRows reports the error.
 	effects, err := pgx.CollectRows(rows, pgx.RowToStructByPos[Event])
-	must(s.t, err)
+	Must(s.t, err)
 	if len(effects) != n {
 		s.t.Fatalf("%d events have %d effects", n, len(effects))
 	}
 	return effects
 }
 
-// until waits for a state of a server that sends no signal.
-func until(t *testing.T, what string, reached func() bool) {
+// Until waits for a state of a server that sends no signal.
+func Until(t *testing.T, what string, reached func() bool) {
 	t.Helper()
 	deadline := time.After(patience)
 	for !reached() {
@@ -122,7 +122,8 @@ func until(t *testing.T, what string, reached func() bool) {
 	}
 }
 
-func must(t *testing.T, err error) {
+// Must ends the test if err is not nil.
+func Must(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)

@@ -119,7 +119,7 @@ func twoSources(t *testing.T, newQueue func(*testing.T) Queue) {
 	s.config.Retry.MaxAttempts = -1
 	publish(t, payments, Event{Order: "a", Type: "paid"})
 	s.start(orders, payments)
-	until(t, "the payment is parked", func() bool { return s.count("inbox_parked") == 1 })
+	Until(t, "the payment is parked", func() bool { return s.count("inbox_parked") == 1 })
 	publish(t, orders, Event{Order: "a", Type: "created"})
 	s.awaitEffects(2)
 }
@@ -136,10 +136,10 @@ func backlogBesideLiveTraffic(t *testing.T, newQueue func(*testing.T) Queue) {
 	})
 	publish(t, q, series("a", 0, q.Backlog)...)
 	s.start(q)
-	until(t, "the backlog is being handled", func() bool { return s.count("effects") >= 50 })
+	Until(t, "the backlog is being handled", func() bool { return s.count("effects") >= 50 })
 	publish(t, q, series("d", 0, 10)...)
 	before := s.count("effects")
-	until(t, "the live events are handled", func() bool {
+	Until(t, "the live events are handled", func() bool {
 		if n := s.count("effects") - before; n > 500 {
 			t.Fatalf("the live events have waited for %d others", n)
 		}
@@ -168,7 +168,7 @@ func messageKillsProcess(t *testing.T, newQueue func(*testing.T) Queue) {
 		publish(t, q, series("d", sent, traffic)...)
 		sent += traffic
 		p := s.start(q)
-		until(t, "the process has died, or the message is dead", func() bool { return p.died.Load() || isDead() })
+		Until(t, "the process has died, or the message is dead", func() bool { return p.died.Load() || isDead() })
 		if p.died.Load() {
 			p.stop()
 		}
@@ -197,7 +197,7 @@ func serverIsLost(t *testing.T, newQueue func(*testing.T) Queue) {
 		events = append(events, more...)
 		next.Store(&more[0])
 		publish(t, q, more...)
-		until(t, "a handler runs", func() bool { return next.Load() == nil })
+		Until(t, "a handler runs", func() bool { return next.Load() == nil })
 		p.toBroker.set(loss)
 		select {
 		case running <- struct{}{}: // Its ack is lost.
@@ -209,5 +209,5 @@ func serverIsLost(t *testing.T, newQueue func(*testing.T) Queue) {
 			requireOrder(t, "the consumer", effects, events)
 		}
 	}
-	until(t, "the consumer is ready", func() bool { return p.consumer.Health().Ready() })
+	Until(t, "the consumer is ready", func() bool { return p.consumer.Health().Ready() })
 }

@@ -77,16 +77,3 @@ func Pause(t *testing.T, b Broker) {
 		t.Errorf("the held message came %d times, want it returned and delivered again", n)
 	}
 }
-
-// Until waits for a state of a server that sends no signal.
-func Until(t *testing.T, what string, reached func() bool) {
-	t.Helper()
-	deadline := time.After(time.Minute)
-	for !reached() {
-		select {
-		case <-deadline:
-			t.Fatalf("timed out waiting until %s", what)
-		case <-time.After(20 * time.Millisecond):
-		}
-	}
-}

@@ -20,6 +20,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/internal/testutil/pgtest"
+	"github.com/ackafter/ackafter/internal/testutil/sourcetest"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/keyfunc"
 )
@@ -81,13 +82,11 @@ func Store(tb testing.TB) (*inboxpgx.Store, *pgxpool.Pool) {
 	return store, pool
 }
 
-// Must ends the test if err is not nil.
-func Must(tb testing.TB, err error) {
-	tb.Helper()
-	if err != nil {
-		tb.Fatal(err)
-	}
-}
+// The helpers that the recipes share with package sourcetest.
+var (
+	Must  = sourcetest.Must
+	Until = sourcetest.Until
+)
 
 // Background calls run until stop is called or the test ends. run must then return nil.
 func Background(tb testing.TB, run func(context.Context) error) (stop func()) {
