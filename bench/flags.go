@@ -23,6 +23,7 @@ func parse(args []string, messages io.Writer) (o options, err error) {
 	flags.DurationVar(&o.latency, "latency", 10*time.Second, "how long latency is measured, each time; 0: not at all")
 	flags.DurationVar(&o.rtt, "rtt", 0, "how much longer a round trip to PostgreSQL takes, as over a network; not where memory is measured")
 	flags.BoolVar(&o.memory, "memory", true, "measure the memory of consumers in processes of their own")
+	flags.BoolVar(&o.onePartition, "one-partition", false, "put the backlog into one partition of the topic")
 	flags.BoolVar(&o.json, "json", false, "print JSON instead of a table")
 	flags.StringVar(&o.file, "o", "", "write the JSON into this file as well")
 	flags.StringVar(&o.profile, "profile", "", "write a CPU and an allocation profile of each contestant's last repetition into this folder")

@@ -34,6 +34,8 @@ type options struct {
 	latency time.Duration // duration of each latency measurement; 0: none
 	rtt     time.Duration // latency added to each round trip to PostgreSQL
 	memory  bool
+
+	onePartition bool
 }
 
 func main() {

@@ -41,7 +41,7 @@ func measure(ctx context.Context, s addresses, o options, contestants []chain, m
 	if r.Postgres, r.Settings, err = b.database.settings(ctx); err != nil {
 		return nil, err
 	}
-	if b.topic, err = makeTopic(ctx, s.brokers, name, o.events, bodySize); err != nil {
+	if b.topic, err = makeTopic(ctx, s.brokers, name, o.events, bodySize, o.onePartition); err != nil {
 		return nil, err
 	}
 	defer b.topic.remove(ctx)
@@ -49,7 +49,7 @@ func measure(ctx context.Context, s addresses, o options, contestants []chain, m
 	chosen := choose(contestants, o.only)
 	for _, c := range chosen {
 		if n := c.handler.fewer; n > 0 && b.smaller[n] == nil {
-			if b.smaller[n], err = makeTopic(ctx, s.brokers, fmt.Sprint(name, "-", n), max(o.events/n, minEvents), bodySize); err != nil {
+			if b.smaller[n], err = makeTopic(ctx, s.brokers, fmt.Sprint(name, "-", n), max(o.events/n, minEvents), bodySize, o.onePartition); err != nil {
 				return nil, err
 			}
 			defer b.smaller[n].remove(ctx)

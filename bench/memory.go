@@ -38,7 +38,7 @@ func (b *bench) measureMemory(ctx context.Context, contestants []chain, r *repor
 	if !b.memory {
 		return nil
 	}
-	t, err := makeTopic(ctx, b.topic.brokers, b.topic.name+"-memory", min(b.events, maxMemoryEvents), memoryBody)
+	t, err := makeTopic(ctx, b.topic.brokers, b.topic.name+"-memory", min(b.events, maxMemoryEvents), memoryBody, false)
 	if err != nil {
 		return err
 	}

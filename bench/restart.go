@@ -39,7 +39,7 @@ func measureRestarts(ctx context.Context, s addresses, o timedOptions) (*restart
 	if r.conditions, err = conditionsOf(ctx, d); err != nil {
 		return nil, err
 	}
-	t, err := makeTopic(ctx, s.brokers, name, min(max(int(r.Seconds*restartRate), minEvents), maxEvents), bodySize)
+	t, err := makeTopic(ctx, s.brokers, name, min(max(int(r.Seconds*restartRate), minEvents), maxEvents), bodySize, false)
 	if err != nil {
 		return nil, err
 	}

@@ -33,11 +33,17 @@ type topic struct {
 	events, distinct int
 }
 
-// makeTopic makes the topic and fills it with messages whose bodies have size bytes.
-func makeTopic(ctx context.Context, brokers []string, name string, events, size int) (*topic, error) {
+// makeTopic makes the topic and fills it with messages whose bodies have size bytes. With onePartition, the other
+// partitions stay empty.
+func makeTopic(ctx context.Context, brokers []string, name string, events, size int, onePartition bool) (*topic, error) {
 	messages, distinct, err := generate(events, size)
 	if err != nil {
 		return nil, err
+	}
+	if onePartition {
+		for i := range messages {
+			messages[i].WriterData = 0
+		}
 	}
 	t, err := makeEmptyTopic(ctx, brokers, name)
 	if err != nil {
