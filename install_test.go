@@ -32,6 +32,8 @@ const franzProgram = `package user
 import (
 	"context"
 
+	_ "github.com/ackafter/ackafter/inbox"
+	_ "github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/kafka/kafkafranz"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
