@@ -44,7 +44,10 @@ func open(ctx context.Context, brokers []string) (*kafkafranz.Source, error) {
 }
 `
 
-const goGet = `(?m)^    go get (.+)$`
+const (
+	goGet       = `(?m)^    go get (.+)$`
+	rootVersion = `(?m)^\t` + module + ` (\S+)`
+)
 
 // go get records checksums only for the packages that it is given, and the root package imports nothing.
 func TestReadmeInstallsAndBuilds(t *testing.T) {
@@ -63,7 +66,7 @@ func TestKafkaFranzInstallsAndBuilds(t *testing.T) {
 		t.Skip("the published module does not contain " + folder)
 	}
 	// Its replace directive does not apply to users.
-	if version := findInPage(t, folder+"/go.mod", `(?m)^\t`+module+` (\S+)`); version == "v0.0.0" || strings.HasSuffix(version, "-000000000000") {
+	if version := findInPage(t, folder+"/go.mod", rootVersion); version == "v0.0.0" || strings.HasSuffix(version, "-000000000000") {
 		t.Errorf("%s requires the root module at %s, which nobody can download", folder, version)
 	}
 	program := fmt.Sprintf(franzProgram, findInPage(t, "docs/kafka.md", `(?m)^(.*:= kafkafranz\.Open.*)$`))
@@ -101,6 +104,9 @@ func installAndBuild(t *testing.T, packages, program string, folders ...string) 
 	run(dir, "mod", "init", "example.com/user")
 	for _, folder := range folders {
 		run(dir, "mod", "edit", "-replace", path.Join(module, folder)+"="+filepath.Join(root, folder))
+		if folder != "." { // Otherwise the root's latest version would be below the one that this module requires.
+			run(dir, "mod", "edit", "-replace", module+"@"+findInPage(t, folder+"/go.mod", rootVersion)+"="+root)
+		}
 	}
 	run(dir, append([]string{"get"}, strings.Fields(packages)...)...)
 	run(dir, "build", ".")
