@@ -82,7 +82,11 @@ func TestCostOfAMessage(t *testing.T) {
 			})
 		}
 	}
-	ownPool := func(pool *pgxpool.Pool) *sql.DB { return stdlib.OpenDB(*pool.Config().ConnConfig) }
+	ownPool := func(pool *pgxpool.Pool) *sql.DB {
+		db := stdlib.OpenDB(*pool.Config().ConnConfig)
+		db.SetMaxIdleConns(100) // Once a pool has closed an idle connection, the store chains only while another one is idle.
+		return db
+	}
 	for name, test := range map[string]struct {
 		consume func(*testing.T, *pgxpool.Pool)
 		want    cost
