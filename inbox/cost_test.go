@@ -99,14 +99,14 @@ func (s *shelf) Nack(context.Context, *broker.Delivery, time.Duration) error { r
 // loopModes are how messages are handled together.
 var loopModes = []struct {
 	name string
-	most float64 // allocations of the loop for a message
+	most float64 // allocations of the loop for a message; the race detector adds a random number, because it empties sync.Pool
 	size int
 	open func(*inbox.Config) (*inbox.Consumer[int], error)
 }{
 	{"batch", 42, 50, func(cfg *inbox.Config) (*inbox.Consumer[int], error) {
 		return inbox.New(freeStore{}, "billing", keyfunc.JSON("id"), func(context.Context, int, *inbox.Message) error { return nil }, cfg)
 	}},
-	{"bulk", 8, 500, func(cfg *inbox.Config) (*inbox.Consumer[int], error) {
+	{"bulk", 9, 500, func(cfg *inbox.Config) (*inbox.Consumer[int], error) {
 		return inbox.NewBulk(freeStore{}, "billing", keyfunc.JSON("id"), func(context.Context, int, []*inbox.Message) error { return nil }, cfg)
 	}},
 }
