@@ -185,12 +185,18 @@ var sqlStates boundedSet[string]
 
 // boundedSet holds the values of a label so far. It is safe for concurrent use.
 type boundedSet[V comparable] struct {
-	mu    sync.Mutex
+	mu    sync.RWMutex
 	known map[V]bool
 }
 
 // admit adds a value, and reports false if it is new and the set has reached limit. A negative limit means none.
 func (s *boundedSet[V]) admit(value V, limit int) bool {
+	s.mu.RLock()
+	known := s.known[value]
+	s.mu.RUnlock()
+	if known {
+		return true
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.known == nil {

@@ -18,7 +18,7 @@ func Receive(ctx context.Context, feed *broker.Feed, client *pubsub.Client, subs
 	subscriber.ReceiveSettings.MaxOutstandingMessages = 32 // A pause returns them all.
 	// A message that is in transit when the client stops blocks its ordering key for so long. The default is a minute.
 	subscriber.ReceiveSettings.MaxDurationPerAckExtension = 10 * time.Second
-	subscriber.ReceiveSettings.MinDurationPerAckExtension = 10 * time.Second // Or exactly-once delivery raises it.
+	subscriber.ReceiveSettings.MinDurationPerAckExtension = 10 * time.Second // With exactly-once delivery, the default minimum overrides the maximum.
 	return subscriber.Receive(ctx, func(ctx context.Context, msg *pubsub.Message) {
 		m := &broker.Message{ID: msg.ID, Source: "pubsub:" + subscriber.ID(), Body: msg.Data, Time: msg.PublishTime}
 		for _, name := range slices.Sorted(maps.Keys(msg.Attributes)) {

@@ -16,7 +16,7 @@ import (
 func Receive(ctx context.Context, feed *broker.Feed, brokers []string, groupID string, topics []string, config *sarama.Config) error {
 	own := *cmp.Or(config, sarama.NewConfig())
 	own.ChannelBufferSize = 1                             // A cooperative rebalance waits until the buffered records are handled.
-	own.Consumer.MaxProcessingTime = 5 * time.Millisecond // Only a slower partition lets the others fetch meanwhile.
+	own.Consumer.MaxProcessingTime = 5 * time.Millisecond // After this time, sarama fetches the other partitions without a busy one.
 	group, err := sarama.NewConsumerGroup(brokers, groupID, &own)
 	if err != nil {
 		return err
