@@ -20,10 +20,14 @@ import (
 	"github.com/ackafter/ackafter/outbox"
 )
 
-const fullLedgerSteps = 50
+// Later steps are slow: after so many kills, the crash guard marks every message.
+const (
+	fullLedgerSteps    = 50
+	stepsWithDeadlocks = 16 // A shorter run may meet no deadlock.
+)
 
 // Three processes, two with batches, book events from Kafka and pass them on through the outbox. Some handlers deadlock
-// and ignore the error. Each step kills a process while it books, three also kill the server, and the purge deletes
+// and ignore the error. Each step kills a process while it books, every 15th also the server, and the purge deletes
 // keys between the live ones. The expectations are those of TestCitusLedger.
 //
 // Two processes use REPEATABLE READ and one the default, as while a service changes its level.
@@ -31,12 +35,12 @@ func TestMySQLLedger(t *testing.T) { //nolint:paralleltest // It needs the whole
 	for name, start := range map[string]func(testing.TB) *servers.Own{"MySQL": servers.OwnMySQL, "MariaDB": servers.OwnMariaDB} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			runMySQLLedger(t, start(t), fullLedgerSteps)
+			runMySQLLedger(t, start(t), sized(stepsWithDeadlocks, fullLedgerSteps))
 		})
 	}
 }
 
-// The same ledger on the source of package kafkafranz, with one crash of the server.
+// The same ledger on the source of package kafkafranz.
 func TestFranzLedger(t *testing.T) { //nolint:paralleltest // It needs the whole machine.
 	testenv.FullOnly(t)
 	for _, kind := range kafkasource.OnFranz {
@@ -105,7 +109,7 @@ select concat('tenant-', n %% %d), 'retired', concat(%d, '-', n), 'kafka:retired
 			t.Errorf("%d rows in %s, want %d", got, from, want)
 		}
 	}
-	if ignored == 0 && steps == fullLedgerSteps { // A shorter run may meet none.
+	if ignored == 0 && steps >= stepsWithDeadlocks {
 		t.Error("no handler met a deadlock")
 	}
 	t.Logf("%d events, %d duplicates, %d ignored deadlocks, %d published; %v", len(l.events), l.duplicates, ignored, l.checkPublished(), l.checkAttempts())
