@@ -131,16 +131,16 @@ func TestResumeOverrulesTheBreaker(t *testing.T) {
 	})
 }
 
-// limitSpy collects the claims' time limits that a connection sends.
-type limitSpy struct {
+// textSpy collects the statements of a connection that take an entry of pg_stat_statements for each text.
+type textSpy struct {
 	net.Conn
 	seen *sync.Map
 }
 
-var claimLimit = regexp.MustCompile(`set local statement_timeout = \d+`)
+var countedByText = regexp.MustCompile(`set local statement_timeout = \d+|prepare ackafter_\w+`)
 
-func (s limitSpy) Write(p []byte) (int, error) {
-	if text := claimLimit.Find(p); text != nil {
+func (s textSpy) Write(p []byte) (int, error) {
+	for _, text := range countedByText.FindAll(p, -1) {
 		s.seen.Store(string(text), nil)
 	}
 	return s.Conn.Write(p)
@@ -150,11 +150,20 @@ func (s limitSpy) Write(p []byte) (int, error) {
 func TestFewStatementTextsOnABusyPool(t *testing.T) {
 	t.Parallel()
 	testenv.FullOnly(t)
+	for name, cfg := range map[string]*inboxsql.Config{"defaults": nil, "NoChaining": {NoChaining: true}} {
+		if texts := countTextsOnABusyPool(t, cfg); texts == 0 || texts > 25 {
+			t.Errorf("%s: %d different texts, want a handful", name, texts)
+		}
+	}
+}
+
+func countTextsOnABusyPool(t *testing.T, cfg *inboxsql.Config) (texts int) {
+	t.Helper()
 	config := orFatal(pgx.ParseConfig(pgtest.Schema(t, pgtest.Server(t)).Address(t)))(t)
 	var seen sync.Map
 	config.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
 		conn, err := new(net.Dialer).DialContext(ctx, network, address)
-		return limitSpy{conn, &seen}, err
+		return textSpy{conn, &seen}, err
 	}
 	db := stdlib.OpenDB(*config)
 	t.Cleanup(func() { _ = db.Close() })
@@ -169,13 +178,9 @@ func TestFewStatementTextsOnABusyPool(t *testing.T) {
 		})
 	}
 	nothing := func(context.Context, *sql.Tx, *inbox.Message) error { return nil }
-	handleBacklog(t, orFatal(inbox.New(orFatal(inboxsql.New(db))(t), "billing", keyfunc.MessageID(), nothing, &inbox.Config{Logger: discard}))(t), 300)
-	texts := 0
+	handleBacklog(t, orFatal(inbox.New(orFatal(inboxsql.NewWithConfig(db, cfg))(t), "billing", keyfunc.MessageID(), nothing, &inbox.Config{Logger: discard}))(t), 300)
 	for range seen.Range {
 		texts++
 	}
-	t.Logf("%d different texts", texts)
-	if texts == 0 || texts > 25 {
-		t.Error("want a handful")
-	}
+	return texts
 }
