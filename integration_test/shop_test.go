@@ -207,6 +207,7 @@ func failingHotKey(s *shop) {
 	s.open(1, 1)
 	arrive := s.refund(2501, "hot")
 	s.shows("/health", `"last_error_kind":"message"`)
+	s.growsTo(2500, "inbox_parked where state = 'waiting'")
 	s.shows("/metrics", "ackafter_inbox_parked_messages{", "waiting", "} 2500")
 	s.progress(byAPI, byWebhook, byConsumer)
 	if n := s.count("ledger where event = 'refunded'"); n > 0 {
@@ -215,6 +216,7 @@ func failingHotKey(s *shop) {
 	arrive()
 	// The backoff can have grown to minutes, so an operator asks for the retry.
 	s.exec("update inbox_parked set next_attempt_at = parked_at where state = 'retry'")
+	s.growsTo(2501, "ledger where event = 'refunded'")
 }
 
 // Each instance is stopped while its consumer's handlers wait for a lock.

@@ -244,6 +244,17 @@ func (s *shop) count(from string) (n int) {
 	return n
 }
 
+// growsTo waits until a FROM clause has that many rows. The patience applies to each step, because a lane's
+// messages commit one by one, at a rate that depends on the machine's load.
+func (s *shop) growsTo(rows int, from string) {
+	s.Helper()
+	const step = 500
+	for want := 0; want < rows; {
+		want = min(want+step, rows)
+		eventually(s, shopPatience, fmt.Sprintf("%d rows in %s", want, from), func() bool { return s.count(from) >= want })
+	}
+}
+
 // lock holds a table's lock until unlock is called.
 func (s *shop) lock(table string) (unlock func()) {
 	s.Helper()
