@@ -30,7 +30,7 @@ type boundary struct {
 // These are the packages that a key function, a store and the loop link.
 var (
 	keyLayer    = []string{"broker", "keyfunc", "internal/jsontext", "internal/schemaheader"}
-	driverLayer = slices.Concat(keyLayer, []string{"inbox/driver", "inbox/internal/...", "internal/retry", "internal/sqlstate", "internal/outsidewindow", "internal/connbudget", "internal/weakmap", "internal/sourceflow", "internal/process", "internal/purgeround"})
+	driverLayer = slices.Concat(keyLayer, []string{"inbox/driver", "inbox/internal/...", "internal/chans", "internal/retry", "internal/sqlstate", "internal/outsidewindow", "internal/connbudget", "internal/weakmap", "internal/sourceflow", "internal/process", "internal/purgeround"})
 	storeLayer  = slices.Concat(driverLayer, []string{"internal/tableversion", "internal/migrate", "internal/ownership", "migrations"})
 	inboxLayer  = slices.Concat(driverLayer, []string{"inbox", "fingerprint", "internal/cause", "internal/aftercommit", "internal/unusedtx", "internal/nilptr", "internal/timestamp", "internal/findings", "internal/abilities", "internal/heartbeat", "internal/responses", "internal/workstate", "internal/survived"})
 	adminLayer  = slices.Concat(inboxLayer, storeLayer, []string{"pipeline/..."})
@@ -64,9 +64,9 @@ var boundaries = []boundary{
 	{[]string{"internal/heartbeat", "internal/responses", "internal/workstate"}, slices.Concat(driverLayer, []string{"internal/workstate", "internal/timestamp"}), "the loop, the outbox and inboxadmin share them"},
 	{[]string{"internal/timeinput"}, []string{"internal/timestamp"}, "it accepts every time that a message may have"},
 	{[]string{"internal/cause", "internal/aftercommit"}, []string{"broker", "internal/aftercommit"}, "the loop, the middleware and the outbox share it"},
-	{[]string{"internal/kafka/consume"}, []string{"broker", "internal/kafka/wire", "internal/adapter", "internal/survived", "internal/retry", "internal/schemaheader", "internal/timestamp"}, "both Kafka sources share it"},
+	{[]string{"internal/kafka/consume"}, []string{"broker", "internal/kafka/wire", "internal/adapter", "internal/survived", "internal/chans", "internal/retry", "internal/schemaheader", "internal/timestamp"}, "both Kafka sources share it"},
 	{[]string{"internal/kafka/..."}, []string{"broker"}, "the Kafka protocol code knows only messages"},
-	{[]string{"internal/adapter"}, []string{"broker", "internal/retry", "internal/survived"}, "every adapter links it"},
+	{[]string{"internal/adapter"}, []string{"broker", "internal/chans", "internal/retry", "internal/survived"}, "every adapter links it"},
 	{[]string{"internal/sourceflow"}, []string{"broker"}, "the loop and an adapter share it"},
 	{[]string{"internal/..."}, nil, "shared helpers know no broker"},
 	{[]string{"kafka/..."}, adapterLayer, adapterRule},

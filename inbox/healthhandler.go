@@ -83,8 +83,8 @@ type consumerResponse struct {
 	Skipped          int64             `json:"skipped,omitempty"`
 	Running          int               `json:"running_handlers"`
 	Handlers         []handlerResponse `json:"handlers,omitempty"`
-	LastSuccess      *time.Time        `json:"last_success,omitempty"`
-	LastError        *time.Time        `json:"last_error,omitempty"`
+	LastSuccess      time.Time         `json:"last_success,omitzero"`
+	LastError        time.Time         `json:"last_error,omitzero"`
 	LastErrorKind    ErrorKind         `json:"last_error_kind,omitempty"`
 	PoolFull         float64           `json:"pool_full_seconds,omitempty"`
 	BlockedLanes     []laneResponse    `json:"blocked_lanes,omitempty"`
@@ -114,13 +114,13 @@ func newWorkResponse(s driver.WorkStatus, details bool) workResponse {
 type pauseResponse struct {
 	Reason  PauseReason `json:"reason"`
 	Seconds float64     `json:"seconds"`
-	Until   *time.Time  `json:"until,omitempty"`
+	Until   time.Time   `json:"until,omitzero"`
 
 	Note string `json:"note,omitempty"`
 }
 
 func newPauseResponse(p Pause, details bool) pauseResponse {
-	a := pauseResponse{Reason: p.Reason, Seconds: max(secondsSince(p.Since), 0), Until: known(p.Until)}
+	a := pauseResponse{Reason: p.Reason, Seconds: max(secondsSince(p.Since), 0), Until: p.Until.UTC()}
 	if details {
 		a.Note = p.Note
 	}
@@ -183,7 +183,7 @@ func consumerHealth(h Health, details bool) consumerResponse {
 		Postponed: h.Postponed, PostponedSeconds: secondsSince(h.PostponedSince),
 		InFlight: h.InFlight, InFlightBytes: h.InFlightBytes, OldestSeconds: secondsSince(h.OldestInFlight),
 		PoolFull: secondsSince(h.PoolFullSince), Filtered: h.Filtered, Skipped: h.Skipped,
-		Running: len(h.Handlers), LastSuccess: known(h.LastSuccess), LastError: known(h.LastError), LastErrorKind: h.LastErrorKind,
+		Running: len(h.Handlers), LastSuccess: h.LastSuccess.UTC(), LastError: h.LastError.UTC(), LastErrorKind: h.LastErrorKind,
 	}
 	for _, p := range h.Pauses {
 		c.Pauses = append(c.Pauses, newPauseResponse(p, details))
@@ -229,14 +229,6 @@ func secondsSince(t time.Time) float64 {
 		return 0
 	}
 	return time.Since(t).Seconds()
-}
-
-func known(t time.Time) *time.Time {
-	if t.IsZero() {
-		return nil
-	}
-	t = t.UTC()
-	return &t
 }
 
 func text(err error) string {

@@ -12,6 +12,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/pause"
 	"github.com/ackafter/ackafter/internal/abilities"
 	"github.com/ackafter/ackafter/internal/aftercommit"
+	"github.com/ackafter/ackafter/internal/chans"
 )
 
 const (
@@ -243,12 +244,8 @@ func (tx *transaction[Tx]) handleAll(ctx context.Context) error {
 
 // isFull reports whether the transaction has to end before another handler runs.
 func (tx *transaction[Tx]) isFull(ctx context.Context) bool {
-	select {
-	case <-tx.stopping:
-		return true
-	default:
-	}
-	if ctx.Err() != nil || tx.lookupOnly || tx.event.Yielded || tx.isSealed() {
+	isStopping := chans.IsClosed(tx.stopping) || ctx.Err() != nil
+	if isStopping || tx.lookupOnly || tx.event.Yielded || tx.isSealed() {
 		return true
 	}
 	if tx.event.Claimed == 0 {

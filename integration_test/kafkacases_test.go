@@ -73,9 +73,7 @@ func (w *witness) count(o inbox.Outcome) int {
 // consumer is a consumer of a pipeline that runs, and what it tells.
 type consumer struct {
 	witness
-	source *kafka.Source
-	cancel context.CancelFunc
-	done   chan error
+	backgroundRun[*kafka.Source]
 }
 
 // start starts a consumer in the group of the topic's name; either configuration
@@ -87,7 +85,8 @@ func (p *pipeline) start(key keyfunc.Func, h inbox.Handler[pgx.Tx], cfg *inbox.C
 
 func (p *pipeline) startIn(group string, key keyfunc.Func, h inbox.Handler[pgx.Tx], cfg *inbox.Config, source *kafka.Config) *consumer {
 	p.t.Helper()
-	c := &consumer{done: make(chan error, 1)}
+	c := &consumer{}
+	c.done = make(chan error, 1)
 	if cfg == nil {
 		cfg = &inbox.Config{}
 	}
@@ -115,28 +114,6 @@ func (p *pipeline) startIn(group string, key keyfunc.Func, h inbox.Handler[pgx.T
 	c.cancel = cancel
 	go func() { c.done <- in.Run(ctx, c.source) }()
 	return c
-}
-
-// stop stops the consumer in order.
-func (c *consumer) stop(t *testing.T) {
-	t.Helper()
-	c.cancel()
-	if err := <-c.done; err != nil {
-		t.Errorf("Run = %v", err)
-	}
-}
-
-// ended waits until Run ends by itself, and returns its error.
-func (c *consumer) ended(t *testing.T, limit time.Duration) error {
-	t.Helper()
-	defer c.cancel()
-	select {
-	case err := <-c.done:
-		return err
-	case <-time.After(limit):
-		t.Fatalf("Run did not end within %v; health: %v", limit, c.source.Health())
-		return nil
-	}
 }
 
 // lag0 waits until the group has committed everything.

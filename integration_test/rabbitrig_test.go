@@ -330,15 +330,14 @@ func (r *rabbitLine) open(cfg *rabbitmq.Config) *rabbitmq.Source {
 type rabbitRun struct {
 	rabbitEvents
 	inboxEvents
-	source *rabbitmq.Source
-	cancel context.CancelFunc
-	done   chan error
+	backgroundRun[*rabbitmq.Source]
 }
 
 // start runs a consumer; either configuration may be nil.
 func (r *rabbitLine) start(h inbox.Handler[pgx.Tx], cfg *inbox.Config, source *rabbitmq.Config) *rabbitRun {
 	r.Helper()
-	run := &rabbitRun{done: make(chan error, 1)}
+	run := &rabbitRun{}
+	run.done = make(chan error, 1)
 	if cfg == nil {
 		cfg = &inbox.Config{}
 	}
@@ -360,28 +359,6 @@ func (r *rabbitLine) start(h inbox.Handler[pgx.Tx], cfg *inbox.Config, source *r
 		}
 	})
 	return run
-}
-
-// stop stops the consumer in order.
-func (c *rabbitRun) stop(t *testing.T) {
-	t.Helper()
-	c.cancel()
-	if err := <-c.done; err != nil {
-		t.Errorf("Run = %v", err)
-	}
-}
-
-// ended waits until Run ends by itself, and returns its error.
-func (c *rabbitRun) ended(t *testing.T, limit time.Duration) error {
-	t.Helper()
-	defer c.cancel()
-	select {
-	case err := <-c.done:
-		return err
-	case <-time.After(limit):
-		t.Fatalf("Run did not end within %v; health: %v", limit, c.source.Health())
-		return nil
-	}
 }
 
 // rabbitEvents keeps the events and the log of a source.

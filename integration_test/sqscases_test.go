@@ -27,9 +27,7 @@ import (
 // sqsRun is a consumer of a queue that runs, and what it tells.
 type sqsRun struct {
 	inboxEvents
-	source *sqs.Source
-	cancel context.CancelFunc
-	done   chan error
+	backgroundRun[*sqs.Source]
 }
 
 // start runs a consumer; cfg and source may be nil.
@@ -39,7 +37,8 @@ func (q *sqsQueue) start(pool *pgxpool.Pool, h inbox.Handler[pgx.Tx], cfg *inbox
 	if err != nil {
 		q.Fatal(err)
 	}
-	run := &sqsRun{done: make(chan error, 1)}
+	run := &sqsRun{}
+	run.done = make(chan error, 1)
 	if cfg == nil {
 		cfg = &inbox.Config{}
 	}
@@ -65,15 +64,6 @@ func (q *sqsQueue) start(pool *pgxpool.Pool, h inbox.Handler[pgx.Tx], cfg *inbox
 	}
 	go func() { run.done <- c.Run(ctx, run.source) }()
 	return run
-}
-
-// stop stops the consumer in order.
-func (c *sqsRun) stop(t *testing.T) {
-	t.Helper()
-	c.cancel()
-	if err := <-c.done; err != nil {
-		t.Errorf("Run = %v", err)
-	}
 }
 
 // Message a fails once, so b and d of its group wait. Message c does not.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/internal/adapter"
+	"github.com/ackafter/ackafter/internal/chans"
 )
 
 // inflight tracks the messages of one channel from their arrival until their ack or nack is sent. It
@@ -69,14 +70,7 @@ type entry struct {
 }
 
 // recalled reports whether its last delivery was recalled.
-func (e *entry) recalled() bool {
-	select {
-	case <-e.recall:
-		return true
-	default:
-		return false
-	}
-}
+func (e *entry) recalled() bool { return chans.IsClosed(e.recall) }
 
 func newInflight(settler broker.Settler, cfg *Config, offsets *progress, wake, kick func()) *inflight {
 	l := &inflight{

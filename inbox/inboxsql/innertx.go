@@ -12,6 +12,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 	"github.com/ackafter/ackafter/inbox/internal/sqltext"
+	"github.com/ackafter/ackafter/internal/chans"
 	"github.com/ackafter/ackafter/internal/sqlstate"
 )
 
@@ -71,14 +72,7 @@ func (s *Store) provides(level sql.IsolationLevel) bool {
 	return level < sql.LevelSerializable && hasOneSnapshot(level) == hasOneSnapshot(s.isolation)
 }
 
-func (t *innerTx) isOpen() bool {
-	select {
-	case <-t.ended:
-		return false
-	default:
-		return true
-	}
-}
+func (t *innerTx) isOpen() bool { return !chans.IsClosed(t.ended) }
 
 // setSavepoint precedes each statement.
 func (t *innerTx) setSavepoint(ctx context.Context) error {

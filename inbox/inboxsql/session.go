@@ -17,6 +17,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/dialect/registry"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 	"github.com/ackafter/ackafter/inbox/internal/sqltext"
+	"github.com/ackafter/ackafter/internal/chans"
 	"github.com/ackafter/ackafter/internal/sqlstate"
 )
 
@@ -172,14 +173,7 @@ func (s *session) awaitRuns() {
 
 // chained forgets the runs of earlier transactions, except those that awaitRuns has to wait for.
 func (s *session) chained() {
-	s.runs = slices.DeleteFunc(s.runs, func(r *run) bool {
-		select {
-		case <-r.closed:
-			return true
-		default:
-			return false
-		}
-	})
+	s.runs = slices.DeleteFunc(s.runs, func(r *run) bool { return chans.IsClosed(r.closed) })
 }
 
 // lock waits for the session's lock. If the lock is free, it succeeds even if ctx has ended.

@@ -76,7 +76,7 @@ func TestLogIsCutBack(t *testing.T) {
 			t.Errorf("event is %+v, want %+v", e, want)
 		}
 		ds := receive(t, s, 4)
-		if got := values(ds); !slices.Equal(got, []string{"6", "7", "8", "9"}) {
+		if got := bodies(ds); !slices.Equal(got, []string{"6", "7", "8", "9"}) {
 			t.Errorf("got %q again, want what is in the log from 6 on", got)
 		}
 		if err := out.Ack(t.Context()); !errors.Is(err, broker.ErrLost) {
@@ -111,7 +111,7 @@ func TestLogIsCutBackMeanwhile(t *testing.T) {
 	if e := await(t, events.resets); e != want {
 		t.Errorf("event is %+v, want %+v", e, want)
 	}
-	if got := values(receive(t, s, 7)); got[0] != "3" {
+	if got := bodies(receive(t, s, 7)); got[0] != "3" {
 		t.Errorf("goes on with %q, want 3", got[0])
 	}
 }

@@ -41,7 +41,7 @@ func TestRealDrainOutlivesSession(t *testing.T) {
 	case <-ds[1].Recall:
 	}
 	<-time.After(8 * time.Second)
-	l.ack(ds...)
+	ack(l, ds...)
 	e := <-ends
 	if e.Lost != 0 || e.Err != nil || e.Drain < 7*time.Second {
 		t.Errorf("event is %+v, want that nothing is lost", e)

@@ -112,22 +112,13 @@ func receive(t *testing.T, s broker.Source, n int) []*broker.Delivery {
 	return all
 }
 
-func ack(t *testing.T, ds ...*broker.Delivery) {
+func ack(t testing.TB, ds ...*broker.Delivery) {
 	t.Helper()
 	for _, d := range ds {
 		if err := d.Ack(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 	}
-}
-
-// values returns the bodies.
-func values(ds []*broker.Delivery) []string {
-	var vs []string
-	for _, d := range ds {
-		vs = append(vs, string(d.Message.Body))
-	}
-	return vs
 }
 
 // committed returns the group's offset; -1 when there is none.
@@ -165,7 +156,7 @@ func receiveNothing(t *testing.T, s broker.Source) {
 	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()
 	if ds, err := s.Receive(ctx, 10); err == nil {
-		t.Fatalf("got %q, want nothing", values(ds))
+		t.Fatalf("got %q, want nothing", bodies(ds))
 	}
 }
 

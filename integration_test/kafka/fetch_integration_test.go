@@ -46,7 +46,7 @@ func TestRealFetchedOnce(t *testing.T) {
 		return countedConn{conn, &read}, err
 	}
 	s := l.open(cfg)
-	l.ack(l.receive(s, batches*records)...)
+	ack(l, l.receive(s, batches*records)...)
 	l.close(s)
 	const sent = batches * records * size
 	if n := read.Load(); n < sent || n > sent*12/10 {

@@ -26,7 +26,7 @@ func TestFraming(t *testing.T) {
 	cfg.Framing = kafka.FramingConfluent
 	s := openSource(t, c, []string{"orders"}, cfg)
 	ds := receive(t, s, len(records))
-	if got := values(ds); !slices.Equal(got, []string{"{}", "{}", "", "", "\x00\x00", "last"}) {
+	if got := bodies(ds); !slices.Equal(got, []string{"{}", "{}", "", "", "\x00\x00", "last"}) {
 		t.Errorf("got %q", got)
 	}
 	if ds[2].Message.Body != nil || ds[3].Message.Body == nil {

@@ -44,7 +44,7 @@ func unreadableOffsetIsRetried(t *testing.T) {
 	commitOffset(t, c, 2)
 	fault := c.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetFetch}, Topic: "orders", Err: kerr.TopicAuthorizationFailed})
 	s := openSource(t, c, []string{"orders"}, quick(t))
-	if got := values(receive(t, s, 1)); got[0] != "2" || fault.Hits() != 1 {
+	if got := bodies(receive(t, s, 1)); got[0] != "2" || fault.Hits() != 1 {
 		t.Errorf("got %q after %d faults", got, fault.Hits())
 	}
 }

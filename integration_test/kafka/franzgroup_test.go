@@ -61,11 +61,11 @@ func onlyMovingPartitionsDrain(t *testing.T) {
 	produce(t, producer(t, h.cluster),
 		&kgo.Record{Topic: "orders", Partition: partitionOf(h.moving), Value: []byte("moves")},
 		&kgo.Record{Topic: "orders", Partition: partitionOf(h.staying), Value: []byte("stays")})
-	if got := values(receive(t, h.first, 1)); got[0] != "stays" {
+	if got := bodies(receive(t, h.first, 1)); got[0] != "stays" {
 		t.Errorf("got %q during the drain", got)
 	}
 	ack(t, h.moving)
-	if got := values(receive(t, h.second, 1)); got[0] != "moves" {
+	if got := bodies(receive(t, h.second, 1)); got[0] != "moves" {
 		t.Errorf("the new owner begins with %q", got)
 	}
 	if e := await(t, h.events.revoked); len(e.Partitions) != 1 || e.Lost != 0 || e.Err != nil {
@@ -153,8 +153,8 @@ func staticMember(t *testing.T) {
 		ds := receive(t, s, 1)
 		ack(t, ds...)
 		must(t, s.Close(t.Context()))
-		if members := len(c.GroupInfo("billing").Members); values(ds)[0] != want || members != 1 {
-			t.Errorf("got %q and %d members after Close, want %q and 1", values(ds), members, want)
+		if members := len(c.GroupInfo("billing").Members); bodies(ds)[0] != want || members != 1 {
+			t.Errorf("got %q and %d members after Close, want %q and 1", bodies(ds), members, want)
 		}
 	}
 }

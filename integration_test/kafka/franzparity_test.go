@@ -88,7 +88,7 @@ func TestFranzReadsCommitNotes(t *testing.T) {
 	if reset, ok := errors.AsType[*kafka.ResetError](err); !ok || reset.Reason != kafka.ResetRecreated {
 		t.Errorf("got %v, want a ResetError", err)
 	}
-	if ds, err := first(kafka.ResetRestart); err != nil || values(ds)[0] != "0" {
-		t.Errorf("got %q, %v; want the first record", values(ds), err)
+	if ds, err := first(kafka.ResetRestart); err != nil || bodies(ds)[0] != "0" {
+		t.Errorf("got %q, %v; want the first record", bodies(ds), err)
 	}
 }

@@ -203,7 +203,7 @@ func TestDrain(t *testing.T) {
 	if got := committed(c, "orders", 0); got != 3 {
 		t.Errorf("committed is %d, want 3", got)
 	}
-	if got := values(receive(t, s, 1)); got[0] != "3" {
+	if got := bodies(receive(t, s, 1)); got[0] != "3" {
 		t.Errorf("goes on with %q, want 3", got)
 	}
 	if st := s.Stats(); st.Rebalances != 2 || st.StaleAcks != 0 {
@@ -240,7 +240,7 @@ func TestDrainTimeout(t *testing.T) {
 		t.Errorf("event is %+v", e)
 	}
 	again := receive(t, s, 2)
-	if got := values(again); !slices.Equal(got, []string{"1", "2"}) {
+	if got := bodies(again); !slices.Equal(got, []string{"1", "2"}) {
 		t.Errorf("got %q again, want 1 and 2", got)
 	}
 	ack(t, again...)
@@ -460,7 +460,7 @@ func TestCommitAfterOutage(t *testing.T) {
 	if got := committed(c, "orders", 0); got != 1 {
 		t.Errorf("committed is %d, want 1", got)
 	}
-	if got := values(receive(t, s, 1)); got[0] != "1" {
+	if got := bodies(receive(t, s, 1)); got[0] != "1" {
 		t.Errorf("goes on with %q, want 1", got)
 	}
 	eventually(t, "healthy again", func() bool { return s.Health() == nil })

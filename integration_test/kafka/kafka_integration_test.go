@@ -242,15 +242,6 @@ func (l *lab) receive(s kafkasource.Source, n int) []*broker.Delivery {
 	return all
 }
 
-func (l *lab) ack(ds ...*broker.Delivery) {
-	l.Helper()
-	for _, d := range ds {
-		if err := d.Ack(l.Context()); err != nil {
-			l.Fatal(err)
-		}
-	}
-}
-
 func bodies(ds []*broker.Delivery) []string {
 	var vs []string
 	for _, d := range ds {
@@ -412,7 +403,7 @@ func TestRealCommittedOffset(t *testing.T) {
 	s := l.open(l.config())
 	ds := l.receive(s, 10)
 	for _, i := range []int{9, 0, 8, 1, 7, 2, 6, 5, 4} {
-		l.ack(ds[i])
+		ack(l, ds[i])
 	}
 	l.awaitCommitted(3)
 	last := int64(3)
@@ -422,7 +413,7 @@ func TestRealCommittedOffset(t *testing.T) {
 		}
 		<-time.After(50 * time.Millisecond)
 	}
-	l.ack(ds[3])
+	ack(l, ds[3])
 	l.awaitCommitted(10)
 }
 
@@ -436,14 +427,14 @@ func TestRealCrash(t *testing.T) {
 	cfg.Dial = n.dial
 	s := l.open(cfg)
 	ds := l.receive(s, 10)
-	l.ack(ds[0], ds[1], ds[2], ds[7])
+	ack(l, ds[0], ds[1], ds[2], ds[7])
 	l.awaitCommitted(3)
 	n.set(true)
 	again := l.receive(l.open(l.config()), 7)
 	if got := bodies(again); !slices.Equal(got, []string{"3", "4", "5", "6", "7", "8", "9"}) {
 		t.Errorf("got %q again", got)
 	}
-	l.ack(again...)
+	ack(l, again...)
 	l.awaitCommitted(10)
 }
 
@@ -454,7 +445,7 @@ func TestRealQuietPartition(t *testing.T) {
 	cfg := l.config()
 	cfg.Start = kafka.StartEarliest
 	s := l.open(cfg)
-	l.ack(l.receive(s, 1)...)
+	ack(l, l.receive(s, 1)...)
 	l.eventually("every partition has an offset", func() bool {
 		c := l.committed(3)
 		return c[0] == 1 && c[1] == 0 && c[2] == 0
@@ -502,7 +493,7 @@ func TestRealGap(t *testing.T) {
 			if o := ds[0].Message.Position.Offset; o != 500 {
 				t.Errorf("goes on at %d, want 500", o)
 			}
-			l.ack(ds...)
+			ack(l, ds...)
 			l.awaitCommitted(600)
 			if s.Health() == nil {
 				t.Error("health is silently green")
@@ -532,7 +523,7 @@ func TestRealTopicCreatedAnew(t *testing.T) {
 			cfg := l.config()
 			cfg.OnReset, cfg.Hooks = policy, []kafka.Hook{events}
 			s := l.open(cfg)
-			l.ack(l.receive(s, 3)...)
+			ack(l, l.receive(s, 3)...)
 			l.awaitCommitted(3)
 			l.deleteTopic()
 			kafkatest.CreateTopic(t, l.brokers, l.topic, 1, nil)
@@ -589,7 +580,7 @@ func TestRealBeyondEnd(t *testing.T) {
 	if e := <-events; e != want {
 		t.Errorf("event is %+v, want %+v", e, want)
 	}
-	l.ack(l.receive(s, 10)...)
+	ack(l, l.receive(s, 10)...)
 	l.awaitCommitted(10)
 }
 
@@ -616,7 +607,7 @@ func TestRealTransactions(t *testing.T) {
 	if o := ds[9].Message.Position.Offset; o != 18 {
 		t.Errorf("the last is at %d, want 18", o)
 	}
-	l.ack(ds...)
+	ack(l, ds...)
 	l.awaitCommitted(20)
 	transact(kgo.TryAbort, "aborted")
 	l.awaitCommitted(22)
@@ -666,7 +657,7 @@ func TestRealCompacted(t *testing.T) {
 	if got := bodies(ds); !slices.Equal(got, []string{"3", "7", "40", "same", "other"}) {
 		t.Errorf("got %q", got)
 	}
-	l.ack(ds...)
+	ack(l, ds...)
 	l.awaitCommitted(53)
 }
 

@@ -137,7 +137,7 @@ func TestRealMoveOffsets(t *testing.T) {
 		t.Errorf("offsets %+v, %v", offsets, err)
 	}
 	s := l.open(l.config())
-	l.ack(l.receive(s, 10)...)
+	ack(l, l.receive(s, 10)...)
 	l.awaitCommitted(10)
 	if members, err := g.Members(t.Context()); err != nil || len(members) != 1 || members[0].Host == "" {
 		t.Errorf("members %+v, %v", members, err)

@@ -179,7 +179,7 @@ func TestQuietPartition(t *testing.T) {
 			}
 			produce(t, p, numbered("orders", 2, 5)...)
 			s = openSource(t, c, []string{"orders"}, cfg)
-			if got := values(receive(t, s, 5)); !slices.Equal(got, []string{"0", "1", "2", "3", "4"}) {
+			if got := bodies(receive(t, s, 5)); !slices.Equal(got, []string{"0", "1", "2", "3", "4"}) {
 				t.Errorf("got %q", got)
 			}
 		})
@@ -466,7 +466,7 @@ func TestTransactions(t *testing.T) {
 	transact(t, tx, kgo.TryAbort, "aborted")
 	awaitCommitted(t, c, "orders", 0, 22)
 	transact(t, tx, kgo.TryCommit, "after")
-	if got := values(receive(t, s, 1)); got[0] != "after" {
+	if got := bodies(receive(t, s, 1)); got[0] != "after" {
 		t.Errorf("got %q, want the one that was committed", got)
 	}
 }
@@ -521,7 +521,7 @@ func TestCompacted(t *testing.T) {
 	c.Compact()
 	s := openSource(t, c, []string{"orders"}, quick(t))
 	ds := receive(t, s, 5)
-	if got := values(ds); !slices.Equal(got, []string{"3", "7", "40", "newer", "last"}) {
+	if got := bodies(ds); !slices.Equal(got, []string{"3", "7", "40", "newer", "last"}) {
 		t.Errorf("got %q", got)
 	}
 	ack(t, ds...)

@@ -9,18 +9,17 @@
 //   - [Emit] calls hooks. [LastIncident] keeps a past error for Health.
 package adapter
 
-import "context"
+import (
+	"context"
+
+	"github.com/ackafter/ackafter/internal/chans"
+)
 
 // Name is the name of an adapter's package, such as "kafka". It prefixes errors and log messages.
 type Name string
 
-// Notify sends on a channel of capacity 1, unless a signal is already pending. It never blocks.
-func Notify(signal chan<- struct{}) {
-	select {
-	case signal <- struct{}{}:
-	default:
-	}
-}
+// Notify is chans.Notify under the name that the released kafkafranz uses.
+func Notify(signal chan<- struct{}) { chans.Notify(signal) }
 
 // Emit calls method with event on each hook that implements H. The context is never canceled and has
 // no values. The caller must hold no mutex, because a hook may call Stats or Health.

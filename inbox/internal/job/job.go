@@ -10,6 +10,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/pause"
+	"github.com/ackafter/ackafter/internal/chans"
 )
 
 const (
@@ -72,12 +73,7 @@ type Wake chan struct{}
 func NewWake() Wake { return make(Wake, 1) }
 
 // Signal wakes the goroutine, now or when it next waits. It never blocks.
-func (w Wake) Signal() {
-	select {
-	case w <- struct{}{}:
-	default:
-	}
-}
+func (w Wake) Signal() { chans.Notify(w) }
 
 // FailureLog logs the first of a series of failed calls, and the success that ends the series. It
 // is not safe for concurrent use.

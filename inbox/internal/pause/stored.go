@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/chans"
 	"github.com/ackafter/ackafter/internal/retry"
 	"github.com/ackafter/ackafter/internal/sqlstate"
 )
@@ -81,12 +82,7 @@ func (g *Gate) ReadIfOutdated(ctx context.Context) {
 func (g *Gate) Unreadable() bool { return g.store.refused.Load() }
 
 // syncSoon lets the breakers of several processes learn of each other before the first retries have used many attempts.
-func (g *Gate) syncSoon() {
-	select {
-	case g.store.failed <- struct{}{}:
-	default:
-	}
-}
+func (g *Gate) syncSoon() { chans.Notify(g.store.failed) }
 
 // Refresh reads the stored pause, unless that is recent or Watch runs. It returns an error only if the pause
 // has never been read. Otherwise the last known state stays.

@@ -18,6 +18,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/job"
+	"github.com/ackafter/ackafter/internal/chans"
 	"github.com/ackafter/ackafter/internal/retry"
 )
 
@@ -54,14 +55,7 @@ type assignment struct {
 	lost   <-chan struct{}
 }
 
-func (a assignment) isLost() bool {
-	select {
-	case <-a.lost:
-		return true
-	default:
-		return false
-	}
-}
+func (a assignment) isLost() bool { return chans.IsClosed(a.lost) }
 
 type replayRange struct {
 	driver.Reread

@@ -19,6 +19,7 @@ import (
 	"github.com/ackafter/ackafter/broker/memory"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/retry"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
@@ -128,10 +129,7 @@ func (r *Race[Tx]) num(n int) int {
 }
 
 func wait(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
+	retry.Sleep(ctx, d)
 }
 
 // publish sends new messages in four lanes, and duplicates and conflicts of earlier ones. Some
