@@ -133,7 +133,8 @@ test-events:
 
 # test-events, with the smaller modules beside integration_test. With the race detector, and in the full
 # tier, that needs the whole machine. The root module runs alone: its tests raise alarms on RabbitMQ.
-# Unless TESTFLAGS selects tests, one that is repeated on several servers runs on one: see testenv.Rotate.
+# Unless TESTFLAGS selects tests, one that is repeated on several servers runs on one,
+# and slow ones are skipped: see testenv.Rotate and testenv.Slow.
 quick-events: export ACKAFTER_TEST_ROTATE := $(if $(TESTFLAGS),,1)
 # With the default, the linker and the short-lived tests spend much of their time collecting garbage.
 quick-events: export GOGC ?= 400

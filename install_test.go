@@ -10,6 +10,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/ackafter/ackafter/internal/testutil/testenv"
 )
 
 const readmeProgram = `package user
@@ -52,6 +54,7 @@ const (
 // go get records checksums only for the packages that it is given, and the root package imports nothing.
 func TestReadmeInstallsAndBuilds(t *testing.T) {
 	t.Parallel()
+	testenv.Slow(t)
 	packages := findInPage(t, "README.md", goGet)
 	if other := findInPage(t, "docs/getting-started.md", goGet); other != packages {
 		t.Errorf("Getting started installs %s, and the README %s", other, packages)
@@ -61,6 +64,7 @@ func TestReadmeInstallsAndBuilds(t *testing.T) {
 
 func TestKafkaFranzInstallsAndBuilds(t *testing.T) {
 	t.Parallel()
+	testenv.Slow(t)
 	const folder = "kafka/kafkafranz"
 	if _, err := os.Stat(folder); errors.Is(err, os.ErrNotExist) {
 		t.Skip("the published module does not contain " + folder)

@@ -31,6 +31,7 @@ const (
 
 func TestAlertRules(t *testing.T) {
 	t.Parallel()
+	testenv.Slow(t)
 	promtool := testenv.Program(t, "promtool")
 	mustRun(t, promtool, "check", "rules", alertRules)
 	mustRun(t, promtool, "test", "rules", "../examples/prometheus/alerts_test.yml")

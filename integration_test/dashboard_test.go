@@ -20,6 +20,7 @@ import (
 
 // An operator uses the dashboard in a real browser, beside a running consumer.
 func TestDashboard(t *testing.T) { //nolint:paralleltest // Beside the crash tests, the browser is six times as slow and delays them.
+	testenv.Slow(t)
 	b := newBrowser(t)
 	plain := dashboardNames{consumer: "billing", worker: "billing-7f9c", user: "ada"}
 	marked := dashboardNames{consumer: markup("consumer"), tenant: markup("tenant"), worker: markup("worker"), user: markup("user")}

@@ -17,6 +17,7 @@ import (
 	_ "github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/ackafter/ackafter/integration_test/servers"
+	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/migrations"
 )
 
@@ -49,6 +50,7 @@ func TestGolangMigratePostgres(t *testing.T) {
 
 func TestGolangMigrateSQLite(t *testing.T) {
 	t.Parallel()
+	testenv.Slow(t)
 	db := openDatabase(t, "sqlite", "file:"+filepath.Join(t.TempDir(), "inbox.db"))
 	driver, err := migratesqlite.WithInstance(db, &migratesqlite.Config{MigrationsTable: versionTable})
 	if err != nil {

@@ -27,6 +27,7 @@ import (
 // The database goes down with 100 messages in flight, and more arrive during the outage.
 func TestDatabaseOutage(t *testing.T) {
 	t.Parallel()
+	testenv.Slow(t)
 	for _, kind := range slices.Sorted(maps.Keys(outageBrokers)) {
 		for _, row := range []struct {
 			name     string

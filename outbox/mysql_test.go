@@ -17,6 +17,7 @@ import (
 // Together the messages exceed MariaDB's max_allowed_packet. Interpolation doubles each NUL.
 func TestMySQLAddOfManyLargeMessages(t *testing.T) {
 	t.Parallel()
+	testenv.Slow(t)
 	for params, size := range map[string]int{"interpolateParams=false": 600_000, "interpolateParams=true": 300_000} {
 		t.Run(params, func(t *testing.T) {
 			t.Parallel()

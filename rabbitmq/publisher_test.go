@@ -13,6 +13,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/rabbitmq"
 )
 
@@ -271,6 +272,7 @@ func (b blocks) OnBlocked(_ context.Context, e rabbitmq.BlockedEvent) { b <- e }
 
 // While the broker has an alarm, publishing does not hang, and consuming goes on.
 func TestAlarm(t *testing.T) { //nolint:paralleltest // it changes the broker for a moment
+	testenv.Slow(t)
 	l := newLab(t).declare("classic", nil)
 	l.publish(0, 3)
 	blocked := make(blocks, 100)

@@ -99,6 +99,7 @@ func client(t testing.TB, address string) *amqp.Channel {
 }
 
 func (q *conformance) setup(t testing.TB) brokertest.Queue {
+	testenv.Rotate(t, "quorum", "classic_by_header", "stream")
 	name := newName("rule")
 	ch := client(t, q.url)
 	d := q.declare

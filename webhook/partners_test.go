@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/webhook"
 )
 
@@ -88,6 +89,7 @@ func TestStandardSecretSpellings(t *testing.T) {
 
 func TestLargeGitHubPush(t *testing.T) {
 	t.Parallel()
+	testenv.Slow(t)
 	s := newShop(t, nil, inbox.Config{})
 	body := `"` + strings.Repeat("a", 25_000_000-2) + `"`
 	s.want(serve(s.endpoint(webhook.GitHub, webhook.Config{}), githubRequest(t.Context(), "1", body)), "200 first_attempt")

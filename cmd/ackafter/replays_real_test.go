@@ -9,6 +9,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
 	"github.com/ackafter/ackafter/internal/testutil/kafkatest"
+	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/kafka"
 )
 
@@ -16,6 +17,7 @@ import (
 // have come again.
 func TestRealRewindIsShown(t *testing.T) {
 	t.Parallel()
+	testenv.Slow(t)
 	const n, partitions = 600, 3
 	topic, brokers, addresses := realTopic(t, partitions)
 	term := onSQLite(t)

@@ -14,7 +14,15 @@ import (
 func Rotate(tb testing.TB, variants ...string) {
 	tb.Helper()
 	hasAllServers := os.Getenv("ACKAFTER_TEST_REQUIRE") == "1"
-	if os.Getenv("ACKAFTER_TEST_ROTATE") == "1" && hasAllServers && !isSelected(tb.Name(), variants) {
+	if hasAllServers && !isSelected(tb.Name(), variants) {
+		Slow(tb)
+	}
+}
+
+// Slow skips the test in a plain "make test". Unlike a test that calls [FullOnly], it runs in CI and with "go test".
+func Slow(tb testing.TB) {
+	tb.Helper()
+	if os.Getenv("ACKAFTER_TEST_ROTATE") == "1" {
 		FullOnly(tb)
 	}
 }
