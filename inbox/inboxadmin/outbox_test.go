@@ -13,7 +13,7 @@ import (
 )
 
 func testOutbox(t *testing.T, r rig) {
-	messages := testenv.Size(100, 20_001) // The latter is more than one page of a dry run.
+	messages := testenv.Size(100, 1201) // The latter takes several statements to record, and on MySQL to delete.
 	const columns = "destination, lane, message_id, created_at"
 	r.insert(t, "inbox_outbox", columns+", attempts, retry_at", "orders", 1, "refused", r.ago(time.Hour), 2, r.ago(-time.Hour))
 	r.series(t, messages-1, `insert into @inbox_outbox (`+columns+`) select 'orders', 1, 'refused', `+r.timeSQL("-3600000000")+` from series`)
