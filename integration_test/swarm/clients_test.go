@@ -44,7 +44,9 @@ func (w *world) startClient(e *event, call func(*process, *event) (final bool)) 
 
 // callProcess is the loop of use-it-with.md.
 func (p *process) callProcess(e *event) bool {
+	e.inProcess.Add(1)
 	result, err := p.orders.Process(p.alive, e.message())
+	e.inProcess.Add(-1)
 	if err != nil {
 		e.failures.Add(1)
 		sleep(p.alive, p.w.upTo(time.Second))
@@ -122,7 +124,9 @@ func (s *service[Tx]) newWebhook(orders *inbox.Consumer[Tx]) http.Handler {
 }
 
 func (p *process) callWebhook(e *event) bool {
+	e.inProcess.Add(1)
 	accepted := p.post(p.webhook, e).Code == http.StatusOK
+	e.inProcess.Add(-1)
 	if accepted {
 		p.w.checkStored(okMeansStored, e)
 	}

@@ -44,6 +44,7 @@ type event struct {
 	failures  atomic.Int32 // those that may use an attempt
 	permanent atomic.Bool  // a handler has returned a permanent error
 	leftLane  atomic.Bool  // Process or an operator may have taken it out of its lane
+	inProcess atomic.Int32 // the calls of Process that have not returned, including those of the webhook
 	metKeyBug atomic.Bool
 	discarded atomic.Bool
 	corrected atomic.Bool

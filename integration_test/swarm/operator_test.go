@@ -103,7 +103,8 @@ func (w *world) noteIfDiscarded(e *event) {
 		return
 	}
 	discarded := w.count(`select count(*) from inbox_parked where message_id = '%s' and state = 'discarded'`, e.id())
-	if discarded == 1 && w.traces(e) == 1 {
+	mayBeRunning := e.inProcess.Load() > 0 // See TestDiscardWhileProcessRuns.
+	if discarded == 1 && !mayBeRunning && w.traces(e) == 1 {
 		e.discarded.Store(true)
 	}
 }
