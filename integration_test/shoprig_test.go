@@ -248,10 +248,16 @@ func (s *shop) count(from string) (n int) {
 // messages commit one by one, at a rate that depends on the machine's load.
 func (s *shop) growsTo(rows int, from string) {
 	s.Helper()
+	countsUpTo(s, shopPatience, rows, "rows in "+from, func() int { return s.count(from) })
+}
+
+// countsUpTo waits until count reaches total, with a new deadline for each step of progress.
+func countsUpTo(t testing.TB, patience time.Duration, total int, what string, count func() int) {
+	t.Helper()
 	const step = 500
-	for want := 0; want < rows; {
-		want = min(want+step, rows)
-		eventually(s, shopPatience, fmt.Sprintf("%d rows in %s", want, from), func() bool { return s.count(from) >= want })
+	for want := 0; want < total; {
+		want = min(want+step, total)
+		eventually(t, patience, fmt.Sprint(want, " ", what), func() bool { return count() >= want })
 	}
 }
 

@@ -102,9 +102,7 @@ func TestOneFailingKey(t *testing.T) {
 		testenv.FullOnly(t)
 		const behind = 2500
 		queue, _, others := start(t, behind, inbox.Config{})
-		for parked := 500; parked <= behind; parked += 500 { // They commit one by one, at a rate that depends on the machine's load.
-			eventually(t, 2*time.Minute, fmt.Sprint(parked, " are acked"), func() bool { return queue.Stats().Acked >= parked })
-		}
+		countsUpTo(t, 2*time.Minute, behind, "acks", func() int { return queue.Stats().Acked })
 		eventually(t, 2*time.Minute, "all is acked", func() bool { return queue.Stats().Acked == 1+behind+20 })
 		if others.Load() != 20 {
 			t.Errorf("%d other messages ran, want 20", others.Load())

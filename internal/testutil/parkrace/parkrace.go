@@ -87,14 +87,14 @@ func (r *Race[Tx]) Run(t *testing.T) {
 	processes := []*process[Tx]{r.start(ctx, t), r.start(ctx, t)}
 	for range r.Rounds {
 		r.publish(10 + r.num(20))
-		wait(ctx, time.Duration(r.num(150))*time.Millisecond)
+		retry.Sleep(ctx, time.Duration(r.num(150))*time.Millisecond)
 		i := r.num(2)
 		switch p := processes[i]; r.num(5) {
 		case 0:
 			p.src.Revoke()
 		case 1:
 			p.src.Recall()
-			wait(ctx, 10*time.Millisecond)
+			retry.Sleep(ctx, 10*time.Millisecond)
 			p.src.Revoke()
 		case 2:
 			p.end(t)
@@ -128,10 +128,6 @@ func (r *Race[Tx]) num(n int) int {
 	return r.rnd.IntN(n)
 }
 
-func wait(ctx context.Context, d time.Duration) {
-	retry.Sleep(ctx, d)
-}
-
 // publish sends new messages in four lanes, and duplicates and conflicts of earlier ones. Some
 // messages always fail.
 func (r *Race[Tx]) publish(n int) {
@@ -163,7 +159,7 @@ func (r *Race[Tx]) handle(ctx context.Context, tx Tx, m *inbox.Message) error {
 		return err
 	}
 	if r.chance(0.1) {
-		wait(ctx, time.Duration(r.num(20))*time.Millisecond)
+		retry.Sleep(ctx, time.Duration(r.num(20))*time.Millisecond)
 	}
 	switch {
 	case strings.Contains(body, "poison"), r.chance(0.1):
@@ -192,7 +188,7 @@ func (r *Race[Tx]) settled(ctx context.Context, t *testing.T) {
 		if done {
 			return
 		}
-		wait(ctx, 100*time.Millisecond)
+		retry.Sleep(ctx, 100*time.Millisecond)
 	}
 	t.Error("messages are left parked")
 }
