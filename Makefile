@@ -50,6 +50,9 @@ BENCHFLAGS ?=
 # The tests are compiled while the servers are installed and started. cat waits for the compiler.
 COMPILE_AND_TEST = $(SERVICES)/with $(SHELL) -c 'cat <&3; $(MAKE) test-modules MODULES="$(1)" $(2)' 3< <($(MAKE) compile MODULES="$(1)")
 
+# Without TESTFLAGS and RACE, a test that is repeated on several servers runs on one,
+# and slow ones are skipped: see testenv.Rotate and testenv.Slow.
+test: export ACKAFTER_TEST_ROTATE := $(if $(TESTFLAGS)$(RACE_FLAGS),,1)
 test:
 	@$(call COMPILE_AND_TEST,$(filter-out $(RECIPE_MODULES),$(MODULES)),SUITE=$(if $(RACE_FLAGS),test,quick)-events)
 
@@ -123,7 +126,7 @@ SECOND_ROUND = $$(echo "$(call TESTED,.,./rabbitmq/... ./inbox/... ./cmd/... ./e
 
 test-events:
 	@unset ACKAFTER_TEST_CITUS; status=0; for module in $(MODULES); do \
-	  packages=$(call TESTED,"$$module") || status=1; [ -n "$$packages" ] || continue; \
+	  packages=$(call TESTED,"$$module",$(START_WITH)) || status=1; [ -n "$$packages" ] || continue; \
 	  if [ "$$module" = . ]; then \
 	    $(call GO_TEST,.) $(TESTFLAGS) $(FIRST_ROUND) || status=1; \
 	    packages=$(SECOND_ROUND); \
@@ -133,16 +136,14 @@ test-events:
 
 # test-events, with the smaller modules beside integration_test. With the race detector, and in the full
 # tier, that needs the whole machine. The root module runs alone: its tests raise alarms on RabbitMQ.
-# Unless TESTFLAGS selects tests, one that is repeated on several servers runs on one,
-# and slow ones are skipped: see testenv.Rotate and testenv.Slow.
-quick-events: export ACKAFTER_TEST_ROTATE := $(if $(TESTFLAGS),,1)
 # With the default, the linker and the short-lived tests spend much of their time collecting garbage.
 quick-events: export GOGC ?= 400
 quick-events:
 	@status=0; $(MAKE) test-events MODULES=. || status=1; $(MAKE) -k -j 2 integration-events other-events || status=1; exit $$status
 
+# swarm mostly waits, so it starts while other packages can use the machine.
 integration-events:
-	@$(MAKE) test-events MODULES=integration_test INTEGRATION_PACKAGES=2
+	@$(MAKE) test-events MODULES=integration_test INTEGRATION_PACKAGES=2 START_WITH='. ./swarm'
 
 other-events:
 	@$(MAKE) test-events MODULES="$(filter-out . integration_test,$(MODULES))"
