@@ -105,7 +105,8 @@ func (c *Consumer[Tx]) newParkedTask(row *driver.ParkedRecord, d *broker.Deliver
 	}
 	t.claim.Lane = row.Lane
 	t.claim.Parked = row.Lease
-	t.claim.CheckHorizon = t.duplicateMayHaveRun() && !wasReviewed(row)
+	mayHaveRun := t.duplicateMayHaveRun() || isRedrivenConflict(row)
+	t.claim.CheckHorizon = mayHaveRun && !wasReviewed(row)
 	return t
 }
 

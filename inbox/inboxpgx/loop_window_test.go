@@ -63,6 +63,11 @@ func TestRedriveOutsideWindow(t *testing.T) {
 	windowCases(t).RedriveOutsideWindow(t)
 }
 
+func TestRedriveConflict(t *testing.T) {
+	t.Parallel()
+	windowCases(t).RedriveConflict(t)
+}
+
 func TestRedrive(t *testing.T) {
 	t.Parallel()
 	windowCases(t).Redrive(t)

@@ -61,6 +61,11 @@ func TestRedriveOutsideWindow(t *testing.T) {
 	eachWindowCase(t, func(t *testing.T, c *windowcases.Cases[*sql.Tx]) { c.RedriveOutsideWindow(t) })
 }
 
+func TestRedriveConflict(t *testing.T) {
+	t.Parallel()
+	eachWindowCase(t, func(t *testing.T, c *windowcases.Cases[*sql.Tx]) { c.RedriveConflict(t) })
+}
+
 func TestRedrive(t *testing.T) {
 	t.Parallel()
 	eachWindowCase(t, func(t *testing.T, c *windowcases.Cases[*sql.Tx]) { c.Redrive(t) })

@@ -128,3 +128,44 @@ func (c *Cases[Tx]) RedriveOutsideWindow(t *testing.T) {
 	}
 	c.wantCount(t, "A", 1)
 }
+
+// RedriveConflict moves back the copy of a conflict after its key has expired. A duplicate of a handled event is
+// a conflict too, if another event has reused its key. It must not run again, while a new event may run.
+func (c *Cases[Tx]) RedriveConflict(t *testing.T) {
+	var copies lastCopy
+	consumer, err := inbox.New(c.Store, "billing", keyfunc.JSON("id"), func(ctx context.Context, tx Tx, m *inbox.Message) error {
+		return c.Write(ctx, tx, m.MessageKey)
+	}, &inbox.Config{Logger: slog.New(slog.DiscardHandler), Purge: inbox.Purge{Every: -1}, Parking: inbox.Parking{Poll: 20 * time.Millisecond, CopyDead: &copies}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	expireKeys := func() {
+		if err := c.Exec(t.Context(), "update inbox set expires_at = processed_at"); err != nil {
+			t.Fatal(err)
+		}
+	}
+	var rows []driver.ParkedRecord
+	conflictIsGone := func() bool {
+		rows, err = c.Store.ListParked(t.Context(), driver.ParkedFilter{})
+		return err == nil && (len(rows) == 0 || rows[0].Reason != inbox.ReasonConflict)
+	}
+	conflictThenRedrive := func(m *broker.Message) {
+		copies.Store(nil)
+		run(t, consumer, func() bool { return copies.Load() != nil }, m)
+		expireKeys()
+		run(t, consumer, conflictIsGone, copies.Load())
+	}
+	first := message("orders", 1, "A", start)
+	second := message("orders", 2, "A", start.Add(time.Hour))
+	second.Body = []byte(`{"id":"A","amount":2}`)
+
+	run(t, consumer, nil, first)
+	conflictThenRedrive(second)
+	c.wantCount(t, "A", 2)
+
+	conflictThenRedrive(first)
+	c.wantCount(t, "A", 2)
+	if len(rows) != 1 || rows[0].Reason != inbox.ReasonOutsideWindow {
+		t.Errorf("parked rows: %+v, want a dead letter that is outside the window", rows)
+	}
+}
