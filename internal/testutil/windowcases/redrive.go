@@ -110,17 +110,10 @@ func (c *Cases[Tx]) Redrive(t *testing.T) {
 // A broker moves a whole queue, so nobody has decided that this message may run again.
 func (c *Cases[Tx]) RedriveOutsideWindow(t *testing.T) {
 	var copies lastCopy
-	consumer, err := inbox.New(c.Store, "billing", keyfunc.JSON("id"), func(ctx context.Context, tx Tx, m *inbox.Message) error {
-		return c.Write(ctx, tx, m.MessageKey)
-	}, &inbox.Config{Logger: slog.New(slog.DiscardHandler), Purge: inbox.Purge{Every: -1}, Parking: inbox.Parking{Poll: 20 * time.Millisecond, CopyDead: &copies}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	consumer := c.copyingConsumer(t, &copies)
 	original := message("orders", 1, "A", start)
 	run(t, consumer, nil, original)
-	if err := c.Exec(t.Context(), "update inbox set expires_at = processed_at"); err != nil {
-		t.Fatal(err)
-	}
+	c.expireKeys(t)
 	run(t, consumer, func() bool { return copies.Load() != nil }, original)
 	run(t, consumer, nil, copies.Load())
 	if rows, err := c.Store.ListParked(t.Context(), driver.ParkedFilter{}); err != nil || len(rows) != 1 || rows[0].State != driver.ParkedDead {
@@ -133,26 +126,17 @@ func (c *Cases[Tx]) RedriveOutsideWindow(t *testing.T) {
 // a conflict too, if another event has reused its key. It must not run again, while a new event may run.
 func (c *Cases[Tx]) RedriveConflict(t *testing.T) {
 	var copies lastCopy
-	consumer, err := inbox.New(c.Store, "billing", keyfunc.JSON("id"), func(ctx context.Context, tx Tx, m *inbox.Message) error {
-		return c.Write(ctx, tx, m.MessageKey)
-	}, &inbox.Config{Logger: slog.New(slog.DiscardHandler), Purge: inbox.Purge{Every: -1}, Parking: inbox.Parking{Poll: 20 * time.Millisecond, CopyDead: &copies}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	expireKeys := func() {
-		if err := c.Exec(t.Context(), "update inbox set expires_at = processed_at"); err != nil {
-			t.Fatal(err)
-		}
-	}
+	consumer := c.copyingConsumer(t, &copies)
 	var rows []driver.ParkedRecord
 	conflictIsGone := func() bool {
+		var err error
 		rows, err = c.Store.ListParked(t.Context(), driver.ParkedFilter{})
 		return err == nil && (len(rows) == 0 || rows[0].Reason != inbox.ReasonConflict)
 	}
 	conflictThenRedrive := func(m *broker.Message) {
 		copies.Store(nil)
 		run(t, consumer, func() bool { return copies.Load() != nil }, m)
-		expireKeys()
+		c.expireKeys(t)
 		run(t, consumer, conflictIsGone, copies.Load())
 	}
 	first := message("orders", 1, "A", start)
@@ -167,5 +151,24 @@ func (c *Cases[Tx]) RedriveConflict(t *testing.T) {
 	c.wantCount(t, "A", 2)
 	if len(rows) != 1 || rows[0].Reason != inbox.ReasonOutsideWindow {
 		t.Errorf("parked rows: %+v, want a dead letter that is outside the window", rows)
+	}
+}
+
+// copyingConsumer returns a consumer that copies its dead letters and never purges.
+func (c *Cases[Tx]) copyingConsumer(t *testing.T, copies *lastCopy) *inbox.Consumer[Tx] {
+	t.Helper()
+	consumer, err := inbox.New(c.Store, "billing", keyfunc.JSON("id"), func(ctx context.Context, tx Tx, m *inbox.Message) error {
+		return c.Write(ctx, tx, m.MessageKey)
+	}, &inbox.Config{Logger: slog.New(slog.DiscardHandler), Purge: inbox.Purge{Every: -1}, Parking: inbox.Parking{Poll: 20 * time.Millisecond, CopyDead: copies}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return consumer
+}
+
+func (c *Cases[Tx]) expireKeys(t *testing.T) {
+	t.Helper()
+	if err := c.Exec(t.Context(), "update inbox set expires_at = processed_at"); err != nil {
+		t.Fatal(err)
 	}
 }
