@@ -1,6 +1,10 @@
 package consume
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/ackafter/ackafter/internal/chans"
+)
 
 // Adopt adds a partition at any time. It leaves by Revoke, Lose and Remove, in that order, while the
 // others continue. Drain does not recall its deliveries.
@@ -66,9 +70,7 @@ func (p *Partition) noteDrained() {
 	if p.drained == nil || p.out > 0 {
 		return
 	}
-	select {
-	case <-p.drained:
-	default:
+	if !chans.IsClosed(p.drained) {
 		close(p.drained)
 	}
 }
