@@ -49,6 +49,12 @@ func (c *Consumer[Tx]) rekeyParked(t *task, row *driver.ParkedRecord) bool {
 	return true
 }
 
+// retriedUnderPreviousKey reports whether t is a conflict that is parked under its previous key, and that an operator
+// has reviewed and retried. Only the row's reason records that review.
+func (t *task) retriedUnderPreviousKey() bool {
+	return t.previous != nil && t.previous.overridesConflict && !t.previous.parksUnderNewKey
+}
+
 // cannotStopOriginal reports whether t is a corrected message whose previous key has a row of the new release. If the
 // correction has changed the new key, a redelivery of the original would pass that row and run too.
 func (tx *transaction[Tx]) cannotStopOriginal(t *task) bool {

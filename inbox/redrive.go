@@ -95,12 +95,6 @@ func (r *runner[Tx]) redrive(ctx context.Context, store driver.Redriver, t *task
 	return store.RedriveParked(ctx, row, headers)
 }
 
-// isRedrivenConflict reports whether row is a conflict whose copy has come back. It may be the duplicate of a handled
-// event whose expired key another event has reused. Brokers move whole queues, so no operator has reviewed it.
-func isRedrivenConflict(row *driver.ParkedRecord) bool {
-	return row.Reason == ReasonConflict && headerNumber(row.Message, HeaderRedrives) > 0
-}
-
 // sameMessage reports whether t is the row's message under the current configuration, which
 // may have been corrected since. The headers alone prove nothing: handlers may pass them on.
 func (c *Consumer[Tx]) sameMessage(row *driver.ParkedRecord, t *task) bool {

@@ -175,8 +175,7 @@ func (t *task) parkedRow(r *parkRequest) driver.Parked {
 		Worker:      t.claim.Worker,
 	}
 	p.MessageKey = t.storedKey()
-	retriedConflict := t.previous != nil && t.previous.overridesConflict && !t.previous.parksUnderNewKey
-	if retriedConflict && r.state == driver.ParkedRetry {
+	if t.retriedUnderPreviousKey() && r.state == driver.ParkedRetry {
 		p.Reason = ReasonConflict // Its next attempt has to know of the operator's retry too.
 	}
 	if r.state == driver.ParkedWaiting || r.reason == ReasonStored {

@@ -68,6 +68,16 @@ func TestRedriveConflict(t *testing.T) {
 	windowCases(t).RedriveConflict(t)
 }
 
+func TestRetryConflict(t *testing.T) {
+	t.Parallel()
+	windowCases(t).RetryConflict(t)
+}
+
+func TestRetryConflictDuringKeyChange(t *testing.T) {
+	t.Parallel()
+	windowCases(t).RetryConflictDuringKeyChange(t)
+}
+
 func TestRedrive(t *testing.T) {
 	t.Parallel()
 	windowCases(t).Redrive(t)

@@ -66,6 +66,16 @@ func TestRedriveConflict(t *testing.T) {
 	eachWindowCase(t, func(t *testing.T, c *windowcases.Cases[*sql.Tx]) { c.RedriveConflict(t) })
 }
 
+func TestRetryConflict(t *testing.T) {
+	t.Parallel()
+	eachWindowCase(t, func(t *testing.T, c *windowcases.Cases[*sql.Tx]) { c.RetryConflict(t) })
+}
+
+func TestRetryConflictDuringKeyChange(t *testing.T) {
+	t.Parallel()
+	eachWindowCase(t, func(t *testing.T, c *windowcases.Cases[*sql.Tx]) { c.RetryConflictDuringKeyChange(t) })
+}
+
 func TestRedrive(t *testing.T) {
 	t.Parallel()
 	eachWindowCase(t, func(t *testing.T, c *windowcases.Cases[*sql.Tx]) { c.Redrive(t) })

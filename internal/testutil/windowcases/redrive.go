@@ -157,13 +157,7 @@ func (c *Cases[Tx]) RedriveConflict(t *testing.T) {
 // copyingConsumer returns a consumer that copies its dead letters and never purges.
 func (c *Cases[Tx]) copyingConsumer(t *testing.T, copies *lastCopy) *inbox.Consumer[Tx] {
 	t.Helper()
-	consumer, err := inbox.New(c.Store, "billing", keyfunc.JSON("id"), func(ctx context.Context, tx Tx, m *inbox.Message) error {
-		return c.Write(ctx, tx, m.MessageKey)
-	}, &inbox.Config{Logger: slog.New(slog.DiscardHandler), Purge: inbox.Purge{Every: -1}, Parking: inbox.Parking{Poll: 20 * time.Millisecond, CopyDead: copies}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return consumer
+	return c.consumerWithoutPurge(t, keyfunc.JSON("id"), inbox.Config{Parking: inbox.Parking{CopyDead: copies}})
 }
 
 func (c *Cases[Tx]) expireKeys(t *testing.T) {
