@@ -75,6 +75,9 @@ func (r *mysqlRig) hold(statement string) *sql.Tx {
 	r.must(err)
 	_, err = tx.ExecContext(r.Context(), statement)
 	r.must(err)
+	// The process list can show a statement after its reply, where awaitStatement would mistake it for one that waits.
+	_, err = tx.ExecContext(r.Context(), "do 0")
+	r.must(err)
 	return tx
 }
 
@@ -82,6 +85,9 @@ func (r *mysqlRig) hold(statement string) *sql.Tx {
 func (r *mysqlRig) awaitStatement(text string) {
 	r.Helper()
 	for r.count("information_schema.processlist where db = database() and info like '"+text+"%'") == 0 {
+		if r.Failed() {
+			r.Fatalf("no statement begins with %q", text)
+		}
 		retry.Sleep(r.Context(), 5*time.Millisecond)
 	}
 }
