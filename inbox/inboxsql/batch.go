@@ -246,11 +246,11 @@ func (b *batch) checkUnstarted() error {
 // other messages.
 func (b *batch) endRun(ctx context.Context, ok bool) error {
 	r := b.run
-	b.run = nil
 	b.store.running.remove(r)
 	if err := b.session.closeRun(ctx, r); err != nil {
-		return b.fail(err)
+		return b.fail(err) // b.run stays set, so that cleanUp closes it.
 	}
+	b.run = nil
 	b.txUsed = b.txUsed || r.used
 	if b.session.lost != nil {
 		// Nothing was committed, because the session refused all later statements.
