@@ -150,7 +150,15 @@ func (r *rabbitLine) closeConnectionsOf(user string) {
 		r.api(http.MethodGet, path, nil, &all)
 		return len(all) > 0
 	})
-	r.api(http.MethodDelete, path, nil, nil)
+	// If a killed process's connection ends during the request, RabbitMQ responds with
+	// status 500 and leaves the remaining connections open.
+	eventually(r.T, time.Minute, "the broker closes the connections", func() bool {
+		err := r.tryAPI(http.MethodDelete, path, nil, nil)
+		if err != nil {
+			r.Log(err)
+		}
+		return err == nil
+	})
 }
 
 // amqpPublish publishes the bodies with a client that is not ours, and waits for the
