@@ -38,7 +38,8 @@ type Health struct {
 	// metrics and the heartbeats report the same. Before the first Run it is zero, unless calls of Process are failing.
 	Work driver.WorkStatus
 	// FailingMessages counts the messages that have failed since the last success, or wait behind a failed one. It is
-	// zero unless they amount to driver.Failing. Run's retries do not raise it.
+	// zero unless they amount to driver.Failing. Run's retries do not raise it. Beyond the first 1,000 messages, one
+	// may count again if it is resent, or runs after it has waited.
 	FailingMessages int
 
 	// Endpoints names what the Runs read, as of their last heartbeats. See broker.Description.

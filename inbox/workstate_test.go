@@ -77,6 +77,13 @@ func (w *watched) wantAfter(d time.Duration, state driver.WorkState) driver.Inst
 	return last
 }
 
+func (w *watched) wantFailingMessages(want int) {
+	w.t.Helper()
+	if n := w.consumer.Health().FailingMessages; n != want {
+		w.t.Errorf("%d messages fail, want %d", n, want)
+	}
+}
+
 func (w *watched) staysGreen(d time.Duration) {
 	w.t.Helper()
 	for end := time.Now().Add(d); time.Now().Before(end); <-time.After(time.Second) {
@@ -219,11 +226,20 @@ func TestFailing(t *testing.T) {
 	watching(t, "retries are no further messages", func(w *watched) {
 		w.runOnQueue()
 		w.backlog("poison", 30, 15)
-		w.wantAfter(3*time.Minute, driver.Failing)
-		if n := w.consumer.Health().FailingMessages; n != 30 {
-			w.t.Errorf("%d messages fail, want 30", n)
+		for range 5 { // The first message of each lane becomes a dead letter, and the one behind it runs.
+			w.wantAfter(3*time.Minute, driver.Failing)
+			w.wantFailingMessages(30)
 		}
 	})
+	for _, row := range []struct{ messages, resent int }{{30, 30}, {1100, 1000}} {
+		watching(t, fmt.Sprint("resends are no further messages among ", row.messages), func(w *watched) {
+			for i := range row.messages + row.resent {
+				_, _ = w.consumer.Process(w.t.Context(), &broker.Message{Body: fmt.Appendf(nil, `{"id":"poison%d"}`, i%row.messages)})
+			}
+			<-time.After(time.Minute)
+			w.wantFailingMessages(row.messages)
+		})
+	}
 	watching(t, "one retried message", func(w *watched) {
 		w.runOnQueue()
 		w.publish("poison")

@@ -1,6 +1,7 @@
 package workstate
 
 import (
+	"hash/maphash"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -17,6 +18,11 @@ const (
 	keptErrors     = 32
 )
 
+// keptFurther limits the memory that Failures uses to count each message once.
+const keptFurther = 1000
+
+var keySeed = maphash.MakeSeed()
+
 // Failures tracks the messages that have failed since the last success. K identifies a message. The zero
 // value is ready, and its methods may be called concurrently.
 type Failures[K comparable] struct {
@@ -25,7 +31,8 @@ type Failures[K comparable] struct {
 	mu          sync.Mutex
 	first, last time.Time
 	messages    map[K]*failedMessage // up to failingAny
-	further     int                  // new messages that did not fit into messages
+	further     map[uint64]bool      // hashes of new messages that did not fit into messages, up to keptFurther
+	overflow    int                  // new messages that did not fit into further
 	errors      []failure            // the newest
 }
 
@@ -52,7 +59,8 @@ func (f *Failures[K]) Failed(message K, firstAttempt bool, kind string, err erro
 	if !f.active.Swap(true) {
 		f.first = f.last
 		f.messages = map[K]*failedMessage{}
-		f.further = 0
+		f.further = map[uint64]bool{}
+		f.overflow = 0
 		f.errors = nil
 	}
 	f.add(message, failedMessage{isNew: firstAttempt})
@@ -80,12 +88,23 @@ func (f *Failures[K]) Held(message K) {
 }
 
 func (f *Failures[K]) add(key K, m failedMessage) {
-	switch {
-	case f.messages[key] != nil:
-	case len(f.messages) < failingAny:
+	if f.messages[key] != nil {
+		return
+	}
+	hash := maphash.Comparable(keySeed, key) // A key may be a long text from a client.
+	if len(f.messages) < failingAny {
 		f.messages[key] = &m
-	case m.isNew, m.parked:
-		f.further++
+		delete(f.further, hash) // Resolved may have made room for it.
+		return
+	}
+	isRetry := !m.isNew && !m.parked
+	if isRetry || f.further[hash] {
+		return
+	}
+	if len(f.further) < keptFurther {
+		f.further[hash] = true
+	} else {
+		f.overflow++
 	}
 }
 
@@ -144,6 +163,7 @@ type Streak struct {
 	// Kind is the kind of that error.
 	Kind string
 	// Messages counts the messages that have failed or wait behind a failed one. A retry does not raise it.
+	// Beyond keptFurther, a message counts again if it is resent, or runs after it has waited.
 	Messages int
 }
 
@@ -163,5 +183,5 @@ func (f *Failures[K]) Streak(reason string) Streak {
 		}
 	}
 	status := driver.WorkStatus{State: driver.Failing, Since: f.first, Reason: reason, Error: commonest.text}
-	return Streak{WorkStatus: status, Kind: commonest.kind, Messages: len(f.messages) + f.further}
+	return Streak{WorkStatus: status, Kind: commonest.kind, Messages: len(f.messages) + len(f.further) + f.overflow}
 }
