@@ -3,7 +3,6 @@ package inboxsql_test
 import (
 	"context"
 	"database/sql"
-	sqldriver "database/sql/driver"
 	"errors"
 	"sync"
 	"testing"
@@ -11,14 +10,6 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/internal/testutil/sourcetest"
 )
-
-// onEncode is an argument that calls a function. pgx encodes arguments while the statement has the connection.
-type onEncode func()
-
-func (call onEncode) Value() (sqldriver.Value, error) {
-	call()
-	return "x", nil
-}
 
 // Finish can give up while a goroutine of the handler is in a statement. The end of the batch must then end the
 // handler's *sql.Tx, or database/sql keeps a goroutine for it, and its statements outlive the batch.
@@ -30,13 +21,19 @@ func TestFinishCanceledDuringAStatement(t *testing.T) {
 			store, db := postgresStore(t)
 			b := begin(t, store, "k")
 			tx := start(t, b, 0)
-			ctx, cancel := context.WithCancel(t.Context())
+			var pid int
+			if err := tx.QueryRowContext(t.Context(), "select pg_backend_pid()").Scan(&pid); err != nil {
+				t.Fatal(err)
+			}
 			var handler sync.WaitGroup
-			handler.Go(func() {
-				defer cancel()
-				_, _ = tx.ExecContext(t.Context(), "select $1::text, pg_sleep(60)", onEncode(cancel))
+			handler.Go(func() { _, _ = tx.ExecContext(t.Context(), "select pg_sleep(60)") })
+			// PostgreSQL ignores a cancel request that arrives before the statement.
+			sourcetest.Until(t, "the server runs the statement", func() bool {
+				const sleeping = "select pid from pg_stat_activity where pid = $1 and wait_event = 'PgSleep'"
+				return db.QueryRowContext(t.Context(), sleeping, pid).Scan(new(int)) == nil
 			})
-			<-ctx.Done()
+			ctx, cancel := context.WithCancel(t.Context())
+			cancel()
 
 			if err := b.Finish(ctx, 0, true, nil); !errors.Is(err, context.Canceled) {
 				t.Errorf("Finish: %v, want the context's error", err)
