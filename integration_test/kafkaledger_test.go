@@ -85,30 +85,38 @@ func (l *kafkaLedger) groupIsWhole() bool {
 }
 
 // send produces new events. One in ten is followed by a duplicate, of itself or of any earlier one.
-func (l *kafkaLedger) send(events int) {
-	var records []kafka.Message
-	add := func(e ledgerEvent) {
-		body, err := json.Marshal(e)
-		if err != nil {
-			l.Fatal(err)
-		}
-		records = append(records, kafka.Message{Key: e.lane(), Value: body, Headers: []kafka.Header{{Key: "tenant", Value: []byte(e.Tenant)}}})
-	}
-	for range events {
-		e := ledgerEvent{
-			Tenant: fmt.Sprint("tenant-", l.random.IntN(ledgerTenants)), Account: l.random.IntN(ledgerAccounts),
-			Amount: 1 + l.random.IntN(1000), Fails: l.random.IntN(250) == 0,
-		}
-		lane := string(e.lane())
-		a := l.accounts[lane]
-		e.ID, e.Number = fmt.Sprintf("%d-%d", e.Account, a.Events), a.Events
-		l.accounts[lane] = ledgerAccount{Lane: lane, Balance: a.Balance + e.Amount, Events: a.Events + 1}
-		l.events = append(l.events, e)
-		add(e)
+func (l *kafkaLedger) send(count int) {
+	var events []ledgerEvent
+	for range count {
+		e := l.newEvent(1 + l.random.IntN(1000))
+		events = append(events, e)
 		if l.random.IntN(10) == 0 {
-			add([]ledgerEvent{e, l.events[l.random.IntN(len(l.events))]}[l.random.IntN(2)])
+			events = append(events, []ledgerEvent{e, l.events[l.random.IntN(len(l.events))]}[l.random.IntN(2)])
 			l.duplicates++
 		}
+	}
+	l.produce(events...)
+}
+
+// newEvent returns the next event of a random account, and adds it to the expected result.
+func (l *kafkaLedger) newEvent(amount int) ledgerEvent {
+	e := ledgerEvent{
+		Tenant: fmt.Sprint("tenant-", l.random.IntN(ledgerTenants)), Account: l.random.IntN(ledgerAccounts),
+		Amount: amount, Fails: l.random.IntN(250) == 0,
+	}
+	lane := string(e.lane())
+	a := l.accounts[lane]
+	e.ID, e.Number = fmt.Sprintf("%d-%d", e.Account, a.Events), a.Events
+	l.accounts[lane] = ledgerAccount{Lane: lane, Balance: a.Balance + e.Amount, Events: a.Events + 1}
+	l.events = append(l.events, e)
+	return e
+}
+
+func (l *kafkaLedger) produce(events ...ledgerEvent) {
+	var records []kafka.Message
+	for _, e := range events {
+		body := orFatal(json.Marshal(e))(l.T)
+		records = append(records, kafka.Message{Key: e.lane(), Value: body, Headers: []kafka.Header{{Key: "tenant", Value: []byte(e.Tenant)}}})
 	}
 	transport := &kafka.Transport{}
 	defer transport.CloseIdleConnections()

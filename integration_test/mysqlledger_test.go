@@ -21,10 +21,7 @@ import (
 )
 
 // Later steps are slow: after so many kills, the crash guard marks every message.
-const (
-	fullLedgerSteps    = 50
-	stepsWithDeadlocks = 16 // A shorter run may meet no deadlock.
-)
+const fullLedgerSteps = 50
 
 // Three processes, two with batches, book events from Kafka and pass them on through the outbox. Some handlers deadlock
 // and ignore the error. Each step kills a process while it books, every 15th also the server, and the purge deletes
@@ -35,7 +32,7 @@ func TestMySQLLedger(t *testing.T) { //nolint:paralleltest // It needs the whole
 	for name, start := range map[string]func(testing.TB) *servers.Own{"MySQL": servers.OwnMySQL, "MariaDB": servers.OwnMariaDB} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			runMySQLLedger(t, start(t), sized(stepsWithDeadlocks, fullLedgerSteps))
+			runMySQLLedger(t, start(t), sized(16, fullLedgerSteps))
 		})
 	}
 }
@@ -53,7 +50,7 @@ func TestFranzLedger(t *testing.T) { //nolint:paralleltest // It needs the whole
 
 func runMySQLLedger(t *testing.T, server *servers.Own, steps int) {
 	t.Helper()
-	const eventsPerStep, expiring = 500, 200
+	const eventsPerStep, expiring, forcedDeadlocks = 500, 200, 8
 	dsn, l := mysqltest.Migrated(t, server.Address), newKafkaLedger(t)
 	db := mysqltest.Open(t, dsn)
 	db.SetMaxIdleConns(0)
@@ -74,6 +71,12 @@ func runMySQLLedger(t *testing.T, server *servers.Own, steps int) {
 		l.startProcess(fmt.Sprint("process ", i), s)
 	}
 	l.victims.all = l.processes
+	l.await("each process is in the group", l.groupIsWhole)
+	// Handlers deadlock with each other so rarely that a run may have no such case.
+	for range forcedDeadlocks {
+		l.forceDeadlock(db)
+		l.await("the event is booked after its deadlock", func() bool { return backlog() <= 0 })
+	}
 	for step := range steps {
 		l.await("each process is in the group", l.groupIsWhole)
 		// Otherwise all kills would hit the first few events and their redeliveries.
@@ -109,10 +112,31 @@ select concat('tenant-', n %% %d), 'retired', concat(%d, '-', n), 'kafka:retired
 			t.Errorf("%d rows in %s, want %d", got, from, want)
 		}
 	}
-	if ignored == 0 && steps >= stepsWithDeadlocks {
+	if ignored == 0 {
 		t.Error("no handler met a deadlock")
 	}
 	t.Logf("%d events, %d duplicates, %d ignored deadlocks, %d published; %v", len(l.events), l.duplicates, ignored, l.checkPublished(), l.checkAttempts())
+}
+
+// forceDeadlock sends one event, and locks the totals in the opposite order to its handler.
+// All earlier events must be booked.
+func (l *kafkaLedger) forceDeadlock(db *sql.DB) {
+	ctx, cancel := context.WithTimeout(l.Context(), citusPatience)
+	defer cancel() // This rolls the transaction back.
+	tx := orFatal(db.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelReadUncommitted}))(l.T)
+	exec := func(query string, args ...any) { orFatal(tx.ExecContext(ctx, query, args...))(l.T) }
+	// InnoDB ends a deadlock by rolling back the transaction that has changed fewer rows.
+	exec("insert into effects (attempt) select n from " + mysqltest.Series(100))
+	e := l.newEvent(contendingAmount)
+	exec(addToTotal, (e.Number+1)%2)
+	l.produce(e)
+	l.await("the handler has raised the other total", func() (raised bool) {
+		if err := tx.QueryRowContext(ctx, "select min(events) = max(events) from totals").Scan(&raised); err != nil {
+			l.Fatal(err)
+		}
+		return raised
+	})
+	exec(addToTotal, e.Number%2)
 }
 
 // rowsOnMySQL returns how many rows each FROM clause must have in the end.
@@ -133,10 +157,14 @@ func (l *kafkaLedger) rowsOnMySQL() map[string]int {
 	return want
 }
 
-const ignoredDeadlock = "the handler ignores a deadlock"
+const (
+	ignoredDeadlock  = "the handler ignores a deadlock"
+	addToTotal       = "update totals set events = events + 1 where side = ?"
+	contendingAmount = 20
+)
 
 // contends reports whether the handler updates both totals. Their order depends on the event.
-func (e ledgerEvent) contends() bool { return e.Amount%20 == 0 }
+func (e ledgerEvent) contends() bool { return e.Amount%contendingAmount == 0 }
 
 func bookOnMySQL(ctx context.Context, tx ledgerTx, m *inbox.Message) error {
 	var e ledgerEvent
@@ -144,7 +172,7 @@ func bookOnMySQL(ctx context.Context, tx ledgerTx, m *inbox.Message) error {
 		return inbox.Permanent(err)
 	}
 	for side := 0; side < 2 && e.contends(); side++ {
-		if err := tx.exec(ctx, "update totals set events = events + 1 where side = ?", (side+e.Number)%2); sqlstate.Equivalent(err) == "40P01" {
+		if err := tx.exec(ctx, addToTotal, (side+e.Number)%2); sqlstate.Equivalent(err) == "40P01" {
 			fmt.Fprintln(os.Stderr, ignoredDeadlock)
 		}
 	}
