@@ -26,7 +26,7 @@ func TestFinishCanceledDuringAStatement(t *testing.T) {
 				t.Fatal(err)
 			}
 			var handler sync.WaitGroup
-			handler.Go(func() { _, _ = tx.ExecContext(t.Context(), "select pg_sleep(60)") })
+			handler.Go(func() { _, _ = tx.ExecContext(t.Context(), "select pg_sleep(60) as unfinished") })
 			// PostgreSQL ignores a cancel request that arrives before the statement.
 			sourcetest.Until(t, "the server runs the statement", func() bool {
 				const sleeping = "select pid from pg_stat_activity where pid = $1 and wait_event = 'PgSleep'"
