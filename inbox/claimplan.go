@@ -41,6 +41,9 @@ func (tx *transaction[Tx]) planClaims() {
 				leaders[secondKey] = t
 			}
 			t.claim.Attempt = t.failures + 1
+			if !t.fromParked() {
+				t.claim.CheckHorizon = tx.canPark && tx.consumer.cfg.OnConflict == ConflictDeadLetter // See lateconflict.go.
+			}
 			tx.claims = tx.consumer.appendClaims(tx.claims, t)
 		case bytes.Equal(leader.claim.Fingerprint, t.claim.Fingerprint) && !t.fromParked(): // Deleting a parked row needs its own claim.
 			t.leader = leader

@@ -100,7 +100,8 @@ func (c *Consumer[Tx]) newParkedTask(row *driver.ParkedRecord, d *broker.Deliver
 			c.checkCorrected(t, row)
 		}
 	}
-	if c.outlastedKeyChange(t) && !wasReviewed(row) {
+	needsReview := c.outlastedKeyChange(t) || c.isLateConflict(row)
+	if needsReview && !wasReviewed(row) {
 		t.mustPark = deadLetter(ReasonOutsideWindow, ErrOutsideWindow)
 	}
 	t.claim.Lane = row.Lane
@@ -120,18 +121,6 @@ func (t *task) duplicateMayHaveRun() bool {
 	// A long key is parked without a marker, so it does not stop a release with another key function.
 	isLong := column.Key(stored) != stored
 	return isLong && (t.previous != nil || needsKey(t.row))
-}
-
-// conflictMayHaveRun reports whether the parked t is a conflict that needs the horizon check, which a conflict does not
-// get on arrival. It may be the duplicate of a handled event whose expired key another event has reused.
-func (c *Consumer[Tx]) conflictMayHaveRun(t *task) bool {
-	if t.row.Reason != ReasonConflict || t.retriedUnderPreviousKey() {
-		return false
-	}
-	// Such a duplicate arrives at least a window after its event. Half of that is left for clock skew.
-	arrivedOnTime := t.claim.EventTime.After(t.row.ParkedAt.Add(-c.cfg.Retention / 2))
-	redriven := headerNumber(t.message, HeaderRedrives) > 0 // Brokers move whole queues, so no operator has chosen it.
-	return redriven || !arrivedOnTime
 }
 
 // wasReviewed reports whether an operator has retried the row although it may have been handled.

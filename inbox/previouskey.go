@@ -114,13 +114,10 @@ func (c *Consumer[Tx]) entryOf(t *task, entries []Entry) Entry {
 		return own
 	}
 	old := c.resolveConflict(t, entries[t.previous.index])
-	if old.Claimed() {
-		own.Behind = cmp.Or(own.Behind, old.Behind)
-		return own
-	}
-	if c.previousKeyDecides(t, old) {
+	if !old.Claimed() && c.previousKeyDecides(t, old) {
 		return old
 	}
+	own.Behind = cmp.Or(own.Behind, old.Behind)
 	return own
 }
 

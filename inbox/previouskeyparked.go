@@ -3,7 +3,6 @@ package inbox
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
@@ -40,7 +39,8 @@ func (c *Consumer[Tx]) rekeyParked(t *task, row *driver.ParkedRecord) bool {
 	p.parksUnderNewKey = row.MessageKey == newKey && !needsKey(row)
 	// A row under the new key has passed the check of its previous key, or it was a conflict and has been retried.
 	// Under ConflictFail, the loop itself makes a conflict due again.
-	retriedConflict := row.Reason == ReasonConflict && c.cfg.OnConflict != ConflictFail
+	isConflict := row.Reason == ReasonConflict || isReviewedConflict(row)
+	retriedConflict := isConflict && c.cfg.OnConflict != ConflictFail
 	p.overridesConflict = p.parksUnderNewKey || retriedConflict
 	// A correction may have changed the new key. A redelivery of the original must still be a duplicate.
 	p.corrected = isCorrected(t.message) && row.MessageKey == column.Key(p.key)
@@ -76,9 +76,7 @@ func (t *task) messageToPark() *broker.Message {
 	if t.previous == nil || t.previous.parksUnderNewKey || t.fromParked() {
 		return t.message
 	}
-	m := *t.message
-	m.Headers = append(slices.Clip(m.Headers), broker.Header{Name: headerNoMarker, Value: time.Now().UTC().AppendFormat(nil, time.RFC3339Nano)})
-	return &m
+	return withHeader(t.message, headerNoMarker, time.Now().UTC().Format(time.RFC3339Nano))
 }
 
 // outlastedKeyChange reports whether the old release may have handled a duplicate of the parked t, under a key that

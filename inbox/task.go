@@ -2,6 +2,7 @@ package inbox
 
 import (
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
@@ -176,7 +177,10 @@ func (t *task) parkedRow(r *parkRequest) driver.Parked {
 	}
 	p.MessageKey = t.storedKey()
 	if t.retriedUnderPreviousKey() && r.state == driver.ParkedRetry {
-		p.Reason = ReasonConflict // Its next attempt has to know of the operator's retry too.
+		p.Reason = t.row.Reason // Its next attempt has to know of the operator's retry too.
+	}
+	if r.reason == ReasonConflict && t.behind != nil {
+		p.Message = withHeader(p.Message, headerBehindHorizon, "true")
 	}
 	if r.state == driver.ParkedWaiting || r.reason == ReasonStored {
 		return p // It has not failed.
@@ -189,6 +193,13 @@ func (t *task) parkedRow(r *parkRequest) driver.Parked {
 		p.Error += "\n" + string(panicked.Stack)
 	}
 	return p
+}
+
+// withHeader returns a copy of m with one more header.
+func withHeader(m *broker.Message, name, value string) *broker.Message {
+	marked := *m
+	marked.Headers = append(slices.Clip(m.Headers), broker.Header{Name: name, Value: []byte(value)})
+	return &marked
 }
 
 // switchToPayload makes later calls of the handler get the form payload as the body, if err

@@ -58,8 +58,8 @@ type Claim struct {
 	// call. That row does not make the entry WasParked or Dead either, and Entry.Behind stays nil. Zero: none.
 	OwnRow int64
 
-	// CheckHorizon asks for Entry.Behind in spite of Parked and OwnRow. It is for a message whose parked row has not
-	// stopped its duplicates, such as one without a key. Default false.
+	// CheckHorizon asks for Entry.Behind also for a Conflict, and in spite of Parked and OwnRow. It is for a message that would be
+	// parked as a conflict, and for one whose parked row has not stopped its duplicates, such as one without a key. Default false.
 	CheckHorizon bool
 }
 
@@ -117,6 +117,8 @@ type Entry struct {
 	// the horizon of the message's partition, that of the consumer for a new partition, or one made
 	// from the expired row of the key. It is nil for a message from the parked table without Claim.CheckHorizon, for one with
 	// neither position nor event time, and in a store that is not a Purger.
+	//
+	// With Claim.CheckHorizon it is also set for a Conflict, if the message may have had the key before Stored reused it.
 	Behind *Horizon
 }
 

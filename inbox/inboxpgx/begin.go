@@ -67,7 +67,7 @@ const (
 	noRestart restart = iota
 	// needsSentinels: the database's default isolation level needs sqlClaimWithSentinels.
 	needsSentinels
-	// notAllDone: resolveDuplicates has ended the transaction, but a key is not done.
+	// notAllDone: resolveDuplicates has ended the transaction, but a key is not done, or a conflict needs its horizon.
 	notAllDone
 	// rowsChanging: the rows of the keys changed in each of sqlstore.MaxRounds rounds.
 	rowsChanging

@@ -1,6 +1,7 @@
 package inboxpgx
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -74,10 +75,32 @@ func (a *claimAttempt) readHorizons(r *reader, sent sentClaims) {
 		found[partitions.Partition{Consumer: h.Consumer, Source: h.Source}] = new(h)
 	}, sqlstore.HorizonDest(&h, &h.Consumer, &h.UpdatedAt)...)
 	for _, i := range sent.claimIndexes {
-		if e := &a.entries[i]; e.Claimed() {
-			e.Behind = found.Behind(&a.set.claims[i], a.replaced[i].horizon)
+		if e := &a.entries[i]; sqlstore.NeedsHorizon(&a.set.claims[i], e) {
+			e.Behind = found.Behind(&a.set.claims[i], cmp.Or(a.replaced[i].horizon, sqlstore.ReplacedBy(e.Stored)))
 		}
 	}
+}
+
+// conflictsToCheck returns the indexes of the conflicts that need Entry.Behind.
+func (a *claimAttempt) conflictsToCheck() (claimIndexes []int) {
+	if a.options.IgnoreHorizon {
+		return nil
+	}
+	for i := range a.entries {
+		if e := &a.entries[i]; e.Outcome == driver.Conflict && sqlstore.NeedsHorizon(&a.set.claims[i], e) {
+			claimIndexes = append(claimIndexes, i)
+		}
+	}
+	return claimIndexes
+}
+
+// checkConflicts sets Entry.Behind for conflicts. The horizons that came with the claims may be older than their rows.
+func (a *claimAttempt) checkConflicts(ctx context.Context) error {
+	sent := sentClaims{claimIndexes: a.conflictsToCheck()}
+	if len(sent.claimIndexes) == 0 {
+		return nil
+	}
+	return a.send(ctx, func(q *roundTrip) { sent.horizons = a.queueHorizons(q, sent.claimIndexes) }, func(r *reader) { a.readHorizons(r, sent) })
 }
 
 // replacedRow is an expired row whose key was claimed again.

@@ -73,6 +73,11 @@ func TestRetryConflict(t *testing.T) {
 	windowCases(t).RetryConflict(t)
 }
 
+func TestRetryUncheckedConflict(t *testing.T) {
+	t.Parallel()
+	windowCases(t).RetryUncheckedConflict(t)
+}
+
 func TestRetryConflictDuringKeyChange(t *testing.T) {
 	t.Parallel()
 	windowCases(t).RetryConflictDuringKeyChange(t)

@@ -43,7 +43,7 @@ func (a *claimAttempt) resolveAll(ctx context.Context) (restart, error) {
 		}
 	}
 	a.hold()
-	return noRestart, nil
+	return noRestart, a.checkConflicts(ctx)
 }
 
 // resolveDuplicates reads the rows of a batch that claimed no key, and rolls back in the same round
@@ -65,6 +65,9 @@ func (a *claimAttempt) resolveDuplicates(ctx context.Context, open []int) (resta
 			return notAllDone, nil
 		}
 		a.entries[i] = row.Entry(&a.set.claims[i])
+	}
+	if len(a.conflictsToCheck()) > 0 {
+		return notAllDone, nil
 	}
 	a.rolledBack = true
 	return noRestart, nil

@@ -1,6 +1,7 @@
 package inboxsql
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -43,16 +44,17 @@ func (b *batch) checkHorizons(ctx context.Context) error {
 	if b.options.IgnoreHorizon || b.leases > 0 { // A claim that was taken over continues its work.
 		return nil
 	}
-	var claimed []*driver.Claim
+	var checked []*driver.Claim
 	for i := range b.claims {
-		if c := &b.claims[i]; b.entries[c.Entry].Claimed() {
-			claimed = append(claimed, &c.Claim)
+		if c := &b.claims[i]; sqlstore.NeedsHorizon(&c.Claim, &b.entries[c.Entry]) {
+			checked = append(checked, &c.Claim)
 		}
 	}
-	horizons, err := b.readHorizons(ctx, claimed)
+	horizons, err := b.readHorizons(ctx, checked)
 	for i := range b.claims {
-		if c := &b.claims[i]; b.entries[c.Entry].Claimed() {
-			b.entries[c.Entry].Behind = horizons.Behind(&c.Claim, sqlstore.HorizonOf(b.replaced[c.Entry]))
+		c := &b.claims[i]
+		if e := &b.entries[c.Entry]; sqlstore.NeedsHorizon(&c.Claim, e) {
+			e.Behind = horizons.Behind(&c.Claim, cmp.Or(sqlstore.HorizonOf(b.replaced[c.Entry]), sqlstore.ReplacedBy(e.Stored)))
 		}
 	}
 	return err

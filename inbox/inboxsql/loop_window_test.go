@@ -71,6 +71,11 @@ func TestRetryConflict(t *testing.T) {
 	eachWindowCase(t, func(t *testing.T, c *windowcases.Cases[*sql.Tx]) { c.RetryConflict(t) })
 }
 
+func TestRetryUncheckedConflict(t *testing.T) {
+	t.Parallel()
+	eachWindowCase(t, func(t *testing.T, c *windowcases.Cases[*sql.Tx]) { c.RetryUncheckedConflict(t) })
+}
+
 func TestRetryConflictDuringKeyChange(t *testing.T) {
 	t.Parallel()
 	eachWindowCase(t, func(t *testing.T, c *windowcases.Cases[*sql.Tx]) { c.RetryConflictDuringKeyChange(t) })

@@ -31,6 +31,11 @@ func TestMySQLRetryConflict(t *testing.T) {
 	onMySQL(t, "", func(r *mysqlRig) { r.windowCases().RetryConflict(r.T) })
 }
 
+func TestMySQLRetryConflictDuringKeyChange(t *testing.T) {
+	t.Parallel()
+	onMySQL(t, "", func(r *mysqlRig) { r.windowCases().RetryConflictDuringKeyChange(r.T) })
+}
+
 func TestMySQLRedriveConflict(t *testing.T) {
 	t.Parallel()
 	onMySQL(t, "", func(r *mysqlRig) { r.windowCases().RedriveConflict(r.T) })

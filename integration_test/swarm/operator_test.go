@@ -66,7 +66,8 @@ func (w *world) onSomeRows(r *rand.Rand, action func(driver.ParkedRecord)) {
 
 // mayBeHandled reports whether the manual warns that a retry of the row can run an event again.
 func (w *world) mayBeHandled(row driver.ParkedRecord) bool {
-	conflictCanRun := row.Reason == inbox.ReasonConflict && w.has(newKey)
+	repeatsWithOtherBody := w.has(newKey) && w.eventWithID(row.Message.ID).corrected.Load()
+	conflictCanRun := row.Reason == inbox.ReasonConflict && (repeatsWithOtherBody || w.has(oldKey))
 	return row.Reason == inbox.ReasonOutsideWindow || conflictCanRun
 }
 

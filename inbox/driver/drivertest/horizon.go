@@ -18,6 +18,7 @@ func horizonRules[Tx any]() []storeRule[Tx] {
 		{name: "expired row is its own horizon", levels: true, run: ownHorizon[Tx]},
 		{name: "expired row survives a claim given up", levels: true, run: expiredSurvives[Tx]},
 		{name: "expired row of another partition", run: expiredElsewhere[Tx]},
+		{name: "conflict with a reused key", levels: true, run: reusedKey[Tx]},
 		{name: "parked messages have no horizon", run: parkedBypass[Tx]},
 		{name: "behind the horizon in the caller's transaction", run: behindInOwn[Tx]},
 		{name: "message dated ahead", run: datedAhead[Tx]},

@@ -20,7 +20,8 @@ import (
 //
 // An expired row that still exists is its own horizon, so a slow purge changes no outcome. If the
 // claim that replaced the row is released, the store restores the row. If the claim is kept, the
-// store raises the horizon by LostHorizon.
+// store raises the horizon by LostHorizon, unless the new row stands in for the old one. The old message is then
+// a conflict, and ReplacedBy gives its horizon.
 //
 // A horizon cannot tell a purged message from one that stayed unacked for longer than the retention
 // while later ones ran. So by default the consumer keeps such a message as a dead letter.
@@ -83,8 +84,17 @@ func QueryHorizons(ctx context.Context, run Runner, st Statement) (HorizonSet, e
 	return set, err
 }
 
-// Behind returns driver.Entry.Behind for a claimed key. replaced is the horizon of the key's
-// expired row, or nil. A partition without a horizon uses its consumer's.
+// NeedsHorizon reports whether the store has to find Behind for e, the entry of c.
+func NeedsHorizon(c *driver.Claim, e *driver.Entry) bool {
+	if e.Outcome != driver.Conflict {
+		return e.Claimed()
+	}
+	_, known := partitions.Of(c)
+	return known && c.CheckHorizon
+}
+
+// Behind returns driver.Entry.Behind. replaced is the horizon of the key's earlier
+// rows, or nil. A partition without a horizon uses its consumer's.
 func (set HorizonSet) Behind(c *driver.Claim, replaced *driver.Horizon) *driver.Horizon {
 	p, known := partitions.Of(c)
 	if !known {
@@ -144,20 +154,37 @@ func HorizonOf(r *driver.Record) *driver.Horizon {
 	return &driver.Horizon{Consumer: r.Consumer, Source: r.Source, Position: r.Position, EventTime: r.EventTime}
 }
 
-// LostHorizon appends replaced, the horizon of an expired row or nil, to lost. It skips a horizon
-// that the new row of claim c stands in for: that row must stop the old message until it is purged, and then raise the
-// same horizon. A marker of a key change does not stop it.
+// LostHorizon appends replaced, the horizon of an expired row or nil, to lost, unless the new row of claim c
+// stands in for it. Raising the horizon at each reuse of a key would make all such commits wait for one row.
 func LostHorizon(lost []driver.Horizon, c *driver.Claim, replaced *driver.Horizon) []driver.Horizon {
 	hasPlace := replaced != nil && (replaced.Position.Known || !replaced.EventTime.IsZero())
-	if !hasPlace {
-		return lost
-	}
-	row := driver.Horizon{Source: Text(c.Source), Position: c.Position, EventTime: c.EventTime}
-	standsIn := row.Source == replaced.Source && !keychange.IsMarker(c.Worker)
-	if standsIn && row.Covers(replaced.Source, replaced.Position, replaced.EventTime) {
+	if !hasPlace || standsIn(c, replaced) {
 		return lost
 	}
 	return append(lost, *replaced)
+}
+
+// standsIn reports whether the row of c stops the message of the replaced row until it is purged, and then raises
+// the same horizon. A marker of a key change does not stop it.
+func standsIn(c *driver.Claim, replaced *driver.Horizon) bool {
+	window := partitions.Retention(c)
+	hasTimes := window > 0 && StorableTime(c.EventTime) && !replaced.EventTime.IsZero()
+	if !hasTimes || Text(c.Source) != replaced.Source || keychange.IsMarker(c.Worker) {
+		return false
+	}
+	// ReplacedBy needs half a window between the events. The rest is a margin, because the row's window is not exact.
+	return c.EventTime.Sub(replaced.EventTime) >= window/3*2
+}
+
+// ReplacedBy returns a horizon that covers all rows for which stored may stand in. It is nil if there can be none,
+// and for nil.
+func ReplacedBy(stored *driver.Record) *driver.Horizon {
+	hasTimes := stored != nil && !stored.EventTime.IsZero() && !stored.ExpiresAt.IsZero()
+	if !hasTimes || keychange.IsMarker(stored.Worker) {
+		return nil
+	}
+	window := stored.ExpiresAt.Sub(stored.ProcessedAt)
+	return &driver.Horizon{Consumer: stored.Consumer, Source: stored.Source, EventTime: stored.EventTime.Add(-window / 2)}
 }
 
 // KeepHorizons returns the statements that record the result of LostHorizon, if any.

@@ -1,6 +1,7 @@
 package sqlstore
 
 import (
+	"cmp"
 	"context"
 	"encoding/hex"
 	"fmt"
@@ -35,16 +36,16 @@ func (s *Store) Peek(ctx context.Context, claims []driver.Claim) ([]driver.Entry
 		if err != nil {
 			return nil, err
 		}
-		var claimed []*driver.Claim
+		var checked []*driver.Claim
 		for i := range claims {
-			if entries[i].Claimed() {
-				claimed = append(claimed, &claims[i])
+			if NeedsHorizon(&claims[i], &entries[i]) {
+				checked = append(checked, &claims[i])
 			}
 		}
-		horizons, err := ReadHorizons(ctx, s.db.Read, claimed)
+		horizons, err := ReadHorizons(ctx, s.db.Read, checked)
 		for i := range claims {
-			if entries[i].Claimed() {
-				entries[i].Behind = horizons.Behind(&claims[i], expired[i])
+			if e := &entries[i]; NeedsHorizon(&claims[i], e) {
+				e.Behind = horizons.Behind(&claims[i], cmp.Or(expired[i], ReplacedBy(e.Stored)))
 			}
 		}
 		return entries, err

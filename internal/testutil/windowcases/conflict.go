@@ -13,47 +13,73 @@ import (
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
-// RetryConflict retries conflicts that are behind the horizon. One that arrived late may be a duplicate whose expired
-// key another event has reused, so it needs a second retry. One that arrived on time runs.
+// RetryConflict retries conflicts after their key has expired. A duplicate whose expired key another event has reused needs
+// a second retry, also if the window has grown. A conflict that arrived on time runs.
 func (c *Cases[Tx]) RetryConflict(t *testing.T) {
-	consumer := c.consumerWithoutPurge(t, keyfunc.JSON("id"), inbox.Config{})
+	consumer := c.consumerWithoutPurge(t, keyfunc.JSON("id"), inbox.Config{Retention: time.Hour})
+	longer := c.consumerWithoutPurge(t, keyfunc.JSON("id"), inbox.Config{})
 	now := time.Now()
-	old := payment(1, start)
+	old := payment(1, now.Add(-2*time.Hour))
 
 	run(t, consumer, nil, old)
 	c.expireKeys(t)
 	run(t, consumer, nil, payment(3, now), old)
+	c.retryDeadLetter(t, longer, inbox.ReasonConflict) // It conflicts again.
+	c.expireKeys(t)
+	c.retryDeadLetter(t, longer, inbox.ReasonConflict)
+	c.wantCount(t, "A", 2)
+	c.retryDeadLetter(t, longer, inbox.ReasonOutsideWindow)
+	c.wantCount(t, "A", 3)
+
+	run(t, longer, nil, payment(4, now.Add(time.Second)))
+	c.expireKeys(t)
+	c.retryDeadLetter(t, longer, inbox.ReasonConflict)
+	c.wantCount(t, "A", 4)
+}
+
+// RetryUncheckedConflict retries a duplicate that release 0.4.0 has parked as a conflict, without a look at the horizon.
+func (c *Cases[Tx]) RetryUncheckedConflict(t *testing.T) {
+	consumer := c.consumerWithoutPurge(t, keyfunc.JSON("id"), inbox.Config{})
+	old := payment(1, start)
+	run(t, consumer, nil, old)
+	c.expireKeys(t)
+	run(t, consumer, nil, payment(3, time.Now()), old)
+	if err := c.Exec(t.Context(), "update inbox_parked set headers = null"); err != nil {
+		t.Fatal(err)
+	}
 	c.expireKeys(t)
 	c.retryDeadLetter(t, consumer, inbox.ReasonConflict)
 	c.wantCount(t, "A", 2)
 	c.retryDeadLetter(t, consumer, inbox.ReasonOutsideWindow)
 	c.wantCount(t, "A", 3)
-
-	run(t, consumer, nil, payment(2, now.Add(-time.Minute)))
-	c.expireKeys(t)
-	c.retryDeadLetter(t, consumer, inbox.ReasonConflict)
-	c.wantCount(t, "A", 4)
 }
 
-// RetryConflictDuringKeyChange retries late conflicts that each release has parked. If the horizon stopped that of
-// the old release, the next retry would conflict again, and the message could never run.
+// RetryConflictDuringKeyChange retries conflicts with the previous key that each release has parked. Those that may be
+// duplicates run on the second retry, and the others on the first.
 func (c *Cases[Tx]) RetryConflictDuringKeyChange(t *testing.T) {
 	before := c.consumerWithoutPurge(t, keyfunc.JSON("id"), inbox.Config{})
-	run(t, before, nil, payment(2, start))
-	c.expireKeys(t)
-	reuse := payment(3, time.Now())
-	reuse.Source = "refunds" // Its claim raises the horizon of the first source.
-	run(t, before, nil, reuse)
-	run(t, before, nil, payment(0, start))
-
 	after := c.consumerWithoutPurge(t, keyfunc.JSON("payment"), inbox.Config{PreviousKey: keyfunc.JSON("id")})
-	c.retryDeadLetter(t, after, inbox.ReasonConflict)
-	c.wantCount(t, "P0", 1)
+	now := time.Now()
+	run(t, before, nil, payment(1, start))
+	c.expireKeys(t)
+	run(t, before, nil, payment(2, start.Add(time.Hour)))
+	c.expireKeys(t)
+	run(t, before, nil, payment(3, now))
 
-	run(t, after, nil, payment(1, start))
+	run(t, before, nil, payment(4, now))
 	c.retryDeadLetter(t, after, inbox.ReasonConflict)
-	c.retryDeadLetter(t, after, inbox.ReasonOutsideWindow)
-	c.wantCount(t, "P1", 1)
+	c.wantCount(t, "P4", 1)
+
+	for entry, park := range map[string]func(){
+		"P1": func() { run(t, before, nil, payment(1, start)) },
+		"P2": func() { run(t, after, nil, payment(2, start.Add(time.Hour))) },
+	} {
+		park()
+		c.retryDeadLetter(t, after, inbox.ReasonConflict)
+		c.wantCount(t, entry, 0)
+		c.retryDeadLetter(t, after, inbox.ReasonOutsideWindow)
+		c.wantCount(t, entry, 1)
+	}
 }
 
 // payment returns one of several events that share the id "A".

@@ -57,17 +57,19 @@ func (t *tx) previewAndTake(ctx context.Context, cs []dialect.Claim) (taken []bo
 	if err := t.set(ctx, t.variables.isolate(t.level)); err != nil {
 		return nil, err
 	}
-	return taken, t.takePreviewed(ctx, missing, stored)
+	previewed := slices.DeleteFunc(rows, func(row *sqlstore.Row) bool { return row == nil })
+	return taken, t.takePreviewed(ctx, missing, stored, previewed)
 }
 
-// takePreviewed inserts the missing keys and locks the stored ones. It returns sqlstore.ErrRowsChanging if a key has
-// appeared or vanished since the preview.
-func (t *tx) takePreviewed(ctx context.Context, missing, stored []dialect.Claim) (err error) {
+// takePreviewed inserts the missing keys and locks the stored ones, whose rows were previewed. It returns
+// sqlstore.ErrRowsChanging if a key has appeared, vanished or been reused since the preview.
+func (t *tx) takePreviewed(ctx context.Context, missing, stored []dialect.Claim, previewed []*sqlstore.Row) (err error) {
 	if len(stored) > 0 {
 		if t.locked, err = t.read(ctx, stored, ` {share} nowait`); err != nil {
 			return err
 		}
-		if slices.Contains(t.locked, nil) {
+		isSame := func(before, now *sqlstore.Row) bool { return now != nil && now.ProcessedAt.Equal(before.ProcessedAt) }
+		if !slices.EqualFunc(previewed, t.locked, isSame) {
 			return sqlstore.ErrRowsChanging
 		}
 	}

@@ -1,0 +1,37 @@
+package inbox
+
+import "github.com/ackafter/ackafter/inbox/driver"
+
+// The duplicate of a handled event is a conflict if another event has reused its expired key. A retry would run it again, once the
+// new row has expired too or is overridden in a key change. By then the horizon may have passed every conflict, so the loop checks it on
+// arrival and notes the result in the parked message. The reason stays "conflict", which keeps it out of a retry of all dead letters.
+
+// headerBehindHorizon is on a conflict that was behind the horizon when it was parked. It is a stored format.
+const headerBehindHorizon = "ackafter-behind-horizon"
+
+func wasBehindHorizon(row *driver.ParkedRecord) bool {
+	_, found := row.Message.Headers.Get(headerBehindHorizon)
+	return found
+}
+
+// isLateConflict reports whether row is a conflict that must become a dead letter outside the window, rather than run.
+func (c *Consumer[Tx]) isLateConflict(row *driver.ParkedRecord) bool {
+	return row.Reason == ReasonConflict && wasBehindHorizon(row) && c.cfg.OnOutsideWindow != OutsideWindowProcess
+}
+
+// isReviewedConflict reports whether an operator has retried row as a conflict, and again when it was outside the window.
+func isReviewedConflict(row *driver.ParkedRecord) bool {
+	return wasReviewed(row) && wasBehindHorizon(row)
+}
+
+// conflictMayHaveRun reports whether the parked t is a conflict that needs the horizon check now. Releases up to 0.4.0 and
+// their stores make none on arrival, so a missing headerBehindHorizon proves nothing.
+func (c *Consumer[Tx]) conflictMayHaveRun(t *task) bool {
+	if t.row.Reason != ReasonConflict || t.retriedUnderPreviousKey() {
+		return false
+	}
+	// Such a duplicate arrives at least a window after its event. Half of that is left for clock skew.
+	arrivedOnTime := t.claim.EventTime.After(t.row.ParkedAt.Add(-c.cfg.Retention / 2))
+	redriven := headerNumber(t.message, HeaderRedrives) > 0 // Brokers move whole queues, so no operator has chosen it.
+	return redriven || !arrivedOnTime
+}
