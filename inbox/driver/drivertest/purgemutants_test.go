@@ -88,7 +88,8 @@ func purgeMutants() map[string]mutant {
 			[]string{"expired row survives a claim given up", "expired row is its own horizon"}},
 		"changes expired rows": {mutantStore{purge: purgeMutant{committed: "update inbox set attempts = attempts + 1 where expires_at <= clock_timestamp()"}},
 			[]string{"expired row survives a claim given up"}},
-		"loses what it replaces":   {mutantStore{purge: purgeMutant{committed: "update inbox_horizons set position = null"}}, []string{"expired row of another partition"}},
+		"loses what it replaces": {mutantStore{purge: purgeMutant{committed: "update inbox_horizons set position = null"}},
+			[]string{"expired row of another partition", "conflict with a reused key"}},
 		"runs replays at the edge": {says(inbox.Replay, inbox.FirstAttempt), []string{"expiry edge"}},
 		"owners are never behind": {mutantStore{own: func(ctx context.Context, s store, tx pgx.Tx, consumer, key string, opts []inbox.ClaimOption) (inbox.Entry, error) {
 			e, err := s.Claim(ctx, tx, consumer, key, opts...)

@@ -2,8 +2,10 @@ package windowcases
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -55,10 +57,10 @@ func (c *Cases[Tx]) RetryUncheckedConflict(t *testing.T) {
 }
 
 // RetryConflictDuringKeyChange retries conflicts with the previous key that each release has parked. Those that may be
-// duplicates run on the second retry, and the others on the first.
+// duplicates run on the second retry, even if its first attempt fails. The others run on the first retry.
 func (c *Cases[Tx]) RetryConflictDuringKeyChange(t *testing.T) {
 	before := c.consumerWithoutPurge(t, keyfunc.JSON("id"), inbox.Config{})
-	after := c.consumerWithoutPurge(t, keyfunc.JSON("payment"), inbox.Config{PreviousKey: keyfunc.JSON("id")})
+	after := c.failingOnce("P1").consumerWithoutPurge(t, keyfunc.JSON("payment"), inbox.Config{PreviousKey: keyfunc.JSON("id")})
 	now := time.Now()
 	run(t, before, nil, payment(1, start))
 	c.expireKeys(t)
@@ -80,6 +82,19 @@ func (c *Cases[Tx]) RetryConflictDuringKeyChange(t *testing.T) {
 		c.retryDeadLetter(t, after, inbox.ReasonOutsideWindow)
 		c.wantCount(t, entry, 1)
 	}
+}
+
+// failingOnce returns cases whose first write of an entry fails.
+func (c *Cases[Tx]) failingOnce(entry string) *Cases[Tx] {
+	var hasFailed atomic.Bool
+	failing := *c
+	failing.Write = func(ctx context.Context, tx Tx, written string) error {
+		if written == entry && !hasFailed.Swap(true) {
+			return errors.New("the first write fails")
+		}
+		return c.Write(ctx, tx, written)
+	}
+	return &failing
 }
 
 // payment returns one of several events that share the id "A".
