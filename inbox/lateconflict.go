@@ -16,7 +16,8 @@ func wasBehindHorizon(row *driver.ParkedRecord) bool {
 
 // isLateConflict reports whether row is a conflict that must become a dead letter outside the window, rather than run.
 func (c *Consumer[Tx]) isLateConflict(row *driver.ParkedRecord) bool {
-	return row.Reason == ReasonConflict && wasBehindHorizon(row) && c.cfg.OnOutsideWindow != OutsideWindowProcess
+	isUnreviewed := row.Reason == ReasonConflict || needsKey(row) // A retry can give a conflict an invalid key, see errParkedTwice.
+	return isUnreviewed && wasBehindHorizon(row) && c.cfg.OnOutsideWindow != OutsideWindowProcess
 }
 
 // isReviewedConflict reports whether an operator has retried row as a conflict, and again when it was outside the window.

@@ -78,6 +78,11 @@ func TestRetryUncheckedConflict(t *testing.T) {
 	windowCases(t).RetryUncheckedConflict(t)
 }
 
+func TestRetryConflictParkedTwice(t *testing.T) {
+	t.Parallel()
+	windowCases(t).RetryConflictParkedTwice(t)
+}
+
 func TestRetryConflictDuringKeyChange(t *testing.T) {
 	t.Parallel()
 	windowCases(t).RetryConflictDuringKeyChange(t)

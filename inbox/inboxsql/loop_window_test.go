@@ -76,6 +76,11 @@ func TestRetryUncheckedConflict(t *testing.T) {
 	eachWindowCase(t, func(t *testing.T, c *windowcases.Cases[*sql.Tx]) { c.RetryUncheckedConflict(t) })
 }
 
+func TestRetryConflictParkedTwice(t *testing.T) {
+	t.Parallel()
+	eachWindowCase(t, func(t *testing.T, c *windowcases.Cases[*sql.Tx]) { c.RetryConflictParkedTwice(t) })
+}
+
 func TestRetryConflictDuringKeyChange(t *testing.T) {
 	t.Parallel()
 	eachWindowCase(t, func(t *testing.T, c *windowcases.Cases[*sql.Tx]) { c.RetryConflictDuringKeyChange(t) })

@@ -84,6 +84,31 @@ func (c *Cases[Tx]) RetryConflictDuringKeyChange(t *testing.T) {
 	}
 }
 
+// RetryConflictParkedTwice lets both releases of a key change park an old duplicate. A retry turns one of the conflicts into
+// a dead letter with an invalid key, which must not run unreviewed after the change.
+func (c *Cases[Tx]) RetryConflictParkedTwice(t *testing.T) {
+	before := c.consumerWithoutPurge(t, keyfunc.JSON("id"), inbox.Config{})
+	during := c.consumerWithoutPurge(t, keyfunc.JSON("payment"), inbox.Config{PreviousKey: keyfunc.JSON("id")})
+	after := c.consumerWithoutPurge(t, keyfunc.JSON("payment"), inbox.Config{ReplacesKey: "json:id;v1"})
+	old := payment(1, start)
+	run(t, before, nil, old)
+	c.expireKeys(t)
+	run(t, before, nil, payment(2, time.Now()))
+	run(t, during, nil, old)
+	run(t, before, nil, old)
+
+	c.retryDeadLetterOf(t, during, "A", inbox.ReasonConflict)
+	c.expireKeys(t)
+	if err := c.Exec(t.Context(), "delete from inbox_parked where message_key = 'P1'"); err != nil { // It died first, so it is purged first.
+		t.Fatal(err)
+	}
+	c.retryDeadLetter(t, after, inbox.ReasonInvalidKey)
+	c.wantCount(t, "P1", 0)
+	c.wantCount(t, "A", 2)
+	c.retryDeadLetter(t, after, inbox.ReasonOutsideWindow)
+	c.wantCount(t, "A", 3) // The row keeps the key under which it was parked.
+}
+
 // failingOnce returns cases whose first write of an entry fails.
 func (c *Cases[Tx]) failingOnce(entry string) *Cases[Tx] {
 	var hasFailed atomic.Bool
@@ -105,7 +130,13 @@ func payment(position int64, at time.Time) *broker.Message {
 // retryDeadLetter retries the only dead letter, which must have this reason, and waits for the result.
 func (c *Cases[Tx]) retryDeadLetter(t *testing.T, consumer *inbox.Consumer[Tx], reason inbox.Reason) {
 	t.Helper()
-	rows, err := c.Store.ListParked(t.Context(), driver.ParkedFilter{})
+	c.retryDeadLetterOf(t, consumer, "", reason)
+}
+
+// retryDeadLetterOf is retryDeadLetter for the only dead letter of a key. An empty key matches all.
+func (c *Cases[Tx]) retryDeadLetterOf(t *testing.T, consumer *inbox.Consumer[Tx], key string, reason inbox.Reason) {
+	t.Helper()
+	rows, err := c.Store.ListParked(t.Context(), driver.ParkedFilter{MessageKey: key})
 	if err != nil || len(rows) != 1 || rows[0].Reason != reason {
 		t.Fatalf("parked rows: %+v (%v), want one with the reason %q", rows, err, reason)
 	}
