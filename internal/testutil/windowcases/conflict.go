@@ -37,6 +37,13 @@ func (c *Cases[Tx]) RetryConflict(t *testing.T) {
 	c.expireKeys(t)
 	c.retryDeadLetter(t, longer, inbox.ReasonConflict)
 	c.wantCount(t, "A", 4)
+
+	// The overtaken event is behind the horizon only when it is retried.
+	c.expireKeys(t)
+	run(t, longer, nil, payment(6, now.Add(3*time.Second)), payment(5, now.Add(2*time.Second)))
+	c.expireKeys(t)
+	c.retryDeadLetter(t, longer, inbox.ReasonConflict)
+	c.wantCount(t, "A", 6)
 }
 
 // RetryUncheckedConflict retries a duplicate that release 0.4.0 has parked as a conflict, without a look at the horizon.
