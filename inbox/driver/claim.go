@@ -58,8 +58,10 @@ type Claim struct {
 	// call. That row does not make the entry WasParked or Dead either, and Entry.Behind stays nil. Zero: none.
 	OwnRow int64
 
-	// CheckHorizon asks for Entry.Behind also for a Conflict, and in spite of Parked and OwnRow. It is for a message that would be
-	// parked as a conflict, and for one whose parked row has not stopped its duplicates, such as one without a key. Default false.
+	// CheckHorizon makes the store set Entry.Behind in two cases in which it otherwise need not. Default false.
+	//
+	//   - The outcome is Conflict. The message may be a duplicate whose expired key another event has reused.
+	//   - The claim has Parked or OwnRow. That row may have let a duplicate run, for example because it has no key.
 	CheckHorizon bool
 }
 

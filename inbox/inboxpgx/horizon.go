@@ -1,7 +1,6 @@
 package inboxpgx
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -75,9 +74,7 @@ func (a *claimAttempt) readHorizons(r *reader, sent sentClaims) {
 		found[partitions.Partition{Consumer: h.Consumer, Source: h.Source}] = new(h)
 	}, sqlstore.HorizonDest(&h, &h.Consumer, &h.UpdatedAt)...)
 	for _, i := range sent.claimIndexes {
-		if e := &a.entries[i]; sqlstore.NeedsHorizon(&a.set.claims[i], e) {
-			e.Behind = found.Behind(&a.set.claims[i], cmp.Or(a.replaced[i].horizon, sqlstore.ReplacedBy(e.Stored)))
-		}
+		found.SetBehind(&a.entries[i], &a.set.claims[i], a.replaced[i].horizon)
 	}
 }
 

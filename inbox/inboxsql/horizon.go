@@ -1,7 +1,6 @@
 package inboxsql
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -53,9 +52,7 @@ func (b *batch) checkHorizons(ctx context.Context) error {
 	horizons, err := b.readHorizons(ctx, checked)
 	for i := range b.claims {
 		c := &b.claims[i]
-		if e := &b.entries[c.Entry]; sqlstore.NeedsHorizon(&c.Claim, e) {
-			e.Behind = horizons.Behind(&c.Claim, cmp.Or(sqlstore.HorizonOf(b.replaced[c.Entry]), sqlstore.ReplacedBy(e.Stored)))
-		}
+		horizons.SetBehind(&b.entries[c.Entry], &c.Claim, sqlstore.HorizonOf(b.replaced[c.Entry]))
 	}
 	return err
 }

@@ -21,7 +21,7 @@ import (
 // An expired row that still exists is its own horizon, so a slow purge changes no outcome. If the
 // claim that replaced the row is released, the store restores the row. If the claim is kept, the
 // store raises the horizon by LostHorizon, unless the new row stands in for the old one. The old message is then
-// a conflict, and ReplacedBy gives its horizon.
+// a conflict, and earlierRows gives its horizon.
 //
 // A horizon cannot tell a purged message from one that stayed unacked for longer than the retention
 // while later ones ran. So by default the consumer keeps such a message as a dead letter.
@@ -91,6 +91,13 @@ func NeedsHorizon(c *driver.Claim, e *driver.Entry) bool {
 	}
 	_, known := partitions.Of(c)
 	return known && c.CheckHorizon
+}
+
+// SetBehind sets Behind in e, the entry of c, if it needs that. expired is the horizon of the row that c has replaced, or nil.
+func (set HorizonSet) SetBehind(e *driver.Entry, c *driver.Claim, expired *driver.Horizon) {
+	if NeedsHorizon(c, e) {
+		e.Behind = set.Behind(c, cmp.Or(expired, earlierRows(e.Stored)))
+	}
 }
 
 // Behind returns driver.Entry.Behind. replaced is the horizon of the key's earlier
@@ -172,13 +179,13 @@ func standsIn(c *driver.Claim, replaced *driver.Horizon) bool {
 	if !hasTimes || Text(c.Source) != replaced.Source || keychange.IsMarker(c.Worker) {
 		return false
 	}
-	// ReplacedBy needs half a window between the events. The rest is a margin, because the row's window is not exact.
+	// earlierRows needs half a window between the events. The rest is a margin, because the row's window is not exact.
 	return c.EventTime.Sub(replaced.EventTime) >= window/3*2
 }
 
-// ReplacedBy returns a horizon that covers all rows for which stored may stand in. It is nil if there can be none,
-// and for nil.
-func ReplacedBy(stored *driver.Record) *driver.Horizon {
+// earlierRows returns a horizon for the rows that had the key before stored, and that raised no horizon because of standsIn.
+// Their events are at least half a window older than that of stored. It returns nil if stored is nil or cannot stand in for a row.
+func earlierRows(stored *driver.Record) *driver.Horizon {
 	hasTimes := stored != nil && !stored.EventTime.IsZero() && !stored.ExpiresAt.IsZero()
 	if !hasTimes || keychange.IsMarker(stored.Worker) {
 		return nil

@@ -1,7 +1,6 @@
 package sqlstore
 
 import (
-	"cmp"
 	"context"
 	"encoding/hex"
 	"fmt"
@@ -44,9 +43,7 @@ func (s *Store) Peek(ctx context.Context, claims []driver.Claim) ([]driver.Entry
 		}
 		horizons, err := ReadHorizons(ctx, s.db.Read, checked)
 		for i := range claims {
-			if e := &entries[i]; NeedsHorizon(&claims[i], e) {
-				e.Behind = horizons.Behind(&claims[i], cmp.Or(expired[i], ReplacedBy(e.Stored)))
-			}
+			horizons.SetBehind(&entries[i], &claims[i], expired[i])
 		}
 		return entries, err
 	})
