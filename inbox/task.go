@@ -179,9 +179,7 @@ func (t *task) parkedRow(r *parkRequest) driver.Parked {
 	if t.retriedUnderPreviousKey() && r.state == driver.ParkedRetry {
 		p.Reason = t.row.Reason // Its next attempt has to know of the operator's retry too.
 	}
-	if r.reason == ReasonConflict && t.behind != nil {
-		p.Message = withHeader(p.Message, headerBehindHorizon, "true")
-	}
+	t.noteLateConflict(&p)
 	if r.state == driver.ParkedWaiting || r.reason == ReasonStored {
 		return p // It has not failed.
 	}

@@ -34,8 +34,8 @@ type Batch[Tx any] interface {
 	// key and fingerprint stays as it is.
 	//
 	// With p.Lease, Park updates the leased row instead: it sets State, Reason, Error, Failure,
-	// Attempts, Worker and the time of the next attempt, and ends the lease. If the lease is lost,
-	// it changes nothing and returns ErrNotFound, and the batch is still usable.
+	// Attempts, Worker, any NewHeaders and the time of the next attempt, and ends the lease. If the
+	// lease is lost, it changes nothing and returns ErrNotFound, and the batch is still usable.
 	Park(ctx context.Context, i int, p Parked) error
 
 	// Commit releases the claims that were not finished with ok, and commits. It deletes the

@@ -41,6 +41,9 @@ type Parked struct {
 	// Lease is set for a message that already has a row, see Batch.Park.
 	Lease Lease
 
+	// NewHeaders replace the headers of the row that Lease names. Empty: the row keeps its own.
+	NewHeaders broker.Headers
+
 	// EventTime is when the event happened; zero if unknown.
 	EventTime time.Time
 

@@ -88,6 +88,16 @@ func TestRetryConflictDuringKeyChange(t *testing.T) {
 	windowCases(t).RetryConflictDuringKeyChange(t)
 }
 
+func TestRetryUncheckedConflictDuringKeyChange(t *testing.T) {
+	t.Parallel()
+	windowCases(t).RetryUncheckedConflictDuringKeyChange(t)
+}
+
+func TestRetryKeylessConflictDuringKeyChange(t *testing.T) {
+	t.Parallel()
+	windowCases(t).RetryKeylessConflictDuringKeyChange(t)
+}
+
 func TestRedrive(t *testing.T) {
 	t.Parallel()
 	windowCases(t).Redrive(t)

@@ -86,6 +86,16 @@ func TestRetryConflictDuringKeyChange(t *testing.T) {
 	eachWindowCase(t, func(t *testing.T, c *windowcases.Cases[*sql.Tx]) { c.RetryConflictDuringKeyChange(t) })
 }
 
+func TestRetryUncheckedConflictDuringKeyChange(t *testing.T) {
+	t.Parallel()
+	eachWindowCase(t, func(t *testing.T, c *windowcases.Cases[*sql.Tx]) { c.RetryUncheckedConflictDuringKeyChange(t) })
+}
+
+func TestRetryKeylessConflictDuringKeyChange(t *testing.T) {
+	t.Parallel()
+	eachWindowCase(t, func(t *testing.T, c *windowcases.Cases[*sql.Tx]) { c.RetryKeylessConflictDuringKeyChange(t) })
+}
+
 func TestRedrive(t *testing.T) {
 	t.Parallel()
 	eachWindowCase(t, func(t *testing.T, c *windowcases.Cases[*sql.Tx]) { c.Redrive(t) })

@@ -36,6 +36,11 @@ func TestMySQLRetryConflictDuringKeyChange(t *testing.T) {
 	onMySQL(t, "", func(r *mysqlRig) { r.windowCases().RetryConflictDuringKeyChange(r.T) })
 }
 
+func TestMySQLRetryUncheckedConflictDuringKeyChange(t *testing.T) {
+	t.Parallel()
+	onMySQL(t, "", func(r *mysqlRig) { r.windowCases().RetryUncheckedConflictDuringKeyChange(r.T) })
+}
+
 func TestMySQLRedriveConflict(t *testing.T) {
 	t.Parallel()
 	onMySQL(t, "", func(r *mysqlRig) { r.windowCases().RedriveConflict(r.T) })

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -88,12 +89,13 @@ func leasedFails[Tx any](s *storeSuite[Tx]) {
 	s.wantParked(0)
 }
 
-// Park with a lease keeps the row's key, lane and message. It sets the other columns and ends the
-// lease.
+// Park with a lease keeps the row's key, lane and message, apart from NewHeaders. It sets the other
+// columns and ends the lease.
 func leasedParkedAgain[Tx any](s *storeSuite[Tx]) {
 	s.parkAll(retry("k1", "l1", 0), retry("k2", "l2", 0), retry("k3", "", 0))
 	rows := s.lease("k1", "k2", "k3")
 	b := s.beginLeased(rows...)
+	newHeaders := broker.Headers{{Name: "note", Value: []byte("\x00\xff")}}
 	for i := range rows {
 		p := retry("another", "another lane", time.Hour)
 		p.Message = &broker.Message{Body: []byte("another body")}
@@ -105,6 +107,7 @@ func leasedParkedAgain[Tx any](s *storeSuite[Tx]) {
 		if i == 1 {
 			p.State = driver.ParkedDead
 			p.Reason = inbox.ReasonAttempts
+			p.NewHeaders = newHeaders
 		}
 		if i == 2 {
 			s.work(b, i, "k3", nil)
@@ -125,7 +128,13 @@ func leasedParkedAgain[Tx any](s *storeSuite[Tx]) {
 	if r.Reason != inbox.ReasonFailed || r.Error != "failed again" || r.Failure != "f1" || r.Attempts != 5 || r.Worker != "host:2" {
 		s.Errorf("the row was not changed: %+v", r.Parked)
 	}
+	if !reflect.DeepEqual(r.Message.Headers, rows[0].Message.Headers) {
+		s.Errorf("without NewHeaders, the headers are %q, want %q", r.Message.Headers, rows[0].Message.Headers)
+	}
 	r = s.row("k2")
+	if !reflect.DeepEqual(r.Message.Headers, newHeaders) {
+		s.Errorf("with NewHeaders, the headers are %q, want %q", r.Message.Headers, newHeaders)
+	}
 	if r.State != driver.ParkedDead || r.Died.IsZero() || !r.NextAttempt.IsZero() || !r.LeasedUntil.IsZero() || string(r.Message.Body) != "body of k2" {
 		s.Errorf("a leased row that died: %+v", r)
 	}

@@ -223,6 +223,7 @@ func parkingMutants() map[string]mutant {
 
 		"parks for now":           {parks(func(p *driver.Parked) { p.After = 0 }), []string{"parked messages come when they are due", "leased row parked again"}},
 		"parks without a failure": {parks(func(p *driver.Parked) { p.Failure = "" }), []string{"leased row parked again", "group parked", "filter parked"}},
+		"parks without headers":   {parks(func(p *driver.Parked) { p.NewHeaders = nil }), []string{"leased row parked again"}},
 		"parks without the lease": {parks(func(p *driver.Parked) { p.Lease = driver.Lease{} }), []string{"leased row parked again", "leased row parked without a claim", "lease runs out", "leased row conflicts"}},
 		"parks all as dead":       {parks(func(p *driver.Parked) { p.State = driver.ParkedDead }), []string{"leased row parked again", "lane held by a parked message", "retry without a time"}},
 		"parks with any lease": {with(mutantBatch{park: func(ctx context.Context, b batch, i int, p driver.Parked) error {

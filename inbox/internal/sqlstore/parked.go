@@ -94,7 +94,7 @@ on conflict (tenant, consumer, message_key, fingerprint) do nothing`
 
 	updateParked = `update @inbox_parked set state = $3, reason = $4, error = $5, failure = $6, attempts = $7, worker = $8,
   next_attempt_at = {now} + {interval $9}, dead_at = {now} + {interval $10}, copy_at = {now} + {interval $11},
-  lease_until = null, updated_at = {now}
+  headers = coalesce({bytes $12}, headers), lease_until = null, updated_at = {now}
 where id = $1 and token = $2 and lease_until is not null`
 
 	discardLeased = `update @inbox_parked set state = 'discarded', error = $3, ` + dropMessage + `
@@ -122,7 +122,8 @@ func Park(p *driver.Parked) Statement {
 		untilDue, untilDead, untilCopy,
 	}
 	if p.Lease.ID != 0 {
-		return statement(updateParked, append([]any{p.Lease.ID, p.Lease.Token}, verdict...)...)
+		args := append([]any{p.Lease.ID, p.Lease.Token}, verdict...)
+		return statement(updateParked, append(args, column.EncodeHeaders(p.NewHeaders))...)
 	}
 	m := p.Message
 	message := StoredKey(p.Key).Args(NotNull(p.Fingerprint), column.Lane(p.Lane), Text(m.ID), Text(m.Source), Position(m.Position),

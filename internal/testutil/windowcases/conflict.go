@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"reflect"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -53,9 +54,7 @@ func (c *Cases[Tx]) RetryUncheckedConflict(t *testing.T) {
 	run(t, consumer, nil, old)
 	c.expireKeys(t)
 	run(t, consumer, nil, payment(3, time.Now()), old)
-	if err := c.Exec(t.Context(), "update inbox_parked set headers = null"); err != nil {
-		t.Fatal(err)
-	}
+	c.removeHeaders(t)
 	c.expireKeys(t)
 	c.retryDeadLetter(t, consumer, inbox.ReasonConflict)
 	c.wantCount(t, "A", 2)
@@ -91,6 +90,59 @@ func (c *Cases[Tx]) RetryConflictDuringKeyChange(t *testing.T) {
 	}
 }
 
+// RetryUncheckedConflictDuringKeyChange retries conflicts with the previous key that release 0.4.0 has parked. A duplicate needs a second
+// retry, whether its key was purged or replaced. A conflict that is late but not behind the horizon runs on the first.
+func (c *Cases[Tx]) RetryUncheckedConflictDuringKeyChange(t *testing.T) {
+	before := c.consumerWithoutPurge(t, keyfunc.JSON("id"), inbox.Config{})
+	after := c.failingOnce("P1").consumerWithoutPurge(t, keyfunc.JSON("payment"), inbox.Config{PreviousKey: keyfunc.JSON("id")})
+	purged := payment(1, start)
+	replaced := payment(2, start.Add(time.Hour))
+	retryUnchecked := func(m *broker.Message) {
+		run(t, before, nil, m)
+		c.removeHeaders(t)
+		c.retryDeadLetter(t, after, inbox.ReasonConflict)
+	}
+	run(t, before, nil, purged)
+	c.expireKeys(t)
+	c.purgeAll(t)
+	run(t, before, nil, replaced)
+
+	retryUnchecked(purged)
+	c.wantCount(t, "P1", 0)
+	c.wantBehindHorizonHeader(t)
+	c.retryDeadLetter(t, after, inbox.ReasonOutsideWindow)
+	c.wantCount(t, "P1", 1)
+
+	retryUnchecked(payment(3, start.Add(2*time.Hour)))
+	c.wantCount(t, "P3", 1)
+
+	c.expireKeys(t)
+	run(t, before, nil, payment(4, time.Now()))
+	retryUnchecked(replaced)
+	c.wantCount(t, "P2", 0)
+	c.retryDeadLetter(t, after, inbox.ReasonOutsideWindow)
+	c.wantCount(t, "P2", 1)
+}
+
+// RetryKeylessConflictDuringKeyChange retries an old duplicate that was parked without a key, and that then conflicts with
+// the previous key. It runs after its reviews, and does not alternate between the two reasons.
+func (c *Cases[Tx]) RetryKeylessConflictDuringKeyChange(t *testing.T) {
+	before := c.consumerWithoutPurge(t, keyfunc.JSON("id"), inbox.Config{})
+	mistaken := c.consumerWithoutPurge(t, keyfunc.JSON("missing"), inbox.Config{PreviousKey: keyfunc.JSON("id")})
+	after := c.consumerWithoutPurge(t, keyfunc.JSON("payment"), inbox.Config{PreviousKey: keyfunc.JSON("id")})
+	old := payment(1, start)
+	run(t, before, nil, old)
+	c.expireKeys(t)
+	run(t, before, nil, payment(2, time.Now()))
+	run(t, mistaken, nil, old)
+
+	c.retryDeadLetter(t, after, inbox.ReasonInvalidKey)
+	c.retryDeadLetter(t, after, inbox.ReasonConflict)
+	c.wantCount(t, "P1", 0)
+	c.retryDeadLetter(t, after, inbox.ReasonOutsideWindow)
+	c.wantCount(t, "P1", 1)
+}
+
 // RetryConflictParkedTwice lets both releases of a key change park an old duplicate. A retry turns one of the conflicts into
 // a dead letter with an invalid key, which must not run unreviewed after the change.
 func (c *Cases[Tx]) RetryConflictParkedTwice(t *testing.T) {
@@ -114,6 +166,31 @@ func (c *Cases[Tx]) RetryConflictParkedTwice(t *testing.T) {
 	c.wantCount(t, "A", 2)
 	c.retryDeadLetter(t, after, inbox.ReasonOutsideWindow)
 	c.wantCount(t, "A", 3) // The row keeps the key under which it was parked.
+}
+
+// removeHeaders makes the parked rows look like those of release 0.4.0.
+func (c *Cases[Tx]) removeHeaders(t *testing.T) {
+	t.Helper()
+	if err := c.Exec(t.Context(), "update inbox_parked set headers = null"); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// wantBehindHorizonHeader checks the header of the only dead letter. It is a stored format, so later releases have to know it.
+func (c *Cases[Tx]) wantBehindHorizonHeader(t *testing.T) {
+	t.Helper()
+	rows, err := c.Store.ListParked(t.Context(), driver.ParkedFilter{})
+	if err != nil || len(rows) != 1 {
+		t.Fatalf("parked rows: %+v (%v), want one", rows, err)
+	}
+	row, err := c.Store.GetParked(t.Context(), rows[0].ID)
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := broker.Headers{{Name: "ackafter-behind-horizon", Value: []byte("true")}}
+	if !reflect.DeepEqual(row.Message.Headers, want) {
+		t.Errorf("headers %q, want %q", row.Message.Headers, want)
+	}
 }
 
 // failingOnce returns cases whose first write of an entry fails.
