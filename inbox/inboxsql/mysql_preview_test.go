@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"database/sql"
-	"errors"
 	"net"
 	"sync"
 	"testing"
@@ -28,10 +27,10 @@ func TestMySQLKeyReusedAfterThePreview(t *testing.T) {
 		reuse := placedClaim("k")
 		reuse.Fingerprint = []byte("reuse")
 		reuse.Position = broker.At(8)
-		r.commitClaim(first)
+		r.handleClaim(first)
 		r.exec("update inbox set expires_at = processed_at")
 
-		db := r.openWithRollbackHook(sync.OnceFunc(func() { r.commitClaim(reuse) }))
+		db := r.openWithRollbackHook(sync.OnceFunc(func() { r.handleClaim(reuse) }))
 		b, err := newStoreAt(r, db, sql.LevelRepeatableRead).Begin(r.Context(), []driver.Claim{first}, keepingOrder)
 		r.must(err)
 		defer b.Abort()
@@ -39,15 +38,6 @@ func TestMySQLKeyReusedAfterThePreview(t *testing.T) {
 			r.Errorf("outcome %q, behind %v; want a conflict behind the horizon", e.Outcome, e.Behind)
 		}
 	})
-}
-
-func (r *mysqlRig) commitClaim(c driver.Claim) {
-	r.Helper()
-	b, err := r.store.Begin(r.Context(), []driver.Claim{c}, keepingOrder)
-	r.must(err)
-	defer b.Abort()
-	_, err = b.Start(r.Context(), 0)
-	r.must(errors.Join(err, b.Finish(r.Context(), 0, true, nil), b.Commit(r.Context())))
 }
 
 // openWithRollbackHook opens a pool whose connections call hook between a rollback and their next request.

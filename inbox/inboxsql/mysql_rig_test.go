@@ -107,10 +107,15 @@ func (r *mysqlRig) begin(wait time.Duration, claims ...driver.Claim) (driver.Bat
 // start claims a new key and begins its run.
 func (r *mysqlRig) start(key string) (driver.Batch[*sql.Tx], *sql.Tx) {
 	r.Helper()
-	b, err := r.begin(10*time.Second, mysqlClaim(key))
+	return r.startClaim(mysqlClaim(key))
+}
+
+func (r *mysqlRig) startClaim(c driver.Claim) (driver.Batch[*sql.Tx], *sql.Tx) {
+	r.Helper()
+	b, err := r.begin(10*time.Second, c)
 	r.must(err)
 	if outcome := b.Entries()[0].Outcome; outcome != inbox.FirstAttempt {
-		r.Fatalf("key %q: %s", key, outcome)
+		r.Fatalf("key %q: %s", c.MessageKey, outcome)
 	}
 	tx, err := b.Start(r.Context(), 0)
 	r.must(err)
@@ -119,7 +124,12 @@ func (r *mysqlRig) start(key string) (driver.Batch[*sql.Tx], *sql.Tx) {
 
 func (r *mysqlRig) handle(key string) {
 	r.Helper()
-	b, _ := r.start(key)
+	r.handleClaim(mysqlClaim(key))
+}
+
+func (r *mysqlRig) handleClaim(c driver.Claim) {
+	r.Helper()
+	b, _ := r.startClaim(c)
 	r.must(errors.Join(b.Finish(r.Context(), 0, true, nil), b.Commit(r.Context())))
 }
 
