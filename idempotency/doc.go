@@ -43,7 +43,7 @@
 // [NaturalKey] and [IfMatch], and serve them outside the middleware or with [Config.Optional].
 //
 // For gin and echo, use the modules idempotencygin, idempotencyecho and idempotencyecho5
-// below this package.
+// below this package. docs/http.md installs them from a clone.
 //
 // # Client
 //

@@ -13,6 +13,11 @@
 //	go run . -database 'shop:shop@tcp(localhost)/shop' -brokers localhost:9092  # MySQL
 //
 // Payments go to /webhooks/payments. They are signed as in Standard Webhooks, with $WEBHOOK_SECRET.
+//
+// ackafter is not published yet, so point a copy of this folder at your clone:
+//
+//	go mod edit -replace github.com/ackafter/ackafter=../ackafter
+//	go mod tidy
 package main
 
 import (

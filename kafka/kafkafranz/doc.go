@@ -1,4 +1,5 @@
-// Package kafkafranz receives messages from Kafka through the client franz-go. It is a module of its own.
+// Package kafkafranz receives messages from Kafka through the client franz-go. It is a module of its own,
+// which docs/kafka.md installs from a clone.
 //
 //	source, err := kafkafranz.Open(ctx, brokers, "billing", []string{"orders"}, nil, kgo.DialTLS())
 //	if err != nil {
