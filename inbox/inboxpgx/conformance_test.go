@@ -15,10 +15,9 @@ import (
 
 func TestPostgres(t *testing.T) {
 	t.Parallel()
-	url := pgtest.URL(t, pgtest.Postgres)
+	schemas := pgtest.NewSchemas(t, pgtest.URL(t, pgtest.Postgres))
 	h := pgxharness.Harness(func(tb testing.TB) (pgtest.DB, func(*pgxpool.Config)) {
-		testenv.Rotate(tb, "TestPostgres", "TestPostgreSQL") // The second is that of inboxsql.
-		return pgtest.Schema(tb, url), nil
+		return schemas.Take(tb), nil
 	})
 	if !testenv.Full() { // The store treats REPEATABLE READ as it treats SERIALIZABLE.
 		h.Isolations = []string{string(pgx.ReadCommitted), string(pgx.Serializable)}
@@ -30,8 +29,8 @@ func TestPostgres(t *testing.T) {
 func TestPostgresReadFirst(t *testing.T) {
 	t.Parallel()
 	testenv.FullOnly(t)
-	url := pgtest.URL(t, pgtest.Postgres)
-	h := pgxharness.Harness(func(tb testing.TB) (pgtest.DB, func(*pgxpool.Config)) { return pgtest.Schema(tb, url), nil })
+	schemas := pgtest.NewSchemas(t, pgtest.URL(t, pgtest.Postgres))
+	h := pgxharness.Harness(func(tb testing.TB) (pgtest.DB, func(*pgxpool.Config)) { return schemas.Take(tb), nil })
 	h.Isolations = nil // The reads are outside of transactions.
 	open := h.Open
 	h.Open = func(tb testing.TB, isolation string) *drivertest.StoreFixture[pgx.Tx] {
@@ -44,14 +43,14 @@ func TestPostgresReadFirst(t *testing.T) {
 
 func TestPostgres18(t *testing.T) {
 	t.Parallel()
-	url := pgtest.URL(t, pgtest.Postgres18)
-	drivertest.RunStore(t, pgxharness.Harness(func(tb testing.TB) (pgtest.DB, func(*pgxpool.Config)) { return pgtest.Schema(tb, url), nil }))
+	schemas := pgtest.NewSchemas(t, pgtest.URL(t, pgtest.Postgres18))
+	drivertest.RunStore(t, pgxharness.Harness(func(tb testing.TB) (pgtest.DB, func(*pgxpool.Config)) { return schemas.Take(tb), nil }))
 }
 
 func TestCitus(t *testing.T) {
 	t.Parallel()
-	url := pgtest.URL(t, pgtest.Citus)
-	drivertest.RunStore(t, pgxharness.Harness(func(tb testing.TB) (pgtest.DB, func(*pgxpool.Config)) { return pgtest.Schema(tb, url), nil }))
+	schemas := pgtest.NewSchemas(t, pgtest.URL(t, pgtest.Citus))
+	drivertest.RunStore(t, pgxharness.Harness(func(tb testing.TB) (pgtest.DB, func(*pgxpool.Config)) { return schemas.Take(tb), nil }))
 }
 
 // A query mode of pgx in which no statement stays prepared. TestPgBouncer has those that
@@ -59,9 +58,9 @@ func TestCitus(t *testing.T) {
 func TestPostgresCacheDescribe(t *testing.T) {
 	t.Parallel()
 	testenv.FullOnly(t)
-	url := pgtest.URL(t, pgtest.Postgres)
+	schemas := pgtest.NewSchemas(t, pgtest.URL(t, pgtest.Postgres))
 	h := pgxharness.Harness(func(tb testing.TB) (pgtest.DB, func(*pgxpool.Config)) {
-		return pgtest.Schema(tb, url), func(c *pgxpool.Config) { c.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe }
+		return schemas.Take(tb), func(c *pgxpool.Config) { c.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe }
 	})
 	h.Isolations = nil // Levels and modes have nothing to do with each other.
 	drivertest.RunStore(t, h)

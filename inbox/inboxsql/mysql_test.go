@@ -51,10 +51,10 @@ func TestMySQLWithUnusualDSN(t *testing.T) {
 
 func runOnMySQL(t *testing.T, server, params string, level sql.IsolationLevel) {
 	t.Helper()
+	databases := mysqltest.NewDatabases(t, server)
 	drivertest.RunStore(t, drivertest.StoreHarness[*sql.Tx]{
 		Open: func(tb testing.TB, _ string) *drivertest.StoreFixture[*sql.Tx] {
-			testenv.Rotate(tb, "TestSQLite", "TestMySQL")
-			return openMySQL(tb, server, params, level)
+			return openMySQL(tb, databases.Take(tb), params, level)
 		},
 		AbortsOnError: true, NamesStatement: true, DeadTx: true, MySQL: true,
 		Parking: true, Copying: true, Marking: true, Purging: true, EventTimes: true, Recording: true, Peeking: true, Leasing: true,
@@ -75,9 +75,8 @@ func newStoreAt(tb testing.TB, db *sql.DB, level sql.IsolationLevel) *inboxsql.S
 	return store
 }
 
-func openMySQL(tb testing.TB, server, params string, level sql.IsolationLevel) *drivertest.StoreFixture[*sql.Tx] {
+func openMySQL(tb testing.TB, dsn, params string, level sql.IsolationLevel) *drivertest.StoreFixture[*sql.Tx] {
 	tb.Helper()
-	dsn := mysqltest.Migrated(tb, server)
 	db := mysqltest.Open(tb, dsn+params)
 	f := fixture(newStoreAt(tb, db, level), db, mysqltest.Open(tb, dsn))
 	for _, commits := range []string{

@@ -40,7 +40,6 @@ func TestSQLite(t *testing.T) {
 	t.Parallel()
 	drivertest.RunStore(t, drivertest.StoreHarness[*sql.Tx]{
 		Open: func(tb testing.TB, isolation string) *drivertest.StoreFixture[*sql.Tx] {
-			testenv.Rotate(tb, "TestSQLite", "TestMySQL")
 			return openSQLite(tb, isolation)
 		},
 		OneWriter:      true,
@@ -88,10 +87,10 @@ func TestPostgreSQLWithoutPreparedStatements(t *testing.T) {
 
 func runOnPostgres(t *testing.T, url string, mode pgx.QueryExecMode, isolations ...string) {
 	t.Helper()
+	schemas := pgtest.NewSchemas(t, url)
 	drivertest.RunStore(t, drivertest.StoreHarness[*sql.Tx]{
 		Open: func(tb testing.TB, isolation string) *drivertest.StoreFixture[*sql.Tx] {
-			testenv.Rotate(tb, "TestPostgres", "TestPostgreSQL") // The first is that of inboxpgx.
-			return openPostgres(tb, url, isolation, mode).StoreFixture
+			return openPostgresIn(tb, schemas.Take(tb), isolation, mode).StoreFixture
 		},
 		Isolations:     isolations,
 		AbortsOnError:  true,
@@ -195,11 +194,17 @@ type postgresFixture struct {
 
 func openPostgres(tb testing.TB, url, isolation string, mode pgx.QueryExecMode) postgresFixture {
 	tb.Helper()
+	return openPostgresIn(tb, pgtest.Schema(tb, url), isolation, mode)
+}
+
+func openPostgresIn(tb testing.TB, place pgtest.DB, isolation string, mode pgx.QueryExecMode) postgresFixture {
+	tb.Helper()
+	url := place.URL
 	cfg, err := pgx.ParseConfig(url)
 	if err != nil {
 		tb.Fatal(err)
 	}
-	schema := pgtest.Schema(tb, url).Schema
+	schema := place.Schema
 	cfg.RuntimeParams["search_path"] = schema
 	cfg.RuntimeParams["application_name"] = schema
 	cfg.DefaultQueryExecMode = mode

@@ -46,12 +46,18 @@ func Server(tb testing.TB) string {
 // Empty creates a database that is dropped after the test, and returns its DSN.
 func Empty(tb testing.TB, server string) string {
 	tb.Helper()
+	return createDatabase(tb, tb, server)
+}
+
+// createDatabase is Empty for a database that is dropped when owner ends.
+func createDatabase(tb, owner testing.TB, server string) string {
+	tb.Helper()
 	cfg := Parse(tb, server)
 	cfg.DBName = "t_" + strings.ToLower(rand.Text()[:12])
-	admin := Open(tb, server)
+	admin := Open(owner, server)
 	admin.SetMaxIdleConns(0)
 	Exec(tb, admin, "create database "+cfg.DBName+" character set utf8mb4")
-	tb.Cleanup(func() { Exec(tb, admin, "drop database "+cfg.DBName) })
+	owner.Cleanup(func() { Exec(owner, admin, "drop database "+cfg.DBName) })
 	return cfg.FormatDSN()
 }
 
@@ -59,10 +65,15 @@ func Empty(tb testing.TB, server string) string {
 func Migrated(tb testing.TB, server string) string {
 	tb.Helper()
 	dsn := Empty(tb, server)
-	if _, err := (migrate.Database{Connect: migrate.FromDB(Open(tb, dsn)), Dialect: migrate.MySQL{}}).Up(tb.Context()); err != nil {
+	migrateUp(tb, Open(tb, dsn))
+	return dsn
+}
+
+func migrateUp(tb testing.TB, db *sql.DB) {
+	tb.Helper()
+	if _, err := (migrate.Database{Connect: migrate.FromDB(db), Dialect: migrate.MySQL{}}).Up(tb.Context()); err != nil {
 		tb.Fatal(err)
 	}
-	return dsn
 }
 
 // AsUser returns dsn for a new user who may only read and write the rows of its database, and call its procedures.

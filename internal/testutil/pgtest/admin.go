@@ -31,6 +31,12 @@ var closeAfterTests = sync.OnceFunc(func() {
 // admin executes SQL outside the test's own connections. It also works in a cleanup.
 func admin(tb testing.TB, url, sql string) {
 	tb.Helper()
+	if err := tryAdmin(tb, url, sql); err != nil {
+		tb.Fatalf("pgtest: %.100s: %v", sql, err)
+	}
+}
+
+func tryAdmin(tb testing.TB, url, sql string) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(tb.Context()), time.Minute)
 	defer cancel()
 	var idle chan *pgx.Conn // Tests crash other servers, and drop other databases.
@@ -44,16 +50,17 @@ func admin(tb testing.TB, url, sql string) {
 	case conn = <-idle:
 	default:
 		if conn, err = pgx.Connect(ctx, url); err != nil {
-			tb.Fatalf("pgtest: %v", err)
+			return err
 		}
 	}
 	if _, err = conn.Exec(ctx, sql); err != nil {
 		_ = conn.Close(ctx)
-		tb.Fatalf("pgtest: %.100s: %v", sql, err)
+		return err
 	}
 	select {
 	case idle <- conn:
 	default:
 		_ = conn.Close(ctx)
 	}
+	return nil
 }

@@ -1,0 +1,87 @@
+package pgtest
+
+import (
+	"fmt"
+	"testing"
+)
+
+// Schemas lends migrated schemas to the subtests of one test, because emptying tables costs less than
+// creating them. It is safe for concurrent use. A subtest may create and drop tables, but not alter them.
+type Schemas struct {
+	owner testing.TB
+	url   string
+	idle  chan DB
+}
+
+// NewSchemas returns schemas on the server at url. They are dropped when owner ends.
+func NewSchemas(owner testing.TB, url string) *Schemas {
+	return &Schemas{owner: owner, url: url, idle: make(chan DB, 64)}
+}
+
+// Take is [Schema] for a subtest of the owner. Its connections must be closed by its cleanups.
+func (s *Schemas) Take(tb testing.TB) DB {
+	tb.Helper()
+	if OnCitus(s.url) {
+		return Schema(tb, s.url)
+	}
+	var db DB
+	select {
+	case db = <-s.idle:
+	default:
+		db = s.create(tb)
+	}
+	tb.Cleanup(func() {
+		isAsNew := !tb.Failed() && tryAdmin(tb, s.url, fmt.Sprintf(resetSchema, db.Schema)) == nil
+		if !isAsNew {
+			return
+		}
+		select {
+		case s.idle <- db:
+		default:
+		}
+	})
+	return db
+}
+
+func (s *Schemas) create(tb testing.TB) DB {
+	tb.Helper()
+	db := DB{URL: s.url, Schema: unique()}
+	s.owner.Cleanup(func() { admin(s.owner, s.url, "drop schema if exists "+db.Schema+" cascade") })
+	admin(tb, s.url, "create schema "+db.Schema)
+	db.Migrate(tb)
+	admin(tb, s.url, fmt.Sprintf(recordSchema, db.Schema))
+	return db
+}
+
+// The statements below take the schema's name.
+const (
+	// relations are its tables and sequences. Unlike pg_class, pg_depend has an index by schema.
+	relations = `(select c.oid::regclass as name, c.relkind = 'r' as is_table, starts_with(c.relname, 'inbox') as is_ours
+  from pg_depend d join pg_class c on c.oid = d.objid
+  where d.refclassid = 'pg_namespace'::regclass and d.refobjid = '%[1]s'::regnamespace) as relations`
+
+	// shape changes with the versions, the set of tables, and when a table outgrows the ten pages that
+	// the planner assumes for a new one.
+	shape = `(select concat((select s from %[1]s.inbox_schema s), array_agg(name::oid order by name::oid), bool_or(pg_relation_size(name) > 10 * 8192))
+  from ` + relations + `)`
+
+	// recordSchema also turns autovacuum off, so that one test's statistics cannot change the next one's plans.
+	recordSchema = `do $$ declare r record; begin
+  for r in select name from ` + relations + ` where is_table loop
+    execute format('alter table %%s set (autovacuum_enabled = off)', r.name);
+  end loop;
+  execute format('comment on schema %[1]s is %%L', ` + shape + `);
+end $$`
+
+	// resetSchema fails if the shape has changed. Its locks wait for the transactions of closed connections.
+	resetSchema = `do $$ declare r record; begin
+  for r in select * from ` + relations + ` where (is_table or is_ours) and name <> '%[1]s.inbox_schema'::regclass order by is_table desc loop
+    execute format(case
+      when not r.is_ours then 'drop table %%s cascade'
+      when r.is_table then 'lock table %%1$s; delete from %%1$s'
+      else 'select setval(%%L, 1, false)' end, r.name);
+  end loop;
+  insert into %[1]s.inbox_purges default values;
+  assert obj_description('%[1]s'::regnamespace, 'pg_namespace') = ` + shape + `;
+end $$`
+)
