@@ -23,7 +23,6 @@ const killedSession = 2 * time.Second
 // earliest offset. The events are produced by kcat.
 func TestKafkaOrdersKilled(t *testing.T) {
 	t.Parallel()
-	testenv.Rotate(t, killedOnEachBroker...)
 	seed := uint64(time.Now().UnixNano())
 	r := rand.New(rand.NewPCG(seed, 0))
 	stream, err := orders.Generate(orders.Config{Events: sized(testenv.Size(1_500, 10_000), 100_000), Repeats: 0.2, Seed: seed})
@@ -149,6 +148,3 @@ func checkBookings(t *testing.T, pool *pgxpool.Pool, distinct int) {
 		}
 	}
 }
-
-// killedOnEachBroker names the tests that kill an example under load, for testenv.Rotate.
-var killedOnEachBroker = []string{"TestKafkaOrdersKilled", "TestRabbitConsumersKilled", "TestSQSOrdersKilled"}

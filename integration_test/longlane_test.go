@@ -24,7 +24,9 @@ func TestALongLaneIsNotRead(t *testing.T) {
 	for _, kind := range []string{"pgx", "sql"} {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
-			testenv.Rotate(t, "pgx", "sql")
+			if kind != "pgx" {
+				testenv.Slow(t)
+			}
 			db := pgtest.Schema(t, pgtest.URL(t, pgtest.Postgres))
 			watch := db.Pool(t, func(c *pgxpool.Config) { c.MaxConns = 1 })
 			orFatal(watch.Exec(t.Context(), fmt.Sprintf(`alter table inbox_parked set (autovacuum_enabled = off);

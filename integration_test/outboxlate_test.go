@@ -109,7 +109,9 @@ func TestOutboxLaneWithoutKey(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			testenv.Rotate(t, "kafka", "sqs")
+			if name != "kafka" {
+				testenv.Slow(t)
+			}
 			r := newOutboxRig(t)
 			p, source := open(t, r)
 			var want, got, lanes []string

@@ -40,7 +40,7 @@ func TestRabbitOrdersKilled(t *testing.T) {
 // published without confirms.
 func TestRabbitConsumersKilled(t *testing.T) {
 	t.Parallel()
-	testenv.Rotate(t, killedOnEachBroker...)
+	testenv.Slow(t)
 	for _, kind := range []string{"quorum", "classic"} {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()

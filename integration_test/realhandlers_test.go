@@ -117,7 +117,9 @@ func (k storeKind[Tx]) largeResultLeftOpen(t *testing.T) {
 
 func (k storeKind[Tx]) open(t testing.TB) (*pgxpool.Pool, pipelines.Store[Tx]) {
 	t.Helper()
-	testenv.Rotate(t, "inboxpgx", "inboxsql")
+	if strings.Contains(t.Name(), "/inboxpgx") {
+		testenv.Slow(t)
+	}
 	pool := pgtest.Schema(t, servers.Postgres(t)).Pool(t, func(c *pgxpool.Config) { c.MaxConns = 7 })
 	store, err := k.newStore(t, pool)
 	if err == nil {

@@ -133,7 +133,9 @@ func onEachPool(t *testing.T, test func(*testing.T, sharedPool)) {
 	for name, open := range sharedPools {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			testenv.Rotate(t, "pgx", "sql", "sql_on_a_pgx_pool")
+			if name != "pgx" {
+				testenv.Slow(t)
+			}
 			test(t, open(t, orFatal(pgxpool.ParseConfig(pgtest.Schema(t, pgtest.Server(t)).Address(t)))(t)))
 		})
 	}

@@ -93,7 +93,9 @@ func TestRedriven(t *testing.T) {
 	for name, fifo := range sqsKinds {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			testenv.Rotate(t, "standard", "fifo")
+			if fifo {
+				testenv.Slow(t)
+			}
 			pool := openPool(t, servers.Postgres(t))
 			if _, err := pool.Exec(t.Context(), "create table effects (key text not null)"); err != nil {
 				t.Fatal(err)

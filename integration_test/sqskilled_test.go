@@ -21,7 +21,7 @@ import (
 // in the order of their groups.
 func TestSQSOrdersKilled(t *testing.T) {
 	t.Parallel()
-	testenv.Rotate(t, killedOnEachBroker...)
+	testenv.Slow(t)
 	for name, fifo := range sqsKinds {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -49,7 +49,9 @@ func onEach(t *testing.T, test func(t *testing.T, s supply), without ...string) 
 	for _, kind := range kinds {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
-			testenv.Rotate(t, kinds...)
+			if kind != kinds[0] {
+				testenv.Slow(t)
+			}
 			test(t, supplies[kind](t))
 		})
 	}

@@ -46,7 +46,9 @@ func TestIDsOfTwoSites(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			testenv.Rotate(t, "sqlite", "postgres", "mysql")
+			if name != "sqlite" {
+				testenv.Slow(t)
+			}
 			berlin := sqlIDRig(t, open(t))
 			paris := sqlIDRig(t, open(t))
 			wantOwnIDs := func(when string) {

@@ -125,34 +125,30 @@ func openSQLite(t *testing.T) *sql.DB {
 }
 
 // onPostgres runs test on both stores. The pgx store finds its tables only through its Config.
-// If it has variants, they take turns; see testenv.Rotate.
-func onPostgres(t *testing.T, test func(t *testing.T, r *rig), variants ...string) {
+func onPostgres(t *testing.T, test func(t *testing.T, r *rig)) {
 	t.Run("pgx", func(t *testing.T) {
 		t.Parallel()
-		testenv.Rotate(t, variants...)
 		test(t, pgxRig(t, postgres(t), func(c *pgxpool.Config) { c.ConnConfig.RuntimeParams["search_path"] = "pg_catalog" }))
 	})
 	t.Run("sql", func(t *testing.T) {
 		t.Parallel()
-		testenv.Rotate(t, variants...)
+		testenv.Slow(t)
 		test(t, sqlRig(t, stdlib.OpenDBFromPool(postgres(t).Pool(t, nil))))
 	})
 }
 
 func onEveryStore(t *testing.T, test func(t *testing.T, r *rig)) {
-	variants := []string{"pgx", "sql", "mysql", "sqlite"}
-	onPostgres(t, test, variants...)
+	onPostgres(t, test)
 	if strings.HasPrefix(t.Name(), "TestCitus") {
 		return
 	}
 	t.Run("mysql", func(t *testing.T) {
 		t.Parallel()
-		testenv.Rotate(t, variants...)
+		testenv.Slow(t)
 		test(t, sqlRig(t, mysqltest.Open(t, mysqltest.Empty(t, mysqltest.Server(t))+"?multiStatements=true")))
 	})
 	t.Run("sqlite", func(t *testing.T) {
 		t.Parallel()
-		testenv.Rotate(t, variants...)
 		test(t, sqlRig(t, openSQLite(t)))
 	})
 }

@@ -53,7 +53,9 @@ func everywhere(t *testing.T, onSQL func(r *rig[*sql.Tx]), onPostgres func(r *ri
 		}
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			testenv.Rotate(t, "sqlite", "mysql", "postgres")
+			if name != "sqlite" {
+				testenv.Slow(t)
+			}
 			db := open(t)
 			store, err := inboxsql.New(db)
 			if err == nil {
@@ -72,7 +74,7 @@ func everywhere(t *testing.T, onSQL func(r *rig[*sql.Tx]), onPostgres func(r *ri
 	}
 	t.Run("postgres", func(t *testing.T) {
 		t.Parallel()
-		testenv.Rotate(t, "sqlite", "mysql", "postgres")
+		testenv.Slow(t)
 		address := pgtest.Schema(t, pgtest.Server(t)).Address(t)
 		pool, err := pgxpool.New(t.Context(), address)
 		if err != nil {

@@ -54,6 +54,9 @@ func TestConformance(t *testing.T) {
 			if row.cfg.Lanes == LaneQueue || row.name == "classic" {
 				testenv.FullOnly(t) // The other rows cover each type of queue, with and without lanes.
 			}
+			if row.name != "quorum" {
+				testenv.Slow(t)
+			}
 			q := &conformance{url: serverURL(t), declare: row.declare, cfg: row.cfg}
 			without := append(row.without, withoutInGeneral...)
 			if row.cfg.Lanes == LaneQueue {
@@ -99,7 +102,6 @@ func client(t testing.TB, address string) *amqp.Channel {
 }
 
 func (q *conformance) setup(t testing.TB) brokertest.Queue {
-	testenv.Rotate(t, "quorum", "classic_by_header", "stream")
 	name := newName("rule")
 	ch := client(t, q.url)
 	d := q.declare

@@ -115,7 +115,9 @@ type conformance struct {
 }
 
 func (q *conformance) setup(t testing.TB) brokertest.Queue {
-	testenv.Rotate(t, "standard", "fifo")
+	if !q.fifo {
+		testenv.Slow(t)
+	}
 	client := newTestClient(t, q.url, nil)
 	name, url := newQueue(t, client, q.fifo)
 	network := &cuttable{transport: &http.Transport{MaxIdleConnsPerHost: 50}}

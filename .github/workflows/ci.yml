@@ -28,11 +28,28 @@ jobs:
       - name: Allow Chromium's sandbox
         run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
       - run: .ci/run
-      - uses: mamba-org/setup-micromamba@v3 # for RabbitMQ 4
-        if: ${{ !cancelled() && (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') }}
-      - name: Nightly tests
-        if: ${{ !cancelled() && (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') }}
-        run: make test-full
+
+  full:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [core, stores, brokers, faults, chaos, shop, compat, rabbitmq4, newest]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120 # A package that hangs prints its goroutines after an hour.
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # The compatibility checks build the released commit.
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version: 1.26.x
+          cache-dependency-path: "**/go.sum"
+      - name: Allow Chromium's sandbox
+        run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
+      - uses: mamba-org/setup-micromamba@v3 # for MySQL and RabbitMQ 4
+      - run: make test-${{ matrix.part }}
         env:
           ACKAFTER_TEST_REQUIRE: "1"
 

@@ -209,7 +209,6 @@ func onEachDatabase(t *testing.T, test func(t *testing.T, term *terminal)) {
 	}
 	t.Run("sqlite", func(t *testing.T) {
 		t.Parallel()
-		testenv.Rotate(t, "sqlite", "postgres")
 		test(t, onSQLite(t))
 	})
 	t.Run("mysql", func(t *testing.T) {
@@ -219,7 +218,7 @@ func onEachDatabase(t *testing.T, test func(t *testing.T, term *terminal)) {
 	})
 	t.Run("postgres", func(t *testing.T) {
 		t.Parallel()
-		testenv.Rotate(t, "sqlite", "postgres")
+		testenv.Slow(t)
 		test(t, onPostgres(t))
 	})
 }

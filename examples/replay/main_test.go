@@ -43,9 +43,6 @@ func TestDayTwice(t *testing.T) {
 // The same day from the command line.
 func TestCommandLine(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("builds the command line")
-	}
 	dir := t.TempDir()
 	plan := func(want ...string) {
 		t.Helper()

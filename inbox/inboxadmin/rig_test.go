@@ -101,7 +101,10 @@ func onEachStore(t *testing.T, test func(*testing.T, rig)) {
 		}
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			testenv.Rotate(t, "SQLite", "MySQL", "inboxpgx", "inboxsql_on_PostgreSQL")
+			runsWhenShort := name == "SQLite" || name == "inboxpgx"
+			if !runsWhenShort {
+				testenv.Slow(t)
+			}
 			test(t, open(t))
 		})
 	}

@@ -78,7 +78,9 @@ func onEachDatabase(t *testing.T, test func(*testing.T, *shop)) {
 		}
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			testenv.Rotate(t, "SQLite", "PostgreSQL", "MySQL")
+			if name != "SQLite" {
+				testenv.Slow(t)
+			}
 			s := newShop(t, open(t))
 			noError(t, s.store.Migrate(t.Context()))
 			test(t, s)

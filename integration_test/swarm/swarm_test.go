@@ -41,7 +41,9 @@ func TestSwarm(t *testing.T) {
 	for _, server := range servers {
 		t.Run(server.name, func(t *testing.T) {
 			t.Parallel()
-			testenv.Rotate(t, "pgx", "stdlib", "MariaDB")
+			if server.name != "pgx" {
+				testenv.Slow(t)
+			}
 			eachSeed(t, testenv.Size(1, 8), func(t *testing.T, seed uint64) {
 				t.Parallel()
 				newWorld(t, seed, server.open(t, seed)).run()

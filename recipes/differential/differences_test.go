@@ -4,8 +4,6 @@ import (
 	"os"
 	"strings"
 	"testing"
-
-	"github.com/ackafter/ackafter/internal/testutil/testenv"
 )
 
 // difference is a handler that works in a plain transaction, and that the inbox has to fail.
@@ -67,7 +65,6 @@ func (diff difference) check(t *testing.T, d *target) {
 	}
 	for _, entry := range owningEntries {
 		t.Run(entry, func(t *testing.T) {
-			testenv.Rotate(t, owningEntries...)
 			err := deliver(t, d.newService(t, diff.handler, 1), entry, 0)
 			if got, _, _ := d.read(t); err == nil || got != (rows{}) {
 				t.Fatalf("%s: %v, and %+v; want an error and no rows", entry, err, got)

@@ -5,8 +5,6 @@ import (
 	"slices"
 	"testing"
 	"time"
-
-	"github.com/ackafter/ackafter/internal/testutil/testenv"
 )
 
 func TestSameResult(t *testing.T) {
@@ -30,11 +28,18 @@ func compare(t *testing.T, d *target, h habit, entries []string) {
 		numbers[n] = n
 	}
 	var plainStates []string
-	t.Run(plain, func(t *testing.T) { plainStates = runHabit(t, d, h, plain, numbers) })
+	hasRunPlain := false
+	runPlain := func(t *testing.T) {
+		hasRunPlain = true
+		plainStates = runHabit(t, d, h, plain, numbers)
+	}
+	t.Run(plain, runPlain)
 	withDuplicates := append(slices.Clone(numbers), 0, messages-1)
 	for _, name := range entries {
 		t.Run(name, func(t *testing.T) {
-			testenv.Rotate(t, entries...)
+			if !hasRunPlain { // -run has selected only this entry.
+				t.Run(plain, runPlain)
+			}
 			for _, state := range runHabit(t, d, h, name, withDuplicates) {
 				if !slices.Contains(plainStates, state) {
 					t.Errorf("a connection of the pool has %q; after plain transactions: %q", state, slices.Compact(slices.Clone(plainStates)))

@@ -1,12 +1,13 @@
 // Command testreport ends a test run: it reads the events of "go test -json" on
-// standard input and lists what was skipped and what failed. It exits with 1 if
-// anything failed.
+// standard input and lists what was skipped and what failed, with the command that
+// runs each failure again. It exits with 1 if anything failed.
 package main
 
 import (
 	"cmp"
 	"encoding/json"
 	"errors"
+	"flag"
 	"fmt"
 	"io"
 	"maps"
@@ -29,19 +30,33 @@ func (id testID) String() string {
 	return strings.TrimSpace(strings.TrimPrefix(id.Package, module) + " " + id.Test)
 }
 
+// arguments selects only this test or package, in the form that tools/run-tests takes.
+func (id testID) arguments() string {
+	folder := path.Clean(strings.TrimPrefix(id.Package+"/", module))
+	if id.Test == "" {
+		return folder
+	}
+	pattern := "^" + strings.ReplaceAll(regexp.QuoteMeta(id.Test), "/", "$/^") + "$"
+	return folder + " -run '" + strings.ReplaceAll(pattern, "'", `'\''`) + "'"
+}
+
 type report struct {
 	passed, skipped int
 	unmet           map[string][]testID // skipped tests, by what they need
 	failed          []string
+	again           []testID // what to run to repeat the failures
 }
 
 func main() {
+	command := flag.String("command", "tools/run-tests quick", "the command that ran the suite")
+	flags := flag.String("flags", "", "the flags of go test that a repetition needs")
+	flag.Parse()
 	r, err := read(os.Stdin)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "testreport:", err)
 		os.Exit(1)
 	}
-	r.write(os.Stdout)
+	r.write(os.Stdout, *command, *flags)
 	if len(r.failed) > 0 {
 		os.Exit(1)
 	}
@@ -71,6 +86,7 @@ func read(events io.Reader) (*report, error) {
 		case e.Action == "fail":
 			if !hasFailedChild[e.testID] {
 				r.failed = append(r.failed, e.String())
+				r.again = append(r.again, e.testID)
 			}
 			hasFailedChild[testID{e.Package, ""}] = true
 			for parent := path.Dir(e.Test); parent != "."; parent = path.Dir(parent) {
@@ -86,13 +102,14 @@ func read(events io.Reader) (*report, error) {
 	for id, unfinished := range running {
 		if unfinished { // The test binary timed out or crashed.
 			r.failed = append(r.failed, id.String()+" (did not finish)")
+			r.again = append(r.again, testID{Package: id.Package}) // Its later tests have not run.
 		}
 	}
 	slices.Sort(r.failed)
 	return r, nil
 }
 
-func (r *report) write(w io.Writer) {
+func (r *report) write(w io.Writer, command, flags string) {
 	if r.skipped > 0 {
 		fmt.Fprintln(w, "\nSkipped tests, by what they need:")
 	}
@@ -112,6 +129,11 @@ func (r *report) write(w io.Writer) {
 	}
 	if len(r.failed) > 0 {
 		fmt.Fprintf(w, "\nFailed (their output is above):\n  %s\n", strings.Join(r.failed, "\n  "))
+		commands := map[string]bool{}
+		for _, id := range r.again {
+			commands[strings.TrimSpace(command+" "+id.arguments()+" "+flags)] = true
+		}
+		fmt.Fprintf(w, "\nTo run only these again:\n  %s\n", strings.Join(slices.Sorted(maps.Keys(commands)), "\n  "))
 	}
 	fmt.Fprintf(w, "\n%d passed, %d failed, %d skipped\n", r.passed, len(r.failed), r.skipped)
 }

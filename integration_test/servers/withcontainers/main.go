@@ -1,7 +1,7 @@
 // Withcontainers starts the servers of the tests in containers, runs a command
 // with their addresses in its environment, and stops them:
 //
-//	go run ./servers/withcontainers make test-modules
+//	go run ./servers/withcontainers go test ./...
 //
 // With -citus it starts only a Citus cluster. It exits with the command's exit
 // code, or with 3 when no Docker daemon answers.

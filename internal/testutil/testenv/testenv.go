@@ -18,7 +18,7 @@ import (
 // Soak reports whether "make soak" is running.
 func Soak() bool { return os.Getenv("ACKAFTER_TEST_SOAK") == "1" }
 
-// Full reports whether "make test-full" or "make soak" is running.
+// Full reports whether a part of "make test-full", or "make soak", is running.
 func Full() bool { return os.Getenv("ACKAFTER_TEST_FULL") == "1" || Soak() }
 
 // FullOnly skips the test unless [Full] is true.
@@ -26,6 +26,15 @@ func FullOnly(tb testing.TB) {
 	tb.Helper()
 	if !Full() {
 		tb.Skip("needs `make test-full`")
+	}
+}
+
+// Slow skips the test under "go test -short", which a plain "make test" uses. Unlike a test that
+// calls [FullOnly], it runs in CI.
+func Slow(tb testing.TB) {
+	tb.Helper()
+	if testing.Short() {
+		tb.Skip("needs a run without -short, such as `make test RACE=1`")
 	}
 }
 

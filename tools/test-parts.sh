@@ -1,0 +1,43 @@
+# shellcheck shell=bash
+# Divides the full tier into parts. run-tests sources it.
+
+# set_part UNIT sets part. A unit is the folder of a package, or FILE:TEST for a test of the package
+# integration_test. The first match counts and the last matches all, so each unit is in exactly one part.
+# shellcheck disable=SC2034
+set_part() {
+  case $1 in
+  . | cmd/ackafter | upgrade*:*) part=compat ;;
+
+  inbox/inboxpgx | inbox/inboxsql | inbox/inboxtest | inbox/driver* | inbox/internal/dialect*) part=stores ;;
+  migrations | integration_test/migrations | recipes/differential) part=stores ;;
+  *:TestPgpool* | *migrations_*:* | mysqlsettings_*:* | check_*:* | standby_*:* | semisync_*:*) part=stores ;;
+  cost_*:* | longlane_*:* | realhandlers_*:* | rotatedrole_*:* | sharedpool_*:*) part=stores ;;
+
+  *ledger_*:* | chaos*:* | outboxchain_*:* | integration_test/swarm) part=chaos ;;
+
+  *kill*:* | fatal_*:* | outage*:* | frozen_*:* | blackhole_*:* | disconnected_*:* | sqsnetwork_*:*) part=faults ;;
+  cluster_*:* | publisher_*:* | unclean_*:* | storm_*:* | soak_*:*) part=faults ;;
+
+  broker* | kafka* | rabbit* | sqs* | internal/kafka/* | integration_test/kafka*) part=brokers ;;
+  outbox*:* | rebalance_*:* | sources_*:* | subscribers_*:* | foreignproducers_*:* | latesend_*:*) part=brokers ;;
+
+  examples/shop | shop*:* | alerts_*:* | dashboard*:*) part=shop ;;
+
+  *) part=core ;;
+  esac
+}
+
+# services_of PART prints the shared servers of a part, and fails if there is no such part.
+services_of() {
+  local common='pg15 pgdurable pgbouncer kafka' queues='rabbitmq elasticmq' mysql='mariadb mysql80 mysql84'
+  case $1 in
+  core) echo "$common $queues $mysql pg18" ;;
+  stores) echo "$common $mysql pg18" ;;
+  brokers) echo "$common $queues kafkasecure" ;;
+  faults) echo "$common $queues kafka3" ;;
+  chaos) echo "$common $queues mariadb mysql84" ;;
+  shop) echo "$common $queues mysql84" ;;
+  compat) echo "$common $queues $mysql" ;;
+  *) return 1 ;;
+  esac
+}

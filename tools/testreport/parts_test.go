@@ -1,0 +1,74 @@
+package main
+
+import (
+	"os"
+	"os/exec"
+	"path"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+const repository = "../.."
+
+// output runs a program in the repository's folder.
+func output(t *testing.T, program string, args ...string) string {
+	t.Helper()
+	cmd := exec.CommandContext(t.Context(), program, args...)
+	cmd.Dir = repository
+	cmd.Stderr = t.Output()
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("%s %q: %v", program, args, err)
+	}
+	return string(out)
+}
+
+// wordsIn returns the words that the pattern's group matches in a file of the repository.
+func wordsIn(t *testing.T, file, pattern string) []string {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join(repository, file))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var words []string
+	for _, match := range regexp.MustCompile(pattern).FindAllStringSubmatch(string(text), -1) {
+		words = append(words, strings.Fields(strings.ReplaceAll(match[1], ",", " "))...)
+	}
+	return words
+}
+
+func TestEveryTestIsInOnePart(t *testing.T) {
+	t.Parallel()
+	parts := wordsIn(t, "Makefile", `PARTS := (.*)`)
+	if jobs := wordsIn(t, ".github/workflows/ci.yml", `part: \[(.*)\]`); !slices.Equal(jobs, parts) {
+		t.Errorf("GitHub runs %q, and make test-full %q", jobs, parts)
+	}
+	partsOf := map[string][]string{}
+	for _, part := range parts {
+		repeatsOthers := part == "rabbitmq4" || part == "newest"
+		if repeatsOthers {
+			continue
+		}
+		for unit := range strings.SplitSeq(output(t, "tools/run-tests", "--list", part), "\n") {
+			partsOf[unit] = append(partsOf[unit], part)
+		}
+	}
+	files := output(t, "find", ".", "(", "-name", ".?*", "-o", "-name", "testdata", ")", "-prune", "-o", "-name", "*_test.go", "-print")
+	for file := range strings.FieldsSeq(files) {
+		folder := path.Dir(file)
+		if folder != "integration_test" {
+			if len(partsOf[folder]) != 1 {
+				t.Errorf("%s is in the parts %q", file, partsOf[folder])
+			}
+			continue
+		}
+		for _, test := range wordsIn(t, file, `(?m)^func (Test\w+)`) {
+			if got := partsOf[folder+" "+test]; len(got) != 1 {
+				t.Errorf("%s of %s is in the parts %q", test, file, got)
+			}
+		}
+	}
+}
