@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
@@ -39,6 +40,7 @@ func (m *mutantStore) PostponeCopies(ctx context.Context, leases []driver.Lease,
 
 // copyMutants are stores that lose, double or invent copies.
 func copyMutants() map[string]mutant {
+	var givenBack sync.Map
 	leases := func(do func(ctx context.Context, c driver.Copier, r driver.CopyRequest) ([]driver.ParkedRecord, error)) mutantStore {
 		return mutantStore{copy: copyMutant{lease: do}}
 	}
@@ -59,7 +61,9 @@ func copyMutants() map[string]mutant {
 		"leases copies to everybody": {leases(func(ctx context.Context, c driver.Copier, r driver.CopyRequest) ([]driver.ParkedRecord, error) {
 			rows, err := c.LeaseCopies(ctx, r)
 			for _, row := range rows {
-				err = errors.Join(err, c.PostponeCopies(ctx, []driver.Lease{row.Lease}, 0))
+				if _, again := givenBack.LoadOrStore(row.ID, true); !again { // Only once, so that the callers come to an end.
+					err = errors.Join(err, c.PostponeCopies(ctx, []driver.Lease{row.Lease}, 0))
+				}
 			}
 			return rows, err
 		}), []string{"each copy is leased to one caller", "copy lease runs out", "copies in order and within limits"}},

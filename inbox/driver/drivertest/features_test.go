@@ -3,7 +3,6 @@ package drivertest_test
 import (
 	"slices"
 	"testing"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -44,22 +43,26 @@ func TestEveryFeatureRuleHasMutants(t *testing.T) {
 func TestDeclaredFeatureIsNotSkipped(t *testing.T) {
 	t.Parallel()
 	testenv.FullOnly(t)
-	url := pgtest.URL(t, pgtest.Postgres)
+	schemas := pgtest.NewSchemas(t, pgtest.URL(t, pgtest.Postgres))
 	for name, feature := range features {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			for _, rule := range feature.rules() {
-				h := pgxharness.Harness(func(tb testing.TB) (pgtest.DB, func(*pgxpool.Config)) { return pgtest.Schema(tb, url), nil })
-				open := h.Open
-				h.Open = func(tb testing.TB, isolation string) *drivertest.StoreFixture[pgx.Tx] {
-					f := open(tb, isolation)
-					f.Store = struct{ store }{f.Store}
-					return f
-				}
-				r := &recorder{TB: t}
-				if failures := r.try(func() { drivertest.TryRule(r, &h, rule, 10*time.Second) }); len(failures) == 0 {
-					t.Errorf("%q is skipped", rule)
-				}
+				t.Run(rule, func(t *testing.T) {
+					t.Parallel()
+					h := pgxharness.Harness(func(tb testing.TB) (pgtest.DB, func(*pgxpool.Config)) { return schemas.Take(tb), nil })
+					open := h.Open
+					h.Open = func(tb testing.TB, isolation string) *drivertest.StoreFixture[pgx.Tx] {
+						f := open(tb, isolation)
+						f.Store = struct{ store }{f.Store}
+						return f
+					}
+					r := &recorder{TB: t}
+					failures := r.try(func() { drivertest.TryRule(r, &h, rule, ruleLimit) })
+					if !hasFailure(failures, "is set, but * does not implement") {
+						t.Errorf("%q does not report the missing feature, but %q", rule, failures)
+					}
+				})
 			}
 		})
 	}

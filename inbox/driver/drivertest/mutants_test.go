@@ -397,26 +397,33 @@ func mutants() map[string]mutant {
 	}
 }
 
-// The suite notices stores that break its rules. (That a right store passes is
-// what the stores' own tests show.)
-func TestRunStoreNoticesMutants(t *testing.T) {
-	t.Parallel()
-	testenv.FullOnly(t)
-	url := pgtest.URL(t, pgtest.Postgres)
+// allMutants returns new mutants. Some of them have state.
+func allMutants() map[string]mutant {
 	all := mutants()
 	maps.Copy(all, parkingMutants())
 	maps.Copy(all, copyMutants())
 	maps.Copy(all, purgeMutants())
 	maps.Copy(all, leaseMutants())
 	maps.Copy(all, replayMutants())
-	for name, m := range all {
+	return all
+}
+
+// The suite notices stores that break its rules. (That a right store passes is
+// what the stores' own tests show.)
+func TestRunStoreNoticesMutants(t *testing.T) {
+	t.Parallel()
+	testenv.FullOnly(t)
+	schemas := pgtest.NewSchemas(t, pgtest.URL(t, pgtest.Postgres))
+	expected := expectedFailures(t)
+	for name, m := range allMutants() {
 		for _, rule := range m.rules {
 			t.Run(name+"/"+rule, func(t *testing.T) {
 				t.Parallel()
-				h := pgxharness.Harness(func(tb testing.TB) (pgtest.DB, func(*pgxpool.Config)) { return pgtest.Schema(tb, url), nil })
+				m := allMutants()[name]
+				h := pgxharness.Harness(func(tb testing.TB) (pgtest.DB, func(*pgxpool.Config)) { return schemas.Take(tb), nil })
 				right := h.Open
-				h.Open = func(tb testing.TB, isolation string) *drivertest.StoreFixture[pgx.Tx] {
-					f := right(tb, isolation)
+				h.Open = func(_ testing.TB, isolation string) *drivertest.StoreFixture[pgx.Tx] {
+					f := right(t, isolation) // A failure here is not the rule's.
 					wrong := m.store
 					wrong.use(f.Store)
 					wrong.purge.outside = f.Outside
@@ -431,15 +438,21 @@ func TestRunStoreNoticesMutants(t *testing.T) {
 				}
 				r := &recorder{TB: t}
 				known := false
+				want := expected[caseName(name, rule)]
+				start := time.Now()
 				failures := r.try(func() {
 					known = true
-					known = drivertest.TryRule(r, &h, rule, 10*time.Second)
+					known = drivertest.TryRule(r, &h, rule, ruleLimit)
 				})
 				switch {
 				case !known:
 					t.Fatal("there is no such rule")
 				case len(failures) == 0:
 					t.Error("the rule holds all the same")
+				case time.Since(start) >= ruleLimit:
+					t.Error("the rule ran out of time, which a right store can do too")
+				case !hasFailure(failures, want):
+					t.Errorf("the rule fails, but not with %q", want)
 				}
 				t.Logf("%q", failures)
 			})

@@ -74,7 +74,7 @@ func purgeMutants() map[string]mutant {
 		}}}, []string{"purge of an expiry that was changed", "behind the horizon", "new and known partitions"}},
 		"purges keys dated ahead": {also("delete from inbox where event_time > clock_timestamp()"), []string{"message dated ahead"}},
 		"records future times":    {also("update inbox_horizons set event_time = '2100-01-01'"), []string{"message dated ahead", "horizon in the future"}},
-		"waits for rows":          {also("update inbox set worker = worker"), []string{"purge skips locked rows"}},
+		"waits for rows":          {also("set local lock_timeout = '1s'; update inbox set worker = worker"), []string{"purge skips locked rows"}},
 		"horizons fall":           {also("update inbox_horizons set position = position - 1"), []string{"horizons only rise", "purge what is past its window"}},
 		"hides horizons":          {mutantStore{purge: purgeMutant{horizons: func([]inbox.Horizon) []inbox.Horizon { return nil }}}, []string{"purge what is past its window", "partitions of a new consumer"}},
 		"nobody behind":           {behind(func(e *inbox.Entry) { e.Behind = nil }), []string{"behind the horizon", "new and known partitions", "expired row is its own horizon", "expired row survives a claim given up"}},

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
@@ -147,7 +148,7 @@ func parkingMutants() map[string]mutant {
 			}
 			return l, err
 		}}}, []string{"lease excludes others", "leased row succeeds", "leased row fails"}},
-		"leases to nobody":       {leases(func(l *driver.Leased) { l.Rows = nil }), []string{"parked messages come when they are due", "concurrent calls of Lease"}},
+		"leases to nobody":       {withholdsRows(), []string{"parked messages come when they are due", "concurrent calls of Lease"}},
 		"leases without limit":   {requests(func(r *driver.LeaseRequest) { r.Limit = 1000 }), []string{"lease limit and consumer", "lane in order"}},
 		"leases for billing":     {requests(func(r *driver.LeaseRequest) { r.Consumer = "billing" }), []string{"lease limit and consumer"}},
 		"leases for long":        {requests(func(r *driver.LeaseRequest) { r.For = time.Hour }), []string{"lease runs out", "lease excludes others"}},
@@ -286,4 +287,22 @@ func undertakeMutants() map[string]mutant {
 		"purges no blocking": {purges(func(_ *time.Duration, blocked *bool, _ *int) { *blocked = true }), []string{"purge dead"}},
 		"purges all at once": {purges(func(_ *time.Duration, _ *bool, limit *int) { *limit = 1000 }), []string{"purge dead"}},
 	}
+}
+
+// withholdsRows makes a store that leases rows and does not return them. A rule that misses them keeps asking
+// until its time is up. The store ends that wait after a number of calls, which a slow machine cannot cause.
+func withholdsRows() mutantStore {
+	const patience = 100
+	var callsSince atomic.Int64
+	return mutantStore{parking: parkingMutant{lease: func(ctx context.Context, p driver.Parker, r driver.LeaseRequest) (driver.Leased, error) {
+		leased, err := p.Lease(ctx, r)
+		hasWithheld := len(leased.Rows) > 0 || callsSince.Load() > 0
+		if !hasWithheld {
+			return leased, err
+		}
+		if callsSince.Add(1) > patience {
+			err = errors.New("the rule keeps asking for the withheld rows")
+		}
+		return driver.Leased{}, err
+	}}}
 }
