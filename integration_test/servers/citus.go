@@ -21,7 +21,8 @@ const (
 
 // CitusContainers is [Containers] for a Citus cluster alone: a coordinator and four workers.
 func CitusContainers() ([]string, error) {
-	if _, err := daemonHost(); err != nil {
+	host, err := daemonHost()
+	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 2*containerTimeout)
@@ -33,7 +34,7 @@ func CitusContainers() ([]string, error) {
 	runningMu.Lock()
 	networks = append(networks, shared)
 	runningMu.Unlock()
-	url, err := startCitusNode(ctx, shared, citusCoordinator)
+	url, err := startCitusNode(ctx, shared, host, citusCoordinator)
 	if err != nil {
 		return nil, err
 	}
@@ -47,7 +48,7 @@ func CitusContainers() ([]string, error) {
 	}
 	for i := range citusWorkers {
 		worker := "worker" + strconv.Itoa(i+1)
-		if _, err := startCitusNode(ctx, shared, worker); err != nil {
+		if _, err := startCitusNode(ctx, shared, host, worker); err != nil {
 			return nil, err
 		}
 		if _, err := conn.Exec(ctx, "select citus_add_node($1, 5432)", worker); err != nil {
@@ -59,8 +60,8 @@ func CitusContainers() ([]string, error) {
 
 // startCitusNode returns the node's URL. The image creates the extension in the database, and the nodes
 // connect to each other without a password.
-func startCitusNode(ctx context.Context, shared *testcontainers.DockerNetwork, name string) (string, error) {
-	started, err := postgres.Run(ctx, citusImage, postgres.BasicWaitStrategies(),
+func startCitusNode(ctx context.Context, shared *testcontainers.DockerNetwork, host, name string) (string, error) {
+	started, err := postgres.Run(ctx, citusImage, publish(host, "5432/tcp", ""), awaitPostgres(),
 		network.WithNetwork([]string{name}, shared),
 		testcontainers.WithEnv(map[string]string{"POSTGRES_HOST_AUTH_METHOD": "trust"}),
 		testcontainers.WithCmd("postgres",

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 	"os"
 	"sync"
 	"time"
@@ -49,13 +50,48 @@ var daemonHost = sync.OnceValues(func() (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("%w: no Docker daemon answers: %w", ErrUnavailable, err)
 	}
+	if host == "localhost" {
+		return "127.0.0.1", nil
+	}
 	return host, nil
 })
+
+// publish makes a container's port reachable at hostPort, or at a free port if that is empty. The servers
+// have weak logins or none, so a daemon on this machine binds only loopback. A daemon on another host has
+// to bind all its addresses, or the tests could not connect.
+func publish(host, port, hostPort string) testcontainers.CustomizeRequestOption {
+	binding := network.PortBinding{HostPort: hostPort}
+	if isLoopback(host) {
+		binding.HostIP = netip.MustParseAddr(host)
+	}
+	return testcontainers.WithHostConfigModifier(func(config *container.HostConfig) {
+		config.PortBindings = network.PortMap{network.MustParsePort(port): {binding}}
+	})
+}
+
+func isLoopback(host string) bool {
+	address, err := netip.ParseAddr(host)
+	return err == nil && address.IsLoopback()
+}
+
+// awaitReady waits until the log has a text so many times, and the port is open. The whole wait and
+// each of its steps need the limit: testcontainers gives either 60 seconds by default.
+func awaitReady(text string, times int, port string) testcontainers.CustomizeRequestOption {
+	return testcontainers.WithWaitStrategyAndDeadline(containerTimeout,
+		wait.ForLog(text).WithOccurrence(times).WithStartupTimeout(containerTimeout),
+		wait.ForListeningPort(port).SkipInternalCheck().WithStartupTimeout(containerTimeout))
+}
+
+// awaitPostgres waits for the second server. The image runs a temporary one first.
+func awaitPostgres() testcontainers.CustomizeRequestOption {
+	return awaitReady("database system is ready to accept connections", 2, "5432/tcp")
+}
 
 // startPostgres starts PostgreSQL with the settings of the native script.
 func startPostgres(image string, durable bool) starter {
 	return func() (string, error) {
-		if _, err := daemonHost(); err != nil {
+		host, err := daemonHost()
+		if err != nil {
 			return "", err
 		}
 		safety := "off"
@@ -64,10 +100,11 @@ func startPostgres(image string, durable bool) starter {
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), containerTimeout)
 		defer cancel()
-		started, err := postgres.Run(ctx, image, postgres.BasicWaitStrategies(),
+		started, err := postgres.Run(ctx, image, publish(host, "5432/tcp", ""), awaitPostgres(),
 			testcontainers.WithCmd("postgres",
 				"-c", "fsync="+safety, "-c", "synchronous_commit="+safety, "-c", "full_page_writes="+safety,
-				"-c", "wal_level=logical", "-c", "max_connections=300", "-c", "max_prepared_transactions=50"))
+				"-c", "wal_level=logical", "-c", "max_connections=300", "-c", "max_prepared_transactions=50",
+				"-c", "max_wal_size=2GB", "-c", "checkpoint_timeout=15min"))
 		if started != nil {
 			keep(started)
 		}
@@ -95,13 +132,9 @@ func startKafka() (string, error) {
 	address := net.JoinHostPort(host, port)
 	started, err := testcontainers.Run(ctx, kafkaImage,
 		testcontainers.WithExposedPorts("9092/tcp"),
-		testcontainers.WithHostConfigModifier(func(config *container.HostConfig) {
-			config.PortBindings = network.PortMap{
-				network.MustParsePort("9092/tcp"): {{HostPort: port}},
-			}
-		}),
+		publish(host, "9092/tcp", port),
 		testcontainers.WithEnv(kafkaSettings(address)),
-		testcontainers.WithWaitStrategy(wait.ForLog("Kafka Server started").WithStartupTimeout(containerTimeout)))
+		awaitReady("Kafka Server started", 1, "9092/tcp"))
 	if started != nil {
 		keep(started)
 	}
@@ -138,6 +171,13 @@ func kafkaSettings(address string) map[string]string {
 		"KAFKA_SHARE_COORDINATOR_STATE_TOPIC_NUM_PARTITIONS":     "1",
 		"KAFKA_GROUP_INITIAL_REBALANCE_DELAY_MS":                 "0",
 		"KAFKA_GROUP_MIN_SESSION_TIMEOUT_MS":                     "500",
+		"KAFKA_GROUP_CONSUMER_MIN_SESSION_TIMEOUT_MS":            "6000",
+		"KAFKA_GROUP_CONSUMER_SESSION_TIMEOUT_MS":                "6000",
+		"KAFKA_GROUP_CONSUMER_MIN_HEARTBEAT_INTERVAL_MS":         "500",
+		"KAFKA_GROUP_CONSUMER_HEARTBEAT_INTERVAL_MS":             "500",
+		"KAFKA_BROKER_SESSION_TIMEOUT_MS":                        "3000",
+		"KAFKA_BROKER_HEARTBEAT_INTERVAL_MS":                     "500",
+		"KAFKA_LOG_CLEANER_DEDUPE_BUFFER_SIZE":                   "2097152",
 		"KAFKA_LOG_INITIAL_TASK_DELAY_MS":                        "1000",
 		"KAFKA_LOG_RETENTION_CHECK_INTERVAL_MS":                  "1000",
 		"KAFKA_LOG_CLEANER_BACKOFF_MS":                           "500",

@@ -6,7 +6,6 @@ import (
 	"fmt"
 
 	"github.com/testcontainers/testcontainers-go"
-	"github.com/testcontainers/testcontainers-go/wait"
 
 	"github.com/ackafter/ackafter/internal/testutil/mysqltest"
 )
@@ -21,7 +20,8 @@ var (
 // startMySQL starts MySQL or MariaDB, with its data in memory.
 func startMySQL(image string) starter {
 	return func() (string, error) {
-		if _, err := daemonHost(); err != nil {
+		host, err := daemonHost()
+		if err != nil {
 			return "", err
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), containerTimeout)
@@ -29,11 +29,12 @@ func startMySQL(image string) starter {
 		password := rand.Text()
 		started, err := testcontainers.Run(ctx, image,
 			testcontainers.WithExposedPorts("3306/tcp"),
+			publish(host, "3306/tcp", ""),
 			testcontainers.WithEnv(map[string]string{"MYSQL_ROOT_PASSWORD": password}),
 			testcontainers.WithTmpfs(map[string]string{"/var/lib/mysql": "rw"}),
-			testcontainers.WithCmd("--max-connections=500"),
+			testcontainers.WithCmd("--max-connections=500", "--character-set-server=utf8mb4", "--innodb-buffer-pool-size=512M"),
 			// The temporary server of the first start logs port 0.
-			testcontainers.WithWaitStrategy(wait.ForLog("port: 3306 ").WithStartupTimeout(containerTimeout)))
+			awaitReady("port: 3306 ", 1, "3306/tcp"))
 		if started != nil {
 			keep(started)
 		}
