@@ -143,7 +143,7 @@ func (p *process) tail() string {
 }
 
 // build returns the program in a folder of the repository. Unlike "go build", "go run" keeps the linked
-// program in the build cache.
+// program in the build cache. Call it before the scenario starts: a build can outlast leases and deadlines.
 func build(t *testing.T, folder string) string {
 	t.Helper()
 	out := filepath.Join(t.TempDir(), filepath.Base(folder))

@@ -49,13 +49,14 @@ func TestMySQLShop(t *testing.T) {
 
 func runTroubles(t *testing.T, mysql bool) {
 	program := build(t, "examples/shop")
+	command := build(t, "cmd/ackafter")
 	for _, trouble := range troubles {
 		t.Run(trouble.name, func(t *testing.T) {
 			t.Parallel()
 			if !trouble.quick || mysql && trouble.name != "a pool of 4" {
 				testenv.FullOnly(t)
 			}
-			s := &shop{T: t, program: program, mysql: mysql}
+			s := &shop{T: t, program: program, command: command, mysql: mysql}
 			trouble.run(s)
 			s.finish()
 		})

@@ -39,7 +39,7 @@ type onCall struct {
 // The incidents of docs/operations.md, as it describes them. With -artifacts, the test keeps a picture of each page.
 func TestIncidents(t *testing.T) { //nolint:paralleltest // See TestDashboard.
 	testenv.FullOnly(t)
-	s := &shop{T: t, program: build(t, "examples/shop")}
+	s := &shop{T: t, program: build(t, "examples/shop"), command: build(t, "cmd/ackafter")}
 	s.open(1, 2)
 	store := orFatal(inboxsql.New(s.db))(t)
 	dashboard := orFatal(inboxui.New(orFatal(inboxadmin.New(store, s.db, nil))(t), &inboxui.Config{
@@ -216,7 +216,7 @@ func sharedNames(s *shop) {
 	s.progress(byConsumer)
 	s.operate("outbox", "pause", "events") // The other relay must not get any of its messages.
 	s.allShow(`"pause":{"reason":"operator"`)
-	other := &shop{T: s.T, program: s.program, mysql: s.mysql, database: s.database, topic: newTopic(s.T, servers.Kafka(s), 1)}
+	other := &shop{T: s.T, program: s.program, command: s.command, mysql: s.mysql, database: s.database, topic: newTopic(s.T, servers.Kafka(s), 1)}
 	other.open(1, 0)
 	ctx, stop := context.WithCancel(s.Context())
 	mailer := orFatal(inbox.New(orFatal(inboxsql.New(s.db))(s), "ledger", ledgerKey, func(context.Context, *sql.Tx, *inbox.Message) error { return nil },

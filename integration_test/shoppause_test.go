@@ -18,9 +18,6 @@ import (
 // operate runs the ackafter command on the shop's database.
 func (s *shop) operate(args ...string) string {
 	s.Helper()
-	if s.command == "" {
-		s.command = build(s.T, "cmd/ackafter")
-	}
 	return mustRun(s.T, s.command, append(args, "--database", s.database)...)
 }
 
