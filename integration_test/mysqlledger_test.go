@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
+	"slices"
 	"syscall"
 	"testing"
 	"time"
@@ -24,7 +25,7 @@ import (
 const fullLedgerSteps = 50
 
 // Three processes, two with batches, book events from Kafka and pass them on through the outbox. Some handlers deadlock
-// and ignore the error. Each step kills a process while it books, every 15th also the server, and the purge deletes
+// and ignore the error. Each step kills a process while it books, three steps also the server, and the purge deletes
 // keys between the live ones. The expectations are those of TestCitusLedger.
 //
 // Two processes use REPEATABLE READ and one the default, as while a service changes its level.
@@ -51,6 +52,7 @@ func TestFranzLedger(t *testing.T) { //nolint:paralleltest // It needs the whole
 func runMySQLLedger(t *testing.T, server *servers.Own, steps int) {
 	t.Helper()
 	const eventsPerStep, expiring, forcedDeadlocks = 500, 200, 8
+	crashSteps := []int{steps / 4, steps / 2, 3 * steps / 4}
 	dsn, l := mysqltest.Migrated(t, server.Address), newKafkaLedger(t)
 	db := mysqltest.Open(t, dsn)
 	db.SetMaxIdleConns(0)
@@ -89,7 +91,7 @@ select concat('tenant-', n %% %d), 'retired', concat(%d, '-', n), 'kafka:retired
 		before := reported()
 		l.send(eventsPerStep)
 		l.await("the process books", func() bool { return reported() > before || backlog() <= 0 })
-		if step%15 == 10 {
+		if slices.Contains(crashSteps, step) {
 			server.Crash(t)
 			server.Start(t)
 		}
