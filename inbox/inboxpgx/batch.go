@@ -84,9 +84,9 @@ func newBatch(pooled pooledConn, a *claimAttempt) *batch {
 // savepoint returns the savepoint as the claimAttempt has left it.
 func (a *claimAttempt) savepoint() savepoint {
 	if a.rolledBack || a.single {
-		return savepoint{conn: a.conn, sql: a.store.sql, state: absent}
+		return savepoint{conn: a.conn, store: a.store, state: absent}
 	}
-	return savepoint{conn: a.conn, sql: a.store.sql, state: clean}
+	return savepoint{conn: a.conn, store: a.store, state: clean}
 }
 
 // enter reserves the connection for one method call.

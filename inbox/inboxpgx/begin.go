@@ -222,11 +222,15 @@ func waitSetting(d time.Duration) string {
 // locks the leased key instead.
 func (a *claimAttempt) claimAll(ctx context.Context) error {
 	q := &roundTrip{}
+	if a.store.joinsTexts {
+		q.Queue(pgsql.AsWrite)
+	}
 	q.Queue(a.store.sqlBegin)
+	beginning := q.Len()
 	if a.single {
 		a.queueSingle(q)
 		r := q.send(ctx, a.conn)
-		r.exec()
+		r.execs(beginning)
 		a.readSingle(r)
 		return r.close()
 	}
@@ -241,7 +245,7 @@ func (a *claimAttempt) claimAll(ctx context.Context) error {
 	q.Queue(sqlSavepoint)
 	r := q.send(ctx, a.conn)
 	defer r.skip()
-	r.exec()
+	r.execs(beginning)
 	a.readStart(r)
 	if a.set.resumed != nil {
 		r.rows(func() { a.entries[0].Outcome = driver.FirstAttempt }, nil)

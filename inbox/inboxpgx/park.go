@@ -64,7 +64,7 @@ func (b *batch) park(ctx context.Context, i int, p driver.Parked) error {
 // sendPark writes the parked row, in a new transaction if the batch has none open.
 func (b *batch) sendPark(ctx context.Context, p *driver.Parked) (pgconn.CommandTag, error) {
 	if b.rolledBack {
-		if err := execSimple(ctx, b.conn, b.store.sqlBegin+"; select "+pgsql.SaveSession+", "+pgsql.EndClaim); err != nil {
+		if err := b.store.execUnprepared(ctx, b.conn, b.store.sqlBegin, "select "+pgsql.SaveSession+", "+pgsql.EndClaim); err != nil {
 			return pgconn.CommandTag{}, err
 		}
 	}

@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/pgsql"
-	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 	"github.com/ackafter/ackafter/internal/sqlstate"
 )
 
@@ -21,7 +21,7 @@ import (
 // A run's savepoint is set lazily, before the run's first statement. During a run, handlerTx.mu guards it.
 type savepoint struct {
 	conn  *pgx.Conn
-	sql   *sqlstore.Dialect
+	store *Store
 	state savepointState
 
 	// limitsWaits is set once lock_timeout is BeginOptions.YieldAfter.
@@ -40,7 +40,7 @@ type savepointState int
 const (
 	absent savepointState = iota
 	clean                 // nothing was written since it was set
-	dirty                 // a successful run has written since
+	dirty                 // a run has used it
 )
 
 // plan prepares for the next run. A positive lockTimeout limits the run's lock waits. It is set
@@ -58,7 +58,7 @@ func (s *savepoint) plan(optional bool, lockTimeout time.Duration) {
 		s.pending = append(s.pending, sqlRelease)
 	}
 	if s.pendingLimit {
-		s.pending = append(s.pending, s.sql.LimitLockWaits(lockTimeout))
+		s.pending = append(s.pending, s.store.sql.LimitLockWaits(lockTimeout))
 	}
 	s.pending = append(s.pending, sqlSavepoint)
 }
@@ -79,7 +79,7 @@ func (s *savepoint) ensure(ctx context.Context) error {
 	if s.err != nil || len(s.pending) == 0 {
 		return s.err
 	}
-	return s.sent(execSimple(ctx, s.conn, strings.Join(s.pending, "; ")))
+	return s.sent(s.store.execUnprepared(ctx, s.conn, s.pending...))
 }
 
 // sendWith sends the pending statements and a handler's statement in one round trip. The next result
@@ -121,25 +121,26 @@ func (s *savepoint) keep() {
 
 // release keeps the run's writes, and checks now that the savepoint still exists.
 func (s *savepoint) release(ctx context.Context) error {
-	if err := execSimple(ctx, s.conn, sqlRelease); err != nil {
+	if err := s.store.execUnprepared(ctx, s.conn, sqlRelease); err != nil {
 		return savepointError(err)
 	}
 	s.state = absent
 	return nil
 }
 
-// rollBack undoes the run's writes.
+// rollBack undoes the run's writes. The next run sets the savepoint again, or Pgpool-II would send its reads to a standby.
 func (s *savepoint) rollBack(ctx context.Context) error {
-	return savepointError(execSimple(ctx, s.conn, sqlRollbackTo))
+	s.state = dirty
+	return savepointError(s.store.execUnprepared(ctx, s.conn, sqlRollbackTo))
 }
 
 // rollBackAll rolls back the transaction. It first checks that a savepoint that was set still exists.
 func (s *savepoint) rollBackAll(ctx context.Context) error {
-	sql := sqlRollback
+	statements := []string{sqlRollback}
 	if s.state != absent {
-		sql = sqlRollbackTo + "; " + sqlRollback
+		statements = []string{sqlRollbackTo, sqlRollback}
 	}
-	if err := execSimple(ctx, s.conn, sql); err != nil {
+	if err := s.store.execUnprepared(ctx, s.conn, statements...); err != nil {
 		return savepointError(err)
 	}
 	s.state = absent
@@ -161,8 +162,22 @@ func savepointError(err error) error {
 	return err
 }
 
-// execSimple sends statements without arguments in the simple protocol.
-func execSimple(ctx context.Context, conn *pgx.Conn, sql string) error {
-	_, err := conn.PgConn().Exec(ctx, sql).ReadAll()
+// execUnprepared sends statements without arguments in one round trip. It joins them into one text only if pgx does so
+// with the others, because Pgpool-II routes the two forms differently. See pgsql.OnlyPrimary.
+func (s *Store) execUnprepared(ctx context.Context, conn *pgx.Conn, statements ...string) error {
+	var results *pgconn.MultiResultReader
+	switch {
+	case s.joinsTexts:
+		results = conn.PgConn().Exec(ctx, strings.Join(statements, "; ")+pgsql.OnlyPrimary)
+	case len(statements) == 1:
+		results = conn.PgConn().Exec(ctx, statements[0])
+	default:
+		var batch pgconn.Batch
+		for _, sql := range statements {
+			batch.ExecParams(sql, nil, nil, nil, nil)
+		}
+		results = conn.PgConn().ExecBatch(ctx, &batch)
+	}
+	_, err := results.ReadAll()
 	return wrapIfConnLost(conn, err)
 }

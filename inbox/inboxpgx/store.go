@@ -46,17 +46,18 @@ import (
 type Store struct {
 	*shared
 
-	pool      *pgxpool.Pool
-	poolSize  int
-	budget    *connbudget.Budget
-	stale     sqlstore.StaleConns
-	schema    string // Config.Schema
-	isolation pgx.TxIsoLevel
-	sql       *sqlstore.Dialect
-	sqlBegin  string
-	single    pgsql.Single
-	describes bool // pgx asks for a description of each statement before it sends any
-	hooked    bool // the pool has acquire or release hooks
+	pool       *pgxpool.Pool
+	poolSize   int
+	budget     *connbudget.Budget
+	stale      sqlstore.StaleConns
+	schema     string // Config.Schema
+	isolation  pgx.TxIsoLevel
+	sql        *sqlstore.Dialect
+	sqlBegin   string
+	single     pgsql.Single
+	describes  bool // pgx asks for a description of each statement before it sends any
+	joinsTexts bool // pgx sends the statements of a round trip as one text
+	hooked     bool // the pool has acquire or release hooks
 
 	// fixedSnapshot is set at REPEATABLE READ and SERIALIZABLE, see sqlClaimWithSentinels.
 	fixedSnapshot atomic.Bool
@@ -123,7 +124,8 @@ func NewWithConfig(pool *pgxpool.Pool, config *Config) (*Store, error) {
 	}
 	s := &Store{
 		pool: pool, schema: c.Schema, isolation: c.Isolation, sql: sqlstore.Postgres(c.Schema), sqlBegin: "begin",
-		describes: pool.Config().ConnConfig.DefaultQueryExecMode == pgx.QueryExecModeDescribeExec,
+		describes:  pool.Config().ConnConfig.DefaultQueryExecMode == pgx.QueryExecModeDescribeExec,
+		joinsTexts: pool.Config().ConnConfig.DefaultQueryExecMode == pgx.QueryExecModeSimpleProtocol,
 	}
 	s.poolSize = int(pool.Stat().MaxConns())
 	s.budget = connbudget.Of(pool)

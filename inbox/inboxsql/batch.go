@@ -15,7 +15,6 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/dialect"
 	"github.com/ackafter/ackafter/inbox/internal/pgsql"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
-	"github.com/ackafter/ackafter/inbox/internal/sqltext"
 	"github.com/ackafter/ackafter/internal/connbudget"
 	"github.com/ackafter/ackafter/internal/sqlstate"
 )
@@ -182,7 +181,7 @@ func (b *batch) prelude(ctx context.Context) (limited bool, err error) {
 	if b.noSavepoint {
 		return limited, nil
 	}
-	return limited, b.session.Exec(ctx, text+"savepoint "+sqltext.Savepoint)
+	return limited, b.session.Exec(ctx, text+b.store.sql.Expand(setRunSavepoint))
 }
 
 // Finish ends the run that Start began, see driver.Batch.
@@ -259,17 +258,17 @@ func (b *batch) endRun(ctx context.Context, ok bool) error {
 		}
 		return b.fail(b.session.lost)
 	}
-	endSavepoint := func(query string) error {
+	endSavepoint := func(template string) error {
 		if r.unsaved {
 			return nil
 		}
-		return b.session.Exec(ctx, query)
+		return b.session.Exec(ctx, b.store.sql.Expand(template))
 	}
 	yielded := r.locks.Yields()
 	refusal := cmp.Or(r.refusal, b.store.running.strayCallSince(b.handlerSince))
 	b.handlerSince = time.Now()
 	if ok && r.failed == nil && refusal == nil && !yielded {
-		err := endSavepoint("release savepoint " + sqltext.Savepoint)
+		err := endSavepoint(releaseRunSavepoint)
 		if err == nil {
 			lacksSavepoint := b.noSavepoint && !r.unsaved
 			b.session.Sealed = b.session.Sealed || r.resets || lacksSavepoint
@@ -283,7 +282,7 @@ func (b *batch) endRun(ctx context.Context, ok bool) error {
 		}
 		r.failed = &driver.StatementError{SQL: "(a statement that the handler did not see fail)", Err: err}
 	}
-	err := endSavepoint(b.store.sql.Expand("{undo-savepoint " + sqltext.Savepoint + "}"))
+	err := endSavepoint(undoRunSavepoint)
 	if err == nil && b.noSavepoint {
 		err = b.undoSingle(ctx)
 	}

@@ -94,7 +94,7 @@ func (t *innerTx) setSavepoint(ctx context.Context) error {
 // send sends a statement about the savepoint. The run cannot go on after its failure.
 func (t *innerTx) send(ctx context.Context, query string) error {
 	s := t.run.session
-	if err := s.execLocked(ctx, query); err != nil {
+	if err := s.execLocked(ctx, t.run.store.sql.Expand("{alone "+query+"}")); err != nil {
 		return t.run.refuse(s.checkError(ctx, err, false))
 	}
 	return nil
@@ -126,7 +126,7 @@ func (t *innerTx) end(how func(*innerTx, context.Context) error) error {
 		if last.isOpen() {
 			return nil
 		}
-		if err := last.unwind(ctx, "release savepoint "+last.savepoint); err != nil {
+		if err := last.release(ctx); err != nil {
 			return err
 		}
 	}
@@ -161,7 +161,10 @@ func (t *innerTx) rollBack(ctx context.Context) error {
 		return r.refuse(errForeignWrite)
 	}
 	r.inner.writers = r.inner.writers[:t.firstWrite]
-	err := t.unwind(ctx, r.store.sql.Expand("{undo-savepoint "+t.savepoint+"}"))
+	if err := t.send(ctx, "rollback to savepoint "+t.savepoint); err != nil {
+		return err
+	}
+	err := t.release(ctx) // In a text of its own, which Pgpool-II takes for a write. See pgsql.AsWrite.
 	if err == nil && !r.doomed {
 		r.failed = nil
 	}
@@ -176,10 +179,10 @@ func (t *innerTx) canUndoFailure() bool {
 	return t.run.inner.lastSender == t && !comesFromStore && !sqlstate.IsLostRace(failed)
 }
 
-// unwind sends a statement that ends the savepoint, and with it all later ones.
-func (t *innerTx) unwind(ctx context.Context, query string) error {
+// release ends the savepoint, and with it all later ones.
+func (t *innerTx) release(ctx context.Context) error {
 	r := t.run
-	if err := t.send(ctx, query); err != nil {
+	if err := t.send(ctx, "release savepoint "+t.savepoint); err != nil {
 		return err
 	}
 	i := slices.Index(r.inner.stack, t)

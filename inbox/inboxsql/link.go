@@ -95,7 +95,7 @@ func (l *link) prelude(ctx context.Context, query string, effects sqltext.Effect
 	case r == nil:
 		text = l.session.tx.BeforeOwn()
 	case r.unsaved && (effects.Opaque || l.session.single.NeedsSavepoint(query)):
-		if err := l.session.execLocked(ctx, "savepoint "+sqltext.Savepoint); err != nil {
+		if err := l.session.execLocked(ctx, r.store.sql.Expand(setRunSavepoint)); err != nil {
 			return err
 		}
 		r.unsaved = false

@@ -10,6 +10,13 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/sqltext"
 )
 
+// The templates for a run's savepoint.
+const (
+	setRunSavepoint     = "{alone savepoint " + sqltext.Savepoint + "}"
+	releaseRunSavepoint = "{alone release savepoint " + sqltext.Savepoint + "}"
+	undoRunSavepoint    = "{undo-savepoint " + sqltext.Savepoint + "}"
+)
+
 // run is one run of a handler. The session's lock guards all but the first group of fields.
 type run struct {
 	store   *Store

@@ -1,6 +1,10 @@
 package sqlstore
 
-import "fmt"
+import (
+	"fmt"
+
+	"github.com/ackafter/ackafter/inbox/internal/pgsql"
+)
 
 // macros holds the expressions in which databases differ, as PostgreSQL writes them. Syntax.Macros and citusMacros
 // replace some. A template uses a macro as {name} or {name argument}. ARG stands for the argument. Macros nest.
@@ -96,6 +100,8 @@ var macros = map[string]string{
 	// A table that includes the started steps. With inbox_steps itself, PostgreSQL estimates a look-up for every
 	// step, and spends most of the time compiling the plan.
 	"started-steps": `(select * from @inbox_steps where status = 'started' offset 0)`,
+	// A statement about a savepoint, when it is sent by itself.
+	"alone": `ARG` + pgsql.OnlyPrimary,
 	// Rolls back to a savepoint that is not needed any more.
 	"undo-savepoint": `rollback to savepoint ARG; release savepoint ARG`,
 	// A statement that makes the server end the transaction if the client stalls, so that its locks are freed.

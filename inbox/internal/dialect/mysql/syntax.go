@@ -50,6 +50,7 @@ var macros = map[string]string{
 	// Ends a derived table that has to be read before the statement's write, and not merged into it.
 	"materialize": `limit 18446744073709551615`,
 
+	"alone":          `ARG`,
 	"undo-savepoint": `rollback to savepoint ARG`,
 	"read-by-index":  ``,
 	"end-if-idle":    ``, // see ownIdleTimeout

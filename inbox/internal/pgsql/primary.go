@@ -1,0 +1,19 @@
+package pgsql
+
+// Pgpool-II sends queries to a standby, even in a transaction, until it has seen that transaction write. It sends a
+// text of several statements to the primary alone, and judges it by the first. After ROLLBACK TO it forgets the
+// write, so the stores send another statement about a savepoint before a handler goes on.
+//
+// The following texts keep the stores and their handlers on the primary, and do nothing on PostgreSQL itself.
+const (
+	// AsWrite precedes BEGIN in a text that also has the claim. It takes no snapshot, so BEGIN can still set the
+	// isolation level. SET LOCAL would serve too, but PgDog refuses a text that mixes that with other statements.
+	AsWrite = "set transaction not deferrable"
+
+	// OnlyPrimary follows a statement about a savepoint, if a text of several statements has begun the transaction.
+	// Otherwise Pgpool-II also sends it to the standby, which has no transaction, and closes the connection.
+	OnlyPrimary = "; select where false"
+
+	// ReadPrimary precedes a query outside a transaction.
+	ReadPrimary = "/*NO LOAD BALANCE*/ "
+)
