@@ -6,6 +6,7 @@ import (
 	"database/sql"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -17,6 +18,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/inboxsql"
 	"github.com/ackafter/ackafter/integration_test/servers"
 	"github.com/ackafter/ackafter/internal/testutil/pgtest"
+	"github.com/ackafter/ackafter/keyfunc"
 )
 
 const costQuery = "select $1::text"
@@ -29,11 +31,15 @@ type costTracer struct {
 	mu    sync.Mutex
 	since map[*pgx.Conn]cost
 	costs []cost
+	own   atomic.Int64 // all round trips of the inbox, with those in which pgx prepares a statement
 }
 
 func (c *costTracer) note(conn *pgx.Conn, statements int, isHandler bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if !isHandler {
+		c.own.Add(1)
+	}
 	was := c.since[conn]
 	if c.since[conn] = (cost{was.roundTrips + 1, was.statements + statements}); isHandler {
 		c.costs, c.since[conn] = append(c.costs, was), cost{}
@@ -50,6 +56,14 @@ func (c *costTracer) TraceBatchStart(ctx context.Context, conn *pgx.Conn, data p
 	return ctx
 }
 
+func (c *costTracer) TracePrepareStart(ctx context.Context, _ *pgx.Conn, data pgx.TracePrepareStartData) context.Context {
+	if data.SQL != costQuery {
+		c.own.Add(1)
+	}
+	return ctx
+}
+
+func (*costTracer) TracePrepareEnd(context.Context, *pgx.Conn, pgx.TracePrepareEndData) {}
 func (*costTracer) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData)     {}
 func (*costTracer) TraceBatchQuery(context.Context, *pgx.Conn, pgx.TraceBatchQueryData) {}
 func (*costTracer) TraceBatchEnd(context.Context, *pgx.Conn, pgx.TraceBatchEndData)     {}
@@ -87,14 +101,18 @@ func TestCostOfAMessage(t *testing.T) {
 		db.SetMaxIdleConns(100) // Once a pool has closed an idle connection, the store chains only while another one is idle.
 		return db
 	}
+	defaultPool := func(pool *pgxpool.Pool) *sql.DB { return stdlib.OpenDB(*pool.Config().ConnConfig) }
 	for name, test := range map[string]struct {
 		consume func(*testing.T, *pgxpool.Pool)
-		want    cost
+		want    []cost // any of these
 	}{
-		"inboxpgx":               {onPgx, cost{1, 5}},
-		"inboxsql":               {onSQL(nil, ownPool), cost{1, 1}},
-		"inboxsql, NoChaining":   {onSQL(&inboxsql.Config{NoChaining: true}, ownPool), cost{4, 4}},
-		"inboxsql on a pgx pool": {onSQL(nil, func(pool *pgxpool.Pool) *sql.DB { return stdlib.OpenDBFromPool(pool) }), cost{2, 2}},
+		"inboxpgx":               {onPgx, []cost{{1, 5}}},
+		"inboxsql":               {onSQL(nil, ownPool), []cost{{1, 1}}},
+		"inboxsql, NoChaining":   {onSQL(&inboxsql.Config{NoChaining: true}, ownPool), []cost{{4, 4}}},
+		"inboxsql on a pgx pool": {onSQL(nil, func(pool *pgxpool.Pool) *sql.DB { return stdlib.OpenDBFromPool(pool) }), []cost{{2, 2}}},
+		// Whether a connection is idle, and so whether the store chains, depends on the workers' timing.
+		"inboxsql on the default pool":             {onSQL(nil, defaultPool), []cost{{1, 1}, {2, 2}}},
+		"inboxsql on the default pool, NoChaining": {onSQL(&inboxsql.Config{NoChaining: true}, defaultPool), []cost{{4, 4}}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -102,8 +120,68 @@ func TestCostOfAMessage(t *testing.T) {
 			test.consume(t, pgtest.Schema(t, servers.Postgres(t)).Pool(t, func(c *pgxpool.Config) { c.MaxConns, c.ConnConfig.Tracer = 12, tracer }))
 			// A connection's first COMMIT takes one more statement, so both counts decide the order.
 			slices.SortFunc(tracer.costs, func(a, b cost) int { return cmp.Or(a.roundTrips-b.roundTrips, a.statements-b.statements) })
-			if got := tracer.costs[messages/2]; got != test.want {
+			if got := tracer.costs[messages/2]; !slices.Contains(test.want, got) {
 				t.Errorf("a message costs %+v, want %+v", got, test.want)
+			}
+		})
+	}
+}
+
+// By default database/sql keeps two idle connections. A burst opens the others anew, and statements have to be
+// prepared on each: three by the store, or with NoChaining two by pgx.
+func TestCostOfABurst(t *testing.T) {
+	t.Parallel()
+	const burst, reopened = 16, 14
+	for name, test := range map[string]struct {
+		cfg      inboxsql.Config
+		keepsAll bool
+		atMost   int64
+	}{
+		"enough idle connections":  {keepsAll: true, atMost: 2 * burst},
+		"default pool":             {atMost: 2*burst + 3*reopened},
+		"default pool, NoChaining": {cfg: inboxsql.Config{NoChaining: true}, atMost: 4*burst + 2*reopened},
+	} {
+		t.Run(name, func(t *testing.T) { //nolint:paralleltest // Each takes many of the server's connections.
+			tracer := &costTracer{since: map[*pgx.Conn]cost{}}
+			config := orFatal(pgx.ParseConfig(pgtest.Schema(t, servers.Postgres(t)).Address(t)))(t)
+			config.Tracer = tracer
+			db := stdlib.OpenDB(*config)
+			t.Cleanup(func() { _ = db.Close() })
+			if test.keepsAll {
+				db.SetMaxIdleConns(burst)
+			}
+			allRun := map[string]func(){} // by body
+			handler := func(ctx context.Context, tx *sql.Tx, m *inbox.Message) error {
+				allRun[string(m.Body)]()
+				_, err := tx.ExecContext(ctx, costQuery, m.MessageKey)
+				return err
+			}
+			store := orFatal(inboxsql.NewWithConfig(db, &test.cfg))(t)
+			consumer := orFatal(inbox.New(store, "burst", keyfunc.JSON("id"), handler, &inbox.Config{Logger: discard}))(t)
+			var costs []int64
+			for messages := range slices.Chunk(numberedMessages(3*burst), burst) {
+				var arrived, calls sync.WaitGroup
+				arrived.Add(burst)
+				for _, m := range messages {
+					allRun[string(m.Body)] = sync.OnceFunc(func() {
+						arrived.Done()
+						arrived.Wait()
+					})
+				}
+				for _, m := range messages {
+					calls.Go(func() {
+						if _, err := consumer.Process(t.Context(), m); err != nil {
+							t.Error(err)
+							allRun[string(m.Body)]()
+						}
+					})
+				}
+				calls.Wait()
+				costs = append(costs, tracer.own.Swap(0))
+			}
+			t.Logf("round trips of each burst: %v", costs)
+			if got := slices.Min(costs); got > test.atMost { // The first also registers the consumer.
+				t.Errorf("a burst takes %d round trips, want at most %d", got, test.atMost)
 			}
 		})
 	}
