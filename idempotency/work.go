@@ -114,7 +114,7 @@ func (w *work[Tx]) run() {
 	ctx = context.WithValue(e.chi.restore(ctx), requestKey{}, e)
 	ctx = cause.With(ctx, cause.Cause{
 		Tenant: e.claim.Tenant, Consumer: e.claim.Consumer, MessageKey: e.claim.MessageKey, Headers: e.message.Headers,
-		After: &w.registered, Scope: &w.scope,
+		After: &w.registered, Scope: &w.scope, Logger: w.middleware.cfg.Logger,
 	})
 	w.scope.Open = func(ctx context.Context) (any, error) { return w.open(ctx) }
 	defer func() { _ = w.scope.End() }() // settle reports the error.

@@ -59,7 +59,7 @@ func millis(t time.Time) string { return strconv.FormatInt(t.UnixMilli(), 10) }
 // message key, and has a tenant only if all its messages share it.
 func (c *Consumer[Tx]) withCause(ctx context.Context, tx Tx, messages []*Message) context.Context {
 	m := messages[0]
-	from := cause.Cause{Tenant: m.Tenant, Consumer: m.Consumer}
+	from := cause.Cause{Tenant: m.Tenant, Consumer: m.Consumer, Logger: c.cfg.Logger}
 	switch {
 	case len(messages) == 1:
 		from.MessageKey = m.MessageKey

@@ -97,7 +97,7 @@ func CausedBy(ctx context.Context, m *inbox.Message) context.Context {
 	from := cause.From(ctx)
 	return cause.With(ctx, cause.Cause{
 		Tenant: m.Tenant, Consumer: m.Consumer, MessageKey: m.MessageKey, Headers: m.Headers,
-		OfSeveral: from.Run != nil, Run: from.Run, After: from.After, Scope: from.Scope, Committed: from.Committed,
+		OfSeveral: from.Run != nil, Run: from.Run, After: from.After, Scope: from.Scope, Logger: from.Logger, Committed: from.Committed,
 	})
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"database/sql"
 	sqldriver "database/sql/driver"
-	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -18,10 +17,11 @@ import (
 type JoinConfig struct {
 	// PoolOutsideHandlers sends a call to the pool if its context belongs to no handler, or to a handler on
 	// another pool. Set it for repositories that other code shares. A handler's call without its context then
-	// commits by itself, and every retry repeats it; inboxtest.Once finds that.
+	// runs outside its transaction: every retry repeats a write, and a read misses the handler's own writes.
+	// inboxtest.Once finds only such a write. A test of the handler without this setting finds both.
 	//
-	// Default false: such a call returns an error. The store cannot tell which handler has dropped its context,
-	// so the attempts of all handlers that are running on the pool fail too.
+	// Default false: such a call returns an error with the caller's file and line. The store cannot tell which handler
+	// has dropped its context, so the attempts of all handlers that are running on the pool fail too.
 	PoolOutsideHandlers bool
 }
 
@@ -29,11 +29,13 @@ type JoinConfig struct {
 // context belongs to, under the rules of that handler's *sql.Tx. BeginTx begins a savepoint. The handler can be that of a
 // consumer, a webhook, an idempotency.Middleware or a pipeline.Tx step, on any Store of the same pool.
 //
+// A call waits for the open transactions of the handler's other goroutines, unless they stay idle.
 // If a call cannot have the result that it has on the pool, the run fails and commits nothing, even if the handler
 // ignores the error. docs/use-it-with.md lists these cases, and the differences that remain.
 //
 // The context of an inbox.AfterCommit function uses the pool. That of a finished run, or of a pipeline outside its Tx
-// steps, gets an error. Ping, Prepare and the query for the server's version work with any context.
+// steps, gets an error, and the former also a warning in the handler's log. Ping, Prepare and a query of no table, such as
+// "select 1", need no handler.
 //
 // The result is safe for concurrent use. It has no connections of its own, so set limits on the pool and not on it.
 // Closing it leaves the pool open.
@@ -44,11 +46,7 @@ func (s *Store) JoinedDB(cfg *JoinConfig) *sql.DB {
 	return db
 }
 
-const remedyContext = "pass the handler's context to every call; for other code, use the pool or set JoinConfig.PoolOutsideHandlers"
-
 var (
-	errNoHandler = errors.New("inboxsql: the context of this call on JoinedDB belongs to no handler: " + remedyContext)
-	errStrayCall = errors.New("JoinedDB refused a call without a handler's context while this handler ran: " + remedyContext)
 	errOtherPool = fmt.Errorf("inboxsql: %w: the handler runs on another pool than this JoinedDB: take JoinedDB from the handler's store, "+
 		"and use the pool for another database", driver.ErrRefused)
 	errNoStep = fmt.Errorf("inboxsql: %w: a pipeline has none outside of its Tx steps: use the context that pipeline.Tx gives "+
@@ -77,8 +75,7 @@ func (d joinedDriver) runOf(ctx context.Context) (*run, error) {
 	if d.usesPool || from.Committed {
 		return nil, nil
 	}
-	d.store.running.noteStrayCall()
-	return nil, errNoHandler
+	return nil, d.store.running.refuseStrayCall()
 }
 
 func (d joinedDriver) runInScope(ctx context.Context, scope *cause.Scope) (*run, error) {
@@ -104,7 +101,8 @@ var runsOfPools weakmap.Map[poolRuns]
 type poolRuns struct {
 	mu        sync.Mutex
 	byTx      map[*sql.Tx]*run
-	strayCall time.Time // when a JoinedDB last returned errNoHandler
+	strayCall time.Time // the last one, see refuseStrayCall
+	straySite string
 }
 
 func (p *poolRuns) add(r *run) {
@@ -126,20 +124,4 @@ func (p *poolRuns) find(tx *sql.Tx) *run {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.byTx[tx]
-}
-
-func (p *poolRuns) noteStrayCall() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.strayCall = time.Now()
-}
-
-// strayCallSince returns errStrayCall if a handler that began at start may have ignored errNoHandler.
-func (p *poolRuns) strayCallSince(start time.Time) error {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.strayCall.Before(start) {
-		return nil
-	}
-	return errStrayCall
 }

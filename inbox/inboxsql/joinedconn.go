@@ -5,7 +5,6 @@ import (
 	"database/sql"
 	sqldriver "database/sql/driver"
 	"errors"
-	"regexp"
 
 	"github.com/ackafter/ackafter/inbox/internal/dialect"
 	"github.com/ackafter/ackafter/internal/cause"
@@ -16,6 +15,7 @@ type joinedConn struct {
 	driver joinedDriver
 	tx     *joinedTx // nil outside a transaction
 	pooled *sql.Conn // kept while the joinedConn is in use, so that a *sql.Conn stays on one session
+	inRun  *checkout // likewise, for a handler
 }
 
 var (
@@ -30,28 +30,29 @@ var (
 
 // joinedTx is a transaction on a JoinedDB. It has either inner or onPool.
 type joinedTx struct {
-	conn   *joinedConn
-	inner  *innerTx
-	onPool *sql.Tx
+	conn    *joinedConn
+	inner   *innerTx
+	onPool  *sql.Tx
+	handler cause.Cause // of the context of BeginTx
 }
 
 // sender sends one statement.
 type sender func(context.Context, dialect.Querier) error
 
-// asksForVersion matches what ORMs send when they open.
-var asksForVersion = regexp.MustCompile(`(?i)^\s*select\s+(sqlite_)?version\(\)[\s;]*$`)
-
 // route calls send with the place where a statement has to run.
-func (c *joinedConn) route(ctx context.Context, query string, send sender) error {
-	scope := cause.From(ctx).Scope
+func (c *joinedConn) route(ctx context.Context, query string, send sender) (err error) {
+	from := cause.From(ctx)
+	scope := from.Scope
 	switch {
 	case c.tx != nil && c.tx.inner != nil:
-		return c.tx.inner.run.sendJoined(ctx, c.tx.inner, send)
+		inner := c.tx.inner
+		return warnIfLate(ctx, &c.tx.handler, inner.run.sendJoined(ctx, &joinedCall{from: inner.from, owner: inner}, send))
 	case c.tx != nil && scope == nil:
 		return send(ctx, c.tx.onPool)
-	case scope == nil && asksForVersion.MatchString(query):
-		return send(ctx, c.driver.store.db)
+	case scope == nil && (c.driver.usesPool || c.driver.store.usageOf(query).NeedsNoTransaction()):
+		return c.onPool(ctx, func() error { return send(ctx, c.pooled) })
 	}
+	defer func() { err = warnIfLate(ctx, &from, err) }()
 	r, err := c.driver.runOf(ctx)
 	switch {
 	case err != nil:
@@ -59,7 +60,7 @@ func (c *joinedConn) route(ctx context.Context, query string, send sender) error
 	case r != nil && c.tx != nil:
 		return scope.Refuse(errPoolTx)
 	case r != nil:
-		return r.sendJoined(ctx, nil, send)
+		return r.sendJoined(ctx, &joinedCall{from: c.checkoutIn(r)}, send)
 	case c.tx != nil:
 		return send(ctx, c.tx.onPool)
 	}
@@ -84,7 +85,18 @@ func (c *joinedConn) onPool(ctx context.Context, use func() error) (err error) {
 	return err
 }
 
+func (c *joinedConn) checkoutIn(r *run) *checkout {
+	if c.inRun == nil || c.inRun.run != r {
+		c.inRun = &checkout{run: r}
+	}
+	return c.inRun
+}
+
 func (c *joinedConn) release() {
+	if c.inRun != nil {
+		c.inRun.returned.Store(true)
+		c.inRun = nil
+	}
 	if c.pooled != nil {
 		_ = c.pooled.Close() // After ErrBadConn it is already closed.
 		c.pooled = nil
@@ -140,14 +152,14 @@ func (c *joinedConn) Prepare(query string) (sqldriver.Stmt, error) {
 }
 
 func (c *joinedConn) BeginTx(ctx context.Context, o sqldriver.TxOptions) (sqldriver.Tx, error) {
+	tx := &joinedTx{conn: c, handler: cause.From(ctx)}
 	r, err := c.driver.runOf(ctx)
 	if err != nil {
-		return nil, err
+		return nil, warnIfLate(ctx, &tx.handler, err)
 	}
-	tx := &joinedTx{conn: c}
 	options := &sql.TxOptions{Isolation: sql.IsolationLevel(o.Isolation), ReadOnly: o.ReadOnly}
 	if r != nil {
-		tx.inner, err = r.beginInner(ctx, options)
+		tx.inner, err = r.beginInner(ctx, c.checkoutIn(r), options)
 	} else {
 		err = c.onPool(ctx, func() (err error) {
 			tx.onPool, err = c.pooled.BeginTx(ctx, options)
@@ -155,7 +167,7 @@ func (c *joinedConn) BeginTx(ctx context.Context, o sqldriver.TxOptions) (sqldri
 		})
 	}
 	if err != nil {
-		return nil, err
+		return nil, warnIfLate(ctx, &tx.handler, err)
 	}
 	c.tx = tx
 	return tx, nil

@@ -36,6 +36,14 @@ func (l *link) do(ctx context.Context, query string, call func(ctx context.Conte
 		return err
 	}
 	defer l.session.unlock()
+	if isJoined(ctx) {
+		if errors.Is(ctx.Err(), context.Canceled) {
+			return ctx.Err() // Nothing was sent, so the run goes on.
+		}
+		var stop context.CancelFunc
+		ctx, stop = l.interruptible(ctx)
+		defer stop()
+	}
 	l.bufferOpenRows(ctx)
 	if err := l.closeEmptyRows(ctx); err != nil {
 		return err
@@ -127,11 +135,19 @@ func (l *link) statementContext(ctx context.Context) (context.Context, func()) {
 	if l.run == nil {
 		return l.session.watch(l.session.ownContext(ctx))
 	}
-	limited, cancel := interruptible(ctx)
-	unhook := context.AfterFunc(l.session.runsCtx, cancel)
+	limited, cancel := l.interruptible(ctx)
 	watched, stop := l.session.watch(limited)
 	return watched, func() {
 		stop()
+		cancel()
+	}
+}
+
+// interruptible returns a context for a handler's statement that cancelRuns ends.
+func (l *link) interruptible(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := withoutJoinedCancel(ctx)
+	unhook := context.AfterFunc(l.session.runsCtx, cancel)
+	return ctx, func() {
 		unhook()
 		cancel()
 	}
@@ -186,6 +202,7 @@ func (l *link) record(ctx context.Context, query string, err error) error {
 	open := l.rowsOpen()
 	if l.run != nil && !l.run.over { // database/sql may close rows after the batch has judged the run.
 		l.run.locks.Received(err, !open)
+		l.run.inner.noteActivity()
 	}
 	busy := err != nil && open
 	if busy && errors.Is(err, sqldriver.ErrBadConn) {

@@ -329,6 +329,9 @@ func (s *session) closeRun(ctx context.Context, r *run) error {
 	if err := s.lock(ctx); err != nil {
 		return err
 	}
+	if err := r.awaitCanceled(ctx); err != nil {
+		return err
+	}
 	s.closeRunLocked(ctx, r)
 	s.unlock()
 	r.cancel()

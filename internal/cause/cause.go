@@ -4,6 +4,7 @@ package cause
 
 import (
 	"context"
+	"log/slog"
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/internal/aftercommit"
@@ -22,6 +23,8 @@ type Cause struct {
 	After *aftercommit.List
 	// Scope is nil outside a handler.
 	Scope *Scope
+	// Logger is that of the consumer or the middleware.
+	Logger *slog.Logger
 	// Committed marks the context of a function of inbox.AfterCommit.
 	Committed bool
 }

@@ -11,10 +11,11 @@ type Scope struct {
 	// Open, if set, returns the transaction, and begins it if necessary.
 	Open func(context.Context) (any, error)
 
-	tx      any    // The context cannot name the store's transaction type.
-	outer   *Scope // of the pipeline's handler or the request, for a step
-	ended   atomic.Bool
-	refusal atomic.Pointer[error]
+	tx          any    // The context cannot name the store's transaction type.
+	outer       *Scope // of the pipeline's handler or the request, for a step
+	ended       atomic.Bool
+	hadLateCall atomic.Bool
+	refusal     atomic.Pointer[error]
 }
 
 // WithScope returns the context for a part of a handler that has the transaction tx, or none if that is nil.
@@ -49,6 +50,9 @@ func (s *Scope) End() error {
 
 // HasEnded reports whether End was called.
 func (s *Scope) HasEnded() bool { return s.ended.Load() }
+
+// IsFirstLateCall is true once, at its first call after End.
+func (s *Scope) IsFirstLateCall() bool { return s.HasEnded() && !s.hadLateCall.Swap(true) }
 
 func (s *Scope) outermost() *Scope {
 	for s.outer != nil {

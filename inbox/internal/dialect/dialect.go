@@ -45,6 +45,9 @@ type Dialect interface {
 	Transact(ctx context.Context, db *sql.DB, readOnly bool, fn func(Querier) error) error
 	// Attach returns the handlers' transactions on a session.
 	Attach(s *Session) Tx
+	// Definitions returns a query with one text column, for the SQL that runs when a statement uses the table, view or function
+	// of that lower-case name. The name needs no escaping. See also GeneratesID.
+	Definitions(name string) string
 
 	// Explain adds driver.ErrNoSchema to err if the tables are missing.
 	Explain(ctx context.Context, q Querier, err error) error

@@ -1,6 +1,7 @@
 package sqltext
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 )
@@ -15,31 +16,26 @@ type Usage struct {
 	SessionLock bool // it takes a named lock that does not end with the transaction
 	OnCommit    bool // it creates a temporary table that a commit empties or drops
 
+	Session SessionUsage
+
+	// Function is the first function of a query that is not known to only read.
+	Function string
+
 	opaque  bool     // it may do anything to any table, as a call of a function can
+	hasFrom bool     // it selects from something
 	targets []string // the names that follow FROM, INTO and the like
 	names   []string // all its names
+	calls   []string // the unknown names that precede a parenthesis
 }
 
 // MayWrite reports whether a rollback could undo something of the text.
 func (u Usage) MayWrite() bool { return u.Changes || u.opaque }
 
-// Hides reports whether an open transaction that has sent u would hide rows from other, or make it wait.
-func (u Usage) Hides(other Usage) bool {
-	bothOnlyInsert := !u.Reads && !other.Reads
-	otherWaitsForLocks := other.MayWrite() || other.Locks
-	holdsRows := u.MayWrite() || (u.Locks && otherWaitsForLocks)
-	if bothOnlyInsert || !holdsRows {
-		return false
-	}
-	sharesTable := slices.ContainsFunc(u.targets, func(table string) bool { return slices.Contains(other.names, table) })
-	return sharesTable || u.opaque || other.opaque
-}
+// Objects returns the tables, views and functions that the text may use.
+func (u Usage) Objects() []string { return slices.Concat(u.targets, u.calls) }
 
-// harmless lists the words that may precede a parenthesis in a query that only reads.
-var harmless = strings.Fields(`select from join lateral on using where and or not in exists any all some as by having when then else case
-	union intersect except distinct values over filter between like limit offset materialized row array cast index
-	count sum min max avg coalesce ifnull nullif greatest least lower upper length trim concat substring abs round
-	now date date_trunc extract unnest array_agg string_agg group_concat json_agg jsonb_agg row_number last_insert_id version`)
+// NeedsNoTransaction reports whether the text uses neither a table nor what other statements leave on the session, as in "select 1".
+func (u Usage) NeedsNoTransaction() bool { return !u.MayWrite() && !u.hasFrom && !u.Session.isUsed }
 
 // UsageOf reads a text in the syntax of MySQL, or else in that of PostgreSQL and SQLite.
 func UsageOf(sql string, isMySQL bool) Usage {
@@ -55,7 +51,10 @@ func UsageOf(sql string, isMySQL bool) Usage {
 			statement = append(statement, t)
 			continue
 		}
-		u.addStatement(statement)
+		if len(statement) > 0 {
+			u.addStatement(statement)
+			u.Session.addStatement(statement, isMySQL)
+		}
 		if t.kind == endOfText {
 			return u
 		}
@@ -64,20 +63,25 @@ func UsageOf(sql string, isMySQL bool) Usage {
 }
 
 func (u *Usage) addStatement(tokens []token) {
-	if len(tokens) == 0 || tokens[0].is("savepoint", "release", "rollback", "set", "show") {
+	if tokens[0].is("savepoint", "release", "rollback", "set", "show") {
 		return
 	}
 	changes := tokens[0].is("replace", "copy", "truncate")
-	var callsFunction, atTarget bool
+	earlierCalls := len(u.calls)
+	var atTarget bool
 	var previous token
-	for _, t := range tokens {
+	for i, t := range tokens {
 		isLockMode := t.is("update", "share") && previous.is("for", "key", "in")
 		u.Locks = u.Locks || isLockMode
 		u.SessionLock = u.SessionLock || t.is("get_lock", "pg_advisory_lock", "pg_try_advisory_lock", "pg_advisory_lock_shared", "pg_try_advisory_lock_shared")
 		u.OnCommit = u.OnCommit || (previous.is("commit") && t.is("delete", "drop"))
 		u.Reads = u.Reads || t.is("select", "update", "conflict", "ignore")
 		changes = changes || (t.is("insert", "update", "delete", "merge") && !isLockMode)
-		callsFunction = callsFunction || (t.isSymbol('(') && previous.name() != "" && !previous.is(harmless...))
+		startsSource := previous.is("from", "table") && !t.is("dual", "now", "current_timestamp") // The last two are for EXTRACT.
+		u.hasFrom = u.hasFrom || startsSource
+		if t.isSymbol('(') && endsInUnknownFunction(tokens[:i]) {
+			u.calls = append(u.calls, previous.name())
+		}
 
 		if name := t.name(); name != "" {
 			u.names = append(u.names, name)
@@ -94,6 +98,10 @@ func (u *Usage) addStatement(tokens []token) {
 		previous = t
 	}
 	isQuery := tokens[0].is("select", "with", "values", "table") || tokens[0].isSymbol('(')
+	callsFunction := len(u.calls) > earlierCalls
+	if isQuery && callsFunction && !changes {
+		u.Function = cmp.Or(u.Function, u.calls[earlierCalls])
+	}
 	onlyReads := isQuery && !callsFunction
 	u.Changes = u.Changes || changes
 	u.opaque = u.opaque || (!changes && !onlyReads)

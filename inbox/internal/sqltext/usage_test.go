@@ -40,7 +40,9 @@ func TestHides(t *testing.T) {
 		{`select pg_advisory_xact_lock(1)`, `select n from b`, true},
 		{`select n from a`, `delete from a`, false},
 	} {
-		if got := UsageOf(c.held, false).Hides(UsageOf(c.other, false)); got != c.want {
+		var held Holdings
+		held.Add(UsageOf(c.held, false))
+		if got := held.Hides(UsageOf(c.other, false)); got != c.want {
 			t.Errorf("%s, then %s: %v, want %v", c.held, c.other, got, c.want)
 		}
 	}

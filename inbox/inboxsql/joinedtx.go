@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
@@ -21,34 +22,52 @@ import (
 // undo. The session's lock guards all of that.
 type innerTx struct {
 	run      *run
+	from     *checkout
 	readOnly bool
+	canceled <-chan struct{} // of the context of BeginTx
 	ended    chan struct{}
 
 	savepoint  string // empty while it has none
+	setAfter   int    // the number of the last statement before the savepoint
 	firstWrite int    // the index in innerTxs.writers at which the savepoint begins
 	outermost  bool   // the savepoint was set before that of the run, see run.unsaved
 
-	held        map[string]sqltext.Usage // its statements that write or lock, by text
-	oldSnapshot bool                     // see checkSnapshot
+	goroutine goroutineID // that of its first statement, or of its latest lock
+	isAwaited bool        // a call waits for its turn
+	held      sqltext.Holdings
+	lastLock  int            // the number of its last statement with a lock that a rollback would release
+	named     map[string]int // the numbers of the statements that have set its own savepoints
+	hasSet    bool
+
+	oldSnapshot bool // see checkSnapshot
 	hasLocked   bool
 }
 
-// innerTxs is the state of a run's inner transactions.
+// innerTxs is the state of a run's calls on a JoinedDB.
 type innerTxs struct {
+	statements     int        // counts the run's statements, from the first on a JoinedDB
 	stack          []*innerTx // those with a savepoint, in its order; an ended one stays while a later one is open
 	writers        []*innerTx // who has written while the stack was not empty; nil stands for a statement outside of them
 	lastSender     *innerTx   // of the latest statement, or of the one that has failed
 	temporaryOwner *innerTx   // the one that may use ON COMMIT
 	hasSnapshot    bool       // see checkSnapshot
+
+	idleSince time.Time
+	idleWait  time.Duration // see maxIdleWait
+
+	inForce     *checkout // whose settings the session has
+	lastSlot    int       // see dialect.Settings
+	inserts     map[string]insertion
+	definitions map[string]definition
 }
 
 var (
-	errForeignWrite = errors.New("inboxsql: the rollback of a transaction on JoinedDB would also undo a write that was made outside of it: " +
-		"make that write before the transaction begins or after it ends, and run transactions one after another")
+	errForeignWrite = errors.New("inboxsql: the rollback of a transaction on JoinedDB would also undo a write, a lock or a SET from outside of it: " +
+		"send that before the transaction begins or after it ends, and run transactions one after another")
 	errLeftOpen = errors.New("the handler has left a transaction on JoinedDB open: commit it or roll it back")
 )
 
-func (r *run) beginInner(ctx context.Context, o *sql.TxOptions) (*innerTx, error) {
+func (r *run) beginInner(ctx context.Context, from *checkout, o *sql.TxOptions) (*innerTx, error) {
 	if err := r.session.lock(ctx); err != nil {
 		return nil, err
 	}
@@ -59,7 +78,7 @@ func (r *run) beginInner(ctx context.Context, o *sql.TxOptions) (*innerTx, error
 	if !r.store.provides(o.Isolation) {
 		return nil, r.refuse(fmt.Errorf("inboxsql: %w: BeginTx asks for the isolation level %v: %s", driver.ErrRefused, o.Isolation, sqlstore.RemedyIsolation))
 	}
-	return &innerTx{run: r, readOnly: o.ReadOnly, ended: make(chan struct{}), held: map[string]sqltext.Usage{}}, nil
+	return &innerTx{run: r, from: from, readOnly: o.ReadOnly, canceled: ctx.Done(), ended: make(chan struct{})}, nil
 }
 
 // provides reports whether code that was written for a level is correct in a handler's transaction. REPEATABLE READ is
@@ -84,6 +103,7 @@ func (t *innerTx) setSavepoint(ctx context.Context) error {
 		return r.refuseAfterFailure()
 	}
 	t.savepoint = "ackafter_inner_" + strconv.Itoa(len(r.inner.stack))
+	t.setAfter = r.inner.statements
 	t.firstWrite = len(r.inner.writers)
 	t.outermost = r.unsaved
 	t.oldSnapshot = r.inner.hasSnapshot
@@ -91,11 +111,15 @@ func (t *innerTx) setSavepoint(ctx context.Context) error {
 	return t.send(ctx, "savepoint "+t.savepoint)
 }
 
-// send sends a statement about the savepoint. The run cannot go on after its failure.
+// send sends a statement about the savepoint.
 func (t *innerTx) send(ctx context.Context, query string) error {
-	s := t.run.session
-	if err := s.execLocked(ctx, t.run.store.sql.Expand("{alone "+query+"}")); err != nil {
-		return t.run.refuse(s.checkError(ctx, err, false))
+	return t.run.send(ctx, t.run.store.sql.Expand("{alone "+query+"}"))
+}
+
+// send sends a statement of the store for a JoinedDB. The run cannot go on after its failure.
+func (r *run) send(ctx context.Context, query string) error {
+	if err := r.session.execLocked(ctx, query); err != nil {
+		return r.refuse(r.session.checkError(ctx, err, false))
 	}
 	return nil
 }
@@ -107,6 +131,7 @@ func (t *innerTx) end(how func(*innerTx, context.Context) error) error {
 		return errRunOver
 	}
 	defer r.session.unlock()
+	r.inner.countIdleTime()
 	close(t.ended)
 	ctx, cancel := r.store.withTimeout(r.session.runsCtx, 0)
 	defer cancel()
@@ -117,6 +142,9 @@ func (t *innerTx) end(how func(*innerTx, context.Context) error) error {
 	}
 	if l.rowsOpen() {
 		return r.refuse(fmt.Errorf("inboxsql: %w", errRowsOpen))
+	}
+	if err := r.useSettingsOf(ctx, t.from); err != nil {
+		return err
 	}
 	if err := how(t, ctx); err != nil {
 		return err
@@ -139,6 +167,7 @@ func (t *innerTx) commit(ctx context.Context) error {
 	failed := t.run.failed
 	switch {
 	case failed == nil:
+		t.takeSettings() // They stay for the handler's later statements and deferred triggers.
 		return nil
 	case sqlstate.Of(failed) == "":
 		return t.run.refuseAfterFailure()
@@ -152,12 +181,18 @@ func (r *run) refuseAfterFailure() error {
 
 func (t *innerTx) rollBack(ctx context.Context) error {
 	r := t.run
+	settings := t.takeSettings()
+	hasOnlyRead := r.failed == nil && !t.hasWritten()
+	undoesSet := t.hasSet && r.store.isPostgres()
+	isAlone := r.inner.stack[len(r.inner.stack)-1] == t && !t.enclosesForeignWork()
 	switch {
-	case r.failed == nil && !t.hasWritten():
+	case hasOnlyRead && !undoesSet:
 		return nil
+	case hasOnlyRead && !isAlone:
+		return r.exchange(ctx, settings)
 	case r.failed != nil && !t.canUndoFailure():
 		return r.refuseAfterFailure()
-	case t.enclosesForeignWrite():
+	case t.enclosesForeignWork():
 		return r.refuse(errForeignWrite)
 	}
 	r.inner.writers = r.inner.writers[:t.firstWrite]
@@ -199,8 +234,23 @@ func (t *innerTx) release(ctx context.Context) error {
 
 func (t *innerTx) hasWritten() bool { return slices.Contains(t.run.inner.writers[t.firstWrite:], t) }
 
-func (t *innerTx) enclosesForeignWrite() bool {
-	return slices.ContainsFunc(t.run.inner.writers[t.firstWrite:], func(writer *innerTx) bool { return writer != t })
+// enclosesForeignWork reports whether a rollback to the savepoint would undo another's write, or release an open transaction's lock.
+func (t *innerTx) enclosesForeignWork() bool {
+	in := &t.run.inner
+	isForeign := func(writer *innerTx) bool { return writer != t }
+	wouldLoseLock := func(other *innerTx) bool { return other != t && other.isOpen() && other.lastLock > t.setAfter }
+	return slices.ContainsFunc(in.writers[t.firstWrite:], isForeign) || slices.ContainsFunc(in.stack, wouldLoseLock)
+}
+
+// addWriter records a write. Consecutive ones under the same savepoint take one entry.
+func (in *innerTxs) addWriter(writer *innerTx) {
+	if len(in.stack) == 0 {
+		return
+	}
+	recent := in.writers[in.stack[len(in.stack)-1].firstWrite:]
+	if len(recent) == 0 || recent[len(recent)-1] != writer {
+		in.writers = append(in.writers, writer)
+	}
 }
 
 // checkEnded returns an error if the run would commit the writes of an open transaction.

@@ -6,21 +6,16 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/sqltext"
 )
 
 // All calls of a handler on a JoinedDB share one session, where no lock keeps them apart and each sees the others'
-// writes. This file stands in for that isolation: a statement waits while another inner transaction holds one of its tables.
-
-// maxOverlapWait ends that wait, because the holder may be the waiting goroutine itself.
-const maxOverlapWait = 2 * time.Second
+// writes. So they take turns, see joinedturns.go. A call that has to run beside an open transaction gets its own settings,
+// see joinedsettings.go, and fails the run if it would get another call's id or savepoint, see joinedstate.go.
 
 var (
-	errOverlap = errors.New("inboxsql: a statement on JoinedDB uses a table that another open transaction of the handler has changed or locked: " +
-		"send it in that transaction, or after its end")
 	errSessionLock = fmt.Errorf("inboxsql: %w: a session's lock on JoinedDB would be released before the commit, and protect nothing: "+
 		"use SELECT ... FOR UPDATE or pg_advisory_xact_lock in a transaction", driver.ErrRefused)
 	errOnCommit = fmt.Errorf("inboxsql: %w: ON COMMIT acts only when the handler ends, so one transaction on JoinedDB can use it: "+
@@ -32,14 +27,20 @@ var (
 		"lock's last holder wrote: add FOR UPDATE to it, or set Config.Isolation to another level than REPEATABLE READ", driver.ErrRefused)
 )
 
-// joinedKey marks the context of a statement that comes from a JoinedDB. Its value is the *innerTx, or a nil one.
+// joinedCall is a statement that comes from a JoinedDB. Its context has it under joinedKey.
+type joinedCall struct {
+	from      *checkout
+	owner     *innerTx // nil outside an inner transaction
+	goroutine goroutineID
+}
+
 type joinedKey struct{}
 
 func isJoined(ctx context.Context) bool { return ctx.Value(joinedKey{}) != nil }
 
-// interruptible returns a context that keeps only the deadline of a joined statement. Drivers close the connection at a
+// withoutJoinedCancel returns a context that keeps only the deadline of a joined statement. Drivers close the connection at a
 // cancellation, which on a pool is harmless, and as common as an errgroup.
-func interruptible(ctx context.Context) (context.Context, context.CancelFunc) {
+func withoutJoinedCancel(ctx context.Context) (context.Context, context.CancelFunc) {
 	if !isJoined(ctx) {
 		return context.WithCancel(ctx)
 	}
@@ -49,70 +50,80 @@ func interruptible(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithCancel(context.WithoutCancel(ctx))
 }
 
-// heldError asks sendJoined to wait. The link cannot, because database/sql keeps the run's *sql.Tx locked meanwhile.
-type heldError struct{ holder *innerTx }
-
-func (heldError) Error() string { return errOverlap.Error() }
-
-// sendJoined sends a statement of a JoinedDB. owner is nil outside an inner transaction.
-func (r *run) sendJoined(ctx context.Context, owner *innerTx, send sender) error {
-	ctx = context.WithValue(ctx, joinedKey{}, owner)
-	for {
-		err := send(ctx, r.tx)
-		held, mustWait := errors.AsType[heldError](err)
-		if !mustWait {
-			return err
-		}
-		select {
-		case <-held.holder.ended:
-			continue
-		case <-ctx.Done():
-		case <-time.After(maxOverlapWait):
-		}
-		<-r.session.sem
-		err = r.refuse(errOverlap)
-		r.session.unlock()
-		return err
-	}
-}
-
 // admit checks and records a handler's statement, from a JoinedDB or from its *sql.Tx. The caller holds the lock.
 func (r *run) admit(ctx context.Context, query string, effects sqltext.Effects) error {
-	owner, joined := ctx.Value(joinedKey{}).(*innerTx)
-	if !joined && len(r.inner.stack) == 0 {
+	call, joined := ctx.Value(joinedKey{}).(*joinedCall)
+	if !joined && r.inner.statements == 0 {
 		return nil
 	}
-	usage := r.store.texts.UsageOf(query, r.session.unguarded != nil)
+	if !joined {
+		call = new(joinedCall)
+	}
+	owner := call.owner
+	usage := r.store.usageOf(query)
+	locksRows := usage.Locks
 	if owner != nil && !owner.readOnly && usage.Reads && r.protectsPlainReads() {
 		usage.Locks = true
 	}
 	if joined {
-		if err := r.admitJoined(usage, owner); err != nil {
+		if err := r.admitJoined(ctx, call, usage); err != nil {
 			return err
 		}
+	}
+	if err := r.useSettingsOf(ctx, call.from); err != nil {
+		return err
 	}
 	if owner != nil {
-		if err := owner.admit(ctx, query, usage, effects); err != nil {
+		if err := owner.admit(ctx, call, usage, effects); err != nil {
 			return err
 		}
 	}
-	keepsSnapshot := r.session.preview != nil && r.session.preview.KeepsSnapshot()
-	if keepsSnapshot && isPlainRead(usage) {
-		r.inner.hasSnapshot = true
+	if err := r.saveSettings(ctx, call, usage.Session); err != nil {
+		return err
 	}
-	if r.failed == nil {
-		r.inner.lastSender = owner
-	}
-	// After a failure even a query counts, because on PostgreSQL it fails through no fault of its own.
-	mustNotBeUndone := usage.MayWrite() || r.failed != nil
-	if mustNotBeUndone && len(r.inner.stack) > 0 {
-		r.inner.writers = append(r.inner.writers, owner)
-	}
+	r.record(call, usage, locksRows)
 	return nil
 }
 
+// record notes a statement that is about to be sent.
+func (r *run) record(call *joinedCall, usage sqltext.Usage, locksRows bool) {
+	in := &r.inner
+	in.statements++
+	in.recordState(call, usage.Session)
+	concernsJoinedDB := call.from != nil || len(in.stack) > 0
+	if isPlainRead(usage) && concernsJoinedDB {
+		r.noteSnapshot()
+	}
+	if r.failed == nil {
+		in.lastSender = call.owner
+	}
+	// Only PostgreSQL's rollback to a savepoint releases locks and undoes SET.
+	isPostgres := r.store.isPostgres()
+	if isPostgres && locksRows && call.owner != nil {
+		call.owner.lastLock = in.statements
+	}
+	lastsForHandler := isPostgres && call.from == nil && (locksRows || usage.Session.HasSet)
+	// After a failure even a query counts, because on PostgreSQL it fails through no fault of its own.
+	mustNotBeUndone := usage.MayWrite() || lastsForHandler || r.failed != nil
+	if mustNotBeUndone {
+		in.addWriter(call.owner)
+	}
+}
+
+// noteSnapshot follows a plain read, see checkSnapshot.
+func (r *run) noteSnapshot() {
+	r.inner.hasSnapshot = r.session.preview != nil && r.session.preview.KeepsSnapshot()
+}
+
+func (s *Store) isMySQL() bool { return s.sql.Name == string(MySQL) }
+
+func (s *Store) isPostgres() bool { return s.sql.Name == string(PostgreSQL) }
+
+func (s *Store) usageOf(query string) sqltext.Usage { return s.texts.UsageOf(query, s.isMySQL()) }
+
 // admitJoined stops a statement that relies on a session or a commit of its own.
-func (r *run) admitJoined(usage sqltext.Usage, owner *innerTx) error {
+func (r *run) admitJoined(ctx context.Context, call *joinedCall, usage sqltext.Usage) error {
+	owner := call.owner
 	if usage.SessionLock {
 		return r.refuse(errSessionLock)
 	}
@@ -122,47 +133,34 @@ func (r *run) admitJoined(usage sqltext.Usage, owner *innerTx) error {
 			return r.refuse(errOnCommit)
 		}
 	}
-	if holder := r.inner.holderOf(usage, owner); holder != nil {
-		return heldError{holder}
+	if err := r.checkTurn(ctx, call, usage); err != nil {
+		return err
 	}
-	return nil
+	return r.checkState(ctx, call.from, usage.Session)
 }
 
 // protectsPlainReads reports whether a transaction can read a row without a lock and then write it, and lose no update.
 func (r *run) protectsPlainReads() bool {
 	s := r.store
-	isMySQL := r.session.unguarded != nil
-	return s.sql.Embedded || s.isolation == sql.LevelSerializable || (s.isolation >= sql.LevelRepeatableRead && !isMySQL)
+	return s.sql.Embedded || s.isolation == sql.LevelSerializable || (s.isolation >= sql.LevelRepeatableRead && !s.isMySQL())
 }
 
-// holderOf returns an open transaction, other than owner, that a statement has to wait for.
-func (in *innerTxs) holderOf(usage sqltext.Usage, owner *innerTx) *innerTx {
-	for _, t := range in.stack {
-		if t == owner || !t.isOpen() {
-			continue
-		}
-		for _, held := range t.held {
-			if held.Hides(usage) {
-				return t
-			}
-		}
+func (t *innerTx) admit(ctx context.Context, call *joinedCall, usage sqltext.Usage, effects sqltext.Effects) error {
+	if t.savepoint == "" || usage.Locks {
+		t.goroutine = call.goroutine.get()
 	}
-	return nil
-}
-
-func (t *innerTx) admit(ctx context.Context, query string, usage sqltext.Usage, effects sqltext.Effects) error {
 	if err := t.setSavepoint(ctx); err != nil {
 		return err
 	}
 	switch {
 	case t.readOnly && usage.Changes:
 		return t.run.refuse(errReadOnly)
-	case effects.RollsBackToSavepoint && t.enclosesForeignWrite():
+	case effects.RollsBackToSavepoint && t.enclosesForeignWork():
 		return t.run.refuse(errForeignWrite)
-	case usage.MayWrite(), usage.Locks:
-		t.held[query] = usage
 	}
-	return t.checkSnapshot(usage)
+	t.held.Add(usage)
+	t.hasSet = t.hasSet || usage.Session.HasSet
+	return cmp.Or(t.useSavepoints(usage.Session.Savepoints), t.checkSnapshot(usage))
 }
 
 // checkSnapshot is for MySQL's REPEATABLE READ, where the first plain read takes the snapshot. A transaction of its own

@@ -1,0 +1,150 @@
+package sqltext
+
+import "strings"
+
+// NextVal is among the Usage.Objects of a text that advances a sequence by name.
+const NextVal = "nextval"
+
+// SessionUsage is what an SQL text leaves on its session for later statements, and what it takes from earlier ones.
+type SessionUsage struct {
+	HasSet bool // it has a SET statement
+	// Settings are the settings that it assigns. On MySQL each begins with @ or @@. They are safe to put into SQL.
+	Settings []string
+	Inserts  []string // the tables into which it inserts, and NextVal
+
+	LastID   bool // it reads the session's last generated id
+	CurrVal  bool // it reads the session's last value of one sequence
+	RowCount bool // it reads a count of the session's last statement
+
+	Savepoints []SavepointUse
+
+	isUsed bool
+}
+
+// SavepointUse is a statement about a savepoint.
+type SavepointUse struct {
+	Name           string
+	Sets, Releases bool // otherwise it rolls back
+}
+
+func (s *SessionUsage) addStatement(tokens []token, isMySQL bool) {
+	first := tokens[0]
+	switch {
+	case first.is("savepoint", "release", "rollback"):
+		s.Savepoints = append(s.Savepoints, SavepointUse{Name: tokens[len(tokens)-1].name(), Sets: first.is("savepoint"), Releases: first.is("release")})
+	case isMySQL:
+		s.addVariables(tokens)
+	case first.is("set"):
+		s.addSetting(tokens)
+	}
+	for i, t := range tokens {
+		next := at(tokens, i+1)
+		isVariable := t.isSymbol('@') && !next.isSymbol('@') && !at(tokens, i-1).isSymbol('@')
+		s.isUsed = s.isUsed || isVariable || t.is("current_setting", "last_insert_id", "into")
+		if t.is("into") && next.name() != "" {
+			name, _ := dottedName(tokens, i+1)
+			s.Inserts = append(s.Inserts, name[strings.LastIndexByte(name, '.')+1:])
+		}
+		if next.isSymbol('(') {
+			s.addCall(t, !at(tokens, i+2).isSymbol(')'))
+		}
+	}
+	s.HasSet = s.HasSet || first.is("set")
+	s.isUsed = s.isUsed || s.HasSet || len(s.Savepoints) > 0
+}
+
+func (s *SessionUsage) addCall(function token, hasArguments bool) {
+	switch {
+	case hasArguments && function.is(NextVal, "last_insert_id"):
+		s.Inserts = append(s.Inserts, NextVal)
+	case hasArguments:
+		s.CurrVal = s.CurrVal || function.is("currval", "lastval")
+	case function.is("lastval", "last_insert_id", "last_insert_rowid"):
+		s.LastID = true
+	case function.is("row_count", "found_rows", "changes"):
+		s.RowCount = true
+	}
+}
+
+// settingsOfKeywords maps the first word of PostgreSQL's special forms of SET to their settings.
+var settingsOfKeywords = map[string]string{"role": "role", "time": "timezone", "schema": "search_path", "authorization": "session_authorization"}
+
+// addSetting reads PostgreSQL's SET.
+func (s *SessionUsage) addSetting(tokens []token) {
+	i := 1
+	for at(tokens, i).is("local", "session") && !at(tokens, i+1).isSymbol('.') {
+		i++
+	}
+	name, end := dottedName(tokens, i)
+	if next := at(tokens, end); !next.is("to") && !next.isSymbol('=') {
+		name = settingsOfKeywords[name]
+	}
+	if IsPlainName(name) && !strings.HasPrefix(name, "transaction_") { // Those cannot be set back.
+		s.Settings = append(s.Settings, name)
+	}
+}
+
+// addVariables reads MySQL's assignments: the list after SET or INTO, and the operator :=.
+func (s *SessionUsage) addVariables(tokens []token) {
+	isSet := tokens[0].is("set") && !at(tokens, 1).is("statement", "global", "persist")
+	inList := isSet
+	depth := 0
+	for i, t := range tokens {
+		precedesVariable := at(tokens, i+1).isSymbol('@')
+		inList = inList || (t.is("into") && precedesVariable)
+		precedesItem := inList && depth == 0 && (t.is("set", "into") || t.isSymbol(','))
+		switch {
+		case t.isSymbol('('):
+			depth++
+		case t.isSymbol(')'):
+			depth--
+		case precedesItem && (isSet || precedesVariable):
+			s.addVariable(tokens[i+1:])
+		case t.isSymbol('@') && at(tokens, i+2).isSymbol(':'):
+			s.addVariable(tokens[i:])
+		}
+	}
+}
+
+// addVariable reads the variable with which tokens begin.
+func (s *SessionUsage) addVariable(tokens []token) {
+	i := 0
+	for at(tokens, i).isSymbol('@') {
+		i++
+	}
+	isUserVariable := i == 1
+	if i == 0 && at(tokens, i).is("session", "local") {
+		i++
+	}
+	name, end := dottedName(tokens, i)
+	isAssigned := at(tokens, end).isSymbol('=') || at(tokens, end).isSymbol(':')
+	switch {
+	case !IsPlainName(name):
+	case isUserVariable:
+		s.Settings = append(s.Settings, "@"+name)
+	case isAssigned:
+		name = strings.TrimPrefix(strings.TrimPrefix(name, "session."), "local.")
+		if !strings.Contains(name, ".") {
+			s.Settings = append(s.Settings, "@@"+name)
+		}
+	}
+}
+
+// dottedName returns the name that begins at tokens[i], and the index that follows it.
+func dottedName(tokens []token, i int) (name string, end int) {
+	name = at(tokens, i).name()
+	for ; at(tokens, i+1).isSymbol('.'); i += 2 {
+		name += "." + at(tokens, i+2).name()
+	}
+	return name, i + 1
+}
+
+// IsPlainName reports whether a name has only letters, digits, underscores and dots.
+func IsPlainName(name string) bool {
+	for _, c := range []byte(name) {
+		if !isLetter(c) && !isDigit(c) && c != '.' {
+			return false
+		}
+	}
+	return name != ""
+}
