@@ -31,7 +31,7 @@ func (p sharedPool) Call(ctx context.Context, op string, fn func(ctx context.Con
 }
 
 func (p sharedPool) Read(ctx context.Context, queries ...sqlstore.Statement) error {
-	return p.withConn(ctx, func(run sqlstore.Runner) error { return run(ctx, sqlstore.OnPrimary(queries)...) })
+	return p.withConn(ctx, func(run sqlstore.Runner) error { return run(ctx, queries...) })
 }
 
 func (p sharedPool) Write(ctx context.Context, statements ...sqlstore.Statement) error {

@@ -92,13 +92,13 @@ select tenant, consumer, message_key from claimed`
 
 	sqlDeleteSentinels = `delete from @inbox_parked i using ` + keys + ` where ` + sameKey + ` and i.reason = 'probe'`
 
-	sqlStored    = pgsql.ReadPrimary + `select ` + sqlstore.RowColumns + `, t.n from ` + keys + ` join @inbox i on ` + sameKey
-	sqlStoredOne = pgsql.ReadPrimary + `select ` + sqlstore.RowColumns + `, 1::bigint from @inbox i where ` + sqlstore.IsKey
+	sqlStored    = `select ` + sqlstore.RowColumns + `, t.n from ` + keys + ` join @inbox i on ` + sameKey
+	sqlStoredOne = `select ` + sqlstore.RowColumns + `, 1::bigint from @inbox i where ` + sqlstore.IsKey
 
 	// sqlReplayed reads only what driver.BeginOptions.Brief asks for.
-	sqlReplayed = pgsql.ReadPrimary + `select t.n, i.fingerprint, i.processed_at, i.source, i.position from ` + keys + ` join @inbox i on ` + sameKey + `
+	sqlReplayed = `select t.n, i.fingerprint, i.processed_at, i.source, i.position from ` + keys + ` join @inbox i on ` + sameKey + `
 where i.status = 'done' and not ` + sqlstore.IsExpired
-	sqlReplayedOne = pgsql.ReadPrimary + `select 1::bigint, i.fingerprint, i.processed_at, i.source, i.position from @inbox i
+	sqlReplayedOne = `select 1::bigint, i.fingerprint, i.processed_at, i.source, i.position from @inbox i
 where ` + sqlstore.IsKey + ` and i.status = 'done' and not ` + sqlstore.IsExpired
 
 	// sqlDeleteExpired also returns each row as JSON, for sqlRestore.

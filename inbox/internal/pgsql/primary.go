@@ -1,5 +1,7 @@
 package pgsql
 
+import "strings"
+
 // Pgpool-II sends queries to a standby, even in a transaction, until it has seen that transaction write. It sends a
 // text of several statements to the primary alone, and judges it by the first. After ROLLBACK TO it forgets the
 // write, so the stores send another statement about a savepoint before a handler goes on.
@@ -13,7 +15,15 @@ const (
 	// OnlyPrimary follows a statement about a savepoint, if a text of several statements has begun the transaction.
 	// Otherwise Pgpool-II also sends it to the standby, which has no transaction, and closes the connection.
 	OnlyPrimary = "; select where false"
-
-	// ReadPrimary precedes a query outside a transaction.
-	ReadPrimary = "/*NO LOAD BALANCE*/ "
 )
+
+// ReadPrimary marks a query of the stores for the primary, and returns other SQL as it is. With stale rows, a pipeline would
+// repeat its steps. Queries in transactions get the mark too, because pgx prepares them before BEGIN.
+func ReadPrimary(sql string) string {
+	start := strings.TrimLeft(sql, "( \n")
+	isQuery := strings.HasPrefix(start, "select") || strings.HasPrefix(start, "with")
+	if !isQuery {
+		return sql
+	}
+	return "/*NO LOAD BALANCE*/ " + sql
+}

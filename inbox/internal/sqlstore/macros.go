@@ -109,7 +109,7 @@ var macros = map[string]string{
 }
 
 var postgresSyntax = Syntax{
-	Name: "postgres", WritesInWith: true, mayDistribute: true,
+	Name: "postgres", WritesInWith: true, mayDistribute: true, Respell: pgsql.ReadPrimary,
 	List: func(param string, columns []ListColumn) string {
 		return "(select " + CastElements(columns) + "n from json_array_elements(" + param + "::text::json) with ordinality as e (value, n))"
 	},

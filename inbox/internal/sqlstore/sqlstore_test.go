@@ -19,7 +19,7 @@ func TestExpand(t *testing.T) {
 	}
 	for d, want := range map[*sqlstore.Dialect]string{
 		sqlstore.NewDialect(other): `select max((?1), 0), {unknown} from inbox as i `,
-		sqlstore.Postgres(""):      `select greatest((($1)::bigint * interval '1 microsecond'), 0), {unknown} from inbox as i for update of i`,
+		sqlstore.Postgres(""):      `/*NO LOAD BALANCE*/ select greatest((($1)::bigint * interval '1 microsecond'), 0), {unknown} from inbox as i for update of i`,
 	} {
 		for range 2 { // The second result comes from the cache.
 			if got := d.Expand(template); got != want {

@@ -53,10 +53,6 @@ func (d *postgres) Migrations() migrate.Dialect { return migrate.Postgres{Schema
 
 func (*postgres) Check(context.Context, dialect.Querier) error { return nil }
 
-func (d *postgres) Read(ctx context.Context, db *sql.DB, queries ...sqlstore.Statement) error {
-	return d.Autocommit.Read(ctx, db, sqlstore.OnPrimary(queries)...)
-}
-
 func (d *postgres) Transact(ctx context.Context, db *sql.DB, readOnly bool, fn func(dialect.Querier) error) error {
 	var first string
 	if !readOnly {
