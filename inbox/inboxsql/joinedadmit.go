@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"database/sql"
+	sqldriver "database/sql/driver"
 	"errors"
 	"fmt"
 
@@ -31,6 +32,7 @@ var (
 type joinedCall struct {
 	from      *checkout
 	owner     *innerTx // nil outside an inner transaction
+	args      []sqldriver.NamedValue
 	goroutine goroutineID
 }
 

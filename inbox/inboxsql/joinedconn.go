@@ -40,16 +40,16 @@ type joinedTx struct {
 type sender func(context.Context, dialect.Querier) error
 
 // route calls send with the place where a statement has to run.
-func (c *joinedConn) route(ctx context.Context, query string, send sender) (err error) {
+func (c *joinedConn) route(ctx context.Context, query string, args []sqldriver.NamedValue, send sender) (err error) {
 	from := cause.From(ctx)
 	scope := from.Scope
 	switch {
 	case c.tx != nil && c.tx.inner != nil:
 		inner := c.tx.inner
-		return warnIfLate(ctx, &c.tx.handler, inner.run.sendJoined(ctx, &joinedCall{from: inner.from, owner: inner}, send))
+		return warnIfLate(ctx, &c.tx.handler, inner.run.sendJoined(ctx, &joinedCall{from: inner.from, owner: inner, args: args}, send))
 	case c.tx != nil && scope == nil:
 		return send(ctx, c.tx.onPool)
-	case scope == nil && (c.driver.usesPool || c.driver.store.usageOf(query).NeedsNoTransaction()):
+	case scope == nil && !c.driver.usesPool && c.driver.store.usageOf(query).NeedsNoTransaction():
 		return c.onPool(ctx, func() error { return send(ctx, c.pooled) })
 	}
 	defer func() { err = warnIfLate(ctx, &from, err) }()
@@ -60,7 +60,7 @@ func (c *joinedConn) route(ctx context.Context, query string, send sender) (err 
 	case r != nil && c.tx != nil:
 		return scope.Refuse(errPoolTx)
 	case r != nil:
-		return r.sendJoined(ctx, &joinedCall{from: c.checkoutIn(r)}, send)
+		return r.sendJoined(ctx, &joinedCall{from: c.checkoutIn(r), args: args}, send)
 	case c.tx != nil:
 		return send(ctx, c.tx.onPool)
 	}
@@ -140,7 +140,7 @@ func (c *joinedConn) PrepareContext(ctx context.Context, query string) (sqldrive
 	if c.tx == nil {
 		return s, nil
 	}
-	err := c.route(ctx, query, func(ctx context.Context, q dialect.Querier) (err error) {
+	err := c.route(ctx, query, nil, func(ctx context.Context, q dialect.Querier) (err error) {
 		s.prepared, err = q.PrepareContext(ctx, query)
 		return err
 	})

@@ -157,11 +157,15 @@ func TestJoinedLastID(t *testing.T) {
 		if r.dialect == inboxsql.MySQL {
 			r.wantScript(script{"x begin", "x" + addOne, "db delete from b", "x insert into b values (row_count())", "x commit"}, "RowsAffected")
 			r.wantScript(script{"x begin", "x" + addOne, "x set @n = row_count()", "x select @n", "x commit"}, "")
+			r.lastID = "@@identity"
+			r.wantScript(around("db "+addParent(2)), "use RETURNING")
 			return
 		}
 		mysqltest.Exec(r.tb, r.pool, "create table audit (id integer generated always as identity)")
 		r.wantScript(around("db insert into audit default values"), "use RETURNING")
 		r.lastID = "currval('parents_id_seq')"
+		r.wantScript(script{"x begin", "x insert into parents values (nextval('parents_id_seq'), 1)",
+			"db insert into bumps values (nextval('audit_id_seq'))", "x " + r.addChild(1), "x commit"}, "")
 		r.wantScript(around("db insert into audit default values"), "")
 		r.wantScript(around("db "+addParent(2)), "use RETURNING")
 	})
@@ -185,6 +189,8 @@ func TestJoinedSettings(t *testing.T) {
 		} else {
 			const elsewhere = "x set local search_path to pg_catalog"
 			scripts = append(scripts,
+				script{"x begin", tag("x", 1), "y begin", set("y", 8), "y commit", tag("x", 2), "x commit"},
+				script{"x begin", "x set local seed = 0.5", "db" + addOne, "x commit"},
 				script{"x begin", elsewhere, "x select 1", "x rollback", "db" + addOne},
 				script{"x begin", elsewhere, "db" + addOne, "x rollback", "db" + addTwo},
 				script{"x begin", "x set local log_statement = 'none'", "x set local role pg_monitor", "db" + addOne, "x select length(current_user)", "x rollback", "db" + addTwo},
@@ -203,6 +209,31 @@ func TestJoinedSettingStaysAfterItsCommit(t *testing.T) {
 	const add = " insert into a values (current_setting('app.n')::integer)"
 	_, err := r.play(script{"db set local app.n = 1", "x begin", "x set local app.n = 2", "tx" + add, "x commit", "db" + add})
 	r.wantRows(err, "1 2")
+}
+
+func TestJoinedSetConfigOnAConn(t *testing.T) {
+	t.Parallel()
+	r := newSessionRig(newJoinRig(t, inboxsql.PostgreSQL, sql.LevelDefault))
+	r.must(r.compare("a parameter names the setting", func(ctx context.Context, db *sql.DB) error {
+		conn, err := db.Conn(ctx)
+		if err != nil {
+			return err
+		}
+		_, err = conn.ExecContext(ctx, "select set_config($1, $2, false)", "app.tenant", "7")
+		return errors.Join(err, sendAll(ctx, db, addTagged(1)), sendAll(ctx, conn, addTagged(2), "reset app.tenant"), conn.Close())
+	}))
+}
+
+// The calls of other goroutines do not inherit a committed setting, but the transaction's deferred trigger still gets it.
+func TestJoinedCommittedSettingInGoroutines(t *testing.T) {
+	t.Parallel()
+	r := newSessionRig(newJoinRig(t, inboxsql.PostgreSQL, sql.LevelDefault))
+	mysqltest.Exec(t, r.pool, "create function tag() returns trigger language plpgsql as 'begin "+addTagged(3)+"; return null; end'",
+		"create constraint trigger tag after insert on a initially deferred for each row execute function tag()")
+	tagging := transaction(commits, interrupted(addOne, inGoroutines(sending(addTagged(1))), r.setTenant+"7"))
+	r.must(r.compare("after the commit", func(ctx context.Context, db *sql.DB) error {
+		return errors.Join(tagging(ctx, db), inGoroutines(sending(addTagged(2)))(ctx, db))
+	}))
 }
 
 func TestJoinedSavepointsAndLocks(t *testing.T) {

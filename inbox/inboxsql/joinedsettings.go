@@ -2,7 +2,10 @@ package inboxsql
 
 import (
 	"context"
+	"fmt"
+	"maps"
 	"slices"
+	"strings"
 
 	"github.com/ackafter/ackafter/inbox/internal/dialect"
 	"github.com/ackafter/ackafter/inbox/internal/sqltext"
@@ -26,11 +29,12 @@ func (r *run) saveSettings(ctx context.Context, call *joinedCall, usage sqltext.
 	d, hasSettings := r.store.dialect.(dialect.Settings)
 	c := call.from
 	canSave := hasSettings && r.failed == nil && !usage.RowCount // Saving would replace that count.
-	if c == nil || !canSave {
+	if !canSave {
 		return nil
 	}
-	for _, name := range usage.Settings {
-		if slices.ContainsFunc(c.settings, func(s setting) bool { return s.name == name }) {
+	for _, name := range call.settings(usage) {
+		delete(r.inner.forCommit, name)
+		if c == nil || slices.ContainsFunc(c.settings, func(s setting) bool { return s.name == name }) {
 			continue
 		}
 		r.inner.lastSlot += 2
@@ -43,22 +47,78 @@ func (r *run) saveSettings(ctx context.Context, call *joinedCall, usage sqltext.
 	return nil
 }
 
-// useSettingsOf puts the settings of c in force. Those of a checkout that has ended stay.
+// settings returns the names of the settings that the call assigns.
+func (call *joinedCall) settings(usage sqltext.SessionUsage) []string {
+	names := slices.Clip(usage.Settings)
+	for _, arg := range call.args {
+		if !slices.Contains(usage.SettingParameters, arg.Ordinal) {
+			continue
+		}
+		if name := strings.ToLower(fmt.Sprint(arg.Value)); sqltext.CanRestore(name) {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// useSettingsOf puts the settings of c in force. Those of a checkout that has ended stay, but see commitSettings.
 func (r *run) useSettingsOf(ctx context.Context, c *checkout) error {
 	previous := r.inner.inForce
 	if previous == c || r.failed != nil {
 		return nil
 	}
 	r.inner.inForce = c
-	for _, side := range []*checkout{previous, c} {
-		if side == nil || side.returned.Load() {
-			continue
-		}
-		if err := r.exchange(ctx, side.settings); err != nil {
+	if previous.hidesSettings() {
+		if err := r.exchange(ctx, previous.settings); err != nil {
 			return err
 		}
+		r.keepForCommit(previous.settings)
 	}
-	return nil
+	if c == nil {
+		return nil
+	}
+	return r.exchange(ctx, c.settings)
+}
+
+func (c *checkout) hidesSettings() bool {
+	return c != nil && (!c.returned.Load() || slices.ContainsFunc(c.settings, setting.isCommitted))
+}
+
+func (s setting) isCommitted() bool { return s.setBy != nil && !s.setBy.isOpen() }
+
+// commitSettings lets the transaction's settings stay for the handler's later statements, as the manual promises for serial code.
+// Otherwise they remain the checkout's, because a call that has waited for its turn is not a later one.
+func (t *innerTx) commitSettings() {
+	in := &t.run.inner
+	isSerial := !in.isConcurrent && !slices.ContainsFunc(in.stack, (*innerTx).isOpen)
+	if isSerial {
+		t.takeSettings()
+	}
+}
+
+// keepForCommit notes the hidden settings of committed transactions. Their deferred triggers run at the real commit, and may read them.
+func (r *run) keepForCommit(hidden []setting) {
+	for _, s := range hidden {
+		if !s.isCommitted() || !r.store.isPostgres() {
+			continue
+		}
+		if r.inner.forCommit == nil {
+			r.inner.forCommit = map[string]string{}
+		}
+		r.inner.forCommit[s.name] = s.other
+	}
+}
+
+// restoreForCommit puts those settings in force when the handler has returned. A role comes last, because it could forbid the others.
+func (r *run) restoreForCommit(ctx context.Context) error {
+	canCommit := r.failed == nil && r.refusal == nil && r.session.lost == nil
+	if !canCommit || len(r.inner.forCommit) == 0 {
+		return nil
+	}
+	role := r.inner.forCommit["role"]
+	delete(r.inner.forCommit, "role")
+	all := append(slices.Collect(maps.Values(r.inner.forCommit)), role)
+	return r.session.checkError(ctx, r.session.execLocked(ctx, strings.Join(all, ";")), false)
 }
 
 // exchange gives each setting its other value. It reverses their order, because a role may forbid what was set before it.

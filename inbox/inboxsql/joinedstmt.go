@@ -30,7 +30,7 @@ func (s *joinedStmt) Close() error {
 }
 
 func (s *joinedStmt) ExecContext(ctx context.Context, args []sqldriver.NamedValue) (result sqldriver.Result, err error) {
-	err = s.conn.route(ctx, s.query, func(ctx context.Context, q dialect.Querier) (err error) {
+	err = s.conn.route(ctx, s.query, args, func(ctx context.Context, q dialect.Querier) (err error) {
 		if s.isPrepared() {
 			result, err = s.prepared.ExecContext(ctx, arguments(args)...)
 		} else {
@@ -44,7 +44,7 @@ func (s *joinedStmt) ExecContext(ctx context.Context, args []sqldriver.NamedValu
 //nolint:rowserrcheck // joinedRows.Next checks it.
 func (s *joinedStmt) QueryContext(ctx context.Context, args []sqldriver.NamedValue) (sqldriver.Rows, error) {
 	r := new(joinedRows)
-	err := s.conn.route(ctx, s.query, func(ctx context.Context, q dialect.Querier) (err error) {
+	err := s.conn.route(ctx, s.query, args, func(ctx context.Context, q dialect.Querier) (err error) {
 		if s.isPrepared() {
 			r.rows, err = s.prepared.QueryContext(ctx, arguments(args)...)
 		} else {

@@ -58,8 +58,11 @@ func (r *run) sendJoined(ctx context.Context, call *joinedCall, send sender) err
 		case <-ctx.Done():
 		case <-time.After(wait.limit):
 		}
-		switch {
-		case errors.Is(ctx.Err(), context.Canceled):
+		switch isCanceled := errors.Is(ctx.Err(), context.Canceled); {
+		case isCanceled && wait.refusal == nil: // On a pool it would not have waited, so the cancellation comes too late.
+			ctx = context.WithoutCancel(ctx)
+			continue
+		case isCanceled:
 			return ctx.Err()
 		case wait.refusal == nil && ctx.Err() == nil:
 			continue
@@ -76,11 +79,15 @@ func (r *run) checkTurn(ctx context.Context, call *joinedCall, usage sqltext.Usa
 	r.inner.countIdleTime()
 	patience := r.inner.patience(ctx)
 	for _, t := range r.inner.stack {
+		if t == call.owner || !t.isOpen() {
+			continue
+		}
+		isNested := t.goroutine == call.goroutine.get()
+		r.inner.isConcurrent = r.inner.isConcurrent || !isNested
 		switch {
-		case t == call.owner, !t.isOpen():
 		case t.held.Hides(usage), t.isCanceled():
 			return waitError{holder: t, limit: maxOverlapWait, refusal: overlapError(cmp.Or(usage.Function, t.held.Function))}
-		case t.goroutine == call.goroutine.get(): // It cannot need the transaction's locks, or it would hang on a pool.
+		case isNested: // It cannot need the transaction's locks, or it would hang on a pool.
 		case patience > 0:
 			t.isAwaited = true
 			return waitError{holder: t, limit: patience}

@@ -197,6 +197,12 @@ func TestJoinedTurns(t *testing.T) {
 		lateBump := func(ctx context.Context, db *sql.DB) error {
 			return errors.Join(pause(time.Millisecond)(ctx, db), sendAll(ctx, db, addBump))
 		}
+		impatient := func(ctx context.Context, db *sql.DB) error {
+			ctx, cancel := context.WithCancel(ctx)
+			defer cancel()
+			defer time.AfterFunc(time.Millisecond, cancel).Stop()
+			return sendAll(ctx, db, addParent(2))
+		}
 		const parents = "select count(*) from parents"
 		for _, c := range []struct {
 			name        string
@@ -209,6 +215,7 @@ func TestJoinedTurns(t *testing.T) {
 			{"nested calls", twenty(func(n int) txWork { return interrupted(addParent(n), sending(addParent(n))) }), 0, parents, "40"},
 			{"awaited goroutines", twenty(func(n int) txWork { return interrupted(addParent(n), inGoroutines(sending(addParent(n)))) }),
 				200 * time.Millisecond, parents, "40"},
+			{"canceled in the queue", transaction(commits, interrupted(addParent(1), inGoroutines(impatient))), 200 * time.Millisecond, parents, "2"},
 			{"remote calls", twenty(func(n int) txWork { return interrupted(addParent(n), pause(3*time.Second)) }), 3200 * time.Millisecond, parents, "20"},
 			{"a trigger", inGoroutines(transaction(commits, r.addTen(pause(time.Second))), lateBump), time.Second, "select n from counter", "11"},
 		} {

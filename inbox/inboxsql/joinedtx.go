@@ -52,11 +52,13 @@ type innerTxs struct {
 	temporaryOwner *innerTx   // the one that may use ON COMMIT
 	hasSnapshot    bool       // see checkSnapshot
 
-	idleSince time.Time
-	idleWait  time.Duration // see maxIdleWait
+	isConcurrent bool // a call has met the open transaction of another goroutine
+	idleSince    time.Time
+	idleWait     time.Duration // see maxIdleWait
 
-	inForce     *checkout // whose settings the session has
-	lastSlot    int       // see dialect.Settings
+	inForce     *checkout         // whose settings the session has
+	lastSlot    int               // see dialect.Settings
+	forCommit   map[string]string // by setting, see keepForCommit
 	inserts     map[string]insertion
 	definitions map[string]definition
 }
@@ -167,7 +169,7 @@ func (t *innerTx) commit(ctx context.Context) error {
 	failed := t.run.failed
 	switch {
 	case failed == nil:
-		t.takeSettings() // They stay for the handler's later statements and deferred triggers.
+		t.commitSettings()
 		return nil
 	case sqlstate.Of(failed) == "":
 		return t.run.refuseAfterFailure()

@@ -333,6 +333,7 @@ func (s *session) closeRun(ctx context.Context, r *run) error {
 		return err
 	}
 	s.closeRunLocked(ctx, r)
+	r.refusal = cmp.Or(r.refusal, r.restoreForCommit(ctx))
 	s.unlock()
 	r.cancel()
 	return nil

@@ -1,6 +1,10 @@
 package sqltext
 
-import "strings"
+import (
+	"slices"
+	"strconv"
+	"strings"
+)
 
 // NextVal is among the Usage.Objects of a text that advances a sequence by name.
 const NextVal = "nextval"
@@ -10,7 +14,9 @@ type SessionUsage struct {
 	HasSet bool // it has a SET statement
 	// Settings are the settings that it assigns. On MySQL each begins with @ or @@. They are safe to put into SQL.
 	Settings []string
-	Inserts  []string // the tables into which it inserts, and NextVal
+	// SettingParameters are the numbers of the parameters that name further settings, for set_config.
+	SettingParameters []int
+	Inserts           []string // the tables into which it inserts, and "nextval SEQUENCE"
 
 	LastID   bool // it reads the session's last generated id
 	CurrVal  bool // it reads the session's last value of one sequence
@@ -45,20 +51,35 @@ func (s *SessionUsage) addStatement(tokens []token, isMySQL bool) {
 			name, _ := dottedName(tokens, i+1)
 			s.Inserts = append(s.Inserts, name[strings.LastIndexByte(name, '.')+1:])
 		}
-		if next.isSymbol('(') {
-			s.addCall(t, !at(tokens, i+2).isSymbol(')'))
+		isSequenceValue := next.is("value") && at(tokens, i+2).is("for")
+		switch previous := at(tokens, i-1); {
+		case next.isSymbol('('):
+			s.addCall(t, tokens[i+2:])
+		case isSequenceValue:
+			s.addCall(t, tokens[i+3:])
+		case previous.isSymbol('@') && at(tokens, i-2).isSymbol('@'):
+			s.LastID = s.LastID || t.is("last_insert_id", "identity")
 		}
 	}
+	s.Settings = slices.DeleteFunc(s.Settings, func(name string) bool { return !CanRestore(strings.TrimPrefix(name, "@@")) })
 	s.HasSet = s.HasSet || first.is("set")
 	s.isUsed = s.isUsed || s.HasSet || len(s.Savepoints) > 0
 }
 
-func (s *SessionUsage) addCall(function token, hasArguments bool) {
+func (s *SessionUsage) addCall(function token, arguments []token) {
+	first := at(arguments, 0)
+	hasArguments := !first.isSymbol(')')
 	switch {
-	case hasArguments && function.is(NextVal, "last_insert_id"):
-		s.Inserts = append(s.Inserts, NextVal)
+	case function.is("set_config") && first.isSymbol('$'):
+		if number, err := strconv.Atoi(at(arguments, 1).text); err == nil {
+			s.SettingParameters = append(s.SettingParameters, number)
+		}
+	case function.is("set_config") && first.kind == literal && at(arguments, 1).isSymbol(','):
+		s.Settings = append(s.Settings, strings.ToLower(strings.Trim(first.text, "'")))
+	case hasArguments && function.is(NextVal, "next", "last_insert_id"):
+		s.Inserts = append(s.Inserts, NextVal+" "+strings.ToLower(first.text))
 	case hasArguments:
-		s.CurrVal = s.CurrVal || function.is("currval", "lastval")
+		s.CurrVal = s.CurrVal || function.is("currval", "lastval", "previous")
 	case function.is("lastval", "last_insert_id", "last_insert_rowid"):
 		s.LastID = true
 	case function.is("row_count", "found_rows", "changes"):
@@ -79,20 +100,22 @@ func (s *SessionUsage) addSetting(tokens []token) {
 	if next := at(tokens, end); !next.is("to") && !next.isSymbol('=') {
 		name = settingsOfKeywords[name]
 	}
-	if IsPlainName(name) && !strings.HasPrefix(name, "transaction_") { // Those cannot be set back.
-		s.Settings = append(s.Settings, name)
-	}
+	s.Settings = append(s.Settings, name)
 }
 
-// addVariables reads MySQL's assignments: the list after SET or INTO, and the operator :=.
+// addVariables reads MySQL's assignments: the list after SET or INTO, the operator :=, and the arguments of CALL.
 func (s *SessionUsage) addVariables(tokens []token) {
 	isSet := tokens[0].is("set") && !at(tokens, 1).is("statement", "global", "persist")
+	if isSet && at(tokens, 1).is("names", "character", "charset") {
+		s.Settings = append(s.Settings, "@@character_set_client", "@@character_set_results", "@@collation_connection")
+	}
 	inList := isSet
 	depth := 0
 	for i, t := range tokens {
 		precedesVariable := at(tokens, i+1).isSymbol('@')
 		inList = inList || (t.is("into") && precedesVariable)
 		precedesItem := inList && depth == 0 && (t.is("set", "into") || t.isSymbol(','))
+		mayBeAssigned := at(tokens, i+2).isSymbol(':') || tokens[0].is("call")
 		switch {
 		case t.isSymbol('('):
 			depth++
@@ -100,7 +123,7 @@ func (s *SessionUsage) addVariables(tokens []token) {
 			depth--
 		case precedesItem && (isSet || precedesVariable):
 			s.addVariable(tokens[i+1:])
-		case t.isSymbol('@') && at(tokens, i+2).isSymbol(':'):
+		case t.isSymbol('@') && mayBeAssigned:
 			s.addVariable(tokens[i:])
 		}
 	}
@@ -119,7 +142,6 @@ func (s *SessionUsage) addVariable(tokens []token) {
 	name, end := dottedName(tokens, i)
 	isAssigned := at(tokens, end).isSymbol('=') || at(tokens, end).isSymbol(':')
 	switch {
-	case !IsPlainName(name):
 	case isUserVariable:
 		s.Settings = append(s.Settings, "@"+name)
 	case isAssigned:
@@ -137,6 +159,14 @@ func dottedName(tokens []token, i int) (name string, end int) {
 		name += "." + at(tokens, i+2).name()
 	}
 	return name, i + 1
+}
+
+// oneWay has the settings for which assigning the value that they show does not restore the earlier state.
+var oneWay = setOf("seed timestamp insert_id last_insert_id identity rand_seed1 rand_seed2")
+
+// CanRestore reports whether the store can save a setting or a user variable, and assign it again. Its name is then safe to put into SQL.
+func CanRestore(name string) bool {
+	return IsPlainName(strings.TrimPrefix(name, "@")) && !oneWay[name] && !strings.HasPrefix(name, "transaction_")
 }
 
 // IsPlainName reports whether a name has only letters, digits, underscores and dots.

@@ -17,9 +17,11 @@ func TestAssignedSettings(t *testing.T) {
 		{false, `set local role admin; set time zone 'UTC'; set session authorization a`, "role timezone session_authorization"},
 		{false, `set transaction read only; set constraints all deferred; set transaction_read_only = on`, ""},
 		{false, `set "a'b" = 1; update a set n = 1; set`, ""},
+		{false, `select set_config('App.a', $1, false), set_config('app.' || $2, '', true); set seed = 1`, "app.a"},
+		{true, `call p(1, @out); set names latin1`, "@out @@character_set_client @@character_set_results @@collation_connection"},
 		{true, `set @a = if(@b, @c, 1), session sql_mode = '', @@session.time_zone := 'UTC', unique_checks = 0`, "@a @@sql_mode @@time_zone @@unique_checks"},
 		{true, `select 1, 2 into @a, @b from t, u; select @c := @d`, "@a @b @c"},
-		{true, `set names utf8mb4; set global a = 1; set @@global.b = 1; insert into t set n = @a`, ""},
+		{true, `set timestamp = 1; set global a = 1; set @@global.b = 1; insert into t set n = @a`, ""},
 	} {
 		if got := UsageOf(c.sql, c.isMySQL).Session.Settings; !slices.Equal(got, strings.Fields(c.want)) {
 			t.Errorf("%s: %q, want %s", c.sql, got, c.want)
