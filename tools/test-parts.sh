@@ -13,7 +13,9 @@ set_part() {
   *:TestPgpool* | *migrations_*:* | mysqlsettings_*:* | check_*:* | standby_*:* | semisync_*:*) part=stores ;;
   cost_*:* | longlane_*:* | realhandlers_*:* | rotatedrole_*:* | sharedpool_*:*) part=stores ;;
 
-  *ledger_*:* | chaos*:* | outboxchain_*:* | integration_test/swarm) part=chaos ;;
+  chaos*:* | outboxchain_*:* | integration_test/swarm) part=chaos ;;
+
+  *ledger_*:*) part=ledgers ;;
 
   *kill*:* | fatal_*:* | outage*:* | frozen_*:* | blackhole_*:* | disconnected_*:* | sqsnetwork_*:*) part=faults ;;
   cluster_*:* | publisher_*:* | unclean_*:* | storm_*:* | soak_*:*) part=faults ;;
@@ -36,6 +38,7 @@ services_of() {
   brokers) echo "$common $queues kafkasecure" ;;
   faults) echo "$common $queues kafka3" ;;
   chaos) echo "$common $queues mariadb mysql84" ;;
+  ledgers) echo "$common" ;;
   shop) echo "$common $queues mysql84" ;;
   compat) echo "$common $queues $mysql" ;;
   *) return 1 ;;
