@@ -132,7 +132,7 @@ func TestCostOfAMessage(t *testing.T) {
 func TestCostOfABurst(t *testing.T) {
 	t.Parallel()
 	const burst, reopened = 16, 14
-	for name, test := range map[string]struct {
+	for name, test := range map[string]struct { //nolint:paralleltest // Each takes many of the server's connections.
 		cfg      inboxsql.Config
 		keepsAll bool
 		atMost   int64
@@ -141,7 +141,7 @@ func TestCostOfABurst(t *testing.T) {
 		"default pool":             {atMost: 2*burst + 3*reopened},
 		"default pool, NoChaining": {cfg: inboxsql.Config{NoChaining: true}, atMost: 4*burst + 2*reopened},
 	} {
-		t.Run(name, func(t *testing.T) { //nolint:paralleltest // Each takes many of the server's connections.
+		t.Run(name, func(t *testing.T) {
 			tracer := &costTracer{since: map[*pgx.Conn]cost{}}
 			config := orFatal(pgx.ParseConfig(pgtest.Schema(t, servers.Postgres(t)).Address(t)))(t)
 			config.Tracer = tracer

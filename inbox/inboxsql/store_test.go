@@ -192,7 +192,7 @@ type postgresFixture struct {
 	Proxied func(tb testing.TB) (*inboxsql.Store, *sql.DB, *cutproxy.Proxy)
 }
 
-func openPostgres(tb testing.TB, url, isolation string, mode pgx.QueryExecMode) postgresFixture {
+func openPostgres(tb testing.TB, url, isolation string, mode pgx.QueryExecMode) postgresFixture { //nolint:unparam // It has the parameters of openPostgresIn.
 	tb.Helper()
 	return openPostgresIn(tb, pgtest.Schema(tb, url), isolation, mode)
 }
