@@ -13,9 +13,11 @@ set_part() {
   *:TestPgpool* | *migrations_*:* | mysqlsettings_*:* | check_*:* | standby_*:* | semisync_*:*) part=stores ;;
   cost_*:* | longlane_*:* | realhandlers_*:* | rotatedrole_*:* | sharedpool_*:*) part=stores ;;
 
-  chaos*:* | outboxchain_*:* | integration_test/swarm) part=chaos ;;
+  chaos*:* | outboxchain_*:*) part=chaos ;;
 
   *ledger_*:*) part=ledgers ;;
+
+  integration_test/swarm) part=swarm ;;
 
   *kill*:* | fatal_*:* | outage*:* | frozen_*:* | blackhole_*:* | disconnected_*:* | sqsnetwork_*:*) part=faults ;;
   cluster_*:* | publisher_*:* | unclean_*:* | storm_*:* | soak_*:*) part=faults ;;
@@ -37,8 +39,9 @@ services_of() {
   stores) echo "$common $mysql pg18" ;;
   brokers) echo "$common $queues kafkasecure" ;;
   faults) echo "$common $queues kafka3" ;;
-  chaos) echo "$common $queues mariadb mysql84" ;;
+  chaos) echo "$common $queues" ;;
   ledgers) echo "$common" ;;
+  swarm) echo "pg15 pgbouncer mariadb mysql84" ;;
   shop) echo "$common $queues mysql84" ;;
   compat) echo "$common $queues $mysql" ;;
   *) return 1 ;;
