@@ -6,7 +6,7 @@ import (
 )
 
 // Schemas lends migrated schemas to the subtests of one test, because emptying tables costs less than
-// creating them. It is safe for concurrent use. A subtest may create and drop tables, but not alter them.
+// creating them. It is safe for concurrent use. A subtest may create and drop objects, but not alter our tables.
 type Schemas struct {
 	owner testing.TB
 	url   string
@@ -60,10 +60,10 @@ const (
   from pg_depend d join pg_class c on c.oid = d.objid
   where d.refclassid = 'pg_namespace'::regclass and d.refobjid = '%[1]s'::regnamespace) as relations`
 
-	// shape changes with the versions, the set of tables, and when a table outgrows the ten pages that
-	// the planner assumes for a new one.
-	shape = `(select concat((select s from %[1]s.inbox_schema s), array_agg(name::oid order by name::oid), bool_or(pg_relation_size(name) > 10 * 8192))
-  from ` + relations + `)`
+	// shape changes with the versions, with the set of objects of any kind, and when a table outgrows the ten
+	// pages that the planner assumes for a new one.
+	shape = `(select concat((select s from %[1]s.inbox_schema s), array_agg(objid order by objid), bool_or(pg_relation_size(objid) > 10 * 8192))
+  from pg_depend where refclassid = 'pg_namespace'::regclass and refobjid = '%[1]s'::regnamespace)`
 
 	// recordSchema also turns autovacuum off, so that one test's statistics cannot change the next one's plans.
 	recordSchema = `do $$ declare r record; begin
