@@ -26,7 +26,7 @@ func (r *run) definitionOf(ctx context.Context, name string) (definition, error)
 	switch {
 	case name == sqltext.NextVal, !sqltext.IsPlainName(name):
 		return definition{generatesID: true}, nil
-	case isKnown, r.failed != nil:
+	case isKnown, r.hasFailed():
 		return d, nil
 	}
 	texts, err := r.readTexts(ctx, r.store.dialect.Definitions(name))

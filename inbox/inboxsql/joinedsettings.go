@@ -28,7 +28,7 @@ type setting struct {
 func (r *run) saveSettings(ctx context.Context, call *joinedCall, usage sqltext.SessionUsage) error {
 	d, hasSettings := r.store.dialect.(dialect.Settings)
 	c := call.from
-	canSave := hasSettings && r.failed == nil && !usage.RowCount // Saving would replace that count.
+	canSave := hasSettings && !r.hasFailed() && !usage.RowCount // Saving would replace that count.
 	if !canSave {
 		return nil
 	}
@@ -64,7 +64,7 @@ func (call *joinedCall) settings(usage sqltext.SessionUsage) []string {
 // useSettingsOf puts the settings of c in force. Those of a checkout that has ended stay, but see commitSettings.
 func (r *run) useSettingsOf(ctx context.Context, c *checkout) error {
 	previous := r.inner.inForce
-	if previous == c || r.failed != nil {
+	if previous == c || r.hasFailed() {
 		return nil
 	}
 	r.inner.inForce = c
@@ -111,7 +111,7 @@ func (r *run) keepForCommit(hidden []setting) {
 
 // restoreForCommit puts those settings in force when the handler has returned. A role comes last, because it could forbid the others.
 func (r *run) restoreForCommit(ctx context.Context) error {
-	canCommit := r.failed == nil && r.refusal == nil && r.session.lost == nil
+	canCommit := !r.hasFailed() && r.refusal == nil && r.session.lost == nil
 	if !canCommit || len(r.inner.forCommit) == 0 {
 		return nil
 	}

@@ -56,6 +56,9 @@ func (r *run) fail(query string, err error) {
 	}
 }
 
+// hasFailed reports whether a statement has failed. PostgreSQL then accepts only a rollback.
+func (r *run) hasFailed() bool { return r.failed != nil }
+
 // refuse makes the run fail with err, whatever the handler does next. It returns the first such error.
 func (r *run) refuse(err error) error {
 	if r.over { // The batch reads the refusal without the lock.
