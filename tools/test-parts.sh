@@ -9,8 +9,8 @@ set_part() {
   . | cmd/ackafter | upgrade*:*) part=compat ;;
 
   inbox/inboxpgx | inbox/inboxsql | inbox/inboxtest | inbox/driver* | inbox/internal/dialect*) part=stores ;;
-  migrations | integration_test/migrations | recipes/differential) part=stores ;;
-  *:TestPgpool* | *migrations_*:* | mysqlsettings_*:* | check_*:* | standby_*:* | semisync_*:*) part=stores ;;
+  migrations | integration_test/migrations | integration_test/pgpool | recipes/differential) part=stores ;;
+  *migrations_*:* | mysqlsettings_*:* | check_*:* | standby_*:* | semisync_*:*) part=stores ;;
   cost_*:* | longlane_*:* | realhandlers_*:* | rotatedrole_*:* | sharedpool_*:*) part=stores ;;
 
   chaos*:* | outboxchain_*:*) part=chaos ;;
