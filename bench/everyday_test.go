@@ -16,8 +16,8 @@ import (
 )
 
 var (
-	everydayEvents = flag.Int("events", 1000, "messages in a pass of BenchmarkEveryday")
-	everydayReps   = flag.Int("reps", 5, "repetitions of BenchmarkEveryday")
+	everydayEvents = flag.Int("events", 1000, "messages in a pass of BenchmarkEveryday, BenchmarkStoreFirst and BenchmarkParkedBacklog")
+	everydayReps   = flag.Int("reps", 5, "repetitions of each pass of -events")
 	everydayLarge  = flag.Bool("large", false, "BenchmarkEveryday compares with itself on a million keys and 20,000 dead letters")
 )
 

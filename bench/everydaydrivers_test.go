@@ -15,6 +15,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/jackc/pgx/v5/stdlib"
 	"github.com/lib/pq"
+	"github.com/riverqueue/river/riverdriver/riverdatabasesql"
+	"github.com/riverqueue/river/riverdriver/riverpgxv5"
 
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
@@ -126,7 +128,7 @@ func openPgx(tb testing.TB, s shop, dial dialFunc) anyService {
 	store, err := inboxpgx.New(pool)
 	require(tb, err)
 	return &service[pgx.Tx]{
-		shop: s, store: store, callers: atOnce,
+		shop: s, store: store, river: newRiverQueue[pgx.Tx](riverpgxv5.New(pool)), callers: atOnce,
 		transact: func(ctx context.Context, fn func(pgx.Tx) error) error { return pgx.BeginFunc(ctx, pool, fn) },
 		exec: func(ctx context.Context, tx pgx.Tx, query string, args ...any) error {
 			_, err := tx.Exec(ctx, query, args...)
@@ -177,7 +179,7 @@ func sqlService(tb testing.TB, s shop, db *sql.DB, config *inboxsql.Config) anyS
 	store, err := inboxsql.NewWithConfig(db, config)
 	require(tb, err)
 	return &service[*sql.Tx]{
-		shop: s, store: store, callers: atOnce,
+		shop: s, store: store, river: newRiverQueue[*sql.Tx](riverdatabasesql.New(db)), callers: atOnce,
 		transact: func(ctx context.Context, fn func(*sql.Tx) error) error {
 			tx, err := db.BeginTx(ctx, nil)
 			if err != nil {

@@ -51,12 +51,14 @@ type anyService interface {
 	// start returns a function that books new events. That returns their latencies in milliseconds, except for a backlog.
 	start(tb testing.TB, kind traffic, byHand bool) func(events int) []float64
 	setCallers(n int)
+	parkingService
 }
 
 // service books events in a shop, with ackafter or by hand.
 type service[Tx any] struct {
 	shop
 	store    inbox.Store[Tx]
+	river    riverQueue[Tx]
 	callers  int
 	transact func(context.Context, func(Tx) error) error
 	exec     func(ctx context.Context, tx Tx, query string, args ...any) error
@@ -146,7 +148,7 @@ func (s *service[Tx]) callAtOnce(tb testing.TB, deliver deliverFunc) func(int) [
 		messages := newOrders(events)
 		latencies := make([]float64, events)
 		failures := make([]error, s.callers)
-		ctx, cancel := context.WithTimeout(tb.Context(), databaseTimeout)
+		ctx, cancel := context.WithTimeout(tb.Context(), stepTimeout)
 		defer cancel()
 		var callers sync.WaitGroup
 		for c := range s.callers {

@@ -1,0 +1,160 @@
+package main
+
+import (
+	"context"
+	"io"
+	"net/http"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/riverqueue/river"
+	"github.com/riverqueue/river/riverdriver"
+	"github.com/riverqueue/river/rivermigrate"
+
+	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/broker/memory"
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/webhook"
+)
+
+// parkingService is the part of anyService that stores events before it books them.
+type parkingService interface {
+	// startStoreFirst and startRiver are like anyService.start. A pass ends with its last handler.
+	startStoreFirst(tb testing.TB) func(events int) []float64
+	startRiver(tb testing.TB) func(events int) []float64
+	// park stores messages as an outage leaves them: the first of each lane is due, and the others wait behind it.
+	park(tb testing.TB, messages []*broker.Message)
+	// drain runs a consumer on a source with the messages, and returns how long it takes to book that many events.
+	drain(tb testing.TB, messages []*broker.Message, events int) time.Duration
+}
+
+// countingConsumer has the default settings, and subtracts each run of its handler from left.
+func (s *service[Tx]) countingConsumer(tb testing.TB, left *atomic.Int64) *inbox.Consumer[Tx] {
+	consumer, err := inbox.New(s.store, consumerName, byOrder, func(ctx context.Context, tx Tx, m *inbox.Message) error {
+		defer left.Add(-1)
+		return s.bookBody(ctx, tx, m.Body)
+	}, &inbox.Config{Logger: silent})
+	require(tb, err)
+	return consumer
+}
+
+func (s *service[Tx]) postAndAwait(tb testing.TB, endpoint http.Handler, left *atomic.Int64) func(int) []float64 {
+	post := s.callAtOnce(tb, overHTTP(tb, endpoint))
+	return func(events int) []float64 {
+		left.Store(int64(events))
+		latencies := post(events)
+		await(tb, "the handlers", func() bool { return left.Load() <= 0 })
+		return latencies
+	}
+}
+
+func (s *service[Tx]) startStoreFirst(tb testing.TB) func(int) []float64 {
+	var left atomic.Int64
+	consumer := s.countingConsumer(tb, &left)
+	ended := make(chan error, 1)
+	go func() { ended <- consumer.RunParked(tb.Context()) }()
+	tb.Cleanup(func() { require(tb, <-ended) })
+	verifier, err := webhook.GitHub(webhookSecret)
+	require(tb, err)
+	endpoint, err := webhook.Handler(consumer, verifier, &webhook.Config{StoreFirst: true})
+	require(tb, err)
+	return s.postAndAwait(tb, endpoint, &left)
+}
+
+type riverEvent struct {
+	ID   string `river:"unique"`
+	Body string
+}
+
+func (riverEvent) Kind() string { return "event" }
+
+// riverQueue is River on the pool of a service.
+type riverQueue[Tx any] struct {
+	driver   riverdriver.Driver[Tx]
+	complete func(context.Context, Tx, *river.Job[riverEvent]) (*river.Job[riverEvent], error)
+}
+
+func newRiverQueue[Tx any, Driver riverdriver.Driver[Tx]](d Driver) riverQueue[Tx] {
+	return riverQueue[Tx]{d, river.JobCompleteTx[Driver, Tx, riverEvent]}
+}
+
+func (s *service[Tx]) startRiver(tb testing.TB) func(int) []float64 {
+	migrator, err := rivermigrate.New(s.river.driver, &rivermigrate.Config{Logger: silent})
+	require(tb, err)
+	_, err = migrator.Migrate(tb.Context(), rivermigrate.DirectionUp, nil)
+	require(tb, err)
+	var left atomic.Int64
+	workers := river.NewWorkers()
+	river.AddWorker(workers, river.WorkFunc(func(ctx context.Context, job *river.Job[riverEvent]) error {
+		return s.transact(ctx, func(tx Tx) error {
+			defer left.Add(-1)
+			if err := s.bookBody(ctx, tx, []byte(job.Args.Body)); err != nil {
+				return err
+			}
+			_, err := s.river.complete(ctx, tx, job)
+			return err
+		})
+	}))
+	// With its default intervals, River would run at most 1,000 jobs a second. The pool limits the workers.
+	client, err := river.NewClient(s.river.driver, &river.Config{
+		Workers: workers, Queues: map[string]river.QueueConfig{river.QueueDefault: {MaxWorkers: 100}},
+		FetchCooldown: 5 * time.Millisecond, FetchPollInterval: 20 * time.Millisecond, Logger: silent,
+	})
+	require(tb, err)
+	require(tb, client.Start(tb.Context()))
+	tb.Cleanup(func() { <-client.Stopped() })
+	return s.postAndAwait(tb, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body) // A part of it has another signature.
+		if signatureOf(body) != r.Header.Get("X-Hub-Signature-256") {
+			w.WriteHeader(http.StatusUnauthorized)
+			return
+		}
+		event := riverEvent{ID: r.Header.Get("X-GitHub-Delivery"), Body: string(body)}
+		_, err := client.Insert(r.Context(), event, &river.InsertOpts{UniqueOpts: river.UniqueOpts{ByArgs: true}})
+		answerBooking(w, r, err)
+	}), &left)
+}
+
+func (s *service[Tx]) park(tb testing.TB, messages []*broker.Message) {
+	ctx := tb.Context()
+	blocked := map[string]bool{}
+	for chunk := range slices.Chunk(messages, 1000) {
+		batch, err := s.store.Begin(ctx, nil, driver.BeginOptions{LockTimeout: time.Second})
+		require(tb, err)
+		for _, m := range chunk {
+			p := driver.Parked{
+				Key:     driver.Key{Consumer: consumerName, MessageKey: m.ID + "|paid"},
+				Message: m, Lane: string(m.Key), State: driver.ParkedRetry, Reason: inbox.ReasonFailed, Attempts: 1,
+			}
+			if blocked[p.Lane] {
+				p.State = driver.ParkedWaiting
+				p.Reason = inbox.ReasonWaiting
+				p.Attempts = 0
+			}
+			blocked[p.Lane] = p.Lane != ""
+			require(tb, batch.Park(ctx, -1, p))
+		}
+		require(tb, batch.Commit(ctx))
+	}
+}
+
+func (s *service[Tx]) drain(tb testing.TB, messages []*broker.Message, events int) time.Duration {
+	var left atomic.Int64
+	left.Store(int64(events))
+	consumer := s.countingConsumer(tb, &left)
+	queue := memory.New("orders", nil)
+	queue.Publish(messages...)
+	ctx, stop := context.WithCancel(tb.Context())
+	defer stop()
+	ended := make(chan error, 1)
+	start := time.Now()
+	go func() { ended <- consumer.Run(ctx, queue.Source()) }()
+	await(tb, "the handlers", func() bool { return left.Load() <= 0 })
+	took := time.Since(start)
+	stop()
+	require(tb, <-ended)
+	return took
+}
