@@ -109,7 +109,10 @@ func watchDatabase(b *testing.B, s shop, unit string) {
 	conn, err := pgx.Connect(ctx, s.address)
 	require(b, err)
 	pages := func() (n float64) {
-		require(b, conn.QueryRow(ctx, "select blks_hit + blks_read from pg_stat_database where datname = current_database()").Scan(&n))
+		// It leaves out the filling of the other benchmarks' tables.
+		require(b, conn.QueryRow(ctx, `select blks_hit + blks_read - (select sum(heap_blks_hit + heap_blks_read + idx_blks_hit + idx_blks_read)
+  from pg_statio_user_tables where relname in ('stock', 'accounts', 'tellers', 'branches'))
+from pg_stat_database where datname = current_database()`).Scan(&n))
 		return n
 	}
 	if *oldSnapshot {

@@ -41,7 +41,9 @@ func (tx *transaction[Tx]) planClaims() {
 				leaders[secondKey] = t
 			}
 			t.claim.Attempt = t.failures + 1
-			if !t.fromParked() {
+			if t.fromParked() {
+				t.claim.LongLease = tx.consumer.hasLongLease(t)
+			} else {
 				t.claim.CheckHorizon = tx.canPark && tx.consumer.cfg.OnConflict == ConflictDeadLetter // See lateconflict.go.
 			}
 			tx.claims = tx.consumer.appendClaims(tx.claims, t)

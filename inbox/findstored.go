@@ -13,8 +13,8 @@ const (
 	// maxPeeked is how many fingerprints findStored looks up. It covers the 16 endpoints that
 	// a Stripe account can have.
 	maxPeeked = 20
-	// duplicateWait is how long Park waits for the key of a message that is already stored.
-	// Park then claims the key only to count the duplicate.
+	// duplicateWait is how long Park waits for the key of a message that may be stored already.
+	// If it is, the claim would only count the duplicate.
 	duplicateWait = 50 * time.Millisecond
 	// peekTimeout bounds the look-up of findStored.
 	peekTimeout = 10 * time.Second

@@ -153,7 +153,7 @@ func (r *runner[Tx]) chooseNextProbe(v pause.Verdict) {
 	if !v.IsFailure() || !r.consumer.gate.Probing() {
 		return
 	}
-	r.returnParked(func(*task) bool { return true })
+	r.ReturnQueued()
 	r.queue.PickAtRandom()
 	r.poller.PollIn(0) // The poller still waits at the gate until a parked message may probe.
 }

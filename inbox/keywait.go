@@ -50,7 +50,7 @@ func (tx *transaction[Tx]) chooseKeyWait() time.Duration {
 	limit := tx.consumer.cfg.LockTimeout
 	first := tx.tasks[0]
 	switch {
-	case tx.duplicate:
+	case tx.maybeStored:
 		return min(limit, duplicateWait)
 	case len(tx.tasks) > 1: // One held key must not delay a whole batch, which runs one by one instead.
 		return min(limit, shortKeyWait)

@@ -48,13 +48,17 @@ func (c *Consumer[Tx]) Park(ctx context.Context, m *broker.Message, failed error
 		return Result{Key: t.claim.Key}, c.notParked(keyUnavailable(t.key.err))
 	}
 	t.start = time.Now()
-	var stored Outcome
-	if likely := c.likelyFingerprints(t); failed == nil || len(likely) > 1 {
-		stored = c.findStored(ctx, t, likely)
-	}
-	duplicate := stored != "" && failed == nil
-	if duplicate && !c.ready.Load() {
-		return c.alreadyStored(ctx, t, stored) // On SQLite, prepare would wait for a running handler.
+	// Most messages are new, so a look-up normally follows only a claim that has found the key held. On SQLite, prepare and
+	// the claim wait for any running handler.
+	likely := c.likelyFingerprints(t)
+	findStored := sync.OnceValue(func() Outcome { return c.findStored(ctx, t, likely) })
+	maybeStored := failed == nil
+	looksUpFirst := maybeStored && (!c.ready.Load() || c.can.SingleWriter())
+	if looksUpFirst || len(likely) > 1 {
+		maybeStored = findStored() != "" && maybeStored
+		if maybeStored && !c.ready.Load() {
+			return c.alreadyStored(ctx, t, findStored())
+		}
 	}
 	if err := c.prepare(ctx); err != nil {
 		return Result{}, err
@@ -66,13 +70,18 @@ func (c *Consumer[Tx]) Park(ctx context.Context, m *broker.Message, failed error
 	ctx = connbudget.With(ctx, connbudget.Use{Owner: c.name, Workers: c.askedWorkers})
 	var handlers handlerPool // No handler runs.
 	for try := 1; ; try++ {
-		tx := &transaction[Tx]{consumer: c, tasks: []*task{t}, handlers: &handlers, canPark: true, duplicate: duplicate}
+		tx := &transaction[Tx]{consumer: c, tasks: []*task{t}, handlers: &handlers, canPark: true, maybeStored: maybeStored}
 		err := tx.run(ctx)
 		if err == nil {
 			break
 		}
-		if duplicate && errors.Is(err, ErrInFlight) {
-			return c.alreadyStored(ctx, t, stored)
+		if maybeStored && errors.Is(err, ErrInFlight) {
+			if stored := findStored(); stored != "" {
+				return c.alreadyStored(ctx, t, stored)
+			}
+			maybeStored = false
+			try--
+			continue
 		}
 		var be *txError
 		if ctx.Err() != nil || try == processTries || !errors.As(err, &be) || !c.worthRetrying(be) {
@@ -138,7 +147,7 @@ func (c *Consumer[Tx]) parked(ctx context.Context, t *task, failed error) (Resul
 	c.observe(ctx, t)
 	if f.outcome == WasParked {
 		c.pollers.Range(func(poller, _ any) bool {
-			poller.(*retrypoller.Poller).PollIn(f.after)
+			poller.(*retrypoller.Poller).Stored(f.after)
 			return true
 		})
 		c.warnIfUnattended(ctx)

@@ -26,6 +26,7 @@ func (c *Consumer[Tx]) order() driver.Order {
 func (r *runner[Tx]) startPoller() {
 	r.poller = retrypoller.New(retrypoller.Config{
 		Env: r.env(), Store: r.consumer.can.Parker, Loop: r, Order: r.consumer.order(), Interval: r.consumer.cfg.Parking.Poll, Lease: r.consumer.cfg.Parking.Lease,
+		Workers: r.consumer.cfg.Workers,
 	})
 	r.consumer.pollers.Store(r.poller, nil)
 	r.goroutines.Go(func() {
@@ -48,6 +49,18 @@ func (r *runner[Tx]) Dequeue(match func(*broker.Delivery) bool) (removed []*brok
 		removed = append(removed, t.delivery)
 	}
 	return removed
+}
+
+// Free implements retrypoller.Loop.
+func (r *runner[Tx]) Free() (messages int, bytes int64) { return r.queue.Free() }
+
+// ReturnQueued implements retrypoller.Loop.
+func (r *runner[Tx]) ReturnQueued() { r.returnParked(func(*task) bool { return true }) }
+
+// hasLongLease returns driver.Claim.LongLease for a transaction that begins now.
+func (c *Consumer[Tx]) hasLongLease(t *task) bool {
+	longest := c.cfg.LockTimeout + beginMargin + c.cfg.HandlerTimeout + idleMargin
+	return c.cfg.HandlerTimeout > 0 && retrypoller.LeaseLeft(t.delivery) > longest
 }
 
 // Successes implements retrypoller.Loop.

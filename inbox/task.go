@@ -129,10 +129,14 @@ func (t *task) lane() string {
 	return t.delivery.Lane
 }
 
-// fresh reports whether the task needs no more than an ordinary first attempt.
+// fresh reports whether the task needs no more than an ordinary first attempt since it was received or leased.
 func (t *task) fresh() bool {
-	return t.failures == 0 && t.postponedAt.IsZero() && t.keyWaits == 0 && t.laneFull == 0 && !t.alone && t.mustPark == nil &&
-		!t.suspicion.any() && !t.fromParked() && t.deadLetter == 0 && t.redriven == ""
+	untried := t.failures == 0 && t.postponedAt.IsZero()
+	if t.fromParked() {
+		untried = t.claim.LongLease && t.failures == t.row.Attempts
+	}
+	return untried && t.keyWaits == 0 && t.laneFull == 0 && !t.alone && t.mustPark == nil &&
+		!t.suspicion.any() && t.deadLetter == 0 && t.redriven == ""
 }
 
 func (t *task) fromParked() bool { return t.claim.Parked.ID != 0 }

@@ -36,8 +36,8 @@ type transaction[Tx any] struct {
 	canPark bool
 	// lookupOnly: no handler runs. New messages wait for the next transaction.
 	lookupOnly bool
-	// duplicate: the message is already stored, so its key is not worth a long wait.
-	duplicate bool
+	// maybeStored: if the message is already stored, its key is not worth a long wait.
+	maybeStored bool
 	// splitFromBatch: the message's batch timed out on its keys, and the rest of the batch runs next.
 	splitFromBatch bool
 	// countsLanes: the claim checks the limits of its lanes, see laneLimit.

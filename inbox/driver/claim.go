@@ -63,6 +63,10 @@ type Claim struct {
 	//   - The outcome is Conflict. The message may be a duplicate whose expired key another event has reused.
 	//   - The claim has Parked or OwnRow. That row may have let a duplicate run, for example because it has no key.
 	CheckHorizon bool
+
+	// LongLease says that the lease in Parked outlasts the transaction. After a failed run, the store then need not keep
+	// the row locked until Batch.Park. If the lease is lost after all, Park may fail with ErrInFlight. Default false.
+	LongLease bool
 }
 
 // ClaimOption is an option of Store.Claim and Store.SaveResult, such as inbox.WithTenant.

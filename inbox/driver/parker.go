@@ -47,13 +47,15 @@ type LeaseRequest struct {
 	Worker string
 	// Order is that of BeginOptions. Its limits do not apply here.
 	Order Order
+	// MaxBytes makes Lease take no further row once the bodies have this size. Zero: no limit.
+	MaxBytes int64
 }
 
 // Leased is the result of Parker.Lease.
 type Leased struct {
 	// Rows have their bodies, headers and Lease. The rows of a lane are in order.
 	Rows []ParkedRecord
-	// Next is the time until the next known row is due: zero if Limit left one out, negative if
+	// Next is the time until the next known row is due: zero if a limit left one out, negative if
 	// there is none.
 	Next time.Duration
 }

@@ -181,8 +181,7 @@ func (s *Store) newAttempt(conn *pgx.Conn, set *claimSet, o driver.BeginOptions,
 		a.locked = make([]bool, n)
 	}
 	a.guarded = n > 1 || set.resumed != nil
-	// A parked message needs a savepoint, because its row must stay locked if the handler fails.
-	a.single = n == 1 && !a.guarded && len(set.fromParked) == 0 && !a.fixedSnapshot
+	a.single = n == 1 && !a.guarded && !a.fixedSnapshot && sqlstore.MayUndoClaim(&set.claims[0])
 	return a
 }
 
@@ -276,10 +275,6 @@ func (a *claimAttempt) queueClaims(q *roundTrip, claimIndexes, fromParked []int)
 		return sent
 	}
 	sent.sentinels = a.queueInsert(q, claimIndexes)
-	if len(fromParked) > 0 {
-		ids, tokens := a.set.leases()
-		a.store.queue(q, sqlLockParked, ids, tokens)
-	}
 	a.queueChecks(q, &sent)
 	return sent
 }
@@ -305,14 +300,18 @@ func (a *claimAttempt) queueInsert(q *roundTrip, claimIndexes []int) (sentinels 
 		a.store.queue(q, sqlClaim, a.set.claimArgs(claimIndexes)...)
 	}
 	if withSentinels {
-		a.store.queue(q, sqlDeleteSentinels, a.set.keyArgs(claimIndexes)...)
+		a.store.queue(q, sqlDeleteSentinels, a.set.fingerprintArgs(claimIndexes)...)
 		sentinels++
 	}
 	return sentinels
 }
 
-// queueChecks queues the reads of parked rows, lanes and horizons.
+// queueChecks queues the locks of leased rows, and the reads of parked rows, lanes and horizons.
 func (a *claimAttempt) queueChecks(q *roundTrip, sent *sentClaims) {
+	if len(sent.fromParked) > 0 {
+		ids, tokens := a.set.leases()
+		a.store.queue(q, sqlLockParked, ids, tokens)
+	}
 	claimIndexes := sent.claimIndexes
 	sent.lanes = a.lanesOf(claimIndexes)
 	one := len(claimIndexes) == 1 && len(a.entries) == 1
@@ -343,11 +342,11 @@ func (a *claimAttempt) readClaims(r *reader, sent sentClaims) {
 		}
 	}, &k.Tenant, &k.Consumer, &k.MessageKey)
 	r.execs(sent.sentinels)
-	a.readLocks(r, sent.fromParked)
 	a.readChecks(r, sent)
 }
 
 func (a *claimAttempt) readChecks(r *reader, sent sentClaims) {
+	a.readLocks(r, sent.fromParked)
 	claimIndexes := sent.claimIndexes
 	var n int
 	var p parkedRow

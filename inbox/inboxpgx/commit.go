@@ -88,7 +88,7 @@ func (b *batch) commitStatements(commit string) *roundTrip {
 	n := q.Len()
 	b.queueEnd(q)
 	if q.Len() > n || b.sealed {
-		q.insert(n, pgsql.UseSession)
+		q.insert(n, pgsql.UseSessionByIndex)
 		q.Queue(sqlUseHandlerForCommit)
 	} else {
 		q.Queue(sqlBeforeCommit)
@@ -102,6 +102,7 @@ func (b *batch) commitStatements(commit string) *roundTrip {
 
 // queueEnd queues the inbox's writes that precede COMMIT.
 func (b *batch) queueEnd(q *roundTrip) {
+	b.store.queueAll(q, b.withCommit...)
 	switch {
 	case b.startLease != nil:
 		b.queueReplaced(q, nil)
@@ -142,7 +143,11 @@ func (b *batch) queueOutcomes(q *roundTrip) {
 			released = append(released, i)
 		}
 	}
-	if len(released) > 0 {
+	switch len(released) {
+	case 0:
+	case 1:
+		b.store.queue(q, sqlReleaseClaimOne, b.set.keys[released[0]].Args()...)
+	default:
 		b.store.queue(q, sqlReleaseClaims, b.set.keyArgs(released)...)
 	}
 	b.queueReplaced(q, released)
@@ -156,7 +161,11 @@ func (b *batch) queueOutcomes(q *roundTrip) {
 	if len(unparked) > 0 {
 		b.store.queue(q, sqlUnparkKeys, b.set.fingerprintArgs(unparked)...)
 	}
-	if len(fromParked) > 0 {
+	switch len(fromParked) {
+	case 0:
+	case 1:
+		b.store.queue(q, sqlUnparkOne, fromParked[0])
+	default:
 		b.store.queue(q, sqlUnparkIDs, fromParked)
 	}
 }

@@ -36,6 +36,12 @@ func (b *batch) park(ctx context.Context, i int, p driver.Parked) error {
 			return err
 		}
 	}
+	if b.onlyStores(i, &p) {
+		b.withCommit = append(b.store.sql.WithPark(&p), sqlstore.Park(&p))
+		b.single = false
+		b.keep(i, false, nil)
+		return nil
+	}
 	tag, err := b.sendPark(ctx, &p)
 	if err != nil {
 		return savepointError(err)
@@ -61,6 +67,12 @@ func (b *batch) park(ctx context.Context, i int, p driver.Parked) error {
 	return nil
 }
 
+// onlyStores reports whether the transaction does no more than store a new message. Its row can then be sent with COMMIT.
+func (b *batch) onlyStores(i int, p *driver.Parked) bool {
+	isNew := p.Reason == driver.ReasonStored && p.Lease.ID == 0 && p.Lane == ""
+	return isNew && b.single && i == 0
+}
+
 // sendPark writes the parked row, in a new transaction if the batch has none open.
 func (b *batch) sendPark(ctx context.Context, p *driver.Parked) (pgconn.CommandTag, error) {
 	if b.rolledBack {
@@ -70,7 +82,7 @@ func (b *batch) sendPark(ctx context.Context, p *driver.Parked) (pgconn.CommandT
 	}
 	q := &roundTrip{}
 	b.savepoint.queueRelease(q) // Otherwise a later run's failure would undo the parked row.
-	q.Queue(pgsql.UseSession)
+	q.Queue(pgsql.UseSessionByIndex)
 	b.store.queueAll(q, sqlstore.Park(p))
 	n := q.Len()
 	b.store.queueAll(q, b.store.sql.WithPark(p)...)

@@ -110,9 +110,9 @@ func readResult(rows pgx.Rows, st sqlstore.Statement) (err error) {
 	return cmp.Or(rows.Err(), err)
 }
 
-// queue adds a template to a round trip.
+// queue adds a template to a round trip, in which pgsql.ByIndex must apply.
 func (s *Store) queue(q *roundTrip, template string, args ...any) {
-	q.Queue(s.sql.Expand(template), args...)
+	q.Queue(s.sql.ExpandByIndex(template), args...)
 }
 
 // queueAll adds statements to a round trip. The caller reads their results.

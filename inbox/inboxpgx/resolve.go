@@ -50,10 +50,12 @@ func (a *claimAttempt) resolveAll(ctx context.Context) (restart, error) {
 // trip. Usually all keys are done, so there is nothing to commit.
 func (a *claimAttempt) resolveDuplicates(ctx context.Context, open []int) (restart, error) {
 	q := &roundTrip{}
+	q.Queue(sqlByIndex)
 	a.queueStored(q, open)
 	q.Queue(sqlRollback)
 	r := q.send(ctx, a.conn)
 	defer r.skip()
+	r.exec()
 	found := a.readStored(r, open)
 	r.exec()
 	if err := r.close(); err != nil {

@@ -36,7 +36,7 @@ func (b *batch) send(ctx context.Context, q *roundTrip) *reader {
 	if !isNew {
 		return q.send(ctx, b.conn)
 	}
-	if err := b.store.execUnprepared(ctx, b.conn, pgsql.UseSession); err != nil {
+	if err := b.store.execUnprepared(ctx, b.conn, pgsql.UseSessionByIndex); err != nil {
 		if sqlstate.Is(err, pgsql.StateReplaced) {
 			err = fmt.Errorf("%w: %w", driver.ErrTxEnded, err)
 		}

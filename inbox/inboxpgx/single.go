@@ -48,13 +48,16 @@ func (a *claimAttempt) readSingle(r *reader) {
 // something.
 func (a *claimAttempt) resolveSingle(ctx context.Context) error {
 	if behind, ok := a.checked.Behind(&a.set.claims[0], a.options.IgnoreHorizon); ok {
+		for _, i := range a.set.fromParked {
+			a.locked[i] = true
+		}
 		if a.entries[0].Claimed() {
 			a.noParkedRow = true
 			a.entries[0].Behind = behind
 		}
 		return nil
 	}
-	sent := sentClaims{claimIndexes: a.set.order}
+	sent := sentClaims{claimIndexes: a.set.order, fromParked: a.set.fromParked}
 	return a.send(ctx, func(q *roundTrip) { a.queueChecks(q, &sent) }, func(r *reader) { a.readChecks(r, sent) })
 }
 
@@ -69,7 +72,7 @@ func (c *claimSet) rowArgs(i int) []any {
 		tenant, consumer, key, id, source, worker, trace pgtype.Text
 		position, attempts, retention                    pgtype.Int8
 		eventTime                                        pgtype.Timestamptz
-		args                                             [12 + 7]any // with room for pgsql.Single.Check
+		args                                             [12 + 9]any // with room for pgsql.Single.Check
 	}{
 		tenant: text(k.Tenant), consumer: text(k.Consumer), key: text(k.MessageKey), id: text(sqlstore.Text(cl.MessageID)),
 		source: text(sqlstore.Text(cl.Source)), worker: text(sqlstore.Text(cl.Worker)), trace: text(sqlstore.Text(cl.TraceID)),

@@ -27,9 +27,10 @@ var (
 	sqlSaveAndLimit = `select num_nulls(` + pgsql.SaveSession + `, ` + limitClaim + `, ` + pgsql.Durable + `),
   current_setting('transaction_isolation'), ` + pgsql.Replicated
 
-	sqlUseHandler          = pgsql.Evaluate(pgsql.UseHandler)
+	sqlByIndex             = pgsql.Evaluate(pgsql.ByIndex)
+	sqlUseHandler          = pgsql.Evaluate(pgsql.UseHandlerPlanner)
 	sqlBeforeCommit        = pgsql.Evaluate(pgsql.BeforeCommit)
-	sqlUseHandlerForCommit = pgsql.Evaluate(pgsql.UseHandler + `, ` + pgsql.BeforeCommit)
+	sqlUseHandlerForCommit = pgsql.Evaluate(pgsql.UseHandlerPlanner + `, ` + pgsql.BeforeCommit)
 )
 
 const (
@@ -90,27 +91,28 @@ select tenant, consumer, message_key from claimed`
   select t.tenant, t.consumer, t.message_key, coalesce(t.value, ''), 'dead', 'probe' from ` + keysAndBytes
 	sentinelConflict = ` order by t.n on conflict (tenant, consumer, message_key, fingerprint) do nothing`
 
-	sqlDeleteSentinels = `delete from @inbox_parked i using ` + keys + ` where ` + sameKey + ` and i.reason = 'probe'`
+	sqlDeleteSentinels = `delete from @inbox_parked where id {in select p.id` + parkedOfKeys + `} and reason = 'probe'`
 
-	sqlStored    = `select ` + sqlstore.RowColumns + `, t.n from ` + keys + ` join @inbox i on ` + sameKey
+	sqlStored    = `select ` + sqlstore.RowColumns + `, t.n from ` + keys + ` {join-inbox ` + sameKey + `}`
 	sqlStoredOne = `select ` + sqlstore.RowColumns + `, 1::bigint from @inbox i where ` + sqlstore.IsKey
 
 	// sqlReplayed reads only what driver.BeginOptions.Brief asks for.
-	sqlReplayed = `select t.n, i.fingerprint, i.processed_at, i.source, i.position from ` + keys + ` join @inbox i on ` + sameKey + `
+	sqlReplayed = `select t.n, i.fingerprint, i.processed_at, i.source, i.position from ` + keys + ` {join-inbox ` + sameKey + `}
 where i.status = 'done' and not ` + sqlstore.IsExpired
 	sqlReplayedOne = `select 1::bigint, i.fingerprint, i.processed_at, i.source, i.position from @inbox i
 where ` + sqlstore.IsKey + ` and i.status = 'done' and not ` + sqlstore.IsExpired
 
 	// sqlDeleteExpired also returns each row as JSON, for sqlRestore.
 	sqlDeleteExpired = `with l as (select i.tenant, i.consumer, i.message_key, t.n from ` + keys + `
-  join @inbox i on ` + sameKey + ` where ` + sqlstore.IsExpired + ` order by t.n {lock-across i}),
-d as (delete from @inbox i using l t where ` + sameKey + ` {route ` + sqlstore.IsExpired + `} returning i.*, t.n)
+  {join-inbox ` + sameKey + ` and {filter ` + sqlstore.IsExpired + `}} order by t.n {lock-across i}),
+d as (delete from @inbox i using l t {where-inbox ` + sameKey + `} {route ` + sqlstore.IsExpired + `} returning i.*, t.n)
 select d.source, d.position, d.event_time, d.consumer, to_jsonb(d)::text, d.n from d`
 	sqlRestore = `insert into @inbox select r.* from unnest($1::text[]) as v
 cross join lateral jsonb_populate_record(null::@inbox, v::jsonb) as r`
 
-	sqlReleaseClaims = `delete from @inbox i using ` + keys + ` where ` + sameKey
-	sqlSaveResults   = `update @inbox i set result = t.value from ` + keysAndBytes + ` where ` + sameKey
+	sqlReleaseClaims   = `delete from @inbox i using ` + keys + ` {where-inbox ` + sameKey + `}`
+	sqlReleaseClaimOne = `delete from @inbox i where ` + sqlstore.IsKey
+	sqlSaveResults     = `update @inbox i set result = t.value from ` + keysAndBytes + ` {where-inbox ` + sameKey + `}`
 
 	// sqlHorizons returns the horizon of each partition, or else that of its consumer. The
 	// subqueries hide the arrays' length from the planner, which would otherwise plan every call.
@@ -125,7 +127,7 @@ const (
 	// sameMessage joins keysAndBytes with parked row p by key and fingerprint.
 	sameMessage = `p.tenant = t.tenant and p.consumer = t.consumer and p.message_key = t.message_key and p.fingerprint = coalesce(t.value, '')`
 
-	parkedOfKeys = ` from ` + keysAndBytes + ` join @inbox_parked p on ` + sameMessage
+	parkedOfKeys = ` from ` + keysAndBytes + ` {join-parked ` + sameMessage + `}`
 	parkedOfKey  = ` from @inbox_parked p
 where p.tenant = $1::text and p.consumer = $2::text and p.message_key = $3::text and p.fingerprint = $4::bytea`
 
@@ -144,7 +146,8 @@ cross join lateral (select y.id from (
     (select p.id ` + inLane + ` and $7::boolean and p.state = 'dead' and not ` + isOwn + ` order by p.lane, p.id limit 1)) y
   order by y.id limit 1) f
 cross join lateral (select count(*) as n, coalesce(sum(z.size), 0)::bigint as bytes from (
-    select octet_length(p.body) as size ` + inLane + ` and ` + sqlstore.IsPending + ` and p.state = 'waiting' limit l.most) z) w`
+    select octet_length(p.body) as size ` + inLane + ` and ` + sqlstore.IsPending + ` and p.state = 'waiting'
+    order by p.lane, p.id limit l.most) z) w`
 	inLane = `from @inbox_parked p where p.consumer = l.consumer and p.lane {is-lane l.lane} and p.lane <> ''`
 	isOwn  = `exists (select from unnest($8::bigint[], $9::bigint[]) as o(id, token)
       where o.id = p.id and o.token = p.token and p.lease_until is not null)`
@@ -159,14 +162,15 @@ from (select y.id from (
     (select p.id ` + inOneLane + ` and (select $6::boolean) and p.state = 'dead' and p.id <> $7::bigint order by p.lane, p.id limit 1)) y
   order by y.id limit 1) f
 cross join lateral (select count(*) as n, coalesce(sum(z.size), 0)::bigint as bytes from (
-    select octet_length(p.body) as size ` + inOneLane + ` and ` + sqlstore.IsPending + ` and p.state = 'waiting' limit (select $8::bigint)) z) w`
+    select octet_length(p.body) as size ` + inOneLane + ` and ` + sqlstore.IsPending + ` and p.state = 'waiting'
+    order by p.lane, p.id limit (select $8::bigint)) z) w`
 	inOneLane = `from @inbox_parked p where p.consumer = $2::text and p.lane {is-lane (select $5::bytea)} and p.lane <> ''`
 
-	// sqlLockParked locks the rows whose leases, $1 and $2, still hold.
-	sqlLockParked = `select t.n from unnest($1::bigint[], $2::bigint[]) with ordinality as t(id, token, n)
-join @inbox_parked p on p.id = t.id and p.token = t.token and p.lease_until is not null
-order by p.id for update of p`
+	// sqlLockParked locks the rows whose leases, $1 and $2, still hold, in the order of their ids.
+	sqlLockParked = `select t.n from (select * from unnest($1::bigint[], $2::bigint[]) with ordinality as t(id, token, n) order by t.id offset 0) t
+{join-parked p.id = t.id and p.token = t.token and p.lease_until is not null} for update of p`
 
-	sqlUnparkKeys = `delete from @inbox_parked p using ` + keysAndBytes + ` where ` + sameMessage
+	sqlUnparkKeys = `delete from @inbox_parked where id {in select p.id` + parkedOfKeys + `}`
 	sqlUnparkIDs  = `delete from @inbox_parked where id = any($1::bigint[])`
+	sqlUnparkOne  = `delete from @inbox_parked where id = $1`
 )

@@ -127,6 +127,7 @@ func NewWithConfig(pool *pgxpool.Pool, config *Config) (*Store, error) {
 		describes:  pool.Config().ConnConfig.DefaultQueryExecMode == pgx.QueryExecModeDescribeExec,
 		joinsTexts: pool.Config().ConnConfig.DefaultQueryExecMode == pgx.QueryExecModeSimpleProtocol,
 	}
+	s.sql.Pipelined = true
 	s.poolSize = int(pool.Stat().MaxConns())
 	s.budget = connbudget.Of(pool)
 	s.stale.Drop = func(context.Context) { pool.Reset() }

@@ -57,6 +57,10 @@ func (b *batch) settle(ctx context.Context) error {
 	case b.undone:
 		return nil
 	}
+	// The preview of the lane's next message must not see the row of this one.
+	if err := b.session.tx.Unlease(ctx, b.leavingParked()); err != nil {
+		return err
+	}
 	if err := b.recheck(ctx); err != nil {
 		return err
 	}
@@ -82,16 +86,28 @@ func (b *batch) settle(ctx context.Context) error {
 	return nil
 }
 
-// settleClaims releases unfinished claims, stores results, and deletes the parked rows of handled messages.
-func (b *batch) settleClaims(ctx context.Context) error {
-	var undone, parked, fromParked, saved []dialect.Claim
-	var results [][]byte
+// leavingParked returns the claims whose leased rows Commit deletes. A pipeline deletes its row with its last step.
+func (b *batch) leavingParked() (leaving []dialect.Claim) {
+	if b.startLease != nil || b.resumed != nil {
+		return nil
+	}
 	for _, c := range b.claims {
 		e := b.entries[c.Entry]
 		succeeded := e.Claimed() && b.done[c.Entry]
 		if c.Parked.ID != 0 && sqlstore.LeavesParked(e, succeeded, b.parked[c.Entry]) {
-			fromParked = append(fromParked, c)
+			leaving = append(leaving, c)
 		}
+	}
+	return leaving
+}
+
+// settleClaims releases unfinished claims, stores results, and deletes the parked rows that the claims have ignored.
+func (b *batch) settleClaims(ctx context.Context) error {
+	var undone, parked, saved []dialect.Claim
+	var results [][]byte
+	for _, c := range b.claims {
+		e := b.entries[c.Entry]
+		succeeded := e.Claimed() && b.done[c.Entry]
 		switch {
 		case !e.Claimed():
 		case !succeeded:
@@ -110,9 +126,6 @@ func (b *batch) settleClaims(ctx context.Context) error {
 		return err
 	}
 	if err := b.session.tx.Save(ctx, saved, results); err != nil {
-		return err
-	}
-	if err := b.session.tx.Unlease(ctx, fromParked); err != nil {
 		return err
 	}
 	return b.session.tx.Unpark(ctx, parked)

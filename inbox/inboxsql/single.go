@@ -7,15 +7,15 @@ import (
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/dialect"
+	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 )
 
-// A transaction with one new message may have no savepoint, see dialect.SingleTx. A failed run then rolls back
+// A transaction with one message may have no savepoint, see dialect.SingleTx. A failed run then rolls back
 // its claim too, and Park claims the key again.
 
-// isSingle reports whether claims get such a transaction. A parked message does not: its
-// row has to stay locked when the handler fails.
+// isSingle reports whether claims get such a transaction.
 func (b *batch) isSingle(cs []dialect.Claim) bool {
-	return b.session.single != nil && len(cs) == 1 && cs[0].Parked.ID == 0 && !cs[0].ForLease
+	return b.session.single != nil && len(cs) == 1 && sqlstore.MayUndoClaim(&cs[0].Claim) && !cs[0].ForLease
 }
 
 // checkSingle completes the entry of a new key with one query, and reports whether that

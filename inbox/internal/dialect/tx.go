@@ -25,7 +25,7 @@ type Session struct {
 	Claims []Claim
 
 	Open         bool // a transaction may be open
-	Single       bool // it holds one new message, see SingleTx
+	Single       bool // it holds one message, see SingleTx
 	Sealed       bool // a handler may have changed a setting
 	CannotCancel bool // the driver can interrupt a statement only by closing the connection
 }
@@ -100,6 +100,7 @@ type PreviewTx interface {
 }
 
 // Keys reads and writes the rows of claims. Its methods get them in key order, and return results in that order.
+// Drop and Unlease may wait until Commit.
 type Keys interface {
 	// Take inserts the keys that do not exist, and reports which.
 	Take(ctx context.Context, cs []Claim) ([]bool, error)
@@ -121,11 +122,11 @@ type Keys interface {
 	Unlease(ctx context.Context, cs []Claim) error
 }
 
-// SingleTx is a Tx that saves round trips for one new message. Such a transaction has no guard and no savepoint,
+// SingleTx is a Tx that saves round trips for one message. Such a transaction has no guard and no savepoint,
 // because it holds no other work to protect.
 type SingleTx interface {
-	// CheckSingle follows the Take of a new key, and includes EndClaim. It returns driver.Entry.Behind. If ok is
-	// false, the store has to read parked rows and horizons as for a batch.
+	// CheckSingle follows the Take of a new key, and includes Leased and EndClaim. It returns driver.Entry.Behind.
+	// If ok is false, the store has to read parked rows and horizons as for a batch.
 	CheckSingle(ctx context.Context, c *Claim, o driver.BeginOptions) (behind *driver.Horizon, ok bool, err error)
 	// NeedsSavepoint reports whether the store has to set its savepoint before a handler's query after all.
 	NeedsSavepoint(query string) bool

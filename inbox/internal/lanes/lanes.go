@@ -170,6 +170,14 @@ func (q *Queue[T]) Room(ctx context.Context) (int, bool) {
 	}
 }
 
+// Free returns for how many items and bytes there is room now. Without a limit on the bytes, it returns none.
+func (q *Queue[T]) Free() (items int, bytes int64) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	items, _ = q.room()
+	return max(items, 0), max(q.limits.Bytes-q.bytes, 0)
+}
+
 // room returns for how many items there is room, and whether that is worth a Receive.
 func (q *Queue[T]) room() (room int, enough bool) {
 	const unbounded = 1 << 20

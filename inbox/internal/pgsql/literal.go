@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/ackafter/ackafter/inbox/driver"
 )
 
 // AppendClaim appends Claim with its arguments as literals, because a text of several statements can have
@@ -28,6 +30,14 @@ func (s *Single) AppendClaim(sql []byte, args []any) ([]byte, error) {
 	}
 	sql = strconv.AppendInt(append(sql, "clock_timestamp() + interval '"...), *retention, 10)
 	return append(sql, " microseconds')"+onConflict...), nil
+}
+
+// DeleteKey returns the statement, with its semicolon, that deletes a key in its stored form.
+func (s *Single) DeleteKey(k driver.Key) string {
+	sql := appendText([]byte("delete from "+s.prefix+"inbox where tenant = "), k.Tenant)
+	sql = appendText(append(sql, " and consumer = "...), k.Consumer)
+	sql = appendText(append(sql, " and message_key = "...), k.MessageKey)
+	return string(sql) + ";"
 }
 
 func appendLiteral(sql []byte, value any) ([]byte, error) {

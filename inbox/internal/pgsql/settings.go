@@ -6,6 +6,7 @@
 package pgsql
 
 import (
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -23,10 +24,11 @@ const (
 	BeforeCommit = Durable + `, set_config('statement_timeout', '0', true)`
 	// Replicated is true if COMMIT waits for a standby.
 	Replicated = `current_setting('synchronous_standby_names') <> '' and current_setting('synchronous_commit') <> 'local'`
-	// EndClaim gives the handler the timeouts that SaveSession found, and marks the transaction as the
-	// inbox's. It evaluates to false, so it can start a chain of ORs.
+	// EndClaim gives the handler the timeouts and planner settings that SaveSession found, and marks the
+	// transaction as the inbox's. It evaluates to false, so it can start a chain of ORs.
 	EndClaim = `num_nulls(set_config('lock_timeout', current_setting('ackafter.session_lock_timeout'), true),
   set_config('statement_timeout', current_setting('ackafter.session_statement_timeout'), true),
+  ` + useSessionPlanner + `,
   set_config('ackafter.claimed', 'on', true)) < 0`
 )
 
@@ -34,12 +36,12 @@ const (
 func Evaluate(list string) string { return `select where num_nulls(` + list + `) < 0` }
 
 // LimitClaim returns the expressions that limit the claim's wait for other transactions until EndClaim, and
-// how long the transaction may be idle. Both arguments are SQL for the results of Timeouts as text.
+// how long the transaction may be idle. Both arguments are SQL for the results of Timeouts as text. They include ByIndex.
 //
 // statement_timeout limits the total wait, because lock_timeout restarts for each lock.
 func LimitClaim(wait, idle string) string {
 	return `set_config('lock_timeout', ` + wait + `, true), set_config('statement_timeout', ` + wait + `, true),
-  set_config('idle_in_transaction_session_timeout', ` + idle + `, true)`
+  set_config('idle_in_transaction_session_timeout', ` + idle + `, true), ` + ByIndex
 }
 
 // LimitClaimText is LimitClaim as statements without parameters. The server need not plan SET LOCAL. But
@@ -51,7 +53,7 @@ func LimitClaimText(wait, idle time.Duration, citus bool) string {
 	if citus {
 		return Evaluate(LimitClaim("'"+w+"'", "'"+i+"'")) + ";"
 	}
-	return "set local lock_timeout = " + w + "; set local statement_timeout = " + w + "; set local idle_in_transaction_session_timeout = " + i + ";"
+	return byIndexText + "set local lock_timeout = " + w + "; set local statement_timeout = " + w + "; set local idle_in_transaction_session_timeout = " + i + ";"
 }
 
 // LimitPrepare limits the lock waits of the rest of a text. It sets no statement_timeout, which could also fail a
@@ -75,20 +77,24 @@ const StateReplaced = sqlstate.DivisionByZero
 // Setting the first resets the second.
 var identity = []string{"session_authorization", "role", "search_path"}
 
+const saveHandlerSetting = `set_config('ackafter.handler_NAME', current_setting('NAME'), true)`
+
 var (
 	// SaveSession is a list of expressions that copy the session's settings. The copies outlast COMMIT, so
 	// a transaction that begins with COMMIT AND CHAIN need not make them again. Every other one must: the
 	// application may have changed the settings, and a pooler may have chosen another session.
-	SaveSession = each(`set_config('ackafter.session_NAME', current_setting('NAME'), false)`, append(identity, "lock_timeout", "statement_timeout"))
+	SaveSession = each(`set_config('ackafter.session_NAME', current_setting('NAME'), false)`,
+		slices.Concat(identity, planner, []string{"lock_timeout", "statement_timeout"}))
 
 	// UseSession precedes the inbox's statements after a handler has run. It switches to
 	// the settings that SaveSession found. It changes them for the session, so that a
 	// handler's SET without LOCAL does not break the next claim on this connection. If the
 	// handler has replaced the transaction, it fails with StateReplaced.
-	UseSession = Evaluate(`1 / length(current_setting('ackafter.claimed')), ` +
-		each(`set_config('ackafter.handler_NAME', current_setting('NAME'), true)`, identity) + `, ` +
+	UseSession = Evaluate(useSession)
+	useSession = `1 / length(current_setting('ackafter.claimed')), ` +
+		each(saveHandlerSetting, identity) + `, ` +
 		each(`case when current_setting('NAME') <> current_setting('ackafter.session_NAME') then set_config('NAME', current_setting('ackafter.session_NAME'), false) end`, identity) + `,
-  set_config('statement_timeout', current_setting('ackafter.session_statement_timeout'), true)`)
+  set_config('statement_timeout', current_setting('ackafter.session_statement_timeout'), true)`
 
 	// UseHandler is the list of expressions that follows those statements. It switches back until the
 	// transaction ends: the handler's deferred triggers run at COMMIT and expect its settings.

@@ -19,10 +19,14 @@ type Single struct {
 	// in microseconds.
 	Claim string
 
-	insert                            string // Claim up to its row
-	reportingClaim                    *Prepared
-	checkKey, checkLane, checkBlocked check
+	insert          string // Claim up to its row
+	reportingClaim  *Prepared
+	prefix          string
+	ofNew, ofLeased checks // for a message from a source, and for one from the parked table
 }
+
+// checks has a check for each meaning of the message's lane.
+type checks struct{ noLane, lane, blockedByDead check }
 
 // check is one test for parked rows and the horizon, in its two forms.
 type check struct {
@@ -70,35 +74,49 @@ func (s *Single) ClaimMany(args []any) (query string, padded []any) {
 
 // NewSingle returns the statements for tables whose names follow prefix.
 func NewSingle(prefix string) Single {
-	parked := ` from ` + prefix + `inbox_parked x where x.consumer = $2::text and `
-	key := `exists (select` + parked + `x.tenant = $1::text and x.message_key = $3::text)`
-	// With EXISTS and a few long lanes, the planner expects an early match and scans the table.
-	inLane := func(states string) string {
-		return ` or (select x.lane = $7::bytea` + parked + `x.lane >= $7::bytea and x.lane <> '' and ` + states + ` order by x.lane limit 1) is true`
-	}
-	lane := inLane(`x.state in ('retry', 'waiting')`)
-	blocked := inLane(`x.state = 'dead'`)
-	newCheck := func(found string) check {
-		maybeParked := EndClaim + ` or current_setting('transaction_isolation') in ('repeatable read', 'serializable') or ` + found
-		query := `select c.parked, h.source is not null, h.position, h.event_time, coalesce(h.updated_at, now())
-from (select ` + maybeParked + ` as parked offset 0) c
-left join ` + prefix + `inbox_horizons h on ` + isHorizon + `
-where c.parked or h.source is null or ` + mayCover
-		return check{query: query, verdict: verdictOf(prefix, maybeParked)}
-	}
 	insert := `insert into ` + prefix + `inbox (tenant, consumer, message_key, fingerprint, message_id, source, position, event_time,
   worker, trace_id, attempts, expires_at)
 values `
+	ofKey := `select from ` + prefix + `inbox_parked x where x.tenant = $1::text and x.consumer = $2::text and x.message_key = $3::text`
+	// It must not wait, because EndClaim has ended the lock timeout.
+	notLocked := `not exists (select from ` + prefix + `inbox_parked x
+  where x.id = $7::bigint and x.token = $8::bigint and x.lease_until is not null for update skip locked)`
 	return Single{
-		Claim: insert + claimRows(1), insert: insert,
+		Claim: insert + claimRows(1), insert: insert, prefix: prefix,
 		reportingClaim: newPrepared(insert + claimRows(1) + reportInsert),
-		checkKey:       newCheck(key), checkLane: newCheck(key + lane), checkBlocked: newCheck(key + lane + blocked),
+		ofNew:          newChecks(prefix, `exists (`+ofKey+`)`, `$7::bytea`, `true`),
+		ofLeased:       newChecks(prefix, notLocked+` or exists (`+ofKey+` and x.id <> $7::bigint)`, `$9::bytea`, `x.id < $7::bigint`),
 	}
 }
 
+// newChecks takes SQL: a condition on the message's key, its lane, and whether the lane's first row x is ahead of it.
+func newChecks(prefix, keyIsParked, lane, isAhead string) checks {
+	// With an equality and a few long lanes, the planner expects an early match in any index. The subquery
+	// hides the lane, so that a plan for one lane does not seem better than a plan that is kept.
+	orBehind := func(states string) string {
+		return ` or (select ` + isAhead + ` from ` + prefix + `inbox_parked x where x.consumer = $2::text
+  and x.lane between ` + lane + ` and (select ` + lane + `) and x.lane <> '' and ` + states + ` order by x.lane, x.id limit 1) is true`
+	}
+	inLane := keyIsParked + orBehind(`x.state in ('retry', 'waiting')`)
+	return checks{
+		noLane:        newCheck(prefix, keyIsParked),
+		lane:          newCheck(prefix, inLane),
+		blockedByDead: newCheck(prefix, inLane+orBehind(`x.state = 'dead'`)),
+	}
+}
+
+func newCheck(prefix, found string) check {
+	maybeParked := EndClaim + ` or current_setting('transaction_isolation') in ('repeatable read', 'serializable') or ` + found
+	query := `select c.parked, h.source is not null, h.position, h.event_time, coalesce(h.updated_at, now())
+from (select ` + maybeParked + ` as parked offset 0) c
+left join ` + prefix + `inbox_horizons h on ` + isHorizon + `
+where c.parked or h.source is null or ` + mayCover
+	return check{query: query, verdict: verdictOf(prefix, maybeParked)}
+}
+
 // Check returns the query that follows Claim and includes EndClaim. The query usually returns no row, which
-// means that the message may run. Otherwise its row is a Checked. The parameter row holds the arguments of
-// Claim, and args uses its spare capacity.
+// means that the message may run. Otherwise its row is a Checked. Unless that reports a parked row, the query
+// has locked the row that the message comes from. The parameter row holds the arguments of Claim, and args uses its spare capacity.
 //
 // It has to be a statement of its own, to see what was parked or purged while the claim waited.
 func (s *Single) Check(c *driver.Claim, row []any, order driver.Order) (query string, args []any) {
@@ -109,13 +127,18 @@ func (s *Single) Check(c *driver.Claim, row []any, order driver.Order) (query st
 func (s *Single) checkFor(c *driver.Claim, row []any, order driver.Order) (_ check, args []any) {
 	const tenant, consumer, key, source, position, eventTime = 0, 1, 2, 5, 6, 7
 	args = append(row[len(row):], row[tenant], row[consumer], row[key], row[source], row[position], row[eventTime])
+	of := &s.ofNew
+	if c.Parked.ID != 0 {
+		of = &s.ofLeased
+		args = append(args, c.Parked.ID, c.Parked.Token)
+	}
 	switch {
 	case !order.Keep || c.Lane == "":
-		return s.checkKey, args
+		return of.noLane, args
 	case order.BlockedByDead:
-		return s.checkBlocked, append(args, column.Lane(c.Lane))
+		return of.blockedByDead, append(args, column.Lane(c.Lane))
 	}
-	return s.checkLane, append(args, column.Lane(c.Lane))
+	return of.lane, append(args, column.Lane(c.Lane))
 }
 
 // Checked is the row of Check. Nil stands for no row.

@@ -23,8 +23,10 @@ import (
 )
 
 const (
-	// maxLeased is how many rows may be queued or in progress.
-	maxLeased = 20
+	// untilWoken is a wait that Done or PollIn ends.
+	untilWoken = time.Hour
+	// restFactor is how many times as long as a poll has taken the poller lets newly stored messages gather.
+	restFactor = 10
 	// minInterval is the time between two polls that are not urgent.
 	minInterval = 100 * time.Millisecond
 	// stopGrace is how long a poll may go on after the stop. A canceled one may still commit, and nobody would then
@@ -42,6 +44,10 @@ type Loop interface {
 	Enqueue(row *driver.ParkedRecord, d *broker.Delivery)
 	// Dequeue removes and returns the matching deliveries that no worker has taken.
 	Dequeue(match func(*broker.Delivery) bool) []*broker.Delivery
+	// ReturnQueued calls Return for the deliveries that no worker has taken.
+	ReturnQueued()
+	// Free returns the room in the queue. bytes is also zero if it has no limit.
+	Free() (messages int, bytes int64)
 	// Successes counts the messages that the loop has committed.
 	Successes() int64
 }
@@ -54,6 +60,8 @@ type Config struct {
 	Order driver.Order
 	// Interval and Lease are Poll and Lease of inbox.Parking.
 	Interval, Lease time.Duration
+	// Workers is that of inbox.Config.
+	Workers int
 }
 
 // Poller polls for one Run. Its methods may be called concurrently. PollIn and Close do nothing on
@@ -65,6 +73,8 @@ type Poller struct {
 	mu         sync.Mutex
 	due        time.Time // of the next poll
 	leased     int       // rows that are queued or in progress
+	prefetch   prefetch
+	restUntil  time.Time // see Stored
 	perLane    map[string]int
 	held       map[driver.Lease]bool
 	toRelease  []driver.Lease
@@ -72,9 +82,11 @@ type Poller struct {
 
 	// Only Run uses these.
 	lastPoll  time.Time
-	paused    bool  // the poller has paused the loop
-	successes int64 // of the loop at that time
-	refused   bool  // the server has refused it a connection
+	surplusAt time.Time     // see surplusTime
+	pollTime  time.Duration // how long the last successful poll took
+	paused    bool          // the poller has paused the loop
+	successes int64         // of the loop at that time
+	refused   bool          // the server has refused it a connection
 	failures  job.FailureLog
 }
 
@@ -84,10 +96,16 @@ type lease struct {
 	until time.Time
 }
 
+// LeaseLeft returns how long the lease of a poller's delivery still lasts.
+func LeaseLeft(d *broker.Delivery) time.Duration {
+	l, _ := d.Tag.(lease)
+	return time.Until(l.until)
+}
+
 // New returns a Poller. Call Run, and Close when the loop has stopped.
 func New(cfg Config) *Poller {
 	return &Poller{
-		cfg: cfg, wake: job.NewWake(), perLane: map[string]int{}, held: map[driver.Lease]bool{},
+		cfg: cfg, wake: job.NewWake(), prefetch: newPrefetch(cfg.Workers), perLane: map[string]int{}, held: map[driver.Lease]bool{},
 		failures: job.FailureLog{Failed: "inbox: polling for parked messages failed", Recovered: "inbox: polling for parked messages works again"},
 	}
 }
@@ -96,11 +114,12 @@ func New(cfg Config) *Poller {
 func (p *Poller) Run(ctx context.Context) error {
 	for p.cfg.Gate.Wait(ctx, pause.Lease) && p.waitForWork(ctx) {
 		p.findStale(ctx)
+		maxBytes := p.updatePrefetch()
 		p.release(ctx, job.PollTimeout)
 		if !p.isDue() || !p.cfg.Gate.Allows(pause.Lease) {
 			continue
 		}
-		if err := p.poll(ctx); err != nil {
+		if err := p.poll(ctx, maxBytes); err != nil {
 			return err
 		}
 	}
@@ -122,21 +141,22 @@ func (p *Poller) waitForWork(ctx context.Context) bool {
 func (p *Poller) idleTime() time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	untilPoll := time.Until(p.due)
 	switch {
 	case len(p.toRelease) > 0:
 		return 0
-	case p.leased >= maxLeased:
-		return time.Hour // Done wakes the poller.
-	case p.leased > maxLeased/2: // Do not poll once for each finished row.
-		return max(time.Until(p.due), time.Until(p.lastPoll.Add(minInterval)))
+	case p.leased >= p.prefetch.limit:
+		untilPoll = untilWoken
+	case p.leased > p.prefetch.limit/2: // Do not poll once for each finished row.
+		untilPoll = max(untilPoll, time.Until(p.lastPoll.Add(minInterval)))
 	}
-	return time.Until(p.due)
+	return min(untilPoll, p.untilSurplus())
 }
 
 func (p *Poller) isDue() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.leased < maxLeased && time.Until(p.due) <= 0
+	return p.leased < p.prefetch.limit && time.Until(p.due) <= 0
 }
 
 // PollIn schedules a poll in d at the latest.
@@ -152,8 +172,16 @@ func (p *Poller) PollIn(d time.Duration) {
 	p.wake.Signal()
 }
 
+// Stored is PollIn for a message that a caller has parked. If such messages arrive fast, they share a poll.
+func (p *Poller) Stored(dueIn time.Duration) {
+	p.mu.Lock()
+	rest := time.Until(p.restUntil)
+	p.mu.Unlock()
+	p.PollIn(max(dueIn, rest))
+}
+
 // poll leases the rows that are due and queues them.
-func (p *Poller) poll(ctx context.Context) error {
+func (p *Poller) poll(ctx context.Context, maxBytes int64) error {
 	p.lastPoll = time.Now()
 	expired := p.cfg.Loop.Dequeue(func(d *broker.Delivery) bool {
 		l, ours := d.Tag.(lease)
@@ -161,10 +189,11 @@ func (p *Poller) poll(ctx context.Context) error {
 	})
 	p.mu.Lock()
 	p.due = p.lastPoll.Add(p.cfg.Interval)
+	p.restUntil = p.lastPoll.Add(min(restFactor*p.pollTime, minInterval))
 	for _, d := range expired {
 		p.forget(d)
 	}
-	limit := maxLeased - p.leased
+	limit := p.prefetch.limit - p.leased
 	p.mu.Unlock()
 	if p.cfg.Gate.Probing() {
 		limit = 1 // It is for a probe.
@@ -177,7 +206,7 @@ func (p *Poller) poll(ctx context.Context) error {
 	callCtx, cancel := context.WithTimeout(lasting, job.PollTimeout)
 	defer cancel()
 	leased, err := p.cfg.Store.Lease(callCtx, driver.LeaseRequest{
-		Consumer: p.cfg.Consumer, Limit: limit, For: p.cfg.Lease, Worker: p.cfg.Worker, Order: p.cfg.Order,
+		Consumer: p.cfg.Consumer, Limit: limit, MaxBytes: maxBytes, For: p.cfg.Lease, Worker: p.cfg.Worker, Order: p.cfg.Order,
 	})
 	if job.IsSetupError(err) {
 		return err
@@ -192,13 +221,19 @@ func (p *Poller) poll(ctx context.Context) error {
 		p.cfg.Gate.Committed()
 	}
 	p.failures.Note(ctx, p.cfg.Env, nil)
+	p.pollTime = time.Since(p.lastPoll)
+	if len(leased.Rows) > 0 {
+		p.surplusAt = time.Now().Add(surplusTime)
+	}
 	// Count from now, so that a slow call does not return expired rows. The claim checks the lease.
 	until := time.Now().Add(p.cfg.Lease)
 	for i := range leased.Rows {
 		p.enqueue(ctx, &leased.Rows[i], until)
 	}
 	if next := leased.Next; next >= 0 {
-		if len(leased.Rows) < limit || p.cfg.Gate.Probing() {
+		hasBacklog := next == 0 && len(leased.Rows) > 0
+		isUrgent := hasBacklog || len(leased.Rows) == limit
+		if !isUrgent || p.cfg.Gate.Probing() {
 			next = max(next, minInterval)
 		}
 		p.PollIn(next)
@@ -249,6 +284,9 @@ func (p *Poller) enqueue(ctx context.Context, row *driver.ParkedRecord, until ti
 // row no longer blocks its lane, so the next rows can be leased.
 func (p *Poller) Done(d *broker.Delivery, unblocked bool) {
 	p.mu.Lock()
+	if unblocked {
+		p.prefetch.noteFinished()
+	}
 	if last := p.forget(d); last && unblocked {
 		p.due = time.Now()
 	}

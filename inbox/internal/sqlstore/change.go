@@ -70,5 +70,5 @@ func (c Change) With(args ...any) Statement {
 
 // changeParked returns the Change of the parked rows in the IDList $1 that meet a condition.
 func changeParked(where, set string) Change {
-	return Change{Table: "inbox_parked", As: "p", Where: `p.id {in-ids $1} and ` + where, Order: `order by p.id`, Lock: "lock", Set: set}
+	return Change{Table: "inbox_parked", As: "p", Where: `p.id {in-ids $1} {replan} and ` + where, Order: `order by p.id`, Lock: "lock", Set: set}
 }

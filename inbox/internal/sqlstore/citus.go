@@ -31,6 +31,11 @@ var citusMacros = map[string]string{
 	"unsharded":       `(select * from ARG)`,
 	"lock-across":     ``,
 	"try-lock-across": ``,
+	"filter":          `ARG`,
+	"found-by":        ``,
+	"replan":          ``,
+	"join-inbox":      `join @inbox as i on ARG`,
+	"where-inbox":     `where ARG`,
 	// A ctid repeats in each shard. $1 are the tenants, see purge.route.
 	"inbox-rows": `tenant = any($1::text[]) and (tenant, consumer, message_key) in (select i.tenant, i.consumer, i.message_key ARG)`,
 

@@ -27,7 +27,7 @@ on conflict (tenant, consumer, message_key) do nothing`
 	RenewClaim = `update @inbox as i set status = 'done', fingerprint = $4, message_id = $5, source = $6, position = $7,
   event_time = {time $8}, worker = $9, trace_id = $10, attempts = $11, result = null, result_meta = null,
   processed_at = {now}, expires_at = {utc {utc {now}} + {interval $12}}, lease_until = null, token = null
-where ` + IsKey + ` and ` + IsExpired
+where ` + IsKey + ` and {filter ` + IsExpired + `}`
 
 	// SelectRow reads the key's Row.
 	SelectRow = `select ` + RowColumns + ` from @inbox as i where ` + IsKey

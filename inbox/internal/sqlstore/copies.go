@@ -19,13 +19,13 @@ func (s *Store) LeaseCopies(ctx context.Context, r driver.CopyRequest) ([]driver
 		}
 		due := Change{
 			Table: "inbox_parked", As: "p", Hint: `{force-index inbox_parked_copies}`,
-			Where: `p.consumer = $1 and p.copy_at is not null and p.state = 'dead' and p.copy_at <= {start}`,
+			Where: `p.consumer = $1 and p.copy_at is not null and p.state = 'dead' and p.copy_at <= {start} {replan}`,
 			Lock:  "try-lock", Set: `copy_at = {now} + {interval $3}`, Returning: messageColumns,
 		}
 		if found, err := exists(ctx, s.db.Read, due.Rows(), r.Consumer); err != nil || !found {
 			return nil, err
 		}
-		due.Order = `order by p.copy_at, p.id limit $2`
+		due.Order = `order by p.copy_at {limit $2}`
 		rows, err := Query(ctx, s.write, due.With(r.Consumer, min(r.Limit, maxLeased), max(r.For.Microseconds(), 1)), messageDest)
 		for i := range rows {
 			rows[i].Lease = driver.Lease{ID: rows[i].ID, Token: rows[i].CopyAt.UnixMicro()}
@@ -39,13 +39,13 @@ func (s *Store) LeaseCopies(ctx context.Context, r driver.CopyRequest) ([]driver
 func (s *Store) EndCopies(ctx context.Context, leases []driver.Lease) error {
 	return s.updateLeased(ctx, "end copies", EndCopies, leases, withLeases+`update @inbox_parked as p
 set copied_at = {now}, copy_at = case when {micros p.copy_at} = l.token then null else p.copy_at end
-from l where p.id = l.id`)
+from l where p.id = l.id and p.id {in-ids $1}`)
 }
 
 // PostponeCopies implements [driver.Copier].
 func (s *Store) PostponeCopies(ctx context.Context, leases []driver.Lease, d time.Duration) error {
 	return s.updateLeased(ctx, "postpone copies", PostponeCopies, leases, withLeases+`update @inbox_parked as p set copy_at = {now} + {interval $2}
-from l where p.id = l.id and {micros p.copy_at} = l.token`, max(d, 0).Microseconds())
+from l where p.id = l.id and p.id {in-ids $1} and {micros p.copy_at} = l.token`, max(d, 0).Microseconds())
 }
 
 // withLeases locks the rows of the leases $1, whether or not the leases still hold.

@@ -61,7 +61,7 @@ func (s *Store) MarkStart(ctx context.Context, c driver.Claim) (int, error) {
 
 // UnmarkStart implements [driver.CrashCounter].
 func (s *Store) UnmarkStart(ctx context.Context, c driver.Claim, all bool) error {
-	const ofMessage = ` where tenant = $1 and consumer = $2 and message_key = $3 and fingerprint = $4`
+	const ofMessage = ` where tenant = $1 and consumer = $2 and message_key = $3 and fingerprint = $4 {replan}`
 	args := ClaimKey(&c).Args(NotNull(c.Fingerprint))
 	return s.db.Call(ctx, ofConsumer("unmark a message", c.Consumer), func(ctx context.Context) error {
 		if all {

@@ -56,3 +56,9 @@ func LeavesParked(e driver.Entry, succeeded, parkedAgain bool) bool {
 	handled := succeeded || e.Outcome == driver.Replay || e.Outcome == driver.Conflict
 	return handled && !parkedAgain
 }
+
+// MayUndoClaim reports whether a failed run may roll back the whole transaction of a message that is alone in it, which then
+// needs no savepoint. That unlocks the parked row that the message comes from, so its lease has to protect the row.
+func MayUndoClaim(c *driver.Claim) bool {
+	return c.Parked.ID == 0 || c.LongLease
+}

@@ -17,6 +17,9 @@ var innermostMacro = regexp.MustCompile(`\{([a-z-]+)\s*([^{}]*)\}`)
 // Its additional column n numbers the rows from 1.
 type Dialect struct {
 	*Syntax
+	// Pipelined means that DB.Read sends all its queries in one round trip. Set it before the first use.
+	Pipelined bool
+
 	prefix string
 
 	detected, citus, extension atomic.Bool // see Detect
@@ -29,6 +32,7 @@ type Dialect struct {
 type expansion struct {
 	template string
 	citus    bool
+	byIndex  bool
 }
 
 // Postgres returns the dialect for tables in schema. With an empty schema, search_path finds them.
@@ -48,14 +52,25 @@ func (d *Dialect) Prefix() string { return d.prefix }
 
 // Expand returns the SQL for a template. It caches the result, so templates must not contain values.
 func (d *Dialect) Expand(template string) string {
-	key := expansion{template, d.IsCitus()}
+	return d.expand(expansion{template: template, citus: d.IsCitus()})
+}
+
+// ExpandByIndex is Expand for a statement that runs under pgsql.ByIndex, and so may keep its plan.
+func (d *Dialect) ExpandByIndex(template string) string {
+	return d.expand(expansion{template: template, citus: d.IsCitus(), byIndex: true})
+}
+
+func (d *Dialect) expand(key expansion) string {
 	d.mu.RLock()
 	sql, ok := d.expanded[key]
 	d.mu.RUnlock()
 	if ok {
 		return sql
 	}
-	sql = template
+	sql = key.template
+	if key.byIndex {
+		sql = strings.ReplaceAll(sql, "{replan}", "")
+	}
 	for previous := ""; sql != previous; {
 		previous = sql
 		sql = innermostMacro.ReplaceAllStringFunc(sql, func(macro string) string { return d.expandMacro(macro, key.citus) })

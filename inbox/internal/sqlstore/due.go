@@ -3,6 +3,7 @@ package sqlstore
 import (
 	"context"
 	"encoding/hex"
+	"slices"
 	"strconv"
 	"time"
 
@@ -36,16 +37,19 @@ const (
 	IsReady = `((p.state = 'waiting' or p.state = 'retry' and ` + dueAt + ` <= {start}) and ` + NotLeased + `)`
 
 	// canRun is 1 if row p can be leased once the pending rows before it are, else 0.
-	canRun = `case when ` + IsReady + ` and not (cast($5 as boolean) and exists (select 1 from @inbox_parked as d
-    where d.consumer = $1 and d.lane = p.lane and d.lane <> {empty} and d.state = 'dead' and d.id < p.id)) then 1 else 0 end`
+	canRun = `case when ` + IsReady + ` and not (cast($5 as boolean) and coalesce((select d.id < p.id from @inbox_parked as d
+    where d.consumer = $1 and d.lane {is-lane p.lane} and d.lane <> {empty} and d.state = 'dead' order by d.lane, d.id limit 1), false)) then 1 else 0 end`
 
 	// These two select from the index inbox_parked_due. It keeps rows with and without a lane apart.
 	pendingNoLane = `from @inbox_parked as p {force-index inbox_parked_due} where p.consumer = $1 and {no-lane} and ` + IsPending
 	pendingInLane = `from @inbox_parked as p {force-index inbox_parked_due} where p.consumer = $1 and {has-lane} and ` + IsPending
 
 	andDue     = ` and ` + dueAt + ` <= {start} and ` + NotLeased + ` order by ` + dueAt
-	andWaiting = ` and ` + dueAt + ` = {infinity}`
+	andWaiting = ` and ` + dueAt + ` >= {infinity}`
 	andNext    = ` and p.state = 'retry' and ` + dueAt + ` > {start} and ` + dueAt + ` < {infinity} order by ` + dueAt + ` limit 1`
+
+	someLaneIsDue = `(select 1 ` + pendingInLane + andDue + ` limit 1) is not null`
+	someLaneWaits = `(select 1 ` + pendingInLane + andWaiting + ` order by ` + dueAt + ` limit 1) is not null`
 
 	// laneRows selects from the index inbox_parked_lanes.
 	laneRows = `select q.id from @inbox_parked as q where q.consumer = $1 and {in-lanes q}`
@@ -55,7 +59,7 @@ const (
 
 // The queries return rows of (kind, id, lane, n, wait), ordered by kind and n.
 const (
-	kindNext         = "next"           // wait is the time until the next retry is due
+	kindNext         = "next"           // wait is the time until the next retry is due; id is 1 if a lane may have a row to lease
 	kindNoLane       = "no-lane"        // a row whose lane does not matter
 	kindChangedOrDue = "changed-or-due" // a row of a changed or due lane
 	kindBusy         = "busy"           // a changed lane whose first row is leased or can be leased
@@ -64,22 +68,24 @@ const (
 
 	noWait = `cast(null as bigint)`
 
-	selectNext = `select '` + kindNext + `' as kind, 0, {empty}, 0 as n, {micros min(w.at) - {start}} from (
+	selectNext = `select '` + kindNext + `' as kind, case when ` + someLaneIsDue + ` or ` + someLaneWaits + ` then 1 else 0 end,
+  {empty}, 0 as n, {micros min(w.at) - {start}} from (
   select * from (select ` + dueAt + ` as at ` + pendingNoLane + andNext + `) as a
-  union all select * from (select ` + dueAt + ` as at ` + pendingInLane + andNext + `) as b) as w`
+  union all select * from (select ` + dueAt + ` as at ` + pendingInLane + andNext + `) as b) as w where true {replan}`
 )
 
 // findUnordered ignores lanes. It takes only $1, $2, and the number of all its rows as $3.
 const findUnordered = `with due (id, at) as (
-  select * from (select p.id, ` + dueAt + ` as at ` + pendingNoLane + andDue + ` limit $2) as a
-  union all select * from (select p.id, ` + dueAt + ` as at ` + pendingInLane + andDue + ` limit $2) as b
-  union all select * from (select p.id, ` + dueAt + ` as at ` + pendingInLane + andWaiting + ` and ` + IsReady + ` limit $2) as c)
+  select * from (select p.id, ` + dueAt + ` as at ` + pendingNoLane + andDue + ` {limit $2}) as a
+  union all select * from (select p.id, ` + dueAt + ` as at ` + pendingInLane + andDue + ` {limit $2}) as b
+  union all select * from (select p.id, ` + dueAt + ` as at ` + pendingInLane + andWaiting + ` and ` + IsReady + ` order by ` + dueAt + ` {limit $2}) as c)
 ` + selectNext + `
 union all select '` + kindNoLane + `', id, {empty}, row_number() over (order by at, id), ` + noWait + ` from due
 order by kind, n limit $3`
 
 // withChangedOrDue reads the changed lanes and the lanes with a due row, alternating between the two. It follows
-// each lane from its first row up to the first one that cannot run.
+// each lane from its first row up to the first one that cannot run. The recursion takes one row of each lane in
+// turn, so that all workers get a lane, and ends when its reader has enough rows.
 var withChangedOrDue = `due (lane, at) as materialized (select p.lane, ` + dueAt + ` ` + pendingInLane + andDue + ` limit ` + strconv.Itoa(turns.MaxDue) + `),
 candidates (lane, n, changed) as (
   select {unhex t.lane}, 2 * t.n + $7, 1 from {list $6 lane text} as t
@@ -88,13 +94,12 @@ firsts (lane, n, changed, id) as materialized (
   select l.lane, l.n, l.changed, (` + laneRows + ` and q.lane {is-lane l.lane} order by q.lane, q.id limit 1)
   from (select lane, min(n) as n, max(changed) as changed from candidates group by lane) as l),
 heads (lane, n, changed, id, can_run, leased) as materialized (
-  select f.lane, f.n, f.changed, p.id, ` + canRun + `, not ` + NotLeased + ` from firsts as f join @inbox_parked as p on p.id = f.id
-  where p.id {in select firsts.id from firsts}),
+  select f.lane, f.n, f.changed, p.id, ` + canRun + `, not ` + NotLeased + ` from firsts as f {join-parked p.id = f.id}),
 changed_or_due (lane, n, id, can_run, place) as (
   select * from (select lane, n, id, can_run, 1 from heads where can_run = 1 order by n limit $2) as h
   union all
   select c.lane, c.n, p.id, ` + canRun + `, c.place + 1 from changed_or_due as c
-  join @inbox_parked as p on p.id = ` + nextInLane + `
+  {join-parked p.id = ` + nextInLane + `}
   where c.can_run = 1 and c.place < $2)`
 
 // withWalk visits the lanes that match inRange in order, if needed is true. It leaves a lane at the
@@ -105,28 +110,28 @@ func withWalk(needed, inRange string) string {
   where ` + needed + ` and p.id = (` + laneRows + ` and ` + inRange + ` order by q.lane, q.id limit 1)
   union all
   select p.id, p.lane, ` + canRun + `, c.found + ` + canRun + `, c.step + 1 from walk as c
-  join @inbox_parked as p on p.id = coalesce(
+  {join-parked p.id = coalesce(
     case when c.can_run = 1 then ` + nextInLane + ` end,
-    (` + laneRows + ` and q.lane > c.lane and ` + inRange + ` order by q.lane, q.id limit 1))
+    (` + laneRows + ` and q.lane > c.lane and ` + inRange + ` order by q.lane, q.id limit 1))}
   where c.found < $2 and c.step < $4)`
 }
 
 const selectWalk = `select case can_run when 1 then '` + kindWalk + `' else '` + kindWalkStop + `' end, id, lane, step, ` + noWait + ` from walk`
 
 // walkNeeded is true if withChangedOrDue may miss a lane: rows are waiting, or more are due than it reads.
-var walkNeeded = `((select count(*) from due) >= ` + strconv.Itoa(turns.MaxDue) + ` or exists (select 1 ` + pendingInLane + andWaiting + `))`
+var walkNeeded = `((select count(*) from due) >= ` + strconv.Itoa(turns.MaxDue) + ` or ` + someLaneWaits + `)`
 
-// selectWithoutLane takes only $1 and $2.
-const selectWithoutLane = selectNext + `
+// findWithoutLane takes only $1 and $2.
+const findWithoutLane = selectNext + `
 union all select '` + kindNoLane + `', id, {empty}, row_number() over (order by at, id), ` + noWait + `
-  from (select p.id, ` + dueAt + ` as at ` + pendingNoLane + andDue + ` limit $2) as a`
+  from (select p.id, ` + dueAt + ` as at ` + pendingNoLane + andDue + ` {limit $2}) as a
+order by kind, n`
 
 // findOrdered keeps the order of lanes. Its walk covers the lanes after $3.
 var findOrdered = `with recursive ` + withChangedOrDue + `,
 ` + withWalk(walkNeeded, `q.lane > $3`) + `
-` + selectWithoutLane + `
-union all select '` + kindChangedOrDue + `', id, lane, row_number() over (order by n, id), ` + noWait + `
-  from (select id, lane, n from changed_or_due where can_run = 1 order by n, id limit $2) as b
+select '` + kindChangedOrDue + `' as kind, id, lane, row_number() over (order by place, n) as n, ` + noWait + `
+  from (select id, lane, n, place from changed_or_due where can_run = 1 limit $2) as b
 union all select '` + kindBusy + `', 0, lane, n, ` + noWait + ` from heads where changed = 1 and (can_run = 1 or leased)
 union all ` + selectWalk + `
 order by kind, n`
@@ -139,57 +144,83 @@ var findWrapped = `with recursive ` + withWalk(`true`, `q.lane <= $3`) + `
 // dueRows is the result of a search.
 type dueRows struct {
 	turns.Found
-	next time.Duration // until the next retry is due; negative if there is none
+	next     time.Duration // until the next retry is due; negative if there is none
+	hasLanes bool          // a lane may have a row to lease
 }
 
 // findDue returns up to one row more than r.Limit of each kind, which shows whether rows are left.
 func (s *Store) findDue(ctx context.Context, r *driver.LeaseRequest, q *turns.Query) (dueRows, error) {
 	limit := r.Limit + 1
 	if !r.Order.Keep {
-		found, err := s.search(ctx, statement(findUnordered, r.Consumer, limit, limit+1))
+		found, err := search(ctx, s.db.Read, statement(findUnordered, r.Consumer, limit, limit+1))
 		found.Walk.Ended = true
 		return found, err
 	}
-	if findInLanes := s.db.Dialect().FindInLanes; findInLanes != nil {
-		found, err := s.search(ctx, statement(selectWithoutLane+` order by kind, n`, r.Consumer, limit))
-		if noLane := found.NoLane; err == nil {
-			found.Found, err = findInLanes(ctx, s.db.Read, r, q)
-			found.NoLane = noLane
-		}
+	d := s.db.Dialect()
+	withoutLane := statement(findWithoutLane, r.Consumer, limit)
+	if d.Pipelined {
+		return findInLanes(ctx, s.db.Read, r, q, withoutLane)
+	}
+	found, err := search(ctx, s.db.Read, withoutLane)
+	found.Walk.Ended = true
+	readsLanes := found.hasLanes || len(q.Changed) > 0
+	if err != nil || !readsLanes {
 		return found, err
 	}
+	var all dueRows
+	if d.FindInLanes != nil {
+		all.Found, err = d.FindInLanes(ctx, s.db.Read, r, q)
+	} else {
+		all, err = findInLanes(ctx, s.db.Read, r, q)
+	}
+	all.NoLane = found.NoLane
+	all.next = found.next
+	return all, err
+}
+
+// findInLanes runs the recursive queries, and also any others. Planning them takes longer than running them.
+func findInLanes(ctx context.Context, read Runner, r *driver.LeaseRequest, q *turns.Query, others ...Statement) (dueRows, error) {
+	run := func(ctx context.Context, queries ...Statement) error {
+		return read(ctx, append([]Statement{statement(`{keep-plan}`).named(SetPlanner)}, queries...)...)
+	}
+	limit := r.Limit + 1
 	changed := List(q.Changed, func(lane []byte) []any { return []any{hex.EncodeToString(lane)} })
 	after := NotNull(q.After)
 	dueFirst := 0
 	if q.DueFirst {
 		dueFirst = 1
 	}
-	found, err := s.search(ctx, statement(findOrdered, r.Consumer, limit, after, q.Steps, r.Order.BlockedByDead, changed, dueFirst))
+	found, err := search(ctx, run, append(others, statement(findOrdered, r.Consumer, limit, after, q.Steps, r.Order.BlockedByDead, changed, dueFirst))...)
 	found.Walk.Ended = found.Walk.Steps < q.Steps && len(found.Walk.Rows) < limit
 	rest := q.Rest(&found.Found)
 	if err != nil || rest == nil {
 		return found, err
 	}
 	limit -= len(found.Walk.Rows)
-	more, err := s.search(ctx, statement(findWrapped, r.Consumer, limit, after, rest.Steps, r.Order.BlockedByDead))
+	more, err := search(ctx, run, statement(findWrapped, r.Consumer, limit, after, rest.Steps, r.Order.BlockedByDead))
 	more.Walk.Ended = more.Walk.Steps < rest.Steps && len(more.Walk.Rows) < limit
 	found.Walk.Join(&more.Walk)
 	return found, err
 }
 
-// search runs one of the queries and sorts its rows by kind.
-func (s *Store) search(ctx context.Context, st Statement) (found dueRows, err error) {
+// search runs some of the queries and sorts their rows by kind.
+func search(ctx context.Context, run Runner, queries ...Statement) (found dueRows, err error) {
 	type result struct {
 		turns.Row
 		kind string
 		n    int
 		wait time.Duration
 	}
-	results, err := Query(ctx, s.db.Read, st, func(r *result) []any { return []any{&r.kind, &r.ID, &r.Lane, &r.n, (*waitColumn)(&r.wait)} })
-	for _, r := range results {
+	results := make([][]result, len(queries))
+	for i, st := range queries {
+		queries[i] = collect(st, &results[i], func(r *result) []any { return []any{&r.kind, &r.ID, &r.Lane, &r.n, (*waitColumn)(&r.wait)} })
+	}
+	err = run(ctx, queries...)
+	for _, r := range slices.Concat(results...) {
 		switch r.kind {
 		case kindNext:
 			found.next = r.wait
+			found.hasLanes = r.ID == 1
 		case kindNoLane:
 			found.NoLane = append(found.NoLane, r.ID)
 		case kindChangedOrDue:

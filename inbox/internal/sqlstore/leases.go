@@ -92,7 +92,7 @@ func (r *Resumed) Succeed(result []byte) []Statement {
 		statement(`delete from @inbox_parked as i where `+IsKey+` and i.fingerprint = $4`, k.Args(NotNull(c.Fingerprint))...),
 	}
 	if c.Parked.ID != 0 {
-		writes = append(writes, statement(`delete from @inbox_parked where id = $1`, c.Parked.ID))
+		writes = append(writes, statement(`delete from @inbox_parked where id = $1 {replan}`, c.Parked.ID))
 	}
 	return writes
 }

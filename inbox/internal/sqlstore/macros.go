@@ -81,6 +81,28 @@ var macros = map[string]string{
 	// that another transaction updates during the statement.
 	"inbox-rows": `ctid {in select i.ctid ARG}`,
 
+	// The next macros keep plans independent of statistics, see pgsql's planner.go.
+	//
+	// A further condition that is always true, after the first use of $1. It makes PostgreSQL plan each call for the
+	// table's current size: a plan for a known $1 drops the subquery, and one for any $1 seems too expensive to keep.
+	"replan": `and ($1 is not null or (select count(*) from generate_series(1, 1000000)) > 0)`,
+	// A LIMIT that the planner cannot see. If it expected fewer rows than that, it might read and sort all of them.
+	"limit": `limit (select (ARG)::bigint)`,
+	// Joins each row of a list with the row i of inbox, or p of inbox_parked, whose unique key is in the condition ARG.
+	// A plain join may read the table once and look its rows up in the list.
+	"join-inbox":  `cross join lateral (select i.* from @inbox as i where ARG offset 0) as i`,
+	"join-parked": `cross join lateral (select p.* from @inbox_parked as p where ARG offset 0) as p`,
+	// The same as the WHERE clause of an UPDATE or DELETE of i. The transaction must have locked the rows.
+	"where-inbox": `cross join lateral (select i.ctid, i.tableoid from @inbox as i where ARG offset 0) as found
+  where i.ctid = found.ctid and {filter i.tableoid = found.tableoid}`,
+	// A condition for which PostgreSQL uses no index.
+	"filter": `(ARG) is true`,
+	// Precedes a {filter} in an UPDATE or DELETE, and finds its rows as the query "select ... ARG" finds its rows f. It misses
+	// a row that another transaction updates during the statement. Other databases find the rows by the filter.
+	"found-by": `ctid {in select f.ctid ARG} and`,
+	// A statement that gives the queries after it one lasting plan that reads indexes. It has the name SetPlanner.
+	"keep-plan": `select ` + pgsql.ByIndex + `, set_config('plan_cache_mode', 'force_generic_plan', true)`,
+
 	// A statement that makes the rest of the transaction read indexes in order and stop early,
 	// even if the statistics are stale. JIT is off because the disabled plans inflate the costs.
 	"read-by-index": `select set_config('enable_seqscan', 'off', true), set_config('enable_hashjoin', 'off', true),

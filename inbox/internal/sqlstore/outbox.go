@@ -170,6 +170,10 @@ const (
 	dueRefusals = `from @inbox_outbox as o {indexed-by inbox_outbox_due}
   where o.retry_at is not null and o.attempts > 0 and o.retry_at <= {start} and o.destination = `
 
+	// isReleased is true for about the first $2 due refusals of destination $1.
+	isReleased = `destination = $1 and retry_at is not null and attempts > 0
+  and retry_at <= (select coalesce((select o.retry_at ` + dueRefusals + `$1 order by o.retry_at limit 1 offset $2), {start}))`
+
 	outboxSize = `coalesce(length(o.body), 0) + coalesce(length(o.headers), 0) + coalesce(length(o.broker_key), 0)`
 
 	outboxColumns = `o.id, o.lane, o.tenant, o.consumer, o.message_key, o.destination, o.message_id, o.broker_key, o.created_at,
@@ -193,8 +197,7 @@ func outboxDest(r *driver.OutboxRecord) []any {
 	}
 }
 
-// PollOutbox implements [driver.OutboxQueue]. A single statement cannot force its indexes. Until the next
-// ANALYZE it may therefore read the table, and it must not look up each row's lane as well.
+// PollOutbox implements [driver.OutboxQueue]. It does not look up whether the lane of a row is held.
 func (s *Store) PollOutbox(ctx context.Context, destinations []string) ([]string, error) {
 	return callOutbox(ctx, s, "poll the outbox", func(ctx context.Context) ([]string, error) {
 		return s.destinationsWhere(ctx, destinations, hasWork)
@@ -205,7 +208,7 @@ func (s *Store) PollOutbox(ctx context.Context, destinations []string) ([]string
 func (s *Store) destinationsWhere(ctx context.Context, destinations []string, condition func(destination string) string) (all []string, err error) {
 	if !s.Sharded() && !s.db.Dialect().ConstantRanges {
 		names := List(destinations, func(name string) []any { return []any{name} })
-		return Query(ctx, s.db.Read, statement(`select d.name from {list $1 name text} as d where `+condition(`d.name`), names),
+		return Query(ctx, s.db.Read, statement(`select d.name from {list $1 name text} as d where (`+condition(`d.name`)+`) {replan}`, names),
 			func(name *string) []any { return []any{name} })
 	}
 	for _, name := range destinations { // Citus cannot run a query on all shards for each row of a list.
@@ -230,8 +233,7 @@ func hasWork(destination string) string {
 func (s *Store) ScanOutbox(ctx context.Context, destination string, limit int) ([]driver.OutboxEntry, error) {
 	return callOutbox(ctx, s, "scan the outbox", func(ctx context.Context) (entries []driver.OutboxEntry, err error) {
 		release := Change{Table: "inbox_outbox", As: "r", Hint: `{indexed-by inbox_outbox_due}`, Set: `retry_at = null`,
-			Where: `destination = $1 and retry_at is not null and attempts > 0
-  and retry_at <= (select coalesce((select o.retry_at ` + dueRefusals + `$1 order by o.retry_at limit 1 offset $2), {start}))`}.With(destination, limit)
+			Where: `{found-by from @inbox_outbox as f where ` + isReleased + ` order by retry_at} {filter ` + isReleased + `}`}.With(destination, limit)
 		scan := collect(statement(`select o.id, o.lane, `+outboxSize+` `+queuedRows+`$1 and not `+laneIsHeld+` order by o.id limit $2`, destination, limit),
 			&entries, func(e *driver.OutboxEntry) []any { return []any{&e.ID, &e.Lane, &e.Size} })
 		if !s.db.Dialect().Embedded {

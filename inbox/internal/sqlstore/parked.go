@@ -95,10 +95,10 @@ on conflict (tenant, consumer, message_key, fingerprint) do nothing`
 	updateParked = `update @inbox_parked set state = $3, reason = $4, error = $5, failure = $6, attempts = $7, worker = $8,
   next_attempt_at = {now} + {interval $9}, dead_at = {now} + {interval $10}, copy_at = {now} + {interval $11},
   headers = coalesce({bytes $12}, headers), lease_until = null, updated_at = {now}
-where id = $1 and token = $2 and lease_until is not null`
+where id = $1 and token = $2 and lease_until is not null {replan}`
 
 	discardLeased = `update @inbox_parked set state = 'discarded', error = $3, ` + dropMessage + `
-where id = $1 and token = $2 and lease_until is not null`
+where id = $1 and token = $2 and lease_until is not null {replan}`
 )
 
 // Park returns the statement for driver.Batch.Park. With p.Lease, it changes no row if the lease is
@@ -144,7 +144,7 @@ func (d *Dialect) WithPark(p *driver.Parked) []Statement {
 func (s *Store) GetParked(ctx context.Context, id int64) (*driver.ParkedRecord, error) {
 	return call(ctx, s, fmt.Sprintf("get parked message %d", id), func(ctx context.Context) (*driver.ParkedRecord, error) {
 		r := new(driver.ParkedRecord)
-		return r, s.readOne(ctx, statement(`select `+messageColumns+` from @inbox_parked where id = $1`, id), messageDest(r)...)
+		return r, s.readOne(ctx, statement(`select `+messageColumns+` from @inbox_parked where id = $1 {replan}`, id), messageDest(r)...)
 	})
 }
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/hex"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -34,6 +35,9 @@ func (s *Store) Lease(ctx context.Context, r driver.LeaseRequest) (driver.Leased
 			return leased, err
 		}
 		r.Limit = min(r.Limit, maxLeased)
+		if r.MaxBytes <= 0 {
+			r.MaxBytes = math.MaxInt64
+		}
 		q := s.turns.Begin(r.Consumer)
 		found, err := s.findDue(ctx, &r, &q)
 		if err != nil {
@@ -51,33 +55,46 @@ func (s *Store) Lease(ctx context.Context, r driver.LeaseRequest) (driver.Leased
 		if len(rows) > 0 {
 			leased.Rows, err = s.leaseRows(ctx, &r, rows)
 		}
+		if len(leased.Rows) < len(rows) && bodyBytes(leased.Rows) >= r.MaxBytes {
+			leased.Next = 0
+		}
 		return leased, err
 	})
 }
 
-// leaseListed leases the rows $1 that are still ready. In each lane it stops at the first row that
-// another process has taken meanwhile.
+func bodyBytes(rows []driver.ParkedRecord) (total int64) {
+	for i := range rows {
+		total += int64(len(rows[i].Message.Body))
+	}
+	return total
+}
+
+// leaseListed leases the rows $1 that are still ready, until their bodies have $4 bytes. In each lane it stops at the
+// first row that another process has taken meanwhile.
 //
 // The CASE hides the state from PostgreSQL's planner. With stale statistics it would otherwise scan
-// all of inbox_parked_due for a few ids.
+// all of inbox_parked_due for a few ids. It has no join, which might compare every row with every other.
 //
 // The token includes the clock, so it increases even if a failover has lost the previous token.
 var leaseListed = `with wanted as materialized {list $1 id bigint, lane text},
-locked as materialized (select p.id from @inbox_parked as p
+locked as materialized (select p.id, coalesce(length(p.body), 0) as size from @inbox_parked as p
   where p.id {in select wanted.id from wanted} and case when ` + IsReady + ` then true else false end order by p.id {try-lock p}),
-granted (parked_id, place) as materialized (select o.id, o.place from (
-    select w.id, w.lane, l.id is not null as got, row_number() over lane as place, count(l.id) over lane as got_so_far
-    from wanted as w left join locked as l on l.id = w.id window lane as (partition by w.lane order by w.n)) as o
-  where o.got and (o.lane = '' or o.got_so_far = o.place))
+marked as materialized (select w.id, w.lane, w.n, case when w.id in (
+    select l.id from (select id, sum(size) over (order by id) - size as earlier from locked) as l where l.earlier < cast($4 as bigint))
+  then 1 else 0 end as got from wanted as w),
+granted as materialized (select o.id, o.place from (
+    select m.id, m.lane, m.got, row_number() over lane as place, min(m.got) over lane as got_all
+    from marked as m window lane as (partition by m.lane order by m.n)) as o
+  where o.got = 1 and (o.lane = '' or o.got_all = 1))
 update @inbox_parked as p set lease_until = {now} + {interval $2}, worker = $3, updated_at = {now},
   token = {greatest coalesce(p.token, 0) + 1, {micros {now}}},
-  next_attempt_at = ` + DueIfFirst(`granted.place = 1`, `{now} + {interval $2}`) + `
-from granted where p.id = granted.parked_id
+  next_attempt_at = ` + DueIfFirst(`p.id in (select g.id from granted as g where g.place = 1)`, `{now} + {interval $2}`) + `
+where p.id {in select g.id from granted as g} {replan}
 returning ` + messageColumns + `, token`
 
 func (s *Store) leaseRows(ctx context.Context, r *driver.LeaseRequest, due []turns.Row) ([]driver.ParkedRecord, error) {
 	wanted := List(due, func(row turns.Row) []any { return []any{row.ID, hex.EncodeToString(row.Lane)} })
-	rows, err := Query(ctx, s.write, statement(leaseListed, wanted, max(r.For.Microseconds(), 1), Text(r.Worker)).named(LeaseParked),
+	rows, err := Query(ctx, s.write, statement(leaseListed, wanted, max(r.For.Microseconds(), 1), Text(r.Worker), r.MaxBytes).named(LeaseParked),
 		func(row *driver.ParkedRecord) []any { return append(messageDest(row), &row.Lease.Token) })
 	for i := range rows {
 		rows[i].Lease.ID = rows[i].ID
@@ -98,7 +115,7 @@ set lease_until = null, updated_at = {now}, next_attempt_at = `+DueIfFirst(isFir
 }
 
 // leasedRows joins the leases $1, as t, with their rows p.
-const leasedRows = `{list $1 id bigint, token bigint} as t join @inbox_parked as p on p.id = t.id where p.id {in-ids $1}`
+const leasedRows = `{list $1 id bigint, token bigint} as t join @inbox_parked as p on p.id = t.id where p.id {in-ids $1} {replan}`
 
 // updateLeased writes a statement that takes leases as $1.
 func (s *Store) updateLeased(ctx context.Context, op string, name Name, leases []driver.Lease, sql string, more ...any) error {

@@ -12,11 +12,11 @@ const (
 	peekedKeys = `{list $1 tenant text, consumer text, message_key text, fingerprint text} as t`
 
 	peekRows = `select ` + RowColumns + `, t.n from ` + peekedKeys + `
-join @inbox as i on i.tenant = t.tenant and i.consumer = t.consumer and i.message_key = t.message_key`
+{join-inbox i.tenant = t.tenant and i.consumer = t.consumer and i.message_key = t.message_key {replan}}`
 
 	peekParked = `select p.state, t.n from ` + peekedKeys + `
-join @inbox_parked as p on p.tenant = t.tenant and p.consumer = t.consumer and p.message_key = t.message_key
-  and p.fingerprint = coalesce({unhex t.fingerprint}, {empty})`
+{join-parked p.tenant = t.tenant and p.consumer = t.consumer and p.message_key = t.message_key
+  and p.fingerprint = coalesce({unhex t.fingerprint}, {empty}) {replan}}`
 )
 
 // numbered is a value for the nth row of a {list}.

@@ -12,7 +12,7 @@ import (
 // Parts of statements about row i of table inbox.
 const (
 	// IsKey selects the key $1 to $3.
-	IsKey = `i.tenant = $1 and i.consumer = $2 and i.message_key = $3`
+	IsKey = `i.tenant = $1 and i.consumer = $2 and i.message_key = $3 {replan}`
 
 	// IsExpired is true after the key's retention, unless a lease keeps the key.
 	IsExpired = `(i.expires_at is not null and i.expires_at <= {now}

@@ -26,7 +26,7 @@ on conflict (consumer, source, id) do update set first_position = excluded.first
 const saveKeyReplays = `with l as materialized (
   select i.tenant, i.consumer, i.message_key, i.processed_at, t.source, t.position, t.replays, {now-ceiling} - {interval t.ago} as at
   from {list $1 tenant text, message_key text, source text, position bigint, replays bigint, ago bigint} as t
-  join @inbox as i on i.tenant = t.tenant and i.consumer = $2 and i.message_key = t.message_key {route i.tenant = any($3::text[])}
+  {join-inbox i.tenant = t.tenant and i.consumer = $2 and i.message_key = t.message_key {route i.tenant = any($3::text[])} {replan}}
   order by i.tenant, i.message_key {try-share i})
 insert into @inbox_replays as r (tenant, consumer, message_key, handled_at, replays, last_at, source, position)
 select l.tenant, l.consumer, l.message_key, l.processed_at, l.replays, l.at, l.source, l.position from l where l.processed_at <= l.at

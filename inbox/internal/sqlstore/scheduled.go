@@ -43,7 +43,7 @@ values ($1, $2, $3, $4, $5, $6, $7, $8, $9, {now}, {time $10})`, append(inserted
 func CancelScheduled(ctx context.Context, d *Dialect, run Runner, tenant, messageID string) (bool, error) {
 	var n int
 	err := asSession(ctx, d, run, "", statement(`delete from @inbox_scheduled as o {indexed-by inbox_scheduled_message}
-where tenant = $1 and message_id = $2`, tenant, messageID).Count(&n))
+where tenant = $1 and message_id = $2 {replan}`, tenant, messageID).Count(&n))
 	return n > 0 && err == nil, err
 }
 
@@ -107,7 +107,8 @@ func move(ctx context.Context, d *Dialect, run Runner, ids []int64) ([]driver.Ou
 	if err := d.skipUsedIDs(ctx, run, "inbox_outbox", ""); err != nil {
 		return nil, err
 	}
-	rows, err := Query(ctx, run, Change{Table: "inbox_scheduled", As: "o", Where: `o.id {in-ids $1}`,
+	rows, err := Query(ctx, run, Change{Table: "inbox_scheduled", As: "o",
+		Where:     `{found-by from @inbox_scheduled as f where f.id {in-ids $1} order by f.id} {filter o.id {in-ids $1}}`,
 		Returning: `id, lane, tenant, consumer, message_key, destination, message_id, broker_key, created_at, due_at, headers, body`}.With(IDList(ids)),
 		func(r *driver.OutboxRecord) []any {
 			return append(scheduledDest(r), (*headersColumn)(&r.Message.Headers), (*bytesColumn)(&r.Message.Body))

@@ -31,13 +31,16 @@ func (s *Skips) Add(k Key, reason string) {
 // Statements returns the writes that store the reasons.
 func (s Skips) Statements() (writes []Statement) {
 	const set = `update @inbox as i {force-index primary} set result_meta = {json $4} where `
+	const isListed = `{found-by from {list $3 k text} as t cross join lateral (
+  select ctid from @inbox where tenant = $1 and consumer = $2 and message_key = t.k offset 0) as f}
+{filter i.tenant = $1 and i.consumer = $2 and i.message_key {in-texts $3}} {replan}`
 	for _, g := range s {
 		meta := jsonText(map[string]string{"skipped": column.Text(g.reason, maxText)})
 		if len(g.keys) == 1 {
 			writes = append(writes, statement(set+IsKey, g.tenant, g.consumer, g.keys[0], meta))
 			continue
 		}
-		writes = append(writes, statement(set+`i.tenant = $1 and i.consumer = $2 and i.message_key {in-texts $3}`,
+		writes = append(writes, statement(set+isListed,
 			g.tenant, g.consumer, List(g.keys, func(k string) []any { return []any{k} }), meta))
 	}
 	return writes

@@ -62,6 +62,7 @@ const (
 	SaveKeyReplays
 	LeaseBuckets
 	LockScheduled
+	SetPlanner // DB.Read runs the queries that follow it in the same transaction.
 )
 
 // Replacement does the work of st with other statements. st has no Name any more.

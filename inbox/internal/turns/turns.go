@@ -75,7 +75,7 @@ type Query struct {
 // shows whether rows are left.
 type Found struct {
 	NoLane       []int64  // the ids of rows without a lane
-	ChangedOrDue []Row    // the rows of changed and due lanes, lane by lane, each in its order
+	ChangedOrDue []Row    // the rows of changed and due lanes, each lane in its order
 	Busy         [][]byte // the changed lanes whose first message can be leased, or is leased
 	Walk         Walk
 }

@@ -12,18 +12,20 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 )
 
-// The parts of check's query. They take laneArgs, with the claim's source as $7, its index as $8 and the autocommit mode as $9.
+// The parts of check's query. They take laneArgs, with the claim's source as $7, its index as $8, the autocommit mode as $9
+// and the parked row that it comes from as $10.
 // A parked row is returned as a horizon without a consumer. Its source is that index, or empty if the options ignore the row.
 const (
 	checkHorizons  = `(` + sqlstore.SelectHorizons + ` where h.consumer = $2 and h.source in ($7, ''))`
 	noHorizon      = `, null, null, '', null`
 	selectParked   = `(select $8` + noHorizon
-	ofMessage      = ` from @inbox_parked as i where ` + isMessage + `)`
+	ofMessage      = ` from @inbox_parked as i where ` + isMessage + ` and i.id <> $10)`
+	ifAhead        = ` and ($10 = 0 or h.id < $10) limit 1)`
 	checkKey       = selectParked + ofMessage
 	checkDiscarded = `(select if(i.state = 'discarded', $8, _binary'')` + noHorizon + ofMessage
 	checkIgnored   = `(select _binary''` + noHorizon + ofMessage
-	checkPending   = selectParked + pendingInLane + ` limit 1)`
-	checkDead      = selectParked + deadInLane + ` limit 1)`
+	checkPending   = selectParked + pendingInLane + ifAhead
+	checkDead      = selectParked + deadInLane + ifAhead
 )
 
 // checked is the result of check.
@@ -70,7 +72,7 @@ func checkQueries(cs []dialect.Claim, o driver.BeginOptions, ofKey []string) (qu
 	var asked []partitions.Partition
 	for i := range cs {
 		c := &cs[i]
-		args := laneArgs(c, o.Order, c.Source, strconv.Itoa(i), fragment("@@autocommit"))
+		args := laneArgs(c, o.Order, c.Source, strconv.Itoa(i), fragment("@@autocommit"), c.Parked.ID)
 		add := func(template string) {
 			query, _ := bind(templates.Expand(template), args)
 			queries = append(queries, query)
@@ -100,10 +102,13 @@ func checkAlike(a, b driver.BeginOptions) bool {
 }
 
 func (t *tx) CheckSingle(ctx context.Context, c *dialect.Claim, _ driver.BeginOptions) (behind *driver.Horizon, ok bool, err error) {
+	if t.preview != nil && t.preview.parked != nil {
+		return nil, false, nil
+	}
+	if locked, err := t.tryLockOwnRow(ctx, c); !locked {
+		return nil, false, err
+	}
 	if p := t.preview; p != nil {
-		if p.parked != nil {
-			return nil, false, nil
-		}
 		return p.horizons.Behind(&c.Claim, nil), true, t.EndClaim(ctx)
 	}
 	found, err := t.check(ctx, []dialect.Claim{*c})

@@ -22,6 +22,7 @@ type laneRow struct {
 	lane   string
 	canRun bool // it can be leased once the rows before it are
 	leased bool
+	length int // of its lane, as far as the walk has read it
 }
 
 const (
@@ -99,30 +100,52 @@ func (s laneSearch) firstRows(ctx context.Context, lanes []string, limit int) (a
 	return all, err
 }
 
-// follow returns the rows of each head's lane up to the first that cannot run, and one row more than Limit at most.
+// follow returns the rows of each head's lane up to the first that cannot run, and one row more than Limit at most. The
+// lanes get equal shares, so that all workers get one.
 func (s laneSearch) follow(ctx context.Context, heads []laneRow) (found []turns.Row, err error) {
-	const lanesPerQuery = 25
+	wanted := s.Limit + 1
 	var lanes []string
+	ids := map[string][]int64{}
 	for _, head := range heads {
-		if head.canRun {
+		if head.canRun && len(lanes) < wanted {
 			lanes = append(lanes, head.lane)
+			ids[head.lane] = []int64{head.id}
 		}
 	}
-	for chunk := range slices.Chunk(lanes, lanesPerQuery) {
-		rows, err := s.firstRows(ctx, chunk, s.Limit+1-len(found))
+	open := slices.Clone(lanes) // They have depth rows each, and may have more.
+	for depth, total := 1, len(lanes); total < wanted && len(open) > 0; {
+		depth += (wanted - total + len(open) - 1) / len(open)
+		rows, err := s.firstRows(ctx, open, depth)
 		if err != nil {
 			return nil, err
 		}
-		var stopped string
-		for _, row := range rows {
-			if !row.canRun || row.lane == stopped {
-				stopped = row.lane
-			} else if found = append(found, turns.Row{ID: row.id, Lane: []byte(row.lane)}); len(found) > s.Limit {
-				return found, nil
-			}
+		deeper := runnableIDs(rows)
+		for _, lane := range open {
+			total += len(deeper[lane]) - len(ids[lane])
+			ids[lane] = deeper[lane]
+		}
+		open = slices.DeleteFunc(open, func(lane string) bool { return len(ids[lane]) < depth })
+	}
+	for _, lane := range lanes {
+		for _, id := range ids[lane] {
+			found = append(found, turns.Row{ID: id, Lane: []byte(lane)})
 		}
 	}
-	return found, nil
+	return found[:min(len(found), wanted)], nil
+}
+
+// runnableIDs takes the result of firstRows, and returns the rows of each lane up to the first that cannot run.
+func runnableIDs(rows []laneRow) map[string][]int64 {
+	ids := map[string][]int64{}
+	var stopped string
+	for _, row := range rows {
+		if !row.canRun || row.lane == stopped {
+			stopped = row.lane
+			continue
+		}
+		ids[row.lane] = append(ids[row.lane], row.id)
+	}
+	return ids
 }
 
 // walk visits the lanes after one, and up to last unless that is empty. Each query reads a part of the index, and the next
@@ -130,12 +153,19 @@ func (s laneSearch) follow(ctx context.Context, heads []laneRow) (found []turns.
 func (s laneSearch) walk(ctx context.Context, after, last []byte, steps int) (w turns.Walk, err error) {
 	const rowsPerQuery, stepsPerQuery = 250, 25
 	var heads []laneRow
-	for w.Last = after; w.Steps < steps && !w.Ended; {
-		more, err := sqlstore.Query(ctx, s.run, statement(`select `+laneRowColumns+` from (select min(id) as id from (select p.id, p.lane`+pendingByLane+`
+	likely := 0 // rows behind heads that can run
+	for w.Last = after; w.Steps < steps && !w.Ended && likely <= s.Limit; {
+		more, err := sqlstore.Query(ctx, s.run, statement(`select `+laneRowColumns+`, f.n from (select min(id) as id, count(*) as n from (select p.id, p.lane`+pendingByLane+`
   and p.lane > $3 and ($4 = '' or p.lane <= $4) order by p.lane, p.id limit $5) as part group by lane) as f
-straight_join @inbox_parked as p on p.id = f.id order by p.lane`, s.Consumer, s.Order.BlockedByDead, string(w.Last), string(last), rowsPerQuery), laneRowDest)
+straight_join @inbox_parked as p on p.id = f.id order by p.lane`, s.Consumer, s.Order.BlockedByDead, string(w.Last), string(last), rowsPerQuery),
+			func(r *laneRow) []any { return append(laneRowDest(r), &r.length) })
 		if err != nil {
 			return w, err
+		}
+		for _, head := range more {
+			if head.canRun {
+				likely += head.length
+			}
 		}
 		w.Ended = len(more) == 0
 		if !w.Ended {

@@ -20,11 +20,11 @@ func readIDs(ctx context.Context, run sqlstore.Runner, query string, args ...any
 	return sqlstore.Query(ctx, run, statement(query, args...), func(id *int64) []any { return []any{id} })
 }
 
-// lockIDs needs a condition and a lock appended.
-const lockIDs = `select p.id from @inbox_parked as p force index (primary) where p.id {in-ids $1} and `
+// listedRows needs a condition and a lock appended.
+const listedRows = ` from @inbox_parked as p force index (primary) where p.id {in-ids $1} and `
 
 func wakeSuccessors(ctx context.Context, run sqlstore.Runner, st sqlstore.Statement) error {
-	ids, err := readIDs(ctx, run, lockIDs+sqlstore.IsDiscardable+` {lock}`, st.Args...)
+	ids, err := readIDs(ctx, run, `select p.id`+listedRows+sqlstore.IsDiscardable+` {lock}`, st.Args...)
 	if err == nil {
 		ids, err = readIDs(ctx, run, `select coalesce(`+firstInLane(`q.id not {in-ids $1}`)+`, 0)
 from (select distinct consumer, lane from @inbox_parked where id {in-ids $1} and lane <> {empty}) as r`, sqlstore.IDList(ids))
@@ -36,7 +36,18 @@ from (select distinct consumer, lane from @inbox_parked where id {in-ids $1} and
 }
 
 func leaseParked(ctx context.Context, run sqlstore.Runner, st sqlstore.Statement) error {
-	locked, err := readIDs(ctx, run, lockIDs+sqlstore.IsReady+` order by p.id {try-lock}`, st.Args...)
+	const maxBytes = 3
+	bytesLeft, _ := st.Args[maxBytes].(int64)
+	var locked []int64
+	err := run(ctx, statement(`select p.id, coalesce(length(p.body), 0)`+listedRows+sqlstore.IsReady+` order by p.id {try-lock}`, st.Args...).Each(func(rows sqlstore.Rows) error {
+		var id, size int64
+		err := rows.Scan(&id, &size)
+		if bytesLeft > 0 {
+			locked = append(locked, id)
+		}
+		bytesLeft -= size
+		return err
+	}))
 	if err != nil {
 		return err
 	}
@@ -55,7 +66,7 @@ func leaseParked(ctx context.Context, run sqlstore.Runner, st sqlstore.Statement
 			firsts = append(firsts, id)
 		}
 	}
-	st.Args = append(slices.Clip(st.Args), sqlstore.IDList(granted), sqlstore.IDList(firsts))
+	st.Args = append(slices.Clip(st.Args[:maxBytes]), sqlstore.IDList(granted), sqlstore.IDList(firsts))
 	return returning(`update @inbox_parked as p force index (primary) set lease_until = {now} + $2, worker = $3, updated_at = {now},
   token = greatest(coalesce(p.token, 0) + 1, {now}), next_attempt_at = `+sqlstore.DueIfFirst(`p.id {in-ids $5}`, `{now} + $2`)+`
 where p.id {in-ids $4}`, `from @inbox_parked where id {in-ids $4}`, false)(ctx, run, st)

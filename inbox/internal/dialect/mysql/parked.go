@@ -44,6 +44,17 @@ func (t *tx) Leased(ctx context.Context, cs []dialect.Claim) ([]bool, error) {
 	return holds, err
 }
 
+// tryLockOwnRow is Leased for a single message, and true if that has no lease. It does not wait, because the
+// claim's lock timeouts may not be set.
+func (t *tx) tryLockOwnRow(ctx context.Context, c *dialect.Claim) (locked bool, err error) {
+	if c.Parked.ID == 0 {
+		return true, nil
+	}
+	const lock = `select 1 from @inbox_parked as i force index (primary) where ` + isLease + ` and i.lease_until is not null {try-lock}`
+	err = t.run(ctx, statement(lock, leaseArgs(c)...).ScanIfAny(&locked, new(int)))
+	return locked && err == nil, err
+}
+
 // The parts of a query for one claim. It takes laneArgs with its index as $7, its own parked row as $8 and those
 // of the batch as $9. $10 selects whether to count the waiting rows.
 const (

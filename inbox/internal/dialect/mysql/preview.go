@@ -136,8 +136,11 @@ func (t *tx) Recheck(ctx context.Context, handled []dialect.Claim, next *dialect
 		return nil
 	}
 	// A message from the parked table has its place in the lane, its row is locked, and no horizon applies to it.
-	handled = slices.DeleteFunc(slices.Clone(handled), func(c dialect.Claim) bool { return c.Parked.ID != 0 || c.OwnRow != 0 })
-	all := handled
+	// But the preview of a single one may be as old as the previous transaction.
+	if mayBeOld := t.Single && t.preview.leased == nil; !mayBeOld {
+		handled = slices.DeleteFunc(slices.Clone(handled), func(c dialect.Claim) bool { return c.Parked.ID != 0 || c.OwnRow != 0 })
+	}
+	all := slices.Clip(handled)
 	if next != nil {
 		all = append(all, *next)
 	}

@@ -53,6 +53,13 @@ var macros = map[string]string{
 	// Ends a derived table that has to be read before the statement's write, and not merged into it.
 	"materialize": `limit 18446744073709551615`,
 
+	"filter":      `ARG`,
+	"found-by":    ``,
+	"replan":      ``,
+	"limit":       `limit ARG`,
+	"join-inbox":  `straight_join @inbox as i force index (primary) on ARG`,
+	"join-parked": `straight_join @inbox_parked as p on ARG`,
+
 	"alone":          `ARG`,
 	"undo-savepoint": `rollback to savepoint ARG`,
 	"read-by-index":  ``,

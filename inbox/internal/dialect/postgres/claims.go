@@ -6,8 +6,10 @@ import (
 	"encoding/json"
 	"errors"
 
+	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/column"
 	"github.com/ackafter/ackafter/inbox/internal/dialect"
+	"github.com/ackafter/ackafter/inbox/internal/pgsql"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 )
 
@@ -91,7 +93,7 @@ func (t *tx) run(ctx context.Context, query string, cs []dialect.Claim, results 
 	return err
 }
 
-// query runs a query on claims; scan is called for each row. more are arguments
+// query runs a query on claims, before EndClaim; scan is called for each row. more are arguments
 // from $2 on.
 func (t *tx) query(ctx context.Context, query string, cs []dialect.Claim, scan func(rows sqlstore.Rows) error, more ...any) (err error) {
 	if len(cs) == 0 {
@@ -101,7 +103,7 @@ func (t *tx) query(ctx context.Context, query string, cs []dialect.Claim, scan f
 	if err != nil {
 		return err
 	}
-	return dialect.ScanAll(ctx, t.Own, t.Expand(query), scan, append([]any{doc}, more...)...)
+	return dialect.ScanAll(ctx, t.Own, t.ExpandByIndex(query), scan, append([]any{doc}, more...)...)
 }
 
 // changedKeys returns a function that scans the keys that a statement returns, and where it notes their claims.
@@ -162,18 +164,22 @@ func (t *tx) Read(ctx context.Context, cs []dialect.Claim) ([]*sqlstore.Row, err
 		return nil
 	}
 	if len(cs) == 1 {
-		return all, dialect.ScanAll(ctx, t.Own, t.Expand(`select `+sqlstore.RowColumns+`, 0 from @inbox as i where `+sqlstore.IsKey), scan, cs[0].Stored.Args()...)
+		return all, dialect.ScanAll(ctx, t.Own, t.ExpandByIndex(`select `+sqlstore.RowColumns+`, 0 from @inbox as i where `+sqlstore.IsKey), scan, cs[0].Stored.Args()...)
 	}
-	return all, t.query(ctx, `select `+sqlstore.RowColumns+`, c.i from `+claimRows+` join @inbox as i on `+sameKey, cs, scan, t.tenants(cs)...)
+	return all, t.query(ctx, `select `+sqlstore.RowColumns+`, c.i from `+claimRows+` {join-inbox `+sameKey+`}`, cs, scan, t.tenants(cs)...)
 }
 
 func (t *tx) Drop(ctx context.Context, cs []dialect.Claim) error {
-	return t.run(ctx, `delete from @inbox as i using `+claimRows+` where `+sameKey, cs, nil, t.tenants(cs)...)
+	if keyWasInText := t.verdict != pgsql.NoVerdict; keyWasInText && len(cs) == 1 {
+		t.withCommit += t.single.DeleteKey(driver.Key(cs[0].Stored))
+		return nil
+	}
+	return t.run(ctx, `delete from @inbox as i using `+claimRows+` {where-inbox `+sameKey+`} {replan}`, cs, nil, t.tenants(cs)...)
 }
 
 func (t *tx) Save(ctx context.Context, cs []dialect.Claim, results [][]byte) error {
 	if len(cs) == 1 {
 		return dialect.Runner(t.Dialect, t.Own)(ctx, sqlstore.SetResult(cs[0].Stored, results[0]))
 	}
-	return t.run(ctx, `update @inbox as i set result = decode(c.v, 'hex') from `+claimRows+` where `+sameKey, cs, results, t.tenants(cs)...)
+	return t.run(ctx, `update @inbox as i set result = decode(c.v, 'hex') from `+claimRows+` {where-inbox `+sameKey+`} {replan}`, cs, results, t.tenants(cs)...)
 }

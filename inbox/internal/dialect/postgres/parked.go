@@ -14,8 +14,8 @@ import (
 func (t *tx) Leased(ctx context.Context, cs []dialect.Claim) ([]bool, error) {
 	holds := make([]bool, len(cs))
 	err := t.query(ctx, `
-		select c.i from `+claimRows+` join @inbox_parked as p on p.id = c.q and p.token = c.o
-		where p.lease_until is not null order by p.id for update of p`, cs, func(rows sqlstore.Rows) error {
+		select c.i from (select * from `+claimRows+` order by c.q offset 0) as c
+		{join-parked p.id = c.q and p.token = c.o and p.lease_until is not null} for update of p`, cs, func(rows sqlstore.Rows) error {
 		var i int
 		if err := rows.Scan(&i); err != nil {
 			return err
@@ -56,15 +56,15 @@ func (t *tx) Parked(ctx context.Context, cs []dialect.Claim, own []int64, o driv
 
 const (
 	selectParked   = `select current_setting('transaction_isolation'), ` + pgsql.EndClaim + `, c.i, coalesce(p.id, 0), coalesce(p.state, ''), `
-	withParked     = ` left join @inbox_parked as p on ` + sameParked
+	withParked     = ` left join lateral (select p.id, p.state from @inbox_parked as p where ` + sameParked + ` offset 0) as p on true`
 	parkedOfKeys   = selectParked + `false, 0, 0 from ` + claimRows + withParked
 	inLane         = `from @inbox_parked as h where h.consumer = c.c and h.lane {is-lane decode(c.l, 'hex')} and h.lane <> ''`
 	waitingInLanes = `with c as materialized (select * from ` + claimRows + `),
 		w as materialized (
 			select c.c, c.l, w.n, w.b
 			from (select distinct c.c, c.l from c where c.l is not null and c.q is null) as c
-			cross join lateral (select count(*) as n, coalesce(sum(octet_length(h.body)), 0)::bigint as b
-				` + inLane + ` and h.state in ('retry', 'waiting') and h.state = 'waiting') as w)
+			cross join lateral (select count(*) as n, coalesce(sum(z.size), 0)::bigint as b from (select octet_length(h.body) as size
+				` + inLane + ` and h.state in ('retry', 'waiting') and h.state = 'waiting' order by h.lane, h.id) as z) as w)
 		`
 	withWaiting = ` left join w on w.c = c.c and w.l = c.l and c.q is null`
 )
@@ -134,10 +134,18 @@ func (t *tx) Unpark(ctx context.Context, cs []dialect.Claim) error {
 	if t.noParkedRow {
 		return nil
 	}
-	return t.run(ctx, `delete from @inbox_parked as p using `+claimRows+`
-		where `+sameParked, cs, nil)
+	return t.run(ctx, `delete from @inbox_parked where id {in select p.id from `+claimRows+` {join-parked `+sameParked+`}} {replan}`, cs, nil)
 }
 
-func (t *tx) Unlease(ctx context.Context, cs []dialect.Claim) error {
-	return t.run(ctx, `delete from @inbox_parked as p using `+claimRows+` where p.id = c.q and p.token = c.o`, cs, nil)
+// Unlease needs no tokens, because the claims have locked the rows.
+func (t *tx) Unlease(_ context.Context, cs []dialect.Claim) error {
+	if len(cs) == 0 {
+		return nil
+	}
+	ids := make([]int64, len(cs))
+	for i := range cs {
+		ids[i] = cs[i].Parked.ID
+	}
+	t.withCommit += "delete from " + t.Prefix() + "inbox_parked where id = any('" + idArray(ids) + "');"
+	return nil
 }

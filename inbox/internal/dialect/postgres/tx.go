@@ -30,6 +30,7 @@ type txState struct {
 	limited     bool          // lock_timeout is BeginOptions.YieldAfter
 	verdict     pgsql.Verdict // the result of the fast path, if it was used
 	noParkedRow bool          // CheckSingle has found none for the key, and nobody can park a claimed key
+	withCommit  string        // statements that are sent with COMMIT, to save their round trips
 }
 
 // buffer returns empty space for the text of a claim.
@@ -136,7 +137,8 @@ func (t *tx) Commit(ctx context.Context) error {
 
 // beforeCommit returns the statements that precede COMMIT. more continues the list pgsql.BeforeCommit.
 func (t *tx) beforeCommit(more string) string {
-	text := script(t.LastStatements(sqlstore.Ending{Guarded: !t.Single, OnlyRead: t.settings == untouched, Replicated: true}))
+	onlyRead := t.settings == untouched && t.withCommit == ""
+	text := t.withCommit + script(t.LastStatements(sqlstore.Ending{Guarded: !t.Single, OnlyRead: onlyRead, Replicated: true}))
 	if text != "" || t.Sealed {
 		text = t.settings.useSession() + text
 	}

@@ -43,6 +43,14 @@ var macros = map[string]string{
 	"alone":  `ARG`,
 	"server": `''`,
 
+	"filter":      `ARG`,
+	"found-by":    ``,
+	"replan":      ``,
+	"keep-plan":   ``,
+	"limit":       `limit ARG`,
+	"join-inbox":  `cross join @inbox as i on ARG`, // SQLite keeps the order of a cross join.
+	"join-parked": `cross join @inbox_parked as p on ARG`,
+
 	"now":             `(cast(round(unixepoch('subsec') * 1000) as integer) * 1000)`,
 	"now-ceiling":     `({now} + 999)`,
 	"start":           `{now}`,
