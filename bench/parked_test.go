@@ -13,6 +13,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/integration_test/servers"
+	"github.com/ackafter/ackafter/internal/testutil/mysqltest"
 	"github.com/ackafter/ackafter/internal/testutil/pgtest"
 )
 
@@ -137,5 +138,33 @@ func await(tb testing.TB, what string, isDone func() bool) {
 			tb.Fatal("timed out waiting for", what)
 		case <-time.After(5 * time.Millisecond):
 		}
+	}
+}
+
+// A parked message in a backlog takes the round trips that docs/performance.md states.
+//
+//nolint:paralleltest // Beside the benchmark's other tests, transactions would be too slow to chain.
+func TestParkedRoundTrips(t *testing.T) {
+	const events = 200
+	for _, d := range everydayDrivers {
+		t.Run(d.name, func(t *testing.T) {
+			server := pgtest.URL(t, pgtest.Postgres)
+			want := 1
+			if d.isMySQL {
+				server = mysqltest.Server(t)
+				want = 5
+			}
+			s := d.newShop(t, server)
+			var counter turnCounter
+			service := d.open(t, s, counter.dial)
+			service.park(t, inLanes(newOrders(events), 1))
+			service.drain(t, nil, events)
+			if got := counter.median() - d.handlerTurns; got != want {
+				t.Errorf("%d round trips besides the handler's, want %d", got, want)
+			}
+			if got := s.bookings(); got != events {
+				t.Errorf("%d bookings for %d events", got, events)
+			}
+		})
 	}
 }

@@ -14,7 +14,6 @@ import (
 	"github.com/riverqueue/river/rivermigrate"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/broker/memory"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/webhook"
@@ -145,16 +144,33 @@ func (s *service[Tx]) drain(tb testing.TB, messages []*broker.Message, events in
 	var left atomic.Int64
 	left.Store(int64(events))
 	consumer := s.countingConsumer(tb, &left)
-	queue := memory.New("orders", nil)
-	queue.Publish(messages...)
 	ctx, stop := context.WithCancel(tb.Context())
 	defer stop()
 	ended := make(chan error, 1)
 	start := time.Now()
-	go func() { ended <- consumer.Run(ctx, queue.Source()) }()
+	go func() { ended <- consumer.Run(ctx, &sliceSource{messages}) }()
 	await(tb, "the handlers", func() bool { return left.Load() <= 0 })
 	took := time.Since(start)
 	stop()
 	require(tb, <-ended)
 	return took
 }
+
+// sliceSource delivers each message once, in the lane of its key. Its cost does not depend on the length of the backlog.
+type sliceSource struct{ left []*broker.Message }
+
+func (s *sliceSource) Receive(ctx context.Context, most int) (deliveries []*broker.Delivery, err error) {
+	if len(s.left) == 0 {
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
+	for _, m := range s.left[:min(most, len(s.left))] {
+		deliveries = append(deliveries, broker.NewDelivery(context.WithoutCancel(ctx), m, string(m.Key), s))
+	}
+	s.left = s.left[len(deliveries):]
+	return deliveries, nil
+}
+
+func (*sliceSource) Ack(context.Context, *broker.Delivery) error                 { return nil }
+func (*sliceSource) Nack(context.Context, *broker.Delivery, time.Duration) error { return nil }
+func (*sliceSource) Close(context.Context) error                                 { return nil }

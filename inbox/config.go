@@ -150,9 +150,9 @@ type Config struct {
 
 	// MaxInFlight is the maximum number of deliveries that Run holds, waiting or running.
 	// Deliveries that queue behind a failed or slow message count, so one lane can fill the
-	// limit and stall the others. Up to 20 parked messages are held in addition. Default: 2 x
-	// Workers x BatchSize, which keeps batches full, but at least 1000. Negative means no
-	// limit.
+	// limit and stall the others. Up to 20 parked messages are held in addition. If handlers are
+	// fast or many, further parked messages take up to half of the free room. Default: 2 x Workers x
+	// BatchSize, which keeps batches full, but at least 1000. Negative means no limit.
 	MaxInFlight int
 
 	// MaxInFlightBytes limits the total broker.Message.Size of those deliveries. One receive
@@ -310,6 +310,7 @@ type Parking struct {
 	// another process may take them. A running message stays reserved while its transaction is
 	// open. Default: HandlerTimeout plus one minute, or ten minutes if HandlerTimeout is off.
 	// It must be longer than a claim can take, including the wait for a connection, or the message never runs.
+	// With less than the default, or without HandlerTimeout, each parked message may take more round trips.
 	// Less than a second, including negative, or more than 20 days is an error.
 	Lease time.Duration
 

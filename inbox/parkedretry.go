@@ -57,9 +57,11 @@ func (r *runner[Tx]) Free() (messages int, bytes int64) { return r.queue.Free() 
 // ReturnQueued implements retrypoller.Loop.
 func (r *runner[Tx]) ReturnQueued() { r.returnParked(func(*task) bool { return true }) }
 
-// hasLongLease returns driver.Claim.LongLease for a transaction that begins now.
+// hasLongLease returns driver.Claim.LongLease for a transaction that begins now. If it is wrong, and another process
+// takes the row just after a failed run, that attempt is not counted.
 func (c *Consumer[Tx]) hasLongLease(t *task) bool {
-	longest := c.cfg.LockTimeout + beginMargin + c.cfg.HandlerTimeout + idleMargin
+	margin := min(c.cfg.HandlerTimeout, beginMargin+idleMargin)
+	longest := c.cfg.LockTimeout + c.cfg.HandlerTimeout + margin
 	return c.cfg.HandlerTimeout > 0 && retrypoller.LeaseLeft(t.delivery) > longest
 }
 

@@ -9,7 +9,7 @@ set_part() {
   . | cmd/ackafter | upgrade*:*) part=compat ;;
 
   inbox/inboxpgx | inbox/inboxsql | inbox/inboxtest | inbox/driver* | inbox/internal/dialect*) part=stores ;;
-  migrations | integration_test/migrations | integration_test/pgpool | recipes/differential) part=stores ;;
+  migrations | integration_test/migrations | integration_test/pgpool | integration_test/plans | recipes/differential) part=stores ;;
   *migrations_*:* | mysqlsettings_*:* | check_*:* | standby_*:* | semisync_*:*) part=stores ;;
   cost_*:* | longlane_*:* | realhandlers_*:* | rotatedrole_*:* | sharedpool_*:*) part=stores ;;
 

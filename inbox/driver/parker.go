@@ -47,7 +47,7 @@ type LeaseRequest struct {
 	Worker string
 	// Order is that of BeginOptions. Its limits do not apply here.
 	Order Order
-	// MaxBytes makes Lease take no further row once the bodies have this size. Zero: no limit.
+	// MaxBytes asks Lease to take no further row once the bodies have this size. Zero: no limit.
 	MaxBytes int64
 }
 

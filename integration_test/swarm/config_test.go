@@ -44,6 +44,9 @@ func (w *world) drawConfig(r *rand.Rand) inbox.Config {
 	if w.has(purge) {
 		c.Retention = w.scale(30 * time.Second)
 	}
+	if w.has(longLeases) {
+		c.Parking.Lease = max(w.scale(40*time.Second), 8*time.Second)
+	}
 	if w.has(deadBlock) {
 		c.Parking.OnDead = inbox.DeadBlock
 	}

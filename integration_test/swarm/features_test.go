@@ -92,6 +92,9 @@ var joinedDB = declare("joined")
 // restores takes the database back in time. No seed draws it: TestRestores or -on adds it.
 var restores = declare("restore")
 
+// longLeases lets parked messages run with driver.Claim.LongLease. It takes no random number of its own.
+var longLeases = declare("longlease")
+
 type featureSet map[feature]bool
 
 // drawFeatures draws the same numbers whatever the flags say, so that -off changes nothing else in a seed.
@@ -99,7 +102,14 @@ func drawFeatures(r *rand.Rand, added []feature) featureSet {
 	set := featureSet{}
 	share := pick(r, 0.25, 0.5, 0.75)
 	for _, f := range allFeatures {
-		drawn := f != restores && r.Float64() < share
+		var drawn bool
+		switch f {
+		case restores:
+		case longLeases:
+			drawn = share > 0.25
+		default:
+			drawn = r.Float64() < share
+		}
 		forced := forcedOn[f] || slices.Contains(added, f)
 		set[f] = (drawn || forced) && !forcedOff[f]
 	}
