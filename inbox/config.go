@@ -75,8 +75,8 @@ type Config struct {
 	// WorkersPerTenant is how many workers of one Run may have messages of one tenant, so that a tenant whose
 	// handlers hang leaves workers to the others. It only reorders the messages that Run holds: when one
 	// tenant's backlog fills MaxInFlight, the others wait at the broker. The same holds for parked messages, of
-	// which Run holds 20. With a limit, a batch has one tenant. It does not apply to Process, or to the empty
-	// tenant. Default: no limit. A negative value, or one without Tenant, is an error.
+	// which Run may hold only 20. With a limit, a batch has one tenant. It does not apply to Process, or to the
+	// empty tenant. Default: no limit. A negative value, or one without Tenant, is an error.
 	WorkersPerTenant int
 
 	// RateLimit is how many messages a second this Consumer passes to its handler, in all its calls of Run and

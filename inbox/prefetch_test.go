@@ -18,6 +18,7 @@ import (
 // prefetchRig runs a backlog of parked messages, and counts what the consumer leases.
 type prefetchRig struct {
 	*fakeStore
+	failNextRelease                atomic.Bool
 	handlerTime                    atomic.Int64
 	polls, held, mostHeld, handled atomic.Int64
 }
@@ -30,6 +31,9 @@ func (r *prefetchRig) Lease(ctx context.Context, q driver.LeaseRequest) (driver.
 }
 
 func (r *prefetchRig) Release(ctx context.Context, leases []driver.Lease) error {
+	if r.failNextRelease.Swap(false) {
+		return context.DeadlineExceeded
+	}
 	r.held.Add(-int64(len(leases)))
 	return r.fakeStore.Release(ctx, leases)
 }
@@ -98,26 +102,29 @@ func TestPrefetchFollowsTheHandlers(t *testing.T) {
 // Other processes get the rows that were leased for handlers that have become slow.
 func TestPrefetchIsReleased(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := startBacklog(t, time.Millisecond, inbox.Config{BatchSize: 1})
-		retry.Sleep(t.Context(), 100*time.Millisecond)
-		if got := r.held.Load(); got <= 50 {
-			t.Fatalf("fast handlers have only %d rows", got)
-		}
-		r.handlerTime.Store(int64(10 * time.Second))
-		retry.Sleep(t.Context(), 2*time.Second)
-		if got := r.held.Load(); got > 20 {
-			t.Errorf("slow handlers keep %d rows", got)
-		}
-		polls := r.polls.Load()
-		retry.Sleep(t.Context(), 5*time.Second)
-		if got := r.polls.Load() - polls; got > 0 {
-			t.Errorf("%d polls while no handler has returned", got)
-		}
-		r.handlerTime.Store(0)
-		retry.Sleep(t.Context(), 10*time.Second)
-		if got := r.handled.Load(); got != prefetchBacklog {
-			t.Errorf("%d runs for %d messages", got, prefetchBacklog)
-		}
-	})
+	for _, failsOnce := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			r := startBacklog(t, time.Millisecond, inbox.Config{BatchSize: 1})
+			r.failNextRelease.Store(failsOnce)
+			retry.Sleep(t.Context(), 100*time.Millisecond)
+			if got := r.held.Load(); got <= 50 {
+				t.Fatalf("fast handlers have only %d rows", got)
+			}
+			r.handlerTime.Store(int64(10 * time.Second))
+			retry.Sleep(t.Context(), 2*time.Second)
+			if got := r.held.Load(); got > 20 {
+				t.Errorf("slow handlers keep %d rows", got)
+			}
+			polls := r.polls.Load()
+			retry.Sleep(t.Context(), 5*time.Second)
+			if got := r.polls.Load() - polls; got > 0 {
+				t.Errorf("%d polls while no handler has returned", got)
+			}
+			r.handlerTime.Store(0)
+			retry.Sleep(t.Context(), 10*time.Second)
+			if got := r.handled.Load(); got != prefetchBacklog {
+				t.Errorf("%d runs for %d messages", got, prefetchBacklog)
+			}
+		})
+	}
 }

@@ -345,16 +345,24 @@ func (q *Queue[T]) setReady(l *lane[T]) {
 		return
 	}
 	q.waiting += len(l.items)
+	q.ready = slices.Insert(q.ready, min(q.placeFor(l), len(q.ready)), l)
+}
+
+// placeFor makes due lanes and the others alternate from the front, so that neither starve.
+func (q *Queue[T]) placeFor(l *lane[T]) int {
+	isDue := func(i int) bool { return q.ready[i].items[0].due }
 	if !l.items[0].due {
-		q.ready = append(q.ready, l)
-		return
+		i := len(q.ready)
+		for i > 0 && isDue(i-1) {
+			i--
+		}
+		return i + 1
 	}
-	// Due lanes take every second place from the front, so that neither they nor the others starve.
 	i := 1
-	for i < len(q.ready) && (q.ready[i-1].items[0].due || q.ready[i].items[0].due) {
+	for i < len(q.ready) && (isDue(i-1) || isDue(i)) {
 		i++
 	}
-	q.ready = slices.Insert(q.ready, min(i, len(q.ready)), l)
+	return i
 }
 
 // Remove removes and returns the matching items that are not taken, in lane order. match must not

@@ -525,4 +525,15 @@ func TestDueItemsTakeEverySecondPlace(t *testing.T) {
 	}
 }
 
+func TestNewItemsDoNotWaitForAllDueOnes(t *testing.T) {
+	t.Parallel()
+	q := lanes.New(1, lanes.Limits{}, never)
+	for _, v := range strings.Fields("d1 d2 d3 d4 n1 n2 d5") {
+		q.PutAll([]lanes.Incoming[string]{{Value: v, Due: v[0] == 'd'}})
+	}
+	if got, want := values(q.Take(t.Context(), upTo(7))), "d1 n1 d2 n2 d3 d4 d5 "; got != want {
+		t.Errorf("took %q, want %q", got, want)
+	}
+}
+
 func upTo(n int) func() int { return func() int { return n } }

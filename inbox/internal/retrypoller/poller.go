@@ -10,8 +10,6 @@ package retrypoller
 
 import (
 	"context"
-	"errors"
-	"log/slog"
 	"sync"
 	"time"
 
@@ -80,14 +78,15 @@ type Poller struct {
 	toRelease  []driver.Lease
 	listLeases ListLeases // set while ReleaseStale is pending
 
-	// Only Run uses these.
-	lastPoll  time.Time
-	surplusAt time.Time     // see surplusTime
-	pollTime  time.Duration // how long the last successful poll took
-	paused    bool          // the poller has paused the loop
-	successes int64         // of the loop at that time
-	refused   bool          // the server has refused it a connection
-	failures  job.FailureLog
+	// Only Run uses these, and Close after it.
+	lastPoll   time.Time
+	surplusAt  time.Time      // see surplusTime
+	unreleased []driver.Lease // their release has failed
+	pollTime   time.Duration  // how long the last successful poll took
+	paused     bool           // the poller has paused the loop
+	successes  int64          // of the loop at that time
+	refused    bool           // the server has refused it a connection
+	failures   job.FailureLog
 }
 
 // lease is the Tag of the poller's deliveries.
@@ -112,8 +111,9 @@ func New(cfg Config) *Poller {
 
 // Run polls until ctx ends and then returns nil. It returns early with a job.IsSetupError.
 func (p *Poller) Run(ctx context.Context) error {
-	for p.cfg.Gate.Wait(ctx, pause.Lease) && p.waitForWork(ctx) {
+	for p.waitAtGate(ctx) && p.waitForWork(ctx) {
 		p.findStale(ctx)
+		p.returnSurplus()
 		maxBytes := p.updatePrefetch()
 		p.release(ctx, job.PollTimeout)
 		if !p.isDue() || !p.cfg.Gate.Allows(pause.Lease) {
@@ -124,6 +124,16 @@ func (p *Poller) Run(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// waitAtGate returns false if ctx ends first. It keeps no surplus during a pause, because operators cannot change leased rows.
+func (p *Poller) waitAtGate(ctx context.Context) bool {
+	if !p.cfg.Gate.Allows(pause.Lease) {
+		p.surplusAt = time.Now()
+		p.returnSurplus()
+		p.release(ctx, job.PollTimeout)
+	}
+	return p.cfg.Gate.Wait(ctx, pause.Lease)
 }
 
 // waitForWork returns false if ctx ends first.
@@ -225,6 +235,7 @@ func (p *Poller) poll(ctx context.Context, maxBytes int64) error {
 	if len(leased.Rows) > 0 {
 		p.surplusAt = time.Now().Add(surplusTime)
 	}
+	defer p.releaseAgain(ctx)
 	// Count from now, so that a slow call does not return expired rows. The claim checks the lease.
 	until := time.Now().Add(p.cfg.Lease)
 	for i := range leased.Rows {
@@ -324,42 +335,4 @@ func (p *Poller) Ack(context.Context, *broker.Delivery) error { return nil }
 func (p *Poller) Nack(_ context.Context, d *broker.Delivery, _ time.Duration) error {
 	p.releaseLater(d)
 	return nil
-}
-
-func (p *Poller) releaseLater(d *broker.Delivery) {
-	if l, ours := d.Tag.(lease); ours {
-		p.mu.Lock()
-		p.toRelease = append(p.toRelease, l.Lease)
-		p.mu.Unlock()
-		p.wake.Signal()
-	}
-}
-
-// Close releases the remaining leases within timeout, even if ctx has ended.
-func (p *Poller) Close(ctx context.Context, timeout time.Duration) {
-	if p != nil {
-		p.release(context.WithoutCancel(ctx), timeout)
-	}
-}
-
-func (p *Poller) release(ctx context.Context, timeout time.Duration) {
-	p.mu.Lock()
-	leases := p.toRelease
-	p.toRelease = nil
-	p.mu.Unlock()
-	if len(leases) == 0 {
-		return
-	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	switch err := p.cfg.Store.Release(ctx, leases); {
-	case err == nil:
-	case errors.Is(ctx.Err(), context.Canceled): // Close will release them.
-		p.mu.Lock()
-		p.toRelease = append(p.toRelease, leases...)
-		p.mu.Unlock()
-	default:
-		p.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: releasing parked messages failed: they are retried when their leases expire",
-			slog.Int("messages", len(leases)), slog.Any("error", err))
-	}
 }

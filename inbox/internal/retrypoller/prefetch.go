@@ -45,14 +45,21 @@ func (f *prefetch) update(leased, free int) {
 	f.limit = min(max(f.least, len(f.finished)), minPrefetch+room/2)
 }
 
-// updatePrefetch also releases a surplus. It returns driver.LeaseRequest.MaxBytes for the next poll.
+// updatePrefetch returns driver.LeaseRequest.MaxBytes for the next poll.
 func (p *Poller) updatePrefetch() (maxBytes int64) {
 	free, freeBytes := p.cfg.Loop.Free()
 	p.mu.Lock()
+	defer p.mu.Unlock()
 	p.prefetch.update(p.leased, free)
-	if p.prefetch.limit > minPrefetch {
-		maxBytes = (freeBytes + 1) / 2
+	if p.prefetch.limit == minPrefetch {
+		return 0
 	}
+	return (freeBytes + 1) / 2
+}
+
+// returnSurplus takes the queued rows back if they are a surplus. The next poll leases as many as the workers need.
+func (p *Poller) returnSurplus() {
+	p.mu.Lock()
 	hasSurplus := p.untilSurplus() <= 0
 	p.mu.Unlock()
 	if hasSurplus {
@@ -60,7 +67,6 @@ func (p *Poller) updatePrefetch() (maxBytes int64) {
 		p.cfg.Loop.ReturnQueued()
 		p.PollIn(0)
 	}
-	return maxBytes
 }
 
 // untilSurplus returns when the queued rows become a surplus. The caller holds p.mu.

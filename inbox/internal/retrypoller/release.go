@@ -1,0 +1,64 @@
+package retrypoller
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"time"
+
+	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/inbox/internal/job"
+)
+
+func (p *Poller) releaseLater(d *broker.Delivery) {
+	if l, ours := d.Tag.(lease); ours {
+		p.mu.Lock()
+		p.toRelease = append(p.toRelease, l.Lease)
+		p.mu.Unlock()
+		p.wake.Signal()
+	}
+}
+
+// Close releases the remaining leases within timeout, even if ctx has ended.
+func (p *Poller) Close(ctx context.Context, timeout time.Duration) {
+	if p != nil {
+		p.release(context.WithoutCancel(ctx), timeout)
+	}
+}
+
+func (p *Poller) release(ctx context.Context, timeout time.Duration) {
+	p.mu.Lock()
+	leases := p.toRelease
+	p.toRelease = nil
+	p.mu.Unlock()
+	if len(leases) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	switch err := p.cfg.Store.Release(ctx, leases); {
+	case err == nil:
+	case errors.Is(ctx.Err(), context.Canceled): // Close will release them.
+		p.mu.Lock()
+		p.toRelease = append(p.toRelease, leases...)
+		p.mu.Unlock()
+	default:
+		p.unreleased = append(p.unreleased, leases...)
+		p.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: releasing parked messages failed: they are retried when their leases expire",
+			slog.Int("messages", len(leases)), slog.Any("error", err))
+	}
+}
+
+// releaseAgain follows a successful poll, and repeats the failed releases once. Otherwise a short outage would
+// block their lanes until the leases end.
+func (p *Poller) releaseAgain(ctx context.Context) {
+	if len(p.unreleased) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, job.PollTimeout)
+	defer cancel()
+	if p.cfg.Store.Release(ctx, p.unreleased) == nil {
+		p.PollIn(0)
+	}
+	p.unreleased = nil
+}
