@@ -19,22 +19,29 @@ import (
 	"github.com/ackafter/ackafter/internal/testutil/pgtest"
 )
 
-// The limits of one scan of a table. A poll reads up to 100 due lanes, and each row may take some pages of its own.
-const (
-	mostRows     = 150
-	mostPages    = 30
-	pagesEachRow = 5
-)
+// mostRows limits one scan of a table. A poll reads up to 100 due lanes.
+//
+// A limit on pages would also count the deleted rows that other tests' transactions keep. So the test instead requires
+// a condition on the first column of an index, without which a scan reads all of its pages.
+const mostRows = 150
+
+// selectFirstColumns returns them as a JSON object, by the name of the index.
+const selectFirstColumns = `select json_object_agg(relname, pg_get_indexdef(oid, 1, false))::text
+from pg_class where relkind = 'i' and relnamespace = current_schema()::regnamespace`
 
 // explainAll makes the server send the plan of each statement, with what it has read, as a notice.
 const explainAll = "&session_preload_libraries=auto_explain&auto_explain.log_min_duration=0&auto_explain.log_level=notice" +
-	"&auto_explain.log_analyze=on&auto_explain.log_buffers=on&auto_explain.log_timing=off&auto_explain.log_format=json"
+	"&auto_explain.log_analyze=on&auto_explain.log_timing=off&auto_explain.log_format=json"
 
 func openPostgres(t *testing.T, server, client string, check func()) database {
 	address := pgtest.Schema(t, server).Address(t)
 	admin, err := sql.Open("pgx", address)
 	must(t, err)
 	t.Cleanup(func() { _ = admin.Close() })
+	var text []byte
+	must(t, admin.QueryRowContext(t.Context(), selectFirstColumns).Scan(&text))
+	var firstColumns map[string]string
+	must(t, json.Unmarshal(text, &firstColumns))
 	var notices []string
 	d := database{
 		admin: admin, analyze: "vacuum (analyze, truncate false)", rounds: 7,
@@ -42,7 +49,7 @@ func openPostgres(t *testing.T, server, client string, check func()) database {
 		series: func(rows int) string { return fmt.Sprintf("generate_series(1, %d) as n", rows) },
 		expensive: func() []string {
 			defer func() { notices = nil }()
-			return expensivePlans(t, notices)
+			return expensivePlans(t, notices, firstColumns)
 		},
 	}
 	for _, table := range growingTables {
@@ -83,20 +90,19 @@ func sqlWorkload(t *testing.T, db *sql.DB, check func()) func() {
 	return (&workload[*sql.Tx]{T: t, store: s, check: check}).run
 }
 
-// node is a part of a plan. Its rows are those of one loop, and its pages include those of the nodes below it.
+// node is a part of a plan. Its rows are those of one loop.
 type node struct {
-	Type    string  `json:"Node Type"`
-	Table   string  `json:"Relation Name"`
-	Index   string  `json:"Index Name"`
-	Rows    float64 `json:"Actual Rows"`
-	Removed float64 `json:"Rows Removed by Filter"`
-	Loops   float64 `json:"Actual Loops"`
-	Hit     float64 `json:"Shared Hit Blocks"`
-	Read    float64 `json:"Shared Read Blocks"`
-	Plans   []node  `json:"Plans"`
+	Type      string  `json:"Node Type"`
+	Table     string  `json:"Relation Name"`
+	Index     string  `json:"Index Name"`
+	Rows      float64 `json:"Actual Rows"`
+	Removed   float64 `json:"Rows Removed by Filter"`
+	Condition string  `json:"Index Cond"`
+	Searches  int     `json:"Index Searches"` // from PostgreSQL 18 on
+	Plans     []node  `json:"Plans"`
 }
 
-func expensivePlans(t *testing.T, notices []string) (problems []string) {
+func expensivePlans(t *testing.T, notices []string, firstColumns map[string]string) (problems []string) {
 	if len(notices) == 0 {
 		t.Fatal("the server has sent no plan")
 	}
@@ -108,7 +114,7 @@ func expensivePlans(t *testing.T, notices []string) (problems []string) {
 		}
 		_, text, _ := strings.Cut(notice, "plan:")
 		must(t, json.Unmarshal([]byte(text), &explained))
-		found := explained.Plan.expensiveScans()
+		found := explained.Plan.expensiveScans(firstColumns)
 		if explained.JIT != nil {
 			found = append(found, "the server compiles the plan")
 		}
@@ -119,21 +125,17 @@ func expensivePlans(t *testing.T, notices []string) (problems []string) {
 	return problems
 }
 
-func (n *node) expensiveScans() (found []string) {
-	pages := n.Hit + n.Read
+func (n *node) expensiveScans(firstColumns map[string]string) (found []string) {
 	for i := range n.Plans {
-		below := &n.Plans[i]
-		found = append(found, below.expensiveScans()...)
-		if below.Type != "Bitmap Index Scan" {
-			pages -= below.Hit + below.Read
-		}
+		found = append(found, n.Plans[i].expensiveScans(firstColumns)...)
 	}
-	pages /= max(n.Loops, 1)
-	rows := n.Rows + n.Removed
-	scansGrownTable := strings.HasSuffix(n.Type, "Scan") && slices.Contains(growingTables, n.Table)
-	readsTooMuch := rows > mostRows || pages > mostPages+pagesEachRow*rows
-	if scansGrownTable && readsTooMuch {
-		found = append(found, fmt.Sprintf("%s of %s %s reads %.0f rows and %.0f pages", n.Type, n.Table, n.Index, rows, pages))
+	if rows := n.Rows + n.Removed; rows > mostRows && slices.Contains(growingTables, n.Table) {
+		found = append(found, fmt.Sprintf("%s of %s %s reads %.0f rows", n.Type, n.Table, n.Index, rows))
+	}
+	lacksFirstColumn := n.Condition != "" && !strings.Contains(n.Condition, firstColumns[n.Index])
+	skipsOverTenants := n.Searches > 0 && n.Index == "inbox_outbox_pkey" // It searches once for each tenant with queued messages.
+	if lacksFirstColumn && !skipsOverTenants {
+		found = append(found, fmt.Sprintf("%s reads all of %s for %s", n.Type, n.Index, n.Condition))
 	}
 	return found
 }
