@@ -163,7 +163,7 @@ from (select y.id from (
   order by y.id limit 1) f
 cross join lateral (select count(*) as n, coalesce(sum(z.size), 0)::bigint as bytes from (
     select octet_length(p.body) as size ` + inOneLane + ` and ` + sqlstore.IsPending + ` and p.state = 'waiting'
-    order by p.lane, p.id limit (select $8::bigint)) z) w`
+    order by p.lane, p.id {limit $8}) z) w`
 	inOneLane = `from @inbox_parked p where p.consumer = $2::text and p.lane {is-lane (select $5::bytea)} and p.lane <> ''`
 
 	// sqlLockParked locks the rows whose leases, $1 and $2, still hold, in the order of their ids.

@@ -170,7 +170,7 @@ func (q *Queue[T]) Room(ctx context.Context) (int, bool) {
 	}
 }
 
-// Free returns for how many items and bytes there is room now. Without a limit on the bytes, it returns none.
+// Free returns for how many items and bytes there is room now. bytes is zero if they have no limit.
 func (q *Queue[T]) Free() (items int, bytes int64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

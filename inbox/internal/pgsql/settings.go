@@ -36,7 +36,7 @@ const (
 func Evaluate(list string) string { return `select where num_nulls(` + list + `) < 0` }
 
 // LimitClaim returns the expressions that limit the claim's wait for other transactions until EndClaim, and
-// how long the transaction may be idle. Both arguments are SQL for the results of Timeouts as text. They include ByIndex.
+// how long the transaction may be idle. Both arguments are SQL for the results of Timeouts as text. The result includes ByIndex.
 //
 // statement_timeout limits the total wait, because lock_timeout restarts for each lock.
 func LimitClaim(wait, idle string) string {

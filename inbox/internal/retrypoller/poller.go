@@ -23,7 +23,7 @@ import (
 const (
 	// untilWoken is a wait that Done or PollIn ends.
 	untilWoken = time.Hour
-	// restFactor is how many times as long as a poll has taken the poller lets newly stored messages gather.
+	// restFactor times the duration of a poll is the least interval between the polls that Stored causes, up to minInterval.
 	restFactor = 10
 	// minInterval is the time between two polls that are not urgent.
 	minInterval = 100 * time.Millisecond

@@ -10,7 +10,7 @@ import (
 const (
 	// minPrefetch is how many rows the poller may hold even if the queue is full.
 	minPrefetch = 20
-	// maxPrefetch applies unless there are more than half as many workers.
+	// maxPrefetch limits the rows for fast handlers. The poller may still hold two for each worker.
 	maxPrefetch  = 400
 	prefetchTime = 200 * time.Millisecond
 	// surplusTime is when the poller releases the rows that it has leased for handlers that have become slow.

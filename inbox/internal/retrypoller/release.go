@@ -44,7 +44,7 @@ func (p *Poller) release(ctx context.Context, timeout time.Duration) {
 		p.mu.Unlock()
 	default:
 		p.unreleased = append(p.unreleased, leases...)
-		p.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: releasing parked messages failed: they are retried when their leases expire",
+		p.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: releasing parked messages failed: they are retried when their leases expire, at the latest",
 			slog.Int("messages", len(leases)), slog.Any("error", err))
 	}
 }

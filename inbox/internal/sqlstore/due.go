@@ -178,7 +178,8 @@ func (s *Store) findDue(ctx context.Context, r *driver.LeaseRequest, q *turns.Qu
 	return all, err
 }
 
-// findInLanes runs the recursive queries, and also any others. Planning them takes longer than running them.
+// findInLanes runs the recursive queries, and sends others with the first. It keeps their plans, because planning
+// takes longer than running them.
 func findInLanes(ctx context.Context, read Runner, r *driver.LeaseRequest, q *turns.Query, others ...Statement) (dueRows, error) {
 	run := func(ctx context.Context, queries ...Statement) error {
 		return read(ctx, append([]Statement{statement(`{keep-plan}`).named(SetPlanner)}, queries...)...)

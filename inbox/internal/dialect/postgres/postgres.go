@@ -54,11 +54,11 @@ func (d *postgres) Migrations() migrate.Dialect { return migrate.Postgres{Schema
 func (*postgres) Check(context.Context, dialect.Querier) error { return nil }
 
 func (d *postgres) Read(ctx context.Context, db *sql.DB, queries ...sqlstore.Statement) error {
-	read := func(q dialect.Querier) error { return dialect.Runner(d.Dialect, q)(ctx, queries...) }
-	if len(queries) > 0 && queries[0].Name == sqlstore.SetPlanner {
-		return d.Transact(ctx, db, true, read)
+	setsPlanner := len(queries) > 0 && queries[0].Name == sqlstore.SetPlanner
+	if !setsPlanner {
+		return d.Autocommit.Read(ctx, db, queries...)
 	}
-	return read(db)
+	return d.Transact(ctx, db, true, func(q dialect.Querier) error { return dialect.Runner(d.Dialect, q)(ctx, queries...) })
 }
 
 func (d *postgres) Transact(ctx context.Context, db *sql.DB, readOnly bool, fn func(dialect.Querier) error) error {
