@@ -76,6 +76,8 @@ type brokers struct {
 	ca, cert, key    string // files
 	rabbitmq         string
 	region, endpoint string
+	framing          string
+	unwrapSNS        bool
 }
 
 // flags defines the flags for command and its subcommands.
@@ -90,6 +92,8 @@ func (b *brokers) flags(command *cobra.Command) {
 	flags.StringVar(&b.rabbitmq, "rabbitmq-url", "", "`URL` of RabbitMQ, amqp://user:password@host/vhost (default: $"+environmentRabbitMQ+")")
 	flags.StringVar(&b.region, "sqs-region", "", "AWS `region` of the queue (default: from the AWS configuration)")
 	flags.StringVar(&b.endpoint, "sqs-endpoint", "", "base `URL` of an SQS server outside AWS")
+	flags.StringVar(&b.framing, "kafka-framing", "none", "the Framing of the consumer's Kafka source, a `name`: none, confluent, confluent-protobuf")
+	flags.BoolVar(&b.unwrapSNS, "sqs-unwrap-sns", false, "the consumer's SQS source sets UnwrapSNS")
 	complete(command, "kafka-sasl", saslMechanisms...)
 }
 

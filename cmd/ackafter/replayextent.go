@@ -25,6 +25,7 @@ type rangeFlags struct {
 	limit       int
 	idle        time.Duration
 	plainBodies bool
+	where       []string
 
 	from, to     timeinput.Time
 	first, until offsets
@@ -164,6 +165,15 @@ type replaySource struct {
 	cursor cursor
 	// notes are warnings for the user.
 	notes []string
+}
+
+// check validates a whole file before it is used, and does nothing for a broker. It calls each, unless
+// that is nil, for the selected messages, and adds the line to its error.
+func (r *replaySource) check(ctx context.Context, each func(*broker.Message) error) error {
+	if file, ok := r.source.(*fileRange); ok {
+		return file.scan(ctx, each)
+	}
+	return nil
 }
 
 // allNotes returns the notes, including those that arose while reading.

@@ -63,9 +63,12 @@ func (s *rangeFlags) openFile(p *program, src endpoint) (*replaySource, error) {
 	return &replaySource{source: r, cursor: &offsetCursor{next: max(s.first.one, 1), until: s.until}}, nil
 }
 
-// check parses the whole range and goes back to its start. A pipe is copied to a temporary
-// file on the way.
-func (r *fileRange) check(ctx context.Context) (err error) {
+// check parses the whole range and goes back to its start.
+func (r *fileRange) check(ctx context.Context) error { return r.scan(ctx, nil) }
+
+// scan passes every message to each, which may be nil, and goes back to the start. A pipe is copied
+// to a temporary file on the way.
+func (r *fileRange) scan(ctx context.Context, each func(*broker.Message) error) (err error) {
 	input := r.file
 	file, isFile := input.(*os.File)
 	if !isFile || r.total.Load() == 0 {
@@ -78,7 +81,14 @@ func (r *fileRange) check(ctx context.Context) (err error) {
 		r.lines = newLineReader(io.TeeReader(input, file))
 	}
 	for err == nil {
-		_, err = r.Receive(ctx, 1)
+		var ds []*broker.Delivery
+		ds, err = r.Receive(ctx, 1)
+		if err != nil || each == nil {
+			continue
+		}
+		if err := each(ds[0].Message); err != nil {
+			return fmt.Errorf("%s, line %d: %w", r.path, r.line, err)
+		}
 	}
 	if !errors.Is(err, io.EOF) {
 		return fmt.Errorf("%w\nnothing was published", err)
