@@ -31,25 +31,7 @@ func (t *task) noteLateConflict(p *driver.Parked) {
 	p.NewHeaders = p.Message.Headers
 }
 
-// isLateConflict reports whether row is a conflict that must become a dead letter outside the window, rather than run.
-func (c *Consumer[Tx]) isLateConflict(row *driver.ParkedRecord) bool {
-	isUnreviewed := row.Reason == ReasonConflict || needsKey(row) // A retry can give a conflict an invalid key, see errParkedTwice.
-	return isUnreviewed && wasBehindHorizon(row.Message) && c.cfg.OnOutsideWindow != OutsideWindowProcess
-}
-
 // isReviewedConflict reports whether an operator has retried row as a conflict, and again when it was outside the window.
 func isReviewedConflict(row *driver.ParkedRecord) bool {
 	return wasReviewed(row) && wasBehindHorizon(row.Message)
-}
-
-// conflictMayHaveRun reports whether the parked t is a conflict that needs the horizon check now. Releases up to 0.4.0 and
-// their stores make none on arrival, so a missing headerBehindHorizon proves nothing.
-func (c *Consumer[Tx]) conflictMayHaveRun(t *task) bool {
-	if t.row.Reason != ReasonConflict {
-		return false
-	}
-	// Such a duplicate arrives at least a window after its event. Half of that is left for clock skew.
-	arrivedOnTime := t.claim.EventTime.After(t.row.ParkedAt.Add(-c.cfg.Retention / 2))
-	redriven := headerNumber(t.message, HeaderRedrives) > 0 // Brokers move whole queues, so no operator has chosen it.
-	return redriven || !arrivedOnTime
 }

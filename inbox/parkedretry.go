@@ -115,27 +115,14 @@ func (c *Consumer[Tx]) newParkedTask(row *driver.ParkedRecord, d *broker.Deliver
 			c.checkCorrected(t, row)
 		}
 	}
-	needsReview := c.outlastedKeyChange(t) || c.isLateConflict(row)
-	if needsReview && !wasReviewed(row) {
-		t.mustPark = deadLetter(ReasonOutsideWindow, ErrOutsideWindow)
-	}
 	t.claim.Lane = row.Lane
 	t.claim.Parked = row.Lease
-	mayHaveRun := t.duplicateMayHaveRun() || c.conflictMayHaveRun(t)
-	t.claim.CheckHorizon = mayHaveRun && !wasReviewed(row)
-	return t
-}
-
-// duplicateMayHaveRun reports whether t's parked row has let duplicates pass. If one has run and its key has
-// expired since, only the horizon shows that.
-func (t *task) duplicateMayHaveRun() bool {
-	stored := t.row.MessageKey
-	if column.IsKeyless(stored) {
-		return true
+	needed := precautionFor(c.historyOf(t))
+	t.claim.CheckHorizon = needed != claimOnly
+	if needed == askOperator {
+		t.mustPark = deadLetter(ReasonOutsideWindow, ErrOutsideWindow)
 	}
-	// A long key is parked without a marker, so it does not stop a release with another key function.
-	isLong := column.Key(stored) != stored
-	return isLong && (t.previous != nil || needsKey(t.row))
+	return t
 }
 
 // wasReviewed reports whether an operator has retried the row although it may have been handled.

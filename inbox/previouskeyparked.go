@@ -79,16 +79,14 @@ func (t *task) messageToPark() *broker.Message {
 	return withHeader(t.message, headerNoMarker, time.Now().UTC().Format(time.RFC3339Nano))
 }
 
-// outlastedKeyChange reports whether the old release may have handled a duplicate of the parked t, under a key that
-// the consumer no longer claims. The old release stops a window before Config.PreviousKey is removed.
-func (c *Consumer[Tx]) outlastedKeyChange(t *task) bool {
-	value, lacksMarker := t.message.Headers.Get(headerNoMarker)
-	claimsOnlyNewKey := t.previous == nil && t.hasKey() && !needsKey(t.row)
-	if !lacksMarker || !claimsOnlyNewKey || c.cfg.OnOutsideWindow == OutsideWindowProcess {
-		return false
+// unmarkedSince returns the time of m's headerNoMarker, if it has a valid one.
+func unmarkedSince(m *broker.Message) (time.Time, bool) {
+	value, found := m.Headers.Get(headerNoMarker)
+	if !found {
+		return time.Time{}, false
 	}
 	parkedAt, err := time.Parse(time.RFC3339Nano, string(value))
-	return err == nil && time.Since(parkedAt) > c.cfg.Retention
+	return parkedAt, err == nil
 }
 
 // retryIgnoringTwin reports whether t runs again, in a transaction that ignores other parked rows. A message with a long
