@@ -54,6 +54,9 @@ type PlanConfig struct {
 	// OnProgress, if set, is called by Plan's goroutine after each batch. It must not keep or
 	// change r.
 	OnProgress func(r *PlanReport)
+
+	// OnMessage, if set, is called by Plan's goroutine for every message, whatever Samples is.
+	OnMessage func(PlanOutcome, PlanSample)
 }
 
 // PlanOutcome says what would happen to a message. The values do not change between releases.
@@ -389,9 +392,6 @@ func (p *planner[Tx]) count(t *task, e Entry) {
 	}
 	outcome := p.outcome(t, e)
 	r.Counts[outcome]++
-	if len(r.Samples[outcome]) >= p.cfg.Samples {
-		return
-	}
 	s := PlanSample{
 		Tenant: t.claim.Tenant, MessageKey: t.claim.MessageKey,
 		MessageID: m.ID, Source: m.Source, Position: m.Position, Time: m.Time,
@@ -404,7 +404,12 @@ func (p *planner[Tx]) count(t *task, e Entry) {
 	case PlanBadKey:
 		s.Err = t.key.err
 	}
-	r.Samples[outcome] = append(r.Samples[outcome], s)
+	if p.cfg.OnMessage != nil {
+		p.cfg.OnMessage(outcome, s)
+	}
+	if len(r.Samples[outcome]) < p.cfg.Samples {
+		r.Samples[outcome] = append(r.Samples[outcome], s)
+	}
 }
 
 func (p *planner[Tx]) outcome(t *task, e Entry) PlanOutcome {

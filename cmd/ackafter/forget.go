@@ -41,11 +41,16 @@ their writes first. It takes one or more KEYs of exactly one --consumer and one 
 without --tenant, it takes only keys that have no tenant. It deletes the keys, their
 pipeline steps and their unpublished outbox messages, but keeps parked messages and dead
 letters. It changes all KEYs or none: the exit code is 3 if one is unknown, and 1 if the
-pipeline of one is unfinished.`
+pipeline of one is unfinished.
+
+--undo --from reads the keys, with their consumer and tenants, from a file of "ackafter
+replay plan --keys". It works in batches, and --timeout applies to each. It skips keys that
+are gone, erased or were handled after the plan, so running it again does no harm.`
 
 // forgetFlags are the flags of "forget".
 type forgetFlags struct {
 	tenant, consumer   string
+	from               string
 	keys, undo, prefix bool
 	confirmation
 }
@@ -63,7 +68,8 @@ func (p *program) forgetCommand() *cobra.Command {
   ackafter forget 'A1|order.paid' --note 'jo: request 4711' --yes
   ackafter forget --prefix A1 --note 'jo: request 4712' --yes
   ackafter forget --tenant acme --keys --note 'jo: contract ended' --yes 2>>erasures.log
-  ackafter forget --undo 77 78 --consumer billing --tenant acme --note 'jo: wrong rate' --yes`,
+  ackafter forget --undo 77 78 --consumer billing --tenant acme --note 'jo: wrong rate' --yes
+  ackafter forget --undo --from keys.jsonl --note 'jo: wrong rate' --yes`,
 		RunE: func(command *cobra.Command, args []string) error {
 			if f.undo {
 				return p.undo(command.Context(), &f, args)
@@ -83,6 +89,7 @@ func (p *program) forgetCommand() *cobra.Command {
 	flags.BoolVar(&f.keys, "keys", false, "delete the keys too, so that duplicates run again")
 	flags.BoolVar(&f.prefix, "prefix", false, "also the keys that have further parts after KEY")
 	flags.BoolVar(&f.undo, "undo", false, "make the KEYs of one consumer and tenant new again, so that a replay runs them")
+	flags.StringVar(&f.from, "from", "", "with --undo: read the keys from this `file` of \"replay plan --keys\"; - is standard input")
 	f.addFlags(command)
 	return command
 }
@@ -90,6 +97,8 @@ func (p *program) forgetCommand() *cobra.Command {
 // request checks the command line.
 func (f *forgetFlags) request(args []string) (r driver.EraseRequest, err error) {
 	switch {
+	case f.from != "":
+		return r, usagef("--from needs --undo")
 	case len(args) > 1:
 		return r, usagef("unexpected argument %q", args[1])
 	case len(args) == 0 && f.tenant == "":

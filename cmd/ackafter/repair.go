@@ -67,6 +67,7 @@ type repairLine struct {
 	Time      time.Time `json:"time"`
 	Event     string    `json:"event"`
 	KeyHashes []string  `json:"keys_sha256,omitempty"`
+	FileHash  string    `json:"file_sha256,omitempty"`
 	Tenant    string    `json:"tenant,omitempty"`
 	Consumer  string    `json:"consumer"`
 	NewName   string    `json:"new_name,omitempty"`

@@ -33,8 +33,9 @@ consumer or the range is empty.`
 
 func (p *program) replayPlanCommand(b *brokers) *cobra.Command {
 	var (
-		c *planFlags
-		s *rangeFlags
+		c    *planFlags
+		s    *rangeFlags
+		keys string
 	)
 	command := &cobra.Command{
 		Use:   "plan SOURCE --consumer NAME",
@@ -62,6 +63,7 @@ func (p *program) replayPlanCommand(b *brokers) *cobra.Command {
 				if err != nil {
 					return err
 				}
+				p.writeKeys(keys, planner, s, now)
 				r, err := s.open(ctx, b, src, now)
 				if err != nil {
 					return err
@@ -80,6 +82,7 @@ func (p *program) replayPlanCommand(b *brokers) *cobra.Command {
 	}
 	c = newPlanFlags(command, "the `consumer` (required)")
 	s = newRangeFlags(command)
+	command.Flags().StringVar(&keys, "keys", "", "write the keys of the handled messages to this new `file`, for \"forget --undo --from\"; - is standard output")
 	return command
 }
 

@@ -9,13 +9,22 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/display"
 )
+
+const undoEvent = "ackafter forget --undo"
+
+// laterMessagesNote is for the commands that make old messages run after newer ones.
+const laterMessagesNote = "Later messages of the same entity do not run again. A handler that overwrites its state sets it back, unless you undo and replay those too."
 
 // undo is "forget --undo".
 func (p *program) undo(ctx context.Context, f *forgetFlags, keys []string) error {
+	namesKeys := len(keys) > 0 && f.consumer != ""
 	switch {
-	case len(keys) == 0 || f.consumer == "":
-		return usagef("--undo needs KEY and --consumer")
+	case f.from != "" && len(keys) > 0:
+		return usagef("--from cannot be used with KEY")
+	case f.from == "" && !namesKeys:
+		return usagef("--undo needs KEY and --consumer, or --from")
 	case f.keys:
 		return usagef("--undo cannot be used with --keys")
 	case f.prefix:
@@ -24,7 +33,10 @@ func (p *program) undo(ctx context.Context, f *forgetFlags, keys []string) error
 	if err := f.check(); err != nil {
 		return err
 	}
-	line := repairLine{Event: "ackafter forget --undo", Tenant: f.tenant, Consumer: f.consumer}
+	if f.from != "" {
+		return p.undoFile(ctx, f)
+	}
+	line := repairLine{Event: undoEvent, Tenant: f.tenant, Consumer: f.consumer}
 	for _, key := range keys {
 		if err := checkText("KEY", key); err != nil {
 			return err
@@ -36,17 +48,26 @@ func (p *program) undo(ctx context.Context, f *forgetFlags, keys []string) error
 		if errors.Is(err, inbox.ErrNotFound) && len(keys) == 1 {
 			err = fmt.Errorf("%w%s", err, p.nearHint(ctx, db, inbox.Key{Tenant: f.tenant, Consumer: f.consumer, MessageKey: keys[0]}))
 		}
-		return p.reportRepair(&f.confirmation, &line, now, undoneView{newRepairedView(done, f.yes)}, err)
+		return p.reportRepair(&f.confirmation, &line, now, undoneView{repairedView: newRepairedView(done, f.yes)}, err)
 	})
 }
 
 // undoneView is what "forget --undo" shows.
-type undoneView struct{ repairedView }
+type undoneView struct {
+	repairedView
+	Skipped int `json:"skipped_keys,omitempty"` // of a file
+}
+
+func (v undoneView) data() any { return v }
 
 func (v undoneView) text(w io.Writer) {
 	v.summarize(w, "undone", "discarded message")
+	if v.Skipped > 0 {
+		_, _ = fmt.Fprintf(w, "skipped %s: already undone, handled again since the plan, purged or erased\n", display.Plural(int64(v.Skipped), "key"))
+	}
 	if v.Done {
 		_, _ = fmt.Fprintln(w, "A replay now runs these messages. One that is behind the horizon becomes a dead letter, which \"ackafter dead retry\" runs.")
 	}
+	_, _ = fmt.Fprintln(w, laterMessagesNote)
 	v.notes(w)
 }

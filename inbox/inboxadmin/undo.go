@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
+	"time"
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/internal/column"
@@ -20,6 +22,10 @@ type UndoRequest struct {
 	Tenant string
 	// MessageKeys are the keys' full texts. At least one is required.
 	MessageKeys []string
+	// HandledUntil is for keys that a plan has listed, and makes a repeated request harmless. Undo then takes only the keys that
+	// were handled up to this time, by the database's clock, and for which no erasure is stored. It skips the others without
+	// an error, and discarded messages stay discarded. Zero: Undo takes all MessageKeys.
+	HandledUntil time.Time
 	// DryRun only checks and counts.
 	DryRun bool
 }
@@ -38,21 +44,11 @@ func (a *Admin) Undo(ctx context.Context, r UndoRequest) (Repaired, error) {
 	if err := r.validate(); err != nil {
 		return Repaired{}, fmt.Errorf("inboxadmin: undo: %w", err)
 	}
-	// Consumers lock keys in this order too.
-	keys := slices.Compact(slices.Sorted(slices.Values(r.MessageKeys)))
-	done, err := a.repair(ctx, r.DryRun, map[string]string{"consumer": r.Consumer, "tenant": r.Tenant}, func(tx *repair) error {
-		var refused []error
-		for _, key := range keys {
-			if err := undoKey(ctx, tx, key); err != nil {
-				refused = append(refused, fmt.Errorf("key %q: %w", key, err))
-			}
-		}
-		return errors.Join(refused...)
-	})
+	done, keys, err := a.undo(ctx, &r)
 	if err != nil {
 		return done, fmt.Errorf("inboxadmin: undo keys of consumer %q: %w", r.Consumer, err)
 	}
-	if r.DryRun {
+	if r.DryRun || len(keys) == 0 {
 		return done, nil
 	}
 	actions := make([]PastAction, len(keys))
@@ -72,48 +68,65 @@ func (r *UndoRequest) validate() error {
 	return errors.Join(names.CheckConsumer(r.Consumer), names.CheckTenant(r.Tenant))
 }
 
-// undoKey deletes what keeps the message of a key from running again.
-func undoKey(ctx context.Context, tx *repair, key string) error {
-	const (
-		ofKey = ` where tenant = :tenant and consumer = :consumer and message_key = :key`
-		// The row of a discarded conflict keeps the other body from taking the key.
-		discarded = `@inbox_parked` + ofKey + ` and state = 'discarded' and reason <> '` + string(inbox.ReasonConflict) + `'`
-	)
-	// The text may also be the stored form of a long key, as "ackafter dead list" prints it.
-	for _, form := range column.Forms(key) {
-		tx.args["key"] = form
-		if form == key || tx.any(ctx, `@inbox`+ofKey) || tx.any(ctx, `@inbox_parked`+ofKey) {
-			break
+// undo also returns the keys that it has taken.
+func (a *Admin) undo(ctx context.Context, r *UndoRequest) (done Repaired, taken []string, err error) {
+	// Consumers lock keys in this order too.
+	keys := slices.Compact(slices.Sorted(slices.Values(r.MessageKeys)))
+	if !r.HandledUntil.IsZero() {
+		if keys, err = a.withoutErased(ctx, r, keys); err != nil {
+			return done, nil, err
 		}
 	}
-	row := `select 1 as one from @inbox as i` + ofKey
-	if !tx.dryRun {
-		row += ` {lock i}`
-	}
-	keys := tx.count(ctx, `(`+row+`) as found`)
-	dropped := tx.count(ctx, discarded)
-	parked := tx.any(ctx, `@inbox_parked`+ofKey+` and state <> 'discarded'`)
-	switch {
-	case keys+dropped == 0 && parked:
-		return fmt.Errorf("%w: it was not handled, but is parked or a dead letter: retry it", inbox.ErrNotFound)
-	case keys+dropped == 0:
-		return fmt.Errorf("%w for the tenant %q: check the tenant, or leave the key out if it was purged", inbox.ErrNotFound, tx.args["tenant"])
-	case tx.any(ctx, `@inbox`+ofKey+` and status = 'processing'`) &&
-		(parked || dropped == 0 || tx.any(ctx, `@inbox`+ofKey+` and lease_until > {now}`)):
-		// Its next attempt would repeat the completed steps.
-		return fmt.Errorf("%w: its run is unfinished: let it finish, or discard its message first", inbox.ErrInFlight)
-	}
-	tx.Keys = tx.Keys + keys
-	tx.Parked = tx.Parked + dropped
-	tx.Steps = tx.Steps + tx.count(ctx, `@inbox_steps`+ofKey)
-	tx.OpenCalls += tx.count(ctx, `@inbox_steps`+ofKey+` and `+sqlstore.IsOpenCall)
-	if keys > 0 { // Otherwise nothing is locked, and a row that commits now must stay.
-		tx.write(ctx, `delete from @inbox`+ofKey, `delete from @inbox_steps`+ofKey, `delete from @inbox_replays`+ofKey)
-		for _, table := range tx.outbox {
-			tx.Outbox += tx.count(ctx, `@`+table+ofKey)
-			tx.delete(ctx, table, "o", ofKey)
+	done, err = a.repair(ctx, r.DryRun, nil, func(tx *repair) error {
+		u := undoing{tx: tx, req: r}
+		for page := range slices.Chunk(keys, pageSize) {
+			u.undoPage(ctx, page)
+		}
+		taken = u.taken
+		return errors.Join(u.refused...)
+	})
+	return done, taken, err
+}
+
+// withoutErased returns the keys that no stored "forget" covers. Such a key is all that keeps the erased message from running.
+func (a *Admin) withoutErased(ctx context.Context, r *UndoRequest, keys []string) (kept []string, err error) {
+	for page := range slices.Chunk(keys, pageSize) {
+		var wanted []string
+		for _, key := range page {
+			wanted = append(append(wanted, column.Stored(key)), prefixesOf(key)...)
+		}
+		slices.Sort(wanted)
+		exact := map[string]bool{}
+		prefixes := map[string]bool{}
+		err := a.query(ctx, `select message_key, detail from @inbox_actions
+where message_key {in-texts $3} and action = 'forget' and tenant in ('', $1) and consumer in ('', $2) {replan}`, func(rows sqlstore.Rows) error {
+			var key, detail string
+			err := rows.Scan(&key, &detail)
+			exact[key] = true
+			prefixes[key] = prefixes[key] || key == "" || strings.HasSuffix(detail, byPrefix)
+			return err
+		}, r.Tenant, r.Consumer, sqlstore.TextList(slices.Compact(wanted)))
+		if err != nil && !errors.Is(err, inbox.ErrNoSchema) {
+			return nil, fmt.Errorf("look for erased keys: %w", err)
+		}
+		for _, key := range page {
+			hasErasedPrefix := slices.ContainsFunc(prefixesOf(key), func(prefix string) bool { return prefixes[prefix] })
+			if !hasErasedPrefix && !exact[column.Stored(key)] {
+				kept = append(kept, key)
+			}
 		}
 	}
-	tx.write(ctx, `delete from `+discarded, `delete from @inbox_starts`+ofKey)
-	return nil
+	return kept, nil
+}
+
+// prefixesOf returns the texts with which an erasure by prefix covers a key. The empty one is for a whole tenant.
+func prefixesOf(key string) []string {
+	key = column.Stored(key) + "|"
+	all := []string{""}
+	for i := range len(key) {
+		if key[i] == '|' {
+			all = append(all, key[:i], key[:i+1])
+		}
+	}
+	return all
 }

@@ -1,0 +1,100 @@
+package main
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"time"
+
+	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/display"
+	"github.com/ackafter/ackafter/internal/timestamp"
+)
+
+// keyLine is a line that "replay plan --keys" writes and "forget --undo --from" reads.
+type keyLine struct {
+	Consumer   string    `json:"consumer"`
+	Tenant     string    `json:"tenant"`
+	MessageKey string    `json:"message_key"`
+	HandledAt  time.Time `json:"handled_at"`
+}
+
+// keyWriter is a planner that also writes the keys of the handled messages.
+type keyWriter struct {
+	planner
+	path   string
+	stdout io.Writer
+	note   func(string)
+}
+
+// writeKeys makes a plan write its keys to path, unless that is empty. If they go to standard output, the report goes to
+// standard error.
+func (p *program) writeKeys(path string, c *consumerPlanner, s *rangeFlags, now time.Time) {
+	if path == "" {
+		return
+	}
+	note := func(text string) { c.notes = append(c.notes, text) }
+	c.planner = &keyWriter{planner: c.planner, path: path, stdout: p.stdout, note: note}
+	if path == "-" {
+		p.stdout = p.stderr
+	}
+	start := s.from.At(now)
+	if isAge := !start.Equal(s.from.At(now.Add(time.Second))); isAge {
+		note("Replay with --from-time " + start.UTC().Format(time.RFC3339) + ": the same age would start later, and miss undone messages.")
+	}
+}
+
+// Plan implements planner.
+func (w *keyWriter) Plan(ctx context.Context, source broker.Source, cfg *inbox.PlanConfig) (*inbox.PlanReport, error) {
+	if w.path == "-" {
+		return w.planTo(ctx, w.stdout, source, cfg)
+	}
+	f, err := os.OpenFile(w.path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("create the file of --keys: %w", err), source.Close(ctx))
+	}
+	report, err := w.planTo(ctx, f, source, cfg)
+	err = errors.Join(err, f.Close())
+	if err != nil || report.Read == 0 { // An incomplete list must not pass for a complete one.
+		err = errors.Join(err, os.Remove(w.path))
+	}
+	return report, err
+}
+
+func (w *keyWriter) planTo(ctx context.Context, to io.Writer, source broker.Source, cfg *inbox.PlanConfig) (*inbox.PlanReport, error) {
+	buffer := bufio.NewWriter(to)
+	encoder := newJSONEncoder(buffer)
+	var failed error
+	var first, last time.Time
+	cfg.OnMessage = func(outcome inbox.PlanOutcome, s inbox.PlanSample) {
+		if outcome != inbox.PlanReplay || failed != nil {
+			return
+		}
+		row := s.First // While the key changes, it may have the previous key.
+		first = timestamp.Earliest(first, row.ProcessedAt)
+		last = timestamp.Latest(last, row.ProcessedAt)
+		failed = encoder.Encode(keyLine{row.Consumer, row.Tenant, row.MessageKey, row.ProcessedAt.UTC()})
+	}
+	report, err := w.planner.Plan(ctx, source, cfg)
+	if err != nil {
+		return report, err
+	}
+	if err := cmp.Or(failed, buffer.Flush()); err != nil {
+		return report, fmt.Errorf("write the keys: %w", err)
+	}
+	written := "Wrote the keys of " + display.Plural(report.Counts[inbox.PlanReplay], "handled message") + "."
+	if !first.IsZero() {
+		written += fmt.Sprintf(" They ran from %s to %s; undo them only if you have reverted them all.",
+			first.UTC().Format(display.MomentLayout), last.UTC().Format(display.MomentLayout))
+	}
+	w.note(written)
+	if n := report.Counts[inbox.PlanConflict]; n > 0 {
+		w.note("Left out " + display.Plural(n, "conflict") + ": another body was handled under the key. If all are conflicts, check --fingerprint.")
+	}
+	return report, nil
+}
