@@ -13,6 +13,7 @@ require (
 	github.com/aws/aws-sdk-go-v2/service/sqs v1.42.25
 	github.com/aws/smithy-go v1.24.2
 	github.com/jackc/pgx/v5 v5.13.0
+	github.com/mattn/go-isatty v0.0.20
 	// Older ones report a refused login or virtual host like an outage.
 	github.com/rabbitmq/amqp091-go v1.16.0
 	// 0.4.47 cannot join a group on Kafka 4.0.0. 0.4.48 encodes version 5 of OffsetCommit wrongly.
@@ -50,7 +51,6 @@ require (
 	github.com/jackc/pgservicefile v0.0.0-20240606120523-5a60cdf6a761 // indirect
 	github.com/jackc/puddle/v2 v2.2.3 // indirect
 	github.com/klauspost/compress v1.20.2 // indirect
-	github.com/mattn/go-isatty v0.0.20 // indirect
 	github.com/ncruces/go-strftime v1.0.0 // indirect
 	// 4.1.15 refuses valid blocks on some processors. Before 4.1.22, block checksums are wrong.
 	github.com/pierrec/lz4/v4 v4.1.22 // indirect

@@ -171,8 +171,11 @@ type Config struct {
 	OnConflict ConflictPolicy
 
 	// OnOutsideWindow applies to a message whose key may have been purged (see Entry.Behind).
-	// It never applies to a parked message, or to one with neither a position nor an event
-	// time. Default: OutsideWindowDeadLetter.
+	// It never applies to one with neither a position nor an event time. Default: OutsideWindowDeadLetter.
+	//
+	// A parked message is checked again only if a duplicate of it may have run, as with ReasonInvalidKey and
+	// some conflicts. If it is behind the horizon, a retry only changes its reason to ReasonOutsideWindow, also
+	// under OutsideWindowSkip, and a second retry runs it. OutsideWindowProcess runs it at once.
 	OnOutsideWindow OutsideWindowPolicy
 
 	// OnLostCommits applies if the database loses commits whose messages were acked. It needs migration 12, and

@@ -36,8 +36,8 @@ func targets(command *cobra.Command, args []string, s *selection, all bool) (ids
 	return nil, nil
 }
 
-// applyBulk retries or discards messages and shows the result. A signal stops it between two batches.
-func (p *program) applyBulk(ctx context.Context, req inboxadmin.BulkRequest, s *selection, rate rate) error {
+// applyBulk retries or discards messages and shows the result. A signal stops it between two batches. confirmed is --yes.
+func (p *program) applyBulk(ctx context.Context, req inboxadmin.BulkRequest, s *selection, rate rate, confirmed bool) error {
 	return p.withOpenInbox(ctx, func(ctx context.Context, db *database, now time.Time) (err error) {
 		req.Limit = s.limit
 		req.BatchSize = rate.batch()
@@ -51,8 +51,14 @@ func (p *program) applyBulk(ctx context.Context, req inboxadmin.BulkRequest, s *
 		req.Intercept = r.intercept
 		req.AfterBatch = r.reportProgress
 		v := &bulkView{action: req.Action, dryRun: req.DryRun, rate: rate, now: now}
-		v.result, err = p.actingUnless(ctx, req.DryRun, db, req.Note).Apply(ctx, req)
+		if req.Action == inboxadmin.Retry && !req.DryRun {
+			err = p.warnBeforeRetry(ctx, db, req, confirmed)
+		}
+		if err == nil {
+			v.result, err = p.actingUnless(ctx, req.DryRun, db, req.Note).Apply(ctx, req)
+		}
 		if err == nil && req.DryRun && v.result.Count > 0 {
+			_, _ = fmt.Fprint(p.stderr, retryWarning(&req, &v.result, confirmed))
 			v.preview, err = timed(ctx, p, func(ctx context.Context) (inboxadmin.Preview, error) { return db.admin.Preview(ctx, req) })
 		}
 		v.stopped = err != nil
@@ -149,7 +155,7 @@ func (v *bulkView) skipped() []skipped {
 			why = "not there: handled since, or purged"
 		case s.Reason == inboxadmin.SkipBusy:
 			why = "in work at the moment, or changed since"
-		case s.Reason == inboxadmin.SkipConflict, s.Reason == inboxadmin.SkipEffectsUnknown:
+		case s.Reason == inboxadmin.SkipConflict, s.Reason == inboxadmin.SkipEffectsUnknown, s.Reason == inboxadmin.SkipOutsideWindow:
 			why = string(s.Reason) + " (look at them, then name them by id or with --reason)"
 		case v.action == inboxadmin.Discard:
 			why = "discarded already"
@@ -170,7 +176,12 @@ func (v *bulkView) data() any {
 		Groups  []parkedGroup   `json:"groups,omitempty"`
 		Errors  []distinctError `json:"errors,omitempty"`
 		Calls   int             `json:"open_calls,omitempty"`
-	}{pastTense[v.action], v.dryRun, v.result.Count, v.skipped(), nil, v.stopped, newParkedGroups(v.result.Groups), nil, v.result.OpenCalls}
+		Outside int             `json:"outside_window,omitempty"`
+		Older   int             `json:"older_than_window,omitempty"`
+	}{
+		Action: pastTense[v.action], DryRun: v.dryRun, Count: v.result.Count, Skipped: v.skipped(), Stopped: v.stopped,
+		Groups: newParkedGroups(v.result.Groups), Calls: v.result.OpenCalls, Outside: v.result.OutsideWindow, Older: v.result.OlderThanWindow,
+	}
 	for _, e := range v.preview.Errors {
 		data.Errors = append(data.Errors, distinctError(e))
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/inboxadmin"
 )
 
 const deadCorrectHelp = `Replace the body of one dead letter with the bytes of FILE, or of standard input for "-",
@@ -52,6 +53,10 @@ func (p *program) deadCorrectCommand() *cobra.Command {
 				row, err := db.admin.GetParked(ctx, id)
 				if errors.Is(err, inbox.ErrNotFound) {
 					return &notFoundError{fmt.Sprintf("there is no parked message %d: it may have been handled", id)}
+				}
+				if err == nil {
+					// It does not ask, because the body may have come from standard input.
+					err = p.warnBeforeRetry(ctx, db, inboxadmin.BulkRequest{Action: inboxadmin.Retry, IDs: []int64{id}}, true)
 				}
 				if err == nil {
 					err = p.acting(ctx, db, note).Correct(ctx, row, body)

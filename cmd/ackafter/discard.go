@@ -51,7 +51,7 @@ func (p *program) deadDiscardCommand() *cobra.Command {
 			case len(ids) == 0 && !yes:
 				return usagef("discarding by filter requires --yes; preview it with --dry-run first")
 			}
-			return p.applyBulk(command.Context(), inboxadmin.BulkRequest{Action: inboxadmin.Discard, Note: note, IDs: ids, DryRun: dryRun}, selected, 0)
+			return p.applyBulk(command.Context(), inboxadmin.BulkRequest{Action: inboxadmin.Discard, Note: note, IDs: ids, DryRun: dryRun}, selected, 0, yes)
 		},
 	}
 	selected = selectFlags(command, 0, "maximum `number` of messages (default: no limit)",

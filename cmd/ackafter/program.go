@@ -23,6 +23,9 @@ type program struct {
 	stderr io.Writer
 	getenv func(string) string
 
+	// atTerminal is true if a person can see a question and answer it.
+	atTerminal bool
+
 	// now overrides the database's clock, for tests.
 	now func() time.Time
 
@@ -53,6 +56,7 @@ type program struct {
 // its exit code. It ends early when ctx does.
 func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 	p := &program{stdin: stdin, stdout: stdout, stderr: stderr, getenv: os.Getenv, clock: time.Now, wait: sleep}
+	p.atTerminal = isTerminal(stdin) && isTerminal(stderr)
 	return p.run(ctx, args)
 }
 

@@ -50,6 +50,8 @@ type terminal struct {
 	env    map[string]string // beside the database's URL
 	flags  []string          // before each command line
 
+	// interactive is program.atTerminal.
+	interactive bool
 	// watch stands between the commands and the inbox, see program.
 	watch func(keeper) keeper
 	// clock is that of the process; nil for the real one.
@@ -86,6 +88,7 @@ func (term *terminal) runTo(ctx context.Context, stdout, stderr io.Writer, args 
 	maps.Copy(env, term.env)
 	p := &program{stdin: term.stdin, stdout: stdout, stderr: stderr, getenv: func(name string) string { return env[name] }}
 	p.now, p.clock, p.wait = func() time.Time { return pinned }, time.Now, sleep
+	p.atTerminal = term.interactive
 	if term.watch != nil {
 		p.wrapStore = func(store *inboxsql.Store) purgingStore[*sql.Tx] { return term.watch(store) }
 	}

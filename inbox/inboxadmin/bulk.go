@@ -86,6 +86,12 @@ type BulkResult struct {
 	// OpenCalls is how many messages that Discard selected have a call of unknown outcome. Admin.OpenCalls does not list
 	// the call of a discarded message.
 	OpenCalls int
+	// OutsideWindow is how many dead letters with that reason Retry selected. They run, although they may have been
+	// handled before. A dry run tells that in advance.
+	OutsideWindow int
+	// OlderThanWindow is how many other dead letters that Retry selected are older than their consumer's retention.
+	// If such an event was handled with another body, its key may have expired, and the retry runs it again.
+	OlderThanWindow int
 }
 
 // Skipped counts messages that Admin.Apply left alone for one reason.

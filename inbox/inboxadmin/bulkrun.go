@@ -16,12 +16,13 @@ const pageSize = 500
 
 // bulkRun is the state of one call of Apply.
 type bulkRun struct {
-	admin  *Admin
-	req    BulkRequest
-	now    time.Time
-	record *actionRecord // nil if the action is not stored
-	taken  int           // messages that count towards Limit
-	result BulkResult
+	admin   *Admin
+	req     BulkRequest
+	now     time.Time
+	windows windows       // only for Retry
+	record  *actionRecord // nil if the action is not stored
+	taken   int           // messages that count towards Limit
+	result  BulkResult
 }
 
 func newBulkRun(a *Admin, r BulkRequest) *bulkRun {
@@ -39,6 +40,9 @@ func (b *bulkRun) run(ctx context.Context) error {
 	err := b.req.Intercept(ctx, 0, func(ctx context.Context) (err error) {
 		if b.now, err = b.admin.Now(ctx); err == nil && !b.req.DryRun {
 			b.record, err = b.admin.newRecord(ctx, &PastAction{Action: string(b.req.Action), Detail: b.req.selection(), Note: b.req.Note})
+		}
+		if err == nil && b.req.Action == Retry {
+			b.windows, err = b.admin.windows(ctx)
 		}
 		return err
 	})
@@ -118,7 +122,7 @@ func (b *bulkRun) applyPage(ctx context.Context, rows []driver.ParkedRecord) (do
 			return true, b.applyBatch(ctx, batch)
 		}
 		b.taken++
-		b.result.OpenCalls += b.req.lostCalls(row.Reason, 1)
+		b.countRisks(row)
 		if b.req.DryRun {
 			b.addToGroup(row)
 			continue
@@ -132,6 +136,18 @@ func (b *bulkRun) applyPage(ctx context.Context, rows []driver.ParkedRecord) (do
 		}
 	}
 	return false, b.applyBatch(ctx, batch)
+}
+
+// countRisks counts a selected row that the operator should be warned of.
+func (b *bulkRun) countRisks(row *driver.ParkedRecord) {
+	switch {
+	case b.req.Action == Discard:
+		b.result.OpenCalls += b.req.lostCalls(row.Reason, 1)
+	case isOutsideWindow(row):
+		b.result.OutsideWindow++
+	case b.windows.isOlder(row, b.now):
+		b.result.OlderThanWindow++
+	}
 }
 
 func (b *bulkRun) applyBatch(ctx context.Context, ids []int64) error {

@@ -22,8 +22,9 @@ type Preview struct {
 	Errors []DistinctError
 	// LastID is the id of the last message within the request's Limit. It is zero without a Limit.
 	LastID int64
-	// OpenCalls is that of BulkResult.
-	OpenCalls int
+	// OpenCalls and OlderThanWindow are those of BulkResult.
+	OpenCalls       int
+	OlderThanWindow int
 }
 
 // DistinctError counts messages with the same error. Words that differ in many of them, such as ids, are
@@ -76,6 +77,9 @@ group by p.consumer, p.state, p.reason, p.failure, p.error order by min(p.id)`, 
 		}
 		return err
 	}, args...)
+	if err == nil && r.Action == Retry {
+		p.OlderThanWindow, err = a.countOlderThanWindow(ctx, &r)
+	}
 	if err != nil {
 		return Preview{}, fmt.Errorf("inboxadmin: preview the parked messages: %w", err)
 	}

@@ -20,7 +20,8 @@ const maxCorrected = 128 << 10
 // correction is the data of the template "correct".
 type correction struct {
 	*driver.ParkedRecord
-	Body string
+	Body  string
+	IsOld bool // see isOlderThanWindow
 	// Target is where the form posts to. It names the failure that the user has seen.
 	Target string
 }
@@ -51,6 +52,9 @@ func getCorrect(ctx context.Context, r *request) (response, error) {
 		return nil, err
 	}
 	v := correction{ParkedRecord: p, Body: string(p.Message.Body), Target: r.here("died", decimal(p.Died.UnixMicro()))}
+	if v.IsOld, err = r.isOlderThanWindow(ctx, p); err != nil {
+		return nil, err
+	}
 	return page{template: "correct", title: "Correct message " + decimal(p.ID), data: v}, nil
 }
 

@@ -128,6 +128,7 @@ type message struct {
 	// OtherHeaders counts those that Headers leaves out.
 	OtherHeaders int64
 	Correctable  bool
+	IsOld        bool // see isOlderThanWindow
 }
 
 func getMessage(ctx context.Context, r *request) (response, error) {
@@ -137,6 +138,9 @@ func getMessage(ctx context.Context, r *request) (response, error) {
 	}
 	m := p.Message
 	v := message{ParkedRecord: p, Event: parkedEvent(p, r.now), Body: r.content("Body", m.Body), Correctable: r.correctable(p)}
+	if v.IsOld, err = r.isOlderThanWindow(ctx, p); err != nil {
+		return nil, err
+	}
 	v.Event.Facts = append(v.Event.Facts, fact{"Parked", display.Moment(p.ParkedAt, r.now)}, fact{"Sent", display.Moment(m.Time, r.now)},
 		fact{"Event time", display.Moment(p.EventTime, r.now)}, fact{"Copied", display.Moment(p.CopiedAt, r.now)})
 	v.Event.Contents = []*content{r.content("Broker key", m.Key)}
@@ -150,6 +154,12 @@ func getMessage(ctx context.Context, r *request) (response, error) {
 	}
 	v.OtherHeaders = int64(len(m.Headers) - len(v.Headers))
 	return page{template: "message", title: "Message " + decimal(p.ID), data: v}, nil
+}
+
+// isOlderThanWindow reports whether p is a dead letter that has outlasted the keys of its time.
+func (r *request) isOlderThanWindow(ctx context.Context, p *driver.ParkedRecord) (bool, error) {
+	preview, err := r.admin.Preview(ctx, inboxadmin.BulkRequest{Action: inboxadmin.Retry, IDs: []int64{p.ID}})
+	return preview.OlderThanWindow > 0, err
 }
 
 // download is a message's body as a file. The browser never renders it.
@@ -191,7 +201,8 @@ func adviceFor(reason inbox.Reason) string {
 	case inbox.ReasonNeedsReconciliation:
 		return "A call to another system has an unknown outcome. A retry alone does not help: resolve the call under Open calls."
 	case inbox.ReasonInvalidKey:
-		return "The key function rejected the message. Deploy a corrected one before you retry."
+		return "The key function rejected the message. Deploy a corrected one before you retry. " +
+			"If the message is behind the horizon, the retry only changes its reason to “outside window”, and a second retry runs it."
 	case inbox.ReasonProcessDied:
 		return "The process crashed several times while it handled the message. A retry may crash it again."
 	}
