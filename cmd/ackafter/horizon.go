@@ -22,6 +22,9 @@ again if it arrives from this source. Keys within their window still catch dupli
 The positions stored with the source's keys are cleared too. If the source was re-created,
 the next purge would otherwise restore the old horizon from them.
 
+A reset does not help a backfill of old events on a live partition, because the next purge
+records a later event time again. Retry its dead letters when it has arrived.
+
 Consumers need no restart. Dead letters stay until "ackafter dead retry".`
 
 func (p *program) horizonCommand() *cobra.Command {

@@ -16,15 +16,18 @@ const (
 	// Code is that of the finding.
 	Code = "outside_window"
 	// Meaning explains it.
-	Meaning = "Most recent messages of this source are refused as outside the window. Either old messages are arriving again, or the horizon does not fit the source any more."
+	Meaning = "Most recent messages of this source are refused as outside the window. Old messages are arriving, again or as a backfill, or the horizon does not fit the source any more."
 
 	maxSources = 1000
 )
 
 // Advice names the commands that let a source's messages run.
 func Advice(consumer, source string) string {
-	return "If the messages are new, run: ackafter horizon reset --consumer " + display.ShellQuote(consumer) + " --source " + display.ShellQuote(source) +
-		" && ackafter dead retry --consumer " + display.ShellQuote(consumer) + " --reason 'outside window'"
+	ofConsumer := " --consumer " + display.ShellQuote(consumer)
+	retry := "ackafter dead retry" + ofConsumer + " --reason 'outside window' --yes"
+	reset := "ackafter horizon reset" + ofConsumer + " --source " + display.ShellQuote(source)
+	return "If they are a backfill of old events that were never handled, wait until it has arrived and use `" + retry + "`; " +
+		"a reset would last only until the next purge. If the source was re-created and the messages are new, run: " + reset + " && " + retry
 }
 
 // Watch remembers the last 16 messages of each source that has had a refusal. The zero value
