@@ -193,7 +193,7 @@ func (tx *transaction[Tx]) seenBefore(ctx context.Context, t *task, e Entry) err
 	case t.effectsUnknown() && tx.canPark:
 		// The row may be the one that the handler committed by itself.
 		return tx.park(ctx, t, t.mustPark)
-	case t.fromParked() && e.Outcome != Replay:
+	case t.fromParked() && e.Outcome != Replay && !t.inCarrier():
 		if tx.retryIgnoringTwin(t) {
 			return nil
 		}
@@ -203,19 +203,19 @@ func (tx *transaction[Tx]) seenBefore(ctx context.Context, t *task, e Entry) err
 	if e.Stored != nil {
 		t.result.value = e.Stored.Result
 	}
-	return tx.dropHandledRow(ctx, t)
+	return tx.dropRow(ctx, t)
 }
 
 // conflict applies Config.OnConflict.
 func (tx *transaction[Tx]) conflict(ctx context.Context, t *task, first *Record) error {
 	t.result = result{kind: resultDone, outcome: Conflict, first: first, value: first.Result}
-	policy := tx.consumer.cfg.OnConflict
+	policy := tx.consumer.conflictPolicy(t)
 	if policy == ConflictFail {
 		tx.blocked.add(t.lane())
 	}
 	failsRun := policy == ConflictFail && !t.fromParked()
 	if !tx.canPark || policy == ConflictSkip || failsRun {
-		return tx.dropHandledRow(ctx, t)
+		return tx.dropRow(ctx, t)
 	}
 	request := deadLetter(ReasonConflict, conflictOf(t, first))
 	if policy == ConflictFail {

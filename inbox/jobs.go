@@ -37,10 +37,10 @@ func (r *runner[Tx]) startJobs() {
 	if r.guard != nil {
 		start(func() { r.guard.Heartbeat(r.receiveCtx) })
 	}
-	stateChanged := job.NewWake()
-	start(func() { r.watchState(stateChanged) })
+	r.reportNow = job.NewWake()
+	start(func() { r.watchState(r.reportNow) })
 	if store := c.can.InstanceRecorder; store != nil {
-		start(func() { r.report(store, stateChanged) })
+		start(func() { r.report(store, r.reportNow) })
 	}
 	if c.can.Parker != nil && cfg.Parking.Poll > 0 {
 		r.startPoller()

@@ -120,6 +120,9 @@ func (r *runner[Tx]) receiveOnce(ctx context.Context) {
 
 // enqueue queues new deliveries, except those that the filter rejects.
 func (r *runner[Tx]) enqueue(deliveries []*broker.Delivery) {
+	if len(deliveries) > 0 && r.laneRule.Refutes(deliveries[0]) {
+		r.reportNow.Signal()
+	}
 	incoming := make([]lanes.Incoming[*task], 0, len(deliveries))
 	var unavailable keyStatus
 	for _, d := range deliveries {

@@ -10,6 +10,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/column"
 	"github.com/ackafter/ackafter/inbox/internal/job"
 	"github.com/ackafter/ackafter/internal/heartbeat"
+	"github.com/ackafter/ackafter/internal/intake"
 	"github.com/ackafter/ackafter/internal/retry"
 	"github.com/ackafter/ackafter/internal/survived"
 	"github.com/ackafter/ackafter/internal/workstate"
@@ -51,7 +52,8 @@ func (r *runner[Tx]) report(store driver.InstanceRecorder, changed <-chan struct
 
 func (r *runner[Tx]) describe(ctx context.Context) driver.Instance {
 	c := r.consumer
-	source := heartbeat.Describe(ctx, r.src)
+	report := r.intakeReport()
+	source := heartbeat.Describe(intake.Ask(ctx, &report.Source), r.src)
 	if survived.Ongoing(r.health.sourceErr()) {
 		source.Lag = -1 // It is from before the failure, or of only some partitions.
 	}
@@ -60,6 +62,8 @@ func (r *runner[Tx]) describe(ctx context.Context) driver.Instance {
 	c.forgetResolvedFailures(ctx)
 	h := c.Health()
 	i := driver.Instance{Consumer: c.name, Endpoints: source.Endpoints, Group: source.Group, Lag: source.Lag, Settings: c.settings()}
+	report.Lanes = r.laneRule.Report(report.Lanes, source.Endpoints)
+	i.Intake = report.Encode()
 	i.InFlight, _ = r.queue.Held()
 	i.Pause = workstate.PauseReport(h.pause(PauseOperator) != nil, h.PausesUnreadable)
 	for _, running := range h.Handlers[:min(len(h.Handlers), reportedKeys)] {
@@ -67,6 +71,26 @@ func (r *runner[Tx]) describe(ctx context.Context) driver.Instance {
 	}
 	workstate.Set(&i, c.workStatus(&h, r.health))
 	return i
+}
+
+// intakeReport returns driver.Instance.Intake, without what the source adds.
+func (r *runner[Tx]) intakeReport() *intake.Report {
+	cfg := r.consumer.cfg
+	order := r.consumer.order()
+	report := &intake.Report{Polls: r.consumer.can.Parker != nil && cfg.Parking.Poll > 0, Unordered: !order.Keep, DeadBlocks: order.BlockedByDead}
+	_, report.Leases = r.consumer.store.(intake.Leasing)
+	if _, isEmpty := r.src.(*emptySource); isEmpty {
+		report.Lanes = intake.NoLanes
+	}
+	switch {
+	case cfg.HandlerTimeout <= 0:
+		report.Longest = time.Hour // There is no limit, but a lane must not wait for ever.
+	case cfg.BatchTime <= 0:
+		report.Longest = time.Duration(cfg.BatchSize)*cfg.HandlerTimeout + idleMargin
+	default:
+		report.Longest = cfg.BatchTime + cfg.HandlerTimeout + idleMargin
+	}
+	return report
 }
 
 // settings returns driver.Instance.Settings.

@@ -17,6 +17,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/pause"
 	"github.com/ackafter/ackafter/inbox/internal/replaylog"
 	"github.com/ackafter/ackafter/inbox/internal/retrypoller"
+	"github.com/ackafter/ackafter/internal/intake"
 	"github.com/ackafter/ackafter/internal/retry"
 	"github.com/ackafter/ackafter/internal/sourceflow"
 )
@@ -139,6 +140,8 @@ type runner[Tx any] struct {
 	rejections rejections
 	health     *runHealth
 	laneLimit  laneLimit
+	laneRule   intake.Verifier
+	reportNow  job.Wake // asks for a heartbeat
 	recalls    sync.Map // the recall channels that a goroutine watches
 
 	goroutines sync.WaitGroup

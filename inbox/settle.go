@@ -85,7 +85,7 @@ func (r *runner[Tx]) applyResults(ctx context.Context, items []*item) {
 func (r *runner[Tx]) done(ctx context.Context, it *item) {
 	t := it.Value
 	res := &it.Value.result
-	if res.outcome == Conflict && r.consumer.cfg.OnConflict == ConflictFail {
+	if res.outcome == Conflict && r.consumer.conflictPolicy(t) == ConflictFail {
 		it.Keep = true
 		r.consumer.observe(ctx, t)
 		r.fail(fmt.Errorf("message %s: %w", t.message.ID, conflictOf(t, res.first)))

@@ -268,11 +268,8 @@ func (tx *transaction[Tx]) isSealed() bool { return abilities.Sealed(tx.batch, t
 func (tx *transaction[Tx]) park(ctx context.Context, t *task, r *parkRequest) error {
 	ctx, cancel := context.WithTimeout(ctx, job.StatementTimeout)
 	defer cancel()
-	p := t.parkedRow(r)
-	// A dead letter's copy that itself becomes a dead letter is not copied again, because that could
-	// loop.
-	p.Copy = r.state == driver.ParkedDead && tx.consumer.copier != nil && tx.consumer.copiedFrom(t.message) == 0
-	switch err := tx.batch.Park(ctx, t.index, p); {
+	r = t.limitReplay(r)
+	switch err := tx.writeParked(ctx, t, r); {
 	case t.fromParked() && errors.Is(err, ErrNotFound):
 		t.result = result{kind: resultLost}
 		tx.blocked.add(t.lane())
@@ -296,6 +293,21 @@ func (tx *transaction[Tx]) park(ctx context.Context, t *task, r *parkRequest) er
 		tx.blocked.add(t.lane())
 	}
 	return nil
+}
+
+func (tx *transaction[Tx]) writeParked(ctx context.Context, t *task, r *parkRequest) error {
+	if t.replayID() != "" {
+		return tx.parkReplayed(ctx, t, r)
+	}
+	return tx.batch.Park(ctx, t.index, tx.parkedRow(t, r))
+}
+
+func (tx *transaction[Tx]) parkedRow(t *task, r *parkRequest) driver.Parked {
+	p := t.parkedRow(r)
+	// A dead letter's copy that itself becomes a dead letter is not copied again, because that could
+	// loop.
+	p.Copy = r.state == driver.ParkedDead && tx.consumer.copier != nil && tx.consumer.copiedFrom(t.message) == 0
+	return p
 }
 
 // commit commits. If a message was handled alone, the next one's transaction may begin in the same

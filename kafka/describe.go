@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/intake"
 )
 
 var (
@@ -13,7 +14,12 @@ var (
 
 // Describe implements broker.Describer. The lag is the sum of the known partition lags in Stats. It makes no
 // request.
-func (s *Source) Describe(context.Context) broker.Description {
+func (s *Source) Describe(ctx context.Context) broker.Description {
+	lanes := intake.ByKey
+	if s.cfg.Lanes == LaneByPartition {
+		lanes = intake.OneLane
+	}
+	intake.Tell(ctx, intake.Source{Lanes: lanes, Framing: int(s.cfg.Framing)})
 	st := s.Stats()
 	d := broker.Description{Group: s.name, Lag: -1}
 	if st.Joined && len(st.Partitions) == 0 {

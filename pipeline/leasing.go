@@ -42,6 +42,9 @@ var _ inbox.Store[*Run[any]] = (*leasingStore[any])(nil)
 // Unwrap gives the loop the optional interfaces of the store.
 func (s *leasingStore[Tx]) Unwrap() inbox.Store[Tx] { return s.Store }
 
+// LeasesKeys implements intake.Leasing.
+func (*leasingStore[Tx]) LeasesKeys() {}
+
 // errNoTx is returned by the methods that would use a run as a transaction.
 var errNoTx = errors.New("pipeline: a run is not a transaction: claim keys inside a step, with the store itself")
 

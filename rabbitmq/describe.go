@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/intake"
 )
 
 var (
@@ -15,6 +16,7 @@ var (
 // source holds. The lag of a stream is unknown. So is that of a queue with neither messages nor consumers, because
 // a quorum queue without a leader gives the same response.
 func (s *Source) Describe(ctx context.Context) broker.Description {
+	intake.Tell(ctx, intake.Source{Lanes: s.cfg.Lanes.rule()})
 	d := broker.Description{Endpoints: []string{s.name}, Lag: -1}
 	if ready := s.askForReady(); ready != nil {
 		select {

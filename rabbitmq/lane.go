@@ -8,6 +8,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/ackafter/ackafter/internal/adapter"
+	"github.com/ackafter/ackafter/internal/intake"
 )
 
 // LaneBy selects the lanes, within which deliveries are processed in order. It is one of the constants,
@@ -57,6 +58,19 @@ func (l LaneBy) laneOf(queue string, d *amqp.Delivery) string {
 		return ""
 	}
 	return adapter.LaneName(queue, text(value))
+}
+
+// rule describes laneOf for a replay.
+func (l LaneBy) rule() intake.Lanes {
+	switch l {
+	case LaneNone:
+		return intake.NoLanes
+	case LaneQueue:
+		return intake.OneLane
+	case LaneByRoutingKey:
+		return intake.ByKey
+	}
+	return intake.ByHeader + intake.Lanes(strings.TrimPrefix(string(l), laneByHeader))
 }
 
 // lane holds the unsettled entries of one ordering domain.

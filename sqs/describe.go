@@ -8,6 +8,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/intake"
 )
 
 var (
@@ -18,6 +19,11 @@ var (
 // Describe implements broker.Describer. It sends one GetQueueAttributes request. The lag is SQS's estimate of the
 // visible messages and of those that any consumer holds.
 func (s *Source) Describe(ctx context.Context) broker.Description {
+	lanes := intake.NoLanes
+	if s.fifo {
+		lanes = intake.ByKey
+	}
+	intake.Tell(ctx, intake.Source{Lanes: lanes, UnwrapSNS: s.cfg.UnwrapSNS})
 	d := broker.Description{Endpoints: []string{s.name}, Lag: -1}
 	counts := []types.QueueAttributeName{types.QueueAttributeNameApproximateNumberOfMessages, types.QueueAttributeNameApproximateNumberOfMessagesNotVisible}
 	response, err := s.client.GetQueueAttributes(ctx, &awssqs.GetQueueAttributesInput{QueueUrl: &s.url, AttributeNames: counts})

@@ -18,11 +18,13 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"reflect"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/intake"
 )
 
 // Config holds the optional settings of a [Queue]. A nil *Config is the same
@@ -48,6 +50,19 @@ func Unordered(*broker.Message) string { return "" }
 
 // OneLane is a Config.Lane that keeps the whole queue in order.
 func OneLane(*broker.Message) string { return "all" }
+
+// laneRule describes Config.Lane for a replay, if it is a function of this package.
+func (q *Queue) laneRule() intake.Lanes {
+	switch reflect.ValueOf(q.laneOf).Pointer() {
+	case reflect.ValueOf(ByKey).Pointer():
+		return intake.ByKey
+	case reflect.ValueOf(Unordered).Pointer():
+		return intake.NoLanes
+	case reflect.ValueOf(OneLane).Pointer():
+		return intake.OneLane
+	}
+	return intake.Unknown
+}
 
 // Queue is an in-process queue that keeps every message. Create it with [New]. All methods may be called
 // concurrently.

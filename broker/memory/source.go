@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/intake"
 )
 
 // Source receives from a [Queue]. It implements [broker.Source]. Create it with [Queue.Source]. All
@@ -114,7 +115,8 @@ func (s *Source) Revoke() int {
 }
 
 // Describe implements broker.Describer. The lag counts the ready messages and those in flight.
-func (s *Source) Describe(context.Context) broker.Description {
+func (s *Source) Describe(ctx context.Context) broker.Description {
+	intake.Tell(ctx, intake.Source{Lanes: s.queue.laneRule()})
 	st := s.queue.Stats()
 	return broker.Description{Endpoints: []string{"memory:" + s.queue.name}, Lag: int64(st.Ready + st.InFlight)}
 }

@@ -50,6 +50,10 @@ func (p *program) applyBulk(ctx context.Context, req inboxadmin.BulkRequest, s *
 		r := &bulkRun{p: p, db: db, req: req, limiter: limiter{p: p, rate: rate}, progressDue: p.progressTimer()}
 		req.Intercept = r.intercept
 		req.AfterBatch = r.reportProgress
+		if req.Action == inboxadmin.Retry && s.replay != "" {
+			req.BatchSize = min(req.BatchSize, replayRetryBatch)
+			req.AfterBatch = r.keepPaceWithConsumer()
+		}
 		v := &bulkView{action: req.Action, dryRun: req.DryRun, rate: rate, now: now}
 		if req.Action == inboxadmin.Retry && !req.DryRun {
 			err = p.warnBeforeRetry(ctx, db, req, confirmed)

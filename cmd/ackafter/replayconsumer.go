@@ -16,6 +16,7 @@ import (
 	bodies "github.com/ackafter/ackafter/fingerprint"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/intake"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
@@ -162,7 +163,7 @@ func (c *planFlags) newPlanner(ctx context.Context, p *program, db *database) (*
 	if err != nil {
 		return nil, err
 	}
-	return &consumerPlanner{planner: planner, definition: keys.current, notes: append(c.compare(reports), keys.notes()...)}, nil
+	return &consumerPlanner{planner: planner, reports: reports, definition: keys.current, notes: append(c.compare(reports), keys.notes()...)}, nil
 }
 
 // model returns the consumer whose stored settings apply.
@@ -208,10 +209,27 @@ func (c *planFlags) compare(reports []driver.Instance) (notes []string) {
 	return notes
 }
 
+// readLike sets the flags that decode messages as the newest instance with such a setting does, unless they were given.
+func (b *brokers) readLike(reports []driver.Instance) {
+	isAnyLive := slices.ContainsFunc(reports, func(i driver.Instance) bool { return i.Live })
+	for _, instance := range slices.Backward(reports) {
+		if isAnyLive && !instance.Live {
+			continue
+		}
+		report, _ := intake.Decode(instance.Intake)
+		b.unwrapSNS = b.unwrapSNS || report.UnwrapSNS
+		names := []string{"none", "confluent", "confluent-protobuf"}
+		if b.framing == names[0] && report.Framing < len(names) {
+			b.framing = names[report.Framing]
+		}
+	}
+}
+
 // consumerPlanner is a planner with the key definition that it uses.
 type consumerPlanner struct {
 	planner
 	definition string
+	reports    []driver.Instance
 	notes      []string // about its settings
 }
 

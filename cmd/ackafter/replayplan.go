@@ -63,6 +63,7 @@ func (p *program) replayPlanCommand(b *brokers) *cobra.Command {
 				if err != nil {
 					return err
 				}
+				b.readLike(planner.reports)
 				p.writeKeys(keys, planner, s, now)
 				r, err := s.open(ctx, b, src, now)
 				if err != nil {

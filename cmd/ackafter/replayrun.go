@@ -51,16 +51,18 @@ type replayRun struct {
 
 func (p *program) replayRunCommand(b *brokers) *cobra.Command {
 	var (
-		s      *rangeFlags
-		target string
-		pace   string
-		dryRun bool
+		s       *rangeFlags
+		target  string
+		pace    string
+		dryRun  bool
+		deliver *deliverFlags
 	)
 	command := &cobra.Command{
 		Use:   "run SOURCE --to TARGET",
-		Short: "Republish the messages of a range or a file",
-		Long:  replayRunHelp,
-		Example: `  ackafter replay run kafka:orders --from-time 24h --to kafka:orders-replay --rate 200/s
+		Short: "Deliver the messages of a range or a file to one consumer, or publish them again",
+		Long:  replayRunHelp + "\n\n" + deliverHelp,
+		Example: `  ackafter replay run kafka:orders --from-time 24h --where json:type=paid --to consumer:billing
+  ackafter replay run kafka:orders --from-time 24h --to kafka:orders-replay --rate 200/s
   ackafter replay run file:orders.jsonl --to rabbitmq:audit --rate 20/s --dry-run
   ackafter dead export --bodies --consumer billing | ackafter replay run - --to sqs:audit`,
 		Args: arguments("SOURCE"),
@@ -71,6 +73,9 @@ func (p *program) replayRunCommand(b *brokers) *cobra.Command {
 			}
 			if target == "" {
 				return usagef("--to: must not be empty")
+			}
+			if deliver.applies(command, target) {
+				return deliver.run(command, r, b, s, target, pace)
 			}
 			if r.to, err = parseEndpoint("--to", target, onKafka, onRabbitMQ, onExchange, onSQS); err != nil {
 				return err
@@ -92,6 +97,7 @@ func (p *program) replayRunCommand(b *brokers) *cobra.Command {
 	flags.StringVar(&pace, "rate", "", "maximum `rate` of messages: 50/s, 100/m, 20/h (default: no limit)")
 	flags.BoolVar(&dryRun, "dry-run", false, "read everything and check the target, but publish nothing")
 	s = newRangeFlags(command)
+	deliver = newDeliverFlags(command, p)
 	return command
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/intake"
 	"github.com/ackafter/ackafter/internal/timeinput"
 )
 
@@ -27,7 +28,7 @@ var (
 
 // selection is the flags that select parked messages.
 type selection struct {
-	consumer, tenant, key, lane, reason, state, failure, text, since, before string
+	consumer, tenant, key, lane, reason, state, failure, text, replay, since, before string
 
 	limit int
 	after int64
@@ -51,6 +52,7 @@ func selectFlags(command *cobra.Command, limit int, limitHelp string, states ...
 	flags.StringVar(&s.reason, "reason", "", "only for this `reason`: "+quotedList(reasons)+" (default: all)")
 	flags.StringVar(&s.failure, "failure", "", "only this `failure`, as printed by \"dead list --group\" (default: all)")
 	flags.StringVar(&s.text, "error", "", "only messages whose error contains this `text` (default: all)")
+	flags.StringVar(&s.replay, "replay", "", "only the messages of the replay with this `id`, as printed by \"replay run\" and \"actions\" (default: all)")
 	flags.StringVar(&s.since, "since", "", "only messages parked at this `time` or later: an age (90m, 7d), a date or a time (default: all)")
 	flags.StringVar(&s.before, "before", "", "only messages parked before this `time`, in the format of --since (default: all)")
 	flags.IntVar(&s.limit, "limit", limit, limitHelp)
@@ -61,7 +63,7 @@ func selectFlags(command *cobra.Command, limit int, limitHelp string, states ...
 }
 
 // filterFlags are the flags that count as an explicit selection. --state alone does not.
-var filterFlags = []string{"consumer", "tenant", "key", "lane", "reason", "failure", "error", "since", "before"}
+var filterFlags = []string{"consumer", "tenant", "key", "lane", "reason", "failure", "error", "replay", "since", "before"}
 
 // changed returns the first of the flags that is set, or "" if none is.
 func changed(command *cobra.Command, flags ...string) string {
@@ -79,6 +81,10 @@ func (s *selection) check() (err error) {
 		return usagef("--state %q: must be one of %s", s.state, quotedList(s.states))
 	case s.reason != "" && !slices.Contains(reasons, inbox.Reason(s.reason)):
 		return usagef("--reason %q: must be one of %s", s.reason, quotedList(reasons))
+	case s.replay != "" && !intake.ID(s.replay).Valid():
+		return usagef(`--replay %q: must be the 12 characters that "replay run" has printed`, s.replay)
+	case s.replay != "" && s.text != "":
+		return usagef("--replay cannot be used with --error: use --failure")
 	case s.after < 0:
 		return usagef("--after %d: must not be negative", s.after)
 	}
@@ -94,6 +100,9 @@ func (s *selection) filter(now time.Time) driver.ParkedFilter {
 	f := driver.ParkedFilter{
 		Consumer: s.consumer, Tenant: s.tenant, MessageKey: s.key, Lane: s.lane, State: driver.ParkedState(s.state), Reason: inbox.Reason(s.reason),
 		Failure: s.failure, Error: s.text, Since: s.from.At(now), Before: s.until.At(now), After: s.after,
+	}
+	if s.replay != "" {
+		f.Error = intake.ID(s.replay).Label()
 	}
 	if s.state == anyState {
 		f.State = ""

@@ -59,6 +59,8 @@ type Instance struct {
 	// Settings names those of Tenant, Fingerprint, EventTime and Filter that its inbox.Config has. After a change of
 	// the key function it also has "Key=" and "PreviousKey=", or "ReplacesKey=", each followed by a definition.
 	Settings []string
+	// Intake tells a replay how the instance orders messages. A store keeps it as opaque text. It is empty for older releases.
+	Intake string
 }
 
 // RunningKey is a key whose handler was running at a heartbeat.

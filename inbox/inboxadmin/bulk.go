@@ -17,7 +17,8 @@ type Action string
 
 // The actions.
 const (
-	// Retry makes dead letters and scheduled retries due now, with all their attempts.
+	// Retry makes dead letters and scheduled retries due now, with all their attempts. A dead letter with a lane first
+	// waits for the handlers that are running, so that it does not run beside one of its lane.
 	Retry Action = "retry"
 	// Discard deletes a message's body and headers. Its row stays, so that a redelivery does not run.
 	Discard Action = "discard"

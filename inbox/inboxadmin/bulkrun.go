@@ -23,6 +23,8 @@ type bulkRun struct {
 	record  *actionRecord // nil if the action is not stored
 	taken   int           // messages that count towards Limit
 	result  BulkResult
+
+	barriers *retryBarriers
 }
 
 func newBulkRun(a *Admin, r BulkRequest) *bulkRun {
@@ -33,7 +35,7 @@ func newBulkRun(a *Admin, r BulkRequest) *bulkRun {
 	if r.Intercept == nil {
 		r.Intercept = func(ctx context.Context, _ int, call func(context.Context) error) error { return call(ctx) }
 	}
-	return &bulkRun{admin: a, req: r}
+	return &bulkRun{admin: a, req: r, barriers: a.newRetryBarriers()}
 }
 
 func (b *bulkRun) run(ctx context.Context) error {
@@ -183,7 +185,15 @@ func (b *bulkRun) applyBatch(ctx context.Context, ids []int64) error {
 func (b *bulkRun) change(ctx context.Context, ids []int64) (int, error) {
 	a := b.admin
 	r := &b.req
-	if plain := b.record == nil && (r.Shown.IsZero() || a.pool == nil); plain && r.Action == Retry {
+	plain := b.record == nil && (r.Shown.IsZero() || a.pool == nil)
+	callsWrapper := plain && a.wrapped
+	if r.Action == Retry && !callsWrapper {
+		if err := b.barriers.prepare(ctx, ids); err != nil {
+			return 0, err
+		}
+		plain = plain && len(b.barriers.rows) == 0
+	}
+	if plain && r.Action == Retry {
 		return a.store.RetryParked(ctx, ids)
 	} else if plain {
 		return a.store.DiscardParked(ctx, ids, r.Note)
@@ -193,7 +203,7 @@ func (b *bulkRun) change(ctx context.Context, ids []int64) (int, error) {
 		if locked, err = sqlstore.LockParked(ctx, run, ids, r.Action == Retry, r.Shown); err != nil || len(locked) == 0 {
 			return err
 		}
-		writes := []sqlstore.Statement{sqlstore.RetryRows(locked, nil)}
+		writes := append([]sqlstore.Statement{sqlstore.RetryRows(locked, nil)}, b.barriers.hold(locked)...)
 		if r.Action == Discard {
 			writes = sqlstore.DiscardRows(locked, r.Note, nil)
 		}
@@ -206,6 +216,9 @@ func (b *bulkRun) change(ctx context.Context, ids []int64) (int, error) {
 		}
 		return run(ctx, writes...)
 	})
+	if err == nil {
+		b.barriers.release(ctx, locked)
+	}
 	return len(locked), err
 }
 

@@ -164,7 +164,7 @@ func (a *Admin) ResolveRun(ctx context.Context, key inbox.Key, step string, o pi
 		}
 	}
 	if err == nil && len(ids) > 0 {
-		r.Retried, err = a.store.RetryParked(ctx, ids)
+		r.Retried, err = newBulkRun(a, BulkRequest{Action: Retry}).change(ctx, ids)
 	}
 	return r, errors.Join(err, recordErr)
 }

@@ -5,9 +5,12 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 )
 
+// isNoCarrier leaves out the rows in which a replay has stored its messages.
+const isNoCarrier = `message_key not like 'invalid:%%00000000000000000000'`
+
 // traces counts the effects and the parked rows of an event, in one snapshot.
 func (w *world) traces(e *event) int {
-	return w.count(`select (select count(*) from effects where event = %d) + (select count(*) from inbox_parked where message_id = '%s')`, e.number, e.id())
+	return w.count(`select (select count(*) from effects where event = %d) + (select count(*) from inbox_parked where message_id = '%s' and `+isNoCarrier+`)`, e.number, e.id())
 }
 
 // checkStored requires that an event is handled or parked.
@@ -46,7 +49,7 @@ func (w *world) checkReason(e *event, row driver.ParkedRecord) {
 	switch row.Reason {
 	case inbox.ReasonAttempts:
 		// In real time a handler can time out by itself. A message whose connection keeps breaking uses attempts too.
-		hasUncountedFailures := !w.simulated || w.has(brokenLinks)
+		hasUncountedFailures := !w.simulated || w.has(brokenLinks) || e.replayed.Load()
 		hasCause = hasUncountedFailures || int(e.failures.Load()) >= w.config.Retry.MaxAttempts
 	case inbox.ReasonPermanent:
 		correctionWasRefused := e.corrected.Load() && w.has(newKey, keyBug)

@@ -47,6 +47,7 @@ type event struct {
 	inProcess atomic.Int32 // the calls of Process that have not returned, including those of the webhook
 	metKeyBug atomic.Bool
 	discarded atomic.Bool
+	replayed  atomic.Bool // a replay gives it fewer attempts
 	corrected atomic.Bool
 	response  atomic.Pointer[string] // the first final one, for viaHTTP
 	calls     calls                  // for viaPipeline

@@ -95,6 +95,9 @@ var restores = declare("restore")
 // longLeases lets parked messages run with driver.Claim.LongLease. It takes no random number of its own.
 var longLeases = declare("longlease")
 
+// replays delivers some duplicates through inboxadmin.Replay. It takes no random number either.
+var replays = declare("replay")
+
 type featureSet map[feature]bool
 
 // drawFeatures draws the same numbers whatever the flags say, so that -off changes nothing else in a seed.
@@ -107,6 +110,8 @@ func drawFeatures(r *rand.Rand, added []feature) featureSet {
 		case restores:
 		case longLeases:
 			drawn = share > 0.25
+		case replays:
+			drawn = share != 0.5
 		default:
 			drawn = r.Float64() < share
 		}

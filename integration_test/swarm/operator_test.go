@@ -1,6 +1,7 @@
 package swarm
 
 import (
+	"context"
 	"math/rand/v2"
 	"time"
 
@@ -103,7 +104,7 @@ func (w *world) noteIfDiscarded(e *event) {
 	if mayLackKey || w.parksWithoutMarker(e) || copyHasOtherBody {
 		return
 	}
-	discarded := w.count(`select count(*) from inbox_parked where message_id = '%s' and state = 'discarded'`, e.id())
+	discarded := w.count(`select count(*) from inbox_parked where message_id = '%s' and state = 'discarded' and `+isNoCarrier, e.id())
 	mayBeRunning := e.inProcess.Load() > 0 // See TestDiscardWhileProcessRuns.
 	if discarded == 1 && !mayBeRunning && w.traces(e) == 1 {
 		e.discarded.Store(true)
@@ -140,6 +141,29 @@ func (w *world) forget(e *event) {
 		w.violates(forgetErases, e, "a parked body is left")
 	}
 	w.noteIfDiscarded(e)
+}
+
+// replayFrom delivers an event and a few later ones to their consumer, without waiting for the results.
+func (w *world) replayFrom(first *event) {
+	if w.queues[first.route] == nil {
+		return
+	}
+	var messages []*broker.Message
+	for _, e := range w.events[first.number:min(first.number+4, len(w.events))] {
+		if e.route == first.route {
+			e.leftLane.Store(true)
+			e.replayed.Store(true)
+			messages = append(messages, e.message())
+		}
+	}
+	ctx, cancel := context.WithTimeout(w.t.Context(), w.scale(3*time.Second))
+	defer cancel()
+	request := inboxadmin.ReplayRequest{Consumer: string(first.route), Unordered: w.has(unordered, fedSource)}
+	replay, err := w.admin.StartReplay(ctx, request)
+	if err == nil {
+		err = replay.Deliver(ctx, messages...)
+	}
+	w.log.Info("OPERATOR", "action", replays, "event", first, "messages", len(messages), "error", err)
 }
 
 // keepCopies is the queue for copies of dead letters.

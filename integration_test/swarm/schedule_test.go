@@ -77,6 +77,9 @@ func (w *world) act(r *rand.Rand) {
 	action := pick(r, duplicates, duplicates, duplicates, duplicates, conflicts, conflicts, processCalls, processCalls, processCalls,
 		pauses, pauses, retries, retries, retries, discards, corrections, erasures, erasures, deadCopies,
 		crashes, restarts, rebalances, rewinds, outage, keyOutage, keyBug, failures, databaseDown, brokerDown)
+	if action == duplicates && w.has(replays) {
+		w.replayFrom(earlier)
+	}
 	if !w.has(action) {
 		return
 	}

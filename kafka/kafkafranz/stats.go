@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/intake"
 	"github.com/ackafter/ackafter/internal/kafka/consume"
 	"github.com/ackafter/ackafter/kafka"
 )
@@ -76,7 +77,12 @@ func (s *Source) Health() error {
 
 // Describe implements broker.Describer. The lag is the sum of the known partition lags in Stats. With
 // patterns, it names the topics that the source has been assigned. It makes no request.
-func (s *Source) Describe(context.Context) broker.Description {
+func (s *Source) Describe(ctx context.Context) broker.Description {
+	lanes := intake.ByKey
+	if s.cfg.Lanes == kafka.LaneByPartition {
+		lanes = intake.OneLane
+	}
+	intake.Tell(ctx, intake.Source{Lanes: lanes, Framing: int(s.cfg.Framing)})
 	st := s.Stats()
 	d := broker.Description{Group: s.group, Lag: -1}
 	if st.Joined && len(st.Partitions) == 0 {

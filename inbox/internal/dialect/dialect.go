@@ -65,6 +65,13 @@ type ConfigAdvisor interface {
 	ConfigFindings() []driver.Finding
 }
 
+// WriterLister is a Dialect whose database runs several writing transactions at once.
+type WriterLister interface {
+	// Writers returns lasting names for the open transactions that may have claimed a key. The list is from after the start
+	// of the call. The error wraps errors.ErrUnsupported if the role may not see them.
+	Writers(ctx context.Context, db *sql.DB) ([]string, error)
+}
+
 // CallerHorizons is a Dialect whose Store.Claim cannot read horizons with a plain query in the caller's transaction.
 type CallerHorizons interface {
 	// HorizonReader returns the replacement for sqlstore.ReadHorizon.

@@ -17,6 +17,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/job"
 	"github.com/ackafter/ackafter/inbox/internal/pause"
+	"github.com/ackafter/ackafter/internal/intake"
 	"github.com/ackafter/ackafter/internal/retry"
 )
 
@@ -27,6 +28,9 @@ const (
 	restFactor = 10
 	// minInterval is the time between two polls that are not urgent.
 	minInterval = 100 * time.Millisecond
+	// replayWatch is how long after a row of a replay the polls follow at minInterval. A replay stores a few rows at a
+	// time, and live messages wait behind them.
+	replayWatch = 30 * time.Second
 	// stopGrace is how long a poll may go on after the stop. A canceled one may still commit, and nobody would then
 	// run its rows until their leases end.
 	stopGrace = time.Second
@@ -80,6 +84,7 @@ type Poller struct {
 
 	// Only Run uses these, and Close after it.
 	lastPoll   time.Time
+	lastReplay time.Time      // see replayWatch
 	surplusAt  time.Time      // see surplusTime
 	unreleased []driver.Lease // their release has failed
 	pollTime   time.Duration  // how long the last successful poll took
@@ -239,7 +244,13 @@ func (p *Poller) poll(ctx context.Context, maxBytes int64) error {
 	// Count from now, so that a slow call does not return expired rows. The claim checks the lease.
 	until := time.Now().Add(p.cfg.Lease)
 	for i := range leased.Rows {
+		if intake.IDOf(leased.Rows[i].Error) != "" {
+			p.lastReplay = p.lastPoll
+		}
 		p.enqueue(ctx, &leased.Rows[i], until)
+	}
+	if time.Since(p.lastReplay) < replayWatch {
+		p.PollIn(minInterval)
 	}
 	if next := leased.Next; next >= 0 {
 		hasBacklog := next == 0 && len(leased.Rows) > 0

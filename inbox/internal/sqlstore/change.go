@@ -68,7 +68,7 @@ func (c Change) With(args ...any) Statement {
 	return st
 }
 
-// changeParked returns the Change of the parked rows in the IDList $1 that meet a condition.
-func changeParked(where, set string) Change {
+// ChangeParked returns the Change of the parked rows in the IDList $1 that meet a condition.
+func ChangeParked(where, set string) Change {
 	return Change{Table: "inbox_parked", As: "p", Where: `p.id {in-ids $1} {replan} and ` + where, Order: `order by p.id`, Lock: "lock", Set: set}
 }

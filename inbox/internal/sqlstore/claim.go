@@ -26,7 +26,7 @@ on conflict (tenant, consumer, message_key) do nothing`
 	// RenewClaim replaces the key's row if it has expired.
 	RenewClaim = `update @inbox as i set status = 'done', fingerprint = $4, message_id = $5, source = $6, position = $7,
   event_time = {time $8}, worker = $9, trace_id = $10, attempts = $11, result = null, result_meta = null,
-  processed_at = {now}, expires_at = {utc {utc {now}} + {interval $12}}, lease_until = null, token = null
+  processed_at = {now}, expires_at = {utc {utc {now}} + {interval $12}}, lease_until = null, token = ` + keptStandIn + `
 where ` + IsKey + ` and {filter ` + IsExpired + `}`
 
 	// SelectRow reads the key's Row.
@@ -35,7 +35,7 @@ where ` + IsKey + ` and {filter ` + IsExpired + `}`
 
 // CountDuplicates counts a delivery for each of the parked rows, and returns their ids and states.
 func CountDuplicates(ids []int64) Statement {
-	c := changeParked(`true`, `duplicates = duplicates + 1, updated_at = {now}`)
+	c := ChangeParked(`true`, `duplicates = duplicates + 1, updated_at = {now}`)
 	c.Returning = `id, state`
 	return c.With(IDList(ids)).named(CountParkedDuplicates)
 }

@@ -27,7 +27,7 @@ func (s *Store) RetryParked(ctx context.Context, ids []int64) (int, error) {
 
 // RetryRows returns the statement of RetryParked. n receives its result, and may be nil.
 func RetryRows(ids []int64, n *int) Statement {
-	return changeParked(`p.state in ('dead', 'retry') and `+NotLeased, retryNow).With(IDList(ids)).Count(n)
+	return ChangeParked(`p.state in ('dead', 'retry') and `+NotLeased, retryNow).With(IDList(ids)).Count(n)
 }
 
 // LockParked locks those of the rows that a retry or a discard would change, and returns their ids. Unless
@@ -95,7 +95,7 @@ func DiscardRows(ids []int64, note string, n *int) []Statement {
 	// wakeSuccessors comes first, because the discard erases the lanes.
 	return []Statement{
 		statement(wakeSuccessors, rows).named(WakeSuccessors),
-		changeParked(IsDiscardable, `state = 'discarded', error = $2, `+dropMessage).With(rows, column.Text(note, maxError)).Count(n),
+		ChangeParked(IsDiscardable, `state = 'discarded', error = $2, `+dropMessage).With(rows, column.Text(note, maxError)).Count(n),
 	}
 }
 

@@ -38,6 +38,7 @@ type (
 		NewState driver.WorkState   `json:"new_state,omitempty"`
 		Reason   string             `json:"reason,omitempty"`
 		Pause    driver.PauseReport `json:"pause,omitempty"`
+		Intake   string             `json:"intake,omitempty"`
 	}
 	storedRunning struct {
 		Tenant string `json:"tenant,omitempty"`
@@ -83,7 +84,7 @@ func saveInstance(i *driver.Instance) Statement {
 	}
 	report := storedReport{
 		Endpoints: i.Endpoints, Group: i.Group, State: i.State, StateAge: ageOf(i.Since), Lag: i.Lag, InFlight: i.InFlight,
-		Settings: i.Settings, Reason: i.Reason, Pause: i.Pause,
+		Settings: i.Settings, Reason: i.Reason, Pause: i.Pause, Intake: i.Intake,
 	}
 	if older, isNew := olderStates[i.State]; isNew {
 		report.NewState = i.State
@@ -167,6 +168,7 @@ func decodeInstance(i *driver.Instance, reportText, runningText string) error {
 	i.Settings = report.Settings
 	i.Reason = report.Reason
 	i.Pause = report.Pause
+	i.Intake = report.Intake
 	for _, r := range running {
 		if r.Error != "" {
 			i.Error = r.Error

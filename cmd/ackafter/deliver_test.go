@@ -1,0 +1,243 @@
+package main
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/broker/memory"
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/testutil/testenv"
+	"github.com/ackafter/ackafter/keyfunc"
+)
+
+var errBug = errors.New("bug")
+
+// Each message has the outcome of a redelivery, and only new dead letters stay in the parked table.
+func TestDeliverOutcomes(t *testing.T) {
+	t.Parallel()
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
+		l := newLedger(term)
+		l.onEach(func(m *inbox.Message, b *booking) error {
+			switch b.Type {
+			case "poison":
+				return inbox.Permanent(errBug)
+			case "later":
+				return inbox.RetryAfter(errBug, time.Hour)
+			case "postponed":
+				return inbox.Postpone(errBug, time.Hour)
+			case "failing":
+				return errBug
+			}
+			if inbox.IsReplay(&m.Message) != (b.ID == "new") {
+				t.Errorf("IsReplay is wrong for %s", b.ID)
+			}
+			return nil
+		})
+		wanted := func(m *broker.Message) (bool, error) { return !strings.Contains(string(m.Body), "noise"), nil }
+		l.start(l.queue.Source(), inbox.Config{Filter: wanted, OnConflict: inbox.ConflictFail})
+		earlier := []*broker.Message{l.event("done", "paid", 0), l.event("dead", "poison", 0), l.event("erased", "poison", 0), l.event("parked", "later", 1)}
+		l.queue.Publish(earlier...)
+		l.await("count(*) from inbox_parked", 3)
+		l.confirmed("forget erased").expect(t, exitOK)
+
+		missed := l.event("new", "paid", 2)
+		v := l.deliver(l.file(append(earlier, l.event("failing", "failing", 2), missed, missed, l.event("postponed", "postponed", 3),
+			l.event("done", "other", 0), l.event("", "paid", 4), l.event("noise", "paid", 4))...))
+		got := []int{v.Messages, v.Handled, v.AlreadyHandled, v.AlreadyParked, v.Skipped, v.Dead, v.Blocked, v.Pending}
+		if !slices.Equal(got, []int{11, 1, 2, 2, 1, 4, 1, 0}) || v.Complete {
+			t.Errorf("the result: %+v", v)
+		}
+		l.wantRows(3+4+1, "true", "inbox_parked")
+		l.wantRows(1, "message_key = 'failing' and attempts = 3", "inbox_parked")
+		l.operate("actions").expect(t, exitOK, v.ID)
+
+		l.between.Store(nil)
+		l.confirmed("forget postponed").expect(t, exitOK) // It finds the dead letter by its key.
+		l.operate("dead", "retry", "--replay", v.ID).expect(t, exitOK, "retried 2 messages", "skipped 1: conflict")
+		l.operate("dead", "retry", "--key", "parked", "--state", "retry").expect(t, exitOK)
+		l.wantExact(4)
+		l.wantRows(1, "message_key = 'dead' and state = 'dead'", "inbox_parked")
+	})
+}
+
+func TestDeliverKeepsOrderAndStaysLittleAhead(t *testing.T) {
+	t.Parallel()
+	l := newLedger(onSQLite(t))
+	l.key = keyfunc.MessageID()
+	var ran []string
+	l.onEach(func(m *inbox.Message, _ *booking) error {
+		ran = append(ran, m.MessageKey)
+		if ahead := l.number("count(*) from inbox_parked"); len(ran) == 1 && ahead > 10 {
+			t.Errorf("%d messages were stored before the first one has run", ahead)
+		}
+		return nil
+	})
+	stop := l.start(l.queue.Source(), inbox.Config{Parking: inbox.Parking{MaxWaiting: 5}})
+	var messages []*broker.Message
+	var want []string
+	for i := range 60 {
+		messages = append(messages, l.event(fmt.Sprint(i), "paid", 0))
+		want = append(want, messages[i].ID)
+	}
+	file := l.file(messages...)
+	l.tryDelivery(file, "--dry-run").expect(t, exitOK, "would be delivered: 60 messages")
+	l.wantRows(0, "true", "inbox_parked", "inbox", "inbox_actions")
+	l.tryDelivery(file, "--limit", "50").expect(t, exitOK, "delivered 50 messages", "Later messages of the same entity")
+	l.deliver(file)
+	l.wantExact(60)
+	stop()
+	if !slices.Equal(ran, want) {
+		t.Errorf("the handler got %v", ran)
+	}
+}
+
+// otherLanes is a wrapper that forwards Describe, but orders by the broker's key alone.
+type otherLanes struct{ *memory.Source }
+
+func (s otherLanes) Receive(ctx context.Context, limit int) ([]*broker.Delivery, error) {
+	received, err := s.Source.Receive(ctx, limit)
+	for _, d := range received {
+		d.Lane = string(d.Message.Key)
+	}
+	return received, err
+}
+
+func TestDeliverRefusesBeforeItStores(t *testing.T) {
+	t.Parallel()
+	l := newLedger(onSQLite(t))
+	file := l.file(l.event("a", "paid", 0))
+	l.tryDelivery(file).expect(t, exitNotFound, "billing")
+	l.tryDelivery(file, "--where", "type").expect(t, exitUsage)
+	l.tryDelivery(file, "--lanes", "what").expect(t, exitUsage, "--lanes")
+	l.operate("dead", "retry", "--replay", "x").expect(t, exitUsage, "--replay")
+
+	stop := l.start(l.queue.Source(), inbox.Config{})
+	l.tryDelivery(l.file(l.event("a", "paid", 0), &broker.Message{Body: []byte("{}")})).expect(t, exitFailure, "line 2", "which this message lacks")
+	l.tryDelivery(l.file(&broker.Message{ID: "a\x00", Body: []byte("{}")})).expect(t, exitFailure, "its key could change")
+	noError(t, l.store.SaveInstances(t.Context(), []driver.Instance{{Consumer: "billing", ID: "old", Worker: "old"}}, false))
+	l.tryDelivery(file).expect(t, exitFailure, "before 0.6.0")
+	l.exec("delete from inbox_instances where id = 'old'")
+	stop()
+	l.tryDelivery(file).expect(t, exitFailure, "no instance of the consumer runs")
+
+	for want, parking := range map[string]inbox.Parking{"Parking.Unordered": {Unordered: true}, "Parking.Poll": {Poll: -1}} {
+		stop = l.start(l.queue.Source(), inbox.Config{Parking: parking})
+		l.tryDelivery(file).expect(t, exitFailure, want)
+		stop()
+	}
+	l.start(otherLanes{l.queue.Source()}, inbox.Config{})
+	l.queue.Publish(l.event("live", "paid", 0))
+	l.await("count(*) from inbox_instances where stopped = 0 and report like '%lanes%'", 0)
+	l.tryDelivery(file).expect(t, exitFailure, "does not report its lanes", "--lanes")
+	l.wantRows(0, "true", "inbox_parked", "inbox_actions")
+}
+
+func TestDeliverStopsAtBlockingDeadLetters(t *testing.T) {
+	t.Parallel()
+	l := newLedger(onSQLite(t))
+	l.onEach(func(*inbox.Message, *booking) error { return inbox.Permanent(errBug) })
+	l.start(l.queue.Source(), inbox.Config{Parking: inbox.Parking{OnDead: inbox.DeadBlock}})
+	var messages []*broker.Message
+	for i := range 30 {
+		messages = append(messages, l.event(fmt.Sprint(i), "paid", 0))
+	}
+	l.tryDelivery(l.file(messages...)).expect(t, exitFailure, "blocks its lane", "run the same command again")
+	l.wantRows(1, "state = 'dead'", "inbox_parked")
+}
+
+// A live handler has loaded its order before an old message of the lane is stored, and another instance would run that one.
+func TestOldMessageWaitsForRunningHandler(t *testing.T) {
+	t.Parallel()
+	for database, open := range map[string]func(*testing.T) *terminal{"postgres": onPostgres, "mysql": onMySQL} {
+		for _, way := range []string{"replay", "own lanes", "retry", "without lanes"} {
+			t.Run(database+"/"+way, func(t *testing.T) {
+				t.Parallel()
+				if database == "mysql" {
+					testenv.FullOnly(t)
+				}
+				oldBesideLive(newLedger(open(t)), way)
+			})
+		}
+	}
+}
+
+func oldBesideLive(l *ledger, way string) {
+	loaded, save := make(chan struct{}), make(chan struct{})
+	var source broker.Source = l.queue.Source()
+	old := l.event("old", "paid", 0)
+	command := []string{"replay", "run", l.file(old), "--to", "consumer:billing"}
+	switch way {
+	case "own lanes":
+		source = struct{ broker.Source }{otherLanes{l.queue.Source()}}
+		command = append(command, "--lanes", "json:order")
+	case "without lanes":
+		command = append(command, "--lanes", "none")
+	}
+	l.start(source, inbox.Config{Parking: inbox.Parking{Poll: -1}})
+	other, err := inbox.New(l.store, "billing", l.key, l.handle, &inbox.Config{Logger: quiet(), Parking: inbox.Parking{Poll: 20 * time.Millisecond}})
+	noError(l.t, err)
+	l.keepRunning(other.RunParked)
+	if way == "retry" {
+		l.onEach(func(*inbox.Message, *booking) error { return inbox.Permanent(errBug) })
+		l.queue.Publish(old)
+		l.await("count(*) from inbox_parked", 1)
+		command = []string{"dead", "retry", "--all"}
+	}
+	l.onEach(func(_ *inbox.Message, b *booking) error {
+		if b.ID == "live" {
+			close(loaded)
+			<-save
+		}
+		return nil
+	})
+	l.queue.Publish(l.event("live", "paid", 0))
+	<-loaded
+	var operator sync.WaitGroup
+	operator.Go(func() { l.operate(command...).expect(l.t, exitOK) })
+	l.await("(select count(*) from inbox_parked where state = 'retry') + (select count(*) from bookings)", 1)
+	for i := range 3 { // These show that the other instance has polled since.
+		id := fmt.Sprint("probe", i)
+		_, err = other.Park(l.t.Context(), l.event(id, "paid", 1), nil)
+		noError(l.t, err)
+		l.await("count(*) from bookings where id = '"+id+"'", 1)
+	}
+	want := 2
+	if way == "without lanes" {
+		operator.Wait()
+		want = 1 // The control: this is the update that the lane saves.
+	}
+	close(save)
+	operator.Wait()
+	l.await("count(*) from bookings", 5)
+	if total := l.number("total from totals where id = 0"); total != want {
+		l.t.Errorf("the total is %d, want %d", total, want)
+	}
+}
+
+// The wait for open transactions is in vain if they belong to something else. It ends after the consumer's timeout, and is not repeated.
+func TestDeliverBesideUnrelatedTransaction(t *testing.T) {
+	t.Parallel()
+	testenv.FullOnly(t)
+	l := newLedger(onPostgres(t))
+	l.start(l.queue.Source(), inbox.Config{HandlerTimeout: 2 * time.Second})
+	tx, err := l.db.BeginTx(t.Context(), new(sql.TxOptions))
+	noError(t, err)
+	defer func() { _ = tx.Rollback() }()
+	_, err = l.store.Claim(t.Context(), tx, "import", "nightly")
+	noError(t, err)
+	var messages []*broker.Message
+	for i := range 100 {
+		messages = append(messages, l.event(fmt.Sprint(i), "paid", i%ledgerOrders))
+	}
+	l.deliver(l.file(messages...))
+	l.wantExact(100)
+}

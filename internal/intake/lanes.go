@@ -1,0 +1,73 @@
+package intake
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/adapter"
+)
+
+// Lanes is the rule by which a source puts messages into lanes. Verifier compares it with real deliveries.
+type Lanes string
+
+// The rules. ByHeader is followed by the header's name.
+const (
+	Unknown  Lanes = ""
+	NoLanes  Lanes = "none"
+	OneLane  Lanes = "one" // for each partition or queue
+	ByKey    Lanes = "key"
+	ByHeader Lanes = "header:"
+)
+
+// Reads reports whether m comes from the endpoint of a broker.Description.
+func Reads(endpoint string, m *broker.Message) bool {
+	if strings.HasPrefix(endpoint, "kafka:") {
+		return strings.HasPrefix(m.Source, endpoint+"/")
+	}
+	return m.Source == endpoint
+}
+
+// Of returns the lane that a source on the endpoint gives to m.
+func (l Lanes) Of(endpoint string, m *broker.Message) (string, error) {
+	kind, domain, _ := strings.Cut(endpoint, ":")
+	header, byHeader := strings.CutPrefix(string(l), string(ByHeader))
+	value := m.Key
+	if byHeader {
+		value, _ = m.Headers.Get(header)
+	}
+	isKnown := byHeader || l == ByKey || l == OneLane
+	isForeign := !Reads(endpoint, m)
+	switch {
+	case l == NoLanes:
+		return "", nil
+	case !isKnown:
+		return "", errors.New("the consumer's source does not report its lanes")
+	case isForeign && kind == "kafka":
+		return "", fmt.Errorf("the message's source is %q, not a partition of %s", m.Source, endpoint)
+	case isForeign && l != OneLane && value == nil:
+		return "", fmt.Errorf("the consumer orders messages by their %s, which this message lacks", l)
+	case kind == "kafka":
+		domain = strings.TrimPrefix(m.Source, "kafka:")
+	case kind == "memory" && l == OneLane:
+		return Named(endpoint, "all"), nil
+	case kind == "memory":
+		return Named(endpoint, string(value)), nil
+	}
+	switch {
+	case l == OneLane, kind == "kafka" && value == nil:
+		return domain, nil
+	case byHeader && value == nil:
+		return "", nil
+	}
+	return adapter.LaneName(domain, value), nil
+}
+
+// Named returns the lane of a message to which the user's own code has given this lane.
+func Named(endpoint, lane string) string {
+	if queue, inMemory := strings.CutPrefix(endpoint, "memory:"); inMemory && lane != "" {
+		return queue + "/" + lane
+	}
+	return lane
+}

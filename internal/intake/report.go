@@ -1,0 +1,78 @@
+// Package intake holds what a running consumer and an operator's replay must agree on: how the consumer
+// reads and orders messages, and how a replay's rows in the parked table are marked.
+package intake
+
+import (
+	"context"
+	"encoding/json"
+	"sync"
+	"time"
+)
+
+// Report is the content of driver.Instance.Intake. It is a stored format.
+type Report struct {
+	Source
+	// Longest is how long a handler's transaction can last after its claim.
+	Longest time.Duration `json:"longest_ns"`
+	// Polls, Unordered and DeadBlocks are from inbox.Parking.
+	Polls      bool `json:"polls,omitempty"`
+	Unordered  bool `json:"unordered,omitempty"`
+	DeadBlocks bool `json:"dead_blocks,omitempty"`
+	// Leases: a running handler holds its key by a lease, not by a transaction.
+	Leases bool `json:"leases,omitempty"`
+}
+
+// Source is the part of a Report that an adapter knows.
+type Source struct {
+	Lanes Lanes `json:"lanes,omitempty"`
+	// Framing is a kafka.Framing.
+	Framing   int  `json:"framing,omitempty"`
+	UnwrapSNS bool `json:"unwrap_sns,omitempty"`
+}
+
+// Leasing is implemented by a store for which Report.Leases is true.
+type Leasing interface{ LeasesKeys() }
+
+// Encode returns the stored form.
+func (r *Report) Encode() string {
+	text, err := json.Marshal(r)
+	if err != nil {
+		panic(err) // Strings and integers always marshal.
+	}
+	return string(text)
+}
+
+// Decode reports false for an instance of a release before 0.6.0.
+func Decode(text string) (r Report, ok bool) {
+	err := json.Unmarshal([]byte(text), &r)
+	return r, err == nil
+}
+
+type sourceKey struct{}
+
+// Ask returns the context for a call of broker.Describer, during which the adapter fills in s. A context passes
+// through users' wrappers, and needs no exported name.
+func Ask(ctx context.Context, s *Source) context.Context {
+	return context.WithValue(ctx, sourceKey{}, &question{answer: s})
+}
+
+type question struct {
+	mu       sync.Mutex
+	answered bool
+	answer   *Source
+}
+
+// Tell answers Ask. If a wrapper joins sources with different answers, the settings count as unknown.
+func Tell(ctx context.Context, s Source) {
+	q, asked := ctx.Value(sourceKey{}).(*question)
+	if !asked {
+		return
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.answered && *q.answer != s {
+		s = Source{}
+	}
+	q.answered = true
+	*q.answer = s
+}

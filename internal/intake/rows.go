@@ -1,0 +1,35 @@
+package intake
+
+import "regexp"
+
+// A replay stores each message as a carrier: a parked row without a business key. The consumer derives the key, and checks
+// the horizon, as for any such row. If the handler commits, the carrier is deleted. Otherwise the consumer discards it, with
+// its outcome as the error text, for the replay to count and delete. A message that becomes a dead letter moves to
+// a row under its own key, where a redelivery, a discard and an erasure find it.
+//
+// The error text of all these rows starts with the replay's label. These are stored formats.
+
+// ID names a replay. It has 12 hexadecimal digits.
+type ID string
+
+var labelled = regexp.MustCompile(`^replay ([0-9a-f]{12}): `)
+
+// IDOf returns the replay to which a row with this error text belongs, or "".
+func IDOf(errorText string) ID {
+	if match := labelled.FindStringSubmatch(errorText); match != nil {
+		return ID(match[1])
+	}
+	return ""
+}
+
+// Valid reports whether id has the right form.
+func (id ID) Valid() bool { return id != "" && IDOf(id.Label()) == id }
+
+// Label starts the error text of the replay's rows.
+func (id ID) Label() string { return "replay " + string(id) + ": " }
+
+// CarrierKey is the message key of the replay's carriers, which differ in their fingerprints. It has the form of column.Keyless.
+func (id ID) CarrierKey() string { return "invalid:" + string(id) + "00000000000000000000" }
+
+// Moved is the outcome of a carrier whose message has become a dead letter. The others are those of driver.Outcome.
+const Moved = "moved"
