@@ -82,6 +82,7 @@ func (a *Admin) undo(ctx context.Context, r *UndoRequest) (done Repaired, taken 
 		for page := range slices.Chunk(keys, pageSize) {
 			u.undoPage(ctx, page)
 		}
+		u.keepHorizons(ctx)
 		taken = u.taken
 		return errors.Join(u.refused...)
 	})

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/column"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 )
@@ -24,6 +25,7 @@ type undoing struct {
 	req     *UndoRequest
 	taken   []string
 	refused []error
+	hidden  []driver.Horizon // see sqlstore.HiddenHorizons
 }
 
 // keyRows is what the tables hold for one stored key.
@@ -67,6 +69,9 @@ func (u *undoing) undoPage(ctx context.Context, keys []string) {
 	u.tx.Keys += len(handled)
 	u.tx.Steps += u.count(ctx, "inbox_steps", ofUndoneKeys, all)
 	u.tx.OpenCalls += u.count(ctx, "inbox_steps", ofUndoneKeys+` and `+sqlstore.IsOpenCall, all)
+	if len(handled) > 0 && !u.req.DryRun {
+		u.send(ctx, sqlstore.HiddenHorizons(&u.hidden, `from @inbox as i {force-index primary} where `+ofUndoneKeys, u.args(handled)...))
+	}
 	for _, table := range []string{"inbox", "inbox_steps", "inbox_replays"} {
 		u.delete(ctx, table, ofUndoneKeys, handled)
 	}
@@ -76,6 +81,14 @@ func (u *undoing) undoPage(ctx context.Context, keys []string) {
 	}
 	u.delete(ctx, "inbox_parked", ofUndoneKeys+` and `+isUndoneDiscard, discarded)
 	u.delete(ctx, "inbox_starts", ofUndoneKeys, all)
+}
+
+// keepHorizons keeps earlier events that had the undone keys from running again. It comes last, because consumers
+// too lock horizons after keys.
+func (u *undoing) keepHorizons(ctx context.Context) {
+	for _, st := range sqlstore.KeepHorizons(u.hidden) {
+		u.send(ctx, st)
+	}
 }
 
 // refusal returns why a key cannot be undone, or nil.

@@ -124,10 +124,10 @@ func (a *claimAttempt) readReplaced(r *reader, expired []int) {
 // new. For the claims that are kept, it raises the horizons instead.
 func (b *batch) queueReplaced(q *roundTrip, released []int) {
 	var restored []string
-	var lost []driver.Horizon
+	replacements := sqlstore.Replacements{ForLease: b.startLease != nil}
 	for i, row := range b.replaced {
 		if b.kept[i] {
-			lost = sqlstore.LostHorizon(lost, &b.set.claims[i], row.horizon)
+			replacements.Add(&b.set.claims[i], row.horizon)
 		} else if slices.Contains(released, i) {
 			restored = append(restored, row.json)
 		}
@@ -135,5 +135,5 @@ func (b *batch) queueReplaced(q *roundTrip, released []int) {
 	if len(restored) > 0 {
 		b.store.queue(q, sqlRestore, restored)
 	}
-	b.store.queueAll(q, sqlstore.KeepHorizons(lost)...)
+	b.store.queueAll(q, replacements.Statements()...)
 }

@@ -102,3 +102,8 @@ func TestRedrive(t *testing.T) {
 	t.Parallel()
 	windowCases(t).Redrive(t)
 }
+
+func TestDeletedStandIn(t *testing.T) {
+	t.Parallel()
+	windowCases(t).DeletedStandIn(t)
+}

@@ -66,18 +66,18 @@ func (b *batch) readHorizons(ctx context.Context, claims []*driver.Claim) (sqlst
 
 // keepHorizons records the expired rows that the kept claims have replaced.
 func (b *batch) keepHorizons(ctx context.Context) error {
-	var lost []driver.Horizon
+	replacements := sqlstore.Replacements{ForLease: b.startLease != nil}
 	for i := range b.claims {
 		if c := &b.claims[i]; b.done[c.Entry] {
-			lost = sqlstore.LostHorizon(lost, &c.Claim, sqlstore.HorizonOf(b.replaced[c.Entry]))
+			replacements.Add(&c.Claim, sqlstore.HorizonOf(b.replaced[c.Entry]))
 		}
 	}
-	return b.exec(ctx, sqlstore.KeepHorizons(lost)...)
+	return b.exec(ctx, replacements.Statements()...)
 }
 
 const restoreRow = `update @inbox as i set status = $4, fingerprint = $5, message_id = $6, source = $7, position = $8,
 	event_time = {time $9}, worker = $10, trace_id = $11, attempts = $12, result = $13,
-	processed_at = {time $14}, expires_at = {time $15}, lease_until = null, token = null
+	processed_at = {time $14}, expires_at = {time $15}, lease_until = null
 	where ` + sqlstore.IsKey
 
 // releaseClaims deletes the rows of claims. If a claim replaced an expired row, it restores that row,

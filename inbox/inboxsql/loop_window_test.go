@@ -100,3 +100,8 @@ func TestRedrive(t *testing.T) {
 	t.Parallel()
 	eachWindowCase(t, func(t *testing.T, c *windowcases.Cases[*sql.Tx]) { c.Redrive(t) })
 }
+
+func TestDeletedStandIn(t *testing.T) {
+	t.Parallel()
+	eachWindowCase(t, func(t *testing.T, c *windowcases.Cases[*sql.Tx]) { c.DeletedStandIn(t) })
+}

@@ -400,8 +400,22 @@ func (s *Store) eraseResults(ctx context.Context, e *erasure, done *driver.Erase
 	return err
 }
 
+// keepHiddenHorizons raises the horizons for the rows that the next keys to be deleted stand in for.
+func (s *Store) keepHiddenHorizons(ctx context.Context, e *erasure) error {
+	where := e.older(e.keys, "i.processed_at")
+	rows := `from @inbox as i where ` + where.sql + ` order by i.tenant, i.consumer, i.message_key limit ` + where.arg(e.Limit)
+	var lost []driver.Horizon
+	if err := s.db.Read(ctx, HiddenHorizons(&lost, rows, where.args...)); err != nil || len(lost) == 0 {
+		return err
+	}
+	return s.write(ctx, KeepHorizons(lost)...)
+}
+
 // deleteKeys deletes keys with their steps, replays and crash marks.
 func (s *Store) deleteKeys(ctx context.Context, e *erasure, done *driver.Erased) (err error) {
+	if err := s.keepHiddenHorizons(ctx, e); err != nil {
+		return err
+	}
 	if done.Keys, err = s.changeKeys(ctx, "", e); err != nil {
 		return err
 	}

@@ -8,7 +8,6 @@ import (
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/column"
-	"github.com/ackafter/ackafter/inbox/internal/keychange"
 	"github.com/ackafter/ackafter/inbox/internal/partitions"
 )
 
@@ -20,8 +19,7 @@ import (
 //
 // An expired row that still exists is its own horizon, so a slow purge changes no outcome. If the
 // claim that replaced the row is released, the store restores the row. If the claim is kept, the
-// store raises the horizon by LostHorizon, unless the new row stands in for the old one. The old message is then
-// a conflict, and earlierRows gives its horizon.
+// store raises the horizon, unless the new row stands in for the old one: see standin.go.
 //
 // A horizon cannot tell a purged message from one that stayed unacked for longer than the retention
 // while later ones ran. So by default the consumer keeps such a message as a dead letter.
@@ -126,7 +124,9 @@ func checkHorizon(ctx context.Context, run Runner, read HorizonReader, c *driver
 	if err != nil {
 		return nil, err
 	}
-	writes := KeepHorizons(LostHorizon(nil, c, replaced))
+	var replacements Replacements
+	replacements.Add(c, replaced)
+	writes := replacements.Statements()
 	if set[p] == nil && p.Source != "" {
 		writes = append(writes, RegisterPartitions([]partitions.Partition{p}))
 	}
@@ -161,40 +161,7 @@ func HorizonOf(r *driver.Record) *driver.Horizon {
 	return &driver.Horizon{Consumer: r.Consumer, Source: r.Source, Position: r.Position, EventTime: r.EventTime}
 }
 
-// LostHorizon appends replaced, the horizon of an expired row or nil, to lost, unless the new row of claim c
-// stands in for it. Raising the horizon at each reuse of a key would make all such commits wait for one row.
-func LostHorizon(lost []driver.Horizon, c *driver.Claim, replaced *driver.Horizon) []driver.Horizon {
-	hasPlace := replaced != nil && (replaced.Position.Known || !replaced.EventTime.IsZero())
-	if !hasPlace || standsIn(c, replaced) {
-		return lost
-	}
-	return append(lost, *replaced)
-}
-
-// standsIn reports whether the row of c stops the message of the replaced row until it is purged, and then raises
-// the same horizon. A marker of a key change does not stop it.
-func standsIn(c *driver.Claim, replaced *driver.Horizon) bool {
-	window := partitions.Retention(c)
-	hasTimes := window > 0 && StorableTime(c.EventTime) && !replaced.EventTime.IsZero()
-	if !hasTimes || Text(c.Source) != replaced.Source || keychange.IsMarker(c.Worker) {
-		return false
-	}
-	// earlierRows needs half a window between the events. The rest is a margin, because the row's window is not exact.
-	return c.EventTime.Sub(replaced.EventTime) >= window/3*2
-}
-
-// earlierRows returns a horizon for the rows that had the key before stored, and that raised no horizon because of standsIn.
-// Their events are at least half a window older than that of stored. It returns nil if stored is nil or cannot stand in for a row.
-func earlierRows(stored *driver.Record) *driver.Horizon {
-	hasTimes := stored != nil && !stored.EventTime.IsZero() && !stored.ExpiresAt.IsZero()
-	if !hasTimes || keychange.IsMarker(stored.Worker) {
-		return nil
-	}
-	window := stored.ExpiresAt.Sub(stored.ProcessedAt)
-	return &driver.Horizon{Consumer: stored.Consumer, Source: stored.Source, EventTime: stored.EventTime.Add(-window / 2)}
-}
-
-// KeepHorizons returns the statements that record the result of LostHorizon, if any.
+// KeepHorizons returns the statements that record the horizons of rows that are gone without a purge, if any.
 func KeepHorizons(lost []driver.Horizon) []Statement {
 	if len(lost) == 0 {
 		return nil

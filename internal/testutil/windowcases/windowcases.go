@@ -20,7 +20,9 @@ import (
 // Store is what the cases need of a store.
 type Store[Tx any] interface {
 	inbox.Store[Tx]
+	driver.Eraser
 	driver.Inspector
+	driver.Leaser[Tx]
 	driver.ParkedAdmin
 	driver.Purger
 }
