@@ -17,6 +17,8 @@ type parkedHistory struct {
 	runsOutsideWindow bool
 	// unmarkedForAWindow: it has a valid key, and has had headerNoMarker for longer than the window.
 	unmarkedForAWindow bool
+	// suspected: it has column.HeaderMayHaveRun.
+	suspected bool
 
 	// The others matter only for a message that is or was a conflict.
 	foundBehindHorizon bool // it has headerBehindHorizon
@@ -69,7 +71,7 @@ func precautionFor(h parkedHistory) precaution {
 	switch {
 	case needsReview && !h.runsOutsideWindow:
 		return askOperator
-	case letDuplicatesPass, mayBeLateConflict:
+	case letDuplicatesPass, mayBeLateConflict, h.suspected:
 		return checkHorizon
 	}
 	return claimOnly

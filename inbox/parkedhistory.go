@@ -18,6 +18,7 @@ func (c *Consumer[Tx]) historyOf(t *task) parkedHistory {
 		claimsPreviousKey:  t.previous != nil,
 		runsOutsideWindow:  c.cfg.OnOutsideWindow == OutsideWindowProcess,
 		unmarkedForAWindow: t.hasKey() && isUnmarked && time.Since(unmarkedAt) > c.cfg.Retention,
+		suspected:          isSuspected(t.message),
 		foundBehindHorizon: wasBehindHorizon(t.message),
 		arrivedOnTime:      t.claim.EventTime.After(oldestOnTime),
 		redriven:           headerNumber(t.message, HeaderRedrives) > 0,

@@ -115,6 +115,9 @@ func (c *Consumer[Tx]) newParkedTask(row *driver.ParkedRecord, d *broker.Deliver
 			c.checkCorrected(t, row)
 		}
 	}
+	if isCorrected(m) {
+		t.claim.Worker += correctedLabel
+	}
 	t.claim.Lane = row.Lane
 	t.claim.Parked = row.Lease
 	needed := precautionFor(c.historyOf(t))

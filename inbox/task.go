@@ -184,6 +184,7 @@ func (t *task) parkedRow(r *parkRequest) driver.Parked {
 		p.Reason = t.row.Reason // Its next attempt has to know of the operator's retry too.
 	}
 	t.noteLateConflict(&p)
+	t.noteSuspectConflict(&p)
 	if r.state == driver.ParkedWaiting || r.reason == ReasonStored {
 		return p // It has not failed.
 	}

@@ -28,7 +28,7 @@ var ErrNotCorrectable = errors.New("the message cannot be corrected")
 // requests that it has recorded.
 //
 // If the original had no valid key, a discarded row stops its redelivery for Parking.DeadRetention. The action is then stored
-// under the new key, unless the key function is Go code.
+// under the new key, unless the key function is Go code. Correct also reads the consumer's other parked messages then, to find copies of it.
 //
 // The error wraps ErrNotCorrectable for another key, a conflict, and a message that is no dead letter or has changed
 // since it was read. Nothing is changed then.
@@ -64,6 +64,10 @@ func (a *Admin) correct(ctx context.Context, p *driver.ParkedRecord, body []byte
 	if err != nil {
 		return err
 	}
+	marks, err := a.markTwins(ctx, p)
+	if err != nil {
+		return err
+	}
 	ids := []int64{p.ID}
 	return a.write(ctx, func(run sqlstore.Runner) error {
 		if ok, err := sqlstore.LockDeadLetter(ctx, run, p); err != nil {
@@ -77,7 +81,7 @@ func (a *Admin) correct(ctx context.Context, p *driver.ParkedRecord, body []byte
 		if column.IsKeyless(p.MessageKey) {
 			statements = append(statements, leaveOriginalDiscarded(p, key)...)
 		}
-		return run(ctx, statements...)
+		return run(ctx, append(statements, marks...)...)
 	})
 }
 

@@ -137,3 +137,7 @@ func Keyless(hash []byte) string { return "invalid:" + hex.EncodeToString(hash[:
 
 // IsKeyless reports whether key is the name of a parked message that had no valid key.
 func IsKeyless(key string) bool { return keyless.MatchString(key) }
+
+// HeaderMayHaveRun is on a parked message whose event may have run with another key or fingerprint. The consumer
+// checks the horizon before it runs such a message.
+const HeaderMayHaveRun = "ackafter-may-have-run"

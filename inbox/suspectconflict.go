@@ -1,0 +1,38 @@
+package inbox
+
+import (
+	"strings"
+
+	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/column"
+)
+
+// A conflict is usually an event that has not run, so a retry runs it once the key has expired. Some rows of a key suggest
+// otherwise. The loop notes that in the parked message, because the row is gone by the time of such a retry.
+
+// correctedLabel follows the worker's name in the key's row of a corrected message. It is a stored format.
+const correctedLabel = " [corrected]"
+
+func isSuspected(m *broker.Message) bool {
+	_, found := m.Headers.Get(column.HeaderMayHaveRun)
+	return found
+}
+
+// noteSuspectConflict adds column.HeaderMayHaveRun to p, the row that parks t, if t is a conflict whose event may have run.
+func (t *task) noteSuspectConflict(p *driver.Parked) {
+	first := t.result.first
+	isDeadConflict := p.Reason == ReasonConflict && p.State == driver.ParkedDead && first != nil
+	if !isDeadConflict || isSuspected(p.Message) {
+		return
+	}
+	// A marker has the fingerprint of only the first event that the new release has handled with this previous key.
+	newReleaseMayHaveRunIt := isMarker(first) && t.previous == nil
+	mayHaveRunCorrected := strings.Contains(first.Worker, correctedLabel)
+	// This happens after a change of Config.Fingerprint.
+	isSameRecord := first.Position.Known && first.Position == t.claim.Position && first.Source == t.claim.Source
+	if newReleaseMayHaveRunIt || mayHaveRunCorrected || isSameRecord {
+		p.Message = withHeader(p.Message, column.HeaderMayHaveRun, "true")
+		p.NewHeaders = p.Message.Headers
+	}
+}
