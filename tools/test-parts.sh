@@ -19,7 +19,7 @@ set_part() {
 
   integration_test/failoverledger) part=failovers ;;
 
-  integration_test/swarm) part=swarm ;;
+  integration_test/swarm | inbox/internal/histories) part=swarm ;;
 
   *kill*:* | fatal_*:* | outage*:* | frozen_*:* | blackhole_*:* | disconnected_*:* | sqsnetwork_*:*) part=faults ;;
   cluster_*:* | publisher_*:* | unclean_*:* | storm_*:* | soak_*:*) part=faults ;;
