@@ -70,6 +70,7 @@ var boundaries = []boundary{
 	{[]string{"internal/kafka/..."}, []string{"broker"}, "the Kafka protocol code knows only messages"},
 	{[]string{"internal/adapter"}, []string{"broker", "internal/chans", "internal/retry", "internal/survived"}, "every adapter links it"},
 	{[]string{"internal/sourceflow"}, []string{"broker"}, "the loop and an adapter share it"},
+	{[]string{"internal/sqsmessage"}, []string{"broker", "internal/timestamp"}, "the SQS source and the command share it"},
 	{[]string{"internal/..."}, nil, "shared helpers know no broker"},
 	{[]string{"kafka/..."}, adapterLayer, adapterRule},
 	{[]string{"rabbitmq/..."}, adapterLayer, adapterRule},

@@ -12,7 +12,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/internal/adapter"
-	"github.com/ackafter/ackafter/internal/timestamp"
+	"github.com/ackafter/ackafter/internal/sqsmessage"
 )
 
 // The headers for system attributes. They cannot collide with a sender's attributes, whose names must
@@ -25,18 +25,6 @@ const (
 	HeaderDeadLetterFrom  = "AWS.DeadLetterQueueSourceArn" // of a message in a dead letter queue
 )
 
-// systemHeaders maps system attributes to headers, in the order of the headers.
-var systemHeaders = []struct {
-	attribute types.MessageSystemAttributeName
-	header    string
-}{
-	{types.MessageSystemAttributeNameMessageGroupId, HeaderGroupID},
-	{types.MessageSystemAttributeNameMessageDeduplicationId, HeaderDeduplicationID},
-	{types.MessageSystemAttributeNameSequenceNumber, HeaderSequenceNumber},
-	{types.MessageSystemAttributeNameAWSTraceHeader, HeaderTrace},
-	{types.MessageSystemAttributeNameDeadLetterQueueSourceArn, HeaderDeadLetterFrom},
-}
-
 // toEntry converts a received message.
 func (s *Source) toEntry(m *types.Message, now time.Time) *entry {
 	message := &broker.Message{ID: aws.ToString(m.MessageId), Source: s.name, Body: []byte(aws.ToString(m.Body))}
@@ -44,23 +32,13 @@ func (s *Source) toEntry(m *types.Message, now time.Time) *entry {
 		a := m.MessageAttributes[name]
 		message.Headers = append(message.Headers, broker.Header{Name: name, Value: attributeValue(&a)})
 	}
-	for _, h := range systemHeaders {
-		if v, ok := m.Attributes[string(h.attribute)]; ok {
-			message.Headers = append(message.Headers, broker.Header{Name: h.header, Value: []byte(v)})
-		}
-	}
+	sqsmessage.AddSystemAttributes(message, m.Attributes)
 	e := &entry{message: message, id: message.ID, handle: aws.ToString(m.ReceiptHandle), received: now}
-	if ms, err := strconv.ParseInt(m.Attributes[string(types.MessageSystemAttributeNameSentTimestamp)], 10, 64); err == nil {
-		message.Time = timestamp.OrZero(time.UnixMilli(ms))
-	}
 	if n, err := strconv.Atoi(m.Attributes[string(types.MessageSystemAttributeNameApproximateReceiveCount)]); err == nil && n > 0 {
 		e.attempt = n
 	}
-	if group, ok := m.Attributes[string(types.MessageSystemAttributeNameMessageGroupId)]; ok {
-		message.Key = []byte(group)
-		if s.fifo {
-			e.lane = adapter.LaneName(s.queue.name, []byte(group))
-		}
+	if s.fifo && message.Key != nil {
+		e.lane = adapter.LaneName(s.queue.name, message.Key)
 	}
 	restoreRest(message)
 	if s.cfg.UnwrapSNS {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/internal/cause"
+	"github.com/ackafter/ackafter/internal/sqsmessage"
 )
 
 // The limits of SQS for a message.
@@ -71,13 +72,13 @@ func (it *item) setBody(body []byte, r *rest) {
 	text := string(body)
 	switch {
 	case body == nil:
-		r.Body = bodyNil
+		r.Body = sqsmessage.BodyNil
 		text = placeholder
 	case len(body) == 0:
-		r.Body = bodyEmpty
+		r.Body = sqsmessage.BodyEmpty
 		text = placeholder
 	case !isText(body):
-		r.Body = bodyBase64
+		r.Body = sqsmessage.BodyBase64
 		text = base64.StdEncoding.EncodeToString(body)
 	}
 	it.MessageBody = &text
@@ -127,7 +128,7 @@ func (it *item) setHeaders(headers broker.Headers, r *rest) {
 		case fits[i] && len(it.MessageAttributes) < most:
 			it.MessageAttributes[h.Name] = newAttribute(h.Value)
 		default:
-			r.Headers = append(r.Headers, restHeader{Name: append(jsonBytes{}, h.Name...), Value: h.Value})
+			r.Headers = append(r.Headers, sqsmessage.RestHeader{Name: append(sqsmessage.JSONBytes{}, h.Name...), Value: h.Value})
 		}
 	}
 }
@@ -182,7 +183,7 @@ func (c *PublisherConfig) setGroup(it *item, m *broker.Message, fifo bool, r *re
 		it.MessageGroupId = &name
 	}
 	if len(m.Key) > 0 && name != string(m.Key) && (c.Group == nil || !c.Plain) {
-		key := jsonBytes(m.Key)
+		key := sqsmessage.JSONBytes(m.Key)
 		r.Key = &key
 	}
 	return nil
@@ -206,7 +207,7 @@ func (it *item) setRest(r *rest) error {
 	if r.empty() {
 		return nil
 	}
-	text, err := plainJSON(r)
+	text, err := sqsmessage.PlainJSON(r)
 	if err != nil {
 		return fmt.Errorf("write %s: %w", AttributeRest, err)
 	}
