@@ -22,7 +22,25 @@ A SOURCE or TARGET is one of
   rabbitmq:NAME            a stream (as a target: a queue or a stream)
   rabbitmq-exchange:NAME   an exchange, for targets only: the message's key is the routing key
   sqs:QUEUE                a queue by name, URL or ARN
-  file:PATH                JSON lines of "ackafter dead export --bodies"; - is standard input
+  file:PATH                JSON lines of "ackafter dead export --bodies", or a dump; - is standard input
+
+A dump is recognised by its content. It may be pretty-printed, or be several outputs in a row, of
+  kcat -C -t TOPIC -e -J
+  rpk topic consume TOPIC --offset :end --read-committed
+  ` + dumpRabbitMQ + `
+  aws sqs receive-message --queue-url URL --attribute-names All --message-attribute-names All
+Its messages get the key, headers, id, position and time that a consumer's source gives them. The
+last two tools do not name the queue, so pass --dump-queue. Offsets count a dump's messages from 1.
+A dump that has lost bytes is refused: rpk and jq replace binary data, and kcat -s decodes it.
+rpk does not tell an empty key or header value from none, and rabbitmqadmin writes a time in a
+header as a number. If each line of a file is only a JSON body, pass --plain-bodies.
+
+If the consumer's source sets Framing or UnwrapSNS, pass --kafka-framing or --sqs-unwrap-sns.
+Messages are then read as that source reads them, from files too. A copy to Kafka gets its frame
+back, and a copy to SQS its notification. A notification that was rebuilt has no signature.
+
+Kafka holds back a partition from the first record of a producer's open transaction. The commands
+name the offsets that they could not read yet; --json has them in "unread", and "complete" is false.
 
 Broker addresses and credentials:
   Kafka     --brokers or ` + environmentBrokers + `; with --kafka-sasl, ` + environmentKafkaUser + ` and

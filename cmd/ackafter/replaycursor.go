@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/internal/display"
@@ -60,15 +61,23 @@ func pairs(offsets map[int32]int64) string {
 	return strings.Join(all, ",")
 }
 
-// offsetCursor is the next offset of a stream, or line of a file.
+// offsetCursor is the next offset of a stream or of a file.
 type offsetCursor struct {
 	next  int64
 	until offsets
+	// since takes the place of next until a stream that starts at a time has delivered a message.
+	since time.Time
+}
+
+// begin moves the cursor to the first message of a stream's range.
+func (c *offsetCursor) begin(offset int64) {
+	c.next = offset
+	c.since = time.Time{}
 }
 
 func (c *offsetCursor) advance(d *broker.Delivery) {
-	if line, ok := d.Tag.(fileLine); ok {
-		c.next = int64(line) + 1
+	if entry, ok := d.Tag.(fileEntry); ok {
+		c.next = entry.offset + 1
 		return
 	}
 	c.next = d.Message.Position.Offset + 1
@@ -76,6 +85,9 @@ func (c *offsetCursor) advance(d *broker.Delivery) {
 
 func (c *offsetCursor) flags() string {
 	text := fmt.Sprintf("--from-offset %d", c.next)
+	if !c.since.IsZero() {
+		text = "--from-time " + c.since.UTC().Format(time.RFC3339Nano)
+	}
 	if c.until.set {
 		text += fmt.Sprintf(" --to-offset %d", c.until.one)
 	}

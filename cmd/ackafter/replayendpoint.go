@@ -2,7 +2,6 @@ package main
 
 import (
 	"cmp"
-	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
@@ -92,8 +91,10 @@ func (b *brokers) flags(command *cobra.Command) {
 	flags.StringVar(&b.rabbitmq, "rabbitmq-url", "", "`URL` of RabbitMQ, amqp://user:password@host/vhost (default: $"+environmentRabbitMQ+")")
 	flags.StringVar(&b.region, "sqs-region", "", "AWS `region` of the queue (default: from the AWS configuration)")
 	flags.StringVar(&b.endpoint, "sqs-endpoint", "", "base `URL` of an SQS server outside AWS")
-	flags.StringVar(&b.framing, "kafka-framing", "none", "the Framing of the consumer's Kafka source, a `name`: none, confluent, confluent-protobuf")
+	framing := newChoice(&b.framing, "none", "confluent", "confluent-protobuf")
+	flags.Var(framing, "kafka-framing", "the Framing of the consumer's Kafka source, a `name`: none, confluent, confluent-protobuf")
 	flags.BoolVar(&b.unwrapSNS, "sqs-unwrap-sns", false, "the consumer's SQS source sets UnwrapSNS")
+	complete(command, "kafka-framing", framing.choices...)
 	complete(command, "kafka-sasl", saslMechanisms...)
 }
 
@@ -107,15 +108,6 @@ func (b *brokers) kafkaSettings() ([]string, *kafka.Config, error) {
 	}
 	cfg, err := b.kafkaConfig()
 	return strings.Split(text, ","), cfg, err
-}
-
-// openRange opens a part of a topic. A nil span selects all of it.
-func (b *brokers) openRange(ctx context.Context, topic string, span *kafka.Span) (*kafka.Range, error) {
-	addresses, cfg, err := b.kafkaSettings()
-	if err != nil {
-		return nil, err
-	}
-	return kafka.OpenRange(ctx, addresses, topic, span, cfg)
 }
 
 // kafkaConfig returns the configuration with its TLS and SASL settings.

@@ -11,7 +11,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/internal/timeinput"
 	"github.com/ackafter/ackafter/kafka"
 	"github.com/ackafter/ackafter/rabbitmq"
@@ -26,7 +25,9 @@ type rangeFlags struct {
 	idle        time.Duration
 	plainBodies bool
 	where       []string
+	dumpQueue   string
 
+	conditions   []*condition
 	from, to     timeinput.Time
 	first, until offsets
 }
@@ -45,11 +46,13 @@ func newRangeFlags(command *cobra.Command) *rangeFlags {
 	flags := command.Flags()
 	flags.StringVar(&s.fromTime, "from-time", "", "start at this `time`: an age (90m, 7d), a date or a time (default: the oldest message)")
 	flags.StringVar(&s.toTime, "to-time", "", "end before this `time`, in the format of --from-time (default: the end when the command starts)")
-	flags.StringVar(&s.fromOffset, "from-offset", "", "start at this `offset` (in a file: line), or read only the listed partitions: 0=4711,3=12")
+	flags.StringVar(&s.fromOffset, "from-offset", "", "start at this `offset` (in a file: line; in a dump: message), or read only the listed partitions: 0=4711,3=12")
 	flags.StringVar(&s.toOffset, "to-offset", "", "end before this `offset`, in the format of --from-offset")
 	flags.IntVar(&s.limit, "limit", 0, "maximum `number` of messages (default: no limit; 10000 for an SQS queue)")
 	durationFlag(flags, &s.idle, "idle", defaultIdle, "stop reading a stream or queue after this long without a message; at least 2s")
 	flags.BoolVar(&s.plainBodies, "plain-bodies", false, "each line of the file is the JSON body of a message, as kcat writes them")
+	flags.StringArrayVar(&s.where, "where", nil, "select the messages that meet a `condition`: json:PATH=VALUE, header:NAME=VALUE, broker-key=VALUE; repeatable")
+	flags.StringVar(&s.dumpQueue, "dump-queue", "", "`name` of the RabbitMQ or SQS queue from which the file was dumped")
 	return s
 }
 
@@ -60,6 +63,12 @@ func (s *rangeFlags) check(command *cobra.Command, src endpoint) (err error) {
 	}
 	if s.plainBodies && src.kind != inFile {
 		return usagef("--plain-bodies is for files only")
+	}
+	if s.dumpQueue != "" && src.kind != inFile {
+		return usagef("--dump-queue is for files only")
+	}
+	if s.conditions, err = parseConditions(s.where); err != nil {
+		return err
 	}
 	if s.idle < 2*time.Second {
 		return usagef("--idle %v: must be at least 2s", s.idle)
@@ -156,70 +165,35 @@ func (s *rangeFlags) kafkaSpan(src endpoint, now time.Time) *kafka.Span {
 	return k
 }
 
-// replaySource is an open source of a replay.
-type replaySource struct {
-	source broker.Source
-	// parts are the partitions of a Kafka range.
-	parts []kafka.RangePart
-	// cursor tracks where to resume. It is nil if the source cannot be resumed.
-	cursor cursor
-	// notes are warnings for the user.
-	notes []string
-}
-
-// check validates a whole file before it is used, and does nothing for a broker. It calls each, unless
-// that is nil, for the selected messages, and adds the line to its error.
-func (r *replaySource) check(ctx context.Context, each func(*broker.Message) error) error {
-	if file, ok := r.source.(*fileRange); ok {
-		return file.scan(ctx, each)
-	}
-	return nil
-}
-
-// allNotes returns the notes, including those that arose while reading.
-func (r *replaySource) allNotes() []string {
-	if f, ok := r.source.(*fileRange); ok && f.discarded > 0 {
-		return append(r.notes, discardedNote(f.discarded))
-	}
-	return r.notes
-}
-
 // open opens the selected range of a source, within --timeout.
 func (s *rangeFlags) open(ctx context.Context, b *brokers, src endpoint, now time.Time) (*replaySource, error) {
 	return timed(ctx, b.p, func(ctx context.Context) (*replaySource, error) {
 		switch src.kind {
 		case onKafka:
-			return s.openKafka(ctx, b, src, now)
+			return b.openTopic(ctx, src.name, s.kafkaSpan(src, now), s.conditions)
 		case onRabbitMQ:
 			return s.openStream(ctx, b, src, now)
 		case onSQS:
 			return s.openSQS(ctx, b, src)
 		}
-		return s.openFile(b.p, src)
+		return s.openFile(b, src)
 	})
-}
-
-func (s *rangeFlags) openKafka(ctx context.Context, b *brokers, src endpoint, now time.Time) (*replaySource, error) {
-	source, err := b.openRange(ctx, src.name, s.kafkaSpan(src, now))
-	if err != nil {
-		return nil, err
-	}
-	parts := source.Parts()
-	return &replaySource{source: source, parts: parts, cursor: newKafkaCursor(parts), notes: goneNotes(src.name, parts)}, nil
 }
 
 // openSQS opens a queue. Its messages are received and then returned to it.
 func (s *rangeFlags) openSQS(ctx context.Context, b *brokers, src endpoint) (*replaySource, error) {
 	source, err := sqs.Open(ctx, src.name, &sqs.Config{
-		Region: b.region, Endpoint: b.endpoint, WaitTime: time.Second, Logger: b.p.logger(),
+		Region: b.region, Endpoint: b.endpoint, WaitTime: time.Second, UnwrapSNS: b.unwrapSNS, Logger: b.p.logger(),
 	})
 	if err != nil {
 		return nil, err
 	}
-	return &replaySource{source: source, notes: []string{
+	input := newReplaySource(b, &queueRange{Source: source, idle: s.idle}, s.conditions)
+	input.notes = []string{
 		"Each message was received and given back, which SQS counts as one more receive, or two: a queue with a redrive " +
 			"policy moves a message away when it reaches maxReceiveCount. While the command ran, nobody else got them.",
-	}}, nil
+	}
+	return input, nil
 }
 
 func (s *rangeFlags) openStream(ctx context.Context, b *brokers, src endpoint, now time.Time) (*replaySource, error) {
@@ -245,5 +219,8 @@ func (s *rangeFlags) openStream(ctx context.Context, b *brokers, src endpoint, n
 		until = s.until.one
 	}
 	r := &streamRange{source: source, name: src.name, first: s.first.one, until: until, last: -1, idle: s.idle}
-	return &replaySource{source: r, cursor: &offsetCursor{next: s.first.one, until: s.until}}, nil
+	r.cursor = &offsetCursor{next: s.first.one, until: s.until, since: begin.Time}
+	input := newReplaySource(b, r, s.conditions)
+	input.cursor = r.cursor
+	return input, nil
 }

@@ -1,13 +1,13 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"math"
 	"os"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,15 +16,28 @@ import (
 	"github.com/ackafter/ackafter/internal/display"
 )
 
-// fileRange is a file of JSON lines, read as a range of messages.
+// messageReader reads the messages of a file in one format.
+type messageReader interface {
+	// next returns the next message whose offset is at least first and less than until, or io.EOF. It returns
+	// nil for a message that was discarded.
+	next(first, until int64) (*broker.Message, error)
+	// offset and place locate the last message or error: for --from-offset, and in words.
+	offset() int64
+	place() string
+	// consumed returns the number of bytes read.
+	consumed() int64
+}
+
+// fileRange is a file of JSON lines or a dump, read as a range of messages.
 type fileRange struct {
 	file         io.ReadCloser
-	lines        *lineReader // nil before the first read
-	parse        func(line []byte) (*broker.Message, error)
+	reader       messageReader // nil before the first read
+	flags        *rangeFlags
+	brokers      *brokers
 	path         string
-	line         int64 // the last line that was read
-	first, until int64 // lines
+	first, until int64 // offsets
 	discarded    int64 // skipped lines of discarded messages
+	formatNotes  noteSet
 	failed       error // the error that ended reading, for the next call
 
 	done, total atomic.Int64 // bytes
@@ -35,20 +48,20 @@ type fileRange struct {
 
 var _ broker.Range = (*fileRange)(nil)
 
-// fileLine is the tag of a delivery.
-type fileLine int64
+// fileEntry is the tag of a delivery.
+type fileEntry struct {
+	offset int64
+	stored *broker.Message // with the layers that it has in the file
+}
 
-// openFile opens the selected lines of a file.
-func (s *rangeFlags) openFile(p *program, src endpoint) (*replaySource, error) {
-	r := &fileRange{path: src.name, first: s.first.one, until: math.MaxInt64, parse: parseExported}
-	if s.plainBodies {
-		r.parse = parsePlain
-	}
+// openFile opens the selected part of a file.
+func (s *rangeFlags) openFile(b *brokers, src endpoint) (*replaySource, error) {
+	r := &fileRange{path: src.name, first: s.first.one, until: math.MaxInt64, flags: s, brokers: b}
 	if s.until.set {
 		r.until = s.until.one
 	}
 	if src.name == "-" {
-		r.file = io.NopCloser(p.stdin)
+		r.file = io.NopCloser(b.p.stdin)
 		r.path = "standard input"
 	} else {
 		f, err := os.Open(src.name)
@@ -60,7 +73,22 @@ func (s *rangeFlags) openFile(p *program, src endpoint) (*replaySource, error) {
 		}
 		r.file = f
 	}
-	return &replaySource{source: r, cursor: &offsetCursor{next: max(s.first.one, 1), until: s.until}}, nil
+	input := newReplaySource(b, r, s.conditions)
+	input.cursor = &offsetCursor{next: max(s.first.one, 1), until: s.until}
+	if len(s.conditions) == 0 {
+		input.source = r
+	}
+	return input, nil
+}
+
+// newReader recognises the format of a file.
+func (r *fileRange) newReader(file io.Reader) messageReader {
+	lines := newLineReader(file)
+	isDump := lines.startsDump()
+	if isDump && !r.flags.plainBodies {
+		return &dumpReader{scanner: objectScanner{text: lines.text}, queue: r.flags.dumpQueue, notes: &r.formatNotes}
+	}
+	return &lineMessages{lines: lines, plainBodies: r.flags.plainBodies, isDump: isDump, notes: &r.formatNotes}
 }
 
 // check parses the whole range and goes back to its start.
@@ -71,14 +99,16 @@ func (r *fileRange) check(ctx context.Context) error { return r.scan(ctx, nil) }
 func (r *fileRange) scan(ctx context.Context, each func(*broker.Message) error) (err error) {
 	input := r.file
 	file, isFile := input.(*os.File)
-	if !isFile || r.total.Load() == 0 {
+	if buffered, ok := input.(temporaryFile); ok {
+		file = buffered.File
+	} else if !isFile || r.total.Load() == 0 {
 		if file, err = os.CreateTemp("", "ackafter-replay-"); err != nil {
 			return fmt.Errorf("buffer %s: %w", r.path, err)
 		}
 		_ = os.Remove(file.Name()) // Where the system allows it, not even a crash leaves bodies behind.
 		defer func() { _ = input.Close() }()
 		r.file = temporaryFile{file}
-		r.lines = newLineReader(io.TeeReader(input, file))
+		r.reader = r.newReader(io.TeeReader(input, file))
 	}
 	for err == nil {
 		var ds []*broker.Delivery
@@ -87,14 +117,13 @@ func (r *fileRange) scan(ctx context.Context, each func(*broker.Message) error) 
 			continue
 		}
 		if err := each(ds[0].Message); err != nil {
-			return fmt.Errorf("%s, line %d: %w", r.path, r.line, err)
+			return r.locate(err)
 		}
 	}
 	if !errors.Is(err, io.EOF) {
 		return fmt.Errorf("%w\nnothing was published", err)
 	}
-	r.lines = nil
-	r.line = 0
+	r.reader = nil
 	r.discarded = 0
 	r.failed = nil
 	r.done.Store(0)
@@ -136,46 +165,40 @@ var neverLost = context.Background()
 
 // next reads the next message.
 func (r *fileRange) next() (*broker.Delivery, error) {
-	if r.lines == nil {
-		r.lines = newLineReader(r.file)
+	if r.reader == nil {
+		r.reader = r.newReader(r.file)
 	}
-	for r.line+1 < r.until {
-		raw, err := r.lines.next()
-		if errors.Is(err, io.EOF) {
-			break
-		} else if err != nil {
-			return nil, fmt.Errorf("%s, line %d: %w", r.path, r.line+1, err)
-		}
-		r.line++
-		r.done.Add(int64(len(raw)))
-		text, err := r.lines.check(raw)
-		isBlank := err == nil && len(bytes.TrimSpace(text)) == 0
-		if r.line < r.first || isBlank {
-			continue
-		}
-		var m *broker.Message
-		if err == nil {
-			m, err = r.parse(text)
-		}
-		if err != nil {
-			return nil, fmt.Errorf("%s, line %d: %w", r.path, r.line, err)
-		}
-		if m == nil {
+	for {
+		m, err := r.reader.next(r.first, r.until)
+		r.done.Store(r.reader.consumed())
+		switch {
+		case errors.Is(err, io.EOF):
+			r.done.Store(max(r.total.Load(), r.done.Load()))
+			r.total.Store(r.done.Load())
+			return nil, io.EOF
+		case err != nil:
+			return nil, r.locate(err)
+		case m == nil:
 			r.discarded++
 			continue
 		}
-		d := broker.NewDelivery(neverLost, m, "", noSettler{})
-		d.Tag = fileLine(r.line)
+		d := broker.NewDelivery(neverLost, r.brokers.asConsumed(m), "", noSettler{})
+		d.Tag = fileEntry{offset: r.reader.offset(), stored: m}
 		return d, nil
 	}
-	r.done.Store(max(r.total.Load(), r.done.Load()))
-	r.total.Store(r.done.Load())
-	return nil, io.EOF
 }
 
-// discardedNote reports the lines that were skipped because they have no content.
-func discardedNote(n int64) string {
-	return "Left out of the file, as they were discarded and have no content any more: " + display.Plural(n, "message") + "."
+// locate adds the place of the last message to an error.
+func (r *fileRange) locate(err error) error {
+	return fmt.Errorf("%s, %s: %w", r.path, r.reader.place(), err)
+}
+
+func (r *fileRange) notes() []string {
+	notes := slices.Clone(r.formatNotes)
+	if r.discarded > 0 {
+		notes.add("Left out of the file, as they were discarded and have no content any more: " + display.Plural(r.discarded, "message") + ".")
+	}
+	return notes
 }
 
 // Progress implements broker.Range. It counts bytes.

@@ -6,27 +6,26 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
-	"strconv"
-	"strings"
+	"regexp"
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/display"
-	"github.com/ackafter/ackafter/internal/jsontext"
 	"github.com/ackafter/ackafter/internal/timestamp"
 )
 
 // The line formats of replay files, see docs/replay.md. Errors name fields and never quote
 // a value, as those of encoding/json may.
 
-var errNoContent = errors.New(`has no content: export with "ackafter dead export --bodies", or pass --plain-bodies if each line is a message's body`)
+// tableOpening matches the first line of the formats of rabbitmqadmin and aws that are not JSON.
+var tableOpening = regexp.MustCompile(`^(\+?---|[┌╭]|\|? *(routing_key|payload_bytes)\b|MESSAGES\t|(- )?Messages:)`)
 
 func checkSyntax(line []byte) error {
 	if json.Valid(line) {
 		return nil
 	}
 	switch trimmed := bytes.TrimSpace(line); {
+	case tableOpening.Match(trimmed):
+		return fmt.Errorf("starts a table or a text listing, which does not keep headers and exact bodies; dump the messages as JSON:\n  %s\n  %s", dumpRabbitMQ, dumpSQS)
 	case string(trimmed) == "[":
 		return errors.New("starts a JSON array: convert the file to one message per line with jq -c '.[]'")
 	case bytes.Contains(trimmed, []byte("}\r{")):
@@ -39,19 +38,47 @@ func checkSyntax(line []byte) error {
 	return fmt.Errorf("is not a JSON object: syntax error near byte %d; each line must hold one whole message, as jq -c writes it", offset)
 }
 
-// parsePlain returns the message whose body is the line.
-func parsePlain(line []byte) (*broker.Message, error) {
-	if err := checkSyntax(line); err != nil {
-		return nil, err
-	}
+// parsePlain returns the message whose body is the line, which is valid JSON.
+func parsePlain(line []byte, notes *noteSet) (*broker.Message, error) {
 	top, _ := field{raw: line}.object() // Any other JSON value has no members, and can be a body too.
 	switch {
 	case top.has("message_key") && top.has("parked_at"):
 		return nil, errors.New(`is a line of "ackafter dead export": leave out --plain-bodies`)
 	case top.has("topic") && top.has("offset") && top.has("tstype") && top.has("payload"):
-		return nil, errors.New("is an envelope of kcat -J, not a body: run kcat without -J")
+		return nil, errors.New("is an envelope of kcat -J, not a body: leave out --plain-bodies, which is for kcat without -J")
+	}
+	if format := envelopeFormat(line, top); format != "" {
+		notes.add(fmt.Sprintf("WARNING: the file looks like output of %q, and --plain-bodies takes each whole envelope as a body. "+
+			"Leave the flag out to read the messages inside.", format))
 	}
 	return &broker.Message{Body: bytes.Clone(line)}, nil
+}
+
+// envelopeFormat names the command that seems to have written a line, or returns "".
+func envelopeFormat(line []byte, top jsonObject) string {
+	if whole := (field{raw: bytes.TrimSpace(line)}); whole.opens('[') {
+		if list, _ := whole.array(); len(list) > 0 {
+			top, _ = field{raw: list[0]}.object()
+		}
+	}
+	if top.has("content") && readContent(top.get("content"), new(broker.Message)) == nil {
+		return "ackafter dead export"
+	}
+	return string(toolOf(top))
+}
+
+// noContent explains a line without content. It suggests --plain-bodies only if the line may be a body.
+func noContent(top jsonObject) error {
+	const export = `has no content: export with "ackafter dead export --bodies"`
+	switch tool := toolOf(top); {
+	case tool != "":
+		return fmt.Errorf("is output of %q, but the file does not begin as a dump: put the dump into a file of its own", tool)
+	case top.has("message_key") && top.has("parked_at"):
+		return errors.New(export)
+	case resemblesEnvelope(top):
+		return errors.New(`has no content, and looks like an envelope of an unknown tool: see "ackafter replay --help" for the formats of files`)
+	}
+	return errors.New(export + ", or pass --plain-bodies if each line is a message's body")
 }
 
 // parseExported returns the message of an export line; nil if it was discarded.
@@ -68,7 +95,7 @@ func parseExported(line []byte) (*broker.Message, error) {
 		return nil, nil
 	}
 	if top.get("content").isNull() {
-		return nil, errNoContent
+		return nil, noContent(top)
 	}
 	for _, name := range []string{"body", "headers", "broker_key"} {
 		if top.has(name) {
@@ -90,12 +117,10 @@ func readOrigin(top jsonObject, m *broker.Message) error {
 		return err
 	}
 	if f := top.get("position"); !f.isNull() {
-		// Data frame tools write 7 as 7.0, and some JSON encoders as "7".
-		offset, err := strconv.ParseInt(strings.TrimSuffix(strings.Trim(string(f.raw), `"`), ".0"), 10, 64)
-		if err != nil {
-			return f.errorf("must be a whole number")
+		m.Position.Known = true
+		if err := f.integer(&m.Position.Offset); err != nil {
+			return err
 		}
-		m.Position = broker.At(offset)
 	}
 	if f := top.get("message_time"); !f.isNull() {
 		if m.Time, err = timestamp.Parse(at); err != nil {
@@ -139,94 +164,4 @@ func readHeaders(f field, m *broker.Message) error {
 		m.Headers = append(m.Headers, h)
 	}
 	return nil
-}
-
-// field is a valid JSON value with its path in the line. raw is nil if it is absent.
-type field struct {
-	path string
-	raw  json.RawMessage
-}
-
-func (f field) isNull() bool { return f.raw == nil || string(f.raw) == "null" }
-
-func (f field) errorf(format string, args ...any) error {
-	if f.path == "" {
-		return fmt.Errorf(format, args...)
-	}
-	return fmt.Errorf("field %s %s", display.Printable(display.Shortened(f.path, errorLimit)), fmt.Sprintf(format, args...))
-}
-
-// text reads a string. Unlike encoding/json it does not replace a lone surrogate, which
-// would change the message's key.
-func (f field) text(into *string) error {
-	if f.isNull() {
-		return nil
-	}
-	if f.raw[0] != '"' {
-		return f.errorf("must be a string")
-	}
-	text, rule := jsontext.AppendUnescaped(nil, f.raw[1:len(f.raw)-1])
-	if rule != "" {
-		return f.errorf("%s", rule)
-	}
-	*into = string(text)
-	return nil
-}
-
-// bytes reads what newContent writes.
-func (f field) bytes(into *[]byte) error {
-	if f.isNull() {
-		return nil
-	}
-	forms, err := f.object("text", "base64")
-	text := forms.get("text")
-	base64 := forms.get("base64")
-	switch {
-	case err != nil || text.isNull() == base64.isNull():
-		return f.errorf(`must be {"text": "..."}, {"base64": "..."} or null; jq converts a JSON value with {text: tojson}`)
-	case base64.isNull():
-		var s string
-		err = text.text(&s)
-		*into = []byte(s)
-	case json.Unmarshal(base64.raw, into) != nil:
-		err = base64.errorf("must be standard base64 with padding")
-	}
-	return err
-}
-
-// jsonObject holds the members of an object by their names in lower case.
-type jsonObject struct {
-	path    string
-	members map[string]json.RawMessage
-}
-
-func (o jsonObject) has(name string) bool { return o.members[name] != nil }
-
-func (o jsonObject) get(name string) field {
-	return field{strings.TrimPrefix(o.path+"."+name, "."), o.members[name]}
-}
-
-// object reads an object without repeated names. If names are given, it allows no others.
-func (f field) object(names ...string) (jsonObject, error) {
-	o := jsonObject{path: f.path, members: map[string]json.RawMessage{}}
-	decoder := json.NewDecoder(bytes.NewReader(f.raw))
-	if first, err := decoder.Token(); err != nil || first != json.Delim('{') {
-		return o, f.errorf("is not a JSON object")
-	}
-	for decoder.More() {
-		var value json.RawMessage
-		token, err := decoder.Token()
-		if err != nil || decoder.Decode(&value) != nil {
-			return o, f.errorf("is not a JSON object")
-		}
-		name := strings.ToLower(fmt.Sprint(token))
-		switch {
-		case o.has(name):
-			return o, o.get(name).errorf("is repeated")
-		case len(names) > 0 && !slices.Contains(names, name):
-			return o, o.get(name).errorf("is unknown; valid fields are %s", quotedList(names))
-		}
-		o.members[name] = value
-	}
-	return o, nil
 }

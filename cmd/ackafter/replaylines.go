@@ -22,6 +22,7 @@ const (
 
 var (
 	errLongLine = fmt.Errorf("is longer than %d bytes", maxLine)
+	errNotUTF8  = errors.New("is not UTF-8: convert the file, for example with iconv -f CP1252 -t UTF-8")
 	errZeroByte = errors.New("holds a zero byte, as in UTF-32 or binary data: convert the file to UTF-8")
 )
 
@@ -82,7 +83,7 @@ func (r *lineReader) check(line []byte) ([]byte, error) {
 	case bytes.IndexByte(line, 0) >= 0:
 		return nil, errZeroByte
 	case !utf8.Valid(line):
-		return nil, errors.New("is not UTF-8: convert the file, for example with iconv -f CP1252 -t UTF-8")
+		return nil, errNotUTF8
 	case r.utf16 && bytes.ContainsRune(line, utf8.RuneError):
 		return nil, errors.New("is not valid UTF-16, or holds U+FFFD: convert the file to UTF-8")
 	}

@@ -182,11 +182,11 @@ func (r *rewind) planOf(ctx context.Context, planner *consumerPlanner, view *rew
 			part.To.Offsets[o.Partition] = o.Committed
 		}
 	}
-	source, err := timed(ctx, r.program, func(ctx context.Context) (*kafka.Range, error) { return r.b.openRange(ctx, r.src.name, part) })
+	source, err := timed(ctx, r.program, func(ctx context.Context) (*replaySource, error) { return r.b.openTopic(ctx, r.src.name, part, nil) })
 	if err != nil {
 		return nil, err
 	}
-	plan, err = r.plan(ctx, planner, &replaySource{source: source, parts: source.Parts()}, &rangeFlags{}, r.consumer.samples)
+	plan, err = r.plan(ctx, planner, source, &rangeFlags{}, r.consumer.samples)
 	if plan != nil {
 		plan.source = r.src.text
 	}

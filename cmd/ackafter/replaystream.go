@@ -21,6 +21,7 @@ type streamRange struct {
 	until  int64 // the first offset after the range
 	last   int64 // the last offset returned; -1: none
 	idle   time.Duration
+	cursor *offsetCursor
 	ended  bool
 	done   atomic.Int64
 }
@@ -65,6 +66,9 @@ func (r *streamRange) take(ctx context.Context, ds []*broker.Delivery) ([]*broke
 			r.ended = true
 		case at.Offset < r.first || at.Offset <= r.last: // The start of a chunk, or a redelivery after a reconnect.
 		default:
+			if r.last < 0 {
+				r.cursor.begin(at.Offset)
+			}
 			r.last = at.Offset
 			r.done.Add(1)
 			wanted = append(wanted, d)

@@ -1,0 +1,192 @@
+package main
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+	"slices"
+	"unicode/utf8"
+
+	"github.com/ackafter/ackafter/broker"
+)
+
+// dumpTool is a broker's tool whose output can be a replay file.
+type dumpTool string
+
+const (
+	byKcat          dumpTool = "kcat -J"
+	byRpk           dumpTool = "rpk topic consume"
+	byRabbitmqadmin dumpTool = "rabbitmqadmin get"
+	byAWS           dumpTool = "aws sqs receive-message"
+)
+
+// The commands whose output keeps every byte.
+const (
+	dumpKafka    = "ackafter replay run kafka:TOPIC --to file:PATH"
+	dumpRabbitMQ = "rabbitmqadmin -f raw_json get queue=NAME count=1000 ackmode=ack_requeue_true encoding=base64"
+	dumpSQS      = "aws sqs receive-message --queue-url URL --max-number-of-messages 10 --attribute-names All --message-attribute-names All --output json"
+)
+
+// toolOf returns the tool that has written an object, or "".
+func toolOf(o jsonObject) dumpTool {
+	isRecord := o.has("topic") && o.has("partition") && o.has("offset")
+	switch {
+	case o.has("content"): // An export line may have any other field.
+		return ""
+	case isRecord && o.hasAny("payload", "tstype"):
+		return byKcat
+	case isRecord && o.has("timestamp"):
+		return byRpk
+	case o.has("routing_key") && o.hasAny("payload_encoding", "payload_bytes"):
+		return byRabbitmqadmin
+	case isSQSMessage(o), isSQSResponse(o):
+		return byAWS
+	}
+	return ""
+}
+
+// resemblesEnvelope reports whether an object of an unknown format seems to wrap a body.
+func resemblesEnvelope(o jsonObject) bool {
+	hasBody := o.hasAny("payload", "value", "body", "message")
+	hasMetadata := o.hasAny("topic", "partition", "offset", "key", "headers", "routing_key", "properties", "messageid", "receipthandle")
+	wrapsOne := hasBody && hasMetadata
+	return wrapsOne || o.hasAny("messages", "records")
+}
+
+// sniffLimit is how much of a file's first object startsDump reads.
+const sniffLimit = 8 << 20
+
+// dumpOpening matches the first member that each tool writes.
+var dumpOpening = regexp.MustCompile(`^\{\s*"(topic|payload_bytes|exchange|Messages|MessageId)"`)
+
+// startsDump reports whether a file is a dump. It consumes nothing.
+func (r *lineReader) startsDump() bool {
+	var head bytes.Buffer
+	scanner := objectScanner{text: bufio.NewReader(io.TeeReader(io.LimitReader(r.text, sniffLimit), &head))}
+	raw, err := scanner.next()
+	holdsNothing := errors.Is(err, io.EOF) && head.Len() < sniffLimit
+	r.text = bufio.NewReaderSize(io.MultiReader(&head, r.text), lineChunk)
+	first, malformed := field{raw: raw}.object()
+	if err != nil || malformed != nil {
+		return holdsNothing || dumpOpening.Match(raw)
+	}
+	return toolOf(first) != ""
+}
+
+// dumpReader reads the messages of a dump. Its offsets count messages, because a line may hold many.
+type dumpReader struct {
+	scanner objectScanner
+	queue   string            // of --dump-queue
+	pending []json.RawMessage // the rest of a response of SQS
+	number  int64             // of the current message
+	notes   *noteSet
+}
+
+func (d *dumpReader) offset() int64   { return d.number }
+func (d *dumpReader) consumed() int64 { return d.scanner.consumed }
+
+func (d *dumpReader) place() string {
+	return fmt.Sprintf("line %d, message %d", d.scanner.line, d.number)
+}
+
+func (d *dumpReader) next(first, until int64) (*broker.Message, error) {
+	for d.number+1 < until {
+		d.number++
+		raw, o, err := d.envelope()
+		if err != nil {
+			return nil, err
+		}
+		if d.number >= first {
+			return d.parse(raw, o)
+		}
+	}
+	return nil, io.EOF
+}
+
+// envelope returns the object of the next message.
+func (d *dumpReader) envelope() ([]byte, jsonObject, error) {
+	for len(d.pending) == 0 {
+		raw, err := d.scanner.next()
+		if err != nil {
+			return nil, jsonObject{}, err
+		}
+		if !json.Valid(raw) {
+			return nil, jsonObject{}, errors.New("is not valid JSON: the file was cut or edited; dump the messages again")
+		}
+		o, err := field{raw: raw}.object()
+		if err != nil || !isSQSResponse(o) {
+			return raw, o, err
+		}
+		if d.pending, err = o.get("messages").array(); err != nil {
+			return nil, o, err
+		}
+	}
+	raw := d.pending[0]
+	d.pending = d.pending[1:]
+	o, err := field{raw: raw}.object()
+	return raw, o, err
+}
+
+func (d *dumpReader) parse(raw []byte, o jsonObject) (m *broker.Message, err error) {
+	tool := toolOf(o)
+	if tool != byKcat && !utf8.Valid(raw) { // Only kcat writes binary data as it is.
+		return nil, errNotUTF8
+	}
+	var command string
+	switch {
+	case tool == byKcat:
+		command = dumpKafka
+		m, err = d.parseKcat(o)
+	case tool == byRpk:
+		command = dumpKafka
+		m, err = d.parseRpk(o)
+	case tool == byRabbitmqadmin:
+		command = dumpRabbitMQ
+		m, err = d.parseRabbitMQ(o)
+	case tool == byAWS:
+		command = dumpSQS
+		m, err = d.parseSQS(o)
+	case o.has("content"):
+		return parseExported(raw)
+	default:
+		return nil, errors.New("lacks fields that the tool writes for every message: use the tool's output unchanged")
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w\nthis command writes a complete dump: %s", tool, err, command)
+	}
+	return m, nil
+}
+
+// queueSource returns the Source of a message of a queue.
+func (d *dumpReader) queueSource(kind endpointKind, queue string) string {
+	if queue == "" {
+		d.notes.add("The dump does not name its queue, so messages have no source. Pass --dump-queue NAME to give them one.")
+		return ""
+	}
+	return string(kind) + ":" + queue
+}
+
+// exactBytes reads a string that no length or checksum protects. It leaves into nil for null.
+func (f field) exactBytes(into *[]byte) error {
+	if err := f.textBytes(into); err != nil {
+		return err
+	}
+	// Binary data that is still invalid UTF-8 was not converted, and may hold U+FFFD by chance.
+	if utf8.Valid(*into) && bytes.ContainsRune(*into, utf8.RuneError) {
+		return f.errorf("holds U+FFFD, which rpk, jq and editors write in place of bytes that are not UTF-8: those bytes are lost")
+	}
+	return nil
+}
+
+// noteSet holds notes for the user, each once.
+type noteSet []string
+
+func (s *noteSet) add(note string) {
+	if !slices.Contains(*s, note) {
+		*s = append(*s, note)
+	}
+}

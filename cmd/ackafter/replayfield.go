@@ -1,0 +1,152 @@
+package main
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/ackafter/ackafter/internal/display"
+	"github.com/ackafter/ackafter/internal/jsontext"
+)
+
+// field is a valid JSON value with its path in the line. raw is nil if it is absent.
+type field struct {
+	path string
+	raw  json.RawMessage
+}
+
+func (f field) isNull() bool { return f.raw == nil || string(f.raw) == "null" }
+
+// opens reports whether the value begins with a bracket.
+func (f field) opens(bracket byte) bool { return len(f.raw) > 0 && f.raw[0] == bracket }
+
+func (f field) errorf(format string, args ...any) error {
+	if f.path == "" {
+		return fmt.Errorf(format, args...)
+	}
+	return fmt.Errorf("field %s %s", display.Printable(display.Shortened(f.path, errorLimit)), fmt.Sprintf(format, args...))
+}
+
+// text reads a string. Unlike encoding/json it does not replace a lone surrogate, which
+// would change the message's key.
+func (f field) text(into *string) error {
+	if f.isNull() {
+		return nil
+	}
+	if f.raw[0] != '"' {
+		return f.errorf("must be a string")
+	}
+	text, rule := jsontext.AppendUnescaped(nil, f.raw[1:len(f.raw)-1])
+	if rule != "" {
+		return f.errorf("%s", rule)
+	}
+	*into = string(text)
+	return nil
+}
+
+// textBytes is text for bytes. It leaves into nil for null.
+func (f field) textBytes(into *[]byte) error {
+	if f.isNull() {
+		return nil
+	}
+	var text string
+	err := f.text(&text)
+	*into = []byte(text)
+	return err
+}
+
+func (f field) base64(into *[]byte) error {
+	if json.Unmarshal(f.raw, into) != nil {
+		return f.errorf("must be standard base64 with padding")
+	}
+	return nil
+}
+
+// integer reads a whole number. Data frame tools write 7 as 7.0, and some JSON encoders as "7".
+func (f field) integer(into *int64) error {
+	if f.isNull() {
+		return nil
+	}
+	n, err := strconv.ParseInt(strings.TrimSuffix(strings.Trim(string(f.raw), `"`), ".0"), 10, 64)
+	if err != nil {
+		return f.errorf("must be a whole number")
+	}
+	*into = n
+	return nil
+}
+
+// array returns the elements of an array, and none for null.
+func (f field) array() (list []json.RawMessage, err error) {
+	if !f.isNull() && json.Unmarshal(f.raw, &list) != nil {
+		return nil, f.errorf("must be an array")
+	}
+	return list, nil
+}
+
+// bytes reads what newContent writes.
+func (f field) bytes(into *[]byte) error {
+	if f.isNull() {
+		return nil
+	}
+	forms, err := f.object("text", "base64")
+	text := forms.get("text")
+	base64 := forms.get("base64")
+	switch {
+	case err != nil || text.isNull() == base64.isNull():
+		return f.errorf(`must be {"text": "..."}, {"base64": "..."} or null; jq converts a JSON value with {text: tojson}`)
+	case base64.isNull():
+		return text.textBytes(into)
+	}
+	return base64.base64(into)
+}
+
+// jsonObject holds the members of an object by their names in lower case.
+type jsonObject struct {
+	path    string
+	members map[string]json.RawMessage
+}
+
+func (o jsonObject) has(name string) bool { return o.members[name] != nil }
+
+func (o jsonObject) hasAny(names ...string) bool { return slices.ContainsFunc(names, o.has) }
+
+func (o jsonObject) hasOnly(names ...string) bool {
+	for name := range o.members {
+		if !slices.Contains(names, name) {
+			return false
+		}
+	}
+	return true
+}
+
+func (o jsonObject) get(name string) field {
+	return field{strings.TrimPrefix(o.path+"."+name, "."), o.members[name]}
+}
+
+// object reads an object without repeated names. If names are given, it allows no others.
+func (f field) object(names ...string) (jsonObject, error) {
+	o := jsonObject{path: f.path, members: map[string]json.RawMessage{}}
+	decoder := json.NewDecoder(bytes.NewReader(f.raw))
+	if first, err := decoder.Token(); err != nil || first != json.Delim('{') {
+		return o, f.errorf("is not a JSON object")
+	}
+	for decoder.More() {
+		var value json.RawMessage
+		token, err := decoder.Token()
+		if err != nil || decoder.Decode(&value) != nil {
+			return o, f.errorf("is not a JSON object")
+		}
+		name := strings.ToLower(fmt.Sprint(token))
+		switch {
+		case o.has(name):
+			return o, o.get(name).errorf("is repeated")
+		case len(names) > 0 && !slices.Contains(names, name):
+			return o, o.get(name).errorf("is unknown; valid fields are %s", quotedList(names))
+		}
+		o.members[name] = value
+	}
+	return o, nil
+}

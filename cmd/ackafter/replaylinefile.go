@@ -1,0 +1,52 @@
+package main
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/ackafter/ackafter/broker"
+)
+
+// lineMessages reads a file that has one message on each line. Its offsets count lines.
+type lineMessages struct {
+	lines       *lineReader
+	plainBodies bool
+	isDump      bool // --plain-bodies overrides a format that was recognised
+	line, bytes int64
+	notes       *noteSet
+}
+
+func (r *lineMessages) offset() int64   { return r.line }
+func (r *lineMessages) consumed() int64 { return r.bytes }
+func (r *lineMessages) place() string   { return fmt.Sprintf("line %d", r.line) }
+
+func (r *lineMessages) next(first, until int64) (*broker.Message, error) {
+	for r.line+1 < until {
+		r.line++
+		raw, err := r.lines.next()
+		if err != nil {
+			return nil, err
+		}
+		r.bytes += int64(len(raw))
+		text, err := r.lines.check(raw)
+		isBlank := err == nil && len(bytes.TrimSpace(text)) == 0
+		if r.line < first || isBlank {
+			continue
+		}
+		if err == nil && r.plainBodies {
+			err = checkSyntax(text)
+		}
+		switch {
+		case err != nil && r.isDump: // Advice on the syntax would lead to an envelope as the body.
+			return nil, errors.New("is not a JSON body, and the file looks like a dump of a broker's tool: leave out --plain-bodies")
+		case err != nil:
+			return nil, err
+		case r.plainBodies:
+			return parsePlain(text, r.notes)
+		}
+		return parseExported(text)
+	}
+	return nil, io.EOF
+}

@@ -1,0 +1,111 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/display"
+)
+
+// selectedRange returns the messages of a range that meet all conditions, and counts what it reads.
+type selectedRange struct {
+	broker.Range
+	conditions []*condition
+	counts     selectionCounts
+	hints      layerHints
+
+	stderr      io.Writer
+	progressDue func() bool
+}
+
+// selectionCounts says what --where has found.
+type selectionCounts struct {
+	Read       int64             `json:"read"`
+	Matched    int64             `json:"matched"`
+	Conditions []conditionCounts `json:"conditions"`
+}
+
+// conditionCounts counts messages for one condition, whatever the others say.
+type conditionCounts struct {
+	Field      string `json:"field"`
+	Present    int64  `json:"present"`
+	Matched    int64  `json:"matched"`
+	Unreadable int64  `json:"unreadable"`
+}
+
+func newSelectedRange(b *brokers, all broker.Range, conditions []*condition) *selectedRange {
+	r := &selectedRange{Range: all, conditions: conditions, stderr: b.p.stderr, progressDue: b.p.progressTimer()}
+	for _, c := range conditions {
+		r.counts.Conditions = append(r.counts.Conditions, conditionCounts{Field: c.field})
+	}
+	return r
+}
+
+// Receive implements broker.Range. It reads no more than limit messages at a time, so every match that
+// it counts is returned. It reports its own progress, because the next match may be far away.
+func (r *selectedRange) Receive(ctx context.Context, limit int) ([]*broker.Delivery, error) {
+	for {
+		ds, err := r.Range.Receive(ctx, limit)
+		ds = slices.DeleteFunc(ds, func(d *broker.Delivery) bool { return !r.count(d.Message) })
+		if len(r.conditions) > 0 && r.progressDue() {
+			done, total := r.Progress()
+			_, _ = fmt.Fprintf(r.stderr, "%s, %s matched\n", progressLine("read", r.counts.Read, done, total), display.Grouped(r.counts.Matched))
+		}
+		if len(ds) > 0 || err != nil {
+			return ds, err
+		}
+	}
+}
+
+// selects reports whether m meets all conditions.
+func (r *selectedRange) selects(m *broker.Message) bool {
+	return !slices.ContainsFunc(r.conditions, func(c *condition) bool { return c.test(m) != fieldMatches })
+}
+
+// count is selects, and adds m to the counts.
+func (r *selectedRange) count(m *broker.Message) bool {
+	r.hints.observe(m)
+	r.counts.Read++
+	met := 0
+	for i, c := range r.conditions {
+		counts := &r.counts.Conditions[i]
+		switch c.test(m) {
+		case fieldMatches:
+			met++
+			counts.Matched++
+			counts.Present++
+		case fieldDiffers:
+			counts.Present++
+		case bodyUnreadable:
+			counts.Unreadable++
+		}
+	}
+	if met < len(r.conditions) {
+		return false
+	}
+	r.counts.Matched++
+	return true
+}
+
+func (s *selectionCounts) notes() []string {
+	if len(s.Conditions) == 0 || s.Read == 0 {
+		return nil
+	}
+	notes := []string{fmt.Sprintf("--where matched %s of %s read.", display.Grouped(s.Matched), display.Plural(s.Read, "message"))}
+	for _, c := range s.Conditions {
+		name := display.Printable(c.Field)
+		switch {
+		case c.Present == 0:
+			notes = append(notes, name+" exists in no message: check its spelling.")
+		case c.Matched == 0:
+			notes = append(notes, fmt.Sprintf("%s exists in %s, but never with the given value.", name, display.Plural(c.Present, "message")))
+		}
+		if c.Unreadable > 0 {
+			notes = append(notes, fmt.Sprintf("%s left out %s whose body could not be read as JSON.", name, display.Plural(c.Unreadable, "message")))
+		}
+	}
+	return notes
+}

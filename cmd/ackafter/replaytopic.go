@@ -1,0 +1,61 @@
+package main
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/ackafter/ackafter/kafka"
+)
+
+// unreadPart is the end of a partition's range that a producer's open transaction holds back.
+type unreadPart struct {
+	Partition int32 `json:"partition"`
+	From      int64 `json:"from"`
+	To        int64 `json:"to"`
+}
+
+// openTopic opens a part of a topic, and finds out how much of it cannot be read yet.
+func (b *brokers) openTopic(ctx context.Context, topic string, span *kafka.Span, conditions []*condition) (*replaySource, error) {
+	addresses, cfg, err := b.kafkaSettings()
+	if err != nil {
+		return nil, err
+	}
+	// This comes first, so that records which arrive between the two requests do not seem held back.
+	written, err := writtenParts(ctx, addresses, topic, span, *cfg)
+	if err != nil {
+		return nil, err
+	}
+	cfg.Framing = framings[b.framing]
+	source, err := kafka.OpenRange(ctx, addresses, topic, span, cfg)
+	if err != nil {
+		return nil, err
+	}
+	r := newReplaySource(b, source, conditions)
+	r.parts = source.Parts()
+	r.notes = goneNotes(topic, r.parts)
+	rest := newKafkaCursor(r.parts)
+	r.cursor = rest
+	for _, whole := range written {
+		id := whole.Partition
+		unread := unreadPart{Partition: id, From: max(whole.From, rest.to[id]), To: whole.To}
+		if unread.From >= unread.To {
+			continue
+		}
+		rest.next[id] = max(rest.next[id], whole.From)
+		rest.to[id] = whole.To
+		r.unread = append(r.unread, unread)
+		r.notes = append(r.notes, fmt.Sprintf("WARNING: %s/%d: offsets %d to %d could not be read yet: a producer's transaction is still open.",
+			topic, id, unread.From, unread.To-1))
+	}
+	return r, nil
+}
+
+// writtenParts returns the offsets of a span, including those of open transactions.
+func writtenParts(ctx context.Context, addresses []string, topic string, span *kafka.Span, cfg kafka.Config) ([]kafka.RangePart, error) {
+	cfg.Isolation = kafka.ReadUncommitted
+	all, err := kafka.OpenRange(ctx, addresses, topic, span, &cfg)
+	if err != nil {
+		return nil, err
+	}
+	return all.Parts(), all.Close(ctx)
+}
