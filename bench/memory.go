@@ -95,8 +95,11 @@ func (b *bench) memoryPass(ctx context.Context, c chain, p pass, t *topic) (peak
 // peakMemory returns the peak of this process's resident set in bytes, or 0
 // without Linux's /proc. The figures of wait and getrusage would not do: for a
 // child they include the parent that it was forked from.
-func peakMemory() int64 {
-	status, err := os.ReadFile("/proc/self/status")
+func peakMemory() int64 { return peakMemoryOf("self") }
+
+// peakMemoryOf is peakMemory for a process that is still running.
+func peakMemoryOf(process string) int64 {
+	status, err := os.ReadFile("/proc/" + process + "/status")
 	if err != nil {
 		return 0
 	}
