@@ -39,7 +39,7 @@ type deliverFlags struct {
 func newDeliverFlags(command *cobra.Command, p *program) *deliverFlags {
 	f := new(deliverFlags)
 	flags := command.Flags()
-	flags.StringVar(&f.lanes, "lanes", "", "for a consumer whose source does not report its lanes, their `definition`, as in --where; "+
+	flags.StringVar(&f.lanes, "lanes", "", "for a consumer whose source does not report its lanes, their `definition`: broker-key, header:NAME or json:PATH; "+
 		"or none, to run the messages in any order and beside live ones")
 	flags.BoolVar(&f.runOutsideWindow, "run-outside-window", false, "let the consumer run messages whose keys it has purged: they run AGAIN if they were handled")
 	flags.StringVar(&p.note, "note", "", "`text` that says why a consumer gets the replay, without personal data")
@@ -93,7 +93,13 @@ func parseLanes(text string) (func(*broker.Message) (string, error), error) {
 	if err != nil {
 		return nil, err
 	}
-	return f.Key, nil
+	return func(m *broker.Message) (string, error) {
+		lane, err := f.Key(m)
+		if strings.Contains(lane, `\`) {
+			return "", errors.New("a value of --lanes has a character that keys escape, so the source's lane may differ")
+		}
+		return lane, err
+	}, nil
 }
 
 func explainDelivery(err error) error {

@@ -35,7 +35,7 @@ func (l Lanes) Of(endpoint string, m *broker.Message) (string, error) {
 	header, byHeader := strings.CutPrefix(string(l), string(ByHeader))
 	value := m.Key
 	if byHeader {
-		value, _ = m.Headers.Get(header)
+		value = tableEntry(m.Headers, header)
 	}
 	isKnown := byHeader || l == ByKey || l == OneLane
 	isForeign := !Reads(endpoint, m)
@@ -62,6 +62,16 @@ func (l Lanes) Of(endpoint string, m *broker.Message) (string, error) {
 		return "", nil
 	}
 	return adapter.LaneName(domain, value), nil
+}
+
+// tableEntry returns an entry of RabbitMQ's header table, which follows the properties and keeps the case of its names.
+func tableEntry(headers broker.Headers, name string) (value []byte) {
+	for _, h := range headers {
+		if h.Name == name {
+			value = h.Value
+		}
+	}
+	return value
 }
 
 // Named returns the lane of a message to which the user's own code has given this lane.

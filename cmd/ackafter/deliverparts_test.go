@@ -1,0 +1,211 @@
+package main
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/credentials"
+	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
+	amqp "github.com/rabbitmq/amqp091-go"
+	kafkago "github.com/segmentio/kafka-go"
+
+	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/intake"
+	"github.com/ackafter/ackafter/internal/testutil/kafkatest"
+	"github.com/ackafter/ackafter/internal/testutil/testenv"
+	"github.com/ackafter/ackafter/kafka"
+	"github.com/ackafter/ackafter/outbox"
+	"github.com/ackafter/ackafter/pipeline"
+	"github.com/ackafter/ackafter/rabbitmq"
+	"github.com/ackafter/ackafter/sqs"
+)
+
+// This file tests a replay to a consumer beside the other parts of the product.
+
+var oftenPolling = inbox.Config{Logger: quiet(), Workers: 2, Parking: inbox.Parking{Poll: 20 * time.Millisecond}}
+
+func TestDeliverKeepsOutboxIDs(t *testing.T) {
+	t.Parallel()
+	l := newLedger(onSQLite(t))
+	box, err := outbox.New(l.store, nil)
+	noError(t, err)
+	consumer, err := inbox.New(l.store, "billing", l.key, func(ctx context.Context, tx *sql.Tx, _ *inbox.Message) error {
+		return box.Add(ctx, tx, outbox.Message{Destination: "invoices", Body: []byte("{}")})
+	}, &oftenPolling)
+	noError(t, err)
+	l.keepRunning(func(ctx context.Context) error { return consumer.Run(ctx, l.queue.Source()) })
+	plain, forwarded := l.event("a", "paid", 0), l.event("b", "paid", 0)
+	forwarded.Headers = broker.Headers{{Name: inbox.HeaderSource, Value: []byte("kafka:other/0")}}
+	l.queue.Publish(plain, forwarded)
+	l.await("count(*) from inbox_outbox", 2)
+	l.exec("create table first_ids as select message_id from inbox_outbox")
+	l.confirmed("forget --undo a b --consumer billing").expect(t, exitOK, "2 unpublished outbox messages")
+	l.deliver(l.file(plain, forwarded))
+	l.wantRows(2, "message_id in (select message_id from first_ids)", "inbox_outbox")
+}
+
+// Between its steps, a pipeline's run has no open transaction.
+func TestDeliverWaitsForRunningPipeline(t *testing.T) {
+	t.Parallel()
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
+		l := newLedger(term)
+		started, finish := make(chan struct{}), make(chan struct{})
+		var liveHasEnded atomic.Bool
+		consumer, err := pipeline.New(l.store, "billing", l.key, func(_ context.Context, _ *pipeline.Run[*sql.Tx], m *inbox.Message) error {
+			switch {
+			case m.MessageKey == "live":
+				close(started)
+				<-finish
+				liveHasEnded.Store(true)
+			case m.MessageKey == "poison":
+				return inbox.Permanent(errBug)
+			case m.MessageKey == "old" && !liveHasEnded.Load():
+				t.Error("the replayed message runs beside the live one")
+			}
+			return nil
+		}, &pipeline.Config{Inbox: &oftenPolling})
+		noError(t, err)
+		l.keepRunning(func(ctx context.Context) error { return consumer.Run(ctx, l.queue.Source()) })
+		l.queue.Publish(l.event("live", "paid", 0))
+		<-started
+		old, poison := l.event("old", "paid", 0), l.event("poison", "paid", 0)
+		file := l.file(old, old, poison, poison)
+		var operator sync.WaitGroup
+		operator.Go(func() {
+			l.tryDelivery(file).rows(t, "handled 1 the", "already handled 1", "already parked 1", "dead 1")
+		})
+		l.await("count(*) from inbox_parked", 4)
+		for i := range 3 { // These show that the consumer has polled since.
+			_, err = consumer.Park(t.Context(), l.event(fmt.Sprint("probe", i), "paid", 1), nil)
+			noError(t, err)
+			l.await("count(*) from inbox where message_key like 'probe%' and status <> 'processing'", i+1)
+		}
+		close(finish)
+		operator.Wait()
+	})
+}
+
+func TestDeliverWithoutProcessPrivilege(t *testing.T) {
+	t.Parallel()
+	testenv.Slow(t)
+	l := newLedger(onMySQL(t))
+	l.start(l.queue.Source(), inbox.Config{})
+	user := fmt.Sprintf("op_%x", rand.Uint64())
+	l.exec("create user "+user+" identified by 'x'", "grant all on * to "+user)
+	defer l.exec("drop user " + user)
+	_, server, _ := strings.Cut(l.url, "@")
+	file := l.file(l.event("a", "paid", 0))
+	l.tryDelivery(file, "--database", user+":x@"+server).expect(t, exitFailure, "PROCESS", "--lanes none")
+	l.wantRows(0, "true", "inbox_parked")
+	l.deliver(file, "--database", user+":x@"+server, "--lanes", "none")
+	l.wantExact(1)
+}
+
+// The command takes the framing from the consumer's report.
+func TestDeliverFramedRecords(t *testing.T) {
+	t.Parallel()
+	testenv.Slow(t)
+	topic, brokers, addresses := realTopic(t, 1)
+	l := newLedger(onSQLite(t))
+	kafkatest.Produce(t, addresses, topic, kafkago.Message{Value: append([]byte{0, 0, 0, 0, 7}, l.event("a", "paid", 0).Body...)})
+	source, err := kafka.Open(t.Context(), addresses, topic, []string{topic}, &kafka.Config{Logger: quiet(), Framing: kafka.FramingConfluent})
+	noError(t, err)
+	l.start(source, inbox.Config{})
+	l.wantExact(1)
+	l.operate("replay", "plan", "kafka:"+topic, brokers, "--consumer", "billing").rows(t, "replay 1 already")
+	l.tryDelivery("kafka:"+topic, brokers).rows(t, "already handled 1")
+}
+
+// wantReportedLanes compares the lanes of n deliveries with those that a replay would give them, and closes the source.
+func wantReportedLanes(t *testing.T, source broker.Source, n int) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	var reported intake.Source
+	endpoint := source.(broker.Describer).Describe(intake.Ask(ctx, &reported)).Endpoints[0]
+	for range n {
+		received, err := source.Receive(ctx, 1)
+		noError(t, err)
+		d := received[0]
+		if lane, err := reported.Lanes.Of(endpoint, d.Message); lane != d.Lane || err != nil {
+			t.Errorf("%s by %q: the lane is %q, but a replay takes %q, %v", endpoint, reported.Lanes, d.Lane, lane, err)
+		}
+		noError(t, d.Ack(ctx))
+	}
+	noError(t, source.Close(ctx))
+}
+
+func TestReportedLanesOfKafka(t *testing.T) {
+	t.Parallel()
+	testenv.Slow(t)
+	topic, _, addresses := realTopic(t, 2)
+	kafkatest.Produce(t, addresses, topic, kafkago.Message{}, kafkago.Message{Key: []byte{}}, kafkago.Message{Key: []byte("a /\xff")})
+	for _, lanes := range []kafka.LaneBy{kafka.LaneByKey, kafka.LaneByPartition} {
+		source, err := kafka.Open(t.Context(), addresses, fmt.Sprint(topic, lanes), []string{topic}, &kafka.Config{Logger: quiet(), Lanes: lanes})
+		noError(t, err)
+		wantReportedLanes(t, source, 3)
+	}
+}
+
+func TestDeliverFromStream(t *testing.T) {
+	t.Parallel()
+	testenv.Slow(t)
+	address := testenv.Server(t, "ACKAFTER_TEST_RABBITMQ")
+	l := newLedger(onSQLite(t))
+	conn, err := amqp.Dial(address)
+	noError(t, err)
+	defer func() { _ = conn.Close() }()
+	ch, err := conn.Channel()
+	noError(t, err)
+	stream := fmt.Sprintf("ackafter-lanes-%x", rand.Uint64())
+	_, err = ch.QueueDeclare(stream, true, false, false, false, amqp.Table{"x-queue-type": "stream"})
+	noError(t, err)
+	defer func() { _, _ = ch.QueueDelete(stream, false, false, false) }()
+	for i, headers := range []amqp.Table{nil, {"order": int32(7)}, {"order": ""}, {"Order": "a", "order": "b c"}} {
+		noError(t, ch.PublishWithContext(t.Context(), "", stream, false, false, amqp.Publishing{Body: l.event(fmt.Sprint(i), "paid", i).Body, Headers: headers}))
+	}
+	open := func(lanes rabbitmq.LaneBy) broker.Source {
+		source, err := rabbitmq.Open(t.Context(), []string{address}, stream, &rabbitmq.Config{Logger: quiet(), Lanes: lanes, Stream: &rabbitmq.Stream{}})
+		noError(t, err)
+		return source
+	}
+	for _, lanes := range []rabbitmq.LaneBy{rabbitmq.LaneNone, rabbitmq.LaneQueue, rabbitmq.LaneByRoutingKey, rabbitmq.LaneByHeader("order")} {
+		wantReportedLanes(t, open(lanes), 4)
+	}
+	stop := l.start(open(rabbitmq.LaneQueue), inbox.Config{Filter: func(m *broker.Message) (bool, error) { return inbox.IsReplay(m), nil }})
+	defer stop()
+	l.deliver("rabbitmq:"+stream, "--rabbitmq-url", address, "--limit", "4")
+	l.wantExact(4)
+}
+
+func TestReportedLanesOfSQS(t *testing.T) {
+	testenv.Slow(t)
+	t.Setenv("AWS_EC2_METADATA_DISABLED", "true")
+	t.Setenv("AWS_ACCESS_KEY_ID", "x")
+	t.Setenv("AWS_SECRET_ACCESS_KEY", "x")
+	address := testenv.Server(t, "ACKAFTER_TEST_SQS")
+	client := awssqs.New(awssqs.Options{
+		HTTPClient: &http.Client{Transport: &http.Transport{DisableKeepAlives: true}},
+		Region:     "elasticmq", BaseEndpoint: &address, Credentials: credentials.NewStaticCredentialsProvider("x", "x", ""),
+	})
+	name := fmt.Sprintf("ackafter-lanes-%x.fifo", rand.Uint64())
+	made, err := client.CreateQueue(t.Context(), &awssqs.CreateQueueInput{QueueName: &name, Attributes: map[string]string{"FifoQueue": "true"}})
+	noError(t, err)
+	defer func() { _, _ = client.DeleteQueue(t.Context(), &awssqs.DeleteQueueInput{QueueUrl: made.QueueUrl}) }()
+	_, err = client.SendMessage(t.Context(), &awssqs.SendMessageInput{
+		QueueUrl: made.QueueUrl, MessageBody: new("{}"), MessageGroupId: new("a%/b"), MessageDeduplicationId: new("1"),
+	})
+	noError(t, err)
+	source, err := sqs.Open(t.Context(), name, &sqs.Config{Region: "elasticmq", Endpoint: address, WaitTime: time.Second, Logger: quiet()})
+	noError(t, err)
+	wantReportedLanes(t, source, 1)
+}

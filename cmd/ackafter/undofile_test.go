@@ -1,0 +1,52 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/keyfunc"
+)
+
+func TestUndoKeysOfPlan(t *testing.T) {
+	t.Parallel()
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
+		l := newLedger(term)
+		l.key = keyfunc.JSON("ref", "type")
+		l.onEach(func(m *inbox.Message, _ *booking) error { return m.SetResult("receipt") })
+		l.start(l.queue.Source(), inbox.Config{Tenant: func(m *broker.Message) (string, error) { return string(m.Key), nil }})
+		var history []*broker.Message
+		for i, id := range []string{"--yes", " a\tb\n", `'";\|`, "😀", strings.Repeat("long", 500), "erased", "a", "a"} {
+			m := l.event("short"+fmt.Sprint(i), "paid", i%2)
+			quoted, err := json.Marshal(id)
+			noError(t, err)
+			m.Body = fmt.Appendf(nil, `{"ref":%s,%s`, quoted, m.Body[1:])
+			history = append(history, m)
+		}
+		ofErasedTenant := l.event("gone", "paid", 2)
+		ofErasedTenant.Body = fmt.Appendf(nil, `{"ref":"gone",%s`, ofErasedTenant.Body[1:])
+		history = append(history, ofErasedTenant)
+		l.queue.Publish(history...)
+		l.wantExact(9)
+		l.confirmed("forget --prefix erased").expect(t, exitOK)
+		l.confirmed("forget --tenant 2").expect(t, exitOK)
+
+		file := l.file(append(history, history[0])...)
+		plan := l.operate("replay", "plan", file, "--consumer", "billing", "--tenant", "broker-key", "--keys", "-")
+		undo := func(input, flags string) output {
+			term.stdin = strings.NewReader(input)
+			return term.run(words("forget --undo --from - --note jo " + flags)...)
+		}
+		undo(plan.stdout+"77\n", "--yes").expect(t, exitFailure, "line 11", "nothing was changed")
+		undo(plan.stdout, "--yes --consumer mailer").expect(t, exitFailure, `is for the consumer "billing"`)
+		undo(plan.stdout, "--tenant 0").expect(t, exitOK, "would be undone: 4 keys")
+		l.wantRows(9, "true", "inbox")
+		undo(plan.stdout, "--yes --json").expect(t, exitOK, `"keys": 7`, `"skipped_keys": 2`, "file_sha256")
+		if v := l.deliver(file); v.Handled != 7 || v.AlreadyHandled != 3 {
+			t.Errorf("the replay: %+v", v)
+		}
+	})
+}
