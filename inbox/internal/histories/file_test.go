@@ -101,7 +101,7 @@ func (c *conn) prepared(query string, call func(sqldriver.Stmt) error) (err erro
 		if e, ok := errors.AsType[*sqlite.Error](err); !ok || e.Code()&0xff != busy {
 			break
 		}
-		time.Sleep(time.Millisecond)
+		advance(time.Millisecond)
 	}
 	return err
 }

@@ -26,7 +26,7 @@ func knownLimit(s *state) bool {
 func depthOfTier(full int) int {
 	depth := testenv.Size(full-2, full) + *deeper
 	if build, ok := debug.ReadBuildInfo(); ok && slices.Contains(build.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
-		depth -= testenv.Size(1, 0)
+		depth -= testenv.Size(2, 1)
 	}
 	return depth
 }

@@ -29,6 +29,11 @@ func must[T any](v T, err error) T {
 	return v
 }
 
+// advance lets the time of the bubble pass.
+func advance(d time.Duration) {
+	time.Sleep(d) //nolint:forbidigo // The clock of synctest is not real.
+}
+
 // process is the real SQLite store in simulated time, for one step.
 type process struct {
 	ctx   context.Context
@@ -63,11 +68,11 @@ func (p *process) run(c *inbox.Consumer[*sql.Tx], messages ...*broker.Message) {
 	ctx, stop := context.WithTimeout(p.ctx, 30*time.Second)
 	defer stop()
 	check(c.Run(ctx, broker.NewFedSource(func(ctx context.Context, feed *broker.Feed) error {
-		time.Sleep(untilIdle)
+		advance(untilIdle)
 		for _, m := range messages {
 			check(feed.Deliver(ctx, m, string(m.Key)))
 		}
-		time.Sleep(untilIdle)
+		advance(untilIdle)
 		stop()
 		<-ctx.Done()
 		return nil

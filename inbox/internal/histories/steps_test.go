@@ -37,7 +37,7 @@ func (s *state) after(t *testing.T, f *file, step string) *state {
 	if act != nil {
 		f.simulate(t, func(p *process) {
 			timeOfDay := 2*time.Hour + time.Duration(strings.Count(next.history, " "))*time.Minute
-			time.Sleep(time.Until(next.today().Add(timeOfDay)))
+			advance(time.Until(next.today().Add(timeOfDay)))
 			p.load(s.tables)
 			act(p)
 			next.tables = p.dump()
