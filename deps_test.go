@@ -30,7 +30,7 @@ type boundary struct {
 // These are the packages that a key function, a store and the loop link.
 var (
 	keyLayer    = []string{"broker", "keyfunc", "internal/jsontext", "internal/schemaheader"}
-	driverLayer = slices.Concat(keyLayer, []string{"inbox/driver", "inbox/internal/...", "internal/chans", "internal/retry", "internal/sqlstate", "internal/outsidewindow", "internal/connbudget", "internal/weakmap", "internal/sourceflow", "internal/process", "internal/purgeround", "internal/checkpoint/...", "internal/display"})
+	driverLayer = slices.Concat(keyLayer, []string{"inbox/driver", "inbox/internal/...", "internal/chans", "internal/retry", "internal/sqlstate", "internal/outsidewindow", "internal/connbudget", "internal/weakmap", "internal/sourceflow", "internal/process", "internal/purgeround", "internal/checkpoint/...", "internal/display", "internal/intake"})
 	storeLayer  = slices.Concat(driverLayer, []string{"internal/tableversion", "internal/migrate", "internal/ownership", "migrations"})
 	inboxLayer  = slices.Concat(driverLayer, []string{"inbox", "fingerprint", "internal/cause", "internal/aftercommit", "internal/unusedtx", "internal/nilptr", "internal/timestamp", "internal/findings", "internal/abilities", "internal/heartbeat", "internal/responses", "internal/workstate", "internal/survived", "internal/losses"})
 	adminLayer  = slices.Concat(inboxLayer, storeLayer, []string{"pipeline/..."})
@@ -39,6 +39,7 @@ var (
 // boundaries hold the rules broker <- keyfunc <- driver <- {inbox, stores} and broker <- adapters.
 // The first one that matches a package applies.
 var boundaries = []boundary{
+	{[]string{"broker/memory"}, []string{"broker", "internal/intake"}, "it stands in for an adapter"},
 	{[]string{"broker/..."}, nil, "the seam: what it needs, every adapter and every user needs"},
 	{[]string{"keyfunc/...", "fingerprint/...", "eventtime/..."}, slices.Concat(keyLayer, []string{"internal/timestamp"}), "a key is made of a message and of nothing else"},
 	{testHarnesses, slices.Concat(inboxLayer, storeLayer, []string{"broker/...", "inbox/..."}), "test helpers link no broker's client"},
@@ -66,10 +67,10 @@ var boundaries = []boundary{
 	{[]string{"internal/heartbeat", "internal/responses", "internal/workstate"}, slices.Concat(driverLayer, []string{"internal/workstate", "internal/timestamp"}), "the loop, the outbox and inboxadmin share them"},
 	{[]string{"internal/timeinput"}, []string{"internal/timestamp"}, "it accepts every time that a message may have"},
 	{[]string{"internal/cause", "internal/aftercommit"}, []string{"broker", "internal/aftercommit"}, "the loop, the middleware and the outbox share it"},
-	{[]string{"internal/kafka/consume"}, []string{"broker", "internal/kafka/wire", "internal/adapter", "internal/checkpoint", "internal/survived", "internal/chans", "internal/retry", "internal/schemaheader", "internal/timestamp"}, "both Kafka sources share it"},
+	{[]string{"internal/kafka/consume"}, []string{"broker", "internal/kafka/wire", "internal/adapter", "internal/intake", "internal/checkpoint", "internal/survived", "internal/chans", "internal/retry", "internal/schemaheader", "internal/timestamp"}, "both Kafka sources share it"},
 	{[]string{"internal/kafka/..."}, []string{"broker"}, "the Kafka protocol code knows only messages"},
 	{[]string{"internal/adapter"}, []string{"broker", "internal/chans", "internal/retry", "internal/survived"}, "every adapter links it"},
-	{[]string{"internal/sourceflow"}, []string{"broker"}, "the loop and an adapter share it"},
+	{[]string{"internal/sourceflow", "internal/intake"}, []string{"broker"}, "the loop and an adapter share it"},
 	{[]string{"internal/sqsmessage"}, []string{"broker", "internal/timestamp"}, "the SQS source and the command share it"},
 	{[]string{"internal/..."}, nil, "shared helpers know no broker"},
 	{[]string{"kafka/..."}, adapterLayer, adapterRule},

@@ -96,7 +96,7 @@ func (tx *transaction[Tx]) moveFromCarrier(ctx context.Context, t *task, r *park
 	if t.previous != nil {
 		t.previous.parksUnderNewKey = column.Key(t.claim.MessageKey) == t.claim.MessageKey
 	}
-	live := &task{message: t.message, claim: t.claim, key: t.key, previous: t.previous, failures: t.failures, behind: t.behind}
+	live := &task{message: t.message, claim: t.claim, key: t.key, previous: t.previous, failures: t.failures, behind: t.behind, result: t.result}
 	live.claim.Parked = driver.Lease{}
 	dead := tx.parkedRow(live, r)
 	dead.Error = label + dead.Error

@@ -51,13 +51,13 @@ func (l LaneBy) laneOf(queue string, d *amqp.Delivery) string {
 	case LaneQueue:
 		return queue
 	case LaneByRoutingKey:
-		return adapter.LaneName(queue, []byte(d.RoutingKey))
+		return intake.LaneName(queue, []byte(d.RoutingKey))
 	}
 	value, ok := d.Headers[strings.TrimPrefix(string(l), laneByHeader)]
 	if !ok || value == nil {
 		return ""
 	}
-	return adapter.LaneName(queue, text(value))
+	return intake.LaneName(queue, text(value))
 }
 
 // rule describes laneOf for a replay.

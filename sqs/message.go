@@ -11,7 +11,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/internal/adapter"
+	"github.com/ackafter/ackafter/internal/intake"
 	"github.com/ackafter/ackafter/internal/sqsmessage"
 )
 
@@ -38,7 +38,7 @@ func (s *Source) toEntry(m *types.Message, now time.Time) *entry {
 		e.attempt = n
 	}
 	if s.fifo && message.Key != nil {
-		e.lane = adapter.LaneName(s.queue.name, message.Key)
+		e.lane = intake.LaneName(s.queue.name, message.Key)
 	}
 	restoreRest(message)
 	if s.cfg.UnwrapSNS {

@@ -1,10 +1,13 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"database/sql"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -158,7 +161,7 @@ func TestDeliverStopsAtBlockingDeadLetters(t *testing.T) {
 func TestOldMessageWaitsForRunningHandler(t *testing.T) {
 	t.Parallel()
 	for database, open := range map[string]func(*testing.T) *terminal{"postgres": onPostgres, "mysql": onMySQL} {
-		for _, way := range []string{"replay", "own lanes", "retry", "without lanes"} {
+		for _, way := range []string{"replay", "own lanes", "retry", "correct", "without lanes"} {
 			t.Run(database+"/"+way, func(t *testing.T) {
 				t.Parallel()
 				if database == "mysql" {
@@ -179,6 +182,12 @@ func oldBesideLive(l *ledger, way string) {
 	case "own lanes":
 		source = struct{ broker.Source }{otherLanes{l.queue.Source()}}
 		command = append(command, "--lanes", "json:order")
+	case "retry":
+		command = []string{"dead", "retry", "--all"}
+	case "correct":
+		body := filepath.Join(l.t.TempDir(), "body")
+		noError(l.t, os.WriteFile(body, append(bytes.Clone(old.Body), ' '), 0o600))
+		command = []string{"dead", "correct", "1", body, "--note", "typo"}
 	case "without lanes":
 		command = append(command, "--lanes", "none")
 	}
@@ -186,11 +195,10 @@ func oldBesideLive(l *ledger, way string) {
 	other, err := inbox.New(l.store, "billing", l.key, l.handle, &inbox.Config{Logger: quiet(), Parking: inbox.Parking{Poll: 20 * time.Millisecond}})
 	noError(l.t, err)
 	l.keepRunning(other.RunParked)
-	if way == "retry" {
+	if command[0] == "dead" {
 		l.onEach(func(*inbox.Message, *booking) error { return inbox.Permanent(errBug) })
 		l.queue.Publish(old)
 		l.await("count(*) from inbox_parked", 1)
-		command = []string{"dead", "retry", "--all"}
 	}
 	l.onEach(func(_ *inbox.Message, b *booking) error {
 		if b.ID == "live" {

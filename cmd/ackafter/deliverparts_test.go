@@ -31,7 +31,7 @@ import (
 
 // This file tests a replay to a consumer beside the other parts of the product.
 
-var oftenPolling = inbox.Config{Logger: quiet(), Workers: 2, Parking: inbox.Parking{Poll: 20 * time.Millisecond}}
+var oftenPolling = inbox.Config{Logger: quiet(), Parking: inbox.Parking{Poll: 20 * time.Millisecond}}
 
 func TestDeliverKeepsOutboxIDs(t *testing.T) {
 	t.Parallel()
@@ -60,7 +60,7 @@ func TestDeliverWaitsForRunningPipeline(t *testing.T) {
 		l := newLedger(term)
 		started, finish := make(chan struct{}), make(chan struct{})
 		var liveHasEnded atomic.Bool
-		consumer, err := pipeline.New(l.store, "billing", l.key, func(_ context.Context, _ *pipeline.Run[*sql.Tx], m *inbox.Message) error {
+		handler := func(_ context.Context, _ *pipeline.Run[*sql.Tx], m *inbox.Message) error {
 			switch {
 			case m.MessageKey == "live":
 				close(started)
@@ -72,9 +72,13 @@ func TestDeliverWaitsForRunningPipeline(t *testing.T) {
 				t.Error("the replayed message runs beside the live one")
 			}
 			return nil
-		}, &pipeline.Config{Inbox: &oftenPolling})
+		}
+		live, err := pipeline.New(l.store, "billing", l.key, handler, &pipeline.Config{Inbox: &inbox.Config{Logger: quiet(), Parking: inbox.Parking{Poll: -1}}})
 		noError(t, err)
-		l.keepRunning(func(ctx context.Context) error { return consumer.Run(ctx, l.queue.Source()) })
+		consumer, err := pipeline.New(l.store, "billing", l.key, handler, &pipeline.Config{Inbox: &oftenPolling})
+		noError(t, err)
+		l.keepRunning(func(ctx context.Context) error { return live.Run(ctx, l.queue.Source()) })
+		l.keepRunning(consumer.RunParked)
 		l.queue.Publish(l.event("live", "paid", 0))
 		<-started
 		old, poison := l.event("old", "paid", 0), l.event("poison", "paid", 0)

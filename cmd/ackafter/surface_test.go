@@ -88,7 +88,7 @@ func jsonViews() map[string][]view {
 		"purge --dry-run":         {&expiredView{}},
 		"replay plan":             {plan},
 		"replay rewind":           {&rewindView{plan: plan}},
-		"replay run":              {&replayedView{rest: &kafkaCursor{}}, &replayedView{rest: &offsetCursor{}}},
+		"replay run":              {&replayedView{rest: &kafkaCursor{}}, &replayedView{rest: &offsetCursor{}}, &deliveredView{}},
 		"show":                    {&keyView{}},
 		"show --prefix":           {&prefixView{}},
 		"stats":                   {&statsView{}},

@@ -69,7 +69,11 @@ func (a *Admin) correct(ctx context.Context, p *driver.ParkedRecord, body []byte
 		return err
 	}
 	ids := []int64{p.ID}
-	return a.write(ctx, func(run sqlstore.Runner) error {
+	barriers := a.newRetryBarriers()
+	if err := barriers.prepare(ctx, ids); err != nil {
+		return err
+	}
+	err = a.write(ctx, func(run sqlstore.Runner) error {
 		if ok, err := sqlstore.LockDeadLetter(ctx, run, p); err != nil {
 			return err
 		} else if !ok {
@@ -81,8 +85,12 @@ func (a *Admin) correct(ctx context.Context, p *driver.ParkedRecord, body []byte
 		if column.IsKeyless(p.MessageKey) {
 			statements = append(statements, leaveOriginalDiscarded(p, key)...)
 		}
-		return run(ctx, append(statements, marks...)...)
+		return run(ctx, slices.Concat(statements, marks, barriers.hold(ids))...)
 	})
+	if err == nil {
+		barriers.release(ctx, ids)
+	}
+	return err
 }
 
 // leaveOriginalDiscarded gives the name of a message without a key to a discarded row. The corrected message runs under its

@@ -35,6 +35,7 @@ var readsManyRows = map[string]string{
 	"Failures":       "up to ReadLimit parked messages",
 	"Findings":       "up to ReadLimit parked messages",
 	"Stats":          "all keys, or a sample",
+	"StartReplay":    "the stored actions that have no key",
 	"OpenCalls":      "all steps",
 	"ResetHorizon":   "the keys that it changes have no index",
 	"RenameConsumer": "the keys that it changes have no index",

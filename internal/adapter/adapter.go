@@ -3,7 +3,7 @@
 //   - [SourceLifecycle] implements waiting in Receive, the final error, and the deadlines of Close.
 //   - [PublisherLifecycle] tracks calls of Publish, so that Close can wait for them.
 //   - [PublishLoop] repeats an adapter's [Attempt]. [Combiner] lets concurrent calls share requests.
-//   - [LaneName] names lanes. [LaneQueue] holds nacked messages if the broker cannot delay them.
+//   - [LaneQueue] holds nacked messages if the broker cannot delay them.
 //   - [RetryOpen] and [RetryLog] retry and log failures.
 //   - [Default], [Range], [Hooks] and the methods of [Name] fill in and check a configuration.
 //   - [Emit] calls hooks. [LastIncident] keeps a past error for Health.

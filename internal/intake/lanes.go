@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/internal/adapter"
 )
 
 // Lanes is the rule by which a source puts messages into lanes. Verifier compares it with real deliveries.
@@ -61,7 +60,7 @@ func (l Lanes) Of(endpoint string, m *broker.Message) (string, error) {
 	case byHeader && value == nil:
 		return "", nil
 	}
-	return adapter.LaneName(domain, value), nil
+	return LaneName(domain, value), nil
 }
 
 // tableEntry returns an entry of RabbitMQ's header table, which follows the properties and keeps the case of its names.

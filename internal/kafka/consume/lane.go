@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/internal/adapter"
+	"github.com/ackafter/ackafter/internal/intake"
 )
 
 // PartitionLane names the lane of records without a key: "orders/3".
@@ -13,13 +14,13 @@ func PartitionLane(topic string, partition int32) string {
 	return topic + "/" + strconv.Itoa(int(partition))
 }
 
-// AppendKeyLane appends the name of a key's lane to b: "orders/3/A1", see adapter.LaneName. A
+// AppendKeyLane appends the name of a key's lane to b: "orders/3/A1", see intake.LaneName. A
 // nil key goes to the partition's lane, an empty one does not.
 func AppendKeyLane(b []byte, partitionLane string, key []byte) []byte {
 	if key == nil {
 		return append(b, partitionLane...)
 	}
-	return adapter.AppendLaneName(b, partitionLane, key)
+	return intake.AppendLaneName(b, partitionLane, key)
 }
 
 // lane holds the unsettled records of one key or partition.

@@ -1,4 +1,4 @@
-package adapter
+package intake
 
 import (
 	"crypto/sha256"
