@@ -22,7 +22,8 @@ A SOURCE or TARGET is one of
   rabbitmq:NAME            a stream (as a target: a queue or a stream)
   rabbitmq-exchange:NAME   an exchange, for targets only: the message's key is the routing key
   sqs:QUEUE                a queue by name, URL or ARN
-  file:PATH                JSON lines of "ackafter dead export --bodies", or a dump; - is standard input
+  consumer:NAME            a running consumer, for targets only
+  file:PATH                a dump, or lines of "dead export --bodies"; - is standard input
 
 A dump is recognised by its content. It may be pretty-printed, or be several outputs in a row, of
   kcat -C -t TOPIC -e -J
@@ -61,6 +62,7 @@ func (p *program) replayCommand() *cobra.Command {
 		RunE:  needsCommand,
 	}
 	b.flags(replay)
+	b.layerFlags(replay)
 	replay.AddCommand(p.replayPlanCommand(b), p.replayRewindCommand(b), p.replayRunCommand(b))
 	return replay
 }

@@ -171,7 +171,7 @@ func TestReplayUsage(t *testing.T) {
 		"replay rewind file:o --group g --to-time 1h":                      "is not supported here",
 		"replay run file:f":                                                "--to: must not be empty",
 		"replay run sqs:q --to kafka:o":                                    "is not supported here",
-		"replay run file:f --to file:g":                                    "is not supported here",
+		"replay run file:f --to file:-":                                    "name a new file",
 		"replay run file:f --to kafka:o/1":                                 "name the topic alone",
 		"replay run file:f --to kafka:o --rate 5":                          "--rate",
 		"replay run kafka:o --to kafka:p":                                  "no Kafka brokers: pass --brokers or set ACKAFTER_KAFKA_BROKERS",

@@ -91,11 +91,16 @@ func (b *brokers) flags(command *cobra.Command) {
 	flags.StringVar(&b.rabbitmq, "rabbitmq-url", "", "`URL` of RabbitMQ, amqp://user:password@host/vhost (default: $"+environmentRabbitMQ+")")
 	flags.StringVar(&b.region, "sqs-region", "", "AWS `region` of the queue (default: from the AWS configuration)")
 	flags.StringVar(&b.endpoint, "sqs-endpoint", "", "base `URL` of an SQS server outside AWS")
+	complete(command, "kafka-sasl", saslMechanisms...)
+}
+
+// layerFlags defines the flags that say how a consumer's source reads bodies.
+func (b *brokers) layerFlags(command *cobra.Command) {
+	flags := command.PersistentFlags()
 	framing := newChoice(&b.framing, "none", "confluent", "confluent-protobuf")
 	flags.Var(framing, "kafka-framing", "the Framing of the consumer's Kafka source, a `name`: none, confluent, confluent-protobuf")
 	flags.BoolVar(&b.unwrapSNS, "sqs-unwrap-sns", false, "the consumer's SQS source sets UnwrapSNS")
 	complete(command, "kafka-framing", framing.choices...)
-	complete(command, "kafka-sasl", saslMechanisms...)
 }
 
 var saslMechanisms = []string{"plain", "scram-sha-256", "scram-sha-512"}

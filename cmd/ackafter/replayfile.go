@@ -75,9 +75,6 @@ func (s *rangeFlags) openFile(b *brokers, src endpoint) (*replaySource, error) {
 	}
 	input := newReplaySource(b, r, s.conditions)
 	input.cursor = &offsetCursor{next: max(s.first.one, 1), until: s.until}
-	if len(s.conditions) == 0 {
-		input.source = r
-	}
 	return input, nil
 }
 
@@ -91,10 +88,7 @@ func (r *fileRange) newReader(file io.Reader) messageReader {
 	return &lineMessages{lines: lines, plainBodies: r.flags.plainBodies, isDump: isDump, notes: &r.formatNotes}
 }
 
-// check parses the whole range and goes back to its start.
-func (r *fileRange) check(ctx context.Context) error { return r.scan(ctx, nil) }
-
-// scan passes every message to each, which may be nil, and goes back to the start. A pipe is copied
+// scan passes every message to each, and goes back to the start. A pipe is copied
 // to a temporary file on the way.
 func (r *fileRange) scan(ctx context.Context, each func(*broker.Message) error) (err error) {
 	input := r.file
@@ -113,7 +107,7 @@ func (r *fileRange) scan(ctx context.Context, each func(*broker.Message) error) 
 	for err == nil {
 		var ds []*broker.Delivery
 		ds, err = r.Receive(ctx, 1)
-		if err != nil || each == nil {
+		if err != nil {
 			continue
 		}
 		if err := each(ds[0].Message); err != nil {

@@ -28,8 +28,10 @@ consumer.Plan(ctx, source, nil) in the service.
 A topic is read without a consumer group, up to its end when the command started. Up to
 1,000,000 new keys are kept in memory to find duplicates within the range.
 
+` + whereHelp + `
+
 The exit code is 0 if the range was read, whatever it contained. It is 3 if there is no such
-consumer or the range is empty.`
+consumer, the range is empty or nothing matches.`
 
 func (p *program) replayPlanCommand(b *brokers) *cobra.Command {
 	var (
@@ -75,7 +77,7 @@ func (p *program) replayPlanCommand(b *brokers) *cobra.Command {
 				}
 				view.source = src.text
 				if err == nil && view.report.Read == 0 {
-					err = &notFoundError{"there is no message in the range"}
+					err = r.emptyError()
 				}
 				return errors.Join(p.show(view), err)
 			})
@@ -90,8 +92,8 @@ func (p *program) replayPlanCommand(b *brokers) *cobra.Command {
 // plan reads r to its end. It may return a partial view together with an error.
 func (p *program) plan(ctx context.Context, planner *consumerPlanner, r *replaySource, s *rangeFlags, samples int) (*planView, error) {
 	progressDue := p.progressTimer()
-	cfg := &inbox.PlanConfig{Limit: s.limit, Idle: s.idle, Samples: samples, OnProgress: func(report *inbox.PlanReport) {
-		if progressDue() {
+	cfg := &inbox.PlanConfig{Limit: s.limit, Samples: samples, OnProgress: func(report *inbox.PlanReport) {
+		if len(s.conditions) == 0 && progressDue() { // A selection reports its own progress.
 			_, _ = fmt.Fprintln(p.stderr, progressLine("read", report.Read, report.Done, report.Total))
 		}
 	}}
@@ -105,7 +107,9 @@ func (p *program) plan(ctx context.Context, planner *consumerPlanner, r *replayS
 	if report == nil {
 		return nil, err
 	}
-	return &planView{report: report, definition: planner.definition, parts: r.parts, notes: slices.Concat(planner.notes, r.allNotes()), samples: samples}, err
+	report.Complete = report.Complete && !r.endsEarly()
+	notes := slices.Concat(planner.notes, r.allNotes())
+	return &planView{report: report, definition: planner.definition, parts: r.parts, found: r.report(), notes: notes, samples: samples}, err
 }
 
 // progressLine formats a command's progress.
@@ -123,6 +127,7 @@ type planView struct {
 	report     *inbox.PlanReport
 	definition string
 	parts      []kafka.RangePart
+	found      rangeReport
 	notes      []string
 	samples    int
 }
@@ -273,9 +278,10 @@ func (v *planView) data() any {
 		Forgot     bool                               `json:"repetitions_missed"`
 		Notes      []string                           `json:"notes"`
 		Samples    map[inbox.PlanOutcome][]planSample `json:"samples"`
+		rangeReport
 	}{
 		r.Consumer, v.definition, v.source, r.Read, r.Complete, map[inbox.PlanOutcome]int64{}, jsonTime(r.First), jsonTime(r.Until),
-		[]planPart{}, r.Forgot, append([]string{}, v.notes...), map[inbox.PlanOutcome][]planSample{},
+		[]planPart{}, r.Forgot, append([]string{}, v.notes...), map[inbox.PlanOutcome][]planSample{}, v.found,
 	}
 	for _, o := range inbox.PlanOutcomes() {
 		if o == inbox.PlanFiltered {

@@ -5,15 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/internal/display"
-	"github.com/ackafter/ackafter/kafka"
-	"github.com/ackafter/ackafter/rabbitmq"
-	"github.com/ackafter/ackafter/sqs"
 )
 
 const replayRunHelp = `Republish the messages of a range or a file to a topic, a queue or an exchange. Run
@@ -35,7 +32,14 @@ duplicates and does not run them: use "ackafter dead retry" instead.
 
 A file is validated completely before anything is published.
 
-The source is not changed. The exit code is 3 if the range is empty.`
+--to file:PATH saves the messages as lines that this command reads again, with the id, source,
+position and time of each original. The file must not exist, and only its owner can read it.
+
+` + whereHelp + `
+
+` + partitionerHelp + `
+
+The source is not changed. The exit code is 3 if the range is empty or nothing matches.`
 
 // replayRun is one run of "replay run".
 type replayRun struct {
@@ -46,16 +50,20 @@ type replayRun struct {
 	limit    int
 	dryRun   bool
 
+	partitioner string
+	target      copyTarget
+
 	view replayedView
 }
 
 func (p *program) replayRunCommand(b *brokers) *cobra.Command {
 	var (
-		s       *rangeFlags
-		target  string
-		pace    string
-		dryRun  bool
-		deliver *deliverFlags
+		s           *rangeFlags
+		target      string
+		pace        string
+		dryRun      bool
+		deliver     *deliverFlags
+		partitioner string
 	)
 	command := &cobra.Command{
 		Use:   "run SOURCE --to TARGET",
@@ -63,22 +71,30 @@ func (p *program) replayRunCommand(b *brokers) *cobra.Command {
 		Long:  replayRunHelp + "\n\n" + deliverHelp,
 		Example: `  ackafter replay run kafka:orders --from-time 24h --where json:type=paid --to consumer:billing
   ackafter replay run kafka:orders --from-time 24h --to kafka:orders-replay --rate 200/s
+  ackafter replay run kafka:orders --where broker-key=A1 --to file:orders.jsonl
   ackafter replay run file:orders.jsonl --to rabbitmq:audit --rate 20/s --dry-run
   ackafter dead export --bodies --consumer billing | ackafter replay run - --to sqs:audit`,
 		Args: arguments("SOURCE"),
 		RunE: func(command *cobra.Command, args []string) (err error) {
-			r := &replayRun{program: p, limiter: limiter{p: p}, dryRun: dryRun, limit: s.limit}
+			r := &replayRun{program: p, limiter: limiter{p: p}, dryRun: dryRun, limit: s.limit, partitioner: partitioner}
 			if r.from, err = parseEndpoint("SOURCE", args[0], onKafka, onRabbitMQ, inFile); err != nil {
 				return err
 			}
 			if target == "" {
 				return usagef("--to: must not be empty")
 			}
+			toTopic := strings.HasPrefix(target, string(onKafka)+":")
+			if !toTopic && changed(command, "kafka-partitioner") != "" {
+				return usagef("--kafka-partitioner needs --to kafka:TOPIC")
+			}
 			if deliver.applies(command, target) {
 				return deliver.run(command, r, b, s, target, pace)
 			}
-			if r.to, err = parseEndpoint("--to", target, onKafka, onRabbitMQ, onExchange, onSQS); err != nil {
+			if r.to, err = parseEndpoint("--to", target, onKafka, onRabbitMQ, onExchange, onSQS, inFile, "consumer"); err != nil {
 				return err
+			}
+			if r.to.kind == inFile && r.to.name == "-" {
+				return usagef("--to %q: standard output is for the report; name a new file", target)
 			}
 			if r.to.partition >= 0 {
 				return usagef("--to %q: the broker key chooses the partition; name the topic alone", target)
@@ -96,31 +112,24 @@ func (p *program) replayRunCommand(b *brokers) *cobra.Command {
 	flags.StringVar(&target, "to", "", "`target` of the copies (required)")
 	flags.StringVar(&pace, "rate", "", "maximum `rate` of messages: 50/s, 100/m, 20/h (default: no limit)")
 	flags.BoolVar(&dryRun, "dry-run", false, "read everything and check the target, but publish nothing")
+	flags.Var(newChoice(&partitioner, partitioners...), "kafka-partitioner", "`name` of the rule for a copy's partition: "+strings.Join(partitioners, ", "))
+	complete(command, "kafka-partitioner", partitioners...)
 	s = newRangeFlags(command)
 	deliver = newDeliverFlags(command, p)
 	return command
 }
 
 func (r *replayRun) run(ctx context.Context, b *brokers, s *rangeFlags) (err error) {
-	r.view = replayedView{from: r.from.text, to: r.to.text, dryRun: r.dryRun}
+	r.view = replayedView{from: r.from.text, to: r.to.text, toFile: r.to.kind == inFile, dryRun: r.dryRun}
 	if r.input, err = s.open(ctx, b, r.from, r.clock()); err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, r.close(ctx, r.input.source.Close)) }()
-	if file, ok := r.input.source.(*fileRange); ok {
-		if err := file.check(ctx); err != nil {
-			return err
-		}
-	}
-	publisher, err := timed(ctx, r.program, func(ctx context.Context) (closingPublisher, error) { return b.openPublisher(ctx, r.to, r.dryRun) })
-	if err != nil {
+	if r.target, err = r.openTarget(ctx, b); err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, r.close(ctx, publisher.Close)) }()
-	if r.dryRun {
-		return r.end(ctx, r.copy(ctx, nil))
-	}
-	return r.end(ctx, r.copy(ctx, publisher))
+	defer func() { err = errors.Join(err, r.close(ctx, r.target.close)) }()
+	return r.end(ctx, r.copy(ctx))
 }
 
 // close calls a Close method within --timeout, even after a signal.
@@ -128,8 +137,8 @@ func (p *program) close(ctx context.Context, do func(context.Context) error) err
 	return p.withTimeout(context.WithoutCancel(ctx), do)
 }
 
-// copy publishes the whole range. In a dry run, to is nil.
-func (r *replayRun) copy(ctx context.Context, to broker.Publisher) error {
+// copy writes the whole range to the target.
+func (r *replayRun) copy(ctx context.Context) error {
 	progressDue := r.progressTimer()
 	for {
 		n := r.limiter.rate.batch()
@@ -141,13 +150,13 @@ func (r *replayRun) copy(ctx context.Context, to broker.Publisher) error {
 		}
 		ds, err := r.input.source.Receive(ctx, n)
 		if len(ds) > 0 {
-			if err := r.batch(ctx, to, ds); err != nil {
+			if err := r.batch(ctx, ds); err != nil {
 				return err
 			}
 		}
 		switch {
 		case err == io.EOF: //nolint:errorlint // The end of a Range is io.EOF itself; a wrapped one is a lost connection.
-			r.view.complete = true
+			r.view.complete = !r.input.endsEarly()
 			return nil
 		case err != nil:
 			return err
@@ -158,22 +167,18 @@ func (r *replayRun) copy(ctx context.Context, to broker.Publisher) error {
 	}
 }
 
-// batch waits for the rate limit and publishes the messages.
-func (r *replayRun) batch(ctx context.Context, to broker.Publisher, ds []*broker.Delivery) error {
+// batch waits for the rate limit and writes the messages.
+func (r *replayRun) batch(ctx context.Context, ds []*broker.Delivery) error {
 	if err := r.limiter.wait(ctx, len(ds)); err != nil {
 		return err
 	}
-	if to != nil {
-		copies := make([]*broker.Message, len(ds))
-		for i, d := range ds {
-			copies[i] = inbox.NewReplay(d.Message, r.clock())
-		}
-		// A signal does not cancel the batch, because its outcome would be unknown.
-		err := r.withTimeout(context.WithoutCancel(ctx), func(ctx context.Context) error { return to.Publish(ctx, copies...) })
-		if err != nil {
-			r.view.unconfirmed = len(ds)
-			return fmt.Errorf("publish: %w", err)
-		}
+	// A signal does not cancel the batch, because its outcome would be unknown.
+	err := r.withTimeout(context.WithoutCancel(ctx), func(ctx context.Context) (err error) {
+		r.view.unconfirmed, err = r.target.write(ctx, ds)
+		return err
+	})
+	if err != nil {
+		return err
 	}
 	for _, d := range ds {
 		r.input.cursor.advance(d)
@@ -184,22 +189,20 @@ func (r *replayRun) batch(ctx context.Context, to broker.Publisher, ds []*broker
 
 // progress writes a progress line.
 func (r *replayRun) progress() {
-	var done, total int64
-	if source, ok := r.input.source.(broker.Range); ok {
-		done, total = source.Progress()
-	}
-	_, _ = fmt.Fprintln(r.stderr, progressLine("published", r.view.messages, done, total))
+	done, total := r.input.selected.Progress()
+	_, _ = fmt.Fprintln(r.stderr, progressLine(r.view.verb(), r.view.messages, done, total))
 }
 
 // end shows the result. If the replay stopped early, the error says how to continue.
 func (r *replayRun) end(ctx context.Context, err error) error {
-	r.view.notes = r.input.allNotes()
+	r.view.notes = append(r.input.allNotes(), r.target.notes()...)
+	r.view.found = r.input.report()
 	if !r.view.complete && !r.dryRun {
 		r.view.rest = r.input.cursor
 	}
 	switch {
 	case err == nil && r.view.messages == 0:
-		err = &notFoundError{"there is no message in the range"}
+		err = r.input.emptyError()
 	case err != nil:
 		if ctx.Err() != nil {
 			err = fmt.Errorf("interrupted: %w", err)
@@ -209,49 +212,18 @@ func (r *replayRun) end(ctx context.Context, err error) error {
 			err = fmt.Errorf("%w; the next %d may have been published too", err, r.view.unconfirmed)
 		}
 		if r.view.rest != nil {
-			err = fmt.Errorf("%w; to continue, rerun with %s", err, r.view.rest.flags())
+			err = fmt.Errorf("%w; to continue, rerun with %s", err, r.view.resumeWith())
 		}
 	}
 	return errors.Join(r.show(&r.view), err)
 }
 
-// closingPublisher is the Publisher of any adapter.
-type closingPublisher interface {
-	broker.Publisher
-	Close(ctx context.Context) error
-}
-
-// openPublisher opens a target. After an error, the publisher must not be used.
-func (b *brokers) openPublisher(ctx context.Context, to endpoint, dryRun bool) (closingPublisher, error) {
-	switch to.kind {
-	case onKafka:
-		addresses, cfg, err := b.kafkaSettings()
-		if err != nil {
-			return nil, err
-		}
-		return kafka.OpenPublisher(ctx, addresses, to.name, cfg.ForPublisher())
-	case onSQS:
-		return sqs.OpenPublisher(ctx, to.name, &sqs.PublisherConfig{Region: b.region, Endpoint: b.endpoint, Logger: b.p.logger()})
-	}
-	urls, err := b.rabbitURLs()
-	if err != nil {
-		return nil, err
-	}
-	cfg := &rabbitmq.PublisherConfig{ClientID: "ackafter-replay", Logger: b.p.logger()}
-	exchange := to.name
-	if to.kind == onRabbitMQ {
-		// A real run finds out with its first message.
-		cfg.RoutingKey = to.name
-		cfg.CheckQueue = dryRun
-		exchange = ""
-	}
-	return rabbitmq.OpenPublisher(ctx, urls, exchange, cfg)
-}
-
 // replayedView is what "replay run" shows.
 type replayedView struct {
 	from, to    string
+	toFile      bool
 	dryRun      bool
+	found       rangeReport
 	messages    int64
 	unconfirmed int
 	complete    bool
@@ -259,17 +231,32 @@ type replayedView struct {
 	notes       []string
 }
 
+func (v *replayedView) verb() string {
+	if v.toFile {
+		return "saved"
+	}
+	return "published"
+}
+
+// resumeWith says what to change in the command line to continue.
+func (v *replayedView) resumeWith() string {
+	if v.toFile {
+		return "another file and " + v.rest.flags()
+	}
+	return v.rest.flags()
+}
+
 func (v *replayedView) text(w io.Writer) {
-	what := "published"
+	what := v.verb()
 	if v.dryRun {
-		what = "would be published:"
+		what = "would be " + what + ":"
 	}
 	_, _ = fmt.Fprintf(w, "%s %s from %s to %s\n", what, display.Plural(v.messages, "message"), display.Printable(v.from), display.Printable(v.to))
 	for _, n := range v.notes {
 		_, _ = fmt.Fprintln(w, n)
 	}
 	if v.rest != nil {
-		_, _ = fmt.Fprintf(w, "To continue, rerun with %s\n", v.rest.flags())
+		_, _ = fmt.Fprintf(w, "To continue, rerun with %s\n", v.resumeWith())
 	}
 }
 
@@ -283,7 +270,8 @@ func (v *replayedView) data() any {
 		Complete    bool     `json:"complete"`
 		Notes       []string `json:"notes"`
 		Rest        any      `json:"rest"`
-	}{v.from, v.to, v.dryRun, v.messages, v.unconfirmed, v.complete, append([]string{}, v.notes...), nil}
+		rangeReport
+	}{v.from, v.to, v.dryRun, v.messages, v.unconfirmed, v.complete, append([]string{}, v.notes...), nil, v.found}
 	if v.rest != nil {
 		data.Rest = v.rest.data()
 	}

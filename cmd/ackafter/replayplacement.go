@@ -1,0 +1,218 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"time"
+
+	kafkago "github.com/segmentio/kafka-go"
+
+	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/display"
+	"github.com/ackafter/ackafter/kafka"
+)
+
+const partitionerHelp = `On Kafka, a key keeps its order only if its copies go to the partition that the topic's producers
+use. --kafka-partitioner chooses it:
+  murmur2    as the Java client, franz-go and ackafter do
+  crc32      as librdkafka does: kcat and Confluent's clients for Go, Python and .NET
+  fnv1a      as Sarama and kafka-go's Hash do
+  original   the partition of the original, also for messages without a key
+The command warns if keys move, also with --dry-run. To find out, it reads a few of the target's
+newest records, if it is allowed to.`
+
+const (
+	keepPartition = "original"
+	// anyPartition leaves the choice to the hash.
+	anyPartition = -1
+
+	// The bounds of the sample of a target's records.
+	samplePartitions = 8
+	sampleRecords    = 25 // of each partition
+	sampleTimeout    = 3 * time.Second
+)
+
+// partitioners are the values of --kafka-partitioner.
+var partitioners = []string{"murmur2", "crc32", "fnv1a", keepPartition}
+
+var keyHashes = map[string]kafkago.Balancer{"murmur2": kafkago.Murmur2Balancer{}, "crc32": kafkago.CRC32Balancer{}, "fnv1a": &kafkago.Hash{}}
+
+// placement chooses the partitions of copies, and notices when a key moves to another one.
+type placement struct {
+	topic       string
+	partitioner string
+	ids         []int // the topic's partitions; nil if they are unknown
+	// forced is the partition for the next call of Publish, whose partitioner sees only keys.
+	forced int
+
+	sampled, copied keyMoves
+}
+
+// keyMoves counts the topic's own records that have a key, and those that each hash would put elsewhere.
+type keyMoves struct {
+	records int64
+	moved   map[string]int64
+}
+
+func (k *keyMoves) count(key []byte, partition int, ids []int) {
+	if len(key) == 0 || len(ids) == 0 {
+		return
+	}
+	if k.moved == nil {
+		k.moved = map[string]int64{}
+	}
+	k.records++
+	for name, hash := range keyHashes {
+		if hash.Balance(kafkago.Message{Key: key}, ids...) != partition {
+			k.moved[name]++
+		}
+	}
+}
+
+// Balance implements kafkago.Balancer.
+func (p *placement) Balance(m kafkago.Message, ids ...int) int {
+	if p.partitioner == keepPartition {
+		return p.forced
+	}
+	return keyHashes[p.partitioner].Balance(m, ids...)
+}
+
+// inspect finds the topic's partitions. For a hash it also samples records. That serves only a
+// warning, so its failure is no error.
+func (p *placement) inspect(ctx context.Context, b *brokers) error {
+	addresses, cfg, err := b.kafkaSettings()
+	if err != nil {
+		return err
+	}
+	if p.partitioner == keepPartition {
+		_, err := p.findPartitions(ctx, addresses, cfg)
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, sampleTimeout)
+	defer cancel()
+	cfg.Logger = slog.New(slog.DiscardHandler)
+	if parts, err := p.findPartitions(ctx, addresses, cfg); err == nil && len(parts) > 1 {
+		p.sample(ctx, addresses, cfg, parts)
+	}
+	return nil
+}
+
+func (p *placement) findPartitions(ctx context.Context, addresses []string, cfg *kafka.Config) ([]kafka.RangePart, error) {
+	parts, err := writtenParts(ctx, addresses, p.topic, nil, *cfg)
+	for id := range parts {
+		p.ids = append(p.ids, id)
+	}
+	return parts, err
+}
+
+func (p *placement) sample(ctx context.Context, addresses []string, cfg *kafka.Config, parts []kafka.RangePart) {
+	span := &kafka.Span{From: kafka.Bound{Offsets: map[int32]int64{}}}
+	for _, part := range parts {
+		if part.From < part.To && len(span.Partitions) < samplePartitions {
+			span.Partitions = append(span.Partitions, part.Partition)
+			span.From.Offsets[part.Partition] = max(part.From, part.To-sampleRecords)
+		}
+	}
+	if len(span.Partitions) == 0 {
+		return
+	}
+	newest, err := kafka.OpenRange(ctx, addresses, p.topic, span, cfg)
+	if err != nil {
+		return
+	}
+	defer func() { _ = newest.Close(ctx) }()
+	for err == nil {
+		var ds []*broker.Delivery
+		ds, err = newest.Receive(ctx, sampleRecords)
+		for _, d := range ds {
+			if !inbox.IsReplay(d.Message) { // An earlier copy says nothing about the producers.
+				partition, _ := p.origin(d.Message)
+				p.sampled.count(d.Message.Key, partition, p.ids)
+			}
+		}
+	}
+}
+
+// origin returns the partition that m comes from, or anyPartition. For a copy that returns to its
+// first topic, as from a topic of dead letters, that is the partition which it had there.
+func (p *placement) origin(m *broker.Message) (partition int, inTarget bool) {
+	first, _ := m.Headers.Get(inbox.HeaderSource)
+	partition = anyPartition
+	for _, source := range []string{m.Source, string(first)} {
+		if source == "" {
+			continue
+		}
+		switch at, err := parseEndpoint("source", source, onKafka); {
+		case err != nil, at.partition < 0:
+		case at.name == p.topic:
+			return int(at.partition), true
+		case partition == anyPartition:
+			partition = int(at.partition)
+		}
+	}
+	return partition, false
+}
+
+// check returns an error if m cannot keep its partition.
+func (p *placement) check(m *broker.Message) error {
+	partition, _ := p.origin(m)
+	return p.checkPartition(partition)
+}
+
+// checkParts is check for the partitions of a Kafka range.
+func (p *placement) checkParts(parts []kafka.RangePart) error {
+	highest := 0
+	for _, part := range parts {
+		if part.From < part.To {
+			highest = max(highest, int(part.Partition))
+		}
+	}
+	return p.checkPartition(highest)
+}
+
+func (p *placement) checkPartition(partition int) error {
+	switch {
+	case partition == anyPartition:
+		return errors.New("--kafka-partitioner original: the message's source is not a Kafka partition")
+	case partition >= len(p.ids):
+		return fmt.Errorf("--kafka-partitioner original: topic %q has no partition %d", p.topic, partition)
+	}
+	return nil
+}
+
+// place returns the partition for the copy of m, or anyPartition.
+func (p *placement) place(m *broker.Message) (int, error) {
+	partition, inTarget := p.origin(m)
+	if p.partitioner == keepPartition {
+		return partition, p.checkPartition(partition)
+	}
+	if inTarget {
+		p.copied.count(m.Key, partition, p.ids)
+	}
+	return anyPartition, nil
+}
+
+// notes warns if keys move.
+func (p *placement) notes() []string {
+	moves := p.copied
+	what := "keyed message"
+	if moves.moved[p.partitioner] == 0 {
+		moves = p.sampled
+		what = "sampled record"
+	}
+	if moves.moved[p.partitioner] == 0 {
+		return nil
+	}
+	var fitting string
+	for _, fitting = range partitioners { // The last one always fits.
+		if p.copied.moved[fitting]+p.sampled.moved[fitting] == 0 {
+			break
+		}
+	}
+	return []string{fmt.Sprintf("WARNING: keys move: for %s of %s of %s, %s chooses another partition than the producer did. "+
+		"A key in two partitions loses its order. Pass --kafka-partitioner %s.",
+		display.Grouped(moves.moved[p.partitioner]), display.Plural(moves.records, what), display.Printable(p.topic), p.partitioner, fitting)}
+}
