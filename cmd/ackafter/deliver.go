@@ -153,7 +153,7 @@ func (d *delivery) deliverAll(ctx context.Context, onProgress func(inboxadmin.Re
 			return err
 		}
 		if err == io.EOF { //nolint:errorlint // The end of a Range is io.EOF itself; a wrapped one is a lost connection.
-			d.result.Complete = true
+			d.result.Complete = !d.input.endsEarly()
 			return nil
 		} else if err != nil {
 			return err
@@ -208,8 +208,9 @@ func (d *delivery) report(ctx context.Context, err error) error {
 		err = fmt.Errorf("%w\nstopped after %s, of which the pending ones still run; to continue, run the same command again",
 			err, display.Plural(int64(status.Stored), "message"))
 	case d.result.Messages == 0:
-		err = &notFoundError{"there is no such message in the range"}
+		err = d.input.emptyError()
 	}
+	d.result.rangeReport = d.input.report()
 	d.result.set(&status, d.input.allNotes())
 	return errors.Join(d.show(&d.result), err)
 }

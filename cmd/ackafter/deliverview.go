@@ -29,6 +29,7 @@ type deliveredView struct {
 	DeadLetters    []parkedGroup `json:"dead_letters"`
 	Complete       bool          `json:"complete"`
 	Notes          []string      `json:"notes"`
+	rangeReport
 
 	hasEventTime bool
 	undated      int // messages with neither a position nor a time

@@ -218,9 +218,10 @@ func (b *brokers) readLike(reports []driver.Instance) {
 		}
 		report, _ := intake.Decode(instance.Intake)
 		b.unwrapSNS = b.unwrapSNS || report.UnwrapSNS
-		names := []string{"none", "confluent", "confluent-protobuf"}
-		if b.framing == names[0] && report.Framing < len(names) {
-			b.framing = names[report.Framing]
+		for name, framing := range framings {
+			if b.framing == "none" && int(framing) == report.Framing {
+				b.framing = name
+			}
 		}
 	}
 }

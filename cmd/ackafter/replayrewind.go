@@ -78,6 +78,7 @@ func (p *program) replayRewindCommand(b *brokers) *cobra.Command {
 				if err != nil {
 					return err
 				}
+				b.readLike(planner.reports)
 				return r.run(ctx, planner, now)
 			})
 		},

@@ -1,13 +1,16 @@
 package main
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
@@ -48,5 +51,25 @@ func TestUndoKeysOfPlan(t *testing.T) {
 		if v := l.deliver(file); v.Handled != 7 || v.AlreadyHandled != 3 {
 			t.Errorf("the replay: %+v", v)
 		}
+	})
+}
+
+func TestUndoOfManyKeysWithDefaultTimeout(t *testing.T) {
+	t.Parallel()
+	testenv.FullOnly(t)
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
+		term.must("migrate", "up")
+		term.insertKey(keyRow{consumer: "billing", key: "kept"})
+		var keys bytes.Buffer
+		for i := range 100_000 {
+			key := fmt.Sprintf("%05d|paid", i)
+			noError(t, json.NewEncoder(&keys).Encode(keyLine{Consumer: "billing", MessageKey: key, HandledAt: time.Now()}))
+		}
+		term.exec("create table digits (n integer)", "insert into digits values (0), (1), (2), (3), (4), (5), (6), (7), (8), (9)",
+			`insert into inbox (tenant, consumer, message_key, processed_at) select '', 'billing', concat(a.n, b.n, c.n, d.n, e.n, '|paid'), i.processed_at
+			from inbox as i, digits as a, digits as b, digits as c, digits as d, digits as e`)
+		term.stdin = &keys
+		term.confirmed("forget --undo --from -").expect(t, exitOK, "undone: 100,000 keys")
+		term.wantRows(1, "true", "inbox")
 	})
 }
