@@ -160,7 +160,7 @@ func (p *program) checkWindows(ctx context.Context, db *database, b *brokers, f 
 		if err != nil {
 			return found, err
 		}
-		one, err := inbox.CheckWindow(ctx, retention, r.source)
+		one, err := inbox.CheckWindow(ctx, retention, r.adapter())
 		if err := errors.Join(err, r.source.Close(ctx)); err != nil {
 			return found, err
 		}

@@ -26,4 +26,4 @@ func (v choiceValue) Set(text string) error {
 }
 
 func (v choiceValue) String() string { return *v.value }
-func (v choiceValue) Type() string   { return "string" }
+func (v choiceValue) Type() string   { return "choice" }

@@ -127,6 +127,11 @@ func (d *delivery) deliver(ctx context.Context, db *database, request inboxadmin
 	if err != nil {
 		return err
 	}
+	isOpenEnded := d.from.kind != inFile && s.toTime == "" && s.toOffset == ""
+	if isOpenEnded && !request.Unordered && slices.ContainsFunc(reports, isBehind) {
+		return errors.New("the consumer is behind its source, so the replay could overtake messages that it has yet to read: " +
+			"end the range before those with --to-time or --to-offset")
+	}
 	b.readLike(reports)
 	d.result.hasEventTime = slices.ContainsFunc(reports, func(i driver.Instance) bool { return slices.Contains(i.Settings, "EventTime") })
 	if d.input, err = s.open(ctx, b, d.from, d.replay.Status().Started); err != nil {
@@ -140,6 +145,10 @@ func (d *delivery) deliver(ctx context.Context, db *database, request inboxadmin
 		err = d.replay.Finish(ctx)
 	}
 	return d.report(ctx, err)
+}
+
+func isBehind(i driver.Instance) bool {
+	return i.Live && slices.Contains([]driver.WorkState{driver.Lagging, driver.Stuck, driver.Paused, driver.Disconnected}, i.State)
 }
 
 func (d *delivery) deliverAll(ctx context.Context, onProgress func(inboxadmin.ReplayStatus)) error {

@@ -128,6 +128,8 @@ func TestDeliverRefusesBeforeItStores(t *testing.T) {
 	l.tryDelivery(l.file(&broker.Message{ID: "a\x00", Body: []byte("{}")})).expect(t, exitFailure, "its key could change")
 	noError(t, l.store.SaveInstances(t.Context(), []driver.Instance{{Consumer: "billing", ID: "old", Worker: "old"}}, false))
 	l.tryDelivery(file).expect(t, exitFailure, "before 0.6.0")
+	noError(t, l.store.SaveInstances(t.Context(), []driver.Instance{{Consumer: "billing", ID: "old", State: driver.Lagging, Intake: "{}"}}, false))
+	l.tryDelivery("kafka:orders").expect(t, exitFailure, "could overtake")
 	l.exec("delete from inbox_instances where id = 'old'")
 	stop()
 	l.tryDelivery(file).expect(t, exitFailure, "no instance of the consumer runs")

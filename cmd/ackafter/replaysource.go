@@ -51,6 +51,14 @@ func (r *replaySource) allNotes() []string {
 	return slices.Concat(r.selected.counts.notes(), r.notes, own, r.selected.hints.notes())
 }
 
+// adapter returns the broker's own source, which has the optional interfaces.
+func (r *replaySource) adapter() broker.Source {
+	if queue, ok := r.selected.Range.(*queueRange); ok {
+		return queue.Source
+	}
+	return r.selected.Range
+}
+
 // endsEarly reports whether the source returns io.EOF before the end of the requested range.
 func (r *replaySource) endsEarly() bool {
 	if queue, ok := r.selected.Range.(*queueRange); ok {

@@ -19,6 +19,13 @@ const (
 	isUndoneDiscard = `state = 'discarded' and reason <> '` + string(inbox.ReasonConflict) + `'`
 )
 
+// undoneRows is ofUndoneKeys for a table with an index on the key. If PostgreSQL expects the consumer to have few rows, it
+// would read them all for each page.
+func undoneRows(table string) string {
+	return `{found-by from {list $3 k text} as t cross join lateral (select x.ctid from @` + table + ` as x
+  where x.tenant = $1 and x.consumer = $2 and x.message_key = t.k offset 0) as f} {filter ` + ofUndoneKeys + `}`
+}
+
 // undoing is the transaction of one Undo. It sends the same few statements for each page of keys.
 type undoing struct {
 	tx      *repair
@@ -67,20 +74,20 @@ func (u *undoing) undoPage(ctx context.Context, keys []string) {
 		}
 	}
 	u.tx.Keys += len(handled)
-	u.tx.Steps += u.count(ctx, "inbox_steps", ofUndoneKeys, all)
-	u.tx.OpenCalls += u.count(ctx, "inbox_steps", ofUndoneKeys+` and `+sqlstore.IsOpenCall, all)
+	u.tx.Steps += u.count(ctx, "inbox_steps", undoneRows("inbox_steps"), all)
+	u.tx.OpenCalls += u.count(ctx, "inbox_steps", undoneRows("inbox_steps")+` and `+sqlstore.IsOpenCall, all)
 	if len(handled) > 0 && !u.req.DryRun {
-		u.send(ctx, sqlstore.HiddenHorizons(&u.hidden, `from @inbox as i {force-index primary} where `+ofUndoneKeys, u.args(handled)...))
+		u.send(ctx, sqlstore.HiddenHorizons(&u.hidden, `from @inbox as i {force-index primary} where `+undoneRows("inbox"), u.args(handled)...))
 	}
 	for _, table := range []string{"inbox", "inbox_steps", "inbox_replays"} {
-		u.delete(ctx, table, ofUndoneKeys, handled)
+		u.delete(ctx, table, undoneRows(table), handled)
 	}
 	for _, table := range u.tx.outbox {
 		u.tx.Outbox += u.count(ctx, table, ofUndoneKeys, handled)
 		u.delete(ctx, table, ofUndoneKeys, handled)
 	}
-	u.delete(ctx, "inbox_parked", ofUndoneKeys+` and `+isUndoneDiscard, discarded)
-	u.delete(ctx, "inbox_starts", ofUndoneKeys, all)
+	u.delete(ctx, "inbox_parked", undoneRows("inbox_parked")+` and `+isUndoneDiscard, discarded)
+	u.delete(ctx, "inbox_starts", undoneRows("inbox_starts"), all)
 }
 
 // keepHorizons keeps earlier events that had the undone keys from running again. It comes last, because consumers
@@ -113,7 +120,7 @@ func (u *undoing) lock(ctx context.Context, keys []string) map[string]keyRows {
 		forms = append(forms, column.Forms(key)...)
 	}
 	handled := `select message_key, processed_at, status = 'processing', coalesce(lease_until > {now}, false)
-from @inbox as i {force-index primary} where ` + ofUndoneKeys + ` order by message_key`
+from @inbox as i {force-index primary} where ` + undoneRows("inbox") + ` order by message_key`
 	if !u.req.DryRun {
 		handled += ` {lock i}`
 	}
@@ -126,7 +133,7 @@ from @inbox as i {force-index primary} where ` + ofUndoneKeys + ` order by messa
 		return err
 	}))
 	parked := `select message_key, count(*) filter (where state <> 'discarded') > 0, count(*) filter (where ` + isUndoneDiscard + `)
-from @inbox_parked where ` + ofUndoneKeys + ` group by message_key`
+from @inbox_parked where ` + undoneRows("inbox_parked") + ` group by message_key`
 	u.send(ctx, statement(parked, u.args(forms)...).Each(func(result sqlstore.Rows) error {
 		var key string
 		var isParked bool

@@ -43,6 +43,8 @@ func (l Lanes) Of(endpoint string, m *broker.Message) (string, error) {
 		return "", nil
 	case !isKnown:
 		return "", errors.New("the consumer's source does not report its lanes")
+	case endpoint == "":
+		return "", errors.New("the consumer's source has reported no topic or queue yet")
 	case isForeign && kind == "kafka":
 		return "", fmt.Errorf("the message's source is %q, not a partition of %s", m.Source, endpoint)
 	case isForeign && l != OneLane && value == nil:
