@@ -65,9 +65,12 @@ func (v undoneView) text(w io.Writer) {
 	if v.Skipped > 0 {
 		_, _ = fmt.Fprintf(w, "skipped %s: already undone, handled again since the plan, purged or erased\n", display.Plural(int64(v.Skipped), "key"))
 	}
-	if v.Done {
+	takesAny := v.Keys+v.Parked > 0
+	if takesAny && v.Done {
 		_, _ = fmt.Fprintln(w, "A replay now runs these messages. One that is behind the horizon becomes a dead letter, which \"ackafter dead retry\" runs.")
 	}
-	_, _ = fmt.Fprintln(w, laterMessagesNote)
+	if takesAny {
+		_, _ = fmt.Fprintln(w, laterMessagesNote)
+	}
 	v.notes(w)
 }

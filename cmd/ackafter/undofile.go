@@ -26,10 +26,9 @@ const undoBatch = 2000
 // plannedKeys is the content of a file of keyLines.
 type plannedKeys struct {
 	consumer string
-	byTenant map[string][]string // sorted and distinct
+	byTenant map[string]map[string]time.Time // see inboxadmin.UndoRequest.HandledAt
 	count    int
-	until    time.Time // the latest time in the file
-	hash     string    // of the file
+	hash     string // of the file
 }
 
 // undoFile is "forget --undo --from".
@@ -38,6 +37,7 @@ func (p *program) undoFile(ctx context.Context, f *forgetFlags) error {
 	if err != nil {
 		return err
 	}
+	p.consumer = keys.consumer // In the wrong database, all keys would pass for undone.
 	return p.withOpenInbox(ctx, func(ctx context.Context, db *database, now time.Time) error {
 		done, err := p.undoInBatches(ctx, p.actingUnless(ctx, !f.yes, db, f.note), keys, !f.yes)
 		if err != nil && f.yes {
@@ -52,8 +52,9 @@ func (p *program) undoFile(ctx context.Context, f *forgetFlags) error {
 func (p *program) undoInBatches(ctx context.Context, admin *inboxadmin.Admin, keys *plannedKeys, dryRun bool) (sum inboxadmin.Repaired, err error) {
 	progressDue := p.progressTimer()
 	for _, tenant := range slices.Sorted(maps.Keys(keys.byTenant)) {
-		for batch := range slices.Chunk(keys.byTenant[tenant], undoBatch) {
-			r := inboxadmin.UndoRequest{Consumer: keys.consumer, Tenant: tenant, MessageKeys: batch, HandledUntil: keys.until, DryRun: dryRun}
+		handledAt := keys.byTenant[tenant]
+		for batch := range slices.Chunk(slices.Sorted(maps.Keys(handledAt)), undoBatch) {
+			r := inboxadmin.UndoRequest{Consumer: keys.consumer, Tenant: tenant, MessageKeys: batch, HandledAt: handledAt, DryRun: dryRun}
 			done, err := timed(ctx, p, func(ctx context.Context) (inboxadmin.Repaired, error) { return admin.Undo(ctx, r) })
 			sum.Keys += done.Keys
 			sum.Steps += done.Steps
@@ -84,7 +85,7 @@ func (p *program) readKeys(f *forgetFlags) (*plannedKeys, error) {
 	}
 	hash := sha256.New()
 	lines := newLineReader(io.TeeReader(input, hash))
-	keys := &plannedKeys{consumer: f.consumer, byTenant: map[string][]string{}}
+	keys := &plannedKeys{consumer: f.consumer, byTenant: map[string]map[string]time.Time{}}
 	for number := 1; ; number++ {
 		text, err := lines.next()
 		if errors.Is(err, io.EOF) {
@@ -100,10 +101,8 @@ func (p *program) readKeys(f *forgetFlags) (*plannedKeys, error) {
 			return nil, fmt.Errorf("--from, line %d: %w\nnothing was changed", number, err)
 		}
 	}
-	for tenant, all := range keys.byTenant {
-		slices.Sort(all)
-		keys.byTenant[tenant] = slices.Compact(all)
-		keys.count += len(keys.byTenant[tenant])
+	for _, ofTenant := range keys.byTenant {
+		keys.count += len(ofTenant)
 	}
 	keys.hash = hex.EncodeToString(hash.Sum(nil))
 	return keys, nil
@@ -119,10 +118,14 @@ func (k *plannedKeys) add(text []byte, onlyTenant string) error {
 	if line.Consumer != k.consumer {
 		return fmt.Errorf("is for the consumer %q, not %q", line.Consumer, k.consumer)
 	}
-	k.until = timestamp.Latest(k.until, line.HandledAt)
-	if onlyTenant == "" || onlyTenant == line.Tenant {
-		k.byTenant[line.Tenant] = append(k.byTenant[line.Tenant], line.MessageKey)
+	if onlyTenant != "" && onlyTenant != line.Tenant {
+		return nil
 	}
+	if k.byTenant[line.Tenant] == nil {
+		k.byTenant[line.Tenant] = map[string]time.Time{}
+	}
+	handledAt := k.byTenant[line.Tenant]
+	handledAt[line.MessageKey] = timestamp.Latest(handledAt[line.MessageKey], line.HandledAt)
 	return nil
 }
 

@@ -54,6 +54,34 @@ func TestUndoKeysOfPlan(t *testing.T) {
 	})
 }
 
+// A line of a later plan must not make the earlier lines count as new.
+func TestUndoOfJoinedPlans(t *testing.T) {
+	t.Parallel()
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
+		l := newLedger(term)
+		l.start(l.queue.Source(), inbox.Config{})
+		undo := func(keys string) output {
+			term.stdin = strings.NewReader(keys)
+			return term.confirmed("forget --undo --from -")
+		}
+		var joined string
+		for i, id := range []string{"first", "second"} {
+			m := l.event(id, "paid", 0)
+			l.queue.Publish(m)
+			l.wantExact(i + 1)
+			file := l.file(m)
+			joined += l.operate("replay", "plan", file, "--consumer", "billing", "--keys", "-").stdout
+			l.exec("update totals set total = total - 1 where id = 0", "delete from bookings where id = '"+id+"'")
+			undo(joined).expect(t, exitOK, "undone: 1 key")
+			l.deliver(file)
+			l.wantExact(i + 1)
+		}
+		undo(joined).lacks(t, "A replay now runs")
+		undo(strings.ReplaceAll(joined, "billing", "mailer")).expect(t, exitNotFound, "mailer")
+		l.wantRows(2, "true", "inbox")
+	})
+}
+
 func TestUndoOfManyKeysWithDefaultTimeout(t *testing.T) {
 	t.Parallel()
 	testenv.FullOnly(t)

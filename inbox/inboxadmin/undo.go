@@ -22,10 +22,10 @@ type UndoRequest struct {
 	Tenant string
 	// MessageKeys are the keys' full texts. At least one is required.
 	MessageKeys []string
-	// HandledUntil is for keys that a plan has listed, and makes a repeated request harmless. Undo then takes only the keys that
-	// were handled up to this time, by the database's clock, and for which no erasure is stored. It skips the others without
-	// an error, and discarded messages stay discarded. Zero: Undo takes all MessageKeys.
-	HandledUntil time.Time
+	// HandledAt is for keys that a plan has listed, and makes a repeated request harmless. It has the ProcessedAt that the plan
+	// saw for each key. Undo then takes only the keys that were not handled again since, and for which no erasure is stored.
+	// It skips the others without an error, and discarded messages stay discarded. Nil: Undo takes all MessageKeys.
+	HandledAt map[string]time.Time
 	// DryRun only checks and counts.
 	DryRun bool
 }
@@ -72,7 +72,7 @@ func (r *UndoRequest) validate() error {
 func (a *Admin) undo(ctx context.Context, r *UndoRequest) (done Repaired, taken []string, err error) {
 	// Consumers lock keys in this order too.
 	keys := slices.Compact(slices.Sorted(slices.Values(r.MessageKeys)))
-	if !r.HandledUntil.IsZero() {
+	if r.HandledAt != nil {
 		if keys, err = a.withoutErased(ctx, r, keys); err != nil {
 			return done, nil, err
 		}

@@ -48,14 +48,14 @@ type keyRows struct {
 // undoPage deletes what keeps the messages of some keys from running again.
 func (u *undoing) undoPage(ctx context.Context, keys []string) {
 	found := u.lock(ctx, keys)
-	fromPlan := !u.req.HandledUntil.IsZero()
+	fromPlan := u.req.HandledAt != nil
 	var all, handled, discarded []string
 	for _, key := range keys {
 		// The text may also be the stored form of a long key, as "ackafter dead list" prints it.
 		forms := column.Forms(key)
 		stored := forms[max(slices.IndexFunc(forms, func(form string) bool { return found[form].exists }), 0)]
 		rows := found[stored]
-		isAsPlanned := rows.handled && !rows.unfinished && !rows.handledAt.After(u.req.HandledUntil)
+		isAsPlanned := rows.handled && !rows.unfinished && !rows.handledAt.After(u.req.HandledAt[key])
 		if fromPlan && !isAsPlanned {
 			continue
 		}
