@@ -83,7 +83,7 @@ func TestAdviceForABackfill(t *testing.T) {
 		purgeLiveKey()
 		backfill()
 		await(inbox.OutsideWindow)
-		term.run("check", "--strict").expect(t, exitFailure, "backfill")
+		term.run("check", "--strict").expect(t, exitFailure, "backfill", "a retry would run them again")
 
 		term.exec("update inbox_parked set parked_at = (select processed_at from inbox), dead_at = null") // The command's clock is pinned.
 		_, advice, _ := strings.Cut(strings.Join(consumer.Health().Warnings(), ""), "`ackafter ")

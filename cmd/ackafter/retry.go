@@ -24,8 +24,8 @@ Messages with the reason "conflict" or "effects unknown" are skipped, unless the
 selected by id or with --reason. Inspect them first: a conflict must not run while the first
 write stands, and a message with unknown effects may have done its work already.
 
-Two kinds of dead letters can run an event twice. The command warns of them first, and at a
-terminal it asks, unless you pass --yes or --json:
+Two kinds of dead letters can run an event twice. The command warns of them first, on standard
+error. If that and standard input are a terminal, it asks, unless you pass --yes or --json:
 
   - One with the reason "outside window" may have been handled before its key was purged.
     --skip-outside-window leaves these out. There is no warning if you select them by id,

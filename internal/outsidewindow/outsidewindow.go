@@ -21,12 +21,13 @@ const (
 	maxSources = 1000
 )
 
-// Advice names the commands that let a source's messages run.
+// Advice names the commands that let a source's messages run, and the case in which they must not.
 func Advice(consumer, source string) string {
 	ofConsumer := " --consumer " + display.ShellQuote(consumer)
 	retry := "ackafter dead retry" + ofConsumer + " --reason 'outside window' --yes"
 	reset := "ackafter horizon reset" + ofConsumer + " --source " + display.ShellQuote(source)
-	return "If they are a backfill of old events that were never handled, wait until it has arrived and use `" + retry + "`; " +
+	return "If they are duplicates, as after a rewind, discard them: a retry would run them again. " +
+		"If they are a backfill of old events that were never handled, wait until it has arrived and use `" + retry + "`; " +
 		"a reset would last only until the next purge. If the source was re-created and the messages are new, run: " + reset + " && " + retry
 }
 
