@@ -33,8 +33,9 @@ A dump is recognised by its content. It may be pretty-printed, or be several out
 Its messages get the key, headers, id, position and time that a consumer's source gives them. The
 last two tools do not name the queue, so pass --dump-queue. Offsets count a dump's messages from 1.
 A dump that has lost bytes is refused: rpk and jq replace binary data, and kcat -s decodes it.
-rpk does not tell an empty key or header value from none, and rabbitmqadmin writes a time in a
-header as a number. If each line of a file is only a JSON body, pass --plain-bodies.
+rpk does not tell an empty key or header value from none. In headers, rabbitmqadmin writes a time
+as a number and changes a decimal, so do not use its dump if a key comes from such a header.
+If each line of a file is only a JSON body, pass --plain-bodies.
 
 If the consumer's source sets Framing or UnwrapSNS, pass --kafka-framing or --sqs-unwrap-sns.
 Messages are then read as that source reads them, from files too. A copy to Kafka gets its frame

@@ -80,6 +80,7 @@ func (r *lineReader) startsDump() bool {
 // dumpReader reads the messages of a dump. Its offsets count messages, because a line may hold many.
 type dumpReader struct {
 	scanner objectScanner
+	utf16   bool              // of the file
 	queue   string            // of --dump-queue
 	pending []json.RawMessage // the rest of a response of SQS
 	number  int64             // of the current message
@@ -116,6 +117,9 @@ func (d *dumpReader) envelope() ([]byte, jsonObject, error) {
 		}
 		if !json.Valid(raw) {
 			return nil, jsonObject{}, errors.New("is not valid JSON: the file was cut or edited; dump the messages again")
+		}
+		if d.utf16 && wasMisdecoded(raw) {
+			return nil, jsonObject{}, errCodePage
 		}
 		o, err := field{raw: raw}.object()
 		if err != nil || !isSQSResponse(o) {

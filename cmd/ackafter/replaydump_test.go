@@ -15,6 +15,7 @@ import (
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+	"golang.org/x/text/encoding/charmap"
 	"golang.org/x/text/encoding/unicode"
 
 	"github.com/ackafter/ackafter/broker"
@@ -95,6 +96,10 @@ func TestReplayReadsDumps(t *testing.T) {
 			`[{"payload_bytes":1,"exchange":"","routing_key":"q","properties":[],"payload":"/w==","payload_encoding":"base64"}]`,
 			` rabbitmq:q@ 0001-01-01T00:00:00Z "q" "\xff"`,
 		},
+		{
+			`[{"payload_bytes":1,"routing_key":"q","properties":{"headers":{"a":"undefined","b":[{"c":"undefined"}]}},"payload":"x","payload_encoding":"string"}]`,
+			` rabbitmq:q@ 0001-01-01T00:00:00Z "q" "x" a=nil b="[{\"c\":null}]"`,
+		},
 		{sqsResponse(sqsReceived("secret é")), received},
 		{"[" + sqsReceived("secret é") + "]", received},
 		{
@@ -106,6 +111,7 @@ func TestReplayReadsDumps(t *testing.T) {
 		files := []string{
 			c.dump + c.dump,
 			"[]\n" + c.dump + "\n% Reached end of topic orders [1] at offset 8\n" + sqsResponse() + pretty,
+			"% Waiting for group rebalance\n% Group g rebalanced (memberid m): assigned: orders [1]\n" + c.dump + pretty,
 			strings.Repeat("\ufeff"+strings.ReplaceAll(pretty, "\n", "\r\n"), 2),
 		}
 		if wide, err := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String(pretty); err == nil && !strings.Contains(pretty, "\xff") {
@@ -120,6 +126,29 @@ func TestReplayReadsDumps(t *testing.T) {
 				}
 			}
 		}
+	}
+}
+
+// Windows PowerShell decodes a program's output in the console's code page, and writes it as UTF-16.
+func TestReplayRefusesMisdecodedFiles(t *testing.T) {
+	t.Parallel()
+	wide := func(text string) string {
+		encoded, err := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String(text)
+		noError(t, err)
+		return replayFile(t, encoded)
+	}
+	for _, line := range []string{kcatRecord, rpkRecord, `{"content":{"body":{"text":"Größe é"}}}`} {
+		for _, page := range []*charmap.Charmap{charmap.CodePage437, charmap.CodePage850} {
+			misdecoded, err := page.NewDecoder().String(line)
+			noError(t, err)
+			_, o := saveRange(t, wide(misdecoded))
+			o.expect(t, exitFailure, "line 1", "code page")
+			// In UTF-8, such text comes from the producer.
+			_, o = saveRange(t, replayFile(t, misdecoded))
+			o.expect(t, exitOK, "saved 1 message")
+		}
+		_, o := saveRange(t, wide(line))
+		o.expect(t, exitOK, "saved 1 message")
 	}
 }
 

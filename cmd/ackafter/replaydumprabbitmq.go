@@ -49,7 +49,7 @@ func (d *dumpReader) parseRabbitMQ(o jsonObject) (*broker.Message, error) {
 		return nil, err
 	}
 	addProperty(m, rabbitmq.HeaderExchange, exchange)
-	return m, readHeaderTable(amqpTable(properties.get("headers")), m)
+	return m, d.readHeaderTable(amqpTable(properties.get("headers")), m)
 }
 
 func readPayload(o jsonObject, m *broker.Message) (err error) {
@@ -109,7 +109,7 @@ func addProperty(m *broker.Message, name, value string) {
 	}
 }
 
-func readHeaderTable(f field, m *broker.Message) error {
+func (d *dumpReader) readHeaderTable(f field, m *broker.Message) error {
 	var table map[string]any
 	decoder := json.NewDecoder(bytes.NewReader(f.raw))
 	decoder.UseNumber()
@@ -118,10 +118,32 @@ func readHeaderTable(f field, m *broker.Message) error {
 	}
 	delete(table, rabbitmq.HeaderUserID)
 	restoreDeathTimes(table)
+	d.restoreNulls(table)
 	for _, name := range slices.Sorted(maps.Keys(table)) {
 		m.Headers = append(m.Headers, broker.Header{Name: name, Value: amqpText(table[name])})
 	}
 	return nil
+}
+
+// restoreNulls returns a header's value with nil for each "undefined", which the management API writes for null. As a text, that
+// would give one key to all messages whose key is missing.
+func (d *dumpReader) restoreNulls(value any) any {
+	switch v := value.(type) {
+	case string:
+		if v == "undefined" {
+			d.notes.add(`Header values "undefined" were read as null, which rabbitmqadmin writes in the same way.`)
+			return nil
+		}
+	case []any:
+		for i := range v {
+			v[i] = d.restoreNulls(v[i])
+		}
+	case map[string]any:
+		for name := range v {
+			v[name] = d.restoreNulls(v[name])
+		}
+	}
+	return value
 }
 
 // restoreDeathTimes formats the times in x-death. A dump has times as numbers, and only there is their type known.

@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"errors"
 	"io"
+	"slices"
 )
 
 var (
@@ -76,7 +77,8 @@ func (s *objectScanner) skip(text string) bool {
 
 // skipKcatStatus consumes a harmless line of kcat's standard error, which "docker run -t" mixes into the output.
 func (s *objectScanner) skipKcatStatus() bool {
-	if !s.skip(" Reached end of topic") && !s.skip(" Auto-selecting Consumer mode") {
+	harmless := []string{" Reached end of topic", " Auto-selecting Consumer mode", " Waiting for group rebalance", " Group "}
+	if !slices.ContainsFunc(harmless, s.skip) {
 		return false
 	}
 	for {

@@ -83,7 +83,7 @@ func (r *fileRange) newReader(file io.Reader) messageReader {
 	lines := newLineReader(file)
 	isDump := lines.startsDump()
 	if isDump && !r.flags.plainBodies {
-		return &dumpReader{scanner: objectScanner{text: lines.text}, queue: r.flags.dumpQueue, notes: &r.formatNotes}
+		return &dumpReader{scanner: objectScanner{text: lines.text}, utf16: lines.utf16, queue: r.flags.dumpQueue, notes: &r.formatNotes}
 	}
 	return &lineMessages{lines: lines, plainBodies: r.flags.plainBodies, isDump: isDump, notes: &r.formatNotes}
 }

@@ -8,6 +8,7 @@ import (
 	"io"
 	"unicode/utf8"
 
+	"golang.org/x/text/encoding/charmap"
 	"golang.org/x/text/encoding/unicode"
 
 	"github.com/ackafter/ackafter/internal/jsontext"
@@ -24,6 +25,8 @@ var (
 	errLongLine = fmt.Errorf("is longer than %d bytes", maxLine)
 	errNotUTF8  = errors.New("is not UTF-8: convert the file, for example with iconv -f CP1252 -t UTF-8")
 	errZeroByte = errors.New("holds a zero byte, as in UTF-32 or binary data: convert the file to UTF-8")
+	errCodePage = errors.New(`was converted through a code page, as by ">" in Windows PowerShell, which has changed its characters: ` +
+		"write the file again from cmd.exe")
 )
 
 // lineReader reads the lines of a file in UTF-8 or UTF-16.
@@ -86,6 +89,22 @@ func (r *lineReader) check(line []byte) ([]byte, error) {
 		return nil, errNotUTF8
 	case r.utf16 && bytes.ContainsRune(line, utf8.RuneError):
 		return nil, errors.New("is not valid UTF-16, or holds U+FFFD: convert the file to UTF-8")
+	case r.utf16 && wasMisdecoded(line):
+		return nil, errCodePage
 	}
 	return line, nil
+}
+
+// wasMisdecoded reports whether text is UTF-8 that was read in a code page of the Windows console. Its keys would be new ones.
+// Hardly any other text is valid UTF-8 in such a code page, unless it is ASCII.
+func wasMisdecoded(text []byte) bool {
+	if isASCII := utf8.RuneCount(text) == len(text); isASCII {
+		return false
+	}
+	for _, page := range []*charmap.Charmap{charmap.CodePage437, charmap.CodePage850} {
+		if original, err := page.NewEncoder().Bytes(text); err == nil && utf8.Valid(original) {
+			return true
+		}
+	}
+	return false
 }
