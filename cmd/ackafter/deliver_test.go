@@ -72,6 +72,46 @@ func TestDeliverOutcomes(t *testing.T) {
 	})
 }
 
+// A rewind and an earlier replay have left dead letters outside the window. The selected ones run, in the order of the replay.
+func TestDeliverRunsRefusedMessages(t *testing.T) {
+	t.Parallel()
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
+		l := newLedger(term)
+		l.key = keyfunc.Header("id")
+		l.start(l.queue.Source(), inbox.Config{})
+		var history []*broker.Message
+		for i, kind := range []string{"paid", "shipped", "paid", "paid", "paid", "paid"} {
+			m := l.event(fmt.Sprint(i), kind, 0)
+			m.Headers = broker.Headers{{Name: "id", Value: fmt.Append(nil, i)}}
+			history = append(history, m)
+		}
+		l.queue.Publish(history...)
+		l.wantExact(6)
+		l.purge("true")
+		l.queue.Publish(history[1], history[3], history[4], history[5])
+		l.await("count(*) from inbox_parked where state = 'dead'", 4)
+		l.deliver(l.file(history[2]))
+		l.operate("dead", "discard", "--key", "4", "--note", "duplicate", "--yes").expect(t, exitOK)
+		l.exec("update totals set total = 0", "delete from bookings")
+
+		other := *history[5] // Only its key shows that it is another message.
+		other.Headers = broker.Headers{{Name: "id", Value: []byte("other")}}
+		ran := make(chan string, len(history))
+		l.onEach(func(m *inbox.Message, _ *booking) error {
+			ran <- m.MessageKey
+			return nil
+		})
+		l.tryDelivery(l.file(append(history[:5:5], &other)...), "--where", "json:type=paid", "--run-outside-window").
+			rows(t, "handled 4 the", "already parked 1", "forget --undo KEY")
+		l.wantExact(4)
+		if got := []string{<-ran, <-ran, <-ran, <-ran}; !slices.Equal(got, []string{"0", "2", "3", "other"}) {
+			t.Errorf("the handler got %v", got)
+		}
+		l.wantRows(2, "state = 'dead' and message_key in ('1', '5')", "inbox_parked")
+		l.wantRows(3, "true", "inbox_parked")
+	})
+}
+
 func TestDeliverKeepsOrderAndStaysLittleAhead(t *testing.T) {
 	t.Parallel()
 	l := newLedger(onSQLite(t))

@@ -58,6 +58,8 @@ func (v *deliveredView) set(s *inboxadmin.ReplayStatus, notes []string) {
 		display.Plural(int64(v.undated), "message")+".")
 	v.noteIf(v.DryRun, `"ackafter replay plan" shows what the consumer would do with them.`)
 	v.noteIf(v.DryRun || v.Handled+v.Dead > 0, laterMessagesNote)
+	v.noteIf(v.AlreadyParked > 0, `Of the messages that were already parked, a dead letter runs only if you retry it. `+
+		`A discarded one runs in the next replay after "ackafter forget --undo KEY".`)
 	isOutside := func(g driver.ParkedGroup) bool { return g.Reason == inbox.ReasonOutsideWindow }
 	v.noteIf(slices.ContainsFunc(v.groups, isOutside), "A message outside the window may have been handled. Retry it only if its writes are reverted or missing.")
 	v.noteIf(len(v.groups) > 0, "To run these dead letters: ackafter dead retry --replay "+s.ID)

@@ -30,8 +30,9 @@ type ReplayRequest struct {
 	// Unordered gives the messages no lane, so they run in any order and beside live messages. Default false.
 	Unordered bool
 
-	// RunOutsideWindow runs messages that are behind the horizon, although they may have been handled. Default false:
-	// they become dead letters, unless the consumer's OnOutsideWindow runs them.
+	// RunOutsideWindow runs messages that are behind the horizon, although they may have been handled. That includes those
+	// that are dead letters for this reason, unless they block their lanes. Default false: they become dead letters,
+	// unless the consumer's OnOutsideWindow runs them.
 	RunOutsideWindow bool
 
 	// Timeout limits each database call. Zero or negative: 30 s.
@@ -73,6 +74,7 @@ type Replay struct {
 	id      intake.ID
 	status  ReplayStatus
 	barrier laneBarrier
+	refused refusedRecords
 
 	consumer *runningConsumer
 	readAt   time.Time // of consumer
@@ -97,7 +99,7 @@ func (a *Admin) StartReplay(ctx context.Context, req ReplayRequest) (*Replay, er
 	return r, nil
 }
 
-func (r *Replay) start(ctx context.Context) error {
+func (r *Replay) start(ctx context.Context) (err error) {
 	if err := names.CheckConsumer(r.req.Consumer); err != nil {
 		return err
 	}
@@ -112,6 +114,12 @@ func (r *Replay) start(ctx context.Context) error {
 		if errors.Is(err, errors.ErrUnsupported) {
 			return fmt.Errorf("%w: %w", ErrUnknownLane, err)
 		} else if err != nil {
+			return err
+		}
+	}
+	// Deleting a dead letter that blocks its lane would let the waiting messages run first.
+	if r.req.RunOutsideWindow && !r.stopsAtDead() {
+		if r.refused, err = r.admin.refusedRecords(ctx, r.req.Consumer); err != nil {
 			return err
 		}
 	}

@@ -52,7 +52,11 @@ func (r *Replay) deliverBatch(ctx context.Context, messages []*broker.Message) (
 	ctx, cancel := retry.Outlast(ctx, grace)
 	defer cancel()
 	err = r.call(ctx, func(ctx context.Context) error {
-		return r.admin.write(ctx, func(run sqlstore.Runner) error { return run(ctx, inserts...) })
+		deletes, err := r.refused.deletes(ctx, messages[:len(inserts)])
+		if err != nil {
+			return err
+		}
+		return r.admin.write(ctx, func(run sqlstore.Runner) error { return run(ctx, slices.Concat(deletes, inserts)...) })
 	})
 	if err != nil {
 		return 0, fmt.Errorf("store messages: %w", err)
