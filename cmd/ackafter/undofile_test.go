@@ -54,6 +54,27 @@ func TestUndoKeysOfPlan(t *testing.T) {
 	})
 }
 
+// Most handlers store no result, so an erasure finds nothing to erase. Its messages must not run again all the same.
+func TestUndoSkipsErasedKeysWithoutData(t *testing.T) {
+	t.Parallel()
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
+		l := newLedger(term)
+		l.start(l.queue.Source(), inbox.Config{Tenant: func(m *broker.Message) (string, error) { return string(m.Key), nil }})
+		history := []*broker.Message{l.event("kept", "paid", 0), l.event("erased", "paid", 0), l.event("prefixed", "paid", 0), l.event("of tenant", "paid", 1)}
+		l.queue.Publish(history...)
+		l.wantExact(4)
+		for range 2 {
+			for _, erased := range []string{"erased", "--prefix prefixed", "--tenant 1", "unknown"} {
+				l.confirmed("forget "+erased).expect(t, exitNotFound, "nothing to erase")
+			}
+		}
+		l.wantRows(3, "true", "inbox_actions")
+		term.stdin = strings.NewReader(l.operate("replay", "plan", l.file(history...), "--consumer", "billing", "--tenant", "broker-key", "--keys", "-").stdout)
+		term.confirmed("forget --undo --from -").expect(t, exitOK, "undone: 1 key", "skipped 3 keys")
+		l.wantRows(0, "message_key = 'kept'", "inbox")
+	})
+}
+
 // A line of a later plan must not make the earlier lines count as new.
 func TestUndoOfJoinedPlans(t *testing.T) {
 	t.Parallel()

@@ -5,17 +5,20 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/column"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 )
 
 // Erase erases personal data of a key or a tenant, up to r.Limit rows of each kind. Call it until the
 // result's Left is false, or use EraseAll. It returns an error for a request that r.Validate rejects.
 //
-// Each call that erases something stores an action; see As. With r.Keys, that has only the SHA-256 of the key.
+// Each call that erases something stores an action; see As. With r.Keys, that has only the SHA-256 of the key. The first call for keys
+// that hold no data stores one too, because it keeps them from UndoRequest.HandledAt.
 func (a *Admin) Erase(ctx context.Context, r driver.EraseRequest) (driver.Erased, error) {
 	run := eraseRun{admin: a, req: r}
 	err := run.batch(ctx)
@@ -64,7 +67,12 @@ func (e *eraseRun) batch(ctx context.Context) error {
 	done, eraseErr := e.admin.store.Erase(ctx, e.req)
 	e.add(done)
 	if done.Results+done.Keys+done.Parked+done.Outbox+done.Steps+done.Actions == 0 {
-		return eraseErr
+		if eraseErr != nil {
+			return eraseErr
+		}
+		if needed, err := e.needsRecord(ctx); !needed {
+			return err
+		}
 	}
 	var err error
 	if action := e.action(); e.record == nil {
@@ -73,6 +81,35 @@ func (e *eraseRun) batch(ctx context.Context) error {
 		err = unrecorded(e.admin.write(ctx, func(run sqlstore.Runner) error { return run(ctx, e.record.setDetail(action.Detail)) }))
 	}
 	return errors.Join(eraseErr, err)
+}
+
+// needsRecord reports whether the request selects keys that stay, and no stored action says so yet.
+func (e *eraseRun) needsRecord(ctx context.Context) (bool, error) {
+	r := &e.req
+	if r.Keys || e.record != nil {
+		return false, nil
+	}
+	isStored := false
+	err := e.admin.query(ctx, `select detail from @inbox_actions
+where message_key = $3 and action = 'forget' and tenant = $1 and consumer = $2 {replan}`, func(rows sqlstore.Rows) error {
+		var detail string
+		err := rows.Scan(&detail)
+		isStored = isStored || !r.Prefix || strings.HasSuffix(detail, byPrefix)
+		return err
+	}, r.Tenant, r.Consumer, column.Stored(r.MessageKey))
+	if isStored || isUnavailable(err) {
+		return false, nil
+	} else if err != nil {
+		return false, fmt.Errorf("inboxadmin: look for an earlier erasure: %w", err)
+	}
+	if err := e.admin.detectCitus(ctx); err != nil {
+		return false, fmt.Errorf("inboxadmin: look for erased keys: %w", err)
+	}
+	selects, err := e.admin.dialect.SQL().SelectsKeys(ctx, e.admin.read, r)
+	if err != nil {
+		return false, fmt.Errorf("inboxadmin: look for erased keys: %w", err)
+	}
+	return selects, nil
 }
 
 func (e *eraseRun) add(done driver.Erased) {

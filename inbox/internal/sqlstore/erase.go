@@ -198,6 +198,20 @@ func (d *Dialect) CountErasable(ctx context.Context, run Runner, r *driver.Erase
 	return found, err
 }
 
+// SelectsKeys reports whether r covers a stored key, even one that holds nothing to erase.
+func (d *Dialect) SelectsKeys(ctx context.Context, run Runner, r *driver.EraseRequest) (bool, error) {
+	_, parts, err := d.planErasure(ctx, run, r)
+	if err != nil {
+		return false, err
+	}
+	for _, part := range parts {
+		if found, err := exists(ctx, run, `from @inbox as i where `+part.where.sql, part.where.args...); found || err != nil {
+			return found, err
+		}
+	}
+	return false, nil
+}
+
 // Erase implements [driver.Eraser].
 func (s *Store) Erase(ctx context.Context, r driver.EraseRequest) (done driver.Erased, err error) {
 	err = s.db.Call(ctx, "erase", func(ctx context.Context) error {
