@@ -18,6 +18,7 @@ import (
 	"github.com/ackafter/ackafter/broker/memory"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/keyfunc"
 )
@@ -184,6 +185,36 @@ func TestDeliverRefusesBeforeItStores(t *testing.T) {
 	l.await("count(*) from inbox_instances where stopped = 0 and report like '%lanes%'", 0)
 	l.tryDelivery(file).expect(t, exitFailure, "does not report its lanes", "--lanes")
 	l.wantRows(0, "true", "inbox_parked", "inbox_actions")
+}
+
+// While the source's instance is stopped, one with RunParked must still get the messages in their lanes.
+func TestDeliverKeepsLanesOfStoppedSource(t *testing.T) {
+	t.Parallel()
+	l := newLedger(onSQLite(t))
+	parkedOnly, err := inbox.New(l.store, "billing", l.key, l.handle, &oftenPolling)
+	noError(t, err)
+	l.keepRunning(parkedOnly.RunParked)
+	hook := l.event("hook", "paid", 0)
+	hook.Source = "webhook:shop"
+	l.deliver(l.file(hook))
+	first := l.event("first", "paid", 0)
+	l.tryDelivery(l.file(first)).expect(t, exitFailure, "its lanes are unknown", "--lanes none")
+
+	l.start(l.queue.Source(), inbox.Config{})()
+	l.exec("create table lanes (lane text)", "create trigger note after insert on inbox_parked begin insert into lanes values (new.lane); end")
+	admin, err := inboxadmin.New(l.store, l.db, nil)
+	noError(t, err)
+	replay, err := admin.StartReplay(t.Context(), inboxadmin.ReplayRequest{Consumer: "billing"})
+	noError(t, err)
+	l.exec("delete from inbox_instances where stopped = 1") // The next instance that starts does that.
+	n := 0
+	for start := time.Now(); time.Since(start) < 1500*time.Millisecond; n++ { // The replay reads the reports each second.
+		noError(t, replay.Deliver(t.Context(), l.event(fmt.Sprint(n), "paid", 0)))
+	}
+	noError(t, replay.Deliver(t.Context(), first))
+	noError(t, replay.Finish(t.Context()))
+	l.wantExact(n + 2)
+	l.wantRows(n+1, "cast(lane as text) = 'orders/0'", "lanes")
 }
 
 func TestDeliverStopsAtBlockingDeadLetters(t *testing.T) {

@@ -24,7 +24,7 @@ type ReplayRequest struct {
 	From, Selection string
 
 	// Lane returns the lane that the consumer's source gives to a message. It is used only for a source that does not report
-	// its lanes, such as a broker.FedSource. Nil: the messages for such a source are refused.
+	// its lanes, such as a broker.FedSource or one that no instance runs. Nil: the messages for such a source are refused.
 	Lane func(*broker.Message) (string, error)
 
 	// Unordered gives the messages no lane, so they run in any order and beside live messages. Default false.
@@ -109,7 +109,7 @@ func (r *Replay) start(ctx context.Context) (err error) {
 	if err := r.readConsumer(ctx); err != nil {
 		return err
 	}
-	if usesLanes := !r.req.Unordered && len(r.consumer.withLanes()) > 0; usesLanes {
+	if r.usesLanes() {
 		_, err := r.barrier.writers(ctx)
 		if errors.Is(err, errors.ErrUnsupported) {
 			return fmt.Errorf("%w: %w", ErrUnknownLane, err)
@@ -124,6 +124,11 @@ func (r *Replay) start(ctx context.Context) (err error) {
 		}
 	}
 	return r.chooseID(ctx)
+}
+
+func (r *Replay) usesLanes() bool {
+	mayHaveLanes := r.req.Lane != nil || len(r.consumer.withLanes()) > 0
+	return mayHaveLanes && !r.req.Unordered
 }
 
 // readConsumer notices if the consumer stops or changes. It allows for a restart.
@@ -141,6 +146,9 @@ func (r *Replay) readConsumer(ctx context.Context) error {
 	}
 	if err := consumer.refusal(); err != nil {
 		return err
+	}
+	if r.consumer != nil { // A starting instance deletes the reports of stopped ones.
+		consumer.keepSources(r.consumer.sources)
 	}
 	r.consumer = consumer
 	r.ranAt = r.readAt

@@ -110,7 +110,7 @@ func (r *Replay) makeRoom(ctx context.Context) error {
 // stopsAtDead reports whether a dead letter blocks its lane. Each lane then gets one carrier at a time, because a dead
 // letter moves behind the rows that are already stored.
 func (r *Replay) stopsAtDead() bool {
-	return r.consumer.deadBlocks && !r.req.Unordered && len(r.consumer.withLanes()) > 0
+	return r.consumer.deadBlocks && r.usesLanes()
 }
 
 func (r *Replay) awaitPending(ctx context.Context, most int) error {

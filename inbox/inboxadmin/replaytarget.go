@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
@@ -17,7 +18,8 @@ import (
 // of its lane. See ReplayRequest.Lane and Unordered.
 var ErrUnknownLane = errors.New("a replayed message could run beside a live one of its lane")
 
-// runningConsumer sums up the reports of a consumer's live instances.
+// runningConsumer sums up the reports of a consumer's live instances. Its sources include those that are stopped, because
+// they may start again at any time.
 type runningConsumer struct {
 	live                      int
 	olderRelease              string // the worker of an instance that reports no intake
@@ -40,7 +42,32 @@ func (a *Admin) runningConsumer(ctx context.Context, name string) (*runningConsu
 			c.add(&instances[n])
 		}
 	}
+	for n := range slices.Backward(instances) {
+		c.keepSources(sourcesOf(&instances[n]))
+	}
 	return c, err
+}
+
+// sourcesOf returns nothing for RunParked. The lanes of an older release are unknown.
+func sourcesOf(i *driver.Instance) (sources []reportedSource) {
+	report, _ := intake.Decode(i.Intake)
+	for _, endpoint := range i.Endpoints {
+		sources = append(sources, reportedSource{endpoint, report.Lanes})
+	}
+	if hasUnnamedSource := len(sources) == 0 && report.Lanes != intake.NoLanes; hasUnnamedSource {
+		sources = append(sources, reportedSource{"", report.Lanes})
+	}
+	return sources
+}
+
+// keepSources adds the sources of an earlier report, unless a later one has their endpoints.
+func (c *runningConsumer) keepSources(earlier []reportedSource) {
+	for _, s := range earlier {
+		isReplaced := slices.ContainsFunc(c.sources, func(later reportedSource) bool { return later.endpoint == s.endpoint || s.endpoint == "" })
+		if !isReplaced {
+			c.sources = append(c.sources, s)
+		}
+	}
 }
 
 func (c *runningConsumer) add(i *driver.Instance) {
@@ -56,12 +83,8 @@ func (c *runningConsumer) add(i *driver.Instance) {
 	c.deadBlocks = c.deadBlocks || report.DeadBlocks
 	c.unordered = c.unordered || report.Unordered
 	c.leases = c.leases || report.Leases
-	endpoints := i.Endpoints
-	if len(endpoints) == 0 {
-		endpoints = []string{""}
-	}
-	for _, endpoint := range endpoints {
-		if s := (reportedSource{endpoint, report.Lanes}); !slices.Contains(c.sources, s) {
+	for _, s := range sourcesOf(i) {
+		if !slices.Contains(c.sources, s) {
 			c.sources = append(c.sources, s)
 		}
 	}
@@ -95,6 +118,13 @@ func (c *runningConsumer) laneOf(m *broker.Message, own func(*broker.Message) (s
 	if len(sources) == 0 {
 		sources = c.withLanes()
 	}
+	switch {
+	case len(sources) > 0:
+	case own != nil:
+		sources = []reportedSource{{lanes: intake.Unknown}}
+	case c.mayLackSourceOf(m):
+		return "", errors.New("no instance of the consumer reads the message's source, so its lanes are unknown")
+	}
 	for i, s := range sources {
 		next, err := s.lanes.Of(s.endpoint, m)
 		if s.lanes == intake.Unknown && own != nil {
@@ -113,4 +143,11 @@ func (c *runningConsumer) laneOf(m *broker.Message, own func(*broker.Message) (s
 		return "", errors.New("the consumer sets Parking.Unordered, so live messages do not wait for stored ones")
 	}
 	return lane, nil
+}
+
+// mayLackSourceOf reports whether m, which no reported source reads, may get a lane from a source that is stopped or from
+// the user's own loop. Kafka always has lanes, and webhooks never do.
+func (c *runningConsumer) mayLackSourceOf(m *broker.Message) bool {
+	kind, _, _ := strings.Cut(m.Source, ":")
+	return kind == "kafka" || len(c.sources) == 0 && kind != "webhook"
 }
