@@ -21,11 +21,14 @@ import (
 const deliverHelp = `With --to consumer:NAME, nothing is published. The command hands the messages to that
 running consumer through its database, a few at a time, and waits for the results. The
 consumer derives the keys with its own code, and skips what it has handled. A message never
-runs beside a live one of its lane. One that fails three times, or is outside the window,
-becomes a dead letter; "ackafter dead retry --replay ID" selects those.
+runs beside a live one of its lane. One that fails three times, asks for a delay of more than
+a few seconds, or is outside the window becomes a dead letter; "ackafter dead retry
+--replay ID" selects those. On Kafka the command waits for records that the consumer's group
+has yet to read, and stops if the group makes no progress for --timeout.
 
 To continue after an interruption, run the same command within a day. It keeps the ID, and
-counts ages from the first start. The exit code is 3 for an unknown consumer, and 0 once all
+counts ages from the first start. If it runs twice at once, the two runs mix up their counts,
+but each message still runs once. The exit code is 3 for an unknown consumer, and 0 once all
 messages are delivered, even if some have become dead letters.`
 
 const consumerPrefix = "consumer:"
@@ -55,6 +58,7 @@ func (*deliverFlags) applies(command *cobra.Command, target string) bool {
 type delivery struct {
 	*replayRun
 	replay *inboxadmin.Replay
+	group  *groupFollower // nil if the replay does not wait for a group
 	result deliveredView
 }
 
@@ -141,6 +145,14 @@ func (d *delivery) deliver(ctx context.Context, db *database, request inboxadmin
 	if err := d.input.check(ctx, d.replay.Check); err != nil {
 		return err
 	}
+	if !request.Unordered {
+		if d.group, err = d.followGroup(ctx, b, reports); err != nil {
+			return err
+		}
+	}
+	if d.group != nil {
+		defer d.group.group.Close()
+	}
 	if err = d.deliverAll(ctx, request.OnProgress); err == nil {
 		err = d.replay.Finish(ctx)
 	}
@@ -152,13 +164,14 @@ func isBehind(i driver.Instance) bool {
 }
 
 func (d *delivery) deliverAll(ctx context.Context, onProgress func(inboxadmin.ReplayStatus)) error {
+	showProgress := func() { onProgress(d.replay.Status()) }
 	for d.limit == 0 || d.result.Messages < d.limit {
 		n := d.limiter.rate.batch()
 		if d.limit > 0 {
 			n = min(n, d.limit-d.result.Messages)
 		}
 		received, err := d.input.source.Receive(ctx, n)
-		if err := d.deliverSome(ctx, received); err != nil {
+		if err := d.deliverSome(ctx, received, showProgress); err != nil {
 			return err
 		}
 		if err == io.EOF { //nolint:errorlint // The end of a Range is io.EOF itself; a wrapped one is a lost connection.
@@ -167,12 +180,12 @@ func (d *delivery) deliverAll(ctx context.Context, onProgress func(inboxadmin.Re
 		} else if err != nil {
 			return err
 		}
-		onProgress(d.replay.Status())
+		showProgress()
 	}
 	return nil
 }
 
-func (d *delivery) deliverSome(ctx context.Context, received []*broker.Delivery) error {
+func (d *delivery) deliverSome(ctx context.Context, received []*broker.Delivery, onWait func()) error {
 	var messages []*broker.Message
 	for _, one := range received {
 		m := one.Message
@@ -187,6 +200,9 @@ func (d *delivery) deliverSome(ctx context.Context, received []*broker.Delivery)
 	d.result.Messages += len(messages)
 	if d.dryRun || len(messages) == 0 {
 		return nil
+	}
+	if err := d.group.await(ctx, messages, onWait); err != nil {
+		return err
 	}
 	if err := d.limiter.wait(ctx, len(messages)); err != nil {
 		return err

@@ -4,8 +4,11 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"net/http"
+	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -20,6 +23,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/internal/intake"
+	"github.com/ackafter/ackafter/internal/retry"
 	"github.com/ackafter/ackafter/internal/testutil/kafkatest"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/kafka"
@@ -127,6 +131,85 @@ func TestDeliverFramedRecords(t *testing.T) {
 	l.wantExact(1)
 	l.operate("replay", "plan", "kafka:"+topic, brokers, "--consumer", "billing").rows(t, "replay 1 already")
 	l.tryDelivery("kafka:"+topic, brokers).rows(t, "already handled 1")
+}
+
+// The consumer is at work on a backlog that no heartbeat has shown yet.
+func TestDeliverStaysBehindGroup(t *testing.T) {
+	t.Parallel()
+	testenv.Slow(t)
+	topic, brokers, addresses := realTopic(t, 1)
+	l := newLedger(onPostgres(t))
+	produce := func(id, kind string) {
+		kafkatest.Produce(t, addresses, topic, kafkago.Message{Key: []byte("0"), Value: l.event(id, kind, 0).Body})
+	}
+	started, finish := make(chan struct{}), make(chan struct{})
+	ran := make(chan string, 4)
+	l.onEach(func(_ *inbox.Message, b *booking) error {
+		if b.ID == "slow" {
+			close(started)
+			<-finish
+		}
+		ran <- b.ID
+		return nil
+	})
+	produce("first", "made")
+	source, err := kafka.Open(t.Context(), addresses, topic, []string{topic}, &kafka.Config{Logger: quiet()})
+	noError(t, err)
+	l.start(source, inbox.Config{})
+	l.wantExact(1)
+	produce("slow", "made")
+	produce("made", "made")
+	produce("paid", "paid")
+	<-started
+	group, err := kafka.OpenGroup(t.Context(), addresses, topic, topic, nil)
+	noError(t, err)
+	defer group.Close()
+	for committed := int64(0); committed < 1; retry.Sleep(t.Context(), 20*time.Millisecond) {
+		offsets, err := group.Offsets(t.Context(), kafka.Bound{})
+		noError(t, err)
+		committed = offsets[0].Committed
+	}
+
+	flags := []string{brokers, "--where", "json:type=paid", "--to-offset", "0=4"}
+	l.tryDelivery("kafka:"+topic, append(flags, "--timeout", "3s")...).expect(t, exitFailure, "stays at offset 1")
+	l.wantRows(0, "true", "inbox_parked")
+	close(finish)
+	l.tryDelivery("kafka:"+topic, flags...).rows(t, "already handled 1")
+	if got := []string{<-ran, <-ran, <-ran, <-ran}; !slices.Equal(got, []string{"first", "slow", "made", "paid"}) {
+		t.Errorf("the handler got %v", got)
+	}
+}
+
+// An outage holds a replayed message in its lane. The commands of the page take it out, and it can be replayed later.
+func TestDocumentedCancelOfReplay(t *testing.T) {
+	t.Parallel()
+	l := newLedger(onSQLite(t))
+	l.onEach(func(m *inbox.Message, _ *booking) error {
+		if inbox.IsReplay(&m.Message) {
+			return inbox.Outage(errBug)
+		}
+		return nil
+	})
+	l.start(l.queue.Source(), inbox.Config{})
+	file := l.file(l.event("old", "paid", 0))
+	ctx, interrupt := context.WithCancel(t.Context())
+	var operator sync.WaitGroup
+	operator.Go(func() {
+		run(ctx, l.withDatabase([]string{"replay", "run", file, "--to", "consumer:billing"}), nil, io.Discard, io.Discard)
+	})
+	l.await("count(*) from inbox_parked where error like '%bug%'", 1)
+	interrupt()
+	operator.Wait()
+	l.queue.Publish(l.event("live", "paid", 0))
+	id := regexp.MustCompile(`replay (\w{12}):`).FindStringSubmatch(l.operate("actions").stdout)[1]
+	cancel := (&incident{ledger: l}).commands("Deliver to a consumer", []string{"5f0c9a2be1d3", id})[0]
+	for l.number("count(*) from inbox_parked where state = 'discarded'") == 0 { // It skips a message that is running.
+		l.operate(cancel...)
+	}
+	l.wantExact(1)
+	l.between.Store(nil)
+	l.deliver(file)
+	l.wantExact(2)
 }
 
 // wantReportedLanes compares the lanes of n deliveries with those that a replay would give them, and closes the source.

@@ -1,0 +1,104 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/kafka"
+)
+
+// groupFollower keeps a replay behind the consumer's Kafka group. A selected record that the group has yet to read would
+// otherwise overtake the earlier ones of its lane. Heartbeats come too seldom to show that.
+type groupFollower struct {
+	*program
+	group       *kafka.Group
+	name, topic string
+	committed   map[string]int64 // by Message.Source, for the partitions that have an offset
+}
+
+// followGroup returns nil if the consumer does not read this topic in a group, or if the user may not see its offsets.
+func (d *delivery) followGroup(ctx context.Context, b *brokers, reports []driver.Instance) (*groupFollower, error) {
+	f := &groupFollower{program: d.program, topic: d.from.name, committed: map[string]int64{}}
+	for i := range reports {
+		readsTopic := d.from.kind == onKafka && slices.Contains(reports[i].Endpoints, "kafka:"+f.topic)
+		if readsTopic && (reports[i].Live || f.name == "") {
+			f.name = reports[i].Group
+		}
+	}
+	if f.name == "" {
+		return nil, nil
+	}
+	addresses, cfg, err := b.kafkaSettings()
+	if err != nil {
+		return nil, err
+	}
+	f.group, err = timed(ctx, d.program, func(ctx context.Context) (*kafka.Group, error) {
+		return kafka.OpenGroup(ctx, addresses, f.name, f.topic, cfg)
+	})
+	if err == nil {
+		if err = f.read(ctx); err == nil {
+			return f, nil
+		}
+		f.group.Close()
+	}
+	if errors.Is(err, kafka.ErrForbidden) {
+		d.input.notes = append(d.input.notes, fmt.Sprintf("WARNING: this user may not describe the group %q, "+
+			"so the replay cannot wait for records that the consumer has yet to read.", f.name))
+		return nil, nil
+	}
+	return nil, err
+}
+
+func (f *groupFollower) read(ctx context.Context) error {
+	offsets, err := timed(ctx, f.program, func(ctx context.Context) ([]kafka.GroupOffset, error) { return f.group.Offsets(ctx, kafka.Bound{}) })
+	for _, o := range offsets {
+		if o.Committed >= 0 {
+			f.committed[fmt.Sprintf("kafka:%s/%d", f.topic, o.Partition)] = o.Committed
+		}
+	}
+	return err
+}
+
+// await returns once the group has read the messages, and at once if f is nil.
+func (f *groupFollower) await(ctx context.Context, messages []*broker.Message, onWait func()) error {
+	if f == nil {
+		return nil
+	}
+	for _, m := range messages {
+		if err := f.awaitOne(ctx, m, onWait); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// awaitOne fails if the group makes no progress on m's partition for --timeout.
+func (f *groupFollower) awaitOne(ctx context.Context, m *broker.Message, onWait func()) error {
+	const interval = 200 * time.Millisecond
+	progress := f.clock()
+	for {
+		before, hasOffset := f.committed[m.Source]
+		if !hasOffset || m.Position.Offset < before {
+			return nil
+		}
+		if f.clock().Sub(progress) > f.timeout {
+			return fmt.Errorf("the group %q stays at offset %d of %s, and the replay must not overtake it: "+
+				"let the consumer catch up, or end the range before that with --to-time or --to-offset", f.name, before, m.Source)
+		}
+		onWait()
+		if err := f.wait(ctx, interval); err != nil {
+			return err
+		}
+		if err := f.read(ctx); err != nil {
+			return err
+		}
+		if f.committed[m.Source] > before {
+			progress = f.clock()
+		}
+	}
+}
