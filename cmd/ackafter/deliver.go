@@ -164,14 +164,13 @@ func isBehind(i driver.Instance) bool {
 }
 
 func (d *delivery) deliverAll(ctx context.Context, onProgress func(inboxadmin.ReplayStatus)) error {
-	showProgress := func() { onProgress(d.replay.Status()) }
 	for d.limit == 0 || d.result.Messages < d.limit {
 		n := d.limiter.rate.batch()
 		if d.limit > 0 {
 			n = min(n, d.limit-d.result.Messages)
 		}
 		received, err := d.input.source.Receive(ctx, n)
-		if err := d.deliverSome(ctx, received, showProgress); err != nil {
+		if err := d.deliverSome(ctx, received); err != nil {
 			return err
 		}
 		if err == io.EOF { //nolint:errorlint // The end of a Range is io.EOF itself; a wrapped one is a lost connection.
@@ -180,12 +179,12 @@ func (d *delivery) deliverAll(ctx context.Context, onProgress func(inboxadmin.Re
 		} else if err != nil {
 			return err
 		}
-		showProgress()
+		onProgress(d.replay.Status())
 	}
 	return nil
 }
 
-func (d *delivery) deliverSome(ctx context.Context, received []*broker.Delivery, onWait func()) error {
+func (d *delivery) deliverSome(ctx context.Context, received []*broker.Delivery) error {
 	var messages []*broker.Message
 	for _, one := range received {
 		m := one.Message
@@ -201,7 +200,7 @@ func (d *delivery) deliverSome(ctx context.Context, received []*broker.Delivery,
 	if d.dryRun || len(messages) == 0 {
 		return nil
 	}
-	if err := d.group.await(ctx, messages, onWait); err != nil {
+	if err := d.group.await(ctx, messages); err != nil {
 		return err
 	}
 	if err := d.limiter.wait(ctx, len(messages)); err != nil {

@@ -19,11 +19,12 @@ type groupFollower struct {
 	group       *kafka.Group
 	name, topic string
 	committed   map[string]int64 // by Message.Source, for the partitions that have an offset
+	progressDue func() bool
 }
 
 // followGroup returns nil if the consumer does not read this topic in a group, or if the user may not see its offsets.
 func (d *delivery) followGroup(ctx context.Context, b *brokers, reports []driver.Instance) (*groupFollower, error) {
-	f := &groupFollower{program: d.program, topic: d.from.name, committed: map[string]int64{}}
+	f := &groupFollower{program: d.program, topic: d.from.name, committed: map[string]int64{}, progressDue: d.progressTimer()}
 	for i := range reports {
 		readsTopic := d.from.kind == onKafka && slices.Contains(reports[i].Endpoints, "kafka:"+f.topic)
 		if readsTopic && (reports[i].Live || f.name == "") {
@@ -65,12 +66,12 @@ func (f *groupFollower) read(ctx context.Context) error {
 }
 
 // await returns once the group has read the messages, and at once if f is nil.
-func (f *groupFollower) await(ctx context.Context, messages []*broker.Message, onWait func()) error {
+func (f *groupFollower) await(ctx context.Context, messages []*broker.Message) error {
 	if f == nil {
 		return nil
 	}
 	for _, m := range messages {
-		if err := f.awaitOne(ctx, m, onWait); err != nil {
+		if err := f.awaitOne(ctx, m); err != nil {
 			return err
 		}
 	}
@@ -78,7 +79,7 @@ func (f *groupFollower) await(ctx context.Context, messages []*broker.Message, o
 }
 
 // awaitOne fails if the group makes no progress on m's partition for --timeout.
-func (f *groupFollower) awaitOne(ctx context.Context, m *broker.Message, onWait func()) error {
+func (f *groupFollower) awaitOne(ctx context.Context, m *broker.Message) error {
 	const interval = 200 * time.Millisecond
 	progress := f.clock()
 	for {
@@ -90,7 +91,9 @@ func (f *groupFollower) awaitOne(ctx context.Context, m *broker.Message, onWait 
 			return fmt.Errorf("the group %q stays at offset %d of %s, and the replay must not overtake it: "+
 				"let the consumer catch up, or end the range before that with --to-time or --to-offset", f.name, before, m.Source)
 		}
-		onWait()
+		if f.progressDue() {
+			_, _ = fmt.Fprintf(f.stderr, "waiting for the consumer to read %s up to offset %d; it is at %d\n", m.Source, m.Position.Offset, before)
+		}
 		if err := f.wait(ctx, interval); err != nil {
 			return err
 		}
