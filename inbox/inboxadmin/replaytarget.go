@@ -50,11 +50,11 @@ func (a *Admin) runningConsumer(ctx context.Context, name string) (*runningConsu
 
 // sourcesOf returns nothing for RunParked. The lanes of an older release are unknown.
 func sourcesOf(i *driver.Instance) (sources []reportedSource) {
-	report, _ := intake.Decode(i.Intake)
+	report, hasReport := intake.Decode(i.Intake)
 	for _, endpoint := range i.Endpoints {
 		sources = append(sources, reportedSource{endpoint, report.Lanes})
 	}
-	if hasUnnamedSource := len(sources) == 0 && report.Lanes != intake.NoLanes; hasUnnamedSource {
+	if hasUnnamedSource := hasReport && len(sources) == 0 && report.Lanes != intake.NoLanes; hasUnnamedSource {
 		sources = append(sources, reportedSource{"", report.Lanes})
 	}
 	return sources
