@@ -59,6 +59,9 @@ func TestForeignTablesAreRefused(t *testing.T) {
 			}
 			term.wantRows(1, "version = 7 and applied = 10", table)
 			term.exec("drop table " + table)
+			if term.isMySQL() { // The script has committed the migrations before this table's.
+				term.run("migrate", "down", "--yes")
+			}
 		}
 	})
 }
