@@ -18,7 +18,7 @@ import (
 // result's Left is false, or use EraseAll. It returns an error for a request that r.Validate rejects.
 //
 // Each call that erases something stores an action; see As. With r.Keys, that has only the SHA-256 of the key. The first call for keys
-// that hold no data stores one too, because it keeps them from UndoRequest.HandledAt.
+// that hold no data stores one too, so that an Undo with HandledAt skips them.
 func (a *Admin) Erase(ctx context.Context, r driver.EraseRequest) (driver.Erased, error) {
 	run := eraseRun{admin: a, req: r}
 	err := run.batch(ctx)

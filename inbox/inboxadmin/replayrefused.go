@@ -38,11 +38,7 @@ func (a *Admin) refusedRecords(ctx context.Context, consumer string) (refusedRec
 	err := a.query(ctx, `select p.id, p.message_id, p.source, p.position from @inbox_parked as p where p.consumer = $1 and `+isRefused, func(rows sqlstore.Rows) error {
 		var id int64
 		var name recordName
-		var position *int64
-		err := rows.Scan(&id, &name.id, &name.source, &position)
-		if position != nil {
-			name.position = broker.At(*position)
-		}
+		err := rows.Scan(&id, &name.id, &name.source, (*sqlstore.PositionColumn)(&name.position))
 		r.ids[maphash.Comparable(r.seed, name)] = id
 		return err
 	}, consumer)

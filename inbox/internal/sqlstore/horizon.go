@@ -33,7 +33,7 @@ func horizonDest(h *driver.Horizon) []any {
 
 // HorizonDest returns the arguments of Scan for a source, a position and an event time, followed by more.
 func HorizonDest(h *driver.Horizon, more ...any) []any {
-	return append([]any{&h.Source, (*positionColumn)(&h.Position), (*column.Time)(&h.EventTime)}, more...)
+	return append([]any{&h.Source, (*PositionColumn)(&h.Position), (*column.Time)(&h.EventTime)}, more...)
 }
 
 // Horizons implements [driver.Purger].

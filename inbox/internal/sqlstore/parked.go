@@ -49,7 +49,7 @@ func parkedDest(r *driver.ParkedRecord) []any {
 	r.Message = m
 	return []any{
 		&r.ID, &r.Tenant, &r.Consumer, &r.MessageKey, &r.Fingerprint, (*laneColumn)(&r.Lane), &r.State, &r.Reason, &r.Error, &r.Failure,
-		&r.Attempts, &r.Duplicates, &m.ID, &m.Source, (*positionColumn)(&m.Position), (*column.Time)(&m.Time), (*column.Time)(&r.EventTime),
+		&r.Attempts, &r.Duplicates, &m.ID, &m.Source, (*PositionColumn)(&m.Position), (*column.Time)(&m.Time), (*column.Time)(&r.EventTime),
 		&r.Worker, (*column.Time)(&r.NextAttempt), (*column.Time)(&r.LeasedUntil), (*column.Time)(&r.Died),
 		(*column.Time)(&r.CopyAt), (*column.Time)(&r.CopiedAt), (*column.Time)(&r.ParkedAt), (*column.Time)(&r.UpdatedAt),
 	}

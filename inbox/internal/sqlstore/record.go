@@ -28,7 +28,7 @@ const (
 func recordDest(r *driver.Record) []any {
 	return []any{
 		&r.Tenant, &r.Consumer, &r.MessageKey, &r.Status, (*bytesColumn)(&r.Fingerprint), &r.MessageID, &r.Source,
-		(*positionColumn)(&r.Position), (*column.Time)(&r.EventTime), &r.Worker, &r.TraceID, &r.Attempts, (*bytesColumn)(&r.Result),
+		(*PositionColumn)(&r.Position), (*column.Time)(&r.EventTime), &r.Worker, &r.TraceID, &r.Attempts, (*bytesColumn)(&r.Result),
 		(*column.Time)(&r.ProcessedAt), (*column.Time)(&r.ExpiresAt), (*column.Time)(&r.LeasedUntil),
 	}
 }

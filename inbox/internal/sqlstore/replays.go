@@ -78,7 +78,7 @@ func (s *Store) FindReplays(ctx context.Context, row *driver.Record) (driver.Rep
 	return call(ctx, s, "find replays", func(ctx context.Context) (total driver.Replays, err error) {
 		args := StoredKey(row.Key).Args(Micros(row.ProcessedAt), Text(row.Source), Position(row.Position))
 		parts, err := Query(ctx, s.db.Read, statement(findReplays, args...), func(r *driver.Replays) []any {
-			return []any{&r.Count, (*column.Time)(&r.LastAt), &r.Source, (*positionColumn)(&r.Position)}
+			return []any{&r.Count, (*column.Time)(&r.LastAt), &r.Source, (*PositionColumn)(&r.Position)}
 		})
 		for _, r := range parts {
 			total.Add(r.Count, r.LastAt, r.Source, r.Position)

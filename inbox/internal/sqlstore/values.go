@@ -141,13 +141,14 @@ func (w *waitColumn) Scan(v any) error {
 	return (*durationColumn)(w).Scan(v)
 }
 
-// positionColumn scans a position. NULL becomes an unknown position.
-type positionColumn broker.Position
+// PositionColumn scans a position. NULL becomes an unknown position.
+type PositionColumn broker.Position
 
-func (p *positionColumn) Scan(v any) error {
+// Scan implements sql.Scanner.
+func (p *PositionColumn) Scan(v any) error {
 	var n sql.NullInt64
 	err := n.Scan(v)
-	*p = positionColumn{Offset: n.Int64, Known: n.Valid}
+	*p = PositionColumn{Offset: n.Int64, Known: n.Valid}
 	return err
 }
 
