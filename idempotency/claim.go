@@ -8,6 +8,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/abilities"
 )
 
 // lockWait limits the first claim of a key. A wait inside the database holds a connection, so longer
@@ -65,6 +66,9 @@ func (w *work[Tx]) claim(ctx context.Context) (*record, error) {
 		return nil, err
 	}
 	w.batch = batch
+	if found := abilities.NewFindings(batch); found != nil {
+		w.middleware.logFindings(ctx, found)
+	}
 	entry := batch.Entries()[0]
 	if entry.Claimed() {
 		return nil, nil

@@ -112,7 +112,7 @@ func (m *Middleware[Tx]) Check(ctx context.Context) error {
 	if err := m.store.Register(ctx, driver.Registration{Consumer: m.name, KeyDefinition: queryKey.Definition(), Retention: m.cfg.Retention}); err != nil {
 		return fmt.Errorf("idempotency: register %q: %w", m.name, err)
 	}
-	findings.Log(ctx, m.cfg.Logger, "idempotency: check", m.can.StartFindings(abilities.Middleware), slog.String("consumer", m.name))
+	m.logFindings(ctx, m.can.StartFindings(abilities.Middleware))
 	m.checked.Store(true)
 	return nil
 }
@@ -292,4 +292,8 @@ func (m *Middleware[Tx]) attempt(e *exchange) (ending, error) {
 	}
 	w.run()
 	return w.settle()
+}
+
+func (m *Middleware[Tx]) logFindings(ctx context.Context, found []driver.Finding) {
+	findings.Log(ctx, m.cfg.Logger, "idempotency: check", found, slog.String("consumer", m.name))
 }

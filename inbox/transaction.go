@@ -193,6 +193,9 @@ func (tx *transaction[Tx]) begin(ctx context.Context) error {
 		return failure
 	}
 	tx.batch = batch
+	if found := abilities.NewFindings(batch); found != nil {
+		tx.consumer.logFindings(ctx, found)
+	}
 	return nil
 }
 

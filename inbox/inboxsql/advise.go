@@ -26,7 +26,19 @@ func (s *Store) advise(ctx context.Context, r driver.AdviceRequest) (found []dri
 		return nil, connectError(ctx, err)
 	}
 	defer func() { err = errors.Join(err, conn.Close()) }()
-	return s.dialect.Advise(ctx, s.db, conn, r)
+	found, err = s.dialect.Advise(ctx, s.db, conn, r)
+	if d, ok := s.dialect.(dialect.FastClaimer); ok {
+		found = append(found, d.FastPath().Findings()...)
+	}
+	return found, err
+}
+
+// NewFindings is for abilities.NewFindings.
+func (b *batch) NewFindings() []driver.Finding {
+	if d, ok := b.store.dialect.(dialect.FastClaimer); ok {
+		return d.FastPath().NewFindings()
+	}
+	return nil
 }
 
 // ConfigFindings returns the findings of Advise that are about Config, such as an unset Isolation on MySQL. It sends

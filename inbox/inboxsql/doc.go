@@ -65,7 +65,8 @@
 //
 // Behind a pooler in transaction mode, set pgx's default_query_exec_mode to exec or simple_protocol, or
 // lib/pq's binary_parameters to yes. The store prepares its claim by SQL on each connection. When a pooler loses or
-// refuses that, the server logs an error, and the store goes on with parameters. [Config.NoChaining] avoids the try.
+// refuses that, the server logs an error, and the store goes on with parameters. The consumer then logs the finding
+// fast_path. [Config.NoChaining] avoids the try.
 //
 // With pgdriver, set ReadTimeout (default 10 s) above the consumer's HandlerTimeout. A statement
 // that takes longer counts as a lost connection. pgdriver cannot cancel a statement, so the store

@@ -1,9 +1,12 @@
 package inboxsql_test
 
 import (
+	"bytes"
 	"context"
 	"database/sql"
 	"fmt"
+	"log/slog"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -27,6 +30,8 @@ type preparedRig struct {
 	sent     int
 	executed atomic.Int32
 	failed   atomic.Int32
+	log      bytes.Buffer // of the consumers, which only Process
+	consumer *inbox.Consumer[*sql.Tx]
 }
 
 func (r *preparedRig) TraceQueryStart(ctx context.Context, _ *pgx.Conn, data pgx.TraceQueryStartData) context.Context {
@@ -71,10 +76,11 @@ func (r *preparedRig) process(cfg *inboxsql.Config, query string) {
 			return err
 		}
 		return m.SetResult("done")
-	}, &inbox.Config{Logger: noLog})
+	}, &inbox.Config{Logger: slog.New(slog.NewTextHandler(&r.log, nil))})
 	if err != nil {
 		r.t.Fatal(err)
 	}
+	r.consumer = consumer
 	for i := range 3 {
 		r.sent++
 		result, err := consumer.Process(r.t.Context(), &broker.Message{Body: fmt.Appendf(nil, `{"id":"o'%d"}`, r.sent)})
@@ -91,6 +97,15 @@ func (r *preparedRig) want(executed, failed int32) {
 	}
 }
 
+// wantReports checks how often the log has said that the fast path is off, with a value that begins so.
+func (r *preparedRig) wantReports(n int, value string) {
+	r.t.Helper()
+	log := r.log.String()
+	if strings.Count(log, "code=fast_path") != n || strings.Count(log, `value="off `+value) != n {
+		r.t.Errorf("want %d reports of the fast path as off %s, got:\n%s", n, value, log)
+	}
+}
+
 func TestPreparedClaimsOfSeveralStores(t *testing.T) {
 	t.Parallel()
 	r := newPreparedRig(t)
@@ -100,6 +115,7 @@ func TestPreparedClaimsOfSeveralStores(t *testing.T) {
 	other := pgtest.Schema(t, pgtest.URL(t, pgtest.Postgres))
 	r.process(&inboxsql.Config{Schema: other.Schema}, "select")
 	r.want(9, 0)
+	r.wantReports(0, "")
 }
 
 func TestPreparedClaimsFollowTheSession(t *testing.T) {
@@ -117,6 +133,7 @@ func TestNoChainingPreparesNothing(t *testing.T) {
 	r := newPreparedRig(t)
 	r.process(&inboxsql.Config{NoChaining: true}, "select")
 	r.want(0, 0)
+	r.wantReports(0, "")
 }
 
 func TestPreparedClaimIsDeallocated(t *testing.T) {
@@ -125,6 +142,11 @@ func TestPreparedClaimIsDeallocated(t *testing.T) {
 	mysqltest.Exec(t, r.db, "create function tidy() returns void language plpgsql as 'begin deallocate all; end'")
 	r.process(nil, "select tidy()")
 	r.want(2, 1)
+	r.wantReports(1, "until the process restarts")
+	found, err := r.consumer.Check(t.Context())
+	if err != nil || !slices.ContainsFunc(found, func(f inbox.Finding) bool { return f.Code == "fast_path" }) {
+		t.Errorf("Check does not report the fast path: %v, %v", found, err)
+	}
 }
 
 func TestPreparedClaimClosesTheConnection(t *testing.T) {
@@ -136,6 +158,7 @@ func TestPreparedClaimClosesTheConnection(t *testing.T) {
 			r.proxy.CutOnRequest([]byte(verb+" ackafter_"), false)
 			r.process(nil, "select")
 			r.want(executed, 1)
+			r.wantReports(1, "for 10s")
 		})
 	}
 }

@@ -33,6 +33,15 @@ func TxUnused(batch any) bool {
 	return found && reporter.TxUnused()
 }
 
+// NewFindings returns what the store of batch has found while it ran and has not yet returned, for the caller to log. It is
+// called for each transaction, so it does not search behind wrappers.
+func NewFindings(batch any) []driver.Finding {
+	if reporter, ok := batch.(interface{ NewFindings() []driver.Finding }); ok {
+		return reporter.NewFindings()
+	}
+	return nil
+}
+
 // unwrapBatch also follows an embedded batch, because no check at the start could warn of a batch's wrapper.
 // It must not be used for driver.Chainer, which would bypass the wrapper's Commit.
 func unwrapBatch(wrapper any) any {

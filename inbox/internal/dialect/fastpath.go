@@ -3,7 +3,10 @@ package dialect
 import (
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
+
+	"github.com/ackafter/ackafter/inbox/driver"
 )
 
 // ErrBeginAgain means that the fast path has failed, and may have cost the connection. Nothing was committed, and
@@ -15,12 +18,18 @@ const (
 	forGood         = 100 * 365 * 24 * time.Hour
 )
 
+// FastClaimer is a Dialect with a fast path.
+type FastClaimer interface {
+	FastPath() *FastPath
+}
+
 // FastPath says whether a dialect claims a single message in its cheapest way. After a failure of that way the dialect
 // uses its general statements, which either work or report the real cause. The zero value is on, and safe for concurrent use.
 type FastPath struct {
 	mu         sync.Mutex
 	offUntil   time.Time
 	suspension time.Duration // the length of the last one; zero after a success
+	unreported atomic.Bool   // it has turned off since the last call of NewFindings
 }
 
 // IsOn reports whether to try the fast path.
@@ -45,6 +54,7 @@ func (f *FastPath) Suspend() {
 	if now := time.Now(); !now.Before(f.offUntil) {
 		f.suspension = max(2*f.suspension, firstSuspension)
 		f.offUntil = now.Add(f.suspension)
+		f.unreported.Store(true)
 	}
 }
 
@@ -52,5 +62,39 @@ func (f *FastPath) Suspend() {
 func (f *FastPath) Disable() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.offUntil = time.Now().Add(forGood)
+	if !f.isDisabled() {
+		f.offUntil = time.Now().Add(forGood)
+		f.unreported.Store(true)
+	}
+}
+
+func (f *FastPath) isDisabled() bool { return time.Until(f.offUntil) > forGood/2 }
+
+// Findings reports the fast path while it is off.
+func (f *FastPath) Findings() []driver.Finding {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	finding := driver.Finding{
+		Code: "fast_path", Severity: driver.SeverityInfo, Setting: "inboxsql's fast claim",
+		Meaning: "The store claims keys with its general statements, so a message takes up to twice as many round trips. Nothing is lost.",
+	}
+	switch {
+	case f.isDisabled():
+		finding.Value = "off until the process restarts"
+		finding.Advice = "A transaction pooler or a handler's DEALLOCATE has removed a prepared statement. Connect directly or in session mode if round trips matter."
+	case time.Now().Before(f.offUntil):
+		finding.Value = "off for " + f.suspension.String()
+		finding.Advice = "The fast claim has failed, which is normal in an outage. If this repeats, look for a proxy that closes connections, or for slow claims."
+	default:
+		return nil
+	}
+	return []driver.Finding{finding}
+}
+
+// NewFindings returns Findings once for each time that the fast path turns off. Otherwise it takes no lock.
+func (f *FastPath) NewFindings() []driver.Finding {
+	if f.unreported.Load() && f.unreported.Swap(false) {
+		return f.Findings()
+	}
+	return nil
 }

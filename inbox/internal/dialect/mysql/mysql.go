@@ -40,6 +40,8 @@ func New(o dialect.Options) (dialect.Dialect, error) {
 
 func (d *mysql) SQL() *sqlstore.Dialect { return d.sql }
 
+func (d *mysql) FastPath() *dialect.FastPath { return &d.fast }
+
 func (*mysql) Migrations() migrate.Dialect { return migrate.MySQL{} }
 
 func (d *mysql) Attach(s *dialect.Session) dialect.Tx { return &tx{session: d.newSession(s)} }

@@ -21,6 +21,8 @@ type postgres struct {
 	level  string // of isolation; empty for the database's default
 	single pgsql.Single
 	fast   dialect.FastPath
+
+	noChaining bool // keys must stay out of the SQL text, so there is no fast path
 }
 
 var levels = map[sql.IsolationLevel]string{
@@ -42,12 +44,12 @@ func New(o dialect.Options) (dialect.Dialect, error) {
 		return nil, dialect.OptionError("Isolation", o.Isolation, "must be the default, Read Committed, Repeatable Read, Snapshot or Serializable")
 	}
 	d := sqlstore.Postgres(o.Schema)
-	p := &postgres{Autocommit: dialect.Autocommit{Dialect: d}, schema: o.Schema, level: level, single: pgsql.NewSingle(d.Prefix())}
-	if o.NoChaining { // Keys must stay out of the SQL text.
-		p.fast.Disable()
-	}
-	return p, nil
+	return &postgres{
+		Autocommit: dialect.Autocommit{Dialect: d}, schema: o.Schema, level: level, single: pgsql.NewSingle(d.Prefix()), noChaining: o.NoChaining,
+	}, nil
 }
+
+func (d *postgres) FastPath() *dialect.FastPath { return &d.fast }
 
 func (d *postgres) Migrations() migrate.Dialect { return migrate.Postgres{Schema: d.schema} }
 

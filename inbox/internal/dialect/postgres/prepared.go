@@ -36,7 +36,8 @@ func preparedNames(conn reflect.Value) map[string]bool {
 
 // fastCalls returns the fast path's statements for c, or nil if that path is off.
 func (t *tx) fastCalls(c *dialect.Claim, o driver.BeginOptions, chained bool) []pgsql.Call {
-	if t.prepared == nil || t.IsCitus() || !t.fast.IsOn() {
+	mayPrepare := t.prepared != nil && !t.IsCitus() && !t.noChaining
+	if !mayPrepare || !t.fast.IsOn() {
 		return nil
 	}
 	return t.single.Calls(&c.Claim, rowArgs(c), o, chained)
