@@ -12,6 +12,8 @@ require (
 	github.com/aws/aws-sdk-go-v2/credentials v1.19.13
 	github.com/aws/aws-sdk-go-v2/service/sqs v1.42.25
 	github.com/aws/smithy-go v1.24.2
+	// inboxpgx needs BatchResults.Tx of 5.12, which also closes an SQL injection in simple-protocol batches. Before 5.13,
+	// database/sql could send a statement again that the server had already run.
 	github.com/jackc/pgx/v5 v5.13.0
 	github.com/mattn/go-isatty v0.0.20
 	// Older ones report a refused login or virtual host like an outage.
