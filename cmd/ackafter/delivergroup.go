@@ -34,13 +34,8 @@ func (d *delivery) followGroup(ctx context.Context, b *brokers, reports []driver
 	if f.name == "" {
 		return nil, nil
 	}
-	addresses, cfg, err := b.kafkaSettings()
-	if err != nil {
-		return nil, err
-	}
-	f.group, err = timed(ctx, d.program, func(ctx context.Context) (*kafka.Group, error) {
-		return kafka.OpenGroup(ctx, addresses, f.name, f.topic, cfg)
-	})
+	var err error
+	f.group, err = d.openGroup(ctx, b, f.name, f.topic)
 	if err == nil {
 		if err = f.read(ctx); err == nil {
 			return f, nil

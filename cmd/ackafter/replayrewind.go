@@ -111,7 +111,7 @@ func (r *rewind) check() error {
 }
 
 func (r *rewind) run(ctx context.Context, planner *consumerPlanner, now time.Time) error {
-	group, err := r.open(ctx)
+	group, err := r.openGroup(ctx, r.b, r.group, r.src.name)
 	if err != nil {
 		return err
 	}
@@ -150,13 +150,13 @@ func (r *rewind) run(ctx context.Context, planner *consumerPlanner, now time.Tim
 	return r.show(view)
 }
 
-func (r *rewind) open(ctx context.Context) (*kafka.Group, error) {
-	addresses, cfg, err := r.b.kafkaSettings()
+func (p *program) openGroup(ctx context.Context, b *brokers, name, topic string) (*kafka.Group, error) {
+	addresses, cfg, err := b.kafkaSettings()
 	if err != nil {
 		return nil, err
 	}
-	return timed(ctx, r.program, func(ctx context.Context) (*kafka.Group, error) {
-		return kafka.OpenGroup(ctx, addresses, r.group, r.src.name, cfg)
+	return timed(ctx, p, func(ctx context.Context) (*kafka.Group, error) {
+		return kafka.OpenGroup(ctx, addresses, name, topic, cfg)
 	})
 }
 
