@@ -7,7 +7,7 @@ const (
 	keyValid keyState = iota
 	// keyFiltered: Config.Filter has rejected the message.
 	keyFiltered
-	// keyPending: a user's function has reported an Outage or a Postpone, see awaitkey.go.
+	// keyPending: a user's function has reported an Outage or a Postpone, see rederive.go.
 	keyPending
 	// keyInvalid: a user's function has failed for good.
 	keyInvalid

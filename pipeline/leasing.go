@@ -69,7 +69,7 @@ func (s *leasingStore[Tx]) Classify(err error) driver.Class {
 // Begin implements inbox.Store.
 func (s *leasingStore[Tx]) Begin(ctx context.Context, claims []driver.Claim, o driver.BeginOptions) (driver.Batch[*Run[Tx]], error) {
 	if len(claims) == 0 {
-		return s.plain(ctx, claims, o)
+		return s.beginParking(ctx, claims, o)
 	}
 	c := claims[0]
 	window := c.Retention
@@ -84,7 +84,7 @@ func (s *leasingStore[Tx]) Begin(ctx context.Context, claims []driver.Claim, o d
 	}
 	if !entry.Claimed() && (c.Parked.ID != 0 || entry.Outcome == inbox.Conflict) {
 		// The loop may change the message's parked row, which needs a transaction.
-		return s.withoutLease(ctx, c, entry, o)
+		return s.beginForStoredKey(ctx, c, entry, o)
 	}
 	return &batch[Tx]{store: s, lease: lease, entries: []inbox.Entry{entry}, options: o}, nil
 }

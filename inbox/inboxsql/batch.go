@@ -416,8 +416,8 @@ func (b *batch) cleanUp(ctx context.Context) {
 	reuse := ended && !b.session.hasLeftovers()
 	b.session.unlock()
 	b.session.release(reuse)
-	if !ended && b.session.unguarded != nil {
-		b.session.unguarded.Kill(ctx, b.store.db)
+	if !ended && b.session.mysql != nil {
+		b.session.mysql.Kill(ctx, b.store.db)
 	}
 	b.slot.Leave()
 }

@@ -110,7 +110,7 @@ func (l *link) prelude(ctx context.Context, query string, effects sqltext.Effect
 		r.doomed = r.failed != nil
 	}
 	if effects.Opaque {
-		text, l.session.lost = l.session.unguarded.BeforeOpaque()
+		text, l.session.lost = l.session.mysql.BeforeOpaque()
 		if l.session.lost != nil {
 			return l.session.lost
 		}
@@ -157,7 +157,7 @@ func (l *link) interruptible(ctx context.Context) (context.Context, context.Canc
 func (l *link) refuse(query string) (effects sqltext.Effects, err error) {
 	switch {
 	case l.session.lost != nil:
-		if l.run != nil && !l.run.over && l.session.unguarded != nil {
+		if l.run != nil && !l.run.over && l.session.mysql != nil {
 			l.run.usedSession = true // The statement may be the cleanup for a stored function, which the scan cannot read.
 		}
 		return effects, l.session.lost
@@ -168,7 +168,7 @@ func (l *link) refuse(query string) (effects sqltext.Effects, err error) {
 	}
 	effects = l.session.scan(query)
 	switch {
-	case effects.EndsTransaction && l.session.unguarded != nil:
+	case effects.EndsTransaction && l.session.mysql != nil:
 		err = fmt.Errorf("%w; on MySQL, %s may commit it or change its settings: run DDL outside of the handler, lock with SELECT ... FOR UPDATE, and %s",
 			ErrRefused, effects.Control, sqlstore.RemedyIsolation)
 	case effects.EndsTransaction:

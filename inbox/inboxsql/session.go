@@ -31,11 +31,11 @@ import (
 // The cost is that Tx.Stmt rejects statements that were prepared on the user's *sql.DB.
 type session struct {
 	dialect.Session
-	tx        dialect.Tx
-	single    dialect.SingleTx    // tx, if it implements this interface
-	unguarded dialect.UnguardedTx // likewise
-	preview   dialect.PreviewTx   // likewise
-	raw       sqldriver.Conn
+	tx      dialect.Tx
+	single  dialect.SingleTx  // tx, if it implements this interface
+	mysql   dialect.MySQLTx   // likewise
+	preview dialect.PreviewTx // likewise
+	raw     sqldriver.Conn
 	// sem holds a token while the session is unlocked. The lock guards raw and the mutable fields
 	// below. It is a channel, so that a context can end the wait.
 	sem chan struct{}
@@ -102,7 +102,7 @@ func borrow(ctx context.Context, db *sql.DB, d dialect.Dialect) (*session, error
 	s.tx = d.Attach(&s.Session)
 	s.single, _ = s.tx.(dialect.SingleTx)
 	s.preview, _ = s.tx.(dialect.PreviewTx)
-	s.unguarded, _ = s.tx.(dialect.UnguardedTx)
+	s.mysql, _ = s.tx.(dialect.MySQLTx)
 	return s, nil
 }
 
@@ -288,7 +288,7 @@ func (s *session) detectRollback(ctx context.Context, cause error) {
 func (s *session) rollback(ctx context.Context) (reuse bool) {
 	reuse = !s.Open || s.execLocked(ctx, "rollback") == nil
 	s.Open = false
-	return reuse && (s.unguarded == nil || s.unguarded.Restore(ctx, s.sendLocked) == nil)
+	return reuse && (s.mysql == nil || s.mysql.Restore(ctx, s.sendLocked) == nil)
 }
 
 // hasLeftovers reports whether a failed run may have left a named lock, a variable or a temporary table on the connection.
@@ -298,12 +298,12 @@ func (s *session) hasLeftovers() bool {
 }
 
 // missesOpenRows reports whether the driver may send a statement while the rows of another are unread.
-func (s *session) missesOpenRows() bool { return s.pgdriver || s.unguarded != nil }
+func (s *session) missesOpenRows() bool { return s.pgdriver || s.mysql != nil }
 
 // scan returns the effects of a handler's query.
 func (s *session) scan(query string) sqltext.Effects {
-	if s.unguarded != nil {
-		return s.unguarded.Scan(query)
+	if s.mysql != nil {
+		return s.mysql.Scan(query)
 	}
 	return sqltext.Scan(query)
 }

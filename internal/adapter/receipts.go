@@ -16,18 +16,38 @@ import (
 // The receipts keep the publishers from sending those messages twice. They travel in the context, which a
 // wrapper passes on even if it rebuilds the messages. If they are lost, the result is a duplicate.
 //
+// For example, a wrapper sends A and B to Kafka and then to an archive, and Kafka refuses B:
+//
+//  1. Kafka's publisher records a receipt for A. The wrapper returns the error, and never reaches the archive.
+//  2. The relay calls the wrapper with A alone. Kafka's publisher finds the receipt and skips A. The archive gets A.
+//  3. That call succeeds, and the relay deletes A.
+//
+// This needs a wrapper that forwards each call unchanged. If it splits or reorders a call, one failing partition slows all
+// lanes or causes duplicates. If it sends to several publishers, each retry is a duplicate at those that have confirmed the
+// message. If it joins their errors, a temporary failure can count as a refusal.
+//
 // Receipts is safe for concurrent use.
 type Receipts struct {
 	called broker.Publisher // the publisher that the relay calls directly, which needs no receipts
 	idOf   func(*broker.Message) string
 
 	mu        sync.Mutex
-	attempts  []attemptReceipt // of the current call
-	spent     map[receipt]bool // has the receipts of the previous call; true once this call has used one
-	direct    bool
-	ambiguous bool
+	attempts  []attemptReceipt         // of the current call
+	previous  map[receipt]receiptState // what the previous call has confirmed
+	direct    bool                     // called is one of our publishers, so there is no wrapper
+	ambiguous bool                     // see Ambiguous
 }
 
+// receiptState says what the current call has done with a receipt of the previous one.
+type receiptState int
+
+const (
+	noReceipt receiptState = iota
+	receiptUnused
+	receiptUsed
+)
+
+// receipt says that a publisher has confirmed the message with an id.
 type receipt struct {
 	publisher broker.Publisher
 	id        string
@@ -51,20 +71,29 @@ func NewReceipts(called broker.Publisher, idOf func(*broker.Message) string) *Re
 func (r *Receipts) NextCall(ctx context.Context) context.Context {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.spent = map[receipt]bool{}
-	for _, a := range r.attempts {
-		if a.id != "" && !r.ambiguous {
-			r.spent[a.receipt] = false
-		}
-	}
-	for _, a := range r.attempts {
-		if !a.confirmed {
-			delete(r.spent, a.receipt)
-		}
+	r.previous = nil
+	if !r.ambiguous {
+		r.previous = confirmedIn(r.attempts)
 	}
 	r.attempts = nil
 	r.ambiguous = false
 	return context.WithValue(ctx, receiptsKey{}, r)
+}
+
+// confirmedIn returns a receipt for each id whose attempts at a publisher were all confirmed.
+func confirmedIn(attempts []attemptReceipt) map[receipt]receiptState {
+	confirmed := map[receipt]receiptState{}
+	for _, a := range attempts {
+		if a.id != "" {
+			confirmed[a.receipt] = receiptUnused
+		}
+	}
+	for _, a := range attempts {
+		if !a.confirmed {
+			delete(confirmed, a.receipt)
+		}
+	}
+	return confirmed
 }
 
 // Wrapped reports whether the last call, which returned err, reached one of our publishers through a wrapper.
@@ -87,18 +116,18 @@ func (r *Receipts) Ambiguous() bool {
 func (r *Receipts) skip(p broker.Publisher, messages []*broker.Message, results Results) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if len(r.spent) == 0 {
+	if len(r.previous) == 0 {
 		return
 	}
 	for i, m := range messages {
 		key := receipt{p, cmp.Or(m.ID, r.idOf(m))}
-		spent, found := r.spent[key]
-		switch {
-		case spent:
-			r.ambiguous = true
-		case found:
-			r.spent[key] = true
+		switch r.previous[key] {
+		case receiptUnused:
+			r.previous[key] = receiptUsed
 			results[i] = Result{Status: Confirmed}
+		case receiptUsed:
+			r.ambiguous = true
+		case noReceipt:
 		}
 	}
 }

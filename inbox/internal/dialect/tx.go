@@ -67,9 +67,9 @@ type Tx interface {
 	Commit(ctx context.Context) error
 }
 
-// UnguardedTx is a Tx on a database that neither has settings for one transaction, nor lets the store make a
-// handler's COMMIT fail. Its connection takes one statement at a time, and a closed one may go on running it.
-type UnguardedTx interface {
+// MySQLTx is a Tx on MySQL or MariaDB. These neither have settings for one transaction, nor let the store make a
+// handler's COMMIT fail. A connection takes one statement at a time, and a closed one may go on running it.
+type MySQLTx interface {
 	// Scan replaces sqltext.Scan.
 	Scan(query string) sqltext.Effects
 	// BeforeOpaque returns the SQL, if any, that precedes a handler's query with sqltext.Effects.Opaque. An error ends

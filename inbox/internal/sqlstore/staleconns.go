@@ -18,16 +18,21 @@ const (
 	roleCheckTimeout = 2 * time.Second
 )
 
-// StaleConns replaces connections that are healthy, so that no pool would replace them, but of no use: they
-// lead to a demoted primary, or their role has been revoked in favor of a new one. Its methods may be called
-// concurrently, by callers that hold no connection.
+// StaleConns closes a pool's connections when they are open but of no use. A pool would keep them, because they still
+// answer a ping. There are two causes:
+//
+//   - After a switchover they lead to the demoted primary, which refuses writes as read-only. See Note and Check.
+//   - Their role has been revoked in favor of a new one. The server then denies access, or reports the tables as
+//     missing, because it hides a schema from a role that may not use it. See NoteClaim and Call.
+//
+// Its methods may be called concurrently, by callers that hold no connection.
 type StaleConns struct {
 	// Drop closes the pool's connections.
 	Drop func(ctx context.Context)
 
 	readOnly  atomic.Bool  // the last write was refused
 	hadTables atomic.Bool  // a call has succeeded
-	dropped   atomic.Int64 // when, in Unix nanoseconds
+	droppedAt atomic.Int64 // the last call of Drop, in Unix nanoseconds
 }
 
 // Note records the error of one of the store's own statements.
@@ -48,8 +53,7 @@ func (s *StaleConns) NoteClaim(ctx context.Context, err error) {
 
 // Call runs a call of the store that is not a claim. read runs a query on the same pool.
 //
-// PostgreSQL hides a schema of the search path from a role that may not use it. A missing table ends Run, so Call
-// confirms that error on a new connection.
+// A missing table ends Run, so Call confirms that error on a new connection before it returns it.
 func (s *StaleConns) Call(ctx context.Context, read Runner, call func() error) error {
 	const tries = 3 // A connection that was in use may outlast the first Drop.
 	for try := 1; ; try++ {
@@ -61,19 +65,22 @@ func (s *StaleConns) Call(ctx context.Context, read Runner, call func() error) e
 			return err
 		}
 		revoked := roleIsRevoked(ctx, read)
-		switch {
-		case !isMissingTable(err):
+		if accessIsDenied := !isMissingTable(err); accessIsDenied {
 			if revoked {
 				s.dropEvery(ctx, deniedDropInterval)
 			}
 			return err
-		case try == tries:
-			s.hadTables.Store(false) // They are really gone.
+		}
+		// If the role works now, another call may have replaced the connections since this one failed.
+		justReplaced := time.Since(time.Unix(0, s.droppedAt.Load())) <= deniedDropInterval
+		switch {
+		case try == tries: // The tables are really gone.
+			s.hadTables.Store(false)
 			return err
 		case revoked:
 			s.dropEvery(ctx, 0)
-		case time.Since(time.Unix(0, s.dropped.Load())) > deniedDropInterval:
-			return err // No other call has just replaced the connection, so only this table is missing.
+		case !justReplaced: // Only this table is missing.
+			return err
 		}
 	}
 }
@@ -98,17 +105,19 @@ func isMissingTable(err error) bool {
 	return err != nil && sqlstate.Of(err) == sqlstate.UndefinedTable
 }
 
-// roleIsRevoked distinguishes that from a missing grant or table for an optional feature.
+// roleIsRevoked reads the one table that every role may read. That tells a revoked role from a missing grant or table of an
+// optional feature.
 func roleIsRevoked(ctx context.Context, read Runner) bool {
 	ctx, cancel := context.WithTimeout(ctx, roleCheckTimeout)
 	defer cancel()
 	return isInaccessible(CheckVersion(ctx, read))
 }
 
+// dropEvery calls Drop, unless the last call was less than interval ago.
 func (s *StaleConns) dropEvery(ctx context.Context, interval time.Duration) {
-	last := s.dropped.Load()
+	last := s.droppedAt.Load()
 	now := time.Now().UnixNano()
-	if time.Duration(now-last).Abs() >= interval && s.dropped.CompareAndSwap(last, now) {
+	if time.Duration(now-last).Abs() >= interval && s.droppedAt.CompareAndSwap(last, now) {
 		s.Drop(ctx)
 	}
 }

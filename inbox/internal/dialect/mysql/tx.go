@@ -36,9 +36,9 @@ type tx struct {
 }
 
 var (
-	_ dialect.SingleTx    = (*tx)(nil)
-	_ dialect.PreviewTx   = (*tx)(nil)
-	_ dialect.UnguardedTx = (*tx)(nil)
+	_ dialect.SingleTx  = (*tx)(nil)
+	_ dialect.PreviewTx = (*tx)(nil)
+	_ dialect.MySQLTx   = (*tx)(nil)
 )
 
 // The timeouts of row locks, and of the wait behind DDL.

@@ -1,0 +1,78 @@
+package pipeline
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/driver"
+)
+
+// A run holds a lease instead of a transaction. But the consumer also needs transactions in which no handler runs, to park
+// a message or to delete the parked row of a duplicate. This file has those.
+
+// parkingBatch is a batch of the wrapped store that refuses to start a handler.
+type parkingBatch[Tx any] struct{ driver.Batch[Tx] }
+
+func (parkingBatch[Tx]) Start(context.Context, int) (*Run[Tx], error) { return nil, errNoTx }
+
+// beginParking begins a parkingBatch. claims is empty, or has a key that Acquire has just found stored.
+func (s *leasingStore[Tx]) beginParking(ctx context.Context, claims []driver.Claim, o driver.BeginOptions) (driver.Batch[*Run[Tx]], error) {
+	b, err := s.Store.Begin(ctx, claims, o)
+	if err != nil {
+		return nil, err
+	}
+	if keyIsFree := len(claims) > 0 && b.Entries()[0].Claimed(); keyIsFree {
+		b.Abort()
+		return nil, fmt.Errorf("%w: its row was deleted concurrently", inbox.ErrInFlight)
+	}
+	return parkingBatch[Tx]{b}, nil
+}
+
+// beginForStoredKey begins the transaction for a message to which Acquire has given the entry, but no lease.
+func (s *leasingStore[Tx]) beginForStoredKey(ctx context.Context, c driver.Claim, entry inbox.Entry, o driver.BeginOptions) (driver.Batch[*Run[Tx]], error) {
+	b, err := s.beginParking(ctx, []driver.Claim{c}, o)
+	if _, otherRunIsUnfinished := errors.AsType[*driver.LeasedError](err); !otherRunIsUnfinished {
+		return b, err
+	}
+	if b, err = s.beginParking(ctx, nil, o); err != nil {
+		return nil, err
+	}
+	return &unclaimed[Tx]{Batch: b, claim: c, entry: entry}, nil
+}
+
+// unclaimed is a parkingBatch for a message whose key belongs to the unfinished run of another message. Store.Begin
+// refuses such a key until that run has finished, which a dead letter may never do. So the batch claims no key, and
+// reports the entry of Acquire instead.
+type unclaimed[Tx any] struct {
+	driver.Batch[*Run[Tx]]
+	claim  driver.Claim
+	entry  inbox.Entry
+	parked bool
+}
+
+// Entries implements driver.Batch.
+func (b *unclaimed[Tx]) Entries() []inbox.Entry { return []inbox.Entry{b.entry} }
+
+// Park implements driver.Batch.
+func (b *unclaimed[Tx]) Park(ctx context.Context, _ int, p driver.Parked) error {
+	const noClaim = -1
+	b.parked = true
+	return b.Batch.Park(ctx, noClaim, p)
+}
+
+// Commit implements driver.Batch. Without a claim it cannot delete the parked row of a skipped conflict, so it discards it.
+func (b *unclaimed[Tx]) Commit(ctx context.Context) error {
+	c := &b.claim
+	skippedConflict := b.entry.Outcome == inbox.Conflict && !b.parked
+	if hasParkedRow := c.Parked.ID != 0; skippedConflict && hasParkedRow {
+		row := driver.Parked{Key: c.Key, Message: &broker.Message{}, State: driver.ParkedDiscarded, Reason: inbox.ReasonConflict, Lease: c.Parked, Worker: c.Worker}
+		if err := b.Park(ctx, 0, row); err != nil && !errors.Is(err, inbox.ErrNotFound) {
+			b.Abort()
+			return fmt.Errorf("%w: %w", inbox.ErrNotCommitted, err)
+		}
+	}
+	return b.Batch.Commit(ctx)
+}
