@@ -24,6 +24,9 @@ type Message struct {
 
 	// Source names the source partition to which Position refers, prefixed with the kind of broker:
 	// "kafka:orders/3", "rabbitmq:billing", "memory:orders". It is empty if the origin has no name.
+	//
+	// It is stored with each key, so the prefixes do not change. The consumer identifies a "webhook:" message by its
+	// event id, and operators' tools read the result of an "http:" key as a response.
 	Source string
 
 	// Position is the message's place within Source. The zero value means that

@@ -29,7 +29,8 @@ var errHandlerReturned = errors.New("inbox: after commit: the handler's run is o
 // if that attempt finishes the key.
 //
 // The lane's next message waits for fn only if the same Run gets both messages from its source, and neither is
-// parked. So evict a cache entry instead of writing it.
+// parked. It does not wait on another instance, as on SQS FIFO or after a rebalance. So evict a cache entry
+// instead of writing it.
 //
 // The context of fn lasts 10 s. It has the values of the context of Run, Process or the request, but not
 // those that the handler added. An error or a panic of fn is logged, and changes nothing else. A function

@@ -9,7 +9,14 @@ import (
 
 // A broken connection, a full disk or a deadlock is usually the database's fault, and must not use
 // a message's attempts. But a message can cause each of them on every run, and must not stop the
-// consumer for ever. So the loop collects evidence while the message runs alone.
+// consumer for ever. So the loop collects evidence while the message runs alone:
+//
+//   - If the claim finds the database unavailable, the loop pauses and probes.
+//   - If the message loses a deadlock or a serialization conflict while others succeed, it is retried.
+//   - If several messages fail and none succeeds, or the database is out of resources, the loop pauses.
+//   - If the message fails in another way while others succeed, deadlocks while none succeeds, or is the
+//     only one that fails, that is evidence against it.
+//   - If the handler's timeout has closed the connection, it uses an attempt, unless a probe fails too.
 const (
 	// maxOwnFailures is how many failures with evidence against the message make it the cause.
 	maxOwnFailures = 5

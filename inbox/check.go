@@ -54,7 +54,7 @@ const (
 
 // Check looks for settings of the database and the consumer that weaken the guarantee or can
 // stall the consumer, including a pooler and missing privileges. It changes nothing and takes at
-// most 10 s. The findings are sorted, worst first; docs/deploying.md lists the codes.
+// most 10 s. The findings are sorted, worst first, and each says how to fix it.
 // They include the reports of lost commits, as warnings if an operator has to act.
 //
 // An error means that Check could not query the database. It still returns the findings about the

@@ -68,6 +68,10 @@ type Config struct {
 	// does so for Process too: at the pool's size, a handler that needs a second connection can
 	// block until its timeout. Workers does not limit the number of concurrent calls of Process.
 	//
+	// So with 10 connections, at most 9 run handlers, and 8 of those for consumers if you also serve
+	// requests. Your own queries and transactions are not counted. A handler's call of Process takes the
+	// last connection. If the server refuses further connections, the consumer works with those that it has.
+	//
 	// Default: 4, or the pool size minus one if that is less, but at least 1. A value that is
 	// negative, above the pool size or above 1000 is an error.
 	Workers int
@@ -334,6 +338,9 @@ type Parking struct {
 	// more than a minute ahead, which Kafka may refuse, the copy gets the time of the dead
 	// letter and HeaderTime keeps the original. DeadRetention does not delete copies. Moving a
 	// copy back to the consumer's queue retries the dead letter; see Redriver.
+	// The headers ackafter-dead-letter and ackafter-died together identify a copy. Each copy causes one retry, and a dead
+	// letter gets at most three in this way. It gets none for the reasons "effects unknown" and "outside window", nor for
+	// "conflict" with Config.PreviousKey.
 	//
 	// Nil means no copies; pending ones wait for a process that has CopyDead set. The caller
 	// closes the publisher after Run returns. A nil pointer is an error. So is a store that is

@@ -22,6 +22,16 @@ import (
 //   - Parking a message under its new key commits its marker too. The old release runs any parked row under the row's
 //     key, and would otherwise also run a duplicate under the previous key.
 //
+// So if the new key is free, the row of the previous key decides as follows:
+//
+//	the previous key has          the old release          the new release
+//	no row                        runs the message         runs it
+//	a marker                      replay or conflict       runs it
+//	a row of the old release      replay or conflict       the same; a retried conflict runs
+//	this message as a parked row  leaves it to that row    the same
+//
+// The new release claims only one key if both are equal, or if the old function rejects the message.
+//
 // previouskeyparked.go has the exceptions for parked messages.
 
 // previousKey is the state of a task whose consumer has a Config.PreviousKey.

@@ -18,6 +18,17 @@ const (
 	retryPerAttempt = 10
 )
 
+// Our publishers make one attempt for the relay, and report on each message, see adapter.Status. The relay then does this:
+//
+//   - Confirmed: it deletes the row.
+//   - Refused: it counts an attempt, and holds the lane in the table.
+//   - NotSent, Throttled: it delays the lane in memory. Delayed lanes share one backoff, and are retried a batch at a time.
+//   - Unsure: it delays the lane, and retries one message at a time. A message counts as refused if it fails alone both
+//     before and after another one succeeds.
+//   - No report, or a request that is refused as a whole: it drops the batch size to 1, see policy.limit.
+//
+// The whole destination backs off when a call fails for all its lanes and they were not delayed already.
+
 // verdict is what follows a failed call of Publish.
 type verdict int
 

@@ -176,13 +176,32 @@ func (p *Publisher) alarm(b amqp.Blocking) {
 // Publish sends persistent messages and returns when the broker has confirmed them. They are then in
 // every bound queue, and on disk if the queue is durable.
 //
-// docs/rabbitmq.md shows how fields and headers are sent. The caller must not change the messages until
-// Publish returns.
+// The caller must not change the messages until Publish returns. Their parts are sent as follows:
+//
+//   - Key is the routing key, unless PublisherConfig.RoutingKey is set.
+//   - ID is the message-id. That is random if ID is empty, and a hash if ID exceeds 255 bytes.
+//   - Time is the timestamp. A nil Body becomes empty.
+//   - Headers such as HeaderContentType become properties. The others go into the header table: text as
+//     strings, other values as bytes, and repeated names as a list.
+//   - Source, Position, HeaderExchange and the broker's counters are not sent.
+//   - The headers user-id, expiration, CC and BCC are not sent either, so that a received message can be republished.
+//
+// An outbox's message keeps those four headers, and the broker acts on them. CC and BCC are further routing keys, and
+// expiration is whole milliseconds from 0 to ten years. An invalid expiration, or a user id other than the login, is sent
+// as an ordinary header. A Source drops an ordinary user-id header, so that the login cannot be forged. Publish drops
+// the four if it finds HeaderExchange or one of the broker's counters, but a message that was received from the
+// default exchange can lack both.
 //
 // Messages are sent in order. Temporary failures, such as a broken connection or a full queue
 // (ErrRefused), are retried until ctx ends, or for PublisherConfig.PublishTimeout if ctx has no
 // deadline. A retry can create a duplicate, as can a repeated Publish. One refused message does not stop
-// the others. Messages with FromOutbox are not retried.
+// the others. Messages with FromOutbox are not retried. These events cause duplicates too:
+//
+//   - If a queue is full, each retry puts another copy into the message's other queues.
+//   - If one message makes the broker close the channel, the others are sent again, and those before it can be
+//     stored twice. They are not if the cause is its size or its reply-to; it then fails with broker.ErrRejected.
+//   - If ctx ends while a message is unconfirmed, the publisher resets the connection, and concurrent calls resend
+//     theirs. The message can still be stored if it had left this host, or was written just before an alarm.
 //
 // Publish sends nothing if a message is nil or too large (ErrTooLarge), or after Close
 // (ErrPublisherClosed). Every other error is a *PublishError that lists the unconfirmed messages. It

@@ -27,8 +27,12 @@ With --json it has a row for each of them, unless you pass --fold.
 EARLIER FAILURE is how a retried, corrected or discarded message had failed.
 "ackafter show KEY" lists the actions on one key too.
 
-The name is that of --user, or of the dashboard's user. Actions need version 10 of the tables,
-and are kept for --action-retention. "ackafter forget" erases what they hold of a message.`
+Purges, migrations, rewinds and replays to a broker or a file are not stored. "forget --keys"
+deletes a key's part of earlier actions, which lowers their counts.
+
+The command does not verify the name of --user. The dashboard stores that of its user.
+Actions need version 10 of the tables, and are kept for --action-retention. "ackafter forget"
+erases what they hold of a message.`
 
 // acting returns the Admin for a change, which stores it with the user's name. If it cannot, a warning says why.
 func (p *program) acting(ctx context.Context, db *database, note string) *inboxadmin.Admin {

@@ -23,7 +23,7 @@ const checkHelp = `Report problems that weaken the exactly-once guarantee or can
 settings (durability, timeouts, standbys, a connection pooler, privileges, missing keys),
 tables of the wrong version, and renamed consumers. On Citus it also checks how the tables are
 distributed, and the settings of each worker. The command changes nothing.
-docs/deploying.md explains each code.
+Each finding has a code for --accept, and says what it means and how to fix it.
 
 It also reports the states of "ackafter stats" in which work does not get done, and processes
 that ignore a pause. These are warnings, except that "stopped" is only information.

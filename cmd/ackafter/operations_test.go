@@ -1,9 +1,10 @@
 package main
 
 import (
-	"bytes"
 	"fmt"
 	"os"
+	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -83,80 +84,58 @@ func shop(t *testing.T, term *terminal) {
 	})
 }
 
-// What docs/operations.md says that commands print is what they print, on both
-// databases. -update writes it anew.
+// It follows the repairs of docs/operations.md, and checks the rows after each.
 func TestOperationsDocument(t *testing.T) {
 	t.Parallel()
 	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		shop(t, term)
-		document, err := os.ReadFile(operationsPath)
-		if err != nil {
-			t.Fatal(err)
+		term.follow("List them, and skip the backoff")[0].expect(t, exitOK, "A9|packed", "waits for its lane")
+
+		term.follow("or group them by failure")[0].expect(t, exitOK, "5f0c9a2be1d34c77")
+		term.follow("Deploy the fix, try one message")[1].expect(t, exitOK, "would be retried: 2 messages")
+		term.wantRows(3, "state = 'retry' and consumer = 'billing'", "inbox_parked")
+
+		export := filepath.Join(t.TempDir(), "garbage.jsonl")
+		term.follow("Discarding deletes the body", "garbage.jsonl", export)
+		term.wantRows(2, "state = 'discarded' and body is null", "inbox_parked")
+		saved, err := os.ReadFile(export)
+		noError(t, err)
+		if n := strings.Count(string(saved), `{\"test\":1}`); n != 2 {
+			t.Errorf("the export has %d bodies, want 2:\n%s", n, saved)
 		}
-		got, commands := term.replay(string(document))
-		if commands < 10 {
-			t.Errorf("only %d commands", commands)
-		}
-		switch {
-		case got == string(document):
-		case *update:
-			if err := os.WriteFile(operationsPath, []byte(got), 0o600); err != nil {
-				t.Fatal(err)
-			}
-		default:
-			t.Errorf("%s differs from what the commands print (-update writes it anew):\n%s", operationsPath, got)
-		}
+
+		term.follow("To retry everything after an outage")
+		term.wantRows(2, "state = 'dead'", "inbox_parked")
+		term.wantRows(2, "state = 'dead' and reason in ('conflict', 'effects unknown')", "inbox_parked")
+
+		term.follow("## What happened to a key")[0].expect(t, exitOK, "billing-7f9c:1", "kafka:orders/3")
+
+		const preview = "Preview the erasure"
+		term.follow(preview)
+		term.wantRows(2, "result is not null", "inbox")
+		term.follow(preview, "--dry-run", "--yes --note 'erasure request'")
+		term.wantRows(1, "result is null and message_key = 'A1|paid'", "inbox")
+		term.wantRows(1, "result is not null", "inbox")
 	})
 }
 
-// prompt begins a command of a document whose output follows.
-const prompt = "    $ ackafter "
-
-// replay runs the commands of a document, in their order, and returns it with the
-// outputs that they gave.
-func (term *terminal) replay(document string) (string, int) {
+// follow runs the first block of commands after a text in docs/operations.md. Each must succeed. replacements are pairs of an
+// old and a new text.
+func (term *terminal) follow(text string, replacements ...string) (outputs []output) {
 	term.t.Helper()
-	var b bytes.Buffer
-	commands, inOutput, empty := 0, false, false
-	for line := range strings.Lines(document) {
-		command, isCommand := strings.CutPrefix(line, prompt)
-		switch {
-		case isCommand:
-			commands++
-			b.WriteString(line + term.answer(strings.TrimSuffix(command, "\n")))
-			inOutput = true
-		case inOutput && (line == "\n" || strings.HasPrefix(line, "    ")):
-			// The output of before, which may have empty lines. Only text ends it.
-			empty = line == "\n"
-			continue
-		default:
-			if inOutput && empty {
-				b.WriteByte('\n')
-			}
-			inOutput = false
-			b.WriteString(line)
-		}
-		empty = false
+	page, err := os.ReadFile(operationsPath)
+	noError(term.t, err)
+	_, rest, _ := strings.Cut(string(page), text)
+	block := regexp.MustCompile(`(?m)(^    ackafter .*\n)+`).FindString(rest)
+	if block == "" {
+		term.t.Fatalf("%s has no commands after %q", operationsPath, text)
 	}
-	return b.String(), commands
-}
-
-// answer runs a command line and returns its output as a document shows it.
-func (term *terminal) answer(command string) string {
-	term.t.Helper()
-	command, _, toFile := strings.Cut(command, " > ")
-	o := term.run(words(command)...)
-	if o.code != exitOK || o.stderr != "" {
-		term.t.Errorf("%s: exit code %d\n%s%s", command, o.code, o.stdout, o.stderr)
+	for line := range strings.Lines(strings.NewReplacer(replacements...).Replace(block)) {
+		o := term.run(words(strings.TrimSpace(line))[1:]...)
+		o.expect(term.t, exitOK)
+		outputs = append(outputs, o)
 	}
-	if toFile {
-		return ""
-	}
-	var b strings.Builder
-	for shown := range strings.Lines(o.stdout) {
-		b.WriteString(strings.TrimRight("    "+shown, " \n") + "\n")
-	}
-	return b.String()
+	return outputs
 }
 
 // Every command line that the documents show in a block can be parsed.
@@ -171,14 +150,15 @@ func TestDocumentedCommands(t *testing.T) {
 			t.Fatal(err)
 		}
 		for line := range strings.Lines(string(document)) {
-			command, ok := strings.CutPrefix(strings.TrimPrefix(strings.TrimSpace(line), "$ "), "ackafter ")
+			command, ok := strings.CutPrefix(strings.TrimSpace(line), "ackafter ")
 			if !ok || !strings.HasPrefix(line, "    ") {
 				continue
 			}
 			found++
 			command, _, _ = strings.Cut(command, " #")
-			command, _, _ = strings.Cut(strings.TrimSpace(command), " > ")
-			command = strings.Replace(command, "--dir ", "--dir '"+t.TempDir()+"'/", 1) // Keep its files out of the source tree.
+			for _, flag := range []string{"--dir ", "--output "} { // Keep their files out of the source tree.
+				command = strings.Replace(command, flag, flag+"'"+t.TempDir()+"'/", 1)
+			}
 			o := onSQLite(t).run(words(command)...)
 			if o.code == exitUsage {
 				t.Errorf("%s: ackafter %s\n%s", path, command, o.stderr)

@@ -17,8 +17,9 @@ new name. Under a new name alone, every key is new and duplicates run again. The
 the queue keeps its name.
 
 Stop every process of both names first. The command refuses while one has a heartbeat or a
-lease. It needs --stopped if the old name has no recorded stop, as after a crash, or for a
-webhook or an HTTP middleware. Afterwards a process with the old name does not start.
+lease. It needs --stopped if the old name has no recorded stop, as after a crash, for a retired
+name, or for a webhook or an HTTP middleware. Afterwards a process with the old name does not
+start.
 
 If the new name has already run, pass --merge. Its key function must be the same.
 

@@ -35,7 +35,17 @@ last two tools do not name the queue, so pass --dump-queue. Offsets count a dump
 A dump that has lost bytes is refused: rpk and jq replace binary data, and kcat -s decodes it.
 rpk does not tell an empty key or header value from none. In headers, rabbitmqadmin writes a time
 as a number and changes a decimal, so do not use its dump if a key comes from such a header.
-If each line of a file is only a JSON body, pass --plain-bodies.
+
+Any other file has one JSON object per line, of up to 256 MiB, with these fields:
+  content.body         required: {"text":"..."}, {"base64":"..."}, or null for a tombstone
+  content.broker_key   the Kafka key, routing key or message group, encoded like the body
+  content.headers      an array of {"name":"...","value":...}, with values encoded like the body
+  message_time         a time with a UTC offset, in RFC 3339 or a common variant
+  message_id, source   two strings that identify the original, with the integer position
+  state                the value "discarded" skips the line
+Other top-level fields are ignored, and other fields of content are refused. A file may have
+UTF-8, UTF-16, a byte order mark, CRLF and blank lines. "replay run" buffers standard input in a
+temporary file. If each line is only a JSON body, pass --plain-bodies.
 
 If the consumer's source sets Framing or UnwrapSNS, pass --kafka-framing or --sqs-unwrap-sns.
 Messages are then read as that source reads them, from files too. A copy to Kafka gets its frame

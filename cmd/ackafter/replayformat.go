@@ -13,7 +13,7 @@ import (
 	"github.com/ackafter/ackafter/internal/timestamp"
 )
 
-// The line formats of replay files, see docs/replay.md. Errors name fields and never quote
+// The line formats of replay files, see replayHelp. Errors name fields and never quote
 // a value, as those of encoding/json may.
 
 // tableOpening matches the first line of the formats of rabbitmqadmin and aws that are not JSON.

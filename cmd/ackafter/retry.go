@@ -33,6 +33,8 @@ error. If that and standard input are a terminal, it asks, unless you pass --yes
   - One that is older than the consumer's window may have been sent again with a repaired
     body, whose key has expired since.
 
+--json counts them as "outside_window" and "older_than_window".
+
 An "invalid key" that is behind the horizon does not run. Its reason changes to
 "outside window", and a second retry runs it.
 

@@ -39,6 +39,12 @@ password.
 A duration is written like 30s, 90m, 1h30m or 7d. A time is an age (90m, "2 days ago"), a date,
 or a date and a time, as the commands print it or in RFC 3339. Without an offset it is UTC.
 
+A command for one key does not get slower as the tables grow. With very many tenants, or on
+Citus, pass --tenant and --consumer to avoid a scan. "stats", "pipeline list", "consumer rename"
+and "horizon reset" can read whole tables, and "forget" and "outbox" read the whole outbox, so
+they may need a longer --timeout. Commands that work in batches cover the rows that existed at
+their start, and so finish while new rows arrive.
+
 Exit codes:
   0  success
   1  failure: the database is unreachable, the tables are missing or have the wrong version, ...

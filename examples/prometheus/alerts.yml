@@ -1,6 +1,7 @@
 # Alerts for the metrics of inboxotel, under the names that OpenTelemetry's Prometheus exporter gives them.
 # They need Telemetry.Watch, Prometheus 2.42 or later, and a scrape at least once a minute. See docs/telemetry.md.
 # keep_firing_for and last_over_time keep a failed scrape from ending an alert or restarting a long wait.
+# So an alert can outlast its cause by three minutes.
 groups:
   - name: ackafter
     rules:
@@ -124,7 +125,9 @@ groups:
           runbook_url: https://github.com/ackafter/ackafter/blob/main/docs/operations.md#failover-and-restore
 
       # The second part finds a counter that rose before its first scrape. The third needs WatchParked, and keeps
-      # the alert until the dead letters are retried or discarded.
+      # the alert until the dead letters are retried or discarded. Without WatchParked the alert lasts ten minutes, and can miss
+      # dead letters between the last scrape before a restart and the first after it. Conflicts and messages outside the
+      # window count if they become dead letters.
       - alert: AckafterDeadLetters
         expr: |
           max by (job, ackafter_consumer) (increase(ackafter_inbox_dead_letters_total[10m])) > 0

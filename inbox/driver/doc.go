@@ -20,7 +20,17 @@
 // A wrapper of a store keeps the optional interfaces if it has a method Unwrap without parameters
 // that returns the store, as any type. Each interface is taken from the outermost value that has
 // all its methods. Unwrap must always return the same store. The same holds for a batch, except
-// for [Chainer], which would bypass the wrapper's Commit.
+// for [Chainer], which would bypass the wrapper's Commit. For wrappers, also note:
+//
+//   - For pipeline.New, embed pipeline.Store. For outbox.New, embed [OutboxStore]. Both need Unwrap
+//     too.
+//   - To intercept an optional interface, implement all its methods. Pipelines and leased HTTP
+//     requests begin their transactions through [Leaser].
+//   - A busy consumer begins its next transaction together with a commit, without Begin. Wrap the
+//     batch too to see every one.
+//   - A wrapper of a batch should embed [Batch] or have Unwrap. If it keeps the batch in an
+//     unexported field instead, each handler gets its own transaction, and the reasons of Skip are
+//     not stored.
 //
 // The stores inboxpgx and inboxsql implement all that apply to them. drivertest.RunStore tests a
 // store against the rules in this package.

@@ -133,7 +133,7 @@ const (
 )
 
 // actionRecord writes the rows of one action, in any number of transactions. The rows belong together by their
-// user, their action and the microsecond of their expiry, which has an index.
+// user, their action and the microsecond of their expiry, which has an index. That is a stored format.
 type actionRecord struct {
 	expires                    time.Time
 	user, note, action, detail string

@@ -29,9 +29,37 @@ type JoinConfig struct {
 // context belongs to, under the rules of that handler's *sql.Tx. BeginTx begins a savepoint. The handler can be that of a
 // consumer, a webhook, an idempotency.Middleware or a pipeline.Tx step, on any Store of the same pool.
 //
-// A call waits for the open transactions of the handler's other goroutines, unless they stay idle.
-// If a call cannot have the result that it has on the pool, the run fails and commits nothing, even if the handler
-// ignores the error. docs/use-it-with.md lists these cases, and the differences that remain.
+// A call waits for the open transactions of the handler's other goroutines, unless they stay idle for 200 ms in all.
+// If code cannot have the result that it has on the pool, the run fails and commits nothing, even if the handler
+// ignores the error. These are the cases, each with its remedy:
+//
+//   - It rolls a transaction back, after something else has written since that transaction's first statement. On
+//     PostgreSQL, a lock of another open transaction counts too. Write before or after the transaction. Run transactions
+//     one after another.
+//   - It uses a table that another of its transactions has changed, or writes to or locks one that it has locked, unless
+//     both only insert. The statement first waits up to 2 s for that transaction to end. Send the statement in that
+//     transaction, or after it.
+//   - It asks for lastval(), currval, LAST_INSERT_ID() or ROW_COUNT() after a call beside it has replaced that value. Use
+//     RETURNING, or the statement's sql.Result.
+//   - It gives savepoints in overlapping transactions the same name. Use different names.
+//   - It leaves a transaction with writes open, or writes in a read-only one. Commit it or roll it back. Do not ask for
+//     ReadOnly.
+//   - It calls GET_LOCK or pg_advisory_lock. It would release the lock before the real commit. Use FOR UPDATE or
+//     pg_advisory_xact_lock in a transaction.
+//   - It creates temporary tables with ON COMMIT in more than one transaction. Drop the table yourself.
+//   - It lets a statement time out. Send an optional query to the pool.
+//   - It asks BeginTx for a stricter level than Config.Isolation, or for READ COMMITTED under REPEATABLE READ. Set
+//     Config.Isolation to that level.
+//   - On MySQL at REPEATABLE READ, it reads, and then begins a transaction that locks a row and reads without a lock. Add
+//     FOR UPDATE to the last read, or use READ COMMITTED.
+//   - On PostgreSQL, it catches the error of a statement outside a transaction of its own. Use ON CONFLICT, or a
+//     transaction that it rolls back.
+//   - It sends a statement while a query has over 32 MiB of unread rows. Rows stream until another statement needs the
+//     connection. Read in pages.
+//
+// The store finds tables and writes in the words of the SQL. It assumes that a query with an unknown function writes to
+// all tables, and the error names that function. For a write from another goroutine, it also follows triggers, views and
+// cascades, but not dynamic SQL. docs/use-it-with.md has the differences from a pool that remain.
 //
 // The context of an inbox.AfterCommit function uses the pool. That of a finished run, or of a pipeline outside its Tx
 // steps, gets an error, and the former also a warning in the handler's log. Ping, Prepare and a query of no table, such as

@@ -1,5 +1,6 @@
 // Package cause carries the message or request that a handler is handling in its context. The loop
 // and the HTTP middleware set it, and the outbox, inbox.AfterCommit and inboxsql's JoinedDB read it.
+// It cannot be an argument, because the user's code makes those calls.
 package cause
 
 import (

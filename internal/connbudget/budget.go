@@ -4,6 +4,9 @@
 // A transaction takes a slot before its connection; owner.go says who is next. There is one slot less than
 // the pool has connections, so that a handler can always get a second connection. Statements that run no
 // handler take no slot: they hold the free connection only briefly. SQLite's write lock is a budget of one.
+//
+// The context says whose share a transaction uses, and whether its caller already has a connection,
+// because a handler may call Process.
 package connbudget
 
 import (

@@ -1,4 +1,8 @@
 // Package survived marks the errors that a source's Health still lists although the source works again.
+// The consumer ignores them when it decides whether it is disconnected, and whether its lag is known.
+//
+// The mark is a method Survived, so package broker sets it without importing this one. A wrapper that
+// formats the error with %v removes it.
 package survived
 
 import (

@@ -29,7 +29,7 @@ func (w *Watch) End() { w.ended.Store(true) }
 func (w *Watch) Unused(ctx context.Context, log *slog.Logger, consumer string, retry bool) {
 	suspicious := w.unused.Add(1) >= enough || retry
 	if suspicious && !w.ended.Swap(true) {
-		log.LogAttrs(ctx, slog.LevelWarn, "inbox: the handler has never used its transaction: a retry repeats what it writes through a pool; pass tx to its repositories, see docs/moving.md",
+		log.LogAttrs(ctx, slog.LevelWarn, "inbox: the handler has never used its transaction: a retry repeats what it writes through a pool; pass tx to its repositories, see docs/use-it-with.md",
 			slog.String("consumer", consumer))
 	}
 }

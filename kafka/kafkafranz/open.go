@@ -23,6 +23,10 @@ import (
 // Open joins a consumer group and returns a Source for the topics. brokers are the addresses of some of
 // the cluster's brokers. With kgo.ConsumeRegex, topics are patterns, and need not match anything yet.
 //
+// The source looks for new matches every Config.WatchInterval. Until one matches, Health reports that it is joining the
+// group. Deleting a matched topic ends Run, unless the policy is kafka.ResetRestart. If two processes have the same
+// kgo.InstanceID, one receives nothing, and its Health says why.
+//
 // opts configure the client. They override these defaults, which differ from franz-go's:
 //
 //	kgo.ClientID("ackafter")

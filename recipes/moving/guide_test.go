@@ -21,8 +21,7 @@ import (
 
 func TestGuideCode(t *testing.T) {
 	t.Parallel()
-	testenv.RequireDocCode(t, "../../docs/moving.md", "guide_test.go", "after/service.go", "after/repository.go",
-		"../stock/after.go", "../stock/stock_test.go")
+	testenv.RequireDocCode(t, "../../docs/moving.md", "guide_test.go", "after/service.go", "after/repository.go", "../stock/after.go", "../stock/stock_test.go")
 }
 
 func newPool(t *testing.T) *pgxpool.Pool {

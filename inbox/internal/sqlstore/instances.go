@@ -34,7 +34,7 @@ type (
 		Lag       int64            `json:"lag"`
 		InFlight  int              `json:"in_flight,omitempty"`
 		Settings  []string         `json:"settings,omitempty"`
-		// NewState replaces State, which keeps a value that older releases know.
+		// NewState replaces State, which keeps a value that older releases know. That is a stored format.
 		NewState driver.WorkState   `json:"new_state,omitempty"`
 		Reason   string             `json:"reason,omitempty"`
 		Pause    driver.PauseReport `json:"pause,omitempty"`
@@ -45,7 +45,7 @@ type (
 		Key    string `json:"key"`
 		Age    int64  `json:"ms"`
 		// An entry with Error does not describe a handler. Instance.Error is stored here because every release
-		// erases this column.
+		// erases this column. That is a stored format.
 		Error string `json:"error,omitempty"`
 	}
 )
