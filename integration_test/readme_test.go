@@ -46,7 +46,7 @@ func consumeOrders(ctx context.Context, pool *pgxpool.Pool, brokers []string, to
 // The README's program runs on a database without inbox tables.
 func TestReadme(t *testing.T) {
 	t.Parallel()
-	testenv.RequireDocCode(t, "../README.md", "readme_test.go")
+	testenv.RequireDocCode(t, "../README.md", "readme_test.go", "../webhook/docs_test.go")
 	pool := pgtest.Empty(t, servers.Postgres(t)).Pool(t, nil)
 	if _, err := pool.Exec(t.Context(), "create table charges (message_key text, body bytea)"); err != nil {
 		t.Fatal(err)
