@@ -132,11 +132,11 @@ func TestDocumentedRepairOfWrongHandler(t *testing.T) {
 		in.await("count(*) from bookings", historyLength)
 		in.purge("message_key < 'e40'")
 		in.between.Store(nil)
+		in.operate(lines[0]...).expect(in.t, exitOK, "keys of 20 handled messages")
 		in.exec("update totals set total = total % 100", "delete from bookings where amount = 100")
 
 		stop := in.liveTraffic()
 		defer stop()
-		in.operate(lines[0]...).expect(in.t, exitOK, "keys of 20 handled messages")
 		in.operate(lines[1]...).expect(in.t, exitOK, "undone: 20 keys", "Later messages of the same entity")
 		in.killWhen("bookings where kind = 'paid' and id like 'e%'", lines[2])
 		in.operate(lines[2]...).expect(in.t, exitOK, "This continues the replay")

@@ -246,7 +246,7 @@ func (c *planFlags) definition(ctx context.Context, db *database) (string, error
 	}
 	text := fmt.Sprintf("no consumer %q has ever run with this database", c.model())
 	if len(all) > 0 {
-		text += "; known consumers: " + quotedList(consumerNames(all)) + "; for a new name, pass one of them to --like"
+		text += "; known consumers: " + quotedList(consumerNames(all)) + "; pass one of them to --consumer, or to --like if the name is new"
 	}
 	return "", &notFoundError{text}
 }
