@@ -146,7 +146,7 @@ func TestCitusMigrateDistributedTables(t *testing.T) {
 	t.Parallel()
 	term := onDistributed(t)
 	term.ddl(downFile(t, "0012_checkpoints") + downFile(t, "0011_identity") + downFile(t, "0010_oncall") + downFile(t, "0009_flow"))
-	term.wantFindings()
+	term.wantFindings("info checkpoints_missing ")
 	term.run("migrate", "up").expect(t, exitOK, "from version 8 to 12")
 	term.wantColocated("shops")
 	term.wantFindings()

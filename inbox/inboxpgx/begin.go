@@ -226,7 +226,7 @@ func waitSetting(d time.Duration) string {
 func (a *claimAttempt) claimAll(ctx context.Context) error {
 	q := &roundTrip{}
 	if a.store.joinsTexts {
-		q.Queue(pgsql.AsWrite)
+		q.Queue(pgsql.AsWrite(a.store.sql.HasCitus()))
 	}
 	q.Queue(a.store.sqlBegin)
 	beginning := q.Len()

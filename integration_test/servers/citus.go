@@ -66,7 +66,8 @@ func startCitusNode(ctx context.Context, shared *testcontainers.DockerNetwork, h
 		testcontainers.WithEnv(map[string]string{"POSTGRES_HOST_AUTH_METHOD": "trust"}),
 		testcontainers.WithCmd("postgres",
 			"-c", "shared_preload_libraries=citus,pg_stat_statements", "-c", "citus.enable_statistics_collection=off",
-			"-c", "wal_level=logical", "-c", "max_connections=400", "-c", "max_prepared_transactions=400"))
+			"-c", "wal_level=logical", "-c", "max_connections=400", "-c", "max_prepared_transactions=400",
+			"-c", "client_connection_check_interval=1s"))
 	if started != nil {
 		keep(started)
 	}

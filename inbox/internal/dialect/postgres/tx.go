@@ -64,7 +64,7 @@ func (t *tx) Begin(ctx context.Context, o driver.BeginOptions) error {
 		calls = t.fastCalls(&t.Claims[0], o, false)
 	}
 	if calls != nil {
-		if err := t.beginFast(ctx, pgsql.AsWrite+";"+text, calls, o); err != nil || t.verdict != pgsql.NoVerdict {
+		if err := t.beginFast(ctx, pgsql.AsWrite(t.HasCitus())+";"+text, calls, o); err != nil || t.verdict != pgsql.NoVerdict {
 			return err
 		}
 	}
