@@ -1,2 +1,2 @@
-// Package webhooks declares the senders that docs/webhooks.md lists. Copy the file that you need.
+// Package webhooks declares the senders that README.md lists. Copy the file that you need.
 package webhooks
