@@ -33,6 +33,9 @@ type program struct {
 	clock func() time.Time
 	wait  func(ctx context.Context, d time.Duration) error
 
+	// noProgress turns progress lines off, for tests.
+	noProgress bool
+
 	// wrapStore replaces the SQLite store, for tests.
 	wrapStore func(*inboxsql.Store) purgingStore[*sql.Tx]
 

@@ -89,6 +89,8 @@ func (term *terminal) runTo(ctx context.Context, stdout, stderr io.Writer, args 
 	p := &program{stdin: term.stdin, stdout: stdout, stderr: stderr, getenv: func(name string) string { return env[name] }}
 	p.now, p.clock, p.wait = func() time.Time { return pinned }, time.Now, sleep
 	p.atTerminal = term.interactive
+	// By the real clock, the output would depend on other tests: on MySQL a retry waits for their transactions too.
+	p.noProgress = term.clock == nil
 	if term.watch != nil {
 		p.wrapStore = func(store *inboxsql.Store) purgingStore[*sql.Tx] { return term.watch(store) }
 	}

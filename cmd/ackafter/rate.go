@@ -63,7 +63,7 @@ const progressEvery = 5 * time.Second
 func (p *program) progressTimer() func() bool {
 	last := p.clock()
 	return func() bool {
-		due := p.clock().Sub(last) >= progressEvery
+		due := !p.noProgress && p.clock().Sub(last) >= progressEvery
 		if due {
 			last = p.clock()
 		}
