@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -144,6 +145,44 @@ func TestDocumentedRepairOfWrongHandler(t *testing.T) {
 		in.operate(lines[2]...).rows(in.t, "already handled 40")
 		in.wantExact(historyLength + stop())
 		in.wantRows(0, "true", "inbox_parked")
+	})
+}
+
+// The range also has a duplicate, and an event that ran after the fix. The operator reverts one booking for each line.
+func TestDocumentedRepairLineByLine(t *testing.T) {
+	t.Parallel()
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
+		in := &incident{ledger: newLedger(term)}
+		in.onEach(func(_ *inbox.Message, b *booking) error {
+			b.Amount = 100
+			return nil
+		})
+		in.start(in.queue.Source(), inbox.Config{})
+		history := []*broker.Message{in.event("wrong", "paid", 0), in.event("wrong", "paid", 0), in.event("right", "paid", 0)}
+		in.queue.Publish(history[:2]...)
+		in.await("count(*) from bookings", 1)
+		in.between.Store(nil)
+		in.queue.Publish(history[2])
+		in.await("count(*) from bookings", 2)
+
+		lines := in.commands("A handler was wrong", []string{
+			"kafka:orders", in.file(history...), " --from-time 2026-12-30 --to-time 2026-12-31", "", "keys.jsonl", "-", "'wrong rate'", "why",
+		})
+		plan := in.operate(lines[0]...)
+		plan.expect(t, exitOK, "keys of 2 handled messages")
+		var remaining strings.Builder
+		for text := range strings.Lines(plan.stdout) {
+			var line keyLine
+			noError(t, json.Unmarshal([]byte(text), &line))
+			if line.MessageKey != "right" {
+				remaining.WriteString(text)
+				in.exec("update totals set total = total - 100 where id = 0", "delete from bookings where id = '"+line.MessageKey+"'")
+			}
+		}
+		term.stdin = strings.NewReader(remaining.String())
+		term.run(lines[1]...).expect(t, exitOK, "undone: 1 key")
+		in.operate(lines[2]...).rows(t, "already handled 2")
+		in.wantExact(2)
 	})
 }
 

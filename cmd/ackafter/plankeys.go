@@ -24,7 +24,8 @@ type keyLine struct {
 	HandledAt  time.Time `json:"handled_at"`
 }
 
-// keyWriter is a planner that also writes the keys of the handled messages.
+// keyWriter is a planner that also writes the keys of the handled messages. It writes each key once, because operators
+// revert the writes of each line. So it keeps the keys in memory, as the undo does.
 type keyWriter struct {
 	planner
 	path   string
@@ -71,14 +72,20 @@ func (w *keyWriter) planTo(ctx context.Context, to io.Writer, source broker.Sour
 	encoder := newJSONEncoder(buffer)
 	var failed error
 	var first, last time.Time
+	listed := map[keyLine]bool{}
 	cfg.OnMessage = func(outcome inbox.PlanOutcome, s inbox.PlanSample) {
 		if outcome != inbox.PlanReplay || failed != nil {
 			return
 		}
 		row := s.First // While the key changes, it may have the previous key.
+		line := keyLine{row.Consumer, row.Tenant, row.MessageKey, row.ProcessedAt.UTC()}
+		if listed[line] {
+			return
+		}
+		listed[line] = true
 		first = timestamp.Earliest(first, row.ProcessedAt)
 		last = timestamp.Latest(last, row.ProcessedAt)
-		failed = encoder.Encode(keyLine{row.Consumer, row.Tenant, row.MessageKey, row.ProcessedAt.UTC()})
+		failed = encoder.Encode(line)
 	}
 	report, err := w.planner.Plan(ctx, source, cfg)
 	if err != nil {
@@ -87,7 +94,7 @@ func (w *keyWriter) planTo(ctx context.Context, to io.Writer, source broker.Sour
 	if err := cmp.Or(failed, buffer.Flush()); err != nil {
 		return report, fmt.Errorf("write the keys: %w", err)
 	}
-	written := "Wrote the keys of " + display.Plural(report.Counts[inbox.PlanReplay], "handled message") + "."
+	written := "Wrote the keys of " + display.Plural(int64(len(listed)), "handled message") + "."
 	if !first.IsZero() {
 		written += fmt.Sprintf(" They ran from %s to %s; undo them only if you have reverted them all.",
 			first.UTC().Format(display.MomentLayout), last.UTC().Format(display.MomentLayout))

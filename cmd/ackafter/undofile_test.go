@@ -43,7 +43,7 @@ func TestUndoKeysOfPlan(t *testing.T) {
 			term.stdin = strings.NewReader(input)
 			return term.run(words("forget --undo --from - --note jo " + flags)...)
 		}
-		undo(plan.stdout+"77\n", "--yes").expect(t, exitFailure, "line 11", "nothing was changed")
+		undo(plan.stdout+"77\n", "--yes").expect(t, exitFailure, "line 10", "nothing was changed")
 		undo(plan.stdout, "--yes --consumer mailer").expect(t, exitFailure, `is for the consumer "billing"`)
 		undo(plan.stdout, "--tenant 0").expect(t, exitOK, "would be undone: 4 keys")
 		l.wantRows(9, "true", "inbox")
