@@ -8,7 +8,6 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/abilities"
 )
 
 // lockWait limits the first claim of a key. A wait inside the database holds a connection, so longer
@@ -66,7 +65,7 @@ func (w *work[Tx]) claim(ctx context.Context) (*record, error) {
 		return nil, err
 	}
 	w.batch = batch
-	if found := abilities.NewFindings(batch); found != nil {
+	if found := w.middleware.can.NewFindings(batch); found != nil {
 		w.middleware.logFindings(ctx, found)
 	}
 	entry := batch.Entries()[0]

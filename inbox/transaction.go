@@ -193,7 +193,7 @@ func (tx *transaction[Tx]) begin(ctx context.Context) error {
 		return failure
 	}
 	tx.batch = batch
-	if found := abilities.NewFindings(batch); found != nil {
+	if found := tx.consumer.can.NewFindings(batch); found != nil {
 		tx.consumer.logFindings(ctx, found)
 	}
 	return nil

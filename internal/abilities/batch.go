@@ -34,9 +34,12 @@ func TxUnused(batch any) bool {
 }
 
 // NewFindings returns what the store of batch has found while it ran and has not yet returned, for the caller to log. It is
-// called for each transaction, so it does not search behind wrappers.
-func NewFindings(batch any) []driver.Finding {
-	if reporter, ok := batch.(interface{ NewFindings() []driver.Finding }); ok {
+// called for each transaction. Only a store with ConfigFindings has any, so the others do not pay for a search that fails.
+func (s *Set) NewFindings(batch any) []driver.Finding {
+	if s.config == nil {
+		return nil
+	}
+	if reporter, found := search[interface{ NewFindings() []driver.Finding }](batch, unwrapBatch); found {
 		return reporter.NewFindings()
 	}
 	return nil

@@ -13,10 +13,7 @@ import (
 // the store begins again.
 var ErrBeginAgain = errors.New("the fast claim has failed")
 
-const (
-	firstSuspension = 10 * time.Second
-	forGood         = 100 * 365 * 24 * time.Hour
-)
+const firstSuspension = 10 * time.Second
 
 // FastClaimer is a Dialect with a fast path.
 type FastClaimer interface {
@@ -27,7 +24,8 @@ type FastClaimer interface {
 // uses its general statements, which either work or report the real cause. The zero value is on, and safe for concurrent use.
 type FastPath struct {
 	mu         sync.Mutex
-	offUntil   time.Time
+	disabled   bool
+	offUntil   time.Time     // the end of the last suspension
 	suspension time.Duration // the length of the last one; zero after a success
 	unreported atomic.Bool   // it has turned off since the last call of NewFindings
 }
@@ -36,8 +34,10 @@ type FastPath struct {
 func (f *FastPath) IsOn() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return !time.Now().Before(f.offUntil)
+	return f.isOn()
 }
+
+func (f *FastPath) isOn() bool { return !f.disabled && !time.Now().Before(f.offUntil) }
 
 // Worked makes the next suspension a short one.
 func (f *FastPath) Worked() {
@@ -51,9 +51,9 @@ func (f *FastPath) Worked() {
 func (f *FastPath) Suspend() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if now := time.Now(); !now.Before(f.offUntil) {
+	if f.isOn() {
 		f.suspension = max(2*f.suspension, firstSuspension)
-		f.offUntil = now.Add(f.suspension)
+		f.offUntil = time.Now().Add(f.suspension)
 		f.unreported.Store(true)
 	}
 }
@@ -62,13 +62,11 @@ func (f *FastPath) Suspend() {
 func (f *FastPath) Disable() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if !f.isDisabled() {
-		f.offUntil = time.Now().Add(forGood)
+	if !f.disabled {
+		f.disabled = true
 		f.unreported.Store(true)
 	}
 }
-
-func (f *FastPath) isDisabled() bool { return time.Until(f.offUntil) > forGood/2 }
 
 // Findings reports the fast path while it is off.
 func (f *FastPath) Findings() []driver.Finding {
@@ -79,7 +77,7 @@ func (f *FastPath) Findings() []driver.Finding {
 		Meaning: "The store claims keys with its general statements, so a message takes up to twice as many round trips. Nothing is lost.",
 	}
 	switch {
-	case f.isDisabled():
+	case f.disabled:
 		finding.Value = "off until the process restarts"
 		finding.Advice = "A transaction pooler or a handler's DEALLOCATE has removed a prepared statement. Connect directly or in session mode if round trips matter."
 	case time.Now().Before(f.offUntil):
