@@ -112,6 +112,9 @@ func brokerDownAtStart(s *shop) {
 
 // The old primary comes back as a standby before the name has moved, so the pool fills with
 // connections to it. They stay open afterwards.
+//
+// An idle consumer only reads, and the customers cause no events while their orders are refused. So a refund
+// makes the consumer write.
 func switchover(s *shop) {
 	if s.mysql {
 		mysqlSwitchover(s)
@@ -123,12 +126,14 @@ func switchover(s *shop) {
 	s.database = strings.Replace(old.Address, hostOf(old), name.Addr(), 1)
 	s.open(1, 4)
 	s.progress(byConsumer)
+	s.addRefundedOrder()
 
 	s.exec("alter system set primary_conninfo = '" + next.Address + "'")
 	s.exec("do $$ begin execute format('copy (select where false) to %L', current_setting('data_directory') || '/standby.signal'); end $$")
 	old.Stop(s)
 	orFatal(connectTo(s.T, next.Address).Exec(s.Context(), "select pg_promote()"))(s)
 	old.Start(s)
+	s.publishRefunds(1, "")
 	s.shows("/health", "the database cannot be used")
 	eventually(s, shopPatience, "the shop is connected to the standby", func() bool {
 		return s.count("pg_stat_activity where pg_is_in_recovery() and application_name = '"+childSessions+"'") > 0
@@ -149,8 +154,10 @@ func mysqlSwitchover(s *shop) {
 	s.database = mysqltest.At(s, old.Address+"shop", name.Addr())
 	s.open(1, 4)
 	s.progress(byConsumer)
+	s.addRefundedOrder()
 
 	mysqltest.Exec(s, primary, "set global super_read_only = on")
+	s.publishRefunds(1, "")
 	s.shows("/health", "the database cannot be used")
 	var file, position, other string
 	if err := primary.QueryRowContext(s.Context(), "show binary log status").Scan(&file, &position, &other, &other, &other); err != nil {

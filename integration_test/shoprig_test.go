@@ -303,6 +303,19 @@ func (s *shop) progress(tables ...string) {
 func (s *shop) refund(n int, key string) (arrive func()) {
 	s.Helper()
 	s.exec("insert into orders select concat('refund-', n), 100 from " + s.either(fmt.Sprintf("generate_series(1, %d) n", n), mysqltest.Series(n)) + " where n > 1")
+	s.publishRefunds(n, key)
+	return s.addRefundedOrder
+}
+
+// addRefundedOrder stores the order of the first refund.
+func (s *shop) addRefundedOrder() {
+	s.Helper()
+	s.exec("insert into orders values ('refund-1', 100)")
+}
+
+// publishRefunds is the part of refund that needs no database.
+func (s *shop) publishRefunds(n int, key string) {
+	s.Helper()
 	messages := make([]*broker.Message, n)
 	for i := range messages {
 		id := fmt.Sprint("refund-", i+1)
@@ -316,7 +329,6 @@ func (s *shop) refund(n int, key string) (arrive func()) {
 		s.Fatal(err)
 	}
 	s.refunds = n
-	return func() { s.exec("insert into orders values ('refund-1', 100)") }
 }
 
 // finish checks that all parts work, that every effect happened once, and that the instances stop cleanly.
