@@ -229,9 +229,9 @@ func (m *monitored) neglect() {
 
 func (m *monitored) noAlert() {
 	m.watch(2)
-	arrive := m.refund(1, "")
+	m.refund(1, "")
 	m.shows("/health", `"last_error_kind":"message"`)
-	arrive()
+	m.addRefundedOrder()
 	for _, i := range m.instances {
 		if err := i.end(syscall.SIGTERM); err != nil {
 			m.Error(err)

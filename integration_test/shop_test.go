@@ -204,9 +204,9 @@ func kafkaQuota(s *shop) {
 func backlogWithRetries(s *shop) {
 	s.open(1, 1)
 	restore := s.slowDown("ledger", 500*time.Millisecond)
-	arrive := s.refund(3000, "")
+	s.refund(3000, "")
 	s.shows("/health", `"last_error_kind":"message"`)
-	arrive()
+	s.addRefundedOrder()
 	eventually(s, shopPatience, "the retry is booked", func() bool { return s.count("ledger where order_id = 'refund-1'") > 0 })
 	s.progress(byAPI, byWebhook)
 	restore()
@@ -214,7 +214,7 @@ func backlogWithRetries(s *shop) {
 
 func failingHotKey(s *shop) {
 	s.open(1, 1)
-	arrive := s.refund(2501, "hot")
+	s.refund(2501, "hot")
 	s.shows("/health", `"last_error_kind":"message"`)
 	s.growsTo(2500, "inbox_parked where state = 'waiting'")
 	s.shows("/metrics", "ackafter_inbox_parked_messages{", "waiting", "} 2500")
@@ -222,7 +222,7 @@ func failingHotKey(s *shop) {
 	if n := s.count("ledger where event = 'refunded'"); n > 0 {
 		s.Errorf("%d events overtook the failing one", n)
 	}
-	arrive()
+	s.addRefundedOrder()
 	// The backoff can have grown to minutes, so an operator asks for the retry.
 	s.exec("update inbox_parked set next_attempt_at = parked_at where state = 'retry'")
 	s.growsTo(2501, "ledger where event = 'refunded'")

@@ -299,12 +299,11 @@ func (s *shop) progress(tables ...string) {
 }
 
 // refund publishes n refunds as another service would. The first is of an order that is unknown until
-// arrive is called. The others have their own keys, unless key is set.
-func (s *shop) refund(n int, key string) (arrive func()) {
+// addRefundedOrder is called. The others have their own keys, unless key is set.
+func (s *shop) refund(n int, key string) {
 	s.Helper()
 	s.exec("insert into orders select concat('refund-', n), 100 from " + s.either(fmt.Sprintf("generate_series(1, %d) n", n), mysqltest.Series(n)) + " where n > 1")
 	s.publishRefunds(n, key)
-	return s.addRefundedOrder
 }
 
 // addRefundedOrder stores the order of the first refund.
