@@ -25,8 +25,9 @@ func (r *runner[Tx]) newCrashGuard() *crashguard.Guard {
 	return crashguard.New(crashguard.Config{Env: r.env(), Store: store, MaxCrashes: cfg.Retry.MaxCrashes, Workers: cfg.Workers, BatchSize: cfg.BatchSize})
 }
 
-// startJobs starts the background jobs, one goroutine each. They end when the stop begins.
-func (r *runner[Tx]) startJobs() {
+// startJobs starts the background jobs, one goroutine each. They end when the stop begins, except for the
+// heartbeats. Those end with handlingCtx, after the last handler.
+func (r *runner[Tx]) startJobs(handlingCtx context.Context) {
 	c := r.consumer
 	cfg := r.consumer.cfg
 	start := r.goroutines.Go
@@ -39,15 +40,17 @@ func (r *runner[Tx]) startJobs() {
 	}
 	r.reportNow = job.NewWake()
 	start(func() { r.watchState(r.reportNow) })
-	if store := c.can.InstanceRecorder; store != nil {
-		start(func() { r.report(store, r.reportNow) })
-	}
 	if c.can.Parker != nil && cfg.Parking.Poll > 0 {
 		r.startPoller()
 		if cfg.Parking.DeadRetention > 0 {
 			dead := purger.DeadLetters{Env: r.env(), Store: c.can.Parker, Retention: cfg.Parking.DeadRetention, KeepBlocking: c.order().BlockedByDead}
 			start(func() { dead.Run(r.receiveCtx) })
 		}
+	}
+	r.holds = c.holdStore()
+	r.reported = make(chan struct{})
+	if store := c.can.InstanceRecorder; store != nil {
+		start(func() { r.report(handlingCtx, store) })
 	}
 	if c.copier != nil && cfg.Parking.Poll > 0 {
 		r.copier = deadcopy.New(deadcopy.Config{

@@ -92,7 +92,7 @@ func (r *runner[Tx]) redrive(ctx context.Context, store driver.Redriver, t *task
 	headers := slices.DeleteFunc(slices.Clone(row.Message.Headers), func(h broker.Header) bool { return strings.EqualFold(h.Name, HeaderRedrives) })
 	headers = append(headers, broker.Header{Name: HeaderRedrives, Value: strconv.AppendInt(nil, redrives+1, 10)})
 	defer r.poller.PollIn(0)
-	return store.RedriveParked(ctx, row, headers)
+	return store.RedriveParked(r.withHold(ctx, row), row, headers)
 }
 
 // sameMessage reports whether t is the row's message under the current configuration, which

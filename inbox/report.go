@@ -11,6 +11,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/job"
 	"github.com/ackafter/ackafter/internal/heartbeat"
 	"github.com/ackafter/ackafter/internal/intake"
+	"github.com/ackafter/ackafter/internal/process"
 	"github.com/ackafter/ackafter/internal/retry"
 	"github.com/ackafter/ackafter/internal/survived"
 	"github.com/ackafter/ackafter/internal/workstate"
@@ -39,15 +40,22 @@ func (r *runner[Tx]) watchState(changed job.Wake) {
 	}
 }
 
-// report sends the heartbeats with the state of this Run, until the stop begins.
-func (r *runner[Tx]) report(store driver.InstanceRecorder, changed <-chan struct{}) {
-	reporter := heartbeat.Reporter{
+// report sends the heartbeats with the state of this Run, until the stop begins. If rows can be held, it records the stop
+// only when handlingCtx ends.
+func (r *runner[Tx]) report(handlingCtx context.Context, store driver.InstanceRecorder) {
+	reporter := &heartbeat.Reporter{
 		Store: store, Worker: r.consumer.cfg.Worker, Log: r.log, Package: "inbox", DatabaseIsDown: r.env().DatabaseIsDown,
-		Failure: r.failure, Changed: changed, OnErased: r.consumer.health.failures.ForgetErrors,
+		Failure: r.failure, Changed: r.reportNow, Reported: r.reported, OnErased: r.consumer.health.failures.ForgetErrors,
 		Describe: func(ctx context.Context) []driver.Instance { return []driver.Instance{r.describe(ctx)} },
 		OnClash:  func(_ *driver.Instance, group string) { r.health.otherGroup.Store(&group) },
 	}
-	reporter.Run(r.receiveCtx)
+	if r.holds == nil {
+		reporter.Run(r.receiveCtx) //nolint:contextcheck // It ends when the stop begins.
+		return
+	}
+	r.running = new(intake.Running)
+	reporter.Between = r.watchHolds(reporter)
+	reporter.RunAndDrain(r.receiveCtx, handlingCtx) //nolint:contextcheck // The same.
 }
 
 func (r *runner[Tx]) describe(ctx context.Context) driver.Instance {
@@ -66,11 +74,17 @@ func (r *runner[Tx]) describe(ctx context.Context) driver.Instance {
 	i.Intake = report.Encode()
 	i.InFlight, _ = r.queue.Held()
 	i.Pause = workstate.PauseReport(h.pause(PauseOperator) != nil, h.PausesUnreadable)
-	for _, running := range h.Handlers[:min(len(h.Handlers), reportedKeys)] {
-		i.Running = append(i.Running, driver.RunningKey{Tenant: running.Tenant, MessageKey: column.Key(running.MessageKey), Since: running.Since})
-	}
+	i.Running = runningKeys(h.Handlers)
 	workstate.Set(&i, c.workStatus(&h, r.health))
 	return i
+}
+
+// runningKeys returns driver.Instance.Running.
+func runningKeys(handlers []RunningHandler) (keys []driver.RunningKey) {
+	for _, running := range handlers[:min(len(handlers), reportedKeys)] {
+		keys = append(keys, driver.RunningKey{Tenant: running.Tenant, MessageKey: column.Key(running.MessageKey), Since: running.Since})
+	}
+	return keys
 }
 
 // intakeReport returns driver.Instance.Intake, without what the source adds.
@@ -78,6 +92,8 @@ func (r *runner[Tx]) intakeReport() *intake.Report {
 	cfg := r.consumer.cfg
 	order := r.consumer.order()
 	report := &intake.Report{Polls: r.consumer.can.Parker != nil && cfg.Parking.Poll > 0, Unordered: !order.Keep, DeadBlocks: order.BlockedByDead}
+	report.Running = r.running
+	report.Process = process.ID()
 	_, report.Leases = r.consumer.store.(intake.Leasing)
 	if _, isEmpty := r.src.(*emptySource); isEmpty {
 		report.Lanes = intake.NoLanes

@@ -13,6 +13,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/crashguard"
 	"github.com/ackafter/ackafter/inbox/internal/deadcopy"
 	"github.com/ackafter/ackafter/inbox/internal/job"
+	"github.com/ackafter/ackafter/inbox/internal/lanehold"
 	"github.com/ackafter/ackafter/inbox/internal/lanes"
 	"github.com/ackafter/ackafter/inbox/internal/pause"
 	"github.com/ackafter/ackafter/inbox/internal/replaylog"
@@ -65,14 +66,18 @@ func (c *Consumer[Tx]) Run(ctx context.Context, src broker.Source) (err error) {
 		r.closeSource()
 		return err
 	}
-	r.startJobs()
+	handlingCtx, endHandling := context.WithCancel(context.WithoutCancel(ctx))
+	defer endHandling()
+	r.startJobs(handlingCtx)
 	defer c.pollers.Delete(r.poller)
 	keeping, endKeeping := c.watch.Keep(receiveCtx)
 	defer endKeeping()
 	r.goroutines.Go(func() { r.receive(keeping) })
 	r.handlers.keep(c.cfg.Workers)
+	r.awaitFirstReport()
+	var workers sync.WaitGroup
 	for range c.cfg.Workers {
-		r.goroutines.Go((&worker[Tx]{runner: r}).run)
+		workers.Go((&worker[Tx]{runner: r}).run)
 	}
 
 	<-receiveCtx.Done()
@@ -83,6 +88,8 @@ func (c *Consumer[Tx]) Run(ctx context.Context, src broker.Source) (err error) {
 		// Not a timer of zero: in Go 1.26, two at once in a synctest bubble crash the race detector.
 		stopWork(errHardStop)
 	}
+	workers.Wait()
+	endHandling()
 	r.goroutines.Wait()
 	stopWork(errHardStop)
 	r.nack(r.queue.Close()) //nolint:contextcheck // It has its own deadline.
@@ -143,6 +150,10 @@ type runner[Tx any] struct {
 	laneRule   intake.Verifier
 	reportNow  job.Wake // asks for a heartbeat
 	recalls    sync.Map // the recall channels that a goroutine watches
+
+	holds    lanehold.Store  // nil if no row is held
+	reported chan struct{}   // closed after the first heartbeat, even if it has failed
+	running  *intake.Running // the last report for held rows; only the heartbeats' goroutine uses it
 
 	goroutines sync.WaitGroup
 	handlers   handlerPool

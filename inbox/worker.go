@@ -224,6 +224,7 @@ func (r *runner[Tx]) runOneByOne(items, settled []*item, claimTimedOut bool) {
 // finish returns taken items to the queue, which drops those without Keep.
 func (r *runner[Tx]) finish(items []*item) {
 	for _, it := range items {
+		it.Unresolved = it.Value.commitUnknown
 		if it.Value.fromParked() {
 			r.finishParked(it)
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/display"
 )
 
 const deadCorrectHelp = `Replace the body of one dead letter with the bytes of FILE, or of standard input for "-",
@@ -64,12 +65,26 @@ func (p *program) deadCorrectCommand() *cobra.Command {
 				if err != nil {
 					return err
 				}
+				if db.isHeld(ctx, id) {
+					p.warnings = append(p.warnings, display.Held(1))
+				}
 				return p.show(&changedView{Action: "corrected and retried", Count: 1})
 			})
 		},
 	}
 	command.Flags().StringVar(&note, "note", "", "`text` that says why, without personal data (required)")
 	return command
+}
+
+// isHeld reports whether a message that was just retried is still held.
+func (db *database) isHeld(ctx context.Context, id int64) bool {
+	row, err := db.admin.GetParked(ctx, id)
+	if err != nil {
+		return false
+	}
+	hasRun := row.Attempts > 0 || row.Reason == inbox.ReasonPostponed
+	now, err := db.admin.Now(ctx)
+	return err == nil && !hasRun && row.NextAttempt.After(now)
 }
 
 // readCorrection reads a body as it is, because it may be binary.

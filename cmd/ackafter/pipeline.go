@@ -158,6 +158,9 @@ func (p *program) resolve(ctx context.Context, db *database, f inboxadmin.KeyFil
 	if o.Happened && o.Result == nil {
 		p.warnings = append(p.warnings, "Without --result, the run continues with the zero value of the step's result.")
 	}
+	if resolved.Held > 0 {
+		p.warnings = append(p.warnings, display.Held(resolved.Held))
+	}
 	return p.show(&resolvedView{Consumer: resolved.Consumer, Key: f.MessageKey, Step: step, Happened: o.Happened, Retried: resolved.Retried})
 }
 

@@ -21,6 +21,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/column"
 	"github.com/ackafter/ackafter/inbox/internal/dialect"
 	"github.com/ackafter/ackafter/inbox/internal/dialect/registry"
+	"github.com/ackafter/ackafter/inbox/internal/lanehold"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 	"github.com/ackafter/ackafter/internal/abilities"
 	"github.com/ackafter/ackafter/internal/nilptr"
@@ -49,7 +50,8 @@ type Admin struct {
 	store   operatorStore
 	outbox  outboxStore // nil if the store has none
 	can     *abilities.Set
-	pool    sqlstore.DB // the store's; nil if a wrapper hides it
+	pool    sqlstore.DB    // the store's; nil if a wrapper hides it
+	holds   lanehold.Store // nil together with pool
 	db      *sql.DB
 	dialect dialect.Dialect
 	cfg     Config
@@ -103,6 +105,9 @@ func New[Tx any](store inbox.Store[Tx], db *sql.DB, cfg *Config) (*Admin, error)
 	a.outbox, _ = abilities.Find[outboxStore](store)
 	if s, ok := abilities.Find[sqlstore.Embedder](store); ok {
 		a.pool = sqlstore.DBOf(s)
+	}
+	if p, ok := abilities.Find[lanehold.Provider](store); ok {
+		a.holds = lanehold.Of(p)
 	}
 	a.resolve = func(ctx context.Context, key inbox.Key, step string, o pipeline.Outcome) error {
 		return pipeline.Resolve(ctx, full, key, step, o)

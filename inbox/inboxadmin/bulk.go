@@ -93,6 +93,12 @@ type BulkResult struct {
 	// OlderThanWindow is how many other dead letters that Retry selected are older than their consumer's retention.
 	// If such an event was handled with another body, its key may have expired, and the retry runs it again.
 	OlderThanWindow int
+	// Held is how many retried messages still wait for a running handler of their lane when Apply returns. The consumer
+	// runs them once that has ended.
+	Held int
+	// Unprotected is how many retried messages may run beside a live message of their lane. That is so if the role cannot read
+	// the consumer's instances, if the tables are older than version 10, or if all instances run a release before 0.6.0.
+	Unprotected int
 }
 
 // Skipped counts messages that Admin.Apply left alone for one reason.
@@ -186,6 +192,9 @@ func (r *BulkRequest) skipReason(state driver.ParkedState, reason inbox.Reason) 
 // Apply retries or discards parked messages in batches, in id order, with bounded memory. It returns
 // an error that names the field for an invalid request. Selecting no message is no error.
 //
+// A retried dead letter is held until the running handler of its lane has ended. After the last batch, Apply waits up to 2.5 s
+// for that, or 10 s for instances of release 0.6.0.
+//
 // With any other error it also returns the result of the completed batches. The batch that failed, or
 // during which ctx ended, may have been applied too.
 func (a *Admin) Apply(ctx context.Context, r BulkRequest) (BulkResult, error) {
@@ -197,6 +206,9 @@ func (a *Admin) Apply(ctx context.Context, r BulkRequest) (BulkResult, error) {
 	}
 	run := newBulkRun(a, r)
 	err := run.run(ctx)
+	if err == nil {
+		run.awaitHolds(ctx)
+	}
 	return run.result, err
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/lanehold"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 )
 
@@ -24,7 +25,7 @@ type bulkRun struct {
 	taken   int           // messages that count towards Limit
 	result  BulkResult
 
-	barriers *retryBarriers
+	holds *retryHolds
 }
 
 func newBulkRun(a *Admin, r BulkRequest) *bulkRun {
@@ -35,7 +36,7 @@ func newBulkRun(a *Admin, r BulkRequest) *bulkRun {
 	if r.Intercept == nil {
 		r.Intercept = func(ctx context.Context, _ int, call func(context.Context) error) error { return call(ctx) }
 	}
-	return &bulkRun{admin: a, req: r, barriers: a.newRetryBarriers()}
+	return &bulkRun{admin: a, req: r, holds: a.newRetryHolds()}
 }
 
 func (b *bulkRun) run(ctx context.Context) error {
@@ -172,6 +173,8 @@ func (b *bulkRun) applyBatch(ctx context.Context, ids []int64) error {
 	}
 	b.result.Count += changed
 	b.result.LastID = last
+	b.result.Held = b.holds.held()
+	b.result.Unprotected = b.holds.unprotected
 	b.skip(SkipBusy, len(ids)-changed)
 	if b.req.AfterBatch == nil {
 		return nil
@@ -181,20 +184,36 @@ func (b *bulkRun) applyBatch(ctx context.Context, ids []int64) error {
 	return b.req.AfterBatch(ctx, sofar)
 }
 
+// awaitHolds follows the last batch. The action has succeeded, however the wait ends.
+func (b *bulkRun) awaitHolds(ctx context.Context) {
+	if b.holds.held() == 0 {
+		return
+	}
+	_ = b.req.Intercept(ctx, 0, func(ctx context.Context) error {
+		b.holds.await(ctx)
+		return nil
+	})
+	b.result.Held = b.holds.held()
+}
+
 // change applies the action to a batch, and returns how many messages it has changed.
 func (b *bulkRun) change(ctx context.Context, ids []int64) (int, error) {
 	a := b.admin
 	r := &b.req
-	plain := b.record == nil && (r.Shown.IsZero() || a.pool == nil)
-	callsWrapper := plain && a.wrapped
-	if r.Action == Retry && !callsWrapper {
-		if err := b.barriers.prepare(ctx, ids); err != nil {
+	var holds lanehold.Holds
+	if r.Action == Retry {
+		var err error
+		if holds, err = b.holds.prepare(ctx, ids); err != nil {
 			return 0, err
 		}
-		plain = plain && len(b.barriers.rows) == 0
 	}
+	plain := b.record == nil && (r.Shown.IsZero() || a.pool == nil)
 	if plain && r.Action == Retry {
-		return a.store.RetryParked(ctx, ids)
+		n, err := a.store.RetryParked(lanehold.With(ctx, holds), ids)
+		if err == nil && n > 0 {
+			b.holds.committed(ctx, ids)
+		}
+		return n, err
 	} else if plain {
 		return a.store.DiscardParked(ctx, ids, r.Note)
 	}
@@ -203,7 +222,7 @@ func (b *bulkRun) change(ctx context.Context, ids []int64) (int, error) {
 		if locked, err = sqlstore.LockParked(ctx, run, ids, r.Action == Retry, r.Shown); err != nil || len(locked) == 0 {
 			return err
 		}
-		writes := append([]sqlstore.Statement{sqlstore.RetryRows(locked, nil)}, b.barriers.hold(locked)...)
+		writes := sqlstore.RetryRows(locked, holds.Among(locked))
 		if r.Action == Discard {
 			writes = sqlstore.DiscardRows(locked, r.Note, nil)
 		}
@@ -216,8 +235,8 @@ func (b *bulkRun) change(ctx context.Context, ids []int64) (int, error) {
 		}
 		return run(ctx, writes...)
 	})
-	if err == nil {
-		b.barriers.release(ctx, locked)
+	if err == nil && r.Action == Retry {
+		b.holds.committed(ctx, locked)
 	}
 	return len(locked), err
 }

@@ -30,6 +30,8 @@ var ErrNotCorrectable = errors.New("the message cannot be corrected")
 // If the original had no valid key, a discarded row stops its redelivery for Parking.DeadRetention. The action is then stored
 // under the new key, unless the key function is Go code. Correct also reads the consumer's other parked messages then, to find copies of it.
 //
+// The message is held like one that Apply retries. While it is, its NextAttempt is in the future.
+//
 // The error wraps ErrNotCorrectable for another key, a conflict, and a message that is no dead letter or has changed
 // since it was read. Nothing is changed then.
 func (a *Admin) Correct(ctx context.Context, p *driver.ParkedRecord, body []byte) error {
@@ -69,8 +71,9 @@ func (a *Admin) correct(ctx context.Context, p *driver.ParkedRecord, body []byte
 		return err
 	}
 	ids := []int64{p.ID}
-	barriers := a.newRetryBarriers()
-	if err := barriers.prepare(ctx, ids); err != nil {
+	retried := a.newRetryHolds()
+	holds, err := retried.prepare(ctx, ids)
+	if err != nil {
 		return err
 	}
 	err = a.write(ctx, func(run sqlstore.Runner) error {
@@ -79,16 +82,17 @@ func (a *Admin) correct(ctx context.Context, p *driver.ParkedRecord, body []byte
 		} else if !ok {
 			return fmt.Errorf("%w: it has changed since it was read", ErrNotCorrectable)
 		}
-		statements := []sqlstore.Statement{record.insertParked(ids, true), sqlstore.RetryRows(ids, nil), {
+		statements := []sqlstore.Statement{record.insertParked(ids, true), {
 			SQL: `update @inbox_parked set body = $2, headers = $3 where id = $1`, Args: []any{p.ID, sqlstore.NotNull(body), column.EncodeHeaders(m.Headers)},
 		}}
 		if column.IsKeyless(p.MessageKey) {
 			statements = append(statements, leaveOriginalDiscarded(p, key)...)
 		}
-		return run(ctx, slices.Concat(statements, marks, barriers.hold(ids))...)
+		return run(ctx, slices.Concat(statements, sqlstore.RetryRows(ids, holds), marks)...)
 	})
 	if err == nil {
-		barriers.release(ctx, ids)
+		retried.committed(ctx, ids)
+		retried.await(ctx)
 	}
 	return err
 }

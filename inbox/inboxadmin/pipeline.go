@@ -106,6 +106,8 @@ type Resolved struct {
 	// Retried is how many dead letters were retried. With none, the run continues when its message is
 	// delivered again.
 	Retried int
+	// Held is how many of those still wait for a running handler, see BulkResult.Held.
+	Held int
 }
 
 // RunCountError is returned by Admin.Resolve if its filter does not match exactly one unfinished
@@ -164,7 +166,10 @@ func (a *Admin) ResolveRun(ctx context.Context, key inbox.Key, step string, o pi
 		}
 	}
 	if err == nil && len(ids) > 0 {
-		r.Retried, err = newBulkRun(a, BulkRequest{Action: Retry}).change(ctx, ids)
+		retry := newBulkRun(a, BulkRequest{Action: Retry})
+		r.Retried, err = retry.change(ctx, ids)
+		retry.awaitHolds(ctx)
+		r.Held = retry.result.Held
 	}
 	return r, errors.Join(err, recordErr)
 }

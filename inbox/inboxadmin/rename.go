@@ -186,7 +186,7 @@ func (r *rename) running(ctx context.Context) bool {
 // checkStopped refuses while a process could handle a moved key again under the old name.
 func (r *rename) checkStopped(ctx context.Context) error {
 	const leased = ` where consumer in (:from, :to) and lease_until > {now}`
-	if r.running(ctx) || r.any(ctx, `@inbox`+leased) || r.any(ctx, `@inbox_parked`+leased) {
+	if r.running(ctx) || r.any(ctx, `@inbox`+leased) || r.any(ctx, `@inbox_parked`+leased+` and not `+sqlstore.HasHold) {
 		return errRunning
 	}
 	if r.Stopped {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/lanehold"
 	"github.com/ackafter/ackafter/inbox/internal/names"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 	"github.com/ackafter/ackafter/internal/intake"
@@ -73,7 +74,7 @@ type Replay struct {
 	req     ReplayRequest
 	id      intake.ID
 	status  ReplayStatus
-	barrier laneBarrier
+	holds   lanehold.Releaser
 	refused refusedRecords
 
 	consumer *runningConsumer
@@ -87,12 +88,12 @@ type Replay struct {
 }
 
 // StartReplay checks that the consumer can take a replay, and changes nothing. The error wraps inbox.ErrNotFound for an
-// unknown consumer, and ErrUnknownLane if a MySQL role lacks the PROCESS privilege. It also refuses a consumer that is
-// stopped or paused, runs no parked messages, or has an instance of a release before 0.6.0.
+// unknown consumer, and ErrUnknownLane if the consumer has an instance of release 0.6.0 and a MySQL role lacks the PROCESS
+// privilege. It also refuses a consumer that is stopped or paused, runs no parked messages, or has an instance of a release before 0.6.0.
 func (a *Admin) StartReplay(ctx context.Context, req ReplayRequest) (*Replay, error) {
 	const defaultTimeout = 30 * time.Second
 	req.Timeout = cmp.Or(max(req.Timeout, 0), defaultTimeout)
-	r := &Replay{admin: a, req: req, barrier: laneBarrier{admin: a, consumer: req.Consumer}, window: firstWindow}
+	r := &Replay{admin: a, req: req, holds: lanehold.Releaser{Store: a.holds, Consumer: req.Consumer}, window: firstWindow}
 	if err := r.call(ctx, r.start); err != nil {
 		return nil, r.wrap(err)
 	}
@@ -109,13 +110,8 @@ func (r *Replay) start(ctx context.Context) (err error) {
 	if err := r.readConsumer(ctx); err != nil {
 		return err
 	}
-	if r.usesLanes() {
-		_, err := r.barrier.writers(ctx)
-		if errors.Is(err, errors.ErrUnsupported) {
-			return fmt.Errorf("%w: %w", ErrUnknownLane, err)
-		} else if err != nil {
-			return err
-		}
+	if err := r.checkRelease(ctx); err != nil {
+		return err
 	}
 	// Deleting a dead letter that blocks its lane would let the waiting messages run first.
 	if r.req.RunOutsideWindow && !r.stopsAtDead() {
@@ -124,6 +120,25 @@ func (r *Replay) start(ctx context.Context) (err error) {
 		}
 	}
 	return r.chooseID(ctx)
+}
+
+// checkRelease refuses a replay whose every batch would wait until its holds end.
+func (r *Replay) checkRelease(ctx context.Context) error {
+	if !r.usesLanes() || !r.consumer.reportsNoHandlers || r.admin.holds == nil {
+		return nil
+	}
+	if _, err := r.admin.holds.Writers(ctx); errors.Is(err, errors.ErrUnsupported) {
+		return fmt.Errorf("%w: an instance runs release 0.6.0: %w", ErrUnknownLane, err)
+	}
+	return nil
+}
+
+// hold returns the length of the hold of a carrier with a lane; zero if it needs none.
+func (r *Replay) hold() time.Duration {
+	if isSerial := r.admin.can.SingleWriter() && !r.consumer.leases; isSerial {
+		return 0
+	}
+	return r.consumer.longest
 }
 
 func (r *Replay) usesLanes() bool {
@@ -152,8 +167,6 @@ func (r *Replay) readConsumer(ctx context.Context) error {
 	}
 	r.consumer = consumer
 	r.ranAt = r.readAt
-	r.barrier.hold = consumer.longest
-	r.barrier.leases = consumer.leases
 	return nil
 }
 

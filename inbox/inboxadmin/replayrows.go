@@ -47,7 +47,7 @@ func (r *Replay) deliverBatch(ctx context.Context, messages []*broker.Message) (
 			return 0, err
 		}
 	}
-	// A cancellation must not leave the lanes blocked for the whole hold.
+	// A cancellation must not leave the lanes of an older release blocked for the whole hold.
 	const grace = 3 * time.Second
 	ctx, cancel := retry.Outlast(ctx, grace)
 	defer cancel()
@@ -56,7 +56,12 @@ func (r *Replay) deliverBatch(ctx context.Context, messages []*broker.Message) (
 		if err != nil {
 			return err
 		}
-		return r.admin.write(ctx, func(run sqlstore.Runner) error { return run(ctx, slices.Concat(deletes, inserts)...) })
+		return r.admin.write(ctx, func(run sqlstore.Runner) error {
+			if err := run(ctx, slices.Concat(deletes, inserts)...); err != nil {
+				return err
+			}
+			return r.holdCarriers(ctx, run)
+		})
 	})
 	if err != nil {
 		return 0, fmt.Errorf("store messages: %w", err)
@@ -64,6 +69,19 @@ func (r *Replay) deliverBatch(ctx context.Context, messages []*broker.Message) (
 	r.status.Stored += len(inserts)
 	r.status.Pending += len(inserts)
 	return len(inserts), r.follow(ctx)
+}
+
+// holdCarriers turns the delay with which carriers are inserted into a hold.
+func (r *Replay) holdCarriers(ctx context.Context, run sqlstore.Runner) error {
+	if r.hold() == 0 || !r.usesLanes() {
+		return nil
+	}
+	query := statement(`select p.id`+ownCarriers+` and p.failure = '' and {filter `+sqlstore.IsDelayed+`}`, r.req.Consumer, r.id.CarrierKey())
+	ids, err := sqlstore.Query(ctx, run, query, func(id *int64) []any { return []any{id} })
+	if err != nil || len(ids) == 0 {
+		return err
+	}
+	return run(ctx, sqlstore.HoldRows(ids, r.hold()))
 }
 
 // begin takes over the carriers of an interrupted run.
@@ -144,7 +162,7 @@ func (r *Replay) carriersFor(messages []*broker.Message) (inserts []sqlstore.Sta
 			Error: r.id.Label() + string(driver.ReasonStored),
 		}
 		if lane != "" {
-			row.After = r.barrier.hold
+			row.After = r.hold()
 		}
 		if r.req.RunOutsideWindow {
 			row.Reason = driver.ReasonOutsideWindow // As if an operator had retried it.
@@ -178,16 +196,17 @@ type carrier struct {
 	held, blocked bool
 }
 
-const selectCarriers = `select p.id, p.state, p.error, coalesce(p.failure = '' and ` + isHeld + `, false),
+const ownCarriers = ` from @inbox_parked as p where p.tenant = '' and p.consumer = $1 and p.message_key = $2 {replan}`
+
+const selectCarriers = `select p.id, p.state, p.error, p.token is null and p.lease_until is not null,
   coalesce((select q.message_key <> p.message_key and q.state = 'retry' and q.next_attempt_at > {now} + {interval $3}
     from @inbox_parked as q where q.consumer = $1 and q.lane {is-lane p.lane} and {in-lanes q} order by q.lane, q.id limit 1), false)
   or cast($4 as boolean) and coalesce((select d.id < p.id from @inbox_parked as d
-    where d.consumer = $1 and d.lane {is-lane p.lane} and d.lane <> {empty} and d.state = 'dead' order by d.lane, d.id limit 1), false)
-from @inbox_parked as p where p.tenant = '' and p.consumer = $1 and p.message_key = $2 {replan}`
+    where d.consumer = $1 and d.lane {is-lane p.lane} and d.lane <> {empty} and d.state = 'dead' order by d.lane, d.id limit 1), false)` + ownCarriers
 
 // follow updates the counts, deletes the finished carriers and releases the held ones.
 func (r *Replay) follow(ctx context.Context) error {
-	var held []int64
+	var anyHeld bool
 	err := r.call(ctx, func(ctx context.Context) error {
 		query := statement(selectCarriers, r.req.Consumer, r.id.CarrierKey(), blockedAfter.Microseconds(), r.consumer.deadBlocks)
 		rows, err := sqlstore.Query(ctx, r.admin.read, query, func(c *carrier) []any { return []any{&c.id, &c.state, &c.outcome, &c.held, &c.blocked} })
@@ -195,7 +214,7 @@ func (r *Replay) follow(ctx context.Context) error {
 			return err
 		}
 		var finished []int64
-		finished, held = r.count(rows)
+		finished, anyHeld = r.count(rows)
 		if len(finished) == 0 {
 			return nil
 		}
@@ -203,8 +222,11 @@ func (r *Replay) follow(ctx context.Context) error {
 			return run(ctx, sqlstore.ChangeParked(`p.state = 'discarded'`, "").With(sqlstore.IDList(finished)))
 		})
 	})
-	if err == nil {
-		err = r.barrier.release(ctx, held)
+	if err == nil && anyHeld {
+		err = r.call(ctx, func(ctx context.Context) error {
+			_, err := r.holds.Release(ctx)
+			return err
+		})
 	}
 	if err != nil {
 		return err
@@ -215,14 +237,12 @@ func (r *Replay) follow(ctx context.Context) error {
 	return r.call(ctx, r.readConsumer)
 }
 
-func (r *Replay) count(rows []carrier) (finished, held []int64) {
+func (r *Replay) count(rows []carrier) (finished []int64, anyHeld bool) {
 	s := &r.status
 	s.Pending = 0
 	s.Blocked = 0
 	for _, c := range rows {
-		if c.held {
-			held = append(held, c.id)
-		}
+		anyHeld = anyHeld || c.held
 		switch {
 		case c.state == driver.ParkedDiscarded:
 			finished = append(finished, c.id)
@@ -233,7 +253,7 @@ func (r *Replay) count(rows []carrier) (finished, held []int64) {
 			s.Pending++
 		}
 	}
-	return finished, held
+	return finished, anyHeld
 }
 
 func (s *ReplayStatus) countOutcome(o driver.Outcome) {

@@ -27,6 +27,7 @@ type runningConsumer struct {
 	longest                   time.Duration
 	polls, paused, deadBlocks bool
 	unordered, leases         bool
+	reportsNoHandlers         bool // an instance has no intake.Report.Running
 }
 
 type reportedSource struct {
@@ -83,6 +84,7 @@ func (c *runningConsumer) add(i *driver.Instance) {
 	c.deadBlocks = c.deadBlocks || report.DeadBlocks
 	c.unordered = c.unordered || report.Unordered
 	c.leases = c.leases || report.Leases
+	c.reportsNoHandlers = c.reportsNoHandlers || report.Running == nil
 	for _, s := range sourcesOf(i) {
 		if !slices.Contains(c.sources, s) {
 			c.sources = append(c.sources, s)

@@ -63,5 +63,14 @@ func (p sharedPool) Transact(ctx context.Context, fn func(run sqlstore.Runner) e
 	return p.store.dialect.Transact(ctx, p.store.db, false, func(q dialect.Querier) error { return fn(p.store.runner(q)) })
 }
 
+// Writers implements sqlstore.WriterLister.
+func (p sharedPool) Writers(ctx context.Context) (names []string, isOwn bool, err error) {
+	lister, isOwn := p.store.dialect.(dialect.WriterLister)
+	if isOwn {
+		names, err = lister.Writers(ctx, p.store.db)
+	}
+	return names, isOwn, err
+}
+
 // runner returns a function that runs statements on q.
 func (s *Store) runner(q dialect.Querier) sqlstore.Runner { return dialect.Runner(s.sql, q) }

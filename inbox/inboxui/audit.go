@@ -70,7 +70,7 @@ func (r *request) notice() string {
 		if changed == 0 {
 			return "Recorded the outcome. The run continues when its request or message arrives again."
 		}
-		return "Recorded the outcome and retried the dead letter. A running instance continues the run at its next poll."
+		text = "Recorded the outcome and retried the dead letter. A running instance continues the run at its next poll."
 	default:
 		return ""
 	}
@@ -79,6 +79,12 @@ func (r *request) notice() string {
 	}
 	if skipped, err := positive(r.query, "skipped"); err == nil {
 		text += " Skipped " + display.Grouped(skipped) + " that had changed or were running."
+	}
+	if held, err := positive(r.query, "held"); err == nil {
+		text += " " + display.Held(int(held))
+	}
+	if unprotected, err := positive(r.query, "unprotected"); err == nil {
+		text += " " + display.Unprotected(int(unprotected))
 	}
 	return text
 }

@@ -143,5 +143,5 @@ func postResolve(ctx context.Context, r *request) (string, error) {
 	case err != nil:
 		return "", err
 	}
-	return withNotice(keyLink(k), "resolve", resolved.Retried, 0), nil
+	return withNotice(extend(keyLink(k), "held", unlessZero(resolved.Held)), "resolve", resolved.Retried, 0), nil
 }

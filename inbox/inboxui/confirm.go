@@ -187,6 +187,7 @@ func postConfirm(ctx context.Context, r *request) (string, error) {
 			skipped += s.Count
 		}
 	}
+	next = extend(next, "held", unlessZero(result.Held), "unprotected", unlessZero(result.Unprotected))
 	return withNotice(next, string(req.Action), result.Count, skipped), nil
 }
 

@@ -13,7 +13,6 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/retry"
 	"github.com/ackafter/ackafter/internal/sqlstate"
 	"github.com/ackafter/ackafter/internal/workstate"
 )
@@ -51,16 +50,25 @@ type Reporter struct {
 	Failure func() error
 	// Changed asks for an early heartbeat. It may be nil.
 	Changed <-chan struct{}
+	// Reported is closed after the first heartbeat, even if that has failed. It may be nil.
+	Reported chan<- struct{}
+	// Between is work for the time between the heartbeats, once one has succeeded. It returns the time until its next call, and
+	// may call Amend. It may be nil.
+	Between func(ctx context.Context) time.Duration
 
-	id      string
-	swept   time.Time
-	saved   []driver.Instance // by the last heartbeat that succeeded
-	clashes map[string]string // by destination
-	denied  bool
+	id         string
+	swept      time.Time
+	saved      []driver.Instance // by the last heartbeat that succeeded
+	clashes    map[string]string // by destination
+	denied     bool
+	betweenDue time.Time
 }
 
 // Run sends heartbeats until ctx ends, and then records the stop.
-func (r *Reporter) Run(ctx context.Context) {
+func (r *Reporter) Run(ctx context.Context) { r.RunAndDrain(ctx, ctx) }
+
+// RunAndDrain is Run, but goes on calling Between until draining ends too.
+func (r *Reporter) RunAndDrain(ctx, draining context.Context) {
 	r.id = rand.Text()
 	r.clashes = map[string]string{}
 	for interval := firstInterval; ctx.Err() == nil; interval = min(2*interval, Interval) {
@@ -75,9 +83,47 @@ func (r *Reporter) Run(ctx context.Context) {
 		case err != nil && ctx.Err() == nil && !errors.Is(err, driver.ErrSchemaVersion):
 			r.log(ctx, slog.LevelDebug, "reporting the state of this process failed", err) // The caller reports an outage.
 		}
-		retry.SleepOrWake(ctx, max(interval-time.Since(started), time.Second), r.Changed)
+		if r.Reported != nil {
+			close(r.Reported)
+			r.Reported = nil
+		}
+		r.wait(ctx, max(interval-time.Since(started), time.Second), r.Changed)
+	}
+	for draining.Err() == nil {
+		r.wait(draining, Interval, nil)
 	}
 	r.stop(ctx)
+}
+
+// wait calls Between for d, or until wake has a signal.
+func (r *Reporter) wait(ctx context.Context, d time.Duration, wake <-chan struct{}) {
+	end := time.NewTimer(d)
+	defer end.Stop()
+	for {
+		var due <-chan time.Time
+		if r.Between != nil && r.saved != nil {
+			due = time.After(time.Until(r.betweenDue))
+		}
+		select {
+		case <-due:
+			pause := r.Between(ctx)
+			r.betweenDue = time.Now().Add(pause)
+			continue
+		case <-end.C:
+		case <-wake:
+		case <-ctx.Done():
+		}
+		return
+	}
+}
+
+// Amend stores the last heartbeat of a consumer again, with a change. It does not query the broker. Only Between may call it.
+func (r *Reporter) Amend(ctx context.Context, change func(*driver.Instance)) error {
+	if err := r.checkErased(ctx); err != nil {
+		return err
+	}
+	change(&r.saved[0])
+	return r.Store.SaveInstances(ctx, r.saved, false)
 }
 
 func (r *Reporter) beat(ctx context.Context) error {
@@ -132,6 +178,7 @@ func (r *Reporter) checkErased(ctx context.Context) error {
 	all, err := r.Store.Instances(ctx, r.saved[0].Consumer)
 	if slices.ContainsFunc(all, func(i driver.Instance) bool { return i.ID == r.id && i.Error == "" }) {
 		r.OnErased()
+		r.saved[0].Error = ""
 	}
 	return err
 }

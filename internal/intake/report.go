@@ -20,6 +20,10 @@ type Report struct {
 	DeadBlocks bool `json:"dead_blocks,omitempty"`
 	// Leases: a running handler holds its key by a lease, not by a transaction.
 	Leases bool `json:"leases,omitempty"`
+	// Running is nil for a release before 0.7.0, and for an instance that does not look for held rows.
+	Running *Running `json:"running,omitempty"`
+	// Process is the result of process.ID.
+	Process string `json:"process,omitempty"`
 }
 
 // Source is the part of a Report that an adapter knows.

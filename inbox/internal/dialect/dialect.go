@@ -65,10 +65,9 @@ type ConfigAdvisor interface {
 	ConfigFindings() []driver.Finding
 }
 
-// WriterLister is a Dialect whose database runs several writing transactions at once.
+// WriterLister is a Dialect that does not list its transactions as PostgreSQL does.
 type WriterLister interface {
-	// Writers returns lasting names for the open transactions that may have claimed a key. The list is from after the start
-	// of the call. The error wraps errors.ErrUnsupported if the role may not see them.
+	// Writers implements lanehold.Store.Writers.
 	Writers(ctx context.Context, db *sql.DB) ([]string, error)
 }
 

@@ -80,6 +80,8 @@ type Item[T any] struct {
 	Front bool
 	// Full says that the delay is for a limit outside of the queue, see Stalled.
 	Full bool
+	// Unresolved says that the work on a kept item may still go on elsewhere. It then still counts for Taken.
+	Unresolved bool
 
 	due   bool // it has waited elsewhere, or for a delay
 	lane  *lane[T]
@@ -87,6 +89,7 @@ type Item[T any] struct {
 	group string // the result of Queue.Group at Take, which may differ at Finish
 
 	since      time.Time
+	taken      time.Time // zero unless it counts for Taken
 	prev, next *Item[T]
 }
 
@@ -266,6 +269,9 @@ func (q *Queue[T]) finishLane(l *lane[T], items []*Item[T]) {
 	for _, it := range items {
 		if it.Keep && !q.closed {
 			kept = append(kept, it)
+			if !it.Unresolved {
+				it.taken = time.Time{}
+			}
 			continue
 		}
 		q.release(it)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"math/rand/v2"
 	"slices"
+	"time"
 )
 
 // Take waits for ready lanes and takes items from their fronts. When there are some, it calls limit for the
@@ -144,7 +145,31 @@ func (q *Queue[T]) take(limit int) []*Item[T] {
 		q.ready = append(later, q.ready...)
 	}
 	q.countWorker(taken[0], 1)
+	now := time.Now()
+	for _, it := range taken {
+		if it.taken.IsZero() {
+			it.taken = now
+		}
+	}
 	return taken
+}
+
+// Taken is a value that a worker has.
+type Taken[T any] struct {
+	Value T
+	Since time.Time
+}
+
+// Taken returns the items that are taken and not finished.
+func (q *Queue[T]) Taken() (all []Taken[T]) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for it := q.first; it != nil; it = it.next {
+		if !it.taken.IsZero() {
+			all = append(all, Taken[T]{it.Value, it.taken})
+		}
+	}
+	return all
 }
 
 func (q *Queue[T]) apart(a, b *Item[T]) bool { return q.Apart != nil && q.Apart(a.Value, b.Value) }

@@ -7,27 +7,40 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/column"
+	"github.com/ackafter/ackafter/inbox/internal/lanehold"
 )
 
-// retryNow makes a parked row due and resets its attempts.
-const retryNow = `state = 'retry', attempts = 0, next_attempt_at = {now}, dead_at = null, copy_at = null,
-  lease_until = null, updated_at = {now}`
+const (
+	startOver = `state = 'retry', attempts = 0, dead_at = null, copy_at = null, updated_at = {now}`
+	// retryNow makes a parked row due and resets its attempts.
+	retryNow = startOver + `, next_attempt_at = {now}, lease_until = null`
+)
 
 // RetryParked implements [driver.ParkedAdmin].
 func (s *Store) RetryParked(ctx context.Context, ids []int64) (int, error) {
 	if len(ids) == 0 {
 		return 0, nil
 	}
-	return call(ctx, s, "retry parked messages", func(ctx context.Context) (int, error) {
-		var n int
-		err := s.write(ctx, RetryRows(ids, &n))
-		return n, err
+	return call(ctx, s, "retry parked messages", func(ctx context.Context) (total int, err error) {
+		writes := RetryRows(ids, lanehold.From(ctx))
+		changed := make([]int, len(writes))
+		for i := range writes {
+			writes[i].Affected = &changed[i]
+		}
+		err = s.write(ctx, writes...)
+		for _, n := range changed {
+			total += n
+		}
+		return total, err
 	})
 }
 
-// RetryRows returns the statement of RetryParked. n receives its result, and may be nil.
-func RetryRows(ids []int64, n *int) Statement {
-	return ChangeParked(`p.state in ('dead', 'retry') and `+NotLeased, retryNow).With(IDList(ids)).Count(n)
+// RetryRows returns the statements of RetryParked. A row that is held already stays so.
+func RetryRows(ids []int64, holds lanehold.Holds) (writes []Statement) {
+	for d, held := range holds {
+		writes = append(writes, HoldRows(held, d))
+	}
+	return append(writes, ChangeParked(`p.state in ('dead', 'retry') and `+NotLeased, retryNow).With(IDList(ids)))
 }
 
 // LockParked locks those of the rows that a retry or a discard would change, and returns their ids. Unless
@@ -53,14 +66,20 @@ func LockDeadLetter(ctx context.Context, run Runner, row *driver.ParkedRecord) (
 // RedriveParked implements [driver.Redriver].
 func (s *Store) RedriveParked(ctx context.Context, row *driver.ParkedRecord, headers broker.Headers) error {
 	return s.db.Call(ctx, "redrive dead letter", func(ctx context.Context) error {
-		return s.write(ctx, statement(`update @inbox_parked as p set `+retryNow+`, headers = $3
-where p.id = $1 and p.state = 'dead' and `+diedAt+` = {time $2}`, row.ID, Micros(row.Died), column.EncodeHeaders(headers)))
+		set := retryNow
+		args := []any{row.ID, Micros(row.Died), column.EncodeHeaders(headers)}
+		for d := range lanehold.From(ctx) {
+			set = retryHeld(`$4`)
+			args = append(args[:3], d.Microseconds())
+		}
+		return s.write(ctx, statement(`update @inbox_parked as p set `+set+`, headers = $3
+where p.id = $1 and p.state = 'dead' and `+diedAt+` = {time $2}`, args...))
 	})
 }
 
 const (
 	// IsDiscardable is true if an operator can discard parked row p.
-	IsDiscardable = `p.state <> 'discarded' and ` + NotLeased
+	IsDiscardable = `p.state <> 'discarded' and ` + NotRunning
 
 	withDiscardable = `with l as materialized (select p.id, p.consumer, p.lane from @inbox_parked as p
   where p.id {in-ids $1} and ` + IsDiscardable + ` order by p.id {lock p})

@@ -76,7 +76,7 @@ func (d *Dialect) planErasure(ctx context.Context, run Runner, r *driver.EraseRe
 }
 
 func newErasure(r *driver.EraseRequest, where *condition) *erasure {
-	e := &erasure{EraseRequest: *r, where: *where, keys: `not ` + inProgress, steps: stepsAtRest, parked: NotLeased, actions: actionHasKey}
+	e := &erasure{EraseRequest: *r, where: *where, keys: `not ` + inProgress, steps: stepsAtRest, parked: NotRunning, actions: actionHasKey}
 	if !r.Keys {
 		e.keys += ` and ` + keyHasData
 		e.steps += ` and ` + stepHasData
@@ -106,7 +106,7 @@ func (e *erasure) countOpenCalls(n *int) Statement {
 }
 
 func (e *erasure) countBusy(n *int) Statement {
-	return statement(`select (select count(*) from @inbox_parked where `+e.where.sql+` and lease_until > {now})
+	return statement(`select (select count(*) from @inbox_parked where `+e.where.sql+` and lease_until > {now} and not `+HasHold+`)
   + (select count(*) from @inbox as i where `+e.where.sql+` and `+inProgress+`)`, e.where.args...).Scan(n)
 }
 

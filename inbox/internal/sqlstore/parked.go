@@ -20,15 +20,17 @@ const (
 	dueAt             = `{due-at}`
 	diedAt            = `{died-at}`
 
-	// NotLeased is true unless a process is running the row.
+	// NotLeased is true unless a process is running the row, or it is held.
 	NotLeased = `(p.lease_until is null or p.lease_until <= {start})`
 )
 
-// The columns of a driver.ParkedRecord. They have no alias, because SQLite's RETURNING allows none.
+// The columns of a driver.ParkedRecord. They have no alias, because SQLite's RETURNING allows none. A held row
+// shows as one that is due when its hold ends.
 const (
 	parkedColumns = `id, tenant, consumer, message_key, fingerprint, lane, state, reason, error, failure, attempts, duplicates,
   message_id, source, position, message_time, event_time, worker,
-  case when state = 'retry' then coalesce(next_attempt_at, parked_at) end, lease_until,
+  case when state <> 'retry' then null when next_attempt_at = ` + holdMark + ` then coalesce(lease_until, updated_at) else coalesce(next_attempt_at, parked_at) end,
+  case when not ` + HasHold + ` then lease_until end,
   case when state in ('dead', 'discarded') then coalesce(dead_at, parked_at) end, copy_at, copied_at, parked_at, updated_at`
 
 	messageColumns = parkedColumns + `, broker_key, headers, body`

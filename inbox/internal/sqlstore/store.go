@@ -18,6 +18,7 @@ import (
 	"sync/atomic"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/lanehold"
 	"github.com/ackafter/ackafter/inbox/internal/turns"
 	"github.com/ackafter/ackafter/internal/checkpoint/checkpointdb"
 	"github.com/ackafter/ackafter/internal/weakmap"
@@ -48,6 +49,7 @@ type DB interface {
 // Every exported method becomes public API of inboxpgx and inboxsql.
 type Store struct {
 	checkpointHolder
+	laneHolder
 
 	db    DB
 	turns *turns.Turns
@@ -56,13 +58,17 @@ type Store struct {
 	servers weakmap.Map[string] // by connection, see PassFence
 }
 
-// checkpointHolder keeps the name of the embedded field unexported.
-type checkpointHolder = checkpointdb.Holder
+// These keep the names of the embedded fields unexported.
+type (
+	checkpointHolder = checkpointdb.Holder
+	laneHolder       = lanehold.Holder
+)
 
 // New returns a Store on db. The caller notes in t the lanes in which it parks waiting messages.
 func New(db DB, t *turns.Turns) *Store {
 	s := &Store{db: db, turns: t}
 	s.checkpointHolder = checkpointdb.Hold(checkpoints{s})
+	s.laneHolder = lanehold.Provide(laneHolds{s})
 	return s
 }
 

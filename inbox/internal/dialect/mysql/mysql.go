@@ -23,6 +23,7 @@ type mysql struct {
 	configured isolation                   // empty by default, see handlerIsolation
 	known      atomic.Pointer[knownServer] // see server
 	fast       dialect.FastPath
+	writers    writersPace
 	abandoned  chan string // the lock names of sessions to kill
 }
 

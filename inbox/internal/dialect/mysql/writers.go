@@ -6,9 +6,11 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/internal/dialect"
+	"github.com/ackafter/ackafter/inbox/internal/lanehold"
 	"github.com/ackafter/ackafter/internal/retry"
 	"github.com/ackafter/ackafter/internal/sqlstate"
 )
@@ -16,24 +18,52 @@ import (
 // InnoDB refreshes its list of transactions only after nobody has read it for this long.
 const writersCacheTime = 100 * time.Millisecond
 
+// writersPace spaces the reads of that list, and backs off while others read it too.
+type writersPace struct {
+	mu    sync.Mutex
+	next  time.Time
+	stale int // reads in a row
+}
+
+// take reports whether a read may begin now.
+func (p *writersPace) take() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if time.Now().Before(p.next) {
+		return false
+	}
+	p.next = time.Now().Add(writersCacheTime)
+	return true
+}
+
+func (p *writersPace) done(isFresh bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.stale++
+	if isFresh {
+		p.stale = 0
+	}
+	p.next = time.Now().Add(writersCacheTime + retry.Delay(p.stale+1, writersCacheTime/8, 4*time.Second))
+}
+
 // Writers implements dialect.WriterLister. It lists the writers of the whole server.
 func (d *mysql) Writers(ctx context.Context, db *sql.DB) (names []string, err error) {
-	for try := 1; ; try++ {
-		if !retry.Sleep(ctx, writersCacheTime+retry.Delay(try, writersCacheTime/8, time.Second)) {
-			return nil, ctx.Err()
-		}
-		var isFresh bool
-		err = d.Transact(ctx, db, true, func(tx dialect.Querier) (err error) {
-			names, isFresh, err = readWriters(ctx, tx)
-			return err
-		})
-		if sqlstate.IsDenied(err) {
-			return nil, fmt.Errorf("%w without the PROCESS privilege: %w", errors.ErrUnsupported, err)
-		}
-		if err != nil || isFresh {
-			return names, err
-		}
+	if !d.writers.take() {
+		return nil, lanehold.ErrNoRecentList
 	}
+	var isFresh bool
+	err = d.Transact(ctx, db, true, func(tx dialect.Querier) (err error) {
+		names, isFresh, err = readWriters(ctx, tx)
+		return err
+	})
+	d.writers.done(isFresh)
+	switch {
+	case sqlstate.IsDenied(err):
+		return nil, fmt.Errorf("%w without the PROCESS privilege: %w", errors.ErrUnsupported, err)
+	case err == nil && !isFresh:
+		return nil, lanehold.ErrNoRecentList
+	}
+	return names, err
 }
 
 // readWriters reports the list as fresh if it shows this very query.

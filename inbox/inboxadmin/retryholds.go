@@ -1,0 +1,160 @@
+package inboxadmin
+
+import (
+	"context"
+	"maps"
+	"time"
+
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/lanehold"
+	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
+	"github.com/ackafter/ackafter/internal/retry"
+)
+
+const (
+	// holdWait is how long a retry waits for its held rows. The consumer's instances release the rest. Those of
+	// an older release do not, so it waits olderHoldWait for them.
+	holdWait      = 2500 * time.Millisecond
+	olderHoldWait = 10 * time.Second
+	// planLifetime is how long a retry relies on the instances that it has read.
+	planLifetime = time.Second
+)
+
+// retryHolds keeps the dead letters of one action from running beside live messages of their lanes. See package lanehold.
+type retryHolds struct {
+	admin      *Admin
+	byConsumer map[string]*consumerHolds
+	batch      map[int64]*consumerHolds // the rows of the current batch that have a lane
+	// unprotected is BulkResult.Unprotected.
+	unprotected int
+}
+
+type consumerHolds struct {
+	lanehold.Plan
+	planned     time.Time
+	releaser    lanehold.Releaser
+	held        map[int64]bool // the rows of this action that may still be held
+	awaitsOlder bool
+}
+
+func (a *Admin) newRetryHolds() *retryHolds {
+	return &retryHolds{admin: a, byConsumer: map[string]*consumerHolds{}}
+}
+
+// prepare returns the holds for a batch.
+func (r *retryHolds) prepare(ctx context.Context, ids []int64) (lanehold.Holds, error) {
+	r.batch = map[int64]*consumerHolds{}
+	query := statement(`select p.id, p.consumer from @inbox_parked as p where p.id {in-ids $1} {replan} and {filter p.lane <> {empty}}`, sqlstore.IDList(ids))
+	found, err := sqlstore.Query(ctx, r.admin.read, query, func(p *driver.ParkedRecord) []any { return []any{&p.ID, &p.Consumer} })
+	if err != nil {
+		return nil, err
+	}
+	holds := lanehold.Holds{}
+	for i := range found {
+		c, err := r.of(ctx, found[i].Consumer)
+		if err != nil {
+			return nil, err
+		}
+		r.batch[found[i].ID] = c
+		if c.Hold > 0 {
+			holds[c.Hold] = append(holds[c.Hold], found[i].ID)
+		}
+	}
+	return holds, nil
+}
+
+func (r *retryHolds) of(ctx context.Context, consumer string) (c *consumerHolds, err error) {
+	a := r.admin
+	if c = r.byConsumer[consumer]; c == nil {
+		c = &consumerHolds{releaser: lanehold.Releaser{Store: a.holds, Consumer: consumer}, held: map[int64]bool{}}
+		r.byConsumer[consumer] = c
+	}
+	if time.Since(c.planned) < planLifetime {
+		return c, nil
+	}
+	c.planned = time.Now()
+	if a.holds != nil {
+		c.Plan, err = lanehold.PlanRetry(ctx, a.holds, consumer, a.can.SingleWriter())
+	}
+	if cannotSeeInstances := a.holds == nil || isUnavailable(err); cannotSeeInstances {
+		c.Plan = lanehold.Plan{Unprotected: !a.can.SingleWriter()}
+		c.planned = time.Now().Add(time.Hour) // Each try would put an error into the server's log.
+		return c, nil
+	}
+	return c, err
+}
+
+// committed follows the commit of a batch. It releases what is free already, and does not wait.
+func (r *retryHolds) committed(ctx context.Context, retried []int64) {
+	for _, id := range retried {
+		switch c := r.batch[id]; {
+		case c == nil:
+		case c.Hold > 0:
+			c.held[id] = true
+		case c.Unprotected:
+			r.unprotected++
+		}
+	}
+	ctx, cancel := withinHalf(ctx, holdWait)
+	defer cancel()
+	r.release(ctx)
+}
+
+// release makes one round. If that fails, the rows are only late.
+func (r *retryHolds) release(ctx context.Context) {
+	for _, c := range r.byConsumer {
+		if len(c.held) == 0 {
+			continue
+		}
+		round, err := c.releaser.Release(ctx)
+		if err != nil {
+			continue
+		}
+		held := make(map[int64]bool, len(round.Held))
+		for _, row := range round.Held {
+			held[row.ID] = true
+		}
+		maps.DeleteFunc(c.held, func(id int64, _ bool) bool { return !held[id] })
+		c.awaitsOlder = round.AwaitsOlder && len(c.held) > 0
+	}
+}
+
+// await waits a little for the held rows, and leaves the caller half of its time.
+func (r *retryHolds) await(ctx context.Context) {
+	const soonest, latest = 5 * time.Millisecond, 100 * time.Millisecond
+	ctx, cancel := withinHalf(ctx, olderHoldWait)
+	defer cancel()
+	start := time.Now()
+	for try := 1; r.held() > 0; try++ {
+		isOver := time.Since(start) > holdWait && !r.awaitsOlder()
+		if isOver || !retry.Sleep(ctx, retry.Step(try, soonest, latest)) {
+			return
+		}
+		r.release(ctx)
+	}
+}
+
+// held returns BulkResult.Held.
+func (r *retryHolds) held() (n int) {
+	for _, c := range r.byConsumer {
+		n += len(c.held)
+	}
+	return n
+}
+
+func (r *retryHolds) awaitsOlder() bool {
+	for _, c := range r.byConsumer {
+		if c.awaitsOlder {
+			return true
+		}
+	}
+	return false
+}
+
+// withinHalf limits ctx to d, or to half of its remaining time.
+func withinHalf(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
+	if deadline, ok := ctx.Deadline(); ok {
+		d = min(d, time.Until(deadline)/2)
+	}
+	return context.WithTimeout(ctx, d)
+}

@@ -1,0 +1,125 @@
+package lanehold
+
+import (
+	"context"
+	"time"
+
+	"github.com/ackafter/ackafter/internal/intake"
+)
+
+// Releaser releases the held rows of one consumer. Several processes may do so at once. One Releaser must not be used concurrently.
+type Releaser struct {
+	Store    Store
+	Consumer string
+	// Patience is how long a row waits for the report of an instance before the server's list is read.
+	Patience time.Duration
+	// Report, if set, stores this process's own report. now is the database's time, from after the rows were read.
+	Report func(ctx context.Context, now time.Time) error
+
+	seen   map[Row]time.Time // the database's time after each row was first read
+	server serverList
+}
+
+// Round is the result of Releaser.Release.
+type Round struct {
+	// Held are the rows that still wait.
+	Held []Row
+	// New reports that a row was seen for the first time, and Gone that one is no longer held.
+	New, Gone bool
+	// Instances is how many instances may be running a handler.
+	Instances int
+	// AwaitsOlder reports that a row waits for an instance of an older release, which will never release it.
+	AwaitsOlder bool
+}
+
+// Release releases the rows whose lanes are free now. It does not wait for any.
+func (r *Releaser) Release(ctx context.Context) (Round, error) {
+	rows, err := r.Store.Held(ctx, r.Consumer)
+	if err != nil {
+		return Round{}, err
+	}
+	if len(rows) == 0 {
+		return r.note(nil, time.Time{}), nil
+	}
+	now, err := r.Store.Now(ctx)
+	if err != nil {
+		return Round{}, err
+	}
+	round := r.note(rows, now)
+	if r.Report != nil {
+		if err := r.Report(ctx, now); err != nil {
+			return Round{}, err
+		}
+	}
+	f, err := readFleet(ctx, r.Store, r.Consumer, now)
+	if err != nil {
+		return Round{}, err
+	}
+	if silent := r.silent(f, now); len(silent) > 0 {
+		r.server.read(ctx, r.Store, r.Consumer, silent, now, f.longest())
+	}
+	round.Instances = len(f)
+	var free []Row
+	for _, row := range rows {
+		awaited := r.awaited(row, f)
+		if awaited == nil {
+			free = append(free, row)
+			continue
+		}
+		round.Held = append(round.Held, row)
+		round.AwaitsOlder = round.AwaitsOlder || awaited.Running == nil
+	}
+	if len(free) == 0 {
+		return round, nil
+	}
+	round.Gone = true
+	return round, r.Store.Release(ctx, free)
+}
+
+// note updates r.seen.
+func (r *Releaser) note(rows []Row, now time.Time) (round Round) {
+	seen := make(map[Row]time.Time, len(rows))
+	kept := 0
+	for _, row := range rows {
+		at, isKnown := r.seen[row]
+		if isKnown {
+			kept++
+		} else {
+			at = now
+		}
+		seen[row] = at
+	}
+	round.New = kept < len(rows)
+	round.Gone = kept < len(r.seen)
+	r.seen = seen
+	return round
+}
+
+// silent returns the instances whose report a row has awaited for r.Patience.
+func (r *Releaser) silent(f fleet, now time.Time) (silent fleet) {
+	var latest time.Time
+	for _, at := range r.seen {
+		if at.After(latest) && now.Sub(at) >= r.Patience {
+			latest = at
+		}
+	}
+	for i := range f {
+		if f[i].Running.Time().Before(latest) {
+			silent = append(silent, f[i])
+		}
+	}
+	return silent
+}
+
+// awaited returns an instance that may run the row's lane since before the row was visible, or nil.
+func (r *Releaser) awaited(row Row, f fleet) *intake.Report {
+	seen := r.seen[row]
+	for i := range f {
+		byReport := f[i].Running.Since(row.Lane)
+		byServer := r.server.since(f[i].Leases)
+		if byReport.Before(seen) && byServer.Before(seen) {
+			return &f[i]
+		}
+	}
+	return nil
+}
