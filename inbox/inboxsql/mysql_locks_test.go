@@ -215,3 +215,33 @@ func TestMySQLCancelDuringAMove(t *testing.T) {
 		r.must(gate.Rollback())
 	})
 }
+
+// The poll of another process locks a leased row for a moment. The claim waits for that, and keeps its lease.
+func TestMySQLClaimOfARowThatAPollHasLocked(t *testing.T) {
+	t.Parallel()
+	onMySQL(t, "", func(r *mysqlRig) {
+		ctx := r.Context()
+		claim := mysqlClaim("a")
+		b, _ := r.start("other")
+		r.must(b.Finish(ctx, 0, true, nil))
+		r.must(b.Park(ctx, -1, driver.Parked{Key: claim.Key, Fingerprint: claim.Fingerprint, State: driver.ParkedRetry, Message: &broker.Message{}}))
+		r.must(b.Commit(ctx))
+		leased, err := r.store.Lease(ctx, driver.LeaseRequest{Consumer: "billing", Limit: 1, For: time.Minute})
+		r.must(err)
+		claim.Parked = leased.Rows[0].Lease
+		claim.LongLease = true
+		r.store = newStoreAt(r, r.db, sql.LevelRepeatableRead)
+
+		poll := r.hold("select id from inbox_parked for update")
+		var claiming sync.WaitGroup
+		defer claiming.Wait()
+		claiming.Go(func() {
+			b, err := r.begin(time.Minute, claim)
+			if err != nil || !b.Entries()[0].Claimed() {
+				r.Errorf("the claim failed: %v", err)
+			}
+		})
+		r.awaitStatement("select i.id, i.token")
+		r.must(poll.Rollback())
+	})
+}

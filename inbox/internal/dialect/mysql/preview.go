@@ -114,7 +114,10 @@ func (t *tx) readPreview(ctx context.Context, cs []dialect.Claim) (*preview, err
 
 // parkedOf is dialect.Keys.Parked.
 func (p *preview) parkedOf(cs []dialect.Claim, own []int64) ([]dialect.Parked, error) {
-	if !slices.Equal(own, p.leased) { // A row whose lease is lost holds back the later ones of its lane.
+	// A row whose lease is lost holds back the later ones of its lane. own can have more rows, because the preview of a
+	// single claim does not read its lease.
+	isLost := func(id int64) bool { return !slices.Contains(own, id) }
+	if slices.ContainsFunc(p.leased, isLost) {
 		return nil, sqlstore.ErrRowsChanging
 	}
 	states := make([]dialect.Parked, len(cs))
