@@ -3,7 +3,6 @@ package main
 import (
 	"bytes"
 	"context"
-	"database/sql"
 	"errors"
 	"fmt"
 	"os"
@@ -19,6 +18,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/intake"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/keyfunc"
 )
@@ -304,17 +304,15 @@ func oldBesideLive(l *ledger, way string) {
 	}
 }
 
-// The wait for open transactions is in vain if they belong to something else. It ends after the consumer's timeout, and is not repeated.
+// For an instance of release 0.6.0, the wait for open transactions is in vain if they belong to something else. It ends after the consumer's timeout, and is not repeated.
 func TestDeliverBesideUnrelatedTransaction(t *testing.T) {
 	t.Parallel()
 	testenv.FullOnly(t)
 	l := newLedger(onPostgres(t))
 	l.start(l.queue.Source(), inbox.Config{HandlerTimeout: 2 * time.Second})
-	tx, err := l.db.BeginTx(t.Context(), new(sql.TxOptions))
-	noError(t, err)
-	defer func() { _ = tx.Rollback() }()
-	_, err = l.store.Claim(t.Context(), tx, "import", "nightly")
-	noError(t, err)
+	older := intake.Report{Source: intake.Source{Lanes: intake.NoLanes}, Longest: 2 * time.Second}
+	noError(t, l.store.SaveInstances(t.Context(), []driver.Instance{{Consumer: "billing", ID: "older", Intake: older.Encode()}}, false))
+	l.openClaim("import")
 	var messages []*broker.Message
 	for i := range 100 {
 		messages = append(messages, l.event(fmt.Sprint(i), "paid", i%ledgerOrders))

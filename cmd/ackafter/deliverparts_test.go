@@ -9,7 +9,6 @@ import (
 	"net/http"
 	"regexp"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -102,19 +101,17 @@ func TestDeliverWaitsForRunningPipeline(t *testing.T) {
 	})
 }
 
-func TestDeliverWithoutProcessPrivilege(t *testing.T) {
+// Only the server's list of transactions shows the handlers of release 0.6.0.
+func TestDeliverToOlderReleaseWithoutProcessPrivilege(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
-	l := newLedger(onMySQL(t))
+	l := newLedger(onMySQLWithoutProcess(t))
 	l.start(l.queue.Source(), inbox.Config{})
-	user := fmt.Sprintf("op_%x", rand.Uint64())
-	l.exec("create user "+user+" identified by 'x'", "grant all on * to "+user)
-	defer l.exec("drop user " + user)
-	_, server, _ := strings.Cut(l.url, "@")
+	l.addSilentInstance(intake.Report{Source: intake.Source{Lanes: intake.NoLanes}})
 	file := l.file(l.event("a", "paid", 0))
-	l.tryDelivery(file, "--database", user+":x@"+server).expect(t, exitFailure, "PROCESS", "--lanes none")
+	l.tryDelivery(file).expect(t, exitFailure, "0.6.0", "PROCESS", "--lanes none")
 	l.wantRows(0, "true", "inbox_parked")
-	l.deliver(file, "--database", user+":x@"+server, "--lanes", "none")
+	l.deliver(file, "--lanes", "none")
 	l.wantExact(1)
 }
 
