@@ -27,8 +27,9 @@ type cluster struct {
 	// permissions makes metadata request the topics' authorized operations too.
 	permissions bool
 
-	lock chan struct{} // a lock for conn that a context can interrupt
-	conn *wire.Conn
+	lock   chan struct{} // a lock for conn and failed that a context can interrupt
+	conn   *wire.Conn
+	failed string // the address that failed last
 
 	mu    sync.Mutex
 	known *wire.Metadata
@@ -121,44 +122,87 @@ func (c *cluster) exclusive(ctx context.Context, f func() error) error {
 
 // ask calls f with the last connection, or else with each reachable broker until f succeeds. It must be
 // called within exclusive.
+//
+// An address may lead to another cluster by now. Such a broker is used only if no other responds, because the
+// cluster may have been replaced.
 func (c *cluster) ask(ctx context.Context, f func(*wire.Conn) error) error {
 	if c.conn != nil {
 		err := f(c.conn)
 		if err == nil || ctx.Err() != nil {
 			return err
 		}
+		c.failed = c.conn.Address()
 		c.conn.Close()
 		c.conn = nil
 	}
 	var errs []error
+	var foreign string
 	for _, address := range c.candidates() {
-		conn, err := c.dialer.Connect(ctx, address)
-		if err == nil {
-			if err = f(conn); err == nil {
-				c.conn = conn
-				return nil
+		err := c.connect(ctx, address, func(conn *wire.Conn) error {
+			if err := c.checkIdentity(ctx, conn); err != nil {
+				return err
 			}
-			conn.Close()
-		}
-		if ctx.Err() != nil {
+			return f(conn)
+		})
+		if err == nil || ctx.Err() != nil {
 			return err
 		}
+		if errors.Is(err, errOtherCluster) {
+			foreign = address
+		}
 		errs = append(errs, err)
+	}
+	if foreign != "" {
+		return c.connect(ctx, foreign, f)
 	}
 	return fmt.Errorf("no broker can be used: %w", errors.Join(errs...))
 }
 
+// connect calls f with a new connection, and keeps that if f succeeds.
+func (c *cluster) connect(ctx context.Context, address string, f func(*wire.Conn) error) error {
+	conn, err := c.dialer.Connect(ctx, address)
+	if err == nil {
+		if err = f(conn); err == nil {
+			c.conn = conn
+			return nil
+		}
+		conn.Close()
+	}
+	c.failed = address
+	return err
+}
+
+var errOtherCluster = errors.New("the broker belongs to another cluster")
+
+// checkIdentity returns errOtherCluster unless conn leads to the cluster of the latest metadata, if there is any.
+func (c *cluster) checkIdentity(ctx context.Context, conn *wire.Conn) error {
+	known := c.latest()
+	if known == nil {
+		return nil
+	}
+	m, err := conn.Metadata(ctx, c.topics)
+	if err == nil && m.ClusterID != known.ClusterID {
+		return errOtherCluster
+	}
+	return err
+}
+
+// latest returns the cached metadata, or nil.
+func (c *cluster) latest() *wire.Metadata {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.known
+}
+
 // candidates returns the brokers to try: first the discovered ones, then the configured ones, each in
-// random order.
+// random order. The one that failed last comes last, because a frozen broker can use up a caller's whole deadline.
 func (c *cluster) candidates() []string {
 	var addresses []string
-	c.mu.Lock()
-	if c.known != nil {
-		for _, a := range c.known.Brokers {
+	if known := c.latest(); known != nil {
+		for _, a := range known.Brokers {
 			addresses = append(addresses, a)
 		}
 	}
-	c.mu.Unlock()
 	shuffle(addresses)
 	seeds := slices.Clone(c.seeds)
 	shuffle(seeds)
@@ -166,6 +210,9 @@ func (c *cluster) candidates() []string {
 		if !slices.Contains(addresses, s) {
 			addresses = append(addresses, s)
 		}
+	}
+	if i := slices.Index(addresses, c.failed); i >= 0 {
+		addresses = append(slices.Delete(addresses, i, i+1), c.failed)
 	}
 	return addresses
 }

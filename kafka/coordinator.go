@@ -82,15 +82,24 @@ func (c *coordinator) roundTrip(ctx context.Context, req protocol.Message, code 
 }
 
 func (c *coordinator) find(ctx context.Context) (*wire.Conn, error) {
+	address, err := c.address(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return c.cluster.dialer.Connect(ctx, address)
+}
+
+// address asks any broker where the coordinator is.
+func (c *coordinator) address(ctx context.Context) (string, error) {
 	res, err := c.cluster.request(ctx, &findcoordinator.Request{Key: c.group})
 	if err != nil {
-		return nil, fmt.Errorf("find the group's coordinator: %w", err)
+		return "", fmt.Errorf("find the group's coordinator: %w", err)
 	}
 	f := res.(*findcoordinator.Response)
 	if f.ErrorCode != 0 {
-		return nil, fmt.Errorf("find the group's coordinator: %w", kafkago.Error(f.ErrorCode))
+		return "", fmt.Errorf("find the group's coordinator: %w", kafkago.Error(f.ErrorCode))
 	}
-	return c.cluster.dialer.Connect(ctx, net.JoinHostPort(f.Host, strconv.Itoa(int(f.Port))))
+	return net.JoinHostPort(f.Host, strconv.Itoa(int(f.Port))), nil
 }
 
 // committedOffset is the group's stored offset for a partition.

@@ -15,6 +15,10 @@ import (
 	"github.com/ackafter/ackafter/internal/retry"
 )
 
+// anyBroker stands for the brokers in kafka-go's configuration, and is never dialed. kafka-go would ask only the first
+// configured broker that accepts a connection, even if that one is frozen or has left the cluster.
+const anyBroker = "any-broker.invalid:0"
+
 // group keeps the source in its consumer group. It joins, and serves one generation after another
 // until the source closes.
 type group struct {
@@ -32,16 +36,9 @@ type group struct {
 // separately.
 func (s *Source) joinGroup() (*group, error) {
 	last := &lastAssignment{}
-	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
-		nc, err := s.groupDialer.DialContext(ctx, network, address)
-		if err != nil {
-			return nil, err
-		}
-		return wire.GroupConn(nc), nil
-	}
 	members, err := kafkago.NewConsumerGroup(kafkago.ConsumerGroupConfig{
-		ID: s.name, Brokers: s.brokers, Topics: s.topics,
-		Dialer:            &kafkago.Dialer{ClientID: s.cfg.ClientID, DialFunc: dial, Timeout: s.cfg.DialTimeout},
+		ID: s.name, Brokers: []string{anyBroker}, Topics: s.topics,
+		Dialer:            &kafkago.Dialer{ClientID: s.cfg.ClientID, DialFunc: s.dialGroup},
 		GroupBalancers:    s.assigners(last),
 		HeartbeatInterval: s.cfg.HeartbeatInterval,
 		SessionTimeout:    s.cfg.SessionTimeout,
@@ -59,6 +56,20 @@ func (s *Source) joinGroup() (*group, error) {
 		backoff: retry.Backoff{Most: s.cfg.MaxBackoff},
 		flaps:   retry.Backoff{Most: s.cfg.MaxBackoff},
 	}, nil
+}
+
+// dialGroup opens a connection for kafka-go, whose context never ends. DialTimeout and RequestTimeout limit each step.
+func (s *Source) dialGroup(_ context.Context, network, address string) (_ net.Conn, err error) { //nolint:contextcheck // See above.
+	if address == anyBroker {
+		if address, err = s.coordinator.address(s.life.Running); err != nil {
+			return nil, err
+		}
+	}
+	nc, err := s.groupDialer.DialContext(s.life.Running, network, address)
+	if err != nil {
+		return nil, err
+	}
+	return wire.GroupConn(nc), nil
 }
 
 // run serves generations until ctx ends, which is when the source closes.

@@ -61,7 +61,7 @@ func Open(ctx context.Context, brokers []string, group string, topics []string, 
 
 func newSource(brokers []string, group string, topics []string, cfg *Config) *Source {
 	s := &Source{
-		brokers: brokers, name: group, topics: topics, cfg: cfg, log: cfg.Logger.With("group", group),
+		name: group, topics: topics, cfg: cfg, log: cfg.Logger.With("group", group),
 		dialer: wire.NewDialer(cfg.wire()), groupDialer: wire.NewDialer(cfg.wire()),
 		ids: consume.NewTopicIDs(), checkpoints: consume.Checkpoints{Group: group},
 	}

@@ -22,11 +22,10 @@ import (
 // has the header ackafter-created (RFC 3339, UTC), the source takes the time from that header and
 // removes it, except on a topic with LogAppendTime.
 type Source struct {
-	brokers []string
-	name    string // of the group
-	topics  []string
-	cfg     *Config
-	log     *slog.Logger
+	name   string // of the group
+	topics []string
+	cfg    *Config
+	log    *slog.Logger
 
 	dialer      *wire.Dialer // for everything but the membership
 	groupDialer *wire.Dialer

@@ -40,6 +40,8 @@ func (t *Topic) MayWrite() bool {
 
 // Metadata is what a broker knows about the cluster.
 type Metadata struct {
+	// ClusterID is empty if the broker does not say.
+	ClusterID string
 	// Brokers are the addresses of the brokers by their ids.
 	Brokers map[int32]string
 	Topics  map[string]Topic
@@ -108,8 +110,8 @@ func ReadMetadata(body []byte) (*Metadata, error) {
 		r.skipTags()
 		m.Brokers[id] = net.JoinHostPort(host, strconv.Itoa(int(port)))
 	}
-	r.compactString() // cluster id
-	r.int32()         // controller
+	m.ClusterID = r.compactString()
+	r.int32() // controller
 	for range r.compactLength() {
 		code := r.int16()
 		name := r.compactString()
@@ -143,7 +145,7 @@ func (c *Conn) oldMetadata(ctx context.Context, topics []string) (*Metadata, err
 	if err != nil {
 		return nil, err
 	}
-	m := &Metadata{Brokers: make(map[int32]string), Topics: make(map[string]Topic)}
+	m := &Metadata{ClusterID: res.(*metadata.Response).ClusterID, Brokers: make(map[int32]string), Topics: make(map[string]Topic)}
 	for _, b := range res.(*metadata.Response).Brokers {
 		m.Brokers[b.NodeID] = net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port)))
 	}
