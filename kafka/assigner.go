@@ -2,9 +2,11 @@ package kafka
 
 import (
 	"context"
+	"encoding/binary"
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 
 	kafkago "github.com/segmentio/kafka-go"
 
@@ -16,30 +18,54 @@ import (
 type assigner struct {
 	kafkago.GroupBalancer
 	source *Source
-	last   *lastAssignment
+	last   *joinCounts
 }
 
-// lastAssignment holds the partition counts of the last assignment that this member made as the leader.
-type lastAssignment struct {
+// joinCounts holds the partition counts that the last join was based on: those of this member's topics, or as the
+// leader, those of all members' topics.
+type joinCounts struct {
 	mu     sync.Mutex
-	counts map[string]int // partitions by topic; nil: it was not the leader
+	counts map[string]int // partitions by topic
 }
 
-// take returns the counts and clears them.
-func (s *lastAssignment) take() map[string]int {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	counts := s.counts
-	s.counts = nil
-	return counts
+func (j *joinCounts) set(counts map[string]int) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.counts = counts
+}
+
+func (j *joinCounts) get() map[string]int {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.counts
 }
 
 // assigners returns the strategies of the library, its preferred one first.
-func (s *Source) assigners(last *lastAssignment) []kafkago.GroupBalancer {
+func (s *Source) assigners(last *joinCounts) []kafkago.GroupBalancer {
 	return []kafkago.GroupBalancer{
 		assigner{kafkago.RangeGroupBalancer{}, s, last},
 		assigner{kafkago.RoundRobinGroupBalancer{}, s, last},
 	}
+}
+
+// UserData implements kafkago.GroupBalancer. It puts the partition counts into the subscription, where leaders ignore
+// them. The coordinator starts a rebalance for a follower only if its subscription has changed, and the leader
+// may not watch this member's topics.
+func (a assigner) UserData() ([]byte, error) {
+	ctx, cancel := context.WithTimeout(a.source.life.Open, a.source.cfg.SessionTimeout/3)
+	defer cancel()
+	m, err := a.source.cluster.metadata(ctx, time.Now())
+	if err != nil {
+		m = a.source.cluster.latest() // If it is outdated, the watcher makes the member join again.
+	}
+	counts := make(map[string]int)
+	var data []byte
+	for _, name := range a.source.topics {
+		counts[name] = len(m.Topics[name].Leaders)
+		data = binary.AppendVarint(data, int64(counts[name]))
+	}
+	a.last.set(counts)
+	return data, nil
 }
 
 // AssignGroups implements kafkago.GroupBalancer. Topics that do not exist get no
@@ -61,14 +87,20 @@ func (a assigner) AssignGroups(members []kafkago.GroupMember, partitions []kafka
 		// At worst kafka-go's list is incomplete, and the watcher detects that.
 		a.source.log.WarnContext(ctx, "kafka: looking up the partitions to assign failed", "error", err)
 	}
+	a.last.set(countPartitions(topics, partitions))
+	return a.GroupBalancer.AssignGroups(members, partitions)
+}
+
+// countPartitions has an entry for each of the topics.
+func countPartitions(topics []string, partitions []kafkago.Partition) map[string]int {
 	counts := make(map[string]int)
+	for _, name := range topics {
+		counts[name] = 0
+	}
 	for _, p := range partitions {
 		counts[p.Topic]++
 	}
-	a.last.mu.Lock()
-	a.last.counts = counts
-	a.last.mu.Unlock()
-	return a.GroupBalancer.AssignGroups(members, partitions)
+	return counts
 }
 
 // partitions returns all partitions of the topics that exist.

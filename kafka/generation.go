@@ -26,7 +26,7 @@ type generation struct {
 	commits        adapter.RetryLog // used by the committer's goroutine
 	fetchers       []*fetcher
 	partitionBytes int             // each partition's part of Config.BufferBytes
-	assignedCounts map[string]int  // partition counts that this member assigned as the leader; nil for other members
+	joinCounts     map[string]int  // see the type joinCounts
 	over           context.Context // ends when the coordinator has ended the generation
 	markOver       context.CancelFunc
 	rejoin         chan struct{} // closed when the partitions have changed
@@ -150,7 +150,7 @@ func (gen *generation) keepAlive(stop <-chan struct{}) {
 
 // work starts the fetchers and watches the topics until ctx ends.
 func (gen *generation) work(ctx context.Context) {
-	starts, partitions, err := gen.prepare(ctx)
+	starts, err := gen.prepare(ctx)
 	if err != nil {
 		return // ctx has ended, or the source has failed
 	}
@@ -166,11 +166,7 @@ func (gen *generation) work(ctx context.Context) {
 		wg.Go(func() { newLagMeter(gen).run(ctx) })
 	}
 	if gen.src.cfg.WatchInterval > 0 {
-		// A partition that was created since the assignment has no owner yet.
-		if gen.assignedCounts != nil {
-			partitions = gen.assignedCounts
-		}
-		w := &watcher{src: gen.src, gen: gen, partitions: partitions, unknown: make(map[string]int)}
+		w := &watcher{src: gen.src, gen: gen, partitions: gen.joinCounts, unknown: make(map[string]int)}
 		if w.run(ctx) {
 			close(gen.rejoin)
 		}

@@ -24,7 +24,7 @@ const anyBroker = "any-broker.invalid:0"
 type group struct {
 	src      *Source
 	members  *kafkago.ConsumerGroup
-	last     *lastAssignment
+	last     *joinCounts
 	member   string // of the last generation
 	retries  adapter.RetryLog
 	reported bool // OnReconnect was called for the current failures
@@ -35,7 +35,7 @@ type group struct {
 // joinGroup starts the membership. It uses groupDialer, so that its connections can be closed
 // separately.
 func (s *Source) joinGroup() (*group, error) {
-	last := &lastAssignment{}
+	last := &joinCounts{}
 	members, err := kafkago.NewConsumerGroup(kafkago.ConsumerGroupConfig{
 		ID: s.name, Brokers: []string{anyBroker}, Topics: s.topics,
 		Dialer:            &kafkago.Dialer{ClientID: s.cfg.ClientID, DialFunc: s.dialGroup},
@@ -108,7 +108,7 @@ func (g *group) run(ctx context.Context) {
 // serve runs one generation. kafka-go joins the group again when it returns.
 func (g *group) serve(ctx, revoked context.Context, joined *kafkago.Generation) {
 	gen := newGeneration(g.src, joined, assignment(joined))
-	gen.assignedCounts = g.last.take()
+	gen.joinCounts = g.last.get()
 	g.src.enter(gen)
 	began := time.Now()
 	gen.run(ctx, revoked)
@@ -141,7 +141,6 @@ func (g *group) handleJoinError(ctx context.Context, err error) {
 			"first release them with range as a second balancer, or use the source of package kafkafranz: %w", err)
 	}
 	g.reportError(ctx, err)
-	g.last.take() // Discard the assignment of the failed join.
 	if errors.Is(err, kafkago.InvalidSessionTimeout) {
 		g.src.life.Fail(fmt.Errorf("kafka: config: SessionTimeout = %v: the broker's group.min.session.timeout.ms and group.max.session.timeout.ms do not allow it: %w", g.src.cfg.SessionTimeout, err))
 	}

@@ -10,9 +10,8 @@ import (
 	"github.com/ackafter/ackafter/internal/retry"
 )
 
-// prepare returns where each partition starts, and the partition count of each topic. It retries
-// until ctx ends.
-func (gen *generation) prepare(ctx context.Context) ([]start, map[string]int, error) {
+// prepare returns where each partition starts. It retries until ctx ends.
+func (gen *generation) prepare(ctx context.Context) ([]start, error) {
 	tps := make([]topicPartition, len(gen.inflight.Partitions))
 	for i, p := range gen.inflight.Partitions {
 		tps[i] = p.TopicPartition
@@ -21,7 +20,7 @@ func (gen *generation) prepare(ctx context.Context) ([]start, map[string]int, er
 	retries := newRetryLog(gen.src.log, "read the group's offsets")
 	var foreign []time.Time // times of consecutive checks that found offsets of a deleted topic
 	for {
-		starts, partitions, err := gen.lookUp(ctx, tps)
+		starts, err := gen.lookUp(ctx, tps)
 		if err == nil && slices.ContainsFunc(starts, func(s start) bool { return s.foreign }) {
 			// A lagging broker may report an old topic id.
 			foreign = append(foreign, time.Now())
@@ -31,10 +30,10 @@ func (gen *generation) prepare(ctx context.Context) ([]start, map[string]int, er
 		}
 		if err == nil {
 			retries.Succeeded(ctx)
-			return starts, partitions, gen.resetForeign(ctx, tps, starts)
+			return starts, gen.resetForeign(ctx, tps, starts)
 		}
 		if ctx.Err() != nil {
-			return nil, nil, ctx.Err()
+			return nil, ctx.Err()
 		}
 		retries.Failed(ctx, err)
 		gen.src.setGroupError(err)
@@ -44,30 +43,28 @@ func (gen *generation) prepare(ctx context.Context) ([]start, map[string]int, er
 			}
 		}
 		if !wait.Sleep(ctx) {
-			return nil, nil, ctx.Err()
+			return nil, ctx.Err()
 		}
 	}
 }
 
-func (gen *generation) lookUp(ctx context.Context, tps []topicPartition) ([]start, map[string]int, error) {
+func (gen *generation) lookUp(ctx context.Context, tps []topicPartition) ([]start, error) {
 	m, err := gen.src.cluster.metadata(ctx, time.Now())
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
-	partitions := make(map[string]int)
 	for _, name := range gen.src.topics {
 		topic := m.Topics[name]
-		partitions[name] = len(topic.Leaders)
 		if topic.Err == nil && gen.src.ids.See(name, topic.ID) {
 			gen.recreated = append(gen.recreated, name)
 		}
 	}
 	if len(tps) == 0 {
-		return nil, partitions, nil
+		return nil, nil
 	}
 	committed, err := gen.src.coordinator.committed(ctx, tps)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	starts := make([]start, len(tps))
 	for i, tp := range tps {
@@ -82,7 +79,7 @@ func (gen *generation) lookUp(ctx context.Context, tps []topicPartition) ([]star
 			starts[i].foreign = slices.Contains(gen.recreated, tp.Topic)
 		}
 	}
-	return starts, partitions, nil
+	return starts, nil
 }
 
 // resetForeign reports the committed offsets that belong to a deleted topic of the same name.

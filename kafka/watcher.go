@@ -3,6 +3,8 @@ package kafka
 import (
 	"context"
 	"errors"
+	"maps"
+	"slices"
 	"time"
 
 	kafkago "github.com/segmentio/kafka-go"
@@ -18,7 +20,7 @@ const deletedChecks = 2
 type watcher struct {
 	src        *Source
 	gen        *generation
-	partitions map[string]int // when the generation began
+	partitions map[string]int // before the assignment; a partition that was created since has no owner
 	unknown    map[string]int // consecutive checks that missed each topic
 }
 
@@ -44,10 +46,37 @@ func (w *watcher) run(ctx context.Context) bool {
 				rejoin = true
 			}
 		}
-		if rejoin {
+		if rejoin || w.othersHaveGrown(ctx) {
 			return true
 		}
 	}
+}
+
+// othersHaveGrown reports whether a topic that only other members read has more partitions than this member has
+// assigned as the leader. Those members may run a client that leaves this check to the leader.
+func (w *watcher) othersHaveGrown(ctx context.Context) bool {
+	isOwn := func(name string) bool { return slices.Contains(w.src.topics, name) }
+	others := slices.DeleteFunc(slices.Collect(maps.Keys(w.partitions)), isOwn)
+	if len(others) == 0 {
+		return false
+	}
+	partitions, err := w.src.cluster.partitions(ctx, others)
+	if err != nil {
+		w.src.log.DebugContext(ctx, "kafka: reading topic metadata failed", "error", err)
+		return false
+	}
+	for name, n := range countPartitions(others, partitions) {
+		if n > w.partitions[name] {
+			w.logResize(ctx, name, n)
+			return true
+		}
+	}
+	return false
+}
+
+func (w *watcher) logResize(ctx context.Context, name string, partitions int) {
+	w.src.log.InfoContext(ctx, "kafka: the topic's partitions have changed; rejoining the group",
+		"topic", name, "before", w.partitions[name], "now", partitions)
 }
 
 // check compares a topic with its state at the start of the generation.
@@ -72,8 +101,7 @@ func (w *watcher) check(ctx context.Context, name string, topic wire.Topic) (rej
 		w.gen.restart(name)
 	}
 	if n := len(topic.Leaders); n != w.partitions[name] {
-		w.src.log.InfoContext(ctx, "kafka: the topic's partitions have changed; rejoining the group",
-			"topic", name, "before", w.partitions[name], "now", n)
+		w.logResize(ctx, name, n)
 		return true
 	}
 	return false

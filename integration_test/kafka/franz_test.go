@@ -26,7 +26,7 @@ func TestFranz(t *testing.T) {
 		TestGap, TestTopicCreatedAnew, TestTopicDeleted, TestDeletedTopicStaysDeleted, TestOffsetsOfOthersAreNoted,
 		TestTransactions, TestReadUncommitted, TestCompacted, TestSeveralTopics, TestReceiveArguments, TestKeeps,
 		TestLogIsCutBack, TestLogIsCutBackMeanwhile, TestCutKeepsEarlierUnackedRecords, TestCutBackWithoutTopicIDs,
-		TestNewPartitions, TestLeadersMove, TestRefusedSessionTimeout, TestLag,
+		TestNewPartitions, TestFollowersTopicGrows, TestLeaderWatchesOthersTopics, TestLeadersMove, TestRefusedSessionTimeout, TestLag,
 		onlyMovingPartitionsDrain, drainTimeoutLosesMovingPartitions, closeDuringAnotherDrain, evictionAtJoin,
 		backlogIsBounded, stuckPartitionStopsNoOther, patterns, staticMember, outageShowsInHealth, unreadableOffsetIsRetried,
 		deletedMatchHasNoRetention, joinDuringOpenStartsAtLatest,

@@ -34,6 +34,7 @@ type watchedTopic struct {
 type topicChange struct {
 	reset       kafka.ResetReason // empty: none
 	resized     bool
+	grown       bool // it had partitions before, and has more now
 	undescribed bool // no broker has described it yet, so its id is unknown
 }
 
@@ -112,6 +113,7 @@ func (c *catalog) update(name string, now topicInfo, grace time.Duration) topicC
 		return topicChange{undescribed: known.partitions == 0 && !known.deleted}
 	}
 	change := topicChange{resized: now.partitions != known.partitions}
+	change.grown = known.partitions > 0 && now.partitions > known.partitions
 	*known = watchedTopic{partitions: now.partitions}
 	if c.ids.See(name, now.id) {
 		delete(c.atOpen, name)

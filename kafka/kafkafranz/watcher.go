@@ -31,9 +31,8 @@ func (m *member) watch(ctx context.Context) {
 			again = time.After(retryDelay)
 		}
 		if periodic {
-			if m.src.patterns {
-				m.client.ForceMetadataRefresh() // By itself the client looks for new topics every five minutes.
-			}
+			// By itself the client needs five minutes to see new matches or, as the leader, that others' topics have grown.
+			m.client.ForceMetadataRefresh()
 			if err := m.checkTopics(ctx); err != nil {
 				m.src.log.DebugContext(ctx, "kafkafranz: reading topic metadata failed", "error", err)
 			}
@@ -75,6 +74,9 @@ func (m *member) checkTopics(ctx context.Context) error {
 			m.inflight.SetGone(name, true)
 			m.src.reportReset(ctx, kafka.ResetError{Topic: name, Partition: -1, Reason: change.reset, Offset: -1, End: -1})
 			m.retire()
+		case change.grown:
+			m.client.ForceMetadataRefresh()
+			m.client.ForceRebalance() // The group's leader may not watch this topic.
 		case change.resized:
 			m.client.ForceMetadataRefresh()
 		case change.undescribed:
