@@ -40,8 +40,14 @@ func (j *joinCounts) get() map[string]int {
 	return j.counts
 }
 
-// assigners returns the strategies of the library, its preferred one first.
+// assigners returns the strategies that this member offers, the preferred one first.
 func (s *Source) assigners(last *joinCounts) []kafkago.GroupBalancer {
+	if s.cfg.Assignment == AssignRoundRobin {
+		return []kafkago.GroupBalancer{
+			assigner{roundRobin{}, s, last},
+			assigner{kafkago.RangeGroupBalancer{}, s, last},
+		}
+	}
 	return []kafkago.GroupBalancer{
 		assigner{kafkago.RangeGroupBalancer{}, s, last},
 		assigner{kafkago.RoundRobinGroupBalancer{}, s, last},

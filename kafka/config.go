@@ -78,6 +78,10 @@ type Config struct {
 	// Lanes decides which records are handled in order. Default LaneByKey.
 	Lanes LaneBy
 
+	// Assignment decides how the group shares its partitions. Default AssignRange. Give all
+	// members the same value. While they differ, the group follows the majority.
+	Assignment Assignment
+
 	// Framing strips a schema registry's prefix from the values of all topics. Default
 	// FramingNone. The prefix becomes headers (HeaderSchemaID), placed before the record's
 	// own. A value with no prefix or a broken one is delivered unchanged, without these
@@ -210,6 +214,20 @@ const (
 	LaneByPartition
 )
 
+// Assignment decides how the members of a group share its partitions.
+type Assignment int
+
+// The assignments.
+const (
+	// AssignRange shares each topic by itself. Topics with equally many partitions have equal
+	// partition numbers in one process. Topics with fewer partitions than the group has members
+	// all go to the same members.
+	AssignRange Assignment = iota
+	// AssignRoundRobin shares the partitions of all topics together, so that small topics go to
+	// different members.
+	AssignRoundRobin
+)
+
 // GapPolicy decides what happens when Kafka has deleted unhandled records.
 type GapPolicy int
 
@@ -312,6 +330,8 @@ func (c *Config) validateChoices() error {
 		return pkg.ConfigError("Isolation", int(c.Isolation), "is not one of ReadCommitted, ReadUncommitted")
 	case c.Lanes < LaneByKey || c.Lanes > LaneByPartition:
 		return pkg.ConfigError("Lanes", int(c.Lanes), "is not one of LaneByKey, LaneByPartition")
+	case c.Assignment < AssignRange || c.Assignment > AssignRoundRobin:
+		return pkg.ConfigError("Assignment", int(c.Assignment), "is not one of AssignRange, AssignRoundRobin")
 	case c.Framing < FramingNone || c.Framing > FramingConfluentProtobuf:
 		return pkg.ConfigError("Framing", int(c.Framing), "is not one of FramingNone, FramingConfluent, FramingConfluentProtobuf")
 	case c.OnGap < GapContinue || c.OnGap > GapStop:

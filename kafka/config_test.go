@@ -21,7 +21,7 @@ func TestConfigDefaults(t *testing.T) {
 			d.CommitInterval != time.Second || d.CommitCount != 1000 || d.WatchInterval != 10*time.Second || d.LagInterval != 10*time.Second ||
 			d.MaxAhead != 10_000 || d.BufferBytes != 2<<20 || d.FetchBytes != 1<<20 || d.FetchWait != time.Second ||
 			d.Start != StartEarliest || d.Isolation != ReadCommitted || d.Lanes != LaneByKey || d.Framing != FramingNone || d.OnGap != GapContinue ||
-			d.OnReset != ResetStop || d.Dial == nil || d.Logger == nil {
+			d.OnReset != ResetStop || d.Assignment != AssignRange || d.Dial == nil || d.Logger == nil {
 			t.Errorf("%s: a default differs from its comment: %+v", name, d)
 		}
 	}
@@ -81,6 +81,8 @@ func TestConfigErrors(t *testing.T) {
 		{Config{Start: 2}, "Start = 2: is not one of StartEarliest, StartLatest"},
 		{Config{Isolation: -1}, "Isolation = -1: is not one of"},
 		{Config{Lanes: 9}, "Lanes = 9: is not one of"},
+		{Config{Assignment: -1}, "Assignment = -1: is not one of AssignRange, AssignRoundRobin"},
+		{Config{Assignment: 2}, "Assignment = 2: is not one of"},
 		{Config{Framing: -1}, "Framing = -1: is not one of FramingNone, FramingConfluent, FramingConfluentProtobuf"},
 		{Config{Framing: 3}, "Framing = 3: is not one of"},
 		{Config{OnGap: 9}, "OnGap = 9: is not one of"},
