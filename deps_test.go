@@ -32,7 +32,7 @@ var (
 	keyLayer    = []string{"broker", "keyfunc", "internal/jsontext", "internal/schemaheader"}
 	driverLayer = slices.Concat(keyLayer, []string{"inbox/driver", "inbox/internal/...", "internal/chans", "internal/retry", "internal/sqlstate", "internal/outsidewindow", "internal/connbudget", "internal/weakmap", "internal/sourceflow", "internal/process", "internal/purgeround", "internal/checkpoint/...", "internal/display", "internal/intake"})
 	storeLayer  = slices.Concat(driverLayer, []string{"internal/tableversion", "internal/migrate", "internal/ownership", "migrations"})
-	inboxLayer  = slices.Concat(driverLayer, []string{"inbox", "fingerprint", "internal/cause", "internal/aftercommit", "internal/unusedtx", "internal/nilptr", "internal/timestamp", "internal/findings", "internal/abilities", "internal/heartbeat", "internal/responses", "internal/workstate", "internal/survived", "internal/losses", "internal/eventlist"})
+	inboxLayer  = slices.Concat(driverLayer, []string{"inbox", "fingerprint", "internal/cause", "internal/aftercommit", "internal/unusedtx", "internal/nilptr", "internal/timestamp", "internal/findings", "internal/abilities", "internal/heartbeat", "internal/responses", "internal/workstate", "internal/survived", "internal/losses", "internal/eventlist", "internal/presence"})
 	adminLayer  = slices.Concat(inboxLayer, storeLayer, []string{"pipeline/..."})
 )
 

@@ -61,7 +61,8 @@ func (r *runner[Tx]) report(handlingCtx context.Context, store driver.InstanceRe
 func (r *runner[Tx]) describe(ctx context.Context) driver.Instance {
 	c := r.consumer
 	report := r.intakeReport()
-	source := heartbeat.Describe(intake.Ask(ctx, &report.Source), r.src)
+	asking := intake.AskPartitions(intake.Ask(ctx, &report.Source), &report.Partitions)
+	source := heartbeat.Describe(asking, r.src)
 	if survived.Ongoing(r.health.sourceErr()) {
 		source.Lag = -1 // It is from before the failure, or of only some partitions.
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/replaylog"
 	"github.com/ackafter/ackafter/inbox/internal/retrypoller"
 	"github.com/ackafter/ackafter/internal/intake"
+	"github.com/ackafter/ackafter/internal/presence"
 	"github.com/ackafter/ackafter/internal/retry"
 	"github.com/ackafter/ackafter/internal/sourceflow"
 )
@@ -62,7 +63,10 @@ func (c *Consumer[Tx]) Run(ctx context.Context, src broker.Source) (err error) {
 	r.guard = r.newCrashGuard()
 	defer r.guard.Close(ctx)
 
+	r.goroutines.Go(r.withdrawWithoutDatabase)
 	if err := r.waitForDatabase(); err != nil {
+		stopReceiving(nil)
+		r.goroutines.Wait()
 		r.closeSource()
 		return err
 	}
@@ -72,7 +76,7 @@ func (c *Consumer[Tx]) Run(ctx context.Context, src broker.Source) (err error) {
 	defer c.pollers.Delete(r.poller)
 	keeping, endKeeping := c.watch.Keep(receiveCtx)
 	defer endKeeping()
-	r.goroutines.Go(func() { r.receive(keeping) })
+	r.goroutines.Go(func() { r.receive(r.presence.Offer(keeping)) })
 	r.handlers.keep(c.cfg.Workers)
 	r.awaitFirstReport()
 	var workers sync.WaitGroup
@@ -143,6 +147,7 @@ type runner[Tx any] struct {
 	batchSize  *batchsize.Controller
 	keyWait    keyWaitPolicy
 	followers  sourceflow.Followers
+	presence   presence.Sources
 	blame      blameTracker
 	rejections rejections
 	health     *runHealth

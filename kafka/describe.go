@@ -30,8 +30,16 @@ func (s *Source) Describe(ctx context.Context) broker.Description {
 			d.Lag = max(d.Lag, 0) + p.Lag
 		}
 	}
+	own := make(map[string][]int32)
+	for _, p := range st.Partitions {
+		own[p.Topic] = append(own[p.Topic], p.Partition)
+	}
+	known := s.cluster.latest()
 	for _, topic := range s.topics {
 		d.Endpoints = append(d.Endpoints, "kafka:"+topic)
+		if st.Joined {
+			intake.TellPartitions(ctx, intake.Partitions{Group: s.name, Endpoint: "kafka:" + topic, Count: len(known.Topics[topic].Leaders), Own: own[topic]})
+		}
 	}
 	return d
 }

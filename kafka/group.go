@@ -20,10 +20,11 @@ import (
 const anyBroker = "any-broker.invalid:0"
 
 // group keeps the source in its consumer group. It joins, and serves one generation after another
-// until the source closes.
+// until the source closes or is withdrawn.
 type group struct {
 	src      *Source
 	members  *kafkago.ConsumerGroup
+	dialer   *wire.Dialer // its own, so that its connections can be closed separately
 	last     *joinCounts
 	member   string // of the last generation
 	retries  adapter.RetryLog
@@ -32,14 +33,18 @@ type group struct {
 	flaps    retry.Backoff // between generations that end at once
 }
 
-// joinGroup starts the membership. It uses groupDialer, so that its connections can be closed
-// separately.
+// joinGroup starts a membership.
 func (s *Source) joinGroup() (*group, error) {
-	last := &joinCounts{}
+	g := &group{
+		src: s, dialer: wire.NewDialer(s.cfg.wire()), last: &joinCounts{},
+		retries: newRetryLog(s.log, "join the group"),
+		backoff: retry.Backoff{Most: s.cfg.MaxBackoff},
+		flaps:   retry.Backoff{Most: s.cfg.MaxBackoff},
+	}
 	members, err := kafkago.NewConsumerGroup(kafkago.ConsumerGroupConfig{
 		ID: s.name, Brokers: []string{anyBroker}, Topics: s.topics,
-		Dialer:            &kafkago.Dialer{ClientID: s.cfg.ClientID, DialFunc: s.dialGroup},
-		GroupBalancers:    s.assigners(last),
+		Dialer:            &kafkago.Dialer{ClientID: s.cfg.ClientID, DialFunc: g.dial},
+		GroupBalancers:    s.assigners(g.last),
 		HeartbeatInterval: s.cfg.HeartbeatInterval,
 		SessionTimeout:    s.cfg.SessionTimeout,
 		RebalanceTimeout:  s.cfg.RebalanceTimeout,
@@ -48,31 +53,28 @@ func (s *Source) joinGroup() (*group, error) {
 		Timeout:           s.cfg.RequestTimeout,
 	})
 	if err != nil {
+		g.dialer.Close()
 		return nil, fmt.Errorf("kafka: join group %q: %w", s.name, err)
 	}
-	return &group{
-		src: s, members: members, last: last,
-		retries: newRetryLog(s.log, "join the group"),
-		backoff: retry.Backoff{Most: s.cfg.MaxBackoff},
-		flaps:   retry.Backoff{Most: s.cfg.MaxBackoff},
-	}, nil
+	g.members = members
+	return g, nil
 }
 
-// dialGroup opens a connection for kafka-go, whose context never ends. DialTimeout and RequestTimeout limit each step.
-func (s *Source) dialGroup(_ context.Context, network, address string) (_ net.Conn, err error) { //nolint:contextcheck // See above.
+// dial opens a connection for kafka-go, whose context never ends. DialTimeout and RequestTimeout limit each step.
+func (g *group) dial(_ context.Context, network, address string) (_ net.Conn, err error) { //nolint:contextcheck // See above.
 	if address == anyBroker {
-		if address, err = s.coordinator.address(s.life.Running); err != nil {
+		if address, err = g.src.coordinator.address(g.src.life.Running); err != nil {
 			return nil, err
 		}
 	}
-	nc, err := s.groupDialer.DialContext(s.life.Running, network, address)
+	nc, err := g.dialer.DialContext(g.src.life.Running, network, address)
 	if err != nil {
 		return nil, err
 	}
 	return wire.GroupConn(nc), nil
 }
 
-// run serves generations until ctx ends, which is when the source closes.
+// run serves generations until ctx ends, which is when the source closes or is withdrawn.
 func (g *group) run(ctx context.Context) {
 	for {
 		// After a failure, kafka-go tries again only when Next is called.
@@ -173,6 +175,7 @@ func (g *group) reportError(ctx context.Context, err error) {
 // close leaves the group. If hard ends first, it closes the connections and returns an error, because
 // the group may not know that the member has left.
 func (g *group) close(hard context.Context) error {
+	defer g.dialer.Close()
 	left := make(chan struct{})
 	go func() {
 		_ = g.members.Close() // never returns an error
@@ -183,7 +186,7 @@ func (g *group) close(hard context.Context) error {
 		return nil
 	case <-hard.Done():
 	}
-	g.src.groupDialer.Close()
+	g.dialer.Close()
 	<-left
 	return fmt.Errorf("leave the group: %w", context.Cause(hard))
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/ackafter/ackafter/internal/adapter"
 	"github.com/ackafter/ackafter/internal/kafka/consume"
 	"github.com/ackafter/ackafter/internal/kafka/wire"
+	"github.com/ackafter/ackafter/internal/presence"
 )
 
 // Open joins a consumer group and returns a Source for the topics.
@@ -52,19 +53,19 @@ func Open(ctx context.Context, brokers []string, group string, topics []string, 
 	if err != nil {
 		s.life.Abort()
 		s.dialer.Close()
-		s.groupDialer.Close()
 		return nil, err
 	}
-	s.running.Go(func() { s.members.run(s.life.Open) })
+	s.running.Go(func() { s.takePart(s.members) })
 	return s, nil
 }
 
 func newSource(brokers []string, group string, topics []string, cfg *Config) *Source {
 	s := &Source{
 		name: group, topics: topics, cfg: cfg, log: cfg.Logger.With("group", group),
-		dialer: wire.NewDialer(cfg.wire()), groupDialer: wire.NewDialer(cfg.wire()),
-		ids: consume.NewTopicIDs(), checkpoints: consume.Checkpoints{Group: group},
+		dialer: wire.NewDialer(cfg.wire()),
+		ids:    consume.NewTopicIDs(), checkpoints: consume.Checkpoints{Group: group},
 	}
+	s.presenceHandle = presence.NewHandle(&s.presence)
 	s.cluster = newCluster(s.dialer, brokers, topics)
 	s.coordinator = newCoordinator(s.cluster, group)
 	s.life = adapter.NewSourceLifecycle(pkg, s.log)

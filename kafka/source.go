@@ -11,6 +11,7 @@ import (
 	"github.com/ackafter/ackafter/internal/adapter"
 	"github.com/ackafter/ackafter/internal/kafka/consume"
 	"github.com/ackafter/ackafter/internal/kafka/wire"
+	"github.com/ackafter/ackafter/internal/presence"
 	"github.com/ackafter/ackafter/internal/retry"
 )
 
@@ -22,13 +23,13 @@ import (
 // has the header ackafter-created (RFC 3339, UTC), the source takes the time from that header and
 // removes it, except on a topic with LogAppendTime.
 type Source struct {
+	presenceHandle
 	name   string // of the group
 	topics []string
 	cfg    *Config
 	log    *slog.Logger
 
 	dialer      *wire.Dialer // for everything but the membership
-	groupDialer *wire.Dialer
 	cluster     *cluster
 	coordinator *coordinator
 	ids         *consume.TopicIDs
@@ -38,11 +39,12 @@ type Source struct {
 	throttle    retry.Throttle
 	staleLog    consume.StaleAckLog
 
-	life    *adapter.SourceLifecycle
-	running sync.WaitGroup
-	members *group
+	life     *adapter.SourceLifecycle
+	running  sync.WaitGroup
+	presence presence.Switch
 
 	mu        sync.Mutex
+	members   *group      // the latest membership
 	current   *generation // nil between generations
 	joined    bool        // the generation has read its offsets
 	groupErr  error       // why there is no generation
@@ -60,6 +62,7 @@ var _ broker.Source = (*Source)(nil)
 // below 1 is an error that is not final.
 func (s *Source) Receive(ctx context.Context, limit int) ([]*broker.Delivery, error) {
 	s.checkpoints.Connect(ctx)
+	s.presence.Register(ctx)
 	return s.life.Receive(ctx, limit, s.take)
 }
 
@@ -81,17 +84,19 @@ func (s *Source) take(limit int) ([]*broker.Delivery, time.Time) {
 // second Close returns nil.
 func (s *Source) Close(ctx context.Context) error {
 	return s.life.Close(ctx, s.cfg.CloseTimeout, func(grace context.Context, deadline time.Time) error {
-		leaveErr := s.members.close(grace)
+		s.mu.Lock()
+		members := s.members
+		s.mu.Unlock()
+		leaveErr := members.close(grace)
 		s.running.Wait()
 		s.life.Abort()
-		if leaveErr != nil && s.members.member != "" {
+		if leaveErr != nil && members.member != "" {
 			last, cancel := context.WithTimeout(ctx, time.Until(deadline)/2)
 			defer cancel()
-			if s.coordinator.leave(last, s.members.member) == nil {
+			if s.coordinator.leave(last, members.member) == nil {
 				leaveErr = nil
 			}
 		}
-		s.groupDialer.Close()
 		s.dialer.Close()
 
 		s.mu.Lock()

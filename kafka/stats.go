@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/presence"
 )
 
 // counters are a source's running totals.
@@ -115,6 +116,9 @@ func (s *Source) Health() error {
 	err := s.life.Err()
 	errs := []error{err}
 	switch {
+	case s.presence.Withdrawn():
+		errs = append(errs, fmt.Errorf("kafka: %w", presence.ErrWithdrawn))
+		commitErr = nil
 	case groupErr != nil:
 		errs = append(errs, fmt.Errorf("kafka: not in the group: %w", groupErr))
 	case !joined:

@@ -22,7 +22,8 @@ import (
 type ConsumerState struct {
 	// State is the worst that a live instance reports, and has lasted from Since. An operator's pause counts only once
 	// all of them obey it. Without a live instance it is Stopped, Down or Retired. It is empty if no instance reports,
-	// as for the Idempotency-Key middleware and for processes of older releases.
+	// as for the Idempotency-Key middleware and for processes of older releases. It is at least Lagging while a Kafka
+	// partition has no live instance that reports it.
 	State driver.WorkState
 	Since time.Time
 	// Reason and Error are those of driver.WorkStatus.
@@ -32,7 +33,7 @@ type ConsumerState struct {
 	// NotPaused names the live processes that have not confirmed an operator's pause.
 	NotPaused []string
 	// Lag counts the messages that wait at the brokers or in the instances. It is valid if LagKnown, which needs a
-	// figure for each queue and from each member of a group.
+	// figure for each queue and for each partition.
 	Lag      int64
 	LagKnown bool
 	// Running lists the oldest keys of the live instances, oldest first.
@@ -180,6 +181,11 @@ func (c *ConsumerState) derive(stats *ConsumerStats, lastBeat time.Time, pauses 
 		status = workstate.OfEnded(c.Reports, lastBeat)
 	case stats.Retired:
 		status.State = driver.Retired
+	}
+	if gaps := unreportedPartitions(live); gaps != "" {
+		c.Lag = 0
+		c.LagKnown = false
+		status = withUnreported(status, gaps, c.Reports)
 	}
 	for _, p := range pauses { // Older releases, and callers of Process, report their own pauses only there.
 		reported := p.Consumer == stats.Name && p.Worker != ""

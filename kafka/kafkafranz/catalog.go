@@ -78,6 +78,13 @@ func (c *catalog) names() []string {
 	return slices.Sorted(maps.Keys(c.watched))
 }
 
+// partitions returns the partition count of a watched topic, or 0 if it is unknown.
+func (c *catalog) partitions(name string) int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.watched[name].partitions
+}
+
 // existing is names without the deleted topics.
 func (c *catalog) existing() []string {
 	names := c.names()

@@ -33,7 +33,7 @@ type member struct {
 	commits  *commits
 	failures *failures
 
-	active      context.Context    // ends when the source closes or needs a new client
+	active      context.Context    // ends when the source closes, is withdrawn or needs a new client
 	retire      context.CancelFunc // ends active
 	abortClient context.CancelFunc
 	watchNow    chan struct{} // signals that the watcher has work
@@ -60,7 +60,7 @@ func newMember(s *Source) (*member, error) {
 		partitions: make(map[consume.TopicPartition]*partition),
 	}
 	m.owner.Store(new(string))
-	m.active, m.retire = context.WithCancel(s.life.Open)
+	m.active, m.retire = s.presence.WhilePresent(s.life.Open)
 	m.commits = newCommits(m)
 	options := consume.Options{MaxAhead: s.cfg.MaxAhead, CommitCount: s.cfg.CommitCount, PartitionLanes: s.cfg.Lanes == kafka.LaneByPartition}
 	m.inflight = consume.NewInflight(options, s.life.Wake, m.commits.Kick, s.reportStaleAck)

@@ -17,6 +17,7 @@ import (
 
 	"github.com/ackafter/ackafter/internal/adapter"
 	"github.com/ackafter/ackafter/internal/kafka/consume"
+	"github.com/ackafter/ackafter/internal/presence"
 	"github.com/ackafter/ackafter/kafka"
 )
 
@@ -73,6 +74,7 @@ func Open(ctx context.Context, brokers []string, group string, topics []string, 
 		done:     make(chan error, 1),
 	}
 	s.checkpoints.Group = group
+	s.presenceHandle = presence.NewHandle(&s.presence)
 	s.life = adapter.NewSourceLifecycle(pkg, s.log)
 	m, err := newMember(s)
 	if err != nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/internal/adapter"
 	"github.com/ackafter/ackafter/internal/kafka/consume"
+	"github.com/ackafter/ackafter/internal/presence"
 	"github.com/ackafter/ackafter/internal/retry"
 	"github.com/ackafter/ackafter/kafka"
 )
@@ -21,6 +22,7 @@ import (
 // Create it with Open. Only one goroutine at a time may call Receive; all other methods may be called
 // concurrently.
 type Source struct {
+	presenceHandle
 	settings
 	group  string
 	topics []string
@@ -34,6 +36,7 @@ type Source struct {
 	catalog *catalog
 
 	checkpoints consume.Checkpoints
+	presence    presence.Switch
 
 	incident adapter.LastIncident // the last gap or reset
 	throttle retry.Throttle
@@ -42,6 +45,9 @@ type Source struct {
 	mu     sync.Mutex
 	totals kafka.Stats // only its counters
 }
+
+// presenceHandle gives the embedded field an unexported name.
+type presenceHandle = presence.Handle
 
 var _ broker.Source = (*Source)(nil)
 
@@ -52,6 +58,7 @@ var _ broker.Source = (*Source)(nil)
 // refuses the session timeout. These errors are final. A limit below 1 is an error that is not final.
 func (s *Source) Receive(ctx context.Context, limit int) ([]*broker.Delivery, error) {
 	s.checkpoints.Connect(ctx)
+	s.presence.Register(ctx)
 	return s.life.Receive(ctx, limit, s.take)
 }
 
@@ -69,12 +76,19 @@ func (s *Source) Close(ctx context.Context) error {
 	return s.life.Close(ctx, s.cfg.CloseTimeout, func(context.Context, time.Time) error { return <-s.done })
 }
 
-// run runs one member after another until the source closes.
+// run runs one member after another until the source closes. There is none while the consumer has withdrawn the source.
 func (s *Source) run(m *member) error {
 	for {
 		err := m.run()
 		if s.life.Closed() || s.life.Err() != nil {
 			return err
+		}
+		if s.presence.Withdrawn() {
+			s.log.Warn("kafkafranz: the database cannot be used; the source has left the group so that other processes get the partitions")
+			if !s.presence.AwaitReturn(s.life.Open) {
+				return err
+			}
+			s.log.Info("kafkafranz: the database can be used; joining the group again")
 		}
 		if m, err = newMember(s); err != nil {
 			s.life.Fail(fmt.Errorf("kafkafranz: replace the client: %w", err))

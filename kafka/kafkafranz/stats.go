@@ -10,6 +10,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/internal/intake"
 	"github.com/ackafter/ackafter/internal/kafka/consume"
+	"github.com/ackafter/ackafter/internal/presence"
 	"github.com/ackafter/ackafter/kafka"
 )
 
@@ -56,9 +57,12 @@ func (s *Source) Health() error {
 	st := s.Stats()
 	final := s.life.Err()
 	errs := []error{final}
-	if err := m.failures.first(groupSubject); err != nil {
+	switch err := m.failures.first(groupSubject); {
+	case s.presence.Withdrawn():
+		errs = append(errs, fmt.Errorf("kafkafranz: %w", presence.ErrWithdrawn))
+	case err != nil:
 		errs = append(errs, fmt.Errorf("kafkafranz: not in the group: %w", err))
-	} else if !st.Joined {
+	case !st.Joined:
 		errs = append(errs, errors.New("kafkafranz: joining the group"))
 	}
 	if err := m.commits.failure.Load(); err != nil && m.inflight.HasUncommitted() {
@@ -93,8 +97,15 @@ func (s *Source) Describe(ctx context.Context) broker.Description {
 			d.Lag = max(d.Lag, 0) + p.Lag
 		}
 	}
+	own := make(map[string][]int32)
+	for _, p := range st.Partitions {
+		own[p.Topic] = append(own[p.Topic], p.Partition)
+	}
 	for _, topic := range s.catalog.names() {
 		d.Endpoints = append(d.Endpoints, "kafka:"+topic)
+		if st.Joined {
+			intake.TellPartitions(ctx, intake.Partitions{Group: s.group, Endpoint: "kafka:" + topic, Count: s.catalog.partitions(topic), Own: own[topic]})
+		}
 	}
 	return d
 }

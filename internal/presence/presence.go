@@ -1,0 +1,130 @@
+// Package presence lets the loop withdraw a source from its consumer group while the process cannot use its database,
+// so that other processes get the partitions.
+//
+// The loop finds the source by type assertion, which also works before the first Receive and through a wrapper that
+// embeds the source. Behind any other wrapper, the source registers through the context of Receive.
+package presence
+
+import (
+	"context"
+	"slices"
+	"sync"
+)
+
+// ErrWithdrawn is what the Health of a withdrawn source lists.
+var ErrWithdrawn error = withdrawnError{}
+
+type withdrawnError struct{}
+
+func (withdrawnError) Error() string {
+	return "it has left the group until the database can be used"
+}
+
+// Survived tells package survived that the broker has not failed.
+func (withdrawnError) Survived() {}
+
+// Switch says whether a source should be in its group. In the zero value it should. Its methods may be called concurrently.
+type Switch struct {
+	mu       sync.Mutex
+	returned chan struct{}      // nil unless the source is withdrawn; closed when that ends
+	leave    context.CancelFunc // ends the last context of WhilePresent
+}
+
+// WhilePresent returns a context that also ends when the source is withdrawn. A source uses one at a time.
+func (s *Switch) WhilePresent(ctx context.Context) (context.Context, context.CancelFunc) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	ctx, s.leave = context.WithCancel(ctx)
+	if s.returned != nil {
+		s.leave()
+	}
+	return ctx, s.leave
+}
+
+// AwaitReturn waits while the source is withdrawn. It returns false if ctx has ended.
+func (s *Switch) AwaitReturn(ctx context.Context) bool {
+	s.mu.Lock()
+	returned := s.returned
+	s.mu.Unlock()
+	if returned != nil {
+		select {
+		case <-returned:
+		case <-ctx.Done():
+		}
+	}
+	return ctx.Err() == nil
+}
+
+// Withdrawn reports whether the source should stay out of its group.
+func (s *Switch) Withdrawn() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.returned != nil
+}
+
+func (s *Switch) set(withdrawn bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch {
+	case withdrawn && s.returned == nil:
+		s.returned = make(chan struct{})
+		if s.leave != nil {
+			s.leave()
+		}
+	case !withdrawn && s.returned != nil:
+		close(s.returned)
+		s.returned = nil
+	}
+}
+
+// Handle is embedded in a source, so that Sources finds its Switch. It adds no exported name to the source.
+type Handle struct{ to *Switch }
+
+// NewHandle returns the Handle of s.
+func NewHandle(s *Switch) Handle { return Handle{s} }
+
+func (h Handle) presenceSwitch() *Switch { return h.to }
+
+// Sources holds the switches of one Run's source. The zero value is ready. Its methods may be called concurrently.
+type Sources struct {
+	mu       sync.Mutex
+	switches []*Switch
+}
+
+type contextKey struct{}
+
+// Find adds the Switch of source, if that has one.
+func (s *Sources) Find(source any) {
+	if h, ok := source.(interface{ presenceSwitch() *Switch }); ok && h.presenceSwitch() != nil {
+		s.add(h.presenceSwitch())
+	}
+}
+
+// Offer returns the context for the source's Receive.
+func (s *Sources) Offer(ctx context.Context) context.Context {
+	return context.WithValue(ctx, contextKey{}, s)
+}
+
+// Register adds s to the Run that calls Receive with ctx, if any.
+func (s *Switch) Register(ctx context.Context) {
+	if sources, ok := ctx.Value(contextKey{}).(*Sources); ok {
+		sources.add(s)
+	}
+}
+
+func (s *Sources) add(one *Switch) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !slices.Contains(s.switches, one) {
+		s.switches = append(s.switches, one)
+	}
+}
+
+// SetWithdrawn withdraws the sources, or lets them return. It does not wait for them.
+func (s *Sources) SetWithdrawn(withdrawn bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, one := range s.switches {
+		one.set(withdrawn)
+	}
+}
