@@ -61,8 +61,11 @@ func (r *runner[Tx]) report(handlingCtx context.Context, store driver.InstanceRe
 func (r *runner[Tx]) describe(ctx context.Context) driver.Instance {
 	c := r.consumer
 	report := r.intakeReport()
-	asking := intake.AskPartitions(intake.Ask(ctx, &report.Source), &report.Partitions)
-	source := heartbeat.Describe(asking, r.src)
+	var partitions []intake.Partitions
+	source := heartbeat.Describe(intake.AskPartitions(intake.Ask(ctx, &report.Source), &partitions), r.src)
+	if len(partitions) > 0 {
+		report.Partitions = &partitions
+	}
 	if survived.Ongoing(r.health.sourceErr()) {
 		source.Lag = -1 // It is from before the failure, or of only some partitions.
 	}

@@ -24,10 +24,11 @@ func unreportedPartitions(live []*driver.Instance) string {
 	unlisted := map[string]bool{}
 	for _, i := range live {
 		report, _ := intake.Decode(i.Intake)
-		if len(report.Partitions) == 0 {
+		if report.Partitions == nil {
 			unlisted[i.Group] = true
+			continue
 		}
-		for _, p := range report.Partitions {
+		for _, p := range *report.Partitions {
 			topic := groupTopic{p.Group, p.Endpoint}
 			counts[topic] = max(counts[topic], p.Count)
 			reported[topic] = append(reported[topic], p.Own...)

@@ -24,8 +24,9 @@ type Report struct {
 	Running *Running `json:"running,omitempty"`
 	// Process is the result of process.ID.
 	Process string `json:"process,omitempty"`
-	// Partitions is empty for a release before 0.7.0, and for an instance that is not in a consumer group.
-	Partitions []Partitions `json:"partitions,omitempty"`
+	// Partitions is nil for a release before 0.7.0, and for an instance that is not in a consumer group. A pointer
+	// keeps Report comparable.
+	Partitions *[]Partitions `json:"partitions,omitempty"`
 }
 
 // Source is the part of a Report that an adapter knows.
