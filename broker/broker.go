@@ -56,6 +56,10 @@ type Message struct {
 	// Kafka partition, or a group of an SQS FIFO queue. A Key takes precedence. Sources leave it empty.
 	Lane string
 
+	// Unordered is for publishers. It says that no other message has this Lane, so a message without a Key may
+	// take another Kafka partition while its own fails. An outbox's relay sets it. Sources leave it false.
+	Unordered bool
+
 	// RetainFromNow is for publishers. It asks that the broker keeps the message for its whole retention,
 	// however old Time is. Only Kafka needs it; see its Publisher.Publish. Sources leave it false.
 	RetainFromNow bool

@@ -3,6 +3,7 @@ package kafka
 import (
 	"encoding/binary"
 	"fmt"
+	"slices"
 	"time"
 
 	kafkago "github.com/segmentio/kafka-go"
@@ -61,19 +62,17 @@ func recordBytes(r *kafkago.Message) int {
 	return n
 }
 
-// split returns the batches of each partition, in order. records are those of messages.
-func (c *PublisherConfig) split(messages []*broker.Message, records []kafkago.Message, partitions int) map[int32][]*batch {
+// split returns the batches of each partition, in order. records are those of messages. Messages that need no
+// particular partition avoid the failing ones.
+func (c *PublisherConfig) split(messages []*broker.Message, records []kafkago.Message, partitions int, failing ...int) map[int32][]*batch {
 	ids := make([]int, partitions)
 	for id := range ids {
 		ids[id] = id
 	}
+	working := slices.DeleteFunc(slices.Clone(ids), func(id int) bool { return slices.Contains(failing, id) })
 	batches := make(map[int32][]*batch)
 	for i, m := range messages {
-		key := m.Key
-		if len(key) == 0 && m.Lane != "" {
-			key = []byte(m.Lane)
-		}
-		id := int32(c.Partitioner.Balance(kafkago.Message{Key: key}, ids...)) //nolint:gosec // Kafka's ids have 32 bits.
+		id := int32(c.choosePartition(m, ids, working)) //nolint:gosec // Kafka's ids have 32 bits.
 		list := batches[id]
 		size := recordBytes(&records[i])
 		if n := len(list); n == 0 || len(list[n-1].records) == maxBatchRecords || list[n-1].bytes+size > c.MaxMessageBytes {
@@ -86,4 +85,26 @@ func (c *PublisherConfig) split(messages []*broker.Message, records []kafkago.Me
 		b.bytes = b.bytes + size
 	}
 	return batches
+}
+
+// choosePartition returns the partition of m. working is the sorted part of all that does not fail.
+func (c *PublisherConfig) choosePartition(m *broker.Message, all, working []int) int {
+	key := m.Key
+	if len(key) == 0 && m.Lane != "" {
+		key = []byte(m.Lane)
+	}
+	id := c.Partitioner.Balance(kafkago.Message{Key: key}, all...)
+	mayMove := key == nil || (m.Unordered && len(m.Key) == 0)
+	if !mayMove || len(working) == 0 || len(working) == len(all) {
+		return id
+	}
+	if _, works := slices.BinarySearch(working, id); works {
+		return id
+	}
+	// Without a key, kafka-go's partitioners choose from the list. A user's may insist on its partition.
+	other := c.Partitioner.Balance(kafkago.Message{}, working...)
+	if _, works := slices.BinarySearch(working, other); works {
+		return other
+	}
+	return id
 }

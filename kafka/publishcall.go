@@ -15,6 +15,10 @@ import (
 	"github.com/ackafter/ackafter/internal/kafka/wire"
 )
 
+// avoidFor is how long messages that may take any partition avoid one after a failed write. A partition can have a
+// leader and still fail, if that broker is frozen or too few replicas are in sync.
+const avoidFor = 30 * time.Second
+
 // publishCall is the state of one call of Publish.
 type publishCall struct {
 	pub      *Publisher
@@ -31,7 +35,7 @@ func (c *publishCall) attempt(ctx context.Context, a adapter.Attempt) {
 		return
 	}
 	if c.batches == nil {
-		c.batches = c.pub.cfg.split(c.messages, c.records, len(m.Topics[c.pub.topic].Leaders))
+		c.batches = c.pub.cfg.split(c.messages, c.records, len(m.Topics[c.pub.topic].Leaders), c.pub.failingPartitions(m)...)
 	}
 	var writing sync.WaitGroup
 	for partition, batches := range c.batches {
@@ -46,6 +50,7 @@ type partitionWriter struct {
 	partition int32
 	combiner  adapter.Combiner[kafkago.Message]
 	failed    atomic.Pointer[recentFailure]
+	failedAt  atomic.Pointer[time.Time] // of the last write; nil if that has succeeded
 }
 
 // recentFailure is a cached failure. A relay's attempts get it at once, for as long as the failed
@@ -75,6 +80,24 @@ func (p *Publisher) writer(partition int32) *partitionWriter {
 		p.writers.byPartition[partition] = w
 	}
 	return p.writers.byPartition[partition]
+}
+
+// failingPartitions returns the partitions that have no leader, or whose last write has failed within avoidFor.
+func (p *Publisher) failingPartitions(m *wire.Metadata) (ids []int) {
+	p.writers.mu.Lock()
+	defer p.writers.mu.Unlock()
+	for id, leader := range m.Topics[p.topic].Leaders {
+		_, hasLeader := m.Brokers[leader]
+		if w := p.writers.byPartition[id]; !hasLeader || (w != nil && w.failedRecently()) {
+			ids = append(ids, int(id))
+		}
+	}
+	return ids
+}
+
+func (w *partitionWriter) failedRecently() bool {
+	at := w.failedAt.Load()
+	return at != nil && time.Since(*at) < avoidFor
 }
 
 // writeAll writes the remaining batches in order, and stops at the first failure.
@@ -124,9 +147,13 @@ func (w *partitionWriter) write(ctx context.Context, records []kafkago.Message) 
 		return conn.Produce(ctx, p.topic, w.partition, kafkago.Compression(p.cfg.Compression), records) //nolint:gosec // validated
 	})
 	if err == nil {
+		w.failedAt.Store(nil)
 		return adapter.Result{Status: adapter.Confirmed}
 	}
 	result := p.failure(ctx, err)
+	if partitionFails := !result.Final && result.Status != adapter.Throttled && !errors.Is(err, context.Canceled); partitionFails {
+		w.failedAt.Store(new(time.Now()))
+	}
 	switch {
 	case written && mayBeStored(err):
 		result.Status = adapter.Unsure

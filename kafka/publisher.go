@@ -23,7 +23,7 @@ const metadataAge = 5 * time.Second
 // It waits for all in-sync replicas. A message with a key goes to the partition that the
 // Java client would choose (murmur2), or see PublisherConfig.Partitioner. Messages with a nil or
 // empty key share a partition if they have the same Lane. A message with a nil key and no Lane
-// goes to any partition. Delivery is at least once, so readers must tolerate duplicates.
+// goes to any partition, and like one with Unordered it avoids those that fail. Delivery is at least once, so readers must tolerate duplicates.
 //
 // It has at most 16 connections per broker. Calls that arrive during a request to their partition share
 // the next one. kafka-go's Writer is not used, because it keeps sending after its caller has given up.

@@ -100,19 +100,29 @@ func (m *Message) record(id string, from cause.Cause, trace broker.Headers) driv
 	if !slices.ContainsFunc(headers, named("traceparent")) {
 		headers = append(headers, trace...)
 	}
-	lane := sha256.Sum256([]byte(cmp.Or(m.Lane, string(m.Key), id)))
 	return driver.OutboxRecord{
-		OutboxEntry: driver.OutboxEntry{Lane: int64(binary.BigEndian.Uint64(lane[:]) >> 1)},
+		OutboxEntry: driver.OutboxEntry{Lane: hashLane(cmp.Or(m.Lane, string(m.Key), ownLane(id)))},
 		Key:         driver.Key{Tenant: cmp.Or(m.Tenant, from.Tenant), Consumer: from.Consumer, MessageKey: from.MessageKey},
 		Destination: m.Destination,
 		Message:     broker.Message{ID: id, Key: m.Key, Headers: headers, Body: m.Body},
 	}
 }
 
+// ownLane names the lane of a message without Key and Lane. It differs from the id, which other messages may use as their
+// Lane. Releases before 0.7.0 used the id, so their rows do not count as unordered.
+func ownLane(id string) string { return "\x00unordered:" + id }
+
+// hashLane returns the stored form of a lane.
+func hashLane(name string) int64 {
+	sum := sha256.Sum256([]byte(name))
+	return int64(binary.BigEndian.Uint64(sum[:]) >> 1)
+}
+
 // outgoing returns the message to publish for a stored row.
 func outgoing(row *driver.OutboxRecord, cfg *Config) *broker.Message {
 	m := row.Message
 	m.DeduplicationID = m.ID
+	m.Unordered = row.Lane == hashLane(ownLane(m.ID))
 	m.Headers = append(make(broker.Headers, 0, 2+len(m.Headers)), broker.Header{Name: HeaderID, Value: []byte(m.ID)})
 	if row.MessageKey != "" && !cfg.OmitCause {
 		m.Headers = append(m.Headers, broker.Header{Name: HeaderCause, Value: []byte(row.MessageKey)})

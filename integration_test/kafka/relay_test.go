@@ -2,10 +2,13 @@ package kafka_test
 
 import (
 	"context"
+	"crypto/sha256"
 	"database/sql"
+	"encoding/binary"
 	"fmt"
 	"log/slog"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -172,6 +175,41 @@ func TestRelayPassesAPartitionWithoutReplicas(t *testing.T) {
 			t.Errorf("key %s has the records %q", key, bodies)
 		}
 	}
+}
+
+// Messages without a key or a lane avoid a partition that fails. A lane keeps its partition, even if it is named
+// after the id of its message.
+func TestRelayMovesUnorderedMessages(t *testing.T) {
+	t.Parallel()
+	const messages = 100
+	r := newRelayRig(t, time.Minute)
+	commit := func(message func(name string) outbox.Message) {
+		tx, err := r.db.BeginTx(t.Context(), nil)
+		r.check(err)
+		for i := range messages {
+			r.check(r.box.Add(t.Context(), tx, message(strconv.Itoa(i))))
+		}
+		r.check(tx.Commit())
+	}
+	r.cluster.Fault(lacksReplicas(0, 1, 2, 3))
+	commit(func(string) outbox.Message { return outbox.Message{Destination: "orders"} })
+	r.start(runRelay)
+	r.awaitBacklog(0)
+
+	commit(func(name string) outbox.Message { return outbox.Message{Destination: "orders", ID: name, Lane: name} })
+	r.awaitBacklog(lanesInPartitions(messages, 0, 1, 2, 3))
+}
+
+// lanesInPartitions counts the lanes "0", "1", ... that the relay sends to the given partitions.
+func lanesInPartitions(lanes int, partitions ...int) (n int64) {
+	for i := range lanes {
+		sum := sha256.Sum256([]byte(strconv.Itoa(i)))
+		key := strconv.FormatUint(binary.BigEndian.Uint64(sum[:])>>1, 16)
+		if slices.Contains(partitions, kafkago.Murmur2Balancer{}.Balance(kafkago.Message{Key: []byte(key)}, 0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11)) {
+			n++
+		}
+	}
+	return n
 }
 
 func TestRelayWaitsForASlowBroker(t *testing.T) {
