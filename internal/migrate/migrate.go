@@ -24,8 +24,10 @@ import (
 )
 
 const (
-	lockPoll       = 100 * time.Millisecond
-	defaultTimeout = 10 * time.Minute
+	// serverBusyDelay lets other sessions work unhindered between two waits of a migration for a table.
+	serverBusyDelay = time.Second
+	lockPoll        = 100 * time.Millisecond
+	defaultTimeout  = 10 * time.Minute
 )
 
 // errLocked is retried until the context ends.
@@ -47,6 +49,8 @@ type Dialect interface {
 	begin(ctx context.Context, c Conn, exclusive bool) error
 	// busy reports whether a transaction failed for a lock other than errLocked, and should be repeated.
 	busy(err error) bool
+	// busyDelay is the pause before that.
+	busyDelay() time.Duration
 	// versionCounts returns queries that are run in order. If one counts zero, the database has no version.
 	versionCounts() []string
 	// transactional is false if begin changes the session, so that the connection must not be used again.
@@ -173,20 +177,25 @@ func (d Database) CountRows(ctx context.Context, version, limit int) (keys, park
 // transact runs do in a transaction, with the lock if exclusive is set. It polls for the lock,
 // because a waiting statement would hold up "create index concurrently".
 func (d Database) transact(ctx context.Context, exclusive bool, do func(Conn) error) error {
-	for waited := false; ; {
+	var obstacle error // what the last attempt has waited for
+	for {
 		err := d.tryTransact(ctx, exclusive, do)
-		locked := errors.Is(err, errLocked)
-		waited = waited || locked
+		delay := lockPoll
 		switch {
 		case err == nil:
 			return nil
-		case ctx.Err() != nil && waited:
-			return fmt.Errorf("%w: %w", errLocked, ctx.Err())
-		case !locked && !d.Dialect.busy(err):
+		case ctx.Err() != nil && obstacle != nil:
+			return fmt.Errorf("%w: %w", obstacle, ctx.Err())
+		case errors.Is(err, errLocked):
+			obstacle = err
+		case d.Dialect.busy(err):
+			obstacle = fmt.Errorf("another session, such as a backup, has locked a table: %w", err)
+			delay = d.Dialect.busyDelay()
+		default:
 			return err
 		}
-		if !retry.Sleep(ctx, lockPoll) {
-			return fmt.Errorf("%w: %w", err, ctx.Err())
+		if !retry.Sleep(ctx, delay) {
+			return fmt.Errorf("%w: %w", obstacle, ctx.Err())
 		}
 	}
 }

@@ -3,6 +3,7 @@ package migrate
 import (
 	"context"
 	"io/fs"
+	"time"
 
 	"github.com/ackafter/ackafter/internal/sqlstate"
 	"github.com/ackafter/ackafter/migrations"
@@ -33,6 +34,8 @@ func (MySQL) transactional() bool { return false }
 func (MySQL) busy(err error) bool {
 	return sqlstate.Equivalent(err) == sqlstate.LockNotAvailable
 }
+
+func (MySQL) busyDelay() time.Duration { return serverBusyDelay }
 
 // versionCounts allows for a migration that was cut off before its last statement.
 func (MySQL) versionCounts() []string {

@@ -5,12 +5,19 @@ import (
 	"fmt"
 	"io/fs"
 	"strings"
+	"time"
 
+	"github.com/ackafter/ackafter/internal/sqlstate"
 	"github.com/ackafter/ackafter/migrations"
 )
 
 // Lock is the PostgreSQL advisory lock of all migrations in a database.
 const Lock int64 = 0x61636b6166746572 // "ackafter"
+
+// limitLockWait limits the wait of DDL for a table that a backup or a long transaction uses, because all other
+// statements on that table wait behind it. It outlasts the default deadlock_timeout, after which PostgreSQL cancels
+// an autovacuum that is in the way.
+const limitLockWait = "set local lock_timeout = '1500ms'"
 
 // Postgres is the Dialect of PostgreSQL.
 type Postgres struct {
@@ -25,6 +32,9 @@ func (d Postgres) begin(ctx context.Context, c Conn, exclusive bool) error {
 	begin := "begin isolation level read committed"
 	if d.Schema != "" {
 		begin += "; set local search_path to " + d.quotedSchema()
+	}
+	if exclusive {
+		begin += "; " + limitLockWait
 	}
 	if err := c.Exec(ctx, begin); err != nil || !exclusive {
 		return err
@@ -58,7 +68,11 @@ func (d Postgres) createSchema(ctx context.Context, c Conn) error {
 	return nil
 }
 
-func (Postgres) busy(error) bool { return false }
+func (Postgres) busy(err error) bool {
+	return sqlstate.Equivalent(err) == sqlstate.LockNotAvailable
+}
+
+func (Postgres) busyDelay() time.Duration { return serverBusyDelay }
 
 // versionCounts avoids to_regclass, which could answer from a cache that is older than the lock.
 func (Postgres) versionCounts() []string {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"io/fs"
 	"strings"
+	"time"
 
 	"github.com/ackafter/ackafter/migrations"
 )
@@ -37,3 +38,5 @@ func (SQLite) gooseColumns() string {
 	return "id integer primary key autoincrement, version_id integer not null, " +
 		"is_applied integer not null, tstamp timestamp default (datetime('now'))"
 }
+
+func (SQLite) busyDelay() time.Duration { return lockPoll }
