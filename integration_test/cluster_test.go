@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	kafkago "github.com/segmentio/kafka-go"
 
+	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/integration_test/kafkasource"
@@ -80,6 +81,64 @@ func TestBrokerFaults(t *testing.T) { //nolint:paralleltest // It measures times
 		})
 	}
 	f.stop()
+}
+
+// Each broker in turn is stopped, killed and frozen. While it is away, each group gets a new member in place of an
+// old one, and consuming goes on.
+func TestEachBrokerFails(t *testing.T) { //nolint:paralleltest // It measures times, and the machine is small.
+	testenv.FullOnly(t)
+	f := newFaults(t)
+	for _, fault := range []struct {
+		name string
+		hit  func(testing.TB, ...int)
+	}{{"frozen", f.cluster.Freeze}, {"killed", f.cluster.Kill}, {"stopped", f.cluster.Stop}} {
+		for id := 1; id <= 3; id++ {
+			f.inject(fmt.Sprintf("broker %d is %s", id, fault.name), func(t *testing.T) {
+				defer f.restart(t, id)
+				fault.hit(t, id)
+				f.resumed(t, time.Now())
+				for _, g := range f.groups {
+					f.replaceOldest(t, g)
+				}
+				f.resumed(t, time.Now())
+			})
+		}
+	}
+	f.stop()
+}
+
+// Each of a topic's three partitions has a single copy, and one broker is killed.
+func TestUnorderedMessagesAvoidAnOfflinePartition(t *testing.T) { //nolint:paralleltest // It breaks the cluster.
+	cluster := servers.Kafka3(t)
+	topic := newCopiedTopic(t, cluster.Brokers, 3, 1)
+	cluster.Kill(t, 1)
+	eventually(t, time.Minute, "a partition is offline", func() bool {
+		m, err := topic.metadata(topic.name)
+		return err == nil && slices.ContainsFunc(m.Topics[0].Partitions, func(p kafkago.Partition) bool { return p.Error != nil })
+	})
+	publisher := orFatal(kafka.OpenPublisher(t.Context(), cluster.Brokers, topic.name, nil))(t)
+	defer publisher.Close(t.Context())
+	var messages []*broker.Message
+	for i := range 60 {
+		messages = append(messages, &broker.Message{Lane: fmt.Sprint(i), Unordered: true, FromOutbox: true})
+	}
+	if err := publisher.Publish(t.Context(), messages...); err != nil {
+		t.Error(err)
+	}
+}
+
+// replaceOldest stops a member and starts a new one, and waits until that has partitions.
+func (f *faults) replaceOldest(t *testing.T, g *faultGroup) {
+	t.Helper()
+	if err := g.members[0](); err != nil {
+		t.Errorf("%s: Run = %v", g.kind, err)
+	}
+	g.members = g.members[1:]
+	g.sources = g.sources[1:]
+	began := time.Now()
+	f.member(g)
+	eventually(t, time.Minute, g.name+": the new member has partitions", func() bool { return len(g.sources[1].Stats().Partitions) > 0 })
+	t.Logf("%s: a new member has partitions %v after its start", g.kind, time.Since(began).Round(10*time.Millisecond))
 }
 
 // faults is a cluster under load.

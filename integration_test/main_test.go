@@ -19,6 +19,7 @@ var children = map[string]func(context.Context) error{
 	"ledger":      ledgerChild,
 	"deadcopies":  deadcopiesChild,
 	"idle":        idleChild,
+	"kafkafleet":  kafkaFleetChild,
 	"k1":          k1Child,
 	"fatal":       fatalChild,
 	"killpoint":   killpointChild,

@@ -76,7 +76,13 @@ func (c *Cluster) Kill(t testing.TB, ids ...int) {
 	c.run(t, "kill-node", ids...)
 }
 
-// Start starts brokers and waits until they serve. It skips brokers that are
+// Freeze stops brokers by SIGSTOP. They accept connections and never respond.
+func (c *Cluster) Freeze(t testing.TB, ids ...int) {
+	t.Helper()
+	c.run(t, "freeze-node", ids...)
+}
+
+// Start starts or thaws brokers and waits until they serve. It skips brokers that are
 // already running.
 func (c *Cluster) Start(t testing.TB, ids ...int) {
 	t.Helper()
