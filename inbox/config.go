@@ -157,6 +157,9 @@ type Config struct {
 	// limit and stall the others. Up to 20 parked messages are held in addition. If handlers are
 	// fast or many, further parked messages take up to half of the free room. Default: 2 x Workers x
 	// BatchSize, which keeps batches full, but at least 1000. Negative means no limit.
+	//
+	// If it is zero and processes compete for the messages, as on SQS and RabbitMQ, Run takes only
+	// about a second of work, and at least two messages for each worker. A value turns that off.
 	MaxInFlight int
 
 	// MaxInFlightBytes limits the total broker.Message.Size of those deliveries. One receive

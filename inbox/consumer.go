@@ -35,6 +35,7 @@ type Consumer[Tx any] struct {
 	key     keyfunc.Func
 	handler BulkHandler[Tx]
 	bulk    bool
+	mayPace bool // Config.MaxInFlight is unset
 	cfg     *Config
 	// keyChange labels the rows that are written with Config.PreviousKey.
 	keyChange keychange.ID
@@ -130,7 +131,7 @@ func newConsumer[Tx any](store Store[Tx], name string, key keyfunc.Func, run Bul
 	}
 	consumer := &Consumer[Tx]{
 		store: store, can: can, copier: copier, name: name, key: key, handler: run, bulk: bulk, cfg: c,
-		lookupSize: lookupSize, askedWorkers: askedWorkers, preparing: make(chan struct{}, 1),
+		lookupSize: lookupSize, askedWorkers: askedWorkers, mayPace: cfg == nil || cfg.MaxInFlight == 0, preparing: make(chan struct{}, 1),
 	}
 	consumer.keyChange = keychange.To(key.Definition())
 	consumer.listReceiver = eventlist.NewReceiver(consumer.receiveList)

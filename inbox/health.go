@@ -118,10 +118,12 @@ type Health struct {
 	OutsideWindow []string
 
 	// InFlight and InFlightBytes count the deliveries that are queued, running or between two
-	// attempts. OldestInFlight is when the oldest of them was received, or zero.
+	// attempts. OldestInFlight is when the oldest of them was received, or zero. InFlightBytes
+	// includes the messages that a RabbitMQ source has prefetched.
 	InFlight       int
 	InFlightBytes  int64
 	OldestInFlight time.Time
+	overfullBuffer bool // those exceed Config.MaxInFlightBytes
 
 	// Handlers lists the running handlers of Run and Process, oldest first.
 	Handlers []RunningHandler
@@ -290,6 +292,9 @@ func (h Health) Warnings() []string {
 	}
 	if n := len(h.BlockedLanes); n > 0 {
 		all = append(all, fmt.Sprintf("%d lanes are blocked by a failed message; the oldest has reached %s", n, h.BlockedLanes[0].Limit))
+	}
+	if h.overfullBuffer {
+		all = append(all, "the prefetched messages exceed MaxInFlightBytes: lower rabbitmq.Config.Prefetch")
 	}
 	if h.NoValidKey {
 		all = append(all, "no message has had a valid key: all became dead letters")

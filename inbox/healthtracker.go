@@ -12,6 +12,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/lanes"
 	"github.com/ackafter/ackafter/internal/outsidewindow"
+	"github.com/ackafter/ackafter/internal/sourceflow"
 	"github.com/ackafter/ackafter/internal/timestamp"
 	"github.com/ackafter/ackafter/internal/workstate"
 )
@@ -43,6 +44,8 @@ type runHealth struct {
 	stopping context.Context
 	queue    *lanes.Queue[*task]
 	source   broker.Source
+	receiver *sourceflow.Receiver
+	maxBytes int64         // Config.MaxInFlightBytes
 	lends    time.Duration // see broker.Lender; 0: unknown
 
 	otherGroup  atomic.Pointer[string] // see Health.OtherGroup
@@ -248,7 +251,12 @@ func (r *runHealth) notePurge(behind bool) {
 func (r *runHealth) fill(h *Health) {
 	items, bytes := r.queue.Held()
 	h.InFlight += items
-	h.InFlightBytes += bytes
+	buffered := r.receiver.BufferedBytes()
+	h.InFlightBytes += bytes + buffered
+	// A source that adapts passes the limit by less, and only briefly.
+	if exceedsLimit := r.maxBytes > 0 && buffered > 0 && bytes+buffered > r.maxBytes*3/2; exceedsLimit {
+		h.overfullBuffer = true
+	}
 	if since, ok := r.queue.Oldest(); ok {
 		h.OldestInFlight = timestamp.Earliest(h.OldestInFlight, since)
 	}

@@ -24,7 +24,7 @@ const longOutage = 30 * time.Second
 // receive moves deliveries from the source into the queue until Run stops. A pause ends the Receive in
 // progress, so that the source stops fetching.
 func (r *runner[Tx]) receive(receiveCtx context.Context) {
-	following := r.followers.Start(receiveCtx, r.src)
+	following := r.followers.Start(r.health.receiver.With(receiveCtx), r.src)
 	defer r.followers.Set(broker.FlowStopping)
 	for r.waitToReceive() {
 		ctx, cancel := r.consumer.gate.UntilPause(following)
@@ -145,6 +145,9 @@ func (r *runner[Tx]) enqueue(deliveries []*broker.Delivery) {
 				slog.String("key", r.consumer.key.Definition()), slog.Int("messages", manyInvalidKeys), slog.Any("error", t.key.err))
 		}
 		incoming = append(incoming, lanes.Incoming[*task]{Lane: d.Lane, Value: t, Size: d.Message.Size()})
+	}
+	if filtered := len(deliveries) - len(incoming); filtered > 0 {
+		r.queue.Skipped(filtered)
 	}
 	r.queue.PutAll(incoming)
 	r.watchRecalls(deliveries)

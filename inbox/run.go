@@ -53,7 +53,7 @@ func (c *Consumer[Tx]) Run(ctx context.Context, src broker.Source) (err error) {
 	r.keyWait.limit = c.cfg.LockTimeout
 	r.log = c.cfg.Logger.With(slog.String("consumer", c.name))
 	r.queue = c.newQueue()
-	r.health = &runHealth{stopping: receiveCtx, queue: r.queue, source: src}
+	r.health = &runHealth{stopping: receiveCtx, queue: r.queue, source: src, receiver: r.newReceiver(), maxBytes: c.cfg.MaxInFlightBytes}
 	if lender, ok := src.(broker.Lender); ok {
 		r.health.lends = lender.Lends()
 	}

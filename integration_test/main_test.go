@@ -21,6 +21,7 @@ var children = map[string]func(context.Context) error{
 	"idle":        idleChild,
 	"k1":          k1Child,
 	"fatal":       fatalChild,
+	"queuefleet":  queueFleetChild,
 	"killpoint":   killpointChild,
 	"outboxchain": outboxChainChild,
 	"payments":    paymentsChild,

@@ -33,14 +33,15 @@ type channel struct {
 	sender   sync.WaitGroup
 	pumps    sync.WaitGroup
 
-	tag      string // of the consumer; empty if there is none
-	consumer int    // number of consumers so far
-	prefetch int    // of the consumer
-	began    time.Time
-	unsent   int // acks that the sender failed to send
-	sent     burst
+	tag       string // of the consumer; empty if there is none
+	consumer  int    // number of consumers so far
+	prefetch  int    // of the consumer
+	began     time.Time
+	unsent    int // acks that the sender failed to send
+	sent      burst
+	pacedAcks int64 // the number of acks at the last call of followPace
 
-	announced   bool        // OnConsuming has been called
+	announced   int         // the prefetch count that OnConsuming has got; 0: none
 	prefetching atomic.Bool // there is a consumer, and it is not one for a single message
 	arrived     atomic.Bool // the consumer for a single message has got it
 }

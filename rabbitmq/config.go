@@ -76,6 +76,11 @@ type Config struct {
 	// message. It should cover the consumer's Workers times BatchSize. A low value spreads a
 	// queue more evenly over processes. Default 200. A value outside 1 to 65535 is an error.
 	//
+	// If it is zero and inbox.Config.MaxInFlight is too, the count adapts to about a second of
+	// work, from two messages for each worker up to 200, and within MaxInFlightBytes. It stays at
+	// 200 with Lanes, a Stream, a single active consumer or an auto-delete queue, and if Open
+	// cannot rule those out because it has neither Declare nor the configure permission.
+	//
 	// If messages wait for half of AckTimeout, the source lowers the prefetch count to what
 	// the handlers finish in an eighth of it, and raises it again when they are faster. It
 	// does not with Lanes, where that would break the order.

@@ -174,14 +174,14 @@ func (c *channel) adjustConsumer(now time.Time) (replace bool, err error) {
 	}
 	c.src.setPaused(d.idle)
 	// A new consumer gets a whole window besides the messages of earlier ones.
-	windowIsFull := !d.single && held.others > window
+	windowIsFull := !d.single && (held.others > window || !c.src.window.pace.fits(held.others))
 	if c.tag != "" || !d.waits || buffered || windowIsFull {
 		return false, nil
 	}
 	if err := c.consume(c.src.life.Running, d.single); err != nil {
 		return false, err
 	}
-	if !d.single && (c.consumer > 1 || !c.announced) {
+	if !d.single && (c.consumer > 1 || c.announced != c.prefetch) {
 		c.consuming()
 	}
 	return false, nil

@@ -22,7 +22,7 @@ var (
 	ErrNoQueue = errors.New("queue does not exist")
 
 	// ErrNoExchange: the exchange does not exist.
-	ErrNoExchange = adapter.Rejection("exchange does not exist")
+	ErrNoExchange = adapter.NoDestination(adapter.Rejection("exchange does not exist"))
 
 	// ErrNotAMQP: the server does not speak AMQP 0.9.1, or it and the URL disagree about TLS.
 	ErrNotAMQP = errors.New("not an AMQP 0.9.1 server")
@@ -114,14 +114,14 @@ func explain(err error, at step) error {
 	switch refusal.Code {
 	case amqp.NotFound:
 		switch {
-		case strings.Contains(refusal.Reason, "down or inaccessible"):
-			return err // The queue's node will come back.
 		case strings.Contains(refusal.Reason, "no exchange") && at >= stepExchange:
 			return with(ErrNoExchange, "create it, or let PublisherConfig.ExchangeType do it")
 		case strings.Contains(refusal.Reason, "no exchange"):
 			return with(ErrNoExchange, "create it, or let Config.Declare do it")
+		case strings.HasPrefix(refusal.Reason, "NOT_FOUND - no queue"):
+			return with(ErrNoQueue, "create it, or let Config.Declare do it")
 		}
-		return with(ErrNoQueue, "create it, or let Config.Declare do it")
+		return err // The queue exists, but its node or its process is down, stopping or slow.
 	case amqp.AccessRefused:
 		switch {
 		case at == stepLogin:

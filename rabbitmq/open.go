@@ -26,8 +26,8 @@ import (
 // Open takes no message from a queue. So with a backlog or with Config.Lanes, ErrLocked for another
 // client's exclusive consumer comes from Receive instead.
 //
-// Without Config.Declare, Open logs a warning if the queue is auto-delete. That check needs the configure
-// permission and a second connection, for at most Config.RequestTimeout. Its failure is not an error.
+// Without Config.Declare, Open logs a warning if the queue is auto-delete, and finds out whether the
+// prefetch count may adapt; see Config.Prefetch. Those checks need the configure permission and a second connection, for at most Config.RequestTimeout. Its failure is not an error.
 //
 // ctx applies only to Open. The caller must close the source.
 func Open(ctx context.Context, urls []string, queue string, cfg *Config) (*Source, error) {
@@ -38,11 +38,13 @@ func Open(ctx context.Context, urls []string, queue string, cfg *Config) (*Sourc
 	if err := validateName("queue", queue); err != nil {
 		return nil, fmt.Errorf("rabbitmq: open: %w", err)
 	}
+	wantsPace := cfg == nil || cfg.Prefetch == 0 && cfg.Lanes == LaneNone && cfg.Stream == nil
 	cfg = cfg.withDefaults()
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
 	s := newSource(addresses, queue, cfg)
+	s.wantsPace = wantsPace
 	if w := cfg.Declare.warning(); w != "" {
 		s.log.WarnContext(ctx, "rabbitmq: the queue that is to be declared can lose messages", "reason", w)
 	}
@@ -52,7 +54,7 @@ func Open(ctx context.Context, urls []string, queue string, cfg *Config) (*Sourc
 		return nil, err
 	}
 	s.running.Go(func() { s.supervise(l) }) //nolint:contextcheck // The source outlives ctx.
-	s.warnIfAutoDelete(ctx, l.conn.host)
+	s.mayPace.Store(s.inspectQueue(ctx, l.conn.host))
 	return s, nil
 }
 
@@ -69,6 +71,7 @@ func newSource(addresses []address, queue string, cfg *Config) *Source {
 	if cfg.Stream != nil {
 		s.offsets = newProgress()
 	}
+	s.buffer.Bytes = s.bufferedBytes
 	s.counts.Store(cfg.Declare != nil && cfg.Declare.Type == QueueQuorum)
 	s.life = adapter.NewSourceLifecycle(pkg, s.log)
 	return s

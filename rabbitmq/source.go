@@ -29,6 +29,9 @@ type Source struct {
 	window     *window
 	offsets    *progress   // of a stream; nil for a queue
 	counts     atomic.Bool // the broker counts deliveries
+	wantsPace  bool        // Config.Prefetch is unset, and the order does not matter
+	mayPace    atomic.Bool // see inspectQueue
+	buffer     sourceflow.Buffer
 	asking     atomic.Bool // see askForReady
 
 	life       *adapter.SourceLifecycle
@@ -66,6 +69,10 @@ var _ broker.Source = (*Source)(nil)
 // s. These errors are final. A limit below 1 is an error that is not final.
 func (s *Source) Receive(ctx context.Context, limit int) ([]*broker.Delivery, error) {
 	sourceflow.Register(ctx, s)
+	sourceflow.RegisterBuffer(ctx, &s.buffer)
+	if s.mayPace.Load() {
+		s.window.pace.begin(ctx)
+	}
 	s.beginReceive()
 	defer s.endReceive()
 	return s.life.Receive(ctx, limit, s.take)
@@ -83,7 +90,7 @@ func (s *Source) take(limit int) ([]*broker.Delivery, time.Time) {
 	deliveries, due := c.inflight.take(limit)
 	if len(deliveries) == 0 {
 		s.waits.Store(true)
-		if !c.prefetching.Load() {
+		if !c.prefetching.Load() || s.window.pace.grow(time.Now()) {
 			adapter.Notify(s.wanted)
 		}
 	}
@@ -157,7 +164,7 @@ func (s *Source) setFlushError(err error) {
 
 // consuming reports that the channel has a new consumer.
 func (c *channel) consuming() {
-	c.announced = true
+	c.announced = c.prefetch
 	event := ConsumingEvent{Epoch: c.id, Host: c.conn.host, Prefetch: c.prefetch}
 	c.src.log.Info("rabbitmq: consuming", "epoch", c.id, "host", event.Host, "prefetch", c.prefetch)
 	adapter.Emit(c.src.cfg.Hooks, OnConsuming.OnConsuming, event)

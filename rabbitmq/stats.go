@@ -26,8 +26,8 @@ type Stats struct {
 	// Blocked is the broker's reason for blocking this connection, or empty. RabbitMQ notifies only
 	// connections that publish, which a source's does not.
 	Blocked string
-	// Prefetch is the current prefetch count. It is below Config.Prefetch after messages were
-	// requeued because of their age, until the handlers are faster.
+	// Prefetch is the current prefetch count. It is below Config.Prefetch while it adapts to slow
+	// handlers, and after messages were requeued because of their age.
 	Prefetch int
 	Waiting  int           // messages that are buffered and not yet delivered
 	InFlight int           // deliveries in progress
@@ -42,7 +42,7 @@ type Stats struct {
 	Lost        int64 // deliveries that were not settled when their channel ended
 	Unsent      int64 // acks that could not be sent before their channel ended
 	Recalled    int64 // deliveries that were recalled because of their age
-	Returned    int64 // messages that were requeued because of their age
+	Returned    int64 // messages that were requeued because of their age, or for other processes
 	Pauses      int64 // times that the source stopped consuming because Receive was not called
 	AckTimeouts int64 // times that the broker closed the channel because of its consumer_timeout
 	Starved     int64 // times that Receive waited while the whole prefetch was in progress

@@ -33,19 +33,38 @@ func (s *Source) establish(ctx context.Context, l link) (link, error) {
 		l.conn.kill()
 		l.conn = nil
 	}
+	var err error
 	if l.conn == nil {
-		conn, err := s.dialer.connect(ctx)
-		if err != nil {
+		if l.conn, err = s.dialer.connect(ctx); err != nil {
 			return link{}, err
 		}
-		l.conn = conn
 	}
-	c, err := s.openChannel(ctx, l.conn)
-	if err != nil {
+	if l.channel, err = s.openChannel(ctx, l.conn); !isFinal(err) {
 		return l, err
 	}
-	l.channel = c
-	return l, nil
+	if other, found := s.findElsewhere(ctx, l.conn.host); found {
+		l.conn.kill()
+		return other, nil
+	}
+	return l, err
+}
+
+// findElsewhere tries the other addresses after a refusal, because a retired one may now lead to another broker.
+func (s *Source) findElsewhere(ctx context.Context, refusing string) (l link, found bool) {
+	for _, a := range shuffled(s.dialer.addresses) {
+		if a.host == refusing {
+			continue
+		}
+		conn, err := s.dialer.connectTo(ctx, a)
+		if err != nil {
+			continue
+		}
+		if c, err := s.openChannel(ctx, conn); err == nil {
+			return link{conn, c}, true
+		}
+		conn.kill()
+	}
+	return link{}, false
 }
 
 // supervise keeps the source consuming until it closes or fails. l is the link that Open
@@ -140,6 +159,11 @@ func (c *channel) run() error {
 		defer t.Stop()
 		tick = t.C
 	}
+	// The channel of Open exists before the queue is inspected.
+	var paceTick <-chan time.Time
+	if c.src.wantsPace {
+		paceTick = time.Tick(paceEvery)
+	}
 	for {
 		var err error
 		replace := false
@@ -159,6 +183,10 @@ func (c *channel) run() error {
 			replace, err = c.adjustConsumer(time.Now())
 		case now := <-adjust.C:
 			replace, err = c.adjustConsumer(now)
+		case now := <-paceTick:
+			if err = c.followPace(now); err == nil {
+				replace, err = c.adjustConsumer(now)
+			}
 		case now := <-tick:
 			if replace, err = c.adjustConsumer(now); err == nil && !replace {
 				replace, err = c.checkAges(now)

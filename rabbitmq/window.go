@@ -13,6 +13,8 @@ type window struct {
 	most   int
 	target time.Duration // from a message's arrival to its ack; 0: the window never changes
 
+	pace pace // can lower it further
+
 	mu    sync.Mutex
 	now   int
 	late  []time.Time // the last acks that missed the target, at most as many as most
@@ -22,13 +24,13 @@ type window struct {
 // newWindow sets the target to a quarter of the age at which a message is requeued. That leaves room for doubling
 // the window, after which the process briefly holds both the old window and the new one.
 func newWindow(cfg *Config) *window {
-	return &window{most: cfg.Prefetch, now: cfg.Prefetch, target: ageLimit(cfg) / 4}
+	return &window{most: cfg.Prefetch, now: cfg.Prefetch, pace: pace{most: cfg.Prefetch}, target: ageLimit(cfg) / 4}
 }
 
 func (w *window) size() int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.now
+	return min(w.now, w.pace.limit())
 }
 
 // acked records the ack of a message.

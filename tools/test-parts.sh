@@ -21,6 +21,8 @@ set_part() {
 
   integration_test/swarm | inbox/internal/histories) part=swarm ;;
 
+  queuefleet*:*) part=fleets ;;
+
   *kill*:* | fatal_*:* | outage*:* | frozen_*:* | blackhole_*:* | disconnected_*:* | sqsnetwork_*:*) part=faults ;;
   cluster_*:* | publisher_*:* | unclean_*:* | storm_*:* | soak_*:*) part=faults ;;
 
@@ -41,7 +43,7 @@ services_of() {
   stores) echo "$common $mysql pg18" ;;
   brokers) echo "$common $queues $mysql kafkasecure" ;;
   faults) echo "$common $queues kafka3" ;;
-  chaos) echo "$common $queues" ;;
+  chaos | fleets) echo "$common $queues" ;;
   ledgers | failovers) echo "$common" ;;
   swarm) echo "pg15 pgbouncer mariadb mysql84" ;;
   shop) echo "$common $queues mysql84" ;;

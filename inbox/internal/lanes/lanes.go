@@ -46,11 +46,13 @@ type Queue[T any] struct {
 	working  map[string]int // Takes that are not finished, by group
 	waiting  int            // items in ready lanes
 	held     int
+	taken    int // items that workers have
 	bytes    int64
 	first    *Item[T] // of all items, in the order in which they were put
 	last     *Item[T]
 	largest  int64 // of the items seen lately
 	closed   bool
+	pace     pace
 }
 
 type lane[T any] struct {
@@ -165,7 +167,7 @@ func (q *Queue[T]) Room(ctx context.Context) (int, bool) {
 		if ctx.Err() != nil || q.closed {
 			return 0, false
 		}
-		room, enough := q.room()
+		room, enough := q.pacedRoom()
 		if enough {
 			return room, true
 		}
@@ -181,12 +183,15 @@ func (q *Queue[T]) Free() (items int, bytes int64) {
 	return max(items, 0), max(q.limits.Bytes-q.bytes, 0)
 }
 
+// largestRequest is the most room that Room waits for.
+const largestRequest = 64
+
 // room returns for how many items there is room, and whether that is worth a Receive.
 func (q *Queue[T]) room() (room int, enough bool) {
 	const unbounded = 1 << 20
-	const share, most = 8, 64
+	const share = 8
 	room = unbounded
-	want := most
+	want := largestRequest
 	if q.limits.Items > 0 {
 		room = q.limits.Items - q.held
 		want = min(want, q.limits.Items/share)
@@ -210,7 +215,7 @@ func (q *Queue[T]) signal() {
 }
 
 func (q *Queue[T]) signalRoom() {
-	if _, enough := q.room(); enough {
+	if _, enough := q.pacedRoom(); enough {
 		q.hasRoom.Broadcast()
 	}
 }
@@ -278,6 +283,10 @@ func (q *Queue[T]) finishLane(l *lane[T], items []*Item[T]) {
 		l.stalled = time.Time{}
 	}
 	l.takes--
+	q.taken -= len(items)
+	if q.pace.least > 0 {
+		q.pace.finished.add(len(items) - len(kept))
+	}
 	if len(kept) > 0 {
 		l.items = append(kept, l.items...)
 	}

@@ -145,6 +145,10 @@ func (q *Queue[T]) take(limit int) []*Item[T] {
 		q.ready = append(later, q.ready...)
 	}
 	q.countWorker(taken[0], 1)
+	q.taken += len(taken)
+	if q.pace.least > 0 {
+		q.signalRoom()
+	}
 	now := time.Now()
 	for _, it := range taken {
 		if it.taken.IsZero() {

@@ -1,0 +1,96 @@
+package lanes
+
+import (
+	"math"
+	"time"
+)
+
+// This file has the one rule for how much a process holds if it competes with others for a queue's messages:
+//
+//	It holds as many runnable messages as it has finished in the last second, and at least a minimum for its workers.
+//
+// Anything more would wait here while another process is idle, and would use a delivery at each restart. Messages that cannot run
+// do not count, so that they never keep the workers idle: those of a busy or delayed lane, retries, and those whose group has no worker left.
+//
+// For example, four workers with a handler of 1 s hold the minimum of eight. With a handler of 10 ms, they hold up to 400.
+
+// paceTime is how much work a paced queue holds. It hides a round trip to a distant broker.
+const paceTime = time.Second
+
+// pace is the state of that rule.
+type pace struct {
+	least             int // 0: the queue is not paced
+	finished, skipped recent
+}
+
+// recent counts events and forgets them, so that at a steady rate it has those of paceTime.
+type recent struct {
+	count float64
+	at    time.Time
+}
+
+func (r *recent) add(n int) {
+	now := time.Now()
+	r.count = r.count*math.Exp(-float64(now.Sub(r.at))/float64(paceTime)) + float64(n)
+	r.at = now
+}
+
+func (r *recent) get() int {
+	r.add(0)
+	return int(r.count)
+}
+
+func (p *pace) allowance() int { return max(p.least, p.finished.get()) }
+
+// Pace makes Room follow the rule from now on. least must be positive.
+func (q *Queue[T]) Pace(least int) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.pace.least = least
+}
+
+// Skipped counts received values that are not put. Each request needs room for their like, although they need no worker.
+func (q *Queue[T]) Skipped(n int) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.pace.skipped.add(n)
+}
+
+// Wanted returns how many items a paced queue would like to have, taken ones included, and how many fit its limit of bytes.
+func (q *Queue[T]) Wanted() (wanted, fitting int) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	fitting = math.MaxInt
+	if q.limits.Bytes > 0 && q.largest > 0 {
+		fitting = int(max(q.limits.Bytes/q.largest, 1))
+	}
+	blocked := q.held - q.taken - q.runnable(q.held)
+	return blocked + q.pace.allowance() + q.pace.skipped.get(), fitting
+}
+
+// runnable counts the new items that wait only for a worker. It may stop counting at most.
+func (q *Queue[T]) runnable(most int) (n int) {
+	if groupsAreFull := q.takers > 0 && q.Group != nil; groupsAreFull {
+		return 0
+	}
+	for i := 0; i < len(q.ready) && n < most; i++ {
+		if items := q.ready[i].items; !items[0].due {
+			n += len(items)
+		}
+	}
+	return n
+}
+
+// pacedRoom is room under the rule. It waits for half of the allowance, so that a request is not for a single item.
+func (q *Queue[T]) pacedRoom() (room int, enough bool) {
+	room, enough = q.room()
+	if q.pace.least == 0 || !enough {
+		return room, enough
+	}
+	allowance := q.pace.allowance()
+	if limitDecides := q.limits.Items > 0 && allowance >= q.limits.Items; limitDecides {
+		return room, true
+	}
+	free := allowance - q.runnable(allowance)
+	return min(room, free+q.pace.skipped.get()), free >= max(min(allowance/2, largestRequest), 1)
+}

@@ -1,0 +1,30 @@
+package inbox
+
+import (
+	"sync"
+
+	"github.com/ackafter/ackafter/internal/sourceflow"
+)
+
+// perWorker is how many messages a paced Run holds for each worker at least: one to run, and one to run next.
+const perWorker = 2
+
+// newReceiver offers pacing to the source, unless the user has set Config.MaxInFlight. See lanes.Queue.Pace.
+func (r *runner[Tx]) newReceiver() *sourceflow.Receiver {
+	cfg := r.consumer.cfg
+	if !r.consumer.mayPace {
+		return new(sourceflow.Receiver)
+	}
+	least := perWorker * cfg.Workers
+	if r.consumer.bulk {
+		least = max(least, cfg.Workers*cfg.BatchSize)
+	}
+	demand := func() sourceflow.Demand {
+		wanted, fitting := r.queue.Wanted()
+		return sourceflow.Demand{Messages: wanted, Least: least, Fitting: fitting}
+	}
+	return &sourceflow.Receiver{BeginPacing: sync.OnceValue(func() func() sourceflow.Demand {
+		r.queue.Pace(least)
+		return demand
+	})}
+}

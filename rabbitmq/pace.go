@@ -1,0 +1,174 @@
+package rabbitmq
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/ackafter/ackafter/internal/sourceflow"
+)
+
+const (
+	// paceEvery is how often a paced source compares its prefetch with the demand.
+	paceEvery = 100 * time.Millisecond
+	// A demand that passes the prefetch within rampTime of the last change is still rising, so the next step is larger.
+	rampTime = 500 * time.Millisecond
+	// The source returns its buffered messages once its prefetch has been surplusFactor times the demand for surplusTime.
+	surplusFactor = 3
+	surplusTime   = 2 * time.Second
+)
+
+// pace is the prefetch count that follows a consumer's demand, see sourceflow.Demand. Its methods may be called concurrently.
+//
+// The broker applies a count only to a new AMQP consumer, and a quorum queue counts a delivery for what is in transit when the old
+// one is canceled. So the count changes in few, large steps. For fast handlers and four workers it goes from 8 to about 50 and then to
+// its maximum. It does not fall while the queue is empty, but only when messages wait here that other processes could run.
+type pace struct {
+	most int
+
+	mu      sync.Mutex
+	demand  func() sourceflow.Demand // nil until a consumer paces itself
+	count   int
+	changed time.Time
+	surplus time.Time // since when there is one; zero: there is none
+}
+
+// begin follows the caller of Receive, if that paces itself.
+func (p *pace) begin(ctx context.Context) {
+	demand := sourceflow.Compete(ctx)
+	if demand == nil {
+		return
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.demand == nil {
+		p.count = min(demand().Least, p.most)
+		p.changed = time.Now()
+	}
+	p.demand = demand
+}
+
+// read returns the demand, with Fitting at most p.most. The caller holds p.mu.
+func (p *pace) read() sourceflow.Demand {
+	d := p.demand()
+	d.Fitting = min(d.Fitting, p.most)
+	return d
+}
+
+// limit returns the highest prefetch count that the demand allows.
+func (p *pace) limit() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.demand == nil {
+		return p.most
+	}
+	return p.count
+}
+
+// grow raises the count if the demand has passed it by a quarter, and reports whether it did.
+func (p *pace) grow(now time.Time) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.demand == nil || p.count == p.most {
+		return false
+	}
+	d := p.read()
+	if !isClearlyAbove(d.Messages, p.count) {
+		return false
+	}
+	next := d.Messages * 3 / 2
+	if now.Sub(p.changed) < rampTime {
+		next = d.Messages * 4
+	}
+	next = min(next, d.Fitting)
+	if next < p.most && !isClearlyAbove(next, p.count) {
+		return false
+	}
+	p.count = next
+	p.changed = now
+	return true
+}
+
+func isClearlyAbove(a, b int) bool { return a > b+b/4 }
+
+// shrink lowers the count if the messages no longer fit the memory, or if there is a surplus. It reports the latter: the
+// caller then returns the buffered messages. working says that a handler has finished lately. Without that, the
+// consumer is paused or stuck, and the other processes probably are too.
+func (p *pace) shrink(now time.Time, buffered, working bool) (hasSurplus bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.demand == nil {
+		return false
+	}
+	d := p.read()
+	if isClearlyAbove(p.count, d.Fitting) {
+		p.count = d.Fitting
+	}
+	switch {
+	case !buffered || p.count < surplusFactor*d.Messages:
+		p.surplus = time.Time{}
+	case p.surplus.IsZero() && working:
+		p.surplus = now
+	case working && now.Sub(p.surplus) >= surplusTime:
+		p.surplus = time.Time{}
+		p.count = d.Messages
+		return true
+	}
+	return false
+}
+
+// fits reports whether the memory allows a new AMQP consumer, which gets a whole count besides the held messages.
+func (p *pace) fits(held int) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.demand == nil {
+		return true
+	}
+	d := p.demand()
+	return held <= max(d.Fitting-p.count, min(d.Least, d.Fitting)/2)
+}
+
+// followPace changes the count, for adjustConsumer to apply. A surplus goes back to the queue.
+func (c *channel) followPace(now time.Time) error {
+	s := c.src
+	acks := s.counters.acks.Load()
+	working := acks != c.pacedAcks
+	c.pacedAcks = acks
+	s.window.pace.grow(now)
+	if !s.window.pace.shrink(now, c.inflight.buffered(), working) {
+		return nil
+	}
+	if err := c.cancel(); err != nil { // The broker would send the messages straight back.
+		return err
+	}
+	s.counters.returned.Add(int64(c.inflight.requeueBuffered()))
+	return nil
+}
+
+// requeueBuffered requeues the entries that wait for their first delivery, and returns their number.
+func (in *inflight) requeueBuffered() int {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	n := len(in.queue)
+	for _, e := range in.queue {
+		in.queueReply(e, &in.nacks)
+	}
+	in.queue = nil
+	return n
+}
+
+// bufferedBytes returns the size of the entries that wait for their first delivery.
+func (s *Source) bufferedBytes() (total int64) {
+	s.mu.Lock()
+	c := s.current
+	s.mu.Unlock()
+	if c == nil {
+		return 0
+	}
+	c.inflight.mu.Lock()
+	defer c.inflight.mu.Unlock()
+	for _, e := range c.inflight.queue {
+		total += int64(e.message.Size())
+	}
+	return total
+}

@@ -1,0 +1,128 @@
+package rabbitmq
+
+import (
+	"context"
+	"errors"
+	"regexp"
+	"slices"
+	"strconv"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+)
+
+// AMQP has no request that reads a queue's properties. But the refusal of a declare names the first one that differs.
+// RabbitMQ compares durable, then auto_delete, then the arguments in a fixed order.
+
+const singleActiveConsumer = "x-single-active-consumer"
+
+// properties are those of a queue for which canceling a consumer has consequences.
+type properties struct {
+	autoDelete   bool // the broker deletes the queue
+	singleActive bool // another process becomes the active one
+}
+
+// inspectQueue warns if the broker at host reveals that the queue is auto-delete. It reports whether the
+// source may follow the consumer's demand, for which it has to cancel its AMQP consumer.
+func (s *Source) inspectQueue(ctx context.Context, host string) (mayPace bool) {
+	wantsPace := s.wantsPace
+	switch d := s.cfg.Declare; {
+	case s.cfg.Stream != nil:
+		return false
+	case d != nil: // Declare refuses an auto-delete queue with ErrMismatch.
+		return wantsPace && !d.SingleActiveConsumer && d.Arguments[singleActiveConsumer] != true
+	}
+	found, err := s.readProperties(ctx, host, wantsPace)
+	switch {
+	case found.autoDelete:
+		s.log.WarnContext(ctx, "rabbitmq: the queue is auto-delete: a pause or a lost connection can delete it with its messages")
+	case err != nil && wantsPace:
+		s.log.InfoContext(ctx, "rabbitmq: cannot read the queue's properties, so the prefetch count does not adapt: "+
+			"grant the configure permission, or set Config.Prefetch", "prefetch", s.cfg.Prefetch, "error", err)
+	case err != nil:
+		s.log.DebugContext(ctx, "rabbitmq: cannot tell whether the queue is auto-delete", "error", err)
+	}
+	return wantsPace && err == nil && found == properties{}
+}
+
+// readProperties checks the queue on a connection of its own, because a timeout closes the connection. So does
+// RabbitMQ 4.3 when it refuses a transient queue.
+func (s *Source) readProperties(ctx context.Context, host string, withArguments bool) (found properties, err error) {
+	ctx, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
+	defer cancel()
+	reachable := slices.IndexFunc(s.dialer.addresses, func(a address) bool { return a.host == host })
+	conn, err := s.dialer.connectTo(ctx, s.dialer.addresses[reachable])
+	if err != nil {
+		return found, err
+	}
+	defer func() { _ = conn.shut(ctx) }() // It is closed even after an error.
+	err = conn.call(ctx, func() error {
+		// An argument that is invalid for every queue type keeps the broker from creating a missing queue.
+		probe := declareProbe{conn: conn, queue: s.queue, durable: true, arguments: amqp.Table{"x-max-length-bytes": "ackafter only checks for auto-delete"}}
+		differs, err := probe.send()
+		if differs.name == "durable" {
+			probe.durable = false
+			differs, err = probe.send()
+		}
+		found.autoDelete = differs.name == "auto_delete"
+		if err != nil || found.autoDelete || !withArguments {
+			return err
+		}
+		found.singleActive, err = probe.findSingleActive()
+		return err
+	})
+	return found, err
+}
+
+// declareProbe is a declare without auto-delete that the broker is meant to refuse.
+type declareProbe struct {
+	conn      *connection
+	queue     string
+	durable   bool
+	arguments amqp.Table
+}
+
+// difference is a property of the queue, as a refusal names it. value and kind are empty unless the probe lacked that argument.
+type difference struct{ name, value, kind string }
+
+var inequivalent = regexp.MustCompile(`(?s)^PRECONDITION_FAILED - inequivalent arg '([^']+)'(?:.*received none but current is the value '(.*)' of type '(\w+)'$)?`)
+
+// send returns no difference if the broker accepts the declare.
+func (p *declareProbe) send() (difference, error) {
+	ch, err := p.conn.Channel()
+	if err != nil {
+		return difference{}, err
+	}
+	defer func() { _ = ch.Close() }() // After a refusal it is closed already.
+	_, err = ch.QueueDeclare(p.queue, p.durable, false, false, false, p.arguments)
+	if refusal, ok := errors.AsType[*amqp.Error](err); ok {
+		if match := inequivalent.FindStringSubmatch(refusal.Reason); match != nil {
+			return difference{match[1], match[2], match[3]}, nil
+		}
+	}
+	return difference{}, err
+}
+
+// findSingleActive adds each argument that differs to the probe, until the comparison has passed singleActiveConsumer.
+func (p *declareProbe) findSingleActive() (bool, error) {
+	const (
+		invalid      = "x-quorum-initial-group-size" // The broker compares it later, like the queue's type.
+		maxArguments = 16
+	)
+	p.arguments = amqp.Table{invalid: "ackafter only checks for a single active consumer"}
+	for range maxArguments {
+		differs, err := p.send()
+		switch {
+		case err != nil || differs.name == "" || differs.name == invalid || differs.name == "x-queue-type":
+			return false, err
+		case differs.name == singleActiveConsumer:
+			return differs.value != "false", nil
+		case differs.kind == "":
+			return false, errors.New("the broker's refusal lacks the value of " + differs.name)
+		}
+		p.arguments[differs.name] = differs.value
+		if n, err := strconv.ParseInt(differs.value, 10, 64); err == nil && differs.kind != "longstr" {
+			p.arguments[differs.name] = n
+		}
+	}
+	return false, errors.New("the queue has too many arguments")
+}
