@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -89,10 +90,83 @@ func TestOutboxKafkaTopicDeleted(t *testing.T) {
 		m, err := tp.metadata(tp.name)
 		return err == nil && errors.Is(m.Topics[0].Error, kafkago.UnknownTopicOrPartition)
 	})
-	r.add("a", "a2", "a3")
-	before := r.list()
 	r.addTo("other", "a", "elsewhere")
-	r.awaitRefusal(kafka.ErrNoTopic, before[0], before[1])
+	r.outlastsMissingDestination(kafka.ErrNoTopic, func() {
+		config := kafkago.TopicConfig{Topic: tp.name, NumPartitions: 1, ReplicationFactor: 1}
+		created, err := tp.client.CreateTopics(t.Context(), &kafkago.CreateTopicsRequest{Topics: []kafkago.TopicConfig{config}})
+		if err != nil || created.Errors[tp.name] != nil {
+			t.Fatalf("create the topic: %v, %+v", err, created)
+		}
+	})
+}
+
+// outlastsMissingDestination adds messages in many lanes. No message may use an attempt, or get a backoff of its own.
+func (r *outboxRig) outlastsMissingDestination(reason error, restore func()) {
+	r.Helper()
+	const lanes, probes = 50, 6
+	var messages []outbox.Message
+	for i := range lanes {
+		messages = append(messages, outbox.Message{Destination: rigDestination, Key: []byte("ok"), Lane: strconv.Itoa(i), Body: []byte("{}")})
+	}
+	r.commit(messages...)
+	eventually(r.T, time.Minute, "the relay probes", func() bool { return r.failedCalls() >= probes && len(r.list()) == lanes })
+	if slices.ContainsFunc(r.list(), func(row driver.OutboxRecord) bool { return row.Attempts > 0 }) || r.failedCalls() >= lanes {
+		r.Errorf("%d calls have failed, or a message has used an attempt", r.failedCalls())
+	}
+	r.requireRejection(reason)
+	restore()
+	r.awaitEmpty()
+}
+
+func (r *outboxRig) failedCalls() int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return len(r.failures)
+}
+
+func TestOutboxRabbitMQDestinationDeleted(t *testing.T) {
+	t.Parallel()
+	testenv.Slow(t)
+	t.Run("exchange", func(t *testing.T) {
+		t.Parallel()
+		r := newRabbitOutbox(t, servers.RabbitMQ(t))
+		r.start()
+		if err := r.q.ch.ExchangeDelete(r.q.queue, false, false); err != nil {
+			t.Fatal(err)
+		}
+		r.outlastsMissingDestination(rabbitmq.ErrNoExchange, func() {
+			if err := r.q.ch.ExchangeDeclare(r.q.queue, "topic", true, true, false, false, nil); err != nil {
+				t.Fatal(err)
+			}
+			r.bind(r.q, "ok.#")
+		})
+	})
+	t.Run("queue", func(t *testing.T) {
+		t.Parallel()
+		q := newRabbitQueue(t, servers.RabbitMQ(t), "classic", nil, nil)
+		r := newOutboxRig(t)
+		r.run(closing(rabbitmq.OpenPublisher(t.Context(), []string{q.server.URL}, "", &rabbitmq.PublisherConfig{RoutingKey: q.queue, Logger: testenv.Logger(t)}))(t))
+		if _, err := q.ch.QueueDelete(q.queue, false, false, false); err != nil {
+			t.Fatal(err)
+		}
+		r.outlastsMissingDestination(rabbitmq.ErrUnroutable, func() { q.declare("classic", nil) })
+	})
+}
+
+func TestOutboxSQSQueueDeleted(t *testing.T) {
+	t.Parallel()
+	testenv.Slow(t)
+	q := newSQSQueue(t, false, nil)
+	r := newOutboxRig(t)
+	r.run(closing(sqs.OpenPublisher(t.Context(), q.url, &sqs.PublisherConfig{Client: q.client, Logger: testenv.Logger(t)}))(t))
+	if _, err := q.client.DeleteQueue(t.Context(), &awssqs.DeleteQueueInput{QueueUrl: &q.url}); err != nil {
+		t.Fatal(err)
+	}
+	r.outlastsMissingDestination(sqs.ErrNoQueue, func() {
+		if _, err := q.client.CreateQueue(t.Context(), &awssqs.CreateQueueInput{QueueName: &q.name}); err != nil {
+			t.Fatal(err)
+		}
+	})
 }
 
 func TestOutboxRabbitMQUnroutable(t *testing.T) {

@@ -115,7 +115,9 @@ func TestOutboxRabbitMQFullQueue(t *testing.T) {
 func relayBesideFullQueue(t *testing.T, wrap func(*rabbitmq.Publisher) broker.Publisher) {
 	const n = 20
 	r := newRabbitOutbox(t, servers.RabbitMQ(t))
-	r.bind(newRabbitQueue(t, r.q.server, "classic", amqp.Table{"x-max-length": 0, "x-overflow": "reject-publish"}, nil), "#.full")
+	full := newRabbitQueue(t, r.q.server, "classic", amqp.Table{"x-max-length": 0, "x-overflow": "reject-publish"}, nil)
+	r.bind(full, "#.full")
+	r.bind(newRabbitQueue(t, r.q.server, "classic", nil, nil), "full")
 	for i := range n {
 		r.commit(routed([]string{"full", "ok.full"}[i%2], strconv.Itoa(i)))
 	}
@@ -124,17 +126,42 @@ func relayBesideFullQueue(t *testing.T, wrap func(*rabbitmq.Publisher) broker.Pu
 	wrapper, _ := p.(rebuilding)
 	r.idsAreDropped = wrapper.dropsID
 	r.run(p)
-	rows, got := r.awaitRefused(n, 2), r.drain()
-	for _, row := range rows {
-		if !strings.Contains(row.Error, rabbitmq.ErrRefused.Error()) {
-			t.Errorf("message %s has the error %q", row.Message.ID, row.Error)
-		}
-		if copies := len(got[row.Message.ID]); string(row.Message.Key) == "ok.full" && copies != row.Attempts {
-			t.Errorf("the healthy queue has %d copies of message %s after %d attempts", copies, row.Message.ID, row.Attempts)
-		}
+	const retries = 6
+	eventually(t, time.Minute, "the relay retries the keys of the full queue", func() bool { return r.failedCalls() > retries })
+	r.commit(routed("ok", "later"))
+	eventually(t, time.Minute, "the other key goes on", func() bool { return len(r.list()) == n })
+	if slices.ContainsFunc(r.list(), func(row driver.OutboxRecord) bool { return row.Attempts > 0 }) {
+		t.Error("a message has used an attempt")
 	}
-	if len(got["healthy"]) != 1 {
-		t.Errorf("%d copies of the healthy message", len(got["healthy"]))
+	if _, err := full.ch.QueueDelete(full.queue, false, false, false); err != nil {
+		t.Fatal(err)
+	}
+	r.awaitEmpty()
+	got := r.drain()
+	copies := 0
+	for _, deliveries := range got {
+		copies += len(deliveries)
+	}
+	// The first attempt and the last one each give a copy. Between them, each call has at most one probe.
+	if most := 2 + n + r.failedCalls(); len(got) != 2+n/2 || copies > most || len(got["healthy"]) != 1 {
+		t.Errorf("the healthy queue has %d copies of %d messages, want at most %d of %d", copies, len(got), most, 2+n/2)
+	}
+}
+
+// The queue has room for all but one message. That one is refused, and does not keep the others of its key waiting.
+func TestOutboxRabbitMQMessageTooLargeForItsQueue(t *testing.T) {
+	t.Parallel()
+	testenv.Slow(t)
+	r := newRabbitOutbox(t, servers.RabbitMQ(t))
+	r.bind(newRabbitQueue(t, r.q.server, "classic", amqp.Table{"x-max-length-bytes": 100, "x-overflow": "reject-publish"}, nil), "small")
+	large := routed("small", "large")
+	large.Body = make([]byte, 200)
+	r.commit(large)
+	r.start()
+	eventually(t, time.Minute, "the broker nacks", func() bool { return r.failedCalls() > 0 })
+	r.commit(routed("small", "1"), routed("small", "2"))
+	if rows := r.awaitRefused(1, 1); rows[0].Message.ID != "large" || !strings.Contains(rows[0].Error, rabbitmq.ErrRefused.Error()) {
+		t.Errorf("message %s is left, with the error %q", rows[0].Message.ID, rows[0].Error)
 	}
 }
 

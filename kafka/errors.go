@@ -11,7 +11,7 @@ import (
 var (
 	// ErrNoTopic is returned by Open and OpenPublisher if a topic does not exist, and by Publish if it was
 	// deleted. The error names all missing topics.
-	ErrNoTopic = adapter.Rejection("topic does not exist")
+	ErrNoTopic = adapter.NoDestination(adapter.Rejection("topic does not exist"))
 
 	// ErrForbidden means that the login may not read a topic or use the group (from Open, and from Receive
 	// if it lasts), or may not write to the topic (from OpenPublisher and Publish). The error names the

@@ -6,6 +6,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/adapter"
 	"github.com/ackafter/ackafter/internal/retry"
 )
 
@@ -27,7 +28,8 @@ const (
 //     before and after another one succeeds.
 //   - No report, or a request that is refused as a whole: it drops the batch size to 1, see policy.limit.
 //
-// The whole destination backs off when a call fails for all its lanes and they were not delayed already.
+// The whole destination backs off when a call fails for all its lanes and they were not delayed already. That includes a topic,
+// exchange or queue that is missing: one message probes, and then all resume.
 
 // verdict is what follows a failed call of Publish.
 type verdict int
@@ -93,7 +95,8 @@ func (p *policy) atFault(row *driver.OutboxRecord, err error) bool {
 	failsAsBefore := row.Attempts > 0 && row.Error == err.Error()
 	othersSucceeded := suspect && before < p.successes
 	singledOut := !p.down() && (failsAsBefore || othersSucceeded)
-	if errors.Is(err, broker.ErrRejected) || singledOut {
+	isRejected := errors.Is(err, broker.ErrRejected) && !adapter.IsNoDestination(err)
+	if isRejected || singledOut {
 		delete(p.suspects, row.ID)
 		p.backoff.Reset()
 		return true

@@ -257,6 +257,7 @@ func (s *sender) delay(ctx context.Context, result published, took time.Duration
 	}
 	var throttle time.Duration
 	var failing, unsure bool
+	othersWork := true
 	for _, f := range result.delayed {
 		out.stopped[f.row.Lane] = true
 		s.delayed.add(f.row.Lane, f.Result)
@@ -265,6 +266,7 @@ func (s *sender) delay(ctx context.Context, result published, took time.Duration
 		} else {
 			failing = true
 		}
+		othersWork = othersWork && f.OthersWork
 		unsure = unsure || f.Status == adapter.Unsure
 	}
 	if throttle > 0 {
@@ -278,7 +280,7 @@ func (s *sender) delay(ctx context.Context, result published, took time.Duration
 		s.policy.unanswered(len(result.confirmed), took)
 	}
 	switch answered := len(result.confirmed)+len(result.refused) > 0; {
-	case answered, isRetry:
+	case answered, isRetry, othersWork:
 	case failing:
 		out.pause = s.policy.backoff.Next()
 	default:

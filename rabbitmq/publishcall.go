@@ -13,9 +13,54 @@ type publishCall struct {
 	items []*item
 }
 
-// attempt sends the items that are left. The broker does not say which message made it close a channel, so
-// in that case the attempt goes on until it has found the message.
+// attempt sends the items that are left. Those of an outbox wait while a queue of their key is full.
 func (c *publishCall) attempt(ctx context.Context, a adapter.Attempt) {
+	if !a.FromOutbox {
+		c.send(ctx, a)
+		return
+	}
+	for waiting := a.Left; len(waiting) > 0; {
+		a.Left, waiting = c.pub.full.admit(c.items, waiting)
+		a.Results.Set(waiting, queueIsFull)
+		if len(a.Left) == 0 {
+			return
+		}
+		c.send(ctx, a)
+		if allConfirmed := c.noteFullQueues(a); !allConfirmed {
+			return
+		}
+	}
+}
+
+// queueIsFull is the result of an outbox's message that waits for room. A nacked one may be in its other queues, but
+// fullQueues already limits the attempts, and finds a message that is at fault.
+var queueIsFull = adapter.Result{Err: ErrRefused, OthersWork: true}
+
+// noteFullQueues passes the results of a.Left to fullQueues.
+func (c *publishCall) noteFullQueues(a adapter.Attempt) (allConfirmed bool) {
+	allConfirmed = true
+	var indexes []int
+	var nacked []*item
+	for _, n := range a.Left {
+		result := a.Results[n]
+		allConfirmed = allConfirmed && result.Status == adapter.Confirmed
+		switch {
+		case result.Status == adapter.Confirmed:
+			c.pub.full.confirmed(c.items[n])
+		case errors.Is(result.Err, ErrRefused):
+			indexes = append(indexes, n)
+			nacked = append(nacked, c.items[n])
+		}
+	}
+	if len(nacked) > 0 && !c.pub.full.nacked(nacked) {
+		a.Results.Set(indexes, queueIsFull)
+	}
+	return allConfirmed
+}
+
+// send sends a.Left. The broker does not say which message made it close a channel, so
+// in that case send goes on until it has found the message.
+func (c *publishCall) send(ctx context.Context, a adapter.Attempt) {
 	a.Results.Set(a.Left, adapter.Result{})
 	for {
 		pc, err := c.pub.ensureChannel(ctx)
@@ -66,6 +111,8 @@ func (c *publishCall) await(pc *publishChannel, a adapter.Attempt) (again []int)
 		switch {
 		case outcome == nil:
 			*result = adapter.Result{Status: adapter.Confirmed}
+		case a.FromOutbox && c.pub.cfg.RoutingKey != "" && errors.Is(outcome, ErrUnroutable): // Every message has that key.
+			*result = adapter.Result{Err: adapter.NoDestination(outcome), Final: true}
 		case refused, a.FromOutbox && errors.Is(outcome, ErrRefused):
 			*result = adapter.Result{Status: adapter.Refused, Err: outcome}
 		case blame(outcome) != nil:

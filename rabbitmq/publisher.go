@@ -23,6 +23,7 @@ type Publisher struct {
 	log      *slog.Logger
 	dialer   *dialer
 
+	full fullQueues
 	life *adapter.PublisherLifecycle
 	lock chan struct{} // a lock that a context can interrupt; its holder may replace the channel
 
@@ -174,7 +175,8 @@ func (p *Publisher) alarm(b amqp.Blocking) {
 }
 
 // Publish sends persistent messages and returns when the broker has confirmed them. They are then in
-// every bound queue, and on disk if the queue is durable.
+// every bound queue, and on disk if the queue is durable. RabbitMQ 3.10 also confirms a message that it
+// has not put into a classic queue whose node is down.
 //
 // The caller must not change the messages until Publish returns. Their parts are sent as follows:
 //
@@ -195,7 +197,8 @@ func (p *Publisher) alarm(b amqp.Blocking) {
 // Messages are sent in order. Temporary failures, such as a broken connection or a full queue
 // (ErrRefused), are retried until ctx ends, or for PublisherConfig.PublishTimeout if ctx has no
 // deadline. A retry can create a duplicate, as can a repeated Publish. One refused message does not stop
-// the others. Messages with FromOutbox are not retried. These events cause duplicates too:
+// the others. Messages with FromOutbox are not retried. After a nack, those with the same routing key fail
+// with ErrRefused unsent, except for one probe every few seconds. These events cause duplicates too:
 //
 //   - If a queue is full, each retry puts another copy into the message's other queues.
 //   - If one message makes the broker close the channel, the others are sent again, and those before it can be

@@ -30,7 +30,7 @@ var (
 	ErrNotSQS = errors.New("the endpoint is not SQS")
 
 	// ErrNoQueue means that the queue does not exist in this region and account.
-	ErrNoQueue = adapter.Rejection("queue does not exist")
+	ErrNoQueue = adapter.NoDestination(adapter.Rejection("queue does not exist"))
 
 	// ErrForbidden means that a permission is missing.
 	ErrForbidden = errors.New("permission is missing")

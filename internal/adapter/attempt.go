@@ -33,6 +33,8 @@ type Result struct {
 	Final bool
 	// Wait is the rest of the pause for Throttled, or zero if the broker does not say.
 	Wait time.Duration
+	// OthersWork means that a temporary failure is known to concern only a part of the destination.
+	OthersWork bool
 }
 
 // Temporary reports whether the message has failed, and the same attempt may succeed later.

@@ -2,6 +2,7 @@ package adapter
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -106,3 +107,16 @@ type rejection struct{ text string }
 
 func (r *rejection) Error() string      { return r.text }
 func (*rejection) Is(target error) bool { return target == broker.ErrRejected }
+
+// NoDestination marks an error that says that the topic, exchange or queue is missing. That is no fault of a message.
+func NoDestination(err error) error { return &noDestination{err} }
+
+// IsNoDestination reports whether err wraps a result of NoDestination.
+func IsNoDestination(err error) bool {
+	_, found := errors.AsType[*noDestination](err)
+	return found
+}
+
+type noDestination struct{ error }
+
+func (e *noDestination) Unwrap() error { return e.error }
