@@ -53,9 +53,10 @@ const (
 )
 
 // Check looks for settings of the database and the consumer that weaken the guarantee or can
-// stall the consumer, including a pooler and missing privileges. It changes nothing and takes at
+// stall the consumer, including a pooler and missing privileges. It changes no row and takes at
 // most 10 s. The findings are sorted, worst first, and each says how to fix it.
-// They include the reports of lost commits, as warnings if an operator has to act.
+// They include the reports of lost commits, as warnings if an operator has to act. To test a PostgreSQL sequence that
+// its role may not read, Check draws one id in a transaction that it rolls back.
 //
 // An error means that Check could not query the database. It still returns the findings about the
 // consumer's own settings.
@@ -77,7 +78,7 @@ func (c *Consumer[Tx]) Check(ctx context.Context) ([]Finding, error) {
 		found = append(found, heartbeat.Findings(instances)...)
 	}
 	if storeErr == nil {
-		found = append(found, c.lossFindings(ctx)...)
+		found = slices.Concat(found, c.lossFindings(ctx), c.sequences.Check(ctx))
 	}
 	findings.Accept(found, c.cfg.AcceptFindings)
 	SortFindings(found)
@@ -223,6 +224,13 @@ func (c *Consumer[Tx]) ownFindings() []Finding {
 // checkAtStart logs the findings, once per consumer. Run neither waits for it nor fails because
 // of it.
 func (r *runner[Tx]) checkAtStart() {
+	r.logStartFindings()
+	if r.consumer.watch == nil { // Otherwise the watch polls them.
+		r.consumer.sequences.AwaitRepair(r.receiveCtx)
+	}
+}
+
+func (r *runner[Tx]) logStartFindings() {
 	if r.receiveCtx.Err() != nil || !r.consumer.advised.CompareAndSwap(false, true) {
 		return
 	}
@@ -232,7 +240,8 @@ func (r *runner[Tx]) checkAtStart() {
 	advised, err := r.consumer.advise(ctx, true)
 	logged := r.consumer.can.StartFindings(abilities.Consumer) // by prepare
 	advised = slices.DeleteFunc(slices.Clone(advised), func(f Finding) bool { return slices.Contains(logged, f) })
-	r.consumer.logFindings(r.receiveCtx, slices.Concat(r.consumer.ownFindings(), window, advised, r.consumer.lossFindings(ctx)))
+	recovery := slices.Concat(r.consumer.lossFindings(ctx), r.consumer.sequences.Check(ctx))
+	r.consumer.logFindings(r.receiveCtx, slices.Concat(r.consumer.ownFindings(), window, advised, recovery))
 	if err := errors.Join(windowErr, err); err != nil {
 		r.consumer.cfg.Logger.LogAttrs(r.receiveCtx, slog.LevelDebug, "inbox: the settings could not be checked",
 			slog.String("consumer", r.consumer.name), slog.Any("error", err))

@@ -18,6 +18,7 @@ import (
 	"github.com/ackafter/ackafter/internal/aftercommit"
 	"github.com/ackafter/ackafter/internal/cause"
 	"github.com/ackafter/ackafter/internal/eventlist"
+	"github.com/ackafter/ackafter/internal/losses"
 	"github.com/ackafter/ackafter/internal/unusedtx"
 	"github.com/ackafter/ackafter/keyfunc"
 )
@@ -52,6 +53,8 @@ type Consumer[Tx any] struct {
 	gate   *pause.Gate
 	watch  *failover.Watch // nil if it is off
 	health healthTracker
+
+	sequences *losses.Sequences
 
 	afterCommit aftercommit.Runner
 	unusedTx    unusedtx.Watch
@@ -135,6 +138,7 @@ func newConsumer[Tx any](store Store[Tx], name string, key keyfunc.Func, run Bul
 	consumer.keyChange = keychange.To(key.Definition())
 	consumer.listReceiver = eventlist.NewReceiver(consumer.receiveList)
 	consumer.gate = consumer.newGate()
+	consumer.sequences = losses.NewSequences(can.Checkpoints)
 	consumer.watch = consumer.newWatch()
 	return consumer, nil
 }

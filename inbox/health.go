@@ -95,6 +95,10 @@ type Health struct {
 	// Losses lists the reports that the database has lost commits of this consumer, oldest first. They include those
 	// of other and earlier processes, and affect neither Ready nor Live. See Config.OnLostCommits.
 	Losses []driver.Loss
+	// LaggingSequences has the SQL that advances each of the tables' PostgreSQL sequences that is behind its ids, as after
+	// a move by logical replication. Until then lanes lose their order, and parking can fail. Run looks at its start and
+	// after a change of the server, and so does Consumer.Check. They affect neither Ready nor Live.
+	LaggingSequences []string
 
 	// OtherGroup is a group in which another live process reads the same topic under this consumer's name, or
 	// empty. Each message then runs in only one of the groups. It needs migration 10.
@@ -279,6 +283,7 @@ func (h Health) Warnings() []string {
 		}
 	}
 	all := slices.Concat(h.flowWarnings(), h.clashWarnings(), h.workWarnings(), h.endpointWarnings(), losses.Warnings(h.Losses))
+	all = append(all, losses.SequenceWarnings(h.LaggingSequences)...)
 	if stuck > 0 {
 		all = append(all, fmt.Sprintf("%d handlers are stuck", stuck))
 	}
@@ -325,7 +330,7 @@ func (h Health) Warnings() []string {
 
 // Health returns the consumer's state. It calls neither the database nor the broker.
 func (c *Consumer[Tx]) Health() Health {
-	h := Health{Consumer: c.name, OutsideWindow: c.health.outside.Sources(), Losses: c.watch.Losses()}
+	h := Health{Consumer: c.name, OutsideWindow: c.health.outside.Sources(), Losses: c.watch.Losses(), LaggingSequences: c.sequences.Lagging()}
 	bound := c.cfg.HandlerTimeout
 	if bound <= 0 {
 		bound = stuckAfter

@@ -33,8 +33,14 @@ func (c *Consumer[Tx]) newWatch() *failover.Watch {
 	return failover.New(failover.Config{
 		Env:   job.Env{Consumer: c.name, Worker: c.cfg.Worker, Log: c.cfg.Logger.With(slog.String("consumer", c.name)), DB: c.store, Gate: c.gate},
 		Store: checkpointdb.Of(c.can.Checkpoints), Peeker: c.can.Peeker,
-		Rewind: c.cfg.OnLostCommits != LostCommitsReport, Embedded: c.can.SingleWriter(), OnChange: c.releaseStaleLeases,
+		Rewind: c.cfg.OnLostCommits != LostCommitsReport, Retention: c.cfg.Retention, Embedded: c.can.SingleWriter(),
+		OnChange: c.followNewServer, OnStep: c.sequences.Poll,
 	})
+}
+
+func (c *Consumer[Tx]) followNewServer() {
+	c.sequences.Invalidate()
+	c.releaseStaleLeases()
 }
 
 func (c *Consumer[Tx]) releaseStaleLeases() {
@@ -62,6 +68,10 @@ func (tx *transaction[Tx]) withFence(ctx context.Context) (context.Context, erro
 // would get its row back.
 func (tx *transaction[Tx]) noteCommit() {
 	for _, t := range tx.tasks {
+		foundNoKey := t.result.outcome != Replay && t.result.outcome != Filtered
+		if t.result.kind == resultDone && foundNoKey && !t.fromParked() {
+			tx.consumer.watch.Reread(t.message, t.result.outcome == OutsideWindow)
+		}
 		isParked := t.result.reason != ""
 		hasOwnKey := t.hasKey() && t.previous == nil && t.result.reason != ReasonConflict
 		switch {

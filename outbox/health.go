@@ -11,6 +11,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/losses"
 	"github.com/ackafter/ackafter/internal/retry"
 	"github.com/ackafter/ackafter/internal/workstate"
 )
@@ -21,8 +22,9 @@ const unrelayedAfter = time.Minute
 // healthTracker keeps the relay's state for Health, and logs its changes. Its methods may be called
 // concurrently.
 type healthTracker struct {
-	log    *slog.Logger
-	pauses *pauses
+	log       *slog.Logger
+	pauses    *pauses
+	sequences *losses.Sequences
 
 	mu           sync.Mutex
 	state        inbox.Health // without Outbox
@@ -42,9 +44,10 @@ type destinationState struct {
 	refusals    workstate.Failures[int64] // by row
 }
 
-func newHealthTracker(log *slog.Logger, p *pauses) *healthTracker {
+func newHealthTracker(log *slog.Logger, p *pauses, sequences *losses.Sequences) *healthTracker {
 	return &healthTracker{
-		log: log, pauses: p, state: inbox.Health{Consumer: "outbox", State: inbox.StateIdle}, destinations: map[string]*destinationState{},
+		log: log, pauses: p, sequences: sequences,
+		state: inbox.Health{Consumer: "outbox", State: inbox.StateIdle}, destinations: map[string]*destinationState{},
 	}
 }
 
@@ -52,6 +55,7 @@ func (t *healthTracker) snapshot() inbox.Health {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	h := t.state
+	h.LaggingSequences = t.sequences.Lagging()
 	h.PausesUnreadable = t.pauses.denied.Load()
 	for _, name := range slices.Sorted(maps.Keys(t.destinations)) {
 		d := t.destinations[name]
@@ -128,6 +132,7 @@ func (t *healthTracker) database(ctx context.Context, caller string, err error) 
 	delete(t.failing, caller)
 	if h.Paused && len(t.failing) == 0 {
 		t.log.LogAttrs(ctx, slog.LevelInfo, "outbox: the database works again", slog.Duration("paused", time.Since(h.PausedSince)))
+		t.sequences.Invalidate() // Another server may have taken over.
 		h.Paused = false
 		h.PausedSince = time.Time{}
 		h.PauseErr = nil

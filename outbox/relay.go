@@ -15,6 +15,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/internal/abilities"
 	"github.com/ackafter/ackafter/internal/findings"
+	"github.com/ackafter/ackafter/internal/losses"
 	"github.com/ackafter/ackafter/internal/nilptr"
 	"github.com/ackafter/ackafter/internal/retry"
 )
@@ -53,7 +54,7 @@ func newRelay(store driver.OutboxQueue, cfg Config) *relay {
 	can := abilities.Of(store)
 	r := &relay{store: store, can: can, cfg: cfg, expected: newExpected(), pauses: newPauses(can.Pauser, cfg.Logger)}
 	r.schedule = can.ScheduleQueue
-	r.health = newHealthTracker(cfg.Logger, r.pauses)
+	r.health = newHealthTracker(cfg.Logger, r.pauses, losses.NewSequences(can.Checkpoints))
 	r.watch = &watch{relay: r}
 	return r
 }
@@ -207,10 +208,11 @@ func (r *relay) awaitPoll(ctx context.Context, last time.Time, idle map[string]*
 	}
 }
 
-// countBacklog updates the backlog in Health until ctx ends.
+// countBacklog updates the backlog and the lagging sequences in Health until ctx ends.
 func (r *relay) countBacklog(ctx context.Context) {
 	for delay := time.Duration(0); retry.Sleep(ctx, delay); {
 		_, delay, _ = r.count(ctx) // Polls report the database's failures.
+		r.health.sequences.Poll(ctx)
 	}
 }
 

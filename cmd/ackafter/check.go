@@ -22,7 +22,7 @@ import (
 const checkHelp = `Report problems that weaken the exactly-once guarantee or can stop a consumer: database
 settings (durability, timeouts, standbys, a connection pooler, privileges, missing keys),
 tables of the wrong version, and renamed consumers. On Citus it also checks how the tables are
-distributed, and the settings of each worker. The command changes nothing.
+distributed, and the settings of each worker. The command changes no row.
 Each finding has a code for --accept, and says what it means and how to fix it.
 
 It also reports the states of "ackafter stats" in which work does not get done, and processes
@@ -30,6 +30,11 @@ that ignore a pause. These are warnings, except that "stopped" is only informati
 
 It lists the reports that a failover or a restore has lost commits, as "lost_commits". They
 never change the exit code. See docs/operations.md#failover-and-restore.
+
+On PostgreSQL it warns of each sequence that is behind its table's ids, as after a move by
+logical replication, and prints the SQL that advances it. If the role may not read a sequence,
+the command draws one id in a transaction that it rolls back. Without the privilege to insert
+either, it cannot test that sequence.
 
 With a SOURCE (kafka:TOPIC or sqs:QUEUE), it compares the consumer's retention with the
 broker's, because the broker can redeliver a message for as long as it keeps it. The broker

@@ -13,13 +13,27 @@ type Loss struct {
 	// Found is when it did.
 	Found time.Time
 	// The lost commits were made between From and To. From is zero if the database went back further than
-	// the process can tell.
+	// the process can tell. If producers have to resend the messages, From is also not after the event time of the
+	// oldest one that may be lost, so the period covers a backlog.
 	From, To time.Time
 	// Sources lists the broker.Message.Source of the messages, sorted.
 	Sources []string
 	// Rewound means that the consumer has rewound these sources, and so handles the messages again by itself.
-	// Otherwise an operator must have them delivered again.
+	// Otherwise the report is open: an operator must follow Checks, or else have the messages delivered again. A rewound
+	// report becomes open if the consumer cannot read a record again, or may no longer have the keys for it.
 	Rewound bool
-	// Commands are shell commands that do so for the Kafka partitions whose offsets are known.
+	// Checks says, in full sentences, what the consumer cannot show and what an operator has to do about it.
+	Checks []string
+	// Unread lists the rewound records that the consumer has not finished reading again.
+	Unread []LostRecords
+	// Commands are shell commands that deliver the messages again, for the Kafka partitions whose offsets are known.
 	Commands []string
+}
+
+// LostRecords is a range of a partition whose commits may be lost.
+type LostRecords struct {
+	// Source is the broker.Message.Source of the records, and Checkpoint names their row of inbox_checkpoints.
+	Source, Checkpoint string
+	// From is the first offset, and To is the one after the last.
+	From, To int64
 }

@@ -12,13 +12,15 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/column"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 	"github.com/ackafter/ackafter/internal/heartbeat"
+	"github.com/ackafter/ackafter/internal/losses"
 	"github.com/ackafter/ackafter/internal/outsidewindow"
 	"github.com/ackafter/ackafter/internal/timestamp"
 )
 
 // Findings checks the database's settings, the inbox tables, whether a source's messages are mostly refused as
 // outside the window, whether processes use one name for different things, and the states of consumers and relays. It
-// lists the reports of lost commits, and changes nothing. The most severe findings come first.
+// lists the reports of lost commits and the sequences that lag behind their tables, and changes no row. The most severe
+// findings come first.
 //
 // With an error it also returns the findings so far, for example with inbox.ErrNoSchema. They are
 // nil only if it could not read the settings.
@@ -39,6 +41,7 @@ func (a *Admin) Findings(ctx context.Context, r driver.AdviceRequest) ([]inbox.F
 		states, statesErr := a.stateFindings(ctx, r.Consumer)
 		found = append(found, states...)
 		found = append(found, a.lossFindings(ctx, r.Consumer)...)
+		found = append(found, losses.NewSequences(a.can.Checkpoints).Check(ctx)...)
 		err = cmp.Or(err, statesErr)
 	}
 	inbox.SortFindings(found)

@@ -50,11 +50,16 @@ type Offset struct {
 	// checkpoint, for example because an operator has set it.
 	Stored    int64
 	Suspended bool
+
+	// MarkFits is nil unless the partition has just started at a commit whose metadata has the form of a mark. It
+	// reports whether a consumer of this database could have made that mark for an offset. A mark has few bits, so true
+	// is no proof. If the mark does not fit Acked, Stored is None.
+	MarkFits func(offset int64) bool
 }
 
 // Partition controls a partition. Its methods do nothing once the partition has restarted for another reason.
 type Partition interface {
-	// Suspend stops further deliveries, and sets Offset.Stored.
+	// Suspend stops further deliveries, sets Offset.Stored, and clears Offset.MarkFits.
 	Suspend(stored int64)
 	// Rewind loses the deliveries in progress, and continues at an offset that is not above Offset.Acked. Unless
 	// commitsLost is set, acked records that the broker has deleted since are not reported as a gap.

@@ -84,7 +84,7 @@ func Findings(reports []driver.Loss) (found []driver.Finding) {
 	for _, l := range reports {
 		f := driver.Finding{
 			Code: Code, Severity: driver.SeverityWarning, Setting: "consumer " + l.Consumer, Value: "lost commits " + period(&l),
-			Meaning: "The database has " + Summary(&l) + ". " + meaning(&l), Advice: advice(&l),
+			Meaning: "The database has " + Summary(&l) + ". " + meaning(&l), Advice: advice(&l, reports, len(l.Checks)),
 		}
 		if l.Rewound {
 			f.Severity = driver.SeverityInfo

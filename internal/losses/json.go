@@ -15,13 +15,19 @@ type JSON struct {
 	Sources  []string  `json:"sources"`
 	Rewound  bool      `json:"rewound"`
 	Commands []string  `json:"commands,omitempty"`
+	Checks   []string  `json:"checks,omitempty"`
+	// Unfinished means that the consumer has not yet read all rewound records again.
+	Unfinished bool `json:"unfinished,omitempty"`
 }
 
 // AsJSON converts reports. The result is not nil.
 func AsJSON(reports []driver.Loss) []JSON {
 	all := make([]JSON, len(reports))
 	for i, l := range reports {
-		all[i] = JSON{ID: l.ID, Found: l.Found.UTC(), From: l.From.UTC(), To: l.To.UTC(), Sources: l.Sources, Rewound: l.Rewound, Commands: l.Commands}
+		all[i] = JSON{
+			ID: l.ID, Found: l.Found.UTC(), From: l.From.UTC(), To: l.To.UTC(), Sources: l.Sources, Rewound: l.Rewound,
+			Unfinished: len(l.Unread) > 0, Checks: l.Checks, Commands: l.Commands,
+		}
 	}
 	return all
 }

@@ -16,6 +16,7 @@ import (
 const (
 	maxWarnings       = 5
 	maxWarningSources = 10
+	maxWarningChecks  = 3
 )
 
 const manual = "docs/operations.md#failover-and-restore"
@@ -46,22 +47,48 @@ func period(l *driver.Loss) string {
 }
 
 func meaning(l *driver.Loss) string {
-	if l.Rewound {
+	switch {
+	case l.Rewound:
 		return "The consumer has rewound these sources to handle the messages again."
+	case len(l.Checks) > 0:
+		return "The consumer cannot show that the work of each acknowledged message exists exactly once."
 	}
 	return "The messages were acknowledged, but a failover or a restore has undone their work."
 }
 
-func advice(l *driver.Loss) string {
+// premises lists what a rewind needs and the consumer cannot see.
+const premises = "your own tables went back together with the inbox's, your outbox messages keep their ids in a second run, " +
+	"and no handler ignores a missing row that another consumer writes. If your tables are newer, as after a move that left " +
+	"the inbox's behind, the messages run twice. Queues and webhooks are not rewound (docs/operations.md#what-a-rewind-assumes)."
+
+// advice is for one of all the reports.
+func advice(l *driver.Loss, all []driver.Loss, maxChecks int) string {
 	dismiss := "`ackafter consumer dismiss-losses " + nameArgument(l.Consumer) + "`"
-	if l.Rewound {
-		return "No action is needed. " + dismiss + " removes all reports of the consumer."
+	if !l.Rewound {
+		return openAdvice(l, maxChecks) + " Then run " + dismiss + "."
 	}
+	if slices.ContainsFunc(all, func(other driver.Loss) bool { return other.Consumer == l.Consumer && !other.Rewound }) {
+		return "Follow the consumer's open report. This rewind assumes that " + premises
+	}
+	if len(l.Unread) > 0 {
+		return "The consumer has not finished reading the messages again. Keep it running, and check again. The rewind assumes that " + premises
+	}
+	return "No action is needed, provided that " + premises + " " + dismiss + " removes all reports of the consumer."
+}
+
+func openAdvice(l *driver.Loss, maxChecks int) string {
 	text := "Have the messages delivered again, which repeats their external effects (" + manual + ")."
-	if len(l.Commands) > 0 {
-		text += " For Kafka, stop the consumer and run `" + strings.Join(l.Commands, "` and `") + "`."
+	if len(l.Checks) > 0 {
+		text = strings.Join(l.Checks[:min(len(l.Checks), maxChecks)], " ") + " See " + manual + "."
 	}
-	return text + " Then run " + dismiss + "."
+	if len(l.Checks) > maxChecks {
+		text += " `ackafter check` lists more to check."
+	}
+	if len(l.Commands) > 0 {
+		text += " For Kafka, stop the consumer and run `" + strings.Join(l.Commands, "` and `") + "`." +
+			" The lost messages then run after the later ones of their keys."
+	}
+	return text
 }
 
 func nameArgument(consumer string) string {
@@ -81,7 +108,7 @@ func OpenFirst(all []driver.Loss, limit int) []driver.Loss {
 // Warnings returns the lines for Health.Warnings.
 func Warnings(all []driver.Loss) (lines []string) {
 	for _, l := range OpenFirst(all, maxWarnings) {
-		lines = append(lines, "the database has "+summary(&l, maxWarningSources)+". "+meaning(&l)+" "+advice(&l))
+		lines = append(lines, "the database has "+summary(&l, maxWarningSources)+". "+meaning(&l)+" "+advice(&l, all, maxWarningChecks))
 	}
 	if len(all) > maxWarnings {
 		lines = append(lines, fmt.Sprintf("`ackafter check` lists all %d reports of lost commits", len(all)))

@@ -45,7 +45,23 @@ type commit struct {
 	key         driver.Key
 	fingerprint []byte
 	evidence    Evidence
-	keptUntil   int64 // until when the evidence lasts
+	keptUntil   int64     // until when the evidence lasts
+	sent        sendTimes // also of the commits before it that thinOut has dropped
+}
+
+// sendTimes summarizes the event times of some messages.
+type sendTimes struct {
+	oldest  time.Time // zero if none has a time
+	lacking bool      // one has no time
+}
+
+func (s sendTimes) with(other sendTimes) sendTimes {
+	isOlder := !other.oldest.IsZero() && other.oldest.Before(s.oldest)
+	if isOlder || s.oldest.IsZero() {
+		s.oldest = other.oldest
+	}
+	s.lacking = s.lacking || other.lacking
+	return s
 }
 
 // commits is a sample of this process's commits, oldest first. Its methods may be called concurrently.
@@ -59,6 +75,7 @@ func (c *commits) add(now func() int64, claim *driver.Claim, evidence Evidence) 
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	next := commit{at: now(), key: claim.Key, fingerprint: claim.Fingerprint, evidence: evidence}
+	next.sent = sendTimes{oldest: claim.EventTime, lacking: claim.EventTime.IsZero()}
 	if evidence != NoEvidence {
 		// An expired key must not count as lost. Half of the retention leaves a margin for slow handlers and clock skew.
 		kept := driver.DefaultRetention
@@ -85,6 +102,8 @@ func thinOut(sample []commit) []commit {
 		if sample[first].at-older.at > (newest-older.at)/spacing {
 			first--
 			sample[first] = older
+		} else {
+			sample[first].sent = sample[first].sent.with(older.sent)
 		}
 	}
 	return slices.Delete(sample, 0, first)
@@ -126,9 +145,10 @@ func (c *commits) clear() {
 func (w *Watch) findLostCommits(ctx context.Context, surviving int64) (finding, error) {
 	sample, _ := w.commits.after(surviving)
 	wentBack := surviving < w.saved
-	missing, err := w.missing(ctx, sample, wentBack)
+	missing, err := w.missing(ctx, w.cfg.Peeker.Peek, sample, wentBack)
 	if err == nil {
-		missing, err = w.missing(ctx, missing, wentBack) // Peek misses a parked message that commits between its two queries.
+		// A standby may have answered, and Peek misses a parked message that commits between its two queries.
+		missing, err = w.missing(ctx, w.cfg.Store.Peek, missing, wentBack)
 	}
 	if err != nil || len(missing) == 0 {
 		return finding{}, err
@@ -150,9 +170,12 @@ func (w *Watch) findLostCommits(ctx context.Context, surviving int64) (finding, 
 			}
 		}
 	}
-	_, sources := w.commits.after(from)
+	suspects, sources := w.commits.after(from)
 	w.commits.forget(first, last)
 	found := finding{lost: true, ofProcess: true, to: w.wallTime(newest), sources: sources}
+	for _, c := range suspects {
+		found.sent = found.sent.with(c.sent)
+	}
 	if from != 0 {
 		found.from = w.wallTime(from)
 	}
@@ -181,8 +204,11 @@ func (w *Watch) wallTime(at int64) time.Time {
 	return time.Now().Add(time.Duration(at-w.now()) * time.Microsecond).UTC()
 }
 
+// peekFunc is driver.Peeker.Peek.
+type peekFunc func(context.Context, []driver.Claim) ([]driver.Entry, error)
+
 // missing returns the commits whose keys the database lacks. Those that cannot be looked up count if it wentBack.
-func (w *Watch) missing(ctx context.Context, sample []commit, wentBack bool) (missing []commit, err error) {
+func (w *Watch) missing(ctx context.Context, peek peekFunc, sample []commit, wentBack bool) (missing []commit, err error) {
 	now := w.now()
 	var claims []driver.Claim
 	for _, c := range sample {
@@ -190,7 +216,7 @@ func (w *Watch) missing(ctx context.Context, sample []commit, wentBack bool) (mi
 			claims = append(claims, driver.Claim{Key: c.key, Fingerprint: c.fingerprint})
 		}
 	}
-	entries, err := w.cfg.Peeker.Peek(ctx, claims)
+	entries, err := peek(ctx, claims)
 	if err != nil {
 		return nil, err
 	}

@@ -20,4 +20,11 @@
 // reconcile reads the checkpoints, for all partitions after a change and otherwise for the newly assigned ones. Rewinding is
 // harmless, so it needs no proof. A report does: a checkpoint is lower than it was, or a key that this process has
 // committed is missing. So a restart or a switchover costs a few replays, and raises no alarm.
+//
+// # The verdict
+//
+// A rewound report lists the records that have to be read again, and is finished when their checkpoints have passed them.
+// Until then, each owner of the partition opens the report if it has to skip such a record, or may have lost the keys that
+// stop its duplicates: see rereads.go. A commit whose mark does not belong to the checkpoint causes no rewind, but an open
+// report that names the possible causes: see marks.go. Tables that were emptied on the same server are no loss: see emptied.go.
 package failover

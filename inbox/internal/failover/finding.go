@@ -11,6 +11,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/internal/checkpoint"
+	"github.com/ackafter/ackafter/internal/checkpoint/checkpointdb"
 	"github.com/ackafter/ackafter/internal/display"
 )
 
@@ -19,21 +20,47 @@ type finding struct {
 	lost      bool
 	ofProcess bool // commits of this process are missing, and give the period
 	from, to  time.Time
+	sent      sendTimes // of those commits
 	sources   []string
 	// unknown lists the sources for which no checkpoint is left.
 	unknown []string
-	// rewinds has the entries of --to-offset.
-	rewinds map[groupTopic][]string
+	// unread has, by source, the records from a checkpoint on. A range is empty if another process has already read it.
+	unread  map[string]driver.LostRecords
+	rewinds rewinds
+
+	// unsure holds the reports of judgeMark.
+	unsure unsure
 }
 
+// rewinds has the entries of --to-offset.
+type rewinds map[groupTopic][]string
+
 type groupTopic struct{ group, topic string }
+
+func (r *rewinds) add(o *checkpoint.Offset, offset int64) {
+	if *r == nil {
+		*r = rewinds{}
+	}
+	key := groupTopic{o.Group, o.Topic}
+	(*r)[key] = append((*r)[key], fmt.Sprintf("%d=%d", o.ID, offset))
+}
+
+func (r *rewinds) commands(consumer string) (all []string) {
+	for key, offsets := range *r {
+		all = append(all, fmt.Sprintf("ackafter replay rewind kafka:%s --group %s --consumer %s --to-offset %s",
+			key.topic, display.ShellQuote(key.group), display.ShellQuote(consumer), strings.Join(offsets, ",")))
+	}
+	slices.Sort(all)
+	return all
+}
 
 // add records a partition. savedAt is the time of its surviving checkpoint, or zero.
 func (f *finding) add(o checkpoint.Offset, r restart, savedAt time.Time) {
 	if r.lost && !f.ofProcess {
 		f.to = time.Now()
 	}
-	if r.lost && f.from.IsZero() { // The commits before any surviving row have survived too.
+	hasOwnStart := f.ofProcess && !f.from.IsZero()
+	if r.lost && !hasOwnStart && savedAt.After(f.from) { // The commits before any surviving row have survived too.
 		f.from = savedAt
 	}
 	f.lost = f.lost || r.lost
@@ -42,51 +69,41 @@ func (f *finding) add(o checkpoint.Offset, r restart, savedAt time.Time) {
 	}
 	// Messages can be acked ahead of an unacked one.
 	isAffected := r.offset < o.Acked || slices.Contains(f.sources, o.Source)
-	if r.unknown || !isAffected {
+	isSetElsewhere := o.Stored == checkpoint.None // Such a partition is not rewound, even if this process has lost commits of it.
+	if r.unknown || isSetElsewhere || !isAffected {
 		return
 	}
 	f.sources = append(f.sources, o.Source)
-	if f.rewinds == nil {
-		f.rewinds = map[groupTopic][]string{}
-	}
-	key := groupTopic{o.Group, o.Topic}
-	f.rewinds[key] = append(f.rewinds[key], fmt.Sprintf("%d=%d", o.ID, r.offset))
+	f.addUnread(driver.LostRecords{Source: o.Source, Checkpoint: o.Name, From: r.offset, To: o.Acked})
+	f.rewinds.add(&o, r.offset)
 }
 
-func (f *finding) commands(consumer string) (all []string) {
-	for key := range f.rewinds {
-		all = append(all, fmt.Sprintf("ackafter replay rewind kafka:%s --group %s --consumer %s --to-offset %s",
-			key.topic, display.ShellQuote(key.group), display.ShellQuote(consumer), strings.Join(f.rewinds[key], ",")))
+func (f *finding) addUnread(records driver.LostRecords) {
+	if f.unread == nil {
+		f.unread = map[string]driver.LostRecords{}
 	}
-	slices.Sort(all)
-	return all
+	f.unread[records.Source] = records
 }
 
-// report makes one report for the rewound sources, and one for the others. The caller holds Watch.turn.
-func (w *Watch) report(ctx context.Context, f *finding, wentBack bool) {
-	if wentBack {
-		w.reports.markUnsaved() // They may be lost too.
-	}
-	if !f.lost {
-		return
-	}
-	rewound := driver.Loss{Rewound: true}
-	var open driver.Loss
-	sources := slices.Concat(f.sources, f.unknown)
-	slices.Sort(sources)
-	for _, source := range slices.Compact(sources) {
-		// If the partition has moved, its new owner rewinds it.
-		isRewound := w.cfg.Rewind && w.topics[topicOf(source)] && !slices.Contains(f.unknown, source)
-		if isRewound {
-			rewound.Sources = append(rewound.Sources, source)
-		} else {
-			open.Sources = append(open.Sources, source)
+// addFormer records the partitions in which this process has lost commits, and which have moved since. Their new owners rewind them.
+func (f *finding) addFormer(acked map[string]lastAck, owned []checkpoint.Offset, state checkpointdb.State) {
+	for _, source := range f.sources {
+		last, wasOwned := acked[source]
+		row, hasRow := state.Rows[last.name]
+		isOwned := slices.ContainsFunc(owned, func(o checkpoint.Offset) bool { return o.Source == source })
+		if wasOwned && hasRow && !isOwned {
+			f.addUnread(driver.LostRecords{Source: source, Checkpoint: last.name, From: row.Position, To: last.offset})
 		}
 	}
-	if !w.cfg.Rewind {
-		open.Commands = f.commands(w.cfg.Consumer)
+}
+
+// report makes one report for the rewound sources, one for the others, and those of judgeMark. The caller holds Watch.turn.
+func (w *Watch) report(ctx context.Context, f *finding) {
+	reports := f.unsure.reports(w.cfg.Consumer)
+	if f.lost {
+		reports = append(reports, w.certainReports(f)...)
 	}
-	for _, loss := range []driver.Loss{rewound, open} {
+	for _, loss := range reports {
 		if len(loss.Sources) == 0 {
 			continue
 		}
@@ -94,11 +111,44 @@ func (w *Watch) report(ctx context.Context, f *finding, wentBack bool) {
 		loss.Consumer = w.cfg.Consumer
 		loss.Worker = w.cfg.Worker
 		loss.Found = time.Now()
-		loss.From = f.from
-		loss.To = f.to
+		slices.Sort(loss.Sources)
 		w.log(ctx, &loss)
 		w.reports.add(loss)
 	}
+}
+
+const checkBacklog = "Have the messages delivered again, which repeats their external effects. Some of them had no time, so " +
+	"the period may begin only with their commits. Go further back by as long as messages waited at the source."
+
+func (w *Watch) certainReports(f *finding) []driver.Loss {
+	rewound := driver.Loss{From: f.from, To: f.to, Rewound: true}
+	open := driver.Loss{From: f.from, To: f.to}
+	var needsResend bool
+	sources := slices.Concat(f.sources, f.unknown)
+	slices.Sort(sources)
+	for _, source := range slices.Compact(sources) {
+		records, hasCheckpoint := f.unread[source]
+		if !w.cfg.Rewind || !hasCheckpoint {
+			open.Sources = append(open.Sources, source)
+			needsResend = needsResend || !hasCheckpoint
+			continue
+		}
+		rewound.Sources = append(rewound.Sources, source)
+		if records.From < records.To {
+			rewound.Unread = append(rewound.Unread, records)
+		}
+	}
+	if !w.cfg.Rewind {
+		open.Commands = f.rewinds.commands(w.cfg.Consumer)
+	}
+	// A producer selects its messages by their own times, which a backlog puts before their commits.
+	if needsResend && !open.From.IsZero() {
+		open.From = f.sent.with(sendTimes{oldest: open.From}).oldest.UTC()
+		if f.sent.lacking {
+			open.Checks = []string{checkBacklog}
+		}
+	}
+	return []driver.Loss{rewound, open}
 }
 
 func (w *Watch) log(ctx context.Context, loss *driver.Loss) {
@@ -113,6 +163,11 @@ func (w *Watch) log(ctx context.Context, loss *driver.Loss) {
 	}
 	if len(loss.Commands) > 0 {
 		attrs = append(attrs, slog.String("command", strings.Join(loss.Commands, "; ")))
+	}
+	if len(loss.Checks) > 0 {
+		attrs = append(attrs, slog.String("advice", strings.Join(loss.Checks, " ")))
+		w.cfg.Log.LogAttrs(ctx, slog.LevelError, "inbox: the database has lost commits of acknowledged messages, or seems to: follow the advice", attrs...)
+		return
 	}
 	w.cfg.Log.LogAttrs(ctx, slog.LevelError, "inbox: the database has lost commits of acknowledged messages: have them delivered again", attrs...)
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"log/slog"
 	"slices"
-	"strings"
 
 	"github.com/ackafter/ackafter/internal/checkpoint"
 	"github.com/ackafter/ackafter/internal/checkpoint/checkpointdb"
@@ -16,6 +15,12 @@ type origin struct {
 	offset   int64
 	replaced int64 // the checkpoint before it, or checkpoint.None
 	after    int64 // the process's checkpoint before it
+}
+
+// lastAck is how far this process had come in a partition, which it may no longer own.
+type lastAck struct {
+	name   string // of the checkpoint
+	offset int64
 }
 
 // restart says from where a partition has to be read so that nothing is missing.
@@ -51,40 +56,78 @@ func restartOf(o checkpoint.Offset, row int64, lostOrigin *origin) restart {
 // Watch.turn. After an error it can be repeated.
 func (w *Watch) reconcile(ctx context.Context) error {
 	offsets := w.sources.offsets()
-	names := []string{w.name}
-	for _, o := range offsets {
-		names = append(names, o.Name)
-		w.topics[topicOf(o.Source)] = true
-	}
-	state, err := w.cfg.Store.ReadPrimary(ctx, names)
+	state, err := w.cfg.Store.ReadPrimary(ctx, w.checkpointNames(offsets))
 	if err != nil {
 		return err
 	}
 	w.observe(state)
 	changes, reconciled := w.servers.status()
-	surviving := state.Rows[w.name].Position
-	wentBack := surviving < w.saved
-
-	var found finding
-	if reconciled {
-		offsets = slices.DeleteFunc(offsets, func(o checkpoint.Offset) bool { return !o.Suspended })
-	} else if found, err = w.findLostCommits(ctx, surviving); err != nil {
+	emptied, err := w.wasEmptied(ctx, state, len(offsets) > 0)
+	if err != nil {
 		return err
 	}
+	if emptied {
+		w.startOver(ctx, offsets)
+	} else if offsets, err = w.restartPartitions(ctx, state, offsets, !reconciled); err != nil {
+		return err
+	}
+	w.saved = state.Rows[w.name].Position
+	w.primary = state.Server
+	w.servers.markReconciled(changes, state.Server)
+	return w.save(ctx, offsets)
+}
+
+// checkpointNames lists the rows that reconcile needs.
+func (w *Watch) checkpointNames(offsets []checkpoint.Offset) []string {
+	names := []string{w.name}
+	for _, o := range offsets {
+		names = append(names, o.Name, checkpointdb.IdentityPrefix+o.Name)
+		w.acked[o.Source] = lastAck{o.Name, o.Acked}
+	}
+	for _, last := range w.acked {
+		names = append(names, last.name)
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// restartPartitions restarts all partitions after a change, and otherwise the suspended ones. It returns their new offsets. After an
+// error it has restarted none.
+func (w *Watch) restartPartitions(ctx context.Context, state checkpointdb.State, owned []checkpoint.Offset, changed bool) ([]checkpoint.Offset, error) {
+	surviving := state.Rows[w.name].Position
+	wentBack := surviving < w.saved
+	if wentBack {
+		w.reports.markUnsaved() // They may be lost too.
+	}
+	// A partition's former owner may have left records to read again.
+	if err := w.readReports(ctx, w.cfg.Store.PrimaryLosses); err != nil {
+		return nil, err
+	}
+	offsets := slices.DeleteFunc(slices.Clone(owned), func(o checkpoint.Offset) bool { return !changed && !o.Suspended })
+	consumed, err := w.consumedSources(ctx, state, offsets)
+	if err != nil {
+		return nil, err
+	}
+	var found finding
+	if changed {
+		if found, err = w.findLostCommits(ctx, surviving); err != nil {
+			return nil, err
+		}
+	}
+	found.addFormer(w.acked, owned, state)
 	for i := range offsets {
+		w.judgeMark(&offsets[i], state, consumed, &found)
 		w.restartPartition(ctx, &offsets[i], state, &found)
 	}
 	if wentBack || found.lost {
 		w.servers.forgetPeers()
 	}
-	if !reconciled {
+	if changed {
 		w.cfg.Log.LogAttrs(ctx, slog.LevelInfo, "inbox: the database was restarted or replaced", slog.Bool("commits_lost", found.lost))
 		w.cfg.OnChange()
 	}
-	w.report(ctx, &found, wentBack)
-	w.saved = surviving
-	w.servers.markReconciled(changes, state.Server)
-	return w.save(ctx, offsets)
+	w.report(ctx, &found)
+	return offsets, nil
 }
 
 // restartPartition suspends a partition and rewinds it, if it may. It changes o to the offset that has to be saved.
@@ -93,15 +136,11 @@ func (w *Watch) restartPartition(ctx context.Context, o *checkpoint.Offset, stat
 	if !hasRow {
 		row.Position = checkpoint.None
 	}
-	surviving := state.Rows[w.name].Position
-	var lostOrigin *origin
-	if first, known := w.origins[o.Name]; known && surviving <= first.after {
-		lostOrigin = &first
-	}
-	r := restartOf(*o, row.Position, lostOrigin)
+	r := restartOf(*o, row.Position, w.lostOrigin(o.Name, state))
 	found.add(*o, r, row.SavedAt)
 	// This is usual after a skip or beside an older release. But after a restore, a manual rewind may have been too short.
 	if isOverruled := o.Stored == checkpoint.None && hasRow && row.Position < o.Acked; isOverruled {
+		w.reports.noteSkip(o.Name, row.Position, o.Acked)
 		w.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: the group's offset was set elsewhere and is ahead of the checkpoint: "+
 			"if the database has lost commits, rewind to the checkpoint",
 			slog.String("source", o.Source), slog.Int64("offset", o.Acked), slog.Int64("checkpoint", row.Position))
@@ -116,12 +155,14 @@ func (w *Watch) restartPartition(ctx context.Context, o *checkpoint.Offset, stat
 	}
 	o.Stored = r.stored
 	if r.stored == checkpoint.None {
-		w.origins[o.Name] = origin{offset: o.Acked, replaced: row.Position, after: surviving}
+		w.origins[o.Name] = origin{offset: o.Acked, replaced: row.Position, after: state.Rows[w.name].Position}
 	}
 }
 
-// topicOf returns the part of a message's source that the partitions of a topic share.
-func topicOf(source string) string {
-	topic, _, _ := strings.Cut(source, "/")
-	return topic
+// lostOrigin returns the origin of a partition if the database has lost its checkpoint, and otherwise nil.
+func (w *Watch) lostOrigin(name string, state checkpointdb.State) *origin {
+	if first, known := w.origins[name]; known && state.Rows[w.name].Position <= first.after {
+		return &first
+	}
+	return nil
 }

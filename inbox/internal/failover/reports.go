@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
@@ -15,14 +16,19 @@ import (
 // reportInterval, to take over those of a process that has ended.
 const reportInterval = time.Minute
 
-// reports holds the consumer's reports. Only the holder of Watch.turn changes them, and it may read without mu.
+// reports holds the consumer's reports. Only the holder of Watch.turn changes them, and it may read without mu. It
+// replaces the slices in a report instead of changing their elements.
 type reports struct {
 	mu      sync.Mutex
 	saved   []driver.Loss
 	unsaved []driver.Loss
 	takenAt time.Time // see takeRefresh
 
+	hasUnread atomic.Bool // a report has records to read again
+	doubts    []doubt     // those that are not yet in their reports; anybody may add one under mu
+
 	readAt     time.Time
+	unreadable bool      // the database has refused the last read
 	rejectedAt time.Time // when the database last refused to store one
 }
 
@@ -33,6 +39,8 @@ func (r *reports) list() []driver.Loss {
 	for _, loss := range slices.Concat(r.saved, r.unsaved) {
 		if time.Since(loss.Found) <= checkpointdb.LossRetention {
 			loss.Sources = slices.Clone(loss.Sources)
+			loss.Checks = slices.Clone(loss.Checks)
+			loss.Unread = slices.Clone(loss.Unread)
 			loss.Commands = slices.Clone(loss.Commands)
 			all = append(all, loss)
 		}
@@ -45,6 +53,7 @@ func (r *reports) set(saved, unsaved []driver.Loss) {
 	defer r.mu.Unlock()
 	r.saved = saved
 	r.unsaved = unsaved
+	r.hasUnread.Store(slices.ContainsFunc(slices.Concat(saved, unsaved), func(l driver.Loss) bool { return len(l.Unread) > 0 }))
 }
 
 func (r *reports) add(loss driver.Loss) { r.set(r.saved, append(r.unsaved, loss)) }
@@ -65,6 +74,7 @@ func (r *reports) takeRefresh() bool {
 // saveReports stores the new reports. If the database refuses, they stay in memory and recovery continues.
 func (w *Watch) saveReports(ctx context.Context) error {
 	r := &w.reports
+	w.openDoubted(ctx)
 	for len(r.unsaved) > 0 && time.Since(r.rejectedAt) >= reportInterval {
 		switch err := w.cfg.Store.SaveLoss(ctx, &r.unsaved[0]); {
 		case w.isRejection(ctx, err):
@@ -83,8 +93,10 @@ func (w *Watch) saveReports(ctx context.Context) error {
 // has lost does not pass for a dismissed one.
 func (w *Watch) refreshReports(ctx context.Context) error {
 	interval := reportInterval
+	read := w.cfg.Store.Losses
 	if len(w.reports.saved) > 0 {
 		interval = checkInterval - saveInterval
+		read = w.cfg.Store.PrimaryLosses // A standby may not have them yet.
 	}
 	if time.Since(w.reports.readAt) < interval {
 		return nil
@@ -92,19 +104,27 @@ func (w *Watch) refreshReports(ctx context.Context) error {
 	if err := w.saveReports(ctx); err != nil {
 		return err
 	}
-	return w.readReports(ctx)
+	return w.readReports(ctx, read)
 }
 
-func (w *Watch) readReports(ctx context.Context) error {
+func (w *Watch) readReports(ctx context.Context, read func(ctx context.Context, consumer string) ([]driver.Loss, error)) error {
 	r := &w.reports
-	stored, err := w.cfg.Store.Losses(ctx, w.cfg.Consumer)
+	if r.unreadable { // The server would log each refused query.
+		grants, err := w.cfg.Store.Grants(ctx)
+		if err != nil || !grants.ReadLosses {
+			r.readAt = time.Now()
+			return err
+		}
+	}
+	stored, err := read(ctx, w.cfg.Consumer)
+	r.unreadable = w.isRejection(ctx, err)
 	switch {
 	case err == nil:
 		isUnsaved := func(loss driver.Loss) bool {
 			return slices.ContainsFunc(r.unsaved, func(other driver.Loss) bool { return other.ID == loss.ID })
 		}
 		r.set(slices.DeleteFunc(stored, isUnsaved), r.unsaved)
-	case !w.isRejection(ctx, err):
+	case !r.unreadable:
 		return err
 	}
 	r.readAt = time.Now()

@@ -1,6 +1,7 @@
 package failover
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -11,8 +12,14 @@ import (
 
 // The callers of this file's methods hold Watch.turn.
 
-// renewAfter is when an idle process saves its checkpoint again, so that no other deletes it.
-const renewAfter = checkpointdb.ProcessRetention / 3
+// renewAfter is when an idle process saves its checkpoint again, so that no other deletes it. An old checkpoint would
+// also make a loss seem too old for the keys, see isLate.
+func (w *Watch) renewAfter() time.Duration {
+	if w.cfg.Retention > 0 {
+		return min(checkpointdb.ProcessRetention/3, max(w.cfg.Retention/4, time.Minute))
+	}
+	return checkpointdb.ProcessRetention / 3
+}
 
 func isSuspended(o checkpoint.Offset) bool { return o.Suspended }
 func hasMoved(o checkpoint.Offset) bool    { return !o.Suspended && o.Acked != o.Stored }
@@ -20,10 +27,7 @@ func hasMoved(o checkpoint.Offset) bool    { return !o.Suspended && o.Acked != o
 // step does what is due.
 func (w *Watch) step(ctx context.Context) error {
 	if !w.on.Load() {
-		if w.sources.areDisabled() && time.Since(w.checkedAt) < rejectionGrace {
-			return nil
-		}
-		if err := w.turnOn(ctx); err != nil {
+		if err := w.turnOnIfPossible(ctx); err != nil || !w.on.Load() {
 			return err
 		}
 	}
@@ -40,10 +44,29 @@ func (w *Watch) step(ctx context.Context) error {
 	return nil
 }
 
+// turnOnIfPossible asks for the grants before it repeats a rejected call, which the server would log each time.
+func (w *Watch) turnOnIfPossible(ctx context.Context) error {
+	if !w.sources.areDisabled() {
+		return w.turnOn(ctx)
+	}
+	if time.Since(w.checkedAt) < rejectionGrace {
+		return nil
+	}
+	grants, err := w.cfg.Store.Grants(ctx)
+	if err != nil {
+		return err
+	}
+	if !grants.SaveCheckpoints {
+		w.checkedAt = time.Now()
+		return nil
+	}
+	return w.turnOn(ctx)
+}
+
 func (w *Watch) saveOrCheck(ctx context.Context) error {
 	offsets := w.sources.offsets()
 	elapsed := time.Since(w.checkedAt.Add(-saveInterval / 4)) // The previous call ended after its tick.
-	isOutdated := w.commits.latest() > w.saved || w.now()-w.saved > renewAfter.Microseconds()
+	isOutdated := w.commits.latest() > w.saved || w.now()-w.saved > w.renewAfter().Microseconds()
 	switch {
 	case slices.ContainsFunc(offsets, isSuspended):
 		return w.reconcile(ctx)
@@ -62,8 +85,17 @@ func (w *Watch) saveOrCheck(ctx context.Context) error {
 // check looks for a change without writing.
 func (w *Watch) check(ctx context.Context) error {
 	state, err := w.cfg.Store.Read(ctx, []string{w.name})
-	if err != nil || !w.isUnchanged(state) {
+	if err != nil {
 		return err
+	}
+	if seemsChanged := !w.servers.accepts(state.Server) || state.Rows[w.name].Position < w.saved; seemsChanged {
+		// A pooler may have asked a standby. If the primary does not answer, the change counts.
+		if confirmed, err := w.cfg.Store.ReadPrimary(ctx, []string{w.name}); err == nil {
+			state = confirmed
+		}
+	}
+	if !w.isUnchanged(state) {
+		return nil
 	}
 	w.succeeded(ctx)
 	return w.refreshReports(ctx)
@@ -112,6 +144,10 @@ func (w *Watch) save(ctx context.Context, resumed []checkpoint.Offset) error {
 	changes := []checkpointdb.Change{{Name: w.name, Position: now}}
 	for _, o := range offsets {
 		changes = append(changes, checkpointdb.Change{Name: o.Name, Position: o.Acked, Reset: o.Stored == checkpoint.None})
+		w.acked[o.Source] = lastAck{o.Name, o.Acked}
+	}
+	for _, o := range resumed {
+		changes = append(changes, checkpointdb.Change{Name: checkpointdb.IdentityPrefix + o.Name, Position: w.identitySum(), Reset: true})
 	}
 	// A report comes first, because the new offsets remove its evidence.
 	if err := w.saveReports(ctx); err != nil {
@@ -126,9 +162,11 @@ func (w *Watch) save(ctx context.Context, resumed []checkpoint.Offset) error {
 		return err
 	}
 	w.saved = now
+	w.firstSaved = cmp.Or(w.firstSaved, now)
 	for _, o := range offsets {
 		o.Saved(o.Acked)
 	}
+	w.reports.dropRead(offsets)
 	w.succeeded(ctx)
 	return w.refreshReports(ctx)
 }

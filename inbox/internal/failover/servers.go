@@ -100,9 +100,13 @@ func (s *servers) acceptsLocked(server string) bool {
 
 // fence returns the fence for a transaction whose messages were chosen after the given number of changes.
 func (s *servers) fence(changes int) checkpointdb.Fence {
-	return func(server *string, read func() (string, error)) (err error) {
+	return func(server *string, read func(inTransaction bool) (string, error)) (err error) {
 		if !s.accepts(*server) {
-			if *server, err = read(); err != nil {
+			*server, err = read(false)
+			if err == nil && !s.accepts(*server) { // A pooler may have asked a standby.
+				*server, err = read(true)
+			}
+			if err != nil {
 				return err
 			}
 			s.see(*server)

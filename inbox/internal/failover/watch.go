@@ -33,10 +33,14 @@ type Config struct {
 	Peeker driver.Peeker
 	// Rewind makes partitions continue at their checkpoints. Otherwise a loss is only reported.
 	Rewind bool
+	// Retention is how long the consumer keeps a key, or 0 for ever.
+	Retention time.Duration
 	// Embedded means that the database has no server that could fail over. It is watched only for partitions.
 	Embedded bool
 	// OnChange is called after the database was restarted or replaced. It must not block.
 	OnChange func()
+	// OnStep is called by Run about once a second, unless the database is down.
+	OnStep func(context.Context)
 }
 
 // Watch watches the database for one consumer. Its methods may be called concurrently. A nil *Watch does nothing.
@@ -56,11 +60,13 @@ type Watch struct {
 
 	// turn is the lock for the fields below, and is held during calls of the store.
 	turn          chan struct{}
-	saved         int64 // the process's checkpoint; 0: none
+	saved         int64  // the process's checkpoint; 0: none
+	firstSaved    int64  // the first value of saved
+	primary       string // the server on which the checkpoints were last read
 	checkedAt     time.Time
 	swept         bool
-	origins       map[string]origin // by the name of a checkpoint
-	topics        map[string]bool   // those that have had a checkpoint, see topicOf
+	origins       map[string]origin  // by the name of a checkpoint
+	acked         map[string]lastAck // by the source of each partition that this process has had
 	rejectedSince time.Time
 	failures      job.FailureLog
 }
@@ -69,7 +75,7 @@ type Watch struct {
 func New(cfg Config) *Watch {
 	return &Watch{
 		cfg: cfg, name: checkpointdb.ProcessPrefix + rand.Text(), started: time.Now(), wake: job.NewWake(), turn: make(chan struct{}, 1),
-		origins: map[string]origin{}, topics: map[string]bool{},
+		origins: map[string]origin{}, acked: map[string]lastAck{},
 		failures: job.FailureLog{
 			Failed:    "inbox: storing checkpoints failed: newly assigned Kafka partitions wait",
 			Recovered: "inbox: storing checkpoints works again",
@@ -100,6 +106,7 @@ func (w *Watch) Run(ctx context.Context) {
 	defer ticker.Stop()
 	for w.cfg.WaitForDatabase(ctx) {
 		_ = w.inTurn(ctx, w.step) // It is logged.
+		w.cfg.OnStep(ctx)
 		select {
 		case <-ctx.Done():
 			return
@@ -213,18 +220,15 @@ func (w *Watch) isLasting(ctx context.Context, err error) bool {
 }
 
 func (w *Watch) turnOn(ctx context.Context) error {
-	read := w.cfg.Store.Read
-	if w.sources.areDisabled() {
-		read = w.cfg.Store.ReadPrimary // The role may only be allowed to read.
-	}
-	state, err := read(ctx, []string{w.name})
+	state, err := w.cfg.Store.ReadPrimary(ctx, []string{w.name})
 	if err != nil {
 		return err
 	}
 	w.servers.reset(state.Server)
+	w.primary = state.Server
 	w.on.Store(true)
 	w.sources.enable(true)
-	return w.readReports(ctx)
+	return w.readReports(ctx, w.cfg.Store.Losses)
 }
 
 func (w *Watch) turnOff(ctx context.Context, cause error) {
@@ -238,5 +242,6 @@ func (w *Watch) turnOff(ctx context.Context, cause error) {
 	w.commits.clear()
 	clear(w.origins)
 	w.saved = 0
+	w.firstSaved = 0
 	w.checkedAt = time.Now()
 }

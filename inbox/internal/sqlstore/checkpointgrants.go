@@ -3,6 +3,7 @@ package sqlstore
 import (
 	"context"
 
+	"github.com/ackafter/ackafter/internal/checkpoint/checkpointdb"
 	"github.com/ackafter/ackafter/internal/sqlstate"
 )
 
@@ -40,4 +41,22 @@ func (c checkpoints) MissingGrants(ctx context.Context) (missing []string, err e
 		return []string{"every grant on inbox_checkpoints and inbox_losses"}, err
 	}
 	return missing, err
+}
+
+// selectGrants is true for a missing table, which callSince notices without a failing statement.
+const selectGrants = `select (has_table_privilege(c, 'select') and has_table_privilege(c, 'insert') and has_table_privilege(c, 'update')) is not false,
+  has_table_privilege(l, 'select') is not false
+from to_regclass($1::text) as c, to_regclass($2::text) as l`
+
+// Grants asks only PostgreSQL, because MySQL does not log a refused statement.
+func (c checkpoints) Grants(ctx context.Context) (checkpointdb.Grants, error) {
+	d := c.store.db.Dialect()
+	if !d.isPostgres() {
+		return checkpointdb.Grants{SaveCheckpoints: true, ReadLosses: true}, nil
+	}
+	return call(ctx, c.store, "read the grants for checkpoints", func(ctx context.Context) (g checkpointdb.Grants, err error) {
+		query := statement(selectGrants, d.prefix+"inbox_checkpoints", d.prefix+"inbox_losses")
+		err = c.store.db.Read(ctx, query.Scan(&g.SaveCheckpoints, &g.ReadLosses))
+		return g, err
+	})
 }

@@ -72,10 +72,19 @@ func (c checkpoints) Read(ctx context.Context, names []string) (state checkpoint
 
 func (c checkpoints) ReadPrimary(ctx context.Context, names []string) (state checkpointdb.State, err error) {
 	err = c.call(ctx, "read checkpoints", func(ctx context.Context) error {
-		writeNothing := statement(raiseCheckpoints, TextList(nil))
-		return c.store.write(ctx, writeNothing, readCheckpoints(&state, names...))
+		return c.readPrimary(ctx, readCheckpoints(&state, names...))
 	})
 	return state, err
+}
+
+// readPrimary is a Runner for queries. Its transaction begins with a write, so a pooler sends it to the primary, and a
+// standby refuses it.
+func (c checkpoints) readPrimary(ctx context.Context, queries ...Statement) error {
+	if c.store.db.Dialect().Embedded {
+		return c.store.db.Read(ctx, queries...)
+	}
+	writeNothing := statement(raiseCheckpoints, TextList(nil))
+	return c.store.write(ctx, append([]Statement{writeNothing}, queries...)...)
 }
 
 func (c checkpoints) Save(ctx context.Context, name string, allow func(checkpointdb.State) bool, changes []checkpointdb.Change) error {
@@ -132,8 +141,15 @@ func PassFence[Conn any](ctx context.Context, s *Store, conn *Conn, run Runner) 
 	if fence == nil {
 		return nil
 	}
-	return fence(weakmap.Of(&s.servers, conn), func() (server string, err error) {
-		err = run(ctx, statement(`select {server}`).Scan(&server))
+	return fence(weakmap.Of(&s.servers, conn), func(inTransaction bool) (server string, err error) {
+		query := statement(`select {server}`).Scan(&server)
+		if !inTransaction || !s.db.Dialect().isPostgres() {
+			err = run(ctx, query)
+			return server, err
+		}
+		if err = run(ctx, statement(`begin`), query, statement(`commit`)); err != nil {
+			_ = run(ctx, statement(`rollback`)) // If this fails too, the connection is broken.
+		}
 		return server, err
 	})
 }

@@ -47,6 +47,8 @@ func Postgres(schema string) *Dialect {
 // NewDialect returns the dialect with a syntax.
 func NewDialect(s *Syntax) *Dialect { return &Dialect{Syntax: s, expanded: map[expansion]string{}} }
 
+func (d *Dialect) isPostgres() bool { return d.Name == postgresSyntax.Name }
+
 // Prefix returns the quoted schema and a dot, or "".
 func (d *Dialect) Prefix() string { return d.prefix }
 

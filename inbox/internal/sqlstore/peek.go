@@ -31,7 +31,7 @@ func (s *Store) Peek(ctx context.Context, claims []driver.Claim) ([]driver.Entry
 		return nil, nil
 	}
 	return call(ctx, s, "peek", func(ctx context.Context) ([]driver.Entry, error) {
-		entries, expired, err := s.peekOutcomes(ctx, claims)
+		entries, expired, err := peekOutcomes(ctx, s.db.Read, claims)
 		if err != nil {
 			return nil, err
 		}
@@ -50,7 +50,7 @@ func (s *Store) Peek(ctx context.Context, claims []driver.Claim) ([]driver.Entry
 }
 
 // peekOutcomes returns the entries without Behind, and by index the horizons of expired rows.
-func (s *Store) peekOutcomes(ctx context.Context, claims []driver.Claim) ([]driver.Entry, map[int]*driver.Horizon, error) {
+func peekOutcomes(ctx context.Context, run Runner, claims []driver.Claim) ([]driver.Entry, map[int]*driver.Horizon, error) {
 	entries := make([]driver.Entry, len(claims))
 	for i := range claims {
 		if err := CheckKey(claims[i].Key); err != nil {
@@ -61,7 +61,7 @@ func (s *Store) peekOutcomes(ctx context.Context, claims []driver.Claim) ([]driv
 	keys := List(claims, func(c driver.Claim) []any { return ClaimKey(&c).Args(hex.EncodeToString(c.Fingerprint)) })
 	var rows []numbered[Row]
 	var parked []numbered[driver.ParkedState]
-	err := s.db.Read(ctx,
+	err := run(ctx,
 		collect(statement(peekRows, keys), &rows, func(r *numbered[Row]) []any { return r.value.Dest(&r.n) }),
 		collect(statement(peekParked, keys), &parked, func(p *numbered[driver.ParkedState]) []any { return []any{&p.value, &p.n} }))
 	if err != nil {

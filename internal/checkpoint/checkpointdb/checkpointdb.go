@@ -12,6 +12,9 @@ import (
 const (
 	// ProcessPrefix starts the name of a process's checkpoint.
 	ProcessPrefix = "process:"
+	// IdentityPrefix precedes the name of a partition's checkpoint, in the name of the row whose position is a checksum of
+	// the database's identity when the partition last started. This is a stored format.
+	IdentityPrefix = "identity:"
 	// ProcessRetention is how long such a checkpoint is kept after its last change.
 	ProcessRetention = 30 * 24 * time.Hour
 	// LossRetention is how long a report is kept.
@@ -20,7 +23,11 @@ const (
 
 // Store keeps checkpoints and reports. Its methods may be called concurrently. Before their migration they return
 // driver.ErrSchemaVersion.
+//
+// A pooler can send a query outside a transaction to a standby. So whatever can prove a loss is read on the primary.
 type Store interface {
+	Evidence
+
 	// Read returns the named checkpoints, in one query.
 	Read(ctx context.Context, names []string) (State, error)
 	// ReadPrimary is Read on a server that accepts writes. A standby may still be catching up.
@@ -33,13 +40,41 @@ type Store interface {
 	// Leases returns the leases of parked messages that the database has for a worker.
 	Leases(ctx context.Context, consumer, worker string) ([]driver.Lease, error)
 
+	// SaveLoss stores a report. It replaces a stored one only if it has Checks.
+	SaveLoss(ctx context.Context, loss *driver.Loss) error
+	// Losses returns the reports of a consumer, or with "" of all, oldest first. Their Unread leaves out the ranges that
+	// the checkpoints have passed.
+	Losses(ctx context.Context, consumer string) ([]driver.Loss, error)
+	// PrimaryLosses is Losses on a server that accepts writes.
+	PrimaryLosses(ctx context.Context, consumer string) ([]driver.Loss, error)
+
+	// Grants says which calls the role may try. Unlike a refused call, it leaves no error in the server's log.
+	Grants(ctx context.Context) (Grants, error)
+	// LaggingSequences returns the tables whose next id is not above all stored ids. It needs no migration. With an
+	// error it also returns those that it has found.
+	LaggingSequences(ctx context.Context) ([]Sequence, error)
+}
+
+// Evidence is the part of a Store that tells a loss from its look-alikes. It reads on a server that accepts writes.
+type Evidence interface {
+	// Peek is driver.Peeker.Peek, but sets only the outcomes.
+	Peek(ctx context.Context, claims []driver.Claim) ([]driver.Entry, error)
 	// ErasedWithin reports whether a recent action of an operator may have removed keys or parked messages of a consumer.
 	ErasedWithin(ctx context.Context, consumer string, age time.Duration) (bool, error)
-	// SaveLoss stores a report, unless it is stored already.
-	SaveLoss(ctx context.Context, loss *driver.Loss) error
-	// Losses returns the reports of a consumer, or with "" of all, oldest first.
-	Losses(ctx context.Context, consumer string) ([]driver.Loss, error)
+	// OlderRows says which tables have a row of more than an age.
+	OlderRows(ctx context.Context, age time.Duration) (OlderRows, error)
+	// Sources returns the sources from which a consumer has had a message.
+	Sources(ctx context.Context, consumer string) ([]string, error)
 }
+
+// OlderRows is the result of Evidence.OlderRows.
+type OlderRows struct{ Checkpoints, Keys, Consumers bool }
+
+// Grants is the result of Store.Grants. A field is false only if a privilege is known to be missing.
+type Grants struct{ SaveCheckpoints, ReadLosses bool }
+
+// Sequence is a table whose sequence lags behind its ids, and the SQL that advances it.
+type Sequence struct{ Table, Advance string }
 
 // State is what one server has.
 type State struct {
@@ -79,8 +114,9 @@ func Of(p Provider) Store { return p.checkpoints() }
 var ErrServerChanged = errors.New("another database server has answered")
 
 // Fence decides whether a transaction may begin on a connection. server is where the connection keeps its
-// State.Server, which read gets from the database.
-type Fence func(server *string, read func() (string, error)) error
+// State.Server, which read gets from the database. Only a read in a transaction is sure to reach the server that a
+// pooler uses for writes.
+type Fence func(server *string, read func(inTransaction bool) (string, error)) error
 
 type fenceKey struct{}
 

@@ -90,6 +90,11 @@ func readMark(metadata, note, database string, offset int64) int64 {
 	return checkpoint.None
 }
 
+// markTest returns checkpoint.Offset.MarkFits.
+func markTest(metadata, note, database string) func(offset int64) bool {
+	return func(offset int64) bool { return readMark(metadata, note, database, offset) != checkpoint.None }
+}
+
 // isSeriesNote reports whether the metadata is a result of newSeriesNote, with or without a mark.
 func isSeriesNote(metadata string) bool {
 	id, found := strings.CutPrefix(metadata, seriesPrefix)

@@ -17,7 +17,8 @@ type progress struct {
 
 	// unread is the metadata of the group's offset if it seems to have a mark. Reading that needs the keeper.
 	unread    string
-	stored    int64 // see checkpoint.Offset
+	markFits  func(offset int64) bool // see checkpoint.Offset
+	stored    int64                   // likewise
 	suspended bool
 
 	// markedAhead: the last commit was ahead of the checkpoint, so its mark could miss a small loss.
@@ -68,12 +69,14 @@ func (g *progress) applyMode() {
 	case enabled:
 		if g.unread != "" {
 			g.stored = readMark(g.unread, g.note, in.database, g.part.committed)
+			g.markFits = markTest(g.unread, g.note, in.database)
 		}
 		g.unread = ""
 		g.suspended = true
 		in.keeper.Wake()
 	case disabled:
 		g.unread = ""
+		g.markFits = nil
 		g.stored = checkpoint.None
 		g.suspended = false
 	}
@@ -91,7 +94,7 @@ func (in *Inflight) offsets(group string) (all []checkpoint.Offset) {
 		}
 		all = append(all, checkpoint.Offset{
 			Partition: g, Name: fmt.Sprintf("%s group=%q %s", p.source, group, g.note), Group: group, Topic: p.Topic, ID: p.ID, Source: p.source,
-			Acked: p.tracker.committable(), Stored: g.stored, Suspended: g.suspended,
+			Acked: p.tracker.committable(), Stored: g.stored, Suspended: g.suspended, MarkFits: g.markFits,
 		})
 	}
 	return all
@@ -134,6 +137,7 @@ func (g *progress) ifCurrent(change func(in *Inflight, p *Partition)) {
 // Suspend implements checkpoint.Partition.
 func (g *progress) Suspend(stored int64) {
 	g.ifCurrent(func(*Inflight, *Partition) {
+		g.markFits = nil
 		g.stored = stored
 		g.suspended = true
 	})
