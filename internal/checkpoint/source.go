@@ -51,11 +51,17 @@ type Offset struct {
 	Stored    int64
 	Suspended bool
 
+	// Deleted covers the records that the partition has skipped since its last checkpoint, because the broker had deleted them.
+	Deleted Range
+
 	// MarkFits is nil unless the partition has just started at a commit whose metadata has the form of a mark. It
 	// reports whether a consumer of this database could have made that mark for an offset. A mark has few bits, so true
 	// is no proof. If the mark does not fit Acked, Stored is None.
 	MarkFits func(offset int64) bool
 }
+
+// Range has the offsets from From to before To. The zero value is empty.
+type Range struct{ From, To int64 }
 
 // Partition controls a partition. Its methods do nothing once the partition has restarted for another reason.
 type Partition interface {

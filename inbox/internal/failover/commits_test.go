@@ -28,3 +28,27 @@ func TestSampleKeepsTheLastCommitBeforeAnOutage(t *testing.T) {
 		t.Errorf("the sample has %d commits, want at most %d that include the one at %d", len(sample), maxCommits, last)
 	}
 }
+
+func TestSampleKeepsTheOldestEventTime(t *testing.T) {
+	t.Parallel()
+	var c commits
+	oldest := time.Date(2024, 5, 6, 7, 8, 9, 0, time.UTC)
+	for now := range int64(50_000) {
+		claim := driver.Claim{EventTime: oldest.Add(time.Hour)}
+		switch now {
+		case 1234:
+			claim.EventTime = oldest
+		case 2345:
+			claim.EventTime = time.Time{}
+		}
+		c.add(func() int64 { return now }, &claim, DoneKey)
+	}
+	sample, _ := c.after(1233)
+	var sent sendTimes
+	for _, kept := range sample {
+		sent = sent.with(kept.sent)
+	}
+	if want := (sendTimes{oldest: oldest, lacking: true}); sent != want {
+		t.Errorf("the sample has %+v, want %+v", sent, want)
+	}
+}

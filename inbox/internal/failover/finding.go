@@ -28,6 +28,8 @@ type finding struct {
 	unread  map[string]driver.LostRecords
 	rewinds rewinds
 
+	// readers is the result of Watch.readers.
+	readers map[string][]string
 	// unsure holds the reports of judgeMark.
 	unsure unsure
 }
@@ -117,8 +119,13 @@ func (w *Watch) report(ctx context.Context, f *finding) {
 	}
 }
 
-const checkBacklog = "Have the messages delivered again, which repeats their external effects. Some of them had no time, so " +
-	"the period may begin only with their commits. Go further back by as long as messages waited at the source."
+const (
+	checkBacklog = "Have the messages delivered again, which repeats their external effects. Some of them had no time, so " +
+		"the period may begin only with their commits. Go further back by as long as messages waited at the source."
+	checkOtherName = "The consumer has rewound, but the database has keys of these partitions only under other names. If the " +
+		"consumer was renamed after the backup, the last messages before the backup and duplicates of earlier ones run twice: " +
+		"repeat the rename, and check your data for doubled events. If it had had no message by then, nothing is doubled."
+)
 
 func (w *Watch) certainReports(f *finding) []driver.Loss {
 	rewound := driver.Loss{From: f.from, To: f.to, Rewound: true}
@@ -138,6 +145,10 @@ func (w *Watch) certainReports(f *finding) []driver.Loss {
 			rewound.Unread = append(rewound.Unread, records)
 		}
 	}
+	if f.hasOnlyOtherNames(w.cfg.Consumer, rewound.Unread) {
+		rewound.Rewound = false
+		rewound.Checks = []string{checkOtherName}
+	}
 	if !w.cfg.Rewind {
 		open.Commands = f.rewinds.commands(w.cfg.Consumer)
 	}
@@ -149,6 +160,17 @@ func (w *Watch) certainReports(f *finding) []driver.Loss {
 		}
 	}
 	return []driver.Loss{rewound, open}
+}
+
+// hasOnlyOtherNames reports whether the records before the unread ones were handled, but never under the consumer's name.
+func (f *finding) hasOnlyOtherNames(consumer string, unread []driver.LostRecords) bool {
+	var names []string
+	for _, records := range unread {
+		if records.From > 0 {
+			names = append(names, f.readers[records.Source]...)
+		}
+	}
+	return len(names) > 0 && !slices.Contains(names, consumer)
 }
 
 func (w *Watch) log(ctx context.Context, loss *driver.Loss) {

@@ -48,20 +48,23 @@ func (u *unsure) reports(consumer string) []driver.Loss {
 // identitySum is the position of the rows with checkpointdb.IdentityPrefix. This is a stored format.
 func (w *Watch) identitySum() int64 { return int64(crc32.ChecksumIEEE([]byte(w.database))) }
 
-// consumedSources returns what judgeMark needs to know about a partition without a checkpoint.
-func (w *Watch) consumedSources(ctx context.Context, state checkpointdb.State, offsets []checkpoint.Offset) ([]string, error) {
-	isNeeded := slices.ContainsFunc(offsets, func(o checkpoint.Offset) bool {
-		_, hasRow := state.Rows[o.Name]
-		return o.MarkFits != nil && !hasRow
-	})
-	if !isNeeded {
+// readers returns the consumers of the partitions that are ahead of their checkpoints, by source. Usually there is none.
+func (w *Watch) readers(ctx context.Context, state checkpointdb.State, offsets []checkpoint.Offset) (map[string][]string, error) {
+	var sources []string
+	for _, o := range offsets {
+		hasHistory := o.MarkFits != nil || o.Stored != checkpoint.None
+		if hasHistory && state.Rows[o.Name].Position < o.Acked {
+			sources = append(sources, o.Source)
+		}
+	}
+	if len(sources) == 0 {
 		return nil, nil
 	}
-	return w.cfg.Store.Sources(ctx, w.cfg.Consumer)
+	return w.cfg.Store.Readers(ctx, sources)
 }
 
 // judgeMark precedes restartPartition. If the partition's mark cannot be trusted, it sets o.Stored to checkpoint.None.
-func (w *Watch) judgeMark(o *checkpoint.Offset, state checkpointdb.State, consumed []string, found *finding) {
+func (w *Watch) judgeMark(o *checkpoint.Offset, state checkpointdb.State, found *finding) {
 	if o.MarkFits == nil {
 		return
 	}
@@ -72,7 +75,7 @@ func (w *Watch) judgeMark(o *checkpoint.Offset, state checkpointdb.State, consum
 			return
 		}
 		// A new database can take over a group. Then the mark does not fit, and the consumer has had no message here.
-		if o.Stored != checkpoint.None || slices.Contains(consumed, o.Source) {
+		if o.Stored != checkpoint.None || slices.Contains(found.readers[o.Source], w.cfg.Consumer) {
 			found.unsure.noCheckpoint = append(found.unsure.noCheckpoint, o.Source)
 		}
 		o.Stored = checkpoint.None

@@ -104,7 +104,7 @@ func (w *Watch) restartPartitions(ctx context.Context, state checkpointdb.State,
 		return nil, err
 	}
 	offsets := slices.DeleteFunc(slices.Clone(owned), func(o checkpoint.Offset) bool { return !changed && !o.Suspended })
-	consumed, err := w.consumedSources(ctx, state, offsets)
+	readers, err := w.readers(ctx, state, offsets)
 	if err != nil {
 		return nil, err
 	}
@@ -114,9 +114,10 @@ func (w *Watch) restartPartitions(ctx context.Context, state checkpointdb.State,
 			return nil, err
 		}
 	}
+	found.readers = readers
 	found.addFormer(w.acked, owned, state)
 	for i := range offsets {
-		w.judgeMark(&offsets[i], state, consumed, &found)
+		w.judgeMark(&offsets[i], state, &found)
 		w.restartPartition(ctx, &offsets[i], state, &found)
 	}
 	if wentBack || found.lost {
@@ -140,7 +141,7 @@ func (w *Watch) restartPartition(ctx context.Context, o *checkpoint.Offset, stat
 	found.add(*o, r, row.SavedAt)
 	// This is usual after a skip or beside an older release. But after a restore, a manual rewind may have been too short.
 	if isOverruled := o.Stored == checkpoint.None && hasRow && row.Position < o.Acked; isOverruled {
-		w.reports.noteSkip(o.Name, row.Position, o.Acked)
+		w.reports.noteSkip(o.Name, checkpoint.Range{From: row.Position, To: o.Acked})
 		w.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: the group's offset was set elsewhere and is ahead of the checkpoint: "+
 			"if the database has lost commits, rewind to the checkpoint",
 			slog.String("source", o.Source), slog.Int64("offset", o.Acked), slog.Int64("checkpoint", row.Position))

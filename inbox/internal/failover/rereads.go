@@ -52,11 +52,11 @@ func (w *Watch) isLate(since time.Time) bool {
 	return w.cfg.Retention > 0 && time.Since(since) > w.cfg.Retention/2
 }
 
-// noteSkip records that a partition continues at the offset to, although its checkpoint is at from.
-func (r *reports) noteSkip(name string, from, to int64) {
+// noteSkip records that the partition of a checkpoint continues without some records.
+func (r *reports) noteSkip(name string, skipped checkpoint.Range) {
 	r.doubt(func(_ *driver.Loss, records driver.LostRecords) string {
-		first := max(from, records.From)
-		end := min(to, records.To)
+		first := max(skipped.From, records.From)
+		end := min(skipped.To, records.To)
 		if records.Checkpoint != name || first >= end {
 			return ""
 		}

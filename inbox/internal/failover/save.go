@@ -145,6 +145,7 @@ func (w *Watch) save(ctx context.Context, resumed []checkpoint.Offset) error {
 	for _, o := range offsets {
 		changes = append(changes, checkpointdb.Change{Name: o.Name, Position: o.Acked, Reset: o.Stored == checkpoint.None})
 		w.acked[o.Source] = lastAck{o.Name, o.Acked}
+		w.reports.noteSkip(o.Name, o.Deleted)
 	}
 	for _, o := range resumed {
 		changes = append(changes, checkpointdb.Change{Name: checkpointdb.IdentityPrefix + o.Name, Position: w.identitySum(), Reset: true})

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/partitions"
 	"github.com/ackafter/ackafter/internal/checkpoint/checkpointdb"
 )
 
@@ -39,9 +40,14 @@ func (c checkpoints) OlderRows(ctx context.Context, age time.Duration) (checkpoi
 	})
 }
 
-func (c checkpoints) Sources(ctx context.Context, consumer string) ([]string, error) {
-	return call(ctx, c.store, ofConsumer("read the sources", consumer), func(ctx context.Context) ([]string, error) {
-		query := statement(`select source from @inbox_horizons where consumer = $1`, consumer)
-		return Query(ctx, c.readPrimary, query, func(source *string) []any { return []any{source} })
+func (c checkpoints) Readers(ctx context.Context, sources []string) (map[string][]string, error) {
+	return call(ctx, c.store, "read the consumers of sources", func(ctx context.Context) (map[string][]string, error) {
+		query := statement(`select h.consumer, h.source from @inbox_horizons as h where h.source {in-texts $1}`, TextList(sources))
+		rows, err := Query(ctx, c.readPrimary, query, func(p *partitions.Partition) []any { return []any{&p.Consumer, &p.Source} })
+		readers := map[string][]string{}
+		for _, p := range rows {
+			readers[p.Source] = append(readers[p.Source], p.Consumer)
+		}
+		return readers, err
 	})
 }

@@ -63,8 +63,8 @@ type Evidence interface {
 	ErasedWithin(ctx context.Context, consumer string, age time.Duration) (bool, error)
 	// OlderRows says which tables have a row of more than an age.
 	OlderRows(ctx context.Context, age time.Duration) (OlderRows, error)
-	// Sources returns the sources from which a consumer has had a message.
-	Sources(ctx context.Context, consumer string) ([]string, error)
+	// Readers returns, for each of the sources, the consumers that have had a message from it.
+	Readers(ctx context.Context, sources []string) (map[string][]string, error)
 }
 
 // OlderRows is the result of Evidence.OlderRows.

@@ -460,6 +460,9 @@ func (in *Inflight) Position(p *Partition, share, size int) (next int64, free in
 func (in *Inflight) Skip(p *Partition, to int64) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
+	if p.progress != nil && p.tracker.next < to {
+		p.progress.noteDeleted(p.tracker.next, to)
+	}
 	p.tracker.advance(to)
 	in.kick()
 }

@@ -27,6 +27,7 @@ type progress struct {
 	needsSeek bool
 	// handled is the offset below which a rewound partition reads records only as a precaution.
 	handled int64
+	deleted checkpoint.Range // see checkpoint.Offset
 }
 
 // newProgress is for a partition whose group's offset has the metadata. The caller holds in.mu.
@@ -94,7 +95,7 @@ func (in *Inflight) offsets(group string) (all []checkpoint.Offset) {
 		}
 		all = append(all, checkpoint.Offset{
 			Partition: g, Name: fmt.Sprintf("%s group=%q %s", p.source, group, g.note), Group: group, Topic: p.Topic, ID: p.ID, Source: p.source,
-			Acked: p.tracker.committable(), Stored: g.stored, Suspended: g.suspended, MarkFits: g.markFits,
+			Acked: p.tracker.committable(), Stored: g.stored, Suspended: g.suspended, Deleted: g.deleted, MarkFits: g.markFits,
 		})
 	}
 	return all
@@ -114,6 +115,14 @@ func (g *progress) holdsCommits() bool {
 
 // hasCaughtUp reports whether the last commit can be repeated with an exact mark.
 func (g *progress) hasCaughtUp() bool { return g.markedAhead && g.stored >= g.part.committed }
+
+// noteDeleted records that the broker lacks the offsets from one to before another.
+func (g *progress) noteDeleted(from, to int64) {
+	if g.deleted != (checkpoint.Range{}) {
+		from = min(from, g.deleted.From)
+	}
+	g.deleted = checkpoint.Range{From: from, To: to}
+}
 
 // mark completes a commit of the partition.
 func (g *progress) mark(item *CommitItem) {
@@ -147,6 +156,9 @@ func (g *progress) Suspend(stored int64) {
 func (g *progress) Saved(offset int64) {
 	g.ifCurrent(func(in *Inflight, _ *Partition) {
 		g.stored = offset
+		if offset >= g.deleted.To {
+			g.deleted = checkpoint.Range{}
+		}
 		if g.suspended {
 			g.suspended = false
 			in.wake()
