@@ -200,6 +200,23 @@ func (d *database) holdCheckpoints() (goDown func()) {
 	return goDown
 }
 
+// useRole gives consumers a new PostgreSQL role, which has all privileges on the tables but the revoked ones, and none on
+// the sequences of the inbox.
+func (d *database) useRole(revoked string) (name string) {
+	d.t.Helper()
+	u, err := url.Parse(d.address)
+	check(d.t, err)
+	name = u.Query().Get("search_path")
+	d.exec("create role "+name, "grant usage on schema "+name+" to "+name, "grant all on all tables in schema "+name+" to "+name,
+		"grant all on effects_id_seq to "+name, "revoke "+revoked+" from "+name)
+	d.t.Cleanup(func() {
+		_, err := d.admin.ExecContext(context.WithoutCancel(d.t.Context()), "drop owned by "+name+"; drop role "+name)
+		check(d.t, err)
+	})
+	d.address += "&role=" + name
+	return name
+}
+
 // span returns the numbers from first to last.
 func span(first, last int) (all []int) {
 	for n := first; n <= last; n++ {

@@ -59,6 +59,7 @@ func TestPipelineOnlyReports(t *testing.T) {
 		k.produce(7)
 		d.wantEffects(0, 1, 2, 6, 7)
 		wantRewindCommand(k, s.wantLoss(false, k.source()), 3)
+		s.wantOpen("run after the later ones of their keys")
 		if charges.Load() != 8 {
 			t.Errorf("%d charges for 8 events", charges.Load())
 		}

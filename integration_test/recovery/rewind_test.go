@@ -218,6 +218,8 @@ func TestRestoreOfDeletedRecords(t *testing.T) {
 		if !found || gap.From != 3 || gap.To != 5 {
 			t.Errorf("the source reports %v, want a gap from 3 to 5", s.Health().SourceErr)
 		}
+		d.awaitCheckpoints(6)
+		s.wantOpen("offsets 3 to 4 of " + k.source())
 	})
 }
 

@@ -107,6 +107,7 @@ func (k *topic) move(offset int64) {
 // consumer is an inbox.Consumer of any transaction type.
 type consumer interface {
 	inbox.HealthReporter
+	Check(context.Context) ([]inbox.Finding, error)
 	Run(context.Context, broker.Source) error
 	Process(context.Context, *broker.Message) (inbox.Result, error)
 	Park(context.Context, *broker.Message, error) (inbox.Result, error)
@@ -129,11 +130,15 @@ func (s *service) Write(line []byte) (int, error) {
 	return s.log.Write(line)
 }
 
-func (s *service) wantLogged(text string) {
-	s.t.Helper()
+func (s *service) hasLogged(text string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !strings.Contains(s.log.String(), text) {
+	return strings.Contains(s.log.String(), text)
+}
+
+func (s *service) wantLogged(text string) {
+	s.t.Helper()
+	if !s.hasLogged(text) {
 		s.t.Errorf("the log lacks %q", text)
 	}
 }

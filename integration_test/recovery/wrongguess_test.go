@@ -2,7 +2,6 @@ package recovery_test
 
 import (
 	"context"
-	"net/url"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -207,18 +206,21 @@ func TestTwoGroups(t *testing.T) {
 	})
 }
 
+// topicWithoutID is on a cluster of its own, whose version has no topic ids.
+func topicWithoutID(t *testing.T) *topic {
+	t.Helper()
+	cluster, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(1, "orders"), kfake.MaxVersions(kversion.V2_4_0()))
+	check(t, err)
+	t.Cleanup(cluster.Close)
+	return &topic{t: t, brokers: cluster.ListenAddrs(), name: "orders", group: "billing"}
+}
+
 // The names of the consumer, the group and the topic are the same.
 func TestTwoClustersWithoutTopicIDs(t *testing.T) {
 	t.Parallel()
 	onBothSources(t, func(t *testing.T) {
 		d := postgres(t)
-		var topics []*topic
-		for range 2 {
-			cluster, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(1, "orders"), kfake.MaxVersions(kversion.V2_4_0()))
-			check(t, err)
-			t.Cleanup(cluster.Close)
-			topics = append(topics, &topic{t: t, brokers: cluster.ListenAddrs(), name: "orders", group: "billing"})
-		}
+		topics := []*topic{topicWithoutID(t), topicWithoutID(t)}
 		handle := func(k *topic, numbers []int, checkpoints ...int) {
 			s := d.service(options{}).run(k.open())
 			k.produce(numbers...)
@@ -301,16 +303,7 @@ func TestMissingGrant(t *testing.T) {
 			t.Parallel()
 			d := postgres(t)
 			k := newTopic(t)
-			u, err := url.Parse(d.address)
-			check(t, err)
-			name := u.Query().Get("search_path")
-			d.exec("create role "+name, "grant usage on schema "+name+" to "+name, "grant all on all tables in schema "+name+" to "+name,
-				"grant all on all sequences in schema "+name+" to "+name, "revoke "+privilege+" from "+name)
-			t.Cleanup(func() {
-				_, err := d.admin.ExecContext(context.WithoutCancel(t.Context()), "drop owned by "+name+"; drop role "+name)
-				check(t, err)
-			})
-			d.address += "&role=" + name
+			d.useRole(privilege)
 			s := d.service(options{}).run(k.open())
 			if strings.HasSuffix(privilege, "losses") {
 				d.exec(handleSix(d, k)...)
