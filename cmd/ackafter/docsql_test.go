@@ -30,6 +30,9 @@ var (
 
 	docMySQLGrants = regexp.MustCompile(`(?m)^    grant [^;]+ to 'app'@'%';`)
 	docMySQLKill   = regexp.MustCompile(`(?s)    select concat\('kill .*?;\n`)
+
+	// TestDocumentedMove in integration_test/recovery runs these.
+	docSequences = regexp.MustCompile(`(?m)^ +select setval\(.*;$`)
 )
 
 func documentedSQL(t *testing.T, pattern *regexp.Regexp) string {
@@ -59,7 +62,7 @@ func TestDocumentsHaveNoOtherSQL(t *testing.T) {
 		noError(t, err)
 		text = goCode.ReplaceAll(text, nil)
 		if page == operationsPath || page == deployingPath {
-			for _, tested := range []*regexp.Regexp{docGrants, docMySQLGrants, docMySQLKill} {
+			for _, tested := range []*regexp.Regexp{docGrants, docMySQLGrants, docMySQLKill, docSequences} {
 				text = tested.ReplaceAll(text, nil)
 			}
 		}

@@ -8,11 +8,16 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/broker/memory"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/inbox/inboxpgx"
+	"github.com/ackafter/ackafter/internal/testutil/pgtest"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/outbox"
 )
@@ -78,6 +83,30 @@ func TestCheckFindsEveryLaggingSequence(t *testing.T) {
 			}
 			if rows := d.numbers("select count(*) from inbox_parked"); rows[0] != 1 {
 				t.Errorf("the check has left %d parked rows", rows[0])
+			}
+		})
+	}
+}
+
+func TestConsumerFindsLaggingSequencesInItsSchema(t *testing.T) {
+	t.Parallel()
+	for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeCacheStatement, pgx.QueryExecModeSimpleProtocol} {
+		t.Run(mode.String(), func(t *testing.T) {
+			t.Parallel()
+			d := postgres(t)
+			schema := d.useRole("truncate on inbox")
+			d.exec(copiedRows...)
+			d.exec("grant select on inbox_parked_id_seq to " + schema)
+			pool := pgtest.DB{URL: d.address}.Pool(t, func(c *pgxpool.Config) {
+				c.ConnConfig.RuntimeParams["search_path"] = "public"
+				c.ConnConfig.DefaultQueryExecMode = mode
+			})
+			store, err := inboxpgx.NewWithConfig(pool, &inboxpgx.Config{Schema: schema})
+			check(t, err)
+			found, err := serviceOn(t, store, options{}, execPgx).Check(t.Context())
+			check(t, err)
+			if advised := advances(fmt.Sprint(found)); len(advised) != d.sequenceCount() {
+				t.Errorf("for %d lagging sequences, the advice is %q", d.sequenceCount(), advised)
 			}
 		})
 	}
