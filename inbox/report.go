@@ -55,7 +55,7 @@ func (r *runner[Tx]) report(handlingCtx context.Context, store driver.InstanceRe
 	}
 	r.running = new(intake.Running)
 	reporter.Between = r.watchHolds(reporter)
-	reporter.RunAndDrain(r.receiveCtx, handlingCtx) //nolint:contextcheck // The same.
+	reporter.RunAndDrain(r.receiveCtx, handlingCtx)
 }
 
 func (r *runner[Tx]) describe(ctx context.Context) driver.Instance {
