@@ -18,6 +18,7 @@ import (
 	"github.com/ackafter/ackafter/internal/aftercommit"
 	"github.com/ackafter/ackafter/internal/cause"
 	"github.com/ackafter/ackafter/internal/eventlist"
+	"github.com/ackafter/ackafter/internal/losses"
 	"github.com/ackafter/ackafter/internal/unusedtx"
 	"github.com/ackafter/ackafter/keyfunc"
 )
@@ -35,6 +36,7 @@ type Consumer[Tx any] struct {
 	key     keyfunc.Func
 	handler BulkHandler[Tx]
 	bulk    bool
+	mayPace bool // Config.MaxInFlight is unset
 	cfg     *Config
 	// keyChange labels the rows that are written with Config.PreviousKey.
 	keyChange keychange.ID
@@ -52,6 +54,8 @@ type Consumer[Tx any] struct {
 	gate   *pause.Gate
 	watch  *failover.Watch // nil if it is off
 	health healthTracker
+
+	sequences *losses.Sequences
 
 	afterCommit aftercommit.Runner
 	unusedTx    unusedtx.Watch
@@ -130,11 +134,12 @@ func newConsumer[Tx any](store Store[Tx], name string, key keyfunc.Func, run Bul
 	}
 	consumer := &Consumer[Tx]{
 		store: store, can: can, copier: copier, name: name, key: key, handler: run, bulk: bulk, cfg: c,
-		lookupSize: lookupSize, askedWorkers: askedWorkers, preparing: make(chan struct{}, 1),
+		lookupSize: lookupSize, askedWorkers: askedWorkers, mayPace: cfg == nil || cfg.MaxInFlight == 0, preparing: make(chan struct{}, 1),
 	}
 	consumer.keyChange = keychange.To(key.Definition())
 	consumer.listReceiver = eventlist.NewReceiver(consumer.receiveList)
 	consumer.gate = consumer.newGate()
+	consumer.sequences = losses.NewSequences(can.Checkpoints)
 	consumer.watch = consumer.newWatch()
 	return consumer, nil
 }

@@ -95,6 +95,10 @@ type Health struct {
 	// Losses lists the reports that the database has lost commits of this consumer, oldest first. They include those
 	// of other and earlier processes, and affect neither Ready nor Live. See Config.OnLostCommits.
 	Losses []driver.Loss
+	// LaggingSequences has the SQL that advances each of the tables' PostgreSQL sequences that is behind its ids, as after
+	// a move by logical replication. Until then lanes lose their order, and parking can fail. Run looks at its start and
+	// after a change of the server, and so does Consumer.Check. They affect neither Ready nor Live.
+	LaggingSequences []string
 
 	// OtherGroup is a group in which another live process reads the same topic under this consumer's name, or
 	// empty. Each message then runs in only one of the groups. It needs migration 10.
@@ -118,10 +122,12 @@ type Health struct {
 	OutsideWindow []string
 
 	// InFlight and InFlightBytes count the deliveries that are queued, running or between two
-	// attempts. OldestInFlight is when the oldest of them was received, or zero.
+	// attempts. OldestInFlight is when the oldest of them was received, or zero. InFlightBytes
+	// includes the messages that a RabbitMQ source has prefetched.
 	InFlight       int
 	InFlightBytes  int64
 	OldestInFlight time.Time
+	overfullBuffer bool // those exceed Config.MaxInFlightBytes
 
 	// Handlers lists the running handlers of Run and Process, oldest first.
 	Handlers []RunningHandler
@@ -279,6 +285,7 @@ func (h Health) Warnings() []string {
 		}
 	}
 	all := slices.Concat(h.flowWarnings(), h.clashWarnings(), h.workWarnings(), h.endpointWarnings(), losses.Warnings(h.Losses))
+	all = append(all, losses.SequenceWarnings(h.LaggingSequences)...)
 	if stuck > 0 {
 		all = append(all, fmt.Sprintf("%d handlers are stuck", stuck))
 	}
@@ -290,6 +297,9 @@ func (h Health) Warnings() []string {
 	}
 	if n := len(h.BlockedLanes); n > 0 {
 		all = append(all, fmt.Sprintf("%d lanes are blocked by a failed message; the oldest has reached %s", n, h.BlockedLanes[0].Limit))
+	}
+	if h.overfullBuffer {
+		all = append(all, "the prefetched messages exceed MaxInFlightBytes: lower rabbitmq.Config.Prefetch")
 	}
 	if h.NoValidKey {
 		all = append(all, "no message has had a valid key: all became dead letters")
@@ -325,7 +335,7 @@ func (h Health) Warnings() []string {
 
 // Health returns the consumer's state. It calls neither the database nor the broker.
 func (c *Consumer[Tx]) Health() Health {
-	h := Health{Consumer: c.name, OutsideWindow: c.health.outside.Sources(), Losses: c.watch.Losses()}
+	h := Health{Consumer: c.name, OutsideWindow: c.health.outside.Sources(), Losses: c.watch.Losses(), LaggingSequences: c.sequences.Lagging()}
 	bound := c.cfg.HandlerTimeout
 	if bound <= 0 {
 		bound = stuckAfter

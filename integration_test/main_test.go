@@ -22,6 +22,7 @@ var children = map[string]func(context.Context) error{
 	"kafkafleet":  kafkaFleetChild,
 	"k1":          k1Child,
 	"fatal":       fatalChild,
+	"queuefleet":  queueFleetChild,
 	"killpoint":   killpointChild,
 	"outboxchain": outboxChainChild,
 	"payments":    paymentsChild,
