@@ -178,7 +178,7 @@ func (q *queueBacklog) rateUntil(handled int64) float64 {
 	start := time.Now()
 	before := q.handled.Load()
 	for q.handled.Load() < handled && !q.b.Failed() {
-		time.Sleep(time.Millisecond)
+		retry.Sleep(q.b.Context(), time.Millisecond)
 	}
 	return float64(handled-before) / time.Since(start).Seconds()
 }

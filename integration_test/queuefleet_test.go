@@ -135,7 +135,11 @@ func TestQueueFleetOutlastsItsRabbitMQNode(t *testing.T) {
 	for _, interrupt := range []func(){
 		func() { own.Stop(t); own.Start(t) },
 		func() { own.Crash(t); own.Start(t) },
-		func() { own.Freeze(t); time.Sleep(20 * time.Second); own.Thaw(t) }, // That is longer than the heartbeat timeout.
+		func() {
+			own.Freeze(t)
+			<-time.After(20 * time.Second) // That is longer than the heartbeat timeout.
+			own.Thaw(t)
+		},
 	} {
 		interrupt()
 		for _, f := range fleets {

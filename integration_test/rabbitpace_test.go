@@ -109,7 +109,7 @@ func TestRabbitPrefetchFollowsTheHandlers(t *testing.T) {
 	})
 	eventually(t, time.Minute, "the fast messages are handled", func() bool { return r.effects() == sent })
 	if testenv.Full() { // The consumer then forgets that it was fast.
-		time.Sleep(5 * time.Second)
+		<-time.After(5 * time.Second)
 		slow.Store(true)
 		r.publish(sent, 300)
 		sent += 300

@@ -41,9 +41,11 @@ func (s *Source) joinGroup() (*group, error) {
 		backoff: retry.Backoff{Most: s.cfg.MaxBackoff},
 		flaps:   retry.Backoff{Most: s.cfg.MaxBackoff},
 	}
+	//nolint:contextcheck // kafka-go's context never ends.
+	dial := func(_ context.Context, network, address string) (net.Conn, error) { return g.dial(network, address) }
 	members, err := kafkago.NewConsumerGroup(kafkago.ConsumerGroupConfig{
 		ID: s.name, Brokers: []string{anyBroker}, Topics: s.topics,
-		Dialer:            &kafkago.Dialer{ClientID: s.cfg.ClientID, DialFunc: g.dial},
+		Dialer:            &kafkago.Dialer{ClientID: s.cfg.ClientID, DialFunc: dial},
 		GroupBalancers:    s.assigners(g.last),
 		HeartbeatInterval: s.cfg.HeartbeatInterval,
 		SessionTimeout:    s.cfg.SessionTimeout,
@@ -60,8 +62,8 @@ func (s *Source) joinGroup() (*group, error) {
 	return g, nil
 }
 
-// dial opens a connection for kafka-go, whose context never ends. DialTimeout and RequestTimeout limit each step.
-func (g *group) dial(_ context.Context, network, address string) (_ net.Conn, err error) { //nolint:contextcheck // See above.
+// dial opens a connection for kafka-go. DialTimeout and RequestTimeout limit each step.
+func (g *group) dial(network, address string) (_ net.Conn, err error) {
 	if address == anyBroker {
 		if address, err = g.src.coordinator.address(g.src.life.Running); err != nil {
 			return nil, err

@@ -55,7 +55,7 @@ func Open(ctx context.Context, brokers []string, group string, topics []string, 
 		s.dialer.Close()
 		return nil, err
 	}
-	s.running.Go(func() { s.takePart(s.members) })
+	s.running.Go(func() { s.takePart(s.life.Open, s.members) })
 	return s, nil
 }
 

@@ -10,29 +10,29 @@ import (
 // presenceHandle gives the embedded field an unexported name.
 type presenceHandle = presence.Handle
 
-// takePart serves the group until the source closes. It leaves the group while the consumer has withdrawn the source.
-func (s *Source) takePart(g *group) {
+// takePart serves the group until ctx ends, which is when the source closes. It leaves the group while the consumer has withdrawn the source.
+func (s *Source) takePart(ctx context.Context, g *group) {
 	for g != nil {
-		present, cancel := s.presence.WhilePresent(s.life.Open)
+		present, cancel := s.presence.WhilePresent(ctx)
 		var leaving sync.WaitGroup
 		leaving.Go(func() { // kafka-go must be closed before the generation ends, or it joins again.
 			<-present.Done()
 			if !s.life.Closed() {
-				g.withdraw()
+				g.withdraw(s.life.Running) //nolint:contextcheck // Leaving must go on if Close begins meanwhile.
 			}
 		})
 		g.run(present)
 		cancel()
 		leaving.Wait()
-		g = s.rejoin()
+		g = s.rejoin(ctx)
 	}
 }
 
 // withdraw leaves the group while the source stays open.
-func (g *group) withdraw() {
+func (g *group) withdraw(ctx context.Context) {
 	s := g.src
 	s.log.Warn("kafka: the database cannot be used; leaving the group so that other processes get the partitions")
-	ctx, cancel := context.WithTimeout(s.life.Running, s.cfg.CloseTimeout)
+	ctx, cancel := context.WithTimeout(ctx, s.cfg.CloseTimeout)
 	defer cancel()
 	if err := g.close(ctx); err != nil {
 		s.log.Warn("kafka: leaving the group failed; the partitions wait for the session timeout", "error", err)
@@ -40,8 +40,8 @@ func (g *group) withdraw() {
 }
 
 // rejoin waits until the source may return, and starts a new membership. It returns nil if the source has closed or failed.
-func (s *Source) rejoin() *group {
-	if !s.presence.AwaitReturn(s.life.Open) {
+func (s *Source) rejoin(ctx context.Context) *group {
+	if !s.presence.AwaitReturn(ctx) {
 		return nil
 	}
 	s.mu.Lock() // Close must find the membership that it has to end.

@@ -48,7 +48,7 @@ func (f *fullQueues) chooseProbe(items []*item, left []int) (probe int) {
 		return -1
 	}
 	probe = -1
-	for _, i := range rand.Perm(len(left)) { //nolint:gosec // G404: the choice needs no secret.
+	for _, i := range rand.Perm(len(left)) {
 		at, isFull := f.keys[items[left[i]].key]
 		if isFull && (probe < 0 || at.Before(f.keys[items[probe].key])) {
 			probe = left[i]

@@ -21,10 +21,10 @@ set_part() {
 
   integration_test/swarm | inbox/internal/histories) part=swarm ;;
 
-  queuefleet*:*) part=fleets ;;
+  *fleet*:*) part=fleets ;;
 
   *kill*:* | fatal_*:* | outage*:* | frozen_*:* | blackhole_*:* | disconnected_*:* | sqsnetwork_*:*) part=faults ;;
-  cluster_*:* | kafkafleet*:* | publisher_*:* | unclean_*:* | storm_*:* | soak_*:*) part=faults ;;
+  cluster_*:* | publisher_*:* | unclean_*:* | storm_*:* | soak_*:*) part=faults ;;
 
   broker* | kafka* | rabbit* | sqs* | internal/kafka/* | integration_test/kafka* | integration_test/recovery) part=brokers ;;
   outbox*:* | rebalance_*:* | sources_*:* | subscribers_*:* | foreignproducers_*:* | latesend_*:*) part=brokers ;;

@@ -319,7 +319,7 @@ func TestRetryUnderTrafficBesideNeighbour(t *testing.T) {
 		// A live handler often outlasts the time that a retried row needs to start.
 		l.onEach(func(_ *inbox.Message, b *booking) error {
 			if strings.HasPrefix(b.ID, "live") {
-				time.Sleep(rand.N(400 * time.Millisecond))
+				retry.Sleep(t.Context(), rand.N(400*time.Millisecond))
 			}
 			return nil
 		})

@@ -1,4 +1,4 @@
-// Package swarm is the random test of the whole system. It uses only the public API, except in partition_test.go.
+// Package swarm is the random test of the whole system. It uses only the public API, except where its sources imitate the adapters.
 //
 // A seed draws features and faults (features_test.go), their settings, one to three processes and a schedule
 // (schedule_test.go). The processes share a real database and in-memory brokers. The run ends without faults, so

@@ -101,6 +101,9 @@ var replays = declare("replay")
 // eventLists sends webhooks in requests of several events. It takes no random number either.
 var eventLists = declare("eventlist")
 
+// competing makes the sources ask for pacing, as those of SQS and RabbitMQ do. It takes no random number either.
+var competing = declare("compete")
+
 type featureSet map[feature]bool
 
 // drawFeatures draws the same numbers whatever the flags say, so that -off changes nothing else in a seed.
@@ -111,7 +114,7 @@ func drawFeatures(r *rand.Rand, added []feature) featureSet {
 		var drawn bool
 		switch f {
 		case restores:
-		case longLeases:
+		case longLeases, competing:
 			drawn = share > 0.25
 		case replays:
 			drawn = share != 0.5

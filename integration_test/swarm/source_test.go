@@ -7,6 +7,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/broker/memory"
+	"github.com/ackafter/ackafter/internal/sourceflow"
 )
 
 // source checks each ack, and may lose it.
@@ -20,6 +21,8 @@ func (s *source) Receive(ctx context.Context, limit int) ([]*broker.Delivery, er
 	receive := s.Source.Receive
 	if s.member != nil {
 		receive = s.member.receive
+	} else if s.p.w.has(competing) {
+		sourceflow.Compete(ctx)
 	}
 	all, err := receive(ctx, limit)
 	for i, inner := range all {
