@@ -18,9 +18,12 @@ import (
 	"syscall"
 )
 
-func main() {
+func main() { newProgram(os.Stdin, os.Stdout, os.Stderr).runAndExit() }
+
+// runAndExit runs the process's command line. A signal interrupts it.
+func (p *program) runAndExit() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	// A second signal kills the process.
 	context.AfterFunc(ctx, stop)
-	os.Exit(run(ctx, os.Args[1:], os.Stdin, os.Stdout, os.Stderr))
+	os.Exit(p.run(ctx, os.Args[1:]))
 }

@@ -55,14 +55,14 @@ type program struct {
 	warnings []string
 }
 
-// run runs the command line with args (without the program's name) and returns
-// its exit code. It ends early when ctx does.
-func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
+func newProgram(stdin io.Reader, stdout, stderr io.Writer) *program {
 	p := &program{stdin: stdin, stdout: stdout, stderr: stderr, getenv: os.Getenv, clock: time.Now, wait: sleep}
 	p.atTerminal = isTerminal(stdin) && isTerminal(stderr)
-	return p.run(ctx, args)
+	return p
 }
 
+// run runs the command line with args (without the program's name) and returns
+// its exit code. It ends early when ctx does.
 func (p *program) run(ctx context.Context, args []string) int {
 	root := p.rootCommand() //nolint:contextcheck // Cobra hands the context to the commands.
 	root.SetArgs(args)

@@ -29,8 +29,14 @@ const asProgram = "ACKAFTER_TEST_AS_PROGRAM"
 
 func TestMain(m *testing.M) {
 	testenv.SetParallel(6)
-	if os.Getenv(asProgram) == "1" {
+	switch os.Getenv(asProgram) {
+	case "1":
 		main()
+	case asPinnedProgram:
+		p := newProgram(os.Stdin, os.Stdout, os.Stderr)
+		p.now = func() time.Time { return pinned }
+		p.noProgress = true
+		p.runAndExit()
 	}
 	testenv.RunWithoutLeaks(m)
 }
@@ -86,6 +92,9 @@ func (term *terminal) runTo(ctx context.Context, stdout, stderr io.Writer, args 
 	args = slices.Concat(term.flags, args)
 	env := map[string]string{environmentURL: term.url}
 	maps.Copy(env, term.env)
+	if term.usesOtherBinary(ctx) {
+		return runOtherBinary(ctx, args, env, term.stdin, stdout, stderr)
+	}
 	p := &program{stdin: term.stdin, stdout: stdout, stderr: stderr, getenv: func(name string) string { return env[name] }}
 	p.now, p.clock, p.wait = func() time.Time { return pinned }, time.Now, sleep
 	p.atTerminal = term.interactive

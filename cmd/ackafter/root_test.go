@@ -249,7 +249,7 @@ func TestBrokenOutput(t *testing.T) {
 			t.Fatal(err)
 		}
 		var stderr strings.Builder
-		code := run(t.Context(), args, strings.NewReader(""), writer, &stderr)
+		code := newProgram(strings.NewReader(""), writer, &stderr).run(t.Context(), args)
 		if code != exitFailure || !strings.Contains(stderr.String(), "write the output") {
 			t.Errorf("%v: exit code %d, stderr %q", args, code, stderr.String())
 		}
