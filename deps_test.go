@@ -30,9 +30,9 @@ type boundary struct {
 // These are the packages that a key function, a store and the loop link.
 var (
 	keyLayer    = []string{"broker", "keyfunc", "internal/jsontext", "internal/schemaheader"}
-	driverLayer = slices.Concat(keyLayer, []string{"inbox/driver", "inbox/internal/...", "internal/chans", "internal/retry", "internal/sqlstate", "internal/outsidewindow", "internal/connbudget", "internal/weakmap", "internal/sourceflow", "internal/process", "internal/purgeround", "internal/checkpoint/...", "internal/display", "internal/intake"})
+	driverLayer = slices.Concat(keyLayer, []string{"inbox/driver", "inbox/internal/...", "internal/chans", "internal/retry", "internal/sqlstate", "internal/outsidewindow", "internal/handling/connbudget", "internal/weakmap", "internal/sourceflow", "internal/process", "internal/handling/purgeround", "internal/checkpoint/...", "internal/display", "internal/intake"})
 	storeLayer  = slices.Concat(driverLayer, []string{"internal/tableversion", "internal/migrate", "internal/ownership", "migrations"})
-	inboxLayer  = slices.Concat(driverLayer, []string{"inbox", "fingerprint", "internal/cause", "internal/aftercommit", "internal/unusedtx", "internal/nilptr", "internal/timestamp", "internal/findings", "internal/abilities", "internal/heartbeat", "internal/responses", "internal/workstate", "internal/survived", "internal/losses", "internal/eventlist", "internal/presence"})
+	inboxLayer  = slices.Concat(driverLayer, []string{"inbox", "fingerprint", "internal/handling/cause", "internal/handling/aftercommit", "internal/handling/unusedtx", "internal/nilptr", "internal/timestamp", "internal/findings", "internal/handling/abilities", "internal/heartbeat", "internal/responses", "internal/workstate", "internal/survived", "internal/losses", "internal/handling/eventlist", "internal/presence"})
 	adminLayer  = slices.Concat(inboxLayer, storeLayer, []string{"pipeline/..."})
 )
 
@@ -45,7 +45,7 @@ var boundaries = []boundary{
 	{testHarnesses, slices.Concat(inboxLayer, storeLayer, []string{"broker/...", "inbox/..."}), "test helpers link no broker's client"},
 	{[]string{"inbox/inboxtest/...", "inbox/driver/drivertest"}, slices.Concat(inboxLayer, []string{"broker/..."}), "whoever tests a store or a handler chooses the database"},
 	{[]string{"inbox/inboxpgx/..."}, storeLayer, "one store does not link another, nor the loop or a broker"},
-	{[]string{"inbox/inboxsql/..."}, slices.Concat(storeLayer, []string{"internal/cause", "internal/aftercommit"}), "one store does not link another, nor the loop or a broker"},
+	{[]string{"inbox/inboxsql/..."}, slices.Concat(storeLayer, []string{"internal/handling/cause", "internal/handling/aftercommit"}), "one store does not link another, nor the loop or a broker"},
 	{[]string{"inbox/internal/sqlstore", "inbox/internal/dialect/...", "internal/tableversion", "internal/migrate"}, storeLayer, "both stores use them, so they link neither"},
 	{[]string{"inbox/internal/compat"}, slices.Concat(keyLayer, []string{"fingerprint"}), "its rules depend only on the message"},
 	{[]string{"inbox/driver", "inbox/internal/..."}, driverLayer, "the store interfaces and the background jobs do not know the loop"},
@@ -55,19 +55,19 @@ var boundaries = []boundary{
 	{[]string{"inbox/inboxotel/..."}, inboxLayer, "telemetry knows no store and no broker's client"},
 	{[]string{"pipeline/..."}, inboxLayer, "whoever writes a pipeline chooses the database and the broker"},
 	{[]string{"outbox/..."}, slices.Concat(inboxLayer, []string{"internal/adapter"}), "whoever publishes chooses the database and the brokers"},
-	{[]string{"idempotency/..."}, slices.Concat(inboxLayer, []string{"internal/keylock"}), "a service chooses its database, and a client needs none"},
-	{[]string{"webhook/..."}, slices.Concat(inboxLayer, []string{"eventtime", "internal/timestamp", "internal/keylock"}), "webhooks go into any store"},
+	{[]string{"idempotency/..."}, slices.Concat(inboxLayer, []string{"internal/handling/keylock"}), "a service chooses its database, and a client needs none"},
+	{[]string{"webhook/..."}, slices.Concat(inboxLayer, []string{"eventtime", "internal/timestamp", "internal/handling/keylock"}), "webhooks go into any store"},
 	{[]string{"migrations/..."}, []string{"internal/ownership"}, "plain SQL for any tool"},
 	{[]string{"internal/schemaheader"}, []string{"broker"}, "keyfunc and kafka both use it"},
-	{[]string{"internal/abilities"}, slices.Concat(driverLayer, []string{"internal/nilptr"}), "everything that takes a store shares it"},
-	{[]string{"internal/eventlist"}, driverLayer, "the consumer and the webhook endpoint share it"},
-	{[]string{"internal/purgeround"}, driverLayer, "the consumer and the middleware share it"},
+	{[]string{"internal/handling/abilities"}, slices.Concat(driverLayer, []string{"internal/nilptr"}), "everything that takes a store shares it"},
+	{[]string{"internal/handling/eventlist"}, driverLayer, "the consumer and the webhook endpoint share it"},
+	{[]string{"internal/handling/purgeround"}, driverLayer, "the consumer and the middleware share it"},
 	{[]string{"internal/findings", "internal/losses"}, driverLayer, "the consumer, the command and the dashboard share them"},
 	{[]string{"internal/checkpoint/checkpointdb"}, driverLayer, "the consumer and the stores share it"},
 	{[]string{"internal/outsidewindow"}, []string{"internal/display"}, "its advice quotes names for a shell"},
 	{[]string{"internal/heartbeat", "internal/responses", "internal/workstate"}, slices.Concat(driverLayer, []string{"internal/workstate", "internal/timestamp"}), "the loop, the outbox and inboxadmin share them"},
 	{[]string{"internal/timeinput"}, []string{"internal/timestamp"}, "it accepts every time that a message may have"},
-	{[]string{"internal/cause", "internal/aftercommit"}, []string{"broker", "internal/aftercommit"}, "the loop, the middleware and the outbox share it"},
+	{[]string{"internal/handling/cause", "internal/handling/aftercommit"}, []string{"broker", "internal/handling/aftercommit"}, "the loop, the middleware and the outbox share it"},
 	{[]string{"internal/kafka/consume"}, []string{"broker", "internal/kafka/wire", "internal/adapter", "internal/intake", "internal/checkpoint", "internal/survived", "internal/chans", "internal/retry", "internal/schemaheader", "internal/timestamp"}, "both Kafka sources share it"},
 	{[]string{"internal/kafka/..."}, []string{"broker"}, "the Kafka protocol code knows only messages"},
 	{[]string{"internal/adapter"}, []string{"broker", "internal/chans", "internal/retry", "internal/survived"}, "every adapter links it"},
@@ -151,7 +151,7 @@ var testKits = append([]string{"broker/brokertest/...", "inbox/inboxtest/...", "
 var testHarnesses = []string{"internal/testutil/cutproxy", "internal/testutil/mysqltest", "internal/testutil/parkrace", "internal/testutil/patient", "internal/testutil/pgtest", "internal/testutil/sourcetest", "internal/testutil/testenv", "internal/testutil/pgxharness", "internal/testutil/windowcases"}
 
 // mustExist are packages without which the boundaries above guard nothing.
-var mustExist = []string{"broker", "broker/memory", "broker/brokertest", "keyfunc", "inbox", "inbox/driver", "inbox/inboxpgx", "inbox/inboxsql", "inbox/inboxtest", "inbox/inboxadmin", "inbox/inboxotel", "outbox", "pipeline", "idempotency", "kafka", "rabbitmq", "sqs", "internal/retry", "internal/adapter", "internal/keylock", "webhook", "migrations"}
+var mustExist = []string{"broker", "broker/memory", "broker/brokertest", "keyfunc", "inbox", "inbox/driver", "inbox/inboxpgx", "inbox/inboxsql", "inbox/inboxtest", "inbox/inboxadmin", "inbox/inboxotel", "outbox", "pipeline", "idempotency", "kafka", "rabbitmq", "sqs", "internal/retry", "internal/adapter", "internal/handling/keylock", "webhook", "migrations"}
 
 // dependencies maps every package to all that it links, itself excluded.
 type dependencies map[string][]string

@@ -12,16 +12,16 @@ import (
 	"github.com/ackafter/ackafter/fingerprint"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/abilities"
-	"github.com/ackafter/ackafter/internal/aftercommit"
-	"github.com/ackafter/ackafter/internal/cause"
-	"github.com/ackafter/ackafter/internal/connbudget"
 	"github.com/ackafter/ackafter/internal/findings"
-	"github.com/ackafter/ackafter/internal/keylock"
+	"github.com/ackafter/ackafter/internal/handling/abilities"
+	"github.com/ackafter/ackafter/internal/handling/aftercommit"
+	"github.com/ackafter/ackafter/internal/handling/cause"
+	"github.com/ackafter/ackafter/internal/handling/connbudget"
+	"github.com/ackafter/ackafter/internal/handling/keylock"
+	"github.com/ackafter/ackafter/internal/handling/unusedtx"
 	"github.com/ackafter/ackafter/internal/nilptr"
 	"github.com/ackafter/ackafter/internal/responses"
 	"github.com/ackafter/ackafter/internal/retry"
-	"github.com/ackafter/ackafter/internal/unusedtx"
 )
 
 // ErrNoTx is returned by Tx if the context does not belong to a guarded request. Either the request

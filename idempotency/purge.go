@@ -8,7 +8,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/purgeround"
+	"github.com/ackafter/ackafter/internal/handling/purgeround"
 	"github.com/ackafter/ackafter/internal/retry"
 )
 

@@ -13,9 +13,9 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/aftercommit"
+	"github.com/ackafter/ackafter/internal/handling/aftercommit"
+	"github.com/ackafter/ackafter/internal/handling/keylock"
 	"github.com/ackafter/ackafter/internal/jsontext"
-	"github.com/ackafter/ackafter/internal/keylock"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 

@@ -9,9 +9,9 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/aftercommit"
-	"github.com/ackafter/ackafter/internal/cause"
-	"github.com/ackafter/ackafter/internal/connbudget"
+	"github.com/ackafter/ackafter/internal/handling/aftercommit"
+	"github.com/ackafter/ackafter/internal/handling/cause"
+	"github.com/ackafter/ackafter/internal/handling/connbudget"
 )
 
 // Timeouts of the middleware's own calls to the store.

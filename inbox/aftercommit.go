@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 
-	"github.com/ackafter/ackafter/internal/aftercommit"
-	"github.com/ackafter/ackafter/internal/cause"
+	"github.com/ackafter/ackafter/internal/handling/aftercommit"
+	"github.com/ackafter/ackafter/internal/handling/cause"
 )
 
 // ErrNoHandler is returned by AfterCommit for a context that does not come from a handler.

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/abilities"
 	"github.com/ackafter/ackafter/internal/findings"
+	"github.com/ackafter/ackafter/internal/handling/abilities"
 	"github.com/ackafter/ackafter/internal/heartbeat"
 	"github.com/ackafter/ackafter/internal/losses"
 	"github.com/ackafter/ackafter/internal/outsidewindow"

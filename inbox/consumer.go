@@ -14,12 +14,12 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/keychange"
 	"github.com/ackafter/ackafter/inbox/internal/names"
 	"github.com/ackafter/ackafter/inbox/internal/pause"
-	"github.com/ackafter/ackafter/internal/abilities"
-	"github.com/ackafter/ackafter/internal/aftercommit"
-	"github.com/ackafter/ackafter/internal/cause"
-	"github.com/ackafter/ackafter/internal/eventlist"
+	"github.com/ackafter/ackafter/internal/handling/abilities"
+	"github.com/ackafter/ackafter/internal/handling/aftercommit"
+	"github.com/ackafter/ackafter/internal/handling/cause"
+	"github.com/ackafter/ackafter/internal/handling/eventlist"
+	"github.com/ackafter/ackafter/internal/handling/unusedtx"
 	"github.com/ackafter/ackafter/internal/losses"
-	"github.com/ackafter/ackafter/internal/unusedtx"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/connbudget"
-	"github.com/ackafter/ackafter/internal/eventlist"
+	"github.com/ackafter/ackafter/internal/handling/connbudget"
+	"github.com/ackafter/ackafter/internal/handling/eventlist"
 	"github.com/ackafter/ackafter/internal/intake"
 )
 

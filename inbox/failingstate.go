@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/abilities"
+	"github.com/ackafter/ackafter/internal/handling/abilities"
 )
 
 // failingReason is the reason of the state driver.Failing.

@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"github.com/ackafter/ackafter/internal/cause"
+	"github.com/ackafter/ackafter/internal/handling/cause"
 )
 
 // errFinal matches the errors of Process and Park that every further call for the message would return too.

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/internal/handlerwatch"
-	"github.com/ackafter/ackafter/internal/abilities"
-	"github.com/ackafter/ackafter/internal/cause"
+	"github.com/ackafter/ackafter/internal/handling/abilities"
+	"github.com/ackafter/ackafter/internal/handling/cause"
 )
 
 // abandonGrace is how long the loop waits for a handler whose context has ended.

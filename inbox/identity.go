@@ -10,7 +10,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/internal/column"
-	"github.com/ackafter/ackafter/internal/cause"
+	"github.com/ackafter/ackafter/internal/handling/cause"
 	"github.com/ackafter/ackafter/internal/timestamp"
 )
 

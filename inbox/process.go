@@ -7,9 +7,9 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/aftercommit"
-	"github.com/ackafter/ackafter/internal/cause"
-	"github.com/ackafter/ackafter/internal/connbudget"
+	"github.com/ackafter/ackafter/internal/handling/aftercommit"
+	"github.com/ackafter/ackafter/internal/handling/cause"
+	"github.com/ackafter/ackafter/internal/handling/connbudget"
 )
 
 // processTries is how often Process runs a message that keeps meeting contention.

@@ -7,7 +7,7 @@ import (
 	"log/slog"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/internal/connbudget"
+	"github.com/ackafter/ackafter/internal/handling/connbudget"
 	"github.com/ackafter/ackafter/internal/retry"
 )
 

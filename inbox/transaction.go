@@ -10,10 +10,10 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/batchsize"
 	"github.com/ackafter/ackafter/inbox/internal/job"
 	"github.com/ackafter/ackafter/inbox/internal/pause"
-	"github.com/ackafter/ackafter/internal/abilities"
-	"github.com/ackafter/ackafter/internal/aftercommit"
 	"github.com/ackafter/ackafter/internal/chans"
 	"github.com/ackafter/ackafter/internal/checkpoint/checkpointdb"
+	"github.com/ackafter/ackafter/internal/handling/abilities"
+	"github.com/ackafter/ackafter/internal/handling/aftercommit"
 )
 
 const (

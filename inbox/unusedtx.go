@@ -3,7 +3,7 @@ package inbox
 import (
 	"context"
 
-	"github.com/ackafter/ackafter/internal/abilities"
+	"github.com/ackafter/ackafter/internal/handling/abilities"
 )
 
 // noteTxUse reports a finished run to the watch for handlers that ignore their transaction. A run that

@@ -9,7 +9,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/crashguard"
 	"github.com/ackafter/ackafter/inbox/internal/pause"
-	"github.com/ackafter/ackafter/internal/connbudget"
+	"github.com/ackafter/ackafter/internal/handling/connbudget"
 	"github.com/ackafter/ackafter/internal/retry"
 )
 

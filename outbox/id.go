@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/internal/cause"
+	"github.com/ackafter/ackafter/internal/handling/cause"
 )
 
 // headerDeduplication is stored with a message whose id is derived, and is sent as its deduplication id, not

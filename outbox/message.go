@@ -15,7 +15,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/cause"
+	"github.com/ackafter/ackafter/internal/handling/cause"
 )
 
 // The headers that the relay sets. They replace headers with the same names.

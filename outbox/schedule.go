@@ -9,8 +9,8 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/abilities"
-	"github.com/ackafter/ackafter/internal/cause"
+	"github.com/ackafter/ackafter/internal/handling/abilities"
+	"github.com/ackafter/ackafter/internal/handling/cause"
 )
 
 var errNoScheduler = fmt.Errorf("outbox: the store cannot schedule messages: %w", errors.ErrUnsupported)

@@ -2,7 +2,7 @@ package pipeline
 
 import (
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/internal/cause"
+	"github.com/ackafter/ackafter/internal/handling/cause"
 )
 
 // deriveKey returns the key of a step: a hash in the form of a version 8 UUID. It must never change

@@ -9,9 +9,9 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/abilities"
-	"github.com/ackafter/ackafter/internal/connbudget"
-	"github.com/ackafter/ackafter/internal/unusedtx"
+	"github.com/ackafter/ackafter/internal/handling/abilities"
+	"github.com/ackafter/ackafter/internal/handling/connbudget"
+	"github.com/ackafter/ackafter/internal/handling/unusedtx"
 )
 
 const (

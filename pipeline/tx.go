@@ -7,9 +7,9 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/abilities"
-	"github.com/ackafter/ackafter/internal/cause"
-	"github.com/ackafter/ackafter/internal/connbudget"
+	"github.com/ackafter/ackafter/internal/handling/abilities"
+	"github.com/ackafter/ackafter/internal/handling/cause"
+	"github.com/ackafter/ackafter/internal/handling/connbudget"
 )
 
 // Tx runs a step that writes to the database, exactly once. fn gets a transaction like an inbox

@@ -13,8 +13,8 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/internal/eventlist"
-	"github.com/ackafter/ackafter/internal/keylock"
+	"github.com/ackafter/ackafter/internal/handling/eventlist"
+	"github.com/ackafter/ackafter/internal/handling/keylock"
 	"github.com/ackafter/ackafter/internal/responses"
 	"github.com/ackafter/ackafter/keyfunc"
 )

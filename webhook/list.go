@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/internal/eventlist"
+	"github.com/ackafter/ackafter/internal/handling/eventlist"
 )
 
 // runListFor is how long a request with many events starts handlers. It stores the other events, so that the response

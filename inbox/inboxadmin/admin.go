@@ -23,7 +23,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/dialect/registry"
 	"github.com/ackafter/ackafter/inbox/internal/lanehold"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
-	"github.com/ackafter/ackafter/internal/abilities"
+	"github.com/ackafter/ackafter/internal/handling/abilities"
 	"github.com/ackafter/ackafter/internal/nilptr"
 	"github.com/ackafter/ackafter/pipeline"
 )

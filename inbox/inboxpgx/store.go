@@ -17,7 +17,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 	"github.com/ackafter/ackafter/inbox/internal/sqltext"
 	"github.com/ackafter/ackafter/inbox/internal/turns"
-	"github.com/ackafter/ackafter/internal/connbudget"
+	"github.com/ackafter/ackafter/internal/handling/connbudget"
 )
 
 // Store is an inbox store on PostgreSQL. Its methods may be called concurrently. It needs no closing.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
-	"github.com/ackafter/ackafter/internal/connbudget"
+	"github.com/ackafter/ackafter/internal/handling/connbudget"
 	"github.com/ackafter/ackafter/internal/sqlstate"
 )
 

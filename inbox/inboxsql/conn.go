@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/connbudget"
+	"github.com/ackafter/ackafter/internal/handling/connbudget"
 )
 
 // awaitSlot waits until a batch may take a connection. It returns the deadline for the batch's keys, extended by

@@ -7,7 +7,7 @@ import (
 	"errors"
 
 	"github.com/ackafter/ackafter/inbox/internal/dialect"
-	"github.com/ackafter/ackafter/internal/cause"
+	"github.com/ackafter/ackafter/internal/handling/cause"
 )
 
 // joinedConn is a connection of a JoinedDB. It passes each call to a run's *sql.Tx or to the pool.

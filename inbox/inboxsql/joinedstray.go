@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ackafter/ackafter/internal/cause"
+	"github.com/ackafter/ackafter/internal/handling/cause"
 )
 
 // This file reports calls on a JoinedDB that belong to no running handler. Their callers often ignore the error.

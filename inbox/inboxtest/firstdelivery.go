@@ -10,7 +10,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/handlerwatch"
-	"github.com/ackafter/ackafter/internal/abilities"
+	"github.com/ackafter/ackafter/internal/handling/abilities"
 )
 
 // firstTries is how often Once delivers a message whose handler fails.

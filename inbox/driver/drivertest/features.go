@@ -4,7 +4,7 @@ import (
 	"reflect"
 
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/abilities"
+	"github.com/ackafter/ackafter/internal/handling/abilities"
 )
 
 // feature returns the store as the optional interface I. declared is the value of the field of

@@ -10,7 +10,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/abilities"
+	"github.com/ackafter/ackafter/internal/handling/abilities"
 )
 
 func schedulerRules[Tx any]() []storeRule[Tx] {

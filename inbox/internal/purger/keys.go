@@ -11,7 +11,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/job"
-	"github.com/ackafter/ackafter/internal/purgeround"
+	"github.com/ackafter/ackafter/internal/handling/purgeround"
 	"github.com/ackafter/ackafter/internal/retry"
 )
 

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ackafter/ackafter/internal/connbudget"
+	"github.com/ackafter/ackafter/internal/handling/connbudget"
 )
 
 // load is a consumer whose workers hold a slot, and then work without one.

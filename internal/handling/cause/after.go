@@ -4,7 +4,7 @@ import (
 	"context"
 	"log/slog"
 
-	"github.com/ackafter/ackafter/internal/aftercommit"
+	"github.com/ackafter/ackafter/internal/handling/aftercommit"
 )
 
 // AfterRequest calls the due functions of a request or of a call of Process, even if ctx has ended. If ctx

@@ -8,7 +8,7 @@ import (
 	"log/slog"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/internal/aftercommit"
+	"github.com/ackafter/ackafter/internal/handling/aftercommit"
 )
 
 // Cause is the message or request that is being handled.
