@@ -24,7 +24,7 @@ const (
 
 var errEndedEarly = errors.New("it returned before its context ended")
 
-// pastError is a failure that seems to be over. Its method Survived marks it for internal/survived, which this package
+// pastError is a failure that seems to be over. Its method Survived marks it for internal/health/survived, which this package
 // does not import.
 type pastError struct{ error }
 

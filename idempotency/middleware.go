@@ -12,15 +12,15 @@ import (
 	"github.com/ackafter/ackafter/fingerprint"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/findings"
 	"github.com/ackafter/ackafter/internal/handling/abilities"
 	"github.com/ackafter/ackafter/internal/handling/aftercommit"
 	"github.com/ackafter/ackafter/internal/handling/cause"
 	"github.com/ackafter/ackafter/internal/handling/connbudget"
 	"github.com/ackafter/ackafter/internal/handling/keylock"
 	"github.com/ackafter/ackafter/internal/handling/unusedtx"
+	"github.com/ackafter/ackafter/internal/health/findings"
+	"github.com/ackafter/ackafter/internal/health/responses"
 	"github.com/ackafter/ackafter/internal/nilptr"
-	"github.com/ackafter/ackafter/internal/responses"
 	"github.com/ackafter/ackafter/internal/retry"
 )
 

@@ -11,11 +11,11 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/findings"
 	"github.com/ackafter/ackafter/internal/handling/abilities"
-	"github.com/ackafter/ackafter/internal/heartbeat"
-	"github.com/ackafter/ackafter/internal/losses"
-	"github.com/ackafter/ackafter/internal/outsidewindow"
+	"github.com/ackafter/ackafter/internal/health/findings"
+	"github.com/ackafter/ackafter/internal/health/heartbeat"
+	"github.com/ackafter/ackafter/internal/health/losses"
+	"github.com/ackafter/ackafter/internal/health/outsidewindow"
 )
 
 // Finding is a problem or a notable setting of a consumer, its store or its database. It contains

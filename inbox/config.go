@@ -11,7 +11,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/names"
-	"github.com/ackafter/ackafter/internal/process"
+	"github.com/ackafter/ackafter/internal/health/process"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 

@@ -19,7 +19,7 @@ import (
 	"github.com/ackafter/ackafter/internal/handling/cause"
 	"github.com/ackafter/ackafter/internal/handling/eventlist"
 	"github.com/ackafter/ackafter/internal/handling/unusedtx"
-	"github.com/ackafter/ackafter/internal/losses"
+	"github.com/ackafter/ackafter/internal/health/losses"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 

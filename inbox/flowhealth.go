@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ackafter/ackafter/internal/health/workstate"
 	"github.com/ackafter/ackafter/internal/timestamp"
-	"github.com/ackafter/ackafter/internal/workstate"
 )
 
 const (

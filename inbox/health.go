@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/losses"
-	"github.com/ackafter/ackafter/internal/outsidewindow"
-	"github.com/ackafter/ackafter/internal/responses"
-	"github.com/ackafter/ackafter/internal/survived"
-	"github.com/ackafter/ackafter/internal/workstate"
+	"github.com/ackafter/ackafter/internal/health/losses"
+	"github.com/ackafter/ackafter/internal/health/outsidewindow"
+	"github.com/ackafter/ackafter/internal/health/responses"
+	"github.com/ackafter/ackafter/internal/health/survived"
+	"github.com/ackafter/ackafter/internal/health/workstate"
 )
 
 const (

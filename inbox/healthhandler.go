@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/losses"
+	"github.com/ackafter/ackafter/internal/health/losses"
 )
 
 // maxShown is how many of the oldest running handlers, blocked lanes and losses a response lists.

@@ -11,10 +11,10 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/lanes"
-	"github.com/ackafter/ackafter/internal/outsidewindow"
+	"github.com/ackafter/ackafter/internal/health/outsidewindow"
+	"github.com/ackafter/ackafter/internal/health/workstate"
 	"github.com/ackafter/ackafter/internal/sourceflow"
 	"github.com/ackafter/ackafter/internal/timestamp"
-	"github.com/ackafter/ackafter/internal/workstate"
 )
 
 // healthTracker collects what Consumer.Health reports. It is safe for concurrent use.

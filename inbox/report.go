@@ -9,12 +9,12 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/column"
 	"github.com/ackafter/ackafter/inbox/internal/job"
-	"github.com/ackafter/ackafter/internal/heartbeat"
+	"github.com/ackafter/ackafter/internal/health/heartbeat"
+	"github.com/ackafter/ackafter/internal/health/process"
+	"github.com/ackafter/ackafter/internal/health/survived"
+	"github.com/ackafter/ackafter/internal/health/workstate"
 	"github.com/ackafter/ackafter/internal/intake"
-	"github.com/ackafter/ackafter/internal/process"
 	"github.com/ackafter/ackafter/internal/retry"
-	"github.com/ackafter/ackafter/internal/survived"
-	"github.com/ackafter/ackafter/internal/workstate"
 )
 
 const (

@@ -4,8 +4,8 @@ import (
 	"errors"
 	"time"
 
+	"github.com/ackafter/ackafter/internal/health/workstate"
 	"github.com/ackafter/ackafter/internal/retry"
-	"github.com/ackafter/ackafter/internal/workstate"
 )
 
 const (

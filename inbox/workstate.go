@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/survived"
+	"github.com/ackafter/ackafter/internal/health/survived"
+	"github.com/ackafter/ackafter/internal/health/workstate"
 	"github.com/ackafter/ackafter/internal/timestamp"
-	"github.com/ackafter/ackafter/internal/workstate"
 )
 
 const (

@@ -11,9 +11,9 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/losses"
+	"github.com/ackafter/ackafter/internal/health/losses"
+	"github.com/ackafter/ackafter/internal/health/workstate"
 	"github.com/ackafter/ackafter/internal/retry"
-	"github.com/ackafter/ackafter/internal/workstate"
 )
 
 // unrelayedAfter is the age at which messages for a destination without a publisher are logged.

@@ -13,9 +13,9 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/findings"
 	"github.com/ackafter/ackafter/internal/handling/abilities"
-	"github.com/ackafter/ackafter/internal/losses"
+	"github.com/ackafter/ackafter/internal/health/findings"
+	"github.com/ackafter/ackafter/internal/health/losses"
 	"github.com/ackafter/ackafter/internal/nilptr"
 	"github.com/ackafter/ackafter/internal/retry"
 )

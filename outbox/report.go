@@ -6,9 +6,9 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/heartbeat"
-	"github.com/ackafter/ackafter/internal/process"
-	"github.com/ackafter/ackafter/internal/workstate"
+	"github.com/ackafter/ackafter/internal/health/heartbeat"
+	"github.com/ackafter/ackafter/internal/health/process"
+	"github.com/ackafter/ackafter/internal/health/workstate"
 )
 
 // report sends the heartbeats with the state and the target of each destination, until ctx ends.

@@ -15,7 +15,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/internal/handling/eventlist"
 	"github.com/ackafter/ackafter/internal/handling/keylock"
-	"github.com/ackafter/ackafter/internal/responses"
+	"github.com/ackafter/ackafter/internal/health/responses"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 

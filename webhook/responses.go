@@ -6,7 +6,7 @@ import (
 	"net/http"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/internal/responses"
+	"github.com/ackafter/ackafter/internal/health/responses"
 )
 
 // The causes of inbox.EndpointHealth.Responses, besides the outcomes.

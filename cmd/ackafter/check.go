@@ -15,8 +15,8 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/display"
-	"github.com/ackafter/ackafter/internal/findings"
-	"github.com/ackafter/ackafter/internal/losses"
+	"github.com/ackafter/ackafter/internal/health/findings"
+	"github.com/ackafter/ackafter/internal/health/losses"
 )
 
 const checkHelp = `Report problems that weaken the exactly-once guarantee or can stop a consumer: database

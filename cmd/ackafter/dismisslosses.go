@@ -11,7 +11,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/internal/display"
-	"github.com/ackafter/ackafter/internal/losses"
+	"github.com/ackafter/ackafter/internal/health/losses"
 )
 
 const dismissLossesHelp = `Delete a consumer's reports that the database has lost commits, and print them a last time.

@@ -18,8 +18,8 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
+	"github.com/ackafter/ackafter/internal/health/process"
 	"github.com/ackafter/ackafter/internal/intake"
-	"github.com/ackafter/ackafter/internal/process"
 	"github.com/ackafter/ackafter/internal/retry"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 )

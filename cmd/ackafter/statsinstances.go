@@ -11,7 +11,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/display"
-	"github.com/ackafter/ackafter/internal/workstate"
+	"github.com/ackafter/ackafter/internal/health/workstate"
 )
 
 // instance is a driver.Instance as JSON.

@@ -14,7 +14,7 @@ import (
 	"github.com/ackafter/ackafter/broker/memory"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/heartbeat"
+	"github.com/ackafter/ackafter/internal/health/heartbeat"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 

@@ -11,9 +11,9 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/column"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
-	"github.com/ackafter/ackafter/internal/heartbeat"
-	"github.com/ackafter/ackafter/internal/losses"
-	"github.com/ackafter/ackafter/internal/outsidewindow"
+	"github.com/ackafter/ackafter/internal/health/heartbeat"
+	"github.com/ackafter/ackafter/internal/health/losses"
+	"github.com/ackafter/ackafter/internal/health/outsidewindow"
 	"github.com/ackafter/ackafter/internal/timestamp"
 )
 

@@ -12,7 +12,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 	"github.com/ackafter/ackafter/internal/checkpoint/checkpointdb"
 	"github.com/ackafter/ackafter/internal/display"
-	"github.com/ackafter/ackafter/internal/losses"
+	"github.com/ackafter/ackafter/internal/health/losses"
 )
 
 // maxLossDetail limits the characters with which an action describes the dismissed reports.

@@ -13,8 +13,8 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/column"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
+	"github.com/ackafter/ackafter/internal/health/workstate"
 	"github.com/ackafter/ackafter/internal/timestamp"
-	"github.com/ackafter/ackafter/internal/workstate"
 )
 
 // ConsumerState says whether a consumer keeps up, from the heartbeats of its instances and its pauses. It can be 10 s

@@ -8,8 +8,8 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/health/workstate"
 	"github.com/ackafter/ackafter/internal/sqlstate"
-	"github.com/ackafter/ackafter/internal/workstate"
 )
 
 const grantAdvice = "Run: grant select, insert, update, delete on inbox_pauses, inbox_instances to the service's role. Processes notice it within a minute."

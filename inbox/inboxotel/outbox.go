@@ -11,7 +11,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/workstate"
+	"github.com/ackafter/ackafter/internal/health/workstate"
 )
 
 // TraceHeaders returns the trace context of ctx as headers, sorted by name, for

@@ -11,8 +11,8 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/health/workstate"
 	"github.com/ackafter/ackafter/internal/timestamp"
-	"github.com/ackafter/ackafter/internal/workstate"
 )
 
 // Parked is what the parked table holds for a consumer.

@@ -13,7 +13,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/display"
-	"github.com/ackafter/ackafter/internal/workstate"
+	"github.com/ackafter/ackafter/internal/health/workstate"
 )
 
 // outboxTab is a value of the outbox page's parameter "state".

@@ -11,10 +11,10 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/display"
-	"github.com/ackafter/ackafter/internal/findings"
-	"github.com/ackafter/ackafter/internal/losses"
+	"github.com/ackafter/ackafter/internal/health/findings"
+	"github.com/ackafter/ackafter/internal/health/losses"
+	"github.com/ackafter/ackafter/internal/health/workstate"
 	"github.com/ackafter/ackafter/internal/timeinput"
-	"github.com/ackafter/ackafter/internal/workstate"
 )
 
 // periods are the lengths of the chart that a user can choose.

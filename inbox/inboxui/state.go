@@ -5,7 +5,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/internal/display"
-	"github.com/ackafter/ackafter/internal/workstate"
+	"github.com/ackafter/ackafter/internal/health/workstate"
 )
 
 // stateTones are the CSS classes of the states. A clean stop has none.

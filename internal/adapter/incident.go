@@ -4,7 +4,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/ackafter/ackafter/internal/survived"
+	"github.com/ackafter/ackafter/internal/health/survived"
 )
 
 // incidentWindow is how long Health reports an incident.

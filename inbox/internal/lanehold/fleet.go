@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/health/process"
 	"github.com/ackafter/ackafter/internal/intake"
-	"github.com/ackafter/ackafter/internal/process"
 )
 
 // fleet has the reports of the instances that may be running a handler. That of a release before 0.6.0 is zero.

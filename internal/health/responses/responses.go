@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ackafter/ackafter/internal/health/workstate"
 	"github.com/ackafter/ackafter/internal/weakmap"
-	"github.com/ackafter/ackafter/internal/workstate"
 )
 
 const (

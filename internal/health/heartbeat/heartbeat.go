@@ -13,8 +13,8 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/health/workstate"
 	"github.com/ackafter/ackafter/internal/sqlstate"
-	"github.com/ackafter/ackafter/internal/workstate"
 )
 
 const (
