@@ -31,7 +31,7 @@ type boundary struct {
 var (
 	keyLayer    = []string{"broker", "keyfunc", "internal/jsontext", "internal/schemaheader"}
 	driverLayer = slices.Concat(keyLayer, []string{"inbox/driver", "inbox/internal/...", "internal/chans", "internal/retry", "internal/sqlstate", "internal/health/outsidewindow", "internal/handling/connbudget", "internal/weakmap", "internal/sourceflow", "internal/health/process", "internal/handling/purgeround", "internal/checkpoint/...", "internal/display", "internal/intake"})
-	storeLayer  = slices.Concat(driverLayer, []string{"internal/tableversion", "internal/migrate", "internal/ownership", "migrations"})
+	storeLayer  = slices.Concat(driverLayer, []string{"internal/schema/tableversion", "internal/schema/migrate", "internal/schema/ownership", "migrations"})
 	inboxLayer  = slices.Concat(driverLayer, []string{"inbox", "fingerprint", "internal/handling/cause", "internal/handling/aftercommit", "internal/handling/unusedtx", "internal/nilptr", "internal/timestamp", "internal/health/findings", "internal/handling/abilities", "internal/health/heartbeat", "internal/health/responses", "internal/health/workstate", "internal/health/survived", "internal/health/losses", "internal/handling/eventlist", "internal/presence"})
 	adminLayer  = slices.Concat(inboxLayer, storeLayer, []string{"pipeline/..."})
 )
@@ -46,7 +46,7 @@ var boundaries = []boundary{
 	{[]string{"inbox/inboxtest/...", "inbox/driver/drivertest"}, slices.Concat(inboxLayer, []string{"broker/..."}), "whoever tests a store or a handler chooses the database"},
 	{[]string{"inbox/inboxpgx/..."}, storeLayer, "one store does not link another, nor the loop or a broker"},
 	{[]string{"inbox/inboxsql/..."}, slices.Concat(storeLayer, []string{"internal/handling/cause", "internal/handling/aftercommit"}), "one store does not link another, nor the loop or a broker"},
-	{[]string{"inbox/internal/sqlstore", "inbox/internal/dialect/...", "internal/tableversion", "internal/migrate"}, storeLayer, "both stores use them, so they link neither"},
+	{[]string{"inbox/internal/sqlstore", "inbox/internal/dialect/...", "internal/schema/tableversion", "internal/schema/migrate"}, storeLayer, "both stores use them, so they link neither"},
 	{[]string{"inbox/internal/compat"}, slices.Concat(keyLayer, []string{"fingerprint"}), "its rules depend only on the message"},
 	{[]string{"inbox/driver", "inbox/internal/..."}, driverLayer, "the store interfaces and the background jobs do not know the loop"},
 	{[]string{"inbox"}, inboxLayer, "the loop drives any source into any store and knows none of them"},
@@ -57,7 +57,7 @@ var boundaries = []boundary{
 	{[]string{"outbox/..."}, slices.Concat(inboxLayer, []string{"internal/adapter"}), "whoever publishes chooses the database and the brokers"},
 	{[]string{"idempotency/..."}, slices.Concat(inboxLayer, []string{"internal/handling/keylock"}), "a service chooses its database, and a client needs none"},
 	{[]string{"webhook/..."}, slices.Concat(inboxLayer, []string{"eventtime", "internal/timestamp", "internal/handling/keylock"}), "webhooks go into any store"},
-	{[]string{"migrations/..."}, []string{"internal/ownership"}, "plain SQL for any tool"},
+	{[]string{"migrations/..."}, []string{"internal/schema/ownership"}, "plain SQL for any tool"},
 	{[]string{"internal/schemaheader"}, []string{"broker"}, "keyfunc and kafka both use it"},
 	{[]string{"internal/handling/abilities"}, slices.Concat(driverLayer, []string{"internal/nilptr"}), "everything that takes a store shares it"},
 	{[]string{"internal/handling/eventlist"}, driverLayer, "the consumer and the webhook endpoint share it"},
@@ -130,7 +130,7 @@ var licenses = []license{
 	},
 	{
 		foreign: []string{"golang.org/x/sync/semaphore", "golang.org/x/time/rate"},
-		to:      append([]string{"inbox/...", "idempotency/...", "outbox/...", "pipeline/...", "webhook/...", "internal/tableversion", "internal/migrate"}, testHarnesses...),
+		to:      append([]string{"inbox/...", "idempotency/...", "outbox/...", "pipeline/...", "webhook/...", "internal/schema/tableversion", "internal/schema/migrate"}, testHarnesses...),
 		why:     "the loop's crash guard and rate limit; they need only the standard library",
 	},
 	{

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/ackafter/ackafter/internal/ownership"
+	"github.com/ackafter/ackafter/internal/schema/ownership"
 )
 
 var (

@@ -15,7 +15,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/ackafter/ackafter/inbox/inboxsql"
-	"github.com/ackafter/ackafter/internal/migrate"
+	"github.com/ackafter/ackafter/internal/schema/migrate"
 )
 
 // dialect is a kind of database.

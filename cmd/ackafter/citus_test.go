@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ackafter/ackafter/internal/migrate"
+	"github.com/ackafter/ackafter/internal/schema/migrate"
 	"github.com/ackafter/ackafter/internal/testutil/pgtest"
 )
 

@@ -18,7 +18,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
-	"github.com/ackafter/ackafter/internal/migrate"
+	"github.com/ackafter/ackafter/internal/schema/migrate"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 

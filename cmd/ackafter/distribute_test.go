@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
-	"github.com/ackafter/ackafter/internal/migrate"
+	"github.com/ackafter/ackafter/internal/schema/migrate"
 	"github.com/ackafter/ackafter/internal/testutil/pgtest"
 	"github.com/ackafter/ackafter/outbox"
 )

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ackafter/ackafter/internal/migrate"
+	"github.com/ackafter/ackafter/internal/schema/migrate"
 	"github.com/ackafter/ackafter/migrations"
 )
 

@@ -12,7 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/spf13/cobra"
 
-	"github.com/ackafter/ackafter/internal/ownership"
+	"github.com/ackafter/ackafter/internal/schema/ownership"
 	"github.com/ackafter/ackafter/migrations"
 )
 

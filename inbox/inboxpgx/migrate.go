@@ -7,7 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/ackafter/ackafter/internal/migrate"
+	"github.com/ackafter/ackafter/internal/schema/migrate"
 )
 
 // Migrate creates the inbox tables, or brings them to the version of this release, as "ackafter

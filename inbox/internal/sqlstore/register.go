@@ -6,8 +6,8 @@ import (
 	"fmt"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/schema/tableversion"
 	"github.com/ackafter/ackafter/internal/sqlstate"
-	"github.com/ackafter/ackafter/internal/tableversion"
 	"github.com/ackafter/ackafter/migrations"
 )
 

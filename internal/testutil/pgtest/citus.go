@@ -10,7 +10,7 @@ import (
 
 	"github.com/jackc/pgx/v5/stdlib"
 
-	"github.com/ackafter/ackafter/internal/migrate"
+	"github.com/ackafter/ackafter/internal/schema/migrate"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 )
 

@@ -16,10 +16,10 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/ownership"
 	"github.com/ackafter/ackafter/internal/retry"
+	"github.com/ackafter/ackafter/internal/schema/ownership"
+	"github.com/ackafter/ackafter/internal/schema/tableversion"
 	"github.com/ackafter/ackafter/internal/sqlstate"
-	"github.com/ackafter/ackafter/internal/tableversion"
 	"github.com/ackafter/ackafter/migrations"
 )
 

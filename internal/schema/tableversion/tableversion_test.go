@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/internal/tableversion"
+	"github.com/ackafter/ackafter/internal/schema/tableversion"
 	"github.com/ackafter/ackafter/migrations"
 )
 

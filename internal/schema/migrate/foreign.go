@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"sync"
 
-	"github.com/ackafter/ackafter/internal/ownership"
+	"github.com/ackafter/ackafter/internal/schema/ownership"
 	"github.com/ackafter/ackafter/migrations"
 )
 
