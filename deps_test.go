@@ -29,10 +29,10 @@ type boundary struct {
 
 // These are the packages that a key function, a store and the loop link.
 var (
-	keyLayer    = []string{"broker", "keyfunc", "internal/jsontext", "internal/schemaheader"}
-	driverLayer = slices.Concat(keyLayer, []string{"inbox/driver", "inbox/internal/...", "internal/chans", "internal/retry", "internal/sqlstate", "internal/health/outsidewindow", "internal/handling/connbudget", "internal/weakmap", "internal/sourceflow", "internal/health/process", "internal/handling/purgeround", "internal/checkpoint/...", "internal/display", "internal/intake"})
+	keyLayer    = []string{"broker", "keyfunc", "internal/jsontext", "internal/source/schemaheader"}
+	driverLayer = slices.Concat(keyLayer, []string{"inbox/driver", "inbox/internal/...", "internal/chans", "internal/retry", "internal/sqlstate", "internal/health/outsidewindow", "internal/handling/connbudget", "internal/weakmap", "internal/source/sourceflow", "internal/health/process", "internal/handling/purgeround", "internal/source/checkpoint/...", "internal/display", "internal/intake"})
 	storeLayer  = slices.Concat(driverLayer, []string{"internal/schema/tableversion", "internal/schema/migrate", "internal/schema/ownership", "migrations"})
-	inboxLayer  = slices.Concat(driverLayer, []string{"inbox", "fingerprint", "internal/handling/cause", "internal/handling/aftercommit", "internal/handling/unusedtx", "internal/nilptr", "internal/timestamp", "internal/health/findings", "internal/handling/abilities", "internal/health/heartbeat", "internal/health/responses", "internal/health/workstate", "internal/health/survived", "internal/health/losses", "internal/handling/eventlist", "internal/presence"})
+	inboxLayer  = slices.Concat(driverLayer, []string{"inbox", "fingerprint", "internal/handling/cause", "internal/handling/aftercommit", "internal/handling/unusedtx", "internal/nilptr", "internal/timestamp", "internal/health/findings", "internal/handling/abilities", "internal/health/heartbeat", "internal/health/responses", "internal/health/workstate", "internal/health/survived", "internal/health/losses", "internal/handling/eventlist", "internal/source/presence"})
 	adminLayer  = slices.Concat(inboxLayer, storeLayer, []string{"pipeline/..."})
 )
 
@@ -58,21 +58,21 @@ var boundaries = []boundary{
 	{[]string{"idempotency/..."}, slices.Concat(inboxLayer, []string{"internal/handling/keylock"}), "a service chooses its database, and a client needs none"},
 	{[]string{"webhook/..."}, slices.Concat(inboxLayer, []string{"eventtime", "internal/timestamp", "internal/handling/keylock"}), "webhooks go into any store"},
 	{[]string{"migrations/..."}, []string{"internal/schema/ownership"}, "plain SQL for any tool"},
-	{[]string{"internal/schemaheader"}, []string{"broker"}, "keyfunc and kafka both use it"},
+	{[]string{"internal/source/schemaheader"}, []string{"broker"}, "keyfunc and kafka both use it"},
 	{[]string{"internal/handling/abilities"}, slices.Concat(driverLayer, []string{"internal/nilptr"}), "everything that takes a store shares it"},
 	{[]string{"internal/handling/eventlist"}, driverLayer, "the consumer and the webhook endpoint share it"},
 	{[]string{"internal/handling/purgeround"}, driverLayer, "the consumer and the middleware share it"},
 	{[]string{"internal/health/findings", "internal/health/losses"}, driverLayer, "the consumer, the command and the dashboard share them"},
-	{[]string{"internal/checkpoint/checkpointdb"}, driverLayer, "the consumer and the stores share it"},
+	{[]string{"internal/source/checkpoint/checkpointdb"}, driverLayer, "the consumer and the stores share it"},
 	{[]string{"internal/health/outsidewindow"}, []string{"internal/display"}, "its advice quotes names for a shell"},
 	{[]string{"internal/health/heartbeat", "internal/health/responses", "internal/health/workstate"}, slices.Concat(driverLayer, []string{"internal/health/workstate", "internal/timestamp"}), "the loop, the outbox and inboxadmin share them"},
 	{[]string{"internal/timeinput"}, []string{"internal/timestamp"}, "it accepts every time that a message may have"},
 	{[]string{"internal/handling/cause", "internal/handling/aftercommit"}, []string{"broker", "internal/handling/aftercommit"}, "the loop, the middleware and the outbox share it"},
-	{[]string{"internal/kafka/consume"}, []string{"broker", "internal/kafka/wire", "internal/adapter", "internal/intake", "internal/checkpoint", "internal/health/survived", "internal/chans", "internal/retry", "internal/schemaheader", "internal/timestamp"}, "both Kafka sources share it"},
+	{[]string{"internal/kafka/consume"}, []string{"broker", "internal/kafka/wire", "internal/adapter", "internal/intake", "internal/source/checkpoint", "internal/health/survived", "internal/chans", "internal/retry", "internal/source/schemaheader", "internal/timestamp"}, "both Kafka sources share it"},
 	{[]string{"internal/kafka/..."}, []string{"broker"}, "the Kafka protocol code knows only messages"},
 	{[]string{"internal/adapter"}, []string{"broker", "internal/chans", "internal/retry", "internal/health/survived"}, "every adapter links it"},
-	{[]string{"internal/sourceflow", "internal/intake"}, []string{"broker"}, "the loop and an adapter share it"},
-	{[]string{"internal/sqsmessage"}, []string{"broker", "internal/timestamp"}, "the SQS source and the command share it"},
+	{[]string{"internal/source/sourceflow", "internal/intake"}, []string{"broker"}, "the loop and an adapter share it"},
+	{[]string{"internal/source/sqsmessage"}, []string{"broker", "internal/timestamp"}, "the SQS source and the command share it"},
 	{[]string{"internal/..."}, nil, "shared helpers know no broker"},
 	{[]string{"kafka/..."}, adapterLayer, adapterRule},
 	{[]string{"rabbitmq/..."}, adapterLayer, adapterRule},

@@ -13,7 +13,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/lanes"
 	"github.com/ackafter/ackafter/internal/health/outsidewindow"
 	"github.com/ackafter/ackafter/internal/health/workstate"
-	"github.com/ackafter/ackafter/internal/sourceflow"
+	"github.com/ackafter/ackafter/internal/source/sourceflow"
 	"github.com/ackafter/ackafter/internal/timestamp"
 )
 

@@ -7,7 +7,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/failover"
 	"github.com/ackafter/ackafter/inbox/internal/job"
 	"github.com/ackafter/ackafter/inbox/internal/retrypoller"
-	"github.com/ackafter/ackafter/internal/checkpoint/checkpointdb"
+	"github.com/ackafter/ackafter/internal/source/checkpoint/checkpointdb"
 )
 
 // LostCommitsPolicy says what a consumer does if its database loses commits, as in a failover to an asynchronous

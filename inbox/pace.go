@@ -3,7 +3,7 @@ package inbox
 import (
 	"sync"
 
-	"github.com/ackafter/ackafter/internal/sourceflow"
+	"github.com/ackafter/ackafter/internal/source/sourceflow"
 )
 
 // perWorker is how many messages a paced Run holds for each worker at least: one to run, and one to run next.

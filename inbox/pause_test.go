@@ -11,7 +11,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/sourceflow"
+	"github.com/ackafter/ackafter/internal/source/sourceflow"
 )
 
 func TestOperatorsPause(t *testing.T) {

@@ -19,9 +19,9 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/replaylog"
 	"github.com/ackafter/ackafter/inbox/internal/retrypoller"
 	"github.com/ackafter/ackafter/internal/intake"
-	"github.com/ackafter/ackafter/internal/presence"
 	"github.com/ackafter/ackafter/internal/retry"
-	"github.com/ackafter/ackafter/internal/sourceflow"
+	"github.com/ackafter/ackafter/internal/source/presence"
+	"github.com/ackafter/ackafter/internal/source/sourceflow"
 )
 
 // Run receives messages from src and handles them until ctx ends. It then starts no new message,

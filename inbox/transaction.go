@@ -11,9 +11,9 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/job"
 	"github.com/ackafter/ackafter/inbox/internal/pause"
 	"github.com/ackafter/ackafter/internal/chans"
-	"github.com/ackafter/ackafter/internal/checkpoint/checkpointdb"
 	"github.com/ackafter/ackafter/internal/handling/abilities"
 	"github.com/ackafter/ackafter/internal/handling/aftercommit"
+	"github.com/ackafter/ackafter/internal/source/checkpoint/checkpointdb"
 )
 
 const (

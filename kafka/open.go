@@ -17,7 +17,7 @@ import (
 	"github.com/ackafter/ackafter/internal/adapter"
 	"github.com/ackafter/ackafter/internal/kafka/consume"
 	"github.com/ackafter/ackafter/internal/kafka/wire"
-	"github.com/ackafter/ackafter/internal/presence"
+	"github.com/ackafter/ackafter/internal/source/presence"
 )
 
 // Open joins a consumer group and returns a Source for the topics.

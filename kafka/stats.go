@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/internal/presence"
+	"github.com/ackafter/ackafter/internal/source/presence"
 )
 
 // counters are a source's running totals.

@@ -4,7 +4,7 @@ import (
 	"context"
 	"sync"
 
-	"github.com/ackafter/ackafter/internal/presence"
+	"github.com/ackafter/ackafter/internal/source/presence"
 )
 
 // presenceHandle gives the embedded field an unexported name.

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/internal/schemaheader"
+	"github.com/ackafter/ackafter/internal/source/schemaheader"
 )
 
 // confluentHeader is the length of the registry's prefix: a zero byte and a

@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/internal/schemaheader"
+	"github.com/ackafter/ackafter/internal/source/schemaheader"
 )
 
 // Frame is one layer around a message's payload: a prefix, a compression, an

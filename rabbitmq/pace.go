@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ackafter/ackafter/internal/sourceflow"
+	"github.com/ackafter/ackafter/internal/source/sourceflow"
 )
 
 const (

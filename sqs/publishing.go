@@ -17,7 +17,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/internal/handling/cause"
-	"github.com/ackafter/ackafter/internal/sqsmessage"
+	"github.com/ackafter/ackafter/internal/source/sqsmessage"
 )
 
 // The limits of SQS for a message.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/internal/adapter"
-	"github.com/ackafter/ackafter/internal/sourceflow"
+	"github.com/ackafter/ackafter/internal/source/sourceflow"
 )
 
 // Source receives messages from a queue. It implements broker.Source. Create it with Open. Only one

@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/internal/sqsmessage"
+	"github.com/ackafter/ackafter/internal/source/sqsmessage"
 )
 
 func isSQSMessage(o jsonObject) bool {

@@ -11,8 +11,8 @@ import (
 	"github.com/ackafter/ackafter/internal/display"
 	kafkaconsume "github.com/ackafter/ackafter/internal/kafka/consume"
 	"github.com/ackafter/ackafter/internal/kafka/wire"
-	"github.com/ackafter/ackafter/internal/schemaheader"
-	"github.com/ackafter/ackafter/internal/sqsmessage"
+	"github.com/ackafter/ackafter/internal/source/schemaheader"
+	"github.com/ackafter/ackafter/internal/source/sqsmessage"
 	"github.com/ackafter/ackafter/kafka"
 	"github.com/ackafter/ackafter/sqs"
 )

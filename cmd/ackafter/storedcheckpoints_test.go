@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ackafter/ackafter/internal/checkpoint/checkpointdb"
+	"github.com/ackafter/ackafter/internal/source/checkpoint/checkpointdb"
 )
 
 // The expectations are those of testdata/compat/README.md.

@@ -10,7 +10,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/internal/intake"
 	"github.com/ackafter/ackafter/internal/kafka/consume"
-	"github.com/ackafter/ackafter/internal/presence"
+	"github.com/ackafter/ackafter/internal/source/presence"
 	"github.com/ackafter/ackafter/kafka"
 )
 

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ackafter/ackafter/internal/checkpoint"
-	"github.com/ackafter/ackafter/internal/checkpoint/checkpointdb"
+	"github.com/ackafter/ackafter/internal/source/checkpoint"
+	"github.com/ackafter/ackafter/internal/source/checkpoint/checkpointdb"
 )
 
 // A test suite empties the tables while the service runs. A rewind would put one test's rows into the next. No failover

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/checkpoint"
-	"github.com/ackafter/ackafter/internal/checkpoint/checkpointdb"
+	"github.com/ackafter/ackafter/internal/source/checkpoint"
+	"github.com/ackafter/ackafter/internal/source/checkpoint/checkpointdb"
 )
 
 // A mark on the group's offset says that a consumer with checkpoints has committed it. This file is about the marks that

@@ -5,8 +5,8 @@ import (
 	"log/slog"
 	"slices"
 
-	"github.com/ackafter/ackafter/internal/checkpoint"
-	"github.com/ackafter/ackafter/internal/checkpoint/checkpointdb"
+	"github.com/ackafter/ackafter/internal/source/checkpoint"
+	"github.com/ackafter/ackafter/internal/source/checkpoint/checkpointdb"
 )
 
 // origin says where this process has started a partition whose offset did not continue a checkpoint. The database can

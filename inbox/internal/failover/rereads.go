@@ -9,7 +9,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/checkpoint"
+	"github.com/ackafter/ackafter/internal/source/checkpoint"
 )
 
 // This file follows the records of driver.Loss.Unread while they are read again, and opens their report if one of them

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ackafter/ackafter/internal/checkpoint"
-	"github.com/ackafter/ackafter/internal/checkpoint/checkpointdb"
+	"github.com/ackafter/ackafter/internal/source/checkpoint"
+	"github.com/ackafter/ackafter/internal/source/checkpoint/checkpointdb"
 )
 
 // The callers of this file's methods hold Watch.turn.

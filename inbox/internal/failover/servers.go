@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ackafter/ackafter/internal/checkpoint/checkpointdb"
+	"github.com/ackafter/ackafter/internal/source/checkpoint/checkpointdb"
 )
 
 // Several writable servers can share one address, as with Galera. Rewinding each time that another of them answers would

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/ackafter/ackafter/internal/checkpoint"
+	"github.com/ackafter/ackafter/internal/source/checkpoint"
 )
 
 // sources holds the attached sources. Its methods may be called concurrently.

@@ -3,7 +3,7 @@ package sqlstore
 import (
 	"context"
 
-	"github.com/ackafter/ackafter/internal/checkpoint/checkpointdb"
+	"github.com/ackafter/ackafter/internal/source/checkpoint/checkpointdb"
 	"github.com/ackafter/ackafter/internal/sqlstate"
 )
 

@@ -6,7 +6,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/partitions"
-	"github.com/ackafter/ackafter/internal/checkpoint/checkpointdb"
+	"github.com/ackafter/ackafter/internal/source/checkpoint/checkpointdb"
 )
 
 // This file implements checkpointdb.Evidence.

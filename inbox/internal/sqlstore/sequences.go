@@ -5,7 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 
-	"github.com/ackafter/ackafter/internal/checkpoint/checkpointdb"
+	"github.com/ackafter/ackafter/internal/source/checkpoint/checkpointdb"
 )
 
 // Logical replication and some ways to load a dump copy a table's rows, but not its sequence. New rows then sort before

@@ -20,7 +20,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/lanehold"
 	"github.com/ackafter/ackafter/inbox/internal/turns"
-	"github.com/ackafter/ackafter/internal/checkpoint/checkpointdb"
+	"github.com/ackafter/ackafter/internal/source/checkpoint/checkpointdb"
 	"github.com/ackafter/ackafter/internal/weakmap"
 )
 

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ackafter/ackafter/internal/checkpoint"
+	"github.com/ackafter/ackafter/internal/source/checkpoint"
 )
 
 // flushTimeout is how long the database may delay a rebalance or Close.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/internal/kafka/wire"
-	"github.com/ackafter/ackafter/internal/schemaheader"
+	"github.com/ackafter/ackafter/internal/source/schemaheader"
 )
 
 // Framing has the values of kafka.Framing, which describes them.

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/ackafter/ackafter/internal/checkpoint"
 	"github.com/ackafter/ackafter/internal/kafka/wire"
+	"github.com/ackafter/ackafter/internal/source/checkpoint"
 )
 
 // A commit that continues a checkpoint has a mark in its note. Any other offset was set by an operator, another client

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/internal/adapter"
-	"github.com/ackafter/ackafter/internal/checkpoint"
+	"github.com/ackafter/ackafter/internal/source/checkpoint"
 )
 
 // progress relates a partition to its checkpoint, from one Begin or Resume to the next. It implements
