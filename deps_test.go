@@ -29,10 +29,10 @@ type boundary struct {
 
 // These are the packages that a key function, a store and the loop link.
 var (
-	keyLayer    = []string{"broker", "keyfunc", "internal/jsontext", "internal/source/schemaheader"}
-	driverLayer = slices.Concat(keyLayer, []string{"inbox/driver", "inbox/internal/...", "internal/chans", "internal/retry", "internal/sqlstate", "internal/health/outsidewindow", "internal/handling/connbudget", "internal/weakmap", "internal/source/sourceflow", "internal/health/process", "internal/handling/purgeround", "internal/source/checkpoint/...", "internal/display", "internal/intake"})
+	keyLayer    = []string{"broker", "keyfunc", "internal/text/jsontext", "internal/source/schemaheader"}
+	driverLayer = slices.Concat(keyLayer, []string{"inbox/driver", "inbox/internal/...", "internal/chans", "internal/retry", "internal/sqlstate", "internal/health/outsidewindow", "internal/handling/connbudget", "internal/weakmap", "internal/source/sourceflow", "internal/health/process", "internal/handling/purgeround", "internal/source/checkpoint/...", "internal/text/display", "internal/intake"})
 	storeLayer  = slices.Concat(driverLayer, []string{"internal/schema/tableversion", "internal/schema/migrate", "internal/schema/ownership", "migrations"})
-	inboxLayer  = slices.Concat(driverLayer, []string{"inbox", "fingerprint", "internal/handling/cause", "internal/handling/aftercommit", "internal/handling/unusedtx", "internal/nilptr", "internal/timestamp", "internal/health/findings", "internal/handling/abilities", "internal/health/heartbeat", "internal/health/responses", "internal/health/workstate", "internal/health/survived", "internal/health/losses", "internal/handling/eventlist", "internal/source/presence"})
+	inboxLayer  = slices.Concat(driverLayer, []string{"inbox", "fingerprint", "internal/handling/cause", "internal/handling/aftercommit", "internal/handling/unusedtx", "internal/nilptr", "internal/text/timestamp", "internal/health/findings", "internal/handling/abilities", "internal/health/heartbeat", "internal/health/responses", "internal/health/workstate", "internal/health/survived", "internal/health/losses", "internal/handling/eventlist", "internal/source/presence"})
 	adminLayer  = slices.Concat(inboxLayer, storeLayer, []string{"pipeline/..."})
 )
 
@@ -41,7 +41,7 @@ var (
 var boundaries = []boundary{
 	{[]string{"broker/memory"}, []string{"broker", "internal/intake"}, "it stands in for an adapter"},
 	{[]string{"broker/..."}, nil, "the seam: what it needs, every adapter and every user needs"},
-	{[]string{"keyfunc/...", "fingerprint/...", "eventtime/..."}, slices.Concat(keyLayer, []string{"internal/timestamp"}), "a key is made of a message and of nothing else"},
+	{[]string{"keyfunc/...", "fingerprint/...", "eventtime/..."}, slices.Concat(keyLayer, []string{"internal/text/timestamp"}), "a key is made of a message and of nothing else"},
 	{testHarnesses, slices.Concat(inboxLayer, storeLayer, []string{"broker/...", "inbox/..."}), "test helpers link no broker's client"},
 	{[]string{"inbox/inboxtest/...", "inbox/driver/drivertest"}, slices.Concat(inboxLayer, []string{"broker/..."}), "whoever tests a store or a handler chooses the database"},
 	{[]string{"inbox/inboxpgx/..."}, storeLayer, "one store does not link another, nor the loop or a broker"},
@@ -51,12 +51,12 @@ var boundaries = []boundary{
 	{[]string{"inbox/driver", "inbox/internal/..."}, driverLayer, "the store interfaces and the background jobs do not know the loop"},
 	{[]string{"inbox"}, inboxLayer, "the loop drives any source into any store and knows none of them"},
 	{[]string{"inbox/inboxadmin"}, adminLayer, "a program that embeds it chooses the store"},
-	{[]string{"inbox/inboxui"}, slices.Concat(adminLayer, []string{"inbox/inboxadmin", "internal/timeinput"}), "the dashboard presents inboxadmin and knows no store"},
+	{[]string{"inbox/inboxui"}, slices.Concat(adminLayer, []string{"inbox/inboxadmin", "internal/text/timeinput"}), "the dashboard presents inboxadmin and knows no store"},
 	{[]string{"inbox/inboxotel/..."}, inboxLayer, "telemetry knows no store and no broker's client"},
 	{[]string{"pipeline/..."}, inboxLayer, "whoever writes a pipeline chooses the database and the broker"},
 	{[]string{"outbox/..."}, slices.Concat(inboxLayer, []string{"internal/adapter"}), "whoever publishes chooses the database and the brokers"},
 	{[]string{"idempotency/..."}, slices.Concat(inboxLayer, []string{"internal/handling/keylock"}), "a service chooses its database, and a client needs none"},
-	{[]string{"webhook/..."}, slices.Concat(inboxLayer, []string{"eventtime", "internal/timestamp", "internal/handling/keylock"}), "webhooks go into any store"},
+	{[]string{"webhook/..."}, slices.Concat(inboxLayer, []string{"eventtime", "internal/text/timestamp", "internal/handling/keylock"}), "webhooks go into any store"},
 	{[]string{"migrations/..."}, []string{"internal/schema/ownership"}, "plain SQL for any tool"},
 	{[]string{"internal/source/schemaheader"}, []string{"broker"}, "keyfunc and kafka both use it"},
 	{[]string{"internal/handling/abilities"}, slices.Concat(driverLayer, []string{"internal/nilptr"}), "everything that takes a store shares it"},
@@ -64,15 +64,15 @@ var boundaries = []boundary{
 	{[]string{"internal/handling/purgeround"}, driverLayer, "the consumer and the middleware share it"},
 	{[]string{"internal/health/findings", "internal/health/losses"}, driverLayer, "the consumer, the command and the dashboard share them"},
 	{[]string{"internal/source/checkpoint/checkpointdb"}, driverLayer, "the consumer and the stores share it"},
-	{[]string{"internal/health/outsidewindow"}, []string{"internal/display"}, "its advice quotes names for a shell"},
-	{[]string{"internal/health/heartbeat", "internal/health/responses", "internal/health/workstate"}, slices.Concat(driverLayer, []string{"internal/health/workstate", "internal/timestamp"}), "the loop, the outbox and inboxadmin share them"},
-	{[]string{"internal/timeinput"}, []string{"internal/timestamp"}, "it accepts every time that a message may have"},
+	{[]string{"internal/health/outsidewindow"}, []string{"internal/text/display"}, "its advice quotes names for a shell"},
+	{[]string{"internal/health/heartbeat", "internal/health/responses", "internal/health/workstate"}, slices.Concat(driverLayer, []string{"internal/health/workstate", "internal/text/timestamp"}), "the loop, the outbox and inboxadmin share them"},
+	{[]string{"internal/text/timeinput"}, []string{"internal/text/timestamp"}, "it accepts every time that a message may have"},
 	{[]string{"internal/handling/cause", "internal/handling/aftercommit"}, []string{"broker", "internal/handling/aftercommit"}, "the loop, the middleware and the outbox share it"},
-	{[]string{"internal/kafka/consume"}, []string{"broker", "internal/kafka/wire", "internal/adapter", "internal/intake", "internal/source/checkpoint", "internal/health/survived", "internal/chans", "internal/retry", "internal/source/schemaheader", "internal/timestamp"}, "both Kafka sources share it"},
+	{[]string{"internal/kafka/consume"}, []string{"broker", "internal/kafka/wire", "internal/adapter", "internal/intake", "internal/source/checkpoint", "internal/health/survived", "internal/chans", "internal/retry", "internal/source/schemaheader", "internal/text/timestamp"}, "both Kafka sources share it"},
 	{[]string{"internal/kafka/..."}, []string{"broker"}, "the Kafka protocol code knows only messages"},
 	{[]string{"internal/adapter"}, []string{"broker", "internal/chans", "internal/retry", "internal/health/survived"}, "every adapter links it"},
 	{[]string{"internal/source/sourceflow", "internal/intake"}, []string{"broker"}, "the loop and an adapter share it"},
-	{[]string{"internal/source/sqsmessage"}, []string{"broker", "internal/timestamp"}, "the SQS source and the command share it"},
+	{[]string{"internal/source/sqsmessage"}, []string{"broker", "internal/text/timestamp"}, "the SQS source and the command share it"},
 	{[]string{"internal/..."}, nil, "shared helpers know no broker"},
 	{[]string{"kafka/..."}, adapterLayer, adapterRule},
 	{[]string{"rabbitmq/..."}, adapterLayer, adapterRule},

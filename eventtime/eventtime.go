@@ -21,8 +21,8 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/internal/jsontext"
-	"github.com/ackafter/ackafter/internal/timestamp"
+	"github.com/ackafter/ackafter/internal/text/jsontext"
+	"github.com/ackafter/ackafter/internal/text/timestamp"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 

@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/internal/jsontext"
+	"github.com/ackafter/ackafter/internal/text/jsontext"
 )
 
 // The fingerprint of a JSON body consists of a marker, the SHA-256 of the canonical form, and a sketch

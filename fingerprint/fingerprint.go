@@ -19,7 +19,7 @@ import (
 	"strings"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/internal/jsontext"
+	"github.com/ackafter/ackafter/internal/text/jsontext"
 )
 
 // Func returns the fingerprint of a message. It is deterministic, and may be called concurrently.

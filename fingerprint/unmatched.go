@@ -7,7 +7,7 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"github.com/ackafter/ackafter/internal/jsontext"
+	"github.com/ackafter/ackafter/internal/text/jsontext"
 )
 
 // A path that matches nothing makes different events look equal. The Func cannot fail or read the path in another way: the path

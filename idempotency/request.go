@@ -15,7 +15,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/internal/handling/aftercommit"
 	"github.com/ackafter/ackafter/internal/handling/keylock"
-	"github.com/ackafter/ackafter/internal/jsontext"
+	"github.com/ackafter/ackafter/internal/text/jsontext"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 

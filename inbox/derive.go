@@ -14,7 +14,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/compat"
 	"github.com/ackafter/ackafter/inbox/internal/names"
 	"github.com/ackafter/ackafter/internal/handling/eventlist"
-	"github.com/ackafter/ackafter/internal/timestamp"
+	"github.com/ackafter/ackafter/internal/text/timestamp"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 

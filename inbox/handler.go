@@ -7,7 +7,7 @@ import (
 	"fmt"
 
 	"github.com/ackafter/ackafter/inbox/internal/compat"
-	"github.com/ackafter/ackafter/internal/jsontext"
+	"github.com/ackafter/ackafter/internal/text/jsontext"
 )
 
 // Handler does the work for one message. Its writes through tx are committed together with the

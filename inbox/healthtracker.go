@@ -14,7 +14,7 @@ import (
 	"github.com/ackafter/ackafter/internal/health/outsidewindow"
 	"github.com/ackafter/ackafter/internal/health/workstate"
 	"github.com/ackafter/ackafter/internal/source/sourceflow"
-	"github.com/ackafter/ackafter/internal/timestamp"
+	"github.com/ackafter/ackafter/internal/text/timestamp"
 )
 
 // healthTracker collects what Consumer.Health reports. It is safe for concurrent use.

@@ -10,7 +10,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/internal/health/survived"
 	"github.com/ackafter/ackafter/internal/health/workstate"
-	"github.com/ackafter/ackafter/internal/timestamp"
+	"github.com/ackafter/ackafter/internal/text/timestamp"
 )
 
 const (

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/internal/jsontext"
+	"github.com/ackafter/ackafter/internal/text/jsontext"
 )
 
 // CloudEvents builds the key from a CloudEvent's source and id, which together name one event, and

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/ackafter/ackafter/internal/jsontext"
+	"github.com/ackafter/ackafter/internal/text/jsontext"
 )
 
 // Errors of this package. Test with errors.Is.

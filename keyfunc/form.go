@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/internal/jsontext"
+	"github.com/ackafter/ackafter/internal/text/jsontext"
 )
 
 // Form builds the key from the fields called names in a URL-encoded form (application/x-www-form-urlencoded), in the

@@ -11,8 +11,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/internal/jsontext"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
+	"github.com/ackafter/ackafter/internal/text/jsontext"
 )
 
 // splitTuple is the inverse of the canonical form, written on its own.

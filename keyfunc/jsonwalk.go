@@ -1,6 +1,6 @@
 package keyfunc
 
-import "github.com/ackafter/ackafter/internal/jsontext"
+import "github.com/ackafter/ackafter/internal/text/jsontext"
 
 // walk finds the values at the paths of a jsonPart in one pass over a body that must be valid
 // JSON: it relies on the syntax to stay within the body. It decodes nothing, and skips values

@@ -14,7 +14,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/jsontext"
+	"github.com/ackafter/ackafter/internal/text/jsontext"
 )
 
 // resolveLease is how long Resolve keeps other processes out of the run.

@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/ackafter/ackafter/internal/timestamp"
+	"github.com/ackafter/ackafter/internal/text/timestamp"
 )
 
 // tolerance is how far the time of a signature may be from now, either way.

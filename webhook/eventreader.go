@@ -12,7 +12,7 @@ import (
 	"github.com/ackafter/ackafter/eventtime"
 	"github.com/ackafter/ackafter/fingerprint"
 	"github.com/ackafter/ackafter/internal/nilptr"
-	"github.com/ackafter/ackafter/internal/timestamp"
+	"github.com/ackafter/ackafter/internal/text/timestamp"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 

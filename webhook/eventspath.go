@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ackafter/ackafter/internal/jsontext"
+	"github.com/ackafter/ackafter/internal/text/jsontext"
 )
 
 // maxEvents limits the events of a request. SendGrid sends up to 768 kB, which hold about 3,000.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/eventtime"
-	"github.com/ackafter/ackafter/internal/jsontext"
+	"github.com/ackafter/ackafter/internal/text/jsontext"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 

@@ -16,8 +16,8 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/display"
-	"github.com/ackafter/ackafter/internal/timestamp"
+	"github.com/ackafter/ackafter/internal/text/display"
+	"github.com/ackafter/ackafter/internal/text/timestamp"
 )
 
 const deadExportHelp = `Write parked messages as JSON lines, oldest first. Each line has the fields of

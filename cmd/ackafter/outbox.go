@@ -14,7 +14,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
-	"github.com/ackafter/ackafter/internal/display"
+	"github.com/ackafter/ackafter/internal/text/display"
 )
 
 const outboxListHelp = `List unpublished messages, oldest first. If there are more than --limit, the last line

@@ -13,7 +13,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/display"
+	"github.com/ackafter/ackafter/internal/text/display"
 )
 
 const pauseHelp = `Pause a consumer in all its processes. Within 5 s they start no more handlers. Running

@@ -12,8 +12,8 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/internal/display"
-	"github.com/ackafter/ackafter/internal/timestamp"
+	"github.com/ackafter/ackafter/internal/text/display"
+	"github.com/ackafter/ackafter/internal/text/timestamp"
 )
 
 // keyLine is a line that "replay plan --keys" writes and "forget --undo --from" reads.

@@ -11,9 +11,9 @@ import (
 	"unicode/utf8"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/internal/jsontext"
 	kafkaconsume "github.com/ackafter/ackafter/internal/kafka/consume"
 	"github.com/ackafter/ackafter/internal/kafka/wire"
+	"github.com/ackafter/ackafter/internal/text/jsontext"
 )
 
 func (d *dumpReader) parseKcat(o jsonObject) (*broker.Message, error) {

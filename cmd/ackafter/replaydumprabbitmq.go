@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/internal/timestamp"
+	"github.com/ackafter/ackafter/internal/text/timestamp"
 	"github.com/ackafter/ackafter/rabbitmq"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/ackafter/ackafter/internal/timeinput"
+	"github.com/ackafter/ackafter/internal/text/timeinput"
 	"github.com/ackafter/ackafter/kafka"
 	"github.com/ackafter/ackafter/rabbitmq"
 	"github.com/ackafter/ackafter/sqs"

@@ -8,8 +8,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/ackafter/ackafter/internal/display"
-	"github.com/ackafter/ackafter/internal/jsontext"
+	"github.com/ackafter/ackafter/internal/text/display"
+	"github.com/ackafter/ackafter/internal/text/jsontext"
 )
 
 // field is a valid JSON value with its path in the line. raw is nil if it is absent.

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/display"
+	"github.com/ackafter/ackafter/internal/text/display"
 )
 
 // planKeys holds the definitions of a consumer's key functions.

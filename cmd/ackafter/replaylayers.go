@@ -8,11 +8,11 @@ import (
 	"strings"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/internal/display"
 	kafkaconsume "github.com/ackafter/ackafter/internal/kafka/consume"
 	"github.com/ackafter/ackafter/internal/kafka/wire"
 	"github.com/ackafter/ackafter/internal/source/schemaheader"
 	"github.com/ackafter/ackafter/internal/source/sqsmessage"
+	"github.com/ackafter/ackafter/internal/text/display"
 	"github.com/ackafter/ackafter/kafka"
 	"github.com/ackafter/ackafter/sqs"
 )

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/display"
+	"github.com/ackafter/ackafter/internal/text/display"
 )
 
 // replays is driver.Replays for JSON.

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/internal/display"
+	"github.com/ackafter/ackafter/internal/text/display"
 )
 
 // selectedRange returns the messages of a range that meet all conditions, and counts what it reads.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/display"
+	"github.com/ackafter/ackafter/internal/text/display"
 )
 
 // step is a driver.Step as JSON.

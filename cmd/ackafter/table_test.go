@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ackafter/ackafter/internal/display"
+	"github.com/ackafter/ackafter/internal/text/display"
 )
 
 func TestGrouped(t *testing.T) {

@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
-	"github.com/ackafter/ackafter/internal/display"
-	"github.com/ackafter/ackafter/internal/timestamp"
+	"github.com/ackafter/ackafter/internal/text/display"
+	"github.com/ackafter/ackafter/internal/text/timestamp"
 )
 
 // undoBatch is how many keys of a file one transaction undoes.

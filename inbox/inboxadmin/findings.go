@@ -14,7 +14,7 @@ import (
 	"github.com/ackafter/ackafter/internal/health/heartbeat"
 	"github.com/ackafter/ackafter/internal/health/losses"
 	"github.com/ackafter/ackafter/internal/health/outsidewindow"
-	"github.com/ackafter/ackafter/internal/timestamp"
+	"github.com/ackafter/ackafter/internal/text/timestamp"
 )
 
 // Findings checks the database's settings, the inbox tables, whether a source's messages are mostly refused as

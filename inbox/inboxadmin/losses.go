@@ -10,9 +10,9 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
-	"github.com/ackafter/ackafter/internal/display"
 	"github.com/ackafter/ackafter/internal/health/losses"
 	"github.com/ackafter/ackafter/internal/source/checkpoint/checkpointdb"
+	"github.com/ackafter/ackafter/internal/text/display"
 )
 
 // maxLossDetail limits the characters with which an action describes the dismissed reports.

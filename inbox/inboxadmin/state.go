@@ -14,7 +14,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/column"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 	"github.com/ackafter/ackafter/internal/health/workstate"
-	"github.com/ackafter/ackafter/internal/timestamp"
+	"github.com/ackafter/ackafter/internal/text/timestamp"
 )
 
 // ConsumerState says whether a consumer keeps up, from the heartbeats of its instances and its pauses. It can be 10 s

@@ -6,7 +6,7 @@ import (
 	"strconv"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/internal/display"
+	"github.com/ackafter/ackafter/internal/text/display"
 )
 
 // logAction logs an action before it changes anything, so that a crash cannot hide it. Call finished

@@ -13,8 +13,8 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
-	"github.com/ackafter/ackafter/internal/display"
 	"github.com/ackafter/ackafter/internal/sqlstate"
+	"github.com/ackafter/ackafter/internal/text/display"
 )
 
 const (

@@ -12,8 +12,8 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
-	"github.com/ackafter/ackafter/internal/display"
-	"github.com/ackafter/ackafter/internal/timeinput"
+	"github.com/ackafter/ackafter/internal/text/display"
+	"github.com/ackafter/ackafter/internal/text/timeinput"
 )
 
 // parkedFilters are the parameters that select parked messages, and allFilters those that select anything on any page.

@@ -10,11 +10,11 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
-	"github.com/ackafter/ackafter/internal/display"
 	"github.com/ackafter/ackafter/internal/health/findings"
 	"github.com/ackafter/ackafter/internal/health/losses"
 	"github.com/ackafter/ackafter/internal/health/workstate"
-	"github.com/ackafter/ackafter/internal/timeinput"
+	"github.com/ackafter/ackafter/internal/text/display"
+	"github.com/ackafter/ackafter/internal/text/timeinput"
 )
 
 // periods are the lengths of the chart that a user can choose.

@@ -11,7 +11,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ackafter/ackafter/internal/display"
+	"github.com/ackafter/ackafter/internal/text/display"
 )
 
 var (

@@ -10,7 +10,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/timeinput"
+	"github.com/ackafter/ackafter/internal/text/timeinput"
 )
 
 // maxPauseNote is inboxadmin's limit of a pause's note, in bytes.

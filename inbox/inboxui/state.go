@@ -4,8 +4,8 @@ import (
 	"strings"
 
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/display"
 	"github.com/ackafter/ackafter/internal/health/workstate"
+	"github.com/ackafter/ackafter/internal/text/display"
 )
 
 // stateTones are the CSS classes of the states. A clean stop has none.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/fingerprint"
-	"github.com/ackafter/ackafter/internal/jsontext"
+	"github.com/ackafter/ackafter/internal/text/jsontext"
 )
 
 // Stripe changes the counter pending_webhooks between deliveries of one event. The stored

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/display"
 	"github.com/ackafter/ackafter/internal/source/checkpoint"
 	"github.com/ackafter/ackafter/internal/source/checkpoint/checkpointdb"
+	"github.com/ackafter/ackafter/internal/text/display"
 )
 
 // finding collects what one call of reconcile finds.

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/ackafter/ackafter/internal/display"
+	"github.com/ackafter/ackafter/internal/text/display"
 )
 
 const (

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/timestamp"
+	"github.com/ackafter/ackafter/internal/text/timestamp"
 )
 
 // ObeyWithin is the time after which the heartbeats of a process show that it obeys a pause.

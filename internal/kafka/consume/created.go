@@ -6,7 +6,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/internal/kafka/wire"
-	"github.com/ackafter/ackafter/internal/timestamp"
+	"github.com/ackafter/ackafter/internal/text/timestamp"
 )
 
 // HeaderCreated holds a message's Time, in RFC 3339 and UTC, if the record's timestamp is the time of

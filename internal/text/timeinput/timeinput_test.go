@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ackafter/ackafter/internal/timeinput"
+	"github.com/ackafter/ackafter/internal/text/timeinput"
 )
 
 const day = 24 * time.Hour

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ackafter/ackafter/internal/timestamp"
+	"github.com/ackafter/ackafter/internal/text/timestamp"
 )
 
 const day = 24 * time.Hour

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ackafter/ackafter/internal/timestamp"
+	"github.com/ackafter/ackafter/internal/text/timestamp"
 )
 
 func TestOrZero(t *testing.T) {
