@@ -30,9 +30,9 @@ type boundary struct {
 // These are the packages that a key function, a store and the loop link.
 var (
 	keyLayer    = []string{"broker", "keyfunc", "internal/text/jsontext", "internal/source/schemaheader"}
-	driverLayer = slices.Concat(keyLayer, []string{"inbox/driver", "inbox/internal/...", "internal/chans", "internal/retry", "internal/sqlstate", "internal/health/outsidewindow", "internal/handling/connbudget", "internal/weakmap", "internal/source/sourceflow", "internal/health/process", "internal/handling/purgeround", "internal/source/checkpoint/...", "internal/text/display", "internal/intake"})
+	driverLayer = slices.Concat(keyLayer, []string{"inbox/driver", "inbox/internal/...", "internal/primitives/chans", "internal/retry", "internal/sqlstate", "internal/health/outsidewindow", "internal/handling/connbudget", "internal/primitives/weakmap", "internal/source/sourceflow", "internal/health/process", "internal/handling/purgeround", "internal/source/checkpoint/...", "internal/text/display", "internal/intake"})
 	storeLayer  = slices.Concat(driverLayer, []string{"internal/schema/tableversion", "internal/schema/migrate", "internal/schema/ownership", "migrations"})
-	inboxLayer  = slices.Concat(driverLayer, []string{"inbox", "fingerprint", "internal/handling/cause", "internal/handling/aftercommit", "internal/handling/unusedtx", "internal/nilptr", "internal/text/timestamp", "internal/health/findings", "internal/handling/abilities", "internal/health/heartbeat", "internal/health/responses", "internal/health/workstate", "internal/health/survived", "internal/health/losses", "internal/handling/eventlist", "internal/source/presence"})
+	inboxLayer  = slices.Concat(driverLayer, []string{"inbox", "fingerprint", "internal/handling/cause", "internal/handling/aftercommit", "internal/handling/unusedtx", "internal/primitives/nilptr", "internal/text/timestamp", "internal/health/findings", "internal/handling/abilities", "internal/health/heartbeat", "internal/health/responses", "internal/health/workstate", "internal/health/survived", "internal/health/losses", "internal/handling/eventlist", "internal/source/presence"})
 	adminLayer  = slices.Concat(inboxLayer, storeLayer, []string{"pipeline/..."})
 )
 
@@ -59,7 +59,7 @@ var boundaries = []boundary{
 	{[]string{"webhook/..."}, slices.Concat(inboxLayer, []string{"eventtime", "internal/text/timestamp", "internal/handling/keylock"}), "webhooks go into any store"},
 	{[]string{"migrations/..."}, []string{"internal/schema/ownership"}, "plain SQL for any tool"},
 	{[]string{"internal/source/schemaheader"}, []string{"broker"}, "keyfunc and kafka both use it"},
-	{[]string{"internal/handling/abilities"}, slices.Concat(driverLayer, []string{"internal/nilptr"}), "everything that takes a store shares it"},
+	{[]string{"internal/handling/abilities"}, slices.Concat(driverLayer, []string{"internal/primitives/nilptr"}), "everything that takes a store shares it"},
 	{[]string{"internal/handling/eventlist"}, driverLayer, "the consumer and the webhook endpoint share it"},
 	{[]string{"internal/handling/purgeround"}, driverLayer, "the consumer and the middleware share it"},
 	{[]string{"internal/health/findings", "internal/health/losses"}, driverLayer, "the consumer, the command and the dashboard share them"},
@@ -68,9 +68,9 @@ var boundaries = []boundary{
 	{[]string{"internal/health/heartbeat", "internal/health/responses", "internal/health/workstate"}, slices.Concat(driverLayer, []string{"internal/health/workstate", "internal/text/timestamp"}), "the loop, the outbox and inboxadmin share them"},
 	{[]string{"internal/text/timeinput"}, []string{"internal/text/timestamp"}, "it accepts every time that a message may have"},
 	{[]string{"internal/handling/cause", "internal/handling/aftercommit"}, []string{"broker", "internal/handling/aftercommit"}, "the loop, the middleware and the outbox share it"},
-	{[]string{"internal/kafka/consume"}, []string{"broker", "internal/kafka/wire", "internal/adapter", "internal/intake", "internal/source/checkpoint", "internal/health/survived", "internal/chans", "internal/retry", "internal/source/schemaheader", "internal/text/timestamp"}, "both Kafka sources share it"},
+	{[]string{"internal/kafka/consume"}, []string{"broker", "internal/kafka/wire", "internal/adapter", "internal/intake", "internal/source/checkpoint", "internal/health/survived", "internal/primitives/chans", "internal/retry", "internal/source/schemaheader", "internal/text/timestamp"}, "both Kafka sources share it"},
 	{[]string{"internal/kafka/..."}, []string{"broker"}, "the Kafka protocol code knows only messages"},
-	{[]string{"internal/adapter"}, []string{"broker", "internal/chans", "internal/retry", "internal/health/survived"}, "every adapter links it"},
+	{[]string{"internal/adapter"}, []string{"broker", "internal/primitives/chans", "internal/retry", "internal/health/survived"}, "every adapter links it"},
 	{[]string{"internal/source/sourceflow", "internal/intake"}, []string{"broker"}, "the loop and an adapter share it"},
 	{[]string{"internal/source/sqsmessage"}, []string{"broker", "internal/text/timestamp"}, "the SQS source and the command share it"},
 	{[]string{"internal/..."}, nil, "shared helpers know no broker"},

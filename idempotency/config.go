@@ -10,7 +10,7 @@ import (
 
 	"github.com/ackafter/ackafter/fingerprint"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/internal/nilptr"
+	"github.com/ackafter/ackafter/internal/primitives/nilptr"
 )
 
 // DefaultRetention is how long keys are kept by default.

@@ -20,7 +20,7 @@ import (
 	"github.com/ackafter/ackafter/internal/handling/unusedtx"
 	"github.com/ackafter/ackafter/internal/health/findings"
 	"github.com/ackafter/ackafter/internal/health/responses"
-	"github.com/ackafter/ackafter/internal/nilptr"
+	"github.com/ackafter/ackafter/internal/primitives/nilptr"
 	"github.com/ackafter/ackafter/internal/retry"
 )
 

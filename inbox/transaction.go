@@ -10,9 +10,9 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/batchsize"
 	"github.com/ackafter/ackafter/inbox/internal/job"
 	"github.com/ackafter/ackafter/inbox/internal/pause"
-	"github.com/ackafter/ackafter/internal/chans"
 	"github.com/ackafter/ackafter/internal/handling/abilities"
 	"github.com/ackafter/ackafter/internal/handling/aftercommit"
+	"github.com/ackafter/ackafter/internal/primitives/chans"
 	"github.com/ackafter/ackafter/internal/source/checkpoint/checkpointdb"
 )
 

@@ -16,7 +16,7 @@ import (
 	"github.com/ackafter/ackafter/internal/handling/abilities"
 	"github.com/ackafter/ackafter/internal/health/findings"
 	"github.com/ackafter/ackafter/internal/health/losses"
-	"github.com/ackafter/ackafter/internal/nilptr"
+	"github.com/ackafter/ackafter/internal/primitives/nilptr"
 	"github.com/ackafter/ackafter/internal/retry"
 )
 

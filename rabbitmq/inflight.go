@@ -8,7 +8,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/internal/adapter"
-	"github.com/ackafter/ackafter/internal/chans"
+	"github.com/ackafter/ackafter/internal/primitives/chans"
 )
 
 // inflight tracks the messages of one channel from their arrival until their ack or nack is sent. It

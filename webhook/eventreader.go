@@ -11,7 +11,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/eventtime"
 	"github.com/ackafter/ackafter/fingerprint"
-	"github.com/ackafter/ackafter/internal/nilptr"
+	"github.com/ackafter/ackafter/internal/primitives/nilptr"
 	"github.com/ackafter/ackafter/internal/text/timestamp"
 	"github.com/ackafter/ackafter/keyfunc"
 )

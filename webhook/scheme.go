@@ -8,7 +8,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/eventtime"
-	"github.com/ackafter/ackafter/internal/nilptr"
+	"github.com/ackafter/ackafter/internal/primitives/nilptr"
 )
 
 // scheme is a Verifier of this package.

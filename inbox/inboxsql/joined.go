@@ -10,7 +10,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/internal/handling/cause"
-	"github.com/ackafter/ackafter/internal/weakmap"
+	"github.com/ackafter/ackafter/internal/primitives/weakmap"
 )
 
 // JoinConfig configures Store.JoinedDB. A nil *JoinConfig means all defaults.

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/internal/sqltext"
-	"github.com/ackafter/ackafter/internal/chans"
+	"github.com/ackafter/ackafter/internal/primitives/chans"
 )
 
 // A call on a JoinedDB waits until the transactions of other goroutines have ended. That order is possible on a pool too,

@@ -13,7 +13,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 	"github.com/ackafter/ackafter/inbox/internal/sqltext"
-	"github.com/ackafter/ackafter/internal/chans"
+	"github.com/ackafter/ackafter/internal/primitives/chans"
 	"github.com/ackafter/ackafter/internal/sqlstate"
 )
 

@@ -17,7 +17,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/dialect/registry"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 	"github.com/ackafter/ackafter/inbox/internal/sqltext"
-	"github.com/ackafter/ackafter/internal/chans"
+	"github.com/ackafter/ackafter/internal/primitives/chans"
 	"github.com/ackafter/ackafter/internal/sqlstate"
 )
 

@@ -15,7 +15,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/sqltext"
 	"github.com/ackafter/ackafter/inbox/internal/turns"
 	"github.com/ackafter/ackafter/internal/handling/connbudget"
-	"github.com/ackafter/ackafter/internal/weakmap"
+	"github.com/ackafter/ackafter/internal/primitives/weakmap"
 )
 
 // Store is an inbox store on a *sql.DB. Its methods may be called concurrently. It needs no closing.

@@ -12,7 +12,7 @@ package adapter
 import (
 	"context"
 
-	"github.com/ackafter/ackafter/internal/chans"
+	"github.com/ackafter/ackafter/internal/primitives/chans"
 )
 
 // Name is the name of an adapter's package, such as "kafka". It prefixes errors and log messages.

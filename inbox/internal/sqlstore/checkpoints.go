@@ -7,8 +7,8 @@ import (
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/column"
+	"github.com/ackafter/ackafter/internal/primitives/weakmap"
 	"github.com/ackafter/ackafter/internal/source/checkpoint/checkpointdb"
-	"github.com/ackafter/ackafter/internal/weakmap"
 )
 
 // CheckpointVersion is the migration that adds inbox_checkpoints and inbox_losses.

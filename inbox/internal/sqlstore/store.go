@@ -20,8 +20,8 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/lanehold"
 	"github.com/ackafter/ackafter/inbox/internal/turns"
+	"github.com/ackafter/ackafter/internal/primitives/weakmap"
 	"github.com/ackafter/ackafter/internal/source/checkpoint/checkpointdb"
-	"github.com/ackafter/ackafter/internal/weakmap"
 )
 
 // DB is a connection pool. Its methods may be called concurrently.

@@ -6,7 +6,7 @@ import (
 	"reflect"
 
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/nilptr"
+	"github.com/ackafter/ackafter/internal/primitives/nilptr"
 	"github.com/ackafter/ackafter/internal/source/checkpoint/checkpointdb"
 )
 

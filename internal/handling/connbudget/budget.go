@@ -19,7 +19,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/ackafter/ackafter/internal/weakmap"
+	"github.com/ackafter/ackafter/internal/primitives/weakmap"
 )
 
 var (

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/internal/health/workstate"
-	"github.com/ackafter/ackafter/internal/weakmap"
+	"github.com/ackafter/ackafter/internal/primitives/weakmap"
 )
 
 const (

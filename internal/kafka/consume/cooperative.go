@@ -3,7 +3,7 @@ package consume
 import (
 	"slices"
 
-	"github.com/ackafter/ackafter/internal/chans"
+	"github.com/ackafter/ackafter/internal/primitives/chans"
 )
 
 // Adopt adds a partition at any time. It leaves by Revoke, Lose and Remove, in that order, while the

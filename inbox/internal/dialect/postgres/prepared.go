@@ -10,8 +10,8 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/dialect"
 	"github.com/ackafter/ackafter/inbox/internal/pgsql"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
+	"github.com/ackafter/ackafter/internal/primitives/weakmap"
 	"github.com/ackafter/ackafter/internal/sqlstate"
-	"github.com/ackafter/ackafter/internal/weakmap"
 )
 
 // The fast path sends BEGIN, the claim and its check as one text of pgsql.Prepared statements. A transaction pooler
