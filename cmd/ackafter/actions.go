@@ -14,6 +14,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/sqlstate"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
@@ -36,7 +37,7 @@ erases what they hold of a message.`
 
 // acting returns the Admin for a change, which stores it with the user's name. If it cannot, a warning says why.
 func (p *program) acting(ctx context.Context, db *database, note string) *inboxadmin.Admin {
-	err := p.withTimeout(ctx, db.admin.CheckActions)
+	err := p.WithTimeout(ctx, db.admin.CheckActions)
 	if errors.Is(err, inbox.ErrSchemaVersion) || sqlstate.IsDenied(err) {
 		p.warnings = append(p.warnings, fmt.Sprintf("Your name was not stored with this action: %v", err))
 	}
@@ -55,7 +56,7 @@ func (p *program) addNoteFlags(command *cobra.Command) {
 }
 
 func (p *program) userName() string {
-	return cmp.Or(p.user, p.getenv(environmentUser), p.getenv("SUDO_USER"), systemUser())
+	return cmp.Or(p.user, p.Getenv(environmentUser), p.Getenv("SUDO_USER"), systemUser())
 }
 
 // actingUnless returns the result of acting, or the plain Admin for a dry run.
@@ -85,7 +86,7 @@ func (p *program) actionsCommand() *cobra.Command {
 				return err
 			}
 			if f.Limit < 1 || f.Limit > maxLimit {
-				return usagef("--limit %d: must be from 1 to %d", f.Limit, maxLimit)
+				return cli.Usagef("--limit %d: must be from 1 to %d", f.Limit, maxLimit)
 			}
 			return p.withInbox(command.Context(), func(ctx context.Context, db *database, now time.Time) error {
 				f.Since = from.At(now)
@@ -149,7 +150,7 @@ func newPastActions(actions []inboxadmin.PastAction, bodies bool) []pastAction {
 	for i := range actions {
 		x := &actions[i]
 		all[i] = pastAction{
-			x.ID, jsonTime(x.At), x.User, x.Action, x.Note, x.Detail, x.Consumer, x.Tenant, x.MessageKey, x.Destination, x.ParkedID, x.Reason, x.Error, x.Attempts, x.Count, nil,
+			x.ID, cli.JSONTime(x.At), x.User, x.Action, x.Note, x.Detail, x.Consumer, x.Tenant, x.MessageKey, x.Destination, x.ParkedID, x.Reason, x.Error, x.Attempts, x.Count, nil,
 		}
 		if bodies {
 			all[i].Original = newContent(x.Original)

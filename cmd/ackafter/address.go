@@ -10,11 +10,11 @@ import (
 	"strings"
 
 	"github.com/go-sql-driver/mysql"
-
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/ackafter/ackafter/inbox/inboxsql"
+	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/schema/migrate"
 )
 
@@ -73,7 +73,7 @@ func parseAddress(raw, schema string) (*address, error) {
 	case "sqlite", "sqlite3", "file":
 		switch {
 		case schema != "":
-			return nil, usagef("--schema is for PostgreSQL only: a SQLite file has no schemas")
+			return nil, cli.Usagef("--schema is for PostgreSQL only: a SQLite file has no schemas")
 		case scheme == "file":
 			return parseSQLiteURI(scheme + ":" + rest)
 		}
@@ -88,7 +88,7 @@ func parseAddress(raw, schema string) (*address, error) {
 		return parseMySQL(raw, schema)
 	}
 	// The error does not quote the URL, which may be a fragment that starts with the password.
-	return nil, usagef("the database URL must begin with postgres://, mysql://, sqlite: or file:")
+	return nil, cli.Usagef("the database URL must begin with postgres://, mysql://, sqlite: or file:")
 }
 
 // sqliteSettings configure the command's own connections. The checks of package inboxsql require them,
@@ -98,9 +98,9 @@ const sqliteSettings = "_pragma=busy_timeout(5000)&_pragma=foreign_keys(1)&_prag
 func sqliteAddress(path, source string) (*address, error) {
 	switch path {
 	case "":
-		return nil, usagef("the database URL names no file")
+		return nil, cli.Usagef("the database URL names no file")
 	case ":memory:":
-		return nil, usagef("the database URL names %s, which exists only inside one process; name a file", path)
+		return nil, cli.Usagef("the database URL names %s, which exists only inside one process; name a file", path)
 	}
 	if source == "" {
 		// Drop the DSN's settings, which would change the file.
@@ -117,12 +117,12 @@ func sqliteAddress(path, source string) (*address, error) {
 func parseSQLiteURI(raw string) (*address, error) {
 	u, err := url.Parse(raw)
 	if err != nil {
-		return nil, usagef("the database URL is not a valid file: URI")
+		return nil, cli.Usagef("the database URL is not a valid file: URI")
 	}
 	path := u.Path
 	if u.Opaque != "" {
 		if path, err = url.PathUnescape(u.Opaque); err != nil {
-			return nil, usagef("the database URL is not a valid file: URI")
+			return nil, cli.Usagef("the database URL is not a valid file: URI")
 		}
 	}
 	if u.Query().Get("mode") == "memory" {
@@ -134,21 +134,21 @@ func parseSQLiteURI(raw string) (*address, error) {
 func parsePostgres(raw, schema string) (*address, error) {
 	isURL := !connectionString.MatchString(raw)
 	if isURL && misplacedAt(raw) {
-		return nil, usagef("the database URL cannot be used: %s", adviceEncode)
+		return nil, cli.Usagef("the database URL cannot be used: %s", adviceEncode)
 	}
 	config, err := pgxpool.ParseConfig(raw)
 	if err != nil && isURL {
-		return nil, usagef("the database URL cannot be used: %s", parseFailure(raw, err))
+		return nil, cli.Usagef("the database URL cannot be used: %s", parseFailure(raw, err))
 	}
 	// The rest of a password with an unquoted space would become the name of a setting, which errors print.
 	usable := err == nil && (isURL || areSettings(config.ConnConfig.RuntimeParams))
 	if !usable {
-		return nil, usagef("the connection string cannot be used: it must be name=value pairs with valid values, and single quotes around a value with spaces")
+		return nil, cli.Usagef("the connection string cannot be used: it must be name=value pairs with valid values, and single quotes around a value with spaces")
 	}
 	c := config.ConnConfig
 	if schema != "" {
 		if strings.ContainsRune(schema, 0) {
-			return nil, usagef("--schema must not contain a NUL")
+			return nil, cli.Usagef("--schema must not contain a NUL")
 		}
 	}
 	if !strings.Contains(raw, "default_query_exec_mode") {

@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/ackafter/ackafter/internal/cli"
 )
 
 func TestParseAddress(t *testing.T) {
@@ -108,7 +110,7 @@ func TestParseAddressErrors(t *testing.T) {
 		"file:%zz":           "not a valid file: URI",
 	} {
 		_, err := parseAddress(url, "")
-		var usage *usageError
+		var usage *cli.UsageError
 		if !errors.As(err, &usage) {
 			t.Errorf("%s: %v, want a usage error", url, err)
 			continue

@@ -15,6 +15,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
@@ -26,28 +27,28 @@ func targets(command *cobra.Command, args []string, s *selection, all bool) (ids
 	}
 	if len(args) > 0 {
 		if given := changed(command, slices.Concat(filterFlags, []string{"state", "after", "all"})...); given != "" {
-			return nil, usagef("--%s cannot be used with IDs", given)
+			return nil, cli.Usagef("--%s cannot be used with IDs", given)
 		}
 		return parseIDs(args)
 	}
 	if changed(command, filterFlags...) == "" && !all {
-		return nil, usagef("select the messages: pass IDs, a filter such as --failure or --consumer, or --all")
+		return nil, cli.Usagef("select the messages: pass IDs, a filter such as --failure or --consumer, or --all")
 	}
 	return nil, nil
 }
 
 // applyBulk retries or discards messages and shows the result. A signal stops it between two batches. confirmed is --yes.
-func (p *program) applyBulk(ctx context.Context, req inboxadmin.BulkRequest, s *selection, rate rate, confirmed bool) error {
+func (p *program) applyBulk(ctx context.Context, req inboxadmin.BulkRequest, s *selection, rate cli.Rate, confirmed bool) error {
 	return p.withOpenInbox(ctx, func(ctx context.Context, db *database, now time.Time) (err error) {
 		req.Limit = s.limit
-		req.BatchSize = rate.batch()
+		req.BatchSize = rate.Batch()
 		if len(req.IDs) == 0 {
 			req.Filter = s.filter(now)
 			if req.Filter.Before.IsZero() {
 				req.Filter.Before = now // Apply and Estimate must select the same messages.
 			}
 		}
-		r := &bulkRun{p: p, db: db, req: req, limiter: limiter{p: p, rate: rate}, progressDue: p.progressTimer()}
+		r := &bulkRun{p: p, db: db, req: req, limiter: cli.Limiter{Process: &p.Process, Rate: rate}, progressDue: p.ProgressTimer()}
 		req.Intercept = r.intercept
 		req.AfterBatch = r.reportProgress
 		if req.Action == inboxadmin.Retry && s.replay != "" {
@@ -62,8 +63,8 @@ func (p *program) applyBulk(ctx context.Context, req inboxadmin.BulkRequest, s *
 			v.result, err = p.actingUnless(ctx, req.DryRun, db, req.Note).Apply(ctx, req)
 		}
 		if err == nil && req.DryRun && v.result.Count > 0 {
-			_, _ = fmt.Fprint(p.stderr, retryWarning(&req, &v.result, confirmed))
-			v.preview, err = timed(ctx, p, func(ctx context.Context) (inboxadmin.Preview, error) { return db.admin.Preview(ctx, req) })
+			_, _ = fmt.Fprint(p.Stderr, retryWarning(&req, &v.result, confirmed))
+			v.preview, err = cli.Timed(ctx, &p.Process, func(ctx context.Context) (inboxadmin.Preview, error) { return db.admin.Preview(ctx, req) })
 		}
 		v.stopped = err != nil
 		return errors.Join(p.show(v), r.exitError(ctx, v.result, err))
@@ -78,7 +79,7 @@ type bulkRun struct {
 	p           *program
 	db          *database
 	req         inboxadmin.BulkRequest
-	limiter     limiter
+	limiter     cli.Limiter
 	progressDue func() bool
 	sent        int // messages in the batches so far
 	total       int // estimate for the progress lines; zero before the first one
@@ -87,14 +88,14 @@ type bulkRun struct {
 // intercept implements inboxadmin.BulkRequest.Intercept.
 func (r *bulkRun) intercept(ctx context.Context, size int, call func(context.Context) error) error {
 	if size == 0 {
-		return r.p.withTimeout(ctx, call)
+		return r.p.WithTimeout(ctx, call)
 	}
-	if err := cmp.Or(r.limiter.wait(ctx, size), ctx.Err()); err != nil {
+	if err := cmp.Or(r.limiter.Wait(ctx, size), ctx.Err()); err != nil {
 		return err
 	}
 	r.sent += size
 	// A signal does not cancel the batch, because its outcome would be unknown.
-	return r.p.withTimeout(context.WithoutCancel(ctx), call)
+	return r.p.WithTimeout(context.WithoutCancel(ctx), call)
 }
 
 // reportProgress implements inboxadmin.BulkRequest.AfterBatch.
@@ -103,7 +104,7 @@ func (r *bulkRun) reportProgress(ctx context.Context, sofar inboxadmin.BulkResul
 		return nil
 	}
 	if r.total == 0 {
-		total, err := timed(ctx, r.p, func(ctx context.Context) (int, error) { return r.db.admin.Estimate(ctx, r.req) })
+		total, err := cli.Timed(ctx, &r.p.Process, func(ctx context.Context) (int, error) { return r.db.admin.Estimate(ctx, r.req) })
 		if err != nil {
 			return err
 		}
@@ -112,7 +113,7 @@ func (r *bulkRun) reportProgress(ctx context.Context, sofar inboxadmin.BulkResul
 			r.total = min(r.total+r.sent, cmp.Or(r.req.Limit, math.MaxInt))
 		}
 	}
-	_, _ = fmt.Fprintf(r.p.stderr, "%s %s of about %s, up to id %d\n", pastTense[r.req.Action], display.Grouped(int64(sofar.Count)), display.Grouped(int64(r.total)), sofar.LastID)
+	_, _ = fmt.Fprintf(r.p.Stderr, "%s %s of about %s, up to id %d\n", pastTense[r.req.Action], display.Grouped(int64(sofar.Count)), display.Grouped(int64(r.total)), sofar.LastID)
 	return nil
 }
 
@@ -123,7 +124,7 @@ func (r *bulkRun) exitError(ctx context.Context, result inboxadmin.BulkResult, e
 	}
 	switch {
 	case err == nil && result.Count == 0:
-		return &notFoundError{"nothing to " + string(r.req.Action) + r.p.nearHint(ctx, r.db, filteredKey(&r.req.Filter))}
+		return cli.NotFound("nothing to " + string(r.req.Action) + r.p.nearHint(ctx, r.db, filteredKey(&r.req.Filter)))
 	case err == nil || result.LastID == 0:
 		return err
 	}
@@ -140,7 +141,7 @@ type bulkView struct {
 	result          inboxadmin.BulkResult
 	preview         inboxadmin.Preview // of a dry run
 	dryRun, stopped bool
-	rate            rate
+	rate            cli.Rate
 	now             time.Time
 }
 
@@ -237,7 +238,7 @@ func (v *bulkView) text(w io.Writer) {
 	}
 	_, _ = fmt.Fprintf(w, "%s %s", what, counted(int64(count), "message"))
 	if v.dryRun && v.rate > 0 && count > 0 {
-		_, _ = fmt.Fprintf(w, ", in %s", display.Span(max(v.rate.span(count), time.Second)))
+		_, _ = fmt.Fprintf(w, ", in %s", display.Span(max(v.rate.Span(count), time.Second)))
 	}
 	_, _ = fmt.Fprintln(w)
 	for _, s := range v.skipped() {

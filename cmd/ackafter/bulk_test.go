@@ -10,6 +10,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/cli"
 )
 
 // Batches go by ascending id, no faster than the rate.
@@ -57,7 +58,7 @@ func TestRetryLimit(t *testing.T) {
 		t.Errorf("retried and left: %v", got)
 	}
 	term.run("dead", "retry", "--all", "--after", "1000").expect(t, exitOK, "retried 300 messages")
-	if n := slices.Max(fake.pages); n > pageSize {
+	if n := slices.Max(fake.pages); n > cli.PageSize {
 		t.Errorf("a page of %d rows", n)
 	}
 }
@@ -206,12 +207,12 @@ func TestRate(t *testing.T) {
 		rate  time.Duration
 		batch int
 	}{
-		"":           {0, pageSize},
+		"":           {0, cli.PageSize},
 		"50/s":       {20 * time.Millisecond, 5},
 		"1/s":        {time.Second, 1},
 		"100/m":      {600 * time.Millisecond, 1},
 		"3600/h":     {time.Second, 1},
-		"1000000/s":  {time.Microsecond, pageSize},
+		"1000000/s":  {time.Microsecond, cli.PageSize},
 		"1000000/h":  {3600 * time.Microsecond, 27},
 		"1000/s":     {time.Millisecond, 100},
 		"20/h":       {3 * time.Minute, 1},
@@ -220,15 +221,15 @@ func TestRate(t *testing.T) {
 		"/s":         {-1, 0},
 		"1.5/s":      {-1, 0},
 	} {
-		r, err := parseRate(text)
+		r, err := cli.ParseRate(text)
 		if want.rate < 0 {
 			if err == nil {
 				t.Errorf("%q: no error", text)
 			}
 			continue
 		}
-		if err != nil || time.Duration(r) != want.rate || r.batch() != want.batch {
-			t.Errorf("%q: %v, batch of %d, %v", text, time.Duration(r), r.batch(), err)
+		if err != nil || time.Duration(r) != want.rate || r.Batch() != want.batch {
+			t.Errorf("%q: %v, batch of %d, %v", text, time.Duration(r), r.Batch(), err)
 		}
 	}
 }

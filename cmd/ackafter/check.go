@@ -14,6 +14,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/health/findings"
 	"github.com/ackafter/ackafter/internal/health/losses"
 	"github.com/ackafter/ackafter/internal/text/display"
@@ -102,11 +103,11 @@ func (f *checkFlags) check(args []string) error {
 	}
 	switch {
 	case f.repeats < 0:
-		return usagef("--repeats %v: must not be negative", f.repeats)
+		return cli.Usagef("--repeats %v: must not be negative", f.repeats)
 	case f.advice.Consumer == "" && len(f.sources) > 0:
-		return usagef("--consumer is required with SOURCE")
+		return cli.Usagef("--consumer is required with SOURCE")
 	case f.advice.Consumer == "" && f.repeats > 0:
-		return usagef("--consumer is required with --repeats")
+		return cli.Usagef("--consumer is required with --repeats")
 	}
 	return nil
 }

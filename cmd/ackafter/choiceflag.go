@@ -3,6 +3,8 @@ package main
 import (
 	"fmt"
 	"slices"
+
+	"github.com/ackafter/ackafter/internal/text/display"
 )
 
 // choiceValue is a string flag that takes one of a few values.
@@ -19,7 +21,7 @@ func newChoice(value *string, choices ...string) choiceValue {
 
 func (v choiceValue) Set(text string) error {
 	if !slices.Contains(v.choices, text) {
-		return fmt.Errorf("must be one of %s", quotedList(v.choices))
+		return fmt.Errorf("must be one of %s", display.QuotedList(v.choices))
 	}
 	*v.value = text
 	return nil

@@ -13,6 +13,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
@@ -53,7 +54,7 @@ func (p *program) deadCorrectCommand() *cobra.Command {
 			return p.withInbox(command.Context(), func(ctx context.Context, db *database, _ time.Time) error {
 				row, err := db.admin.GetParked(ctx, id)
 				if errors.Is(err, inbox.ErrNotFound) {
-					return &notFoundError{fmt.Sprintf("there is no parked message %d: it may have been handled", id)}
+					return cli.NotFound(fmt.Sprintf("there is no parked message %d: it may have been handled", id))
 				}
 				if err == nil {
 					// It does not ask, because the body may have come from standard input.
@@ -89,7 +90,7 @@ func (db *database) isHeld(ctx context.Context, id int64) bool {
 
 // readCorrection reads a body as it is, because it may be binary.
 func (p *program) readCorrection(path string) ([]byte, error) {
-	input := p.stdin
+	input := p.Stdin
 	if path != "-" {
 		f, err := os.Open(path) //nolint:gosec // G304: the user names the file.
 		if err != nil {
@@ -102,7 +103,7 @@ func (p *program) readCorrection(path string) ([]byte, error) {
 	case err != nil:
 		return nil, fmt.Errorf("read the body: %w", err)
 	case len(body) == 0 || len(body) > maxCorrection:
-		return nil, usagef("FILE %q: must have from 1 to %d bytes", path, maxCorrection)
+		return nil, cli.Usagef("FILE %q: must have from 1 to %d bytes", path, maxCorrection)
 	default:
 		return body, nil
 	}

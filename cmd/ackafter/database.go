@@ -136,14 +136,3 @@ func (db *database) checkedNow(ctx context.Context) (time.Time, error) {
 	}
 	return db.admin.Now(ctx)
 }
-
-// maxListedConsumers limits the consumers that a hint or a shell completion names.
-const maxListedConsumers = 50
-
-// consumerNames returns the names of the first maxListedConsumers.
-func consumerNames(all []inboxadmin.Consumer) (names []string) {
-	for _, c := range all[:min(len(all), maxListedConsumers)] {
-		names = append(names, c.Name)
-	}
-	return names
-}

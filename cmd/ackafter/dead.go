@@ -11,6 +11,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/cli"
 )
 
 const deadHelp = `Inspect and manage parked messages. These are dead letters, which are not retried
@@ -59,18 +60,18 @@ expires), and that were discarded.`,
 		RunE: func(command *cobra.Command, _ []string) error {
 			switch changed := command.Flags().Changed; {
 			case all && changed("state"):
-				return usagef("--all cannot be used with --state")
+				return cli.Usagef("--all cannot be used with --state")
 			case all:
 				selected.state = anyState
 			case group && changed("after"):
-				return usagef("--after cannot be used with --group")
+				return cli.Usagef("--after cannot be used with --group")
 			}
 			if err := selected.check(); err != nil {
 				return err
 			}
 			limit := selected.limit
 			if limit < 1 || limit > maxLimit {
-				return usagef("--limit %d: must be from 1 to %d", limit, maxLimit)
+				return cli.Usagef("--limit %d: must be from 1 to %d", limit, maxLimit)
 			}
 			return p.withInbox(command.Context(), func(ctx context.Context, db *database, now time.Time) error {
 				if group {
@@ -126,7 +127,7 @@ The exit code is 3 if there is no such message.`,
 			return p.withInbox(command.Context(), func(ctx context.Context, db *database, now time.Time) error {
 				row, err := db.admin.GetParked(ctx, id)
 				if errors.Is(err, inbox.ErrNotFound) {
-					return &notFoundError{fmt.Sprintf("there is no parked message %d: it may have been handled or discarded", id)}
+					return cli.NotFound(fmt.Sprintf("there is no parked message %d: it may have been handled or discarded", id))
 				}
 				if err == nil && file != "" {
 					err = saveBody(file, row)

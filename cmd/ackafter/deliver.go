@@ -15,6 +15,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
@@ -66,18 +67,18 @@ func (f *deliverFlags) run(command *cobra.Command, r *replayRun, b *brokers, s *
 	name, toConsumer := strings.CutPrefix(target, consumerPrefix)
 	switch {
 	case !toConsumer:
-		return usagef("--lanes, --run-outside-window and --note need --to consumer:NAME")
+		return cli.Usagef("--lanes, --run-outside-window and --note need --to consumer:NAME")
 	case strings.TrimSpace(name) == "":
-		return usagef("--to %q: the name is missing", target)
+		return cli.Usagef("--to %q: the name is missing", target)
 	}
 	if err := errors.Join(s.check(command, r.from), checkNote(&r.note, false)); err != nil {
 		return err
 	}
-	if r.limiter.rate, err = parseRate(pace); err != nil {
+	if r.limiter.Rate, err = cli.ParseRate(pace); err != nil {
 		return err
 	}
 	request := inboxadmin.ReplayRequest{
-		Consumer: name, From: r.from.text, Unordered: f.lanes == "none", RunOutsideWindow: f.runOutsideWindow, Timeout: r.timeout,
+		Consumer: name, From: r.from.text, Unordered: f.lanes == "none", RunOutsideWindow: f.runOutsideWindow, Timeout: r.Timeout,
 		Selection: fmt.Sprintf("%q %q", []string{s.fromTime, s.toTime, s.fromOffset, s.toOffset}, slices.Sorted(slices.Values(s.where))),
 	}
 	if f.lanes != "" && !request.Unordered {
@@ -109,7 +110,7 @@ func parseLanes(text string) (func(*broker.Message) (string, error), error) {
 func explainDelivery(err error) error {
 	switch {
 	case errors.Is(err, inbox.ErrNotFound):
-		return &notFoundError{err.Error()}
+		return cli.NotFound(err.Error())
 	case errors.Is(err, inboxadmin.ErrUnknownLane):
 		return fmt.Errorf("%w\nFor a source of your own, pass its lanes with --lanes. If the handler is safe in any order and "+
 			"beside other messages of the same entity, pass --lanes none", err)
@@ -118,7 +119,7 @@ func explainDelivery(err error) error {
 }
 
 func (d *delivery) deliver(ctx context.Context, db *database, request inboxadmin.ReplayRequest, b *brokers, s *rangeFlags) (err error) {
-	progressDue := d.progressTimer()
+	progressDue := d.ProgressTimer()
 	request.OnProgress = func(status inboxadmin.ReplayStatus) {
 		if progressDue() {
 			d.reportProgress(&status)
@@ -127,7 +128,7 @@ func (d *delivery) deliver(ctx context.Context, db *database, request inboxadmin
 	if d.replay, err = d.actingUnless(ctx, d.dryRun, db, "").StartReplay(ctx, request); err != nil {
 		return err
 	}
-	reports, err := timed(ctx, d.program, func(ctx context.Context) ([]driver.Instance, error) { return db.admin.Instances(ctx, request.Consumer) })
+	reports, err := cli.Timed(ctx, &d.Process, func(ctx context.Context) ([]driver.Instance, error) { return db.admin.Instances(ctx, request.Consumer) })
 	if err != nil {
 		return err
 	}
@@ -141,7 +142,7 @@ func (d *delivery) deliver(ctx context.Context, db *database, request inboxadmin
 	if d.input, err = s.open(ctx, b, d.from, d.replay.Status().Started); err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, d.close(ctx, d.input.source.Close)) }()
+	defer func() { err = errors.Join(err, d.Close(ctx, d.input.source.Close)) }()
 	if err := d.input.check(ctx, d.replay.Check); err != nil {
 		return err
 	}
@@ -165,7 +166,7 @@ func isBehind(i driver.Instance) bool {
 
 func (d *delivery) deliverAll(ctx context.Context, onProgress func(inboxadmin.ReplayStatus)) error {
 	for d.limit == 0 || d.result.Messages < d.limit {
-		n := d.limiter.rate.batch()
+		n := d.limiter.Rate.Batch()
 		if d.limit > 0 {
 			n = min(n, d.limit-d.result.Messages)
 		}
@@ -203,7 +204,7 @@ func (d *delivery) deliverSome(ctx context.Context, received []*broker.Delivery)
 	if err := d.group.await(ctx, messages); err != nil {
 		return err
 	}
-	if err := d.limiter.wait(ctx, len(messages)); err != nil {
+	if err := d.limiter.Wait(ctx, len(messages)); err != nil {
 		return err
 	}
 	return d.replay.Deliver(ctx, messages...)
@@ -214,7 +215,7 @@ func (d *delivery) reportProgress(s *inboxadmin.ReplayStatus) {
 	if source, ok := d.input.source.(broker.Range); ok {
 		done, total = source.Progress()
 	}
-	_, _ = fmt.Fprintf(d.stderr, "%s: %s handled, %s dead, %s waiting for the consumer\n", progressLine("delivered", int64(s.Stored), done, total),
+	_, _ = fmt.Fprintf(d.Stderr, "%s: %s handled, %s dead, %s waiting for the consumer\n", progressLine("delivered", int64(s.Stored), done, total),
 		display.Grouped(int64(s.Handled)), display.Grouped(int64(s.Dead)), display.Grouped(int64(s.Pending+s.Blocked)))
 }
 

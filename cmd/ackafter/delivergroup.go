@@ -9,6 +9,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/kafka"
 )
 
@@ -24,7 +25,7 @@ type groupFollower struct {
 
 // followGroup returns nil if the consumer does not read this topic in a group, or if the user may not see its offsets.
 func (d *delivery) followGroup(ctx context.Context, b *brokers, reports []driver.Instance) (*groupFollower, error) {
-	f := &groupFollower{program: d.program, topic: d.from.name, committed: map[string]int64{}, progressDue: d.progressTimer()}
+	f := &groupFollower{program: d.program, topic: d.from.name, committed: map[string]int64{}, progressDue: d.ProgressTimer()}
 	for i := range reports {
 		readsTopic := d.from.kind == onKafka && slices.Contains(reports[i].Endpoints, "kafka:"+f.topic)
 		if readsTopic && (reports[i].Live || f.name == "") {
@@ -51,7 +52,7 @@ func (d *delivery) followGroup(ctx context.Context, b *brokers, reports []driver
 }
 
 func (f *groupFollower) read(ctx context.Context) error {
-	offsets, err := timed(ctx, f.program, func(ctx context.Context) ([]kafka.GroupOffset, error) { return f.group.Offsets(ctx, kafka.Bound{}) })
+	offsets, err := cli.Timed(ctx, &f.Process, func(ctx context.Context) ([]kafka.GroupOffset, error) { return f.group.Offsets(ctx, kafka.Bound{}) })
 	for _, o := range offsets {
 		if o.Committed >= 0 {
 			f.committed[fmt.Sprintf("kafka:%s/%d", f.topic, o.Partition)] = o.Committed
@@ -76,27 +77,27 @@ func (f *groupFollower) await(ctx context.Context, messages []*broker.Message) e
 // awaitOne fails if the group makes no progress on m's partition for --timeout.
 func (f *groupFollower) awaitOne(ctx context.Context, m *broker.Message) error {
 	const interval = 200 * time.Millisecond
-	progress := f.clock()
+	progress := f.Clock()
 	for {
 		before, hasOffset := f.committed[m.Source]
 		if !hasOffset || m.Position.Offset < before {
 			return nil
 		}
-		if f.clock().Sub(progress) > f.timeout {
+		if f.Clock().Sub(progress) > f.Timeout {
 			return fmt.Errorf("the group %q stays at offset %d of %s, and the replay must not overtake it: "+
 				"let the consumer catch up, or end the range before that with --to-time or --to-offset", f.name, before, m.Source)
 		}
 		if f.progressDue() {
-			_, _ = fmt.Fprintf(f.stderr, "waiting for the consumer to read %s up to offset %d; it is at %d\n", m.Source, m.Position.Offset, before)
+			_, _ = fmt.Fprintf(f.Stderr, "waiting for the consumer to read %s up to offset %d; it is at %d\n", m.Source, m.Position.Offset, before)
 		}
-		if err := f.wait(ctx, interval); err != nil {
+		if err := f.Wait(ctx, interval); err != nil {
 			return err
 		}
 		if err := f.read(ctx); err != nil {
 			return err
 		}
 		if f.committed[m.Source] > before {
-			progress = f.clock()
+			progress = f.Clock()
 		}
 	}
 }

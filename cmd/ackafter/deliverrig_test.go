@@ -180,7 +180,7 @@ func (l *ledger) withDatabase(args []string) []string {
 // operate runs a command line by the real clock.
 func (l *ledger) operate(args ...string) output {
 	var stdout, stderr bytes.Buffer
-	code := run(l.t.Context(), l.withDatabase(args), strings.NewReader(""), &stdout, &stderr)
+	code := newProgram(strings.NewReader(""), &stdout, &stderr).run(l.t.Context(), l.withDatabase(args))
 	return output{stdout.String(), stderr.String(), code}
 }
 

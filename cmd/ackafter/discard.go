@@ -7,6 +7,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/cli"
 )
 
 const deadDiscardHelp = `Discard parked messages. Their bodies and headers are deleted permanently; to keep a copy,
@@ -45,11 +46,11 @@ func (p *program) deadDiscardCommand() *cobra.Command {
 			switch {
 			case dryRun:
 			case note == "":
-				return usagef("--note is required: state who discards the messages, and why")
+				return cli.Usagef("--note is required: state who discards the messages, and why")
 			case len(note) > maxNote:
-				return usagef("--note: must have at most %d bytes", maxNote)
+				return cli.Usagef("--note: must have at most %d bytes", maxNote)
 			case len(ids) == 0 && !yes:
-				return usagef("discarding by filter requires --yes; preview it with --dry-run first")
+				return cli.Usagef("discarding by filter requires --yes; preview it with --dry-run first")
 			}
 			return p.applyBulk(command.Context(), inboxadmin.BulkRequest{Action: inboxadmin.Discard, Note: note, IDs: ids, DryRun: dryRun}, selected, 0, yes)
 		},

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/health/losses"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
@@ -30,7 +31,7 @@ func (p *program) dismissLossesCommand() *cobra.Command {
 	note := command.Flags().String("note", "", "`text` that says why, without personal data")
 	command.RunE = func(command *cobra.Command, args []string) error {
 		if len(*note) > maxNote {
-			return usagef("--note: must have at most %d bytes", maxNote)
+			return cli.Usagef("--note: must have at most %d bytes", maxNote)
 		}
 		line := pauseLine{Event: command.CommandPath(), pauseTarget: consumerTarget(args[0]), Note: strings.TrimSpace(*note)}
 		return p.withInbox(command.Context(), func(ctx context.Context, db *database, now time.Time) error {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
@@ -55,7 +56,7 @@ func (p *program) withUnlimitedDatabase(ctx context.Context, do func(context.Con
 	if err != nil {
 		return err
 	}
-	db, err := timed(ctx, p, func(ctx context.Context) (*database, error) { return p.openDatabase(ctx, address) })
+	db, err := cli.Timed(ctx, &p.Process, func(ctx context.Context) (*database, error) { return p.openDatabase(ctx, address) })
 	if err != nil {
 		return err
 	}

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"io"
 	"strings"
+
+	"github.com/ackafter/ackafter/internal/cli"
 )
 
 // The exit codes. Scripts rely on them, so they must not change.
@@ -15,23 +17,10 @@ const (
 	exitNotFound = 3
 )
 
-// usageError reports an invalid command line.
-type usageError struct{ err error }
-
-func (e *usageError) Error() string { return e.err.Error() }
-func (e *usageError) Unwrap() error { return e.err }
-
-func usagef(format string, args ...any) error { return &usageError{fmt.Errorf(format, args...)} }
-
-// notFoundError reports that the requested item does not exist.
-type notFoundError struct{ text string }
-
-func (e *notFoundError) Error() string { return e.text }
-
 func exitCode(err error) int {
 	var (
-		usage    *usageError
-		notFound *notFoundError
+		usage    *cli.UsageError
+		notFound *cli.NotFoundError
 	)
 	switch {
 	case err == nil:
@@ -52,7 +41,7 @@ func printError(w io.Writer, path string, err error) {
 		command += ": "
 	}
 	_, _ = fmt.Fprintf(w, "%s: %s%s\n", program, command, text)
-	var usage *usageError
+	var usage *cli.UsageError
 	if errors.As(err, &usage) {
 		_, _ = fmt.Fprintf(w, "Run %q for help.\n", path+" --help")
 	}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/text/display"
 	"github.com/ackafter/ackafter/internal/text/timestamp"
 )
@@ -64,7 +65,7 @@ func (p *program) deadExportCommand() *cobra.Command {
 // export writes the selected messages to standard output, or to the file at path.
 func (p *program) export(ctx context.Context, db *database, s *selection, now time.Time, bodies bool, path string) error {
 	if path == "" {
-		e := newExporter(p.stdout, bodies)
+		e := newExporter(p.Stdout, bodies)
 		return e.end(ctx, e.run(ctx, p, db, s, now))
 	}
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600) //nolint:gosec // The path is the operator's own.
@@ -92,7 +93,7 @@ type exporter struct {
 
 func newExporter(w io.Writer, bodies bool) *exporter {
 	e := &exporter{to: bufio.NewWriter(w), bodies: bodies}
-	e.encoder = newJSONEncoder(e.to)
+	e.encoder = cli.NewJSONEncoder(e.to)
 	return e
 }
 
@@ -101,8 +102,8 @@ func (e *exporter) run(ctx context.Context, p *program, db *database, s *selecti
 	f := s.filter(now)
 	f.Before = timestamp.Earliest(f.Before, now.Add(time.Microsecond))
 	for left := cmp.Or(s.limit, math.MaxInt); left > 0; left -= f.Limit {
-		f.Limit = min(left, pageSize)
-		rows, err := timed(ctx, p, func(ctx context.Context) ([]driver.ParkedRecord, error) { return db.admin.ListParked(ctx, f) })
+		f.Limit = min(left, cli.PageSize)
+		rows, err := cli.Timed(ctx, &p.Process, func(ctx context.Context) ([]driver.ParkedRecord, error) { return db.admin.ListParked(ctx, f) })
 		if err != nil {
 			return err
 		}
@@ -123,7 +124,7 @@ func (e *exporter) run(ctx context.Context, p *program, db *database, s *selecti
 		return nil
 	}
 	if keys := p.near(ctx, db, filteredKey(&f)); len(keys) > 0 {
-		_, _ = fmt.Fprintln(p.stderr, nearText(keys))
+		_, _ = fmt.Fprintln(p.Stderr, nearText(keys))
 	}
 	return nil
 }
@@ -132,7 +133,7 @@ func (e *exporter) run(ctx context.Context, p *program, db *database, s *selecti
 func (e *exporter) row(ctx context.Context, p *program, db *database, listed *driver.ParkedRecord) error {
 	var data any = newParkedEntry(listed)
 	if e.bodies {
-		whole, err := timed(ctx, p, func(ctx context.Context) (*driver.ParkedRecord, error) { return db.admin.GetParked(ctx, listed.ID) })
+		whole, err := cli.Timed(ctx, &p.Process, func(ctx context.Context) (*driver.ParkedRecord, error) { return db.admin.GetParked(ctx, listed.ID) })
 		if errors.Is(err, inbox.ErrNotFound) {
 			return nil // It was handled in the meantime.
 		}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/cli"
 )
 
 // exportedLine is a line of an export.
@@ -49,7 +50,7 @@ func TestExport(t *testing.T) {
 		t.Errorf("%d lines, the first is %+v", len(lines), lines[0])
 	}
 	o.lacks(t, "secret", "trace")
-	if n := slices.Max(fake.pages); n > pageSize {
+	if n := slices.Max(fake.pages); n > cli.PageSize {
 		t.Errorf("a page of %d", n)
 	}
 	lines = exportedLines(t, term.must("dead", "export", "--bodies", "--limit", "3"))

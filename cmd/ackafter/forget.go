@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/cli"
 )
 
 const forgetHelp = `Erase the data stored for a message key, or for all keys of a tenant: results, pipeline
@@ -98,13 +99,13 @@ func (p *program) forgetCommand() *cobra.Command {
 func (f *forgetFlags) request(args []string) (r driver.EraseRequest, err error) {
 	switch {
 	case f.from != "":
-		return r, usagef("--from needs --undo")
+		return r, cli.Usagef("--from needs --undo")
 	case len(args) > 1:
-		return r, usagef("unexpected argument %q", args[1])
+		return r, cli.Usagef("unexpected argument %q", args[1])
 	case len(args) == 0 && f.tenant == "":
-		return r, usagef("KEY or --tenant is required")
+		return r, cli.Usagef("KEY or --tenant is required")
 	case f.prefix && (len(args) == 0 || (&driver.EraseRequest{MessageKey: args[0], Prefix: true, Limit: 1}).Validate() != nil):
-		return r, usagef("--prefix needs a KEY of at most 124 bytes")
+		return r, cli.Usagef("--prefix needs a KEY of at most 124 bytes")
 	}
 	if err := f.check(); err != nil {
 		return r, err
@@ -125,11 +126,11 @@ var errStillWritten = errors.New("the data from before the start is erased, but 
 
 func (p *program) forget(ctx context.Context, db *database, f forgetFlags, r driver.EraseRequest, now time.Time) error {
 	v := &forgottenView{dryRun: !f.yes, keys: f.keys, anyTenant: f.tenant == ""}
-	if err := p.withTimeout(ctx, func(ctx context.Context) error { return v.findNear(ctx, db, r) }); err != nil {
+	if err := p.WithTimeout(ctx, func(ctx context.Context) error { return v.findNear(ctx, db, r) }); err != nil {
 		return err
 	}
 	if !f.yes {
-		erasable, err := timed(ctx, p, func(ctx context.Context) (driver.Erased, error) { return db.admin.CountErasable(ctx, r) })
+		erasable, err := cli.Timed(ctx, &p.Process, func(ctx context.Context) (driver.Erased, error) { return db.admin.CountErasable(ctx, r) })
 		if err != nil {
 			return err
 		}
@@ -143,7 +144,7 @@ func (p *program) forget(ctx context.Context, db *database, f forgetFlags, r dri
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		return p.withTimeout(context.WithoutCancel(ctx), call)
+		return p.WithTimeout(context.WithoutCancel(ctx), call)
 	})
 	v.set(done)
 	switch {

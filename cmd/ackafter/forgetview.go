@@ -10,6 +10,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
@@ -100,9 +101,9 @@ func (v *forgottenView) errIfEmpty(key string) error {
 	case v.total()+v.Busy > 0:
 		return nil
 	case len(v.Near) > 0:
-		return &notFoundError{fmt.Sprintf("nothing to erase for exactly %q, but there are keys such as %q", key, v.Near[0])}
+		return cli.NotFound(fmt.Sprintf("nothing to erase for exactly %q, but there are keys such as %q", key, v.Near[0]))
 	}
-	return &notFoundError{"nothing to erase" + escapeHint(key)}
+	return cli.NotFound("nothing to erase" + escapeHint(key))
 }
 
 func (v *forgottenView) data() any {
@@ -131,7 +132,7 @@ func (v *forgottenView) text(w io.Writer) {
 	line(v.OutboxDenied, outboxSkipped)
 	line(v.ActionsDenied, "The stored actions or the running keys of instances were skipped: this role lacks a grant on inbox_actions or inbox_instances.")
 	line(v.dryRun && v.Busy > 0, "in progress, and not erased until then: "+display.Plural(int64(v.Busy), "message"))
-	line(len(v.Near) > 0, "Not covered, but similar: "+quotedList(v.Near)+". Pass one of them, or --prefix for the keys with further parts.")
+	line(len(v.Near) > 0, "Not covered, but similar: "+display.QuotedList(v.Near)+". Pass one of them, or --prefix for the keys with further parts.")
 	line(v.keys && v.Keys+v.Parked > 0,
 		"A duplicate of a deleted key counts as new and runs.\nIf it is behind the horizon, it becomes a dead letter, which \"ackafter dead retry\" runs.")
 	line(v.dryRun && v.keys && v.anyTenant && v.Keys+v.Parked > 0, "This covers the key of every tenant. To run one tenant's message again, use --undo.")

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
@@ -46,7 +47,7 @@ type parkedGroup struct {
 func newParkedGroups(groups []driver.ParkedGroup) []parkedGroup {
 	all := []parkedGroup{}
 	for _, g := range groups {
-		all = append(all, parkedGroup{g.Failure, g.Consumer, g.State, g.Reason, g.Count, jsonTime(g.First), jsonTime(g.Last), g.Error})
+		all = append(all, parkedGroup{g.Failure, g.Consumer, g.State, g.Reason, g.Count, cli.JSONTime(g.First), cli.JSONTime(g.Last), g.Error})
 	}
 	return all
 }

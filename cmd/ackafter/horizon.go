@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
@@ -37,12 +38,12 @@ func (p *program) horizonCommand() *cobra.Command {
 		Args:    arguments(),
 		RunE: func(command *cobra.Command, _ []string) error {
 			if v.Consumer == "" || !command.Flags().Changed("source") {
-				return usagef("--consumer and --source are required")
+				return cli.Usagef("--consumer and --source are required")
 			}
 			return p.withOpenInbox(command.Context(), func(ctx context.Context, db *database, _ time.Time) error {
-				err := p.withTimeout(ctx, func(ctx context.Context) error { return p.acting(ctx, db, "").ResetHorizon(ctx, v.Consumer, v.Source) })
+				err := p.WithTimeout(ctx, func(ctx context.Context) error { return p.acting(ctx, db, "").ResetHorizon(ctx, v.Consumer, v.Source) })
 				if errors.Is(err, inbox.ErrNotFound) {
-					return &notFoundError{fmt.Sprintf("consumer %q has no horizon for source %q: see ackafter stats --partitions", v.Consumer, v.Source)}
+					return cli.NotFound(fmt.Sprintf("consumer %q has no horizon for source %q: see ackafter stats --partitions", v.Consumer, v.Source))
 				}
 				if err != nil {
 					return err

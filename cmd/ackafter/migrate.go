@@ -170,21 +170,21 @@ func (p *program) migrateDown(ctx context.Context, yes bool) error {
 
 // confirm writes question to standard error and returns nil if the user types "yes".
 func (p *program) confirm(ctx context.Context, question string) error {
-	_, _ = fmt.Fprintf(p.stderr, "%s\nType \"yes\" to continue: ", question)
+	_, _ = fmt.Fprintf(p.Stderr, "%s\nType \"yes\" to continue: ", question)
 	answers := make(chan string, 1)
 	// Nothing can interrupt a read from a terminal. After a signal the goroutine
 	// ends with the process.
 	go func() {
-		line, _ := bufio.NewReader(p.stdin).ReadString('\n')
+		line, _ := bufio.NewReader(p.Stdin).ReadString('\n')
 		answers <- strings.TrimSpace(line)
 	}()
 	select {
 	case <-ctx.Done():
-		_, _ = fmt.Fprintln(p.stderr)
+		_, _ = fmt.Fprintln(p.Stderr)
 		return errors.New("interrupted; nothing was changed")
 	case answer := <-answers:
 		if answer == "" {
-			_, _ = fmt.Fprintln(p.stderr)
+			_, _ = fmt.Fprintln(p.Stderr)
 		}
 		if answer != "yes" {
 			return errors.New(`not confirmed; nothing was changed (in scripts, pass --yes)`)

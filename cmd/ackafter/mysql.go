@@ -15,6 +15,7 @@ import (
 	"github.com/go-sql-driver/mysql"
 
 	"github.com/ackafter/ackafter/inbox/inboxsql"
+	"github.com/ackafter/ackafter/internal/cli"
 )
 
 var (
@@ -30,35 +31,35 @@ var (
 // parseMySQL parses a URL or a DSN. The driver's errors may quote a part of the password, so it does not show them.
 func parseMySQL(raw, schema string) (*address, error) {
 	if schema != "" {
-		return nil, usagef("--schema is for PostgreSQL only: on MySQL, the URL names the database")
+		return nil, cli.Usagef("--schema is for PostgreSQL only: on MySQL, the URL names the database")
 	}
 	dsn := mysqlScheme.ReplaceAllString(raw, "") // golang-migrate puts one before a DSN.
 	var user *url.Userinfo
 	if !mysqlDSN.MatchString(raw) {
 		u, err := url.Parse(raw)
 		if err != nil || misplacedAt(raw) || u.Fragment != "" {
-			return nil, usagef("the database URL cannot be used: %s", adviceEncode)
+			return nil, cli.Usagef("the database URL cannot be used: %s", adviceEncode)
 		}
 		user = u.User
 		dsn = "tcp(" + net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), "3306")) + ")" + cmp.Or(u.EscapedPath(), "/") + "?" + strings.ReplaceAll(u.RawQuery, "/", "%2F")
 	}
 	dsn = mysqlSSLFile.ReplaceAllStringFunc(dsn, strings.NewReplacer("/", "%2F").Replace)
 	if mysqlStrict.MatchString(dsn) {
-		return nil, usagef("the database URL has the option strict, which the driver no longer supports: remove it")
+		return nil, cli.Usagef("the database URL has the option strict, which the driver no longer supports: remove it")
 	}
 	config, err := mysql.ParseDSN(dsn)
 	switch {
 	case err != nil && strings.Contains(err.Error(), "unknown config name"):
-		return nil, usagef("the database URL's tls names a configuration that only your program registers: " +
+		return nil, cli.Usagef("the database URL's tls names a configuration that only your program registers: " +
 			"replace it with tls=true, or with ssl-ca=FILE and, for a client certificate, ssl-cert=FILE and ssl-key=FILE")
 	case err != nil && strings.Contains(err.Error(), "unknown server pub key name"):
-		return nil, usagef("the database URL's serverPubKey names a key that only your program registers: replace it with tls=true or ssl-ca=FILE")
+		return nil, cli.Usagef("the database URL's serverPubKey names a key that only your program registers: replace it with tls=true or ssl-ca=FILE")
 	case err != nil || strings.ContainsAny(config.DBName, "@)"):
-		return nil, usagef("the database URL cannot be used: it must be mysql://user:password@host:port/database or a DSN, with options of go-sql-driver/mysql")
+		return nil, cli.Usagef("the database URL cannot be used: it must be mysql://user:password@host:port/database or a DSN, with options of go-sql-driver/mysql")
 	case config.DBName == "":
-		return nil, usagef("the database URL names no database")
+		return nil, cli.Usagef("the database URL names no database")
 	case !slices.Contains([]string{"tcp", "tcp4", "tcp6", "unix"}, config.Net):
-		return nil, usagef("the database URL names a network that only your program registers: use tcp(host:port) or unix(path), through a proxy if needed")
+		return nil, cli.Usagef("the database URL names a network that only your program registers: use tcp(host:port) or unix(path), through a proxy if needed")
 	case user != nil:
 		config.User = user.Username()
 		config.Passwd, _ = user.Password()
@@ -73,7 +74,7 @@ func parseMySQL(raw, schema string) (*address, error) {
 func (p *program) openMySQL(ctx context.Context, db *database) error {
 	connector, err := mysql.NewConnector(db.mysql)
 	if err == nil {
-		db.sql = sql.OpenDB(inboxsql.WithConnectTimeout(connector, p.timeout))
+		db.sql = sql.OpenDB(inboxsql.WithConnectTimeout(connector, p.Timeout))
 		db.sql.SetMaxOpenConns(maxConnections)
 		err = db.sql.PingContext(ctx)
 	}

@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/go-sql-driver/mysql"
+
+	"github.com/ackafter/ackafter/internal/cli"
 )
 
 // applySSLOptions translates the TLS options of the mysql client, which providers put into their URLs.
@@ -25,7 +27,7 @@ func applySSLOptions(config *mysql.Config) error {
 		return nil
 	}
 	if config.TLSConfig != "" {
-		return usagef("the database URL has both tls and ssl-* options: remove tls")
+		return cli.Usagef("the database URL has both tls and ssl-* options: remove tls")
 	}
 	settings, err := loadSSLFiles(ca, cert, key)
 	if err != nil {
@@ -42,7 +44,7 @@ func applySSLOptions(config *mysql.Config) error {
 		}
 		config.AllowFallbackToPlaintext = mode == "PREFERRED"
 	default:
-		return usagef("the database URL's ssl-mode must be DISABLED, PREFERRED, REQUIRED, VERIFY_CA or VERIFY_IDENTITY")
+		return cli.Usagef("the database URL's ssl-mode must be DISABLED, PREFERRED, REQUIRED, VERIFY_CA or VERIFY_IDENTITY")
 	}
 	config.TLS = settings
 	return nil
@@ -54,13 +56,13 @@ func loadSSLFiles(ca, cert, key string) (*tls.Config, error) {
 		settings.RootCAs = x509.NewCertPool()
 		text, err := os.ReadFile(ca) //nolint:gosec // The path is the operator's own.
 		if err != nil || !settings.RootCAs.AppendCertsFromPEM(text) {
-			return nil, usagef("the database URL's ssl-ca must name a readable PEM file with certificates")
+			return nil, cli.Usagef("the database URL's ssl-ca must name a readable PEM file with certificates")
 		}
 	}
 	if cert != "" || key != "" {
 		pair, err := tls.LoadX509KeyPair(cert, key)
 		if err != nil {
-			return nil, usagef("the database URL's ssl-cert and ssl-key must name readable PEM files with a certificate and its key")
+			return nil, cli.Usagef("the database URL's ssl-cert and ssl-key must name readable PEM files with a certificate and its key")
 		}
 		settings.Certificates = []tls.Certificate{pair}
 	}

@@ -7,13 +7,14 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
 // near returns the other keys that k.MessageKey may be meant for, those with dead letters first. It is only a hint
 // for a command that found nothing, so an error gives none.
 func (p *program) near(ctx context.Context, db *database, k inbox.Key) []string {
-	found, _ := timed(ctx, p, func(ctx context.Context) (inboxadmin.SearchResult, error) {
+	found, _ := cli.Timed(ctx, &p.Process, func(ctx context.Context) (inboxadmin.SearchResult, error) {
 		return db.admin.Search(ctx, inboxadmin.SearchRequest{Text: k.MessageKey, Consumer: k.Consumer, Tenant: k.Tenant, Match: inboxadmin.MatchNear})
 	})
 	slices.SortStableFunc(found.Keys, func(a, b inboxadmin.FoundKey) int { return b.Dead - a.Dead })
@@ -27,7 +28,7 @@ func otherKeys(found []inboxadmin.FoundKey, key string) (keys []string) {
 }
 
 func nearText(keys []string) string {
-	return "The key must match exactly. Similar keys: " + quotedList(keys)
+	return "The key must match exactly. Similar keys: " + display.QuotedList(keys)
 }
 
 // warnOfNear names the result of near after the text output, and returns it.

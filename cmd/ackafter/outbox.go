@@ -14,6 +14,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
@@ -74,7 +75,7 @@ func outboxFlags(command *cobra.Command, scheduled bool) func(args []string) (in
 	}
 	return func(args []string) (_ inboxadmin.OutboxRequest, err error) {
 		if given := changed(command, "destination", "tenant", "key", "refused", "all"); given != "" && len(args) > 0 {
-			return r, usagef("--%s cannot be used with IDs", given)
+			return r, cli.Usagef("--%s cannot be used with IDs", given)
 		}
 		r.Filter.BrokerKey = []byte(*key)
 		r.Filter.IDs, err = parseIDs(args)
@@ -101,11 +102,11 @@ func (p *program) outboxListCommand() *cobra.Command {
 		case err != nil:
 			return err
 		case *limit < 1 || *limit > maxLimit:
-			return usagef("--limit %d: must be from 1 to %d", *limit, maxLimit)
+			return cli.Usagef("--limit %d: must be from 1 to %d", *limit, maxLimit)
 		case *bodies && !p.json:
-			return usagef("--bodies requires --json")
+			return cli.Usagef("--bodies requires --json")
 		case *after < 0:
-			return usagef("--after %d: must not be negative", *after)
+			return cli.Usagef("--after %d: must not be negative", *after)
 		}
 		return p.withInbox(command.Context(), func(ctx context.Context, db *database, now time.Time) error {
 			list := db.admin.ListOutbox
@@ -149,9 +150,9 @@ func (p *program) outboxChangeCommand(action inboxadmin.Action, command *cobra.C
 		case err != nil:
 			return err
 		case r.Validate() != nil:
-			return usagef("select the messages: pass IDs, a filter such as --destination or --refused, or --all")
+			return cli.Usagef("select the messages: pass IDs, a filter such as --destination or --refused, or --all")
 		case len(args) == 0 && !confirmed && !r.DryRun:
-			return usagef("discarding by filter requires --yes; preview it with --dry-run first")
+			return cli.Usagef("discarding by filter requires --yes; preview it with --dry-run first")
 		}
 		return p.withInbox(command.Context(), func(ctx context.Context, db *database, _ time.Time) error {
 			n, err := change(p.actingUnless(ctx, r.DryRun, db, ""), ctx, r)
@@ -159,7 +160,7 @@ func (p *program) outboxChangeCommand(action inboxadmin.Action, command *cobra.C
 				err = p.show(&changedView{Action: pastTense[action], DryRun: r.DryRun, Count: n})
 			}
 			if err == nil && n == 0 {
-				return &notFoundError{"nothing to " + string(action)}
+				return cli.NotFound("nothing to " + string(action))
 			}
 			return err
 		})
@@ -214,7 +215,7 @@ type outboxEntry struct {
 func newOutboxEntry(r *driver.OutboxRecord, withBody bool) outboxEntry {
 	e := outboxEntry{
 		r.ID, r.Destination, r.Tenant, newContent(r.Message.Key), r.Message.ID, outboxState(r), r.Attempts,
-		jsonTime(r.RetryAt), jsonTime(r.Message.Time), r.Consumer, r.MessageKey, r.Error, jsonTime(r.DueAt), nil,
+		cli.JSONTime(r.RetryAt), cli.JSONTime(r.Message.Time), r.Consumer, r.MessageKey, r.Error, cli.JSONTime(r.DueAt), nil,
 	}
 	if withBody {
 		e.Content = newParkedContent(&r.Message)

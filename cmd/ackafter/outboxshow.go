@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
@@ -40,7 +41,7 @@ The exit code is 3 if there is no such message.`,
 			case err != nil:
 				return err
 			case len(rows) == 0:
-				return &notFoundError{fmt.Sprintf("there is no outbox message %d: it may have been published or discarded", ids[0])}
+				return cli.NotFound(fmt.Sprintf("there is no outbox message %d: it may have been published or discarded", ids[0]))
 			case *file != "":
 				if err := writeBody(*file, rows[0].Message.Body); err != nil {
 					return err

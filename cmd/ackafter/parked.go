@@ -10,6 +10,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
@@ -67,10 +68,10 @@ func newParkedEntry(r *driver.ParkedRecord) parkedEntry {
 	return parkedEntry{
 		ID: r.ID, Consumer: r.Consumer, Tenant: r.Tenant, MessageKey: r.MessageKey,
 		State: r.State, Reason: r.Reason, Error: r.Error, Failure: r.Failure, Attempts: r.Attempts, Duplicates: r.Duplicates,
-		ParkedAt: jsonTime(r.ParkedAt), UpdatedAt: jsonTime(r.UpdatedAt), NextAttempt: jsonTime(r.NextAttempt),
-		LeasedUntil: jsonTime(r.LeasedUntil), Died: jsonTime(r.Died), CopyAt: jsonTime(r.CopyAt), CopiedAt: jsonTime(r.CopiedAt), Worker: r.Worker, Lane: r.Lane,
-		Source: m.Source, MessageID: m.ID, MessageTime: jsonTime(m.Time), EventTime: jsonTime(r.EventTime),
-		Fingerprint: hex.EncodeToString(r.Fingerprint), Position: jsonPosition(m.Position),
+		ParkedAt: cli.JSONTime(r.ParkedAt), UpdatedAt: cli.JSONTime(r.UpdatedAt), NextAttempt: cli.JSONTime(r.NextAttempt),
+		LeasedUntil: cli.JSONTime(r.LeasedUntil), Died: cli.JSONTime(r.Died), CopyAt: cli.JSONTime(r.CopyAt), CopiedAt: cli.JSONTime(r.CopiedAt), Worker: r.Worker, Lane: r.Lane,
+		Source: m.Source, MessageID: m.ID, MessageTime: cli.JSONTime(m.Time), EventTime: cli.JSONTime(r.EventTime),
+		Fingerprint: hex.EncodeToString(r.Fingerprint), Position: cli.JSONPosition(m.Position),
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
@@ -112,9 +113,9 @@ func (p *program) pauseCommand(command *cobra.Command, target func(name string) 
 	command.RunE = func(command *cobra.Command, args []string) error {
 		switch {
 		case command.Flags().Changed("for") && *length <= 0:
-			return usagef("--for %v: must be positive", *length)
+			return cli.Usagef("--for %v: must be positive", *length)
 		case len(*note) > maxNote:
-			return usagef("--note: must have at most %d bytes", maxNote)
+			return cli.Usagef("--note: must have at most %d bytes", maxNote)
 		}
 		line := pauseLine{Event: command.CommandPath(), pauseTarget: target(args[0]), Note: strings.TrimSpace(*note)}
 		return p.withInbox(command.Context(), func(ctx context.Context, db *database, now time.Time) (err error) {
@@ -129,7 +130,7 @@ func (p *program) pauseCommand(command *cobra.Command, target func(name string) 
 				v.IgnoredBy = line.unreachable(ctx, db)
 			}
 			v.pauseEntry = newPauseEntry(&saved)
-			line.Until = jsonTime(saved.Until)
+			line.Until = cli.JSONTime(saved.Until)
 			return p.reportPause(line, now, v, err)
 		})
 	}
@@ -165,7 +166,7 @@ type pauseLine struct {
 // reportPause shows the result. A failure gets an audit line too, because a commit without an answer may have happened.
 func (p *program) reportPause(line pauseLine, now time.Time, v view, err error) error {
 	if errors.Is(err, inbox.ErrNotFound) {
-		return &notFoundError{err.Error()}
+		return cli.NotFound(err.Error())
 	}
 	line.Time = now.UTC()
 	line.Complete = err == nil
@@ -187,7 +188,7 @@ type pauseEntry struct {
 }
 
 func newPauseEntry(p *driver.Pause) pauseEntry {
-	return pauseEntry{pauseTarget{p.Consumer, p.Destination}, p.Reason, p.Worker, p.Note, jsonTime(p.Since), jsonTime(p.Until)}
+	return pauseEntry{pauseTarget{p.Consumer, p.Destination}, p.Reason, p.Worker, p.Note, cli.JSONTime(p.Since), cli.JSONTime(p.Until)}
 }
 
 // pausedView is what "pause" and "outbox pause" show.

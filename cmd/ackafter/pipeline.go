@@ -13,6 +13,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/text/display"
 	"github.com/ackafter/ackafter/pipeline"
 )
@@ -120,9 +121,9 @@ func (p *program) pipelineResolveCommand() *cobra.Command {
 			o := pipeline.Outcome{Happened: happened}
 			switch {
 			case happened == notHappened:
-				return usagef("pass either --happened or --not-happened")
+				return cli.Usagef("pass either --happened or --not-happened")
 			case command.Flags().Changed("result") && (notHappened || !json.Valid([]byte(result))):
-				return usagef("--result: must be JSON, and requires --happened")
+				return cli.Usagef("--result: must be JSON, and requires --happened")
 			case result != "":
 				o.Result = json.RawMessage(result)
 			}
@@ -147,11 +148,11 @@ func (p *program) resolve(ctx context.Context, db *database, f inboxadmin.KeyFil
 	switch {
 	case wrongCount && count.Runs == 0:
 		near := p.nearHint(ctx, db, inbox.Key{Tenant: f.Tenant, Consumer: f.Consumer, MessageKey: f.MessageKey})
-		return &notFoundError{"there is no unfinished run of this key" + escapeHint(f.MessageKey) + near}
+		return cli.NotFound("there is no unfinished run of this key" + escapeHint(f.MessageKey) + near)
 	case wrongCount:
-		return usagef("there are %d unfinished runs of this key: pass --consumer and --tenant", count.Runs)
+		return cli.Usagef("there are %d unfinished runs of this key: pass --consumer and --tenant", count.Runs)
 	case errors.Is(err, inbox.ErrNotFound):
-		return &notFoundError{err.Error()}
+		return cli.NotFound(err.Error())
 	case err != nil:
 		return err
 	}
@@ -213,7 +214,7 @@ type openCall struct {
 func newOpenCall(c *inboxadmin.OpenCall) openCall {
 	return openCall{
 		ID: c.ParkedID, Consumer: c.Consumer, Tenant: c.Tenant, MessageKey: c.MessageKey, Step: c.Step.Name,
-		CorrelationID: c.Step.CorrelationID, Attempts: c.Step.Attempts, StartedAt: jsonTime(c.Step.StartedAt), Error: c.Step.Error,
+		CorrelationID: c.Step.CorrelationID, Attempts: c.Step.Attempts, StartedAt: cli.JSONTime(c.Step.StartedAt), Error: c.Step.Error,
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/text/display"
 	"github.com/ackafter/ackafter/internal/text/timestamp"
 )
@@ -40,9 +41,9 @@ func (p *program) writeKeys(path string, c *consumerPlanner, s *rangeFlags, now 
 		return
 	}
 	note := func(text string) { c.notes = append(c.notes, text) }
-	c.planner = &keyWriter{planner: c.planner, path: path, stdout: p.stdout, note: note}
+	c.planner = &keyWriter{planner: c.planner, path: path, stdout: p.Stdout, note: note}
 	if path == "-" {
-		p.stdout = p.stderr
+		p.Stdout = p.Stderr
 	}
 	start := s.from.At(now)
 	if isAge := !start.Equal(s.from.At(now.Add(time.Second))); isAge {
@@ -69,7 +70,7 @@ func (w *keyWriter) Plan(ctx context.Context, source broker.Source, cfg *inbox.P
 
 func (w *keyWriter) planTo(ctx context.Context, to io.Writer, source broker.Source, cfg *inbox.PlanConfig) (*inbox.PlanReport, error) {
 	buffer := bufio.NewWriter(to)
-	encoder := newJSONEncoder(buffer)
+	encoder := cli.NewJSONEncoder(buffer)
 	var failed error
 	var first, last time.Time
 	listed := map[keyLine]bool{}

@@ -13,15 +13,13 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
+	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
 // program is one invocation of the command: its standard streams and global flags.
 type program struct {
-	stdin  io.Reader
-	stdout io.Writer
-	stderr io.Writer
-	getenv func(string) string
+	cli.Process
 
 	// atTerminal is true if a person can see a question and answer it.
 	atTerminal bool
@@ -29,20 +27,12 @@ type program struct {
 	// now overrides the database's clock, for tests.
 	now func() time.Time
 
-	// clock and wait are time.Now and sleep, except in tests.
-	clock func() time.Time
-	wait  func(ctx context.Context, d time.Duration) error
-
-	// noProgress turns progress lines off, for tests.
-	noProgress bool
-
 	// wrapStore replaces the SQLite store, for tests.
 	wrapStore func(*inboxsql.Store) purgingStore[*sql.Tx]
 
 	databaseURL     string
 	schema          string
 	json            bool
-	timeout         time.Duration
 	user            string
 	note            string // see addNoteFlags
 	actionRetention time.Duration
@@ -56,7 +46,7 @@ type program struct {
 }
 
 func newProgram(stdin io.Reader, stdout, stderr io.Writer) *program {
-	p := &program{stdin: stdin, stdout: stdout, stderr: stderr, getenv: os.Getenv, clock: time.Now, wait: sleep}
+	p := &program{Process: cli.Process{Stdin: stdin, Stdout: stdout, Stderr: stderr, Getenv: os.Getenv, Clock: time.Now, Wait: cli.Sleep}}
 	p.atTerminal = isTerminal(stdin) && isTerminal(stderr)
 	return p
 }
@@ -66,9 +56,9 @@ func newProgram(stdin io.Reader, stdout, stderr io.Writer) *program {
 func (p *program) run(ctx context.Context, args []string) int {
 	root := p.rootCommand() //nolint:contextcheck // Cobra hands the context to the commands.
 	root.SetArgs(args)
-	root.SetIn(p.stdin)
-	root.SetOut(p.stdout)
-	root.SetErr(p.stderr)
+	root.SetIn(p.Stdin)
+	root.SetOut(p.Stdout)
+	root.SetErr(p.Stderr)
 	command, err := root.ExecuteContextC(ctx)
 	if p.unknownConsumer != nil && (err == nil || exitCode(err) == exitNotFound) {
 		err = p.unknownConsumer
@@ -80,7 +70,7 @@ func (p *program) run(ctx context.Context, args []string) int {
 	if command != nil {
 		path = command.CommandPath()
 	}
-	printError(p.stderr, path, err)
+	printError(p.Stderr, path, err)
 	return exitCode(err)
 }
 
@@ -96,7 +86,7 @@ type view interface {
 func (p *program) show(v view) error {
 	var b bytes.Buffer
 	if p.json {
-		if err := newJSONEncoder(&b).Encode(v.data()); err != nil {
+		if err := cli.NewJSONEncoder(&b).Encode(v.data()); err != nil {
 			return fmt.Errorf("encode the output: %w", err)
 		}
 		b = *bytes.NewBuffer(display.PrettyJSON(b.Bytes()))
@@ -106,7 +96,7 @@ func (p *program) show(v view) error {
 			b.WriteString(display.Printable(warning) + "\n")
 		}
 	}
-	if _, err := p.stdout.Write(b.Bytes()); err != nil {
+	if _, err := p.Stdout.Write(b.Bytes()); err != nil {
 		return fmt.Errorf("write the output: %w", err)
 	}
 	return nil
@@ -123,7 +113,7 @@ func (p *program) withDatabase(ctx context.Context, do func(context.Context, *da
 
 // withAddress is withDatabase for an address that is already parsed.
 func (p *program) withAddress(ctx context.Context, address *address, do func(context.Context, *database) error) error {
-	return p.withTimeout(ctx, func(ctx context.Context) error {
+	return p.WithTimeout(ctx, func(ctx context.Context) error {
 		db, err := p.openDatabase(ctx, address)
 		if err != nil {
 			return err
@@ -155,7 +145,7 @@ func (p *program) withOpenInbox(ctx context.Context, do func(context.Context, *d
 		db  *database
 		now time.Time
 	)
-	err = p.withTimeout(ctx, func(ctx context.Context) (err error) {
+	err = p.WithTimeout(ctx, func(ctx context.Context) (err error) {
 		if db, err = p.openDatabase(ctx, address); err == nil {
 			now, err = p.checkInbox(ctx, db)
 		}
@@ -178,43 +168,17 @@ func (p *program) checkInbox(ctx context.Context, db *database) (time.Time, erro
 	}
 	err = db.admin.CheckConsumer(ctx, p.consumer)
 	if errors.Is(err, inbox.ErrNotFound) {
-		p.unknownConsumer = &notFoundError{err.Error()}
+		p.unknownConsumer = cli.NotFound(err.Error())
 		err = nil
 	}
 	return now, err
 }
 
-// withTimeout calls do with a context that ends after --timeout. If the timeout or a signal made do fail,
-// the error starts with that cause.
-func (p *program) withTimeout(ctx context.Context, do func(context.Context) error) error {
-	limited, cancel := context.WithTimeout(ctx, p.timeout)
-	defer cancel()
-	err := do(limited)
-	switch {
-	case err == nil:
-		return nil
-	case ctx.Err() != nil:
-		return fmt.Errorf("interrupted: %w", err)
-	case limited.Err() != nil:
-		return fmt.Errorf("timed out after %v (--timeout): %w", p.timeout, err)
-	}
-	return err
-}
-
-// timed is withTimeout for a function that returns a value.
-func timed[T any](ctx context.Context, p *program, do func(context.Context) (T, error)) (result T, err error) {
-	err = p.withTimeout(ctx, func(ctx context.Context) (err error) {
-		result, err = do(ctx)
-		return err
-	})
-	return result, err
-}
-
 // address parses --database and --schema.
 func (p *program) address() (*address, error) {
-	url := cmp.Or(p.databaseURL, p.getenv(environmentURL))
+	url := cmp.Or(p.databaseURL, p.Getenv(environmentURL))
 	if url == "" {
-		return nil, usagef("no database: pass --database URL or set %s", environmentURL)
+		return nil, cli.Usagef("no database: pass --database URL or set %s", environmentURL)
 	}
 	return parseAddress(url, p.schema)
 }

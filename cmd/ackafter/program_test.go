@@ -35,7 +35,7 @@ func TestMain(m *testing.M) {
 	case asPinnedProgram:
 		p := newProgram(os.Stdin, os.Stdout, os.Stderr)
 		p.now = func() time.Time { return pinned }
-		p.noProgress = true
+		p.NoProgress = true
 		p.runAndExit()
 	}
 	testenv.RunWithoutLeaks(m)
@@ -95,16 +95,18 @@ func (term *terminal) runTo(ctx context.Context, stdout, stderr io.Writer, args 
 	if term.usesOtherBinary(ctx) {
 		return runOtherBinary(ctx, args, env, term.stdin, stdout, stderr)
 	}
-	p := &program{stdin: term.stdin, stdout: stdout, stderr: stderr, getenv: func(name string) string { return env[name] }}
-	p.now, p.clock, p.wait = func() time.Time { return pinned }, time.Now, sleep
+	p := newProgram(term.stdin, stdout, stderr)
+	p.Getenv = func(name string) string { return env[name] }
+	p.now = func() time.Time { return pinned }
 	p.atTerminal = term.interactive
 	// By the real clock, the output would depend on other tests: on MySQL a retry waits for their transactions too.
-	p.noProgress = term.clock == nil
+	p.NoProgress = term.clock == nil
 	if term.watch != nil {
 		p.wrapStore = func(store *inboxsql.Store) purgingStore[*sql.Tx] { return term.watch(store) }
 	}
 	if term.clock != nil {
-		p.clock, p.wait = term.clock.now, term.clock.wait
+		p.Clock = term.clock.now
+		p.Wait = term.clock.wait
 	}
 	return p.run(ctx, args)
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
@@ -49,13 +50,13 @@ func (p *program) purgeCommand() *cobra.Command {
 		RunE: func(command *cobra.Command, _ []string) error {
 			switch {
 			case f.limit < 1 || f.limit > maxPurgeLimit:
-				return usagef("--limit %d: must be from 1 to %d", f.limit, maxPurgeLimit)
+				return cli.Usagef("--limit %d: must be from 1 to %d", f.limit, maxPurgeLimit)
 			case f.grace < 0 || f.grace > maxPurgeGrace:
-				return usagef("--grace %v: must be from 0 to %v", f.grace, maxPurgeGrace)
+				return cli.Usagef("--grace %v: must be from 0 to %v", f.grace, maxPurgeGrace)
 			case f.pause < 0:
-				return usagef("--pause %v: must not be negative", f.pause)
+				return cli.Usagef("--pause %v: must not be negative", f.pause)
 			case f.dryRun && f.wait:
-				return usagef("--wait cannot be used with --dry-run")
+				return cli.Usagef("--wait cannot be used with --dry-run")
 			}
 			return p.withOpenInbox(command.Context(), func(ctx context.Context, db *database, now time.Time) error {
 				if f.dryRun {
@@ -88,7 +89,7 @@ type purgeRun struct {
 }
 
 func (p *program) purge(ctx context.Context, db *database, f purgeFlags) error {
-	started := p.clock()
+	started := p.Clock()
 	r := &purgeRun{program: p, store: db.store, flags: f}
 	err := r.round(ctx, started.Add(-f.grace))
 	// The second round records the keys that were in their grace period at the start, and the third deletes them.
@@ -102,7 +103,7 @@ func (p *program) purge(ctx context.Context, db *database, f purgeFlags) error {
 			err = r.round(ctx, started)
 		}
 	}
-	return errors.Join(err, p.show(r.view.ended(p.clock().Sub(started), err != nil)))
+	return errors.Join(err, p.show(r.view.ended(p.Clock().Sub(started), err != nil)))
 }
 
 // clockMargin allows for a database's clock that is coarser or slower than this process's.
@@ -111,11 +112,11 @@ const clockMargin = 100 * time.Millisecond
 // round runs steps until no work is left on the keys that expired up to a time.
 func (r *purgeRun) round(ctx context.Context, expiredBy time.Time) error {
 	request := driver.PurgeRequest{Limit: r.flags.limit, Grace: r.flags.grace, Worker: purgeWorker()}
-	progressDue := r.progressTimer()
+	progressDue := r.ProgressTimer()
 	for {
-		began := r.clock()
+		began := r.Clock()
 		request.MinAge = began.Sub(expiredBy)
-		step, err := timed(ctx, r.program, func(ctx context.Context) (driver.PurgeStep, error) { return r.store.Purge(ctx, request) })
+		step, err := cli.Timed(ctx, &r.Process, func(ctx context.Context) (driver.PurgeStep, error) { return r.store.Purge(ctx, request) })
 		if err != nil {
 			return err
 		}
@@ -126,21 +127,21 @@ func (r *purgeRun) round(ctx context.Context, expiredBy time.Time) error {
 		if progressDue() {
 			r.progress("")
 		}
-		if err := r.pause(ctx, max(r.flags.pause, r.clock().Sub(began))); err != nil {
+		if err := r.pause(ctx, max(r.flags.pause, r.Clock().Sub(began))); err != nil {
 			return err
 		}
 	}
 }
 
 func (r *purgeRun) pause(ctx context.Context, d time.Duration) error {
-	if err := r.wait(ctx, d); err != nil {
+	if err := r.Wait(ctx, d); err != nil {
 		return fmt.Errorf("interrupted: %w", err)
 	}
 	return nil
 }
 
 func (r *purgeRun) progress(suffix string) {
-	_, _ = fmt.Fprintf(r.stderr, "deleted %s, recorded %s%s\n", display.Grouped(int64(r.view.Deleted)), display.Grouped(int64(r.view.Recorded)), suffix)
+	_, _ = fmt.Fprintf(r.Stderr, "deleted %s, recorded %s%s\n", display.Grouped(int64(r.view.Deleted)), display.Grouped(int64(r.view.Recorded)), suffix)
 }
 
 // purgeWorker returns the name under which this process purges.
@@ -210,7 +211,7 @@ func (v *purgeView) text(w io.Writer) {
 
 // countExpired shows how many keys have expired, by consumer.
 func (p *program) countExpired(ctx context.Context, db *database, now time.Time) error {
-	all, err := timed(ctx, p, db.admin.Expired)
+	all, err := cli.Timed(ctx, &p.Process, db.admin.Expired)
 	if err != nil {
 		return err
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
@@ -49,9 +50,9 @@ type record struct {
 func newRecord(r *inboxadmin.KeyRecord, now time.Time, full bool) record {
 	j := record{
 		Consumer: r.Consumer, Tenant: r.Tenant, MessageKey: r.MessageKey, Status: r.Status,
-		ProcessedAt: jsonTime(r.ProcessedAt), Worker: r.Worker, Source: r.Source, MessageID: r.MessageID,
-		EventTime: jsonTime(r.EventTime), Attempts: r.Attempts, ExpiresAt: jsonTime(r.ExpiresAt), Expired: expired(r, now),
-		TraceID: r.TraceID, Fingerprint: hex.EncodeToString(r.Fingerprint), Position: jsonPosition(r.Position),
+		ProcessedAt: cli.JSONTime(r.ProcessedAt), Worker: r.Worker, Source: r.Source, MessageID: r.MessageID,
+		EventTime: cli.JSONTime(r.EventTime), Attempts: r.Attempts, ExpiresAt: cli.JSONTime(r.ExpiresAt), Expired: expired(r, now),
+		TraceID: r.TraceID, Fingerprint: hex.EncodeToString(r.Fingerprint), Position: cli.JSONPosition(r.Position),
 		Behind: r.Covered && expired(r, now), Replays: newReplays(r.Replays), Steps: newSteps(r.Steps, full),
 		Skipped: r.Skipped, HTTPStatus: r.HTTPStatus(),
 	}

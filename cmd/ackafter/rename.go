@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
@@ -50,7 +51,7 @@ func (p *program) consumerCommand() *cobra.Command {
 			r.To = args[1]
 			r.DryRun = !c.yes
 			if r.From == r.To {
-				return usagef("OLD and NEW must differ")
+				return cli.Usagef("OLD and NEW must differ")
 			}
 			line := repairLine{Event: "ackafter consumer rename", Tenant: r.Tenant, Consumer: r.From, NewName: r.To}
 			return p.withInbox(command.Context(), func(ctx context.Context, db *database, now time.Time) error {

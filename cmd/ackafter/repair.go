@@ -13,6 +13,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
@@ -31,7 +32,7 @@ func (c *confirmation) addFlags(command *cobra.Command) {
 
 func (c *confirmation) check() error {
 	if c.yes && c.dryRun {
-		return usagef("--yes cannot be used with --dry-run")
+		return cli.Usagef("--yes cannot be used with --dry-run")
 	}
 	return checkNote(&c.note, c.yes)
 }
@@ -41,16 +42,16 @@ func checkNote(note *string, required bool) error {
 	*note = strings.TrimSpace(*note)
 	switch {
 	case required && *note == "":
-		return usagef("--note is required: state who makes the change, and why")
+		return cli.Usagef("--note is required: state who makes the change, and why")
 	case len(*note) > maxNote:
-		return usagef("--note: must have at most %d bytes", maxNote)
+		return cli.Usagef("--note: must have at most %d bytes", maxNote)
 	}
 	return nil
 }
 
 // writeAudit writes an audit line to standard error.
 func (p *program) writeAudit(line any) error {
-	if err := newJSONEncoder(p.stderr).Encode(line); err != nil {
+	if err := cli.NewJSONEncoder(p.Stderr).Encode(line); err != nil {
 		return fmt.Errorf("write the audit line: %w", err)
 	}
 	return nil
@@ -108,7 +109,7 @@ func (p *program) reportRepair(c *confirmation, line *repairLine, now time.Time,
 	case err == nil:
 		err = p.show(v)
 	case errors.Is(err, inbox.ErrNotFound):
-		err = &notFoundError{err.Error() + "\nNothing was changed."}
+		err = cli.NotFound(err.Error() + "\nNothing was changed.")
 	}
 	return errors.Join(err, auditErr)
 }

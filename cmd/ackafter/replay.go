@@ -1,8 +1,6 @@
 package main
 
 import (
-	"log/slog"
-
 	"github.com/spf13/cobra"
 )
 
@@ -76,9 +74,4 @@ func (p *program) replayCommand() *cobra.Command {
 	b.layerFlags(replay)
 	replay.AddCommand(p.replayPlanCommand(b), p.replayRewindCommand(b), p.replayRunCommand(b))
 	return replay
-}
-
-// logger returns the adapters' logger, which writes warnings and errors to standard error.
-func (p *program) logger() *slog.Logger {
-	return slog.New(slog.NewTextHandler(p.stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
 }

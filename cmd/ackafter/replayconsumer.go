@@ -16,7 +16,9 @@ import (
 	bodies "github.com/ackafter/ackafter/fingerprint"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/intake"
+	"github.com/ackafter/ackafter/internal/text/display"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
@@ -60,7 +62,7 @@ func newPlanFlags(command *cobra.Command, consumerHelp string) *planFlags {
 func (c *planFlags) check() error {
 	const most = 1000
 	if c.samples < 0 || c.samples > most {
-		return usagef("--samples %d: must be from 0 to %d", c.samples, most)
+		return cli.Usagef("--samples %d: must be from 0 to %d", c.samples, most)
 	}
 	if err := c.checkFingerprint(); err != nil {
 		return err
@@ -91,10 +93,10 @@ func (c *planFlags) checkFingerprint() error {
 	case kind == "without":
 		f, err = bodies.Without(strings.Split(paths, ",")...)
 	default:
-		return usagef("--fingerprint %q: must be body, json, fields:PATH,PATH, without:PATH,PATH or none", c.fingerprint)
+		return cli.Usagef("--fingerprint %q: must be body, json, fields:PATH,PATH, without:PATH,PATH or none", c.fingerprint)
 	}
 	if err != nil {
-		return usagef("--fingerprint %q: %w", c.fingerprint, err)
+		return cli.Usagef("--fingerprint %q: %w", c.fingerprint, err)
 	}
 	c.cfg.Fingerprint = f
 	return nil
@@ -119,10 +121,10 @@ func (c *planFlags) checkEventTime() error {
 	case kind == "header" && known:
 		f, err = eventtime.Header(name, written)
 	default:
-		return usagef("--event-time %q: must be json:PATH or header:NAME (with ;seconds, ;millis or ;micros, else it is RFC 3339), cloudevents or original", c.eventTime)
+		return cli.Usagef("--event-time %q: must be json:PATH or header:NAME (with ;seconds, ;millis or ;micros, else it is RFC 3339), cloudevents or original", c.eventTime)
 	}
 	if err != nil {
-		return usagef("--event-time %q: %w", c.eventTime, err)
+		return cli.Usagef("--event-time %q: %w", c.eventTime, err)
 	}
 	if orBroker {
 		f = eventtime.OrBroker(f)
@@ -136,18 +138,18 @@ func parseDefinition(flag, text string) (keyfunc.Func, error) {
 	const version = ";v1"
 	f, err := keyfunc.Parse(strings.TrimSuffix(text, version) + version)
 	if err != nil {
-		return nil, usagef("--%s %q: %w", flag, text, err)
+		return nil, cli.Usagef("--%s %q: %w", flag, text, err)
 	}
 	return f, nil
 }
 
 // newPlanner returns a planner that uses the consumer's stored key definition.
 func (c *planFlags) newPlanner(ctx context.Context, p *program, db *database) (*consumerPlanner, error) {
-	definition, err := timed(ctx, p, func(ctx context.Context) (string, error) { return c.definition(ctx, db) })
+	definition, err := cli.Timed(ctx, &p.Process, func(ctx context.Context) (string, error) { return c.definition(ctx, db) })
 	if err != nil {
 		return nil, err
 	}
-	reports, _ := timed(ctx, p, func(ctx context.Context) ([]driver.Instance, error) { return db.admin.Instances(ctx, c.model()) })
+	reports, _ := cli.Timed(ctx, &p.Process, func(ctx context.Context) ([]driver.Instance, error) { return db.admin.Instances(ctx, c.model()) })
 	keys := reportedKeys(definition, reports)
 	key, err := c.parseKey(keys.current)
 	if err != nil {
@@ -246,9 +248,9 @@ func (c *planFlags) definition(ctx context.Context, db *database) (string, error
 	}
 	text := fmt.Sprintf("no consumer %q has ever run with this database", c.model())
 	if len(all) > 0 {
-		text += "; known consumers: " + quotedList(consumerNames(all)) + "; pass one of them to --consumer, or to --like if the name is new"
+		text += "; known consumers: " + display.QuotedList(cli.ConsumerNames(all)) + "; pass one of them to --consumer, or to --like if the name is new"
 	}
-	return "", &notFoundError{text}
+	return "", cli.NotFound(text)
 }
 
 // planner is an inbox.Consumer of any transaction type.

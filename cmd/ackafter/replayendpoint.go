@@ -12,6 +12,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/text/display"
 	"github.com/ackafter/ackafter/kafka"
 )
 
@@ -46,11 +48,11 @@ func parseEndpoint(what, text string, kinds ...endpointKind) (endpoint, error) {
 	p := endpoint{kind: endpointKind(kind), name: name, partition: -1, text: text}
 	switch {
 	case !ok || !slices.Contains([]endpointKind{onKafka, onRabbitMQ, onExchange, onSQS, inFile}, p.kind):
-		return p, usagef("%s %q: must begin with one of %s, and a colon", what, text, quotedList(kinds))
+		return p, cli.Usagef("%s %q: must begin with one of %s, and a colon", what, text, display.QuotedList(kinds))
 	case !slices.Contains(kinds, p.kind):
-		return p, usagef("%s %q: %s is not supported here: must begin with one of %s, and a colon", what, text, p.kind, quotedList(kinds))
+		return p, cli.Usagef("%s %q: %s is not supported here: must begin with one of %s, and a colon", what, text, p.kind, display.QuotedList(kinds))
 	case strings.TrimSpace(name) == "":
-		return p, usagef("%s %q: the name is missing", what, text)
+		return p, cli.Usagef("%s %q: the name is missing", what, text)
 	}
 	if p.kind != onKafka {
 		return p, nil
@@ -59,7 +61,7 @@ func parseEndpoint(what, text string, kinds ...endpointKind) (endpoint, error) {
 	if one {
 		n, err := strconv.ParseInt(partition, 10, 32)
 		if err != nil || n < 0 {
-			return p, usagef("%s %q: the partition must be a number from 0", what, text)
+			return p, cli.Usagef("%s %q: the partition must be a number from 0", what, text)
 		}
 		p.partition = int32(n)
 	}
@@ -107,9 +109,9 @@ var saslMechanisms = []string{"plain", "scram-sha-256", "scram-sha-512"}
 
 // kafkaSettings returns the addresses of the Kafka brokers and the configuration for them.
 func (b *brokers) kafkaSettings() ([]string, *kafka.Config, error) {
-	text := cmp.Or(b.kafka, b.p.getenv(environmentBrokers))
+	text := cmp.Or(b.kafka, b.p.Getenv(environmentBrokers))
 	if text == "" {
-		return nil, nil, usagef("no Kafka brokers: pass --brokers or set %s", environmentBrokers)
+		return nil, nil, cli.Usagef("no Kafka brokers: pass --brokers or set %s", environmentBrokers)
 	}
 	cfg, err := b.kafkaConfig()
 	return strings.Split(text, ","), cfg, err
@@ -117,18 +119,18 @@ func (b *brokers) kafkaSettings() ([]string, *kafka.Config, error) {
 
 // kafkaConfig returns the configuration with its TLS and SASL settings.
 func (b *brokers) kafkaConfig() (*kafka.Config, error) {
-	cfg := &kafka.Config{ClientID: "ackafter-replay", Logger: b.p.logger()}
+	cfg := &kafka.Config{ClientID: "ackafter-replay", Logger: b.p.Logger()}
 	var err error
 	if cfg.TLS, err = b.kafkaTLS(); err != nil || b.sasl == "" {
 		return cfg, err
 	}
 	if !slices.Contains(saslMechanisms, b.sasl) {
-		return nil, usagef("--kafka-sasl %q: must be one of %s", b.sasl, quotedList(saslMechanisms))
+		return nil, cli.Usagef("--kafka-sasl %q: must be one of %s", b.sasl, display.QuotedList(saslMechanisms))
 	}
-	user := b.p.getenv(environmentKafkaUser)
-	password := b.p.getenv(environmentKafkaPassword)
+	user := b.p.Getenv(environmentKafkaUser)
+	password := b.p.Getenv(environmentKafkaPassword)
 	if user == "" || password == "" {
-		return nil, usagef("--kafka-sasl needs %s and %s", environmentKafkaUser, environmentKafkaPassword)
+		return nil, cli.Usagef("--kafka-sasl needs %s and %s", environmentKafkaUser, environmentKafkaPassword)
 	}
 	cfg.SASL = &kafka.SASL{Mechanism: strings.ToUpper(b.sasl), Credentials: kafka.StaticCredentials(user, password)}
 	return cfg, nil
@@ -147,11 +149,11 @@ func (b *brokers) kafkaTLS() (*tls.Config, error) {
 		}
 		c.RootCAs = x509.NewCertPool()
 		if !c.RootCAs.AppendCertsFromPEM(pem) {
-			return nil, usagef("--kafka-ca %s: contains no PEM certificate", b.ca)
+			return nil, cli.Usagef("--kafka-ca %s: contains no PEM certificate", b.ca)
 		}
 	}
 	if (b.cert == "") != (b.key == "") {
-		return nil, usagef("--kafka-cert and --kafka-key must be used together")
+		return nil, cli.Usagef("--kafka-cert and --kafka-key must be used together")
 	}
 	if b.cert != "" {
 		pair, err := tls.LoadX509KeyPair(b.cert, b.key)
@@ -165,9 +167,9 @@ func (b *brokers) kafkaTLS() (*tls.Config, error) {
 
 // rabbitURLs returns the RabbitMQ URLs, which contain passwords.
 func (b *brokers) rabbitURLs() ([]string, error) {
-	text := cmp.Or(b.rabbitmq, b.p.getenv(environmentRabbitMQ))
+	text := cmp.Or(b.rabbitmq, b.p.Getenv(environmentRabbitMQ))
 	if text == "" {
-		return nil, usagef("no RabbitMQ URL: pass --rabbitmq-url or set %s", environmentRabbitMQ)
+		return nil, cli.Usagef("no RabbitMQ URL: pass --rabbitmq-url or set %s", environmentRabbitMQ)
 	}
 	return strings.Split(text, ","), nil
 }

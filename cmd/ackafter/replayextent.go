@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/text/timeinput"
 	"github.com/ackafter/ackafter/kafka"
 	"github.com/ackafter/ackafter/rabbitmq"
@@ -62,16 +63,16 @@ func (s *rangeFlags) check(command *cobra.Command, src endpoint) (err error) {
 		return err
 	}
 	if s.plainBodies && src.kind != inFile {
-		return usagef("--plain-bodies is for files only")
+		return cli.Usagef("--plain-bodies is for files only")
 	}
 	if s.dumpQueue != "" && src.kind != inFile {
-		return usagef("--dump-queue is for files only")
+		return cli.Usagef("--dump-queue is for files only")
 	}
 	if s.conditions, err = parseConditions(s.where); err != nil {
 		return err
 	}
 	if s.idle < 2*time.Second {
-		return usagef("--idle %v: must be at least 2s", s.idle)
+		return cli.Usagef("--idle %v: must be at least 2s", s.idle)
 	}
 	if s.from, err = parseTimeFlag("from-time", s.fromTime); err != nil {
 		return err
@@ -90,23 +91,23 @@ func (s *rangeFlags) check(command *cobra.Command, src endpoint) (err error) {
 		singleFirst := s.first.set && s.first.each == nil
 		singleUntil := s.until.set && s.until.each == nil
 		if src.partition < 0 && (singleFirst || singleUntil) {
-			return usagef("a single offset needs a partition: name one (%s/0), or pass 0=4711,1=88", src.text)
+			return cli.Usagef("a single offset needs a partition: name one (%s/0), or pass 0=4711,1=88", src.text)
 		}
 	case onRabbitMQ:
 		if given := changed(command, "to-time"); given != "" {
-			return usagef("--%s: a stream's messages have no reliable timestamps; use --to-offset or --limit", given)
+			return cli.Usagef("--%s: a stream's messages have no reliable timestamps; use --to-offset or --limit", given)
 		}
 	case inFile:
 		if given := changed(command, "from-time", "to-time"); given != "" {
-			return usagef("--%s cannot be used with a file; use --from-offset and --to-offset, which count lines", given)
+			return cli.Usagef("--%s cannot be used with a file; use --from-offset and --to-offset, which count lines", given)
 		}
 	case onSQS:
 		if given := changed(command, "from-time", "to-time", "from-offset", "to-offset"); given != "" {
-			return usagef("--%s cannot be used with an SQS queue, which has no order; use --limit", given)
+			return cli.Usagef("--%s cannot be used with an SQS queue, which has no order; use --limit", given)
 		}
 	}
 	if src.kind != onKafka && (s.first.each != nil || s.until.each != nil) {
-		return usagef("per-partition offsets are for Kafka only")
+		return cli.Usagef("per-partition offsets are for Kafka only")
 	}
 	return nil
 }
@@ -116,7 +117,7 @@ func parseOffsets(flag, value string) (offsets, error) {
 	if value == "" {
 		return offsets{}, nil
 	}
-	bad := usagef("--%s %q: must be an offset, or per-partition offsets: 0=4711,3=12", flag, value)
+	bad := cli.Usagef("--%s %q: must be an offset, or per-partition offsets: 0=4711,3=12", flag, value)
 	o := offsets{set: true}
 	if !strings.Contains(value, "=") {
 		n, err := strconv.ParseInt(value, 10, 64)
@@ -167,7 +168,7 @@ func (s *rangeFlags) kafkaSpan(src endpoint, now time.Time) *kafka.Span {
 
 // open opens the selected range of a source, within --timeout.
 func (s *rangeFlags) open(ctx context.Context, b *brokers, src endpoint, now time.Time) (*replaySource, error) {
-	return timed(ctx, b.p, func(ctx context.Context) (*replaySource, error) {
+	return cli.Timed(ctx, &b.p.Process, func(ctx context.Context) (*replaySource, error) {
 		switch src.kind {
 		case onKafka:
 			return b.openTopic(ctx, src.name, s.kafkaSpan(src, now), s.conditions)
@@ -183,7 +184,7 @@ func (s *rangeFlags) open(ctx context.Context, b *brokers, src endpoint, now tim
 // openSQS opens a queue. Its messages are received and then returned to it.
 func (s *rangeFlags) openSQS(ctx context.Context, b *brokers, src endpoint) (*replaySource, error) {
 	source, err := sqs.Open(ctx, src.name, &sqs.Config{
-		Region: b.region, Endpoint: b.endpoint, WaitTime: time.Second, UnwrapSNS: b.unwrapSNS, Logger: b.p.logger(),
+		Region: b.region, Endpoint: b.endpoint, WaitTime: time.Second, UnwrapSNS: b.unwrapSNS, Logger: b.p.Logger(),
 	})
 	if err != nil {
 		return nil, err
@@ -210,7 +211,7 @@ func (s *rangeFlags) openStream(ctx context.Context, b *brokers, src endpoint, n
 		begin.Start = rabbitmq.StreamTimestamp
 		begin.Time = s.from.At(now)
 	}
-	source, err := rabbitmq.Open(ctx, urls, src.name, &rabbitmq.Config{ClientID: "ackafter-replay", Stream: begin, Logger: b.p.logger()})
+	source, err := rabbitmq.Open(ctx, urls, src.name, &rabbitmq.Config{ClientID: "ackafter-replay", Stream: begin, Logger: b.p.Logger()})
 	if err != nil {
 		return nil, err
 	}

@@ -144,7 +144,7 @@ func (f field) object(names ...string) (jsonObject, error) {
 		case o.has(name):
 			return o, o.get(name).errorf("is repeated")
 		case len(names) > 0 && !slices.Contains(names, name):
-			return o, o.get(name).errorf("is unknown; valid fields are %s", quotedList(names))
+			return o, o.get(name).errorf("is unknown; valid fields are %s", display.QuotedList(names))
 		}
 		o.members[name] = value
 	}

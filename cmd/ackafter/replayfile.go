@@ -61,7 +61,7 @@ func (s *rangeFlags) openFile(b *brokers, src endpoint) (*replaySource, error) {
 		r.until = s.until.one
 	}
 	if src.name == "-" {
-		r.file = io.NopCloser(b.p.stdin)
+		r.file = io.NopCloser(b.p.Stdin)
 		r.path = "standard input"
 	} else {
 		f, err := os.Open(src.name)

@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/text/encoding/unicode"
 
+	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 )
 
@@ -117,7 +118,7 @@ func FuzzReplayLine(f *testing.F) {
 			t.Errorf("%q is accepted", data)
 		}
 		var line bytes.Buffer
-		if err := newJSONEncoder(&line).Encode(parkedMessage{Content: &parkedContent{Body: newContent(data)}}); err != nil {
+		if err := cli.NewJSONEncoder(&line).Encode(parkedMessage{Content: &parkedContent{Body: newContent(data)}}); err != nil {
 			t.Fatal(err)
 		}
 		m, err := parseExported(line.Bytes())

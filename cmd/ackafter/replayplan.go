@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/text/display"
 	"github.com/ackafter/ackafter/kafka"
 )
@@ -55,7 +56,7 @@ func (p *program) replayPlanCommand(b *brokers) *cobra.Command {
 				return err
 			}
 			if c.consumer == "" {
-				return usagef("--consumer: must not be empty: a plan is for one consumer")
+				return cli.Usagef("--consumer: must not be empty: a plan is for one consumer")
 			}
 			if err := errors.Join(s.check(command, src), c.check()); err != nil {
 				return err
@@ -91,10 +92,10 @@ func (p *program) replayPlanCommand(b *brokers) *cobra.Command {
 
 // plan reads r to its end. It may return a partial view together with an error.
 func (p *program) plan(ctx context.Context, planner *consumerPlanner, r *replaySource, s *rangeFlags, samples int) (*planView, error) {
-	progressDue := p.progressTimer()
+	progressDue := p.ProgressTimer()
 	cfg := &inbox.PlanConfig{Limit: s.limit, Samples: samples, OnProgress: func(report *inbox.PlanReport) {
 		if len(s.conditions) == 0 && progressDue() { // A selection reports its own progress.
-			_, _ = fmt.Fprintln(p.stderr, progressLine("read", report.Read, report.Done, report.Total))
+			_, _ = fmt.Fprintln(p.Stderr, progressLine("read", report.Read, report.Done, report.Total))
 		}
 	}}
 	if samples == 0 {
@@ -239,15 +240,15 @@ type planSample struct {
 
 func newPlanSample(s *inbox.PlanSample) planSample {
 	j := planSample{
-		Tenant: s.Tenant, MessageKey: s.MessageKey, MessageID: s.MessageID, Source: s.Source, Position: jsonPosition(s.Position), Time: jsonTime(s.Time),
+		Tenant: s.Tenant, MessageKey: s.MessageKey, MessageID: s.MessageID, Source: s.Source, Position: cli.JSONPosition(s.Position), Time: cli.JSONTime(s.Time),
 	}
 	if s.First != nil {
-		j.HandledAt = jsonTime(s.First.ProcessedAt)
+		j.HandledAt = cli.JSONTime(s.First.ProcessedAt)
 		j.HandledBy = s.First.Worker
 	}
 	if s.Behind != nil {
-		j.ForgottenTime = jsonTime(s.Behind.EventTime)
-		j.ForgottenPosition = jsonPosition(s.Behind.Position)
+		j.ForgottenTime = cli.JSONTime(s.Behind.EventTime)
+		j.ForgottenPosition = cli.JSONPosition(s.Behind.Position)
 	}
 	if s.Err != nil {
 		j.Error = s.Err.Error()
@@ -280,7 +281,7 @@ func (v *planView) data() any {
 		Samples    map[inbox.PlanOutcome][]planSample `json:"samples"`
 		rangeReport
 	}{
-		r.Consumer, v.definition, v.source, r.Read, r.Complete, map[inbox.PlanOutcome]int64{}, jsonTime(r.First), jsonTime(r.Until),
+		r.Consumer, v.definition, v.source, r.Read, r.Complete, map[inbox.PlanOutcome]int64{}, cli.JSONTime(r.First), cli.JSONTime(r.Until),
 		[]planPart{}, r.Forgot, append([]string{}, v.notes...), map[inbox.PlanOutcome][]planSample{}, v.found,
 	}
 	for _, o := range inbox.PlanOutcomes() {

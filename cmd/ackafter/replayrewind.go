@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/text/display"
 	"github.com/ackafter/ackafter/internal/text/timeinput"
 	"github.com/ackafter/ackafter/kafka"
@@ -71,7 +72,7 @@ func (p *program) replayRewindCommand(b *brokers) *cobra.Command {
 				return err
 			}
 			if r.noPlan {
-				return r.run(command.Context(), nil, p.clock())
+				return r.run(command.Context(), nil, p.Clock())
 			}
 			return p.withOpenInbox(command.Context(), func(ctx context.Context, db *database, now time.Time) error {
 				planner, err := r.consumer.newPlanner(ctx, p, db)
@@ -98,11 +99,11 @@ func (p *program) replayRewindCommand(b *brokers) *cobra.Command {
 func (r *rewind) check() error {
 	switch {
 	case r.group == "":
-		return usagef("--group: must not be empty")
+		return cli.Usagef("--group: must not be empty")
 	case r.to.IsSet() == r.offset.set:
-		return usagef("pass either --to-time or --to-offset")
+		return cli.Usagef("pass either --to-time or --to-offset")
 	case r.offset.set && r.offset.each == nil && r.src.partition < 0:
-		return usagef("a single offset needs a partition: name one (%s/0), or pass 0=4711,1=88", r.src.text)
+		return cli.Usagef("a single offset needs a partition: name one (%s/0), or pass 0=4711,1=88", r.src.text)
 	}
 	if r.consumer.consumer == "" {
 		r.consumer.consumer = r.group
@@ -117,14 +118,14 @@ func (r *rewind) run(ctx context.Context, planner *consumerPlanner, now time.Tim
 	}
 	defer group.Close()
 	view := &rewindView{group: r.group, topic: r.src.name, dryRun: r.dryRun}
-	if err := r.withTimeout(ctx, func(ctx context.Context) error { return r.describe(ctx, group, view, now) }); err != nil {
+	if err := r.WithTimeout(ctx, func(ctx context.Context) error { return r.describe(ctx, group, view, now) }); err != nil {
 		return err
 	}
 	switch {
 	case len(view.members) > 0 && !r.dryRun:
 		return fmt.Errorf("group %q: %w: %s; stop its consumers first", r.group, kafka.ErrGroupActive, memberList(view.members))
 	case len(view.moves()) == 0:
-		return errors.Join(r.show(view), &notFoundError{"there is nothing to move back: the group has not read past the target in any partition"})
+		return errors.Join(r.show(view), cli.NotFound("there is nothing to move back: the group has not read past the target in any partition"))
 	}
 	if planner != nil {
 		if view.plan, err = r.planOf(ctx, planner, view); err != nil {
@@ -135,14 +136,14 @@ func (r *rewind) run(ctx context.Context, planner *consumerPlanner, now time.Tim
 		return r.show(view)
 	}
 	if !r.yes {
-		view.text(r.stderr)
+		view.text(r.Stderr)
 		view.previewed = true
 		if err := r.confirm(ctx, fmt.Sprintf("\nMove group %s back by %s?", r.group, display.Plural(view.back(), "offset"))); err != nil {
 			return err
 		}
 	}
 	// A signal does not cancel the move, because its outcome would be unknown.
-	err = r.withTimeout(context.WithoutCancel(ctx), func(ctx context.Context) error { return group.Move(ctx, view.moves()) })
+	err = r.WithTimeout(context.WithoutCancel(ctx), func(ctx context.Context) error { return group.Move(ctx, view.moves()) })
 	if err != nil {
 		return err
 	}
@@ -155,7 +156,7 @@ func (p *program) openGroup(ctx context.Context, b *brokers, name, topic string)
 	if err != nil {
 		return nil, err
 	}
-	return timed(ctx, p, func(ctx context.Context) (*kafka.Group, error) {
+	return cli.Timed(ctx, &p.Process, func(ctx context.Context) (*kafka.Group, error) {
 		return kafka.OpenGroup(ctx, addresses, name, topic, cfg)
 	})
 }
@@ -183,7 +184,7 @@ func (r *rewind) planOf(ctx context.Context, planner *consumerPlanner, view *rew
 			part.To.Offsets[o.Partition] = o.Committed
 		}
 	}
-	source, err := timed(ctx, r.program, func(ctx context.Context) (*replaySource, error) { return r.b.openTopic(ctx, r.src.name, part, nil) })
+	source, err := cli.Timed(ctx, &r.Process, func(ctx context.Context) (*replaySource, error) { return r.b.openTopic(ctx, r.src.name, part, nil) })
 	if err != nil {
 		return nil, err
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
@@ -46,7 +47,7 @@ type replayRun struct {
 	*program
 	from, to endpoint
 	input    *replaySource
-	limiter  limiter
+	limiter  cli.Limiter
 	limit    int
 	dryRun   bool
 
@@ -76,16 +77,16 @@ func (p *program) replayRunCommand(b *brokers) *cobra.Command {
   ackafter dead export --bodies --consumer billing | ackafter replay run - --to sqs:audit`,
 		Args: arguments("SOURCE"),
 		RunE: func(command *cobra.Command, args []string) (err error) {
-			r := &replayRun{program: p, limiter: limiter{p: p}, dryRun: dryRun, limit: s.limit, partitioner: partitioner}
+			r := &replayRun{program: p, limiter: cli.Limiter{Process: &p.Process}, dryRun: dryRun, limit: s.limit, partitioner: partitioner}
 			if r.from, err = parseEndpoint("SOURCE", args[0], onKafka, onRabbitMQ, inFile); err != nil {
 				return err
 			}
 			if target == "" {
-				return usagef("--to: must not be empty")
+				return cli.Usagef("--to: must not be empty")
 			}
 			toTopic := strings.HasPrefix(target, string(onKafka)+":")
 			if !toTopic && changed(command, "kafka-partitioner") != "" {
-				return usagef("--kafka-partitioner needs --to kafka:TOPIC")
+				return cli.Usagef("--kafka-partitioner needs --to kafka:TOPIC")
 			}
 			if deliver.applies(command, target) {
 				return deliver.run(command, r, b, s, target, pace)
@@ -94,15 +95,15 @@ func (p *program) replayRunCommand(b *brokers) *cobra.Command {
 				return err
 			}
 			if r.to.kind == inFile && r.to.name == "-" {
-				return usagef("--to %q: standard output is for the report; name a new file", target)
+				return cli.Usagef("--to %q: standard output is for the report; name a new file", target)
 			}
 			if r.to.partition >= 0 {
-				return usagef("--to %q: the broker key chooses the partition; name the topic alone", target)
+				return cli.Usagef("--to %q: the broker key chooses the partition; name the topic alone", target)
 			}
 			if err := s.check(command, r.from); err != nil {
 				return err
 			}
-			if r.limiter.rate, err = parseRate(pace); err != nil {
+			if r.limiter.Rate, err = cli.ParseRate(pace); err != nil {
 				return err
 			}
 			return r.run(command.Context(), b, s)
@@ -121,27 +122,22 @@ func (p *program) replayRunCommand(b *brokers) *cobra.Command {
 
 func (r *replayRun) run(ctx context.Context, b *brokers, s *rangeFlags) (err error) {
 	r.view = replayedView{from: r.from.text, to: r.to.text, toFile: r.to.kind == inFile, dryRun: r.dryRun}
-	if r.input, err = s.open(ctx, b, r.from, r.clock()); err != nil {
+	if r.input, err = s.open(ctx, b, r.from, r.Clock()); err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, r.close(ctx, r.input.source.Close)) }()
+	defer func() { err = errors.Join(err, r.Close(ctx, r.input.source.Close)) }()
 	if r.target, err = r.openTarget(ctx, b); err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, r.close(ctx, r.target.close)) }()
+	defer func() { err = errors.Join(err, r.Close(ctx, r.target.close)) }()
 	return r.end(ctx, r.copy(ctx))
-}
-
-// close calls a Close method within --timeout, even after a signal.
-func (p *program) close(ctx context.Context, do func(context.Context) error) error {
-	return p.withTimeout(context.WithoutCancel(ctx), do)
 }
 
 // copy writes the whole range to the target.
 func (r *replayRun) copy(ctx context.Context) error {
-	progressDue := r.progressTimer()
+	progressDue := r.ProgressTimer()
 	for {
-		n := r.limiter.rate.batch()
+		n := r.limiter.Rate.Batch()
 		if r.limit > 0 {
 			n = min(n, r.limit-int(r.view.messages))
 			if n == 0 {
@@ -169,11 +165,11 @@ func (r *replayRun) copy(ctx context.Context) error {
 
 // batch waits for the rate limit and writes the messages.
 func (r *replayRun) batch(ctx context.Context, ds []*broker.Delivery) error {
-	if err := r.limiter.wait(ctx, len(ds)); err != nil {
+	if err := r.limiter.Wait(ctx, len(ds)); err != nil {
 		return err
 	}
 	// A signal does not cancel the batch, because its outcome would be unknown.
-	err := r.withTimeout(context.WithoutCancel(ctx), func(ctx context.Context) (err error) {
+	err := r.WithTimeout(context.WithoutCancel(ctx), func(ctx context.Context) (err error) {
 		r.view.unconfirmed, err = r.target.write(ctx, ds)
 		return err
 	})
@@ -190,7 +186,7 @@ func (r *replayRun) batch(ctx context.Context, ds []*broker.Delivery) error {
 // progress writes a progress line.
 func (r *replayRun) progress() {
 	done, total := r.input.selected.Progress()
-	_, _ = fmt.Fprintln(r.stderr, progressLine(r.view.verb(), r.view.messages, done, total))
+	_, _ = fmt.Fprintln(r.Stderr, progressLine(r.view.verb(), r.view.messages, done, total))
 }
 
 // end shows the result. If the replay stopped early, the error says how to continue.

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
@@ -18,7 +19,7 @@ type replays struct {
 }
 
 func newReplays(r driver.Replays) replays {
-	return replays{Count: r.Count, AtLeast: r.AtLeast, LastAt: jsonTime(r.LastAt), Source: r.Source, Position: jsonPosition(r.Position)}
+	return replays{Count: r.Count, AtLeast: r.AtLeast, LastAt: cli.JSONTime(r.LastAt), Source: r.Source, Position: cli.JSONPosition(r.Position)}
 }
 
 // replayCount formats the number of a key's replays.

@@ -37,7 +37,7 @@ type conditionCounts struct {
 }
 
 func newSelectedRange(b *brokers, all broker.Range, conditions []*condition) *selectedRange {
-	r := &selectedRange{Range: all, conditions: conditions, stderr: b.p.stderr, progressDue: b.p.progressTimer()}
+	r := &selectedRange{Range: all, conditions: conditions, stderr: b.p.Stderr, progressDue: b.p.ProgressTimer()}
 	for _, c := range conditions {
 		r.counts.Conditions = append(r.counts.Conditions, conditionCounts{Field: c.field})
 	}

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/kafka"
 )
 
@@ -71,11 +72,11 @@ func (r *replaySource) endsEarly() bool {
 func (r *replaySource) emptyError() error {
 	switch {
 	case r.selected.counts.Read > 0:
-		return &notFoundError{"no message in the range matches --where"}
+		return cli.NotFound("no message in the range matches --where")
 	case len(r.unread) > 0:
-		return &notFoundError{"there is no message in the range that can be read yet"}
+		return cli.NotFound("there is no message in the range that can be read yet")
 	}
-	return &notFoundError{"there is no message in the range"}
+	return cli.NotFound("there is no message in the range")
 }
 
 // rangeReport holds the JSON fields that every command on a range has.

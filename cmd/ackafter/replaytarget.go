@@ -27,21 +27,21 @@ func (r *replayRun) openTarget(ctx context.Context, b *brokers) (copyTarget, err
 	}
 	target := &brokerTarget{brokers: b, to: r.to, dryRun: r.dryRun}
 	if r.to.kind != onKafka {
-		return target, r.withTimeout(ctx, target.open)
+		return target, r.WithTimeout(ctx, target.open)
 	}
 	target.placement = &placement{topic: r.to.name, partitioner: r.partitioner}
-	if err := r.withTimeout(ctx, target.open); err != nil {
+	if err := r.WithTimeout(ctx, target.open); err != nil {
 		return nil, err
 	}
 	if err := r.checkPlacement(ctx, b, target.placement); err != nil {
-		return nil, errors.Join(err, r.close(ctx, target.close))
+		return nil, errors.Join(err, r.Close(ctx, target.close))
 	}
 	return target, nil
 }
 
 // checkPlacement refuses messages that have no partition in the target, and warns early if keys will move.
 func (r *replayRun) checkPlacement(ctx context.Context, b *brokers, p *placement) error {
-	if err := r.withTimeout(ctx, func(ctx context.Context) error { return p.inspect(ctx, b) }); err != nil {
+	if err := r.WithTimeout(ctx, func(ctx context.Context) error { return p.inspect(ctx, b) }); err != nil {
 		return err
 	}
 	if p.partitioner == keepPartition {
@@ -49,7 +49,7 @@ func (r *replayRun) checkPlacement(ctx context.Context, b *brokers, p *placement
 	}
 	if !r.dryRun {
 		for _, warning := range p.notes() {
-			_, _ = fmt.Fprintln(r.stderr, warning)
+			_, _ = fmt.Fprintln(r.Stderr, warning)
 		}
 	}
 	return nil

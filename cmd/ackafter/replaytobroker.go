@@ -39,14 +39,14 @@ func (t *brokerTarget) open(ctx context.Context) (err error) {
 		t.publisher, err = kafka.OpenPublisher(ctx, addresses, t.to.name, forPublisher)
 		return err
 	case onSQS:
-		t.publisher, err = sqs.OpenPublisher(ctx, t.to.name, &sqs.PublisherConfig{Region: b.region, Endpoint: b.endpoint, Logger: b.p.logger()})
+		t.publisher, err = sqs.OpenPublisher(ctx, t.to.name, &sqs.PublisherConfig{Region: b.region, Endpoint: b.endpoint, Logger: b.p.Logger()})
 		return err
 	}
 	urls, err := b.rabbitURLs()
 	if err != nil {
 		return err
 	}
-	cfg := &rabbitmq.PublisherConfig{ClientID: "ackafter-replay", Logger: b.p.logger()}
+	cfg := &rabbitmq.PublisherConfig{ClientID: "ackafter-replay", Logger: b.p.Logger()}
 	exchange := t.to.name
 	if t.to.kind == onRabbitMQ {
 		// A real run finds out with its first message.
@@ -68,7 +68,7 @@ func (t *brokerTarget) write(ctx context.Context, ds []*broker.Delivery) (unconf
 			}
 		}
 		m := t.brokers.asProduced(d, t.to.kind, &t.layerNotes)
-		groups[partition] = append(groups[partition], inbox.NewReplay(m, t.brokers.p.clock()))
+		groups[partition] = append(groups[partition], inbox.NewReplay(m, t.brokers.p.Clock()))
 	}
 	if t.dryRun {
 		return 0, nil

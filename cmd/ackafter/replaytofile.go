@@ -12,6 +12,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/cli"
 )
 
 // savedMessage is a line of "replay run --to file:PATH". Its fields are those of an export.
@@ -51,19 +52,19 @@ func createFileTarget(path string, dryRun bool) (*fileTarget, error) {
 // write appends the whole batch or nothing.
 func (t *fileTarget) write(_ context.Context, ds []*broker.Delivery) (unconfirmed int, err error) {
 	var lines bytes.Buffer
-	encoder := newJSONEncoder(&lines)
+	encoder := cli.NewJSONEncoder(&lines)
 	for _, d := range ds {
 		m := d.Message
 		hasBinaryName := slices.ContainsFunc(m.Headers, func(h broker.Header) bool { return !utf8.ValidString(h.Name) })
 		if hasBinaryName || !utf8.ValidString(m.ID) {
 			return 0, fmt.Errorf("write the file: message %q: its id or the name of a header is not UTF-8", m.ID)
 		}
-		at := jsonTime(m.Time)
+		at := cli.JSONTime(m.Time)
 		if _, err := m.Time.UTC().MarshalJSON(); err != nil {
 			at = nil
 			t.warnings.add("WARNING: times after the year 9999 were left out. Their producer may write milliseconds in place of seconds.")
 		}
-		if err := encoder.Encode(savedMessage{m.ID, m.Source, jsonPosition(m.Position), at, newParkedContent(m)}); err != nil {
+		if err := encoder.Encode(savedMessage{m.ID, m.Source, cli.JSONPosition(m.Position), at, newParkedContent(m)}); err != nil {
 			return 0, fmt.Errorf("write the file: message %q: %w", m.ID, err)
 		}
 	}

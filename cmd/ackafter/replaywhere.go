@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/text/jsontext"
 	"github.com/ackafter/ackafter/keyfunc"
 )
@@ -60,7 +61,7 @@ func parseConditions(texts []string) ([]*condition, error) {
 	for _, text := range texts {
 		parts := conditionParts.FindStringSubmatch(text)
 		if parts == nil {
-			return nil, usagef("--where %q: %w", text, errConditionSyntax)
+			return nil, cli.Usagef("--where %q: %w", text, errConditionSyntax)
 		}
 		c := &condition{values: map[string]bool{}, numbers: map[string]bool{}}
 		key, err := c.parseField(strings.TrimSuffix(parts[1], ";v1"))
@@ -68,7 +69,7 @@ func parseConditions(texts []string) ([]*condition, error) {
 			err = keyfunc.Validate(key)
 		}
 		if err != nil {
-			return nil, usagef("--where %q: %w", text, err)
+			return nil, cli.Usagef("--where %q: %w", text, err)
 		}
 		c.field = strings.TrimSuffix(key.Definition(), ";v1")
 		if i := slices.IndexFunc(all, func(earlier *condition) bool { return earlier.field == c.field }); i >= 0 {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/cli"
 )
 
 func TestConditions(t *testing.T) {
@@ -99,7 +100,7 @@ func (q *slowQueue) Receive(ctx context.Context, _ int) ([]*broker.Delivery, err
 	if q.left == 0 {
 		<-ctx.Done()
 	}
-	if err := sleep(ctx, time.Second); err != nil {
+	if err := cli.Sleep(ctx, time.Second); err != nil {
 		return nil, err
 	}
 	q.left--
@@ -123,7 +124,7 @@ func TestUnselectedMessagesCountForAQueuesLimits(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var progress strings.Builder
-			b := &brokers{p: &program{stderr: &progress, clock: time.Now}}
+			b := &brokers{p: newProgram(nil, nil, &progress)}
 			r := newReplaySource(b, &queueRange{Source: &c.queue, idle: defaultIdle}, conditions)
 			if _, err := r.source.Receive(t.Context(), 10); !errors.Is(err, io.EOF) || r.endsEarly() != c.early {
 				t.Errorf("ends with %v, early: %t", err, r.endsEarly())

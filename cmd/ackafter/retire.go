@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"github.com/ackafter/ackafter/internal/cli"
 )
 
 const retireHelp = `Take a name that is no longer used off the dashboard's overview and out of "ackafter check".
@@ -27,7 +29,7 @@ func (p *program) retireCommand() *cobra.Command {
 	note := command.Flags().String("note", "", "`text` that says why, without personal data")
 	command.RunE = func(command *cobra.Command, args []string) error {
 		if len(*note) > maxNote {
-			return usagef("--note: must have at most %d bytes", maxNote)
+			return cli.Usagef("--note: must have at most %d bytes", maxNote)
 		}
 		line := pauseLine{Event: command.CommandPath(), pauseTarget: consumerTarget(args[0]), Note: strings.TrimSpace(*note)}
 		return p.withInbox(command.Context(), func(ctx context.Context, db *database, now time.Time) error {

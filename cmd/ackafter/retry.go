@@ -6,6 +6,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/cli"
 )
 
 // batchesHelp is part of the help of "dead retry" and "dead discard".
@@ -62,13 +63,13 @@ func (p *program) deadRetryCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			rate, err := parseRate(pace)
+			rate, err := cli.ParseRate(pace)
 			if err != nil {
 				return err
 			}
 			namesThem := len(ids) > 0 || selected.reason == string(inbox.ReasonOutsideWindow)
 			if skipOutside && namesThem {
-				return usagef("--skip-outside-window cannot be used with IDs or with --reason %q", inbox.ReasonOutsideWindow)
+				return cli.Usagef("--skip-outside-window cannot be used with IDs or with --reason %q", inbox.ReasonOutsideWindow)
 			}
 			req := inboxadmin.BulkRequest{Action: inboxadmin.Retry, IDs: ids, DryRun: dryRun, KeepOutsideWindow: skipOutside}
 			return p.applyBulk(command.Context(), req, selected, rate, yes)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/cli"
 )
 
 // "dead retry --replay" stays close to the consumer, as the replay did, because live messages wait for the retried ones.
@@ -22,9 +23,9 @@ func (r *bulkRun) keepPaceWithConsumer() func(context.Context, inboxadmin.BulkRe
 	retried := driver.ParkedFilter{State: driver.ParkedRetry, Error: r.req.Filter.Error, Limit: 2 * replayRetryBatch}
 	return func(ctx context.Context, sofar inboxadmin.BulkResult) error {
 		fewest := retried.Limit
-		progress := r.p.clock()
-		for r.p.clock().Sub(progress) < pacePatience {
-			left, err := timed(ctx, r.p, func(ctx context.Context) (int, error) { return r.waitingForConsumer(ctx, retried) })
+		progress := r.p.Clock()
+		for r.p.Clock().Sub(progress) < pacePatience {
+			left, err := cli.Timed(ctx, &r.p.Process, func(ctx context.Context) (int, error) { return r.waitingForConsumer(ctx, retried) })
 			if err != nil {
 				return err
 			}
@@ -33,13 +34,13 @@ func (r *bulkRun) keepPaceWithConsumer() func(context.Context, inboxadmin.BulkRe
 			}
 			if left < fewest {
 				fewest = left
-				progress = r.p.clock()
+				progress = r.p.Clock()
 			}
-			if err := r.p.wait(ctx, paceInterval); err != nil {
+			if err := r.p.Wait(ctx, paceInterval); err != nil {
 				return err
 			}
 		}
-		if r.p.clock().Sub(progress) >= pacePatience {
+		if r.p.Clock().Sub(progress) >= pacePatience {
 			retried.After = sofar.LastID // These wait for something else.
 		}
 		return r.reportProgress(ctx, sofar)

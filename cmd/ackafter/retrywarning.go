@@ -26,7 +26,7 @@ func (p *program) warnBeforeRetry(ctx context.Context, db *database, req inboxad
 	if warning != "" && asks {
 		return p.confirm(ctx, strings.TrimSpace(warning))
 	}
-	_, _ = fmt.Fprint(p.stderr, warning)
+	_, _ = fmt.Fprint(p.Stderr, warning)
 	return nil
 }
 

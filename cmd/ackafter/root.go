@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/cli"
 )
 
 // environmentURL is the variable that supplies the default of --database.
@@ -74,7 +75,7 @@ func (p *program) rootCommand() *cobra.Command {
 	flags.StringVar(&p.databaseURL, "database", "", "`URL` of the database (default: $"+environmentURL+")")
 	flags.StringVar(&p.schema, "schema", "", "PostgreSQL `schema` of the tables (default: the first of search_path)")
 	flags.BoolVar(&p.json, "json", false, "print JSON")
-	durationFlag(flags, &p.timeout, "timeout", defaultTimeout, "time limit of the command, or of each database call in commands that work in batches; must be positive")
+	durationFlag(flags, &p.Timeout, "timeout", defaultTimeout, "time limit of the command, or of each database call in commands that work in batches; must be positive")
 	flags.StringVar(&p.user, "user", "", "`name` that is stored with a change (default: $"+environmentUser+", or the system's user)")
 	durationFlag(flags, &p.actionRetention, "action-retention", inboxadmin.DefaultActionRetention, "how long the record of a change is kept; must be positive")
 	root.Flags().Bool("version", false, `print the version, like "ackafter version"`)
@@ -99,7 +100,7 @@ func (p *program) completeConsumers(command *cobra.Command) {
 		names := func(command *cobra.Command, _ []string, _ string) (names []string, _ cobra.ShellCompDirective) {
 			err := p.withDatabase(command.Context(), func(ctx context.Context, db *database) error {
 				all, err := db.admin.Consumers(ctx)
-				names = consumerNames(all)
+				names = cli.ConsumerNames(all)
 				return err
 			})
 			if err != nil {
@@ -118,11 +119,11 @@ func (p *program) completeConsumers(command *cobra.Command) {
 
 // checkFlags checks the rules that apply to all commands.
 func (p *program) checkFlags(command *cobra.Command) error {
-	if p.timeout <= 0 {
-		return usagef("--timeout %v: must be positive", p.timeout)
+	if p.Timeout <= 0 {
+		return cli.Usagef("--timeout %v: must be positive", p.Timeout)
 	}
 	if p.actionRetention <= 0 {
-		return usagef("--action-retention %v: must be positive", p.actionRetention)
+		return cli.Usagef("--action-retention %v: must be positive", p.actionRetention)
 	}
 	// The other commands with this flag treat an unknown name themselves.
 	if f := command.Flags().Lookup("consumer"); f != nil && !slices.Contains([]string{"check", "plan", "rewind", "reset", "stats"}, command.Name()) {
@@ -142,9 +143,9 @@ func (p *program) checkFlags(command *cobra.Command) error {
 func checkText(name, value string) error {
 	switch {
 	case value == "":
-		return usagef("%s must not be empty", name)
+		return cli.Usagef("%s must not be empty", name)
 	case !utf8.ValidString(value) || strings.ContainsRune(value, 0):
-		return usagef("%s must be valid UTF-8 without NUL", name)
+		return cli.Usagef("%s must be valid UTF-8 without NUL", name)
 	}
 	return nil
 }
@@ -154,21 +155,21 @@ func flagError(command *cobra.Command, err error) error {
 	if strings.Contains(command.Use, "KEY") && strings.HasPrefix(err.Error(), "unknown ") {
 		err = fmt.Errorf("%w\nA KEY that begins with \"-\" goes last, after \"--\": %s -- '-17|refund'", err, command.CommandPath())
 	}
-	return &usageError{err}
+	return &cli.UsageError{Err: err}
 }
 
 // needsCommand is the RunE of a command that only groups subcommands.
 func needsCommand(command *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		command.SetOut(command.ErrOrStderr())
-		return errors.Join(command.Help(), usagef("a command is missing"))
+		return errors.Join(command.Help(), cli.Usagef("a command is missing"))
 	}
 	err := fmt.Errorf("unknown command %q", args[0])
 	command.SuggestionsMinimumDistance = 2
 	if similar := command.SuggestionsFor(args[0]); len(similar) > 0 {
 		err = fmt.Errorf("%w; did you mean %q?", err, similar[0])
 	}
-	return &usageError{err}
+	return &cli.UsageError{Err: err}
 }
 
 // arguments requires exactly the named arguments.
@@ -176,9 +177,9 @@ func arguments(names ...string) cobra.PositionalArgs {
 	return func(_ *cobra.Command, args []string) error {
 		switch {
 		case len(args) < len(names):
-			return usagef("the argument %s is missing", names[len(args)])
+			return cli.Usagef("the argument %s is missing", names[len(args)])
 		case len(args) > len(names):
-			return usagef("unexpected argument %q", args[len(names)])
+			return cli.Usagef("unexpected argument %q", args[len(names)])
 		}
 		for i, name := range names {
 			if err := checkText(name, args[i]); err != nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/cli"
 )
 
 // Every command says what it does, and shows how it is called.
@@ -230,9 +231,9 @@ func TestExitCodes(t *testing.T) {
 		{nil, 0},
 		{errors.New("x"), 1},
 		{inbox.ErrNoSchema, 1},
-		{usagef("x"), 2},
-		{errors.Join(errors.New("y"), usagef("x")), 2},
-		{&notFoundError{"x"}, 3},
+		{cli.Usagef("x"), 2},
+		{errors.Join(errors.New("y"), cli.Usagef("x")), 2},
+		{cli.NotFound("x"), 3},
 	} {
 		if got := exitCode(row.err); got != row.code {
 			t.Errorf("%v: exit code %d, want %d", row.err, got, row.code)

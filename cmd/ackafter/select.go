@@ -11,7 +11,9 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/intake"
+	"github.com/ackafter/ackafter/internal/text/display"
 	"github.com/ackafter/ackafter/internal/text/timeinput"
 )
 
@@ -49,7 +51,7 @@ func selectFlags(command *cobra.Command, limit int, limitHelp string, states ...
 	flags.StringVar(&s.key, "key", "", "only this message `key` (default: all)")
 	flags.StringVar(&s.lane, "lane", "", "only this `lane`, as printed by \"dead show --body\" (default: all)")
 	flags.StringVar(&s.state, "state", states[0], "only in this `state`: "+strings.Join(states, ", "))
-	flags.StringVar(&s.reason, "reason", "", "only for this `reason`: "+quotedList(reasons)+" (default: all)")
+	flags.StringVar(&s.reason, "reason", "", "only for this `reason`: "+display.QuotedList(reasons)+" (default: all)")
 	flags.StringVar(&s.failure, "failure", "", "only this `failure`, as printed by \"dead list --group\" (default: all)")
 	flags.StringVar(&s.text, "error", "", "only messages whose error contains this `text` (default: all)")
 	flags.StringVar(&s.replay, "replay", "", "only the messages of the replay with this `id`, as printed by \"replay run\" and \"actions\" (default: all)")
@@ -78,15 +80,15 @@ func changed(command *cobra.Command, flags ...string) string {
 func (s *selection) check() (err error) {
 	switch {
 	case !slices.Contains(s.states, s.state):
-		return usagef("--state %q: must be one of %s", s.state, quotedList(s.states))
+		return cli.Usagef("--state %q: must be one of %s", s.state, display.QuotedList(s.states))
 	case s.reason != "" && !slices.Contains(reasons, inbox.Reason(s.reason)):
-		return usagef("--reason %q: must be one of %s", s.reason, quotedList(reasons))
+		return cli.Usagef("--reason %q: must be one of %s", s.reason, display.QuotedList(reasons))
 	case s.replay != "" && !intake.ID(s.replay).Valid():
-		return usagef(`--replay %q: must be the 12 characters that "replay run" has printed`, s.replay)
+		return cli.Usagef(`--replay %q: must be the 12 characters that "replay run" has printed`, s.replay)
 	case s.replay != "" && s.text != "":
-		return usagef("--replay cannot be used with --error: use --failure")
+		return cli.Usagef("--replay cannot be used with --error: use --failure")
 	case s.after < 0:
-		return usagef("--after %d: must not be negative", s.after)
+		return cli.Usagef("--after %d: must not be negative", s.after)
 	}
 	if s.from, err = parseTimeFlag("since", s.since); err != nil {
 		return err
@@ -126,13 +128,10 @@ func parseIDs(args []string) ([]int64, error) {
 func parseID(arg string) (int64, error) {
 	id, err := strconv.ParseInt(arg, 10, 64)
 	if err != nil || id < 1 {
-		return 0, usagef("ID %q: must be a number from 1 to %d", arg, int64(math.MaxInt64))
+		return 0, cli.Usagef("ID %q: must be a number from 1 to %d", arg, int64(math.MaxInt64))
 	}
 	return id, nil
 }
-
-// pageSize is the maximum number of messages that are read or sent at once.
-const pageSize = 500
 
 // texts returns the values as strings.
 func texts[S ~string](all []S) []string {
@@ -143,20 +142,12 @@ func texts[S ~string](all []S) []string {
 	return s
 }
 
-func quotedList[S ~string](all []S) string {
-	quoted := make([]string, len(all))
-	for i := range all {
-		quoted[i] = strconv.Quote(string(all[i]))
-	}
-	return strings.Join(quoted, ", ")
-}
-
 // checkLimit checks a --limit without an upper bound. The default of zero means no limit, but an
 // explicit zero is an error.
 func checkLimit(command *cobra.Command, limit int) error {
 	explicitZero := limit == 0 && command.Flags().Changed("limit")
 	if limit < 0 || explicitZero {
-		return usagef("--limit %d: must be positive", limit)
+		return cli.Usagef("--limit %d: must be positive", limit)
 	}
 	return nil
 }

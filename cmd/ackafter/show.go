@@ -9,6 +9,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
@@ -59,11 +60,11 @@ func (p *program) showCommand() *cobra.Command {
 		RunE: func(command *cobra.Command, args []string) error {
 			switch {
 			case prefix && full:
-				return usagef("--full cannot be used with --prefix")
+				return cli.Usagef("--full cannot be used with --prefix")
 			case !prefix && command.Flags().Changed("limit"):
-				return usagef("--limit requires --prefix")
+				return cli.Usagef("--limit requires --prefix")
 			case limit < 1 || limit > maxLimit:
-				return usagef("--limit %d: must be from 1 to %d", limit, maxLimit)
+				return cli.Usagef("--limit %d: must be from 1 to %d", limit, maxLimit)
 			}
 			f.MessageKey = args[0]
 			return p.withInbox(command.Context(), func(ctx context.Context, db *database, now time.Time) error {
@@ -104,7 +105,7 @@ func (p *program) showKey(ctx context.Context, db *database, f inboxadmin.KeyFil
 	if err := p.show(v); err != nil {
 		return err
 	}
-	return &notFoundError{"no key is exactly " + searched(f) + `: pass one of the listed keys, or list all that begin with it with "ackafter show --prefix"`}
+	return cli.NotFound("no key is exactly " + searched(f) + `: pass one of the listed keys, or list all that begin with it with "ackafter show --prefix"`)
 }
 
 // showNothing reports a search that found no key. It shows the empty view only as JSON.
@@ -122,7 +123,7 @@ func (p *program) showNothing(ctx context.Context, db *database, f inboxadmin.Ke
 			return err
 		}
 	}
-	return &notFoundError{headline + escapeHint(f.MessageKey) + consumersHint(consumers[:min(len(consumers), maxListedConsumers)], horizons)}
+	return cli.NotFound(headline + escapeHint(f.MessageKey) + consumersHint(consumers[:min(len(consumers), cli.MaxListedConsumers)], horizons))
 }
 
 // searched names the key of f, with its consumer and tenant.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
@@ -69,7 +70,7 @@ func newKeyMatches(found inboxadmin.SearchResult) []keyMatch {
 	matches := make([]keyMatch, len(found.Keys))
 	for i, k := range found.Keys {
 		matches[i] = keyMatch{
-			Consumer: k.Consumer, Tenant: k.Tenant, MessageKey: k.MessageKey, Status: k.Status, At: jsonTime(k.At),
+			Consumer: k.Consumer, Tenant: k.Tenant, MessageKey: k.MessageKey, Status: k.Status, At: cli.JSONTime(k.At),
 			Pending: k.Pending, Dead: k.Dead, Discarded: k.Discarded,
 		}
 	}

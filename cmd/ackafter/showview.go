@@ -11,6 +11,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
@@ -40,7 +41,7 @@ func (v *keyView) data() any {
 		Running []runningKey  `json:"running,omitempty"`
 	}{v.key, []record{}, []parkedEntry{}, newKeyMatches(v.similar), hasMore(v.similar), newPastActions(v.actions, v.full), nil}
 	for _, r := range v.running {
-		data.Running = append(data.Running, runningKey{r.Consumer, r.Tenant, r.MessageKey, jsonTime(r.Since)})
+		data.Running = append(data.Running, runningKey{r.Consumer, r.Tenant, r.MessageKey, cli.JSONTime(r.Since)})
 	}
 	for i := range v.records {
 		data.Records = append(data.Records, newRecord(&v.records[i], v.now, v.full))

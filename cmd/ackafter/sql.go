@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/spf13/cobra"
 
+	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/schema/ownership"
 	"github.com/ackafter/ackafter/migrations"
 )
@@ -68,19 +69,19 @@ func (p *program) migrateSQL(f sqlFlags) error {
 	case "goose":
 		files = migrations.Goose(files)
 	default:
-		return usagef("--format %q: must be plain, goose or golang-migrate", f.format)
+		return cli.Usagef("--format %q: must be plain, goose or golang-migrate", f.format)
 	}
 	switch {
 	case p.json:
-		return usagef("--json cannot be used: the output is SQL")
+		return cli.Usagef("--json cannot be used: the output is SQL")
 	case f.dir == "" && f.format != "plain":
-		return usagef("--format %s writes several files, so it requires --dir", f.format)
+		return cli.Usagef("--format %s writes several files, so it requires --dir", f.format)
 	case f.dir == "":
 		return p.printSQL(d, files, f.down)
 	case f.down:
-		return usagef("--down cannot be used with --dir: both up and down files are written")
+		return cli.Usagef("--down cannot be used with --dir: both up and down files are written")
 	case p.schema != "":
-		return usagef("--schema cannot be used with --dir: the files name no schema, so set search_path in the tool that runs them")
+		return cli.Usagef("--schema cannot be used with --dir: the files name no schema, so set search_path in the tool that runs them")
 	}
 	return p.writeSQL(files, f.dir)
 }
@@ -90,14 +91,14 @@ func (p *program) migrateSQL(f sqlFlags) error {
 func (p *program) dialectOf(name string) (*dialect, error) {
 	for _, d := range []*dialect{dialectPostgres, dialectMySQL, dialectSQLite} {
 		if d.name == name && d != dialectPostgres && p.schema != "" {
-			return nil, usagef("--schema is for PostgreSQL only")
+			return nil, cli.Usagef("--schema is for PostgreSQL only")
 		} else if d.name == name {
 			return d, nil
 		}
 	}
 	if name == "" {
-		if p.databaseURL == "" && p.getenv(environmentURL) == "" {
-			return nil, usagef("--dialect postgres, mysql or sqlite is missing")
+		if p.databaseURL == "" && p.Getenv(environmentURL) == "" {
+			return nil, cli.Usagef("--dialect postgres, mysql or sqlite is missing")
 		}
 		address, err := p.address()
 		if err != nil {
@@ -105,7 +106,7 @@ func (p *program) dialectOf(name string) (*dialect, error) {
 		}
 		return address.dialect, nil
 	}
-	return nil, usagef("--dialect %q: must be postgres, mysql or sqlite", name)
+	return nil, cli.Usagef("--dialect %q: must be postgres, mysql or sqlite", name)
 }
 
 func (p *program) printSQL(d *dialect, files fs.FS, down bool) error {
@@ -135,7 +136,7 @@ func (p *program) printSQL(d *dialect, files fs.FS, down bool) error {
 		}
 		b.Write(content)
 	}
-	if _, err := p.stdout.Write(b.Bytes()); err != nil {
+	if _, err := p.Stdout.Write(b.Bytes()); err != nil {
 		return fmt.Errorf("write the output: %w", err)
 	}
 	return nil
@@ -161,7 +162,7 @@ func (p *program) writeSQL(files fs.FS, dir string) error {
 		if err != nil {
 			return err
 		}
-		if _, err := fmt.Fprintf(p.stdout, "%s %s\n", done, path); err != nil {
+		if _, err := fmt.Fprintf(p.Stdout, "%s %s\n", done, path); err != nil {
 			return fmt.Errorf("write the output: %w", err)
 		}
 	}
@@ -177,7 +178,7 @@ func (p *program) writeNew(path string, content []byte) (done string, err error)
 			return "", fmt.Errorf("read the existing file: %w", err)
 		case bytes.Equal(existing, content):
 		case bytes.Equal(ownership.Unguarded(existing), ownership.Unguarded(content)):
-			_, _ = fmt.Fprintf(p.stderr, "%s lacks the guard for tables that ackafter did not create. Keep it if a database has applied it, "+
+			_, _ = fmt.Fprintf(p.Stderr, "%s lacks the guard for tables that ackafter did not create. Keep it if a database has applied it, "+
 				"and do not run it where a table of yours is named inbox or inbox_*\n", path)
 		default:
 			return "", fmt.Errorf("%s already exists and differs; it was not overwritten", path)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/cli"
 )
 
 const statsHelp = `Show the size and activity of the inbox, by consumer: keys, expired keys that are not
@@ -55,7 +56,7 @@ func (p *program) statsCommand() *cobra.Command {
 func (p *program) showStats(ctx context.Context, db *database, consumer string, partitions bool, now time.Time) error {
 	stats, err := db.admin.Stats(ctx, consumer)
 	if errors.Is(err, inbox.ErrNotFound) {
-		return &notFoundError{cmp.Or(db.admin.CheckConsumer(ctx, consumer), err).Error()}
+		return cli.NotFound(cmp.Or(db.admin.CheckConsumer(ctx, consumer), err).Error())
 	}
 	v := &statsView{Stats: stats, partitions: partitions, now: now}
 	if err == nil && partitions {
@@ -119,10 +120,10 @@ type consumerStats struct {
 
 func newConsumerStats(c *inboxadmin.ConsumerStats, state inboxadmin.ConsumerState) consumerStats {
 	j := consumerStats{
-		Consumer: c.Name, KeyDefinition: c.KeyDefinition, LastSeen: jsonTime(c.LastSeen), Instances: c.Instances,
-		Keys: c.Keys, Expired: c.Expired, OldestExpiry: jsonTime(c.OldestExpiry),
+		Consumer: c.Name, KeyDefinition: c.KeyDefinition, LastSeen: cli.JSONTime(c.LastSeen), Instances: c.Instances,
+		Keys: c.Keys, Expired: c.Expired, OldestExpiry: cli.JSONTime(c.OldestExpiry),
 		Retry: c.Retry, Waiting: c.Waiting, Dead: c.Dead, Conflicts: c.Conflicts, OutsideWindow: c.OutsideWindow,
-		Duplicates: c.Duplicates, OldestParked: jsonTime(c.OldestParked), consumerState: newConsumerState(&state),
+		Duplicates: c.Duplicates, OldestParked: cli.JSONTime(c.OldestParked), consumerState: newConsumerState(&state),
 	}
 	if c.Registered && c.Retention >= 0 {
 		j.RetentionSeconds = new(c.Retention.Seconds())

@@ -10,6 +10,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/health/workstate"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
@@ -47,7 +48,7 @@ type destinationState struct {
 func newDestinationStates(s *inboxadmin.Stats) []destinationState {
 	all := []destinationState{}
 	for _, d := range workstate.Destinations(s.Relays, s.Pauses) {
-		all = append(all, destinationState{d.Name, d.State, jsonTime(d.Since), d.NotPaused, stateCause{d.Reason, d.Error}})
+		all = append(all, destinationState{d.Name, d.State, cli.JSONTime(d.Since), d.NotPaused, stateCause{d.Reason, d.Error}})
 	}
 	return all
 }
@@ -76,7 +77,7 @@ func newInstances(reports []driver.Instance) []instance {
 	for n := range reports {
 		i := &reports[n]
 		all[n] = instance{
-			i.Worker, i.Destination, i.Live, i.Stopped, jsonTime(i.Started), jsonTime(i.Beat), append([]string{}, i.Endpoints...), i.Group,
+			i.Worker, i.Destination, i.Live, i.Stopped, cli.JSONTime(i.Started), cli.JSONTime(i.Beat), append([]string{}, i.Endpoints...), i.Group,
 			i.State, i.Pause, stateCause{i.Reason, i.Error},
 		}
 	}
@@ -84,14 +85,14 @@ func newInstances(reports []driver.Instance) []instance {
 }
 
 func newConsumerState(c *inboxadmin.ConsumerState) consumerState {
-	j := consumerState{State: c.State, Since: jsonTime(c.Since), Running: []runningKey{}, Reports: newInstances(c.Reports)}
+	j := consumerState{State: c.State, Since: cli.JSONTime(c.Since), Running: []runningKey{}, Reports: newInstances(c.Reports)}
 	j.NotPaused = c.NotPaused
 	j.stateCause = stateCause{c.Reason, c.Error}
 	if c.LagKnown {
 		j.Lag = &c.Lag
 	}
 	for _, r := range c.Running {
-		j.Running = append(j.Running, runningKey{r.Consumer, r.Tenant, r.MessageKey, jsonTime(r.Since)})
+		j.Running = append(j.Running, runningKey{r.Consumer, r.Tenant, r.MessageKey, cli.JSONTime(r.Since)})
 	}
 	return j
 }

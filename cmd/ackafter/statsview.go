@@ -8,6 +8,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
@@ -22,20 +23,20 @@ type statsView struct {
 func (s *statsView) data() any {
 	data := stats{
 		Rows: s.Keys, Estimated: s.Estimated, Bytes: s.Bytes, Consumers: []consumerStats{}, Relays: newInstances(s.Relays),
-		Purge: purgeStats{jsonTime(s.Purge.RecordedTo), s.Purge.Pending, s.Purge.Worker, jsonTime(s.Purge.UpdatedAt)},
+		Purge: purgeStats{cli.JSONTime(s.Purge.RecordedTo), s.Purge.Pending, s.Purge.Worker, cli.JSONTime(s.Purge.UpdatedAt)},
 	}
 	for i := range s.Consumers {
 		data.Consumers = append(data.Consumers, newConsumerStats(&s.Consumers[i], s.States[s.Consumers[i].Name]))
 	}
 	data.Destinations = newDestinationStates(&s.Stats)
 	for _, h := range s.horizons {
-		data.Horizons = append(data.Horizons, horizon{h.Consumer, h.Source, jsonPosition(h.Position), jsonTime(h.EventTime), jsonTime(h.UpdatedAt)})
+		data.Horizons = append(data.Horizons, horizon{h.Consumer, h.Source, cli.JSONPosition(h.Position), cli.JSONTime(h.EventTime), cli.JSONTime(h.UpdatedAt)})
 	}
 	if s.OutboxCounted {
 		data.Outbox = []outboxStats{}
 	}
 	for _, b := range s.Outbox {
-		data.Outbox = append(data.Outbox, outboxStats{b.Destination, b.Messages, b.Refused, jsonTime(b.Oldest)})
+		data.Outbox = append(data.Outbox, outboxStats{b.Destination, b.Messages, b.Refused, cli.JSONTime(b.Oldest)})
 	}
 	if s.PausesRead {
 		data.Pauses = []pauseEntry{}

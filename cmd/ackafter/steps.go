@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
@@ -32,7 +33,7 @@ func newSteps(steps []driver.Step, full bool) []step {
 		x := &steps[i]
 		s := step{
 			Name: x.Name, Kind: x.Kind, Status: x.Status, Attempts: x.Attempts, CorrelationID: x.CorrelationID,
-			StartedAt: jsonTime(x.StartedAt), FinishedAt: jsonTime(x.FinishedAt), Error: x.Error,
+			StartedAt: cli.JSONTime(x.StartedAt), FinishedAt: cli.JSONTime(x.FinishedAt), Error: x.Error,
 		}
 		if full {
 			s.Request = asJSON(x.Request)

@@ -20,6 +20,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/cli"
 )
 
 // Scripts rely on every line of testdata/surface.txt, so the list may only grow:
@@ -138,7 +139,7 @@ func currentSurface() surface {
 	for _, name := range []string{environmentURL, environmentUsers, environmentBrokers, environmentKafkaUser, environmentKafkaPassword, environmentRabbitMQ} {
 		s.addf("environment %s", name)
 	}
-	for meaning, err := range map[string]error{"done": nil, "failed": errors.New("x"), "wrong command line": usagef("x"), "not found": &notFoundError{}} {
+	for meaning, err := range map[string]error{"done": nil, "failed": errors.New("x"), "wrong command line": cli.Usagef("x"), "not found": &cli.NotFoundError{}} {
 		s.addf("exit %d %s", exitCode(err), meaning)
 	}
 	for command, views := range jsonViews() {

@@ -5,6 +5,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/text/timeinput"
 )
 
@@ -34,7 +35,7 @@ func (v *durationValue) Type() string { return "duration" }
 func parseTimeFlag(flag, value string) (timeinput.Time, error) {
 	t, err := timeinput.Parse(value)
 	if err != nil {
-		return t, usagef("--%s %q: %w", flag, value, err)
+		return t, cli.Usagef("--%s %q: %w", flag, value, err)
 	}
 	return t, nil
 }

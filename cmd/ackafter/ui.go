@@ -16,6 +16,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/inbox/inboxui"
+	"github.com/ackafter/ackafter/internal/cli"
 )
 
 const uiHelp = `Serve a web dashboard for the database, and print its URL. It shows each consumer's
@@ -67,9 +68,9 @@ func (p *program) uiCommand() *cobra.Command {
 		Args: arguments(),
 		RunE: func(command *cobra.Command, _ []string) error {
 			if f.allowCorrections && (!f.allowActions || !f.showBodies) {
-				return usagef("--allow-corrections needs --allow-actions and --show-bodies")
+				return cli.Usagef("--allow-corrections needs --allow-actions and --show-bodies")
 			}
-			access, err := newUIAccess(f.listen, f.hosts, p.getenv(environmentUsers))
+			access, err := newUIAccess(f.listen, f.hosts, p.Getenv(environmentUsers))
 			if err != nil {
 				return err
 			}
@@ -93,9 +94,9 @@ func (p *program) uiCommand() *cobra.Command {
 
 // uiConfig returns the dashboard's settings. The default of --timeout is too long for a page that people reload.
 func (p *program) uiConfig(command *cobra.Command, f *uiFlags) inboxui.Config {
-	cfg := inboxui.Config{AllowActions: f.allowActions, AllowCorrections: f.allowCorrections, ShowBodies: f.showBodies, AcceptFindings: f.accept, Logger: jsonLogger(p.stderr)}
+	cfg := inboxui.Config{AllowActions: f.allowActions, AllowCorrections: f.allowCorrections, ShowBodies: f.showBodies, AcceptFindings: f.accept, Logger: jsonLogger(p.Stderr)}
 	if command.Flags().Changed("timeout") {
-		cfg.Timeout = p.timeout
+		cfg.Timeout = p.Timeout
 	}
 	return cfg
 }
@@ -183,7 +184,7 @@ func browserURL(a *net.TCPAddr) string {
 
 // jsonLogger writes JSON lines that are safe to show in a terminal, with times in UTC.
 func jsonLogger(w io.Writer) *slog.Logger {
-	return slog.New(slog.NewJSONHandler(controlEscaper{w}, &slog.HandlerOptions{
+	return slog.New(slog.NewJSONHandler(cli.EscapeControls(w), &slog.HandlerOptions{
 		ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
 			if a.Value.Kind() == slog.KindTime {
 				a.Value = slog.TimeValue(a.Value.Time().UTC())

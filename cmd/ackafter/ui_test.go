@@ -149,7 +149,7 @@ func TestUIWarnsOfPlainHTTP(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
 	stop()
 	var stderr strings.Builder
-	if err := (&program{stdout: io.Discard}).runUI(ctx, emptyAdmin(t), access, inboxui.Config{Logger: jsonLogger(&stderr)}); err != nil {
+	if err := newProgram(nil, io.Discard, nil).runUI(ctx, emptyAdmin(t), access, inboxui.Config{Logger: jsonLogger(&stderr)}); err != nil {
 		t.Fatal(err)
 	}
 	if log := stderr.String(); strings.Count(log, "\n") != 1 || !strings.Contains(log, "TLS proxy") {

@@ -14,6 +14,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/ackafter/ackafter/inbox/inboxui"
+	"github.com/ackafter/ackafter/internal/cli"
 )
 
 // environmentUsers is the variable that holds the users of "ui". There is no flag, because other users
@@ -54,7 +55,7 @@ func newUIAccess(listen string, hosts []string, users string) (*uiAccess, error)
 	case a.loopback:
 		a.operator = systemUser()
 	default:
-		return nil, usagef(`--listen %q is not a loopback address, so it requires users: set %s to "name:password", or listen on 127.0.0.1`,
+		return nil, cli.Usagef(`--listen %q is not a loopback address, so it requires users: set %s to "name:password", or listen on 127.0.0.1`,
 			listen, environmentUsers)
 	}
 	return a, nil
@@ -67,7 +68,7 @@ func parseListen(listen string) (address string, loopback bool, err error) {
 		_, err = strconv.ParseUint(port, 10, 16)
 	}
 	if err != nil {
-		return "", false, usagef("--listen %q: must be HOST:PORT with a port from 0 to 65535, as in 127.0.0.1:8484", listen)
+		return "", false, cli.Usagef("--listen %q: must be HOST:PORT with a port from 0 to 65535, as in 127.0.0.1:8484", listen)
 	}
 	if strings.EqualFold(host, "localhost") {
 		host = "127.0.0.1" // A resolver could answer with any address.
@@ -84,7 +85,7 @@ func parseHost(host string) (string, error) {
 		return ip.String(), nil
 	}
 	if !hostName.MatchString(host) {
-		return "", usagef("--host %q: must be a host name or an IP address, without a scheme, a port or a wildcard", host)
+		return "", cli.Usagef("--host %q: must be a host name or an IP address, without a scheme, a port or a wildcard", host)
 	}
 	return host, nil
 }
@@ -96,17 +97,17 @@ func parseUsers(text string) (users [][sha256.Size]byte, err error) {
 		name, password, _ := strings.Cut(entry, ":")
 		switch {
 		case name == "" || password == "":
-			return nil, usagef(`%s: entry %d must be "name:password", with neither part empty and no white space`, environmentUsers, i+1)
+			return nil, cli.Usagef(`%s: entry %d must be "name:password", with neither part empty and no white space`, environmentUsers, i+1)
 		case !utf8.ValidString(name):
-			return nil, usagef("%s: the name in entry %d must be valid UTF-8", environmentUsers, i+1)
+			return nil, cli.Usagef("%s: the name in entry %d must be valid UTF-8", environmentUsers, i+1)
 		case numbers[name] > 0:
-			return nil, usagef("%s: entries %d and %d have the same name", environmentUsers, numbers[name], i+1)
+			return nil, cli.Usagef("%s: entries %d and %d have the same name", environmentUsers, numbers[name], i+1)
 		}
 		numbers[name] = i + 1
 		users = append(users, sha256.Sum256([]byte(entry)))
 	}
 	if len(users) == 0 {
-		return nil, usagef(`%s has only white space: set it to "name:password" entries, or unset it`, environmentUsers)
+		return nil, cli.Usagef(`%s has only white space: set it to "name:password" entries, or unset it`, environmentUsers)
 	}
 	return users, nil
 }

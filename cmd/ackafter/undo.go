@@ -9,6 +9,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
@@ -22,13 +23,13 @@ func (p *program) undo(ctx context.Context, f *forgetFlags, keys []string) error
 	namesKeys := len(keys) > 0 && f.consumer != ""
 	switch {
 	case f.from != "" && len(keys) > 0:
-		return usagef("--from cannot be used with KEY")
+		return cli.Usagef("--from cannot be used with KEY")
 	case f.from == "" && !namesKeys:
-		return usagef("--undo needs KEY and --consumer, or --from")
+		return cli.Usagef("--undo needs KEY and --consumer, or --from")
 	case f.keys:
-		return usagef("--undo cannot be used with --keys")
+		return cli.Usagef("--undo cannot be used with --keys")
 	case f.prefix:
-		return usagef("--undo cannot be used with --prefix")
+		return cli.Usagef("--undo cannot be used with --prefix")
 	}
 	if err := f.check(); err != nil {
 		return err

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/text/display"
 	"github.com/ackafter/ackafter/internal/text/timestamp"
 )
@@ -50,12 +51,12 @@ func (p *program) undoFile(ctx context.Context, f *forgetFlags) error {
 }
 
 func (p *program) undoInBatches(ctx context.Context, admin *inboxadmin.Admin, keys *plannedKeys, dryRun bool) (sum inboxadmin.Repaired, err error) {
-	progressDue := p.progressTimer()
+	progressDue := p.ProgressTimer()
 	for _, tenant := range slices.Sorted(maps.Keys(keys.byTenant)) {
 		handledAt := keys.byTenant[tenant]
 		for batch := range slices.Chunk(slices.Sorted(maps.Keys(handledAt)), undoBatch) {
 			r := inboxadmin.UndoRequest{Consumer: keys.consumer, Tenant: tenant, MessageKeys: batch, HandledAt: handledAt, DryRun: dryRun}
-			done, err := timed(ctx, p, func(ctx context.Context) (inboxadmin.Repaired, error) { return admin.Undo(ctx, r) })
+			done, err := cli.Timed(ctx, &p.Process, func(ctx context.Context) (inboxadmin.Repaired, error) { return admin.Undo(ctx, r) })
 			sum.Keys += done.Keys
 			sum.Steps += done.Steps
 			sum.Outbox += done.Outbox
@@ -65,7 +66,7 @@ func (p *program) undoInBatches(ctx context.Context, admin *inboxadmin.Admin, ke
 				return sum, err
 			}
 			if !p.json && progressDue() { // Standard error is kept for the audit line.
-				_, _ = fmt.Fprintf(p.stdout, "%s of %s so far\n", display.Grouped(int64(sum.Keys)), display.Plural(int64(keys.count), "key"))
+				_, _ = fmt.Fprintf(p.Stdout, "%s of %s so far\n", display.Grouped(int64(sum.Keys)), display.Plural(int64(keys.count), "key"))
 			}
 		}
 	}
@@ -74,7 +75,7 @@ func (p *program) undoInBatches(ctx context.Context, admin *inboxadmin.Admin, ke
 
 // readKeys reads the whole file of --from, so that a bad line changes nothing.
 func (p *program) readKeys(f *forgetFlags) (*plannedKeys, error) {
-	input := p.stdin
+	input := p.Stdin
 	if f.from != "-" {
 		file, err := os.Open(f.from)
 		if err != nil {

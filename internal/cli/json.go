@@ -1,4 +1,4 @@
-package main
+package cli
 
 import (
 	"encoding/json"
@@ -11,9 +11,9 @@ import (
 	"github.com/ackafter/ackafter/broker"
 )
 
-// newJSONEncoder returns an encoder whose output is safe to show in a terminal.
-func newJSONEncoder(w io.Writer) *json.Encoder {
-	encoder := json.NewEncoder(controlEscaper{w})
+// NewJSONEncoder returns an encoder whose output is safe to show in a terminal.
+func NewJSONEncoder(w io.Writer) *json.Encoder {
+	encoder := json.NewEncoder(EscapeControls(w))
 	encoder.SetEscapeHTML(false)
 	return encoder
 }
@@ -22,7 +22,9 @@ func newJSONEncoder(w io.Writer) *json.Encoder {
 // bidirectional controls.
 var controls = regexp.MustCompile(`[\x{7f}-\x{9f}\x{61c}\x{200e}\x{200f}\x{202a}-\x{202e}\x{2066}-\x{2069}]`)
 
-// controlEscaper escapes controls in JSON. json.Encoder writes each value in one piece.
+// EscapeControls returns a writer that escapes controls in JSON. Each value must be written in one piece.
+func EscapeControls(w io.Writer) io.Writer { return controlEscaper{w} }
+
 type controlEscaper struct{ to io.Writer }
 
 func (e controlEscaper) Write(value []byte) (int, error) {
@@ -36,16 +38,16 @@ func (e controlEscaper) Write(value []byte) (int, error) {
 	return len(value), nil
 }
 
-// jsonPosition returns nil for an unknown position, which JSON shows as null.
-func jsonPosition(p broker.Position) *int64 {
+// JSONPosition returns nil for an unknown position, which JSON shows as null.
+func JSONPosition(p broker.Position) *int64 {
 	if !p.Known {
 		return nil
 	}
 	return &p.Offset
 }
 
-// jsonTime is t for JSON: in UTC, null when unknown.
-func jsonTime(t time.Time) *time.Time {
+// JSONTime is t for JSON: in UTC, null when unknown.
+func JSONTime(t time.Time) *time.Time {
 	if t.IsZero() {
 		return nil
 	}

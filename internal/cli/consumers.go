@@ -1,0 +1,16 @@
+package cli
+
+import (
+	"github.com/ackafter/ackafter/inbox/inboxadmin"
+)
+
+// MaxListedConsumers limits the consumers that a hint or a shell completion names.
+const MaxListedConsumers = 50
+
+// ConsumerNames returns the names of the first MaxListedConsumers.
+func ConsumerNames(all []inboxadmin.Consumer) (names []string) {
+	for _, c := range all[:min(len(all), MaxListedConsumers)] {
+		names = append(names, c.Name)
+	}
+	return names
+}
