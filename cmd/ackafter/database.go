@@ -18,13 +18,14 @@ import (
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
+	"github.com/ackafter/ackafter/internal/dburl"
 	"github.com/ackafter/ackafter/internal/schema/migrate"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
 // database is an open database.
 type database struct {
-	*address
+	*dburl.Address
 	sql  *sql.DB
 	pool *pgxpool.Pool // only for PostgreSQL
 
@@ -48,14 +49,21 @@ func attach[Tx any](db *database, store purgingStore[Tx], p *program) (err error
 			return errors.New("a plan must not handle messages")
 		}, cfg)
 	}
-	db.admin, err = inboxadmin.New(store, db.sql, &inboxadmin.Config{Schema: db.schema, Clock: p.now, ActionRetention: p.actionRetention})
+	db.admin, err = inboxadmin.New(store, db.sql, &inboxadmin.Config{Schema: db.Schema, Clock: p.now, ActionRetention: p.actionRetention})
 	return err
 }
 
 // openDatabase connects to the database at a.
-func (p *program) openDatabase(ctx context.Context, a *address) (*database, error) {
-	db := &database{address: a}
-	if err := a.open(p, ctx, db); err != nil {
+func (p *program) openDatabase(ctx context.Context, a *dburl.Address) (*database, error) {
+	db := &database{Address: a}
+	open := p.openSQLite
+	switch a.Dialect {
+	case dburl.Postgres:
+		open = p.openPostgres
+	case dburl.MySQL:
+		open = p.openMySQL
+	}
+	if err := open(ctx, db); err != nil {
 		db.close()
 		return nil, err
 	}
@@ -63,30 +71,30 @@ func (p *program) openDatabase(ctx context.Context, a *address) (*database, erro
 }
 
 func (p *program) openPostgres(ctx context.Context, db *database) (err error) {
-	if db.pool, err = pgxpool.NewWithConfig(ctx, db.postgres); err != nil {
-		return fmt.Errorf("open %s: %w", db.label, err)
+	if db.pool, err = pgxpool.NewWithConfig(ctx, db.Postgres); err != nil {
+		return fmt.Errorf("open %s: %w", db.Label, err)
 	}
 	if err := db.pool.Ping(ctx); err != nil {
-		return fmt.Errorf("connect to %s: %w", db.label, err)
+		return fmt.Errorf("connect to %s: %w", db.Label, err)
 	}
 	db.sql = stdlib.OpenDBFromPool(db.pool)
-	store, err := inboxpgx.NewWithConfig(db.pool, &inboxpgx.Config{Schema: db.schema})
+	store, err := inboxpgx.NewWithConfig(db.pool, &inboxpgx.Config{Schema: db.Schema})
 	if err != nil {
 		return err
 	}
 	return attach(db, store, p)
 }
 
-// openSQLite does not create a missing file: see makeFile.
+// openSQLite does not create a missing file: see dburl.Address.MakeFile.
 func (p *program) openSQLite(ctx context.Context, db *database) (err error) {
-	if _, err := os.Stat(db.path); errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("file %s does not exist; run: ackafter migrate up", db.path)
+	if _, err := os.Stat(db.Path); errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("file %s does not exist; run: ackafter migrate up", db.Path)
 	}
-	if db.sql, err = sql.Open("sqlite", db.source); err == nil {
+	if db.sql, err = sql.Open("sqlite", db.DSN); err == nil {
 		err = db.sql.PingContext(ctx)
 	}
 	if err != nil {
-		return fmt.Errorf("open %s: %w", db.label, err)
+		return fmt.Errorf("open %s: %w", db.Label, err)
 	}
 	return p.attachSQL(db, nil) //nolint:contextcheck // It knows the driver and sends no query.
 }
@@ -103,21 +111,9 @@ func (p *program) attachSQL(db *database, cfg *inboxsql.Config) error {
 	return attach(db, store, p)
 }
 
-// makeFile creates the SQLite file if it is missing. SQLite treats an empty file as an empty database.
-func (a *address) makeFile() error {
-	if a.path == "" {
-		return nil
-	}
-	f, err := os.OpenFile(a.path, os.O_RDWR|os.O_CREATE, 0o600)
-	if err != nil {
-		return fmt.Errorf("create the database file: %w", err)
-	}
-	return f.Close()
-}
-
 // migrator reads the version of the inbox tables and migrates them.
 func (db *database) migrator() migrate.Database {
-	return migrate.Database{Connect: migrate.FromDB(db.sql), Dialect: db.migrations(db.schema)}
+	return migrate.Database{Connect: migrate.FromDB(db.sql), Dialect: db.Dialect.Migrations(db.Schema)}
 }
 
 func (db *database) close() {

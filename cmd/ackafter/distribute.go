@@ -72,7 +72,7 @@ func (p *program) distribute(ctx context.Context, db *database, with string) err
 	if err != nil {
 		return err
 	}
-	return p.show(&distributedView{Database: db.label, ColocateWith: with, Changed: append([]string{}, changed...)})
+	return p.show(&distributedView{Database: db.Label, ColocateWith: with, Changed: append([]string{}, changed...)})
 }
 
 // distributedView is what "migrate distribute" shows.

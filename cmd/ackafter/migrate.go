@@ -58,7 +58,7 @@ a service: they wait for each other, and each migration runs once. A missing sch
 			if err != nil {
 				return err
 			}
-			if err := address.makeFile(); err != nil {
+			if err := address.MakeFile(); err != nil {
 				return err
 			}
 			return p.withAddress(command.Context(), address, func(ctx context.Context, db *database) error {
@@ -66,7 +66,7 @@ a service: they wait for each other, and each migration runs once. A missing sch
 				if err != nil {
 					return err
 				}
-				return p.show(&migratedView{Database: db.label, From: from, To: max(from, migrations.Version)})
+				return p.show(&migratedView{Database: db.Label, From: from, To: max(from, migrations.Version)})
 			})
 		},
 	}
@@ -95,7 +95,7 @@ The exit code is 0 if this release can use the tables, and 1 otherwise. With --j
 					unusable = inbox.ErrNoSchema
 				}
 				return errors.Join(p.show(&statusView{
-					Database: db.label, Have: have.Applied, Need: migrations.MinVersion, Latest: migrations.Version, Current: unusable == nil,
+					Database: db.Label, Have: have.Applied, Need: migrations.MinVersion, Latest: migrations.Version, Current: unusable == nil,
 				}), unusable)
 			})
 		},
@@ -132,7 +132,7 @@ func (p *program) migrateDown(ctx context.Context, yes bool) error {
 	}
 	dropped := &droppedView{}
 	err = p.withAddress(ctx, address, func(ctx context.Context, db *database) (err error) {
-		dropped.Database = db.label
+		dropped.Database = db.Label
 		have, err := db.migrator().Version(ctx)
 		if err != nil {
 			return err

@@ -10,6 +10,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
+	"github.com/ackafter/ackafter/internal/dburl"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 )
 
@@ -152,8 +153,8 @@ func TestWhatPeopleType(t *testing.T) {
 	if flag, command := term.must("--version"), term.must("version"); flag != command {
 		t.Errorf("--version prints %q, want %q", flag, command)
 	}
-	a, err := parseAddress("host=db.internal port=6432 dbname=shop user=app password='a b@c/d'", "")
-	if err != nil || a.postgres.ConnConfig.Password != "a b@c/d" || a.label != `PostgreSQL database "shop" at db.internal:6432` {
+	a, err := dburl.Parse("host=db.internal port=6432 dbname=shop user=app password='a b@c/d'", "")
+	if err != nil || a.Postgres.ConnConfig.Password != "a b@c/d" || a.Label != `PostgreSQL database "shop" at db.internal:6432` {
 		t.Errorf("%+v, %v", a, err)
 	}
 	with, err := parseUsers("\uFEFFann:secret\r\nbob:other\r\n")

@@ -14,6 +14,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
 	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/dburl"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
@@ -112,7 +113,7 @@ func (p *program) withDatabase(ctx context.Context, do func(context.Context, *da
 }
 
 // withAddress is withDatabase for an address that is already parsed.
-func (p *program) withAddress(ctx context.Context, address *address, do func(context.Context, *database) error) error {
+func (p *program) withAddress(ctx context.Context, address *dburl.Address, do func(context.Context, *database) error) error {
 	return p.WithTimeout(ctx, func(ctx context.Context) error {
 		db, err := p.openDatabase(ctx, address)
 		if err != nil {
@@ -175,10 +176,10 @@ func (p *program) checkInbox(ctx context.Context, db *database) (time.Time, erro
 }
 
 // address parses --database and --schema.
-func (p *program) address() (*address, error) {
+func (p *program) address() (*dburl.Address, error) {
 	url := cmp.Or(p.databaseURL, p.Getenv(environmentURL))
 	if url == "" {
 		return nil, cli.Usagef("no database: pass --database URL or set %s", environmentURL)
 	}
-	return parseAddress(url, p.schema)
+	return dburl.Parse(url, p.schema)
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/ackafter/ackafter/inbox/inboxsql"
+	"github.com/ackafter/ackafter/internal/dburl"
 	"github.com/ackafter/ackafter/internal/testutil/mysqltest"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 )
@@ -188,7 +189,10 @@ func onMySQL(t *testing.T) *terminal {
 	return &terminal{t: t, url: mysqltest.Empty(t, mysqltest.Server(t)), stdin: strings.NewReader("")}
 }
 
-func (term *terminal) isMySQL() bool { return mysqlDSN.MatchString(term.url) }
+func (term *terminal) isMySQL() bool {
+	a, err := dburl.Parse(term.url, "")
+	return err == nil && a.Dialect == dburl.MySQL
+}
 
 // onPooler returns a terminal for a new database behind the PgBouncer of
 // ACKAFTER_TEST_PGBOUNCER.
@@ -242,15 +246,15 @@ func onEachDatabase(t *testing.T, test func(t *testing.T, term *terminal)) {
 // open opens the database of the terminal, past the command line.
 func (term *terminal) open() *sql.DB {
 	term.t.Helper()
-	a, err := parseAddress(term.url, term.schema)
+	a, err := dburl.Parse(term.url, term.schema)
 	if err != nil {
 		term.t.Fatal(err)
 	}
 	if term.schema != "" {
-		a.postgres.ConnConfig.RuntimeParams["search_path"] = pgx.Identifier{term.schema}.Sanitize()
+		a.Postgres.ConnConfig.RuntimeParams["search_path"] = pgx.Identifier{term.schema}.Sanitize()
 	}
-	if a.mysql != nil {
-		a.mysql.MultiStatements, a.mysql.Params = true, map[string]string{"sql_mode": "'ANSI,STRICT_ALL_TABLES'"}
+	if a.MySQL != nil {
+		a.MySQL.MultiStatements, a.MySQL.Params = true, map[string]string{"sql_mode": "'ANSI,STRICT_ALL_TABLES'"}
 	}
 	db, err := new(program).openDatabase(context.WithoutCancel(term.t.Context()), a)
 	if err != nil {

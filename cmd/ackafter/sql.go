@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/dburl"
 	"github.com/ackafter/ackafter/internal/schema/ownership"
 	"github.com/ackafter/ackafter/migrations"
 )
@@ -63,7 +64,7 @@ func (p *program) migrateSQL(f sqlFlags) error {
 	if err != nil {
 		return err
 	}
-	files := d.migrations(p.schema).Files()
+	files := d.Migrations(p.schema).Files()
 	switch f.format {
 	case "plain", "golang-migrate":
 	case "goose":
@@ -88,11 +89,11 @@ func (p *program) migrateSQL(f sqlFlags) error {
 
 // dialectOf returns the dialect of the name, or that of the database URL when
 // the name is empty.
-func (p *program) dialectOf(name string) (*dialect, error) {
-	for _, d := range []*dialect{dialectPostgres, dialectMySQL, dialectSQLite} {
-		if d.name == name && d != dialectPostgres && p.schema != "" {
+func (p *program) dialectOf(name string) (*dburl.Dialect, error) {
+	for _, d := range []*dburl.Dialect{dburl.Postgres, dburl.MySQL, dburl.SQLite} {
+		if d.Name == name && d != dburl.Postgres && p.schema != "" {
 			return nil, cli.Usagef("--schema is for PostgreSQL only")
-		} else if d.name == name {
+		} else if d.Name == name {
 			return d, nil
 		}
 	}
@@ -104,12 +105,12 @@ func (p *program) dialectOf(name string) (*dialect, error) {
 		if err != nil {
 			return nil, err
 		}
-		return address.dialect, nil
+		return address.Dialect, nil
 	}
 	return nil, cli.Usagef("--dialect %q: must be postgres, mysql or sqlite", name)
 }
 
-func (p *program) printSQL(d *dialect, files fs.FS, down bool) error {
+func (p *program) printSQL(d *dburl.Dialect, files fs.FS, down bool) error {
 	pattern := "*.up.sql"
 	if down {
 		pattern = "*.down.sql"
@@ -132,7 +133,7 @@ func (p *program) printSQL(d *dialect, files fs.FS, down bool) error {
 	for _, name := range names {
 		content, err := fs.ReadFile(files, name)
 		if err != nil {
-			return fmt.Errorf("read migration %s of %s: %w", name, d.name, err)
+			return fmt.Errorf("read migration %s of %s: %w", name, d.Name, err)
 		}
 		b.Write(content)
 	}

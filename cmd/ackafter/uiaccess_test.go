@@ -9,6 +9,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/inbox/inboxui"
+	"github.com/ackafter/ackafter/internal/dburl"
 )
 
 // The terminal has no database, so a command line that passes the access rules stops at that, and never listens.
@@ -100,7 +101,7 @@ func emptyAdmin(t *testing.T) *inboxadmin.Admin {
 	t.Helper()
 	term := onSQLite(t)
 	term.must("migrate", "up")
-	address, err := parseAddress(term.url, "")
+	address, err := dburl.Parse(term.url, "")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,4 @@
-package main
+package dburl
 
 import (
 	"crypto/tls"

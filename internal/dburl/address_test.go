@@ -1,4 +1,4 @@
-package main
+package dburl
 
 import (
 	"errors"
@@ -27,28 +27,28 @@ func TestParseAddress(t *testing.T) {
 		"file:///var/lib/a%20b.db":                          "sqlite:/var/lib/a b.db",
 		"file:a%20b.db":                                     "sqlite:a b.db",
 	} {
-		a, err := parseAddress(url, "")
+		a, err := Parse(url, "")
 		if err != nil {
 			t.Errorf("%s: %v", url, err)
 			continue
 		}
-		if a.label != label {
-			t.Errorf("%s: label %q, want %q", url, a.label, label)
+		if a.Label != label {
+			t.Errorf("%s: label %q, want %q", url, a.Label, label)
 		}
 	}
 }
 
 func TestParseAddressSchema(t *testing.T) {
 	t.Parallel()
-	a, err := parseAddress("postgres://app@db/shop?search_path=other", `in"box`)
+	a, err := Parse("postgres://app@db/shop?search_path=other", `in"box`)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := a.postgres.ConnConfig.RuntimeParams["search_path"]; got != "other" {
+	if got := a.Postgres.ConnConfig.RuntimeParams["search_path"]; got != "other" {
 		t.Errorf("search_path is %s, want that of the URL where names are qualified", got)
 	}
-	if !strings.Contains(a.label, `schema "in\"box"`) {
-		t.Errorf("the label lacks the schema: %s", a.label)
+	if !strings.Contains(a.Label, `schema "in\"box"`) {
+		t.Errorf("the label lacks the schema: %s", a.Label)
 	}
 }
 
@@ -59,11 +59,11 @@ func TestParseAddressQueryMode(t *testing.T) {
 		"postgres://app@db/shop": pgx.QueryExecModeExec,
 		"postgres://app@db/shop?default_query_exec_mode=simple_protocol": pgx.QueryExecModeSimpleProtocol,
 	} {
-		a, err := parseAddress(url, "")
+		a, err := Parse(url, "")
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := a.postgres.ConnConfig.DefaultQueryExecMode; got != want {
+		if got := a.Postgres.ConnConfig.DefaultQueryExecMode; got != want {
 			t.Errorf("%s: mode %v, want %v", url, got, want)
 		}
 	}
@@ -109,7 +109,7 @@ func TestParseAddressErrors(t *testing.T) {
 		"file:x?mode=memory": "only inside one process",
 		"file:%zz":           "not a valid file: URI",
 	} {
-		_, err := parseAddress(url, "")
+		_, err := Parse(url, "")
 		var usage *cli.UsageError
 		if !errors.As(err, &usage) {
 			t.Errorf("%s: %v, want a usage error", url, err)
@@ -124,10 +124,10 @@ func TestParseAddressErrors(t *testing.T) {
 			}
 		}
 	}
-	if _, err := parseAddress("sqlite:x.db", "inbox"); err == nil || !strings.Contains(err.Error(), "--schema is for PostgreSQL only") {
+	if _, err := Parse("sqlite:x.db", "inbox"); err == nil || !strings.Contains(err.Error(), "--schema is for PostgreSQL only") {
 		t.Errorf("--schema with SQLite: %v", err)
 	}
-	if _, err := parseAddress("postgres://db/shop", "a\x00b"); err == nil || !strings.Contains(err.Error(), "--schema must not contain a NUL") {
+	if _, err := Parse("postgres://db/shop", "a\x00b"); err == nil || !strings.Contains(err.Error(), "--schema must not contain a NUL") {
 		t.Errorf("--schema with NUL: %v", err)
 	}
 }
@@ -138,8 +138,8 @@ func TestMySQLAddress(t *testing.T) {
 		"mysql://app:p%40%2Fw@db/shop", "MariaDB://app:p%40%2Fw@db:3306/shop?loc=Asia/Tokyo", "app:p@/w@tcp(db)/shop?parseTime=true", "mysql://app:p@/w@tcp(db:3306)/shop",
 		"app:p@/w@(db)/shop", "mysql://app:p%40%2Fw@db/shop?ssl-mode=REQUIRED",
 	} {
-		a, err := parseAddress(raw, "")
-		if err != nil || a.label != `MySQL database "shop" at db:3306` || a.mysql.User != "app" || a.mysql.Passwd != "p@/w" {
+		a, err := Parse(raw, "")
+		if err != nil || a.Label != `MySQL database "shop" at db:3306` || a.MySQL.User != "app" || a.MySQL.Passwd != "p@/w" {
 			t.Errorf("%s: %+v, %v", raw, a, err)
 		}
 	}

@@ -1,10 +1,11 @@
-package main
+// Package dburl parses the database addresses that the command accepts. No error or label holds a part of a password.
+package dburl
 
 import (
-	"context"
 	"fmt"
 	"maps"
 	"net/url"
+	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -18,48 +19,48 @@ import (
 	"github.com/ackafter/ackafter/internal/schema/migrate"
 )
 
-// dialect is a kind of database.
-type dialect struct {
-	name       string
-	migrations func(schema string) migrate.Dialect
-	open       func(*program, context.Context, *database) error
+// Dialect is a kind of database.
+type Dialect struct {
+	Name       string
+	Migrations func(schema string) migrate.Dialect
 }
 
+// The dialects.
 var (
-	dialectPostgres = &dialect{"postgres", func(schema string) migrate.Dialect { return migrate.Postgres{Schema: schema} }, (*program).openPostgres}
-	dialectMySQL    = &dialect{"mysql", func(string) migrate.Dialect { return migrate.MySQL{} }, (*program).openMySQL}
-	dialectSQLite   = &dialect{"sqlite", func(string) migrate.Dialect { return migrate.SQLite{} }, (*program).openSQLite}
+	Postgres = &Dialect{"postgres", func(schema string) migrate.Dialect { return migrate.Postgres{Schema: schema} }}
+	MySQL    = &Dialect{"mysql", func(string) migrate.Dialect { return migrate.MySQL{} }}
+	SQLite   = &Dialect{"sqlite", func(string) migrate.Dialect { return migrate.SQLite{} }}
 )
 
-// maxConnections limits the pool of a command.
-const maxConnections = 4
+// MaxConnections limits the pool of a command.
+const MaxConnections = 4
 
-// address is a parsed database URL.
-type address struct {
-	*dialect
+// Address is a parsed database URL.
+type Address struct {
+	Dialect *Dialect
 
-	// label names the database in output. It never contains a password.
-	label string
+	// Label names the database in output. It never contains a password.
+	Label string
 
-	// schema is the value of --schema. Empty: the first schema of search_path.
-	schema string
+	// Schema is the value of --schema. Empty: the first schema of search_path.
+	Schema string
 
-	// postgres is set for PostgreSQL only.
-	postgres *pgxpool.Config
+	// Postgres is set for PostgreSQL only.
+	Postgres *pgxpool.Config
 
-	// mysql is set for MySQL and MariaDB only.
-	mysql *mysql.Config
-	// path is the SQLite file, and source is the DSN for its driver.
-	path   string
-	source string
+	// MySQL is set for MySQL and MariaDB only.
+	MySQL *mysql.Config
+	// Path is the SQLite file, and DSN is the address for its driver.
+	Path string
+	DSN  string
 }
 
 // connectionString matches the beginning of libpq's other form, "host=db dbname=shop".
 var connectionString = regexp.MustCompile(`^\s*(host|hostaddr|port|dbname|database|user|password|passfile|service|sslmode|application_name|connect_timeout)\s*=`)
 
-// parseAddress parses a database URL. Its errors are usage errors and never hold
+// Parse parses a database URL. Its errors are usage errors and never hold
 // any part of a password.
-func parseAddress(raw, schema string) (*address, error) {
+func Parse(raw, schema string) (*Address, error) {
 	if connectionString.MatchString(raw) {
 		return parsePostgres(raw, schema)
 	}
@@ -95,7 +96,7 @@ func parseAddress(raw, schema string) (*address, error) {
 // and they make concurrent migrations wait for each other.
 const sqliteSettings = "_pragma=busy_timeout(5000)&_pragma=foreign_keys(1)&_pragma=synchronous(EXTRA)&_pragma=fullfsync(1)&_txlock=immediate"
 
-func sqliteAddress(path, source string) (*address, error) {
+func sqliteAddress(path, source string) (*Address, error) {
 	switch path {
 	case "":
 		return nil, cli.Usagef("the database URL names no file")
@@ -111,10 +112,10 @@ func sqliteAddress(path, source string) (*address, error) {
 		separator = "&"
 	}
 	source += separator + sqliteSettings
-	return &address{dialect: dialectSQLite, label: "sqlite:" + path, path: path, source: source}, nil
+	return &Address{Dialect: SQLite, Label: "sqlite:" + path, Path: path, DSN: source}, nil
 }
 
-func parseSQLiteURI(raw string) (*address, error) {
+func parseSQLiteURI(raw string) (*Address, error) {
 	u, err := url.Parse(raw)
 	if err != nil {
 		return nil, cli.Usagef("the database URL is not a valid file: URI")
@@ -131,7 +132,7 @@ func parseSQLiteURI(raw string) (*address, error) {
 	return sqliteAddress(path, raw)
 }
 
-func parsePostgres(raw, schema string) (*address, error) {
+func parsePostgres(raw, schema string) (*Address, error) {
 	isURL := !connectionString.MatchString(raw)
 	if isURL && misplacedAt(raw) {
 		return nil, cli.Usagef("the database URL cannot be used: %s", adviceEncode)
@@ -157,12 +158,12 @@ func parsePostgres(raw, schema string) (*address, error) {
 	}
 	config.MinConns = 0
 	config.MinIdleConns = 0
-	config.MaxConns = maxConnections
+	config.MaxConns = MaxConnections
 	label := fmt.Sprintf("PostgreSQL database %q at %s:%d", c.Database, c.Host, c.Port)
 	if schema != "" {
 		label += fmt.Sprintf(", schema %q", schema)
 	}
-	return &address{dialect: dialectPostgres, label: label, schema: schema, postgres: config}, nil
+	return &Address{Dialect: Postgres, Label: label, Schema: schema, Postgres: config}, nil
 }
 
 func areSettings(params map[string]string) bool {
@@ -215,4 +216,16 @@ func parseFailure(raw string, err error) string {
 		}
 	}
 	return why
+}
+
+// MakeFile creates the SQLite file if it is missing. SQLite treats an empty file as an empty database.
+func (a *Address) MakeFile() error {
+	if a.Path == "" {
+		return nil
+	}
+	f, err := os.OpenFile(a.Path, os.O_RDWR|os.O_CREATE, 0o600)
+	if err != nil {
+		return fmt.Errorf("create the database file: %w", err)
+	}
+	return f.Close()
 }
