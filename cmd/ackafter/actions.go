@@ -15,6 +15,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/replay/file"
 	"github.com/ackafter/ackafter/internal/sqlstate"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
@@ -142,7 +143,7 @@ type pastAction struct {
 	Attempts    int          `json:"attempts,omitempty"`
 	Count       int          `json:"count"`
 	// Original is set only with "show --full".
-	Original *content `json:"original_body,omitempty"`
+	Original *file.Bytes `json:"original_body,omitempty"`
 }
 
 func newPastActions(actions []inboxadmin.PastAction, bodies bool) []pastAction {
@@ -153,7 +154,7 @@ func newPastActions(actions []inboxadmin.PastAction, bodies bool) []pastAction {
 			x.ID, cli.JSONTime(x.At), x.User, x.Action, x.Note, x.Detail, x.Consumer, x.Tenant, x.MessageKey, x.Destination, x.ParkedID, x.Reason, x.Error, x.Attempts, x.Count, nil,
 		}
 		if bodies {
-			all[i].Original = newContent(x.Original)
+			all[i].Original = file.NewBytes(x.Original)
 		}
 	}
 	return all

@@ -16,6 +16,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/replay/file"
 	"github.com/ackafter/ackafter/internal/retry"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/kafka"
@@ -172,7 +173,7 @@ func TestDocumentedRepairLineByLine(t *testing.T) {
 		plan.expect(t, exitOK, "keys of 2 handled messages")
 		var remaining strings.Builder
 		for text := range strings.Lines(plan.stdout) {
-			var line keyLine
+			var line file.KeyLine
 			noError(t, json.Unmarshal([]byte(text), &line))
 			if line.MessageKey != "right" {
 				remaining.WriteString(text)

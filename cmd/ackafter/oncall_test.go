@@ -11,6 +11,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
 	"github.com/ackafter/ackafter/internal/dburl"
+	"github.com/ackafter/ackafter/internal/replay/file"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 )
 
@@ -192,7 +193,7 @@ func TestAnEndlessLineIsRefused(t *testing.T) { //nolint:paralleltest // It meas
 	term := replayTerminal(t)
 	for fill, want := range map[endless]string{'x': "line 1: is longer than 268435456 bytes", 0: "line 1: holds a zero byte"} {
 		term.stdin = io.MultiReader(strings.NewReader(`{"`), fill)
-		testenv.BoundAllocation(t, maxLine*5/4, func() { term.run("replay", "plan", "-", "--consumer", "billing").expect(t, exitFailure, want) })
+		testenv.BoundAllocation(t, file.MaxLine*5/4, func() { term.run("replay", "plan", "-", "--consumer", "billing").expect(t, exitFailure, want) })
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/replay/file"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
@@ -195,30 +196,30 @@ type outboxListView struct {
 
 // outboxEntry is a row of the outbox as JSON.
 type outboxEntry struct {
-	ID          int64      `json:"id"`
-	Destination string     `json:"destination"`
-	Tenant      string     `json:"tenant,omitempty"`
-	Key         *content   `json:"key"`
-	MessageID   string     `json:"message_id"`
-	State       string     `json:"state"`
-	Attempts    int        `json:"attempts"`
-	NextAttempt *time.Time `json:"next_attempt"`
-	AddedAt     *time.Time `json:"added_at"`
-	Consumer    string     `json:"cause_consumer"`
-	Cause       string     `json:"cause_key"`
-	Error       string     `json:"error"`
-	DueAt       *time.Time `json:"due_at,omitempty"`
+	ID          int64       `json:"id"`
+	Destination string      `json:"destination"`
+	Tenant      string      `json:"tenant,omitempty"`
+	Key         *file.Bytes `json:"key"`
+	MessageID   string      `json:"message_id"`
+	State       string      `json:"state"`
+	Attempts    int         `json:"attempts"`
+	NextAttempt *time.Time  `json:"next_attempt"`
+	AddedAt     *time.Time  `json:"added_at"`
+	Consumer    string      `json:"cause_consumer"`
+	Cause       string      `json:"cause_key"`
+	Error       string      `json:"error"`
+	DueAt       *time.Time  `json:"due_at,omitempty"`
 	// Content is set only with --body or --bodies.
-	Content *parkedContent `json:"content,omitempty"`
+	Content *file.Content `json:"content,omitempty"`
 }
 
 func newOutboxEntry(r *driver.OutboxRecord, withBody bool) outboxEntry {
 	e := outboxEntry{
-		r.ID, r.Destination, r.Tenant, newContent(r.Message.Key), r.Message.ID, outboxState(r), r.Attempts,
+		r.ID, r.Destination, r.Tenant, file.NewBytes(r.Message.Key), r.Message.ID, outboxState(r), r.Attempts,
 		cli.JSONTime(r.RetryAt), cli.JSONTime(r.Message.Time), r.Consumer, r.MessageKey, r.Error, cli.JSONTime(r.DueAt), nil,
 	}
 	if withBody {
-		e.Content = newParkedContent(&r.Message)
+		e.Content = file.NewContent(&r.Message)
 	}
 	return e
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/replay/file"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
@@ -49,18 +50,7 @@ type parkedMessage struct {
 	BodyBytes   int `json:"body_bytes"`
 	HeaderCount int `json:"header_count"`
 	// Content is set only with --body.
-	Content *parkedContent `json:"content,omitempty"`
-}
-
-type parkedContent struct {
-	BrokerKey *content       `json:"broker_key"`
-	Headers   []parkedHeader `json:"headers"`
-	Body      *content       `json:"body"`
-}
-
-type parkedHeader struct {
-	Name  string   `json:"name"`
-	Value *content `json:"value"`
+	Content *file.Content `json:"content,omitempty"`
 }
 
 func newParkedEntry(r *driver.ParkedRecord) parkedEntry {
@@ -79,17 +69,9 @@ func newParkedMessage(r *driver.ParkedRecord, withBody bool) parkedMessage {
 	m := messageOf(r)
 	p := parkedMessage{parkedEntry: newParkedEntry(r), BodyBytes: len(m.Body), HeaderCount: len(m.Headers)}
 	if withBody {
-		p.Content = newParkedContent(m)
+		p.Content = file.NewContent(m)
 	}
 	return p
-}
-
-func newParkedContent(m *broker.Message) *parkedContent {
-	c := &parkedContent{BrokerKey: newContent(m.Key), Headers: []parkedHeader{}, Body: newContent(m.Body)}
-	for _, h := range m.Headers {
-		c.Headers = append(c.Headers, parkedHeader{h.Name, newContent(h.Value)})
-	}
-	return c
 }
 
 // messageOf returns the message of r; an empty one when r has none.
@@ -244,4 +226,10 @@ func writeMessage(w io.Writer, m *broker.Message) {
 	default:
 		_, _ = fmt.Fprintf(w, "\nbody:\n%s\n", indented(display.Block(m.Body), "  "))
 	}
+}
+
+// fingerprint returns the beginning of a hash, enough to compare by eye.
+func fingerprint(b []byte) string {
+	const short = 6
+	return hex.EncodeToString(b[:min(len(b), short)])
 }

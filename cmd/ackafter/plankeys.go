@@ -13,17 +13,10 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/replay/file"
 	"github.com/ackafter/ackafter/internal/text/display"
 	"github.com/ackafter/ackafter/internal/text/timestamp"
 )
-
-// keyLine is a line that "replay plan --keys" writes and "forget --undo --from" reads.
-type keyLine struct {
-	Consumer   string    `json:"consumer"`
-	Tenant     string    `json:"tenant"`
-	MessageKey string    `json:"message_key"`
-	HandledAt  time.Time `json:"handled_at"`
-}
 
 // keyWriter is a planner that also writes the keys of the handled messages. It writes each key once, because operators
 // revert the writes of each line. So it keeps the keys in memory, as the undo does.
@@ -73,13 +66,13 @@ func (w *keyWriter) planTo(ctx context.Context, to io.Writer, source broker.Sour
 	encoder := cli.NewJSONEncoder(buffer)
 	var failed error
 	var first, last time.Time
-	listed := map[keyLine]bool{}
+	listed := map[file.KeyLine]bool{}
 	cfg.OnMessage = func(outcome inbox.PlanOutcome, s inbox.PlanSample) {
 		if outcome != inbox.PlanReplay || failed != nil {
 			return
 		}
 		row := s.First // While the key changes, it may have the previous key.
-		line := keyLine{row.Consumer, row.Tenant, row.MessageKey, row.ProcessedAt.UTC()}
+		line := file.KeyLine{Consumer: row.Consumer, Tenant: row.Tenant, MessageKey: row.MessageKey, HandledAt: row.ProcessedAt.UTC()}
 		if listed[line] {
 			return
 		}

@@ -2,6 +2,8 @@ package main
 
 import (
 	"github.com/spf13/cobra"
+
+	"github.com/ackafter/ackafter/internal/replay/file"
 )
 
 // The environment variables for flag defaults and secrets.
@@ -26,7 +28,7 @@ A SOURCE or TARGET is one of
 A dump is recognised by its content. It may be pretty-printed, or be several outputs in a row, of
   kcat -C -t TOPIC -e -J
   rpk topic consume TOPIC --offset :end --read-committed
-  ` + dumpRabbitMQ + `
+  ` + file.DumpRabbitMQ + `
   aws sqs receive-message --queue-url URL --attribute-names All --message-attribute-names All
 Its messages get the key, headers, id, position and time that a consumer's source gives them. The
 last two tools do not name the queue, so pass --dump-queue. Offsets count a dump's messages from 1.

@@ -19,7 +19,9 @@ import (
 	"golang.org/x/text/encoding/unicode"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/replay/file"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
+	"github.com/ackafter/ackafter/internal/text/display"
 	"github.com/ackafter/ackafter/rabbitmq"
 )
 
@@ -61,7 +63,7 @@ func saveRange(t *testing.T, source string, flags ...string) (saved []*broker.Me
 	o = (&terminal{t: t}).run(append([]string{"replay", "run", source, "--to", "file:" + path}, flags...)...)
 	text, _ := os.ReadFile(path) // Without messages there is no file.
 	for line := range bytes.Lines(text) {
-		m, err := parseExported(line)
+		m, err := file.ParseLine(line)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -117,12 +119,12 @@ func TestReplayReadsDumps(t *testing.T) {
 		if wide, err := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String(pretty); err == nil && !strings.Contains(pretty, "\xff") {
 			files = append(files, wide+wide)
 		}
-		for _, file := range files {
-			saved, o := saveRange(t, replayFile(t, file), "--dump-queue", "q")
+		for _, text := range files {
+			saved, o := saveRange(t, replayFile(t, text), "--dump-queue", "q")
 			o.expect(t, exitOK, "saved 2 messages")
 			for _, m := range saved {
 				if spelled(m) != c.want {
-					t.Errorf("%q gives\n%s, want\n%s", file, spelled(m), c.want)
+					t.Errorf("%q gives\n%s, want\n%s", text, spelled(m), c.want)
 				}
 			}
 		}
@@ -156,8 +158,8 @@ func TestReplayRefusesLossyDumps(t *testing.T) {
 	t.Parallel()
 	edit := strings.ReplaceAll
 	for dump, want := range map[string][]string{
-		kcatRecord + "\n" + edit(kcatRecord, "é", "\ufffd"):        {"line 2, message 2", "U+FFFD", dumpKafka},
-		edit(kcatRecord, `"secret é"`, `{"a":"secret"}`):           {"decoded", dumpKafka},
+		kcatRecord + "\n" + edit(kcatRecord, "é", "\ufffd"):        {"line 2, message 2", "U+FFFD", file.DumpKafka},
+		edit(kcatRecord, `"secret é"`, `{"a":"secret"}`):           {"decoded", file.DumpKafka},
 		edit(kcatRecord, `"secret é"`, `null,"payload_error":"x"`): {"could not decode"},
 		edit(kcatRecord, `"payload"`, `"data"`):                    {"payload is missing"},
 		edit(rpkRecord, "A1", `\ufffd`):                            {"field key holds U+FFFD"},
@@ -165,10 +167,10 @@ func TestReplayRefusesLossyDumps(t *testing.T) {
 		edit(rpkRecord, `"value":"secret é"`, `"value_size":9`):    {"--meta-only"},
 		edit(rpkRecord, `"value":"secret`, `"message":"secret`):    {"value is missing"},
 		edit(rpkRecord, "é", "\xe9"):                               {"not UTF-8"},
-		edit(rabbitGet, " é", ""):                                  {"has 6 bytes, but payload_bytes is 9", dumpRabbitMQ},
-		edit(sqsResponse(sqsReceived("secret é")), "é", "?"):       {"MD5OfBody", dumpSQS},
-		"+-------------+\n| routing_key |":                         {"table", dumpRabbitMQ},
-		"MESSAGES\tsecret":                                         {"table", dumpSQS},
+		edit(rabbitGet, " é", ""):                                  {"has 6 bytes, but payload_bytes is 9", file.DumpRabbitMQ},
+		edit(sqsResponse(sqsReceived("secret é")), "é", "?"):       {"MD5OfBody", file.DumpSQS},
+		"+-------------+\n| routing_key |":                         {"table", file.DumpRabbitMQ},
+		"MESSAGES\tsecret":                                         {"table", file.DumpSQS},
 		kcatRecord + "\n% ERROR: secret":                           {"standard error"},
 		kcatRecord[:60] + "\n" + kcatRecord:                        {"line 1", "cut off"},
 		exportLine(1, "{}") + rpkRecord:                            {"a file of its own"},
@@ -184,9 +186,9 @@ func TestReplayRefusesLossyDumps(t *testing.T) {
 }
 
 func readDump(dump []byte) (err error) {
-	r := &fileRange{file: io.NopCloser(bytes.NewReader(dump)), flags: &rangeFlags{}, brokers: &brokers{}, until: math.MaxInt64}
+	r := file.NewReader(bytes.NewReader(dump), file.Options{}, new(display.Notes))
 	for err == nil {
-		_, err = r.next()
+		_, err = r.Next(0, math.MaxInt64)
 	}
 	return err
 }
@@ -215,10 +217,10 @@ func FuzzReplayDump(f *testing.F) {
 
 func TestReplayResumesWithinALineOfADump(t *testing.T) {
 	t.Parallel()
-	file := replayFile(t, sqsResponse(sqsReceived("a"), sqsReceived("b"))+sqsResponse(sqsReceived("c"), sqsReceived("d")))
-	_, o := saveRange(t, file, "--limit", "1")
+	source := replayFile(t, sqsResponse(sqsReceived("a"), sqsReceived("b"))+sqsResponse(sqsReceived("c"), sqsReceived("d")))
+	_, o := saveRange(t, source, "--limit", "1")
 	o.expect(t, exitOK, "another file and --from-offset 2\n", "--dump-queue")
-	if saved, _ := saveRange(t, file, "--from-offset", "2", "--to-offset", "4"); len(saved) != 2 || string(saved[0].Body) != "b" {
+	if saved, _ := saveRange(t, source, "--from-offset", "2", "--to-offset", "4"); len(saved) != 2 || string(saved[0].Body) != "b" {
 		t.Errorf("saved %+v", saved)
 	}
 }

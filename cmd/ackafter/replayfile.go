@@ -13,31 +13,20 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/replay/file"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
-
-// messageReader reads the messages of a file in one format.
-type messageReader interface {
-	// next returns the next message whose offset is at least first and less than until, or io.EOF. It returns
-	// nil for a message that was discarded.
-	next(first, until int64) (*broker.Message, error)
-	// offset and place locate the last message or error: for --from-offset, and in words.
-	offset() int64
-	place() string
-	// consumed returns the number of bytes read.
-	consumed() int64
-}
 
 // fileRange is a file of JSON lines or a dump, read as a range of messages.
 type fileRange struct {
 	file         io.ReadCloser
-	reader       messageReader // nil before the first read
+	reader       file.Reader // nil before the first read
 	flags        *rangeFlags
 	brokers      *brokers
 	path         string
 	first, until int64 // offsets
 	discarded    int64 // skipped lines of discarded messages
-	formatNotes  noteSet
+	formatNotes  display.Notes
 	failed       error // the error that ended reading, for the next call
 
 	done, total atomic.Int64 // bytes
@@ -78,31 +67,25 @@ func (s *rangeFlags) openFile(b *brokers, src endpoint) (*replaySource, error) {
 	return input, nil
 }
 
-// newReader recognises the format of a file.
-func (r *fileRange) newReader(file io.Reader) messageReader {
-	lines := newLineReader(file)
-	isDump := lines.startsDump()
-	if isDump && !r.flags.plainBodies {
-		return &dumpReader{scanner: objectScanner{text: lines.text}, utf16: lines.utf16, queue: r.flags.dumpQueue, notes: &r.formatNotes}
-	}
-	return &lineMessages{lines: lines, plainBodies: r.flags.plainBodies, isDump: isDump, notes: &r.formatNotes}
+func (r *fileRange) newReader(input io.Reader) file.Reader {
+	return file.NewReader(input, file.Options{PlainBodies: r.flags.plainBodies, Queue: r.flags.dumpQueue}, &r.formatNotes)
 }
 
 // scan passes every message to each, and goes back to the start. A pipe is copied
 // to a temporary file on the way.
 func (r *fileRange) scan(ctx context.Context, each func(*broker.Message) error) (err error) {
 	input := r.file
-	file, isFile := input.(*os.File)
+	seekable, isFile := input.(*os.File)
 	if buffered, ok := input.(temporaryFile); ok {
-		file = buffered.File
+		seekable = buffered.File
 	} else if !isFile || r.total.Load() == 0 {
-		if file, err = os.CreateTemp("", "ackafter-replay-"); err != nil {
+		if seekable, err = os.CreateTemp("", "ackafter-replay-"); err != nil {
 			return fmt.Errorf("buffer %s: %w", r.path, err)
 		}
-		_ = os.Remove(file.Name()) // Where the system allows it, not even a crash leaves bodies behind.
+		_ = os.Remove(seekable.Name()) // Where the system allows it, not even a crash leaves bodies behind.
 		defer func() { _ = input.Close() }()
-		r.file = temporaryFile{file}
-		r.reader = r.newReader(io.TeeReader(input, file))
+		r.file = temporaryFile{seekable}
+		r.reader = r.newReader(io.TeeReader(input, seekable))
 	}
 	for err == nil {
 		var ds []*broker.Delivery
@@ -121,7 +104,7 @@ func (r *fileRange) scan(ctx context.Context, each func(*broker.Message) error) 
 	r.discarded = 0
 	r.failed = nil
 	r.done.Store(0)
-	_, err = file.Seek(0, io.SeekStart)
+	_, err = seekable.Seek(0, io.SeekStart)
 	return err
 }
 
@@ -163,8 +146,8 @@ func (r *fileRange) next() (*broker.Delivery, error) {
 		r.reader = r.newReader(r.file)
 	}
 	for {
-		m, err := r.reader.next(r.first, r.until)
-		r.done.Store(r.reader.consumed())
+		m, err := r.reader.Next(r.first, r.until)
+		r.done.Store(r.reader.Consumed())
 		switch {
 		case errors.Is(err, io.EOF):
 			r.done.Store(max(r.total.Load(), r.done.Load()))
@@ -177,20 +160,20 @@ func (r *fileRange) next() (*broker.Delivery, error) {
 			continue
 		}
 		d := broker.NewDelivery(neverLost, r.brokers.asConsumed(m), "", noSettler{})
-		d.Tag = fileEntry{offset: r.reader.offset(), stored: m}
+		d.Tag = fileEntry{offset: r.reader.Offset(), stored: m}
 		return d, nil
 	}
 }
 
 // locate adds the place of the last message to an error.
 func (r *fileRange) locate(err error) error {
-	return fmt.Errorf("%s, %s: %w", r.path, r.reader.place(), err)
+	return fmt.Errorf("%s, %s: %w", r.path, r.reader.Place(), err)
 }
 
 func (r *fileRange) notes() []string {
 	notes := slices.Clone(r.formatNotes)
 	if r.discarded > 0 {
-		notes.add("Left out of the file, as they were discarded and have no content any more: " + display.Plural(r.discarded, "message") + ".")
+		notes.Add("Left out of the file, as they were discarded and have no content any more: " + display.Plural(r.discarded, "message") + ".")
 	}
 	return notes
 }

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/text/encoding/unicode"
 
 	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/replay/file"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 )
 
@@ -107,21 +108,19 @@ func FuzzReplayLine(f *testing.F) {
 	f.Add([]byte{})
 	f.Fuzz(func(t *testing.T, data []byte) {
 		testenv.BoundAllocation(t, 500*len(data), func() {
-			lines := newLineReader(bytes.NewReader(data))
-			for raw, err := lines.next(); err == nil; raw, err = lines.next() {
-				if line, err := lines.check(raw); err == nil {
-					_, _ = parseExported(line)
-				}
+			for line := range bytes.Lines(data) {
+				_, _ = file.ParseLine(line)
 			}
 		})
-		if _, err := parseExported(data); err == nil && !json.Valid(data) {
+		testenv.BoundAllocation(t, 2000*len(data), func() { _ = readDump(data) })
+		if _, err := file.ParseLine(data); err == nil && !json.Valid(data) {
 			t.Errorf("%q is accepted", data)
 		}
 		var line bytes.Buffer
-		if err := cli.NewJSONEncoder(&line).Encode(parkedMessage{Content: &parkedContent{Body: newContent(data)}}); err != nil {
+		if err := cli.NewJSONEncoder(&line).Encode(parkedMessage{Content: &file.Content{Body: file.NewBytes(data)}}); err != nil {
 			t.Fatal(err)
 		}
-		m, err := parseExported(line.Bytes())
+		m, err := file.ParseLine(line.Bytes())
 		if err != nil || !bytes.Equal(m.Body, data) || (m.Body == nil) != (data == nil) || bytes.ContainsAny(line.Bytes(), "\u009b\u202e") {
 			t.Errorf("%q is exported as %q and read as %+v (%v)", data, &line, m, err)
 		}

@@ -67,14 +67,14 @@ func withoutNotification(m *broker.Message) *broker.Message {
 
 // asProduced returns a message as a producer would write it to a kind of target. It adds a note if
 // the flags do not allow that.
-func (b *brokers) asProduced(d *broker.Delivery, target endpointKind, notes *noteSet) *broker.Message {
+func (b *brokers) asProduced(d *broker.Delivery, target endpointKind, notes *display.Notes) *broker.Message {
 	m := d.Message
 	frames := target == onKafka && framings[b.framing] != kafka.FramingNone
 	switch {
 	case frames:
 		framed, ok := withFrame(m)
 		if !ok {
-			notes.add("WARNING: some messages have no valid header " + kafka.HeaderSchemaID + ", so their copies have no frame.")
+			notes.Add("WARNING: some messages have no valid header " + kafka.HeaderSchemaID + ", so their copies have no frame.")
 		}
 		return framed
 	case target == onSQS && b.unwrapSNS:
@@ -83,9 +83,9 @@ func (b *brokers) asProduced(d *broker.Delivery, target endpointKind, notes *not
 		}
 		return sqsmessage.WrapSNS(m)
 	case target == onKafka && hasHeader(m, kafka.HeaderSchemaID):
-		notes.add("WARNING: a source has taken the schema registry's frame off some messages. Pass --kafka-framing to restore it for other readers.")
+		notes.Add("WARNING: a source has taken the schema registry's frame off some messages. Pass --kafka-framing to restore it for other readers.")
 	case target == onSQS && hasHeader(m, sqs.HeaderSNSTopic):
-		notes.add("WARNING: a source has taken some messages out of their SNS notifications. Pass --sqs-unwrap-sns to restore those for other readers.")
+		notes.Add("WARNING: a source has taken some messages out of their SNS notifications. Pass --sqs-unwrap-sns to restore those for other readers.")
 	}
 	return m
 }

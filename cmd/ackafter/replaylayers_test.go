@@ -12,6 +12,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/internal/testutil/kafkatest"
+	"github.com/ackafter/ackafter/internal/text/display"
 	"github.com/ackafter/ackafter/kafka"
 )
 
@@ -86,10 +87,10 @@ func TestReplayOfSNSNotifications(t *testing.T) {
 	b := &brokers{unwrapSNS: true}
 	whole := &broker.Message{Body: []byte(snsNotification)}
 	inner := b.asConsumed(whole)
-	if got := b.asProduced(&broker.Delivery{Message: inner, Tag: fileEntry{stored: whole}}, onSQS, new(noteSet)); got != whole {
+	if got := b.asProduced(&broker.Delivery{Message: inner, Tag: fileEntry{stored: whole}}, onSQS, new(display.Notes)); got != whole {
 		t.Errorf("a whole notification becomes %s", spelled(got))
 	}
-	rebuilt := b.asProduced(&broker.Delivery{Message: inner, Tag: fileEntry{stored: inner}}, onSQS, new(noteSet))
+	rebuilt := b.asProduced(&broker.Delivery{Message: inner, Tag: fileEntry{stored: inner}}, onSQS, new(display.Notes))
 	if !json.Valid(rebuilt.Body) || len(rebuilt.Headers) > 0 || spelled(b.asConsumed(rebuilt)) != spelled(inner) {
 		t.Errorf("a dead letter becomes %s", spelled(rebuilt))
 	}

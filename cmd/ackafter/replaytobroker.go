@@ -7,6 +7,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/text/display"
 	"github.com/ackafter/ackafter/kafka"
 	"github.com/ackafter/ackafter/rabbitmq"
 	"github.com/ackafter/ackafter/sqs"
@@ -22,7 +23,7 @@ type brokerTarget struct {
 		broker.Publisher
 		Close(ctx context.Context) error
 	}
-	layerNotes noteSet
+	layerNotes display.Notes
 }
 
 // open opens the publisher. After an error, the target must not be used.

@@ -13,15 +13,17 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/replay/file"
+	"github.com/ackafter/ackafter/internal/text/display"
 )
 
 // savedMessage is a line of "replay run --to file:PATH". Its fields are those of an export.
 type savedMessage struct {
-	MessageID   string         `json:"message_id"`
-	Source      string         `json:"source"`
-	Position    *int64         `json:"position"`
-	MessageTime *time.Time     `json:"message_time"`
-	Content     *parkedContent `json:"content"`
+	MessageID   string        `json:"message_id"`
+	Source      string        `json:"source"`
+	Position    *int64        `json:"position"`
+	MessageTime *time.Time    `json:"message_time"`
+	Content     *file.Content `json:"content"`
 }
 
 // fileTarget writes messages to a new file.
@@ -29,7 +31,7 @@ type fileTarget struct {
 	file *os.File // nil in a dry run
 	size int64    // of the complete batches
 
-	warnings noteSet
+	warnings display.Notes
 }
 
 func createFileTarget(path string, dryRun bool) (*fileTarget, error) {
@@ -62,9 +64,9 @@ func (t *fileTarget) write(_ context.Context, ds []*broker.Delivery) (unconfirme
 		at := cli.JSONTime(m.Time)
 		if _, err := m.Time.UTC().MarshalJSON(); err != nil {
 			at = nil
-			t.warnings.add("WARNING: times after the year 9999 were left out. Their producer may write milliseconds in place of seconds.")
+			t.warnings.Add("WARNING: times after the year 9999 were left out. Their producer may write milliseconds in place of seconds.")
 		}
-		if err := encoder.Encode(savedMessage{m.ID, m.Source, cli.JSONPosition(m.Position), at, newParkedContent(m)}); err != nil {
+		if err := encoder.Encode(savedMessage{m.ID, m.Source, cli.JSONPosition(m.Position), at, file.NewContent(m)}); err != nil {
 			return 0, fmt.Errorf("write the file: message %q: %w", m.ID, err)
 		}
 	}

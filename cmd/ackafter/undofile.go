@@ -1,22 +1,20 @@
 package main
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
-	"errors"
 	"fmt"
 	"io"
 	"maps"
 	"os"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/replay/file"
 	"github.com/ackafter/ackafter/internal/text/display"
 	"github.com/ackafter/ackafter/internal/text/timestamp"
 )
@@ -24,7 +22,7 @@ import (
 // undoBatch is how many keys of a file one transaction undoes.
 const undoBatch = 2000
 
-// plannedKeys is the content of a file of keyLines.
+// plannedKeys is the content of a key file.
 type plannedKeys struct {
 	consumer string
 	byTenant map[string]map[string]time.Time // see inboxadmin.UndoRequest.HandledAt
@@ -77,30 +75,18 @@ func (p *program) undoInBatches(ctx context.Context, admin *inboxadmin.Admin, ke
 func (p *program) readKeys(f *forgetFlags) (*plannedKeys, error) {
 	input := p.Stdin
 	if f.from != "-" {
-		file, err := os.Open(f.from)
+		opened, err := os.Open(f.from)
 		if err != nil {
 			return nil, fmt.Errorf("open the file: %w", err)
 		}
-		defer func() { _ = file.Close() }()
-		input = file
+		defer func() { _ = opened.Close() }()
+		input = opened
 	}
 	hash := sha256.New()
-	lines := newLineReader(io.TeeReader(input, hash))
 	keys := &plannedKeys{consumer: f.consumer, byTenant: map[string]map[string]time.Time{}}
-	for number := 1; ; number++ {
-		text, err := lines.next()
-		if errors.Is(err, io.EOF) {
-			break
-		}
-		if err == nil {
-			text, err = lines.check(text)
-		}
-		if err == nil && len(bytes.TrimSpace(text)) > 0 {
-			err = keys.add(text, f.tenant)
-		}
-		if err != nil {
-			return nil, fmt.Errorf("--from, line %d: %w\nnothing was changed", number, err)
-		}
+	err := file.ReadKeys(io.TeeReader(input, hash), func(line file.KeyLine) error { return keys.add(line, f.tenant) })
+	if err != nil {
+		return nil, fmt.Errorf("--from, %w\nnothing was changed", err)
 	}
 	for _, ofTenant := range keys.byTenant {
 		keys.count += len(ofTenant)
@@ -110,11 +96,7 @@ func (p *program) readKeys(f *forgetFlags) (*plannedKeys, error) {
 }
 
 // add adds the key of a line, unless onlyTenant is set to another tenant.
-func (k *plannedKeys) add(text []byte, onlyTenant string) error {
-	line, err := parseKeyLine(text)
-	if err != nil {
-		return fmt.Errorf(`%w; "ackafter replay plan --keys" writes such a file`, err)
-	}
+func (k *plannedKeys) add(line file.KeyLine, onlyTenant string) error {
 	k.consumer = cmp.Or(k.consumer, line.Consumer)
 	if line.Consumer != k.consumer {
 		return fmt.Errorf("is for the consumer %q, not %q", line.Consumer, k.consumer)
@@ -128,34 +110,4 @@ func (k *plannedKeys) add(text []byte, onlyTenant string) error {
 	handledAt := k.byTenant[line.Tenant]
 	handledAt[line.MessageKey] = timestamp.Latest(handledAt[line.MessageKey], line.HandledAt)
 	return nil
-}
-
-func parseKeyLine(text []byte) (line keyLine, err error) {
-	if err := checkSyntax(text); err != nil {
-		return line, err
-	}
-	top, err := field{raw: text}.object()
-	if err != nil {
-		return line, err
-	}
-	required := func(name string, into *string) error {
-		err := top.get(name).text(into)
-		isUsable := *into != "" && !strings.ContainsRune(*into, 0)
-		if err == nil && !isUsable {
-			return top.get(name).errorf("is missing, empty or has a NUL")
-		}
-		return err
-	}
-	var at string
-	err = cmp.Or(required("consumer", &line.Consumer), top.get("tenant").text(&line.Tenant), required("message_key", &line.MessageKey), required("handled_at", &at))
-	if err != nil {
-		return line, err
-	}
-	if line.HandledAt, err = timestamp.Parse(at); err != nil {
-		return line, top.get("handled_at").errorf("%v", err)
-	}
-	if timestamp.OrZero(line.HandledAt).IsZero() {
-		return line, top.get("handled_at").errorf("is a placeholder")
-	}
-	return line, nil
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/replay/file"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/keyfunc"
 )
@@ -112,7 +113,7 @@ func TestUndoOfManyKeysWithDefaultTimeout(t *testing.T) {
 		var keys bytes.Buffer
 		for i := range 100_000 {
 			key := fmt.Sprintf("%05d|paid", i)
-			noError(t, json.NewEncoder(&keys).Encode(keyLine{Consumer: "billing", MessageKey: key, HandledAt: time.Now()}))
+			noError(t, json.NewEncoder(&keys).Encode(file.KeyLine{Consumer: "billing", MessageKey: key, HandledAt: time.Now()}))
 		}
 		term.exec("create table digits (n integer)", "insert into digits values (0), (1), (2), (3), (4), (5), (6), (7), (8), (9)",
 			`insert into inbox (tenant, consumer, message_key, processed_at) select '', 'billing', concat(a.n, b.n, c.n, d.n, e.n, '|paid'), i.processed_at

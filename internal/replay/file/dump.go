@@ -1,4 +1,4 @@
-package main
+package file
 
 import (
 	"bufio"
@@ -8,10 +8,10 @@ import (
 	"fmt"
 	"io"
 	"regexp"
-	"slices"
 	"unicode/utf8"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/text/display"
 )
 
 // dumpTool is a broker's tool whose output can be a replay file.
@@ -26,9 +26,9 @@ const (
 
 // The commands whose output keeps every byte.
 const (
-	dumpKafka    = "ackafter replay run kafka:TOPIC --to file:PATH"
-	dumpRabbitMQ = "rabbitmqadmin -f raw_json get queue=NAME count=1000 ackmode=ack_requeue_true encoding=base64"
-	dumpSQS      = "aws sqs receive-message --queue-url URL --max-number-of-messages 10 --attribute-names All --message-attribute-names All --output json"
+	DumpKafka    = "ackafter replay run kafka:TOPIC --to file:PATH"
+	DumpRabbitMQ = "rabbitmqadmin -f raw_json get queue=NAME count=1000 ackmode=ack_requeue_true encoding=base64"
+	DumpSQS      = "aws sqs receive-message --queue-url URL --max-number-of-messages 10 --attribute-names All --message-attribute-names All --output json"
 )
 
 // toolOf returns the tool that has written an object, or "".
@@ -84,17 +84,17 @@ type dumpReader struct {
 	queue   string            // of --dump-queue
 	pending []json.RawMessage // the rest of a response of SQS
 	number  int64             // of the current message
-	notes   *noteSet
+	notes   *display.Notes
 }
 
-func (d *dumpReader) offset() int64   { return d.number }
-func (d *dumpReader) consumed() int64 { return d.scanner.consumed }
+func (d *dumpReader) Offset() int64   { return d.number }
+func (d *dumpReader) Consumed() int64 { return d.scanner.consumed }
 
-func (d *dumpReader) place() string {
+func (d *dumpReader) Place() string {
 	return fmt.Sprintf("line %d, message %d", d.scanner.line, d.number)
 }
 
-func (d *dumpReader) next(first, until int64) (*broker.Message, error) {
+func (d *dumpReader) Next(first, until int64) (*broker.Message, error) {
 	for d.number+1 < until {
 		d.number++
 		raw, o, err := d.envelope()
@@ -143,19 +143,19 @@ func (d *dumpReader) parse(raw []byte, o jsonObject) (m *broker.Message, err err
 	var command string
 	switch {
 	case tool == byKcat:
-		command = dumpKafka
+		command = DumpKafka
 		m, err = d.parseKcat(o)
 	case tool == byRpk:
-		command = dumpKafka
+		command = DumpKafka
 		m, err = d.parseRpk(o)
 	case tool == byRabbitmqadmin:
-		command = dumpRabbitMQ
+		command = DumpRabbitMQ
 		m, err = d.parseRabbitMQ(o)
 	case tool == byAWS:
-		command = dumpSQS
+		command = DumpSQS
 		m, err = d.parseSQS(o)
 	case o.has("content"):
-		return parseExported(raw)
+		return ParseLine(raw)
 	default:
 		return nil, errors.New("lacks fields that the tool writes for every message: use the tool's output unchanged")
 	}
@@ -166,12 +166,12 @@ func (d *dumpReader) parse(raw []byte, o jsonObject) (m *broker.Message, err err
 }
 
 // queueSource returns the Source of a message of a queue.
-func (d *dumpReader) queueSource(kind endpointKind, queue string) string {
+func (d *dumpReader) queueSource(scheme, queue string) string {
 	if queue == "" {
-		d.notes.add("The dump does not name its queue, so messages have no source. Pass --dump-queue NAME to give them one.")
+		d.notes.Add("The dump does not name its queue, so messages have no source. Pass --dump-queue NAME to give them one.")
 		return ""
 	}
-	return string(kind) + ":" + queue
+	return scheme + ":" + queue
 }
 
 // exactBytes reads a string that no length or checksum protects. It leaves into nil for null.
@@ -184,13 +184,4 @@ func (f field) exactBytes(into *[]byte) error {
 		return f.errorf("holds U+FFFD, which rpk, jq and editors write in place of bytes that are not UTF-8: those bytes are lost")
 	}
 	return nil
-}
-
-// noteSet holds notes for the user, each once.
-type noteSet []string
-
-func (s *noteSet) add(note string) {
-	if !slices.Contains(*s, note) {
-		*s = append(*s, note)
-	}
 }

@@ -1,4 +1,4 @@
-package main
+package file
 
 import (
 	"cmp"
@@ -30,7 +30,7 @@ func isSQSResponse(o jsonObject) bool {
 }
 
 func (d *dumpReader) parseSQS(o jsonObject) (*broker.Message, error) {
-	m := &broker.Message{Source: d.queueSource(onSQS, d.queue)}
+	m := &broker.Message{Source: d.queueSource("sqs", d.queue)}
 	if err := cmp.Or(o.get("messageid").text(&m.ID), readSQSBody(o, m), readSQSAttributes(o.get("messageattributes"), m)); err != nil {
 		return nil, err
 	}
@@ -39,10 +39,10 @@ func (d *dumpReader) parseSQS(o jsonObject) (*broker.Message, error) {
 		return nil, f.errorf("must be an object of strings")
 	}
 	if system["SentTimestamp"] == "" {
-		d.notes.add("WARNING: the dump was made without --attribute-names All, so messages lack their time and their group.")
+		d.notes.Add("WARNING: the dump was made without --attribute-names All, so messages lack their time and their group.")
 	}
 	if len(m.Headers) == 0 {
-		d.notes.add("Some messages have no message attributes. A dump has them only with --message-attribute-names All.")
+		d.notes.Add("Some messages have no message attributes. A dump has them only with --message-attribute-names All.")
 	}
 	sqsmessage.AddSystemAttributes(m, system)
 	sqsmessage.RestoreRest(m)

@@ -1,4 +1,4 @@
-package main
+package file
 
 import (
 	"bytes"
@@ -10,10 +10,11 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/text/display"
 	"github.com/ackafter/ackafter/internal/text/timestamp"
 )
 
-// The line formats of replay files, see replayHelp. Errors name fields and never quote
+// This file has the line formats. Errors name fields and never quote
 // a value, as those of encoding/json may.
 
 // tableOpening matches the first line of the formats of rabbitmqadmin and aws that are not JSON.
@@ -25,7 +26,7 @@ func checkSyntax(line []byte) error {
 	}
 	switch trimmed := bytes.TrimSpace(line); {
 	case tableOpening.Match(trimmed):
-		return fmt.Errorf("starts a table or a text listing, which does not keep headers and exact bodies; dump the messages as JSON:\n  %s\n  %s", dumpRabbitMQ, dumpSQS)
+		return fmt.Errorf("starts a table or a text listing, which does not keep headers and exact bodies; dump the messages as JSON:\n  %s\n  %s", DumpRabbitMQ, DumpSQS)
 	case string(trimmed) == "[":
 		return errors.New("starts a JSON array: convert the file to one message per line with jq -c '.[]'")
 	case bytes.Contains(trimmed, []byte("}\r{")):
@@ -39,7 +40,7 @@ func checkSyntax(line []byte) error {
 }
 
 // parsePlain returns the message whose body is the line, which is valid JSON.
-func parsePlain(line []byte, notes *noteSet) (*broker.Message, error) {
+func parsePlain(line []byte, notes *display.Notes) (*broker.Message, error) {
 	top, _ := field{raw: line}.object() // Any other JSON value has no members, and can be a body too.
 	switch {
 	case top.has("message_key") && top.has("parked_at"):
@@ -48,7 +49,7 @@ func parsePlain(line []byte, notes *noteSet) (*broker.Message, error) {
 		return nil, errors.New("is an envelope of kcat -J, not a body: leave out --plain-bodies, which is for kcat without -J")
 	}
 	if format := envelopeFormat(line, top); format != "" {
-		notes.add(fmt.Sprintf("WARNING: the file looks like output of %q, and --plain-bodies takes each whole envelope as a body. "+
+		notes.Add(fmt.Sprintf("WARNING: the file looks like output of %q, and --plain-bodies takes each whole envelope as a body. "+
 			"Leave the flag out to read the messages inside.", format))
 	}
 	return &broker.Message{Body: bytes.Clone(line)}, nil
@@ -81,8 +82,8 @@ func noContent(top jsonObject) error {
 	return errors.New(export + ", or pass --plain-bodies if each line is a message's body")
 }
 
-// parseExported returns the message of an export line; nil if it was discarded.
-func parseExported(line []byte) (*broker.Message, error) {
+// ParseLine returns the message of an export line; nil if it was discarded.
+func ParseLine(line []byte) (*broker.Message, error) {
 	if err := checkSyntax(line); err != nil {
 		return nil, err
 	}

@@ -1,4 +1,4 @@
-package main
+package file
 
 import (
 	"bytes"
@@ -7,6 +7,7 @@ import (
 	"io"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/text/display"
 )
 
 // lineMessages reads a file that has one message on each line. Its offsets count lines.
@@ -15,14 +16,14 @@ type lineMessages struct {
 	plainBodies bool
 	isDump      bool // --plain-bodies overrides a format that was recognised
 	line, bytes int64
-	notes       *noteSet
+	notes       *display.Notes
 }
 
-func (r *lineMessages) offset() int64   { return r.line }
-func (r *lineMessages) consumed() int64 { return r.bytes }
-func (r *lineMessages) place() string   { return fmt.Sprintf("line %d", r.line) }
+func (r *lineMessages) Offset() int64   { return r.line }
+func (r *lineMessages) Consumed() int64 { return r.bytes }
+func (r *lineMessages) Place() string   { return fmt.Sprintf("line %d", r.line) }
 
-func (r *lineMessages) next(first, until int64) (*broker.Message, error) {
+func (r *lineMessages) Next(first, until int64) (*broker.Message, error) {
 	for r.line+1 < until {
 		r.line++
 		raw, err := r.lines.next()
@@ -46,7 +47,7 @@ func (r *lineMessages) next(first, until int64) (*broker.Message, error) {
 		case r.plainBodies:
 			return parsePlain(text, r.notes)
 		}
-		return parseExported(text)
+		return ParseLine(text)
 	}
 	return nil, io.EOF
 }

@@ -1,4 +1,4 @@
-package main
+package file
 
 import (
 	"bufio"
@@ -101,7 +101,7 @@ func (s *objectScanner) readObject() error {
 			return err
 		case c == 0:
 			return errZeroByte
-		case len(s.object) == maxLine:
+		case len(s.object) == MaxLine:
 			return errLongLine
 		case escaped:
 			escaped = false

@@ -1,4 +1,4 @@
-package main
+package file
 
 import (
 	"cmp"
@@ -31,7 +31,7 @@ func (d *dumpReader) parseKcat(o jsonObject) (*broker.Message, error) {
 		return nil, err
 	}
 	if !utf8.Valid(r.Value) && json.Valid(r.Value) {
-		d.notes.add("WARNING: some JSON bodies are not UTF-8, and were read as they are. If the dump was saved in another encoding, convert it back.")
+		d.notes.Add("WARNING: some JSON bodies are not UTF-8, and were read as they are. If the dump was saved in another encoding, convert it back.")
 	}
 	return recordMessage(o, o.get("ts"), r)
 }
@@ -89,7 +89,7 @@ func (d *dumpReader) parseRpk(o jsonObject) (*broker.Message, error) {
 		return nil, errors.New("the value was decoded, as by jq's fromjson, so its original bytes are lost")
 	case o.has("value"):
 	case o.hasOnly("topic", "key", "headers", "timestamp", "partition", "offset"):
-		d.notes.add("Records without a value were read as tombstones. Older versions of rpk write an empty value in the same way.")
+		d.notes.Add("Records without a value were read as tombstones. Older versions of rpk write an empty value in the same way.")
 	default:
 		return nil, o.get("value").errorf("is missing, and the record has other fields than a tombstone")
 	}

@@ -1,4 +1,4 @@
-package main
+package file
 
 import (
 	"bufio"
@@ -15,14 +15,14 @@ import (
 )
 
 const (
-	// maxLine is the longest line of a replay file, in bytes.
-	maxLine = 256 << 20
+	// MaxLine is the longest line of a replay file, in bytes.
+	MaxLine = 256 << 20
 	// lineChunk is how much of a line is read at once.
 	lineChunk = 64 << 10
 )
 
 var (
-	errLongLine = fmt.Errorf("is longer than %d bytes", maxLine)
+	errLongLine = fmt.Errorf("is longer than %d bytes", MaxLine)
 	errNotUTF8  = errors.New("is not UTF-8: convert the file, for example with iconv -f CP1252 -t UTF-8")
 	errZeroByte = errors.New("holds a zero byte, as in UTF-32 or binary data: convert the file to UTF-8")
 	errCodePage = errors.New(`was converted through a code page, as by ">" in Windows PowerShell, which has changed its characters: ` +
@@ -55,14 +55,14 @@ func newLineReader(file io.Reader) *lineReader {
 }
 
 // next returns the next line with its end, or io.EOF. It is valid until the next call. A line is kept in chunks
-// until it is complete, so one that is refused costs at most maxLine of memory.
+// until it is complete, so one that is refused costs at most MaxLine of memory.
 func (r *lineReader) next() ([]byte, error) {
 	var chunks [][]byte
 	for size := 0; ; {
 		chunk, err := r.text.ReadSlice('\n')
 		size += len(chunk)
 		switch {
-		case size > maxLine:
+		case size > MaxLine:
 			return nil, errLongLine
 		case errors.Is(err, bufio.ErrBufferFull) && bytes.IndexByte(chunk, 0) >= 0:
 			return nil, errZeroByte

@@ -1,4 +1,4 @@
-package main
+package file
 
 import (
 	"bytes"
@@ -40,7 +40,7 @@ func (d *dumpReader) parseRabbitMQ(o jsonObject) (*broker.Message, error) {
 	if viaDefaultExchange { // It routes to the queue that the key names.
 		queue = cmp.Or(queue, routingKey)
 	}
-	m.Source = d.queueSource(onRabbitMQ, queue)
+	m.Source = d.queueSource("rabbitmq", queue)
 	properties, err := amqpTable(o.get("properties")).object()
 	if err != nil {
 		return nil, err
@@ -131,7 +131,7 @@ func (d *dumpReader) restoreNulls(value any) any {
 	switch v := value.(type) {
 	case string:
 		if v == "undefined" {
-			d.notes.add(`Header values "undefined" were read as null, which rabbitmqadmin writes in the same way.`)
+			d.notes.Add(`Header values "undefined" were read as null, which rabbitmqadmin writes in the same way.`)
 			return nil
 		}
 	case []any:

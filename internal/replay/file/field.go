@@ -1,4 +1,4 @@
-package main
+package file
 
 import (
 	"bytes"
@@ -11,6 +11,9 @@ import (
 	"github.com/ackafter/ackafter/internal/text/display"
 	"github.com/ackafter/ackafter/internal/text/jsontext"
 )
+
+// pathLimit is the most characters of a path that an error shows.
+const pathLimit = 60
 
 // field is a valid JSON value with its path in the line. raw is nil if it is absent.
 type field struct {
@@ -27,7 +30,7 @@ func (f field) errorf(format string, args ...any) error {
 	if f.path == "" {
 		return fmt.Errorf(format, args...)
 	}
-	return fmt.Errorf("field %s %s", display.Printable(display.Shortened(f.path, errorLimit)), fmt.Sprintf(format, args...))
+	return fmt.Errorf("field %s %s", display.Printable(display.Shortened(f.path, pathLimit)), fmt.Sprintf(format, args...))
 }
 
 // text reads a string. Unlike encoding/json it does not replace a lone surrogate, which
@@ -86,7 +89,7 @@ func (f field) array() (list []json.RawMessage, err error) {
 	return list, nil
 }
 
-// bytes reads what newContent writes.
+// bytes reads what NewBytes writes.
 func (f field) bytes(into *[]byte) error {
 	if f.isNull() {
 		return nil

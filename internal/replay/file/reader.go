@@ -1,0 +1,40 @@
+// Package file has the formats of a replay's files: exported lines, plain bodies, the dumps of brokers' tools, and keys.
+// "ackafter replay --help" describes them.
+package file
+
+import (
+	"io"
+
+	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/text/display"
+)
+
+// Reader reads the messages of a file in one format.
+type Reader interface {
+	// Next returns the next message whose offset is at least first and less than until, or io.EOF. It returns
+	// nil for a message that was discarded.
+	Next(first, until int64) (*broker.Message, error)
+	// Offset and Place locate the last message or error: for --from-offset, and in words.
+	Offset() int64
+	Place() string
+	// Consumed returns the number of bytes read.
+	Consumed() int64
+}
+
+// Options say what a file cannot say itself.
+type Options struct {
+	// PlainBodies takes each line as a message's body.
+	PlainBodies bool
+	// Queue names the RabbitMQ or SQS queue of a dump.
+	Queue string
+}
+
+// NewReader recognises the format of a file. The Reader adds its warnings to notes.
+func NewReader(input io.Reader, o Options, notes *display.Notes) Reader {
+	lines := newLineReader(input)
+	isDump := lines.startsDump()
+	if isDump && !o.PlainBodies {
+		return &dumpReader{scanner: objectScanner{text: lines.text}, utf16: lines.utf16, queue: o.Queue, notes: notes}
+	}
+	return &lineMessages{lines: lines, plainBodies: o.PlainBodies, isDump: isDump, notes: notes}
+}
