@@ -17,6 +17,7 @@ import (
 	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/health/findings"
 	"github.com/ackafter/ackafter/internal/health/losses"
+	"github.com/ackafter/ackafter/internal/replay"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
@@ -57,12 +58,12 @@ type checkFlags struct {
 	repeats time.Duration
 	strict  bool
 	accept  []string
-	sources []endpoint
+	sources []replay.Endpoint
 }
 
 func (p *program) checkCommand() *cobra.Command {
 	var f checkFlags
-	b := &brokers{p: p}
+	engine := &replay.Engine{Process: &p.Process}
 	command := &cobra.Command{
 		Use:     "check [SOURCE ...]",
 		Aliases: []string{"doctor"},
@@ -78,11 +79,11 @@ func (p *program) checkCommand() *cobra.Command {
 				return err
 			}
 			return p.withDatabase(command.Context(), func(ctx context.Context, db *database) error {
-				return p.check(ctx, db, b, &f)
+				return p.check(ctx, db, engine, &f)
 			})
 		},
 	}
-	b.flags(command)
+	addBrokerFlags(command, engine)
 	flags := command.Flags()
 	flags.StringVar(&f.advice.Consumer, "consumer", "", "also check the parked messages and the retention of this `consumer` (default: none)")
 	durationFlag(flags, &f.advice.HandlerTimeout, "handler-timeout", defaultHandlerTimeout, "HandlerTimeout of the service; 0 or less: none")
@@ -95,7 +96,7 @@ func (p *program) checkCommand() *cobra.Command {
 // check checks the command line.
 func (f *checkFlags) check(args []string) error {
 	for _, arg := range args {
-		source, err := parseEndpoint("SOURCE", arg, onKafka, onSQS)
+		source, err := replay.ParseEndpoint("SOURCE", arg, replay.OnKafka, replay.OnSQS)
 		if err != nil {
 			return err
 		}
@@ -118,13 +119,13 @@ var (
 	errWarnings = errors.New("there are warnings, and --strict is set")
 )
 
-func (p *program) check(ctx context.Context, db *database, b *brokers, f *checkFlags) error {
+func (p *program) check(ctx context.Context, db *database, engine *replay.Engine, f *checkFlags) error {
 	found, checkErr := db.admin.Findings(ctx, f.advice)
 	if found == nil {
 		return checkErr
 	}
 	if (len(f.sources) > 0 || f.repeats > 0) && db.admin.Check(ctx) == nil {
-		windows, err := p.checkWindows(ctx, db, b, f)
+		windows, err := p.checkWindows(ctx, db, engine, f)
 		found = append(found, windows...)
 		checkErr = cmp.Or(err, checkErr)
 	}
@@ -146,7 +147,7 @@ func (p *program) check(ctx context.Context, db *database, b *brokers, f *checkF
 }
 
 // checkWindows compares the consumer's retention with how long messages can be redelivered.
-func (p *program) checkWindows(ctx context.Context, db *database, b *brokers, f *checkFlags) ([]inbox.Finding, error) {
+func (p *program) checkWindows(ctx context.Context, db *database, engine *replay.Engine, f *checkFlags) ([]inbox.Finding, error) {
 	consumers, err := db.admin.Consumers(ctx)
 	if err != nil {
 		return nil, err
@@ -162,16 +163,12 @@ func (p *program) checkWindows(ctx context.Context, db *database, b *brokers, f 
 	retention := consumers[i].Retention
 	var found []inbox.Finding
 	for _, source := range f.sources {
-		r, err := new(rangeFlags).open(ctx, b, source, time.Time{})
+		one, err := engine.CheckWindow(ctx, source, retention)
 		if err != nil {
 			return found, err
 		}
-		one, err := inbox.CheckWindow(ctx, retention, r.adapter())
-		if err := errors.Join(err, r.source.Close(ctx)); err != nil {
-			return found, err
-		}
 		for i := range one {
-			one[i].Setting += ", " + source.text
+			one[i].Setting += ", " + source.Text
 		}
 		found = append(found, one...)
 	}

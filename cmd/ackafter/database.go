@@ -19,6 +19,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
 	"github.com/ackafter/ackafter/internal/dburl"
+	"github.com/ackafter/ackafter/internal/replay"
 	"github.com/ackafter/ackafter/internal/schema/migrate"
 	"github.com/ackafter/ackafter/keyfunc"
 )
@@ -32,7 +33,7 @@ type database struct {
 	admin *inboxadmin.Admin
 	store driver.Purger
 	// newPlanner returns a consumer on the store whose handler never runs.
-	newPlanner func(name string, key keyfunc.Func, cfg *inbox.Config) (planner, error)
+	newPlanner func(name string, key keyfunc.Func, cfg *inbox.Config) (replay.Planner, error)
 }
 
 // purgingStore is what the command needs of a store beyond inboxadmin.
@@ -44,7 +45,7 @@ type purgingStore[Tx any] interface {
 // attach sets the fields of db that depend on the store's transaction type.
 func attach[Tx any](db *database, store purgingStore[Tx], p *program) (err error) {
 	db.store = store
-	db.newPlanner = func(name string, key keyfunc.Func, cfg *inbox.Config) (planner, error) {
+	db.newPlanner = func(name string, key keyfunc.Func, cfg *inbox.Config) (replay.Planner, error) {
 		return inbox.New(store, name, key, func(context.Context, Tx, *inbox.Message) error {
 			return errors.New("a plan must not handle messages")
 		}, cfg)
@@ -109,6 +110,10 @@ func (p *program) attachSQL(db *database, cfg *inboxsql.Config) error {
 		return attach(db, p.wrapStore(store), p)
 	}
 	return attach(db, store, p)
+}
+
+func (db *database) replayInbox() *replay.Inbox {
+	return &replay.Inbox{Admin: db.admin, NewPlanner: db.newPlanner}
 }
 
 // migrator reads the version of the inbox tables and migrates them.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/replay"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
@@ -29,15 +29,15 @@ type deliveredView struct {
 	DeadLetters    []parkedGroup `json:"dead_letters"`
 	Complete       bool          `json:"complete"`
 	Notes          []string      `json:"notes"`
-	rangeReport
+	replay.Found
 
-	hasEventTime bool
-	undated      int // messages with neither a position nor a time
-	groups       []driver.ParkedGroup
-	now          time.Time
+	groups []driver.ParkedGroup
 }
 
-func (v *deliveredView) set(s *inboxadmin.ReplayStatus, notes []string) {
+func (v *deliveredView) set(r *replay.DeliverResult, now time.Time) {
+	s := &r.Status
+	v.Found = r.Found
+	v.Messages = r.Messages
 	if s.Stored > 0 {
 		v.ID = s.ID
 		v.Messages = s.Stored
@@ -49,13 +49,13 @@ func (v *deliveredView) set(s *inboxadmin.ReplayStatus, notes []string) {
 	v.Dead = s.Dead
 	v.Pending = s.Pending
 	v.Blocked = s.Blocked
-	v.Complete = v.Complete && s.Blocked == 0
+	v.Complete = r.Complete && s.Blocked == 0
 	v.groups = s.DeadLetters
 	v.DeadLetters = append([]parkedGroup{}, newParkedGroups(s.DeadLetters)...)
-	v.Notes = append([]string{}, notes...)
-	v.noteIf(s.Started.Before(v.now), "This continues the replay that began at "+s.Started.UTC().Format(display.MomentLayout)+".")
-	v.noteIf(v.undated > 0 && !v.hasEventTime, "WARNING: without a position or a time, a message runs again if its key was purged. That applies to "+
-		display.Plural(int64(v.undated), "message")+".")
+	v.Notes = append([]string{}, r.Notes...)
+	v.noteIf(s.Started.Before(now), "This continues the replay that began at "+s.Started.UTC().Format(display.MomentLayout)+".")
+	v.noteIf(r.Undated > 0 && !r.HasEventTime, "WARNING: without a position or a time, a message runs again if its key was purged. That applies to "+
+		display.Plural(int64(r.Undated), "message")+".")
 	v.noteIf(v.DryRun, `"ackafter replay plan" shows what the consumer would do with them.`)
 	v.noteIf(v.DryRun || v.Handled+v.Dead > 0, laterMessagesNote)
 	v.noteIf(v.AlreadyParked > 0, `Of the messages that were already parked, a dead letter runs only if you retry it. `+

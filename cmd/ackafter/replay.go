@@ -3,15 +3,8 @@ package main
 import (
 	"github.com/spf13/cobra"
 
+	"github.com/ackafter/ackafter/internal/replay"
 	"github.com/ackafter/ackafter/internal/replay/file"
-)
-
-// The environment variables for flag defaults and secrets.
-const (
-	environmentBrokers       = "ACKAFTER_KAFKA_BROKERS"
-	environmentKafkaUser     = "ACKAFTER_KAFKA_USER"
-	environmentKafkaPassword = "ACKAFTER_KAFKA_PASSWORD" //nolint:gosec // The name of a variable.
-	environmentRabbitMQ      = "ACKAFTER_RABBITMQ_URL"
 )
 
 const replayHelp = `Preview or run a replay. A replay delivers a range of earlier messages again, and consumers
@@ -55,25 +48,25 @@ Kafka holds back a partition from the first record of a producer's open transact
 name the offsets that they could not read yet; --json has them in "unread", and "complete" is false.
 
 Broker addresses and credentials:
-  Kafka     --brokers or ` + environmentBrokers + `; with --kafka-sasl, ` + environmentKafkaUser + ` and
-            ` + environmentKafkaPassword + `
-  RabbitMQ  --rabbitmq-url or ` + environmentRabbitMQ + ` (the URL contains a password)
+  Kafka     --brokers or ` + replay.EnvironmentBrokers + `; with --kafka-sasl, ` + replay.EnvironmentKafkaUser + ` and
+            ` + replay.EnvironmentKafkaPassword + `
+  RabbitMQ  --rabbitmq-url or ` + replay.EnvironmentRabbitMQ + ` (the URL contains a password)
   SQS       the usual AWS configuration (AWS_REGION, AWS_PROFILE, ...), --sqs-region, --sqs-endpoint
 
 --timeout applies to connecting to a broker, to each database query and to each published
 batch, not to the whole command.`
 
 func (p *program) replayCommand() *cobra.Command {
-	b := &brokers{p: p}
-	replay := &cobra.Command{
+	engine := &replay.Engine{Process: &p.Process}
+	command := &cobra.Command{
 		Use:   "replay",
 		Short: "Preview or run a replay of earlier messages",
 		Long:  replayHelp,
 		Args:  cobra.ArbitraryArgs,
 		RunE:  needsCommand,
 	}
-	b.flags(replay)
-	b.layerFlags(replay)
-	replay.AddCommand(p.replayPlanCommand(b), p.replayRewindCommand(b), p.replayRunCommand(b))
-	return replay
+	addBrokerFlags(command, engine)
+	addLayerFlags(command, engine)
+	command.AddCommand(p.replayPlanCommand(engine), p.replayRewindCommand(engine), p.replayRunCommand(engine))
+	return command
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/replay"
 	"github.com/ackafter/ackafter/internal/testutil/kafkatest"
 	"github.com/ackafter/ackafter/kafka"
 )
@@ -206,13 +207,13 @@ func TestReplayOfASecureKafka(t *testing.T) {
 	ca := filepath.Join(t.TempDir(), "ca.pem")
 	cluster := kafkatest.StartFake(t, "-ca", ca, "-scram", "app:secret-of-app", "orders")
 	term := replayTerminal(t)
-	term.env = map[string]string{environmentKafkaUser: "app", environmentKafkaPassword: "secret-of-app", environmentBrokers: strings.Join(cluster.Brokers, ",")}
+	term.env = map[string]string{replay.EnvironmentKafkaUser: "app", replay.EnvironmentKafkaPassword: "secret-of-app", replay.EnvironmentBrokers: strings.Join(cluster.Brokers, ",")}
 	plan := []string{"replay", "plan", "kafka:orders", "--consumer", "billing", "--kafka-sasl", "scram-sha-256"}
 	term.run(append(plan, "--kafka-ca", ca)...).expect(t, exitNotFound, "there is no message in the range")
 	o := term.run(append(plan, "--kafka-tls")...)
 	o.expect(t, exitFailure, "certificate")
 	o.lacks(t, "secret-of-app")
-	term.env[environmentKafkaPassword] = "wrong-secret"
+	term.env[replay.EnvironmentKafkaPassword] = "wrong-secret"
 	o = term.run(append(plan, "--kafka-ca", ca, "--timeout", "1s")...) // The fake only hangs up.
 	o.expect(t, exitFailure, "SASL")
 	o.lacks(t, "wrong-secret")

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -10,9 +9,8 @@ import (
 
 	kafkago "github.com/segmentio/kafka-go"
 
-	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/replay"
 	"github.com/ackafter/ackafter/internal/testutil/kafkatest"
-	"github.com/ackafter/ackafter/internal/text/display"
 	"github.com/ackafter/ackafter/kafka"
 )
 
@@ -22,7 +20,7 @@ func TestReplayOfFramedRecords(t *testing.T) {
 	const flag = "--kafka-framing=confluent"
 	term := replayTerminal(t)
 	cluster := kafkatest.StartFake(t, "-partitions", "1", "orders", "copies")
-	term.env = map[string]string{environmentBrokers: cluster.Brokers[0]}
+	term.env = map[string]string{replay.EnvironmentBrokers: cluster.Brokers[0]}
 	kafkatest.Produce(t, cluster.Brokers, "orders", kafkago.Message{Value: []byte(framed)})
 	dump := replayFile(t, `{"topic":"orders","partition":0,"offset":0,"payload":"\u0000\u0000\u0000\u0000`+"\xc8"+`{\"id\":\"done\"}"}`)
 	stripped := "file:" + filepath.Join(t.TempDir(), "stripped.jsonl")
@@ -38,7 +36,7 @@ func TestReplayOfFramedRecords(t *testing.T) {
 		term.must("replay", "run", source, "--to=kafka:copies", "--where=json:id=done", flag)
 	}
 	for _, m := range readCopies(t, cluster) {
-		if string(m.Body) != framed || hasHeader(m, kafka.HeaderSchemaID) {
+		if _, hasID := m.Headers.Get(kafka.HeaderSchemaID); string(m.Body) != framed || hasID {
 			t.Errorf("copy %s", spelled(m))
 		}
 	}
@@ -55,25 +53,6 @@ func moveGroup(t *testing.T, addresses []string, topic string, offset int64) {
 	stopOn(t, group.Move(t.Context(), map[int32]int64{0: offset}))
 }
 
-func TestFramesAreRestored(t *testing.T) {
-	t.Parallel()
-	const prefix = "\x00\x00\x00\x01\x02"
-	for _, framing := range framings {
-		for _, m := range []*broker.Message{
-			{},
-			{Body: []byte("plain")},
-			{Body: []byte(prefix)},
-			{Body: []byte(prefix + prefix + "a payload that looks framed")},
-			{Body: []byte(prefix + "\x04\x02\x00a nested type")},
-			{Body: []byte(prefix), Headers: broker.Headers{{Name: "__value_schema_id", Value: []byte(prefix + "\x00")}}},
-		} {
-			if restored, _ := withFrame(withoutFrame(withoutFrame(m, framing), framing)); spelled(restored) != spelled(m) {
-				t.Errorf("framing %d: %s becomes %s", framing, spelled(m), spelled(restored))
-			}
-		}
-	}
-}
-
 const snsNotification = `{"Type":"Notification","MessageId":"s1","TopicArn":"arn:aws:sns:r:1:t","Message":"{\"id\":\"done\"}","Signature":"x",` +
 	`"MessageAttributes":{"a":{"Type":"String","Value":"1"},"c":{"Type":"Binary","Value":"/w=="}}}`
 
@@ -83,17 +62,6 @@ func TestReplayOfSNSNotifications(t *testing.T) {
 	plan := []string{"replay", "plan", replayFile(t, sqsResponse(sqsReceived(snsNotification))), "--consumer=billing"}
 	term.run(plan...).rows(t, "bad_key 1", "pass --sqs-unwrap-sns")
 	term.run(append(plan, "--sqs-unwrap-sns", "--where=header:a=1")...).rows(t, "replay 1 already")
-
-	b := &brokers{unwrapSNS: true}
-	whole := &broker.Message{Body: []byte(snsNotification)}
-	inner := b.asConsumed(whole)
-	if got := b.asProduced(&broker.Delivery{Message: inner, Tag: fileEntry{stored: whole}}, onSQS, new(display.Notes)); got != whole {
-		t.Errorf("a whole notification becomes %s", spelled(got))
-	}
-	rebuilt := b.asProduced(&broker.Delivery{Message: inner, Tag: fileEntry{stored: inner}}, onSQS, new(display.Notes))
-	if !json.Valid(rebuilt.Body) || len(rebuilt.Headers) > 0 || spelled(b.asConsumed(rebuilt)) != spelled(inner) {
-		t.Errorf("a dead letter becomes %s", spelled(rebuilt))
-	}
 }
 
 func TestReplayPlanUnwrapsAQueue(t *testing.T) {

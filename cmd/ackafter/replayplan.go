@@ -5,15 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/replay"
 	"github.com/ackafter/ackafter/internal/text/display"
-	"github.com/ackafter/ackafter/kafka"
 )
 
 const replayPlanHelp = `Read a range of messages and show what a consumer would do with them: which are new and
@@ -34,11 +33,10 @@ A topic is read without a consumer group, up to its end when the command started
 The exit code is 0 if the range was read, whatever it contained. It is 3 if there is no such
 consumer, the range is empty or nothing matches.`
 
-func (p *program) replayPlanCommand(b *brokers) *cobra.Command {
+func (p *program) replayPlanCommand(engine *replay.Engine) *cobra.Command {
 	var (
-		c    *planFlags
-		s    *rangeFlags
-		keys string
+		request replay.PlanRequest
+		s       *rangeFlags
 	)
 	command := &cobra.Command{
 		Use:   "plan SOURCE --consumer NAME",
@@ -51,87 +49,40 @@ func (p *program) replayPlanCommand(b *brokers) *cobra.Command {
   ackafter dead export --bodies | ackafter replay plan - --consumer billing`,
 		Args: arguments("SOURCE"),
 		RunE: func(command *cobra.Command, args []string) error {
-			src, err := parseEndpoint("SOURCE", args[0], onKafka, onRabbitMQ, onSQS, inFile)
+			src, err := replay.ParseEndpoint("SOURCE", args[0], replay.OnKafka, replay.OnRabbitMQ, replay.OnSQS, replay.InFile)
 			if err != nil {
 				return err
 			}
-			if c.consumer == "" {
+			if request.Consumer.Name == "" {
 				return cli.Usagef("--consumer: must not be empty: a plan is for one consumer")
 			}
-			if err := errors.Join(s.check(command, src), c.check()); err != nil {
+			if err := errors.Join(s.check(command, src), request.Consumer.Check()); err != nil {
 				return err
 			}
+			request.Selection = s.Selection
+			if request.KeysPath == "-" { // The report then goes to standard error.
+				request.KeysOutput = p.Stdout
+				p.Stdout = p.Stderr
+			}
 			return p.withOpenInbox(command.Context(), func(ctx context.Context, db *database, now time.Time) error {
-				planner, err := c.newPlanner(ctx, p, db)
-				if err != nil {
+				request.Inbox = db.replayInbox()
+				request.Now = now
+				result, err := engine.Plan(ctx, &request)
+				if result == nil {
 					return err
 				}
-				b.readLike(planner.reports)
-				p.writeKeys(keys, planner, s, now)
-				r, err := s.open(ctx, b, src, now)
-				if err != nil {
-					return err
-				}
-				view, err := p.plan(ctx, planner, r, s, c.samples)
-				if view == nil {
-					return err
-				}
-				view.source = src.text
-				if err == nil && view.report.Read == 0 {
-					err = r.emptyError()
-				}
-				return errors.Join(p.show(view), err)
+				return errors.Join(p.show((*planView)(result)), err)
 			})
 		},
 	}
-	c = newPlanFlags(command, "the `consumer` (required)")
+	addConsumerFlags(command, &request.Consumer, "the `consumer` (required)")
 	s = newRangeFlags(command)
-	command.Flags().StringVar(&keys, "keys", "", "write the keys of the handled messages to this new `file`, for \"forget --undo --from\"; - is standard output")
+	command.Flags().StringVar(&request.KeysPath, "keys", "", "write the keys of the handled messages to this new `file`, for \"forget --undo --from\"; - is standard output")
 	return command
 }
 
-// plan reads r to its end. It may return a partial view together with an error.
-func (p *program) plan(ctx context.Context, planner *consumerPlanner, r *replaySource, s *rangeFlags, samples int) (*planView, error) {
-	progressDue := p.ProgressTimer()
-	cfg := &inbox.PlanConfig{Limit: s.limit, Samples: samples, OnProgress: func(report *inbox.PlanReport) {
-		if len(s.conditions) == 0 && progressDue() { // A selection reports its own progress.
-			_, _ = fmt.Fprintln(p.Stderr, progressLine("read", report.Read, report.Done, report.Total))
-		}
-	}}
-	if samples == 0 {
-		cfg.Samples = -1
-	}
-	report, err := planner.Plan(ctx, r.source, cfg)
-	if err != nil && ctx.Err() != nil {
-		err = fmt.Errorf("interrupted: %w", err)
-	}
-	if report == nil {
-		return nil, err
-	}
-	report.Complete = report.Complete && !r.endsEarly()
-	notes := slices.Concat(planner.notes, r.allNotes())
-	return &planView{report: report, definition: planner.definition, parts: r.parts, found: r.report(), notes: notes, samples: samples}, err
-}
-
-// progressLine formats a command's progress.
-func progressLine(verb string, messages, done, total int64) string {
-	text := fmt.Sprintf("%s %s", verb, display.Plural(messages, "message"))
-	if total > 0 {
-		text += fmt.Sprintf(", %d%% of the range", done*100/total)
-	}
-	return text
-}
-
 // planView is what "replay plan" shows.
-type planView struct {
-	source     string
-	report     *inbox.PlanReport
-	definition string
-	parts      []kafka.RangePart
-	found      rangeReport
-	notes      []string
-	samples    int
-}
+type planView replay.PlanResult
 
 // outcomeMeanings describes what happens to the messages of each outcome.
 var outcomeMeanings = map[inbox.PlanOutcome]string{
@@ -150,8 +101,8 @@ var outcomeMeanings = map[inbox.PlanOutcome]string{
 var alwaysShown = map[inbox.PlanOutcome]bool{inbox.PlanNew: true, inbox.PlanReplay: true, inbox.PlanConflict: true, inbox.PlanOutsideWindow: true}
 
 func (v *planView) text(w io.Writer) {
-	r := v.report
-	_, _ = fmt.Fprintf(w, "consumer %s, key %s\n%s from %s", display.Printable(r.Consumer), display.Printable(v.definition), display.Plural(r.Read, "message"), display.Printable(v.source))
+	r := v.Report
+	_, _ = fmt.Fprintf(w, "consumer %s, key %s\n%s from %s", display.Printable(r.Consumer), display.Printable(v.Definition), display.Plural(r.Read, "message"), display.Printable(v.Source))
 	if !r.First.IsZero() {
 		_, _ = fmt.Fprintf(w, ", dated %s to %s", r.First.UTC().Format(display.MomentLayout), r.Until.UTC().Format(display.MomentLayout))
 	}
@@ -167,7 +118,7 @@ func (v *planView) text(w io.Writer) {
 	for _, o := range inbox.PlanOutcomes() {
 		writeSamples(w, o, r.Samples[o], r.Counts[o])
 	}
-	notes := v.notes
+	notes := v.Notes
 	if !r.Complete {
 		notes = append(notes, "The range was not read to its end.")
 	}
@@ -265,7 +216,7 @@ type planPart struct {
 }
 
 func (v *planView) data() any {
-	r := v.report
+	r := v.Report
 	data := struct {
 		Consumer   string                             `json:"consumer"`
 		Key        string                             `json:"key_definition"`
@@ -279,10 +230,10 @@ func (v *planView) data() any {
 		Forgot     bool                               `json:"repetitions_missed"`
 		Notes      []string                           `json:"notes"`
 		Samples    map[inbox.PlanOutcome][]planSample `json:"samples"`
-		rangeReport
+		replay.Found
 	}{
-		r.Consumer, v.definition, v.source, r.Read, r.Complete, map[inbox.PlanOutcome]int64{}, cli.JSONTime(r.First), cli.JSONTime(r.Until),
-		[]planPart{}, r.Forgot, append([]string{}, v.notes...), map[inbox.PlanOutcome][]planSample{}, v.found,
+		r.Consumer, v.Definition, v.Source, r.Read, r.Complete, map[inbox.PlanOutcome]int64{}, cli.JSONTime(r.First), cli.JSONTime(r.Until),
+		[]planPart{}, r.Forgot, append([]string{}, v.Notes...), map[inbox.PlanOutcome][]planSample{}, v.Found,
 	}
 	for _, o := range inbox.PlanOutcomes() {
 		if o == inbox.PlanFiltered {
@@ -293,7 +244,7 @@ func (v *planView) data() any {
 			data.Samples[o] = append(data.Samples[o], newPlanSample(&r.Samples[o][i]))
 		}
 	}
-	for _, p := range v.parts {
+	for _, p := range v.Parts {
 		data.Partitions = append(data.Partitions, planPart(p))
 	}
 	return data

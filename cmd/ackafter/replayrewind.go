@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
-	"slices"
 	"strings"
 	"time"
 
@@ -14,9 +12,8 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/replay"
 	"github.com/ackafter/ackafter/internal/text/display"
-	"github.com/ackafter/ackafter/internal/text/timeinput"
-	"github.com/ackafter/ackafter/kafka"
 )
 
 const replayRewindHelp = `Move a Kafka group's offsets back, so that its consumers read part of the topic again.
@@ -37,18 +34,13 @@ The exit code is 3 if there is nothing to move.`
 // rewind is one run of "replay rewind".
 type rewind struct {
 	*program
-	b           *brokers
-	src         endpoint
-	group       string
-	to          timeinput.Time
-	offset      offsets
-	dryRun, yes bool
-	noPlan      bool
-	consumer    *planFlags
+	replay.RewindRequest
+	engine      *replay.Engine
+	yes, noPlan bool
 }
 
-func (p *program) replayRewindCommand(b *brokers) *cobra.Command {
-	r := &rewind{program: p, b: b}
+func (p *program) replayRewindCommand(engine *replay.Engine) *cobra.Command {
+	r := &rewind{program: p, engine: engine}
 	var toTime, toOffset string
 	command := &cobra.Command{
 		Use:   "rewind kafka:TOPIC --group NAME",
@@ -59,190 +51,95 @@ func (p *program) replayRewindCommand(b *brokers) *cobra.Command {
   ackafter replay rewind kafka:orders/3 --group billing --consumer billing --to-offset 4711 --yes`,
 		Args: arguments("SOURCE"),
 		RunE: func(command *cobra.Command, args []string) (err error) {
-			if r.src, err = parseEndpoint("SOURCE", args[0], onKafka); err != nil {
+			if r.Source, err = replay.ParseEndpoint("SOURCE", args[0], replay.OnKafka); err != nil {
 				return err
 			}
-			if r.to, err = parseTimeFlag("to-time", toTime); err != nil {
+			if r.To, err = parseTimeFlag("to-time", toTime); err != nil {
 				return err
 			}
-			if r.offset, err = parseOffsets("to-offset", toOffset); err != nil {
+			if r.Offset, err = parseOffsets("to-offset", toOffset); err != nil {
 				return err
 			}
 			if err := r.check(); err != nil {
 				return err
 			}
 			if r.noPlan {
-				return r.run(command.Context(), nil, p.Clock())
+				r.Now = p.Clock()
+				return r.run(command.Context())
 			}
 			return p.withOpenInbox(command.Context(), func(ctx context.Context, db *database, now time.Time) error {
-				planner, err := r.consumer.newPlanner(ctx, p, db)
-				if err != nil {
-					return err
-				}
-				b.readLike(planner.reports)
-				return r.run(ctx, planner, now)
+				r.Inbox = db.replayInbox()
+				r.Now = now
+				return r.run(ctx)
 			})
 		},
 	}
 	flags := command.Flags()
-	flags.StringVar(&r.group, "group", "", "the consumer `group` (required)")
+	flags.StringVar(&r.Group, "group", "", "the consumer `group` (required)")
 	flags.StringVar(&toTime, "to-time", "", "rewind to the first message at or after this `time`: an age (90m, 7d), a date or a time")
 	flags.StringVar(&toOffset, "to-offset", "", "rewind to this `offset`, or to per-partition offsets: 0=4711,3=12")
-	flags.BoolVar(&r.dryRun, "dry-run", false, "only show what would be done")
+	flags.BoolVar(&r.DryRun, "dry-run", false, "only show what would be done")
 	flags.BoolVar(&r.yes, "yes", false, "do not ask for confirmation")
 	flags.BoolVar(&r.noPlan, "no-plan", false, "skip the plan and use no database, for a key that is defined in Go code")
-	r.consumer = newPlanFlags(command, "the `consumer` (default: the group's name)")
+	addConsumerFlags(command, &r.Consumer, "the `consumer` (default: the group's name)")
 	return command
 }
 
 // check checks the flags.
 func (r *rewind) check() error {
 	switch {
-	case r.group == "":
+	case r.Group == "":
 		return cli.Usagef("--group: must not be empty")
-	case r.to.IsSet() == r.offset.set:
+	case r.To.IsSet() == r.Offset.Set:
 		return cli.Usagef("pass either --to-time or --to-offset")
-	case r.offset.set && r.offset.each == nil && r.src.partition < 0:
-		return cli.Usagef("a single offset needs a partition: name one (%s/0), or pass 0=4711,1=88", r.src.text)
+	case r.Offset.Set && r.Offset.Each == nil && r.Source.Partition < 0:
+		return cli.Usagef("a single offset needs a partition: name one (%s/0), or pass 0=4711,1=88", r.Source.Text)
 	}
-	if r.consumer.consumer == "" {
-		r.consumer.consumer = r.group
+	if r.Consumer.Name == "" {
+		r.Consumer.Name = r.Group
 	}
-	return r.consumer.check()
+	return r.Consumer.Check()
 }
 
-func (r *rewind) run(ctx context.Context, planner *consumerPlanner, now time.Time) error {
-	group, err := r.openGroup(ctx, r.b, r.group, r.src.name)
-	if err != nil {
-		return err
-	}
-	defer group.Close()
-	view := &rewindView{group: r.group, topic: r.src.name, dryRun: r.dryRun}
-	if err := r.WithTimeout(ctx, func(ctx context.Context) error { return r.describe(ctx, group, view, now) }); err != nil {
-		return err
-	}
-	switch {
-	case len(view.members) > 0 && !r.dryRun:
-		return fmt.Errorf("group %q: %w: %s; stop its consumers first", r.group, kafka.ErrGroupActive, memberList(view.members))
-	case len(view.moves()) == 0:
-		return errors.Join(r.show(view), cli.NotFound("there is nothing to move back: the group has not read past the target in any partition"))
-	}
-	if planner != nil {
-		if view.plan, err = r.planOf(ctx, planner, view); err != nil {
-			return err
+func (r *rewind) run(ctx context.Context) error {
+	view := &rewindView{group: r.Group, topic: r.Source.Name, dryRun: r.DryRun}
+	r.Confirm = func(ctx context.Context, planned *replay.RewindResult) error {
+		if r.yes {
+			return nil
 		}
-	}
-	if r.dryRun {
-		return r.show(view)
-	}
-	if !r.yes {
+		view.RewindResult = *planned
 		view.text(r.Stderr)
 		view.previewed = true
-		if err := r.confirm(ctx, fmt.Sprintf("\nMove group %s back by %s?", r.group, display.Plural(view.back(), "offset"))); err != nil {
-			return err
-		}
+		return r.confirm(ctx, fmt.Sprintf("\nMove group %s back by %s?", r.Group, display.Plural(planned.Back(), "offset")))
 	}
-	// A signal does not cancel the move, because its outcome would be unknown.
-	err = r.WithTimeout(context.WithoutCancel(ctx), func(ctx context.Context) error { return group.Move(ctx, view.moves()) })
-	if err != nil {
+	result, err := r.engine.Rewind(ctx, &r.RewindRequest)
+	if result == nil {
 		return err
 	}
-	view.moved = true
-	return r.show(view)
-}
-
-func (p *program) openGroup(ctx context.Context, b *brokers, name, topic string) (*kafka.Group, error) {
-	addresses, cfg, err := b.kafkaSettings()
-	if err != nil {
-		return nil, err
-	}
-	return cli.Timed(ctx, &p.Process, func(ctx context.Context) (*kafka.Group, error) {
-		return kafka.OpenGroup(ctx, addresses, name, topic, cfg)
-	})
-}
-
-// describe reads the group's offsets and members into view.
-func (r *rewind) describe(ctx context.Context, group *kafka.Group, view *rewindView, now time.Time) (err error) {
-	partitions := slices.Collect(maps.Keys(r.offset.each))
-	if len(partitions) == 0 && r.src.partition >= 0 {
-		partitions = []int32{r.src.partition}
-	}
-	if view.offsets, err = group.Offsets(ctx, bound(r.to, r.offset, r.src, now), partitions...); err != nil {
-		return err
-	}
-	view.members, err = group.Members(ctx)
-	return err
-}
-
-// planOf plans the messages that the group would read again.
-func (r *rewind) planOf(ctx context.Context, planner *consumerPlanner, view *rewindView) (plan *planView, err error) {
-	part := &kafka.Span{From: kafka.Bound{Offsets: map[int32]int64{}}, To: kafka.Bound{Offsets: map[int32]int64{}}}
-	for _, o := range view.offsets {
-		if back(o) > 0 {
-			part.Partitions = append(part.Partitions, o.Partition)
-			part.From.Offsets[o.Partition] = o.Place
-			part.To.Offsets[o.Partition] = o.Committed
-		}
-	}
-	source, err := cli.Timed(ctx, &r.Process, func(ctx context.Context) (*replaySource, error) { return r.b.openTopic(ctx, r.src.name, part, nil) })
-	if err != nil {
-		return nil, err
-	}
-	plan, err = r.plan(ctx, planner, source, &rangeFlags{}, r.consumer.samples)
-	if plan != nil {
-		plan.source = r.src.text
-	}
-	return plan, err
+	view.RewindResult = *result
+	return errors.Join(r.show(view), err)
 }
 
 // rewindView is what "replay rewind" shows.
 type rewindView struct {
-	group, topic  string
-	offsets       []kafka.GroupOffset
-	members       []kafka.GroupMember
-	plan          *planView
-	dryRun, moved bool
-	previewed     bool // the prompt has already shown the preview
-}
-
-// back returns how many offsets a partition moves back.
-func back(o kafka.GroupOffset) int64 {
-	if o.Committed < 0 {
-		return 0 // The group has no offset, so its consumers use their configured start.
-	}
-	return max(o.Committed-o.Place, 0)
-}
-
-func (v *rewindView) back() (sum int64) {
-	for _, o := range v.offsets {
-		sum += back(o)
-	}
-	return sum
-}
-
-// moves returns the new offsets of the partitions that move.
-func (v *rewindView) moves() map[int32]int64 {
-	moves := map[int32]int64{}
-	for _, o := range v.offsets {
-		if back(o) > 0 {
-			moves[o.Partition] = o.Place
-		}
-	}
-	return moves
+	replay.RewindResult
+	group, topic string
+	dryRun       bool
+	previewed    bool // the prompt has already shown the preview
 }
 
 func (v *rewindView) text(w io.Writer) {
 	if !v.previewed {
 		v.preview(w)
 	}
-	if !v.previewed && (v.moved || len(v.members) > 0) {
+	if !v.previewed && (v.Moved || len(v.Members) > 0) {
 		_, _ = fmt.Fprintln(w)
 	}
 	switch {
-	case v.moved:
-		_, _ = fmt.Fprintf(w, "moved back by %s\n", display.Plural(v.back(), "offset"))
-	case len(v.members) > 0:
-		_, _ = fmt.Fprintf(w, "would be refused now: the group has active members: %s\n", memberList(v.members))
+	case v.Moved:
+		_, _ = fmt.Fprintf(w, "moved back by %s\n", display.Plural(v.Back(), "offset"))
+	case len(v.Members) > 0:
+		_, _ = fmt.Fprintf(w, "would be refused now: the group has active members: %s\n", replay.MemberList(v.Members))
 	}
 }
 
@@ -251,7 +148,7 @@ func (v *rewindView) preview(w io.Writer) {
 	_, _ = fmt.Fprintf(w, "group %s, topic %s\n\n", display.Printable(v.group), display.Printable(v.topic))
 	t := newTable(w)
 	t.row("PARTITION", "NOW", "THEN", "BACK BY", "NOTE")
-	for _, o := range v.offsets {
+	for _, o := range v.Offsets {
 		now := "none"
 		then := ""
 		by := ""
@@ -261,7 +158,7 @@ func (v *rewindView) preview(w io.Writer) {
 			by = "0"
 		}
 		var notes []string
-		switch n := back(o); {
+		switch n := replay.Back(o); {
 		case n > 0:
 			then = display.Grouped(o.Place)
 			by = display.Grouped(n)
@@ -276,28 +173,14 @@ func (v *rewindView) preview(w io.Writer) {
 		t.row(fmt.Sprint(o.Partition), now, then, by, strings.Join(notes, "; "))
 	}
 	t.flush()
-	if v.plan != nil {
+	if v.Plan != nil {
 		_, _ = fmt.Fprintln(w)
-		v.plan.text(w)
-		if n := v.plan.report.Counts[inbox.PlanOutsideWindow]; n > 0 {
+		(*planView)(v.Plan).text(w)
+		if n := v.Plan.Report.Counts[inbox.PlanOutsideWindow]; n > 0 {
 			_, _ = fmt.Fprintf(w, "\nWARNING: %s would be outside the window: the consumer cannot know whether they were handled.\n"+
 				"They become dead letters unless its OnOutsideWindow says otherwise.\n", display.Plural(n, "message"))
 		}
 	}
-}
-
-// memberList formats the first few members.
-func memberList(members []kafka.GroupMember) string {
-	const most = 5
-	var names []string
-	for i, m := range members {
-		if i == most {
-			names = append(names, fmt.Sprintf("and %d more", len(members)-most))
-			break
-		}
-		names = append(names, display.Printable(m.ClientID)+" at "+display.Printable(m.Host))
-	}
-	return strings.Join(names, ", ")
 }
 
 func (v *rewindView) data() any {
@@ -318,20 +201,20 @@ func (v *rewindView) data() any {
 		Members    int    `json:"members"`
 		Partitions []move `json:"partitions"`
 		Plan       any    `json:"plan"`
-	}{v.group, v.topic, v.dryRun, v.moved, v.back(), len(v.members), []move{}, nil}
-	for _, o := range v.offsets {
+	}{v.group, v.topic, v.dryRun, v.Moved, v.Back(), len(v.Members), []move{}, nil}
+	for _, o := range v.Offsets {
 		m := move{Partition: o.Partition, Start: o.Start, End: o.End, Gone: o.Gone}
 		if o.Committed >= 0 {
 			m.Now = &o.Committed
 			m.Then = &o.Committed
 		}
-		if back(o) > 0 {
+		if replay.Back(o) > 0 {
 			m.Then = &o.Place
 		}
 		data.Partitions = append(data.Partitions, m)
 	}
-	if v.plan != nil {
-		data.Plan = v.plan.data()
+	if v.Plan != nil {
+		data.Plan = (*planView)(v.Plan).data()
 	}
 	return data
 }

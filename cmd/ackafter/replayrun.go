@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -9,8 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/replay"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
@@ -42,29 +41,13 @@ position and time of each original. The file must not exist, and only its owner 
 
 The source is not changed. The exit code is 3 if the range is empty or nothing matches.`
 
-// replayRun is one run of "replay run".
-type replayRun struct {
-	*program
-	from, to endpoint
-	input    *replaySource
-	limiter  cli.Limiter
-	limit    int
-	dryRun   bool
-
-	partitioner string
-	target      copyTarget
-
-	view replayedView
-}
-
-func (p *program) replayRunCommand(b *brokers) *cobra.Command {
+func (p *program) replayRunCommand(engine *replay.Engine) *cobra.Command {
 	var (
-		s           *rangeFlags
-		target      string
-		pace        string
-		dryRun      bool
-		deliver     *deliverFlags
-		partitioner string
+		request replay.CopyRequest
+		s       *rangeFlags
+		target  string
+		pace    string
+		deliver *deliverFlags
 	)
 	command := &cobra.Command{
 		Use:   "run SOURCE --to TARGET",
@@ -77,182 +60,71 @@ func (p *program) replayRunCommand(b *brokers) *cobra.Command {
   ackafter dead export --bodies --consumer billing | ackafter replay run - --to sqs:audit`,
 		Args: arguments("SOURCE"),
 		RunE: func(command *cobra.Command, args []string) (err error) {
-			r := &replayRun{program: p, limiter: cli.Limiter{Process: &p.Process}, dryRun: dryRun, limit: s.limit, partitioner: partitioner}
-			if r.from, err = parseEndpoint("SOURCE", args[0], onKafka, onRabbitMQ, inFile); err != nil {
+			if s.Source, err = replay.ParseEndpoint("SOURCE", args[0], replay.OnKafka, replay.OnRabbitMQ, replay.InFile); err != nil {
 				return err
 			}
 			if target == "" {
 				return cli.Usagef("--to: must not be empty")
 			}
-			toTopic := strings.HasPrefix(target, string(onKafka)+":")
+			toTopic := strings.HasPrefix(target, string(replay.OnKafka)+":")
 			if !toTopic && changed(command, "kafka-partitioner") != "" {
 				return cli.Usagef("--kafka-partitioner needs --to kafka:TOPIC")
 			}
 			if deliver.applies(command, target) {
-				return deliver.run(command, r, b, s, target, pace)
+				return p.deliver(command, engine, deliver, s, target, pace, request.DryRun)
 			}
-			if r.to, err = parseEndpoint("--to", target, onKafka, onRabbitMQ, onExchange, onSQS, inFile, "consumer"); err != nil {
+			if request.To, err = replay.ParseEndpoint("--to", target, replay.OnKafka, replay.OnRabbitMQ, replay.OnExchange, replay.OnSQS, replay.InFile, "consumer"); err != nil {
 				return err
 			}
-			if r.to.kind == inFile && r.to.name == "-" {
+			if request.To.Kind == replay.InFile && request.To.Name == "-" {
 				return cli.Usagef("--to %q: standard output is for the report; name a new file", target)
 			}
-			if r.to.partition >= 0 {
+			if request.To.Partition >= 0 {
 				return cli.Usagef("--to %q: the broker key chooses the partition; name the topic alone", target)
 			}
-			if err := s.check(command, r.from); err != nil {
+			if err := s.check(command, s.Source); err != nil {
 				return err
 			}
-			if r.limiter.Rate, err = cli.ParseRate(pace); err != nil {
+			if request.Rate, err = cli.ParseRate(pace); err != nil {
 				return err
 			}
-			return r.run(command.Context(), b, s)
+			request.Selection = s.Selection
+			result, err := engine.Copy(command.Context(), &request)
+			if result == nil {
+				return err
+			}
+			return errors.Join(p.show(&replayedView{CopyResult: *result, from: args[0], to: target, dryRun: request.DryRun}), err)
 		},
 	}
 	flags := command.Flags()
 	flags.StringVar(&target, "to", "", "`target` of the copies (required)")
 	flags.StringVar(&pace, "rate", "", "maximum `rate` of messages: 50/s, 100/m, 20/h (default: no limit)")
-	flags.BoolVar(&dryRun, "dry-run", false, "read everything and check the target, but publish nothing")
-	flags.Var(newChoice(&partitioner, partitioners...), "kafka-partitioner", "`name` of the rule for a copy's partition: "+strings.Join(partitioners, ", "))
-	complete(command, "kafka-partitioner", partitioners...)
+	flags.BoolVar(&request.DryRun, "dry-run", false, "read everything and check the target, but publish nothing")
+	flags.Var(newChoice(&request.Partitioner, replay.Partitioners...), "kafka-partitioner", "`name` of the rule for a copy's partition: "+strings.Join(replay.Partitioners, ", "))
+	complete(command, "kafka-partitioner", replay.Partitioners...)
 	s = newRangeFlags(command)
 	deliver = newDeliverFlags(command, p)
 	return command
 }
 
-func (r *replayRun) run(ctx context.Context, b *brokers, s *rangeFlags) (err error) {
-	r.view = replayedView{from: r.from.text, to: r.to.text, toFile: r.to.kind == inFile, dryRun: r.dryRun}
-	if r.input, err = s.open(ctx, b, r.from, r.Clock()); err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, r.Close(ctx, r.input.source.Close)) }()
-	if r.target, err = r.openTarget(ctx, b); err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, r.Close(ctx, r.target.close)) }()
-	return r.end(ctx, r.copy(ctx))
-}
-
-// copy writes the whole range to the target.
-func (r *replayRun) copy(ctx context.Context) error {
-	progressDue := r.ProgressTimer()
-	for {
-		n := r.limiter.Rate.Batch()
-		if r.limit > 0 {
-			n = min(n, r.limit-int(r.view.messages))
-			if n == 0 {
-				return nil
-			}
-		}
-		ds, err := r.input.source.Receive(ctx, n)
-		if len(ds) > 0 {
-			if err := r.batch(ctx, ds); err != nil {
-				return err
-			}
-		}
-		switch {
-		case err == io.EOF: //nolint:errorlint // The end of a Range is io.EOF itself; a wrapped one is a lost connection.
-			r.view.complete = !r.input.endsEarly()
-			return nil
-		case err != nil:
-			return err
-		}
-		if progressDue() {
-			r.progress()
-		}
-	}
-}
-
-// batch waits for the rate limit and writes the messages.
-func (r *replayRun) batch(ctx context.Context, ds []*broker.Delivery) error {
-	if err := r.limiter.Wait(ctx, len(ds)); err != nil {
-		return err
-	}
-	// A signal does not cancel the batch, because its outcome would be unknown.
-	err := r.WithTimeout(context.WithoutCancel(ctx), func(ctx context.Context) (err error) {
-		r.view.unconfirmed, err = r.target.write(ctx, ds)
-		return err
-	})
-	if err != nil {
-		return err
-	}
-	for _, d := range ds {
-		r.input.cursor.advance(d)
-	}
-	r.view.messages += int64(len(ds))
-	return nil
-}
-
-// progress writes a progress line.
-func (r *replayRun) progress() {
-	done, total := r.input.selected.Progress()
-	_, _ = fmt.Fprintln(r.Stderr, progressLine(r.view.verb(), r.view.messages, done, total))
-}
-
-// end shows the result. If the replay stopped early, the error says how to continue.
-func (r *replayRun) end(ctx context.Context, err error) error {
-	r.view.notes = append(r.input.allNotes(), r.target.notes()...)
-	r.view.found = r.input.report()
-	if !r.view.complete && !r.dryRun {
-		r.view.rest = r.input.cursor
-	}
-	switch {
-	case err == nil && r.view.messages == 0:
-		err = r.input.emptyError()
-	case err != nil:
-		if ctx.Err() != nil {
-			err = fmt.Errorf("interrupted: %w", err)
-		}
-		err = fmt.Errorf("%w\nstopped after %s", err, display.Plural(r.view.messages, "message"))
-		if r.view.unconfirmed > 0 {
-			err = fmt.Errorf("%w; the next %d may have been published too", err, r.view.unconfirmed)
-		}
-		if r.view.rest != nil {
-			err = fmt.Errorf("%w; to continue, rerun with %s", err, r.view.resumeWith())
-		}
-	}
-	return errors.Join(r.show(&r.view), err)
-}
-
 // replayedView is what "replay run" shows.
 type replayedView struct {
-	from, to    string
-	toFile      bool
-	dryRun      bool
-	found       rangeReport
-	messages    int64
-	unconfirmed int
-	complete    bool
-	rest        cursor // nil when nothing is left
-	notes       []string
-}
-
-func (v *replayedView) verb() string {
-	if v.toFile {
-		return "saved"
-	}
-	return "published"
-}
-
-// resumeWith says what to change in the command line to continue.
-func (v *replayedView) resumeWith() string {
-	if v.toFile {
-		return "another file and " + v.rest.flags()
-	}
-	return v.rest.flags()
+	replay.CopyResult
+	from, to string
+	dryRun   bool
 }
 
 func (v *replayedView) text(w io.Writer) {
-	what := v.verb()
+	what := v.Verb()
 	if v.dryRun {
 		what = "would be " + what + ":"
 	}
-	_, _ = fmt.Fprintf(w, "%s %s from %s to %s\n", what, display.Plural(v.messages, "message"), display.Printable(v.from), display.Printable(v.to))
-	for _, n := range v.notes {
+	_, _ = fmt.Fprintf(w, "%s %s from %s to %s\n", what, display.Plural(v.Messages, "message"), display.Printable(v.from), display.Printable(v.to))
+	for _, n := range v.Notes {
 		_, _ = fmt.Fprintln(w, n)
 	}
-	if v.rest != nil {
-		_, _ = fmt.Fprintf(w, "To continue, rerun with %s\n", v.resumeWith())
+	if v.Rest != nil {
+		_, _ = fmt.Fprintf(w, "To continue, rerun with %s\n", v.ResumeWith())
 	}
 }
 
@@ -266,10 +138,10 @@ func (v *replayedView) data() any {
 		Complete    bool     `json:"complete"`
 		Notes       []string `json:"notes"`
 		Rest        any      `json:"rest"`
-		rangeReport
-	}{v.from, v.to, v.dryRun, v.messages, v.unconfirmed, v.complete, append([]string{}, v.notes...), nil, v.found}
-	if v.rest != nil {
-		data.Rest = v.rest.data()
+		replay.Found
+	}{v.from, v.to, v.dryRun, v.Messages, v.Unconfirmed, v.Complete, append([]string{}, v.Notes...), nil, v.Found}
+	if v.Rest != nil {
+		data.Rest = v.Rest.Data()
 	}
 	return data
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/replay"
 )
 
 // Scripts rely on every line of testdata/surface.txt, so the list may only grow:
@@ -53,7 +54,7 @@ func TestSurfaceOnlyGrows(t *testing.T) {
 
 // jsonViews returns what each command prints with --json.
 func jsonViews() map[string][]view {
-	plan := &planView{report: &inbox.PlanReport{}}
+	plan := &planView{Report: &inbox.PlanReport{}}
 	return map[string][]view{
 		"check":                   {checkView{}},
 		"consumer rename":         {renamedView{}},
@@ -88,8 +89,8 @@ func jsonViews() map[string][]view {
 		"purge":                   {&purgeView{}},
 		"purge --dry-run":         {&expiredView{}},
 		"replay plan":             {plan},
-		"replay rewind":           {&rewindView{plan: plan}},
-		"replay run":              {&replayedView{rest: &kafkaCursor{}}, &replayedView{rest: &offsetCursor{}}, &deliveredView{}},
+		"replay rewind":           {&rewindView{RewindResult: replay.RewindResult{Plan: (*replay.PlanResult)(plan)}}},
+		"replay run":              {&replayedView{CopyResult: replay.CopyResult{Rest: &replay.KafkaCursor{}}}, &replayedView{CopyResult: replay.CopyResult{Rest: &replay.OffsetCursor{}}}, &deliveredView{}},
 		"show":                    {&keyView{}},
 		"show --prefix":           {&prefixView{}},
 		"stats":                   {&statsView{}},
@@ -136,7 +137,7 @@ func currentSurface() surface {
 	root.InitDefaultHelpCmd()
 	root.InitDefaultCompletionCmd()
 	s.addCommand(root)
-	for _, name := range []string{environmentURL, environmentUsers, environmentBrokers, environmentKafkaUser, environmentKafkaPassword, environmentRabbitMQ} {
+	for _, name := range []string{environmentURL, environmentUsers, replay.EnvironmentBrokers, replay.EnvironmentKafkaUser, replay.EnvironmentKafkaPassword, replay.EnvironmentRabbitMQ} {
 		s.addf("environment %s", name)
 	}
 	for meaning, err := range map[string]error{"done": nil, "failed": errors.New("x"), "wrong command line": cli.Usagef("x"), "not found": &cli.NotFoundError{}} {

@@ -1,4 +1,4 @@
-package main
+package replay
 
 import (
 	"bytes"
@@ -16,18 +16,8 @@ import (
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
-const whereHelp = `--where FIELD=VALUE selects messages. FIELD is written as in a key definition:
-  json:type=paid              a field of a JSON body; json:items.0.sku is a path
-  header:event-type=paid      a header, whatever the case of its name
-  broker-key=A1               the Kafka key, routing key or message group
-  message-id=orders/3/4711    the broker's id
-  unwrap(gzip|json:type)=paid a field inside a frame
-VALUE is all that follows the first "=", without quotes or escapes; write "=" in a FIELD as \=.
-Strings must be equal, numbers are compared by value, and true, false and null match those words.
-If you repeat the flag, every FIELD must have one of its VALUEs. --limit counts selected messages.`
-
-// condition is a field of a message, and the values that select it.
-type condition struct {
+// Condition is a field of a message, and the values that select it.
+type Condition struct {
 	field   string          // the canonical definition
 	frames  []keyfunc.Frame // from the outside in
 	kind    string
@@ -55,15 +45,15 @@ var (
 	errConditionSyntax = errors.New("must be json:PATH=VALUE, header:NAME=VALUE, broker-key=VALUE or message-id=VALUE")
 )
 
-// parseConditions parses the values of --where, and returns one condition for each field.
-func parseConditions(texts []string) ([]*condition, error) {
-	var all []*condition
+// ParseConditions parses the values of --where, and returns one condition for each field.
+func ParseConditions(texts []string) ([]*Condition, error) {
+	var all []*Condition
 	for _, text := range texts {
 		parts := conditionParts.FindStringSubmatch(text)
 		if parts == nil {
 			return nil, cli.Usagef("--where %q: %w", text, errConditionSyntax)
 		}
-		c := &condition{values: map[string]bool{}, numbers: map[string]bool{}}
+		c := &Condition{values: map[string]bool{}, numbers: map[string]bool{}}
 		key, err := c.parseField(strings.TrimSuffix(parts[1], ";v1"))
 		if err == nil {
 			err = keyfunc.Validate(key)
@@ -72,7 +62,7 @@ func parseConditions(texts []string) ([]*condition, error) {
 			return nil, cli.Usagef("--where %q: %w", text, err)
 		}
 		c.field = strings.TrimSuffix(key.Definition(), ";v1")
-		if i := slices.IndexFunc(all, func(earlier *condition) bool { return earlier.field == c.field }); i >= 0 {
+		if i := slices.IndexFunc(all, func(earlier *Condition) bool { return earlier.field == c.field }); i >= 0 {
 			c = all[i]
 		} else {
 			all = append(all, c)
@@ -84,7 +74,7 @@ func parseConditions(texts []string) ([]*condition, error) {
 
 // parseField sets the field, and returns the key function with that definition. That function cannot do the
 // matching, because it refuses values that are empty, null or binary.
-func (c *condition) parseField(text string) (keyfunc.Func, error) {
+func (c *Condition) parseField(text string) (keyfunc.Func, error) {
 	for _, frame := range []keyfunc.Frame{keyfunc.ConfluentFrame(), keyfunc.ConfluentProtobufFrame(), keyfunc.Gzip(0)} {
 		if inner, ok := strings.CutPrefix(text, "unwrap("+frame.Definition()+"|"); ok && strings.HasSuffix(inner, ")") {
 			c.frames = append(c.frames, frame)
@@ -128,7 +118,7 @@ func unescapeName(name, keep string) string {
 	})
 }
 
-func (c *condition) accept(value string) {
+func (c *Condition) accept(value string) {
 	c.values[value] = true
 	if !jsonNumber.MatchString(value) {
 		return
@@ -138,7 +128,7 @@ func (c *condition) accept(value string) {
 	}
 }
 
-func (c *condition) test(m *broker.Message) verdict {
+func (c *Condition) test(m *broker.Message) verdict {
 	for _, frame := range c.frames {
 		inner, err := frame.Strip(m)
 		if err != nil {
@@ -188,7 +178,7 @@ func unreadable(m *broker.Message) verdict {
 	return bodyUnreadable
 }
 
-func (c *condition) acceptsJSON(value []byte) bool {
+func (c *Condition) acceptsJSON(value []byte) bool {
 	var buffer [64]byte
 	switch value[0] {
 	case '{', '[':

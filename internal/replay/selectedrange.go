@@ -1,4 +1,4 @@
-package main
+package replay
 
 import (
 	"context"
@@ -13,7 +13,7 @@ import (
 // selectedRange returns the messages of a range that meet all conditions, and counts what it reads.
 type selectedRange struct {
 	broker.Range
-	conditions []*condition
+	conditions []*Condition
 	counts     selectionCounts
 	hints      layerHints
 
@@ -36,8 +36,8 @@ type conditionCounts struct {
 	Unreadable int64  `json:"unreadable"`
 }
 
-func newSelectedRange(b *brokers, all broker.Range, conditions []*condition) *selectedRange {
-	r := &selectedRange{Range: all, conditions: conditions, stderr: b.p.Stderr, progressDue: b.p.ProgressTimer()}
+func newSelectedRange(e *Engine, all broker.Range, conditions []*Condition) *selectedRange {
+	r := &selectedRange{Range: all, conditions: conditions, stderr: e.Stderr, progressDue: e.ProgressTimer()}
 	for _, c := range conditions {
 		r.counts.Conditions = append(r.counts.Conditions, conditionCounts{Field: c.field})
 	}
@@ -62,7 +62,7 @@ func (r *selectedRange) Receive(ctx context.Context, limit int) ([]*broker.Deliv
 
 // selects reports whether m meets all conditions.
 func (r *selectedRange) selects(m *broker.Message) bool {
-	return !slices.ContainsFunc(r.conditions, func(c *condition) bool { return c.test(m) != fieldMatches })
+	return !slices.ContainsFunc(r.conditions, func(c *Condition) bool { return c.test(m) != fieldMatches })
 }
 
 // count is selects, and adds m to the counts.

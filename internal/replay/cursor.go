@@ -1,4 +1,4 @@
-package main
+package replay
 
 import (
 	"fmt"
@@ -12,21 +12,21 @@ import (
 	"github.com/ackafter/ackafter/kafka"
 )
 
-// cursor tracks the progress of a replay, so that the user can resume it.
-type cursor interface {
+// Cursor tracks the progress of a replay, so that the user can resume it.
+type Cursor interface {
 	// advance moves the cursor past a finished message.
 	advance(d *broker.Delivery)
-	// flags returns the flags that resume the command.
-	flags() string
-	// data returns the same position for --json.
-	data() any
+	// Flags returns the flags that resume the command.
+	Flags() string
+	// Data returns the same position for --json.
+	Data() any
 }
 
-// kafkaCursor is the next offset of each partition.
-type kafkaCursor struct{ next, to map[int32]int64 }
+// KafkaCursor is the next offset of each partition.
+type KafkaCursor struct{ next, to map[int32]int64 }
 
-func newKafkaCursor(parts []kafka.RangePart) *kafkaCursor {
-	c := &kafkaCursor{next: map[int32]int64{}, to: map[int32]int64{}}
+func newKafkaCursor(parts []kafka.RangePart) *KafkaCursor {
+	c := &KafkaCursor{next: map[int32]int64{}, to: map[int32]int64{}}
 	for _, p := range parts {
 		c.next[p.Partition] = p.From
 		c.to[p.Partition] = p.To
@@ -34,18 +34,20 @@ func newKafkaCursor(parts []kafka.RangePart) *kafkaCursor {
 	return c
 }
 
-func (c *kafkaCursor) advance(d *broker.Delivery) {
+func (c *KafkaCursor) advance(d *broker.Delivery) {
 	m := d.Message
-	if at, err := parseEndpoint("source", m.Source, onKafka); err == nil {
-		c.next[at.partition] = m.Position.Offset + 1
+	if at, err := ParseEndpoint("source", m.Source, OnKafka); err == nil {
+		c.next[at.Partition] = m.Position.Offset + 1
 	}
 }
 
-func (c *kafkaCursor) flags() string {
+// Flags implements Cursor.
+func (c *KafkaCursor) Flags() string {
 	return "--from-offset " + pairs(c.next) + " --to-offset " + pairs(c.to)
 }
 
-func (c *kafkaCursor) data() any {
+// Data implements Cursor.
+func (c *KafkaCursor) Data() any {
 	return struct {
 		Next map[int32]int64 `json:"from_offset"`
 		To   map[int32]int64 `json:"to_offset"`
@@ -61,21 +63,21 @@ func pairs(offsets map[int32]int64) string {
 	return strings.Join(all, ",")
 }
 
-// offsetCursor is the next offset of a stream or of a file.
-type offsetCursor struct {
+// OffsetCursor is the next offset of a stream or of a file.
+type OffsetCursor struct {
 	next  int64
-	until offsets
+	until Offsets
 	// since takes the place of next until a stream that starts at a time has delivered a message.
 	since time.Time
 }
 
 // begin moves the cursor to the first message of a stream's range.
-func (c *offsetCursor) begin(offset int64) {
+func (c *OffsetCursor) begin(offset int64) {
 	c.next = offset
 	c.since = time.Time{}
 }
 
-func (c *offsetCursor) advance(d *broker.Delivery) {
+func (c *OffsetCursor) advance(d *broker.Delivery) {
 	if entry, ok := d.Tag.(fileEntry); ok {
 		c.next = entry.offset + 1
 		return
@@ -83,18 +85,20 @@ func (c *offsetCursor) advance(d *broker.Delivery) {
 	c.next = d.Message.Position.Offset + 1
 }
 
-func (c *offsetCursor) flags() string {
+// Flags implements Cursor.
+func (c *OffsetCursor) Flags() string {
 	text := fmt.Sprintf("--from-offset %d", c.next)
 	if !c.since.IsZero() {
 		text = "--from-time " + c.since.UTC().Format(time.RFC3339Nano)
 	}
-	if c.until.set {
-		text += fmt.Sprintf(" --to-offset %d", c.until.one)
+	if c.until.Set {
+		text += fmt.Sprintf(" --to-offset %d", c.until.One)
 	}
 	return text
 }
 
-func (c *offsetCursor) data() any {
+// Data implements Cursor.
+func (c *OffsetCursor) Data() any {
 	return struct {
 		Next int64 `json:"from_offset"`
 	}{c.next}

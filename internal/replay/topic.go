@@ -1,4 +1,4 @@
-package main
+package replay
 
 import (
 	"context"
@@ -15,8 +15,8 @@ type unreadPart struct {
 }
 
 // openTopic opens a part of a topic, and finds out how much of it cannot be read yet.
-func (b *brokers) openTopic(ctx context.Context, topic string, span *kafka.Span, conditions []*condition) (*replaySource, error) {
-	addresses, cfg, err := b.kafkaSettings()
+func (e *Engine) openTopic(ctx context.Context, topic string, span *kafka.Span, conditions []*Condition) (*openSource, error) {
+	addresses, cfg, err := e.kafkaSettings()
 	if err != nil {
 		return nil, err
 	}
@@ -25,12 +25,12 @@ func (b *brokers) openTopic(ctx context.Context, topic string, span *kafka.Span,
 	if err != nil {
 		return nil, err
 	}
-	cfg.Framing = framings[b.framing]
+	cfg.Framing = framings[e.Framing]
 	source, err := kafka.OpenRange(ctx, addresses, topic, span, cfg)
 	if err != nil {
 		return nil, err
 	}
-	r := newReplaySource(b, source, conditions)
+	r := newOpenSource(e, source, conditions)
 	r.parts = source.Parts()
 	r.notes = goneNotes(topic, r.parts)
 	rest := newKafkaCursor(r.parts)

@@ -1,4 +1,4 @@
-package main
+package replay
 
 import (
 	"context"
@@ -21,8 +21,8 @@ import (
 type fileRange struct {
 	file         io.ReadCloser
 	reader       file.Reader // nil before the first read
-	flags        *rangeFlags
-	brokers      *brokers
+	options      file.Options
+	engine       *Engine
 	path         string
 	first, until int64 // offsets
 	discarded    int64 // skipped lines of discarded messages
@@ -44,16 +44,16 @@ type fileEntry struct {
 }
 
 // openFile opens the selected part of a file.
-func (s *rangeFlags) openFile(b *brokers, src endpoint) (*replaySource, error) {
-	r := &fileRange{path: src.name, first: s.first.one, until: math.MaxInt64, flags: s, brokers: b}
-	if s.until.set {
-		r.until = s.until.one
+func (s *Selection) openFile(e *Engine) (*openSource, error) {
+	r := &fileRange{path: s.Source.Name, first: s.First.One, until: math.MaxInt64, options: s.File, engine: e}
+	if s.Until.Set {
+		r.until = s.Until.One
 	}
-	if src.name == "-" {
-		r.file = io.NopCloser(b.p.Stdin)
+	if s.Source.Name == "-" {
+		r.file = io.NopCloser(e.Stdin)
 		r.path = "standard input"
 	} else {
-		f, err := os.Open(src.name)
+		f, err := os.Open(s.Source.Name)
 		if err != nil {
 			return nil, fmt.Errorf("open the file: %w", err)
 		}
@@ -62,13 +62,13 @@ func (s *rangeFlags) openFile(b *brokers, src endpoint) (*replaySource, error) {
 		}
 		r.file = f
 	}
-	input := newReplaySource(b, r, s.conditions)
-	input.cursor = &offsetCursor{next: max(s.first.one, 1), until: s.until}
+	input := newOpenSource(e, r, s.Conditions)
+	input.cursor = &OffsetCursor{next: max(s.First.One, 1), until: s.Until}
 	return input, nil
 }
 
 func (r *fileRange) newReader(input io.Reader) file.Reader {
-	return file.NewReader(input, file.Options{PlainBodies: r.flags.plainBodies, Queue: r.flags.dumpQueue}, &r.formatNotes)
+	return file.NewReader(input, r.options, &r.formatNotes)
 }
 
 // scan passes every message to each, and goes back to the start. A pipe is copied
@@ -159,7 +159,7 @@ func (r *fileRange) next() (*broker.Delivery, error) {
 			r.discarded++
 			continue
 		}
-		d := broker.NewDelivery(neverLost, r.brokers.asConsumed(m), "", noSettler{})
+		d := broker.NewDelivery(neverLost, r.engine.asConsumed(m), "", noSettler{})
 		d.Tag = fileEntry{offset: r.reader.Offset(), stored: m}
 		return d, nil
 	}

@@ -1,4 +1,4 @@
-package main
+package replay
 
 import (
 	"context"
@@ -21,7 +21,7 @@ type streamRange struct {
 	until  int64 // the first offset after the range
 	last   int64 // the last offset returned; -1: none
 	idle   time.Duration
-	cursor *offsetCursor
+	cursor *OffsetCursor
 	ended  bool
 	done   atomic.Int64
 }

@@ -1,4 +1,4 @@
-package main
+package replay
 
 import (
 	"cmp"
@@ -8,8 +8,6 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
-
-	"github.com/spf13/cobra"
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/eventtime"
@@ -22,21 +20,21 @@ import (
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
-// planFlags holds the flags that name a plan's consumer, and its settings that the database does not
-// store.
-type planFlags struct {
-	consumer, like                 string
-	fingerprint, tenant, eventTime string
-	samples                        int
+// Consumer names a plan's consumer, and has its settings that the database does not store, as the flags spell them.
+type Consumer struct {
+	Name, Like                     string
+	Fingerprint, Tenant, EventTime string
+	// Samples is the most example messages for each outcome.
+	Samples int
 
 	cfg inbox.Config
 }
 
 // The keywords of --fingerprint and --event-time.
 const (
-	fingerprintBody = "body"
-	fingerprintNone = "none"
-	fingerprintJSON = "json"
+	FingerprintBody = "body"
+	FingerprintNone = "none"
+	FingerprintJSON = "json"
 	// timeOriginal is inbox.OriginalTime.
 	timeOriginal    = "original"
 	timeCloudEvents = "cloudevents"
@@ -45,30 +43,17 @@ const (
 // timeFormats maps the format suffixes of --event-time.
 var timeFormats = map[string]eventtime.Format{"": eventtime.RFC3339, "seconds": eventtime.UnixSeconds, "millis": eventtime.UnixMillis, "micros": eventtime.UnixMicros}
 
-func newPlanFlags(command *cobra.Command, consumerHelp string) *planFlags {
-	c := new(planFlags)
-	flags := command.Flags()
-	flags.StringVar(&c.consumer, "consumer", "", consumerHelp)
-	flags.StringVar(&c.like, "like", "", "for a new name: take the key definition of this `consumer` (default: its own)")
-	flags.StringVar(&c.fingerprint, "fingerprint", fingerprintBody, "the consumer's `fingerprint`: body, json, fields:PATH,PATH, without:PATH,PATH, or none if it uses a custom one")
-	flags.StringVar(&c.tenant, "tenant", "", "`definition` of the tenant, when the consumer has tenants: header:tenant, json:tenant")
-	flags.StringVar(&c.eventTime, "event-time", "", "the consumer's event `time`, when it has one: json:PATH, header:NAME (with ;seconds, ;millis or ;micros, else RFC 3339), cloudevents, original; add ;or-broker for eventtime.OrBroker")
-	flags.IntVar(&c.samples, "samples", 3, "maximum `number` of example messages per outcome, from 0 to 1000")
-	complete(command, "fingerprint", fingerprintBody, fingerprintJSON, fingerprintNone)
-	return c
-}
-
-// check checks the flags.
-func (c *planFlags) check() error {
+// Check parses the settings. Call it before a plan.
+func (c *Consumer) Check() error {
 	const most = 1000
-	if c.samples < 0 || c.samples > most {
-		return cli.Usagef("--samples %d: must be from 0 to %d", c.samples, most)
+	if c.Samples < 0 || c.Samples > most {
+		return cli.Usagef("--samples %d: must be from 0 to %d", c.Samples, most)
 	}
 	if err := c.checkFingerprint(); err != nil {
 		return err
 	}
-	if c.tenant != "" {
-		f, err := parseDefinition("tenant", c.tenant)
+	if c.Tenant != "" {
+		f, err := parseDefinition("tenant", c.Tenant)
 		if err != nil {
 			return err
 		}
@@ -77,40 +62,40 @@ func (c *planFlags) check() error {
 	return c.checkEventTime()
 }
 
-func (c *planFlags) checkFingerprint() error {
-	kind, paths, _ := strings.Cut(c.fingerprint, ":")
+func (c *Consumer) checkFingerprint() error {
+	kind, paths, _ := strings.Cut(c.Fingerprint, ":")
 	var err error
 	var f bodies.Func
 	switch {
-	case c.fingerprint == fingerprintBody:
+	case c.Fingerprint == FingerprintBody:
 		return nil
-	case c.fingerprint == fingerprintNone:
+	case c.Fingerprint == FingerprintNone:
 		f = func(*broker.Message) ([]byte, error) { return nil, nil }
-	case c.fingerprint == fingerprintJSON:
+	case c.Fingerprint == FingerprintJSON:
 		f = bodies.JSON()
 	case kind == "fields":
 		f, err = bodies.Fields(strings.Split(paths, ",")...)
 	case kind == "without":
 		f, err = bodies.Without(strings.Split(paths, ",")...)
 	default:
-		return cli.Usagef("--fingerprint %q: must be body, json, fields:PATH,PATH, without:PATH,PATH or none", c.fingerprint)
+		return cli.Usagef("--fingerprint %q: must be body, json, fields:PATH,PATH, without:PATH,PATH or none", c.Fingerprint)
 	}
 	if err != nil {
-		return cli.Usagef("--fingerprint %q: %w", c.fingerprint, err)
+		return cli.Usagef("--fingerprint %q: %w", c.Fingerprint, err)
 	}
 	c.cfg.Fingerprint = f
 	return nil
 }
 
-func (c *planFlags) checkEventTime() error {
-	text, orBroker := strings.CutSuffix(c.eventTime, ";or-broker")
+func (c *Consumer) checkEventTime() error {
+	text, orBroker := strings.CutSuffix(c.EventTime, ";or-broker")
 	place, format, _ := strings.Cut(text, ";")
 	kind, name, _ := strings.Cut(place, ":")
 	written, known := timeFormats[format]
 	var err error
 	var f eventtime.Func
 	switch {
-	case c.eventTime == "":
+	case c.EventTime == "":
 		return nil
 	case text == timeOriginal:
 		f = inbox.OriginalTime
@@ -121,10 +106,10 @@ func (c *planFlags) checkEventTime() error {
 	case kind == "header" && known:
 		f, err = eventtime.Header(name, written)
 	default:
-		return cli.Usagef("--event-time %q: must be json:PATH or header:NAME (with ;seconds, ;millis or ;micros, else it is RFC 3339), cloudevents or original", c.eventTime)
+		return cli.Usagef("--event-time %q: must be json:PATH or header:NAME (with ;seconds, ;millis or ;micros, else it is RFC 3339), cloudevents or original", c.EventTime)
 	}
 	if err != nil {
-		return cli.Usagef("--event-time %q: %w", c.eventTime, err)
+		return cli.Usagef("--event-time %q: %w", c.EventTime, err)
 	}
 	if orBroker {
 		f = eventtime.OrBroker(f)
@@ -143,13 +128,13 @@ func parseDefinition(flag, text string) (keyfunc.Func, error) {
 	return f, nil
 }
 
-// newPlanner returns a planner that uses the consumer's stored key definition.
-func (c *planFlags) newPlanner(ctx context.Context, p *program, db *database) (*consumerPlanner, error) {
-	definition, err := cli.Timed(ctx, &p.Process, func(ctx context.Context) (string, error) { return c.definition(ctx, db) })
+// newPlanner returns a planner that uses the consumer's stored key definition, and makes e read bodies as that consumer does.
+func (c *Consumer) newPlanner(ctx context.Context, e *Engine, db *Inbox) (*consumerPlanner, error) {
+	definition, err := cli.Timed(ctx, e.Process, func(ctx context.Context) (string, error) { return c.definition(ctx, db) })
 	if err != nil {
 		return nil, err
 	}
-	reports, _ := cli.Timed(ctx, &p.Process, func(ctx context.Context) ([]driver.Instance, error) { return db.admin.Instances(ctx, c.model()) })
+	reports, _ := cli.Timed(ctx, e.Process, func(ctx context.Context) ([]driver.Instance, error) { return db.Admin.Instances(ctx, c.model()) })
 	keys := reportedKeys(definition, reports)
 	key, err := c.parseKey(keys.current)
 	if err != nil {
@@ -161,37 +146,38 @@ func (c *planFlags) newPlanner(ctx context.Context, p *program, db *database) (*
 		}
 	}
 	c.cfg.Logger = slog.New(slog.DiscardHandler)
-	planner, err := db.newPlanner(c.consumer, key, &c.cfg)
+	planner, err := db.NewPlanner(c.Name, key, &c.cfg)
 	if err != nil {
 		return nil, err
 	}
-	return &consumerPlanner{planner: planner, reports: reports, definition: keys.current, notes: append(c.compare(reports), keys.notes()...)}, nil
+	e.readLike(reports)
+	return &consumerPlanner{Planner: planner, definition: keys.current, notes: append(c.compare(reports), keys.notes()...)}, nil
 }
 
 // model returns the consumer whose stored settings apply.
-func (c *planFlags) model() string { return cmp.Or(c.like, c.consumer) }
+func (c *Consumer) model() string { return cmp.Or(c.Like, c.Name) }
 
-func (c *planFlags) parseKey(definition string) (keyfunc.Func, error) {
+func (c *Consumer) parseKey(definition string) (keyfunc.Func, error) {
 	key, err := keyfunc.Parse(definition)
 	if errors.Is(err, keyfunc.ErrGoCode) {
-		return nil, fmt.Errorf("consumer %q has the key %s: %w: only the service itself can derive it: call consumer.Plan(ctx, source, nil) there", c.consumer, definition, err)
+		return nil, fmt.Errorf("consumer %q has the key %s: %w: only the service itself can derive it: call consumer.Plan(ctx, source, nil) there", c.Name, definition, err)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("consumer %q has the key %s, which this release does not know: %w", c.consumer, definition, err)
+		return nil, fmt.Errorf("consumer %q has the key %s, which this release does not know: %w", c.Name, definition, err)
 	}
 	return key, nil
 }
 
 // compare returns warnings about the settings in which the plan may differ from the consumer's newest instance.
-func (c *planFlags) compare(reports []driver.Instance) (notes []string) {
+func (c *Consumer) compare(reports []driver.Instance) (notes []string) {
 	var unchecked []string
 	for _, s := range []struct {
 		name, flag, wrong string
 		given             bool
 	}{
-		{"Tenant", "--tenant", "handled messages count as new", c.tenant != ""},
-		{"Fingerprint", "--fingerprint", "duplicates count as conflicts", c.fingerprint != fingerprintBody},
-		{"EventTime", "--event-time", "the count outside the window is wrong", c.eventTime != ""},
+		{"Tenant", "--tenant", "handled messages count as new", c.Tenant != ""},
+		{"Fingerprint", "--fingerprint", "duplicates count as conflicts", c.Fingerprint != FingerprintBody},
+		{"EventTime", "--event-time", "the count outside the window is wrong", c.EventTime != ""},
 	} {
 		switch has := len(reports) > 0 && slices.Contains(reports[len(reports)-1].Settings, s.name); {
 		case len(reports) == 0 && !s.given:
@@ -212,17 +198,17 @@ func (c *planFlags) compare(reports []driver.Instance) (notes []string) {
 }
 
 // readLike sets the flags that decode messages as the newest instance with such a setting does, unless they were given.
-func (b *brokers) readLike(reports []driver.Instance) {
+func (e *Engine) readLike(reports []driver.Instance) {
 	isAnyLive := slices.ContainsFunc(reports, func(i driver.Instance) bool { return i.Live })
 	for _, instance := range slices.Backward(reports) {
 		if isAnyLive && !instance.Live {
 			continue
 		}
 		report, _ := intake.Decode(instance.Intake)
-		b.unwrapSNS = b.unwrapSNS || report.UnwrapSNS
+		e.UnwrapSNS = e.UnwrapSNS || report.UnwrapSNS
 		for name, framing := range framings {
-			if b.framing == "none" && int(framing) == report.Framing {
-				b.framing = name
+			if e.Framing == "none" && int(framing) == report.Framing {
+				e.Framing = name
 			}
 		}
 	}
@@ -230,14 +216,13 @@ func (b *brokers) readLike(reports []driver.Instance) {
 
 // consumerPlanner is a planner with the key definition that it uses.
 type consumerPlanner struct {
-	planner
+	Planner
 	definition string
-	reports    []driver.Instance
 	notes      []string // about its settings
 }
 
-func (c *planFlags) definition(ctx context.Context, db *database) (string, error) {
-	all, err := db.admin.Consumers(ctx)
+func (c *Consumer) definition(ctx context.Context, db *Inbox) (string, error) {
+	all, err := db.Admin.Consumers(ctx)
 	if err != nil {
 		return "", err
 	}
@@ -253,7 +238,7 @@ func (c *planFlags) definition(ctx context.Context, db *database) (string, error
 	return "", cli.NotFound(text)
 }
 
-// planner is an inbox.Consumer of any transaction type.
-type planner interface {
+// Planner is an inbox.Consumer of any transaction type.
+type Planner interface {
 	Plan(ctx context.Context, source broker.Source, cfg *inbox.PlanConfig) (*inbox.PlanReport, error)
 }

@@ -1,4 +1,4 @@
-package main
+package replay
 
 import (
 	"context"
@@ -15,8 +15,8 @@ import (
 
 // brokerTarget publishes copies of messages.
 type brokerTarget struct {
-	brokers   *brokers
-	to        endpoint
+	engine    *Engine
+	to        Endpoint
 	dryRun    bool
 	placement *placement // nil unless the target is a topic
 	publisher interface {
@@ -28,30 +28,30 @@ type brokerTarget struct {
 
 // open opens the publisher. After an error, the target must not be used.
 func (t *brokerTarget) open(ctx context.Context) (err error) {
-	b := t.brokers
-	switch t.to.kind {
-	case onKafka:
-		addresses, cfg, err := b.kafkaSettings()
+	e := t.engine
+	switch t.to.Kind {
+	case OnKafka:
+		addresses, cfg, err := e.kafkaSettings()
 		if err != nil {
 			return err
 		}
 		forPublisher := cfg.ForPublisher()
 		forPublisher.Partitioner = t.placement
-		t.publisher, err = kafka.OpenPublisher(ctx, addresses, t.to.name, forPublisher)
+		t.publisher, err = kafka.OpenPublisher(ctx, addresses, t.to.Name, forPublisher)
 		return err
-	case onSQS:
-		t.publisher, err = sqs.OpenPublisher(ctx, t.to.name, &sqs.PublisherConfig{Region: b.region, Endpoint: b.endpoint, Logger: b.p.Logger()})
+	case OnSQS:
+		t.publisher, err = sqs.OpenPublisher(ctx, t.to.Name, &sqs.PublisherConfig{Region: e.Region, Endpoint: e.SQSEndpoint, Logger: e.Logger()})
 		return err
 	}
-	urls, err := b.rabbitURLs()
+	urls, err := e.rabbitURLs()
 	if err != nil {
 		return err
 	}
-	cfg := &rabbitmq.PublisherConfig{ClientID: "ackafter-replay", Logger: b.p.Logger()}
-	exchange := t.to.name
-	if t.to.kind == onRabbitMQ {
+	cfg := &rabbitmq.PublisherConfig{ClientID: "ackafter-replay", Logger: e.Logger()}
+	exchange := t.to.Name
+	if t.to.Kind == OnRabbitMQ {
 		// A real run finds out with its first message.
-		cfg.RoutingKey = t.to.name
+		cfg.RoutingKey = t.to.Name
 		cfg.CheckQueue = t.dryRun
 		exchange = ""
 	}
@@ -68,8 +68,8 @@ func (t *brokerTarget) write(ctx context.Context, ds []*broker.Delivery) (unconf
 				return 0, err
 			}
 		}
-		m := t.brokers.asProduced(d, t.to.kind, &t.layerNotes)
-		groups[partition] = append(groups[partition], inbox.NewReplay(m, t.brokers.p.Clock()))
+		m := t.engine.asProduced(d, t.to.Kind, &t.layerNotes)
+		groups[partition] = append(groups[partition], inbox.NewReplay(m, t.engine.Clock()))
 	}
 	if t.dryRun {
 		return 0, nil

@@ -1,4 +1,4 @@
-package main
+package replay
 
 import (
 	"context"
@@ -18,36 +18,36 @@ type copyTarget interface {
 }
 
 // openTarget checks as much of the input as it can beforehand, and opens the target.
-func (r *replayRun) openTarget(ctx context.Context, b *brokers) (copyTarget, error) {
+func (r *copier) openTarget(ctx context.Context) (copyTarget, error) {
 	if err := r.input.check(ctx, nil); err != nil {
 		return nil, err
 	}
-	if r.to.kind == inFile {
-		return createFileTarget(r.to.name, r.dryRun)
+	if r.To.Kind == InFile {
+		return createFileTarget(r.To.Name, r.DryRun)
 	}
-	target := &brokerTarget{brokers: b, to: r.to, dryRun: r.dryRun}
-	if r.to.kind != onKafka {
+	target := &brokerTarget{engine: r.Engine, to: r.To, dryRun: r.DryRun}
+	if r.To.Kind != OnKafka {
 		return target, r.WithTimeout(ctx, target.open)
 	}
-	target.placement = &placement{topic: r.to.name, partitioner: r.partitioner}
+	target.placement = &placement{topic: r.To.Name, partitioner: r.Partitioner}
 	if err := r.WithTimeout(ctx, target.open); err != nil {
 		return nil, err
 	}
-	if err := r.checkPlacement(ctx, b, target.placement); err != nil {
+	if err := r.checkPlacement(ctx, target.placement); err != nil {
 		return nil, errors.Join(err, r.Close(ctx, target.close))
 	}
 	return target, nil
 }
 
 // checkPlacement refuses messages that have no partition in the target, and warns early if keys will move.
-func (r *replayRun) checkPlacement(ctx context.Context, b *brokers, p *placement) error {
-	if err := r.WithTimeout(ctx, func(ctx context.Context) error { return p.inspect(ctx, b) }); err != nil {
+func (r *copier) checkPlacement(ctx context.Context, p *placement) error {
+	if err := r.WithTimeout(ctx, func(ctx context.Context) error { return p.inspect(ctx, r.Engine) }); err != nil {
 		return err
 	}
 	if p.partitioner == keepPartition {
 		return errors.Join(p.checkParts(r.input.parts), r.input.check(ctx, p.check))
 	}
-	if !r.dryRun {
+	if !r.DryRun {
 		for _, warning := range p.notes() {
 			_, _ = fmt.Fprintln(r.Stderr, warning)
 		}

@@ -1,4 +1,4 @@
-package main
+package replay
 
 import (
 	"context"
@@ -16,7 +16,7 @@ import (
 // groupFollower keeps a replay behind the consumer's Kafka group. A selected record that the group has yet to read would
 // otherwise overtake the earlier ones of its lane. Heartbeats come too seldom to show that.
 type groupFollower struct {
-	*program
+	*cli.Process
 	group       *kafka.Group
 	name, topic string
 	committed   map[string]int64 // by Message.Source, for the partitions that have an offset
@@ -24,10 +24,10 @@ type groupFollower struct {
 }
 
 // followGroup returns nil if the consumer does not read this topic in a group, or if the user may not see its offsets.
-func (d *delivery) followGroup(ctx context.Context, b *brokers, reports []driver.Instance) (*groupFollower, error) {
-	f := &groupFollower{program: d.program, topic: d.from.name, committed: map[string]int64{}, progressDue: d.ProgressTimer()}
+func (d *delivery) followGroup(ctx context.Context, reports []driver.Instance) (*groupFollower, error) {
+	f := &groupFollower{Process: d.Process, topic: d.Selection.Source.Name, committed: map[string]int64{}, progressDue: d.ProgressTimer()}
 	for i := range reports {
-		readsTopic := d.from.kind == onKafka && slices.Contains(reports[i].Endpoints, "kafka:"+f.topic)
+		readsTopic := d.Selection.Source.Kind == OnKafka && slices.Contains(reports[i].Endpoints, "kafka:"+f.topic)
 		if readsTopic && (reports[i].Live || f.name == "") {
 			f.name = reports[i].Group
 		}
@@ -36,7 +36,7 @@ func (d *delivery) followGroup(ctx context.Context, b *brokers, reports []driver
 		return nil, nil
 	}
 	var err error
-	f.group, err = d.openGroup(ctx, b, f.name, f.topic)
+	f.group, err = d.openGroup(ctx, f.name, f.topic)
 	if err == nil {
 		if err = f.read(ctx); err == nil {
 			return f, nil
@@ -52,7 +52,7 @@ func (d *delivery) followGroup(ctx context.Context, b *brokers, reports []driver
 }
 
 func (f *groupFollower) read(ctx context.Context) error {
-	offsets, err := cli.Timed(ctx, &f.Process, func(ctx context.Context) ([]kafka.GroupOffset, error) { return f.group.Offsets(ctx, kafka.Bound{}) })
+	offsets, err := cli.Timed(ctx, f.Process, func(ctx context.Context) ([]kafka.GroupOffset, error) { return f.group.Offsets(ctx, kafka.Bound{}) })
 	for _, o := range offsets {
 		if o.Committed >= 0 {
 			f.committed[fmt.Sprintf("kafka:%s/%d", f.topic, o.Partition)] = o.Committed

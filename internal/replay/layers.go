@@ -1,4 +1,4 @@
-package main
+package replay
 
 import (
 	"bytes"
@@ -33,9 +33,9 @@ func hasHeader(m *broker.Message, name string) bool {
 }
 
 // asConsumed returns a file's message without the layers that the flags name.
-func (b *brokers) asConsumed(m *broker.Message) *broker.Message {
-	m = withoutFrame(m, framings[b.framing])
-	if b.unwrapSNS {
+func (e *Engine) asConsumed(m *broker.Message) *broker.Message {
+	m = withoutFrame(m, framings[e.Framing])
+	if e.UnwrapSNS {
 		m = withoutNotification(m)
 	}
 	return m
@@ -67,9 +67,9 @@ func withoutNotification(m *broker.Message) *broker.Message {
 
 // asProduced returns a message as a producer would write it to a kind of target. It adds a note if
 // the flags do not allow that.
-func (b *brokers) asProduced(d *broker.Delivery, target endpointKind, notes *display.Notes) *broker.Message {
+func (e *Engine) asProduced(d *broker.Delivery, target Kind, notes *display.Notes) *broker.Message {
 	m := d.Message
-	frames := target == onKafka && framings[b.framing] != kafka.FramingNone
+	frames := target == OnKafka && framings[e.Framing] != kafka.FramingNone
 	switch {
 	case frames:
 		framed, ok := withFrame(m)
@@ -77,14 +77,14 @@ func (b *brokers) asProduced(d *broker.Delivery, target endpointKind, notes *dis
 			notes.Add("WARNING: some messages have no valid header " + kafka.HeaderSchemaID + ", so their copies have no frame.")
 		}
 		return framed
-	case target == onSQS && b.unwrapSNS:
+	case target == OnSQS && e.UnwrapSNS:
 		if entry, ok := d.Tag.(fileEntry); ok {
 			m = entry.stored // A notification that is still whole keeps its signature.
 		}
 		return sqsmessage.WrapSNS(m)
-	case target == onKafka && hasHeader(m, kafka.HeaderSchemaID):
+	case target == OnKafka && hasHeader(m, kafka.HeaderSchemaID):
 		notes.Add("WARNING: a source has taken the schema registry's frame off some messages. Pass --kafka-framing to restore it for other readers.")
-	case target == onSQS && hasHeader(m, sqs.HeaderSNSTopic):
+	case target == OnSQS && hasHeader(m, sqs.HeaderSNSTopic):
 		notes.Add("WARNING: a source has taken some messages out of their SNS notifications. Pass --sqs-unwrap-sns to restore those for other readers.")
 	}
 	return m
@@ -137,9 +137,9 @@ func frameOf(headers broker.Headers) ([]byte, bool) {
 type layerHints struct{ framed, wrapped int64 }
 
 func (h *layerHints) observe(m *broker.Message) {
-	mayBeFrom := func(kind endpointKind) bool { return m.Source == "" || strings.HasPrefix(m.Source, string(kind)) }
-	mayBeFramed := mayBeFrom(onKafka) && bytes.HasPrefix(m.Body, []byte{0})
-	mayBeWrapped := mayBeFrom(onSQS) && bytes.Contains(m.Body, []byte(`"TopicArn"`))
+	mayBeFrom := func(kind Kind) bool { return m.Source == "" || strings.HasPrefix(m.Source, string(kind)) }
+	mayBeFramed := mayBeFrom(OnKafka) && bytes.HasPrefix(m.Body, []byte{0})
+	mayBeWrapped := mayBeFrom(OnSQS) && bytes.Contains(m.Body, []byte(`"TopicArn"`))
 	switch {
 	case mayBeFramed && len(withoutFrame(m, kafka.FramingConfluent).Body) < len(m.Body):
 		h.framed++

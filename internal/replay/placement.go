@@ -1,4 +1,4 @@
-package main
+package replay
 
 import (
 	"context"
@@ -15,15 +15,6 @@ import (
 	"github.com/ackafter/ackafter/kafka"
 )
 
-const partitionerHelp = `On Kafka, a key keeps its order only if its copies go to the partition that the topic's producers
-use. --kafka-partitioner chooses it:
-  murmur2    as the Java client, franz-go and ackafter do
-  crc32      as librdkafka does: kcat and Confluent's clients for Go, Python and .NET
-  fnv1a      as Sarama and kafka-go's Hash do
-  original   the partition of the original, also for messages without a key
-The command warns if keys move, also with --dry-run. To find out, it reads a few of the target's
-newest records, if it is allowed to.`
-
 const (
 	keepPartition = "original"
 	// anyPartition leaves the choice to the hash.
@@ -35,8 +26,8 @@ const (
 	sampleTimeout    = 3 * time.Second
 )
 
-// partitioners are the values of --kafka-partitioner.
-var partitioners = []string{"murmur2", "crc32", "fnv1a", keepPartition}
+// Partitioners are the values of --kafka-partitioner.
+var Partitioners = []string{"murmur2", "crc32", "fnv1a", keepPartition}
 
 var keyHashes = map[string]kafkago.Balancer{"murmur2": kafkago.Murmur2Balancer{}, "crc32": kafkago.CRC32Balancer{}, "fnv1a": &kafkago.Hash{}}
 
@@ -82,8 +73,8 @@ func (p *placement) Balance(m kafkago.Message, ids ...int) int {
 
 // inspect finds the topic's partitions. For a hash it also samples records. That serves only a
 // warning, so its failure is no error.
-func (p *placement) inspect(ctx context.Context, b *brokers) error {
-	addresses, cfg, err := b.kafkaSettings()
+func (p *placement) inspect(ctx context.Context, e *Engine) error {
+	addresses, cfg, err := e.kafkaSettings()
 	if err != nil {
 		return err
 	}
@@ -145,12 +136,12 @@ func (p *placement) origin(m *broker.Message) (partition int, inTarget bool) {
 		if source == "" {
 			continue
 		}
-		switch at, err := parseEndpoint("source", source, onKafka); {
-		case err != nil, at.partition < 0:
-		case at.name == p.topic:
-			return int(at.partition), true
+		switch at, err := ParseEndpoint("source", source, OnKafka); {
+		case err != nil, at.Partition < 0:
+		case at.Name == p.topic:
+			return int(at.Partition), true
 		case partition == anyPartition:
-			partition = int(at.partition)
+			partition = int(at.Partition)
 		}
 	}
 	return partition, false
@@ -207,7 +198,7 @@ func (p *placement) notes() []string {
 		return nil
 	}
 	var fitting string
-	for _, fitting = range partitioners { // The last one always fits.
+	for _, fitting = range Partitioners { // The last one always fits.
 		if p.copied.moved[fitting]+p.sampled.moved[fitting] == 0 {
 			break
 		}

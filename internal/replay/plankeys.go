@@ -1,4 +1,4 @@
-package main
+package replay
 
 import (
 	"bufio"
@@ -21,30 +21,27 @@ import (
 // keyWriter is a planner that also writes the keys of the handled messages. It writes each key once, because operators
 // revert the writes of each line. So it keeps the keys in memory, as the undo does.
 type keyWriter struct {
-	planner
+	Planner
 	path   string
 	stdout io.Writer
 	note   func(string)
 }
 
-// writeKeys makes a plan write its keys to path, unless that is empty. If they go to standard output, the report goes to
-// standard error.
-func (p *program) writeKeys(path string, c *consumerPlanner, s *rangeFlags, now time.Time) {
-	if path == "" {
+// writeKeys makes a plan write its keys, if the request asks for them.
+func (c *consumerPlanner) writeKeys(request *PlanRequest) {
+	if request.KeysPath == "" {
 		return
 	}
 	note := func(text string) { c.notes = append(c.notes, text) }
-	c.planner = &keyWriter{planner: c.planner, path: path, stdout: p.Stdout, note: note}
-	if path == "-" {
-		p.Stdout = p.Stderr
-	}
-	start := s.from.At(now)
-	if isAge := !start.Equal(s.from.At(now.Add(time.Second))); isAge {
+	c.Planner = &keyWriter{Planner: c.Planner, path: request.KeysPath, stdout: request.KeysOutput, note: note}
+	from := request.Selection.From
+	start := from.At(request.Now)
+	if isAge := !start.Equal(from.At(request.Now.Add(time.Second))); isAge {
 		note("Replay with --from-time " + start.UTC().Format(time.RFC3339) + ": the same age would start later, and miss undone messages.")
 	}
 }
 
-// Plan implements planner.
+// Plan implements Planner.
 func (w *keyWriter) Plan(ctx context.Context, source broker.Source, cfg *inbox.PlanConfig) (*inbox.PlanReport, error) {
 	if w.path == "-" {
 		return w.planTo(ctx, w.stdout, source, cfg)
@@ -81,7 +78,7 @@ func (w *keyWriter) planTo(ctx context.Context, to io.Writer, source broker.Sour
 		last = timestamp.Latest(last, row.ProcessedAt)
 		failed = encoder.Encode(line)
 	}
-	report, err := w.planner.Plan(ctx, source, cfg)
+	report, err := w.Planner.Plan(ctx, source, cfg)
 	if err != nil {
 		return report, err
 	}

@@ -1,0 +1,178 @@
+package main
+
+import (
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/replay"
+)
+
+// addBrokerFlags defines the flags for connecting to brokers, for command and its subcommands.
+func addBrokerFlags(command *cobra.Command, engine *replay.Engine) {
+	flags := command.PersistentFlags()
+	flags.StringVar(&engine.Brokers, "brokers", "", "Kafka `brokers`, host:port, separated by commas (default: $"+replay.EnvironmentBrokers+")")
+	flags.BoolVar(&engine.TLS, "kafka-tls", false, "connect to Kafka with TLS")
+	flags.StringVar(&engine.CA, "kafka-ca", "", "PEM `file` of trusted CA certificates; implies TLS (default: the system's)")
+	flags.StringVar(&engine.Cert, "kafka-cert", "", "PEM `file` of the client certificate; implies TLS (default: none)")
+	flags.StringVar(&engine.Key, "kafka-key", "", "PEM `file` of the client certificate's private key")
+	flags.StringVar(&engine.SASL, "kafka-sasl", "", "SASL `mechanism` for Kafka: plain, scram-sha-256, scram-sha-512 (default: no login)")
+	flags.StringVar(&engine.RabbitMQ, "rabbitmq-url", "", "`URL` of RabbitMQ, amqp://user:password@host/vhost (default: $"+replay.EnvironmentRabbitMQ+")")
+	flags.StringVar(&engine.Region, "sqs-region", "", "AWS `region` of the queue (default: from the AWS configuration)")
+	flags.StringVar(&engine.SQSEndpoint, "sqs-endpoint", "", "base `URL` of an SQS server outside AWS")
+	complete(command, "kafka-sasl", replay.SASLMechanisms...)
+}
+
+// addLayerFlags defines the flags that say how a consumer's source reads bodies.
+func addLayerFlags(command *cobra.Command, engine *replay.Engine) {
+	flags := command.PersistentFlags()
+	framing := newChoice(&engine.Framing, "none", "confluent", "confluent-protobuf")
+	flags.Var(framing, "kafka-framing", "the Framing of the consumer's Kafka source, a `name`: none, confluent, confluent-protobuf")
+	flags.BoolVar(&engine.UnwrapSNS, "sqs-unwrap-sns", false, "the consumer's SQS source sets UnwrapSNS")
+	complete(command, "kafka-framing", framing.choices...)
+}
+
+// rangeFlags holds the flags that select a range of a source.
+type rangeFlags struct {
+	replay.Selection // complete after check
+
+	fromTime, toTime, fromOffset, toOffset string
+	where                                  []string
+}
+
+const defaultIdle = 5 * time.Second
+
+func newRangeFlags(command *cobra.Command) *rangeFlags {
+	s := new(rangeFlags)
+	flags := command.Flags()
+	flags.StringVar(&s.fromTime, "from-time", "", "start at this `time`: an age (90m, 7d), a date or a time (default: the oldest message)")
+	flags.StringVar(&s.toTime, "to-time", "", "end before this `time`, in the format of --from-time (default: the end when the command starts)")
+	flags.StringVar(&s.fromOffset, "from-offset", "", "start at this `offset` (in a file: line; in a dump: message), or read only the listed partitions: 0=4711,3=12")
+	flags.StringVar(&s.toOffset, "to-offset", "", "end before this `offset`, in the format of --from-offset")
+	flags.IntVar(&s.Limit, "limit", 0, "maximum `number` of messages (default: no limit; 10000 for an SQS queue)")
+	durationFlag(flags, &s.Idle, "idle", defaultIdle, "stop reading a stream or queue after this long without a message; at least 2s")
+	flags.BoolVar(&s.File.PlainBodies, "plain-bodies", false, "each line of the file is the JSON body of a message, as kcat writes them")
+	flags.StringArrayVar(&s.where, "where", nil, "select the messages that meet a `condition`: json:PATH=VALUE, header:NAME=VALUE, broker-key=VALUE; repeatable")
+	flags.StringVar(&s.File.Queue, "dump-queue", "", "`name` of the RabbitMQ or SQS queue from which the file was dumped")
+	return s
+}
+
+// check checks the flags for a source.
+func (s *rangeFlags) check(command *cobra.Command, src replay.Endpoint) (err error) {
+	s.Source = src
+	if err := checkLimit(command, s.Limit); err != nil {
+		return err
+	}
+	if s.File.PlainBodies && src.Kind != replay.InFile {
+		return cli.Usagef("--plain-bodies is for files only")
+	}
+	if s.File.Queue != "" && src.Kind != replay.InFile {
+		return cli.Usagef("--dump-queue is for files only")
+	}
+	if s.Conditions, err = replay.ParseConditions(s.where); err != nil {
+		return err
+	}
+	if s.Idle < 2*time.Second {
+		return cli.Usagef("--idle %v: must be at least 2s", s.Idle)
+	}
+	if s.From, err = parseTimeFlag("from-time", s.fromTime); err != nil {
+		return err
+	}
+	if s.To, err = parseTimeFlag("to-time", s.toTime); err != nil {
+		return err
+	}
+	if s.First, err = parseOffsets("from-offset", s.fromOffset); err != nil {
+		return err
+	}
+	if s.Until, err = parseOffsets("to-offset", s.toOffset); err != nil {
+		return err
+	}
+	switch src.Kind {
+	case replay.OnKafka:
+		singleFirst := s.First.Set && s.First.Each == nil
+		singleUntil := s.Until.Set && s.Until.Each == nil
+		if src.Partition < 0 && (singleFirst || singleUntil) {
+			return cli.Usagef("a single offset needs a partition: name one (%s/0), or pass 0=4711,1=88", src.Text)
+		}
+	case replay.OnRabbitMQ:
+		if given := changed(command, "to-time"); given != "" {
+			return cli.Usagef("--%s: a stream's messages have no reliable timestamps; use --to-offset or --limit", given)
+		}
+	case replay.InFile:
+		if given := changed(command, "from-time", "to-time"); given != "" {
+			return cli.Usagef("--%s cannot be used with a file; use --from-offset and --to-offset, which count lines", given)
+		}
+	case replay.OnSQS:
+		if given := changed(command, "from-time", "to-time", "from-offset", "to-offset"); given != "" {
+			return cli.Usagef("--%s cannot be used with an SQS queue, which has no order; use --limit", given)
+		}
+	}
+	if src.Kind != replay.OnKafka && (s.First.Each != nil || s.Until.Each != nil) {
+		return cli.Usagef("per-partition offsets are for Kafka only")
+	}
+	return nil
+}
+
+// parseOffsets parses "4711" or "0=4711,3=12".
+func parseOffsets(flag, value string) (replay.Offsets, error) {
+	if value == "" {
+		return replay.Offsets{}, nil
+	}
+	bad := cli.Usagef("--%s %q: must be an offset, or per-partition offsets: 0=4711,3=12", flag, value)
+	o := replay.Offsets{Set: true}
+	if !strings.Contains(value, "=") {
+		n, err := strconv.ParseInt(value, 10, 64)
+		if err != nil || n < 0 {
+			return o, bad
+		}
+		o.One = n
+		return o, nil
+	}
+	o.Each = map[int32]int64{}
+	for pair := range strings.SplitSeq(value, ",") {
+		partition, offset, _ := strings.Cut(strings.TrimSpace(pair), "=")
+		p, err := strconv.ParseInt(partition, 10, 32)
+		n, err2 := strconv.ParseInt(offset, 10, 64)
+		if err != nil || err2 != nil || p < 0 || n < 0 {
+			return o, bad
+		}
+		if _, twice := o.Each[int32(p)]; twice {
+			return o, bad
+		}
+		o.Each[int32(p)] = n
+	}
+	return o, nil
+}
+
+func addConsumerFlags(command *cobra.Command, c *replay.Consumer, consumerHelp string) {
+	flags := command.Flags()
+	flags.StringVar(&c.Name, "consumer", "", consumerHelp)
+	flags.StringVar(&c.Like, "like", "", "for a new name: take the key definition of this `consumer` (default: its own)")
+	flags.StringVar(&c.Fingerprint, "fingerprint", replay.FingerprintBody, "the consumer's `fingerprint`: body, json, fields:PATH,PATH, without:PATH,PATH, or none if it uses a custom one")
+	flags.StringVar(&c.Tenant, "tenant", "", "`definition` of the tenant, when the consumer has tenants: header:tenant, json:tenant")
+	flags.StringVar(&c.EventTime, "event-time", "", "the consumer's event `time`, when it has one: json:PATH, header:NAME (with ;seconds, ;millis or ;micros, else RFC 3339), cloudevents, original; add ;or-broker for eventtime.OrBroker")
+	flags.IntVar(&c.Samples, "samples", 3, "maximum `number` of example messages per outcome, from 0 to 1000")
+	complete(command, "fingerprint", replay.FingerprintBody, replay.FingerprintJSON, replay.FingerprintNone)
+}
+
+const whereHelp = `--where FIELD=VALUE selects messages. FIELD is written as in a key definition:
+  json:type=paid              a field of a JSON body; json:items.0.sku is a path
+  header:event-type=paid      a header, whatever the case of its name
+  broker-key=A1               the Kafka key, routing key or message group
+  message-id=orders/3/4711    the broker's id
+  unwrap(gzip|json:type)=paid a field inside a frame
+VALUE is all that follows the first "=", without quotes or escapes; write "=" in a FIELD as \=.
+Strings must be equal, numbers are compared by value, and true, false and null match those words.
+If you repeat the flag, every FIELD must have one of its VALUEs. --limit counts selected messages.`
+
+const partitionerHelp = `On Kafka, a key keeps its order only if its copies go to the partition that the topic's producers
+use. --kafka-partitioner chooses it:
+  murmur2    as the Java client, franz-go and ackafter do
+  crc32      as librdkafka does: kcat and Confluent's clients for Go, Python and .NET
+  fnv1a      as Sarama and kafka-go's Hash do
+  original   the partition of the original, also for messages without a key
+The command warns if keys move, also with --dry-run. To find out, it reads a few of the target's
+newest records, if it is allowed to.`

@@ -1,0 +1,207 @@
+package replay
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/text/display"
+)
+
+// DeliverRequest asks to hand the messages of a selection to a running consumer, through its database.
+type DeliverRequest struct {
+	Selection Selection
+	// Replay names the consumer and its lanes. Deliver sets its OnProgress.
+	Replay inboxadmin.ReplayRequest
+	Admin  *inboxadmin.Admin
+	Rate   cli.Rate
+	DryRun bool
+}
+
+// DeliverResult says how far a delivery has come.
+type DeliverResult struct {
+	Status inboxadmin.ReplayStatus
+	Found  Found
+	// Messages counts the selected messages, and Undated those of them with neither a position nor a time.
+	Messages, Undated int
+	// HasEventTime is true if the consumer sets Config.EventTime.
+	HasEventTime bool
+	Complete     bool
+	Notes        []string
+}
+
+// delivery is one run of Deliver.
+type delivery struct {
+	*Engine
+	*DeliverRequest
+	input   *openSource
+	limiter cli.Limiter
+	replay  *inboxadmin.Replay
+	group   *groupFollower // nil if the replay does not wait for a group
+	result  DeliverResult
+}
+
+// Deliver stores the selection for the consumer, a few messages at a time, and waits for the results.
+func (e *Engine) Deliver(ctx context.Context, request *DeliverRequest) (*DeliverResult, error) {
+	d := &delivery{Engine: e, DeliverRequest: request, limiter: cli.Limiter{Process: e.Process, Rate: request.Rate}}
+	result, err := d.deliver(ctx, request.Replay)
+	return result, explainDelivery(err)
+}
+
+// ParseLanes parses a definition of --lanes.
+func ParseLanes(text string) (func(*broker.Message) (string, error), error) {
+	f, err := parseDefinition("lanes", text)
+	if err != nil {
+		return nil, err
+	}
+	return func(m *broker.Message) (string, error) {
+		lane, err := f.Key(m)
+		if strings.Contains(lane, `\`) {
+			return "", errors.New("a value of --lanes has a character that keys escape, so the source's lane may differ")
+		}
+		return lane, err
+	}, nil
+}
+
+func explainDelivery(err error) error {
+	switch {
+	case errors.Is(err, inbox.ErrNotFound):
+		return cli.NotFound(err.Error())
+	case errors.Is(err, inboxadmin.ErrUnknownLane):
+		return fmt.Errorf("%w\nFor a source of your own, pass its lanes with --lanes. If the handler is safe in any order and "+
+			"beside other messages of the same entity, pass --lanes none", err)
+	}
+	return err
+}
+
+func (d *delivery) deliver(ctx context.Context, request inboxadmin.ReplayRequest) (_ *DeliverResult, err error) {
+	s := &d.Selection
+	progressDue := d.ProgressTimer()
+	request.OnProgress = func(status inboxadmin.ReplayStatus) {
+		if progressDue() {
+			d.reportProgress(&status)
+		}
+	}
+	if d.replay, err = d.Admin.StartReplay(ctx, request); err != nil {
+		return nil, err
+	}
+	reports, err := cli.Timed(ctx, d.Process, func(ctx context.Context) ([]driver.Instance, error) { return d.Admin.Instances(ctx, request.Consumer) })
+	if err != nil {
+		return nil, err
+	}
+	isOpenEnded := s.Source.Kind != InFile && !s.To.IsSet() && !s.Until.Set
+	if isOpenEnded && !request.Unordered && slices.ContainsFunc(reports, isBehind) {
+		return nil, errors.New("the consumer is behind its source, so the replay could overtake messages that it has yet to read: " +
+			"end the range before those with --to-time or --to-offset")
+	}
+	d.readLike(reports)
+	d.result.HasEventTime = slices.ContainsFunc(reports, func(i driver.Instance) bool { return slices.Contains(i.Settings, "EventTime") })
+	if d.input, err = s.open(ctx, d.Engine, d.replay.Status().Started); err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, d.Close(ctx, d.input.source.Close)) }()
+	if err := d.input.check(ctx, d.replay.Check); err != nil {
+		return nil, err
+	}
+	if !request.Unordered {
+		if d.group, err = d.followGroup(ctx, reports); err != nil {
+			return nil, err
+		}
+	}
+	if d.group != nil {
+		defer d.group.group.Close()
+	}
+	if err = d.deliverAll(ctx, request.OnProgress); err == nil {
+		err = d.replay.Finish(ctx)
+	}
+	return d.report(ctx, err)
+}
+
+func isBehind(i driver.Instance) bool {
+	return i.Live && slices.Contains([]driver.WorkState{driver.Lagging, driver.Stuck, driver.Paused, driver.Disconnected}, i.State)
+}
+
+func (d *delivery) deliverAll(ctx context.Context, onProgress func(inboxadmin.ReplayStatus)) error {
+	for d.Selection.Limit == 0 || d.result.Messages < d.Selection.Limit {
+		n := d.limiter.Rate.Batch()
+		if d.Selection.Limit > 0 {
+			n = min(n, d.Selection.Limit-d.result.Messages)
+		}
+		received, err := d.input.source.Receive(ctx, n)
+		if err := d.deliverSome(ctx, received); err != nil {
+			return err
+		}
+		if err == io.EOF { //nolint:errorlint // The end of a Range is io.EOF itself; a wrapped one is a lost connection.
+			d.result.Complete = !d.input.endsEarly()
+			return nil
+		} else if err != nil {
+			return err
+		}
+		onProgress(d.replay.Status())
+	}
+	return nil
+}
+
+func (d *delivery) deliverSome(ctx context.Context, received []*broker.Delivery) error {
+	var messages []*broker.Message
+	for _, one := range received {
+		m := one.Message
+		if err := d.replay.Check(m); err != nil {
+			return err
+		}
+		if m.Time.IsZero() && !m.Position.Known {
+			d.result.Undated++
+		}
+		messages = append(messages, m)
+	}
+	d.result.Messages += len(messages)
+	if d.DryRun || len(messages) == 0 {
+		return nil
+	}
+	if err := d.group.await(ctx, messages); err != nil {
+		return err
+	}
+	if err := d.limiter.Wait(ctx, len(messages)); err != nil {
+		return err
+	}
+	return d.replay.Deliver(ctx, messages...)
+}
+
+func (d *delivery) reportProgress(s *inboxadmin.ReplayStatus) {
+	var done, total int64
+	if source, ok := d.input.source.(broker.Range); ok {
+		done, total = source.Progress()
+	}
+	_, _ = fmt.Fprintf(d.Stderr, "%s: %s handled, %s dead, %s waiting for the consumer\n", progressLine("delivered", int64(s.Stored), done, total),
+		display.Grouped(int64(s.Handled)), display.Grouped(int64(s.Dead)), display.Grouped(int64(s.Pending+s.Blocked)))
+}
+
+// report completes the result. If the replay stopped early, the error says how to continue.
+func (d *delivery) report(ctx context.Context, err error) (*DeliverResult, error) {
+	status := d.replay.Status()
+	if err != nil && ctx.Err() != nil {
+		err = fmt.Errorf("interrupted: %w", err)
+	}
+	switch {
+	case err != nil && status.Stored == 0:
+		return nil, err
+	case err != nil:
+		d.result.Complete = false
+		err = fmt.Errorf("%w\nstopped after %s, of which the pending ones still run; to continue, run the same command again",
+			err, display.Plural(int64(status.Stored), "message"))
+	case d.result.Messages == 0:
+		err = d.input.emptyError()
+	}
+	d.result.Found = d.input.report()
+	d.result.Status = status
+	d.result.Notes = d.input.allNotes()
+	return &d.result, err
+}

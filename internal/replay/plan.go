@@ -1,0 +1,86 @@
+package replay
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/text/display"
+	"github.com/ackafter/ackafter/kafka"
+)
+
+// PlanRequest asks what a consumer would do with a selection.
+type PlanRequest struct {
+	Selection Selection
+	Consumer  Consumer
+	Inbox     *Inbox
+	// Now is the database's time, from which ages count.
+	Now time.Time
+	// KeysPath names a new file for the keys of the handled messages, or is empty. With "-" they go to KeysOutput.
+	KeysPath   string
+	KeysOutput io.Writer
+}
+
+// PlanResult is what a consumer would do.
+type PlanResult struct {
+	Source string // as typed
+	Report *inbox.PlanReport
+	// Definition is that of the consumer's key function.
+	Definition string
+	Parts      []kafka.RangePart
+	Found      Found
+	Notes      []string
+}
+
+// Plan reads the selection, and changes no offset, key or message.
+func (e *Engine) Plan(ctx context.Context, request *PlanRequest) (*PlanResult, error) {
+	planner, err := request.Consumer.newPlanner(ctx, e, request.Inbox)
+	if err != nil {
+		return nil, err
+	}
+	planner.writeKeys(request)
+	input, err := request.Selection.open(ctx, e, request.Now)
+	if err != nil {
+		return nil, err
+	}
+	result, err := e.plan(ctx, planner, input, &request.Selection, request.Consumer.Samples)
+	if err == nil && result.Report.Read == 0 {
+		err = input.emptyError()
+	}
+	return result, err
+}
+
+// plan reads r to its end. It may return a partial result together with an error.
+func (e *Engine) plan(ctx context.Context, planner *consumerPlanner, r *openSource, s *Selection, samples int) (*PlanResult, error) {
+	progressDue := e.ProgressTimer()
+	cfg := &inbox.PlanConfig{Limit: s.Limit, Samples: samples, OnProgress: func(report *inbox.PlanReport) {
+		if len(s.Conditions) == 0 && progressDue() { // A selection reports its own progress.
+			_, _ = fmt.Fprintln(e.Stderr, progressLine("read", report.Read, report.Done, report.Total))
+		}
+	}}
+	if samples == 0 {
+		cfg.Samples = -1
+	}
+	report, err := planner.Plan(ctx, r.source, cfg)
+	if err != nil && ctx.Err() != nil {
+		err = fmt.Errorf("interrupted: %w", err)
+	}
+	if report == nil {
+		return nil, err
+	}
+	report.Complete = report.Complete && !r.endsEarly()
+	notes := slices.Concat(planner.notes, r.allNotes())
+	return &PlanResult{Source: s.Source.Text, Report: report, Definition: planner.definition, Parts: r.parts, Found: r.report(), Notes: notes}, err
+}
+
+// progressLine formats a command's progress.
+func progressLine(verb string, messages, done, total int64) string {
+	text := fmt.Sprintf("%s %s", verb, display.Plural(messages, "message"))
+	if total > 0 {
+		text += fmt.Sprintf(", %d%% of the range", done*100/total)
+	}
+	return text
+}
