@@ -2,6 +2,7 @@ package rabbitmq
 
 import (
 	"context"
+	"time"
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/internal/intake"
@@ -37,14 +38,21 @@ func (s *Source) Describe(ctx context.Context) broker.Description {
 func (s *Source) askForReady() <-chan int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.current == nil || s.offsets != nil || !s.asking.CompareAndSwap(false, true) {
+	if s.current == nil || s.offsets != nil {
+		return nil
+	}
+	inProgress := !s.asking.since.IsZero()
+	if activity := s.activity(); !inProgress || activity != s.asking.activity {
+		s.asking = openRequest{since: time.Now(), activity: activity}
+	}
+	if inProgress {
 		return nil
 	}
 	conn := s.current.conn
 	ready := make(chan int, 1)
 	conn.watch.Go(func() {
 		defer close(ready)
-		defer s.asking.Store(false)
+		defer s.endRequest()
 		ch, err := conn.Channel()
 		if err != nil {
 			return
@@ -61,6 +69,24 @@ func (s *Source) askForReady() <-chan int {
 		}
 	})
 	return ready
+}
+
+// openRequest is the request of askForReady that is in progress.
+type openRequest struct {
+	since    time.Time // its start, or the last call that found a new activity; zero: there is no request
+	activity int64     // Source.activity at that time
+}
+
+func (s *Source) endRequest() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.asking = openRequest{}
+}
+
+// queueIsSilent reports whether the queue neither responds nor works. That is the only sign of a frozen or cut-off node
+// until the cluster gives it up, which takes about a minute. The caller holds s.mu.
+func (s *Source) queueIsSilent() bool {
+	return !s.asking.since.IsZero() && time.Since(s.asking.since) > s.cfg.RequestTimeout && s.asking.activity == s.activity()
 }
 
 // unansweredCounts counts the consecutive responses to askForReady in which the queue did not count the source's

@@ -23,6 +23,8 @@ type fakeBroker struct {
 	bodies     []string // of the queue
 	acked      int
 	consumers  uint32   // as a declare reports them
+	hangs      bool     // declares are answered only by thaw
+	answers    []func() // to those declares
 	nacked     []uint64 // delivery tags
 	properties []byte   // of deliveries
 	conns      map[net.Conn]bool
@@ -58,6 +60,23 @@ func (b *fakeBroker) counts() (queued, acked int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return len(b.bodies), b.acked
+}
+
+// freeze plays a cluster in which the queue is on another node, and that node is frozen.
+func (b *fakeBroker) freeze() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.hangs = true
+}
+
+func (b *fakeBroker) thaw() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.hangs = false
+	for _, answer := range b.answers {
+		answer()
+	}
+	b.answers = nil
 }
 
 func (b *fakeBroker) close() {
@@ -172,7 +191,14 @@ func (c *fakeConn) method(channel uint16, method int, p []byte) error {
 			c.send(channel, channelClose, short(404), shortString("NOT_FOUND - no queue '"+name+"' in vhost '/'"), short(50), short(10))
 			return nil
 		}
-		c.send(channel, queueDeclareOk, shortString(name), long(0), binary.BigEndian.AppendUint32(nil, c.broker.consumers))
+		answer := func() {
+			c.send(channel, queueDeclareOk, shortString(name), long(0), binary.BigEndian.AppendUint32(nil, c.broker.consumers))
+		}
+		if c.broker.hangs {
+			c.broker.answers = append(c.broker.answers, answer)
+			return nil
+		}
+		answer()
 	case basicQos:
 		c.send(channel, basicQosOk)
 	case confirmSelect:

@@ -32,7 +32,6 @@ type Source struct {
 	wantsPace  bool        // Config.Prefetch is unset, and the order does not matter
 	mayPace    atomic.Bool // see inspectQueue
 	buffer     sourceflow.Buffer
-	asking     atomic.Bool // see askForReady
 
 	life       *adapter.SourceLifecycle
 	running    sync.WaitGroup
@@ -53,6 +52,7 @@ type Source struct {
 	received   time.Time // when Receive last returned
 	flow       broker.Flow
 	flowSince  time.Time // when it last changed from FlowNormal
+	asking     openRequest
 	unanswered unansweredCounts
 	paused     bool // the source does not consume until Receive is called
 	flushErr   error

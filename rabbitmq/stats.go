@@ -91,8 +91,8 @@ func (s *Source) Stats() Stats {
 var _ broker.HealthReporter = (*Source)(nil)
 
 // Health returns nil if the source works. Otherwise the error lists every problem: the source is closed,
-// has failed permanently or is not connected, the queue is gone, Describe has found it without a leader, the
-// broker has an alarm, or its ack timeout expired in the last ten minutes. Neither a backlog nor an idle
+// has failed permanently or is not connected, the queue is gone, Describe has found it silent or without a leader,
+// the broker has an alarm, or its ack timeout expired in the last ten minutes. Neither a backlog nor an idle
 // receiver is an error. Health may be called concurrently and does not wait for the broker.
 func (s *Source) Health() error {
 	if s.life.Closed() {
@@ -102,6 +102,7 @@ func (s *Source) Health() error {
 	down := s.down
 	blocked := s.blocked
 	noLeader := s.lacksLeader()
+	silent := s.queueIsSilent()
 	s.mu.Unlock()
 	err := s.life.Err()
 	errs := []error{err}
@@ -110,6 +111,9 @@ func (s *Source) Health() error {
 	}
 	if noLeader {
 		errs = append(errs, errors.New("rabbitmq: the queue does not count this consumer: it may have no leader"))
+	}
+	if silent {
+		errs = append(errs, errors.New("rabbitmq: the queue does not respond: its node may be frozen or cut off"))
 	}
 	if blocked != "" {
 		errs = append(errs, fmt.Errorf("rabbitmq: the broker has an alarm: %s", blocked))
