@@ -48,7 +48,8 @@ func TestQueueOnAFrozenNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer b.close()
-	s, err := rabbitmq.Open(t.Context(), []string{b.url()}, "billing", &rabbitmq.Config{RequestTimeout: 2 * time.Second, Logger: quiet()})
+	cfg := &rabbitmq.Config{RequestTimeout: 2 * time.Second, Heartbeat: time.Hour, Logger: quiet()} // The fake sends no heartbeats.
+	s, err := rabbitmq.Open(t.Context(), []string{b.url()}, "billing", cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
