@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
@@ -29,8 +30,8 @@ const (
 	// until settleGrace.
 	publishGrace = 2 * time.Second
 	settleGrace  = 5 * time.Second
-	// countInterval is the shortest time between two counts of the backlog. The relay spends at most
-	// 1/countDutyCycle of the time counting.
+	// countInterval is the shortest time between two counts of the backlog. While counts are slow,
+	// the relay spends 1/countDutyCycle of the time on them.
 	countInterval  = 10 * time.Second
 	countDutyCycle = 50
 	// idleScanInterval is how long a relay without work waits until it scans a destination anyway. A poll also
@@ -48,6 +49,8 @@ type relay struct {
 	health   *healthTracker
 	watch    *watch
 	can      *abilities.Set
+
+	countTook atomic.Int64 // the duration of the last count of the backlog
 }
 
 func newRelay(store driver.OutboxQueue, cfg Config) *relay {
@@ -232,7 +235,10 @@ func (r *relay) count(ctx context.Context) (empty bool, next time.Duration, err 
 		_ = r.pauses.read(callCtx) // After a failure, the last known ones explain the backlog.
 	}
 	r.health.counted(ctx, backlog)
-	return len(backlog) == 0, max(countInterval, countDutyCycle*time.Since(started)), nil
+	// One slow count may only have waited for the database. Health would then keep its result for many minutes.
+	took := time.Since(started)
+	cost := min(took, time.Duration(r.countTook.Swap(int64(took))))
+	return len(backlog) == 0, max(countInterval, countDutyCycle*cost), nil
 }
 
 // call makes a call of the store with a deadline, and reports a failure to Health. destination names

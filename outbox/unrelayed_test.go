@@ -63,6 +63,47 @@ func TestAddWithoutARelayIsReported(t *testing.T) {
 	})
 }
 
+// slowCountStore takes 20 s for each of its first counts.
+type slowCountStore struct {
+	backlogStore
+	slow int64
+}
+
+func (s *slowCountStore) CountOutbox(ctx context.Context) ([]driver.OutboxBacklog, error) {
+	backlog, err := s.backlogStore.CountOutbox(ctx)
+	if s.counts.Load() <= s.slow {
+		<-time.After(20 * time.Second)
+	}
+	return backlog, err
+}
+
+func TestOnlyRepeatedSlowCountsDelayTheNext(t *testing.T) {
+	t.Parallel()
+	add := func(t *testing.T, slow int64) (*slowCountStore, *outbox.Outbox[int]) {
+		store := &slowCountStore{backlogStore: backlogStore{oldest: time.Now()}, slow: slow}
+		o, err := outbox.New(store, &outbox.Config{Logger: slog.New(slog.DiscardHandler)})
+		noError(t, err)
+		noError(t, o.Add(t.Context(), 0, order("A", "1")))
+		return store, o
+	}
+	synctest.Test(t, func(t *testing.T) { // The database has stalled once.
+		store, o := add(t, 1)
+		<-time.After(2 * time.Minute)
+		store.rows.Store(0)
+		<-time.After(time.Minute)
+		if h := o.Health(); len(h.Warnings()) > 0 {
+			t.Errorf("warnings about an empty outbox: %q", h.Warnings())
+		}
+	})
+	synctest.Test(t, func(t *testing.T) { // The table is large.
+		store, o := add(t, 1000)
+		<-time.After(10 * time.Minute)
+		if counts := store.counts.Load(); counts > 2 || len(o.Health().Warnings()) != 1 {
+			t.Errorf("%d slow counts in ten minutes; warnings %q", counts, o.Health().Warnings())
+		}
+	})
+}
+
 func TestAnOldMessageIsAFinding(t *testing.T) {
 	t.Parallel()
 	onEveryStore(t, func(t *testing.T, r *rig) {
