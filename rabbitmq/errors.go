@@ -202,6 +202,12 @@ func isFinal(err error) bool {
 	return isFinalAt(err)
 }
 
+// isQueueDown reports whether a node knows the queue but cannot reach it. err must have passed explain.
+func isQueueDown(err error) bool {
+	refusal, ok := errors.AsType[*amqp.Error](err)
+	return ok && refusal.Server && refusal.Code == amqp.NotFound && !isFinal(err)
+}
+
 // isFinalAt reports whether a retry at the same address is pointless.
 func isFinalAt(err error) bool {
 	var certificate *tls.CertificateVerificationError

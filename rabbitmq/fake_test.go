@@ -23,6 +23,8 @@ type fakeBroker struct {
 	bodies     []string // of the queue
 	acked      int
 	consumers  uint32   // as a declare reports them
+	homeIsDown bool     // this node cannot reach the queue's node
+	creates    bool     // a declare that is not passive replaces the queue
 	hangs      bool     // declares are answered only by thaw
 	answers    []func() // to those declares
 	nacked     []uint64 // delivery tags
@@ -186,6 +188,14 @@ func (c *fakeConn) method(channel uint16, method int, p []byte) error {
 		if flags[0] == 0 { // neither passive, durable nor exclusive
 			c.send(0, connectionClose, short(541), shortString("INTERNAL_ERROR - Feature `transient_nonexcl_queues` is deprecated."), short(50), short(10))
 			return nil
+		}
+		if c.broker.homeIsDown {
+			reason := "NOT_FOUND - home node 'rabbit@a' of durable queue '" + name + "' in vhost '/' is down or inaccessible"
+			c.send(channel, channelClose, short(404), shortString(reason), short(50), short(10))
+			return nil
+		}
+		if isPassive := flags[0]&1 == 1; !isPassive && c.broker.creates {
+			c.broker.queue = name
 		}
 		if name != c.broker.queue {
 			c.send(channel, channelClose, short(404), shortString("NOT_FOUND - no queue '"+name+"' in vhost '/'"), short(50), short(10))

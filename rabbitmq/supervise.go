@@ -39,18 +39,21 @@ func (s *Source) establish(ctx context.Context, l link) (link, error) {
 			return link{}, err
 		}
 	}
-	if l.channel, err = s.openChannel(ctx, l.conn); !isFinal(err) {
+	if l.channel, err = s.openChannel(ctx, l.conn); !isFinal(err) && !isQueueDown(err) {
 		return l, err
 	}
-	if other, found := s.findElsewhere(ctx, l.conn.host); found {
-		l.conn.kill()
-		return other, nil
+	other, err := s.findElsewhere(ctx, l.conn.host, err)
+	if err != nil {
+		return l, err
 	}
-	return l, err
+	l.conn.kill()
+	return other, nil
 }
 
-// findElsewhere tries the other addresses after a refusal, because a retired one may now lead to another broker.
-func (s *Source) findElsewhere(ctx context.Context, refusing string) (l link, found bool) {
+// findElsewhere tries the other addresses after a refusal, because a retired one may now lead to another broker, and
+// a node of a split cluster may not reach the queue. If all fail it returns the refusal, unless one knows that the
+// queue is only down.
+func (s *Source) findElsewhere(ctx context.Context, refusing string, refusal error) (link, error) {
 	for _, a := range shuffled(s.dialer.addresses) {
 		if a.host == refusing {
 			continue
@@ -59,12 +62,32 @@ func (s *Source) findElsewhere(ctx context.Context, refusing string) (l link, fo
 		if err != nil {
 			continue
 		}
-		if c, err := s.openChannel(ctx, conn); err == nil {
-			return link{conn, c}, true
+		if isQueueDown(refusal) { // It exists, so Config.Declare must not create it on another broker.
+			err = conn.call(ctx, func() error { return lookForQueue(conn, s.queue) })
+		}
+		var c *channel
+		if err == nil {
+			c, err = s.openChannel(ctx, conn)
+		}
+		if err == nil {
+			return link{conn, c}, nil
 		}
 		conn.kill()
+		if errors.Is(refusal, ErrNoQueue) && isQueueDown(err) {
+			refusal = err
+		}
 	}
-	return link{}, false
+	return link{}, refusal
+}
+
+// lookForQueue makes a passive declare on a channel of its own.
+func lookForQueue(conn *connection, queue string) error {
+	ch, err := conn.Channel()
+	if err != nil {
+		return err
+	}
+	defer func() { _ = ch.Close() }() // After a refusal it is closed already.
+	return declare(ch, queue, nil)
 }
 
 // supervise keeps the source consuming until it closes or fails. l is the link that Open
