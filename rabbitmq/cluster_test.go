@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/rabbitmq"
 )
 
@@ -32,18 +33,23 @@ func (b *fakeBroker) change(f func(*fakeBroker)) {
 func homeIsDown(b *fakeBroker) { b.homeIsDown = true }
 func homeIsUp(b *fakeBroker)   { b.homeIsDown = false }
 
-// wantMessageFrom opens a source on both nodes, whose first connection goes to first. The message must come from want.
-func wantMessageFrom(t *testing.T, want, first, second *fakeBroker, cfg *rabbitmq.Config) {
-	t.Helper()
+// dialFirst returns a Dial whose first connection goes to that node.
+func dialFirst(first *fakeBroker) func(ctx context.Context, network, address string) (net.Conn, error) {
 	var connected atomic.Bool
-	cfg.Logger = quiet()
-	cfg.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
+	return func(ctx context.Context, network, address string) (net.Conn, error) {
 		if address != first.listener.Addr().String() && !connected.Load() {
 			return nil, errors.New("not yet")
 		}
 		connected.Store(true)
 		return new(net.Dialer).DialContext(ctx, network, address)
 	}
+}
+
+// wantMessageFrom opens a source on both nodes, starting with first. The message must come from want.
+func wantMessageFrom(t *testing.T, want, first, second *fakeBroker, cfg *rabbitmq.Config) {
+	t.Helper()
+	cfg.Logger = quiet()
+	cfg.Dial = dialFirst(first)
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	s, err := rabbitmq.Open(ctx, []string{first.url(), second.url()}, "billing", cfg)
@@ -86,4 +92,24 @@ func TestAnotherBrokerWhileTheQueueIsDown(t *testing.T) {
 		stranger.change(func(b *fakeBroker) { b.creates = true })
 		wantMessageFrom(t, member, member, stranger, &rabbitmq.Config{Declare: &rabbitmq.Declare{Type: rabbitmq.QueueClassic}})
 	})
+}
+
+// A node that cannot reach the queue returns its messages as unroutable, as does another broker.
+func TestOutboxFindsTheQueueBehindAnotherAddress(t *testing.T) {
+	t.Parallel()
+	cutOff, home := startNode(t, func(b *fakeBroker) { b.queue = "other" }), startNode(t, homeIsUp)
+	cfg := &rabbitmq.PublisherConfig{RoutingKey: "billing", Dial: dialFirst(cutOff), Logger: quiet()}
+	p, err := rabbitmq.OpenPublisher(t.Context(), []string{cutOff.url(), home.url()}, "", cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer p.Close(t.Context())
+	for range 64 { // Each new connection goes to a random address.
+		if err = p.Publish(t.Context(), &broker.Message{Body: []byte("probe"), FromOutbox: true}); !errors.Is(err, rabbitmq.ErrUnroutable) {
+			break
+		}
+	}
+	if queued, _ := home.counts(); err != nil || queued != 2 {
+		t.Errorf("the queue has %d messages, want 2; the last probe: %v", queued, err)
+	}
 }

@@ -11,6 +11,8 @@ import (
 type publishCall struct {
 	pub   *Publisher
 	items []*item
+
+	noQueue bool // the broker has no queue for PublisherConfig.RoutingKey
 }
 
 // attempt sends the items that are left. Those of an outbox wait while a queue of their key is full.
@@ -71,7 +73,12 @@ func (c *publishCall) send(ctx context.Context, a adapter.Attempt) {
 			return
 		}
 		c.write(ctx, pc, a.Left)
+		c.noQueue = false
 		a.Left = c.await(pc, a)
+		if c.noQueue && len(c.pub.dialer.addresses) > 1 {
+			// This node may be cut off from the queue's, or belong to another broker. The next probe connects anew.
+			_ = pc.shut(ctx)
+		}
 		if len(a.Left) == 0 || ctx.Err() != nil {
 			return
 		}
@@ -113,6 +120,7 @@ func (c *publishCall) await(pc *publishChannel, a adapter.Attempt) (again []int)
 			*result = adapter.Result{Status: adapter.Confirmed}
 		case a.FromOutbox && c.pub.cfg.RoutingKey != "" && errors.Is(outcome, ErrUnroutable): // Every message has that key.
 			*result = adapter.Result{Err: adapter.NoDestination(outcome), Final: true}
+			c.noQueue = true
 		case refused, a.FromOutbox && errors.Is(outcome, ErrRefused):
 			*result = adapter.Result{Status: adapter.Refused, Err: outcome}
 		case blame(outcome) != nil:
