@@ -63,6 +63,8 @@ type Consumer[Tx any] struct {
 
 	// pollers has the *retrypoller.Poller of each Run as a key.
 	pollers sync.Map
+	// reportDoubts counts the events after which the database may no longer know the Runs, see reportBarrier.
+	reportDoubts atomic.Int64
 
 	// unplaced counts handled messages that had neither a position nor an event time.
 	unplaced atomic.Int64

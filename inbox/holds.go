@@ -2,10 +2,12 @@ package inbox
 
 import (
 	"context"
+	"sync/atomic"
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/column"
+	"github.com/ackafter/ackafter/inbox/internal/job"
 	"github.com/ackafter/ackafter/inbox/internal/lanehold"
 	"github.com/ackafter/ackafter/internal/abilities"
 	"github.com/ackafter/ackafter/internal/heartbeat"
@@ -15,8 +17,12 @@ import (
 
 // This file is a Run's part in holding retried and replayed rows, see package lanehold.
 
-// firstReportWait limits how long the workers wait for the first heartbeat.
-const firstReportWait = 5 * time.Second
+const (
+	// reportWait limits how long the workers wait for a heartbeat.
+	reportWait = 5 * time.Second
+	// reportRetry is the time between two requests for that heartbeat.
+	reportRetry = time.Second
+)
 
 // holdStore returns nil if this consumer's rows are never held: its store has no holds, or a retry waits for its only writer anyway.
 func (c *Consumer[Tx]) holdStore() lanehold.Store {
@@ -59,7 +65,63 @@ func (r *runner[Tx]) runningLanes() (running []intake.RunningLane) {
 // awaitFirstReport precedes the first handler, because a retry waits only for the instances that it knows.
 func (r *runner[Tx]) awaitFirstReport() {
 	if r.holds != nil {
-		retry.SleepOrWake(r.receiveCtx, firstReportWait, r.reported)
+		retry.SleepOrWake(r.receiveCtx, reportWait, r.reported)
+	}
+}
+
+// reportBarrier repeats awaitFirstReport when the database may no longer know a Run: a new server can lack its
+// heartbeats, and after a long outage they have timed out. Its methods may be called concurrently.
+type reportBarrier struct {
+	driver.InstanceRecorder
+	doubts  *atomic.Int64 // Consumer.reportDoubts
+	request job.Wake      // asks for a heartbeat
+
+	cleared atomic.Int64              // how many of the doubts need no further wait
+	stored  atomic.Pointer[time.Time] // when the last stored heartbeat was sent
+}
+
+// SaveInstances clears only the doubts from before its call, because it may still have reached the former server.
+func (b *reportBarrier) SaveInstances(ctx context.Context, instances []driver.Instance, sweep bool) error {
+	doubts, sent := b.doubts.Load(), time.Now()
+	err := b.InstanceRecorder.SaveInstances(ctx, instances, sweep)
+	if err == nil {
+		b.stored.Store(&sent)
+		b.clear(doubts)
+	}
+	return err
+}
+
+func (b *reportBarrier) clear(doubts int64) {
+	for old := b.cleared.Load(); old < doubts && !b.cleared.CompareAndSwap(old, doubts); {
+		old = b.cleared.Load()
+	}
+}
+
+// await waits for a heartbeat if there is a new doubt. It does not wait for a Run that has never stored one, as without the grant.
+func (b *reportBarrier) await(ctx context.Context) {
+	const poll = 5 * time.Millisecond
+	doubts := b.doubts.Load()
+	if b.cleared.Load() >= doubts || b.stored.Load() == nil {
+		return
+	}
+	defer b.clear(doubts)
+	var requested time.Time
+	for start := time.Now(); b.cleared.Load() < doubts && time.Since(start) < reportWait; {
+		if time.Since(requested) >= reportRetry {
+			requested = time.Now()
+			b.request.Signal()
+		}
+		if !retry.Sleep(ctx, poll) {
+			return
+		}
+	}
+}
+
+// awaitAfterOutage is await at the end of an outage, which is a doubt if it has outlasted the last heartbeat.
+func (b *reportBarrier) awaitAfterOutage(ctx context.Context) {
+	if stored := b.stored.Load(); stored != nil && time.Since(*stored) > driver.InstanceTimeout {
+		b.doubts.Add(1)
+		b.await(ctx)
 	}
 }
 

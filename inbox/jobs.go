@@ -50,6 +50,13 @@ func (r *runner[Tx]) startJobs(handlingCtx context.Context) {
 	r.holds = c.holdStore()
 	r.reported = make(chan struct{})
 	if store := c.can.InstanceRecorder; store != nil {
+		if r.holds != nil {
+			r.barrier.InstanceRecorder = store
+			r.barrier.doubts = &c.reportDoubts
+			r.barrier.request = r.reportNow
+			r.awaitReport = func() { r.barrier.await(r.receiveCtx) }
+			store = &r.barrier
+		}
 		start(func() { r.report(handlingCtx, store) })
 	}
 	if c.copier != nil && cfg.Parking.Poll > 0 {
@@ -85,6 +92,9 @@ func (r *runner[Tx]) probeDatabase() error {
 	err := r.consumer.store.Check(ctx)
 	if job.IsSetupError(err) && r.receiveCtx.Err() == nil {
 		r.fail(err)
+	}
+	if err == nil {
+		r.barrier.awaitAfterOutage(r.receiveCtx)
 	}
 	return err
 }

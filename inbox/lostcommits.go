@@ -39,6 +39,7 @@ func (c *Consumer[Tx]) newWatch() *failover.Watch {
 }
 
 func (c *Consumer[Tx]) followNewServer() {
+	c.reportDoubts.Add(1)
 	c.sequences.Invalidate()
 	c.releaseStaleLeases()
 }
@@ -57,6 +58,9 @@ func (tx *transaction[Tx]) withFence(ctx context.Context) (context.Context, erro
 	fence, err := tx.consumer.watch.Fence(ctx)
 	if err != nil {
 		return nil, &txError{stage: stageBegin, err: err, timedOut: ctx.Err() == nil} // No message is to blame.
+	}
+	if tx.awaitReport != nil {
+		tx.awaitReport() // Fence may just have found a new server.
 	}
 	if fence == nil {
 		return ctx, nil

@@ -159,6 +159,9 @@ type runner[Tx any] struct {
 	holds    lanehold.Store  // nil if no row is held
 	reported chan struct{}   // closed after the first heartbeat, even if it has failed
 	running  *intake.Running // the last report for held rows; only the heartbeats' goroutine uses it
+	barrier  reportBarrier   // unused if holds is nil
+	// awaitReport is barrier.await until the stop begins, or nil. Making it for each transaction would allocate.
+	awaitReport func()
 
 	goroutines sync.WaitGroup
 	handlers   handlerPool

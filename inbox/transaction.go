@@ -59,6 +59,8 @@ type transaction[Tx any] struct {
 	batchSize *batchsize.Controller
 	keyWait   *keyWaitPolicy
 	worker    *worker[Tx] // may begin its next transaction with this COMMIT
+	// awaitReport is runner.awaitReport.
+	awaitReport func()
 
 	// planClaims sets these.
 	claims    []driver.Claim

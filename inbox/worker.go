@@ -125,7 +125,7 @@ func (w *worker[Tx]) countReplays(tasks []*task) {
 func (r *runner[Tx]) newTransaction(items ...*item) *transaction[Tx] {
 	tx := &transaction[Tx]{
 		consumer: r.consumer, items: items, handlers: &r.handlers, canPark: true,
-		stopping: r.receiveCtx.Done(), batchSize: r.batchSize, keyWait: &r.keyWait,
+		stopping: r.receiveCtx.Done(), batchSize: r.batchSize, keyWait: &r.keyWait, awaitReport: r.awaitReport,
 	}
 	tx.tasks = slices.Grow(tx.one.tasks[:0], len(items))
 	for _, it := range items {

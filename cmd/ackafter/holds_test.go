@@ -13,6 +13,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/stdlib"
+
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/broker/memory"
 	"github.com/ackafter/ackafter/inbox"
@@ -187,6 +190,38 @@ func TestHoldOutlastsTheCommand(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A standby lacks the heartbeats of an instance that has started since it fell behind.
+func TestRetryIsHeldOnNewServer(t *testing.T) {
+	t.Parallel()
+	testenv.Slow(t)
+	l := newLedger(onPostgres(t))
+	a, err := parseAddress(l.url, l.schema)
+	noError(t, err)
+	a.postgres.ConnConfig.RuntimeParams["search_path"] = pgx.Identifier{l.schema}.Sanitize()
+	unpooled := stdlib.OpenDB(*a.postgres.ConnConfig)
+	t.Cleanup(func() { _ = unpooled.Close() })
+	unpooled.SetMaxIdleConns(0)
+	l.store, err = inboxsql.New(unpooled)
+	noError(t, err)
+	l.start(l.queue.Source(), patient)
+	l.addDeadLetters(0)
+	// A new inbox_schema makes it another server, see checkpointdb.State.Server.
+	l.exec(`do $$ begin
+  create table restored as table inbox_schema;
+  drop table inbox_schema;
+  alter table restored rename to inbox_schema;
+  delete from inbox_instances;
+end $$`)
+	// No connection outlasts the former server.
+	for unpooled.Stats().OpenConnections > 0 {
+		retry.Sleep(t.Context(), time.Millisecond)
+	}
+	save := l.startLiveHandler()
+	l.wantRetry(retryResult{Count: 1, Held: 1}, "1")
+	save()
+	l.wantExact(2)
 }
 
 // Nobody runs a held row, so an operator can still remove it.
