@@ -224,6 +224,27 @@ end $$`)
 	l.wantExact(2)
 }
 
+// The retry begins while no instance runs, so its first row needs no hold.
+func TestPacedRetryNoticesStartingInstance(t *testing.T) {
+	t.Parallel()
+	testenv.Slow(t)
+	l := newLedger(onPostgres(t))
+	stop := l.start(l.queue.Source(), patient)
+	l.addDeadLetters(1, 0, 2)
+	stop()
+	var retrying sync.WaitGroup
+	retrying.Go(func() { l.operate("dead", "retry", "--all", "--rate", "80/m").expect(t, exitOK) })
+	for l.number("count(*) from inbox_parked where state = 'dead'") == 3 {
+		retry.Sleep(t.Context(), time.Millisecond)
+	}
+	l.start(l.queue.Source(), patient)
+	save := l.startLiveHandler()
+	retrying.Wait()
+	l.await("count(*) from bookings where order_id = 2", 1)
+	save()
+	l.wantExact(4)
+}
+
 // Nobody runs a held row, so an operator can still remove it.
 func TestHeldRowsCanBeRemoved(t *testing.T) {
 	t.Parallel()

@@ -16,7 +16,7 @@ const (
 	// an older release do not, so it waits olderHoldWait for them.
 	holdWait      = 2500 * time.Millisecond
 	olderHoldWait = 10 * time.Second
-	// planLifetime is how long a retry relies on the instances that it has read.
+	// planLifetime is how long a retry relies on the instances that it has read, if they need a hold.
 	planLifetime = time.Second
 )
 
@@ -35,6 +35,7 @@ type consumerHolds struct {
 	releaser    lanehold.Releaser
 	held        map[int64]bool // the rows of this action that may still be held
 	awaitsOlder bool
+	blind       bool // the instances cannot be read
 }
 
 func (a *Admin) newRetryHolds() *retryHolds {
@@ -48,6 +49,11 @@ func (r *retryHolds) prepare(ctx context.Context, ids []int64) (lanehold.Holds, 
 	found, err := sqlstore.Query(ctx, r.admin.read, query, func(p *driver.ParkedRecord) []any { return []any{&p.ID, &p.Consumer} })
 	if err != nil {
 		return nil, err
+	}
+	for _, c := range r.byConsumer {
+		if c.Hold == 0 {
+			c.planned = time.Time{} // An instance may have started since the last batch.
+		}
 	}
 	holds := lanehold.Holds{}
 	for i := range found {
@@ -69,7 +75,7 @@ func (r *retryHolds) of(ctx context.Context, consumer string) (c *consumerHolds,
 		c = &consumerHolds{releaser: lanehold.Releaser{Store: a.holds, Consumer: consumer}, held: map[int64]bool{}}
 		r.byConsumer[consumer] = c
 	}
-	if time.Since(c.planned) < planLifetime {
+	if c.blind || time.Since(c.planned) < planLifetime {
 		return c, nil
 	}
 	c.planned = time.Now()
@@ -78,7 +84,7 @@ func (r *retryHolds) of(ctx context.Context, consumer string) (c *consumerHolds,
 	}
 	if cannotSeeInstances := a.holds == nil || isUnavailable(err); cannotSeeInstances {
 		c.Plan = lanehold.Plan{Unprotected: !a.can.SingleWriter()}
-		c.planned = time.Now().Add(time.Hour) // Each try would put an error into the server's log.
+		c.blind = true // Each try would put an error into the server's log.
 		return c, nil
 	}
 	return c, err
