@@ -151,7 +151,7 @@ linters:
       - path: (_test\.go$|^(integration_test|bench)/)
         linters: [gosec]
       # A test checks its results, not the closing at its end.
-      - path: _test\.go$
+      - path: (_test\.go$|^integration_test/kit/)
         linters: [errcheck]
         text: Close. is not checked
       # A wire format reads and writes signed numbers as the bits that they are.
@@ -159,6 +159,6 @@ linters:
         linters: [gosec]
         text: "G115: integer overflow conversion (byte -> int8|uint16 -> int16|uint32 -> int32|uint64 -> int64|int16 -> uint16|int32 -> uint32|int64 -> uint64)"
       # A test says what it checks; its functions are not an API.
-      - path: _test\.go$
+      - path: (_test\.go$|^integration_test/kit/)
         linters: [revive]
         text: ^exported

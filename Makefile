@@ -14,7 +14,7 @@ SERVICES := integration_test/services
 MODULES := . $(patsubst %/go.mod,%,$(wildcard */go.mod */*/go.mod))
 GOLANGCI_VERSION := 2.12.2
 
-PARTS := core stores brokers faults fleets chaos ledgers failovers swarm shop compat rabbitmq4 newest
+PARTS := core stores brokers sources faults fleets chaos ledgers failovers swarm shop compat rabbitmq4 newest
 SUITES := $(addprefix test-,$(filter-out compat,$(PARTS)) recipes released citus)
 
 .PHONY: test test-full test-compat $(SUITES) unit soak linter lint vet compat bench bench-modules services services-down \

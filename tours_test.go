@@ -9,8 +9,8 @@ import (
 // The code in the package comments stands in files that tests run.
 func TestPackageTours(t *testing.T) {
 	t.Parallel()
-	testenv.RequireDocCode(t, "inbox/doc.go", "integration_test/readme_test.go")
-	testenv.RequireDocCode(t, "outbox/doc.go", "outbox/example_test.go", "integration_test/outboxopen_test.go")
+	testenv.RequireDocCode(t, "inbox/doc.go", "integration_test/features/readme_test.go")
+	testenv.RequireDocCode(t, "outbox/doc.go", "outbox/example_test.go", "integration_test/relay/outboxopen_test.go")
 	testenv.RequireDocCode(t, "idempotency/doc.go", "recipes/routers/docs_test.go")
 	testenv.RequireDocCode(t, "webhook/doc.go", "webhook/docs_test.go")
 	testenv.RequireDocCode(t, "pipeline/doc.go", "pipeline/docs_test.go")

@@ -20,7 +20,7 @@ import (
 
 func TestDocCode(t *testing.T) {
 	t.Parallel()
-	testenv.RequireDocCode(t, "../docs/outbox.md", "example_test.go", "example_schedule_test.go", "identity_test.go", "../integration_test/outboxopen_test.go")
+	testenv.RequireDocCode(t, "../docs/outbox.md", "example_test.go", "example_schedule_test.go", "identity_test.go", "../integration_test/relay/outboxopen_test.go")
 }
 
 // bill charges each order and announces it, until ctx ends.

@@ -1,35 +1,27 @@
 # shellcheck shell=bash
 # Divides the full tier into parts. run-tests sources it.
 
-# set_part UNIT sets part. A unit is the folder of a package, or FILE:TEST for a test of the package
-# integration_test. The first match counts and the last matches all, so each unit is in exactly one part.
+# set_part FOLDER sets part. The first match counts and the last matches all, so each package is in exactly one part.
 # shellcheck disable=SC2034
 set_part() {
   case $1 in
-  . | cmd/ackafter | upgrade*:*) part=compat ;;
+  . | cmd/ackafter | internal/replay* | internal/dburl | integration_test/upgrade) part=compat ;;
 
   inbox/inboxpgx | inbox/inboxsql | inbox/inboxtest | inbox/driver* | inbox/internal/dialect*) part=stores ;;
-  migrations | integration_test/migrations | integration_test/pgpool | integration_test/plans | recipes/differential) part=stores ;;
-  *migrations_*:* | mysqlsettings_*:* | check_*:* | standby_*:* | semisync_*:*) part=stores ;;
-  cost_*:* | longlane_*:* | realhandlers_*:* | rotatedrole_*:* | sharedpool_*:*) part=stores ;;
+  migrations | integration_test/migrations | integration_test/pgpool | integration_test/plans) part=stores ;;
+  integration_test/database | recipes/differential) part=stores ;;
 
-  chaos*:* | outboxchain_*:*) part=chaos ;;
+  broker* | kafka* | rabbit* | sqs* | internal/kafka/*) part=brokers ;;
+  integration_test/kafka* | integration_test/recovery | integration_test/relay) part=brokers ;;
 
-  *ledger_*:*) part=ledgers ;;
-
+  integration_test/sources) part=sources ;;
+  integration_test/faults) part=faults ;;
+  integration_test/fleets) part=fleets ;;
+  integration_test/chaos) part=chaos ;;
+  integration_test/ledgers) part=ledgers ;;
   integration_test/failoverledger) part=failovers ;;
-
   integration_test/swarm | inbox/internal/histories) part=swarm ;;
-
-  *fleet*:*) part=fleets ;;
-
-  *kill*:* | fatal_*:* | outage*:* | frozen_*:* | blackhole_*:* | disconnected_*:* | sqsnetwork_*:*) part=faults ;;
-  cluster_*:* | publisher_*:* | unclean_*:* | storm_*:* | soak_*:*) part=faults ;;
-
-  broker* | kafka* | rabbit* | sqs* | internal/kafka/* | integration_test/kafka* | integration_test/recovery) part=brokers ;;
-  outbox*:* | rebalance_*:* | sources_*:* | subscribers_*:* | foreignproducers_*:* | latesend_*:*) part=brokers ;;
-
-  examples/shop | shop*:* | alerts_*:* | dashboard*:*) part=shop ;;
+  examples/shop | integration_test/shop) part=shop ;;
 
   *) part=core ;;
   esac
@@ -41,7 +33,7 @@ services_of() {
   case $1 in
   core) echo "$common $queues $mysql pg18" ;;
   stores) echo "$common $mysql pg18" ;;
-  brokers) echo "$common $queues $mysql kafkasecure" ;;
+  brokers | sources) echo "$common $queues $mysql kafkasecure" ;;
   faults) echo "$common $queues kafka3" ;;
   chaos | fleets) echo "$common $queues" ;;
   ledgers | failovers) echo "$common" ;;

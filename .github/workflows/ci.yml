@@ -34,7 +34,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [core, stores, brokers, faults, fleets, chaos, ledgers, failovers, swarm, shop, compat, rabbitmq4, newest]
+        part: [core, stores, brokers, sources, faults, fleets, chaos, ledgers, failovers, swarm, shop, compat, rabbitmq4, newest]
     runs-on: ubuntu-24.04
     timeout-minutes: 120 # A package that hangs prints its goroutines after an hour.
     steps:

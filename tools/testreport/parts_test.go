@@ -55,23 +55,14 @@ func TestEveryTestIsInOnePart(t *testing.T) {
 		if repeatsOthers {
 			continue
 		}
-		for unit := range strings.SplitSeq(output(t, "tools/run-tests", "--list", part), "\n") {
-			partsOf[unit] = append(partsOf[unit], part)
+		for folder := range strings.SplitSeq(output(t, "tools/run-tests", "--list", part), "\n") {
+			partsOf[folder] = append(partsOf[folder], part)
 		}
 	}
 	files := output(t, "find", ".", "(", "-name", ".?*", "-o", "-name", "testdata", ")", "-prune", "-o", "-name", "*_test.go", "-print")
 	for file := range strings.FieldsSeq(files) {
-		folder := path.Dir(file)
-		if folder != "integration_test" {
-			if len(partsOf[folder]) != 1 {
-				t.Errorf("%s is in the parts %q", file, partsOf[folder])
-			}
-			continue
-		}
-		for _, test := range wordsIn(t, file, `(?m)^func (Test\w+)`) {
-			if got := partsOf[folder+" "+test]; len(got) != 1 {
-				t.Errorf("%s of %s is in the parts %q", test, file, got)
-			}
+		if got := partsOf[path.Dir(file)]; len(got) != 1 {
+			t.Errorf("%s is in the parts %q", file, got)
 		}
 	}
 }

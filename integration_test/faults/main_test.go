@@ -1,0 +1,18 @@
+// Package faults_test kills processes and breaks brokers at chosen moments.
+package faults_test
+
+import (
+	"testing"
+
+	"github.com/ackafter/ackafter/integration_test/kit"
+)
+
+func TestMain(m *testing.M) {
+	kit.Main(m, kit.Children{
+		"fatal":     fatalChild,
+		"killpoint": killpointChild,
+		"payments":  paymentsChild,
+		"pipeline":  pipelineChild,
+		"storm":     stormChild,
+	})
+}

@@ -1,0 +1,82 @@
+package features_test
+
+import (
+	"context"
+	"crypto/rand"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+	kafkago "github.com/segmentio/kafka-go"
+
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/inboxpgx"
+	"github.com/ackafter/ackafter/integration_test/kit"
+	"github.com/ackafter/ackafter/integration_test/servers"
+	"github.com/ackafter/ackafter/internal/testutil/kafkatest"
+	"github.com/ackafter/ackafter/internal/testutil/pgtest"
+	"github.com/ackafter/ackafter/internal/testutil/testenv"
+	"github.com/ackafter/ackafter/kafka"
+	"github.com/ackafter/ackafter/keyfunc"
+)
+
+func consumeOrders(ctx context.Context, pool *pgxpool.Pool, brokers []string, topic string) error {
+	store, err := inboxpgx.New(pool)
+	if err != nil {
+		return err
+	}
+	if err := store.Migrate(ctx); err != nil { // safe when several instances start at once
+		return err
+	}
+	charge := func(ctx context.Context, tx pgx.Tx, m *inbox.Message) error {
+		_, err := tx.Exec(ctx, `insert into charges (message_key, body) values ($1, $2)`, m.MessageKey, m.Body)
+		return err
+	}
+	consumer, err := inbox.New(store, "billing", keyfunc.JSON("orderId", "eventType"), charge, nil) // nil = defaults
+	if err != nil {
+		return err
+	}
+	source, err := kafka.Open(ctx, brokers, "billing", []string{topic}, nil)
+	if err != nil {
+		return err
+	}
+	return consumer.Run(ctx, source) // returns nil when ctx ends
+}
+
+// The README's program runs on a database without inbox tables.
+func TestReadme(t *testing.T) {
+	t.Parallel()
+	testenv.RequireDocCode(t, "../../README.md", "readme_test.go", "../../webhook/docs_test.go")
+	pool := pgtest.Empty(t, servers.Postgres(t)).Pool(t, nil)
+	if _, err := pool.Exec(t.Context(), "create table charges (message_key text, body bytea)"); err != nil {
+		t.Fatal(err)
+	}
+	brokers, topic := servers.Kafka(t), "readme-"+rand.Text()
+	kafkatest.CreateTopic(t, brokers, topic, 1, nil)
+	order := kafkago.Message{Value: []byte(`{"orderId":"A1","eventType":"paid"}`)}
+	kafkatest.Produce(t, brokers, topic, order, order, order)
+
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	ended := make(chan error, 1)
+	go func() { ended <- consumeOrders(ctx, pool, brokers, topic) }()
+	kit.Eventually(t, 2*time.Minute, "the offset is committed", func() bool {
+		return len(ended) > 0 || kafkatest.Committed(t, brokers, "billing", topic, 0) == 3
+	})
+	stop()
+	if err := <-ended; err != nil {
+		t.Fatal(err)
+	}
+	if n := kit.Count(t, pool, "select count(*) from charges"); n != 1 {
+		t.Errorf("%d charges, want 1", n)
+	}
+}
+
+// These pages quote example programs, which other tests run.
+func TestPagesQuoteExamples(t *testing.T) {
+	t.Parallel()
+	testenv.RequireDocCode(t, "../../docs/getting-started.md", "../../examples/kafka-orders/main.go", "filter_test.go")
+	testenv.RequireDocCode(t, "../../docs/telemetry.md", "../../examples/shop/service.go", "../../examples/shop/topic.go")
+	testenv.RequireDocCode(t, "../../docs/deploying.md", "../migrations/database_test.go")
+}

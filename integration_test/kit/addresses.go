@@ -1,0 +1,25 @@
+package kit
+
+import (
+	"net/url"
+	"testing"
+
+	"github.com/ackafter/ackafter/integration_test/servers"
+	"github.com/ackafter/ackafter/internal/testutil/cutproxy"
+)
+
+// BehindProxy returns a URL that leads to the server through a proxy.
+func BehindProxy(t *testing.T, server string) (string, *cutproxy.Proxy) {
+	address := OrFatal(url.Parse(server))(t)
+	proxy := cutproxy.New(t, address.Host)
+	address.Host = proxy.Addr()
+	return address.String(), proxy
+}
+
+func HostOf(database *servers.Own) string {
+	u, err := url.Parse(database.Address)
+	if err != nil {
+		return err.Error()
+	}
+	return u.Host
+}

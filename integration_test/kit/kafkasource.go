@@ -1,0 +1,11 @@
+package kit
+
+import (
+	"github.com/ackafter/ackafter/internal/testutil/testenv"
+	"github.com/ackafter/ackafter/kafka"
+)
+
+func (tp *Topic) Source() *kafka.Source {
+	tp.T.Helper()
+	return Closing(kafka.Open(tp.T.Context(), tp.Brokers, tp.Name, []string{tp.Name}, &kafka.Config{Logger: testenv.Logger(tp.T)}))(tp.T)
+}

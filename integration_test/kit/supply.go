@@ -1,0 +1,212 @@
+package kit
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	kafkago "github.com/segmentio/kafka-go"
+
+	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/integration_test/servers"
+	"github.com/ackafter/ackafter/internal/testutil/testenv"
+	"github.com/ackafter/ackafter/kafka"
+	"github.com/ackafter/ackafter/rabbitmq"
+	"github.com/ackafter/ackafter/sqs"
+)
+
+// Supply is where the messages of a test come from, on one of the brokers.
+type Supply interface {
+	// At says where a subscriber gets what is produced after the first call with its
+	// name.
+	At(subscriber string) Place
+	// Produce adds a message with each of the bodies, and waits for the broker to
+	// have them.
+	Produce(bodies ...string)
+	// Drained tells whether there were messages of a subscriber that are not acked,
+	// as the broker knew it a moment ago.
+	Drained(subscriber string) bool
+}
+
+// supplies are the kinds that there are.
+var supplies = map[string]func(*testing.T) Supply{
+	"kafka":    func(t *testing.T) Supply { return NewKafkaSupply(t, 4) },
+	"rabbitmq": func(t *testing.T) Supply { return newRabbitSupply(t, "quorum") },
+	"sqs":      func(t *testing.T) Supply { return newSQSSupply(t, false) },
+	"sqs-fifo": func(t *testing.T) Supply { return newSQSSupply(t, true) },
+}
+
+// OnEach runs a test on each kind of supply, without some.
+func OnEach(t *testing.T, test func(t *testing.T, s Supply), without ...string) {
+	t.Helper()
+	kinds := slices.DeleteFunc(slices.Sorted(maps.Keys(supplies)), func(kind string) bool { return slices.Contains(without, kind) })
+	for _, kind := range kinds {
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			if kind != kinds[0] {
+				testenv.Slow(t)
+			}
+			test(t, supplies[kind](t))
+		})
+	}
+}
+
+// Place is where a subscriber receives. It can be handed to a child process.
+type Place struct {
+	Broker    string
+	Addresses []string
+	Name      string // of the topic or the queue
+	Group     string // Kafka's
+	// Lease is for how long a message of SQS's is hidden that was received; 0: for 30 s.
+	// Not 0: Kafka's session is short, too, so that the messages of the dead come soon.
+	Lease time.Duration
+}
+
+const EnvPlace = "CHILD_PLACE"
+
+// Environment is the variable for a child process.
+func (p Place) Environment() string {
+	text, err := json.Marshal(p)
+	if err != nil {
+		panic(err) // cannot be: there are only strings and a number
+	}
+	return EnvPlace + "=" + string(text)
+}
+
+// ParsePlace reads the value of the variable.
+func ParsePlace(text string) (p Place, err error) {
+	if err := json.Unmarshal([]byte(text), &p); err != nil {
+		return Place{}, fmt.Errorf("%s: %w", EnvPlace, err)
+	}
+	return p, nil
+}
+
+// Open begins to receive; log may be nil.
+func (p Place) Open(ctx context.Context, log *slog.Logger) (broker.Source, error) {
+	switch p.Broker {
+	case "kafka":
+		session := 6 * time.Second
+		if p.Lease > 0 {
+			session = KilledSession
+		}
+		return kafka.Open(ctx, p.Addresses, p.Group, []string{p.Name}, &kafka.Config{SessionTimeout: session, Logger: log})
+	case "rabbitmq":
+		return rabbitmq.Open(ctx, p.Addresses, p.Name, &rabbitmq.Config{Logger: log})
+	case "sqs":
+		return sqs.Open(ctx, p.Name, &sqs.Config{WaitTime: time.Second, Endpoint: p.Addresses[0], VisibilityTimeout: p.Lease, Logger: log})
+	}
+	return nil, fmt.Errorf("there is no broker %q", p.Broker)
+}
+
+// kafkaSupply is a topic; each subscriber is a group.
+type kafkaSupply struct{ *Topic }
+
+func NewKafkaSupply(t *testing.T, partitions int) Supply {
+	t.Helper()
+	return kafkaSupply{NewTopic(t, servers.Kafka(t), partitions)}
+}
+
+func (s kafkaSupply) At(subscriber string) Place {
+	return Place{Broker: "kafka", Addresses: s.Brokers, Name: s.Name, Group: s.group(subscriber)}
+}
+
+func (s kafkaSupply) group(subscriber string) string { return s.Name + "-" + subscriber }
+
+func (s kafkaSupply) Produce(bodies ...string) {
+	s.T.Helper()
+	w := &kafkago.Writer{
+		Addr: kafkago.TCP(s.Brokers...), Topic: s.Name, RequiredAcks: kafkago.RequireAll, BatchTimeout: 5 * time.Millisecond,
+	}
+	defer w.Close()
+	ms := make([]kafkago.Message, len(bodies))
+	for i, body := range bodies {
+		// Repeats have keys, so lanes, of their own.
+		ms[i] = kafkago.Message{Key: fmt.Appendf(nil, "k%d", i), Value: []byte(body)}
+	}
+	if err := w.WriteMessages(s.T.Context(), ms...); err != nil {
+		s.T.Fatal(err)
+	}
+}
+
+func (s kafkaSupply) Drained(subscriber string) bool { return s.Lag(s.group(subscriber)) == 0 }
+
+// rabbitSupply is an exchange; each subscriber has a queue of its own.
+type rabbitSupply struct {
+	t        *testing.T
+	server   *servers.RabbitMQServer
+	kind     string
+	exchange string
+	ch       *amqp.Channel
+	queues   map[string]*RabbitLine
+}
+
+func newRabbitSupply(t *testing.T, kind string) Supply {
+	t.Helper()
+	s := &rabbitSupply{t: t, server: servers.RabbitMQ(t), kind: kind, exchange: servers.Name(t), queues: make(map[string]*RabbitLine)}
+	s.ch = (&RabbitLine{T: t, Server: s.server}).Channel()
+	if err := s.ch.ExchangeDeclare(s.exchange, "fanout", true, false, false, false, nil); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = s.ch.ExchangeDelete(s.exchange, false, false) })
+	return s
+}
+
+func (s *rabbitSupply) At(subscriber string) Place {
+	s.t.Helper()
+	r := s.queues[subscriber]
+	if r == nil {
+		r = NewRabbitQueue(s.t, s.server, s.kind, nil, nil)
+		if err := r.Ch.QueueBind(r.Queue, "", s.exchange, false, nil); err != nil {
+			s.t.Fatal(err)
+		}
+		s.queues[subscriber] = r
+	}
+	return Place{Broker: "rabbitmq", Addresses: []string{s.server.URL}, Name: r.Queue}
+}
+
+func (s *rabbitSupply) Produce(bodies ...string) {
+	s.t.Helper()
+	publishTo(s.t, s.ch, s.exchange, "", bodies...)
+}
+
+func (s *rabbitSupply) Drained(subscriber string) bool {
+	messages, unacked := s.queues[subscriber].Depth()
+	return messages == 0 && unacked == 0
+}
+
+// sqsSupply is a set of queues, one for each subscriber, as a topic of SNS fills them.
+type sqsSupply struct {
+	t      *testing.T
+	fifo   bool
+	queues map[string]*SQSQueue
+}
+
+func newSQSSupply(t *testing.T, fifo bool) Supply {
+	t.Helper()
+	return &sqsSupply{t: t, fifo: fifo, queues: make(map[string]*SQSQueue)}
+}
+
+func (s *sqsSupply) At(subscriber string) Place {
+	s.t.Helper()
+	q := s.queues[subscriber]
+	if q == nil {
+		q = NewSQSQueue(s.t, s.fifo, nil)
+		s.queues[subscriber] = q
+	}
+	return Place{Broker: "sqs", Addresses: []string{q.Address}, Name: q.Name}
+}
+
+func (s *sqsSupply) Produce(bodies ...string) {
+	s.t.Helper()
+	for _, q := range s.queues {
+		q.Send(InGroups(bodies...)...) // Repeats have groups of their own.
+	}
+}
+
+func (s *sqsSupply) Drained(subscriber string) bool { return s.queues[subscriber].Drained() }

@@ -1,0 +1,16 @@
+package ledgers_test
+
+import (
+	"database/sql"
+
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/integration_test/kit"
+)
+
+func openMySQLService(dsn string, level sql.IsolationLevel, cfg inbox.Config, handle kit.LedgerHandler) (*kit.LedgerService, error) {
+	db, err := sql.Open("mysql", dsn)
+	if err != nil {
+		return nil, err
+	}
+	return kit.NewSQLService(db, level, cfg, handle)
+}
