@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/url"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -381,6 +382,7 @@ func (r *RabbitLine) Start(h inbox.Handler[pgx.Tx], cfg *inbox.Config, source *r
 // RabbitEvents keeps the events and the log of a source.
 type RabbitEvents struct {
 	Mu        sync.Mutex
+	epoch     atomic.Int64 // of the last ConsumingEvent
 	Consuming []time.Time
 	Ends      []rabbitmq.EndedEvent
 	Stale     []rabbitmq.StaleAckEvent
@@ -414,8 +416,10 @@ func note[E any](w *RabbitEvents, list *[]E, e E) {
 	*list = append(*list, e)
 }
 
-func (w *RabbitEvents) OnConsuming(context.Context, rabbitmq.ConsumingEvent) {
-	note(w, &w.Consuming, time.Now())
+func (w *RabbitEvents) OnConsuming(_ context.Context, e rabbitmq.ConsumingEvent) {
+	if isNewChannel := w.epoch.Swap(e.Epoch) != e.Epoch; isNewChannel { // Otherwise only the prefetch count has changed.
+		note(w, &w.Consuming, time.Now())
+	}
 }
 
 func (w *RabbitEvents) OnEnded(_ context.Context, e rabbitmq.EndedEvent) {
