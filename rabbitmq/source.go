@@ -31,7 +31,7 @@ type Source struct {
 	counts     atomic.Bool // the broker counts deliveries
 	wantsPace  bool        // Config.Prefetch is unset, and the order does not matter
 	mayPace    atomic.Bool // see inspectQueue
-	buffer     sourceflow.Buffer
+	buffer     *sourceflow.Buffer
 
 	life       *adapter.SourceLifecycle
 	running    sync.WaitGroup
@@ -69,7 +69,7 @@ var _ broker.Source = (*Source)(nil)
 // s. These errors are final. A limit below 1 is an error that is not final.
 func (s *Source) Receive(ctx context.Context, limit int) ([]*broker.Delivery, error) {
 	sourceflow.Register(ctx, s)
-	sourceflow.RegisterBuffer(ctx, &s.buffer)
+	sourceflow.RegisterBuffer(ctx, s.buffer)
 	if s.mayPace.Load() {
 		s.window.pace.begin(ctx)
 	}
