@@ -33,15 +33,14 @@ var (
 	sqlUseHandlerForCommit = pgsql.Evaluate(pgsql.UseHandlerPlanner + `, ` + pgsql.BeforeCommit)
 )
 
-const (
+var (
 	sqlEndClaim = `select ` + pgsql.EndClaim
 
 	// sqlPrepareRead precedes a read outside of a transaction, and applies until the end of the round
 	// trip. It sets the timeout $1. $2 is the plan_cache_mode. Except on Citus it forces a cached plan,
 	// because planning takes longer than the read. That plan must use the index even if the table is still small.
 	sqlPrepareRead = `select set_config('lock_timeout', $1::text, true), set_config('statement_timeout', $1::text, true),
-  set_config('plan_cache_mode', $2::text, true), set_config('enable_seqscan', 'off', true),
-  set_config('enable_hashjoin', 'off', true), set_config('enable_mergejoin', 'off', true), ` + pgsql.Replicated
+  set_config('plan_cache_mode', $2::text, true), ` + pgsql.ByLookup + `, ` + pgsql.Replicated
 )
 
 const (

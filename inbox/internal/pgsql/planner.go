@@ -1,5 +1,10 @@
 package pgsql
 
+import (
+	"slices"
+	"strings"
+)
+
 // PostgreSQL keeps the plan of a prepared statement until the table is analyzed. A plan for an empty table reads all
 // of it, and the parked table can grow from nothing to millions of rows in that time. With stale statistics even a new
 // plan may choose the wrong index. So every statement that runs for each message follows these rules:
@@ -9,26 +14,44 @@ package pgsql
 //   - It looks up a list of keys with a macro such as {join-inbox}, and never with a plain join.
 //   - If it reads a range, it has an ORDER BY that only the intended index provides.
 //
-// TestStaleStatistics checks them.
+// For example, a process prepares the claim's look-up of parked rows while inbox_parked is empty, and PostgreSQL chooses a
+// sequential scan, which costs nothing then. An outage parks 200,000 rows. Each claim would now read them all until the next
+// ANALYZE. With enable_seqscan off, the plan uses the index from the start, and reads a few pages at any size.
+//
+// TestStaleStatistics checks the rules.
 
-// planner includes jit, because a scan or a sort that cannot be avoided gets a cost at which the server would compile it.
-var planner = []string{"enable_seqscan", "enable_sort", "jit"}
-
+// The lists of settings to turn off. jit is among them, because a scan or a sort that cannot be avoided gets a cost at
+// which the server would compile it.
 var (
-	// ByIndex is a list of expressions that turn those settings off until the transaction ends.
-	ByIndex = each(`set_config('NAME', 'off', true)`, planner)
-
-	// UseSessionByIndex is UseSession with ByIndex. UseHandlerPlanner is the UseHandler that follows it.
-	UseSessionByIndex = Evaluate(useSession + `, ` + each(saveHandlerSetting, planner) + `, ` + ByIndex)
-	// UseHandlerPlanner also restores the handler's planner settings.
-	UseHandlerPlanner = UseHandler + `, ` + each(`set_config('NAME', current_setting('ackafter.handler_NAME'), true)`, planner)
+	// planner makes a statement that runs for each message use an index.
+	planner = []string{"enable_seqscan", "enable_sort", "jit"}
+	// lookup makes a join look up each row of a list in an index.
+	lookup = []string{"enable_seqscan", "enable_hashjoin", "enable_mergejoin"}
+	// inOrder also makes a query read an index in its order, so that it can stop early.
+	inOrder = slices.Concat(lookup, []string{"enable_bitmapscan", "enable_sort", "jit"})
 )
 
-const (
-	// byIndexText is ByIndex as statements.
-	byIndexText = `set local enable_seqscan = off; set local enable_sort = off; set local jit = off;`
+// These turn a list off until the transaction ends. Those that end in Text are statements, and the others are lists of expressions.
+var (
+	ByIndex     = turnOff(planner)
+	byIndexText = turnOffText(planner) + ";"
+	ByLookup    = turnOff(lookup)
+	InOrder     = turnOff(inOrder)
+	InOrderText = turnOffText(inOrder)
+)
 
-	useSessionPlanner = `set_config('enable_seqscan', current_setting('ackafter.session_enable_seqscan'), true),
-  set_config('enable_sort', current_setting('ackafter.session_enable_sort'), true),
-  set_config('jit', current_setting('ackafter.session_jit'), true)`
+func turnOff(settings []string) string { return each(`set_config('NAME', 'off', true)`, settings) }
+
+func turnOffText(settings []string) string {
+	return strings.ReplaceAll(each(`set local NAME = off`, settings), ",\n  ", "; ")
+}
+
+var (
+	// UseSessionByIndex precedes the store's own statements after a handler. It returns to the session's role as UseSession
+	// does, saves the handler's planner settings, and turns them off.
+	UseSessionByIndex = Evaluate(useSession + `, ` + each(saveHandlerSetting, planner) + `, ` + ByIndex)
+	// UseHandlerPlanner follows those statements. It gives the handler's deferred triggers its role and its planner settings back.
+	UseHandlerPlanner = UseHandler + `, ` + each(`set_config('NAME', current_setting('ackafter.handler_NAME'), true)`, planner)
+
+	useSessionPlanner = each(`set_config('NAME', current_setting('ackafter.session_NAME'), true)`, planner)
 )

@@ -24,13 +24,14 @@ const (
 	BeforeCommit = Durable + `, set_config('statement_timeout', '0', true)`
 	// Replicated is true if COMMIT waits for a standby.
 	Replicated = `current_setting('synchronous_standby_names') <> '' and current_setting('synchronous_commit') <> 'local'`
-	// EndClaim gives the handler the timeouts and planner settings that SaveSession found, and marks the
-	// transaction as the inbox's. It evaluates to false, so it can start a chain of ORs.
-	EndClaim = `num_nulls(set_config('lock_timeout', current_setting('ackafter.session_lock_timeout'), true),
+)
+
+// EndClaim gives the handler the timeouts and planner settings that SaveSession found, and marks the
+// transaction as the inbox's. It evaluates to false, so it can start a chain of ORs.
+var EndClaim = `num_nulls(set_config('lock_timeout', current_setting('ackafter.session_lock_timeout'), true),
   set_config('statement_timeout', current_setting('ackafter.session_statement_timeout'), true),
   ` + useSessionPlanner + `,
   set_config('ackafter.claimed', 'on', true)) < 0`
-)
 
 // Evaluate returns a statement that evaluates a list of expressions and returns no row.
 func Evaluate(list string) string { return `select where num_nulls(` + list + `) < 0` }

@@ -39,8 +39,7 @@ var citusMacros = map[string]string{
 	// A ctid repeats in each shard. $1 are the tenants, see purge.route.
 	"inbox-rows": `tenant = any($1::text[]) and (tenant, consumer, message_key) in (select i.tenant, i.consumer, i.message_key ARG)`,
 
-	"read-by-index": `{on-workers set local enable_seqscan = off; set local enable_hashjoin = off; set local enable_mergejoin = off;
-  set local enable_bitmapscan = off; set local enable_sort = off; set local jit = off}`,
+	"read-by-index": `{on-workers ` + pgsql.InOrderText + `}`,
 	// Runs SET LOCAL statements on the coordinator and the workers. It restores the
 	// propagation setting, so that a handler's SET LOCAL behaves as the user has configured.
 	"on-workers": `do $do$ declare was text := current_setting('citus.propagate_set_commands'); begin

@@ -105,9 +105,7 @@ var macros = map[string]string{
 
 	// A statement that makes the rest of the transaction read indexes in order and stop early,
 	// even if the statistics are stale. JIT is off because the disabled plans inflate the costs.
-	"read-by-index": `select set_config('enable_seqscan', 'off', true), set_config('enable_hashjoin', 'off', true),
-  set_config('enable_mergejoin', 'off', true), set_config('enable_bitmapscan', 'off', true),
-  set_config('enable_sort', 'off', true), set_config('jit', 'off', true)`,
+	"read-by-index": `select ` + pgsql.InOrder,
 	// The counterpart for databases with hints, after a table's name.
 	"indexed-by": ``,
 
