@@ -62,109 +62,139 @@ const (
 type Config struct {
 	// Workers is the number of concurrent transactions. Each holds one connection.
 	//
-	// All consumers, webhooks, middlewares and pipelines of a process share a pool, and together
-	// leave one connection for a handler's own queries on it. If the pool also serves requests,
-	// consumers leave one more for the requests. A value that you set overrides both reserves, and
-	// does so for Process too: at the pool's size, a handler that needs a second connection can
-	// block until its timeout. Workers does not limit the number of concurrent calls of Process.
+	// Default: 4, or the pool size minus one if that is less, but at least 1.
 	//
-	// So with 10 connections, at most 9 run handlers, and 8 of those for consumers if you also serve
-	// requests. Your own queries and transactions are not counted. A handler's call of Process takes the
-	// last connection. If the server refuses further connections, the consumer works with those that it has.
+	// All consumers, webhooks, middlewares and pipelines of a process share a pool, and together leave one
+	// connection for a handler's own queries on it. If the pool also serves requests, consumers leave one more for
+	// the requests. A value that you set overrides both reserves, and does so for Process too: at the pool's size,
+	// a handler that needs a second connection can block until its timeout. Workers does not limit the number of
+	// concurrent calls of Process.
 	//
-	// Default: 4, or the pool size minus one if that is less, but at least 1. A value that is
-	// negative, above the pool size or above 1000 is an error.
+	// So with 10 connections, at most 9 run handlers, and 8 of those for consumers if you also serve requests.
+	// Your own queries and transactions are not counted. A handler's call of Process takes the last connection. If
+	// the server refuses further connections, the consumer works with those that it has.
+	//
+	// A value that is negative, above the pool size or above 1000 is an error.
 	Workers int
 
 	// WorkersPerTenant is how many workers of one Run may have messages of one tenant, so that a tenant whose
-	// handlers hang leaves workers to the others. It only reorders the messages that Run holds: when one
-	// tenant's backlog fills MaxInFlight, the others wait at the broker. The same holds for parked messages, of
-	// which Run may hold only 20. With a limit, a batch has one tenant. It does not apply to Process, or to the
-	// empty tenant. Default: no limit. A negative value, or one without Tenant, is an error.
+	// handlers hang leaves workers to the others.
+	//
+	// Default: no limit.
+	//
+	// It only reorders the messages that Run holds: when one tenant's backlog fills MaxInFlight, the others wait
+	// at the broker. The same holds for parked messages, of which Run may hold only 20. With a limit, a batch has
+	// one tenant. It does not apply to Process, or to the empty tenant. A negative value, or one without Tenant,
+	// is an error.
 	WorkersPerTenant int
 
 	// RateLimit is how many messages a second this Consumer passes to its handler, in all its calls of Run and
-	// Process. Each process has its own limit. Every attempt counts, but replays do not. Messages wait outside
-	// their transactions, and are spaced evenly, with bursts of at most a twentieth of a second's worth. Default:
-	// no limit. A value that is negative, below one a day or above a billion is an error.
+	// Process.
+	//
+	// Default: no limit.
+	//
+	// Each process has its own limit. Every attempt counts, but replays do not. Messages wait outside their
+	// transactions, and are spaced evenly, with bursts of at most a twentieth of a second's worth. A value that is
+	// negative, below one a day or above a billion is an error.
 	RateLimit float64
 
-	// CircuitBreaker treats it as an Outage when ten different messages fail their first attempt and none
-	// succeeds meanwhile. Until a probe succeeds, failures use no attempts. Errors marked by Permanent or Postpone
-	// do not count, and neither does Skip. Each process has its own breaker. One failure is enough to trip it
-	// while that of another process is open. The failures may be the messages' own, so new messages probe
-	// only 25 ms apart at first. An operator's resume closes the breaker for a minute. Default: false.
+	// CircuitBreaker treats it as an Outage when ten different messages fail their first attempt and none succeeds
+	// meanwhile.
+	//
+	// Default: false.
+	//
+	// Until a probe succeeds, failures use no attempts. Errors marked by Permanent or Postpone do not count, and
+	// neither does Skip. Each process has its own breaker. One failure is enough to trip it while that of another
+	// process is open. The failures may be the messages' own, so new messages probe only 25 ms apart at first. An
+	// operator's resume closes the breaker for a minute.
 	CircuitBreaker bool
 
-	// BatchSize is the maximum number of messages in one transaction. By default each handler
-	// run has its own transaction, and only replays are looked up together. For NewBulk, and
-	// on SQLite, the default is 50. Negative means 1. Above 1000 is an error. Above about 60,
-	// the savepoints slow down other PostgreSQL sessions.
+	// BatchSize is the maximum number of messages in one transaction.
 	//
-	// The messages of a batch share now(), the transaction id and snapshot, local settings,
-	// temporary tables, locks, deferred constraints and notifications. Use batches if commits
-	// limit the rate and the handler is fast and depends on none of these.
-	// inboxtest.CompareBatched tests all but locks. A failed message rolls back alone. If a
-	// whole batch fails, its messages run one by one without using an attempt. A batch ends
-	// after a handler that sends SET or set_config.
+	// Default: 1, but 50 for NewBulk and on SQLite.
 	//
-	// Only the first message of a batch waits for locks. A later one waits for twice the usual
-	// time of a handler run, between 10 and 200 ms. If one of its statements takes that long, for
-	// any reason, it rolls back and starts the next transaction, without using an attempt.
-	// COMMIT waits 100 ms for a lock; if that passes, or deferred triggers take that long, the
-	// messages run one by one. Run lowers the size, down to 1, while this is frequent or the
-	// handler is slow, and raises it again slowly. It never waits for a batch to fill.
+	// With 1, each handler run has its own transaction. If it is unset, replays are still looked up together.
+	// Negative means 1. Above 1000 is an error. Above about 60, the savepoints slow down other PostgreSQL
+	// sessions.
+	//
+	// The messages of a batch share now(), the transaction id and snapshot, local settings, temporary tables,
+	// locks, deferred constraints and notifications. Use batches if commits limit the rate and the handler is fast
+	// and depends on none of these. inboxtest.CompareBatched tests all but locks. A failed message rolls back
+	// alone. If a whole batch fails, its messages run one by one without using an attempt. A batch ends after a
+	// handler that sends SET or set_config.
+	//
+	// Only the first message of a batch waits for locks. A later one waits for twice the usual time of a handler
+	// run, between 10 and 200 ms. If one of its statements takes that long, for any reason, it rolls back and
+	// starts the next transaction, without using an attempt. COMMIT waits 100 ms for a lock; if that passes, or
+	// deferred triggers take that long, the messages run one by one. Run lowers the size, down to 1, while this is
+	// frequent or the handler is slow, and raises it again slowly. It never waits for a batch to fill.
 	BatchSize int
 
-	// BatchTime is the time after which a batch starts no further handler. It does not
-	// interrupt a running one. Default: 200 ms. Negative means no limit, and a slow handler
-	// then does not lower the batch size. Less than 1 ms is an error.
+	// BatchTime is the time after which a batch starts no further handler. It does not interrupt a running one.
+	//
+	// Default: 200 ms.
+	//
+	// Negative means no limit, and a slow handler then does not lower the batch size. Less than 1 ms is an error.
 	BatchTime time.Duration
 
-	// HandlerTimeout limits one handler run. When it expires, the handler's context ends and
-	// the attempt fails, unless the database is unresponsive at that moment. If the handler
-	// still does not return, the consumer closes its connection and continues without it.
-	// Default: 30 s. Negative means no limit. Less than 1 ms or more than 20 days is an error.
+	// HandlerTimeout limits one handler run.
+	//
+	// Default: 30 s.
+	//
+	// When it expires, the handler's context ends and the attempt fails, unless the database is unresponsive at
+	// that moment. If the handler still does not return, the consumer closes its connection and continues without
+	// it. Negative means no limit. Less than 1 ms or more than 20 days is an error.
 	HandlerTimeout time.Duration
 
-	// LockTimeout limits the wait for a key that another transaction holds. Run then retries
-	// the message later without using an attempt. So that other lanes go on, Run waits less: 1 s
-	// at first, 200 ms for a batch, and 25 ms once a claim has timed out. Only some retries wait
-	// longer, up to LockTimeout. The time of the claim's own statements counts as waiting, so
-	// the waits grow on a slow database. Run reports a failure only once a message has waited
-	// for LockTimeout in all. Default: 5 s.
-	// Less than 1 ms, including negative, or more than 20 days is an error.
+	// LockTimeout limits the wait for a key that another transaction holds. Run then retries the message later
+	// without using an attempt.
+	//
+	// Default: 5 s.
+	//
+	// So that other lanes go on, Run waits less: 1 s at first, 200 ms for a batch, and 25 ms once a claim has
+	// timed out. Only some retries wait longer, up to LockTimeout. The time of the claim's own statements counts
+	// as waiting, so the waits grow on a slow database. Run reports a failure only once a message has waited for
+	// LockTimeout in all. Less than 1 ms, including negative, or more than 20 days is an error.
 	LockTimeout time.Duration
 
-	// ShutdownTimeout is how long running handlers may continue after Run's context ends. Run
-	// then cancels their contexts and rolls back their work. Default: 20 s. Negative means no
-	// grace period. Less than 1 ms is an error.
+	// ShutdownTimeout is how long running handlers may continue after Run's context ends. Run then cancels their
+	// contexts and rolls back their work.
 	//
-	// The rest of the shutdown takes milliseconds if the servers respond. Otherwise Run waits
-	// up to 30 s for a COMMIT in progress. It waits up to AckTimeout each for the last acks,
-	// the nacks, the release of parked messages and the source's Close. It waits up to 5 s
-	// each to record the last replays and the stop. Killing the process earlier loses no
-	// message.
+	// Default: 20 s.
+	//
+	// Negative means no grace period. Less than 1 ms is an error.
+	//
+	// The rest of the shutdown takes milliseconds if the servers respond. Otherwise Run waits up to 30 s for a
+	// COMMIT in progress. It waits up to AckTimeout each for the last acks, the nacks, the release of parked
+	// messages and the source's Close. It waits up to 5 s each to record the last replays and the stop. Killing
+	// the process earlier loses no message.
 	ShutdownTimeout time.Duration
 
-	// AckTimeout limits each of these: the acks of one batch, the release of unprocessed
-	// messages at shutdown, the source's Close, and a call of Parking.CopyDead. Run sends acks
-	// even while it stops. Default: 10 s. Less than 1 ms, including negative, is an error.
+	// AckTimeout limits each of these: the acks of one batch, the release of unprocessed messages at shutdown, the
+	// source's Close, and a call of Parking.CopyDead.
+	//
+	// Default: 10 s.
+	//
+	// Run sends acks even while it stops. Less than 1 ms, including negative, is an error.
 	AckTimeout time.Duration
 
 	// MaxInFlight is the maximum number of deliveries that Run holds, waiting or running.
-	// Deliveries that queue behind a failed or slow message count, so one lane can fill the
-	// limit and stall the others. Up to 20 parked messages are held in addition. If handlers are
-	// fast or many, further parked messages take up to half of the free room. Default: 2 x Workers x
-	// BatchSize, which keeps batches full, but at least 1000. Negative means no limit.
 	//
-	// If it is zero and processes compete for the messages, as on SQS and RabbitMQ, Run takes only
-	// about a second of work, and at least two messages for each worker. A value turns that off.
+	// Default: 2 x Workers x BatchSize, which keeps batches full, but at least 1000.
+	//
+	// Deliveries that queue behind a failed or slow message count, so one lane can fill the limit and stall the
+	// others. Up to 20 parked messages are held in addition. If handlers are fast or many, further parked messages
+	// take up to half of the free room. Negative means no limit.
+	//
+	// If it is zero and processes compete for the messages, as on SQS and RabbitMQ, Run takes only about a second
+	// of work, and at least two messages for each worker. A value turns that off.
 	MaxInFlight int
 
-	// MaxInFlightBytes limits the total broker.Message.Size of those deliveries. One receive
-	// from the source can exceed it if messages suddenly get much larger. Default: 64 MiB.
-	// Negative means no limit.
+	// MaxInFlightBytes limits the total broker.Message.Size of those deliveries.
+	//
+	// Default: 64 MiB.
+	//
+	// One receive from the source can exceed it if messages suddenly get much larger. Negative means no limit.
 	MaxInFlightBytes int64
 
 	// Retry sets the number of attempts and the delays between them.
@@ -173,109 +203,147 @@ type Config struct {
 	// Parking sets where failed messages wait and what happens to their lanes.
 	Parking Parking
 
-	// OnConflict applies to a message whose key is stored with another fingerprint. Default:
-	// ConflictDeadLetter.
+	// OnConflict sets what happens to a message whose key is stored with another fingerprint.
+	//
+	// Default: ConflictDeadLetter.
 	OnConflict ConflictPolicy
 
-	// OnOutsideWindow applies to a message whose key may have been purged (see Entry.Behind).
-	// It never applies to one with neither a position nor an event time. Default: OutsideWindowDeadLetter.
+	// OnOutsideWindow sets what happens to a message whose key may have been purged (see Entry.Behind).
 	//
-	// A parked message is checked again only if a duplicate of it may have run, as with ReasonInvalidKey and
-	// some conflicts. If it is behind the horizon, a retry only changes its reason to ReasonOutsideWindow, also
-	// under OutsideWindowSkip, and a second retry runs it. OutsideWindowProcess runs it at once.
+	// Default: OutsideWindowDeadLetter.
+	//
+	// It never applies to one with neither a position nor an event time.
+	//
+	// A parked message is checked again only if a duplicate of it may have run, as with ReasonInvalidKey and some
+	// conflicts. If it is behind the horizon, a retry only changes its reason to ReasonOutsideWindow, also under
+	// OutsideWindowSkip, and a second retry runs it. OutsideWindowProcess runs it at once.
 	OnOutsideWindow OutsideWindowPolicy
 
-	// OnLostCommits applies if the database loses commits whose messages were acked. It needs migration 12, and
-	// privileges on that migration's tables. Without them every policy is like LostCommitsIgnore. Default:
-	// LostCommitsRewind, but LostCommitsReport for a pipeline, whose steps would run again.
+	// OnLostCommits sets what happens if the database loses commits whose messages were acked.
+	//
+	// Default: LostCommitsRewind, but LostCommitsReport for a pipeline, whose steps would run again.
+	//
+	// It needs migration 12, and privileges on that migration's tables. Without them every policy is like
+	// LostCommitsIgnore.
 	OnLostCommits LostCommitsPolicy
 
-	// Filter reports whether the consumer wants a message. It runs before Tenant and the key
-	// function, so other events need no key. A rejected message is acked with the outcome
-	// Filtered and nothing is stored, so it runs if it comes again after you have corrected the
-	// filter. Routes.Filter makes one for a Router. Nil accepts every message.
+	// Filter reports whether the consumer wants a message.
 	//
-	// An error or a panic makes the message a dead letter (ErrFilter, ReasonInvalidKey). If a dead
-	// letter without a key is retried and then rejected, the consumer discards it. Parked messages
-	// with a key are not filtered again. For a temporary error, return Outage.
+	// Default: nil, which accepts every message.
+	//
+	// It runs before Tenant and the key function, so other events need no key. A rejected message is acked with
+	// the outcome Filtered and nothing is stored, so it runs if it comes again after you have corrected the
+	// filter. Routes.Filter makes one for a Router.
+	//
+	// An error or a panic makes the message a dead letter (ErrFilter, ReasonInvalidKey). If a dead letter without
+	// a key is retried and then rejected, the consumer discards it. Parked messages with a key are not filtered
+	// again. For a temporary error, return Outage.
 	Filter func(m *broker.Message) (bool, error)
 
-	// Fingerprint returns the value that distinguishes a duplicate from a conflict. Nil means
-	// the SHA-256 of the raw body; Stripe webhooks that differ only in pending_webhooks then
-	// count as equal, and webhook.Sender.Fingerprint applies. Set it if timestamps, nonces,
-	// framing or compression differ between duplicates. Package fingerprint has implementations
-	// that also name the differing fields in a ConflictError.
+	// Fingerprint returns the value that distinguishes a duplicate from a conflict.
 	//
-	// The function must be deterministic. A result of more than 256 bytes is stored as its
-	// SHA-256. An error makes the message a dead letter.
+	// Default: the SHA-256 of the raw body.
 	//
-	// Filter, Fingerprint, Tenant, EventTime and the key function must not block. Each Run calls
-	// them from one goroutine, but other calls of Run and Process may call them concurrently.
+	// With the default, Stripe webhooks that differ only in pending_webhooks count as equal, and
+	// webhook.Sender.Fingerprint applies. Set it if timestamps, nonces, framing or compression differ between
+	// duplicates. Package fingerprint has implementations that also name the differing fields in a ConflictError.
+	//
+	// The function must be deterministic. A result of more than 256 bytes is stored as its SHA-256. An error makes
+	// the message a dead letter.
+	//
+	// Filter, Fingerprint, Tenant, EventTime and the key function must not block. Each Run calls them from one
+	// goroutine, but other calls of Run and Process may call them concurrently.
 	Fingerprint func(m *broker.Message) ([]byte, error)
 
-	// Tenant returns the tenant of a message. Equal keys of different tenants are different
-	// keys. Nil means no tenants. An error makes the message a dead letter.
+	// Tenant returns the tenant of a message. Equal keys of different tenants are different keys.
+	//
+	// Default: no tenants.
+	//
+	// An error makes the message a dead letter.
 	Tenant func(m *broker.Message) (string, error)
 
-	// EventTime returns when the event happened, which must be the same for all its
-	// duplicates. The inbox uses it to recognize a message whose key was purged. Package
-	// eventtime reads it from the body or a header. An error makes the message a dead letter.
-	// A placeholder, such as the zero time, the Unix epoch or 9999-12-31, counts as no time.
+	// EventTime returns when the event happened, which must be the same for all its duplicates. The inbox uses it
+	// to recognize a message whose key was purged.
 	//
-	// Nil means the broker's timestamp, or webhook.Event.Time for a webhook. A broker's
-	// timestamp changes when an event is published again.
+	// Default: the broker's timestamp, or webhook.Event.Time for a webhook.
+	//
+	// Package eventtime reads it from the body or a header. An error makes the message a dead letter. A
+	// placeholder, such as the zero time, the Unix epoch or 9999-12-31, counts as no time.
+	//
+	// A broker's timestamp changes when an event is published again.
 	EventTime func(m *broker.Message) (time.Time, error)
 
-	// Retention is the window: how long the inbox keeps a key after its message was handled.
-	// Within the window a duplicate is a replay. After it the key counts as new, subject to
-	// OnOutsideWindow. A change applies only to new keys. Default: 7 days (DefaultRetention);
-	// 24 hours is usual for payments. Negative means forever. Less than a second is an error.
+	// Retention is the window: how long the inbox keeps a key after its message was handled. Within the window a
+	// duplicate is a replay.
+	//
+	// Default: 7 days (DefaultRetention); 24 hours is usual for payments.
+	//
+	// After it the key counts as new, subject to OnOutsideWindow. A change applies only to new keys. Negative
+	// means forever. Less than a second is an error.
 	Retention time.Duration
 
 	// Purge sets how expired keys are deleted.
 	Purge Purge
 
-	// RecordReplays is how often Run saves the replay counts that "ackafter show" prints. Run
-	// saves them in the background, so a killed process loses the latest counts. Replays in
-	// Process are not counted. Run records a partition that is read again as ranges of
-	// positions, and other duplicates by key, up to 1000 keys per interval. Beyond that, the
-	// counts are lower bounds.
+	// RecordReplays is how often Run saves the replay counts that "ackafter show" prints.
 	//
-	// Default: 5 s. Negative turns it off. Less than 10 ms is an error. The store must be a
-	// driver.ReplayRecorder, as both stores of this module are.
+	// Default: 5 s.
+	//
+	// Run saves them in the background, so a killed process loses the latest counts. Replays in Process are not
+	// counted. Run records a partition that is read again as ranges of positions, and other duplicates by key, up
+	// to 1000 keys per interval. Beyond that, the counts are lower bounds.
+	//
+	// Negative turns it off. Less than 10 ms is an error. The store must be a driver.ReplayRecorder, as both
+	// stores of this module are.
 	RecordReplays time.Duration
 
-	// Worker names this process in the inbox tables and in logs. Default: the host name and
-	// the process id. A name that is over 200 bytes, is not UTF-8 or contains NUL is an error.
+	// Worker names this process in the inbox tables and in logs.
+	//
+	// Default: the host name and the process id.
+	//
+	// A name that is over 200 bytes, is not UTF-8 or contains NUL is an error.
 	Worker string
 
-	// PreviousKey is the key function of the last release, while the key changes. The consumer then claims
-	// both keys of a message in one transaction, so that both releases can run and start, and a handled
-	// message stays handled. A message that conflicts under its previous key runs if an operator retries it.
-	// One that PreviousKey rejects has only its new key.
+	// PreviousKey is the key function of the last release, while the key changes.
+	//
+	// Default: none.
+	//
+	// The consumer then claims both keys of a message in one transaction, so that both releases can run and start,
+	// and a handled message stays handled. A message that conflicts under its previous key runs if an operator
+	// retries it. One that PreviousKey rejects has only its new key.
 	//
 	// Keep it until the keys of the old release are purged, and then set ReplacesKey instead; see
-	// docs/changing-the-key.md. Nil: none. Its definition must differ from that of the key function.
-	// Pipelines refuse it.
+	// docs/changing-the-key.md. Its definition must differ from that of the key function. Pipelines refuse it.
 	PreviousKey keyfunc.Func
 
-	// ReplacesKey completes a change of the key function. Set it to the stored definition, which
-	// *KeyDefinitionError names. Without it, a consumer whose definition has changed fails at
-	// startup with that error. With it, a message that was handled only under the stored definition
-	// counts as new, and the old release can no longer start. So use PreviousKey first. ReplacesKey
-	// has no effect while PreviousKey is set.
+	// ReplacesKey completes a change of the key function.
+	//
+	// Default: none.
+	//
+	// Set it to the stored definition, which *KeyDefinitionError names. Without it, a consumer whose definition
+	// has changed fails at startup with that error. With it, a message that was handled only under the stored
+	// definition counts as new, and the old release can no longer start. So use PreviousKey first. ReplacesKey has
+	// no effect while PreviousKey is set.
 	ReplacesKey string
 
-	// Logger receives one line per outcome, and lines for events such as retries and pauses.
-	// Keys are logged, but bodies are not. Nil means slog.Default().
+	// Logger receives one line per outcome, and lines for events such as retries and pauses. Keys are logged, but
+	// bodies are not.
+	//
+	// Default: slog.Default().
 	Logger *slog.Logger
 
-	// AcceptFindings lists codes of findings, such as "fsync", that are reported with the severity
-	// info. An unknown code has no effect. Nil: none.
+	// AcceptFindings lists codes of findings, such as "fsync", that are reported with the severity info.
+	//
+	// Default: none.
+	//
+	// An unknown code has no effect.
 	AcceptFindings []string
 
-	// Hooks observe the consumer; see Hook. A value that implements no hook interface is an
-	// error.
+	// Hooks observe the consumer; see Hook.
+	//
+	// Default: none.
+	//
+	// A value that implements no hook interface is an error.
 	Hooks []Hook
 }
 
@@ -288,66 +356,88 @@ type Config struct {
 // The store must be a driver.Parker, as both stores of this module are. With another store, failed
 // messages always wait in memory.
 type Parking struct {
-	// Hold is the longest retry delay, before jitter, for which a message waits in memory. It
-	// also applies to RetryAfter. Default: 1 s. Negative means that retries always wait in
-	// memory. Dead letters are stored in any case.
+	// Hold is the longest retry delay, before jitter, for which a message waits in memory. It also applies to
+	// RetryAfter.
+	//
+	// Default: 1 s.
+	//
+	// Negative means that retries always wait in memory. Dead letters are stored in any case.
 	Hold time.Duration
 
-	// Unordered lets later messages of a lane overtake a parked one. By default they are
-	// parked behind it (ParkedWaiting), while other lanes continue. Messages without a lane
+	// Unordered lets later messages of a lane overtake a parked one.
+	//
+	// Default: false.
+	//
+	// Otherwise they are parked behind it (ParkedWaiting), while other lanes continue. Messages without a lane
 	// never wait for each other.
 	Unordered bool
 
-	// OnDead sets whether a dead letter blocks its lane. Default: DeadPass. DeadBlock together
-	// with Unordered is an error.
+	// OnDead sets whether a dead letter blocks its lane.
+	//
+	// Default: DeadPass.
+	//
+	// DeadBlock together with Unordered is an error.
 	OnDead OnDead
 
-	// MaxWaiting and MaxWaitingBytes limit the number and the total body size of the messages
-	// parked behind one message. Further messages of the lane stay in memory, unacked. When they
-	// fill MaxInFlight, Run stops receiving; Health.BlockedLanes names the lane. A lane may exceed
-	// the limits by one batch, and by a sixteenth if they are above 1000 and 16 MiB. Defaults:
-	// 1,000,000 and 1 GiB. Negative means no limit.
+	// MaxWaiting and MaxWaitingBytes limit the number and the total body size of the messages parked behind one
+	// message.
+	//
+	// Defaults: 1,000,000 and 1 GiB.
+	//
+	// Further messages of the lane stay in memory, unacked. When they fill MaxInFlight, Run stops receiving;
+	// Health.BlockedLanes names the lane. A lane may exceed the limits by one batch, and by a sixteenth if they
+	// are above 1000 and 16 MiB. Negative means no limit.
 	MaxWaiting      int
 	MaxWaitingBytes int64
 
-	// Poll is the longest interval between two queries for due messages. If a process dies
-	// between two messages of a lane, finding that lane can take a second more per 1000
-	// waiting lanes. Default: 5 s. Negative means that this process runs no parked messages,
-	// and neither deletes nor copies dead letters. Less than 10 ms is an error.
+	// Poll is the longest interval between two queries for due messages.
+	//
+	// Default: 5 s.
+	//
+	// If a process dies between two messages of a lane, finding that lane can take a second more per 1000 waiting
+	// lanes. Negative means that this process runs no parked messages, and neither deletes nor copies dead
+	// letters. Less than 10 ms is an error.
 	Poll time.Duration
 
-	// Lease is how long a process reserves the due messages that it has fetched. After that,
-	// another process may take them. A running message stays reserved while its transaction is
-	// open. Default: HandlerTimeout plus one minute, or ten minutes if HandlerTimeout is off.
-	// It must be longer than a claim can take, including the wait for a connection, or the message never runs.
-	// With less than the default, or without HandlerTimeout, each parked message may take more round trips.
-	// Less than a second, including negative, or more than 20 days is an error.
+	// Lease is how long a process reserves the due messages that it has fetched. After that, another process may
+	// take them.
+	//
+	// Default: HandlerTimeout plus one minute, or ten minutes if HandlerTimeout is off.
+	//
+	// A running message stays reserved while its transaction is open. It must be longer than a claim can take,
+	// including the wait for a connection, or the message never runs. With less than the default, or without
+	// HandlerTimeout, each parked message may take more round trips. Less than a second, including negative, or
+	// more than 20 days is an error.
 	Lease time.Duration
 
-	// DeadRetention is how long dead letters, with their bodies, and discarded messages are
-	// kept. A dead letter that blocks a lane (DeadBlock) stays until an operator retries or
-	// discards it. Default: 30 days. Negative means forever. Less than a second is an error.
+	// DeadRetention is how long dead letters, with their bodies, and discarded messages are kept.
+	//
+	// Default: 30 days.
+	//
+	// A dead letter that blocks a lane (DeadBlock) stays until an operator retries or discards it. Negative means
+	// forever. Less than a second is an error.
 	DeadRetention time.Duration
 
 	// CopyDead publishes a copy of each message that becomes a dead letter while it is set.
-	// The consumer marks the dead letter in its transaction. Any process of the consumer then
-	// publishes the copy until the broker confirms it: at least once, and in no fixed order.
-	// An outage of that broker delays only the copies. A message gets no copy if it is
-	// retried, discarded or deleted first. It gets another copy if it becomes a dead letter
-	// again.
 	//
-	// A copy keeps the message's key, headers, body, time and id, as far as the broker
-	// supports them. It also has HeaderReason and the related headers. If the message is dated
-	// more than a minute ahead, which Kafka may refuse, the copy gets the time of the dead
-	// letter and HeaderTime keeps the original. DeadRetention does not delete copies. Moving a
-	// copy back to the consumer's queue retries the dead letter; see Redriver.
-	// The headers ackafter-dead-letter and ackafter-died together identify a copy. Each copy causes one retry, and a dead
-	// letter gets at most three in this way. It gets none for the reasons "effects unknown" and "outside window", nor for
-	// "conflict" with Config.PreviousKey.
+	// Default: no copies.
 	//
-	// Nil means no copies; pending ones wait for a process that has CopyDead set. The caller
-	// closes the publisher after Run returns. A nil pointer is an error. So is a store that is
-	// not a driver.Copier; both stores of this module are.
+	// The consumer marks the dead letter in its transaction. Any process of the consumer then publishes the copy
+	// until the broker confirms it: at least once, and in no fixed order. An outage of that broker delays only the
+	// copies. A message gets no copy if it is retried, discarded or deleted first. It gets another copy if it
+	// becomes a dead letter again.
+	//
+	// A copy keeps the message's key, headers, body, time and id, as far as the broker supports them. It also has
+	// HeaderReason and the related headers. If the message is dated more than a minute ahead, which Kafka may
+	// refuse, the copy gets the time of the dead letter and HeaderTime keeps the original. DeadRetention does not
+	// delete copies. Moving a copy back to the consumer's queue retries the dead letter; see Redriver. The headers
+	// ackafter-dead-letter and ackafter-died together identify a copy. Each copy causes one retry, and a dead
+	// letter gets at most three in this way. It gets none for the reasons "effects unknown" and "outside window",
+	// nor for "conflict" with Config.PreviousKey.
+	//
+	// Without it, pending copies wait for a process that has CopyDead set. The caller closes the publisher after
+	// Run returns. A nil pointer is an error. So is a store that is not a driver.Copier; both stores of this
+	// module are.
 	CopyDead broker.Publisher
 }
 
@@ -365,39 +455,53 @@ const (
 // Retry sets the number of attempts and the delays between them. The same schedule applies
 // whether a message waits in memory or is parked. No transaction is open during a delay.
 type Retry struct {
-	// MaxAttempts is the number of failed attempts after which a message becomes a dead
-	// letter. Pauses, Postpone, deadlocks and shutdowns do not use attempts. Default: 15. With
-	// the default backoff, the last attempt comes at most 34 minutes after the first, and
-	// 17 minutes on average. Negative means no limit.
+	// MaxAttempts is the number of failed attempts after which a message becomes a dead letter. Pauses, Postpone,
+	// deadlocks and shutdowns do not use attempts.
+	//
+	// Default: 15.
+	//
+	// With the default backoff, the last attempt comes at most 34 minutes after the first, and 17 minutes on
+	// average. Negative means no limit.
 	MaxAttempts int
 
-	// MaxCrashes is how often the process may die while a message runs alone, before that
-	// message becomes a dead letter (ReasonProcessDied). A message runs alone after the
-	// process has died twice with it in progress. So a message that always kills the process
-	// does so at least MaxCrashes + 2 times, on Kafka sometimes more. Every unclean exit
-	// counts, including kill -9 and running out of memory.
+	// MaxCrashes is how often the process may die while a message runs alone, before that message becomes a dead
+	// letter (ReasonProcessDied).
 	//
-	// Default: 3. Negative means no limit. The store must be a driver.CrashCounter, as both stores of this
-	// module are.
+	// Default: 3.
+	//
+	// A message runs alone after the process has died twice with it in progress. So a message that always kills
+	// the process does so at least MaxCrashes + 2 times, on Kafka sometimes more. Every unclean exit counts,
+	// including kill -9 and running out of memory.
+	//
+	// Negative means no limit. The store must be a driver.CrashCounter, as both stores of this module are.
 	MaxCrashes int
 
-	// Backoff is the delay before the second attempt. It doubles with each further attempt.
-	// The actual delay is random between zero and that value (full jitter). Default: 200 ms.
+	// Backoff is the delay before the second attempt. It doubles with each further attempt. The actual delay is
+	// random between zero and that value (full jitter).
+	//
+	// Default: 200 ms.
+	//
 	// Negative means no delay.
 	Backoff time.Duration
 
-	// MaxBackoff limits the delay between attempts. Default: 10 minutes, or Backoff if that is
-	// more. A value that is negative or below Backoff is an error.
+	// MaxBackoff limits the delay between attempts.
+	//
+	// Default: 10 minutes, or Backoff if that is more.
+	//
+	// A value that is negative or below Backoff is an error.
 	MaxBackoff time.Duration
 
-	// Classify maps a handler's error to the error that the consumer acts on, usually err
-	// wrapped in Permanent, RetryAfter, Postpone or Outage. Returning nil or a Skip leaves err unchanged, so a
-	// failure cannot become a success. A panic in Classify is logged and counts as nil.
+	// Classify maps a handler's error to the error that the consumer acts on, usually err wrapped in Permanent,
+	// RetryAfter, Postpone or Outage.
 	//
-	// The consumer calls it for every failed attempt, including a panic (*PanicError) and a
-	// timeout (ErrHandlerTimeout). It does not call it for infrastructure failures, or for
-	// errors already marked by one of those four. Classify is called concurrently and
-	// must not block. Nil leaves all errors unchanged.
+	// Default: nil, which leaves all errors unchanged.
+	//
+	// Returning nil or a Skip leaves err unchanged, so a failure cannot become a success. A panic in Classify is
+	// logged and counts as nil.
+	//
+	// The consumer calls it for every failed attempt, including a panic (*PanicError) and a timeout
+	// (ErrHandlerTimeout). It does not call it for infrastructure failures, or for errors already marked by one of
+	// those four. Classify is called concurrently and must not block.
 	Classify func(err error) error
 }
 

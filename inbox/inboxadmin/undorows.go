@@ -12,10 +12,19 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 )
 
+// An undo deletes what would stop a key's message from running again, and nothing else. For example, for three keys:
+//
+//   - "7|paid" was handled. Its row of inbox goes, with its steps, replay counts and unsent outbox messages.
+//   - "8|paid" is a dead letter that was discarded. That row goes, because it also stops a redelivery.
+//   - "9|paid" was handled with the amount 10, and a conflict with the amount 12 was discarded. The row of inbox goes, but that of the
+//     conflict stays. Otherwise a replay that meets the 12 first would run it, and make the 10 the conflict.
+//
+// With a plan's file, only a key that was handled no later than its line says is undone. So a repeated undo spares the repaired ones.
+
 // Conditions with the arguments of undoing.args.
 const (
 	ofUndoneKeys = `tenant = $1 and consumer = $2 and message_key {in-texts $3} {replan}`
-	// The row of a discarded conflict keeps the other body from taking the key.
+	// A discarded conflict stays, so that its body still cannot run under the key.
 	isUndoneDiscard = `state = 'discarded' and reason <> '` + string(inbox.ReasonConflict) + `'`
 )
 

@@ -19,6 +19,13 @@ import (
 //
 // A transaction may itself wait for the call: certainly in the same goroutine, and probably if the session stays idle. The
 // call then runs beside it, unless it uses a table that the transaction holds.
+//
+// For example, a handler begins a transaction T, updates accounts, and starts a goroutine that inserts into audit:
+//
+//   - If T commits 5 ms later, the insert has waited for it, and then runs.
+//   - If T waits for the goroutine, the session is idle. After 200 ms the insert runs beside T.
+//   - If the goroutine reads accounts instead, it would see T's uncommitted update, as it never could on a pool. It waits 2 s for T's end,
+//     and then the run fails with errOverlap.
 
 const (
 	// maxIdleWait is how long the session may be idle while calls wait for their turn, summed over the run. It is the most

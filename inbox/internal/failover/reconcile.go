@@ -9,8 +9,10 @@ import (
 	"github.com/ackafter/ackafter/internal/source/checkpoint/checkpointdb"
 )
 
-// origin says where this process has started a partition whose offset did not continue a checkpoint. The database can
-// lose that first checkpoint too, and then has none, or one from before an operator's change.
+// origin remembers the offset at which this process began a partition that had no checkpoint, or whose offset an operator had set.
+//
+// For example, an operator skips from 100 to 700. The process stores the checkpoint 700, and a failover loses it. The database says
+// 100 again, and a rewind to that would undo the skip. The origin {offset: 700, replaced: 100} makes the partition continue at 700.
 type origin struct {
 	offset   int64
 	replaced int64 // the checkpoint before it, or checkpoint.None

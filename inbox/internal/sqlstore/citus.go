@@ -18,6 +18,10 @@ import (
 //   - It joins sharded tables only by tenant, and an ordinary table only as {unsharded} or in an uncorrelated subquery.
 //   - An UPDATE or DELETE calls no volatile function, and no stable one on a column or inside CASE or
 //     COALESCE. Adding to a time is stable, except inside {utc}. Subqueries may call stable functions freely.
+//
+// For example, the purge has found 1,000 expired keys of the tenants a, b and c. PostgreSQL deletes them with one statement, and
+// skips locked rows. Citus refuses such a lock across shards. If a and c are in one shard and b in another, byShard makes two
+// groups. The first statement gets {"a","c"} as an array (see RouteArgs), from which Citus sees that one shard is enough.
 
 // citusMacros replaces macros of PostgreSQL.
 var citusMacros = map[string]string{

@@ -11,6 +11,15 @@ import (
 //
 // PostgreSQL stores times as timestamptz, the others as microseconds since 1970. The arguments of {time} and
 // {interval} are microseconds everywhere.
+//
+// For example, with the schema "shop", the template
+//
+//	select id from @inbox_parked as p where {due-at} <= {now} {try-lock p}
+//
+// becomes this on PostgreSQL. SQLite's macros give it a clock in microseconds and no lock.
+//
+//	select id from "shop".inbox_parked as p
+//	where coalesce(p.next_attempt_at, p.parked_at) <= clock_timestamp() for update of p skip locked
 var macros = map[string]string{
 	// The database's clock. {now-ceiling} rounds up one that lacks microseconds.
 	"now":         `clock_timestamp()`,

@@ -2,6 +2,15 @@
 // database. Package inbox/internal/failover describes the mechanism.
 //
 // They meet through the context of Receive, which a source's wrappers pass on.
+//
+// For example, a source gets a partition whose group has committed 500:
+//
+//  1. The partition is suspended, with Acked and Stored at 500. The source calls Keeper.Wake.
+//  2. The keeper reads Source.Offsets, and finds the checkpoint 420 in the database. So a restore has lost the commits since.
+//  3. It calls Suspend(420) and Rewind(420, true), stores the checkpoint, and calls Saved(420).
+//  4. The partition delivers from 420. Acked grows with each ack, and Stored follows with each later Saved.
+//
+// With a checkpoint of 500 or more, nothing is rewound, and Saved(500) ends the suspension.
 package checkpoint
 
 import "context"
