@@ -278,8 +278,8 @@ type Config struct {
 	//
 	// Default: 7 days (DefaultRetention); 24 hours is usual for payments.
 	//
-	// After it the key counts as new, subject to OnOutsideWindow. A change applies only to new keys. Negative
-	// means forever. Less than a second is an error.
+	// After the window the key counts as new, subject to OnOutsideWindow. A change applies only to new keys.
+	// Negative means forever. Less than a second is an error.
 	Retention time.Duration
 
 	// Purge sets how expired keys are deleted.
@@ -368,8 +368,8 @@ type Parking struct {
 	//
 	// Default: false.
 	//
-	// Otherwise they are parked behind it (ParkedWaiting), while other lanes continue. Messages without a lane
-	// never wait for each other.
+	// If it is false, they are parked behind it (ParkedWaiting), while other lanes continue. Messages without a
+	// lane never wait for each other.
 	Unordered bool
 
 	// OnDead sets whether a dead letter blocks its lane.

@@ -54,7 +54,7 @@ func (t *tx) Parked(ctx context.Context, cs []dialect.Claim, own []int64, o driv
 	return states, err
 }
 
-const (
+var (
 	selectParked   = `select current_setting('transaction_isolation'), ` + pgsql.EndClaim + `, c.i, coalesce(p.id, 0), coalesce(p.state, ''), `
 	withParked     = ` left join lateral (select p.id, p.state from @inbox_parked as p where ` + sameParked + ` offset 0) as p on true`
 	parkedOfKeys   = selectParked + `false, 0, 0 from ` + claimRows + withParked
