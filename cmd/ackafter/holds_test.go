@@ -21,6 +21,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
+	"github.com/ackafter/ackafter/internal/dburl"
 	"github.com/ackafter/ackafter/internal/health/process"
 	"github.com/ackafter/ackafter/internal/intake"
 	"github.com/ackafter/ackafter/internal/retry"
@@ -197,10 +198,10 @@ func TestRetryIsHeldOnNewServer(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
 	l := newLedger(onPostgres(t))
-	a, err := parseAddress(l.url, l.schema)
+	a, err := dburl.Parse(l.url, l.schema)
 	noError(t, err)
-	a.postgres.ConnConfig.RuntimeParams["search_path"] = pgx.Identifier{l.schema}.Sanitize()
-	unpooled := stdlib.OpenDB(*a.postgres.ConnConfig)
+	a.Postgres.ConnConfig.RuntimeParams["search_path"] = pgx.Identifier{l.schema}.Sanitize()
+	unpooled := stdlib.OpenDB(*a.Postgres.ConnConfig)
 	t.Cleanup(func() { _ = unpooled.Close() })
 	unpooled.SetMaxIdleConns(0)
 	l.store, err = inboxsql.New(unpooled)
