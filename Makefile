@@ -1,7 +1,6 @@
 # CONTRIBUTING.md describes the targets.
 #
-# TESTFLAGS is handed to go test: make test TESTFLAGS='-run Kafka', and
-# BENCHFLAGS to the comparison in bench: make bench BENCHFLAGS='-only loop,batch'.
+# TESTFLAGS is handed to go test: make test TESTFLAGS='-run Kafka'.
 # FORMAT=standard-verbose shows the output of passing tests too. RACE=1 turns on the race
 # detector, which needs a C compiler.
 
@@ -62,11 +61,10 @@ lint: $(LINTER)
 	exit $$status
 
 bench:
-	@$(SERVICES)/with $(MAKE) bench-modules
+	@ACKAFTER_TEST_FULL=1 $(SERVICES)/with $(MAKE) bench-modules
 
 bench-modules:
-	@for module in $(MODULES); do (cd "$$module" && go test -run '^$$' -bench . -benchmem $(TESTFLAGS) ./...); done
-	@go -C bench run . $(BENCHFLAGS)
+	@for module in $(MODULES); do (cd "$$module" && go test -run '^$$' -bench . -benchmem -timeout 0 $(TESTFLAGS) ./...); done
 
 services:
 	@$(SERVICES)/up && $(SERVICES)/env

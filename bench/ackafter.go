@@ -1,4 +1,4 @@
-package main
+package bench
 
 import (
 	"context"
@@ -105,7 +105,7 @@ func (j *job) source(ctx context.Context) (broker.Source, error) {
 	if j.franz {
 		return kafkafranz.Open(ctx, j.topic.brokers, j.group, []string{j.topic.name}, &kafkafranz.Config{Logger: silent})
 	}
-	return kafka.Open(ctx, j.topic.brokers, j.group, []string{j.topic.name}, &kafka.Config{Logger: silent, SessionTimeout: j.sessionTimeout})
+	return kafka.Open(ctx, j.topic.brokers, j.group, []string{j.topic.name}, &kafka.Config{Logger: silent})
 }
 
 func consume[Tx any](ctx context.Context, j *job, batchSize int, open func(*inbox.Config) (*inbox.Consumer[Tx], error)) error {

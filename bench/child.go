@@ -1,4 +1,4 @@
-package main
+package bench
 
 import (
 	"bytes"
@@ -23,9 +23,8 @@ type childJob struct {
 	Topic, Group     string
 	Events, Distinct int
 
-	// For restarts: how long to consume, the handler's call, and whether to end by kill -9.
-	For, Call time.Duration
-	Kill      bool
+	// For is how long to consume; 0: until the end of the topic.
+	For time.Duration
 
 	// Relay makes it drain an outbox into the topic instead.
 	Relay bool
@@ -90,11 +89,31 @@ func consumeAsChild(ctx context.Context, description string, out io.Writer) erro
 	m := newMeter(of.Events)
 	j := &job{topic: t, group: of.Group, pool: pool, meter: m}
 	if of.For > 0 {
-		runs, err := consumeFor(ctx, p, j, &of)
+		runs, err := consumeFor(ctx, p, j, of.For)
 		return errors.Join(err, json.NewEncoder(out).Encode(childResult{Seen: runs, Peak: peakMemory()}))
 	}
 	if err := p.consume(ctx, j); err != nil {
 		return err
 	}
 	return json.NewEncoder(out).Encode(childResult{Seen: m.seen.Load(), Peak: peakMemory()})
+}
+
+// consumeFor consumes for d after the first commit. It returns how often the handler ran.
+func consumeFor(ctx context.Context, p pass, j *job, d time.Duration) (runs int64, err error) {
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	ended := make(chan error, 1)
+	go func() { ended <- p.consume(ctx, j) }()
+	select {
+	case <-j.meter.started:
+	case err := <-ended:
+		return 0, err
+	}
+	<-time.After(d)
+	runs = j.meter.runs.Load()
+	stop()
+	if err := <-ended; !errors.Is(err, context.Canceled) {
+		return 0, err
+	}
+	return runs, nil
 }

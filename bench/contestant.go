@@ -1,9 +1,8 @@
-package main
+package bench
 
 import (
 	"context"
 	"slices"
-	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 )
@@ -26,12 +25,12 @@ type chain struct {
 	again int
 
 	handler handler
-	server  string // the script of a broker other than Kafka
+	server  string // a broker other than Kafka
 }
 
 // pass reads the topic once, as a new consumer group.
 type pass struct {
-	name     string // for -only and JSON
+	name     string // for -only
 	title    string // for the table
 	baseline string // the name of the pass that it is compared with
 	raw      string // the name of the pass with the same SQL without the framework; "": none
@@ -45,11 +44,10 @@ type job struct {
 	pool  *pgxpool.Pool
 	meter *meter
 
-	handler        handler
-	servers        addresses
-	queue          queue         // nil: the topic is consumed
-	franz          bool          // the Kafka source is that of package kafkafranz
-	sessionTimeout time.Duration // of the Kafka adapter; 0: its default
+	handler handler
+	servers addresses
+	queue   queue // nil: the topic is consumed
+	franz   bool  // the Kafka source is that of package kafkafranz
 
 	// begin is called once by the consumer when it is ready for messages. It may be nil.
 	begin func()
@@ -102,7 +100,7 @@ func chains() []chain {
 	for _, h := range handlers() {
 		all = append(all, versus(h.name, chain{handler: h}, consumeByHand, consumeSingly(0), consumeSingly(defaultBatchSize))...)
 	}
-	onRabbit, onSQS := chain{server: scriptRabbitMQ, handler: handler{fewer: 4}}, chain{server: scriptSQS, handler: handler{fewer: 8}}
+	onRabbit, onSQS := chain{server: onRabbitMQ, handler: handler{fewer: 4}}, chain{server: onSQS, handler: handler{fewer: 8}}
 	return slices.Concat(all,
 		versus("sql", chain{handler: handler{fewer: 2}}, consumeSQLByHand, consumeSQL(0), consumeSQL(defaultBatchSize)),
 		versus("rabbitmq", onRabbit, onQueue(newRabbitQueue, consumeQueueByHand), onQueue(newRabbitQueue, consumeSingly(0))),
@@ -173,3 +171,9 @@ func choose(cs []chain, only []string) []chain {
 	}
 	return chosen
 }
+
+// The values of chain.server.
+const (
+	onRabbitMQ = "rabbitmq"
+	onSQS      = "sqs"
+)

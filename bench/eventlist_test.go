@@ -1,4 +1,4 @@
-package main
+package bench
 
 import (
 	"bytes"
@@ -23,9 +23,9 @@ func BenchmarkEventList(b *testing.B) {
 		passes := []struct {
 			post            func(events int) time.Duration
 			callers, events int
-		}{{single, 1, *everydayEvents}, {list, 1, *everydayEvents}, {single, atOnce, *everydayEvents}, {list, 1, 10 * *everydayEvents}}
+		}{{single, 1, eventsOr(everydayEvents)}, {list, 1, eventsOr(everydayEvents)}, {single, atOnce, eventsOr(everydayEvents)}, {list, 1, 10 * eventsOr(everydayEvents)}}
 		results := []*rates{{}, {}, {}, {}}
-		require(b, takeTurns(results, *everydayReps, func(i int) (float64, error) {
+		require(b, takeTurns(results, repsOr(everydayReps), func(i int) (float64, error) {
 			pass := passes[i]
 			service.setCallers(pass.callers)
 			return float64(pass.events) / pass.post(pass.events).Seconds(), nil

@@ -1,9 +1,8 @@
-package main
+package bench
 
 import (
 	"bytes"
 	"context"
-	"flag"
 	"net"
 	"slices"
 	"sync"
@@ -15,10 +14,10 @@ import (
 	"github.com/ackafter/ackafter/internal/testutil/pgtest"
 )
 
-var (
-	everydayEvents = flag.Int("events", 1000, "messages in a pass of BenchmarkEveryday, BenchmarkStoreFirst and BenchmarkParkedBacklog")
-	everydayReps   = flag.Int("reps", 5, "repetitions of each pass of -events")
-	everydayLarge  = flag.Bool("large", false, "BenchmarkEveryday compares with itself on a million keys and 20,000 dead letters")
+// The defaults of -events and -reps for the benchmarks on everyday traffic.
+const (
+	everydayEvents = 1000
+	everydayReps   = 5
 )
 
 // BenchmarkEveryday compares each kind of traffic on each driver with a hand-written inbox on the same driver.
@@ -31,7 +30,7 @@ func BenchmarkEveryday(b *testing.B) {
 			}
 			baseline := d.newShop(b, server)
 			ours := baseline
-			if *everydayLarge {
+			if *largeFlag {
 				ours = d.newShop(b, server)
 				ours.grow()
 			}
@@ -50,16 +49,16 @@ func compareCell(b *testing.B, d everydayDriver, shops [2]shop, kind traffic, rt
 		dial = dialFar(rtt)
 	}
 	passes := [2]func(events int) []float64{
-		d.open(b, shops[0], dial).start(b, kind, !*everydayLarge),
+		d.open(b, shops[0], dial).start(b, kind, !*largeFlag),
 		d.open(b, shops[1], dial).start(b, kind, false),
 	}
 	const warmUp = 100
 	passes[0](warmUp)
 	passes[1](warmUp)
-	events := *everydayEvents
+	events := eventsOr(everydayEvents)
 	figures := map[string][]float64{}
 	results := []*rates{{}, {}}
-	require(b, takeTurns(results, *everydayReps, func(i int) (float64, error) {
+	require(b, takeTurns(results, repsOr(everydayReps), func(i int) (float64, error) {
 		note := func(unit string, value float64) {
 			unit = [2]string{"base-", ""}[i] + unit
 			figures[unit] = append(figures[unit], value)

@@ -1,4 +1,4 @@
-package main
+package bench
 
 import (
 	"context"
@@ -29,21 +29,21 @@ var latencyPasses = []string{"loop", "single", "batch"}
 
 // latencyFigures is the latency of one pass in one repetition.
 type latencyFigures struct {
-	P50  float64 `json:"p50_ms"`
-	P99  float64 `json:"p99_ms"`
-	Max  float64 `json:"max_ms"`
-	Rate float64 `json:"per_second"` // at which messages were sent
+	P50  float64
+	P99  float64
+	Max  float64
+	Rate float64 // at which messages were sent
 }
 
 // latencyResult is the latency of one pass in all repetitions.
 type latencyResult struct {
-	Name   string         `json:"name"`
-	Title  string         `json:"title"`
-	Median latencyFigures `json:"median"`
+	Name   string
+	Title  string
+	Median latencyFigures
 	// Ratio is the median, over the repetitions, of the p99 divided by that of the
 	// hand-written loop in the same repetition.
-	Ratio float64          `json:"p99_ratio"`
-	Runs  []latencyFigures `json:"runs"`
+	Ratio float64
+	Runs  []latencyFigures
 }
 
 // measureLatency sends messages at a fraction of the hand-written loop's rate to

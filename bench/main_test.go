@@ -1,13 +1,12 @@
-package main
+package bench
 
 import (
 	"bytes"
 	"context"
-	"encoding/json"
-	"errors"
-	"flag"
 	"fmt"
 	"os"
+	"os/exec"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -16,6 +15,11 @@ import (
 
 	"github.com/ackafter/ackafter/integration_test/servers"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
+)
+
+const (
+	envPostgres = "ACKAFTER_TEST_POSTGRES_DURABLE"
+	envKafka    = "ACKAFTER_TEST_KAFKA"
 )
 
 // TestMain is a consumer in a process of its own when it is started as one.
@@ -36,13 +40,21 @@ func tiny() options {
 	return options{events: minEvents, reps: 2, latency: 200 * time.Millisecond, memory: true}
 }
 
-func testServers(t *testing.T) addresses {
+func testServers(t testing.TB) addresses {
 	t.Helper()
 	return addresses{postgres: servers.PostgresDurable(t), brokers: servers.Kafka(t)}
 }
 
-// Every contestant does its work, and every one appears in the table and in the
-// JSON, with figures.
+// buildCommand builds ackafter in its own module, so that it has the dependencies that users get.
+func buildCommand(b *testing.B) (program string) {
+	program = filepath.Join(b.TempDir(), "ackafter")
+	if out, err := exec.CommandContext(b.Context(), "go", "-C", "..", "build", "-o", program, "./cmd/ackafter").CombinedOutput(); err != nil {
+		b.Fatalf("build the command: %v\n%s", err, out)
+	}
+	return program
+}
+
+// Every contestant does its work, and every one appears in the table, with figures.
 func TestAllContestants(t *testing.T) {
 	t.Parallel()
 	testenv.FullOnly(t)
@@ -53,21 +65,17 @@ func TestAllContestants(t *testing.T) {
 	if err != nil {
 		t.Fatalf("measure: %v\n%s", err, &messages)
 	}
-	var table, document bytes.Buffer
-	if err := errors.Join(r.writeTable(&table), r.writeJSON(&document)); err != nil {
+	var table bytes.Buffer
+	if err := r.writeTable(&table); err != nil {
 		t.Fatal(err)
 	}
 	t.Logf("\n%s", &table)
-	var read report
-	if err := json.Unmarshal(document.Bytes(), &read); err != nil {
-		t.Fatal(err)
-	}
 	names := passNames(chains())
-	if len(read.Results) != len(names) {
-		t.Fatalf("%d results, want %d: %s", len(read.Results), len(names), &document)
+	if len(r.Results) != len(names) {
+		t.Fatalf("%d results, want %d: %s", len(r.Results), len(names), &table)
 	}
 	for _, name := range names {
-		of := read.result(name)
+		of := r.result(name)
 		switch {
 		case of == nil:
 			t.Errorf("%s: no result", name)
@@ -91,8 +99,8 @@ func TestAllContestants(t *testing.T) {
 			t.Errorf("%s: memory %+v", of.Name, of)
 		}
 	}
-	if len(read.Latency) != len(latencyPasses) || len(read.Memory) != len(memoryPasses) {
-		t.Errorf("latency of %d passes and memory of %d: %s", len(read.Latency), len(read.Memory), &document)
+	if len(r.Latency) != len(latencyPasses) || len(r.Memory) != len(memoryPasses) {
+		t.Errorf("latency of %d passes and memory of %d: %s", len(r.Latency), len(r.Memory), &table)
 	}
 	for _, text := range []string{"fsync=on", "synchronous_commit=on", "full_page_writes=on", "shared_buffers=", "400 messages"} {
 		if !strings.Contains(table.String(), text) {
@@ -125,39 +133,5 @@ func TestNotDurable(t *testing.T) {
 	_, err := measure(t.Context(), addresses{postgres: servers.Postgres(t), brokers: servers.Kafka(t)}, tiny(), chains(), t.Output())
 	if err == nil || !strings.Contains(err.Error(), "fsync is off") {
 		t.Errorf("measure: %v, want that fsync is off", err)
-	}
-}
-
-func TestParse(t *testing.T) {
-	t.Parallel()
-	for _, row := range []struct {
-		args string
-		want string // in the error; "": none
-	}{
-		{"", ""},
-		{"-events 400 -reps 1 -json -only loop,batch-replay", ""},
-		{"-only=,", ""},
-		{"-events 399", "-events = 399: must be from 400"},
-		{"-events -1", "-events = -1"},
-		{"-events 5000001", "-events = 5000001"},
-		{"-reps 0", "-reps = 0: must be from 1"},
-		{"-reps -1", "-reps = -1"},
-		{"-latency 0 -memory=false -o x", ""},
-		{"-latency -1s", "-latency = -1s: must be from 0"},
-		{"-latency 2h", "-latency = 2h0m0s"},
-		{"-only loop,lop", `-only: unknown name "lop": there are loop,`},
-		{"extra", `unknown argument "extra"`},
-		{"-nothing", "-nothing"},
-	} {
-		_, err := parse(strings.Fields(row.args), t.Output())
-		switch {
-		case row.want == "" && err != nil:
-			t.Errorf("parse %q: %v", row.args, err)
-		case row.want != "" && (err == nil || !strings.Contains(err.Error(), row.want)):
-			t.Errorf("parse %q: error %v, want %q", row.args, err, row.want)
-		}
-	}
-	if _, err := parse([]string{"-h"}, t.Output()); !errors.Is(err, flag.ErrHelp) {
-		t.Errorf("parse -h: %v", err)
 	}
 }

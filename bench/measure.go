@@ -1,4 +1,4 @@
-package main
+package bench
 
 import (
 	"cmp"
@@ -16,7 +16,30 @@ import (
 	"time"
 )
 
-// bench is one run of the program.
+// minEvents is the smallest backlog that lasts long enough to be measured.
+const minEvents = 400
+
+// addresses are the addresses of the servers.
+type addresses struct {
+	postgres      string // URL
+	brokers       []string
+	rabbitmq, sqs string // URLs
+}
+
+// options size a comparison of contestants.
+type options struct {
+	events  int
+	reps    int
+	only    []string      // names of passes; none: all
+	profile string        // folder for profiles; "": none
+	latency time.Duration // duration of each latency measurement; 0: none
+	rtt     time.Duration // latency added to each round trip to PostgreSQL
+	memory  bool
+
+	onePartition bool
+}
+
+// bench is one comparison of contestants.
 type bench struct {
 	options
 	servers  addresses

@@ -1,4 +1,4 @@
-package main
+package bench
 
 import (
 	"context"
@@ -26,11 +26,11 @@ var memoryPasses = []string{"loop", "single", "batch", "bulk"}
 
 // memoryResult is the peak of the resident set of a process that does one pass.
 type memoryResult struct {
-	Name  string `json:"name"`
-	Title string `json:"title"`
+	Name  string
+	Title string
 	// Peak is the median, in bytes; 0 where the system does not say.
-	Peak float64   `json:"peak_resident_bytes"`
-	Runs []float64 `json:"runs"`
+	Peak float64
+	Runs []float64
 }
 
 // measureMemory runs passes in processes of their own.

@@ -1,4 +1,4 @@
-package main
+package bench
 
 import (
 	"runtime/metrics"
@@ -85,28 +85,28 @@ func (m *meter) done(scheduled time.Time) {
 // figures are the measurements of one pass.
 type figures struct {
 	// PerSecond is the number of messages a second.
-	PerSecond float64 `json:"per_second"`
+	PerSecond float64
 	// Seconds is the time from the first commit to the last.
-	Seconds float64 `json:"seconds"`
+	Seconds float64
 	// PerTransaction is the number of messages that a transaction had.
-	PerTransaction float64 `json:"messages_per_transaction"`
+	PerTransaction float64
 	// CPUMicros is the CPU time of this process for one message, in
 	// microseconds; 0 where the system does not say.
-	CPUMicros float64 `json:"cpu_us_per_message"`
+	CPUMicros float64
 	// ServerCPUMicros is the same for all processes of PostgreSQL; 0 unless they run on this Linux machine.
-	ServerCPUMicros float64 `json:"server_cpu_us_per_message"`
+	ServerCPUMicros float64
 	// Allocs and AllocBytes are the allocations for one message.
-	Allocs     float64 `json:"allocs_per_message"`
-	AllocBytes float64 `json:"alloc_bytes_per_message"`
+	Allocs     float64
+	AllocBytes float64
 	// WALBytes is the WAL that the server wrote during the pass, per message. It
 	// includes the startup and any other activity on the server.
-	WALBytes float64 `json:"wal_bytes_per_message"`
+	WALBytes float64
 	// RunsPerEffect is how often the handler ran for a message; 0 where that is not counted.
-	RunsPerEffect float64 `json:"handler_runs_per_effect"`
+	RunsPerEffect float64
 	// Deadlocks are those of the contestant and the bystander; in a result, of all repetitions.
-	Deadlocks int64 `json:"deadlocks"`
+	Deadlocks int64
 	// BystanderMillis is the slowest transaction of the bystander; 0 without one.
-	BystanderMillis float64 `json:"bystander_slowest_ms"`
+	BystanderMillis float64
 }
 
 // figures returns the result of a completed pass, or false if the pass was too

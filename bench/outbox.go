@@ -1,43 +1,20 @@
-package main
+package bench
 
 import (
 	"context"
-	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"slices"
-	"strings"
 	"time"
 )
 
 var outboxParts = []string{"peers", "backlog", "snapshot", "onekey", "idle", "scheduled", "due"}
 
-// outboxOptions are the flags of the subcommand outbox.
+// outboxOptions size the benchmark of the relay.
 type outboxOptions struct {
 	parts                                []string
 	reps, messages, slow, large, samples int
 	idle                                 time.Duration
-}
-
-func parseOutbox(args []string, messages io.Writer) (o outboxOptions, err error) {
-	flags := flag.NewFlagSet("bench outbox", flag.ContinueOnError)
-	flags.SetOutput(messages)
-	only := flags.String("only", strings.Join(outboxParts, ","), "parts to run, separated by commas")
-	flags.IntVar(&o.reps, "reps", 3, "repetitions of all parts but idle and due; the median counts")
-	flags.IntVar(&o.messages, "messages", 100_000, "the usual backlog")
-	flags.IntVar(&o.slow, "slow", 5000, "the backlog for watermill and for one key")
-	flags.IntVar(&o.large, "large", 1_000_000, "the large backlog, the deleted rows that the snapshot keeps, and the scheduled rows")
-	flags.IntVar(&o.samples, "samples", 200, "messages whose latency is measured")
-	flags.DurationVar(&o.idle, "idle", 20*time.Second, "how long the statements of an idle relay are counted")
-	if err := flags.Parse(args); err != nil {
-		return o, err
-	}
-	if min(o.messages, o.slow, o.large, o.samples) < 1 || o.idle <= 0 {
-		return o, errors.New("-messages, -slow, -large, -samples and -idle must be positive")
-	}
-	o.parts, err = parseNames("-only", *only, outboxParts)
-	return o, errors.Join(err, noArguments(flags), checkReps(o.reps))
 }
 
 // drainCase is a relay and the backlog that it has to drain.
@@ -71,20 +48,7 @@ func (o *outboxOptions) cases(part string) []drainCase {
 	}[part]
 }
 
-func commandOutbox(ctx context.Context, args []string, out, messages io.Writer) error {
-	o, err := parseOutbox(args, messages)
-	if err != nil {
-		return err
-	}
-	servers, stop, err := findServers(ctx, messages, scriptPostgres, scriptKafka)
-	if err != nil {
-		return err
-	}
-	defer stop()
-	return measureOutbox(ctx, servers, &o, out, messages)
-}
-
-// outboxBench is one run of the subcommand.
+// outboxBench is one run of that benchmark.
 type outboxBench struct {
 	*database
 	brokers       []string

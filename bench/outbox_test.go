@@ -1,8 +1,9 @@
-package main
+package bench
 
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 )
@@ -11,10 +12,7 @@ import (
 func TestOutboxParts(t *testing.T) {
 	t.Parallel()
 	testenv.FullOnly(t)
-	o, err := parseOutbox(strings.Fields("-reps 1 -messages 150 -slow 20 -large 300 -samples 2 -idle 10ms"), t.Output())
-	if err != nil {
-		t.Fatal(err)
-	}
+	o := outboxOptions{parts: outboxParts, reps: 1, messages: 150, slow: 20, large: 300, samples: 2, idle: 10 * time.Millisecond}
 	var out strings.Builder
 	if err := measureOutbox(t.Context(), testServers(t), &o, &out, t.Output()); err != nil {
 		t.Fatal(err)
@@ -28,15 +26,6 @@ func TestOutboxParts(t *testing.T) {
 	for _, row := range want {
 		if !strings.Contains(out.String(), row) {
 			t.Errorf("%q is missing from:\n%s", row, &out)
-		}
-	}
-}
-
-func TestOutboxRefusesBadFlags(t *testing.T) {
-	t.Parallel()
-	for _, args := range []string{"-only nothing", "-messages 0", "-reps 0", "-idle 0", "peers"} {
-		if _, err := parseOutbox(strings.Fields(args), t.Output()); err == nil {
-			t.Errorf("%s: no error", args)
 		}
 	}
 }

@@ -1,4 +1,4 @@
-package main
+package bench
 
 import (
 	"context"
@@ -35,7 +35,7 @@ func BenchmarkStoreFirst(b *testing.B) {
 		passes[1] = d.open(b, shops[1], dial).startStoreFirst(b)
 		compareRates(b, shops, func(i int) time.Duration {
 			start := time.Now()
-			passes[i](*everydayEvents)
+			passes[i](eventsOr(everydayEvents))
 			return time.Since(start)
 		})
 	})
@@ -51,7 +51,7 @@ func BenchmarkParkedBacklog(b *testing.B) {
 				fromParked := d.open(b, shops[1], dial)
 				nearby := d.open(b, shops[1], new(net.Dialer).DialContext)
 				compareRates(b, shops, func(i int) time.Duration {
-					messages := inLanes(newOrders(*everydayEvents), lanes)
+					messages := inLanes(newOrders(eventsOr(everydayEvents)), lanes)
 					if i == 0 {
 						return fromSource.drain(b, messages, len(messages))
 					}
@@ -89,11 +89,11 @@ func inLanes(messages []*broker.Message, lanes int) []*broker.Message {
 // compareRates reports the ratio of the second shop's passes to those of the first.
 func compareRates(b *testing.B, shops [2]shop, pass func(shop int) time.Duration) {
 	results := []*rates{{}, {}}
-	require(b, takeTurns(results, *everydayReps, func(i int) (float64, error) {
-		want := shops[i].bookings() + *everydayEvents
+	require(b, takeTurns(results, repsOr(everydayReps), func(i int) (float64, error) {
+		want := shops[i].bookings() + eventsOr(everydayEvents)
 		took := pass(i)
 		await(b, "one booking for each event", func() bool { return shops[i].bookings() == want })
-		return float64(*everydayEvents) / took.Seconds(), nil
+		return float64(eventsOr(everydayEvents)) / took.Seconds(), nil
 	}))
 	b.ReportMetric(0, "ns/op")
 	b.ReportMetric(results[0].PerSecond, "base-msg/s")
@@ -124,7 +124,7 @@ from pg_stat_database where datname = current_database()`).Scan(&n))
 		_, err := conn.Exec(ctx, `rollback;
 select pg_terminate_backend(pid, 10000) from pg_stat_activity where datname = current_database() and pid <> pg_backend_pid()`)
 		require(b, err)
-		b.ReportMetric(pages()/float64(*everydayEvents**everydayReps), unit)
+		b.ReportMetric(pages()/float64(eventsOr(everydayEvents)*repsOr(everydayReps)), unit)
 		require(b, conn.Close(ctx))
 	})
 }

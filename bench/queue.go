@@ -1,9 +1,10 @@
-package main
+package bench
 
 import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -39,7 +40,7 @@ func onQueue(create func(context.Context, *job) (queue, error), consume func(con
 		if err = j.queue.fill(ctx, bodies); err == nil {
 			err = consume(ctx, j)
 		}
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
 		defer cancel()
 		left, removeErr := j.queue.remove(ctx)
 		if err == nil && left > 0 {

@@ -1,13 +1,11 @@
-package main
+package bench
 
 import (
 	"bytes"
 	"encoding/json"
 	"flag"
 	"fmt"
-	"os"
 	"os/exec"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"testing"
@@ -26,8 +24,7 @@ var replayRecords = flag.Int("records", 1_000_000, "the records of BenchmarkRepl
 func BenchmarkReplayWhere(b *testing.B) {
 	ctx := b.Context()
 	brokers := testenv.Server(b, envKafka)
-	program := filepath.Join(b.TempDir(), "ackafter")
-	require(b, buildCommand(ctx, program, os.Stderr))
+	program := buildCommand(b)
 	d, err := makeDatabase(ctx, pgtest.URL(b, envPostgres), "ackafter_bench_"+randomName())
 	require(b, err)
 	b.Cleanup(func() { d.drop(ctx) })

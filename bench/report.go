@@ -1,7 +1,6 @@
-package main
+package bench
 
 import (
-	"encoding/json"
 	"fmt"
 	"io"
 	"os"
@@ -14,55 +13,55 @@ import (
 
 // report is the outcome of a run.
 type report struct {
-	Go         string    `json:"go"`
-	System     string    `json:"system"`
-	CPUs       int       `json:"cpus"`
-	LoadBefore string    `json:"load_before"` // of the machine, over 1, 5 and 15 minutes; empty: unknown
-	LoadAfter  string    `json:"load_after"`
-	Postgres   string    `json:"postgres"`
-	Settings   []setting `json:"settings"`
-	Partitions int       `json:"partitions"`
-	Events     int       `json:"events"`
-	BodyBytes  int       `json:"body_bytes"`
-	Workers    int       `json:"workers"`
-	Reps       int       `json:"reps"`
+	Go         string
+	System     string
+	CPUs       int
+	LoadBefore string // of the machine, over 1, 5 and 15 minutes; empty: unknown
+	LoadAfter  string
+	Postgres   string
+	Settings   []setting
+	Partitions int
+	Events     int
+	BodyBytes  int
+	Workers    int
+	Reps       int
 	// RTT is the latency that was added to each round trip to PostgreSQL.
-	RTT     time.Duration `json:"rtt_ns,omitempty"`
-	Results []*result     `json:"results"`
+	RTT     time.Duration
+	Results []*result
 	// Repeated is how many passes of other contestants had wrong effects and were
 	// done once more.
-	Repeated int `json:"repeated"`
+	Repeated int
 
-	Latency []*latencyResult `json:"latency,omitempty"`
-	Memory  []*memoryResult  `json:"memory,omitempty"`
+	Latency []*latencyResult
+	Memory  []*memoryResult
 }
 
 // setting is a setting of PostgreSQL.
 type setting struct {
-	Name  string `json:"name"`
-	Value string `json:"value"`
+	Name  string
+	Value string
 }
 
 // result holds the measurements of one pass over all repetitions.
 type result struct {
-	Name     string `json:"name"`
-	Title    string `json:"title"`
-	Baseline string `json:"baseline"`
+	Name     string
+	Title    string
+	Baseline string
 	// Median has the medians of each figure, Slowest and Fastest the bounds of
 	// the messages a second.
-	Median  figures `json:"median"`
-	Slowest float64 `json:"slowest_per_second"`
-	Fastest float64 `json:"fastest_per_second"`
+	Median  figures
+	Slowest float64
+	Fastest float64
 	// Ratio is the median, over the repetitions, of the messages a second
 	// divided by those of the baseline in the same repetition; 0 when the
 	// baseline was not run.
-	Ratio float64 `json:"ratio"`
+	Ratio float64
 	ratioRange
 	// Raw is the name of the pass with the same SQL without the framework, and
 	// RawRatio the ratio to it; empty and 0 when there is none.
-	Raw      string    `json:"raw,omitempty"`
-	RawRatio float64   `json:"raw_ratio,omitempty"`
-	Runs     []figures `json:"runs"`
+	Raw      string
+	RawRatio float64
+	Runs     []figures
 }
 
 func newReport(o options) *report {
@@ -169,8 +168,6 @@ func median(values []float64) float64 {
 	return (sorted[(n-1)/2] + sorted[n/2]) / 2
 }
 
-func (r *report) writeJSON(w io.Writer) error { return writeJSON(w, r) }
-
 func (r *report) writeTable(w io.Writer) error {
 	var b strings.Builder
 	writeServer(&b, r.Go+", "+r.System, r.CPUs, r.LoadBefore, r.LoadAfter, r.Postgres, r.Settings)
@@ -244,8 +241,8 @@ func times(ratio float64) string {
 
 // ratioRange is the range of a ratio over the repetitions.
 type ratioRange struct {
-	LowestRatio  float64 `json:"lowest_ratio"`
-	HighestRatio float64 `json:"highest_ratio"`
+	LowestRatio  float64
+	HighestRatio float64
 }
 
 func rangeOf(ratios []float64) ratioRange { return ratioRange{slices.Min(ratios), slices.Max(ratios)} }
@@ -284,13 +281,4 @@ func writeServer(b *strings.Builder, version string, cpus int, before, after, po
 		fmt.Fprintf(b, " %s=%s", s.Name, s.Value)
 	}
 	b.WriteString("\n")
-}
-
-func writeJSON(w io.Writer, v any) error {
-	e := json.NewEncoder(w)
-	e.SetIndent("", "  ")
-	if err := e.Encode(v); err != nil {
-		return fmt.Errorf("write the report: %w", err)
-	}
-	return nil
 }

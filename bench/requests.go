@@ -1,4 +1,4 @@
-package main
+package bench
 
 import (
 	"context"
@@ -42,15 +42,15 @@ const repeatedKeys = 1000
 
 // requestFigures is the request rate of one mode.
 type requestFigures struct {
-	Name string `json:"name"`
-	What string `json:"what"`
+	Name string
+	What string
 	// The requests a second, of all clients together.
 	rates
 }
 
 type requestReport struct {
 	conditions
-	Results []*requestFigures `json:"results"`
+	Results []*requestFigures
 }
 
 // measureRequests benchmarks each mode, alternating between them.
@@ -147,10 +147,10 @@ func (s *bookingServer) close() {
 
 // requestBody is what is booked.
 type requestBody struct {
-	Order    string `json:"order"`
-	Amount   int64  `json:"amount"`
-	Customer int64  `json:"customer"`
-	Note     string `json:"note"`
+	Order    string
+	Amount   int64
+	Customer int64
+	Note     string
 }
 
 // bookRequest is the handler's work.
@@ -247,8 +247,6 @@ func (s *bookingServer) book(ctx context.Context, path, key string) (replayed bo
 	}
 	return answer.Header.Get(idempotency.HeaderReplayed) != "", err
 }
-
-func (r *requestReport) writeJSON(w io.Writer) error { return writeJSON(w, r) }
 
 func (r *requestReport) writeTable(w io.Writer) error {
 	var b strings.Builder

@@ -1,4 +1,4 @@
-package main
+package bench
 
 import (
 	"context"
@@ -6,9 +6,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -30,8 +28,7 @@ var retriedLetters = flag.Int("letters", 1000, "the dead letters of BenchmarkRet
 // BenchmarkRetryRate times "dead retry --rate 50/s" until the last dead letter has run. It fails below 0.8 of that rate.
 func BenchmarkRetryRate(b *testing.B) {
 	const rate = 50
-	program := filepath.Join(b.TempDir(), "ackafter")
-	require(b, buildCommand(b.Context(), program, os.Stderr))
+	program := buildCommand(b)
 	for name, newDatabase := range map[string]func(b *testing.B) (driver, address string){
 		"PostgreSQL": func(b *testing.B) (string, string) { return "pgx", postgresShop(b, pgtest.URL(b, envPostgres)).address },
 		"MySQL": func(b *testing.B) (string, string) {

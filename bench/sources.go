@@ -1,4 +1,4 @@
-package main
+package bench
 
 import (
 	"context"
@@ -27,10 +27,10 @@ var kafkaSources = []struct {
 type sourcesReport struct {
 	conditions
 
-	Title   string   `json:"title"`
-	Columns []string `json:"columns"`
+	Title   string
+	Columns []string
 	// Runs has, for each source and column, the figure of each repetition.
-	Runs map[string]map[string][]float64 `json:"runs"`
+	Runs map[string]map[string][]float64
 }
 
 // measure fills in the report, alternating between the sources. run returns one figure per column.
@@ -59,8 +59,6 @@ func (r *sourcesReport) measure(ctx context.Context, d *database, reps int, run 
 	r.LoadAfter = load()
 	return nil
 }
-
-func (r *sourcesReport) writeJSON(w io.Writer) error { return writeJSON(w, r) }
 
 func (r *sourcesReport) writeTable(w io.Writer) error {
 	var b strings.Builder
