@@ -4,6 +4,8 @@ package shop_test
 import (
 	"testing"
 
+	_ "modernc.org/sqlite"
+
 	"github.com/ackafter/ackafter/integration_test/kit"
 )
 
