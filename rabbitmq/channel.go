@@ -32,10 +32,12 @@ type channel struct {
 	stopSend chan struct{}
 	sender   sync.WaitGroup
 	pumps    sync.WaitGroup
+	sending  sync.Mutex // held during a flush, and to delay the next one
 
 	tag       string // of the consumer; empty if there is none
 	consumer  int    // number of consumers so far
 	prefetch  int    // of the consumer
+	lastTag   uint64 // of the deliveries to earlier consumers
 	began     time.Time
 	unsent    int // acks that the sender failed to send
 	sent      burst
@@ -99,6 +101,7 @@ func (c *channel) consume(ctx context.Context, single bool) error {
 		arguments = c.src.cfg.Stream.arguments(c.src.offsets.begin(c.id), c.src.reading)
 	}
 	c.consumer++
+	c.lastTag = c.inflight.lastTag()
 	tag := fmt.Sprintf("%s-%d.%d", c.src.cfg.ClientID, c.id, c.consumer)
 	var deliveries <-chan amqp.Delivery
 	err := c.conn.call(ctx, func() (err error) {
@@ -179,6 +182,8 @@ func (c *channel) send() {
 
 // flush sends the pending acks and nacks. It returns when they are written or the connection fails.
 func (c *channel) flush() error {
+	c.sending.Lock()
+	defer c.sending.Unlock()
 	s := c.inflight.settlements()
 	for _, tag := range s.requeue {
 		if err := c.ch.Nack(tag, false, true); err != nil {

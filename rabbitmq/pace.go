@@ -2,9 +2,11 @@ package rabbitmq
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
+	"github.com/ackafter/ackafter/internal/retry"
 	"github.com/ackafter/ackafter/internal/source/sourceflow"
 )
 
@@ -16,12 +18,15 @@ const (
 	// The source returns its buffered messages once its prefetch has been surplusFactor times the demand for surplusTime.
 	surplusFactor = 3
 	surplusTime   = 2 * time.Second
+	// quietTime without a delivery shows that the queue is empty. It outlasts a round trip to a distant broker.
+	quietTime = 400 * time.Millisecond
 )
 
 // pace is the prefetch count that follows a consumer's demand, see sourceflow.Demand. Its methods may be called concurrently.
 //
 // The broker applies a count only to a new AMQP consumer, and a quorum queue counts a delivery for what is in transit when the old
-// one is canceled. So the count changes in few, large steps. For fast handlers and four workers it goes from 8 to about 50 and then to
+// one is canceled. So the source first holds its acks back until nothing is in transit, and the count changes in few, large steps.
+// For fast handlers and four workers it goes from 8 to about 50 and then to
 // its maximum. It does not fall while the queue is empty, but only when messages wait here that other processes could run.
 type pace struct {
 	most int
@@ -128,32 +133,98 @@ func (p *pace) fits(held int) bool {
 	return held <= max(d.Fitting-p.count, min(d.Least, d.Fitting)/2)
 }
 
-// followPace changes the count, for adjustConsumer to apply. A surplus goes back to the queue.
+// undoGrowth returns to the count before the last call of grow.
+func (p *pace) undoGrowth(count int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.count = min(p.count, count)
+}
+
+// followPace changes the count and cancels the AMQP consumer, so that adjustConsumer starts the next one. A surplus goes back to the queue.
 func (c *channel) followPace(now time.Time) error {
 	s := c.src
 	acks := s.counters.acks.Load()
 	working := acks != c.pacedAcks
 	c.pacedAcks = acks
-	s.window.pace.grow(now)
-	if !s.window.pace.shrink(now, c.inflight.buffered(), working) {
+	before := s.window.pace.limit()
+	grew := s.window.pace.grow(now)
+	hasSurplus := s.window.pace.shrink(now, c.inflight.buffered(), working)
+	if mustCancel := hasSurplus || (c.prefetching.Load() && s.window.size() != c.prefetch); !mustCancel {
 		return nil
 	}
-	if err := c.cancel(); err != nil { // The broker would send the messages straight back.
+	c.sending.Lock()
+	defer c.sending.Unlock()
+	if isFull := c.awaitFullWindow(); grew && !isFull { // The queue is empty, so the count does not limit the rate.
+		s.window.pace.undoGrowth(before)
+		return nil
+	}
+	if err := c.cancel(); err != nil {
 		return err
 	}
-	s.counters.returned.Add(int64(c.inflight.requeueBuffered()))
+	if hasSurplus {
+		s.counters.returned.Add(int64(c.inflight.requeueBuffered()))
+	}
 	return nil
 }
 
-// requeueBuffered requeues the entries that wait for their first delivery, and returns their number.
-func (in *inflight) requeueBuffered() int {
+// awaitFullWindow waits until the AMQP consumer has as many unacked messages as it may, or until none has arrived for quietTime. It
+// reports the former. The caller holds c.sending, so nothing is in transit then.
+func (c *channel) awaitFullWindow() bool {
+	const poll = time.Millisecond
+	last := -1
+	for arrived := time.Now(); c.tag != "" && time.Since(arrived) < quietTime; {
+		unacked := c.inflight.unackedAfter(c.lastTag)
+		if unacked >= c.prefetch {
+			return true
+		}
+		if unacked != last {
+			last = unacked
+			arrived = time.Now()
+		}
+		if !retry.Sleep(c.src.life.Open, poll) {
+			break
+		}
+	}
+	return false
+}
+
+// lastTag returns the tag of the last entry that has arrived.
+func (in *inflight) lastTag() uint64 {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	n := len(in.queue)
-	for _, e := range in.queue {
-		in.queueReply(e, &in.nacks)
+	return in.tags.last()
+}
+
+// unackedAfter counts the entries after a tag for which no ack or nack has been sent.
+func (in *inflight) unackedAfter(tag uint64) (n int) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	for _, t := range in.tags.open() {
+		if t.entry != nil && t.entry.tag > tag {
+			n++
+		}
 	}
-	in.queue = nil
+	for _, pending := range slices.Concat(in.acks, in.nacks) {
+		if pending > tag {
+			n++
+		}
+	}
+	return n
+}
+
+// requeueBuffered requeues the entries that wait for their first delivery, and returns their number. It keeps those that a
+// quorum queue has delivered before, so that pacing costs a message at most one of its deliveries.
+func (in *inflight) requeueBuffered() (n int) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	in.queue = slices.DeleteFunc(in.queue, func(e *entry) bool {
+		if e.attempt > 1 {
+			return false
+		}
+		in.queueReply(e, &in.nacks)
+		n++
+		return true
+	})
 	return n
 }
 

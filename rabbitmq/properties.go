@@ -29,7 +29,10 @@ func (s *Source) inspectQueue(ctx context.Context, host string) (mayPace bool) {
 	case s.cfg.Stream != nil:
 		return false
 	case d != nil: // Declare refuses an auto-delete queue with ErrMismatch.
-		return wantsPace && !d.SingleActiveConsumer && d.Arguments[singleActiveConsumer] != true
+		isSingleActive := d.SingleActiveConsumer || d.Arguments[singleActiveConsumer] == true
+		limit, hasLimit := wholeNumber(d.Arguments["x-delivery-limit"])
+		dropsRequeued := hasLimit && limit == 0
+		return wantsPace && !isSingleActive && !dropsRequeued
 	}
 	found, err := s.readProperties(ctx, host, wantsPace)
 	switch {

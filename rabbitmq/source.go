@@ -90,7 +90,7 @@ func (s *Source) take(limit int) ([]*broker.Delivery, time.Time) {
 	deliveries, due := c.inflight.take(limit)
 	if len(deliveries) == 0 {
 		s.waits.Store(true)
-		if !c.prefetching.Load() || s.window.pace.grow(time.Now()) {
+		if !c.prefetching.Load() {
 			adapter.Notify(s.wanted)
 		}
 	}

@@ -177,3 +177,18 @@ func TestRabbitLargeMessagesAndTheMemoryLimit(t *testing.T) {
 		})
 	}
 }
+
+// The queue drops a message at its first requeue, so the count must grow without one.
+func TestRabbitPrefetchGrowsWithoutRedeliveries(t *testing.T) {
+	t.Parallel()
+	testenv.Slow(t)
+	const messages = 1000
+	r := kit.NewRabbitLineTo(t, servers.Postgres(t), servers.RabbitMQ(t), "quorum", amqp.Table{"x-delivery-limit": int64(0)})
+	r.Publish(0, messages)
+	run := r.Start(kit.Effect, nil, nil)
+	defer run.Stop(t)
+	kit.Eventually(t, time.Minute, "all messages are handled", func() bool { return r.Effects() == messages })
+	if st := run.Source.Stats(); st.Prefetch <= kit.HeldAtMost {
+		t.Errorf("the count has stayed at %d", st.Prefetch)
+	}
+}

@@ -61,10 +61,7 @@ func TestRabbitPoison(t *testing.T) {
 					t.Errorf("run %d is attempt %d", len(runs), m.Attempt)
 				}
 				return errors.New("always")
-			}, &inbox.Config{
-				BatchSize: row.batch, Retry: inbox.Retry{MaxAttempts: attempts, Backoff: backoff},
-				MaxInFlight: 1000, // When the prefetch count adapts, a quorum queue delivers what is in transit again.
-			}, nil)
+			}, &inbox.Config{BatchSize: row.batch, Retry: inbox.Retry{MaxAttempts: attempts, Backoff: backoff}}, nil)
 			kit.Eventually(t, time.Minute, "the good ones are done", func() bool { return r.Effects() == good })
 			close(goodDone)
 			kit.Eventually(t, time.Minute, "the bad one is dead", func() bool { return c.Count(inbox.Dead) == 1 })
