@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -27,9 +28,20 @@ const (
 func programPath() string { return cmp.Or(os.Getenv(otherBinary), os.Args[0]) }
 
 // usesOtherBinary is false for a command line that needs a hook inside the process. Only today's tests check those.
-func (term *terminal) usesOtherBinary(ctx context.Context) bool {
+func (term *terminal) usesOtherBinary(ctx context.Context, args []string) bool {
+	switch term.stdin.(type) {
+	case nil, *strings.Reader, *bytes.Reader, *bytes.Buffer:
+	default: // It reacts to the command's reads, or never ends.
+		return false
+	}
 	needsHook := term.interactive || term.watch != nil || term.clock != nil || ctx.Err() != nil
-	return os.Getenv(otherBinary) != "" && !needsHook
+	hasNUL := strings.ContainsRune(strings.Join(args, ""), 0) // No process can get such an argument.
+	return os.Getenv(otherBinary) != "" && !needsHook && !hasNUL
+}
+
+// runOtherProgram is runOtherBinary by the real clock.
+func runOtherProgram(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
+	return runOtherBinary(ctx, args, map[string]string{asProgram: "1"}, stdin, stdout, stderr)
 }
 
 // runOtherBinary returns the exit code. It interrupts the process when ctx ends.

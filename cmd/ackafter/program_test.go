@@ -93,7 +93,7 @@ func (term *terminal) runTo(ctx context.Context, stdout, stderr io.Writer, args 
 	args = slices.Concat(term.flags, args)
 	env := map[string]string{environmentURL: term.url}
 	maps.Copy(env, term.env)
-	if term.usesOtherBinary(ctx) {
+	if term.usesOtherBinary(ctx, args) {
 		return runOtherBinary(ctx, args, env, term.stdin, stdout, stderr)
 	}
 	p := newProgram(term.stdin, stdout, stderr)
