@@ -41,7 +41,6 @@ func (s *Source) joinGroup() (*group, error) {
 		backoff: retry.Backoff{Most: s.cfg.MaxBackoff},
 		flaps:   retry.Backoff{Most: s.cfg.MaxBackoff},
 	}
-	//nolint:contextcheck // kafka-go's context never ends.
 	dial := func(_ context.Context, network, address string) (net.Conn, error) { return g.dial(network, address) }
 	members, err := kafkago.NewConsumerGroup(kafkago.ConsumerGroupConfig{
 		ID: s.name, Brokers: []string{anyBroker}, Topics: s.topics,

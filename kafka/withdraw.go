@@ -31,11 +31,11 @@ func (s *Source) takePart(ctx context.Context, g *group) {
 // withdraw leaves the group while the source stays open.
 func (g *group) withdraw(ctx context.Context) {
 	s := g.src
-	s.log.Warn("kafka: the database cannot be used; leaving the group so that other processes get the partitions")
+	s.log.WarnContext(ctx, "kafka: the database cannot be used; leaving the group so that other processes get the partitions")
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.CloseTimeout)
 	defer cancel()
 	if err := g.close(ctx); err != nil {
-		s.log.Warn("kafka: leaving the group failed; the partitions wait for the session timeout", "error", err)
+		s.log.WarnContext(ctx, "kafka: leaving the group failed; the partitions wait for the session timeout", "error", err)
 	}
 }
 
@@ -54,7 +54,7 @@ func (s *Source) rejoin(ctx context.Context) *group {
 		s.life.Fail(err)
 		return nil
 	}
-	s.log.Info("kafka: the database can be used; joining the group again")
+	s.log.InfoContext(ctx, "kafka: the database can be used; joining the group again")
 	s.members = g
 	s.groupErr = nil
 	return g

@@ -96,25 +96,16 @@ func (r *relayRig) add(keys int, body string) (inFirst int64) {
 	return inFirst
 }
 
-func runRelay(ctx context.Context, r *relayRig) error {
-	return r.box.Run(ctx, map[string]broker.Publisher{"orders": r.publisher})
-}
-
-// start runs a relay until stop is called or the test ends.
-func (r *relayRig) start(run func(context.Context, *relayRig) error) (stop func()) {
-	ctx, cancel := context.WithCancel(r.tb.Context())
+// start runs a relay until the test ends.
+func (r *relayRig) start() {
+	ctx := r.tb.Context()
 	var running sync.WaitGroup
 	running.Go(func() {
-		if err := run(ctx, r); err != nil && ctx.Err() == nil {
+		if err := r.box.Run(ctx, map[string]broker.Publisher{"orders": r.publisher}); err != nil && ctx.Err() == nil {
 			r.tb.Error(err)
 		}
 	})
-	stop = func() {
-		cancel()
-		running.Wait()
-	}
-	r.tb.Cleanup(stop)
-	return stop
+	r.tb.Cleanup(running.Wait)
 }
 
 // awaitBacklog waits until n messages are left. None may be refused meanwhile.
@@ -159,7 +150,7 @@ func TestRelayPassesAPartitionWithoutReplicas(t *testing.T) {
 	r := newRelayRig(t, time.Minute)
 	fault := r.cluster.Fault(lacksReplicas(0))
 	affected := r.add(keys, "a") + r.add(keys, "b")
-	r.start(runRelay)
+	r.start()
 	r.awaitBacklog(affected)
 	if calls := r.publisher.calls.Load(); calls == 0 || r.box.Health().Outbox[0].Err == nil {
 		t.Errorf("health %+v after %d calls of the wrapper", r.box.Health(), calls)
@@ -193,7 +184,7 @@ func TestRelayMovesUnorderedMessages(t *testing.T) {
 	}
 	r.cluster.Fault(lacksReplicas(0, 1, 2, 3))
 	commit(func(string) outbox.Message { return outbox.Message{Destination: "orders"} })
-	r.start(runRelay)
+	r.start()
 	r.awaitBacklog(0)
 
 	commit(func(name string) outbox.Message { return outbox.Message{Destination: "orders", ID: name, Lane: name} })
@@ -218,7 +209,7 @@ func TestRelayWaitsForASlowBroker(t *testing.T) {
 	r := newRelayRig(t, time.Minute)
 	delayWrites(r.cluster, 12*time.Second)
 	r.add(5, "a")
-	r.start(runRelay)
+	r.start()
 	r.awaitBacklog(0)
 	if records := len(consume(t, r.cluster, 5)); records != 5 || r.publisher.calls.Load() != 1 {
 		t.Errorf("%d records after %d calls", records, r.publisher.calls.Load())

@@ -7,7 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
-	_ "github.com/jackc/pgx/v5/stdlib"
+	_ "github.com/jackc/pgx/v5/stdlib" // The driver "pgx" of OpenDatabase.
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/migrations"

@@ -22,8 +22,8 @@ const (
 // starts.
 const ChildSessions = "ackafter-child"
 
-// killedState is what a killed process left in the database.
-type killedState struct {
+// KilledState is what a killed process left in the database.
+type KilledState struct {
 	Effects, rows int
 	both          int // effects that have their row
 	Victim        int // effects of VictimKey
@@ -31,7 +31,7 @@ type killedState struct {
 
 // AfterKill counts when PostgreSQL has ended the sessions of a process that was killed:
 // a COMMIT that the process had sent still goes through. It counts in one statement.
-func AfterKill(t *testing.T, pool *pgxpool.Pool) (k killedState) {
+func AfterKill(t *testing.T, pool *pgxpool.Pool) (k KilledState) {
 	t.Helper()
 	Eventually(t, time.Minute, "the sessions of the killed process end", func() bool {
 		return Count(t, pool, "select count(*) from pg_stat_activity where datname = current_database() and application_name = $1", ChildSessions) == 0

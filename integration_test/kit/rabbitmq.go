@@ -237,8 +237,8 @@ func (r *RabbitLine) TryAPI(method, path string, body, answer any) error {
 	return json.Unmarshal(content, answer)
 }
 
-// rabbitCounts is what the broker counted of a queue. It is a few seconds old.
-type rabbitCounts struct {
+// RabbitCounts is what the broker counted of a queue. It is a few seconds old.
+type RabbitCounts struct {
 	Messages       int `json:"messages"`
 	Unacknowledged int `json:"messages_unacknowledged"`
 	Stats          struct {
@@ -248,7 +248,7 @@ type rabbitCounts struct {
 	} `json:"message_stats"`
 }
 
-func (r *RabbitLine) Counts() (c rabbitCounts) {
+func (r *RabbitLine) Counts() (c RabbitCounts) {
 	r.Helper()
 	r.API(http.MethodGet, "queues/%2F/"+url.PathEscape(r.Queue), nil, &c)
 	return c
@@ -259,7 +259,7 @@ func (r *RabbitLine) Counts() (c rabbitCounts) {
 func (r *RabbitLine) Totals() (messages, unacked int) {
 	r.Helper()
 	var queues []struct {
-		rabbitCounts
+		RabbitCounts
 		Name string `json:"name"`
 	}
 	r.API(http.MethodGet, "queues/%2F?disable_stats=true&enable_queue_totals=true", nil, &queues)
@@ -273,7 +273,7 @@ func (r *RabbitLine) Totals() (messages, unacked int) {
 
 // SettledCounts are the counts when the broker has counted a number of acks. What a
 // channel did just before its end is not always counted.
-func (r *RabbitLine) SettledCounts(acks int) (c rabbitCounts) {
+func (r *RabbitLine) SettledCounts(acks int) (c RabbitCounts) {
 	r.Helper()
 	Eventually(r.T, time.Minute, fmt.Sprintf("%d acks are counted", acks), func() bool {
 		c = r.Counts()

@@ -38,18 +38,6 @@ const (
 	lockDuration = 15 * time.Second
 )
 
-func TestMain(m *testing.M) {
-	if setup := os.Getenv(envService); setup != "" {
-		if err := runService(setup); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			os.Exit(1)
-		}
-		return
-	}
-	testenv.SetParallel(4)
-	m.Run()
-}
-
 // setup is what a process is told. The topic's name is also the group's.
 type setup struct {
 	Brokers         []string
