@@ -107,6 +107,7 @@ func TestRabbitDeliveryLimitOutlastsOutage(t *testing.T) { //nolint:paralleltest
 	own := servers.OwnPostgres(t)
 	server := servers.RabbitMQ(t)
 	const messages, limit = 50, 3
+	const held = 8 // two for each worker
 	length := time.Duration(kit.Sized(15, 120)) * time.Second
 	rows := []struct {
 		name     string
@@ -130,7 +131,7 @@ func TestRabbitDeliveryLimitOutlastsOutage(t *testing.T) { //nolint:paralleltest
 	<-time.After(time.Until(down.Add(length))) // This is how long the database is down.
 	for _, row := range rows {
 		kit.Eventually(t, 20*time.Second, row.name+": the broker has all messages", hasMessages(row.line, messages))
-		if n := row.line.Counts(); n.Stats.Ack != 1 || n.Stats.Redeliver > row.requeues*messages {
+		if n := row.line.Counts(); n.Stats.Ack != 1 || n.Stats.Redeliver > row.requeues*held {
 			t.Errorf("%s: the broker counts %+v, want none acked", row.name, n)
 		}
 		if st := row.run.Source.Stats(); st.Paused != (row.requeues > 0) || st.Epochs != 1 || st.AckTimeouts != 0 {
@@ -147,8 +148,8 @@ func TestRabbitDeliveryLimitOutlastsOutage(t *testing.T) { //nolint:paralleltest
 			t.Errorf("%s: %d attempts have failed", row.name, n)
 		}
 		t.Logf("%s: the broker counts %+v; %+v", row.name, n.Stats, row.run.Source.Stats())
-		if again := n.Stats.Redeliver; again != row.requeues*messages {
-			t.Errorf("%s: %d messages came again, want %d", row.name, again, row.requeues*messages)
+		if again := n.Stats.Redeliver; again != row.requeues*held {
+			t.Errorf("%s: %d messages came again, want %d", row.name, again, row.requeues*held)
 		}
 		row.line.Empty()
 	}
