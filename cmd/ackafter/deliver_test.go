@@ -247,7 +247,6 @@ func TestOldMessageWaitsForRunningHandler(t *testing.T) {
 }
 
 func oldBesideLive(l *ledger, way string) {
-	loaded, save := make(chan struct{}), make(chan struct{})
 	var source broker.Source = l.queue.Source()
 	old := l.event("old", "paid", 0)
 	command := []string{"replay", "run", l.file(old), "--to", "consumer:billing"}
@@ -273,15 +272,7 @@ func oldBesideLive(l *ledger, way string) {
 		l.queue.Publish(old)
 		l.await("count(*) from inbox_parked", 1)
 	}
-	l.onEach(func(_ *inbox.Message, b *booking) error {
-		if b.ID == "live" {
-			close(loaded)
-			<-save
-		}
-		return nil
-	})
-	l.queue.Publish(l.event("live", "paid", 0))
-	<-loaded
+	save := l.startLiveHandler()
 	var operator sync.WaitGroup
 	operator.Go(func() { l.operate(command...).expect(l.t, exitOK) })
 	l.await("(select count(*) from inbox_parked where state = 'retry') + (select count(*) from bookings)", 1)
@@ -296,7 +287,7 @@ func oldBesideLive(l *ledger, way string) {
 		operator.Wait()
 		want = 1 // The control: this is the update that the lane saves.
 	}
-	close(save)
+	save()
 	operator.Wait()
 	l.await("count(*) from bookings", 5)
 	if total := l.number("total from totals where id = 0"); total != want {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os/exec"
+	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -301,9 +302,12 @@ func TestHoldWaitsForSilentInstance(t *testing.T) {
 
 func TestHoldIgnoresEndedProcess(t *testing.T) {
 	t.Parallel()
+	if runtime.GOOS != "linux" {
+		t.Skip("only Linux shows whether a process has ended")
+	}
 	machine, _, isKnown := strings.Cut(process.ID(), ":")
 	if !isKnown {
-		t.Skip("only Linux shows whether a process has ended")
+		t.Fatalf("process.ID() = %q", process.ID())
 	}
 	ended := exec.CommandContext(t.Context(), "true")
 	noError(t, ended.Run())
