@@ -240,6 +240,11 @@ func TestAttempts(t *testing.T) {
 			t.Errorf("attempt %d, want %d", d.Attempt, want)
 		}
 		l.close(s)
+		// While the queue still counts that consumer, Open's check for an exclusive one can cost a delivery.
+		l.eventually("the message is back", func() bool {
+			q, err := l.ch.QueueDeclarePassive(l.queue, false, false, false, false, nil)
+			return err == nil && q.Consumers == 0 && q.Messages == 1
+		})
 	}
 }
 
