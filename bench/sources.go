@@ -13,7 +13,7 @@ import (
 // statsSource is either Kafka source.
 type statsSource interface{ Stats() kafka.Stats }
 
-// kafkaSources are the contestants of the subcommands that compare the two Kafka sources.
+// kafkaSources are the contestants of the benchmarks that compare the two Kafka sources.
 var kafkaSources = []struct {
 	name  string
 	pass  string

@@ -28,7 +28,8 @@ import (
 // client's exclusive consumer comes from Receive instead.
 //
 // Without Config.Declare, Open logs a warning if the queue is auto-delete, and finds out whether the
-// prefetch count may adapt; see Config.Prefetch. Those checks need the configure permission and a second connection, for at most Config.RequestTimeout. Its failure is not an error.
+// prefetch count may adapt; see Config.Prefetch. Those checks need the configure permission and a second
+// connection, for at most Config.RequestTimeout. Its failure is not an error.
 //
 // ctx applies only to Open. The caller must close the source.
 func Open(ctx context.Context, urls []string, queue string, cfg *Config) (*Source, error) {

@@ -26,8 +26,8 @@ const (
 //
 // The broker applies a count only to a new AMQP consumer, and a quorum queue counts a delivery for what is in transit when the old
 // one is canceled. So the source first holds its acks back until nothing is in transit, and the count changes in few, large steps.
-// For fast handlers and four workers it goes from 8 to about 50 and then to
-// its maximum. It does not fall while the queue is empty, but only when messages wait here that other processes could run.
+// For fast handlers and four workers it goes from 8 to about 50 and then to its maximum. It does not fall while the queue is
+// empty, but only when messages wait here that other processes could run.
 type pace struct {
 	most int
 
@@ -133,7 +133,7 @@ func (p *pace) fits(held int) bool {
 	return held <= max(d.Fitting-p.count, min(d.Least, d.Fitting)/2)
 }
 
-// undoGrowth returns to the count before the last call of grow.
+// undoGrowth takes a call of grow back. count is the one from before that call.
 func (p *pace) undoGrowth(count int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

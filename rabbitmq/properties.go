@@ -24,7 +24,6 @@ type properties struct {
 // inspectQueue warns if the broker at host reveals that the queue is auto-delete. It reports whether the
 // source may follow the consumer's demand, for which it has to cancel its AMQP consumer.
 func (s *Source) inspectQueue(ctx context.Context, host string) (mayPace bool) {
-	wantsPace := s.wantsPace
 	switch d := s.cfg.Declare; {
 	case s.cfg.Stream != nil:
 		return false
@@ -32,19 +31,19 @@ func (s *Source) inspectQueue(ctx context.Context, host string) (mayPace bool) {
 		isSingleActive := d.SingleActiveConsumer || d.Arguments[singleActiveConsumer] == true
 		limit, hasLimit := wholeNumber(d.Arguments["x-delivery-limit"])
 		dropsRequeued := hasLimit && limit == 0
-		return wantsPace && !isSingleActive && !dropsRequeued
+		return s.wantsPace && !isSingleActive && !dropsRequeued
 	}
-	found, err := s.readProperties(ctx, host, wantsPace)
+	found, err := s.readProperties(ctx, host, s.wantsPace)
 	switch {
 	case found.autoDelete:
 		s.log.WarnContext(ctx, "rabbitmq: the queue is auto-delete: a pause or a lost connection can delete it with its messages")
-	case err != nil && wantsPace:
+	case err != nil && s.wantsPace:
 		s.log.InfoContext(ctx, "rabbitmq: cannot read the queue's properties, so the prefetch count does not adapt: "+
 			"grant the configure permission, or set Config.Prefetch", "prefetch", s.cfg.Prefetch, "error", err)
 	case err != nil:
 		s.log.DebugContext(ctx, "rabbitmq: cannot tell whether the queue is auto-delete", "error", err)
 	}
-	return wantsPace && err == nil && found == properties{}
+	return s.wantsPace && err == nil && found == properties{}
 }
 
 // readProperties checks the queue on a connection of its own, because a timeout closes the connection. So does
