@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/ackafter/ackafter/internal/testutil/farnet"
 	"github.com/ackafter/ackafter/migrations"
 )
 
@@ -126,7 +127,7 @@ func (d *database) connect(ctx context.Context, connections int) (*pgxpool.Pool,
 	}
 	config.MaxConns = int32(connections)
 	if d.rtt > 0 {
-		config.ConnConfig.DialFunc = dialFar(d.rtt)
+		config.ConnConfig.DialFunc = farnet.Dialer(d.rtt)
 	}
 	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
 	defer cancel()

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/integration_test/servers"
+	"github.com/ackafter/ackafter/internal/testutil/farnet"
 	"github.com/ackafter/ackafter/internal/testutil/mysqltest"
 	"github.com/ackafter/ackafter/internal/testutil/pgtest"
 )
@@ -46,7 +47,7 @@ func BenchmarkEveryday(b *testing.B) {
 func compareCell(b *testing.B, d everydayDriver, shops [2]shop, kind traffic, rtt time.Duration) {
 	dial := new(net.Dialer).DialContext
 	if rtt > 0 {
-		dial = dialFar(rtt)
+		dial = farnet.Dialer(rtt)
 	}
 	passes := [2]func(events int) []float64{
 		d.open(b, shops[0], dial).start(b, kind, !*largeFlag),

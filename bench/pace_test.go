@@ -20,6 +20,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/integration_test/servers"
 	"github.com/ackafter/ackafter/internal/retry"
+	"github.com/ackafter/ackafter/internal/testutil/farnet"
 	"github.com/ackafter/ackafter/internal/testutil/pgtest"
 	"github.com/ackafter/ackafter/keyfunc"
 	"github.com/ackafter/ackafter/rabbitmq"
@@ -64,7 +65,7 @@ func BenchmarkPacedRate(b *testing.B) {
 					for _, maxInFlight := range []int{0, 1000} {
 						backlog := newBacklog(b, kind, 6000, 0)
 						backlog.maxInFlight = maxInFlight
-						backlog.dial = dialFar(rtt)
+						backlog.dial = farnet.Dialer(rtt)
 						rates[maxInFlight] = append(rates[maxInFlight], backlog.drainWarm())
 					}
 				}

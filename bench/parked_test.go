@@ -13,6 +13,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/integration_test/servers"
+	"github.com/ackafter/ackafter/internal/testutil/farnet"
 	"github.com/ackafter/ackafter/internal/testutil/mysqltest"
 	"github.com/ackafter/ackafter/internal/testutil/pgtest"
 )
@@ -70,7 +71,7 @@ func onEachDriver(b *testing.B, cell func(b *testing.B, d everydayDriver, server
 			if d.isMySQL {
 				server = servers.OwnMySQL(b).Address
 			}
-			b.Run("1ms", func(b *testing.B) { cell(b, d, server, dialFar(time.Millisecond)) })
+			b.Run("1ms", func(b *testing.B) { cell(b, d, server, farnet.Dialer(time.Millisecond)) })
 			b.Run("0s", func(b *testing.B) { cell(b, d, server, new(net.Dialer).DialContext) })
 		})
 	}

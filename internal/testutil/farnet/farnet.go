@@ -1,4 +1,5 @@
-package bench
+// Package farnet adds latency to connections, for tests and benchmarks of a distant server.
+package farnet
 
 import (
 	"context"
@@ -8,9 +9,9 @@ import (
 	"time"
 )
 
-// dialFar returns a dialer for connections whose round trips take rtt longer, as to a
+// Dialer returns a dialer for connections whose round trips take rtt longer, as to a
 // server in another zone.
-func dialFar(rtt time.Duration) func(ctx context.Context, network, address string) (net.Conn, error) {
+func Dialer(rtt time.Duration) func(ctx context.Context, network, address string) (net.Conn, error) {
 	return func(ctx context.Context, network, address string) (net.Conn, error) {
 		conn, err := new(net.Dialer).DialContext(ctx, network, address)
 		if err != nil {
