@@ -187,6 +187,10 @@ const (
 	// while a source is open are read from their start. Partitions added while none is open
 	// begin at their end. So do those of a re-created topic, unless a source with ResetRestart
 	// was open at the time.
+	//
+	// Kafka deletes the offsets of a group that is deleted, or stays empty for too long. An
+	// inbox.Consumer then continues at its checkpoints, or reports the skipped records, as
+	// inbox.Config.OnLostCommits says.
 	StartLatest
 )
 

@@ -13,6 +13,7 @@ import (
 	"github.com/ackafter/ackafter/internal/kafka/consume"
 	"github.com/ackafter/ackafter/internal/kafka/wire"
 	"github.com/ackafter/ackafter/internal/retry"
+	"github.com/ackafter/ackafter/internal/source/checkpoint"
 )
 
 // idleConn is how long an unused connection stays open.
@@ -164,36 +165,25 @@ func (f *fetcher) keepBuffer(records []wire.Record) {
 // begin finds the start offset and starts the partition there.
 func (f *fetcher) begin(ctx context.Context) error {
 	note := f.src.ids.Note(f.part.Topic)
-	offset := f.start.committed
-	committed := f.start.committed
-	f.epoch = f.start.epoch
+	f.epoch = -1
 	f.ours = true
 	switch {
 	case f.start.cut:
-		offset = f.gen.inflight.RestartOffset(f.part, f.start.agrees)
-		committed = -1
-		f.epoch = -1
-	case offset < 0 || f.start.foreign:
-		conn, err := f.connect(ctx)
+		f.gen.inflight.Begin(f.part, f.gen.inflight.RestartOffset(f.part, f.start.agrees), -1, note)
+	case f.start.foreign:
+		offset, err := f.logBound(ctx, earliest)
 		if err != nil {
 			return err
 		}
-		var when int64 = earliest
-		if f.src.cfg.Start == StartLatest && !f.start.foreign && !f.src.ids.Added(f.part.TopicPartition) {
-			when = latest
-		}
-		if offset, err = f.listOffset(ctx, conn, when, f.src.cfg.Isolation); err != nil {
+		f.gen.inflight.Begin(f.part, offset, -1, note)
+	case f.start.committed < 0:
+		if err := f.beginWithoutOffset(ctx, note); err != nil {
 			return err
 		}
-		committed = -1
-		f.epoch = -1
 	default:
+		f.epoch = f.start.epoch
 		f.ours = f.start.ours
-	}
-	if committed < 0 {
-		f.gen.inflight.Begin(f.part, offset, committed, note)
-	} else {
-		f.gen.inflight.Resume(f.part, committed, f.start.metadata, note)
+		f.gen.inflight.Resume(f.part, f.start.committed, f.start.metadata, note)
 	}
 	f.gen.inflight.SetEpoch(f.part, f.epoch)
 	if !f.ours {
@@ -202,6 +192,35 @@ func (f *fetcher) begin(ctx context.Context) error {
 	f.started = true
 	f.checked = f.epoch < 0
 	return nil
+}
+
+// beginWithoutOffset applies Config.Start.
+func (f *fetcher) beginWithoutOffset(ctx context.Context, note string) error {
+	var when int64 = earliest
+	at := checkpoint.AtLogStart
+	if f.src.cfg.Start == StartLatest && !f.src.ids.Added(f.part.TopicPartition) {
+		when = latest
+		at = checkpoint.AtLogEnd
+	}
+	offset, err := f.logBound(ctx, when)
+	if err != nil {
+		return err
+	}
+	if at == checkpoint.AtLogEnd {
+		f.src.log.InfoContext(ctx, "kafka: the group has no offset, so StartLatest chooses the end of the log",
+			"partition", f.part.TopicPartition.String(), "offset", offset)
+	}
+	f.gen.inflight.BeginWithoutOffset(f.part, offset, at, note)
+	return nil
+}
+
+// logBound returns the earliest or the latest offset at the source's isolation level.
+func (f *fetcher) logBound(ctx context.Context, when int64) (int64, error) {
+	conn, err := f.connect(ctx)
+	if err != nil {
+		return 0, err
+	}
+	return f.listOffset(ctx, conn, when, f.src.cfg.Isolation)
 }
 
 // checkTruncation asks a new leader whether its log still has the fetched records. After an unclean

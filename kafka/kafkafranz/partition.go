@@ -27,7 +27,7 @@ const (
 	assigned      partitionState = iota // the client is reading the group's offset
 	fetching                            // the client's position follows the last record in inflight
 	outOfRange                          // like fetching, but the last fetch did not find that position in the log
-	needsEarliest                       // it begins at the start of the log, which the watcher looks up
+	needsEarliest                       // the group has no offset in this log, so it begins at the start, which the watcher looks up
 	needsLatest                         // likewise, at the end
 	truncated                           // the client has found the log truncated
 	stopped                             // Config.OnGap or OnReset has stopped it

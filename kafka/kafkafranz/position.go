@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/ackafter/ackafter/internal/kafka/consume"
+	"github.com/ackafter/ackafter/internal/source/checkpoint"
 	"github.com/ackafter/ackafter/kafka"
 )
 
@@ -90,10 +91,12 @@ func (m *member) seekRewound() {
 func (m *member) move(ctx context.Context, p *partition, log logRange) bool {
 	switch p.state {
 	case needsEarliest:
-		m.begin(p, log.start)
+		m.inflight.BeginWithoutOffset(p.Partition, log.start, checkpoint.AtLogStart, m.adoptTopicID(p))
 		return true
 	case needsLatest:
-		m.begin(p, log.readable)
+		m.src.log.InfoContext(ctx, "kafkafranz: the group has no offset, so StartLatest chooses the end of the log",
+			"topic", p.Topic, "partition", p.ID, "offset", log.readable)
+		m.inflight.BeginWithoutOffset(p.Partition, log.readable, checkpoint.AtLogEnd, m.adoptTopicID(p))
 		return true
 	case truncated:
 		offset := log.start // Without a topic id, the log may be that of another topic.
@@ -133,13 +136,13 @@ func (m *member) reset(ctx context.Context, p *partition, reason kafka.ResetReas
 		p.state = stopped
 		return false
 	}
-	m.begin(p, offset)
+	m.inflight.Begin(p.Partition, offset, -1, m.adoptTopicID(p))
 	return true
 }
 
-// begin starts a partition at an offset that is not the group's, and has it committed.
-func (m *member) begin(p *partition, offset int64) {
+// adoptTopicID is for a partition that starts at an offset which is not the group's. It returns the note of its commits.
+func (m *member) adoptTopicID(p *partition) string {
 	note := m.src.catalog.ids.Note(p.Topic)
 	p.ours = note != ""
-	m.inflight.Begin(p.Partition, offset, -1, note)
+	return note
 }

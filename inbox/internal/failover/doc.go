@@ -31,4 +31,9 @@
 // Until then, each owner of the partition opens the report if it has to skip such a record, or may have lost the keys that
 // stop its duplicates: see rereads.go. A commit whose mark does not belong to the checkpoint causes no rewind, but an open
 // report that names the possible causes: see marks.go. Tables that were emptied on the same server are no loss: see emptied.go.
+//
+// # Lost offsets
+//
+// Kafka can lose the group's offsets too. A partition that would then start at the end of its log continues at its checkpoint
+// instead, or gets an open report: see nooffset.go.
 package failover

@@ -32,6 +32,8 @@ type finding struct {
 	readers map[string][]string
 	// unsure holds the reports of judgeMark.
 	unsure unsure
+	// skips holds those of judgeStart.
+	skips skips
 }
 
 // rewinds has the entries of --to-offset.
@@ -99,24 +101,36 @@ func (f *finding) addFormer(acked map[string]lastAck, owned []checkpoint.Offset,
 	}
 }
 
-// report makes one report for the rewound sources, one for the others, and those of judgeMark. The caller holds Watch.turn.
+// report makes one report for the rewound sources, one for the others, and those of judgeMark and judgeStart. The caller holds Watch.turn.
 func (w *Watch) report(ctx context.Context, f *finding) {
 	reports := f.unsure.reports(w.cfg.Consumer)
 	if f.lost {
 		reports = append(reports, w.certainReports(f)...)
 	}
 	for _, loss := range reports {
-		if len(loss.Sources) == 0 {
-			continue
+		if w.addReport(&loss) {
+			w.log(ctx, &loss)
 		}
-		loss.ID = rand.Text()
-		loss.Consumer = w.cfg.Consumer
-		loss.Worker = w.cfg.Worker
-		loss.Found = time.Now()
-		slices.Sort(loss.Sources)
-		w.log(ctx, &loss)
-		w.reports.add(loss)
 	}
+	for _, loss := range f.skips.reports(w.cfg.Consumer) {
+		if w.addReport(&loss) {
+			w.cfg.Log.LogAttrs(ctx, slog.LevelError, "inbox: the Kafka group had no offset, and records were skipped: follow the advice", reportAttrs(&loss)...)
+		}
+	}
+}
+
+// addReport completes and adds a report, unless it has no sources.
+func (w *Watch) addReport(loss *driver.Loss) (added bool) {
+	if len(loss.Sources) == 0 {
+		return false
+	}
+	loss.ID = rand.Text()
+	loss.Consumer = w.cfg.Consumer
+	loss.Worker = w.cfg.Worker
+	loss.Found = time.Now()
+	slices.Sort(loss.Sources)
+	w.reports.add(*loss)
+	return true
 }
 
 const (
@@ -174,22 +188,28 @@ func (f *finding) hasOnlyOtherNames(consumer string, unread []driver.LostRecords
 }
 
 func (w *Watch) log(ctx context.Context, loss *driver.Loss) {
+	attrs := reportAttrs(loss)
+	switch {
+	case loss.Rewound:
+		w.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: the database has lost commits: the consumer reads their messages again", attrs...)
+	case len(loss.Checks) > 0:
+		w.cfg.Log.LogAttrs(ctx, slog.LevelError, "inbox: the database has lost commits of acknowledged messages, or seems to: follow the advice", attrs...)
+	default:
+		w.cfg.Log.LogAttrs(ctx, slog.LevelError, "inbox: the database has lost commits of acknowledged messages: have them delivered again", attrs...)
+	}
+}
+
+func reportAttrs(loss *driver.Loss) []slog.Attr {
 	from := slog.Time("from", loss.From)
 	if loss.From.IsZero() {
 		from = slog.String("from", "unknown")
 	}
 	attrs := []slog.Attr{from, slog.Time("to", loss.To), slog.Any("sources", loss.Sources)}
-	if loss.Rewound {
-		w.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: the database has lost commits: the consumer reads their messages again", attrs...)
-		return
-	}
 	if len(loss.Commands) > 0 {
 		attrs = append(attrs, slog.String("command", strings.Join(loss.Commands, "; ")))
 	}
 	if len(loss.Checks) > 0 {
 		attrs = append(attrs, slog.String("advice", strings.Join(loss.Checks, " ")))
-		w.cfg.Log.LogAttrs(ctx, slog.LevelError, "inbox: the database has lost commits of acknowledged messages, or seems to: follow the advice", attrs...)
-		return
 	}
-	w.cfg.Log.LogAttrs(ctx, slog.LevelError, "inbox: the database has lost commits of acknowledged messages: have them delivered again", attrs...)
+	return attrs
 }

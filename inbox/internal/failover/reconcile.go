@@ -83,7 +83,7 @@ func (w *Watch) reconcile(ctx context.Context) error {
 func (w *Watch) checkpointNames(offsets []checkpoint.Offset) []string {
 	names := []string{w.name}
 	for _, o := range offsets {
-		names = append(names, o.Name, checkpointdb.IdentityPrefix+o.Name)
+		names = append(names, o.Name, checkpointdb.IdentityPrefix+o.Name, startedName(&o))
 		w.acked[o.Source] = lastAck{o.Name, o.Acked}
 	}
 	for _, last := range w.acked {
@@ -120,6 +120,7 @@ func (w *Watch) restartPartitions(ctx context.Context, state checkpointdb.State,
 	found.addFormer(w.acked, owned, state)
 	for i := range offsets {
 		w.judgeMark(&offsets[i], state, &found)
+		w.judgeStart(ctx, &offsets[i], state, &found.skips)
 		w.restartPartition(ctx, &offsets[i], state, &found)
 	}
 	if wentBack || found.lost {
@@ -144,16 +145,19 @@ func (w *Watch) restartPartition(ctx context.Context, o *checkpoint.Offset, stat
 	// This is usual after a skip or beside an older release. But after a restore, a manual rewind may have been too short.
 	if isOverruled := o.Stored == checkpoint.None && hasRow && row.Position < o.Acked; isOverruled {
 		w.reports.noteSkip(o.Name, checkpoint.Range{From: row.Position, To: o.Acked})
-		w.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: the group's offset was set elsewhere and is ahead of the checkpoint: "+
-			"if the database has lost commits, rewind to the checkpoint",
-			slog.String("source", o.Source), slog.Int64("offset", o.Acked), slog.Int64("checkpoint", row.Position))
+		if o.Start == checkpoint.AtGroupOffset { // Otherwise judgeStart has made a report.
+			w.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: the group's offset was set elsewhere and is ahead of the checkpoint: "+
+				"if the database has lost commits, rewind to the checkpoint",
+				slog.String("source", o.Source), slog.Int64("offset", o.Acked), slog.Int64("checkpoint", row.Position))
+		}
 	}
 
 	o.Suspend(r.stored)
 	// A delivery in progress may have committed on the former server, and must not be acked.
 	mayHaveDeliveries := !o.Suspended
 	if w.cfg.Rewind && (r.offset < o.Acked || mayHaveDeliveries) {
-		o.Rewind(r.offset, r.lost || found.ofProcess)
+		needsRecords := r.lost || found.ofProcess || o.Start == checkpoint.AtLogEnd
+		o.Rewind(r.offset, needsRecords)
 		o.Acked = r.offset
 	}
 	o.Stored = r.stored

@@ -149,6 +149,7 @@ func (w *Watch) save(ctx context.Context, resumed []checkpoint.Offset) error {
 	}
 	for _, o := range resumed {
 		changes = append(changes, checkpointdb.Change{Name: checkpointdb.IdentityPrefix + o.Name, Position: w.identitySum(), Reset: true})
+		changes = append(changes, checkpointdb.Change{Name: startedName(&o), Reset: true})
 	}
 	// A report comes first, because the new offsets remove its evidence.
 	if err := w.saveReports(ctx); err != nil {

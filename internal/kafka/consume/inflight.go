@@ -153,15 +153,27 @@ func (in *Inflight) Assign(tp TopicPartition) *Partition {
 // committed is the group's offset. If it is -1, offset is committed even if no record arrives. note
 // is the metadata of the commits.
 func (in *Inflight) Begin(p *Partition, offset, committed int64, note string) {
-	in.begin(p, offset, committed, note, "")
+	in.begin(p, beginning{offset: offset, committed: committed, note: note})
 }
 
 // Resume is Begin at the group's offset, which was committed with the metadata.
 func (in *Inflight) Resume(p *Partition, committed int64, metadata, note string) {
-	in.begin(p, committed, committed, note, metadata)
+	b := beginning{offset: committed, committed: committed, note: note}
+	var isProvisional bool
+	if b.metadata, isProvisional = cutProvisional(metadata, committed); isProvisional {
+		b.start = checkpoint.AtLogEnd
+	}
+	in.begin(p, b)
 }
 
-func (in *Inflight) begin(p *Partition, offset, committed int64, note, metadata string) {
+// beginning holds the arguments of Begin, Resume and BeginWithoutOffset.
+type beginning struct {
+	offset, committed int64
+	note, metadata    string
+	start             checkpoint.Start
+}
+
+func (in *Inflight) begin(p *Partition, b beginning) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	in.drop(p)
@@ -169,15 +181,15 @@ func (in *Inflight) begin(p *Partition, offset, committed int64, note, metadata 
 	if in.state == over {
 		return
 	}
-	p.run = newRun(note)
-	p.tracker = newTracker(offset)
-	p.committed = committed
-	p.progress = in.newProgress(p, note, metadata)
+	p.run = newRun(b.note)
+	p.tracker = newTracker(b.offset)
+	p.committed = b.committed
+	p.progress = in.newProgress(p, b)
 	p.unnoted = false
 	p.epoch = -1
 	p.end = -1
 	p.endAt = time.Time{}
-	if committed != offset {
+	if b.committed != b.offset {
 		in.kick()
 	}
 }

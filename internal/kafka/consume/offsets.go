@@ -9,7 +9,8 @@ type CommitItem struct {
 	Note   string // its metadata
 	Err    error  // the broker's result for this partition
 
-	isAhead bool // of the checkpoint
+	isAhead       bool // of the checkpoint
+	isProvisional bool // see provisionalNote
 }
 
 // Uncommitted returns the offsets that have moved since they were committed.
@@ -37,6 +38,7 @@ func (in *Inflight) wasCommitted(items []CommitItem) {
 			it.Part.committed = it.Offset
 			it.Part.unnoted = false
 			it.Part.progress.markedAhead = it.isAhead
+			it.Part.progress.committedProvisional = it.isProvisional
 		}
 	}
 }
@@ -74,5 +76,6 @@ func (p *Partition) needsCommit() bool {
 	if p.run == nil || p.gone || p.progress.holdsCommits() {
 		return false
 	}
-	return p.tracker.committable() != p.committed || p.unnoted || p.progress.hasCaughtUp()
+	hasOutdatedNote := p.unnoted || p.progress.hasCaughtUp() || p.progress.hasOutdatedStart()
+	return p.tracker.committable() != p.committed || hasOutdatedNote
 }

@@ -19,8 +19,13 @@ type progress struct {
 	unread    string
 	markFits  func(offset int64) bool // see checkpoint.Offset
 	stored    int64                   // likewise
+	start     checkpoint.Start        // likewise
 	suspended bool
 
+	// isProvisional: the partition has started at the end of the log, and the keeper has not stored a checkpoint since.
+	isProvisional bool
+	// committedProvisional: the group's offset has the metadata of provisionalNote.
+	committedProvisional bool
 	// markedAhead: the last commit was ahead of the checkpoint, so its mark could miss a small loss.
 	markedAhead bool
 	// needsSeek: the partition was rewound, and the source may still add records of its former position.
@@ -30,10 +35,12 @@ type progress struct {
 	deleted checkpoint.Range // see checkpoint.Offset
 }
 
-// newProgress is for a partition whose group's offset has the metadata. The caller holds in.mu.
-func (in *Inflight) newProgress(p *Partition, note, metadata string) *progress {
-	g := &progress{part: p, note: note, stored: checkpoint.None}
-	if note == "" {
+// newProgress returns the progress of a partition that begins. The caller holds in.mu.
+func (in *Inflight) newProgress(p *Partition, b beginning) *progress {
+	g := &progress{part: p, note: b.note, stored: checkpoint.None, start: b.start, isProvisional: b.start == checkpoint.AtLogEnd}
+	g.committedProvisional = g.isProvisional && b.committed >= 0
+	metadata := b.metadata
+	if b.note == "" {
 		g.note = newSeriesNote()
 		if isSeriesNote(metadata) {
 			g.note = strings.ToLower(metadata)
@@ -80,6 +87,7 @@ func (g *progress) applyMode() {
 		g.markFits = nil
 		g.stored = checkpoint.None
 		g.suspended = false
+		g.confirmStart()
 	}
 }
 
@@ -95,7 +103,7 @@ func (in *Inflight) offsets(group string) (all []checkpoint.Offset) {
 		}
 		all = append(all, checkpoint.Offset{
 			Partition: g, Name: fmt.Sprintf("%s group=%q %s", p.source, group, g.note), Group: group, Topic: p.Topic, ID: p.ID, Source: p.source,
-			Acked: p.tracker.committable(), Stored: g.stored, Suspended: g.suspended, Deleted: g.deleted, MarkFits: g.markFits,
+			Acked: p.tracker.committable(), Stored: g.stored, Suspended: g.suspended, Start: g.start, Deleted: g.deleted, MarkFits: g.markFits,
 		})
 	}
 	return all
@@ -127,9 +135,13 @@ func (g *progress) noteDeleted(from, to int64) {
 // mark completes a commit of the partition.
 func (g *progress) mark(item *CommitItem) {
 	item.Note = item.Run.Note
-	if g.stored != checkpoint.None {
+	switch {
+	case g.stored != checkpoint.None:
 		item.Note = markNote(g.note, g.part.inflight.database, item.Offset, g.stored)
 		item.isAhead = item.Offset > g.stored
+	case g.isProvisional:
+		item.Note = provisionalNote(g.note, item.Offset)
+		item.isProvisional = true
 	}
 }
 
@@ -147,6 +159,7 @@ func (g *progress) ifCurrent(change func(in *Inflight, p *Partition)) {
 func (g *progress) Suspend(stored int64) {
 	g.ifCurrent(func(*Inflight, *Partition) {
 		g.markFits = nil
+		g.start = checkpoint.AtGroupOffset
 		g.stored = stored
 		g.suspended = true
 	})
@@ -156,6 +169,7 @@ func (g *progress) Suspend(stored int64) {
 func (g *progress) Saved(offset int64) {
 	g.ifCurrent(func(in *Inflight, _ *Partition) {
 		g.stored = offset
+		g.confirmStart()
 		if offset >= g.deleted.To {
 			g.deleted = checkpoint.Range{}
 		}

@@ -103,6 +103,7 @@ func (t *TopicIDs) Owner(topic, note string) Owner {
 
 // NotedID returns the topic id in the metadata of a committed offset; zero if there is none.
 func NotedID(note string) wire.TopicID {
+	note, _, _ = strings.Cut(note, startSuffix)
 	text, ok := strings.CutPrefix(note, notePrefix)
 	id, err := hex.DecodeString(text)
 	if !ok || err != nil || len(id) != len(wire.TopicID{}) {

@@ -60,6 +60,9 @@ type Offset struct {
 	Stored    int64
 	Suspended bool
 
+	// Start is AtGroupOffset unless the partition has just started, and the group had no offset in it.
+	Start Start
+
 	// Deleted covers the records that the partition has skipped since its last checkpoint, because the broker had deleted them.
 	Deleted Range
 
@@ -69,12 +72,22 @@ type Offset struct {
 	MarkFits func(offset int64) bool
 }
 
+// Start says how a partition's first offset was chosen.
+type Start int
+
+// The starts.
+const (
+	AtGroupOffset Start = iota
+	AtLogStart
+	AtLogEnd
+)
+
 // Range has the offsets from From to before To. The zero value is empty.
 type Range struct{ From, To int64 }
 
 // Partition controls a partition. Its methods do nothing once the partition has restarted for another reason.
 type Partition interface {
-	// Suspend stops further deliveries, sets Offset.Stored, and clears Offset.MarkFits.
+	// Suspend stops further deliveries, sets Offset.Stored, and clears Offset.Start and Offset.MarkFits.
 	Suspend(stored int64)
 	// Rewind loses the deliveries in progress, and continues at an offset that is not above Offset.Acked. Unless
 	// commitsLost is set, acked records that the broker has deleted since are not reported as a gap.

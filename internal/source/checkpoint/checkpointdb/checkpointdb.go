@@ -15,7 +15,10 @@ const (
 	// IdentityPrefix precedes the name of a partition's checkpoint, in the name of the row whose position is a checksum of
 	// the database's identity when the partition last started. This is a stored format.
 	IdentityPrefix = "identity:"
-	// ProcessRetention is how long such a checkpoint is kept after its last change.
+	// StartedPrefix starts the name of a row that shows that a group has read a partition. Unlike the name of the
+	// partition's checkpoint, it lacks the topic's id. Its position is 0. This is a stored format.
+	StartedPrefix = "started:"
+	// ProcessRetention is how long a process's checkpoint is kept after its last change.
 	ProcessRetention = 30 * 24 * time.Hour
 	// LossRetention is how long a report is kept.
 	LossRetention = 7 * 24 * time.Hour
