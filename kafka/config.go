@@ -138,7 +138,7 @@ type Config struct {
 
 	// WatchInterval is how often the source checks for new partitions and for deleted or
 	// re-created topics. Default 10 s. Negative: never; the source then notices a re-created
-	// topic only if the offset is beyond its end.
+	// topic only when it fetches from it, and before Kafka 2.8 only if the offset is beyond its end.
 	WatchInterval time.Duration
 
 	// LagInterval is how often OnLag hooks are called. Fetch responses carry the end of each

@@ -22,6 +22,9 @@ const idleConn = time.Minute
 // errStopped ends a fetcher because of Config.OnGap or OnReset. Receive returns the cause.
 var errStopped = errors.New("stopped by policy")
 
+// errOtherTopic fails the step of a fetcher whose topic was re-created, or whose broker has outdated metadata.
+var errOtherTopic = errors.New("the broker reports another id for the topic")
+
 // fetcher fetches one partition into its generation's inflight, over its own connection.
 type fetcher struct {
 	src      *Source
@@ -48,13 +51,14 @@ type fetcher struct {
 
 // start says where a partition begins.
 type start struct {
-	committed int64  // -1 for none
-	epoch     int32  // leader epoch of the record before it; -1 if unknown
-	metadata  string // of the commit
-	ours      bool   // the offset belongs to the current topic
-	foreign   bool   // the offset belongs to a deleted topic of the same name
-	cut       bool   // the log was truncated
-	agrees    int64  // if cut, the offset up to which the log matches the fetched records
+	topicID   wire.TopicID // of the topic that the fetcher reads; zero if the brokers have no ids
+	committed int64        // -1 for none
+	epoch     int32        // leader epoch of the record before it; -1 if unknown
+	metadata  string       // of the commit
+	ours      bool         // the offset belongs to the current topic
+	foreign   bool         // the offset belongs to a deleted topic of the same name
+	cut       bool         // the log was truncated
+	agrees    int64        // if cut, the offset up to which the log matches the fetched records
 }
 
 func newFetcher(gen *generation, p *consume.Partition, at start) *fetcher {
@@ -92,7 +96,7 @@ func (f *fetcher) run(ctx context.Context) {
 func (f *fetcher) step(ctx context.Context) error {
 	select {
 	case <-f.restarts:
-		f.start = start{committed: f.start.committed, epoch: -1, foreign: true}
+		f.start = start{topicID: f.src.ids.Current(f.part.Topic), committed: f.start.committed, epoch: -1, foreign: true}
 		f.started = false
 	default:
 	}
@@ -115,7 +119,7 @@ func (f *fetcher) step(ctx context.Context) error {
 		f.checked = true
 	}
 	res, err := conn.Fetch(ctx, &wire.FetchRequest{
-		Topic: f.part.Topic, Partition: f.part.ID, Offset: next,
+		Topic: f.part.Topic, TopicID: f.start.topicID, Partition: f.part.ID, Offset: next,
 		MaxBytes:  int32(size), //nolint:gosec // at most maxFetchBytes
 		MaxMemory: free, MaxWait: f.src.cfg.FetchWait, Buffer: f.records,
 		Committed: f.src.cfg.Isolation == ReadCommitted,
@@ -164,7 +168,7 @@ func (f *fetcher) keepBuffer(records []wire.Record) {
 
 // begin finds the start offset and starts the partition there.
 func (f *fetcher) begin(ctx context.Context) error {
-	note := f.src.ids.Note(f.part.Topic)
+	note := consume.TopicNote(f.start.topicID)
 	f.epoch = -1
 	f.ours = true
 	switch {
@@ -237,21 +241,13 @@ func (f *fetcher) checkTruncation(ctx context.Context, conn *wire.Conn, next int
 	if err != nil {
 		return err
 	}
-	topic := m.Topics[f.part.Topic]
-	if topic.Err != nil {
-		return topic.Err
+	if err := f.checkTopicID(ctx, m); err != nil {
+		return err
 	}
-	current := f.src.ids.Current(f.part.Topic)
 	reset := ResetError{Topic: f.part.Topic, Partition: f.part.ID, Reason: ResetCut, Offset: next, End: end}
-	again := start{committed: f.start.committed, epoch: -1, foreign: true}
-	switch {
-	case topic.ID != current && f.src.cfg.WatchInterval > 0:
-		return errors.New("the topic may have been re-created") // The watcher confirms and reports that.
-	case topic.ID != current:
-		reset.Reason = ResetRecreated
-		reset.End = -1
-	case f.ours && current != (wire.TopicID{}):
-		again = start{committed: f.start.committed, epoch: -1, cut: true, agrees: end}
+	again := start{topicID: f.start.topicID, committed: f.start.committed, epoch: -1, foreign: true}
+	if f.ours && f.start.topicID != (wire.TopicID{}) {
+		again = start{topicID: f.start.topicID, committed: f.start.committed, epoch: -1, cut: true, agrees: end}
 	}
 	if !f.src.reset(ctx, reset) {
 		return errStopped
@@ -259,6 +255,25 @@ func (f *fetcher) checkTruncation(ctx context.Context, conn *wire.Conn, next int
 	f.start = again
 	f.started = false
 	return nil
+}
+
+// checkTopicID returns an error unless the metadata shows the topic that the fetcher reads.
+func (f *fetcher) checkTopicID(ctx context.Context, m *wire.Metadata) error {
+	topic := m.Topics[f.part.Topic]
+	if topic.Err != nil {
+		return topic.Err
+	}
+	hasIDs := topic.ID != (wire.TopicID{}) && f.start.topicID != (wire.TopicID{})
+	if !hasIDs || topic.ID == f.start.topicID {
+		return nil
+	}
+	if isLasting := f.retries.Failures() >= consume.EndChecks && f.retries.Duration() > consume.EndConfirm; isLasting {
+		f.src.ids.Forget(f.part.Topic, topic.ID)
+	}
+	if !f.gen.seeTopic(ctx, f.part.Topic, topic.ID) {
+		return errStopped
+	}
+	return errOtherTopic
 }
 
 // outOfRange finds out why an offset is not in the log.
@@ -311,7 +326,7 @@ func (f *fetcher) beyondEnd(ctx context.Context, offset, last int64) error {
 	if !f.src.reset(ctx, reset) {
 		return errStopped
 	}
-	f.start = start{committed: offset, epoch: -1, foreign: true}
+	f.start = start{topicID: f.start.topicID, committed: offset, epoch: -1, foreign: true}
 	f.started = false
 	return nil
 }
@@ -427,6 +442,9 @@ func (f *fetcher) connect(ctx context.Context) (*wire.Conn, error) {
 	}
 	address, err := f.src.cluster.leader(ctx, f.part.TopicPartition, f.stale)
 	if err != nil {
+		return nil, err
+	}
+	if err := f.checkTopicID(ctx, f.src.cluster.latest()); err != nil {
 		return nil, err
 	}
 	f.conn, err = f.src.cluster.dialer.Connect(ctx, address)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/ackafter/ackafter/internal/adapter"
 	"github.com/ackafter/ackafter/internal/kafka/consume"
+	"github.com/ackafter/ackafter/internal/kafka/wire"
 	"github.com/ackafter/ackafter/internal/retry"
 )
 
@@ -31,6 +32,7 @@ type generation struct {
 	markOver       context.CancelFunc
 	rejoin         chan struct{} // closed when the partitions have changed
 	recreated      []string      // topics that were re-created since the last generation
+	seeing         sync.Mutex    // held throughout seeTopic
 }
 
 // assignment returns the partitions of a generation, in order.
@@ -174,13 +176,30 @@ func (gen *generation) work(ctx context.Context) {
 	wg.Wait()
 }
 
-// restart restarts the partitions of a topic at their earliest offsets.
-func (gen *generation) restart(topic string) {
+// seeTopic records that a topic exists and has the id. If the topic was re-created, it applies Config.OnReset. It returns
+// false if the source has failed. The watcher and the fetchers call it.
+func (gen *generation) seeTopic(ctx context.Context, name string, id wire.TopicID) bool {
+	gen.seeing.Lock()
+	defer gen.seeing.Unlock()
+	if gen.src.life.Err() != nil {
+		return false
+	}
+	if !gen.src.ids.See(name, id) {
+		gen.inflight.SetGone(name, false)
+		return true
+	}
+	// Kafka would store an offset of the former topic for the new one, and a restart would then fail too.
+	gen.inflight.SetGone(name, true)
+	if !gen.src.reset(ctx, ResetError{Topic: name, Partition: -1, Reason: ResetRecreated, Offset: -1, End: -1}) {
+		return false
+	}
 	for _, f := range gen.fetchers {
-		if f.part.Topic == topic {
+		if f.part.Topic == name {
 			f.requestRestart()
 		}
 	}
+	gen.inflight.SetGone(name, false)
+	return true
 }
 
 // waitDrained waits up to DrainTimeout for the deliveries in progress.

@@ -69,7 +69,7 @@ func (gen *generation) lookUp(ctx context.Context, tps []topicPartition) ([]star
 	starts := make([]start, len(tps))
 	for i, tp := range tps {
 		c := committed[tp]
-		starts[i] = start{committed: c.offset, epoch: c.epoch, metadata: c.note}
+		starts[i] = start{committed: c.offset, epoch: c.epoch, metadata: c.note, topicID: gen.src.ids.Current(tp.Topic)}
 		switch gen.src.ids.Owner(tp.Topic, c.note) {
 		case consume.Ours:
 			starts[i].ours = true

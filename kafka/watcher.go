@@ -93,12 +93,8 @@ func (w *watcher) check(ctx context.Context, name string, topic wire.Topic) (rej
 		return false
 	}
 	w.unknown[name] = 0
-	w.gen.inflight.SetGone(name, false)
-	if w.src.ids.See(name, topic.ID) {
-		if !w.src.reset(ctx, ResetError{Topic: name, Partition: -1, Reason: ResetRecreated, Offset: -1, End: -1}) {
-			return false
-		}
-		w.gen.restart(name)
+	if !w.gen.seeTopic(ctx, name, topic.ID) {
+		return false
 	}
 	if n := len(topic.Leaders); n != w.partitions[name] {
 		w.logResize(ctx, name, n)

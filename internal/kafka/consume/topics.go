@@ -32,8 +32,8 @@ func (t *TopicIDs) Opened(topic string, partitions int) {
 	t.sizes[topic] = partitions
 }
 
-// Added reports whether a partition was added after Open, in which case all its records are newer than
-// Open too.
+// Added reports whether a partition was added or its topic re-created after Open, in which case all its
+// records are newer than Open too.
 func (t *TopicIDs) Added(tp TopicPartition) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -54,7 +54,20 @@ func (t *TopicIDs) See(topic string, id wire.TopicID) (recreated bool) {
 		return false
 	}
 	t.seen[topic] = append(seen, id)
+	if len(seen) > 0 {
+		t.sizes[topic] = 0
+	}
 	return len(seen) > 0
+}
+
+// Forget lets See accept an earlier id again. It is for the case that the current id came from a lagging broker.
+func (t *TopicIDs) Forget(topic string, id wire.TopicID) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	seen := t.seen[topic]
+	if i := slices.Index(seen, id); i >= 0 && i < len(seen)-1 {
+		t.seen[topic] = slices.Delete(seen, i, i+1)
+	}
 }
 
 // Current returns the newest id of the topic; zero when there is none.

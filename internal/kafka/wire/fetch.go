@@ -14,6 +14,8 @@ import (
 type FetchRequest struct {
 	Topic     string
 	Partition int32
+	// TopicID makes the fetch fail if the topic has another id. Zero: any topic of that name.
+	TopicID TopicID
 	// Offset is the first offset to return.
 	Offset int64
 	// MaxBytes limits the response, but the broker sends the first batch whatever
@@ -61,13 +63,12 @@ func (c *Conn) Fetch(ctx context.Context, req *FetchRequest) (*FetchResult, erro
 		return nil, err
 	}
 	var res *FetchResult
-	err := c.exchange(ctx, req.MaxWait, func() error {
-		// Version 4 brought isolation levels, 12 the flexible encoding.
-		version, err := c.versions.pick(protocol.Fetch, 4, 11)
-		if err != nil {
+	var version int16
+	err := c.exchange(ctx, req.MaxWait, func() (err error) {
+		if version, err = c.fetchVersion(req); err != nil {
 			return err
 		}
-		body, err := c.raw(protocol.Fetch, version, false, req.Encode(version))
+		body, err := c.raw(protocol.Fetch, version, version == fetchByIDVersion, req.Encode(version))
 		if err != nil {
 			return err
 		}
@@ -76,16 +77,20 @@ func (c *Conn) Fetch(ctx context.Context, req *FetchRequest) (*FetchResult, erro
 		}
 		return err
 	})
+	isIDUnchecked := version != fetchByIDVersion && req.TopicID != (TopicID{})
+	if err == nil && isIDUnchecked && res.Next != req.Offset {
+		err = c.checkTopicID(ctx, req)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("Fetch request to %s: %w", c.address, err)
 	}
 	return res, nil
 }
 
-// Encode returns the body of the request, in a version from 4 to 11.
-func (q *FetchRequest) Encode(version int16) []byte {
+// encodeHead returns the fields of the request that precede its topics.
+func (q *FetchRequest) encodeHead(version int16) []byte {
 	be := binary.BigEndian
-	const noReplica, noSession, unknown = ^uint32(0), ^uint32(0), ^uint32(0)
+	const noReplica, noSession = ^uint32(0), ^uint32(0)
 	b := be.AppendUint32(nil, noReplica)
 	b = be.AppendUint32(b, uint32(q.MaxWait.Milliseconds())) //nolint:gosec // at most a day
 	b = be.AppendUint32(b, 1)                                // min bytes: respond as soon as there is data
@@ -99,6 +104,17 @@ func (q *FetchRequest) Encode(version int16) []byte {
 		b = be.AppendUint32(b, 0)         // session id
 		b = be.AppendUint32(b, noSession) // session epoch
 	}
+	return b
+}
+
+// Encode returns the body of the request, in a version from 4 to 11, or in 13.
+func (q *FetchRequest) Encode(version int16) []byte {
+	if version == fetchByIDVersion {
+		return q.encodeByID()
+	}
+	be := binary.BigEndian
+	const unknown = ^uint32(0)
+	b := q.encodeHead(version)
 	b = be.AppendUint32(b, 1)
 	b = appendString(b, q.Topic)
 	b = be.AppendUint32(b, 1)
@@ -130,21 +146,20 @@ func (q *FetchRequest) Decode(version int16, body []byte) (*FetchResult, error) 
 		}
 		r.int32() // session id
 	}
-	for range r.length() {
-		topic := r.string()
-		for range r.length() {
-			partition := r.int32()
-			res := q.decodePartition(version, r)
-			if topic != q.Topic || partition != q.Partition || r.err != nil {
-				continue
-			}
-			var err error
-			res.Throttle = throttle
-			if res.Err == nil {
-				err = q.fill(res)
-			}
-			return res.FetchResult, err
+	var res partitionResponse
+	var found bool
+	if version == fetchByIDVersion {
+		res, found = q.findByID(r)
+	} else {
+		res, found = q.findByName(version, r)
+	}
+	if found {
+		var err error
+		res.Throttle = throttle
+		if res.Err == nil {
+			err = q.fill(res)
 		}
+		return res.FetchResult, err
 	}
 	if r.err != nil {
 		return nil, r.err
@@ -162,7 +177,23 @@ type partitionResponse struct {
 	batches []byte
 }
 
-func (q *FetchRequest) decodePartition(version int16, r *reader) partitionResponse {
+// findByName reads the topics of a response, up to the requested partition.
+func (q *FetchRequest) findByName(version int16, r *reader) (_ partitionResponse, found bool) {
+	for range r.length() {
+		topic := r.string()
+		for range r.length() {
+			partition := r.int32()
+			p := q.decodePartition(version, r)
+			if topic == q.Topic && partition == q.Partition && r.err == nil {
+				return p, true
+			}
+		}
+	}
+	return partitionResponse{}, false
+}
+
+// decodePartitionHead reads the fields between a partition's id and its aborted transactions.
+func (q *FetchRequest) decodePartitionHead(version int16, r *reader) partitionResponse {
 	p := partitionResponse{FetchResult: &FetchResult{Next: q.Offset, LogStart: -1, Epoch: -1}}
 	if code := r.int16(); code != 0 {
 		p.Err = kafkago.Error(code)
@@ -172,6 +203,11 @@ func (q *FetchRequest) decodePartition(version int16, r *reader) partitionRespon
 	if version >= 5 {
 		p.LogStart = r.int64()
 	}
+	return p
+}
+
+func (q *FetchRequest) decodePartition(version int16, r *reader) partitionResponse {
+	p := q.decodePartitionHead(version, r)
 	for range r.length() {
 		p.aborted = append(p.aborted, abortedTransaction{producer: r.int64(), first: r.int64()})
 	}
