@@ -3,6 +3,7 @@ package kafka
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -74,8 +75,8 @@ func (a assigner) UserData() ([]byte, error) {
 	return data, nil
 }
 
-// AssignGroups implements kafkago.GroupBalancer. Topics that do not exist get no
-// members.
+// AssignGroups implements kafkago.GroupBalancer. Topics that do not exist or may not be
+// described get no members.
 func (a assigner) AssignGroups(members []kafkago.GroupMember, partitions []kafkago.Partition) kafkago.GroupMemberAssignments {
 	var topics []string
 	for _, m := range members {
@@ -86,15 +87,24 @@ func (a assigner) AssignGroups(members []kafkago.GroupMember, partitions []kafka
 	// The other members wait, and no heartbeat is sent meanwhile.
 	ctx, cancel := context.WithTimeout(a.source.life.Open, a.source.cfg.SessionTimeout/3)
 	defer cancel()
-	found, err := a.source.cluster.partitions(ctx, topics)
+	m, err := a.source.cluster.describeTopics(ctx, topics)
 	if err == nil {
-		partitions = found
+		partitions = partitionsOf(m)
+		a.logForbidden(ctx, m)
 	} else if a.source.life.Open.Err() == nil {
 		// At worst kafka-go's list is incomplete, and the watcher detects that.
 		a.source.log.WarnContext(ctx, "kafka: looking up the partitions to assign failed", "error", err)
 	}
 	a.last.set(countPartitions(topics, partitions))
 	return a.GroupBalancer.AssignGroups(members, partitions)
+}
+
+func (a assigner) logForbidden(ctx context.Context, m *wire.Metadata) {
+	for name, topic := range m.Topics {
+		if errors.Is(topic.Err, kafkago.TopicAuthorizationFailed) {
+			a.source.log.WarnContext(ctx, "kafka: this member cannot assign another member's topic: its login lacks DESCRIBE", "topic", name)
+		}
+	}
 }
 
 // countPartitions has an entry for each of the topics.
@@ -109,8 +119,8 @@ func countPartitions(topics []string, partitions []kafkago.Partition) map[string
 	return counts
 }
 
-// partitions returns all partitions of the topics that exist.
-func (c *cluster) partitions(ctx context.Context, topics []string) ([]kafkago.Partition, error) {
+// describeTopics returns the metadata of any topics, and does not cache it.
+func (c *cluster) describeTopics(ctx context.Context, topics []string) (*wire.Metadata, error) {
 	var m *wire.Metadata
 	err := c.exclusive(ctx, func() error {
 		return c.ask(ctx, func(conn *wire.Conn) (err error) {
@@ -121,6 +131,11 @@ func (c *cluster) partitions(ctx context.Context, topics []string) ([]kafkago.Pa
 	if err != nil {
 		return nil, fmt.Errorf("look up partitions: %w", err)
 	}
+	return m, nil
+}
+
+// partitionsOf returns all partitions of the topics that exist and may be described.
+func partitionsOf(m *wire.Metadata) []kafkago.Partition {
 	var all []kafkago.Partition
 	for name, topic := range m.Topics {
 		for id := range topic.Leaders {
@@ -128,5 +143,5 @@ func (c *cluster) partitions(ctx context.Context, topics []string) ([]kafkago.Pa
 		}
 	}
 	slices.SortFunc(all, func(a, b kafkago.Partition) int { return a.ID - b.ID })
-	return all, nil
+	return all
 }

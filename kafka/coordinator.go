@@ -10,6 +10,7 @@ import (
 
 	kafkago "github.com/segmentio/kafka-go"
 	"github.com/segmentio/kafka-go/protocol"
+	"github.com/segmentio/kafka-go/protocol/describegroups"
 	"github.com/segmentio/kafka-go/protocol/findcoordinator"
 	"github.com/segmentio/kafka-go/protocol/heartbeat"
 	"github.com/segmentio/kafka-go/protocol/leavegroup"
@@ -245,4 +246,18 @@ func isOver(err error) bool {
 	return errors.Is(err, kafkago.IllegalGeneration) ||
 		errors.Is(err, kafkago.UnknownMemberId) ||
 		errors.Is(err, kafkago.FencedInstanceID)
+}
+
+// describe returns the state and the members of a classic group. A group that does not exist has no members.
+func (c *coordinator) describe(ctx context.Context) (group describegroups.ResponseGroup, _ error) {
+	_, err := c.roundTrip(ctx, &describegroups.Request{Groups: []string{c.group}}, func(m protocol.Message) int16 {
+		if groups := m.(*describegroups.Response).Groups; len(groups) > 0 {
+			group = groups[0]
+		}
+		if kafkago.Error(group.ErrorCode) == kafkago.GroupIdNotFound { // Older brokers report the state Dead instead.
+			return 0
+		}
+		return group.ErrorCode
+	})
+	return group, err
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	kafkago "github.com/segmentio/kafka-go"
@@ -30,9 +31,10 @@ type generation struct {
 	joinCounts     map[string]int  // see the type joinCounts
 	over           context.Context // ends when the coordinator has ended the generation
 	markOver       context.CancelFunc
-	rejoin         chan struct{} // closed when the partitions have changed
-	recreated      []string      // topics that were re-created since the last generation
-	seeing         sync.Mutex    // held throughout seeTopic
+	rejoin         chan struct{}         // closed when the partitions have changed
+	recreated      []string              // topics that were re-created since the last generation
+	seeing         sync.Mutex            // held throughout seeTopic
+	unassigned     atomic.Pointer[error] // see watcher.checkAssignment
 }
 
 // assignment returns the partitions of a generation, in order.

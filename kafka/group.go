@@ -72,7 +72,7 @@ func (g *group) dial(network, address string) (_ net.Conn, err error) {
 	if err != nil {
 		return nil, err
 	}
-	return wire.GroupConn(nc), nil
+	return wire.GroupConn(nc, g.src.topics...), nil
 }
 
 // run serves generations until ctx ends, which is when the source closes or is withdrawn.

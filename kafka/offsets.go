@@ -10,7 +10,6 @@ import (
 
 	kafkago "github.com/segmentio/kafka-go"
 	"github.com/segmentio/kafka-go/protocol"
-	"github.com/segmentio/kafka-go/protocol/describegroups"
 	"github.com/segmentio/kafka-go/protocol/offsetcommit"
 
 	"github.com/ackafter/ackafter/internal/kafka/consume"
@@ -98,27 +97,16 @@ func (g *Group) Members(ctx context.Context) ([]GroupMember, error) {
 }
 
 func (g *Group) describe(ctx context.Context) ([]GroupMember, error) {
-	res, err := g.coordinator.roundTrip(ctx, &describegroups.Request{Groups: []string{g.name}}, func(m protocol.Message) int16 {
-		for _, group := range m.(*describegroups.Response).Groups {
-			if group.ErrorCode != 0 {
-				return group.ErrorCode
-			}
-		}
-		return 0
-	})
+	group, err := g.coordinator.describe(ctx)
 	switch {
-	case errors.Is(err, kafkago.GroupIdNotFound):
-		return nil, nil // Older brokers report the state Dead instead.
 	case errors.Is(err, kafkago.GroupAuthorizationFailed):
 		return nil, fmt.Errorf("group %q: %w to describe: %w", g.name, ErrForbidden, err)
 	case err != nil:
 		return nil, fmt.Errorf("group %q: %w", g.name, err)
 	}
 	var members []GroupMember
-	for _, group := range res.(*describegroups.Response).Groups {
-		for _, m := range group.Members {
-			members = append(members, GroupMember{ID: m.MemberID, ClientID: m.ClientID, Host: strings.TrimPrefix(m.ClientHost, "/")})
-		}
+	for _, m := range group.Members {
+		members = append(members, GroupMember{ID: m.MemberID, ClientID: m.ClientID, Host: strings.TrimPrefix(m.ClientHost, "/")})
 	}
 	return members, nil
 }

@@ -100,9 +100,9 @@ func (s *Source) Throttled() bool { return s.throttle.Recent() }
 var _ broker.HealthReporter = (*Source)(nil)
 
 // Health returns nil if the source works. Otherwise the error lists every problem: the source is closed,
-// has failed permanently or is not in the group, a partition cannot be fetched, offsets cannot be
-// committed, or there was a gap or a reset in the last ten minutes, whatever the policy. Lag is not an
-// error. Health may be called concurrently and does not wait for a broker.
+// has failed permanently or is not in the group, a topic is assigned to no member, a partition cannot be
+// fetched, offsets cannot be committed, or there was a gap or a reset in the last ten minutes, whatever the
+// policy. Lag is not an error. Health may be called concurrently and does not wait for a broker.
 func (s *Source) Health() error {
 	s.mu.Lock()
 	gen := s.current
@@ -128,6 +128,9 @@ func (s *Source) Health() error {
 		errs = append(errs, fmt.Errorf("kafka: offsets were not committed: %w", commitErr))
 	}
 	if gen != nil {
+		if err := gen.unassigned.Load(); err != nil {
+			errs = append(errs, fmt.Errorf("kafka: %w", *err))
+		}
 		for _, p := range gen.inflight.Stats() {
 			if p.Err != nil {
 				errs = append(errs, fmt.Errorf("kafka: partition %s: %w", topicPartition{Topic: p.Topic, ID: p.Partition}, p.Err))

@@ -16,12 +16,13 @@ import (
 // broker that just started may not know it yet.
 const deletedChecks = 2
 
-// watcher detects deleted, re-created and resized topics during a generation.
+// watcher detects deleted, re-created, resized and unassigned topics during a generation.
 type watcher struct {
 	src        *Source
 	gen        *generation
 	partitions map[string]int // before the assignment; a partition that was created since has no owner
 	unknown    map[string]int // consecutive checks that missed each topic
+	isAssigned bool           // each of the source's topics is known to have a reader
 }
 
 // run checks the topics until ctx ends. It returns true if a topic's partition count has changed, so
@@ -49,6 +50,7 @@ func (w *watcher) run(ctx context.Context) bool {
 		if rejoin || w.othersHaveGrown(ctx) {
 			return true
 		}
+		w.checkAssignment(ctx)
 	}
 }
 
@@ -60,12 +62,12 @@ func (w *watcher) othersHaveGrown(ctx context.Context) bool {
 	if len(others) == 0 {
 		return false
 	}
-	partitions, err := w.src.cluster.partitions(ctx, others)
+	m, err := w.src.cluster.describeTopics(ctx, others)
 	if err != nil {
 		w.src.log.DebugContext(ctx, "kafka: reading topic metadata failed", "error", err)
 		return false
 	}
-	for name, n := range countPartitions(others, partitions) {
+	for name, n := range countPartitions(others, partitionsOf(m)) {
 		if n > w.partitions[name] {
 			w.logResize(ctx, name, n)
 			return true

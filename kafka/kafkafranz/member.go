@@ -27,11 +27,12 @@ const (
 // member is one client and its partitions. It has three goroutines: the poller, the committer and the
 // watcher. The client calls the callbacks in rebalance.go and resume.go from its own.
 type member struct {
-	src      *Source
-	client   *kgo.Client
-	inflight *consume.Inflight
-	commits  *commits
-	failures *failures
+	src        *Source
+	client     *kgo.Client
+	inflight   *consume.Inflight
+	commits    *commits
+	failures   *failures
+	unassigned unassigned
 
 	active      context.Context    // ends when the source closes, is withdrawn or needs a new client
 	retire      context.CancelFunc // ends active

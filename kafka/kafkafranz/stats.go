@@ -46,9 +46,10 @@ func (s *Source) Stats() kafka.Stats {
 func (s *Source) Throttled() bool { return s.throttle.Recent() }
 
 // Health returns nil if the source works. Otherwise the error lists every problem: the source is closed,
-// has failed permanently or is not in the group, a partition cannot be fetched, offsets cannot be
-// committed, or there was a gap or a reset in the last ten minutes. The failed fetch of a partition without
-// new records is listed for about half a minute. Lag is not an error. Health makes no request.
+// has failed permanently or is not in the group, a topic is assigned to no member, a partition cannot be
+// fetched, offsets cannot be committed, or there was a gap or a reset in the last ten minutes. The failed
+// fetch of a partition without new records is listed for about half a minute. Lag is not an error. Health
+// makes no request.
 func (s *Source) Health() error {
 	if s.life.Closed() {
 		return fmt.Errorf("kafkafranz: %w", broker.ErrClosed)
@@ -67,6 +68,9 @@ func (s *Source) Health() error {
 	}
 	if err := m.commits.failure.Load(); err != nil && m.inflight.HasUncommitted() {
 		errs = append(errs, fmt.Errorf("kafkafranz: offsets were not committed: %w", *err))
+	}
+	if err := m.unassigned.err.Load(); err != nil {
+		errs = append(errs, fmt.Errorf("kafkafranz: %w", *err))
 	}
 	for _, p := range st.Partitions {
 		if p.Err != nil {

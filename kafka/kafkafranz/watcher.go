@@ -36,6 +36,9 @@ func (m *member) watch(ctx context.Context) {
 			if err := m.checkTopics(ctx); err != nil {
 				m.src.log.DebugContext(ctx, "kafkafranz: reading topic metadata failed", "error", err)
 			}
+			if err := m.checkAssignment(ctx); err != nil {
+				m.src.log.DebugContext(ctx, "kafkafranz: checking the group's assignment failed", "error", err)
+			}
 		}
 		m.refreshEnds(ctx)
 		m.failures.expire()

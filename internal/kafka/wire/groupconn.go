@@ -17,11 +17,15 @@ import (
 //
 // It also corrects the response to JoinGroup, see trimSubscriptions.
 //
+// If topics are given, Metadata asks for no others. As the leader, kafka-go asks for those of all members,
+// and would assign nothing if it may not describe one of them.
+//
 // One goroutine at a time may write to it, and one may read. A request is sent once it is complete.
-func GroupConn(nc net.Conn) net.Conn { return &groupConn{Conn: nc} }
+func GroupConn(nc net.Conn, topics ...string) net.Conn { return &groupConn{Conn: nc, topics: topics} }
 
 type groupConn struct {
 	net.Conn
+	topics  []string
 	pending []byte                      // an incomplete request
 	join    atomic.Pointer[joinRequest] // the last one; kafka-go sends one at a time
 
@@ -39,11 +43,35 @@ func (c *groupConn) Write(b []byte) (int, error) {
 			return len(b), nil //nolint:nilerr // The rest of the request comes with the next call.
 		}
 		c.correct(request)
-		if _, err := c.Conn.Write(c.pending[:len(c.pending)-len(r.b)]); err != nil {
+		request = c.withOwnTopics(request)
+		size := binary.BigEndian.AppendUint32(nil, uint32(len(request))) //nolint:gosec // requests are small
+		if _, err := c.Conn.Write(append(size, request...)); err != nil {
 			return 0, err
 		}
 		c.pending = r.b
 	}
+}
+
+// withOwnTopics replaces the topics of a Metadata request with c.topics. It returns any other request unchanged.
+func (c *groupConn) withOwnTopics(request []byte) []byte {
+	r := &reader{b: request}
+	key := protocol.ApiKey(r.int16())
+	version := r.int16()
+	const firstFlexibleVersion = 9
+	if key != protocol.Metadata || version >= firstFlexibleVersion || len(c.topics) == 0 {
+		return request
+	}
+	r.int32()  // correlation id
+	r.string() // client id
+	changed := bytes.Clone(request[:len(request)-len(r.b)])
+	for range r.length() {
+		r.string()
+	}
+	changed = binary.BigEndian.AppendUint32(changed, uint32(len(c.topics))) //nolint:gosec // requests are small
+	for _, topic := range c.topics {
+		changed = appendString(changed, topic)
+	}
+	return append(changed, r.b...)
 }
 
 // correct changes a request in place. It knows the versions that kafka-go sends.
