@@ -38,7 +38,8 @@ func newIDReader(s *Sender, signedID func(http.Header) (string, error)) (idReade
 	if err := keyfunc.Validate(id); err != nil {
 		return nil, fmt.Errorf("field ID: %w", err)
 	}
-	if usually, _ := headerOnly(id); usually && s.hasList() {
+	// Any other id that depends on headers gets a warning from Handler. Release 0.6.0 accepted those.
+	if usually, _ := headerOnly(id); usually && isHeader(id) && s.hasList() {
 		return nil, errors.New("field ID: must read the body, because the events of a request have the same headers")
 	}
 	return func(_ http.Header, m *broker.Message) (string, error) { return keyfunc.Derive(id, m) }, nil
@@ -49,9 +50,10 @@ func headerOnly(id keyfunc.Func) (usually, possibly bool) {
 	if known, ok := id.(interface{ HeaderOnly() (bool, bool) }); ok {
 		return known.HeaderOnly()
 	}
-	isHeader := strings.HasPrefix(id.Definition(), "header:")
-	return isHeader, isHeader
+	return isHeader(id), isHeader(id)
 }
+
+func isHeader(id keyfunc.Func) bool { return strings.HasPrefix(id.Definition(), "header:") }
 
 // ContentID is a Sender.ID for JSON events that have no id, but differ from each other, for example by their time. It is
 // the SHA-256 of the event's values, so spacing and the order of members do not matter. It leaves out the fields at the

@@ -3,6 +3,7 @@ package webhook
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 	"mime"
 	"net/http"
 	"slices"
@@ -57,13 +58,15 @@ func newEventReader(s *Sender, proof *checker) (_ *eventReader, err error) {
 
 func (e *eventReader) hasList() bool { return e.path != nil || e.split != nil }
 
-// mayShareIDs reports whether the id of a list's events can fall back to their common headers.
-func (e *eventReader) mayShareIDs() bool {
+// warnOfSharedIDs logs a warning if the id of a list's events can come from their common headers alone.
+func (e *eventReader) warnOfSharedIDs(log *slog.Logger, partner string) {
 	if !e.hasList() || e.declaredID == nil {
-		return false
+		return
 	}
-	_, possibly := headerOnly(e.declaredID)
-	return possibly
+	if _, possibly := headerOnly(e.declaredID); possibly {
+		log.Warn("webhook: Sender.ID can use or fall back to a header, which the events of a request share, so that all but one become dead letters",
+			slog.String("sender", partner))
+	}
 }
 
 // delivery is a verified request.

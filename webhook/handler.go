@@ -79,9 +79,8 @@ func Handler[Tx any](consumer *inbox.Consumer[Tx], verifier Verifier, cfg *Confi
 	if err := c.validate(consumer.Retention()); err != nil {
 		return nil, err
 	}
-	if sender.events != nil && sender.events.mayShareIDs() {
-		c.Logger.Warn("webhook: Sender.ID can fall back to a header, which the events of a request share, so that all but one become dead letters",
-			slog.String("sender", sender.partner))
+	if sender.events != nil {
+		sender.events.warnOfSharedIDs(c.Logger, sender.partner)
 	}
 	return &endpoint{
 		consumer: consumer, receiveList: eventlist.Of(consumer), responses: responses.Of(consumer),

@@ -21,8 +21,8 @@ type Sender struct {
 
 	// ID reads the event's id, for example with keyfunc.Header, keyfunc.JSON or keyfunc.Form. The id must be the same in
 	// every resend, and no other event may have it. A request without one gets 400. To change ID, see ChangedID. It is
-	// required, except with NoID, and with StandardSignature, whose default is the signed id. With Events or Split, an ID
-	// that reads only headers is an error, and Handler logs a warning if it can fall back to them.
+	// required, except with NoID, and with StandardSignature, whose default is the signed id. With Events or Split, a plain
+	// keyfunc.Header is an error, and Handler logs a warning for any other ID that can come from headers alone.
 	ID keyfunc.Func
 
 	// NoID is for a sender whose different events can look the same, such as one that only names the changed object.
