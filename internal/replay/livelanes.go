@@ -134,6 +134,10 @@ func (l *liveLanes) sampleTopic(ctx context.Context, t *topicLayout) error {
 		l.input.notes = append(l.input.notes, fmt.Sprintf("WARNING: the command could not check whether kafka:%s has got more partitions. Pass --brokers.", t.name))
 	}
 	t.conclude()
+	if l.flags.Partitioner == "" && t.usesOnlyFirstPartition() {
+		l.input.notes = append(l.input.notes, fmt.Sprintf("All sampled records of kafka:%s are in partition 0, so the messages keep that partition. "+
+			"If the topic had only one partition when they were written, pass --kafka-partitioner.", t.name))
+	}
 	return nil
 }
 

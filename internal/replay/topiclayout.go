@@ -27,7 +27,7 @@ type topicLayout struct {
 
 	// old has sightings from the start of the selection, and recent those from the ends of the partitions, in their order.
 	old, recent []sighting
-	// begun has the time of the first record of each sampled partition that still has it.
+	// begun has the time of the first record of each sampled partition that has had one, or zero if that is unknown.
 	begun     map[int]time.Time
 	isSampled bool
 	sampleErr error
@@ -36,13 +36,23 @@ type topicLayout struct {
 	hashes  []string
 	certain string
 	latest  map[string]sighting // of recent, by key
+	growths []growth
+	// followsKeys means that the producers have kept each key in one partition since the last growth, as far as the samples show.
+	followsKeys bool
 }
 
 type sighting struct {
 	key       string
 	partition int
+	offset    int64 // zero if unknown
 	at        time.Time
 }
+
+func sightingOf(m *broker.Message, partition int) sighting {
+	return sighting{key: string(m.Key), partition: partition, offset: m.Position.Offset, at: m.Time}
+}
+
+func lacksKey(s sighting) bool { return s.key == "" }
 
 // The sizes of the samples.
 const (
@@ -55,7 +65,7 @@ const (
 
 func (t *topicLayout) addOld(m *broker.Message, partition int) {
 	if len(m.Key) > 0 && len(t.old) < layoutFileRecords {
-		t.old = append(t.old, sighting{string(m.Key), partition, m.Time})
+		t.old = append(t.old, sightingOf(m, partition))
 	}
 }
 
@@ -72,10 +82,13 @@ func (t *topicLayout) sample(ctx context.Context, e *Engine, selected []kafka.Ra
 	if t.count = len(parts); t.count == 1 {
 		return nil
 	}
+	t.begun = map[int]time.Time{}
 	starts, err := t.read(ctx, e, parts, func(p *kafka.RangePart) {
+		if p.To > 0 {
+			t.begun[int(p.Partition)] = time.Time{}
+		}
 		p.To = min(p.To, 1) // It is empty if the first record has been deleted.
 	})
-	t.begun = map[int]time.Time{}
 	for _, s := range starts {
 		t.begun[s.partition] = s.at
 	}
@@ -87,17 +100,20 @@ func (t *topicLayout) sample(ctx context.Context, e *Engine, selected []kafka.Ra
 	}
 	firstParts := slices.CompactFunc(slices.Clone(selected), func(a, b kafka.RangePart) bool { return a.Partition == b.Partition })
 	old, err := t.read(ctx, e, firstParts, func(p *kafka.RangePart) { p.To = min(p.To, p.From+layoutRecords) })
-	t.old = append(t.old, old...)
+	t.old = append(t.old, slices.DeleteFunc(old, lacksKey)...)
+	t.recent = slices.DeleteFunc(t.recent, lacksKey)
 	return err
 }
 
-// read returns the keys in some of the parts, each of which narrow has shortened.
+// read returns the records in some of the parts, each of which narrow has shortened.
 func (t *topicLayout) read(ctx context.Context, e *Engine, all []kafka.RangePart, narrow func(*kafka.RangePart)) (found []sighting, err error) {
 	var parts []kafka.RangePart
 	for i, part := range all {
+		if isSampled := i < layoutPartitions || i >= len(all)-layoutPartitions; !isSampled {
+			continue
+		}
 		narrow(&part)
-		isSampled := i < layoutPartitions || i >= len(all)-layoutPartitions
-		if isSampled && part.From < part.To {
+		if part.From < part.To {
 			parts = append(parts, part)
 		}
 	}
@@ -119,8 +135,8 @@ func (t *topicLayout) read(ctx context.Context, e *Engine, all []kafka.RangePart
 		for _, d := range ds {
 			m := d.Message
 			at, _ := ParseEndpoint("source", m.Source, OnKafka)
-			if saysNothing := len(m.Key) == 0 || inbox.IsReplay(m); !saysNothing {
-				found = append(found, sighting{string(m.Key), int(at.Partition), m.Time})
+			if !inbox.IsReplay(m) {
+				found = append(found, sightingOf(m, int(at.Partition)))
 			}
 		}
 	}
@@ -138,6 +154,8 @@ func (t *topicLayout) conclude() {
 		return
 	}
 	all := slices.Concat(t.old, t.recent)
+	t.growths = t.findGrowths(all)
+	t.followsKeys = len(t.growths) > 0 && !ignoresKeys(t.recent, t.growths[0].at)
 	// The records of the last partition were all written since the topic has had its size.
 	inLast := slices.DeleteFunc(slices.Clone(all), func(s sighting) bool { return s.partition != t.count-1 })
 	hasNeverGrown := false
@@ -150,7 +168,7 @@ func (t *topicLayout) conclude() {
 			return
 		}
 		hasNeverGrown = hasNeverGrown || len(moved) == 0
-		if t.fitFewerPartitions(moved, name) {
+		if t.hasGrownUnder(name, all, moved) {
 			t.hashes = append(t.hashes, name)
 		}
 	}
@@ -166,15 +184,6 @@ func (t *topicLayout) proves(sightings []sighting) bool {
 		keys[s.key] = true
 	}
 	return math.Pow(float64(t.count), float64(len(keys))) >= certainOdds
-}
-
-func (t *topicLayout) fitFewerPartitions(sightings []sighting, hash string) bool {
-	for count := 1; count < t.count; count++ {
-		if !slices.ContainsFunc(sightings, func(s sighting) bool { return hashPartition(hash, s.key, count) != s.partition }) {
-			return true
-		}
-	}
-	return false
 }
 
 // misplaced returns the sightings that a hash would put elsewhere among count partitions.
@@ -226,7 +235,8 @@ func (t *topicLayout) checkUnmoved(m *broker.Message, was int) error {
 	hasMoved := slices.ContainsFunc(t.hashes, func(hash string) bool { return hashPartition(hash, key, t.count) != was })
 	latest, isRecent := t.latest[key]
 	// This finds the move for a partitioner of the user's own.
-	isInNewerPartition := isRecent && latest.partition != was && !m.Time.IsZero() && t.begun[latest.partition].After(m.Time) && t.staysIn(latest)
+	spansGrowth := isRecent && t.hasGrownBetween(m.Time, latest.at)
+	isInNewerPartition := spansGrowth && latest.partition != was && t.followsKeys && t.staysIn(latest)
 	if !hasMoved && !isInNewerPartition {
 		return nil
 	}
