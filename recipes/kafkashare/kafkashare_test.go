@@ -1,9 +1,13 @@
 package kafkashare
 
 import (
+	"context"
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/ackafter/ackafter/internal/testutil/kafkatest"
 	"github.com/ackafter/ackafter/recipes/internal/feedtest"
 )
 
@@ -67,4 +71,31 @@ func TestRestartsDuringAnOutage(t *testing.T) {
 	r.exec("delete from outage")
 	r.start()
 	r.requireOneEffectEach()
+}
+
+// Crashes that use up the delivery limit move the held records to the README's dead letter topic.
+func TestDeadLetterTopicKeepsDroppedRecords(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	deadLetters := "dlq." + r.Topic
+	kafkatest.CreateTopic(t, r.Brokers, deadLetters, 1, map[string]string{"errors.deadletterqueue.group.enable": "true"})
+	r.configure("errors.deadletterqueue.topic.name", deadLetters)
+	r.configure("errors.deadletterqueue.copy.record.enable", "true")
+	r.configure("share.delivery.count.limit", "2")
+	r.send(1, time.Minute)
+	for range 2 {
+		process := r.start()
+		r.awaitRows(process, "deliveries", 1)
+		feedtest.Must(t, process.Process.Kill())
+	}
+	reader, err := kgo.NewClient(kgo.SeedBrokers(r.Brokers...), kgo.ConsumeTopics(deadLetters))
+	feedtest.Must(t, err)
+	defer reader.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	fetches := reader.PollFetches(ctx)
+	feedtest.Must(t, fetches.Err())
+	if got := string(fetches.Records()[0].Value); got != `{"ID":0,"Work":60000000000}` {
+		t.Errorf("the dead letter is %q", got)
+	}
 }

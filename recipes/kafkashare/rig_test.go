@@ -130,14 +130,19 @@ func newRig(t *testing.T) *rig {
 // configure changes a setting of the group.
 func (r *rig) configure(name, value string) {
 	r.Helper()
+	configureGroup(r, r.client, r.Topic, name, value)
+}
+
+func configureGroup(tb testing.TB, client *kgo.Client, group, name, value string) {
+	tb.Helper()
 	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
 	req.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{
-		ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: r.Topic,
+		ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: group,
 		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: name, Value: &value}},
 	}}
-	res, err := req.RequestWith(r.Context(), r.client)
-	feedtest.Must(r, err)
-	feedtest.Must(r, kerr.ErrorForCode(res.Resources[0].ErrorCode))
+	res, err := req.RequestWith(tb.Context(), client)
+	feedtest.Must(tb, err)
+	feedtest.Must(tb, kerr.ErrorForCode(res.Resources[0].ErrorCode))
 }
 
 func (r *rig) exec(statements string) {
