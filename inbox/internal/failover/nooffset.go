@@ -60,14 +60,14 @@ func (w *Watch) judgeStart(ctx context.Context, o *checkpoint.Offset, state chec
 	row, hasRow := state.Rows[o.Name]
 	_, hasStartedBefore := state.Rows[startedName(o)]
 	switch {
-	case o.Start == checkpoint.AtGroupOffset, row.Position >= o.Acked:
+	case o.Start == checkpoint.AtGroupOffset, row.Position >= o.First:
 	case !hasRow:
 		if o.Start == checkpoint.AtLogEnd && hasStartedBefore {
 			addSkip(&found.otherLog, o.Source, time.Time{})
 		}
 	case o.Start == checkpoint.AtLogStart:
 		addSkip(&found.expired, o.Source, row.SavedAt)
-		found.expired.Checks = append(found.expired.Checks, fmt.Sprintf(checkExpiredRecords, o.Source, row.Position, o.Acked-1))
+		found.expired.Checks = append(found.expired.Checks, fmt.Sprintf(checkExpiredRecords, o.Source, row.Position, o.First-1))
 	case w.cfg.Rewind:
 		o.Stored = row.Position
 		w.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: the Kafka group's offset has expired or was deleted: the partition continues at its checkpoint, not at its end",

@@ -145,7 +145,7 @@ func (w *Watch) restartPartition(ctx context.Context, o *checkpoint.Offset, stat
 	// This is usual after a skip or beside an older release. But after a restore, a manual rewind may have been too short.
 	if isOverruled := o.Stored == checkpoint.None && hasRow && row.Position < o.Acked; isOverruled {
 		w.reports.noteSkip(o.Name, checkpoint.Range{From: row.Position, To: o.Acked})
-		if o.Start == checkpoint.AtGroupOffset { // Otherwise judgeStart has made a report.
+		if o.Start == checkpoint.AtGroupOffset { // Otherwise judgeStart has reported any skipped records.
 			w.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: the group's offset was set elsewhere and is ahead of the checkpoint: "+
 				"if the database has lost commits, rewind to the checkpoint",
 				slog.String("source", o.Source), slog.Int64("offset", o.Acked), slog.Int64("checkpoint", row.Position))

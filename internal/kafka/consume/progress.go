@@ -20,6 +20,7 @@ type progress struct {
 	markFits  func(offset int64) bool // see checkpoint.Offset
 	stored    int64                   // likewise
 	start     checkpoint.Start        // likewise
+	first     int64                   // likewise
 	suspended bool
 
 	// isProvisional: the partition has started at the end of the log, and the keeper has not stored a checkpoint since.
@@ -37,7 +38,8 @@ type progress struct {
 
 // newProgress returns the progress of a partition that begins. The caller holds in.mu.
 func (in *Inflight) newProgress(p *Partition, b beginning) *progress {
-	g := &progress{part: p, note: b.note, stored: checkpoint.None, start: b.start, isProvisional: b.start == checkpoint.AtLogEnd}
+	g := &progress{part: p, note: b.note, stored: checkpoint.None, start: b.start, first: b.offset}
+	g.isProvisional = b.start == checkpoint.AtLogEnd
 	g.committedProvisional = g.isProvisional && b.committed >= 0
 	metadata := b.metadata
 	if b.note == "" {
@@ -103,7 +105,8 @@ func (in *Inflight) offsets(group string) (all []checkpoint.Offset) {
 		}
 		all = append(all, checkpoint.Offset{
 			Partition: g, Name: fmt.Sprintf("%s group=%q %s", p.source, group, g.note), Group: group, Topic: p.Topic, ID: p.ID, Source: p.source,
-			Acked: p.tracker.committable(), Stored: g.stored, Suspended: g.suspended, Start: g.start, Deleted: g.deleted, MarkFits: g.markFits,
+			Acked: p.tracker.committable(), Stored: g.stored, Suspended: g.suspended, Deleted: g.deleted, MarkFits: g.markFits,
+			Start: g.start, First: g.first,
 		})
 	}
 	return all

@@ -62,6 +62,8 @@ type Offset struct {
 
 	// Start is AtGroupOffset unless the partition has just started, and the group had no offset in it.
 	Start Start
+	// First is the offset at which the partition has started. Acked may be higher at once, because offsets have gaps.
+	First int64
 
 	// Deleted covers the records that the partition has skipped since its last checkpoint, because the broker had deleted them.
 	Deleted Range
