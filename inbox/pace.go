@@ -1,10 +1,6 @@
 package inbox
 
-import (
-	"sync"
-
-	"github.com/ackafter/ackafter/internal/source/sourceflow"
-)
+import "github.com/ackafter/ackafter/internal/source/sourceflow"
 
 // perWorker is how many messages a paced Run holds for each worker at least: one to run, and one to run next.
 const perWorker = 2
@@ -20,11 +16,11 @@ func (r *runner[Tx]) newReceiver() *sourceflow.Receiver {
 		least = max(least, cfg.Workers*cfg.BatchSize)
 	}
 	demand := func() sourceflow.Demand {
-		wanted, fitting := r.queue.Wanted()
-		return sourceflow.Demand{Messages: wanted, Least: least, Fitting: fitting}
+		runnable, blocked, fitting := r.queue.Wanted()
+		return sourceflow.Demand{Runnable: runnable, Least: least, Blocked: blocked, Fitting: fitting}
 	}
-	return &sourceflow.Receiver{BeginPacing: sync.OnceValue(func() func() sourceflow.Demand {
-		r.queue.Pace(least)
+	return &sourceflow.Receiver{BeginPacing: func(leastRequest int) func() sourceflow.Demand {
+		r.queue.Pace(least, leastRequest)
 		return demand
-	})}
+	}}
 }

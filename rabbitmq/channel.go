@@ -42,6 +42,7 @@ type channel struct {
 	unsent    int // acks that the sender failed to send
 	sent      burst
 	pacedAcks int64 // the number of acks at the last call of followPace
+	surplus   surplus
 
 	announced   int         // the prefetch count that OnConsuming has got; 0: none
 	prefetching atomic.Bool // there is a consumer, and it is not one for a single message
@@ -146,7 +147,7 @@ func (c *channel) pump(deliveries <-chan amqp.Delivery, single bool) {
 
 // entry converts a delivery of the client library.
 func (c *channel) entry(d *amqp.Delivery) *entry {
-	e := &entry{epoch: c.id, tag: d.DeliveryTag, lane: c.src.cfg.Lanes.laneOf(c.src.queue, d), pushed: time.Now()}
+	e := &entry{epoch: c.id, consumer: c.consumer, tag: d.DeliveryTag, lane: c.src.cfg.Lanes.laneOf(c.src.queue, d), pushed: time.Now()}
 	e.message = newMessage(d, c.src.name)
 	if offset, known := wholeNumber(d.Headers[headerStreamOffset]); known && c.src.cfg.Stream != nil {
 		e.message.ID = cmp.Or(e.message.ID, streamID(c.src.queue, offset))

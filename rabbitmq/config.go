@@ -79,9 +79,9 @@ type Config struct {
 	// If it is zero and inbox.Config.MaxInFlight is too, the count adapts to about a second of
 	// work, from two messages for each worker up to 200, and within MaxInFlightBytes. It stays at
 	// 200 with Lanes, a Stream, a single active consumer or an auto-delete queue, and if Open
-	// cannot rule those out because it has neither Declare nor the configure permission. It also
-	// stays if Declare.Arguments sets x-delivery-limit to 0. Set Prefetch if a policy or another
-	// program has set that limit, because an adapting source may requeue a message once.
+	// cannot rule those out, which needs Declare or the configure permission. It also stays if
+	// Declare.Arguments sets x-delivery-limit to 0. Set Prefetch if a policy or another program has
+	// set that limit, because an adapting source may requeue a message once for another consumer.
 	//
 	// If messages wait for half of AckTimeout, the source lowers the prefetch count to what
 	// the handlers finish in an eighth of it, and raises it again when they are faster. It

@@ -161,10 +161,9 @@ func (c *channel) adjustConsumer(now time.Time) (replace bool, err error) {
 	}
 	held := c.inflight.ages(now)
 	c.src.window.grow(held.oldest)
-	window := c.src.window.size()
 	// The broker applies a new prefetch only to a new consumer.
 	wrongMode := d.single == c.prefetching.Load()
-	wrongPrefetch := !d.single && c.prefetch != window
+	wrongPrefetch := !d.single && c.prefetch != c.src.window.size()
 	if c.tag != "" && (unwanted || wrongMode || c.arrived.Load() || wrongPrefetch) {
 		if err := c.cancel(); err != nil {
 			return false, err
@@ -174,15 +173,21 @@ func (c *channel) adjustConsumer(now time.Time) (replace bool, err error) {
 	}
 	c.src.setPaused(d.idle)
 	// A new consumer gets a whole window besides the messages of earlier ones.
-	windowIsFull := !d.single && (held.others > window || !c.src.window.pace.fits(held.others))
+	windowIsFull := !d.single && held.others > c.src.window.ageBound()
 	if c.tag != "" || !d.waits || buffered || windowIsFull {
 		return false, nil
 	}
-	if err := c.consume(c.src.life.Running, d.single); err != nil {
-		return false, err
+	return false, c.startConsumer(d.single, held)
+}
+
+// startConsumer starts an AMQP consumer on a channel that has none, and reports a new prefetch count.
+func (c *channel) startConsumer(single bool, held ages) error {
+	c.src.window.pace.fitBeside(held.others)
+	if err := c.consume(c.src.life.Running, single); err != nil {
+		return err
 	}
-	if !d.single && (c.consumer > 1 || c.announced != c.prefetch) {
+	if !single && (c.consumer > 1 || c.announced != c.prefetch) {
 		c.consuming()
 	}
-	return false, nil
+	return nil
 }

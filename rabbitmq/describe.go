@@ -19,11 +19,11 @@ var (
 func (s *Source) Describe(ctx context.Context) broker.Description {
 	intake.Tell(ctx, intake.Source{Lanes: s.cfg.Lanes.rule()})
 	d := broker.Description{Endpoints: []string{s.name}, Lag: -1}
-	if ready := s.askForReady(); ready != nil {
+	if response := s.askForCounts(); response != nil {
 		select {
-		case n, known := <-ready:
+		case counts, known := <-response:
 			if st := s.Stats(); known {
-				d.Lag = int64(n + st.Waiting + st.InFlight)
+				d.Lag = int64(counts.ready + st.Waiting + st.InFlight)
 			}
 		case <-ctx.Done():
 		}
@@ -31,11 +31,14 @@ func (s *Source) Describe(ctx context.Context) broker.Description {
 	return d
 }
 
-// askForReady starts a request for the number of ready messages, unless one is in progress. The request has its own
+// queueCounts are the broker's numbers of a queue's ready messages and of its consumers.
+type queueCounts struct{ ready, consumers int }
+
+// askForCounts starts a request for the queue's counts, unless one is in progress. The request has its own
 // channel and no deadline, because neither a refusal nor a slow response may close the channel that holds the
 // source's deliveries. It ends with the connection at the latest. It restarts the x-expires timer of a classic queue,
 // but on RabbitMQ 3.10 not that of a quorum queue.
-func (s *Source) askForReady() <-chan int {
+func (s *Source) askForCounts() <-chan queueCounts {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.current == nil || s.offsets != nil {
@@ -49,9 +52,9 @@ func (s *Source) askForReady() <-chan int {
 		return nil
 	}
 	conn := s.current.conn
-	ready := make(chan int, 1)
+	response := make(chan queueCounts, 1)
 	conn.watch.Go(func() {
-		defer close(ready)
+		defer close(response)
 		defer s.endRequest()
 		ch, err := conn.Channel()
 		if err != nil {
@@ -65,13 +68,13 @@ func (s *Source) askForReady() <-chan int {
 		counted := q.Messages > 0 || q.Consumers > 0
 		s.noteCount(counted)
 		if counted {
-			ready <- q.Messages
+			response <- queueCounts{ready: q.Messages, consumers: q.Consumers}
 		}
 	})
-	return ready
+	return response
 }
 
-// openRequest is the request of askForReady that is in progress.
+// openRequest is the request of askForCounts that is in progress.
 type openRequest struct {
 	since    time.Time // its start, or the last call that found a new activity; zero: there is no request
 	activity int64     // Source.activity at that time
@@ -89,7 +92,7 @@ func (s *Source) queueIsSilent() bool {
 	return !s.asking.since.IsZero() && time.Since(s.asking.since) > s.cfg.RequestTimeout && s.asking.activity == s.activity()
 }
 
-// unansweredCounts counts the consecutive responses to askForReady in which the queue did not count the source's
+// unansweredCounts counts the consecutive responses to askForCounts in which the queue did not count the source's
 // own consumer.
 type unansweredCounts struct {
 	n        int

@@ -53,13 +53,14 @@ const (
 
 // entry is a message that the broker has sent.
 type entry struct {
-	message *broker.Message
-	lane    string
-	epoch   int64
-	tag     uint64
-	attempt int       // the broker's count of deliveries; 0: it does not count
-	pushed  time.Time // when it arrived
-	due     time.Time // the earliest redelivery; zero: at once
+	message  *broker.Message
+	lane     string
+	epoch    int64
+	consumer int // the number of the channel's AMQP consumer that got it
+	tag      uint64
+	attempt  int       // the broker's count of deliveries; 0: it does not count
+	pushed   time.Time // when it arrived
+	due      time.Time // the earliest redelivery; zero: at once
 
 	// Guarded by inflight.mu.
 	in      *lane // while it is out or held

@@ -3,6 +3,7 @@ package rabbitmq
 import (
 	"context"
 	"errors"
+	"fmt"
 	"regexp"
 	"slices"
 	"strconv"
@@ -37,9 +38,12 @@ func (s *Source) inspectQueue(ctx context.Context, host string) (mayPace bool) {
 	switch {
 	case found.autoDelete:
 		s.log.WarnContext(ctx, "rabbitmq: the queue is auto-delete: a pause or a lost connection can delete it with its messages")
+	case errors.Is(err, errCutOff):
+		s.log.InfoContext(ctx, "rabbitmq: the queue's name and arguments are too long to be read from the broker's reply, so the prefetch count does not adapt: "+
+			"describe the queue in Config.Declare, or set Config.Prefetch", "prefetch", s.cfg.Prefetch, "error", err)
 	case err != nil && s.wantsPace:
 		s.log.InfoContext(ctx, "rabbitmq: cannot read the queue's properties, so the prefetch count does not adapt: "+
-			"grant the configure permission, or set Config.Prefetch", "prefetch", s.cfg.Prefetch, "error", err)
+			"grant the configure permission, describe the queue in Config.Declare, or set Config.Prefetch", "prefetch", s.cfg.Prefetch, "error", err)
 	case err != nil:
 		s.log.DebugContext(ctx, "rabbitmq: cannot tell whether the queue is auto-delete", "error", err)
 	}
@@ -84,7 +88,12 @@ type declareProbe struct {
 }
 
 // difference is a property of the queue, as a refusal names it. value and kind are empty unless the probe lacked that argument.
-type difference struct{ name, value, kind string }
+type difference struct {
+	name, value, kind string
+	isCutOff          bool // the refusal is longer than an AMQP reply can be
+}
+
+var errCutOff = errors.New("the broker's reply is cut off at 255 bytes")
 
 var inequivalent = regexp.MustCompile(`(?s)^PRECONDITION_FAILED - inequivalent arg '([^']+)'(?:.*received none but current is the value '(.*)' of type '(\w+)'$)?`)
 
@@ -98,7 +107,7 @@ func (p *declareProbe) send() (difference, error) {
 	_, err = ch.QueueDeclare(p.queue, p.durable, false, false, false, p.arguments)
 	if refusal, ok := errors.AsType[*amqp.Error](err); ok {
 		if match := inequivalent.FindStringSubmatch(refusal.Reason); match != nil {
-			return difference{match[1], match[2], match[3]}, nil
+			return difference{name: match[1], value: match[2], kind: match[3], isCutOff: len(refusal.Reason) >= maxShort}, nil
 		}
 	}
 	return difference{}, err
@@ -116,6 +125,8 @@ func (p *declareProbe) findSingleActive() (bool, error) {
 		switch {
 		case err != nil || differs.name == "" || differs.name == invalid || differs.name == "x-queue-type":
 			return false, err
+		case differs.kind == "" && differs.isCutOff:
+			return false, fmt.Errorf("%w before the value of %s", errCutOff, differs.name)
 		case differs.name == singleActiveConsumer:
 			return differs.value != "false", nil
 		case differs.kind == "":

@@ -49,7 +49,7 @@ type Source struct {
 	down       error     // why there is no channel
 	blocked    string    // why the broker blocks the connection; empty: it does not
 	receiving  bool      // a call of Receive is in progress
-	received   time.Time // when Receive last returned
+	received   time.Time // when Receive last returned; see also channel.noteAcks
 	flow       broker.Flow
 	flowSince  time.Time // when it last changed from FlowNormal
 	asking     openRequest

@@ -123,3 +123,19 @@ func (s *Source) Health() error {
 	}
 	return errors.Join(errs...)
 }
+
+// bufferedBytes returns the size of the entries that wait for their first delivery.
+func (s *Source) bufferedBytes() (total int64) {
+	s.mu.Lock()
+	c := s.current
+	s.mu.Unlock()
+	if c == nil {
+		return 0
+	}
+	c.inflight.mu.Lock()
+	defer c.inflight.mu.Unlock()
+	for _, e := range c.inflight.queue {
+		total += int64(e.message.Size())
+	}
+	return total
+}

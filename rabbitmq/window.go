@@ -33,6 +33,13 @@ func (w *window) size() int {
 	return min(w.now, w.pace.limit())
 }
 
+// ageBound is the size without pacing.
+func (w *window) ageBound() int {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.now
+}
+
 // acked records the ack of a message.
 func (w *window) acked(now, arrived time.Time) {
 	w.mu.Lock()

@@ -29,7 +29,7 @@
 // The source polls only while Receive waits, and for no more messages than Receive's limit.
 // It keeps one long poll open, and up to [Config.Pollers] while they return full. It stops
 // polling while 100 deletes are pending, because a late delete causes a redelivery. It
-// returns buffered messages to the queue if nobody calls Receive for VisibilityTimeout, and
+// returns buffered messages to the queue if nobody calls Receive or acks for VisibilityTimeout, and
 // for at least 5 s more than WaitTime.
 // [OnReceiveError] and [Source.Health] report failed polls.
 //

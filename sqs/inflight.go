@@ -26,7 +26,7 @@ type inflight struct {
 	closing  bool              // new messages are returned at once
 	complete bool              // the last poll has finished
 	wanted   int               // the limit of the waiting Receive; 0: none is waiting
-	asked    time.Time         // when Receive last waited
+	active   time.Time         // when Receive last waited, or a message was last acked
 	byID     map[string]*entry // each message's latest entry, until SQS has its ack or its return is queued
 	waiting  []*entry          // buffered for Receive, in order of arrival
 	lanes    map[string]*lane
@@ -76,7 +76,7 @@ type entry struct {
 
 func newInflight(settler broker.Settler, cfg *Config, wake func()) *inflight {
 	return &inflight{
-		asked: time.Now(), settler: settler, lease: cfg.VisibilityTimeout, beat: cfg.Heartbeat, ackDelay: max(cfg.AckDelay, 0), wake: wake,
+		active: time.Now(), settler: settler, lease: cfg.VisibilityTimeout, beat: cfg.Heartbeat, ackDelay: max(cfg.AckDelay, 0), wake: wake,
 		byID: make(map[string]*entry), lanes: make(map[string]*lane), signal: make(chan struct{}),
 	}
 }
@@ -135,7 +135,7 @@ func (in *inflight) want(limit int, now time.Time) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	in.wanted = limit
-	in.asked = now
+	in.active = now
 }
 
 // demand returns how many messages to request for the waiting Receive. It is zero while maxUnsent
@@ -149,14 +149,15 @@ func (in *inflight) demand() int {
 	return max(in.wanted-len(in.waiting), 0)
 }
 
-// idle returns the time since Receive last waited.
+// idle returns the time since Receive last waited or a message was acked. A consumer that acks is not paused, but has
+// enough work for now.
 func (in *inflight) idle(now time.Time) time.Duration {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if in.wanted > 0 {
 		return 0
 	}
-	return now.Sub(in.asked)
+	return now.Sub(in.active)
 }
 
 // take delivers up to limit entries. It also clears the demand, so that the poller does not request
@@ -197,6 +198,7 @@ func (in *inflight) ack(e *entry, now time.Time) error {
 	}
 	e.state = acked
 	e.settled = now
+	in.active = now
 	in.acks = append(in.acks, e)
 	in.release(e.lane)
 	if n := len(in.acks); n <= maxBatch || n%maxBatch == 0 {

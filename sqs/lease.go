@@ -20,7 +20,7 @@ import (
 const pauseSpread = 5 * time.Second
 
 // keepLeases expires leases until the source is closed. It also returns buffered messages if nobody calls
-// Receive. It makes no requests, so a slow server cannot delay it.
+// Receive or acks. It makes no requests, so a slow server cannot delay it.
 func (s *Source) keepLeases() {
 	// The last polls of other paused processes must have ended, or each would receive and return the messages.
 	patience := max(s.cfg.VisibilityTimeout, s.cfg.WaitTime+pauseSpread)

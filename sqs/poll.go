@@ -80,7 +80,9 @@ func (p *poller) finish() {
 func (p *poller) start() {
 	for p.active < p.allowed {
 		n := min(p.src.inflight.demand()-p.asked, maxBatch)
-		if n <= 0 {
+		// SQS may serve the smallest of the open polls first, see Source.leastRequest.
+		undercutsOthers := p.active > 0 && n < p.src.leastRequest()
+		if n <= 0 || undercutsOthers {
 			return
 		}
 		p.active++

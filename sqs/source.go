@@ -53,9 +53,18 @@ var _ broker.Source = (*Source)(nil)
 // After Close it returns broker.ErrClosed. It returns ErrNoQueue, ErrForbidden and ErrLogin once they
 // have lasted for 30 s, and these are final. A limit below 1 is an error that is not final.
 func (s *Source) Receive(ctx context.Context, limit int) ([]*broker.Delivery, error) {
-	sourceflow.Compete(ctx) // The caller then lowers limit.
+	sourceflow.CompeteForBatches(ctx, s.leastRequest()) // The caller then lowers limit.
 	defer func() { s.inflight.want(0, time.Now()) }()
 	return s.life.Receive(ctx, limit, s.take)
+}
+
+// leastRequest is the fewest messages that a paced consumer should ask for. A FIFO queue delivers nothing of a group from
+// one receive until its last delete, so a smaller receive would leave a busy group waiting more often.
+func (s *Source) leastRequest() int {
+	if s.fifo {
+		return maxBatch
+	}
+	return 1
 }
 
 // take returns the messages that have arrived. If there are none, it has the poller request some.

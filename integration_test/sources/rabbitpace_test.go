@@ -1,8 +1,10 @@
 package sources_test
 
 import (
+	"bytes"
 	"context"
 	"fmt"
+	"log/slog"
 	"net/http"
 	"slices"
 	"strings"
@@ -86,42 +88,143 @@ func TestRabbitPrefetchAdaptsOnlyWhereItMay(t *testing.T) {
 	}
 }
 
-// The count grows for fast handlers. When they turn slow, the source returns what other processes could run.
-func TestRabbitPrefetchFollowsTheHandlers(t *testing.T) {
+// turningSlow is a consumer whose prefetch count has grown for fast handlers, and whose handlers take 500 ms from now on.
+type turningSlow struct {
+	*kit.RabbitLine
+	run  *kit.RabbitRun
+	slow atomic.Bool
+	sent int
+}
+
+func startTurningSlow(t *testing.T, kind string) *turningSlow {
+	t.Helper()
+	s := &turningSlow{RabbitLine: kit.NewRabbitLine(t, kind)}
+	s.run = s.Start(s.handle, nil, nil)
+	kit.Eventually(t, time.Minute, "the count grows", func() bool {
+		if s.sent-s.Effects() < 400 {
+			s.publish(400)
+		}
+		return s.Effects() > 0 && s.run.Source.Stats().Prefetch >= 100
+	})
+	s.slow.Store(true)
+	s.publish(600)
+	return s
+}
+
+func (s *turningSlow) handle(ctx context.Context, tx pgx.Tx, m *inbox.Message) error {
+	if s.slow.Load() {
+		retry.Sleep(ctx, 500*time.Millisecond)
+	}
+	return kit.Effect(ctx, tx, m)
+}
+
+func (s *turningSlow) publish(n int) {
+	s.Publish(s.sent, n)
+	s.sent += n
+}
+
+func (s *turningSlow) finish() {
+	s.slow.Store(false)
+	kit.Eventually(s.T, time.Minute, "all messages are handled", func() bool { return s.Effects() == s.sent })
+}
+
+// The only consumer lowers its count, but requeues nothing and stays subscribed.
+func TestRabbitSlowHandlersStaySubscribed(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
-	r := kit.NewRabbitLine(t, "quorum")
-	var slow atomic.Bool
-	run := r.Start(func(ctx context.Context, tx pgx.Tx, m *inbox.Message) error {
-		if slow.Load() {
-			retry.Sleep(ctx, time.Second)
-		}
-		_, err := tx.Exec(ctx, "insert into effects values ($1)", m.MessageKey)
-		return err
-	}, nil, nil)
-	defer run.Stop(t)
-	sent := 0
-	kit.Eventually(t, time.Minute, "the count grows", func() bool {
-		if sent-r.Effects() < 200 {
-			r.Publish(sent, 200)
-			sent += 200
-		}
-		return run.Source.Stats().Prefetch >= 100
-	})
-	kit.Eventually(t, time.Minute, "the fast messages are handled", func() bool { return r.Effects() == sent })
-	if testenv.Full() { // The consumer then forgets that it was fast.
-		<-time.After(5 * time.Second)
-		slow.Store(true)
-		r.Publish(sent, 300)
-		sent += 300
-		kit.Eventually(t, 30*time.Second, "the source returns its surplus", func() bool {
-			st := run.Source.Stats()
-			return st.Returned > 0 && st.Waiting+st.InFlight <= kit.HeldAtMost
+	for _, kind := range []string{"classic", "quorum"} {
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			if kind == "quorum" {
+				testenv.FullOnly(t)
+			}
+			s := startTurningSlow(t, kind)
+			defer s.run.Stop(t)
+			kit.Eventually(t, time.Minute, "the count falls", func() bool { return s.run.Source.Stats().Prefetch < 100 })
+			kit.Eventually(t, time.Minute, "the queue has a consumer", func() bool {
+				return kit.OrFatal(s.Ch.QueueDeclarePassive(s.Queue, true, false, false, false, nil))(t).Consumers > 0
+			})
+			if st := s.run.Source.Stats(); st.Returned > 0 || st.Waiting+st.InFlight <= 2*st.Prefetch {
+				t.Errorf("the source has returned messages, or has subscribed only after its surplus was gone: %+v", st)
+			}
+			s.finish()
 		})
-		slow.Store(false)
 	}
-	kit.Eventually(t, time.Minute, "all messages are handled", func() bool { return r.Effects() == sent })
-	r.Empty()
+}
+
+// A process that starts after the count has fallen still gets the surplus.
+func TestRabbitSurplusGoesToAnotherProcess(t *testing.T) {
+	t.Parallel()
+	testenv.Slow(t)
+	s := startTurningSlow(t, "quorum")
+	defer s.run.Stop(t)
+	kit.Eventually(t, time.Minute, "the count falls", func() bool { return s.run.Source.Stats().Prefetch < 100 })
+	other := s.Start(s.handle, nil, nil)
+	defer other.Stop(t)
+	kit.Eventually(t, time.Minute, "the source returns its surplus", func() bool { return s.run.Source.Stats().Returned > 0 })
+	s.finish()
+}
+
+// The size of the messages is unknown while the queue is empty, and irrelevant without a limit.
+func TestRabbitPrefetchStaysLowWithoutALimitOfBytes(t *testing.T) {
+	t.Parallel()
+	testenv.Slow(t)
+	r := kit.NewRabbitLine(t, "classic")
+	r.Publish(0, 250)
+	run := r.Start(func(ctx context.Context, tx pgx.Tx, m *inbox.Message) error {
+		retry.Sleep(ctx, time.Second)
+		return kit.Effect(ctx, tx, m)
+	}, &inbox.Config{MaxInFlightBytes: -1}, nil)
+	defer run.Stop(t)
+	kit.Eventually(t, time.Minute, "some messages are handled", func() bool { return r.Effects() >= 8 })
+	if st := run.Source.Stats(); st.Prefetch > kit.HeldAtMost {
+		t.Errorf("the count is %d", st.Prefetch)
+	}
+}
+
+// Blocked messages fill most of MaxInFlightBytes, so a whole further count does not fit.
+func TestRabbitPrefetchGrowsAroundLargeBlockedMessages(t *testing.T) {
+	t.Parallel()
+	testenv.Slow(t)
+	const size, fitting, blocked, good = 64 << 10, 32, 26, 40
+	r := kit.NewRabbitLine(t, "classic")
+	for i := range blocked + good {
+		r.PublishBodies(fmt.Sprintf(`{"id":"m-%d","blocked":%t,"text":%q}`, i, i < blocked, strings.Repeat("x", size-100)))
+	}
+	run := r.Start(func(ctx context.Context, tx pgx.Tx, m *inbox.Message) error {
+		if bytes.Contains(m.Body, []byte(`"blocked":true`)) {
+			return inbox.Postpone(context.DeadlineExceeded, 10*time.Minute)
+		}
+		return kit.Effect(ctx, tx, m)
+	}, &inbox.Config{MaxInFlightBytes: fitting * size, Parking: inbox.Parking{Hold: time.Hour}}, nil)
+	defer run.Stop(t)
+	kit.Eventually(t, time.Minute, "the good messages are handled", func() bool { return r.Effects() == good })
+	if st := run.Source.Stats(); st.Prefetch > fitting {
+		t.Errorf("the count is %d, and %d messages fit", st.Prefetch, fitting)
+	}
+}
+
+// The broker's reply names the queue before the value that the source has to read.
+func TestRabbitLongNamesGetAdvice(t *testing.T) {
+	t.Parallel()
+	long := strings.Repeat("n", 120)
+	for name, arguments := range map[string]amqp.Table{
+		"dead letter key":        {"x-dead-letter-exchange": "dead", "x-dead-letter-routing-key": long},
+		"single active consumer": {"x-single-active-consumer": false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := kit.NewRabbitQueue(t, servers.RabbitMQ(t), "classic", nil, nil)
+			r.Queue += long
+			r.Declare("classic", arguments)
+			defer func() { kit.OrFatal(r.Ch.QueueDelete(r.Queue, false, false, false))(t) }()
+			var log kit.LogBuffer
+			r.Open(&rabbitmq.Config{Logger: slog.New(slog.NewTextHandler(&log, nil))})
+			if !kit.Holds(log.String(), "too long", "Config.Declare") || strings.Contains(log.String(), "permission") {
+				t.Errorf("the log says: %s", log.String())
+			}
+		})
+	}
 }
 
 // Messages that wait for a retry in the process take no room from the others.

@@ -20,6 +20,7 @@ const paceTime = time.Second
 // pace is the state of that rule.
 type pace struct {
 	least             int // 0: the queue is not paced
+	leastRequest      int
 	finished, skipped recent
 }
 
@@ -42,11 +43,13 @@ func (r *recent) get() int {
 
 func (p *pace) allowance() int { return max(p.least, p.finished.get()) }
 
-// Pace makes Room follow the rule from now on. least must be positive.
-func (q *Queue[T]) Pace(least int) {
+// Pace makes Room follow the rule from now on. least must be positive. Whenever the rule allows a request, Room allows
+// at least leastRequest items, within the queue's limits.
+func (q *Queue[T]) Pace(least, leastRequest int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.pace.least = least
+	q.pace.leastRequest = leastRequest
 }
 
 // Skipped counts received values that are not put. Each request needs room for their like, although they need no worker.
@@ -56,26 +59,23 @@ func (q *Queue[T]) Skipped(n int) {
 	q.pace.skipped.add(n)
 }
 
-// Wanted returns how many items a paced queue would like to have, taken ones included, and how many fit its limit of bytes.
-func (q *Queue[T]) Wanted() (wanted, fitting int) {
+// Wanted returns how many items that can run a paced queue would like to have, and how many it holds that cannot run.
+// fitting is how many items fit its limit of bytes.
+func (q *Queue[T]) Wanted() (runnable, blocked, fitting int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	fitting = math.MaxInt
 	if q.limits.Bytes > 0 && q.largest > 0 {
 		fitting = int(max(q.limits.Bytes/q.largest, 1))
 	}
-	blocked := q.held - q.taken - q.runnable(q.held)
-	return blocked + q.pace.allowance() + q.pace.skipped.get(), fitting
+	return q.pace.allowance() + q.pace.skipped.get(), q.held - q.taken - q.runnable(q.held), fitting
 }
 
 // runnable counts the new items that wait only for a worker. It may stop counting at most.
 func (q *Queue[T]) runnable(most int) (n int) {
-	if groupsAreFull := q.takers > 0 && q.Group != nil; groupsAreFull {
-		return 0
-	}
 	for i := 0; i < len(q.ready) && n < most; i++ {
-		if items := q.ready[i].items; !items[0].due {
-			n += len(items)
+		if l := q.ready[i]; !l.items[0].due && q.groupHasRoom(l) {
+			n += len(l.items)
 		}
 	}
 	return n
@@ -92,5 +92,6 @@ func (q *Queue[T]) pacedRoom() (room int, enough bool) {
 		return room, true
 	}
 	free := allowance - q.runnable(allowance)
-	return min(room, free+q.pace.skipped.get()), free >= max(min(allowance/2, largestRequest), 1)
+	request := max(free+q.pace.skipped.get(), q.pace.leastRequest)
+	return min(room, request), free >= max(min(allowance/2, largestRequest), 1)
 }

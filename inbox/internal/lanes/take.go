@@ -78,11 +78,16 @@ func (q *Queue[T]) bringToFront() bool {
 	if q.Group == nil {
 		return len(q.ready) > 0
 	}
-	i := slices.IndexFunc(q.ready, func(l *lane[T]) bool { return q.working[q.Group(l.items[0].Value)] < q.limits.PerGroup })
+	i := slices.IndexFunc(q.ready, q.groupHasRoom)
 	if i > 0 {
 		q.moveToFront(i)
 	}
 	return i >= 0
+}
+
+// groupHasRoom reports whether the group of a ready lane may have another worker.
+func (q *Queue[T]) groupHasRoom(l *lane[T]) bool {
+	return q.Group == nil || q.working[q.Group(l.items[0].Value)] < q.limits.PerGroup
 }
 
 func (q *Queue[T]) moveToFront(i int) {

@@ -7,8 +7,10 @@ import (
 
 // Demand is how many unacked messages a Run would like to have. See lanes.Queue.Pace for the rule.
 type Demand struct {
-	// Messages is the number that it wants now, and Least the lowest that it ever wants.
-	Messages, Least int
+	// Runnable is how many messages that can run it wants now, and Least the lowest number that it ever wants.
+	Runnable, Least int
+	// Blocked is how many messages it holds that cannot run now. They come on top of Runnable.
+	Blocked int
 	// Fitting is how many of its recent messages fit inbox.Config.MaxInFlightBytes.
 	Fitting int
 }
@@ -16,8 +18,8 @@ type Demand struct {
 // Receiver is what a Run offers to its sources, through the context of Receive. Its methods may be called concurrently.
 type Receiver struct {
 	// BeginPacing makes the Run take only what it can run soon. It returns the function that tells its Demand. It is nil if
-	// the user has set a limit.
-	BeginPacing func() func() Demand
+	// the user has set a limit. See CompeteForBatches for leastRequest.
+	BeginPacing func(leastRequest int) func() Demand
 
 	buffers sync.Map // of *Buffer
 }
@@ -47,9 +49,13 @@ func (r *Receiver) BufferedBytes() (total int64) {
 
 // Compete tells the caller of Receive that other processes could run the messages which it takes. The result is nil
 // unless that caller paces itself from now on.
-func Compete(ctx context.Context) func() Demand {
+func Compete(ctx context.Context) func() Demand { return CompeteForBatches(ctx, 1) }
+
+// CompeteForBatches is Compete for a source that is slow if it is asked for fewer than leastRequest messages. Pacing then
+// decides when Receive is called, but does not lower its limit below that number.
+func CompeteForBatches(ctx context.Context, leastRequest int) func() Demand {
 	if r, ok := ctx.Value(receiverKey{}).(*Receiver); ok && r.BeginPacing != nil {
-		return r.BeginPacing()
+		return r.BeginPacing(leastRequest)
 	}
 	return nil
 }
