@@ -16,7 +16,7 @@ set_part() {
 
   integration_test/sources) part=sources ;;
   integration_test/faults) part=faults ;;
-  integration_test/fleets) part=fleets ;;
+  integration_test/fleets | integration_test/pacing) part=fleets ;;
   integration_test/chaos) part=chaos ;;
   integration_test/ledgers) part=ledgers ;;
   integration_test/failoverledger) part=failovers ;;
@@ -31,7 +31,7 @@ set_part() {
 services_of() {
   local common='pg15 pgdurable pgbouncer kafka' queues='rabbitmq elasticmq' mysql='mariadb mysql80 mysql84'
   case $1 in
-  core) echo "$common $queues $mysql pg18" ;;
+  core) echo "$common $queues $mysql pg18 kafka3" ;;
   stores) echo "$common $mysql pg18" ;;
   brokers | sources) echo "$common $queues $mysql kafkasecure" ;;
   faults) echo "$common $queues kafka3" ;;
