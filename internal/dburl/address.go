@@ -156,6 +156,9 @@ func parsePostgres(raw, schema string) (*Address, error) {
 		// This mode works behind a pooler, and a command gains little from prepared statements.
 		c.DefaultQueryExecMode = pgx.QueryExecModeExec
 	}
+	// That mode gets times as text, which pgx parses only in this style. Poolers accept the parameter, since JDBC always sends it.
+	maps.DeleteFunc(c.RuntimeParams, func(name, _ string) bool { return strings.EqualFold(name, "datestyle") })
+	c.RuntimeParams["datestyle"] = "ISO"
 	config.MinConns = 0
 	config.MinIdleConns = 0
 	config.MaxConns = MaxConnections
