@@ -72,7 +72,7 @@ func (c *Consumer[Tx]) Check(ctx context.Context) ([]Finding, error) {
 		return found, fmt.Errorf("inbox: consumer %q: check the store: %w", c.name, storeErr)
 	}
 	advised, err := c.advise(ctx, false)
-	found = append(found, WithStoreError(advised, storeErr)...)
+	found = append(found, WithStoreError(c.withObservedHold(advised), storeErr)...)
 	if store := c.can.InstanceRecorder; store != nil && storeErr == nil {
 		instances, _ := store.Instances(ctx, c.name) // The table and its grant are optional.
 		found = append(found, heartbeat.Findings(instances)...)

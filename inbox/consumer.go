@@ -19,6 +19,7 @@ import (
 	"github.com/ackafter/ackafter/internal/handling/cause"
 	"github.com/ackafter/ackafter/internal/handling/eventlist"
 	"github.com/ackafter/ackafter/internal/handling/unusedtx"
+	"github.com/ackafter/ackafter/internal/health/dbwatch"
 	"github.com/ackafter/ackafter/internal/health/losses"
 	"github.com/ackafter/ackafter/keyfunc"
 )
@@ -56,6 +57,7 @@ type Consumer[Tx any] struct {
 	health healthTracker
 
 	sequences *losses.Sequences
+	monitor   *dbwatch.Monitor
 
 	afterCommit aftercommit.Runner
 	unusedTx    unusedtx.Watch
@@ -142,6 +144,7 @@ func newConsumer[Tx any](store Store[Tx], name string, key keyfunc.Func, run Bul
 	consumer.listReceiver = eventlist.NewReceiver(consumer.receiveList)
 	consumer.gate = consumer.newGate()
 	consumer.sequences = losses.NewSequences(can.Checkpoints)
+	consumer.monitor = consumer.newMonitor()
 	consumer.watch = consumer.newWatch()
 	return consumer, nil
 }

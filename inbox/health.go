@@ -100,6 +100,15 @@ type Health struct {
 	// after a change of the server, and so does Consumer.Check. They affect neither Ready nor Live.
 	LaggingSequences []string
 
+	// RestrictedTables names those of the consumer's or the relay's tables on which PostgreSQL's row-level security
+	// restricts the role. Messages in hidden rows are not seen, so an idle state proves nothing.
+	RestrictedTables []string
+	// VacuumHold is what has held back PostgreSQL's vacuum for unusually long, or nil.
+	//
+	// A Run updates both fields every few seconds. They affect neither Ready nor Live. A consumer leaves them empty if
+	// Config.AcceptFindings has "row_security" or "vacuum_held".
+	VacuumHold *VacuumHold
+
 	// OtherGroup is a group in which another live process reads the same topic under this consumer's name, or
 	// empty. Each message then runs in only one of the groups. It needs migration 10.
 	OtherGroup string
@@ -286,6 +295,7 @@ func (h Health) Warnings() []string {
 	}
 	all := slices.Concat(h.flowWarnings(), h.clashWarnings(), h.workWarnings(), h.endpointWarnings(), losses.Warnings(h.Losses))
 	all = append(all, losses.SequenceWarnings(h.LaggingSequences)...)
+	all = append(all, h.databaseWarnings()...)
 	if stuck > 0 {
 		all = append(all, fmt.Sprintf("%d handlers are stuck", stuck))
 	}
@@ -336,6 +346,9 @@ func (h Health) Warnings() []string {
 // Health returns the consumer's state. It calls neither the database nor the broker.
 func (c *Consumer[Tx]) Health() Health {
 	h := Health{Consumer: c.name, OutsideWindow: c.health.outside.Sources(), Losses: c.watch.Losses(), LaggingSequences: c.sequences.Lagging()}
+	database := c.monitor.State()
+	h.RestrictedTables = database.Restricted
+	h.VacuumHold = (*VacuumHold)(database.Hold)
 	bound := c.cfg.HandlerTimeout
 	if bound <= 0 {
 		bound = stuckAfter

@@ -32,6 +32,7 @@ func (r *runner[Tx]) startJobs(handlingCtx context.Context) {
 	cfg := r.consumer.cfg
 	start := r.goroutines.Go
 	start(r.checkAtStart)
+	start(func() { c.monitor.Run(r.receiveCtx) })
 	start(func() { c.gate.ProbeDatabase(r.receiveCtx, r.probeDatabase) })
 	start(func() { c.gate.Watch(r.receiveCtx) })
 	start(func() { c.watch.Run(r.receiveCtx) })

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/health/dbwatch"
 	"github.com/ackafter/ackafter/internal/health/survived"
 	"github.com/ackafter/ackafter/internal/health/workstate"
 	"github.com/ackafter/ackafter/internal/text/timestamp"
@@ -102,6 +103,9 @@ func (w *workState) next(s *workSample) driver.WorkStatus {
 	}
 	if w.status.Reason == "" && s.health.answersOnlyChallenges() {
 		w.status.Reason = challengingReason
+	}
+	if w.status.Reason == "" {
+		w.status.Reason = dbwatch.RowSecurityReason(s.health.RestrictedTables) // The policy may be meant, so the state stays.
 	}
 	return w.status
 }

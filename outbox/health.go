@@ -11,6 +11,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/health/dbwatch"
 	"github.com/ackafter/ackafter/internal/health/losses"
 	"github.com/ackafter/ackafter/internal/health/workstate"
 	"github.com/ackafter/ackafter/internal/retry"
@@ -25,6 +26,7 @@ type healthTracker struct {
 	log       *slog.Logger
 	pauses    *pauses
 	sequences *losses.Sequences
+	monitor   *dbwatch.Monitor
 
 	mu           sync.Mutex
 	state        inbox.Health // without Outbox
@@ -56,13 +58,16 @@ func (t *healthTracker) snapshot() inbox.Health {
 	defer t.mu.Unlock()
 	h := t.state
 	h.LaggingSequences = t.sequences.Lagging()
+	database := t.monitor.State()
+	h.RestrictedTables = database.Restricted
+	h.VacuumHold = (*inbox.VacuumHold)(database.Hold)
 	h.PausesUnreadable = t.pauses.denied.Load()
 	for _, name := range slices.Sorted(maps.Keys(t.destinations)) {
 		d := t.destinations[name]
 		d.Throttled = d.throttle.Recent()
 		d.Pause = t.pauses.of(name)
 		if d.relayed {
-			d.Work = workstate.Continue(d.Work, d.status(&h))
+			d.Work = workstate.Continue(d.Work, d.withRowSecurity(d.status(&h), &database))
 			h.Work = workstate.Worse(h.Work, d.Work)
 		}
 		h.Outbox = append(h.Outbox, d.OutboxHealth)

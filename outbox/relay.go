@@ -15,10 +15,12 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/internal/handling/abilities"
+	"github.com/ackafter/ackafter/internal/health/dbwatch"
 	"github.com/ackafter/ackafter/internal/health/findings"
 	"github.com/ackafter/ackafter/internal/health/losses"
 	"github.com/ackafter/ackafter/internal/primitives/nilptr"
 	"github.com/ackafter/ackafter/internal/retry"
+	"github.com/ackafter/ackafter/internal/schema/tables"
 )
 
 const (
@@ -58,6 +60,8 @@ func newRelay(store driver.OutboxQueue, cfg Config) *relay {
 	r := &relay{store: store, can: can, cfg: cfg, expected: newExpected(), pauses: newPauses(can.Pauser, cfg.Logger)}
 	r.schedule = can.ScheduleQueue
 	r.health = newHealthTracker(cfg.Logger, r.pauses, losses.NewSequences(can.Checkpoints))
+	provider, _ := abilities.Find[dbwatch.Provider](store)
+	r.health.monitor = dbwatch.New(provider, dbwatch.Config{Reader: tables.Relay, Log: cfg.Logger, Package: "outbox"})
 	r.watch = &watch{relay: r}
 	return r
 }
@@ -88,6 +92,7 @@ func (r *relay) run(ctx context.Context, publishers map[string]broker.Publisher)
 	defer r.health.setState(inbox.StateStopping)
 	running.Go(func() { r.countBacklog(ctx) })
 	running.Go(func() { r.pauses.follow(ctx) })
+	running.Go(func() { r.health.monitor.Run(ctx) })
 	if r.schedule != nil {
 		running.Go(func() { r.moveDue(ctx, senders) })
 	}

@@ -2,10 +2,12 @@ package outbox
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/health/dbwatch"
 	"github.com/ackafter/ackafter/internal/health/heartbeat"
 	"github.com/ackafter/ackafter/internal/health/process"
 	"github.com/ackafter/ackafter/internal/health/workstate"
@@ -54,4 +56,18 @@ func (d *destinationState) status(h *inbox.Health) driver.WorkStatus {
 		return workstate.New(driver.Working, time.Now(), "", nil)
 	}
 	return workstate.New(driver.Idle, time.Now(), "", nil)
+}
+
+// withRowSecurity corrects a state that rests on what the role can see. Row-level security on the outbox may be meant,
+// as for a relay of one tenant. So the destination is stuck only until a message has passed the policy.
+func (d *destinationState) withRowSecurity(s driver.WorkStatus, database *dbwatch.State) driver.WorkStatus {
+	if s.Reason != "" {
+		return s
+	}
+	s.Reason = dbwatch.RowSecurityReason(database.Restricted)
+	seesNothing := s.State == driver.Idle && d.confirmedAt.Before(database.RestrictedSince)
+	if seesNothing && slices.Contains(database.Restricted, "inbox_outbox") {
+		return workstate.New(driver.Stuck, database.RestrictedSince, s.Reason, nil)
+	}
+	return s
 }

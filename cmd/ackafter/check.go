@@ -38,6 +38,9 @@ logical replication, and prints the SQL that advances it. If the role may not re
 the command draws one id in a transaction that it rolls back. Without the privilege to insert
 either, it cannot test that sequence.
 
+On PostgreSQL it also warns of row-level security on any of the tables, and of a transaction,
+standby or replication slot that holds back vacuum ("vacuum_held").
+
 With a SOURCE (kafka:TOPIC or sqs:QUEUE), it compares the consumer's retention with the
 broker's, because the broker can redeliver a message for as long as it keeps it. The broker
 flags are those of "ackafter replay". For a sender that cannot be queried, such as a partner,

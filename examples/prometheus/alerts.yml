@@ -198,3 +198,24 @@ groups:
         annotations:
           summary: The purge fails or does not keep up.
           runbook_url: https://github.com/ackafter/ackafter/blob/main/docs/operations.md#the-purge-falls-behind
+
+      # The gauge is 0 until the cause is unusually old. All consumers and relays of a job share one alert.
+      - alert: AckafterVacuumHeldBack
+        expr: |
+          max by (job, ackafter_cause) (last_over_time(ackafter_database_vacuum_held_seconds[3m])) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: A {{ $labels.ackafter_cause }} has held back vacuum for {{ $value | humanizeDuration }}, so polls get slower. `ackafter check` identifies it.
+          runbook_url: https://github.com/ackafter/ackafter/blob/main/docs/operations.md#vacuum-is-held-back
+
+      - alert: AckafterRowsHidden
+        expr: |
+          max by (job, ackafter_consumer) (last_over_time(ackafter_database_restricted_tables[3m])) > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: Row-level security may hide messages from {{ $labels.ackafter_consumer }}.
+          runbook_url: https://github.com/ackafter/ackafter/blob/main/docs/operations.md#a-policy-hides-rows

@@ -385,3 +385,41 @@ tests:
       - expr: *firing
         eval_time: 14m
         exp_samples: []
+
+  - name: a short transaction, then a standby that holds back vacuum
+    interval: 1m
+    input_series:
+      - series: ackafter_database_vacuum_held_seconds{job="shop",instance="a",ackafter_consumer="ledger",ackafter_cause="transaction"}
+        values: 0 60 120 180 0x20
+      - series: ackafter_database_vacuum_held_seconds{job="shop",instance="a",ackafter_consumer="ledger",ackafter_cause="standby"}
+        values: 0x9 60+60x6 0x5
+      - series: ackafter_database_vacuum_held_seconds{job="shop",instance="b",ackafter_consumer="outbox",ackafter_cause="standby"}
+        values: 0x9 30+60x6 0x5
+    alert_rule_test:
+      - alertname: AckafterVacuumHeldBack
+        eval_time: 8m
+      - alertname: AckafterVacuumHeldBack
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {job: shop, ackafter_cause: standby, severity: warning}
+            exp_annotations:
+              summary: A standby has held back vacuum for 7m 0s, so polls get slower. `ackafter check` identifies it.
+              runbook_url: https://github.com/ackafter/ackafter/blob/main/docs/operations.md#vacuum-is-held-back
+      - alertname: AckafterVacuumHeldBack
+        eval_time: 18m
+
+  - name: a policy on the outbox
+    interval: 1m
+    input_series:
+      - series: ackafter_database_restricted_tables{job="shop",instance="a",ackafter_consumer="outbox"}
+        values: 0x4 1x4 0x4
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 4m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 8m
+        exp_samples: [{labels: '{alertname="AckafterRowsHidden"}', value: 1}]
+      - expr: *firing
+        eval_time: 11m
+        exp_samples: []

@@ -27,6 +27,9 @@ type gauges struct {
 	outboxOldest                                 metric.Float64ObservableGauge
 	outboxPublished                              metric.Int64ObservableCounter
 
+	vacuumHeld       metric.Float64ObservableGauge
+	restrictedTables metric.Int64ObservableGauge
+
 	httpResponses metric.Int64ObservableCounter
 	httpRefused   metric.Int64ObservableGauge
 }
@@ -59,6 +62,8 @@ func (s *gauges) create(m metric.Meter) error {
 	s.work = number("ackafter.inbox.state", "{consumer}", "1 for the consumer's state in this process, 0 for the other states.")
 	s.outboxWork = number("ackafter.outbox.state", "{destination}", "1 for the state of this process's relay, 0 for the other states.")
 	s.purgeBehind = age("ackafter.inbox.purge.behind", "Time for which each purge step has failed or left a backlog.")
+	s.vacuumHeld = age("ackafter.database.vacuum.held", "Time for which something has held back vacuum, by cause; 0 unless that is unusually long.")
+	s.restrictedTables = number("ackafter.database.restricted_tables", "{table}", "Tables on which row-level security restricts the role.")
 	s.runs = number("ackafter.inbox.runs", "{run}", "Calls of Run that are in progress.")
 	s.ready = number("ackafter.inbox.ready", "{consumer}", "1 when the consumer is ready, else 0.")
 	s.paused = number("ackafter.inbox.paused", "{consumer}", "1 while receiving is stopped because the database cannot be used, else 0.")

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/health/dbwatch"
 	"github.com/ackafter/ackafter/internal/health/workstate"
 	"github.com/ackafter/ackafter/internal/text/timestamp"
 )
@@ -96,6 +97,7 @@ func (t *Telemetry) observeHealth(ctx context.Context, o metric.Observer, h *inb
 	o.ObserveInt64(s.runs, int64(h.Runs), with)
 	o.ObserveInt64(s.ready, flag(h.Ready()), with)
 	o.ObserveInt64(s.paused, flag(h.Paused), with)
+	t.observeDatabase(o, h)
 	if len(h.Outbox) > 0 {
 		t.observeOutbox(o, h)
 		return
@@ -130,6 +132,22 @@ func (t *Telemetry) observeEndpoints(o metric.Observer, h *inbox.Health) {
 		for cause, n := range e.Responses {
 			o.ObserveInt64(t.gauges.httpResponses, n, with, metric.WithAttributes(attrCause.String(cause)))
 		}
+	}
+}
+
+// observeDatabase reports every cause, so that a series drops to 0 when vacuum works again. Only a Run knows either gauge.
+func (t *Telemetry) observeDatabase(o metric.Observer, h *inbox.Health) {
+	if h.Runs == 0 {
+		return
+	}
+	consumer := metric.WithAttributes(attrConsumer.String(h.Consumer))
+	o.ObserveInt64(t.gauges.restrictedTables, int64(len(h.RestrictedTables)), consumer)
+	ages := map[string]float64{dbwatch.Transaction: 0, dbwatch.Prepared: 0, dbwatch.Standby: 0, dbwatch.Slot: 0}
+	if hold := h.VacuumHold; hold != nil {
+		ages[hold.Cause] = age(hold.Since)
+	}
+	for cause, seconds := range ages {
+		o.ObserveFloat64(t.gauges.vacuumHeld, seconds, consumer, metric.WithAttributes(attrCause.String(cause)))
 	}
 }
 

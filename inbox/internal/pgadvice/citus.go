@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/schema/tables"
 	"github.com/ackafter/ackafter/internal/sqlstate"
 )
 
@@ -83,7 +84,7 @@ func aboutCitus(ctx context.Context, s Session, f *facts, store *Store, r driver
 	}
 	l.Add(true, driver.SeverityInfo, "citus", "citus", fmt.Sprintf("version %s, workers: %d", f.Citus, c.Workers),
 		"This is the coordinator of a Citus cluster, and the inbox is "+state+".", "See docs/scaling.md.")
-	l = slices.Concat(l, aboutShapes(&c, f, store, sharded), aboutColocation(&c, sharded))
+	l = slices.Concat(l, aboutShapes(&c, store, sharded), aboutColocation(&c, sharded))
 	nothingDistributed := !sharded && c.Apart == 0
 	if c.Workers == 0 || nothingDistributed || pooler.Refuses {
 		return l, nil
@@ -118,7 +119,7 @@ func unchecked(ctx context.Context, what string, err error) (Findings, error) {
 const distributeCommand = "ackafter migrate distribute --colocate-with TABLE"
 
 // aboutShapes reports tables that are not as migrate.Distribute leaves them, or as the migrations do.
-func aboutShapes(c *cluster, f *facts, store *Store, sharded bool) Findings {
+func aboutShapes(c *cluster, store *Store, sharded bool) Findings {
 	var l Findings
 	var first *tableShape
 	for i := range c.Tables {
@@ -133,8 +134,7 @@ func aboutShapes(c *cluster, f *facts, store *Store, sharded bool) Findings {
 		guard := t.Name == "inbox_guard" || t.Name == "inbox_guard_target"
 		switch {
 		case !perKey && !guard:
-			ours := slices.Contains([]string{"inbox_outbox_leases", "inbox_pauses", "inbox_instances", "inbox_actions", "inbox_checkpoints", "inbox_losses"}, t.Name) ||
-				slices.ContainsFunc(f.Tables, func(x tableFacts) bool { return x.Name == t.Name })
+			ours := tables.Named(t.Name).Name != ""
 			wrong(ours && t.Kind != ordinary, t.Kind, "It must be an ordinary table of the coordinator: "+undo+".")
 		case t.Kind == ordinary:
 			wrong(sharded, t.Kind, "Stop the consumers and run "+distributeCommand+".")

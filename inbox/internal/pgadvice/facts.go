@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/health/dbwatch"
 	"github.com/ackafter/ackafter/internal/sqlstate"
 )
 
@@ -80,27 +81,6 @@ type facts struct {
 	clockOff time.Duration
 }
 
-// tableFacts describes one table. Its Schema is empty if the table is missing.
-type tableFacts struct {
-	Name     string `json:"name"`
-	Schema   string `json:"schema"`
-	Hidden   string `json:"hidden"`   // other schemas of the search path that have such a table
-	Lacks    string `json:"lacks"`    // missing privileges
-	Usable   bool   `json:"usable"`   // the role may use its schema
-	Logged   bool   `json:"logged"`   // its rows survive a crash
-	Vacuumed bool   `json:"vacuumed"` // autovacuum is enabled
-	Hides    bool   `json:"hides"`    // row-level security is active
-	Unique   string `json:"unique"`   // the columns of a missing unique index
-	Dead     int64  `json:"dead"`
-	Live     int64  `json:"live"`
-}
-
-// tablesHere selects the tables in schema $1, or in the search path if that is empty.
-const tablesHere = `with here as materialized (
-  select c.* from pg_class c where c.relkind in ('r', 'p') and c.relname like 'inbox%'
-    and case $1::text when '' then pg_table_is_visible(c.oid)
-    else c.relnamespace = (select n.oid from pg_namespace n where n.nspname = $1::text) end)`
-
 // serverFacts are the names and values of the facts that a Citus worker has too. They need timeouts in FROM.
 const serverFacts = `'version', current_setting('server_version_num')::integer,
 'recovery', pg_is_in_recovery(),
@@ -126,7 +106,7 @@ const timeouts = `(select
     'lock_timeout', 'transaction_timeout')) s`
 
 // factsQuery reads the facts in one statement.
-const factsQuery = tablesHere + `
+var factsQuery = tablesHere + `
 select json_build_object(` + serverFacts + `,
 'product', version(),
 'citus', (select extversion from pg_extension where extname = 'citus'),
@@ -139,30 +119,7 @@ select json_build_object(` + serverFacts + `,
 'guards', (select count(*) from pg_trigger g where g.tgrelid = (select c.oid from here c where c.relname = 'inbox_guard')
   and g.tgisinternal and g.tginitdeferred and g.tgenabled in ('O', 'A')),
 'search_path', array_to_string(current_schemas(false), ', '),
-'tables', (select json_agg(json_build_object('name', t.name, 'schema', coalesce(n.nspname, ''),
-    'hidden', coalesce((select string_agg(o.nspname::text, ', ') from pg_class x join pg_namespace o on o.oid = x.relnamespace
-      where x.relname = t.name and x.relkind in ('r', 'p') and o.nspname = any (current_schemas(false)) and x.oid <> c.oid), ''),
-    'lacks', coalesce((select string_agg(p, ', ') from unnest(string_to_array(t.needs, ' ')) p where not has_table_privilege(c.oid, p)), ''),
-    'usable', coalesce(has_schema_privilege(n.oid, 'usage'), true),
-    'logged', coalesce(c.relpersistence = 'p', true),
-    'vacuumed', coalesce((select option_value::boolean from pg_options_to_table(c.reloptions) where option_name = 'autovacuum_enabled'), true),
-    'hides', coalesce(row_security_active(c.oid), false),
-    'unique', case when t.keys <> '' and c.oid is not null and not exists (select from pg_index i where i.indrelid = c.oid and i.indisunique
-      and i.indisvalid and i.indimmediate and i.indpred is null and i.indexprs is null
-      and (select string_agg(a.attname, ', ' order by a.attname collate "C") from pg_attribute a
-        where a.attrelid = c.oid and a.attnum = any ((i.indkey::smallint[])[0:i.indnkeyatts - 1])) = t.keys) then t.keys else '' end,
-    'dead', coalesce(u.n_dead_tup, 0), 'live', coalesce(u.n_live_tup, 0)) order by t.name)
-  from (values ('inbox', 'select insert update delete', 'consumer, message_key, tenant'),
-    ('inbox_parked', 'select insert update delete', 'consumer, fingerprint, message_key, tenant'),
-    ('inbox_consumers', 'select insert update', 'consumer'), ('inbox_guard', 'select insert delete', ''), ('inbox_schema', 'select', ''),
-    ('inbox_runs', 'select insert update delete', 'consumer, run_id'),
-    ('inbox_starts', 'select insert update delete', 'consumer, fingerprint, message_key, tenant'),
-    ('inbox_horizons', 'select insert update', 'consumer, source'), ('inbox_marks', 'select insert update delete', ''),
-    ('inbox_purges', 'select insert update', ''), ('inbox_steps', 'select insert update delete', 'consumer, message_key, step, tenant'),
-    ('inbox_replays', 'select insert update delete', 'consumer, message_key, tenant'), ('inbox_rereads', 'select insert update delete', 'consumer, id, source')) as t(name, needs, keys)
-  left join here c on c.relname = t.name
-  left join pg_namespace n on n.oid = c.relnamespace
-  left join pg_stat_all_tables u on u.relid = c.oid)
+'tables', ` + tablesFacts + `
 )::text
 from pg_roles r, pg_database d, ` + timeouts + `
 where r.rolname = session_user and d.datname = current_database()`
@@ -175,6 +132,10 @@ func Advise(ctx context.Context, s Session, store Store, r driver.AdviceRequest,
 		// A pooler that mixes prepared statements can fail any query, so its finding is the likely cause.
 		return aboutPooler(pooler), nil
 	}
+	isRestricted := slices.ContainsFunc(found, func(f driver.Finding) bool { return f.Code == dbwatch.RowSecurityCode })
+	if isRestricted && sqlstate.Of(err) != "" && ctx.Err() == nil {
+		return found, nil // So can a policy, for example one that reads a setting which this session lacks.
+	}
 	return found, err
 }
 
@@ -185,6 +146,9 @@ func advise(ctx context.Context, s Session, store Store, r driver.AdviceRequest,
 	}
 	if found := aboutProduct(f.Product); len(found) > 0 {
 		return found, nil // Its settings do not mean what PostgreSQL's do.
+	}
+	if err := f.dropUnused(ctx, s, &store); err != nil {
+		return nil, err
 	}
 	found, err := advisePostgres(ctx, s, f, &store, r, pooler)
 	if err == nil && f.Citus != "" {
@@ -202,6 +166,11 @@ func advise(ctx context.Context, s Session, store Store, r driver.AdviceRequest,
 
 func advisePostgres(ctx context.Context, s Session, f *facts, store *Store, r driver.AdviceRequest, pooler Pooler) ([]driver.Finding, error) {
 	found := judge(f, store, r, pooler)
+	holder, err := aboutHolder(ctx, s, f, store, r)
+	if err != nil {
+		return found, err
+	}
+	found = append(found, holder...)
 	if f.readable("inbox_consumers") && f.readable("inbox_runs") && f.readable("inbox_horizons") {
 		renamed, err := Renamed(ctx, s, store.Expand, r)
 		if err != nil {
@@ -243,15 +212,6 @@ func (f *facts) compareClock(before, after time.Time) {
 	case at.After(after):
 		f.clockOff = at.Sub(after)
 	}
-}
-
-func (f *facts) readable(table string) bool {
-	for _, t := range f.Tables {
-		if t.Name == table {
-			return t.Schema != "" && t.Usable && t.Lacks == ""
-		}
-	}
-	return false
 }
 
 // Pooler describes a connection pooler between this process and the server.

@@ -2,10 +2,7 @@ package pgadvice
 
 import (
 	"fmt"
-	"maps"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
@@ -24,8 +21,6 @@ const (
 	margin = 5 * time.Second
 	// clockMargin is how much two clocks may differ.
 	clockMargin = 5 * time.Second
-	// manyDead is how many dead rows a table of any size may have.
-	manyDead = 50_000
 	// subtransactions is how many savepoints a transaction may have before it slows down other
 	// readers.
 	subtransactions = 60
@@ -187,53 +182,6 @@ func aboutPooler(p Pooler) Findings {
 			"There is a pooler between this process and the server, but it did not share connections during this check. This check cannot see its timeouts.",
 			"Keep its query_timeout and idle_transaction_timeout above HandlerTimeout.")
 	}
-	return l
-}
-
-func aboutTables(f *facts, store *Store) Findings {
-	var l Findings
-	schemas := map[string]bool{}
-	for _, t := range f.Tables {
-		if t.Schema == "" {
-			continue // Store.Check reports a missing table.
-		}
-		schemas[t.Schema] = true
-		name := t.Schema + "." + t.Name
-		l.Add(!t.Usable, driver.SeverityError, "privileges", name, "lacks usage of the schema",
-			"The role cannot use the table.", "grant usage on schema "+t.Schema+" to the service's role.")
-		l.Add(t.Lacks != "", driver.SeverityError, "privileges", name, "lacks "+t.Lacks,
-			"The role lacks privileges that a consumer needs.", "grant "+t.Lacks+" on "+name+" to the service's role.")
-		severity := driver.SeverityError
-		doubled := "Nothing keeps keys unique: either duplicates run, or every claim fails."
-		emptied := "its keys and messages are gone then."
-		if t.Name == "inbox_replays" || t.Name == "inbox_rereads" {
-			severity = driver.SeverityWarning
-			doubled = "Replays cannot be recorded: ackafter show counts too few. Messages are handled as usual."
-			emptied = "ackafter show then counts too few replays."
-		}
-		l.Add(t.Unique != "", severity, "unique", name, "nothing keeps ("+t.Unique+") unique",
-			doubled+" A restored dump may lack its indexes.", "Remove duplicate rows, then create the primary key or constraint as the migrations do.")
-		l.Add(!t.Logged, severity, "unlogged", name, "unlogged",
-			"A crash of the server empties the table, and standbys do not have it: "+emptied, "alter table "+name+" set logged.")
-		l.Add(t.Hides, driver.SeverityWarning, "row_security", name, "on",
-			"Row-level security hides rows from this role: a duplicate of a hidden key waits until LockTimeout on every attempt.",
-			"Exempt the service's role (bypassrls), or take the policies off the inbox's tables.")
-		l.Add(!t.Vacuumed, driver.SeverityWarning, "autovacuum", name, "autovacuum_enabled=false",
-			"Nothing vacuums the table: it grows and gets slower.", "alter table "+name+" reset (autovacuum_enabled).")
-		l.Add(t.Dead > manyDead && t.Dead > t.Live/2, driver.SeverityInfo, "dead_rows", name, strconv.FormatInt(t.Dead, 10),
-			"Many dead rows wait for a vacuum. A transaction that stays open for hours, or a replication slot, may hold it up.",
-			"vacuum "+name+"; look for the oldest xact_start in pg_stat_activity.")
-		l.Add(store.Schema == "" && t.Hidden != "", driver.SeverityWarning, "search_path", name, "another one in "+t.Hidden,
-			"The search path finds this table first and hides another one. With another path, keys that were handled count as new.",
-			"Set Config.Schema, or drop the one that is not used.")
-	}
-	l.Add(len(schemas) > 1, driver.SeverityError, "tables_apart", "search_path", f.SearchPath,
-		"The inbox's tables are found in several schemas: "+strings.Join(slices.Sorted(maps.Keys(schemas)), ", ")+".", "Set Config.Schema, and drop the tables that are not used.")
-	const checks = 2 // A foreign key has one trigger for inserts and one for updates.
-	hasGuardTable := slices.ContainsFunc(f.Tables, func(t tableFacts) bool { return t.Name == "inbox_guard" && t.Schema != "" })
-	l.Add(hasGuardTable && f.GuardTriggers < checks, driver.SeverityWarning, "guard", "inbox_guard", "no enforced deferred foreign key",
-		"The guard against a handler that commits by itself is off: what it wrote may stay without its key.",
-		"Enable the table's triggers, or create the foreign key as the migrations do.")
 	return l
 }
 

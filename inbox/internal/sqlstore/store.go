@@ -20,6 +20,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/lanehold"
 	"github.com/ackafter/ackafter/inbox/internal/turns"
+	"github.com/ackafter/ackafter/internal/health/dbwatch"
 	"github.com/ackafter/ackafter/internal/primitives/weakmap"
 	"github.com/ackafter/ackafter/internal/source/checkpoint/checkpointdb"
 )
@@ -50,6 +51,7 @@ type DB interface {
 type Store struct {
 	checkpointHolder
 	laneHolder
+	watchHolder
 
 	db    DB
 	turns *turns.Turns
@@ -62,6 +64,7 @@ type Store struct {
 type (
 	checkpointHolder = checkpointdb.Holder
 	laneHolder       = lanehold.Holder
+	watchHolder      = dbwatch.Provided
 )
 
 // New returns a Store on db. The caller notes in t the lanes in which it parks waiting messages.
@@ -69,6 +72,7 @@ func New(db DB, t *turns.Turns) *Store {
 	s := &Store{db: db, turns: t}
 	s.checkpointHolder = checkpointdb.Hold(checkpoints{s})
 	s.laneHolder = lanehold.Provide(laneHolds{s})
+	s.watchHolder = dbwatch.Provide(watched{s})
 	return s
 }
 

@@ -6,12 +6,13 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/ackafter/ackafter/internal/schema/tables"
 	"github.com/ackafter/ackafter/migrations"
 )
 
 // Distributed lists the tables that Distribute shards by tenant. The others stay on the coordinator.
 // That includes inbox_parked, because a lane can hold the messages of several tenants.
-var Distributed = []string{"inbox", "inbox_steps", "inbox_starts", "inbox_replays", "inbox_outbox", "inbox_scheduled"}
+var Distributed = tables.Names(func(t tables.Table) bool { return t.Distributed })
 
 // Distribute shards the tables on Citus, with their rows, and returns those that it changed. It is one
 // transaction, and reads and writes of the tables wait for it. It may be repeated.

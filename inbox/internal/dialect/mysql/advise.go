@@ -14,6 +14,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/pgadvice"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 	"github.com/ackafter/ackafter/internal/schema/migrate"
+	"github.com/ackafter/ackafter/internal/schema/tables"
 	"github.com/ackafter/ackafter/internal/sqlstate"
 )
 
@@ -28,17 +29,26 @@ func (d *mysql) Check(ctx context.Context, conn dialect.Querier) error {
 }
 
 const (
-	isOurs      = `t.table_name regexp '^inbox(_(parked|consumers|guard|steps|runs|starts|horizons|marks|purges|replays|rereads|outbox|outbox_leases|scheduled))?$'`
 	tablesWhere = `select t.table_name from information_schema.tables as t where t.table_schema = database() and `
 
-	// A conversion of the database's character set leaves binary columns alone, but a migration tool may not.
-	unsafeTables = tablesWhere + isOurs + ` and t.engine <> 'InnoDB'
-union select t.table_name from information_schema.columns as t where t.table_schema = database() and t.table_name in ('inbox', 'inbox_parked')
-  and t.column_name in ('tenant', 'consumer', 'message_key') and t.data_type <> 'varbinary'`
 	otherEngines = tablesWhere + `t.engine in (select e.engine from information_schema.engines as e where e.transactions = 'NO') order by 1 limit 20`
 	// hasTable reports whether the user may see the table $1.
 	hasTable = `select exists (` + tablesWhere + `t.table_name = convert($1 using utf8mb4))`
 )
+
+// unsafeTables finds our tables with another engine or collation. A conversion of the database's character set leaves
+// binary columns alone, but a migration tool may not.
+//
+// It leaves out the tables whose damage costs no message, because its finding stops a consumer. otherEngines reports those.
+var unsafeTables = tablesWhere + `t.table_name in ('` + strings.Join(tables.Names(mustBeInnoDB), `', '`) + `') and t.engine <> 'InnoDB'
+union select t.table_name from information_schema.columns as t where t.table_schema = database() and t.table_name in ('inbox', 'inbox_parked')
+  and t.column_name in ('tenant', 'consumer', 'message_key') and t.data_type <> 'varbinary'`
+
+// mustBeInnoDB is true of the tables that are written in the transactions of handlers and relays.
+func mustBeInnoDB(t tables.Table) bool {
+	isOutbox := t.Readers == tables.Relay
+	return isOutbox || !t.Optional() && t.Readers == tables.Consumer
+}
 
 // names joins the rows of a query.
 func (d *mysql) names(ctx context.Context, conn dialect.Querier, query string) (string, error) {
@@ -65,8 +75,8 @@ func (d *mysql) fatalFindings(ctx context.Context, conn dialect.Querier) (s serv
 	if err != nil || foreign != "" {
 		return s, found, err
 	}
-	tables, err := d.names(ctx, conn, unsafeTables)
-	found.Add(tables != "", driver.SeverityError, "table_definition", tables, "changed",
+	names, err := d.names(ctx, conn, unsafeTables)
+	found.Add(names != "", driver.SeverityError, "table_definition", names, "changed",
 		"Without InnoDB a failed message keeps its key, and without binary columns different keys count as one. Both lose messages.",
 		"Restore the definition that `ackafter migrate sql --dialect mysql` prints.")
 	found.Add(s["log_bin"] == "ON" && s["binlog_format"] == "STATEMENT", driver.SeverityError, "binlog_format", "binlog_format", "STATEMENT",
@@ -86,11 +96,11 @@ func (d *mysql) Advise(ctx context.Context, db *sql.DB, conn *sql.Conn, r driver
 	}
 	found = append(found, s.judge(db.Stats().MaxOpenConnections, r)...)
 	found = append(found, d.isolationFindings(s)...)
-	tables, err := d.names(ctx, conn, otherEngines)
+	names, err := d.names(ctx, conn, otherEngines)
 	if err != nil {
 		return found, err
 	}
-	found.Add(tables != "", driver.SeverityWarning, "non_transactional", "tables", tables,
+	found.Add(names != "", driver.SeverityWarning, "non_transactional", "tables", names,
 		"A rollback does not undo writes to these tables, so a handler's writes to them can happen twice.", "Convert those that handlers write to: alter table ... engine = InnoDB.")
 	more, err := d.aboutRows(ctx, conn, r)
 	if sqlstate.Is(err, sqlstate.UndefinedTable) { // Check reports that.

@@ -1,0 +1,121 @@
+package tables_test
+
+import (
+	"io/fs"
+	"maps"
+	"os"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/ackafter/ackafter/internal/schema/tables"
+	"github.com/ackafter/ackafter/migrations"
+)
+
+var (
+	createTable = regexp.MustCompile(`(?ims)^\s*create\s+table\s+(?:if not exists )?(\w+)(.*?)^\)`)
+	renameTable = regexp.MustCompile(`(?i)(\w+) rename to `)
+)
+
+// created is what a migration says about a table.
+type created struct {
+	version    int
+	definition string
+}
+
+func createdBy(t *testing.T, files fs.FS) map[string]created {
+	t.Helper()
+	names, err := fs.Glob(files, "*.up.sql")
+	noError(t, err)
+	all := map[string]created{}
+	for _, name := range names {
+		script, err := fs.ReadFile(files, name)
+		noError(t, err)
+		number, _, _ := strings.Cut(name, "_")
+		version, err := strconv.Atoi(number)
+		noError(t, err)
+		for _, match := range createTable.FindAllStringSubmatch(string(script), -1) {
+			all[match[1]] = created{version, match[2]}
+		}
+		for _, match := range renameTable.FindAllStringSubmatch(string(script), -1) {
+			delete(all, match[1]) // SQLite changes a table by copying it.
+		}
+	}
+	return all
+}
+
+func TestListHasEveryTableOfTheMigrations(t *testing.T) {
+	t.Parallel()
+	for dialect, files := range map[string]fs.FS{"postgres": migrations.Postgres(), "mysql": migrations.MySQL(), "sqlite": migrations.SQLite()} {
+		for name := range createdBy(t, files) {
+			if tables.Named(name).Name == "" {
+				t.Errorf("a migration for %s creates %s: add it to tables.All", dialect, name)
+			}
+		}
+	}
+	onPostgres := createdBy(t, migrations.Postgres())
+	for _, table := range tables.All {
+		c := onPostgres[table.Name]
+		if c.version != table.Version || strings.Contains(c.definition, " as identity") != table.Sequenced {
+			t.Errorf("%+v does not match migration %d:%s", table, c.version, c.definition)
+		}
+		if table.Optional() != (table.Version > migrations.MinVersion) {
+			t.Errorf("%s: only the tables after version %d are optional, and each of those needs a Feature", table.Name, migrations.MinVersion)
+		}
+	}
+}
+
+func TestManualGrantsWhatTheListNeeds(t *testing.T) {
+	t.Parallel()
+	granted := map[string]string{}
+	for _, grant := range regexp.MustCompile(`(?m)^    grant ([^;]+) on ([^;]+) to app;`).FindAllStringSubmatch(page(t, "deploying.md"), -1) {
+		for name := range strings.SplitSeq(grant[2], ",") {
+			granted[strings.TrimSpace(name)] = grant[1]
+		}
+	}
+	needed := map[string]string{}
+	for _, table := range tables.All {
+		if table.Privileges != "" {
+			needed[table.Name] = table.Privileges
+		}
+	}
+	if !maps.Equal(granted, needed) {
+		t.Errorf("the manual grants\n%q\nand the list needs\n%q", granted, needed)
+	}
+}
+
+func TestManualMovesEveryTable(t *testing.T) {
+	t.Parallel()
+	_, section, _ := strings.Cut(page(t, "operations.md"), "\n## Moving the database\n")
+	section, _, _ = strings.Cut(section, "\n## ")
+	for pattern, want := range map[string][]string{
+		"`(inbox\\w*)`": tables.Names(nil),
+		`setval\(pg_get_serial_sequence\('(\w+)'`: tables.Names(func(t tables.Table) bool { return t.Sequenced }),
+	} {
+		var got []string
+		for _, match := range regexp.MustCompile(pattern).FindAllStringSubmatch(section, -1) {
+			got = append(got, match[1])
+		}
+		slices.Sort(got)
+		slices.Sort(want)
+		if got = slices.Compact(got); !slices.Equal(got, want) {
+			t.Errorf("%s finds %q, want %q", pattern, got, want)
+		}
+	}
+}
+
+func page(t *testing.T, name string) string {
+	t.Helper()
+	text, err := os.ReadFile("../../../docs/" + name)
+	noError(t, err)
+	return string(text)
+}
+
+func noError(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
