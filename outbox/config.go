@@ -57,7 +57,8 @@ type Config struct {
 
 	// PollInterval is how often an idle relay looks for messages, with one statement for all
 	// destinations. It finds those added through this Outbox sooner, see Run. A second statement looks
-	// for scheduled messages that are due, so they can be this late. Default 500 ms. More than an hour is an error.
+	// for scheduled messages that are due, so they can be this late. Polls that have become expensive
+	// rest for up to 2 s, even if the interval is shorter. Default 500 ms. More than an hour is an error.
 	PollInterval time.Duration
 
 	// PublishTimeout limits one call of Publish. A batch's lease lasts 1.5 times as long, so that is

@@ -10,8 +10,10 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/pollrest"
 	"github.com/ackafter/ackafter/internal/retry"
 	"github.com/ackafter/ackafter/internal/sqlstate"
+	"github.com/ackafter/ackafter/internal/text/timestamp"
 )
 
 const (
@@ -30,9 +32,10 @@ const (
 func (r *relay) moveDue(ctx context.Context, senders map[string]*sender) {
 	backoff := retry.Backoff{Most: maxOutageDelay}
 	logged := false
+	var pacer pollrest.Pacer
 	for delay := time.Duration(0); retry.Sleep(ctx, delay); {
 		started := time.Now()
-		moved, err := r.moveOnce(ctx, senders)
+		moved, err := r.moveOnce(pacer.Measure(ctx), senders)
 		switch took := time.Since(started); {
 		case isSetupError(err):
 			delay = max(r.cfg.PollInterval, pauseInterval)
@@ -46,10 +49,12 @@ func (r *relay) moveDue(ctx context.Context, senders map[string]*sender) {
 			err = nil
 		case err != nil:
 			delay = backoff.Next()
-		case moved:
-			delay = max(took, minPollDelay) // More may be due.
+		case moved == movedBacklog:
+			delay = max(min(took, pollrest.Longest), minPollDelay)
+		case moved == movedSome:
+			delay = max(restAfter(ctx, &pacer, took), minPollDelay) // More may be due.
 		default:
-			delay = max(took, r.cfg.PollInterval-took)
+			delay = max(restAfter(ctx, &pacer, took), r.cfg.PollInterval-took)
 		}
 		if err == nil {
 			backoff.Reset()
@@ -60,8 +65,18 @@ func (r *relay) moveDue(ctx context.Context, senders map[string]*sender) {
 	}
 }
 
+// moveResult says how much a round of moves has found.
+type moveResult int
+
+const (
+	movedNone moveResult = iota
+	movedSome
+	// movedBacklog means that a batch was full, or later than a rest explains. Large messages fill a batch sooner.
+	movedBacklog
+)
+
 // moveOnce moves one batch of each destination that has due messages.
-func (r *relay) moveOnce(ctx context.Context, senders map[string]*sender) (moved bool, err error) {
+func (r *relay) moveOnce(ctx context.Context, senders map[string]*sender) (moved moveResult, err error) {
 	pollCtx, cancel := context.WithTimeout(ctx, statementTimeout)
 	defer cancel()
 	due, err := r.schedule.PollScheduled(pollCtx, slices.Collect(maps.Keys(senders)))
@@ -76,8 +91,13 @@ func (r *relay) moveOnce(ctx context.Context, senders map[string]*sender) (moved
 		for i := range rows {
 			senders[name].due.add(rows[i].Lane)
 		}
-		r.expected.add(name, rows[len(rows)-1].Message.ID)
-		moved = true
+		last := &rows[len(rows)-1]
+		r.expected.add(name, last.Message.ID)
+		moved = max(moved, movedSome)
+		isLate := time.Since(timestamp.Latest(last.DueAt, last.Message.Time)) > 2*pollrest.Longest
+		if len(rows) == r.cfg.BatchSize || isLate {
+			moved = movedBacklog
+		}
 	}
 	return moved, err
 }

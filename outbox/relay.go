@@ -18,6 +18,7 @@ import (
 	"github.com/ackafter/ackafter/internal/health/dbwatch"
 	"github.com/ackafter/ackafter/internal/health/findings"
 	"github.com/ackafter/ackafter/internal/health/losses"
+	"github.com/ackafter/ackafter/internal/pollrest"
 	"github.com/ackafter/ackafter/internal/primitives/nilptr"
 	"github.com/ackafter/ackafter/internal/retry"
 	"github.com/ackafter/ackafter/internal/schema/tables"
@@ -159,13 +160,14 @@ func (r *relay) poll(ctx context.Context, idle map[string]*sender, running *sync
 	}
 	backoff := retry.Backoff{Most: maxOutageDelay}
 	lastScan := time.Now()
+	var pacer pollrest.Pacer
 	for ctx.Err() == nil {
 		var ready []string
 		started := time.Now()
 		asked := slices.Sorted(maps.Keys(r.pauses.without(idle)))
 		if len(asked) > 0 {
 			err := r.call(ctx, "", func(ctx context.Context) (err error) {
-				ready, err = r.store.PollOutbox(ctx, asked)
+				ready, err = r.store.PollOutbox(pacer.Measure(ctx), asked)
 				return err
 			})
 			if isSetupError(err) {
@@ -189,11 +191,16 @@ func (r *relay) poll(ctx context.Context, idle map[string]*sender, running *sync
 				done <- s
 			})
 		}
-		// Many deleted rows make a poll slow. Rest at least as long as it took, to limit the database's load.
-		retry.Sleep(ctx, max(time.Since(started), minPollDelay))
+		retry.Sleep(ctx, max(restAfter(ctx, &pacer, time.Since(started)), minPollDelay))
 		r.awaitPoll(ctx, started, idle, done)
 	}
 	return nil
+}
+
+// restAfter returns the rest after a poll or a scan. It is at least as long as the call took, which also limits the
+// load of a store that does not measure its searches.
+func restAfter(ctx context.Context, pacer *pollrest.Pacer, took time.Duration) time.Duration {
+	return max(pacer.Rest(ctx), min(took, pollrest.Longest))
 }
 
 // awaitPoll waits until the next poll is due. Meanwhile it puts finished senders back into idle.

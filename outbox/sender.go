@@ -13,6 +13,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/internal/adapter"
+	"github.com/ackafter/ackafter/internal/pollrest"
 	"github.com/ackafter/ackafter/internal/retry"
 )
 
@@ -36,6 +37,7 @@ type sender struct {
 	due         dueLanes                         // shared with the mover
 	target      atomic.Pointer[broker.Publisher] // publisher, for the heartbeat
 	delayed     delayedLanes
+	pacer       pollrest.Pacer // of the scans
 
 	requestTimeout time.Duration // as the publisher has reported it with a failure
 }
@@ -82,7 +84,7 @@ func (s *sender) sendPass(ctx context.Context) (more bool, err error) {
 	limit := s.delayed.scanLimit()
 	started := time.Now()
 	if err := s.call(ctx, s.destination, func(ctx context.Context) (err error) {
-		rows, err = s.store.ScanOutbox(ctx, s.destination, limit)
+		rows, err = s.store.ScanOutbox(s.pacer.Measure(ctx), s.destination, limit)
 		return err
 	}); err != nil {
 		return false, err
@@ -97,9 +99,8 @@ func (s *sender) sendPass(ctx context.Context) (more bool, err error) {
 		batch := p.next(s.policy.limit)
 		if len(batch) == 0 {
 			s.health.database(ctx, s.destination, nil)
-			// Many deleted or held rows make a scan slow. Rest as long as it took, to limit the database's load.
-			if !more {
-				retry.Sleep(ctx, scanTime)
+			if !more { // Many deleted or held rows make a scan slow.
+				retry.Sleep(ctx, restAfter(ctx, &s.pacer, scanTime))
 				more = s.awaitRetry(ctx)
 			}
 			break

@@ -107,6 +107,9 @@ var competing = declare("compete")
 // repairs undoes some handled events, and sends them again. It takes no random number either.
 var repairs = declare("repair")
 
+// longTransaction keeps a snapshot open on a server, so that deleted rows stay. It takes no random number either.
+var longTransaction = declare("longtx")
+
 type featureSet map[feature]bool
 
 // drawFeatures draws the same numbers whatever the flags say, so that -off changes nothing else in a seed.
@@ -121,6 +124,8 @@ func drawFeatures(r *rand.Rand, added []feature) featureSet {
 			drawn = share > 0.25
 		case replays, repairs:
 			drawn = share != 0.5
+		case longTransaction:
+			drawn = share == 0.5
 		case eventLists:
 			drawn = share < 0.75
 		default:
@@ -135,6 +140,9 @@ func drawFeatures(r *rand.Rand, added []feature) featureSet {
 	if set[restores] { // These only report lost commits.
 		set[fedSource] = false
 		set[pipelines] = false
+	}
+	if set[restores] { // Its lock on a table would block the restore.
+		set[longTransaction] = false
 	}
 	if set.has(relay, purge, newKey, restores) { // The checks of those expect one run for each event.
 		set[repairs] = false

@@ -1,6 +1,7 @@
 package swarm
 
 import (
+	"database/sql"
 	"fmt"
 	"math/rand/v2"
 	"time"
@@ -11,6 +12,9 @@ import (
 // run applies the schedule, ends the faults, waits until everything has drained, and checks the history.
 func (w *world) run() {
 	defer w.report()
+	if w.has(longTransaction) && !w.simulated {
+		defer w.openSnapshot()()
+	}
 	w.replaceAll()
 	for step := range *stepCount {
 		r := rand.New(rand.NewPCG(w.seed, step+1))
@@ -40,6 +44,14 @@ func (w *world) run() {
 	w.processes.Wait()
 	w.goroutines.Wait()
 	w.checkHistory(drained)
+}
+
+// openSnapshot takes a connection besides those for the checks.
+func (w *world) openSnapshot() (end func()) {
+	w.db.SetMaxOpenConns(w.db.Stats().MaxOpenConnections + 1)
+	tx := must(w.db.BeginTx(w.t.Context(), &sql.TxOptions{Isolation: sql.LevelRepeatableRead}))
+	must(tx.ExecContext(w.t.Context(), "select version from inbox_schema"))
+	return func() { _ = tx.Rollback() }
 }
 
 func (w *world) replaceAll() {

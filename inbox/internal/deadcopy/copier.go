@@ -15,6 +15,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/job"
+	"github.com/ackafter/ackafter/internal/pollrest"
 	"github.com/ackafter/ackafter/internal/retry"
 )
 
@@ -56,6 +57,7 @@ type Copier struct {
 	downSince  time.Time
 	unrecorded []driver.Lease // of confirmed copies that the store does not know about
 	dbFailures job.FailureLog
+	pacer      pollrest.Pacer
 }
 
 // failure is the history of a row that could not be published.
@@ -99,6 +101,11 @@ func (c *Copier) Run(ctx, grace context.Context) {
 		if c.downRounds > 0 {
 			wake = nil // A new dead letter is no reason to try the broker sooner.
 		}
+		rest := c.pacer.Rest(ctx)
+		if hasBacklog := delay == 0; !hasBacklog && rest > 0 {
+			retry.Sleep(ctx, rest)
+			delay -= rest
+		}
 		retry.SleepOrWake(ctx, delay, wake)
 	}
 }
@@ -110,7 +117,7 @@ func (c *Copier) copyDue(ctx, grace context.Context) time.Duration {
 	lease := max(5*c.cfg.Timeout, time.Second)
 	until := time.Now().Add(lease)
 	callCtx, cancel := context.WithTimeout(ctx, job.PollTimeout)
-	rows, err := c.cfg.Store.LeaseCopies(callCtx, driver.CopyRequest{Consumer: c.cfg.Consumer, Limit: batchSize, For: lease})
+	rows, err := c.cfg.Store.LeaseCopies(c.pacer.Measure(callCtx), driver.CopyRequest{Consumer: c.cfg.Consumer, Limit: batchSize, For: lease})
 	cancel()
 	c.noteStore(ctx, "lease", err)
 	if err != nil || len(rows) == 0 {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/internal/job"
+	"github.com/ackafter/ackafter/internal/pollrest"
 )
 
 const (
@@ -30,6 +31,7 @@ type Watcher struct {
 	lastNew   time.Time
 	instances int
 	failures  job.FailureLog
+	pacer     pollrest.Pacer
 }
 
 // NewWatcher returns a Watcher. report is Releaser.Report. onRelease is called when rows have become due.
@@ -48,7 +50,7 @@ func (w *Watcher) Step(ctx context.Context) time.Duration {
 	}
 	callCtx, cancel := context.WithTimeout(ctx, job.StatementTimeout)
 	defer cancel()
-	round, err := w.releaser.Release(callCtx)
+	round, err := w.releaser.Release(w.pacer.Measure(callCtx))
 	if err != nil {
 		if len(w.releaser.seen) > 0 { // Otherwise no row is known to wait, and the poller reports the database's trouble.
 			w.failures.Note(ctx, w.env, err)
@@ -70,5 +72,6 @@ func (w *Watcher) Step(ctx context.Context) time.Duration {
 	case len(round.Held) > 0:
 		interval = heldInterval
 	}
-	return min(max(interval, time.Duration(w.instances)*perInstance), idleInterval)
+	interval = min(max(interval, time.Duration(w.instances)*perInstance), idleInterval)
+	return max(interval, w.pacer.Rest(ctx))
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/job"
 	"github.com/ackafter/ackafter/inbox/internal/pause"
 	"github.com/ackafter/ackafter/internal/intake"
+	"github.com/ackafter/ackafter/internal/pollrest"
 	"github.com/ackafter/ackafter/internal/retry"
 )
 
@@ -77,6 +78,7 @@ type Poller struct {
 	leased     int       // rows that are queued or in progress
 	prefetch   prefetch
 	restUntil  time.Time // see Stored
+	notBefore  time.Time // the end of the rest after an expensive poll, which nothing shortens
 	perLane    map[string]int
 	held       map[driver.Lease]bool
 	toRelease  []driver.Lease
@@ -92,6 +94,7 @@ type Poller struct {
 	successes  int64          // of the loop at that time
 	refused    bool           // the server has refused it a connection
 	failures   job.FailureLog
+	pacer      pollrest.Pacer
 }
 
 // lease is the Tag of the poller's deliveries.
@@ -156,7 +159,7 @@ func (p *Poller) waitForWork(ctx context.Context) bool {
 func (p *Poller) idleTime() time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	untilPoll := time.Until(p.due)
+	untilPoll := p.untilDue()
 	switch {
 	case len(p.toRelease) > 0:
 		return 0
@@ -171,8 +174,11 @@ func (p *Poller) idleTime() time.Duration {
 func (p *Poller) isDue() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.leased < p.prefetch.limit && time.Until(p.due) <= 0
+	return p.leased < p.prefetch.limit && p.untilDue() <= 0
 }
+
+// untilDue returns the time until the next poll. The caller holds p.mu.
+func (p *Poller) untilDue() time.Duration { return max(time.Until(p.due), time.Until(p.notBefore)) }
 
 // PollIn schedules a poll in d at the latest.
 func (p *Poller) PollIn(d time.Duration) {
@@ -220,7 +226,7 @@ func (p *Poller) poll(ctx context.Context, maxBytes int64) error {
 	defer end()
 	callCtx, cancel := context.WithTimeout(lasting, job.PollTimeout)
 	defer cancel()
-	leased, err := p.cfg.Store.Lease(callCtx, driver.LeaseRequest{
+	leased, err := p.cfg.Store.Lease(p.pacer.Measure(callCtx), driver.LeaseRequest{
 		Consumer: p.cfg.Consumer, Limit: limit, MaxBytes: maxBytes, For: p.cfg.Lease, Worker: p.cfg.Worker, Order: p.cfg.Order,
 	})
 	if job.IsSetupError(err) {
@@ -252,15 +258,26 @@ func (p *Poller) poll(ctx context.Context, maxBytes int64) error {
 	if time.Since(p.lastReplay) < replayWatch {
 		p.PollIn(minInterval)
 	}
+	hasBacklog := leased.Next == 0 && len(leased.Rows) > 0
+	isUrgent := hasBacklog || len(leased.Rows) == limit
+	if !isUrgent {
+		p.rest(ctx)
+	}
 	if next := leased.Next; next >= 0 {
-		hasBacklog := next == 0 && len(leased.Rows) > 0
-		isUrgent := hasBacklog || len(leased.Rows) == limit
 		if !isUrgent || p.cfg.Gate.Probing() {
 			next = max(next, minInterval)
 		}
 		p.PollIn(next)
 	}
 	return nil
+}
+
+// rest delays the next poll if the last ones were expensive. Leases are still released meanwhile.
+func (p *Poller) rest(ctx context.Context) {
+	rest := p.pacer.Rest(ctx)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.notBefore = time.Now().Add(rest)
 }
 
 // failed handles a failed poll. An outage pauses the loop, unless the loop has committed since the

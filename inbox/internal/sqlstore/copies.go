@@ -22,7 +22,10 @@ func (s *Store) LeaseCopies(ctx context.Context, r driver.CopyRequest) ([]driver
 			Where: `p.consumer = $1 and p.copy_at is not null and p.state = 'dead' and p.copy_at <= {start} {replan}`,
 			Lock:  "try-lock", Set: `copy_at = {now} + {interval $3}`, Returning: messageColumns,
 		}
-		if found, err := exists(ctx, s.db.Read, due.Rows(), r.Consumer); err != nil || !found {
+		search := s.newSearch()
+		found, err := exists(ctx, search.read, due.Rows(), r.Consumer)
+		search.record(ctx, 0, err)
+		if err != nil || !found {
 			return nil, err
 		}
 		due.Order = `order by p.copy_at {limit $2}`

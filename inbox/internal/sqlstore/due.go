@@ -149,19 +149,19 @@ type dueRows struct {
 }
 
 // findDue returns up to one row more than r.Limit of each kind, which shows whether rows are left.
-func (s *Store) findDue(ctx context.Context, r *driver.LeaseRequest, q *turns.Query) (dueRows, error) {
+func (s *Store) findDue(ctx context.Context, read Runner, r *driver.LeaseRequest, q *turns.Query) (dueRows, error) {
 	limit := r.Limit + 1
 	if !r.Order.Keep {
-		found, err := search(ctx, s.db.Read, statement(findUnordered, r.Consumer, limit, limit+1))
+		found, err := search(ctx, read, statement(findUnordered, r.Consumer, limit, limit+1))
 		found.Walk.Ended = true
 		return found, err
 	}
 	d := s.db.Dialect()
 	withoutLane := statement(findWithoutLane, r.Consumer, limit)
 	if d.Pipelined {
-		return findInLanes(ctx, s.db.Read, r, q, withoutLane)
+		return findInLanes(ctx, read, r, q, withoutLane)
 	}
-	found, err := search(ctx, s.db.Read, withoutLane)
+	found, err := search(ctx, read, withoutLane)
 	found.Walk.Ended = true
 	readsLanes := found.hasLanes || len(q.Changed) > 0
 	if err != nil || !readsLanes {
@@ -169,9 +169,9 @@ func (s *Store) findDue(ctx context.Context, r *driver.LeaseRequest, q *turns.Qu
 	}
 	var all dueRows
 	if d.FindInLanes != nil {
-		all.Found, err = d.FindInLanes(ctx, s.db.Read, r, q)
+		all.Found, err = d.FindInLanes(ctx, read, r, q)
 	} else {
-		all, err = findInLanes(ctx, s.db.Read, r, q)
+		all, err = findInLanes(ctx, read, r, q)
 	}
 	all.NoLane = found.NoLane
 	all.next = found.next

@@ -206,13 +206,15 @@ func (s *Store) PollOutbox(ctx context.Context, destinations []string) ([]string
 
 // destinationsWhere returns the destinations that meet a condition.
 func (s *Store) destinationsWhere(ctx context.Context, destinations []string, condition func(destination string) string) (all []string, err error) {
+	search := s.newSearch()
+	defer func() { search.record(ctx, len(destinations), err) }()
 	if !s.Sharded() && !s.db.Dialect().ConstantRanges {
 		names := List(destinations, func(name string) []any { return []any{name} })
-		return Query(ctx, s.db.Read, statement(`select d.name from {list $1 name text} as d where (`+condition(`d.name`)+`) {replan}`, names),
+		return Query(ctx, search.read, statement(`select d.name from {list $1 name text} as d where (`+condition(`d.name`)+`) {replan}`, names),
 			func(name *string) []any { return []any{name} })
 	}
 	for _, name := range destinations { // Citus cannot run a query on all shards for each row of a list.
-		found, err := exists(ctx, s.db.Read, `where `+condition(`$1`), name)
+		found, err := exists(ctx, search.read, `where `+condition(`$1`), name)
 		if err != nil {
 			return nil, err
 		}
@@ -237,7 +239,9 @@ func (s *Store) ScanOutbox(ctx context.Context, destination string, limit int) (
 		scan := collect(statement(`select o.id, o.lane, `+outboxSize+` `+queuedRows+`$1 and not `+laneIsHeld+` order by o.id limit $2`, destination, limit),
 			&entries, func(e *driver.OutboxEntry) []any { return []any{&e.ID, &e.Lane, &e.Size} })
 		if !s.db.Dialect().Embedded {
-			err = s.write(ctx, statement(`{read-by-index}`), release, scan)
+			search := s.newSearch()
+			err = search.write(ctx, statement(`{read-by-index}`), release, scan)
+			search.record(ctx, len(entries), err)
 			return entries, err
 		}
 		// The scan steps over all held rows, so it must not have SQLite's write lock.
