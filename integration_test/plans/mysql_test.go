@@ -14,7 +14,7 @@ func openMySQL(t *testing.T, server string, check func()) database {
 	db := mysqltest.Open(t, dsn)
 	var total int
 	d := database{
-		admin: mysqltest.Open(t, dsn), analyze: "analyze table", rounds: 1, words: wordsWithIntegerTimes("binary"), series: mysqltest.Series,
+		admin: mysqltest.Open(t, dsn), analyze: "analyze table", rounds: 1, hasSnapshots: true, words: wordsWithIntegerTimes("binary"), series: mysqltest.Series,
 		runWorkload: sqlWorkload(t, db, check),
 		expensive: func() []string {
 			before := total

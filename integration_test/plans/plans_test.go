@@ -26,7 +26,10 @@ type database struct {
 	analyze string                // precedes a table's name
 	rounds  int                   // of the workload, until the server keeps its plans
 
-	runWorkload func()
+	hasSnapshots bool
+	keyPadding   int
+
+	runWorkload func(d *database)
 	// expensive describes the statements since its last call that have read too much.
 	expensive func() []string
 }
@@ -36,6 +39,10 @@ type history struct {
 	name              string
 	rows              int
 	deleted, analyzed bool
+	// kept means that an open transaction keeps the deleted rows, on the servers that have snapshots.
+	kept bool
+	// shortKeys leaves the unique indexes as low as the others, so that the planner finds them as cheap.
+	shortKeys bool
 }
 
 var histories = []history{
@@ -44,17 +51,25 @@ var histories = []history{
 	{name: "one row of each kind", rows: 1, analyzed: true},
 	{name: "small", rows: 30, analyzed: true},
 	{name: "drained", rows: 500, deleted: true, analyzed: true},
+	{name: "drained under an open transaction", rows: 1000, deleted: true, analyzed: true, kept: true, shortKeys: true},
 }
 
 // quadratic marks a plan that looks a list of keys up once for each row. That is slow even in a small table.
 const quadratic = "quadratic"
 
-// isKnownLimit has the cases for which docs/performance.md asks for ANALYZE.
+// isKnownLimit has the statements that have to read a backlog, and the cases for which docs/performance.md asks for ANALYZE.
 func (h history) isKnownLimit(problem string) bool {
 	// Cancel cannot change the settings of its caller's transaction. Both indexes have the tenant, and seem empty.
 	cancelsByPrimaryKey := strings.Contains(problem, "inbox_scheduled_pkey") && strings.Contains(problem, "message_id = $2")
 	// SQLite expects 25 ids in a list, and has no hint that forces a look-up by rowid.
 	scansForIDs := strings.HasPrefix(problem, "full scan") && strings.Contains(problem, "id in (select")
+	// The relay limits the time that it spends on these counts.
+	countsBacklog := strings.Contains(problem, "group by destination") || strings.Contains(problem, "countBacklog")
+	// A process does this at its start.
+	checksSequences := strings.Contains(problem, "max(id)")
+	if countsBacklog || checksSequences {
+		return true
+	}
 	if h.deleted {
 		return cancelsByPrimaryKey
 	}
@@ -106,13 +121,16 @@ func afterEachHistory(t *testing.T, open func(t *testing.T, check func()) databa
 					}
 				}
 			})
+			if !h.shortKeys {
+				d.keyPadding = 100
+			}
 			d.live(t, h)
 			for range d.rounds {
-				d.runWorkload()
+				d.runWorkload(&d)
 			}
 			d.grow(t, "late", grownRows)
 			hasGrown = true
-			d.runWorkload()
+			d.runWorkload(&d)
 		})
 	}
 }
@@ -127,6 +145,12 @@ func (d *database) live(t *testing.T, h history) {
 	if h.rows > 0 {
 		d.grow(t, "early", h.rows)
 	}
+	if h.kept && d.hasSnapshots {
+		tx, err := d.admin.BeginTx(t.Context(), &sql.TxOptions{Isolation: sql.LevelRepeatableRead})
+		must(t, err)
+		t.Cleanup(func() { _ = tx.Rollback() })
+		must(t, tx.QueryRowContext(t.Context(), "select count(*) from inbox_schema").Scan(new(int)))
+	}
 	for _, table := range growingTables {
 		if h.deleted {
 			d.exec(t, "delete from "+table)
@@ -137,7 +161,7 @@ func (d *database) live(t *testing.T, h history) {
 	}
 }
 
-// grow adds rows of each kind. Their keys are long, so that reading a whole index takes many pages.
+// grow adds rows of each kind. With long keys, reading a whole index takes many pages.
 func (d *database) grow(t *testing.T, prefix string, rows int) {
 	const parked = "inbox_parked (consumer, message_key, reason, parked_at, updated_at, lane, state, next_attempt_at, copy_at) select 'billing', KEY, '', PAST, PAST, "
 	for kind, insert := range []string{
@@ -154,12 +178,12 @@ func (d *database) grow(t *testing.T, prefix string, rows int) {
 		"inbox_outbox (destination, lane, message_id, created_at, attempts, retry_at) select 'orders', 1000000 + n, KEY, PAST, 1, FUTURE",
 		"inbox_scheduled (destination, lane, message_id, created_at, due_at) select 'orders', n, KEY, PAST, PAST",
 	} {
-		key := fmt.Sprintf("concat('%s%d-', n, '-%0100d')", prefix, kind, 0)
+		key := fmt.Sprintf("concat('%s%d-', n, '-%s')", prefix, kind, strings.Repeat("0", d.keyPadding))
 		d.exec(t, "insert into "+d.words.Replace(strings.ReplaceAll(insert, "KEY", key))+" from "+d.series(rows))
 	}
 }
 
 // wordsWithIntegerTimes is database.words for times in microseconds.
 func wordsWithIntegerTimes(bytes string) *strings.Replacer {
-	return strings.NewReplacer("PAST", "n", "FUTURE", "4000000000000000", "NEVER", "9223372036854775807", "BYTES", bytes)
+	return strings.NewReplacer("HELD", "1000000", "PAST", "n", "FUTURE", "4000000000000000", "NEVER", "9223372036854775807", "BYTES", bytes)
 }

@@ -33,6 +33,11 @@ from pg_class where relkind = 'i' and relnamespace = current_schema()::regnamesp
 const explainAll = "&session_preload_libraries=auto_explain&auto_explain.log_min_duration=0&auto_explain.log_level=notice" +
 	"&auto_explain.log_analyze=on&auto_explain.log_timing=off&auto_explain.log_format=json"
 
+var postgresWords = strings.NewReplacer(
+	"HELD", "to_timestamp(1)", "PAST", "to_timestamp(n)", "FUTURE", "now() + interval '1 day'", "NEVER", "'infinity'", "BYTES", "bytea")
+
+func postgresSeries(rows int) string { return fmt.Sprintf("generate_series(1, %d) as n", rows) }
+
 func openPostgres(t *testing.T, server, client string, check func()) database {
 	address := pgtest.Schema(t, server).Address(t)
 	admin, err := sql.Open("pgx", address)
@@ -44,9 +49,8 @@ func openPostgres(t *testing.T, server, client string, check func()) database {
 	must(t, json.Unmarshal(text, &firstColumns))
 	var notices []string
 	d := database{
-		admin: admin, analyze: "vacuum (analyze, truncate false)", rounds: 7,
-		words:  strings.NewReplacer("PAST", "to_timestamp(n)", "FUTURE", "now() + interval '1 day'", "NEVER", "'infinity'", "BYTES", "bytea"),
-		series: func(rows int) string { return fmt.Sprintf("generate_series(1, %d) as n", rows) },
+		admin: admin, analyze: "vacuum (analyze, truncate false)", rounds: 7, hasSnapshots: true,
+		words: postgresWords, series: postgresSeries,
 		expensive: func() []string {
 			defer func() { notices = nil }()
 			return expensivePlans(t, notices, firstColumns)
@@ -82,7 +86,7 @@ func openPostgres(t *testing.T, server, client string, check func()) database {
 	return d
 }
 
-func sqlWorkload(t *testing.T, db *sql.DB, check func()) func() {
+func sqlWorkload(t *testing.T, db *sql.DB, check func()) func(*database) {
 	t.Cleanup(func() { _ = db.Close() })
 	db.SetMaxOpenConns(1)
 	s, err := inboxsql.New(db)
@@ -133,7 +137,7 @@ func (n *node) expensiveScans(firstColumns map[string]string) (found []string) {
 	if rows := n.Rows + n.Removed; rows > mostRows && slices.Contains(growingTables, n.Table) {
 		found = append(found, fmt.Sprintf("%s of %s %s reads %.0f rows", n.Type, n.Table, n.Index, rows))
 	}
-	if n.Loops > listSize*listSize/2 && n.Table != "" {
+	if n.Loops > listSize*listSize/2 && strings.HasPrefix(n.Table, "inbox") {
 		found = append(found, fmt.Sprintf("%s: %s of %s runs %.0f times", quadratic, n.Type, n.Table, n.Loops))
 	}
 	lacksFirstColumn := n.Condition != "" && !strings.Contains(n.Condition, firstColumns[n.Index])

@@ -11,6 +11,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/idempotency"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/pipeline"
 )
 
 const (
@@ -35,9 +36,13 @@ type store[Tx any] interface {
 	driver.Copier
 	driver.CrashCounter
 	driver.ReplayRecorder
+	driver.Purger
+	driver.Pauser
+	driver.InstanceRecorder
+	pipeline.Store[Tx]
 }
 
-// workload sends every statement that runs for each message.
+// workload sends every statement that runs for each message, or periodically.
 type workload[Tx any] struct {
 	*testing.T
 	store store[Tx]
@@ -46,7 +51,7 @@ type workload[Tx any] struct {
 	keys  int
 }
 
-func (w *workload[Tx]) run() {
+func (w *workload[Tx]) run(d *database) {
 	for _, size := range []int{1, 3} {
 		w.handleAndReplay(size)
 		w.parkAndRetry(size)
@@ -57,6 +62,10 @@ func (w *workload[Tx]) run() {
 	w.serveRequests()
 	w.useOwnTransaction()
 	w.relay()
+	w.pollIdle()
+	w.countBacklog()
+	w.cleanUp()
+	w.runUntilReleased(d)
 }
 
 func (w *workload[Tx]) called(err error) {

@@ -40,6 +40,7 @@ var citusMacros = map[string]string{
 	"replan":          ``,
 	"join-inbox":      `join @inbox as i on ARG`,
 	"where-inbox":     `where ARG`,
+	"with-keys-of":    `where (tenant, consumer, message_key) in (select ARG.tenant, ARG.consumer, ARG.message_key from ARG)`,
 	// A ctid repeats in each shard. $1 are the tenants, see purge.route.
 	"inbox-rows": `tenant = any($1::text[]) and (tenant, consumer, message_key) in (select i.tenant, i.consumer, i.message_key ARG)`,
 

@@ -128,10 +128,14 @@ func (s *Store) PurgeDead(ctx context.Context, consumer string, age time.Duratio
 		old.Where = `p.consumer = $1 and ` + isDeadOrDiscarded + ` and ` + diedAt + ` < {start} - {interval $2}
   and not (cast($3 as boolean) and p.state = 'dead' and p.lane <> {empty})`
 		micros := max(age, 0).Microseconds()
-		if found, err := exists(ctx, s.db.Read, old.Rows(), consumer, micros, blocked); err != nil || !found {
+		var found bool
+		oldest := statement(`select 1 `+old.Rows()+` {replan} order by `+diedAt+` limit 1`, consumer, micros, blocked)
+		if err := s.db.Read(ctx, oldest.ScanIfAny(&found, new(int))); err != nil || !found {
 			return 0, err
 		}
 		old.Order = `order by ` + diedAt + `, p.id limit $4`
-		return s.count(ctx, old.With(consumer, micros, blocked, Int32(limit)))
+		var deleted int
+		err := s.write(ctx, statement(`{read-by-index}`), old.With(consumer, micros, blocked, Int32(limit)).Count(&deleted))
+		return deleted, err
 	})
 }

@@ -49,12 +49,16 @@ type WriterLister interface {
 type laneHolds struct{ store *Store }
 
 func (h laneHolds) Held(ctx context.Context, consumer string) ([]lanehold.Row, error) {
-	const query = `select p.id, p.lane, {micros p.lease_until} ` + pendingInLane + ` and ` + dueAt + ` = ` + holdMark + `
-  and p.token is null and p.lease_until > {start} {replan} limit $2`
+	// With an equality, PostgreSQL would drop the ORDER BY, and could read the unique index of a table that seems empty.
+	const query = `select p.id, p.lane, {micros p.lease_until} ` + pendingInLane + ` and ` + dueAt + ` between ` + holdMark + ` and ` + holdMark + `
+  and p.token is null and p.lease_until > {start} {replan} order by ` + dueAt + ` limit $2`
 	return call(ctx, h.store, ofConsumer("find held messages", consumer), func(ctx context.Context) ([]lanehold.Row, error) {
-		return Query(ctx, h.store.db.Read, statement(query, consumer, maxHeld), func(r *lanehold.Row) []any {
+		search := h.store.newSearch()
+		rows, err := Query(ctx, search.read, statement(query, consumer, maxHeld), func(r *lanehold.Row) []any {
 			return []any{&r.ID, (*laneColumn)(&r.Lane), &r.Until}
 		})
+		search.record(ctx, len(rows), err)
+		return rows, err
 	})
 }
 

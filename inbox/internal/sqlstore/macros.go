@@ -104,6 +104,9 @@ var macros = map[string]string{
 	// The same as the WHERE clause of an UPDATE or DELETE of i. The transaction must have locked the rows.
 	"where-inbox": `cross join lateral (select i.ctid, i.tableoid from @inbox as i where ARG offset 0) as found
   where i.ctid = found.ctid and {filter i.tableoid = found.tableoid}`,
+	// Ends a DELETE of the rows x that have the key of a row of the table ARG. Unlike an equality, ANY suits no merge join. So
+	// the planner does not consider reading all of x's index, which seems free while that table is nearly empty.
+	"with-keys-of": `using ARG where x.tenant = any(array[ARG.tenant]) and x.consumer = ARG.consumer and x.message_key = ARG.message_key`,
 	// A condition for which PostgreSQL uses no index.
 	"filter": `(ARG) is true`,
 	// Precedes a {filter} in an UPDATE or DELETE, and finds its rows as the query "select ... ARG" finds its rows f. It misses

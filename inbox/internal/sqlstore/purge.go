@@ -139,7 +139,7 @@ func (p *purge) work(ctx context.Context) (step driver.PurgeStep, err error) {
 // untilNext returns the times until a step can delete and mark again. Each is negative if there is no such row.
 func (p *purge) untilNext(ctx context.Context) (untilDelete, untilMark time.Duration, err error) {
 	err = p.run(ctx, statement(`select {micros (select min(m.seen_at) from @inbox_marks as m) - {now}} + $2,
-  {micros (select min(i.expires_at) from @inbox as i where `+isUnmarked+`) - {now}} + $2`, Micros(p.markedTo), p.grace).
+  {micros (select i.expires_at from @inbox as i where `+isUnmarked+` order by i.expires_at limit 1) - {now}} + $2`, Micros(p.markedTo), p.grace).
 		Scan((*waitColumn)(&untilDelete), (*waitColumn)(&untilMark)))
 	return untilDelete, untilMark, err
 }
@@ -180,7 +180,7 @@ func (p *purge) mark(ctx context.Context) (marked int, err error) {
 		return 0, err
 	}
 	const summarize = `select i.source, max(i.position), max(case when i.event_time <= {start} then i.event_time end),
-  i.consumer, count(*), min(i.expires_at) from @inbox as i where ` + inRange + ` group by i.consumer, i.source`
+  i.consumer, count(*), min(i.expires_at) from @inbox as i {indexed-by inbox_expiry} where ` + inRange + ` group by i.consumer, i.source`
 	err = p.run(ctx, append(postpone,
 		collect(statement(summarize, Micros(p.markedTo), Micros(last)), &groups, func(g *group) []any {
 			return HorizonDest(&g.Horizon, &g.Consumer, &g.rows, (*column.Time)(&g.first))

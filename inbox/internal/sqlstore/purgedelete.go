@@ -49,7 +49,7 @@ where i.tenant = any($1::text[]) and i.expires_at = {time t.expiry} and `+purgea
 func (p *purge) change(ctx context.Context, c Change, args ...any) (parts []Statement, read []expiring, err error) {
 	c.Table = "inbox"
 	c.As = "i"
-	c.Hint = `{force-index inbox_expiry}`
+	c.Hint = `{indexed-by inbox_expiry}`
 	c.Lock = "try-lock"
 	parts, read, err = p.route(ctx, statement(c.Rows(), args...))
 	for i, rows := range parts {
@@ -95,10 +95,8 @@ func (p *purge) delete(ctx context.Context, m purgeMark) (deleted int, err error
 
 // deleteDependents continues a WITH clause whose table d has the deleted keys.
 const deleteDependents = `
-steps as (delete from @inbox_steps
-  where (tenant, consumer, message_key) in (select d.tenant, d.consumer, d.message_key from d) {route tenant = any($1::text[])}),
-replays as (delete from @inbox_replays
-  where (tenant, consumer, message_key) in (select d.tenant, d.consumer, d.message_key from d) {route tenant = any($1::text[])})
+steps as (delete from @inbox_steps as x {with-keys-of d} {route tenant = any($1::text[])}),
+replays as (delete from @inbox_replays as x {with-keys-of d} {route tenant = any($1::text[])})
 select count(*), max(expires_at) from d`
 
 // cascadeOnServer runs the DELETE keys, and deletes the steps and replays of the keys that it
