@@ -59,7 +59,7 @@ func (tx *transaction[Tx]) handle(ctx context.Context, group []*task) error {
 	messages := newMessages(group)
 	handlerCtx := tx.contexts.loss.start(group)
 	defer tx.contexts.loss.stop()
-	handlerCtx = tx.consumer.withCause(handlerCtx, handlerTx, messages)
+	handlerCtx = tx.consumer.withCause(handlerCtx, handlerTx, messages, tx.stopping)
 	from := cause.From(handlerCtx)
 	handlerCtx, ended := tx.consumer.onHandle(handlerCtx, messages)
 	var rolledBack error // why, for the hooks

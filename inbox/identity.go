@@ -56,9 +56,9 @@ func millis(t time.Time) string { return strconv.FormatInt(t.UnixMilli(), 10) }
 
 // withCause tells the outbox which message is being handled in tx. A bulk handler's set has no single
 // message key, and has a tenant only if all its messages share it.
-func (c *Consumer[Tx]) withCause(ctx context.Context, tx Tx, messages []*Message) context.Context {
+func (c *Consumer[Tx]) withCause(ctx context.Context, tx Tx, messages []*Message, stopping <-chan struct{}) context.Context {
 	m := messages[0]
-	from := cause.Cause{Tenant: m.Tenant, Consumer: m.Consumer, Logger: c.cfg.Logger}
+	from := cause.Cause{Tenant: m.Tenant, Consumer: m.Consumer, Logger: c.cfg.Logger, Stopping: stopping}
 	switch {
 	case len(messages) == 1:
 		from.MessageKey = m.MessageKey

@@ -28,7 +28,7 @@ type CallOptions[T any] struct {
 	// Reconcile asks the service whether the call happened, by Step.Key or by the request. It runs
 	// before the call would be repeated. If it reports happened, its result completes the step.
 	// Otherwise the call is repeated, so report false only if the first request can no longer arrive:
-	// set InFlight. After an error, the run is retried later.
+	// set InFlight. After an error, even a permanent one, the run is retried later.
 	Reconcile func(ctx context.Context, step Step) (result T, happened bool, err error)
 
 	// InFlight is how long a request can still take effect after the caller has stopped waiting for it.
@@ -81,6 +81,11 @@ func hasNotHappened(err error) bool {
 //     the service (o.Reconcile) or repeats the call (o.Keyed), once o.InFlight has passed. Without
 //     either, the error wraps inbox.ErrNeedsReconciliation. The message is then a dead letter until an
 //     operator resolves the call; see Resolve and "ackafter pipeline resolve".
+//
+// If the handler goes on to another step after one of the first two errors, a call without o.Keyed is not
+// sent again. Later attempts get a permanent error with the same text.
+//
+// Once the consumer's stop has begun, no call starts. The run continues later, and uses no attempt.
 func Call[T, DB any](ctx context.Context, run *Run[DB], name string, fn func(ctx context.Context, step Step) (T, error), o *CallOptions[T]) (result T, err error) {
 	if o == nil {
 		o = &CallOptions[T]{}
@@ -102,6 +107,11 @@ func Call[T, DB any](ctx context.Context, run *Run[DB], name string, fn func(ctx
 	if o.InFlight < 0 || o.InFlight > maxInFlight {
 		return result, newFault(fmt.Errorf("pipeline: step %q: InFlight = %v: must be between 0 and %v", name, o.InFlight, maxInFlight))
 	}
+	if !o.Keyed { // A service that takes keys repeats its own refusal.
+		if refusal := run.repeatRefusal(&x); refusal != nil {
+			return result, refusal
+		}
+	}
 	unsure := x.Status == driver.StepStarted && o.Reconcile == nil
 	if x.Status == driver.StepStarted {
 		if result, happened, err := reconcile(ctx, run, &x, o); happened || err != nil {
@@ -112,7 +122,7 @@ func Call[T, DB any](ctx context.Context, run *Run[DB], name string, fn func(ctx
 		return result, err
 	}
 	if result, err = fn(ctx, run.step(&x)); err == nil {
-		return result, run.recordDone(ctx, &x, result)
+		return result, completeCall(ctx, run, &x, result)
 	}
 	run.recordError(ctx, &x, unsure, err)
 	switch {
@@ -135,12 +145,20 @@ func reconcile[T, DB any](ctx context.Context, run *Run[DB], x *driver.Step, o *
 	}
 	result, happened, err = o.Reconcile(ctx, run.step(x))
 	if err != nil {
-		return result, false, fmt.Errorf("pipeline: step %q: reconcile: %w", x.Name, err)
+		return result, false, fmt.Errorf("pipeline: step %q: reconcile: %w", x.Name, asRetryable(err)) // The call is still open.
 	}
 	if happened {
-		err = run.recordDone(ctx, x, result)
+		err = completeCall(ctx, run, x, result)
 	}
 	return result, happened, err
+}
+
+func completeCall[T, DB any](ctx context.Context, run *Run[DB], x *driver.Step, result T) error {
+	if err := run.recordDone(ctx, x, result); err != nil {
+		return err
+	}
+	run.warnIfLossy(ctx, x.Name, &result)
+	return nil
 }
 
 func unresolved(x *driver.Step, err error) error {

@@ -44,6 +44,9 @@
 // called, because a renamed step would run twice. [Config.Retired] lists steps that were
 // removed on purpose.
 //
+// A run is neither finished nor undone while the handler has not reached one of its recorded
+// calls. The guide lists all states of a run.
+//
 // # Leases
 //
 // A run leases its message's key, so two processes never work on it at once. Each

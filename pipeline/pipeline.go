@@ -125,6 +125,7 @@ func (s *leasingStore[Tx]) handle(handler Handler[Tx]) inbox.Handler[*Run[Tx]] {
 		ctx, release := run.keepLease(ctx)
 		defer release()
 		ctx, _ = cause.WithScope(ctx, nil)
+		run.stopping = cause.From(ctx).Stopping
 		err := run.compensate(ctx, handler(ctx, run, m))
 		if err != nil && errors.Is(context.Cause(ctx), inbox.ErrLeaseLost) && !errors.Is(err, inbox.ErrLeaseLost) {
 			err = fmt.Errorf("%w: %w", inbox.ErrLeaseLost, err)

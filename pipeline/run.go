@@ -15,6 +15,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/internal/handling/connbudget"
+	"github.com/ackafter/ackafter/internal/primitives/chans"
 	"github.com/ackafter/ackafter/internal/text/jsontext"
 )
 
@@ -24,6 +25,8 @@ type Run[Tx any] struct {
 	store   *leasingStore[Tx]
 	lease   driver.LeasedClaim
 	options driver.BeginOptions
+	// stopping is closed when the consumer's stop begins. It is nil in Do and in Consumer.Process.
+	stopping <-chan struct{}
 
 	handlerReturned atomic.Bool
 
@@ -32,7 +35,13 @@ type Run[Tx any] struct {
 	called  map[string]bool         // the names of the steps that this attempt has reached
 	running string                  // the name of the step in progress, or empty
 	delay   time.Duration           // the minimum time until the next attempt
+	last    *driver.Step            // the record of the step that has ended last in this attempt, or nil
 	closed  bool
+
+	// interrupted means that the consumer's stop has kept a call from starting. No further step begins.
+	interrupted bool
+	// repeatedRefusal is the name of a call whose stored refusal this attempt has got, see repeatRefusal.
+	repeatedRefusal string
 
 	// fault is an error that fails the run even if the handler ignores it, and that rules out compensation.
 	fault error
@@ -163,6 +172,9 @@ func (r *Run[Tx]) close(ok bool) error {
 	case r.fault != nil:
 		return fmt.Errorf("%w: %w", inbox.ErrSwallowed, r.fault)
 	}
+	if missed := r.checkReached(); missed != nil { // The handler has returned inbox.Skip.
+		return fmt.Errorf("%w: %w", inbox.ErrSwallowed, missed)
+	}
 	return r.recordErr
 }
 
@@ -173,18 +185,25 @@ func (r *Run[Tx]) begin(name, kind string) (driver.Step, error) {
 	if r.closed {
 		return driver.Step{}, inbox.Permanent(fmt.Errorf("pipeline: step %q: the run has ended", name))
 	}
+	if r.interrupted {
+		return driver.Step{}, errStopping
+	}
 	x, err := r.next(name, kind)
 	if err != nil {
 		r.fault = newFault(fmt.Errorf("pipeline: step %q: %w", name, err))
 		return driver.Step{}, r.fault
 	}
-	if r.failure != nil && !r.undoing && x.Status != driver.StepDone {
-		return driver.Step{}, inbox.Permanent(errors.New(r.failure.Error))
-	}
 	if r.called == nil {
 		r.called = map[string]bool{}
 	}
 	r.called[name] = true
+	if r.failure != nil && !r.undoing && x.Status != driver.StepDone {
+		return driver.Step{}, inbox.Permanent(errors.New(r.failure.Error))
+	}
+	if mayCallOut := kind != kindTx && x.Status != driver.StepDone; mayCallOut && chans.IsClosed(r.stopping) {
+		r.interrupted = true
+		return driver.Step{}, errStopping
+	}
 	r.running = name
 	return x, nil
 }
@@ -208,13 +227,15 @@ func (r *Run[Tx]) next(name, kind string) (driver.Step, error) {
 	if r.failure != nil {
 		return driver.Step{Name: name, Kind: kind}, nil
 	}
-	for other := range r.steps {
-		if !r.called[other] && !r.store.retired[other] {
-			return driver.Step{}, fmt.Errorf("the run has recorded a step %q, which has not been called before this new one: "+
-				"the handler has changed since the run began, or is not deterministic (for a step that was removed see Config.Retired)", other)
-		}
+	switch missed := r.unreached(); {
+	case len(missed) == 0:
+		return driver.Step{Name: name, Kind: kind}, nil
+	case r.repeatedRefusal != "":
+		return driver.Step{}, r.checkReached()
+	default:
+		return driver.Step{}, fmt.Errorf("the run has recorded a step %q, which has not been called before this new one: "+
+			"the handler has changed since the run began, or is not deterministic (for a step that was removed see Config.Retired)", missed[0].Name)
 	}
-	return driver.Step{Name: name, Kind: kind}, nil
 }
 
 // end notes the result of a step. x is nil if nothing was recorded.
@@ -223,6 +244,7 @@ func (r *Run[Tx]) end(x *driver.Step, err error) {
 	defer r.mu.Unlock()
 	r.running = ""
 	r.databaseErr = nil
+	r.last = x
 	if x != nil && x.Status != "" {
 		if r.steps == nil {
 			r.steps = map[string]*driver.Step{}

@@ -49,6 +49,7 @@ func Tx[T, DB any](ctx context.Context, run *Run[DB], name string, fn func(ctx c
 		if result, err = transact(ctx, run, &next, fn); err == nil {
 			x = next
 			committed = true
+			run.warnIfLossy(ctx, name, &result)
 		}
 		commitUnknown = errors.Is(err, inbox.ErrCommitUnknown)
 		return err

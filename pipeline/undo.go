@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
@@ -16,7 +17,8 @@ import (
 //
 // Once compensation has begun, the run stays failed, and no later attempt runs a step of the handler.
 // To start again, send a message with another key. Nothing is compensated if a call needs
-// reconciliation or the attempts are used up, because the run may still succeed.
+// reconciliation or the attempts are used up, because the run may still succeed. A permanent error right after
+// a call with an unknown outcome also stops the run for an operator, since that call has no compensation yet.
 func (r *Run[Tx]) Undo(fn func(ctx context.Context) error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -28,16 +30,17 @@ const failureStep = "(failed)"
 
 // compensate runs the compensations if err calls for them, and returns the run's error.
 func (r *Run[Tx]) compensate(ctx context.Context, err error) error {
+	if blocked, blockedErr := r.guard(err); blocked {
+		return blockedErr
+	}
 	r.mu.Lock()
 	undos := r.undos
 	failure := r.failure
-	fault := r.fault
 	r.mu.Unlock()
 	if failure != nil && err == nil {
 		err = inbox.Permanent(errors.New(failure.Error)) // An earlier attempt began the compensation.
 	}
-	needsOperator := fault != nil || errors.Is(err, inbox.ErrRefused)
-	if len(undos) == 0 || needsOperator || !inbox.IsPermanent(err) {
+	if len(undos) == 0 || !inbox.IsPermanent(err) {
 		return err
 	}
 	if failure == nil {
@@ -50,10 +53,13 @@ func (r *Run[Tx]) compensate(ctx context.Context, err error) error {
 	r.failure = failure
 	r.undoing = true
 	r.mu.Unlock()
-	for i := len(undos) - 1; i >= 0; i-- {
-		if undoErr := undos[i](ctx); undoErr != nil {
+	for _, undo := range slices.Backward(undos) {
+		if undoErr := r.runUndo(ctx, undo); undoErr != nil {
 			return fmt.Errorf("pipeline: undo after %q: %w", failure.Error, undoErr)
 		}
+	}
+	if missed := r.checkUndone(); missed != nil && failure.Status != driver.StepDone {
+		return fmt.Errorf("pipeline: undo after %q: %w", failure.Error, missed)
 	}
 	if failure.Status != driver.StepDone {
 		failure.Status = driver.StepDone
@@ -62,4 +68,22 @@ func (r *Run[Tx]) compensate(ctx context.Context, err error) error {
 		}
 	}
 	return err
+}
+
+// runUndo runs one compensation. It fails if the consumer's stop has interrupted it, even if it ignores that.
+func (r *Run[Tx]) runUndo(ctx context.Context, undo func(ctx context.Context) error) error {
+	err := undo(ctx)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.interrupted {
+		return errStopping
+	}
+	return err
+}
+
+// checkUndone returns an error if a recorded call had no part in this undo, which a newer release may have begun.
+func (r *Run[Tx]) checkUndone() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.checkReached()
 }

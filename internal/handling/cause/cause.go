@@ -26,6 +26,8 @@ type Cause struct {
 	Scope *Scope
 	// Logger is that of the consumer or the middleware.
 	Logger *slog.Logger
+	// Stopping is closed when the stop of the handler's Run begins. It is nil outside a Run.
+	Stopping <-chan struct{}
 	// Committed marks the context of a function of inbox.AfterCommit.
 	Committed bool
 }

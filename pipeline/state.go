@@ -1,0 +1,106 @@
+package pipeline
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/driver"
+)
+
+// This file has the rules by which a run changes its state. docs/pipelines.md shows them to users.
+//
+//	state        the handler returns nil        a permanent error                any other error
+//	running      finished                       undoing                          running, later
+//	undoing      the undo continues; then the run has failed for good
+//
+// Four guards come first. Each keeps the run unfinished, and starts no undo:
+//
+//  1. The handler has misused a step, or a call needs an operator. The message becomes a dead letter.
+//  2. The consumer's stop has kept a call from starting. The message returns without using an attempt.
+//  3. The handler has not reached a recorded call, so it neither books nor undoes that call. After nil, it may be an older
+//     release, and the run is retried. Otherwise the run stops for an operator.
+//  4. The handler's last step is an open call, and its error is permanent. The run stops for an operator.
+//
+// A handler that begins another step after an open call, or returns nil, has chosen to ignore that call's error.
+
+// errStopping postpones a run whose next call would begin during the consumer's stop.
+var errStopping = inbox.Postpone(errors.New("pipeline: the consumer is stopping, so the run continues in its next attempt"), 0)
+
+// guard applies the guards to the result of a running handler. If blocked, err ends the attempt.
+func (r *Run[Tx]) guard(result error) (blocked bool, err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	switch {
+	case r.fault != nil, errors.Is(result, inbox.ErrRefused), errors.Is(result, inbox.ErrNeedsReconciliation):
+		return true, result
+	case r.interrupted:
+		return true, errStopping
+	case r.failure != nil: // The undo has begun, and its steps are not reached yet.
+		return false, nil
+	case result == nil:
+		err = r.checkReached()
+		return err != nil, err
+	case !inbox.IsPermanent(result):
+		return false, nil
+	case r.last != nil && IsOpen(r.last):
+		return true, unresolved(r.last, result)
+	}
+	if missed := r.checkReached(); missed != nil {
+		return true, fmt.Errorf("%w: %w: %w", inbox.ErrNeedsReconciliation, missed, result)
+	}
+	return false, nil
+}
+
+// checkReached returns an error if this attempt has missed a recorded call that may have had an effect. After a repeated
+// refusal, the handler may have taken another branch than before, so every step counts. r.mu is held.
+func (r *Run[Tx]) checkReached() error {
+	for _, x := range r.unreached() {
+		switch {
+		case r.repeatedRefusal != "":
+			return fmt.Errorf("pipeline: %w: the handler has not reached the recorded step %q after the refusal of step %q, of which only the text is stored",
+				inbox.ErrNeedsReconciliation, x.Name, r.repeatedRefusal)
+		case x.Kind == kindCall && x.Status != driver.StepFailed:
+			return fmt.Errorf("pipeline: the handler has not reached the recorded call %q, so the run stays unfinished: "+
+				"a newer release may have added that step (for a step that was removed see Config.Retired)", x.Name)
+		}
+	}
+	return nil
+}
+
+// unreached returns the recorded steps that this attempt has not called, except retired ones. r.mu is held.
+func (r *Run[Tx]) unreached() (all []*driver.Step) {
+	for _, name := range slices.Sorted(maps.Keys(r.steps)) {
+		if !r.called[name] && !r.store.retired[name] {
+			all = append(all, r.steps[name])
+		}
+	}
+	return all
+}
+
+// repeatRefusal returns the stored error of a call that had no effect, if an earlier attempt went on to later steps. Those may
+// have replaced the call, as a second gateway does, so it must not be sent again. Otherwise the result is nil.
+func (r *Run[Tx]) repeatRefusal(x *driver.Step) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	// The other steps of an undo are no alternative to this one.
+	if x.Status != driver.StepFailed || r.undoing || len(r.unreached()) == 0 {
+		return nil
+	}
+	r.repeatedRefusal = x.Name
+	return inbox.Permanent(errors.New(x.Error))
+}
+
+// asRetryable removes the mark of a permanent error, and keeps the error's text and delay.
+func asRetryable(err error) error {
+	if !inbox.IsPermanent(err) || errors.Is(err, inbox.ErrNeedsReconciliation) {
+		return err
+	}
+	text := errors.New(err.Error())
+	if delay, ok := inbox.RetryDelay(err); ok {
+		return inbox.RetryAfter(text, delay)
+	}
+	return text
+}
