@@ -77,6 +77,10 @@ type Health struct {
 	// because its connection limit was reached.
 	AtConnectionLimit bool
 
+	// ShortageSince is the time since which several messages have failed because the database lacks a resource, such as
+	// the disk space for one table, or zero. They use no attempts. It affects neither Ready nor Live.
+	ShortageSince time.Time
+
 	// PurgeBehindSince is the time since which every purge step of this process has failed or left a
 	// backlog, or zero.
 	PurgeBehindSince time.Time

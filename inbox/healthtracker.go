@@ -25,6 +25,7 @@ type healthTracker struct {
 	outside       outsidewindow.Watch
 	ignored       ignoredMessages
 	postponed     postponedMessages
+	shortage      shortage
 	failures      workstate.Failures[Key]
 
 	mu        sync.Mutex
@@ -200,6 +201,7 @@ func (t *healthTracker) fill(h *Health, stuckAfter time.Duration, prepared bool)
 
 	t.ignored.fill(h)
 	t.postponed.fill(h)
+	h.ShortageSince = t.shortage.ongoingSince()
 	if n := t.lastSuccess.Load(); n != 0 {
 		h.LastSuccess = time.Unix(0, n)
 	}

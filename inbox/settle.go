@@ -93,6 +93,9 @@ func (r *runner[Tx]) done(ctx context.Context, it *item) {
 	}
 	r.blame.committed(t)
 	retried := res.retried()
+	if mayHaveFailed := t.suspicion.any() || t.fromParked(); mayHaveFailed && !retried {
+		r.consumer.health.shortage.forget(t.claim.Key)
+	}
 	switch {
 	case retried:
 		r.consumer.onRetry(ctx, t, res.reason == ReasonFailed, res.after, res.err)

@@ -143,7 +143,10 @@ func (r *runner[Tx]) ambiguousFailure(it *item, err *txError) {
 	switch t.suspicion.note(evidence{
 		now: time.Now(), successes: successes, onlySuspect: only, claimed: err.stage != stageBegin,
 		contention: r.consumer.store.Classify(err) == driver.ClassContention, lostRace: sqlstate.IsLostRace(err), exhausted: sqlstate.IsExhausted(err),
+		shortage: r.isShortage(t, err), postponed: !t.postponedAt.IsZero(),
 	}) {
+	case blameShortage:
+		r.postponeForShortage(it, err)
 	case blameNobody:
 		failures := t.suspicion.failures
 		if sqlstate.IsLostRace(err) { // Lost races are no evidence against the message, but its backoff still has to grow.

@@ -98,6 +98,9 @@ func (w *workState) next(s *workSample) driver.WorkStatus {
 		w.waiting = timestamp.Latest(timestamp.Latest(timestamp.Earliest(w.waiting, s.oldest), s.progress), w.resumed)
 	}
 	w.status = workstate.Continue(w.status, w.derive(s))
+	if w.status.Reason == "" && !s.health.ShortageSince.IsZero() {
+		w.status.Reason = shortageReason // Other messages may succeed, so the state stays.
+	}
 	if w.status.Reason == "" && s.health.refusesRequests() {
 		w.status.Reason = refusingReason // Strangers can cause this, so it must not change the state.
 	}
@@ -167,6 +170,9 @@ func (h Health) workWarnings() (all []string) {
 	}
 	if h.MessagesLost {
 		all = append(all, "the broker has deleted messages that may not have been handled: the log names their offsets")
+	}
+	if !h.ShortageSince.IsZero() {
+		all = append(all, "since "+h.ShortageSince.UTC().Format(time.RFC3339)+", "+shortageReason+": the log has the error")
 	}
 	if h.AtConnectionLimit {
 		all = append(all, "the database refuses further connections: raise its limit, or make the pool smaller")

@@ -73,6 +73,12 @@ func IsExhausted(err error) bool {
 	return Is(err, noResources, diskFull, outOfMemory, TooManyConnections) || hasResultCode(err, sqliteNoMemory, sqliteIO, sqliteFull)
 }
 
+// IsStorageFailure reports whether the database cannot read or write a file. MySQL can report a full disk that way.
+func IsStorageFailure(err error) bool {
+	const ioError = "58030"
+	return Is(err, ioError)
+}
+
 // IsUnusableFile reports whether SQLite cannot open its file as a database.
 func IsUnusableFile(err error) bool { return hasResultCode(err, sqliteCannotOpen, sqliteNotADatabase) }
 
