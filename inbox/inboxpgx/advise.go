@@ -39,10 +39,12 @@ func (s *Store) advise(ctx context.Context, r driver.AdviceRequest) ([]driver.Fi
 		return pgadvice.ExplainFailure(ctx, session{conn.raw(), pgx.QueryExecModeExec}, err)
 	}
 	config := s.pool.Config()
-	return pgadvice.Advise(ctx, session{conn.raw(), pgx.QueryExecModeExec}, pgadvice.Store{
+	formats := pgadvice.AboutFormats(ctx, session{conn.raw(), config.ConnConfig.DefaultQueryExecMode})
+	found, err := pgadvice.Advise(ctx, session{conn.raw(), pgx.QueryExecModeExec}, pgadvice.Store{
 		Schema: s.schema, Expand: s.sql.Expand, PoolSize: s.PoolSize(), MaxIdle: config.MaxConnIdleTime,
 		Isolated: s.isolation != "", BoundsIdle: true, Distributed: migrate.Distributed,
 	}, r, pooler)
+	return append(found, formats...), err
 }
 
 // findPooler compares the backend's pid with the one announced at connection time. They differ behind

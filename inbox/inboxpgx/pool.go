@@ -25,7 +25,7 @@ func (p sharedPool) Call(ctx context.Context, op string, fn func(ctx context.Con
 	})
 	if err != nil {
 		p.s.stale.Note(ctx, err)
-		return fmt.Errorf("inboxpgx: %s: %w", op, sqlstore.WrapNoSchema(err))
+		return fmt.Errorf("inboxpgx: %s: %w", op, sqlstore.ExplainUndecodable(sqlstore.WrapNoSchema(err)))
 	}
 	return nil
 }

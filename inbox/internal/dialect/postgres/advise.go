@@ -21,9 +21,11 @@ func (d *postgres) Advise(ctx context.Context, db *sql.DB, conn *sql.Conn, r dri
 	if err != nil {
 		return pgadvice.ExplainFailure(ctx, oneConn{conn}, err)
 	}
-	return pgadvice.Advise(ctx, oneConn{conn}, pgadvice.Store{
+	formats := pgadvice.AboutFormats(ctx, oneConn{conn})
+	found, err := pgadvice.Advise(ctx, oneConn{conn}, pgadvice.Store{
 		Schema: d.schema, Expand: d.Expand, PoolSize: db.Stats().MaxOpenConnections, Isolated: d.level != "", Distributed: migrate.Distributed,
 	}, r, pooler)
+	return append(found, formats...), err
 }
 
 func findPooler(ctx context.Context, db *sql.DB, conn *sql.Conn) (p pgadvice.Pooler, err error) {

@@ -80,7 +80,7 @@ func (*postgres) LostSavepoint(err error) bool {
 }
 
 func (*postgres) Explain(_ context.Context, _ dialect.Querier, err error) error {
-	return sqlstore.WrapNoSchema(err)
+	return sqlstore.ExplainUndecodable(sqlstore.WrapNoSchema(err))
 }
 
 func (*postgres) LockTimedOut(err error) bool { return sqlstore.IsLockTimeout(err) }
