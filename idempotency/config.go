@@ -36,7 +36,8 @@ const (
 // Mode is how the middleware holds a key while its request runs.
 type Mode int
 
-// The modes. Change a middleware's mode only while none of its requests is running.
+// The modes. Change a middleware's mode only while none of its requests is running or waits for a retry:
+// the mode Atomic reports an unfinished key of the mode Leased as in progress until that key expires.
 const (
 	// Atomic claims the key in the handler's transaction, which stays open while the handler
 	// runs. A crash leaves nothing behind.
@@ -47,7 +48,8 @@ const (
 	// writes and the response. After a crash, the key stays in progress until 2 s after
 	// HandlerTimeout. A retry then runs the handler again, so pass RequestKey to other
 	// services or call them in a step of pipeline.Do. A run whose key was taken over cannot
-	// commit, and its client gets the other run's response.
+	// commit, and its client gets the other run's response. After a 5xx or a crash, the key
+	// accepts only the same query and body until Retention has passed.
 	Leased
 )
 
@@ -278,8 +280,7 @@ func (c *Config) remembers(rec *recorder) bool {
 	if c.Remember != nil {
 		return c.Remember(rec.status)
 	}
-	after := rec.sent.Get("Retry-After")
-	return decided(rec.status) && (after == "" || after == rec.outer.Get("Retry-After"))
+	return decided(rec.status) && !rec.hasRetryAfter()
 }
 
 // decided reports whether a status is a final decision, which a retry would not change. The other

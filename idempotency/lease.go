@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/http"
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
@@ -46,11 +47,37 @@ func (w *work[Tx]) begin(ctx context.Context) error {
 	return nil
 }
 
-// giveUp releases the key for the next attempt.
+// mayHaveEffects reports whether this or an earlier attempt may have had effects outside the database,
+// such as a charge under the RequestKey.
+func (w *work[Tx]) mayHaveEffects() bool {
+	earlierAttemptFailed := w.lease.Attempt > 1 // Otherwise that attempt would have deleted the key.
+	return earlierAttemptFailed || (w.ran && !w.rejected)
+}
+
+// isRejection reports whether a response that is not stored rejects the request as it was sent, so that the
+// client may correct it. A status such as 429 only postpones a request, perhaps after a call to another service.
+func (e *exchange) isRejection() bool {
+	switch status := e.rec.status; {
+	case status >= http.StatusInternalServerError:
+		return false
+	case status == http.StatusRequestTimeout, status == http.StatusTooEarly, status == http.StatusTooManyRequests, e.rec.hasRetryAfter():
+		return !e.requestKeyUsed.Load()
+	}
+	return true
+}
+
+// giveUp releases the key for the next attempt. If the request may have had effects, the key's row stays
+// with its fingerprint. Otherwise the other service would return its first result for a different request.
 func (w *work[Tx]) giveUp() {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(w.exchange.r.Context()), beginMargin)
 	defer cancel()
-	if err := w.middleware.leaser.GiveUp(ctx, *w.lease); err != nil && !errors.Is(err, inbox.ErrLeaseLost) {
+	var err error
+	if w.exchange.sentKey != "" && w.mayHaveEffects() {
+		err = w.middleware.leaser.Extend(ctx, *w.lease, time.Nanosecond) // The shortest lease, which has expired at once.
+	} else {
+		err = w.middleware.leaser.GiveUp(ctx, *w.lease)
+	}
+	if err != nil && !errors.Is(err, inbox.ErrLeaseLost) {
 		w.middleware.warn(w.exchange, slog.LevelWarn, "idempotency: releasing the key failed: it stays in flight until its lease expires", err)
 	}
 }

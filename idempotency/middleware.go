@@ -157,11 +157,15 @@ func Keep(ctx context.Context) {
 // a payment gateway. It is the same in every attempt, and unique across requests and tenants. Derive
 // one key for each call: KeyOf(RequestKey(ctx), "capture"). It returns "" unless ctx is the handler's
 // context.
+//
+// The key does not depend on the request's body. Use it in the mode Leased, which rejects another body
+// after a 5xx or a crash. The mode Atomic keeps nothing of a failed attempt, so it cannot.
 func RequestKey(ctx context.Context) string {
 	e, ok := ctx.Value(requestKey{}).(*exchange)
 	if !ok {
 		return ""
 	}
+	e.requestKeyUsed.Store(true)
 	return KeyOf(e.claim.Tenant, e.claim.Consumer, e.scope)
 }
 

@@ -145,6 +145,12 @@ func (r *recorder) end() {
 	r.over = true
 }
 
+// hasRetryAfter reports whether the handler has set Retry-After.
+func (r *recorder) hasRetryAfter() bool {
+	after := r.sent.Get("Retry-After")
+	return after != "" && after != r.outer.Get("Retry-After")
+}
+
 // response returns the response to store.
 func (r *recorder) response(forget []string) *storedResponse {
 	a := newStoredResponse(r.status, headersToStore(r.sent, r.outer, forget), r.body)

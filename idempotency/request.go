@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
@@ -33,6 +34,8 @@ type exchange struct {
 
 	queryRow *driver.Claim // see query.go; nil without a query or a key
 	scope    string        // the message key with the canonical query, for RequestKey
+
+	requestKeyUsed atomic.Bool // the handler has called RequestKey
 
 	// wait ends when the request has waited long enough, or its client is gone.
 	wait context.Context //nolint:containedctx // It is the request's.

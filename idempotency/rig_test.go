@@ -69,10 +69,10 @@ func (l *logged) String() string {
 	return l.b.String()
 }
 
-// openTables returns a database with the inbox tables: SQLite, except in TestCitus and TestMySQL.
+// openTables returns a database with the inbox tables: SQLite, except in TestCitus, TestPostgres and TestMySQL.
 func openTables(t *testing.T) *sql.DB {
 	t.Helper()
-	if strings.HasPrefix(t.Name(), "TestCitus") {
+	if strings.HasPrefix(t.Name(), "TestCitus") || strings.HasPrefix(t.Name(), "TestPostgres") {
 		db := stdlib.OpenDBFromPool(pgtest.Schema(t, pgtest.Server(t)).Pool(t, nil))
 		t.Cleanup(func() { _ = db.Close() })
 		return db

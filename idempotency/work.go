@@ -31,6 +31,9 @@ type work[Tx any] struct {
 	claimed *driver.Claim       // the request's own, or that of its query row
 	lease   *driver.LeasedClaim // of the mode Leased, until the key is done
 
+	ran      bool // the handler was called
+	rejected bool // see exchange.isRejection
+
 	scope      cause.Scope
 	registered aftercommit.List
 	pending    []aftercommit.Func // what the handler had registered when it returned
@@ -86,6 +89,7 @@ func (w *work[Tx]) abandon() {
 // run calls the handler.
 func (w *work[Tx]) run() {
 	e := w.exchange
+	w.ran = true
 	timeout := w.middleware.cfg.HandlerTimeout
 	// A disconnect does not cancel the handler, unless the response is already streaming. The client
 	// retries and gets the stored response.
@@ -169,7 +173,9 @@ func (w *work[Tx]) end(ctx context.Context) (*record, error) {
 	rec := w.exchange.rec
 	keeps := rec.status < http.StatusBadRequest || rec.keep
 	if !keeps && !w.middleware.cfg.remembers(rec) {
-		return nil, w.undo(ctx)
+		err := w.undo(ctx)
+		w.rejected = w.exchange.isRejection() && !errors.Is(err, inbox.ErrTxEnded)
+		return nil, err
 	}
 	if err := w.begin(connbudget.WithoutHandler(ctx)); err != nil { // The handler has returned.
 		return nil, err
