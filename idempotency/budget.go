@@ -1,30 +1,82 @@
 package idempotency
 
-import "sync"
+import (
+	"strings"
+	"sync"
+)
 
-// reserve is how many retries are allowed before requests have earned any.
-const reserve = 10
+const (
+	// reserve is how many retries a host has before requests have earned any.
+	reserve = 10
 
-// budget limits retries in proportion to the number of requests.
+	// maxCredit limits the retries that a host saves up. Without a limit, a process that has run for long
+	// would have no budget at all.
+	maxCredit = 1000
+
+	// maxHosts limits the memory of a budget. A host that is dropped starts again with the reserve.
+	maxHosts = 1024
+
+	// roundingError keeps five credits of 0.2 from adding up to less than one retry.
+	roundingError = 1e-9
+)
+
+// budget limits the retries to each host in proportion to the number of requests to that host.
 type budget struct {
-	mu   sync.Mutex
-	used float64 // how much of the reserve is spent
+	mu    sync.Mutex
+	hosts map[string]*hostBudget
+	uses  uint64
 }
 
-// request credits the budget with the retries that one request earns.
-func (b *budget) request(earns float64) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.used = max(b.used-max(earns, 0), 0)
+type hostBudget struct {
+	credit  float64 // retries that are left
+	lastUse uint64  // budget.uses at that time
 }
 
-// retry spends one retry, and reports whether one was left.
-func (b *budget) retry() bool {
+// request credits a host with the retries that one request earns.
+func (b *budget) request(host string, earns float64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.used+1 > reserve {
+	h := b.of(host)
+	h.credit = min(h.credit+earns, maxCredit)
+}
+
+// retry spends one retry of a host, and reports whether one was left.
+func (b *budget) retry(host string) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	h := b.of(host)
+	if h.credit < 1-roundingError {
 		return false
 	}
-	b.used++
+	h.credit--
 	return true
+}
+
+// of returns the budget of a host. The caller holds b.mu.
+func (b *budget) of(host string) *hostBudget {
+	host = strings.ToLower(host)
+	h := b.hosts[host]
+	if h == nil {
+		if b.hosts == nil {
+			b.hosts = map[string]*hostBudget{}
+		}
+		if len(b.hosts) == maxHosts {
+			b.dropLeastRecent()
+		}
+		h = &hostBudget{credit: reserve}
+		b.hosts[host] = h
+	}
+	b.uses++
+	h.lastUse = b.uses
+	return h
+}
+
+func (b *budget) dropLeastRecent() {
+	oldest, oldestUse := "", b.uses
+	for host, h := range b.hosts {
+		if h.lastUse <= oldestUse {
+			oldest, oldestUse = host, h.lastUse
+		}
+	}
+	delete(b.hosts, oldest)
 }

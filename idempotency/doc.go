@@ -47,7 +47,8 @@
 //
 // # Client
 //
-// A [Transport] gives each request a key and retries the request under that key.
+// The client of [NewClient] gives each request a key and retries the request under that key.
+// [RetryKey] returns the key of a call whose outcome stays unknown. [Transport] has the settings.
 //
-//	client := &http.Client{Transport: &idempotency.Transport{}}
+//	client := idempotency.NewClient(nil)
 package idempotency

@@ -193,6 +193,49 @@ func ExampleTransport() {
 	// Output: 200 attempt 3, the same key: true
 }
 
+// The client retries under one key until it has a final response.
+func ExampleNewClient() {
+	server := unreliable()
+	defer server.Close()
+	client := idempotency.NewClient(nil)
+	defer client.CloseIdleConnections()
+	response, err := client.Post(server.URL, "application/json", strings.NewReader("{}")) //nolint:noctx // An example needs no more.
+	if err != nil {
+		panic(err)
+	}
+	defer response.Body.Close()
+	body, _ := io.ReadAll(response.Body)
+	fmt.Println(response.StatusCode, string(body))
+	// Output: 200 attempt 3, the same key: true
+}
+
+// A call that has run out of attempts is repeated under its key.
+func ExampleRetryKey() {
+	server := unreliable()
+	defer server.Close()
+	client := &http.Client{Transport: &idempotency.Transport{MaxAttempts: 2, Backoff: -1, Logger: quiet}}
+	defer client.CloseIdleConnections()
+	pay := func(ctx context.Context) (key string, unknown bool) {
+		r, err := http.NewRequestWithContext(ctx, http.MethodPost, server.URL, strings.NewReader("{}"))
+		if err != nil {
+			panic(err)
+		}
+		response, err := client.Do(r)
+		if err == nil {
+			defer response.Body.Close()
+			body, _ := io.ReadAll(response.Body)
+			fmt.Println(response.StatusCode, strings.TrimSpace(string(body)))
+		}
+		return idempotency.RetryKey(response, err)
+	}
+	if key, unknown := pay(context.Background()); unknown {
+		pay(idempotency.WithKey(context.Background(), key))
+	}
+	// Output:
+	// 503 not now
+	// 200 attempt 3, the same key: true
+}
+
 // A key that is made of the order is the same after a restart of the client.
 func ExampleDo() {
 	server := unreliable()

@@ -7,6 +7,7 @@ import (
 	"io"
 	"mime"
 	"net/http"
+	"strings"
 	"time"
 )
 
@@ -21,12 +22,15 @@ const (
 // readAhead reads a short response to its end, so that a broken one is retried with the same key.
 // The caller would otherwise call again with a new key. Long responses and streams are returned
 // with their body intact. On an error the body is closed.
-func readAhead(response *http.Response) (*http.Response, error) {
+//
+// progress is nil unless the attempt has a timeout, and is called after each read. With a timeout, a
+// JSON response that stalls is waited for, because the timeout then leads to a retry.
+func readAhead(response *http.Response, progress func()) (*http.Response, error) {
 	var timeout <-chan time.Time
 	switch length := response.ContentLength; {
 	case length == 0, length > maxReadAhead, length < 0 && isStream(response):
 		return response, nil
-	case length < 0:
+	case length < 0 && (progress == nil || !isJSON(response.Header)):
 		timeout = time.After(streamAfter)
 	}
 	body := &prefetched{rest: response.Body}
@@ -35,6 +39,9 @@ func readAhead(response *http.Response) (*http.Response, error) {
 		select {
 		case chunk := <-body.pending:
 			body.add(chunk)
+			if progress != nil {
+				progress()
+			}
 		case <-timeout:
 			response.Body = body
 			return response, nil
@@ -52,14 +59,27 @@ func readAhead(response *http.Response) (*http.Response, error) {
 	return response, nil
 }
 
-// isStream reports whether the headers announce a stream.
+// isStream reports whether a response announces a stream.
 func isStream(response *http.Response) bool {
-	mediaType, _, _ := mime.ParseMediaType(response.Header.Get("Content-Type"))
-	switch mediaType {
+	return hasStreamType(response.Header) || response.StatusCode == http.StatusSwitchingProtocols
+}
+
+func hasStreamType(h http.Header) bool {
+	switch mediaTypeOf(h) {
 	case "text/event-stream", "application/x-ndjson", "application/jsonl", "application/json-seq", "multipart/x-mixed-replace":
 		return true
 	}
-	return response.StatusCode == http.StatusSwitchingProtocols
+	return false
+}
+
+func isJSON(h http.Header) bool {
+	mediaType := mediaTypeOf(h)
+	return mediaType == "application/json" || strings.HasSuffix(mediaType, "+json")
+}
+
+func mediaTypeOf(h http.Header) string {
+	mediaType, _, _ := mime.ParseMediaType(h.Get("Content-Type"))
+	return mediaType
 }
 
 // complete is a body that was read to its end.

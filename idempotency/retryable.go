@@ -25,6 +25,14 @@ func isRetryable(response *http.Response, err error, repeated bool) bool {
 	case "false":
 		return false
 	}
+	if mediaTypeOf(response.Header) == problemType {
+		switch codeOf(response) {
+		case CodeBody, CodeInFlight:
+			return true
+		case CodeConflict, CodeUnknown:
+			return false
+		}
+	}
 	hasRetryAfter := response.Header.Get("Retry-After") != ""
 	switch status := response.StatusCode; status {
 	case http.StatusRequestTimeout, http.StatusTooEarly, http.StatusTooManyRequests:
@@ -49,9 +57,29 @@ func isRetryable(response *http.Response, err error, repeated bool) bool {
 
 // isFinalConflict reports whether a 409 is one of this package's that no retry changes.
 func isFinalConflict(response *http.Response) bool {
-	body, ok := response.Body.(*complete)
+	return slices.Contains([]string{CodeConflict, CodeExists}, codeOf(response))
+}
+
+// codeOf returns the member "code" of a response that was read ahead; "" if there is none.
+func codeOf(response *http.Response) string {
 	var p struct {
 		Code string `json:"code"`
 	}
-	return ok && json.Unmarshal(body.all, &p) == nil && slices.Contains([]string{CodeConflict, CodeExists}, p.Code)
+	if body, ok := response.Body.(*complete); !ok || json.Unmarshal(body.all, &p) != nil {
+		return ""
+	}
+	return p.Code
+}
+
+// hidesEarlierAttempt reports whether a final response may have been sent without a look at the key, such as
+// a 401 for a token that has expired between two attempts. A 400 would have rejected every attempt.
+func hidesEarlierAttempt(response *http.Response) bool {
+	if response.Header.Get(HeaderReplayed) == "true" {
+		return false
+	}
+	switch response.StatusCode {
+	case http.StatusUnauthorized, http.StatusForbidden, http.StatusProxyAuthRequired, http.StatusMisdirectedRequest:
+		return true
+	}
+	return false
 }

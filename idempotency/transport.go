@@ -8,9 +8,7 @@ import (
 	"io"
 	"log/slog"
 	"net/http"
-	"net/http/httptrace"
 	"strconv"
-	"sync/atomic"
 	"time"
 
 	"github.com/ackafter/ackafter/internal/retry"
@@ -31,9 +29,8 @@ var ErrBody = errors.New("one attempt only: the body cannot be sent again (set R
 
 // Transport is an http.RoundTripper that retries a request until it gets a final response, with the
 // same Idempotency-Key in every attempt. The zero value is ready for use. It may be used concurrently,
-// and must not be copied or changed after the first use.
-//
-//	client := &http.Client{Transport: &idempotency.Transport{}}
+// and must not be copied or changed after the first use. Prefer NewClient: the zero value waits for a lost
+// response without limit, and its Budget stops retries when many calls fail at once.
 //
 // Each request is one logical call and gets a random key, unless it has one in its header or from
 // WithKey. A call that must survive a restart of the process needs a key derived from its data; see
@@ -42,17 +39,19 @@ var ErrBody = errors.New("one attempt only: the body cannot be sent again (set R
 // The Transport retries when no response came, and after 408, 425, 429 and 5xx (not 501 and 505).
 // It retries a 409 that has Retry-After, and a 202 that has Retry-After and a problem+json body. It
 // retries any other 409, except one with CodeConflict or CodeExists, if an earlier request with the
-// key may be in progress: the request was sent before, or the caller chose the key. The header
-// Stripe-Should-Retry overrides these rules. A stored response (HeaderReplayed) is final. After the
-// last attempt, its response or error is returned.
+// key may be in progress: the request was sent before, or the caller chose the key. Whatever their
+// status, it retries problem+json responses with CodeBody or CodeInFlight, and never those with
+// CodeConflict or CodeUnknown. The header Stripe-Should-Retry overrides these rules. A stored response
+// (HeaderReplayed) is final. After the last attempt, its response or error is returned; see RetryKey.
 //
 // The Transport reads a response of up to 1 MiB before it returns it, and retries if it breaks off. A
 // stream is returned unread: at once if its media type says so (text/event-stream,
 // application/x-ndjson), otherwise when a response of unknown length is unfinished after 500 ms. If
-// reading a returned body fails, repeat the call with the same key: see WithKey.
+// reading a returned body fails, repeat the call with the same key, which is in the header of
+// Response.Request: see WithKey.
 //
 // Use it only for servers that honour the key, because others execute every attempt. The Timeout of an
-// http.Client covers all attempts together; Do applies it to each.
+// http.Client covers all attempts together; AttemptTimeout and Do limit each.
 type Transport struct {
 	// Base sends each attempt. Nil: http.DefaultTransport.
 	Base http.RoundTripper
@@ -67,6 +66,13 @@ type Transport struct {
 	// MaxAttempts is how often a request is sent. Default 6; 1 disables retries. Negative: only the
 	// request's context limits them.
 	MaxAttempts int
+
+	// AttemptTimeout is how long an attempt waits for its response before it is canceled and retried.
+	// The time starts again whenever a part of the request's or the response's body is transferred. It
+	// doubles after each timeout of a call, up to four times this value, so that a slow server can finish.
+	// With it, a JSON response is never taken for a stream. It does not limit the reading of a body that
+	// is returned unread. Its error wraps os.ErrDeadlineExceeded. Default, or negative: no timeout.
+	AttemptTimeout time.Duration
 
 	// Backoff is the longest delay before the second attempt, and doubles for each later one. The
 	// actual delay is random up to that limit, so that clients that failed together do not retry
@@ -86,12 +92,12 @@ type Transport struct {
 	// http.NewRequest sets for buffers and strings. Default 1 MiB. Negative: no buffer.
 	MaxBody int64
 
-	// Budget is the average number of retries per request that this Transport allows, after the first
-	// ten. It keeps retries from multiplying the load on a failing server. Default 0.2. Negative: no
-	// limit.
+	// Budget is the average number of retries per request that this Transport allows for each host, after
+	// the first ten. It keeps retries from multiplying the load on a failing server. A host saves up at
+	// most 1,000 retries. Default 0.2. Negative: no limit.
 	Budget float64
 
-	// Logger receives a line for every retry. Nil: slog.Default().
+	// Logger receives a line for every retry, and a warning when Budget stops one. Nil: slog.Default().
 	Logger *slog.Logger
 
 	budget budget
@@ -102,12 +108,13 @@ type Transport struct {
 func (t *Transport) withDefaults() *Transport {
 	d := &Transport{
 		Base: t.Base, Logger: t.Logger, QuoteKey: t.QuoteKey, shared: t.shared,
-		Header:        cmp.Or(t.Header, HeaderKey),
-		MaxAttempts:   cmp.Or(t.MaxAttempts, defaultMaxAttempts),
-		Backoff:       number(t.Backoff, defaultBackoff),
-		MaxRetryAfter: number(t.MaxRetryAfter, defaultMaxRetryAfter),
-		MaxBody:       number(t.MaxBody, int64(defaultMaxBody)),
-		Budget:        cmp.Or(t.Budget, defaultBudget),
+		Header:         cmp.Or(t.Header, HeaderKey),
+		MaxAttempts:    cmp.Or(t.MaxAttempts, defaultMaxAttempts),
+		AttemptTimeout: max(t.AttemptTimeout, 0),
+		Backoff:        number(t.Backoff, defaultBackoff),
+		MaxRetryAfter:  number(t.MaxRetryAfter, defaultMaxRetryAfter),
+		MaxBody:        number(t.MaxBody, int64(defaultMaxBody)),
+		Budget:         cmp.Or(t.Budget, defaultBudget),
 	}
 	d.MaxBackoff = cmp.Or(t.MaxBackoff, max(defaultMaxBackoff, d.Backoff))
 	if d.MaxBackoff < 0 {
@@ -125,8 +132,8 @@ func (t *Transport) withDefaults() *Transport {
 	return d
 }
 
-// RoundTrip implements http.RoundTripper. Its errors are those of Base, or that of the request's
-// context; with ErrBody (wrapped) the request was sent once.
+// RoundTrip implements http.RoundTripper. Its errors wrap those of Base, of AttemptTimeout or of the
+// request's context; with ErrBody (wrapped) the request was sent once.
 func (t *Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	d := t.withDefaults()
 	if !isToken(d.Header) {
@@ -138,47 +145,25 @@ func (t *Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 		closeBody(r)
 		return nil, err
 	}
-	// net/http itself resends a request with a key when a reused connection breaks, so count its sends.
-	var sends atomic.Int32
-	ctx := httptrace.WithClientTrace(r.Context(), &httptrace.ClientTrace{WroteHeaders: func() { sends.Add(1) }})
+	sentKey, err := d.headerValue(key)
+	if err != nil {
+		closeBody(r)
+		return nil, err
+	}
 	body, err := newRepeatableBody(r, d.MaxBody)
 	if err != nil {
 		return nil, fmt.Errorf("idempotency: read the request's body: %w", err)
 	}
 	defer body.end()
-	d.shared.request(d.Budget)
-	for attempt := 1; ; attempt++ {
-		one, err := body.request(r)
-		if err != nil {
-			return nil, fmt.Errorf("idempotency: read the request's body again: %w", err)
-		}
-		one.Header.Del(d.Header)
-		if key != "" {
-			one.Header.Set(d.Header, key)
-		}
-		response, err := d.Base.RoundTrip(one.WithContext(ctx))
-		if err == nil && key != "" {
-			response, err = readAhead(response)
-		}
-		if response != nil && response.Request == nil {
-			response.Request = one // A redirect finds the key there.
-		}
-		repeated := key != "" && (!fresh || attempt > 1 || sends.Load() > 1)
-		wait, again := d.next(r.Context(), attempt, response)
-		switch {
-		case !again || !isRetryable(response, err, repeated):
-			return response, err
-		case !body.canRepeat():
-			return nil, onlyOnce(response, err)
-		case d.Budget > 0 && !d.shared.retry():
-			return response, err
-		}
-		d.report(r, key, attempt, wait, response, err)
-		drain(response)
-		if !retry.Sleep(r.Context(), wait) {
-			return nil, fmt.Errorf("idempotency: gave up after %d attempts: %w", attempt, r.Context().Err())
-		}
+	c := &call{transport: d, request: r, body: body, key: sentKey, fresh: fresh}
+	response, err := c.run()
+	if c.settled {
+		return response, err
 	}
+	if key = d.keyBeforeRedirects(r, key); key == "" {
+		return response, err
+	}
+	return markUnsettled(key, response, err)
 }
 
 // CloseIdleConnections closes the idle connections of Base. http.Client.CloseIdleConnections calls it.
@@ -236,7 +221,7 @@ func retryAfter(h http.Header, now time.Time) (time.Duration, bool) {
 	return max(at.Sub(now), 0), true
 }
 
-// key returns the header value with the key of a request; "" if it needs none. fresh says that the key
+// key returns the key of a request; "" if it needs none. fresh says that the key
 // was generated for this call.
 func (t *Transport) key(r *http.Request) (key string, fresh bool, err error) {
 	key, rule := readKey(r.Header, t.Header)
@@ -260,13 +245,27 @@ func (t *Transport) key(r *http.Request) (key string, fresh bool, err error) {
 		key = NewKey()
 		fresh = true
 	}
-	if key != "" && t.QuoteKey {
-		if !isPrintable(key) {
-			return "", false, errors.New("idempotency: the key has characters other than printable ASCII, which QuoteKey cannot send")
-		}
-		key = strconv.Quote(key) // For printable ASCII, Go and RFC 8941 escape the same two characters.
-	}
 	return key, fresh, nil
+}
+
+// headerValue returns a key in the form in which it is sent.
+func (t *Transport) headerValue(key string) (string, error) {
+	if key == "" || !t.QuoteKey {
+		return key, nil
+	}
+	if !isPrintable(key) {
+		return "", errors.New("idempotency: the key has characters other than printable ASCII, which QuoteKey cannot send")
+	}
+	return strconv.Quote(key), nil // For printable ASCII, Go and RFC 8941 escape the same two characters.
+}
+
+// keyBeforeRedirects returns the key of the request that the caller has made. key is that of r.
+func (t *Transport) keyBeforeRedirects(r *http.Request, key string) string {
+	for r.Response != nil && r.Response.Request != nil {
+		r = r.Response.Request
+		key, _ = readKey(r.Header, t.Header)
+	}
+	return key
 }
 
 // isSameHost reports whether a redirect stays with a host that may see the key.
@@ -274,25 +273,20 @@ func isSameHost(from, to *http.Request) bool {
 	return from.URL.Host == to.URL.Host && (from.URL.Scheme == to.URL.Scheme || to.URL.Scheme == "https")
 }
 
-func (t *Transport) report(r *http.Request, key string, attempt int, wait time.Duration, response *http.Response, err error) {
-	attrs := []slog.Attr{
-		slog.String("method", r.Method), slog.String("host", r.URL.Host), slog.String("idempotency_key", key),
-		slog.Int("attempt", attempt), slog.Duration("retry_in", wait),
-	}
-	if err != nil {
-		attrs = append(attrs, slog.Any("error", err))
-	} else {
-		attrs = append(attrs, slog.Int("status", response.StatusCode))
-	}
-	t.Logger.LogAttrs(r.Context(), slog.LevelInfo, "idempotency: attempt failed", attrs...)
-}
+// drainTimeout limits the wait for the rest of a response that is discarded, if attempts have a timeout.
+const drainTimeout = time.Second
 
 // drain reads the rest of a response, so that its connection can be reused.
 func drain(response *http.Response) {
-	if response != nil {
-		_, _ = io.CopyN(io.Discard, response.Body, 64<<10) // With a longer body, the connection is closed instead.
-		_ = response.Body.Close()
+	if response == nil {
+		return
 	}
+	if body, ok := response.Body.(*cancelingBody); ok {
+		timer := time.AfterFunc(drainTimeout, func() { body.cancel(errAttemptTimeout) })
+		defer timer.Stop()
+	}
+	_, _ = io.CopyN(io.Discard, response.Body, 64<<10) // With a longer body, the connection is closed instead.
+	_ = response.Body.Close()
 }
 
 // sender adapts an http.Client to http.RoundTripper.

@@ -131,12 +131,12 @@ func (c *customer) tapThrice(ctx context.Context, path string, p payment) error 
 // restart of the client, too.
 func (c *customer) pay(ctx context.Context, path string, p payment) error {
 	body := fmt.Sprintf(`{"order":%q,"cents":%d}`, p.Order, p.Cents)
+	ctx = idempotency.WithKey(ctx, idempotency.KeyOf("pay", p.Order))
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+c.server+path, strings.NewReader(body))
 	if err != nil {
 		return err
 	}
-	client := &http.Client{Timeout: time.Minute, Transport: c}
-	answer, err := idempotency.Do(client, idempotency.KeyOf("pay", p.Order), r)
+	answer, err := idempotency.NewClient(c).Do(r)
 	if err != nil {
 		return err
 	}

@@ -1,0 +1,114 @@
+package idempotency
+
+import (
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"net/http/httptrace"
+	"sync/atomic"
+	"time"
+
+	"github.com/ackafter/ackafter/internal/retry"
+)
+
+// call is one request of a Transport, with all its attempts.
+type call struct {
+	transport *Transport // with its defaults
+	request   *http.Request
+	body      *repeatableBody
+	key       string // as it is sent; "": none
+	fresh     bool   // the key was generated for this call
+
+	attempt int
+	timeout time.Duration // of the next attempt; 0: none
+	sends   atomic.Int32  // net/http itself resends a request with a key when a reused connection breaks
+	settled bool          // the result says what became of the request
+}
+
+// run sends attempts until one gets a final response or a limit is reached.
+func (c *call) run() (*http.Response, error) {
+	t, ctx, host := c.transport, c.request.Context(), c.request.URL.Host
+	hasBudget := t.Budget > 0
+	if hasBudget {
+		t.shared.request(host, t.Budget)
+	}
+	c.timeout = t.AttemptTimeout
+	for c.attempt = 1; ; c.attempt++ {
+		one, err := c.body.request(c.request)
+		if err != nil {
+			return nil, fmt.Errorf("idempotency: read the request's body again: %w", err)
+		}
+		response, err := c.send(one)
+		repeated := c.key != "" && (!c.fresh || c.attempt > 1 || c.sends.Load() > 1)
+		if !isRetryable(response, err, repeated) {
+			c.settled = !repeated || (err == nil && !hidesEarlierAttempt(response))
+			return response, err
+		}
+		wait, again := t.next(ctx, c.attempt, response)
+		switch {
+		case !again:
+			_, isPlainHTTP := err.(tls.RecordHeaderError) //nolint:errorlint // http.Client recognizes this error only if it is not wrapped.
+			c.settled = isPlainHTTP && c.sends.Load() == 0
+			return response, err
+		case !c.body.canRepeat():
+			return nil, onlyOnce(response, err)
+		case hasBudget && !t.shared.retry(host):
+			c.log(slog.LevelWarn, "idempotency: request not retried: the host's retry budget is used up (Transport.Budget)", response, err)
+			return response, err
+		}
+		c.log(slog.LevelInfo, "idempotency: attempt failed", response, err, slog.Duration("retry_in", wait))
+		drain(response)
+		if !retry.Sleep(ctx, wait) {
+			return nil, fmt.Errorf("idempotency: gave up after %d attempts: %w", c.attempt, ctx.Err())
+		}
+	}
+}
+
+// send sends one attempt with the key, within the timeout.
+func (c *call) send(one *http.Request) (response *http.Response, err error) {
+	t := c.transport
+	one.Header.Del(t.Header)
+	if c.key != "" {
+		one.Header.Set(t.Header, c.key)
+	}
+	traced := one.WithContext(httptrace.WithClientTrace(one.Context(), &httptrace.ClientTrace{WroteHeaders: func() { c.sends.Add(1) }}))
+	if c.timeout == 0 {
+		response, err = c.sendAndRead(traced, nil)
+	} else {
+		longest := max(t.AttemptTimeout*maxTimeoutGrowth, t.AttemptTimeout) // The product may overflow.
+		if !c.body.canRepeat() {
+			c.timeout = longest // No later attempt can wait longer.
+		}
+		response, err = sendWithin(c.timeout, traced, c.sendAndRead)
+		if errors.Is(err, errAttemptTimeout) {
+			c.timeout += min(c.timeout, longest-c.timeout) // The server may only be slow.
+		}
+	}
+	if response != nil && response.Request == nil {
+		response.Request = one // A redirect finds the key there.
+	}
+	return response, err
+}
+
+func (c *call) sendAndRead(r *http.Request, progress func()) (*http.Response, error) {
+	response, err := c.transport.Base.RoundTrip(r)
+	if err != nil || c.key == "" {
+		return response, err
+	}
+	return readAhead(response, progress)
+}
+
+func (c *call) log(level slog.Level, text string, response *http.Response, err error, more ...slog.Attr) {
+	r := c.request
+	attrs := append([]slog.Attr{
+		slog.String("method", r.Method), slog.String("host", r.URL.Host), slog.String("idempotency_key", c.key), slog.Int("attempt", c.attempt),
+	}, more...)
+	if err != nil {
+		attrs = append(attrs, slog.Any("error", err))
+	} else {
+		attrs = append(attrs, slog.Int("status", response.StatusCode))
+	}
+	c.transport.Logger.LogAttrs(r.Context(), level, text, attrs...) //nolint:sloglint // The texts are constant.
+}
