@@ -127,8 +127,15 @@ type Config struct {
 	// MaxAnswer is the largest response body, in bytes, that is buffered until COMMIT and
 	// stored. A larger or flushed body is streamed, and only its end waits for COMMIT. If that
 	// COMMIT fails, the middleware cuts the connection. A retry of a streamed response gets
-	// its status and headers with CodeNotKept. Default 1 MiB. Negative is an error.
+	// its status and headers with CodeNotKept, but see StoreFlushed. Default 1 MiB. Negative
+	// is an error.
 	MaxAnswer int
+
+	// StoreFlushed also stores a flushed body, up to MaxAnswer. Set it in front of an httputil.ReverseProxy,
+	// which flushes every response of unknown length. The client still gets each flush at once. If the
+	// client disconnects, the handler continues as it does before a flush, so that the retry gets the whole
+	// body. Only a stream (such as text/event-stream) then ends, and is not stored. Default false.
+	StoreFlushed bool
 
 	// Conflict is the status for a key that was used with a different request. Default 409. It
 	// must be a 4xx.

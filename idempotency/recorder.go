@@ -13,23 +13,30 @@ import (
 // recorder is the http.ResponseWriter of one run of the handler. It buffers the response until COMMIT.
 // Once a response is flushed or too long, the recorder streams it and holds back only its end.
 type recorder struct {
-	w         http.ResponseWriter
-	limit     int         // the most body bytes to buffer
-	outer     http.Header // the headers that were set before the handler ran
-	header    http.Header // the handler's
-	sent      http.Header // header as it was when the status was written
-	status    int         // 0: not written yet
-	body      []byte
-	streaming bool
-	onStream  func() // called once when streaming begins
-	keep      bool   // Keep was called
+	w            http.ResponseWriter
+	limit        int         // the most body bytes to buffer
+	storeFlushed bool        // see Config.StoreFlushed
+	outer        http.Header // the headers that were set before the handler ran
+	header       http.Header // the handler's
+	sent         http.Header // header as it was when the status was written
+	trailer      http.Header // set when the handler has returned; nil: none
+	status       int         // 0: not written yet
+	body         []byte
+	streaming    bool
+	notKept      bool   // the body is not stored
+	attached     bool   // the handler sees a disconnect of its client
+	onAttach     func() // called once when attached is set
+	keep         bool   // Keep was called
 
 	mu   sync.Mutex // a goroutine of the handler may still write after the handler has returned
 	over bool       // the handler has returned, so the response is final
 }
 
-func newRecorder(w http.ResponseWriter, limit int, onStream func()) *recorder {
-	return &recorder{w: w, limit: limit, outer: w.Header().Clone(), header: cloned(w.Header()), onStream: onStream}
+func newRecorder(w http.ResponseWriter, cfg *Config, onAttach func()) *recorder {
+	return &recorder{
+		w: w, limit: cfg.MaxAnswer, storeFlushed: cfg.StoreFlushed,
+		outer: w.Header().Clone(), header: cloned(w.Header()), onAttach: onAttach,
+	}
 }
 
 // cloned is h.Clone, but never nil.
@@ -74,14 +81,44 @@ func (r *recorder) Write(p []byte) (int, error) {
 	if !hasBody(r.status) {
 		return 0, http.ErrBodyNotAllowed
 	}
-	if !r.streaming && len(r.body)+len(p) > r.limit {
+	if len(r.body)+len(p) > r.limit {
 		r.startStreaming()
+		r.dropBody()
 	}
-	if r.streaming {
+	if r.notKept {
 		return r.w.Write(p)
 	}
 	r.body = append(r.body, p...)
+	if r.streaming {
+		if n, err := r.w.Write(p); r.clientError(err) != nil {
+			return n, err
+		}
+	}
 	return len(p), nil
+}
+
+// clientError returns the error of a write to the client if the handler should see it. The handler may then
+// stop early, so its body is not stored.
+func (r *recorder) clientError(err error) error {
+	if err == nil || !r.attached {
+		return nil
+	}
+	r.dropBody()
+	return err
+}
+
+// dropBody ends the buffering of a streamed body. No retry can get that body, so the handler need not outlast its client.
+func (r *recorder) dropBody() {
+	r.notKept = true
+	r.body = nil
+	r.attach()
+}
+
+func (r *recorder) attach() {
+	if !r.attached {
+		r.attached = true
+		r.onAttach()
+	}
 }
 
 // FlushError is what http.ResponseController calls.
@@ -94,10 +131,14 @@ func (r *recorder) FlushError() error {
 	if r.status == 0 {
 		r.writeHeader(http.StatusOK)
 	}
-	if !r.streaming {
-		r.startStreaming()
+	r.startStreaming()
+	switch {
+	case !r.storeFlushed:
+		r.dropBody()
+	case !r.attached && hasStreamType(r.sent): // A stream may end only when its client leaves.
+		r.attach()
 	}
-	return http.NewResponseController(r.w).Flush()
+	return r.clientError(http.NewResponseController(r.w).Flush())
 }
 
 // Flush implements http.Flusher.
@@ -114,10 +155,10 @@ func (r *recorder) Hijack() (net.Conn, *bufio.ReadWriter, error) { return nil, n
 
 // startStreaming sends the buffered part and streams the rest.
 func (r *recorder) startStreaming() {
-	r.streaming = true
-	if r.onStream != nil {
-		r.onStream()
+	if r.streaming {
+		return
 	}
+	r.streaming = true
 	// With a Content-Length, the client would see a complete response before COMMIT.
 	r.sent.Del("Content-Length")
 	r.putHeader()
@@ -125,7 +166,6 @@ func (r *recorder) startStreaming() {
 	if len(r.body) > 0 {
 		_, _ = r.w.Write(r.body) // The handler's next Write returns the error.
 	}
-	r.body = nil
 }
 
 // putHeader copies the handler's headers to the client's response.
@@ -135,13 +175,17 @@ func (r *recorder) putHeader() {
 	maps.Copy(h, r.sent)
 }
 
-// end is called when the handler has returned.
-func (r *recorder) end() {
+// end is called when the handler has returned. clientLeft says that its client has disconnected.
+func (r *recorder) end(clientLeft bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.status == 0 {
 		r.writeHeader(http.StatusOK)
 	}
+	if clientLeft && r.attached { // The handler may have stopped early.
+		r.dropBody()
+	}
+	r.trailer = trailersOf(r.sent, r.header)
 	r.over = true
 }
 
@@ -154,15 +198,20 @@ func (r *recorder) hasRetryAfter() bool {
 // response returns the response to store.
 func (r *recorder) response(forget []string) *storedResponse {
 	a := newStoredResponse(r.status, headersToStore(r.sent, r.outer, forget), r.body)
-	a.NotKept = r.streaming
+	a.NotKept = r.notKept
+	if r.trailer != nil && !r.notKept { // A trailer describes the body.
+		a.Trailer = headersToStore(r.trailer, nil, forget)
+		a.BinaryTrailer = extractBinary(a.Trailer)
+	}
 	return a
 }
 
-// send sends the response if it was buffered.
+// send sends the response if it was buffered, and otherwise only its trailers.
 func (r *recorder) send() {
 	if r.streaming {
+		putTrailers(r.w.Header(), r.trailer)
 		return
 	}
 	r.putHeader()
-	send(r.w, r.status, r.body)
+	send(r.w, r.status, r.body, r.trailer)
 }

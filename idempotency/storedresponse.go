@@ -21,28 +21,48 @@ type storedResponse struct {
 	Bytes  []byte              `json:"base64,omitempty"`
 	// NotKept means that the body was streamed and is not stored.
 	NotKept bool `json:"not_kept,omitempty"`
+	// Trailer and BinaryTrailer are like Header and Legacy. Older releases ignore them.
+	Trailer       http.Header         `json:"trailer,omitempty"`
+	BinaryTrailer map[string][][]byte `json:"trailer_base64,omitempty"`
 }
 
 func newStoredResponse(status int, header http.Header, body []byte) *storedResponse {
-	a := &storedResponse{Status: status, Header: header}
-	for name, values := range header {
-		if utf8.ValidString(strings.Join(values, "")) {
-			continue
-		}
-		if a.Legacy == nil {
-			a.Legacy = map[string][][]byte{}
-		}
-		for _, v := range values {
-			a.Legacy[name] = append(a.Legacy[name], []byte(v))
-		}
-		delete(header, name)
-	}
+	a := &storedResponse{Status: status, Header: header, Legacy: extractBinary(header)}
 	if utf8.Valid(body) {
 		a.Text = string(body)
 	} else {
 		a.Bytes = body
 	}
 	return a
+}
+
+// extractBinary removes the fields that are not valid UTF-8 from header, and returns them.
+func extractBinary(header http.Header) map[string][][]byte {
+	var binary map[string][][]byte
+	for name, values := range header {
+		if utf8.ValidString(strings.Join(values, "")) {
+			continue
+		}
+		if binary == nil {
+			binary = map[string][][]byte{}
+		}
+		for _, v := range values {
+			binary[name] = append(binary[name], []byte(v))
+		}
+		delete(header, name)
+	}
+	return binary
+}
+
+// restoreFields copies stored fields into h.
+func restoreFields(h, text http.Header, binary map[string][][]byte) {
+	maps.Copy(h, text)
+	for name, values := range binary {
+		h[name] = nil
+		for _, v := range values {
+			h[name] = append(h[name], string(v))
+		}
+	}
 }
 
 // encode returns the stored form.
@@ -62,13 +82,7 @@ func decodeResponse(stored []byte) (*storedResponse, error) {
 // replay sends the stored response with HeaderReplayed.
 func (a *storedResponse) replay(w http.ResponseWriter, docs string) {
 	h := w.Header()
-	maps.Copy(h, a.Header)
-	for name, values := range a.Legacy {
-		h[name] = nil
-		for _, v := range values {
-			h[name] = append(h[name], string(v))
-		}
-	}
+	restoreFields(h, a.Header, a.Legacy)
 	h.Set(HeaderReplayed, "true")
 	body := a.Bytes
 	if body == nil {
@@ -83,12 +97,18 @@ func (a *storedResponse) replay(w http.ResponseWriter, docs string) {
 			h.Del(name)
 		}
 	}
-	send(w, a.Status, body)
+	trailer := http.Header{}
+	restoreFields(trailer, a.Trailer, a.BinaryTrailer)
+	send(w, a.Status, body, trailer)
 }
 
-// send writes the status and the body. The caller has set the headers.
-func send(w http.ResponseWriter, status int, body []byte) {
-	if hasBody(status) {
+// send writes the status, the body and the trailers. The caller has set the headers.
+func send(w http.ResponseWriter, status int, body []byte, trailer http.Header) {
+	switch {
+	case len(trailer) > 0:
+		announceTrailers(w.Header(), trailer)
+		defer putTrailers(w.Header(), trailer)
+	case hasBody(status):
 		w.Header().Set("Content-Length", strconv.Itoa(len(body)))
 	}
 	w.WriteHeader(status)

@@ -91,13 +91,13 @@ func (w *work[Tx]) run() {
 	e := w.exchange
 	w.ran = true
 	timeout := w.middleware.cfg.HandlerTimeout
-	// A disconnect does not cancel the handler, unless the response is already streaming. The client
-	// retries and gets the stored response.
+	// A disconnect does not cancel the handler, unless the response is streamed to that client alone. The
+	// client retries and gets the stored response.
 	ctx, cancel := context.WithCancelCause(context.WithoutCancel(e.r.Context()))
 	defer cancel(nil)
 	unwatch := func() bool { return true }
 	defer func() { unwatch() }()
-	e.rec = newRecorder(e.w, w.middleware.cfg.MaxAnswer, func() {
+	e.rec = newRecorder(e.w, w.middleware.cfg, func() {
 		unwatch = context.AfterFunc(e.r.Context(), func() { cancel(context.Cause(e.r.Context())) })
 	})
 	if timeout > 0 {
@@ -133,7 +133,7 @@ func (w *work[Tx]) run() {
 		}
 	}()
 	e.next.ServeHTTP(e.rec, r)
-	e.rec.end()
+	e.rec.end(e.r.Context().Err() != nil)
 }
 
 // settle commits or rolls back after the handler has returned, and chooses the response.
