@@ -12,6 +12,7 @@ import (
 func TestMain(m *testing.M) {
 	kit.Main(m, kit.Children{
 		"fatal":     fatalChild,
+		"guide":     guideChild,
 		"killpoint": killpointChild,
 		"payments":  paymentsChild,
 		"pipeline":  pipelineChild,
