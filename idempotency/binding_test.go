@@ -97,12 +97,24 @@ func TestKeyOfAFailedRequestEnds(t *testing.T) {
 	s.want(2, 1)
 }
 
+func TestAtomicFinishesTheKeyOfAFailedLeasedRequest(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, &idempotency.Config{Mode: idempotency.Leased}, nil)
+	s.failAttempt("k", `{"amount":100}`, status(503))
+	s.open(&idempotency.Config{Wait: -1, HandlerTimeout: -1, Workers: 1})
+	s.failAttempt("k", `{"amount":100}`, status(503))
+	wantProblem(t, s.pay("k", `{"amount":200}`), http.StatusConflict, idempotency.CodeConflict)
+	first := s.pay("k", `{"amount":100}`)
+	wantReplay(t, s.pay("k", `{"amount":100}`), first.body)
+	s.want(3, 1)
+}
+
 func TestPostgresKeepsTheBody(t *testing.T) {
 	t.Parallel()
-	testenv.RunAgain(t, TestLeasedKeyKeepsItsBody, TestKeyOfAFailedRequestEnds)
+	testenv.RunAgain(t, TestLeasedKeyKeepsItsBody, TestKeyOfAFailedRequestEnds, TestAtomicFinishesTheKeyOfAFailedLeasedRequest)
 }
 
 func TestMySQLKeepsTheBody(t *testing.T) {
 	t.Parallel()
-	testenv.RunAgain(t, TestLeasedKeyKeepsItsBody, TestKeyOfAFailedRequestEnds)
+	testenv.RunAgain(t, TestLeasedKeyKeepsItsBody, TestKeyOfAFailedRequestEnds, TestAtomicFinishesTheKeyOfAFailedLeasedRequest)
 }

@@ -1,6 +1,7 @@
 package idempotency
 
 import (
+	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -28,8 +29,8 @@ type call struct {
 }
 
 // run sends attempts until one gets a final response or a limit is reached.
-func (c *call) run() (*http.Response, error) {
-	t, ctx, host := c.transport, c.request.Context(), c.request.URL.Host
+func (c *call) run(ctx context.Context) (*http.Response, error) {
+	t, host := c.transport, c.request.URL.Host
 	hasBudget := t.Budget > 0
 	if hasBudget {
 		t.shared.request(host, t.Budget)
@@ -55,10 +56,10 @@ func (c *call) run() (*http.Response, error) {
 		case !c.body.canRepeat():
 			return nil, onlyOnce(response, err)
 		case hasBudget && !t.shared.retry(host):
-			c.log(slog.LevelWarn, "idempotency: request not retried: the host's retry budget is used up (Transport.Budget)", response, err)
+			c.log(ctx, slog.LevelWarn, "idempotency: request not retried: the host's retry budget is used up (Transport.Budget)", response, err)
 			return response, err
 		}
-		c.log(slog.LevelInfo, "idempotency: attempt failed", response, err, slog.Duration("retry_in", wait))
+		c.log(ctx, slog.LevelInfo, "idempotency: attempt failed", response, err, slog.Duration("retry_in", wait))
 		drain(response)
 		if !retry.Sleep(ctx, wait) {
 			return nil, fmt.Errorf("idempotency: gave up after %d attempts: %w", c.attempt, ctx.Err())
@@ -100,7 +101,7 @@ func (c *call) sendAndRead(r *http.Request, progress func()) (*http.Response, er
 	return readAhead(response, progress)
 }
 
-func (c *call) log(level slog.Level, text string, response *http.Response, err error, more ...slog.Attr) {
+func (c *call) log(ctx context.Context, level slog.Level, text string, response *http.Response, err error, more ...slog.Attr) {
 	r := c.request
 	attrs := append([]slog.Attr{
 		slog.String("method", r.Method), slog.String("host", r.URL.Host), slog.String("idempotency_key", c.key), slog.Int("attempt", c.attempt),
@@ -110,5 +111,5 @@ func (c *call) log(level slog.Level, text string, response *http.Response, err e
 	} else {
 		attrs = append(attrs, slog.Int("status", response.StatusCode))
 	}
-	c.transport.Logger.LogAttrs(r.Context(), level, text, attrs...) //nolint:sloglint // The texts are constant.
+	c.transport.Logger.LogAttrs(ctx, level, text, attrs...) //nolint:sloglint // The texts are constant.
 }

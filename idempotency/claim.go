@@ -57,11 +57,14 @@ func (w *work[Tx]) claim(ctx context.Context) (*record, error) {
 	if w.inQueryRow() {
 		w.exchange.scope = w.claimed.MessageKey // An unfinished request keeps its RequestKey.
 	}
-	if w.middleware.leaser != nil {
+	if w.middleware.cfg.Mode == Leased {
 		return w.acquire(ctx, o)
 	}
 	batch, err := w.middleware.store.Begin(ctx, []driver.Claim{*w.claimed}, o)
 	if err != nil {
+		if w.isLeftByLeased(ctx, err) {
+			return w.takeOver(ctx, o)
+		}
 		return nil, err
 	}
 	w.batch = batch

@@ -120,7 +120,7 @@ func (s *slowly) Read(p []byte) (int, error) {
 	if s.sent++; s.sent > 12 {
 		return 0, io.EOF
 	}
-	time.Sleep(5 * time.Second)
+	<-time.After(5 * time.Second)
 	return copy(p, "1"), nil
 }
 

@@ -36,8 +36,7 @@ const (
 // Mode is how the middleware holds a key while its request runs.
 type Mode int
 
-// The modes. Change a middleware's mode only while none of its requests is running or waits for a retry:
-// the mode Atomic reports an unfinished key of the mode Leased as in progress until that key expires.
+// The modes. Change a middleware's mode only while none of its requests is running.
 const (
 	// Atomic claims the key in the handler's transaction, which stays open while the handler
 	// runs. A crash leaves nothing behind.

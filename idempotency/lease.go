@@ -29,6 +29,36 @@ func (w *work[Tx]) acquire(ctx context.Context, o driver.BeginOptions) (*record,
 	return w.found(entry.Stored)
 }
 
+// isLeftByLeased reports whether err, of a claim in the mode Atomic, is due to a key that a failed request has
+// left before the mode was changed. A key with steps does not count, because only a pipeline can continue those.
+func (w *work[Tx]) isLeftByLeased(ctx context.Context, err error) bool {
+	var leased *inbox.LeasedError
+	if !errors.As(err, &leased) || leased.Left > 0 || w.middleware.leaser == nil {
+		return false
+	}
+	return w.hasNoSteps(ctx)
+}
+
+// hasNoSteps reports whether the key is known to have no recorded steps.
+func (w *work[Tx]) hasNoSteps(ctx context.Context) bool {
+	steps, err := w.middleware.leaser.Steps(ctx, w.claimed.Key)
+	return err == nil && len(steps) == 0
+}
+
+// takeOver leases such a key, and opens the transaction before the handler runs, as the mode Atomic does.
+func (w *work[Tx]) takeOver(ctx context.Context, o driver.BeginOptions) (*record, error) {
+	found, err := w.acquire(ctx, o)
+	if err != nil || found != nil {
+		return found, err
+	}
+	if !w.hasNoSteps(ctx) { // A process that still has the mode Leased may have run meanwhile.
+		return nil, inbox.ErrInFlight
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return nil, w.begin(ctx)
+}
+
 // begin opens the handler's transaction unless it is open. The caller holds w.mu.
 func (w *work[Tx]) begin(ctx context.Context) error {
 	if w.batch != nil {

@@ -33,7 +33,7 @@ var ErrNoTx = errors.New("the request has no transaction: it did not come throug
 type Middleware[Tx any] struct {
 	store  inbox.Store[Tx]
 	can    *abilities.Set
-	leaser driver.Leaser[Tx] // nil: Atomic
+	leaser driver.Leaser[Tx] // nil: the store cannot lease keys
 	name   string
 	cfg    *Config
 	use    connbudget.Use
@@ -71,11 +71,9 @@ func New[Tx any](store inbox.Store[Tx], name string, cfg *Config) (*Middleware[T
 		return nil, err
 	}
 	m := &Middleware[Tx]{store: store, can: can, name: name, cfg: c, checking: make(chan struct{}, 1)}
-	if c.Mode == Leased {
-		var ok bool
-		if m.leaser, ok = abilities.Find[driver.Leaser[Tx]](store); !ok {
-			return nil, configError("Mode", c.Mode, fmt.Sprintf("%T cannot lease keys (driver.Leaser)", store))
-		}
+	var canLease bool
+	if m.leaser, canLease = abilities.Find[driver.Leaser[Tx]](store); c.Mode == Leased && !canLease {
+		return nil, configError("Mode", c.Mode, fmt.Sprintf("%T cannot lease keys (driver.Leaser)", store))
 	}
 	if cfg != nil {
 		m.use.Workers = cfg.Workers

@@ -156,7 +156,7 @@ func (t *Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 	defer body.end()
 	c := &call{transport: d, request: r, body: body, key: sentKey, fresh: fresh}
-	response, err := c.run()
+	response, err := c.run(r.Context())
 	if c.settled {
 		return response, err
 	}
