@@ -103,6 +103,8 @@ type response struct {
 	header http.Header
 	body   string
 	err    error // of reading the body
+
+	trailer http.Header
 }
 
 func (r response) replayed() bool { return r.header.Get(idempotency.HeaderReplayed) == "true" }
@@ -122,7 +124,7 @@ func (s *service) send(method, query, account string) response {
 	}
 	defer got.Body.Close()
 	body, err := io.ReadAll(got.Body)
-	return response{got.StatusCode, got.Header, string(body), err}
+	return response{got.StatusCode, got.Header, string(body), err, got.Trailer}
 }
 
 func (s *service) post() response {

@@ -70,6 +70,19 @@ var cases = []struct {
 	{"500 without a body", says(reply{status: 500}), twice(500, false, 0)},
 	{"error", says(reply{err: errors.New("failed")}), twice(500, false, 0)},
 	{"error with 402", says(reply{err: errDeclined}), twice(402, true, 0)},
+	{"trailer", func(_ *service, w http.ResponseWriter, _ *http.Request) reply {
+		w.Header().Set("Trailer", "Checksum")
+		_, _ = io.WriteString(w, "paid")
+		w.Header().Set("Checksum", "abc")
+		return reply{}
+	}, func(s *service) {
+		for range 2 {
+			if got := s.post(); got.body != "paid" || got.trailer.Get("Checksum") != "abc" {
+				s.t.Errorf("body %q, trailers %v", got.body, got.trailer)
+			}
+		}
+		s.want(1, 1)
+	}},
 	{"panic", panics, twice(500, false, 0)},
 	{"Keep", func(_ *service, _ http.ResponseWriter, r *http.Request) reply {
 		idempotency.Keep(r.Context())
