@@ -17,15 +17,15 @@ func afterCharge(next http.HandlerFunc) http.HandlerFunc {
 	}
 }
 
-// failAttempt sends a request whose handler does not succeed, and recovers a panic of that handler.
-func (s *shop) failAttempt(key, body string, handle http.HandlerFunc) {
+// failAttempt sends a request for 100 whose handler does not succeed, and recovers a panic of that handler.
+func (s *shop) failAttempt(key string, handle http.HandlerFunc) {
 	s.t.Helper()
 	s.handle = handle
 	defer func() {
 		s.handle = nil
 		_ = recover()
 	}()
-	if r := s.pay(key, body); r.StatusCode < http.StatusBadRequest {
+	if r := s.pay(key, `{"amount":100}`); r.StatusCode < http.StatusBadRequest {
 		s.t.Errorf("the failing attempt got %d", r.StatusCode)
 	}
 }
@@ -61,7 +61,7 @@ func TestLeasedKeyKeepsItsBody(t *testing.T) {
 	} {
 		before := s.charges()
 		for _, handle := range row.attempts {
-			s.failAttempt(key, `{"amount":100}`, handle)
+			s.failAttempt(key, handle)
 		}
 		other := s.pay(key, `{"amount":200}`)
 		switch {
@@ -87,7 +87,7 @@ func TestLeasedKeyKeepsItsBody(t *testing.T) {
 func TestKeyOfAFailedRequestEnds(t *testing.T) {
 	t.Parallel()
 	s := newShop(t, &idempotency.Config{Mode: idempotency.Leased}, nil)
-	s.failAttempt("expires", `{"amount":100}`, status(503))
+	s.failAttempt("expires", status(503))
 	if _, err := s.db.ExecContext(t.Context(), "update inbox set expires_at = processed_at"); err != nil {
 		t.Fatal(err)
 	}
@@ -100,9 +100,9 @@ func TestKeyOfAFailedRequestEnds(t *testing.T) {
 func TestAtomicFinishesTheKeyOfAFailedLeasedRequest(t *testing.T) {
 	t.Parallel()
 	s := newShop(t, &idempotency.Config{Mode: idempotency.Leased}, nil)
-	s.failAttempt("k", `{"amount":100}`, status(503))
+	s.failAttempt("k", status(503))
 	s.open(&idempotency.Config{Wait: -1, HandlerTimeout: -1, Workers: 1})
-	s.failAttempt("k", `{"amount":100}`, status(503))
+	s.failAttempt("k", status(503))
 	wantProblem(t, s.pay("k", `{"amount":200}`), http.StatusConflict, idempotency.CodeConflict)
 	first := s.pay("k", `{"amount":100}`)
 	wantReplay(t, s.pay("k", `{"amount":100}`), first.body)

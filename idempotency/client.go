@@ -67,10 +67,10 @@ func (e *unsettledError) Temporary() bool {
 }
 
 // markUnsettled returns the results of a call such that RetryKey finds key in them.
-func markUnsettled(key string, response *http.Response, err error) (*http.Response, error) {
+func markUnsettled(ctx context.Context, key string, response *http.Response, err error) (*http.Response, error) {
 	if err != nil {
 		return response, &unsettledError{error: err, key: key}
 	}
-	response.Request = response.Request.WithContext(context.WithValue(response.Request.Context(), unsettledKey{}, key))
+	response.Request = response.Request.WithContext(context.WithValue(ctx, unsettledKey{}, key))
 	return response, nil
 }

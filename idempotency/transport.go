@@ -163,7 +163,7 @@ func (t *Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if key = d.keyBeforeRedirects(r, key); key == "" {
 		return response, err
 	}
-	return markUnsettled(key, response, err)
+	return markUnsettled(r.Context(), key, response, err)
 }
 
 // CloseIdleConnections closes the idle connections of Base. http.Client.CloseIdleConnections calls it.
