@@ -29,9 +29,9 @@ type Holder[Tx any] interface {
 // next attempt skips the completed steps. h finishes the key when it stores the response; Do does not.
 //
 // Do returns the handler's error. If that is permanent, it first runs the functions registered with
-// Run.Undo. After any error, respond with a 5xx status, so that a retry continues the run. Return a
-// final decision, such as a declined card, as a step's result instead of an error, so that every
-// attempt sees it.
+// Run.Undo. Respond to an error with a 5xx status, so that a retry continues the run, unless the run has
+// been undone completely; docs/http.md shows how to tell. Return a final decision, such as a declined
+// card, as a step's result instead of an error, so that every attempt sees it.
 //
 // The error wraps inbox.ErrLeaseLost if another attempt has taken over. It wraps
 // inbox.ErrNeedsReconciliation, which Do also logs, if the run stops for an operator; see Resolve.
