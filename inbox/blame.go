@@ -35,7 +35,6 @@ const (
 	blameNobody   blame = iota // undecided: retry without using an attempt
 	blameDatabase              // pause the loop
 	blameMessage               // use an attempt
-	blameShortage              // postpone the message
 )
 
 // evidence describes one ambiguous failure.
@@ -47,8 +46,6 @@ type evidence struct {
 	contention  bool  // a deadlock, serialization failure or lock timeout
 	lostRace    bool  // a deadlock or serialization failure
 	exhausted   bool  // the database says that it is out of disk, memory or connections
-	shortage    bool  // so it does for another message, or its storage fails for both
-	postponed   bool  // the message has been postponed before
 }
 
 // suspicion is a message's history of ambiguous failures.
@@ -64,17 +61,6 @@ func (s *suspicion) any() bool { return s.failures+s.unattributed > 0 }
 
 // note adds a failure and says whose fault it is.
 func (s *suspicion) note(e evidence) blame {
-	succeededMeanwhile := s.any() && e.successes != s.successes
-	verdict := s.weigh(e)
-	// If nothing succeeds, a pause is better: postponing would copy the whole backlog into a database that is full.
-	if e.shortage && (succeededMeanwhile || e.postponed || verdict == blameMessage) {
-		return blameShortage
-	}
-	return verdict
-}
-
-// weigh is note without the exception for a shortage.
-func (s *suspicion) weigh(e evidence) blame {
 	othersSucceeded := e.successes != s.successes
 	s.successes = e.successes
 	// Handlers that compete for the same rows often lose several times in a row. If other messages

@@ -1,12 +1,15 @@
 package inbox
 
 import (
+	"context"
 	"log/slog"
 	"maps"
 	"sync"
 	"time"
 
-	"github.com/ackafter/ackafter/internal/retry"
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/job"
+	"github.com/ackafter/ackafter/internal/handling/abilities"
 	"github.com/ackafter/ackafter/internal/sqlstate"
 )
 
@@ -14,6 +17,8 @@ import (
 // then succeed, which is normally evidence against the failing ones. So if several messages fail for lack of a
 // resource, they are postponed: they use no attempt, and leave the workers and MaxInFlight to the others. A message
 // that fails alone may be the cause itself, and is left to the rules in blame.go.
+//
+// While nothing succeeds, those rules pause the consumer instead, which keeps the backlog out of a database that is full.
 const (
 	// shortageMemory is how long a failure counts as evidence. It exceeds the default Retry.MaxBackoff, so that a message
 	// which failed first, and alone, still counts when the next one fails.
@@ -30,10 +35,13 @@ const shortageReason = "messages wait because the database lacks a resource, suc
 type shortage struct {
 	mu     sync.Mutex
 	failed map[Key]time.Time // the last failure of each unfinished message
-	since  time.Time         // when a second message failed; zero: fewer than two count
+	since  time.Time         // when a second message failed
+	// postponing means that a message has been postponed since then. All further ones are too, so that the consumer
+	// does not alternate between pausing and running.
+	postponing bool
 }
 
-// note records a failure. It reports whether another message has failed like this, and whether that is new.
+// note records a failure. It reports whether another message has failed like this, and whether the shortage has begun with it.
 func (s *shortage) note(key Key, now time.Time) (several, began bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -48,6 +56,7 @@ func (s *shortage) note(key Key, now time.Time) (several, began bool) {
 	s.failed[key] = now
 	if began = !wasReported && s.isOngoing(now); began {
 		s.since = now
+		s.postponing = false
 	}
 	return len(s.failed) > 1, began
 }
@@ -76,6 +85,14 @@ func (s *shortage) isOngoing(now time.Time) bool {
 	return false
 }
 
+// postpones reports whether messages are postponed. That begins with a success during the shortage, or if force is set.
+func (s *shortage) postpones(lastSuccess time.Time, force bool) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.postponing = s.postponing || force || lastSuccess.After(s.since)
+	return s.postponing
+}
+
 // forget removes a message that needs no further run.
 func (s *shortage) forget(key Key) {
 	s.mu.Lock()
@@ -93,13 +110,25 @@ func (s *shortage) ongoingSince() time.Time {
 	return s.since
 }
 
-// isShortage records a failed transaction, and reports whether several messages fail for lack of a resource. A failed
-// claim is an outage for all messages, and does not count.
-func (r *runner[Tx]) isShortage(t *task, err *txError) bool {
-	if err.stage == stageBegin || !sqlstate.IsExhausted(err) && !sqlstate.IsStorageFailure(err) {
+// waitsForShortage records a failed transaction, and reports whether its message is to be postponed instead of the verdict.
+// A failed claim is an outage for all messages, and does not count.
+func (r *runner[Tx]) waitsForShortage(t *task, err *txError, verdict blame) bool {
+	lacksResource := sqlstate.IsExhausted(err) || sqlstate.IsStorageFailure(err)
+	if err.stage == stageBegin || !lacksResource {
 		return false
 	}
-	several, began := r.consumer.health.shortage.note(t.claim.Key, time.Now())
+	wasPostponed := !t.postponedAt.IsZero()
+	mustDecide := verdict == blameMessage || wasPostponed
+	several := r.noteShortage(t.claim.Key, err)
+	if !several && mustDecide && r.isParkedLikeAnother(t, err) {
+		several = r.noteShortage(Key{}, err) // That key stands for the messages of other processes.
+	}
+	lastSuccess, _ := r.consumer.health.progress()
+	return several && r.consumer.health.shortage.postpones(lastSuccess, mustDecide)
+}
+
+func (r *runner[Tx]) noteShortage(key Key, err error) (several bool) {
+	several, began := r.consumer.health.shortage.note(key, time.Now())
 	if began {
 		r.log.LogAttrs(r.workCtx, slog.LevelError, "inbox: several messages fail because the database lacks a resource, such as disk space; they wait without using attempts",
 			slog.Any("error", err))
@@ -107,7 +136,23 @@ func (r *runner[Tx]) isShortage(t *task, err *txError) bool {
 	return several
 }
 
-// postponeForShortage runs a message again later, without using an attempt.
-func (r *runner[Tx]) postponeForShortage(it *item, err *txError) {
-	r.countFailure(it, result{err: Postpone(err, retry.HalfJitter(r.longestWait()))})
+// isParkedLikeAnother reports whether another parked message waits after the same error. This process may never have run it.
+func (r *runner[Tx]) isParkedLikeAnother(t *task, failure error) bool {
+	store, ok := abilities.Find[driver.ParkedAdmin](r.consumer.store)
+	if !ok {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(r.workCtx, job.ProbeTimeout)
+	defer cancel()
+	for _, reason := range []Reason{ReasonPostponed, ReasonFailed} {
+		filter := driver.ParkedFilter{Consumer: r.consumer.name, State: driver.ParkedRetry, Failure: failureOf(reason, failure)}
+		groups, err := store.GroupParked(ctx, filter)
+		if err != nil || len(groups) == 0 {
+			continue
+		}
+		if includesOwn := t.fromParked() && t.row.Failure == filter.Failure; groups[0].Count > 1 || !includesOwn {
+			return true
+		}
+	}
+	return false
 }

@@ -94,6 +94,9 @@ func TestShortageOfSomeHandlers(t *testing.T) {
 				if n := strings.Count(r.logs.String(), "lacks a resource"); n != 1 {
 					t.Errorf("%d lines report the shortage", n)
 				}
+				if n := strings.Count(r.logs.String(), "receiving pauses"); n > 1 {
+					t.Errorf("the consumer has paused %d times", n)
+				}
 				s.wantRecovery()
 			})
 		})

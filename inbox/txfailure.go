@@ -140,13 +140,15 @@ func (r *runner[Tx]) ambiguousFailure(it *item, err *txError) {
 	t := it.Value
 	r.returnFollowers(t)
 	successes, only := r.blame.suspect(t)
-	switch t.suspicion.note(evidence{
+	verdict := t.suspicion.note(evidence{
 		now: time.Now(), successes: successes, onlySuspect: only, claimed: err.stage != stageBegin,
 		contention: r.consumer.store.Classify(err) == driver.ClassContention, lostRace: sqlstate.IsLostRace(err), exhausted: sqlstate.IsExhausted(err),
-		shortage: r.isShortage(t, err), postponed: !t.postponedAt.IsZero(),
-	}) {
-	case blameShortage:
-		r.postponeForShortage(it, err)
+	})
+	if r.waitsForShortage(t, err, verdict) {
+		r.countFailure(it, result{err: Postpone(err, retry.HalfJitter(r.longestWait()))})
+		return
+	}
+	switch verdict {
 	case blameNobody:
 		failures := t.suspicion.failures
 		if sqlstate.IsLostRace(err) { // Lost races are no evidence against the message, but its backoff still has to grow.

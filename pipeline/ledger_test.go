@@ -62,7 +62,7 @@ func (l *ledger[Tx]) settle() (retried int) {
 		}
 		l.runBriefly()
 		st := l.queue.Stats()
-		pending = int(st.Acked) < len(l.checkouts) || l.count("select count(*) from inbox_parked where state in ('retry', 'waiting')") > 0
+		pending = st.Acked < len(l.checkouts) || l.count("select count(*) from inbox_parked where state in ('retry', 'waiting')") > 0
 	}
 	admin, ok := l.store.(interface {
 		driver.ParkedAdmin
