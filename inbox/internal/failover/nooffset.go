@@ -15,14 +15,14 @@ import (
 // offsets of a group that has been empty for offsets.retention.minutes, and those of a deleted group or topic.
 
 const (
-	checkStartedAtEnd = "The database has lost nothing, but the Kafka group had no offset in these partitions: its offsets have expired, or " +
+	checkStartedAtEnd = checkpointdb.NothingLost + ", but the Kafka group had no offset in these partitions: its offsets have expired, or " +
 		"were deleted. With StartLatest the consumer has skipped the records from the checkpoint to the end of the log. " +
 		"Unless you meant to skip them, have them delivered."
-	checkOtherLog = "The database has lost nothing, but the Kafka group had no offset in these partitions, although it has read " +
+	checkOtherLog = checkpointdb.NothingLost + ", but the Kafka group had no offset in these partitions, although it has read " +
 		"partitions of the same names before. The topic was re-created or is in another cluster, or the offsets have expired on " +
 		"a broker without topic ids. With StartLatest the consumer has skipped all records that the log had. Unless you meant to " +
 		"skip them, stop the consumer and move the group back with `ackafter replay rewind`."
-	checkExpiredRecords = "The database has lost nothing, but the Kafka group had no offset in %s, and Kafka had deleted the offsets " +
+	checkExpiredRecords = checkpointdb.NothingLost + ", but the Kafka group had no offset in %s, and Kafka had deleted the offsets " +
 		"%d to %d, which follow the checkpoint. Have these records resent or replayed from an archive."
 
 	skipAdvice = "to skip these records, stop the consumers and run kafka-consumer-groups.sh --reset-offsets --to-latest --execute for the group and the topic"

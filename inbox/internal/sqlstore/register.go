@@ -25,7 +25,7 @@ func requireVersion(ctx context.Context, run Runner, need int) error {
 	}
 	err := have.Require(need)
 	if !found {
-		return fmt.Errorf("%w: %w", driver.ErrNoSchema, err)
+		return fmt.Errorf("the table inbox_schema exists, but is empty or row-level security hides its row, so it seems that %w: %w", driver.ErrNoSchema, err)
 	}
 	return err
 }

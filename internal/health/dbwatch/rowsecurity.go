@@ -14,7 +14,7 @@ func RowSecurityFinding(table string) driver.Finding {
 	return driver.Finding{
 		Code: RowSecurityCode, Severity: driver.SeverityWarning, Setting: table, Value: "on",
 		Meaning: "Row-level security can hide rows from this role, without an error. Hidden messages are neither retried nor published, " +
-			"a hidden pause is ignored, and a duplicate of a hidden key waits until LockTimeout on every attempt.",
+			"later messages overtake them, a hidden pause is ignored, and a duplicate of a hidden key waits until LockTimeout on every attempt.",
 		Advice: "Exempt the service's role (bypassrls), give it a policy that allows every row, or take the policies off the inbox's tables.",
 	}
 }

@@ -83,8 +83,8 @@ func grantFindings(ctx context.Context, store checkpointdb.Store) []driver.Findi
 func Findings(reports []driver.Loss) (found []driver.Finding) {
 	for _, l := range reports {
 		f := driver.Finding{
-			Code: Code, Severity: driver.SeverityWarning, Setting: "consumer " + l.Consumer, Value: "lost commits " + period(&l),
-			Meaning: "The database has " + Summary(&l) + ". " + meaning(&l), Advice: advice(&l, reports, len(l.Checks)),
+			Code: Code, Severity: driver.SeverityWarning, Setting: "consumer " + l.Consumer, Value: event(&l),
+			Meaning: "The " + headline(&l, len(l.Sources)) + ". " + meaning(&l), Advice: advice(&l, reports, len(l.Checks)),
 		}
 		if l.Rewound {
 			f.Severity = driver.SeverityInfo

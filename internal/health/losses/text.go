@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/source/checkpoint/checkpointdb"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
@@ -20,6 +21,18 @@ const (
 )
 
 const manual = "docs/operations.md#failover-and-restore"
+
+func isAboutSkippedRecords(l *driver.Loss) bool {
+	return len(l.Checks) > 0 && strings.HasPrefix(l.Checks[0], checkpointdb.NothingLost)
+}
+
+// headline says what has happened. It follows "the".
+func headline(l *driver.Loss, maxSources int) string {
+	if isAboutSkippedRecords(l) {
+		return "consumer has " + summary(l, maxSources)
+	}
+	return "database has " + summary(l, maxSources)
+}
 
 // Summary names the period and the sources.
 func Summary(l *driver.Loss) string { return summary(l, len(l.Sources)) }
@@ -34,7 +47,14 @@ func summary(l *driver.Loss, maxSources int) string {
 	if more := len(l.Sources) - len(shown); more > 0 {
 		sources += fmt.Sprintf(" and %d more", more)
 	}
-	return "lost commits " + period(l) + " for " + sources
+	return event(l) + " for " + sources
+}
+
+func event(l *driver.Loss) string {
+	if isAboutSkippedRecords(l) {
+		return "skipped records " + period(l)
+	}
+	return "lost commits " + period(l)
 }
 
 // period rounds outwards, so that a replay of the printed period misses nothing.
@@ -108,7 +128,7 @@ func OpenFirst(all []driver.Loss, limit int) []driver.Loss {
 // Warnings returns the lines for Health.Warnings.
 func Warnings(all []driver.Loss) (lines []string) {
 	for _, l := range OpenFirst(all, maxWarnings) {
-		lines = append(lines, "the database has "+summary(&l, maxWarningSources)+". "+meaning(&l)+" "+advice(&l, all, maxWarningChecks))
+		lines = append(lines, "the "+headline(&l, maxWarningSources)+". "+meaning(&l)+" "+advice(&l, all, maxWarningChecks))
 	}
 	if len(all) > maxWarnings {
 		lines = append(lines, fmt.Sprintf("`ackafter check` lists all %d reports of lost commits", len(all)))

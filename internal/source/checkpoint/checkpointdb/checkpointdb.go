@@ -133,3 +133,6 @@ func FenceOf(ctx context.Context) Fence {
 	f, _ := ctx.Value(fenceKey{}).(Fence)
 	return f
 }
+
+// NothingLost begins the checks of a report about records that the consumer has skipped, without a loss of commits.
+const NothingLost = "The database has lost nothing"
