@@ -110,6 +110,9 @@ var repairs = declare("repair")
 // longTransaction keeps a snapshot open on a server, so that deleted rows stay. It takes no random number either.
 var longTransaction = declare("longtx")
 
+// fullTable makes some handlers find the disk full. It takes no random number either.
+var fullTable = declare("fulltable")
+
 type featureSet map[feature]bool
 
 // drawFeatures draws the same numbers whatever the flags say, so that -off changes nothing else in a seed.
@@ -124,7 +127,7 @@ func drawFeatures(r *rand.Rand, added []feature) featureSet {
 			drawn = share > 0.25
 		case replays, repairs:
 			drawn = share != 0.5
-		case longTransaction:
+		case longTransaction, fullTable:
 			drawn = share == 0.5
 		case eventLists:
 			drawn = share < 0.75

@@ -155,6 +155,9 @@ func (s *service[Tx]) misbehave(ctx context.Context, tx Tx, r *run, body payload
 		r.event.failures.Add(1)
 		<-ctx.Done()
 		return nil
+	case w.chance(fullTable, 0.1):
+		r.event.failures.Add(1) // If it fails alone, that can use an attempt.
+		return diskFull{}
 	case isPoison, w.during(failures), w.chance(failures, 0.15):
 		r.event.failures.Add(1)
 		return s.failAttempt(ctx, tx)
@@ -162,6 +165,12 @@ func (s *service[Tx]) misbehave(ctx context.Context, tx Tx, r *run, body payload
 	r.failed.Store(false)
 	return nil
 }
+
+// diskFull is PostgreSQL's error for a full tablespace.
+type diskFull struct{}
+
+func (diskFull) Error() string    { return "could not extend file: No space left on device" }
+func (diskFull) SQLState() string { return "53100" }
 
 func (s *service[Tx]) failAttempt(ctx context.Context, tx Tx) error {
 	switch s.w.dice.IntN(10) {
