@@ -23,9 +23,11 @@ const (
 // budget limits the retries to each host in proportion to the number of requests to that host.
 type budget struct {
 	mu    sync.Mutex
-	hosts map[string]*hostBudget
+	hosts *hostBudgets // a pointer, so that Transport stays comparable
 	uses  uint64
 }
+
+type hostBudgets struct{ byName map[string]*hostBudget }
 
 type hostBudget struct {
 	credit  float64 // retries that are left
@@ -55,16 +57,16 @@ func (b *budget) retry(host string) bool {
 // of returns the budget of a host. The caller holds b.mu.
 func (b *budget) of(host string) *hostBudget {
 	host = strings.ToLower(host)
-	h := b.hosts[host]
+	if b.hosts == nil {
+		b.hosts = &hostBudgets{byName: map[string]*hostBudget{}}
+	}
+	h := b.hosts.byName[host]
 	if h == nil {
-		if b.hosts == nil {
-			b.hosts = map[string]*hostBudget{}
-		}
-		if len(b.hosts) == maxHosts {
+		if len(b.hosts.byName) == maxHosts {
 			b.dropLeastRecent()
 		}
 		h = &hostBudget{credit: reserve}
-		b.hosts[host] = h
+		b.hosts.byName[host] = h
 	}
 	b.uses++
 	h.lastUse = b.uses
@@ -73,10 +75,10 @@ func (b *budget) of(host string) *hostBudget {
 
 func (b *budget) dropLeastRecent() {
 	oldest, oldestUse := "", b.uses
-	for host, h := range b.hosts {
+	for host, h := range b.hosts.byName {
 		if h.lastUse <= oldestUse {
 			oldest, oldestUse = host, h.lastUse
 		}
 	}
-	delete(b.hosts, oldest)
+	delete(b.hosts.byName, oldest)
 }
