@@ -87,15 +87,18 @@ func TestShortageOfSomeHandlers(t *testing.T) {
 			withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 				s := startShortage(r, &inbox.Config{MaxInFlight: 10})
 				s.send("full") // Until a second one fails, the first would use attempts.
-				good := s.traffic(45*time.Minute, interval, int(time.Minute/interval))
+				// The consumer may pause until the first success is recorded, which is just after its commit.
+				good := s.traffic(time.Minute, interval, int(time.Minute/interval))
+				earlyPauses := strings.Count(r.logs.String(), "receiving pauses")
+				good += s.traffic(44*time.Minute, interval, int(time.Minute/interval))
 				if got := r.seen.count(inbox.FirstAttempt); got != good {
 					t.Errorf("%d of %d good messages have run", got, good)
 				}
 				if n := strings.Count(r.logs.String(), "lacks a resource"); n != 1 {
 					t.Errorf("%d lines report the shortage", n)
 				}
-				if n := strings.Count(r.logs.String(), "receiving pauses"); n > 1 {
-					t.Errorf("the consumer has paused %d times", n)
+				if n := strings.Count(r.logs.String(), "receiving pauses") - earlyPauses; n > 0 {
+					t.Errorf("the consumer has paused %d times although other messages succeed", n)
 				}
 				s.wantRecovery()
 			})
