@@ -3,8 +3,8 @@ package pipeline
 import (
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
+	"strings"
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
@@ -70,13 +70,14 @@ func (r *Run[Tx]) checkReached() error {
 	return nil
 }
 
-// unreached returns the recorded steps that this attempt has not called, except retired ones. r.mu is held.
+// unreached returns the recorded steps that this attempt has not called, except retired ones, by name. r.mu is held.
 func (r *Run[Tx]) unreached() (all []*driver.Step) {
-	for _, name := range slices.Sorted(maps.Keys(r.steps)) {
+	for name, x := range r.steps {
 		if !r.called[name] && !r.store.retired[name] {
-			all = append(all, r.steps[name])
+			all = append(all, x)
 		}
 	}
+	slices.SortFunc(all, func(a, b *driver.Step) int { return strings.Compare(a.Name, b.Name) })
 	return all
 }
 
