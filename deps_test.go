@@ -141,7 +141,7 @@ var licenses = []license{
 }
 
 // unbound packages may link everything. Those in internal belong to the command.
-var unbound = []string{"cmd/...", "internal/cli", "internal/dburl", "internal/replay/...", "examples/..."}
+var unbound = []string{"cmd/...", "examples/..."}
 
 // testKits are made for tests and may link package testing; a program that
 // links it carries its flags.

@@ -5,7 +5,7 @@
 # shellcheck disable=SC2034
 set_part() {
   case $1 in
-  . | cmd/ackafter | internal/replay* | internal/dburl | integration_test/upgrade) part=compat ;;
+  . | cmd/ackafter | cmd/ackafter/internal/* | integration_test/upgrade) part=compat ;;
 
   inbox/inboxpgx | inbox/inboxsql | inbox/inboxtest | inbox/driver* | inbox/internal/dialect*) part=stores ;;
   migrations | integration_test/migrations | integration_test/pgpool | integration_test/plans) part=stores ;;

@@ -13,13 +13,13 @@ import (
 	"github.com/jackc/pgx/v5/stdlib"
 	_ "modernc.org/sqlite"
 
+	"github.com/ackafter/ackafter/cmd/ackafter/internal/dburl"
+	"github.com/ackafter/ackafter/cmd/ackafter/internal/replay"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
-	"github.com/ackafter/ackafter/internal/dburl"
-	"github.com/ackafter/ackafter/internal/replay"
 	"github.com/ackafter/ackafter/internal/schema/migrate"
 	"github.com/ackafter/ackafter/keyfunc"
 )

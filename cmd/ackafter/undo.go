@@ -7,10 +7,10 @@ import (
 	"io"
 	"time"
 
+	"github.com/ackafter/ackafter/cmd/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/cmd/ackafter/internal/replay"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
-	"github.com/ackafter/ackafter/internal/cli"
-	"github.com/ackafter/ackafter/internal/replay"
 	"github.com/ackafter/ackafter/internal/sqlstate"
 	"github.com/ackafter/ackafter/internal/text/display"
 )

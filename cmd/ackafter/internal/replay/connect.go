@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/cmd/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/text/display"
 	"github.com/ackafter/ackafter/kafka"
 )

@@ -7,7 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/cmd/ackafter/internal/cli"
 )
 
 func TestParseAddress(t *testing.T) {

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ackafter/ackafter/internal/cli"
-	"github.com/ackafter/ackafter/internal/replay/file"
+	"github.com/ackafter/ackafter/cmd/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/cmd/ackafter/internal/replay/file"
 	"github.com/ackafter/ackafter/internal/text/timeinput"
 	"github.com/ackafter/ackafter/kafka"
 	"github.com/ackafter/ackafter/rabbitmq"

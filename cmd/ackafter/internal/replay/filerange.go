@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/internal/replay/file"
+	"github.com/ackafter/ackafter/cmd/ackafter/internal/replay/file"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 

@@ -10,9 +10,9 @@ import (
 	"io"
 	"os"
 
+	"github.com/ackafter/ackafter/cmd/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/cmd/ackafter/internal/replay/file"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/internal/cli"
-	"github.com/ackafter/ackafter/internal/replay/file"
 	"github.com/ackafter/ackafter/internal/text/longkey"
 )
 

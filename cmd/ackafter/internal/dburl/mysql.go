@@ -11,7 +11,7 @@ import (
 
 	"github.com/go-sql-driver/mysql"
 
-	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/cmd/ackafter/internal/cli"
 )
 
 var (

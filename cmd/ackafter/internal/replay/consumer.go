@@ -10,12 +10,12 @@ import (
 	"strings"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/cmd/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/eventtime"
 	bodies "github.com/ackafter/ackafter/fingerprint"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
-	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/intake"
 	"github.com/ackafter/ackafter/internal/text/display"
 	"github.com/ackafter/ackafter/keyfunc"

@@ -5,10 +5,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ackafter/ackafter/cmd/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/cmd/ackafter/internal/replay/file"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
-	"github.com/ackafter/ackafter/internal/cli"
-	"github.com/ackafter/ackafter/internal/replay/file"
 )
 
 // keyState says how far the repair of a key has come, or why it has none. The values appear in JSON.

@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/cmd/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/text/jsontext"
 	"github.com/ackafter/ackafter/keyfunc"
 )

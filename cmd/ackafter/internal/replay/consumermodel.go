@@ -8,11 +8,11 @@ import (
 	"strings"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/cmd/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/cmd/ackafter/internal/replay/file"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
-	"github.com/ackafter/ackafter/internal/cli"
-	"github.com/ackafter/ackafter/internal/replay/file"
 	"github.com/ackafter/ackafter/internal/text/longkey"
 	"github.com/ackafter/ackafter/keyfunc"
 )

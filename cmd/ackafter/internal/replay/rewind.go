@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/cmd/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/text/display"
 	"github.com/ackafter/ackafter/internal/text/timeinput"
 	"github.com/ackafter/ackafter/kafka"

@@ -10,10 +10,10 @@ import (
 	"strings"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/cmd/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
-	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/intake"
 	"github.com/ackafter/ackafter/kafka"
 )

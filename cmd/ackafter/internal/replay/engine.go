@@ -11,9 +11,9 @@
 package replay
 
 import (
+	"github.com/ackafter/ackafter/cmd/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
-	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 

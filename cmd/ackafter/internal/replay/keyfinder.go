@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/cmd/ackafter/internal/cli"
 )
 
 // keyFinder finds the messages of listed keys: at their stored positions, or else by deriving keys. It finds one message

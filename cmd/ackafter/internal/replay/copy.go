@@ -7,7 +7,7 @@ import (
 	"io"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/cmd/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ackafter/ackafter/cmd/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
-	"github.com/ackafter/ackafter/internal/cli"
 )
 
 // UndoResult says what an undo of a key file has done, or would do.
