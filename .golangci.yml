@@ -115,6 +115,8 @@ linters:
           msg: the default client has no time limit
         - pattern: ^os\.Exit$
           msg: only main ends the process
+        - pattern: ^(broker\.Delivery\.Ack|(driver|inbox)\.(Store|Batch|Chainer)(\[.*\])?\.(Begin|Start|Finish|Park|Commit|CommitAndBegin))$
+          msg: the consumer begins, commits and acks only through its kernel, inbox/internal/txn
     depguard:
       rules:
         # Which package may import which is a test: deps_test.go.
@@ -138,6 +140,13 @@ linters:
       - path: (^|/)(main|main_test)\.go$
         linters: [forbidigo]
         text: fmt\.Print|os\.Exit
+      # The rule about the kernel is for package inbox. Stores, adapters and tests call those methods themselves.
+      - path-except: ^inbox/[^/]+\.go$
+        linters: [forbidigo]
+        text: through its kernel
+      - path: _test\.go$
+        linters: [forbidigo]
+        text: through its kernel
       # The manual prints this program whole. inboxsql.New only looks at the type of the driver.
       - path: ^examples/sqlite/
         linters: [contextcheck]

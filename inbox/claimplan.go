@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"cmp"
 	"slices"
+
+	"github.com/ackafter/ackafter/inbox/internal/txn"
 )
 
 // planClaims chooses the keys to claim, each at most once. A second message with the same key and
@@ -15,12 +17,15 @@ func (tx *transaction[Tx]) planClaims() {
 	if len(tx.tasks) > 1 {
 		leaders = make(map[Key]*task, len(tx.tasks))
 	}
-	tx.claims = slices.Grow(tx.one.claims[:0], len(tx.tasks))
+	tx.claims = txn.NewClaims(len(tx.tasks))
 	tx.unclaimed = nil
 	for _, t := range tx.tasks {
 		t.result = result{}
 		t.index = -1
 		t.leader = nil
+		if t.redriven == "" {
+			t.proof = txn.Proof{}
+		}
 		secondKey, hasSecondKey := t.secondKey()
 		switch leader := leaders[t.claim.Key]; {
 		case t.lost() && !t.effectsUnknown():
@@ -46,7 +51,7 @@ func (tx *transaction[Tx]) planClaims() {
 			} else {
 				t.claim.CheckHorizon = tx.canPark && tx.consumer.cfg.OnConflict == ConflictDeadLetter // See lateconflict.go.
 			}
-			tx.claims = tx.consumer.appendClaims(tx.claims, t)
+			tx.consumer.addClaims(&tx.claims, t)
 		case bytes.Equal(leader.claim.Fingerprint, t.claim.Fingerprint) && !t.fromParked(): // Deleting a parked row needs its own claim.
 			t.leader = leader
 		default:

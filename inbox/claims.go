@@ -9,7 +9,14 @@ import (
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/compat"
+	"github.com/ackafter/ackafter/inbox/internal/txn"
 )
+
+// claimResult is the entry that decides about a message, and the index of its claim.
+type claimResult struct {
+	Entry
+	index int
+}
 
 // shouldRun reports whether the handler is to run for t. Otherwise it sets the result, and may park
 // the message.
@@ -21,9 +28,9 @@ func (tx *transaction[Tx]) shouldRun(ctx context.Context, t *task) (bool, error)
 		key: t.key.state, request: t.mustPark.kind(), canPark: tx.canPark, fromParked: t.fromParked(),
 		laneStopped: tx.blocked[t.lane()] && !tx.commitDeletesRow(t),
 	}
-	var e Entry
+	var e claimResult
 	if t.index >= 0 {
-		e = tx.consumer.entryOf(t, tx.batch.Entries())
+		e = tx.consumer.entryOf(t, tx.db.Entries())
 		t.behind = e.Behind
 		if err := tx.addClaimFacts(ctx, &f, t, e); err != nil {
 			return false, err
@@ -41,7 +48,7 @@ func (tx *transaction[Tx]) shouldRun(ctx context.Context, t *task) (bool, error)
 }
 
 // addClaimFacts completes f for a message whose claim has returned e.
-func (tx *transaction[Tx]) addClaimFacts(ctx context.Context, f *facts, t *task, e Entry) error {
+func (tx *transaction[Tx]) addClaimFacts(ctx context.Context, f *facts, t *task, e claimResult) error {
 	switch {
 	case e.Gone:
 		f.claim = claimGone
@@ -56,7 +63,7 @@ func (tx *transaction[Tx]) addClaimFacts(ctx context.Context, f *facts, t *task,
 		f.lost = t.lost()
 		f.recalled = t.recalled()
 		f.transactionFull = tx.isFull(ctx)
-		f.lane = tx.laneOf(t, e)
+		f.lane = tx.laneOf(t, e.Entry)
 	default:
 		return &txError{stage: stageHandler, err: fmt.Errorf("inbox: the store returned a claim with the unknown outcome %q", e.Outcome)}
 	}
@@ -76,7 +83,7 @@ func (tx *transaction[Tx]) laneOf(t *task, e Entry) laneState {
 }
 
 // carryOut applies any decision but runHandler.
-func (tx *transaction[Tx]) carryOut(ctx context.Context, d decision, t *task, e Entry) error {
+func (tx *transaction[Tx]) carryOut(ctx context.Context, d decision, t *task, e claimResult) error {
 	switch d {
 	case stayQueued:
 	case stopLane:
@@ -101,6 +108,7 @@ func (tx *transaction[Tx]) carryOut(ctx context.Context, d decision, t *task, e 
 		tx.blocked.add(t.lane())
 	case discardFiltered: // It comes from the parked table, where it has no key that a later delivery could find.
 		t.result = result{kind: resultDone, outcome: Filtered}
+		t.proof = tx.consumer.drop(t, txn.Filter)
 		return tx.parkKeepingOutcome(ctx, t, &parkRequest{state: driver.ParkedDiscarded, reason: ReasonInvalidKey, err: errFiltered})
 	case reportSeen:
 		return tx.seenBefore(ctx, t, e)
@@ -142,7 +150,7 @@ func (tx *transaction[Tx]) commitDeletesRow(t *task) bool {
 	if t.index < 0 || !t.fromParked() {
 		return false
 	}
-	outcome := tx.batch.Entries()[t.index].Outcome
+	outcome := tx.db.Entries()[t.index].Outcome
 	return outcome == Replay || outcome == Conflict
 }
 
@@ -151,20 +159,21 @@ func (tx *transaction[Tx]) withoutClaim(t *task) {
 	switch leader := t.leader; {
 	case leader != nil && tx.consumer.bulk && leader.result.kind == resultPending && !tx.blocked[leader.lane()]:
 		// The leader has yet to run, with the whole set.
-	case leader != nil && t.copyLeader():
+	case leader != nil && tx.copyLeader(t):
 	case leader != nil, tx.unclaimed[t.lane()]:
 		tx.blocked.add(t.lane())
 	}
 }
 
 // copyLeader makes t a replay if its leader has succeeded, and reports whether it did.
-func (t *task) copyLeader() bool {
+func (tx *transaction[Tx]) copyLeader(t *task) bool {
 	r := &t.leader.result
 	keyNotStored := r.outcome != FirstAttempt && r.outcome != Replay
 	if r.kind != resultDone || keyNotStored {
 		return false
 	}
 	t.result = result{kind: resultDone, outcome: Replay, first: r.first, value: r.value}
+	t.proof = tx.db.Share(t.leader.proof, t.leader.index, t.message, &t.claim)
 	return true
 }
 
@@ -172,6 +181,9 @@ func (t *task) copyLeader() bool {
 func (tx *transaction[Tx]) outsideWindow(ctx context.Context, t *task) error {
 	t.result = result{kind: resultDone, outcome: OutsideWindow}
 	skips := tx.consumer.cfg.OnOutsideWindow == OutsideWindowSkip && !t.fromParked() // An operator has asked for that message to run.
+	if skips {
+		t.proof = tx.consumer.drop(t, txn.OutsideWindowSkip)
+	}
 	if !tx.canPark || skips {
 		return nil
 	}
@@ -188,7 +200,7 @@ func (tx *transaction[Tx]) hasEarlierInLane(t *task) bool {
 var errParkedTwice = errors.New("inbox: another parked message has the same body and the newly derived key")
 
 // seenBefore sets the result of a message that is already handled or parked.
-func (tx *transaction[Tx]) seenBefore(ctx context.Context, t *task, e Entry) error {
+func (tx *transaction[Tx]) seenBefore(ctx context.Context, t *task, e claimResult) error {
 	switch {
 	case t.effectsUnknown() && tx.canPark:
 		// The row may be the one that the handler committed by itself.
@@ -200,6 +212,10 @@ func (tx *transaction[Tx]) seenBefore(ctx context.Context, t *task, e Entry) err
 		return tx.park(ctx, t, deadLetter(ReasonInvalidKey, errParkedTwice))
 	}
 	t.result = result{kind: resultDone, outcome: e.Outcome, first: e.Stored}
+	t.proof = tx.db.Found(e.index)
+	if wasResolved := tx.db.Entries()[e.index].Outcome == Conflict; wasResolved { // See resolveConflict.
+		t.proof = tx.db.FoundEquivalent(e.index, compat.EquivalentFingerprints(t.message, tx.consumer.cfg.Fingerprint))
+	}
 	if e.Stored != nil {
 		t.result.value = e.Stored.Result
 	}
@@ -210,8 +226,11 @@ func (tx *transaction[Tx]) seenBefore(ctx context.Context, t *task, e Entry) err
 func (tx *transaction[Tx]) conflict(ctx context.Context, t *task, first *Record) error {
 	t.result = result{kind: resultDone, outcome: Conflict, first: first, value: first.Result}
 	policy := tx.consumer.conflictPolicy(t)
-	if policy == ConflictFail {
+	switch policy {
+	case ConflictFail:
 		tx.blocked.add(t.lane())
+	case ConflictSkip:
+		t.proof = tx.consumer.drop(t, txn.ConflictSkip)
 	}
 	failsRun := policy == ConflictFail && !t.fromParked()
 	if !tx.canPark || policy == ConflictSkip || failsRun {

@@ -11,24 +11,21 @@ import (
 // txContexts holds the contexts of a transaction. A worker keeps them for its next ones, because a new
 // context costs several allocations and often a timer. One goroutine uses them.
 type txContexts struct {
-	statement, commit reusedTimeout
-	loss              lossWatch
-	returned          chan error // gets the result of the running handler
+	statement reusedTimeout
+	loss      lossWatch
+	returned  chan error // gets the result of the running handler
 }
 
 func newTxContexts(ctx context.Context) *txContexts {
 	return &txContexts{
 		statement: reusedTimeout{parent: ctx, limit: job.StatementTimeout},
-		// Nothing may cancel a COMMIT: its outcome would be unknown for no reason.
-		commit:   reusedTimeout{parent: context.WithoutCancel(ctx), limit: commitTimeout},
-		loss:     lossWatch{parent: ctx},
-		returned: make(chan error, 1),
+		loss:      lossWatch{parent: ctx},
+		returned:  make(chan error, 1),
 	}
 }
 
 func (c *txContexts) close() {
 	c.statement.close()
-	c.commit.close()
 	c.loss.close()
 }
 

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/txn"
 	"github.com/ackafter/ackafter/internal/handling/connbudget"
 	"github.com/ackafter/ackafter/internal/handling/eventlist"
 	"github.com/ackafter/ackafter/internal/intake"
@@ -96,26 +97,28 @@ func makeChunk(events []eventlist.Event) (n int) {
 func (l *eventList[Tx]) withoutStored(ctx context.Context, events []eventlist.Event) (open []listedEvent) {
 	c := l.consumer
 	all := make([]listedEvent, len(events))
-	var claims []driver.Claim
+	var claims txn.Claims
 	for i := range events {
 		t := c.newTask(events[i].Message, nil)
 		t.start = time.Now()
 		all[i] = listedEvent{Event: &events[i], task: t}
 		if t.hasKey() {
-			claims = append(claims, driver.Claim{Key: t.claim.Key, Fingerprint: t.claim.Fingerprint})
+			claims.Add(t.message, driver.Claim{Key: t.claim.Key, Fingerprint: t.claim.Fingerprint})
 		}
 	}
 	entries := c.peek(ctx, claims)
 	for _, e := range all {
-		var found Outcome
+		var found txn.Peeked
 		if e.task.hasKey() && len(entries) > 0 {
-			found = entries[0].Outcome
+			found = entries[0]
 			entries = entries[1:]
 		}
 		switch {
 		case e.task.filtered():
-			e.Outcome = c.reportFiltered(ctx, e.task).Outcome
-		case found == WasParked, found == Dead:
+			c.dropFiltered(e.task)
+			result, err := c.parked(ctx, e.task, nil)
+			setResult(e.Event, result, err)
+		case found.Outcome == WasParked, found.Outcome == Dead:
 			result, err := c.alreadyStored(ctx, e.task, found)
 			setResult(e.Event, result, err)
 		default:

@@ -1,13 +1,13 @@
 package inbox
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/internal/compat"
+	"github.com/ackafter/ackafter/inbox/internal/txn"
 )
 
 // errFiltered is the error of derive for a message that Config.Filter has rejected.
@@ -32,18 +32,38 @@ func (c *Consumer[Tx]) applyFilter(m *broker.Message) error {
 	return nil
 }
 
-// reportFiltered reports the outcome of a filtered message, which needs no transaction.
-func (c *Consumer[Tx]) reportFiltered(ctx context.Context, t *task) Result {
+// dropPolicies returns the settings of c that drop a message without storing it.
+func (c *Config) dropPolicies() (chosen txn.Policies) {
+	if c.Filter != nil {
+		chosen |= txn.Filter
+	}
+	if c.OnConflict == ConflictSkip {
+		chosen |= txn.ConflictSkip
+	}
+	if c.OnOutsideWindow == OutsideWindowSkip {
+		chosen |= txn.OutsideWindowSkip
+	}
+	return chosen
+}
+
+// drop returns the proof for a message that policy drops.
+func (c *Consumer[Tx]) drop(t *task, policy txn.Policies) txn.Proof {
+	return c.cfg.dropPolicies().Drop(t.message, policy)
+}
+
+// dropFiltered gives a filtered message its result, which needs no transaction.
+func (c *Consumer[Tx]) dropFiltered(t *task) {
 	t.start = time.Now()
 	t.result = result{kind: resultDone, outcome: Filtered}
-	c.observe(ctx, t)
-	return Result{Key: t.claim.Key, Outcome: Filtered}
+	t.proof = c.drop(t, txn.Filter)
 }
 
 // ackFiltered acks a filtered delivery without queueing it: it has no effect whose order could matter.
 func (r *runner[Tx]) ackFiltered(t *task) {
 	ctx, cancel := r.ackContext()
 	defer cancel()
-	r.ack(ctx, t)
-	r.consumer.reportFiltered(ctx, t)
+	r.consumer.dropFiltered(t)
+	if r.ack(ctx, t) {
+		r.consumer.observe(ctx, t)
+	}
 }

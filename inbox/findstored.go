@@ -7,6 +7,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/compat"
+	"github.com/ackafter/ackafter/inbox/internal/txn"
 )
 
 const (
@@ -21,48 +22,48 @@ const (
 )
 
 // findStored looks up t's key with each of the fingerprints, without waiting for a lock, and
-// returns Replay, WasParked or Dead for a match. t then takes the matching fingerprint, so that
+// returns the outcome Replay, WasParked or Dead for a match. t then takes the matching fingerprint, so that
 // its claim finds the same parked row. Under a previous key, only parked rows match.
 //
-// It returns "" if it finds nothing or the look-up fails. The claim that follows is correct
+// It returns the zero value if it finds nothing or the look-up fails. The claim that follows is correct
 // without it, and reports the database's errors.
-func (c *Consumer[Tx]) findStored(ctx context.Context, t *task, fingerprints [][]byte) Outcome {
+func (c *Consumer[Tx]) findStored(ctx context.Context, t *task, fingerprints [][]byte) txn.Peeked {
 	if !t.hasKey() {
-		return ""
+		return txn.Peeked{}
 	}
-	claims := make([]driver.Claim, 0, len(fingerprints))
+	var claims txn.Claims
 	for _, sum := range fingerprints {
-		claims = append(claims, driver.Claim{Key: t.claim.Key, Fingerprint: sum})
+		claims.Add(t.message, driver.Claim{Key: t.claim.Key, Fingerprint: sum})
 	}
 	if previous, ok := t.secondKey(); ok {
 		for _, sum := range fingerprints {
-			claims = append(claims, driver.Claim{Key: previous, Fingerprint: sum})
+			claims.Add(t.message, driver.Claim{Key: previous, Fingerprint: sum})
 		}
 	}
-	entries := c.peek(ctx, claims)
+	found := c.peek(ctx, claims)
 	for _, outcome := range []Outcome{Replay, WasParked, Dead} {
-		i := slices.IndexFunc(entries, func(e Entry) bool { return e.Outcome == outcome })
+		i := slices.IndexFunc(found, func(p txn.Peeked) bool { return p.Outcome == outcome })
 		mayBeMarker := outcome == Replay && i >= len(fingerprints)
 		if i >= 0 && !mayBeMarker {
-			t.claim.Fingerprint = claims[i].Fingerprint
-			return outcome
+			t.claim.Fingerprint = fingerprints[i%len(fingerprints)]
+			return found[i]
 		}
 	}
-	return ""
+	return txn.Peeked{}
 }
 
-// peek returns an entry for each claim, or nil if the look-up fails or the store has none.
-func (c *Consumer[Tx]) peek(ctx context.Context, claims []driver.Claim) []Entry {
-	if c.can.Peeker == nil || len(claims) == 0 {
+// peek returns a result for each claim, or nil if the look-up fails or the store has none.
+func (c *Consumer[Tx]) peek(ctx context.Context, claims txn.Claims) []txn.Peeked {
+	if c.can.Peeker == nil || claims.Len() == 0 {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, peekTimeout)
 	defer cancel()
-	entries, err := c.can.Peeker.Peek(ctx, claims)
-	if err != nil || len(entries) != len(claims) {
+	found, err := txn.Peek(ctx, c.can.Peeker, claims)
+	if err != nil {
 		return nil
 	}
-	return entries
+	return found
 }
 
 // likelyFingerprints returns t's own fingerprint, followed by the most likely equivalent ones.

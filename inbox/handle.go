@@ -52,7 +52,7 @@ func (r handlerRun) errWithCause() error {
 //
 //nolint:contextcheck // tx.contexts derive from ctx.
 func (tx *transaction[Tx]) handle(ctx context.Context, group []*task) error {
-	handlerTx, err := tx.batch.Start(tx.contexts.statement.next(), group[0].index)
+	handlerTx, err := tx.db.Start(tx.contexts.statement.next(), group[0].index)
 	if err != nil {
 		return &txError{stage: stageHandler, err: err}
 	}
@@ -73,7 +73,7 @@ func (tx *transaction[Tx]) handle(ctx context.Context, group []*task) error {
 	run.err = cmp.Or(from.Scope.End(), run.err)
 	if run.abandoned {
 		rolledBack = run.err
-		tx.batch.Abort()
+		tx.db.Abort()
 		return tx.broken(group, run, run.err)
 	}
 	tx.consumer.health.ignored.noteRouter(ctx, tx.consumer.cfg.Logger, messages[0])
@@ -93,7 +93,9 @@ func (tx *transaction[Tx]) handle(ctx context.Context, group []*task) error {
 	}
 
 	finishCtx := tx.contexts.statement.next()
-	tx.contexts.loss.endAfter(openRowsGrace, func() { err = tx.batch.Finish(finishCtx, group[0].index, ok, messages[0].result) })
+	tx.contexts.loss.endAfter(openRowsGrace, func() {
+		group[0].proof, err = tx.db.Finish(finishCtx, group[0].index, ok, messages[0].result)
+	})
 	tx.noteTxUse(ctx, messages[0], run)
 	switch {
 	case errors.Is(err, ErrYielded): // The store reports a lock timeout even if the handler replaced the error.
@@ -108,7 +110,7 @@ func (tx *transaction[Tx]) handle(ctx context.Context, group []*task) error {
 		return tx.finishFailed(ctx, group, run, err)
 	}
 	for i := 1; i < len(group); i++ {
-		rolledBack = tx.batch.Finish(finishCtx, group[i].index, true, messages[i].result)
+		group[i].proof, rolledBack = tx.db.Finish(finishCtx, group[i].index, true, messages[i].result)
 		if rolledBack != nil {
 			return &txError{stage: stageHandler, err: rolledBack}
 		}
@@ -123,7 +125,7 @@ func (tx *transaction[Tx]) handle(ctx context.Context, group []*task) error {
 	for i, t := range group {
 		t.result = result{kind: resultDone, outcome: FirstAttempt, ran: true, value: messages[i].result, skipped: skipped}
 		if skip {
-			abilities.Skipped(tx.batch, t.index, skipped)
+			abilities.Skipped(tx.db.Optional(), t.index, skipped)
 		}
 	}
 	return nil

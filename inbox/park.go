@@ -11,6 +11,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/pause"
 	"github.com/ackafter/ackafter/inbox/internal/retrypoller"
+	"github.com/ackafter/ackafter/inbox/internal/txn"
 	"github.com/ackafter/ackafter/internal/handling/connbudget"
 )
 
@@ -42,7 +43,8 @@ func (c *Consumer[Tx]) Park(ctx context.Context, m *broker.Message, failed error
 	}
 	t := c.newTask(m, nil)
 	if t.filtered() {
-		return c.reportFiltered(ctx, t), nil
+		c.dropFiltered(t)
+		return c.parked(ctx, t, nil)
 	}
 	if t.awaitsKey() {
 		return Result{Key: t.claim.Key}, c.notParked(keyUnavailable(t.key.err))
@@ -51,11 +53,11 @@ func (c *Consumer[Tx]) Park(ctx context.Context, m *broker.Message, failed error
 	// Most messages are new, so a look-up normally follows only a claim that has found the key held. On SQLite, prepare and
 	// the claim wait for any running handler.
 	likely := c.likelyFingerprints(t)
-	findStored := sync.OnceValue(func() Outcome { return c.findStored(ctx, t, likely) })
+	findStored := sync.OnceValue(func() txn.Peeked { return c.findStored(ctx, t, likely) })
 	maybeStored := failed == nil
 	looksUpFirst := maybeStored && (!c.ready.Load() || c.can.SingleWriter())
 	if looksUpFirst || len(likely) > 1 {
-		maybeStored = findStored() != "" && maybeStored
+		maybeStored = findStored().Outcome != "" && maybeStored
 		if maybeStored && !c.ready.Load() {
 			return c.alreadyStored(ctx, t, findStored())
 		}
@@ -76,7 +78,7 @@ func (c *Consumer[Tx]) Park(ctx context.Context, m *broker.Message, failed error
 			break
 		}
 		if maybeStored && errors.Is(err, ErrInFlight) {
-			if stored := findStored(); stored != "" {
+			if stored := findStored(); stored.Outcome != "" {
 				return c.alreadyStored(ctx, t, stored)
 			}
 			maybeStored = false
@@ -92,8 +94,9 @@ func (c *Consumer[Tx]) Park(ctx context.Context, m *broker.Message, failed error
 }
 
 // alreadyStored reports a duplicate that Park found without claiming its key.
-func (c *Consumer[Tx]) alreadyStored(ctx context.Context, t *task, outcome Outcome) (Result, error) {
-	t.result = result{kind: resultDone, outcome: outcome}
+func (c *Consumer[Tx]) alreadyStored(ctx context.Context, t *task, stored txn.Peeked) (Result, error) {
+	t.result = result{kind: resultDone, outcome: stored.Outcome}
+	t.proof = stored.Proof
 	return c.parked(ctx, t, nil)
 }
 
@@ -143,6 +146,9 @@ func (c *Consumer[Tx]) parked(ctx context.Context, t *task, failed error) (Resul
 		return r, asFinal(ctx, c.notParked(conflictOf(t, f.first)))
 	case failed != nil && f.reason != "" && f.outcome != WasParked:
 		f.outcome = Dead // Process has already reported the conflict or the window.
+	}
+	if err := t.proof.Check(t.message); err != nil {
+		return Result{Key: t.claim.Key}, c.notParked(err)
 	}
 	c.observe(ctx, t)
 	if f.outcome == WasParked {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/txn"
 	"github.com/ackafter/ackafter/internal/text/timestamp"
 )
 
@@ -345,7 +346,7 @@ func (p *planner[Tx]) end(ctx context.Context) error {
 // look looks up a batch of messages and counts them.
 func (p *planner[Tx]) look(ctx context.Context, ds []*broker.Delivery) error {
 	tasks := make([]*task, len(ds))
-	var claims []driver.Claim
+	var claims txn.Claims
 	for i, d := range ds {
 		t := p.consumer.newTask(d.Message, nil)
 		if t.awaitsKey() {
@@ -353,24 +354,24 @@ func (p *planner[Tx]) look(ctx context.Context, ds []*broker.Delivery) error {
 		}
 		t.index = -1
 		if t.hasKey() {
-			claims = p.consumer.appendClaims(claims, t)
+			p.consumer.addClaims(&claims, t)
 		}
 		tasks[i] = t
 	}
 	var entries []Entry
-	if len(claims) > 0 {
+	if claims.Len() > 0 {
 		var err error
-		if entries, err = p.peeker.Peek(ctx, claims); err != nil {
+		if entries, err = p.peeker.Peek(ctx, claims.Keys()); err != nil {
 			return fmt.Errorf("look up keys: %w", err)
 		}
-		if len(entries) != len(claims) {
-			return fmt.Errorf("look up keys: the store returned %d entries for %d claims", len(entries), len(claims))
+		if len(entries) != claims.Len() {
+			return fmt.Errorf("look up keys: the store returned %d entries for %d claims", len(entries), claims.Len())
 		}
 	}
 	for _, t := range tasks {
 		var e Entry
 		if t.index >= 0 {
-			e = p.consumer.entryOf(t, entries)
+			e = p.consumer.entryOf(t, entries).Entry
 		}
 		p.count(t, e)
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/column"
 	"github.com/ackafter/ackafter/inbox/internal/compat"
 	"github.com/ackafter/ackafter/inbox/internal/keychange"
+	"github.com/ackafter/ackafter/inbox/internal/txn"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
@@ -87,17 +88,18 @@ func (t *task) secondKey() (Key, bool) {
 	return key, key.MessageKey != "" && key != t.claim.Key
 }
 
-// appendClaims appends the claims of a message, and notes their indexes in t.
-func (c *Consumer[Tx]) appendClaims(claims []driver.Claim, t *task) []driver.Claim {
-	t.index = len(claims)
-	claims = append(claims, t.claim)
+// addClaims adds the claims of a message, and notes their indexes in t.
+func (c *Consumer[Tx]) addClaims(claims *txn.Claims, t *task) {
 	if t.previous == nil {
-		return claims
+		t.index = claims.Add(t.message, t.claim)
+		return
 	}
-	claims[t.index].Worker += c.keyChange.OwnLabel(t.previous.key)
+	own := t.claim
+	own.Worker += c.keyChange.OwnLabel(t.previous.key)
+	t.index = claims.Add(t.message, own)
 	key, ok := t.secondKey()
 	if !ok {
-		return claims
+		return
 	}
 	marker := t.claim
 	marker.Key = key
@@ -107,13 +109,12 @@ func (c *Consumer[Tx]) appendClaims(claims []driver.Claim, t *task) []driver.Cla
 	if !t.previous.corrected {
 		marker.Worker += c.keyChange.MarkerLabel(t.claim.MessageKey)
 	}
-	t.previous.index = len(claims)
-	return append(claims, marker)
+	t.previous.index = claims.Add(t.message, marker)
 }
 
-// entryOf combines the results of the claims that appendClaims made for t.
-func (c *Consumer[Tx]) entryOf(t *task, entries []Entry) Entry {
-	own := c.resolveConflict(t, entries[t.index])
+// entryOf combines the results of the claims that addClaims made for t.
+func (c *Consumer[Tx]) entryOf(t *task, entries []Entry) claimResult {
+	own := claimResult{c.resolveConflict(t, entries[t.index]), t.index}
 	if t.previous == nil {
 		return own
 	}
@@ -125,7 +126,7 @@ func (c *Consumer[Tx]) entryOf(t *task, entries []Entry) Entry {
 	}
 	old := c.resolveConflict(t, entries[t.previous.index])
 	if !old.Claimed() && c.previousKeyDecides(t, old) {
-		return old
+		return claimResult{old, t.previous.index}
 	}
 	own.Behind = cmp.Or(own.Behind, old.Behind)
 	return own
@@ -164,10 +165,10 @@ func withRetryAdvice(conflict error, t *task, first *Record) error {
 // returns result for a replay.
 func (tx *transaction[Tx]) keepMarker(ctx context.Context, t *task, result []byte) error {
 	hasClaim := t.previous != nil && t.index >= 0 && t.previous.index >= 0
-	if !hasClaim || !tx.batch.Entries()[t.previous.index].Claimed() {
+	if !hasClaim || !tx.db.Entries()[t.previous.index].Claimed() {
 		return nil
 	}
-	if err := tx.batch.Finish(ctx, t.previous.index, true, result); err != nil {
+	if err := tx.db.KeepKey(ctx, t.previous.index, result); err != nil {
 		return &txError{stage: stageHandler, err: fmt.Errorf("keep the previous key: %w", err)}
 	}
 	return nil

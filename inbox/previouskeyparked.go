@@ -61,7 +61,7 @@ func (tx *transaction[Tx]) cannotStopOriginal(t *task) bool {
 	if t.previous == nil || !t.previous.corrected || t.previous.index < 0 {
 		return false
 	}
-	return tx.consumer.writtenByNewRelease(tx.batch.Entries()[t.previous.index].Stored)
+	return tx.consumer.writtenByNewRelease(tx.db.Entries()[t.previous.index].Stored)
 }
 
 var errCorrectedBehindMarker = errors.New("inbox: another message has taken the previous key, so the original could run too: " +
@@ -97,7 +97,7 @@ func (tx *transaction[Tx]) retryIgnoringTwin(t *task) bool {
 		return false
 	}
 	isLong := column.Key(t.claim.MessageKey) != t.claim.MessageKey
-	twinHasNewKey := !tx.batch.Entries()[t.index].Claimed()
+	twinHasNewKey := !tx.db.Entries()[t.index].Claimed()
 	if !isLong || !twinHasNewKey {
 		return false
 	}
@@ -110,7 +110,7 @@ func (tx *transaction[Tx]) retryIgnoringTwin(t *task) bool {
 // dropHandledRow discards the parked row of a message that its previous key has stopped. Commit would leave the
 // row, because the new key was free.
 func (tx *transaction[Tx]) dropHandledRow(ctx context.Context, t *task) error {
-	if !t.fromParked() || !tx.batch.Entries()[t.index].Claimed() {
+	if !t.fromParked() || !tx.db.Entries()[t.index].Claimed() {
 		return nil
 	}
 	return tx.parkKeepingOutcome(ctx, t, &parkRequest{state: driver.ParkedDiscarded, reason: ReasonConflict, err: errHandledBefore})

@@ -52,7 +52,8 @@ func (c *Consumer[Tx]) Process(ctx context.Context, m *broker.Message) (Result, 
 // process is Process after prepareToRun.
 func (c *Consumer[Tx]) process(ctx context.Context, t *task) (Result, error) {
 	if t.filtered() {
-		return c.reportFiltered(ctx, t), nil
+		c.dropFiltered(t)
+		return c.processed(ctx, t)
 	}
 	if t.awaitsKey() {
 		return Result{Key: t.claim.Key}, c.notHandled(ctx, t, keyUnavailable(t.key.err))
@@ -125,6 +126,9 @@ func (c *Consumer[Tx]) processed(ctx context.Context, t *task) (Result, error) {
 		}
 		if f.outcome == OutsideWindow && c.cfg.OnOutsideWindow != OutsideWindowSkip {
 			return r, asFinal(ctx, c.notHandled(ctx, t, ErrOutsideWindow))
+		}
+		if err := t.proof.Check(t.message); err != nil {
+			return Result{Key: t.claim.Key}, c.notHandled(ctx, t, err)
 		}
 		return r, nil
 	case resultFailed:

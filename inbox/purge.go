@@ -3,6 +3,8 @@ package inbox
 import (
 	"strconv"
 	"time"
+
+	"github.com/ackafter/ackafter/inbox/internal/txn"
 )
 
 // DefaultPurgeLimit and DefaultPurgeGrace are the defaults of Config.Purge, for other code that
@@ -76,7 +78,7 @@ func (p *Purge) setDefaults(c *Config) {
 		if c.BatchTime <= 0 {
 			open = time.Duration(c.BatchSize) * c.HandlerTimeout
 		}
-		p.Grace = min(max(DefaultPurgeGrace, open+c.LockTimeout+beginMargin+commitTimeout+leaseMargin), maxTimeout)
+		p.Grace = min(max(DefaultPurgeGrace, open+c.LockTimeout+beginMargin+txn.CommitTimeout+leaseMargin), maxTimeout)
 	}
 }
 

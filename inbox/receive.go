@@ -11,6 +11,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/internal/lanes"
 	"github.com/ackafter/ackafter/inbox/internal/pause"
+	"github.com/ackafter/ackafter/inbox/internal/txn"
 	"github.com/ackafter/ackafter/internal/retry"
 )
 
@@ -140,6 +141,7 @@ func (r *runner[Tx]) enqueue(deliveries []*broker.Delivery) {
 			continue
 		case t.filtered(): // It is a copy, whose dead letter a worker retries.
 			t.redriven = Filtered
+			t.proof = r.consumer.drop(t, txn.Filter)
 		case r.health.noteKey(t.hasKey()):
 			r.log.LogAttrs(r.workCtx, slog.LevelError, "inbox: no message has had a valid key, all become dead letters: is the key function right?",
 				slog.String("key", r.consumer.key.Definition()), slog.Int("messages", manyInvalidKeys), slog.Any("error", t.key.err))

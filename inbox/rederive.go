@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/internal/pause"
+	"github.com/ackafter/ackafter/inbox/internal/txn"
 )
 
 // This file handles a message whose key cannot be derived for now, as when a schema registry is down. Without a key
@@ -51,6 +52,7 @@ func (tx *transaction[Tx]) deriveAgain(ctx context.Context) bool {
 	t.mustPark = derived.mustPark
 	if t.filtered() && !t.fromParked() {
 		t.redriven = Filtered
+		t.proof = tx.consumer.drop(t, txn.Filter)
 	}
 	return true
 }

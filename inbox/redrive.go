@@ -13,6 +13,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/job"
+	"github.com/ackafter/ackafter/inbox/internal/txn"
 )
 
 // HeaderRedrives counts how often a dead letter was retried because its copy was moved back
@@ -64,6 +65,7 @@ func (r *runner[Tx]) redrive(ctx context.Context, store driver.Redriver, t *task
 		return err
 	}
 	t.redriven = WasParked
+	t.proof = txn.OfCopy(t.message, row)
 	if row.State == driver.ParkedRetry || row.State == driver.ParkedWaiting {
 		return nil
 	}

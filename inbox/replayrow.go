@@ -7,6 +7,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/column"
+	"github.com/ackafter/ackafter/inbox/internal/txn"
 	"github.com/ackafter/ackafter/internal/intake"
 )
 
@@ -69,7 +70,7 @@ func (tx *transaction[Tx]) dropRow(ctx context.Context, t *task) error {
 }
 
 // parkReplayed is writeParked for a message of a replay.
-func (tx *transaction[Tx]) parkReplayed(ctx context.Context, t *task, r *parkRequest) error {
+func (tx *transaction[Tx]) parkReplayed(ctx context.Context, t *task, r *parkRequest) (txn.Proof, error) {
 	label := t.replayID().Label()
 	p := tx.parkedRow(t, r)
 	p.Error = label + p.Error
@@ -82,16 +83,16 @@ func (tx *transaction[Tx]) parkReplayed(ctx context.Context, t *task, r *parkReq
 	case t.row.Reason == ReasonOutsideWindow:
 		p.Reason = t.row.Reason // Its next attempt may pass the horizon too.
 	}
-	return tx.batch.Park(ctx, t.index, p)
+	return tx.db.Park(ctx, t.message, t.index, p)
 }
 
 // moveFromCarrier stores the dead letter that t would be if it had come from the source.
-func (tx *transaction[Tx]) moveFromCarrier(ctx context.Context, t *task, r *parkRequest) error {
+func (tx *transaction[Tx]) moveFromCarrier(ctx context.Context, t *task, r *parkRequest) (txn.Proof, error) {
 	label := t.replayID().Label()
 	carrier := t.parkedRow(&parkRequest{state: driver.ParkedDiscarded, reason: ReasonStored})
 	carrier.Error = label + intake.Moved
-	if err := tx.batch.Park(ctx, t.index, carrier); err != nil {
-		return err
+	if _, err := tx.db.Park(ctx, t.message, t.index, carrier); err != nil {
+		return txn.Proof{}, err
 	}
 	if t.previous != nil {
 		t.previous.parksUnderNewKey = column.Key(t.claim.MessageKey) == t.claim.MessageKey
@@ -100,5 +101,5 @@ func (tx *transaction[Tx]) moveFromCarrier(ctx context.Context, t *task, r *park
 	live.claim.Parked = driver.Lease{}
 	dead := tx.parkedRow(live, r)
 	dead.Error = label + dead.Error
-	return tx.batch.Park(ctx, -1, dead)
+	return tx.db.Park(ctx, t.message, -1, dead)
 }

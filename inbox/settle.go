@@ -7,6 +7,7 @@ import (
 	"log/slog"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/inbox/internal/txn"
 	"github.com/ackafter/ackafter/internal/handling/connbudget"
 	"github.com/ackafter/ackafter/internal/retry"
 )
@@ -109,14 +110,21 @@ func (r *runner[Tx]) done(ctx context.Context, it *item) {
 		}
 		r.replays.Add(key, t.delivery, res.first, t.commitUnknown || t.fromParked())
 	}
-	r.ack(ctx, t)
+	if !r.ack(ctx, t) {
+		it.Keep = true
+		return
+	}
 	if !retried || !t.fromParked() { // A message that is parked again has no new outcome.
 		r.consumer.observe(ctx, t)
 	}
 }
 
-func (r *runner[Tx]) ack(ctx context.Context, t *task) {
-	switch err := t.delivery.Ack(ctx); {
+// ack acks a message. If the kernel finds no proof for it, ack stops Run and returns false.
+func (r *runner[Tx]) ack(ctx context.Context, t *task) (proven bool) {
+	switch err := txn.Ack(ctx, t.delivery, t.proof); {
+	case errors.Is(err, txn.ErrUnproven):
+		r.fail(fmt.Errorf("message %s: %w", t.message.ID, err))
+		return false
 	case errors.Is(err, broker.ErrLost):
 		r.consumer.cfg.Logger.LogAttrs(ctx, slog.LevelInfo, "inbox: ack dropped: the delivery is lost, and the broker will redeliver the message", r.consumer.attrs(t)...)
 		notify(ctx, r.consumer.cfg.Hooks, OnStaleAck.OnStaleAck, StaleAckEvent{Consumer: r.consumer.name, Message: t.message})
@@ -124,6 +132,7 @@ func (r *runner[Tx]) ack(ctx context.Context, t *task) {
 		r.consumer.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "inbox: ack failed: the message may be redelivered as a replay",
 			append(r.consumer.attrs(t), slog.Any("error", err))...)
 	}
+	return true
 }
 
 // countFailure schedules the next run of a failed message that its transaction did not park.

@@ -10,6 +10,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/compat"
 	"github.com/ackafter/ackafter/inbox/internal/crashguard"
 	"github.com/ackafter/ackafter/inbox/internal/lanes"
+	"github.com/ackafter/ackafter/inbox/internal/txn"
 )
 
 // task is one message in the loop.
@@ -22,6 +23,9 @@ type task struct {
 	claim    driver.Claim
 	key      keyStatus
 	previous *previousKey // nil without Config.PreviousKey
+
+	// proof permits the ack. Only the kernel can make one, and it checks the proof again before it acks.
+	proof txn.Proof
 
 	// These last from one transaction to the next.
 	failures      int          // attempts used

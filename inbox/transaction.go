@@ -10,19 +10,15 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/batchsize"
 	"github.com/ackafter/ackafter/inbox/internal/job"
 	"github.com/ackafter/ackafter/inbox/internal/pause"
+	"github.com/ackafter/ackafter/inbox/internal/txn"
 	"github.com/ackafter/ackafter/internal/handling/abilities"
 	"github.com/ackafter/ackafter/internal/handling/aftercommit"
 	"github.com/ackafter/ackafter/internal/primitives/chans"
 	"github.com/ackafter/ackafter/internal/source/checkpoint/checkpointdb"
 )
 
-const (
-	// commitTimeout limits the wait for the response to COMMIT. Without a response the outcome is
-	// unknown until the next claim.
-	commitTimeout = 30 * time.Second
-	// beginMargin is how long Begin may take beyond its wait for keys.
-	beginMargin = 10 * time.Second
-)
+// beginMargin is how long Begin may take beyond its wait for keys.
+const beginMargin = 10 * time.Second
 
 // transaction claims and handles some messages in one database transaction. It sets the result of
 // each task, which counts if run returns nil.
@@ -63,19 +59,18 @@ type transaction[Tx any] struct {
 	awaitReport func()
 
 	// planClaims sets these.
-	claims    []driver.Claim
+	claims    txn.Claims
 	unclaimed laneSet // lanes whose last messages have no claim
 
-	batch   driver.Batch[Tx] // set before run if it began with the previous COMMIT
-	blocked laneSet          // lanes in which nothing more may run
-	waiting laneSet          // lanes in which a message was parked as ParkedWaiting
+	db      *txn.Txn[Tx] // set before run if it began with the previous COMMIT
+	blocked laneSet      // lanes in which nothing more may run
+	waiting laneSet      // lanes in which a message was parked as ParkedWaiting
 	opened  time.Time
 	event   BatchEvent
 	after   aftercommit.Work
 
 	one struct { // saves allocations for one message
-		tasks  [1]*task
-		claims [1]driver.Claim
+		tasks [1]*task
 	}
 }
 
@@ -127,7 +122,7 @@ func (tx *transaction[Tx]) run(ctx context.Context) error {
 		tx.event.Limit = tx.batchSize.Size()
 	}
 	tx.event.Err = tx.execute(ctx)
-	notify(tx.contexts.commit.parent, tx.consumer.cfg.Hooks, OnBatch.OnBatch, tx.event) //nolint:contextcheck // It is ctx without its end.
+	notify(ctx, tx.consumer.cfg.Hooks, OnBatch.OnBatch, tx.event)
 	if tx.refused {
 		tx.consumer.gate.ReadIfOutdated(ctx)
 	}
@@ -139,20 +134,20 @@ func (tx *transaction[Tx]) execute(ctx context.Context) error {
 	for _, t := range tx.tasks {
 		t.start = start
 	}
-	for tx.batch == nil {
+	for tx.db == nil {
 		fenced, err := tx.withFence(ctx)
 		if err != nil {
 			return err
 		}
 		tx.planClaims()
-		if len(tx.claims) == 0 && !tx.hasKeyless() {
+		if tx.claims.Len() == 0 && !tx.hasKeyless() {
 			return nil // Every message is lost, recalled or redriven.
 		}
 		if err := tx.begin(fenced); err != nil && !errors.Is(err, checkpointdb.ErrServerChanged) {
 			return err
 		}
 	}
-	defer tx.batch.Abort()
+	defer tx.db.Abort()
 	tx.opened = time.Now()
 	tx.event.Claim = tx.opened.Sub(start)
 
@@ -163,7 +158,7 @@ func (tx *transaction[Tx]) execute(ctx context.Context) error {
 		return err
 	}
 
-	err = tx.commit(tx.contexts.commit.next()) //nolint:contextcheck // tx.contexts derive from ctx.
+	err = tx.commit(ctx)
 	tx.event.Commit = time.Since(commitStart)
 	tx.resolveAfterCommit(ctx, err)
 	if err != nil {
@@ -181,7 +176,7 @@ func (tx *transaction[Tx]) begin(ctx context.Context) error {
 	wait := tx.chooseKeyWait()
 	beginCtx, cancel := context.WithTimeout(ctx, wait+beginMargin)
 	defer cancel()
-	batch, err := tx.consumer.store.Begin(beginCtx, tx.claims, tx.options(wait))
+	db, err := txn.Begin(beginCtx, tx.consumer.store, tx.claims, tx.options(wait))
 	took := time.Since(start)
 	tx.consumer.notePool(ctx, err)
 	if tx.keyWait != nil && len(tx.tasks) == 1 {
@@ -194,8 +189,8 @@ func (tx *transaction[Tx]) begin(ctx context.Context) error {
 		}
 		return failure
 	}
-	tx.batch = batch
-	if found := tx.consumer.can.NewFindings(batch); found != nil {
+	tx.db = db
+	if found := tx.consumer.can.NewFindings(db.Optional()); found != nil {
 		tx.consumer.logFindings(ctx, found)
 	}
 	return nil
@@ -249,7 +244,7 @@ func (tx *transaction[Tx]) handleAll(ctx context.Context) error {
 	}
 	for _, t := range tx.tasks {
 		if t.leader != nil && t.result.kind == resultPending && !tx.blocked[t.lane()] {
-			t.copyLeader()
+			tx.copyLeader(t)
 		}
 	}
 	return nil
@@ -268,7 +263,9 @@ func (tx *transaction[Tx]) isFull(ctx context.Context) bool {
 	return tx.event.Claimed >= tx.batchSize.Size() || outOfTime
 }
 
-func (tx *transaction[Tx]) isSealed() bool { return abilities.Sealed(tx.batch, tx.event.Claimed > 0) }
+func (tx *transaction[Tx]) isSealed() bool {
+	return abilities.Sealed(tx.db.Optional(), tx.event.Claimed > 0)
+}
 
 // park stores t in the parked table. It happens under the claim, so a message cannot be both parked
 // and handled.
@@ -276,7 +273,8 @@ func (tx *transaction[Tx]) park(ctx context.Context, t *task, r *parkRequest) er
 	ctx, cancel := context.WithTimeout(ctx, job.StatementTimeout)
 	defer cancel()
 	r = t.limitReplay(r)
-	switch err := tx.writeParked(ctx, t, r); {
+	proof, err := tx.writeParked(ctx, t, r)
+	switch {
 	case t.fromParked() && errors.Is(err, ErrNotFound):
 		t.result = result{kind: resultLost}
 		tx.blocked.add(t.lane())
@@ -288,6 +286,9 @@ func (tx *transaction[Tx]) park(ctx context.Context, t *task, r *parkRequest) er
 		if err := tx.keepMarker(ctx, t, nil); err != nil {
 			return err
 		}
+	}
+	if r.state != driver.ParkedDiscarded { // The caller has another proof for a row that it discards.
+		t.proof = proof
 	}
 	t.result = result{kind: resultDone, outcome: WasParked, reason: r.reason, err: r.err, after: r.after}
 	if r.state == driver.ParkedDead {
@@ -302,11 +303,11 @@ func (tx *transaction[Tx]) park(ctx context.Context, t *task, r *parkRequest) er
 	return nil
 }
 
-func (tx *transaction[Tx]) writeParked(ctx context.Context, t *task, r *parkRequest) error {
+func (tx *transaction[Tx]) writeParked(ctx context.Context, t *task, r *parkRequest) (txn.Proof, error) {
 	if t.replayID() != "" {
 		return tx.parkReplayed(ctx, t, r)
 	}
-	return tx.batch.Park(ctx, t.index, tx.parkedRow(t, r))
+	return tx.db.Park(ctx, t.message, t.index, tx.parkedRow(t, r))
 }
 
 func (tx *transaction[Tx]) parkedRow(t *task, r *parkRequest) driver.Parked {
@@ -321,24 +322,16 @@ func (tx *transaction[Tx]) parkedRow(t *task, r *parkRequest) driver.Parked {
 // round trip.
 func (tx *transaction[Tx]) commit(ctx context.Context) error {
 	if !tx.after.Empty() { // The next transaction would hold the connection during that work.
-		return tx.batch.Commit(ctx)
+		return tx.db.Commit(ctx)
 	}
-	chainer, ok := tx.batch.(driver.Chainer[Tx])
 	// The next message may be of the same lane, and must not overtake one that has failed.
 	succeeded := tx.tasks[0].result.ran && tx.tasks[0].result.kind == resultDone
 	ranAloneInWorker := tx.worker != nil && len(tx.tasks) == 1 && succeeded
 	needsLaneCount := ranAloneInWorker && tx.countsLanes && !tx.worker.runner.laneLimit.exact()
-	if !ok || !ranAloneInWorker || tx.consumer.cfg.PreviousKey != nil || needsLaneCount {
-		return tx.batch.Commit(ctx)
+	if !ranAloneInWorker || tx.consumer.cfg.PreviousKey != nil || needsLaneCount {
+		return tx.db.Commit(ctx)
 	}
-	return tx.worker.commitAndBegin(ctx, tx.items[0], chainer, tx.options(min(tx.consumer.cfg.LockTimeout, shortKeyWait)))
-}
-
-// abort rolls the transaction back if it is open.
-func (tx *transaction[Tx]) abort() {
-	if tx.batch != nil {
-		tx.batch.Abort()
-	}
+	return tx.worker.commitAndBegin(ctx, tx, tx.options(min(tx.consumer.cfg.LockTimeout, shortKeyWait)))
 }
 
 // sample describes the committed transaction for the batch size controller.

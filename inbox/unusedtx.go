@@ -11,7 +11,7 @@ import (
 func (tx *transaction[Tx]) noteTxUse(ctx context.Context, m *Message, run handlerRun) {
 	switch watch := &tx.consumer.unusedTx; {
 	case watch.Ended():
-	case !abilities.TxUnused(tx.batch):
+	case !abilities.TxUnused(tx.db.Optional()):
 		watch.End()
 	case run.err == nil:
 		watch.Unused(ctx, tx.consumer.cfg.Logger, tx.consumer.name, m.Attempt > 1)

@@ -9,6 +9,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/crashguard"
 	"github.com/ackafter/ackafter/inbox/internal/pause"
+	"github.com/ackafter/ackafter/inbox/internal/txn"
 	"github.com/ackafter/ackafter/internal/handling/connbudget"
 	"github.com/ackafter/ackafter/internal/retry"
 )
@@ -23,8 +24,6 @@ const (
 // worker runs one transaction after another, in one goroutine.
 type worker[Tx any] struct {
 	runner *runner[Tx]
-	// current is the item whose transaction is about to commit.
-	current *item
 	// next is the transaction that began with the last COMMIT, or nil.
 	next *transaction[Tx]
 	// replays counts the messages in a row that had been handled before.
@@ -32,8 +31,6 @@ type worker[Tx any] struct {
 	// refusals counts the connections in a row that the server has refused.
 	refusals int
 	acks     reusedTimeout
-	// claimNext is takeNext. Making the method value for each message would allocate.
-	claimNext func() []driver.Claim
 }
 
 // run takes, transacts and settles messages until Run stops.
@@ -44,7 +41,6 @@ func (w *worker[Tx]) run() {
 	defer contexts.close()
 	w.acks = reusedTimeout{parent: context.WithoutCancel(r.workCtx), limit: r.consumer.cfg.AckTimeout}
 	defer w.acks.close()
-	w.claimNext = w.takeNext
 	for tx := w.take(); tx != nil; tx = w.take() {
 		tx.contexts = contexts
 		if r.mustSplit(tx) {
@@ -137,7 +133,7 @@ func (r *runner[Tx]) newTransaction(items ...*item) *transaction[Tx] {
 
 // transact runs one transaction.
 func (r *runner[Tx]) transact(ctx context.Context, tx *transaction[Tx]) *txError {
-	defer tx.abort()
+	defer func() { tx.db.Abort() }()
 	if tx.tasks[0].awaitsKey() && !tx.deriveAgain(ctx) {
 		return nil
 	}
@@ -155,7 +151,7 @@ func (r *runner[Tx]) transact(ctx context.Context, tx *transaction[Tx]) *txError
 		}
 	case err != nil:
 		return &txError{stage: stageBegin, err: err, timedOut: errors.Is(err, context.DeadlineExceeded)}
-	case tx.batch != nil:
+	case tx.db != nil:
 		r.consumer.gate.Committed()
 	}
 	return nil
@@ -167,7 +163,7 @@ func (r *runner[Tx]) runGuarded(ctx context.Context, tx *transaction[Tx]) error 
 	switch {
 	case r.guard == nil, len(tx.tasks) == 1 && t.mustPark != nil: // Parking runs no handler.
 		return tx.run(ctx)
-	case len(tx.tasks) > 1, tx.batch != nil, !r.isCrashSuspect(t):
+	case len(tx.tasks) > 1, tx.db != nil, !r.isCrashSuspect(t):
 		return r.guard.RunShared(r.receiveCtx, func() error { return tx.run(ctx) }) //nolint:contextcheck // Only the stop ends this wait.
 	}
 	tx.worker = nil // Removing the mark needs a connection: do not keep this one.
@@ -239,29 +235,29 @@ func (r *runner[Tx]) finish(items []*item) {
 // it in the same round trip.
 //
 //nolint:contextcheck // The queue watches each delivery's own context.
-func (w *worker[Tx]) commitAndBegin(ctx context.Context, current *item, batch driver.Chainer[Tx], o driver.BeginOptions) error {
-	w.current = current
-	begun, err := batch.CommitAndBegin(ctx, o, w.claimNext)
-	w.current = nil
-	next := w.next
-	if next == nil {
-		return err
+func (w *worker[Tx]) commitAndBegin(ctx context.Context, current *transaction[Tx], o driver.BeginOptions) error {
+	var next *transaction[Tx]
+	following, err := current.db.CommitAndBegin(ctx, o, func() txn.Claims {
+		next = w.takeNext(current.items[0])
+		if next == nil {
+			return txn.Claims{}
+		}
+		return next.claims
+	})
+	switch {
+	case next == nil:
+	case following == nil:
+		w.putBack(next.items)
+	default:
+		next.db = following
+		w.next = next
 	}
-	if begun != nil {
-		next.batch = begun(ctx)
-	}
-	if next.batch != nil && err == nil {
-		return nil
-	}
-	w.next = nil
-	next.abort() // Handling the failed commit may need the connection.
-	w.putBack(next.items)
 	return err
 }
 
-// takeNext takes one waiting message as w.next, and returns its claim. It returns nil if there is
+// takeNext takes a waiting message, and returns its transaction with the claim planned. It returns nil if there is
 // none, or if the message needs more than an ordinary first attempt.
-func (w *worker[Tx]) takeNext() []driver.Claim {
+func (w *worker[Tx]) takeNext(current *item) *transaction[Tx] {
 	r := w.runner
 	if r.receiveCtx.Err() != nil || r.consumer.gate.Paused() || r.consumer.cfg.RateLimit > 0 || r.batchSize.Size() > 1 {
 		return nil
@@ -269,19 +265,18 @@ func (w *worker[Tx]) takeNext() []driver.Claim {
 	if r.keyWait.keysAreHeld() { // The ack of the committed message would wait for the claim.
 		return nil
 	}
-	items := r.queue.TakeNext(w.current)
+	items := r.queue.TakeNext(current)
 	if items == nil {
 		return nil
 	}
 	tx := r.newTransaction(items...)
 	tx.worker = w
 	tx.planClaims()
-	if len(tx.claims) != 1 || !tx.tasks[0].fresh() || tx.countsLanes != r.laneLimit.exact() || r.isCrashSuspect(tx.tasks[0]) {
+	if tx.claims.Len() != 1 || !tx.tasks[0].fresh() || tx.countsLanes != r.laneLimit.exact() || r.isCrashSuspect(tx.tasks[0]) {
 		w.putBack(items)
 		return nil
 	}
-	w.next = tx
-	return tx.claims
+	return tx
 }
 
 // putBack returns an unprocessed message to the head of the queue.
