@@ -3,6 +3,7 @@ package inbox
 import (
 	"context"
 	"errors"
+	"sync"
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
@@ -212,7 +213,7 @@ func (l *eventList[Tx]) commit(ctx context.Context, tasks []*task) bool {
 		return false
 	}
 	ctx = connbudget.With(ctx, connbudget.Use{Owner: c.name, Workers: c.askedWorkers})
-	var handlers handlerPool // No handler runs.
+	var handlers sync.WaitGroup // No handler runs.
 	tx := &transaction[Tx]{consumer: c, tasks: tasks, handlers: &handlers, canPark: true, onlyStores: true}
 	return tx.run(ctx) == nil
 }

@@ -6,9 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"runtime/debug"
+	"slices"
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/internal/handlerwatch"
+	"github.com/ackafter/ackafter/inbox/internal/job"
 	"github.com/ackafter/ackafter/internal/handling/abilities"
 	"github.com/ackafter/ackafter/internal/handling/cause"
 )
@@ -49,16 +51,18 @@ func (r handlerRun) errWithCause() error {
 }
 
 // handle runs the handler for a group: one message, or the whole set of a bulk handler.
-//
-//nolint:contextcheck // tx.contexts derive from ctx.
 func (tx *transaction[Tx]) handle(ctx context.Context, group []*task) error {
-	handlerTx, err := tx.db.Start(tx.contexts.statement.next(), group[0].index)
+	startCtx, cancelStart := context.WithTimeout(ctx, job.StatementTimeout)
+	defer cancelStart()
+	handlerTx, err := tx.db.Start(startCtx, group[0].index)
 	if err != nil {
 		return &txError{stage: stageHandler, err: err}
 	}
 	messages := newMessages(group)
-	handlerCtx := tx.contexts.loss.start(group)
-	defer tx.contexts.loss.stop()
+	handlerCtx, interrupt := context.WithCancelCause(ctx)
+	defer interrupt(nil)
+	markLost := func() { interrupt(errLost) }
+	defer afterLoss(group, markLost)()
 	handlerCtx = tx.consumer.withCause(handlerCtx, handlerTx, messages, tx.stopping)
 	from := cause.From(handlerCtx)
 	handlerCtx, ended := tx.consumer.onHandle(handlerCtx, messages)
@@ -92,10 +96,11 @@ func (tx *transaction[Tx]) handle(ctx context.Context, group []*task) error {
 		rolledBack = run.errWithCause()
 	}
 
-	finishCtx := tx.contexts.statement.next()
-	tx.contexts.loss.endAfter(openRowsGrace, func() {
-		group[0].proof, err = tx.db.Finish(finishCtx, group[0].index, ok, messages[0].result)
-	})
+	finishCtx, cancelFinish := context.WithTimeout(ctx, job.StatementTimeout)
+	defer cancelFinish()
+	grace := time.AfterFunc(openRowsGrace, markLost)
+	group[0].proof, err = tx.db.Finish(finishCtx, group[0].index, ok, messages[0].result)
+	grace.Stop()
 	tx.noteTxUse(ctx, messages[0], run)
 	switch {
 	case errors.Is(err, ErrYielded): // The store reports a lock timeout even if the handler replaced the error.
@@ -131,18 +136,27 @@ func (tx *transaction[Tx]) handle(ctx context.Context, group []*task) error {
 	return nil
 }
 
+// afterLoss calls lost when a delivery of tasks is lost, until stop is called.
+func afterLoss(tasks []*task, lost func()) (stop func()) {
+	var watched []<-chan struct{} // The deliveries of a partition share a context.
+	var stops []func() bool
+	for _, t := range tasks {
+		if t.delivery != nil && !slices.Contains(watched, t.delivery.Context().Done()) {
+			watched = append(watched, t.delivery.Context().Done())
+			stops = append(stops, context.AfterFunc(t.delivery.Context(), lost))
+		}
+	}
+	return func() {
+		for _, stop := range stops {
+			stop()
+		}
+	}
+}
+
 // newMessages returns the arguments for one run of the handler.
 func newMessages(tasks []*task) []*Message {
-	one := new(struct { // saves an allocation for one message
-		pointers [1]*Message
-		values   [1]Message
-	})
-	pointers := one.pointers[:]
-	values := one.values[:]
-	if len(tasks) > 1 {
-		pointers = make([]*Message, len(tasks))
-		values = make([]Message, len(tasks))
-	}
+	values := make([]Message, len(tasks))
+	pointers := make([]*Message, len(tasks))
 	for i, t := range tasks {
 		values[i] = Message{
 			Message:    *cmp.Or(t.payload, t.message),
@@ -165,9 +179,9 @@ func newMessages(tasks []*task) []*Message {
 // its context.
 func (tx *transaction[Tx]) invoke(ctx context.Context, handlerTx Tx, messages []*Message) handlerRun {
 	c := tx.consumer
-	done := tx.contexts.returned
+	done := make(chan error, 1)
 	running := c.health.handlerStarted(messages)
-	tx.handlers.start(func() {
+	tx.handlers.Go(func() {
 		err := errGoexit // unless the handler returns
 		defer func() {
 			c.health.handlerEnded(running, err == nil)
@@ -183,7 +197,6 @@ func (tx *transaction[Tx]) invoke(ctx context.Context, handlerTx Tx, messages []
 		case err = <-done:
 		case <-time.After(abandonGrace):
 			c.health.handlerAbandoned(running)
-			tx.contexts.returned = make(chan error, 1) // This handler's late result must not be mistaken for the next handler's.
 			return handlerRun{err: context.Cause(ctx), cause: context.Cause(ctx), abandoned: true}
 		}
 	}

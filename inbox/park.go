@@ -70,7 +70,7 @@ func (c *Consumer[Tx]) Park(ctx context.Context, m *broker.Message, failed error
 		return Result{Key: t.claim.Key}, fmt.Errorf("inbox: consumer %q: park: %T cannot retry parked messages (driver.Parker)", c.name, c.store)
 	}
 	ctx = connbudget.With(ctx, connbudget.Use{Owner: c.name, Workers: c.askedWorkers})
-	var handlers handlerPool // No handler runs.
+	var handlers sync.WaitGroup // No handler runs.
 	for try := 1; ; try++ {
 		tx := &transaction[Tx]{consumer: c, tasks: []*task{t}, handlers: &handlers, canPark: true, maybeStored: maybeStored}
 		err := tx.run(ctx)

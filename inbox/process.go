@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/driver"
@@ -67,7 +68,7 @@ func (c *Consumer[Tx]) process(ctx context.Context, t *task) (Result, error) {
 	var due []aftercommit.Func
 	defer func(ctx context.Context) { cause.AfterRequest(ctx, &c.afterCommit, c.cfg.Logger, due) }(ctx)
 	ctx = connbudget.With(ctx, connbudget.Use{Owner: c.name, Workers: c.askedWorkers})
-	var handlers handlerPool
+	var handlers sync.WaitGroup
 	var unknown error // the ErrCommitUnknown of an earlier try
 	for try := 1; ; try++ {
 		ticket, err := c.admitRequest(ctx, t.claim.Key)

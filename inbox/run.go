@@ -77,7 +77,6 @@ func (c *Consumer[Tx]) Run(ctx context.Context, src broker.Source) (err error) {
 	keeping, endKeeping := c.watch.Keep(receiveCtx)
 	defer endKeeping()
 	r.goroutines.Go(func() { r.receive(r.presence.Offer(keeping)) })
-	r.handlers.keep(c.cfg.Workers)
 	r.awaitFirstReport()
 	var workers sync.WaitGroup
 	for range c.cfg.Workers {
@@ -100,10 +99,25 @@ func (c *Consumer[Tx]) Run(ctx context.Context, src broker.Source) (err error) {
 	r.poller.Close(ctx, c.cfg.AckTimeout)
 	r.closeSource()
 	r.replays.Save(ctx)
-	if !r.handlers.stop(abandonGrace) {
+	if !r.awaitHandlers() {
 		r.log.LogAttrs(ctx, slog.LevelError, "inbox: stopped while a handler that ignores its context still runs")
 	}
 	return r.failure()
+}
+
+// awaitHandlers reports whether all handlers have returned within abandonGrace.
+func (r *runner[Tx]) awaitHandlers() bool {
+	returned := make(chan struct{})
+	go func() { // It ends with the last handler.
+		r.handlers.Wait()
+		close(returned)
+	}()
+	select {
+	case <-returned:
+		return true
+	case <-time.After(abandonGrace):
+		return false
+	}
 }
 
 // failure returns the error that has stopped Run, or nil.
@@ -164,7 +178,7 @@ type runner[Tx any] struct {
 	awaitReport func()
 
 	goroutines sync.WaitGroup
-	handlers   handlerPool
+	handlers   sync.WaitGroup
 
 	// A background job is nil if it is turned off or the store does not support it.
 	poller  *retrypoller.Poller

@@ -46,17 +46,9 @@ func keepInFront(items []*item) {
 
 // committed applies the results of a committed transaction.
 func (r *runner[Tx]) committed(tx *transaction[Tx]) {
-	if tx.worker != nil {
-		r.applyResults(tx.worker.acks.next(), tx.items)
-		return
-	}
 	ctx, cancel := r.ackContext()
 	defer cancel()
-	r.applyResults(ctx, tx.items)
-}
-
-func (r *runner[Tx]) applyResults(ctx context.Context, items []*item) {
-	for _, it := range items {
+	for _, it := range tx.items {
 		switch t := it.Value; t.result.kind {
 		case resultDone:
 			r.done(ctx, it)

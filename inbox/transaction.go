@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
@@ -25,8 +26,7 @@ const beginMargin = 10 * time.Second
 type transaction[Tx any] struct {
 	consumer *Consumer[Tx]
 	tasks    []*task
-	handlers *handlerPool
-	contexts *txContexts // the worker's, or else run makes them
+	handlers *sync.WaitGroup
 
 	// canPark is false in Process, which reports failures to its caller instead.
 	canPark bool
@@ -68,10 +68,6 @@ type transaction[Tx any] struct {
 	opened  time.Time
 	event   BatchEvent
 	after   aftercommit.Work
-
-	one struct { // saves allocations for one message
-		tasks [1]*task
-	}
 }
 
 // laneSet is a set of lanes. Its zero value is empty.
@@ -113,10 +109,6 @@ func (e *txError) Unwrap() error { return e.err }
 
 // run claims, handles and commits. It returns nil or a *txError. Handlers get ctx.
 func (tx *transaction[Tx]) run(ctx context.Context) error {
-	if tx.contexts == nil {
-		tx.contexts = newTxContexts(ctx)
-		defer tx.contexts.close()
-	}
 	tx.event = BatchEvent{Consumer: tx.consumer.name, Size: len(tx.tasks)}
 	if tx.batchSize != nil {
 		tx.event.Limit = tx.batchSize.Size()

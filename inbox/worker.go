@@ -30,19 +30,13 @@ type worker[Tx any] struct {
 	replays int
 	// refusals counts the connections in a row that the server has refused.
 	refusals int
-	acks     reusedTimeout
 }
 
 // run takes, transacts and settles messages until Run stops.
 func (w *worker[Tx]) run() {
 	r := w.runner
 	ctx := r.asWorker(r.workCtx)
-	contexts := newTxContexts(ctx)
-	defer contexts.close()
-	w.acks = reusedTimeout{parent: context.WithoutCancel(r.workCtx), limit: r.consumer.cfg.AckTimeout}
-	defer w.acks.close()
 	for tx := w.take(); tx != nil; tx = w.take() {
-		tx.contexts = contexts
 		if r.mustSplit(tx) {
 			r.consumer.gate.Done(tx.ticket, pause.Inconclusive)
 			r.runOneByOne(tx.items, nil, false)
@@ -123,7 +117,7 @@ func (r *runner[Tx]) newTransaction(items ...*item) *transaction[Tx] {
 		consumer: r.consumer, items: items, handlers: &r.handlers, canPark: true,
 		stopping: r.receiveCtx.Done(), batchSize: r.batchSize, keyWait: &r.keyWait, awaitReport: r.awaitReport,
 	}
-	tx.tasks = slices.Grow(tx.one.tasks[:0], len(items))
+	tx.tasks = make([]*task, 0, len(items))
 	for _, it := range items {
 		tx.tasks = append(tx.tasks, it.Value)
 	}

@@ -43,11 +43,6 @@ type batch struct {
 	phase phase
 	run   *handlerTx // nil between runs
 
-	one struct { // saves allocations for one claim
-		kept, reparked [1]bool
-		results        [1][]byte
-		run            handlerTx // used for the first run only, because a handler may keep its pgx.Tx
-	}
 }
 
 // phase says who uses the connection.
@@ -70,15 +65,9 @@ func newBatch(pooled pooledConn, a *claimAttempt) *batch {
 	b := &batch{transaction: a.transaction, pooled: pooled, savepoint: a.savepoint()}
 	b.guarded = a.guarded && !a.rolledBack
 	b.single = a.single && !a.rolledBack
-	if n := len(a.entries); n == 1 {
-		b.kept = b.one.kept[:]
-		b.reparked = b.one.reparked[:]
-		b.results = b.one.results[:]
-	} else {
-		b.kept = make([]bool, n)
-		b.reparked = make([]bool, n)
-		b.results = make([][]byte, n)
-	}
+	b.kept = make([]bool, len(a.entries))
+	b.reparked = make([]bool, len(a.entries))
+	b.results = make([][]byte, len(a.entries))
 	return b
 }
 
@@ -166,17 +155,10 @@ func (b *batch) start(ctx context.Context, i int) (pgx.Tx, error) {
 		lockTimeout = b.options.YieldAfter
 	}
 	b.savepoint.plan(b.single && !b.kept[i], lockTimeout)
-	run := &b.one.run
-	if run.batch != nil {
-		run = new(handlerTx)
+	run := &handlerTx{
+		batch: b, conn: b.conn, savepoint: &b.savepoint, index: i, ctx: ctx,
+		locks: pgsql.WatchLocks(lockTimeout), whole: pgsql.WatchLocks(lockTimeout),
 	}
-	run.batch = b
-	run.conn = b.conn
-	run.savepoint = &b.savepoint
-	run.index = i
-	run.ctx = ctx
-	run.locks = pgsql.WatchLocks(lockTimeout)
-	run.whole = pgsql.WatchLocks(lockTimeout)
 	run.whole.Sending()
 	b.leave(running, run)
 	return run, nil

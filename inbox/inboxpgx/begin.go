@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/pgsql"
@@ -146,8 +145,6 @@ type claimAttempt struct {
 	transaction
 
 	deadline      time.Time
-	timeouts      [2]pgtype.Int8 // the arguments of sqlLimitClaim
-	timeoutArgs   [2]any         // point to them
 	unread        int            // the number of sqlstore.Dialect.FirstStatements
 	saved         bool           // the server has the result of pgsql.SaveSession
 	keepOpen      bool           // do not use resolveDuplicates
@@ -156,11 +153,6 @@ type claimAttempt struct {
 
 	parked map[int]parkedRow // by claim: parked rows whose duplicate is not counted yet
 	lanes  map[laneKey]*laneState
-
-	one struct { // saves allocations for one claim
-		entries  [1]driver.Entry
-		inserted [1]bool
-	}
 }
 
 type parkedRow struct {
@@ -171,12 +163,8 @@ type parkedRow struct {
 func (s *Store) newAttempt(conn *pgx.Conn, set *claimSet, o driver.BeginOptions, deadline time.Time) *claimAttempt {
 	a := &claimAttempt{transaction: transaction{store: s, conn: conn, set: set, options: o}, deadline: deadline, fixedSnapshot: s.fixedSnapshot.Load()}
 	n := len(set.claims)
-	a.entries = a.one.entries[:]
-	a.inserted = a.one.inserted[:]
-	if n != 1 {
-		a.entries = make([]driver.Entry, n)
-		a.inserted = make([]bool, n)
-	}
+	a.entries = make([]driver.Entry, n)
+	a.inserted = make([]bool, n)
 	if len(set.fromParked) > 0 {
 		a.locked = make([]bool, n)
 	}
@@ -188,13 +176,11 @@ func (s *Store) newAttempt(conn *pgx.Conn, set *claimSet, o driver.BeginOptions,
 // queueTimeouts limits the wait for other transactions to the time that is left.
 func (a *claimAttempt) queueTimeouts(q *roundTrip) {
 	wait, idle := pgsql.Timeouts(time.Until(a.deadline), a.options.IdleTimeout)
-	a.timeouts = [2]pgtype.Int8{{Int64: wait, Valid: true}, {Int64: idle, Valid: true}}
 	sql := sqlSaveAndLimit
 	if a.saved {
 		sql = sqlLimitClaim
 	}
-	a.timeoutArgs = [2]any{&a.timeouts[0], &a.timeouts[1]}
-	q.Queue(sql, a.timeoutArgs[:]...)
+	q.Queue(sql, wait, idle)
 }
 
 // queueStart queues the statements between BEGIN and the claims.

@@ -20,20 +20,11 @@ type claimSet struct {
 	forLease bool              // set by Acquire, which takes over an expired lease
 	resumed  *sqlstore.Resumed // set by Resume
 
-	one struct { // saves allocations for one claim
-		keys  [1]sqlstore.Key
-		order [1]int
-	}
 }
 
 func newClaimSet(claims []driver.Claim) (*claimSet, error) {
-	set := &claimSet{claims: claims}
-	if len(claims) == 1 {
-		set.keys = set.one.keys[:]
-		set.order = set.one.order[:]
-	} else {
-		set.keys = make([]sqlstore.Key, len(claims))
-		set.order = make([]int, len(claims))
+	set := &claimSet{claims: claims, keys: make([]sqlstore.Key, len(claims)), order: make([]int, len(claims))}
+	if len(claims) != 1 {
 		set.index = make(map[sqlstore.Key]int, len(claims))
 	}
 	for i := range claims {
