@@ -123,7 +123,7 @@ func (b *blameTracker) committed(t *task) {
 	defer b.mu.Unlock()
 	delete(b.suspects, t)
 	outcome := t.result.outcome
-	unsuspectedWrite := outcome != Replay && !t.suspicion.any()
+	unsuspectedWrite := outcome != Replay && !t.retry.suspicion.any()
 	if outcome == FirstAttempt || unsuspectedWrite {
 		b.successes.Add(1)
 		clear(b.suspects)
@@ -144,7 +144,7 @@ func (b *blameTracker) ofRow(id int64) suspicion {
 
 // saveRow keeps the suspicion of a message from the parked table until the message is finished.
 func (b *blameTracker) saveRow(t *task, finished bool) {
-	if !t.suspicion.any() {
+	if !t.retry.suspicion.any() {
 		return
 	}
 	b.mu.Lock()
@@ -156,5 +156,5 @@ func (b *blameTracker) saveRow(t *task, finished bool) {
 	if b.rows == nil || len(b.rows) >= maxSuspectRows {
 		b.rows = map[int64]suspicion{}
 	}
-	b.rows[t.claim.Parked.ID] = t.suspicion
+	b.rows[t.claim.Parked.ID] = t.retry.suspicion
 }

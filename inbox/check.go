@@ -194,7 +194,7 @@ func (c *Consumer[Tx]) ownFindings() []Finding {
 		Meaning: "The store cannot retry parked messages, so a failed message blocks its lane between attempts.",
 		Advice:  "Keep Retry.MaxBackoff short, or use a store that is a driver.Parker.",
 	})
-	n := c.unplaced.Load()
+	n := c.health.unplaced.Load()
 	add(n > 0, Finding{
 		Code: "event_time", Severity: SeverityWarning, Setting: "Config.EventTime", Value: fmt.Sprintf("%d messages without", n),
 		Meaning: "Messages have neither a position nor an event time. If one is redelivered after its key has expired, it runs again without a warning.",
@@ -223,28 +223,28 @@ func (c *Consumer[Tx]) ownFindings() []Finding {
 
 // checkAtStart logs the findings, once per consumer. Run neither waits for it nor fails because
 // of it.
-func (r *runner[Tx]) checkAtStart() {
-	r.logStartFindings()
+func (r *runner[Tx]) checkAtStart(ctx context.Context) {
+	r.logStartFindings(ctx)
 	if r.consumer.watch == nil { // Otherwise the watch polls them.
-		r.consumer.sequences.AwaitRepair(r.receiveCtx)
+		r.consumer.sequences.AwaitRepair(ctx)
 	}
 }
 
-func (r *runner[Tx]) logStartFindings() {
-	if r.receiveCtx.Err() != nil || !r.consumer.advised.CompareAndSwap(false, true) {
+func (r *runner[Tx]) logStartFindings(ctx context.Context) {
+	c := r.consumer
+	if ctx.Err() != nil || !c.setup.advised.CompareAndSwap(false, true) {
 		return
 	}
-	ctx, cancel := context.WithTimeout(r.receiveCtx, startCheckTimeout)
+	checkCtx, cancel := context.WithTimeout(ctx, startCheckTimeout)
 	defer cancel()
-	window, windowErr := checkWindow(ctx, r.consumer.cfg.Retention, r.src, r.consumer.cfg.OnOutsideWindow)
-	advised, err := r.consumer.advise(ctx, true)
-	logged := r.consumer.can.StartFindings(abilities.Consumer) // by prepare
+	window, windowErr := checkWindow(checkCtx, c.cfg.Retention, r.src, c.cfg.OnOutsideWindow)
+	advised, err := c.advise(checkCtx, true)
+	logged := c.can.StartFindings(abilities.Consumer) // by prepare
 	advised = slices.DeleteFunc(slices.Clone(advised), func(f Finding) bool { return slices.Contains(logged, f) })
-	recovery := slices.Concat(r.consumer.lossFindings(ctx), r.consumer.sequences.Check(ctx))
-	r.consumer.logFindings(r.receiveCtx, slices.Concat(r.consumer.ownFindings(), window, advised, recovery))
+	recovery := slices.Concat(c.lossFindings(checkCtx), c.sequences.Check(checkCtx))
+	c.logFindings(ctx, slices.Concat(c.ownFindings(), window, advised, recovery))
 	if err := errors.Join(windowErr, err); err != nil {
-		r.consumer.cfg.Logger.LogAttrs(r.receiveCtx, slog.LevelDebug, "inbox: the settings could not be checked",
-			slog.String("consumer", r.consumer.name), slog.Any("error", err))
+		r.log.LogAttrs(ctx, slog.LevelDebug, "inbox: the settings could not be checked", slog.Any("error", err))
 	}
 }
 

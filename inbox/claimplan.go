@@ -18,12 +18,12 @@ func (tx *transaction[Tx]) planClaims() {
 		leaders = make(map[Key]*task, len(tx.tasks))
 	}
 	tx.claims = txn.NewClaims(len(tx.tasks))
-	tx.unclaimed = nil
+	tx.lanes.unclaimed = nil
 	for _, t := range tx.tasks {
 		t.result = result{}
 		t.index = -1
 		t.leader = nil
-		if t.redriven == "" {
+		if t.knownOutcome == "" {
 			t.proof = txn.Proof{}
 		}
 		secondKey, hasSecondKey := t.secondKey()
@@ -31,13 +31,13 @@ func (tx *transaction[Tx]) planClaims() {
 		case t.lost() && !t.effectsUnknown():
 			t.result.kind = resultLost
 		case t.recalled():
-			tx.unclaimed.add(t.lane())
-		case tx.unclaimed[t.lane()]:
-		case t.redriven != "":
-			t.result = result{kind: resultDone, outcome: t.redriven}
+			tx.lanes.unclaimed.add(t.lane())
+		case tx.lanes.unclaimed[t.lane()]:
+		case t.knownOutcome != "":
+			t.result = result{kind: resultDone, outcome: t.knownOutcome}
 		case !t.hasKey():
 		case leader == nil && hasSecondKey && leaders[secondKey] != nil, leader != nil && leader.claim.Key != t.claim.Key:
-			tx.unclaimed.add(t.lane()) // A marker (see previouskey.go) has one fingerprint, so two messages cannot share its claim.
+			tx.lanes.unclaimed.add(t.lane()) // A marker (see previouskey.go) has one fingerprint, so two messages cannot share its claim.
 		case leader == nil:
 			if leaders != nil {
 				leaders[t.claim.Key] = t
@@ -45,17 +45,17 @@ func (tx *transaction[Tx]) planClaims() {
 			if leaders != nil && hasSecondKey {
 				leaders[secondKey] = t
 			}
-			t.claim.Attempt = t.failures + 1
+			t.claim.Attempt = t.retry.failures + 1
 			if t.fromParked() {
 				t.claim.LongLease = tx.consumer.hasLongLease(t)
 			} else {
-				t.claim.CheckHorizon = tx.canPark && tx.consumer.cfg.OnConflict == ConflictDeadLetter // See lateconflict.go.
+				t.claim.CheckHorizon = tx.canPark() && tx.consumer.cfg.OnConflict == ConflictDeadLetter // See lateconflict.go.
 			}
 			tx.consumer.addClaims(&tx.claims, t)
 		case bytes.Equal(leader.claim.Fingerprint, t.claim.Fingerprint) && !t.fromParked(): // Deleting a parked row needs its own claim.
 			t.leader = leader
 		default:
-			tx.unclaimed.add(t.lane())
+			tx.lanes.unclaimed.add(t.lane())
 		}
 	}
 }
@@ -77,5 +77,5 @@ func sortParked(tasks []*task) {
 
 // hasKeyless reports whether a message without a valid key has to be parked.
 func (tx *transaction[Tx]) hasKeyless() bool {
-	return tx.canPark && slices.ContainsFunc(tx.tasks, func(t *task) bool { return !t.hasKey() && t.result.kind == resultPending })
+	return tx.canPark() && slices.ContainsFunc(tx.tasks, func(t *task) bool { return !t.hasKey() && t.result.kind == resultPending })
 }

@@ -21,12 +21,12 @@ type claimResult struct {
 // shouldRun reports whether the handler is to run for t. Otherwise it sets the result, and may park
 // the message.
 func (tx *transaction[Tx]) shouldRun(ctx context.Context, t *task) (bool, error) {
-	if t.result.kind == resultLost || t.redriven != "" {
+	if t.result.kind == resultLost || t.knownOutcome != "" {
 		return false, nil // planClaims has decided.
 	}
 	f := facts{
-		key: t.key.state, request: t.mustPark.kind(), canPark: tx.canPark, fromParked: t.fromParked(),
-		laneStopped: tx.blocked[t.lane()] && !tx.commitDeletesRow(t),
+		key: t.key.state, request: t.retry.mustPark.kind(), canPark: tx.canPark(), fromParked: t.fromParked(),
+		laneStopped: tx.lanes.blocked[t.lane()] && !tx.commitDeletesRow(t),
 	}
 	var e claimResult
 	if t.index >= 0 {
@@ -39,8 +39,8 @@ func (tx *transaction[Tx]) shouldRun(ctx context.Context, t *task) (bool, error)
 	if d := decide(f); d != runHandler {
 		return false, tx.carryOut(ctx, d, t, e)
 	}
-	if !tx.consumer.gate.Start(tx.ticket) {
-		tx.refused = true
+	if !tx.consumer.gate.Start(tx.admission.ticket) {
+		tx.admission.denied = true
 		tx.carryOver(t)
 		return false, nil
 	}
@@ -76,7 +76,7 @@ func (tx *transaction[Tx]) laneOf(t *task, e Entry) laneState {
 		return laneHeldAndFull
 	case e.Held:
 		return laneHeld
-	case tx.waiting[t.lane()]:
+	case tx.lanes.waiting[t.lane()]:
 		return laneJustParked
 	}
 	return laneFree
@@ -87,9 +87,9 @@ func (tx *transaction[Tx]) carryOut(ctx context.Context, d decision, t *task, e 
 	switch d {
 	case stayQueued:
 	case stopLane:
-		tx.blocked.add(t.lane())
+		tx.lanes.blocked.add(t.lane())
 	case carryOver:
-		tx.sealedEarly = tx.isSealed()
+		tx.batch.sealedEarly = tx.isSealed()
 		tx.carryOver(t)
 	case followLeader:
 		tx.withoutClaim(t)
@@ -97,15 +97,15 @@ func (tx *transaction[Tx]) carryOut(ctx context.Context, d decision, t *task, e 
 		t.result.kind = resultLost
 	case dropLostRow:
 		t.result.kind = resultLost
-		tx.blocked.add(t.lane())
+		tx.lanes.blocked.add(t.lane())
 	case waitForEarlierRow:
 		if !tx.hasEarlierInLane(t) { // Otherwise it can run in the next transaction.
 			t.result.kind = resultBlocked
 		}
-		tx.blocked.add(t.lane())
+		tx.lanes.blocked.add(t.lane())
 	case waitForRoomInLane:
 		t.result.kind = resultLaneFull
-		tx.blocked.add(t.lane())
+		tx.lanes.blocked.add(t.lane())
 	case discardFiltered: // It comes from the parked table, where it has no key that a later delivery could find.
 		t.result = result{kind: resultDone, outcome: Filtered}
 		t.proof = tx.consumer.drop(t, txn.Filter)
@@ -121,9 +121,9 @@ func (tx *transaction[Tx]) carryOut(ctx context.Context, d decision, t *task, e 
 	case parkUnsafeCorrection:
 		return tx.park(ctx, t, deadLetter(ReasonPermanent, errCorrectedBehindMarker))
 	case parkAsRequested:
-		return tx.park(ctx, t, t.mustPark)
+		return tx.park(ctx, t, t.retry.mustPark)
 	case parkBehindLane:
-		tx.waiting.add(t.lane())
+		tx.lanes.waiting.add(t.lane())
 		return tx.park(ctx, t, &parkRequest{state: driver.ParkedWaiting, reason: ReasonWaiting})
 	}
 	return nil
@@ -154,29 +154,6 @@ func (tx *transaction[Tx]) commitDeletesRow(t *task) bool {
 	return outcome == Replay || outcome == Conflict
 }
 
-// withoutClaim gives a duplicate its leader's result. Any other message waits, and blocks its lane.
-func (tx *transaction[Tx]) withoutClaim(t *task) {
-	switch leader := t.leader; {
-	case leader != nil && tx.consumer.bulk && leader.result.kind == resultPending && !tx.blocked[leader.lane()]:
-		// The leader has yet to run, with the whole set.
-	case leader != nil && tx.copyLeader(t):
-	case leader != nil, tx.unclaimed[t.lane()]:
-		tx.blocked.add(t.lane())
-	}
-}
-
-// copyLeader makes t a replay if its leader has succeeded, and reports whether it did.
-func (tx *transaction[Tx]) copyLeader(t *task) bool {
-	r := &t.leader.result
-	keyNotStored := r.outcome != FirstAttempt && r.outcome != Replay
-	if r.kind != resultDone || keyNotStored {
-		return false
-	}
-	t.result = result{kind: resultDone, outcome: Replay, first: r.first, value: r.value}
-	t.proof = tx.db.Share(t.leader.proof, t.leader.index, t.message, &t.claim)
-	return true
-}
-
 // outsideWindow applies Config.OnOutsideWindow to a message that may not run.
 func (tx *transaction[Tx]) outsideWindow(ctx context.Context, t *task) error {
 	t.result = result{kind: resultDone, outcome: OutsideWindow}
@@ -184,7 +161,7 @@ func (tx *transaction[Tx]) outsideWindow(ctx context.Context, t *task) error {
 	if skips {
 		t.proof = tx.consumer.drop(t, txn.OutsideWindowSkip)
 	}
-	if !tx.canPark || skips {
+	if !tx.canPark() || skips {
 		return nil
 	}
 	return tx.parkKeepingOutcome(ctx, t, deadLetter(ReasonOutsideWindow, ErrOutsideWindow))
@@ -202,9 +179,9 @@ var errParkedTwice = errors.New("inbox: another parked message has the same body
 // seenBefore sets the result of a message that is already handled or parked.
 func (tx *transaction[Tx]) seenBefore(ctx context.Context, t *task, e claimResult) error {
 	switch {
-	case t.effectsUnknown() && tx.canPark:
+	case t.effectsUnknown() && tx.canPark():
 		// The row may be the one that the handler committed by itself.
-		return tx.park(ctx, t, t.mustPark)
+		return tx.park(ctx, t, t.retry.mustPark)
 	case t.fromParked() && e.Outcome != Replay && !t.inCarrier():
 		if tx.retryIgnoringTwin(t) {
 			return nil
@@ -228,12 +205,12 @@ func (tx *transaction[Tx]) conflict(ctx context.Context, t *task, first *Record)
 	policy := tx.consumer.conflictPolicy(t)
 	switch policy {
 	case ConflictFail:
-		tx.blocked.add(t.lane())
+		tx.lanes.blocked.add(t.lane())
 	case ConflictSkip:
 		t.proof = tx.consumer.drop(t, txn.ConflictSkip)
 	}
 	failsRun := policy == ConflictFail && !t.fromParked()
-	if !tx.canPark || policy == ConflictSkip || failsRun {
+	if !tx.canPark() || policy == ConflictSkip || failsRun {
 		return tx.dropRow(ctx, t)
 	}
 	request := deadLetter(ReasonConflict, conflictOf(t, first))
@@ -243,22 +220,8 @@ func (tx *transaction[Tx]) conflict(ctx context.Context, t *task, first *Record)
 	return tx.parkKeepingOutcome(ctx, t, request)
 }
 
-// parkKeepingOutcome parks a message whose result already has its outcome.
-func (tx *transaction[Tx]) parkKeepingOutcome(ctx context.Context, t *task, r *parkRequest) error {
-	kept := t.result
-	err := tx.park(ctx, t, r)
-	if t.result.kind == resultDone {
-		if r.state != driver.ParkedDiscarded {
-			kept.reason = t.result.reason
-			kept.err = t.result.err
-		}
-		t.result = kept
-	}
-	return err
-}
-
 // carryOver leaves t, and the rest of its lane, for the next transaction.
 func (tx *transaction[Tx]) carryOver(t *task) {
 	t.result.carriedOver = true
-	tx.blocked.add(t.lane())
+	tx.lanes.blocked.add(t.lane())
 }

@@ -1,6 +1,7 @@
 package inbox
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -32,44 +33,53 @@ type Consumer[Tx any] struct {
 
 	store   Store[Tx]
 	can     *abilities.Set
-	copier  driver.Copier // nil without Parking.CopyDead
 	name    string
 	key     keyfunc.Func
 	handler BulkHandler[Tx]
 	bulk    bool
-	mayPace bool // Config.MaxInFlight is unset
 	cfg     *Config
-	// keyChange labels the rows that are written with Config.PreviousKey.
-	keyChange keychange.ID
-	// lookupSize is how many replays may share a transaction.
-	lookupSize int
-	// askedWorkers is Config.Workers as the user set it, before the default is applied.
-	askedWorkers int
+	given   givenSettings
+	setup   setup
 
-	// preparing is the lock around prepare. It is a channel, so that a context can end the wait for it.
-	preparing chan struct{}
-	ready     atomic.Bool
-	identity  string      // of the database; set before ready
-	advised   atomic.Bool // the first Run has checked the settings
+	gate      *pause.Gate
+	health    healthTracker
+	observers observers
 
-	gate   *pause.Gate
-	watch  *failover.Watch // nil if it is off
-	health healthTracker
+	// The others belong to optional features.
+	copier         driver.Copier   // nil without Parking.CopyDead
+	keyChange      keychange.ID    // labels the rows that are written with Config.PreviousKey
+	watch          *failover.Watch // nil if it is off
+	sequences      *losses.Sequences
+	monitor        *dbwatch.Monitor
+	afterCommit    aftercommit.Runner
+	unusedTx       unusedtx.Watch
+	attendance     attendance
+	pollers        sync.Map     // has the *retrypoller.Poller of each Run as a key
+	heartbeatEpoch atomic.Int64 // see heartbeatBarrier
+}
 
-	sequences *losses.Sequences
-	monitor   *dbwatch.Monitor
+// givenSettings is what depends on whether the user has set a field of Config, or left it to its default.
+type givenSettings struct {
+	workers    int  // Config.Workers, or 0
+	mayPace    bool // Config.MaxInFlight is unset
+	lookupSize int  // how many duplicates may share a transaction
+}
 
-	afterCommit aftercommit.Runner
-	unusedTx    unusedtx.Watch
-	attendance  attendance
+func givenIn(given, withDefaults *Config) givenSettings {
+	given = cmp.Or(given, new(Config))
+	s := givenSettings{workers: given.Workers, mayPace: given.MaxInFlight == 0, lookupSize: withDefaults.BatchSize}
+	if given.BatchSize == 0 {
+		s.lookupSize = defaultLookupSize
+	}
+	return s
+}
 
-	// pollers has the *retrypoller.Poller of each Run as a key.
-	pollers sync.Map
-	// reportDoubts counts the events after which the database may no longer know the Runs, see reportBarrier.
-	reportDoubts atomic.Int64
-
-	// unplaced counts handled messages that had neither a position nor an event time.
-	unplaced atomic.Int64
+// setup is the state of Consumer.prepare.
+type setup struct {
+	lock     chan struct{} // a channel, so that a context can cancel the wait for it
+	ready    atomic.Bool
+	identity string      // of the database; set before ready
+	advised  atomic.Bool // the first Run has checked the settings
 }
 
 // New returns a consumer that runs handler for every message whose key is new. A nil cfg means
@@ -115,14 +125,6 @@ func newConsumer[Tx any](store Store[Tx], name string, key keyfunc.Func, run Bul
 		batchSize = defaultBatchSize
 	}
 	c := cfg.withDefaults(poolSize, batchSize)
-	lookupSize := c.BatchSize
-	if cfg == nil || cfg.BatchSize == 0 {
-		lookupSize = defaultLookupSize
-	}
-	askedWorkers := 0
-	if cfg != nil {
-		askedWorkers = cfg.Workers
-	}
 	if err := c.validate(poolSize); err != nil {
 		return nil, err
 	}
@@ -138,7 +140,7 @@ func newConsumer[Tx any](store Store[Tx], name string, key keyfunc.Func, run Bul
 	}
 	consumer := &Consumer[Tx]{
 		store: store, can: can, copier: copier, name: name, key: key, handler: run, bulk: bulk, cfg: c,
-		lookupSize: lookupSize, askedWorkers: askedWorkers, mayPace: cfg == nil || cfg.MaxInFlight == 0, preparing: make(chan struct{}, 1),
+		given: givenIn(cfg, c), setup: setup{lock: make(chan struct{}, 1)},
 	}
 	consumer.keyChange = keychange.To(key.Definition())
 	consumer.listReceiver = eventlist.NewReceiver(consumer.receiveList)
@@ -146,6 +148,7 @@ func newConsumer[Tx any](store Store[Tx], name string, key keyfunc.Func, run Bul
 	consumer.sequences = losses.NewSequences(can.Checkpoints)
 	consumer.monitor = consumer.newMonitor()
 	consumer.watch = consumer.newWatch()
+	consumer.observers = consumer.newObservers()
 	return consumer, nil
 }
 
@@ -183,16 +186,16 @@ func (c *Consumer[Tx]) prepareToRun(ctx context.Context) error {
 // prepare checks the tables and registers the consumer, until that has
 // succeeded once.
 func (c *Consumer[Tx]) prepare(ctx context.Context) error {
-	if c.ready.Load() {
+	if c.setup.ready.Load() {
 		return nil
 	}
 	select {
-	case c.preparing <- struct{}{}:
-		defer func() { <-c.preparing }()
+	case c.setup.lock <- struct{}{}:
+		defer func() { <-c.setup.lock }()
 	case <-ctx.Done():
 		return fmt.Errorf("inbox: consumer %q: check the store: %w", c.name, context.Cause(ctx))
 	}
-	if c.ready.Load() {
+	if c.setup.ready.Load() {
 		return nil
 	}
 	if err := c.store.Check(ctx); err != nil {
@@ -202,20 +205,20 @@ func (c *Consumer[Tx]) prepare(ctx context.Context) error {
 		return fmt.Errorf("inbox: consumer %q: register: %w", c.name, err)
 	}
 	c.logFindings(ctx, c.can.StartFindings(abilities.Consumer)) // Here, so that callers of Process see it too.
-	c.watch.Start(ctx, c.identity)
-	c.ready.Store(true)
+	c.watch.Start(ctx, c.setup.identity)
+	c.setup.ready.Store(true)
 	return nil
 }
 
 // register stores the key's definition. With Config.PreviousKey it keeps the previous one, so that the old release can start.
 func (c *Consumer[Tx]) register(ctx context.Context) error {
-	c.identity = cause.LegacyIdentity
+	c.setup.identity = cause.LegacyIdentity
 	r := driver.Registration{
 		Consumer:      c.name,
 		KeyDefinition: c.key.Definition(),
 		Replaces:      c.cfg.ReplacesKey,
 		Retention:     c.cfg.Retention,
-		Identity:      &c.identity,
+		Identity:      &c.setup.identity,
 	}
 	if c.cfg.PreviousKey != nil {
 		previous := r

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/deadcopy"
 )
 
 // The headers of a copy of a dead letter, see Parking.CopyDead. They replace headers with the
@@ -41,17 +42,38 @@ const (
 
 const maxCopyError = 500
 
+// newCopier returns the job that publishes the copies, or nil if this process publishes none.
+func (r *runner[Tx]) newCopier() *deadcopy.Copier {
+	c := r.consumer
+	if c.copier == nil || c.cfg.Parking.Poll <= 0 {
+		return nil
+	}
+	return deadcopy.New(deadcopy.Config{
+		Env: r.env(), Store: c.copier, Publish: c.publishCopies, Interval: c.cfg.Parking.Poll, Timeout: c.cfg.AckTimeout,
+		OnRound: func(copied, failed int, err error) {
+			notify(r.workCtx, c.cfg.Hooks, OnDeadCopy.OnDeadCopy, DeadCopyEvent{Consumer: c.name, Copied: copied, Failed: failed, Err: err})
+		},
+	})
+}
+
+// wakeCopier asks for the copy of a message that has just become a dead letter.
+func (r *runner[Tx]) wakeCopier(t *task) {
+	if isNewDeadLetter := t.result.reason != "" && t.result.outcome != WasParked; isNewDeadLetter {
+		r.jobs.copier.Wake()
+	}
+}
+
 // publishCopies publishes copies of dead letters to Parking.CopyDead.
 func (c *Consumer[Tx]) publishCopies(ctx context.Context, rows []*driver.ParkedRecord) error {
 	copies := make([]*broker.Message, len(rows))
 	for i, row := range rows {
-		copies[i] = copyOf(row)
+		copies[i] = newCopy(row)
 	}
 	return protect(func() error { return c.cfg.Parking.CopyDead.Publish(ctx, copies...) })
 }
 
-// copyOf returns the message that is published for a dead letter.
-func copyOf(row *driver.ParkedRecord) *broker.Message {
+// newCopy returns the message that is published for a dead letter.
+func newCopy(row *driver.ParkedRecord) *broker.Message {
 	m := row.Message
 	position := ""
 	if m.Position.Known {

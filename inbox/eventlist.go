@@ -3,7 +3,6 @@ package inbox
 import (
 	"context"
 	"errors"
-	"sync"
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
@@ -184,7 +183,7 @@ func (l *eventList[Tx]) store(ctx context.Context, events []listedEvent) {
 	for _, e := range events {
 		if e.task.hasKey() && e.Invalid == nil {
 			e.task.start = time.Now()
-			e.task.mustPark = c.parkRequestFor(e.task, nil)
+			e.task.retry.mustPark = c.parkRequestFor(e.task, nil)
 			tasks = append(tasks, e.task)
 		}
 	}
@@ -212,9 +211,8 @@ func (l *eventList[Tx]) commit(ctx context.Context, tasks []*task) bool {
 	if l.failure = c.prepare(ctx); l.failure != nil {
 		return false
 	}
-	ctx = connbudget.With(ctx, connbudget.Use{Owner: c.name, Workers: c.askedWorkers})
-	var handlers sync.WaitGroup // No handler runs.
-	tx := &transaction[Tx]{consumer: c, tasks: tasks, handlers: &handlers, canPark: true, onlyStores: true}
+	ctx = connbudget.With(ctx, connbudget.Use{Owner: c.name, Workers: c.given.workers})
+	tx := &transaction[Tx]{consumer: c, purpose: toParkList, tasks: tasks}
 	return tx.run(ctx) == nil
 }
 

@@ -19,7 +19,7 @@ func (t *healthTracker) noteFailure(m *task, err error) {
 	if !errors.Is(err, ErrHandlerTimeout) {
 		kind = failureOf("", err)
 	}
-	t.failures.Failed(parkedKey(m), m.failures == 0, kind, err)
+	t.failures.Failed(parkedKey(m), m.retry.failures == 0, kind, err)
 }
 
 // noteOutcome records a success, or a failure in which no handler ran. A replay shows nothing about the

@@ -21,6 +21,13 @@ const (
 	operatorRetryDelay = time.Minute
 )
 
+// admission is a transaction's state at the gate, which applies pauses and the rate limit.
+type admission struct {
+	ticket        pause.Ticket
+	denied        bool // the gate has kept a handler from starting, despite the ticket
+	attemptFailed bool
+}
+
 func (c *Consumer[Tx]) newGate() *pause.Gate {
 	return pause.New(pause.Config{
 		Consumer: c.name, Worker: c.cfg.Worker, Log: c.cfg.Logger.With(slog.String("consumer", c.name)), OnDatabase: c.onPause,
@@ -39,7 +46,7 @@ func (c *Consumer[Tx]) judge(ctx context.Context, t *task, err error) error {
 	asked, _ := RetryDelay(err)
 	failure := pause.Failure{
 		Key: t.claim.Key, Err: err, Start: t.start,
-		First: t.failures == 0, Request: t.delivery == nil, Postponed: !t.postponedAt.IsZero(), Unresolved: isUnresolvedOutage(err),
+		First: t.retry.failures == 0, Request: t.delivery == nil, Postponed: !t.retry.postponedAt.IsZero(), Unresolved: isUnresolvedOutage(err),
 	}
 	delay := pause.MaxProbeDelay
 	switch {
@@ -79,17 +86,17 @@ func isUnresolvedOutage(err error) bool {
 // failuresWith returns how many attempts the message has used after it failed with err.
 func (t *task) failuresWith(err error) int {
 	if isPostponed(err) {
-		return t.failures
+		return t.retry.failures
 	}
-	return t.failures + 1
+	return t.retry.failures + 1
 }
 
 // waited returns the time since the message was first postponed.
 func (t *task) waited() time.Duration {
-	if t.postponedAt.IsZero() {
+	if t.retry.postponedAt.IsZero() {
 		return 0
 	}
-	return time.Since(t.postponedAt)
+	return time.Since(t.retry.postponedAt)
 }
 
 // nextRun is nextAttempt for a postponed message. Nothing limits how often that happens, but brokers limit how
@@ -102,10 +109,10 @@ func (c *Consumer[Tx]) nextRun(t *task, err error) (_ *parkRequest, delay time.D
 	tooLongToHold := e.pause || delay > hold-t.waited()
 	shouldPark := c.can.Parker != nil && hold >= 0 && tooLongToHold
 	park := t.fromParked() || shouldPark
-	if t.postponedAt.IsZero() {
-		t.postponedAt = time.Now()
+	if t.retry.postponedAt.IsZero() {
+		t.retry.postponedAt = time.Now()
 	}
-	c.health.postponed.note(t.claim.Key, t.postponedAt, delay)
+	c.health.postponed.note(t.claim.Key, t.retry.postponedAt, delay)
 	if park && !t.awaitsKey() { // A row needs a key.
 		return &parkRequest{state: driver.ParkedRetry, reason: ReasonPostponed, err: err, after: delay}, delay
 	}
@@ -119,7 +126,7 @@ func (tx *transaction[Tx]) verdict(err *txError) pause.Verdict {
 		if err != nil || t.result.outcome != FirstAttempt || t.result.skipped != "" {
 			continue
 		}
-		if !t.postponedAt.IsZero() {
+		if !t.retry.postponedAt.IsZero() {
 			return pause.Recovered
 		}
 		success = pause.Succeeded
@@ -129,7 +136,7 @@ func (tx *transaction[Tx]) verdict(err *txError) pause.Verdict {
 	}
 	switch res := &tx.tasks[0].result; { // A probe has one message.
 	case IsPermanent(res.err) && !isUnresolvedOutage(res.err):
-	case tx.failed, err != nil && err.stage != stageBegin:
+	case tx.admission.attemptFailed, err != nil && err.stage != stageBegin:
 		return tx.tasks[0].failureVerdict()
 	case res.reason == ReasonWaiting:
 		return pause.Held
@@ -155,7 +162,7 @@ func (r *runner[Tx]) chooseNextProbe(v pause.Verdict) {
 	}
 	r.ReturnQueued()
 	r.queue.PickAtRandom()
-	r.poller.PollIn(0) // The poller still waits at the gate until a parked message may probe.
+	r.jobs.poller.PollIn(0) // The poller still waits at the gate until a parked message may probe.
 }
 
 // admitRequest takes a call of Process through the gate. It waits for the rate limit, but not for a pause.

@@ -63,7 +63,7 @@ func (tx *transaction[Tx]) handle(ctx context.Context, group []*task) error {
 	defer interrupt(nil)
 	markLost := func() { interrupt(errLost) }
 	defer afterLoss(group, markLost)()
-	handlerCtx = tx.consumer.withCause(handlerCtx, handlerTx, messages, tx.stopping)
+	handlerCtx = tx.consumer.withCause(handlerCtx, handlerTx, messages, tx.stopping())
 	from := cause.From(handlerCtx)
 	handlerCtx, ended := tx.consumer.onHandle(handlerCtx, messages)
 	var rolledBack error // why, for the hooks
@@ -163,7 +163,7 @@ func newMessages(tasks []*task) []*Message {
 			Consumer:   t.claim.Consumer,
 			Tenant:     t.claim.Tenant,
 			MessageKey: t.claim.MessageKey,
-			Attempt:    t.failures + 1,
+			Attempt:    t.retry.failures + 1,
 			EventTime:  t.claim.EventTime,
 
 			delivered:   t.message,
@@ -181,7 +181,7 @@ func (tx *transaction[Tx]) invoke(ctx context.Context, handlerTx Tx, messages []
 	c := tx.consumer
 	done := make(chan error, 1)
 	running := c.health.handlerStarted(messages)
-	tx.handlers.Go(func() {
+	tx.goHandler(func() {
 		err := errGoexit // unless the handler returns
 		defer func() {
 			c.health.handlerEnded(running, err == nil)
@@ -201,6 +201,15 @@ func (tx *transaction[Tx]) invoke(ctx context.Context, handlerTx Tx, messages []
 		}
 	}
 	return handlerRun{err: err, cause: context.Cause(ctx)}
+}
+
+// goHandler starts a handler's goroutine. Run waits for it at the stop. Process leaves an abandoned handler running.
+func (tx *transaction[Tx]) goHandler(handler func()) {
+	if tx.runner == nil {
+		go handler()
+		return
+	}
+	tx.runner.handlers.Go(handler)
 }
 
 func (c *Consumer[Tx]) handlerContext(ctx context.Context) (context.Context, context.CancelFunc) {

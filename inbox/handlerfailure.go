@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/compat"
 	"github.com/ackafter/ackafter/internal/retry"
 	"github.com/ackafter/ackafter/internal/sqlstate"
 )
@@ -53,7 +54,7 @@ func (c *Consumer[Tx]) isDatabaseError(err error) bool {
 // rolledBack handles a failed run after which the transaction is still usable.
 func (tx *transaction[Tx]) rolledBack(ctx context.Context, group []*task, run handlerRun) error {
 	for _, t := range group {
-		tx.blocked.add(t.lane())
+		tx.lanes.blocked.add(t.lane())
 	}
 	switch {
 	case run.interrupted():
@@ -75,20 +76,20 @@ func (tx *transaction[Tx]) rolledBack(ctx context.Context, group []*task, run ha
 // attemptFailed parks a failed message, unless its next attempt comes soon.
 func (tx *transaction[Tx]) attemptFailed(ctx context.Context, t *task, err error) error {
 	err = tx.consumer.judge(ctx, t, err)
-	tx.failed = true
+	tx.admission.attemptFailed = true
 	request, _ := tx.consumer.nextAttempt(t, t.failuresWith(err), err)
 	switch {
-	case request == nil || !tx.canPark:
+	case request == nil || !tx.canPark():
 		t.result = result{kind: resultFailed, err: err, ran: true}
 		return nil
 	case request.reason == ReasonAttempts && tx.event.Claimed > 1 && len(tx.tasks) > 1:
 		// An earlier handler may have left the cause in the transaction, such as a temporary
 		// table or a cursor. So the last attempt runs alone.
-		t.alone = true
+		t.retry.alone = true
 		return nil
 	}
-	t.failures = t.failuresWith(err)
-	t.mustPark = request
+	t.retry.failures = t.failuresWith(err)
+	t.retry.mustPark = request
 	return tx.park(ctx, t, request)
 }
 
@@ -174,4 +175,33 @@ func (c *Consumer[Tx]) isMisuse(err error) bool {
 
 func isContextError(err error) bool {
 	return errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
+}
+
+// countFailure schedules the next run of a failed message that its transaction did not park.
+func (r *runner[Tx]) countFailure(it *item, res result) {
+	t := it.Value
+	t.retry.failures = t.failuresWith(res.err)
+	it.Keep = true
+	it.Alone = true
+	if res.reason == ReasonEffectsUnknown {
+		t.retry.mustPark = deadLetter(ReasonEffectsUnknown, res.err)
+		return
+	}
+	request, delay := r.consumer.nextAttempt(t, t.retry.failures, res.err)
+	if request != nil {
+		t.retry.mustPark = request
+		return
+	}
+	it.Delay = delay
+	r.consumer.onRetry(r.workCtx, t, !isPostponed(res.err), delay, res.err)
+}
+
+// switchToPayload makes later calls of the handler get the form payload as the body, if err
+// shows that the handler expects JSON. It reports whether it switched, which it does only once.
+func (t *task) switchToPayload(err error) bool {
+	if t.payload != nil {
+		return false
+	}
+	t.payload = compat.PayloadForRetry(t.message, err)
+	return t.payload != nil
 }

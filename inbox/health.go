@@ -357,7 +357,7 @@ func (c *Consumer[Tx]) Health() Health {
 	if bound <= 0 {
 		bound = stuckAfter
 	}
-	runs := c.health.fill(&h, bound, c.ready.Load())
+	runs := c.health.fill(&h, bound, c.setup.ready.Load())
 	if since, cause := c.gate.Database(); cause != nil && h.Runs > 0 {
 		h.Paused = true
 		h.PausedSince = since

@@ -22,6 +22,7 @@ type healthTracker struct {
 	lastSuccess   atomic.Int64 // in Unix nanoseconds; 0: none
 	lastProgress  atomic.Int64 // likewise, without the messages that failed
 	poolFullSince atomic.Int64 // likewise
+	unplaced      atomic.Int64 // handled messages that had neither a position nor an event time
 	outside       outsidewindow.Watch
 	ignored       ignoredMessages
 	postponed     postponedMessages
@@ -164,6 +165,26 @@ func (t *healthTracker) lease() (shortest, slowest time.Duration) {
 		}
 	}
 	return shortest, t.slowest
+}
+
+// noteInHealth is the observer for Health.
+func (c *Consumer[Tx]) noteInHealth(ctx context.Context, t *task, e *OutcomeEvent) {
+	h := &c.health
+	h.finished(e.Outcome != WasParked && e.Outcome != Dead && e.Outcome != Filtered)
+	h.noteOutcome(t)
+	h.ignored.note(ctx, c.cfg.Logger, e)
+	if !t.retry.postponedAt.IsZero() && t.result.finished() {
+		h.postponed.forget(t.claim.Key)
+	}
+	if e.Err != nil {
+		h.failed(c.errorKind(e.Err))
+	}
+	if e.Outcome == FirstAttempt || e.Outcome == OutsideWindow {
+		h.outside.Note(t.claim.Source, e.Outcome == OutsideWindow)
+	}
+	if e.Unplaced {
+		h.unplaced.Add(1)
+	}
 }
 
 // finished notes a message's outcome. progress is false if it was parked or is dead, and for a filtered one, which

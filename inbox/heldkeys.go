@@ -50,20 +50,31 @@ func (tx *transaction[Tx]) chooseKeyWait() time.Duration {
 	limit := tx.consumer.cfg.LockTimeout
 	first := tx.tasks[0]
 	switch {
-	case tx.maybeStored:
+	case tx.purpose == toParkIfNew:
 		return min(limit, duplicateWait)
-	case tx.onlyStores && tx.consumer.can.SingleWriter(): // Each message would wait for the same lock.
+	case tx.purpose == toParkList && tx.consumer.can.SingleWriter(): // Each message would wait for the same lock.
 		return limit
 	case len(tx.tasks) > 1: // One held key must not delay a whole batch, which runs one by one instead.
 		return min(limit, shortKeyWait)
-	case tx.keyWait == nil, first.effectsUnknown():
+	case tx.runner == nil, first.effectsUnknown():
 		return limit
-	case tx.splitFromBatch && first.keyWaits == 0:
-		return min(tx.keyWait.choose(0), shortKeyWait)
+	case tx.purpose == toHandleAfterSplit && first.retry.keyWaits == 0:
+		return min(tx.runner.keyWait.choose(0), shortKeyWait)
 	case tx.consumer.can.SingleWriter(): // No other message could run meanwhile.
 		return limit
 	}
-	return tx.keyWait.choose(first.keyWaits)
+	return tx.runner.keyWait.choose(first.retry.keyWaits)
+}
+
+// noteKeyWait records the result of the transaction's claim, and returns txError.shortWait.
+func (tx *transaction[Tx]) noteKeyWait(wait, took time.Duration, err error) (shortWait time.Duration) {
+	if tx.runner != nil && len(tx.tasks) == 1 {
+		tx.runner.keyWait.note(wait, took, err)
+	}
+	if keyWaitExpired(wait, took, err) && wait < tx.consumer.cfg.LockTimeout {
+		return wait
+	}
+	return 0
 }
 
 // choose returns the lock timeout for a message's next claim. timeouts is how often its claim has already timed out.
@@ -122,14 +133,14 @@ func (p *keyWaitPolicy) retryDelay(workers int, longest time.Duration) time.Dura
 // in total.
 func (r *runner[Tx]) retryClaim(it *item, err *txError) {
 	t := it.Value
-	if t.keyWaits == 0 {
-		t.keyWaitFrom = time.Now().Add(-err.shortWait)
+	if t.retry.keyWaits == 0 {
+		t.retry.keyWaitFrom = time.Now().Add(-err.shortWait)
 	}
-	t.keyWaits++
-	it.Delay = retry.Delay(t.keyWaits, max(r.consumer.cfg.Retry.Backoff, retry.MinBackoff), r.longestWait())
+	t.retry.keyWaits++
+	it.Delay = retry.Delay(t.retry.keyWaits, max(r.consumer.cfg.Retry.Backoff, retry.MinBackoff), r.longestWait())
 	if err.shortWait > 0 {
 		it.Delay = max(it.Delay, r.keyWait.retryDelay(r.consumer.cfg.Workers, r.longestWait()))
-		if time.Since(t.keyWaitFrom) < r.consumer.cfg.LockTimeout {
+		if time.Since(t.retry.keyWaitFrom) < r.consumer.cfg.LockTimeout {
 			return
 		}
 	}

@@ -15,38 +15,49 @@ import (
 	"github.com/ackafter/ackafter/internal/retry"
 )
 
-// This file is a Run's part in holding retried and replayed rows, see package lanehold.
+// This file is a Run's part in holding retried and replayed rows until no handler of their lane runs, see package lanehold.
 
 const (
-	// reportWait limits how long the workers wait for a heartbeat.
-	reportWait = 5 * time.Second
-	// reportRetry is the time between two requests for that heartbeat.
-	reportRetry = time.Second
+	// heartbeatWait limits how long the workers wait for a heartbeat.
+	heartbeatWait = 5 * time.Second
+	// heartbeatRetry is the time between two requests for that heartbeat.
+	heartbeatRetry = time.Second
 )
 
-// holdStore returns nil if this consumer's rows are never held: its store has no holds, or a retry waits for its only writer anyway.
-func (c *Consumer[Tx]) holdStore() lanehold.Store {
+// heldRows is the state of that feature. It is nil if the consumer's rows are never held, and its methods then do nothing.
+type heldRows struct {
+	store          lanehold.Store
+	firstHeartbeat chan struct{}   // closed after the first heartbeat, even if it has failed
+	running        *intake.Running // the last report of the running lanes; only the heartbeats' goroutine uses it
+	barrier        heartbeatBarrier
+}
+
+// newHeldRows returns nil if the store has no holds, or if a retry waits for the store's only writer anyway.
+func (c *Consumer[Tx]) newHeldRows(heartbeatNow job.Wake) *heldRows {
 	provider, hasHolds := abilities.Find[lanehold.Provider](c.store)
 	_, leases := c.store.(intake.Leasing)
 	isSerial := c.can.SingleWriter() && !leases
 	if !hasHolds || isSerial || c.can.InstanceRecorder == nil {
 		return nil
 	}
-	return lanehold.Of(provider)
+	return &heldRows{
+		store: lanehold.Of(provider), firstHeartbeat: make(chan struct{}), running: new(intake.Running),
+		barrier: heartbeatBarrier{InstanceRecorder: c.can.InstanceRecorder, epoch: &c.heartbeatEpoch, request: heartbeatNow},
+	}
 }
 
 // watchHolds returns heartbeat.Reporter.Between.
 func (r *runner[Tx]) watchHolds(reporter *heartbeat.Reporter) func(context.Context) time.Duration {
 	report := func(ctx context.Context, now time.Time) error {
-		r.running = intake.NewRunning(now, r.runningLanes())
+		r.heldRows.running = intake.NewRunning(now, r.runningLanes())
 		return reporter.Amend(ctx, func(i *driver.Instance) {
 			stored, _ := intake.Decode(i.Intake)
-			stored.Running = r.running
+			stored.Running = r.heldRows.running
 			i.Intake = stored.Encode()
 			i.Running = runningKeys(r.consumer.Health().Handlers) // An operator may have erased those of the last heartbeat.
 		})
 	}
-	return lanehold.NewWatcher(r.env(), r.holds, report, func() { r.poller.PollIn(0) }).Step
+	return lanehold.NewWatcher(r.env(), r.heldRows.store, report, func() { r.jobs.poller.PollIn(0) }).Step
 }
 
 func (r *runner[Tx]) runningLanes() (running []intake.RunningLane) {
@@ -62,52 +73,66 @@ func (r *runner[Tx]) runningLanes() (running []intake.RunningLane) {
 	return running
 }
 
-// awaitFirstReport precedes the first handler, because a retry waits only for the instances that it knows.
-func (r *runner[Tx]) awaitFirstReport() {
-	if r.holds != nil {
-		retry.SleepOrWake(r.receiveCtx, reportWait, r.reported)
+// awaitFirstHeartbeat precedes the first handler, because a retry waits only for the instances that it knows.
+func (h *heldRows) awaitFirstHeartbeat(ctx context.Context) {
+	if h != nil {
+		retry.SleepOrWake(ctx, heartbeatWait, h.firstHeartbeat)
 	}
 }
 
-// reportBarrier repeats awaitFirstReport when the database may no longer know a Run: a new server can lack its
-// heartbeats, and after a long outage they have timed out. Its methods may be called concurrently.
-type reportBarrier struct {
-	driver.InstanceRecorder
-	doubts  *atomic.Int64 // Consumer.reportDoubts
-	request job.Wake      // asks for a heartbeat
-
-	cleared atomic.Int64              // how many of the doubts need no further wait
-	stored  atomic.Pointer[time.Time] // when the last stored heartbeat was sent
+// awaitHeartbeat precedes each transaction. It waits only in a new epoch.
+func (h *heldRows) awaitHeartbeat(ctx context.Context) {
+	if h != nil {
+		h.barrier.await(ctx)
+	}
 }
 
-// SaveInstances clears only the doubts from before its call, because it may still have reached the former server.
-func (b *reportBarrier) SaveInstances(ctx context.Context, instances []driver.Instance, sweep bool) error {
-	doubts, sent := b.doubts.Load(), time.Now()
+func (h *heldRows) awaitHeartbeatAfterOutage(ctx context.Context) {
+	if h != nil {
+		h.barrier.awaitAfterOutage(ctx)
+	}
+}
+
+// heartbeatBarrier makes handlers wait for a new heartbeat whenever the epoch increases. That happens after a failover or a
+// long outage, when the database may have lost this instance's heartbeat. Its methods may be called concurrently.
+type heartbeatBarrier struct {
+	driver.InstanceRecorder
+	epoch   *atomic.Int64 // Consumer.heartbeatEpoch
+	request job.Wake      // asks for a heartbeat
+
+	passed atomic.Int64              // the last epoch that needs no further wait
+	stored atomic.Pointer[time.Time] // when the last stored heartbeat was sent
+}
+
+// SaveInstances passes only the epoch in which the call began, because the call may still have reached the former server.
+func (b *heartbeatBarrier) SaveInstances(ctx context.Context, instances []driver.Instance, sweep bool) error {
+	epoch := b.epoch.Load()
+	sent := time.Now()
 	err := b.InstanceRecorder.SaveInstances(ctx, instances, sweep)
 	if err == nil {
 		b.stored.Store(&sent)
-		b.clear(doubts)
+		b.pass(epoch)
 	}
 	return err
 }
 
-func (b *reportBarrier) clear(doubts int64) {
-	for old := b.cleared.Load(); old < doubts && !b.cleared.CompareAndSwap(old, doubts); {
-		old = b.cleared.Load()
+func (b *heartbeatBarrier) pass(epoch int64) {
+	for old := b.passed.Load(); old < epoch && !b.passed.CompareAndSwap(old, epoch); {
+		old = b.passed.Load()
 	}
 }
 
-// await waits for a heartbeat if there is a new doubt. It does not wait for a Run that has never stored one, as without the grant.
-func (b *reportBarrier) await(ctx context.Context) {
+// await waits for a heartbeat in a new epoch. It does not wait if the Run has never stored one, as without the grant.
+func (b *heartbeatBarrier) await(ctx context.Context) {
 	const poll = 5 * time.Millisecond
-	doubts := b.doubts.Load()
-	if b.cleared.Load() >= doubts || b.stored.Load() == nil {
+	epoch := b.epoch.Load()
+	if b.passed.Load() >= epoch || b.stored.Load() == nil {
 		return
 	}
-	defer b.clear(doubts)
+	defer b.pass(epoch)
 	var requested time.Time
-	for start := time.Now(); b.cleared.Load() < doubts && time.Since(start) < reportWait; {
-		if time.Since(requested) >= reportRetry {
+	for start := time.Now(); b.passed.Load() < epoch && time.Since(start) < heartbeatWait; {
+		if time.Since(requested) >= heartbeatRetry {
 			requested = time.Now()
 			b.request.Signal()
 		}
@@ -117,20 +142,20 @@ func (b *reportBarrier) await(ctx context.Context) {
 	}
 }
 
-// awaitAfterOutage is await at the end of an outage, which is a doubt if it has outlasted the last heartbeat.
-func (b *reportBarrier) awaitAfterOutage(ctx context.Context) {
+// awaitAfterOutage begins a new epoch and waits, if the last heartbeat has timed out during an outage.
+func (b *heartbeatBarrier) awaitAfterOutage(ctx context.Context) {
 	if stored := b.stored.Load(); stored != nil && time.Since(*stored) > driver.InstanceTimeout {
-		b.doubts.Add(1)
+		b.epoch.Add(1)
 		b.await(ctx)
 	}
 }
 
 // withHold returns the context in which the store holds a dead letter that it retries.
 func (r *runner[Tx]) withHold(ctx context.Context, row *driver.ParkedRecord) context.Context {
-	if r.holds == nil || row.Lane == "" {
+	if r.heldRows == nil || row.Lane == "" {
 		return ctx
 	}
-	plan, err := lanehold.PlanRetry(ctx, r.holds, r.consumer.name, r.consumer.can.SingleWriter())
+	plan, err := lanehold.PlanRetry(ctx, r.heldRows.store, r.consumer.name, r.consumer.can.SingleWriter())
 	if err != nil || plan.Hold == 0 { // Without the reports, nobody would release the row.
 		return ctx
 	}

@@ -28,11 +28,11 @@ func (s *slowRecorder) SaveInstances(context.Context, []driver.Instance, bool) e
 	return nil
 }
 
-func TestReportBarrier(t *testing.T) {
+func TestHeartbeatBarrier(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		store := new(slowRecorder)
-		b := &reportBarrier{InstanceRecorder: store, doubts: new(atomic.Int64), request: job.NewWake()}
+		b := &heartbeatBarrier{InstanceRecorder: store, epoch: new(atomic.Int64), request: job.NewWake()}
 		go func() {
 			for {
 				select {
@@ -52,7 +52,7 @@ func TestReportBarrier(t *testing.T) {
 			}
 		}
 
-		b.doubts.Add(1)
+		b.epoch.Add(1)
 		wantWait("no heartbeat was ever stored", b.await, 0)
 		_ = b.SaveInstances(t.Context(), nil, false)
 		wantWait("a short outage", b.awaitAfterOutage, 0)
@@ -62,12 +62,12 @@ func TestReportBarrier(t *testing.T) {
 
 		b.request.Signal()
 		<-time.After(saveTime / 2)
-		b.doubts.Add(1)
+		b.epoch.Add(1)
 		wantWait("a new server during a heartbeat", b.await, saveTime/2+saveTime)
 
 		store.fails.Store(true)
-		b.doubts.Add(1)
-		wantWait("heartbeats fail", b.await, reportWait)
+		b.epoch.Add(1)
+		wantWait("heartbeats fail", b.await, heartbeatWait)
 		wantWait("they still fail", b.await, 0)
 		<-time.After(saveTime)
 	})

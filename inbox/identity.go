@@ -66,7 +66,7 @@ func (c *Consumer[Tx]) withCause(ctx context.Context, tx Tx, messages []*Message
 	case slices.ContainsFunc(messages, func(other *Message) bool { return other.Tenant != m.Tenant }):
 		from.Tenant = ""
 	}
-	return cause.WithRun(ctx, from, tx, c.identity, func(tenant, key string) (cause.Origin, bool) {
+	return cause.WithRun(ctx, from, tx, c.setup.identity, func(tenant, key string) (cause.Origin, bool) {
 		i := slices.IndexFunc(messages, func(m *Message) bool { return m.MessageKey == key && m.Tenant == tenant })
 		if i < 0 {
 			return cause.Origin{}, false

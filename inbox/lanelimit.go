@@ -1,10 +1,14 @@
 package inbox
 
 import (
+	"context"
+	"log/slog"
 	"maps"
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/ackafter/ackafter/internal/retry"
 )
 
 // A message whose lane is full tries again with these delays.
@@ -110,4 +114,18 @@ func (l *laneLimit) shouldLog(lane string) bool {
 	maps.DeleteFunc(l.logged, func(_ string, at time.Time) bool { return time.Since(at) >= time.Minute })
 	l.logged[lane] = time.Now()
 	return true
+}
+
+// waitForRoom keeps a message in memory until its lane in the parked table has room.
+func (r *runner[Tx]) waitForRoom(ctx context.Context, it *item) {
+	t := it.Value
+	t.retry.laneFull++
+	it.Keep = true
+	it.Alone = true
+	it.Full = true
+	it.Delay = retry.Delay(t.retry.laneFull, laneFullDelay, laneFullMaxDelay)
+	if r.laneLimit.shouldLog(t.claim.Lane) {
+		r.consumer.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "inbox: the limit of messages waiting behind a parked one is reached; their lane is blocked",
+			append(r.consumer.attrs(t), slog.String("lane", t.claim.Lane))...)
+	}
 }

@@ -39,7 +39,7 @@ func (c *Consumer[Tx]) newWatch() *failover.Watch {
 }
 
 func (c *Consumer[Tx]) followNewServer() {
-	c.reportDoubts.Add(1)
+	c.heartbeatEpoch.Add(1)
 	c.sequences.Invalidate()
 	c.releaseStaleLeases()
 }
@@ -59,8 +59,8 @@ func (tx *transaction[Tx]) withFence(ctx context.Context) (context.Context, erro
 	if err != nil {
 		return nil, &txError{stage: stageBegin, err: err, timedOut: ctx.Err() == nil} // No message is to blame.
 	}
-	if tx.awaitReport != nil {
-		tx.awaitReport() // Fence may just have found a new server.
+	if r := tx.runner; r != nil {
+		r.heldRows.awaitHeartbeat(r.receiveCtx) //nolint:contextcheck // Only the stop ends this wait. Fence may just have found a new server.
 	}
 	if fence == nil {
 		return ctx, nil
@@ -68,24 +68,23 @@ func (tx *transaction[Tx]) withFence(ctx context.Context) (context.Context, erro
 	return checkpointdb.WithFence(ctx, fence), nil
 }
 
-// noteCommit tells the watch which messages would be gone if the database lost this transaction. One from the parked table
-// would get its row back.
-func (tx *transaction[Tx]) noteCommit() {
-	for _, t := range tx.tasks {
-		foundNoKey := t.result.outcome != Replay && t.result.outcome != Filtered
-		if t.result.kind == resultDone && foundNoKey && !t.fromParked() {
-			tx.consumer.watch.Reread(t.message, t.result.outcome == OutsideWindow)
-		}
-		isParked := t.result.reason != ""
-		hasOwnKey := t.hasKey() && t.previous == nil && t.result.reason != ReasonConflict
-		switch {
-		case t.result.kind != resultDone, t.fromParked():
-		case isParked && hasOwnKey:
-			tx.consumer.watch.Committed(&t.claim, failover.ParkedRow)
-		case isParked:
-			tx.consumer.watch.Committed(&t.claim, failover.NoEvidence)
-		case t.result.outcome == FirstAttempt:
-			tx.consumer.watch.Committed(&t.claim, failover.DoneKey)
-		}
+// noteForFailover tells the watch of a message that would be gone if the database lost its transaction. One from the parked
+// table would get its row back.
+func (c *Consumer[Tx]) noteForFailover(t *task) {
+	if t.fromParked() {
+		return
+	}
+	if foundNoKey := t.result.outcome != Replay && t.result.outcome != Filtered; foundNoKey {
+		c.watch.Reread(t.message, t.result.outcome == OutsideWindow)
+	}
+	isParked := t.result.reason != ""
+	hasOwnKey := t.hasKey() && t.previous == nil && t.result.reason != ReasonConflict
+	switch {
+	case isParked && hasOwnKey:
+		c.watch.Committed(&t.claim, failover.ParkedRow)
+	case isParked:
+		c.watch.Committed(&t.claim, failover.NoEvidence)
+	case t.result.outcome == FirstAttempt:
+		c.watch.Committed(&t.claim, failover.DoneKey)
 	}
 }

@@ -8,7 +8,7 @@ const perWorker = 2
 // newReceiver offers pacing to the source, unless the user has set Config.MaxInFlight. See lanes.Queue.Pace.
 func (r *runner[Tx]) newReceiver() *sourceflow.Receiver {
 	cfg := r.consumer.cfg
-	if !r.consumer.mayPace {
+	if !r.consumer.given.mayPace {
 		return new(sourceflow.Receiver)
 	}
 	least := perWorker * cfg.Workers

@@ -55,24 +55,26 @@ func (c *Consumer[Tx]) Park(ctx context.Context, m *broker.Message, failed error
 	likely := c.likelyFingerprints(t)
 	findStored := sync.OnceValue(func() txn.Peeked { return c.findStored(ctx, t, likely) })
 	maybeStored := failed == nil
-	looksUpFirst := maybeStored && (!c.ready.Load() || c.can.SingleWriter())
+	looksUpFirst := maybeStored && (!c.setup.ready.Load() || c.can.SingleWriter())
 	if looksUpFirst || len(likely) > 1 {
 		maybeStored = findStored().Outcome != "" && maybeStored
-		if maybeStored && !c.ready.Load() {
+		if maybeStored && !c.setup.ready.Load() {
 			return c.alreadyStored(ctx, t, findStored())
 		}
 	}
 	if err := c.prepare(ctx); err != nil {
 		return Result{}, err
 	}
-	t.mustPark = c.parkRequestFor(t, failed)
-	if t.mustPark.state != driver.ParkedDead && c.can.Parker == nil {
+	t.retry.mustPark = c.parkRequestFor(t, failed)
+	if t.retry.mustPark.state != driver.ParkedDead && c.can.Parker == nil {
 		return Result{Key: t.claim.Key}, fmt.Errorf("inbox: consumer %q: park: %T cannot retry parked messages (driver.Parker)", c.name, c.store)
 	}
-	ctx = connbudget.With(ctx, connbudget.Use{Owner: c.name, Workers: c.askedWorkers})
-	var handlers sync.WaitGroup // No handler runs.
+	ctx = connbudget.With(ctx, connbudget.Use{Owner: c.name, Workers: c.given.workers})
 	for try := 1; ; try++ {
-		tx := &transaction[Tx]{consumer: c, tasks: []*task{t}, handlers: &handlers, canPark: true, maybeStored: maybeStored}
+		tx := &transaction[Tx]{consumer: c, purpose: toPark, tasks: []*task{t}}
+		if maybeStored {
+			tx.purpose = toParkIfNew
+		}
 		err := tx.run(ctx)
 		if err == nil {
 			break
@@ -121,11 +123,11 @@ func (c *Consumer[Tx]) parkRequestFor(t *task, failed error) *parkRequest {
 		asked, _ := RetryDelay(failed)
 		failed = Postpone(failed, max(asked, pause.MaxProbeDelay))
 	}
-	t.failures = t.failuresWith(failed)
+	t.retry.failures = t.failuresWith(failed)
 	if errors.Is(failed, ErrTxEnded) {
 		return deadLetter(ReasonEffectsUnknown, failed)
 	}
-	v, delay := c.nextAttempt(t, t.failures, failed)
+	v, delay := c.nextAttempt(t, t.retry.failures, failed)
 	if v == nil {
 		v = &parkRequest{state: driver.ParkedRetry, reason: ReasonFailed, err: failed, after: delay}
 		if isPostponed(failed) {

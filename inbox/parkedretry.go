@@ -1,6 +1,7 @@
 package inbox
 
 import (
+	"context"
 	"errors"
 	"fmt"
 
@@ -21,25 +22,28 @@ func (c *Consumer[Tx]) order() driver.Order {
 	return driver.Order{Keep: true, BlockedByDead: p.OnDead == DeadBlock, MaxWaiting: p.MaxWaiting, MaxWaitingBytes: p.MaxWaitingBytes}
 }
 
-// startPoller starts the job that brings parked messages back. They take the same path through the
-// loop as messages from the source.
-func (r *runner[Tx]) startPoller() {
-	r.poller = retrypoller.New(retrypoller.Config{
-		Env: r.env(), Store: r.consumer.can.Parker, Loop: r, Order: r.consumer.order(), Interval: r.consumer.cfg.Parking.Poll, Lease: r.consumer.cfg.Parking.Lease,
-		Workers: r.consumer.cfg.Workers,
+// newPoller returns the job that brings parked messages back, or nil if this process runs none. They take the same path
+// through the loop as messages from the source.
+func (r *runner[Tx]) newPoller() *retrypoller.Poller {
+	c := r.consumer
+	if c.can.Parker == nil || c.cfg.Parking.Poll <= 0 {
+		return nil
+	}
+	return retrypoller.New(retrypoller.Config{
+		Env: r.env(), Store: c.can.Parker, Loop: r, Order: c.order(), Interval: c.cfg.Parking.Poll, Lease: c.cfg.Parking.Lease, Workers: c.cfg.Workers,
 	})
-	r.consumer.pollers.Store(r.poller, nil)
-	r.goroutines.Go(func() {
-		if err := r.poller.Run(r.receiveCtx); err != nil {
-			r.fail(fmt.Errorf("poll for parked messages: %w", err))
-		}
-	})
+}
+
+func (r *runner[Tx]) pollParked(ctx context.Context) {
+	if err := r.jobs.poller.Run(ctx); err != nil {
+		r.fail(fmt.Errorf("poll for parked messages: %w", err))
+	}
 }
 
 // Enqueue implements retrypoller.Loop.
 func (r *runner[Tx]) Enqueue(row *driver.ParkedRecord, d *broker.Delivery) {
 	t := r.consumer.newParkedTask(row, d)
-	t.suspicion = r.blame.ofRow(row.ID)
+	t.retry.suspicion = r.blame.ofRow(row.ID)
 	r.queue.PutAll([]lanes.Incoming[*task]{{Lane: d.Lane, Value: t, Size: row.Message.Size(), Due: true, First: r.consumer.gate.Probing()}})
 }
 
@@ -75,9 +79,9 @@ var errShortKey = errors.New("inbox: the message's key is stored in a short form
 // function may have changed. A message that was parked without a key is filtered and gets one now.
 func (c *Consumer[Tx]) newParkedTask(row *driver.ParkedRecord, d *broker.Delivery) *task {
 	m := row.Message
-	t := &task{message: m, delivery: d, row: row, failures: row.Attempts}
+	t := &task{message: m, delivery: d, row: row, retry: retryState{failures: row.Attempts}}
 	if row.Reason == ReasonPostponed {
-		t.postponedAt = row.ParkedAt
+		t.retry.postponedAt = row.ParkedAt
 	}
 	if needsKey(row) {
 		var err error
@@ -123,7 +127,7 @@ func (c *Consumer[Tx]) newParkedTask(row *driver.ParkedRecord, d *broker.Deliver
 	needed := precautionFor(c.historyOf(t))
 	t.claim.CheckHorizon = needed != claimOnly
 	if needed == askOperator {
-		t.mustPark = deadLetter(ReasonOutsideWindow, ErrOutsideWindow)
+		t.retry.mustPark = deadLetter(ReasonOutsideWindow, ErrOutsideWindow)
 	}
 	return t
 }
@@ -157,7 +161,7 @@ func (c *Consumer[Tx]) checkCorrected(t *task, row *driver.ParkedRecord) {
 	sameKey := column.Key(own.MessageKey) == row.MessageKey || t.previous != nil // rekeyParked has compared both keys.
 	if own.Tenant != row.Tenant || !sameKey {
 		t.key = keyStatus{}
-		t.mustPark = deadLetter(ReasonPermanent, errCorrectedKey)
+		t.retry.mustPark = deadLetter(ReasonPermanent, errCorrectedKey)
 	}
 }
 
@@ -169,9 +173,9 @@ func (r *runner[Tx]) finishParked(it *item) {
 	switch {
 	case it.Keep:
 	case t.result.kind == resultBlocked:
-		r.poller.Return(t.delivery)
+		r.jobs.poller.Return(t.delivery)
 	default:
-		r.poller.Done(t.delivery, finished && (t.result.outcome != Dead || !r.consumer.order().BlockedByDead))
+		r.jobs.poller.Done(t.delivery, finished && (t.result.outcome != Dead || !r.consumer.order().BlockedByDead))
 	}
 }
 
@@ -185,7 +189,7 @@ func (r *runner[Tx]) returnFollowers(t *task) {
 
 // returnParked releases the matching leased rows that no worker has taken, except those with a result to store.
 func (r *runner[Tx]) returnParked(match func(*task) bool) {
-	for _, t := range r.queue.Remove(func(t *task) bool { return t.fromParked() && t.mustPark == nil && match(t) }) {
-		r.poller.Return(t.delivery)
+	for _, t := range r.queue.Remove(func(t *task) bool { return t.fromParked() && t.retry.mustPark == nil && match(t) }) {
+		r.jobs.poller.Return(t.delivery)
 	}
 }

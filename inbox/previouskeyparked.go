@@ -29,7 +29,7 @@ func (c *Consumer[Tx]) rekeyParked(t *task, row *driver.ParkedRecord) bool {
 		return false
 	}
 	if err != nil {
-		t.mustPark = deadLetter(ReasonPermanent, err)
+		t.retry.mustPark = deadLetter(ReasonPermanent, err)
 		return false
 	}
 	hasEitherKey := row.MessageKey == column.Key(newKey) || row.MessageKey == column.Key(p.key)
@@ -102,8 +102,8 @@ func (tx *transaction[Tx]) retryIgnoringTwin(t *task) bool {
 		return false
 	}
 	t.previous.ignoresTwin = true
-	t.alone = true
-	tx.blocked.add(t.lane())
+	t.retry.alone = true
+	tx.lanes.blocked.add(t.lane())
 	return true
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/driver"
@@ -67,15 +66,14 @@ func (c *Consumer[Tx]) process(ctx context.Context, t *task) (Result, error) {
 	}
 	var due []aftercommit.Func
 	defer func(ctx context.Context) { cause.AfterRequest(ctx, &c.afterCommit, c.cfg.Logger, due) }(ctx)
-	ctx = connbudget.With(ctx, connbudget.Use{Owner: c.name, Workers: c.askedWorkers})
-	var handlers sync.WaitGroup
+	ctx = connbudget.With(ctx, connbudget.Use{Owner: c.name, Workers: c.given.workers})
 	var unknown error // the ErrCommitUnknown of an earlier try
 	for try := 1; ; try++ {
 		ticket, err := c.admitRequest(ctx, t.claim.Key)
 		if err != nil {
 			return Result{Key: t.claim.Key}, c.notHandled(ctx, t, errors.Join(unknown, err))
 		}
-		tx := &transaction[Tx]{consumer: c, tasks: []*task{t}, handlers: &handlers, ticket: ticket}
+		tx := &transaction[Tx]{consumer: c, purpose: toProcess, tasks: []*task{t}, admission: admission{ticket: ticket}}
 		payload := t.payload
 		err = tx.run(ctx)
 		due = append(due, tx.after.Due...)
@@ -85,7 +83,7 @@ func (c *Consumer[Tx]) process(ctx context.Context, t *task) (Result, error) {
 			t.result.err = c.judge(ctx, t, t.result.err)
 		}
 		c.gate.Done(ticket, tx.verdict(be))
-		if err == nil && (tx.refused || t.payload != payload) {
+		if err == nil && (tx.admission.denied || t.payload != payload) {
 			try-- // The message has to wait at the gate again, or the handler needs the form payload.
 			continue
 		}

@@ -21,7 +21,7 @@ func (r *runner[Tx]) watchRecalls(deliveries []*broker.Delivery) {
 			continue
 		}
 		last = d.Recall
-		if _, watched := r.recalls.LoadOrStore(d.Recall, nil); watched {
+		if _, watched := r.channels.recalls.LoadOrStore(d.Recall, nil); watched {
 			continue
 		}
 		r.goroutines.Go(func() {
@@ -31,7 +31,7 @@ func (r *runner[Tx]) watchRecalls(deliveries []*broker.Delivery) {
 			case <-r.receiveCtx.Done():
 				return // The stop returns every message.
 			}
-			r.recalls.Delete(d.Recall) // This comes first, so that later deliveries get a new watcher.
+			r.channels.recalls.Delete(d.Recall) // This comes first, so that later deliveries get a new watcher.
 			r.nackRecalled()
 		})
 	}

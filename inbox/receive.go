@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"slices"
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
@@ -18,19 +17,15 @@ import (
 // closedCheckInterval is how often a paused Run checks whether someone else has closed its source.
 const closedCheckInterval = time.Second
 
-// longOutage is how long a pause other than an operator's lasts before it is a broker.FlowOutage, which may
-// cost a rebalance and a delivery of each held message. It is longer than the time between two probes.
-const longOutage = 30 * time.Second
-
 // receive moves deliveries from the source into the queue until Run stops. A pause ends the Receive in
 // progress, so that the source stops fetching.
 func (r *runner[Tx]) receive(receiveCtx context.Context) {
-	following := r.followers.Start(r.health.receiver.With(receiveCtx), r.src)
-	defer r.followers.Set(broker.FlowStopping)
+	following := r.channels.followers.Start(r.health.receiver.With(receiveCtx), r.src)
+	defer r.channels.followers.Set(broker.FlowStopping)
 	for r.waitToReceive() {
 		ctx, cancel := r.consumer.gate.UntilPause(following)
 		for ok := true; ok; ok = ctx.Err() == nil && !r.consumer.gate.Paused() {
-			r.followers.Set(r.flow(time.Now()))
+			r.channels.followers.Set(r.flow(time.Now()))
 			r.receiveOnce(ctx)
 		}
 		cancel()
@@ -50,41 +45,9 @@ func (r *runner[Tx]) waitToReceive() bool {
 		if source, ok := r.src.(broker.HealthReporter); ok && errors.Is(source.Health(), broker.ErrClosed) {
 			r.stopReceiving(broker.ErrClosed)
 		}
-		r.followers.Set(r.flow(since))
+		r.channels.followers.Set(r.flow(since))
 	}
 	return false
-}
-
-// flow returns what to tell the source, if Run has not been able to receive since the given time.
-func (r *runner[Tx]) flow(since time.Time) broker.Flow {
-	gate := r.consumer.gate
-	switch {
-	case !gate.Paused():
-		return broker.FlowNormal
-	case slices.ContainsFunc(gate.Pauses(), func(p Pause) bool { return p.Reason == PauseOperator }):
-		return broker.FlowPaused
-	case r.isLongOutage(since):
-		return broker.FlowOutage
-	case gate.Probing():
-		return broker.FlowProbing
-	}
-	return broker.FlowNormal
-}
-
-// isLongOutage reports whether an outage that has kept Run from receiving since the given time is worth
-// stopping the source.
-func (r *runner[Tx]) isLongOutage(since time.Time) bool {
-	if time.Since(since) < longOutage {
-		return false
-	}
-	if _, down := r.consumer.gate.Database(); down != nil {
-		return true
-	}
-	// The workers may be running all probes with messages that Run already holds, so that Run never gets to
-	// receive.
-	health := r.consumer.Health()
-	probedLately := time.Since(health.LastSuccess) < longOutage || time.Since(health.LastError) < longOutage
-	return r.consumer.gate.Probing() && !probedLately
 }
 
 // receiveOnce receives as many messages as the queue has room for.
@@ -121,8 +84,8 @@ func (r *runner[Tx]) receiveOnce(ctx context.Context) {
 
 // enqueue queues new deliveries, except those that the filter rejects.
 func (r *runner[Tx]) enqueue(deliveries []*broker.Delivery) {
-	if len(deliveries) > 0 && r.laneRule.Refutes(deliveries[0]) {
-		r.reportNow.Signal()
+	if len(deliveries) > 0 && r.channels.laneRule.Refutes(deliveries[0]) {
+		r.jobs.heartbeatNow.Signal()
 	}
 	incoming := make([]lanes.Incoming[*task], 0, len(deliveries))
 	var unavailable keyStatus
@@ -131,16 +94,16 @@ func (r *runner[Tx]) enqueue(deliveries []*broker.Delivery) {
 		if unavailable.state != keyPending {
 			t = r.consumer.newTask(d.Message, d)
 		} else { // Each further call could wait for a timeout. The workers derive these keys.
-			t = &task{message: d.Message, delivery: d, deadLetter: r.consumer.copiedFrom(d.Message), claim: r.consumer.newClaim(d.Message), key: unavailable}
+			t = &task{message: d.Message, delivery: d, copyOf: r.consumer.copiedFrom(d.Message), claim: r.consumer.newClaim(d.Message), key: unavailable}
 		}
 		switch {
 		case t.awaitsKey():
 			unavailable = t.key
-		case t.filtered() && t.deadLetter == 0:
+		case t.filtered() && t.copyOf == 0:
 			r.ackFiltered(t)
 			continue
 		case t.filtered(): // It is a copy, whose dead letter a worker retries.
-			t.redriven = Filtered
+			t.knownOutcome = Filtered
 			t.proof = r.consumer.drop(t, txn.Filter)
 		case r.health.noteKey(t.hasKey()):
 			r.log.LogAttrs(r.workCtx, slog.LevelError, "inbox: no message has had a valid key, all become dead letters: is the key function right?",

@@ -41,7 +41,7 @@ func (tx *transaction[Tx]) deriveAgain(ctx context.Context) bool {
 		derived = tx.consumer.newTask(t.message, t.delivery)
 	}
 	if derived.awaitsKey() {
-		tx.failed = true
+		tx.admission.attemptFailed = true
 		t.result = result{kind: resultFailed, err: tx.consumer.judge(ctx, t, derived.key.err)}
 		return false
 	}
@@ -49,9 +49,9 @@ func (tx *transaction[Tx]) deriveAgain(ctx context.Context) bool {
 	t.claim = derived.claim
 	t.key = derived.key
 	t.previous = derived.previous
-	t.mustPark = derived.mustPark
+	t.retry.mustPark = derived.retry.mustPark
 	if t.filtered() && !t.fromParked() {
-		t.redriven = Filtered
+		t.knownOutcome = Filtered
 		t.proof = tx.consumer.drop(t, txn.Filter)
 	}
 	return true

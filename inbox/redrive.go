@@ -46,13 +46,13 @@ func headerNumber(m *broker.Message, name string) int64 {
 func (r *runner[Tx]) redriveAll(ctx context.Context, tasks []*task) error {
 	store := r.consumer.can.Redriver
 	for _, t := range tasks {
-		if store == nil || t.deadLetter == 0 {
+		if store == nil || t.copyOf == 0 {
 			continue
 		}
 		if err := r.redrive(ctx, store, t); err != nil && !errors.Is(err, ErrNotFound) {
-			return fmt.Errorf("retry dead letter %d: %w", t.deadLetter, err)
+			return fmt.Errorf("retry dead letter %d: %w", t.copyOf, err)
 		}
-		t.deadLetter = 0
+		t.copyOf = 0
 	}
 	return nil
 }
@@ -60,11 +60,11 @@ func (r *runner[Tx]) redriveAll(ctx context.Context, tasks []*task) error {
 func (r *runner[Tx]) redrive(ctx context.Context, store driver.Redriver, t *task) error {
 	ctx, cancel := context.WithTimeout(ctx, job.StatementTimeout)
 	defer cancel()
-	row, err := store.GetParked(ctx, t.deadLetter)
+	row, err := store.GetParked(ctx, t.copyOf)
 	if err != nil || !r.consumer.sameMessage(row, t) {
 		return err
 	}
-	t.redriven = WasParked
+	t.knownOutcome = WasParked
 	t.proof = txn.OfCopy(t.message, row)
 	if row.State == driver.ParkedRetry || row.State == driver.ParkedWaiting {
 		return nil
@@ -86,14 +86,14 @@ func (r *runner[Tx]) redrive(ctx context.Context, store driver.Redriver, t *task
 		why = "this copy has come back before"
 	}
 	if why != "" {
-		t.redriven = Dead
+		t.knownOutcome = Dead
 		r.consumer.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, `inbox: a copy came back, but its dead letter is not retried: use "ackafter dead retry"`,
 			append(r.consumer.attrs(t), slog.Int64("dead_letter", row.ID), slog.String("cause", why))...)
 		return nil
 	}
 	headers := slices.DeleteFunc(slices.Clone(row.Message.Headers), func(h broker.Header) bool { return strings.EqualFold(h.Name, HeaderRedrives) })
 	headers = append(headers, broker.Header{Name: HeaderRedrives, Value: strconv.AppendInt(nil, redrives+1, 10)})
-	defer r.poller.PollIn(0)
+	defer r.jobs.poller.PollIn(0)
 	return store.RedriveParked(r.withHold(ctx, row), row, headers)
 }
 

@@ -43,7 +43,7 @@ func (t *task) limitReplay(r *parkRequest) *parkRequest {
 	if asked, ok := errors.AsType[*retryAfterError](r.err); ok && asked.pause {
 		return r
 	}
-	failsTooLong := r.reason == ReasonFailed && (t.failures >= replayAttempts || r.after > replayDelay)
+	failsTooLong := r.reason == ReasonFailed && (t.retry.failures >= replayAttempts || r.after > replayDelay)
 	// After an operator's retry it may wait, or a handler that always postpones could never finish.
 	age := t.row.UpdatedAt.Sub(t.row.ParkedAt)
 	waitsTooLong := r.reason == ReasonPostponed && t.inCarrier() && age+r.after > replayPatience
@@ -97,7 +97,7 @@ func (tx *transaction[Tx]) moveFromCarrier(ctx context.Context, t *task, r *park
 	if t.previous != nil {
 		t.previous.parksUnderNewKey = column.Key(t.claim.MessageKey) == t.claim.MessageKey
 	}
-	live := &task{message: t.message, claim: t.claim, key: t.key, previous: t.previous, failures: t.failures, behind: t.behind, result: t.result}
+	live := &task{message: t.message, claim: t.claim, key: t.key, previous: t.previous, retry: t.retry, behind: t.behind, result: t.result}
 	live.claim.Parked = driver.Lease{}
 	dead := tx.parkedRow(live, r)
 	dead.Error = label + dead.Error

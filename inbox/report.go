@@ -8,7 +8,6 @@ import (
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/column"
-	"github.com/ackafter/ackafter/inbox/internal/job"
 	"github.com/ackafter/ackafter/internal/health/heartbeat"
 	"github.com/ackafter/ackafter/internal/health/process"
 	"github.com/ackafter/ackafter/internal/health/survived"
@@ -26,36 +25,38 @@ const (
 
 // watchState updates the state of this Run until the stop begins. It does not depend on the heartbeats, which
 // need the database. It signals a change that an operator may be waiting for.
-func (r *runner[Tx]) watchState(changed job.Wake) {
+func (r *runner[Tx]) watchState(ctx context.Context) {
 	var last driver.WorkState
-	for retry.Sleep(r.receiveCtx, sampleInterval) {
+	for retry.Sleep(ctx, sampleInterval) {
 		state := r.consumer.Health().Work.State
 		if state != driver.Paused && !workstate.IsTrouble(state) {
 			state = ""
 		}
 		if state != last {
-			changed.Signal()
+			r.jobs.heartbeatNow.Signal()
 		}
 		last = state
 	}
 }
 
-// report sends the heartbeats with the state of this Run, until the stop begins. If rows can be held, it records the stop
-// only when handlingCtx ends.
-func (r *runner[Tx]) report(handlingCtx context.Context, store driver.InstanceRecorder) {
+// sendHeartbeats stores the state of this Run until ctx is canceled. If rows can be held, it records the stop only when
+// handlingCtx is canceled too.
+func (r *runner[Tx]) sendHeartbeats(ctx, handlingCtx context.Context) {
+	c := r.consumer
 	reporter := &heartbeat.Reporter{
-		Store: store, Worker: r.consumer.cfg.Worker, Log: r.log, Package: "inbox", DatabaseIsDown: r.env().DatabaseIsDown,
-		Failure: r.failure, Changed: r.reportNow, Reported: r.reported, OnErased: r.consumer.health.failures.ForgetErrors,
+		Store: c.can.InstanceRecorder, Worker: c.cfg.Worker, Log: r.log, Package: "inbox", DatabaseIsDown: r.env().DatabaseIsDown,
+		Failure: r.failure, Changed: r.jobs.heartbeatNow, OnErased: c.health.failures.ForgetErrors,
 		Describe: func(ctx context.Context) []driver.Instance { return []driver.Instance{r.describe(ctx)} },
 		OnClash:  func(_ *driver.Instance, group string) { r.health.otherGroup.Store(&group) },
 	}
-	if r.holds == nil {
-		reporter.Run(r.receiveCtx) //nolint:contextcheck // It ends when the stop begins.
+	if r.heldRows == nil {
+		reporter.Run(ctx)
 		return
 	}
-	r.running = new(intake.Running)
+	reporter.Store = &r.heldRows.barrier
+	reporter.Reported = r.heldRows.firstHeartbeat
 	reporter.Between = r.watchHolds(reporter)
-	reporter.RunAndDrain(r.receiveCtx, handlingCtx)
+	reporter.RunAndDrain(ctx, handlingCtx)
 }
 
 func (r *runner[Tx]) describe(ctx context.Context) driver.Instance {
@@ -74,7 +75,7 @@ func (r *runner[Tx]) describe(ctx context.Context) driver.Instance {
 	c.forgetResolvedFailures(ctx)
 	h := c.Health()
 	i := driver.Instance{Consumer: c.name, Endpoints: source.Endpoints, Group: source.Group, Lag: source.Lag, Settings: c.settings()}
-	report.Lanes = r.laneRule.Report(report.Lanes, source.Endpoints)
+	report.Lanes = r.channels.laneRule.Report(report.Lanes, source.Endpoints)
 	i.Intake = report.Encode()
 	i.InFlight, _ = r.queue.Held()
 	i.Pause = workstate.PauseReport(h.pause(PauseOperator) != nil, h.PausesUnreadable)
@@ -96,7 +97,9 @@ func (r *runner[Tx]) intakeReport() *intake.Report {
 	cfg := r.consumer.cfg
 	order := r.consumer.order()
 	report := &intake.Report{Polls: r.consumer.can.Parker != nil && cfg.Parking.Poll > 0, Unordered: !order.Keep, DeadBlocks: order.BlockedByDead}
-	report.Running = r.running
+	if r.heldRows != nil {
+		report.Running = r.heldRows.running
+	}
 	report.Process = process.ID()
 	_, report.Leases = r.consumer.store.(intake.Leasing)
 	if _, isEmpty := r.src.(*emptySource); isEmpty {

@@ -11,13 +11,9 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/internal/batchsize"
 	"github.com/ackafter/ackafter/inbox/internal/crashguard"
-	"github.com/ackafter/ackafter/inbox/internal/deadcopy"
 	"github.com/ackafter/ackafter/inbox/internal/job"
-	"github.com/ackafter/ackafter/inbox/internal/lanehold"
 	"github.com/ackafter/ackafter/inbox/internal/lanes"
 	"github.com/ackafter/ackafter/inbox/internal/pause"
-	"github.com/ackafter/ackafter/inbox/internal/replaylog"
-	"github.com/ackafter/ackafter/inbox/internal/retrypoller"
 	"github.com/ackafter/ackafter/internal/intake"
 	"github.com/ackafter/ackafter/internal/retry"
 	"github.com/ackafter/ackafter/internal/source/presence"
@@ -49,18 +45,9 @@ func (c *Consumer[Tx]) Run(ctx context.Context, src broker.Source) (err error) {
 	defer stopWork(nil)
 	receiveCtx, stopReceiving := context.WithCancelCause(ctx)
 	defer stopReceiving(nil)
-	r := &runner[Tx]{consumer: c, src: src, receiveCtx: receiveCtx, stopReceiving: stopReceiving, workCtx: workCtx, batchSize: batchsize.New(c.cfg.BatchSize)}
-	r.laneLimit.parking = &c.cfg.Parking
-	r.keyWait.limit = c.cfg.LockTimeout
-	r.log = c.cfg.Logger.With(slog.String("consumer", c.name))
-	r.queue = c.newQueue()
-	r.health = &runHealth{stopping: receiveCtx, queue: r.queue, source: src, receiver: r.newReceiver(), maxBytes: c.cfg.MaxInFlightBytes}
-	if lender, ok := src.(broker.Lender); ok {
-		r.health.lends = lender.Lends()
-	}
+	r := c.newRunner(receiveCtx, workCtx, stopReceiving, src)
 	c.health.runStarted(r.health)
 	defer func() { c.health.runEnded(r.health, err) }()
-	r.guard = r.newCrashGuard()
 	defer r.guard.Close(ctx)
 
 	r.goroutines.Go(r.withdrawWithoutDatabase)
@@ -72,12 +59,15 @@ func (c *Consumer[Tx]) Run(ctx context.Context, src broker.Source) (err error) {
 	}
 	handlingCtx, endHandling := context.WithCancel(context.WithoutCancel(ctx))
 	defer endHandling()
+	if r.jobs.poller != nil {
+		c.pollers.Store(r.jobs.poller, nil)
+		defer c.pollers.Delete(r.jobs.poller)
+	}
 	r.startJobs(handlingCtx)
-	defer c.pollers.Delete(r.poller)
 	keeping, endKeeping := c.watch.Keep(receiveCtx)
 	defer endKeeping()
-	r.goroutines.Go(func() { r.receive(r.presence.Offer(keeping)) })
-	r.awaitFirstReport()
+	r.goroutines.Go(func() { r.receive(r.channels.presence.Offer(keeping)) })
+	r.heldRows.awaitFirstHeartbeat(receiveCtx)
 	var workers sync.WaitGroup
 	for range c.cfg.Workers {
 		workers.Go((&worker[Tx]{runner: r}).run)
@@ -96,9 +86,9 @@ func (c *Consumer[Tx]) Run(ctx context.Context, src broker.Source) (err error) {
 	r.goroutines.Wait()
 	stopWork(errHardStop)
 	r.nack(r.queue.Close()) //nolint:contextcheck // It has its own deadline.
-	r.poller.Close(ctx, c.cfg.AckTimeout)
+	r.jobs.poller.Close(ctx, c.cfg.AckTimeout)
 	r.closeSource()
-	r.replays.Save(ctx)
+	r.jobs.duplicates.Save(ctx)
 	if !r.awaitHandlers() {
 		r.log.LogAttrs(ctx, slog.LevelError, "inbox: stopped while a handler that ignores its context still runs")
 	}
@@ -153,38 +143,55 @@ type runner[Tx any] struct {
 	src      broker.Source
 	log      *slog.Logger // has the consumer's name
 
-	receiveCtx    context.Context // ends when the stop begins
+	receiveCtx    context.Context // is canceled when the stop begins
 	stopReceiving context.CancelCauseFunc
-	workCtx       context.Context // ends ShutdownTimeout later
+	workCtx       context.Context // is canceled ShutdownTimeout later
 
 	queue      *lanes.Queue[*task]
-	batchSize  *batchsize.Controller
-	keyWait    keyWaitPolicy
-	followers  sourceflow.Followers
-	presence   presence.Sources
-	blame      blameTracker
-	rejections rejections
+	observers  observers
+	jobs       jobHandles
 	health     *runHealth
-	laneLimit  laneLimit
-	laneRule   intake.Verifier
-	reportNow  job.Wake // asks for a heartbeat
-	recalls    sync.Map // the recall channels that a goroutine watches
-
-	holds    lanehold.Store  // nil if no row is held
-	reported chan struct{}   // closed after the first heartbeat, even if it has failed
-	running  *intake.Running // the last report for held rows; only the heartbeats' goroutine uses it
-	barrier  reportBarrier   // unused if holds is nil
-	// awaitReport is barrier.await until the stop begins, or nil. Making it for each transaction would allocate.
-	awaitReport func()
-
 	goroutines sync.WaitGroup
 	handlers   sync.WaitGroup
 
-	// A background job is nil if it is turned off or the store does not support it.
-	poller  *retrypoller.Poller
-	copier  *deadcopy.Copier
-	replays *replaylog.Log
-	guard   *crashguard.Guard
+	// These decide what follows a failure.
+	keyWait    keyWaitPolicy
+	blame      blameTracker
+	rejections rejections
+
+	// The others belong to optional features.
+	channels  sourceChannels
+	batchSize *batchsize.Controller
+	laneLimit laneLimit
+	heldRows  *heldRows
+	guard     *crashguard.Guard // nil if it is off
+}
+
+// sourceChannels is the state of what a Run and its source tell each other besides messages and acks.
+type sourceChannels struct {
+	followers sourceflow.Followers
+	presence  presence.Sources
+	laneRule  intake.Verifier
+	recalls   sync.Map // the channels of broker.Delivery.Recall that a goroutine watches
+}
+
+func (c *Consumer[Tx]) newRunner(receiveCtx, workCtx context.Context, stopReceiving context.CancelCauseFunc, src broker.Source) *runner[Tx] {
+	r := &runner[Tx]{
+		consumer: c, src: src, log: c.cfg.Logger.With(slog.String("consumer", c.name)),
+		receiveCtx: receiveCtx, stopReceiving: stopReceiving, workCtx: workCtx,
+		queue: c.newQueue(), batchSize: batchsize.New(c.cfg.BatchSize),
+	}
+	r.laneLimit.parking = &c.cfg.Parking
+	r.keyWait.limit = c.cfg.LockTimeout
+	r.health = &runHealth{stopping: receiveCtx, queue: r.queue, source: src, receiver: r.newReceiver(), maxBytes: c.cfg.MaxInFlightBytes}
+	if lender, ok := src.(broker.Lender); ok {
+		r.health.lends = lender.Lends()
+	}
+	r.guard = r.newCrashGuard()
+	r.jobs = r.newJobHandles()
+	r.heldRows = c.newHeldRows(r.jobs.heartbeatNow)
+	r.observers = r.newObservers()
+	return r
 }
 
 // fatalError is the cause of a stop after which Run returns err.

@@ -8,107 +8,66 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/internal/txn"
-	"github.com/ackafter/ackafter/internal/handling/connbudget"
-	"github.com/ackafter/ackafter/internal/retry"
 )
 
-// settle acks the messages of a transaction, or decides when they run again.
-func (r *runner[Tx]) settle(tx *transaction[Tx], err *txError) {
+// settle acks the messages of a transaction, or decides when they run again. It reports whether the server has
+// rejected the worker's connection.
+func (r *runner[Tx]) settle(tx *transaction[Tx], err *txError) (connectionRejected bool) {
 	verdict := tx.verdict(err)
 	r.chooseNextProbe(verdict)
-	r.consumer.gate.Done(tx.ticket, verdict)
-	switch {
-	case err == nil:
-		r.laneLimit.committed(tx.tasks, tx.countsLanes)
-		r.committed(tx)
+	r.consumer.gate.Done(tx.admission.ticket, verdict)
+	if err == nil {
+		r.laneLimit.committed(tx.tasks, tx.lanes.counted)
+		r.applyResults(tx.items)
 		r.batchSize.Committed(tx.sample())
-	case err.stage == stageBegin && errors.Is(err, connbudget.ErrBusy): // The worker keeps its place in the queue.
-		keepInFront(tx.items)
-	case err.stage == stageBegin && r.consumer.gate.AtConnectionLimit(err):
-		tx.connectionRefused = true
-		keepInFront(tx.items)
-	case len(tx.items) == 1:
-		r.singleFailed(tx.items[0], err)
-	default:
-		r.batchFailed(tx.items, err)
+	} else {
+		connectionRejected = r.failed(tx, err)
 	}
 	r.runAfterCommit(tx)
+	return connectionRejected
 }
 
-// keepInFront leaves messages that got no connection to the next free worker.
-func keepInFront(items []*item) {
-	for _, it := range items {
-		it.Keep = true
-		it.Alone = len(items) == 1
-		it.Front = true
-	}
-}
-
-// committed applies the results of a committed transaction.
-func (r *runner[Tx]) committed(tx *transaction[Tx]) {
+// applyResults acks the messages that a committed transaction has finished, and keeps those that must run again.
+func (r *runner[Tx]) applyResults(items []*item) {
 	ctx, cancel := r.ackContext()
 	defer cancel()
-	for _, it := range tx.items {
+	for _, it := range items {
 		switch t := it.Value; t.result.kind {
 		case resultDone:
-			r.done(ctx, it)
+			it.Keep = !r.done(ctx, t)
 		case resultFailed:
 			r.countFailure(it, t.result)
 		case resultLost, resultBlocked:
 			r.blame.forget(t)
 		case resultLaneFull:
-			t.laneFull++
-			it.Keep = true
-			it.Alone = true
-			it.Full = true
-			it.Delay = retry.Delay(t.laneFull, laneFullDelay, laneFullMaxDelay)
-			if r.laneLimit.shouldLog(t.claim.Lane) {
-				r.consumer.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "inbox: the limit of messages waiting behind a parked one is reached; their lane is blocked",
-					append(r.consumer.attrs(t), slog.String("lane", t.claim.Lane))...)
-			}
+			r.waitForRoom(ctx, it)
 		case resultPending:
 			it.Keep = true
-			it.Alone = t.alone
+			it.Alone = t.retry.alone
 			it.Front = t.result.carriedOver
 		}
 	}
 }
 
-// done acks a message that is handled or parked, and reports its outcome.
-func (r *runner[Tx]) done(ctx context.Context, it *item) {
-	t := it.Value
-	res := &it.Value.result
+// done acks a message that is handled or parked, and reports its outcome. It returns false if Run stops instead.
+func (r *runner[Tx]) done(ctx context.Context, t *task) bool {
+	res := &t.result
 	if res.outcome == Conflict && r.consumer.conflictPolicy(t) == ConflictFail {
-		it.Keep = true
 		r.consumer.observe(ctx, t)
 		r.fail(fmt.Errorf("message %s: %w", t.message.ID, conflictOf(t, res.first)))
-		return
+		return false
 	}
-	r.blame.committed(t)
-	retried := res.retried()
-	if mayHaveFailed := t.suspicion.any() || t.fromParked(); mayHaveFailed && !retried {
-		r.consumer.health.shortage.forget(t.claim.Key)
-	}
-	switch {
-	case retried:
+	if res.retried() {
 		r.consumer.onRetry(ctx, t, res.reason == ReasonFailed, res.after, res.err)
-		r.poller.PollIn(res.after)
-	case res.reason != "" && res.outcome != WasParked:
-		r.copier.Wake()
-	case res.outcome == Replay:
-		key := t.claim.Key
-		if t.previous != nil && res.first != nil {
-			key = res.first.Key // The row may be that of the previous key.
-		}
-		r.replays.Add(key, t.delivery, res.first, t.commitUnknown || t.fromParked())
+		r.jobs.poller.PollIn(res.after)
 	}
 	if !r.ack(ctx, t) {
-		it.Keep = true
-		return
+		return false
 	}
-	if !retried || !t.fromParked() { // A message that is parked again has no new outcome.
+	if isParkedAgain := res.retried() && t.fromParked(); !isParkedAgain {
 		r.consumer.observe(ctx, t)
 	}
+	return true
 }
 
 // ack acks a message. If the kernel finds no proof for it, ack stops Run and returns false.
@@ -125,23 +84,4 @@ func (r *runner[Tx]) ack(ctx context.Context, t *task) (proven bool) {
 			append(r.consumer.attrs(t), slog.Any("error", err))...)
 	}
 	return true
-}
-
-// countFailure schedules the next run of a failed message that its transaction did not park.
-func (r *runner[Tx]) countFailure(it *item, res result) {
-	t := it.Value
-	t.failures = t.failuresWith(res.err)
-	it.Keep = true
-	it.Alone = true
-	if res.reason == ReasonEffectsUnknown {
-		t.mustPark = deadLetter(ReasonEffectsUnknown, res.err)
-		return
-	}
-	request, delay := r.consumer.nextAttempt(t, t.failures, res.err)
-	if request != nil {
-		t.mustPark = request
-		return
-	}
-	it.Delay = delay
-	r.consumer.onRetry(r.workCtx, t, !isPostponed(res.err), delay, res.err)
 }

@@ -93,11 +93,15 @@ func (s *shortage) postpones(lastSuccess time.Time, force bool) bool {
 	return s.postponing
 }
 
-// forget removes a message that needs no further run.
-func (s *shortage) forget(key Key) {
+// committed removes a message that needs no further run.
+func (s *shortage) committed(t *task) {
+	mayHaveFailed := t.retry.suspicion.any() || t.fromParked()
+	if !mayHaveFailed || t.result.retried() {
+		return
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	delete(s.failed, key)
+	delete(s.failed, t.claim.Key)
 }
 
 // ongoingSince returns the start of the shortage, or zero if there is none.
@@ -117,7 +121,7 @@ func (r *runner[Tx]) waitsForShortage(t *task, err *txError, verdict blame) bool
 	if err.stage == stageBegin || !lacksResource {
 		return false
 	}
-	wasPostponed := !t.postponedAt.IsZero()
+	wasPostponed := !t.retry.postponedAt.IsZero()
 	mustDecide := verdict == blameMessage || wasPostponed
 	several := r.noteShortage(t.claim.Key, err)
 	if !several && mustDecide && r.isParkedLikeAnother(t, err) {

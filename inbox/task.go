@@ -1,13 +1,10 @@
 package inbox
 
 import (
-	"errors"
-	"slices"
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/inbox/internal/compat"
 	"github.com/ackafter/ackafter/inbox/internal/crashguard"
 	"github.com/ackafter/ackafter/inbox/internal/lanes"
 	"github.com/ackafter/ackafter/inbox/internal/txn"
@@ -17,39 +14,43 @@ import (
 type task struct {
 	message  *broker.Message
 	delivery *broker.Delivery     // nil outside Run
-	row      *driver.ParkedRecord // nil unless it comes from the parked table
-	payload  *broker.Message      // replaces message for the handler, see switchToPayload
-
+	row      *driver.ParkedRecord // nil unless the message comes from the parked table
 	claim    driver.Claim
 	key      keyStatus
-	previous *previousKey // nil without Config.PreviousKey
-
-	// proof permits the ack. Only the kernel can make one, and it checks the proof again before it acks.
-	proof txn.Proof
-
-	// These last from one transaction to the next.
-	failures      int          // attempts used
-	keyWaits      int          // times that its own claim timed out
-	keyWaitFrom   time.Time    // when the first of these claims began
-	laneFull      int          // times that the parked table had no room in its lane
-	alone         bool         // the next transaction must have only this message
-	mustPark      *parkRequest // the next claim parks the message instead of running it
-	commitUnknown bool         // a failed COMMIT may have committed its work
-	suspicion     suspicion
-	marks         crashguard.Marks
-	postponedAt   time.Time // when it was first postponed, or zero
-
-	// deadLetter is the id of the dead letter that the message is a copy of. redriveAll
-	// clears it, and sets redriven to the outcome with which the copy is acked.
-	deadLetter int64
-	redriven   Outcome
+	retry    retryState
 
 	// These belong to the current transaction.
 	start  time.Time
-	index  int      // of its claim; -1: it has none
-	leader *task    // the earlier message in the batch that it duplicates
+	index  int      // of the message's claim, or -1
 	behind *Horizon // see driver.Entry
 	result result
+	// proof permits the ack. The result only reports what has happened.
+	proof txn.Proof
+
+	// knownOutcome is set if the message needs no claim: it is filtered, or it is the copy of a dead letter.
+	knownOutcome Outcome
+
+	// The others belong to optional features.
+	leader   *task            // the earlier message of the batch that this one duplicates
+	previous *previousKey     // nil without Config.PreviousKey
+	copyOf   int64            // the dead letter that the message claims to be a copy of, until redriveAll has checked that
+	marks    crashguard.Marks // see feature_crashguard.go
+	payload  *broker.Message  // replaces message for the handler, see switchToPayload
+}
+
+// retryState is what a message keeps from one transaction to the next.
+type retryState struct {
+	failures      int          // attempts used
+	alone         bool         // the next transaction must have only this message
+	mustPark      *parkRequest // the next transaction parks the message instead of running it
+	commitUnknown bool         // a failed COMMIT may have committed the message's work
+
+	// These count failures and waits that use no attempt.
+	keyWaits    int       // how often the claim has timed out
+	keyWaitFrom time.Time // when the first of these claims began
+	laneFull    int       // how often the parked table had no room in the lane
+	postponedAt time.Time // when the message was first postponed, or zero
+	suspicion   suspicion
 }
 
 // item is a task in the queue.
@@ -96,33 +97,9 @@ func (r *result) retried() bool {
 	return r.outcome == WasParked && (r.reason == ReasonFailed || r.reason == ReasonPostponed)
 }
 
-// parkRequest says how to park a message. It survives the failure of the transaction that tried to.
-type parkRequest struct {
-	state  driver.ParkedState
-	reason Reason
-	err    error
-	after  time.Duration // until the next attempt, for ParkedRetry
-}
-
-func deadLetter(reason Reason, err error) *parkRequest {
-	return &parkRequest{state: driver.ParkedDead, reason: reason, err: err}
-}
-
-// kind classifies r, which may be nil.
-func (r *parkRequest) kind() requestKind {
-	if r == nil {
-		return noRequest
-	}
-	switch r.reason {
-	case ReasonEffectsUnknown, ReasonNeedsReconciliation, ReasonOutsideWindow:
-		return reviewRequest
-	}
-	return plainRequest
-}
-
 // effectsUnknown reports whether the message's handler has ended a transaction by itself.
 func (t *task) effectsUnknown() bool {
-	return t.mustPark != nil && t.mustPark.reason == ReasonEffectsUnknown
+	return t.retry.mustPark != nil && t.retry.mustPark.reason == ReasonEffectsUnknown
 }
 
 // lane returns the lane in the queue. For a message from the parked table it is not claim.Lane.
@@ -133,23 +110,13 @@ func (t *task) lane() string {
 	return t.delivery.Lane
 }
 
-// fresh reports whether the task needs no more than an ordinary first attempt since it was received or leased.
-func (t *task) fresh() bool {
-	untried := t.failures == 0 && t.postponedAt.IsZero()
-	if t.fromParked() {
-		untried = t.claim.LongLease && t.failures == t.row.Attempts
-	}
-	return untried && t.keyWaits == 0 && t.laneFull == 0 && !t.alone && t.mustPark == nil &&
-		!t.suspicion.any() && t.deadLetter == 0 && t.redriven == ""
-}
-
 func (t *task) fromParked() bool { return t.claim.Parked.ID != 0 }
 
 func (t *task) lost() bool { return t.delivery != nil && t.delivery.Context().Err() != nil }
 
 // newTask derives the claim of a message. d is nil outside Run.
 func (c *Consumer[Tx]) newTask(m *broker.Message, d *broker.Delivery) *task {
-	t := &task{message: m, delivery: d, deadLetter: c.copiedFrom(m)}
+	t := &task{message: m, delivery: d, copyOf: c.copiedFrom(m)}
 	var err error
 	t.claim, err = c.derive(m)
 	if err == nil {
@@ -158,63 +125,4 @@ func (c *Consumer[Tx]) newTask(m *broker.Message, d *broker.Delivery) *task {
 	t.key = statusOf(err)
 	t.claim.Lane = t.lane()
 	return t
-}
-
-// storedKey returns the business key, or the name of the parked row of a message without one.
-func (t *task) storedKey() string {
-	if !t.hasKey() && !t.filtered() {
-		return keylessID(t.message)
-	}
-	return t.claim.MessageKey
-}
-
-// parkedRow returns the row that parks the message.
-func (t *task) parkedRow(r *parkRequest) driver.Parked {
-	p := driver.Parked{
-		Key:         t.claim.Key,
-		Fingerprint: t.claim.Fingerprint,
-		Message:     t.messageToPark(),
-		Lane:        t.claim.Lane,
-		State:       r.state,
-		Reason:      r.reason,
-		Attempts:    t.failures,
-		After:       r.after,
-		Lease:       t.claim.Parked,
-		EventTime:   t.claim.EventTime,
-		Worker:      t.claim.Worker,
-	}
-	p.MessageKey = t.storedKey()
-	if t.retriedUnderPreviousKey() && r.state == driver.ParkedRetry {
-		p.Reason = t.row.Reason // Its next attempt has to know of the operator's retry too.
-	}
-	t.noteLateConflict(&p)
-	t.noteSuspectConflict(&p)
-	if r.state == driver.ParkedWaiting || r.reason == ReasonStored {
-		return p // It has not failed.
-	}
-	p.Failure = failureOf(r.reason, r.err)
-	if r.err != nil {
-		p.Error = r.err.Error()
-	}
-	if panicked, ok := errors.AsType[*PanicError](r.err); ok {
-		p.Error += "\n" + string(panicked.Stack)
-	}
-	return p
-}
-
-// withHeader returns a copy of m with one more header.
-func withHeader(m *broker.Message, name, value string) *broker.Message {
-	marked := *m
-	marked.Headers = append(slices.Clip(m.Headers), broker.Header{Name: name, Value: []byte(value)})
-	return &marked
-}
-
-// switchToPayload makes later calls of the handler get the form payload as the body, if err
-// shows that the handler expects JSON. It reports whether it switched, which it does only once.
-func (t *task) switchToPayload(err error) bool {
-	if t.payload != nil {
-		return false
-	}
-	t.payload = compat.PayloadForRetry(t.message, err)
-	return t.payload != nil
 }

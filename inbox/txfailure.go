@@ -10,9 +10,59 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/job"
 	"github.com/ackafter/ackafter/inbox/internal/pause"
+	"github.com/ackafter/ackafter/internal/handling/connbudget"
 	"github.com/ackafter/ackafter/internal/retry"
 	"github.com/ackafter/ackafter/internal/sqlstate"
 )
+
+// stage says how far a failed transaction got.
+type stage int
+
+const (
+	stageBegin stage = iota
+	stageHandler
+	stageCommit
+)
+
+// txError is the failure of a whole transaction: it was rolled back, or its outcome is unknown. Only
+// the results of the culprits count.
+type txError struct {
+	stage    stage
+	culprits []*task // the messages whose handler caused the failure
+	timedOut bool    // the database did not respond in time
+	// shortWait is set if the claim timed out after a wait shorter than Config.LockTimeout.
+	shortWait time.Duration
+	err       error
+}
+
+func (e *txError) Error() string { return e.err.Error() }
+func (e *txError) Unwrap() error { return e.err }
+
+// failed decides when the messages of a failed transaction run again. It reports whether the server has rejected the
+// worker's connection.
+func (r *runner[Tx]) failed(tx *transaction[Tx], err *txError) (connectionRejected bool) {
+	switch {
+	case err.stage == stageBegin && errors.Is(err, connbudget.ErrBusy): // The worker keeps its place in the queue.
+		keepInFront(tx.items)
+	case err.stage == stageBegin && r.consumer.gate.AtConnectionLimit(err):
+		keepInFront(tx.items)
+		return true
+	case len(tx.items) == 1:
+		r.singleFailed(tx.items[0], err)
+	default:
+		r.batchFailed(tx.items, err)
+	}
+	return false
+}
+
+// keepInFront leaves messages that got no connection to the next free worker.
+func keepInFront(items []*item) {
+	for _, it := range items {
+		it.Keep = true
+		it.Alone = len(items) == 1
+		it.Front = true
+	}
+}
 
 // batchFailed runs the messages of a failed batch one by one, unless the database is down.
 func (r *runner[Tx]) batchFailed(items []*item, err *txError) {
@@ -80,7 +130,7 @@ func (e *txError) blamesHandlerOf(t *task) bool {
 func (r *runner[Tx]) ownStatementFailed(it *item, err *txError) {
 	t := it.Value
 	class := r.consumer.store.Classify(err)
-	runsHandler := t.mustPark == nil
+	runsHandler := t.retry.mustPark == nil
 	keyIsHeld := err.stage == stageBegin && (errors.Is(err, ErrInFlight) || class == driver.ClassContention)
 	claimIsRejected := err.stage == stageBegin && !keyIsHeld && sqlstate.RejectsStatement(err)
 	violatesDeferredConstraint := err.stage == stageCommit && !errors.Is(err, ErrCommitUnknown) && class == driver.ClassMessage
@@ -88,8 +138,8 @@ func (r *runner[Tx]) ownStatementFailed(it *item, err *txError) {
 	case keyIsHeld:
 		r.retryClaim(it, err)
 	case !runsHandler && !keyIsHeld: // Parking is repeated until it succeeds.
-		t.suspicion.failures++
-		r.retryFree(it, retry.Delay(t.suspicion.failures, retry.MinBackoff, r.longestWait()), err)
+		t.retry.suspicion.failures++
+		r.retryFree(it, retry.Delay(t.retry.suspicion.failures, retry.MinBackoff, r.longestWait()), err)
 	case runsHandler && violatesDeferredConstraint:
 		r.countFailure(it, result{err: r.consumer.judge(r.workCtx, t, err)})
 	case runsHandler && claimIsRejected:
@@ -132,7 +182,7 @@ func (r *runner[Tx]) culpritFailed(it *item) {
 		return
 	}
 	it.Keep = false
-	r.committed(tx)
+	r.applyResults(tx.items)
 }
 
 // ambiguousFailure handles a failure that the database or the message may have caused.
@@ -140,7 +190,7 @@ func (r *runner[Tx]) ambiguousFailure(it *item, err *txError) {
 	t := it.Value
 	r.returnFollowers(t)
 	successes, only := r.blame.suspect(t)
-	verdict := t.suspicion.note(evidence{
+	verdict := t.retry.suspicion.note(evidence{
 		now: time.Now(), successes: successes, onlySuspect: only, claimed: err.stage != stageBegin,
 		contention: r.consumer.store.Classify(err) == driver.ClassContention, lostRace: sqlstate.IsLostRace(err), exhausted: sqlstate.IsExhausted(err),
 	})
@@ -150,9 +200,9 @@ func (r *runner[Tx]) ambiguousFailure(it *item, err *txError) {
 	}
 	switch verdict {
 	case blameNobody:
-		failures := t.suspicion.failures
+		failures := t.retry.suspicion.failures
 		if sqlstate.IsLostRace(err) { // Lost races are no evidence against the message, but its backoff still has to grow.
-			failures += t.suspicion.unattributed
+			failures += t.retry.suspicion.unattributed
 		}
 		r.retryFree(it, pause.ProbeDelay(failures), err)
 	case blameDatabase:

@@ -21,7 +21,7 @@ const (
 //
 // A process cannot tell whether the others have the database. If none has, the group is empty until one has it again.
 func (r *runner[Tx]) withdrawWithoutDatabase() {
-	r.presence.Find(r.src)
+	r.channels.presence.Find(r.src)
 	withdrawn := false
 	joined := time.Now()
 	for retry.Sleep(r.receiveCtx, withdrawCheckInterval) {
@@ -35,6 +35,6 @@ func (r *runner[Tx]) withdrawWithoutDatabase() {
 		case lacksDatabase && workstate.Lasted(since, withdrawAfter) && workstate.Lasted(joined, withdrawAfter):
 			withdrawn = true
 		}
-		r.presence.SetWithdrawn(withdrawn)
+		r.channels.presence.SetWithdrawn(withdrawn)
 	}
 }
