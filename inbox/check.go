@@ -65,7 +65,7 @@ const (
 func (c *Consumer[Tx]) Check(ctx context.Context) ([]Finding, error) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	found := append(c.can.Hidden(abilities.Consumer), c.ownFindings()...)
+	found := append(c.capabilities.Hidden(abilities.Consumer), c.ownFindings()...)
 	storeErr := c.store.Check(ctx)
 	if storeErr != nil && (ctx.Err() != nil || c.store.Classify(storeErr) == driver.ClassUnavailable) {
 		findings.Accept(found, c.cfg.AcceptFindings)
@@ -73,7 +73,7 @@ func (c *Consumer[Tx]) Check(ctx context.Context) ([]Finding, error) {
 	}
 	advised, err := c.advise(ctx, false)
 	found = append(found, WithStoreError(c.withObservedHold(advised), storeErr)...)
-	if store := c.can.InstanceRecorder; store != nil && storeErr == nil {
+	if store := c.capabilities.InstanceRecorder; store != nil && storeErr == nil {
 		instances, _ := store.Instances(ctx, c.name) // The table and its grant are optional.
 		found = append(found, heartbeat.Findings(instances)...)
 	}
@@ -90,8 +90,8 @@ func (c *Consumer[Tx]) lossFindings(ctx context.Context) []Finding {
 	if c.watch == nil {
 		return nil
 	}
-	reports, found := losses.Check(ctx, c.can.Checkpoints, c.name)
-	for _, own := range c.watch.Losses() { // The database may have refused to store it.
+	reports, found := losses.Check(ctx, c.capabilities.Checkpoints, c.name)
+	for _, own := range c.watch.Losses() { // The database may have rejected to store it.
 		if !slices.ContainsFunc(reports, func(stored driver.Loss) bool { return stored.ID == own.ID }) {
 			reports = append(reports, own)
 		}
@@ -101,7 +101,7 @@ func (c *Consumer[Tx]) lossFindings(ctx context.Context) []Finding {
 
 // advise asks the store, if it is an Advisor.
 func (c *Consumer[Tx]) advise(ctx context.Context, starting bool) ([]Finding, error) {
-	advisor := c.can.Advisor
+	advisor := c.capabilities.Advisor
 	if advisor == nil {
 		return nil, nil
 	}
@@ -184,12 +184,12 @@ func (c *Consumer[Tx]) ownFindings() []Finding {
 		Meaning: "A message that cannot succeed is retried forever and blocks its lane, unless its handler returns a Permanent error.",
 		Advice:  "Set a limit, and monitor the dead letters.",
 	})
-	add(c.can.Parker != nil && cfg.Parking.Poll <= 0, Finding{
+	add(c.capabilities.Parker != nil && cfg.Parking.Poll <= 0, Finding{
 		Code: "parking_poll", Severity: SeverityInfo, Setting: "Config.Parking.Poll", Value: "off",
 		Meaning: "This process does not retry parked messages or purge dead letters.",
 		Advice:  "Make sure that another process of the consumer does; ackafter check --consumer reports overdue parked messages.",
 	})
-	add(c.can.Parker == nil, Finding{
+	add(c.capabilities.Parker == nil, Finding{
 		Code: "parking_store", Severity: SeverityInfo, Setting: "store", Value: fmt.Sprintf("%T", c.store),
 		Meaning: "The store cannot retry parked messages, so a failed message blocks its lane between attempts.",
 		Advice:  "Keep Retry.MaxBackoff short, or use a store that is a driver.Parker.",
@@ -200,7 +200,7 @@ func (c *Consumer[Tx]) ownFindings() []Finding {
 		Meaning: "Messages have neither a position nor an event time. If one is redelivered after its key has expired, it runs again without a warning.",
 		Advice:  "Read the time of the event from the body or a header with Config.EventTime.",
 	})
-	add(c.can.Purger != nil && cfg.Purge.Every <= 0, Finding{
+	add(c.capabilities.Purger != nil && cfg.Purge.Every <= 0, Finding{
 		Code: "purge", Severity: SeverityInfo, Setting: "Config.Purge.Every", Value: "off",
 		Meaning: "This process deletes no expired keys.",
 		Advice:  "Make sure that another process on these tables does.",
@@ -239,7 +239,7 @@ func (r *runner[Tx]) logStartFindings(ctx context.Context) {
 	defer cancel()
 	window, windowErr := checkWindow(checkCtx, c.cfg.Retention, r.src, c.cfg.OnOutsideWindow)
 	advised, err := c.advise(checkCtx, true)
-	logged := c.can.StartFindings(abilities.Consumer) // by prepare
+	logged := c.capabilities.StartFindings(abilities.Consumer) // by prepare
 	advised = slices.DeleteFunc(slices.Clone(advised), func(f Finding) bool { return slices.Contains(logged, f) })
 	recovery := slices.Concat(c.lossFindings(checkCtx), c.sequences.Check(checkCtx))
 	c.logFindings(ctx, slices.Concat(c.ownFindings(), window, advised, recovery))

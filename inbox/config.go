@@ -31,7 +31,7 @@ type Config struct {
 	//
 	// So with 10 connections, at most 9 run handlers, and 8 of those for consumers if you also serve requests.
 	// Your own queries and transactions are not counted. A handler's call of Process takes the last connection. If
-	// the server refuses further connections, the consumer works with those that it has.
+	// the server rejects further connections, the consumer works with those that it has.
 	//
 	// A value that is negative, above the pool size or above 1000 is an error.
 	Workers int
@@ -42,7 +42,7 @@ type Config struct {
 	// Default: no limit.
 	//
 	// It only reorders the messages that Run holds: when one tenant's backlog fills MaxInFlight, the others wait
-	// at the broker. The same holds for parked messages, of which Run may hold only 20. With a limit, a batch has
+	// at the broker. The same holds for parked messages, of which Run may hold only a few. With a limit, a batch has
 	// one tenant. It does not apply to Process, or to the empty tenant. A negative value, or one without Tenant,
 	// is an error.
 	WorkersPerTenant int
@@ -52,9 +52,9 @@ type Config struct {
 	//
 	// Default: no limit.
 	//
-	// Each process has its own limit. Every attempt counts, but replays do not. Messages wait outside their
-	// transactions, and are spaced evenly, with bursts of at most a twentieth of a second's worth. A value that is
-	// negative, below one a day or above a billion is an error.
+	// Each process has its own limit. Every attempt counts, but duplicates do not. Messages wait outside their
+	// transactions, and are spaced evenly, with only small bursts. A value that is negative, below one a day or above
+	// a billion is an error.
 	RateLimit float64
 
 	// CircuitBreaker treats it as an Outage when ten different messages fail their first attempt and none succeeds
@@ -64,7 +64,7 @@ type Config struct {
 	//
 	// Until a probe succeeds, failures use no attempts. Errors marked by Permanent or Postpone do not count, and
 	// neither does Skip. Each process has its own breaker. One failure is enough to trip it while that of another
-	// process is open. The failures may be the messages' own, so new messages probe only 25 ms apart at first. An
+	// process is open. The failures may be the messages' own, so the first probes follow each other quickly. An
 	// operator's resume closes the breaker for a minute.
 	CircuitBreaker bool
 
@@ -72,7 +72,7 @@ type Config struct {
 	//
 	// Default: 1, but 50 for NewBulk and on SQLite.
 	//
-	// With 1, each handler run has its own transaction. If it is unset, replays are still looked up together.
+	// With 1, each handler run has its own transaction. If it is unset, duplicates are still looked up together.
 	// Negative means 1. Above 1000 is an error. Above about 60, the savepoints slow down other PostgreSQL
 	// sessions.
 	//
@@ -82,11 +82,11 @@ type Config struct {
 	// alone. If a whole batch fails, its messages run one by one without using an attempt. A batch ends after a
 	// handler that sends SET or set_config.
 	//
-	// Only the first message of a batch waits for locks. A later one waits for twice the usual time of a handler
-	// run, between 10 and 200 ms. If one of its statements takes that long, for any reason, it rolls back and
-	// starts the next transaction, without using an attempt. COMMIT waits 100 ms for a lock; if that passes, or
-	// deferred triggers take that long, the messages run one by one. Run lowers the size, down to 1, while this is
-	// frequent or the handler is slow, and raises it again slowly. It never waits for a batch to fill.
+	// Only the first message of a batch waits long for locks. If a statement of a later message takes much longer
+	// than the handler usually does, that message rolls back and starts the next transaction, without using an
+	// attempt. If COMMIT has to wait for a lock or for slow deferred triggers, the messages run one by one. Run lowers
+	// the size, down to 1, while this is frequent or the handler is slow, and raises it again slowly. It never waits
+	// for a batch to fill.
 	BatchSize int
 
 	// BatchTime is the time after which a batch starts no further handler. It does not interrupt a running one.
@@ -100,7 +100,7 @@ type Config struct {
 	//
 	// Default: 30 s.
 	//
-	// When it expires, the handler's context ends and the attempt fails, unless the database is unresponsive at
+	// When it expires, the handler's context is canceled and the attempt fails, unless the database is unresponsive at
 	// that moment. If the handler still does not return, the consumer closes its connection and continues without
 	// it. Negative means no limit. Less than 1 ms or more than 20 days is an error.
 	HandlerTimeout time.Duration
@@ -110,13 +110,11 @@ type Config struct {
 	//
 	// Default: 5 s.
 	//
-	// So that other lanes go on, Run waits less: 1 s at first, 200 ms for a batch, and 25 ms once a claim has
-	// timed out. Only some retries wait longer, up to LockTimeout. The time of the claim's own statements counts
-	// as waiting, so the waits grow on a slow database. Run reports a failure only once a message has waited for
-	// LockTimeout in all. Less than 1 ms, including negative, or more than 20 days is an error.
+	// So that other lanes go on, most of Run's claims wait less and are retried. Run reports a failure only once a
+	// message has waited for LockTimeout in all. Less than 1 ms, including negative, or more than 20 days is an error.
 	LockTimeout time.Duration
 
-	// ShutdownTimeout is how long running handlers may continue after Run's context ends. Run then cancels their
+	// ShutdownTimeout is how long running handlers may continue after Run's context is canceled. Run then cancels their
 	// contexts and rolls back their work.
 	//
 	// Default: 20 s.
@@ -125,7 +123,7 @@ type Config struct {
 	//
 	// The rest of the shutdown takes milliseconds if the servers respond. Otherwise Run waits up to 30 s for a
 	// COMMIT in progress. It waits up to AckTimeout each for the last acks, the nacks, the release of parked
-	// messages and the source's Close. It waits up to 5 s each to record the last replays and the stop. Killing
+	// messages and the source's Close. It waits up to 5 s each to record the last duplicates and the stop. Killing
 	// the process earlier loses no message.
 	ShutdownTimeout time.Duration
 
@@ -142,11 +140,11 @@ type Config struct {
 	// Default: 2 x Workers x BatchSize, which keeps batches full, but at least 1000.
 	//
 	// Deliveries that queue behind a failed or slow message count, so one lane can fill the limit and stall the
-	// others. Up to 20 parked messages are held in addition. If handlers are fast or many, further parked messages
-	// take up to half of the free room. Negative means no limit.
+	// others. A few parked messages are held in addition, and more of them can take up to half of the free room.
+	// Negative means no limit.
 	//
-	// If it is zero and processes compete for the messages, as on SQS and RabbitMQ, Run takes only about a second
-	// of work, and at least two messages for each worker. A value turns that off.
+	// If it is zero and processes compete for the messages, as on SQS and RabbitMQ, Run takes only the messages that
+	// it can start soon. Setting a value turns that off.
 	MaxInFlight int
 
 	// MaxInFlightBytes limits the total broker.Message.Size of those deliveries.
@@ -233,7 +231,7 @@ type Config struct {
 	EventTime func(m *broker.Message) (time.Time, error)
 
 	// Retention is the window: how long the inbox keeps a key after its message was handled. Within the window a
-	// duplicate is a replay.
+	// duplicate is a duplicate.
 	//
 	// Default: 7 days (DefaultRetention); 24 hours is usual for payments.
 	//
@@ -244,13 +242,12 @@ type Config struct {
 	// Purge sets how expired keys are deleted.
 	Purge Purge
 
-	// RecordReplays is how often Run saves the replay counts that "ackafter show" prints.
+	// RecordReplays is how often Run saves the counts of duplicates that "ackafter show" prints.
 	//
 	// Default: 5 s.
 	//
-	// Run saves them in the background, so a killed process loses the latest counts. Replays in Process are not
-	// counted. Run records a partition that is read again as ranges of positions, and other duplicates by key, up
-	// to 1000 keys per interval. Beyond that, the counts are lower bounds.
+	// Run saves them in the background, so a killed process loses the latest counts. Duplicates in Process are not
+	// counted. If very many different keys have duplicates in one interval, the counts are lower bounds.
 	//
 	// Negative turns it off. Less than 10 ms is an error. The store must be a driver.ReplayRecorder, as both
 	// stores of this module are.
@@ -272,7 +269,7 @@ type Config struct {
 	// retries it. One that PreviousKey rejects has only its new key.
 	//
 	// Keep it until the keys of the old release are purged, and then set ReplacesKey instead; see
-	// docs/changing-the-key.md. Its definition must differ from that of the key function. Pipelines refuse it.
+	// docs/changing-the-key.md. Its definition must differ from that of the key function. Pipelines reject it.
 	PreviousKey keyfunc.Func
 
 	// ReplacesKey completes a change of the key function.
@@ -344,8 +341,8 @@ type Parking struct {
 	// Defaults: 1,000,000 and 1 GiB.
 	//
 	// Further messages of the lane stay in memory, unacked. When they fill MaxInFlight, Run stops receiving;
-	// Health.BlockedLanes names the lane. A lane may exceed the limits by one batch, and by a sixteenth if they
-	// are above 1000 and 16 MiB. Negative means no limit.
+	// Health.BlockedLanes names the lane. A lane may exceed the limits slightly, because a long lane is counted only
+	// now and then. Negative means no limit.
 	MaxWaiting      int
 	MaxWaitingBytes int64
 
@@ -353,9 +350,9 @@ type Parking struct {
 	//
 	// Default: 5 s.
 	//
-	// If a process dies between two messages of a lane, finding that lane can take a second more per 1000 waiting
-	// lanes. Negative means that this process runs no parked messages, and neither deletes nor copies dead
-	// letters. Less than 10 ms is an error.
+	// If a process dies between two messages of a lane, finding that lane takes longer if many lanes are waiting.
+	// Negative means that this process runs no parked messages, and neither deletes nor copies dead letters. Less
+	// than 10 ms is an error.
 	Poll time.Duration
 
 	// Lease is how long a process reserves the due messages that it has fetched. After that, another process may
@@ -388,7 +385,7 @@ type Parking struct {
 	//
 	// A copy keeps the message's key, headers, body, time and id, as far as the broker supports them. It also has
 	// HeaderReason and the related headers. If the message is dated more than a minute ahead, which Kafka may
-	// refuse, the copy gets the time of the dead letter and HeaderTime keeps the original. DeadRetention does not
+	// reject, the copy gets the time of the dead letter and HeaderTime keeps the original. DeadRetention does not
 	// delete copies. Moving a copy back to the consumer's queue retries the dead letter; see Redriver. The headers
 	// ackafter-dead-letter and ackafter-died together identify a copy. Each copy causes one retry, and a dead
 	// letter gets at most three in this way. It gets none for the reasons "effects unknown" and "outside window",

@@ -31,15 +31,15 @@ import (
 type Consumer[Tx any] struct {
 	listReceiver
 
-	store   Store[Tx]
-	can     *abilities.Set
-	name    string
-	key     keyfunc.Func
-	handler BulkHandler[Tx]
-	bulk    bool
-	cfg     *Config
-	given   givenSettings
-	setup   setup
+	store        Store[Tx]
+	capabilities *abilities.Set
+	name         string
+	key          keyfunc.Func
+	handler      BulkHandler[Tx]
+	bulk         bool
+	cfg          *Config
+	given        givenSettings
+	setup        setup
 
 	gate      *pause.Gate
 	health    healthTracker
@@ -139,7 +139,7 @@ func newConsumer[Tx any](store Store[Tx], name string, key keyfunc.Func, run Bul
 		}
 	}
 	consumer := &Consumer[Tx]{
-		store: store, can: can, copier: copier, name: name, key: key, handler: run, bulk: bulk, cfg: c,
+		store: store, capabilities: can, copier: copier, name: name, key: key, handler: run, bulk: bulk, cfg: c,
 		given: givenIn(cfg, c), setup: setup{lock: make(chan struct{}, 1)},
 	}
 	consumer.keyChange = keychange.To(key.Definition())
@@ -204,7 +204,7 @@ func (c *Consumer[Tx]) prepare(ctx context.Context) error {
 	if err := c.register(ctx); err != nil {
 		return fmt.Errorf("inbox: consumer %q: register: %w", c.name, err)
 	}
-	c.logFindings(ctx, c.can.StartFindings(abilities.Consumer)) // Here, so that callers of Process see it too.
+	c.logFindings(ctx, c.capabilities.StartFindings(abilities.Consumer)) // Here, so that callers of Process see it too.
 	c.watch.Start(ctx, c.setup.identity)
 	c.setup.ready.Store(true)
 	return nil

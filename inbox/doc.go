@@ -5,7 +5,7 @@
 // from each one (package keyfunc). It inserts the key into the inbox table and runs
 // the [Handler] in the same transaction. It acks the message only after the commit.
 // The table's primary key decides between concurrent duplicates. If the key is
-// already stored, the message is a replay and the handler does not run.
+// already stored, the message is a duplicate and the handler does not run.
 //
 //	charge := func(ctx context.Context, tx pgx.Tx, m *inbox.Message) error {
 //		_, err := tx.Exec(ctx, `insert into charges (message_key, body) values ($1, $2)`, m.MessageKey, m.Body)
@@ -19,7 +19,7 @@
 //	if err != nil {
 //		return err
 //	}
-//	return consumer.Run(ctx, source) // returns nil when ctx ends
+//	return consumer.Run(ctx, source) // returns nil when ctx is canceled
 //
 // # Entry points
 //

@@ -23,7 +23,7 @@ func Permanent(err error) error {
 //
 // It is also true when Process or Park report a conflict or a message outside the window, unless they were
 // called with a handler's context. Give such an error of Process to Park, which keeps the message as a
-// dead letter. A fault of the setup, such as ErrNoSchema, is not permanent: the message can run after the repair.
+// dead letter. A setup error, such as ErrNoSchema, is not permanent: the message can run after the repair.
 func IsPermanent(err error) bool {
 	var p *permanentError
 	marked := errors.As(err, &p) || errors.Is(err, errFinal)

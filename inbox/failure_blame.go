@@ -7,14 +7,14 @@ import (
 	"time"
 )
 
-// A broken connection, a full disk or a deadlock is usually the database's fault, and must not use
+// A broken connection, a full disk or a deadlock is usually caused by the database, and must not use
 // a message's attempts. But a message can cause each of them on every run, and must not stop the
 // consumer for ever. So the loop collects evidence while the message runs alone:
 //
 //   - If the claim finds the database unavailable, the loop pauses and probes.
 //   - If the message loses a deadlock or a serialization conflict while others succeed, it is retried.
 //   - If several messages fail and none succeeds, or the database is out of resources, the loop pauses.
-//   - If several messages lack a resource of the database while others succeed, they are postponed; see shortage.go.
+//   - If several messages lack a resource of the database while others succeed, they are postponed; see failure_shortage.go.
 //   - If the message fails in another way while others succeed, deadlocks while none succeeds, or is the
 //     only one that fails, that is evidence against it.
 //   - If the handler's timeout has closed the connection, it uses an attempt, unless a probe fails too.
@@ -59,7 +59,7 @@ type suspicion struct {
 
 func (s *suspicion) any() bool { return s.failures+s.unattributed > 0 }
 
-// note adds a failure and says whose fault it is.
+// note adds a failure and says what has caused it.
 func (s *suspicion) note(e evidence) blame {
 	othersSucceeded := e.successes != s.successes
 	s.successes = e.successes
@@ -117,7 +117,7 @@ func (b *blameTracker) suspect(t *task) (successes int64, only bool) {
 }
 
 // committed records a message that is done. It is a success if it shows that the database accepts
-// writes, which a replay or a parked suspect does not.
+// writes, which a duplicate or a parked suspect does not.
 func (b *blameTracker) committed(t *task) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

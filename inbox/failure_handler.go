@@ -118,7 +118,7 @@ func (c *Consumer[Tx]) nextAttempt(t *task, failures int, err error) (_ *parkReq
 	longest = max(longest, retry.Least(err))
 	delay = max(delay, retry.Least(err))
 	hold := c.cfg.Parking.Hold
-	tooLongToHold := c.can.Parker != nil && hold >= 0 && longest > hold
+	tooLongToHold := c.capabilities.Parker != nil && hold >= 0 && longest > hold
 	if t.fromParked() || tooLongToHold {
 		return &parkRequest{state: driver.ParkedRetry, reason: ReasonFailed, err: err, after: delay}, delay
 	}
@@ -167,7 +167,7 @@ func (tx *transaction[Tx]) broken(group []*task, run handlerRun, err error) erro
 	return failed
 }
 
-// isMisuse reports whether the store's error at the end of a run is the handler's fault. An internal
+// isMisuse reports whether the store's error at the end of a run was caused by the handler. An internal
 // error of the server need not be: Citus sends one if it loses a worker during a savepoint command.
 func (c *Consumer[Tx]) isMisuse(err error) bool {
 	return c.store.Classify(err) == driver.ClassMessage && !isContextError(err) && sqlstate.Of(err) != sqlstate.InternalError

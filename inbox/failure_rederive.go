@@ -31,7 +31,7 @@ func (tx *transaction[Tx]) deriveAgain(ctx context.Context) bool {
 	case t.lost():
 		t.result.kind = resultLost
 		return false
-	case t.recalled():
+	case t.revoked():
 		return false
 	}
 	var derived *task

@@ -16,7 +16,7 @@ import (
 // A database can be out of a resource for only some handlers, as when one table's tablespace is full. The other messages
 // then succeed, which is normally evidence against the failing ones. So if several messages fail for lack of a
 // resource, they are postponed: they use no attempt, and leave the workers and MaxInFlight to the others. A message
-// that fails alone may be the cause itself, and is left to the rules in blame.go.
+// that fails alone may be the cause itself, and is left to the rules in failure_blame.go.
 //
 // While nothing succeeds, those rules pause the consumer instead, which keeps the backlog out of a database that is full.
 const (

@@ -159,7 +159,7 @@ func (r *runner[Tx]) retryFree(it *item, delay time.Duration, err error) {
 	r.consumer.onRetry(r.workCtx, it.Value, false, delay, err)
 }
 
-// longestWait limits the delay of a message that waits through no fault of its own.
+// longestWait limits the delay of a message that has not caused its own failure.
 func (r *runner[Tx]) longestWait() time.Duration {
 	return min(max(r.consumer.cfg.Retry.MaxBackoff, pause.MaxProbeDelay), 30*time.Second)
 }
@@ -213,7 +213,7 @@ func (r *runner[Tx]) ambiguousFailure(it *item, err *txError) {
 			return
 		}
 		// The database rejects the claim itself, so the message is parked without a key.
-		t.key = keyStatus{keyRefused, err}
+		t.key = keyStatus{keyRejected, err}
 		it.Delay = pause.MaxProbeDelay
 	}
 }

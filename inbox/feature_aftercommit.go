@@ -57,7 +57,7 @@ func (tx *transaction[Tx]) resolveAfterCommit(ctx context.Context, err error) {
 	switch {
 	case err == nil:
 		tx.after.Committed()
-	case errors.Is(err, ErrCommitUnknown): // A later replay does not show which run has committed.
+	case errors.Is(err, ErrCommitUnknown): // A later duplicate does not show which run has committed.
 		aftercommit.LogDropped(ctx, tx.consumer.cfg.Logger, tx.after.Pending, err)
 	}
 }

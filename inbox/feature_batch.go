@@ -73,7 +73,7 @@ func (tx *transaction[Tx]) withoutClaim(t *task) {
 	}
 }
 
-// copyLeader makes t a replay if its leader has succeeded, and reports whether it did.
+// copyLeader makes t a duplicate if its leader has succeeded, and reports whether it did.
 func (tx *transaction[Tx]) copyLeader(t *task) bool {
 	r := &t.leader.result
 	keyNotStored := r.outcome != FirstAttempt && r.outcome != Replay

@@ -12,7 +12,7 @@ import (
 // newCrashGuard returns nil if the guard is off, or the store cannot count crashes.
 func (r *runner[Tx]) newCrashGuard() *crashguard.Guard {
 	cfg := r.consumer.cfg
-	store := r.consumer.can.CrashCounter
+	store := r.consumer.capabilities.CrashCounter
 	if store == nil || cfg.Retry.MaxCrashes <= 0 {
 		return nil
 	}

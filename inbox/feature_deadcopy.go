@@ -114,7 +114,7 @@ func newCopy(row *driver.ParkedRecord) *broker.Message {
 	return c
 }
 
-// datedAhead reports whether a copy of m needs another time. By default Kafka 4 refuses
+// datedAhead reports whether a copy of m needs another time. By default Kafka 4 rejects
 // timestamps that are more than an hour ahead.
 func datedAhead(m *broker.Message, now time.Time) bool { return m.Time.After(now.Add(time.Minute)) }
 

@@ -27,13 +27,13 @@ const (
 
 // newWatch returns nil if the consumer ignores lost commits or the store keeps no checkpoints.
 func (c *Consumer[Tx]) newWatch() *failover.Watch {
-	if c.can.Checkpoints == nil || c.can.Peeker == nil || c.cfg.OnLostCommits == LostCommitsIgnore {
+	if c.capabilities.Checkpoints == nil || c.capabilities.Peeker == nil || c.cfg.OnLostCommits == LostCommitsIgnore {
 		return nil
 	}
 	return failover.New(failover.Config{
 		Env:   job.Env{Consumer: c.name, Worker: c.cfg.Worker, Log: c.cfg.Logger.With(slog.String("consumer", c.name)), DB: c.store, Gate: c.gate},
-		Store: checkpointdb.Of(c.can.Checkpoints), Peeker: c.can.Peeker,
-		Rewind: c.cfg.OnLostCommits != LostCommitsReport, Retention: c.cfg.Retention, Embedded: c.can.SingleWriter(),
+		Store: checkpointdb.Of(c.capabilities.Checkpoints), Peeker: c.capabilities.Peeker,
+		Rewind: c.cfg.OnLostCommits != LostCommitsReport, Retention: c.cfg.Retention, Embedded: c.capabilities.SingleWriter(),
 		OnChange: c.followNewServer, OnStep: c.sequences.Poll,
 	})
 }
@@ -49,7 +49,7 @@ func (c *Consumer[Tx]) releaseStaleLeases() {
 		return // An operator may want to look at a pipeline's runs before they are repeated.
 	}
 	for poller := range c.pollers.Range {
-		poller.(*retrypoller.Poller).ReleaseStale(checkpointdb.Of(c.can.Checkpoints).Leases)
+		poller.(*retrypoller.Poller).ReleaseStale(checkpointdb.Of(c.capabilities.Checkpoints).Leases)
 	}
 }
 

@@ -36,13 +36,13 @@ type heldRows struct {
 func (c *Consumer[Tx]) newHeldRows(heartbeatNow job.Wake) *heldRows {
 	provider, hasHolds := abilities.Find[lanehold.Provider](c.store)
 	_, leases := c.store.(intake.Leasing)
-	isSerial := c.can.SingleWriter() && !leases
-	if !hasHolds || isSerial || c.can.InstanceRecorder == nil {
+	isSerial := c.capabilities.SingleWriter() && !leases
+	if !hasHolds || isSerial || c.capabilities.InstanceRecorder == nil {
 		return nil
 	}
 	return &heldRows{
 		store: lanehold.Of(provider), firstHeartbeat: make(chan struct{}), running: new(intake.Running),
-		barrier: heartbeatBarrier{InstanceRecorder: c.can.InstanceRecorder, epoch: &c.heartbeatEpoch, request: heartbeatNow},
+		barrier: heartbeatBarrier{InstanceRecorder: c.capabilities.InstanceRecorder, epoch: &c.heartbeatEpoch, request: heartbeatNow},
 	}
 }
 
@@ -155,7 +155,7 @@ func (r *runner[Tx]) withHold(ctx context.Context, row *driver.ParkedRecord) con
 	if r.heldRows == nil || row.Lane == "" {
 		return ctx
 	}
-	plan, err := lanehold.PlanRetry(ctx, r.heldRows.store, r.consumer.name, r.consumer.can.SingleWriter())
+	plan, err := lanehold.PlanRetry(ctx, r.heldRows.store, r.consumer.name, r.consumer.capabilities.SingleWriter())
 	if err != nil || plan.Hold == 0 { // Without the reports, nobody would release the row.
 		return ctx
 	}

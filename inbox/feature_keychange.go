@@ -16,24 +16,24 @@ import (
 
 // This file implements Config.PreviousKey. The old release knows only the previous key. The new release claims both
 // keys in one transaction, and labels its rows, see package keychange. The row that it writes under the previous key is
-// called a marker. Three rules follow from that:
+// called an alias row, or a marker in what is stored and shown. Three rules follow from that:
 //
 //   - A row that the old release wrote under the previous key decides as it did before.
-//   - A marker stops only the old release. For the new one, the new key decides.
-//   - Parking a message under its new key commits its marker too. The old release runs any parked row under the row's
+//   - An alias row stops only the old release. For the new one, the new key decides.
+//   - Parking a message under its new key commits its alias row too. The old release runs any parked row under the row's
 //     key, and would otherwise also run a duplicate under the previous key.
 //
 // So if the new key is free, the row of the previous key decides as follows:
 //
 //	the previous key has          the old release          the new release
 //	no row                        runs the message         runs it
-//	a marker                      replay or conflict       runs it
-//	a row of the old release      replay or conflict       the same; a retried conflict runs
+//	an alias row                  duplicate or conflict    runs it
+//	a row of the old release      duplicate or conflict    the same; a retried conflict runs
 //	this message as a parked row  leaves it to that row    the same
 //
 // The new release claims only one key if both are equal, or if the old function rejects the message.
 //
-// previouskeyparked.go has the exceptions for parked messages.
+// feature_keychangeparked.go has the exceptions for parked messages.
 
 // previousKey is the state of a task whose consumer has a Config.PreviousKey.
 type previousKey struct {
@@ -101,15 +101,15 @@ func (c *Consumer[Tx]) addClaims(claims *txn.Claims, t *task) {
 	if !ok {
 		return
 	}
-	marker := t.claim
-	marker.Key = key
-	marker.Lane = ""
-	marker.Parked = driver.Lease{}
-	marker.OwnRow = t.claim.Parked.ID
+	alias := t.claim
+	alias.Key = key
+	alias.Lane = ""
+	alias.Parked = driver.Lease{}
+	alias.OwnRow = t.claim.Parked.ID
 	if !t.previous.corrected {
-		marker.Worker += c.keyChange.MarkerLabel(t.claim.MessageKey)
+		alias.Worker += c.keyChange.MarkerLabel(t.claim.MessageKey)
 	}
-	t.previous.index = claims.Add(t.message, marker)
+	t.previous.index = claims.Add(t.message, alias)
 }
 
 // entryOf combines the results of the claims that addClaims made for t.
@@ -118,7 +118,7 @@ func (c *Consumer[Tx]) entryOf(t *task, entries []Entry) claimResult {
 	if t.previous == nil {
 		return own
 	}
-	if isMarker(own.Stored) && c.writtenByNewRelease(own.Stored) {
+	if isAliasRow(own.Stored) && c.writtenByNewRelease(own.Stored) {
 		own.Outcome = Conflict // Its new key is the previous key of another event, even if their bodies are equal.
 	}
 	if !own.Claimed() || t.previous.index < 0 {
@@ -138,7 +138,7 @@ func (c *Consumer[Tx]) previousKeyDecides(t *task, old Entry) bool {
 		return false
 	}
 	// A change that was rolled back may have handled the message under a key that nobody can derive now.
-	ofAnotherChange := isMarker(old.Stored)
+	ofAnotherChange := isAliasRow(old.Stored)
 	overridden := t.previous.overridesConflict && old.Outcome != Replay
 	return ofAnotherChange || !overridden
 }
@@ -147,23 +147,23 @@ func (c *Consumer[Tx]) writtenByNewRelease(row *Record) bool {
 	return row != nil && c.keyChange.Wrote(row.Worker)
 }
 
-func isMarker(row *Record) bool { return row != nil && keychange.IsMarker(row.Worker) }
+func isAliasRow(row *Record) bool { return row != nil && keychange.IsMarker(row.Worker) }
 
 // withRetryAdvice adds to the error of a conflict under the previous key what a retry would do.
 func withRetryAdvice(conflict error, t *task, first *Record) error {
 	switch previous, ok := t.secondKey(); {
 	case !ok || first.Key != previous:
 		return conflict
-	case isMarker(first):
+	case isAliasRow(first):
 		return fmt.Errorf("%w; a change to another key function has marked the previous key, and may have handled the message: "+
 			"a retry does not run it while that marker exists", conflict)
 	}
 	return fmt.Errorf("%w; the conflict is with the previous key: a retry runs the message, so retry it only if its event was not handled", conflict)
 }
 
-// keepMarker makes the transaction commit t's claim of its previous key, if it holds that. The old release
-// returns result for a replay.
-func (tx *transaction[Tx]) keepMarker(ctx context.Context, t *task, result []byte) error {
+// keepAliasRow makes the transaction commit t's claim of its previous key, if it holds that. The old release
+// returns result for a duplicate.
+func (tx *transaction[Tx]) keepAliasRow(ctx context.Context, t *task, result []byte) error {
 	hasClaim := t.previous != nil && t.index >= 0 && t.previous.index >= 0
 	if !hasClaim || !tx.db.Entries()[t.previous.index].Claimed() {
 		return nil

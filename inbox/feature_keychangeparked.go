@@ -64,24 +64,24 @@ func (tx *transaction[Tx]) cannotStopOriginal(t *task) bool {
 	return tx.consumer.writtenByNewRelease(tx.db.Entries()[t.previous.index].Stored)
 }
 
-var errCorrectedBehindMarker = errors.New("inbox: another message has taken the previous key, so the original could run too: " +
+var errCorrectedBehindAlias = errors.New("inbox: another message has taken the previous key, so the original could run too: " +
 	"publish the corrected body as a new message, and discard this one")
 
-// headerNoMarker is on a message that was parked without a marker, because its new key is long. Its value is
+// headerNoAlias is on a message that was parked without an alias row, because its new key is long. Its value is
 // the time of that. It is a stored format.
-const headerNoMarker = "ackafter-no-marker"
+const headerNoAlias = "ackafter-no-marker"
 
-// messageToPark returns t's message, with headerNoMarker if that applies.
+// messageToPark returns t's message, with headerNoAlias if that applies.
 func (t *task) messageToPark() *broker.Message {
 	if t.previous == nil || t.previous.parksUnderNewKey || t.fromParked() {
 		return t.message
 	}
-	return withHeader(t.message, headerNoMarker, time.Now().UTC().Format(time.RFC3339Nano))
+	return withHeader(t.message, headerNoAlias, time.Now().UTC().Format(time.RFC3339Nano))
 }
 
-// unmarkedSince returns the time of m's headerNoMarker, if it has a valid one.
-func unmarkedSince(m *broker.Message) (time.Time, bool) {
-	value, found := m.Headers.Get(headerNoMarker)
+// aliasMissingSince returns the time of m's headerNoAlias, if it has a valid one.
+func aliasMissingSince(m *broker.Message) (time.Time, bool) {
+	value, found := m.Headers.Get(headerNoAlias)
 	if !found {
 		return time.Time{}, false
 	}
@@ -90,7 +90,7 @@ func unmarkedSince(m *broker.Message) (time.Time, bool) {
 }
 
 // retryIgnoringTwin reports whether t runs again, in a transaction that ignores other parked rows. A message with a long
-// new key is parked without a marker, so each release may have parked it, and each row would stop the other. The row under the
+// new key is parked without an alias row, so each release may have parked it, and each row would stop the other. The row under the
 // previous key then runs, and its success deletes both.
 func (tx *transaction[Tx]) retryIgnoringTwin(t *task) bool {
 	if t.previous == nil || t.previous.ignoresTwin {

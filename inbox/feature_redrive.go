@@ -44,7 +44,7 @@ func headerNumber(m *broker.Message, name string) int64 {
 // redriveAll retries the dead letters whose copies are among tasks. Such a copy is then acked
 // without a claim, since the dead letter's row runs instead.
 func (r *runner[Tx]) redriveAll(ctx context.Context, tasks []*task) error {
-	store := r.consumer.can.Redriver
+	store := r.consumer.capabilities.Redriver
 	for _, t := range tasks {
 		if store == nil || t.copyOf == 0 {
 			continue

@@ -28,8 +28,8 @@ func (t *task) replayID() intake.ID {
 	return intake.IDOf(t.row.Error)
 }
 
-// inCarrier reports whether t's row is the one that a replay has stored.
-func (t *task) inCarrier() bool {
+// inReplayRow reports whether t's row is the one that a replay has stored.
+func (t *task) inReplayRow() bool {
 	id := t.replayID()
 	return id != "" && t.row.MessageKey == id.CarrierKey()
 }
@@ -46,7 +46,7 @@ func (t *task) limitReplay(r *parkRequest) *parkRequest {
 	failsTooLong := r.reason == ReasonFailed && (t.retry.failures >= replayAttempts || r.after > replayDelay)
 	// After an operator's retry it may wait, or a handler that always postpones could never finish.
 	age := t.row.UpdatedAt.Sub(t.row.ParkedAt)
-	waitsTooLong := r.reason == ReasonPostponed && t.inCarrier() && age+r.after > replayPatience
+	waitsTooLong := r.reason == ReasonPostponed && t.inReplayRow() && age+r.after > replayPatience
 	if failsTooLong || waitsTooLong {
 		return deadLetter(ReasonAttempts, r.err)
 	}
@@ -63,7 +63,7 @@ func (c *Consumer[Tx]) conflictPolicy(t *task) ConflictPolicy {
 
 // dropRow disposes of the parked row, if any, of a message that has its outcome and does not run.
 func (tx *transaction[Tx]) dropRow(ctx context.Context, t *task) error {
-	if t.inCarrier() {
+	if t.inReplayRow() {
 		return tx.parkKeepingOutcome(ctx, t, &parkRequest{state: driver.ParkedDiscarded, reason: ReasonStored})
 	}
 	return tx.dropHandledRow(ctx, t)
@@ -75,9 +75,9 @@ func (tx *transaction[Tx]) parkReplayed(ctx context.Context, t *task, r *parkReq
 	p := tx.parkedRow(t, r)
 	p.Error = label + p.Error
 	switch {
-	case !t.inCarrier():
+	case !t.inReplayRow():
 	case r.state == driver.ParkedDead:
-		return tx.moveFromCarrier(ctx, t, r)
+		return tx.moveFromReplayRow(ctx, t, r)
 	case r.state == driver.ParkedDiscarded:
 		p.Error = label + string(t.result.outcome)
 	case t.row.Reason == ReasonOutsideWindow:
@@ -86,12 +86,12 @@ func (tx *transaction[Tx]) parkReplayed(ctx context.Context, t *task, r *parkReq
 	return tx.db.Park(ctx, t.message, t.index, p)
 }
 
-// moveFromCarrier stores the dead letter that t would be if it had come from the source.
-func (tx *transaction[Tx]) moveFromCarrier(ctx context.Context, t *task, r *parkRequest) (txn.Proof, error) {
+// moveFromReplayRow stores the dead letter that t would be if it had come from the source.
+func (tx *transaction[Tx]) moveFromReplayRow(ctx context.Context, t *task, r *parkRequest) (txn.Proof, error) {
 	label := t.replayID().Label()
-	carrier := t.parkedRow(&parkRequest{state: driver.ParkedDiscarded, reason: ReasonStored})
-	carrier.Error = label + intake.Moved
-	if _, err := tx.db.Park(ctx, t.message, t.index, carrier); err != nil {
+	replayRow := t.parkedRow(&parkRequest{state: driver.ParkedDiscarded, reason: ReasonStored})
+	replayRow.Error = label + intake.Moved
+	if _, err := tx.db.Park(ctx, t.message, t.index, replayRow); err != nil {
 		return txn.Proof{}, err
 	}
 	if t.previous != nil {

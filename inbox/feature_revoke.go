@@ -7,21 +7,21 @@ import (
 	"github.com/ackafter/ackafter/broker"
 )
 
-// recalled reports whether the source wants the message back, as before a rebalance. A message whose
+// revoked reports whether the source wants the message back, as before a rebalance. A message whose
 // effects are unknown stays until it is parked.
-func (t *task) recalled() bool {
+func (t *task) revoked() bool {
 	return t.delivery != nil && t.delivery.Recalled() && !t.effectsUnknown()
 }
 
-// watchRecalls starts a goroutine for each new recall channel of queued deliveries.
-func (r *runner[Tx]) watchRecalls(deliveries []*broker.Delivery) {
+// watchRevocations starts a goroutine for each new Recall channel of queued deliveries.
+func (r *runner[Tx]) watchRevocations(deliveries []*broker.Delivery) {
 	var last <-chan struct{}
 	for _, d := range deliveries {
 		if d.Recall == nil || d.Recall == last {
 			continue
 		}
 		last = d.Recall
-		if _, watched := r.channels.recalls.LoadOrStore(d.Recall, nil); watched {
+		if _, watched := r.channels.revocations.LoadOrStore(d.Recall, nil); watched {
 			continue
 		}
 		r.goroutines.Go(func() {
@@ -31,16 +31,16 @@ func (r *runner[Tx]) watchRecalls(deliveries []*broker.Delivery) {
 			case <-r.receiveCtx.Done():
 				return // The stop returns every message.
 			}
-			r.channels.recalls.Delete(d.Recall) // This comes first, so that later deliveries get a new watcher.
-			r.nackRecalled()
+			r.channels.revocations.Delete(d.Recall) // This comes first, so that later deliveries get a new watcher.
+			r.nackRevoked()
 		})
 	}
 }
 
-// nackRecalled returns the recalled messages that no worker has taken. So a rebalance waits only for
+// nackRevoked returns the revoked messages that no worker has taken. So a rebalance waits only for
 // running handlers.
-func (r *runner[Tx]) nackRecalled() {
-	if tasks := r.queue.Remove((*task).recalled); len(tasks) > 0 {
+func (r *runner[Tx]) nackRevoked() {
+	if tasks := r.queue.Remove((*task).revoked); len(tasks) > 0 {
 		r.log.LogAttrs(r.workCtx, slog.LevelDebug, "inbox: the source recalled messages that had not started", slog.Int("messages", len(tasks)))
 		r.nack(tasks)
 	}

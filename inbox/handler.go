@@ -12,8 +12,8 @@ import (
 
 // Handler does the work for one message. Its writes through tx are committed together with the
 // message's key, or not at all. It must not commit or roll back tx, not even in a defer: the
-// store refuses that, and the message becomes a dead letter. It must not use tx or m after it
-// returns. ctx ends at Config.HandlerTimeout, when the delivery is lost, and at
+// store rejects that, and the message becomes a dead letter. It must not use tx or m after it
+// returns. ctx is canceled at Config.HandlerTimeout, when the delivery is lost, and at
 // Config.ShutdownTimeout. After the handler has returned, a query that it left open gets 3 s to finish.
 //
 // A handler returns nil when the work is done. A plain error or a panic is retried with backoff;

@@ -61,7 +61,7 @@ type Health struct {
 	// PauseNearWindow means that a pause has lasted for half of Config.Retention. Keys expire during a pause
 	// too, and a waiting duplicate of an expired key runs again.
 	PauseNearWindow bool
-	// PausesUnreadable means that the database refuses to read inbox_pauses, usually for a missing grant. An
+	// PausesUnreadable means that the database rejects to read inbox_pauses, usually for a missing grant. An
 	// operator's pause then does not reach this process.
 	PausesUnreadable bool
 
@@ -73,7 +73,7 @@ type Health struct {
 	// PoolFullSince is when a message first got no connection in time (ErrPoolFull), or zero if one
 	// has got a connection since.
 	PoolFullSince time.Time
-	// AtConnectionLimit means that the database server has refused a connection in the last minute
+	// AtConnectionLimit means that the database server has rejected a connection in the last minute
 	// because its connection limit was reached.
 	AtConnectionLimit bool
 
@@ -131,7 +131,7 @@ type Health struct {
 	UnreadableTypes []string
 
 	// OutsideWindow lists the sources of which at least 10 of the last 16 messages were
-	// refused as outside the window. Replays do not count.
+	// rejected as outside the window. Duplicates do not count.
 	OutsideWindow []string
 
 	// InFlight and InFlightBytes count the deliveries that are queued, running or between two

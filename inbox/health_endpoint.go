@@ -7,20 +7,20 @@ import (
 )
 
 const (
-	refusingReason    = "an HTTP endpoint refuses every request"
+	rejectingReason   = "an HTTP endpoint refuses every request"
 	challengingReason = "a webhook endpoint answers only challenges or empty requests"
 )
 
 // EndpointHealth describes the responses of a webhook endpoint or of an idempotency.Middleware in this process.
-// Refusals never make a process unready, because strangers can cause them.
+// Rejections never make a process unready, because strangers can cause them.
 type EndpointHealth struct {
 	// Name is webhook.Config.Endpoint, or else the pattern of the route that leads to it, or else the name of the
 	// partner or the middleware.
 	Name string
-	// Responses counts the responses by cause: an Outcome, or why the request was refused. inboxotel/README.md
+	// Responses counts the responses by cause: an Outcome, or why the request was rejected. inboxotel/README.md
 	// lists the causes.
 	Responses map[string]int64
-	// Refused counts the requests that the endpoint has refused since it last accepted one. It is zero while they
+	// Refused counts the requests that the endpoint has rejected since it last accepted one. It is zero while they
 	// are few, and when none is recent. RefusedSince is the time of the first, and RefusedCause the commonest cause.
 	Refused      int
 	RefusedSince time.Time
@@ -32,7 +32,7 @@ type EndpointHealth struct {
 	ChallengesSince time.Time
 }
 
-func (h Health) refusesRequests() bool {
+func (h Health) rejectsRequests() bool {
 	return slices.ContainsFunc(h.HTTP, func(e EndpointHealth) bool { return e.Refused > 0 })
 }
 
@@ -45,7 +45,7 @@ func (h Health) endpointWarnings() (all []string) {
 	for _, e := range h.HTTP {
 		if e.Refused > 0 {
 			all = append(all, fmt.Sprintf("%s: %d since %s, most with the cause %s",
-				refusingReason, e.Refused, e.RefusedSince.UTC().Format(time.RFC3339), e.RefusedCause))
+				rejectingReason, e.Refused, e.RefusedSince.UTC().Format(time.RFC3339), e.RefusedCause))
 		}
 		if e.Challenges > 0 {
 			all = append(all, fmt.Sprintf("%s: %d requests since %s got 200 and were not stored; if they were events, correct the verifier",

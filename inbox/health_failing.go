@@ -22,7 +22,7 @@ func (t *healthTracker) noteFailure(m *task, err error) {
 	t.failures.Failed(parkedKey(m), m.retry.failures == 0, kind, err)
 }
 
-// noteOutcome records a success, or a failure in which no handler ran. A replay shows nothing about the
+// noteOutcome records a success, or a failure in which no handler ran. A duplicate shows nothing about the
 // handler.
 func (t *healthTracker) noteOutcome(m *task) {
 	res := &m.result

@@ -44,7 +44,7 @@ func (r *runner[Tx]) watchState(ctx context.Context) {
 func (r *runner[Tx]) sendHeartbeats(ctx, handlingCtx context.Context) {
 	c := r.consumer
 	reporter := &heartbeat.Reporter{
-		Store: c.can.InstanceRecorder, Worker: c.cfg.Worker, Log: r.log, Package: "inbox", DatabaseIsDown: r.env().DatabaseIsDown,
+		Store: c.capabilities.InstanceRecorder, Worker: c.cfg.Worker, Log: r.log, Package: "inbox", DatabaseIsDown: r.env().DatabaseIsDown,
 		Failure: r.failure, Changed: r.jobs.heartbeatNow, OnErased: c.health.failures.ForgetErrors,
 		Describe: func(ctx context.Context) []driver.Instance { return []driver.Instance{r.describe(ctx)} },
 		OnClash:  func(_ *driver.Instance, group string) { r.health.otherGroup.Store(&group) },
@@ -96,7 +96,7 @@ func runningKeys(handlers []RunningHandler) (keys []driver.RunningKey) {
 func (r *runner[Tx]) intakeReport() *intake.Report {
 	cfg := r.consumer.cfg
 	order := r.consumer.order()
-	report := &intake.Report{Polls: r.consumer.can.Parker != nil && cfg.Parking.Poll > 0, Unordered: !order.Keep, DeadBlocks: order.BlockedByDead}
+	report := &intake.Report{Polls: r.consumer.capabilities.Parker != nil && cfg.Parking.Poll > 0, Unordered: !order.Keep, DeadBlocks: order.BlockedByDead}
 	if r.heldRows != nil {
 		report.Running = r.heldRows.running
 	}

@@ -91,7 +91,7 @@ type OnRetry interface {
 }
 
 // StaleAckEvent describes an ack that was dropped because the delivery was lost. The message will
-// come again, as a replay.
+// come again, as a duplicate.
 type StaleAckEvent struct {
 	Consumer string
 	Message  *broker.Message
@@ -161,7 +161,7 @@ type BatchEvent struct {
 	// Size is the number of messages, Claimed how many of them were new.
 	Size, Claimed int
 	// Limit is the batch size that Run had settled on, from 1 to Config.BatchSize; 0 for
-	// Process. A look-up of replays may be larger.
+	// Process. A look-up of duplicates may be larger.
 	Limit int
 	// Yielded means that the batch ended early because a message had to wait for a lock.
 	Yielded bool

@@ -46,10 +46,10 @@ func (r *runner[Tx]) startJobs(handlingCtx context.Context) {
 		{r.guard != nil, r.guard.Heartbeat},
 		{r.jobs.poller != nil, r.pollParked},
 		{r.jobs.poller != nil && c.cfg.Parking.DeadRetention > 0, r.purgeDeadLetters},
-		{c.can.Purger != nil && c.cfg.Purge.Every > 0, r.purgeKeys},
+		{c.capabilities.Purger != nil && c.cfg.Purge.Every > 0, r.purgeKeys},
 		{r.jobs.duplicates != nil, r.jobs.duplicates.Run},
 		{r.jobs.copier != nil, func(ctx context.Context) { r.jobs.copier.Run(ctx, r.workCtx) }},
-		{c.can.InstanceRecorder != nil, func(ctx context.Context) { r.sendHeartbeats(ctx, handlingCtx) }},
+		{c.capabilities.InstanceRecorder != nil, func(ctx context.Context) { r.sendHeartbeats(ctx, handlingCtx) }},
 	}
 	for _, j := range jobs {
 		if j.on {
@@ -60,22 +60,22 @@ func (r *runner[Tx]) startJobs(handlingCtx context.Context) {
 
 func (r *runner[Tx]) newDuplicateLog() *replaylog.Log {
 	c := r.consumer
-	if c.can.ReplayRecorder == nil || c.cfg.RecordReplays <= 0 {
+	if c.capabilities.ReplayRecorder == nil || c.cfg.RecordReplays <= 0 {
 		return nil
 	}
-	return replaylog.New(replaylog.Config{Env: r.env(), Store: c.can.ReplayRecorder, Interval: c.cfg.RecordReplays, Retention: c.cfg.Retention})
+	return replaylog.New(replaylog.Config{Env: r.env(), Store: c.capabilities.ReplayRecorder, Interval: c.cfg.RecordReplays, Retention: c.cfg.Retention})
 }
 
 func (r *runner[Tx]) purgeDeadLetters(ctx context.Context) {
 	c := r.consumer
-	dead := purger.DeadLetters{Env: r.env(), Store: c.can.Parker, Retention: c.cfg.Parking.DeadRetention, KeepBlocking: c.order().BlockedByDead}
+	dead := purger.DeadLetters{Env: r.env(), Store: c.capabilities.Parker, Retention: c.cfg.Parking.DeadRetention, KeepBlocking: c.order().BlockedByDead}
 	dead.Run(ctx)
 }
 
 func (r *runner[Tx]) purgeKeys(ctx context.Context) {
 	c := r.consumer
 	keys := purger.Keys{
-		Env: r.env(), Store: c.can.Purger, Every: c.cfg.Purge.Every, Limit: c.cfg.Purge.Limit, Grace: c.cfg.Purge.Grace, MinPause: c.cfg.Purge.Pause,
+		Env: r.env(), Store: c.capabilities.Purger, Every: c.cfg.Purge.Every, Limit: c.cfg.Purge.Limit, Grace: c.cfg.Purge.Grace, MinPause: c.cfg.Purge.Pause,
 		OnBacklog: r.health.notePurge,
 		OnStep: func(step driver.PurgeStep, took time.Duration, err error) {
 			notify(ctx, c.cfg.Hooks, OnPurge.OnPurge, PurgeEvent{

@@ -30,14 +30,14 @@ func (tx *transaction[Tx]) planClaims() {
 		switch leader := leaders[t.claim.Key]; {
 		case t.lost() && !t.effectsUnknown():
 			t.result.kind = resultLost
-		case t.recalled():
+		case t.revoked():
 			tx.lanes.unclaimed.add(t.lane())
 		case tx.lanes.unclaimed[t.lane()]:
 		case t.knownOutcome != "":
 			t.result = result{kind: resultDone, outcome: t.knownOutcome}
 		case !t.hasKey():
 		case leader == nil && hasSecondKey && leaders[secondKey] != nil, leader != nil && leader.claim.Key != t.claim.Key:
-			tx.lanes.unclaimed.add(t.lane()) // A marker (see previouskey.go) has one fingerprint, so two messages cannot share its claim.
+			tx.lanes.unclaimed.add(t.lane()) // An alias row (see feature_keychange.go) has one fingerprint, so two messages cannot share its claim.
 		case leader == nil:
 			if leaders != nil {
 				leaders[t.claim.Key] = t
@@ -49,7 +49,7 @@ func (tx *transaction[Tx]) planClaims() {
 			if t.fromParked() {
 				t.claim.LongLease = tx.consumer.hasLongLease(t)
 			} else {
-				t.claim.CheckHorizon = tx.canPark() && tx.consumer.cfg.OnConflict == ConflictDeadLetter // See lateconflict.go.
+				t.claim.CheckHorizon = tx.canPark() && tx.consumer.cfg.OnConflict == ConflictDeadLetter // See parked_lateconflict.go.
 			}
 			tx.consumer.addClaims(&tx.claims, t)
 		case bytes.Equal(leader.claim.Fingerprint, t.claim.Fingerprint) && !t.fromParked(): // Deleting a parked row needs its own claim.

@@ -61,7 +61,7 @@ func (tx *transaction[Tx]) addClaimFacts(ctx context.Context, f *facts, t *task,
 		f.outsideWindow = e.Behind != nil && tx.consumer.cfg.OnOutsideWindow != OutsideWindowProcess
 		f.originalCouldRun = tx.cannotStopOriginal(t)
 		f.lost = t.lost()
-		f.recalled = t.recalled()
+		f.revoked = t.revoked()
 		f.transactionFull = tx.isFull(ctx)
 		f.lane = tx.laneOf(t, e.Entry)
 	default:
@@ -119,7 +119,7 @@ func (tx *transaction[Tx]) carryOut(ctx context.Context, d decision, t *task, e 
 	case parkInvalidKey:
 		return tx.park(ctx, t, deadLetter(ReasonInvalidKey, t.key.err))
 	case parkUnsafeCorrection:
-		return tx.park(ctx, t, deadLetter(ReasonPermanent, errCorrectedBehindMarker))
+		return tx.park(ctx, t, deadLetter(ReasonPermanent, errCorrectedBehindAlias))
 	case parkAsRequested:
 		return tx.park(ctx, t, t.retry.mustPark)
 	case parkBehindLane:
@@ -182,7 +182,7 @@ func (tx *transaction[Tx]) seenBefore(ctx context.Context, t *task, e claimResul
 	case t.effectsUnknown() && tx.canPark():
 		// The row may be the one that the handler committed by itself.
 		return tx.park(ctx, t, t.retry.mustPark)
-	case t.fromParked() && e.Outcome != Replay && !t.inCarrier():
+	case t.fromParked() && e.Outcome != Replay && !t.inReplayRow():
 		if tx.retryIgnoringTwin(t) {
 			return nil
 		}

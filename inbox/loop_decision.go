@@ -1,6 +1,6 @@
 package inbox
 
-// This file decides what a transaction does with one message. It reads and changes no state: claims.go collects the
+// This file decides what a transaction does with one message. It reads and changes no state: loop_claims.go collects the
 // facts and carries the decision out.
 
 // facts is all that the decision depends on.
@@ -18,7 +18,7 @@ type facts struct {
 	outsideWindow    bool // its key may have been purged, and Config.OnOutsideWindow does not let it run
 	originalCouldRun bool // see cannotStopOriginal
 	lost             bool
-	recalled         bool
+	revoked          bool
 	transactionFull  bool
 	lane             laneState
 }
@@ -133,11 +133,11 @@ func decideWithinWindow(f facts) decision {
 	case f.canPark && f.originalCouldRun:
 		return parkUnsafeCorrection
 	}
-	// It is not the turn of this transaction.
+	// This transaction must not start the handler.
 	switch {
 	case f.lost:
 		return dropLostDelivery
-	case f.recalled, f.lane == laneJustParked:
+	case f.revoked, f.lane == laneJustParked:
 		return stopLane
 	case f.transactionFull:
 		return carryOver

@@ -18,7 +18,7 @@ func vary[T any](all []facts, field func(*facts) *T, values ...T) (varied []fact
 
 func allFacts() []facts {
 	all := []facts{{}}
-	all = vary(all, func(f *facts) *keyState { return &f.key }, keyValid, keyFiltered, keyPending, keyInvalid, keyRefused)
+	all = vary(all, func(f *facts) *keyState { return &f.key }, keyValid, keyFiltered, keyPending, keyInvalid, keyRejected)
 	all = vary(all, func(f *facts) *claimState { return &f.claim }, claimNone, claimGone, claimNew, claimSeen, claimConflict)
 	all = vary(all, func(f *facts) *requestKind { return &f.request }, noRequest, plainRequest, reviewRequest)
 	all = vary(all, func(f *facts) *laneState { return &f.lane }, laneFree, laneJustParked, laneHeld, laneHeldAndFull)
@@ -28,7 +28,7 @@ func allFacts() []facts {
 	all = vary(all, func(f *facts) *bool { return &f.outsideWindow }, false, true)
 	all = vary(all, func(f *facts) *bool { return &f.originalCouldRun }, false, true)
 	all = vary(all, func(f *facts) *bool { return &f.lost }, false, true)
-	all = vary(all, func(f *facts) *bool { return &f.recalled }, false, true)
+	all = vary(all, func(f *facts) *bool { return &f.revoked }, false, true)
 	return vary(all, func(f *facts) *bool { return &f.transactionFull }, false, true)
 }
 
@@ -49,11 +49,11 @@ func TestDecision(t *testing.T) {
 		isNew := hasKey && f.claim == claimNew
 		requested := f.canPark && f.request != noRequest
 		unsafe := f.canPark && f.originalCouldRun
-		hasTurn := isNew && !requested && !unsafe && !f.lost && !f.recalled && !f.transactionFull && f.lane != laneJustParked
+		hasTurn := isNew && !requested && !unsafe && !f.lost && !f.revoked && !f.transactionFull && f.lane != laneJustParked
 		mayProceed := hasTurn && !f.outsideWindow
 		held := f.canPark && f.lane != laneFree
 		parksUnderKey := is(parkAsRequested, parkBehindLane, parkUnsafeCorrection)
-		hasNoValidKey := f.key == keyInvalid || f.key == keyRefused
+		hasNoValidKey := f.key == keyInvalid || f.key == keyRejected
 
 		require("the handler runs exactly if nothing forbids it", true, is(runHandler) == (mayProceed && !held))
 		require("nothing overtakes an unfinished message", f.laneStopped, is(stayQueued))

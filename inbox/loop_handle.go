@@ -15,14 +15,14 @@ import (
 	"github.com/ackafter/ackafter/internal/handling/cause"
 )
 
-// abandonGrace is how long the loop waits for a handler whose context has ended.
+// abandonGrace is how long the loop waits for a handler whose context has been canceled.
 const abandonGrace = time.Second
 
 // openRowsGrace is how long a handler's context lasts while the store closes the rows that the handler has
 // left open. When the context of open rows ends, drivers close the connection.
 const openRowsGrace = 3 * time.Second
 
-// These and ErrHandlerTimeout are the causes with which a handler's context ends.
+// These and ErrHandlerTimeout are the causes with which a handler's context is canceled.
 var (
 	errHardStop = errors.New("inbox: shutting down")
 	errLost     = errors.New("inbox: delivery lost")
@@ -31,7 +31,7 @@ var (
 // handlerRun is the result of one run of the handler.
 type handlerRun struct {
 	err error
-	// cause is why the handler's context had ended when it returned; nil if it had not.
+	// cause is why the handler's context had been canceled when it returned; nil if it had not.
 	cause error
 	// abandoned means that the handler has not returned, so the transaction is unusable.
 	abandoned bool
@@ -42,7 +42,7 @@ func (r handlerRun) interrupted() bool {
 	return r.cause != nil && !errors.Is(r.cause, ErrHandlerTimeout)
 }
 
-// errWithCause returns the handler's error, together with why its context ended.
+// errWithCause returns the handler's error, together with why its context was canceled.
 func (r handlerRun) errWithCause() error {
 	if r.cause != nil && !errors.Is(r.err, r.cause) {
 		return fmt.Errorf("%w: %w", r.cause, r.err)
@@ -122,7 +122,7 @@ func (tx *transaction[Tx]) handle(ctx context.Context, group []*task) error {
 	}
 	tx.after.Pending = append(tx.after.Pending, pending...)
 	for i, t := range group {
-		rolledBack = tx.keepMarker(finishCtx, t, messages[i].result)
+		rolledBack = tx.keepAliasRow(finishCtx, t, messages[i].result)
 		if rolledBack != nil {
 			return rolledBack
 		}

@@ -7,12 +7,12 @@ const (
 	keyValid keyState = iota
 	// keyFiltered: Config.Filter has rejected the message.
 	keyFiltered
-	// keyPending: a user's function has reported an Outage or a Postpone, see rederive.go.
+	// keyPending: a user's function has reported an Outage or a Postpone, see failure_rederive.go.
 	keyPending
 	// keyInvalid: a user's function has failed for good.
 	keyInvalid
-	// keyRefused: the database rejects the claim.
-	keyRefused
+	// keyRejected: the database rejects the claim.
+	keyRejected
 )
 
 // keyStatus is a keyState with its cause. The zero value is that of a valid key.

@@ -115,5 +115,5 @@ func (r *runner[Tx]) enqueue(deliveries []*broker.Delivery) {
 		r.queue.Skipped(filtered)
 	}
 	r.queue.PutAll(incoming)
-	r.watchRecalls(deliveries)
+	r.watchRevocations(deliveries)
 }

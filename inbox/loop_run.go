@@ -20,7 +20,7 @@ import (
 	"github.com/ackafter/ackafter/internal/source/sourceflow"
 )
 
-// Run receives messages from src and handles them until ctx ends. It then starts no new message,
+// Run receives messages from src and handles them until ctx is canceled. It then starts no new message,
 // gives running handlers Config.ShutdownTimeout, commits and acks what is done, returns the rest to
 // the broker, and closes src. It returns nil after such a stop, and if someone else closes src.
 //
@@ -50,7 +50,7 @@ func (c *Consumer[Tx]) Run(ctx context.Context, src broker.Source) (err error) {
 	defer func() { c.health.runEnded(r.health, err) }()
 	defer r.guard.Close(ctx)
 
-	r.goroutines.Go(r.withdrawWithoutDatabase)
+	r.goroutines.Go(r.leaveGroupWithoutDatabase)
 	if err := r.waitForDatabase(); err != nil {
 		stopReceiving(nil)
 		r.goroutines.Wait()
@@ -131,7 +131,7 @@ func (c *Consumer[Tx]) newQueue() *lanes.Queue[*task] {
 	if c.cfg.WorkersPerTenant > 0 {
 		q.Group = func(t *task) string { return t.claim.Tenant }
 		q.Apart = func(a, b *task) bool { return a.claim.Tenant != b.claim.Tenant }
-	} else if s := c.can.Sharder; s != nil {
+	} else if s := c.capabilities.Sharder; s != nil {
 		q.Apart = func(a, b *task) bool { return a.claim.Tenant != b.claim.Tenant && s.Sharded() }
 	}
 	return q
@@ -169,10 +169,10 @@ type runner[Tx any] struct {
 
 // sourceChannels is the state of what a Run and its source tell each other besides messages and acks.
 type sourceChannels struct {
-	followers sourceflow.Followers
-	presence  presence.Sources
-	laneRule  intake.Verifier
-	recalls   sync.Map // the channels of broker.Delivery.Recall that a goroutine watches
+	followers   sourceflow.Followers
+	presence    presence.Sources
+	laneRule    intake.Verifier
+	revocations sync.Map // the channels of broker.Delivery.Recall that a goroutine watches
 }
 
 func (c *Consumer[Tx]) newRunner(receiveCtx, workCtx context.Context, stopReceiving context.CancelCauseFunc, src broker.Source) *runner[Tx] {

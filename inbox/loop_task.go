@@ -56,7 +56,8 @@ type retryState struct {
 // item is a task in the queue.
 type item = lanes.Item[*task]
 
-// result is what a transaction did with a task. It counts only if the transaction commits.
+// result is what a transaction did with a task. It counts only if the transaction commits. A wrong result can
+// misreport a message, but cannot ack it: see task.proof.
 type result struct {
 	kind resultKind
 	// carriedOver is for resultPending: the transaction ended before the message could run.

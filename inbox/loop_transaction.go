@@ -167,7 +167,7 @@ func (tx *transaction[Tx]) begin(ctx context.Context) error {
 		return &txError{stage: stageBegin, err: err, timedOut: timedOut, shortWait: shortWait}
 	}
 	tx.db = db
-	if found := tx.consumer.can.NewFindings(db.Optional()); found != nil {
+	if found := tx.consumer.capabilities.NewFindings(db.Optional()); found != nil {
 		tx.consumer.logFindings(ctx, found)
 	}
 	return nil

@@ -132,6 +132,6 @@ func (r *runner[Tx]) finish(items []*item) {
 	}
 	r.queue.Finish(items)
 	if slices.ContainsFunc(items, func(it *item) bool { return it.Value.delivery.Recalled() }) {
-		r.nackRecalled() // The recall came while a worker had the message.
+		r.nackRevoked() // The source revoked it while a worker had the message.
 	}
 }

@@ -37,7 +37,7 @@ type Message struct {
 	resultErr error
 }
 
-// SetResult stores v as JSON with the message's key, in the same transaction. A replay gets it
+// SetResult stores v as JSON with the message's key, in the same transaction. A duplicate gets it
 // back (Result.Value, Record.Result). The last call counts, and SetResult(nil) removes the
 // result. The result is kept as long as the key, which matters if it holds personal data.
 //

@@ -55,7 +55,7 @@ func (c *Consumer[Tx]) Park(ctx context.Context, m *broker.Message, failed error
 	likely := c.likelyFingerprints(t)
 	findStored := sync.OnceValue(func() txn.Peeked { return c.findStored(ctx, t, likely) })
 	maybeStored := failed == nil
-	looksUpFirst := maybeStored && (!c.setup.ready.Load() || c.can.SingleWriter())
+	looksUpFirst := maybeStored && (!c.setup.ready.Load() || c.capabilities.SingleWriter())
 	if looksUpFirst || len(likely) > 1 {
 		maybeStored = findStored().Outcome != "" && maybeStored
 		if maybeStored && !c.setup.ready.Load() {
@@ -66,7 +66,7 @@ func (c *Consumer[Tx]) Park(ctx context.Context, m *broker.Message, failed error
 		return Result{}, err
 	}
 	t.retry.mustPark = c.parkRequestFor(t, failed)
-	if t.retry.mustPark.state != driver.ParkedDead && c.can.Parker == nil {
+	if t.retry.mustPark.state != driver.ParkedDead && c.capabilities.Parker == nil {
 		return Result{Key: t.claim.Key}, fmt.Errorf("inbox: consumer %q: park: %T cannot retry parked messages (driver.Parker)", c.name, c.store)
 	}
 	ctx = connbudget.With(ctx, connbudget.Use{Owner: c.name, Workers: c.given.workers})
@@ -171,7 +171,7 @@ func (c *Consumer[Tx]) notParked(err error) error {
 // that an operator retries, and deletes expired keys and dead letters. A consumer that only uses
 // Process needs RunParked in at least one process.
 func (c *Consumer[Tx]) RunParked(ctx context.Context) error {
-	c.can.ExpectRequests()
+	c.capabilities.ExpectRequests()
 	return c.Run(ctx, &emptySource{closed: make(chan struct{})})
 }
 

@@ -43,8 +43,8 @@ func (c *Consumer[Tx]) findStored(ctx context.Context, t *task, fingerprints [][
 	found := c.peek(ctx, claims)
 	for _, outcome := range []Outcome{Replay, WasParked, Dead} {
 		i := slices.IndexFunc(found, func(p txn.Peeked) bool { return p.Outcome == outcome })
-		mayBeMarker := outcome == Replay && i >= len(fingerprints)
-		if i >= 0 && !mayBeMarker {
+		mayBeAliasRow := outcome == Replay && i >= len(fingerprints)
+		if i >= 0 && !mayBeAliasRow {
 			t.claim.Fingerprint = fingerprints[i%len(fingerprints)]
 			return found[i]
 		}
@@ -54,12 +54,12 @@ func (c *Consumer[Tx]) findStored(ctx context.Context, t *task, fingerprints [][
 
 // peek returns a result for each claim, or nil if the look-up fails or the store has none.
 func (c *Consumer[Tx]) peek(ctx context.Context, claims txn.Claims) []txn.Peeked {
-	if c.can.Peeker == nil || claims.Len() == 0 {
+	if c.capabilities.Peeker == nil || claims.Len() == 0 {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, peekTimeout)
 	defer cancel()
-	found, err := txn.Peek(ctx, c.can.Peeker, claims)
+	found, err := txn.Peek(ctx, c.capabilities.Peeker, claims)
 	if err != nil {
 		return nil
 	}

@@ -11,17 +11,17 @@ import (
 func (c *Consumer[Tx]) historyOf(t *task) parkedHistory {
 	// The duplicate of an expired key arrives at least a window after its event. Half of that is left for clock skew.
 	oldestOnTime := t.row.ParkedAt.Add(-c.cfg.Retention / 2)
-	unmarkedAt, isUnmarked := unmarkedSince(t.message)
+	missingSince, lacksAlias := aliasMissingSince(t.message)
 	return parkedHistory{
-		reason:             t.row.Reason,
-		name:               nameOfRow(t.row),
-		claimsPreviousKey:  t.previous != nil,
-		runsOutsideWindow:  c.cfg.OnOutsideWindow == OutsideWindowProcess,
-		unmarkedForAWindow: t.hasKey() && isUnmarked && time.Since(unmarkedAt) > c.cfg.Retention,
-		suspected:          isSuspected(t.message),
-		foundBehindHorizon: wasBehindHorizon(t.message),
-		arrivedOnTime:      t.claim.EventTime.After(oldestOnTime),
-		redriven:           headerNumber(t.message, HeaderRedrives) > 0,
+		reason:                 t.row.Reason,
+		name:                   nameOfRow(t.row),
+		claimsPreviousKey:      t.previous != nil,
+		runsOutsideWindow:      c.cfg.OnOutsideWindow == OutsideWindowProcess,
+		aliasMissingForAWindow: t.hasKey() && lacksAlias && time.Since(missingSince) > c.cfg.Retention,
+		suspected:              isSuspected(t.message),
+		foundBehindHorizon:     wasBehindHorizon(t.message),
+		arrivedOnTime:          t.claim.EventTime.After(oldestOnTime),
+		redriven:               headerNumber(t.message, HeaderRedrives) > 0,
 	}
 }
 

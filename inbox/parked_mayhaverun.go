@@ -1,7 +1,7 @@
 package inbox
 
 // This file decides whether a parked message may have run already, under a key that is no longer stored. It reads
-// and changes no state: parkedhistory.go collects the facts, and newParkedTask carries the decision out.
+// and changes no state: parked_history.go collects the facts, and newParkedTask carries the decision out.
 //
 // A parked row normally stops every duplicate, so its message can run however long it has waited. The rules
 // here cover the rows that do not.
@@ -15,8 +15,8 @@ type parkedHistory struct {
 	claimsPreviousKey bool
 	// runsOutsideWindow: Config.OnOutsideWindow is OutsideWindowProcess.
 	runsOutsideWindow bool
-	// unmarkedForAWindow: it has a valid key, and has had headerNoMarker for longer than the window.
-	unmarkedForAWindow bool
+	// aliasMissingForAWindow: it has a valid key, and has had headerNoAlias for longer than the window.
+	aliasMissingForAWindow bool
 	// suspected: it has column.HeaderMayHaveRun.
 	suspected bool
 
@@ -58,12 +58,12 @@ func precautionFor(h parkedHistory) precaution {
 	isLateConflict := h.foundBehindHorizon && (isConflict || getsKeyNow)
 	// The old release may have handled a duplicate, under a key that the consumer no longer claims. That release
 	// stops a window before Config.PreviousKey is removed.
-	outlastedKeyChange := h.unmarkedForAWindow && !h.claimsPreviousKey && !getsKeyNow
+	outlastedKeyChange := h.aliasMissingForAWindow && !h.claimsPreviousKey && !getsKeyNow
 	needsReview := isLateConflict || outlastedKeyChange
 
-	// A long key is parked without a marker, so it does not stop a release with another key function.
-	lacksMarker := h.name == nameIsHashOfLongKey && (h.claimsPreviousKey || getsKeyNow)
-	letDuplicatesPass := h.name == nameIsKeyless || lacksMarker
+	// A long key is parked without an alias row, so it does not stop a release with another key function.
+	lacksAliasRow := h.name == nameIsHashOfLongKey && (h.claimsPreviousKey || getsKeyNow)
+	letDuplicatesPass := h.name == nameIsKeyless || lacksAliasRow
 	// Releases up to 0.4.0 and their stores check no conflict on arrival, so a missing headerBehindHorizon proves
 	// nothing. Brokers redrive whole queues, so no operator has chosen such a message.
 	mayBeLateConflict := isConflict && (h.redriven || !h.arrivedOnTime)

@@ -16,7 +16,7 @@ import (
 // order says which parked messages block their lane.
 func (c *Consumer[Tx]) order() driver.Order {
 	p := &c.cfg.Parking
-	if c.can.Parker == nil || p.Unordered {
+	if c.capabilities.Parker == nil || p.Unordered {
 		return driver.Order{}
 	}
 	return driver.Order{Keep: true, BlockedByDead: p.OnDead == DeadBlock, MaxWaiting: p.MaxWaiting, MaxWaitingBytes: p.MaxWaitingBytes}
@@ -26,11 +26,11 @@ func (c *Consumer[Tx]) order() driver.Order {
 // through the loop as messages from the source.
 func (r *runner[Tx]) newPoller() *retrypoller.Poller {
 	c := r.consumer
-	if c.can.Parker == nil || c.cfg.Parking.Poll <= 0 {
+	if c.capabilities.Parker == nil || c.cfg.Parking.Poll <= 0 {
 		return nil
 	}
 	return retrypoller.New(retrypoller.Config{
-		Env: r.env(), Store: c.can.Parker, Loop: r, Order: c.order(), Interval: c.cfg.Parking.Poll, Lease: c.cfg.Parking.Lease, Workers: c.cfg.Workers,
+		Env: r.env(), Store: c.capabilities.Parker, Loop: r, Order: c.order(), Interval: c.cfg.Parking.Poll, Lease: c.cfg.Parking.Lease, Workers: c.cfg.Workers,
 	})
 }
 

@@ -26,8 +26,8 @@ func (t *task) noteSuspectConflict(p *driver.Parked) {
 	if !isDeadConflict || isSuspected(p.Message) {
 		return
 	}
-	// A marker has the fingerprint of only the first event that the new release has handled with this previous key.
-	newReleaseMayHaveRunIt := isMarker(first) && t.previous == nil
+	// An alias row has the fingerprint of only the first event that the new release has handled with this previous key.
+	newReleaseMayHaveRunIt := isAliasRow(first) && t.previous == nil
 	mayHaveRunCorrected := strings.Contains(first.Worker, correctedLabel)
 	// This happens after a change of Config.Fingerprint.
 	isSameRecord := first.Position.Known && first.Position == t.claim.Position && first.Source == t.claim.Source

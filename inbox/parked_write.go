@@ -55,7 +55,7 @@ func (tx *transaction[Tx]) park(ctx context.Context, t *task, r *parkRequest) er
 		return &txError{stage: stageHandler, err: fmt.Errorf("park: %w", err)}
 	}
 	if t.previous != nil && t.previous.parksUnderNewKey {
-		if err := tx.keepMarker(ctx, t, nil); err != nil {
+		if err := tx.keepAliasRow(ctx, t, nil); err != nil {
 			return err
 		}
 	}

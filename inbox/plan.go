@@ -81,7 +81,7 @@ const (
 	// PlanBadKey: its key, tenant, fingerprint or event time cannot be derived, or Config.Filter
 	// fails. It would become a dead letter.
 	PlanBadKey PlanOutcome = "bad_key"
-	// PlanRepeated: it duplicates an earlier PlanNew message of the range, and would be a replay.
+	// PlanRepeated: it duplicates an earlier PlanNew message of the range, and would be a duplicate.
 	PlanRepeated PlanOutcome = "repeated"
 	// PlanRepeatedConflict: it has the key of an earlier PlanNew message of the range but another
 	// fingerprint, and would be a conflict.
@@ -158,7 +158,7 @@ type PlanReport struct {
 // always does. RabbitMQ and SQS count that as a delivery, which can reach their delivery limit.
 //
 // Plan looks keys up in batches and ignores lanes. A message that a running consumer handles
-// meanwhile may count as new or as a replay. PlanConfig limits the memory. Plan may be called
+// meanwhile may count as new or as a duplicate. PlanConfig limits the memory. Plan may be called
 // concurrently with different sources.
 //
 // With an error, the report has what was found so far, and is nil only if nothing was read. The
@@ -178,7 +178,7 @@ func (c *Consumer[Tx]) plan(ctx context.Context, source broker.Source, cfg *Plan
 	}
 	p := &planner[Tx]{consumer: c, cfg: cfg.withDefaults(), source: source}
 	defer func() { err = errors.Join(err, p.end(ctx)) }()
-	p.peeker = c.can.Peeker
+	p.peeker = c.capabilities.Peeker
 	if p.peeker == nil {
 		return nil, fmt.Errorf("%w: the store %T cannot look up claims (driver.Peeker)", errors.ErrUnsupported, c.store)
 	}

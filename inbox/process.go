@@ -17,7 +17,7 @@ const processTries = 3
 
 // Process handles one message that the caller supplies, as from its own loop, a webhook or a
 // test. It never parks the message or waits for another attempt: the caller decides what to do
-// about an error. It does wait for Config.RateLimit, until ctx ends.
+// about an error. It does wait for Config.RateLimit, until ctx is canceled.
 //
 // A nil error means that the message is done and Value has the stored result. Outcome is then
 // FirstAttempt, Replay or Filtered, or Conflict under ConflictSkip, or OutsideWindow under
@@ -133,7 +133,7 @@ func (c *Consumer[Tx]) processed(ctx context.Context, t *task) (Result, error) {
 	case resultFailed:
 		return Result{Key: t.claim.Key}, c.notHandled(ctx, t, f.err)
 	default:
-		// Not run, or interrupted: the caller's context has ended.
+		// Not run, or interrupted: the caller's context has been canceled.
 		return Result{Key: t.claim.Key}, c.notHandled(ctx, t, errors.Join(errors.New("not handled"), context.Cause(ctx)))
 	}
 }

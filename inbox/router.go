@@ -28,7 +28,7 @@ type Routes[Tx any] map[string]Handler[Tx]
 // A nil route is a Skip, which stores the key: the event does not run if it comes again after you have
 // added its route. To ignore other events without storing them, use Routes.Filter.
 //
-// Router returns nil, which New refuses, when eventType or routes is missing.
+// Router returns nil, which New rejects, when eventType or routes is missing.
 func Router[Tx any](eventType keyfunc.Func, routes Routes[Tx]) Handler[Tx] {
 	if isNil(eventType) || len(routes) == 0 || keyfunc.Validate(eventType) != nil {
 		return nil

@@ -1,5 +1,5 @@
 // Package histories has only tests. They try all short histories of expiry, conflicts and repairs on the real SQLite
-// store, in simulated time. That tests the decision in inbox/mayhaverun.go, and the horizon.
+// store, in simulated time. That tests the decision in inbox/parked_mayhaverun.go, and the horizon.
 //
 // A state is the content of the tables, and each step runs a new process on it. The search is breadth-first, and
 // continues histories that reach the same state once. It checks two rules:
