@@ -60,7 +60,7 @@ func (tx *transaction[Tx]) withFence(ctx context.Context) (context.Context, erro
 		return nil, &txError{stage: stageBegin, err: err, timedOut: ctx.Err() == nil} // No message is to blame.
 	}
 	if r := tx.runner; r != nil {
-		r.heldRows.awaitHeartbeat(r.receiveCtx) //nolint:contextcheck // Only the stop ends this wait. Fence may just have found a new server.
+		r.heldRows.awaitHeartbeat(r.receiveCtx) // Fence may just have found a new server.
 	}
 	if fence == nil {
 		return ctx, nil

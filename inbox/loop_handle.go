@@ -62,7 +62,7 @@ func (tx *transaction[Tx]) handle(ctx context.Context, group []*task) error {
 	handlerCtx, interrupt := context.WithCancelCause(ctx)
 	defer interrupt(nil)
 	markLost := func() { interrupt(errLost) }
-	defer afterLoss(group, markLost)()
+	defer afterLoss(group, markLost)() //nolint:contextcheck // It watches the deliveries' own contexts.
 	handlerCtx = tx.consumer.withCause(handlerCtx, handlerTx, messages, tx.stopping())
 	from := cause.From(handlerCtx)
 	handlerCtx, ended := tx.consumer.onHandle(handlerCtx, messages)
