@@ -92,7 +92,7 @@ type Config struct {
 
 	// Retention is how long a key and its response are kept after the request. After that, the
 	// same key starts a new request. It also applies to the pipeline steps of an unfinished
-	// request. Default 24 hours. Less than 1 s is an error. Negative: forever.
+	// request, whose calls then leave notices for an operator. Default 24 hours. Less than 1 s is an error. Negative: forever.
 	Retention time.Duration
 
 	// Fingerprint decides whether two requests with one key have the same body. Its message

@@ -34,6 +34,7 @@ func ExampleGoose() {
 	// 0010_oncall.sql
 	// 0011_identity.sql
 	// 0012_checkpoints.sql
+	// 0013_notices.sql
 }
 
 // The plain files are named for golang-migrate and run in psql as they are.
@@ -70,6 +71,8 @@ func ExamplePostgres() {
 	// 0011_identity.up.sql
 	// 0012_checkpoints.down.sql
 	// 0012_checkpoints.up.sql
+	// 0013_notices.down.sql
+	// 0013_notices.up.sql
 }
 
 // Without any migration tool, a new database gets its tables from one text.

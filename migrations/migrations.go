@@ -38,7 +38,7 @@ import (
 
 // Version is the newest version of the tables that this release knows: the
 // number of the last file.
-const Version = 12
+const Version = 13
 
 // MinVersion is the oldest version of the tables that this release runs on.
 // Migrations after it are additive: only a feature that uses one requires it,

@@ -68,7 +68,7 @@ func isUnused(x *driver.Step, steps []driver.Step) bool {
 // The run's message is a dead letter, which the caller must then retry with driver.ParkedAdmin.RetryParked. "ackafter
 // pipeline resolve" does both.
 //
-// The error wraps inbox.ErrNotFound if the key has no unfinished run, or if CanResolve refuses step; it then
+// The error wraps inbox.ErrNotFound if the key has expired or has no unfinished run, or if CanResolve refuses step; it then
 // names the open steps. It wraps inbox.ErrInFlight if the run is in progress. A refusal changes nothing.
 func Resolve[Tx any](ctx context.Context, store Store[Tx], key inbox.Key, step string, o Outcome) error {
 	if err := resolve(ctx, store, key, step, o); err != nil {
@@ -91,6 +91,10 @@ func resolve[Tx any](ctx context.Context, store Store[Tx], key inbox.Key, step s
 	}
 	if row.Status != inbox.StatusProcessing {
 		return fmt.Errorf("%w: the run of this key is finished", inbox.ErrNotFound)
+	}
+	now := time.Now()
+	if hasExpired := !row.ExpiresAt.IsZero() && row.ExpiresAt.Before(now) && row.LeasedUntil.Before(now); hasExpired { // Acquire would delete its steps.
+		return fmt.Errorf("%w: the key has expired, so its run cannot continue; the purge leaves a notice of the call", inbox.ErrNotFound)
 	}
 	if _, err := resolvable(ctx, store, key, step); err != nil { // Acquire counts as an attempt.
 		return err

@@ -16,6 +16,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
 	"github.com/ackafter/ackafter/internal/testutil/mysqltest"
@@ -141,6 +142,36 @@ func (r *rig[Tx]) effect(ctx context.Context, run *pipeline.Run[Tx], name string
 		return struct{}{}, r.exec(ctx, tx, "insert into effects (name) values ('"+name+"')")
 	})
 	return err
+}
+
+func (r *rig[Tx]) admin() *inboxadmin.Admin {
+	r.Helper()
+	admin, err := inboxadmin.New[Tx](r.store, r.db, nil)
+	r.noError(err)
+	return admin
+}
+
+func (r *rig[Tx]) noError(err error) {
+	r.Helper()
+	if err != nil {
+		r.Fatal(err)
+	}
+}
+
+// expire lets the keys with a prefix expire.
+func (r *rig[Tx]) expire(prefix string) {
+	r.Helper()
+	r.outside("update inbox set expires_at = processed_at where message_key like '" + prefix + "%'")
+}
+
+// purge deletes the expired keys.
+func (r *rig[Tx]) purge() {
+	r.Helper()
+	for left := true; left; {
+		step, err := r.store.Purge(r.Context(), driver.PurgeRequest{Limit: 20})
+		r.noError(err)
+		left = step.Left
+	}
 }
 
 func quiet() *pipeline.Config {

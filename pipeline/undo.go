@@ -25,7 +25,7 @@ func (r *Run[Tx]) Undo(fn func(ctx context.Context) error) {
 	r.undos = append(r.undos, fn)
 }
 
-// failureStep is the name under which the failure of a run is recorded.
+// failureStep is the name under which the failure of a run is recorded. The stores' SQL looks for it too.
 const failureStep = "(failed)"
 
 // compensate runs the compensations if err calls for them, and returns the run's error.

@@ -126,6 +126,10 @@ func actionCases(died string) []actionCase {
 		call:    func(ctx context.Context, a admin) error { return errorOf(a.DismissLosses(ctx, "old")) },
 		want:    pastAction{Action: "dismiss losses", Consumer: "old", Detail: "lost commits " + lostPeriod + ` for "kafka:orders/0"`, Count: 1},
 	}, {
+		command: "pipeline dismiss n1", page: "view=dismiss&notice=n1",
+		call: func(ctx context.Context, a admin) error { return errorOf(a.DismissNotice(ctx, "n1")) },
+		want: pastAction{Action: "dismiss notice", Consumer: "api", Detail: "correlation id c0ffee, step charge, began " + pinned.UTC().Format(time.RFC3339), Count: 1},
+	}, {
 		command: "consumer retire old", page: "view=retire&consumer=old",
 		call: func(ctx context.Context, a admin) error { return errorOf(a.RetireConsumer(ctx, "old")) },
 		want: pastAction{Action: "retire", Consumer: "old", Count: 1},
@@ -157,6 +161,7 @@ func checkRecords(t *testing.T, term *terminal, origin string) {
 	}
 	term.insert("inbox_consumers", []string{"consumer", "key_definition", "first_seen_at", "last_seen_at"}, "old", "json:id;v1", term.moment(pinned), term.moment(pinned))
 	term.reportLoss(driver.Loss{Consumer: "old"})
+	term.insert("inbox_notices", []string{"id", "consumer", "step", "correlation_id", "started_at"}, "n1", "api", "charge", "c0ffee", term.moment(pinned))
 	term.insert("inbox_horizons", []string{"consumer", "source", "updated_at"}, "shop", "orders", term.moment(pinned))
 	store, err := inboxsql.New(term.fixtureDB())
 	noError(t, err)

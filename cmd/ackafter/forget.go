@@ -32,7 +32,8 @@ KEY is the business key as stored; see "ackafter show --help". Without --yes, or
 error with the time, the --note, the tenant or the key's SHA-256, and the counts.
 
 Resolve a pipeline call of unknown outcome first, because its request and its message are
-erased too. The dry run counts such calls.
+erased too. The dry run counts such calls. With --keys, each call of an unfinished run leaves
+a notice without the key or the tenant; see "ackafter pipeline list".
 
 Brokers, logs and backups are not affected. The exit code is 3 if there was nothing to
 erase; a repair leaves out the keys all the same. It is 1 if a message was in progress,

@@ -107,8 +107,8 @@ func (p *program) migrateDownCommand() *cobra.Command {
 	down := &cobra.Command{
 		Use:   "down",
 		Short: "Drop the tables, with every stored key and message",
-		Long: `Drop the inbox tables, with every stored key, parked message and unpublished outbox
-message.
+		Long: `Drop the inbox tables, with every stored key, parked message, unpublished outbox
+message and notice of an unfinished call.
 
 Afterwards every message counts as new, so a duplicate runs again. Stop the consumers
 first. The command shows the row counts and asks for confirmation, unless --yes is set.
@@ -145,7 +145,11 @@ func (p *program) migrateDown(ctx context.Context, yes bool) error {
 		if err := db.migrator().CheckDown(ctx, have.Applied); err != nil || have.Applied == 0 {
 			return err
 		}
-		dropped.Keys, dropped.Parked, dropped.Outbox, err = db.migrator().CountRows(ctx, have.Applied, countLimit)
+		rows, err := db.migrator().CountRows(ctx, have.Applied, countLimit)
+		dropped.Keys = rows.Keys
+		dropped.Parked = rows.Parked
+		dropped.Outbox = rows.Outbox
+		dropped.Notices = rows.Notices
 		return err
 	})
 	if err != nil {
@@ -243,17 +247,21 @@ type droppedView struct {
 	Keys     int64  `json:"keys"`
 	Parked   int64  `json:"parked"`
 	Outbox   int64  `json:"outbox"`
+	Notices  int64  `json:"notices,omitempty"`
 }
 
 func (v *droppedView) data() any { return v }
 
 func (v *droppedView) contents() string {
-	keys := counted(v.Keys, "stored key")
-	parked := counted(v.Parked, "parked message")
-	if v.Outbox == 0 {
-		return keys + " and " + parked
+	parts := []string{counted(v.Keys, "stored key"), counted(v.Parked, "parked message")}
+	if v.Outbox > 0 {
+		parts = append(parts, counted(v.Outbox, "unpublished outbox message"))
 	}
-	return keys + ", " + parked + " and " + counted(v.Outbox, "unpublished outbox message")
+	if v.Notices > 0 {
+		parts = append(parts, counted(v.Notices, "undismissed notice"))
+	}
+	last := len(parts) - 1
+	return strings.Join(parts[:last], ", ") + " and " + parts[last]
 }
 
 func (v *droppedView) question() string {

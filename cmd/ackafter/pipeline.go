@@ -22,7 +22,13 @@ const pipelineListHelp = `List calls whose outcome is unknown. Record each outco
 
 The calls of dead letters come first, oldest first. ID is the id of the dead letter.
 Then come the calls of stopped runs without a parked message, such as HTTP requests. Their
-ID is "-", and their parked_id in JSON is 0. --limit applies to each of the two kinds.`
+ID is "-", and their parked_id in JSON is 0. --limit applies to each kind.
+
+Two more lists follow if they have entries. Unfinished calls have taken effect in a stopped run
+that is neither finished nor undone. A retry of its request can continue that run until the key
+expires. Then each of its calls becomes a notice, which has no personal data and stays until
+"ackafter pipeline dismiss". The JSON has "unfinished" and "notices" only if there are any,
+and "notices_unknown" if the notices cannot be read.`
 
 const pipelineResolveHelp = `Record the outcome of a call whose outcome is unknown, and resume the run.
 
@@ -47,7 +53,7 @@ func (p *program) pipelineCommand() *cobra.Command {
 		Args:  cobra.ArbitraryArgs,
 		RunE:  needsCommand,
 	}
-	command.AddCommand(p.pipelineListCommand(), p.pipelineShowCommand(), p.pipelineResolveCommand())
+	command.AddCommand(p.pipelineListCommand(), p.pipelineShowCommand(), p.pipelineResolveCommand(), p.pipelineDismissCommand())
 	return command
 }
 
@@ -58,7 +64,7 @@ func (p *program) pipelineListCommand() *cobra.Command {
 	)
 	command := &cobra.Command{
 		Use:   "list",
-		Short: "List calls whose outcome is unknown",
+		Short: "List calls whose outcome is unknown, and those of unfinished runs",
 		Long:  pipelineListHelp,
 		Example: `  ackafter pipeline list
   ackafter pipeline list --consumer checkout --json`,
@@ -76,12 +82,15 @@ func (p *program) pipelineListCommand() *cobra.Command {
 				for i := range calls {
 					v.Calls = append(v.Calls, newOpenCall(&calls[i]))
 				}
+				if err := v.readUnfinished(ctx, db.admin, consumer, limit); err != nil {
+					return err
+				}
 				return p.show(v)
 			})
 		},
 	}
 	command.Flags().StringVar(&consumer, "consumer", "", "only this `consumer` (default: all)")
-	command.Flags().IntVar(&limit, "limit", 100, "maximum `number` of dead letters, and of other calls")
+	command.Flags().IntVar(&limit, "limit", 100, "maximum `number` of dead letters, and of the calls of each other kind")
 	return command
 }
 
@@ -194,7 +203,8 @@ func (v *resolvedView) text(w io.Writer) {
 // openCallsView is what "pipeline list" shows.
 type openCallsView struct {
 	Calls []openCall `json:"calls"`
-	now   time.Time
+	unfinishedView
+	now time.Time
 }
 
 // openCall is an inboxadmin.OpenCall as JSON.
@@ -221,6 +231,12 @@ func newOpenCall(c *inboxadmin.OpenCall) openCall {
 func (v *openCallsView) data() any { return v }
 
 func (v *openCallsView) text(w io.Writer) {
+	v.writeCalls(w)
+	v.writeUnfinished(w, v.now)
+	v.writeNotices(w, v.now)
+}
+
+func (v *openCallsView) writeCalls(w io.Writer) {
 	if len(v.Calls) == 0 {
 		_, _ = fmt.Fprintln(w, "no call needs reconciliation")
 		return

@@ -155,9 +155,12 @@ func (v *keyView) table(w io.Writer) {
 	for i := range v.records {
 		r := &v.records[i]
 		handled := display.Moment(r.ProcessedAt, v.now)
-		if r.Status == inbox.StatusProcessing {
+		switch outcome := outcomeOf(r); {
+		case r.Status == inbox.StatusProcessing && r.LeasedUntil.After(v.now):
 			handled = "in progress since " + handled
-		} else if outcome := outcomeOf(r); outcome != "" {
+		case r.Status == inbox.StatusProcessing:
+			handled = "stopped unfinished, began " + handled
+		case outcome != "":
 			handled += ", " + display.Shortened(outcome, errorLimit)
 		}
 		row(r.Consumer, r.Tenant, handled, r.Worker, display.Place(r.Source, r.Position.String()), strconv.Itoa(r.Attempts),

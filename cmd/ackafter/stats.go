@@ -19,6 +19,8 @@ messages, conflicts, the age of the oldest, and running instances. --partitions 
 each source partition's horizon: how far its keys have been purged. Without --consumer,
 it also shows the outbox's backlog by destination, if the database role may read it.
 Paused consumers and destinations are listed with the reason and the start of each pause.
+Unfinished requests with an external call, and the notices of expired ones, are counted if
+there are any. "ackafter pipeline list" lists them.
 
 STATE is working, idle, lagging, paused, stuck, failing, disconnected, down, stopped or
 retired. It comes from the heartbeats of consumers and relays, with its reason, the lag and
@@ -115,10 +117,13 @@ type consumerStats struct {
 	OutsideWindow    int64      `json:"outside_window"`
 	Duplicates       int64      `json:"duplicates_of_parked"`
 	OldestParked     *time.Time `json:"oldest_parked"`
+	Unfinished       *int64     `json:"unfinished"` // null: not counted
+	Notices          *int64     `json:"notices"`    // null: not counted
 	consumerState
 }
 
-func newConsumerStats(c *inboxadmin.ConsumerStats, state inboxadmin.ConsumerState) consumerStats {
+func newConsumerStats(c *inboxadmin.ConsumerStats, all *inboxadmin.Stats) consumerStats {
+	state := all.States[c.Name]
 	j := consumerStats{
 		Consumer: c.Name, KeyDefinition: c.KeyDefinition, LastSeen: cli.JSONTime(c.LastSeen), Instances: c.Instances,
 		Keys: c.Keys, Expired: c.Expired, OldestExpiry: cli.JSONTime(c.OldestExpiry),
@@ -131,6 +136,12 @@ func newConsumerStats(c *inboxadmin.ConsumerStats, state inboxadmin.ConsumerStat
 	if c.Retention > 0 {
 		j.LastMinute = &c.LastMinute
 		j.LastHour = &c.LastHour
+	}
+	if !all.UnfinishedUnknown {
+		j.Unfinished = &c.Unfinished
+	}
+	if !all.NoticesUnknown {
+		j.Notices = &c.Notices
 	}
 	return j
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/ackafter/ackafter/cmd/ackafter/internal/cli"
@@ -26,7 +27,7 @@ func (s *statsView) data() any {
 		Purge: purgeStats{cli.JSONTime(s.Purge.RecordedTo), s.Purge.Pending, s.Purge.Worker, cli.JSONTime(s.Purge.UpdatedAt)},
 	}
 	for i := range s.Consumers {
-		data.Consumers = append(data.Consumers, newConsumerStats(&s.Consumers[i], s.States[s.Consumers[i].Name]))
+		data.Consumers = append(data.Consumers, newConsumerStats(&s.Consumers[i], &s.Stats))
 	}
 	data.Destinations = newDestinationStates(&s.Stats)
 	for _, h := range s.horizons {
@@ -88,8 +89,36 @@ func (s *statsView) text(w io.Writer) {
 		t.row(c.Name, display.Grouped(c.Retry), display.Grouped(c.Waiting), display.Grouped(c.Dead), display.Grouped(c.Conflicts), display.Grouped(c.OutsideWindow), display.Grouped(c.Duplicates), since(c.OldestParked, s.now))
 	}
 	t.flush()
+	s.writeUnfinished(w)
 	s.writeHorizons(w)
 	s.writeOutbox(w)
+}
+
+// writeUnfinished lists only the consumers that have unfinished runs or notices.
+func (s *statsView) writeUnfinished(w io.Writer) {
+	if s.UnfinishedUnknown {
+		_, _ = fmt.Fprintln(w, "\nUnfinished runs are not counted, because there are too many steps or this role may not read them. See \"ackafter pipeline list\".")
+	}
+	affected := slices.DeleteFunc(slices.Clone(s.Consumers), func(c inboxadmin.ConsumerStats) bool { return c.Unfinished+c.Notices == 0 })
+	if len(affected) == 0 {
+		return
+	}
+	_, _ = fmt.Fprintln(w)
+	t := newTable(w)
+	t.row("CONSUMER", "UNFINISHED AFTER A CALL", "NOTICES")
+	for i := range affected {
+		c := &affected[i]
+		t.row(c.Name, countUnless(s.UnfinishedUnknown, c.Unfinished), countUnless(s.NoticesUnknown, c.Notices))
+	}
+	t.flush()
+	_, _ = fmt.Fprintln(w, `"ackafter pipeline list" shows their calls.`)
+}
+
+func countUnless(unknown bool, n int64) string {
+	if unknown {
+		return "-"
+	}
+	return display.Grouped(n)
 }
 
 func (s *statsView) writeHorizons(w io.Writer) {

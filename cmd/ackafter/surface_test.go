@@ -58,6 +58,7 @@ func jsonViews() map[string][]view {
 	return map[string][]view{
 		"check":                      {checkView{}},
 		"consumer rename":            {renamedView{}},
+		"pipeline dismiss":           {dismissedNoticeView{}},
 		"consumer dismiss-losses":    {dismissedView{}},
 		"consumer retire":            {retiredView{}},
 		"forget --undo":              {undoneView{}},

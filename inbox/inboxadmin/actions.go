@@ -30,7 +30,7 @@ type PastAction struct {
 	// User and Note are the arguments of As.
 	User, Note string
 	// Action is retry, discard, correct, resolve, pause, resume, outbox retry, outbox discard, forget, forget keys,
-	// undo, replay, rename, retire, dismiss losses or horizon reset. A release may add others. Detail has what else it was given, and may be empty.
+	// undo, replay, rename, retire, dismiss losses, dismiss notice or horizon reset. A release may add others. Detail has what else it was given, and may be empty.
 	Action, Detail string
 	// Key and Destination say what it changed, as far as they apply. A long message key is in its stored form.
 	inbox.Key

@@ -1,6 +1,7 @@
 package inboxadmin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -24,9 +25,9 @@ type OpenCall struct {
 	Step driver.Step
 }
 
-// OpenCalls returns the calls that wait for a decision, oldest first: those of dead letters that need
-// reconciliation, and then those of stopped runs without a parked message, such as HTTP requests. The
-// latter have no Step.Request. Finding them reads the whole table of steps.
+// OpenCalls returns the calls that wait for a decision, oldest first: those of dead letters, and then those of
+// stopped runs without a parked message, such as HTTP requests. Only the calls of dead letters with the reason
+// inbox.ReasonNeedsReconciliation have a Step.Request. Finding the others reads the whole table of steps.
 //
 // An empty consumer means all. limit is the maximum number of each kind; zero or negative: 100.
 func (a *Admin) OpenCalls(ctx context.Context, consumer string, limit int) ([]OpenCall, error) {
@@ -42,31 +43,63 @@ func (a *Admin) OpenCalls(ctx context.Context, consumer string, limit int) ([]Op
 	if err := a.detectCitus(ctx); err != nil {
 		return nil, fmt.Errorf("inboxadmin: list the open calls: %w", err)
 	}
-	err = a.query(ctx, callsOfStoppedRuns, func(rows sqlstore.Rows) error {
-		c := OpenCall{Step: driver.Step{Kind: "call", Status: driver.StepStarted}}
-		x := &c.Step
-		err := rows.Scan(&c.Tenant, &c.Consumer, &c.MessageKey, &x.Name, &x.Error, &x.Attempts, &x.CorrelationID, (*column.Time)(&x.StartedAt))
-		calls = append(calls, c)
-		return err
-	}, consumer, now, limit)
+	var ofOthers, ofStopped []OpenCall
+	err = a.read(ctx,
+		statement(callsOfOtherDeadLetters, consumer, now, limit).Each(scanOpenCall(&ofOthers)),
+		statement(callsOfStoppedRuns, consumer, now, limit).Each(scanOpenCall(&ofStopped)))
 	if err != nil {
 		return nil, fmt.Errorf("inboxadmin: list the open calls: %w", err)
 	}
-	return calls, nil
+	return append(ofOldestDeadLetters(append(calls, ofOthers...), limit), ofStopped...), nil
 }
 
-// callsOfStoppedRuns has scalar subqueries, so that the planner looks up only the runs of open calls.
-// An index of open calls would slow down every step. Citus runs s on the shards, and the rest on the coordinator.
-const callsOfStoppedRuns = `with s as materialized (
+func scanOpenCall(calls *[]OpenCall) func(sqlstore.Rows) error {
+	return func(rows sqlstore.Rows) error {
+		c := OpenCall{Step: driver.Step{Kind: "call", Status: driver.StepStarted}}
+		x := &c.Step
+		err := rows.Scan(&c.Tenant, &c.Consumer, &c.MessageKey, &x.Name, &x.Error, &x.Attempts, &x.CorrelationID, (*column.Time)(&x.StartedAt), &c.ParkedID)
+		*calls = append(*calls, c)
+		return err
+	}
+}
+
+// ofOldestDeadLetters sorts calls by their dead letters, and keeps those of the first limit.
+func ofOldestDeadLetters(calls []OpenCall, limit int) []OpenCall {
+	slices.SortStableFunc(calls, func(a, b OpenCall) int { return cmp.Compare(a.ParkedID, b.ParkedID) })
+	for i := range calls {
+		if i == 0 || calls[i].ParkedID != calls[i-1].ParkedID {
+			limit--
+		}
+		if limit < 0 {
+			return calls[:i]
+		}
+	}
+	return calls
+}
+
+// withOpenCalls defines s as the open calls of runs that have stopped by the time $2. It has a scalar subquery, so that the planner
+// looks up only the runs of open calls. An index of open calls would slow down every step. Citus runs s on the shards, and the rest
+// on the coordinator.
+const withOpenCalls = `with s as materialized (
   select tenant, consumer, message_key, step, error, attempts, correlation_id, started_at from {started-steps} as c
   where status = 'started' and kind = 'call' and ` + selectedConsumer + `
     and (select i.status = 'processing' and (i.lease_until is null or i.lease_until <= $2) from @inbox as i
       where i.tenant = c.tenant and i.consumer = c.consumer and i.message_key = c.message_key))
-select * from s
-where (select count(*) from @inbox_parked as p
-    where p.tenant = {bytewise s.tenant} and p.consumer = s.consumer and p.message_key = s.message_key) = 0
+`
+
+// parkedOfRun selects the parked message p of the run in row s. A conflict is another message, and does not continue the run.
+const parkedOfRun = `from @inbox_parked as p where p.tenant = {bytewise s.tenant} and p.consumer = s.consumer and p.message_key = s.message_key
+    and p.reason <> '` + string(inbox.ReasonConflict) + `'`
+
+const callsOfStoppedRuns = withOpenCalls + `select s.*, 0 from s where (select count(*) ` + parkedOfRun + `) = 0
 order by s.started_at, {bytewise s.tenant}, s.consumer, s.message_key limit $3`
 
+// callsOfOtherDeadLetters finds what callsOfDeadLetters leaves out: the attempts ran out, or an error became permanent, during an open call.
+const callsOfOtherDeadLetters = withOpenCalls + `select * from (select s.*, (select min(p.id) ` + parkedOfRun + `
+    and p.state = 'dead' and p.reason <> '` + string(inbox.ReasonNeedsReconciliation) + `') as parked_id from s) as c
+where parked_id is not null order by parked_id, started_at limit $3`
+
+// callsOfDeadLetters returns the calls of the dead letters that need reconciliation.
 func (a *Admin) callsOfDeadLetters(ctx context.Context, consumer string, limit int) ([]OpenCall, error) {
 	parked, err := a.store.ListParked(ctx, driver.ParkedFilter{
 		Consumer: consumer, State: driver.ParkedDead, Reason: inbox.ReasonNeedsReconciliation, Limit: limit,

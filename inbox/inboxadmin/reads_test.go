@@ -30,16 +30,18 @@ type readCase struct {
 
 // readsManyRows has the methods that are not about one key, with what they read.
 var readsManyRows = map[string]string{
-	"Activity":       "up to ReadLimit keys, see TestSummariesOfLargeTables",
-	"Summary":        "up to ReadLimit rows of each backlog",
-	"Failures":       "up to ReadLimit parked messages",
-	"Findings":       "up to ReadLimit parked messages",
-	"Stats":          "all keys, or a sample",
-	"StartReplay":    "the stored actions that have no key",
-	"CheckReplay":    "small tables, and what CheckConsumer reads",
-	"OpenCalls":      "all steps",
-	"ResetHorizon":   "the keys that it changes have no index",
-	"RenameConsumer": "the keys that it changes have no index",
+	"Activity":        "up to ReadLimit keys, see TestSummariesOfLargeTables",
+	"Summary":         "up to ReadLimit rows of each backlog",
+	"Failures":        "up to ReadLimit parked messages",
+	"Findings":        "up to ReadLimit parked messages",
+	"Stats":           "all keys, or a sample",
+	"StartReplay":     "the stored actions that have no key",
+	"CheckReplay":     "small tables, and what CheckConsumer reads",
+	"OpenCalls":       "all steps",
+	"UnfinishedCalls": "all steps or all keys",
+	"Notices":         "all notices",
+	"ResetHorizon":    "the keys that it changes have no index",
+	"RenameConsumer":  "the keys that it changes have no index",
 }
 
 func errorOf[T any](_ T, err error) error { return err }
@@ -151,6 +153,8 @@ func otherCases(r rig, tenant string) []readCase {
 		{"Resume", func(ctx context.Context) error { return errorOf(r.Resume(ctx, "billing")) }},
 		{"RetireConsumer", func(ctx context.Context) error { return errorOf(r.RetireConsumer(ctx, "hooks")) }},
 		{"DismissLosses", func(ctx context.Context) error { return errorOf(r.DismissLosses(ctx, "billing")) }},
+		{"GetNotice", func(ctx context.Context) error { return errorOf(r.GetNotice(ctx, "n1")) }},
+		{"DismissNotice", func(ctx context.Context) error { return errorOf(r.DismissNotice(ctx, "n1")) }},
 		{"PauseOutbox", func(ctx context.Context) error {
 			_, _, err := r.PauseOutbox(ctx, "mail", 0, "")
 			return err
@@ -239,6 +243,7 @@ select `+tenantSQL+`, 'hooks', '/hook' || (n % 3) || '|evt_' || n, `+past+`, `+p
 	r.insert(t, "inbox_outbox", "destination, lane, message_id, created_at, attempts, retry_at", "mail", 1, "m", r.start, 1, r.start)
 	r.insertKey(t, key("billing", tenant, "open"), inbox.StatusProcessing, r.ago(time.Hour), r.ago(-day))
 	r.insert(t, "inbox_steps", "tenant, consumer, message_key, step, kind, status, started_at", tenant, "billing", "open", "charge", "call", "started", r.start)
+	r.insert(t, "inbox_notices", "id, consumer, step, correlation_id, started_at", "n1", "billing", "charge", "c1", r.start)
 }
 
 // reads returns what a call adds to readCounter.

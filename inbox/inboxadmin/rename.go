@@ -38,9 +38,9 @@ type RenameRequest struct {
 //
 // It is one transaction, so an interruption changes nothing. The role needs the privileges of a consumer, and
 // delete on inbox_horizons. The pause stays behind with r.Tenant, and if the role may not read inbox_pauses.
-// Reports of lost commits move too, except with r.Tenant or if the role may not update inbox_losses.
+// Reports of lost commits move too, except with r.Tenant or if the role may not update inbox_losses. The same holds for notices.
 //
-// If both names have a key, the finished row that expires last stays. If both have parked a message, a dead
+// If both names have a key, the finished row that expires last stays, and an unfinished run leaves its notices. If both have parked a message, a dead
 // letter takes precedence over a retry, and otherwise the earlier row stays. The horizon becomes the higher of the two.
 // Of two pauses, the one that ends last stays.
 //
@@ -59,7 +59,10 @@ func (a *Admin) RenameConsumer(ctx context.Context, r RenameRequest) (done Repai
 		if _, pauses, err = a.pauses(ctx); err == nil {
 			actions := !r.DryRun && a.CheckActions(ctx) == nil
 			losses := !r.DryRun && r.Tenant == "" && a.canMoveLosses(ctx)
-			done, err = a.repair(ctx, r.DryRun, args, func(tx *repair) error { return (&rename{tx, r, pauses, actions, losses}).run(ctx) })
+			notices := !r.DryRun && r.Tenant == "" && a.canMoveNotices(ctx)
+			done, err = a.repair(ctx, r.DryRun, args, func(tx *repair) error {
+				return (&rename{tx, r, a.dialect.SQL(), pauses, actions, losses, notices}).run(ctx)
+			})
 		}
 	}
 	if err != nil {
@@ -76,9 +79,11 @@ func (a *Admin) RenameConsumer(ctx context.Context, r RenameRequest) (done Repai
 type rename struct {
 	*repair
 	RenameRequest
+	sql     *sqlstore.Dialect
 	pauses  bool // the table inbox_pauses can be read
 	actions bool // the table inbox_actions can be changed
 	losses  bool // the reports of lost commits move too
+	notices bool // the notices move too
 }
 
 func (r *rename) run(ctx context.Context) error {
@@ -106,6 +111,7 @@ func (r *rename) run(ctx context.Context) error {
 		r.Outbox += r.count(ctx, `@`+table+r.old())
 	}
 	r.moveRegistration(ctx)
+	r.storeNotices(ctx)
 	r.moveMessages(ctx)
 	r.moveHorizon(ctx)
 	r.movePause(ctx)
@@ -114,6 +120,9 @@ func (r *rename) run(ctx context.Context) error {
 	}
 	if r.losses {
 		r.write(ctx, `update @inbox_losses as o set consumer = :to where o.consumer = :from`)
+	}
+	if r.notices {
+		r.write(ctx, `update @inbox_notices as o set consumer = :to where o.consumer = :from`)
 	}
 	// A process may have registered just before the lock.
 	if r.running(ctx) {
@@ -232,6 +241,20 @@ func (r *rename) move(ctx context.Context, table, rows, same string) {
 func caution(p string) string {
 	return `case when ` + p + `.reason = '` + string(inbox.ReasonEffectsUnknown) + `' then 3 when ` +
 		p + `.state = 'dead' then 2 when ` + p + `.state = 'discarded' then 0 else 1 end`
+}
+
+// storeNotices stores the notices of the unfinished runs whose key the other name has finished. moveMessages deletes their steps.
+func (r *rename) storeNotices(ctx context.Context) {
+	if r.err != nil || r.dryRun || r.Shared == 0 {
+		return
+	}
+	steps := r.bind(`from @inbox_steps as s where s.consumer in (:from, :to) and exists (select 1 from @inbox as o
+  join @inbox as n on ` + sameKey + r.where() + ` and n.consumer = :to and o.tenant = s.tenant and o.message_key = s.message_key
+    and (s.consumer = :from and o.status = 'processing' or s.consumer = :to and n.status = 'processing'))`)
+	var writes []sqlstore.Statement
+	if writes, r.err = r.sql.NoticesOf(ctx, r.send, steps); r.err == nil {
+		r.err = r.send(ctx, writes...)
+	}
 }
 
 func (r *rename) moveMessages(ctx context.Context) {

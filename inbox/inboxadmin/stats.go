@@ -50,6 +50,12 @@ type Stats struct {
 	Relays []driver.Instance
 	// InstancesErr is why the reports of instances cannot be read, as for Admin.Instances, or nil.
 	InstancesErr error
+	// UnfinishedUnknown means that ConsumerStats.Unfinished is not counted: the keys are Estimated and there are
+	// MaxCount or more steps, or the database role may not read inbox_steps.
+	UnfinishedUnknown bool
+	// NoticesUnknown means that ConsumerStats.Notices is not counted: the tables are older than version 13, or the
+	// database role may not read inbox_notices.
+	NoticesUnknown bool
 }
 
 // PurgeStats is the progress of the purge. Before the first purge, Worker and the times are zero.
@@ -87,6 +93,12 @@ type ConsumerStats struct {
 	OldestParked, OldestPending time.Time
 	// Duplicates counts later deliveries of parked messages, including discarded ones.
 	Duplicates int64
+
+	// Unfinished counts the stopped runs without a parked message, such as HTTP requests, that have a call in
+	// Admin.OpenCalls or Admin.UnfinishedCalls.
+	Unfinished int64
+	// Notices counts those of Admin.Notices. The count of all consumers together stops at ReadLimit.
+	Notices int64
 }
 
 // Stats returns the statistics of one consumer, or of all for an empty name. The error wraps
@@ -96,7 +108,7 @@ func (a *Admin) Stats(ctx context.Context, consumer string) (Stats, error) {
 	stats, err := r.read(ctx, []statsPart{
 		{"keys", r.readKeys}, {"expired keys", r.readExpired}, {"parked messages", r.readParked},
 		{"recently handled keys", r.readRates}, {"size", r.readSize}, {"purge's progress", r.readPurge}, {"outbox", r.readOutbox},
-		{"pauses", r.readPauses}, {"running instances", r.readInstances},
+		{"pauses", r.readPauses}, {"running instances", r.readInstances}, {"unfinished runs", r.readUnfinished}, {"notices", r.countNotices},
 	})
 	if err == nil && consumer != "" && r.consumers[consumer] == nil {
 		return Stats{}, fmt.Errorf("inboxadmin: consumer %q: %w", consumer, inbox.ErrNotFound)

@@ -10,7 +10,7 @@ import (
 
 // Summary is the part of Stats that shows whether the consumers keep up.
 type Summary struct {
-	// Consumers is ordered by name. Their Keys, LastMinute, LastHour and Duplicates are not measured.
+	// Consumers is ordered by name. Their Keys, LastMinute, LastHour, Duplicates and Unfinished are not measured.
 	Consumers []ConsumerStats
 	// Purge, Outbox and OutboxCounted are those of Stats.
 	Purge         PurgeStats
@@ -32,7 +32,7 @@ func (a *Admin) Summary(ctx context.Context) (Summary, error) {
 	r := &summaryReader{statsReader: statsReader{admin: a}}
 	stats, err := r.read(ctx, []statsPart{
 		{"expired keys", r.readFirstExpired}, {"parked messages", r.readSomeParked}, {"pauses", r.readPauses}, {"running instances", r.readInstances},
-		{"purge's progress", r.readPurge}, {"outbox", r.readSomeOutbox},
+		{"purge's progress", r.readPurge}, {"outbox", r.readSomeOutbox}, {"notices", r.countNotices},
 	})
 	if err != nil {
 		return Summary{}, err

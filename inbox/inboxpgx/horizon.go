@@ -104,6 +104,8 @@ func (a *claimAttempt) checkConflicts(ctx context.Context) error {
 type replacedRow struct {
 	horizon *driver.Horizon
 	json    string
+	// endRun has the writes that end the row's unfinished run, if the claim is kept.
+	endRun []sqlstore.Statement
 }
 
 // readReplaced reads the result of sqlDeleteExpired.
@@ -117,17 +119,33 @@ func (a *claimAttempt) readReplaced(r *reader, expired []int) {
 	var n int
 	var h driver.Horizon
 	var row string
-	r.rows(func() { a.replaced[expired[n-1]] = replacedRow{new(h), row} }, sqlstore.HorizonDest(&h, &h.Consumer, &row, &n)...)
+	r.rows(func() { a.replaced[expired[n-1]] = replacedRow{horizon: new(h), json: row} }, sqlstore.HorizonDest(&h, &h.Consumer, &row, &n)...)
+}
+
+// readReplacedRuns sets replacedRow.endRun for those of the expired rows that were unfinished, and are now replaced.
+func (a *claimAttempt) readReplacedRuns(ctx context.Context, expired []int, found map[int]*sqlstore.Row) (err error) {
+	for _, i := range expired {
+		row, isReplaced := a.replaced[i]
+		if !isReplaced || found[i].Status == driver.StatusDone {
+			continue
+		}
+		if row.endRun, err = a.store.sql.ReplaceRun(ctx, a.store.runner(a.conn), a.set.keys[i]); err != nil {
+			return err
+		}
+		a.replaced[i] = row
+	}
+	return nil
 }
 
 // queueReplaced restores the expired rows of released claims, so that their messages do not count as
-// new. For the claims that are kept, it raises the horizons instead.
+// new. For the claims that are kept, it raises the horizons and ends the unfinished runs instead.
 func (b *batch) queueReplaced(q *roundTrip, released []int) {
 	var restored []string
 	replacements := sqlstore.Replacements{ForLease: b.startLease != nil}
 	for i, row := range b.replaced {
 		if b.kept[i] {
 			replacements.Add(&b.set.claims[i], row.horizon)
+			b.store.queueAll(q, row.endRun...)
 		} else if slices.Contains(released, i) {
 			restored = append(restored, row.json)
 		}

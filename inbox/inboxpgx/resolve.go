@@ -145,7 +145,10 @@ func (a *claimAttempt) resolve(ctx context.Context, open []int) ([]int, error) {
 			a.decide(i, row, conflicts)
 		}
 	}
-	return a.claimAgain(ctx, again, expired, conflicts)
+	if open, err = a.claimAgain(ctx, again, expired, conflicts); err != nil {
+		return nil, err
+	}
+	return open, a.readReplacedRuns(ctx, expired, found)
 }
 
 // decide gives an entry the outcome of a stored row.

@@ -70,7 +70,7 @@ func (b *batch) settle(ctx context.Context) error {
 	if err := b.exec(ctx, b.store.sql.ParkUntried(b.untried)...); err != nil {
 		return err
 	}
-	if err := b.keepHorizons(ctx); err != nil {
+	if err := b.recordReplaced(ctx); err != nil {
 		return err
 	}
 	if err := b.exec(ctx, b.skips.Statements()...); err != nil {

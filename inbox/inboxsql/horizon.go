@@ -64,12 +64,18 @@ func (b *batch) readHorizons(ctx context.Context, claims []*driver.Claim) (sqlst
 	return sqlstore.ReadHorizons(ctx, b.store.runner(b.session.own), claims)
 }
 
-// keepHorizons records the expired rows that the kept claims have replaced.
-func (b *batch) keepHorizons(ctx context.Context) error {
+// recordReplaced records the expired rows that the kept claims have replaced, in horizons and notices.
+func (b *batch) recordReplaced(ctx context.Context) error {
 	replacements := sqlstore.Replacements{ForLease: b.startLease != nil}
 	for i := range b.claims {
-		if c := &b.claims[i]; b.done[c.Entry] {
-			replacements.Add(&c.Claim, sqlstore.HorizonOf(b.replaced[c.Entry]))
+		c := &b.claims[i]
+		replaced := b.replaced[c.Entry]
+		if replaced == nil || !b.done[c.Entry] {
+			continue
+		}
+		replacements.Add(&c.Claim, sqlstore.HorizonOf(replaced))
+		if err := b.store.sql.EndReplaced(ctx, b.exec, c.Stored, replaced); err != nil {
+			return err
 		}
 	}
 	return b.exec(ctx, replacements.Statements()...)

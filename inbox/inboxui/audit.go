@@ -55,6 +55,8 @@ func (r *request) notice() string {
 		text = "Retried " + display.Plural(changed, "message") + ". A relay sends them at its next poll."
 	case "correct":
 		return "Corrected the body and retried the message. A running instance picks it up at its next poll."
+	case "dismiss":
+		return "Dismissed the notice."
 	case "retire":
 		return "Retired the name. Its keys stay."
 	case "pause":

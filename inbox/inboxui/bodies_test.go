@@ -27,6 +27,7 @@ func TestNoPageShowsHiddenBodies(t *testing.T) {
 	noError(t, s.admin.As("jo", "typo").Correct(t.Context(), second, append(second.Message.Body, ' ')))
 	_, err = s.db.ExecContext(t.Context(), `update inbox_parked set lane = cast('secret lane' as blob);
 update inbox_steps set request = cast('"secret request"' as blob);
+insert into inbox_notices values ('n1', 'shipping', 'label', 'c0ffee', 1);
 insert into inbox_outbox (destination, lane, message_id, broker_key, headers, body, created_at) select 'mail', 1, 'm', broker_key, headers, body, 1 from inbox_parked;
 insert into inbox_scheduled (destination, lane, message_id, broker_key, headers, body, created_at, due_at) select 'mail', 1, 'm', broker_key, headers, body, 1, 1 from inbox_parked`)
 	noError(t, err)
@@ -50,6 +51,7 @@ insert into inbox_scheduled (destination, lane, message_id, broker_key, headers,
 		"confirm":        {queries: []string{"action=discard&id=1", "action=retry&all=1"}},
 		"calls":          {queries: []string{""}},
 		"resolve":        {queries: []string{"consumer=shipping&key=4|paid&step=label"}, reveals: true},
+		"dismiss":        {queries: []string{"notice=n1"}},
 		"outbox":         {queries: []string{"", "state=scheduled"}},
 		"outbox-body":    {queries: []string{"id=1", "id=1&state=scheduled"}, reveals: true, refused: true},
 		"outbox-confirm": {queries: []string{"action=discard&id=1"}},

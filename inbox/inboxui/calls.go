@@ -13,6 +13,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/sqlstate"
 	"github.com/ackafter/ackafter/pipeline"
 )
 
@@ -21,14 +22,36 @@ type calls struct {
 	Calls []inboxadmin.OpenCall
 	// More reports that the list may be incomplete.
 	More bool
+
+	Unfinished []inboxadmin.UnfinishedCall
+	Notices    []inboxadmin.Notice
+	// These are like More.
+	MoreUnfinished, MoreNotices bool
+	// NoNotices is why the notices cannot be read, or empty.
+	NoNotices string
 }
 
-func getCalls(ctx context.Context, r *request) (response, error) {
-	open, err := r.admin.OpenCalls(ctx, r.query.Get("consumer"), pageSize)
-	if err != nil {
+func getCalls(ctx context.Context, r *request) (_ response, err error) {
+	consumer := r.query.Get("consumer")
+	var v calls
+	if v.Calls, err = r.admin.OpenCalls(ctx, consumer, pageSize); err != nil {
 		return nil, err
 	}
-	return page{template: "calls", title: "Open calls", data: calls{Calls: open, More: len(open) >= pageSize}}, nil
+	if v.Unfinished, err = r.admin.UnfinishedCalls(ctx, consumer, pageSize); err != nil {
+		return nil, err
+	}
+	switch v.Notices, err = r.admin.Notices(ctx, consumer, pageSize); {
+	case errors.Is(err, inbox.ErrSchemaVersion):
+		v.NoNotices = "Expired runs leave no notices until ackafter migrate up has run."
+	case sqlstate.IsDenied(err):
+		v.NoNotices = "The notices of expired runs are not listed, because the dashboard's role may not read inbox_notices."
+	case err != nil:
+		return nil, err
+	}
+	v.More = len(v.Calls) >= pageSize
+	v.MoreUnfinished = len(v.Unfinished) >= pageSize
+	v.MoreNotices = len(v.Notices) >= pageSize
+	return page{template: "calls", title: "Open calls", data: v}, nil
 }
 
 // resolution is the data of the template "resolve".

@@ -14,8 +14,8 @@ const DefaultTimeout = 5 * time.Second
 
 // Config configures a dashboard. A nil *Config selects all defaults. New copies it.
 type Config struct {
-	// AllowActions lets users retry and discard parked and outbox messages, resolve pipeline calls, pause,
-	// resume and retire. It requires User. Default: the dashboard is read-only.
+	// AllowActions lets users retry and discard parked and outbox messages, resolve pipeline calls, dismiss notices,
+	// pause, resume and retire. It requires User. Default: the dashboard is read-only.
 	AllowActions bool
 
 	// AllowCorrections also lets users edit the body of a dead letter and retry it; see inboxadmin.Admin.Correct.

@@ -39,6 +39,6 @@
 // The dashboard adds no index and no write to the handling of messages, and uses at most two
 // connections. The overview reads at most 200,000 rows for each figure, and marks a larger backlog
 // with ≥. The page of dead letters reads the newest 200,000 of a state, but a confirmation reads
-// the errors of all that it selects. The page of open calls reads all pipeline steps. For a search,
-// see inboxadmin.Admin.Search.
+// the errors of all that it selects. The page of open calls reads all pipeline steps, and may read
+// all keys. For a search, see inboxadmin.Admin.Search.
 package inboxui

@@ -95,6 +95,7 @@ var views = map[string]view{
 	"confirm":        {"failures", append([]string{"id", "before"}, parkedFilters...), getConfirm, postConfirm},
 	"calls":          {"calls", []string{"consumer"}, getCalls, nil},
 	"resolve":        {"calls", keyFilters, getResolve, postResolve},
+	"dismiss":        {"calls", nil, getDismiss, postDismiss},
 	"outbox":         {"outbox", outboxFilters, getOutbox, nil},
 	"outbox-body":    {"outbox", []string{"id", "state"}, getOutboxBody, nil},
 	"outbox-confirm": {"outbox", outboxFilters, getOutboxConfirm, postOutboxConfirm},

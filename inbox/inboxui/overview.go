@@ -23,7 +23,7 @@ var periods = []string{"5m", "1h", "24h"}
 const defaultPeriod = "1h"
 
 // restrictions are the codes of findings that are problems for a consumer, but normal for an operator's connection.
-var restrictions = []string{"privileges", "feature_grant", "read_only", "standby", losses.GrantCode}
+var restrictions = []string{"privileges", "feature_grant", "read_only", "standby", "notices_grant", losses.GrantCode}
 
 // overview is the data of the template "overview".
 type overview struct {

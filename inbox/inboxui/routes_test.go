@@ -98,6 +98,8 @@ func TestReleasedRoutes(t *testing.T) {
 		}
 	}
 
+	v.get("?view=dismiss&notice=1").shows(http.StatusNotFound, "no such notice")
+
 	discard := url.Values{"limit": {"1"}, "note": {"test data"}}
 	v.send(http.MethodPost, "?view=confirm&action=discard"+group+"&before=1", discard).shows(ok, "Discarded 0 messages.")
 	v.send(http.MethodPost, "?view=confirm&action=discard"+group+"&before=9000000000000000", discard).shows(ok, "Discarded 1 message.")

@@ -59,6 +59,7 @@ func (w *workload[Tx]) run(d *database) {
 	w.storeList()
 	w.copyDeadLetter()
 	w.runPipeline()
+	w.expireRuns()
 	w.serveRequests()
 	w.useOwnTransaction()
 	w.relay()
@@ -219,6 +220,23 @@ func (w *workload[Tx]) runPipeline() {
 			w.called(w.store.GiveUp(ctx, leased))
 		}
 	}
+}
+
+// expireRuns lets two unfinished runs with a call expire. A claim replaces the first, and cleanUp purges the second.
+func (w *workload[Tx]) expireRuns() {
+	ctx := w.Context()
+	claims := w.newClaims(2)
+	for _, c := range claims {
+		c.Retention = time.Microsecond
+		leased, _, err := w.store.Acquire(ctx, c, inRun, time.Hour)
+		w.called(err)
+		b, err := w.store.Resume(ctx, leased, driver.ResumeOptions{LockTimeout: time.Minute, Step: &driver.Step{Name: "charge", Kind: "call", Status: driver.StepDone}})
+		must(w, err)
+		w.succeed(b, 0)
+		w.called(b.Commit(ctx))
+		w.called(w.store.GiveUp(ctx, leased))
+	}
+	w.transact(claims[:1], inRun, w.succeed)
 }
 
 func (w *workload[Tx]) serveRequests() {

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/pgsql"
 	"github.com/ackafter/ackafter/internal/health/dbwatch"
 	"github.com/ackafter/ackafter/internal/schema/tables"
 	"github.com/ackafter/ackafter/internal/sqlstate"
@@ -31,7 +32,7 @@ const namedTables = `json_to_recordset($2::text::json) as t(name text, needs tex
 
 // restrictedTables leaves out the tables that the role cannot read anyway.
 const restrictedTables = `(select json_agg(t.name order by t.name) from ` + namedTables + `
-  where has_table_privilege(c.oid, 'select') and ` + policyRestricts + `)`
+  where has_table_privilege(c.oid, 'select') and ` + pgsql.PolicyRestricts + `)`
 
 // holders has a row for everything that keeps dead rows of this database. Every role may read the ids, but the times
 // of a session only if it is the role's own, or with pg_read_all_stats.

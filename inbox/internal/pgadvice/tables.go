@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/internal/pgsql"
 	"github.com/ackafter/ackafter/internal/health/dbwatch"
 	"github.com/ackafter/ackafter/internal/schema/tables"
 )
@@ -47,16 +48,6 @@ var listedTables = func() string {
 	return "(values " + strings.Join(rows, ",\n    ") + ") as t(name, needs, keys)"
 }()
 
-// policyRestricts is true if row-level security can keep rows of table c from a command in t.needs. That is not so
-// if a permissive policy allows every row, and no restrictive one applies.
-const policyRestricts = `(row_security_active(c.oid) and exists (
-      select from (values ('select', 'r'), ('insert', 'a'), ('update', 'w'), ('delete', 'd')) as m(privilege, command)
-      where (m.privilege = 'select' or strpos(t.needs, m.privilege) > 0) and (
-        select bool_and(p.polpermissive) and bool_or(coalesce(pg_get_expr(p.polqual, p.polrelid), case m.command when 'a' then 'true' end) = 'true'
-          and coalesce(pg_get_expr(p.polwithcheck, p.polrelid), 'true') = 'true')
-        from pg_policy p where p.polrelid = c.oid and p.polcmd::text in ('*', m.command)
-          and exists (select from unnest(p.polroles) as g(id) where case g.id when 0 then true else pg_has_role(g.id, 'usage') end)) is not true))`
-
 // tablesFacts is the array of tableFacts. It needs tablesHere.
 var tablesFacts = `(select json_agg(json_build_object('name', t.name, 'schema', coalesce(n.nspname, ''),
     'hidden', coalesce((select string_agg(o.nspname::text, ', ') from pg_class x join pg_namespace o on o.oid = x.relnamespace
@@ -65,7 +56,7 @@ var tablesFacts = `(select json_agg(json_build_object('name', t.name, 'schema', 
     'usable', coalesce(has_schema_privilege(n.oid, 'usage'), true),
     'logged', coalesce(c.relpersistence = 'p', true),
     'vacuumed', coalesce((select option_value::boolean from pg_options_to_table(c.reloptions) where option_name = 'autovacuum_enabled'), true),
-    'hides', coalesce(` + policyRestricts + `, false),
+    'hides', coalesce(` + pgsql.PolicyRestricts + `, false),
     'unique', case when t.keys <> '' and c.oid is not null and not exists (select from pg_index i where i.indrelid = c.oid and i.indisunique
       and i.indisvalid and i.indimmediate and i.indpred is null and i.indexprs is null
       and (select string_agg(a.attname, ', ' order by a.attname collate "C") from pg_attribute a

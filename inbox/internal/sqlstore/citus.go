@@ -39,6 +39,7 @@ var citusMacros = map[string]string{
 	"found-by":        ``,
 	"replan":          ``,
 	"join-inbox":      `join @inbox as i on ARG`,
+	"join-steps":      `join @inbox_steps as s on ARG`,
 	"where-inbox":     `where ARG`,
 	"with-keys-of":    `where (tenant, consumer, message_key) in (select ARG.tenant, ARG.consumer, ARG.message_key from ARG)`,
 	// A ctid repeats in each shard. $1 are the tenants, see purge.route.

@@ -62,14 +62,17 @@ func Claim(ctx context.Context, d *Dialect, run Runner, horizons HorizonReader, 
 	args := ClaimArgs(&c, partitions.Retention(&c))
 	insert := statement(InsertClaim, args...).named(InsertKey)
 	write := insert
-	replaced := (*driver.Horizon)(nil)
+	replaced := (*driver.Record)(nil)
 	for range MaxRounds {
 		var written int
 		if err := run(ctx, write.Count(&written)); err != nil {
 			return driver.Entry{}, err
 		}
 		if written == 1 {
-			behind, err := checkHorizon(ctx, run, horizons, &c, replaced)
+			if err := d.EndReplaced(ctx, run, ClaimKey(&c), replaced); err != nil {
+				return driver.Entry{}, err
+			}
+			behind, err := checkHorizon(ctx, run, horizons, &c, HorizonOf(replaced))
 			return driver.Entry{Outcome: driver.FirstAttempt, Behind: behind}, err
 		}
 		row := new(Row)
@@ -84,7 +87,7 @@ func Claim(ctx context.Context, d *Dialect, run Runner, horizons HorizonReader, 
 			replaced = nil
 		case row.Expired:
 			write = statement(RenewClaim, args...)
-			replaced = HorizonOf(&row.Record)
+			replaced = &row.Record
 		case row.Status != driver.StatusDone:
 			return driver.Entry{}, row.LeasedError()
 		default:

@@ -398,16 +398,16 @@ func (e *erasure) selects(key string) bool {
 	return e.Prefix && strings.HasPrefix(key+"|", strings.TrimSuffix(e.MessageKey, "|")+"|")
 }
 
-// changeKeys applies a Change.Set to up to e.Limit rows of inbox.
-func (s *Store) changeKeys(ctx context.Context, set string, e *erasure) (int, error) {
+// changeKeys returns the statement that applies a Change.Set to up to e.Limit rows of inbox.
+func (e *erasure) changeKeys(set string) Statement {
 	where := e.older(e.keys, "i.processed_at")
 	order := `order by i.tenant, i.consumer, i.message_key limit ` + where.arg(e.Limit)
-	return s.count(ctx, Change{Table: "inbox", As: "i", Where: where.sql, Order: order, Lock: "lock-across", Route: where.sql, Set: set}.With(where.args...))
+	return Change{Table: "inbox", As: "i", Where: where.sql, Order: order, Lock: "lock-across", Route: where.sql, Set: set}.With(where.args...)
 }
 
 // eraseResults erases the results of keys, the data of their steps, and the lanes of discarded rows.
 func (s *Store) eraseResults(ctx context.Context, e *erasure, done *driver.Erased) (err error) {
-	if done.Results, err = s.changeKeys(ctx, `result = null, result_meta = null`, e); err != nil {
+	if done.Results, err = s.count(ctx, e.changeKeys(`result = null, result_meta = null`)); err != nil {
 		return err
 	}
 	if done.Steps, err = s.update(ctx, `update @inbox_steps as s set request = null, result = null, error = '' where `+e.steps, e.where.args...); err != nil {
@@ -428,18 +428,35 @@ func (s *Store) keepHiddenHorizons(ctx context.Context, e *erasure) error {
 	return s.write(ctx, KeepHorizons(lost)...)
 }
 
+// deleteRuns deletes keys and steps, and stores the notices of unfinished runs, in one transaction.
+func (s *Store) deleteRuns(ctx context.Context, e *erasure) (keys, steps int, err error) {
+	const isUnfinished = `exists (select 1 from @inbox as i
+  where i.tenant = s.tenant and i.consumer = s.consumer and i.message_key = s.message_key and i.status = 'processing')`
+	selected := `from @inbox_steps as s where ` + e.steps
+	err = Retry(ctx, func() error {
+		return s.db.Transact(ctx, func(run Runner) error {
+			notices, err := s.db.Dialect().NoticesOf(ctx, run, statement(selected+` and `+isUnfinished, e.where.args...))
+			if err != nil {
+				return err
+			}
+			return run(ctx, append(notices, e.changeKeys("").Count(&keys), statement(`delete `+selected, e.where.args...).Count(&steps))...)
+		})
+	})
+	if err != nil {
+		return 0, 0, err
+	}
+	return keys, steps, nil
+}
+
 // deleteKeys deletes keys with their steps, replays and crash marks.
 func (s *Store) deleteKeys(ctx context.Context, e *erasure, done *driver.Erased) (err error) {
 	if err := s.keepHiddenHorizons(ctx, e); err != nil {
 		return err
 	}
-	if done.Keys, err = s.changeKeys(ctx, "", e); err != nil {
+	if done.Keys, done.Steps, err = s.deleteRuns(ctx, e); err != nil {
 		return err
 	}
 	done.Left = done.Keys == e.Limit
-	if done.Steps, err = s.update(ctx, `delete from @inbox_steps as s where `+e.steps, e.where.args...); err != nil {
-		return err
-	}
 	others := done.Steps
 	for _, table := range []string{`@inbox_replays`, `@inbox_starts`} {
 		deleted, err := s.update(ctx, `delete from `+table+` where `+e.where.sql, e.where.args...)

@@ -55,7 +55,7 @@ func StartLease(c driver.Claim, earlier int, d time.Duration) (driver.LeasedClai
   attempts = $6, worker = $7, expires_at = {now} + {interval $8} where `+IsKey,
 		k.Args(l.Token, d.Microseconds(), Int32(l.Attempt), Text(c.Worker), Retention(partitions.Retention(&c)))...)}
 	if earlier == 0 { // An expired row of the key may have left steps behind.
-		writes = append(writes, statement(`delete from @inbox_steps as i where `+IsKey, k.Args()...))
+		writes = append(writes, deleteSteps(k))
 	}
 	return l, writes
 }

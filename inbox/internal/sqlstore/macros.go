@@ -101,6 +101,8 @@ var macros = map[string]string{
 	// A plain join may read the table once and look its rows up in the list.
 	"join-inbox":  `cross join lateral (select i.* from @inbox as i where ARG offset 0) as i`,
 	"join-parked": `cross join lateral (select p.* from @inbox_parked as p where ARG offset 0) as p`,
+	// The same for the steps s of a key.
+	"join-steps": `cross join lateral (select s.* from @inbox_steps as s where ARG offset 0) as s`,
 	// The same as the WHERE clause of an UPDATE or DELETE of i. The transaction must have locked the rows.
 	"where-inbox": `cross join lateral (select i.ctid, i.tableoid from @inbox as i where ARG offset 0) as found
   where i.ctid = found.ctid and {filter i.tableoid = found.tableoid}`,

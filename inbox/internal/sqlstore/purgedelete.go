@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/column"
 )
 
@@ -63,7 +64,7 @@ func (p *purge) change(ctx context.Context, c Change, args ...any) (parts []Stat
 func (p *purge) delete(ctx context.Context, m purgeMark) (deleted int, err error) {
 	parts, read, err := p.change(ctx, Change{
 		Where: `i.expires_at >= {time $1} and i.expires_at <= {time $2} and ` + purgeable + ` and ` + isCovered,
-		Order: `order by i.expires_at limit $3`, Returning: `tenant, consumer, message_key, expires_at`,
+		Order: `order by i.expires_at limit $3`, Returning: `tenant, consumer, message_key, expires_at, status`,
 	}, Micros(m.first), Micros(m.last), p.limit)
 	if err != nil {
 		return 0, err
@@ -93,29 +94,76 @@ func (p *purge) delete(ctx context.Context, m purgeMark) (deleted int, err error
 	return deleted, p.run(ctx, statement(`update @inbox_marks set expires_at = {time $2} where id = $1`, m.id, Micros(next)))
 }
 
-// deleteDependents continues a WITH clause whose table d has the deleted keys.
+// deletedKey is a row that the purge has deleted.
+type deletedKey struct {
+	expiring
+	status driver.Status
+}
+
+// listedKeys is a table of the keys in the argument $1, which keyList encodes.
+const listedKeys = `{list $1 tenant text, consumer text, message_key text}`
+
+func keyList(keys []deletedKey) string {
+	return List(keys, func(k deletedKey) []any { return k.Args() })
+}
+
+// deleteDependents continues a WITH clause whose table d has the deleted keys. It leaves the steps of unfinished runs, and
+// returns their keys in the form of keyList, or NULL.
 const deleteDependents = `
-steps as (delete from @inbox_steps as x {with-keys-of d} {route tenant = any($1::text[])}),
+finished as (select * from d where status = 'done'),
+steps as (delete from @inbox_steps as x {with-keys-of finished} {route tenant = any($1::text[])}),
 replays as (delete from @inbox_replays as x {with-keys-of d} {route tenant = any($1::text[])})
-select count(*), max(expires_at) from d`
+select count(*), max(expires_at), (json_agg(json_build_array(tenant, consumer, message_key)) filter (where status <> 'done'))::text from d`
 
 // cascadeOnServer runs the DELETE keys, and deletes the steps and replays of the keys that it
 // returns. It reports their number and their latest expiry.
 func (p *purge) cascadeOnServer(ctx context.Context, keys Statement) (deleted int, last time.Time, err error) {
-	err = p.run(ctx, statement(`with d as (`+keys.SQL+`),`+deleteDependents, keys.Args...).Scan(&deleted, (*column.Time)(&last)))
-	return deleted, last, err
+	var unfinished *string
+	err = p.run(ctx, statement(`with d as (`+keys.SQL+`),`+deleteDependents, keys.Args...).Scan(&deleted, (*column.Time)(&last), &unfinished))
+	if err != nil || unfinished == nil {
+		return deleted, last, err
+	}
+	if err := p.storeNotices(ctx, *unfinished); err != nil {
+		return 0, last, err
+	}
+	return deleted, last, p.run(ctx, statement(`with d as `+listedKeys+` delete from @inbox_steps as x {with-keys-of d}`, *unfinished))
 }
 
 // cascadeOnClient is cascadeOnServer without DELETE in a WITH clause, so the keys pass through the
 // client. On PostgreSQL that would make the purge a third slower.
 func (p *purge) cascadeOnClient(ctx context.Context, keys Statement) (deleted int, last time.Time, err error) {
-	rows, err := Query(ctx, p.run, keys, expiringDest)
+	rows, err := Query(ctx, p.run, keys, func(k *deletedKey) []any { return append(expiringDest(&k.expiring), &k.status) })
 	if err != nil || len(rows) == 0 {
 		return 0, last, err
 	}
-	const where = `(tenant, consumer, message_key) in (select d.tenant, d.consumer, d.message_key from {list $1 tenant text, consumer text, message_key text} as d)`
-	listed := List(rows, func(r expiring) []any { return r.Args() })
-	return len(rows), latest(rows), p.run(ctx,
+	var unfinished []deletedKey
+	for _, row := range rows {
+		if row.expiry.After(last) {
+			last = row.expiry
+		}
+		if row.status != driver.StatusDone {
+			unfinished = append(unfinished, row)
+		}
+	}
+	if len(unfinished) > 0 {
+		if err := p.storeNotices(ctx, keyList(unfinished)); err != nil {
+			return 0, last, err
+		}
+	}
+	const where = `(tenant, consumer, message_key) in (select d.tenant, d.consumer, d.message_key from ` + listedKeys + ` as d)`
+	listed := keyList(rows)
+	return len(rows), last, p.run(ctx,
 		Change{Table: "inbox_steps", As: "x", Where: where}.With(listed),
 		Change{Table: "inbox_replays", As: "x", Where: where}.With(listed))
+}
+
+// storeNotices stores the notices of the unfinished runs in a keyList. It precedes the deletion of their steps.
+func (p *purge) storeNotices(ctx context.Context, runs string) error {
+	const ofRuns = `from ` + listedKeys + ` as t
+{join-steps s.tenant = t.tenant and s.consumer = t.consumer and s.message_key = t.message_key} where true`
+	writes, err := p.sql.NoticesOf(ctx, p.run, statement(ofRuns, runs))
+	if err != nil || len(writes) == 0 {
+		return err
+	}
+	return p.run(ctx, writes...)
 }

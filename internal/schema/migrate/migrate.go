@@ -12,6 +12,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"strconv"
 	"strings"
 	"time"
@@ -19,6 +20,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/internal/retry"
 	"github.com/ackafter/ackafter/internal/schema/ownership"
+	"github.com/ackafter/ackafter/internal/schema/tables"
 	"github.com/ackafter/ackafter/internal/schema/tableversion"
 	"github.com/ackafter/ackafter/internal/sqlstate"
 	"github.com/ackafter/ackafter/migrations"
@@ -155,26 +157,26 @@ func (d Database) Down(ctx context.Context) error {
 	})
 }
 
-// CountRows returns how many keys, parked messages and outbox messages Down would drop from tables of
-// a version, each up to limit. Scheduled messages count as outbox messages.
-func (d Database) CountRows(ctx context.Context, version, limit int) (keys, parked, outbox int64, err error) {
-	tables := map[string]*int64{"inbox": &keys, "inbox_parked": &parked}
-	if version >= migrations.OutboxVersion {
-		tables["inbox_outbox"] = &outbox
-	}
+// RowCounts counts the user's data in the tables. Scheduled messages count as outbox messages.
+type RowCounts struct{ Keys, Parked, Outbox, Notices int64 }
+
+// CountRows returns what Down would drop from tables of a version. Each count stops at limit.
+func (d Database) CountRows(ctx context.Context, version, limit int) (rows RowCounts, err error) {
 	var scheduled int64
-	if version >= migrations.FlowVersion {
-		tables["inbox_scheduled"] = &scheduled
+	counts := map[string]*int64{
+		"inbox": &rows.Keys, "inbox_parked": &rows.Parked, "inbox_outbox": &rows.Outbox, "inbox_scheduled": &scheduled, "inbox_notices": &rows.Notices,
 	}
+	maps.DeleteFunc(counts, func(table string, _ *int64) bool { return tables.Named(table).Version > version })
 	err = d.transact(ctx, false, func(c Conn) error {
-		for table, n := range tables {
+		for table, n := range counts {
 			if err := c.Scan(ctx, fmt.Sprintf("select count(*) from (select 1 from %s limit %d) x", table, limit), n); err != nil {
 				return fmt.Errorf("count the rows of %s: %w", table, err)
 			}
 		}
 		return nil
 	})
-	return keys, parked, min(outbox+scheduled, int64(limit)), err
+	rows.Outbox = min(rows.Outbox+scheduled, int64(limit))
+	return rows, err
 }
 
 // transact runs do in a transaction, with the lock if exclusive is set. It polls for the lock,

@@ -77,6 +77,10 @@ var All = []Table{
 	},
 	{Name: "inbox_checkpoints", Version: 12, Privileges: readWrite, Readers: Consumer, Key: "name", Feature: lossFeature, Impact: lossImpact},
 	{Name: "inbox_losses", Version: 12, Privileges: readWrite, Readers: Consumer, Key: "id", Feature: lossFeature, Impact: lossImpact},
+	{
+		Name: "inbox_notices", Version: 13, Privileges: readWrite,
+		Feature: "notices of unfinished calls", Impact: "The external calls of expired, unfinished runs are then forgotten.",
+	},
 }
 
 // Optional reports whether a consumer runs without the table and its privileges.

@@ -59,6 +59,7 @@ var macros = map[string]string{
 	"limit":       `limit ARG`,
 	"join-inbox":  `straight_join @inbox as i force index (primary) on ARG`,
 	"join-parked": `straight_join @inbox_parked as p on ARG`,
+	"join-steps":  `straight_join @inbox_steps as s force index (primary) on ARG`,
 
 	"alone":          `ARG`,
 	"undo-savepoint": `rollback to savepoint ARG`,

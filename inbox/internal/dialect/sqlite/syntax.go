@@ -50,6 +50,7 @@ var macros = map[string]string{
 	"limit":       `limit ARG`,
 	"join-inbox":  `cross join @inbox as i on ARG`, // SQLite keeps the order of a cross join.
 	"join-parked": `cross join @inbox_parked as p on ARG`,
+	"join-steps":  `cross join @inbox_steps as s on ARG`,
 
 	"now":             `(cast(round(unixepoch('subsec') * 1000) as integer) * 1000)`,
 	"now-ceiling":     `({now} + 999)`,
