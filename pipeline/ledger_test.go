@@ -3,7 +3,6 @@ package pipeline_test
 import (
 	"context"
 	"database/sql"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -17,19 +16,27 @@ import (
 	"github.com/ackafter/ackafter/broker/memory"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/retry"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/pipeline"
 )
 
-// Random checkouts run through a consumer that is stopped again and again. Afterwards an operator resolves the open calls
-// truthfully, and retries the unfinished runs. Each charge in the gateways' books must then be booked once or refunded once.
+// Random checkouts run against model gateways. Each charge in their books must be booked once, refunded once, or listed for an operator.
 func TestEveryChargeIsAccountedFor(t *testing.T) {
 	t.Parallel()
-	everywhere(t, everyChargeIsAccountedFor[*sql.Tx], everyChargeIsAccountedFor[pgx.Tx])
+	t.Run("consumer", func(t *testing.T) {
+		t.Parallel()
+		everywhere(t, checkOutByMessages[*sql.Tx], checkOutByMessages[pgx.Tx])
+	})
+	t.Run("requests", func(t *testing.T) {
+		t.Parallel()
+		everywhere(t, checkOutByRequests[*sql.Tx], checkOutByRequests[pgx.Tx])
+	})
 }
 
-func everyChargeIsAccountedFor[Tx any](r *rig[Tx]) {
+// checkOutByMessages stops its consumer again and again. An operator resolves the open calls truthfully, and retries the unfinished runs.
+func checkOutByMessages[Tx any](r *rig[Tx]) {
 	l := &ledger[Tx]{rig: r, queue: memory.New("orders", nil), checkouts: map[string]*checkout{}}
 	for seed := range uint64(testenv.Size(120, 1000)) {
 		c := newCheckout(seed)
@@ -43,7 +50,7 @@ func everyChargeIsAccountedFor[Tx any](r *rig[Tx]) {
 		}
 	}
 	for _, c := range l.checkouts {
-		l.audit(c)
+		r.audit(c, listing{}) // The operator has settled everything.
 	}
 }
 
@@ -75,8 +82,10 @@ func (l *ledger[Tx]) settle() (retried int) {
 	if err != nil {
 		l.Fatal(err)
 	}
+	listed, err := l.admin().OpenCalls(l.Context(), "", inboxadmin.MaxCount)
+	l.noError(err)
 	for _, row := range dead {
-		if l.resolve(row) {
+		if l.resolve(row, listed) {
 			if _, err := admin.RetryParked(l.Context(), []int64{row.ID}); err != nil {
 				l.Fatal(err)
 			}
@@ -112,44 +121,80 @@ func (l *ledger[Tx]) runBriefly() {
 	}
 }
 
-// resolve records the outcomes of a dead letter's open calls. It reports whether the run should be retried, which it
-// should unless it was undone completely.
-func (l *ledger[Tx]) resolve(row driver.ParkedRecord) bool {
+// resolve records the outcomes of a dead letter's open calls, which must be among the listed ones. It reports whether the run should
+// be retried, which it should unless it was undone completely.
+func (l *ledger[Tx]) resolve(row driver.ParkedRecord, listed []inboxadmin.OpenCall) bool {
 	c := l.checkouts[row.MessageKey]
 	steps, err := l.store.Steps(l.Context(), row.Key)
-	if err != nil {
-		l.Fatal(err)
-	}
-	if slices.ContainsFunc(steps, func(x driver.Step) bool { return x.Kind == "undo" && x.Status == driver.StepDone }) {
+	l.noError(err)
+	if isUndone(steps) {
 		return false
 	}
 	for _, x := range steps {
-		if !pipeline.IsOpen(&x) || strings.HasPrefix(x.Name, "refund") {
+		if !pipeline.IsOpen(&x) {
 			continue
 		}
-		var outcome pipeline.Outcome
-		if id := c.findLocked(x.CorrelationID, time.Now().Add(lateBy)); id != "" { // No consumer runs now.
-			outcome = pipeline.Outcome{Happened: true, Result: json.RawMessage(`"` + id + `"`)}
+		if !slices.ContainsFunc(listed, func(o inboxadmin.OpenCall) bool { return o.ParkedID == row.ID && o.Step.Name == x.Name }) {
+			l.Errorf("%s: the open call %q of a dead letter with the reason %q is not listed", c.id, x.Name, row.Reason)
 		}
-		c.history = append(c.history, fmt.Sprint("the operator resolves ", x.Name, ": ", outcome.Happened))
-		if err := pipeline.Resolve(l.Context(), l.store, row.Key, x.Name, outcome); err != nil {
-			l.Fatal(err)
+		if !strings.HasPrefix(x.Name, "refund") {
+			l.noError(pipeline.Resolve(l.Context(), l.store, row.Key, x.Name, c.outcomeOf(&x)))
 		}
 	}
 	return true
 }
 
-// audit compares the gateways' books with the database.
-func (l *ledger[Tx]) audit(c *checkout) {
+func isUndone(steps []driver.Step) bool {
+	return slices.ContainsFunc(steps, func(x driver.Step) bool { return x.Kind == "undo" && x.Status == driver.StepDone })
+}
+
+// listing counts the calls that an operator sees, by correlation id.
+type listing struct{ calls, notices map[string]int }
+
+func (r *rig[Tx]) listing() listing {
+	r.Helper()
+	admin := r.admin()
+	l := listing{calls: map[string]int{}, notices: map[string]int{}}
+	open, err := admin.OpenCalls(r.Context(), "", inboxadmin.MaxCount)
+	r.noError(err)
+	for _, c := range open {
+		l.calls[c.Step.CorrelationID]++
+	}
+	unfinished, err := admin.UnfinishedCalls(r.Context(), "", inboxadmin.MaxCount)
+	r.noError(err)
+	for _, c := range unfinished {
+		l.calls[c.CorrelationID]++
+	}
+	notices, err := admin.Notices(r.Context(), "", inboxadmin.MaxCount)
+	r.noError(err)
+	for _, n := range notices {
+		l.notices[n.CorrelationID]++
+	}
+	return l
+}
+
+// audit compares the gateways' books with the database. A charge must be listed unless it is either booked or refunded.
+// It can be both if its undo has stopped halfway.
+func (r *rig[Tx]) audit(c *checkout, listed listing) {
+	history := strings.Join(c.history, "; ")
 	kept := map[string]int{}
+	unsettled := map[string]int{} // by correlation id, which repeats after an expiry
 	for _, charge := range c.charges {
-		booked := l.count("select count(*) from effects where name = '" + charge.id + "'")
+		booked := r.count("select count(*) from effects where name = '" + charge.id + "'")
 		if booked+len(charge.refunds) != 1 {
-			l.Errorf("%s: the charge of %q is booked %d times and refunded %d times: %s", c.id, charge.step, booked, len(charge.refunds), strings.Join(c.history, "; "))
+			unsettled[charge.key]++
+		}
+		isListed := listed.calls[charge.key]+listed.notices[charge.key] >= unsettled[charge.key]
+		if booked > 1 || len(charge.refunds) > 1 || !isListed {
+			r.Errorf("%s: the charge of %q is booked %d times, refunded %d times, and listed: %v: %s", c.id, charge.step, booked, len(charge.refunds), isListed, history)
+		}
+		if booked > 0 && c.booked[charge.id] != charge.amount {
+			r.Errorf("%s: %d is charged and %d is booked: %s", c.id, charge.amount, c.booked[charge.id], history)
 		}
 		what, _, _ := strings.Cut(charge.step, " ")
-		if kept[what]++; kept[what] > 1 {
-			l.Errorf("%s: the %s is charged twice: %s", c.id, what, strings.Join(c.history, "; "))
+		underKey := fmt.Sprint(what, charge.expiries)
+		if kept[underKey]++; kept[underKey] > 1 {
+			r.Errorf("%s: the %s is charged twice: %s", c.id, what, history)
 		}
 	}
 }

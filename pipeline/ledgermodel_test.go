@@ -2,6 +2,7 @@ package pipeline_test
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -9,11 +10,15 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/pipeline"
 )
 
 // A late request takes effect after lateBy, which is within the calls' InFlight.
 const lateBy, modelInFlight = 10 * time.Millisecond, 20 * time.Millisecond
+
+// crash is the value of a panic that stands for the death of a process.
+const crash = "the process dies"
 
 var (
 	errDeclined = errors.New("the card is declined")
@@ -34,19 +39,26 @@ type checkout struct {
 	charges []*modelCharge
 	replies map[string]error // of a gateway that takes keys; nil: charged
 	history []string
+
+	amount int            // that of the body that the handler has got last
+	booked map[string]int // the amount, by the id of a charge
+	// expiries counts how often the key has expired. Each time the gateways forget their keys too.
+	expiries int
 }
 
 type modelCharge struct {
 	id, step, key string
 	visibleAt     time.Time
 	refunds       map[string]bool // by the refund's key
+	amount        int
+	expiries      int // those of its checkout before it was made
 }
 
 func newCheckout(seed uint64) *checkout {
 	random := rand.New(rand.NewPCG(seed, 0))
 	style := random.IntN(3)
 	return &checkout{
-		id: fmt.Sprint("order", seed), random: random, replies: map[string]error{},
+		id: fmt.Sprint("order", seed), random: random, replies: map[string]error{}, booked: map[string]int{},
 		keyed: style == 0, reconciles: style == 1, fallsBack: random.IntN(2) == 0, hardens: random.IntN(4) == 0,
 	}
 }
@@ -80,7 +92,9 @@ func (c *checkout) charge(_ context.Context, step pipeline.Step) (string, error)
 	case "lost request":
 		return "", errNoReply
 	}
-	charge := &modelCharge{id: fmt.Sprint(c.id, "_", len(c.charges)), step: step.Name, key: step.Key, refunds: map[string]bool{}}
+	charge := &modelCharge{
+		id: fmt.Sprint(c.id, "_", len(c.charges)), step: step.Name, key: step.Key, refunds: map[string]bool{}, amount: c.amount, expiries: c.expiries,
+	}
 	c.charges = append(c.charges, charge)
 	c.replies[step.Key] = nil
 	switch choice {
@@ -90,7 +104,7 @@ func (c *checkout) charge(_ context.Context, step pipeline.Step) (string, error)
 	case "lost response":
 		return "", errNoReply
 	case "crash":
-		panic("the process dies")
+		panic(crash)
 	}
 	return charge.id, nil
 }
@@ -98,7 +112,7 @@ func (c *checkout) charge(_ context.Context, step pipeline.Step) (string, error)
 // findLocked returns the id of the charge under a key, or "".
 func (c *checkout) findLocked(key string, at time.Time) string {
 	for _, charge := range c.charges {
-		if charge.key == key && !charge.visibleAt.After(at) {
+		if charge.key == key && charge.expiries == c.expiries && !charge.visibleAt.After(at) {
 			return charge.id
 		}
 	}
@@ -132,6 +146,21 @@ func (c *checkout) refund(id string, step pipeline.Step) error {
 		return errNoReply
 	}
 	return nil
+}
+
+func (c *checkout) noteBooking(id string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.booked[id] = c.amount
+}
+
+// outcomeOf is what an operator finds at the gateway for an open call. No handler of the checkout may be running.
+func (c *checkout) outcomeOf(x *driver.Step) (outcome pipeline.Outcome) {
+	if id := c.findLocked(x.CorrelationID, time.Now().Add(lateBy)); id != "" {
+		outcome = pipeline.Outcome{Happened: true, Result: json.RawMessage(`"` + id + `"`)}
+	}
+	c.history = append(c.history, fmt.Sprint("the operator resolves ", x.Name, ": ", outcome.Happened))
+	return outcome
 }
 
 // runCheckout is the handler. Its newer release appends a second payment.
@@ -186,6 +215,7 @@ func payAndBook[Tx any](ctx context.Context, r *rig[Tx], run *pipeline.Run[Tx], 
 		case "permanent error":
 			return false, inbox.Permanent(errors.New("sold out"))
 		}
+		c.noteBooking(id)
 		return true, r.exec(ctx, tx, "insert into effects (name) values ('"+id+"')")
 	})
 	return err
