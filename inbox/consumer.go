@@ -143,7 +143,7 @@ func newConsumer[Tx any](store Store[Tx], name string, key keyfunc.Func, run Bul
 		given: givenIn(cfg, c), setup: setup{lock: make(chan struct{}, 1)},
 	}
 	consumer.keyChange = keychange.To(key.Definition())
-	consumer.listReceiver = eventlist.NewReceiver(consumer.receiveList)
+	consumer.listReceiver = eventlist.NewReceiver(consumer.receiveList, consumer.keyOfEvent)
 	consumer.gate = consumer.newGate()
 	consumer.sequences = losses.NewSequences(can.Checkpoints)
 	consumer.monitor = consumer.newMonitor()

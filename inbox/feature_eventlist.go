@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/txn"
 	"github.com/ackafter/ackafter/internal/handling/connbudget"
@@ -44,6 +45,12 @@ type listedEvent struct {
 	*eventlist.Event
 
 	task *task
+}
+
+// keyOfEvent is an eventlist.KeyFunc.
+func (c *Consumer[Tx]) keyOfEvent(m *broker.Message) (driver.Key, bool) {
+	claim, err := c.derive(m)
+	return claim.Key, err == nil
 }
 
 // receiveList is an eventlist.Func.

@@ -13,6 +13,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/retrypoller"
 	"github.com/ackafter/ackafter/inbox/internal/txn"
 	"github.com/ackafter/ackafter/internal/handling/connbudget"
+	"github.com/ackafter/ackafter/internal/handling/eventlist"
 )
 
 // Park commits a message to the parked table instead of running it. It is for callers of Process,
@@ -48,6 +49,10 @@ func (c *Consumer[Tx]) Park(ctx context.Context, m *broker.Message, failed error
 	}
 	if t.awaitsKey() {
 		return Result{Key: t.claim.Key}, c.notParked(keyUnavailable(t.key.err))
+	}
+	if errors.Is(failed, eventlist.ErrAmbiguous) {
+		t.key = keyStatus{keyInvalid, failed}
+		t.previous = nil
 	}
 	t.start = time.Now()
 	// Most messages are new, so a look-up normally follows only a claim that has found the key held. On SQLite, prepare and

@@ -19,10 +19,16 @@ import (
 var errConsumed = errors.New("the original body is missing: something in front of webhook.Handler " +
 	"(a middleware, ParseForm) has read or changed it; the handler must come first, or get a body that can be read once more")
 
+// errEmptyOrConsumed is errConsumed, unless the request turns out to be a challenge.
+var errEmptyOrConsumed = refuse(http.StatusInternalServerError, errConsumed)
+
 // readBody reads the body as it was received, once. mayBeEmpty says that an event needs no body.
 func readBody(w http.ResponseWriter, r *http.Request, limit int64, mayBeEmpty bool) ([]byte, error) {
 	if r.Method == http.MethodGet || mayBeEmpty && r.Body == nil && r.ContentLength == 0 {
 		return nil, nil
+	}
+	if r.Body == nil && r.ContentLength == 0 {
+		return nil, errEmptyOrConsumed
 	}
 	if r.Body == nil { // net/http's server always sets a Body.
 		return nil, refuse(http.StatusInternalServerError, errConsumed)
@@ -36,10 +42,10 @@ func readBody(w http.ResponseWriter, r *http.Request, limit int64, mayBeEmpty bo
 		return nil, refuse(http.StatusInternalServerError, errConsumed)
 	case err != nil:
 		return nil, refuse(http.StatusBadRequest, fmt.Errorf("read the body: %w", err))
-	case r.ContentLength >= 0 && r.ContentLength != int64(len(body)), r.ContentLength < 0 && len(body) == 0 && !mayBeEmpty:
-		// The server would have reported a body that ended early. A body of unknown length may be empty,
-		// but most events never are.
+	case r.ContentLength >= 0 && r.ContentLength != int64(len(body)): // The server would have reported a body that ended early.
 		return nil, refuse(http.StatusInternalServerError, errConsumed)
+	case r.ContentLength < 0 && len(body) == 0 && !mayBeEmpty:
+		return nil, errEmptyOrConsumed
 	}
 	return body, nil
 }

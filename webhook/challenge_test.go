@@ -121,3 +121,42 @@ func TestChallengeKeepsRefusals(t *testing.T) {
 		s.wantRefusing(true)
 	})
 }
+
+func TestChallengeWithEmptyChunkedBody(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, nil, inbox.Config{})
+	pong := func(r *http.Request, _ []byte) *webhook.Reply {
+		if !r.URL.Query().Has("c") {
+			return nil
+		}
+		return &webhook.Reply{Body: "1"}
+	}
+	for _, row := range []struct {
+		challenge   webhook.Challenge
+		query, want string
+	}{
+		{webhook.Challenge{Query: "c"}, "?c=1", "200 1"},
+		{webhook.Challenge{Query: "c", TokenQuery: "t", Token: "chosen"}, "?c=1", "401"},
+		{webhook.Challenge{Func: pong, Unsigned: true}, "?c", "200 1"},
+		{webhook.Challenge{Func: pong}, "?c", "200 1"},
+		{webhook.Challenge{Func: pong}, "", "500"},
+		{webhook.Challenge{Query: "c"}, "", "500"},
+	} {
+		d := s.declare(webhook.Sender{Challenge: row.challenge, NoID: true}, webhook.Config{})
+		server := httptest.NewServer(d.handler)
+		r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, server.URL+row.query, strings.NewReader(""))
+		r.ContentLength = -1
+		r.TransferEncoding = []string{"chunked"}
+		r.Header.Set("Signature", sigOf(""))
+		chunked := s.call(server.Client(), r)
+		server.Close()
+		r.Body = nil // as from http.NewRequest in an adapter
+		r.ContentLength = 0
+		for _, a := range []answer{chunked, serve(d.handler, r)} {
+			if got := fmt.Sprint(a.code, " ", a.text); !strings.HasPrefix(got, row.want) {
+				t.Errorf("%+v: %s", row, got)
+			}
+		}
+	}
+	s.holds(0, 0, 0)
+}

@@ -20,11 +20,17 @@ const (
 // field. Handler copies the Config, so the caller may change and reuse it.
 type Config struct {
 	// Endpoint is the first part of every key (see Key) and names the endpoint in logs. Two
-	// endpoints that receive the same event both handle it. Default: the request's path. Set
-	// it if the path may change, because every event would then count as new. Also set it if
-	// callers can choose the path. It must be valid UTF-8 of at most 255 bytes, not blank and
-	// without NUL.
+	// endpoints that receive the same event both handle it. Default: the request's path, so
+	// that an event runs again on every path that leads to the handler, such as "//stripe".
+	// Set it for every new endpoint. A change of its value changes the keys, so give an endpoint
+	// that is in use the path that it has had. It must be valid UTF-8 of at most 255 bytes, not
+	// blank and without NUL.
 	Endpoint string
+
+	// SeveralPaths says that events are meant to arrive on several paths. It changes no key.
+	// Default false: Logger gets one warning when a verified event arrives on a second path,
+	// if the path is part of its key, or if Endpoint is set and the event has no tenant.
+	SeveralPaths bool
 
 	// MaxBody is the largest accepted body in bytes, both as received and after decompression.
 	// A larger one gets 413. Every request, signed or not, can use that much memory. Default:
@@ -59,7 +65,8 @@ type Config struct {
 	RetrySpan time.Duration
 
 	// Logger receives a line for every response other than 2xx, and for every ignored event
-	// time and every request that does not fit Sender.Events.
+	// time and every request that does not fit Sender.Events. It also gets the warnings about the
+	// Sender and about a second path.
 	// Bodies and signatures are never logged. Nil: slog.Default().
 	Logger *slog.Logger
 }

@@ -10,7 +10,7 @@
 //	if err != nil {
 //		return nil, err
 //	}
-//	endpoint, err := webhook.Handler(consumer, verifier, nil)
+//	endpoint, err := webhook.Handler(consumer, verifier, &webhook.Config{Endpoint: "/webhooks/stripe"})
 //	if err != nil {
 //		return nil, err
 //	}

@@ -11,6 +11,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/eventtime"
 	"github.com/ackafter/ackafter/fingerprint"
+	"github.com/ackafter/ackafter/internal/handling/eventlist"
 	"github.com/ackafter/ackafter/internal/primitives/nilptr"
 	"github.com/ackafter/ackafter/internal/text/timestamp"
 	"github.com/ackafter/ackafter/keyfunc"
@@ -18,13 +19,15 @@ import (
 
 // eventReader finds the events in the requests of a Sender.
 type eventReader struct {
-	id          idReader
-	declaredID  keyfunc.Func // Sender.ID, or nil
-	time        eventtime.Func
-	fingerprint fingerprint.Func
-	reply       Reply
-	secret      []string
-	proofField  field // is removed from the events
+	id           idReader
+	declaredID   keyfunc.Func // Sender.ID, or nil
+	time         eventtime.Func
+	fingerprint  fingerprint.Func
+	reply        Reply
+	secret       []string
+	proofField   field                      // is removed from the events
+	ambiguity    func(e *signedEvent) error // of the proof, or nil
+	hasRandomIDs bool
 
 	// A request has one event if neither is set.
 	path  *eventsPath
@@ -35,6 +38,7 @@ type eventReader struct {
 func newEventReader(s *Sender, proof *checker) (_ *eventReader, err error) {
 	e := &eventReader{
 		time: s.Time, fingerprint: s.Fingerprint, split: s.Split, reply: s.Reply, secret: slices.Clone(s.SecretHeaders), proofField: proof.field,
+		ambiguity: proof.ambiguity, hasRandomIDs: s.NoID,
 	}
 	e.reply.Header = s.Reply.Header.Clone()
 	if !nilptr.Is(s.ID) {
@@ -71,8 +75,14 @@ func (e *eventReader) warnOfSharedIDs(log *slog.Logger, partner string) {
 
 // delivery is a verified request.
 type delivery struct {
-	header http.Header
-	body   []byte
+	request *http.Request
+	// received is the body that the proof has checked, and body is the one for the handler.
+	received []byte
+	body     []byte
+	// query has the signed fields of a query that is not the event.
+	query broker.Headers
+	// replacesQuery is for signedEvent.
+	replacesQuery bool
 	// isRewritten says that the body is made of the query, or of the signed fields.
 	isRewritten bool
 	// contentType replaces the request's, unless it is empty.
@@ -88,15 +98,16 @@ func (e *eventReader) read(d delivery) (event Event, err error) {
 			return Event{}, err
 		}
 	}
-	if e.isCloudEventsList(d.header) {
+	if e.isCloudEventsList(d.request.Header) {
 		d.contentType = cloudEventType
 	}
 	secret := slices.Concat(d.secret, e.secret)
-	m := &broker.Message{Headers: messageHeaders(d.header, secret, d.contentType), Body: d.body}
+	m := &broker.Message{Headers: append(messageHeaders(d.request.Header, secret, d.contentType), d.query...), Body: d.body}
 	if e.hasList() {
-		event, err = e.readList(d.header, m)
+		event, err = e.readList(&d, m)
 	} else {
-		event = e.readOne(d.header, m)
+		event = e.readOne(d.request.Header, m)
+		event.ambiguous = e.whyAmbiguous(&d, d.received, m)
 		err = event.invalid
 	}
 	if err != nil {
@@ -106,9 +117,28 @@ func (e *eventReader) read(d delivery) (event Event, err error) {
 		event.body = nil // A Verifier that wraps this one may have passed another body than the request's.
 	}
 	event.SecretHeaders = secret
+	event.query = d.query
 	event.contentType = d.contentType
 	e.reply.addTo(&event)
 	return event, nil
+}
+
+// whyAmbiguous returns Event.ambiguous. received is what the proof has checked, and m is what has become of it.
+func (e *eventReader) whyAmbiguous(d *delivery, received []byte, m *broker.Message) error {
+	if e.ambiguity == nil {
+		return nil
+	}
+	err := e.ambiguity(&signedEvent{
+		received: content{request: d.request, body: received}, delivered: m.Body, replacesQuery: d.replacesQuery,
+		idOf: func(body []byte) string {
+			id, _ := e.id(d.request.Header, &broker.Message{Headers: m.Headers, Body: body})
+			return id
+		},
+	})
+	if err != nil {
+		return fmt.Errorf("webhook: %w: %w", eventlist.ErrAmbiguous, err)
+	}
+	return nil
 }
 
 const cloudEventType = "application/cloudevents+json"
@@ -155,19 +185,26 @@ func (e *eventReader) readOne(h http.Header, m *broker.Message) Event {
 var jsonFingerprint = fingerprint.JSON()
 
 // readList returns an Event that holds the events of a request.
-func (e *eventReader) readList(h http.Header, request *broker.Message) (Event, error) {
+func (e *eventReader) readList(d *delivery, request *broker.Message) (Event, error) {
 	found, err := e.find(request.Body)
 	if err != nil {
 		return Event{}, err
 	}
 	list := make([]Event, len(found.bodies))
-	for i, body := range found.bodies {
+	var ambiguous error
+	if e.proofField.kind != inEvent {
+		ambiguous = e.whyAmbiguous(d, d.received, request)
+	}
+	for i, received := range found.bodies {
+		m := &broker.Message{Headers: request.Headers, Body: received}
 		if e.proofField.kind == inEvent {
-			if body, err = e.proofField.removeFrom(body); err != nil {
+			if m.Body, err = e.proofField.removeFrom(received); err != nil {
 				return Event{}, err
 			}
+			ambiguous = e.whyAmbiguous(d, received, m)
 		}
-		list[i] = e.readOne(h, &broker.Message{Headers: request.Headers, Body: body})
+		list[i] = e.readOne(d.request.Header, m)
+		list[i].ambiguous = ambiguous
 	}
 	// If no event has an id, the declaration is probably wrong. The sender's retries leave time to correct it.
 	if len(list) > 0 && !slices.ContainsFunc(list, func(e Event) bool { return e.invalid == nil }) {

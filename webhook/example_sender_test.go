@@ -26,7 +26,7 @@ func printingEndpoint(verifier webhook.Verifier) (endpoint http.Handler, remove 
 		return nil
 	}, &inbox.Config{Logger: quiet})
 	must(err)
-	endpoint, err = webhook.Handler(consumer, verifier, &webhook.Config{Logger: quiet})
+	endpoint, err = webhook.Handler(consumer, verifier, &webhook.Config{Endpoint: "partner", Logger: quiet})
 	must(err)
 	return endpoint, remove
 }
@@ -131,7 +131,7 @@ func ExampleChangedID() {
 	release := func(verifier webhook.Verifier, key, previous keyfunc.Func) {
 		consumer, err := inbox.New(store, "orders", key, func(context.Context, *sql.Tx, *inbox.Message) error { return nil }, &inbox.Config{PreviousKey: previous})
 		must(err)
-		endpoint, err := webhook.Handler(consumer, verifier, nil)
+		endpoint, err := webhook.Handler(consumer, verifier, &webhook.Config{Endpoint: "/shop"})
 		must(err)
 		r := httptest.NewRequestWithContext(context.Background(), http.MethodPost, "/shop", strings.NewReader(`{"id":7,"type":"paid"}`))
 		must(webhook.Sign(r, verifier))

@@ -64,7 +64,7 @@ func ExampleHandler() {
 	must(err)
 	verifier, err := webhook.Stripe("whsec_test") // From the environment.
 	must(err)
-	handler, err := webhook.Handler(consumer, verifier, nil)
+	handler, err := webhook.Handler(consumer, verifier, &webhook.Config{Endpoint: "/webhooks/stripe"})
 	must(err)
 	mux := http.NewServeMux()
 	mux.Handle("/webhooks/stripe", handler)
@@ -145,7 +145,7 @@ func ExampleNewVerifier() {
 		Fingerprint: fingerprint.Must(fingerprint.Without("attempt")),
 	}, "the secret")
 	must(err)
-	endpoint, err := webhook.Handler(consumer, verifier, nil)
+	endpoint, err := webhook.Handler(consumer, verifier, &webhook.Config{Endpoint: "partner"})
 	must(err)
 
 	for _, body := range []string{
@@ -182,7 +182,7 @@ func ExampleNewerWins() {
 	must(err)
 	verifier, err := webhook.Stripe("whsec_test")
 	must(err)
-	handler, err := webhook.Handler(consumer, verifier, nil)
+	handler, err := webhook.Handler(consumer, verifier, &webhook.Config{Endpoint: "stripe"})
 	must(err)
 
 	for _, body := range []string{
@@ -213,7 +213,7 @@ func ExampleGitHub() {
 	must(err)
 	verifier, err := webhook.GitHub(secret)
 	must(err)
-	endpoint, err := webhook.Handler(consumer, verifier, nil)
+	endpoint, err := webhook.Handler(consumer, verifier, &webhook.Config{Endpoint: "github"})
 	must(err)
 
 	serve(endpoint, githubForm(context.Background(), "1", `{"pull_request":{"updated_at":"2025-06-15T15:06:40Z"}}`))
@@ -238,7 +238,7 @@ func ExampleChallenge() {
 		}},
 	}, "the secret")
 	must(err)
-	endpoint, err := webhook.Handler(consumer, verifier, nil)
+	endpoint, err := webhook.Handler(consumer, verifier, &webhook.Config{Endpoint: "partner"})
 	must(err)
 
 	r := httptest.NewRequestWithContext(context.Background(), http.MethodPost, "/tasks", nil)

@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"math"
 	"net/http"
-	"slices"
 	"strconv"
 	"time"
 
@@ -58,6 +57,8 @@ func Key() keyfunc.Func { return keyfunc.Header(HeaderEndpoint, HeaderEvent) }
 //   - 413 for a body that is too large, 415 for an unsupported compression, 405 for other methods, and
 //     500 if an earlier handler has read the body.
 //
+// Sender.ReplyTo can replace each of these responses.
+//
 // With Sender.Events or Sender.Split, each event of a request is a message. Their handlers start one after the other
 // during two seconds, and the other events are stored. An event that fails is stored too, and RunParked retries it.
 // An event without an id becomes a dead letter, unless no event has one: that is a 400. The response is 200 once all are
@@ -79,12 +80,11 @@ func Handler[Tx any](consumer *inbox.Consumer[Tx], verifier Verifier, cfg *Confi
 	if err := c.validate(consumer.Retention()); err != nil {
 		return nil, err
 	}
-	if sender.events != nil {
-		sender.events.warnOfSharedIDs(c.Logger, sender.partner)
-	}
+	sender.warnOfWeaknesses(c.Logger)
+	receiveList, keyOf := eventlist.Of(consumer)
 	return &endpoint{
-		consumer: consumer, receiveList: eventlist.Of(consumer), responses: responses.Of(consumer),
-		verifier: verifier, cfg: c, key: Key(), wait: consumer.LockTimeout(), sender: sender,
+		consumer: consumer, receiveList: receiveList, keyOf: keyOf, responses: responses.Of(consumer),
+		verifier: verifier, cfg: c, key: Key(), wait: consumer.LockTimeout(), sender: sender, paths: newPathWatch(consumer, &c, sender),
 	}, nil
 }
 
@@ -95,6 +95,8 @@ type endpoint struct {
 		Park(ctx context.Context, m *broker.Message, failed error) (inbox.Result, error)
 	}
 	receiveList eventlist.Func
+	keyOf       eventlist.KeyFunc
+	paths       *pathWatch // nil if no path gets a warning
 	responses   *responses.Counter
 	verifier    Verifier
 	sender      *scheme // only for its settings
@@ -128,88 +130,99 @@ func (e *endpoint) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if event.isChallenge() {
-		e.accept(w, r, event, nil)
+		e.accept(w, r, event, nil, nil)
 		return
 	}
 	// A partner that hangs up has not cancelled the event.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), e.cfg.Timeout)
 	defer cancel()
-	messages := &messageMaker{endpoint: name, headers: messageHeaders(r.Header, event.SecretHeaders, event.contentType), logger: e.cfg.Logger}
-	outcomes := make([]inbox.Outcome, 1)
+	headers := append(messageHeaders(r.Header, event.SecretHeaders, event.contentType), event.query...)
+	messages := &messageMaker{endpoint: name, headers: headers, logger: e.cfg.Logger}
+	e.watchPath(ctx, r, messages, &event, body)
+	var outcomes []inbox.Outcome
+	var one stored
 	if event.list != nil {
 		outcomes, err = e.handleList(ctx, messages, &event)
 	} else {
-		outcomes[0], err = e.once(ctx, messages.of(ctx, &event, body))
+		one, err = e.once(ctx, messages.of(ctx, &event, body), event.ambiguous)
+		outcomes = []inbox.Outcome{one.outcome}
 	}
 	if err != nil {
 		e.refuse(w, r, name, &event, err)
 		return
 	}
-	e.accept(w, r, event, outcomes)
+	e.accept(w, r, event, outcomes, one.failure)
 }
 
 // accept sends the 2xx response. The only body is the event's Reply, because some partners read a body as an instruction.
-func (e *endpoint) accept(w http.ResponseWriter, r *http.Request, event Event, outcomes []inbox.Outcome) {
+func (e *endpoint) accept(w http.ResponseWriter, r *http.Request, event Event, outcomes []inbox.Outcome, failure error) {
 	e.count(r, accepted(event, outcomes))
-	if event.Reply != nil || event.isChallenge() {
-		w.Header().Set("Content-Type", "text/plain; charset=utf-8")
-		w.Header().Set("X-Content-Type-Options", "nosniff")
-	}
-	for name, values := range event.ReplyHeader {
-		w.Header()[http.CanonicalHeaderKey(name)] = slices.Clone(values)
-	}
 	if len(outcomes) > 0 {
 		w.Header().Set(HeaderOutcome, joinOutcomes(outcomes))
 	}
-	w.WriteHeader(cmp.Or(event.status, http.StatusOK))
-	_, _ = w.Write(event.Reply) // A partner that does not get the reply asks again.
+	result := Result{Status: cmp.Or(event.status, http.StatusOK), Err: failure}
+	if len(outcomes) == 1 {
+		result.Outcome = outcomes[0]
+	}
+	if event.isChallenge() || !e.sendDeclaredReply(w, result) {
+		writeReply(w, &event, result.Status)
+	}
 }
 
-// once calls handle, for one request of each event at a time.
-func (e *endpoint) once(ctx context.Context, m *broker.Message) (inbox.Outcome, error) {
+// stored is what has become of an event that the partner need not resend.
+type stored struct {
+	outcome inbox.Outcome
+	failure error // why it is a dead letter
+}
+
+// once calls handle, for one request of each event at a time. It only stores an ambiguous event.
+func (e *endpoint) once(ctx context.Context, m *broker.Message, ambiguous error) (stored, error) {
 	key, err := keyfunc.Derive(e.key, m)
 	if err != nil {
-		return "", refuse(http.StatusBadRequest, err)
+		return stored{}, refuse(http.StatusBadRequest, err)
+	}
+	if ambiguous != nil {
+		return e.park(ctx, m, inbox.Permanent(ambiguous))
 	}
 	wait, cancel := context.WithTimeout(ctx, e.wait)
 	defer cancel()
 	guard, _ := e.locks.Lock(wait, key)
 	if guard == nil {
-		return "", e.later(inbox.ErrInFlight)
+		return stored{}, e.later(inbox.ErrInFlight)
 	}
 	defer guard.Unlock(nil)
 	return e.handle(ctx, m)
 }
 
 // handle passes the event to the consumer. An error means that the partner must resend it.
-func (e *endpoint) handle(ctx context.Context, m *broker.Message) (inbox.Outcome, error) {
+func (e *endpoint) handle(ctx context.Context, m *broker.Message) (stored, error) {
 	if e.cfg.StoreFirst {
 		return e.park(ctx, m, nil)
 	}
 	result, err := e.consumer.Process(ctx, m)
 	switch {
 	case err == nil:
-		return result.Outcome, nil
+		return stored{outcome: result.Outcome}, nil
 	case errors.Is(err, inbox.ErrConflict), errors.Is(err, inbox.ErrOutsideWindow):
 		return e.park(ctx, m, err)
 	case result.Key.MessageKey == "" && errors.Is(err, keyfunc.ErrInvalid) && !errors.Is(err, inbox.ErrFilter):
-		return "", refuse(http.StatusBadRequest, err) // The consumer's own key function has rejected the event.
+		return stored{}, refuse(http.StatusBadRequest, err) // The consumer's own key function has rejected the event.
 	case inbox.IsPermanent(err):
 		return e.park(ctx, m, err)
 	}
-	return "", e.later(err)
+	return stored{}, e.later(err)
 }
 
 // park stores the event: as a dead letter or, when failed is nil, for RunParked.
-func (e *endpoint) park(ctx context.Context, m *broker.Message, failed error) (inbox.Outcome, error) {
+func (e *endpoint) park(ctx context.Context, m *broker.Message, failed error) (stored, error) {
 	result, err := e.consumer.Park(ctx, m, failed)
 	switch {
 	case err == nil:
-		return result.Outcome, nil
+		return stored{outcome: result.Outcome, failure: failed}, nil
 	case errors.Is(err, inbox.ErrConflict):
-		return "", refuse(http.StatusConflict, err)
+		return stored{}, refuse(http.StatusConflict, err)
 	}
-	return "", e.later(err)
+	return stored{}, e.later(err)
 }
 
 // later asks the partner to resend the event.
@@ -243,6 +256,9 @@ func (e *endpoint) refuse(w http.ResponseWriter, r *http.Request, endpoint strin
 	e.cfg.Logger.LogAttrs(r.Context(), level, "webhook: request refused", attrs...)
 	if answer.after > 0 {
 		w.Header().Set("Retry-After", strconv.Itoa(int(math.Ceil(answer.after.Seconds()))))
+	}
+	if e.sendDeclaredReply(w, Result{Status: answer.status, Err: answer.err}) {
+		return
 	}
 	if e.sender.emptyRefusal {
 		w.WriteHeader(answer.status)

@@ -46,10 +46,21 @@ type HMAC struct {
 	//     the handler gets only its signed fields.
 	//
 	// It needs {body}, {uri} or a field, and must cover the timestamp. Whoever has seen a request can change what it does
-	// not cover, so take Sender.ID from signed fields. They can also move text between neighbouring fields that have no
-	// separator, or one that their values contain. If the sender signs its URL, write the URL that you gave it,
-	// because a proxy may change the request's. Default "{body}".
+	// not cover, so take Sender.ID from signed fields. They can also change whether a JSON value is in quotes, and move
+	// text between fields that have nothing between them. Handler logs a warning for such fields, and if no part of a body
+	// is signed. The message has the signed fields of the query; see HeaderQueryPrefix.
+	//
+	// If a field or a header contains the text between two of them, the signature also fits other values. That event does
+	// not run. It becomes a dead letter with the reason "invalid key", which blocks no other event and runs if it is retried.
+	// So does an event with a signed field that a JSON decoder, a form parser or Sender.ID would read as another value.
+	//
+	// If the sender signs its URL, write the URL that you gave it, because a proxy may change the request's. Default "{body}".
 	Signed string
+
+	// FreeText is the one placeholder of Signed whose value may contain the text between two fields, such as
+	// "{json:reference}". Set it only if the sender never has that text in another field. The signed text then still has
+	// one reading. Anything but a placeholder of Signed is an error. Default: none.
+	FreeText string
 
 	// Omit names the fields that a placeholder with "*" leaves out. Default: none.
 	Omit []string

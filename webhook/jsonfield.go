@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
+	"unicode/utf8"
 
 	"github.com/ackafter/ackafter/internal/text/jsontext"
 )
@@ -23,14 +25,30 @@ type place struct {
 	hasOtherCase bool
 }
 
+// maxInvalidNames limits the slow comparisons that a stranger's object can cause.
+const maxInvalidNames = 100
+
 // findMember refuses a name that encoding/json would read twice, because a proof could then cover another value than
 // the one that the handler reads.
 func findMember(object []byte, name string) (found place, _ error) {
 	var text []byte
 	similar := 0
+	invalid := 0
 	afterPrevious := 0
 	for m := range jsontext.Members(object) {
-		text, _ = jsontext.AppendUnescaped(text[:0], m.Name) // An invalid name matches none.
+		var rule string
+		text, rule = jsontext.AppendUnescaped(text[:0], m.Name)
+		if rule != "" || !utf8.Valid(text) {
+			invalid++
+			if invalid > maxInvalidNames {
+				return place{}, fmt.Errorf("more than %d names are not valid Unicode", maxInvalidNames)
+			}
+			if resembles(m.Name, name) {
+				return place{}, fmt.Errorf("the name of the field %q is not valid Unicode", name)
+			}
+			afterPrevious = m.End
+			continue
+		}
 		if string(text) == name {
 			found = place{value: object[m.Start:m.End], start: m.Start, end: m.End, afterPrevious: afterPrevious}
 		}
@@ -46,9 +64,21 @@ func findMember(object []byte, name string) (found place, _ error) {
 	return found, nil
 }
 
+// resembles reports whether a decoder could take an invalid name for name. Decoders replace or drop what is invalid.
+func resembles(invalid []byte, name string) bool {
+	var replaced string
+	_ = json.Unmarshal(slices.Concat([]byte(`"`), invalid, []byte(`"`)), &replaced) // It is a part of valid JSON.
+	dropped := strings.ReplaceAll(replaced, string(utf8.RuneError), "")
+	return strings.EqualFold(replaced, name) || strings.EqualFold(dropped, name)
+}
+
 // jsonValue returns the value at a path, or nil.
 func jsonValue(value []byte, path []string) ([]byte, error) {
 	for _, name := range path {
+		// A key function would read an element. Some encoders write an empty object as an empty array.
+		if hasElements := value[0] == '[' && value[jsontext.SkipSpace(value, 1)] != ']'; hasElements {
+			return nil, fmt.Errorf("the field %q is in an array, and must be in an object", name)
+		}
 		found, err := findMember(value, name)
 		switch {
 		case err != nil:

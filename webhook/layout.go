@@ -15,7 +15,8 @@ type layout struct {
 	signatureField field
 	timestampField field
 	text           signedText
-	omit           []string // HMAC.Omit and the signature's field
+	omit           []string   // HMAC.Omit and the signature's field
+	separators     [][]string // see findSeparators
 }
 
 // newLayout validates a declaration. proof is the name of its type.
@@ -33,6 +34,7 @@ func newLayout(proof string, h HMAC) (*layout, error) {
 	if err := l.checkText(); err != nil {
 		return nil, fmt.Errorf("field %s.Signed: %w", proof, err)
 	}
+	l.separators = l.findSeparators()
 	return l, nil
 }
 
@@ -69,6 +71,8 @@ func (l *layout) checkPlaces() (name, rule string) {
 		return "MaxAge", "needs a timestamp"
 	case len(h.Omit) > 0 && !l.text.hasSorted():
 		return "Omit", `needs a placeholder with "*" in Signed`
+	case h.FreeText != "" && (h.FreeText[0] != '{' || !l.text.has(h.FreeText)):
+		return "FreeText", "must be one of the placeholders of Signed, with its braces"
 	}
 	return "", ""
 }
@@ -119,6 +123,10 @@ func (l *layout) checker(a algorithm) checker {
 	signsQuery := l.text.has(uriPlaceholder) || l.text.hasField(func(f field) bool { return f.kind == inQuery || f.kind == inForm })
 	c := checker{verify: s.verify, field: l.signatureField, readsBody: hasBodyField && !l.text.has(bodyPlaceholder), ignoresQuery: !signsQuery}
 	c.ignoresBody = !l.text.has(bodyPlaceholder) && !l.text.hasField(field.isInBody)
+	c.hasUnseparatedFields = l.hasUnseparatedFields()
+	c.headers = proofHeaders{lists: []string{l.declared.Header, l.declared.TimestampHeader}, values: l.text.headers()}
+	c.ambiguity = s.ambiguity
+	c.queryHeaders = l.queryHeaders
 	c.trimQuery = l.trimQuery
 	if l.sortsBody() {
 		c.trimBody = func(body []byte) []byte { return []byte(l.signedFields(formOf(body), inForm)) }

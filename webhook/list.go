@@ -29,7 +29,7 @@ func (e *endpoint) handleList(ctx context.Context, messages *messageMaker, reque
 	events := make([]eventlist.Event, len(list))
 	for i := range list {
 		events[i].NewMessage = func() *broker.Message { return messages.of(ctx, &list[i], nil) }
-		events[i].Invalid = list[i].invalid
+		events[i].Invalid = cmp.Or(list[i].ambiguous, list[i].invalid)
 	}
 	var runUntil time.Time
 	if !e.cfg.StoreFirst {

@@ -36,9 +36,11 @@ func (mm *messageMaker) of(ctx context.Context, e *Event, body []byte) *broker.M
 		mm.warn(ctx, "webhook: Sender.Time or Sender.Fingerprint failed", e, slog.Any("error", e.unread))
 	}
 	return &broker.Message{
-		ID: e.ID, Source: "webhook:" + mm.endpoint, Headers: slices.Concat(mm.headers, own), Body: body, Time: mm.eventTime(ctx, e),
+		ID: e.ID, Source: sourceOf(mm.endpoint), Headers: slices.Concat(mm.headers, own), Body: body, Time: mm.eventTime(ctx, e),
 	}
 }
+
+func sourceOf(endpoint string) string { return "webhook:" + endpoint }
 
 // eventTime returns the event's time as the database stores it. It drops a time in the
 // future, which would win every NewerWins comparison and, once its key is purged, move the

@@ -71,6 +71,7 @@ func GitHub(secrets ...string) (Verifier, error) {
 	if err != nil {
 		return nil, err
 	}
+	s.headers = proofHeaders{} // No header has a comma, so a second value is a second header.
 	s.event = idInHeader("X-GitHub-Delivery")
 	s.span = githubSpan
 	s.maxBody = 25 << 20
@@ -92,6 +93,7 @@ func Shopify(secrets ...string) (Verifier, error) {
 	if err != nil {
 		return nil, err
 	}
+	s.headers = proofHeaders{} // as for GitHub
 	s.event = idInHeader("X-Shopify-Webhook-Id")
 	s.span = shopifySpan
 	s.times = []eventtime.Func{eventtime.Must(eventtime.Header("X-Shopify-Triggered-At", eventtime.RFC3339))}
@@ -120,6 +122,7 @@ func Slack(secrets ...string) (Verifier, error) {
 	if err != nil {
 		return nil, err
 	}
+	s.headers = proofHeaders{} // as for GitHub
 	s.event = slackEvent
 	s.span = slackSpan
 	s.times = []eventtime.Func{timeInBody("event_time", eventtime.UnixSeconds), timeInBody("minute_rate_limited", eventtime.UnixSeconds)}

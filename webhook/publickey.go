@@ -31,8 +31,9 @@ type PublicKey struct {
 	// Hash is the hash function of ECDSA. Ed25519 has its own. Default sha256.New.
 	Hash func() hash.Hash
 
-	Signed string
-	Omit   []string
+	Signed   string
+	FreeText string
+	Omit     []string
 
 	TimestampHeader string
 	TimestampPrefix string
@@ -42,7 +43,7 @@ type PublicKey struct {
 
 func (p PublicKey) withSecrets(secrets []string) (checker, error) {
 	layout, err := newLayout("PublicKey", HMAC{
-		Header: p.Header, Field: p.Field, Prefix: p.Prefix, Encoding: p.Encoding, Signed: p.Signed, Omit: p.Omit,
+		Header: p.Header, Field: p.Field, Prefix: p.Prefix, Encoding: p.Encoding, Signed: p.Signed, FreeText: p.FreeText, Omit: p.Omit,
 		TimestampHeader: p.TimestampHeader, TimestampPrefix: p.TimestampPrefix, TimestampField: p.TimestampField, MaxAge: p.MaxAge,
 	})
 	if err != nil {

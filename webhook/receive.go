@@ -18,13 +18,24 @@ func (e *endpoint) receive(w http.ResponseWriter, r *http.Request) (Event, []byt
 		return event, nil, err
 	}
 	body, err := readBody(w, r, e.cfg.MaxBody, e.sender.mayLackBody(r))
-	if err != nil {
+	mustBeChallenge := errors.Is(err, errEmptyOrConsumed)
+	if err != nil && !mustBeChallenge {
 		return Event{}, nil, err
 	}
 	if event, err := e.unsignedChallenge(r, body); err != nil || event.isChallenge() {
 		return event, nil, err
 	}
-	if body, err = e.verifiedBody(w, r, body); err != nil {
+	event, body, err := e.receiveSigned(w, r, body)
+	if mustBeChallenge && !event.isChallenge() {
+		return Event{}, nil, errEmptyOrConsumed
+	}
+	return event, body, err
+}
+
+// receiveSigned is receive for a request that needs a proof.
+func (e *endpoint) receiveSigned(w http.ResponseWriter, r *http.Request, body []byte) (Event, []byte, error) {
+	body, err := e.verifiedBody(w, r, body)
+	if err != nil {
 		return Event{}, nil, err
 	}
 	return e.identify(r, body)

@@ -6,7 +6,7 @@ import (
 	"net/http"
 )
 
-// Reply is the content of a 2xx response.
+// Reply is the content of a 2xx response, or of any response of Sender.ReplyTo.
 type Reply struct {
 	// Body is the body. Default: none.
 	Body string
@@ -15,7 +15,7 @@ type Reply struct {
 	// Header holds further headers.
 	Header http.Header
 	// Status is from 200 to 299, and 204 and 205 exclude a Body. In Sender.Reply anything else is an error, and in the
-	// reply to a challenge it means 200. Default 200.
+	// reply to a challenge it means 200. Default 200. Sender.ReplyTo has other rules.
 	Status int
 }
 

@@ -3,6 +3,7 @@ package webhook
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 	"net/http"
 	"slices"
 	"time"
@@ -24,6 +25,7 @@ type scheme struct {
 	methods      []string // that deliver events
 	emptyBody    bool
 	emptyRefusal bool
+	replyTo      func(Result) *Reply
 
 	// A Sender has events. The partners of this package have the other two, because their ids are stored without
 	// the escapes of package keyfunc.
@@ -67,6 +69,22 @@ func (s *scheme) wrap(err error) error {
 	return fmt.Errorf("webhook: %s: %w", s.partner, err)
 }
 
+// warnOfWeaknesses logs what a declaration leaves open, although it is valid.
+func (s *scheme) warnOfWeaknesses(log *slog.Logger) {
+	sender := slog.String("sender", s.partner)
+	if s.events != nil {
+		s.events.warnOfSharedIDs(log, s.partner)
+	}
+	if s.ignoresBody && !s.hasQueryEvents() {
+		log.Warn("webhook: the body is unsigned, so whoever has seen a request can send any body: "+
+			"take Sender.ID and the handler's input from the signed fields (HeaderQueryPrefix)", sender)
+	}
+	if s.hasUnseparatedFields {
+		log.Warn("webhook: Signed has two fields with nothing between them, so whoever has seen a request can move text from one to the other: "+
+			"compare both with your own records", sender)
+	}
+}
+
 // Verify implements Verifier.
 func (s *scheme) Verify(r *http.Request, body []byte) error {
 	if len(body) > 0 && s.ignoresBody && s.hasQueryEvents() {
@@ -76,7 +94,7 @@ func (s *scheme) Verify(r *http.Request, body []byte) error {
 	if s.field.kind == inEvent {
 		verify = s.verifyEach
 	}
-	if err := verify(r, body); err != nil {
+	if err := s.headers.verifyJoined(r, func() error { return verify(r, body) }); err != nil {
 		return s.wrap(err)
 	}
 	return nil
@@ -109,6 +127,9 @@ func (s *scheme) Event(r *http.Request, body []byte) (Event, error) {
 		return Event{}, s.wrap(fmt.Errorf("id of the event: %w", err))
 	}
 	e.Time = s.eventTime(r.Header, body)
+	if s.secretHeaders != nil {
+		e.SecretHeaders = s.secretHeaders(r)
+	}
 	return e, nil
 }
 
@@ -118,7 +139,7 @@ func (s *scheme) declaredEvent(r *http.Request, body []byte) (Event, error) {
 			return challengeEvent(reply), nil
 		}
 	}
-	d := delivery{header: r.Header, body: body}
+	d := delivery{request: r, received: body, body: body, replacesQuery: s.hasQueryEvents()}
 	if s.secretHeaders != nil {
 		d.secret = s.secretHeaders(r)
 	}
@@ -130,6 +151,8 @@ func (s *scheme) declaredEvent(r *http.Request, body []byte) (Event, error) {
 		if err := s.useQuery(r, &d); err != nil {
 			return Event{}, s.wrap(err)
 		}
+	} else if s.queryHeaders != nil {
+		d.query = s.queryHeaders(r, body)
 	}
 	e, err := s.events.read(d)
 	if err != nil {

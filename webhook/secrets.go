@@ -81,7 +81,8 @@ func containsSpelled(text string, parts []string) bool {
 // headersWith finds the headers in which a proxy repeats a secret, such as X-Original-URI.
 func headersWith(h http.Header, holdsSecret func(string) bool) (names []string) {
 	for name, values := range h {
-		if slices.ContainsFunc(values, holdsSecret) {
+		isInPieces := isSplit(values) && (holdsSecret(strings.Join(values, ",")) || holdsSecret(strings.Join(values, ", ")))
+		if isInPieces || slices.ContainsFunc(values, holdsSecret) {
 			names = append(names, name)
 		}
 	}

@@ -61,7 +61,7 @@ type Sender struct {
 
 	// EmptyBody accepts events without a body by the other methods too. Their query counts as for GET, unless the Proof is
 	// a signature that does not cover it. Default false: an empty body gets 400 if its content type says JSON, and 500
-	// if its length is unknown, because middleware may have read it.
+	// if its length is unknown and it is no challenge, because middleware may have read it.
 	EmptyBody bool
 
 	// MaxBody is the size of the sender's largest body, and the default of Config.MaxBody. Default 5 MiB. Negative is an error.
@@ -69,6 +69,12 @@ type Sender struct {
 
 	// Reply is the response to events that are handled or stored. Default: 200 without a body.
 	Reply Reply
+
+	// ReplyTo is for a sender that expects a code in the reply, such as one for a duplicate or a wrong signature. It gets
+	// the result of every request but a challenge. It returns the reply, or nil for the default response. A reply whose
+	// Status is not from 200 to 599 keeps Result.Status. Logs and Health report the result, whatever the reply is.
+	// If it turns a rejection into a 2xx, the event is lost unless the body makes the sender resend. Default: none.
+	ReplyTo func(Result) *Reply
 
 	// EmptyRefusal leaves out the body of every response other than 2xx. Default false: it is a line of text.
 	EmptyRefusal bool
@@ -93,7 +99,8 @@ func (s *Sender) hasList() bool { return s.Events != "" || s.Split != nil }
 // names the missing or invalid field. No secret, an empty one, or one with surrounding white space is an error too.
 //
 // A type that wraps the Verifier must return its Event, not a new one. It also hides the Sender's RetrySpan, Methods,
-// EmptyBody, MaxBody and EmptyRefusal, challenges without a proof or by other methods than POST, and JSON lines.
+// EmptyBody, MaxBody, ReplyTo and EmptyRefusal, challenges without a proof or by other methods than POST, JSON lines, and
+// the warnings about the declaration.
 func NewVerifier(sender Sender, secrets ...string) (Verifier, error) {
 	s, err := newScheme(cmp.Or(sender.Name, unnamed), sender.Proof, secrets)
 	if err != nil {
@@ -109,6 +116,7 @@ func NewVerifier(sender Sender, secrets ...string) (Verifier, error) {
 	s.maxBody = sender.MaxBody
 	s.emptyBody = sender.EmptyBody
 	s.emptyRefusal = sender.EmptyRefusal
+	s.replyTo = sender.ReplyTo
 	s.challenge = new(sender.Challenge)
 	s.span = sender.RetrySpan
 	return s, nil

@@ -72,6 +72,24 @@ func (t signedText) hasField(matches func(field) bool) bool {
 	return slices.ContainsFunc(t, func(p signedPart) bool { return matches(p.field) })
 }
 
+// literalAt returns "" unless i is the index of a literal text.
+func (t signedText) literalAt(i int) string {
+	if i < 0 || i >= len(t) || !t[i].isLiteral() {
+		return ""
+	}
+	return t[i].text
+}
+
+// headers returns the names in {header:NAME}.
+func (t signedText) headers() (names []string) {
+	for _, part := range t {
+		if part.header != "" {
+			names = append(names, part.header)
+		}
+	}
+	return names
+}
+
 func (t signedText) hasSorted() bool { return slices.ContainsFunc(t, signedPart.isSorted) }
 
 // covers reports whether the text has a field's value.
@@ -115,19 +133,27 @@ func (t signedText) fill(c *content, with filling) ([][]byte, error) {
 }
 
 func (p signedPart) value(c *content, with filling) (string, error) {
-	switch prefix, isSorted := p.prefix(); {
+	switch {
 	case p.text == timestampPlaceholder:
 		return with.timestamp, nil
 	case p.text == uriPlaceholder:
 		return receivedURI(c.request), nil
 	case p.header != "":
 		return header(c.request.Header, p.header)
-	case isSorted:
-		return c.form(p.field).sorted(prefix, with.omit, with.reencode)
-	case p.field.isSet():
+	case p.field.isJSON():
 		return c.optional(p.field)
+	case p.field.isSet():
+		return p.valueIn(c.form(p.field), with)
 	}
 	return p.text, nil
+}
+
+// valueIn is value for a placeholder that reads a form.
+func (p signedPart) valueIn(f form, with filling) (string, error) {
+	if prefix, isSorted := p.prefix(); isSorted {
+		return f.sorted(prefix, with.omit, with.reencode)
+	}
+	return f.get(p.field.name)
 }
 
 // receivedURI prefers the request line, because a router or http.StripPrefix may have changed r.URL.

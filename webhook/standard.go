@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -62,7 +63,8 @@ func (p StandardSignature) withSecrets(secrets []string) (checker, error) {
 			return checker{}, fmt.Errorf("secret %d %w", i+1, err)
 		}
 	}
-	c := checker{verify: s.verify, id: standardID, ignoresQuery: true}
+	c := checker{verify: s.verify, id: standardID, secretHeaders: unsignedTwins, ignoresQuery: true}
+	c.headers = proofHeaders{lists: []string{"Webhook-Signature", "Svix-Signature"}, values: []string{"Webhook-Id", "Svix-Id"}}
 	if len(s.secrets) > 0 {
 		c.sign = s.sign
 	}
@@ -94,6 +96,21 @@ func standardPrefix(h http.Header) string {
 		return "Svix-"
 	}
 	return "Webhook-"
+}
+
+// unsignedTwins returns the headers with the other prefix that differ from the signed ones. Whoever has seen a request can
+// rename its headers, and give the old names new values.
+func unsignedTwins(r *http.Request) (names []string) {
+	signedPrefix := standardPrefix(r.Header)
+	for _, prefix := range []string{"Webhook-", "Svix-"} {
+		for _, name := range []string{"Id", "Timestamp"} {
+			values := r.Header.Values(prefix + name)
+			if len(values) > 0 && !slices.Equal(values, r.Header.Values(signedPrefix+name)) {
+				names = append(names, prefix+name)
+			}
+		}
+	}
+	return names
 }
 
 func standardID(h http.Header) (string, error) { return header(h, standardPrefix(h)+"Id") }

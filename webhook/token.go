@@ -62,7 +62,10 @@ func (t Token) withSecrets(secrets []string) (checker, error) {
 		}
 		return names
 	}
-	return checker{verify: verify, sign: sign, secretHeaders: secretHeaders, holdsSecret: holdsSecret, field: in, readsBody: in.isInBody()}, nil
+	return checker{
+		verify: verify, sign: sign, secretHeaders: secretHeaders, holdsSecret: holdsSecret,
+		headers: proofHeaders{values: []string{t.Header}}, field: in, readsBody: in.isInBody(),
+	}, nil
 }
 
 func (t Token) read(c *content, in field) (string, error) {

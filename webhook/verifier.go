@@ -3,6 +3,8 @@ package webhook
 import (
 	"net/http"
 	"time"
+
+	"github.com/ackafter/ackafter/broker"
 )
 
 // Verifier checks one partner's signatures and identifies its events. Use StandardWebhooks, Stripe, GitHub, Shopify or
@@ -52,13 +54,15 @@ type Event struct {
 
 	// The rest comes from a Sender.
 	fingerprint []byte
-	unread      error   // of Sender.Time or Sender.Fingerprint
-	list        []Event // not nil for a request of many events
-	body        []byte  // replaces the request's, unless it is nil
-	contentType string  // replaces the request's, unless it is empty
-	status      int     // of the response; zero means 200
-	mismatch    string  // why Sender.Events may be wrong
-	invalid     error   // why an event in a list has no id of its own
+	unread      error          // of Sender.Time or Sender.Fingerprint
+	list        []Event        // not nil for a request of many events
+	body        []byte         // replaces the request's, unless it is nil
+	contentType string         // replaces the request's, unless it is empty
+	status      int            // of the response; zero means 200
+	mismatch    string         // why Sender.Events may be wrong
+	invalid     error          // why an event in a list has no id of its own
+	ambiguous   error          // why the event must not run or hold its key; it wraps eventlist.ErrAmbiguous
+	query       broker.Headers // see HeaderQueryPrefix
 }
 
 // isChallenge reports whether the request gets a reply without reaching the consumer.

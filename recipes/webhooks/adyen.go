@@ -33,6 +33,7 @@ func adyen() webhook.Sender {
 			Field: "event:additionalData.hmacSignature", Encoding: webhook.Base64, SecretEncoding: webhook.Hex,
 			Signed: "{event:pspReference}:{event:originalReference}:{event:merchantAccountCode}:{event:merchantReference}:" +
 				"{event:amount.value}:{event:amount.currency}:{event:eventCode}:{event:success}",
+			FreeText: "{event:merchantReference}", // No other field has a colon.
 		},
 		Events:      "notificationItems.NotificationRequestItem",
 		ID:          keyfunc.JSON("merchantAccountCode", "pspReference", "eventCode", "success"),
