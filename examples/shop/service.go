@@ -49,7 +49,7 @@ func run(ctx context.Context, cfg config) error {
 
 	api := http.NewServeMux()
 	api.Handle("POST /orders", keys.Handler(d.placeOrder(keys, box)))
-	api.Handle("/webhooks/payments", must(webhook.Handler(payments, verifier, nil)))
+	api.Handle("/webhooks/payments", must(webhook.Handler(payments, verifier, &webhook.Config{Endpoint: "/webhooks/payments"})))
 	admin := http.NewServeMux()
 	admin.Handle("/", inboxui.CheckHost(must(inboxui.New(must(inboxadmin.New(store, db, nil)), nil))))
 	admin.Handle("/metrics", promhttp.Handler())

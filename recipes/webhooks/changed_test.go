@@ -46,10 +46,10 @@ func TestCorrectedIDs(t *testing.T) {
 			e := newEndpoint(t, senders[name], false)
 			verifier := must(e.verifier(e.secretOf(0)))
 			old.Proof = proofOf(verifier)
-			e.handler = must(webhook.Handler(e.consumer, must(webhook.NewVerifier(old, "unused")), nil))
+			e.handler = must(webhook.Handler(e.consumer, must(webhook.NewVerifier(old, "unused")), &webhook.Config{Endpoint: "partner"}))
 			e.send(e.deliver("1"), "200 first_attempt")
 
-			key, previous, err := webhook.ChangedID("/partner", verifier, old.ID)
+			key, previous, err := webhook.ChangedID("partner", verifier, old.ID)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -57,7 +57,7 @@ func TestCorrectedIDs(t *testing.T) {
 				_, err := tx.ExecContext(ctx, "insert into effects values (0, $1)", string(m.Body))
 				return err
 			}, &inbox.Config{PreviousKey: previous, Logger: slog.New(slog.DiscardHandler), Retention: 31 * 24 * time.Hour}))
-			e.handler = must(webhook.Handler(consumer, verifier, nil))
+			e.handler = must(webhook.Handler(consumer, verifier, &webhook.Config{Endpoint: "partner"}))
 			// Messenger's fingerprint has changed too.
 			e.send(e.deliver("1"), either(name == "Messenger", "200 conflict", "200 replay"))
 			e.send(e.deliver("2"), "200 first_attempt")

@@ -84,7 +84,7 @@ func TestMetaChangesKeepTheirTime(t *testing.T) {
 	const entry = `{"id":"7","time":1767225600,"changed_fields":["email"]}`
 	e.postMeta(`{"entry":[`+entry+`,`+strings.Replace(entry, "600", "601", 1)+`]}`, "200 first_attempt")
 	e.wantRows("effects", 2)
-	e.wantRows(fmt.Sprintf("inbox where message_key = '/partner|%x'", sha256.Sum256([]byte(entry))), 1)
+	e.wantRows(fmt.Sprintf("inbox where message_key = 'partner|%x'", sha256.Sum256([]byte(entry))), 1)
 }
 
 func TestWhatsAppGroupStatuses(t *testing.T) {
@@ -161,6 +161,28 @@ func TestMailgunTimestamp(t *testing.T) {
 	e.send(d, "200 first_attempt")
 }
 
+func TestLinearResendWithItsFirstTimestamp(t *testing.T) {
+	t.Parallel()
+	e := newEndpoint(t, senders["Linear"], false)
+	d := e.deliver("1")
+	d.signedAt = time.Now().Add(-9 * time.Hour)
+	e.send(d, "401")
+	d.signedAt = time.Now().Add(-7*time.Hour - time.Minute)
+	e.send(d, "200 first_attempt")
+	e.send(d, "200 replay")
+}
+
+// A field that the signature does not cover would give such an event another hash.
+func TestTwilioAddedFields(t *testing.T) {
+	t.Parallel()
+	e := newEndpoint(t, senders["Twilio"], false)
+	const form = "EventType=onMessageAdded&MessageSid=IM1&Body=a&RetryCount=0"
+	h := headers("Content-Type", "application/x-www-form-urlencoded", "X-Twilio-Signature", twilioSignature(e.secretOf(0), publicURL, must(url.ParseQuery(form))))
+	e.post("", form, h, "200 first_attempt")
+	e.post("", form+"&Body=b", h, "401")
+	e.post("", form+"&=", h, "401")
+}
+
 func TestVNPayQueries(t *testing.T) {
 	t.Parallel()
 	e := newEndpoint(t, senders["VNPay"], false)
@@ -229,10 +251,14 @@ func TestXeroIntentToReceive(t *testing.T) {
 func TestMicrosoftGraphRequests(t *testing.T) {
 	t.Parallel()
 	e := newEndpoint(t, senders["MicrosoftGraph"], true)
-	w := httptest.NewRecorder()
-	e.handler.ServeHTTP(w, e.proxied("?validationToken=Validation%3A+a+b", "", headers("Content-Type", "text/plain")))
-	if got := fmt.Sprint(w.Code, " ", w.Body); got != "200 Validation: a b" {
-		t.Error(got)
+	for _, length := range []int64{0, -1} { // The second is that of a chunked body.
+		w := httptest.NewRecorder()
+		r := e.proxied("?validationToken=Validation%3A+a+b", "", headers("Content-Type", "text/plain"))
+		r.ContentLength = length
+		e.handler.ServeHTTP(w, r)
+		if got := fmt.Sprint(w.Code, " ", w.Body); got != "200 Validation: a b" {
+			t.Error(got)
+		}
 	}
 	const changed, lifecycle = `{"clientState":"secret_0","resource":"me/drive/root"}`, `{"lifecycleEvent":"missed","clientState":"secret_1"}`
 	e.post("", `{"value":[`+changed+`,{"resource":"me"}]}`, headers(), "401")
@@ -249,15 +275,19 @@ func TestSendGridEventsWithoutID(t *testing.T) {
 	d.amount++
 	e.send(d, "200 first_attempt")
 	e.send(e.deliver("1"), "200 first_attempt")
-	e.wantRows("inbox where message_key = '/partner|1'", 1)
+	e.wantRows("inbox where message_key = 'partner|1'", 1)
+}
+
+func adyenDisputes() sender {
+	s := senders["Adyen"]
+	s.verifier = webhooks.AdyenDisputes
+	return s
 }
 
 // All these events have the same signed fields.
 func TestAdyenDisputeUpdates(t *testing.T) {
 	t.Parallel()
-	s := senders["Adyen"]
-	s.verifier = webhooks.AdyenDisputes
-	e := newEndpoint(t, s, false)
+	e := newEndpoint(t, adyenDisputes(), false)
 	updates := []string{`"disputeStatus":"Pending"`, `"disputeStatus":"Lost"`, `"issuerComments.type":"chargeback"`}
 	for _, want := range []string{"200 first_attempt", "200 replay"} {
 		for i, update := range append(updates, updates[0]) {

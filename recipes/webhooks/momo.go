@@ -11,6 +11,9 @@ import (
 
 // MoMo takes the partner's access key and secret keys, for the ipnUrl of a payment. The notifications that link a wallet
 // sign other fields, so they need an endpoint and a declaration of their own.
+//
+// A payment becomes a dead letter if a value contains text such as "&orderId=", because its signature may then fit another
+// order. Keep a customer's text out of orderInfo and extraData, or remove "&" from it.
 func MoMo(accessKey string, secretKeys ...string) (webhook.Verifier, error) {
 	return webhook.NewVerifier(webhook.Sender{
 		Name: "momo",

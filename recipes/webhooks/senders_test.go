@@ -1,6 +1,7 @@
 package webhooks_test
 
 import (
+	"cmp"
 	"crypto/ecdsa"
 	"crypto/ed25519"
 	"crypto/elliptic"
@@ -12,6 +13,7 @@ import (
 	"crypto/x509"
 	"encoding/base64"
 	"encoding/hex"
+	"encoding/json"
 	"fmt"
 	"hash"
 	"maps"
@@ -41,6 +43,7 @@ var happened = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 type delivery struct {
 	id       string // empty: the event lacks it
 	amount   int
+	note     string // a customer's text, for the senders that sign single fields
 	attempt  int
 	secret   string
 	signedAt time.Time
@@ -60,10 +63,12 @@ type sender struct {
 	idIsHash    bool
 	withoutID   string // the response to an event without an id; default 400
 	reply       string
-	status      int  // of an accepted event; default 200
-	byGET       bool // the body of request is the query
-	hasNoID     bool
-	cannotSign  bool // it has a public key or a ProofFunc
+	// replies has the bodies that replace reply, by outcome or by the status that they replace with 200.
+	replies    map[string]string
+	status     int  // of an accepted event; default 200
+	byGET      bool // the body of request is the query
+	hasNoID    bool
+	cannotSign bool // it has a public key or a ProofFunc
 	// query returns the query of a POST. Default: none.
 	query func(secret string) string
 }
@@ -92,6 +97,17 @@ func member(name, value string) string {
 		return ""
 	}
 	return fmt.Sprintf("%q:%q,", name, value)
+}
+
+// quoted returns a JSON string as PHP writes it.
+func quoted(text string) string {
+	var out strings.Builder
+	encoder := json.NewEncoder(&out)
+	encoder.SetEscapeHTML(false)
+	if err := encoder.Encode(text); err != nil {
+		panic(err)
+	}
+	return strings.ReplaceAll(strings.TrimSpace(out.String()), "/", `\/`)
 }
 
 func headers(pairs ...string) http.Header {
@@ -184,11 +200,12 @@ var senders = map[string]sender{
 		verifier: webhooks.Adyen, reply: "[accepted]",
 		secret: func(n int) string { return strings.ToUpper(inHex(hashOf(n))) },
 		request: func(d delivery) (string, http.Header) {
-			text := fmt.Sprintf("%s::Shop:order:7:%d:EUR:AUTHORISATION:true", d.id, d.amount)
+			reference := cmp.Or(d.note, "order:7")
+			text := fmt.Sprintf("%s::Shop:%s:%d:EUR:AUTHORISATION:true", d.id, reference, d.amount)
 			signature := inBase64(mac(sha256.New, string(must(hex.DecodeString(d.secret))), text))
 			return fmt.Sprintf(`{"live":"false","notificationItems":[{"NotificationRequestItem":{%s"additionalData":{"hmacSignature":%q},
 "amount":{"currency":"EUR","value":%d},"eventCode":"AUTHORISATION","eventDate":"2026-01-01T01:0%d:00+01:00",
-"merchantAccountCode":"Shop","merchantReference":"order:7","success":"true"}}]}`, member("pspReference", d.id), signature, d.amount, d.attempt), headers()
+"merchantAccountCode":"Shop","merchantReference":%s,"success":"true"}}]}`, member("pspReference", d.id), signature, d.amount, d.attempt, quoted(reference)), headers()
 		},
 	},
 	"Square": {verifier: withURL(webhooks.Square, publicURL), request: func(d delivery) (string, http.Header) {
@@ -216,9 +233,9 @@ var senders = map[string]sender{
 		body := messenger(1767225600000+d.attempt, fmt.Sprintf(`{"timestamp":1767225600000,"message":{%s"text":"%d"}}`, member("mid", d.id), d.amount))
 		return body, metaHeaders(d, body)
 	}},
-	"VNPay": {verifier: webhooks.VNPay, byGET: true, reply: `{"RspCode":"00","Message":"Confirm Success"}`, request: func(d delivery) (string, http.Header) {
+	"VNPay": {verifier: webhooks.VNPay, byGET: true, reply: `{"RspCode":"00","Message":"Confirm Success"}`, replies: vnPayReplies, request: func(d delivery) (string, http.Header) {
 		fields := url.Values{
-			"vnp_Amount": {strconv.Itoa(d.amount)}, "vnp_OrderInfo": {"Đơn hàng: 7"}, "vnp_PayDate": {"20260101070000"}, "vnp_ResponseCode": {"00"},
+			"vnp_Amount": {strconv.Itoa(d.amount)}, "vnp_OrderInfo": {cmp.Or(d.note, "Đơn hàng: 7")}, "vnp_PayDate": {"20260101070000"}, "vnp_ResponseCode": {"00"},
 			"vnp_TmnCode": {"SHOP0001"}, "vnp_TransactionNo": {"9"}, "vnp_TransactionStatus": {"00"},
 		}
 		if d.id != "" {
@@ -257,7 +274,7 @@ var senders = map[string]sender{
 "firstEventSequence":1,"lastEventSequence":1,"entropy":%q}`, member("resourceId", d.id), d.amount, strings.Repeat("A", d.attempt))
 		return body, xeroHeaders(d.secret, body)
 	}},
-	"Linear": {verifier: webhooks.Linear, signsTime: true, idIsHash: true, withoutID: "200 first_attempt", request: func(d delivery) (string, http.Header) {
+	"Linear": {verifier: webhooks.Linear, idIsHash: true, withoutID: "200 first_attempt", request: func(d delivery) (string, http.Header) {
 		body := fmt.Sprintf(`{"action":"update","type":"Issue","createdAt":"2026-01-01T00:00:00.000Z","data":{%s"amount":%d},"webhookTimestamp":%d}`,
 			member("id", d.id), d.amount, d.signedAt.UnixMilli())
 		return body, headers("Linear-Signature", inHex(mac(sha256.New, d.secret, body)), "Linear-Delivery", rand.Text())
@@ -274,17 +291,25 @@ func messenger(sentAt int, items string) string {
 	return fmt.Sprintf(`{"object":"page","entry":[{"id":"7","time":%d,"messaging":[%s]}]}`, sentAt, items)
 }
 
+var vnPayReplies = map[string]string{
+	"replay":   `{"RspCode":"02","Message":"Order already confirmed"}`,
+	"conflict": `{"RspCode":"02","Message":"Order already confirmed"}`,
+	"400":      `{"RspCode":"99","Message":"Unknown error"}`,
+	"401":      `{"RspCode":"97","Message":"Invalid signature"}`,
+}
+
 func vnPayQuery(secret, sortedFields string) string {
 	return sortedFields + "&vnp_SecureHash=" + inHex(mac(sha512.New, secret, sortedFields))
 }
 
 func moMo(d delivery, resultCode int) string {
 	at := 1767225600000 + d.attempt
-	text := fmt.Sprintf("accessKey=access&amount=%d&extraData=&message=Thành công.&orderId=%s&orderInfo=a/b&orderType=momo_wallet"+
-		"&partnerCode=SHOP&payType=qr&requestId=r1&responseTime=%d&resultCode=%d&transId=9007199254740993", d.amount, d.id, at, resultCode)
-	return fmt.Sprintf(`{"partnerCode":"SHOP",%s"requestId":"r1","amount":%d,"orderInfo":"a\/b","orderType":"momo_wallet","transId":9007199254740993,
+	info := cmp.Or(d.note, "a/b")
+	text := fmt.Sprintf("accessKey=access&amount=%d&extraData=&message=Thành công.&orderId=%s&orderInfo=%s&orderType=momo_wallet"+
+		"&partnerCode=SHOP&payType=qr&requestId=r1&responseTime=%d&resultCode=%d&transId=9007199254740993", d.amount, d.id, info, at, resultCode)
+	return fmt.Sprintf(`{"partnerCode":"SHOP",%s"requestId":"r1","amount":%d,"orderInfo":%s,"orderType":"momo_wallet","transId":9007199254740993,
 "resultCode":%d,"message":"Th\u00e0nh công.","payType":"qr","responseTime":%d,"extraData":"","signature":%q}`,
-		member("orderId", d.id), d.amount, resultCode, at, inHex(mac(sha256.New, d.secret, text)))
+		member("orderId", d.id), d.amount, quoted(info), resultCode, at, inHex(mac(sha256.New, d.secret, text)))
 }
 
 func zaloPay(key, data string) string {

@@ -51,7 +51,7 @@ func newEndpoint(t *testing.T, s sender, storeFirst bool) *endpoint {
 		}))
 	}, &inbox.Config{Logger: quiet, Retention: 31 * 24 * time.Hour}))
 	verifier := must(s.verifier(s.secretOf(0), s.secretOf(1)))
-	e.handler = must(webhook.Handler(e.consumer, verifier, &webhook.Config{StoreFirst: storeFirst, Logger: quiet}))
+	e.handler = must(webhook.Handler(e.consumer, verifier, &webhook.Config{Endpoint: "partner", StoreFirst: storeFirst, Logger: quiet}))
 	return e
 }
 
@@ -77,12 +77,18 @@ func (e *endpoint) serve(r *http.Request, body, want string) *httptest.ResponseR
 	e.Helper()
 	status := cmp.Or(e.status, http.StatusOK)
 	want = strings.Replace(want, "200", strconv.Itoa(status), 1)
+	reply, isReplaced := e.replies[strings.TrimPrefix(want, "200 ")]
+	if !isReplaced {
+		reply = e.reply
+	} else if !strings.HasPrefix(want, "200") {
+		want = "200"
+	}
 	w := httptest.NewRecorder()
 	e.handler.ServeHTTP(w, r)
 	if got := strings.TrimSpace(fmt.Sprint(w.Code, " ", w.Header().Get(webhook.HeaderOutcome))); got != want {
 		e.Errorf("%s gets %s %s, want %s", body, got, w.Body, want)
 	}
-	if w.Code == status && w.Body.String() != e.reply {
+	if w.Code == status && w.Body.String() != reply {
 		e.Errorf("the reply is %q", w.Body)
 	}
 	return w
@@ -201,6 +207,22 @@ var rules = map[string]func(e *endpoint){
 			e.Error(err)
 		}
 		e.serve(r, body, either(e.cannotSign, "401", "200 first_attempt"))
+	},
+	"headers that are split at commas": func(e *endpoint) { // as by AWS's adapter for Lambda
+		d := e.deliver("1")
+		body, h := e.request(d)
+		for name := range h {
+			h[name] = strings.Split(h.Get(name), ",")
+		}
+		e.post(e.queryOf(d), body, h, "200 first_attempt")
+	},
+	"another spelling of the path": func(e *endpoint) {
+		d := e.deliver("1")
+		e.send(d, "200 first_attempt")
+		body, h := e.request(d)
+		r := e.proxied(e.queryOf(d), body, h)
+		r.URL.Path = "/a/..//partner"
+		e.serve(r, body, e.resent("replay"))
 	},
 	"a missing id": func(e *endpoint) {
 		e.send(e.deliver(""), e.withoutID)

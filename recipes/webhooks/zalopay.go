@@ -2,6 +2,7 @@ package webhooks
 
 import (
 	"encoding/json"
+	"net/http"
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
@@ -24,6 +25,13 @@ func ZaloPay(keys ...string) (webhook.Verifier, error) {
 		ID:    keyfunc.First(keyfunc.JSON("app_id", "app_trans_id", "zp_trans_id"), webhook.ContentID()),
 		Time:  zaloPayTime,
 		Reply: webhook.Reply{ContentType: "application/json", Body: `{"return_code":1,"return_message":"success"}`},
+		ReplyTo: func(r webhook.Result) *webhook.Reply {
+			if r.Status < http.StatusInternalServerError {
+				return nil
+			}
+			// ZaloPay calls again after this code.
+			return &webhook.Reply{Status: http.StatusOK, ContentType: "application/json", Body: `{"return_code":0,"return_message":"try again"}`}
+		},
 	}, keys...)
 }
 
