@@ -50,7 +50,7 @@ func TestHeadersSplitAtCommas(t *testing.T) {
 	}
 	s.want(serve(d.handler, splitAtCommas(jsonRequest(t.Context(), paid, "N", "a,b", "S", "v1,"+sigOf("a"+paid)))), "401")
 	s.charged("evt_1 svix-1,2 webhook-1,2 a,b Tue, 05 Jan")
-	if got := fmt.Sprint(values[3:]); got != `[["a,b"] ["Tue, 05 Jan"]]` {
+	if got := fmt.Sprint(values); got != `[[] [] [] ["a,b"] ["Tue, 05 Jan"]]` {
 		t.Error(got)
 	}
 }
