@@ -10,12 +10,12 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"unicode"
 	"unicode/utf8"
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/internal/handling/cause"
+	"github.com/ackafter/ackafter/internal/text/destination"
 )
 
 // The headers that the relay sets. They replace headers with the same names.
@@ -36,7 +36,7 @@ var (
 )
 
 const (
-	maxName        = 200 // of a destination or a tenant, as in the inbox
+	maxName        = 200 // of a tenant, as in the inbox
 	maxID          = 128 // SQS's limit for a deduplication id
 	maxHeaderName  = 255 // AMQP's limit
 	maxTraceHeader = 512 // what W3C Trace Context asks services to pass on
@@ -184,7 +184,7 @@ func traceID(headers broker.Headers) []byte {
 
 func validate(row *driver.OutboxRecord, maxBytes int) error {
 	m := &row.Message
-	if err := checkDestination(row.Destination); err != nil {
+	if err := destination.Check(row.Destination); err != nil {
 		return fmt.Errorf("%w: Destination: %w", ErrInvalid, err)
 	}
 	if err := checkIdentity(row.Tenant, m.ID); err != nil {
@@ -209,18 +209,6 @@ func checkIdentity(tenant, id string) error {
 	}
 	if id == "" || len(id) > maxID || strings.ContainsFunc(id, func(r rune) bool { return r <= ' ' || r > '~' }) {
 		return fmt.Errorf("%w: ID: must have 1 to %d printable ASCII characters and no spaces", ErrInvalid, maxID)
-	}
-	return nil
-}
-
-func checkDestination(name string) error {
-	switch {
-	case name == "":
-		return errors.New("must not be empty")
-	case len(name) > maxName:
-		return fmt.Errorf("has %d bytes, at most %d are allowed", len(name), maxName)
-	case !utf8.ValidString(name) || strings.ContainsFunc(name, unicode.IsControl) || name != strings.TrimSpace(name):
-		return fmt.Errorf("%q must be UTF-8 without control characters or surrounding spaces", name)
 	}
 	return nil
 }

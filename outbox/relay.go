@@ -22,6 +22,7 @@ import (
 	"github.com/ackafter/ackafter/internal/primitives/nilptr"
 	"github.com/ackafter/ackafter/internal/retry"
 	"github.com/ackafter/ackafter/internal/schema/tables"
+	"github.com/ackafter/ackafter/internal/text/destination"
 )
 
 const (
@@ -115,7 +116,7 @@ func (r *relay) newSenders(publishers map[string]broker.Publisher) (map[string]*
 	}
 	senders := map[string]*sender{}
 	for name, p := range publishers {
-		if err := checkDestination(name); err != nil {
+		if err := destination.Check(name); err != nil {
 			return nil, fmt.Errorf("outbox: run: a destination's name: %w", err)
 		}
 		o, isOpener := p.(Opener)
