@@ -30,7 +30,7 @@ type boundary struct {
 // These are the packages that a key function, a store and the loop link.
 var (
 	keyLayer    = []string{"broker", "keyfunc", "internal/text/jsontext", "internal/source/schemaheader"}
-	driverLayer = slices.Concat(keyLayer, []string{"inbox/driver", "inbox/internal/...", "internal/primitives/chans", "internal/retry", "internal/sqlstate", "internal/health/outsidewindow", "internal/handling/connbudget", "internal/primitives/weakmap", "internal/source/sourceflow", "internal/health/process", "internal/handling/purgeround", "internal/source/checkpoint/...", "internal/text/display", "internal/text/longkey", "internal/intake", "internal/schema/tables", "internal/health/dbwatch", "internal/health/findings", "internal/pollrest"})
+	driverLayer = slices.Concat(keyLayer, []string{"inbox/driver", "inbox/internal/...", "internal/primitives/chans", "internal/retry", "internal/sqlstate", "internal/health/outsidewindow", "internal/handling/connbudget", "internal/primitives/weakmap", "internal/source/sourceflow", "internal/health/process", "internal/handling/purgeround", "internal/source/checkpoint/...", "internal/text/display", "internal/text/longkey", "internal/intake", "internal/schema/tables", "internal/health/dbwatch", "internal/health/findings", "internal/pollrest", "internal/handling/keyform", "internal/handling/abilities", "internal/primitives/nilptr"})
 	storeLayer  = slices.Concat(driverLayer, []string{"internal/schema/tableversion", "internal/schema/migrate", "internal/schema/ownership", "migrations"})
 	inboxLayer  = slices.Concat(driverLayer, []string{"inbox", "fingerprint", "internal/handling/cause", "internal/handling/aftercommit", "internal/handling/unusedtx", "internal/primitives/nilptr", "internal/text/timestamp", "internal/handling/abilities", "internal/health/heartbeat", "internal/health/responses", "internal/health/workstate", "internal/health/survived", "internal/health/losses", "internal/handling/eventlist", "internal/source/presence"})
 	adminLayer  = slices.Concat(inboxLayer, storeLayer, []string{"pipeline/..."})
@@ -39,6 +39,7 @@ var (
 // boundaries hold the rules broker <- keyfunc <- driver <- {inbox, stores} and broker <- adapters.
 // The first one that matches a package applies.
 var boundaries = []boundary{
+	{[]string{"."}, slices.Concat(adminLayer, []string{"inbox/inboxadmin", "inbox/inboxui", "inbox/inboxotel", "idempotency", "outbox", "webhook", "eventtime", "internal/..."}), "an App links no store, database driver or broker"},
 	{[]string{"broker/memory"}, []string{"broker", "internal/intake"}, "it stands in for an adapter"},
 	{[]string{"broker/..."}, nil, "the seam: what it needs, every adapter and every user needs"},
 	{[]string{"keyfunc/...", "fingerprint/...", "eventtime/..."}, slices.Concat(keyLayer, []string{"internal/text/timestamp"}), "a key is made of a message and of nothing else"},
@@ -54,13 +55,13 @@ var boundaries = []boundary{
 	{[]string{"inbox/inboxui"}, slices.Concat(adminLayer, []string{"inbox/inboxadmin", "internal/text/timeinput"}), "the dashboard presents inboxadmin and knows no store"},
 	{[]string{"inbox/inboxotel/..."}, inboxLayer, "telemetry knows no store and no broker's client"},
 	{[]string{"pipeline/..."}, inboxLayer, "whoever writes a pipeline chooses the database and the broker"},
-	{[]string{"outbox/..."}, slices.Concat(inboxLayer, []string{"internal/adapter"}), "whoever publishes chooses the database and the brokers"},
+	{[]string{"outbox/..."}, slices.Concat(inboxLayer, []string{"internal/adapter", "internal/text/destination"}), "whoever publishes chooses the database and the brokers"},
 	{[]string{"idempotency/..."}, slices.Concat(inboxLayer, []string{"internal/handling/keylock"}), "a service chooses its database, and a client needs none"},
 	{[]string{"webhook/..."}, slices.Concat(inboxLayer, []string{"eventtime", "internal/text/timestamp", "internal/handling/keylock"}), "webhooks go into any store"},
 	{[]string{"migrations/..."}, []string{"internal/schema/ownership"}, "plain SQL for any tool"},
 	{[]string{"internal/source/schemaheader"}, []string{"broker"}, "keyfunc and kafka both use it"},
 	{[]string{"internal/handling/abilities"}, slices.Concat(driverLayer, []string{"internal/primitives/nilptr"}), "everything that takes a store shares it"},
-	{[]string{"internal/handling/eventlist"}, driverLayer, "the consumer and the webhook endpoint share it"},
+	{[]string{"internal/handling/eventlist", "internal/handling/keyform"}, driverLayer, "the consumer and the webhook endpoint share it"},
 	{[]string{"internal/handling/purgeround"}, driverLayer, "the consumer and the middleware share it"},
 	{[]string{"internal/health/findings", "internal/health/losses", "internal/health/dbwatch"}, driverLayer, "the consumer, the command and the dashboard share them"},
 	{[]string{"internal/source/checkpoint/checkpointdb"}, driverLayer, "the consumer and the stores share it"},
@@ -71,7 +72,7 @@ var boundaries = []boundary{
 	{[]string{"internal/kafka/consume"}, []string{"broker", "internal/kafka/wire", "internal/adapter", "internal/intake", "internal/source/checkpoint", "internal/health/survived", "internal/primitives/chans", "internal/retry", "internal/source/schemaheader", "internal/text/timestamp"}, "both Kafka sources share it"},
 	{[]string{"internal/kafka/..."}, []string{"broker"}, "the Kafka protocol code knows only messages"},
 	{[]string{"internal/adapter"}, []string{"broker", "internal/primitives/chans", "internal/retry", "internal/health/survived"}, "every adapter links it"},
-	{[]string{"internal/source/sourceflow", "internal/intake"}, []string{"broker"}, "the loop and an adapter share it"},
+	{[]string{"internal/source/sourceflow", "internal/source/sourcelag", "internal/intake"}, []string{"broker"}, "the loop and an adapter share it"},
 	{[]string{"internal/source/sqsmessage"}, []string{"broker", "internal/text/timestamp"}, "the SQS source and the command share it"},
 	{[]string{"internal/..."}, nil, "shared helpers know no broker"},
 	{[]string{"kafka/..."}, adapterLayer, adapterRule},
@@ -125,12 +126,12 @@ var licenses = []license{
 	},
 	{
 		foreign: []string{"go.opentelemetry.io/", "github.com/go-logr/", "github.com/cespare/xxhash"},
-		to:      []string{"inbox/inboxotel/..."},
+		to:      []string{".", "inbox/inboxotel/..."},
 		why:     "the API of OpenTelemetry and what it needs; who does not use it links none of it",
 	},
 	{
 		foreign: []string{"golang.org/x/sync/semaphore", "golang.org/x/time/rate"},
-		to:      append([]string{"inbox/...", "idempotency/...", "outbox/...", "pipeline/...", "webhook/...", "internal/schema/tableversion", "internal/schema/migrate"}, testHarnesses...),
+		to:      append([]string{".", "inbox/...", "idempotency/...", "outbox/...", "pipeline/...", "webhook/...", "internal/schema/tableversion", "internal/schema/migrate"}, testHarnesses...),
 		why:     "the loop's crash guard and rate limit; they need only the standard library",
 	},
 	{
@@ -313,6 +314,9 @@ func violations(graph dependencies) []string {
 	var found []string
 	for from, links := range graph {
 		name, ours := strings.CutPrefix(from, module+"/")
+		if from == module {
+			name, ours = ".", true
+		}
 		if !ours || within(name, unbound) {
 			continue
 		}

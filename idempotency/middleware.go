@@ -111,6 +111,7 @@ func (m *Middleware[Tx]) Check(ctx context.Context) error {
 		return fmt.Errorf("idempotency: register %q: %w", m.name, err)
 	}
 	m.logFindings(ctx, m.can.StartFindings(abilities.Middleware))
+	m.warnOfOtherKeys(ctx)
 	m.checked.Store(true)
 	return nil
 }

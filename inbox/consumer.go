@@ -19,6 +19,7 @@ import (
 	"github.com/ackafter/ackafter/internal/handling/aftercommit"
 	"github.com/ackafter/ackafter/internal/handling/cause"
 	"github.com/ackafter/ackafter/internal/handling/eventlist"
+	"github.com/ackafter/ackafter/internal/handling/keyform"
 	"github.com/ackafter/ackafter/internal/handling/unusedtx"
 	"github.com/ackafter/ackafter/internal/health/dbwatch"
 	"github.com/ackafter/ackafter/internal/health/losses"
@@ -30,6 +31,7 @@ import (
 // NewBulk. All methods may be called concurrently.
 type Consumer[Tx any] struct {
 	listReceiver
+	keySamples
 
 	store        Store[Tx]
 	capabilities *abilities.Set
@@ -57,6 +59,9 @@ type Consumer[Tx any] struct {
 	pollers        sync.Map     // has the *retrypoller.Poller of each Run as a key
 	heartbeatEpoch atomic.Int64 // see heartbeatBarrier
 }
+
+// keySamples lets a webhook endpoint check the form of the stored keys. The alias keeps the embedded field unexported.
+type keySamples = keyform.Holder
 
 // givenSettings is what depends on whether the user has set a field of Config, or left it to its default.
 type givenSettings struct {
@@ -144,6 +149,7 @@ func newConsumer[Tx any](store Store[Tx], name string, key keyfunc.Func, run Bul
 	}
 	consumer.keyChange = keychange.To(key.Definition())
 	consumer.listReceiver = eventlist.NewReceiver(consumer.receiveList, consumer.keyOfEvent)
+	consumer.keySamples = keyform.Forward(store)
 	consumer.gate = consumer.newGate()
 	consumer.sequences = losses.NewSequences(can.Checkpoints)
 	consumer.monitor = consumer.newMonitor()

@@ -81,7 +81,9 @@ func (e *endpoint) watchPath(ctx context.Context, r *http.Request, messages *mes
 	if isNamed {
 		current = resourceOf(r)
 	}
-	e.paths.first.CompareAndSwap(nil, &current)
+	if isFirstEvent := e.paths.first.CompareAndSwap(nil, &current); isFirstEvent {
+		e.warnOfOtherKeys(ctx, messages.endpoint, messages.of(ctx, event, body))
+	}
 	first := *e.paths.first.Load()
 	if first == current {
 		return

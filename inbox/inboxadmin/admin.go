@@ -30,8 +30,8 @@ import (
 
 // Config configures an Admin. A nil *Config selects all defaults. New copies it.
 type Config struct {
-	// Schema is the PostgreSQL schema of the inbox tables. It must be the store's. By default the
-	// connection's search_path finds the tables. Any name is an error on other databases.
+	// Schema is the PostgreSQL schema of the inbox tables. It must be the store's, which is the default.
+	// Without one, the connection's search_path finds the tables. Any name is an error on other databases.
 	Schema string
 
 	// Clock replaces the database's clock in Now and the methods that compare with it, for tests.
@@ -117,6 +117,9 @@ func New[Tx any](store inbox.Store[Tx], db *sql.DB, cfg *Config) (*Admin, error)
 	}
 	if a.cfg.ActionRetention < 0 {
 		return nil, fmt.Errorf("inboxadmin: config: ActionRetention = %v: must not be negative", a.cfg.ActionRetention)
+	}
+	if a.cfg.Schema == "" && a.pool != nil {
+		a.cfg.Schema = a.pool.Dialect().Schema()
 	}
 	var err error
 	if a.dialect, err = registry.New(a.dialectName(), dialect.Options{Schema: a.cfg.Schema}); err != nil {

@@ -20,6 +20,7 @@ type Dialect struct {
 	// Pipelined means that DB.Read sends all its queries in one round trip. Set it before the first use.
 	Pipelined bool
 
+	schema string
 	prefix string
 
 	detected, citus, extension atomic.Bool // see Detect
@@ -38,6 +39,7 @@ type expansion struct {
 // Postgres returns the dialect for tables in schema. With an empty schema, search_path finds them.
 func Postgres(schema string) *Dialect {
 	d := NewDialect(&postgresSyntax)
+	d.schema = schema
 	if schema != "" {
 		d.prefix = `"` + strings.ReplaceAll(schema, `"`, `""`) + `".`
 	}
@@ -48,6 +50,9 @@ func Postgres(schema string) *Dialect {
 func NewDialect(s *Syntax) *Dialect { return &Dialect{Syntax: s, expanded: map[expansion]string{}} }
 
 func (d *Dialect) isPostgres() bool { return d.Name == postgresSyntax.Name }
+
+// Schema returns the name of the schema, or "".
+func (d *Dialect) Schema() string { return d.schema }
 
 // Prefix returns the quoted schema and a dot, or "".
 func (d *Dialect) Prefix() string { return d.prefix }

@@ -20,6 +20,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/lanehold"
 	"github.com/ackafter/ackafter/inbox/internal/turns"
+	"github.com/ackafter/ackafter/internal/handling/keyform"
 	"github.com/ackafter/ackafter/internal/health/dbwatch"
 	"github.com/ackafter/ackafter/internal/primitives/weakmap"
 	"github.com/ackafter/ackafter/internal/source/checkpoint/checkpointdb"
@@ -52,6 +53,7 @@ type Store struct {
 	checkpointHolder
 	laneHolder
 	watchHolder
+	sampleHolder
 
 	db    DB
 	turns *turns.Turns
@@ -65,6 +67,7 @@ type (
 	checkpointHolder = checkpointdb.Holder
 	laneHolder       = lanehold.Holder
 	watchHolder      = dbwatch.Provided
+	sampleHolder     = keyform.Holder
 )
 
 // New returns a Store on db. The caller notes in t the lanes in which it parks waiting messages.
@@ -73,6 +76,7 @@ func New(db DB, t *turns.Turns) *Store {
 	s.checkpointHolder = checkpointdb.Hold(checkpoints{s})
 	s.laneHolder = lanehold.Provide(laneHolds{s})
 	s.watchHolder = dbwatch.Provide(watched{s})
+	s.sampleHolder = keyform.Hold(s.sampleKeys)
 	return s
 }
 
