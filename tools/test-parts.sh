@@ -21,7 +21,7 @@ set_part() {
   integration_test/ledgers) part=ledgers ;;
   integration_test/failoverledger) part=failovers ;;
   integration_test/swarm | inbox/internal/histories) part=swarm ;;
-  examples/shop | integration_test/shop) part=shop ;;
+  examples/shop | integration_test/shop | integration_test/app) part=shop ;;
 
   *) part=core ;;
   esac

@@ -38,35 +38,15 @@ func mountStripe(mux *http.ServeMux, store inbox.Store[*sql.Tx], handler inbox.H
 	return consumer, nil
 }
 
-// mountUnnamedStripe is the code of README.md.
-func mountUnnamedStripe(mux *http.ServeMux, store inbox.Store[*sql.Tx], handler inbox.Handler[*sql.Tx], secret string) (*inbox.Consumer[*sql.Tx], error) {
-	consumer, err := inbox.New(store, "payments", webhook.Key(), handler, nil)
-	if err != nil {
-		return nil, err
-	}
-	verifier, err := webhook.Stripe(secret)
-	if err != nil {
-		return nil, err
-	}
-	endpoint, err := webhook.Handler(consumer, verifier, nil)
-	if err != nil {
-		return nil, err
-	}
-	mux.Handle("/webhooks/stripe", endpoint)
-	return consumer, nil
-}
-
 func TestDocsSetup(t *testing.T) {
 	t.Parallel()
-	for _, mount := range []func(*http.ServeMux, inbox.Store[*sql.Tx], inbox.Handler[*sql.Tx], string) (*inbox.Consumer[*sql.Tx], error){mountStripe, mountUnnamedStripe} {
-		s := newShop(t, nil, inbox.Config{})
-		mux := http.NewServeMux()
-		if _, err := mount(mux, s.store(), func(context.Context, *sql.Tx, *inbox.Message) error { return nil }, secret); err != nil {
-			t.Fatal(err)
-		}
-		s.want(s.post(mux, "/webhooks/stripe", charged(2)), "200 first_attempt")
-		s.want(s.post(mux, "/webhooks/stripe", charged(1)), "200 replay")
+	s := newShop(t, nil, inbox.Config{})
+	mux := http.NewServeMux()
+	if _, err := mountStripe(mux, s.store(), func(context.Context, *sql.Tx, *inbox.Message) error { return nil }, secret); err != nil {
+		t.Fatal(err)
 	}
+	s.want(s.post(mux, "/webhooks/stripe", charged(2)), "200 first_attempt")
+	s.want(s.post(mux, "/webhooks/stripe", charged(1)), "200 replay")
 }
 
 // Shopify names the topic only in a header. The third request is a captured one under a new id.

@@ -59,8 +59,10 @@ func openDatabase(ctx context.Context, cfg config) (*sql.DB, *inboxsql.Store, er
 		script = mysqlTables
 		storeConfig.Isolation = sql.LevelRepeatableRead // The level of a plain transaction on MySQL.
 	}
-	store := must(inboxsql.NewWithConfig(db, &storeConfig)) //nolint:contextcheck // It asks the driver, not the database.
-	err = store.Migrate(ctx)
+	store, err := inboxsql.NewWithConfig(db, &storeConfig) //nolint:contextcheck // It asks the driver, not the database.
+	if err == nil {
+		err = store.Migrate(ctx)
+	}
 	for statement := range strings.SplitSeq(script, ";") {
 		if err == nil {
 			_, err = db.ExecContext(ctx, statement)

@@ -1,13 +1,14 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"encoding/json"
 	"errors"
 	"net/http"
 
-	"github.com/ackafter/ackafter/idempotency"
+	"github.com/ackafter/ackafter"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/keyfunc"
 	"github.com/ackafter/ackafter/outbox"
@@ -29,56 +30,61 @@ var (
 	eventType = keyfunc.JSON("eventType")
 )
 
+// handlers has what the shop's handlers share.
+type handlers struct {
+	dialect
+	events *ackafter.Destination[*sql.Tx]
+}
+
+// customerOf returns the customer whom a gateway in front of the shop has authenticated. Without a gateway, the shop
+// has only one customer.
+func customerOf(r *http.Request) (string, error) {
+	return cmp.Or(r.Header.Get("X-Customer"), "demo"), nil
+}
+
 // routes has the ledger's handlers. Its filter drops all other types, such as "placed".
 func (d dialect) routes() inbox.Routes[*sql.Tx] {
 	return inbox.Routes[*sql.Tx]{"paid": inbox.JSON(d.bookPayment), "refunded": inbox.JSON(d.bookRefund)}
 }
 
 // publish adds e to the outbox. The events of one order keep their order.
-func publish(ctx context.Context, tx *sql.Tx, box *outbox.Outbox[*sql.Tx], e event) error {
+func (h handlers) publish(ctx context.Context, tx *sql.Tx, e event) error {
 	body, err := json.Marshal(e)
 	if err != nil {
 		return err
 	}
-	return box.Add(ctx, tx, outbox.Message{Destination: "events", Key: []byte(e.OrderID), Body: body})
+	return h.events.Add(ctx, tx, outbox.Message{Key: []byte(e.OrderID), Body: body})
 }
 
-// placeOrder runs once for each Idempotency-Key.
-func (d dialect) placeOrder(keys *idempotency.Middleware[*sql.Tx], box *outbox.Outbox[*sql.Tx]) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		var e event
-		if err := json.NewDecoder(r.Body).Decode(&e); err != nil || !e.valid() {
-			http.Error(w, "the body must be JSON: "+errInvalid.Error(), http.StatusBadRequest)
-			return
-		}
-		e.Type = "placed"
-		tx, err := keys.Tx(r.Context())
-		if err == nil {
-			_, err = tx.ExecContext(r.Context(), d.sql("insert into orders (order_id, cents) values ($1, $2)"), e.OrderID, e.Cents)
-		}
-		if err == nil {
-			err = publish(r.Context(), tx, box, e)
-		}
-		if err != nil {
-			http.Error(w, "try again", http.StatusServiceUnavailable) // The middleware rolls back.
-			return
-		}
-		w.WriteHeader(http.StatusCreated)
+// placeOrder runs once for each Idempotency-Key of a customer.
+func (h handlers) placeOrder(w http.ResponseWriter, r *http.Request, tx *sql.Tx) {
+	var e event
+	if err := json.NewDecoder(r.Body).Decode(&e); err != nil || !e.valid() {
+		http.Error(w, "the body must be JSON: "+errInvalid.Error(), http.StatusBadRequest)
+		return
 	}
+	e.Type = "placed"
+	_, err := tx.ExecContext(r.Context(), h.sql("insert into orders (order_id, cents) values ($1, $2)"), e.OrderID, e.Cents)
+	if err == nil {
+		err = h.publish(r.Context(), tx, e)
+	}
+	if err != nil {
+		http.Error(w, "try again", http.StatusServiceUnavailable) // The middleware rolls back.
+		return
+	}
+	w.WriteHeader(http.StatusCreated)
 }
 
 // takePayment runs once for each webhook event of the payment provider.
-func (d dialect) takePayment(box *outbox.Outbox[*sql.Tx]) inbox.Handler[*sql.Tx] {
-	return inbox.JSON(func(ctx context.Context, tx *sql.Tx, _ *inbox.Message, e event) error {
-		if !e.valid() {
-			return inbox.Permanent(errInvalid)
-		}
-		if _, err := tx.ExecContext(ctx, d.sql("insert into payments (order_id, cents) values ($1, $2)"), e.OrderID, e.Cents); err != nil {
-			return err
-		}
-		e.Type = "paid"
-		return publish(ctx, tx, box, e)
-	})
+func (h handlers) takePayment(ctx context.Context, tx *sql.Tx, _ *inbox.Message, e event) error {
+	if !e.valid() {
+		return inbox.Permanent(errInvalid)
+	}
+	if _, err := tx.ExecContext(ctx, h.sql("insert into payments (order_id, cents) values ($1, $2)"), e.OrderID, e.Cents); err != nil {
+		return err
+	}
+	e.Type = "paid"
+	return h.publish(ctx, tx, e)
 }
 
 func (d dialect) bookPayment(ctx context.Context, tx *sql.Tx, _ *inbox.Message, e event) error {

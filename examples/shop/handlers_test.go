@@ -7,15 +7,22 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/ackafter/ackafter"
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
 	"github.com/ackafter/ackafter/inbox/inboxtest"
 	"github.com/ackafter/ackafter/keyfunc"
-	"github.com/ackafter/ackafter/outbox"
 )
 
 var quiet = &inbox.Config{Logger: slog.New(slog.DiscardHandler)}
+
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
 
 // newDatabase returns a database with the order A1.
 func newDatabase(t *testing.T) (*sql.DB, *inboxsql.Store) {
@@ -62,7 +69,9 @@ func TestLedger(t *testing.T) {
 func TestTakePayment(t *testing.T) {
 	t.Parallel()
 	db, store := newDatabase(t)
-	payments := must(inbox.New(store, "payments", keyfunc.JSON("orderId"), dialect{}.takePayment(must(outbox.New(store, nil))), quiet))
+	_, openPublisher := openers(config{})
+	h := handlers{events: must(ackafter.New(store, nil)).Destination("events", openPublisher)}
+	payments := must(inbox.New(store, "payments", keyfunc.JSON("orderId"), inbox.JSON(h.takePayment), quiet))
 	rows := number(t, db, "select (select count(*) from payments) + (select count(*) from inbox_outbox)")
 
 	inboxtest.Once(t, payments, message(`{"orderId":"A1","cents":995}`), rows)

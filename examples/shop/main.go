@@ -49,7 +49,7 @@ func main() {
 	flag.StringVar(&cfg.topic, "topic", "orders", "queue, or Kafka topic and the name of its consumer group")
 	flag.DurationVar(&cfg.lease, "lease", 0, "RabbitMQ's consumer timeout, or the visibility timeout for SQS; 0: the default")
 	flag.StringVar(&cfg.listen, "listen", "localhost:8080", "address of the API and the webhook")
-	flag.StringVar(&cfg.admin, "admin", "localhost:8081", "address of the dashboard, metrics and probes, which have no authentication")
+	flag.StringVar(&cfg.admin, "admin", "localhost:8081", "address of the metrics and probes, and of the dashboard, which answers only this machine")
 	flag.Parse()
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)

@@ -47,7 +47,7 @@ func consumeOrders(ctx context.Context, pool *pgxpool.Pool, brokers []string, to
 // The README's program runs on a database without inbox tables.
 func TestReadme(t *testing.T) {
 	t.Parallel()
-	testenv.RequireDocCode(t, "../../README.md", "readme_test.go", "../../webhook/docs_test.go")
+	testenv.RequireDocCode(t, "../../README.md", "readme_test.go", "../../examples/service/main.go")
 	pool := pgtest.Empty(t, servers.Postgres(t)).Pool(t, nil)
 	if _, err := pool.Exec(t.Context(), "create table charges (message_key text, body bytea)"); err != nil {
 		t.Fatal(err)
@@ -77,6 +77,7 @@ func TestReadme(t *testing.T) {
 func TestPagesQuoteExamples(t *testing.T) {
 	t.Parallel()
 	testenv.RequireDocCode(t, "../../docs/getting-started.md", "../../examples/kafka-orders/main.go", "filter_test.go")
-	testenv.RequireDocCode(t, "../../docs/telemetry.md", "../../examples/shop/service.go", "../../examples/shop/topic.go")
+	testenv.RequireDocCode(t, "../../docs/telemetry.md", "../../examples/shop/service.go")
+	testenv.RequireDocCode(t, "../../docs/service.md", "../../examples/service/main.go", "../../examples/service/handlers.go")
 	testenv.RequireDocCode(t, "../../docs/deploying.md", "../migrations/database_test.go")
 }

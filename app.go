@@ -1,0 +1,166 @@
+package ackafter
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+
+	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/inboxotel"
+	"github.com/ackafter/ackafter/internal/primitives/nilptr"
+	"github.com/ackafter/ackafter/outbox"
+)
+
+// Config configures an App. A nil *Config selects all defaults. New copies it.
+type Config struct {
+	// Logger is the App's, and that of every part whose own Config names none. Default: slog.Default().
+	Logger *slog.Logger
+
+	// Telemetry configures the metrics and spans. Default: OpenTelemetry's global providers, also if they are set later.
+	Telemetry *inboxotel.Config
+
+	// Outbox configures the outbox that all destinations share. Default: its defaults, with the App's trace headers.
+	Outbox *outbox.Config
+
+	// ChangedKeys names the webhooks and idempotent endpoints whose keys change on purpose, as when an endpoint that
+	// has shared its keys among all callers gets a caller. A duplicate of a request or event from before the change runs again.
+	//
+	// Default: none. Run then fails if such a part has stored keys of another form, and its error says what to set.
+	ChangedKeys []string
+}
+
+// App connects the consumers, HTTP endpoints and outbox destinations of one process, and runs them. Create it with New,
+// add the parts, and call Run. All methods may be called concurrently.
+//
+// The methods that add a part return no error, and never nil. Run reports all their mistakes together.
+type App[Tx any] struct {
+	store     inbox.Store[Tx]
+	cfg       Config
+	telemetry *inboxotel.Telemetry
+
+	mu         sync.Mutex
+	parts      []*part
+	mistakes   []error
+	outbox     *outbox.Outbox[Tx] // nil without destinations
+	publishers map[string]broker.Publisher
+	readers    map[subscription]string // the consumer that has opened each
+	state      inbox.State
+	failure    error                   // what Run has returned
+	fail       context.CancelCauseFunc // stops Run; nil before Run
+
+	started    chan struct{} // closed when Run has checked the mistakes
+	notRunning sync.Once     // logs the first request that has found no Run
+}
+
+// part is a consumer, a webhook, a middleware or the outbox.
+type part struct {
+	kind, name string
+	// These are nil if the part has a mistake.
+	health inbox.HealthReporter
+	loops  []func(ctx context.Context) error
+
+	consumer consumer  // nil for a middleware and the outbox
+	keys     *keyCheck // nil unless the part serves requests
+}
+
+// The kinds of parts, as logs and errors name them.
+const (
+	kindConsumer   = "consumer"
+	kindWebhook    = "webhook"
+	kindMiddleware = "idempotent endpoint"
+	kindOutbox     = "outbox"
+)
+
+func (p *part) String() string { return fmt.Sprintf("%s %q", p.kind, p.name) }
+
+// New returns an App on a store of package inboxpgx or inboxsql, whose pool the caller still owns. It does not use the
+// database. It returns an error for a nil store, or if the meter provider rejects an instrument.
+func New[Tx any](store inbox.Store[Tx], cfg *Config) (*App[Tx], error) {
+	if nilptr.Is(store) {
+		return nil, errors.New("ackafter: store: must not be nil")
+	}
+	a := &App[Tx]{store: store, cfg: copyOf(cfg), state: inbox.StateIdle, started: make(chan struct{})}
+	a.cfg.Logger = cmp.Or(a.cfg.Logger, slog.Default())
+	a.cfg.Outbox = new(copyOf(a.cfg.Outbox))
+	a.cfg.ChangedKeys = slices.Clone(a.cfg.ChangedKeys)
+	a.publishers = map[string]broker.Publisher{}
+	a.readers = map[subscription]string{}
+	var err error
+	if a.telemetry, err = inboxotel.New(a.cfg.Telemetry); err != nil {
+		return nil, fmt.Errorf("ackafter: %w", err)
+	}
+	return a, nil
+}
+
+// add adds p under its name, and notes its mistakes.
+func (a *App[Tx]) add(p *part, mistakes ...error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if other := a.find(p.name); other != nil {
+		mistakes = append(mistakes, fmt.Errorf("the name belongs to an earlier %s, so one handler would take the other's keys and parked messages; "+
+			"to share it, see AlsoConsume and Middleware", other.kind))
+	}
+	a.note(p.String(), mistakes...)
+	a.parts = append(a.parts, p)
+}
+
+// find returns the part whose keys have this name, or nil. The caller holds a.mu.
+func (a *App[Tx]) find(name string) *part {
+	for _, p := range a.parts {
+		if p.name == name && p.kind != kindOutbox {
+			return p
+		}
+	}
+	return nil
+}
+
+// note keeps the mistakes of a call for Run. A call after the start of Run stops it. The caller holds a.mu.
+func (a *App[Tx]) note(what string, mistakes ...error) {
+	if a.fail != nil {
+		a.fail(&fatalError{fmt.Errorf("%s: was added after Run had started", what)})
+	}
+	for _, err := range mistakes {
+		if err != nil {
+			a.mistakes = append(a.mistakes, fmt.Errorf("%s: %w", what, err))
+		}
+	}
+}
+
+// inboxConfig returns a copy of cfg with the App's logger and telemetry.
+func (a *App[Tx]) inboxConfig(cfg *inbox.Config) *inbox.Config {
+	c := copyOf(cfg)
+	c.Logger = cmp.Or(c.Logger, a.cfg.Logger)
+	c.Hooks = a.withTelemetry(c.Hooks)
+	return &c
+}
+
+// withTelemetry adds the App's telemetry to hooks, unless they have one, which would count everything twice.
+func (a *App[Tx]) withTelemetry(hooks []inbox.Hook) []inbox.Hook {
+	for _, hook := range hooks {
+		if _, isTelemetry := hook.(*inboxotel.Telemetry); isTelemetry {
+			return hooks
+		}
+	}
+	return append([]inbox.Hook{a.telemetry}, hooks...)
+}
+
+// copyOf returns the value of p, or the zero value.
+func copyOf[T any](p *T) (value T) {
+	if p != nil {
+		value = *p
+	}
+	return value
+}
+
+// mistakeIf returns an error with text if the condition holds.
+func mistakeIf(condition bool, text string) error {
+	if condition {
+		return errors.New(text)
+	}
+	return nil
+}

@@ -1,0 +1,141 @@
+package ackafter
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/inboxotel"
+	"github.com/ackafter/ackafter/internal/primitives/nilptr"
+	"github.com/ackafter/ackafter/internal/source/sourcelag"
+	"github.com/ackafter/ackafter/keyfunc"
+	"github.com/ackafter/ackafter/pipeline"
+)
+
+// describeTimeout limits a request for a source's names or lag.
+const describeTimeout = 3 * time.Second
+
+// Opener opens a source, typically by calling an adapter's Open, which waits while its broker is down. Run calls it once,
+// and closes the source. An error makes Run fail, unless ctx is canceled.
+type Opener func(ctx context.Context) (broker.Source, error)
+
+// consumer is an inbox.Consumer with any transaction type.
+type consumer interface {
+	inbox.HealthReporter
+	Run(ctx context.Context, source broker.Source) error
+}
+
+// Consume runs handler once for each key among the messages of a source. The other arguments are those of inbox.New.
+//
+// name scopes the keys. Keep it for the life of the service: under a new name, every duplicate runs again. Give each
+// consumer a Kafka group or a queue of its own; Run fails if two consumers share one.
+func (a *App[Tx]) Consume(name string, open Opener, key keyfunc.Func, handler inbox.Handler[Tx], cfg *inbox.Config) {
+	c, err := inbox.New(a.store, name, key, handler, a.inboxConfig(cfg))
+	a.addConsumer(name, open, c, err)
+}
+
+// ConsumeBulk is Consume for a handler that takes all new messages of a batch, see inbox.NewBulk.
+func (a *App[Tx]) ConsumeBulk(name string, open Opener, key keyfunc.Func, handler inbox.BulkHandler[Tx], cfg *inbox.Config) {
+	c, err := inbox.NewBulk(a.store, name, key, handler, a.inboxConfig(cfg))
+	a.addConsumer(name, open, c, err)
+}
+
+// Pipeline is Consume for a handler that calls other services in steps, see pipeline.New.
+func (a *App[Tx]) Pipeline(name string, open Opener, key keyfunc.Func, handler pipeline.Handler[Tx], cfg *pipeline.Config) {
+	store, ok := a.store.(pipeline.Store[Tx])
+	if !ok {
+		a.addConsumer(name, open, nil, fmt.Errorf("the store %T is no pipeline.Store", a.store))
+		return
+	}
+	withApp := copyOf(cfg)
+	withApp.Inbox = a.inboxConfig(withApp.Inbox)
+	c, err := pipeline.New(store, name, key, handler, &withApp)
+	a.addConsumer(name, open, c, err)
+}
+
+// AlsoConsume gives the consumer of this name a further source, as while a service changes brokers. An event that arrives
+// from both sources runs once. Messages of different sources have no order.
+func (a *App[Tx]) AlsoConsume(name string, open Opener) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	p := a.find(name)
+	isUnknown := p == nil || p.kind == kindMiddleware
+	a.note(fmt.Sprintf("AlsoConsume %q", name), mistakeIf(isUnknown, "no consumer with this name was added before"), checkOpener(open))
+	if !isUnknown {
+		p.loops = append(p.loops, a.consuming(p, open))
+	}
+}
+
+func (a *App[Tx]) addConsumer(name string, open Opener, c consumer, err error) {
+	p := &part{kind: kindConsumer, name: name}
+	if err == nil {
+		p.consumer = c
+		p.health = c
+		p.loops = append(p.loops, a.consuming(p, open))
+	}
+	a.add(p, err, checkOpener(open))
+}
+
+func checkOpener(open Opener) error { return mistakeIf(open == nil, "open: must not be nil") }
+
+// consuming returns the loop that opens a source and runs p's consumer on it.
+func (a *App[Tx]) consuming(p *part, open Opener) func(ctx context.Context) error {
+	return func(ctx context.Context) error {
+		source, err := open(ctx)
+		switch {
+		case err != nil && ctx.Err() != nil:
+			return nil // The stop has interrupted the wait for the broker.
+		case err != nil:
+			return fmt.Errorf("open the source: %w", err)
+		case nilptr.Is(source):
+			return errors.New("open has returned neither a source nor an error")
+		}
+		if describer, ok := source.(broker.Describer); ok {
+			stop, err := a.watchSource(ctx, p.name, describer)
+			if err != nil {
+				closeCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), describeTimeout)
+				defer cancel()
+				return errors.Join(err, source.Close(closeCtx))
+			}
+			defer func() { _ = stop() }() // It fails only if the meter provider has shut down.
+		}
+		return p.consumer.Run(ctx, source)
+	}
+}
+
+// subscription is a queue, or a topic in a consumer group. Each of its messages reaches one reader.
+type subscription struct{ endpoint, group string }
+
+// watchSource reserves the source's subscriptions for a consumer, and reports its lag as a metric until stop is called.
+func (a *App[Tx]) watchSource(ctx context.Context, name string, source broker.Describer) (stop func() error, err error) {
+	describeCtx, cancel := context.WithTimeout(ctx, describeTimeout)
+	defer cancel()
+	if err := a.reserve(name, source.Describe(describeCtx)); err != nil {
+		return nil, err
+	}
+	return a.telemetry.WatchLag(name, func() (lags []inboxotel.Lag) {
+		lagCtx, cancel := context.WithTimeout(ctx, describeTimeout)
+		defer cancel()
+		for _, lag := range sourcelag.Of(lagCtx, source) {
+			lags = append(lags, inboxotel.Lag(lag))
+		}
+		return lags
+	})
+}
+
+func (a *App[Tx]) reserve(name string, d broker.Description) error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, endpoint := range d.Endpoints {
+		s := subscription{endpoint, d.Group}
+		if other, taken := a.readers[s]; taken && other != name {
+			return fmt.Errorf("the consumer %q reads %q through the same group or queue, so each message would reach only one of the two: "+
+				"give each consumer a group or a queue of its own", other, endpoint)
+		}
+		a.readers[s] = name
+	}
+	return nil
+}

@@ -1,0 +1,116 @@
+package ackafter
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"reflect"
+
+	"github.com/ackafter/ackafter/idempotency"
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/handling/keyform"
+)
+
+// SharedKeys is the caller for an endpoint whose callers may all see each other's responses, such as the services of one
+// company. A request with another caller's Idempotency-Key then gets that caller's response. Pass the function itself.
+func SharedKeys(*http.Request) (string, error) { return "", nil }
+
+// Idempotent returns an endpoint that runs handler once for each Idempotency-Key of a caller, and gives every retry the
+// stored response. The handler's writes in tx commit with a status below 400. It is short for Middleware(…).Route(handler).
+func (a *App[Tx]) Idempotent(name string, caller func(*http.Request) (string, error), handler func(w http.ResponseWriter, r *http.Request, tx Tx), cfg *idempotency.Config) http.Handler {
+	return a.Middleware(name, caller, cfg).Route(handler)
+}
+
+// Middleware is an idempotency.Middleware that belongs to an App. Any number of routes may share it, because a key
+// includes the request's method and path. Its methods may be called concurrently.
+type Middleware[Tx any] struct {
+	app  *App[Tx]
+	part *part
+	keys *idempotency.Middleware[Tx] // nil after a mistake
+}
+
+// Middleware returns the middleware for several routes, for a router, or for the mode idempotency.Leased. Its responses are
+// those of package idempotency, and 503 until Run has started. name scopes the keys, as for Consume.
+//
+// caller returns who has sent a request, such as the authenticated account, so that nobody gets another's response. It
+// becomes cfg.Tenant, which must be nil. An error or an empty result gets 403. caller is required, but may be SharedKeys.
+// The middleware always sets cfg.StoreFlushed.
+func (a *App[Tx]) Middleware(name string, caller func(*http.Request) (string, error), cfg *idempotency.Config) *Middleware[Tx] {
+	c := copyOf(cfg)
+	mistakes := []error{
+		mistakeIf(caller == nil, "caller: must not be nil, or callers could get each other's responses; pass ackafter.SharedKeys if they may"),
+		mistakeIf(c.Tenant != nil, "Config.Tenant: must be nil; pass that function as the caller"),
+	}
+	form := keyform.Form{Consumer: name, Tenants: keyform.NoTenants}
+	if isShared := reflect.ValueOf(caller).Pointer() == reflect.ValueOf(SharedKeys).Pointer(); !isShared && caller != nil {
+		c.Tenant = caller
+		c.MultiTenant = true
+		form.Tenants = keyform.OnlyTenants
+	}
+	c.StoreFlushed = true
+	c.Logger = cmp.Or(c.Logger, a.cfg.Logger)
+	c.Hooks = a.withTelemetry(c.Hooks)
+
+	p := &part{kind: kindMiddleware, name: name, keys: newKeyCheck(form)}
+	keys, err := idempotency.New(a.store, name, &c)
+	if err == nil {
+		p.health = keys
+		p.loops = append(p.loops, keys.Purge)
+	}
+	a.add(p, append(mistakes, err)...)
+	return &Middleware[Tx]{app: a, part: p, keys: keys}
+}
+
+// Route returns an endpoint that passes the request's transaction to handler. It answers GET, HEAD, OPTIONS and TRACE
+// with 405, because those have no key and so no transaction.
+func (m *Middleware[Tx]) Route(handler func(w http.ResponseWriter, r *http.Request, tx Tx)) http.Handler {
+	if handler == nil {
+		return m.Handler(nil)
+	}
+	return m.Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		tx, err := m.Tx(r.Context())
+		switch {
+		case errors.Is(err, idempotency.ErrNoTx):
+			w.Header().Set("Allow", "POST, PUT, PATCH, DELETE")
+			http.Error(w, "an idempotent endpoint takes only requests that change data", http.StatusMethodNotAllowed)
+		case err != nil:
+			m.app.cfg.Logger.WarnContext(r.Context(), "ackafter: a request has got no transaction", slog.String("name", m.part.name), slog.Any("error", err))
+			http.Error(w, errNoDatabase.Error(), http.StatusServiceUnavailable)
+		default:
+			handler(w, r, tx)
+		}
+	}))
+}
+
+// Handler wraps next, in the form that routers expect. next gets its transaction from Tx. See idempotency.Middleware.Handler.
+func (m *Middleware[Tx]) Handler(next http.Handler) http.Handler {
+	if next == nil {
+		m.app.mu.Lock()
+		defer m.app.mu.Unlock()
+		m.app.note(m.part.String(), errors.New("handler: must not be nil"))
+	}
+	if next == nil || m.keys == nil {
+		return m.app.guard(&part{kind: m.part.kind, name: m.part.name, keys: newKeyCheck(keyform.Form{})}, nil)
+	}
+	return m.app.guard(m.part, m.keys.Handler(next))
+}
+
+// Tx returns the transaction of the request whose handler has got ctx. See idempotency.Middleware.Tx.
+func (m *Middleware[Tx]) Tx(ctx context.Context) (tx Tx, err error) {
+	if m.keys == nil {
+		return tx, fmt.Errorf("ackafter: %w", idempotency.ErrNoTx)
+	}
+	return m.keys.Tx(ctx)
+}
+
+// Hold implements pipeline.Holder. Call pipeline.Do(ctx, middleware, …) instead.
+func (m *Middleware[Tx]) Hold(ctx context.Context, fn func(store inbox.Store[Tx], lease driver.LeasedClaim, logger *slog.Logger) error) error {
+	if m.keys == nil {
+		return fmt.Errorf("ackafter: %w", idempotency.ErrNoTx)
+	}
+	return m.keys.Hold(ctx, fn)
+}

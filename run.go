@@ -1,0 +1,142 @@
+package ackafter
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/inboxotel"
+	"github.com/ackafter/ackafter/internal/handling/abilities"
+)
+
+// Run runs every part until ctx is canceled, waits for their handlers as inbox.Consumer.Run does, and returns nil. It
+// opens the brokers in the background, so the HTTP endpoints work while a broker is down. It can be called once.
+//
+// If the parts have mistakes, Run starts nothing and returns them all. If a part fails, as for missing tables or a
+// deleted topic, Run stops the others and returns that error. An outage is no failure: the parts wait for its end.
+//
+// Stop the HTTP servers after Run has returned. The endpoints still work then, and /readyz has told the load balancer to
+// send no more requests.
+func (a *App[Tx]) Run(ctx context.Context) (err error) {
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	parts, err := a.start(fail)
+	if err != nil {
+		return err
+	}
+	defer func() { a.end(err) }()
+	stopWatching, err := a.watch(parts)
+	defer stopWatching()
+	if err != nil {
+		return fmt.Errorf("ackafter: %w", err)
+	}
+	var running sync.WaitGroup
+	for _, p := range parts {
+		running.Go(func() { a.runPart(ctx, p) })
+	}
+	<-ctx.Done()
+	a.mu.Lock()
+	a.state = inbox.StateStopping
+	a.mu.Unlock()
+	running.Wait()
+	if fatal, failed := errors.AsType[*fatalError](context.Cause(ctx)); failed {
+		return fmt.Errorf("ackafter: %w", fatal.err)
+	}
+	return nil
+}
+
+// fatalError is the cause of a stop after which Run returns err.
+type fatalError struct{ err error }
+
+func (e *fatalError) Error() string { return e.err.Error() }
+
+// start returns the parts, or their mistakes.
+func (a *App[Tx]) start(fail context.CancelCauseFunc) ([]*part, error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.fail != nil {
+		return nil, errors.New("ackafter: Run was called before")
+	}
+	defer close(a.started)
+	a.note("app", mistakeIf(len(a.parts) == 0, "has no consumer, endpoint or destination"))
+	for _, name := range a.cfg.ChangedKeys {
+		p := a.find(name)
+		a.note(fmt.Sprintf("ChangedKeys %q", name), mistakeIf(p == nil || p.keys == nil, "no webhook or idempotent endpoint has this name"))
+	}
+	a.fail = fail
+	if len(a.mistakes) > 0 {
+		a.state = inbox.StateFailed
+		a.failure = fmt.Errorf("ackafter: %w", errors.Join(a.mistakes...))
+		return nil, a.failure
+	}
+	a.state = inbox.StateRunning
+	return slices.Clone(a.parts), nil
+}
+
+func (a *App[Tx]) end(err error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.failure = err
+	a.state = inbox.StateStopped
+	if err != nil {
+		a.state = inbox.StateFailed
+	}
+}
+
+// runPart runs the loops of p until ctx is canceled. A loop that returns earlier stops the App.
+func (a *App[Tx]) runPart(ctx context.Context, p *part) {
+	log := a.cfg.Logger.With(slog.String("part", p.kind), slog.String("name", p.name))
+	if p.keys != nil {
+		_ = a.checkKeys(ctx, p) // If the database is down, a request or a probe repeats the check.
+	}
+	if ctx.Err() != nil {
+		return
+	}
+	log.InfoContext(ctx, "ackafter: started")
+	defer log.InfoContext(ctx, "ackafter: stopped")
+	a.mu.Lock()
+	loops := slices.Clone(p.loops)
+	a.mu.Unlock()
+	var running sync.WaitGroup
+	for _, loop := range loops {
+		running.Go(func() {
+			err := loop(ctx)
+			if err == nil && ctx.Err() == nil {
+				err = errors.New("its source was closed")
+			}
+			if err != nil {
+				log.ErrorContext(ctx, "ackafter: failed", slog.Any("error", err))
+				a.fail(&fatalError{fmt.Errorf("%s: %w", p, err)})
+			}
+		})
+	}
+	running.Wait()
+}
+
+// watch reports the health and the parked messages of the parts as metrics, until stop is called.
+func (a *App[Tx]) watch(parts []*part) (stop func(), err error) {
+	var stops []func() error
+	keep := func(stop func() error, failure error) {
+		if failure == nil {
+			stops = append(stops, stop)
+		}
+		err = errors.Join(err, failure)
+	}
+	parked, countsParked := abilities.Find[driver.ParkedAdmin](a.store)
+	for _, p := range parts {
+		keep(a.telemetry.Watch(p.health))
+		if p.consumer != nil && countsParked {
+			keep(a.telemetry.WatchParked(p.name, inboxotel.CountParked(parked, p.name)))
+		}
+	}
+	return func() {
+		for _, stop := range stops {
+			_ = stop() // It fails only if the meter provider has shut down.
+		}
+	}, err
+}

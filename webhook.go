@@ -1,0 +1,59 @@
+package ackafter
+
+import (
+	"cmp"
+	"net/http"
+
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/handling/keyform"
+	"github.com/ackafter/ackafter/keyfunc"
+	"github.com/ackafter/ackafter/webhook"
+)
+
+// WebhookConfig configures App.Webhook. A nil *WebhookConfig, or a nil field, selects the defaults.
+type WebhookConfig struct {
+	// HTTP configures the endpoint. Its field Endpoint defaults to the webhook's name instead of the request's path.
+	HTTP *webhook.Config
+	// Inbox configures the consumer that runs the handler.
+	Inbox *inbox.Config
+	// Key derives an event's key. Default: webhook.Key(), which uses the sender's event id.
+	Key keyfunc.Func
+}
+
+// Webhook returns the endpoint for one sender, which runs handler once for each event that verifier accepts. Its
+// responses are those of webhook.Handler, and 503 until Run has started.
+//
+// name scopes the keys, as for Consume. They do not depend on the request's path. So two accounts whose event ids can be
+// equal need two names, or inbox.Config.Tenant.
+func (a *App[Tx]) Webhook(name string, verifier webhook.Verifier, handler inbox.Handler[Tx], cfg *WebhookConfig) http.Handler {
+	c := copyOf(cfg)
+	endpointConfig := copyOf(c.HTTP)
+	endpointConfig.Endpoint = cmp.Or(endpointConfig.Endpoint, name)
+	endpointConfig.Logger = cmp.Or(endpointConfig.Logger, a.cfg.Logger)
+	inboxConfig := a.inboxConfig(c.Inbox)
+	if c.Key == nil {
+		c.Key = webhook.Key()
+	}
+
+	form := keyform.Form{Consumer: name}
+	if inboxConfig.Tenant == nil {
+		form.Tenants = keyform.NoTenants
+	}
+	p := &part{kind: kindWebhook, name: name}
+	consumer, err := inbox.New(a.store, name, c.Key, handler, inboxConfig)
+	var endpoint http.Handler
+	if err == nil {
+		endpoint, err = webhook.Handler(consumer, verifier, &endpointConfig)
+	}
+	if err == nil {
+		p.consumer = consumer
+		p.health = consumer
+		p.loops = append(p.loops, consumer.RunParked)
+		if c.Key.Definition() == webhook.Key().Definition() {
+			form.Endpoint = endpointConfig.Endpoint
+		}
+	}
+	p.keys = newKeyCheck(form)
+	a.add(p, err)
+	return a.guard(p, endpoint)
+}
