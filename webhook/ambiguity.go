@@ -27,9 +27,13 @@ type signedEvent struct {
 	replacesQuery bool
 	// idOf returns the id that a body would have, or "".
 	idOf func(body []byte) string
+	// idFields is nil if it is unknown what the id reads.
+	idFields *idFields
+	// needsFreeText is set by ambiguity, to a placeholder whose value has a separator that cannot change the id.
+	needsFreeText string
 }
 
-// ambiguity returns nil if the event has only one reading.
+// ambiguity returns nil if the event has only one reading, apart from the fields of assumedFreeText.
 func (s *signatureChecker) ambiguity(e *signedEvent) error {
 	at, err := s.timestamp(&e.received)
 	if err != nil {
@@ -58,8 +62,13 @@ func (s *signatureChecker) ambiguity(e *signedEvent) error {
 func (l *layout) ruleBrokenBy(e *signedEvent, i int, value string) string {
 	part := l.text[i]
 	isInFormBody := part.field.kind == inForm && len(e.received.body) > 0 && !l.text.has(bodyPlaceholder)
+	canShift := l.canShift(i, value)
+	isTolerated := canShift && slices.Contains(l.assumedFreeText(e.idFields), i)
+	if isTolerated {
+		e.needsFreeText = part.text
+	}
 	switch {
-	case l.canShift(i, value):
+	case canShift && !isTolerated:
 		return "contains the text between two signed fields, so the signature also fits other values (see HMAC.FreeText)"
 	case part.field.isJSON() && !utf8.ValidString(value):
 		return "is not valid UTF-8, so a JSON decoder reads another value"

@@ -125,8 +125,8 @@ func TestSignedQueryInPlaceOfAForm(t *testing.T) {
 // The consumer's key is the order, which the ambiguous event names too.
 func TestAmbiguousEventBlocksNoKey(t *testing.T) {
 	t.Parallel()
-	single := webhook.Sender{Proof: webhook.HMAC{Field: "json:sig", Signed: "{json:id}|{json:note}"}}
-	each := webhook.Sender{Proof: webhook.HMAC{Field: "event:sig", Signed: "{event:id}|{event:note}"}, Events: "."}
+	single := webhook.Sender{Proof: webhook.HMAC{Field: "json:sig", Signed: "{json:id}&note={json:note}"}}
+	each := webhook.Sender{Proof: webhook.HMAC{Field: "event:sig", Signed: "{event:id}&note={event:note}"}, Events: "."}
 	split := single
 	split.Split = func(body []byte) ([][]byte, error) { return [][]byte{body}, nil }
 	for name, sender := range map[string]webhook.Sender{"single": single, "each": each, "split": split} {
@@ -140,7 +140,7 @@ func TestAmbiguousEventBlocksNoKey(t *testing.T) {
 				}, &inbox.Config{Logger: quiet})
 				must(err)
 				d := s.declare(sender, webhook.Config{StoreFirst: storeFirst})
-				for _, note := range []string{"x|y", "x|y", "x|z"} {
+				for _, note := range []string{"x&note=y", "x&note=y", "x&note=z"} {
 					s.want(d.send(`{"id":"B","note":"`+note+`"}`), "200 dead")
 				}
 				s.holds(0, 0, 2)

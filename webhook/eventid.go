@@ -18,6 +18,9 @@ import (
 // randomPrefix begins the id of an event whose Sender has NoID.
 const randomPrefix = "random:"
 
+// contentIDDefinition begins the definition of a ContentID.
+const contentIDDefinition = "content without "
+
 // idReader reads the id of an event. h holds all headers of its request, also those that m lacks.
 type idReader func(h http.Header, m *broker.Message) (string, error)
 
@@ -67,7 +70,7 @@ func ContentID(without ...string) keyfunc.Func {
 	if err != nil {
 		return unusableID{err}
 	}
-	return keyfunc.Custom(fmt.Sprintf("content without %q", without), func(m *broker.Message) (string, error) {
+	return keyfunc.Custom(fmt.Sprintf("%s%q", contentIDDefinition, without), func(m *broker.Message) (string, error) {
 		values, err := content(m)
 		if err != nil {
 			return "", err

@@ -1,6 +1,7 @@
 package webhook
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -21,6 +22,7 @@ import (
 type eventReader struct {
 	id           idReader
 	declaredID   keyfunc.Func // Sender.ID, or nil
+	idFields     *idFields    // of declaredID, or nil
 	time         eventtime.Func
 	fingerprint  fingerprint.Func
 	reply        Reply
@@ -43,6 +45,7 @@ func newEventReader(s *Sender, proof *checker) (_ *eventReader, err error) {
 	e.reply.Header = s.Reply.Header.Clone()
 	if !nilptr.Is(s.ID) {
 		e.declaredID = s.ID
+		e.idFields = fieldsOfID(s.ID, s.hasList())
 	}
 	switch {
 	case s.Events != "" && s.Split != nil:
@@ -89,6 +92,8 @@ type delivery struct {
 	contentType string
 	// secret lists the headers that the proof has found to be secret.
 	secret []string
+	// needsFreeText is set by whyAmbiguous, for Event.
+	needsFreeText string
 }
 
 // read returns the Event of a request.
@@ -118,6 +123,7 @@ func (e *eventReader) read(d delivery) (event Event, err error) {
 	}
 	event.SecretHeaders = secret
 	event.query = d.query
+	event.needsFreeText = d.needsFreeText
 	event.contentType = d.contentType
 	e.reply.addTo(&event)
 	return event, nil
@@ -128,16 +134,17 @@ func (e *eventReader) whyAmbiguous(d *delivery, received []byte, m *broker.Messa
 	if e.ambiguity == nil {
 		return nil
 	}
-	err := e.ambiguity(&signedEvent{
-		received: content{request: d.request, body: received}, delivered: m.Body, replacesQuery: d.replacesQuery,
+	signed := &signedEvent{
+		received: content{request: d.request, body: received}, delivered: m.Body, replacesQuery: d.replacesQuery, idFields: e.idFields,
 		idOf: func(body []byte) string {
 			id, _ := e.id(d.request.Header, &broker.Message{Headers: m.Headers, Body: body})
 			return id
 		},
-	})
-	if err != nil {
+	}
+	if err := e.ambiguity(signed); err != nil {
 		return fmt.Errorf("webhook: %w: %w", eventlist.ErrAmbiguous, err)
 	}
+	d.needsFreeText = cmp.Or(d.needsFreeText, signed.needsFreeText)
 	return nil
 }
 

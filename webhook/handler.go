@@ -9,6 +9,7 @@ import (
 	"math"
 	"net/http"
 	"strconv"
+	"sync"
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
@@ -104,6 +105,8 @@ type endpoint struct {
 	key         keyfunc.Func
 	wait        time.Duration                 // how long to wait for a running request with the same event
 	locks       keylock.Map[string, struct{}] // a partner may resend an event that is in progress
+
+	freeTextWarning sync.Once
 }
 
 // refusal is a response other than 2xx.
@@ -139,6 +142,7 @@ func (e *endpoint) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	headers := append(messageHeaders(r.Header, event.SecretHeaders, event.contentType), event.query...)
 	messages := &messageMaker{endpoint: name, headers: headers, logger: e.cfg.Logger}
 	e.watchPath(ctx, r, messages, &event, body)
+	e.warnOfFreeText(ctx, name, &event)
 	var outcomes []inbox.Outcome
 	var one stored
 	if event.list != nil {

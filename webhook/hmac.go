@@ -53,13 +53,18 @@ type HMAC struct {
 	// If a field or a header contains the text between two of them, the signature also fits other values. That event does
 	// not run. It becomes a dead letter with the reason "invalid key", which blocks no other event and runs if it is retried.
 	// So does an event with a signed field that a JSON decoder, a form parser or Sender.ID would read as another value.
+	// FreeText has the exceptions.
 	//
 	// If the sender signs its URL, write the URL that you gave it, because a proxy may change the request's. Default "{body}".
 	Signed string
 
 	// FreeText is the one placeholder of Signed whose value may contain the text between two fields, such as
 	// "{json:reference}". Set it only if the sender never has that text in another field. The signed text then still has
-	// one reading. Anything but a placeholder of Signed is an error. Default: none.
+	// one reading. Anything but a placeholder of Signed is an error.
+	//
+	// Default: if the fields are separated by bare punctuation, the longest unbroken run of fields that Sender.ID does not
+	// read may contain it, and Handler logs one warning when that happens. Text can then move within that run, but not
+	// into the id. docs/webhooks.md has the limits.
 	FreeText string
 
 	// Omit names the fields that a placeholder with "*" leaves out. Default: none.

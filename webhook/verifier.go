@@ -63,6 +63,8 @@ type Event struct {
 	invalid     error          // why an event in a list has no id of its own
 	ambiguous   error          // why the event must not run or hold its key; it wraps eventlist.ErrAmbiguous
 	query       broker.Headers // see HeaderQueryPrefix
+
+	needsFreeText string // the placeholder that the warning about HMAC.FreeText names
 }
 
 // isChallenge reports whether the request gets a reply without reaching the consumer.
