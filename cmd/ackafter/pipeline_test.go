@@ -48,6 +48,25 @@ func TestPipeline(t *testing.T) {
 	})
 }
 
+func TestDiscardWarnsOfOpenCallsForEveryReason(t *testing.T) {
+	t.Parallel()
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
+		charged(t, term)
+		term.must("dead", "discard", "5", "--note", "x")
+		term.insertKey(keyRow{consumer: "shop", key: "A3", status: "processing", processed: ago(time.Minute)})
+		term.insert("inbox_steps", []string{"consumer", "message_key", "step", "kind", "status", "error", "attempts", "correlation_id", "started_at"},
+			"shop", "A3", "charge", "call", "started", "timeout", 1, "c0ffee-A3", term.moment(ago(time.Minute)))
+		term.insertParked(parkedRow{id: 6, consumer: "shop", key: "A3", state: "dead", reason: "attempts exhausted", parked: ago(time.Minute)})
+		term.insertParked(parkedRow{id: 7, consumer: "shop", key: "A1", state: "dead", reason: "permanent error", parked: ago(time.Minute)})
+		term.insertParked(parkedRow{id: 8, consumer: "other", key: "A3", state: "dead", reason: "attempts exhausted", parked: ago(time.Minute)})
+		others := term.run("dead", "discard", "7", "8", "--dry-run")
+		others.expect(t, exitOK, "2 messages")
+		others.lacks(t, "open call")
+		term.run("dead", "discard", "--all", "--dry-run").expect(t, exitOK, "1 open call of unknown outcome")
+		term.run("dead", "discard", "6", "--note", "x").expect(t, exitOK, "1 open call of unknown outcome")
+	})
+}
+
 // The run of an HTTP request has no dead letter.
 func TestPipelineListWithoutDeadLetter(t *testing.T) {
 	t.Parallel()

@@ -84,7 +84,7 @@ type BulkResult struct {
 	LastID int64
 	// Groups summarizes the Count messages of a dry run, in the order of their lowest ids.
 	Groups []driver.ParkedGroup
-	// OpenCalls is how many messages that Discard selected need reconciliation for a call of unknown outcome. Admin.OpenCalls
+	// OpenCalls is how many messages that Discard selected have a call of unknown outcome, whatever their reason. Admin.OpenCalls
 	// does not list the call of a discarded message. It becomes a Notice when its key expires.
 	OpenCalls int
 	// OutsideWindow is how many dead letters with that reason Retry selected. They run, although they may have been
@@ -158,14 +158,6 @@ func (r *BulkRequest) selection() string {
 	add(f.Error != "", "by error text")
 	add(f.Lane != "", "by lane")
 	return strings.Join(parts, ", ")
-}
-
-// lostCalls returns BulkResult.OpenCalls for a number of messages that share a reason.
-func (r *BulkRequest) lostCalls(reason inbox.Reason, messages int) int {
-	if r.Action == Discard && reason == inbox.ReasonNeedsReconciliation {
-		return messages
-	}
-	return 0
 }
 
 // skipReason returns why the action does not apply to a message, or "" if it does.

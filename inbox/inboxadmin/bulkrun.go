@@ -104,6 +104,10 @@ func (b *bulkRun) list(ctx context.Context, f driver.ParkedFilter) (rows []drive
 
 // applyPage applies the action to the rows that are not skipped. done reports that Limit or Through left one out.
 func (b *bulkRun) applyPage(ctx context.Context, rows []driver.ParkedRecord) (done bool, err error) {
+	open, err := b.openCalls(ctx, rows)
+	if err != nil {
+		return false, err
+	}
 	var batch []int64
 	for i := range rows {
 		row := &rows[i]
@@ -125,7 +129,7 @@ func (b *bulkRun) applyPage(ctx context.Context, rows []driver.ParkedRecord) (do
 			return true, b.applyBatch(ctx, batch)
 		}
 		b.taken++
-		b.countRisks(row)
+		b.countRisks(row, open[row.ID])
 		if b.req.DryRun {
 			b.addToGroup(row)
 			continue
@@ -141,11 +145,25 @@ func (b *bulkRun) applyPage(ctx context.Context, rows []driver.ParkedRecord) (do
 	return false, b.applyBatch(ctx, batch)
 }
 
+// openCalls is Admin.withOpenCall for a discard.
+func (b *bulkRun) openCalls(ctx context.Context, rows []driver.ParkedRecord) (open map[int64]bool, err error) {
+	if b.req.Action != Discard || len(rows) == 0 {
+		return nil, nil
+	}
+	err = b.req.Intercept(ctx, 0, func(ctx context.Context) (err error) {
+		open, err = b.admin.withOpenCall(ctx, rows)
+		return err
+	})
+	return open, err
+}
+
 // countRisks counts a selected row that the operator should be warned of.
-func (b *bulkRun) countRisks(row *driver.ParkedRecord) {
+func (b *bulkRun) countRisks(row *driver.ParkedRecord, hasOpenCall bool) {
 	switch {
 	case b.req.Action == Discard:
-		b.result.OpenCalls += b.req.lostCalls(row.Reason, 1)
+		if hasOpenCall {
+			b.result.OpenCalls++
+		}
 	case isOutsideWindow(row):
 		b.result.OutsideWindow++
 	case b.windows.isOlder(row, b.now):

@@ -73,12 +73,13 @@ group by p.consumer, p.state, p.reason, p.failure, p.error order by min(p.id)`, 
 		} else {
 			texts = append(texts, t)
 			p.Count = p.Count + t.Count
-			p.OpenCalls += r.lostCalls(t.Reason, t.Count)
 		}
 		return err
 	}, args...)
 	if err == nil && r.Action == Retry {
 		p.OlderThanWindow, err = a.countOlderThanWindow(ctx, &r)
+	} else if err == nil {
+		p.OpenCalls, err = a.countOpenCalls(ctx, where, args)
 	}
 	if err != nil {
 		return Preview{}, fmt.Errorf("inboxadmin: preview the parked messages: %w", err)
