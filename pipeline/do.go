@@ -34,7 +34,8 @@ type Holder[Tx any] interface {
 // card, as a step's result instead of an error, so that every attempt sees it.
 //
 // The error wraps inbox.ErrLeaseLost if another attempt has taken over. It wraps
-// inbox.ErrNeedsReconciliation, which Do also logs, if the run stops for an operator; see Resolve.
+// inbox.ErrNeedsReconciliation, which Do also logs, if the run stops for an operator; see Resolve. Do logs a warning
+// if a compensation fails, or if the handler breaks a rule, for example by renaming a recorded step.
 //
 // retired is like Config.Retired. Do may be called concurrently for different requests.
 func Do[Tx any](ctx context.Context, h Holder[Tx], handler func(ctx context.Context, run *Run[Tx]) error, retired ...string) error {
@@ -54,9 +55,21 @@ func Do[Tx any](ctx context.Context, h Holder[Tx], handler func(ctx context.Cont
 		if errors.Is(err, inbox.ErrNeedsReconciliation) {
 			logger.LogAttrs(ctx, slog.LevelError, "pipeline: a call needs reconciliation: a person has to find out whether it has happened",
 				slog.String("consumer", lease.Consumer), slog.String("message_key", lease.MessageKey), slog.Any("error", err))
+		} else if err != nil && run.isStuck() {
+			logger.LogAttrs(ctx, slog.LevelWarn, "pipeline: the run can neither finish nor be undone until the cause is fixed and the request is retried",
+				slog.String("consumer", lease.Consumer), slog.String("message_key", lease.MessageKey), slog.Any("error", err))
 		}
 		return err
 	})
+}
+
+// isStuck reports whether the attempt has ended with a bug of the handler, or within its compensations. A request has no
+// dead letter that would show why.
+func (r *Run[Tx]) isStuck() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	isPartlyUndone := r.failure != nil && r.failure.Status != driver.StepDone
+	return r.fault != nil || isPartlyUndone
 }
 
 // do runs a handler outside the inbox loop.

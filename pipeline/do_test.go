@@ -213,3 +213,43 @@ func doMisuse[Tx any](r *rig[Tx]) {
 	r.wantEffects("answer", 1)
 	r.wantEffects("twice", 1)
 }
+
+// A request has no dead letter, so only the log can say why its run does not end.
+func TestStuckRequestIsLogged(t *testing.T) {
+	t.Parallel()
+	everywhere(t, stuckRequestIsLogged[*sql.Tx], stuckRequestIsLogged[pgx.Tx])
+}
+
+func stuckRequestIsLogged[Tx any](r *rig[Tx]) {
+	soldOut := inbox.Permanent(errors.New("sold out"))
+	for _, attempt := range []struct {
+		key, step    string
+		result, undo error
+		wantLogged   string
+	}{
+		{"renamed", "charge", errors.New("no connection"), nil, ""},
+		{"renamed", "capture", nil, nil, "the handler has changed"},
+		{"undone", "charge", soldOut, errors.New("the refund failed"), "the refund failed"},
+		{"undone", "charge", soldOut, nil, ""},
+	} {
+		var log strings.Builder
+		keys, err := idempotency.New[Tx](r.store, "payments", &idempotency.Config{Mode: idempotency.Leased, Logger: slog.New(slog.NewTextHandler(&log, nil))})
+		if err != nil {
+			r.Fatal(err)
+		}
+		r.pay(keys.Handler(http.HandlerFunc(func(w http.ResponseWriter, request *http.Request) {
+			_ = pipeline.Do(request.Context(), keys, func(ctx context.Context, run *pipeline.Run[Tx]) error {
+				if err := r.effect(ctx, run, attempt.step); err != nil {
+					return err
+				}
+				run.Undo(func(context.Context) error { return attempt.undo })
+				return attempt.result
+			})
+			w.WriteHeader(http.StatusServiceUnavailable)
+		})), attempt.key)
+		isLogged := strings.Contains(log.String(), "neither finish nor be undone")
+		if isLogged != (attempt.wantLogged != "") || !strings.Contains(log.String(), attempt.wantLogged) {
+			r.Errorf("%+v: the log has %s", attempt, &log)
+		}
+	}
+}
