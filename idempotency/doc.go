@@ -7,7 +7,9 @@
 // A [Middleware] claims the request's key in the transaction that the handler gets. It
 // stores the response with the key, commits, and only then sends the response.
 //
-//	keys, err := idempotency.New(store, "payments", nil) // any store of the inbox; nil = defaults
+//	keys, err := idempotency.New(store, "payments", &idempotency.Config{ // any store of the inbox
+//		Tenant: customerID, // the authenticated caller, so that nobody gets another's response
+//	})
 //	if err != nil {
 //		return nil, err
 //	}

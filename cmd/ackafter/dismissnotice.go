@@ -18,8 +18,9 @@ import (
 const pipelineDismissHelp = `Delete the notice of an unfinished call. "ackafter pipeline list" prints its id.
 
 A notice remains when a key is deleted before its run is finished or undone. First look up
-the correlation id in the system that was called, and refund or book the call if it took
-effect. "ackafter actions" keeps the step and the correlation id with your name and note.
+the correlation id in the system that was called, and then the call in your own tables,
+because a later retry may have booked it. Refund or book it if it took effect and is not booked.
+"ackafter actions" keeps the step and the correlation id with your name and note.
 
 The command writes a JSON audit line to standard error. The exit code is 3 if there is no
 such notice.`

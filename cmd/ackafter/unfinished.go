@@ -103,6 +103,7 @@ func (v *unfinishedView) writeNotices(w io.Writer, now time.Time) {
 		return
 	}
 	_, _ = fmt.Fprintln(w, "\nNotices. Their runs can no longer continue. Settle each call with its system, then run \"ackafter pipeline dismiss NOTICE\":")
+	_, _ = fmt.Fprintln(w, "Check your own tables before a refund: a later retry starts a new run with the same correlation id, and may have booked the call.")
 	t := newTable(w)
 	t.row("NOTICE", "CONSUMER", "STEP", "BEGAN", "CORRELATION ID")
 	for _, n := range v.Notices {

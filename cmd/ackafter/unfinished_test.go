@@ -89,7 +89,7 @@ func TestUnfinishedRequest(t *testing.T) {
 		term.purgeAll()
 		term.wantRows(0, "true", "inbox", "inbox_steps")
 		listed := term.run("pipeline", "list")
-		listed.expect(t, exitOK, "Notices", "checkout", "charge", id)
+		listed.expect(t, exitOK, "Notices", "Check your own tables", "checkout", "charge", id)
 		listed.lacks(t, "order-7", "zoe", "ch_1")
 		term.run("pipeline", "list", "--consumer", "other").lacks(t, id)
 		term.run("stats", "--json", "--consumer", "checkout").expect(t, exitOK, `"unfinished": 0,`, `"notices": 1,`)

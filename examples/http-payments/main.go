@@ -9,7 +9,7 @@
 // With -listen it serves instead:
 //
 //	go run ./examples/http-payments -listen localhost:8080
-//	curl -i -X POST localhost:8080/payments -H 'Idempotency-Key: tap-1' -d '{"order":"4711","cents":4990}'
+//	curl -i -X POST localhost:8080/payments -u ann: -H 'Idempotency-Key: tap-1' -d '{"order":"4711","cents":4990}'
 package main
 
 import (
@@ -124,8 +124,18 @@ func middleware(db *sql.DB, log *slog.Logger) (*idempotency.Middleware[*sql.Tx],
 	return idempotency.New(store, "payments", &idempotency.Config{
 		Mode:   idempotency.Leased, // The handler calls a gateway.
 		Wait:   30 * time.Second,   // A second tap waits for the answer of the first.
+		Tenant: customerID,         // Without it, a second customer with the same key would get the first one's response.
 		Logger: log,
 	})
+}
+
+// customerID names the owner of a request's key. A real service takes it from its authentication; this one checks no password.
+func customerID(r *http.Request) (string, error) {
+	name, _, _ := r.BasicAuth()
+	if name == "" {
+		return "", errors.New("the request names no customer")
+	}
+	return name, nil
 }
 
 // routes returns the service's HTTP handler.

@@ -16,6 +16,7 @@ func TestStory(t *testing.T) {
 		"three taps in 800 ms, no keys                         3        3 |      3        3\n",
 		"three taps in 800 ms, one key                         3        1 |      1        1\n",
 		"the answer is lost, the client asks again             2        1 |      1        1\n",
+		"another customer sends the same key                   1        1 |      1        1\n",
 		"The last answer: 409 Conflict", "Fields that differ: changed: cents.",
 	} {
 		if !strings.Contains(out.String(), want) {

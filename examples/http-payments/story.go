@@ -37,6 +37,11 @@ var steps = []step{
 		c.lose = true
 		return c.pay(ctx, "/payments", payment{"4713", 4990})
 	}, numbers{requests: 2, answers: 1, taken: 1, payments: 1}},
+	{"another customer sends the same key", func(ctx context.Context, c *customer) error {
+		defer func(name string) { c.name = name }(c.name)
+		c.name = "bob"
+		return c.pay(ctx, "/payments", payment{"4713", 4990})
+	}, numbers{requests: 1, answers: 1, taken: 1, payments: 1}},
 	{"the last order once more, with another amount", func(ctx context.Context, c *customer) error {
 		return c.pay(ctx, "/payments", payment{"4713", 1})
 	}, numbers{requests: 1, answers: 1}},
@@ -48,7 +53,7 @@ func (s *service) tell(ctx context.Context, out io.Writer) error {
 	defer stop()
 	address, ended := make(chan string, 1), make(chan error, 1)
 	go func() { ended <- s.serve(serving, "127.0.0.1:0", func(a string) { address <- a }) }()
-	c := &customer{}
+	c := &customer{name: "ann"}
 	select {
 	case err := <-ended:
 		return err
@@ -101,6 +106,7 @@ func (s *service) play(ctx context.Context, c *customer, step step) (n numbers, 
 // customer is the HTTP client of the demonstration.
 type customer struct {
 	server string
+	name   string
 
 	mu       sync.Mutex
 	lose     bool // drop the next response
@@ -136,6 +142,7 @@ func (c *customer) pay(ctx context.Context, path string, p payment) error {
 	if err != nil {
 		return err
 	}
+	r.SetBasicAuth(c.name, "")
 	answer, err := idempotency.NewClient(c).Do(r)
 	if err != nil {
 		return err

@@ -20,8 +20,16 @@ func TestCodeOfTheDocs(t *testing.T) {
 	testenv.RequireDocCode(t, "../../docs/http.md", "docs_test.go", "stacks_test.go")
 }
 
+// customerID stands in for an application's authentication.
+func customerID(r *http.Request) (string, error) {
+	name, _, _ := r.BasicAuth()
+	return name, nil
+}
+
 func routes(store inbox.Store[pgx.Tx]) (http.Handler, error) {
-	keys, err := idempotency.New(store, "payments", nil) // any store of the inbox; nil = defaults
+	keys, err := idempotency.New(store, "payments", &idempotency.Config{ // any store of the inbox
+		Tenant: customerID, // the authenticated caller, so that nobody gets another's response
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -72,6 +80,25 @@ func TestServerAndClientOfTheDocs(t *testing.T) {
 		t.Errorf("status %d, header %v; want a replayed 201", response.StatusCode, response.Header)
 	}
 	s.want(2, 1)
+}
+
+func TestCustomersOfTheDocsShareNoKey(t *testing.T) {
+	t.Parallel()
+	s := newService(t, newDatabase(t), idempotency.Config{})
+	handler, err := routes(s.store)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, call := range []struct{ customer, replayed string }{{"ann", ""}, {"bob", ""}, {"ann", "true"}} {
+		request := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/orders/"+s.order+"/payments", nil)
+		request.Header.Set("Idempotency-Key", "1")
+		request.SetBasicAuth(call.customer, "")
+		w := httptest.NewRecorder()
+		handler.ServeHTTP(w, request)
+		if w.Code != http.StatusCreated || w.Header().Get(idempotency.HeaderReplayed) != call.replayed {
+			t.Errorf("%s: status %d, header %v", call.customer, w.Code, w.Header())
+		}
+	}
 }
 
 func checkoutHandler(keys *idempotency.Middleware[pgx.Tx], checkout func(context.Context, *pipeline.Run[pgx.Tx]) error) http.HandlerFunc {
