@@ -33,7 +33,7 @@ var (
 	driverLayer = slices.Concat(keyLayer, []string{"inbox/driver", "inbox/internal/...", "internal/primitives/chans", "internal/retry", "internal/sqlstate", "internal/health/outsidewindow", "internal/handling/connbudget", "internal/primitives/weakmap", "internal/source/sourceflow", "internal/health/process", "internal/handling/purgeround", "internal/source/checkpoint/...", "internal/text/display", "internal/text/longkey", "internal/intake", "internal/schema/tables", "internal/health/dbwatch", "internal/health/findings", "internal/pollrest", "internal/handling/keyform", "internal/handling/abilities", "internal/primitives/nilptr"})
 	storeLayer  = slices.Concat(driverLayer, []string{"internal/schema/tableversion", "internal/schema/migrate", "internal/schema/ownership", "migrations"})
 	inboxLayer  = slices.Concat(driverLayer, []string{"inbox", "fingerprint", "internal/handling/cause", "internal/handling/aftercommit", "internal/handling/unusedtx", "internal/primitives/nilptr", "internal/text/timestamp", "internal/handling/abilities", "internal/health/heartbeat", "internal/health/responses", "internal/health/workstate", "internal/health/survived", "internal/health/losses", "internal/handling/eventlist", "internal/source/presence"})
-	adminLayer  = slices.Concat(inboxLayer, storeLayer, []string{"pipeline/..."})
+	adminLayer  = slices.Concat(inboxLayer, storeLayer, []string{"pipeline/...", "internal/handling/erasure"})
 )
 
 // boundaries hold the rules broker <- keyfunc <- driver <- {inbox, stores} and broker <- adapters.

@@ -113,12 +113,14 @@ func (c *Consumer[Tx]) origin(m *Message) (cause.Origin, bool) {
 		position = header(HeaderPosition)
 		id = header(HeaderMessageID)
 	}
-	// A producer may use one id for a recurring command, and a recreated log repeats its positions.
-	// Once the key has expired, only a time tells such an event from a duplicate.
 	keysExpire := c.cfg.Retention > 0
-	mayRecur := keysExpire && timestamp.OrZero(sent).IsZero() && !isWebhook(d)
+	hasTime := !sent.IsZero()
+	if keysExpire {
+		hasTime = !timestamp.OrZero(sent).IsZero() // A placeholder recurs too.
+	}
+	evidence := cause.Evidence{HasTime: hasTime, HasPosition: position != "", HasID: id != "", IsWebhook: isWebhook(d), KeysExpire: keysExpire}
 	switch {
-	case mayRecur:
+	case !evidence.Suffices():
 		return cause.Origin{}, false
 	case position != "":
 		return of(sent, "position", source, position, fingerprint)

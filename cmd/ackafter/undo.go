@@ -11,6 +11,7 @@ import (
 	"github.com/ackafter/ackafter/cmd/ackafter/internal/replay"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/handling/erasure"
 	"github.com/ackafter/ackafter/internal/sqlstate"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
@@ -70,7 +71,7 @@ func erasedAmong(ctx context.Context, db *database, f *forgetFlags, messageKeys 
 		return nil, nil
 	}
 	for i, s := range statuses {
-		if !s.ErasedAt.IsZero() && !s.ErasedAt.Before(s.HandledAt) {
+		if erasure.Covers(s.ErasedAt, s.HandledAt) {
 			erased = append(erased, messageKeys[i])
 		}
 	}

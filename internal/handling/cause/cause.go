@@ -73,3 +73,19 @@ func From(ctx context.Context) Cause {
 	}
 	return Cause{}
 }
+
+// Evidence is what a message has that tells it from a later event with the same key.
+type Evidence struct {
+	HasTime, HasPosition, HasID bool
+	// IsWebhook means that the id is a sender's event id.
+	IsWebhook  bool
+	KeysExpire bool
+}
+
+// Suffices reports whether outbox ids can be derived from such a message. Otherwise they are random.
+//
+// A producer may use one id for a recurring command, and a recreated log repeats its positions. Once the key has expired,
+// only a time tells such an event from a duplicate.
+func (e Evidence) Suffices() bool {
+	return e.HasTime || e.IsWebhook || !e.KeysExpire && (e.HasPosition || e.HasID)
+}

@@ -9,6 +9,7 @@ import (
 	"github.com/ackafter/ackafter/cmd/ackafter/internal/replay/file"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/handling/erasure"
 )
 
 // keyState says how far the repair of a key has come, or why it has none. The values appear in JSON.
@@ -135,7 +136,7 @@ func stateOf(s *inboxadmin.KeyStatus, line *file.KeyLine, windowStart time.Time)
 	wasUndone := !s.UndoneAt.Before(line.HandledAt) && (isRowLater || !hasRow)
 	plansDiffer := s.UndoneBy != "" && line.Plan != "" && s.UndoneBy != line.Plan
 	switch {
-	case !s.ErasedAt.Before(lastHandled):
+	case erasure.Covers(s.ErasedAt, lastHandled):
 		return erased
 	case s.Unfinished:
 		return unfinished

@@ -100,30 +100,17 @@ func (p *placement) findPartitions(ctx context.Context, addresses []string, cfg 
 }
 
 func (p *placement) sample(ctx context.Context, addresses []string, cfg *kafka.Config, parts []kafka.RangePart) {
-	span := &kafka.Span{From: kafka.Bound{Offsets: map[int32]int64{}}}
+	var newest []kafka.RangePart
 	for _, part := range parts {
-		if part.From < part.To && len(span.Partitions) < samplePartitions {
-			span.Partitions = append(span.Partitions, part.Partition)
-			span.From.Offsets[part.Partition] = max(part.From, part.To-sampleRecords)
+		if part.From < part.To && len(newest) < samplePartitions {
+			part.From = max(part.From, part.To-sampleRecords)
+			newest = append(newest, part)
 		}
 	}
-	if len(span.Partitions) == 0 {
-		return
-	}
-	newest, err := kafka.OpenRange(ctx, addresses, p.topic, span, cfg)
-	if err != nil {
-		return
-	}
-	defer func() { _ = newest.Close(ctx) }()
-	for err == nil {
-		var ds []*broker.Delivery
-		ds, err = newest.Receive(ctx, sampleRecords)
-		for _, d := range ds {
-			if !inbox.IsReplay(d.Message) { // An earlier copy says nothing about the producers.
-				partition, _ := p.origin(d.Message)
-				p.sampled.count(d.Message.Key, partition, p.ids)
-			}
-		}
+	open := func() (*kafka.Range, error) { return kafka.OpenRange(ctx, addresses, p.topic, spanOf(newest), cfg) }
+	found, _ := readSightings(ctx, newest, open)
+	for _, s := range found {
+		p.sampled.count([]byte(s.key), s.partition, p.ids)
 	}
 }
 

@@ -21,11 +21,12 @@ import (
 const randomIDsWarning = "WARNING: some messages have no time, so their outbox messages had random ids. " +
 	"If the handler sends any without a Message.ID, their receivers run them AGAIN."
 
-// hasRandomOutboxIDs follows the rule by which a consumer derives the ids.
 func hasRandomOutboxIDs(row *inbox.Record, m *broker.Message) bool {
-	keyExpires := !row.ExpiresAt.IsZero()
-	hasIdentity := !keyExpires && (row.Position.Known || row.MessageID != "") || strings.HasPrefix(row.Source, "webhook:")
-	return row.EventTime.IsZero() && !hasIdentity && !hasHeader(m, cause.HeaderID)
+	evidence := cause.Evidence{
+		HasTime: !row.EventTime.IsZero(), HasPosition: row.Position.Known, HasID: row.MessageID != "",
+		IsWebhook: strings.HasPrefix(row.Source, "webhook:"), KeysExpire: !row.ExpiresAt.IsZero(),
+	}
+	return !evidence.Suffices() && !hasHeader(m, cause.HeaderID)
 }
 
 // inspect warns of what the replay of a selected message would change.

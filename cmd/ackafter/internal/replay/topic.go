@@ -67,11 +67,15 @@ func (e *Engine) openParts(ctx context.Context, topic string, parts ...kafka.Ran
 		return nil, err
 	}
 	cfg.Framing = framings[e.Framing]
+	return kafka.OpenRange(ctx, addresses, topic, spanOf(parts), cfg)
+}
+
+func spanOf(parts []kafka.RangePart) *kafka.Span {
 	span := &kafka.Span{From: kafka.Bound{Offsets: map[int32]int64{}}, To: kafka.Bound{Offsets: map[int32]int64{}}}
 	for _, part := range parts {
 		span.Partitions = append(span.Partitions, part.Partition)
 		span.From.Offsets[part.Partition] = part.From
 		span.To.Offsets[part.Partition] = part.To
 	}
-	return kafka.OpenRange(ctx, addresses, topic, span, cfg)
+	return span
 }

@@ -2,8 +2,6 @@ package replay
 
 import (
 	"context"
-	"errors"
-	"io"
 	"math"
 	"slices"
 	"time"
@@ -11,7 +9,6 @@ import (
 	kafkago "github.com/segmentio/kafka-go"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/internal/text/timestamp"
 	"github.com/ackafter/ackafter/kafka"
 )
@@ -40,19 +37,6 @@ type topicLayout struct {
 	// followsKeys means that the producers have kept each key in one partition since the last growth, as far as the samples show.
 	followsKeys bool
 }
-
-type sighting struct {
-	key       string
-	partition int
-	offset    int64 // zero if unknown
-	at        time.Time
-}
-
-func sightingOf(m *broker.Message, partition int) sighting {
-	return sighting{key: string(m.Key), partition: partition, offset: m.Position.Offset, at: m.Time}
-}
-
-func lacksKey(s sighting) bool { return s.key == "" }
 
 // The sizes of the samples.
 const (
@@ -106,7 +90,7 @@ func (t *topicLayout) sample(ctx context.Context, e *Engine, selected []kafka.Ra
 }
 
 // read returns the records in some of the parts, each of which narrow has shortened.
-func (t *topicLayout) read(ctx context.Context, e *Engine, all []kafka.RangePart, narrow func(*kafka.RangePart)) (found []sighting, err error) {
+func (t *topicLayout) read(ctx context.Context, e *Engine, all []kafka.RangePart, narrow func(*kafka.RangePart)) ([]sighting, error) {
 	var parts []kafka.RangePart
 	for i, part := range all {
 		if isSampled := i < layoutPartitions || i >= len(all)-layoutPartitions; !isSampled {
@@ -117,29 +101,11 @@ func (t *topicLayout) read(ctx context.Context, e *Engine, all []kafka.RangePart
 			parts = append(parts, part)
 		}
 	}
-	if len(parts) == 0 {
-		return nil, nil
-	}
-	r, err := e.openParts(ctx, t.name, parts...)
+	found, err := readSightings(ctx, parts, func() (*kafka.Range, error) { return e.openParts(ctx, t.name, parts...) })
 	if err != nil {
 		return nil, err
 	}
-	defer func() { err = errors.Join(err, r.Close(ctx)) }()
-	for {
-		ds, err := r.Receive(ctx, layoutRecords)
-		if err == io.EOF { //nolint:errorlint // The end of a Range is io.EOF itself; a wrapped one is a lost connection.
-			return found, nil
-		} else if err != nil {
-			return nil, err
-		}
-		for _, d := range ds {
-			m := d.Message
-			at, _ := ParseEndpoint("source", m.Source, OnKafka)
-			if !inbox.IsReplay(m) {
-				found = append(found, sightingOf(m, int(at.Partition)))
-			}
-		}
-	}
+	return found, nil
 }
 
 // conclude sets the fields that follow from the samples.
