@@ -12,9 +12,9 @@ import (
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/failover"
-	"github.com/ackafter/ackafter/inbox/internal/keychange"
 	"github.com/ackafter/ackafter/inbox/internal/names"
 	"github.com/ackafter/ackafter/inbox/internal/pause"
+	"github.com/ackafter/ackafter/inbox/internal/workerlabel"
 	"github.com/ackafter/ackafter/internal/handling/abilities"
 	"github.com/ackafter/ackafter/internal/handling/aftercommit"
 	"github.com/ackafter/ackafter/internal/handling/cause"
@@ -48,9 +48,9 @@ type Consumer[Tx any] struct {
 	observers observers
 
 	// The others belong to optional features.
-	copier         driver.Copier   // nil without Parking.CopyDead
-	keyChange      keychange.ID    // labels the rows that are written with Config.PreviousKey
-	watch          *failover.Watch // nil if it is off
+	copier         driver.Copier         // nil without Parking.CopyDead
+	keyChange      workerlabel.KeyChange // labels the rows that are written with Config.PreviousKey
+	watch          *failover.Watch       // nil if it is off
 	sequences      *losses.Sequences
 	monitor        *dbwatch.Monitor
 	afterCommit    aftercommit.Runner
@@ -147,7 +147,7 @@ func newConsumer[Tx any](store Store[Tx], name string, key keyfunc.Func, run Bul
 		store: store, capabilities: can, copier: copier, name: name, key: key, handler: run, bulk: bulk, cfg: c,
 		given: givenIn(cfg, c), setup: setup{lock: make(chan struct{}, 1)},
 	}
-	consumer.keyChange = keychange.To(key.Definition())
+	consumer.keyChange = workerlabel.ChangeTo(key.Definition())
 	consumer.listReceiver = eventlist.NewReceiver(consumer.receiveList, consumer.keyOfEvent)
 	consumer.keySamples = keyform.Forward(store)
 	consumer.gate = consumer.newGate()

@@ -9,13 +9,13 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/column"
 	"github.com/ackafter/ackafter/inbox/internal/compat"
-	"github.com/ackafter/ackafter/inbox/internal/keychange"
 	"github.com/ackafter/ackafter/inbox/internal/txn"
+	"github.com/ackafter/ackafter/inbox/internal/workerlabel"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
 // This file implements Config.PreviousKey. The old release knows only the previous key. The new release claims both
-// keys in one transaction, and labels its rows, see package keychange. The row that it writes under the previous key is
+// keys in one transaction, and labels its rows, see package workerlabel. The row that it writes under the previous key is
 // called an alias row, or a marker in what is stored and shown. Three rules follow from that:
 //
 //   - A row that the old release wrote under the previous key decides as it did before.
@@ -107,7 +107,7 @@ func (c *Consumer[Tx]) addClaims(claims *txn.Claims, t *task) {
 	alias.Parked = driver.Lease{}
 	alias.OwnRow = t.claim.Parked.ID
 	if !t.previous.corrected {
-		alias.Worker += c.keyChange.MarkerLabel(t.claim.MessageKey)
+		alias.Worker += c.keyChange.AliasLabel(t.claim.MessageKey)
 	}
 	t.previous.index = claims.Add(t.message, alias)
 }
@@ -147,7 +147,7 @@ func (c *Consumer[Tx]) writtenByNewRelease(row *Record) bool {
 	return row != nil && c.keyChange.Wrote(row.Worker)
 }
 
-func isAliasRow(row *Record) bool { return row != nil && keychange.IsMarker(row.Worker) }
+func isAliasRow(row *Record) bool { return row != nil && workerlabel.IsAlias(row.Worker) }
 
 // withRetryAdvice adds to the error of a conflict under the previous key what a retry would do.
 func withRetryAdvice(conflict error, t *task, first *Record) error {

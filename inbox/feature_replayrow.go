@@ -71,15 +71,15 @@ func (tx *transaction[Tx]) dropRow(ctx context.Context, t *task) error {
 
 // parkReplayed is writeParked for a message of a replay.
 func (tx *transaction[Tx]) parkReplayed(ctx context.Context, t *task, r *parkRequest) (txn.Proof, error) {
-	label := t.replayID().Label()
+	id := t.replayID()
 	p := tx.parkedRow(t, r)
-	p.Error = label + p.Error
+	p.Error = id.Encode(p.Error)
 	switch {
 	case !t.inReplayRow():
 	case r.state == driver.ParkedDead:
 		return tx.moveFromReplayRow(ctx, t, r)
 	case r.state == driver.ParkedDiscarded:
-		p.Error = label + string(t.result.outcome)
+		p.Error = id.Encode(string(t.result.outcome))
 	case t.row.Reason == ReasonOutsideWindow:
 		p.Reason = t.row.Reason // Its next attempt may pass the horizon too.
 	}
@@ -88,9 +88,9 @@ func (tx *transaction[Tx]) parkReplayed(ctx context.Context, t *task, r *parkReq
 
 // moveFromReplayRow stores the dead letter that t would be if it had come from the source.
 func (tx *transaction[Tx]) moveFromReplayRow(ctx context.Context, t *task, r *parkRequest) (txn.Proof, error) {
-	label := t.replayID().Label()
+	id := t.replayID()
 	replayRow := t.parkedRow(&parkRequest{state: driver.ParkedDiscarded, reason: ReasonStored})
-	replayRow.Error = label + intake.Moved
+	replayRow.Error = id.Encode(intake.Moved)
 	if _, err := tx.db.Park(ctx, t.message, t.index, replayRow); err != nil {
 		return txn.Proof{}, err
 	}
@@ -100,6 +100,6 @@ func (tx *transaction[Tx]) moveFromReplayRow(ctx context.Context, t *task, r *pa
 	live := &task{message: t.message, claim: t.claim, key: t.key, previous: t.previous, retry: t.retry, behind: t.behind, result: t.result}
 	live.claim.Parked = driver.Lease{}
 	dead := tx.parkedRow(live, r)
-	dead.Error = label + dead.Error
+	dead.Error = id.Encode(dead.Error)
 	return tx.db.Park(ctx, t.message, -1, dead)
 }

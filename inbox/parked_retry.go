@@ -10,6 +10,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/column"
 	"github.com/ackafter/ackafter/inbox/internal/lanes"
 	"github.com/ackafter/ackafter/inbox/internal/retrypoller"
+	"github.com/ackafter/ackafter/inbox/internal/workerlabel"
 	"github.com/ackafter/ackafter/internal/text/timestamp"
 )
 
@@ -120,7 +121,7 @@ func (c *Consumer[Tx]) newParkedTask(row *driver.ParkedRecord, d *broker.Deliver
 		}
 	}
 	if isCorrected(m) {
-		t.claim.Worker += correctedLabel
+		t.claim.Worker = workerlabel.WithCorrected(t.claim.Worker)
 	}
 	t.claim.Lane = row.Lane
 	t.claim.Parked = row.Lease

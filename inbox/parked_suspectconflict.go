@@ -1,18 +1,14 @@
 package inbox
 
 import (
-	"strings"
-
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/column"
+	"github.com/ackafter/ackafter/inbox/internal/workerlabel"
 )
 
 // A conflict is usually an event that has not run, so a retry runs it once the key has expired. Some rows of a key suggest
 // otherwise. The loop notes that in the parked message, because the row is gone by the time of such a retry.
-
-// correctedLabel follows the worker's name in the key's row of a corrected message. It is a stored format.
-const correctedLabel = " [corrected]"
 
 func isSuspected(m *broker.Message) bool {
 	_, found := m.Headers.Get(column.HeaderMayHaveRun)
@@ -28,7 +24,7 @@ func (t *task) noteSuspectConflict(p *driver.Parked) {
 	}
 	// An alias row has the fingerprint of only the first event that the new release has handled with this previous key.
 	newReleaseMayHaveRunIt := isAliasRow(first) && t.previous == nil
-	mayHaveRunCorrected := strings.Contains(first.Worker, correctedLabel)
+	mayHaveRunCorrected := workerlabel.IsCorrected(first.Worker)
 	// This happens after a change of Config.Fingerprint.
 	isSameRecord := first.Position.Known && first.Position == t.claim.Position && first.Source == t.claim.Source
 	if newReleaseMayHaveRunIt || mayHaveRunCorrected || isSameRecord {

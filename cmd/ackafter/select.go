@@ -104,7 +104,7 @@ func (s *selection) filter(now time.Time) driver.ParkedFilter {
 		Failure: s.failure, Error: s.text, Since: s.from.At(now), Before: s.until.At(now), After: s.after,
 	}
 	if s.replay != "" {
-		f.Error = intake.ID(s.replay).Label()
+		f.Error = intake.ID(s.replay).Prefix()
 	}
 	if s.state == anyState {
 		f.State = ""

@@ -38,7 +38,7 @@ func (a *Admin) Consumers(ctx context.Context) ([]Consumer, error) {
 			var microseconds int64
 			err := rows.Scan(&c.Name, &c.KeyDefinition, &microseconds, (*column.Time)(&c.LastSeen))
 			c.Retention = time.Duration(microseconds) * time.Microsecond
-			if c.LastSeen.Equal(names.RetiredAt) {
+			if names.IsRetired(c.LastSeen) {
 				c.Retired = true
 				c.LastSeen = time.Time{}
 			}

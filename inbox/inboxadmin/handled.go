@@ -10,9 +10,9 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/column"
-	"github.com/ackafter/ackafter/inbox/internal/keychange"
 	"github.com/ackafter/ackafter/inbox/internal/names"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
+	"github.com/ackafter/ackafter/inbox/internal/workerlabel"
 )
 
 // HandledKey is a key that HandledKeys has found. Its MessageKey is in the stored form, and it has no Result.
@@ -58,7 +58,7 @@ from ` + from + ` {filter i.consumer = $1 and i.status = 'done' and i.processed_
 		k.Status = driver.StatusDone
 		err := rows.Scan(&k.Tenant, &k.MessageKey, &k.Fingerprint, &k.MessageID, &k.Source, (*sqlstore.PositionColumn)(&k.Position),
 			(*column.Time)(&k.EventTime), &k.Worker, &k.TraceID, &k.Attempts, (*column.Time)(&k.ProcessedAt), (*column.Time)(&k.ExpiresAt), &k.Skipped)
-		if err != nil || keychange.IsMarker(k.Worker) {
+		if err != nil || workerlabel.IsAlias(k.Worker) {
 			return err
 		}
 		return each(&k)

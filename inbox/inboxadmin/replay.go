@@ -261,7 +261,7 @@ func (r *Replay) Finish(ctx context.Context) error {
 		return r.wrap(err)
 	}
 	return r.wrap(r.call(ctx, func(ctx context.Context) (err error) {
-		own := driver.ParkedFilter{Consumer: r.req.Consumer, State: driver.ParkedDead, Error: r.id.Label()}
+		own := driver.ParkedFilter{Consumer: r.req.Consumer, State: driver.ParkedDead, Error: r.id.Prefix()}
 		if r.status.DeadLetters, err = r.admin.store.GroupParked(ctx, own); err != nil {
 			return err
 		}

@@ -60,7 +60,7 @@ where message_key = '' and action = 'replay' and consumer = $1 and {strpos detai
 
 // recordStart stores the action. It has the time of the start, from which a later run resolves the same ages.
 func (r *Replay) recordStart(ctx context.Context) (err error) {
-	action := PastAction{Action: "replay", Detail: r.id.Label() + r.describe() + unfinishedReplay, Key: inbox.Key{Consumer: r.req.Consumer}}
+	action := PastAction{Action: "replay", Detail: r.id.Encode(r.describe() + unfinishedReplay), Key: inbox.Key{Consumer: r.req.Consumer}}
 	if r.record, err = r.admin.newRecord(ctx, &action); r.record == nil {
 		return err
 	}
@@ -74,6 +74,6 @@ func (r *Replay) recordEnd(ctx context.Context) error {
 		return nil
 	}
 	s := r.Status()
-	detail := fmt.Sprintf("%s%smessages: %d, handled: %d, dead letters: %d", r.id.Label(), r.describe(), s.Stored, s.Handled, s.Dead)
+	detail := r.id.Encode(fmt.Sprintf("%smessages: %d, handled: %d, dead letters: %d", r.describe(), s.Stored, s.Handled, s.Dead))
 	return unrecorded(r.admin.write(ctx, func(run sqlstore.Runner) error { return run(ctx, r.record.setDetail(detail)) }))
 }

@@ -159,7 +159,7 @@ func (r *Replay) carriersFor(messages []*broker.Message) (inserts []sqlstore.Sta
 		row := driver.Parked{
 			Key: driver.Key{Consumer: r.req.Consumer, MessageKey: r.id.CarrierKey()}, Fingerprint: []byte(rand.Text()),
 			Message: markedAsReplay(m, r.runStart), Lane: lane, State: driver.ParkedRetry, Reason: driver.ReasonStored,
-			Error: r.id.Label() + string(driver.ReasonStored),
+			Error: r.id.Encode(string(driver.ReasonStored)),
 		}
 		if lane != "" {
 			row.After = r.hold()
@@ -246,7 +246,7 @@ func (r *Replay) count(rows []carrier) (finished []int64, anyHeld bool) {
 		switch {
 		case c.state == driver.ParkedDiscarded:
 			finished = append(finished, c.id)
-			s.countOutcome(driver.Outcome(strings.TrimPrefix(c.outcome, r.id.Label())))
+			s.countOutcome(driver.Outcome(r.id.Decode(c.outcome)))
 		case c.blocked, c.state == driver.ParkedDead: // Only an older release leaves a dead letter in its carrier.
 			s.Blocked++
 		default:

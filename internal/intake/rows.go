@@ -1,13 +1,16 @@
 package intake
 
-import "regexp"
+import (
+	"regexp"
+	"strings"
+)
 
 // A replay stores each message as a carrier: a parked row without a business key. The consumer derives the key, and checks
 // the horizon, as for any such row. If the handler commits, the carrier is deleted. Otherwise the consumer discards it, with
 // its outcome as the error text, for the replay to count and delete. A message that becomes a dead letter moves to
 // a row under its own key, where a redelivery, a discard and an erasure find it.
 //
-// The error text of all these rows starts with the replay's label. These are stored formats.
+// The error text of all these rows starts with the replay's id. These are stored formats, which only this file encodes and decodes.
 
 // ID names a replay. It has 12 hexadecimal digits.
 type ID string
@@ -23,10 +26,16 @@ func IDOf(errorText string) ID {
 }
 
 // Valid reports whether id has the right form.
-func (id ID) Valid() bool { return id != "" && IDOf(id.Label()) == id }
+func (id ID) Valid() bool { return id != "" && IDOf(id.Prefix()) == id }
 
-// Label starts the error text of the replay's rows.
-func (id ID) Label() string { return "replay " + string(id) + ": " }
+// Prefix starts the error text of the replay's rows. It is for filters.
+func (id ID) Prefix() string { return "replay " + string(id) + ": " }
+
+// Encode returns the text to store for an error, an outcome or the detail of an action that belongs to the replay.
+func (id ID) Encode(text string) string { return id.Prefix() + text }
+
+// Decode is the reverse of Encode.
+func (id ID) Decode(stored string) string { return strings.TrimPrefix(stored, id.Prefix()) }
 
 // CarrierKey is the message key of the replay's carriers, which differ in their fingerprints. It has the form of column.Keyless.
 func (id ID) CarrierKey() string { return "invalid:" + string(id) + "00000000000000000000" }

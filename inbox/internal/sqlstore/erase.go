@@ -9,7 +9,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/column"
-	"github.com/ackafter/ackafter/inbox/internal/keychange"
+	"github.com/ackafter/ackafter/inbox/internal/workerlabel"
 	"github.com/ackafter/ackafter/internal/sqlstate"
 	"github.com/ackafter/ackafter/migrations"
 )
@@ -370,7 +370,7 @@ func (s *Store) eraseMarkers(ctx context.Context, e *erasure, _ *driver.Erased) 
 	}
 	where := e.older(e.keys, "i.processed_at")
 	labelled := `select i.tenant, i.consumer, i.message_key, i.worker from @inbox as i where ` + where.sql +
-		` and {strpos i.worker, ` + where.arg(keychange.LabelStart) + `} > 0 order by i.tenant, i.consumer, i.message_key limit ` + where.arg(e.Limit)
+		` and {strpos i.worker, ` + where.arg(workerlabel.KeyChangeStart) + `} > 0 order by i.tenant, i.consumer, i.message_key limit ` + where.arg(e.Limit)
 	rows, err := Query(ctx, s.db.Read, statement(labelled, where.args...), func(r *driver.Record) []any {
 		return []any{&r.Tenant, &r.Consumer, &r.MessageKey, &r.Worker}
 	})
@@ -382,7 +382,7 @@ func (s *Store) eraseMarkers(ctx context.Context, e *erasure, _ *driver.Erased) 
 		change.Set = `result = null, result_meta = null`
 	}
 	for _, row := range rows {
-		key, label, ok := keychange.MarkerOf(row.MessageKey, row.Worker)
+		key, label, ok := workerlabel.AliasOf(row.MessageKey, row.Worker)
 		if !ok || e.selects(key) {
 			continue
 		}

@@ -4,8 +4,8 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/inbox/internal/keychange"
 	"github.com/ackafter/ackafter/inbox/internal/partitions"
+	"github.com/ackafter/ackafter/inbox/internal/workerlabel"
 )
 
 // A claim that replaces an expired row has to keep that row's message from running again. Raising the horizon at each
@@ -65,7 +65,7 @@ where s.token < 0 group by s.consumer, s.source`
 func standsIn(c *driver.Claim, replaced *driver.Horizon) bool {
 	window := partitions.Retention(c)
 	hasTimes := window > 0 && StorableTime(c.EventTime) && replaced.EventTime.UnixMicro() > 0
-	if !hasTimes || Text(c.Source) != replaced.Source || keychange.IsMarker(c.Worker) {
+	if !hasTimes || Text(c.Source) != replaced.Source || workerlabel.IsAlias(c.Worker) {
 		return false
 	}
 	// earlierRows needs half a window between the events. The rest is a margin, because the row's window is not exact.
@@ -76,7 +76,7 @@ func standsIn(c *driver.Claim, replaced *driver.Horizon) bool {
 // Their events are at least half a window older than that of stored. It returns nil if stored is nil or cannot stand in for a row.
 func earlierRows(stored *driver.Record) *driver.Horizon {
 	hasTimes := stored != nil && !stored.EventTime.IsZero() && !stored.ExpiresAt.IsZero()
-	if !hasTimes || keychange.IsMarker(stored.Worker) {
+	if !hasTimes || workerlabel.IsAlias(stored.Worker) {
 		return nil
 	}
 	window := stored.ExpiresAt.Sub(stored.ProcessedAt)

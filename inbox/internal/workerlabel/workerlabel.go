@@ -1,0 +1,13 @@
+// Package workerlabel alone encodes and decodes the labels that follow the worker's name in the column inbox.worker. They
+// decide whether a message runs, and are a stored format. Earlier releases only display that column.
+package workerlabel
+
+import "strings"
+
+const corrected = " [corrected]"
+
+// WithCorrected labels the key's row of a message whose body an operator has corrected.
+func WithCorrected(worker string) string { return worker + corrected }
+
+// IsCorrected reports whether a row has that label.
+func IsCorrected(worker string) bool { return strings.Contains(worker, corrected) }
