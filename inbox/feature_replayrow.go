@@ -31,7 +31,7 @@ func (t *task) replayID() intake.ID {
 // inReplayRow reports whether t's row is the one that a replay has stored.
 func (t *task) inReplayRow() bool {
 	id := t.replayID()
-	return id != "" && t.row.MessageKey == id.CarrierKey()
+	return id != "" && t.row.MessageKey == id.RowKey()
 }
 
 // limitReplay returns r, or a dead letter if r would let a replayed message block its lane for long. An outage is exempt,

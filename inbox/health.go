@@ -61,7 +61,7 @@ type Health struct {
 	// PauseNearWindow means that a pause has lasted for half of Config.Retention. Keys expire during a pause
 	// too, and a waiting duplicate of an expired key runs again.
 	PauseNearWindow bool
-	// PausesUnreadable means that the database rejects to read inbox_pauses, usually for a missing grant. An
+	// PausesUnreadable means that the database refuses to read inbox_pauses, usually for a missing grant. An
 	// operator's pause then does not reach this process.
 	PausesUnreadable bool
 

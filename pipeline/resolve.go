@@ -81,9 +81,11 @@ func resolve[Tx any](ctx context.Context, store Store[Tx], key inbox.Key, step s
 	if o.Happened && o.Result == nil {
 		o.Result = json.RawMessage("null")
 	}
-	invalidResult := o.Happened && !json.Valid(o.Result)
-	if o.Happened != (o.Result != nil) || invalidResult {
-		return errors.New("the result must be JSON, and only a call that has happened has one")
+	switch {
+	case !o.Happened && o.Result != nil:
+		return errors.New("a result is allowed only if the call happened")
+	case o.Happened && !json.Valid(o.Result):
+		return errors.New("the result must be JSON")
 	}
 	row, err := store.Lookup(ctx, key)
 	if err != nil {

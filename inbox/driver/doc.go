@@ -36,5 +36,5 @@
 // store against the rules in this package.
 //
 // Unless a comment says otherwise, the methods of a store may be called concurrently, return
-// when their context ends, and use the database's clock.
+// when their context is canceled, and use the database's clock.
 package driver

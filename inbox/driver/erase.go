@@ -31,7 +31,7 @@ type EraseRequest struct {
 	Tenant, Consumer string
 
 	// Keys also deletes the keys and the parked rows. A message that comes again then counts as new,
-	// or as outside the window if it is behind the horizon. Without Keys it is a replay with no
+	// or as outside the window if it is behind the horizon. Without Keys it is a duplicate with no
 	// result, and a parked message is discarded.
 	Keys bool
 

@@ -77,7 +77,7 @@ type PauseReport string
 const (
 	PauseUnseen     PauseReport = "unseen"     // it has read no pause
 	PauseObeyed     PauseReport = "obeyed"     // it has paused
-	PauseUnreadable PauseReport = "unreadable" // the database refuses its reads of inbox_pauses
+	PauseUnreadable PauseReport = "unreadable" // the database rejects its reads of inbox_pauses
 )
 
 // WorkStatus is a state with its start and its cause. The zero value means unknown.

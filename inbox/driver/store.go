@@ -36,7 +36,7 @@ type Store[Tx any] interface {
 	// row. Conflict needs inbox.WithFingerprint. With inbox.WithMessage, Entry.Behind says that a purge may
 	// have deleted the key; roll back to skip such a message.
 	//
-	// Claim waits for another transaction that holds the key until ctx ends or the transaction's
+	// Claim waits for another transaction that holds the key until ctx is canceled or the transaction's
 	// own lock timeout passes, which wraps ErrInFlight. An invalid consumer or key (empty, too
 	// long, NUL, invalid UTF-8) is an error that leaves the transaction usable.
 	Claim(ctx context.Context, tx Tx, consumer, key string, opts ...ClaimOption) (Entry, error)
@@ -82,7 +82,7 @@ const (
 	// message again is likely to succeed.
 	ClassContention
 
-	// ClassUnavailable means that the database is unreachable or refuses work: a lost connection,
+	// ClassUnavailable means that the database is unreachable or rejects work: a lost connection,
 	// a failover, a shutdown, or too many connections.
 	ClassUnavailable
 )

@@ -173,7 +173,7 @@ func (r *Replay) checkRelease(ctx context.Context) error {
 	return nil
 }
 
-// hold returns the length of the hold of a carrier with a lane; zero if it needs none.
+// hold returns the length of the hold of a replay row with a lane; zero if it needs none.
 func (r *Replay) hold() time.Duration {
 	if isSerial := r.admin.can.SingleWriter() && !r.consumer.leases; isSerial {
 		return 0
@@ -221,7 +221,7 @@ func (r *Replay) laneOf(m *broker.Message) (string, error) {
 	case m == nil:
 		return "", errors.New("a message must not be nil")
 	case sqlstore.Text(m.ID) != m.ID:
-		return "", errors.New("a message's id is too long or no valid text, so its key could change when it is stored")
+		return "", errors.New("the message id is too long, or is not valid UTF-8, so its key could change when it is stored")
 	case r.req.Unordered:
 		return "", nil
 	}

@@ -16,7 +16,7 @@ import (
 )
 
 // refusedRecords finds the dead letters that a rewind or an earlier replay has left outside the window. They would stop the
-// carriers of ReplayRequest.RunOutsideWindow, so each is deleted in the transaction that stores its carrier. A retry
+// replay rows of ReplayRequest.RunOutsideWindow, so each is deleted in the transaction that stores its replay row. A retry
 // would run it too, but not in the order of the replay.
 //
 // Only the consumer can derive keys, so a dead letter is found by its record. The zero value finds none.

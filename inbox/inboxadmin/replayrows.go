@@ -17,9 +17,9 @@ import (
 	"github.com/ackafter/ackafter/internal/retry"
 )
 
-// This file stores and follows a replay's carriers, see package intake.
+// This file stores and follows a replay's rows, see package intake.
 
-// A live message waits for the carriers of its lane. So a batch has about as many as the consumer finishes in
+// A live message waits for the replay rows of its lane. So a batch has about as many as the consumer finishes in
 // windowTime, and is stored when at most half as many are pending.
 const (
 	windowTime  = 500 * time.Millisecond
@@ -28,7 +28,7 @@ const (
 	windowBytes = 8 << 20
 
 	followInterval = 50 * time.Millisecond
-	// A carrier counts as blocked if an earlier message of its lane has its next attempt after blockedAfter.
+	// A replay row counts as blocked if an earlier message of its lane has its next attempt after blockedAfter.
 	blockedAfter = 10 * time.Second
 	maxBlocked   = 1000
 )
@@ -60,7 +60,7 @@ func (r *Replay) deliverBatch(ctx context.Context, messages []*broker.Message) (
 			if err := run(ctx, slices.Concat(deletes, inserts)...); err != nil {
 				return err
 			}
-			return r.holdCarriers(ctx, run)
+			return r.holdReplayRows(ctx, run)
 		})
 	})
 	if err != nil {
@@ -71,12 +71,12 @@ func (r *Replay) deliverBatch(ctx context.Context, messages []*broker.Message) (
 	return len(inserts), r.follow(ctx)
 }
 
-// holdCarriers turns the delay with which carriers are inserted into a hold.
-func (r *Replay) holdCarriers(ctx context.Context, run sqlstore.Runner) error {
+// holdReplayRows turns the delay with which replay rows are inserted into a hold.
+func (r *Replay) holdReplayRows(ctx context.Context, run sqlstore.Runner) error {
 	if r.hold() == 0 || !r.usesLanes() {
 		return nil
 	}
-	query := statement(`select p.id`+ownCarriers+` and p.failure = '' and {filter `+sqlstore.IsDelayed+`}`, r.req.Consumer, r.id.CarrierKey())
+	query := statement(`select p.id`+ownReplayRows+` and p.failure = '' and {filter `+sqlstore.IsDelayed+`}`, r.req.Consumer, r.id.RowKey())
 	ids, err := sqlstore.Query(ctx, run, query, func(id *int64) []any { return []any{id} })
 	if err != nil || len(ids) == 0 {
 		return err
@@ -84,7 +84,7 @@ func (r *Replay) holdCarriers(ctx context.Context, run sqlstore.Runner) error {
 	return run(ctx, sqlstore.HoldRows(ids, r.hold()))
 }
 
-// begin takes over the carriers of an interrupted run.
+// begin takes over the replay rows of an interrupted run.
 func (r *Replay) begin(ctx context.Context) error {
 	if err := r.call(ctx, r.recordStart); err != nil {
 		return err
@@ -125,7 +125,7 @@ func (r *Replay) makeRoom(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// stopsAtDead reports whether a dead letter blocks its lane. Each lane then gets one carrier at a time, because a dead
+// stopsAtDead reports whether a dead letter blocks its lane. Each lane then gets one replay row at a time, because a dead
 // letter moves behind the rows that are already stored.
 func (r *Replay) stopsAtDead() bool {
 	return r.consumer.deadBlocks && r.usesLanes()
@@ -146,18 +146,18 @@ func (r *Replay) awaitPending(ctx context.Context, most int) error {
 // carriersFor returns the inserts for as many of the first messages as fit into the window.
 func (r *Replay) carriersFor(messages []*broker.Message) (inserts []sqlstore.Statement, err error) {
 	size := 0
-	hasCarrier := map[string]bool{}
+	hasRow := map[string]bool{}
 	for _, m := range messages[:min(len(messages), r.window)] {
 		lane, err := r.laneOf(m)
 		if err != nil {
 			return nil, err
 		}
-		if hasCarrier[lane] && r.stopsAtDead() {
+		if hasRow[lane] && r.stopsAtDead() {
 			break
 		}
-		hasCarrier[lane] = lane != ""
+		hasRow[lane] = lane != ""
 		row := driver.Parked{
-			Key: driver.Key{Consumer: r.req.Consumer, MessageKey: r.id.CarrierKey()}, Fingerprint: []byte(rand.Text()),
+			Key: driver.Key{Consumer: r.req.Consumer, MessageKey: r.id.RowKey()}, Fingerprint: []byte(rand.Text()),
 			Message: markedAsReplay(m, r.runStart), Lane: lane, State: driver.ParkedRetry, Reason: driver.ReasonStored,
 			Error: r.id.Encode(string(driver.ReasonStored)),
 		}
@@ -188,28 +188,28 @@ func markedAsReplay(m *broker.Message, at time.Time) *broker.Message {
 	return &marked
 }
 
-// carrier is a row of selectCarriers.
-type carrier struct {
+// replayRow is a row of selectReplayRows.
+type replayRow struct {
 	id            int64
 	state         driver.ParkedState
 	outcome       string // of a discarded row, after the label
 	held, blocked bool
 }
 
-const ownCarriers = ` from @inbox_parked as p where p.tenant = '' and p.consumer = $1 and p.message_key = $2 {replan}`
+const ownReplayRows = ` from @inbox_parked as p where p.tenant = '' and p.consumer = $1 and p.message_key = $2 {replan}`
 
-const selectCarriers = `select p.id, p.state, p.error, p.token is null and p.lease_until is not null,
+const selectReplayRows = `select p.id, p.state, p.error, p.token is null and p.lease_until is not null,
   coalesce((select q.message_key <> p.message_key and q.state = 'retry' and q.next_attempt_at > {now} + {interval $3}
     from @inbox_parked as q where q.consumer = $1 and q.lane {is-lane p.lane} and {in-lanes q} order by q.lane, q.id limit 1), false)
   or cast($4 as boolean) and coalesce((select d.id < p.id from @inbox_parked as d
-    where d.consumer = $1 and d.lane {is-lane p.lane} and d.lane <> {empty} and d.state = 'dead' order by d.lane, d.id limit 1), false)` + ownCarriers
+    where d.consumer = $1 and d.lane {is-lane p.lane} and d.lane <> {empty} and d.state = 'dead' order by d.lane, d.id limit 1), false)` + ownReplayRows
 
-// follow updates the counts, deletes the finished carriers and releases the held ones.
+// follow updates the counts, deletes the finished replay rows and releases the held ones.
 func (r *Replay) follow(ctx context.Context) error {
 	var anyHeld bool
 	err := r.call(ctx, func(ctx context.Context) error {
-		query := statement(selectCarriers, r.req.Consumer, r.id.CarrierKey(), blockedAfter.Microseconds(), r.consumer.deadBlocks)
-		rows, err := sqlstore.Query(ctx, r.admin.read, query, func(c *carrier) []any { return []any{&c.id, &c.state, &c.outcome, &c.held, &c.blocked} })
+		query := statement(selectReplayRows, r.req.Consumer, r.id.RowKey(), blockedAfter.Microseconds(), r.consumer.deadBlocks)
+		rows, err := sqlstore.Query(ctx, r.admin.read, query, func(c *replayRow) []any { return []any{&c.id, &c.state, &c.outcome, &c.held, &c.blocked} })
 		if err != nil {
 			return err
 		}
@@ -237,7 +237,7 @@ func (r *Replay) follow(ctx context.Context) error {
 	return r.call(ctx, r.readConsumer)
 }
 
-func (r *Replay) count(rows []carrier) (finished []int64, anyHeld bool) {
+func (r *Replay) count(rows []replayRow) (finished []int64, anyHeld bool) {
 	s := &r.status
 	s.Pending = 0
 	s.Blocked = 0
@@ -247,7 +247,7 @@ func (r *Replay) count(rows []carrier) (finished []int64, anyHeld bool) {
 		case c.state == driver.ParkedDiscarded:
 			finished = append(finished, c.id)
 			s.countOutcome(driver.Outcome(r.id.Decode(c.outcome)))
-		case c.blocked, c.state == driver.ParkedDead: // Only an older release leaves a dead letter in its carrier.
+		case c.blocked, c.state == driver.ParkedDead: // Only an older release leaves a dead letter in its replay row.
 			s.Blocked++
 		default:
 			s.Pending++

@@ -50,7 +50,7 @@ func (s *Store) begin(ctx context.Context, set *claimSet, o driver.BeginOptions)
 	}
 	since := time.Now()
 	deadline := since.Add(o.LockTimeout)
-	if a := s.replayed(ctx, conn.raw(), set, o, deadline); a != nil {
+	if a := s.readDuplicates(ctx, conn.raw(), set, o, deadline); a != nil {
 		return newBatch(conn, a), nil
 	}
 	a, err := s.open(ctx, conn.raw(), set, o, deadline)
@@ -59,7 +59,7 @@ func (s *Store) begin(ctx context.Context, set *claimSet, o driver.BeginOptions)
 		return nil, err
 	}
 	a.since = since
-	s.replays.note(set.claims, a.rolledBack)
+	s.duplicates.note(set.claims, a.rolledBack)
 	return newBatch(conn, a), nil
 }
 

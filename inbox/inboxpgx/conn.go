@@ -64,7 +64,7 @@ func (s *Store) acquireForBatch(ctx context.Context) (pooledConn, error) {
 
 func (c pooledConn) raw() *pgx.Conn { return c.Conn.Conn() }
 
-// undo rolls back any open transaction on conn, even if ctx has ended. If that times out, the pool
+// undo rolls back any open transaction on conn, even if ctx is canceled. If that times out, the pool
 // closes the connection on release.
 func undo(ctx context.Context, conn *pgx.Conn) {
 	if conn.IsClosed() || conn.PgConn().TxStatus() == 'I' {

@@ -21,11 +21,11 @@
 //   - The store cannot see statements that go through Conn or a large object. If one of them ends
 //     the transaction, the store returns inbox.ErrTxEnded after the handler. In a batch, such a
 //     COMMIT fails.
-//   - After a failed statement, PostgreSQL refuses the rest of the transaction. If the handler
+//   - After a failed statement, PostgreSQL rejects the rest of the transaction. If the handler
 //     ignores the error and returns nil, the run fails with an error that names the statement. To
 //     continue after an expected error, run the statement in a nested transaction (tx.Begin).
 //   - When the handler returns, the store closes its open rows. An error of those rows fails the
-//     run. The Tx then refuses all calls. Do not keep the results of Conn or LargeObjects either.
+//     run. The Tx then rejects all calls. Do not keep the results of Conn or LargeObjects either.
 //
 // A handler may change search_path, the role and timeouts. The store's own statements do not depend
 // on them. A batch starts no further handler after one that sent SET or set_config, or used Conn.

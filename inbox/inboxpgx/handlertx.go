@@ -17,7 +17,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/sqltext"
 )
 
-// handlerTx is the pgx.Tx of one run of a handler. It refuses to end the transaction, and refuses all
+// handlerTx is the pgx.Tx of one run of a handler. It refuses to end the transaction, and rejects all
 // calls after the run.
 type handlerTx struct {
 	batch *batch

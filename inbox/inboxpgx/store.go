@@ -22,7 +22,7 @@ import (
 
 // Store is an inbox store on PostgreSQL. Its methods may be called concurrently. It needs no closing.
 // The pool belongs to the caller, and must stay open while the store is in use. An open batch holds
-// one connection. The other methods borrow one briefly. If the server refuses a write as read-only, the
+// one connection. The other methods borrow one briefly. If the server rejects a write as read-only, the
 // store resets the pool, so that new connections can reach the primary. It does the same if its role loses access
 // to the tables, so that new connections can use new credentials.
 //
@@ -62,7 +62,7 @@ type Store struct {
 	// fixedSnapshot is set at REPEATABLE READ and SERIALIZABLE, see sqlClaimWithSentinels.
 	fixedSnapshot atomic.Bool
 
-	replays    replays
+	duplicates duplicateStreaks
 	turns      turns.Turns
 	effects    sqltext.Cache  // of the handlers' statements
 	partitions partitions.Set // those that this process has registered
@@ -138,7 +138,7 @@ func NewWithConfig(pool *pgxpool.Pool, config *Config) (*Store, error) {
 	}
 	pc := pool.Config()
 	s.hooked = pc.PrepareConn != nil || pc.BeforeAcquire != nil || pc.AfterRelease != nil //nolint:staticcheck // BeforeAcquire is still called.
-	s.replays.after = replayAfter
+	s.duplicates.after = readFirstAfter
 	s.fixedSnapshot.Store(c.Isolation == pgx.RepeatableRead || c.Isolation == pgx.Serializable)
 	return s, nil
 }

@@ -374,7 +374,7 @@ func (b *batch) exec(ctx context.Context, statements ...sqlstore.Statement) erro
 	return b.store.runner(b.session.own)(ctx, statements...)
 }
 
-// Abort rolls back without waiting for a running handler. The handler's transaction refuses further
+// Abort rolls back without waiting for a running handler. The handler's transaction rejects further
 // calls at once. A running statement is interrupted, and the connection is freed when it returns.
 func (b *batch) Abort() { b.abort(context.Background()) }
 

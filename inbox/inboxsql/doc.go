@@ -29,7 +29,7 @@
 //     failed statement fails the run. If the handler ignores the error, the store returns
 //     inbox.ErrSwallowed with the statement's text. To continue, roll back to your own savepoint.
 //   - When the handler returns, the store closes its open rows and statements. The transaction
-//     refuses all later calls.
+//     rejects all later calls.
 //   - Tx.Stmt rejects a statement that was prepared on the *sql.DB ("statement from different
 //     database used"). Prepare it on the transaction.
 //
@@ -53,7 +53,7 @@
 //
 // Set [Config.Isolation] to sql.LevelRepeatableRead, so that handlers get the locks of a plain transaction.
 // Statements that commit implicitly, such as DDL, return [ErrRefused]. After a
-// deadlock the transaction refuses all statements. The store can detect a procedure's COMMIT, but cannot prevent
+// deadlock the transaction rejects all statements. The store can detect a procedure's COMMIT, but cannot prevent
 // it; docs/mysql.md says what is left then.
 //
 // # PostgreSQL
@@ -65,11 +65,11 @@
 //
 // Behind a pooler in transaction mode, set pgx's default_query_exec_mode to exec or simple_protocol, or
 // lib/pq's binary_parameters to yes. The store prepares its claim by SQL on each connection. When a pooler loses or
-// refuses that, the server logs an error, and the store goes on with parameters. The consumer then logs the finding
+// rejects that, the server logs an error, and the store goes on with parameters. The consumer then logs the finding
 // fast_path. [Config.NoChaining] avoids the try.
 //
 // With pgdriver, set ReadTimeout (default 10 s) above the consumer's HandlerTimeout. A statement
 // that takes longer counts as a lost connection. pgdriver cannot cancel a statement, so the store
-// closes the connection when the statement's context ends. The server then aborts the statement
+// closes the connection when the statement's context is canceled. The server then aborts the statement
 // within about a second, except on Windows. This does not work through a driver that wraps pgdriver.
 package inboxsql

@@ -13,7 +13,7 @@ import (
 )
 
 // All calls of a handler on a JoinedDB share one session, where no lock keeps them apart and each sees the others'
-// writes. So they take turns, see joinedturns.go. A call that has to run beside an open transaction gets its own settings,
+// writes. So they share one lock, see joinedlock.go. A call that has to run beside an open transaction gets its own settings,
 // see joinedsettings.go, and fails the run if it would get another call's id or savepoint, see joinedstate.go.
 
 var (
@@ -105,7 +105,7 @@ func (r *run) record(call *joinedCall, usage sqltext.Usage, locksRows bool) {
 		call.owner.lastLock = in.statements
 	}
 	lastsForHandler := isPostgres && call.from == nil && (locksRows || usage.Session.HasSet)
-	// After a failure even a query counts, because on PostgreSQL it fails through no fault of its own.
+	// After a failure even a query counts, because on PostgreSQL it fails whatever it does.
 	mustNotBeUndone := usage.MayWrite() || lastsForHandler || r.failed != nil
 	if mustNotBeUndone {
 		in.addWriter(call.owner)
@@ -135,7 +135,7 @@ func (r *run) admitJoined(ctx context.Context, call *joinedCall, usage sqltext.U
 			return r.refuse(errOnCommit)
 		}
 	}
-	if err := r.checkTurn(ctx, call, usage); err != nil {
+	if err := r.checkLock(ctx, call, usage); err != nil {
 		return err
 	}
 	return r.checkState(ctx, call.from, usage.Session)

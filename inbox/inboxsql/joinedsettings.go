@@ -89,7 +89,7 @@ func (c *checkout) hidesSettings() bool {
 func (s setting) isCommitted() bool { return s.setBy != nil && !s.setBy.isOpen() }
 
 // commitSettings lets the transaction's settings stay for the handler's later statements, as the manual promises for serial code.
-// Otherwise they remain the checkout's, because a call that has waited for its turn is not a later one.
+// Otherwise they remain the checkout's, because a call that has waited for the session's lock is not a later one.
 func (t *innerTx) commitSettings() {
 	in := &t.run.inner
 	for _, s := range t.from.settings {

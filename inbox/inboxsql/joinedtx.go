@@ -33,7 +33,7 @@ type innerTx struct {
 	outermost  bool   // the savepoint was set before that of the run, see run.unsaved
 
 	goroutine goroutineID // that of its first statement, or of its latest lock
-	isAwaited bool        // a call waits for its turn
+	isAwaited bool        // a call waits for the session's lock
 	held      sqltext.Holdings
 	lastLock  int            // the number of its last statement with a lock that a rollback would release
 	named     map[string]int // the numbers of the statements that have set its own savepoints

@@ -35,7 +35,7 @@ func (s *Store) claimForLease(ctx context.Context, c driver.Claim, o driver.Begi
 	if err != nil {
 		return l, e, err
 	}
-	defer b.Abort() //nolint:contextcheck // The rollback must also run after ctx has ended.
+	defer b.Abort() //nolint:contextcheck // The rollback must also run after ctx is canceled.
 	e = b.entries[0]
 	if e.Claimed() {
 		l, b.startLease = sqlstore.StartLease(c, b.leases, d)

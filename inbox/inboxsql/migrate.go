@@ -9,7 +9,7 @@ import (
 
 // Migrate creates the inbox tables, or brings them to the version of this release, as "ackafter
 // migrate up" does. It creates Config.Schema if that is missing. Any number of instances may call it
-// at once, also through a transaction-mode pooler: they take turns, and each migration runs once, in
+// at once, also through a transaction-mode pooler: they wait for one lock, and each migration runs once, in
 // a transaction. On MySQL, one that was cut off runs again.
 // If the tables are current, it only reads their version. If the role may not change
 // tables that have at least migrations.MinVersion, it leaves them and returns nil.

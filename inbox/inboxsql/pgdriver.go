@@ -14,14 +14,14 @@ import (
 // This file holds the workarounds for bun's pgdriver. Unlike pgx and lib/pq, it ignores a
 // canceled context, sends no cancel request, and does not track the state of its connection.
 
-// interruptGrace is how long a statement may continue after its context has ended. It
+// interruptGrace is how long a statement may continue after its context has been canceled. It
 // saves the connection if the response has already arrived, as for rows left open.
 const interruptGrace = 100 * time.Millisecond
 
 var errAborted = errors.New("inboxsql: an earlier statement failed: the transaction accepts only a rollback to a savepoint")
 
 // watch returns the context to pass to the driver for one statement. On pgdriver, it closes
-// the connection if ctx ends before the statement does. The caller must call stop once,
+// the connection if ctx is canceled before the statement does. The caller must call stop once,
 // after the statement's rows are closed.
 func (s *session) watch(ctx context.Context) (driverCtx context.Context, stop func()) {
 	if !s.pgdriver {
@@ -50,7 +50,7 @@ func (s *session) watch(ctx context.Context) (driverCtx context.Context, stop fu
 }
 
 // pgdriverError replaces pgdriver's error with one that names the cause of a closed
-// connection, so that a handler's fault does not look like an outage.
+// connection, so that a handler's bug does not look like an outage.
 //
 // pgdriver closes the connection after query_canceled and after any client-side error, except
 // in prepared statements and rows. This method closes it there too: after a read timeout, the

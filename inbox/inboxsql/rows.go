@@ -49,7 +49,7 @@ func (r *rows) closeLocked() error {
 	}
 	r.closed = true
 	err := r.raw.Close()
-	r.done() // Only after Close: a driver may close the connection when the context ends.
+	r.done() // Only after Close: a driver may close the connection when the context is canceled.
 	return err
 }
 

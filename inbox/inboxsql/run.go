@@ -27,7 +27,7 @@ type run struct {
 	before  func(sql string) error // see driver.BeginOptions; may be nil
 	closed  chan struct{}          // closed when database/sql is done with it
 
-	over    bool                   // it refuses all statements
+	over    bool                   // it rejects all statements
 	failed  *driver.StatementError // the first statement that failed
 	open    map[resource]struct{}  // rows and statements
 	resets  bool                   // it changed settings of the transaction

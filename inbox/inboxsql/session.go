@@ -25,7 +25,7 @@ import (
 //
 // *sql.Tx is a concrete type, so the store cannot wrap it to refuse Commit. It wraps the driver
 // instead. Each run gets a *sql.Tx of an inner *sql.DB, whose connections (type link) all use the
-// session's driver connection. So the session sees every statement and can refuse it. It can also
+// session's driver connection. So the session sees every statement and can reject it. It can also
 // end a run's transaction without waiting for the handler or harming the connection.
 //
 // The cost is that Tx.Stmt rejects statements that were prepared on the user's *sql.DB.
@@ -39,7 +39,7 @@ type session struct {
 	// sem holds a token while the session is unlocked. The lock guards raw and the mutable fields
 	// below. It is a channel, so that a context can end the wait.
 	sem chan struct{}
-	// cancelRuns interrupts the handlers' running statements, and refuses further ones.
+	// cancelRuns interrupts the handlers' running statements, and rejects further ones.
 	cancelRuns context.CancelFunc
 	runsCtx    context.Context
 	released   chan error    // ends hold: nil keeps the connection, ErrBadConn closes it
@@ -112,7 +112,7 @@ type openError struct{ error }
 func (e *openError) Unwrap() error { return e.error }
 
 // connectError wraps the error of getting a connection. It marks the database as unavailable, unless
-// ctx has ended.
+// ctx is canceled.
 func connectError(ctx context.Context, err error) error {
 	//nolint:errorlint // A wait for the pool returns ctx's error itself, and a driver wraps it.
 	if err != ctx.Err() && !errors.Is(err, context.Canceled) {
@@ -176,7 +176,7 @@ func (s *session) chained() {
 	s.runs = slices.DeleteFunc(s.runs, func(r *run) bool { return chans.IsClosed(r.closed) })
 }
 
-// lock waits for the session's lock. If the lock is free, it succeeds even if ctx has ended.
+// lock waits for the session's lock. If the lock is free, it succeeds even if ctx is canceled.
 func (s *session) lock(ctx context.Context) error {
 	select {
 	case <-s.sem:
@@ -292,7 +292,7 @@ func (s *session) rollback(ctx context.Context) (reuse bool) {
 }
 
 // hasLeftovers reports whether a failed run may have left a named lock, a variable or a temporary table on the connection.
-// The store refuses a handler's deferred cleanup after a deadlock or a timeout, so only closing the connection removes them.
+// The store rejects a handler's deferred cleanup after a deadlock or a timeout, so only closing the connection removes them.
 func (s *session) hasLeftovers() bool {
 	return slices.ContainsFunc(s.runs, func(r *run) bool { return r.usedSession && !r.succeeded })
 }
@@ -324,7 +324,7 @@ func (s *session) begin(ctx context.Context, entry int) (*run, error) {
 }
 
 // closeRun ends a run. It waits for a running statement, and closes the run's rows and statements. The
-// run's transaction refuses all later calls.
+// run's transaction rejects all later calls.
 func (s *session) closeRun(ctx context.Context, r *run) error {
 	if err := s.lock(ctx); err != nil {
 		return err

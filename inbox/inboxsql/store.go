@@ -19,7 +19,7 @@ import (
 )
 
 // Store is an inbox store on a *sql.DB. Its methods may be called concurrently. It needs no closing.
-// The caller closes the *sql.DB after the consumers have stopped. If the server refuses a write as
+// The caller closes the *sql.DB after the consumers have stopped. If the server rejects a write as
 // read-only, the store closes the idle connections, so that new ones can reach the primary. It does the same
 // if its role loses access to the tables, so that new connections can use new credentials.
 //

@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// A replay stores each message as a carrier: a parked row without a business key. The consumer derives the key, and checks
-// the horizon, as for any such row. If the handler commits, the carrier is deleted. Otherwise the consumer discards it, with
+// A replay stores each message as a replay row: a parked row without a business key. The consumer derives the key, and checks
+// the horizon, as for any such row. If the handler commits, the replay row is deleted. Otherwise the consumer discards it, with
 // its outcome as the error text, for the replay to count and delete. A message that becomes a dead letter moves to
 // a row under its own key, where a redelivery, a discard and an erasure find it.
 //
@@ -37,8 +37,8 @@ func (id ID) Encode(text string) string { return id.Prefix() + text }
 // Decode is the reverse of Encode.
 func (id ID) Decode(stored string) string { return strings.TrimPrefix(stored, id.Prefix()) }
 
-// CarrierKey is the message key of the replay's carriers, which differ in their fingerprints. It has the form of column.Keyless.
-func (id ID) CarrierKey() string { return "invalid:" + string(id) + "00000000000000000000" }
+// RowKey is the message key of the replay's rows, which differ in their fingerprints. It has the form of column.Keyless.
+func (id ID) RowKey() string { return "invalid:" + string(id) + "00000000000000000000" }
 
-// Moved is the outcome of a carrier whose message has become a dead letter. The others are those of driver.Outcome.
+// Moved is the outcome of a replay row whose message has become a dead letter. The others are those of driver.Outcome.
 const Moved = "moved"

@@ -13,7 +13,8 @@ const maxRunningLanes = 64
 // Running says since when the lanes of an instance have been running. It is a stored format. Its times are those of the
 // database's clock, in microseconds since 1970.
 type Running struct {
-	// At is a time before which the instance has taken no unfinished message of another lane. It is zero until a row was held.
+	// At applies to every lane that Lanes does not list: any handler that is still running there started at or after At.
+	// It is zero until a row was held.
 	At int64 `json:"at,omitempty"`
 	// Lanes has that time for some lanes, by their hashes: a lane may be personal data.
 	Lanes map[uint32]int64 `json:"lanes,omitempty"`

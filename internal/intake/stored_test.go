@@ -25,8 +25,8 @@ func TestStoredForms(t *testing.T) {
 		t.Errorf("the report reads as %+v, and is written as %s", got.Running, report.Encode())
 	}
 	id := intake.IDOf("replay 5f0c9a2be1d3: not tried yet")
-	if id != "5f0c9a2be1d3" || id.CarrierKey() != "invalid:5f0c9a2be1d300000000000000000000" {
-		t.Errorf("the replay %q has the carriers %q", id, id.CarrierKey())
+	if id != "5f0c9a2be1d3" || id.RowKey() != "invalid:5f0c9a2be1d300000000000000000000" {
+		t.Errorf("the replay %q has the carriers %q", id, id.RowKey())
 	}
 }
 

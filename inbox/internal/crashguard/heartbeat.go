@@ -34,14 +34,14 @@ func (g *Guard) Start(ctx context.Context) {
 	}
 }
 
-// Heartbeat records that this Run is alive, until ctx ends.
+// Heartbeat records that this Run is alive, until ctx is canceled.
 func (g *Guard) Heartbeat(ctx context.Context) {
 	for retry.Sleep(ctx, heartbeatInterval) {
 		g.beat(ctx)
 	}
 }
 
-// Close records that this Run has stopped cleanly, even if ctx has ended.
+// Close records that this Run has stopped cleanly, even if ctx is canceled.
 func (g *Guard) Close(ctx context.Context) {
 	if g == nil {
 		return

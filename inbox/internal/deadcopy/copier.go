@@ -62,7 +62,7 @@ type Copier struct {
 
 // failure is the history of a row that could not be published.
 type failure struct {
-	rejections int   // failures that were the message's fault
+	rejections int   // failures that the message has caused
 	copied     int64 // Copier.copied at the last failure
 }
 
@@ -93,7 +93,7 @@ func (c *Copier) Wake() {
 	}
 }
 
-// Run copies until ctx ends. A call of Publish that is in progress then goes on until grace ends.
+// Run copies until ctx is canceled. A call of Publish that is in progress then goes on until grace ends.
 func (c *Copier) Run(ctx, grace context.Context) {
 	for c.cfg.WaitForDatabase(ctx) {
 		delay := c.copyDue(ctx, grace)
@@ -192,7 +192,7 @@ func (c *Copier) send(ctx context.Context, rows ...*driver.ParkedRecord) error {
 // rescheduleFailed postpones the failed rows of a round, and returns the delay of an outage.
 //
 // Not every publisher reports broker.ErrRejected for a message that it rejects. So a failure
-// is also the message's fault if other copies succeeded in the same round, or since it last failed. A
+// is also caused by the message if other copies succeeded in the same round, or since it last failed. A
 // round in which the broker comes back proves nothing.
 func (c *Copier) rescheduleFailed(ctx context.Context, r round) (outageDelay time.Duration) {
 	var outage []driver.Lease

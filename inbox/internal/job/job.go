@@ -39,7 +39,7 @@ type Env struct {
 	Gate *pause.Gate
 }
 
-// WaitForDatabase waits for the end of a pause for the database. It returns false if ctx has ended.
+// WaitForDatabase waits for the end of a pause for the database. It returns false if ctx is canceled.
 func (e Env) WaitForDatabase(ctx context.Context) bool { return e.Gate.Wait(ctx, pause.Job) }
 
 // DatabaseIsDown reports whether such a pause is in progress.
@@ -84,7 +84,7 @@ type FailureLog struct {
 	failing bool
 }
 
-// Note records the result of a call. It ignores lock contention, and errors after ctx has ended.
+// Note records the result of a call. It ignores lock contention, and errors after ctx is canceled.
 //
 //nolint:sloglint // The messages are constants of the callers.
 func (l *FailureLog) Note(ctx context.Context, env Env, err error) {

@@ -157,7 +157,7 @@ func (q *Queue[T]) put(in *Incoming[T], now time.Time) {
 	}
 }
 
-// Room waits until there is room and returns for how many items. It returns false if ctx ends or
+// Room waits until there is room and returns for how many items. It returns false if ctx is canceled or
 // the queue is closed. While all workers are busy it waits for room for several items, so that
 // the receiver does not wake for each one.
 func (q *Queue[T]) Room(ctx context.Context) (int, bool) {

@@ -9,7 +9,7 @@ import (
 
 // Take waits for ready lanes and takes items from their fronts. When there are some, it calls limit for the
 // most that it may take, which can be 0. limit must not call the queue. Take takes no more than this
-// worker's share of the ready items, or Limits.Least. It returns nil if ctx ends or the queue is closed. The
+// worker's share of the ready items, or Limits.Least. It returns nil if ctx is canceled or the queue is closed. The
 // caller must pass the items to Finish.
 func (q *Queue[T]) Take(ctx context.Context, limit func() int) []*Item[T] {
 	q.mu.Lock()

@@ -101,7 +101,7 @@ func (b *breaker) count(f Failure) {
 }
 
 // Failed counts a failure that the handler has not marked with Permanent, Postpone or Outage. It reports whether
-// the breaker is open, so that the failure is not the message's fault.
+// the breaker is open, so that the failure is not caused by the message.
 func (g *Gate) Failed(f Failure) (open bool) {
 	if !g.cfg.Breaker {
 		return false

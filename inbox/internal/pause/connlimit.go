@@ -8,7 +8,7 @@ import (
 )
 
 const (
-	// limitGrace is how long the server may refuse connections, while nothing works, before that is an outage.
+	// limitGrace is how long the server may reject connections, while nothing works, before that is an outage.
 	limitGrace = MaxProbeDelay
 	// limitForgotten is the time without a refusal after which the next one starts a new series.
 	limitForgotten = time.Minute

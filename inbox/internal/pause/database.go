@@ -122,7 +122,7 @@ func (g *Gate) Database() (since time.Time, cause error) {
 }
 
 // ProbeDatabase calls check during every pause for the database, with backoff, and ends the pause when check
-// succeeds. It returns when ctx ends.
+// succeeds. It returns when ctx is canceled.
 func (g *Gate) ProbeDatabase(ctx context.Context, check func() error) {
 	for ctx.Err() == nil {
 		g.mu.Lock()

@@ -2,7 +2,7 @@
 // transaction. Each reason to wait has a file:
 //
 //   - database.go: the database is unavailable. Everything waits.
-//     connlimit.go distinguishes that from a server that only refuses further connections.
+//     connlimit.go distinguishes that from a server that only rejects further connections.
 //   - stored.go: an operator has paused the consumer.
 //   - outage.go: a dependency is down. Single messages probe.
 //   - breaker.go: so many messages fail that it counts as an outage.
@@ -132,7 +132,7 @@ func (g *Gate) Allows(w Work) bool {
 	return g.delay(w) <= 0
 }
 
-// Wait waits until w may start. It returns false if ctx has ended. A request waits only for the rate limit.
+// Wait waits until w may start. It returns false if ctx is canceled. A request waits only for the rate limit.
 //
 // When a pause for the database ends, every caller that waited for it may proceed once, even if the next pause
 // has begun. Otherwise one message or job that keeps failing would starve the others, whose success shows that
@@ -157,7 +157,7 @@ func (g *Gate) Wait(ctx context.Context, w Work) bool {
 }
 
 // AdmitRequest is Admit for a call of Process. Calls wait for the rate limit in the order of their arrival. It
-// returns the pause that refuses the call, or the cause with which ctx has ended, if any.
+// returns the pause that rejects the call, or the cause with which ctx is canceled, if any.
 func (g *Gate) AdmitRequest(ctx context.Context, key driver.Key) (Ticket, *driver.Pause, error) {
 	if g.unrestricted() {
 		return Ticket{}, nil, nil

@@ -15,7 +15,7 @@ const (
 )
 
 // rateLimit limits the starts of handlers. A transaction begins when there is a token, but takes it only if
-// its claim shows that the message is new. So replays cost nothing, and nobody waits in a transaction.
+// its claim shows that the message is new. So duplicates cost nothing, and nobody waits in a transaction.
 //
 // A nil *rateLimit is no limit. The callers hold Gate.mu.
 type rateLimit struct {

@@ -43,7 +43,7 @@ type storeSync struct {
 	reported time.Time // zero if the store has no report of this process
 }
 
-// Watch keeps the gate and the store in step until ctx ends.
+// Watch keeps the gate and the store in step until ctx is canceled.
 func (g *Gate) Watch(ctx context.Context) {
 	g.store.watchers.Add(1)
 	defer g.store.watchers.Add(-1)
@@ -62,7 +62,7 @@ func (s *storeSync) isOutdated() bool {
 	return missesReads && time.Since(*readAt) > outdatedAfter
 }
 
-// ReadIfOutdated reads the stored pauses if Start refuses for lack of them. The caller has released its connection.
+// ReadIfOutdated reads the stored pauses if Start has denied a handler for lack of them. The caller has released its connection.
 //
 // The database has just answered a claim. If the read fails all the same, as on a locked table, the last known state
 // counts until a read succeeds or the next outage begins. So the table of pauses cannot stop a consumer.

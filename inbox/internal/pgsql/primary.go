@@ -9,7 +9,7 @@ import "strings"
 // The following texts keep the stores and their handlers on the primary, and do nothing on PostgreSQL itself.
 
 // AsWrite returns the statement that precedes BEGIN in a text that also has the claim. It takes no snapshot, so BEGIN can
-// still set the isolation level. SET LOCAL would serve too, but PgDog refuses a text that mixes that with other statements.
+// still set the isolation level. SET LOCAL would serve too, but PgDog rejects a text that mixes that with other statements.
 //
 // With citus.propagate_set_commands, Citus sends a text with SET TRANSACTION or SET LOCAL to the workers as a whole. It
 // does not pass on a plain SET.

@@ -24,7 +24,7 @@ const (
 var startClaim = newPrepared(Evaluate(`case when $3::boolean then num_nulls(` + SaveSession + `) end, ` +
 	LimitClaim(`$1::text`, `$2::text`) + `, set_config('ackafter.inserted', 'off', true)`))
 
-// reportInsert follows Single.Claim. Citus refuses it.
+// reportInsert follows Single.Claim. Citus rejects it.
 const reportInsert = ` returning set_config('ackafter.inserted', 'on', true)`
 
 // verdictOf returns the last statement. It takes the arguments of Single.Check, but a null source means that no

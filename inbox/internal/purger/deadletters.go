@@ -29,7 +29,7 @@ type DeadLetters struct {
 	KeepBlocking bool
 }
 
-// Run purges until ctx ends.
+// Run purges until ctx is canceled.
 func (d DeadLetters) Run(ctx context.Context) {
 	for delay := retry.Jitter(time.Minute); retry.Sleep(ctx, delay) && d.WaitForDatabase(ctx); {
 		callCtx, cancel := context.WithTimeout(ctx, job.StatementTimeout)

@@ -40,7 +40,7 @@ type Keys struct {
 	OnBacklog func(behind bool)
 }
 
-// Run purges until ctx ends. A failure does not pause the loop, whose own claims notice an outage.
+// Run purges until ctx is canceled. A failure does not pause the loop, whose own claims notice an outage.
 //
 //nolint:gosec // G404: the random numbers are no secrets.
 func (k Keys) Run(ctx context.Context) {

@@ -145,14 +145,14 @@ func (l *Log) newRange(a assignment) *replayRange {
 	return r
 }
 
-// Run saves periodically until ctx ends.
+// Run saves periodically until ctx is canceled.
 func (l *Log) Run(ctx context.Context) {
 	for retry.Sleep(ctx, l.cfg.Interval) {
 		l.Save(ctx)
 	}
 }
 
-// Save saves the new replays, even if ctx has ended. It does nothing during an outage, so that it
+// Save saves the new replays, even if ctx is canceled. It does nothing during an outage, so that it
 // does not delay a stop. It must not be called while Run runs.
 func (l *Log) Save(ctx context.Context) {
 	if l == nil || l.cfg.DatabaseIsDown() {

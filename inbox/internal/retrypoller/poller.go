@@ -117,7 +117,7 @@ func New(cfg Config) *Poller {
 	}
 }
 
-// Run polls until ctx ends and then returns nil. It returns early with a job.IsSetupError.
+// Run polls until ctx is canceled and then returns nil. It returns early with a job.IsSetupError.
 func (p *Poller) Run(ctx context.Context) error {
 	for p.waitAtGate(ctx) && p.waitForWork(ctx) {
 		p.findStale(ctx)
@@ -134,7 +134,7 @@ func (p *Poller) Run(ctx context.Context) error {
 	return nil
 }
 
-// waitAtGate returns false if ctx ends first. It keeps no surplus during a pause, because operators cannot change leased rows.
+// waitAtGate returns false if ctx is canceled first. It keeps no surplus during a pause, because operators cannot change leased rows.
 func (p *Poller) waitAtGate(ctx context.Context) bool {
 	if !p.cfg.Gate.Allows(pause.Lease) {
 		p.surplusAt = time.Now()
@@ -144,7 +144,7 @@ func (p *Poller) waitAtGate(ctx context.Context) bool {
 	return p.cfg.Gate.Wait(ctx, pause.Lease)
 }
 
-// waitForWork returns false if ctx ends first.
+// waitForWork returns false if ctx is canceled first.
 func (p *Poller) waitForWork(ctx context.Context) bool {
 	for ctx.Err() == nil {
 		d := p.idleTime()

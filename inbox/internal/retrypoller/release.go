@@ -19,7 +19,7 @@ func (p *Poller) releaseLater(d *broker.Delivery) {
 	}
 }
 
-// Close releases the remaining leases within timeout, even if ctx has ended.
+// Close releases the remaining leases within timeout, even if ctx is canceled.
 func (p *Poller) Close(ctx context.Context, timeout time.Duration) {
 	if p != nil {
 		p.release(context.WithoutCancel(ctx), timeout)

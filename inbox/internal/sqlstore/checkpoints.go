@@ -78,7 +78,7 @@ func (c checkpoints) ReadPrimary(ctx context.Context, names []string) (state che
 }
 
 // readPrimary is a Runner for queries. Its transaction begins with a write, so a pooler sends it to the primary, and a
-// standby refuses it.
+// standby rejects it.
 func (c checkpoints) readPrimary(ctx context.Context, queries ...Statement) error {
 	if c.store.db.Dialect().Embedded {
 		return c.store.db.Read(ctx, queries...)

@@ -20,7 +20,7 @@ import (
 //     COALESCE. Adding to a time is stable, except inside {utc}. Subqueries may call stable functions freely.
 //
 // For example, the purge has found 1,000 expired keys of the tenants a, b and c. PostgreSQL deletes them with one statement, and
-// skips locked rows. Citus refuses such a lock across shards. If a and c are in one shard and b in another, byShard makes two
+// skips locked rows. Citus rejects such a lock across shards. If a and c are in one shard and b in another, byShard makes two
 // groups. The first statement gets {"a","c"} as an array (see RouteArgs), from which Citus sees that one shard is enough.
 
 // citusMacros replaces macros of PostgreSQL.
@@ -114,7 +114,7 @@ const (
 // an ordinary table of the coordinator, because a crash could otherwise commit the claim without that write.
 //
 // A parked row should be deleted after the worker's commit, so that the next message of its lane sees
-// this one's writes. If a crash leaves the row, its next attempt is a replay.
+// this one's writes. If a crash leaves the row, its next attempt is a duplicate.
 func (d *Dialect) keepAtomic() string {
 	body := d.Expand(`begin if pg_current_xact_id_if_assigned() is not null then
   if exists (select from pg_locks as l join pg_class as c on c.oid = l.relation

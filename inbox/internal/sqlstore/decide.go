@@ -13,7 +13,7 @@ const (
 	RowExpired                   // The store replaces it.
 	RowLeased                    // The claim fails with Row.LeasedError.
 	RowAbandoned                 // Its lease has expired, and the message is the same. The store takes it over.
-	RowDecides                   // Row.Entry is the result: a replay or a conflict.
+	RowDecides                   // Row.Entry is the result: a duplicate or a conflict.
 )
 
 // StateOfRow judges row, which is nil if the key has none. forLease is true for a claim of Acquire.

@@ -366,7 +366,7 @@ func (s *Store) eraseActions(ctx context.Context, e *erasure, done *driver.Erase
 // result, and are not counted.
 func (s *Store) eraseMarkers(ctx context.Context, e *erasure, _ *driver.Erased) error {
 	if e.MessageKey == "" {
-		return nil // The markers have the same tenant.
+		return nil // The alias rows have the same tenant.
 	}
 	where := e.older(e.keys, "i.processed_at")
 	labelled := `select i.tenant, i.consumer, i.message_key, i.worker from @inbox as i where ` + where.sql +
@@ -448,7 +448,7 @@ func (s *Store) deleteRuns(ctx context.Context, e *erasure) (keys, steps int, er
 	return keys, steps, nil
 }
 
-// deleteKeys deletes keys with their steps, replays and crash marks.
+// deleteKeys deletes keys with their steps, duplicate counts and crash marks.
 func (s *Store) deleteKeys(ctx context.Context, e *erasure, done *driver.Erased) (err error) {
 	if err := s.keepHiddenHorizons(ctx, e); err != nil {
 		return err

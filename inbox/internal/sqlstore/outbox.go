@@ -21,7 +21,7 @@ import (
 // connections' caches of prepared statements small.
 const insertChunk = 32
 
-// maxChunkBytes limits the keys, headers and bodies in that statement. MySQL refuses one that exceeds
+// maxChunkBytes limits the keys, headers and bodies in that statement. MySQL rejects one that exceeds
 // max_allowed_packet, and a driver that interpolates arguments can double their size.
 const maxChunkBytes = 1 << 20
 

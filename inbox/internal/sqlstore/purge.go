@@ -171,7 +171,7 @@ func (p *purge) mark(ctx context.Context) (marked int, err error) {
 	var groups []group
 	const inRange = isUnmarked + ` and i.expires_at <= {time $2} and ` + purgeable
 	// A row with an event time in the future is kept for one retention from that time. Recording
-	// the time would refuse all new messages. Capping it would let this message run again.
+	// the time would reject all new messages. Capping it would let this message run again.
 	postpone, _, err := p.change(ctx, Change{
 		Where: inRange + ` and i.event_time > {start}`,
 		Set:   `expires_at = {greatest event_time, {utc {utc event_time} + (expires_at - processed_at)}}`,

@@ -115,7 +115,7 @@ steps as (delete from @inbox_steps as x {with-keys-of finished} {route tenant = 
 replays as (delete from @inbox_replays as x {with-keys-of d} {route tenant = any($1::text[])})
 select count(*), max(expires_at), (json_agg(json_build_array(tenant, consumer, message_key)) filter (where status <> 'done'))::text from d`
 
-// cascadeOnServer runs the DELETE keys, and deletes the steps and replays of the keys that it
+// cascadeOnServer runs the DELETE keys, and deletes the steps and duplicate counts of the keys that it
 // returns. It reports their number and their latest expiry.
 func (p *purge) cascadeOnServer(ctx context.Context, keys Statement) (deleted int, last time.Time, err error) {
 	var unfinished *string

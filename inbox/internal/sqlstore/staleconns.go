@@ -21,7 +21,7 @@ const (
 // StaleConns closes a pool's connections when they are open but of no use. A pool would keep them, because they still
 // answer a ping. There are two causes:
 //
-//   - After a switchover they lead to the demoted primary, which refuses writes as read-only. See Note and Check.
+//   - After a switchover they lead to the demoted primary, which rejects writes as read-only. See Note and Check.
 //   - Their role has been revoked in favor of a new one. The server then denies access, or reports the tables as
 //     missing, because it hides a schema from a role that may not use it. See NoteClaim and Call.
 //

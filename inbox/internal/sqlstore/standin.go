@@ -61,7 +61,7 @@ where s.token < 0 group by s.consumer, s.source`
 }
 
 // standsIn reports whether the row of c stops the message of the replaced row until it is purged, and then raises
-// the same horizon. A marker of a key change does not stop it.
+// the same horizon. An alias row of a key change does not stop it.
 func standsIn(c *driver.Claim, replaced *driver.Horizon) bool {
 	window := partitions.Retention(c)
 	hasTimes := window > 0 && StorableTime(c.EventTime) && replaced.EventTime.UnixMicro() > 0

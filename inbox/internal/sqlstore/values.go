@@ -47,7 +47,7 @@ func (k Key) Args(more ...any) []any {
 	return append(append(make([]any, 0, 3+len(more)), k.Tenant, k.Consumer, k.MessageKey), more...)
 }
 
-// CheckKey rejects a key that a database or a driver would refuse or change.
+// CheckKey rejects a key that a database or a driver would reject or change.
 func CheckKey(k driver.Key) error {
 	for i, v := range []string{k.Tenant, k.Consumer, k.MessageKey} {
 		if !Storable(v) {

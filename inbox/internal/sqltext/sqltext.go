@@ -2,7 +2,7 @@
 // It reads the syntax of PostgreSQL, SQLite and MySQL, but only far enough to find where statements
 // begin.
 //
-// The scan lets a store refuse a handler's COMMIT before it reaches the database. In a batch, the
+// The scan lets a store reject a handler's COMMIT before it reaches the database. In a batch, the
 // store's savepoint and guard row also catch a COMMIT that the scan misses. By default, however, a
 // PostgreSQL transaction holds one new message and begins with neither, so only the scan prevents
 // the COMMIT. There the store sets its savepoint just before a text that could hide one, to detect

@@ -13,7 +13,7 @@ import (
 const (
 	// timeout is how long the context of one function lasts.
 	timeout = 10 * time.Second
-	// abandonGrace is how long a Runner waits for a function whose context has ended.
+	// abandonGrace is how long a Runner waits for a function whose context has been canceled.
 	abandonGrace = time.Second
 	// maxAbandoned bounds the goroutines that hanging functions can pile up.
 	maxAbandoned = 100
@@ -33,7 +33,7 @@ type Runner struct {
 	abandoned atomic.Int64 // functions that nobody waits for any more
 }
 
-// Run calls the functions in order, and logs their failures. It drops those that are left when ctx ends.
+// Run calls the functions in order, and logs their failures. It drops those that are left when ctx is canceled.
 func (r *Runner) Run(ctx context.Context, log *slog.Logger, due []Func) {
 	for i, f := range due {
 		refusal := context.Cause(ctx)

@@ -26,7 +26,7 @@ type Guard[K comparable, R any] struct {
 }
 
 // Lock waits until key is free and locks it. If a holder unlocks with a result first, Lock returns
-// that instead of a guard. Both are nil if ctx ends first.
+// that instead of a guard. Both are nil if ctx is canceled first.
 func (m *Map[K, R]) Lock(ctx context.Context, key K) (*Guard[K, R], *R) {
 	guard := &Guard[K, R]{locks: m, key: key, unlocked: make(chan struct{})}
 	for {

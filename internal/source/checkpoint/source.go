@@ -26,7 +26,7 @@ type Keeper interface {
 	Database() string
 	// Wake says that a partition is suspended. It does not block.
 	Wake()
-	// Flush stores the offsets that have moved. A failure costs only replays, so it is not returned.
+	// Flush stores the offsets that have moved. A failure costs only duplicates, so it is not returned.
 	Flush(ctx context.Context)
 }
 

@@ -41,7 +41,7 @@ func (s *Switch) WhilePresent(ctx context.Context) (context.Context, context.Can
 	return ctx, s.leave
 }
 
-// AwaitReturn waits while the source is withdrawn. It returns false if ctx has ended.
+// AwaitReturn waits while the source is withdrawn. It returns false if ctx is canceled.
 func (s *Switch) AwaitReturn(ctx context.Context) bool {
 	s.mu.Lock()
 	returned := s.returned

@@ -40,7 +40,7 @@ func (d *mysql) killAbandoned(ctx context.Context, conn dialect.Querier) {
 	for {
 		select {
 		case name := <-d.abandoned:
-			// The server refuses id 0, which stands for a session that has ended.
+			// The server rejects id 0, which stands for a session that has ended.
 			if _, err := conn.ExecContext(ctx, "kill connection coalesce(is_used_lock("+name+"), 0)"); err != nil && sqlstate.Equivalent(err) == "" {
 				d.abandon(name)
 				return

@@ -40,7 +40,7 @@ var macros = map[string]string{
 	// The upper bits of uuid_short() hold the time of the server's start. Reading Uptime would need performance_schema.
 	"server": `concat_ws(' ', @@hostname, @@port, @@server_id, uuid_short() >> 24)`,
 
-	// Each server reads one of the two comments, and refuses NOWAIT after the other's words.
+	// Each server reads one of the two comments, and rejects NOWAIT after the other's words.
 	"share":    `/*!80000 for share */ /*M! lock in share mode */`,
 	"latest":   `{share}`,
 	"lock":     `for update`,
@@ -92,7 +92,7 @@ var (
 	excluded       = regexp.MustCompile(`excluded\.(\w+)`)
 )
 
-// withoutSafeUpdates turns off a setting that refuses joins, for one statement. Each server reads one of the comments.
+// withoutSafeUpdates turns off a setting that rejects joins, for one statement. Each server reads one of the comments.
 const withoutSafeUpdates = `/*M! set statement sql_safe_updates = 0 for */ $1 /*+ set_var(sql_safe_updates = off) */`
 
 // respell rewrites the syntax that MySQL spells differently. An assignment sees the earlier ones here, so a shared

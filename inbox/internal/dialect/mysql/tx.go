@@ -135,8 +135,8 @@ func (t *tx) guardIsCommitted(ctx context.Context, send dialect.Send) bool {
 
 func (t *tx) deleteGuard() string { return "delete from inbox_guard where id = " + t.id }
 
-// EndRuns deletes the guard row. If the server shows commits early, a replay could be acked for a key that is then lost.
-// A replay therefore writes the guard row there, so that its COMMIT waits for the disk and the replica.
+// EndRuns deletes the guard row. If the server shows commits early, a duplicate could be acked for a key that is then lost.
+// A duplicate therefore writes the guard row there, so that its COMMIT waits for the disk and the replica.
 func (t *tx) EndRuns(ctx context.Context) error {
 	if t.foundKey && t.variables.showsCommitsEarly() {
 		if err := t.Exec(ctx, t.addGuard()); err != nil {
@@ -164,7 +164,7 @@ func (t *tx) Commit(ctx context.Context) error {
 }
 
 // CommitAndClaim keeps the session's settings, and does not spend two round trips on the lock timeouts. So if the claim waits
-// on the server, its context ends the session. At READ COMMITTED it waits there only behind DDL, a gap lock or a twin of the
+// on the server, its context is canceled the session. At READ COMMITTED it waits there only behind DDL, a gap lock or a twin of the
 // same instant. At higher levels it also waits for a held key, because NOWAIT needs a read that would lock a gap.
 func (t *tx) CommitAndClaim(ctx context.Context, c *dialect.Claim, o driver.BeginOptions) (claimed bool, err error) {
 	if err = t.Commit(ctx); err != nil || o.IdleTimeout != t.options.IdleTimeout {

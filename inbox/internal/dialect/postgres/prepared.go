@@ -15,7 +15,7 @@ import (
 )
 
 // The fast path sends BEGIN, the claim and its check as one text of pgsql.Prepared statements. A transaction pooler
-// loses or refuses those, and a handler can deallocate them. So only the claim uses them, which can be repeated with
+// loses or rejects those, and a handler can deallocate them. So only the claim uses them, which can be repeated with
 // parameters. Nothing between the handler and COMMIT does.
 
 // preparedOn has the names of each connection's statements. It is global, because stores can share a pool.

@@ -101,7 +101,7 @@ func (t *tx) BeforeRun(yieldAfter time.Duration) (text string, limited bool) {
 
 func (t *tx) BeforeOwn() string { return t.settings.useSession() }
 
-// RolledBack is nil, because PostgreSQL refuses further statements by itself.
+// RolledBack is nil, because PostgreSQL rejects further statements by itself.
 func (*tx) RolledBack(context.Context, dialect.Send, error) error { return nil }
 
 // BeforeTableLock implements dialect.TableLockTx. Only the server knows a level that comes from its settings.

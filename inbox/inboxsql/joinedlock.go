@@ -28,7 +28,7 @@ import (
 //     and then the run fails with errOverlap.
 
 const (
-	// maxIdleWait is how long the session may be idle while calls wait for their turn, summed over the run. It is the most
+	// maxIdleWait is how long the session may be idle while calls wait for the session's lock, summed over the run. It is the most
 	// that a handler loses if its transactions wait for other goroutines, or for remote calls that could overlap.
 	maxIdleWait = 200 * time.Millisecond
 	// maxOverlapWait ends the wait of a call that cannot run beside the transaction.
@@ -81,8 +81,8 @@ func (r *run) sendJoined(ctx context.Context, call *joinedCall, send sender) err
 	}
 }
 
-// checkTurn returns a waitError unless the call may run now.
-func (r *run) checkTurn(ctx context.Context, call *joinedCall, usage sqltext.Usage) error {
+// checkLock returns a waitError unless the call may run now.
+func (r *run) checkLock(ctx context.Context, call *joinedCall, usage sqltext.Usage) error {
 	r.inner.countIdleTime()
 	patience := r.inner.patience(ctx)
 	for _, t := range r.inner.stack {
@@ -153,7 +153,7 @@ func (in *innerTxs) countIdleTime() {
 	in.noteActivity()
 }
 
-// patience returns how long a call may wait for its turn before it asks again. It leaves a call with a deadline time to run.
+// patience returns how long a call may wait for the session's lock before it asks again. It leaves a call with a deadline time to run.
 func (in *innerTxs) patience(ctx context.Context) time.Duration {
 	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < 2*maxIdleWait {
 		return 0

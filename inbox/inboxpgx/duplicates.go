@@ -14,18 +14,18 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
 )
 
-// replayAfter is the number of consecutive batches of only replays after which the store reads the
+// readFirstAfter is the number of consecutive batches of only duplicates after which the store reads the
 // next batch's rows before it claims them.
-const replayAfter = 2
+const readFirstAfter = 2
 
-// replays detects consumers that get only replays, as after a rewind.
-type replays struct {
-	after   int32    // replayAfter
-	streaks sync.Map // consumer -> *atomic.Int32: batches of replays in a row, up to after
+// duplicateStreaks detects consumers that get only duplicates, as after a rewind.
+type duplicateStreaks struct {
+	after   int32    // readFirstAfter
+	streaks sync.Map // consumer -> *atomic.Int32: batches of duplicates in a row, up to after
 }
 
 // streak returns the counter of the claims' consumer.
-func (r *replays) streak(claims []driver.Claim) *atomic.Int32 {
+func (r *duplicateStreaks) streak(claims []driver.Claim) *atomic.Int32 {
 	if len(claims) == 0 {
 		return new(atomic.Int32)
 	}
@@ -33,39 +33,39 @@ func (r *replays) streak(claims []driver.Claim) *atomic.Int32 {
 	return n.(*atomic.Int32)
 }
 
-// note records whether a batch held only replays.
-func (r *replays) note(claims []driver.Claim, replay bool) {
+// note records whether a batch held only duplicates.
+func (r *duplicateStreaks) note(claims []driver.Claim, onlyDuplicates bool) {
 	n := r.streak(claims)
 	switch {
-	case !replay:
+	case !onlyDuplicates:
 		n.Store(0)
 	case n.Load() < r.after:
 		n.Add(1)
 	}
 }
 
-// replayed reads the rows of a batch that is expected to hold only replays. It takes one round trip,
-// and no transaction or lock. A row that is done and unexpired proves a replay, whatever happens to it later.
+// readDuplicates reads the rows of a batch that is expected to hold only duplicates. It takes one round trip,
+// and no transaction or lock. A row that is done and unexpired proves a duplicate, whatever happens to it later.
 //
-// It returns nil if the store has to claim after all: an entry is not a replay, a message comes from the
+// It returns nil if the store has to claim after all: an entry is not a duplicate, a message comes from the
 // parked table, or COMMIT must wait for a standby. After an error it also returns nil, and the claim reports
 // the error.
-func (s *Store) replayed(ctx context.Context, conn *pgx.Conn, set *claimSet, o driver.BeginOptions, deadline time.Time) *claimAttempt {
-	if len(set.fromParked) > 0 || s.replays.streak(set.claims).Load() < s.replays.after {
+func (s *Store) readDuplicates(ctx context.Context, conn *pgx.Conn, set *claimSet, o driver.BeginOptions, deadline time.Time) *claimAttempt {
+	if len(set.fromParked) > 0 || s.duplicates.streak(set.claims).Load() < s.duplicates.after {
 		return nil
 	}
 	a := s.newAttempt(conn, set, o, deadline)
 	a.rolledBack = true
-	if !a.replays(ctx) {
-		s.replays.note(set.claims, false)
+	if !a.allAreDuplicates(ctx) {
+		s.duplicates.note(set.claims, false)
 		undo(ctx, conn)
 		return nil
 	}
 	return a
 }
 
-// replays reads the rows and reports whether all are replays.
-func (a *claimAttempt) replays(ctx context.Context) bool {
+// allAreDuplicates reads the rows and reports whether all are duplicates.
+func (a *claimAttempt) allAreDuplicates(ctx context.Context) bool {
 	q := &roundTrip{}
 	plan := "force_generic_plan"
 	if a.store.Sharded() {
