@@ -30,7 +30,7 @@ type boundary struct {
 // These are the packages that a key function, a store and the loop link.
 var (
 	keyLayer    = []string{"broker", "keyfunc", "internal/text/jsontext", "internal/source/schemaheader"}
-	driverLayer = slices.Concat(keyLayer, []string{"inbox/driver", "inbox/internal/...", "internal/primitives/chans", "internal/retry", "internal/sqlstate", "internal/health/outsidewindow", "internal/handling/connbudget", "internal/primitives/weakmap", "internal/source/sourceflow", "internal/health/process", "internal/handling/purgeround", "internal/source/checkpoint/...", "internal/text/display", "internal/text/longkey", "internal/intake", "internal/schema/tables", "internal/health/dbwatch", "internal/health/findings", "internal/pollrest", "internal/handling/keyform", "internal/handling/abilities", "internal/primitives/nilptr"})
+	driverLayer = slices.Concat(keyLayer, []string{"inbox/driver", "inbox/internal/...", "internal/primitives/chans", "internal/retry", "internal/sqlstate", "internal/health/outsidewindow", "internal/handling/connbudget", "internal/primitives/weakmap", "internal/source/sourceflow", "internal/health/process", "internal/handling/purgeround", "internal/source/checkpoint/...", "internal/text/display", "internal/text/longkey", "internal/intake", "internal/schema/tables", "internal/health/dbwatch", "internal/health/findings", "internal/health/formername", "internal/pollrest", "internal/handling/keyform", "internal/handling/abilities", "internal/primitives/nilptr"})
 	storeLayer  = slices.Concat(driverLayer, []string{"internal/schema/tableversion", "internal/schema/migrate", "internal/schema/ownership", "migrations"})
 	inboxLayer  = slices.Concat(driverLayer, []string{"inbox", "fingerprint", "internal/handling/cause", "internal/handling/aftercommit", "internal/handling/unusedtx", "internal/primitives/nilptr", "internal/text/timestamp", "internal/handling/abilities", "internal/health/heartbeat", "internal/health/responses", "internal/health/workstate", "internal/health/survived", "internal/health/losses", "internal/handling/eventlist", "internal/source/presence"})
 	adminLayer  = slices.Concat(inboxLayer, storeLayer, []string{"pipeline/...", "internal/handling/erasure"})
@@ -63,7 +63,7 @@ var boundaries = []boundary{
 	{[]string{"internal/handling/abilities"}, slices.Concat(driverLayer, []string{"internal/primitives/nilptr"}), "everything that takes a store shares it"},
 	{[]string{"internal/handling/eventlist", "internal/handling/keyform"}, driverLayer, "the consumer and the webhook endpoint share it"},
 	{[]string{"internal/handling/purgeround"}, driverLayer, "the consumer and the middleware share it"},
-	{[]string{"internal/health/findings", "internal/health/losses", "internal/health/dbwatch"}, driverLayer, "the consumer, the command and the dashboard share them"},
+	{[]string{"internal/health/findings", "internal/health/losses", "internal/health/dbwatch", "internal/health/formername"}, driverLayer, "the consumer, the command and the dashboard share them"},
 	{[]string{"internal/source/checkpoint/checkpointdb"}, driverLayer, "the consumer and the stores share it"},
 	{[]string{"internal/health/outsidewindow"}, []string{"internal/text/display"}, "its advice quotes names for a shell"},
 	{[]string{"internal/health/heartbeat", "internal/health/responses", "internal/health/workstate"}, slices.Concat(driverLayer, []string{"internal/health/workstate", "internal/text/timestamp"}), "the loop, the outbox and inboxadmin share them"},

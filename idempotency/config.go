@@ -161,6 +161,10 @@ type Config struct {
 	// slog.Default().
 	Logger *slog.Logger
 
+	// AcceptFindings lists codes of findings, such as "renamed", that are logged with the severity info and
+	// cause no warning in Health. An unknown code has no effect. Default: none.
+	AcceptFindings []string
+
 	// Hooks receive requests as if they were messages, so a consumer's hook such as inboxotel
 	// works here. inbox.OnOutcome gets each first_attempt, replay and conflict. inbox.OnRetry
 	// gets each request that stored nothing. The message has no body; its source is "http:"
@@ -195,6 +199,7 @@ func (c *Config) withDefaults(pool int) *Config {
 	if c != nil {
 		d = *c
 		d.Forget = slices.Clone(c.Forget)
+		d.AcceptFindings = slices.Clone(c.AcceptFindings)
 		d.Hooks = slices.Clone(c.Hooks)
 	}
 	if d.Header == "" {

@@ -19,6 +19,7 @@ import (
 	"github.com/ackafter/ackafter/internal/handling/keylock"
 	"github.com/ackafter/ackafter/internal/handling/unusedtx"
 	"github.com/ackafter/ackafter/internal/health/findings"
+	"github.com/ackafter/ackafter/internal/health/formername"
 	"github.com/ackafter/ackafter/internal/health/responses"
 	"github.com/ackafter/ackafter/internal/primitives/nilptr"
 	"github.com/ackafter/ackafter/internal/retry"
@@ -47,6 +48,7 @@ type Middleware[Tx any] struct {
 	afterCommit aftercommit.Runner
 	unusedTx    unusedtx.Watch
 	responses   responses.Counter
+	formerNames *formername.Watch
 }
 
 var bytewise = fingerprint.Body()
@@ -81,6 +83,7 @@ func New[Tx any](store inbox.Store[Tx], name string, cfg *Config) (*Middleware[T
 			m.use.Workers = pool
 		}
 	}
+	m.formerNames = m.newFormerNames()
 	can.ExpectRequests()
 	if c.Workers > 0 {
 		m.slots = make(chan struct{}, c.Workers)
@@ -110,6 +113,7 @@ func (m *Middleware[Tx]) Check(ctx context.Context) error {
 	if err := m.store.Register(ctx, driver.Registration{Consumer: m.name, KeyDefinition: queryKey.Definition(), Retention: m.cfg.Retention}); err != nil {
 		return fmt.Errorf("idempotency: register %q: %w", m.name, err)
 	}
+	m.formerNames.Load(ctx)
 	m.logFindings(ctx, m.can.StartFindings(abilities.Middleware))
 	m.warnOfOtherKeys(ctx)
 	m.checked.Store(true)
@@ -293,10 +297,12 @@ func (m *Middleware[Tx]) attempt(e *exchange) (ending, error) {
 	if err != nil || found != nil {
 		return ending{found: found}, err
 	}
+	m.formerNames.Note(e.r.Context(), formername.Trace{Key: e.claim.MessageKey})
 	w.run()
 	return w.settle()
 }
 
 func (m *Middleware[Tx]) logFindings(ctx context.Context, found []driver.Finding) {
+	findings.Accept(found, m.cfg.AcceptFindings)
 	findings.Log(ctx, m.cfg.Logger, "idempotency: check", found, slog.String("consumer", m.name))
 }

@@ -72,7 +72,8 @@ func (c *Consumer[Tx]) Check(ctx context.Context) ([]Finding, error) {
 		return found, fmt.Errorf("inbox: consumer %q: check the store: %w", c.name, storeErr)
 	}
 	advised, err := c.advise(ctx, false)
-	found = append(found, WithStoreError(c.withObservedHold(advised), storeErr)...)
+	advised = c.withoutKnownRename(c.withObservedHold(advised))
+	found = slices.Concat(found, WithStoreError(advised, storeErr), c.formerNames.Findings())
 	if store := c.capabilities.InstanceRecorder; store != nil && storeErr == nil {
 		instances, _ := store.Instances(ctx, c.name) // The table and its grant are optional.
 		found = append(found, heartbeat.Findings(instances)...)
@@ -241,6 +242,7 @@ func (r *runner[Tx]) logStartFindings(ctx context.Context) {
 	advised, err := c.advise(checkCtx, true)
 	logged := c.capabilities.StartFindings(abilities.Consumer) // by prepare
 	advised = slices.DeleteFunc(slices.Clone(advised), func(f Finding) bool { return slices.Contains(logged, f) })
+	advised = c.withoutKnownRename(advised)
 	recovery := slices.Concat(c.lossFindings(checkCtx), c.sequences.Check(checkCtx))
 	c.logFindings(ctx, slices.Concat(c.ownFindings(), window, advised, recovery))
 	if err := errors.Join(windowErr, err); err != nil {

@@ -22,6 +22,7 @@ import (
 	"github.com/ackafter/ackafter/internal/handling/keyform"
 	"github.com/ackafter/ackafter/internal/handling/unusedtx"
 	"github.com/ackafter/ackafter/internal/health/dbwatch"
+	"github.com/ackafter/ackafter/internal/health/formername"
 	"github.com/ackafter/ackafter/internal/health/losses"
 	"github.com/ackafter/ackafter/keyfunc"
 )
@@ -53,6 +54,7 @@ type Consumer[Tx any] struct {
 	watch          *failover.Watch       // nil if it is off
 	sequences      *losses.Sequences
 	monitor        *dbwatch.Monitor
+	formerNames    *formername.Watch
 	afterCommit    aftercommit.Runner
 	unusedTx       unusedtx.Watch
 	attendance     attendance
@@ -153,6 +155,7 @@ func newConsumer[Tx any](store Store[Tx], name string, key keyfunc.Func, run Bul
 	consumer.gate = consumer.newGate()
 	consumer.sequences = losses.NewSequences(can.Checkpoints)
 	consumer.monitor = consumer.newMonitor()
+	consumer.formerNames = consumer.newFormerNames()
 	consumer.watch = consumer.newWatch()
 	consumer.observers = consumer.newObservers()
 	return consumer, nil
@@ -211,6 +214,7 @@ func (c *Consumer[Tx]) prepare(ctx context.Context) error {
 		return fmt.Errorf("inbox: consumer %q: register: %w", c.name, err)
 	}
 	c.logFindings(ctx, c.capabilities.StartFindings(abilities.Consumer)) // Here, so that callers of Process see it too.
+	c.formerNames.Load(ctx)
 	c.watch.Start(ctx, c.setup.identity)
 	c.setup.ready.Store(true)
 	return nil

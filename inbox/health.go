@@ -117,6 +117,11 @@ type Health struct {
 	// empty. Each message then runs in only one of the groups. It needs migration 10.
 	OtherGroup string
 
+	// FormerNames lists older names that have read the same topic, queue or HTTP endpoint with the same key definition, and
+	// still have keys. If this is one of them under a new name, handled messages run again. A second subscriber looks the
+	// same: it is empty if Config.AcceptFindings has "renamed".
+	FormerNames []string
+
 	// NoValidKey means that a Run has received at least 20 messages and none had a valid key.
 	// They become dead letters while the lag stays low, so check the key function.
 	NoValidKey bool
@@ -299,7 +304,7 @@ func (h Health) Warnings() []string {
 	}
 	all := slices.Concat(h.flowWarnings(), h.clashWarnings(), h.workWarnings(), h.endpointWarnings(), losses.Warnings(h.Losses))
 	all = append(all, losses.SequenceWarnings(h.LaggingSequences)...)
-	all = append(all, h.databaseWarnings()...)
+	all = slices.Concat(all, h.databaseWarnings(), h.formerNameWarnings())
 	if stuck > 0 {
 		all = append(all, fmt.Sprintf("%d handlers are stuck", stuck))
 	}
@@ -350,6 +355,7 @@ func (h Health) Warnings() []string {
 // Health returns the consumer's state. It calls neither the database nor the broker.
 func (c *Consumer[Tx]) Health() Health {
 	h := Health{Consumer: c.name, OutsideWindow: c.health.outside.Sources(), Losses: c.watch.Losses(), LaggingSequences: c.sequences.Lagging()}
+	h.FormerNames = c.formerNames.Names()
 	database := c.monitor.State()
 	h.RestrictedTables = database.Restricted
 	h.VacuumHold = (*VacuumHold)(database.Hold)

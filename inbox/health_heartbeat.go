@@ -71,6 +71,7 @@ func (r *runner[Tx]) describe(ctx context.Context) driver.Instance {
 		source.Lag = -1 // It is from before the failure, or of only some partitions.
 	}
 	r.health.endpoints.Store(&source.Endpoints)
+	c.compareEndpoints(ctx, source.Endpoints)
 	r.health.work.noteLag(source.Lag)
 	c.forgetResolvedFailures(ctx)
 	h := c.Health()

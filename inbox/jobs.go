@@ -39,6 +39,7 @@ func (r *runner[Tx]) startJobs(handlingCtx context.Context) {
 	}{
 		{true, r.checkAtStart},
 		{true, c.monitor.Run},
+		{true, c.formerNames.Run},
 		{true, r.probeDuringOutages},
 		{true, c.gate.Watch},
 		{true, r.watchState},

@@ -22,6 +22,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/turns"
 	"github.com/ackafter/ackafter/internal/handling/keyform"
 	"github.com/ackafter/ackafter/internal/health/dbwatch"
+	"github.com/ackafter/ackafter/internal/health/formername"
 	"github.com/ackafter/ackafter/internal/primitives/weakmap"
 	"github.com/ackafter/ackafter/internal/source/checkpoint/checkpointdb"
 )
@@ -51,6 +52,7 @@ type DB interface {
 // Every exported method becomes public API of inboxpgx and inboxsql.
 type Store struct {
 	checkpointHolder
+	historyHolder
 	laneHolder
 	watchHolder
 	sampleHolder
@@ -65,6 +67,7 @@ type Store struct {
 // These keep the names of the embedded fields unexported.
 type (
 	checkpointHolder = checkpointdb.Holder
+	historyHolder    = formername.Provided
 	laneHolder       = lanehold.Holder
 	watchHolder      = dbwatch.Provided
 	sampleHolder     = keyform.Holder
@@ -74,6 +77,7 @@ type (
 func New(db DB, t *turns.Turns) *Store {
 	s := &Store{db: db, turns: t}
 	s.checkpointHolder = checkpointdb.Hold(checkpoints{s})
+	s.historyHolder = formername.Provide(nameHistory{s})
 	s.laneHolder = lanehold.Provide(laneHolds{s})
 	s.watchHolder = dbwatch.Provide(watched{s})
 	s.sampleHolder = keyform.Hold(s.sampleKeys)

@@ -1,0 +1,49 @@
+package inbox
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"strings"
+
+	"github.com/ackafter/ackafter/internal/handling/abilities"
+	"github.com/ackafter/ackafter/internal/health/formername"
+)
+
+func (c *Consumer[Tx]) newFormerNames() *formername.Watch {
+	provider, _ := abilities.Find[formername.Provider](c.store)
+	return formername.New(provider, formername.Config{
+		Name: c.name, Input: endpointOfTrace, Accept: c.cfg.AcceptFindings, Log: c.cfg.Logger.With(slog.String("consumer", c.name)), Package: "inbox",
+	})
+}
+
+// endpointOfTrace returns the source without a Kafka partition, as in broker.Description.Endpoints.
+func endpointOfTrace(t formername.Trace) string {
+	if strings.HasPrefix(t.Source, "kafka:") {
+		topic, _, _ := strings.Cut(t.Source, "/")
+		return topic
+	}
+	return t.Source
+}
+
+// compareEndpoints gives the warning about a former name even if no message has arrived yet.
+func (c *Consumer[Tx]) compareEndpoints(ctx context.Context, endpoints []string) {
+	for _, endpoint := range endpoints {
+		c.formerNames.Note(ctx, formername.Trace{Source: endpoint})
+	}
+}
+
+// withoutKnownRename removes the store's finding about a former name if the consumer has its own.
+func (c *Consumer[Tx]) withoutKnownRename(advised []Finding) []Finding {
+	if len(c.formerNames.Findings()) == 0 {
+		return advised
+	}
+	return slices.DeleteFunc(advised, func(f Finding) bool { return f.Code == formername.Code })
+}
+
+func (h Health) formerNameWarnings() (all []string) {
+	for _, older := range h.FormerNames {
+		all = append(all, formername.Warning(h.Consumer, older))
+	}
+	return all
+}
