@@ -73,7 +73,7 @@ func (c *Consumer[Tx]) Check(ctx context.Context) ([]Finding, error) {
 	}
 	advised, err := c.advise(ctx, false)
 	advised = c.withoutKnownRename(c.withObservedHold(advised))
-	found = slices.Concat(found, WithStoreError(advised, storeErr), c.formerNames.Findings())
+	found = slices.Concat(found, WithStoreError(advised, storeErr), c.formerNames.Findings(), c.watch.SharedGroupFindings())
 	if store := c.capabilities.InstanceRecorder; store != nil && storeErr == nil {
 		instances, _ := store.Instances(ctx, c.name) // The table and its grant are optional.
 		found = append(found, heartbeat.Findings(instances)...)

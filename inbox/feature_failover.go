@@ -34,7 +34,7 @@ func (c *Consumer[Tx]) newWatch() *failover.Watch {
 		Env:   job.Env{Consumer: c.name, Worker: c.cfg.Worker, Log: c.cfg.Logger.With(slog.String("consumer", c.name)), DB: c.store, Gate: c.gate},
 		Store: checkpointdb.Of(c.capabilities.Checkpoints), Peeker: c.capabilities.Peeker,
 		Rewind: c.cfg.OnLostCommits != LostCommitsReport, Retention: c.cfg.Retention, Embedded: c.capabilities.SingleWriter(),
-		OnChange: c.followNewServer, OnStep: c.sequences.Poll,
+		Accept: c.cfg.AcceptFindings, OnChange: c.followNewServer, OnStep: c.sequences.Poll,
 	})
 }
 

@@ -101,6 +101,9 @@ func (w *workState) next(s *workSample) driver.WorkStatus {
 	if w.status.Reason == "" && !s.health.ShortageSince.IsZero() {
 		w.status.Reason = shortageReason // Other messages may succeed, so the state stays.
 	}
+	if w.status.Reason == "" && s.health.SharedGroup != "" {
+		w.status.Reason = sharedGroupReason
+	}
 	if w.status.Reason == "" && s.health.rejectsRequests() {
 		w.status.Reason = rejectingReason // Strangers can cause this, so it must not change the state.
 	}

@@ -65,6 +65,7 @@ func newSource(brokers []string, group string, topics []string, cfg *Config) *So
 		dialer: wire.NewDialer(cfg.wire()),
 		ids:    consume.NewTopicIDs(), checkpoints: consume.Checkpoints{Group: group},
 	}
+	s.checkpoints.Reader = groupReader{s}
 	s.presenceHandle = presence.NewHandle(&s.presence)
 	s.cluster = newCluster(s.dialer, brokers, topics)
 	s.coordinator = newCoordinator(s.cluster, group)

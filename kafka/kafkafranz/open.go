@@ -74,6 +74,7 @@ func Open(ctx context.Context, brokers []string, group string, topics []string, 
 		done:     make(chan error, 1),
 	}
 	s.checkpoints.Group = group
+	s.checkpoints.Reader = groupReader{s}
 	s.presenceHandle = presence.NewHandle(&s.presence)
 	s.life = adapter.NewSourceLifecycle(pkg, s.log)
 	m, err := newMember(s)

@@ -36,4 +36,8 @@
 //
 // Kafka can lose the group's offsets too. A partition that would then start at the end of its log continues at its checkpoint
 // instead, or gets an open report: see nooffset.go.
+//
+// # Other databases
+//
+// The marks also show that a consumer with another database reads in the same group: see sharedgroup.go.
 package failover

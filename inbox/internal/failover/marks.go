@@ -28,6 +28,10 @@ const (
 		"skipped these records with a tool that keeps an offset's metadata, or if a move left only the checkpoints and that row behind. " +
 		"Otherwise set inbox_schema.outbox_identity to the original's value, so that outbox messages keep their ids, and have the " +
 		"messages delivered again, which repeats their external effects."
+	checkOtherDatabase = checkpointdb.NothingLost + ", but another database has read in this Kafka group: the group's offsets are ahead " +
+		"of the checkpoints, and were not committed for this database. Give the other deployment, such as staging, a group of its own. " +
+		"Then have the records delivered that this database has missed. That is not needed if you have skipped them on purpose, " +
+		"with a tool that keeps an offset's metadata."
 )
 
 // unsure collects the partitions whose marks are not accounted for.
@@ -36,6 +40,18 @@ type unsure struct {
 	otherIdentity []string
 	from          time.Time // the oldest checkpoint of otherIdentity
 	rewinds       rewinds
+
+	// otherDatabase has the partitions that were read elsewhere, although this database has kept its identity.
+	otherDatabase driver.Loss
+	missed        rewinds // of otherDatabase
+	// takenGroup is the group of a partition that starts at another database's commit, or empty.
+	takenGroup string
+}
+
+func (u *unsure) otherDatabaseReport(consumer string) driver.Loss {
+	u.otherDatabase.Checks = []string{checkOtherDatabase}
+	u.otherDatabase.Commands = u.missed.commands(consumer)
+	return u.otherDatabase
 }
 
 func (u *unsure) reports(consumer string) []driver.Loss {
@@ -77,6 +93,8 @@ func (w *Watch) judgeMark(o *checkpoint.Offset, state checkpointdb.State, found 
 		// A new database can take over a group. Then the mark does not fit, and the consumer has had no message here.
 		if o.Stored != checkpoint.None || slices.Contains(found.readers[o.Source], w.cfg.Consumer) {
 			found.unsure.noCheckpoint = append(found.unsure.noCheckpoint, o.Source)
+		} else {
+			found.unsure.takenGroup = o.Group
 		}
 		o.Stored = checkpoint.None
 		return
@@ -88,11 +106,15 @@ func (w *Watch) judgeMark(o *checkpoint.Offset, state checkpointdb.State, found 
 	if o.Stored != checkpoint.None || row.Position >= o.Acked {
 		return
 	}
-	isSkip := hasIdentity && identity.Position == w.identitySum() && o.MarkFits(row.Position) // A tool has kept the metadata.
-	if isSkip {
+	u := &found.unsure
+	if hasKeptIdentity := hasIdentity && identity.Position == w.identitySum(); hasKeptIdentity {
+		isSkip := o.MarkFits(row.Position) && w.shared.name() == "" // A tool has kept the metadata.
+		if !isSkip {
+			addSkip(&u.otherDatabase, o.Source, row.SavedAt)
+			u.missed.add(o, row.Position)
+		}
 		return
 	}
-	u := &found.unsure
 	u.otherIdentity = append(u.otherIdentity, o.Source)
 	u.rewinds.add(o, row.Position)
 	if u.from.IsZero() || row.SavedAt.Before(u.from) {

@@ -37,6 +37,8 @@ type Config struct {
 	Retention time.Duration
 	// Embedded means that the database has no server that could fail over. It is watched only for partitions.
 	Embedded bool
+	// Accept has the codes of the findings that an operator has accepted. They are only logged.
+	Accept []string
 	// OnChange is called after the database was restarted or replaced. It must not block.
 	OnChange func()
 	// OnStep is called by Run about once a second, unless the database is down.
@@ -57,6 +59,7 @@ type Watch struct {
 	commits commits
 	sources sources
 	reports reports
+	shared  sharedGroup
 
 	// turn is the lock for the fields below, and is held during calls of the store.
 	turn          chan struct{}

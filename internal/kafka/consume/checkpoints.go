@@ -16,6 +16,8 @@ const flushTimeout = 2 * time.Second
 type Checkpoints struct {
 	// Group is the name of the consumer group.
 	Group string
+	// Reader is nil if the source cannot read the commits of other members.
+	Reader GroupReader
 
 	mu       sync.Mutex // taken before Inflight.mu
 	keeper   checkpoint.Keeper

@@ -141,7 +141,7 @@ func NewInflight(cfg Options, wake, kick func(), stale func(*Record)) *Inflight 
 func (in *Inflight) Assign(tp TopicPartition) *Partition {
 	name := PartitionLane(tp.Topic, tp.ID)
 	p := &Partition{
-		TopicPartition: tp, name: name, source: "kafka:" + name, inflight: in,
+		TopicPartition: tp, name: name, source: sourceOf(tp), inflight: in,
 		lanes: make(map[string]*lane), committed: -1, epoch: -1, end: -1, Room: make(chan struct{}, 1),
 		recall: in.recall,
 	}

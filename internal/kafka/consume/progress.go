@@ -1,7 +1,6 @@
 package consume
 
 import (
-	"fmt"
 	"strings"
 	"time"
 
@@ -104,7 +103,7 @@ func (in *Inflight) offsets(group string) (all []checkpoint.Offset) {
 			continue
 		}
 		all = append(all, checkpoint.Offset{
-			Partition: g, Name: fmt.Sprintf("%s group=%q %s", p.source, group, g.note), Group: group, Topic: p.Topic, ID: p.ID, Source: p.source,
+			Partition: g, Name: checkpointName(p.source, group, g.note), Group: group, Topic: p.Topic, ID: p.ID, Source: p.source,
 			Acked: p.tracker.committable(), Stored: g.stored, Suspended: g.suspended, Deleted: g.deleted, MarkFits: g.markFits,
 			Start: g.start, First: g.first,
 		})
