@@ -252,3 +252,33 @@ func TestSuccessAfterTheTimeoutIsAFailure(t *testing.T) {
 		}
 	})
 }
+
+func TestEachDroppedTypeIsLoggedOnce(t *testing.T) {
+	t.Parallel()
+	for level, accept := range map[string][]string{"WARN": nil, "INFO": {"unrouted_type"}} {
+		r := newRig(t)
+		eventType := keyfunc.JSON("type")
+		routes := inbox.Routes[*fakeTx]{"paid": write, "refnded": write, "viewed": nil}
+		c := consumerWith(t, r, inbox.Router(eventType, routes), &inbox.Config{Filter: routes.Filter(eventType), AcceptFindings: accept})
+		process := func(types ...string) string {
+			for _, name := range types {
+				if _, err := c.Process(t.Context(), typed("a", name)); err != nil {
+					t.Fatal(err)
+				}
+			}
+			return r.logs.String()
+		}
+		dropped := "level=" + level + ` msg="inbox: the filter drops`
+		logs := process("paid", "refunded", "viewed", "refunded", "jo@example.com", "ann@example.com")
+		namesTheType := strings.Contains(logs, `the event type \"refunded\"" routes="[paid refnded viewed]"`)
+		if strings.Count(logs, dropped) != 2 || !namesTheType || strings.Contains(logs, "example.com") {
+			t.Errorf("logs:\n%s", logs)
+		}
+		for i := range 200 {
+			logs = process(fmt.Sprint("type", i))
+		}
+		if n := strings.Count(logs, dropped); n != 100 || strings.Count(logs, "are not logged") != 1 {
+			t.Errorf("%d types were logged:\n%s", n, logs)
+		}
+	}
+}

@@ -25,6 +25,7 @@ func (c *Consumer[Tx]) newObservers() observers {
 		{committed: c.noteForFailover},
 		{settled: c.noteInHealth},
 		{settled: c.logOutcome},
+		{settled: c.logUnrouted},
 		{settled: func(ctx context.Context, _ *task, e *OutcomeEvent) { notify(ctx, c.cfg.Hooks, OnOutcome.OnOutcome, *e) }},
 	}
 }

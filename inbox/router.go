@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"regexp"
+	"slices"
 	"sync/atomic"
 	"unicode/utf8"
 
@@ -64,11 +65,15 @@ var (
 // describeType names an event type for errors and logs. It leaves out a value that may be personal data,
 // such as an address or a card number.
 func describeType(name string) string {
-	const longest = 100
-	if utf8.RuneCountInString(name) > longest || !typeName.MatchString(name) || longNumber.MatchString(name) {
+	if !looksLikeType(name) {
 		return "an event type that does not look like a name"
 	}
 	return fmt.Sprintf("the event type %q", name)
+}
+
+func looksLikeType(name string) bool {
+	const longest = 100
+	return utf8.RuneCountInString(name) <= longest && typeName.MatchString(name) && !longNumber.MatchString(name)
 }
 
 func (r Routes[Tx]) find(eventType string) (h Handler[Tx], ok bool) {
@@ -82,8 +87,13 @@ func (r Routes[Tx]) find(eventType string) (h Handler[Tx], ok bool) {
 // handler. As there, a "|" or "\" in the name of a route needs a backslash before it. A message whose type
 // cannot be read is an error, and so becomes a dead letter, unless the route "" has a handler.
 // So is every message if eventType is nil. Later changes of r have no effect.
+//
+// The consumer logs a warning for the first message of each type that has no route, for up to 100 types. A nil route
+// for the type ends that. A nil route "", or "unrouted_type" in Config.AcceptFindings, lowers it to the level info.
 func (r Routes[Tx]) Filter(eventType keyfunc.Func) func(m *broker.Message) (bool, error) {
 	r = maps.Clone(r)
+	_, hasDefault := r[""]
+	unrouted := &unroutedTypes{routes: slices.Sorted(maps.Keys(r)), expected: hasDefault, types: map[string]*unroutedType{}}
 	return func(m *broker.Message) (bool, error) {
 		if isNil(eventType) {
 			return false, errors.New("the function that reads the event type is nil")
@@ -92,6 +102,9 @@ func (r Routes[Tx]) Filter(eventType keyfunc.Func) func(m *broker.Message) (bool
 		switch {
 		case err == nil:
 			h, _ := r.find(name)
+			if _, hasRoute := r[name]; h == nil && !hasRoute {
+				unrouted.note(m, name)
+			}
 			return h != nil, nil
 		case r[""] != nil:
 			return true, nil
