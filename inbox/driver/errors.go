@@ -40,7 +40,9 @@ func (e *KeyDefinitionError) Error() string {
 	}
 	return fmt.Sprintf("inbox: consumer %q: another consumer, webhook or HTTP middleware may use this name, and each needs its own: "+
 		"the stored keys were made by %q, but this key function is %q; only if it is the same consumer and its key function has changed, "+
-		"set Config.PreviousKey to the old function; once its keys are purged, set Config.ReplacesKey to the stored definition instead",
+		"set Config.PreviousKey to the old function; once its keys are purged, set Config.ReplacesKey to the stored definition instead; "+
+		"if the old function has never stored a key, as after a typo in a field's name, stop every process that still has it, "+
+		"set Config.ReplacesKey to %[2]q, and retry the dead letters with the reason \"invalid key\"",
 		e.Consumer, e.Stored, e.Now)
 }
 
