@@ -42,6 +42,10 @@ type Health struct {
 	// zero unless they amount to driver.Failing. Run's retries do not raise it. Beyond the first 1,000 messages, one
 	// may count again if it is resent, or runs after it has waited.
 	FailingMessages int
+	// RetryingMessages counts the messages, up to 1,000, that have failed three times in a Run and will be retried, and those
+	// that wait behind them. Others may succeed meanwhile. It is zero until one has been failing for 15 s. Five cause a
+	// warning, and Work then has the commonest error.
+	RetryingMessages int
 
 	// Endpoints names what the Runs read, as of their last heartbeats. See broker.Description.
 	Endpoints []string
@@ -307,7 +311,7 @@ func (h Health) Warnings() []string {
 			stuck++
 		}
 	}
-	all := slices.Concat(h.flowWarnings(), h.clashWarnings(), h.workWarnings(), h.endpointWarnings(), losses.Warnings(h.Losses))
+	all := slices.Concat(h.flowWarnings(), h.clashWarnings(), h.workWarnings(), h.retryingWarnings(), h.endpointWarnings(), losses.Warnings(h.Losses))
 	all = append(all, losses.SequenceWarnings(h.LaggingSequences)...)
 	all = slices.Concat(all, h.databaseWarnings(), h.formerNameWarnings())
 	if stuck > 0 {
@@ -386,11 +390,13 @@ func (c *Consumer[Tx]) Health() Health {
 	}
 	failing := c.health.failures.Streak(failingReason)
 	h.FailingMessages = failing.Messages
+	retrying := c.health.retrying.Summary()
+	h.RetryingMessages = retrying.Messages
 	if h.State == StateIdle {
 		h.Work = failing.WorkStatus
 	}
 	for _, r := range runs {
-		h.Work = workstate.Worse(h.Work, c.workStatus(&h, r))
+		h.Work = workstate.Worse(h.Work, c.workStatus(&h, r, retrying))
 	}
 	return h
 }

@@ -15,11 +15,21 @@ const failingReason = "every message fails"
 
 // noteFailure counts a failed attempt towards driver.Failing.
 func (t *healthTracker) noteFailure(m *task, err error) {
-	kind := string(KindTimeout)
-	if !errors.Is(err, ErrHandlerTimeout) {
-		kind = failureOf("", err)
+	t.failures.Failed(parkedKey(m), m.retry.failures == 0, kindOfFailure(err), err)
+}
+
+// kindOfFailure is equal for similar errors.
+func kindOfFailure(err error) string {
+	if errors.Is(err, ErrHandlerTimeout) {
+		return string(KindTimeout)
 	}
-	t.failures.Failed(parkedKey(m), m.retry.failures == 0, kind, err)
+	return failureOf("", err)
+}
+
+// forgetErrors follows an erasure of personal data.
+func (t *healthTracker) forgetErrors() {
+	t.failures.ForgetErrors()
+	t.retrying.ForgetErrors()
 }
 
 // noteOutcome records a success, or a failure in which no handler ran. A duplicate shows nothing about the

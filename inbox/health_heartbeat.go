@@ -28,7 +28,9 @@ const (
 func (r *runner[Tx]) watchState(ctx context.Context) {
 	var last driver.WorkState
 	for retry.Sleep(ctx, sampleInterval) {
-		state := r.consumer.Health().Work.State
+		h := r.consumer.Health()
+		r.consumer.health.retrying.logChange(ctx, r.log, &h)
+		state := h.Work.State
 		if state != driver.Paused && !workstate.IsTrouble(state) {
 			state = ""
 		}
@@ -45,7 +47,7 @@ func (r *runner[Tx]) sendHeartbeats(ctx, handlingCtx context.Context) {
 	c := r.consumer
 	reporter := &heartbeat.Reporter{
 		Store: c.capabilities.InstanceRecorder, Worker: c.cfg.Worker, Log: r.log, Package: "inbox", DatabaseIsDown: r.env().DatabaseIsDown,
-		Failure: r.failure, Changed: r.jobs.heartbeatNow, OnErased: c.health.failures.ForgetErrors,
+		Failure: r.failure, Changed: r.jobs.heartbeatNow, OnErased: c.health.forgetErrors,
 		Describe: func(ctx context.Context) []driver.Instance { return []driver.Instance{r.describe(ctx)} },
 		OnClash:  func(_ *driver.Instance, group string) { r.health.otherGroup.Store(&group) },
 	}
@@ -74,6 +76,7 @@ func (r *runner[Tx]) describe(ctx context.Context) driver.Instance {
 	c.compareEndpoints(ctx, source.Endpoints)
 	r.health.work.noteLag(source.Lag)
 	c.forgetResolvedFailures(ctx)
+	c.forgetResolvedRetries(ctx)
 	h := c.Health()
 	i := driver.Instance{Consumer: c.name, Endpoints: source.Endpoints, Group: source.Group, Lag: source.Lag, Settings: c.settings()}
 	report.Lanes = r.channels.laneRule.Report(report.Lanes, source.Endpoints)
@@ -81,7 +84,7 @@ func (r *runner[Tx]) describe(ctx context.Context) driver.Instance {
 	i.InFlight, _ = r.queue.Held()
 	i.Pause = workstate.PauseReport(h.pause(PauseOperator) != nil, h.PausesUnreadable)
 	i.Running = runningKeys(h.Handlers)
-	workstate.Set(&i, c.workStatus(&h, r.health))
+	workstate.Set(&i, c.workStatus(&h, r.health, c.health.retrying.Summary()))
 	return i
 }
 

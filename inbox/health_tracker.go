@@ -28,6 +28,7 @@ type healthTracker struct {
 	postponed     postponedMessages
 	shortage      shortage
 	failures      workstate.Failures[Key]
+	retrying      retryingMessages
 
 	mu        sync.Mutex
 	runs      []*runHealth
@@ -172,6 +173,7 @@ func (c *Consumer[Tx]) noteInHealth(ctx context.Context, t *task, e *OutcomeEven
 	h := &c.health
 	h.finished(e.Outcome != WasParked && e.Outcome != Dead && e.Outcome != Filtered)
 	h.noteOutcome(t)
+	h.retrying.noteOutcome(t)
 	h.ignored.note(ctx, c.cfg.Logger, e)
 	if !t.retry.postponedAt.IsZero() && t.result.finished() {
 		h.postponed.forget(t.claim.Key)

@@ -32,15 +32,16 @@ type workSample struct {
 	paused    bool
 	patience  time.Duration // how long it may take until a message succeeds
 
-	failing workstate.Streak // zero unless every message fails
+	failing  workstate.Streak // zero unless every message fails
+	retrying workstate.RetrySummary
 }
 
 // workStatus updates and returns the state of a Run.
-func (c *Consumer[Tx]) workStatus(h *Health, r *runHealth) driver.WorkStatus {
+func (c *Consumer[Tx]) workStatus(h *Health, r *runHealth, retrying workstate.RetrySummary) driver.WorkStatus {
 	progress, slowest := c.health.progress()
 	s := workSample{
 		health: h, sourceErr: r.sourceErr(), progress: progress, paused: c.gate.Paused(), patience: max(workstate.LongWait, 2*slowest),
-		failing: c.health.failures.Streak(failingReason),
+		failing: c.health.failures.Streak(failingReason), retrying: retrying,
 	}
 	if c.cfg.RateLimit > 0 {
 		s.patience = max(s.patience, time.Duration(min(2/c.cfg.RateLimit, 1e9)*float64(time.Second)))
@@ -100,6 +101,10 @@ func (w *workState) next(s *workSample) driver.WorkStatus {
 	w.status = workstate.Continue(w.status, w.derive(s))
 	if w.status.Reason == "" && !s.health.ShortageSince.IsZero() {
 		w.status.Reason = shortageReason // Other messages may succeed, so the state stays.
+	}
+	if w.status.Reason == "" && s.retrying.Messages >= workstate.ManyRetries {
+		w.status.Reason = workstate.SomeKeepFailing // Likewise.
+		w.status.Error = s.retrying.Error
 	}
 	if w.status.Reason == "" && s.health.SharedGroup != "" {
 		w.status.Reason = sharedGroupReason

@@ -122,6 +122,7 @@ func (c *Consumer[Tx]) onRetry(ctx context.Context, t *task, counted bool, delay
 		Consumer: c.name, Tenant: t.claim.Tenant, MessageKey: t.claim.MessageKey, Message: t.message,
 		Attempt: attempt, Delay: delay, Counted: counted, Err: err,
 	}
+	c.noteRetry(t, &e)
 	notify(ctx, c.cfg.Hooks, OnRetry.OnRetry, e)
 }
 

@@ -82,6 +82,19 @@ groups:
           summary: The last messages of consumer {{ $labels.ackafter_consumer }} have all failed.
           runbook_url: https://github.com/ackafter/ackafter/blob/main/docs/operations.md#every-message-fails
 
+      # Other messages may succeed meanwhile. A metric cannot hold the error, which may have personal data.
+      - alert: AckafterMessagesKeepFailing
+        expr: |
+          sum by (job, ackafter_consumer) (ackafter_inbox_retrying_messages) >= 5
+          unless max by (job, ackafter_consumer) (ackafter_inbox_state{ackafter_state="failing"}) == 1
+        for: 3m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: Some messages of consumer {{ $labels.ackafter_consumer }} keep failing. The dashboard and `ackafter stats` show the commonest error.
+          runbook_url: https://github.com/ackafter/ackafter/blob/main/docs/operations.md#a-dependency-is-down
+
       # As above, the refusals must continue. One burst from a stranger only raises the warning.
       - alert: AckafterRequestsRefused
         expr: |

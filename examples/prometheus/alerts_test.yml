@@ -423,3 +423,21 @@ tests:
       - expr: *firing
         eval_time: 11m
         exp_samples: []
+
+  - name: a dependency of some messages is down
+    interval: 1m
+    input_series:
+      - series: ackafter_inbox_retrying_messages{job="shop",instance="a",ackafter_consumer="ledger"}
+        values: 3x16
+      - series: ackafter_inbox_retrying_messages{job="shop",instance="b",ackafter_consumer="ledger"}
+        values: 0x5 4x5 0x5
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 5m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 10m
+        exp_samples: [{labels: '{alertname="AckafterMessagesKeepFailing"}', value: 1}]
+      - expr: *firing
+        eval_time: 16m
+        exp_samples: []

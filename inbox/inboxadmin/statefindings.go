@@ -38,6 +38,12 @@ func (a *Admin) stateFindings(ctx context.Context, consumer string) (found []inb
 		if workstate.IsTrouble(state.State) || state.ParkedDue {
 			found = append(found, stateFinding(subject, state.Status()))
 		}
+		if state.Reason == workstate.SomeKeepFailing {
+			found = append(found, inbox.Finding{
+				Code: "retrying", Severity: inbox.SeverityWarning, Setting: subject, Value: state.Reason,
+				Meaning: "They become dead letters when their attempts are used up: " + workstate.Cause(state.Status()), Advice: stateAdvice[driver.Failing],
+			})
+		}
 		pause := workstate.OperatorPause(stats.Pauses, c.Name, "")
 		found = append(found, pauseFindings(subject, pause, state.Reports, state.NotPaused)...)
 		runsWithoutReports := c.Instances > 0 && state.State == "" && stats.InstancesErr == nil

@@ -10,17 +10,17 @@ import (
 type gauges struct {
 	all []metric.Observable
 
-	failing, lost, losses          metric.Int64ObservableGauge
-	work, outboxWork               metric.Int64ObservableGauge
-	purgeBehind                    metric.Float64ObservableGauge
-	runs, ready, paused            metric.Int64ObservableGauge
-	postponed                      metric.Int64ObservableGauge
-	pauseAge, postponedOldest      metric.Float64ObservableGauge
-	inFlight, inFlightSize         metric.Int64ObservableGauge
-	inFlightOldest                 metric.Float64ObservableGauge
-	handlersRunning, handlersStuck metric.Int64ObservableGauge
-	parked, lag                    metric.Int64ObservableGauge
-	parkedOldest, lagOldest        metric.Float64ObservableGauge
+	failing, retrying, lost, losses metric.Int64ObservableGauge
+	work, outboxWork                metric.Int64ObservableGauge
+	purgeBehind                     metric.Float64ObservableGauge
+	runs, ready, paused             metric.Int64ObservableGauge
+	postponed                       metric.Int64ObservableGauge
+	pauseAge, postponedOldest       metric.Float64ObservableGauge
+	inFlight, inFlightSize          metric.Int64ObservableGauge
+	inFlightOldest                  metric.Float64ObservableGauge
+	handlersRunning, handlersStuck  metric.Int64ObservableGauge
+	parked, lag                     metric.Int64ObservableGauge
+	parkedOldest, lagOldest         metric.Float64ObservableGauge
 
 	outboxMessages, outboxRefused, outboxFailing metric.Int64ObservableGauge
 	outboxPaused                                 metric.Int64ObservableGauge
@@ -55,6 +55,7 @@ func (s *gauges) create(m metric.Meter) error {
 		return c
 	}
 	s.failing = number("ackafter.inbox.failing.messages", "{message}", "Messages that have failed since the last success, while every message fails.")
+	s.retrying = number("ackafter.inbox.retrying.messages", "{message}", "Messages that keep failing and will be retried, and those that wait behind them.")
 	s.lost = number("ackafter.source.lost", "{consumer}", "1 if the broker has recently deleted messages that may not have been handled, else 0.")
 	s.losses = number("ackafter.inbox.losses", "{report}", "Reports that the database has lost commits, by state.")
 	s.httpResponses = counter("ackafter.http.responses", "{response}", "Responses of a webhook endpoint or of the middleware, by cause.")

@@ -309,3 +309,18 @@ func TestOnVersion9Tables(t *testing.T) {
 		v.get("?view=confirm&action=retry&id=1").submit().shows(ok, "Retried 1 message.")
 	})
 }
+
+func TestOneInstanceWithFailingMessagesColorsTheCard(t *testing.T) {
+	t.Parallel()
+	onEachDatabase(t, func(t *testing.T, s *shop) {
+		s.handle(t, event("1", "paid"))
+		noError(t, s.store.SaveInstances(t.Context(), []driver.Instance{
+			{Consumer: "billing", ID: "a", State: driver.Working},
+			{Consumer: "billing", ID: "b", State: driver.Idle, Reason: "some messages keep failing", Error: "carrier refused"},
+		}, false))
+		p := s.open(t, everything).get("").shows(ok, "Some messages keep failing", "carrier refused", "retrying")
+		if !strings.Contains(p.body, `<span class="badge warn">working`) {
+			t.Errorf("the card is not a warning: %s", p.body)
+		}
+	})
+}

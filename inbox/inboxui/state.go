@@ -39,7 +39,8 @@ func (r *request) showState(s driver.WorkStatus, workIsDue bool, notPaused []str
 	}
 	leftBehind := s.State == driver.Stopped && workIsDue
 	disobeys := len(notPaused) > 0 && !workstate.IsTrouble(s.State)
-	if leftBehind || disobeys {
+	hasWarning := shown.Tone == "good" && s.Reason != ""
+	if leftBehind || disobeys || hasWarning {
 		shown.Tone = "warn"
 	}
 	return shown

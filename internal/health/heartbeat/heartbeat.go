@@ -42,7 +42,7 @@ type Reporter struct {
 	// OnClash gets the differing group or target that another process uses under an instance's name, and "" when
 	// the clash ends.
 	OnClash func(own *driver.Instance, other string)
-	// OnErased is called before Describe if an erasure has cleared the stored error of the state Failing. It may be nil.
+	// OnErased is called before Describe if an erasure has cleared the stored error of a handler. It may be nil.
 	OnErased func()
 	// DatabaseIsDown keeps an outage from delaying the stop.
 	DatabaseIsDown func() bool
@@ -171,8 +171,7 @@ func (r *Reporter) beat(ctx context.Context) error {
 
 // checkErased keeps a heartbeat from storing an erased error again.
 func (r *Reporter) checkErased(ctx context.Context) error {
-	storedError := r.saved != nil && r.saved[0].State == driver.Failing && r.saved[0].Error != ""
-	if r.OnErased == nil || !storedError {
+	if r.OnErased == nil || r.saved == nil || !hasHandlerError(&r.saved[0]) {
 		return nil
 	}
 	all, err := r.Store.Instances(ctx, r.saved[0].Consumer)
@@ -181,6 +180,10 @@ func (r *Reporter) checkErased(ctx context.Context) error {
 		r.saved[0].Error = ""
 	}
 	return err
+}
+
+func hasHandlerError(i *driver.Instance) bool {
+	return i.Error != "" && (i.State == driver.Failing || i.Reason == workstate.SomeKeepFailing)
 }
 
 // compare reports a change in what own clashes with.

@@ -59,7 +59,11 @@ func Worse(a, b driver.WorkStatus) driver.WorkStatus {
 		takeB = b.Since.After(a.Since)
 	}
 	if takeB {
-		return b
+		a, b = b, a
+	}
+	if isHealthy := Rank(a.State) <= Rank(driver.Working); isHealthy && a.Reason == "" { // Do not hide the other's warning.
+		a.Reason = b.Reason
+		a.Error = b.Error
 	}
 	return a
 }
