@@ -17,9 +17,10 @@ import (
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
-const deadCorrectHelp = `Replace the body of one dead letter with the bytes of FILE, or of standard input for "-",
-and retry it. Only this consumer gets the new body. The original stays with the stored action:
-"ackafter show KEY --full" prints it. This needs version 10 of the tables.
+const deadCorrectHelp = `Replace the body of one dead letter, or of a message that waits for its next attempt, with
+the bytes of FILE, or of standard input for "-", and retry it. Only this consumer gets the new
+body. The original stays with the stored action: "ackafter show KEY --full" prints it. This needs
+version 10 of the tables. A message cannot be corrected while a process is running it.
 
 The message keeps its key, so a redelivery of the original does not run. The new body must have
 the same key and tenant, unless the original had no valid key. A pipeline keeps the steps and
@@ -34,7 +35,7 @@ func (p *program) deadCorrectCommand() *cobra.Command {
 	var note string
 	command := &cobra.Command{
 		Use:   "correct ID FILE",
-		Short: "Retry a dead letter with a corrected body",
+		Short: "Retry a failed message with a corrected body",
 		Long:  deadCorrectHelp,
 		Example: `  ackafter dead show 4711 --save-body body.json
   ackafter dead correct 4711 body.json --note 'currency was misspelled'`,

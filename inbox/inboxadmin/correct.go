@@ -7,20 +7,23 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/column"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
+	"github.com/ackafter/ackafter/internal/retry"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
 // ErrNotCorrectable is wrapped by the error of Admin.Correct if the message or the new body rules a correction out.
 var ErrNotCorrectable = errors.New("the message cannot be corrected")
 
-// Correct replaces the body of a dead letter and retries it. p is the message as GetParked returned it. The
-// stored action keeps the original body, so Correct needs As, and returns the errors of CheckActions.
+// Correct replaces the body of a dead letter, or of a message that waits for its next attempt, and retries it at once.
+// p is the message as GetParked returned it. The stored action keeps the original body, so Correct needs As, and
+// returns the errors of CheckActions.
 //
 // The message keeps its key and its fingerprint, so a redelivery of the original is a duplicate. Other consumers
 // are not affected. The new body must have the same key and tenant, unless the original had no valid key. Correct checks
@@ -32,8 +35,8 @@ var ErrNotCorrectable = errors.New("the message cannot be corrected")
 //
 // The message is held like one that Apply retries. While it is, its NextAttempt is in the future.
 //
-// The error wraps ErrNotCorrectable for another key, a conflict, and a message that is no dead letter or has changed
-// since it was read. Nothing is changed then.
+// The error wraps ErrNotCorrectable for another key, a conflict, and a message that has another state, has changed
+// since it was read, or is leased by a process for more than two seconds. Nothing is changed then.
 func (a *Admin) Correct(ctx context.Context, p *driver.ParkedRecord, body []byte) error {
 	if err := a.correct(ctx, p, body); err != nil {
 		return fmt.Errorf("inboxadmin: correct message %d: %w", p.ID, err)
@@ -45,8 +48,8 @@ func (a *Admin) correct(ctx context.Context, p *driver.ParkedRecord, body []byte
 	switch {
 	case a.user == "" || a.user == programUser():
 		return errors.New("a correction needs a user: call As")
-	case p.State != driver.ParkedDead:
-		return fmt.Errorf("%w: it is no dead letter", ErrNotCorrectable)
+	case p.State != driver.ParkedDead && p.State != driver.ParkedRetry:
+		return fmt.Errorf("%w: it is no dead letter, and does not wait for a retry", ErrNotCorrectable)
 	case p.Reason == inbox.ReasonConflict:
 		return fmt.Errorf("%w: its key was handled with another body, so it would conflict again", ErrNotCorrectable)
 	}
@@ -76,11 +79,9 @@ func (a *Admin) correct(ctx context.Context, p *driver.ParkedRecord, body []byte
 	if err != nil {
 		return err
 	}
-	err = a.write(ctx, func(run sqlstore.Runner) error {
-		if ok, err := sqlstore.LockDeadLetter(ctx, run, p); err != nil {
+	err = a.writeBetweenAttempts(ctx, func(run sqlstore.Runner) error {
+		if err := lockUnchanged(ctx, run, p); err != nil {
 			return err
-		} else if !ok {
-			return fmt.Errorf("%w: it has changed since it was read", ErrNotCorrectable)
 		}
 		statements := []sqlstore.Statement{record.insertParked(ids, true), {
 			SQL: `update @inbox_parked set body = $2, headers = $3 where id = $1`, Args: []any{p.ID, sqlstore.NotNull(body), column.EncodeHeaders(m.Headers)},
@@ -95,6 +96,42 @@ func (a *Admin) correct(ctx context.Context, p *driver.ParkedRecord, body []byte
 		retried.await(ctx)
 	}
 	return err
+}
+
+var (
+	errChanged = fmt.Errorf("%w: it has changed since it was read", ErrNotCorrectable)
+	errLeased  = fmt.Errorf("%w: a process has leased it, and may be running it: try again when that attempt has ended", ErrNotCorrectable)
+)
+
+// lockUnchanged locks the row of p, so that no process can lease it before the correction commits.
+func lockUnchanged(ctx context.Context, run sqlstore.Runner, p *driver.ParkedRecord) (err error) {
+	var found, isLeased bool
+	if p.State == driver.ParkedDead {
+		found, err = sqlstore.LockDeadLetter(ctx, run, p)
+	} else {
+		found, isLeased, err = sqlstore.LockRetry(ctx, run, p)
+	}
+	switch {
+	case err != nil:
+		return err
+	case !found:
+		return errChanged
+	case isLeased:
+		return errLeased
+	}
+	return nil
+}
+
+// writeBetweenAttempts is Admin.write, but waits for the end of a short attempt.
+func (a *Admin) writeBetweenAttempts(ctx context.Context, change func(sqlstore.Runner) error) error {
+	const longest, interval = 2 * time.Second, 100 * time.Millisecond
+	waiting, cancel := withinHalf(ctx, longest)
+	defer cancel()
+	for {
+		if err := a.write(ctx, change); !errors.Is(err, errLeased) || !retry.Sleep(waiting, interval) {
+			return err
+		}
+	}
 }
 
 // leaveOriginalDiscarded gives the name of a message without a key to a discarded row. The corrected message runs under its

@@ -3,7 +3,9 @@ package inboxui
 import (
 	"bytes"
 	"context"
+	"crypto/sha256"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net/http"
 	"strings"
@@ -29,8 +31,17 @@ type correction struct {
 // correctable reports whether the form can edit a message without changing other bytes. A browser rewrites line ends.
 func (r *request) correctable(p *driver.ParkedRecord) bool {
 	body := p.Message.Body
-	return r.cfg.AllowCorrections && p.State == driver.ParkedDead && p.Reason != inbox.ReasonConflict && len(body) <= maxCorrected &&
+	hasFailed := p.State == driver.ParkedDead || p.State == driver.ParkedRetry
+	return r.cfg.AllowCorrections && hasFailed && p.Reason != inbox.ReasonConflict && len(body) <= maxCorrected &&
 		utf8.Valid(body) && !bytes.ContainsAny(body, "\x00\r")
+}
+
+// versionOf changes when the form is out of date: for a dead letter when it fails again, and otherwise with the body.
+func versionOf(p *driver.ParkedRecord) string {
+	if p.State == driver.ParkedDead {
+		return decimal(p.Died.UnixMicro())
+	}
+	return fmt.Sprintf("%.8x", sha256.Sum256(p.Message.Body))
 }
 
 // messageToCorrect reads the message that the URL names.
@@ -40,7 +51,7 @@ func (r *request) messageToCorrect(ctx context.Context) (*driver.ParkedRecord, e
 	}
 	p, err := r.parkedMessage(ctx)
 	if err == nil && !r.correctable(p) {
-		err = failf(http.StatusConflict, "This message is no dead letter, is a conflict, or has a body that the form cannot edit: "+
+		err = failf(http.StatusConflict, "This message is no dead letter and waits for no retry, is a conflict, or has a body that the form cannot edit: "+
 			"binary, with carriage returns, or larger than 128 KiB. For such a body, use ackafter dead correct.")
 	}
 	return p, err
@@ -51,7 +62,7 @@ func getCorrect(ctx context.Context, r *request) (response, error) {
 	if err != nil {
 		return nil, err
 	}
-	v := correction{ParkedRecord: p, Body: string(p.Message.Body), Target: r.here("died", decimal(p.Died.UnixMicro()))}
+	v := correction{ParkedRecord: p, Body: string(p.Message.Body), Target: r.here("died", versionOf(p))}
 	if v.IsOld, err = r.isOlderThanWindow(ctx, p); err != nil {
 		return nil, err
 	}
@@ -69,8 +80,8 @@ func postCorrect(ctx context.Context, r *request) (next string, err error) {
 		switch {
 		case err != nil:
 			return err
-		case decimal(p.Died.UnixMicro()) != r.query.Get("died"):
-			return failf(http.StatusConflict, "The message was retried after you opened the form, so nothing was changed. Open it again.")
+		case versionOf(p) != r.query.Get("died"):
+			return failf(http.StatusConflict, "The message was corrected or retried after you opened the form, so nothing was changed. Open it again.")
 		case len(body) == 0 || bytes.Equal(body, p.Message.Body):
 			return failf(http.StatusBadRequest, "The body is empty or unchanged, so nothing was changed.")
 		}

@@ -16,6 +16,7 @@ import (
 	"github.com/ackafter/ackafter/idempotency"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/inbox/inboxui"
 	"github.com/ackafter/ackafter/keyfunc"
 	"github.com/ackafter/ackafter/outbox"
@@ -321,6 +322,45 @@ func TestOneInstanceWithFailingMessagesColorsTheCard(t *testing.T) {
 		p := s.open(t, everything).get("").shows(ok, "Some messages keep failing", "carrier refused", "retrying")
 		if !strings.Contains(p.body, `<span class="badge warn">working`) {
 			t.Errorf("the card is not a warning: %s", p.body)
+		}
+	})
+}
+
+func TestCorrectionOfAMessageThatIsStillRetried(t *testing.T) {
+	t.Parallel()
+	onEachDatabase(t, func(t *testing.T, s *shop) {
+		var ran []string
+		c, err := inbox.New(s.store, "mail", keyfunc.JSON("order"), func(_ context.Context, _ *sql.Tx, m *inbox.Message) error {
+			ran = append(ran, string(m.Body))
+			return nil
+		}, &inbox.Config{Logger: quiet, Workers: 1})
+		noError(t, err)
+		const typo, right = `{"order":"1","to":"jo@exmple"}`, `{"order":"1","to":"jo@example"}`
+		_, err = c.Park(t.Context(), &broker.Message{Body: []byte(typo)}, inbox.RetryAfter(errors.New("no such domain"), time.Hour))
+		noError(t, err)
+		form := s.open(t, everything).get("?view=message&id=1").click("Correct…").shows(ok, "no such domain")
+		stale, err := s.admin.GetParked(t.Context(), 1)
+		noError(t, err)
+
+		// The holder of a lease may be running the original, even after the lease has expired.
+		_, err = s.store.RetryParked(t.Context(), []int64{1})
+		noError(t, err)
+		leased, err := s.store.Lease(t.Context(), driver.LeaseRequest{Consumer: "mail", Worker: "slow", Limit: 1, MaxBytes: 1 << 20, For: time.Second})
+		if noError(t, err); len(leased.Rows) != 1 {
+			t.Fatalf("leased %+v", leased)
+		}
+		form.submit("body", right, "note", "typo").shows(http.StatusConflict, "may be running it")
+		s.wantCount(t, 0, "inbox_actions")
+		noError(t, s.store.Release(t.Context(), []driver.Lease{leased.Rows[0].Lease}))
+
+		form.submit("body", right, "note", "typo").shows(ok, "Corrected")
+		form.submit("body", `{"order":"1"}`, "note", "typo").shows(http.StatusConflict, "after you opened")
+		if err := s.admin.As("bob", "typo").Correct(t.Context(), stale, []byte(`{"order":"1"}`)); !errors.Is(err, inboxadmin.ErrNotCorrectable) {
+			t.Errorf("a second correction of the original: %v", err)
+		}
+		s.runParked(t, c)
+		if res, err := c.Process(t.Context(), &broker.Message{Body: []byte(typo)}); err != nil || res.Outcome != inbox.Replay || len(ran) != 1 || ran[0] != right {
+			t.Errorf("the original is %q, %v; the handler got %q", res.Outcome, err, ran)
 		}
 	})
 }

@@ -1,6 +1,7 @@
 package sqlstore
 
 import (
+	"bytes"
 	"context"
 	"time"
 
@@ -61,6 +62,20 @@ func LockDeadLetter(ctx context.Context, run Runner, row *driver.ParkedRecord) (
 	err = run(ctx, statement(`select p.id from @inbox_parked as p where p.id = $1 and p.state = 'dead' and `+diedAt+` = {time $2} and `+NotLeased+` {lock p}`,
 		row.ID, Micros(row.Died)).ScanIfAny(&found, new(int64)))
 	return found, err
+}
+
+// LockRetry locks a row that waits for its next attempt. found is false unless the row has the message and the reason that were
+// read. isLeased also covers a lease that has expired, because its holder may still run the message.
+func LockRetry(ctx context.Context, run Runner, row *driver.ParkedRecord) (found, isLeased bool, err error) {
+	var current driver.ParkedRecord
+	err = run(ctx, statement(`select `+messageColumns+` from @inbox_parked as p where p.id = $1 and p.state = 'retry' {lock p}`,
+		row.ID).ScanIfAny(&found, messageDest(&current)...))
+	if !found || err != nil {
+		return false, false, err
+	}
+	hasSameMessage := bytes.Equal(current.Message.Body, row.Message.Body) &&
+		bytes.Equal(column.EncodeHeaders(current.Message.Headers), column.EncodeHeaders(row.Message.Headers))
+	return hasSameMessage && current.Key == row.Key && current.Reason == row.Reason, !current.LeasedUntil.IsZero(), nil
 }
 
 // RedriveParked implements [driver.Redriver].
