@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -12,6 +13,7 @@ import (
 	"github.com/ackafter/ackafter/cmd/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/text/display"
 )
 
 const deadHelp = `Inspect and manage parked messages. These are dead letters, which are not retried
@@ -188,4 +190,9 @@ type parkedView struct {
 
 func (v *parkedView) data() any { return newParkedMessage(v.row, v.body) }
 
-func (v *parkedView) text(w io.Writer) { writeParked(w, v.row, v.now, v.body) }
+func (v *parkedView) text(w io.Writer) {
+	writeParked(w, v.row, v.now, v.body)
+	if v.row.Reason == inbox.ReasonConflict && v.row.State == driver.ParkedDead {
+		_, _ = fmt.Fprintf(w, "\n%s\n", strings.Join(display.ConflictAdvice(), "\n"))
+	}
+}

@@ -364,3 +364,13 @@ func TestCorrectionOfAMessageThatIsStillRetried(t *testing.T) {
 		}
 	})
 }
+
+func TestConflictGivesBothCases(t *testing.T) {
+	t.Parallel()
+	onEachDatabase(t, func(t *testing.T, s *shop) {
+		s.handle(t, event("1", "refunded"))
+		_, err := s.billing.Park(t.Context(), &broker.Message{Body: []byte(`{"order":"1","event":"refunded","amount":5}`)}, nil)
+		noError(t, err)
+		s.open(t, everything).get("?view=message&id=1").shows(ok, "same event in another form, discard it", "too coarse", "PreviousKey").lacks("Usually")
+	})
+}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/driver"
@@ -192,8 +193,7 @@ func (d download) write(w http.ResponseWriter, _ *request) error {
 func adviceFor(reason inbox.Reason) string {
 	switch reason {
 	case inbox.ReasonConflict:
-		return "The key was already handled with another body. A retry conflicts again, or runs this body too if the key has expired " +
-			"or is the consumer's previous key. Usually, discard it."
+		return strings.Join(display.ConflictAdvice(), " ")
 	case inbox.ReasonEffectsUnknown:
 		return "The handler ended its transaction, so its writes may exist. Discard the message if they do, and retry it only if they do not."
 	case inbox.ReasonOutsideWindow:
