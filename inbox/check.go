@@ -12,6 +12,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/internal/handling/abilities"
+	"github.com/ackafter/ackafter/internal/handling/cause"
 	"github.com/ackafter/ackafter/internal/health/findings"
 	"github.com/ackafter/ackafter/internal/health/heartbeat"
 	"github.com/ackafter/ackafter/internal/health/losses"
@@ -253,5 +254,14 @@ func (r *runner[Tx]) logStartFindings(ctx context.Context) {
 func (c *Consumer[Tx]) logFindings(ctx context.Context, found []Finding) {
 	findings.Accept(found, c.cfg.AcceptFindings)
 	SortFindings(found)
-	findings.Log(ctx, c.cfg.Logger, "inbox: check", found, slog.String("consumer", c.name))
+	findings.Log(ctx, c.cfg.Logger, "inbox: check", c.unlogged(found), slog.String("consumer", c.name))
+}
+
+// unlogged removes the findings about the server that another consumer of the process has just logged.
+func (c *Consumer[Tx]) unlogged(found []Finding) []Finding {
+	server := findings.Server{Store: c.store, Log: c.cfg.Logger}
+	if c.setup.identity != cause.LegacyIdentity {
+		server.Identity = c.setup.identity
+	}
+	return server.Unlogged(found)
 }

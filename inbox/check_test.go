@@ -388,3 +388,27 @@ func TestCheckLease(t *testing.T) {
 		})
 	}
 }
+
+// fsyncOff is a store whose server has one finding.
+type fsyncOff struct{ *fakeStore }
+
+func (*fsyncOff) Advise(context.Context, driver.AdviceRequest) ([]driver.Finding, error) {
+	return []driver.Finding{{Code: "fsync", Severity: driver.SeverityError, Setting: "fsync", Value: "off"}}, nil
+}
+
+func TestThreeConsumersLogAFindingAboutTheServerOnce(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		store := &fsyncOff{r.store}
+		for _, name := range []string{"billing", "mail", "stock"} {
+			r.startBulk(func(cfg *inbox.Config) (*inbox.Consumer[*fakeTx], error) {
+				return inbox.New(store, name, keyfunc.JSON("id"), write, cfg)
+			}, &inbox.Config{HandlerTimeout: -1})
+		}
+		synctest.Wait()
+		if logs := r.logs.String(); strings.Count(logs, "code=fsync") != 1 || strings.Count(logs, "code=handler_timeout") != 3 {
+			t.Errorf("logs:\n%s", logs)
+		}
+	})
+}

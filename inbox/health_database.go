@@ -26,7 +26,7 @@ type VacuumHold struct {
 func (c *Consumer[Tx]) newMonitor() *dbwatch.Monitor {
 	provider, _ := abilities.Find[dbwatch.Provider](c.store)
 	return dbwatch.New(provider, dbwatch.Config{
-		Reader: tables.Consumer, Accept: c.cfg.AcceptFindings, CheckedAtStart: true,
+		Reader: tables.Consumer, Accept: c.cfg.AcceptFindings, CheckedAtStart: true, Unlogged: c.unlogged,
 		Log: c.cfg.Logger.With(slog.String("consumer", c.name)), Package: "inbox",
 	})
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 )
@@ -60,4 +61,16 @@ func TestDeadListPages(t *testing.T) {
 		o.lacks(t, "There are more", "K6")
 		term.run("dead", "list", "--limit", "7").lacks(t, "There are more")
 	})
+}
+
+func TestDeadShowPrintsAStackInLines(t *testing.T) {
+	t.Parallel()
+	term := onSQLite(t)
+	term.must("migrate", "up")
+	term.insertParked(parkedRow{id: 1, consumer: "billing", key: "K", state: "dead", reason: "permanent", parked: ago(time.Hour)})
+	term.exec("update inbox_parked set error = 'panic: boom\ngoroutine 7 [running]:\nmain.book()\n\t/app/main.go:12 \x1b[2J\n'")
+	if out := term.must("dead", "show", "1"); !strings.Contains(out, "panic: boom\n") ||
+		!strings.Contains(out, "stack:\n  goroutine 7 [running]:\n  main.book()\n  \t/app/main.go:12 \\x1b[2J\n") {
+		t.Errorf("it prints:\n%s", out)
+	}
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
@@ -166,10 +167,13 @@ func writeParked(w io.Writer, r *driver.ParkedRecord, now time.Time, withBody bo
 	t.field("key", r.MessageKey)
 	t.field("state", string(r.State))
 	t.field("reason", string(r.Reason))
+	var stack string
 	if r.State == driver.ParkedDiscarded {
 		t.field("note", r.Error)
 	} else {
-		t.field("error", r.Error)
+		var text string
+		text, stack = cutStack(r.Error)
+		t.field("error", text)
 	}
 	t.field("failure", r.Failure)
 	t.field("attempts", strconv.Itoa(r.Attempts))
@@ -200,9 +204,20 @@ func writeParked(w io.Writer, r *driver.ParkedRecord, now time.Time, withBody bo
 	}
 	t.field("message", fmt.Sprintf("body of %s bytes, %d headers%s", display.Grouped(int64(len(m.Body))), len(m.Headers), hint))
 	t.flush()
+	if stack != "" {
+		_, _ = fmt.Fprintf(w, "\nstack:\n%s\n", indented(display.Block([]byte(stack)), "  "))
+	}
 	if withBody {
 		writeMessage(w, m)
 	}
+}
+
+// cutStack splits a stored error at the stack that follows the text of a panic.
+func cutStack(stored string) (text, stack string) {
+	if i := strings.Index(stored, "\ngoroutine "); i >= 0 {
+		return stored[:i], stored[i+1:]
+	}
+	return stored, ""
 }
 
 // writeMessage writes the broker key, headers and body.

@@ -320,8 +320,8 @@ func TestOneInstanceWithFailingMessagesColorsTheCard(t *testing.T) {
 			{Consumer: "billing", ID: "b", State: driver.Idle, Reason: "some messages keep failing", Error: "carrier refused"},
 		}, false))
 		p := s.open(t, everything).get("").shows(ok, "Some messages keep failing", "carrier refused", "retrying")
-		if !strings.Contains(p.body, `<span class="badge warn">working`) {
-			t.Errorf("the card is not a warning: %s", p.body)
+		if !strings.Contains(p.Body.String(), `<span class="badge warn">working`) {
+			t.Errorf("the card is not a warning: %s", p.Body.String())
 		}
 	})
 }
@@ -372,5 +372,18 @@ func TestConflictGivesBothCases(t *testing.T) {
 		_, err := s.billing.Park(t.Context(), &broker.Message{Body: []byte(`{"order":"1","event":"refunded","amount":5}`)}, nil)
 		noError(t, err)
 		s.open(t, everything).get("?view=message&id=1").shows(ok, "same event in another form, discard it", "too coarse", "PreviousKey").lacks("Usually")
+	})
+}
+
+func TestAnHTTPAPINeedsNoHeartbeat(t *testing.T) {
+	t.Parallel()
+	onEachDatabase(t, func(t *testing.T, s *shop) {
+		keys, err := idempotency.New(s.store, "api", &idempotency.Config{Logger: quiet})
+		noError(t, err)
+		noError(t, keys.Check(t.Context()))
+		v := s.open(t, everything)
+		v.get("").shows(ok, "api HTTP API").lacks("no heartbeat", "Retire…")
+		s.handle(t, event("1", "paid"))
+		v.get("").shows(ok, "billing").lacks("Retire…")
 	})
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/ackafter/ackafter/internal/health/workstate"
 	"github.com/ackafter/ackafter/internal/text/display"
 	"github.com/ackafter/ackafter/internal/text/timeinput"
+	"github.com/ackafter/ackafter/keyfunc"
 )
 
 // periods are the lengths of the chart that a user can choose.
@@ -58,8 +59,15 @@ type consumerCard struct {
 
 // Retirable reports whether the card offers to retire the name.
 func (c *consumerCard) Retirable() bool {
-	return c.Registered && c.Instances == 0 && c.State != driver.Retired
+	servesCalls := c.State == "" && c.Chart != nil && c.Chart.Total > 0 // as a caller of Process does
+	return c.Registered && c.Instances == 0 && c.State != driver.Retired && !c.IsAPI() && !servesCalls
 }
+
+// middlewareKey is the key definition that an idempotency.Middleware registers.
+var middlewareKey = keyfunc.Header("idempotency-key", "method", "path", "query").Definition()
+
+// IsAPI reports whether the name is that of an Idempotency-Key middleware, which sends no heartbeats.
+func (c *consumerCard) IsAPI() bool { return c.KeyDefinition == middlewareKey }
 
 // Behind reports whether the card shows its running keys and instances without a click.
 func (c *consumerCard) Behind() bool {

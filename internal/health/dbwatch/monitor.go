@@ -36,6 +36,8 @@ type Config struct {
 	Package string
 	// CheckedAtStart says that the caller logs the row-level security that exists at the start.
 	CheckedAtStart bool
+	// Unlogged removes the findings that another Monitor of the process has just logged. It may be nil.
+	Unlogged func([]driver.Finding) []driver.Finding
 }
 
 // State is what a Monitor knows.
@@ -193,6 +195,9 @@ func (m *Monitor) noteHold(ctx context.Context, sample *Sample, last, next *Stat
 func (m *Monitor) logFinding(ctx context.Context, f driver.Finding) {
 	found := []driver.Finding{f}
 	findings.Accept(found, m.cfg.Accept)
+	if m.cfg.Unlogged != nil {
+		found = m.cfg.Unlogged(found)
+	}
 	findings.Log(ctx, m.cfg.Log, m.cfg.Package+": check", found)
 }
 
