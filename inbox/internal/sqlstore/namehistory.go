@@ -15,12 +15,14 @@ import (
 const (
 	// longestRollout is how long an old name may go on starting beside a new one. After that it is another subscriber.
 	longestRollout = 24 * time.Hour
+	// clockStep is the precision of first_seen_at on SQLite.
+	clockStep = time.Millisecond
 	// The history reads sampledKeys at both ends of the keys of sampledTenants, for each of the newest older names.
 	sampledKeys, sampledTenants = 100, 3
 
 	// selectOlderNames leaves out a name whose keys from before the first start of $1 have all expired.
 	selectOlderNames = `select o.consumer, n.first_seen_at from @inbox_consumers as n
-join @inbox_consumers as o on o.key_definition = n.key_definition and o.first_seen_at < n.first_seen_at
+join @inbox_consumers as o on o.key_definition = n.key_definition and o.consumer <> n.consumer and o.first_seen_at <= n.first_seen_at
 where n.consumer = $1 and o.last_seen_at <> {time cast($2 as bigint)} and n.first_seen_at > o.last_seen_at - {interval $3}
   and (o.retention_us is null or n.first_seen_at > {now} - {interval o.retention_us})
 order by o.first_seen_at desc limit 20`
@@ -43,7 +45,7 @@ func (h nameHistory) History(ctx context.Context, name string) (formername.Histo
 			return history, err
 		}
 		for _, older := range all {
-			keys, err := h.sampleKeys(ctx, older.name, older.before)
+			keys, err := h.sampleKeys(ctx, older.name, older.before.Add(clockStep))
 			if err != nil {
 				return history, err
 			}
@@ -75,7 +77,7 @@ func (h nameHistory) sampleKeys(ctx context.Context, name string, before time.Ti
 	if db.Dialect().IsCitus() {
 		tenants = 1 // A search for more would read all keys.
 	}
-	scopes, err := db.Dialect().FindScopes(ctx, db.Read, "inbox", KeyRange{Consumer: name, To: string(utf8.MaxRune)}, tenants)
+	scopes, err := db.Dialect().FindScopes(ctx, h.store.readByIndex, "inbox", KeyRange{Consumer: name, To: string(utf8.MaxRune)}, tenants)
 	if err != nil {
 		return nil, err
 	}
@@ -90,13 +92,21 @@ func (h nameHistory) sampleKeys(ctx context.Context, name string, before time.Ti
 		}
 		return err
 	}
-	const keys = `select i.source, i.message_key, i.processed_at, ` + IsExpired + ` from @inbox as i where i.tenant = $1 and i.consumer = $2`
+	const keys = `select i.source, i.message_key, i.processed_at, ` + IsExpired + ` from @inbox as i {force-index primary} where i.tenant = $1 and i.consumer = $2`
 	for _, scope := range scopes[:min(len(scopes), tenants)] {
 		first := statement(keys+` order by i.message_key limit $3`, scope.Tenant, name, sampledKeys).Each(keep)
 		last := statement(keys+` order by i.message_key desc limit $3`, scope.Tenant, name, sampledKeys).Each(keep)
-		if err := db.Read(ctx, first, last); err != nil {
+		if err := h.store.readByIndex(ctx, first, last); err != nil {
 			return nil, err
 		}
 	}
 	return traces, nil
+}
+
+// readByIndex is DB.Read for queries that must use an index even if the statistics are stale.
+func (s *Store) readByIndex(ctx context.Context, queries ...Statement) error {
+	if s.db.Dialect().isPostgres() {
+		queries = append([]Statement{statement(`{keep-plan}`).named(SetPlanner)}, queries...)
+	}
+	return s.db.Read(ctx, queries...)
 }
