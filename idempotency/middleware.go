@@ -304,6 +304,5 @@ func (m *Middleware[Tx]) attempt(e *exchange) (ending, error) {
 
 func (m *Middleware[Tx]) logFindings(ctx context.Context, found []driver.Finding) {
 	findings.Accept(found, m.cfg.AcceptFindings)
-	found = findings.Server{Store: m.store}.Unlogged(found)
 	findings.Log(ctx, m.cfg.Logger, "idempotency: check", found, slog.String("consumer", m.name))
 }
