@@ -175,7 +175,11 @@ func (s *sources) othersCommits(ctx context.Context) (all []checkpoint.Commit, e
 	attached := slices.Collect(maps.Keys(s.attached))
 	s.mu.Unlock()
 	for _, source := range attached {
-		commits, err := source.OthersCommits(ctx)
+		member, ok := source.(checkpoint.GroupMember)
+		if !ok {
+			continue
+		}
+		commits, err := member.OthersCommits(ctx)
 		if err != nil {
 			return nil, err
 		}

@@ -25,7 +25,9 @@ type GroupCommit struct {
 	Metadata string
 }
 
-// OthersCommits implements checkpoint.Source. It makes no request while the source has all partitions.
+var _ checkpoint.GroupMember = (*Checkpoints)(nil)
+
+// OthersCommits implements checkpoint.GroupMember. It makes no request while the source has all partitions.
 func (c *Checkpoints) OthersCommits(ctx context.Context) (marked []checkpoint.Commit, err error) {
 	c.mu.Lock()
 	keeper := c.keeper
@@ -60,7 +62,7 @@ func (c *Checkpoints) othersPartitions() (others []TopicPartition) {
 	}
 	for topic, count := range c.Reader.PartitionCounts() {
 		for id := range count {
-			others = append(others, TopicPartition{Topic: topic, ID: int32(id)}) //nolint:gosec // G115: Kafka counts partitions in an int32.
+			others = append(others, TopicPartition{Topic: topic, ID: int32(id)})
 		}
 	}
 	return slices.DeleteFunc(others, func(tp TopicPartition) bool { return own[tp] })

@@ -30,14 +30,12 @@ type Keeper interface {
 	Flush(ctx context.Context)
 }
 
-// Source is the source's side. Its methods may be called concurrently, and only OthersCommits blocks.
+// Source is the source's side. Its methods do not block, and may be called concurrently.
 //
 // While checkpoints are enabled, each new partition is suspended: it delivers nothing until Partition.Saved.
 type Source interface {
 	// Offsets returns the current state of the partitions.
 	Offsets() []Offset
-	// OthersCommits asks the broker for the marked commits in the partitions of the group's other members.
-	OthersCommits(ctx context.Context) ([]Commit, error)
 	// Enable turns checkpoints on or off. They are on after Keeper.Attach. Turning them on again suspends all partitions.
 	Enable(on bool)
 	// Detach follows the end of the Run.
@@ -74,6 +72,12 @@ type Offset struct {
 	// reports whether a consumer of this database could have made that mark for an offset. A mark has few bits, so true
 	// is no proof. If the mark does not fit Acked, Stored is None.
 	MarkFits func(offset int64) bool
+}
+
+// GroupMember is a Source that can read the commits of its group. Its method may be called concurrently.
+type GroupMember interface {
+	// OthersCommits asks the broker for the marked commits in the partitions of the group's other members.
+	OthersCommits(ctx context.Context) ([]Commit, error)
 }
 
 // Commit is the group's offset in a partition that the source does not have.
