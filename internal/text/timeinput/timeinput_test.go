@@ -46,3 +46,28 @@ func TestParse(t *testing.T) {
 		}
 	}
 }
+
+func TestParseWithZonesAndRemarks(t *testing.T) {
+	t.Parallel()
+	at := time.Date(2026, 12, 30, 3, 0, 0, 0, time.UTC)
+	for _, text := range []string{
+		"2026-12-30 03:00 (UTC)", "2026-12-30 03:00 (gmt)", "2026-12-30 03:00 (+00:00)", "2026-12-30 03:00 (in 6d)", "2026-12-30 03:00:00 UTC (now)",
+		"2026-12-30 04:00+01:00 (CET)", "2026-12-30 04:00:00 +0100 CET", "2026-12-30 06:00:00 +0300 +03 m=+0.5", "2026-12-30 03:00:00 +0000 UTC",
+		"2026-12-30T04:00+01:00[Europe/Berlin]", "2026-12-30 04:00+01 (UTC+01:00)", "2026-12-30T03:00Z (first alert)", "1h (CET)",
+	} {
+		if got, err := timeinput.Parse(text); err != nil || !got.At(at.Add(time.Hour)).Equal(at) {
+			t.Errorf("%q: %v, %v; want %v", text, got.At(at.Add(time.Hour)), err, at)
+		}
+	}
+	for _, text := range []string{
+		"2026-12-30 03:00 (CET)", "2026-12-30 03:00 (Europe/Berlin)", "2026-12-30 03:00 (UTC+1)", "2026-12-30 03:00 (+01:00)", "2026-12-30 03:00 (local time)",
+		"2026-12-30 03:00 (pm)", "2026-12-30 (CET)", "2026-12-30 (03:00)", "today (CET)", "yesterday (14:00)", "2026-12-30 03:00 CET", "2026-12-30 03:00 PM",
+		"2026-12-30 03:00 UTC +01", "2026-12-30 03:00 GMT +0100", "2026-12-30 03:00 GMT+1", "2026-12-30 03:00 UTC CET", "2026-12-30 03:00:00 +0000 CET",
+		"2026-12-30 03:00 UTC (CET)", "2026-12-30 03:00Z (+01:00)", "2026-12-30 03:00 UTC PM", "2026-12-30 03:00+01 PM", "2026-12-30 03:00+01 (PM)",
+		"2026-12-30 03:00 +01 +02", "2026-12-30 03:00 (CET) (1d ago)",
+	} {
+		if got, err := timeinput.Parse(text); err == nil {
+			t.Errorf("%q is accepted as %v", text, got.At(at))
+		}
+	}
+}

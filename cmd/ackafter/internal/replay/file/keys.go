@@ -90,7 +90,7 @@ func parseKeyLine(text []byte) (line KeyLine, err error) {
 	if err != nil {
 		return line, err
 	}
-	if line.HandledAt, err = timestamp.Parse(at); err != nil {
+	if line.HandledAt, err = timestamp.ParseStrict(at); err != nil {
 		return line, top.get("handled_at").errorf("%v", err)
 	}
 	if timestamp.OrZero(line.HandledAt).IsZero() {
@@ -125,7 +125,7 @@ func (l *KeyLine) readMessageFields(top jsonObject) error {
 	if at == "" {
 		return nil
 	}
-	if l.MessageTime, err = timestamp.Parse(at); err != nil {
+	if l.MessageTime, err = timestamp.ParseStrict(at); err != nil {
 		return top.get("message_time").errorf("%v", err)
 	}
 	return nil

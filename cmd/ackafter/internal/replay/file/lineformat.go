@@ -124,7 +124,7 @@ func readOrigin(top jsonObject, m *broker.Message) error {
 		}
 	}
 	if f := top.get("message_time"); !f.isNull() {
-		if m.Time, err = timestamp.Parse(at); err != nil {
+		if m.Time, err = timestamp.ParseStrict(at); err != nil {
 			return f.errorf("%v", err)
 		}
 	}

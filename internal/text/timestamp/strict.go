@@ -1,0 +1,42 @@
+package timestamp
+
+import (
+	"errors"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+)
+
+// ErrTwoZones is the error for a time whose offset is followed by another zone.
+var ErrTwoZones = errors.New(`names two zones: give only the UTC offset, such as "Z" or "+02:00"`)
+
+// zoneSuffix matches the name or the second offset that Parse ignores.
+var zoneSuffix = regexp.MustCompile(`(?:[Zz]|UTC|GMT|[+-]\d\d(?::?\d\d)?) ([A-Z]{3,5}|[+-]\d\d(?:\d\d)?)(?: m=[+-][\d.]+)?$`)
+
+// zeroZones are the abbreviations of the time zone database for the offset zero.
+var zeroZones = []string{"UTC", "GMT", "WET"}
+
+// ParseStrict is Parse for a time that an operator has typed or edited. It refuses "03:00 UTC +01" and "03:00 UTC CET",
+// which Parse reads as UTC. Parse cannot change, because outbox ids derive from event times.
+func ParseStrict(text string) (time.Time, error) {
+	t, err := Parse(text)
+	if err != nil {
+		return t, err
+	}
+	if suffix := zoneSuffix.FindStringSubmatch(text); suffix != nil && !FitsZone(t, suffix[1]) {
+		return time.Time{}, ErrTwoZones
+	}
+	return t, nil
+}
+
+// FitsZone reports whether zone, an offset or a name, can be that of t. Names are ambiguous, so any fits an offset other than zero.
+func FitsZone(t time.Time, zone string) bool {
+	if strings.HasPrefix(zone, "+") || strings.HasPrefix(zone, "-") {
+		digits := strings.ReplaceAll(zone, ":", "")
+		own := t.Format("-0700")
+		return own == digits || own == digits+"00"
+	}
+	_, offset := t.Zone()
+	return offset != 0 || slices.Contains(zeroZones, strings.ToUpper(zone))
+}
