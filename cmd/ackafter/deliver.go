@@ -21,7 +21,8 @@ consumer derives the keys with its own code, and skips what it has handled. A me
 runs beside a live one of its lane. One that fails three times, asks for a delay of more than
 a few seconds, or is outside the window becomes a dead letter; "ackafter dead retry
 --replay ID" selects those. On Kafka the command waits for records that the consumer's group
-has yet to read, and stops if the group makes no progress for --timeout.
+has yet to read, and stops if the group makes no progress for --timeout. For a dump of the topic,
+that needs --brokers.
 
 To continue after an interruption, run the same command within a day. It keeps the ID, and
 counts ages from the first start. If it runs twice at once, the two runs mix up their counts,

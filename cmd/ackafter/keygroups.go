@@ -41,7 +41,11 @@ func keyColumns(k *replay.NamedKey) []string {
 	if k.Position != nil {
 		position = strconv.FormatInt(*k.Position, 10)
 	}
-	columns := []string{"  " + key, "handled " + k.HandledAt.UTC().Format(display.MomentLayout), display.Place(k.Source, position)}
+	handled := "not stored"
+	if !k.HandledAt.IsZero() {
+		handled = "handled " + k.HandledAt.UTC().Format(display.MomentLayout)
+	}
+	columns := []string{"  " + key, handled, display.Place(k.Source, position)}
 	if k.Line > 0 {
 		columns = slices.Insert(columns, 1, "line "+strconv.Itoa(k.Line))
 	}

@@ -17,10 +17,11 @@ import (
 const repairPlanHelp = `With --handled-from, the command plans a repair instead. It selects the keys that the consumer
 has handled in a period, by the database's clock, and looks for their messages: at their stored
 positions in the topic or stream that the consumer has read, and elsewhere by deriving keys.
-It leaves out and names the keys that are erased or already repaired, or whose messages it does
-not find. It fails, and writes no file, if "replay run --keys" would refuse a message; pass both
-commands the same --lanes, --kafka-partitioner and --tenant. It keeps the period's keys in memory.
-The exit code is 3 if there is nothing to repair.`
+It counts the keys by the process that has handled them, which each line names as "worker".
+It leaves out and names the keys that are erased, corrected or already repaired, or whose messages
+it does not find. It fails, and writes no file, if "replay run --keys" would refuse a
+message; pass both commands the same --lanes, --kafka-partitioner and --tenant. It keeps the
+period's keys in memory. The exit code is 3 if there is nothing to repair.`
 
 // repairFlags are the flags that make "replay plan" plan a repair.
 type repairFlags struct {
@@ -82,6 +83,7 @@ func (v *repairPlanView) text(w io.Writer) {
 	_, _ = fmt.Fprintf(w, "consumer %s has handled %s from %s to %s\n", display.Printable(v.Consumer), display.Plural(int64(v.Handled), "stored key"),
 		v.From.Format(display.MomentLayout), v.To.Format(display.MomentLayout))
 	_, _ = fmt.Fprintf(w, "to repair: %s from %s\n", display.Plural(int64(v.Keys), "key"), display.Printable(v.Source))
+	writeWorkers(w, v.Workers)
 	writeKeyGroups(w, "LEFT OUT", v.LeftOut, v.samples)
 	for _, note := range v.Notes {
 		_, _ = fmt.Fprintln(w, note)

@@ -70,6 +70,6 @@ func (p *program) replayCommand() *cobra.Command {
 	}
 	addBrokerFlags(command, engine)
 	addLayerFlags(command, engine)
-	command.AddCommand(p.replayPlanCommand(engine), p.replayRewindCommand(engine), p.replayRunCommand(engine))
+	command.AddCommand(p.replayPlanCommand(engine), p.replayRewindCommand(engine), p.replayRunCommand(engine), p.replayUndoneCommand())
 	return command
 }

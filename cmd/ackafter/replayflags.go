@@ -160,7 +160,7 @@ func addConsumerFlags(command *cobra.Command, c *replay.Consumer, consumerHelp s
 
 func addLanesFlag(command *cobra.Command, lanes *replay.Lanes) {
 	command.Flags().StringVar(&lanes.Definition, "lanes", "", "the `definition` of the lanes if the consumer's source does not report them, "+
-		"or of the broker key in its topic if SOURCE is an archive: broker-key, header:NAME or json:PATH; "+
+		"or, if SOURCE is an archive, of the broker key, message group or header that decides them: broker-key, header:NAME or json:PATH; "+
 		"or none, to run the messages in any order and beside live ones")
 }
 

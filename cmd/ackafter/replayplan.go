@@ -26,7 +26,8 @@ A key that is defined in Go code cannot be derived here: call
 consumer.Plan(ctx, source, nil) in the service.
 
 A topic is read without a consumer group, up to its end when the command started. Up to
-1,000,000 new keys are kept in memory to find duplicates within the range.
+1,000,000 new keys are kept in memory to find duplicates within the range. The plan names
+the messages that an operator has corrected, and --keys leaves them out.
 
 The exit code is 0 if the range was read, whatever it contained. It is 3 if there is no such
 consumer, the range is empty or nothing matches.
@@ -128,6 +129,8 @@ func (v *planView) text(w io.Writer) {
 	for _, o := range inbox.PlanOutcomes() {
 		writeSamples(w, o, r.Samples[o], r.Counts[o])
 	}
+	writeWorkers(w, v.Workers)
+	writeKeyGroups(w, "WARNING", v.ToCheck, namedKeyLimit)
 	writeKeyGroups(w, "LEFT OUT of the keys", v.LeftOut, namedKeyLimit)
 	notes := v.Notes
 	if !r.Complete {
@@ -242,10 +245,12 @@ func (v *planView) data() any {
 		Notes      []string                           `json:"notes"`
 		Samples    map[inbox.PlanOutcome][]planSample `json:"samples"`
 		LeftOut    replay.KeyGroups                   `json:"left_out,omitempty"`
+		ToCheck    replay.KeyGroups                   `json:"to_check,omitempty"`
+		Workers    []replay.WorkerKeys                `json:"workers,omitempty"`
 		replay.Found
 	}{
 		r.Consumer, v.Definition, v.Source, r.Read, r.Complete, map[inbox.PlanOutcome]int64{}, cli.JSONTime(r.First), cli.JSONTime(r.Until),
-		[]planPart{}, r.Forgot, append([]string{}, v.Notes...), map[inbox.PlanOutcome][]planSample{}, v.LeftOut, v.Found,
+		[]planPart{}, r.Forgot, append([]string{}, v.Notes...), map[inbox.PlanOutcome][]planSample{}, v.LeftOut, v.ToCheck, v.Workers, v.Found,
 	}
 	for _, o := range inbox.PlanOutcomes() {
 		if o == inbox.PlanFiltered {

@@ -48,7 +48,7 @@ database. Each key gets one message, with the source, position, id and time that
 was handled. Keys that are erased or have run again are left out. A consumer gets only the undone
 keys, whose messages run even behind the horizon. The command then names each key that has not
 run again, and its exit code is 1 if there is one. A file is written whole or not at all, and its
-lines have the fields tenant and message_key.`
+lines have the fields tenant, message_key and worker.`
 
 // runFlags are the flags of "replay run".
 type runFlags struct {

@@ -20,7 +20,8 @@ each source partition's horizon: how far its keys have been purged. Without --co
 it also shows the outbox's backlog by destination, if the database role may read it.
 Paused consumers and destinations are listed with the reason and the start of each pause.
 Unfinished requests with an external call, and the notices of expired ones, are counted if
-there are any. "ackafter pipeline list" lists them.
+there are any. "ackafter pipeline list" lists them. So are undone keys whose messages have not
+run again, among the newest 10,000 parts of actions. "ackafter replay undone" lists all.
 
 STATE is working, idle, lagging, paused, stuck, failing, disconnected, down, stopped or
 retired. It comes from the heartbeats of consumers and relays, with its reason, the lag and
@@ -82,7 +83,8 @@ type stats struct {
 	Pauses    []pauseEntry    `json:"pauses"` // null: not read
 	Relays    []instance      `json:"relays"`
 
-	Destinations []destinationState `json:"destinations"`
+	Destinations  []destinationState `json:"destinations"`
+	UndonePartial bool               `json:"undone_partial,omitempty"`
 }
 
 type outboxStats struct {
@@ -119,6 +121,7 @@ type consumerStats struct {
 	OldestParked     *time.Time `json:"oldest_parked"`
 	Unfinished       *int64     `json:"unfinished"` // null: not counted
 	Notices          *int64     `json:"notices"`    // null: not counted
+	Undone           int64      `json:"undone,omitempty"`
 	consumerState
 }
 
@@ -128,7 +131,7 @@ func newConsumerStats(c *inboxadmin.ConsumerStats, all *inboxadmin.Stats) consum
 		Consumer: c.Name, KeyDefinition: c.KeyDefinition, LastSeen: cli.JSONTime(c.LastSeen), Instances: c.Instances,
 		Keys: c.Keys, Expired: c.Expired, OldestExpiry: cli.JSONTime(c.OldestExpiry),
 		Retry: c.Retry, Waiting: c.Waiting, Dead: c.Dead, Conflicts: c.Conflicts, OutsideWindow: c.OutsideWindow,
-		Duplicates: c.Duplicates, OldestParked: cli.JSONTime(c.OldestParked), consumerState: newConsumerState(&state),
+		Duplicates: c.Duplicates, Undone: c.Undone, OldestParked: cli.JSONTime(c.OldestParked), consumerState: newConsumerState(&state),
 	}
 	if c.Registered && c.Retention >= 0 {
 		j.RetentionSeconds = new(c.Retention.Seconds())

@@ -30,6 +30,7 @@ func (s *statsView) data() any {
 		data.Consumers = append(data.Consumers, newConsumerStats(&s.Consumers[i], &s.Stats))
 	}
 	data.Destinations = newDestinationStates(&s.Stats)
+	data.UndonePartial = s.UndonePartial
 	for _, h := range s.horizons {
 		data.Horizons = append(data.Horizons, horizon{h.Consumer, h.Source, cli.JSONPosition(h.Position), cli.JSONTime(h.EventTime), cli.JSONTime(h.UpdatedAt)})
 	}
@@ -90,6 +91,7 @@ func (s *statsView) text(w io.Writer) {
 	}
 	t.flush()
 	s.writeUnfinished(w)
+	s.writeUndone(w)
 	s.writeHorizons(w)
 	s.writeOutbox(w)
 }

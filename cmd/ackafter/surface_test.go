@@ -93,6 +93,7 @@ func jsonViews() map[string][]view {
 		"replay plan":                {plan},
 		"replay rewind":              {&rewindView{RewindResult: replay.RewindResult{Plan: (*replay.PlanResult)(plan)}}},
 		"replay run":                 {&replayedView{CopyResult: replay.CopyResult{Rest: &replay.KafkaCursor{}}}, &replayedView{CopyResult: replay.CopyResult{Rest: &replay.OffsetCursor{}}}, &deliveredView{}},
+		"replay undone":              {&undoneKeysView{}},
 		"show":                       {&keyView{}},
 		"show --prefix":              {&prefixView{}},
 		"stats":                      {&statsView{}},

@@ -48,7 +48,7 @@ func (p *program) undo(ctx context.Context, f *forgetFlags, keys []string) error
 		line.KeyHashes = append(line.KeyHashes, keyHash(key))
 	}
 	return p.withInbox(ctx, func(ctx context.Context, db *database, now time.Time) error {
-		erased, err := erasedAmong(ctx, db, f, keys)
+		erased, corrected, err := riskyAmong(ctx, db, f, keys)
 		if err != nil {
 			return err
 		}
@@ -56,35 +56,50 @@ func (p *program) undo(ctx context.Context, f *forgetFlags, keys []string) error
 		if errors.Is(err, inbox.ErrNotFound) && len(keys) == 1 {
 			err = fmt.Errorf("%w%s", err, p.nearHint(ctx, db, inbox.Key{Tenant: f.tenant, Consumer: f.consumer, MessageKey: keys[0]}))
 		}
-		return p.reportRepair(&f.confirmation, &line, now, undoneView{repairedView: newRepairedView(done, f.yes), Erased: erased}, err)
+		v := undoneView{repairedView: newRepairedView(done, f.yes), Erased: erased, Corrected: corrected, Unrecorded: p.whyUnrecorded(ctx, db)}
+		return p.reportRepair(&f.confirmation, &line, now, v, err)
 	})
 }
 
-// erasedAmong returns the keys that were erased since they were handled. An undo by name takes them all the same.
-func erasedAmong(ctx context.Context, db *database, f *forgetFlags, messageKeys []string) (erased []string, err error) {
+// whyUnrecorded returns the database's error if the role may not store the action of an undo, and otherwise "".
+func (p *program) whyUnrecorded(ctx context.Context, db *database) string {
+	if err := p.WithTimeout(ctx, db.admin.CheckActions); sqlstate.IsDenied(err) {
+		return err.Error()
+	}
+	return ""
+}
+
+// riskyAmong returns the keys that were erased since they were handled, and the corrected ones. An undo by name takes them all the same.
+func riskyAmong(ctx context.Context, db *database, f *forgetFlags, messageKeys []string) (erased, corrected []string, err error) {
 	keys := make([]inbox.Key, len(messageKeys))
 	for i, key := range messageKeys {
 		keys[i] = inbox.Key{Tenant: f.tenant, Consumer: f.consumer, MessageKey: key}
 	}
 	statuses, err := db.admin.KeyStatuses(ctx, keys)
 	if sqlstate.IsDenied(err) { // This role may undo keys without the grant on inbox_actions.
-		return nil, nil
+		return nil, nil, nil
 	}
 	for i, s := range statuses {
 		if erasure.Covers(s.ErasedAt, s.HandledAt) {
 			erased = append(erased, messageKeys[i])
 		}
+		if replay.WasCorrected(&statuses[i]) {
+			corrected = append(corrected, messageKeys[i])
+		}
 	}
-	return erased, err
+	return erased, corrected, err
 }
 
 // undoneView is what "forget --undo" shows.
 type undoneView struct {
 	repairedView
-	// Skipped and SkippedLines are for a file, and Erased is for named keys.
+	// Skipped and SkippedLines are for a file, and Erased and Corrected are for named keys.
 	Skipped      int              `json:"skipped_keys,omitempty"`
 	SkippedLines replay.KeyGroups `json:"skipped,omitempty"`
 	Erased       []string         `json:"erased_keys,omitempty"`
+	Corrected    []string         `json:"corrected_keys,omitempty"`
+	// Unrecorded is the reason if the undo is not stored as an action.
+	Unrecorded string `json:"not_recorded,omitempty"`
 }
 
 func (v undoneView) data() any { return v }
@@ -99,6 +114,10 @@ func (v undoneView) text(w io.Writer) {
 		_, _ = fmt.Fprintf(w, "WARNING: an erasure covers %s. After an undo, a replay or a duplicate runs the erased message again. "+
 			"To prevent that, repeat the erasure.\n", display.QuotedList(v.Erased))
 	}
+	if len(v.Corrected) > 0 {
+		_, _ = fmt.Fprintf(w, "WARNING: an operator has corrected the body of %s. After an undo, a replay runs the original body.\n", display.QuotedList(v.Corrected))
+	}
+	v.warnIfUnrecorded(w)
 	takesAny := v.Keys+v.Parked > 0
 	if takesAny && v.Done {
 		_, _ = fmt.Fprintln(w, "A replay now runs these messages. Without --keys, one that is behind the horizon becomes a dead letter, which \"ackafter dead retry\" runs.")
@@ -107,4 +126,16 @@ func (v undoneView) text(w io.Writer) {
 		_, _ = fmt.Fprintln(w, laterMessagesNote)
 	}
 	v.notes(w)
+}
+
+func (v undoneView) warnIfUnrecorded(w io.Writer) {
+	if v.Unrecorded == "" {
+		return
+	}
+	advice := "Grant select, insert, update and delete on it before the undo."
+	if v.Done {
+		advice = "Pass it --run-outside-window, unless you have erased one of the keys."
+	}
+	_, _ = fmt.Fprintf(w, "WARNING: this role cannot record an undo in inbox_actions (%s). Without the record, \"ackafter stats\" does not report the keys, "+
+		"and \"ackafter replay run --keys\" does not deliver their messages. %s\n", display.Printable(v.Unrecorded), advice)
 }

@@ -29,6 +29,7 @@ func (p *program) undoFile(ctx context.Context, f *forgetFlags) error {
 		}
 		line := repairLine{Event: undoEvent, FileHash: keys.Sum, Tenant: f.tenant, Consumer: keys.Consumer}
 		v := undoneView{repairedView: newRepairedView(done.Repaired, f.yes), Skipped: keys.Len() - done.Keys, SkippedLines: done.Skipped}
+		v.Unrecorded = p.whyUnrecorded(ctx, db)
 		return p.reportRepair(&f.confirmation, &line, now, v, err)
 	})
 }

@@ -19,8 +19,8 @@ import (
 
 // Findings checks the database's settings, the inbox tables, whether a source's messages are mostly refused as
 // outside the window, whether processes use one name for different things, and the states of consumers and relays. It
-// lists the reports of lost commits and the sequences that lag behind their tables, says if no Notice can be stored, and
-// changes no row. The most severe findings come first.
+// lists the reports of lost commits and the sequences that lag behind their tables, says if no Notice can be stored, counts
+// the undone keys that have not run again, and changes no row. The most severe findings come first.
 //
 // With an error it also returns the findings so far, for example with inbox.ErrNoSchema. They are
 // nil only if it could not read the settings.
@@ -44,7 +44,9 @@ func (a *Admin) Findings(ctx context.Context, r driver.AdviceRequest) ([]inbox.F
 		found = append(found, losses.NewSequences(a.can.Checkpoints).Check(ctx)...)
 		notices, noticesErr := a.noticeFindings(ctx)
 		found = append(found, notices...)
-		err = cmp.Or(err, statesErr, noticesErr)
+		undone, undoneErr := a.undoneFindings(ctx, r.Consumer)
+		found = append(found, undone...)
+		err = cmp.Or(err, statesErr, noticesErr, undoneErr)
 	}
 	inbox.SortFindings(found)
 	return found, err

@@ -10,6 +10,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/internal/column"
 	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
+	"github.com/ackafter/ackafter/inbox/internal/workerlabel"
 )
 
 // KeyStatus says what has last happened to a key. A time is zero if that has not happened, or is no longer stored.
@@ -20,6 +21,10 @@ type KeyStatus struct {
 	Source    string
 	Position  broker.Position
 	MessageID string
+	// Worker is the inbox.Config.Worker of the process that has written the row, without the labels that Record.Worker may have.
+	Worker string
+	// Corrected means that the row is that of a body which an operator has corrected. Unlike CorrectedAt, it needs no stored action.
+	Corrected bool
 	// Unfinished means that a pipeline or a request has begun with the key.
 	Unfinished bool
 	// Parked is the state of the key's parked message, or empty. A conflict does not count.
@@ -50,7 +55,7 @@ func (a *Admin) KeyStatuses(ctx context.Context, keys []inbox.Key) ([]KeyStatus,
 
 const (
 	listedKeys = `{list $1 tenant text, consumer text, message_key text} as t`
-	rowsOfKeys = `select t.n, i.processed_at, i.status = 'processing', i.source, i.position, i.message_id from ` + listedKeys + `
+	rowsOfKeys = `select t.n, i.processed_at, i.status = 'processing', i.source, i.position, i.message_id, i.worker from ` + listedKeys + `
 {join-inbox i.tenant = t.tenant and i.consumer = t.consumer and i.message_key = t.message_key {replan}}`
 	parkedOfKeys = `select t.n, p.state, p.reason from ` + listedKeys + `
 {join-parked p.tenant = t.tenant and p.consumer = t.consumer and p.message_key = t.message_key {replan}}`
@@ -71,9 +76,12 @@ func (a *Admin) readKeyRows(ctx context.Context, keys []inbox.Key, into []KeySta
 	handled := statement(rowsOfKeys, list).Each(func(rows sqlstore.Rows) error {
 		var n int
 		var s KeyStatus
-		if err := rows.Scan(&n, (*column.Time)(&s.HandledAt), &s.Unfinished, &s.Source, (*sqlstore.PositionColumn)(&s.Position), &s.MessageID); err != nil {
+		var labeled string
+		if err := rows.Scan(&n, (*column.Time)(&s.HandledAt), &s.Unfinished, &s.Source, (*sqlstore.PositionColumn)(&s.Position), &s.MessageID, &labeled); err != nil {
 			return err
 		}
+		s.Worker = workerlabel.Name(labeled)
+		s.Corrected = workerlabel.IsCorrected(labeled)
 		if s.Unfinished {
 			s.HandledAt = time.Time{}
 		}

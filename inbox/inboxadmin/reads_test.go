@@ -39,6 +39,7 @@ var readsManyRows = map[string]string{
 	"CheckReplay":     "small tables, and what CheckConsumer reads",
 	"OpenCalls":       "all steps",
 	"UnfinishedCalls": "all steps or all keys",
+	"UndoneKeys":      "all stored actions",
 	"Notices":         "all notices",
 	"ResetHorizon":    "the keys that it changes have no index",
 	"RenameConsumer":  "the keys that it changes have no index",

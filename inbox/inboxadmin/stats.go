@@ -56,6 +56,9 @@ type Stats struct {
 	// NoticesUnknown means that ConsumerStats.Notices is not counted: the tables are older than version 13, or the
 	// database role may not read inbox_notices.
 	NoticesUnknown bool
+	// UndonePartial means that ConsumerStats.Undone may be too low: only the keys among the newest 10,000 parts of actions
+	// are counted, and none if the database role may not read inbox_actions.
+	UndonePartial bool
 }
 
 // PurgeStats is the progress of the purge. Before the first purge, Worker and the times are zero.
@@ -99,6 +102,8 @@ type ConsumerStats struct {
 	Unfinished int64
 	// Notices counts those of Admin.Notices. The count of all consumers together stops at ReadLimit.
 	Notices int64
+	// Undone counts the keys of Admin.UndoneKeys.
+	Undone int64
 }
 
 // Stats returns the statistics of one consumer, or of all for an empty name. The error wraps
@@ -109,6 +114,7 @@ func (a *Admin) Stats(ctx context.Context, consumer string) (Stats, error) {
 		{"keys", r.readKeys}, {"expired keys", r.readExpired}, {"parked messages", r.readParked},
 		{"recently handled keys", r.readRates}, {"size", r.readSize}, {"purge's progress", r.readPurge}, {"outbox", r.readOutbox},
 		{"pauses", r.readPauses}, {"running instances", r.readInstances}, {"unfinished runs", r.readUnfinished}, {"notices", r.countNotices},
+		{"undone keys", r.countUndone},
 	})
 	if err == nil && consumer != "" && r.consumers[consumer] == nil {
 		return Stats{}, fmt.Errorf("inboxadmin: consumer %q: %w", consumer, inbox.ErrNotFound)

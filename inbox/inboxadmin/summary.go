@@ -10,7 +10,7 @@ import (
 
 // Summary is the part of Stats that shows whether the consumers keep up.
 type Summary struct {
-	// Consumers is ordered by name. Their Keys, LastMinute, LastHour, Duplicates and Unfinished are not measured.
+	// Consumers is ordered by name. Their Keys, LastMinute, LastHour, Duplicates, Unfinished and Undone are not measured.
 	Consumers []ConsumerStats
 	// Purge, Outbox and OutboxCounted are those of Stats.
 	Purge         PurgeStats

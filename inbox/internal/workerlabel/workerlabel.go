@@ -11,3 +11,9 @@ func WithCorrected(worker string) string { return worker + corrected }
 
 // IsCorrected reports whether a row has that label.
 func IsCorrected(worker string) bool { return strings.Contains(worker, corrected) }
+
+// Name returns the worker's name without any label.
+func Name(worker string) string {
+	name, _, _ := strings.Cut(worker, KeyChangeStart)
+	return strings.TrimSuffix(name, corrected)
+}

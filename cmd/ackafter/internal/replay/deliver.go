@@ -96,12 +96,8 @@ func (d *delivery) deliver(ctx context.Context, request inboxadmin.ReplayRequest
 		return nil, err
 	}
 	if d.mayOvertake() {
-		if d.group, err = d.followGroup(ctx, reports); err != nil {
-			return nil, err
-		}
-	}
-	if d.group != nil {
-		defer d.group.group.Close()
+		d.group = d.newGroupFollower(reports)
+		defer d.group.close()
 	}
 	if err = d.deliverAll(ctx, request.OnProgress); err == nil {
 		err = d.replay.Finish(ctx)
@@ -120,7 +116,7 @@ func (d *delivery) open(ctx context.Context) (err error) {
 	case d.DryRun:
 		d.keys.wanted = unrepaired
 	case d.Replay.RunOutsideWindow:
-		d.keys.wanted = append(d.keys.wanted, purged)
+		d.keys.wanted = append(d.keys.wanted, purged, unrecorded)
 	}
 	d.input, err = d.keys.open(ctx, d.Engine, &d.Selection, now)
 	return err
@@ -193,6 +189,9 @@ func (d *delivery) deliverSome(ctx context.Context, received []*broker.Delivery)
 		messages = append(messages, m)
 	}
 	d.result.Messages += len(messages)
+	if err := d.group.follow(ctx, messages); err != nil {
+		return err
+	}
 	if d.DryRun || len(messages) == 0 {
 		return nil
 	}

@@ -5,7 +5,7 @@
 // Engine.Plan, Engine.Copy and Engine.Deliver. Engine.Rewind moves a Kafka group instead.
 //
 // A repair has three steps, which a KeyFile ties together. Engine.PlanRepair lists the keys of a period and finds their messages.
-// UndoKeys deletes the keys. Engine.Deliver finds the messages again, and checks that each key has run.
+// UndoKeys deletes the keys. Engine.Deliver finds the messages again, and checks that each key has run. ListUndone replaces a lost file.
 //
 // Each of them may return a result together with an error. The command shows both.
 package replay

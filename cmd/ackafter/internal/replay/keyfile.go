@@ -89,18 +89,28 @@ type keyOutput struct {
 }
 
 // openKeyOutput fails at once for a file that exists or cannot be created.
-func openKeyOutput(request *PlanRequest) (*keyOutput, error) {
-	switch request.KeysPath {
+func openKeyOutput(path string, stdout io.Writer) (*keyOutput, error) {
+	switch path {
 	case "":
 		return nil, nil
 	case "-":
-		return &keyOutput{to: request.KeysOutput}, nil
+		return &keyOutput{to: stdout}, nil
 	}
-	f, err := createWholeFile(request.KeysPath)
+	f, err := createWholeFile(path)
 	if err != nil {
 		return nil, fmt.Errorf("create the file of --keys: %w", err)
 	}
 	return &keyOutput{to: f, file: f}, nil
+}
+
+// writePlan gives the keys the id of a new plan, and writes them.
+func (o *keyOutput) writePlan(keys []*listedKey) error {
+	const idLength = 12
+	plan := rand.Text()[:idLength]
+	for _, k := range keys {
+		k.Plan = plan
+	}
+	return o.write(keys)
 }
 
 func (o *keyOutput) write(keys []*listedKey) error {
@@ -109,11 +119,8 @@ func (o *keyOutput) write(keys []*listedKey) error {
 	}
 	buffer := bufio.NewWriter(o.to)
 	encoder := cli.NewJSONEncoder(buffer)
-	const idLength = 12
-	plan := rand.Text()[:idLength]
 	var err error
 	for _, k := range keys {
-		k.Plan = plan
 		err = cmp.Or(err, encoder.Encode(k.KeyLine))
 	}
 	if err = cmp.Or(err, buffer.Flush()); err == nil && o.file != nil {

@@ -32,7 +32,7 @@ type KeyProgress struct {
 }
 
 // unrepaired are the states of the keys whose messages have yet to run again.
-var unrepaired = []keyState{notUndone, undone, purged}
+var unrepaired = []keyState{notUndone, undone, purged, unrecorded}
 
 // keyRun follows the keys of a file through one command.
 type keyRun struct {
@@ -124,7 +124,8 @@ func (r *keyRun) checkHandled(ctx context.Context) (*KeyProgress, error) {
 	progress := r.newProgress()
 	for i := range statuses {
 		s := &statuses[i]
-		hasJustRun := r.atStart[i].state == purged && !s.stored.HandledAt.IsZero()
+		wasGone := r.atStart[i].state == purged || r.atStart[i].state == unrecorded
+		hasJustRun := wasGone && !s.stored.HandledAt.IsZero()
 		switch {
 		case s.state == handledAgain, hasJustRun:
 			if s.ranFromDuplicate() && r.model.lacks("EventTime") { // With that setting, duplicates derive the same ids.

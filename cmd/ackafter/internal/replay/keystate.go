@@ -22,6 +22,7 @@ const (
 	handledAgain  keyState = "handled_again"
 	erased        keyState = "erased"
 	purged        keyState = "purged"
+	unrecorded    keyState = "undo_not_recorded"
 	unfinished    keyState = "unfinished"
 	undoneLongAgo keyState = "undone_long_ago"
 	byOtherPlan   keyState = "undone_by_other_plan"
@@ -42,15 +43,17 @@ const (
 )
 
 var keyStateMeanings = map[keyState]string{
-	notUndone:     `not undone yet: run "ackafter forget --undo --from"`,
-	undone:        "already undone",
-	handledAgain:  "handled again since the plan",
-	erased:        "erased, so the message must not run again",
-	purged:        "purged. If the writes are reverted and the message has not run since, replay with --run-outside-window",
+	notUndone:    `not undone yet: run "ackafter forget --undo --from"`,
+	undone:       "already undone",
+	handledAgain: "handled again since the plan",
+	erased:       "erased, so the message must not run again",
+	purged:       "purged. If the writes are reverted and the message has not run since, replay with --run-outside-window",
+	unrecorded: "gone within the window, but no undo is on record. An undo leaves none if its role lacks insert, update or delete on inbox_actions. " +
+		"If you have undone these keys and nobody has erased them, replay with --run-outside-window",
 	unfinished:    "the pipeline is unfinished",
 	undoneLongAgo: "undone before the window, so the inbox cannot tell whether the message has run again. Check your data",
 	byOtherPlan:   "undone by another plan. DO NOT REVERT these keys, but plan again. If you have reverted them, restore their writes or repair them with a plan that begins after that undo",
-	changed:       "handled later than the line says, but no undo is on record. If the file was edited, plan again",
+	changed:       "handled later than the line says, but no undo is on record. If the file was edited, plan again. If the undo's role may not write inbox_actions, the message has run again",
 	repaired:      `undone and handled again since --handled-from. To repair that run too, begin the period after the undo, which "ackafter actions" shows`,
 	corrected:     "an operator has corrected the body, and the source has only the original",
 	notInSource:   "the message was not found in this source and range",
@@ -93,21 +96,28 @@ func (s keyStates) read(ctx context.Context, keys []*listedKey) (all []keyStatus
 	return all, nil
 }
 
-func (s keyStates) readBatch(ctx context.Context, keys []*listedKey) ([]keyStatus, error) {
+func (s keyStates) stored(ctx context.Context, keys []*listedKey) ([]inboxadmin.KeyStatus, error) {
 	names := make([]inbox.Key, len(keys))
 	for i, k := range keys {
 		names[i] = inbox.Key{Tenant: k.Tenant, Consumer: s.consumer, MessageKey: k.MessageKey}
 	}
-	statuses, err := s.admin.KeyStatuses(ctx, names)
+	return s.admin.KeyStatuses(ctx, names)
+}
+
+func (s keyStates) readBatch(ctx context.Context, keys []*listedKey) ([]keyStatus, error) {
+	statuses, err := s.stored(ctx, keys)
 	if err != nil {
 		return nil, err
 	}
 	windowStart, err := s.windowStart(ctx)
+	if err != nil {
+		return nil, err
+	}
 	all := make([]keyStatus, len(keys))
 	for i, k := range keys {
 		all[i] = keyStatus{k, statuses[i], stateOf(&statuses[i], &k.KeyLine, windowStart)}
 	}
-	return all, err
+	return all, s.markUnrecorded(ctx, all, windowStart)
 }
 
 // windowStart returns the time since which the consumer has all keys that it has handled. It is zero if it keeps them for ever.
@@ -171,7 +181,7 @@ type NamedKey struct {
 	Line       int       `json:"line,omitempty"`
 	Tenant     string    `json:"tenant,omitempty"`
 	MessageKey string    `json:"message_key"`
-	HandledAt  time.Time `json:"handled_at"`
+	HandledAt  time.Time `json:"handled_at,omitzero"`
 	Source     string    `json:"source,omitempty"`
 	Position   *int64    `json:"position,omitempty"`
 }

@@ -59,7 +59,8 @@ func (l *Lanes) explain(err error) error {
 	case hasAdvice, l.of != nil:
 		return fmt.Errorf("%w\n%s", err, orNone)
 	}
-	return fmt.Errorf("%w\nFor a source of your own, pass its lanes with --lanes. %s", err, orNone)
+	return fmt.Errorf("%w\nFor a source of your own, pass its lanes with --lanes. If the messages lack their message group, routing key "+
+		"or lane header, pass the field that has the same value, such as --lanes json:account. %s", err, orNone)
 }
 
 // kafkaLaneError is a refusal that names the flag which helps.
@@ -189,7 +190,7 @@ func (l *liveLanes) live(m *broker.Message) (*broker.Message, error) {
 		t, partition = l.guessTopic(m)
 	}
 	if t == nil {
-		return m, l.checkArchived(m)
+		return l.liveInQueue(m)
 	}
 	now := *m
 	switch {
@@ -213,19 +214,6 @@ func (l *liveLanes) live(m *broker.Message) (*broker.Message, error) {
 	partition, err := t.partitionNow(&now, partition, l.flags.Partitioner)
 	now.Source = fmt.Sprintf("kafka:%s/%d", t.name, partition)
 	return &now, err
-}
-
-// checkArchived refuses a message that got the source of a queue from its key's line, but lacks the field for that queue's lanes.
-func (l *liveLanes) checkArchived(m *broker.Message) error {
-	picked, hasKey := l.input.selected.picked[m]
-	rule := l.others[m.Source]
-	if !hasKey || rule == intake.Unknown {
-		return nil
-	}
-	asRead := *m
-	asRead.Source = picked.readFrom
-	_, err := rule.Of(m.Source, &asRead)
-	return err
 }
 
 // guessTopic returns the consumer's topic for a message from elsewhere: the one that its header names, or the only one.

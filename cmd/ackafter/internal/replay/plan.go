@@ -38,6 +38,10 @@ type PlanResult struct {
 	Notes      []string
 	// LeftOut names the handled keys that were not written.
 	LeftOut KeyGroups
+	// ToCheck names the selected messages that an operator has corrected.
+	ToCheck KeyGroups
+	// Workers counts the written keys by the process that has handled them.
+	Workers []WorkerKeys
 }
 
 // Plan reads the selection, and changes no offset, key or message.
@@ -46,7 +50,7 @@ func (e *Engine) Plan(ctx context.Context, request *PlanRequest) (*PlanResult, e
 	if err != nil {
 		return nil, err
 	}
-	output, err := openKeyOutput(request)
+	output, err := openKeyOutput(request.KeysPath, request.KeysOutput)
 	if err != nil {
 		return nil, err
 	}
@@ -61,7 +65,17 @@ func (e *Engine) Plan(ctx context.Context, request *PlanRequest) (*PlanResult, e
 			return nil, errors.Join(err, e.Close(ctx, input.source.Close))
 		}
 	}
+	corrections := &correctionFinder{states: keyStates{e.Process, request.Inbox.Admin, request.Consumer.Name}, named: map[keyName]bool{}}
+	planner.onMessage = func(outcome inbox.PlanOutcome, s inbox.PlanSample) {
+		corrections.add(ctx, &s)
+		if keys != nil {
+			keys.add(outcome, &s)
+		}
+	}
 	result, err := e.plan(ctx, planner, input, &request.Selection, request.Consumer.Samples)
+	if err == nil {
+		corrections.report(ctx, result)
+	}
 	switch {
 	case err != nil:
 	case result.Report.Read == 0:

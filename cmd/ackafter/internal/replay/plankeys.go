@@ -28,7 +28,7 @@ type rangeKeys struct {
 	notes   display.Notes
 }
 
-// collectKeys makes the planner report its messages.
+// collectKeys observes the messages that the planner receives. Pass its reports to add.
 func (e *Engine) collectKeys(ctx context.Context, request *PlanRequest, planner *consumerPlanner, input *openSource) (*rangeKeys, error) {
 	r := &rangeKeys{request: request, model: planner.model, states: keyStates{e.Process, request.Inbox.Admin, request.Consumer.Name}, listed: map[keyName]bool{}}
 	lanes := &liveLanes{Engine: e, flags: &request.Lanes, source: request.Selection.Source}
@@ -48,7 +48,6 @@ func (e *Engine) collectKeys(ctx context.Context, request *PlanRequest, planner 
 			r.pending = append(r.pending, d.Message)
 		}
 	}
-	planner.onMessage = r.add
 	return r, nil
 }
 
@@ -68,7 +67,7 @@ func (r *rangeKeys) noteRefusal(err error) {
 	}
 }
 
-func (r *rangeKeys) add(outcome inbox.PlanOutcome, s inbox.PlanSample) {
+func (r *rangeKeys) add(outcome inbox.PlanOutcome, s *inbox.PlanSample) {
 	m := r.pending[0]
 	r.pending[0] = nil
 	r.pending = r.pending[1:]
@@ -94,7 +93,7 @@ func (r *rangeKeys) add(outcome inbox.PlanOutcome, s inbox.PlanSample) {
 	k.row = nil
 }
 
-// write leaves out the erased keys, and completes the result.
+// write leaves out the erased and the corrected keys, and completes the result.
 func (r *rangeKeys) write(ctx context.Context, output *keyOutput, result *PlanResult) error {
 	statuses, err := r.states.read(ctx, r.keys)
 	if err != nil {
@@ -107,6 +106,11 @@ func (r *rangeKeys) write(ctx context.Context, output *keyOutput, result *PlanRe
 			result.LeftOut.add(erased, s.listedKey)
 			continue
 		}
+		if WasCorrected(&s.stored) {
+			result.LeftOut.add(corrected, s.listedKey)
+			continue
+		}
+		s.Worker = s.stored.Worker
 		if !s.stored.UndoneAt.IsZero() {
 			r.notes.Add("WARNING: some keys were undone before, and have run again. A plan with --handled-from leaves out the repaired ones.")
 		}
@@ -114,7 +118,7 @@ func (r *rangeKeys) write(ctx context.Context, output *keyOutput, result *PlanRe
 		first = timestamp.Earliest(first, s.listedKey.HandledAt)
 		last = timestamp.Latest(last, s.listedKey.HandledAt)
 	}
-	if err := output.write(keys); err != nil {
+	if err := output.writePlan(keys); err != nil {
 		return err
 	}
 	written := "Wrote the keys of " + display.Plural(int64(len(keys)), "handled message") + "."
@@ -125,6 +129,8 @@ func (r *rangeKeys) write(ctx context.Context, output *keyOutput, result *PlanRe
 	if n := result.Report.Counts[inbox.PlanConflict]; n > 0 {
 		r.notes.Add("Left out " + display.Plural(n, "conflict") + ": another body was handled under the key. If all are conflicts, check --fingerprint.")
 	}
+	r.states.noteUndone(ctx, &r.notes)
+	result.Workers = countByWorker(keys)
 	result.Notes = append(result.Notes, r.notes...)
 	return nil
 }

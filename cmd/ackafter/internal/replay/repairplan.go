@@ -34,6 +34,10 @@ type RepairPlan struct {
 	// Handled counts the stored keys of the period, and Keys those of them that the repair takes.
 	Handled int `json:"handled"`
 	Keys    int `json:"keys"`
+	// Workers counts Keys by the process that has handled them.
+	Workers []WorkerKeys `json:"workers"`
+	// Undone counts the consumer's undone keys that have not run again, whatever their period.
+	Undone int `json:"undone"`
 	// LeftOut names the keys that the conditions select, or may select, but that the repair cannot take.
 	LeftOut KeyGroups `json:"left_out"`
 	// Steps, OpenCalls and Outbox count what the undo would delete.
@@ -63,7 +67,7 @@ func (e *Engine) PlanRepair(ctx context.Context, request *RepairRequest) (*Repai
 	if err := p.setPeriod(); err != nil {
 		return nil, err
 	}
-	output, err := openKeyOutput(&request.PlanRequest)
+	output, err := openKeyOutput(request.KeysPath, request.KeysOutput)
 	if err != nil {
 		return nil, err
 	}
@@ -75,10 +79,16 @@ func (e *Engine) PlanRepair(ctx context.Context, request *RepairRequest) (*Repai
 	if err != nil {
 		return nil, request.Lanes.explain(err)
 	}
-	if p.plan.Keys = len(keys); len(keys) == 0 {
+	p.plan.Keys = len(keys)
+	p.plan.Workers = countByWorker(keys)
+	p.plan.Undone = p.states.noteUndone(ctx, &p.plan.Notes)
+	switch {
+	case len(keys) == 0 && p.plan.Undone > 0:
+		return &p.plan, cli.NotFound("there is no key to undo, but an earlier repair is not complete")
+	case len(keys) == 0:
 		return &p.plan, cli.NotFound("there is nothing to repair")
 	}
-	if err := output.write(keys); err != nil {
+	if err := output.writePlan(keys); err != nil {
 		return nil, err
 	}
 	return &p.plan, nil
@@ -130,6 +140,7 @@ func (p *repairPlanner) selectKeys(ctx context.Context) (_ []*listedKey, err err
 		if err := refusals[k]; err != nil {
 			return nil, fmt.Errorf("the replay would refuse the message of key %q: %w", k.MessageKey, err)
 		}
+		k.Worker = statuses[i].stored.Worker
 		keys = append(keys, k)
 	}
 	return keys, nil
@@ -200,10 +211,10 @@ func (p *repairPlanner) whyLeftOut(s *keyStatus) keyState {
 		return s.state
 	case !s.stored.UndoneAt.Before(p.plan.From):
 		return repaired
+	case WasCorrected(&s.stored):
+		return corrected
 	case !s.isFound:
 		return s.whyMissing()
-	case s.stored.CorrectedAt.After(s.stored.UndoneAt):
-		return corrected
 	}
 	return ""
 }

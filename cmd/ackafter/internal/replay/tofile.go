@@ -19,9 +19,10 @@ import (
 
 // savedMessage is a line of "replay run --to file:PATH". Its fields are those of an export.
 type savedMessage struct {
-	// Only the message of a key file has these two.
+	// Only the message of a key file has these three.
 	Tenant     string `json:"tenant,omitempty"`
 	MessageKey string `json:"message_key,omitempty"`
+	Worker     string `json:"worker,omitempty"`
 
 	MessageID   string        `json:"message_id"`
 	Source      string        `json:"source"`
@@ -81,6 +82,7 @@ func (t *fileTarget) write(_ context.Context, ds []*broker.Delivery) (unconfirme
 		if key := t.input.selected.picked[m].key; key != nil {
 			line.Tenant = key.Tenant
 			line.MessageKey = key.MessageKey
+			line.Worker = key.Worker
 		}
 		if err := encoder.Encode(line); err != nil {
 			return 0, fmt.Errorf("write the file: message %q: %w", m.ID, err)

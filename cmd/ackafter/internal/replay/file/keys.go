@@ -36,6 +36,9 @@ type KeyLine struct {
 	// BodySum is the SHA-256 of the body, in hexadecimal.
 	BodySum string `json:"body_sha256,omitempty"`
 
+	// Worker is the process that has handled the key. Release 0.7.0 did not write it.
+	Worker string `json:"worker,omitempty"`
+
 	// Number is the line's number in its file.
 	Number int `json:"-"`
 }
@@ -104,7 +107,7 @@ var planPattern = regexp.MustCompile(`^[[:alnum:]]{0,64}$`)
 func (l *KeyLine) readMessageFields(top jsonObject) error {
 	var at string
 	err := cmp.Or(top.get("plan").text(&l.Plan), top.get("skipped").text(&l.Skipped), top.get("source").text(&l.Source), top.get("message_id").text(&l.MessageID),
-		top.get("message_time").text(&at), top.get("body_sha256").text(&l.BodySum))
+		top.get("message_time").text(&at), top.get("body_sha256").text(&l.BodySum), top.get("worker").text(&l.Worker))
 	if position := top.get("position"); err == nil && !position.isNull() {
 		l.Position = new(int64)
 		err = position.integer(l.Position)
