@@ -42,7 +42,7 @@ func (v *deliveredView) set(r *replay.DeliverResult, now time.Time) {
 	v.Messages = r.Messages
 	if s.Stored > 0 {
 		v.ID = s.ID
-		v.Messages = s.Stored
+		v.Messages = s.Stored + r.LeftOut
 	}
 	v.Handled = s.Handled
 	v.AlreadyHandled = s.AlreadyHandled

@@ -43,6 +43,10 @@ Other top-level fields are ignored, and other fields of content are refused. A f
 UTF-8, UTF-16, a byte order mark, CRLF and blank lines. "replay run" buffers standard input in a
 temporary file. If each line is only a JSON body, pass --plain-bodies.
 
+With --webhook, each message of a file is an event from a sender's list, and gets the source, id
+and headers that the endpoint would give it. No signature is checked. A list seldom has the bytes
+of the requests, so the commands compare only keys: a stored event is no conflict.
+
 If the consumer's source sets Framing or UnwrapSNS, pass --kafka-framing or --sqs-unwrap-sns.
 Messages are then read as that source reads them, from files too. A copy to Kafka gets its frame
 back, and a copy to SQS its notification. A notification that was rebuilt has no signature.

@@ -57,7 +57,22 @@ func newRangeFlags(command *cobra.Command) *rangeFlags {
 	flags.BoolVar(&s.File.PlainBodies, "plain-bodies", false, "each line of the file is the JSON body of a message, as kcat writes them")
 	flags.StringArrayVar(&s.where, "where", nil, "select the messages that meet a `condition`: json:PATH=VALUE, header:NAME=VALUE, broker-key=VALUE; repeatable")
 	flags.StringVar(&s.File.Queue, "dump-queue", "", "`name` of the RabbitMQ or SQS queue from which the file was dumped")
+	flags.StringVar(&s.Webhook.Endpoint, "webhook", "", "the file has a sender's events for this `endpoint`: webhook.Config.Endpoint, else the name in an App, else the path")
+	flags.StringVar(&s.Webhook.ID, "webhook-id", "json:id", "with --webhook: the `definition` of an event's id")
+	flags.StringVar(&s.Webhook.Time, "webhook-time", "", "with --webhook: an event's `time`: json:PATH or header:NAME, with ;seconds, ;millis or ;micros unless it is RFC 3339")
 	return s
+}
+
+func (s *rangeFlags) checkWebhook(command *cobra.Command) error {
+	switch given := changed(command, "webhook", "webhook-id", "webhook-time"); {
+	case given == "":
+		return nil
+	case s.Webhook.Endpoint == "":
+		return cli.Usagef("--%s: name the endpoint with --webhook", given)
+	case s.Source.Kind != replay.InFile:
+		return cli.Usagef("--webhook is for files only")
+	}
+	return s.Webhook.Check()
 }
 
 // check checks the flags for a source.
@@ -71,6 +86,9 @@ func (s *rangeFlags) check(command *cobra.Command, src replay.Endpoint) (err err
 	}
 	if s.File.Queue != "" && src.Kind != replay.InFile {
 		return cli.Usagef("--dump-queue is for files only")
+	}
+	if err := s.checkWebhook(command); err != nil {
+		return err
 	}
 	if s.Conditions, err = replay.ParseConditions(s.where); err != nil {
 		return err

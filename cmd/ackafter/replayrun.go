@@ -91,7 +91,7 @@ func (p *program) replayRunCommand(engine *replay.Engine) *cobra.Command {
 	flags.BoolVar(&f.dryRun, "dry-run", false, "read everything and check the target, but publish nothing")
 	flags.Var(newChoice(&f.partitioner, replay.Partitioners...), "kafka-partitioner", "`name` of the rule for a key's partition: "+strings.Join(replay.Partitioners, ", "))
 	flags.StringVar(&f.keysPath, "keys", "", "select the messages of this `file` of \"replay plan --keys\"; - is standard input")
-	flags.StringVar(&f.tenant, "tenant", "", "with --keys: the `definition` of the tenant, if the plan needed it")
+	flags.StringVar(&f.tenant, "tenant", "", "with --keys or --webhook: the `definition` of the tenant, if the plan needed it")
 	complete(command, "kafka-partitioner", replay.Partitioners...)
 	f.selection = newRangeFlags(command)
 	f.add(command, p)
@@ -109,8 +109,8 @@ func (f *runFlags) check(command *cobra.Command) error {
 		return cli.Usagef("--kafka-partitioner needs --to kafka:TOPIC or --to consumer:NAME")
 	case f.keysPath == "" && changed(command, "keys") != "":
 		return cli.Usagef("--keys: must not be empty")
-	case f.keysPath == "" && f.tenant != "":
-		return cli.Usagef("--tenant needs --keys")
+	case f.keysPath == "" && f.tenant != "" && f.selection.Webhook.Endpoint == "":
+		return cli.Usagef("--tenant needs --keys or --webhook")
 	case f.keysPath == "-" && source.Kind == replay.InFile && source.Name == "-":
 		return cli.Usagef("--keys and SOURCE cannot both be standard input")
 	}

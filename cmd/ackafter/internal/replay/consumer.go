@@ -60,7 +60,9 @@ func (c *Consumer) Check() error {
 		}
 		c.cfg.Tenant = f.Key
 	}
-	return c.checkEventTime()
+	var err error
+	c.cfg.EventTime, err = parseEventTime("event-time", c.EventTime)
+	return err
 }
 
 func (c *Consumer) checkFingerprint() error {
@@ -71,7 +73,7 @@ func (c *Consumer) checkFingerprint() error {
 	case c.Fingerprint == FingerprintBody:
 		return nil
 	case c.Fingerprint == FingerprintNone:
-		f = func(*broker.Message) ([]byte, error) { return nil, nil }
+		f = noFingerprint
 	case c.Fingerprint == FingerprintJSON:
 		f = bodies.JSON()
 	case kind == "fields":
@@ -88,16 +90,19 @@ func (c *Consumer) checkFingerprint() error {
 	return nil
 }
 
-func (c *Consumer) checkEventTime() error {
-	text, orBroker := strings.CutSuffix(c.EventTime, ";or-broker")
+func noFingerprint(*broker.Message) ([]byte, error) { return nil, nil }
+
+// parseEventTime parses the value of a flag. It returns nil for an empty one.
+func parseEventTime(flag, value string) (eventtime.Func, error) {
+	text, orBroker := strings.CutSuffix(value, ";or-broker")
 	place, format, _ := strings.Cut(text, ";")
 	kind, name, _ := strings.Cut(place, ":")
 	written, known := timeFormats[format]
 	var err error
 	var f eventtime.Func
 	switch {
-	case c.EventTime == "":
-		return nil
+	case value == "":
+		return nil, nil
 	case text == timeOriginal:
 		f = inbox.OriginalTime
 	case text == timeCloudEvents:
@@ -107,16 +112,15 @@ func (c *Consumer) checkEventTime() error {
 	case kind == "header" && known:
 		f, err = eventtime.Header(name, written)
 	default:
-		return cli.Usagef("--event-time %q: must be json:PATH or header:NAME (with ;seconds, ;millis or ;micros, else it is RFC 3339), cloudevents or original", c.EventTime)
+		return nil, cli.Usagef("--%s %q: must be json:PATH or header:NAME (with ;seconds, ;millis or ;micros, else it is RFC 3339), cloudevents or original", flag, value)
 	}
 	if err != nil {
-		return cli.Usagef("--event-time %q: %w", c.EventTime, err)
+		return nil, cli.Usagef("--%s %q: %w", flag, value, err)
 	}
 	if orBroker {
 		f = eventtime.OrBroker(f)
 	}
-	c.cfg.EventTime = f
-	return nil
+	return f, nil
 }
 
 // parseDefinition parses a key definition from a flag, where the version is optional.

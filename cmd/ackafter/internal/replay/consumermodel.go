@@ -91,7 +91,7 @@ func (c *consumerModel) hasFingerprint(m *broker.Message, stored []byte) (isEqua
 	if sum := sha256.Sum256(m.Body); bytes.Equal(sum[:], stored) {
 		return true, true
 	}
-	if len(stored) == 0 || !c.knowsFingerprint() || strings.HasPrefix(m.Source, "webhook:") {
+	if len(stored) == 0 || !c.knowsFingerprint() || strings.HasPrefix(m.Source, webhookSource) {
 		return false, false
 	}
 	if c.settings.cfg.Fingerprint == nil {

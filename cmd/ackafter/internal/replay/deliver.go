@@ -22,7 +22,9 @@ type DeliverRequest struct {
 	Replay inboxadmin.ReplayRequest
 	Lanes  Lanes
 	// Keys, if set, narrows the selection. Only its undone keys are delivered.
-	Keys   *KeySelection
+	Keys *KeySelection
+	// Tenant is the definition of the consumer's tenants for the events of a webhook, or empty.
+	Tenant string
 	Admin  *inboxadmin.Admin
 	Rate   cli.Rate
 	DryRun bool
@@ -34,6 +36,8 @@ type DeliverResult struct {
 	Found  Found
 	// Messages counts the selected messages, and Undated those of them with neither a position nor a time.
 	Messages, Undated int
+	// LeftOut counts the events of a webhook that Status has as already handled or parked, but not as stored.
+	LeftOut int
 	// HasEventTime is true if the consumer sets Config.EventTime.
 	HasEventTime bool
 	Complete     bool
@@ -51,6 +55,8 @@ type delivery struct {
 	replay  *inboxadmin.Replay
 	group   *groupFollower // nil if the replay does not wait for a group
 	keys    *keyRun        // nil without a key file
+	events  *webhookKeys   // nil with a key file, or without a webhook
+	stored  storedEvents
 	result  DeliverResult
 }
 
@@ -94,6 +100,11 @@ func (d *delivery) deliver(ctx context.Context, request inboxadmin.ReplayRequest
 	}
 	if err := d.input.check(ctx, d.replay.Check); err != nil {
 		return nil, err
+	}
+	if s.Webhook.isSet() && d.Keys == nil {
+		if d.events, err = d.openWebhookKeys(ctx); err != nil {
+			return nil, err
+		}
 	}
 	if d.mayOvertake() {
 		d.group = d.newGroupFollower(reports)
@@ -189,6 +200,9 @@ func (d *delivery) deliverSome(ctx context.Context, received []*broker.Delivery)
 		messages = append(messages, m)
 	}
 	d.result.Messages += len(messages)
+	if messages, err = d.events.withoutStored(ctx, messages, &d.stored); err != nil {
+		return err
+	}
 	if err := d.group.follow(ctx, messages); err != nil {
 		return err
 	}
@@ -240,6 +254,12 @@ func (d *delivery) report(ctx context.Context, err error) (*DeliverResult, error
 	}
 	d.result.Found = d.input.report()
 	d.result.Status = status
+	d.result.Status.AlreadyHandled += d.stored.handled
+	d.result.Status.AlreadyParked += d.stored.parked
+	d.result.LeftOut = d.stored.handled + d.stored.parked
 	d.result.Notes = d.input.allNotes()
+	if finder := d.input.selected.finder; finder != nil {
+		d.result.Notes = append(d.result.Notes, d.Selection.Webhook.hints(finder.keys)...)
+	}
 	return &d.result, err
 }

@@ -22,6 +22,7 @@ type fileRange struct {
 	file         io.ReadCloser
 	reader       file.Reader // nil before the first read
 	options      file.Options
+	webhook      *Webhook
 	engine       *Engine
 	path         string
 	first, until int64 // offsets
@@ -45,7 +46,7 @@ type fileEntry struct {
 
 // openFile opens the selected part of a file.
 func (s *Selection) openFile(e *Engine) (*openSource, error) {
-	r := &fileRange{path: s.Source.Name, first: s.First.One, until: math.MaxInt64, options: s.File, engine: e}
+	r := &fileRange{path: s.Source.Name, first: s.First.One, until: math.MaxInt64, options: s.File, webhook: &s.Webhook, engine: e}
 	if s.Until.Set {
 		r.until = s.Until.One
 	}
@@ -158,6 +159,9 @@ func (r *fileRange) next() (*broker.Delivery, error) {
 		case m == nil:
 			r.discarded++
 			continue
+		}
+		if m, err = r.webhook.asReceived(m); err != nil {
+			return nil, r.locate(err)
 		}
 		d := broker.NewDelivery(neverLost, r.engine.asConsumed(m), "", noSettler{})
 		d.Tag = fileEntry{offset: r.reader.Offset(), stored: m}

@@ -46,6 +46,10 @@ type PlanResult struct {
 
 // Plan reads the selection, and changes no offset, key or message.
 func (e *Engine) Plan(ctx context.Context, request *PlanRequest) (*PlanResult, error) {
+	hook := &request.Selection.Webhook
+	if hook.isSet() { // A delivery compares no bodies either.
+		request.Consumer.cfg.Fingerprint = noFingerprint
+	}
 	planner, err := request.Consumer.newPlanner(ctx, e, request.Inbox)
 	if err != nil {
 		return nil, err
@@ -59,13 +63,18 @@ func (e *Engine) Plan(ctx context.Context, request *PlanRequest) (*PlanResult, e
 	if err != nil {
 		return nil, err
 	}
-	var keys *rangeKeys
-	if output != nil {
-		if keys, err = e.collectKeys(ctx, request, planner, input); err != nil {
-			return nil, errors.Join(err, e.Close(ctx, input.source.Close))
-		}
+	states := keyStates{e.Process, request.Inbox.Admin, request.Consumer.Name}
+	if hook.isSet() {
+		err = (&webhookKeys{states, planner.model}).checkEndpoint(ctx, hook.Endpoint, input)
 	}
-	corrections := &correctionFinder{states: keyStates{e.Process, request.Inbox.Admin, request.Consumer.Name}, named: map[keyName]bool{}}
+	var keys *rangeKeys
+	if err == nil && output != nil {
+		keys, err = e.collectKeys(ctx, request, planner, input)
+	}
+	if err != nil {
+		return nil, errors.Join(err, e.Close(ctx, input.source.Close))
+	}
+	corrections := &correctionFinder{states: states, named: map[keyName]bool{}}
 	planner.onMessage = func(outcome inbox.PlanOutcome, s inbox.PlanSample) {
 		corrections.add(ctx, &s)
 		if keys != nil {
@@ -107,6 +116,9 @@ func (e *Engine) plan(ctx context.Context, planner *consumerPlanner, r *openSour
 	}
 	report.Complete = report.Complete && !r.endsEarly()
 	notes := slices.Concat(planner.notes, r.allNotes())
+	if lacksHeaders := report.Counts[inbox.PlanBadKey] > 0 && planner.model.hasWebhookKey(); lacksHeaders && !s.Webhook.isSet() {
+		notes = append(notes, "The consumer has the key of a webhook. For a file of the sender's events, pass --webhook with its endpoint.")
+	}
 	return &PlanResult{Source: s.Source.Text, Report: report, Definition: planner.model.keys.current, Parts: r.parts, Found: r.report(), Notes: notes}, err
 }
 

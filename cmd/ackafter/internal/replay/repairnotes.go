@@ -24,7 +24,7 @@ const randomIDsWarning = "WARNING: some messages have no time, so their outbox m
 func hasRandomOutboxIDs(row *inbox.Record, m *broker.Message) bool {
 	evidence := cause.Evidence{
 		HasTime: !row.EventTime.IsZero(), HasPosition: row.Position.Known, HasID: row.MessageID != "",
-		IsWebhook: strings.HasPrefix(row.Source, "webhook:"), KeysExpire: !row.ExpiresAt.IsZero(),
+		IsWebhook: strings.HasPrefix(row.Source, webhookSource), KeysExpire: !row.ExpiresAt.IsZero(),
 	}
 	return !evidence.Suffices() && !hasHeader(m, cause.HeaderID)
 }

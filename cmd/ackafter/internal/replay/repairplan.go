@@ -198,6 +198,7 @@ func (p *repairPlanner) findMessages(ctx context.Context, handled []*listedKey) 
 	}
 	p.plan.Found = input.report()
 	p.plan.Notes = append(p.plan.Notes, input.allNotes()...)
+	p.plan.Notes = append(p.plan.Notes, p.Selection.Webhook.hints(handled)...)
 	if !finder.onlyPlaces && !p.model.knowsFingerprint() {
 		p.plan.Notes.Add("WARNING: without the consumer's --fingerprint, the plan takes the first message of each key, even if another body was handled.")
 	}

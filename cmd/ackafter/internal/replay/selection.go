@@ -26,8 +26,9 @@ type Selection struct {
 	Limit int
 	// Idle ends the reading of a stream or a queue.
 	Idle time.Duration
-	// File applies if the source is a file.
-	File file.Options
+	// File and Webhook apply if the source is a file.
+	File    file.Options
+	Webhook Webhook
 
 	// endsAtNow ends a stream without Until before the first message that is written after its opening.
 	endsAtNow bool

@@ -1,0 +1,112 @@
+package main
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ackafter/ackafter"
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/retry"
+	"github.com/ackafter/ackafter/webhook"
+)
+
+// The sender's list has other bytes than its requests had. One event was handled wrongly, and one never arrived.
+func TestDocumentedReplayOfWebhookEvents(t *testing.T) {
+	t.Parallel()
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
+		r := newRepair(newLedger(term))
+		created := time.Now().Add(-time.Hour).Truncate(time.Second)
+		verifier, err := webhook.Stripe("whsec_test")
+		noError(t, err)
+		app, err := ackafter.New(r.store, &ackafter.Config{Logger: quiet()})
+		noError(t, err)
+		endpoint := app.Webhook("stripe", verifier, func(ctx context.Context, tx *sql.Tx, m *inbox.Message) error {
+			if !strings.HasPrefix(m.ID, "evt_") || m.Source != "webhook:stripe" || !m.Time.Equal(created) {
+				t.Errorf("the handler got the id %q from %q at %v", m.ID, m.Source, m.Time)
+			}
+			return r.handle(ctx, tx, m)
+		}, &ackafter.WebhookConfig{Inbox: &oftenPolling})
+		r.keepRunning(app.Run)
+		event := func(id string) string {
+			return fmt.Sprintf(`{"id":%q,"created":%d,"order":1,"amount":1}`, id, created.Unix())
+		}
+		post := func(id string) int {
+			body := strings.ReplaceAll(event(id), ",", ",\n  ")
+			request := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/webhooks/stripe", strings.NewReader(body))
+			noError(t, webhook.Sign(request, verifier))
+			response := httptest.NewRecorder()
+			endpoint.ServeHTTP(response, request)
+			return response.Code
+		}
+		for post("evt_right") == http.StatusServiceUnavailable && retry.Sleep(t.Context(), 10*time.Millisecond) { //nolint:revive // The App is starting.
+		}
+		from := nextMoment()
+		r.onEach(func(_ *inbox.Message, b *booking) error {
+			b.Amount = 100
+			return nil
+		})
+		post("evt_wrong")
+		r.between.Store(nil)
+		to := nextMoment()
+
+		events := filepath.Join(t.TempDir(), "events.jsonl")
+		noError(t, os.WriteFile(events, []byte(event("evt_right")+"\n"+event("evt_wrong")+"\n"+event("evt_missed")+"\n"), 0o600))
+		commands := func(more ...string) [][]string {
+			return (&incident{ledger: r.ledger}).commands("Webhook events from the sender's list", slices.Concat(more,
+				[]string{"events.jsonl", events, "keys.jsonl", r.path, "2026-12-30T09:00Z", from, "2026-12-30T14:00Z", to, "'wrong rate'", "why", "'", ""}))
+		}
+		byPath := commands("--webhook stripe", "--webhook /webhooks/stripe")
+		r.operate(byPath[0]...).expect(t, exitFailure, `stored as "stripe|evt_right"`)
+		r.operate(byPath[1]...).expect(t, exitFailure, `stored as "stripe|evt_right"`)
+		r.operate(byPath[2]...).expect(t, exitNotFound, `pass --webhook "stripe"`)
+		withoutFlags := commands("--webhook stripe --webhook-time 'json:created;seconds'", "")
+		r.operate(withoutFlags[0]...).expect(t, exitOK, "pass --webhook")
+		r.operate(withoutFlags[2]...).expect(t, exitNotFound, `pass --webhook "stripe"`)
+		r.operate(commands("json:created;seconds", "json:made;seconds")[1]...).expect(t, exitFailure, "line 1", "--webhook-time")
+		r.operate(append(commands()[1], "--webhook-id", "json:event_id")...).expect(t, exitFailure, "line 1", "finds no id")
+
+		lines := commands()
+		r.operate(lines[0]...).rows(t, "new 1 the", "replay 2 already", "conflict 0 the")
+		r.operate(lines[1]...).rows(t, "delivered 3 messages", "handled 1 the", "already handled 2")
+		r.operate(lines[1]...).rows(t, "already handled 3")
+		r.operate(lines[2]...).expect(t, exitOK)
+		r.wantKeys("stripe|evt_wrong")
+		r.exec("update totals set total = total - 100 where id = 1", "delete from bookings where amount = 100")
+		r.operate(lines[3]...).expect(t, exitOK, "undone: 1 key")
+		r.operate(withoutFlags[4]...).expect(t, exitFailure, `pass --webhook "stripe"`)
+		r.operate(lines[4]...).expect(t, exitOK, "The repair is complete: 1 key")
+		r.wantRows(0, "true", "inbox_parked")
+
+		if code := post("evt_missed"); code != http.StatusOK {
+			t.Errorf("the resend got %d", code)
+		}
+		r.wantExact(3)
+		r.wantRows(1, "reason = 'conflict'", "inbox_parked")
+	})
+}
+
+func TestWebhookAndTimeUsage(t *testing.T) {
+	t.Parallel()
+	term := replayTerminal(t)
+	for line, want := range map[string]string{
+		"plan kafka:orders --consumer billing --webhook stripe":          "for files only",
+		"plan - --consumer billing --webhook-id json:id":                 "name the endpoint with --webhook",
+		"plan - --consumer billing --webhook webhook:stripe":             "without \"webhook:\"",
+		"run - --to consumer:billing --webhook stripe --webhook-id id":   "--webhook-id \"id\"",
+		"run - --to consumer:billing --webhook stripe --webhook-time at": "--webhook-time \"at\"",
+	} {
+		term.run(words("replay "+line)...).expect(t, exitUsage, want)
+	}
+	term.run("replay", "plan", "-", "--consumer", "billing", "--handled-from", "2026-12-30 03:00 (CET)").expect(t, exitUsage, "give a UTC offset")
+	term.stdin = strings.NewReader(`{"consumer":"billing","message_key":"a","handled_at":"2026-12-30 03:00 UTC +01"}`)
+	term.run("forget", "--undo", "--from", "-").expect(t, exitFailure, "handled_at", "two zones")
+}
