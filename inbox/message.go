@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/inbox/internal/column"
 )
 
 // Message is the broker's message with what the inbox has derived from it. It belongs to one run
@@ -36,6 +37,10 @@ type Message struct {
 	result    []byte
 	resultErr error
 }
+
+// StoredKey returns MessageKey as the tables, the command and the key file of a repair have it. The two are equal, except
+// that a key of more than 512 bytes is stored as its beginning and a hash.
+func (m *Message) StoredKey() string { return column.Key(m.MessageKey) }
 
 // SetResult stores v as JSON with the message's key, in the same transaction. A duplicate gets it
 // back (Result.Value, Record.Result). The last call counts, and SetResult(nil) removes the

@@ -39,8 +39,9 @@ Brokers, logs and backups are not affected. The exit code is 3 if there was noth
 erase; a repair leaves out the keys all the same. It is 1 if a message was in progress,
 or if many arrived meanwhile: run the command again.
 
---undo is for messages that were handled wrongly, so that a replay runs them again. Revert
-their writes first. It takes one or more KEYs of exactly one --consumer and one --tenant;
+--undo is for messages that were handled wrongly, so that a replay runs them again. First
+deploy a handler that takes back its earlier write, as in docs/replay.md, or revert the
+writes yourself. It takes one or more KEYs of exactly one --consumer and one --tenant;
 without --tenant, it takes only keys that have no tenant. It deletes the keys, their
 pipeline steps and their unpublished outbox messages, but keeps parked messages and dead
 letters. It changes all KEYs or none: the exit code is 3 if one is unknown, and 1 if the

@@ -33,6 +33,8 @@ type ledgerRelease struct {
 	Name             string // of the topic or the stream
 	// IsFaulty makes it book 100 for each event of the type "paid".
 	IsFaulty bool
+	// Wallets selects the consumer of takeback_test.go, and TakesBack its handler for the repair.
+	Wallets, TakesBack bool
 }
 
 func runLedgerProcess() {
@@ -62,6 +64,9 @@ func (r *ledgerRelease) run(ctx context.Context) error {
 	}
 	l.onEach(r.book)
 	consumer, err := inbox.New(store, "billing", keyfunc.JSON("id"), l.handle, nil)
+	if r.Wallets {
+		consumer, err = r.newWalletConsumer(l, store)
+	}
 	if err != nil {
 		return err
 	}
@@ -89,13 +94,15 @@ func (r *ledgerRelease) book(m *inbox.Message, b *booking) error {
 	return nil
 }
 
-// deploy starts two processes, and waits until both have reported.
+// deploy starts two processes of a release.
 func (l *ledger) deploy(r ledgerRelease) (stop func()) {
 	l.t.Helper()
-	r.Database = l.url
-	r.Schema = l.schema
-	argument, err := json.Marshal(r)
-	noError(l.t, err)
+	return l.deployEach(r, r)
+}
+
+// deployEach starts a process for each release, and waits until all have reported.
+func (l *ledger) deployEach(releases ...ledgerRelease) (stop func()) {
+	l.t.Helper()
 	var processes []*exec.Cmd
 	stop = sync.OnceFunc(func() {
 		for _, process := range processes {
@@ -108,7 +115,11 @@ func (l *ledger) deploy(r ledgerRelease) (stop func()) {
 		}
 	})
 	l.t.Cleanup(stop)
-	for range 2 {
+	for _, r := range releases {
+		r.Database = l.url
+		r.Schema = l.schema
+		argument, err := json.Marshal(r)
+		noError(l.t, err)
 		process := exec.CommandContext(context.WithoutCancel(l.t.Context()), os.Args[0], string(argument))
 		process.Env = append(os.Environ(), asProgram+"="+asLedger)
 		process.Stderr = new(strings.Builder)

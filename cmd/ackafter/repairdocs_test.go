@@ -18,27 +18,29 @@ import (
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
+// A revert during a pause keeps working, although the manual now uses it only for purged keys.
+//
 // The incident has a backlog, a late and an early producer, parked messages and an erasure. Two processes handle live traffic throughout.
-func TestDocumentedRepairOfWrongHandler(t *testing.T) {
+func TestRepairDuringAPause(t *testing.T) {
 	t.Parallel()
 	t.Run("kafka and postgres", func(t *testing.T) {
 		t.Parallel()
 		testenv.Slow(t)
-		repairByThePage(newLedger(onPostgres(t)), newTopicLog(t, 4))
+		repairDuringAPause(newLedger(onPostgres(t)), newTopicLog(t, 4))
 	})
 	t.Run("kafka and mysql", func(t *testing.T) {
 		t.Parallel()
 		testenv.FullOnly(t)
-		repairByThePage(newLedger(onMySQL(t)), newTopicLog(t, 4))
+		repairDuringAPause(newLedger(onMySQL(t)), newTopicLog(t, 4))
 	})
 	t.Run("stream and postgres", func(t *testing.T) {
 		t.Parallel()
 		testenv.FullOnly(t)
-		repairByThePage(newLedger(onPostgres(t)), newRabbitLog(t, "stream"))
+		repairDuringAPause(newLedger(onPostgres(t)), newRabbitLog(t, "stream"))
 	})
 }
 
-func repairByThePage(l *ledger, log *realLog) {
+func repairDuringAPause(l *ledger, log *realLog) {
 	t := l.t
 	in := &incident{ledger: l, publish: log.publish}
 	stopTraffic := in.liveTraffic()
@@ -49,9 +51,13 @@ func repairByThePage(l *ledger, log *realLog) {
 	messages := filepath.Join(dir, "messages.jsonl")
 	lines := in.commands("A handler was wrong", []string{
 		"kafka:orders", strings.Join(log.args, " "), "2026-12-30T09:00Z", from, "2026-12-30T14:00Z", to,
-		"keys.jsonl", keys, "messages.jsonl", messages, "'wrong rate'", "why",
+		"keys.jsonl", keys, "'wrong rate'", "why",
 	})
-	plan, save, pause, preview, undo, resume, run := lines[0], lines[1], lines[2], lines[3], lines[4], lines[5], lines[6]
+	plan, undo, run := lines[0], lines[1], lines[2]
+	save := slices.Concat([]string{"replay", "run"}, log.args, []string{"--keys", keys, "--to", "file:" + messages})
+	pause := strings.Fields("pause billing --wait --timeout 2m")
+	preview := []string{"forget", "--undo", "--from", keys, "--dry-run"}
+	resume := strings.Fields("resume billing")
 	wrong := l.number("count(*) from bookings where amount = 100")
 
 	in.killAt(plan, func() bool { return exists(keys + ".partial") })

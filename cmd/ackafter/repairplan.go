@@ -93,6 +93,6 @@ func (v *repairPlanView) text(w io.Writer) {
 	case v.path == "":
 		_, _ = fmt.Fprintln(w, "Pass --keys FILE to write them.")
 	default:
-		_, _ = fmt.Fprintf(w, "%s\nWrote the keys of %s. Revert the writes of exactly those.\n", laterMessagesNote, display.Plural(int64(v.Keys), "handled message"))
+		_, _ = fmt.Fprintf(w, "%s\nWrote the keys of %s. Before the undo, load exactly those into the table to_revert of docs/replay.md.\n", laterMessagesNote, display.Plural(int64(v.Keys), "handled message"))
 	}
 }

@@ -21,6 +21,9 @@ const undoEvent = "ackafter forget --undo"
 // laterMessagesNote is for the commands that make old messages run after newer ones.
 const laterMessagesNote = "Later messages of the same entity do not run again. A handler that overwrites its state sets it back, unless you undo and replay those too."
 
+const takeBackNote = "An undo does not revert the handler's writes. Unless you have reverted them, every process needs a handler that takes back " +
+	"or replaces its earlier write, or the message is booked twice: see docs/replay.md."
+
 // undo is "forget --undo".
 func (p *program) undo(ctx context.Context, f *forgetFlags, keys []string) error {
 	namesKeys := len(keys) > 0 && f.consumer != ""
@@ -121,6 +124,9 @@ func (v undoneView) text(w io.Writer) {
 	takesAny := v.Keys+v.Parked > 0
 	if takesAny && v.Done {
 		_, _ = fmt.Fprintln(w, "A replay now runs these messages. Without --keys, one that is behind the horizon becomes a dead letter, which \"ackafter dead retry\" runs.")
+	}
+	if v.Keys > 0 {
+		_, _ = fmt.Fprintln(w, takeBackNote)
 	}
 	if takesAny {
 		_, _ = fmt.Fprintln(w, laterMessagesNote)

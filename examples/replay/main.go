@@ -18,8 +18,10 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"database/sql"
+	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
@@ -51,8 +53,17 @@ func bookBroken(ctx context.Context, tx *sql.Tx, _ *inbox.Message, o order) erro
 	return insert(ctx, tx, o, "EUR")
 }
 
-// book is the handler after the fix.
-func book(ctx context.Context, tx *sql.Tx, _ *inbox.Message, o order) error {
+// book is the handler after the fix. It takes its wrong write back in the same transaction.
+func book(ctx context.Context, tx *sql.Tx, m *inbox.Message, o order) error {
+	isRepair, err := hasWrongWrite(ctx, tx, m)
+	if err != nil {
+		return err
+	}
+	if isRepair {
+		if _, err := tx.ExecContext(ctx, `delete from bookings where order_id = $1`, o.OrderID); err != nil {
+			return err
+		}
+	}
 	return insert(ctx, tx, o, o.Currency)
 }
 
@@ -118,6 +129,9 @@ func open(ctx context.Context, file string) (*sql.DB, error) {
 	if err == nil {
 		_, err = db.ExecContext(ctx, "create table if not exists bookings (order_id text not null, amount integer not null, currency text not null)")
 	}
+	if err == nil {
+		_, err = db.ExecContext(ctx, createToRevert)
+	}
 	if err != nil {
 		return nil, errors.Join(err, db.Close())
 	}
@@ -162,17 +176,21 @@ func (s *shop) plan(ctx context.Context) error {
 	return nil
 }
 
-// undo deletes the wrong bookings and then their keys, so that only these messages count as new
-// again. "ackafter forget --undo" does the second part from a terminal.
+// undo lists the wrongly handled messages in to_revert, and deletes their keys, so that only these count as new
+// again. From a terminal, "ackafter replay plan --keys" writes the list, and "ackafter forget --undo" deletes the keys.
 func (s *shop) undo(ctx context.Context) error {
 	wrong, err := foreign(s.file)
 	if err != nil {
 		return err
 	}
+	var keyFile bytes.Buffer
 	for _, id := range wrong {
-		if _, err := s.db.ExecContext(ctx, "delete from bookings where order_id = ?", id); err != nil {
+		if err := json.NewEncoder(&keyFile).Encode(map[string]string{"tenant": "", "message_key": id}); err != nil {
 			return err
 		}
+	}
+	if err := loadKeys(ctx, s.db, &keyFile); err != nil {
+		return err
 	}
 	store, err := inboxsql.New(s.db) //nolint:contextcheck // It looks at the driver's type.
 	if err != nil {
@@ -182,12 +200,11 @@ func (s *shop) undo(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// This shop has no tenants. One that has them names the tenant here, and in the DELETE above.
 	if _, err := admin.Undo(ctx, inboxadmin.UndoRequest{Consumer: "billing", MessageKeys: wrong}); err != nil {
 		return err
 	}
-	s.tell("undo: %d wrong bookings and their keys are gone", len(wrong))
-	return s.check(ctx, 18, 0)
+	s.tell("undo: %d keys are gone, and their bookings wait for the replay", len(wrong))
+	return s.check(ctx, 24, 0)
 }
 
 // replay reads the whole day again, with the handler as it is now.

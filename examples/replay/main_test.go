@@ -21,8 +21,8 @@ func Example() {
 	// the day, with the broken handler: 24 run, 0 replays
 	//   bookings: 24 in EUR, 0 in CHF
 	// plan of a replay: 0 new, 24 replays, 0 conflicts
-	// undo: 6 wrong bookings and their keys are gone
-	//   bookings: 18 in EUR, 0 in CHF
+	// undo: 6 keys are gone, and their bookings wait for the replay
+	//   bookings: 24 in EUR, 0 in CHF
 	// plan of a replay: 6 new, 18 replays, 0 conflicts
 	// replay of the whole day, with the mended handler: 6 run, 18 replays
 	//   bookings: 18 in EUR, 6 in CHF

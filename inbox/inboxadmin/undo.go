@@ -31,8 +31,8 @@ type UndoRequest struct {
 	DryRun bool
 }
 
-// Undo makes handled messages new again, so that a replay runs them. Revert the handler's own writes
-// first: until Undo, the keys keep duplicates from running. Consumers may run meanwhile.
+// Undo makes handled messages new again, so that a replay runs them. First deploy a handler that takes back its
+// earlier write, as in docs/replay.md, or revert the writes yourself. Consumers may run meanwhile.
 //
 // It deletes the keys with their results, pipeline steps, replay counts, crash marks and unpublished outbox
 // messages, and the rows of discarded messages other than conflicts. Parked messages and dead letters stay,

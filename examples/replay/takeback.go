@@ -1,0 +1,41 @@
+package main
+
+import (
+	"context"
+	"database/sql"
+	"encoding/json"
+	"io"
+
+	"github.com/ackafter/ackafter/inbox"
+)
+
+// This file exists only during the repair. docs/replay.md shows it.
+
+const createToRevert = `create table if not exists to_revert (tenant text, message_key text, primary key (tenant, message_key))`
+
+// hasWrongWrite reports whether the message is in to_revert, and removes it from there if tx commits.
+func hasWrongWrite(ctx context.Context, tx *sql.Tx, m *inbox.Message) (bool, error) {
+	result, err := tx.ExecContext(ctx, `delete from to_revert where tenant = $1 and message_key = $2`, m.Tenant, m.StoredKey())
+	if err != nil {
+		return false, err
+	}
+	deleted, err := result.RowsAffected()
+	return deleted == 1, err
+}
+
+// loadKeys adds the keys of a plan's file to to_revert.
+func loadKeys(ctx context.Context, db *sql.DB, file io.Reader) error {
+	for lines := json.NewDecoder(file); lines.More(); {
+		var line struct {
+			Tenant string `json:"tenant"`
+			Key    string `json:"message_key"`
+		}
+		if err := lines.Decode(&line); err != nil {
+			return err
+		}
+		if _, err := db.ExecContext(ctx, `insert into to_revert values ($1, $2) on conflict do nothing`, line.Tenant, line.Key); err != nil {
+			return err
+		}
+	}
+	return nil
+}
