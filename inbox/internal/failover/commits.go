@@ -141,7 +141,7 @@ func (c *commits) clear() {
 	c.sources = nil
 }
 
-// findLostCommits looks for the commits after the process's surviving checkpoint. The caller holds Watch.turn.
+// findLostCommits looks for the commits after the process's surviving checkpoint. The caller holds Watch.lock.
 func (w *Watch) findLostCommits(ctx context.Context, surviving int64) (finding, error) {
 	sample, _ := w.commits.after(surviving)
 	wentBack := surviving < w.saved

@@ -11,7 +11,7 @@ import (
 )
 
 // A test suite empties the tables while the service runs. A rewind would put one test's rows into the next. No failover
-// looks like that: the server is the same, and every row is gone. The callers of this file's methods hold Watch.turn.
+// looks like that: the server is the same, and every row is gone. The callers of this file's methods hold Watch.lock.
 
 // wasEmptied reports whether that has happened since the process's last checkpoint.
 //

@@ -101,7 +101,7 @@ func (f *finding) addFormer(acked map[string]lastAck, owned []checkpoint.Offset,
 	}
 }
 
-// report makes one report for the rewound sources, one for the others, and those of judgeMark and judgeStart. The caller holds Watch.turn.
+// report makes one report for the rewound sources, one for the others, and those of judgeMark and judgeStart. The caller holds Watch.lock.
 func (w *Watch) report(ctx context.Context, f *finding) {
 	reports := f.unsure.reports(w.cfg.Consumer)
 	if f.lost {

@@ -55,7 +55,7 @@ func restartOf(o checkpoint.Offset, row int64, lostOrigin *origin) restart {
 }
 
 // reconcile compares the database with what this process and Kafka know. It rewinds, reports and saves. The caller holds
-// Watch.turn. After an error it can be repeated.
+// Watch.lock. After an error it can be repeated.
 func (w *Watch) reconcile(ctx context.Context) error {
 	offsets := w.sources.offsets()
 	state, err := w.cfg.Store.ReadPrimary(ctx, w.checkpointNames(offsets))

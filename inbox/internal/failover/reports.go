@@ -16,7 +16,7 @@ import (
 // reportInterval, to take over those of a process that has ended.
 const reportInterval = time.Minute
 
-// reports holds the consumer's reports. Only the holder of Watch.turn changes them, and it may read without mu. It
+// reports holds the consumer's reports. Only the holder of Watch.lock changes them, and it may read without mu. It
 // replaces the slices in a report instead of changing their elements.
 type reports struct {
 	mu      sync.Mutex
@@ -24,8 +24,8 @@ type reports struct {
 	unsaved []driver.Loss
 	takenAt time.Time // see takeRefresh
 
-	hasUnread atomic.Bool // a report has records to read again
-	doubts    []doubt     // those that are not yet in their reports; anybody may add one under mu
+	hasUnread     atomic.Bool    // a report has records to read again
+	pendingChecks []pendingCheck // those that are not yet in their reports; anybody may add one under mu
 
 	readAt     time.Time
 	unreadable bool      // the database has refused the last read
@@ -74,7 +74,7 @@ func (r *reports) takeRefresh() bool {
 // saveReports stores the new reports. If the database refuses, they stay in memory and recovery continues.
 func (w *Watch) saveReports(ctx context.Context) error {
 	r := &w.reports
-	w.openDoubted(ctx)
+	w.addPendingChecks(ctx)
 	for len(r.unsaved) > 0 && time.Since(r.rejectedAt) >= reportInterval {
 		switch err := w.cfg.Store.SaveLoss(ctx, &r.unsaved[0]); {
 		case w.isRejection(ctx, err):

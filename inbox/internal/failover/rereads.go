@@ -25,15 +25,15 @@ const (
 		"by an operator or by a release without checkpoints. Unless their work exists, have them resent or replayed from an archive."
 )
 
-// doubt is an entry for the Checks of a report.
-type doubt struct{ reportID, check string }
+// pendingCheck is an entry for the Checks of a report.
+type pendingCheck struct{ reportID, check string }
 
 // Reread records a committed message that has found no key. It precedes the ack.
 func (w *Watch) Reread(m *broker.Message, isOutsideWindow bool) {
 	if w == nil || !w.reports.hasUnread.Load() || !m.Position.Known {
 		return
 	}
-	w.reports.doubt(func(loss *driver.Loss, records driver.LostRecords) string {
+	w.reports.queueChecks(func(loss *driver.Loss, records driver.LostRecords) string {
 		switch offset := m.Position.Offset; {
 		case records.Source != m.Source, offset < records.From, offset >= records.To:
 			return ""
@@ -54,7 +54,7 @@ func (w *Watch) isLate(since time.Time) bool {
 
 // noteSkip records that the partition of a checkpoint continues without some records.
 func (r *reports) noteSkip(name string, skipped checkpoint.Range) {
-	r.doubt(func(_ *driver.Loss, records driver.LostRecords) string {
+	r.queueChecks(func(_ *driver.Loss, records driver.LostRecords) string {
 		first := max(skipped.From, records.From)
 		end := min(skipped.To, records.To)
 		if records.Checkpoint != name || first >= end {
@@ -64,38 +64,38 @@ func (r *reports) noteSkip(name string, skipped checkpoint.Range) {
 	})
 }
 
-// doubt calls checkFor for each unread range, and keeps the results that are new and not empty.
-func (r *reports) doubt(checkFor func(*driver.Loss, driver.LostRecords) string) {
+// queueChecks calls checkFor for each unread range, and keeps the results that are new and not empty.
+func (r *reports) queueChecks(checkFor func(*driver.Loss, driver.LostRecords) string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, all := range [][]driver.Loss{r.saved, r.unsaved} {
 		for i := range all {
 			for _, records := range all[i].Unread {
-				d := doubt{all[i].ID, checkFor(&all[i], records)}
-				isKnown := slices.Contains(all[i].Checks, d.check) || slices.Contains(r.doubts, d)
+				d := pendingCheck{all[i].ID, checkFor(&all[i], records)}
+				isKnown := slices.Contains(all[i].Checks, d.check) || slices.Contains(r.pendingChecks, d)
 				if d.check != "" && !isKnown {
-					r.doubts = append(r.doubts, d)
+					r.pendingChecks = append(r.pendingChecks, d)
 				}
 			}
 		}
 	}
 }
 
-func (r *reports) takeDoubts() []doubt {
+func (r *reports) takePendingChecks() []pendingCheck {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	doubts := r.doubts
-	r.doubts = nil
-	return doubts
+	pendingChecks := r.pendingChecks
+	r.pendingChecks = nil
+	return pendingChecks
 }
 
-// openDoubted moves the doubts into their reports, which then have to be stored again. The caller holds Watch.turn.
-func (w *Watch) openDoubted(ctx context.Context) {
+// addPendingChecks moves the pending checks into their reports, which then have to be stored again. The caller holds Watch.lock.
+func (w *Watch) addPendingChecks(ctx context.Context) {
 	r := &w.reports
-	for _, d := range r.takeDoubts() {
-		isDoubted := func(loss driver.Loss) bool { return loss.ID == d.reportID }
+	for _, d := range r.takePendingChecks() {
+		isItsReport := func(loss driver.Loss) bool { return loss.ID == d.reportID }
 		all := slices.Concat(r.saved, r.unsaved)
-		i := slices.IndexFunc(all, isDoubted)
+		i := slices.IndexFunc(all, isItsReport)
 		if i < 0 || slices.Contains(all[i].Checks, d.check) {
 			continue
 		}
@@ -103,11 +103,11 @@ func (w *Watch) openDoubted(ctx context.Context) {
 		loss.Rewound = false
 		loss.Checks = append(slices.Clone(loss.Checks), d.check)
 		w.log(ctx, &loss)
-		r.set(slices.DeleteFunc(slices.Clone(r.saved), isDoubted), append(slices.DeleteFunc(slices.Clone(r.unsaved), isDoubted), loss))
+		r.set(slices.DeleteFunc(slices.Clone(r.saved), isItsReport), append(slices.DeleteFunc(slices.Clone(r.unsaved), isItsReport), loss))
 	}
 }
 
-// dropRead removes the unread ranges that stored offsets have passed. The caller holds Watch.turn.
+// dropRead removes the unread ranges that stored offsets have passed. The caller holds Watch.lock.
 func (r *reports) dropRead(stored []checkpoint.Offset) {
 	if !r.hasUnread.Load() {
 		return

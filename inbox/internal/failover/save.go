@@ -10,7 +10,7 @@ import (
 	"github.com/ackafter/ackafter/internal/source/checkpoint/checkpointdb"
 )
 
-// The callers of this file's methods hold Watch.turn.
+// The callers of this file's methods hold Watch.lock.
 
 // renewAfter is when an idle process saves its checkpoint again, so that no other deletes it. An old checkpoint would
 // also make a loss seem too old for the keys, see isLate.

@@ -89,6 +89,6 @@ func (k *keeper) Wake() { k.watch.wake.Signal() }
 
 func (k *keeper) Flush(ctx context.Context) {
 	if w := k.watch; slices.ContainsFunc(w.sources.offsets(), hasMoved) {
-		_ = w.inTurn(ctx, w.flush) // It is logged.
+		_ = w.withLock(ctx, w.flush) // It is logged.
 	}
 }

@@ -61,8 +61,8 @@ type Watch struct {
 	reports reports
 	shared  sharedGroup
 
-	// turn is the lock for the fields below, and is held during calls of the store.
-	turn          chan struct{}
+	// lock protects the fields below, and is held during calls of the store.
+	lock          chan struct{}
 	saved         int64  // the process's checkpoint; 0: none
 	firstSaved    int64  // the first value of saved
 	primary       string // the server on which the checkpoints were last read
@@ -77,7 +77,7 @@ type Watch struct {
 // New returns a Watch. It does not use the database.
 func New(cfg Config) *Watch {
 	return &Watch{
-		cfg: cfg, name: checkpointdb.ProcessPrefix + rand.Text(), started: time.Now(), wake: job.NewWake(), turn: make(chan struct{}, 1),
+		cfg: cfg, name: checkpointdb.ProcessPrefix + rand.Text(), started: time.Now(), wake: job.NewWake(), lock: make(chan struct{}, 1),
 		origins: map[string]origin{}, acked: map[string]lastAck{},
 		failures: job.FailureLog{
 			Failed:    "inbox: storing checkpoints failed: newly assigned Kafka partitions wait",
@@ -93,11 +93,11 @@ func (w *Watch) now() int64 { return w.started.Add(time.Since(w.started)).UnixMi
 func (w *Watch) Start(ctx context.Context, database string) {
 	if w != nil {
 		w.database = database
-		_ = w.inTurn(ctx, w.turnOn) // It is logged.
+		_ = w.withLock(ctx, w.turnOn) // It is logged.
 	}
 }
 
-// Run stores and checks the checkpoints until ctx ends. Each Run of the consumer calls it.
+// Run stores and checks the checkpoints until ctx is canceled. Each Run of the consumer calls it.
 func (w *Watch) Run(ctx context.Context) {
 	if w == nil {
 		return
@@ -108,7 +108,7 @@ func (w *Watch) Run(ctx context.Context) {
 	ticker := time.NewTicker(saveInterval)
 	defer ticker.Stop()
 	for w.cfg.WaitForDatabase(ctx) {
-		_ = w.inTurn(ctx, w.step) // It is logged.
+		_ = w.withLock(ctx, w.step) // It is logged.
 		w.cfg.OnStep(ctx)
 		select {
 		case <-ctx.Done():
@@ -126,7 +126,7 @@ func (w *Watch) checkAtStop(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
 	defer cancel()
-	_ = w.inTurn(ctx, func(ctx context.Context) error { // The error is logged.
+	_ = w.withLock(ctx, func(ctx context.Context) error { // The error is logged.
 		if err := w.check(ctx); err != nil {
 			return err
 		}
@@ -141,13 +141,13 @@ func (w *Watch) Fence(ctx context.Context) (checkpointdb.Fence, error) {
 		return nil, nil
 	}
 	if w.runs.Load() == 0 && w.reports.takeRefresh() {
-		_ = w.inTurn(ctx, w.check) // It is logged.
+		_ = w.withLock(ctx, w.check) // It is logged.
 	}
 	for w.on.Load() {
 		if changes, reconciled := w.servers.status(); reconciled {
 			return w.servers.fence(changes), nil
 		}
-		if err := w.inTurn(ctx, w.followChange); err != nil {
+		if err := w.withLock(ctx, w.followChange); err != nil {
 			return nil, err
 		}
 	}
@@ -169,13 +169,13 @@ func (w *Watch) Losses() []driver.Loss {
 	return w.reports.list()
 }
 
-// inTurn calls work under the lock. It turns checkpoints off if they cannot work, and then returns nil.
-func (w *Watch) inTurn(ctx context.Context, work func(context.Context) error) error {
+// withLock calls work under the lock. It turns checkpoints off if they cannot work, and then returns nil.
+func (w *Watch) withLock(ctx context.Context, work func(context.Context) error) error {
 	limited, cancel := context.WithTimeout(ctx, job.PollTimeout)
 	defer cancel()
 	select {
-	case w.turn <- struct{}{}:
-		defer func() { <-w.turn }()
+	case w.lock <- struct{}{}:
+		defer func() { <-w.lock }()
 	case <-limited.Done():
 		return limited.Err()
 	}

@@ -36,10 +36,10 @@ type Set struct {
 	requests interface{ ExpectRequests() }
 
 	store   any
-	missing []ability
+	missing []capability
 }
 
-// User is a set of the components that use an ability.
+// User is a set of the components that use a capability.
 type User int
 
 // The users.
@@ -49,13 +49,13 @@ const (
 	Relay
 )
 
-type ability struct {
+type capability struct {
 	iface   reflect.Type
 	users   User
 	feature string // what is off without it
 }
 
-// Of resolves the abilities of store. It calls no method of the store but Unwrap.
+// Of resolves the capabilities of store. It calls no method of the store but Unwrap.
 func Of(store any) *Set {
 	s := &Set{store: store}
 	resolve(s, &s.Pauser, Consumer|Relay, "an operator's pause (driver.Pauser)")
@@ -81,7 +81,7 @@ func Of(store any) *Set {
 func resolve[I any](s *Set, field *I, users User, feature string) {
 	var found bool
 	if *field, found = Find[I](s.store); !found {
-		s.missing = append(s.missing, ability{reflect.TypeFor[I](), users, feature})
+		s.missing = append(s.missing, capability{reflect.TypeFor[I](), users, feature})
 	}
 }
 

@@ -13,7 +13,7 @@ import (
 // HiddenCode is the code of the finding of Hidden.
 const HiddenCode = "store_wrapper"
 
-// Hidden returns a warning if user lacks an ability that a store inside the wrapper has, and else nothing.
+// Hidden returns a warning if user lacks a capability that a store inside the wrapper has, and else nothing.
 // That store is only inspected: without Unwrap, the wrapper has not agreed to calls that bypass it.
 func (s *Set) Hidden(user User) []driver.Finding {
 	if len(s.missing) == 0 {
