@@ -15,7 +15,7 @@ import (
 	"github.com/ackafter/ackafter/internal/handling/abilities"
 )
 
-// These limit the search, which visits every tenant if the consumer has no keys.
+// These limit the search, which has to pass the expired keys that wait for the purge.
 const (
 	checkTimeout  = 5 * time.Second
 	glanceTimeout = 500 * time.Millisecond
