@@ -59,7 +59,7 @@ func (s *Store) begin(ctx context.Context, set *claimSet, o driver.BeginOptions)
 		return nil, err
 	}
 	a.since = since
-	s.duplicates.note(set.claims, a.rolledBack)
+	s.replays.note(set.claims, a.rolledBack)
 	return newBatch(conn, a), nil
 }
 

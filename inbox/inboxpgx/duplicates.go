@@ -51,13 +51,13 @@ func (r *duplicateStreaks) note(claims []driver.Claim, onlyDuplicates bool) {
 // parked table, or COMMIT must wait for a standby. After an error it also returns nil, and the claim reports
 // the error.
 func (s *Store) readDuplicates(ctx context.Context, conn *pgx.Conn, set *claimSet, o driver.BeginOptions, deadline time.Time) *claimAttempt {
-	if len(set.fromParked) > 0 || s.duplicates.streak(set.claims).Load() < s.duplicates.after {
+	if len(set.fromParked) > 0 || s.replays.streak(set.claims).Load() < s.replays.after {
 		return nil
 	}
 	a := s.newAttempt(conn, set, o, deadline)
 	a.rolledBack = true
 	if !a.allAreDuplicates(ctx) {
-		s.duplicates.note(set.claims, false)
+		s.replays.note(set.claims, false)
 		undo(ctx, conn)
 		return nil
 	}

@@ -1,4 +1,4 @@
 package inboxpgx
 
 // ReadFirst makes s expect replays in every batch.
-func ReadFirst(s *Store) { s.duplicates.after = 0 }
+func ReadFirst(s *Store) { s.replays.after = 0 }

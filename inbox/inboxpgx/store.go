@@ -62,7 +62,7 @@ type Store struct {
 	// fixedSnapshot is set at REPEATABLE READ and SERIALIZABLE, see sqlClaimWithSentinels.
 	fixedSnapshot atomic.Bool
 
-	duplicates duplicateStreaks
+	replays    duplicateStreaks // The released tests use this name.
 	turns      turns.Turns
 	effects    sqltext.Cache  // of the handlers' statements
 	partitions partitions.Set // those that this process has registered
@@ -138,7 +138,7 @@ func NewWithConfig(pool *pgxpool.Pool, config *Config) (*Store, error) {
 	}
 	pc := pool.Config()
 	s.hooked = pc.PrepareConn != nil || pc.BeforeAcquire != nil || pc.AfterRelease != nil //nolint:staticcheck // BeforeAcquire is still called.
-	s.duplicates.after = readFirstAfter
+	s.replays.after = readFirstAfter
 	s.fixedSnapshot.Store(c.Isolation == pgx.RepeatableRead || c.Isolation == pgx.Serializable)
 	return s, nil
 }
