@@ -11,6 +11,7 @@ import (
 	"github.com/ackafter/ackafter/internal/intake"
 	"github.com/ackafter/ackafter/internal/kafka/consume"
 	"github.com/ackafter/ackafter/internal/source/presence"
+	"github.com/ackafter/ackafter/internal/source/sourcelag"
 	"github.com/ackafter/ackafter/kafka"
 )
 
@@ -92,6 +93,12 @@ func (s *Source) Describe(ctx context.Context) broker.Description {
 	}
 	intake.Tell(ctx, intake.Source{Lanes: lanes, Framing: int(s.cfg.Framing)})
 	st := s.Stats()
+	sourcelag.Tell(ctx, func() (lags []sourcelag.Lag) {
+		for _, p := range st.Partitions {
+			lags = append(lags, sourcelag.Lag{Source: fmt.Sprintf("kafka:%s/%d", p.Topic, p.Partition), Messages: p.Lag, Oldest: p.Oldest})
+		}
+		return lags
+	})
 	d := broker.Description{Group: s.group, Lag: -1}
 	if st.Joined && len(st.Partitions) == 0 {
 		d.Lag = 0
