@@ -47,7 +47,8 @@ func TestDocumentedReplayOfWebhookEvents(t *testing.T) {
 			endpoint.ServeHTTP(response, request)
 			return response.Code
 		}
-		for post("evt_right") == http.StatusServiceUnavailable && retry.Sleep(t.Context(), 10*time.Millisecond) { //nolint:revive // The App is starting.
+		for post("evt_right") == http.StatusServiceUnavailable { // The App is starting.
+			retry.Sleep(t.Context(), 10*time.Millisecond)
 		}
 		from := nextMoment()
 		r.onEach(func(_ *inbox.Message, b *booking) error {
