@@ -20,7 +20,9 @@ import (
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
+	"github.com/ackafter/ackafter/internal/handling/abilities"
 	"github.com/ackafter/ackafter/internal/schema/migrate"
+	"github.com/ackafter/ackafter/internal/source/checkpoint/checkpointdb"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
@@ -30,8 +32,9 @@ type database struct {
 	sql  *sql.DB
 	pool *pgxpool.Pool // only for PostgreSQL
 
-	admin *inboxadmin.Admin
-	store driver.Purger
+	admin       *inboxadmin.Admin
+	store       driver.Purger
+	checkpoints checkpointdb.Provider // nil if the store has none
 	// newPlanner returns a consumer on the store whose handler never runs.
 	newPlanner func(name string, key keyfunc.Func, cfg *inbox.Config) (replay.Planner, error)
 }
@@ -45,6 +48,7 @@ type purgingStore[Tx any] interface {
 // attach sets the fields of db that depend on the store's transaction type.
 func attach[Tx any](db *database, store purgingStore[Tx], p *program) (err error) {
 	db.store = store
+	db.checkpoints = abilities.Of(store).Checkpoints
 	db.newPlanner = func(name string, key keyfunc.Func, cfg *inbox.Config) (replay.Planner, error) {
 		return inbox.New(store, name, key, func(context.Context, Tx, *inbox.Message) error {
 			return errors.New("a plan must not handle messages")

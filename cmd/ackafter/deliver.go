@@ -21,8 +21,8 @@ consumer derives the keys with its own code, and skips what it has handled. A me
 runs beside a live one of its lane. One that fails three times, asks for a delay of more than
 a few seconds, or is outside the window becomes a dead letter; "ackafter dead retry
 --replay ID" selects those. On Kafka the command waits for records that the consumer's group
-has yet to read, and stops if the group makes no progress for --timeout. For a dump of the topic,
-that needs --brokers.
+has yet to read, and stops if the group makes no progress for --timeout. Without --brokers, the
+records of a dump wait for the consumer's checkpoints in the database.
 
 To continue after an interruption, run the same command within a day. It keeps the ID, and
 counts ages from the first start. If it runs twice at once, the two runs mix up their counts,
@@ -83,7 +83,8 @@ func (p *program) deliver(command *cobra.Command, engine *replay.Engine, f *runF
 			keys.Admin = admin
 		}
 		result, err := engine.Deliver(ctx, &replay.DeliverRequest{
-			Selection: s.Selection, Replay: request, Lanes: f.lanes, Keys: keys, Tenant: f.tenant, Admin: admin, Rate: rate, DryRun: f.dryRun,
+			Selection: s.Selection, Replay: request, Lanes: f.lanes, Keys: keys, Tenant: f.tenant, Admin: admin, Checkpoints: db.checkpoints,
+			Rate: rate, DryRun: f.dryRun,
 		})
 		if result == nil {
 			return err

@@ -31,8 +31,18 @@ import (
 func TestDeliverFromDumpStaysBehindGroup(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
+	for name, open := range map[string]func(*testing.T) *terminal{"postgres": onPostgres, "mysql": onMySQL} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			deliverFromDump(t, open(t))
+		})
+	}
+}
+
+func deliverFromDump(t *testing.T, term *terminal) {
+	t.Helper()
 	topic, brokers, addresses := realTopic(t, 1)
-	l := newLedger(onPostgres(t))
+	l := newLedger(term)
 	produce := func(id string) {
 		kafkatest.Produce(t, addresses, topic, kafkago.Message{Key: []byte("0"), Value: l.event(id, "paid", 0).Body})
 	}
@@ -76,16 +86,22 @@ func TestDeliverFromDumpStaysBehindGroup(t *testing.T) {
 	copied := l.event("paid", "paid", 0)
 	copied.Source = "kafka:archive/0"
 	copied.Headers = broker.Headers{{Name: inbox.HeaderSource, Value: []byte("kafka:" + topic + "/0")}, {Name: inbox.HeaderPosition, Value: []byte("3")}}
-	l.tryDelivery(paid, "--dry-run").expect(t, exitOK, "cannot wait for records", "--brokers")
+	l.await("count(*) from inbox_checkpoints where name like 'kafka:%' and position = 1", 1)
+	l.tryDelivery(paid, "--timeout", "3s").expect(t, exitFailure, "stays at offset 1")
 	l.tryDelivery(paid, brokers, "--timeout", "3s").expect(t, exitFailure, "stays at offset 1")
 	l.tryDelivery(l.file(copied), brokers, "--timeout", "3s", "--lanes", "broker-key").expect(t, exitFailure, "stays at offset 1")
 	l.wantRows(0, "true", "inbox_parked")
 	release()
+	l.tryDelivery(paid).rows(t, "already handled 1")
 	l.tryDelivery(paid, brokers).rows(t, "already handled 1")
 	l.tryDelivery(dump("of another log", 900), brokers).rows(t, "handled 1 the")
 	if got := []string{<-ran, <-ran, <-ran, <-ran}; !slices.Equal(got, []string{"first", "slow", "made", "paid"}) {
 		t.Errorf("the handler got %v", got)
 	}
+
+	// Without the brokers, only an idle consumer shows that an offset is not of its log.
+	l.await("count(*) from inbox_instances where report like '%idle%'", 1)
+	l.tryDelivery(dump("of another log", 900), "--timeout", "15s").rows(t, "already handled 1", "cannot wait for records", "--brokers")
 }
 
 // wantLaneOfFlag replays events of order 3 from archives, and compares their lanes with that of a live one, which publish sends.

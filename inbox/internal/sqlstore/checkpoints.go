@@ -77,6 +77,17 @@ func (c checkpoints) ReadPrimary(ctx context.Context, names []string) (state che
 	return state, err
 }
 
+func (c checkpoints) Newest(ctx context.Context, prefix string) (row checkpointdb.Row, isFound bool, err error) {
+	query := statement(`select position, saved_at from @inbox_checkpoints where {strpos name, $1} = 1 order by saved_at desc limit 1`, prefix).Each(func(rows Rows) error {
+		isFound = true
+		return rows.Scan(&row.Position, (*column.Time)(&row.SavedAt))
+	})
+	err = c.call(ctx, "read checkpoints", func(ctx context.Context) error {
+		return Retry(ctx, func() error { return c.store.db.Read(ctx, query) })
+	})
+	return row, isFound, err
+}
+
 // readPrimary is a Runner for queries. Its transaction begins with a write, so a pooler sends it to the primary, and a
 // standby rejects it.
 func (c checkpoints) readPrimary(ctx context.Context, queries ...Statement) error {

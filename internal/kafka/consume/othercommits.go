@@ -72,6 +72,7 @@ func (c *Checkpoints) othersPartitions() (others []TopicPartition) {
 func sourceOf(tp TopicPartition) string { return "kafka:" + PartitionLane(tp.Topic, tp.ID) }
 
 // checkpointName returns checkpoint.Offset.Name. note has no mark. This is a stored format.
-func checkpointName(source, group, note string) string {
-	return fmt.Sprintf("%s group=%q %s", source, group, note)
-}
+func checkpointName(source, group, note string) string { return CheckpointPrefix(source, group) + note }
+
+// CheckpointPrefix begins the names of a partition's checkpoints. It has several if its topic was created again.
+func CheckpointPrefix(source, group string) string { return fmt.Sprintf("%s group=%q ", source, group) }

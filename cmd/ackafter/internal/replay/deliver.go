@@ -12,6 +12,7 @@ import (
 	"github.com/ackafter/ackafter/cmd/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/source/checkpoint/checkpointdb"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
@@ -26,8 +27,10 @@ type DeliverRequest struct {
 	// Tenant is the definition of the consumer's tenants for the events of a webhook, or empty.
 	Tenant string
 	Admin  *inboxadmin.Admin
-	Rate   cli.Rate
-	DryRun bool
+	// Checkpoints stand in for a Kafka group's offsets if those cannot be read. It may be nil.
+	Checkpoints checkpointdb.Provider
+	Rate        cli.Rate
+	DryRun      bool
 }
 
 // DeliverResult says how far a delivery has come.

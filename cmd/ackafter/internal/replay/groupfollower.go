@@ -19,18 +19,18 @@ import (
 // otherwise overtake the earlier ones of its lane. Heartbeats come too seldom to show that. The record may be read from
 // the topic itself, from a dump, or as a copy whose headers name the original.
 type groupFollower struct {
-	*Engine
-	source  Endpoint
-	input   *openSource
+	*delivery
 	reports []driver.Instance
-	// topics has nil for a topic whose group is unknown or cannot be read.
+	// topics has nil for a topic whose group is unknown.
 	topics      map[string]*followedTopic
 	progressDue func() bool
 }
 
 // followedTopic is a topic with the consumer's group.
 type followedTopic struct {
+	// group is nil if its offsets cannot be read, for the reason in groupErr. The checkpoints then stand in for them.
 	group     *kafka.Group
+	groupErr  error
 	groupName string
 	offsets   map[int32]kafka.GroupOffset
 }
@@ -42,9 +42,7 @@ type recordPlace struct {
 }
 
 func (d *delivery) newGroupFollower(reports []driver.Instance) *groupFollower {
-	return &groupFollower{
-		Engine: d.Engine, source: d.Selection.Source, input: d.input, reports: reports, topics: map[string]*followedTopic{}, progressDue: d.ProgressTimer(),
-	}
+	return &groupFollower{delivery: d, reports: reports, topics: map[string]*followedTopic{}, progressDue: d.ProgressTimer()}
 }
 
 // placesOf returns the place of m's own record and that of its original, as far as they are in Kafka.
@@ -70,10 +68,7 @@ func (f *groupFollower) follow(ctx context.Context, messages []*broker.Message) 
 	}
 	for _, m := range messages {
 		for _, at := range placesOf(m) {
-			if _, isKnown := f.topics[at.Name]; isKnown {
-				continue
-			}
-			if err := f.followTopic(ctx, at.Name); err != nil {
+			if err := f.followPartition(ctx, at); err != nil {
 				return err
 			}
 		}
@@ -81,33 +76,57 @@ func (f *groupFollower) follow(ctx context.Context, messages []*broker.Message) 
 	return nil
 }
 
-// followTopic only warns if the user may not see the group's offsets. So it does after any error if the topic is not the
-// replay's source, because a file can be delivered without access to the brokers.
-func (f *groupFollower) followTopic(ctx context.Context, topic string) error {
-	const consequence = "so the replay cannot wait for records that the consumer has yet to read."
-	f.topics[topic] = nil
-	t := &followedTopic{groupName: f.groupOf(topic), offsets: map[int32]kafka.GroupOffset{}}
-	if t.groupName == "" {
+func (f *groupFollower) followPartition(ctx context.Context, at recordPlace) (err error) {
+	t, isKnown := f.topics[at.Name]
+	if !isKnown {
+		if t, err = f.openGroupOf(ctx, at.Name); err != nil {
+			return err
+		}
+		f.topics[at.Name] = t
+	}
+	if t == nil || t.group != nil {
 		return nil
 	}
-	var err error
-	if t.group, err = f.openGroup(ctx, t.groupName, topic); err == nil {
-		if err = f.read(ctx, t); err == nil {
-			f.topics[topic] = t
-			return nil
+	if _, isRead := t.offsets[at.Partition]; isRead {
+		return nil
+	}
+	if err := f.readCheckpoint(ctx, t, at); err != nil {
+		return err
+	}
+	if t.offsets[at.Partition].Committed < 0 {
+		f.warnOfUnknownOffsets(t)
+	}
+	return nil
+}
+
+// openGroupOf fails only for the replay's source, because a file can be delivered without access to the brokers.
+func (f *groupFollower) openGroupOf(ctx context.Context, topic string) (*followedTopic, error) {
+	t := &followedTopic{groupName: f.groupOf(topic), offsets: map[int32]kafka.GroupOffset{}}
+	if t.groupName == "" {
+		return nil, nil
+	}
+	if t.group, t.groupErr = f.openGroup(ctx, t.groupName, topic); t.groupErr == nil {
+		if t.groupErr = f.readGroup(ctx, t); t.groupErr == nil {
+			return t, nil
 		}
 		t.group.Close()
 	}
-	isSource := f.source.Kind == OnKafka && f.source.Name == topic
-	switch {
-	case errors.Is(err, kafka.ErrForbidden):
-		f.input.notes = append(f.input.notes, fmt.Sprintf("WARNING: this user may not describe the group %q, %s", t.groupName, consequence))
-	case isSource, ctx.Err() != nil:
-		return err
-	default:
-		f.input.notes = append(f.input.notes, fmt.Sprintf("WARNING: the offsets of the group %q are unknown (%v), %s", t.groupName, err, consequence))
+	t.group = nil
+	isSource := f.Selection.Source.Kind == OnKafka && f.Selection.Source.Name == topic
+	if isSource && !errors.Is(t.groupErr, kafka.ErrForbidden) {
+		return nil, t.groupErr
 	}
-	return nil
+	return t, ctx.Err()
+}
+
+func (f *groupFollower) warnOfUnknownOffsets(t *followedTopic) {
+	cause := fmt.Sprintf("the offsets of the group %q are unknown (%v)", t.groupName, t.groupErr)
+	if errors.Is(t.groupErr, kafka.ErrForbidden) {
+		cause = fmt.Sprintf("this user may not describe the group %q", t.groupName)
+	}
+	if note := "WARNING: " + cause + ", so the replay cannot wait for records that the consumer has yet to read."; !slices.Contains(f.input.notes, note) {
+		f.input.notes = append(f.input.notes, note)
+	}
 }
 
 // groupOf returns "" if the consumer does not read the topic in a group.
@@ -121,7 +140,14 @@ func (f *groupFollower) groupOf(topic string) (name string) {
 	return name
 }
 
-func (f *groupFollower) read(ctx context.Context, t *followedTopic) error {
+func (f *groupFollower) read(ctx context.Context, t *followedTopic, at recordPlace) error {
+	if t.group == nil {
+		return f.readCheckpoint(ctx, t, at)
+	}
+	return f.readGroup(ctx, t)
+}
+
+func (f *groupFollower) readGroup(ctx context.Context, t *followedTopic) error {
 	offsets, err := cli.Timed(ctx, f.Process, func(ctx context.Context) ([]kafka.GroupOffset, error) { return t.group.Offsets(ctx, kafka.Bound{}) })
 	for _, o := range offsets {
 		t.offsets[o.Partition] = o
@@ -157,8 +183,7 @@ func (f *groupFollower) awaitOne(ctx context.Context, at recordPlace) error {
 	for progress := f.Clock(); t != nil && t.isUnread(at); {
 		before := t.offsets[at.Partition].Committed
 		if f.Clock().Sub(progress) > f.Timeout {
-			return fmt.Errorf("the group %q stays at offset %d of %s, and the replay must not overtake it: "+
-				"let the consumer catch up, or end the range before that with %s", t.groupName, before, at.Text, f.endFlags())
+			return f.giveUp(ctx, t, at)
 		}
 		if f.progressDue() {
 			_, _ = fmt.Fprintf(f.Stderr, "waiting for the consumer to read %s up to offset %d; it is at %d\n", at.Text, at.offset, before)
@@ -166,7 +191,7 @@ func (f *groupFollower) awaitOne(ctx context.Context, at recordPlace) error {
 		if err := f.Wait(ctx, interval); err != nil {
 			return err
 		}
-		if err := f.read(ctx, t); err != nil {
+		if err := f.read(ctx, t, at); err != nil {
 			return err
 		}
 		if t.offsets[at.Partition].Committed > before {
@@ -176,16 +201,25 @@ func (f *groupFollower) awaitOne(ctx context.Context, at recordPlace) error {
 	return nil
 }
 
-func (f *groupFollower) endFlags() string {
-	if f.source.Kind == OnKafka {
-		return "--to-time or --to-offset"
+// giveUp ends the wait for a partition that makes no progress. If the consumer is idle, its checkpoint is out of date or the
+// record is of another log.
+func (f *groupFollower) giveUp(ctx context.Context, t *followedTopic, at recordPlace) error {
+	if t.group == nil && f.hasBeenIdle(ctx, at.Name) {
+		t.offsets[at.Partition] = noOffset
+		f.warnOfUnknownOffsets(t)
+		return nil
 	}
-	return "--to-offset"
+	flags := "--to-offset"
+	if f.Selection.Source.Kind == OnKafka {
+		flags = "--to-time or --to-offset"
+	}
+	return fmt.Errorf("the group %q stays at offset %d of %s, and the replay must not overtake it: "+
+		"let the consumer catch up, or end the range before that with %s", t.groupName, t.offsets[at.Partition].Committed, at.Text, flags)
 }
 
 func (f *groupFollower) close() {
 	for _, t := range f.topics {
-		if t != nil {
+		if t != nil && t.group != nil {
 			t.group.Close()
 		}
 	}

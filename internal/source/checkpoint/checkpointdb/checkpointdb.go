@@ -35,6 +35,8 @@ type Store interface {
 	Read(ctx context.Context, names []string) (State, error)
 	// ReadPrimary is Read on a server that accepts writes. A standby may still be catching up.
 	ReadPrimary(ctx context.Context, names []string) (State, error)
+	// Newest returns the checkpoint that was saved last among those whose names begin with prefix. It reads the whole table.
+	Newest(ctx context.Context, prefix string) (row Row, isFound bool, err error)
 	// Save reads one checkpoint, and makes the changes in the same transaction if allow returns true.
 	Save(ctx context.Context, name string, allow func(State) bool, changes []Change) error
 	// Sweep deletes the checkpoints of old processes, and old reports.
