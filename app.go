@@ -50,7 +50,7 @@ type App[Tx any] struct {
 	publishers map[string]broker.Publisher
 	readers    map[subscription]string // the consumer that has opened each
 	state      inbox.State
-	failure    error                   // what Run has returned
+	failure    error                   // what Run returns
 	fail       context.CancelCauseFunc // stops Run; nil before Run
 
 	started    chan struct{} // closed when Run has checked the mistakes
@@ -106,6 +106,9 @@ func (a *App[Tx]) add(p *part, mistakes ...error) {
 			"to share it, see AlsoConsume and Middleware", other.kind))
 	}
 	a.note(p.String(), mistakes...)
+	if a.fail != nil {
+		p.health = nil // Nothing has checked it, so it must serve no request.
+	}
 	a.parts = append(a.parts, p)
 }
 

@@ -18,35 +18,42 @@ import (
 // opens the brokers in the background, so the HTTP endpoints work while a broker is down. It can be called once.
 //
 // If the parts have mistakes, Run starts nothing and returns them all. If a part fails, as for missing tables or a
-// deleted topic, Run stops the others and returns that error. An outage is no failure: the parts wait for its end.
+// deleted source topic, Run stops the others and returns that error. It also logs both. An outage is no failure: the parts
+// wait for its end. If ctx has a deadline, as one that was meant for the start, Run logs a warning when that stops it.
 //
-// Stop the HTTP servers after Run has returned. The endpoints still work then, and /readyz has told the load balancer to
-// send no more requests.
-func (a *App[Tx]) Run(ctx context.Context) (err error) {
+// Stop the HTTP servers after Run has returned. The endpoints still work then. Run does not wait for a load balancer to
+// notice that /readyz fails.
+func (a *App[Tx]) Run(ctx context.Context) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	parts, err := a.start(fail)
 	if err != nil {
+		a.cfg.Logger.ErrorContext(ctx, "ackafter: failed", slog.Any("error", err))
 		return err
 	}
-	defer func() { a.end(err) }()
 	stopWatching, err := a.watch(parts)
 	defer stopWatching()
 	if err != nil {
-		return fmt.Errorf("ackafter: %w", err)
+		fail(&fatalError{err})
 	}
 	var running sync.WaitGroup
 	for _, p := range parts {
 		running.Go(func() { a.runPart(ctx, p) })
 	}
 	<-ctx.Done()
-	a.mu.Lock()
-	a.state = inbox.StateStopping
-	a.mu.Unlock()
-	running.Wait()
 	if fatal, failed := errors.AsType[*fatalError](context.Cause(ctx)); failed {
-		return fmt.Errorf("ackafter: %w", fatal.err)
+		err = fmt.Errorf("ackafter: %w", fatal.err)
+		a.setState(inbox.StateFailed, err) // Now, because an opener that ignores ctx can keep Run from returning.
+		a.cfg.Logger.ErrorContext(ctx, "ackafter: failed", slog.Any("error", err))
+		running.Wait()
+		return err
 	}
+	a.setState(inbox.StateStopping, nil)
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		a.cfg.Logger.WarnContext(ctx, "ackafter: every part stops because the deadline of Run's context has passed: pass a context that is canceled to stop the service")
+	}
+	running.Wait()
+	a.setState(inbox.StateStopped, nil)
 	return nil
 }
 
@@ -78,14 +85,11 @@ func (a *App[Tx]) start(fail context.CancelCauseFunc) ([]*part, error) {
 	return slices.Clone(a.parts), nil
 }
 
-func (a *App[Tx]) end(err error) {
+func (a *App[Tx]) setState(state inbox.State, failure error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.failure = err
-	a.state = inbox.StateStopped
-	if err != nil {
-		a.state = inbox.StateFailed
-	}
+	a.state = state
+	a.failure = failure
 }
 
 // runPart runs the loops of p until ctx is canceled. A loop that returns earlier stops the App.
@@ -109,9 +113,13 @@ func (a *App[Tx]) runPart(ctx context.Context, p *part) {
 			if err == nil && ctx.Err() == nil {
 				err = errors.New("its source was closed")
 			}
-			if err != nil {
+			if err == nil {
+				return
+			}
+			fatal := &fatalError{fmt.Errorf("%s: %w", p, err)}
+			a.fail(fatal)
+			if isLoggedByRun := errors.Is(context.Cause(ctx), fatal); !isLoggedByRun {
 				log.ErrorContext(ctx, "ackafter: failed", slog.Any("error", err))
-				a.fail(&fatalError{fmt.Errorf("%s: %w", p, err)})
 			}
 		})
 	}
