@@ -18,7 +18,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/inboxui"
 )
 
-// probeTimeout limits the query of /readyz. It is below the time after which Kubernetes gives up by default.
+// probeTimeout limits the query of /readyz and /health. It is below the time after which Kubernetes gives up by default.
 const probeTimeout = 800 * time.Millisecond
 
 // Admin returns the dashboard together with the paths of Probes, under any prefix. db must reach the store's database:
@@ -83,20 +83,28 @@ func isLoopback(address string) bool {
 //   - /livez gets 503 if Run has failed, so that the process needs a restart.
 //   - /readyz gets 503 while requests cannot be served: before Run, during its stop, and while an App with HTTP endpoints has
 //     no database. A broker's outage does not affect it.
-//   - /health, and any other path, describes every part. It gets 503 if one of them is not ready.
+//   - /health, and any other path, describes every part. It gets 503 if /readyz does, or if a part is not ready.
 func (a *App[Tx]) Probes() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		a.mu.Lock()
 		own := inbox.Health{Consumer: "app", State: a.state, Err: a.failure}
 		parts := slices.DeleteFunc(slices.Clone(a.parts), func(p *part) bool { return p.health == nil })
 		a.mu.Unlock()
-		if path.Base(r.URL.Path) == "readyz" {
-			parts = slices.DeleteFunc(parts, func(p *part) bool { return p.keys == nil })
-			own.Paused = own.State == inbox.StateRunning && !a.canServe(r.Context(), parts)
+		probe := path.Base(r.URL.Path)
+		endpoints := slices.DeleteFunc(slices.Clone(parts), func(p *part) bool { return p.keys == nil })
+		if probe != "livez" && own.State == inbox.StateRunning {
+			own.Paused = !a.canServe(r.Context(), endpoints)
+		}
+		if probe == "readyz" {
+			parts = endpoints
 		}
 		reporters := []inbox.HealthReporter{fixedHealth(own)}
 		for _, p := range parts {
-			reporters = append(reporters, p.health)
+			h := p.Health()
+			if probe == "readyz" {
+				h.SourceErr = nil // A webhook may have a source too, which its requests do not need.
+			}
+			reporters = append(reporters, fixedHealth(h))
 		}
 		inbox.HealthHandler(nil, reporters...).ServeHTTP(w, r)
 	})

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
@@ -66,6 +67,8 @@ type part struct {
 
 	consumer consumer  // nil for a middleware and the outbox
 	keys     *keyCheck // nil unless the part serves requests
+
+	opening atomic.Int64 // the openers that have not returned
 }
 
 // The kinds of parts, as logs and errors name them.
@@ -77,6 +80,19 @@ const (
 )
 
 func (p *part) String() string { return fmt.Sprintf("%s %q", p.kind, p.name) }
+
+// Health adds the sources that are still being opened, which the consumer does not know yet.
+func (p *part) Health() inbox.Health {
+	h := p.health.Health()
+	switch {
+	case p.opening.Load() == 0:
+	case h.State == inbox.StateIdle:
+		h.State = inbox.StateStarting
+	case h.SourceErr == nil:
+		h.SourceErr = errors.New("ackafter: a source is not open yet")
+	}
+	return h
+}
 
 // New returns an App on a store of package inboxpgx or inboxsql, whose pool the caller still owns. It does not use the
 // database. It returns an error for a nil store, or if the meter provider rejects an instrument.

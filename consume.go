@@ -84,7 +84,9 @@ func checkOpener(open Opener) error { return mistakeIf(open == nil, "open: must 
 // consuming returns the loop that opens a source and runs p's consumer on it.
 func (a *App[Tx]) consuming(p *part, open Opener) func(ctx context.Context) error {
 	return func(ctx context.Context) error {
+		p.opening.Add(1)
 		source, err := open(ctx)
+		p.opening.Add(-1)
 		switch {
 		case err != nil && ctx.Err() != nil:
 			return nil // The stop has interrupted the wait for the broker.

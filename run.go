@@ -137,7 +137,7 @@ func (a *App[Tx]) watch(parts []*part) (stop func(), err error) {
 	}
 	parked, countsParked := abilities.Find[driver.ParkedAdmin](a.store)
 	for _, p := range parts {
-		keep(a.telemetry.Watch(p.health))
+		keep(a.telemetry.Watch(p))
 		if p.consumer != nil && countsParked {
 			keep(a.telemetry.WatchParked(p.name, inboxotel.CountParked(parked, p.name)))
 		}
