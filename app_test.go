@@ -264,3 +264,16 @@ func TestDashboardNeedsAUser(t *testing.T) {
 		}
 	}
 }
+
+func TestRouteBehindItsOwnMiddlewareRunsOnce(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	app := r.newApp()
+	keys := app.Middleware("api", customerOf, nil)
+	router := keys.Handler(http.StripPrefix("/v1", keys.Route(pay)))
+	r.start(app)
+	for range 2 {
+		r.wantStatus(r.post(router, "/v1/pay", "ann"), http.StatusCreated)
+	}
+	r.wantBookings("ann/pay")
+}

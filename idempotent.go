@@ -31,6 +31,14 @@ type Middleware[Tx any] struct {
 	app  *App[Tx]
 	part *part
 	keys *idempotency.Middleware[Tx] // nil after a mistake
+
+	header string // has the key
+}
+
+// guardedRequest is the context key that marks a request which has passed the middleware of a part.
+type guardedRequest struct {
+	part                *part
+	method, target, key string
 }
 
 // Middleware returns the middleware for several routes, for a router, or for the mode idempotency.Leased. Its responses are
@@ -62,7 +70,7 @@ func (a *App[Tx]) Middleware(name string, caller func(*http.Request) (string, er
 		p.loops = append(p.loops, keys.Purge)
 	}
 	a.add(p, append(mistakes, err)...)
-	return &Middleware[Tx]{app: a, part: p, keys: keys}
+	return &Middleware[Tx]{app: a, part: p, keys: keys, header: cmp.Or(c.Header, "Idempotency-Key")}
 }
 
 // Route returns an endpoint that passes the request's transaction to handler. It answers GET, HEAD, OPTIONS and TRACE
@@ -87,6 +95,7 @@ func (m *Middleware[Tx]) Route(handler func(w http.ResponseWriter, r *http.Reque
 }
 
 // Handler wraps next, in the form that routers expect. next gets its transaction from Tx. See idempotency.Middleware.Handler.
+// A request that passes the same middleware again, as a Route behind a router's Handler, keeps its transaction.
 func (m *Middleware[Tx]) Handler(next http.Handler) http.Handler {
 	if next == nil {
 		m.app.mu.Lock()
@@ -96,7 +105,15 @@ func (m *Middleware[Tx]) Handler(next http.Handler) http.Handler {
 	if next == nil || m.keys == nil {
 		return m.app.guard(&part{kind: m.part.kind, name: m.part.name, keys: newKeyCheck(keyform.Form{})}, nil)
 	}
-	return m.app.guard(m.part, m.keys.Handler(next))
+	guarded := m.app.guard(m.part, m.keys.Handler(next))
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		mark := guardedRequest{part: m.part, method: r.Method, target: cmp.Or(r.RequestURI, r.URL.RequestURI()), key: r.Header.Get(m.header)}
+		if r.Context().Value(mark) != nil { // It would wait for the key that it holds.
+			next.ServeHTTP(w, r)
+			return
+		}
+		guarded.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), mark, true)))
+	})
 }
 
 // Tx returns the transaction of the request whose handler has got ctx. See idempotency.Middleware.Tx.
