@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ackafter/ackafter"
@@ -276,4 +277,21 @@ func TestRouteBehindItsOwnMiddlewareRunsOnce(t *testing.T) {
 		r.wantStatus(r.post(router, "/v1/pay", "ann"), http.StatusCreated)
 	}
 	r.wantBookings("ann/pay")
+}
+
+func TestDestinationSaysThatItsAppDoesNotRun(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		receipts := r.newApp().Destination("receipts", brokerIsDown[broker.Publisher])
+		for _, want := range []int{0, 1, 1} {
+			tx := must(r.db.BeginTx(t.Context(), nil))
+			must(0, receipts.Add(t.Context(), tx, outbox.Message{Body: []byte("paid")}))
+			must(0, tx.Commit())
+			if got := strings.Count(r.logged(), "App.Run was not called"); got != want {
+				t.Errorf("%d warnings, want %d", got, want)
+			}
+			time.Sleep(2 * time.Minute)
+		}
+	})
 }

@@ -5,8 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
@@ -21,10 +23,17 @@ import (
 type Destination[Tx any] struct {
 	name   string
 	outbox *outbox.Outbox[Tx] // nil after a mistake
+
+	warnIfIdle func(ctx context.Context)
 }
 
+// longestStart is how long after its creation a destination may take messages without Run, and without a warning.
+const longestStart = time.Minute
+
 // Destination makes Run relay the messages of a destination to the publisher that open returns, and close that
-// publisher at the end. name is stored with each message, so rename a destination only when none of its messages waits.
+// publisher at the end. An error of open is logged, and open is called again.
+//
+// name is stored with each message, so rename a destination only when none of its messages waits.
 func (a *App[Tx]) Destination(name string, open outbox.Opener) *Destination[Tx] {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -35,7 +44,20 @@ func (a *App[Tx]) Destination(name string, open outbox.Opener) *Destination[Tx] 
 	_, isTaken := a.publishers[name]
 	a.note(fmt.Sprintf("destination %q", name), err, destination.Check(name), mistakeIf(isTaken, "is added twice"), mistakeIf(open == nil, "open: must not be nil"))
 	a.publishers[name] = open
-	return &Destination[Tx]{name: name, outbox: a.outbox}
+	created := time.Now()
+	var once sync.Once
+	warnIfIdle := func(ctx context.Context) {
+		select {
+		case <-a.started:
+		default:
+			if time.Since(created) > longestStart {
+				once.Do(func() {
+					a.cfg.Logger.WarnContext(ctx, "ackafter: this process publishes no messages because App.Run was not called", slog.String("destination", name))
+				})
+			}
+		}
+	}
+	return &Destination[Tx]{name: name, outbox: a.outbox, warnIfIdle: warnIfIdle}
 }
 
 // addOutbox adds the part that relays for all destinations. The caller holds a.mu.
@@ -75,6 +97,7 @@ func (d *Destination[Tx]) Add(ctx context.Context, tx Tx, messages ...outbox.Mes
 	if len(messages) == 0 {
 		return nil
 	}
+	d.warnIfIdle(ctx)
 	return d.outbox.Add(ctx, tx, messages...)
 }
 
@@ -83,6 +106,7 @@ func (d *Destination[Tx]) Schedule(ctx context.Context, tx Tx, at time.Time, m o
 	if err := d.address(&m); err != nil {
 		return "", err
 	}
+	d.warnIfIdle(ctx)
 	return d.outbox.Schedule(ctx, tx, at, m)
 }
 
