@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net/http"
 	"net/http/httptest"
+	"regexp"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -294,4 +295,25 @@ func TestDestinationSaysThatItsAppDoesNotRun(t *testing.T) {
 			time.Sleep(2 * time.Minute)
 		}
 	})
+}
+
+func TestCredentialsAsTheCallerAreWarnedOf(t *testing.T) {
+	t.Parallel()
+	const token = "dummy-token-of-a-usual-length"
+	for caller, want := range map[string]int{"Bearer " + token: 1, token: 1, "account-with-a-long-name": 0} {
+		r := newRig(t)
+		app := r.newApp()
+		payments := app.Idempotent("api", customerOf, pay, nil)
+		r.start(app)
+		for range 2 {
+			r.wantStatus(r.post(http.HandlerFunc(func(w http.ResponseWriter, request *http.Request) {
+				request.Header.Set("Authorization", "Bearer "+token)
+				payments.ServeHTTP(w, request)
+			}), "/pay", caller), http.StatusCreated)
+		}
+		warnings := regexp.MustCompile(`level=WARN.*`).FindAllString(r.logged(), -1)
+		if len(warnings) != want || strings.Contains(strings.Join(warnings, ""), token) {
+			t.Errorf("the log for %q is:\n%s", caller, r.logged())
+		}
+	}
 }

@@ -49,6 +49,8 @@ type Middleware[Tx any] struct {
 	unusedTx    unusedtx.Watch
 	responses   responses.Counter
 	formerNames *formername.Watch
+
+	warnedOfCredentials atomic.Bool
 }
 
 var bytewise = fingerprint.Body()

@@ -111,6 +111,7 @@ func (m *Middleware[Tx]) read(e *exchange) (*problem, error) {
 		if err != nil {
 			return newProblem(http.StatusForbidden, CodeTenant, "Unknown tenant", ""), fmt.Errorf("tenant: %w", err)
 		}
+		m.warnOfCredentials(e.r, tenant)
 	}
 	var err error
 	if e.body, err = readBody(e.w, e.r, m.cfg.MaxRequest); err != nil {
