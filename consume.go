@@ -31,7 +31,7 @@ type consumer interface {
 // Consume runs handler once for each key among the messages of a source. The other arguments are those of inbox.New.
 //
 // name scopes the keys. Keep it for the life of the service: under a new name, every duplicate runs again. Give each
-// consumer a Kafka group or a queue of its own; Run fails if two consumers share one.
+// consumer a Kafka group or a queue of its own; Run fails if two consumers of the App share one.
 func (a *App[Tx]) Consume(name string, open Opener, key keyfunc.Func, handler inbox.Handler[Tx], cfg *inbox.Config) {
 	c, err := inbox.New(a.store, name, key, handler, a.inboxConfig(cfg))
 	a.addConsumer(name, open, c, err)

@@ -47,7 +47,7 @@ func (r *runner[Tx]) sendHeartbeats(ctx, handlingCtx context.Context) {
 	c := r.consumer
 	reporter := &heartbeat.Reporter{
 		Store: c.capabilities.InstanceRecorder, Worker: c.cfg.Worker, Log: r.log, Package: "inbox", DatabaseIsDown: r.env().DatabaseIsDown,
-		Failure: r.failure, Changed: r.jobs.heartbeatNow, OnErased: c.health.forgetErrors,
+		Failure: r.failure, Changed: r.jobs.heartbeatNow, OnErased: c.health.forgetErrors, Accept: c.cfg.AcceptFindings,
 		Describe: func(ctx context.Context) []driver.Instance { return []driver.Instance{r.describe(ctx)} },
 		OnClash:  func(_ *driver.Instance, group string) { r.health.otherGroup.Store(&group) },
 	}

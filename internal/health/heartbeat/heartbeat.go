@@ -13,6 +13,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/health/findings"
 	"github.com/ackafter/ackafter/internal/health/workstate"
 	"github.com/ackafter/ackafter/internal/sqlstate"
 )
@@ -42,6 +43,8 @@ type Reporter struct {
 	// OnClash gets the differing group or target that another process uses under an instance's name, and "" when
 	// the clash ends.
 	OnClash func(own *driver.Instance, other string)
+	// Accept has the codes of the findings that an operator has accepted. It may be nil.
+	Accept []string
 	// OnErased is called before Describe if an erasure has cleared the stored error of a handler. It may be nil.
 	OnErased func()
 	// DatabaseIsDown keeps an outage from delaying the stop.
@@ -61,6 +64,7 @@ type Reporter struct {
 	saved      []driver.Instance // by the last heartbeat that succeeded
 	clashes    map[string]string // by destination
 	denied     bool
+	hasSeenAll bool // it has compared its group with those of the other consumers
 	betweenDue time.Time
 }
 
@@ -159,9 +163,18 @@ func (r *Reporter) beat(ctx context.Context) error {
 	if !slices.ContainsFunc(own, func(i driver.Instance) bool { return i.Group != "" || i.Destination != "" }) {
 		return nil // It cannot clash.
 	}
-	all, err := r.Store.Instances(ctx, own[0].Consumer)
+	consumer := own[0].Consumer
+	isNewInGroup := own[0].Group != "" && !r.hasSeenAll // Of two members, the later one sees the other.
+	if isNewInGroup {
+		consumer = "" // all
+	}
+	all, err := r.Store.Instances(ctx, consumer)
 	if err != nil {
 		return err
+	}
+	if isNewInGroup {
+		r.hasSeenAll = true
+		r.warnOfOtherName(ctx, &own[0], all)
 	}
 	for i := range own {
 		r.compare(ctx, &own[i], all)
@@ -203,6 +216,26 @@ func (r *Reporter) compare(ctx context.Context, own *driver.Instance, all []driv
 		r.Log.LogAttrs(ctx, slog.LevelWarn, r.Package+": check", //nolint:sloglint // The packages are constants.
 			slog.String("code", f.Code), slog.String("severity", string(f.Severity)), slog.String("setting", f.Setting),
 			slog.String("value", f.Value), slog.String("meaning", f.Meaning), slog.String("advice", f.Advice))
+	}
+}
+
+// warnOfOtherName logs a finding if a consumer with another name reads one of own's endpoints in own's group.
+func (r *Reporter) warnOfOtherName(ctx context.Context, own *driver.Instance, all []driver.Instance) {
+	for i := range all {
+		other := &all[i]
+		isOtherMember := other.Live && other.Group == own.Group && other.Consumer != own.Consumer
+		if !isOtherMember || !slices.ContainsFunc(own.Endpoints, func(e string) bool { return slices.Contains(other.Endpoints, e) }) {
+			continue
+		}
+		found := []driver.Finding{{
+			Code: "split_group", Severity: driver.SeverityWarning, Setting: "group " + own.Group,
+			Value:   own.Consumer + " on " + own.Worker + ", and " + other.Consumer + " on " + other.Worker,
+			Meaning: "Two consumers read one topic in the same group, so each message reaches only one of them.",
+			Advice:  `Give each consumer a group of its own. If they read different clusters, add "split_group" to Config.AcceptFindings.`,
+		}}
+		findings.Accept(found, r.Accept)
+		findings.Log(ctx, r.Log, r.Package+": check", found)
+		return
 	}
 }
 
