@@ -292,7 +292,7 @@ func TestDestinationSaysThatItsAppDoesNotRun(t *testing.T) {
 			if got := strings.Count(r.logged(), "App.Run was not called"); got != want {
 				t.Errorf("%d warnings, want %d", got, want)
 			}
-			time.Sleep(2 * time.Minute)
+			<-time.After(2 * time.Minute)
 		}
 	})
 }

@@ -43,7 +43,7 @@ func TestGroupSharedWithAnotherAppIsWarnedOf(t *testing.T) {
 					open := func(context.Context) (broker.Source, error) { return groupMember{queue.Source(), topic, group}, nil }
 					app.Consume(consumer, open, eventID, book, &inbox.Config{AcceptFindings: []string{tc.accept}})
 					r.start(app)
-					time.Sleep(30 * time.Second)
+					<-time.After(30 * time.Second)
 				}
 				start("ledger", "orders", "shop")
 				start(tc.consumer, tc.topic, tc.group)

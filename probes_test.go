@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ackafter/ackafter"
 	"github.com/ackafter/ackafter/broker"
 )
 
@@ -31,7 +32,7 @@ func (disconnectedSource) Health() error { return errors.New("the broker is down
 func TestBrokerOfAFurtherSourceAffectsOnlyHealth(t *testing.T) {
 	t.Parallel()
 	queue, _ := queueOf("events")
-	for name, open := range map[string]func(context.Context) (broker.Source, error){
+	for name, open := range map[string]ackafter.Opener{
 		"down at the start": brokerIsDown[broker.Source],
 		"down later":        func(context.Context) (broker.Source, error) { return disconnectedSource{queue.Source()}, nil },
 	} {

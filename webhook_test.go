@@ -37,7 +37,7 @@ func TestRenamedWebhookIsWarnedOf(t *testing.T) {
 					after.Webhook(webhook, stripe, book, &ackafter.WebhookConfig{Inbox: &inbox.Config{AcceptFindings: tc.accept}})
 				}
 				r.start(after)
-				time.Sleep(5 * time.Second)
+				<-time.After(5 * time.Second)
 				if strings.Contains(r.logged(), "older_name=") != tc.warns {
 					t.Errorf("the log is:\n%s", r.logged())
 				}
