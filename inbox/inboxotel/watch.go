@@ -107,7 +107,9 @@ func (t *Telemetry) observeHealth(ctx context.Context, o metric.Observer, h *inb
 	t.observeLosses(o, h)
 	if h.Work.State != "" {
 		o.ObserveInt64(s.failing, int64(h.FailingMessages), with)
-		o.ObserveInt64(s.retrying, int64(h.RetryingMessages), with)
+		if h.RetryingMessages > 0 {
+			o.ObserveInt64(s.retrying, int64(h.RetryingMessages), with)
+		}
 		o.ObserveInt64(s.lost, flag(h.MessagesLost), with)
 	}
 	observeState(o, s.work, h.Work.State, attrConsumer.String(h.Consumer))

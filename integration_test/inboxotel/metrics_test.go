@@ -378,7 +378,7 @@ func everything(t *testing.T, r *rig) {
 		end(errors.New("no"))
 	}
 	for _, err := range []error{
-		second(r.Watch(fixed{Consumer: "c", Work: driver.WorkStatus{State: driver.Idle}, HTTP: []inbox.EndpointHealth{{Responses: map[string]int64{"replay": 1}}}})),
+		second(r.Watch(fixed{Consumer: "c", RetryingMessages: 1, Work: driver.WorkStatus{State: driver.Idle}, HTTP: []inbox.EndpointHealth{{Responses: map[string]int64{"replay": 1}}}})),
 		second(r.Watch(fixed{Consumer: "outbox", Runs: 1, Outbox: make([]inbox.OutboxHealth, 1)})),
 		second(r.WatchParked("c", func(context.Context) (inboxotel.Parked, error) { return inboxotel.Parked{}, nil })),
 		second(r.WatchLag("c", func() []inboxotel.Lag { return []inboxotel.Lag{{Source: m.Source}} })),
