@@ -209,7 +209,7 @@ func (tx *transaction[Tx]) goHandler(handler func()) {
 		go handler()
 		return
 	}
-	tx.runner.handlers.Go(handler)
+	tx.runner.handlers.start(handler)
 }
 
 func (c *Consumer[Tx]) handlerContext(ctx context.Context) (context.Context, context.CancelFunc) {

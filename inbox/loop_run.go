@@ -67,6 +67,7 @@ func (c *Consumer[Tx]) Run(ctx context.Context, src broker.Source) (err error) {
 	keeping, endKeeping := c.watch.Keep(receiveCtx)
 	defer endKeeping()
 	r.goroutines.Go(func() { r.receive(r.channels.presence.Offer(keeping)) })
+	r.handlers.keep(c.cfg.Workers)
 	r.heldRows.awaitFirstHeartbeat(receiveCtx)
 	var workers sync.WaitGroup
 	for range c.cfg.Workers {
@@ -89,25 +90,10 @@ func (c *Consumer[Tx]) Run(ctx context.Context, src broker.Source) (err error) {
 	r.jobs.poller.Close(ctx, c.cfg.AckTimeout)
 	r.closeSource()
 	r.jobs.duplicates.Save(ctx)
-	if !r.awaitHandlers() {
+	if !r.handlers.stop(abandonGrace) {
 		r.log.LogAttrs(ctx, slog.LevelError, "inbox: stopped while a handler that ignores its context still runs")
 	}
 	return r.failure()
-}
-
-// awaitHandlers reports whether all handlers have returned within abandonGrace.
-func (r *runner[Tx]) awaitHandlers() bool {
-	returned := make(chan struct{})
-	go func() { // It ends with the last handler.
-		r.handlers.Wait()
-		close(returned)
-	}()
-	select {
-	case <-returned:
-		return true
-	case <-time.After(abandonGrace):
-		return false
-	}
 }
 
 // failure returns the error that has stopped Run, or nil.
@@ -152,7 +138,7 @@ type runner[Tx any] struct {
 	jobs       jobHandles
 	health     *runHealth
 	goroutines sync.WaitGroup
-	handlers   sync.WaitGroup
+	handlers   handlerPool
 
 	// These decide what follows a failure.
 	keyWait    keyWaitPolicy
