@@ -43,7 +43,7 @@ type retryState struct {
 	failures      int          // attempts used
 	alone         bool         // the next transaction must have only this message
 	mustPark      *parkRequest // the next transaction parks the message instead of running it
-	commitUnknown bool         // a failed COMMIT may have committed the message's work
+	commitUnknown bool         // a failed COMMIT may have stored the work; only the next claim decides that
 
 	// These count failures and waits that use no attempt.
 	keyWaits    int       // how often the claim has timed out

@@ -126,6 +126,7 @@ func (tx *transaction[Tx]) execute(ctx context.Context) error {
 	tx.event.Commit = time.Since(commitStart)
 	tx.resolveAfterCommit(ctx, err)
 	if err != nil {
+		// No proof holds, so the messages run again. If the COMMIT has succeeded after all, their next claims find the keys.
 		for _, t := range tx.tasks {
 			t.retry.commitUnknown = true
 		}

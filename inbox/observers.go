@@ -9,7 +9,7 @@ import (
 	"github.com/ackafter/ackafter/internal/health/formername"
 )
 
-// observer is told what has become of a message. It cannot change that. One of its functions may be nil.
+// observer is told what has become of a message. It must not change that. One of its functions may be nil.
 type observer struct {
 	// committed is called right after COMMIT, for each message that the transaction has finished or parked.
 	committed func(t *task)
