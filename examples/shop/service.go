@@ -45,7 +45,7 @@ func run(ctx context.Context, cfg config) error {
 	defer func() { _ = db.Close() }()
 	api := http.NewServeMux()
 	admin := http.NewServeMux()
-	app, err := newApp(cfg, db, store, api, admin) //nolint:contextcheck // The parts get their contexts from Run and from the requests.
+	app, err := newApp(cfg, db, store, api, admin)
 	if err != nil {
 		return err
 	}
