@@ -77,7 +77,7 @@ func (t *unroutedType) take() bool {
 }
 
 // logUnrouted is the observer that logs each type once that Routes.Filter drops. A misspelled route causes no error.
-func (c *Consumer[Tx]) logUnrouted(ctx context.Context, _ *task, e *OutcomeEvent) {
+func (c *Consumer[Tx]) logUnrouted(ctx context.Context, _ *task, e OutcomeEvent) {
 	if e.Outcome != Filtered {
 		return
 	}

@@ -169,12 +169,12 @@ func (t *healthTracker) lease() (shortest, slowest time.Duration) {
 }
 
 // noteInHealth is the observer for Health.
-func (c *Consumer[Tx]) noteInHealth(ctx context.Context, t *task, e *OutcomeEvent) {
+func (c *Consumer[Tx]) noteInHealth(ctx context.Context, t *task, e OutcomeEvent) {
 	h := &c.health
 	h.finished(e.Outcome != WasParked && e.Outcome != Dead && e.Outcome != Filtered)
 	h.noteOutcome(t)
 	h.retrying.noteOutcome(t)
-	h.ignored.note(ctx, c.cfg.Logger, e)
+	h.ignored.note(ctx, c.cfg.Logger, &e)
 	if !t.retry.postponedAt.IsZero() && t.result.finished() {
 		h.postponed.forget(t.claim.Key)
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/column"
 )
 
-func (c *Consumer[Tx]) logOutcome(ctx context.Context, t *task, e *OutcomeEvent) {
+func (c *Consumer[Tx]) logOutcome(ctx context.Context, t *task, e OutcomeEvent) {
 	level := slog.LevelInfo
 	switch e.Outcome {
 	case Filtered:

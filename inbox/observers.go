@@ -14,7 +14,7 @@ type observer struct {
 	// committed is called right after COMMIT, for each message that the transaction has finished or parked.
 	committed func(t *task)
 	// settled is called after the ack, or before Process or Park returns.
-	settled func(ctx context.Context, t *task, e *OutcomeEvent)
+	settled func(ctx context.Context, t *task, e OutcomeEvent)
 }
 
 type observers []observer
@@ -26,7 +26,7 @@ func (c *Consumer[Tx]) newObservers() observers {
 		{settled: c.noteInHealth},
 		{settled: c.logOutcome},
 		{settled: c.logUnrouted},
-		{settled: func(ctx context.Context, _ *task, e *OutcomeEvent) { notify(ctx, c.cfg.Hooks, OnOutcome.OnOutcome, *e) }},
+		{settled: func(ctx context.Context, _ *task, e OutcomeEvent) { notify(ctx, c.cfg.Hooks, OnOutcome.OnOutcome, e) }},
 	}
 }
 
@@ -62,7 +62,7 @@ func (c *Consumer[Tx]) observe(ctx context.Context, t *task) {
 	e := c.outcomeEvent(t)
 	for _, o := range c.observers {
 		if o.settled != nil {
-			o.settled(ctx, t, &e)
+			o.settled(ctx, t, e)
 		}
 	}
 }
