@@ -198,8 +198,13 @@ func TestFleetRunsTheDocumentedCode(t *testing.T) {
 	testenv.RequireDocCode(t, "../../idempotency/doc.go", "../../docs/http.md")
 }
 
+// customerID stands in for an application's authentication.
+func customerID(*http.Request) (string, error) { return "ann", nil }
+
 func guideRoutes(store inbox.Store[pgx.Tx]) (http.Handler, error) {
-	keys, err := idempotency.New(store, "payments", nil) // any store of the inbox; nil = defaults
+	keys, err := idempotency.New(store, "payments", &idempotency.Config{ // any store of the inbox
+		Tenant: customerID, // the authenticated caller, so that nobody gets another's response
+	})
 	if err != nil {
 		return nil, err
 	}
