@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"database/sql"
 	"errors"
@@ -24,7 +25,7 @@ import (
 	"github.com/ackafter/ackafter/migrations"
 )
 
-// The SQL that docs/operations.md and deploying.md show outside Go code. Each has a test below.
+// The SQL that the manual shows outside Go code. Each has a test below.
 var (
 	docGrants = regexp.MustCompile(`(?m)^    grant [^;]+ to app;`)
 
@@ -37,12 +38,15 @@ var (
 
 	// TestDocumentedSchemaWithoutRows runs this.
 	docVersionRow = regexp.MustCompile(`(?m)^ +insert into inbox_schema .*;$`)
+
+	// TestDocumentedStatements compares these with what the store sends.
+	docStatements = regexp.MustCompile(`(?m)^    begin\n(    .*\n)+`)
 )
 
 func documentedSQL(t *testing.T, pattern *regexp.Regexp) string {
 	t.Helper()
 	var found []string
-	for _, path := range []string{operationsPath, deployingPath} {
+	for _, path := range []string{operationsPath, movePath, deployingPath} {
 		document, err := os.ReadFile(path)
 		noError(t, err)
 		found = append(found, pattern.FindAllString(string(document), -1)...)
@@ -65,7 +69,10 @@ func TestDocumentsHaveNoOtherSQL(t *testing.T) {
 		text, err := os.ReadFile(page)
 		noError(t, err)
 		text = goCode.ReplaceAll(text, nil)
-		if page == operationsPath || page == deployingPath {
+		if page == databasePath {
+			text = bytes.Replace(text, docStatements.Find(text), nil, 1)
+		}
+		if page == operationsPath || page == movePath || page == deployingPath {
 			for _, tested := range []*regexp.Regexp{docGrants, docMySQLGrants, docMySQLKill, docSequences, docKeyCount, docVersionRow} {
 				text = tested.ReplaceAll(text, nil)
 			}

@@ -11,11 +11,16 @@ import (
 )
 
 const (
-	operationsPath = "../../docs/operations.md"
-	deployingPath  = "../../docs/deploying.md"
+	operationsPath   = "../../docs/operations.md"
+	deadLettersPath  = "../../docs/dead-letters.md"
+	personalDataPath = "../../docs/personal-data.md"
+	recoveryPath     = "../../docs/recovery.md"
+	movePath         = "../../docs/moving-the-database.md"
+	databasePath     = "../../docs/database.md"
+	deployingPath    = "../../docs/deploying.md"
 )
 
-// shop fills the database with what docs/operations.md tells of.
+// shop fills the database with what the pages for operators tell of.
 func shop(t *testing.T, term *terminal) {
 	t.Helper()
 	term.must("migrate", "up")
@@ -84,19 +89,19 @@ func shop(t *testing.T, term *terminal) {
 	})
 }
 
-// It follows the repairs of docs/operations.md, and checks the rows after each.
+// It follows the repairs of the pages for operators, and checks the rows after each.
 func TestOperationsDocument(t *testing.T) {
 	t.Parallel()
 	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		shop(t, term)
-		term.follow("List them, and skip the backoff")[0].expect(t, exitOK, "A9|packed", "waits for its lane")
+		term.follow(operationsPath, "List them, and skip the backoff")[0].expect(t, exitOK, "A9|packed", "waits for its lane")
 
-		term.follow("or group them by failure")[0].expect(t, exitOK, "5f0c9a2be1d34c77")
-		term.follow("Deploy the fix, try one message")[1].expect(t, exitOK, "would be retried: 2 messages")
+		term.follow(deadLettersPath, "or group them by failure")[0].expect(t, exitOK, "5f0c9a2be1d34c77")
+		term.follow(deadLettersPath, "Deploy the fix, try one message")[1].expect(t, exitOK, "would be retried: 2 messages")
 		term.wantRows(3, "state = 'retry' and consumer = 'billing'", "inbox_parked")
 
 		export := filepath.Join(t.TempDir(), "garbage.jsonl")
-		term.follow("Discarding deletes the body", "garbage.jsonl", export)
+		term.follow(deadLettersPath, "Discarding deletes the body", "garbage.jsonl", export)
 		term.wantRows(2, "state = 'discarded' and body is null", "inbox_parked")
 		saved, err := os.ReadFile(export)
 		noError(t, err)
@@ -104,31 +109,31 @@ func TestOperationsDocument(t *testing.T) {
 			t.Errorf("the export has %d bodies, want 2:\n%s", n, saved)
 		}
 
-		term.follow("To retry everything after an outage")
+		term.follow(deadLettersPath, "To retry everything after an outage")
 		term.wantRows(2, "state = 'dead'", "inbox_parked")
 		term.wantRows(2, "state = 'dead' and reason in ('conflict', 'effects unknown')", "inbox_parked")
 
-		term.follow("## What happened to a key")[0].expect(t, exitOK, "billing-7f9c:1", "kafka:orders/3")
+		term.follow(deadLettersPath, "## What happened to a key")[0].expect(t, exitOK, "billing-7f9c:1", "kafka:orders/3")
 
 		const preview = "Preview the erasure"
-		term.follow(preview)
+		term.follow(personalDataPath, preview)
 		term.wantRows(2, "result is not null", "inbox")
-		term.follow(preview, "--dry-run", "--yes --note 'erasure request'")
+		term.follow(personalDataPath, preview, "--dry-run", "--yes --note 'erasure request'")
 		term.wantRows(1, "result is null and message_key = 'A1|paid'", "inbox")
 		term.wantRows(1, "result is not null", "inbox")
 	})
 }
 
-// follow runs the first block of commands after a text in docs/operations.md. Each must succeed. replacements are pairs of an
+// follow runs the first block of commands after a text in a page. Each must succeed. replacements are pairs of an
 // old and a new text.
-func (term *terminal) follow(text string, replacements ...string) (outputs []output) {
+func (term *terminal) follow(path, text string, replacements ...string) (outputs []output) {
 	term.t.Helper()
-	page, err := os.ReadFile(operationsPath)
+	page, err := os.ReadFile(path)
 	noError(term.t, err)
 	_, rest, _ := strings.Cut(string(page), text)
 	block := regexp.MustCompile(`(?m)(^    ackafter .*\n)+`).FindString(rest)
 	if block == "" {
-		term.t.Fatalf("%s has no commands after %q", operationsPath, text)
+		term.t.Fatalf("%s has no commands after %q", path, text)
 	}
 	for line := range strings.Lines(strings.NewReplacer(replacements...).Replace(block)) {
 		o := term.run(words(strings.TrimSpace(line))[1:]...)
@@ -143,7 +148,8 @@ func TestDocumentedCommands(t *testing.T) {
 	t.Parallel()
 	found := 0
 	for _, path := range []string{
-		operationsPath, deployingPath, "../../docs/getting-started.md", "../../docs/retention.md", "../../docs/kafka.md", "../../docs/rabbitmq.md",
+		operationsPath, deadLettersPath, personalDataPath, recoveryPath, movePath,
+		deployingPath, "../../docs/getting-started.md", "../../docs/retention.md", "../../docs/kafka.md", "../../docs/rabbitmq.md",
 	} {
 		document, err := os.ReadFile(path)
 		if err != nil {

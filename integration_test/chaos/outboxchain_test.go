@@ -279,7 +279,7 @@ func (c *outboxChain) awaitEmpty() {
 	})
 }
 
-// restoreBilling follows docs/operations.md. Billing then sends the later orders to shipping a second time.
+// restoreBilling follows docs/recovery.md. Billing then sends the later orders to shipping a second time.
 func (c *outboxChain) restoreBilling() {
 	billing := slices.DeleteFunc(slices.Clone(c.processes), func(p *chainProcess) bool { return p.setup.Service != kit.ChainBilling })
 	c.stopServices(billing)

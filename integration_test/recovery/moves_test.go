@@ -273,9 +273,9 @@ func subscribe(from, to *database, tables string, copyData bool) (cutOver func()
 // replicateAll follows the manual.
 func replicateAll(from *database) func() *database {
 	t := from.t
-	page, err := os.ReadFile("../../docs/operations.md")
+	page, err := os.ReadFile("../../docs/moving-the-database.md")
 	check(t, err)
-	_, section, _ := strings.Cut(string(page), "## Moving the database")
+	section := string(page)
 	documented := regexp.MustCompile(`select setval\(.*;`).FindAllString(section, -1)
 	if len(documented) != from.sequenceCount() {
 		t.Fatalf("the manual advances %d of %d sequences", len(documented), from.sequenceCount())

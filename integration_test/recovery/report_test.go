@@ -98,9 +98,9 @@ func TestDocumentedRepair(t *testing.T) {
 	if out, err := exec.CommandContext(t.Context(), "go", "-C", "../..", "build", "-o", bin, "./cmd/ackafter").CombinedOutput(); err != nil {
 		t.Fatalf("build the command: %v\n%s", err, out)
 	}
-	page, err := os.ReadFile("../../docs/operations.md")
+	page, err := os.ReadFile("../../docs/recovery.md")
 	check(t, err)
-	_, steps, _ := strings.Cut(string(page), "### If a report needs you")
+	_, steps, _ := strings.Cut(string(page), "## If a report needs you")
 	documented := regexp.MustCompile("ackafter [^`]+").FindAllString(steps, 2)
 
 	d := postgres(t)

@@ -1,5 +1,5 @@
 // Package tables is the one list of ackafter's tables. The checks of every database read it, and tests compare it with
-// the migrations, and with the manual's grants and its steps for moving the database.
+// the migrations, and with the manual's list of tables, its grants and its steps for moving the database.
 package tables
 
 // Table describes a table that a migration creates.

@@ -86,23 +86,32 @@ func TestManualGrantsWhatTheListNeeds(t *testing.T) {
 	}
 }
 
-func TestManualMovesEveryTable(t *testing.T) {
+// The steps for moving the database refer to this list.
+func TestManualDescribesEveryTable(t *testing.T) {
 	t.Parallel()
-	_, section, _ := strings.Cut(page(t, "operations.md"), "\n## Moving the database\n")
-	section, _, _ = strings.Cut(section, "\n## ")
-	for pattern, want := range map[string][]string{
-		"`(inbox\\w*)`": tables.Names(nil),
-		`setval\(pg_get_serial_sequence\('(\w+)'`: tables.Names(func(t tables.Table) bool { return t.Sequenced }),
-	} {
-		var got []string
-		for _, match := range regexp.MustCompile(pattern).FindAllStringSubmatch(section, -1) {
-			got = append(got, match[1])
-		}
-		slices.Sort(got)
-		slices.Sort(want)
-		if got = slices.Compact(got); !slices.Equal(got, want) {
-			t.Errorf("%s finds %q, want %q", pattern, got, want)
-		}
+	_, section, _ := strings.Cut(page(t, "database.md"), "\n## Tables\n")
+	section, _, _ = strings.Cut(section, "\n#")
+	firstColumn := strings.Join(regexp.MustCompile(`(?m)^\|[^|]+`).FindAllString(section, -1), "")
+	wantNames(t, firstColumn, "`(\\w+)`", tables.Names(nil))
+}
+
+func TestManualAdvancesEverySequence(t *testing.T) {
+	t.Parallel()
+	sequenced := tables.Names(func(t tables.Table) bool { return t.Sequenced })
+	wantNames(t, page(t, "moving-the-database.md"), `setval\(pg_get_serial_sequence\('(\w+)'`, sequenced)
+}
+
+// wantNames checks that a pattern's group finds each name once, and nothing else.
+func wantNames(t *testing.T, text, pattern string, want []string) {
+	t.Helper()
+	var got []string
+	for _, match := range regexp.MustCompile(pattern).FindAllStringSubmatch(text, -1) {
+		got = append(got, match[1])
+	}
+	slices.Sort(got)
+	slices.Sort(want)
+	if !slices.Equal(got, want) {
+		t.Errorf("%s finds %q, want %q", pattern, got, want)
 	}
 }
 
