@@ -31,7 +31,7 @@ It also reports the states of "ackafter stats" in which work does not get done, 
 that ignore a pause. These are warnings, except that "stopped" is only information.
 
 It lists the reports that a failover or a restore has lost commits, as "lost_commits". They
-never change the exit code. See docs/operations.md#failover-and-restore.
+never change the exit code. See docs/recovery.md.
 
 On PostgreSQL it warns of each sequence that is behind its table's ids, as after a move by
 logical replication, and prints the SQL that advances it. If the role may not read a sequence,

@@ -17,7 +17,7 @@ import (
 
 const dismissLossesHelp = `Delete a consumer's reports that the database has lost commits, and print them a last time.
 "ackafter check" lists them, and they expire after 7 days. The command delivers no message
-again, so follow docs/operations.md#failover-and-restore first.
+again, so follow docs/recovery.md#if-a-report-needs-you first.
 
 Running consumers drop the reports within about 5 seconds. The command writes a JSON audit
 line to standard error. The exit code is 3 if the consumer has never run.`

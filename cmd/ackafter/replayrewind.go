@@ -27,7 +27,7 @@ Check the plan's count of messages outside the window. They become dead letters,
 consumer's OnOutsideWindow says otherwise.
 
 After a failover or a restore, start the consumers first. They go back by themselves or report
-the offsets to use, but not once the group was moved. See docs/operations.md#failover-and-restore.
+the offsets to use, but not once the group was moved. See docs/recovery.md.
 
 The exit code is 3 if there is nothing to move.`
 

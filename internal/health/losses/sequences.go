@@ -75,7 +75,7 @@ func (s *Sequences) record(lagging []checkpointdb.Sequence, err error) {
 }
 
 func sequenceAdvice(advance string) string {
-	return "Stop the service, and run `" + advance + "` as the tables' owner (docs/operations.md#moving-the-database)."
+	return "Stop the service, and run `" + advance + "` as the tables' owner (docs/moving-the-database.md)."
 }
 
 // Poll calls Check if that is due: at first, after Invalidate, and at intervals while a sequence lags.

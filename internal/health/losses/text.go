@@ -20,7 +20,7 @@ const (
 	maxWarningChecks  = 3
 )
 
-const manual = "docs/operations.md#failover-and-restore"
+const manual = "docs/recovery.md#if-a-report-needs-you"
 
 func isAboutSkippedRecords(l *driver.Loss) bool {
 	return len(l.Checks) > 0 && strings.HasPrefix(l.Checks[0], checkpointdb.NothingLost)
@@ -79,7 +79,7 @@ func meaning(l *driver.Loss) string {
 // premises lists what a rewind needs and the consumer cannot see.
 const premises = "your own tables went back together with the inbox's, your outbox messages keep their ids in a second run, " +
 	"and no handler ignores a missing row that another consumer writes. If your tables are newer, as after a move that left " +
-	"the inbox's behind, the messages run twice. Queues and webhooks are not rewound (docs/operations.md#what-a-rewind-assumes)."
+	"the inbox's behind, the messages run twice. Queues and webhooks are not rewound (docs/recovery.md#what-a-rewind-assumes)."
 
 // advice is for one of all the reports.
 func advice(l *driver.Loss, all []driver.Loss, maxChecks int) string {
