@@ -1,4 +1,4 @@
-# PostgreSQL, MySQL and the three brokers, for the examples shop, kafka-orders, rabbitmq-orders and sqs-orders.
+# PostgreSQL, MySQL and the three brokers, for the examples billing, shop, kafka-orders, rabbitmq-orders and sqs-orders.
 # The comment at the top of each example says how to create its topic or queue.
 #
 #   docker compose -f examples/compose.yaml up --wait

@@ -19,7 +19,7 @@
 //	if err != nil {
 //		return err
 //	}
-//	return consumer.Run(ctx, source) // returns nil when ctx ends
+//	return consumer.Run(ctx, source) // returns nil when ctx is canceled
 //
 // # Entry points
 //

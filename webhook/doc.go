@@ -28,5 +28,5 @@
 // uses it to recognize an event that is resent after its id was purged. Such an event
 // becomes a dead letter by default, and so does an equally old event that never ran.
 //
-// docs/webhooks.md is the guide.
+// docs/webhooks.md is the guide, and docs/webhook-senders.md shows how to declare a sender.
 package webhook

@@ -105,9 +105,14 @@ func (in *incident) liveTraffic() (stop func() int) {
 
 // commands returns the command lines of a section.
 func (in *incident) commands(heading string, replacements []string) (lines [][]string) {
-	page, err := os.ReadFile("../../docs/replay.md")
+	guide, err := os.ReadFile("../../docs/replay.md")
 	noError(in.t, err)
-	_, section, _ := strings.Cut(string(page), "## "+heading+"\n")
+	reference, err := os.ReadFile("../../docs/replay-reference.md")
+	noError(in.t, err)
+	_, section, found := strings.Cut(string(guide)+string(reference), "## "+heading+"\n")
+	if !found {
+		in.t.Fatalf("the pages on replays have no section %q", heading)
+	}
 	for _, match := range regexp.MustCompile(`(?m)^    ackafter (.*)`).FindAllStringSubmatch(section, -1) {
 		lines = append(lines, strings.Fields(strings.NewReplacer(replacements...).Replace(match[1])))
 	}

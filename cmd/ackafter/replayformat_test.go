@@ -129,7 +129,7 @@ func FuzzReplayLine(f *testing.F) {
 
 func TestReplayLinesOfTheDocs(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../../docs/replay.md")
+	page, err := os.ReadFile("../../docs/replay-reference.md")
 	if err != nil {
 		t.Fatal(err)
 	}

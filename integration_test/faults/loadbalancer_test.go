@@ -2,6 +2,7 @@ package faults_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/http"
@@ -17,8 +18,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/ackafter/ackafter"
 	"github.com/ackafter/ackafter/idempotency"
-	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/integration_test/kit"
 	"github.com/ackafter/ackafter/integration_test/servers"
@@ -191,37 +192,22 @@ func (f *guideFleet) pay(client *http.Client, order string) (replayed bool) {
 	return response.Header.Get(idempotency.HeaderReplayed) == "true"
 }
 
-// The package comment has the server and the client of the guide, whose own code recipes/routers checks.
-func TestFleetRunsTheDocumentedCode(t *testing.T) {
-	t.Parallel()
-	testenv.RequireDocCode(t, "../../idempotency/doc.go", "loadbalancer_test.go")
-	testenv.RequireDocCode(t, "../../idempotency/doc.go", "../../docs/http.md")
-}
-
 // customerID stands in for an application's authentication.
 func customerID(*http.Request) (string, error) { return "ann", nil }
 
-func guideRoutes(store inbox.Store[pgx.Tx]) (http.Handler, error) {
-	keys, err := idempotency.New(store, "payments", &idempotency.Config{ // any store of the inbox
-		Tenant: customerID, // the authenticated caller, so that nobody gets another's response
-	})
-	if err != nil {
-		return nil, err
-	}
-	pay := func(w http.ResponseWriter, r *http.Request) {
-		tx, err := keys.Tx(r.Context()) // do not commit it
-		if err == nil {
-			_, err = tx.Exec(r.Context(), "insert into payments (order_id) values ($1)", r.PathValue("order"))
-		}
+// guideRoutes is quoted in docs/http.md.
+func guideRoutes(app *ackafter.App[pgx.Tx]) http.Handler {
+	mux := http.NewServeMux()
+	pay := func(w http.ResponseWriter, r *http.Request, tx pgx.Tx) {
+		_, err := tx.Exec(r.Context(), "insert into payments (order_id) values ($1)", r.PathValue("order"))
 		if err != nil {
 			http.Error(w, "try again", http.StatusServiceUnavailable)
 			return
 		}
 		w.WriteHeader(http.StatusCreated)
 	}
-	mux := http.NewServeMux()
-	mux.Handle("POST /orders/{order}/payments", keys.Handler(http.HandlerFunc(pay)))
-	return mux, nil
+	mux.Handle("POST /orders/{order}/payments", app.Idempotent("payments", customerID, pay, nil))
+	return mux
 }
 
 // lossyWriter loses the first successful response of the special orders.
@@ -256,10 +242,11 @@ func guideChild(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	routes, err := guideRoutes(store)
+	app, err := ackafter.New(store, nil)
 	if err != nil {
 		return err
 	}
+	routes := guideRoutes(app)
 	l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", os.Getenv("CHILD_ADDRESS"))
 	if err != nil {
 		return err
@@ -270,14 +257,10 @@ func guideChild(ctx context.Context) error {
 	ended := make(chan error, 1)
 	go func() { ended <- server.Serve(l) }()
 	kit.AnnounceReady()
-	select {
-	case err := <-ended:
-		return err
-	case <-ctx.Done():
-	}
+	runErr := app.Run(ctx)
 	stopping, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
 	defer cancel()
 	err = server.Shutdown(stopping)
 	<-ended
-	return err
+	return errors.Join(runErr, err)
 }

@@ -18,7 +18,6 @@ import (
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
-// routedConsumer is quoted in docs/getting-started.md.
 func routedConsumer(store *inboxpgx.Store, book func(context.Context, pgx.Tx, *inbox.Message, orders.Event) error) (*inbox.Consumer[pgx.Tx], error) {
 	eventType := keyfunc.JSON("eventType")
 	routes := inbox.Routes[pgx.Tx]{"paid": inbox.JSON(book), "refunded": inbox.JSON(book)}
@@ -73,7 +72,7 @@ func TestFilterOnKafka(t *testing.T) {
 	wantRows(2, 1)
 }
 
-// The route is quoted in docs/getting-started.md.
+// The route is quoted in docs/keys.md.
 func TestWaitForNewRelease(t *testing.T) {
 	t.Parallel()
 	store, err := inboxpgx.New(kit.OpenPool(t, servers.Postgres(t)))

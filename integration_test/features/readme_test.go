@@ -41,7 +41,7 @@ func consumeOrders(ctx context.Context, pool *pgxpool.Pool, brokers []string, to
 	if err != nil {
 		return err
 	}
-	return consumer.Run(ctx, source) // returns nil when ctx ends
+	return consumer.Run(ctx, source) // returns nil when ctx is canceled
 }
 
 // The README's program runs on a database without inbox tables.
@@ -76,7 +76,9 @@ func TestReadme(t *testing.T) {
 // These pages quote example programs, which other tests run.
 func TestPagesQuoteExamples(t *testing.T) {
 	t.Parallel()
-	testenv.RequireDocCode(t, "../../docs/getting-started.md", "../../examples/kafka-orders/main.go", "filter_test.go")
+	testenv.RequireDocCode(t, "../../docs/getting-started.md", "../../examples/billing/main.go")
+	testenv.RequireDocCode(t, "../../docs/keys.md", "../app/consumerguide_test.go", "filter_test.go")
+	testenv.RequireDocCode(t, "../../docs/failures.md", "../app/consumerguide_test.go")
 	testenv.RequireDocCode(t, "../../docs/telemetry.md", "../../examples/shop/service.go")
 	testenv.RequireDocCode(t, "../../docs/service.md", "../../examples/service/main.go", "../../examples/service/handlers.go")
 	testenv.RequireDocCode(t, "../../docs/deploying.md", "../migrations/database_test.go")

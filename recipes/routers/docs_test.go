@@ -17,7 +17,8 @@ import (
 
 func TestCodeOfTheDocs(t *testing.T) {
 	t.Parallel()
-	testenv.RequireDocCode(t, "../../docs/http.md", "docs_test.go", "stacks_test.go")
+	testenv.RequireDocCode(t, "../../docs/http.md", "docs_test.go", "stacks_test.go",
+		"../../integration_test/faults/loadbalancer_test.go", "../../integration_test/app/httpguide_test.go")
 }
 
 // customerID stands in for an application's authentication.

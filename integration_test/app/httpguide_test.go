@@ -1,0 +1,105 @@
+package app_test
+
+// docs/webhooks.md and docs/http.md quote this file.
+
+import (
+	"context"
+	"net/http"
+	"sync/atomic"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/ackafter/ackafter"
+	"github.com/ackafter/ackafter/idempotency"
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/integration_test/kit"
+	"github.com/ackafter/ackafter/pipeline"
+	"github.com/ackafter/ackafter/webhook"
+)
+
+func mountStripe(app *ackafter.App[pgx.Tx], mux *http.ServeMux, secret string) error {
+	stripe, err := webhook.Stripe(secret)
+	if err != nil {
+		return err
+	}
+	onEvent := func(ctx context.Context, tx pgx.Tx, m *inbox.Message) error {
+		_, err := tx.Exec(ctx, `insert into stripe_events values ($1)`, m.Body)
+		return err
+	}
+	mux.Handle("/webhooks/stripe", app.Webhook("stripe", stripe, onEvent, nil))
+	return nil
+}
+
+func (s *guideService) wantStatus(want int, r *http.Request) {
+	s.Helper()
+	if status, body := send(r); status != want {
+		s.Fatalf("%s: %d %s, want %d", r.URL.Path, status, body, want)
+	}
+}
+
+func TestGuideWebhook(t *testing.T) {
+	s := newGuideService(t)
+	mux := http.NewServeMux()
+	if err := mountStripe(s.app, mux, stripeSecret); err != nil {
+		t.Fatal(err)
+	}
+	api := serve(t, mux)
+	inBackground(t, s.app.Run)
+	s.wantStatus(http.StatusServiceUnavailable, stripeEvent(t, api, "evt_1")) // The handler's table is missing.
+	kit.OrFatal(s.pool.Exec(t.Context(), "create table stripe_events (body jsonb)"))(t)
+	s.wantStatus(http.StatusOK, stripeEvent(t, api, "evt_1"))
+	s.wantStatus(http.StatusOK, stripeEvent(t, api, "evt_1"))
+	s.want(1, "select count(*) from stripe_events")
+	s.want(1, "select count(*) from inbox where message_key = 'stripe|evt_1'")
+}
+
+func TestGuideSlowWebhook(t *testing.T) {
+	s := newGuideService(t)
+	responded := make(chan struct{})
+	slow := func(ctx context.Context, tx pgx.Tx, m *inbox.Message) error {
+		select {
+		case <-responded:
+			return book(ctx, tx, m, event{5})
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	cfg := &ackafter.WebhookConfig{HTTP: &webhook.Config{StoreFirst: true}}
+	api := serve(t, s.app.Webhook("stripe", kit.OrFatal(webhook.Stripe(stripeSecret))(t), slow, cfg))
+	inBackground(t, s.app.Run)
+	s.wantStatus(http.StatusOK, stripeEvent(t, api, "evt_1"))
+	close(responded)
+	kit.Eventually(t, patience, "the event is handled", func() bool { return kit.Count(t, s.pool, "select count(*) from bookings") == 1 })
+}
+
+// The first attempt fails after its step, so the retry must skip that step.
+func TestGuideLeased(t *testing.T) {
+	s := newGuideService(t)
+	app, mux, customerID := s.app, http.NewServeMux(), customerOf
+	var attempts atomic.Int32
+	checkout := func(ctx context.Context, run *pipeline.Run[pgx.Tx]) error {
+		_, err := pipeline.Tx(ctx, run, "book", func(ctx context.Context, tx pgx.Tx, _ pipeline.Step) (bool, error) {
+			return true, book(ctx, tx, nil, event{5})
+		})
+		if attempts.Add(1) == 1 {
+			return errRatesUnavailable
+		}
+		return err
+	}
+	checkoutHandler := func(keys *ackafter.Middleware[pgx.Tx]) http.HandlerFunc {
+		return func(w http.ResponseWriter, r *http.Request) {
+			if err := pipeline.Do(r.Context(), keys, checkout); err != nil {
+				w.WriteHeader(http.StatusServiceUnavailable)
+			}
+		}
+	}
+	keys := app.Middleware("checkout", customerID, &idempotency.Config{Mode: idempotency.Leased})
+	mux.Handle("POST /payments", keys.Handler(checkoutHandler(keys)))
+	api := serve(t, mux)
+	inBackground(t, app.Run)
+	for _, status := range []int{http.StatusServiceUnavailable, http.StatusOK, http.StatusOK} {
+		s.wantStatus(status, payment(t, api, "ann", "A1"))
+	}
+	s.want(5, "select sum(amount) from bookings")
+}
