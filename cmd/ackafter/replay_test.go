@@ -490,7 +490,9 @@ func wantGolden(t *testing.T, name, got string) {
 func TestReplayDocuments(t *testing.T) {
 	t.Parallel()
 	found := 0
-	for _, path := range []string{"../../docs/replay.md", "../../README.md", "../../examples/replay/main.go", operationsPath, personalDataPath, recoveryPath} {
+	for _, path := range []string{
+		"../../docs/replay.md", "../../docs/replay-reference.md", "../../README.md", "../../examples/replay/main.go", operationsPath, personalDataPath, recoveryPath,
+	} {
 		document, err := os.ReadFile(path)
 		if err != nil {
 			t.Fatal(err)

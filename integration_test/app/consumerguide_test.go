@@ -97,7 +97,7 @@ func TestGuideWindow(t *testing.T) {
 	}
 	s.app.Consume("billing", s.openOrders, keyfunc.JSON("id"), inbox.JSON(book), cfg)
 	s.deliver(`{"id":1,"amount":5,"createdAt":"2026-01-02T03:04:05Z"}`)
-	s.want(1, "select count(*) from inbox where message_time = '2026-01-02T03:04:05Z' and expires_at > now() + interval '29 days'")
+	s.want(1, "select count(*) from inbox where event_time = '2026-01-02T03:04:05Z' and expires_at > now() + interval '29 days'")
 }
 
 func TestGuideTenants(t *testing.T) {

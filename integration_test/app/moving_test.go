@@ -55,7 +55,7 @@ func writeAndPublish(ctx context.Context, tx pgx.Tx, add publish, id string) err
 	return add(ctx, tx, m, m)
 }
 
-func book(ctx context.Context, tx pgx.Tx, m *inbox.Message) error {
+func bookOrder(ctx context.Context, tx pgx.Tx, m *inbox.Message) error {
 	return write(ctx, tx, "booked "+m.MessageKey)
 }
 
@@ -77,7 +77,7 @@ func pay(add publish) func(http.ResponseWriter, *http.Request, pgx.Tx) {
 func (s *service) byHand(store *inboxpgx.Store, mux *http.ServeMux) func(context.Context) error {
 	t := s.t
 	box := kit.OrFatal(outbox.New(store, &outbox.Config{Logger: s.log}))(t)
-	ledger := kit.OrFatal(inbox.New(store, "ledger", keyfunc.JSON("eventId"), book, &inbox.Config{Logger: s.log}))(t)
+	ledger := kit.OrFatal(inbox.New(store, "ledger", keyfunc.JSON("eventId"), bookOrder, &inbox.Config{Logger: s.log}))(t)
 	hooks := kit.OrFatal(inbox.New(store, "stripe", webhook.Key(), onStripe(box.Add), &inbox.Config{Logger: s.log}))(t)
 	keys := kit.OrFatal(idempotency.New(store, "api", &idempotency.Config{Logger: s.log}))(t)
 	mux.Handle("/webhooks/stripe", kit.OrFatal(webhook.Handler(hooks, kit.OrFatal(webhook.Stripe(stripeSecret))(t), &webhook.Config{Logger: s.log}))(t))
@@ -103,7 +103,7 @@ func (s *service) withApp(endpoint string, caller func(*http.Request) (string, e
 	return func(store *inboxpgx.Store, mux *http.ServeMux) func(context.Context) error {
 		app := kit.OrFatal(ackafter.New(store, &ackafter.Config{Logger: s.log}))(s.t)
 		events := app.Destination("events", func(context.Context) (broker.Publisher, error) { return s.events.Publisher(), nil })
-		app.Consume("ledger", func(context.Context) (broker.Source, error) { return s.events.Source(), nil }, keyfunc.JSON("eventId"), book, nil)
+		app.Consume("ledger", func(context.Context) (broker.Source, error) { return s.events.Source(), nil }, keyfunc.JSON("eventId"), bookOrder, nil)
 		verifier := kit.OrFatal(webhook.Stripe(stripeSecret))(s.t)
 		mux.Handle("/webhooks/stripe", app.Webhook("stripe", verifier, onStripe(events.Add), &ackafter.WebhookConfig{HTTP: &webhook.Config{Endpoint: endpoint}}))
 		mux.Handle("POST /payments", app.Idempotent("api", caller, pay(events.Add), nil))
