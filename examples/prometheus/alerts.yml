@@ -40,7 +40,7 @@ groups:
           summary: Consumer {{ $labels.ackafter_consumer }} cannot read from its broker.
           runbook_url: https://github.com/ackafter/ackafter/blob/main/docs/operations.md#the-broker-is-unreachable
 
-      # A database that answers probes but refuses writes ends the pause again and again.
+      # A database that answers probes but rejects writes ends the pause again and again.
       - alert: AckafterDatabaseLost
         expr: |
           max by (job, ackafter_consumer) (max_over_time(ackafter_inbox_paused[2m])) == 1
@@ -95,7 +95,7 @@ groups:
           summary: Some messages of consumer {{ $labels.ackafter_consumer }} keep failing. The dashboard and `ackafter stats` show the commonest error.
           runbook_url: https://github.com/ackafter/ackafter/blob/main/docs/operations.md#a-dependency-is-down
 
-      # As above, the refusals must continue. One burst from a stranger only raises the warning.
+      # The rejections must continue for two minutes. One burst from a stranger only raises the warning.
       - alert: AckafterRequestsRefused
         expr: |
           max by (job, ackafter_consumer, ackafter_endpoint) (ackafter_http_refused > (ackafter_http_refused offset 2m > 0))
@@ -127,7 +127,7 @@ groups:
           summary: The broker has deleted messages that {{ $labels.ackafter_consumer }} may not have handled.
           runbook_url: https://github.com/ackafter/ackafter/blob/main/docs/operations.md#the-broker-has-deleted-messages
 
-      # It lasts until the reports are dismissed or expire. A loss that the consumer has rewound needs nobody.
+      # It lasts until the reports are dismissed or expire. It does not fire for a loss that the consumer has rewound.
       - alert: AckafterCommitsLost
         expr: |
           max by (job, ackafter_consumer) (last_over_time(ackafter_inbox_losses{ackafter_state="open"}[3m])) > 0
