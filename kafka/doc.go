@@ -36,6 +36,27 @@
 //   - A commit fails: the source retries it and keeps delivering.
 //   - Nobody calls Receive: fetching pauses at [Config.BufferBytes], and the source stays
 //     in the group.
+//   - A quota is exceeded: the source waits as the broker asks, and [Source.Health] warns.
+//   - The password is rejected after Open: the source retries indefinitely.
+//   - The members of a group read different topics: each login needs DESCRIBE on all of
+//     them, because a leader assigns only the topics that it may describe. [Source.Health]
+//     names a topic that nobody reads. With KIP-848 the broker assigns them instead.
+//
+// # The consumer's database
+//
+// This section holds for package kafkafranz too. An inbox.Consumer stores checkpoints of the
+// offsets in its database. A newly assigned partition waits until its checkpoint has been
+// read. That takes a connection, so the partition may wait for a handler if Workers equals
+// the pool's size.
+//
+// A process leaves the group after two minutes without its database. The partitions of a
+// static member move only after its session timeout. If all processes have left, the group
+// is empty, and its offsets can expire. While no process reports a partition as its own,
+// "ackafter stats" shows the consumer as lagging.
+//
+// A wrapper of the source must pass the context of Receive on. Otherwise lost commits are
+// reported, but not read again. It should also embed the source. Otherwise a process that
+// has never reached its database keeps its partitions.
 //
 // # The client library
 //

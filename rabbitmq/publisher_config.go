@@ -70,6 +70,10 @@ type PublisherConfig struct {
 	// AllowUnroutable lets the broker drop a message that no queue takes, and Publish succeeds. Set it
 	// for events that may have no subscriber. A message that is published before its queue is bound is
 	// then lost. Default false: ErrUnroutable.
+	//
+	// In a split cluster, a node can treat a message for a classic queue on the other side as unroutable,
+	// and this setting lets it drop that message. Without the setting, the publisher tries the other
+	// addresses, but only for an outbox with a fixed RoutingKey.
 	AllowUnroutable bool
 
 	// CheckQueue makes each connection check that the queue named by RoutingKey exists, so that OpenPublisher
