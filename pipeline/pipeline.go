@@ -50,7 +50,7 @@ type Config struct {
 
 	// Lease is how long a run stays blocked after its process dies. A live process keeps
 	// extending it. Zero selects the default, 30 s. A value outside 1 s to 24 hours is an
-	// error.
+	// error. A parked run also waits for inbox.Parking.Lease.
 	Lease time.Duration
 
 	// Retired names steps that an earlier release of the handler had and this one does not.
