@@ -74,8 +74,8 @@ func formsWindowConfig() *inbox.Config {
 }
 
 // ledger returns a ledger without tables of its own, for its methods that write files and purge keys.
-func (d *storedData[Tx]) ledger() *ledger {
-	return &ledger{terminal: d.terminal, db: d.fixtureDB(), store: d.sqlStore()}
+func (term *terminal) ledger() *ledger {
+	return &ledger{terminal: term, db: term.fixtureDB(), store: term.sqlStore()}
 }
 
 // wantBodies checks which messages have reached a handler since the last check.
