@@ -63,6 +63,7 @@ func TestAlerts(t *testing.T) { //nolint:paralleltest // Beside other tests, a s
 		"a lost broker and a stalled outbox":                     (*monitored).lostBroker,
 		"a lost database, then a crash":                          (*monitored).lostDatabase,
 		"the first dead letter, then failing and stuck handlers": (*monitored).badHandlers,
+		"a lane that keeps failing while others succeed":         (*monitored).failingLane,
 		"a forgotten pause and a purge that falls behind":        (*monitored).neglect,
 		"a rotated webhook secret, then a gap":                   (*monitored).lostTraffic,
 		"strangers, and three bad messages at night":             (*monitored).noCriticalAlert,
@@ -96,6 +97,9 @@ scrape_configs: [{job_name: shop, static_configs: [{targets: %s}]}]`, time.Minut
 	}
 	m.prometheus = strings.TrimPrefix(servers.OwnPrometheus(m, filepath.Join(folder, "prometheus.yml")).Address, "http://")
 	for _, name := range regexp.MustCompile(`ackafter_(in|out)box_\w+`).FindAllString(string(rules), -1) {
+		if name == "ackafter_inbox_retrying_messages" {
+			continue // It exists only while messages keep failing, as in failingLane.
+		}
 		kit.Eventually(m, kit.ShopPatience, "the exporter has "+name, func() bool { return len(m.query(name)) > 0 })
 	}
 }
@@ -205,6 +209,14 @@ func (m *monitored) badHandlers() {
 	m.sell()
 	m.fires("AckafterStuck")
 	unlock()
+	m.allClear()
+}
+
+func (m *monitored) failingLane() {
+	m.watch(1)
+	m.refund(6, "hot")
+	m.firesWhile("AckafterMessagesKeepFailing", m.sell)
+	m.addRefundedOrder()
 	m.allClear()
 }
 

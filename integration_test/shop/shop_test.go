@@ -184,11 +184,28 @@ func slowDatabase(s *shop) {
 	restore()
 }
 
+// throttle sets a quota, and halves it until /health has a warning. On a busy machine, the customers stay below the first rate.
+func (s *shop) throttle(quota string, bytesPerSecond float64, warning string) (lift func()) {
+	var setAt time.Time
+	kit.Eventually(s, kit.ShopPatience, "/health shows that "+warning, func() bool {
+		if time.Since(setAt) > 30*time.Second { // The broker averages the rate over about ten seconds.
+			lift = s.topic.SetQuota("ackafter", quota, bytesPerSecond)
+			setAt = time.Now()
+			bytesPerSecond /= 2
+		}
+		_, health := s.get(s.instances[0].admin, "/health")
+		return strings.Contains(health, warning)
+	})
+	return lift
+}
+
 func kafkaQuota(s *shop) {
 	s.topic = kit.NewTopic(s.T, []string{servers.OwnKafka(s).Address}, 3)
-	lift := []func(){s.topic.SetQuota("ackafter", "producer_byte_rate", 8<<10), s.topic.SetQuota("ackafter", "consumer_byte_rate", 4<<10)}
 	s.open(1, 4)
-	s.shows("/health", "the broker throttles publishing")
+	lift := []func(){
+		s.throttle("producer_byte_rate", 8<<10, "the broker throttles publishing"),
+		s.throttle("consumer_byte_rate", 4<<10, "the broker throttles a source"),
+	}
 	s.shows("/health", "the broker throttles a source", `"problems":[]`)
 	s.progress(byAPI, byWebhook, byConsumer)
 	for _, f := range lift {
