@@ -24,7 +24,7 @@ func TestLinksOfAllPages(t *testing.T) {
 		switch {
 		case err != nil:
 			return err
-		case page == "bin", page == ".git":
+		case entry.IsDir() && (page == "bin" || page == ".git"): // In a worktree, .git is a file.
 			return filepath.SkipDir
 		case filepath.Ext(entry.Name()) != ".md":
 			return nil

@@ -29,8 +29,8 @@ var (
 	parkedOrHandled      = promise("architecture.md", "a message cannot be both parked and handled")
 	pauseStopsHandlers   = promise("flow-control.md", "During a pause no handler starts")
 	pauseTakesEffect     = promise("flow-control.md", "The pause takes effect within 5 s")
-	discardStopsMessage  = promise("operations.md", "stops a redelivery from running")
-	forgetErases         = promise("operations.md", "It erases results, pipeline steps, and the bodies, headers and error texts of parked messages.")
+	discardStopsMessage  = promise("dead-letters.md", "stops a redelivery from running")
+	forgetErases         = promise("personal-data.md", "It erases results, pipeline steps, and the bodies, headers and error texts of parked messages.")
 	repairRunsAgain      = promise("replay.md", "Then undo the keys, and deliver their messages")
 
 	publishesAfterCommit = promise("outbox.md", "a relay publishes it after the commit")
