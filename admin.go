@@ -60,8 +60,8 @@ func (a *App[Tx]) Admin(db *sql.DB, user func(*http.Request) string, cfg *inboxu
 }
 
 // LocalUser is the user for a dashboard without authentication. It returns "local" for a request from this machine to
-// localhost, as through kubectl port-forward. It returns "" for any other request, and for one that names a proxy in its headers.
-// Do not use it behind a proxy on the same machine that adds no such header.
+// localhost, as through kubectl port-forward. It returns "" for any other request, and for a request that names a proxy in its
+// headers. Do not use it behind a proxy on the same machine that adds no such header.
 func LocalUser(r *http.Request) string {
 	host := (&url.URL{Host: r.Host}).Hostname() // Another name could be that of a web page which resolves to this machine.
 	peer := (&url.URL{Host: r.RemoteAddr}).Hostname()

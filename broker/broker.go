@@ -48,24 +48,25 @@ type Message struct {
 	// which includes a producer's placeholder such as 0 or -1.
 	Time time.Time
 
-	// DeduplicationID is for publishers. If it is set, a broker that can drop duplicates, such as an SQS
-	// FIFO queue, identifies them by it. Sources leave it empty.
+	// DeduplicationID is for publishers. A broker that can drop duplicates, such as an SQS FIFO queue,
+	// recognizes them by this id if it is set. Sources leave it empty.
 	DeduplicationID string
 
 	// Lane is for publishers. Messages without a Key that have the same Lane stay in order: they share a
 	// Kafka partition, or a group of an SQS FIFO queue. A Key takes precedence. Sources leave it empty.
 	Lane string
 
-	// Unordered is for publishers. It says that no other message has this Lane, so a message without a Key may
-	// take another Kafka partition while its own fails. An outbox's relay sets it. Sources leave it false.
+	// Unordered is for publishers. It says that no other message has this Lane, so a message without a Key
+	// may take another Kafka partition while its usual partition is failing. An outbox's relay sets it.
+	// Sources leave it false.
 	Unordered bool
 
 	// RetainFromNow is for publishers. It asks that the broker keeps the message for its whole retention,
 	// however old Time is. Only Kafka needs it; see its Publisher.Publish. Sources leave it false.
 	RetainFromNow bool
 
-	// FromOutbox is for publishers. An outbox's relay sets it. The relay does its own retries, and the
-	// messages of one of its calls need no order. So if all messages of a call have it, Publish should
+	// FromOutbox is for publishers. An outbox's relay sets it. The relay does its own retries, and needs
+	// no order among the messages of one call. So if all messages of a call have FromOutbox, Publish should
 	// return after one attempt, although it may ignore the field. Sources leave it false.
 	FromOutbox bool
 }
@@ -85,7 +86,7 @@ func (m *Message) Size() int {
 // offset, a stream offset. The zero value means "no position".
 //
 // A source that sets positions must be the only reader of the partition: it skips no message between two
-// that it delivers. Package inbox relies on this to count replays. It counts too many if several sources
+// that it delivers. Package inbox relies on this to count duplicates. It counts too many if several sources
 // share a partition, as those of a memory.Queue can.
 type Position struct {
 	// Offset counts within the message's Source.

@@ -8,9 +8,10 @@ import (
 )
 
 // Delivery is one delivery of a message by a [Source]. It is settled (acked or nacked) at most once.
-// Later calls of Ack or Nack return [ErrSettled] and do not reach the broker. It is lost when the broker
-// is certain to redeliver the message, for example after a revoked partition, a closed channel or an
-// expired lease. Its context then ends, and Ack and Nack return [ErrLost] without reaching the broker.
+// Later calls of Ack or Nack return [ErrSettled] and do not reach the broker. It is lost when the
+// broker is certain to redeliver the message, for example after the loss of a partition, a closed
+// channel or an expired lease. Its context is then canceled, and Ack and Nack return [ErrLost]
+// without reaching the broker.
 //
 // All methods may be called concurrently.
 type Delivery struct {
@@ -25,15 +26,15 @@ type Delivery struct {
 	// guarantees a first delivery, so the message cannot have crashed a process. It is 0 if unknown.
 	Attempt int
 
-	// Recall is closed when the source wants the delivery back, for example before a
-	// rebalance. The receiver should nack it at once if its work has not started. Work in
-	// progress may still finish and be acked until Context ends. Without this signal, a
-	// rebalance would wait for messages queued behind slow handlers. Nil: the source cannot
-	// give notice.
+	// Recall is closed when the source revokes the delivery, that is, asks for it
+	// back, for example before a rebalance. The receiver should nack the delivery at once if the work
+	// has not started. Work in progress may still finish and be acked until Context is canceled.
+	// Without this signal, a rebalance would wait for messages queued behind slow handlers. Nil: the
+	// source cannot give notice.
 	//
-	// Until a recalled delivery is settled or lost, the source must deliver nothing else of
+	// Until a revoked delivery is settled or lost, the source must deliver nothing else of
 	// its lane, or the two messages could swap. An adapter shares one channel among the
-	// deliveries that it recalls together, so the receiver watches one channel instead of one
+	// deliveries that it revokes together, so the receiver watches one channel instead of one
 	// per message.
 	Recall <-chan struct{}
 
@@ -74,10 +75,10 @@ func NewDelivery(ctx context.Context, m *Message, lane string, s Settler) *Deliv
 	return &Delivery{Message: m, Lane: lane, ctx: ctx, settler: s}
 }
 
-// Context ends when the delivery is lost. It does not end when it is settled.
+// Context is canceled when the delivery is lost. Settling the delivery does not cancel it.
 func (d *Delivery) Context() context.Context { return d.ctx }
 
-// Recalled reports whether the source wants the delivery back.
+// Recalled reports whether the source has revoked the delivery; see Recall.
 func (d *Delivery) Recalled() bool {
 	select {
 	case <-d.Recall: // A nil channel is never ready.

@@ -61,19 +61,19 @@ type FedSource struct {
 	recalls      recallPool
 	reported     error // by SetHealth
 	failure      error // of an earlier call of receive
-	stopErr      error // of the last call of receive, after its context had ended
+	stopErr      error // of the last call of receive, after its context was canceled
 	fatal        error
 }
 
 // NewFedSource returns a source that gets its messages from receive. That function fetches messages until
-// ctx ends, passes each to [Feed.Deliver], and acks those for which it gets nil. Before it returns, it waits
-// for its calls of Deliver, sends its acks and gives all other messages back to the broker.
+// ctx is canceled, passes each to [Feed.Deliver], and acks the message if Deliver returns nil. Before receive
+// returns, it waits for its calls of Deliver, sends its acks and gives all other messages back to the broker.
 //
-// The source calls receive when the consumer asks for messages, so not during a pause. ctx ends at shutdown
+// The source calls receive when the consumer asks for messages, so not during a pause. ctx is canceled at shutdown
 // and for a long pause (see [FedSource.SetFlow]), after which the source calls receive again. Calls never overlap.
 //
-// If receive returns before ctx ends, even with nil, the source logs that, reports it in Health, and calls
-// it again after 100 ms to 5 s. If receive panics or is nil, Receive fails, which ends the consumer's Run
+// If receive returns before ctx is canceled, even with nil, the source logs that, reports it in Health, and
+// calls it again after 100 ms to 5 s. If receive panics or is nil, Receive fails, which ends the consumer's Run
 // with an error.
 func NewFedSource(receive func(ctx context.Context, feed *Feed) error, cfg *FeedConfig) *FedSource {
 	cfg = cmp.Or(cfg, &FeedConfig{})
@@ -194,8 +194,8 @@ func (s *FedSource) retire(f *Feed) {
 	s.wakeReceive()
 }
 
-// SetFlow implements [FlowFollower]. FlowOutage, FlowPaused and FlowStopping end the receive function's context and
-// recall the unsettled deliveries. The next Receive starts the function again.
+// SetFlow implements [FlowFollower]. FlowOutage, FlowPaused and FlowStopping cancel the receive function's context and
+// revoke the unsettled deliveries. The next Receive starts the function again.
 func (s *FedSource) SetFlow(flow Flow) {
 	if flow == FlowNormal || flow == FlowProbing {
 		return

@@ -46,9 +46,9 @@ type offer struct {
 // message's work, or has the message for a retry or as a dead letter, or the consumer does not need it.
 // Deliver never returns a handler's error. Except for a nil m, the only error is [ErrReturned].
 //
-// When ctx or the receive function's context ends, a message that has not started is returned. For one
-// whose handler runs, Deliver still waits, so ack with a context that has not ended. The wait has no
-// limit of its own: the client must extend the message's ack deadline meanwhile.
+// When ctx or the receive function's context is canceled, a message that has not started is returned. If the
+// handler is already running, Deliver still waits, so ack with a context that is not canceled. The wait has
+// no limit of its own: the client must extend the message's ack deadline meanwhile.
 //
 // Messages of one lane run one at a time, in the order of the calls. An empty lane means no order. If a
 // message is returned, so are the messages that wait behind it, and the client must resume the lane from the
@@ -83,7 +83,7 @@ func (f *Feed) Deliver(ctx context.Context, m *Message, lane string) error {
 
 // SetHealth reports a problem that the client deals with by itself, such as a lost connection. Nil reports
 // that the client works. The source's Health returns the report until the next one, the next message, or
-// the end of the receive function. SetHealth does nothing once that function's context has ended.
+// the end of the receive function. SetHealth does nothing once that function's context is canceled.
 func (f *Feed) SetHealth(problem error) {
 	s := f.source
 	s.mu.Lock()
@@ -175,7 +175,7 @@ func (o *offer) answer(result error) {
 	o.result <- result
 }
 
-// withdraw returns the message unhandled, or recalls it if the receiver has taken it. Only the receiver knows
+// withdraw returns the message unhandled, or revokes it if the receiver has taken it. Only the receiver knows
 // whether the work has started.
 func (o *offer) withdraw() {
 	o.feed.source.mu.Lock()
@@ -206,7 +206,7 @@ func (o *offer) Ack(context.Context, *Delivery) error { return o.settle(nil) }
 // Nack implements Settler. The client decides when the message comes again.
 func (o *offer) Nack(context.Context, *Delivery, time.Duration) error { return o.settle(ErrReturned) }
 
-// recallPool holds open recall channels that no unsettled delivery uses. Each delivery needs its own, and a
+// recallPool holds open Recall channels that no unsettled delivery uses. Each delivery needs its own, and a
 // receiver watches a channel until it is closed. Without reuse, every message would leave a goroutine behind.
 type recallPool []chan struct{}
 

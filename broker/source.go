@@ -11,17 +11,17 @@ import (
 // An implementation retries temporary failures by itself, with backoff. An error from Receive is final.
 type Source interface {
 	// Receive returns from 1 to limit deliveries (limit > 0), and blocks only while there are none.
-	// Deliveries of one lane are returned in order. Only one goroutine at a time calls it. An adapter
+	// Deliveries of one lane are returned in order. Only one goroutine at a time calls Receive. An adapter
 	// keeps its membership and leases between calls.
 	//
-	// When ctx ends, it returns ctx's error promptly and loses no message. After Close it returns
-	// ErrClosed. Any other error means that the source has failed permanently, for example because its
-	// topic was deleted or its access revoked.
+	// When ctx is canceled, Receive returns ctx's error promptly and loses no message. After Close it
+	// returns ErrClosed. Any other error means that the source has failed permanently, for example because
+	// its topic was deleted or its access revoked.
 	Receive(ctx context.Context, limit int) ([]*Delivery, error)
 
 	// Close stops receiving, sends the buffered acks, returns unsettled messages to the broker, leaves the
 	// group and releases all resources. The source's goroutines have ended when it returns. It returns
-	// before ctx ends, or within the adapter's own timeout if ctx has no deadline. Unsettled deliveries
+	// before ctx is canceled, or within the adapter's own timeout if ctx has no deadline. Unsettled deliveries
 	// are lost. A second Close returns nil. Close may be called during Receive, which then returns
 	// ErrClosed.
 	Close(ctx context.Context) error

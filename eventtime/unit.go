@@ -21,7 +21,7 @@ var units = []struct {
 }
 
 // wrongUnit returns advice if text is a time in another format than f. A number counts as
-// one if it is a time of this century in another unit.
+// such a time if it is a time of this century in another unit.
 func (f Format) wrongUnit(text string) string {
 	if strings.Contains(text, ":") {
 		if f == RFC3339 {

@@ -13,10 +13,10 @@ import (
 	"github.com/ackafter/ackafter/internal/text/jsontext"
 )
 
-// The fingerprint of a JSON body consists of a marker, the SHA-256 of the canonical form, and a sketch
-// of the top-level object. The sketch has two bytes for each member's name and two for its value,
-// sorted by name. It lets Compare name the fields that differ, and reveals no more than the SHA-256
-// does.
+// The fingerprint of a JSON body consists of a marker byte, the SHA-256 of the canonical form, and a
+// sketch of the top-level object. The sketch has two bytes for each member's name and two for its
+// value, sorted by name. It lets Compare name the fields that differ, and reveals no more than the
+// SHA-256 does.
 const (
 	mark       = 0x01
 	sketchFrom = 1 + sha256.Size

@@ -74,6 +74,6 @@ func (w *pathWatch) check(body []byte, isEmpty bool) {
 // matches reports whether a valid body has a field at a path of t.
 func matches(body []byte, t *tree) bool {
 	r := reader{body: body, only: true}
-	_, _, _ = r.value(nil, jsontext.SkipSpace(body, 0), t, 0) // The caller reports a body's faults.
+	_, _, _ = r.value(nil, jsontext.SkipSpace(body, 0), t, 0) // The caller reports the rules that a body breaks.
 	return r.matched
 }

@@ -36,7 +36,7 @@ func sendWithin(limit time.Duration, r *http.Request, send func(r *http.Request,
 	response, err := send(t.watchUpload(r.WithContext(ctx)), t.restart)
 	inTime := t.stop()
 	if err == nil && response.Request != nil {
-		response.Request = response.Request.WithContext(r.Context()) // The attempt's context ends too early for the caller.
+		response.Request = response.Request.WithContext(r.Context()) // The attempt's context is canceled too early for the caller.
 	}
 	switch {
 	case err == nil && !needsContext(response):

@@ -78,7 +78,7 @@ func readBody(w http.ResponseWriter, r *http.Request, limit int64) (_ *requestBo
 	return b, nil
 }
 
-// localError is a failure of the local disk, which is not the client's fault.
+// localError is a failure of the local disk, which the client has not caused.
 type localError struct{ error }
 
 func (e *localError) Unwrap() error { return e.error }

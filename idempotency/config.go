@@ -97,7 +97,7 @@ type Config struct {
 
 	// Fingerprint decides whether two requests with one key have the same body. Its message
 	// has only a Body. The query is always compared as well. Default fingerprint.JSON, which
-	// compares values instead of bytes. A body that the function refuses, has a byte order
+	// compares values instead of bytes. A body that the function rejects, has a byte order
 	// mark or exceeds 1 MiB is compared byte by byte. A multipart form is compared part by
 	// part, because clients choose a new boundary for each attempt. The conflict response
 	// names the fields that differ, never their values.
@@ -166,9 +166,9 @@ type Config struct {
 	AcceptFindings []string
 
 	// Hooks receive requests as if they were messages, so a consumer's hook such as inboxotel
-	// works here. inbox.OnOutcome gets each first_attempt, replay and conflict. inbox.OnRetry
-	// gets each request that stored nothing. The message has no body; its source is "http:"
-	// plus the middleware's name, and its id is the request id. A hook that implements neither
+	// works here. inbox.OnOutcome gets each first_attempt, replay (a duplicate) and conflict.
+	// inbox.OnRetry gets each request that stored nothing. The message has no body; its source is
+	// "http:" plus the middleware's name, and its id is the request id. A hook that implements neither
 	// interface is an error. Nil: none.
 	Hooks []inbox.Hook
 }

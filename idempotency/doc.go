@@ -31,7 +31,7 @@
 // 200.
 //
 //   - Below 400: the writes are committed and the response is stored.
-//   - 4xx: the writes are rolled back. A final refusal (402, 404, 409, 422) is stored. A
+//   - 4xx: the writes are rolled back. A final rejection (402, 404, 409, 422) is stored. A
 //     status that a corrected or later request could avoid (400, 401, 429) is not; see
 //     [Config.Remember].
 //   - 5xx: the writes are rolled back and nothing is stored, so a retry runs again.

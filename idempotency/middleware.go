@@ -149,7 +149,7 @@ func (m *Middleware[Tx]) Tx(ctx context.Context) (tx Tx, err error) {
 }
 
 // Keep commits the request's writes and stores its response, whatever the status. Use it to record a
-// refusal, or to prevent retries after an external call whose outcome is unknown. Call it in the
+// rejection, or to prevent retries after an external call whose outcome is unknown. Call it in the
 // handler's goroutine, before the handler returns. It does nothing unless ctx is the handler's
 // context.
 func Keep(ctx context.Context) {
@@ -175,8 +175,8 @@ func RequestKey(ctx context.Context) string {
 }
 
 // Handler wraps next, in the form that routers expect: r.Use(keys.Handler). GET, HEAD, OPTIONS and
-// TRACE requests pass through. Put it after authentication, because a replay does not call next. next
-// may run up to three times for one request, after a deadlock for example.
+// TRACE requests pass through. Put it after authentication, because a duplicate gets the stored response
+// without a call of next. next may run up to three times for one request, after a deadlock for example.
 //
 // gin and echo need the adapters idempotencygin and idempotencyecho. Their generic wrappers of
 // net/http middleware hide the handler's status, so that failed requests are committed.

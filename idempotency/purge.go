@@ -18,7 +18,7 @@ const (
 	purgePause = 10 * time.Millisecond
 )
 
-// Purge deletes expired keys and responses until ctx ends, and then returns nil. Run it in
+// Purge deletes expired keys and responses until ctx is canceled, and then returns nil. Run it in
 // a goroutine if no inbox.Consumer runs on the same database; a consumer purges all keys.
 // Any number of processes may call it, and one at a time does the work. It logs failures
 // and retries. It returns an error if the store is not a driver.Purger.

@@ -19,7 +19,7 @@ import (
 // responses and unfinished pipelines carry over. Otherwise it writes one together with its response, so
 // that instances of the first release replay it during a rolling upgrade or after a rollback. They
 // cannot see an unfinished request. Only one release commits the writes of Middleware.Tx, but each runs
-// its own pipeline steps; the upgrade steps in CHANGELOG.md state that limit.
+// its own pipeline steps; the upgrade steps in docs/upgrading.md state that limit.
 
 // canonicalQuery sorts the parameters by name and normalizes their escapes. Values of one name keep
 // their order. A query that does not parse is returned as it is.

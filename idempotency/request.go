@@ -196,7 +196,7 @@ func bodyProblem(err error) *problem {
 	return newProblem(http.StatusBadRequest, CodeBody, "Incomplete request body", "The request was not processed.")
 }
 
-// fingerprint returns the fingerprint of a body. If Config.Fingerprint refuses the body, it hashes the
+// fingerprint returns the fingerprint of a body. If Config.Fingerprint rejects the body, it hashes the
 // parts of a form, or else the bytes.
 func (m *Middleware[Tx]) fingerprint(contentType string, b *requestBody) []byte {
 	message := &broker.Message{Body: b.memory}

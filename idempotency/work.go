@@ -19,7 +19,7 @@ const (
 	statementTimeout = 30 * time.Second // one call, COMMIT as well
 	beginMargin      = 10 * time.Second // what a claim may take beyond the wait for the key
 	idleMargin       = 10 * time.Second // what a transaction may sit idle beyond HandlerTimeout
-	abandonGrace     = time.Second      // what a handler may take after its context has ended
+	abandonGrace     = time.Second      // what a handler may take after its context is canceled
 )
 
 // work is a claimed key and the request's transaction.
@@ -157,8 +157,8 @@ func (w *work[Tx]) settle() (ending, error) {
 	return ending{ran: true, found: found}, err
 }
 
-// noteTxUse reports the run to the watch for handlers that ignore their transaction. The mode Leased is meant
-// for work outside it.
+// noteTxUse reports the handler's run to the watch for handlers that ignore their transaction. The mode
+// Leased is meant for work outside it.
 func (w *work[Tx]) noteTxUse(ctx context.Context) {
 	switch watch := &w.middleware.unusedTx; {
 	case watch.Ended():

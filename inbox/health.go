@@ -65,7 +65,7 @@ type Health struct {
 	// PauseNearWindow means that a pause has lasted for half of Config.Retention. Keys expire during a pause
 	// too, and a waiting duplicate of an expired key runs again.
 	PauseNearWindow bool
-	// PausesUnreadable means that the database refuses to read inbox_pauses, usually for a missing grant. An
+	// PausesUnreadable means that the database rejects reads of inbox_pauses, usually for a missing grant. An
 	// operator's pause then does not reach this process.
 	PausesUnreadable bool
 
@@ -256,7 +256,7 @@ type RunningHandler struct {
 	// Stuck means that it has run for longer than Config.HandlerTimeout, or ten minutes without
 	// one.
 	Stuck bool
-	// LeftBehind means that it ignores the end of its context. The loop has rolled its
+	// LeftBehind means that it ignores the cancellation of its context. The loop has rolled its
 	// transaction back and continued its lane.
 	LeftBehind bool
 }

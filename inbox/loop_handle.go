@@ -19,7 +19,7 @@ import (
 const abandonGrace = time.Second
 
 // openRowsGrace is how long a handler's context lasts while the store closes the rows that the handler has
-// left open. When the context of open rows ends, drivers close the connection.
+// left open. When the context of open rows is canceled, drivers close the connection.
 const openRowsGrace = 3 * time.Second
 
 // These and ErrHandlerTimeout are the causes with which a handler's context is canceled.

@@ -217,7 +217,7 @@ func (r *runner[Tx]) waitForDatabase() error {
 	}
 }
 
-// ackContext returns the context for acks and nacks, which a stop does not end.
+// ackContext returns the context for acks and nacks, which a stop does not cancel.
 func (r *runner[Tx]) ackContext() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.WithoutCancel(r.workCtx), r.consumer.cfg.AckTimeout)
 }

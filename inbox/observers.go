@@ -133,7 +133,7 @@ func (c *Consumer[Tx]) onPause(cause error, length time.Duration) {
 	notify(c.health.runContext(), c.cfg.Hooks, OnPause.OnPause, PauseEvent{Consumer: c.name, Paused: cause != nil, Err: cause, For: length})
 }
 
-// notify calls method on the hooks that implement H, with a context that never ends.
+// notify calls method on the hooks that implement H, with a context that is never canceled.
 func notify[H Hook, Event any](ctx context.Context, hooks []Hook, method func(H, context.Context, Event), e Event) {
 	for _, hook := range hooks {
 		if h, ok := hook.(H); ok {

@@ -19,7 +19,7 @@ const (
 
 // NewReplay returns the copy of m that is published when it is replayed: the same key,
 // body, id, time and headers, and those of a replay. A time more than a minute after at is
-// replaced by at, since brokers may refuse it; HeaderTime keeps it. The copy has RetainFromNow, so
+// replaced by at, since brokers may reject it; HeaderTime keeps it. The copy has RetainFromNow, so
 // that Kafka does not delete it for its age. m is not changed.
 func NewReplay(m *broker.Message, at time.Time) *broker.Message {
 	r := &broker.Message{ID: m.ID, Key: m.Key, Body: m.Body, Time: m.Time, RetainFromNow: true}

@@ -12,7 +12,7 @@ import (
 	"github.com/ackafter/ackafter/internal/kafka/consume"
 )
 
-// maxBatchRecords limits a batch, because the broker refuses all of it if it refuses one record.
+// maxBatchRecords limits a batch, because the broker rejects the whole batch if it rejects one record.
 const maxBatchRecords = 100
 
 // batch is the records of one request.

@@ -128,7 +128,7 @@ type Config struct {
 	DrainTimeout time.Duration
 
 	// CommitInterval is how often the source commits offsets. Infrequent commits are safe:
-	// after a crash, the uncommitted records are replays. Default 1 s, at least 1 ms.
+	// after a crash, the uncommitted records are duplicates. Default 1 s, at least 1 ms.
 	// Negative: commit only by CommitCount, at a rebalance and in Close.
 	CommitInterval time.Duration
 
@@ -149,7 +149,7 @@ type Config struct {
 
 	// MaxAhead is how many records of a partition may be delivered or buffered beyond its
 	// first unacked record. One slow record stops its partition when this limit is reached. It
-	// also limits the replays after a crash. One fetch may exceed it. Default 10,000.
+	// also limits the duplicates after a crash. One fetch may exceed it. Default 10,000.
 	// Negative: no limit.
 	MaxAhead int
 

@@ -39,7 +39,7 @@ func newCoordinator(c *cluster, group string) *coordinator {
 	return co
 }
 
-// membership identifies a member in one generation. The coordinator refuses commits with an outdated
+// membership identifies a member in one generation. The coordinator rejects commits with an outdated
 // one.
 type membership struct {
 	generation int32

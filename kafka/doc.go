@@ -17,13 +17,13 @@
 // # Rebalances
 //
 // A delivery belongs to the group generation that delivered it. At a rebalance the source
-// stops fetching and recalls its deliveries. It waits up to [Config.DrainTimeout] for them
-// and commits the acked offsets. The remaining deliveries are lost: their contexts end, and
-// Ack and Nack return broker.ErrLost. Heartbeats run in the background throughout, so a
+// stops fetching and revokes its deliveries. It waits up to [Config.DrainTimeout] for them
+// and commits the acked offsets. The remaining deliveries are lost: their contexts are canceled,
+// and Ack and Nack return broker.ErrLost. Heartbeats run in the background throughout, so a
 // slow handler causes no rebalance.
 //
 // A source that is closed before its first join has completed has no member id, so it
-// cannot leave the group. The group then waits for it until [Config.SessionTimeout].
+// cannot leave the group. The group then waits for the source until [Config.SessionTimeout].
 //
 // # Failures
 //

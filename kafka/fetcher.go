@@ -75,7 +75,7 @@ func (f *fetcher) requestRestart() {
 	adapter.Notify(f.restarts)
 }
 
-// run fetches until ctx ends.
+// run fetches until ctx is canceled.
 func (f *fetcher) run(ctx context.Context) {
 	defer f.disconnect()
 	for ctx.Err() == nil {
@@ -380,7 +380,7 @@ func listOffsets(ctx context.Context, conn *wire.Conn, tps []topicPartition, whe
 }
 
 // waitRoom waits until the buffer has memory bytes free. It returns the next offset and the free
-// space. ok is false if ctx ends or a restart is requested.
+// space. ok is false if ctx is canceled or a restart is requested.
 func (f *fetcher) waitRoom(ctx context.Context, memory int) (next int64, free int, ok bool) {
 	next, free, ok = f.gen.inflight.Position(f.part, f.gen.partitionBytes, memory)
 	if ok {

@@ -23,8 +23,8 @@ func (s *Source) forbidden(ctx context.Context, err error) error {
 	return nil
 }
 
-// forbiddenTopics returns the topics that may not be described. If it finds none, it returns all,
-// because any may be the cause.
+// forbiddenTopics returns the topics that may not be described. If it finds no such topic, it
+// returns all topics, because any may be the cause.
 func (s *Source) forbiddenTopics(ctx context.Context) []string {
 	m, err := s.cluster.metadata(ctx, time.Now())
 	var some, all []string

@@ -111,7 +111,7 @@ func (gen *generation) run(ctx, revoked context.Context) { //nolint:contextcheck
 	var beats sync.WaitGroup
 	beats.Go(func() { gen.keepAlive(stopBeats) })
 	gen.waitDrained(ctx, drained)
-	// From here on acks are refused, so the last commit includes every ack that
+	// From here on acks are rejected, so the last commit includes every ack that
 	// was accepted.
 	lost := gen.inflight.End()
 	drain := time.Since(began)
@@ -152,11 +152,11 @@ func (gen *generation) keepAlive(stop <-chan struct{}) {
 	}
 }
 
-// work starts the fetchers and watches the topics until ctx ends.
+// work starts the fetchers and watches the topics until ctx is canceled.
 func (gen *generation) work(ctx context.Context) {
 	starts, err := gen.prepare(ctx)
 	if err != nil {
-		return // ctx has ended, or the source has failed
+		return // ctx is canceled, or the source has failed
 	}
 	gen.assigned(ctx)
 	var wg sync.WaitGroup
@@ -220,7 +220,7 @@ func (gen *generation) waitDrained(ctx context.Context, drained <-chan struct{})
 // at most a HeartbeatInterval after the rebalance. The commit gets half of the remaining
 // RebalanceTimeout, because the member still has to join.
 func (gen *generation) lastCommit(began time.Time) error {
-	if gen.over.Err() != nil { // The coordinator would refuse the commit.
+	if gen.over.Err() != nil { // The coordinator would reject the commit.
 		if len(gen.inflight.Uncommitted()) > 0 {
 			return errGenerationOver
 		}

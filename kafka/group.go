@@ -20,7 +20,7 @@ import (
 const anyBroker = "any-broker.invalid:0"
 
 // group keeps the source in its consumer group. It joins, and serves one generation after another
-// until the source closes or is withdrawn.
+// until the source closes or leaves the group.
 type group struct {
 	src      *Source
 	members  *kafkago.ConsumerGroup
@@ -75,7 +75,7 @@ func (g *group) dial(network, address string) (_ net.Conn, err error) {
 	return wire.GroupConn(nc, g.src.topics...), nil
 }
 
-// run serves generations until ctx ends, which is when the source closes or is withdrawn.
+// run serves generations until ctx is canceled, which is when the source closes or must leave the group.
 func (g *group) run(ctx context.Context) {
 	for {
 		// After a failure, kafka-go tries again only when Next is called.
@@ -117,7 +117,7 @@ func (g *group) serve(ctx, revoked context.Context, joined *kafkago.Generation) 
 	gen.run(ctx, revoked)
 	g.src.leave()
 	if gen.over.Err() != nil && time.Since(began) < time.Second {
-		g.flaps.Sleep(ctx) // Avoid a hot loop if the coordinator admits the member and then refuses it.
+		g.flaps.Sleep(ctx) // Avoid a hot loop if the coordinator admits the member and then rejects it.
 	} else {
 		g.flaps.Reset()
 	}

@@ -6,13 +6,13 @@ import (
 )
 
 // Hook observes a source. It implements one or more of this package's On... interfaces. The source finds
-// them by type assertion, so a new event breaks no existing hook. Open refuses a hook that implements
+// them by type assertion, so a new event breaks no existing hook. Open rejects a hook that implements
 // none. A method with the wrong signature is ignored, so let the compiler check it: var _ kafka.OnGap =
 // metrics{}.
 //
 // Hooks are called concurrently, from the source's goroutines and from those that settle deliveries.
 // They must be quick, must not panic, and must not close the source. Their contexts have no values and
-// never end.
+// are never canceled.
 type Hook any
 
 // TopicPartition names a partition.
@@ -127,7 +127,7 @@ type OnLag interface {
 	OnLag(ctx context.Context, e LagEvent)
 }
 
-// ReconnectEvent is a failed attempt to reach the brokers, or a temporary refusal by them.
+// ReconnectEvent is a failed attempt to reach the brokers, or a temporary rejection by them.
 type ReconnectEvent struct {
 	// What names the affected part: "group", or a partition ("orders/3").
 	What string

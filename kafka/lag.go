@@ -24,7 +24,7 @@ func newLagMeter(gen *generation) *lagMeter {
 	return &lagMeter{src: gen.src, gen: gen, retries: newRetryLog(gen.src.log, "ask for the ends of the logs")}
 }
 
-// run works until ctx ends.
+// run works until ctx is canceled.
 func (m *lagMeter) run(ctx context.Context) {
 	defer m.keep(nil)
 	t := time.NewTicker(m.src.cfg.LagInterval)

@@ -53,7 +53,7 @@ type GroupOffset struct {
 // OpenGroup checks that the topic exists and that the group's coordinator is reachable. The group need
 // not exist. brokers, group and the errors are as for Open. Of cfg it uses ClientID, TLS, SASL, Dial,
 // the timeouts, MaxBackoff and Logger. While no broker is reachable, it logs the failures and retries
-// until ctx ends. The caller must close the Group.
+// until ctx is canceled. The caller must close the Group.
 func OpenGroup(ctx context.Context, brokers []string, group, topic string, cfg *Config) (*Group, error) {
 	brokers, err := validateBrokers(brokers)
 	if err != nil {

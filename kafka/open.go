@@ -30,9 +30,9 @@ import (
 // Kafka 2.0, which do not let a client forbid it.
 //
 // Open checks that the topics exist and may be read, and that the group may be used. While no broker is
-// reachable, it logs the failures and retries until ctx ends. The error then wraps ctx's error and the
-// last failure. It returns at once for an invalid argument or Config, a missing permission
-// (ErrForbidden), a refused login or an unverifiable certificate. It returns ErrNoTopic after a few
+// reachable, it logs the failures and retries until ctx is canceled. The error then wraps ctx's error
+// and the last failure. It returns at once for an invalid argument or Config, a missing permission
+// (ErrForbidden), a rejected login or an unverifiable certificate. It returns ErrNoTopic after a few
 // seconds, because the topic may be new. ctx applies only to Open. The caller must close the source.
 func Open(ctx context.Context, brokers []string, group string, topics []string, cfg *Config) (*Source, error) {
 	brokers, err := validateBrokers(brokers)
@@ -149,8 +149,8 @@ func topicRule(name string) string {
 	return ""
 }
 
-// retryOpen calls check until it succeeds, fails with a final error, or ctx ends. settled tells check
-// that consume.NewTopicGrace has passed, so that an unknown topic counts as missing.
+// retryOpen calls check until it succeeds, fails with a final error, or ctx is canceled. settled tells
+// check that consume.NewTopicGrace has passed, so that an unknown topic counts as missing.
 func retryOpen(ctx context.Context, log *slog.Logger, brokers []string, maxBackoff time.Duration, check func(ctx context.Context, settled bool) error) error {
 	retries := newRetryLog(log, "open")
 	began := time.Now()

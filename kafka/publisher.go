@@ -46,9 +46,9 @@ var _ broker.Publisher = (*Publisher)(nil)
 // OpenPublisher returns a Publisher. brokers are as for Open.
 //
 // It checks that the topic exists and, from Kafka 2.8, that it may be written to. It never creates the
-// topic. While no broker is reachable, it logs the failures and retries until ctx ends. The error then
+// topic. While no broker is reachable, it logs the failures and retries until ctx is canceled. The error then
 // wraps ctx's error and the last failure. It returns at once for an invalid argument or PublisherConfig,
-// a missing permission (ErrForbidden), a refused login or an unverifiable certificate. It returns
+// a missing permission (ErrForbidden), a rejected login or an unverifiable certificate. It returns
 // ErrNoTopic after a few seconds. ctx applies only to OpenPublisher. The caller must close the
 // publisher.
 func OpenPublisher(ctx context.Context, brokers []string, topic string, cfg *PublisherConfig) (*Publisher, error) {
@@ -104,8 +104,8 @@ func (p *Publisher) check(ctx context.Context, settled bool) error {
 // message's own header of that name is not sent.
 //
 // Messages of one partition are written in order, and none after one that has failed. Temporary failures
-// are retried until ctx ends, for at most PublisherConfig.PublishTimeout. Publish also waits out the pauses
-// that a broker with a quota asks for. Messages with FromOutbox get one attempt, and share no request with
+// are retried until ctx is canceled, for at most PublisherConfig.PublishTimeout. Publish also waits out the
+// pauses that a broker with a quota asks for. Messages with FromOutbox get one attempt, and share no request with
 // other calls.
 //
 // Nothing is sent after Publish returns: it resets the connection of an unanswered request, which discards
@@ -194,8 +194,8 @@ func (p *Publisher) noteFailure(ctx context.Context, err error) {
 }
 
 // Close waits for the calls of Publish in progress and closes the connections. It returns before ctx
-// ends, or within PublisherConfig.CloseTimeout if ctx has no deadline. Calls that are still running then
-// are canceled, and both they and Close return ErrPublisherClosed. A second Close returns nil.
+// is canceled, or within PublisherConfig.CloseTimeout if ctx has no deadline. Calls that are still running
+// then are canceled, and both they and Close return ErrPublisherClosed. A second Close returns nil.
 func (p *Publisher) Close(ctx context.Context) error {
 	return p.life.Close(ctx, p.cfg.CloseTimeout, func(context.Context) { p.dialer.Close() })
 }

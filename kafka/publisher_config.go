@@ -59,7 +59,7 @@ type PublisherConfig struct {
 
 	// MaxMessageBytes limits the uncompressed size of one message and of one batch. A message
 	// counts its key, body and headers plus 22 bytes. The topic's max.message.bytes must be at
-	// least 100 bytes larger, or the broker may refuse a batch of messages that it would
+	// least 100 bytes larger, or the broker may reject a batch of messages that it would
 	// accept singly. Default 1,000,000, which fits Kafka's default. More than 512 MiB is an
 	// error.
 	MaxMessageBytes int

@@ -72,7 +72,7 @@ var ErrNoPartition = errors.New("partition does not exist")
 // BufferBytes, FetchBytes, FetchWait and Logger. It needs the permissions to describe and to
 // read the topic, and none for a group.
 //
-// While no broker is reachable, it logs the failures and retries until ctx ends. It returns
+// While no broker is reachable, it logs the failures and retries until ctx is canceled. It returns
 // ErrNoPartition, or the errors of Open that concern the topic. ctx applies only to OpenRange. The
 // caller must close the range.
 func OpenRange(ctx context.Context, brokers []string, topic string, span *Span, cfg *Config) (*Range, error) {
@@ -155,7 +155,7 @@ func (r *Range) Progress() (done, total int64) { return r.done.Load(), r.total.L
 
 // Receive implements broker.Range. It returns io.EOF after the last record of the last partition, and
 // retries while a leader is unreachable. Other errors are ctx's, broker.ErrClosed, ErrNoTopic if the
-// topic was deleted, ErrForbidden if the permission was revoked, and a refused login.
+// topic was deleted, ErrForbidden if the permission was revoked, and a rejected login.
 func (r *Range) Receive(ctx context.Context, limit int) ([]*broker.Delivery, error) {
 	if limit < 1 {
 		return nil, fmt.Errorf("kafka: receive: limit is %d, must be at least 1", limit)

@@ -24,7 +24,7 @@ type SASL struct {
 	Credentials func(ctx context.Context) (user, password string, err error)
 
 	// Custom is any mechanism for kafka-go, such as the one for Amazon MSK's IAM. Its Start is called for
-	// every new connection, concurrently, and must obey its context. It excludes the other fields.
+	// every new connection, concurrently, and must obey its context. Custom excludes the other fields.
 	Custom sasl.Mechanism
 }
 

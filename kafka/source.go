@@ -77,8 +77,8 @@ func (s *Source) take(limit int) ([]*broker.Delivery, time.Time) {
 }
 
 // Close stops receiving, commits the acked offsets, leaves the group, and waits for the source's
-// goroutines. It does not wait for unsettled deliveries, which are lost. It returns before ctx ends, or
-// within Config.CloseTimeout if ctx has no deadline.
+// goroutines. It does not wait for unsettled deliveries, which are lost. It returns before ctx is
+// canceled, or within Config.CloseTimeout if ctx has no deadline.
 //
 // The error reports the work that did not finish in time. Acked messages may then be redelivered. A
 // second Close returns nil.

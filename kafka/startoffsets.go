@@ -10,7 +10,7 @@ import (
 	"github.com/ackafter/ackafter/internal/retry"
 )
 
-// prepare returns where each partition starts. It retries until ctx ends.
+// prepare returns where each partition starts. It retries until ctx is canceled.
 func (gen *generation) prepare(ctx context.Context) ([]start, error) {
 	tps := make([]topicPartition, len(gen.inflight.Partitions))
 	for i, p := range gen.inflight.Partitions {

@@ -25,8 +25,8 @@ type watcher struct {
 	isAssigned bool           // each of the source's topics is known to have a reader
 }
 
-// run checks the topics until ctx ends. It returns true if a topic's partition count has changed, so
-// that the member must rejoin the group.
+// run checks the topics until ctx is canceled. It returns true if a topic's partition count has changed,
+// so that the member must rejoin the group.
 func (w *watcher) run(ctx context.Context) bool {
 	t := time.NewTicker(w.src.cfg.WatchInterval)
 	defer t.Stop()

@@ -10,7 +10,8 @@ import (
 // presenceHandle gives the embedded field an unexported name.
 type presenceHandle = presence.Handle
 
-// takePart serves the group until ctx ends, which is when the source closes. It leaves the group while the consumer has withdrawn the source.
+// takePart serves the group until ctx is canceled, which is when the source closes. It stays out of the group while the consumer
+// cannot use its database.
 func (s *Source) takePart(ctx context.Context, g *group) {
 	for g != nil {
 		present, cancel := s.presence.WhilePresent(ctx)

@@ -39,9 +39,9 @@
 //   - must be valid UTF-8; in JSON, a lone surrogate escape ("\ud800") is not. A
 //     real U+FFFD is;
 //   - must be a string, a number or a boolean where it comes from JSON: null,
-//     objects and arrays are refused;
+//     objects and arrays are rejected;
 //   - must be unambiguous: a header repeated with another value, or a JSON name
-//     repeated on the path (names are compared after unescaping), is refused;
+//     repeated on the path (names are compared after unescaping), is rejected;
 //   - and a whole key is at most [MaxSize] bytes.
 //
 // Only the parts that make up the key are validated. A NUL escape, invalid UTF-8
@@ -65,7 +65,7 @@
 //     superfluous zeros or a negative zero, never through a float. 1, 1.0 and 1e0
 //     are `1`; 9007199254740992 and 9007199254740993 differ; 12345678 is
 //     `12345678`; 2.50 is `2.5`. A number that would need more than 1,024
-//     characters is refused;
+//     characters is rejected;
 //   - JSON booleans: `true` and `false`.
 //
 // The JSON number 1 and the JSON string "1" are the same component, because

@@ -68,7 +68,7 @@ func (p formPart) appendKey(dst []byte, m *broker.Message) ([]byte, error) {
 func (p formPart) text() string { return listDefinition("form", p.names) }
 func (p formPart) arity() int   { return len(p.names) }
 
-// findField returns the value of a field. Unlike url.ParseQuery, it ignores the faults of other fields.
+// findField returns the value of a field. Unlike url.ParseQuery, it ignores errors in other fields.
 func findField(form, name string) (value string, found bool, rule string) {
 	for field := range strings.SplitSeq(form, "&") {
 		rawName, rawValue, _ := strings.Cut(field, "=")

@@ -13,7 +13,7 @@ import (
 // or the same error, in every process. It must be safe for concurrent use.
 //
 // The constructors of this package never panic and return no error, so that they can be used inline.
-// Invalid arguments give a Func that [Validate] refuses, and whose Key always returns ErrDefinition.
+// Invalid arguments give a Func that [Validate] rejects, and whose Key always returns ErrDefinition.
 //
 // You can implement Func yourself, but [Custom] is shorter for a plain function.
 type Func interface {
@@ -62,7 +62,7 @@ func Validate(f Func) error {
 }
 
 // Derive returns f's key of m, and applies this package's rules to any Func. A key that [Check]
-// refuses, a panic of f and a nil f are errors, and every error is ErrInvalid or ErrDefinition. Derive
+// rejects, a panic of f and a nil f are errors, and every error is ErrInvalid or ErrDefinition. Derive
 // does not validate f's definition.
 func Derive(f Func, m *broker.Message) (string, error) {
 	if own, ok := f.(*derived); ok && own != nil {

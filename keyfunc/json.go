@@ -25,7 +25,7 @@ import (
 // The body must be one JSON value with nothing but white space around it; a
 // UTF-8 byte order mark is ignored. Each path must lead
 // to a string, a number or a boolean, through names that are not repeated; see
-// the package comment for what else is refused and how values are written. When
+// the package comment for what else is rejected and how values are written. When
 // one of several paths is invalid the key is invalid, else when one is absent it
 // is ErrMissing. Below a null, every path is absent: "after.id" in {"after":null}.
 // A message without a body (nil, a tombstone) is ErrMissing; an

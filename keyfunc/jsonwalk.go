@@ -12,7 +12,7 @@ type walk struct {
 	found []span // by step.id; on the caller's stack, so nothing here may escape
 }
 
-// fault says that the value at path breaks a rule; the zero fault is none.
+// fault says that the value at path breaks a rule; the zero value means that no rule is broken.
 type fault struct{ path, rule string }
 
 // span is a value's place in the body; end is 0 for a value that is not there.

@@ -20,7 +20,7 @@
 //     order of the numbers.
 //
 // Take the files from this package's functions or from the command, not from the
-// source folders. Only they add the guards that refuse to use or drop a table of
+// source folders. Only they add the guards against using or dropping a table of
 // the same name that ackafter did not create.
 //
 // These migrations count from 1. Keep them in a folder and a version table of
@@ -41,8 +41,8 @@ import (
 const Version = 13
 
 // MinVersion is the oldest version of the tables that this release runs on.
-// Migrations after it are additive: only a feature that uses one requires it,
-// and older releases still start after it has run.
+// Migrations after it are additive: each is required only by the features that
+// use it, and older releases still start after it has run.
 const MinVersion = 7
 
 // OutboxVersion is the migration that package outbox needs.

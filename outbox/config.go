@@ -35,7 +35,7 @@ type Config struct {
 	// Message.Tenant or scheduling. The first Add in a handler then logs a warning, unless Identity is set.
 	Identity string
 
-	// MaxMessageBytes limits a message's key, headers and body together. Add refuses a larger
+	// MaxMessageBytes limits a message's key, headers and body together. Add rejects a larger
 	// message. Keep it below the limit of your brokers. Default 990,000, which fits Kafka's default.
 	// More than 64 MiB is an error. On MySQL, keep it below half of max_allowed_packet.
 	MaxMessageBytes int

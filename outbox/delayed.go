@@ -75,7 +75,7 @@ func (d *delayedLanes) rest(took time.Duration) {
 // forget ends the delay of a lane whose message has failed in another way.
 func (d *delayedLanes) forget(lane int64) { delete(d.lanes, lane) }
 
-// confirmed ends the delay of a lane, if it has one. The others are then retried at once.
+// confirmed ends the delay of a lane, if it has one. The other delayed lanes are then retried at once.
 func (d *delayedLanes) confirmed(lane int64) {
 	if d.has(lane) {
 		d.forget(lane)

@@ -20,7 +20,7 @@
 // The relay deletes each row after the broker has confirmed it. A crash in between sends the message again
 // with the same id, so the receiving inbox uses [KeyFunc] or a business key to handle it once.
 //
-// [Outbox.Schedule] stores a message that is sent later, and [Outbox.Cancel] withdraws it.
+// [Outbox.Schedule] stores a message that is sent later, and [Outbox.Cancel] cancels it.
 //
 // # Order
 //
@@ -43,8 +43,8 @@
 // and in Health, not in the rows. If only a part of the broker fails or throttles, such as a Kafka
 // partition, only its lanes wait. Throttling causes no duplicate.
 //
-// A refusal concerns one message: it is too large, invalid or unroutable, its topic is missing, or
-// its RabbitMQ queue is full. A message that keeps failing without a refusal can hold up its
+// The broker rejects a single message if it is too large, invalid or unroutable, its topic is missing,
+// or its RabbitMQ queue is full. A message that keeps failing without a rejection can hold up its
 // destination for [Config.PublishTimeout] in each attempt, so its retries start after about a
 // minute. The adapters leave retries to the relay, so each attempt makes at most one copy. The
 // exception is a channel that RabbitMQ closes because of another message.

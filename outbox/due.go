@@ -27,8 +27,8 @@ const (
 	minDueRest  = 50 * time.Millisecond
 )
 
-// moveDue moves due messages into the outbox until ctx ends. It is independent of the senders, so a backlog, an
-// outage or a pause does not delay it.
+// moveDue moves due messages into the outbox until ctx is canceled. It is independent of the senders, so a
+// backlog, an outage or a pause does not delay it.
 func (r *relay) moveDue(ctx context.Context, senders map[string]*sender) {
 	backoff := retry.Backoff{Most: maxOutageDelay}
 	logged := false

@@ -119,7 +119,7 @@ func (t *healthTracker) destination(name string) *destinationState {
 }
 
 // database takes the result of a call of the store. Callers are tracked separately, because a poll can
-// succeed on a database that refuses a sender's writes.
+// succeed on a database that rejects a sender's writes.
 func (t *healthTracker) database(ctx context.Context, caller string, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -179,7 +179,7 @@ func (t *healthTracker) unavailable(ctx context.Context, name string, err error)
 	d.Err = err
 }
 
-// refused notes that a destination's broker has refused a row.
+// refused notes that a destination's broker has rejected a row.
 func (t *healthTracker) refused(name string, row *driver.OutboxRecord, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

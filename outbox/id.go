@@ -24,12 +24,13 @@ const (
 	bySchedule = "schedule"
 )
 
-// tracingHeader matches the lower-case names with which tracers pass on a span. Their values differ in each run.
+// tracingHeader matches the lower-case names with which tracers pass on a span. Their values differ in
+// each run of the handler.
 var tracingHeader = regexp.MustCompile(`^(traceparent|tracestate|baggage|b3|uber-trace-id|sentry-trace|newrelic|elastic-apm-traceparent|` +
 	`grpc-trace-bin|x-amzn-trace-id|x-cloud-trace-context|dd-pathway-ctx.*|(x-b3|x-datadog|ot-tracer|ot-baggage|uberctx)-.*)$`)
 
-// series returns what tells m from the other messages of a run, apart from their order. It must never change
-// between releases.
+// series returns what tells m from the other messages of a handler's run, apart from their order. It must never
+// change between releases.
 //
 // A receiver compares bodies, so it reports another body under a known id as a conflict. It would not notice
 // any other difference, which therefore has to change the id.
@@ -49,7 +50,7 @@ func series(m *Message, identity, way, tenant string) []string {
 	return parts
 }
 
-// identity returns the identity for the ids of a run, or "" if they have to be random.
+// identity returns the identity for the ids of a handler's run, or "" if they have to be random.
 func (o *Outbox[Tx]) identity(run *cause.Run) string {
 	cfg := &o.relay.cfg
 	if run == nil || cfg.Identity != "" {

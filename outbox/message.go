@@ -72,10 +72,10 @@ type Message struct {
 	// is the same if the causing message is handled again after a restore. It is random in any other
 	// transaction. A message with a derived id gets a random SQS deduplication id, which its resends keep.
 	//
-	// A derived id depends on Config.Identity, the consumer's name, the causing message, the step,
-	// Destination, Key, Lane, Tenant, Headers other than a trace context, whether the message is
-	// scheduled, and the number of earlier messages of the run that share all these. That number includes
-	// the messages of a savepoint that rolled back. It does not depend on Body or the scheduled time.
+	// A derived id depends on Config.Identity, the consumer's name, the causing message, the step, Destination,
+	// Key, Lane, Tenant, Headers other than a trace context, whether the message is scheduled, and the number
+	// of earlier messages of the same run of the handler or step that share all these. That number includes the
+	// messages of a savepoint that rolled back. It does not depend on Body or the scheduled time.
 	//
 	// A later event that reuses an expired key gets new ids. To tell it from a duplicate, Add uses the
 	// first of these that the causing message has: a HeaderID that is a UUID of version 7; a webhook's

@@ -48,8 +48,8 @@ func closePublisher(ctx context.Context, p broker.Publisher) error {
 	return closer.Close(ctx)
 }
 
-// open replaces the sender's Opener by its publisher, unless ctx ends first. It holds no lease meanwhile, so
-// other relays can send the messages.
+// open replaces the sender's Opener by its publisher, unless ctx is canceled first. It holds no lease meanwhile,
+// so other relays can send the messages.
 func (s *sender) open(ctx context.Context, o Opener) {
 	for backoff := (retry.Backoff{Most: maxOutageDelay}); ctx.Err() == nil; backoff.Sleep(ctx) {
 		callCtx, cancel := context.WithTimeout(ctx, max(s.cfg.PublishTimeout, defaultPublishTimeout))

@@ -104,7 +104,7 @@ func CausedBy(ctx context.Context, m *inbox.Message) context.Context {
 // KeyFunc returns the key function for a consumer of an outbox's messages. It reads HeaderID.
 func KeyFunc() keyfunc.Func { return keyfunc.Header(HeaderID) }
 
-// Run relays messages until ctx ends, and then returns nil. publishers maps destination names to
+// Run relays messages until ctx is canceled, and then returns nil. publishers maps destination names to
 // their publishers, which the caller closes afterwards. With an Opener, Run opens and closes the
 // publisher itself. Messages for other destinations stay in the table.
 // Any number of processes may run a relay on the same tables; a second Run of one Outbox at
@@ -120,13 +120,13 @@ func KeyFunc() keyfunc.Func { return keyfunc.Header(HeaderID) }
 // Run waits out an outage of the database or of a broker, which uses no attempts and delays no other
 // destination. It also obeys a broker's quota.
 //
-// A message that the broker refuses stays in the table with the reason and holds its
-// lane. Run sends it again after a delay that grows from 1 s to an hour, until it succeeds or an
-// operator discards it. A refusal is an error that wraps broker.ErrRejected, or any error that one
+// A message that the broker rejects stays in the table as refused, with the reason, and
+// blocks its lane. Run sends it again after a delay that grows from 1 s to an hour, until it succeeds or
+// an operator discards it. A rejection is an error that wraps broker.ErrRejected, or any error that one
 // message gets both before and after the publisher accepted another.
 //
-// When ctx ends, a Publish in progress gets up to 2 s more, and recording its result up to 3 s. Run
-// returns an error for no publishers, a nil one or an invalid name, and for tables that are missing
+// When ctx is canceled, a Publish in progress gets up to 2 s more, and recording its result up to 3 s.
+// Run returns an error for no publishers, a nil one or an invalid name, and for tables that are missing
 // (inbox.ErrNoSchema) or have the wrong version (inbox.ErrSchemaVersion).
 func (o *Outbox[Tx]) Run(ctx context.Context, publishers map[string]broker.Publisher) error {
 	return o.relay.run(ctx, publishers)

@@ -50,7 +50,7 @@ func (p *pauses) without(senders map[string]*sender) map[string]*sender {
 	return senders
 }
 
-// follow reads the pauses until ctx ends.
+// follow reads the pauses until ctx is canceled.
 func (p *pauses) follow(ctx context.Context) {
 	for retry.Sleep(ctx, pauseInterval) {
 		callCtx, cancel := context.WithTimeout(ctx, statementTimeout)

@@ -22,11 +22,11 @@ const (
 // Our publishers make one attempt for the relay, and report on each message, see adapter.Status. The relay then does this:
 //
 //   - Confirmed: it deletes the row.
-//   - Refused: it counts an attempt, and holds the lane in the table.
+//   - Refused: it counts an attempt, and blocks the lane in the table.
 //   - NotSent, Throttled: it delays the lane in memory. Delayed lanes share one backoff, and are retried a batch at a time.
 //   - Unsure: it delays the lane, and retries one message at a time. A message counts as refused if it fails alone both
 //     before and after another one succeeds.
-//   - No report, or a request that is refused as a whole: it drops the batch size to 1, see policy.limit.
+//   - No report, or a request that is rejected as a whole: it drops the batch size to 1, see policy.limit.
 //
 // The whole destination backs off when a call fails for all its lanes and they were not delayed already. That includes a topic,
 // exchange or queue that is missing: one message probes, and then all resume.
@@ -36,7 +36,7 @@ type verdict int
 
 const (
 	sendSingly verdict = iota // One of several messages may be the cause.
-	refused                   // The message uses an attempt and holds its lane.
+	refused                   // The message uses an attempt and blocks its lane.
 	outage                    // The destination pauses.
 )
 
@@ -67,7 +67,7 @@ func (p *policy) succeeded(took time.Duration) {
 	p.answered(took)
 }
 
-// answered notes that the broker has confirmed messages, or has refused them one by one.
+// answered notes that the broker has confirmed messages, or has rejected them one by one.
 func (p *policy) answered(took time.Duration) {
 	p.backoff.Reset()
 	if took < p.timeout/4 {
@@ -90,7 +90,7 @@ func (p *policy) failed(rows []*driver.OutboxRecord, err error, took time.Durati
 // atFault notes that a row has failed alone, and reports whether to count that as a refusal.
 func (p *policy) atFault(row *driver.OutboxRecord, err error) bool {
 	before, suspect := p.suspects[row.ID]
-	// Without ErrRejected, the message is at fault if it fails as it did when it was refused, or if it
+	// Without ErrRejected, the message is the cause if it fails as it did when it was refused, or if it
 	// fails before and after another one succeeds.
 	failsAsBefore := row.Attempts > 0 && row.Error == err.Error()
 	othersSucceeded := suspect && before < p.successes

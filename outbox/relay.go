@@ -30,8 +30,8 @@ const (
 	statementTimeout = 30 * time.Second
 	// maxOutageDelay is the longest pause while the database or a broker fails.
 	maxOutageDelay = 5 * time.Second
-	// After Run's context ends, a Publish may go on for publishGrace. Recording its result may take
-	// until settleGrace.
+	// After Run's context is canceled, a Publish may go on for publishGrace. Recording its result may
+	// take until settleGrace.
 	publishGrace = 2 * time.Second
 	settleGrace  = 5 * time.Second
 	// countInterval is the shortest time between two counts of the backlog. While counts are slow,
@@ -224,7 +224,7 @@ func (r *relay) awaitPoll(ctx context.Context, last time.Time, idle map[string]*
 	}
 }
 
-// countBacklog updates the backlog and the lagging sequences in Health until ctx ends.
+// countBacklog updates the backlog and the lagging sequences in Health until ctx is canceled.
 func (r *relay) countBacklog(ctx context.Context) {
 	for delay := time.Duration(0); retry.Sleep(ctx, delay); {
 		_, delay, _ = r.count(ctx) // Polls report the database's failures.

@@ -13,7 +13,7 @@ import (
 	"github.com/ackafter/ackafter/internal/health/workstate"
 )
 
-// report sends the heartbeats with the state and the target of each destination, until ctx ends.
+// report sends the heartbeats with the state and the target of each destination, until ctx is canceled.
 func (r *relay) report(ctx context.Context, store driver.InstanceRecorder, senders map[string]*sender, failure func() error) {
 	reporter := heartbeat.Reporter{
 		Store: store, Worker: process.Name(), Log: r.cfg.Logger, Package: "outbox", Failure: failure,

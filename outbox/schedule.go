@@ -57,8 +57,8 @@ func (o *Outbox[Tx]) Schedule(ctx context.Context, tx Tx, at time.Time, m Messag
 //
 // A due message joins its lane even at a paused destination, and Cancel then returns false.
 //
-// Keep tx short after Cancel. Until it ends, the due messages of that lane wait, and a thousand of
-// them also hold up other lanes. On Citus, one of them does.
+// Keep tx short after Cancel. Until tx ends, the due messages of that lane wait. A thousand waiting
+// messages also hold up other lanes; on Citus, a single one does.
 func (o *Outbox[Tx]) Cancel(ctx context.Context, tx Tx, tenant, id string) (cancelled bool, err error) {
 	store, ok := abilities.Find[driver.Scheduler[Tx]](o.store)
 	if !ok {

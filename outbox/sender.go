@@ -99,7 +99,7 @@ func (s *sender) sendPass(ctx context.Context) (more bool, err error) {
 		batch := p.next(s.policy.limit)
 		if len(batch) == 0 {
 			s.health.database(ctx, s.destination, nil)
-			if !more { // Many deleted or held rows make a scan slow.
+			if !more { // Many deleted or blocked rows make a scan slow.
 				retry.Sleep(ctx, restAfter(ctx, &s.pacer, scanTime))
 				more = s.awaitRetry(ctx)
 			}
@@ -116,7 +116,7 @@ func (s *sender) sendPass(ctx context.Context) (more bool, err error) {
 		more = more || out.missing || madeRoomInScan
 		switch {
 		case out.pause > 0:
-			// The pass goes on with another lane, in case the fault is the message's.
+			// The pass goes on with another lane, in case the message is the cause.
 			more = retry.Sleep(ctx, out.pause)
 		case !s.policy.down() && (wasDown || time.Now().After(until) || s.due.waiting()):
 			return true, nil
@@ -309,7 +309,7 @@ func (s *sender) failed(ctx context.Context, result published, took time.Duratio
 	}
 }
 
-// refuse makes rows use an attempt and hold their lanes.
+// refuse makes rows use an attempt and block their lanes.
 func (s *sender) refuse(ctx context.Context, rows []refusal, took time.Duration, out *outcome) {
 	for _, row := range rows {
 		s.delayed.forget(row.Lane)

@@ -52,7 +52,7 @@ func (w *watch) count() {
 	}
 	empty, next, err := w.relay.count(context.Background())
 	if isSetupError(err) || sqlstate.IsDenied(err) {
-		return // It stays active, so a role that may only insert is not refused again and again.
+		return // It stays active, so a role that may only insert is not rejected again and again.
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()

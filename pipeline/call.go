@@ -75,7 +75,7 @@ func hasNotHappened(err error) bool {
 //
 // The error of fn decides what follows:
 //
-//   - inbox.Permanent: the service refused for good. The message becomes a dead letter.
+//   - inbox.Permanent: the service rejected the call permanently. The message becomes a dead letter.
 //   - NotHappened: the next attempt calls again.
 //   - Any other error, or a crash before the response: the outcome is unknown. The next attempt asks
 //     the service (o.Reconcile) or repeats the call (o.Keyed), once o.InFlight has passed. Without
@@ -107,7 +107,7 @@ func Call[T, DB any](ctx context.Context, run *Run[DB], name string, fn func(ctx
 	if o.InFlight < 0 || o.InFlight > maxInFlight {
 		return result, newFault(fmt.Errorf("pipeline: step %q: InFlight = %v: must be between 0 and %v", name, o.InFlight, maxInFlight))
 	}
-	if !o.Keyed { // A service that takes keys repeats its own refusal.
+	if !o.Keyed { // A service that takes keys repeats its own rejection.
 		if refusal := run.repeatRefusal(&x); refusal != nil {
 			return result, refusal
 		}
@@ -186,7 +186,7 @@ func (r *Run[Tx]) recordStart(ctx context.Context, x *driver.Step, request any) 
 	return nil
 }
 
-// recordDone records that a step is complete. It does so even if ctx has ended.
+// recordDone records that a step is complete. It does so even if ctx is canceled.
 func (r *Run[Tx]) recordDone(ctx context.Context, x *driver.Step, result any) (err error) {
 	next := *x
 	next.Status = driver.StepDone
@@ -202,7 +202,7 @@ func (r *Run[Tx]) recordDone(ctx context.Context, x *driver.Step, result any) (e
 }
 
 // recordError records a step's error, and whether the call may have happened. If recording fails, the outcome
-// counts as unknown. unsure means that an earlier attempt may have succeeded; only a permanent refusal
+// counts as unknown. unsure means that an earlier attempt may have succeeded; only a permanent rejection
 // then rules that out.
 func (r *Run[Tx]) recordError(ctx context.Context, x *driver.Step, unsure bool, err error) {
 	next := *x

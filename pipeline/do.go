@@ -12,7 +12,7 @@ import (
 	"github.com/ackafter/ackafter/internal/handling/abilities"
 )
 
-// idleMargin is how long a step's transaction may be idle after its context has ended.
+// idleMargin is how long a step's transaction may be idle after its context is canceled.
 const idleMargin = 10 * time.Second
 
 // Holder provides a leased key for work that runs outside a consumer. An idempotency.Middleware in the

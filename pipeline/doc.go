@@ -36,16 +36,17 @@
 //
 // # Determinism
 //
-// Every attempt runs the handler from the start, and a completed step returns its stored
-// result. So the handler must branch only on the message and on step results.
+// Every attempt runs the handler from the start, and a completed step returns its stored result. So
+// the handler must branch only on the message and on step results.
 //
 // The recorded step names act as the handler's version, so there is no version number to
-// forget. The pipeline refuses to start a new step while a recorded one has not been
+// forget. The pipeline does not start a new step while a recorded one has not been
 // called, because a renamed step would run twice. [Config.Retired] lists steps that were
 // removed on purpose.
 //
-// A run is neither finished nor undone while the handler has not reached one of its recorded
-// calls. The guide lists all states of a run.
+// A run is the progress of one key through its steps, over all attempts; a [Run] value stands for
+// one attempt. A run is neither finished nor undone while the handler has not reached one of its
+// recorded calls. The guide lists all states of a run.
 //
 // # Leases
 //

@@ -58,7 +58,7 @@ func (s *leasingStore[Tx]) SaveResult(context.Context, *Run[Tx], string, string,
 	return errNoTx
 }
 
-// Classify implements inbox.Store. A takeover by another process is not the message's fault.
+// Classify implements inbox.Store. A takeover by another process is not a failure of the message.
 func (s *leasingStore[Tx]) Classify(err error) driver.Class {
 	if errors.Is(err, inbox.ErrLeaseLost) {
 		return driver.ClassContention

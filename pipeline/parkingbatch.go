@@ -13,7 +13,7 @@ import (
 // A run holds a lease instead of a transaction. But the consumer also needs transactions in which no handler runs, to park
 // a message or to delete the parked row of a duplicate. This file has those.
 
-// parkingBatch is a batch of the wrapped store that refuses to start a handler.
+// parkingBatch is a batch of the wrapped store that never starts a handler.
 type parkingBatch[Tx any] struct{ driver.Batch[Tx] }
 
 func (parkingBatch[Tx]) Start(context.Context, int) (*Run[Tx], error) { return nil, errNoTx }
@@ -44,7 +44,7 @@ func (s *leasingStore[Tx]) beginForStoredKey(ctx context.Context, c driver.Claim
 }
 
 // unclaimed is a parkingBatch for a message whose key belongs to the unfinished run of another message. Store.Begin
-// refuses such a key until that run has finished, which a dead letter may never do. So the batch claims no key, and
+// rejects such a key until that run has finished, which a dead letter may never do. So the batch claims no key, and
 // reports the entry of Acquire instead.
 type unclaimed[Tx any] struct {
 	driver.Batch[*Run[Tx]]
@@ -63,7 +63,8 @@ func (b *unclaimed[Tx]) Park(ctx context.Context, _ int, p driver.Parked) error 
 	return b.Batch.Park(ctx, noClaim, p)
 }
 
-// Commit implements driver.Batch. Without a claim it cannot delete the parked row of a skipped conflict, so it discards it.
+// Commit implements driver.Batch. Without a claim it cannot delete the parked row of a skipped conflict, so it
+// marks the row as discarded.
 func (b *unclaimed[Tx]) Commit(ctx context.Context) error {
 	c := &b.claim
 	skippedConflict := b.entry.Outcome == inbox.Conflict && !b.parked

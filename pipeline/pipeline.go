@@ -34,7 +34,7 @@ type Store[Tx any] interface {
 }
 
 // Handler processes one message in steps; see [Tx], [Call] and [Once]. Its errors mean the same as
-// those of an inbox.Handler, and inbox.JSON and inbox.Router can build one. When it returns nil, the
+// those of an inbox.Handler, and inbox.JSON and inbox.Router can build a Handler. When it returns nil, the
 // key is done, with the result from Message.SetResult. Every attempt runs it from the start, so code
 // outside a step runs every time.
 type Handler[Tx any] = inbox.Handler[*Run[Tx]]
@@ -55,7 +55,7 @@ type Config struct {
 
 	// Retired names steps that an earlier release of the handler had and this one does not.
 	// Runs that recorded them continue without them. Nil: none. A run with any other unknown
-	// step is refused, because the step may have been renamed and would run twice.
+	// step is rejected, because the step may have been renamed and would run twice.
 	Retired []string
 }
 

@@ -68,8 +68,8 @@ func isUnused(x *driver.Step, steps []driver.Step) bool {
 // The run's message is a dead letter, which the caller must then retry with driver.ParkedAdmin.RetryParked. "ackafter
 // pipeline resolve" does both.
 //
-// The error wraps inbox.ErrNotFound if the key has expired or has no unfinished run, or if CanResolve refuses step; it then
-// names the open steps. It wraps inbox.ErrInFlight if the run is in progress. A refusal changes nothing.
+// The error wraps inbox.ErrNotFound if the key has expired or has no unfinished run, or if CanResolve rejects step; it then
+// names the open steps. It wraps inbox.ErrInFlight if the run is in progress. A rejection changes nothing.
 func Resolve[Tx any](ctx context.Context, store Store[Tx], key inbox.Key, step string, o Outcome) error {
 	if err := resolve(ctx, store, key, step, o); err != nil {
 		return fmt.Errorf("pipeline: resolve step %q: %w", step, err)

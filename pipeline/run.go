@@ -19,8 +19,8 @@ import (
 	"github.com/ackafter/ackafter/internal/text/jsontext"
 )
 
-// Run is one attempt of a pipeline's handler, which passes it to each step. It is not a transaction;
-// only a [Tx] step has one. It ends when the handler returns. Call steps one at a time.
+// Run is one attempt of a pipeline's handler, which passes it to each step. A Run is not a
+// transaction: only a [Tx] step has one. The Run ends when the handler returns. Call steps one at a time.
 type Run[Tx any] struct {
 	store   *leasingStore[Tx]
 	lease   driver.LeasedClaim
@@ -40,7 +40,7 @@ type Run[Tx any] struct {
 
 	// interrupted means that the consumer's stop has kept a call from starting. No further step begins.
 	interrupted bool
-	// repeatedRefusal is the name of a call whose stored refusal this attempt has got, see repeatRefusal.
+	// repeatedRefusal is the name of a call whose stored rejection this attempt has got, see repeatRefusal.
 	repeatedRefusal string
 
 	// fault is an error that fails the run even if the handler ignores it, and that rules out compensation.
@@ -118,8 +118,8 @@ func (r *Run[Tx]) recorded() (all []driver.Step) {
 	return all
 }
 
-// keepLease extends the lease in a goroutine until release, which waits for that goroutine. held ends if
-// the lease is lost.
+// keepLease extends the lease in a goroutine until release, which waits for that goroutine. held is canceled
+// if the lease is lost.
 func (r *Run[Tx]) keepLease(ctx context.Context) (held context.Context, release func()) {
 	held, cancel := context.WithCancelCause(ctx)
 	done := make(chan struct{})
@@ -136,8 +136,8 @@ func (r *Run[Tx]) keepLease(ctx context.Context) (held context.Context, release 
 	}
 }
 
-// extend extends the lease until ctx ends. It ignores temporary errors: if they last, the process that
-// takes over fences this run off.
+// extend extends the lease until ctx is canceled. It ignores temporary errors: if they last, the process
+// that takes over fences this run off.
 func (r *Run[Tx]) extend(ctx context.Context) error {
 	every := time.NewTicker(r.store.lease / 3)
 	defer every.Stop()
@@ -178,7 +178,7 @@ func (r *Run[Tx]) close(ok bool) error {
 	return r.recordErr
 }
 
-// begin looks up a step and marks it as running. It returns a copy, whose Attempts excludes this one.
+// begin looks up a step and marks it as running. It returns a copy, whose Attempts excludes this attempt.
 func (r *Run[Tx]) begin(name, kind string) (driver.Step, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

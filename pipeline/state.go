@@ -55,7 +55,7 @@ func (r *Run[Tx]) guard(result error) (blocked bool, err error) {
 }
 
 // checkReached returns an error if this attempt has missed a recorded call that may have had an effect. After a repeated
-// refusal, the handler may have taken another branch than before, so every step counts. r.mu is held.
+// rejection, the handler may have taken another branch than before, so every step counts. r.mu is held.
 func (r *Run[Tx]) checkReached() error {
 	for _, x := range r.unreached() {
 		switch {

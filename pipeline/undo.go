@@ -70,7 +70,8 @@ func (r *Run[Tx]) compensate(ctx context.Context, err error) error {
 	return err
 }
 
-// runUndo runs one compensation. It fails if the consumer's stop has interrupted it, even if it ignores that.
+// runUndo runs one compensation. It fails if the consumer's stop has interrupted the compensation, even if the
+// compensation ignores the error.
 func (r *Run[Tx]) runUndo(ctx context.Context, undo func(ctx context.Context) error) error {
 	err := undo(ctx)
 	r.mu.Lock()

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// ageLimit is the age at which a message is requeued, or recalled if it was delivered. Zero: there is none.
+// ageLimit is the age at which a message is requeued, or revoked if it was delivered. Zero: there is none.
 func ageLimit(cfg *Config) time.Duration { return max(cfg.AckTimeout, 0) / 2 }
 
 // checkAges returns messages to the broker before they reach its consumer timeout. replace means that the
@@ -35,7 +35,7 @@ func (c *channel) checkAges(now time.Time) (replace bool, err error) {
 	return false, nil
 }
 
-// drain recalls all deliveries and waits for them. Closing the channel then requeues the unacked
+// drain revokes all deliveries and waits for them. Closing the channel then requeues the unacked
 // ones in order. The next channel has no consumer until Receive waits.
 //
 // The consumer stays until then. Canceling a single active consumer would activate another one,
@@ -65,7 +65,7 @@ func (c *channel) drain(now time.Time) (replace bool, err error) {
 
 // ages describes the unsettled entries of an open inflight.
 type ages struct {
-	running int           // recalled deliveries that are still unsettled, so a handler has them
+	running int           // revoked deliveries that are still unsettled, so a handler has them
 	others  int           // all other entries
 	oldest  time.Duration // the age of the oldest of the others
 	overdue bool          // one that is not delivered has reached the limit
@@ -111,7 +111,7 @@ func (in *inflight) requeueOld(now time.Time) (returned int) {
 	return returned
 }
 
-// recallOld recalls the old deliveries, and returns their number.
+// recallOld revokes the old deliveries, and returns their number.
 func (in *inflight) recallOld(now time.Time) (recalled int) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -121,7 +121,7 @@ func (in *inflight) recallOld(now time.Time) (recalled int) {
 		}
 	}
 	if recalled > 0 {
-		// This recalls all deliveries. Young ones that are nacked are redelivered at once.
+		// This revokes all deliveries. Young ones that are nacked are redelivered at once.
 		close(in.recall)
 		in.recall = make(chan struct{})
 	}

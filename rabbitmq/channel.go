@@ -87,7 +87,8 @@ func (c *channel) abandon(ctx context.Context) {
 	c.pumps.Wait()
 }
 
-// consume starts a consumer. If single, it is for one message, and adjustConsumer cancels it when that has arrived.
+// consume starts a consumer. If single is set, the consumer is for one message, and adjustConsumer cancels the
+// consumer when the message has arrived.
 func (c *channel) consume(ctx context.Context, single bool) error {
 	c.prefetch = c.src.window.size()
 	prefetch := c.prefetch

@@ -44,7 +44,7 @@ type Config struct {
 	TLS *tls.Config
 
 	// Credentials returns the user and password. It is called for each new connection, so a
-	// rotated password needs no restart. It must obey its context. Nil: those in the URL.
+	// rotated password needs no restart. It must obey its context. Nil: the credentials in the URL.
 	Credentials func(ctx context.Context) (user, password string, err error)
 
 	// Dial opens TCP connections. It must obey its context. Nil: a net.Dialer.
@@ -102,7 +102,7 @@ type Config struct {
 	// Default 30 min, as in RabbitMQ. It must be at least 1 s. Negative: the broker has no
 	// timeout.
 	//
-	// After half of AckTimeout, the source requeues waiting messages and recalls delivered
+	// After half of AckTimeout, the source requeues waiting messages and revokes delivered
 	// ones (broker.Delivery.Recall). A handler that runs longer than
 	// AckTimeout still hits the timeout, and its message is redelivered. The broker then
 	// closes the channel. Since RabbitMQ 4.3 a quorum queue cancels the consumer instead, and

@@ -130,7 +130,7 @@ func (d *dialer) open(ctx context.Context, a address, raw net.Conn, user, passwo
 	return c, nil
 }
 
-// call makes a request. If it times out or ctx ends, call closes the connection.
+// call makes a request. If it times out or ctx is canceled, call closes the connection.
 func (c *connection) call(ctx context.Context, request func() error) error {
 	ctx, cancel := context.WithTimeout(ctx, c.requestTimeout)
 	defer cancel()
@@ -142,7 +142,7 @@ func (c *connection) call(ctx context.Context, request func() error) error {
 	return err
 }
 
-// shut closes the connection, gracefully until ctx ends, and waits for its goroutine.
+// shut closes the connection, gracefully until ctx is canceled, and waits for its goroutine.
 func (c *connection) shut(ctx context.Context) error {
 	err := c.call(ctx, func() error { return c.Close() })
 	_ = c.raw.Close()
@@ -173,8 +173,8 @@ func (c *timedConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// login is PLAIN authentication that also asks the broker to report a refusal. Otherwise the broker just
-// disconnects, which looks like any other failure. The library sets the capabilities just before it
+// login is PLAIN authentication that also asks the broker to report a rejection. Otherwise the broker
+// just disconnects, which looks like any other failure. The library sets the capabilities just before it
 // calls Response.
 type login struct {
 	amqp.PlainAuth

@@ -17,7 +17,7 @@ type Declare struct {
 
 	// Transient makes a classic queue that does not survive a broker restart.
 	// Quorum queues and streams always survive. Default false.
-	// RabbitMQ 4.3 refuses such queues by default: ErrUnsupported.
+	// RabbitMQ 4.3 rejects such queues by default: ErrUnsupported.
 	Transient bool
 
 	// SingleActiveConsumer lets only one consumer at a time receive from the queue, which keeps the order

@@ -117,7 +117,7 @@ func (c *channel) start(ctx context.Context) error {
 	return nil
 }
 
-// tryConsume returns the error with which the broker would refuse a consumer, and takes no message. AMQP has no
+// tryConsume returns the error with which the broker would reject a consumer, and takes no message. AMQP has no
 // request for that. But RabbitMQ checks the permission before the arguments, so the error for a consumer with an
 // invalid argument shows whether the permission is missing.
 //
@@ -128,7 +128,7 @@ func tryConsume(conn *connection, queue string, checkLock bool) error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = ch.Close() }() // After a refusal it is closed already.
+	defer func() { _ = ch.Close() }() // After a rejection it is closed already.
 	q, err := ch.QueueDeclarePassive(queue, false, false, false, false, nil)
 	if err != nil {
 		return err

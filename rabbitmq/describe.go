@@ -35,7 +35,7 @@ func (s *Source) Describe(ctx context.Context) broker.Description {
 type queueCounts struct{ ready, consumers int }
 
 // askForCounts starts a request for the queue's counts, unless one is in progress. The request has its own
-// channel and no deadline, because neither a refusal nor a slow response may close the channel that holds the
+// channel and no deadline, because neither a rejection nor a slow response may close the channel that holds the
 // source's deliveries. It ends with the connection at the latest. It restarts the x-expires timer of a classic queue,
 // but on RabbitMQ 3.10 not that of a quorum queue.
 func (s *Source) askForCounts() <-chan queueCounts {

@@ -7,11 +7,11 @@
 //
 // # Channels
 //
-// RabbitMQ numbers deliveries per channel, so an ack on another channel would remove an
-// unhandled message. Each delivery therefore belongs to the channel that it arrived on, and
-// the source does not use the client library's recovery. The lifetime of one channel is
-// called an epoch. When the channel closes, its unsettled deliveries are lost: their
-// contexts end, Ack and Nack return broker.ErrLost, and the broker redelivers the messages.
+// RabbitMQ numbers deliveries per channel, so an ack on another channel would remove an unhandled
+// message. Each delivery therefore belongs to the channel that it arrived on, and the source does
+// not use the client library's recovery. The lifetime of one channel is called an epoch. When the
+// channel closes, its unsettled deliveries are lost: their contexts are canceled, Ack and Nack
+// return broker.ErrLost, and the broker redelivers the messages.
 //
 // The source sends acks in the background. It combines them with the multiple flag only
 // when all earlier deliveries of the channel are settled. If the channel breaks before an
@@ -34,7 +34,7 @@
 //   - The connection or channel closes: the source reopens it with backoff, indefinitely,
 //     and [Source.Health] reports it.
 //   - The queue is deleted: the source reports it and follows [Config.OnQueueDeleted].
-//   - The broker refuses the login or access: Open returns an error. Later the source
+//   - The broker rejects the login or access: Open returns an error. Later the source
 //     retries for 30 s, and then Receive returns the error.
 //   - The broker's consumer_timeout approaches or passes: see [Config.AckTimeout].
 //   - The broker raises a memory or disk alarm: consuming continues, and Publish fails at

@@ -27,7 +27,7 @@ var (
 	// ErrNotAMQP: the server does not speak AMQP 0.9.1, or it and the URL disagree about TLS.
 	ErrNotAMQP = errors.New("not an AMQP 0.9.1 server")
 
-	// ErrLogin: the broker refuses the user or the password.
+	// ErrLogin: the broker rejects the user or the password.
 	ErrLogin = errors.New("login is refused")
 
 	// ErrVHost: the virtual host does not exist, or the user may not use it.
@@ -92,7 +92,7 @@ func (e *PublishError) Unconfirmed() []int { return e.Failed }
 // another node.
 var errCanceled = errors.New("the broker cancelled the consumer")
 
-// step is the operation that the broker refused.
+// step is the operation that the broker rejected.
 type step int
 
 const (
@@ -103,7 +103,7 @@ const (
 	stepPublish
 )
 
-// explain wraps a permanent refusal in one of this package's errors, with advice. It returns other
+// explain wraps a permanent rejection in one of this package's errors, with advice. It returns other
 // errors unchanged.
 func explain(err error, at step) error {
 	var refusal *amqp.Error

@@ -41,7 +41,8 @@ func (f *fullQueues) admit(items []*item, left []int) (send, wait []int) {
 	return send, wait
 }
 
-// chooseProbe returns an item of the key that has waited longest, or -1. It chooses at random, in case one message is at fault.
+// chooseProbe returns an item of the key that has waited longest, or -1. It chooses at random, in case
+// one message is the cause.
 func (f *fullQueues) chooseProbe(items []*item, left []int) (probe int) {
 	now := time.Now()
 	if len(f.keys) == 0 || now.Before(f.nextProbe) {
@@ -74,8 +75,9 @@ func (f *fullQueues) confirmed(it *item) {
 	}
 }
 
-// nacked notes the nacks of one round, and reports whether the only message is at fault. That is so if the broker has nacked it alone
-// before, and has confirmed another one of its key since: it is too large for the room that the queue has.
+// nacked notes the nacks of one round, and reports whether the only message is itself the cause. That is so if the broker
+// has nacked it alone before, and has since confirmed another message of its key: the nacked message is too large for the
+// room left in the queue.
 func (f *fullQueues) nacked(items []*item) (isAtFault bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

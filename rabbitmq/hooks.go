@@ -6,13 +6,13 @@ import (
 )
 
 // Hook observes a source. It implements one or more of this package's On... interfaces. The source finds
-// them by type assertion, so a new event breaks no existing hook. Open refuses a hook that implements
+// them by type assertion, so a new event breaks no existing hook. Open rejects a hook that implements
 // none. A method with the wrong signature is ignored, so let the compiler check it: var _
 // rabbitmq.OnEnded = metrics{}.
 //
 // Hooks are called concurrently, from the source's goroutines and from those that settle deliveries.
 // They must be quick, must not panic, and must not close the source. Their contexts have no values and
-// never end.
+// are never canceled.
 type Hook any
 
 // ConsumingEvent reports that the source consumes from its queue.
@@ -63,16 +63,17 @@ type OnStaleAck interface {
 	OnStaleAck(ctx context.Context, e StaleAckEvent)
 }
 
-// RecallEvent reports that the source has held messages for half of Config.AckTimeout.
+// RecallEvent reports that the source has revoked or requeued messages that were unacked for
+// half of Config.AckTimeout.
 type RecallEvent struct {
-	// Recalled is the number of deliveries in progress that were recalled.
+	// Recalled is the number of deliveries in progress that were revoked (broker.Delivery.Recall).
 	Recalled int
-	// Returned is the number of requeued messages. They were buffered, or had been recalled before their
+	// Returned is the number of requeued messages. They were buffered, or had been revoked before their
 	// work started.
 	Returned int
 }
 
-// OnRecall is called when messages were requeued or recalled because of their age.
+// OnRecall is called when messages were requeued or revoked because of their age.
 type OnRecall interface {
 	OnRecall(ctx context.Context, e RecallEvent)
 }

@@ -19,7 +19,7 @@ import (
 type inflight struct {
 	settler broker.Settler
 	ordered bool          // with lanes or a stream, single messages must not be requeued
-	limit   time.Duration // age at which a delivery is recalled; 0: no limit
+	limit   time.Duration // age at which a delivery is revoked; 0: no limit
 	offsets *progress     // of a stream; nil for a queue
 
 	wake func() // an entry may be deliverable
@@ -70,7 +70,7 @@ type entry struct {
 	outside *inflight     // for the settler; set once
 }
 
-// recalled reports whether its last delivery was recalled.
+// recalled reports whether its last delivery was revoked.
 func (e *entry) recalled() bool { return chans.IsClosed(e.recall) }
 
 func newInflight(settler broker.Settler, cfg *Config, offsets *progress, wake, kick func()) *inflight {
@@ -113,8 +113,8 @@ func (in *inflight) queueReply(e *entry, list *[]uint64) {
 	in.kick()
 }
 
-// take delivers up to limit entries, first nacked ones that are due. If there is none, it returns
-// when one will be due, or zero.
+// take delivers up to limit entries, first nacked ones that are due. If no entry is ready, it
+// returns the time when the next is due, or zero.
 func (in *inflight) take(limit int) ([]*broker.Delivery, time.Time) {
 	now := time.Now()
 	in.mu.Lock()
@@ -201,7 +201,7 @@ func (in *inflight) ack(e *entry) error {
 }
 
 // nack holds an entry for redelivery, ahead of the later ones of its lane. An old entry that was
-// recalled is not delivered again, and waits for requeueOld.
+// revoked is not delivered again, and waits for requeueOld.
 func (in *inflight) nack(e *entry, delay time.Duration) error {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -212,7 +212,7 @@ func (in *inflight) nack(e *entry, delay time.Duration) error {
 	switch {
 	case in.state != open:
 		return nil // Closing the channel requeues it.
-	case e.recalled() && in.isOld(e, now): // Ordered entries are recalled only while draining.
+	case e.recalled() && in.isOld(e, now): // Ordered entries are revoked only while draining.
 		return nil
 	}
 	e.due = time.Time{}
@@ -264,7 +264,7 @@ func (in *inflight) buffered() bool {
 	return len(in.queue) > 0
 }
 
-// drain stops delivering and recalls the deliveries in progress. The returned channel is closed when
+// drain stops delivering and revokes the deliveries in progress. The returned channel is closed when
 // all are settled.
 func (in *inflight) drain() <-chan struct{} {
 	in.mu.Lock()
@@ -322,7 +322,7 @@ func (in *inflight) settlements() settlements {
 	in.acks = nil
 	slices.Sort(s.requeue)
 	slices.Sort(s.acks)
-	// The broker refuses a tag that is already settled, so upTo must be a pending one.
+	// The broker rejects a tag that is already settled, so upTo must be a pending one.
 	n, _ := slices.BinarySearch(s.acks, in.tags.upTo+1)
 	if n > 0 {
 		s.upTo = s.acks[n-1]

@@ -18,11 +18,12 @@ import (
 // percent-encoded. For the virtual host "/", omit the path or use "/". The default port is 5672, or 5671
 // with TLS.
 //
-// Open checks that the login works and that the queue exists and may be consumed. Config.Declare creates
-// what is missing. While no broker is reachable, Open logs the failures and retries until ctx ends. The
-// error then wraps ctx's error and the last failure. It returns at once for an invalid argument or
-// Config, and for ErrNoQueue, ErrLogin, ErrVHost, ErrForbidden, ErrLocked and ErrMismatch. It does so
-// for ErrNotAMQP or an unverifiable certificate only if every address fails in one of these two ways.
+// Open checks that the login works and that the queue exists and may be consumed. Config.Declare
+// creates what is missing. While no broker is reachable, Open logs the failures and retries until ctx
+// is canceled. The error then wraps ctx's error and the last failure. It returns at once for an
+// invalid argument or Config, and for ErrNoQueue, ErrLogin, ErrVHost, ErrForbidden, ErrLocked and
+// ErrMismatch. It does so for ErrNotAMQP or an unverifiable certificate only if every address fails in
+// one of these two ways.
 //
 // Open takes no message from a queue. So with a backlog or with Config.Lanes, ErrLocked for another
 // client's exclusive consumer comes from Receive instead.

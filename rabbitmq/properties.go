@@ -11,7 +11,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// AMQP has no request that reads a queue's properties. But the refusal of a declare names the first one that differs.
+// AMQP has no request that reads a queue's properties. But the rejection of a declare names the first one that differs.
 // RabbitMQ compares durable, then auto_delete, then the arguments in a fixed order.
 
 const singleActiveConsumer = "x-single-active-consumer"
@@ -28,7 +28,7 @@ func (s *Source) inspectQueue(ctx context.Context, host string) (mayPace bool) {
 	switch d := s.cfg.Declare; {
 	case s.cfg.Stream != nil:
 		return false
-	case d != nil: // Declare refuses an auto-delete queue with ErrMismatch.
+	case d != nil: // Declare rejects an auto-delete queue with ErrMismatch.
 		isSingleActive := d.SingleActiveConsumer || d.Arguments[singleActiveConsumer] == true
 		limit, hasLimit := wholeNumber(d.Arguments["x-delivery-limit"])
 		dropsRequeued := hasLimit && limit == 0
@@ -51,7 +51,7 @@ func (s *Source) inspectQueue(ctx context.Context, host string) (mayPace bool) {
 }
 
 // readProperties checks the queue on a connection of its own, because a timeout closes the connection. So does
-// RabbitMQ 4.3 when it refuses a transient queue.
+// RabbitMQ 4.3 when it rejects a transient queue.
 func (s *Source) readProperties(ctx context.Context, host string, withArguments bool) (found properties, err error) {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
 	defer cancel()
@@ -79,7 +79,7 @@ func (s *Source) readProperties(ctx context.Context, host string, withArguments 
 	return found, err
 }
 
-// declareProbe is a declare without auto-delete that the broker is meant to refuse.
+// declareProbe is a declare without auto-delete that the broker is meant to reject.
 type declareProbe struct {
 	conn      *connection
 	queue     string
@@ -87,10 +87,11 @@ type declareProbe struct {
 	arguments amqp.Table
 }
 
-// difference is a property of the queue, as a refusal names it. value and kind are empty unless the probe lacked that argument.
+// difference is a property of the queue, as a rejection names it. value and kind are empty unless the
+// probe lacked that argument.
 type difference struct {
 	name, value, kind string
-	isCutOff          bool // the refusal is longer than an AMQP reply can be
+	isCutOff          bool // the rejection is longer than an AMQP reply can be
 }
 
 var errCutOff = errors.New("the broker's reply is cut off at 255 bytes")
@@ -103,7 +104,7 @@ func (p *declareProbe) send() (difference, error) {
 	if err != nil {
 		return difference{}, err
 	}
-	defer func() { _ = ch.Close() }() // After a refusal it is closed already.
+	defer func() { _ = ch.Close() }() // After a rejection it is closed already.
 	_, err = ch.QueueDeclare(p.queue, p.durable, false, false, false, p.arguments)
 	if refusal, ok := errors.AsType[*amqp.Error](err); ok {
 		if match := inequivalent.FindStringSubmatch(refusal.Reason); match != nil {

@@ -35,7 +35,7 @@ func (c *publishCall) attempt(ctx context.Context, a adapter.Attempt) {
 }
 
 // queueIsFull is the result of an outbox's message that waits for room. A nacked one may be in its other queues, but
-// fullQueues already limits the attempts, and finds a message that is at fault.
+// fullQueues already limits the attempts, and finds a message that is itself the cause.
 var queueIsFull = adapter.Result{Err: ErrRefused, OthersWork: true}
 
 // noteFullQueues passes the results of a.Left to fullQueues.

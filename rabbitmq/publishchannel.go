@@ -191,7 +191,7 @@ func (pc *publishChannel) write() {
 				it.done <- pc.err
 				return
 			}
-			// With the mutex held, either this sees the end of the context or await sees the item.
+			// With the mutex held, either this sees the canceled context or await sees the item.
 			if err = cmp.Or(err, it.ctx.Err()); err != nil {
 				pc.mu.Unlock()
 				it.done <- err
@@ -261,8 +261,8 @@ func (pc *publishChannel) ping(ctx context.Context) error {
 	return pc.conn.call(ctx, func() error { return pc.ch.Qos(0, 0, false) })
 }
 
-// await returns an item's result, and whether it was written. If the item's context ends first, it makes
-// sure that no more of the item is sent. The item must not be used again then.
+// await returns an item's result, and whether it was written. If the item's context is canceled first, it
+// makes sure that no more of the item is sent. The item must not be used again then.
 //
 // During an alarm the connection stays open. The broker has read the message already, and would hold one more
 // copy for each new connection. It also reports the end of the alarm only on this connection.

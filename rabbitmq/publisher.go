@@ -43,7 +43,7 @@ var (
 //
 // It checks that the login works and that the exchange exists, or creates it
 // (PublisherConfig.ExchangeType). Only the first Publish shows whether the user may write to it. While
-// no broker is reachable, it logs the failures and retries until ctx ends. The error then wraps ctx's
+// no broker is reachable, it logs the failures and retries until ctx is canceled. The error then wraps ctx's
 // error and the last failure. It returns at once for an invalid argument or PublisherConfig, an
 // unverifiable certificate, and for ErrNoExchange, ErrNotAMQP, ErrLogin, ErrVHost, ErrForbidden and
 // ErrMismatch. ctx applies only to OpenPublisher. The caller must close the publisher.
@@ -195,16 +195,16 @@ func (p *Publisher) alarm(b amqp.Blocking) {
 // default exchange can lack both.
 //
 // Messages are sent in order. Temporary failures, such as a broken connection or a full queue
-// (ErrRefused), are retried until ctx ends, or for PublisherConfig.PublishTimeout if ctx has no
-// deadline. A retry can create a duplicate, as can a repeated Publish. One refused message does not stop
+// (ErrRefused), are retried until ctx is canceled, or for PublisherConfig.PublishTimeout if ctx has no
+// deadline. A retry can create a duplicate, as can a repeated Publish. One rejected message does not stop
 // the others. Messages with FromOutbox are not retried. After a nack, those with the same routing key fail
 // with ErrRefused unsent, except for one probe every few seconds. These events cause duplicates too:
 //
 //   - If a queue is full, each retry puts another copy into the message's other queues.
 //   - If one message makes the broker close the channel, the others are sent again, and those before it can be
 //     stored twice. They are not if the cause is its size or its reply-to; it then fails with broker.ErrRejected.
-//   - If ctx ends while a message is unconfirmed, the publisher resets the connection, and concurrent calls resend
-//     theirs. The message can still be stored if it had left this host, or was written just before an alarm.
+//   - If ctx is canceled while a message is unconfirmed, the publisher resets the connection, and concurrent calls
+//     resend theirs. The message can still be stored if it had left this host, or was written just before an alarm.
 //
 // Publish sends nothing if a message is nil or too large (ErrTooLarge), or after Close
 // (ErrPublisherClosed). Every other error is a *PublishError that lists the unconfirmed messages. It
@@ -272,8 +272,8 @@ func (p *Publisher) Health() error {
 }
 
 // Close waits for the calls of Publish in progress and closes the connection. It returns before ctx
-// ends, or within PublisherConfig.CloseTimeout if ctx has no deadline. Calls that are still running then
-// are canceled, and both they and Close return ErrPublisherClosed. A second Close returns nil.
+// is canceled, or within PublisherConfig.CloseTimeout if ctx has no deadline. Calls that are still running
+// then are canceled, and both they and Close return ErrPublisherClosed. A second Close returns nil.
 func (p *Publisher) Close(ctx context.Context) error {
 	return p.life.Close(ctx, p.cfg.CloseTimeout, func(grace context.Context) {
 		if pc := p.currentPublishChannel(); pc != nil {

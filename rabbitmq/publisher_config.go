@@ -29,7 +29,7 @@ type PublisherConfig struct {
 	TLS *tls.Config
 
 	// Credentials returns the user and password. It is called for each new connection, so a
-	// rotated password needs no restart. It must obey its context. Nil: those in the URL.
+	// rotated password needs no restart. It must obey its context. Nil: the credentials in the URL.
 	Credentials func(ctx context.Context) (user, password string, err error)
 
 	// Dial opens TCP connections. It must obey its context. A wrapper of a *net.TCPConn should have
@@ -82,7 +82,7 @@ type PublisherConfig struct {
 	CheckQueue bool
 
 	// MaxMessageBytes limits the size of a body. Keep it at or below the broker's
-	// max_message_size: a larger message is sent before it is refused, and costs a new
+	// max_message_size: a larger message is sent before it is rejected, and costs a new
 	// connection. Default 16 MiB, as in RabbitMQ 4. More than 512 MiB is an error.
 	MaxMessageBytes int
 

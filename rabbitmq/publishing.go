@@ -44,7 +44,7 @@ func isExpiration(value []byte) bool {
 }
 
 // withLogin moves the entry user-id from the header table to the property if it is the login. The broker
-// refuses any other value there. The table is copied, because a resend can have another login.
+// rejects any other value there. The table is copied, because a resend can have another login.
 func withLogin(p amqp.Publishing, login string) amqp.Publishing {
 	if p.Headers[HeaderUserID] == login && login != "" && len(login) <= maxShort {
 		p.UserId = login

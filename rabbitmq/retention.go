@@ -16,9 +16,9 @@ var (
 )
 
 // Keeps implements broker.Keeper. It returns x-message-ttl, or a stream's x-max-age, from
-// Config.Declare. The broker would have refused the declaration if the queue had another value. Without
-// that argument it returns zero, because AMQP does not report a queue's arguments. Nor does it report a
-// policy, which may set a shorter time. Keeps makes no request.
+// Config.Declare. The broker would have rejected the declaration if the queue had another value.
+// Without that argument it returns zero, because AMQP does not report a queue's arguments. Nor does it
+// report a policy, which may set a shorter time. Keeps makes no request.
 func (s *Source) Keeps(context.Context) (time.Duration, error) {
 	d := s.cfg.Declare
 	switch {

@@ -105,7 +105,7 @@ func (s *Source) take(limit int) ([]*broker.Delivery, time.Time) {
 
 // Close stops receiving, sends the pending acks, and waits for the source's goroutines. It does not wait
 // for unsettled deliveries: they are lost, and the broker redelivers their messages at once. It returns
-// before ctx ends, or within Config.CloseTimeout if ctx has no deadline.
+// before ctx is canceled, or within Config.CloseTimeout if ctx has no deadline.
 //
 // The error reports the work that did not finish in time. Acked messages may then be redelivered. A
 // second Close returns nil.
@@ -188,7 +188,7 @@ func (c *channel) report(event EndedEvent) {
 	adapter.Emit(c.src.cfg.Hooks, OnEnded.OnEnded, event)
 }
 
-// recalled reports deliveries that were recalled or requeued because of their age.
+// recalled reports deliveries that were revoked or requeued because of their age.
 func (s *Source) recalled(recalled, returned int) {
 	if recalled == 0 && returned == 0 {
 		return

@@ -41,7 +41,7 @@ type Stats struct {
 	StaleAcks   int64 // acks and nacks that came too late and were dropped
 	Lost        int64 // deliveries that were not settled when their channel ended
 	Unsent      int64 // acks that could not be sent before their channel ended
-	Recalled    int64 // deliveries that were recalled because of their age
+	Recalled    int64 // deliveries that were revoked because of their age
 	Returned    int64 // messages that were requeued because of their age, or for other processes
 	Pauses      int64 // times that the source stopped consuming because Receive was not called
 	AckTimeouts int64 // times that the broker closed the channel because of its consumer_timeout

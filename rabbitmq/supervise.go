@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// refusedGrace is how long a refusal may last before Receive returns it. A broker refuses briefly
-	// while it starts or while its users are being changed.
+	// refusedGrace is how long a rejection may last before Receive returns it. A broker rejects requests
+	// briefly while it starts or while its users are being changed.
 	refusedGrace = 30 * time.Second
 	// healthyAfter is how long a channel must last to reset the backoff.
 	healthyAfter = 5 * time.Second
@@ -50,9 +50,9 @@ func (s *Source) establish(ctx context.Context, l link) (link, error) {
 	return other, nil
 }
 
-// findElsewhere tries the other addresses after a refusal, because a retired one may now lead to another broker, and
-// a node of a split cluster may not reach the queue. If all fail it returns the refusal, unless one knows that the
-// queue is only down.
+// findElsewhere tries the other addresses after a rejection, because a retired one may now lead to another broker,
+// and a node of a split cluster may not reach the queue. If all fail it returns the rejection, unless one knows that
+// the queue is only down.
 func (s *Source) findElsewhere(ctx context.Context, refusing string, refusal error) (link, error) {
 	for _, a := range shuffled(s.dialer.addresses) {
 		if a.host == refusing {
@@ -86,7 +86,7 @@ func lookForQueue(conn *connection, queue string) error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = ch.Close() }() // After a refusal it is closed already.
+	defer func() { _ = ch.Close() }() // After a rejection it is closed already.
 	return declare(ch, queue, nil)
 }
 
@@ -95,7 +95,7 @@ func lookForQueue(conn *connection, queue string) error {
 func (s *Source) supervise(l link) {
 	wait := retry.Backoff{Most: s.cfg.MaxBackoff}
 	retries := pkg.RetryLog(s.log, "consume")
-	var refused time.Time // when the current refusals began
+	var refused time.Time // when the current rejections began
 	for !s.life.Closed() {
 		var err error
 		if c := l.channel; c != nil {
@@ -142,7 +142,7 @@ func (s *Source) supervise(l link) {
 }
 
 // refusal fails the source if a final error has lasted long enough, and reports whether it did.
-// since is when the current refusals began.
+// since is when the current rejections began.
 func (s *Source) refusal(err error, since *time.Time) bool {
 	if !isFinal(err) {
 		*since = time.Time{}

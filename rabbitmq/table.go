@@ -19,8 +19,8 @@ const (
 	lengthBytes = 4
 )
 
-// decodeTable decodes the fields of a table. After an error the table has the fields before the faulty
-// one, and the rest in headerUndecoded: a field of an unknown type has no known length.
+// decodeTable decodes the fields of a table. After an error the table has the fields before the
+// invalid one, and the rest in headerUndecoded: a field of an unknown type has no known length.
 func decodeTable(b []byte, depth int) (amqp.Table, error) {
 	if len(b) == 0 {
 		return nil, nil

@@ -12,13 +12,13 @@
 // SQS hides a received message for [Config.VisibilityTimeout]. A heartbeat extends this
 // lease until the message is settled, whether it is buffered or delivered. If the lease
 // cannot be extended in time, or SQS's limit of 12 hours passes, the delivery is lost. Its
-// context ends, Ack and Nack return broker.ErrLost, and SQS redelivers the message.
+// context is canceled, Ack and Nack return broker.ErrLost, and SQS redelivers the message.
 // [OnLost] reports it.
 //
 // # Acks
 //
 // An ack deletes the message. The source sends deletes in the background, up to ten per
-// call, and retries those that fail. If SQS keeps refusing a delete, the source gives up
+// call, and retries those that fail. If SQS keeps rejecting a delete, the source gives up
 // ([OnRefusedAck]) and the message is redelivered. An expired receipt handle is not a
 // failure: it means that SQS has already redelivered the message. If a message returns
 // before its delete is sent, the source deletes it with the new handle and does not deliver

@@ -35,7 +35,7 @@ var (
 	// ErrForbidden means that a permission is missing.
 	ErrForbidden = errors.New("permission is missing")
 
-	// ErrLogin means that there are no credentials, or that AWS refused the access key, signature or
+	// ErrLogin means that there are no credentials, or that AWS rejected the access key, signature or
 	// token.
 	ErrLogin = errors.New("credentials are missing or refused")
 

@@ -3,13 +3,13 @@ package sqs
 import "context"
 
 // Hook observes a source. It implements one or more of this package's On... interfaces. The source finds
-// them by type assertion, so a new event breaks no existing hook. Open refuses a hook that implements
+// them by type assertion, so a new event breaks no existing hook. Open rejects a hook that implements
 // none. A method with the wrong signature is ignored, so let the compiler check it: var _ sqs.OnLost =
 // metrics{}.
 //
 // Hooks are called concurrently, from the source's goroutines and from those that settle deliveries.
 // They must be quick, must not panic, and must not close the source. Their contexts have no values and
-// never end.
+// are never canceled.
 type Hook any
 
 // LostEvent is a delivery whose lease expired before it was settled. SQS redelivers the message.
@@ -38,7 +38,7 @@ type OnStaleAck interface {
 	OnStaleAck(ctx context.Context, e StaleAckEvent)
 }
 
-// RefusedAckEvent is an ack that SQS refused.
+// RefusedAckEvent is an ack that SQS rejected.
 type RefusedAckEvent struct {
 	// ID is the message's id.
 	ID string

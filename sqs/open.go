@@ -10,10 +10,11 @@ import (
 // account and region. A queue whose name ends in ".fifo" is a FIFO queue, and its message groups are the
 // lanes. Standard queues have no lanes.
 //
-// Open checks that the queue exists and that its attributes can be read. While SQS is unreachable, it
-// logs the failures and retries until ctx ends. The error then wraps ctx's error and the last failure.
-// It returns at once for an invalid argument or Config, and for ErrMalformed, ErrNoRegion, ErrNotSQS,
-// ErrNoQueue, ErrForbidden and ErrLogin. ctx applies only to Open. The caller must close the source.
+// Open checks that the queue exists and that its attributes can be read. While SQS is unreachable,
+// it logs the failures and retries until ctx is canceled. The error then wraps ctx's error and the
+// last failure. It returns at once for an invalid argument or Config, and for ErrMalformed,
+// ErrNoRegion, ErrNotSQS, ErrNoQueue, ErrForbidden and ErrLogin. ctx applies only to Open. The
+// caller must close the source.
 func Open(ctx context.Context, queue string, cfg *Config) (*Source, error) {
 	a, err := parseQueue(queue)
 	if err != nil {

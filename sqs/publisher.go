@@ -44,10 +44,10 @@ var (
 // OpenPublisher returns a Publisher for a queue, given as for Open.
 //
 // It checks that the queue exists and reads its maximum message size. Only the first Publish shows
-// whether the role may send. While SQS is unreachable, it logs the failures and retries until ctx ends.
-// The error then wraps ctx's error and the last failure. It returns at once for an invalid argument or
-// PublisherConfig, and for ErrMalformed, ErrNoRegion, ErrNotSQS, ErrNoQueue, ErrForbidden and ErrLogin.
-// ctx applies only to OpenPublisher. The caller must close the publisher.
+// whether the role may send. While SQS is unreachable, it logs the failures and retries until ctx is
+// canceled. The error then wraps ctx's error and the last failure. It returns at once for an invalid
+// argument or PublisherConfig, and for ErrMalformed, ErrNoRegion, ErrNotSQS, ErrNoQueue, ErrForbidden and
+// ErrLogin. ctx applies only to OpenPublisher. The caller must close the publisher.
 func OpenPublisher(ctx context.Context, queue string, cfg *PublisherConfig) (*Publisher, error) {
 	a, err := parseQueue(queue)
 	if err != nil {
@@ -96,15 +96,15 @@ func OpenPublisher(ctx context.Context, queue string, cfg *PublisherConfig) (*Pu
 // trace header. ID, Source, Position and Time are not sent, because SQS assigns its own.
 //
 // Messages are sent in order, one request at a time. Temporary failures, such as a broken connection or
-// throttling, are retried until ctx ends, or for PublisherConfig.PublishTimeout if ctx has no deadline.
-// A retry can create a duplicate on a standard queue. A FIFO queue drops duplicates for 5 minutes
-// (PublisherConfig.DeduplicationID). If SQS accepts only part of a request, the other messages are
-// resent after that part. One refused message does not stop the others. For messages with FromOutbox,
-// neither Publish nor the SDK repeats a request.
+// throttling, are retried until ctx is canceled, or for PublisherConfig.PublishTimeout if ctx has no
+// deadline. A retry can create a duplicate on a standard queue. A FIFO queue drops duplicates for 5
+// minutes (PublisherConfig.DeduplicationID). If SQS accepts only part of a request, the other messages
+// are resent after that part. One rejected message does not stop the others. For messages with
+// FromOutbox, neither Publish nor the SDK repeats a request.
 //
 // While 16 requests are in progress, further calls share requests, which have the context values of one
-// of them. If ctx ends during such a request, Publish waits up to 100 ms and then cancels it. The other
-// calls resend their messages.
+// of them. If ctx is canceled during such a request, Publish waits up to 100 ms and then cancels it. The
+// other calls resend their messages.
 //
 // Publish sends nothing if a message is nil, too large (ErrTooLarge) or does not fit SQS (ErrUnsendable,
 // ErrTooManyHeaders), or after Close (ErrPublisherClosed). Every other error is a *PublishError that
@@ -169,9 +169,9 @@ func (p *Publisher) Health() error {
 	return nil
 }
 
-// Close waits for the calls of Publish in progress and releases the connections. It returns before ctx
-// ends, or within PublisherConfig.CloseTimeout if ctx has no deadline. Calls that are still running then
-// are canceled, and both they and Close return ErrPublisherClosed. A second Close returns nil.
+// Close waits for the calls of Publish in progress and releases the connections. It returns before ctx is
+// canceled, or within PublisherConfig.CloseTimeout if ctx has no deadline. Calls that are still running
+// then are canceled, and both they and Close return ErrPublisherClosed. A second Close returns nil.
 func (p *Publisher) Close(ctx context.Context) error {
 	return p.life.Close(ctx, p.cfg.CloseTimeout, func(context.Context) { p.release() })
 }

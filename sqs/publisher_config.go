@@ -65,7 +65,7 @@ type PublisherConfig struct {
 	MaxMessageBytes int
 
 	// Plain disables AttributeRest, for readers that do not understand it. Publish then
-	// refuses a message that does not fit SQS, with ErrTooManyHeaders or ErrUnsendable.
+	// rejects a message that does not fit SQS, with ErrTooManyHeaders or ErrUnsendable.
 	// Default false.
 	Plain bool
 

@@ -89,7 +89,7 @@ func (it *item) setBody(body []byte, r *rest) {
 var addedByOutbox = []string{"ackafter-cause", "baggage", "tracestate", "traceparent", cause.HeaderID}
 
 // setHeaders turns as many headers as possible into attributes, and adds the others to r. If r is
-// needed, it keeps one attribute free for it.
+// needed, one attribute stays free for r.
 func (it *item) setHeaders(headers broker.Headers, r *rest) {
 	fits := make([]bool, len(headers))
 	taken := make(map[string]bool)

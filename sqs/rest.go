@@ -23,7 +23,7 @@ import (
 // system attributes such as HeaderGroupID from it.
 const AttributeRest = "ackafter-rest"
 
-// placeholder replaces an empty body, which SQS refuses.
+// placeholder replaces an empty body, which SQS rejects.
 const placeholder = "-"
 
 // rest is what AttributeRest holds.

@@ -47,7 +47,7 @@ type Source struct {
 var _ broker.Source = (*Source)(nil)
 
 // Receive waits for messages and returns from 1 to limit deliveries; see broker.Source. The source polls
-// only while Receive waits, and for at most limit messages. Messages that arrive after ctx has ended are
+// only while Receive waits, and for at most limit messages. Messages that arrive after ctx is canceled are
 // kept for the next call.
 //
 // After Close it returns broker.ErrClosed. It returns ErrNoQueue, ErrForbidden and ErrLogin once they
@@ -94,7 +94,7 @@ func (s *Source) recordCloseError(err error) {
 }
 
 // Close stops polling, sends the pending deletes, makes unsettled messages visible again, and waits for
-// the source's goroutines. Unsettled deliveries are lost. It returns before ctx ends, or within
+// the source's goroutines. Unsettled deliveries are lost. It returns before ctx is canceled, or within
 // Config.CloseTimeout if ctx has no deadline.
 //
 // It waits for open polls, which takes up to Config.WaitTime on an empty queue, so that it can return

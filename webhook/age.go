@@ -39,7 +39,7 @@ func checkTimestamp(text string, maxAge time.Duration) error {
 	return checkAge(time.Unix(int64(number), 0), maxAge)
 }
 
-// checkAge refuses a signature that is too old, which could be a replay attack, or in the future.
+// checkAge rejects a signature that is too old, which could be a replay attack, or in the future.
 func checkAge(signedAt time.Time, maxAge time.Duration) error {
 	switch age := time.Since(signedAt); {
 	case age > maxAge:

@@ -15,7 +15,7 @@ import (
 )
 
 // errConsumed means that an earlier handler has read the body. That is a bug in the receiving program,
-// not the partner's fault.
+// not caused by the partner.
 var errConsumed = errors.New("the original body is missing: something in front of webhook.Handler " +
 	"(a middleware, ParseForm) has read or changed it; the handler must come first, or get a body that can be read once more")
 
@@ -72,7 +72,7 @@ func decoded(r *http.Request, body []byte, limit int64) ([]byte, error) {
 	return body, nil
 }
 
-// checkJSON refuses a body that is declared as JSON but is not, so that the partner can fix and resend
+// checkJSON rejects a body that is declared as JSON but is not, so that the partner can fix and resend
 // it. It removes a byte order mark, which decoders do not expect, also when it returns an error.
 func checkJSON(r *http.Request, body []byte) ([]byte, error) {
 	kind, _, _ := mime.ParseMediaType(r.Header.Get("Content-Type")) // Without a media type, the body is not checked.

@@ -54,7 +54,7 @@ type Config struct {
 	InFlightStatus int
 
 	// Timeout limits the work for one request. The work continues if the partner disconnects,
-	// and the next delivery is then a replay. It does not cover reading the body: set the
+	// and the next delivery is then a duplicate. It does not cover reading the body: set the
 	// server's ReadTimeout for that. The handlers of a request with many events get half of it.
 	// Default 1 minute. Less than 1 ms, or negative, is an error.
 	Timeout time.Duration

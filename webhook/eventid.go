@@ -80,7 +80,7 @@ func ContentID(without ...string) keyfunc.Func {
 	})
 }
 
-// unusableID is a keyfunc.Func that keyfunc.Validate refuses.
+// unusableID is a keyfunc.Func that keyfunc.Validate rejects.
 type unusableID struct{ err error }
 
 func (u unusableID) Key(*broker.Message) (string, error) { return "", u.Err() }

@@ -66,7 +66,7 @@ func Key() keyfunc.Func { return keyfunc.Header(HeaderEndpoint, HeaderEvent) }
 // handled or stored.
 //
 // Some process must run consumer.RunParked. It handles stored events and retried dead letters, and
-// purges expired keys. The consumer's Health counts the responses, and warns of lasting refusals.
+// purges expired keys. The consumer's Health counts the responses, and warns of lasting rejections.
 //
 // An error names the missing or invalid argument or field and its rule.
 func Handler[Tx any](consumer *inbox.Consumer[Tx], verifier Verifier, cfg *Config) (http.Handler, error) {

@@ -62,8 +62,8 @@ type HMAC struct {
 	// "{json:reference}". Set it only if the sender never has that text in another field. The signed text then still has
 	// one reading. Anything but a placeholder of Signed is an error.
 	//
-	// Default: if the fields are separated by bare punctuation, the longest unbroken run of fields that Sender.ID does not
-	// read may contain it, and Handler logs one warning when that happens. Text can then move within that run, but not
+	// Default: if the fields are separated by bare punctuation, the longest unbroken sequence of fields that Sender.ID does not
+	// read may contain it, and Handler logs one warning when that happens. Text can then move within that sequence, but not
 	// into the id. This default needs an ID made of keyfunc.JSON, Form or Header, or a ContentID, which counts as reading
 	// no field. It does not apply if Signed has {body}, {uri}, a "*", two fields with nothing between them, or a header
 	// together with a separator that can occur in a date. Of two equally long runs, the last one counts.

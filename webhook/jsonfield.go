@@ -28,7 +28,7 @@ type place struct {
 // maxInvalidNames limits the slow comparisons that a stranger's object can cause.
 const maxInvalidNames = 100
 
-// findMember refuses a name that encoding/json would read twice, because a proof could then cover another value than
+// findMember rejects a name that encoding/json would read twice, because a proof could then cover another value than
 // the one that the handler reads.
 func findMember(object []byte, name string) (found place, _ error) {
 	var text []byte

@@ -24,13 +24,13 @@ const (
 
 // Stripe returns the Verifier for Stripe and for partners with the same scheme: Stripe-Signature, with
 // a time and one or more signatures. The event's id is the body's field id, and its time is the field
-// created. Deliveries that differ only in pending_webhooks are replays, unless the consumer has an
+// created. Deliveries that differ only in pending_webhooks are duplicates, unless the consumer has an
 // inbox.Config.Fingerprint. That works for values up to 999, or up to 17 for a parked event, and costs
 // one more database read per delivery.
 //
 // secrets are the endpoint's signing secrets as Stripe shows them, including "whsec_". During a
-// rotation, pass the old and the new one. No secret, an empty one, or one with surrounding white space
-// is an error.
+// rotation, pass the old and the new one. It is an error to pass no secret, an empty secret,
+// or a secret with surrounding white space.
 //
 // Stripe retries for up to 3 days, and an event can be resent by hand for 30. The signature covers the
 // time and the body. The field created is precise to the second, or to the millisecond in thin events.
@@ -59,8 +59,8 @@ func Stripe(secrets ...string) (Verifier, error) {
 // GitHub sends no event time. It sends JSON, or a form whose field payload holds the JSON. Both work;
 // see inbox.Handler.
 //
-// secrets are those in the webhook's settings. During a rotation, pass the old and the new one. No
-// secret, an empty one, or one with surrounding white space is an error.
+// secrets are those in the webhook's settings. During a rotation, pass the old and the new one. It
+// is an error to pass no secret, an empty secret, or a secret with surrounding white space.
 //
 // GitHub never retries automatically. An event can be redelivered by hand or through the API for 3
 // days, or 7 on Enterprise Server. With a form body, the key function, Tenant, EventTime, Fingerprint
@@ -83,11 +83,11 @@ func GitHub(secrets ...string) (Verifier, error) {
 // webhooks of one action share it. As with GitHub, neither the id nor a time is signed. The event time
 // is the header X-Shopify-Triggered-At.
 //
-// secrets are the app's client secrets. During a rotation, pass the old and the new one. No secret, an
-// empty one, or one with surrounding white space is an error.
+// secrets are the app's client secrets. During a rotation, pass the old and the new one. It is an
+// error to pass no secret, an empty secret, or a secret with surrounding white space.
 //
 // Shopify retries 8 times in 4 hours. Its newer Events subscriptions name their headers without "X-", and
-// are refused. Declare a Sender for those.
+// are rejected. Declare a Sender for those.
 func Shopify(secrets ...string) (Verifier, error) {
 	s, err := newScheme("shopify", HMAC{Header: "X-Shopify-Hmac-Sha256", Encoding: Base64}, secrets)
 	if err != nil {
@@ -103,15 +103,15 @@ func Shopify(secrets ...string) (Verifier, error) {
 // Slack returns the Verifier for Slack's Events API: X-Slack-Signature and X-Slack-Request-Timestamp.
 // The event's id is the body's field event_id. The Verifier responds to the url_verification
 // challenge. Slack waits three seconds for a response; see Config.StoreFirst. Slash commands and
-// interactions are not events, and are refused.
+// interactions are not events, and are rejected.
 //
 // The event time is the field event_time. An app_rate_limited notice has neither field: its id is
 // "app_rate_limited:APP:TEAM:MINUTE", and its time is that minute.
 //
 // Two apps can get one event_id. Give each app an endpoint of its own, or the second delivery is a conflict.
 //
-// secrets are the app's signing secrets. During a rotation, pass the old and the new one. No secret,
-// an empty one, or one with surrounding white space is an error.
+// secrets are the app's signing secrets. During a rotation, pass the old and the new one. It is
+// an error to pass no secret, an empty secret, or a secret with surrounding white space.
 //
 // Slack retries 3 times in about 6 minutes. An app with Delayed Events gets retries for 24 hours, so set Config.RetrySpan to that.
 func Slack(secrets ...string) (Verifier, error) {

@@ -16,7 +16,8 @@ type Proof interface {
 	withSecrets(secrets []string) (checker, error)
 }
 
-// checker is a Proof with its secrets. Only its functions hold them, so that printing it shows none. Only verify is never nil.
+// checker is a Proof with its secrets. Only its functions hold the secrets, so that printing a checker shows no secret. Every
+// function but verify may be nil.
 type checker struct {
 	// verify and sign get one event at a time if the field is in the events.
 	verify func(r *http.Request, body []byte) error

@@ -10,7 +10,7 @@ import (
 
 // receive verifies a request, and returns its event and its decompressed body.
 func (e *endpoint) receive(w http.ResponseWriter, r *http.Request) (Event, []byte, error) {
-	if r.Method == http.MethodGet { // A cache would answer a resend itself, also with a refusal.
+	if r.Method == http.MethodGet { // A cache would answer a resend itself, also with a rejection.
 		w.Header().Set("Cache-Control", "no-store")
 	}
 	if !slices.Contains(e.sender.methods, r.Method) {

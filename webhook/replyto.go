@@ -11,7 +11,8 @@ import (
 type Result struct {
 	// Status is that of the default response; see Handler. After any other than a 2xx, the event is not stored.
 	Status int
-	// Outcome is that of the request's events. It is empty for a rejected request, and if the events have different ones.
+	// Outcome is the outcome of the request's events. It is empty for a rejected request, and if the events
+	// have different outcomes.
 	Outcome inbox.Outcome
 	// Err is why the request was rejected, or why its event became a dead letter. It wraps the handler's error. A request
 	// of many events has none for a dead letter. Do not send its text, because the request may be a stranger's.

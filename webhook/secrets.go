@@ -13,7 +13,7 @@ import (
 	"strings"
 )
 
-// checkSecrets refuses secrets that would match no signature, or that anyone could sign with.
+// checkSecrets rejects secrets that would match no signature, or that anyone could sign with.
 func checkSecrets(secrets []string) error {
 	if len(secrets) == 0 {
 		return errors.New("needs a secret")

@@ -47,16 +47,16 @@ type Sender struct {
 	// type of one. More than 20,000 events get 413. See Handler for how they run. Default: the body is one event.
 	Events string
 
-	// Split replaces Events for a body that needs code. It returns the body of each event, in order. An error refuses
+	// Split replaces Events for a body that needs code. It returns the body of each event, in order. An error rejects
 	// the request with 400, and its text is logged and sent to the partner. It also gets JSON lines whose content type
 	// says JSON, and must then return an event.
 	Split func(body []byte) ([][]byte, error)
 
 	// Methods are the methods that deliver events: GET, POST, PUT, PATCH or DELETE. Default: POST.
 	//
-	// The event of a GET is its query. The message has it as a form in its body, sorted and without the proof, so read it
-	// with keyfunc.Form. A signature then has to cover the query. If it covers no part of a body, a request with a body
-	// gets 401, because anyone who has seen a signed query could add one.
+	// The event of a GET is its query. The message's body is then the query as a form, sorted and without the proof, so read it
+	// with keyfunc.Form. A signature has to cover the query. If the signature covers no part of a body, a request with a body
+	// gets 401, because anyone who has seen a signed query could add a body.
 	Methods []string
 
 	// EmptyBody accepts events without a body by the other methods too. Their query counts as for GET, unless the Proof is
@@ -96,7 +96,8 @@ func (s *Sender) hasList() bool { return s.Events != "" || s.Split != nil }
 // NewVerifier returns the Verifier for a sender. It copies the Sender.
 //
 // secrets are those of the Proof, as the sender shows them. During a rotation, pass the old and the new one. The error
-// names the missing or invalid field. No secret, an empty one, or one with surrounding white space is an error too.
+// names the missing or invalid field. It is also an error to pass no secret, an empty secret, or a secret with
+// surrounding white space.
 //
 // A type that wraps the Verifier must return its Event, not a new one. It also hides the Sender's RetrySpan, Methods,
 // EmptyBody, MaxBody, ReplyTo and EmptyRefusal, challenges without a proof or by other methods than POST, JSON lines, and

@@ -34,7 +34,7 @@ func StandardWebhooks(secrets ...string) (Verifier, error) {
 }
 
 // StandardWebhooksEndpoint is like StandardWebhooks, for partners whose public-key signatures also
-// cover the endpoint (v2a). It refuses v1a signatures, which do not. endpoint is the id that the
+// cover the endpoint (v2a). It rejects v1a signatures, which do not. endpoint is the id that the
 // partner has assigned; an empty one, or one with a dot, is an error.
 func StandardWebhooksEndpoint(endpoint string, secrets ...string) (Verifier, error) {
 	if endpoint == "" || strings.Contains(endpoint, ".") {

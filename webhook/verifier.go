@@ -15,12 +15,12 @@ import (
 type Verifier interface {
 	// Verify returns nil when the partner has signed the request. body is what was
 	// received, byte by byte (see Config.SignedDecoded for compressed ones). Any error
-	// refuses the request with 401, but ErrTryAgain with 503. It is logged, so it must not hold a
+	// rejects the request with 401, but ErrTryAgain with 503. It is logged, so it must not hold a
 	// signature, a secret or a part of the body. Compare signatures with hmac.Equal.
 	Verify(r *http.Request, body []byte) error
 
 	// Event identifies the event of a request that Verify has accepted. body is decompressed. An error
-	// refuses the request with 400, and its text is sent to the partner.
+	// rejects the request with 400, and its text is sent to the partner.
 	Event(r *http.Request, body []byte) (Event, error)
 }
 

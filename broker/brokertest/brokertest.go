@@ -56,13 +56,13 @@ type Queue struct {
 	// delivered too. Required.
 	Publish func(ctx context.Context, messages ...*broker.Message) error
 
-	// Lose makes the broker revoke all unsettled deliveries of an open source, as a rebalance, a lost
+	// Lose makes the broker take back all unsettled deliveries of an open source, as a rebalance, a lost
 	// connection or an expired lease does. The source then receives them again. Lose may return before the
 	// source has noticed. Required, unless Harness.Without has Lose.
 	Lose func(ctx context.Context, source broker.Source) error
 
 	// Recall makes the broker ask an open source to return its unsettled deliveries, as at the start of a
-	// rebalance. The broker must allow at least a second to settle them before it revokes any. Recall may
+	// rebalance. The broker must allow at least a second to settle them before any is lost. Recall may
 	// return before the source has noticed. Required, unless Harness.Without has Recall.
 	Recall func(ctx context.Context, source broker.Source) error
 
@@ -145,9 +145,9 @@ type Timing struct {
 	// notice those. Default 30 s.
 	Wait time.Duration
 	// Quiet is how long the suite waits to confirm that no message arrives. A shorter time can miss
-	// faults, but never reports false ones. Default 500 ms.
+	// bugs, but never reports false ones. Default 500 ms.
 	Quiet time.Duration
-	// Prompt limits a call that must return at once, such as Receive or Close after its ctx has ended.
+	// Prompt limits a call that must return at once, such as Receive or Close with a canceled ctx.
 	// Default 3 s.
 	Prompt time.Duration
 	// Delay is the delay of a nack. It should be several times the broker's latency. Default 1 s.

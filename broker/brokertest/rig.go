@@ -51,7 +51,7 @@ func (r *rig) must(what string, f func(context.Context) error) {
 // closeAtEnd closes c when the rule ends. It ignores the error, which the rules about Close check.
 func (r *rig) closeAtEnd(c closer) {
 	r.Cleanup(func() {
-		// The test's own context has ended by now.
+		// The test's own context is already canceled.
 		ctx, cancel := context.WithTimeout(context.Background(), r.timing.Wait)
 		defer cancel()
 		_ = r.tryClose(ctx, c)
@@ -321,7 +321,7 @@ func (r *rig) lose(source broker.Source, deliveries ...*broker.Delivery) {
 	r.lost(deliveries...)
 }
 
-// lost waits until the contexts of the deliveries have ended.
+// lost waits until the contexts of the deliveries are canceled.
 func (r *rig) lost(deliveries ...*broker.Delivery) {
 	r.Helper()
 	ctx, cancel := r.context()
@@ -363,7 +363,7 @@ func await[T any](r *rig, result <-chan T, limit time.Duration, what string) T {
 	}
 }
 
-// bounded calls f, which must return when ctx ends.
+// bounded calls f, which must return when ctx is canceled.
 func bounded[T any](ctx context.Context, r *rig, what string, f func() T) T {
 	r.Helper()
 	result := start(f)
@@ -375,7 +375,7 @@ func bounded[T any](ctx context.Context, r *rig, what string, f func() T) T {
 	}
 }
 
-// pause waits for d, or until ctx ends.
+// pause waits for d, or until ctx is canceled.
 func pause(ctx context.Context, d time.Duration) {
 	select {
 	case <-time.After(d):

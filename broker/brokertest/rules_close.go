@@ -48,7 +48,8 @@ func closeTwice(r *rig) {
 	r.close(source)
 }
 
-// Rule 33: Close returns when its ctx has ended, even with unsettled deliveries, and loses no message.
+// Rule 33: Close returns if its ctx is already canceled, even with unsettled
+// deliveries, and loses no message.
 func closeIsBounded(r *rig) {
 	messages := spread(3)
 	source, got := r.deliver(messages)
@@ -92,7 +93,7 @@ func closeGivesBack(r *rig) {
 	r.quiet(next, "all messages are acked")
 }
 
-// Rule 37: Close returns when its ctx ends though the broker cannot be reached.
+// Rule 37: Close returns when its ctx is canceled though the broker cannot be reached.
 func closeIsBoundedWhenCut(r *rig) {
 	messages := spread(3)
 	source, got := r.deliver(messages)

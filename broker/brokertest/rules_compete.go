@@ -32,7 +32,7 @@ func (c *crew) faultf(format string, args ...any) {
 	c.faults = append(c.faults, fmt.Sprintf(format, args...))
 }
 
-// work receives, holds and acks on a source until ctx ends.
+// work receives, holds and acks on a source until ctx is canceled.
 func (c *crew) work(ctx context.Context, member int, source broker.Source) {
 	for {
 		const limit = 2

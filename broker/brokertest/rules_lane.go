@@ -112,7 +112,7 @@ func laneWaitsForDelayedNack(r *rig) {
 	r.ack(again...)
 }
 
-// Rule 45: a lane delivers nothing while it has recalled, unsettled deliveries, so that nacked messages
+// Rule 45: a lane delivers nothing while it has revoked, unsettled deliveries, so that nacked messages
 // stay ahead of undelivered ones.
 func laneWaitsForRecalled(r *rig) {
 	messages := lane(3)

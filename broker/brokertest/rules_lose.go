@@ -9,7 +9,8 @@ import (
 	"github.com/ackafter/ackafter/broker"
 )
 
-// Rule 20: when the broker revokes deliveries, their contexts end and their messages are redelivered.
+// Rule 20: when the broker takes deliveries back, their contexts are canceled and their
+// messages are redelivered.
 func lostComesAgain(r *rig) {
 	messages := spread(3)
 	r.publish(messages...)
@@ -91,8 +92,9 @@ func cutIsSurvived(r *rig) {
 	r.Logf("received after the cut: %v", deliveredBodies(got))
 }
 
-// Rule 25: a source with advance notice recalls deliveries before the broker revokes them. Their Recall
-// channels close while they can still be settled. Acks then count, and nacked messages are redelivered.
+// Rule 25: a source with advance notice revokes deliveries before the broker takes them back.
+// Their Recall channels close while they can still be settled. Acks then count, and nacked
+// messages are redelivered.
 func recallAsksFirst(r *rig) {
 	source, got := r.deliver(lane(3))
 	for _, d := range got {
@@ -107,7 +109,7 @@ func recallAsksFirst(r *rig) {
 	r.quiet(source, "all messages are acked")
 }
 
-// recall calls the hook and waits until the deliveries are recalled, and not lost.
+// recall calls the hook and waits until the deliveries are revoked, but not lost.
 func (r *rig) recall(source broker.Source, deliveries ...*broker.Delivery) {
 	r.Helper()
 	ctx, cancel := r.context()

@@ -92,7 +92,7 @@ func publishNothing(r *publisherRig) {
 	}
 }
 
-// Rule 04: if ctx has ended, Publish returns its error and publishes nothing.
+// Rule 04: if ctx is canceled, Publish returns its error and publishes nothing.
 func publishAfterCtx(r *publisherRig) {
 	ctx, cancel := r.context()
 	cancel()
@@ -185,7 +185,7 @@ func publishAfterClose(r *publisherRig) {
 	r.arrived("the publisher was closed", "m0")
 }
 
-// Rule 21: when its ctx ends, Close cancels the calls in progress.
+// Rule 21: when its ctx is canceled, Close cancels the calls in progress.
 func closeWhilePublishing(r *publisherRig) {
 	restore := r.cut("Outlet.Cut", r.outlet.Cut)
 	ctx, cancel := r.context()
@@ -201,7 +201,8 @@ func closeWhilePublishing(r *publisherRig) {
 	restore()
 }
 
-// Rule 22: Publish returns when its ctx ends, with its error, and sends nothing afterwards.
+// Rule 22: Publish returns when its ctx is canceled, with ctx's error, and
+// sends nothing afterwards.
 func publishEndsWithCtx(r *publisherRig) {
 	r.publish(message("k", "m0"))
 	restore := r.cut("Outlet.Cut", r.outlet.Cut)
@@ -239,7 +240,7 @@ func publishSurvivesCut(r *publisherRig) {
 }
 
 // Rule 24: an outbox's relay can rely on the error of an outage. It is not a rejection and confirms
-// no message, and nothing is sent afterwards. With OneAttempt it comes before ctx ends.
+// no message, and nothing is sent afterwards. With OneAttempt it comes before ctx is canceled.
 func outboxDuringCut(r *publisherRig) {
 	fromOutbox := func(body string) *broker.Message {
 		m := message(body, body)

@@ -64,7 +64,7 @@ func receiveDoesNotLinger(r *rig) {
 	r.ack(deliveries...)
 }
 
-// Rule 04: when its ctx ends, or has ended before, Receive returns ctx's error
+// Rule 04: when its ctx is canceled before or during the call, Receive returns ctx's error
 // promptly.
 func receiveEndsWithCtx(r *rig) {
 	source := r.openActive()

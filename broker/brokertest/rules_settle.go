@@ -61,7 +61,7 @@ func ackTwice(r *rig) {
 	r.quiet(next, "only the third message was not acked")
 }
 
-// Rule 14: the context of a delivery does not end because it, or another one, is
+// Rule 14: the context of a delivery is not canceled because it, or another one, is
 // settled.
 func settledDeliveryIsNotLost(r *rig) {
 	_, got := r.deliver(spread(2))

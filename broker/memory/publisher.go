@@ -14,8 +14,8 @@ var _ broker.Publisher = publisher{}
 
 // Publisher returns a broker.Publisher for the queue. It differs from Queue.Publish in two ways. The
 // queue always sets Source and Position, as a broker does. A call publishes nothing and returns an error
-// if a message is nil or ctx has ended; the error then wraps ctx's. It never blocks, needs no Close and
-// may be used concurrently.
+// if a message is nil or ctx is canceled; the error then wraps ctx's. It never blocks, needs no Close
+// and may be used concurrently.
 func (q *Queue) Publisher() broker.Publisher { return publisher{q} }
 
 // Publish implements broker.Publisher.

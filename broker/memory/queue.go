@@ -174,7 +174,7 @@ func (q *Queue) Rewind() {
 }
 
 // Source opens a receiving end. Sources of one queue compete: every message
-// goes to one of them, and a lane to one at a time. Close it when done.
+// goes to one source, and a lane to one source at a time. Close the source when done.
 func (q *Queue) Source() *Source {
 	s := &Source{queue: q}
 
@@ -193,7 +193,7 @@ func (q *Queue) Stats() Stats {
 }
 
 // Drained waits until every message is acked: nothing is ready and nothing is
-// in flight. It returns nil then, at once for an empty queue. When ctx ends
+// in flight. It returns nil then, at once for an empty queue. When ctx is canceled
 // first, the error wraps ctx's error and says what is left.
 func (q *Queue) Drained(ctx context.Context) error {
 	for {

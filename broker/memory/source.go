@@ -13,14 +13,14 @@ import (
 // Source receives from a [Queue]. It implements [broker.Source]. Create it with [Queue.Source]. All
 // methods may be called concurrently.
 //
-// An Ack or Nack whose context has ended fails with the context's error and
+// An Ack or Nack whose context is canceled fails with the context's error and
 // the message is delivered again at once.
 type Source struct {
 	queue *Queue
 
 	// Guarded by queue.mu.
 	hold     *hold
-	recalled []*hold // recalled holds that may still have deliveries in progress
+	recalled []*hold // holds ended by Recall that may still have deliveries in progress
 	closed   bool
 }
 
@@ -29,8 +29,8 @@ var (
 	_ broker.HealthReporter = (*Source)(nil)
 )
 
-// hold is the set of deliveries that a source got between two recalls or revocations. Its context ends
-// when it is revoked.
+// hold is the set of deliveries that a source got between two calls of Recall or Revoke. Its
+// context is canceled when the deliveries are lost.
 type hold struct {
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -47,7 +47,7 @@ func newHold() *hold {
 // Receive returns from 1 to limit deliveries, oldest first. It blocks only while no message is
 // published, due and not blocked by its lane.
 //
-// When ctx has ended it returns ctx's error and hands out nothing. After Close
+// When ctx is canceled it returns ctx's error and hands out nothing. After Close
 // it returns broker.ErrClosed. A limit below 1 is an error.
 func (s *Source) Receive(ctx context.Context, limit int) ([]*broker.Delivery, error) {
 	q := s.queue
@@ -82,9 +82,9 @@ func (s *Source) Receive(ctx context.Context, limit int) ([]*broker.Delivery, er
 }
 
 // Recall closes the Recall channels of all unsettled deliveries, as the start of a rebalance does, and
-// returns their number. They can still be settled until Revoke is called. Nacked ones are redelivered to
-// any source. Their lanes deliver nothing else until they are settled or lost. After Close, Recall does
-// nothing.
+// returns their number. The deliveries are only asked back: they can still be settled until Revoke makes
+// them lost. Nacked messages are redelivered to any source. Their lanes deliver nothing else until they
+// are settled or lost. After Close, Recall does nothing.
 func (s *Source) Recall() int {
 	q := s.queue
 	q.mu.Lock()
@@ -102,9 +102,10 @@ func (s *Source) Recall() int {
 	return out
 }
 
-// Revoke marks all unsettled deliveries as lost, as a rebalance or a lost connection does, and returns
-// their number. Their contexts end, settling them returns broker.ErrLost, and their messages are
-// redelivered to any source in lane order. The source keeps receiving. After Close, Revoke does nothing.
+// Revoke marks all unsettled deliveries as lost, as a rebalance or a lost connection does, and
+// returns their number. Their contexts are canceled, settling them returns broker.ErrLost, and
+// their messages are redelivered to any source in lane order. The source keeps receiving. After
+// Close, Revoke does nothing.
 func (s *Source) Revoke() int {
 	q := s.queue
 	q.mu.Lock()
@@ -223,7 +224,7 @@ func (s *settler) Refused(*broker.Delivery, error) {
 	s.queue.stats.Refused++
 }
 
-// check returns why the delivery cannot be settled. If ctx has ended, it requeues the message, because
+// check returns why the delivery cannot be settled. If ctx is canceled, it requeues the message, because
 // the delivery cannot be settled a second time. The caller holds queue.mu.
 func (s *settler) check(ctx context.Context) error {
 	if s.hold.over { // It was lost after Delivery checked its context.

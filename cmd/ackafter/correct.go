@@ -78,7 +78,7 @@ func (p *program) deadCorrectCommand() *cobra.Command {
 	return command
 }
 
-// isHeld reports whether a message that was just retried is still held.
+// isHeld reports whether a message that was just retried still waits for the running handlers of its lane.
 func (db *database) isHeld(ctx context.Context, id int64) bool {
 	row, err := db.admin.GetParked(ctx, id)
 	if err != nil {

@@ -31,7 +31,7 @@ func (p *program) deadCommand() *cobra.Command {
 	return dead
 }
 
-// maxLimit bounds --limit: the rows are held in memory.
+// maxLimit bounds --limit: the rows are kept in memory.
 const maxLimit = 10_000
 
 func (p *program) deadListCommand() *cobra.Command {

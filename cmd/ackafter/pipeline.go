@@ -180,8 +180,8 @@ type resolvedView struct {
 	Key      string `json:"message_key"`
 	Step     string `json:"step"`
 	Happened bool   `json:"happened"`
-	// Retried is the number of dead letters that were retried. With none, the run resumes when its message
-	// is redelivered.
+	// Retried is the number of dead letters that were retried. With none, the pipeline run resumes when
+	// its message is redelivered.
 	Retried int `json:"retried"`
 }
 
@@ -209,7 +209,7 @@ type openCallsView struct {
 
 // openCall is an inboxadmin.OpenCall as JSON.
 type openCall struct {
-	// ID is zero if the run has no dead letter.
+	// ID is zero if the pipeline run has no dead letter.
 	ID            int64      `json:"parked_id"`
 	Consumer      string     `json:"consumer"`
 	Tenant        string     `json:"tenant,omitempty"`

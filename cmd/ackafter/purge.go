@@ -80,7 +80,7 @@ const (
 	maxPurgeGrace = 20 * 24 * time.Hour
 )
 
-// purgeRun is one run of "purge".
+// purgeRun is one invocation of "purge".
 type purgeRun struct {
 	*program
 	store driver.Purger

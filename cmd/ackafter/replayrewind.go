@@ -31,7 +31,7 @@ the offsets to use, but not once the group was moved. See docs/recovery.md.
 
 The exit code is 3 if there is nothing to move.`
 
-// rewind is one run of "replay rewind".
+// rewind is one invocation of "replay rewind".
 type rewind struct {
 	*program
 	replay.RewindRequest

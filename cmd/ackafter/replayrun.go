@@ -98,7 +98,7 @@ func (p *program) replayRunCommand(engine *replay.Engine) *cobra.Command {
 	return command
 }
 
-// check refuses the flags that exclude each other.
+// check rejects the flags that exclude each other.
 func (f *runFlags) check(command *cobra.Command) error {
 	hasPartitions := strings.HasPrefix(f.target, string(replay.OnKafka)+":") || strings.HasPrefix(f.target, consumerPrefix)
 	source := f.selection.Source

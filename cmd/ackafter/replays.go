@@ -22,7 +22,7 @@ func newReplays(r driver.Replays) replays {
 	return replays{Count: r.Count, AtLeast: r.AtLeast, LastAt: cli.JSONTime(r.LastAt), Source: r.Source, Position: cli.JSONPosition(r.Position)}
 }
 
-// replayCount formats the number of a key's replays.
+// replayCount formats the number of a key's duplicates.
 func replayCount(r driver.Replays) string {
 	switch {
 	case r.AtLeast && r.Count == 0:
@@ -33,7 +33,7 @@ func replayCount(r driver.Replays) string {
 	return strconv.FormatInt(r.Count, 10)
 }
 
-// replayLine is replayCount with the time and source of the last replay.
+// replayLine is replayCount with the time and source of the last duplicate.
 func replayLine(r driver.Replays, now time.Time) string {
 	if r.Count == 0 {
 		return replayCount(r)

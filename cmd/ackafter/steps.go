@@ -56,7 +56,7 @@ func asJSON(b []byte) json.RawMessage {
 	return text
 }
 
-// writeSteps writes the steps of one run as text.
+// writeSteps writes the steps of one pipeline run as text.
 func writeSteps(w io.Writer, steps []driver.Step, now time.Time, full bool) {
 	t := newTable(w)
 	t.row("STEP", "KIND", "STATUS", "ATTEMPTS", "BEGAN", "TOOK", "CORRELATION ID", "ERROR")

@@ -101,7 +101,7 @@ func (p *program) uiConfig(command *cobra.Command, f *uiFlags) inboxui.Config {
 	return cfg
 }
 
-// runUI serves the dashboard until ctx ends.
+// runUI serves the dashboard until ctx is canceled.
 func (p *program) runUI(ctx context.Context, admin *inboxadmin.Admin, access *uiAccess, cfg inboxui.Config) error {
 	handler, err := uiHandler(admin, access, cfg)
 	if err != nil {
@@ -137,8 +137,8 @@ func uiHandler(admin *inboxadmin.Admin, access *uiAccess, cfg inboxui.Config) (h
 	})), nil
 }
 
-// serveHTTP serves until ctx ends or the listener fails, and closes the listener. Running requests
-// then have the time grace to finish, before it cancels them.
+// serveHTTP serves until ctx is canceled or the listener fails, and closes the listener. Running
+// requests then have the time grace to finish, before it cancels them.
 func serveHTTP(ctx context.Context, listener net.Listener, handler http.Handler, logger *slog.Logger, grace time.Duration) error {
 	detached := context.WithoutCancel(ctx)
 	requests, cancelRequests := context.WithCancel(detached)

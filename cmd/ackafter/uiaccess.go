@@ -79,7 +79,8 @@ func parseListen(listen string) (address string, loopback bool, err error) {
 
 var hostName = regexp.MustCompile(`^[\w.-]+$`)
 
-// parseHost returns a value of --host as inboxui.CheckHost compares it. It refuses one that no request can match.
+// parseHost returns a value of --host as inboxui.CheckHost compares it. It rejects a value
+// that no request can match.
 func parseHost(host string) (string, error) {
 	if ip, err := netip.ParseAddr(strings.Trim(host, "[]")); err == nil {
 		return ip.String(), nil

@@ -67,7 +67,7 @@ func main() {
 	}
 }
 
-// run runs the shop and the dashboard until ctx ends.
+// run runs the shop and the dashboard until ctx is canceled.
 func run(ctx context.Context, out io.Writer, listen string) error {
 	address, err := netip.ParseAddrPort(strings.Replace(listen, "localhost:", "127.0.0.1:", 1))
 	if err != nil || !address.Addr().IsLoopback() {

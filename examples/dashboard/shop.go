@@ -26,7 +26,7 @@ type shop struct {
 	failed sync.Map
 }
 
-// runShop runs three consumers, the outbox and their traffic until ctx ends.
+// runShop runs three consumers, the outbox and their traffic until ctx is canceled.
 func runShop(ctx context.Context, store *inboxsql.Store) error {
 	quiet := slog.New(slog.DiscardHandler)
 	box, err := outbox.New(store, &outbox.Config{Logger: quiet})

@@ -37,7 +37,7 @@ func newTraffic() traffic {
 	return traffic{memory.New("orders", nil), memory.New("payments", nil), memory.New("parcels", nil)}
 }
 
-// run places 1.2 to 6.8 orders a second, in waves, until ctx ends. An order has four messages or more.
+// run places 1.2 to 6.8 orders a second, in waves, until ctx is canceled. An order has four messages or more.
 func (t traffic) run(ctx context.Context) {
 	start := time.Now()
 	for order := firstOrder; ; order++ {

@@ -146,7 +146,7 @@ func (s *service) routes() http.Handler {
 	return mux
 }
 
-// serve serves until ctx ends. ready gets the address.
+// serve serves until ctx is canceled. ready gets the address.
 func (s *service) serve(ctx context.Context, address string, ready func(address string)) error {
 	l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", address)
 	if err != nil {

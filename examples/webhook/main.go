@@ -86,7 +86,7 @@ func run(ctx context.Context, address, file string) error {
 	return serve(ctx, listener, db)
 }
 
-// serve takes webhooks until ctx ends.
+// serve takes webhooks until ctx is canceled.
 func serve(ctx context.Context, listener net.Listener, db *sql.DB) error {
 	store, err := inboxsql.New(db) //nolint:contextcheck // It asks the driver, not the database.
 	if err != nil {

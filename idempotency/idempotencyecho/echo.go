@@ -16,7 +16,7 @@ type Keys interface {
 }
 
 // Middleware returns keys as echo middleware, for a route, a group or the server. Register it after
-// authentication: a replay calls nothing behind it. It may be used concurrently.
+// authentication: a replayed response calls nothing behind it. It may be used concurrently.
 //
 // Handlers get the transaction from keys.Tx(c.Request().Context()). The adapter passes a returned
 // error to the server's HTTPErrorHandler, whose status decides between commit and rollback as under

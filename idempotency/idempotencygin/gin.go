@@ -17,7 +17,7 @@ type Keys interface {
 }
 
 // Middleware returns keys as gin middleware, for a route, a group or the engine. Register it after
-// authentication: a replay aborts the rest of the chain. It may be used concurrently.
+// authentication: a replayed response aborts the rest of the chain. It may be used concurrently.
 //
 // Handlers get the transaction from keys.Tx(c.Request.Context()). The status decides between commit
 // and rollback, as under net/http. A handler that calls c.Error and writes nothing is rolled back,

@@ -5,12 +5,12 @@ import (
 	"time"
 )
 
-// MarkRetention is how long the marks of a message count after the last one was added.
+// MarkRetention is how long the crash marks of a message count after the last one was added.
 const MarkRetention = 7 * 24 * time.Hour
 
-// CrashCounter is implemented by stores that record the heartbeats of a consumer's Runs, and marks
-// for the messages that are running. A mark that stays behind shows that the process died. Without
-// it, a message that crashes the process is never found.
+// CrashCounter is implemented by stores that record the heartbeats of a consumer's Runs, and crash
+// marks for the messages that are running. A mark that stays behind shows that the process died.
+// Without a CrashCounter, a message that crashes the process is never found.
 type CrashCounter interface {
 	// Beat records a heartbeat of a Run. It returns all Runs of the consumer as they were before
 	// this heartbeat, so the first call does not return r.
@@ -19,11 +19,12 @@ type CrashCounter interface {
 	// EndRuns deletes Runs, and ignores unknown ids. It may also delete the consumer's expired marks.
 	EndRuns(ctx context.Context, consumer string, ids ...string) error
 
-	// MarkStart commits a mark for a message that is about to run, and returns how many marks its
-	// key and fingerprint now have. If the key is done and unexpired, it returns 0 and writes nothing.
+	// MarkStart commits a crash mark for a message that is about to run, and returns how
+	// many marks its key and fingerprint now have. If the key is done and unexpired, it
+	// returns 0 and writes nothing.
 	MarkStart(ctx context.Context, c Claim) (int, error)
 
-	// UnmarkStart removes one mark of the message, or all of them. There may be none.
+	// UnmarkStart removes one crash mark of the message, or all of them. There may be none.
 	UnmarkStart(ctx context.Context, c Claim, all bool) error
 }
 

@@ -13,7 +13,7 @@ type Eraser interface {
 	// Left is false. It does not see uncommitted claims.
 	//
 	// A store that implements OutboxAdmin also discards the outbox messages of r.OutboxFilter, so they are never
-	// published. It cannot recall one that a relay has already read. A missing outbox table is not an error. A
+	// published. It cannot stop a message that a relay has already read. A missing outbox table is not an error. A
 	// Scheduler also discards the scheduled ones.
 	Erase(ctx context.Context, r EraseRequest) (Erased, error)
 }

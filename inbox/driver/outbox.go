@@ -29,8 +29,8 @@ type OutboxQueue interface {
 	// CheckOutbox is Store.Check for the outbox tables.
 	CheckOutbox(ctx context.Context) error
 
-	// PollOutbox returns those of the destinations that have a row without a RetryAt, or with one that
-	// has passed. It is one statement and writes nothing.
+	// PollOutbox returns those of the destinations that have a row whose RetryAt is unset or has passed. It
+	// is one statement and writes nothing.
 	PollOutbox(ctx context.Context, destinations []string) ([]string, error)
 
 	// ScanOutbox clears the RetryAt of the rows that are due, or of about limit of them. Then it returns the oldest
@@ -58,7 +58,7 @@ type OutboxAdmin interface {
 	// RetryOutbox makes up to limit matching rows that have a RetryAt ready, and returns their number.
 	RetryOutbox(ctx context.Context, f OutboxFilter, limit int) (int, error)
 
-	// DiscardOutbox deletes up to limit matching rows, and returns their number. It cannot recall a
+	// DiscardOutbox deletes up to limit matching rows, and returns their number. It cannot stop a
 	// message that a relay has already read.
 	DiscardOutbox(ctx context.Context, f OutboxFilter, limit int) (int, error)
 }
@@ -85,7 +85,7 @@ type OutboxRecord struct {
 	// Message has ID, Key, Headers and Body. Its Time is when the row was added.
 	Message broker.Message
 
-	// Attempts is how often the broker refused the message, and Error is its last reason.
+	// Attempts is how often the broker rejected the message, and Error is its last reason.
 	Attempts int
 	Error    string
 	// RetryAt is the time of a refused message's next attempt. It is zero once the row is ready.
@@ -134,7 +134,7 @@ type OutboxRefusal struct {
 // OutboxBacklog describes the unpublished messages of a destination.
 type OutboxBacklog struct {
 	Destination string
-	// Messages counts all of them, and Refused those that the broker has refused.
+	// Messages counts all of them, and Refused those that the broker has rejected.
 	Messages, Refused int64
 	// Oldest is when the first of them was added, by the database's clock. It is zero without messages.
 	Oldest time.Time
@@ -152,7 +152,7 @@ type OutboxFilter struct {
 	Key
 	// Prefix applies to Key.MessageKey as in EraseRequest.
 	Prefix bool
-	// Refused selects the messages that the broker has refused at least once.
+	// Refused selects the messages that the broker has rejected at least once.
 	Refused bool
 	// Scheduled selects the rows that a Scheduler has not moved yet, instead of the others. They have ids of
 	// their own. Pass it only to a store that implements ScheduleQueue.

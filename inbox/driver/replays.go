@@ -7,41 +7,41 @@ import (
 	"github.com/ackafter/ackafter/broker"
 )
 
-// ReplayRecorder is implemented by stores that count how often a handled key came again. A consumer
-// reports replays in the background, so no claim or ack waits for it.
+// ReplayRecorder is implemented by stores that count duplicates (the outcome Replay) of handled
+// keys. A consumer reports duplicates in the background, so no claim or ack waits for it.
 //
 // A message that comes again from the position it was handled at, as after a rewind, is recorded as
-// part of a range (Reread). Any other replay is recorded by key. The records are deleted when their
-// keys are purged, erased, or claimed again after expiry.
+// part of a range (Reread). Any other duplicate is recorded by key. The records are deleted when
+// their keys are purged, erased, or claimed again after expiry.
 type ReplayRecorder interface {
 	// SaveReplays stores a report. A Reread replaces one with the same ID and lower numbers. The
 	// counts of keys add up, and keys without a row in the inbox are ignored. After an error it is
 	// unknown whether the report was stored.
 	SaveReplays(ctx context.Context, r ReplayReport) error
 
-	// FindReplays returns the replays of a row, or the zero value if none is known. It reads the
+	// FindReplays returns the duplicates of a row, or the zero value if none is known. It reads the
 	// row's Key, Source, Position and ProcessedAt, as Inspector.Find returns them.
 	FindReplays(ctx context.Context, row *Record) (Replays, error)
 }
 
-// Replays says how often a handled key came again.
+// Replays counts the duplicates of a handled key.
 type Replays struct {
-	// Count is the number of replays. AtLeast means that it is a lower bound, because there were too
-	// many keys at once or a report could not be stored.
+	// Count is the number of duplicates. AtLeast means that it is a lower bound, because there were
+	// too many keys at once or a report could not be stored.
 	Count   int64
 	AtLeast bool
 
-	// LastAt is the time of the last replay, or the end of the Reread that it was part of; zero if
-	// Count is 0.
+	// LastAt is the time of the last duplicate, or the end of the Reread that it was part of; zero
+	// if Count is 0.
 	LastAt time.Time
 
-	// Source and Position are those of the last replay, if it had any.
+	// Source and Position are those of the last duplicate, if it had any.
 	Source   string
 	Position broker.Position
 }
 
-// Add adds n replays, given the time, source and position of the last one. With n = 0 it only sets
-// AtLeast. It is not safe for concurrent use.
+// Add adds n duplicates, given the time, source and position of the last one. With n = 0 it only
+// sets AtLeast. It is not safe for concurrent use.
 func (r *Replays) Add(n int64, at time.Time, source string, position broker.Position) {
 	if n == 0 {
 		r.AtLeast = true
@@ -55,7 +55,7 @@ func (r *Replays) Add(n int64, at time.Time, source string, position broker.Posi
 	}
 }
 
-// ReplayReport holds the replays that a consumer has seen since its last report.
+// ReplayReport holds the duplicates that a consumer has seen since its last report.
 type ReplayReport struct {
 	Consumer string
 	// Retention is how long to keep the Rereads. Zero or negative: for ever.
@@ -64,12 +64,12 @@ type ReplayReport struct {
 	Keys      []KeyReplays
 }
 
-// Reread is a range of a source partition that was read again. It counts as one replay of every row
-// with this Source, a position from First to Last, and a ProcessedAt up to HandledTo.
+// Reread is a range of a source partition that was read again. It counts as one duplicate of every
+// row with this Source, a position from First to Last, and a ProcessedAt up to HandledTo.
 type Reread struct {
 	// ID is unique within the consumer and the source.
 	ID int64
-	// Source is that of the messages. An empty Source stands for replays that were only counted:
+	// Source is that of the messages. An empty Source stands for duplicates that were only counted:
 	// First, Last and HandledTo are then meaningless, and any key handled earlier may be among them.
 	Source string
 	// First and Last are positions, both inclusive.
@@ -82,13 +82,13 @@ type Reread struct {
 	Ago time.Duration
 }
 
-// KeyReplays counts the replays of a key that came from another position than it was handled at.
+// KeyReplays counts the duplicates of a key that came from another position than it was handled at.
 type KeyReplays struct {
 	// Tenant and MessageKey are the key's, of any length. The consumer is the report's.
 	Tenant, MessageKey string
-	// Count is the number of replays since the last report.
+	// Count is the number of duplicates since the last report.
 	Count int64
-	// Source and Position are those of the last replay, and Ago is the time since.
+	// Source and Position are those of the last duplicate, and Ago is the time since.
 	Source   string
 	Position broker.Position
 	Ago      time.Duration

@@ -102,7 +102,8 @@ type SingleWriter interface {
 
 // Sharder is implemented by stores whose tables may be spread over several servers by tenant, as on Citus.
 type Sharder interface {
-	// Sharded reports whether they are. A consumer then puts only one tenant into a batch, so that
-	// it commits on one server. It does not block, and is valid after a successful Store.Check.
+	// Sharded reports whether the tables are sharded. A consumer then puts only one tenant into a
+	// batch, so that the batch commits on one server. Sharded does not block, and is valid after a
+	// successful Store.Check.
 	Sharded() bool
 }

@@ -44,8 +44,8 @@ type Config struct {
 }
 
 // Admin operates on the inbox tables of one database. Its methods may be called concurrently, also
-// while consumers run. They return when their context ends, so give it a deadline. Their errors
-// wrap those of the store or the database driver. An Admin holds nothing that needs closing.
+// while consumers run. Each returns when its context is canceled, so give the context a deadline. Their
+// errors wrap those of the store or the database driver. An Admin holds nothing that needs closing.
 type Admin struct {
 	store   operatorStore
 	outbox  outboxStore // nil if the store has none

@@ -18,7 +18,7 @@ type Action string
 // The actions.
 const (
 	// Retry makes dead letters and scheduled retries due now, with all their attempts. A dead letter with a lane first
-	// waits for the handlers that are running, so that it does not run beside one of its lane.
+	// waits for the handlers that are running, so that it does not run at the same time as another message of its lane.
 	Retry Action = "retry"
 	// Discard deletes a message's body and headers. Its row stays, so that a redelivery does not run.
 	Discard Action = "discard"
@@ -184,11 +184,11 @@ func (r *BulkRequest) skipReason(state driver.ParkedState, reason inbox.Reason) 
 // Apply retries or discards parked messages in batches, in id order, with bounded memory. It returns
 // an error that names the field for an invalid request. Selecting no message is no error.
 //
-// A retried dead letter is held until the running handler of its lane has ended. After the last batch, Apply waits up to 2.5 s
-// for that, or 10 s for instances of release 0.6.0.
+// A retried dead letter is held: it does not start until the running handler of its lane has returned. After the last batch,
+// Apply waits up to 2.5 s for that, or 10 s for instances of release 0.6.0.
 //
 // With any other error it also returns the result of the completed batches. The batch that failed, or
-// during which ctx ended, may have been applied too.
+// during which ctx was canceled, may have been applied too.
 func (a *Admin) Apply(ctx context.Context, r BulkRequest) (BulkResult, error) {
 	if err := r.normalize(); err != nil {
 		return BulkResult{}, err

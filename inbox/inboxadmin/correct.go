@@ -33,7 +33,8 @@ var ErrNotCorrectable = errors.New("the message cannot be corrected")
 // If the original had no valid key, a discarded row stops its redelivery for Parking.DeadRetention. The action is then stored
 // under the new key, unless the key function is Go code. Correct also reads the consumer's other parked messages then, to find copies of it.
 //
-// The message is held like one that Apply retries. While it is, its NextAttempt is in the future.
+// As after a retry by Apply, the message is held until the running handler of its lane has returned. Meanwhile its
+// NextAttempt is in the future.
 //
 // The error wraps ErrNotCorrectable for another key, a conflict, and a message that has another state, has changed
 // since it was read, or is leased by a process for more than two seconds. Nothing is changed then.
@@ -149,7 +150,7 @@ from @inbox_parked where id = $1`, Args: []any{p.ID, p.MessageKey, fmt.Sprint("r
 }
 
 // correctedKey returns the stored key of the corrected message m, or "" if the consumer's key function is Go code.
-// It refuses a key that differs from the one that p has.
+// It rejects a key that differs from p's.
 func (a *Admin) correctedKey(ctx context.Context, p *driver.ParkedRecord, m *broker.Message) (string, error) {
 	consumers, err := a.Consumers(ctx)
 	i := slices.IndexFunc(consumers, func(c Consumer) bool { return c.Name == p.Consumer })

@@ -17,13 +17,13 @@ import (
 	"github.com/ackafter/ackafter/internal/text/timestamp"
 )
 
-// Findings checks the database's settings, the inbox tables, whether a source's messages are mostly refused as
+// Findings checks the database's settings, the inbox tables, whether a source's messages are mostly rejected as
 // outside the window, whether processes use one name for different things, and the states of consumers and relays. It
 // lists the reports of lost commits and the sequences that lag behind their tables, says if no Notice can be stored, counts
 // the undone keys that have not run again, and changes no row. The most severe findings come first.
 //
-// With an error it also returns the findings so far, for example with inbox.ErrNoSchema. They are
-// nil only if it could not read the settings.
+// With an error it also returns the findings so far, for example with inbox.ErrNoSchema. The findings
+// are nil only if it could not read the settings.
 func (a *Admin) Findings(ctx context.Context, r driver.AdviceRequest) ([]inbox.Finding, error) {
 	tablesErr := a.store.Check(ctx)
 	advice, err := a.store.Advise(ctx, r)
@@ -52,13 +52,13 @@ func (a *Admin) Findings(ctx context.Context, r driver.AdviceRequest) ([]inbox.F
 	return found, err
 }
 
-// refusedSource is a source with outsidewindow.Many refusals since a time.
+// refusedSource is a source with outsidewindow.Many rejections since a time.
 type refusedSource struct {
 	consumer, source string
 	since            time.Time
 }
 
-// refusedSources takes each source's last outsidewindow.Many refusals, and reports the source if
+// refusedSources takes each source's last outsidewindow.Many rejections, and reports the source if
 // fewer messages have run since the oldest of them. Of a large table it considers only the keys that
 // recentKeys selects. An empty consumer means all.
 func (a *Admin) refusedSources(ctx context.Context, consumer string) (found []inbox.Finding, err error) {
@@ -90,7 +90,7 @@ where n = $3`, func(rows sqlstore.Rows) error {
 	return found, nil
 }
 
-// withFewRuns removes the sources of which outsidewindow.Many messages have run since their refusals.
+// withFewRuns removes the sources of which outsidewindow.Many messages have run since their rejections.
 func (a *Admin) withFewRuns(ctx context.Context, sources []refusedSource, oldest time.Time) ([]refusedSource, error) {
 	now, err := a.Now(ctx)
 	if err != nil {

@@ -14,7 +14,7 @@ func (a *Admin) Horizons(ctx context.Context, consumer string) ([]inbox.Horizon,
 }
 
 // ResetHorizon clears the horizon of a source partition and the positions stored with its keys, so
-// that the consumer no longer refuses its messages as outside the window. Use it only if those
+// that the consumer no longer rejects its messages as outside the window. Use it only if those
 // messages are new: afterwards, a message whose key was purged runs again.
 //
 // The error wraps inbox.ErrNotFound if the consumer has no horizon for source.

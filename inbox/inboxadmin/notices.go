@@ -36,7 +36,7 @@ func (a *Admin) Notices(ctx context.Context, consumer string, limit int) ([]Noti
 	return notices, nil
 }
 
-// GetNotice returns one notice. The error wraps inbox.ErrNotFound if there is none with that id, and is otherwise like that of Notices.
+// GetNotice returns one notice. The error wraps inbox.ErrNotFound if no notice has that id. Other errors are as for Notices.
 func (a *Admin) GetNotice(ctx context.Context, id string) (Notice, error) {
 	notices, err := a.readNotices(ctx, `id = $1`, sqlstore.Text(id))
 	if err == nil && len(notices) == 0 {

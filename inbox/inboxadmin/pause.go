@@ -47,8 +47,8 @@ func (a *Admin) Pause(ctx context.Context, consumer string, length time.Duration
 	return p, a.recordPause(ctx, &p)
 }
 
-// Resume ends the pause that Pause has stored, and those that the consumer's processes have reported for a dependency
-// or the circuit breaker. It reports whether there was any. Its errors are those of Pause.
+// Resume ends the pause that Pause has stored, and the pauses that the consumer's processes have reported for a
+// dependency or the circuit breaker. It reports whether there was any. Its errors are those of Pause.
 //
 // If a breaker was open, the breakers stay closed for a minute, in which failures use attempts. A dependency that
 // still reports inbox.Outage pauses the consumer again. Processes of earlier releases keep their own pauses.
@@ -126,7 +126,7 @@ func (a *Admin) checkPause(length time.Duration, note string) error {
 	return nil
 }
 
-// checkDestination refuses a name that package outbox refuses too.
+// checkDestination rejects a name that package outbox rejects too.
 func checkDestination(name string) error {
 	switch {
 	case name == "" || len(name) > names.MaxBytes:

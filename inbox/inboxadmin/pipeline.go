@@ -144,7 +144,7 @@ type Resolved struct {
 }
 
 // RunCountError is returned by Admin.Resolve if its filter does not match exactly one unfinished
-// run. With no run it matches inbox.ErrNotFound.
+// pipeline run. If no run matches, the error matches inbox.ErrNotFound.
 type RunCountError struct {
 	// Runs is the number of matching runs.
 	Runs int

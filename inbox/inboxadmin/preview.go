@@ -32,7 +32,8 @@ type Preview struct {
 type DistinctError struct {
 	Consumer string
 	Reason   inbox.Reason
-	// Error is the text of the oldest message. Varies reports that others differ from it in such words.
+	// Error is the text of the oldest message. Varies reports that other messages' texts differ from
+	// it in disregarded words.
 	Error  string
 	Varies bool
 	Count  int

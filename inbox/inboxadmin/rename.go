@@ -21,7 +21,7 @@ type RenameRequest struct {
 	// receive no message of the tenant again, because each would be new to it. Empty: the whole consumer.
 	Tenant string
 
-	// Merge confirms that a consumer To, if it exists, is the same one. It then skips what From has handled.
+	// Merge confirms that a consumer To, if it exists, is the same consumer as From. To then skips what From has handled.
 	Merge bool
 
 	// Stopped confirms that no process uses either name, where the database cannot tell: after a crash, and for
@@ -32,7 +32,7 @@ type RenameRequest struct {
 	DryRun bool
 }
 
-// RenameConsumer moves a consumer's keys, parked messages, pipeline steps, replay counts, crash records,
+// RenameConsumer moves a consumer's keys, parked messages, pipeline steps, duplicate counts, crash records,
 // horizon, pause and registration to a new name, and updates the cause of its outbox messages. Stop every process of
 // both names first. Afterwards no release starts under the old name, unless it sets inbox.Config.ReplacesKey.
 //
@@ -192,7 +192,7 @@ func (r *rename) running(ctx context.Context) bool {
   and beat_at > {now} - {interval `+strconv.FormatInt(driver.InstanceTimeout.Microseconds(), 10)+`}`)
 }
 
-// checkStopped refuses while a process could handle a moved key again under the old name.
+// checkStopped returns an error while a process could handle a moved key again under the old name.
 func (r *rename) checkStopped(ctx context.Context) error {
 	const leased = ` where consumer in (:from, :to) and lease_until > {now}`
 	if r.running(ctx) || r.any(ctx, `@inbox`+leased) || r.any(ctx, `@inbox_parked`+leased+` and not `+sqlstore.HasHold) {
@@ -265,7 +265,7 @@ func (r *rename) moveMessages(ctx context.Context) {
 	r.delete(ctx, "inbox", "n", replacedBy("inbox", sameKey+` and o.status = 'done'
   and (n.status <> 'done' or n.expires_at is not null and (o.expires_at is null or o.expires_at > n.expires_at))`))
 	r.delete(ctx, "inbox_parked", "n", replacedBy("inbox_parked", sameMessage+` and (`+caution("o")+`, n.id) > (`+caution("n")+`, o.id)`))
-	// Steps and replay counts stay with the row of their key.
+	// Steps and duplicate counts stay with the row of their key.
 	for _, table := range []string{"inbox_steps", "inbox_replays"} {
 		r.delete(ctx, table, "n", replacedBy("inbox", sameKey)+` and not exists (select 1 from @inbox as i
   where i.tenant = n.tenant and i.consumer = n.consumer and i.message_key = n.message_key)`)

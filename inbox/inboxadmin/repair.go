@@ -85,7 +85,7 @@ func (a *Admin) repair(ctx context.Context, dryRun bool, args map[string]string,
 var namedArgument = regexp.MustCompile(`:[a-z]+`)
 
 // bind returns the statement of a template. Arguments have names, because the statements
-// share their conditions and PostgreSQL refuses an unused argument.
+// share their conditions and PostgreSQL rejects an unused argument.
 func (r *repair) bind(template string) sqlstore.Statement {
 	var args []any
 	var used []string

@@ -26,19 +26,19 @@ type ReplayRequest struct {
 	From, Selection string
 
 	// Lane returns the lane that the consumer's source gives to a message. It is used only for a source that does not report
-	// its lanes, such as a broker.FedSource or one that no instance runs. Nil: the messages for such a source are refused.
+	// its lanes, such as a broker.FedSource or a source that no instance runs. Nil: the messages for such a source are rejected.
 	Lane func(*broker.Message) (string, error)
 
 	// Live returns the Source, Key and Headers with which the consumer would get a new message of the same entity. They
 	// decide the lane. Set it if the messages come from another Kafka topic, or if the topic has got more partitions since.
-	// An error refuses the message. Nil: those of the message itself.
+	// An error rejects the message. Nil: the message's own values.
 	Live func(*broker.Message) (*broker.Message, error)
 
 	// Unordered gives the messages no lane, so they run in any order and beside live messages. Default false.
 	Unordered bool
 
-	// RunOutsideWindow runs messages that are behind the horizon, although they may have been handled. That includes those
-	// that are dead letters for this reason, unless they block their lanes. Default false: they become dead letters,
+	// RunOutsideWindow runs messages that are behind the horizon, although they may have been handled. That includes messages
+	// that are already dead letters for this reason, unless they block their lanes. Default false: they become dead letters,
 	// unless the consumer's OnOutsideWindow runs them.
 	RunOutsideWindow bool
 
@@ -95,7 +95,7 @@ type Replay struct {
 
 // StartReplay checks that the consumer can take a replay, and changes nothing. The error wraps inbox.ErrNotFound for an
 // unknown consumer, and ErrUnknownLane if the consumer has an instance of release 0.6.0 and a MySQL role lacks the PROCESS
-// privilege. It also refuses a consumer that is stopped or paused, runs no parked messages, or has an instance of a release before 0.6.0.
+// privilege. It also rejects a consumer that is stopped or paused, runs no parked messages, or has an instance of a release before 0.6.0.
 func (a *Admin) StartReplay(ctx context.Context, req ReplayRequest) (*Replay, error) {
 	const defaultTimeout = 30 * time.Second
 	req.Timeout = cmp.Or(max(req.Timeout, 0), defaultTimeout)
@@ -162,7 +162,7 @@ func (r *Replay) start(ctx context.Context) (err error) {
 	return r.chooseID(ctx)
 }
 
-// checkRelease refuses a replay whose every batch would wait until its holds end.
+// checkRelease rejects a replay whose every batch would wait until its holds end.
 func (r *Replay) checkRelease(ctx context.Context) error {
 	if !r.usesLanes() || !r.consumer.reportsNoHandlers || r.admin.holds == nil {
 		return nil
@@ -210,7 +210,7 @@ func (r *Replay) readConsumer(ctx context.Context) error {
 	return nil
 }
 
-// Check returns the error with which Deliver would refuse m, which usually wraps ErrUnknownLane. It sends no query.
+// Check returns the error with which Deliver would reject m, which usually wraps ErrUnknownLane. It sends no query.
 func (r *Replay) Check(m *broker.Message) error {
 	_, err := r.laneOf(m)
 	return r.wrap(err)
@@ -239,8 +239,9 @@ func (r *Replay) laneOf(m *broker.Message) (string, error) {
 	return lane, nil
 }
 
-// Deliver stores messages in their order. It stays only a little ahead of the consumer, and so waits for it. Besides the errors
-// of StartReplay and Check, it returns one if too many messages are blocked, or if one has become a dead letter that blocks its lane.
+// Deliver stores messages in their order. It stays only a little ahead of the consumer, and so waits for it. Besides the
+// errors of StartReplay and Check, it returns an error if too many messages are blocked, or if a message has become a dead
+// letter that blocks its lane.
 func (r *Replay) Deliver(ctx context.Context, messages ...*broker.Message) error {
 	for len(messages) > 0 {
 		n, err := r.deliverBatch(ctx, messages)

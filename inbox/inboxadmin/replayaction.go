@@ -14,8 +14,8 @@ import (
 	"github.com/ackafter/ackafter/internal/intake"
 )
 
-// Each run of a replay stores an action. Its detail is "replay ID: from SOURCE, selection HASH, " and then the counts,
-// or this word.
+// Each start or resumption of a replay stores an action. Its detail is "replay ID: from SOURCE, selection HASH, "
+// and then the counts, or this word.
 const unfinishedReplay = "unfinished"
 
 // continuesFor is how long after its start a run can be continued. Later, the same command is for another incident.
@@ -27,7 +27,7 @@ func (r *Replay) describe() string {
 	return fmt.Sprintf("from %s, selection %x, ", column.Text(r.req.From, longestSource), sum[:6])
 }
 
-// chooseID continues an unfinished replay, so that one ID selects the dead letters of all its runs.
+// chooseID continues an unfinished replay, so that one ID selects all its dead letters.
 func (r *Replay) chooseID(ctx context.Context) (err error) {
 	if r.runStart, err = r.admin.Now(ctx); err != nil {
 		return err

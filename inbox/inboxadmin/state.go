@@ -38,7 +38,7 @@ type ConsumerState struct {
 	LagKnown bool
 	// Running lists the oldest keys of the live instances, oldest first.
 	Running []RunningKey
-	// Reports are the last ones of its instances, including lost and stopped ones.
+	// Reports has the last report of each instance, including lost and stopped instances.
 	Reports []driver.Instance
 }
 

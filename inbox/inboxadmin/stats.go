@@ -15,7 +15,7 @@ import (
 	"github.com/ackafter/ackafter/internal/text/timestamp"
 )
 
-// MaxCount is where the counts that name it stop, so that they do not scan a large table.
+// MaxCount caps each count whose comment names it, so that counting does not scan a large table.
 const MaxCount = 1_000_000
 
 // sampleRows are read to estimate the keys of a large table.

@@ -34,7 +34,7 @@ type UndoRequest struct {
 // Undo makes handled messages new again, so that a replay runs them. First deploy a handler that takes back its
 // earlier write, as in docs/replay.md, or revert the writes yourself. Consumers may run meanwhile.
 //
-// It deletes the keys with their results, pipeline steps, replay counts, crash marks and unpublished outbox
+// It deletes the keys with their results, pipeline steps, duplicate counts, crash marks and unpublished outbox
 // messages, and the rows of discarded messages other than conflicts. Parked messages and dead letters stay,
 // because the broker no longer has them. So does the horizon: a replay makes a message behind it a dead letter.
 //

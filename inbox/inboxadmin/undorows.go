@@ -15,7 +15,7 @@ import (
 
 // An undo deletes what would stop a key's message from running again, and nothing else. For example, for three keys:
 //
-//   - "7|paid" was handled. Its row of inbox goes, with its steps, replay counts and unsent outbox messages.
+//   - "7|paid" was handled. Its row of inbox goes, with its steps, duplicate counts and unsent outbox messages.
 //   - "8|paid" is a dead letter that was discarded. That row goes, because it also stops a redelivery.
 //   - "9|paid" was handled with the amount 10, and a conflict with the amount 12 was discarded. The row of inbox goes, but that of the
 //     conflict stays. Otherwise a replay that meets the 12 first would run it, and make the 10 the conflict.

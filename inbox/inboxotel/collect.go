@@ -29,7 +29,7 @@ func newMeasurement(name string, measure func(context.Context) (observation, err
 	return &measurement{name: name, measure: measure, running: make(chan struct{}, 1)}
 }
 
-// take calls the function, and waits for it until ctx ends.
+// take calls the function, and waits for it until ctx is canceled.
 func (m *measurement) take(ctx context.Context) (observation, error) {
 	select {
 	case m.running <- struct{}{}:

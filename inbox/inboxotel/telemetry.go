@@ -75,7 +75,7 @@ var _ interface {
 } = (*Telemetry)(nil)
 
 // New returns a hook for inbox.Config.Hooks. The error names the instrument that
-// the meter provider refused.
+// the meter provider rejected.
 func New(cfg *Config) (*Telemetry, error) {
 	t := &Telemetry{}
 	if cfg != nil {

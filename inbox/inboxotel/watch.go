@@ -76,7 +76,7 @@ type Lag struct {
 // webhook endpoints, and for an idempotency.Middleware, it reports the responses.
 //
 // A collection calls the functions of all Watch methods concurrently. It waits for them for 5 s, or for half of its
-// own remaining time. If one fails, panics or is late, only its metrics are missing, and OpenTelemetry's error
+// own remaining time. If a function fails, panics or is late, only its metrics are missing, and OpenTelemetry's error
 // handler gets the error.
 //
 // stop ends the reporting and may be called more than once. The error is the meter provider's.

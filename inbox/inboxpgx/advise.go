@@ -19,7 +19,7 @@ var _ driver.Advisor = (*Store)(nil)
 const secondWait = time.Second
 
 // Advise implements driver.Advisor. It checks the settings that the pool's connections have, and
-// briefly uses one of them. It uses a second one if a pooler is in front of the server.
+// briefly uses one of them. It uses a second connection if a pooler is in front of the server.
 func (s *Store) Advise(ctx context.Context, r driver.AdviceRequest) ([]driver.Finding, error) {
 	found, err := s.advise(ctx, r)
 	if err != nil {

@@ -33,7 +33,7 @@ func (r *duplicateStreaks) streak(claims []driver.Claim) *atomic.Int32 {
 	return n.(*atomic.Int32)
 }
 
-// note records whether a batch held only duplicates.
+// note records whether a batch contained only duplicates.
 func (r *duplicateStreaks) note(claims []driver.Claim, onlyDuplicates bool) {
 	n := r.streak(claims)
 	switch {

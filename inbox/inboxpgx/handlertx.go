@@ -17,8 +17,8 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/sqltext"
 )
 
-// handlerTx is the pgx.Tx of one run of a handler. It refuses to end the transaction, and rejects all
-// calls after the run.
+// handlerTx is the pgx.Tx of one run of a handler. It does not let the handler end the transaction, and
+// rejects all calls after the run.
 type handlerTx struct {
 	batch *batch
 	conn  *pgx.Conn
@@ -352,7 +352,7 @@ func (r *handlerTx) openTx() pgx.Tx {
 		return closedTx()
 	}
 	defer r.mu.Unlock()
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.ctx), undoTimeout) // The context of Start may have ended.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.ctx), undoTimeout) // The context of Start may be canceled by now.
 	defer cancel()
 	b := &pgx.Batch{}
 	b.BeginTx(pgx.TxOptions{BeginQuery: "select"}) // The transaction is already open.
@@ -379,7 +379,7 @@ func (r *handlerTx) Conn() *pgx.Conn {
 	}
 	r.usedConn.Store(true)
 	if err := r.enter(); err == nil { // Otherwise a statement is running, so the savepoint is set.
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.ctx), undoTimeout) // The context of Start may have ended.
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.ctx), undoTimeout) // The context of Start may be canceled by now.
 		err := r.savepoint.ensure(ctx)
 		cancel()
 		if err != nil && r.savepoint.err == nil {
@@ -390,10 +390,10 @@ func (r *handlerTx) Conn() *pgx.Conn {
 	return r.conn
 }
 
-// Commit implements pgx.Tx; it is refused.
+// Commit implements pgx.Tx; it is rejected.
 func (r *handlerTx) Commit(context.Context) error { return r.refuse("commit", "commit") }
 
-// Rollback implements pgx.Tx; it is refused.
+// Rollback implements pgx.Tx; it is rejected.
 func (r *handlerTx) Rollback(context.Context) error { return r.refuse("rollback", "rollback") }
 
 // Begin implements pgx.Tx: a nested transaction on a savepoint.

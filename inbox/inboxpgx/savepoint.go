@@ -163,7 +163,7 @@ func savepointError(err error) error {
 }
 
 // execUnprepared sends statements without arguments in one round trip. It joins them into one text only if pgx does so
-// with the others, because Pgpool-II routes the two forms differently. See pgsql.OnlyPrimary.
+// with its other statements, because Pgpool-II routes the two forms differently. See pgsql.OnlyPrimary.
 func (s *Store) execUnprepared(ctx context.Context, conn *pgx.Conn, statements ...string) error {
 	var results *pgconn.MultiResultReader
 	switch {

@@ -168,7 +168,7 @@ func (s *Store) PoolSize() int { return s.poolSize }
 // RunParked and idempotency.New.
 func (s *Store) ExpectRequests() { s.budget.ExpectRequests() }
 
-// Check implements [driver.Store]. After a server has refused a write as read-only, it also fails until
+// Check implements [driver.Store]. After a server has rejected a write as read-only, it also fails until
 // a write succeeds.
 func (s *Store) Check(ctx context.Context) error {
 	db := sharedPool{s}

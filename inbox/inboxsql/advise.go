@@ -10,8 +10,9 @@ import (
 
 var _ driver.Advisor = (*Store)(nil)
 
-// Advise implements driver.Advisor. It checks the settings that the pool's connections have, and
-// briefly uses one of them. On PostgreSQL it uses a second one, if available, to detect a pooler.
+// Advise implements driver.Advisor. It checks the settings that the pool's connections
+// have, and briefly uses one of them. On PostgreSQL it uses a second connection, if
+// available, to detect a pooler.
 func (s *Store) Advise(ctx context.Context, r driver.AdviceRequest) (found []driver.Finding, err error) {
 	err = s.call(ctx, "advise", func(ctx context.Context) error {
 		found, err = s.advise(ctx, r)

@@ -253,7 +253,7 @@ func (b *batch) endRun(ctx context.Context, ok bool) error {
 	b.run = nil
 	b.txUsed = b.txUsed || r.used
 	if b.session.lost != nil {
-		// Nothing was committed, because the session refused all later statements.
+		// Nothing was committed, because the session rejected all later statements.
 		if b.store.Classify(b.session.lost) == driver.ClassMessage && !sqlstore.IsContextError(b.session.lost) {
 			return b.fail(fmt.Errorf("%w: %w", driver.ErrTxEnded, b.session.lost))
 		}

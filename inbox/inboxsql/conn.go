@@ -53,7 +53,7 @@ func (s *Store) withConn(ctx context.Context, fn func(context.Context, *sql.Conn
 
 func orContextError(ctx context.Context, err error) error {
 	if ctx.Err() != nil && errors.Is(err, sqldriver.ErrBadConn) {
-		return ctx.Err() // pgx reports a context that ended before the query was sent as a bad connection.
+		return ctx.Err() // pgx reports a context that was canceled before the query was sent as a bad connection.
 	}
 	return err
 }

@@ -65,8 +65,8 @@ type JoinConfig struct {
 // steps, gets an error, and the former also a warning in the handler's log. Ping, Prepare and a query of no table, such as
 // "select 1", need no handler.
 //
-// The result is safe for concurrent use. It has no connections of its own, so set limits on the pool and not on it.
-// Closing it leaves the pool open.
+// The result is safe for concurrent use. It has no connections of its own, so set limits on the underlying pool instead.
+// Closing the result leaves the pool open.
 func (s *Store) JoinedDB(cfg *JoinConfig) *sql.DB {
 	const idle = 64 // Its connections are only a few words of memory.
 	db := sql.OpenDB(joinedDriver{store: s, usesPool: cfg != nil && cfg.PoolOutsideHandlers})

@@ -86,7 +86,7 @@ func (r *run) checkState(ctx context.Context, c *checkout, usage sqltext.Session
 	return nil
 }
 
-// insertsBeside returns the inserts since the first one of c, the latest first. It returns none if all are its own.
+// insertsBeside returns the inserts since c's first insert, the latest first. It returns nil if c has made them all.
 func (in *innerTxs) insertsBeside(c *checkout) []insertion {
 	since := slices.DeleteFunc(slices.Collect(maps.Values(in.inserts)), func(i insertion) bool { return i.statement < c.firstInsert })
 	hasForeign := slices.ContainsFunc(since, func(i insertion) bool { return i.by != c })
@@ -113,7 +113,8 @@ func (r *run) generatesID(ctx context.Context, table string, withTriggers bool) 
 	return false, nil
 }
 
-// useSavepoints records the transaction's own savepoints. It fails the run if a name would lead to that of another transaction.
+// useSavepoints records the transaction's own savepoints. It fails the run if a name would resolve to another
+// transaction's savepoint.
 func (t *innerTx) useSavepoints(uses []sqltext.SavepointUse) error {
 	in := &t.run.inner
 	for _, use := range uses {

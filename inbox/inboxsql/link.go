@@ -130,7 +130,7 @@ func (l *link) callHook(query string) error {
 }
 
 // statementContext returns the context for a statement. For a handler's statement, cancelRuns also
-// ends it.
+// cancels it.
 func (l *link) statementContext(ctx context.Context) (context.Context, func()) {
 	if l.run == nil {
 		return l.session.watch(l.session.ownContext(ctx))
@@ -143,7 +143,7 @@ func (l *link) statementContext(ctx context.Context) (context.Context, func()) {
 	}
 }
 
-// interruptible returns a context for a handler's statement that cancelRuns ends.
+// interruptible returns a context for a handler's statement that cancelRuns cancels.
 func (l *link) interruptible(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := withoutJoinedCancel(ctx)
 	unhook := context.AfterFunc(l.session.runsCtx, cancel)

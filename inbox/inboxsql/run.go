@@ -61,7 +61,7 @@ func (r *run) hasFailed() bool { return r.failed != nil }
 
 // refuse makes the run fail with err, whatever the handler does next. It returns the first such error.
 func (r *run) refuse(err error) error {
-	if r.over { // The batch reads the refusal without the lock.
+	if r.over { // The batch reads the rejection without the lock.
 		return errRunOver
 	}
 	r.refusal = cmp.Or(r.refusal, err)

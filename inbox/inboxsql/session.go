@@ -23,7 +23,7 @@ import (
 
 // session is one connection of the user's pool, held for one transaction or a chain of them.
 //
-// *sql.Tx is a concrete type, so the store cannot wrap it to refuse Commit. It wraps the driver
+// *sql.Tx is a concrete type, so the store cannot wrap it to reject Commit. It wraps the driver
 // instead. Each run gets a *sql.Tx of an inner *sql.DB, whose connections (type link) all use the
 // session's driver connection. So the session sees every statement and can reject it. It can also
 // end a run's transaction without waiting for the handler or harming the connection.

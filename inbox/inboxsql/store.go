@@ -173,7 +173,7 @@ func (s *Store) ExpectRequests() { s.budget.ExpectRequests() }
 
 // Check implements [driver.Store]. On SQLite it also checks the settings that durability and the
 // guard row need, and on MySQL the product and the definitions of the tables.
-// The error says what to do. After the server has refused a write as read-only, Check
+// The error says what to do. After the server has rejected a write as read-only, Check
 // also fails until a write succeeds.
 func (s *Store) Check(ctx context.Context) error {
 	s.sql.Forget()

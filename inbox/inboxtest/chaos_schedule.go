@@ -29,7 +29,7 @@ const (
 	// before its transaction commits. It has no effect on a database with one writer (SQLite).
 	FaultOverlap
 
-	// FaultRevoke revokes deliveries, either while the handler runs, which ends its context, or
+	// FaultRevoke revokes deliveries, either while the handler runs, which cancels its context, or
 	// between COMMIT and the ack.
 	FaultRevoke
 
@@ -46,7 +46,7 @@ const (
 	// FaultPanic panics after the handler's work.
 	FaultPanic
 
-	// FaultCancel ends the handler's context, before it starts or at one of its
+	// FaultCancel cancels the handler's context, before the handler starts or at one of its
 	// statements.
 	FaultCancel
 

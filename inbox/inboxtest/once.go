@@ -83,7 +83,7 @@ func deliverConcurrently[Tx any](t TB, consumer *inbox.Consumer[Tx], m *broker.M
 	results := make([]inbox.Result, concurrentDeliveries)
 	errs := make([]error, concurrentDeliveries)
 	// The copies start when the handler has returned. If they started earlier, they could take the
-	// connections that it needs.
+	// connections that the handler needs.
 	deliverCopies := sync.OnceFunc(func() {
 		for i := 1; i < concurrentDeliveries; i++ {
 			wg.Go(func() { results[i], errs[i] = consumer.Process(t.Context(), m) })

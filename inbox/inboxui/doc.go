@@ -11,7 +11,7 @@
 //
 // # Safety
 //
-// Actions are POST requests, and http.CrossOriginProtection refuses those from other sites. The
+// Actions are POST requests, and http.CrossOriginProtection rejects those from other sites. The
 // Content-Security-Policy allows no script, no frame and no other server. Pages escape control
 // characters in stored text. They show the first 16 KiB of a body, or 512 bytes of a binary one as
 // hex, and offer a parked message's body as a download.

@@ -22,7 +22,7 @@ var (
 	allFilters    = append([]string{"id", "destination", "before"}, parkedFilters...)
 )
 
-// checkFilters refuses a filter that the view would ignore. An action might otherwise select more than its user meant.
+// checkFilters rejects a filter that the view would ignore. An action might otherwise select more than its user meant.
 func (r *request) checkFilters(v view) error {
 	for _, name := range allFilters {
 		switch {
@@ -36,7 +36,7 @@ func (r *request) checkFilters(v view) error {
 	return nil
 }
 
-// checkConsumer refuses a misspelled consumer, for which a page would look healthy.
+// checkConsumer rejects a misspelled consumer, for which a page would look healthy.
 func (r *request) checkConsumer(ctx context.Context) error {
 	name := r.query.Get("consumer")
 	if name == "" {

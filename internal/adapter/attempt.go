@@ -29,7 +29,7 @@ type Result struct {
 	// Err is the reason, unless Status is Confirmed.
 	Err error
 	// Final means that repeating the request is pointless, although this message may not be the cause: a
-	// permission is missing, or the broker has refused the request as a whole.
+	// permission is missing, or the broker has rejected the request as a whole.
 	Final bool
 	// Wait is the rest of the pause for Throttled, or zero if the broker does not say.
 	Wait time.Duration
@@ -116,8 +116,8 @@ type PublishLoop struct {
 	RequestTimeout time.Duration
 }
 
-// Run calls try until no message has a temporary failure, or ctx ends. It returns the indexes of the
-// unconfirmed messages and the reason. For an outbox's relay it makes one attempt, and the reason is
+// Run calls try until no message has a temporary failure, or ctx is canceled. It returns the indexes of
+// the unconfirmed messages and the reason. For an outbox's relay it makes one attempt, and the reason is
 // an *AttemptError. try must send nothing after it has returned.
 func (l PublishLoop) Run(ctx context.Context, messages []*broker.Message, try func(context.Context, Attempt)) (failed []int, reason error) {
 	a := Attempt{Results: make(Results, len(messages))}
@@ -179,7 +179,7 @@ func (a Attempt) delay(backoff *retry.Backoff) time.Duration {
 	return backoff.Next()
 }
 
-// endedError explains a call whose context has ended. last is its last failure, if any.
+// endedError explains a call whose context is canceled. last is its last failure, if any.
 func endedError(ctx context.Context, last error) error {
 	saysNothing := last == nil || errors.Is(last, context.Canceled) || errors.Is(ctx.Err(), last)
 	if saysNothing {

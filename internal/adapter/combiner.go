@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// sharedGrace is how long a call whose context has ended waits for a shared request before it cancels
+// sharedGrace is how long a call whose context is canceled waits for a shared request before it cancels
 // that. Canceling makes the other calls send their messages again.
 const sharedGrace = 100 * time.Millisecond
 
@@ -38,7 +38,8 @@ type share[T any] struct {
 	shared bool
 }
 
-// Do sends items in order and in one request, and returns their results. None is sent after it has returned.
+// Do sends items in order and in one request, and returns their results. No item is sent
+// after Do has returned.
 func (c *Combiner[T]) Do(ctx context.Context, items []T, bytes int) Results {
 	s := c.join(ctx, items, bytes)
 	if s == nil {
@@ -82,7 +83,8 @@ func (c *Combiner[T]) join(ctx context.Context, items []T, bytes int) *share[T] 
 	return s
 }
 
-// leave withdraws a call whose context has ended. If its request has started, leave ends it.
+// leave removes a call whose context is canceled. If the call's request has started,
+// leave cancels the request.
 func (c *Combiner[T]) leave(s *share[T]) Results {
 	c.mu.Lock()
 	c.waiting = slices.DeleteFunc(c.waiting, func(other *share[T]) bool { return other == s })

@@ -18,8 +18,9 @@ type Item[T any] interface {
 // Lane tracks the unsettled messages of one ordering domain. The zero value is empty. A Lane must not
 // be copied, and only the methods of LaneQueue change it.
 //
-// A held message is delivered only while no later one of its lane is in progress. So a consumer that
-// has several messages of a lane got them in order.
+// A held message is one that waits in memory for redelivery. It is delivered only while no
+// later message of its lane is in progress. So a consumer that has several messages of a
+// lane got them in order.
 type Lane[T Item[T]] struct {
 	delivered []T  // in progress, in order
 	held      []T  // nacked, or behind a nacked one, in order

@@ -45,7 +45,7 @@ func (l *PublisherLifecycle) Begin(ctx context.Context, timeout time.Duration) (
 	return ctx, func() { unbind(); cancel(); l.calls.Done() }, nil
 }
 
-// Bind returns a context that ends with ctx, or at Abort with the cause errClosed.
+// Bind returns a context that is canceled with ctx, or at Abort with the cause errClosed.
 func (l *PublisherLifecycle) Bind(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	stop := context.AfterFunc(l.running, func() { cancel(l.errClosed) })
@@ -62,7 +62,7 @@ func (l *PublisherLifecycle) Closed() bool {
 	return l.closed
 }
 
-// BeginClose refuses new calls, and returns a channel that is closed when the others have ended. A
+// BeginClose rejects new calls, and returns a channel that is closed when the others have ended. A
 // second call returns nil.
 func (l *PublisherLifecycle) BeginClose() <-chan struct{} {
 	l.mu.Lock()
@@ -108,7 +108,8 @@ type rejection struct{ text string }
 func (r *rejection) Error() string      { return r.text }
 func (*rejection) Is(target error) bool { return target == broker.ErrRejected }
 
-// NoDestination marks an error that says that the topic, exchange or queue is missing. That is no fault of a message.
+// NoDestination marks an error that says that the topic, exchange or queue is missing. No
+// message is the cause of that.
 func NoDestination(err error) error { return &noDestination{err} }
 
 // IsNoDestination reports whether err wraps a result of NoDestination.

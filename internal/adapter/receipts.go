@@ -16,7 +16,7 @@ import (
 // The receipts keep the publishers from sending those messages twice. They travel in the context, which a
 // wrapper passes on even if it rebuilds the messages. If they are lost, the result is a duplicate.
 //
-// For example, a wrapper sends A and B to Kafka and then to an archive, and Kafka refuses B:
+// For example, a wrapper sends A and B to Kafka and then to an archive, and Kafka rejects B:
 //
 //  1. Kafka's publisher records a receipt for A. The wrapper returns the error, and never reaches the archive.
 //  2. The relay calls the wrapper with A alone. Kafka's publisher finds the receipt and skips A. The archive gets A.
@@ -24,7 +24,7 @@ import (
 //
 // This needs a wrapper that forwards each call unchanged. If it splits or reorders a call, one failing partition slows all
 // lanes or causes duplicates. If it sends to several publishers, each retry is a duplicate at those that have confirmed the
-// message. If it joins their errors, a temporary failure can count as a refusal.
+// message. If it joins their errors, a temporary failure can count as a rejection.
 //
 // Receipts is safe for concurrent use.
 type Receipts struct {

@@ -39,7 +39,7 @@ func NewSourceLifecycle(name Name, log *slog.Logger) *SourceLifecycle {
 }
 
 // Receive implements broker.Source.Receive. take must not block. It returns up to limit deliveries,
-// or none and the time when one is due, which is zero if it knows of none. Receive calls it again at
+// or else the time when the next delivery is due (zero if unknown). Receive calls take again at
 // that time and after each Wake.
 func (l *SourceLifecycle) Receive(ctx context.Context, limit int, take func(limit int) ([]*broker.Delivery, time.Time)) ([]*broker.Delivery, error) {
 	if limit < 1 {
@@ -94,9 +94,9 @@ func (l *SourceLifecycle) Err() error {
 // Closed reports whether Close or Abort has been called.
 func (l *SourceLifecycle) Closed() bool { return l.Open.Err() != nil }
 
-// Close implements broker.Source.Close. It ends Open and calls shutdown, which waits for the
-// source's goroutines. deadline is that of ctx, or else timeout from now. grace and Running end
-// shortly before it, or with ctx, so that shutdown can return in time.
+// Close implements broker.Source.Close. It cancels Open and calls shutdown, which waits for the
+// source's goroutines. deadline is that of ctx, or else timeout from now. grace and Running are
+// canceled shortly before the deadline, or with ctx, so that shutdown can return in time.
 //
 // A second call waits for the first and returns nil.
 func (l *SourceLifecycle) Close(ctx context.Context, timeout time.Duration, shutdown func(grace context.Context, deadline time.Time) error) (err error) {

@@ -28,10 +28,10 @@ func (b *Backoff) Next() time.Duration {
 	return Delay(b.tries, MinBackoff, b.Most)
 }
 
-// Sleep waits for the next delay. It returns false if ctx ends first.
+// Sleep waits for the next delay. It returns false if ctx is canceled first.
 func (b *Backoff) Sleep(ctx context.Context) bool { return Sleep(ctx, b.Next()) }
 
-// Sleep waits for d. It returns false if ctx ends first.
+// Sleep waits for d. It returns false if ctx is canceled first.
 func Sleep(ctx context.Context, d time.Duration) bool { return SleepOrWake(ctx, d, nil) }
 
 // SleepOrWake is Sleep, but returns true as soon as it can receive from wake.
@@ -47,7 +47,7 @@ func SleepOrWake(ctx context.Context, d time.Duration, wake <-chan struct{}) boo
 	return true
 }
 
-// Ended reports whether ctx has ended or its deadline has passed. A dial or a read can time
+// Ended reports whether ctx is canceled or its deadline has passed. A dial or a read can time
 // out by that deadline before ctx.Err is set; its error then says nothing about the broker.
 func Ended(ctx context.Context) bool {
 	deadline, ok := ctx.Deadline()

@@ -14,7 +14,7 @@ var equivalents = map[string][]uint64{
 	"23505": {1062, 1586},                               // duplicate key
 	"25006": {optionPrevents, 1792, 1836, 1874},         // read-only
 	"25P03": {4031},                                     // wait_timeout
-	"28000": {1045, 1130, 1698, 1820, 1862, 3118, 3159}, // login refused
+	"28000": {1045, 1130, 1698, 1820, 1862, 3118, 3159}, // login rejected
 	"3D000": {1046, 1049},                               // no such database
 	"40001": {1020, 1412, 3101},                         // a concurrent change
 	"40P01": {1213},                                     // deadlock

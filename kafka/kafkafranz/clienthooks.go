@@ -26,7 +26,7 @@ var (
 	_ kgo.HookGroupManageError = clientHooks{}
 )
 
-// OnBrokerConnect implements kgo.HookBrokerConnect. err includes a refused login.
+// OnBrokerConnect implements kgo.HookBrokerConnect. err includes a rejected login.
 func (h clientHooks) OnBrokerConnect(meta kgo.BrokerMetadata, _ time.Duration, _ net.Conn, err error) {
 	if err != nil && !isInterruption(err) {
 		h.failures.connect.Store(&err)

@@ -70,9 +70,9 @@ type Config struct {
 	// partitions that have a backlog. Each partition may exceed its share by one fetch, and the client holds one
 	// more fetch for each broker. Default 2 MiB. Negative is an error.
 	//
-	// The client limits a fetch by its compressed size. So the memory for one is kgo.FetchMaxPartitionBytes for a
-	// partition, or kgo.FetchMaxBytes for a broker, times the compression ratio. It is at least one batch of the
-	// producer. Lower both options for records that compress very well.
+	// The client limits a fetch by its compressed size. So the memory for one fetch is kgo.FetchMaxPartitionBytes
+	// for a partition, or kgo.FetchMaxBytes for a broker, times the compression ratio. It is at least one batch
+	// of the producer. Lower both options for records that compress very well.
 	BufferBytes int
 
 	// Logger receives the source's log. Keys and bodies are never logged. Nil: slog.Default(). For the

@@ -13,7 +13,7 @@
 //
 // # Rebalances
 //
-// By default the group rebalances cooperatively. The source recalls only the deliveries of partitions
+// By default the group rebalances cooperatively. The source revokes only the deliveries of partitions
 // that move, waits up to [Config.DrainTimeout] for them, and commits. Its other partitions continue. If
 // the group has evicted the member, all its deliveries are lost.
 //

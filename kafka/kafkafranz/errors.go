@@ -21,7 +21,7 @@ func isAny(err error, targets ...error) bool {
 // isInterruption reports whether the source or the client has ended the call itself.
 func isInterruption(err error) bool { return isAny(err, context.Canceled, kgo.ErrClientClosed) }
 
-// isFenced reports whether a commit was refused for its member id or generation.
+// isFenced reports whether a commit was rejected for its member id or generation.
 func isFenced(err error) bool {
 	return isAny(err, errEvicted, kerr.UnknownMemberID, kerr.FencedInstanceID, kerr.IllegalGeneration, kerr.StaleMemberEpoch, kerr.FencedMemberEpoch)
 }

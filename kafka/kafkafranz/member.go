@@ -34,7 +34,7 @@ type member struct {
 	failures   *failures
 	unassigned unassigned
 
-	active      context.Context    // ends when the source closes, is withdrawn or needs a new client
+	active      context.Context    // canceled when the source closes, must leave the group or needs a new client
 	retire      context.CancelFunc // ends active
 	abortClient context.CancelFunc
 	watchNow    chan struct{} // signals that the watcher has work
@@ -148,7 +148,7 @@ func (m *member) leave(ctx context.Context) error {
 }
 
 // releaseInstanceID lets the successor of a static member of a KIP-848 group join before the session times
-// out. The client's own request lacks the instance id, so Kafka refuses it.
+// out. The client's own request lacks the instance id, so Kafka rejects it.
 func (m *member) releaseInstanceID(ctx context.Context, memberID string) error {
 	if m.classic.Load() {
 		return nil

@@ -40,13 +40,13 @@ import (
 //	kgo.FetchMaxPartitionBytes(128 << 10)
 //	kgo.MetadataMinAge(time.Second)
 //
-// Open refuses, by name, options that commit or choose offsets, the callbacks of a rebalance,
+// Open rejects, by name, options that commit or choose offsets, the callbacks of a rebalance,
 // kgo.BlockRebalanceOnPoll, and another group or other topics. It ignores kgo.SeedBrokers and
 // kgo.WithContext.
 //
 // Open checks that the topics exist and may be read, and that the group may be used. While no broker is
-// reachable, it logs the failures and retries until ctx ends. It does not retry an invalid argument, a
-// missing permission (kafka.ErrForbidden), a refused login or an unverifiable certificate. It returns
+// reachable, it logs the failures and retries until ctx is canceled. It does not retry an invalid argument, a
+// missing permission (kafka.ErrForbidden), a rejected login or an unverifiable certificate. It returns
 // kafka.ErrNoTopic after a few seconds, because the topic may be new. ctx applies only to Open. The caller
 // must close the source.
 //
@@ -101,7 +101,7 @@ func requireNames(argument string, names ...string) error {
 	return nil
 }
 
-// awaitCluster repeats the checks of Open until they pass, a retry is pointless, or ctx ends.
+// awaitCluster repeats the checks of Open until they pass, a retry is pointless, or ctx is canceled.
 func (m *member) awaitCluster(ctx context.Context) error {
 	began := time.Now()
 	isFinal := func(err error) bool {

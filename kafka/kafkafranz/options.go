@@ -54,7 +54,7 @@ type settings struct {
 	instanceID       *string // nil unless the member is static
 }
 
-// readOptions returns the settings, or an error that names a refused option.
+// readOptions returns the settings, or an error that names a rejected option.
 func readOptions(brokers []string, group string, topics []string, opts []kgo.Opt) (settings, error) {
 	base := append(defaultOptions(), kgo.SeedBrokers(brokers...), kgo.ConsumerGroup(group), kgo.ConsumeTopics(topics...))
 	all := slices.Clone(base)

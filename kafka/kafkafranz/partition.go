@@ -33,8 +33,8 @@ const (
 	stopped                             // Config.OnGap or OnReset has stopped it
 )
 
-// acceptsRecords reports whether polled records continue those in inflight. Any others would make it skip
-// offsets.
+// acceptsRecords reports whether polled records continue those in inflight. Any other records would make
+// inflight skip offsets.
 func (p *partition) acceptsRecords() bool { return p.state == fetching || p.state == outOfRange }
 
 // needsPosition reports whether the watcher has to find out where the partition continues.

@@ -43,7 +43,7 @@ func newPoller(m *member) *poller {
 	return &poller{member: m, paused: make(map[consume.TopicPartition]bool)}
 }
 
-// run polls until ctx ends.
+// run polls until ctx is canceled.
 func (l *poller) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		l.step(ctx)

@@ -12,7 +12,7 @@ import (
 // way: the client discards those that it holds itself. kgo.BlockRebalanceOnPoll gives that too, but stops
 // polling for as long as a partition drains.
 type pollLock struct {
-	queue     sync.Mutex // held while waiting for held, so that the poller cannot overtake; guards interrupt
+	queue     sync.Mutex // locked while waiting for the field held, so that the poller cannot overtake; guards interrupt
 	held      sync.Mutex
 	interrupt context.CancelFunc
 }

@@ -69,7 +69,7 @@ func (m *member) wasEvicted() bool {
 	return id != *m.owner.Load()
 }
 
-// release gives up the selected partitions. It recalls their deliveries, waits for them up to drainTimeout,
+// release gives up the selected partitions. It revokes their deliveries, waits for them up to drainTimeout,
 // and commits. It returns the error of that commit, or of the previous one if nothing is selected.
 func (m *member) release(selected func(consume.TopicPartition) bool, drainTimeout time.Duration) error {
 	m.releasing.Lock()
@@ -109,7 +109,7 @@ func (m *member) detach(selected func(consume.TopicPartition) bool) []*consume.P
 	return parts
 }
 
-// drain recalls the deliveries of parts, and marks them as lost if they are still unsettled after timeout or
+// drain revokes the deliveries of parts, and marks them as lost if they are still unsettled after timeout or
 // at Close.
 func (m *member) drain(parts []*consume.Partition, timeout time.Duration) (lost int) {
 	ctx, cancel := context.WithTimeout(m.src.life.Open, timeout)

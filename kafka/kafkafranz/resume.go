@@ -45,7 +45,7 @@ func (m *member) onOffsetsFetched(ctx context.Context, _ *kgo.Client, res *kmsg.
 }
 
 // awaitTopics brings the catalog up to date, and returns the names of its topics by id. It retries until ctx
-// ends, which is at the next rebalance.
+// is canceled, which is at the next rebalance.
 func (m *member) awaitTopics(ctx context.Context) (map[wire.TopicID]string, error) {
 	backoff := retry.Backoff{Most: retryDelay}
 	for {

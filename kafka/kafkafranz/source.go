@@ -55,7 +55,7 @@ var _ broker.Source = (*Source)(nil)
 //
 // After Close it returns broker.ErrClosed. It returns *kafka.GapError and *kafka.ResetError according to
 // the policies, kafka.ErrForbidden once a permission has been denied for 30 s, and an error if the broker
-// refuses the session timeout. These errors are final. A limit below 1 is an error that is not final.
+// rejects the session timeout. These errors are final. A limit below 1 is an error that is not final.
 func (s *Source) Receive(ctx context.Context, limit int) ([]*broker.Delivery, error) {
 	s.checkpoints.Connect(ctx)
 	s.presence.Register(ctx)
@@ -68,7 +68,7 @@ func (s *Source) take(limit int) ([]*broker.Delivery, time.Time) {
 
 // Close stops receiving, commits the acked offsets, leaves the group and closes the client. A static member
 // (kgo.InstanceID) keeps its partitions until its session times out. Unsettled deliveries are lost. Close
-// returns before ctx ends, or within Config.CloseTimeout if ctx has no deadline.
+// returns before ctx is canceled, or within Config.CloseTimeout if ctx has no deadline.
 //
 // The error reports the work that did not finish in time. Acked messages may then be redelivered. A second
 // Close returns nil.
@@ -76,7 +76,8 @@ func (s *Source) Close(ctx context.Context) error {
 	return s.life.Close(ctx, s.cfg.CloseTimeout, func(context.Context, time.Time) error { return <-s.done })
 }
 
-// run runs one member after another until the source closes. There is none while the consumer has withdrawn the source.
+// run runs one member after another until the source closes. There is no member while the source must
+// stay out of the group.
 func (s *Source) run(m *member) error {
 	for {
 		err := m.run()

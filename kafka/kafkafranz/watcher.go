@@ -8,7 +8,7 @@ import (
 	"github.com/ackafter/ackafter/kafka"
 )
 
-// watch makes the queries for which the poller must not wait, until ctx ends.
+// watch makes the queries for which the poller must not wait, until ctx is canceled.
 func (m *member) watch(ctx context.Context) {
 	ticker := time.NewTicker(m.src.cfg.WatchInterval)
 	defer ticker.Stop()

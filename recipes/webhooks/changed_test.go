@@ -15,7 +15,7 @@ import (
 	"github.com/ackafter/ackafter/webhook"
 )
 
-// earlier has the declarations of release 0.6.0 whose ids have been corrected. The changelog gives users these ids.
+// earlier has the declarations of release 0.6.0 whose ids have been corrected. docs/upgrading.md lists these ids.
 var earlier = map[string]webhook.Sender{
 	"Twilio": {
 		ID:    keyfunc.First(keyfunc.Form("MessageSid", "MessageStatus"), keyfunc.Form("MessageSid"), keyfunc.Header("I-Twilio-Idempotency-Token")),

@@ -53,7 +53,7 @@ func (s *storeSuite[Tx]) end(b driver.Batch[Tx], i int, key string, e Ending[Tx]
 	return ended
 }
 
-// A handler that ends the transaction never counts as a success. If the store refused the
+// A handler that ends the transaction never counts as a success. If the store rejected the
 // statement, the run fails and the batch continues. Otherwise Finish wraps ErrTxEnded.
 func endsAlone[Tx any](s *storeSuite[Tx]) {
 	if len(s.Endings) == 0 {

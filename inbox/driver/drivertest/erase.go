@@ -51,8 +51,8 @@ func (s *storeSuite[Tx]) parkedAs(c driver.Claim) {
 	s.commit(b)
 }
 
-// Erase deletes the data of a key and keeps the key. A redelivery is a replay without a result, and a
-// parked message does not run.
+// Erase deletes the data of a key and keeps the key. A redelivery is a duplicate without a result,
+// and a parked message does not run.
 func eraseKey[Tx any](s *storeSuite[Tx]) {
 	s.eraser()
 	long := strings.Repeat("k", 600)

@@ -54,7 +54,7 @@ func (s *storeSuite[Tx]) wantBehind(c driver.Claim, want bool) {
 	}
 }
 
-// A consumer that has purged nothing refuses no message, whatever its age, order or
+// A consumer that has purged nothing rejects no message, whatever its age, order or
 // source.
 func nothingRefused[Tx any](s *storeSuite[Tx]) {
 	s.purger()
@@ -189,7 +189,7 @@ func ownHorizon[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// If Commit releases the claim of an expired key (refused, failed or parked), every column of the
+// If Commit releases the claim of an expired key (rejected, failed or parked), every column of the
 // expired row is restored. Otherwise its message would count as new.
 func expiredSurvives[Tx any](s *storeSuite[Tx]) {
 	s.purger()

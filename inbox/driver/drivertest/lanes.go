@@ -97,7 +97,7 @@ func laneHeld[Tx any](s *storeSuite[Tx]) {
 		s.handleLeased(r)
 	}
 	s.wantLane(keepingOrder(), "l1", false)
-	// A handled key is a replay even in a held lane.
+	// A handled key is a duplicate even in a blocked lane.
 	s.parkAll(retry("k7", "l1", time.Hour))
 	b = s.beginWith(keepingOrder(), inLane("k3", "l1"), inLane("k8", "l1"))
 	s.want(b, 0, inbox.Replay)

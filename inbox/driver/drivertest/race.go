@@ -317,8 +317,8 @@ func (s *storeSuite[Tx]) shuffled(round, worker, keys, size int) error {
 	return nil
 }
 
-// With an ended context, Begin returns the context's error and holds nothing. If the context ends in a
-// handler, Abort frees the key.
+// With a canceled context, Begin returns the context's error and holds nothing. If the context is
+// canceled in a handler, Abort frees the key.
 func endedContext[Tx any](s *storeSuite[Tx]) {
 	ended, cancel := context.WithCancel(s.ctx)
 	cancel()
@@ -338,7 +338,7 @@ func endedContext[Tx any](s *storeSuite[Tx]) {
 	if err := s.Exec(ctx, tx, insertEffect("k1")); err == nil {
 		s.Error("a statement with an ended context succeeds")
 	}
-	_ = b.Finish(ctx, 0, false, nil) // With an ended context it may or may not work.
+	_ = b.Finish(ctx, 0, false, nil) // With a canceled context it may or may not work.
 	b.Abort()
 	s.handle(claim("k1"), nil)
 	s.wantEffects("k1", 1)
@@ -360,7 +360,7 @@ func endedContext[Tx any](s *storeSuite[Tx]) {
 	s.wantRow(claim("k3").Key, false)
 }
 
-// A context that ends while Begin waits for a key makes it return at once.
+// Canceling the context while Begin waits for a key makes Begin return at once.
 func endedWhileWaiting[Tx any](s *storeSuite[Tx]) {
 	holder := s.begin(claim("k1"))
 	ctx, cancel := context.WithCancel(s.ctx)

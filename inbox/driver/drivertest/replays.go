@@ -29,7 +29,7 @@ func lasting(source string, position int64) driver.Claim {
 	return c
 }
 
-// elsewhere is a replay of the message of a claim, from position 900 of the source "copies".
+// elsewhere is a duplicate of the message of a claim, from position 900 of the source "copies".
 func elsewhere(c driver.Claim, count int64) driver.KeyReplays {
 	return driver.KeyReplays{Tenant: c.Tenant, MessageKey: c.MessageKey, Count: count, Source: "copies", Position: broker.At(900)}
 }
@@ -44,7 +44,7 @@ func (s *storeSuite[Tx]) saveReplays(r driver.ReplayReport) {
 	}
 }
 
-// wantReplays checks the recorded replays of a claim's key.
+// wantReplays checks the recorded duplicates of a claim's key.
 func (s *storeSuite[Tx]) wantReplays(c driver.Claim, want driver.Replays) {
 	s.Helper()
 	got, err := s.recorder().FindReplays(s.ctx, s.lookup(c.Key))
@@ -60,7 +60,7 @@ func (s *storeSuite[Tx]) wantReplays(c driver.Claim, want driver.Replays) {
 	}
 }
 
-// A replay has the source, position and time of the first message, even with Brief.
+// A duplicate has the source, position and time of the first message, even with Brief.
 func replaysKnowFirst[Tx any](s *storeSuite[Tx]) {
 	s.recorder()
 	c := lasting("orders", 7)
@@ -92,8 +92,8 @@ func replaysKnowFirst[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// Replays from another position are counted by key, and the last position is kept. A key without a row
-// is ignored.
+// Duplicates from another position are counted by key, and the last position is kept. A key without a
+// row is ignored.
 func replaysFromElsewhere[Tx any](s *storeSuite[Tx]) {
 	s.recorder()
 	k1 := lasting("orders", 1)
@@ -117,8 +117,8 @@ func replaysFromElsewhere[Tx any](s *storeSuite[Tx]) {
 	s.wantCount(2, "select count(*) from inbox_replays")
 }
 
-// A reread range can grow. It counts as a replay of each key that was handled from it earlier. It does
-// not count for other positions, other sources or keys handled later.
+// A reread range can grow. It counts as a duplicate of each key that was handled from it earlier. It
+// does not count for other positions, other sources or keys handled later.
 func partitionsReadAgain[Tx any](s *storeSuite[Tx]) {
 	s.recorder()
 	k3 := lasting("orders", 3)
@@ -151,7 +151,7 @@ func partitionsReadAgain[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// After replays that were only counted, the count of every earlier key is a lower bound.
+// After duplicates that were only counted, the count of every earlier key is a lower bound.
 func replaysMissed[Tx any](s *storeSuite[Tx]) {
 	s.recorder()
 	before := lasting("orders", 1)
@@ -165,7 +165,7 @@ func replaysMissed[Tx any](s *storeSuite[Tx]) {
 	s.wantReplays(later, driver.Replays{})
 }
 
-// The replays of a key are forgotten when it expires, is purged or is erased.
+// The duplicates of a key are forgotten when it expires, is purged or is erased.
 func replaysGo[Tx any](s *storeSuite[Tx]) {
 	s.recorder()
 	short := lasting("orders", 1)
@@ -207,7 +207,7 @@ func rereadsGo[Tx any](s *storeSuite[Tx]) {
 	s.wantCount(2, "select count(*) from inbox_rereads")
 }
 
-// Erase also deletes the replays of a key whose row is already gone.
+// Erase also deletes the duplicates of a key whose row is already gone.
 func replaysWithoutKey[Tx any](s *storeSuite[Tx]) {
 	s.recorder()
 	s.eraser()

@@ -206,7 +206,7 @@ func deniedStatement[Tx any](s *storeSuite[Tx]) {
 	}
 }
 
-// The Tx of a run refuses statements after Finish, even while the batch continues.
+// The Tx of a run rejects statements after Finish, even while the batch continues.
 func deadTx[Tx any](s *storeSuite[Tx]) {
 	if !s.h.DeadTx {
 		s.Skip("the transaction type cannot be closed by its owner")

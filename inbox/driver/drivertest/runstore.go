@@ -36,7 +36,7 @@ type StoreHarness[Tx any] struct {
 	// wraps an *inbox.StatementError with the text of the failed statement.
 	NamesStatement bool
 
-	// DeadTx says that the Tx of a run refuses all calls after the run.
+	// DeadTx says that the Tx of a run rejects all calls after the run.
 	DeadTx bool
 
 	// Parking says that the store implements driver.Parker, driver.ParkedAdmin and driver.Inspector.

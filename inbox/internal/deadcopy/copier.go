@@ -93,7 +93,8 @@ func (c *Copier) Wake() {
 	}
 }
 
-// Run copies until ctx is canceled. A call of Publish that is in progress then goes on until grace ends.
+// Run copies until ctx is canceled. A call of Publish that is in progress then goes on
+// until grace is canceled.
 func (c *Copier) Run(ctx, grace context.Context) {
 	for c.cfg.WaitForDatabase(ctx) {
 		delay := c.copyDue(ctx, grace)

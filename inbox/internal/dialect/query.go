@@ -102,7 +102,7 @@ func Transact(ctx context.Context, db *sql.DB, o *sql.TxOptions, first string, f
 		err = tx.Commit()
 	}
 	if errors.Is(err, sql.ErrTxDone) && ctx.Err() != nil {
-		return ctx.Err() // database/sql has rolled back because ctx ended.
+		return ctx.Err() // database/sql has rolled back because ctx was canceled.
 	}
 	return err
 }

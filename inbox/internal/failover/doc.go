@@ -19,11 +19,11 @@
 //
 // reconcile reads the checkpoints, for all partitions after a change and otherwise for the newly assigned ones. Rewinding is
 // harmless, so it needs no proof. A report does: a checkpoint is lower than it was, or a key that this process has
-// committed is missing. So a restart or a switchover costs a few replays, and raises no alarm.
+// committed is missing. So a restart or a switchover costs a few duplicates, and raises no alarm.
 //
-// For example, a process has acked a partition up to offset 900, and its last checkpoint says 880. The database then fails over to a
-// standby, whose checkpoint says 850. The next connection finds another server, so transactions wait. reconcile rewinds to 850 and
-// stores a report, because 850 is lower than 880. The standby has the keys up to 861, so those records are replays, and 862 to 899 run again.
+// For example, a process has acked a partition up to offset 900, and its last checkpoint says 880. The database then fails over to a standby,
+// whose checkpoint says 850. The next connection finds another server, so transactions wait. reconcile rewinds to 850 and stores a report,
+// because 850 is lower than 880. The standby has the keys up to 861, so those records are duplicates, and 862 to 899 run again.
 //
 // # The verdict
 //

@@ -28,8 +28,8 @@ type reports struct {
 	pendingChecks []pendingCheck // those that are not yet in their reports; anybody may add one under mu
 
 	readAt     time.Time
-	unreadable bool      // the database has refused the last read
-	rejectedAt time.Time // when the database last refused to store one
+	unreadable bool      // the database has rejected the last read
+	rejectedAt time.Time // when the database last rejected a write of a report
 }
 
 func (r *reports) list() []driver.Loss {
@@ -71,7 +71,7 @@ func (r *reports) takeRefresh() bool {
 	return isDue
 }
 
-// saveReports stores the new reports. If the database refuses, they stay in memory and recovery continues.
+// saveReports stores the new reports. If the database rejects the write, they stay in memory and recovery continues.
 func (w *Watch) saveReports(ctx context.Context) error {
 	r := &w.reports
 	w.addPendingChecks(ctx)
@@ -109,7 +109,7 @@ func (w *Watch) refreshReports(ctx context.Context) error {
 
 func (w *Watch) readReports(ctx context.Context, read func(ctx context.Context, consumer string) ([]driver.Loss, error)) error {
 	r := &w.reports
-	if r.unreadable { // The server would log each refused query.
+	if r.unreadable { // The server would log each rejected query.
 		grants, err := w.cfg.Store.Grants(ctx)
 		if err != nil || !grants.ReadLosses {
 			r.readAt = time.Now()

@@ -96,7 +96,7 @@ type Item[T any] struct {
 }
 
 // New returns an empty queue for a number of workers. end returns a context for an item; when
-// that ends, the item's delay ends too.
+// that context is canceled, the item's delay ends.
 func New[T any](workers int, limits Limits, end func(T) context.Context) *Queue[T] {
 	q := &Queue[T]{limits: limits, workers: max(workers, 1), end: end,
 		lanes: map[string]*lane[T]{}, delayed: map[*lane[T]]struct{}{}, working: map[string]int{}}
@@ -220,7 +220,7 @@ func (q *Queue[T]) signalRoom() {
 	}
 }
 
-// wait waits for a signal on c, or for the end of ctx.
+// wait waits for a signal on c, or until ctx is canceled.
 func (q *Queue[T]) wait(ctx context.Context, c *sync.Cond) {
 	stop := context.AfterFunc(ctx, q.broadcast)
 	c.Wait()

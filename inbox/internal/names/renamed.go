@@ -3,7 +3,7 @@ package names
 import "strings"
 
 // A renamed consumer leaves a registration under its old name, with this prefix and the new name as its key
-// definition. No key function has such a definition, so every release refuses to start under the old name.
+// definition. No key function has such a definition, so no release starts under the old name.
 const renamedPrefix = "renamed to "
 
 // Renamed returns the key definition that says that a consumer now has the name to.

@@ -201,8 +201,8 @@ func (g *Gate) refusal() *driver.Pause {
 // source, and a Receive that Wait lets through between two pauses has time to get messages.
 const receiveGrace = time.Second
 
-// UntilPause returns a context for Receive. It ends soon after the next pause begins, or soon in any case if the
-// database is down now.
+// UntilPause returns a context for Receive. It is canceled soon after the next pause begins, or soon in any case if
+// the database is down now.
 func (g *Gate) UntilPause(ctx context.Context) (context.Context, context.CancelFunc) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -249,7 +249,7 @@ func (g *Gate) Admit(w Work, n int) (int, Ticket) {
 }
 
 // Start reports whether a handler may start in an admitted transaction, and counts it towards the rate
-// limit. A pause may have begun since Admit. After a refusal, call ReadIfOutdated.
+// limit. A pause may have begun since Admit. After a rejection, call ReadIfOutdated.
 func (g *Gate) Start(t Ticket) bool {
 	if g.store.isOutdated() {
 		return false

@@ -78,7 +78,7 @@ func (g *Gate) ReadIfOutdated(ctx context.Context) {
 	}
 }
 
-// Unreadable reports whether the database refuses to read the stored pauses.
+// Unreadable reports whether the database rejects reads of the stored pauses.
 func (g *Gate) Unreadable() bool { return g.store.refused.Load() }
 
 // syncSoon lets the breakers of several processes learn of each other before the first retries have used many attempts.

@@ -1,11 +1,11 @@
-// Package replaylog counts replays in memory and saves them periodically, so that handling a replay
-// writes nothing.
+// Package replaylog counts duplicates in memory and saves them periodically, so that handling a
+// duplicate writes nothing.
 //
-// Rewinding a topic gives millions of replays, each with another key. The log saves them as ranges
-// of positions. That is correct because one assignment of a partition delivers it in order and
-// without gaps: a key between two replays either came again too, or was first handled during this
-// assignment, which its later ProcessedAt shows. A count can be off by one if the broker deletes
-// records during the rewind, or a process claims a key after it has lost the partition.
+// Rewinding a topic gives millions of duplicates, each with another key. The log saves them as
+// ranges of positions. That is correct because one assignment of a partition delivers it in order
+// and without gaps: a key between two duplicates either came again too, or was first handled during
+// this assignment, which its later ProcessedAt shows. A count can be off by one if the broker
+// deletes records during the rewind, or a process claims a key after it has lost the partition.
 package replaylog
 
 import (
@@ -23,8 +23,8 @@ import (
 )
 
 const (
-	// maxRanges and maxKeys limit the memory between two reports. Further replays are only counted,
-	// which makes every key's count a lower bound.
+	// maxRanges and maxKeys limit the memory between two reports. Further duplicates are only
+	// counted, which makes every key's count a lower bound.
 	maxRanges   = 1000
 	maxKeys     = 1000
 	saveTimeout = 5 * time.Second
@@ -38,12 +38,12 @@ type Config struct {
 	Interval, Retention time.Duration
 }
 
-// Log records the replays of one Run. Add and Save do nothing on a nil Log.
+// Log records the duplicates of one Run. Add and Save do nothing on a nil Log.
 type Log struct {
 	cfg Config
 
 	mu     sync.Mutex
-	ranges map[assignment]*replayRange // the zero assignment has the replays that are only counted
+	ranges map[assignment]*replayRange // the zero assignment has the duplicates that are only counted
 	keys   map[driver.Key]*keyReplays
 
 	failing bool // the log says that saving fails; only Save uses it
@@ -61,7 +61,7 @@ type replayRange struct {
 	driver.Reread
 	last    time.Time
 	changed bool // since the last report
-	closed  bool // further replays start a new range
+	closed  bool // further duplicates start a new range
 }
 
 type keyReplays struct {
@@ -74,7 +74,7 @@ func New(cfg Config) *Log {
 	return &Log{cfg: cfg, ranges: map[assignment]*replayRange{}, keys: map[driver.Key]*keyReplays{}}
 }
 
-// Add records a replay of key. first is the key's row, if known. retried says that this delivery
+// Add records a duplicate of key. first is the key's row, if known. retried says that this delivery
 // may have committed that row itself, without learning of it. Add may be called concurrently.
 func (l *Log) Add(key driver.Key, d *broker.Delivery, first *driver.Record, retried bool) {
 	if l == nil {
@@ -152,8 +152,8 @@ func (l *Log) Run(ctx context.Context) {
 	}
 }
 
-// Save saves the new replays, even if ctx is canceled. It does nothing during an outage, so that it
-// does not delay a stop. It must not be called while Run runs.
+// Save saves the new duplicates, even if ctx is canceled. It does nothing during an outage, so that
+// it does not delay a stop. It must not be called while Run runs.
 func (l *Log) Save(ctx context.Context) {
 	if l == nil || l.cfg.DatabaseIsDown() {
 		return
@@ -190,7 +190,7 @@ func (l *Log) takeReport() driver.ReplayReport {
 		case a.isLost():
 			delete(l.ranges, a)
 		default:
-			r.closed = true // Nothing is known about the positions up to the next replay.
+			r.closed = true // Nothing is known about the positions up to the next duplicate.
 		}
 	}
 	for _, k := range l.keys {
@@ -202,8 +202,8 @@ func (l *Log) takeReport() driver.ReplayReport {
 }
 
 // restore re-queues a report that may not have been saved. Saving a range twice is harmless. Saving
-// a key's count twice would double it, so these replays are only added to the total, without their
-// keys.
+// a key's count twice would double it, so these duplicates are only added to the total, without
+// their keys.
 func (l *Log) restore(report driver.ReplayReport) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

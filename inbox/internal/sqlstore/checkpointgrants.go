@@ -48,7 +48,7 @@ const selectGrants = `select (has_table_privilege(c, 'select') and has_table_pri
   has_table_privilege(l, 'select') is not false
 from to_regclass($1::text) as c, to_regclass($2::text) as l`
 
-// Grants asks only PostgreSQL, because MySQL does not log a refused statement.
+// Grants asks only PostgreSQL, because MySQL does not log a rejected statement.
 func (c checkpoints) Grants(ctx context.Context) (checkpointdb.Grants, error) {
 	d := c.store.db.Dialect()
 	if !d.isPostgres() {

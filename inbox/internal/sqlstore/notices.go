@@ -117,7 +117,7 @@ func (d *Dialect) CheckNotices(ctx context.Context, run Runner) error {
 	if err := RequireMigration(ctx, run, NoticeVersion, "a notice of an unfinished call"); err != nil || d.Embedded {
 		return err
 	}
-	if !d.isPostgres() { // On MySQL, a refused statement leaves its transaction open. The catalog would not show the grants of roles.
+	if !d.isPostgres() { // On MySQL, a rejected statement leaves its transaction open. The catalog would not show the grants of roles.
 		err := run(ctx, statement(`explain insert into @inbox_notices (id, consumer, step, correlation_id, started_at) values ('', '', '', '', 0)`))
 		if sqlstate.IsDenied(err) || sqlstate.Is(err, sqlstate.UndefinedTable) {
 			return ErrNoticesDenied

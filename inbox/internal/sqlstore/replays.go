@@ -7,9 +7,9 @@ import (
 	"github.com/ackafter/ackafter/inbox/internal/column"
 )
 
-// The transaction that finds a replay writes nothing. Counting replays there would make a batch of
+// The transaction that finds a duplicate writes nothing. Counting duplicates there would make a batch of
 // duplicates about three times as slow, and add a row to vacuum for each key. So consumers report
-// replays later and in bulk. A rewound partition is one row of inbox_rereads, however many keys it has.
+// duplicates later and in bulk. A rewound partition is one row of inbox_rereads, however many keys it has.
 
 // saveRereads takes the consumer as $2 and the retention as $3. "where true" lets SQLite parse ON CONFLICT.
 const saveRereads = `insert into @inbox_rereads (consumer, source, id, first_position, last_position, handled_to, replays, last_at, expires_at)
@@ -22,7 +22,7 @@ on conflict (consumer, source, id) do update set first_position = excluded.first
   handled_to = excluded.handled_to, replays = excluded.replays, last_at = excluded.last_at, expires_at = excluded.expires_at`
 
 // saveKeyReplays locks the keys against deletion, so that no record outlives its key. It skips keys
-// that are being deleted, and replays from before a key was claimed again.
+// that are being deleted, and duplicates from before a key was claimed again.
 const saveKeyReplays = `with l as materialized (
   select i.tenant, i.consumer, i.message_key, i.processed_at, t.source, t.position, t.replays, {now-ceiling} - {interval t.ago} as at
   from {list $1 tenant text, message_key text, source text, position bigint, replays bigint, ago bigint} as t
@@ -63,8 +63,8 @@ func (s *Store) saveReplays(ctx context.Context, r *driver.ReplayReport) error {
 	return s.write(ctx, writes...)
 }
 
-// findReplays returns up to three rows: the replays of the key, the rereads that include its
-// position, and a count of 0 if it may be among replays that were only counted.
+// findReplays returns up to three rows: the duplicates of the key, the rereads that include its
+// position, and a count of 0 if it may be among duplicates that were only counted.
 const findReplays = `select r.replays, r.last_at, r.source, r.position from @inbox_replays as r
 where r.tenant = $1 and r.consumer = $2 and r.message_key = $3 and r.handled_at = {time $4}
 union all

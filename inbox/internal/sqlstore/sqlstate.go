@@ -48,7 +48,7 @@ func IsLockTimeout(err error) bool {
 	return sqlstate.Is(err, sqlstate.LockNotAvailable, sqlstate.QueryCanceled)
 }
 
-// IsContextError reports whether err comes from a context that ended.
+// IsContextError reports whether err comes from a canceled context.
 func IsContextError(err error) bool {
 	return errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
 }

@@ -30,7 +30,7 @@ type StaleConns struct {
 	// Drop closes the pool's connections.
 	Drop func(ctx context.Context)
 
-	readOnly  atomic.Bool  // the last write was refused
+	readOnly  atomic.Bool  // the last write was rejected
 	hadTables atomic.Bool  // a call has succeeded
 	droppedAt atomic.Int64 // the last call of Drop, in Unix nanoseconds
 }
@@ -122,7 +122,7 @@ func (s *StaleConns) dropEvery(ctx context.Context, interval time.Duration) {
 	}
 }
 
-// Check tries a write if the last one was refused. Until then a store may be used to read from a standby.
+// Check tries a write if the last one was rejected. Until then a store may be used to read from a standby.
 func (s *StaleConns) Check(ctx context.Context, run Runner) error {
 	if !s.readOnly.Load() {
 		return nil

@@ -1,5 +1,5 @@
-// Package abilities finds the optional interfaces of a store or a batch, also behind wrappers.
-// Use it instead of a type assertion, which sees only the outermost value.
+// Package abilities finds the capabilities (optional interfaces) of a store or a batch, also behind
+// wrappers. Use it instead of a type assertion, which sees only the outermost value.
 package abilities
 
 import (

@@ -19,8 +19,8 @@ type Joined[Tx any] struct {
 	driver.ReplayRecorder
 }
 
-// Join takes each interface from the outermost wrapper that has it. The others stay nil, so first Find
-// those that will be used.
+// Join takes each interface from the outermost wrapper that has it. Missing interfaces stay nil, so
+// first Find those that will be used.
 func Join[Tx any](store driver.Store[Tx]) *Joined[Tx] {
 	s := Of(store)
 	j := &Joined[Tx]{

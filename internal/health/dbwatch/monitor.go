@@ -21,7 +21,7 @@ const (
 	interval    = 10 * time.Second
 	maxInterval = time.Minute
 	timeout     = 5 * time.Second
-	// deniedDelay is how long a Monitor leaves out the server's views after a refusal, which the server logs.
+	// deniedDelay is how long a Monitor leaves out the server's views after a rejection, which the server logs.
 	deniedDelay = time.Hour
 )
 

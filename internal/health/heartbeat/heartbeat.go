@@ -68,7 +68,7 @@ type Reporter struct {
 	betweenDue time.Time
 }
 
-// Run sends heartbeats until ctx ends, and then records the stop.
+// Run sends heartbeats until ctx is canceled, and then records the stop.
 func (r *Reporter) Run(ctx context.Context) { r.RunAndDrain(ctx, ctx) }
 
 // RunAndDrain is Run, but goes on calling Between until draining ends too.

@@ -93,7 +93,7 @@ func (s *Sequences) Poll(ctx context.Context) {
 	}
 }
 
-// AwaitRepair calls Poll until no sequence is known to lag, or ctx ends.
+// AwaitRepair calls Poll until no sequence is known to lag, or ctx is canceled.
 func (s *Sequences) AwaitRepair(ctx context.Context) {
 	for len(s.Lagging()) > 0 && retry.Sleep(ctx, sequenceInterval) {
 		s.Poll(ctx)

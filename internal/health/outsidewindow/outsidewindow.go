@@ -1,4 +1,4 @@
-// Package outsidewindow notices sources whose messages are mostly refused as outside the
+// Package outsidewindow notices sources whose messages are mostly rejected as outside the
 // window, and words that finding for Consumer.Check, Health and "ackafter check".
 package outsidewindow
 
@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// Many is how many recent refusals make a finding.
+	// Many is how many recent rejections make a finding.
 	Many = 10
 	// Code is that of the finding.
 	Code = "outside_window"
@@ -31,14 +31,14 @@ func Advice(consumer, source string) string {
 		"a reset would last only until the next purge. If the source was re-created and the messages are new, run: " + reset + " && " + retry
 }
 
-// Watch remembers the last 16 messages of each source that has had a refusal. The zero value
+// Watch remembers the last 16 messages of each source that has had a rejection. The zero value
 // is ready. All methods may be called concurrently.
 type Watch struct {
 	mu      sync.Mutex
 	refused map[string]uint16 // a bit per message
 }
 
-// Note records that a message ran or was refused.
+// Note records that a message ran or was rejected.
 func (w *Watch) Note(source string, refused bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -57,7 +57,7 @@ func (w *Watch) Note(source string, refused bool) {
 	}
 }
 
-// Sources returns those with Many recent refusals, sorted.
+// Sources returns those with Many recent rejections, sorted.
 func (w *Watch) Sources() (sources []string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// lastingRefusals is how many requests an endpoint must refuse, or answer as challenges, in a row before its
+	// lastingRefusals is how many requests an endpoint must reject, or answer as challenges, in a row before its
 	// health says so. A few are normal on a public address.
 	lastingRefusals = 10
 	// maxEndpoints limits the endpoints of one owner. Further ones share the name otherEndpoints.

@@ -119,7 +119,8 @@ func (r *Retries[K]) ForgetErrors() {
 
 // RetrySummary describes the messages that keep failing.
 type RetrySummary struct {
-	// Messages counts them, and those that wait behind them. It is zero until one has been failing for LongWait.
+	// Messages counts the failing messages and those that wait behind them. It is zero until a message has
+	// been failing for LongWait.
 	Messages int
 	// Error is the newest error of the commonest kind.
 	Error string

@@ -49,7 +49,8 @@ func urgency(s driver.WorkStatus) int {
 	return Rank(s.State)
 }
 
-// Worse combines two instances. They are idle since the later one is, and in any other state since the earlier one.
+// Worse returns the worse status of two instances. If their states are equal, Since is the later time for Idle, and
+// the earlier time for any other state.
 func Worse(a, b driver.WorkStatus) driver.WorkStatus {
 	takeB := b.Since.Before(a.Since)
 	switch {

@@ -53,8 +53,8 @@ func (c *Committer) Run(stop, hard context.Context) error {
 	}
 }
 
-// Flush commits the pending offsets. It retries until it succeeds, a context ends, or the generation is
-// over.
+// Flush commits the pending offsets. It retries until it succeeds, a context is canceled, or the
+// generation is over.
 func (c *Committer) Flush(stop, hard context.Context) error {
 	for {
 		items := c.Inflight.Uncommitted()

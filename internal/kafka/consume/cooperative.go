@@ -7,7 +7,7 @@ import (
 )
 
 // Adopt adds a partition at any time. It leaves by Revoke, Lose and Remove, in that order, while the
-// others continue. Drain does not recall its deliveries.
+// others continue. Drain does not revoke its deliveries.
 func (in *Inflight) Adopt(tp TopicPartition) *Partition {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -16,7 +16,7 @@ func (in *Inflight) Adopt(tp TopicPartition) *Partition {
 	return p
 }
 
-// Revoke stops delivering an adopted partition and recalls its deliveries. The returned channel is closed
+// Revoke stops delivering an adopted partition and revokes its deliveries. The returned channel is closed
 // when all are settled or lost. It may be called once for a partition, and Begin must not follow it.
 func (in *Inflight) Revoke(p *Partition) <-chan struct{} {
 	in.mu.Lock()

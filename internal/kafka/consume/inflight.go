@@ -203,7 +203,7 @@ func (in *Inflight) SetEpoch(p *Partition, epoch int32) {
 }
 
 // Renote commits the partition's offset again, with the run's note. It is for an offset that another
-// client committed without one.
+// client committed without the note.
 func (in *Inflight) Renote(p *Partition) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -283,7 +283,7 @@ func (p *Partition) setEnd(end int64) {
 }
 
 // Take delivers up to limit records: first nacked ones that are due, then from each partition in
-// turn. If there is none, it returns when one will be due, or zero.
+// turn. If no record is ready, it returns the time when the next is due, or zero.
 func (in *Inflight) Take(limit int) ([]*broker.Delivery, time.Time) {
 	now := time.Now()
 	in.mu.Lock()
@@ -479,7 +479,7 @@ func (in *Inflight) Skip(p *Partition, to int64) {
 	in.kick()
 }
 
-// Drain stops delivering and recalls the deliveries in progress. The returned channel is closed when
+// Drain stops delivering and revokes the deliveries in progress. The returned channel is closed when
 // all are settled.
 func (in *Inflight) Drain() <-chan struct{} {
 	in.mu.Lock()

@@ -20,7 +20,7 @@ type trackedOffset struct {
 
 func newTracker(start int64) tracker { return tracker{next: start} }
 
-// add appends a record and returns its sequence number. It refuses an offset that was already fetched.
+// add appends a record and returns its sequence number. It rejects an offset that was already fetched.
 func (t *tracker) add(offset, made int64) (seq int64, ok bool) {
 	if offset < t.next {
 		return 0, false

@@ -39,7 +39,7 @@ import (
 // ErrClosed is returned by a Dialer, and by the connections it made, after Close.
 var ErrClosed = errors.New("connections are closed")
 
-// AuthError is a refused login. A retry with the same credentials will not help.
+// AuthError is a rejected login. A retry with the same credentials will not help.
 type AuthError struct {
 	Mechanism string
 	Err       error
@@ -93,7 +93,7 @@ func NewDialer(o Options) *Dialer {
 	}
 }
 
-// Close ends all connections and refuses new ones. Requests that are running
+// Close ends all connections and rejects new ones. Requests that are running
 // return at once. It may be called more than once.
 func (d *Dialer) Close() {
 	d.cancel()
@@ -282,7 +282,7 @@ func (t *tracked) Close() error {
 var longAgo = time.Unix(1, 0)
 
 // within runs f, which reads and writes nc, under ctx's deadline and interrupts f when ctx
-// ends. After an error nc must not be used again.
+// is canceled. After an error nc must not be used again.
 func within(ctx context.Context, nc net.Conn, f func() error) error {
 	if err := ctx.Err(); err != nil {
 		return err

@@ -13,7 +13,7 @@ import (
 //
 //   - Metadata allows the broker to create topics, which would bring back a deleted one.
 //   - JoinGroup labels subscriptions as version 1 but writes the fields of version 0. The
-//     broker parses them in a group of the consumer protocol, and would refuse the member.
+//     broker parses them in a group of the consumer protocol, and would reject the member.
 //
 // It also corrects the response to JoinGroup, see trimSubscriptions.
 //

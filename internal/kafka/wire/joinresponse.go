@@ -51,7 +51,7 @@ func (c *groupConn) fill(n int) error {
 }
 
 // trimSubscriptions cuts each member's subscription in the response to join down to the fields of version 0. The leader
-// of a group gets them all. kafka-go refuses the further fields that other clients send, and the whole group would then
+// of a group gets them all. kafka-go rejects the further fields that other clients send, and the whole group would then
 // wait for another leader. Any other response, and a malformed one, is returned as it is.
 func trimSubscriptions(response []byte, join joinRequest) []byte {
 	r := &reader{b: response[sizeHead:]}

@@ -10,8 +10,9 @@ import (
 	"github.com/segmentio/kafka-go/protocol/produce"
 )
 
-// Produce appends records to a partition as one batch, and waits for all in-sync replicas. A refusal
-// wraps a kafka-go Error. throttle is the pause that the broker asks for because of a quota.
+// Produce appends records to a partition as one batch, and waits for all in-sync
+// replicas. A rejection wraps a kafka-go Error. throttle is the pause that the broker
+// asks for because of a quota.
 func (c *Conn) Produce(ctx context.Context, topic string, partition int32, codec kafkago.Compression, records []kafkago.Message) (throttle time.Duration, err error) {
 	const allReplicas = -1
 	batch := make([]protocol.Record, len(records))

@@ -6,7 +6,7 @@ import (
 	"errors"
 )
 
-// checkSnappy refuses data that declares impossible sizes. The codec allocates them, up to
+// checkSnappy rejects data that declares impossible sizes. The codec allocates them, up to
 // 4 GiB, before it reads anything. The data is one block, or blocks in the Java client's frames.
 func checkSnappy(data []byte) error {
 	const magic, headerSize = "\x82SNAPPY\x00", 16

@@ -13,7 +13,8 @@ func throttleTime(ms int32) time.Duration {
 	return min(time.Duration(max(ms, 0))*time.Millisecond, maxThrottle)
 }
 
-// awaitThrottle waits until the broker reads from the connection again. The connection stays usable if ctx ends.
+// awaitThrottle waits until the broker reads from the connection again. The connection stays
+// usable if ctx is canceled.
 func (c *Conn) awaitThrottle(ctx context.Context) error {
 	c.mu.Lock()
 	wait := time.Until(c.muted)

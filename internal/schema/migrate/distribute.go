@@ -131,7 +131,7 @@ func checkCluster(ctx context.Context, c Conn) error {
 
 func distributeAll(ctx context.Context, c Conn, target layout) (changed []string, err error) {
 	// The stores write to inbox_guard to get a two-phase commit, which needs a table that Citus knows.
-	// Citus refuses to add it after it has worked on shards in parallel.
+	// Citus does not allow adding it after it has worked on shards in parallel.
 	guard, err := readLayout(ctx, c, "inbox_guard")
 	if err == nil && !guard.managed {
 		changed = append(changed, "inbox_guard")

@@ -34,7 +34,7 @@ func (d Database) tables() ownership.Tables {
 	return d.Dialect.tables().With(migrations.GooseTable, "id", "version_id", "is_applied", "tstamp")
 }
 
-// CheckDown returns the error with which Down would refuse tables of a version. It changes nothing.
+// CheckDown returns the error with which Down would reject tables of a version. It changes nothing.
 func (d Database) CheckDown(ctx context.Context, version int) error {
 	return d.transact(ctx, false, func(c Conn) error { return d.checkDown(ctx, c, version) })
 }

@@ -33,7 +33,7 @@ const (
 	defaultTimeout  = 10 * time.Minute
 )
 
-// errLocked is retried until the context ends.
+// errLocked is retried until the context is canceled.
 var errLocked = errors.New("another migration is running in this database")
 
 // Database is where the tables are.

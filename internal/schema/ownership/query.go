@@ -12,7 +12,7 @@ type use int
 const (
 	// keep requires only the columns' names, so that a table that its users have tuned goes on working.
 	keep use = iota
-	// drop also refuses a view, and on MySQL other types.
+	// drop also rejects a view, and on MySQL other types.
 	drop
 	// create requires a free name. On MySQL, where an interrupted migration leaves tables, it is like drop.
 	create

@@ -1,4 +1,4 @@
-// Package presence lets the loop withdraw a source from its consumer group while the process cannot use its database,
+// Package presence lets the loop make a source leave its consumer group while the process cannot use its database,
 // so that other processes get the partitions.
 //
 // The loop finds the source by type assertion, which also works before the first Receive and through a wrapper that
@@ -11,7 +11,7 @@ import (
 	"sync"
 )
 
-// ErrWithdrawn is what the Health of a withdrawn source lists.
+// ErrWithdrawn is what a source's Health lists while the source has left its group.
 var ErrWithdrawn error = withdrawnError{}
 
 type withdrawnError struct{}
@@ -26,11 +26,12 @@ func (withdrawnError) Survived() {}
 // Switch says whether a source should be in its group. In the zero value it should. Its methods may be called concurrently.
 type Switch struct {
 	mu       sync.Mutex
-	returned chan struct{}      // nil unless the source is withdrawn; closed when that ends
-	leave    context.CancelFunc // ends the last context of WhilePresent
+	returned chan struct{}      // nil unless the source must stay out of its group; closed when it may return
+	leave    context.CancelFunc // cancels the last context of WhilePresent
 }
 
-// WhilePresent returns a context that also ends when the source is withdrawn. A source uses one at a time.
+// WhilePresent returns a context that is also canceled when the source must leave its group. A source uses one
+// such context at a time.
 func (s *Switch) WhilePresent(ctx context.Context) (context.Context, context.CancelFunc) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -41,7 +42,7 @@ func (s *Switch) WhilePresent(ctx context.Context) (context.Context, context.Can
 	return ctx, s.leave
 }
 
-// AwaitReturn waits while the source is withdrawn. It returns false if ctx is canceled.
+// AwaitReturn waits while the source must stay out of its group. It returns false if ctx is canceled.
 func (s *Switch) AwaitReturn(ctx context.Context) bool {
 	s.mu.Lock()
 	returned := s.returned
@@ -120,7 +121,7 @@ func (s *Sources) add(one *Switch) {
 	}
 }
 
-// SetWithdrawn withdraws the sources, or lets them return. It does not wait for them.
+// SetWithdrawn makes the sources leave their groups, or lets them return. It does not wait for them.
 func (s *Sources) SetWithdrawn(withdrawn bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

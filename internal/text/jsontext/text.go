@@ -13,7 +13,7 @@ const ruleSurrogate = "holds a lone surrogate"
 // AppendUnescaped appends the text of a JSON string, given without its quotes and
 // known to be well-formed. Unlike encoding/json it replaces nothing: a surrogate
 // escape without its other half breaks a rule, and invalid UTF-8 stays as it is
-// for the caller to refuse.
+// for the caller to reject.
 func AppendUnescaped(dst, raw []byte) (_ []byte, rule string) {
 	for {
 		n := bytes.IndexByte(raw, '\\')

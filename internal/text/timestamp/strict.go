@@ -17,7 +17,7 @@ var zoneSuffix = regexp.MustCompile(`(?:[Zz]|UTC|GMT|[+-]\d\d(?::?\d\d)?) ([A-Z]
 // zeroZones are the abbreviations of the time zone database for the offset zero.
 var zeroZones = []string{"UTC", "GMT", "WET"}
 
-// ParseStrict is Parse for a time that an operator has typed or edited. It refuses "03:00 UTC +01" and "03:00 UTC CET",
+// ParseStrict is Parse for a time that an operator has typed or edited. It rejects "03:00 UTC +01" and "03:00 UTC CET",
 // which Parse reads as UTC. Parse cannot change, because outbox ids derive from event times.
 func ParseStrict(text string) (time.Time, error) {
 	t, err := Parse(text)

@@ -30,8 +30,8 @@ type Process struct {
 	NoProgress bool
 }
 
-// WithTimeout calls do with a context that ends after --timeout. If the timeout or a signal made do fail,
-// the error starts with that cause.
+// WithTimeout calls do with a context that is canceled after --timeout. If the timeout or a signal made do
+// fail, the error starts with that cause.
 func (p *Process) WithTimeout(ctx context.Context, do func(context.Context) error) error {
 	limited, cancel := context.WithTimeout(ctx, p.Timeout)
 	defer cancel()
@@ -81,7 +81,7 @@ func (p *Process) ProgressTimer() func() bool {
 	}
 }
 
-// Sleep waits for d. It returns ctx's error if ctx ends first.
+// Sleep waits for d. It returns ctx's error if ctx is canceled first.
 func Sleep(ctx context.Context, d time.Duration) error {
 	if !retry.Sleep(ctx, d) {
 		return ctx.Err()

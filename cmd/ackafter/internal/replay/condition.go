@@ -73,7 +73,7 @@ func ParseConditions(texts []string) ([]*Condition, error) {
 }
 
 // parseField sets the field, and returns the key function with that definition. That function cannot do the
-// matching, because it refuses values that are empty, null or binary.
+// matching, because it rejects values that are empty, null or binary.
 func (c *Condition) parseField(text string) (keyfunc.Func, error) {
 	for _, frame := range []keyfunc.Frame{keyfunc.ConfluentFrame(), keyfunc.ConfluentProtobufFrame(), keyfunc.Gzip(0)} {
 		if inner, ok := strings.CutPrefix(text, "unwrap("+frame.Definition()+"|"); ok && strings.HasSuffix(inner, ")") {

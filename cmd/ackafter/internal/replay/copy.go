@@ -54,7 +54,7 @@ func (r *CopyResult) ResumeWith() string {
 	return r.Rest.Flags()
 }
 
-// copier is one run of Copy.
+// copier is the state of one call of Copy.
 type copier struct {
 	*Engine
 	*CopyRequest
@@ -179,7 +179,8 @@ func (r *copier) end(ctx context.Context, err error) error {
 	return err
 }
 
-// endKeys gives a file its name only if it has all messages, because operators revert those that it has.
+// endKeys gives a file its name only if the file is complete, because operators revert the writes
+// of the messages in it.
 func (r *copier) endKeys() (err error) {
 	r.result.Keys, err = r.keys.checkFound()
 	r.result.Complete = err == nil

@@ -49,7 +49,7 @@ type DeliverResult struct {
 	Keys *KeyProgress
 }
 
-// delivery is one run of Deliver.
+// delivery is the state of one call of Deliver.
 type delivery struct {
 	*Engine
 	*DeliverRequest
@@ -81,7 +81,7 @@ func (d *delivery) deliver(ctx context.Context, request inboxadmin.ReplayRequest
 	lanes := &liveLanes{Engine: d.Engine, flags: &d.Lanes, source: s.Source}
 	lanes.configure(&request)
 	if d.Keys != nil {
-		// The horizon would refuse an old message. stateOf makes sure that its key has not run since the undo.
+		// The horizon would reject an old message. stateOf makes sure that its key has not run since the undo.
 		request.RunOutsideWindow = true
 		request.Selection += " " + d.Keys.File.Sum
 	}
@@ -139,7 +139,7 @@ func (d *delivery) open(ctx context.Context) (err error) {
 // mayOvertake reports whether the selection may have messages that the consumer has yet to read. Those of a key file were handled.
 func (d *delivery) mayOvertake() bool { return !d.Lanes.areOff() && d.Keys == nil }
 
-// readReports refuses a range without an end if the consumer is behind. StartReplay has found no stored pause, so
+// readReports rejects a range without an end if the consumer is behind. StartReplay has found no stored pause, so
 // it first waits for the instances that still report one.
 func (d *delivery) readReports(ctx context.Context) ([]driver.Instance, error) {
 	const interval = 200 * time.Millisecond

@@ -120,7 +120,8 @@ func (s keyStates) readBatch(ctx context.Context, keys []*listedKey) ([]keyStatu
 	return all, s.markUnrecorded(ctx, all, windowStart)
 }
 
-// windowStart returns the time since which the consumer has all keys that it has handled. It is zero if it keeps them for ever.
+// windowStart returns the time since which the consumer has all keys that it has handled. The time is
+// zero if keys never expire.
 func (s keyStates) windowStart(ctx context.Context) (time.Time, error) {
 	consumers, err := s.admin.Consumers(ctx)
 	i := slices.IndexFunc(consumers, func(c inboxadmin.Consumer) bool { return c.Name == s.consumer })

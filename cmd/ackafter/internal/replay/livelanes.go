@@ -47,7 +47,7 @@ func (l *Lanes) Check() error {
 
 func (l *Lanes) areOff() bool { return l.Definition == "none" }
 
-// explain adds to a refusal the flags that may help.
+// explain adds to a rejection the flags that may help.
 func (l *Lanes) explain(err error) error {
 	const orNone = "If the handler is safe in any order and beside other messages of the same entity, pass --lanes none"
 	_, hasAdvice := errors.AsType[*kafkaLaneError](err)
@@ -63,7 +63,7 @@ func (l *Lanes) explain(err error) error {
 		"or lane header, pass the field that has the same value, such as --lanes json:account. %s", err, orNone)
 }
 
-// kafkaLaneError is a refusal that names the flag which helps.
+// kafkaLaneError is a rejection that names the flag which helps.
 type kafkaLaneError struct{ text string }
 
 func (e *kafkaLaneError) Error() string { return e.text }

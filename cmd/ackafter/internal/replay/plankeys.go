@@ -15,7 +15,8 @@ import (
 
 // rangeKeys collects the handled keys of a plan by range. It lists each key once, because operators revert the writes of each line.
 //
-// Release 0.6.0 wrote such a list whatever a replay would do with it. So what a repair's plan refuses is only a warning here.
+// Release 0.6.0 wrote such a list whatever a replay would do with it. So a key that a repair's plan would reject
+// causes only a warning here.
 type rangeKeys struct {
 	request *PlanRequest
 	model   *consumerModel

@@ -11,7 +11,7 @@ import (
 // This file has the part of liveLanes for queues and streams. Their lanes are the values of one field: the message group on
 // SQS FIFO, and the routing key or a header on RabbitMQ. A message from an archive lacks that field, or has another value in it.
 
-// liveInQueue returns m with the value of --lanes in that field. It refuses a message that got the source of a queue from
+// liveInQueue returns m with the value of --lanes in that field. It rejects a message that got the source of a queue from
 // its key's line, but lacks the field.
 func (l *liveLanes) liveInQueue(m *broker.Message) (*broker.Message, error) {
 	picked, hasKey := l.input.selected.picked[m]

@@ -48,7 +48,7 @@ type RepairPlan struct {
 	Found
 }
 
-// repairPlanner is one run of PlanRepair.
+// repairPlanner is the state of one call of PlanRepair.
 type repairPlanner struct {
 	*Engine
 	*RepairRequest
@@ -166,7 +166,7 @@ func (p *repairPlanner) listHandled(ctx context.Context) (keys []*listedKey, err
 	return keys, err
 }
 
-// findMessages returns the keys whose messages meet the conditions, and the errors with which a delivery would refuse some of them.
+// findMessages returns the keys whose messages meet the conditions, and the errors with which a delivery would reject some of them.
 func (p *repairPlanner) findMessages(ctx context.Context, handled []*listedKey) (selected []*listedKey, refusals map[*listedKey]error, err error) {
 	lanes := &liveLanes{Engine: p.Engine, flags: &p.Lanes, source: p.Selection.Source}
 	check, err := lanes.checkReplay(ctx, &p.PlanRequest)

@@ -39,7 +39,7 @@ func (r *copier) openTarget(ctx context.Context) (copyTarget, error) {
 	return target, nil
 }
 
-// checkPlacement refuses messages that have no partition in the target, and warns early if keys will move.
+// checkPlacement rejects messages that have no partition in the target, and warns early if keys will move.
 func (r *copier) checkPlacement(ctx context.Context, p *placement) error {
 	if err := r.WithTimeout(ctx, func(ctx context.Context) error { return p.inspect(ctx, r.Engine) }); err != nil {
 		return err

@@ -61,7 +61,7 @@ func (w *Webhook) asReceived(m *broker.Message) (*broker.Message, error) {
 	return &broker.Message{ID: id, Source: webhookSource + w.Endpoint, Headers: headers, Body: m.Body, Time: at}, nil
 }
 
-// eventTime refuses a time in the future, which would move the horizon past live events once its key is purged.
+// eventTime rejects a time in the future, which would move the horizon past live events once its key is purged.
 func (w *Webhook) eventTime(m *broker.Message) (time.Time, error) {
 	const tolerance = 5 * time.Minute
 	if w.timeOf == nil {

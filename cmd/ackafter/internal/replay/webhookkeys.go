@@ -20,7 +20,7 @@ type webhookKeys struct {
 
 func (c *consumerModel) hasWebhookKey() bool { return c.keys.current == webhook.Key().Definition() }
 
-// checkEndpoint refuses an endpoint that no stored key has, if the file's first events are stored under another. All of them would run again.
+// checkEndpoint rejects an endpoint that no stored key has, if the file's first events are stored under another. All of them would run again.
 func (w *webhookKeys) checkEndpoint(ctx context.Context, endpoint string, input *openSource) error {
 	const sampleSize = 50
 	if !w.model.hasWebhookKey() {

@@ -80,8 +80,8 @@ func (*tx) Recoverable(query string, err error) bool {
 	return ok && code&0xff == sqliteConstraint && !mayBeGuard
 }
 
-// Commit ignores the end of ctx. It never waits for another transaction, and an interrupted COMMIT
-// would have an unknown outcome.
+// Commit ignores the cancellation of ctx. It never waits for another transaction, and an interrupted
+// COMMIT would have an unknown outcome.
 func (t *tx) Commit(ctx context.Context) error {
 	ctx = context.WithoutCancel(ctx)
 	switch n, err := dialect.Affected(t.Own.ExecContext(ctx, "delete from inbox_guard where id = 1")); {

@@ -53,7 +53,7 @@ type Store interface {
 	// PrimaryLosses is Losses on a server that accepts writes.
 	PrimaryLosses(ctx context.Context, consumer string) ([]driver.Loss, error)
 
-	// Grants says which calls the role may try. Unlike a refused call, it leaves no error in the server's log.
+	// Grants says which calls the role may try. Unlike a rejected call, it leaves no error in the server's log.
 	Grants(ctx context.Context) (Grants, error)
 	// LaggingSequences returns the tables whose next id is not above all stored ids. It needs no migration. With an
 	// error it also returns those that it has found.
@@ -94,7 +94,8 @@ type Row struct {
 	SavedAt  time.Time
 }
 
-// Change raises a checkpoint, so that a partition's former owner cannot lower it. With Reset it can also lower it.
+// Change only raises a checkpoint, so that a partition's former owner cannot lower it. With Reset, a Change can
+// also lower the checkpoint.
 type Change struct {
 	Name     string
 	Position int64

@@ -55,7 +55,7 @@ func newLineReader(file io.Reader) *lineReader {
 }
 
 // next returns the next line with its end, or io.EOF. It is valid until the next call. A line is kept in chunks
-// until it is complete, so one that is refused costs at most MaxLine of memory.
+// until it is complete, so one that is rejected costs at most MaxLine of memory.
 func (r *lineReader) next() ([]byte, error) {
 	var chunks [][]byte
 	for size := 0; ; {
