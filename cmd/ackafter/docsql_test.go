@@ -107,6 +107,32 @@ func TestDocumentedGrants(t *testing.T) {
 	charges.expect(inbox.Replay, "77", "globex")
 }
 
+// docs/deploying.md lists these privileges for an operator who retries and discards.
+func TestDocumentedGrantsOfAnOperator(t *testing.T) {
+	t.Parallel()
+	owner := onPostgres(t)
+	l := newLedger(owner)
+	l.onEach(func(*inbox.Message, *booking) error { return inbox.Permanent(errBug) })
+	l.start(l.queue.Source(), inbox.Config{})
+	l.queue.Publish(l.event("first", "paid", 0), l.event("second", "paid", 1))
+	l.await("count(*) from inbox_parked where state = 'dead'", 2)
+	l.between.Store(nil)
+
+	role := fmt.Sprintf("cli_%x", rand.Uint64())
+	owner.exec(fmt.Sprintf(`create role %[1]s login; grant usage on schema "%[2]s" to %[1]s; grant select on all tables in schema "%[2]s" to %[1]s;
+		grant update on inbox_parked to %[1]s; grant insert, update, delete on inbox_actions to %[1]s`, role, owner.schema))
+	defer owner.exec("drop owned by " + role + "; drop role " + role)
+	address, err := url.Parse(owner.url)
+	noError(t, err)
+	address.User = url.User(role)
+	operator := &ledger{terminal: &terminal{t: t, url: address.String(), schema: owner.schema}}
+
+	operator.operate("dead", "retry", "--key", "first").expect(t, exitOK)
+	operator.operate("dead", "discard", "--key", "second", "--note", "test data", "--yes").expect(t, exitOK)
+	l.wantExact(1)
+	operator.operate("actions").expect(t, exitOK, "retry", "discard")
+}
+
 func TestMigrationAcceptsAnExistingIndex(t *testing.T) {
 	t.Parallel()
 	// It has its own database, because CONCURRENTLY waits for the transactions of all other schemas.
