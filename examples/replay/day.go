@@ -29,7 +29,7 @@ type line struct {
 	} `json:"content"`
 }
 
-// writeDay writes a day of the topic: an order an hour, every fourth in Swiss francs.
+// writeDay writes a day of the topic: an event an hour, and two events for each order. Every fourth order is in Swiss francs.
 func writeDay(path string) (err error) {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600) //nolint:gosec // The path is the caller's own.
 	if errors.Is(err, fs.ErrExist) {
@@ -49,12 +49,14 @@ func writeDay(path string) (err error) {
 			MessageID: fmt.Sprintf("orders/0/%d", i), Source: "kafka:orders/0", Position: int64(i),
 			MessageTime: time.Date(2026, 3, 9, i, 0, 0, 0, time.UTC),
 		}
+		number := i / 2
+		eventType := []string{"reserved", "paid"}[i%2]
 		currency := "EUR"
-		if i%4 == 3 {
+		if number%4 == 3 {
 			currency = "CHF"
 		}
-		l.Content.BrokerKey.Text = fmt.Sprintf("order-%d", i)
-		l.Content.Body.Text = fmt.Sprintf(`{"orderId":"order-%d","amount":%d,"currency":%q}`, i, 1000+i, currency)
+		l.Content.BrokerKey.Text = fmt.Sprintf("order-%d", number)
+		l.Content.Body.Text = fmt.Sprintf(`{"orderId":"order-%d","type":%q,"amount":%d,"currency":%q}`, number, eventType, 1000+number, currency)
 		if err := to.Encode(l); err != nil {
 			return err
 		}
@@ -83,9 +85,9 @@ func readDay(path string) ([]*broker.Message, error) {
 	return all, lines.Err()
 }
 
-// foreign returns the ids of the orders that are not in euros, which the broken
+// foreign returns the keys of the events that are not in euros, which the broken
 // handler booked wrongly.
-func foreign(path string) (ids []string, err error) {
+func foreign(path string) (keys []string, err error) {
 	messages, err := readDay(path)
 	if err != nil {
 		return nil, err
@@ -96,8 +98,8 @@ func foreign(path string) (ids []string, err error) {
 			return nil, err
 		}
 		if o.Currency != "EUR" {
-			ids = append(ids, o.OrderID)
+			keys = append(keys, o.OrderID+"|"+o.Type)
 		}
 	}
-	return ids, nil
+	return keys, nil
 }

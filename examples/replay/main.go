@@ -44,6 +44,7 @@ import (
 // order is the body of a message.
 type order struct {
 	OrderID  string `json:"orderId"`
+	Type     string `json:"type"`
 	Amount   int    `json:"amount"` // in cents
 	Currency string `json:"currency"`
 }
@@ -60,7 +61,7 @@ func book(ctx context.Context, tx *sql.Tx, m *inbox.Message, o order) error {
 		return err
 	}
 	if isRepair {
-		if _, err := tx.ExecContext(ctx, `delete from bookings where order_id = $1`, o.OrderID); err != nil {
+		if _, err := tx.ExecContext(ctx, `delete from bookings where order_id = $1 and event_type = $2`, o.OrderID, o.Type); err != nil {
 			return err
 		}
 	}
@@ -68,7 +69,7 @@ func book(ctx context.Context, tx *sql.Tx, m *inbox.Message, o order) error {
 }
 
 func insert(ctx context.Context, tx *sql.Tx, o order, currency string) error {
-	_, err := tx.ExecContext(ctx, "insert into bookings (order_id, amount, currency) values (?, ?, ?)", o.OrderID, o.Amount, currency)
+	_, err := tx.ExecContext(ctx, "insert into bookings values (?, ?, ?, ?)", o.OrderID, o.Type, o.Amount, currency)
 	return err
 }
 
@@ -127,7 +128,7 @@ func open(ctx context.Context, file string) (*sql.DB, error) {
 		err = store.Migrate(ctx)
 	}
 	if err == nil {
-		_, err = db.ExecContext(ctx, "create table if not exists bookings (order_id text not null, amount integer not null, currency text not null)")
+		_, err = db.ExecContext(ctx, "create table if not exists bookings (order_id text not null, event_type text not null, amount integer not null, currency text not null)")
 	}
 	if err == nil {
 		_, err = db.ExecContext(ctx, createToRevert)
@@ -184,8 +185,8 @@ func (s *shop) undo(ctx context.Context) error {
 		return err
 	}
 	var keyFile bytes.Buffer
-	for _, id := range wrong {
-		if err := json.NewEncoder(&keyFile).Encode(map[string]string{"tenant": "", "message_key": id}); err != nil {
+	for _, key := range wrong {
+		if err := json.NewEncoder(&keyFile).Encode(map[string]string{"tenant": "", "message_key": key}); err != nil {
 			return err
 		}
 	}
@@ -251,7 +252,7 @@ func (s *shop) consumer(handler func(context.Context, *sql.Tx, *inbox.Message, o
 		return nil, nil, err
 	}
 	seen := &counter{outcomes: map[inbox.Outcome]int{}}
-	c, err := inbox.New(store, "billing", keyfunc.JSON("orderId"), inbox.JSON(handler), &inbox.Config{
+	c, err := inbox.New(store, "billing", keyfunc.JSON("orderId", "type"), inbox.JSON(handler), &inbox.Config{
 		Logger: slog.New(slog.DiscardHandler), Hooks: []inbox.Hook{seen},
 	})
 	return c, seen, err
