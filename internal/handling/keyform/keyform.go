@@ -94,7 +94,7 @@ func (f Form) Check(ctx context.Context, store any) error {
 		isPath := strings.HasPrefix(endpoint, "/")
 		isOtherKind := f.ByPath && !isPath || f.ByName && isPath
 		if isWebhook && (isOtherEndpoint || isOtherKind) {
-			return &Mismatch{f.Consumer, fmt.Sprintf("of the endpoint %q", endpoint), fmt.Sprintf("set webhook.Config.Endpoint to %q", endpoint)}
+			return &Mismatch{f.Consumer, fmt.Sprintf("of the endpoint %q", endpoint), fmt.Sprintf("set webhook.Config.Endpoint to %q; in an App, that is WebhookConfig.HTTP.Endpoint", endpoint)}
 		}
 	}
 	switch {
