@@ -33,7 +33,6 @@ type guideService struct {
 
 func newGuideService(t *testing.T) *guideService {
 	t.Helper()
-	t.Parallel()
 	pool := kit.OpenPool(t, servers.Postgres(t))
 	kit.OrFatal(pool.Exec(t.Context(), "create table bookings (amount bigint)"))(t)
 	store := migrated(t, kit.OrFatal(inboxpgx.New(pool))(t))
@@ -79,6 +78,7 @@ func refund(ctx context.Context, tx pgx.Tx, m *inbox.Message, e event) error {
 }
 
 func TestGuideFingerprint(t *testing.T) {
+	t.Parallel()
 	s := newGuideService(t)
 	cfg := &inbox.Config{
 		Fingerprint: fingerprint.Must(fingerprint.Without("sentAt")),
@@ -90,6 +90,7 @@ func TestGuideFingerprint(t *testing.T) {
 }
 
 func TestGuideWindow(t *testing.T) {
+	t.Parallel()
 	s := newGuideService(t)
 	cfg := &inbox.Config{
 		Retention: 30 * 24 * time.Hour,
@@ -101,6 +102,7 @@ func TestGuideWindow(t *testing.T) {
 }
 
 func TestGuideTenants(t *testing.T) {
+	t.Parallel()
 	s := newGuideService(t)
 	cfg := &inbox.Config{
 		Tenant: keyfunc.JSON("customerId").Key,
@@ -111,6 +113,7 @@ func TestGuideTenants(t *testing.T) {
 }
 
 func TestGuideRoutes(t *testing.T) {
+	t.Parallel()
 	s := newGuideService(t)
 	app, openOrders := s.app, s.openOrders
 	eventType := keyfunc.JSON("eventType")
@@ -144,6 +147,7 @@ func explain(err error) error {
 
 // Each message fails once, after its write.
 func TestGuideErrors(t *testing.T) {
+	t.Parallel()
 	s := newGuideService(t)
 	failures := map[int64]error{1: errRatesUnavailable, 20: errors.New("other"), 300: errUnknownCurrency, 4000: errOrderNotFound}
 	failOnce := func(ctx context.Context, tx pgx.Tx, m *inbox.Message, e event) error {
@@ -157,6 +161,7 @@ func TestGuideErrors(t *testing.T) {
 }
 
 func TestGuideDeadLetterBlocksItsLane(t *testing.T) {
+	t.Parallel()
 	s := newGuideService(t)
 	cfg := &inbox.Config{
 		Parking: inbox.Parking{OnDead: inbox.DeadBlock},

@@ -39,6 +39,7 @@ func (s *guideService) wantStatus(want int, r *http.Request) {
 }
 
 func TestGuideWebhook(t *testing.T) {
+	t.Parallel()
 	s := newGuideService(t)
 	mux := http.NewServeMux()
 	if err := mountStripe(s.app, mux, stripeSecret); err != nil {
@@ -55,6 +56,7 @@ func TestGuideWebhook(t *testing.T) {
 }
 
 func TestGuideSlowWebhook(t *testing.T) {
+	t.Parallel()
 	s := newGuideService(t)
 	responded := make(chan struct{})
 	slow := func(ctx context.Context, tx pgx.Tx, m *inbox.Message) error {
@@ -75,6 +77,7 @@ func TestGuideSlowWebhook(t *testing.T) {
 
 // The first attempt fails after its step, so the retry must skip that step.
 func TestGuideLeased(t *testing.T) {
+	t.Parallel()
 	s := newGuideService(t)
 	app, mux, customerID := s.app, http.NewServeMux(), customerOf
 	var attempts atomic.Int32
