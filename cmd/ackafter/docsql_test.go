@@ -7,8 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"math/rand/v2"
-	"net/url"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -87,14 +85,8 @@ func TestDocumentedGrants(t *testing.T) {
 	t.Parallel()
 	owner := onPostgres(t)
 	owner.must("migrate", "up")
-	role := fmt.Sprintf("cli_%x", rand.Uint64())
-	owner.exec(fmt.Sprintf(`create role %[1]s login; grant usage on schema "%[2]s" to %[1]s`, role, owner.schema))
-	defer owner.exec("drop owned by " + role + "; drop role " + role)
+	term, role := owner.asNewRole()
 	owner.exec(strings.ReplaceAll(documentedSQL(t, docGrants), " to app;", " to "+role+";"))
-	address, err := url.Parse(owner.url)
-	noError(t, err)
-	address.User = url.User(role)
-	term := &terminal{t: t, url: address.String(), schema: owner.schema}
 
 	term.run("check", "--json").lacks(t, "privileges", "denied")
 	term.insertConsumerRows()
@@ -118,14 +110,10 @@ func TestDocumentedGrantsOfAnOperator(t *testing.T) {
 	l.await("count(*) from inbox_parked where state = 'dead'", 2)
 	l.between.Store(nil)
 
-	role := fmt.Sprintf("cli_%x", rand.Uint64())
-	owner.exec(fmt.Sprintf(`create role %[1]s login; grant usage on schema "%[2]s" to %[1]s; grant select on all tables in schema "%[2]s" to %[1]s;
+	term, role := owner.asNewRole()
+	owner.exec(fmt.Sprintf(`grant select on all tables in schema "%[2]s" to %[1]s;
 		grant update on inbox_parked to %[1]s; grant insert, update, delete on inbox_actions to %[1]s`, role, owner.schema))
-	defer owner.exec("drop owned by " + role + "; drop role " + role)
-	address, err := url.Parse(owner.url)
-	noError(t, err)
-	address.User = url.User(role)
-	operator := &ledger{terminal: &terminal{t: t, url: address.String(), schema: owner.schema}}
+	operator := &ledger{terminal: term}
 
 	operator.operate("dead", "retry", "--key", "first").expect(t, exitOK)
 	operator.operate("dead", "discard", "--key", "second", "--note", "test data", "--yes").expect(t, exitOK)
